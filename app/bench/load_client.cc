@@ -193,16 +193,16 @@ std::string_view KindOf(const Status& transport_error) {
 
 // The JSON of a 200; kUnavailable otherwise.
 StatusOr<Json> Exchange(const LoadTarget& target, const HttpClientRequest& request) {
-  HttpClient client(target.url.host, target.url.port, ClientOptions(target));
+  HttpClient client(target.url.server().host, target.url.server().port, ClientOptions(target));
   const StatusOr<HttpResponse> response = client.Send(request);
   if (!response.ok()) {
     return MakeStatus(StatusCode::kUnavailable, MessageOf(response.status()));
   }
   if (response->status != 200) {
-    return MakeStatus(
-        StatusCode::kUnavailable,
-        fmt::format("{} port {}: {} {} answered {}: {}", target.url.host, target.url.port,
-                    request.method, request.target, response->status, ErrorText(response->body)));
+    return MakeStatus(StatusCode::kUnavailable,
+                      fmt::format("{} port {}: {} {} answered {}: {}", target.url.server().host,
+                                  target.url.server().port, request.method, request.target,
+                                  response->status, ErrorText(response->body)));
   }
   return Json::parse(response->body, nullptr, /*allow_exceptions=*/false);
 }
@@ -210,7 +210,8 @@ StatusOr<Json> Exchange(const LoadTarget& target, const HttpClientRequest& reque
 }  // namespace
 
 LoadClient::LoadClient(const LoadTarget& target)
-    : target_(target), http_(target.url.host, target.url.port, ClientOptions(target)) {}
+    : target_(target),
+      http_(target.url.server().host, target.url.server().port, ClientOptions(target)) {}
 
 std::string LoadClient::Body(const std::vector<std::string>& messages,
                              uint32_t output_tokens) const {
@@ -271,8 +272,9 @@ LoadRecord LoadClient::Ask(const std::vector<std::string>& messages, uint32_t ou
 
 Status AwaitReady(const LoadTarget& target) {
   constexpr std::chrono::milliseconds kPause(100);
-  HttpClient client(target.url.host, target.url.port, ClientOptions(target));
-  ProgressBar bar(fmt::format("waiting for {} port {}", target.url.host, target.url.port));
+  HttpClient client(target.url.server().host, target.url.server().port, ClientOptions(target));
+  ProgressBar bar(
+      fmt::format("waiting for {} port {}", target.url.server().host, target.url.server().port));
   const double start_s = NowSeconds();
   for (const char* path : {"/ready", "/health", "/v1/models"}) {
     for (;;) {
@@ -282,10 +284,10 @@ Status AwaitReady(const LoadTarget& target) {
       if (response->status != 503) return OkStatus();
       const double share = (NowSeconds() - start_s) / target.timeout_s;
       if (share >= 1.0) {
-        return MakeStatus(
-            StatusCode::kDeadlineExceeded,
-            fmt::format("{} port {}: not ready after {} s (--timeout): {}", target.url.host,
-                        target.url.port, target.timeout_s, ErrorText(response->body)));
+        return MakeStatus(StatusCode::kDeadlineExceeded,
+                          fmt::format("{} port {}: not ready after {} s (--timeout): {}",
+                                      target.url.server().host, target.url.server().port,
+                                      target.timeout_s, ErrorText(response->body)));
       }
       bar.Update(share);
       std::this_thread::sleep_for(kPause);
@@ -301,9 +303,10 @@ StatusOr<std::string> AskModelName(const LoadTarget& target) {
   for (size_t i = 0; models.is_array() && i < models.size(); ++i) {
     if (AppendText(Member(models[i], "id"), &name)) return name;
   }
-  return MakeStatus(StatusCode::kUnavailable,
-                    fmt::format("{} port {}: GET {}/v1/models lists no model; use --model",
-                                target.url.host, target.url.port, target.url.path));
+  return MakeStatus(
+      StatusCode::kUnavailable,
+      fmt::format("{} port {}: GET {}/v1/models lists no model; use --model",
+                  target.url.server().host, target.url.server().port, target.url.path));
 }
 
 std::optional<uint64_t> AskTokenCount(const LoadTarget& target, const std::string& text) {

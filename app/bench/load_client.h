@@ -16,7 +16,7 @@
 
 #include "base/status.h"
 #include "http/client.h"
-#include "io/fetch.h"
+#include "io/url.h"
 
 namespace kvasir {
 

@@ -34,7 +34,7 @@ std::string EndpointProblem(const std::string& text) {
 }
 
 std::string UrlProblem(const std::string& text) {
-  const StatusOr<Url> url = ParseUrl(text);
+  const StatusOr<Url> url = ParseHttpUrl(text);
   if (!url.ok()) return std::string(MessageOf(url.status()));
   return url->tls ? text + ": only http:// is supported here" : std::string();
 }
@@ -317,7 +317,7 @@ class BenchServeCommand : public Command {
                           const std::optional<std::string>& model, const std::string& key) const {
     Side side{name, url, target_, {}};
     LoadTarget& target = side.target;
-    KV_ASSIGN_OR_RETURN(target.url, ParseUrl(url));
+    KV_ASSIGN_OR_RETURN(target.url, ParseHttpUrl(url));
     // http://host:port and http://host:port/v1 name the same server.
     std::string& path = target.url.path;
     while (path.ends_with('/')) path.pop_back();

@@ -19,11 +19,6 @@ Status ReadPem(const std::optional<std::string>& file, const char* option, std::
   return OkStatus();
 }
 
-std::string Bracketed(const std::string& host) {
-  const bool is_ipv6 = host.find(':') != std::string::npos && !host.starts_with('[');
-  return is_ipv6 ? "[" + host + "]" : host;
-}
-
 }  // namespace
 
 void EtcdFlags::RegisterTls(Options& options, const char* group) {
@@ -67,7 +62,7 @@ void EtcdFlags::RegisterNode(Options& options, const char* group) {
 StatusOr<EtcdAccess> EtcdFlags::Access(const std::string& etcd_url, const char* url_option) const {
   StatusOr<EtcdAccess> access = ParseEtcdUrl(etcd_url);
   if (!access.ok()) return WithPrefix(access.status(), url_option);
-  if (!access->tls && (ca_file.has_value() || certificate_file.has_value())) {
+  if (!access->url.tls && (ca_file.has_value() || certificate_file.has_value())) {
     return InvalidArgument("certificates are only used with TLS; write {} etcds://...", url_option);
   }
   if (certificate_file.has_value() != key_file.has_value()) {

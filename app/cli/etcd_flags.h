@@ -10,7 +10,7 @@
 #include "base/status.h"
 #include "cli/options.h"
 #include "cluster/cluster_seat.h"
-#include "cluster/etcd_url.h"
+#include "cluster/etcd_access.h"
 
 namespace kvasir {
 

@@ -70,11 +70,6 @@ std::vector<std::string> SplitUrls(const std::string& text) {
   return urls;
 }
 
-std::string WithoutLogin(const std::string& url) {
-  const size_t at = url.rfind('@');
-  return at == std::string::npos ? url : url.substr(0, url.find("://") + 3) + url.substr(at + 1);
-}
-
 StatusOr<DiskStore::Options> ParseDirectory(std::string_view option, const std::string& text) {
   DiskStore::Options options;
   const size_t comma = text.rfind(',');

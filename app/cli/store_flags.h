@@ -14,6 +14,7 @@
 #include "cli/options.h"
 #include "cluster/cluster_stores.h"
 #include "gpu/device.h"
+#include "io/url.h"
 #include "kv/kv_cache.h"
 #include "store/block_codec.h"
 #include "store/block_store.h"
@@ -26,7 +27,6 @@ StatusOr<DiskStore::Options> ParseDirectory(std::string_view option, const std::
 
 // The addresses in "URL,URL". A part without a scheme belongs to the cluster before it.
 std::vector<std::string> SplitUrls(const std::string& text);
-std::string WithoutLogin(const std::string& url);
 
 struct OpenedStores {
   std::unique_ptr<SteadyClock> clock = std::make_unique<SteadyClock>();  // The stores have it.

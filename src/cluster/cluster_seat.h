@@ -21,7 +21,7 @@
 #include "base/clock.h"
 #include "base/status.h"
 #include "cluster/control.h"
-#include "cluster/etcd_url.h"
+#include "cluster/etcd_access.h"
 #include "cluster/membership.h"
 
 namespace kvasir {

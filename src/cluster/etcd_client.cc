@@ -72,20 +72,20 @@ Status EtcdClient::Connect() {
   arguments.SetInt(GRPC_ARG_USE_LOCAL_SUBCHANNEL_POOL, 1);
   arguments.SetInt(GRPC_ARG_ENABLE_HTTP_PROXY, 0);
   std::shared_ptr<grpc::ChannelCredentials> credentials = grpc::InsecureChannelCredentials();
-  if (access_.tls) {
+  if (access_.url.tls) {
     credentials = grpc::SslCredentials({access_.ca, access_.key, access_.certificate});
   }
-  connection_ = std::make_unique<Connection>(
-      grpc::CreateCustomChannel("dns:///" + access_.servers[server_], credentials, arguments));
-  return access_.user.empty() ? OkStatus() : LogIn();
+  connection_ = std::make_unique<Connection>(grpc::CreateCustomChannel(
+      "dns:///" + access_.url.servers[server_].Text(), credentials, arguments));
+  return access_.url.user.empty() ? OkStatus() : LogIn();
 }
 
 Status EtcdClient::LogIn() {
   token_.clear();
   pb::AuthenticateRequest request;
   pb::AuthenticateResponse response;
-  request.set_name(access_.user);
-  request.set_password(access_.password);
+  request.set_name(access_.url.user);
+  request.set_password(access_.url.password);
   const grpc::Status status = CallOnce([&](grpc::ClientContext* context) {
     return connection_->auth.Authenticate(context, request, &response);
   });
@@ -98,7 +98,7 @@ Status EtcdClient::LogIn() {
 
 Status EtcdClient::Call(const Work& work) {
   Status status;
-  for (size_t i = 0; i < access_.servers.size(); ++i) {
+  for (size_t i = 0; i < access_.url.servers.size(); ++i) {
     status = CallServer(work);
     // All servers give the same answers, so only a lost connection is a reason to ask another.
     if (status.ok() || connection_ != nullptr) break;
@@ -109,7 +109,7 @@ Status EtcdClient::Call(const Work& work) {
 Status EtcdClient::CallServer(const Work& work) {
   KV_RETURN_IF_ERROR(Connect());
   grpc::Status status = CallOnce(work);
-  if (!access_.user.empty() && NeedsNewLogin(status)) {
+  if (!access_.url.user.empty() && NeedsNewLogin(status)) {
     KV_RETURN_IF_ERROR(LogIn());
     status = CallOnce(work);
   }
@@ -127,7 +127,7 @@ grpc::Status EtcdClient::CallOnce(const Work& work) {
 }
 
 Status EtcdClient::Failure(const grpc::Status& status) {
-  const std::string server = access_.servers[server_];
+  const std::string server = access_.url.servers[server_].Text();
   const std::string reason = InnermostReason(status.error_message());
   switch (status.error_code()) {
     case grpc::StatusCode::INVALID_ARGUMENT:
@@ -138,7 +138,7 @@ Status EtcdClient::Failure(const grpc::Status& status) {
       break;
   }
   connection_ = nullptr;
-  server_ = (server_ + 1) % access_.servers.size();
+  server_ = (server_ + 1) % access_.url.servers.size();
   if (status.error_code() == grpc::StatusCode::DEADLINE_EXCEEDED) {
     return Internal("etcd at {} does not answer", server);
   }

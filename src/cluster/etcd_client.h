@@ -18,7 +18,7 @@
 #include "base/clock.h"
 #include "base/mutex.h"
 #include "base/status.h"
-#include "cluster/etcd_url.h"
+#include "cluster/etcd_access.h"
 
 // Only etcd_client.cc includes gRPC's headers, which are large.
 namespace grpc {

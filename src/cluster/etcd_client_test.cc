@@ -29,11 +29,11 @@ std::string ContentOf(const std::string& path) {
 TEST(EtcdUrlTest, ReadsServersAndLogin) {
   const StatusOr<EtcdAccess> access = ParseEtcdUrl("etcds://me:a%40b:c@one,two:1,[::1]:2,[::2]");
   ASSERT_TRUE(access.ok()) << access.status();
-  EXPECT_TRUE(access->tls);
-  EXPECT_EQ(access->user, "me");
-  EXPECT_EQ(access->password, "a@b:c");
-  EXPECT_THAT(access->servers,
-              ::testing::ElementsAre("one:2379", "two:1", "[::1]:2", "[::2]:2379"));
+  EXPECT_TRUE(access->url.tls);
+  EXPECT_EQ(access->url.user, "me");
+  EXPECT_EQ(access->url.password, "a@b:c");
+  EXPECT_EQ(access->url.servers,
+            (std::vector<ServerAddress>{{"one", 2379}, {"two", 1}, {"::1", 2}, {"::2", 2379}}));
   for (const char* wrong :
        {"", "a", "http://a", "etcd://", "etcd://a,", "etcd://a:0", "etcd://a:x", "etcd://a:99999",
         "etcd://::1", "etcd://a/b", "etcd://secret@a", "etcd://:secret@a", "etcd://u:secret@a b"}) {

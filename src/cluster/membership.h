@@ -31,9 +31,9 @@
 #include "base/status.h"
 #include "cluster/announcement.h"
 #include "cluster/cluster_map.h"
+#include "cluster/etcd_access.h"
 #include "cluster/etcd_client.h"
 #include "cluster/etcd_mirror.h"
-#include "cluster/etcd_url.h"
 #include "cluster/map_agreement.h"
 #include "store/placement.h"
 

@@ -143,7 +143,7 @@ TEST_F(MembershipTest, WithoutEtcdTheLastMapStaysAndALostMapIsWrittenAgain) {
 TEST_F(MembershipTest, OpenSaysWhyEtcdCannotBeUsed) {
   const EtcdForTest etcd;
   Membership::Options options = OptionsFor(etcd);
-  options.etcd.servers = {"127.0.0.1:1"};
+  options.etcd = *ParseEtcdUrl("etcd://127.0.0.1:1");
   EXPECT_THAT(std::string(MessageOf(Membership::Open(options).status())),
               HasSubstr("127.0.0.1:1 cannot be used: Connection refused"));
   options.may_be_down = true;

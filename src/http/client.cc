@@ -16,6 +16,7 @@
 #include <vector>
 
 #include "base/check.h"
+#include "io/url.h"
 
 namespace kvasir {
 namespace {
@@ -25,10 +26,9 @@ constexpr size_t kClientReadBytes = 64 << 10;
 }  // namespace
 
 std::string RequestBytes(const HttpClientRequest& request, std::string_view host, uint16_t port) {
-  const bool v6 = host.find(':') != std::string_view::npos;
-  std::string out = fmt::format("{} {} HTTP/1.1\r\nHost: {}{}{}{}\r\n", request.method,
-                                request.target, v6 ? "[" : "", host, v6 ? "]" : "",
-                                port == 80 ? std::string() : fmt::format(":{}", port));
+  std::string out =
+      fmt::format("{} {} HTTP/1.1\r\nHost: {}{}\r\n", request.method, request.target,
+                  Bracketed(host), port == 80 ? std::string() : fmt::format(":{}", port));
   for (const auto& [name, value] : request.headers) {
     KV_CHECK(IsHttpToken(name));
     KV_CHECK(value.find_first_of(std::string_view("\r\n\0", 3)) == std::string::npos);

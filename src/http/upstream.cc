@@ -42,10 +42,10 @@ struct HttpUpstream::Tls {
 // One connection and the call on it.
 class HttpUpstream::Connection : public std::enable_shared_from_this<HttpUpstream::Connection> {
  public:
-  Connection(HttpUpstream* owner, Address address)
-      : owner_(owner), address_(std::move(address)), socket_(owner->loop_) {}
+  Connection(HttpUpstream* owner, Url url)
+      : owner_(owner), url_(std::move(url)), socket_(owner->loop_) {}
 
-  const Address& address() const { return address_; }
+  const Url& url() const { return url_; }
   TimeUs deadline() const { return std::min(deadline_, connect_deadline_); }
   TimeUs used_at() const { return used_at_; }
   bool active() const { return owner_ != nullptr; }
@@ -95,7 +95,7 @@ class HttpUpstream::Connection : public std::enable_shared_from_this<HttpUpstrea
     const auto on_end = std::move(events_.on_end);
     owner_->calls_.erase(id_);
     Abandon();
-    on_end(MakeStatus(code, fmt::format("{}:{}: {}", address_.host, address_.port, reason)));
+    on_end(MakeStatus(code, fmt::format("{}: {}", url_.server().Text(), reason)));
   }
 
   // Whether the server has closed the connection, or sent data without a request.
@@ -111,7 +111,7 @@ class HttpUpstream::Connection : public std::enable_shared_from_this<HttpUpstrea
     connect_deadline_ = SteadyClock().Now() + kConnectUs;
     resolver_.emplace(owner_->loop_);
     resolver_->async_resolve(
-        address_.host, fmt::format("{}", address_.port), Tcp::resolver::numeric_service,
+        url_.server().host, fmt::format("{}", url_.server().port), Tcp::resolver::numeric_service,
         [self = shared_from_this()](ErrorCode error, const Tcp::resolver::results_type& found) {
           if (self->owner_ == nullptr) return;
           if (error) return self->Fail(StatusCode::kUnavailable, error.message());
@@ -128,7 +128,7 @@ class HttpUpstream::Connection : public std::enable_shared_from_this<HttpUpstrea
                           ErrorCode ignored;
                           self->socket_.set_option(Tcp::no_delay(true), ignored);
                           self->socket_.non_blocking(true, ignored);
-                          self->address_.tls ? self->ShakeHands() : self->Write();
+                          self->url_.tls ? self->ShakeHands() : self->Write();
                         });
   }
 
@@ -136,9 +136,9 @@ class HttpUpstream::Connection : public std::enable_shared_from_this<HttpUpstrea
     if (owner_->tls_ == nullptr) owner_->tls_ = std::make_unique<Tls>();
     tls_.emplace(socket_, owner_->tls_->context);
     ErrorCode is_name;
-    asio::ip::make_address(address_.host, is_name);
-    if (is_name) SSL_set_tlsext_host_name(tls_->native_handle(), address_.host.c_str());
-    tls_->set_verify_callback(asio::ssl::host_name_verification(address_.host));
+    asio::ip::make_address(url_.server().host, is_name);
+    if (is_name) SSL_set_tlsext_host_name(tls_->native_handle(), url_.server().host.c_str());
+    tls_->set_verify_callback(asio::ssl::host_name_verification(url_.server().host));
     tls_->async_handshake(asio::ssl::stream_base::client,
                           [self = shared_from_this()](ErrorCode error) {
                             if (self->owner_ == nullptr) return;
@@ -232,7 +232,7 @@ class HttpUpstream::Connection : public std::enable_shared_from_this<HttpUpstrea
   }
 
   HttpUpstream* owner_;  // nullptr: abandoned.
-  const Address address_;
+  const Url url_;
   Tcp::socket socket_;
   std::optional<asio::ssl::stream<Tcp::socket&>> tls_;
   std::vector<char> tls_read_;
@@ -256,23 +256,23 @@ HttpUpstream::HttpUpstream(HttpServer& server) : loop_(server.loop()), read_(kUp
 
 HttpUpstream::~HttpUpstream() { Close(); }
 
-HttpUpstream::CallId HttpUpstream::Send(const Address& address, const HttpClientRequest& request,
+HttpUpstream::CallId HttpUpstream::Send(const Url& url, const HttpClientRequest& request,
                                         HttpCallEvents events, std::chrono::milliseconds timeout) {
   const CallId id = ++last_id_;
-  std::shared_ptr<Connection> connection = KeptConnection(address);
-  if (connection == nullptr) connection = std::make_shared<Connection>(this, address);
+  std::shared_ptr<Connection> connection = KeptConnection(url);
+  if (connection == nullptr) connection = std::make_shared<Connection>(this, url);
   calls_.emplace(id, connection);
   const TimeUs deadline =
       timeout.count() == 0 ? kNever : SteadyClock().Now() + timeout.count() * 1000;
   // The header Host leaves out the port that belongs to the scheme.
-  const uint16_t port = address.tls && address.port == 443 ? 80 : address.port;
-  connection->Begin(id, RequestBytes(request, address.host, port), request.method == "HEAD",
+  const uint16_t port = url.tls && url.server().port == 443 ? 80 : url.server().port;
+  connection->Begin(id, RequestBytes(request, url.server().host, port), request.method == "HEAD",
                     std::move(events), deadline);
   return id;
 }
 
-std::shared_ptr<HttpUpstream::Connection> HttpUpstream::KeptConnection(const Address& address) {
-  const auto found = kept_.find(address);
+std::shared_ptr<HttpUpstream::Connection> HttpUpstream::KeptConnection(const Url& url) {
+  const auto found = kept_.find(url.text);
   if (found == kept_.end()) return nullptr;
   std::vector<std::shared_ptr<Connection>>& connections = found->second;
   while (!connections.empty()) {
@@ -286,9 +286,9 @@ std::shared_ptr<HttpUpstream::Connection> HttpUpstream::KeptConnection(const Add
 
 void HttpUpstream::Keep(std::shared_ptr<Connection> connection) {
   size_t count = 0;
-  for (const auto& [address, connections] : kept_) count += connections.size();
+  for (const auto& [url, connections] : kept_) count += connections.size();
   if (count >= kMostKept) return connection->Abandon();
-  kept_[connection->address()].push_back(std::move(connection));
+  kept_[connection->url().text].push_back(std::move(connection));
 }
 
 void HttpUpstream::Cancel(CallId id) {
@@ -328,7 +328,7 @@ void HttpUpstream::OnTime() {
 
 void HttpUpstream::Close() {
   for (const auto& [id, connection] : std::exchange(calls_, {})) connection->Abandon();
-  for (const auto& [address, connections] : std::exchange(kept_, {})) {
+  for (const auto& [url, connections] : std::exchange(kept_, {})) {
     for (const auto& connection : connections) connection->Abandon();
   }
 }

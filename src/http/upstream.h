@@ -22,6 +22,7 @@
 #include "base/status.h"
 #include "http/client.h"
 #include "http/server.h"
+#include "io/url.h"
 
 namespace kvasir {
 
@@ -42,18 +43,13 @@ struct HttpCallEvents {
 class HttpUpstream {
  public:
   using CallId = uint64_t;
-  struct Address {
-    std::string host;
-    uint16_t port = 80;
-    bool tls = false;
-    auto operator<=>(const Address&) const = default;
-  };
 
   explicit HttpUpstream(HttpServer& server);
   ~HttpUpstream();  // REQUIRES: Close was called, or the server has stopped.
 
+  // Sends the request to the server of `url`.
   // Never calls an event before it returns. `timeout`: of the whole call; 0: none.
-  CallId Send(const Address& address, const HttpClientRequest& request, HttpCallEvents events,
+  CallId Send(const Url& url, const HttpClientRequest& request, HttpCallEvents events,
               std::chrono::milliseconds timeout = {});
   // Ends a call without an event. Ids of calls that have ended are ignored, as in Resume.
   void Cancel(CallId id);
@@ -72,14 +68,15 @@ class HttpUpstream {
  private:
   class Connection;
   struct Tls;
-  std::shared_ptr<Connection> KeptConnection(const Address& address);
+  std::shared_ptr<Connection> KeptConnection(const Url& url);
   void Keep(std::shared_ptr<Connection> connection);
 
   boost::asio::io_context& loop_;
   std::unique_ptr<Tls> tls_;  // Made for the first connection that needs it.
   std::vector<char> read_;    // All connections read into it, one after the other.
   std::unordered_map<CallId, std::shared_ptr<Connection>> calls_;
-  std::map<Address, std::vector<std::shared_ptr<Connection>>> kept_;  // The last used one is last.
+  // Idle connections by Url::text. The most recently used one is last.
+  std::map<std::string, std::vector<std::shared_ptr<Connection>>> kept_;
   CallId last_id_ = 0;
 };
 

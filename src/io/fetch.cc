@@ -1,4 +1,3 @@
-// The only file that includes libcurl's header.
 #include "io/fetch.h"
 
 #include <curl/curl.h>
@@ -306,7 +305,7 @@ Status Fetcher::CheckOptions() {
   if (!LooksLikeUrl(options_.url)) {
     return InvalidArgument("{}: want a URL: http://, https:// or hf:OWNER/REPO/FILE", options_.url);
   }
-  KV_ASSIGN_OR_RETURN(url_, ParseUrl(options_.url));
+  KV_ASSIGN_OR_RETURN(url_, ParseHttpUrl(options_.url));
   if (!options_.name.empty() && !IsGoodFileName(options_.name)) {
     return InvalidArgument(
         "the name '{}' cannot be used: want a file name without a path, of at most {} bytes, that "
@@ -444,7 +443,7 @@ void Fetcher::SetUpCurl() {
   if (const char* file = std::getenv("SSL_CERT_FILE")) set(CURLOPT_CAINFO, file);
   if (const char* folder = std::getenv("SSL_CERT_DIR")) set(CURLOPT_CAPATH, folder);
   if (!options_.hugging_face_token.empty() && url_.tls &&
-      ("." + url_.host).ends_with(".huggingface.co")) {
+      ("." + url_.server().host).ends_with(".huggingface.co")) {
     // libcurl does not send it on to other hosts.
     set(CURLOPT_HTTPAUTH, CURLAUTH_BEARER);
     set(CURLOPT_XOAUTH2_BEARER, options_.hugging_face_token.c_str());
@@ -726,75 +725,9 @@ Status Fetcher::Sleep(milliseconds time) const {
   return OkStatus();
 }
 
-// hf:OWNER/REPO[@REVISION]/FILE as a web address.
-StatusOr<std::string> HuggingFaceUrl(std::string_view text) {
-  const std::string_view rest = text.substr(text.starts_with("hf://") ? 5 : 3);
-  const size_t slash = std::min(rest.find('/', rest.find('/') + 1), rest.size());
-  const std::string_view repo = rest.substr(0, slash);
-  const size_t at = repo.find('@');
-  const std::string path =
-      fmt::format("/{}/resolve/{}{}", repo.substr(0, at),
-                  at == std::string_view::npos ? "main" : repo.substr(at + 1), rest.substr(slash));
-  if (slash == rest.size() || path.ends_with('/') || path.find("//") != std::string::npos ||
-      path.find_first_of("?#") != std::string::npos) {
-    return InvalidArgument("{}: want hf:OWNER/REPO[@REVISION]/FILE", text);
-  }
-  return "https://huggingface.co" + path;
-}
-
 }  // namespace
 
 StatusOr<FetchResult> Fetch(const FetchOptions& options) { return Fetcher(options).Run(); }
-
-bool LooksLikeUrl(std::string_view text) {
-  return text.starts_with("hf:") || text.find("://") != std::string_view::npos;
-}
-
-std::string PercentDecoded(std::string_view text) {
-  if (text.empty()) return {};  // To libcurl, length 0 means that the text ends with a zero byte.
-  int size = 0;
-  char* decoded = curl_easy_unescape(nullptr, text.data(), static_cast<int>(text.size()), &size);
-  std::string result(decoded == nullptr ? "" : decoded, static_cast<size_t>(size));
-  curl_free(decoded);
-  return result;
-}
-
-StatusOr<Url> ParseUrl(std::string_view text) {
-  std::string address(text);
-  if (text.starts_with("hf:")) {
-    KV_ASSIGN_OR_RETURN(address, HuggingFaceUrl(text));
-  }
-  const std::unique_ptr<CURLU, void (*)(CURLU*)> parsed(curl_url(), &curl_url_cleanup);
-  const CURLUcode code =
-      curl_url_set(parsed.get(), CURLUPART_URL, address.c_str(),
-                   CURLU_GUESS_SCHEME | CURLU_NON_SUPPORT_SCHEME | CURLU_DISALLOW_USER |
-                       CURLU_URLENCODE | CURLU_ALLOW_SPACE);
-  if (code != CURLUE_OK) return InvalidArgument("{}: {}", text, curl_url_strerror(code));
-  curl_url_set(parsed.get(), CURLUPART_FRAGMENT, nullptr, 0);
-  const auto part = [&](CURLUPart which, unsigned flags) {
-    char* value = nullptr;
-    curl_url_get(parsed.get(), which, &value, flags);
-    const std::string copy = value == nullptr ? "" : value;
-    curl_free(value);
-    return copy;
-  };
-  Url url;
-  url.text = part(CURLUPART_URL, CURLU_NO_DEFAULT_PORT);
-  url.tls = url.text.starts_with("https://");
-  if (!url.tls && !url.text.starts_with("http://")) {
-    return InvalidArgument("{}: only http:// and https:// are supported", text);
-  }
-  url.host = part(CURLUPART_HOST, 0);
-  if (url.host.starts_with('[')) url.host = url.host.substr(1, url.host.size() - 2);
-  url.port =
-      static_cast<uint16_t>(ParseNumber(part(CURLUPART_PORT, CURLU_DEFAULT_PORT)).value_or(0));
-  url.path = part(CURLUPART_PATH, 0);
-  // libcurl is as tolerant as a browser: to it the host of http:///x is x.
-  if (url.port == 0 || text.find(":///") < 6) {
-    return InvalidArgument("{}: want http://HOST[:PORT]/PATH", text);
-  }
-  return url;
-}
 
 std::string SafeFileName(std::string_view name) {
   name = name.substr(name.find_last_of("/\\") + 1);  // All of it if there is no slash.

@@ -21,30 +21,9 @@
 #include <string_view>
 
 #include "base/status.h"
+#include "io/url.h"
 
 namespace kvasir {
-
-struct Url {
-  std::string text;  // The whole address without its fragment, encoded.
-  bool tls = false;  // https.
-  std::string host;  // An IPv6 address without its brackets.
-  uint16_t port = 80;
-  std::string path;  // Encoded, begins with '/', without the query.
-
-  // For messages: the query of a signed link is a secret.
-  std::string WithoutQuery() const { return text.substr(0, text.find('?')); }
-};
-
-// Reads "http://host[:port][/path][?query]", the same with https, "host:port", and
-// "hf:OWNER/REPO[@REVISION]/FILE" for a file on Hugging Face. kInvalidArgument: anything else, also
-// a URL with a user name or password.
-StatusOr<Url> ParseUrl(std::string_view text);
-
-// Replaces "%40" by "@", and so on.
-std::string PercentDecoded(std::string_view text);
-
-// True if `text` begins with http://, https:// or hf:, and so cannot be meant as a local file.
-bool LooksLikeUrl(std::string_view text);
 
 struct FetchProgress {
   uint64_t bytes = 0;             // Bytes of the file that have arrived, or have been checked.

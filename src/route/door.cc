@@ -82,8 +82,6 @@ std::vector<Json> ModelsIn(const std::string& reply) {
   return models;
 }
 
-HttpUpstream::Address AddressOf(const Url& url) { return {url.host, url.port, url.tls}; }
-
 constexpr int kLoopDetected = 508;
 
 bool MayAnotherDoIt(int status) {
@@ -184,7 +182,7 @@ class RouteDoor::Relay : public std::enable_shared_from_this<RouteDoor::Relay> {
     const Engine& engine = door_->engines_[call_->engine];
     send_.target = engine.url.path + exchange_->request().target;
     send_.headers = HeadersFor(engine);
-    call_id_ = door_->upstream_->Send(AddressOf(engine.url), send_, std::move(events));
+    call_id_ = door_->upstream_->Send(engine.url, send_, std::move(events));
   }
 
   HttpHeaders HeadersFor(const Engine& engine) const {
@@ -366,7 +364,7 @@ StatusOr<RouteDoor::Engine> RouteDoor::ParseEngine(std::string_view text) {
   if (engine.key.find("://") != std::string::npos) {
     return InvalidArgument("the address must come first, and then the key");
   }
-  KV_ASSIGN_OR_RETURN(engine.url, ParseUrl(address));
+  KV_ASSIGN_OR_RETURN(engine.url, ParseHttpUrl(address));
   if (!is_visible(engine.key)) {
     return InvalidArgument(
         "{}: the key behind the address may only have visible ASCII characters, and no spaces",
@@ -477,7 +475,7 @@ void RouteDoor::Ask(uint32_t engine, const std::string& path,
     if (response.ok() && !body->empty()) response->body = std::move(*body);
     on_end(std::move(response));
   };
-  upstream_->Send(AddressOf(url), request, std::move(events), options_.check_timeout);
+  upstream_->Send(url, request, std::move(events), options_.check_timeout);
 }
 
 // Kvasir says at /ready whether it takes requests. Others have no such path, but /health, or neither.

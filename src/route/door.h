@@ -25,7 +25,7 @@
 #include "base/status.h"
 #include "http/server.h"
 #include "http/upstream.h"
-#include "io/fetch.h"
+#include "io/url.h"
 #include "route/chooser.h"
 #include "route/roster.h"
 

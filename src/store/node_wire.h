@@ -21,8 +21,8 @@
 #include <vector>
 
 #include "base/status.h"
+#include "io/url.h"
 #include "store/block_buffers.h"
-#include "store/server_address.h"
 
 namespace kvasir {
 

@@ -15,7 +15,6 @@
 #include <utility>
 
 #include "base/check.h"
-#include "io/fetch.h"
 
 namespace kvasir {
 namespace {
@@ -30,58 +29,36 @@ constexpr TimeUs kLookUpTick = 2'000;
 constexpr int kReadsAtOnce = 64;
 constexpr std::string_view kRedisLineEnd = "\r\n";
 
-template <typename Number>
-bool ParseRedisNumber(std::string_view text, Number* number) {
-  const char* end = text.data() + text.size();
-  const auto [stop, error] = std::from_chars(text.data(), end, *number);
-  return error == std::errc() && stop == end;
+// The number of the database that a URL's path names; nullopt if the path is not a number.
+std::optional<uint32_t> DatabaseOf(const Url& url) {
+  if (url.path == "/") return 0;
+  uint32_t number = 0;
+  const char* end = url.path.data() + url.path.size();
+  const auto [stop, error] = std::from_chars(url.path.data() + 1, end, number);
+  return error == std::errc() && stop == end ? std::optional(number) : std::nullopt;
 }
 
 }  // namespace
 
-StatusOr<RedisUrl> ParseRedisUrl(std::string_view text) {
-  RedisUrl url;
-  const size_t scheme_end = text.find("://");
-  const std::string_view scheme = text.substr(0, scheme_end);
-  url.tls = scheme.starts_with("rediss");
-  url.cluster = scheme.ends_with("-cluster");
-  if (scheme_end == std::string_view::npos ||
-      (scheme != "redis" && scheme != "rediss" && scheme != "redis-cluster" &&
-       scheme != "rediss-cluster")) {
+StatusOr<Url> ParseRedisUrl(std::string_view text) {
+  const std::string_view scheme = SchemeOf(text);
+  if (scheme != "redis" && scheme != "rediss" && scheme != "redis-cluster" &&
+      scheme != "rediss-cluster") {
     return InvalidArgument(
         "the address must begin with redis:// or redis-cluster://, with rediss:// or "
         "rediss-cluster:// for TLS, or with node:// for a storage node");
   }
-  text.remove_prefix(scheme_end + 3);
-  if (const size_t at = text.rfind('@'); at != std::string_view::npos) {
-    const std::string_view login = text.substr(0, at);
-    const size_t colon = login.find(':');
-    if (colon == std::string_view::npos) {
-      return InvalidArgument("the password needs a colon before it: {}://:PASSWORD@HOST", scheme);
-    }
-    url.user = PercentDecoded(login.substr(0, colon));
-    url.password = PercentDecoded(login.substr(colon + 1));
-    text.remove_prefix(at + 1);
+  KV_ASSIGN_OR_RETURN(Url url, ParseServiceUrl(text, kRedisPort));
+  url.tls = scheme.starts_with("rediss");
+  if (IsRedisCluster(url) ? url.path != "/" : !DatabaseOf(url).has_value()) {
+    return InvalidArgument("\"{}\" is not the number of a database; clusters have only one",
+                           url.path);
   }
-  if (const size_t slash = text.find('/'); slash != std::string_view::npos) {
-    const std::string_view database = text.substr(slash + 1);
-    if (!database.empty() && (url.cluster || !ParseRedisNumber(database, &url.database))) {
-      return InvalidArgument("\"/{}\" is not the number of a database; clusters have only one",
-                             database);
-    }
-    text = text.substr(0, slash);
+  if (!IsRedisCluster(url) && url.servers.size() > 1) {
+    return InvalidArgument(
+        "{0}:// takes one server; write {0}:// before each, or use {0}-cluster://", scheme);
   }
-  while (true) {
-    const size_t comma = url.cluster ? text.find(',') : std::string_view::npos;
-    std::optional<ServerAddress> server = ParseServerAddress(text.substr(0, comma), kRedisPort);
-    if (!server.has_value()) {
-      return InvalidArgument("\"{}\" is not a server; write HOST or HOST:PORT",
-                             text.substr(0, comma));
-    }
-    url.servers.push_back(*std::move(server));
-    if (comma == std::string_view::npos) return url;
-    text.remove_prefix(comma + 1);
-  }
+  return url;
 }
 
 void RedisConnection::FreeTls::operator()(ssl_st* tls) const { SSL_free(tls); }
@@ -92,7 +69,7 @@ RedisConnection::Ended RedisConnection::WithoutReply(RedisCommand command) {
   return ended;
 }
 
-RedisConnection::RedisConnection(const RedisUrl& url, const ServerAddress& address)
+RedisConnection::RedisConnection(const Url& url, const ServerAddress& address)
     : url_(url), address_(address), pause_(kFirstPause) {}
 
 RedisConnection::~RedisConnection() = default;
@@ -205,7 +182,8 @@ void RedisConnection::Greet(TimeUs now) {
     commands.push_back({"AUTH", url_.password});
     if (!url_.user.empty()) commands.back().insert(commands.back().begin() + 1, url_.user);
   }
-  if (url_.database != 0) commands.push_back({"SELECT", std::to_string(url_.database)});
+  const uint32_t database = DatabaseOf(url_).value_or(0);
+  if (database != 0) commands.push_back({"SELECT", std::to_string(database)});
   commands.push_back({"PING"});
   for (const std::vector<std::string>& command : commands) out_text_ += EncodeRespCommand(command);
   greetings_ = static_cast<int>(commands.size());

@@ -25,8 +25,8 @@
 #include "base/clock.h"
 #include "base/status.h"
 #include "io/descriptor.h"
+#include "io/url.h"
 #include "store/resp.h"
-#include "store/server_address.h"
 
 struct ssl_st;  // OpenSSL's SSL.
 
@@ -34,19 +34,11 @@ namespace kvasir {
 
 inline constexpr uint16_t kRedisPort = 6379;
 
-struct RedisUrl {
-  bool tls = false;
-  bool cluster = false;
-  std::string user;
-  std::string password;
-  uint32_t database = 0;
-  std::vector<ServerAddress> servers;  // One, unless it is a cluster.
-};
-
 // Reads redis://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE] and, for a cluster,
 // redis-cluster://[[USER]:PASSWORD@]HOST[:PORT][,HOST[:PORT]...]; with rediss for TLS.
 // Messages never contain the password.
-StatusOr<RedisUrl> ParseRedisUrl(std::string_view text);
+StatusOr<Url> ParseRedisUrl(std::string_view text);
+inline bool IsRedisCluster(const Url& url) { return url.scheme.ends_with("-cluster"); }
 
 struct RedisCommand {
   std::string text;  // From EncodeRespCommand.
@@ -71,7 +63,7 @@ class RedisConnection {
   // What becomes of a command that cannot be sent.
   static Ended WithoutReply(RedisCommand command);
 
-  RedisConnection(const RedisUrl& url, const ServerAddress& address);
+  RedisConnection(const Url& url, const ServerAddress& address);
   ~RedisConnection();
 
   bool ready() const { return state_ == State::kReady; }
@@ -113,7 +105,7 @@ class RedisConnection {
   StatusOr<size_t> TlsResult(int result);
   void Lose(const Status& reason, TimeUs now, std::vector<Ended>* ended);
 
-  const RedisUrl url_;
+  const Url url_;
   const ServerAddress address_;
 
   State state_ = State::kPause;

@@ -56,7 +56,7 @@ RedisCommand PlainCommand(const std::vector<std::string>& arguments) {
 }  // namespace
 
 StatusOr<std::unique_ptr<RedisStore>> RedisStore::Open(Options options, const BlockCodec& codec) {
-  StatusOr<RedisUrl> url = ParseRedisUrl(options.url);
+  StatusOr<Url> url = ParseRedisUrl(options.url);
   if (!url.ok()) return WithPrefix(url.status(), "--kv-remote");
   std::unique_ptr<RedisStore> store(new RedisStore(std::move(options), codec, *url));
   const auto limit = std::chrono::steady_clock::now() + kOpenLimit;
@@ -69,19 +69,19 @@ StatusOr<std::unique_ptr<RedisStore>> RedisStore::Open(Options options, const Bl
                                          : store->problem_);
 }
 
-RedisStore::RedisStore(Options options, const BlockCodec& codec, const RedisUrl& url)
+RedisStore::RedisStore(Options options, const BlockCodec& codec, const Url& url)
     : options_(std::move(options)),
       codec_(codec),
       url_(url),
       wake_(eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC)),
       owners_(kRedisSlots),
-      is_cluster_(url.cluster),
-      map_known_(!url.cluster),
-      map_old_(url.cluster) {
+      is_cluster_(IsRedisCluster(url)),
+      map_known_(!IsRedisCluster(url)),
+      map_old_(IsRedisCluster(url)) {
   KV_CHECK(wake_.get() >= 0);
   for (const ServerAddress& server : url.servers) {
     Node* node = NodeAt(server);
-    if (url.cluster) continue;
+    if (IsRedisCluster(url)) continue;
     node->is_master = true;
     std::fill(owners_.begin(), owners_.end(), node);
   }

@@ -65,7 +65,7 @@ class RedisStore : public BlockStore {
   using Message = std::variant<StoreFind, StoreLoad, StoreOffer, BlockHash>;  // The last: DropRoot.
 
   struct Node {
-    Node(const RedisUrl& url, const ServerAddress& address) : connection(url, address) {}
+    Node(const Url& url, const ServerAddress& address) : connection(url, address) {}
     RedisConnection connection;
     bool is_master = false;  // Has slots, or is the only server.
     std::string refusal;     // Why the server does not store blocks; empty if it does.
@@ -81,7 +81,7 @@ class RedisStore : public BlockStore {
     bool returned = false;
   };
 
-  RedisStore(Options options, const BlockCodec& codec, const RedisUrl& url);
+  RedisStore(Options options, const BlockCodec& codec, const Url& url);
   void Post(Message message);
 
   // Everything below runs on the store's thread.
@@ -112,7 +112,7 @@ class RedisStore : public BlockStore {
 
   const Options options_;
   const BlockCodec codec_;
-  const RedisUrl url_;
+  const Url url_;
   const Descriptor wake_;  // An eventfd.
 
   std::map<ServerAddress, Node> nodes_;

@@ -314,7 +314,7 @@ TEST_F(RedisStoreTest, OpensOnlyWhatItCanUseAndSaysWhy) {
 TEST_F(RedisStoreTest, ReadsUrls) {
   const auto url = ParseRedisUrl("rediss-cluster://me:a%20b@one:7000,[::1]:7001,two");
   ASSERT_TRUE(url.ok()) << url.status();
-  EXPECT_TRUE(url->tls && url->cluster);
+  EXPECT_TRUE(url->tls && IsRedisCluster(*url));
   EXPECT_EQ(url->user, "me");
   EXPECT_EQ(url->password, "a b");
   EXPECT_EQ(url->servers,

@@ -19,12 +19,13 @@ void CheckFileName(const std::string& name) {
 }
 
 void CheckUrl(std::string_view text) {
-  const StatusOr<Url> url = ParseUrl(text);
+  const StatusOr<Url> url = ParseHttpUrl(text);
   if (!url.ok()) return;
-  KV_CHECK(!url->host.empty() && url->port != 0 && url->path.starts_with('/'));
-  const StatusOr<Url> again = ParseUrl(url->text);
+  KV_CHECK(!url->server().host.empty() && url->server().port != 0 && url->path.starts_with('/'));
+  const StatusOr<Url> again = ParseHttpUrl(url->text);
   KV_CHECK(again.ok());
-  KV_CHECK(again->text == url->text && again->host == url->host && again->port == url->port);
+  KV_CHECK(again->text == url->text && again->server().host == url->server().host &&
+           again->server().port == url->server().port);
 }
 
 }  // namespace

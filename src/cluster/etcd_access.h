@@ -1,20 +1,17 @@
 // EtcdAccess: the addresses of the etcd servers, with login and certificates.
-#ifndef KVASIR_CLUSTER_ETCD_URL_H_
-#define KVASIR_CLUSTER_ETCD_URL_H_
+#ifndef KVASIR_CLUSTER_ETCD_ACCESS_H_
+#define KVASIR_CLUSTER_ETCD_ACCESS_H_
 
 #include <string>
 #include <string_view>
-#include <vector>
 
 #include "base/status.h"
+#include "io/url.h"
 
 namespace kvasir {
 
 struct EtcdAccess {
-  std::vector<std::string> servers;  // HOST:PORT; members of one etcd cluster.
-  std::string user;                  // Empty: no login.
-  std::string password;
-  bool tls = false;
+  Url url;  // Its servers are members of one etcd cluster.
   // Contents of PEM files. Without `ca`, the certificates that the system trusts are used.
   std::string ca;
   std::string certificate;
@@ -27,4 +24,4 @@ StatusOr<EtcdAccess> ParseEtcdUrl(std::string_view text);
 
 }  // namespace kvasir
 
-#endif  // KVASIR_CLUSTER_ETCD_URL_H_
+#endif  // KVASIR_CLUSTER_ETCD_ACCESS_H_
