@@ -252,8 +252,8 @@ GPU_INLINE void PrepareHeads(const PrepareHeadsParams& p) {
         each([&](I32 at) { return Get<F32>(head, at) * factor * Get<F32>(norm, at); });
       }
       if (what < 2) Rotate(p, angles, head);
-      const uint32_t type = what == 2 ? p.kv.v_type : p.kv.k_type;
-      if (what == 2 ? type != kF16 : type == kInt8) SpreadHead(head, p.head_dim);
+      const KvType type = what == 2 ? p.kv.v_type : p.kv.k_type;
+      if (what == 2 ? SpreadsV(type) : SpreadsK(type)) SpreadHead(head, p.head_dim);
       if (what == 0) {
         for (uint32_t d = 0; d < p.head_dim; d += 32) {
           const I32 channel = Lane() + static_cast<int32_t>(d);
@@ -264,7 +264,7 @@ GPU_INLINE void PrepareHeads(const PrepareHeadsParams& p) {
       } else {
         const Unit at = UnitAt(p.kv, row, index, row.position);
         const uint32_t place = row.position % kUnitTokens;
-        const bool staged = what == 1 && type == kInt4;
+        const bool staged = what == 1 && IsStaged(type);
         char* const unit = staged ? OwnKeys(p.kv, row, index) : what == 1 ? at.k : at.v;
         if (type == kF16 || staged) {
           WriteHalves(head, p.head_dim, what == 1, unit, place);
@@ -381,7 +381,7 @@ GPU_INLINE uint32_t GroupWidth(uint32_t head_dim, uint32_t group) {
 }
 
 // The unit of each query's coefficients, and for int8 keys the coefficients.
-template <uint32_t kKeys>
+template <KvType kKeys>
 GPU_INLINE void RoundQuery(const AttendParams& p, const float* q, uint32_t h, uint32_t g,
                            QueryCoefficients& to) {
   const uint32_t first = g * kScaleGroup;
@@ -516,7 +516,7 @@ GPU_INLINE void ScoresInt4(const AttendParams& p, const AttendPlace& place, Poin
   }
 }
 
-template <uint32_t kKeys>
+template <KvType kKeys>
 GPU_INLINE void Scores(const AttendParams& p, const AttendPlace& place, uint32_t warp,
                        const Optional<kKeys != kF16, QueryCoefficients>& query,
                        Optional<kKeys == kInt4, UnitCoefficients>& units, F32 (&s)[kQueries]) {
@@ -557,7 +557,7 @@ GPU_INLINE F32 LargestScore(const float* score) {
 }
 
 // e^(scale s - top).
-template <uint32_t kValues>
+template <KvType kValues>
 GPU_INLINE F32 WeightOf(F32 score, float scale, F32 top) {
   if constexpr (kValues != kF16) {
     constexpr float kLog2E = 0x1.715476p+0f;
@@ -570,12 +570,12 @@ GPU_INLINE F32 WeightOf(F32 score, float scale, F32 top) {
 }
 
 // Coefficients of one head and group of channels, from weights and the tokens' scales.
-template <uint32_t kValues>
+template <KvType kValues>
 GPU_INLINE void RoundWeights(const AttendParams& p, const AttendPlace& place, const float* weight,
                              uint32_t h, uint32_t g, ValueCoefficients& to) {
   constexpr bool kNibbles = kValues == kInt4;
   const I32 token = Lane() % 16;
-  const uint32_t groups = (p.head_dim + kScaleGroup - 1) / kScaleGroup;
+  const uint32_t groups = ScaleGroups(p.head_dim);
   const uint32_t scales = p.head_dim * (kNibbles ? 8 : 16) + g * 32;
   F32 largest = Zero();
   F32 low = Zero();
@@ -615,7 +615,7 @@ GPU_INLINE void RoundWeights(const AttendParams& p, const AttendPlace& place, co
 }
 
 // The sum of p * v over the chunk, for 32 channels from `first` on.
-template <uint32_t kValues>
+template <KvType kValues>
 GPU_INLINE F32 WeightedValues(const AttendParams& p, const AttendPlace& place, const float* weight,
                               uint32_t h, uint32_t first,
                               const Optional<kValues != kF16, ValueCoefficients>& coefficients) {
@@ -658,7 +658,7 @@ GPU_INLINE F32 WeightedValues(const AttendParams& p, const AttendPlace& place, c
 }
 
 // BlockX counts rows and, in each, groups of up to kQueries heads that share a KV head; BlockY chunks.
-template <uint32_t kKeys, uint32_t kValues>
+template <KvType kKeys, KvType kValues>
 GPU_INLINE void Attend(const AttendParams& p) {
   struct Shared {
     AttendShared scores;
@@ -687,7 +687,7 @@ GPU_INLINE void Attend(const AttendParams& p) {
     if (chunk > last_chunk) return;
     last_chunk = chunk;
   }
-  const uint32_t groups = (p.head_dim + kScaleGroup - 1) / kScaleGroup;
+  const uint32_t groups = ScaleGroups(p.head_dim);
   // For the values, warps share out the heads and the channels of each.
   const uint32_t channel_groups = (p.head_dim + 31) / 32;
   const uint32_t head_step = kHeadWarps / channel_groups;
@@ -805,7 +805,7 @@ GPU_INLINE void JoinChunks(const JoinChunksParams& p) {
       Put(shared.head + head * p.head_dim, channel, state.o / state.sum, inside);
     }
   });
-  if (p.v_type != kF16) {
+  if (SpreadsV(p.v_type)) {
     ForWarps<kHeadWarps>([&](uint32_t warp) {
       if (warp < heads) SpreadHead(shared.head + warp * p.head_dim, p.head_dim);
     });

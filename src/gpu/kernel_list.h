@@ -10,6 +10,9 @@
 #include <stddef.h>
 #include <stdint.h>
 
+#include "kernels/attention/kv_type.h"
+#include "kernels/matmul/layout.h"
+#include "kernels/rows/logits_row.h"
 #include "kernels/weights/format_list.h"
 
 namespace kvasir::gpu {
@@ -90,8 +93,8 @@ struct LayerKv {
   const uint32_t* table;  // Block numbers of all sequences.
   uint32_t group;
   uint32_t block_tokens;
-  uint32_t k_type;  // KvType.
-  uint32_t v_type;
+  KvType k_type;
+  KvType v_type;
 };
 
 // Bias, norm and RoPE of each head; K and V go to their blocks.
@@ -147,7 +150,7 @@ struct JoinChunksParams {
   uint32_t head_dim;
   uint32_t window;
   uint32_t splits;
-  uint32_t v_type;
+  KvType v_type;
 };
 
 // Soft cap of logits, and the largest of each block of 512.
@@ -181,19 +184,9 @@ constexpr uint32_t StateFloats(uint32_t head_dim) { return head_dim + 16; }
 
 constexpr uint32_t DivideUp(uint32_t count, uint32_t by) { return (count + by - 1) / by; }
 
-// The numbers below are those of kernels/attention/stored_kv.h and kernels/rows/logits_row.h, which the GPU's
-// compiler cannot read. model/gpu/runner.cc compares them.
-constexpr uint32_t kF16 = 0, kInt8 = 1, kInt4 = 2;  // KvType.
-constexpr uint32_t kUnitTokens = 16;
-constexpr uint32_t kChunkTokens = 256;
-constexpr uint32_t kMaxHeadDim = 256;
-constexpr uint32_t kScaleGroup = 64;
-constexpr uint32_t kLogitsBlock = 512;
-
 // Sizes that kernels and host agree on.
-constexpr uint32_t kRowWarps = 8;      // Warps in a block of the kernels for rows.
-constexpr uint32_t kRecordBytes = 64;  // Size of 32 quantized activations.
-constexpr uint32_t kQueries = 4;       // Heads that a block of `attend` computes.
+constexpr uint32_t kRowWarps = 8;  // Warps in a block of the kernels for rows.
+constexpr uint32_t kQueries = 4;   // Heads that a block of `attend` computes.
 constexpr uint32_t kMostFound =
     255;  // Logits that `find_largest` lists; of more it only says how many.
 constexpr uint32_t kFoundNumbers = 2 * kMostFound + 2;
@@ -202,47 +195,33 @@ constexpr uint32_t kFloatRows = 16;   // Rows of a block of `floats_*`.
 constexpr uint32_t kManyPanels = 16;  // Panels and rows of a block of `many_rows_*`.
 constexpr uint32_t kManyRows = 32;
 
-// FORMAT(argument, format) for each format that is multiplied as integers.
-#define KVASIR_GPU_QUANTIZED_FORMATS(FORMAT, argument) \
-  FORMAT(argument, Q4_0)                               \
-  FORMAT(argument, Q4_1)                               \
-  FORMAT(argument, Q5_0)                               \
-  FORMAT(argument, Q5_1)                               \
-  FORMAT(argument, Q8_0)                               \
-  FORMAT(argument, Q2_K)                               \
-  FORMAT(argument, Q3_K)                               \
-  FORMAT(argument, Q4_K)                               \
-  FORMAT(argument, Q5_K)                               \
-  FORMAT(argument, Q6_K) FORMAT(argument, IQ4_NL) FORMAT(argument, IQ4_XS) FORMAT(argument, MXFP4)
-
 // KERNEL(name, parameters, warps of a block, the function that does it)
-#define KVASIR_GPU_FORMAT_KERNELS(KERNEL, F)                                   \
+#define KVASIR_GPU_QUANTIZED_KERNELS(KERNEL, F, ...)                           \
   KERNEL(one_row_##F, ProductParams, 8, (MultiplyFew<WeightFormat::k##F, 1>))  \
   KERNEL(few_rows_##F, ProductParams, 8, (MultiplyFew<WeightFormat::k##F, 8>)) \
   KERNEL(many_rows_##F, ProductParams, 4, (MultiplyMany<WeightFormat::k##F>))
-#define KVASIR_GPU_KERNELS(KERNEL)                                           \
-  KERNEL(normalize, NormalizeParams, 8, Normalize)                           \
-  KERNEL(activate, ActivateParams, 8, Activate)                              \
-  KERNEL(prepare_heads, PrepareHeadsParams, 8, PrepareHeads)                 \
-  KERNEL(quantize_keys, QuantizeKeysParams, 8, QuantizeKeys)                 \
-  KERNEL(attend_f16_f16, AttendParams, 8, (Attend<kF16, kF16>))              \
-  KERNEL(attend_f16_int8, AttendParams, 8, (Attend<kF16, kInt8>))            \
-  KERNEL(attend_f16_int4, AttendParams, 8, (Attend<kF16, kInt4>))            \
-  KERNEL(attend_int8_f16, AttendParams, 8, (Attend<kInt8, kF16>))            \
-  KERNEL(attend_int8_int8, AttendParams, 8, (Attend<kInt8, kInt8>))          \
-  KERNEL(attend_int8_int4, AttendParams, 8, (Attend<kInt8, kInt4>))          \
-  KERNEL(attend_int4_f16, AttendParams, 8, (Attend<kInt4, kF16>))            \
-  KERNEL(attend_int4_int8, AttendParams, 8, (Attend<kInt4, kInt8>))          \
-  KERNEL(attend_int4_int4, AttendParams, 8, (Attend<kInt4, kInt4>))          \
-  KERNEL(join_chunks, JoinChunksParams, 8, JoinChunks)                       \
-  KERNEL(finish_logits, LogitsParams, 8, FinishLogits)                       \
-  KERNEL(find_largest, LargestParams, 8, FindLargest)                        \
-  KERNEL(measure_reads, MeasureParams, 8, MeasureReads)                      \
-  KERNEL(measure_products, MeasureParams, 8, MeasureProducts)                \
-  KERNEL(floats_F32, ProductParams, 8, MultiplyFloats<WeightFormat::kF32>)   \
-  KERNEL(floats_F16, ProductParams, 8, MultiplyFloats<WeightFormat::kF16>)   \
-  KERNEL(floats_BF16, ProductParams, 8, MultiplyFloats<WeightFormat::kBF16>) \
-  KVASIR_GPU_QUANTIZED_FORMATS(KVASIR_GPU_FORMAT_KERNELS, KERNEL)
+#define KVASIR_GPU_FLOAT_KERNELS(KERNEL, F, ...) \
+  KERNEL(floats_##F, ProductParams, 8, MultiplyFloats<WeightFormat::k##F>)
+#define KVASIR_GPU_KERNELS(KERNEL)                                  \
+  KERNEL(normalize, NormalizeParams, 8, Normalize)                  \
+  KERNEL(activate, ActivateParams, 8, Activate)                     \
+  KERNEL(prepare_heads, PrepareHeadsParams, 8, PrepareHeads)        \
+  KERNEL(quantize_keys, QuantizeKeysParams, 8, QuantizeKeys)        \
+  KERNEL(attend_f16_f16, AttendParams, 8, (Attend<kF16, kF16>))     \
+  KERNEL(attend_f16_int8, AttendParams, 8, (Attend<kF16, kInt8>))   \
+  KERNEL(attend_f16_int4, AttendParams, 8, (Attend<kF16, kInt4>))   \
+  KERNEL(attend_int8_f16, AttendParams, 8, (Attend<kInt8, kF16>))   \
+  KERNEL(attend_int8_int8, AttendParams, 8, (Attend<kInt8, kInt8>)) \
+  KERNEL(attend_int8_int4, AttendParams, 8, (Attend<kInt8, kInt4>)) \
+  KERNEL(attend_int4_f16, AttendParams, 8, (Attend<kInt4, kF16>))   \
+  KERNEL(attend_int4_int8, AttendParams, 8, (Attend<kInt4, kInt8>)) \
+  KERNEL(attend_int4_int4, AttendParams, 8, (Attend<kInt4, kInt4>)) \
+  KERNEL(join_chunks, JoinChunksParams, 8, JoinChunks)              \
+  KERNEL(finish_logits, LogitsParams, 8, FinishLogits)              \
+  KERNEL(find_largest, LargestParams, 8, FindLargest)               \
+  KERNEL(measure_reads, MeasureParams, 8, MeasureReads)             \
+  KERNEL(measure_products, MeasureParams, 8, MeasureProducts)       \
+  KVASIR_WEIGHT_FORMATS(KVASIR_GPU_FLOAT_KERNELS, KVASIR_GPU_QUANTIZED_KERNELS, KERNEL)
 
 #define KVASIR_GPU_KERNEL_ID(name, params, warps, function) name,
 enum class KernelId : uint32_t { KVASIR_GPU_KERNELS(KVASIR_GPU_KERNEL_ID) kCount };

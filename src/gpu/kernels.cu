@@ -1,5 +1,5 @@
 // The kernels' entry points for the GPU. clang compiles this file to PTX, which becomes a part of the
-// program (cmake/KvasirPtx.cmake).
+// program (src/gpu/CMakeLists.txt).
 #include "gpu/kernel_list.h"
 #include "gpu/simt.h"
 #include "kernels/matmul/layout.h"

@@ -269,7 +269,6 @@ constexpr uint32_t kManyWarps = 4;
 constexpr uint32_t kPanels = 4;
 constexpr uint32_t kTiles = 4;
 static_assert(kManyWarps * kPanels == kManyPanels && kTiles * 8 == kManyRows);
-static_assert(kRecordBytes == matmul::kRecordBytes);
 
 template <WeightFormat F>
 GPU_INLINE void MultiplyMany(const ProductParams& p) {

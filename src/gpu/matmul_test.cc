@@ -47,13 +47,13 @@ Rows RandomRows(uint32_t rows, uint32_t cols, Rng& rng) {
   all.values.resize(size_t{rows} * cols);
   for (float& value : all.values) value = rng.Normal();
   all.cpu_records = *HugeBuffer::Allocate(ActivationBytes(rows, cols));
-  const size_t row_bytes = size_t{cols} / kActivationBlock * kRecordBytes;
+  const size_t row_bytes = size_t{cols} / kActivationBlock * matmul::kRecordBytes;
   all.gpu_records.resize(rows * row_bytes);
   for (uint32_t r = 0; r < rows; ++r) {
     const float* const row = &all.values[size_t{r} * cols];
     QuantizeRow({row, cols}, r, {rows, cols, all.values.data(), all.cpu_records.data()});
     matmul::kScalarKernels.quantize_row(
-        row, cols / kActivationBlock, kRecordBytes,
+        row, cols / kActivationBlock, matmul::kRecordBytes,
         reinterpret_cast<unsigned char*>(&all.gpu_records[r * row_bytes]));
   }
   return all;

@@ -7,19 +7,17 @@ namespace {
 
 KernelId KernelFor(WeightFormat format, uint32_t rows) {
   switch (format) {
-#define KVASIR_PRODUCT_KERNEL(unused, F)               \
+#define KVASIR_QUANTIZED_CASE(unused, F, ...)          \
   case WeightFormat::k##F:                             \
     return rows == 1          ? KernelId::one_row_##F  \
            : rows <= kFewRows ? KernelId::few_rows_##F \
                               : KernelId::many_rows_##F;
-    KVASIR_GPU_QUANTIZED_FORMATS(KVASIR_PRODUCT_KERNEL, )
-#undef KVASIR_PRODUCT_KERNEL
-    case WeightFormat::kF32:
-      return KernelId::floats_F32;
-    case WeightFormat::kF16:
-      return KernelId::floats_F16;
-    case WeightFormat::kBF16:
-      return KernelId::floats_BF16;
+#define KVASIR_FLOAT_CASE(unused, F, ...) \
+  case WeightFormat::k##F:                \
+    return KernelId::floats_##F;
+    KVASIR_WEIGHT_FORMATS(KVASIR_FLOAT_CASE, KVASIR_QUANTIZED_CASE, )
+#undef KVASIR_FLOAT_CASE
+#undef KVASIR_QUANTIZED_CASE
   }
   KV_CHECK(false);
   return KernelId::kCount;

@@ -1,8 +1,7 @@
-// The driver's functions on this machine: device memory is ordinary memory, and a kernel is its C++ form,
-// run block by block. Work is done at once, except while a graph is recorded.
+// The GPU's kernels in their C++ form, which the simulated driver runs block by block.
 //
-// Compiled for AVX2. An inline function of a standard header could be compiled for AVX2 here and then be
-// used by the whole program, so this file includes none: everything it uses is its own or the C library's.
+// This file is compiled for AVX2, so it must not call inline functions of the standard library. The
+// linker could choose their AVX2 copies for the whole program.
 #include "gpu/simulated.h"
 
 #include <stdlib.h>

@@ -25,28 +25,11 @@
 #include <span>
 #include <string_view>
 
+#include "kernels/attention/kv_type.h"
+
 namespace kvasir {
 
-enum class KvType : uint8_t { kF16, kInt8, kInt4 };
-inline constexpr KvType kAllKvTypes[] = {KvType::kF16, KvType::kInt8, KvType::kInt4};
 std::string_view KvTypeName(KvType type);  // "f16", "int8", "int4".
-
-inline constexpr uint32_t kUnitTokens = 16;
-inline constexpr uint32_t kChunkTokens = 256;  // Attention works on chunks at absolute positions.
-inline constexpr uint32_t kMaxHeadDim = 256;
-inline constexpr uint32_t kScaleGroup = 64;  // Channels that share a token's scale.
-
-inline constexpr uint32_t ScaleGroups(uint32_t head_dim) {
-  return (head_dim + kScaleGroup - 1) / kScaleGroup;
-}
-// A K unit of this type is quantized when its 16 tokens are there.
-inline constexpr bool IsStaged(KvType k_type) { return k_type == KvType::kInt4; }
-
-// Whether callers must spread K of this type and its queries, or V of this type (head_spread.h).
-// The functions below do not spread. Large channels of int4 K have scales of their own, and
-// spreading would only take that away.
-inline constexpr bool SpreadsK(KvType k_type) { return k_type == KvType::kInt8; }
-inline constexpr bool SpreadsV(KvType v_type) { return v_type != KvType::kF16; }
 
 // ValueBytes: bytes of a unit's values, without scales and minimums. The others: of whole units.
 // REQUIRES: head_dim a multiple of 16.

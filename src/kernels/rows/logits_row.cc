@@ -83,7 +83,7 @@ float LargestOf(const RowOpsTable& ops, const LogitsRow& row) {
 
 std::span<const float> BlockOf(std::span<const float> values, size_t block) {
   const size_t begin = block * kLogitsBlock;
-  return values.subspan(begin, std::min(kLogitsBlock, values.size() - begin));
+  return values.subspan(begin, std::min<size_t>(kLogitsBlock, values.size() - begin));
 }
 
 // The `wanted` best of candidates[0, count), best first, to out.

@@ -18,7 +18,7 @@
 
 namespace kvasir {
 
-inline constexpr size_t kLogitsBlock = 512;
+inline constexpr uint32_t kLogitsBlock = 512;
 
 // Blocks of a row, the last one may be shorter.
 constexpr size_t LogitsBlocks(size_t vocab_size) {

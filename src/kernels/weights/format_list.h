@@ -1,9 +1,9 @@
 // The list of weight formats, as plain data.
 //
-// kWeightFormats is the only list: whatever depends on a format, such as the layout of its repacked
-// form (kernels/matmul/layout.h), the names that tools accept and the types of tensors in GGUF files,
-// is derived from it. The kernels of every instruction set include this file, so it has nothing that
-// could be compiled into a function there (see layout.h).
+// KVASIR_WEIGHT_FORMATS is the only list. The layouts of repacked weights, the GPU's kernels, the names
+// that tools accept and the tensor types of GGUF files are derived from it. The kernels of every
+// instruction set include this file, so it must not define functions that they could compile
+// (kernels/matmul/layout.h says why).
 #ifndef KVASIR_KERNELS_WEIGHTS_FORMAT_LIST_H_
 #define KVASIR_KERNELS_WEIGHTS_FORMAT_LIST_H_
 
@@ -12,24 +12,30 @@
 
 namespace kvasir {
 
-enum class WeightFormat : uint8_t {
-  kF32,
-  kF16,
-  kQ4_0,
-  kQ4_1,
-  kQ5_0,
-  kQ8_0,
-  kQ4_K,
-  kQ6_K,
-  kBF16,
-  kQ5_1,
-  kQ2_K,
-  kQ3_K,
-  kQ5_K,
-  kIQ4_NL,
-  kIQ4_XS,
-  kMXFP4,
-};
+// Calls FLOATS or QUANTIZED for each format, with `with` and the members of its WeightFormatTraits:
+// name, GGUF type, values and bytes of a block, code bits, scales, minima, code values.
+#define KVASIR_WEIGHT_FORMATS(FLOATS, QUANTIZED, with)       \
+  FLOATS(with, F32, 0, 1, 4)                                 \
+  FLOATS(with, F16, 1, 1, 2)                                 \
+  QUANTIZED(with, Q4_0, 2, 32, 18, 4, 1, 0)                  \
+  QUANTIZED(with, Q4_1, 3, 32, 20, 4, 1, 1)                  \
+  QUANTIZED(with, Q5_0, 6, 32, 22, 5, 1, 0)                  \
+  QUANTIZED(with, Q8_0, 8, 32, 34, 8, 1, 0)                  \
+  QUANTIZED(with, Q4_K, 12, 256, 144, 4, 1, 1)               \
+  QUANTIZED(with, Q6_K, 14, 256, 210, 6, 2, 0)               \
+  FLOATS(with, BF16, 30, 1, 2)                               \
+  QUANTIZED(with, Q5_1, 7, 32, 24, 5, 1, 1)                  \
+  QUANTIZED(with, Q2_K, 10, 256, 84, 2, 2, 2)                \
+  QUANTIZED(with, Q3_K, 11, 256, 110, 3, 2, 0)               \
+  QUANTIZED(with, Q5_K, 13, 256, 176, 5, 1, 1)               \
+  QUANTIZED(with, IQ4_NL, 20, 32, 18, 4, 1, 0, kIq4Values)   \
+  QUANTIZED(with, IQ4_XS, 23, 256, 136, 4, 1, 0, kIq4Values) \
+  QUANTIZED(with, MXFP4, 39, 32, 17, 4, 1, 0, kFp4Values)
+
+// kF32, kQ4_0 and so on.
+#define KVASIR_FORMAT_ID(unused, name, ...) k##name,
+enum class WeightFormat : uint8_t { KVASIR_WEIGHT_FORMATS(KVASIR_FORMAT_ID, KVASIR_FORMAT_ID, ) };
+#undef KVASIR_FORMAT_ID
 
 struct WeightFormatTraits {
   std::string_view name;  // As ggml and all tools spell it.
@@ -59,27 +65,11 @@ inline constexpr int8_t kIq4Values[16] = {-127, -104, -83, -65, -49, -35, -22, -
 inline constexpr int8_t kFp4Values[16] = {0, 1, 2, 3, 4, 6, 8, 12, 0, -1, -2, -3, -4, -6, -8, -12};
 
 // In the order of WeightFormat.
+#define KVASIR_FORMAT_TRAITS(unused, name, ...) {#name, __VA_ARGS__},
 inline constexpr WeightFormatTraits kWeightFormats[] = {
-    // name, GGUF type, values and bytes of a block, code bits, scales, minima
-    {"F32", 0, 1, 4},
-    {"F16", 1, 1, 2},
-    {"Q4_0", 2, 32, 18, 4, 1, 0},
-    {"Q4_1", 3, 32, 20, 4, 1, 1},
-    {"Q5_0", 6, 32, 22, 5, 1, 0},
-    {"Q8_0", 8, 32, 34, 8, 1, 0},
-    {"Q4_K", 12, 256, 144, 4, 1, 1},
-    {"Q6_K", 14, 256, 210, 6, 2, 0},
-    {"BF16", 30, 1, 2},
-    {"Q5_1", 7, 32, 24, 5, 1, 1},
-    {"Q2_K", 10, 256, 84, 2, 2, 2},
-    {"Q3_K", 11, 256, 110, 3, 2, 0},
-    {"Q5_K", 13, 256, 176, 5, 1, 1},
-    {"IQ4_NL", 20, 32, 18, 4, 1, 0, kIq4Values},
-    {"IQ4_XS", 23, 256, 136, 4, 1, 0, kIq4Values},
-    {"MXFP4", 39, 32, 17, 4, 1, 0, kFp4Values},
-};
+    KVASIR_WEIGHT_FORMATS(KVASIR_FORMAT_TRAITS, KVASIR_FORMAT_TRAITS, )};
+#undef KVASIR_FORMAT_TRAITS
 inline constexpr int kWeightFormatCount = sizeof(kWeightFormats) / sizeof(kWeightFormats[0]);
-static_assert(static_cast<int>(WeightFormat::kMXFP4) + 1 == kWeightFormatCount);
 
 }  // namespace kvasir
 

@@ -519,7 +519,7 @@ void CpuModelRunner::ProjectBlocks(int worker, const Activations& input, uint32_
                config_.vocab_size);
   Moved(worker).weights += (panel_end - begin * kPanels) * PackedPanelBytes(head.format, head.cols);
   const size_t first = begin * kLogitsBlock;
-  const size_t size = std::min(end * kLogitsBlock, size_t{config_.vocab_size}) - first;
+  const size_t size = std::min<size_t>(end * kLogitsBlock, config_.vocab_size) - first;
   const size_t row_blocks = LogitsBlocks(config_.vocab_size);
   for (uint32_t row = 0; row < logits_rows_; ++row) {
     const size_t notes = row * row_blocks + begin;

@@ -19,13 +19,6 @@ constexpr float kMinusInfinity = -std::numeric_limits<float>::infinity();
 constexpr size_t kMaxGraphs = 64;
 constexpr uint32_t kMaxGraphRows = 64;  // In larger steps, launches cost little.
 
-static_assert(static_cast<uint32_t>(KvType::kF16) == gpu::kF16 &&
-              static_cast<uint32_t>(KvType::kInt8) == gpu::kInt8 &&
-              static_cast<uint32_t>(KvType::kInt4) == gpu::kInt4);
-static_assert(kUnitTokens == gpu::kUnitTokens && kChunkTokens == gpu::kChunkTokens &&
-              kMaxHeadDim == gpu::kMaxHeadDim && kScaleGroup == gpu::kScaleGroup &&
-              kLogitsBlock == gpu::kLogitsBlock);
-
 KernelId AttendKernel(KvTypes types) {
   static constexpr KernelId kKernels[3][3] = {
       {KernelId::attend_f16_f16, KernelId::attend_f16_int8, KernelId::attend_f16_int4},
@@ -152,7 +145,7 @@ size_t GpuModelRunner::Scratch::LayOut(const ModelConfig& config, const StepLimi
   pieces.Take(rows * config.d_ffn, &gate);
   pieces.Take(rows * config.d_ffn, &up);
   pieces.Take(with_floats ? all_rows * widest : 0, &floats);
-  pieces.Take(all_rows * widest / kActivationBlock * gpu::kRecordBytes, &records);
+  pieces.Take(all_rows * widest / kActivationBlock * matmul::kRecordBytes, &records);
   pieces.Take(logits_rows * config.vocab_size, &logits);
   pieces.Take(logits_rows * LogitsBlocks(config.vocab_size), &maxima);
   pieces.Take(logits_rows * gpu::kFoundNumbers, &found);
@@ -457,8 +450,8 @@ gpu::LayerKv GpuModelRunner::KvOf(uint32_t layer) const {
   }
   kv.group = g;
   kv.block_tokens = layout_.block_tokens;
-  kv.k_type = static_cast<uint32_t>(layout_.types.k);
-  kv.v_type = static_cast<uint32_t>(layout_.types.v);
+  kv.k_type = layout_.types.k;
+  kv.v_type = layout_.types.v;
   return kv;
 }
 
