@@ -304,7 +304,12 @@ class BenchKernelsCommand : public Command {
       return InvalidArgument("--shape: no shape has a whole number of blocks of the formats");
     }
     if (json_) {
-      PrintJson(results, others, threads, rounds);
+      nlohmann::ordered_json json = {{"isa", std::string(IsaName(ActiveIsa()))},
+                                     {"threads", threads}};
+      if (undisturbed_) {
+        json["undisturbed"] = {{"counted", rounds.counted()}, {"made", rounds.made()}};
+      }
+      PrintJson(std::move(json), results, others);
       return kExitOk;
     }
     PrintOut("{} threads, {}, {} of weights, medians of {}\n", threads, IsaName(ActiveIsa()),
@@ -331,8 +336,6 @@ class BenchKernelsCommand : public Command {
     KV_ASSIGN_OR_RETURN(const std::unique_ptr<gpu::Device> device,
                         gpu::Device::Open(*DeviceFromName(flags_.device)));
     KV_ASSIGN_OR_RETURN(limits_, MeasureGpuLimits(*device, memory));
-    PrintOut("{}, {} of weights, medians of {}\nlimits   memory {:.1f} GB/s, int8 {:.0f} GMAC/s\n",
-             device->name(), memory_, repeats_, limits_.read_gb_s, limits_.int8_gmac_s);
     std::vector<Measurement> results;
     for (const WeightFormat format : formats) {
       for (const Shape& shape : shapes) {
@@ -356,6 +359,12 @@ class BenchKernelsCommand : public Command {
         }
       }
     }
+    if (json_) {
+      PrintJson({{"device", device->name()}}, results, {});
+      return kExitOk;
+    }
+    PrintOut("{}, {} of weights, medians of {}\nlimits   memory {:.1f} GB/s, int8 {:.0f} GMAC/s\n",
+             device->name(), memory_, repeats_, limits_.read_gb_s, limits_.int8_gmac_s);
     PrintProducts(results);
     return kExitOk;
   }
@@ -397,16 +406,11 @@ class BenchKernelsCommand : public Command {
 
   static double Share(double value, double limit) { return limit > 0.0 ? value / limit : 0.0; }
 
-  void PrintJson(const std::vector<Measurement>& results, const std::vector<KernelFigure>& others,
-                 int threads, const QuietRounds& rounds) const {
-    nlohmann::ordered_json json;
-    json["isa"] = std::string(IsaName(ActiveIsa()));
-    json["threads"] = threads;
+  // `json` already says what has computed.
+  void PrintJson(nlohmann::ordered_json json, const std::vector<Measurement>& results,
+                 const std::vector<KernelFigure>& others) const {
     json["memory"] = memory_;
     json["repeats"] = repeats_;
-    if (undisturbed_) {
-      json["undisturbed"] = {{"counted", rounds.counted()}, {"made", rounds.made()}};
-    }
     json["kernels"] = nlohmann::ordered_json::array();
     for (const Measurement& m : results) {
       json["kernels"].push_back({{"format", std::string(TraitsOf(m.format).name)},

@@ -742,6 +742,7 @@ void Scheduler::AddToBatch(Choice& choice, uint32_t rows, uint32_t draft_rows) {
   sequence.wants_log_sums =
       choice.request->want.want_logprobs || choice.request->want.prompt_logprobs;
   sequence.largest_only = sequence.wants_log_sums ? 0 : choice.sequence->largest_read();
+  sequence.may_read_all = choice.sequence->MayForbidTokens();
   sequence.wants_hidden = choice.request->want.want_hidden;
   choice.planned = true;
   planned_.push_back(&choice);

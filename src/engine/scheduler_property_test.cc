@@ -218,7 +218,7 @@ class Harness {
     runner_->Run(plan.batch);
     std::vector<SampledToken> tokens, scores(plan.scores.size());
     SamplerScratch scratch(kPropertyVocab);
-    const std::vector<uint32_t> largest_only = LargestOnlyByRow(plan.batch);
+    const std::vector<const BatchSequence*> owners = OwnersOfRows(plan.batch);
     for (const PlannedSample& sample : plan.samples) {
       std::vector<TokenId> before(sample.sequence->known().begin(), sample.sequence->known().end());
       before.insert(before.end(), sample.ahead.begin(), sample.ahead.end());
@@ -227,13 +227,14 @@ class Harness {
           << "a wrong KV was read";
       const std::vector<float> row = Repetitive(logits, before);
       std::optional<TokenId> token;
-      if (const uint32_t count = largest_only[sample.logits_row]; count > 0) {
+      if (const uint32_t count = owners[sample.logits_row]->largest_only; count > 0) {
         ASSERT_FALSE(sample.want_logprobs);
         const std::vector<float> largest = LargestOnly(row, count);
         token = sample.sequence->ChooseLargest(largest, sample.ahead);
         if (!token.has_value() && !sample.sequence->ReadsAll(sample.ahead)) {
           token = sample.sequence->Choose(largest, scratch, sample.ahead);
         }
+        ASSERT_TRUE(token.has_value() || owners[sample.logits_row]->may_read_all);
         largest_only_samples_ += token.has_value() ? 1 : 0;
       }
       // Whether the guess was right must not matter here: Commit sorts that out.
@@ -241,7 +242,7 @@ class Harness {
       tokens.push_back({*token, {}});
     }
     for (size_t i = 0; i < scores.size(); ++i) {
-      ASSERT_EQ(largest_only[plan.scores[i].logits_row], 0u);
+      ASSERT_EQ(owners[plan.scores[i].logits_row]->largest_only, 0u);
       scores[i].token = plan.scores[i].next;
     }
     const TimeUs elapsed = rng_.Between(100, 5'000);
@@ -320,12 +321,11 @@ class Harness {
     return row;
   }
 
-  // [logits row] How many of the largest logits the model may have computed; 0: all.
-  static std::vector<uint32_t> LargestOnlyByRow(const Batch& batch) {
-    std::vector<uint32_t> rows;
+  // [logits row] The sequence that the row belongs to.
+  static std::vector<const BatchSequence*> OwnersOfRows(const Batch& batch) {
+    std::vector<const BatchSequence*> rows;
     for (const BatchSequence& sequence : batch.sequences) {
-      rows.insert(rows.end(), sequence.tokens.size() - sequence.logits_begin,
-                  sequence.largest_only);
+      rows.insert(rows.end(), sequence.tokens.size() - sequence.logits_begin, &sequence);
     }
     return rows;
   }

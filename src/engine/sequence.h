@@ -84,6 +84,8 @@ class Sequence {
   uint32_t largest_read() const {
     return matcher_.has_value() && !chooses_largest() ? 0 : sampler_.largest_read();
   }
+  // Whether a grammar or min_new_tokens may forbid the most probable of the next tokens.
+  bool MayForbidTokens() const { return matcher_.has_value() || !MayEndAfter({}); }
   // Whether Choose needs all logits for this token, because some of the largest may not be allowed.
   bool ReadsAll(std::span<const TokenId> ahead) const {
     return chooses_largest() || matcher_.has_value() || !MayEndAfter(ahead);

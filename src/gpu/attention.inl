@@ -280,6 +280,7 @@ GPU_INLINE void PrepareHeads(const PrepareHeadsParams& p) {
 // A block for each complete unit and KV head. Half a warp has the 16 tokens of a channel; the channels of the
 // two halves share their bytes.
 GPU_INLINE void QuantizeKeys(const QuantizeKeysParams& p) {
+  if (BlockX() >= *p.unit_count) return;
   const CompleteUnit& unit = p.units[BlockX()];
   const char* const from =
       p.kv.staged + unit.staged * p.kv.staged_bytes + BlockY() * p.kv.staged_head_bytes;
@@ -657,9 +658,19 @@ GPU_INLINE F32 WeightedValues(const AttendParams& p, const AttendPlace& place, c
   }
 }
 
-// BlockX counts rows and, in each, groups of up to kQueries heads that share a KV head; BlockY chunks.
+GPU_INLINE uint32_t FirstSeen(const StepRow& row, uint32_t window) {
+  return window != 0 && row.position >= window ? row.position - window + 1 : 0;
+}
+
+// The chunks that a row sees are divided into parts, which different blocks can compute. Chunks must be
+// joined from the first to the last. So only part 0 may have several, and each other part has one.
+GPU_INLINE uint32_t PartCount(const StepRow& row, uint32_t window, uint32_t splits) {
+  const uint32_t chunks = row.position / kChunkTokens - FirstSeen(row, window) / kChunkTokens + 1;
+  return chunks < splits ? chunks : splits;
+}
+
 template <KvType kKeys, KvType kValues>
-GPU_INLINE void Attend(const AttendParams& p) {
+GPU_INLINE void AttendPart(const AttendParams& p, uint32_t part, uint32_t part_count) {
   struct Shared {
     AttendShared scores;
     Optional<kKeys != kF16, QueryCoefficients> query;
@@ -678,15 +689,9 @@ GPU_INLINE void Attend(const AttendParams& p) {
   AttendPlace place = {
       row, p.q + (size_t{row_index} * p.heads + first_head) * p.head_dim, kv_head, queries, 0, 0,
       0};
-  const uint32_t first_seen =
-      p.window != 0 && row.position >= p.window ? row.position - p.window + 1 : 0;
-  uint32_t chunk = first_seen / kChunkTokens;
-  uint32_t last_chunk = row.position / kChunkTokens;
-  if (p.splits > 1) {
-    chunk += BlockY();
-    if (chunk > last_chunk) return;
-    last_chunk = chunk;
-  }
+  const uint32_t first_seen = FirstSeen(row, p.window);
+  const uint32_t last_chunk = row.position / kChunkTokens - (part_count - 1 - part);
+  uint32_t chunk = part == 0 ? first_seen / kChunkTokens : last_chunk;
   const uint32_t groups = ScaleGroups(p.head_dim);
   // For the values, warps share out the heads and the channels of each.
   const uint32_t channel_groups = (p.head_dim + 31) / 32;
@@ -760,20 +765,30 @@ GPU_INLINE void Attend(const AttendParams& p) {
   }
   ForWarps<kHeadWarps>([&](uint32_t warp) {
     if (warp / channel_groups >= head_step) return;
-    const uint32_t split = p.splits > 1 ? BlockY() : 0;
     const I32 channel = Lane() + static_cast<int32_t>(warp % channel_groups * 32);
     GPU_UNROLL
     for (uint32_t i = 0; i < kQueries; ++i) {
       const uint32_t h = warp / channel_groups + i * head_step;
       if (h >= queries) continue;
       float* const to =
-          p.states + ((size_t{row_index} * p.heads + first_head + h) * p.splits + split) *
+          p.states + ((size_t{row_index} * p.heads + first_head + h) * p.splits + part) *
                          StateFloats(p.head_dim);
       Put(to, channel, states[warp].of[i].o, channel < static_cast<int32_t>(p.head_dim));
       Put(to + p.head_dim, Lane(), states[warp].of[i].max, channel == 0);
       Put(to + p.head_dim + 1, Lane(), states[warp].of[i].sum, channel == 0);
     }
   });
+}
+
+// BlockX counts rows and, in each, groups of up to kQueries heads that share a KV head. The blocks of
+// different BlockY take the parts in turns.
+template <KvType kKeys, KvType kValues>
+GPU_INLINE void Attend(const AttendParams& p) {
+  const uint32_t row = BlockX() / (p.kv_heads * DivideUp(p.heads / p.kv_heads, kQueries));
+  const uint32_t part_count = PartCount(RowAt(p.rows, p.row_stride, row), p.window, p.splits);
+  for (uint32_t part = BlockY(); part < part_count; part += p.blocks_y) {
+    AttendPart<kKeys, kValues>(p, part, part_count);
+  }
 }
 
 // A block for each run of heads that is a whole number of 32-blocks wide: one head, or two of an odd number
@@ -786,10 +801,7 @@ GPU_INLINE void JoinChunks(const JoinChunksParams& p) {
   const uint32_t heads = p.head_dim % 32 == 0 ? 1 : 2;
   const uint32_t width = heads * p.head_dim;
   const StepRow& row = RowAt(p.rows, p.row_stride, BlockY());
-  const uint32_t first_seen =
-      p.window != 0 && row.position >= p.window ? row.position - p.window + 1 : 0;
-  const uint32_t chunks =
-      p.splits == 1 ? 1 : row.position / kChunkTokens - first_seen / kChunkTokens + 1;
+  const uint32_t part_count = PartCount(row, p.window, p.splits);
   ForWarps<kHeadWarps>([&](uint32_t warp) {
     for (uint32_t c = warp; c < heads * ((p.head_dim + 31) / 32); c += kHeadWarps) {
       const uint32_t head = c / ((p.head_dim + 31) / 32);
@@ -799,7 +811,7 @@ GPU_INLINE void JoinChunks(const JoinChunksParams& p) {
       const float* from = p.states + (size_t{BlockY()} * p.heads + BlockX() * heads + head) *
                                          p.splits * StateFloats(p.head_dim);
       SoftmaxState state = {Zero(), Set1(-__builtin_inff()), Zero()};
-      for (uint32_t i = 0; i < chunks; ++i, from += StateFloats(p.head_dim)) {
+      for (uint32_t i = 0; i < part_count; ++i, from += StateFloats(p.head_dim)) {
         Join({Get<F32>(from, at), Set1(from[p.head_dim]), Set1(from[p.head_dim + 1])}, state);
       }
       Put(shared.head + head * p.head_dim, channel, state.o / state.sum, inside);

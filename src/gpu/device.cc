@@ -12,10 +12,6 @@ namespace {
 
 Status Unavailable(std::string text) { return MakeStatus(StatusCode::kUnavailable, text); }
 
-// Attributes for cuDeviceGetAttribute.
-constexpr int kMajorCapability = 75;
-constexpr int kMinorCapability = 76;
-
 // An address as the driver's functions take it.
 uint64_t AddressOf(const void* pointer) { return reinterpret_cast<uint64_t>(pointer); }
 
@@ -49,18 +45,21 @@ Status Device::Start(DeviceKind kind) {
   }
   int device = 0;
   char name[256] = {};
-  int major = 0;
-  int minor = 0;
   Check(driver_->cuDeviceGet(&device, 0), "cuDeviceGet");
   Check(driver_->cuDeviceGetName(name, sizeof(name), device), "cuDeviceGetName");
-  Check(driver_->cuDeviceGetAttribute(&major, kMajorCapability, device), "cuDeviceGetAttribute");
-  Check(driver_->cuDeviceGetAttribute(&minor, kMinorCapability, device), "cuDeviceGetAttribute");
+  const auto attribute = [&](int which) {
+    int value = 0;
+    Check(driver_->cuDeviceGetAttribute(&value, which, device), "cuDeviceGetAttribute");
+    return value;
+  };
+  const int major = attribute(kMajorCapability);
+  multiprocessor_count_ = static_cast<uint32_t>(attribute(kMultiprocessorCount));
   name_ = name;
   if (major < 8) {
     return Unavailable(
         fmt::format("{} has compute capability {}.{}, and 8.0 (Ampere) or newer is "
                     "needed; use --device cpu",
-                    name_, major, minor));
+                    name_, major, attribute(kMinorCapability)));
   }
   // It is never released, so that it stays valid for threads that have set it.
   error = driver_->cuDevicePrimaryCtxRetain(&context_, device);
@@ -134,6 +133,7 @@ size_t Device::free_bytes() const {
 StatusOr<Device::Memory> Device::Allocate(size_t size) {
   Memory memory;
   if (size == 0) return memory;
+  ++allocation_count_;
   uint64_t address = 0;
   const int error = driver().cuMemAlloc_v2(&address, size);
   if (error != 0) {
@@ -148,8 +148,9 @@ StatusOr<Device::Memory> Device::Allocate(size_t size) {
 StatusOr<Device::Memory> Device::AllocateOnHost(size_t size) {
   Memory memory;
   if (size == 0) return memory;
+  ++allocation_count_;
   void* address = nullptr;
-  const int error = driver().cuMemHostAlloc(&address, size, 0);
+  const int error = driver().cuMemHostAlloc(&address, size, /*flags: mapped for kernels*/ 2);
   if (error != 0) {
     return ResourceExhausted("cannot lock {} MiB of this machine's memory for {}: {}", size >> 20,
                              name_, ErrorText(error));
@@ -207,7 +208,10 @@ void Device::LaunchBytes(KernelId kernel, uint32_t blocks_x, uint32_t blocks_y, 
   ++launch_count_;
 }
 
-void Device::Synchronize() { Check(driver().cuStreamSynchronize(stream_), "a GPU kernel"); }
+void Device::Synchronize() {
+  ++wait_count_;
+  Check(driver().cuStreamSynchronize(stream_), "a GPU kernel");
+}
 
 Device::Graph& Device::Graph::operator=(Graph&& other) noexcept {
   std::swap(device_, other.device_);
@@ -221,6 +225,7 @@ Device::Graph::~Graph() {
 }
 
 void Device::BeginRecording() {
+  ++allocation_count_;
   launches_before_recording_ = launch_count_;
   Check(driver().cuStreamBeginCapture_v2(stream_, /*mode: this thread*/ 1), "cuStreamBeginCapture");
 }
@@ -236,11 +241,14 @@ Device::Graph Device::EndRecording() {
     graph.executable_ = nullptr;
   }
   Check(driver().cuGraphDestroy(recorded), "cuGraphDestroy");
+  // Otherwise the first launch would allocate the graph's memory on the device.
+  if (graph.empty() || driver().cuGraphUpload(graph.executable_, stream_) != 0) return Graph();
   return graph;
 }
 
 void Device::Launch(const Graph& graph) {
   Check(driver().cuGraphLaunch(graph.executable_, stream_), "cuGraphLaunch");
+  ++graph_launch_count_;
   launch_count_ += graph.launch_count_;
 }
 

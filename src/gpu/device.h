@@ -38,6 +38,7 @@ class Device {
 
   const std::string& name() const { return name_; }
   size_t free_bytes() const;
+  uint32_t multiprocessor_count() const { return multiprocessor_count_; }
 
   // A piece of memory, freed with this object. Must not outlive the Device.
   class Memory {
@@ -59,7 +60,7 @@ class Device {
   // Memory of the device, with any content: data() is an address for kernels and Copy only.
   // kResourceExhausted if it cannot be had.
   StatusOr<Memory> Allocate(size_t size);
-  // Memory of this machine that Copy can use without waiting (page-locked).
+  // Memory of this machine that Copy can use without waiting (page-locked). Kernels can write to it.
   StatusOr<Memory> AllocateOnHost(size_t size);
 
   // Between any two memories of the device and this machine. Copies from or to memory that is not
@@ -101,6 +102,10 @@ class Device {
 
   // Kernels that were launched, those of graphs included.
   uint64_t launch_count() const { return launch_count_; }
+  uint64_t wait_count() const { return wait_count_; }  // Calls of Synchronize.
+  // Pieces of memory and graphs that were asked for.
+  uint64_t allocation_count() const { return allocation_count_; }
+  uint64_t graph_launch_count() const { return graph_launch_count_; }
 
  private:
   struct Kernel {
@@ -121,12 +126,16 @@ class Device {
 
   const Driver* driver_ = nullptr;
   std::string name_;
+  uint32_t multiprocessor_count_ = 0;
   void* context_ = nullptr;
   void* stream_ = nullptr;
   void* copy_stream_ = nullptr;
   void* copied_ = nullptr;  // The point in copy_stream_ that stream_ waits for.
   std::array<Kernel, static_cast<size_t>(KernelId::kCount)> kernels_;
   uint64_t launch_count_ = 0;
+  uint64_t wait_count_ = 0;
+  uint64_t allocation_count_ = 0;
+  uint64_t graph_launch_count_ = 0;
   uint64_t launches_before_recording_ = 0;
 };
 

@@ -48,6 +48,7 @@ StatusOr<Driver> Load() {
   KVASIR_FIND(cuStreamBeginCapture_v2);
   KVASIR_FIND(cuStreamEndCapture);
   KVASIR_FIND(cuGraphInstantiateWithFlags);
+  KVASIR_FIND(cuGraphUpload);
   KVASIR_FIND(cuGraphLaunch);
   KVASIR_FIND(cuGraphExecDestroy);
   KVASIR_FIND(cuGraphDestroy);

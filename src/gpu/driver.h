@@ -15,6 +15,11 @@
 
 namespace kvasir::gpu {
 
+// Attributes for cuDeviceGetAttribute.
+inline constexpr int kMultiprocessorCount = 16;
+inline constexpr int kMajorCapability = 75;
+inline constexpr int kMinorCapability = 76;
+
 inline constexpr int kNotReady = 600;  // What cuStreamQuery returns while the stream has work.
 
 // Errors are numbers; 0 is success. Addresses of the device are 64 bits wide.
@@ -46,6 +51,7 @@ struct Driver {
   int (*cuStreamBeginCapture_v2)(void* stream, int mode);
   int (*cuStreamEndCapture)(void* stream, void** graph);
   int (*cuGraphInstantiateWithFlags)(void** executable, void* graph, unsigned long long flags);
+  int (*cuGraphUpload)(void* executable, void* stream);
   int (*cuGraphLaunch)(void* executable, void* stream);
   int (*cuGraphExecDestroy)(void* executable);
   int (*cuGraphDestroy)(void* graph);

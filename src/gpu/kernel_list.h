@@ -118,6 +118,7 @@ struct PrepareHeadsParams {
 
 // Quantizes complete units of staged keys of one layer.
 struct QuantizeKeysParams {
+  const uint32_t* unit_count;  // The launch may have more blocks than this.
   const CompleteUnit* units;
   LayerKv kv;
   uint32_t head_dim;
@@ -133,8 +134,9 @@ struct AttendParams {
   uint32_t heads;
   uint32_t kv_heads;
   uint32_t head_dim;
-  uint32_t window;  // 0: all.
-  uint32_t splits;  // 1: a block computes all chunks; otherwise chunk `first + BlockY()`.
+  uint32_t window;    // 0: all.
+  uint32_t splits;    // The most parts that the chunks of a row are divided into.
+  uint32_t blocks_y;  // Blocks of the launch that share those parts.
   float scale;
   float cap;
 };
@@ -162,12 +164,14 @@ struct LogitsParams {
 };
 
 // At least the `wanted` largest logits of each row: how many, then the index and the bits of each, in any
-// order.
+// order. If there are more than kMostFound, the whole row and its maxima are written to the host.
 struct LargestParams {
   const float* logits;
   const float* maxima;
   const uint32_t* wanted;  // [rows]; 0: nothing of this row.
   int32_t* found;          // [rows][kFoundNumbers]
+  float* host_logits;      // Page-locked memory of the host.
+  float* host_maxima;
   uint32_t vocab;
 };
 
@@ -185,21 +189,21 @@ constexpr uint32_t StateFloats(uint32_t head_dim) { return head_dim + 16; }
 constexpr uint32_t DivideUp(uint32_t count, uint32_t by) { return (count + by - 1) / by; }
 
 // Sizes that kernels and host agree on.
-constexpr uint32_t kRowWarps = 8;  // Warps in a block of the kernels for rows.
-constexpr uint32_t kQueries = 4;   // Heads that a block of `attend` computes.
-constexpr uint32_t kMostFound =
-    255;  // Logits that `find_largest` lists; of more it only says how many.
+constexpr uint32_t kRowWarps = 8;     // Warps in a block of the kernels for rows.
+constexpr uint32_t kQueries = 4;      // Heads that a block of `attend` computes.
+constexpr uint32_t kMostFound = 255;  // The most logits that `find_largest` lists.
 constexpr uint32_t kFoundNumbers = 2 * kMostFound + 2;
 constexpr uint32_t kFewRows = 8;      // Most rows of `few_rows_*`.
 constexpr uint32_t kFloatRows = 16;   // Rows of a block of `floats_*`.
 constexpr uint32_t kManyPanels = 16;  // Panels and rows of a block of `many_rows_*`.
-constexpr uint32_t kManyRows = 32;
+constexpr uint32_t kManyRows = 32;    // A block of `some_rows_*` has as many rows, and one panel.
 
 // KERNEL(name, parameters, warps of a block, the function that does it)
-#define KVASIR_GPU_QUANTIZED_KERNELS(KERNEL, F, ...)                           \
-  KERNEL(one_row_##F, ProductParams, 8, (MultiplyFew<WeightFormat::k##F, 1>))  \
-  KERNEL(few_rows_##F, ProductParams, 8, (MultiplyFew<WeightFormat::k##F, 8>)) \
-  KERNEL(many_rows_##F, ProductParams, 4, (MultiplyMany<WeightFormat::k##F>))
+#define KVASIR_GPU_QUANTIZED_KERNELS(KERNEL, F, ...)                                \
+  KERNEL(one_row_##F, ProductParams, 8, (MultiplyFew<WeightFormat::k##F, 1>))       \
+  KERNEL(few_rows_##F, ProductParams, 8, (MultiplyFew<WeightFormat::k##F, 8>))      \
+  KERNEL(some_rows_##F, ProductParams, 4, (MultiplyMany<WeightFormat::k##F, 1, 1>)) \
+  KERNEL(many_rows_##F, ProductParams, 4, (MultiplyMany<WeightFormat::k##F, 4, 4>))
 #define KVASIR_GPU_FLOAT_KERNELS(KERNEL, F, ...) \
   KERNEL(floats_##F, ProductParams, 8, MultiplyFloats<WeightFormat::k##F>)
 #define KVASIR_GPU_KERNELS(KERNEL)                                  \

@@ -264,14 +264,14 @@ GPU_INLINE void MultiplyFew(const ProductParams& p) {
 
 // --- Many rows: integer tensor cores. ---
 // A warp takes kPanels panels and kTiles tiles of 8 rows. BlockX counts groups of panels, BlockY groups
-// of rows.
+// of kManyRows rows. Large shares load less for each product; small ones give more warps work.
 constexpr uint32_t kManyWarps = 4;
-constexpr uint32_t kPanels = 4;
-constexpr uint32_t kTiles = 4;
-static_assert(kManyWarps * kPanels == kManyPanels && kTiles * 8 == kManyRows);
 
-template <WeightFormat F>
+template <WeightFormat F, uint32_t kPanels, uint32_t kTiles>
 GPU_INLINE void MultiplyMany(const ProductParams& p) {
+  constexpr uint32_t kWarpsAPanel = kManyRows / (8 * kTiles);
+  constexpr uint32_t kBlockPanels = kManyWarps / kWarpsAPanel * kPanels;
+  static_assert(kBlockPanels == 1 || kBlockPanels == kManyPanels);
   constexpr int kSums = kTraits<F>.scales;
   const I32 g = Lane() / 4;
   const I32 t = Lane() % 4;
@@ -279,9 +279,10 @@ GPU_INLINE void MultiplyMany(const ProductParams& p) {
   const int32_t last_row = static_cast<int32_t>(p.rows) - 1;
   const uint32_t panels = p.matrix[0].panels + p.matrix[1].panels + p.matrix[2].panels;
   ForWarps<kManyWarps>([&](uint32_t warp) {
-    const uint32_t first_panel = (BlockX() * kManyWarps + warp) * kPanels;
-    if (first_panel >= panels) return;
-    const int32_t first_row = static_cast<int32_t>(BlockY() * kTiles * 8);
+    const uint32_t first_panel = BlockX() * kBlockPanels + warp / kWarpsAPanel * kPanels;
+    const int32_t first_row =
+        static_cast<int32_t>(BlockY() * kManyRows + warp % kWarpsAPanel * kTiles * 8);
+    if (first_panel >= panels || first_row > last_row) return;
     ProductParams::Matrix matrix[kPanels];
     uint32_t index[kPanels];
     const unsigned char* panel[kPanels];

@@ -109,6 +109,9 @@ TEST(GpuMatMul, GivesTheCpusBitsInEveryFormat) {
     const uint32_t cols = wide ? 1280 : 1120;
     for (const uint32_t rows : {1u, 3u, 8u, 37u}) Compare(*device, format, 40, cols, rows, rng);
     Compare(*device, format, 150, wide ? 256 : 32, 9, rng);
+    // Enough blocks for `many_rows`; the smaller products use `some_rows`.
+    const uint32_t outputs = device->multiprocessor_count() / 2 * kManyPanels * kPanelRows + 22;
+    Compare(*device, format, outputs, wide ? 512 : 96, 37, rng);
   }
 }
 

@@ -1,40 +1,43 @@
 #include "gpu/products.h"
 
-#include "base/check.h"
-
 namespace kvasir::gpu {
 namespace {
 
-KernelId KernelFor(WeightFormat format, uint32_t rows) {
-  switch (format) {
-#define KVASIR_QUANTIZED_CASE(unused, F, ...)          \
-  case WeightFormat::k##F:                             \
-    return rows == 1          ? KernelId::one_row_##F  \
-           : rows <= kFewRows ? KernelId::few_rows_##F \
-                              : KernelId::many_rows_##F;
-#define KVASIR_FLOAT_CASE(unused, F, ...) \
-  case WeightFormat::k##F:                \
-    return KernelId::floats_##F;
-    KVASIR_WEIGHT_FORMATS(KVASIR_FLOAT_CASE, KVASIR_QUANTIZED_CASE, )
-#undef KVASIR_FLOAT_CASE
-#undef KVASIR_QUANTIZED_CASE
+struct QuantizedKernels {
+  KernelId one_row, few_rows, some_rows, many_rows;
+};
+
+void LaunchQuantized(Device& device, const QuantizedKernels& kernels, uint32_t panels,
+                     const ProductParams& params) {
+  if (params.rows <= kFewRows) {
+    return device.Launch(params.rows == 1 ? kernels.one_row : kernels.few_rows, panels, 1, params);
   }
-  KV_CHECK(false);
-  return KernelId::kCount;
+  // 32 rows and 4,096 outputs are only 16 blocks of `many_rows`, and an H200 has 132 multiprocessors.
+  const uint32_t panel_groups = DivideUp(panels, kManyPanels);
+  const uint32_t row_groups = DivideUp(params.rows, kManyRows);
+  if (panel_groups * row_groups < device.multiprocessor_count()) {
+    return device.Launch(kernels.some_rows, panels, row_groups, params);
+  }
+  device.Launch(kernels.many_rows, panel_groups, row_groups, params);
 }
 
 }  // namespace
 
 void LaunchProducts(Device& device, WeightFormat format, const ProductParams& params) {
+  using enum KernelId;
   const uint32_t panels =
       params.matrix[0].panels + params.matrix[1].panels + params.matrix[2].panels;
-  const KernelId kernel = KernelFor(format, params.rows);
-  if (!IsQuantized(format)) {
-    device.Launch(kernel, panels, DivideUp(params.rows, kFloatRows), params);
-  } else if (params.rows <= kFewRows) {
-    device.Launch(kernel, panels, 1, params);
-  } else {
-    device.Launch(kernel, DivideUp(panels, kManyPanels), DivideUp(params.rows, kManyRows), params);
+  switch (format) {
+#define KVASIR_FLOAT_CASE(unused, F, ...) \
+  case WeightFormat::k##F:                \
+    return device.Launch(floats_##F, panels, DivideUp(params.rows, kFloatRows), params);
+#define KVASIR_QUANTIZED_CASE(unused, F, ...)                                                 \
+  case WeightFormat::k##F:                                                                    \
+    return LaunchQuantized(device, {one_row_##F, few_rows_##F, some_rows_##F, many_rows_##F}, \
+                           panels, params);
+    KVASIR_WEIGHT_FORMATS(KVASIR_FLOAT_CASE, KVASIR_QUANTIZED_CASE, )
+#undef KVASIR_FLOAT_CASE
+#undef KVASIR_QUANTIZED_CASE
   }
 }
 

@@ -139,6 +139,15 @@ GPU_INLINE I32 OrderOf(F32 x) {
   return bits ^ ((bits >> 31) & 0x7FFFFFFF);
 }
 
+// One warp's share of a copy that a whole block makes.
+GPU_INLINE void CopyFloats(const float* from, uint32_t count, uint32_t warp, float* to) {
+  for (uint32_t i = warp * 32; i < count; i += kRowWarps * 32) {
+    const I32 at = Lane() + static_cast<int32_t>(i);
+    const Mask inside = at < static_cast<int32_t>(count);
+    Put(to, at, Get<F32>(from, SelectInt(inside, at, SetInt(0)) * 4), inside);
+  }
+}
+
 // Lists a row's largest logits: the wanted number, and some more. A block for each row. The threshold is the
 // largest value that the maxima of `wanted` blocks reach. So at least `wanted` logits reach it.
 GPU_INLINE void FindLargest(const LargestParams& p) {
@@ -179,6 +188,12 @@ GPU_INLINE void FindLargest(const LargestParams& p) {
         Put(found + 2, place * 2, AsInt(logit), fits);
       }
     }
+  });
+  ForWarps<kRowWarps>([&](uint32_t warp) {
+    if (found[0] <= static_cast<int32_t>(kMostFound)) return;
+    const size_t first = size_t{BlockX()} * p.vocab;
+    CopyFloats(p.logits + first, p.vocab, warp, p.host_logits + first);
+    CopyFloats(maxima, blocks, warp, p.host_maxima + size_t{BlockX()} * blocks);
   });
 }
 

@@ -77,6 +77,7 @@ int GetMemory(size_t* free, size_t* total) {
 
 int Launch(void* function, unsigned grid_x, unsigned grid_y, unsigned, unsigned, unsigned, unsigned,
            unsigned, void* stream, void** params, void**) {
+  if (grid_x == 0 || grid_y == 0 || grid_y > 65535) return kInvalidValue;
   // The real driver copies the parameters, too: the caller's may be gone when a graph runs.
   struct Params {
     alignas(16) std::byte bytes[512];
@@ -110,7 +111,10 @@ constexpr Driver kDriver = {
         [](char* name, int size, int) {
           return std::strncpy(name, "the simulated GPU", static_cast<size_t>(size)), 0;
         },
-    .cuDeviceGetAttribute = [](int* value, int, int) { return *value = 9, 0; },
+    .cuDeviceGetAttribute =
+        [](int* value, int attribute, int) {
+          return *value = attribute == kMultiprocessorCount ? 4 : 9, 0;
+        },
     .cuDevicePrimaryCtxRetain = [](void** context, int) { return *context = &the_context, 0; },
     .cuCtxSetCurrent = [](void* context) { return current_context = context, 0; },
     .cuMemGetInfo_v2 = GetMemory,
@@ -177,6 +181,8 @@ constexpr Driver kDriver = {
           *executable = new std::vector<Work>(*static_cast<std::vector<Work>*>(graph));
           return 0;
         },
+    .cuGraphUpload = [](void* executable,
+                        void*) { return executable == nullptr ? kInvalidValue : 0; },
     .cuGraphLaunch =
         [](void* executable, void* stream) {
           for (const Work& work : *static_cast<std::vector<Work>*>(executable)) {

@@ -1,6 +1,7 @@
 """The server with its model on a GPU, simulated on the processor: the CPU's answers, and KV that both can use."""
 
 import ctypes
+import json
 import tempfile
 import threading
 import unittest
@@ -57,6 +58,13 @@ class GpuTest(unittest.TestCase):
                     thread.join()
         for prompt in prompts:
             self.assertEqual(answers["simulated", prompt], answers["cpu", prompt])
+
+    def test_bench_kernels_prints_json(self):
+        result = kvasir("bench", "kernels", "--device", "simulated", "--memory", "1M", "--shape", "256x256",
+                        "--rows", "1", "-r", "1", "--json")
+        report = json.loads(result.stdout)
+        self.assertEqual(report["device"], "the simulated GPU")
+        self.assertIn("Q4_0", [kernel["format"] for kernel in report["kernels"]])
 
     @unittest.skipIf(has_driver(), "there is a driver")
     def test_a_missing_driver_is_named_with_the_remedy(self):

@@ -13,6 +13,7 @@
 
 #include "base/rng.h"
 #include "engine/loaded_model.h"
+#include "gguf/tiny_model_for_test.h"
 #include "gpu/device_for_test.h"
 #include "model/cpu/runner.h"
 #include "model/gpu/runner.h"
@@ -59,13 +60,20 @@ class BothRunners {
 
   void RunAndCompare(const Batch& batch, const std::string& what) {
     cpu_->Run(batch);
+    const uint64_t waits = device_->wait_count();
+    const uint64_t allocations = device_->allocation_count();
+    const uint64_t graphs = device_->graph_launch_count();
     gpu_->Run(batch);
     uint32_t logits_row = 0;
     for (const BatchSequence& sequence : batch.sequences) {
       for (size_t i = sequence.logits_begin; i < sequence.tokens.size(); ++i, ++logits_row) {
         if (sequence.largest_only > 0) CompareLargest(logits_row, sequence.largest_only);
+        if (sequence.may_read_all) gpu_->AllLogits(logits_row);
       }
     }
+    EXPECT_EQ(device_->wait_count(), waits + 1) << what;
+    EXPECT_EQ(device_->allocation_count(), allocations) << what;
+    EXPECT_EQ(device_->graph_launch_count(), graphs + 2) << what << ": the layers and the head";
     for (uint32_t row = 0; row < batch.logits_row_count(); ++row) {
       const std::span<const float> cpu = cpu_->AllLogits(row).values;
       const std::span<const float> gpu = gpu_->AllLogits(row).values;
@@ -197,7 +205,8 @@ void ExpectSameBits(const GoldenModel& model, uint32_t count, KvTypes types) {
       sequence.tokens = std::span<const TokenId>(tokens).subspan(done[s], size);
       sequence.start = done[s];
       sequence.logits_begin = size - 1;
-      sequence.largest_only = s == 1 ? step % 3 : 0;
+      sequence.largest_only = s == 1 ? step % 3 : s / 2;
+      sequence.may_read_all = s == 2;
       sequence.kv = runners.kv(s).view(done[s]);
       batch.sequences.push_back(sequence);
       done[s] += size;
@@ -262,6 +271,25 @@ TEST(GpuGate, TheOtherPairsOfKvTypes) {
   }
 }
 
+const GoldenModel& LoadShape(const std::string& name, const TinyShape& shape) {
+  TinyVariant variant;
+  variant.name = name;
+  variant.file = TinyModel("llama", shape);
+  return Load(variant);
+}
+
+// Steps of 13 rows have room for four parts a row, and two blocks take them in turns.
+TEST(GpuGate, ARowMaySeeMoreChunksThanItHasParts) {
+  ExpectSameBits(LoadShape("long", {.layers = 1, .kv_heads = 1, .context = 2048}), 1600, {});
+}
+
+// With the last logit alone in its block, it is the threshold for the two largest. About every other
+// time, more logits reach it than the device can list.
+TEST(GpuGate, TooManyLargeLogitsCostNoSecondWait) {
+  ExpectSameBits(LoadShape("wide", {.layers = 1, .vocab = kLogitsBlock + 1, .context = 512}), 500,
+                 {});
+}
+
 // docs/ARCHITECTURE.md lists them.
 TEST(GpuGate, ALayerIsTenLaunches) {
   const GoldenModel& model = LoadTinyLlama();
@@ -275,13 +303,30 @@ TEST(GpuGate, ALayerIsTenLaunches) {
     sequence.kv = runners.kv(0).view(step);
     sequence.largest_only = step == 2 ? 1 : 0;
     runners.RunAndCompare(batch, "step");
-    EXPECT_EQ(runners.TakeLaunches(), 10 * model.config.layer_count + (step == 2 ? 4 : 3));
+    EXPECT_EQ(runners.TakeLaunches(), 10 * model.config.layer_count + 4);
   }
   // Three tokens, each of which has K and V in half precision, and sees less than one unit of 16.
   const uint64_t token_bytes =
       2 * sizeof(uint16_t) * model.config.kv_width() * model.config.layer_count;
   EXPECT_EQ(runners.totals().kv_written_bytes, 3 * token_bytes);
   EXPECT_EQ(runners.totals().kv_read_bytes, 3 * 16 * token_bytes);
+}
+
+TEST(GpuGate, AStepOfSmolLm2MovesTheDocumentedBytes) {
+  const std::optional<std::string> path = GoldenModelPath(kSmolLm2);
+  if (!path.has_value()) return;
+  BothRunners runners(LoadGoldenModel(*path), 16, {});
+  const TokenId token{3};
+  Batch batch;
+  batch.sequences.push_back({{&token, 1}, 0, 0, runners.kv(0).view(0)});
+  runners.RunAndCompare(batch, "step");
+  constexpr uint64_t kLayers = 30;
+  constexpr uint64_t kLayerBytes = 2'304 + 345'600 + 207'360 + 2'304 + 1'105'920 + 552'960;
+  constexpr uint64_t kHeadBytes = 2'304 + 30'081'024;
+  EXPECT_EQ(runners.TakeLaunches(), 304u);
+  EXPECT_EQ(runners.totals().weight_bytes, kLayers * kLayerBytes + kHeadBytes);
+  EXPECT_EQ(runners.totals().kv_written_bytes, kLayers * 768);
+  EXPECT_EQ(runners.totals().kv_read_bytes, kLayers * 768 * kUnitTokens);
 }
 
 TEST(GpuGate, AForkHasTheNewestKeys) {

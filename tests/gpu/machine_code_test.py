@@ -94,6 +94,11 @@ class MachineCode(unittest.TestCase):
                 self.assertGreaterEqual(tensor, 16)
                 self.assertLessEqual(len(loop) / tensor, most)
 
+    def test_every_format_has_tensor_core_instructions(self):
+        names = [name for name in self.used[90] if name.startswith(("some_rows", "many_rows"))]
+        self.assertGreaterEqual(len(names), 26)
+        self.assertEqual([name for name in names if not any("IMMA" in each for each in self.code[name])], [])
+
 
 if __name__ == "__main__":
     unittest.main()

@@ -4,6 +4,7 @@
 #include <bit>
 #include <cstring>
 #include <limits>
+#include <utility>
 
 #include "base/check.h"
 #include "gpu/products.h"
@@ -16,8 +17,8 @@ using gpu::DivideUp;
 using gpu::KernelId;
 
 constexpr float kMinusInfinity = -std::numeric_limits<float>::infinity();
-constexpr size_t kMaxGraphs = 64;
-constexpr uint32_t kMaxGraphRows = 64;  // In larger steps, launches cost little.
+constexpr uint32_t kBlocksAMultiprocessor = 4;  // Enough blocks of attention to keep it busy.
+constexpr uint32_t kMaxGraphRows = 64;          // In larger steps, launches cost little.
 
 KernelId AttendKernel(KvTypes types) {
   static constexpr KernelId kKernels[3][3] = {
@@ -35,6 +36,7 @@ uint32_t MaxPassedUnits(const StepLimits& limits) {
 
 // The number of largest logits that the device looks for; 0 if the whole row is sent.
 uint32_t LargestOnly(const BatchSequence& sequence, uint32_t vocab_size) {
+  if (sequence.may_read_all) return 0;  // Fetching the row later would be a second wait.
   // The device lists more than that, often twice as many; all of them if there are too few blocks.
   const size_t most = std::min<size_t>(gpu::kMostFound / 3, LogitsBlocks(vocab_size));
   return sequence.largest_only <= most ? sequence.largest_only : 0;
@@ -106,6 +108,7 @@ StatusOr<std::unique_ptr<GpuModelRunner>> GpuModelRunner::Create(
       new GpuModelRunner(config, weights, device_weights, layout, max_sequences, limits, device));
   KV_RETURN_IF_ERROR(runner->AllocateKv(block_counts));
   KV_RETURN_IF_ERROR(runner->AllocateScratch());
+  runner->RecordGraphs();
   return runner;
 }
 
@@ -134,8 +137,7 @@ size_t GpuModelRunner::Scratch::LayOut(const ModelConfig& config, const StepLimi
   const size_t widest = std::max({config.d_model, config.q_width(), config.d_ffn});
   // Enough for any step whose chunks are not cut, and for one row of the longest context.
   max_states =
-      std::max(limits.max_rows, std::bit_ceil(DivideUp(config.context_length, kChunkTokens))) *
-      config.head_count;
+      std::max(limits.max_rows, DivideUp(config.context_length, kChunkTokens)) * config.head_count;
   Pieces pieces(base);
   pieces.Take(rows * config.d_model, &branch);
   pieces.Take(rows * config.q_width(), &q);
@@ -158,7 +160,8 @@ GpuModelRunner::StepInput::StepInput(const ModelConfig& config, const KvLayout& 
   angles = sizeof(gpu::StepRow);
   stream = angles + size_t{rope_kinds} * config.rope_dim * sizeof(float);
   row_bytes = (stream + config.d_model * sizeof(float) + 63) / 64 * 64;
-  units = (2 * limits.max_logits_rows * sizeof(uint32_t) + 15) / 16 * 16;
+  unit_count = 2 * limits.max_logits_rows * sizeof(uint32_t);
+  units = (unit_count + sizeof(uint32_t) + 15) / 16 * 16;
   tables = units + (layout.staged() ? MaxPassedUnits(limits) : 0) * sizeof(gpu::CompleteUnit);
   number_bytes = tables + size_t{limits.max_sequences} * layout.group_count() *
                               layout.BlocksFor(config.context_length) * sizeof(uint32_t);
@@ -203,47 +206,46 @@ void GpuModelRunner::Run(const Batch& batch) {
   shape_ = {};
   shape_.rows = batch.row_count();
   shape_.logits_rows = batch.logits_row_count();
-  shape_.finds_largest = std::any_of(batch.sequences.begin(), batch.sequences.end(),
-                                     [this](const BatchSequence& sequence) {
-                                       return LargestOnly(sequence, config_.vocab_size) > 0;
-                                     });
   if (shape_.rows == 0) return;
   SendStep(batch);
   if (needs_copies_) device_.WaitForCopiesAside();
-  if (shape_.rows > kMaxGraphRows || shape_.passed_units > 0) {
-    LaunchStep();
-  } else {
-    LaunchRecorded();
-  }
+  if (!LaunchGraph(layer_graphs_, shape_.rows)) LaunchLayers();
+  if (shape_.logits_rows > 0 && !LaunchGraph(head_graphs_, shape_.logits_rows)) LaunchHead();
   ReceiveLogits(batch);
   device_.Synchronize();
   if (needs_copies_) ForgetCopies();
   CountStep(batch);
   for (uint32_t row = 0; row < shape_.logits_rows; ++row) {
-    if (!contents_[row].is_whole) SetLargest(row);
+    if (Wanted(host_numbers_)[row] > 0) SetLargest(row);
   }
 }
 
-// Records a step when its shape comes for the second time: many shapes come only once.
-void GpuModelRunner::LaunchRecorded() {
-  if (graphs_.size() == kMaxGraphs && !graphs_.contains(shape_)) graphs_.clear();
-  const auto [place, is_new] = graphs_.try_emplace(shape_);
-  gpu::Device::Graph& graph = place->second;
-  if (!is_new && graph.empty()) {
+void GpuModelRunner::RecordGraphs() {
+  for (uint32_t rows = 1; rows <= std::min(kMaxGraphRows, limits_.max_rows); ++rows) {
+    shape_.rows = shape_.logits_rows = rows;
     device_.BeginRecording();
-    LaunchStep();
-    graph = device_.EndRecording();
+    LaunchLayers();
+    layer_graphs_.push_back(device_.EndRecording());
+    if (rows > limits_.max_logits_rows) continue;
+    device_.BeginRecording();
+    LaunchHead();
+    head_graphs_.push_back(device_.EndRecording());
   }
-  graph.empty() ? LaunchStep() : device_.Launch(graph);
+  shape_ = {};
 }
 
-void GpuModelRunner::LaunchStep() {
+bool GpuModelRunner::LaunchGraph(std::span<const gpu::Device::Graph> graphs, uint32_t rows) {
+  if (rows > graphs.size() || graphs[rows - 1].empty()) return false;
+  device_.Launch(graphs[rows - 1]);
+  return true;
+}
+
+void GpuModelRunner::LaunchLayers() {
   const float* branch_norm = nullptr;
   for (uint32_t i = 0; i < config_.layer_count; ++i) {
     LaunchLayer(i, branch_norm);
     branch_norm = OnDevice(weights_.layers()[i].post_ffn_norm);
   }
-  if (shape_.logits_rows > 0) LaunchHead();
 }
 
 // Counts the bytes that the kernels read and write by their construction.
@@ -278,7 +280,6 @@ void GpuModelRunner::SendStep(const Batch& batch) {
   uint32_t used = 0;  // Entries of the tables.
   uint32_t row = 0;
   uint32_t logits_row = 0;
-  uint32_t last_position = 0;
   for (const BatchSequence& sequence : batch.sequences) {
     gpu::StepRow place = {};
     const uint32_t end = sequence.start + static_cast<uint32_t>(sequence.tokens.size());
@@ -296,7 +297,7 @@ void GpuModelRunner::SendStep(const Batch& batch) {
     for (uint32_t i = 0; i < sequence.tokens.size(); ++i, ++row) {
       if (i >= sequence.logits_begin) {
         sources[logits_row] = row;
-        sources[limits_.max_logits_rows + logits_row++] = LargestOnly(sequence, config_.vocab_size);
+        Wanted(host_numbers_)[logits_row++] = LargestOnly(sequence, config_.vocab_size);
       }
       place.position = sequence.start + i;
       const bool in_last_unit = place.position / kUnitTokens == (end - 1) / kUnitTokens;
@@ -304,9 +305,8 @@ void GpuModelRunner::SendStep(const Batch& batch) {
       if (place.position % kUnitTokens == kUnitTokens - 1) ++passed;
       SendRow(sequence, i, row, place);
     }
-    last_position = std::max(last_position, end - 1);
   }
-  shape_.chunks = std::bit_ceil(last_position / kChunkTokens + 1);  // Few different shapes.
+  *Numbers<uint32_t>(host_numbers_, input_.unit_count) = shape_.passed_units;
   device_.Copy(rows_.data(), host_rows_.data(), row * input_.row_bytes);
   device_.Copy(numbers_.data(), host_numbers_.data(), input_.tables + used * sizeof(uint32_t));
 }
@@ -411,7 +411,8 @@ void GpuModelRunner::LaunchLayer(uint32_t index, const float* branch_norm) {
                          {&layer.k, scratch_.k, config_.kv_width()},
                          {&layer.v, scratch_.v, config_.kv_width()}};
   Multiply(rows, scratch_.floats, /*add=*/false, qkv);
-  LaunchAttention(index, layer);
+  PrepareHeads(index);
+  LaunchAttention(index);
   AddToStream(layer.attn_output, !layer.post_attn_norm.empty());
 
   Normalize(rows, nullptr, layer.ffn_norm, OnDevice(layer.post_attn_norm), scratch_.floats);
@@ -455,7 +456,8 @@ gpu::LayerKv GpuModelRunner::KvOf(uint32_t layer) const {
   return kv;
 }
 
-void GpuModelRunner::LaunchAttention(uint32_t index, const LayerWeights& layer) {
+void GpuModelRunner::PrepareHeads(uint32_t index) {
+  const LayerWeights& layer = weights_.layers()[index];
   const uint32_t rows = shape_.rows;
   const gpu::LayerKv kv = KvOf(index);
   const char* const step_rows = reinterpret_cast<const char*>(rows_.data());
@@ -480,18 +482,26 @@ void GpuModelRunner::LaunchAttention(uint32_t index, const LayerWeights& layer) 
   prepare.rope_halves = config_.rope_pairing == RopePairing::kHalves ? 1 : 0;
   prepare.epsilon = static_cast<float>(config_.norm_eps);
   device_.Launch(KernelId::prepare_heads, rows, 1, prepare);
-  if (shape_.passed_units > 0) {
-    device_.Launch(KernelId::quantize_keys, shape_.passed_units, config_.kv_head_count,
-                   gpu::QuantizeKeysParams{Numbers<const gpu::CompleteUnit>(numbers_, input_.units),
-                                           kv, config_.head_dim});
-  }
+  if (!layout_.staged()) return;
+  // A row completes at most one unit.
+  device_.Launch(KernelId::quantize_keys, std::min(rows, max_passed_units_), config_.kv_head_count,
+                 gpu::QuantizeKeysParams{Numbers<const uint32_t>(numbers_, input_.unit_count),
+                                         Numbers<const gpu::CompleteUnit>(numbers_, input_.units),
+                                         kv, config_.head_dim});
+}
 
+void GpuModelRunner::LaunchAttention(uint32_t index) {
+  const uint32_t rows = shape_.rows;
+  const gpu::LayerKv kv = KvOf(index);
+  const char* const step_rows = reinterpret_cast<const char*>(rows_.data());
   const uint32_t window = config_.layers[index].window;
   // Few rows with long contexts are cut by chunk, so that they occupy the whole device. A window sees
   // part of a chunk at each end.
-  const uint32_t chunks =
-      window == 0 ? shape_.chunks : std::min(shape_.chunks, DivideUp(window, kChunkTokens) + 1);
-  const bool cut = uint64_t{rows} * config_.head_count * chunks <= scratch_.max_states;
+  const uint32_t max_chunks = window == 0 ? DivideUp(config_.context_length, kChunkTokens)
+                                          : DivideUp(window, kChunkTokens) + 1;
+  const uint32_t blocks_x = rows * config_.kv_head_count * DivideUp(config_.group(), gpu::kQueries);
+  const uint32_t blocks_y =
+      DivideUp(kBlocksAMultiprocessor * device_.multiprocessor_count(), blocks_x);
   gpu::AttendParams attend = {};
   attend.rows = step_rows;
   attend.row_stride = input_.row_bytes;
@@ -502,12 +512,12 @@ void GpuModelRunner::LaunchAttention(uint32_t index, const LayerWeights& layer) 
   attend.kv_heads = config_.kv_head_count;
   attend.head_dim = config_.head_dim;
   attend.window = window;
-  attend.splits = cut ? chunks : 1;
+  attend.splits =
+      blocks_y == 1 ? 1 : std::min(max_chunks, scratch_.max_states / (rows * config_.head_count));
+  attend.blocks_y = std::min(blocks_y, attend.splits);
   attend.scale = static_cast<float>(config_.attention_scale);
   attend.cap = static_cast<float>(config_.attention_cap);
-  const uint32_t slices = DivideUp(config_.group(), gpu::kQueries);
-  device_.Launch(AttendKernel(layout_.types), rows * config_.kv_head_count * slices, attend.splits,
-                 attend);
+  device_.Launch(AttendKernel(layout_.types), blocks_x, attend.blocks_y, attend);
 
   gpu::JoinChunksParams join = {};
   join.rows = step_rows;
@@ -538,48 +548,34 @@ void GpuModelRunner::LaunchHead() {
   const uint32_t blocks = static_cast<uint32_t>(LogitsBlocks(config_.vocab_size));
   device_.Launch(KernelId::finish_logits, DivideUp(blocks, gpu::kRowWarps), shape_.logits_rows,
                  finish);
-  if (!shape_.finds_largest) return;
   device_.Launch(KernelId::find_largest, shape_.logits_rows, 1,
-                 gpu::LargestParams{scratch_.logits, scratch_.maxima,
-                                    Numbers<const uint32_t>(numbers_, 0) + limits_.max_logits_rows,
-                                    scratch_.found, config_.vocab_size});
+                 gpu::LargestParams{scratch_.logits, scratch_.maxima, Wanted(numbers_),
+                                    scratch_.found, Numbers<float>(host_logits_, 0),
+                                    Numbers<float>(host_maxima_, 0), config_.vocab_size});
 }
 
 // Queues copies of the logits that the caller may read: whole rows, or only the largest.
 void GpuModelRunner::ReceiveLogits(const Batch& batch) {
-  const size_t row_bytes = config_.vocab_size * sizeof(float);
-  const size_t note_bytes = LogitsBlocks(config_.vocab_size) * sizeof(float);
-  bool wants_hidden = false;
-  uint32_t row = 0;
-  for (const BatchSequence& sequence : batch.sequences) {
-    wants_hidden = wants_hidden || sequence.wants_hidden;
-    const size_t count = sequence.tokens.size() - sequence.logits_begin;
-    for (size_t i = 0; i < count; ++i, ++row) {
-      if (LargestOnly(sequence, config_.vocab_size) > 0) {
-        if (!contents_[row].is_whole) continue;
-        float* const values = reinterpret_cast<float*>(host_logits_.data() + row * row_bytes);
-        std::fill_n(values, config_.vocab_size, kMinusInfinity);
-        std::fill_n(reinterpret_cast<float*>(host_maxima_.data() + row * note_bytes),
-                    LogitsBlocks(config_.vocab_size), kMinusInfinity);
-        contents_[row].largest.clear();
-        contents_[row].is_whole = false;
-        continue;
-      }
-      device_.Copy(host_logits_.data() + row * row_bytes,
-                   reinterpret_cast<std::byte*>(scratch_.logits) + row * row_bytes, row_bytes);
-      device_.Copy(host_maxima_.data() + row * note_bytes,
-                   reinterpret_cast<std::byte*>(scratch_.maxima) + row * note_bytes, note_bytes);
-      contents_[row].is_whole = true;
-    }
+  for (uint32_t row = 0; row < shape_.logits_rows; ++row) {
+    if (Wanted(host_numbers_)[row] == 0) ReceiveRow(row);
   }
-  if (shape_.finds_largest) {
-    device_.Copy(host_found_.data(), scratch_.found,
-                 shape_.logits_rows * gpu::kFoundNumbers * sizeof(int32_t));
-  }
-  if (wants_hidden) {
+  device_.Copy(host_found_.data(), scratch_.found,
+               shape_.logits_rows * gpu::kFoundNumbers * sizeof(int32_t));
+  if (std::any_of(batch.sequences.begin(), batch.sequences.end(),
+                  [](const BatchSequence& sequence) { return sequence.wants_hidden; })) {
     device_.Copy(host_hidden_.data(), scratch_.hidden,
-                 size_t{row} * config_.d_model * sizeof(float));
+                 size_t{shape_.logits_rows} * config_.d_model * sizeof(float));
   }
+}
+
+void GpuModelRunner::ReceiveRow(uint32_t row) {
+  const size_t vocab = config_.vocab_size;
+  const size_t blocks = LogitsBlocks(vocab);
+  device_.Copy(Numbers<float>(host_logits_, 0) + row * vocab, scratch_.logits + row * vocab,
+               vocab * sizeof(float));
+  device_.Copy(Numbers<float>(host_maxima_, 0) + row * blocks, scratch_.maxima + row * blocks,
+               blocks * sizeof(float));
+  contents_[row].is_whole = true;
 }
 
 // Puts the largest logits, which the device has listed, into their row.
@@ -587,13 +583,17 @@ void GpuModelRunner::SetLargest(uint32_t row) {
   const int32_t* const found =
       reinterpret_cast<const int32_t*>(host_found_.data()) + size_t{row} * gpu::kFoundNumbers;
   if (found[0] > static_cast<int32_t>(gpu::kMostFound)) {
-    AllLogits(row);
+    contents_[row].is_whole = true;  // The kernel has sent all of it.
     return;
   }
   float* const values =
       reinterpret_cast<float*>(host_logits_.data()) + size_t{row} * config_.vocab_size;
   float* const maxima =
       reinterpret_cast<float*>(host_maxima_.data()) + row * LogitsBlocks(config_.vocab_size);
+  if (std::exchange(contents_[row].is_whole, false)) {
+    std::fill_n(values, config_.vocab_size, kMinusInfinity);
+    std::fill_n(maxima, LogitsBlocks(config_.vocab_size), kMinusInfinity);
+  }
   std::vector<uint32_t>& largest = contents_[row].largest;
   for (const uint32_t index : largest) {
     values[index] = maxima[index / kLogitsBlock] = kMinusInfinity;
@@ -624,13 +624,8 @@ LogitsRow GpuModelRunner::logits_row(uint32_t row) const {
 LogitsRow GpuModelRunner::AllLogits(uint32_t row) {
   KV_CHECK_LT(row, shape_.logits_rows);
   if (!contents_[row].is_whole) {
-    const size_t blocks = LogitsBlocks(config_.vocab_size);
-    device_.Copy(const_cast<float*>(logits(row).data()),
-                 scratch_.logits + size_t{row} * config_.vocab_size, logits(row).size_bytes());
-    device_.Copy(host_maxima_.data() + row * blocks * sizeof(float), scratch_.maxima + row * blocks,
-                 blocks * sizeof(float));
+    ReceiveRow(row);
     device_.Synchronize();
-    contents_[row].is_whole = true;
   }
   return logits_row(row);
 }

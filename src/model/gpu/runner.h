@@ -5,8 +5,9 @@
 // (gpu/kernel_list.h), and logits come back. Weights and KV lie on the device, in the CPU's formats; so a
 // KV block can be computed on one and used on the other.
 //
-// The device's memory is allocated at construction. Steps of few rows are recorded as graphs, one for each
-// shape that comes repeatedly, and then cost one launch. A step waits for the device once, at its end.
+// Create allocates all memory and records graphs: one of the layers and one of the head for each small
+// number of rows. Kernels read everything else that varies from the step's input. So a step allocates
+// nothing, and it waits for the device once, at its end.
 //
 // Blocks are copied in the device's second queue, while steps run. A step that uses a block which is still
 // being copied waits, on the device, until all copies have ended. Other steps do not wait.
@@ -14,8 +15,6 @@
 #define KVASIR_MODEL_GPU_RUNNER_H_
 
 #include <array>
-#include <compare>
-#include <map>
 #include <memory>
 #include <span>
 #include <vector>
@@ -104,7 +103,8 @@ class GpuModelRunner : public ModelRunner {
     size_t stream;
     size_t row_bytes;
     // Numbers: source rows of the logits and how many of the largest are wanted [2][max_logits_rows],
-    // complete units of staged keys, then block numbers.
+    // the number of complete units of staged keys, those units, then block numbers.
+    size_t unit_count;
     size_t units;
     size_t tables;
     size_t number_bytes;
@@ -121,25 +121,25 @@ class GpuModelRunner : public ModelRunner {
   Status AllocateKv(std::span<const uint32_t> block_counts);
   Status AllocateScratch();
 
-  // The kernels of a step, which depend on its Shape only.
+  void RecordGraphs();
+
+  // The kernels of the layers depend only on `rows`, and those of the head only on `logits_rows`.
   struct Shape {
     uint32_t rows = 0;
     uint32_t logits_rows = 0;
-    uint32_t chunks = 0;         // Chunks that the longest row sees, rounded up to a power of two.
-    uint32_t passed_units = 0;   // Units of staged keys that become complete.
-    bool finds_largest = false;  // Some row needs its largest logits only.
-
-    auto operator<=>(const Shape&) const = default;
+    uint32_t passed_units = 0;  // Units of staged keys that become complete.
   };
-  void LaunchRecorded();
-  void LaunchStep();
+  // Returns false if there is no graph for so many rows.
+  bool LaunchGraph(std::span<const gpu::Device::Graph> graphs, uint32_t rows);
+  void LaunchLayers();
   void CountStep(const Batch& batch);
   void SendStep(const Batch& batch);
   uint32_t StageKeys(const BatchSequence& sequence);
   void SendRow(const BatchSequence& sequence, uint32_t index, uint32_t row,
                const gpu::StepRow& place);
   void LaunchLayer(uint32_t index, const float* branch_norm);
-  void LaunchAttention(uint32_t index, const LayerWeights& layer);
+  void PrepareHeads(uint32_t index);
+  void LaunchAttention(uint32_t index);
   void LaunchHead();
   void Normalize(uint32_t rows, const uint32_t* sources, std::span<const float> norm,
                  const float* branch_norm, float* values);
@@ -153,7 +153,12 @@ class GpuModelRunner : public ModelRunner {
     return reinterpret_cast<T*>(memory.data() + offset);
   }
   void ReceiveLogits(const Batch& batch);
+  void ReceiveRow(uint32_t row);
   void SetLargest(uint32_t row);
+  // [max_logits_rows] How many of the largest logits the device lists; 0: it sends the whole row.
+  uint32_t* Wanted(const gpu::Device::Memory& numbers) const {
+    return Numbers<uint32_t>(numbers, 0) + limits_.max_logits_rows;
+  }
   void ForgetCopies();
 
   // The device's address of something in the weights' buffer; null for an empty vector.
@@ -189,9 +194,9 @@ class GpuModelRunner : public ModelRunner {
   Scratch scratch_;
 
   gpu::Device::Memory host_logits_, host_maxima_, host_found_, host_hidden_;
-  std::vector<RowContent> contents_;  // [max_logits_rows]
-  Shape shape_;                       // The last step's.
-  std::map<Shape, gpu::Device::Graph> graphs_;
+  std::vector<RowContent> contents_;                            // [max_logits_rows]
+  Shape shape_;                                                 // The last step's.
+  std::vector<gpu::Device::Graph> layer_graphs_, head_graphs_;  // [rows - 1]
 };
 
 }  // namespace kvasir
