@@ -168,6 +168,7 @@ StatusOr<OpenedModel> OpenModel(const ModelFlags& flags, const OpenNeeds& needs)
   OpenedModel opened;
   KV_ASSIGN_OR_RETURN(opened.file, MappedParts::Open(flags.path));
   ProgressBar bar("loading");
+  options.loading.prefetch = PrefetchPages;
   options.loading.release = [&file = opened.file](std::span<const std::byte> range) {
     file.ReleasePages(range);
   };

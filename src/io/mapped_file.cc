@@ -5,6 +5,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include <algorithm>
 #include <cerrno>
 #include <cstdint>
 #include <cstring>
@@ -78,6 +79,17 @@ void MappedFile::ReleasePages(std::span<const std::byte> range) const {
   if (begin >= end) return;
   // If the kernel refuses, only memory is lost.
   (void)madvise(const_cast<std::byte*>(data_) + begin, end - begin, MADV_DONTNEED);
+}
+
+void PrefetchPages(std::span<const std::byte> range) {
+  // Linux cuts a larger request down to the device's read-ahead size, and this is its default.
+  constexpr uintptr_t kRequestBytes = 128 << 10;
+  const auto page = static_cast<uintptr_t>(sysconf(_SC_PAGESIZE));
+  const auto begin = reinterpret_cast<uintptr_t>(range.data());
+  const uintptr_t end = begin + range.size();
+  for (uintptr_t at = begin / page * page; at < end; at += kRequestBytes) {
+    (void)madvise(reinterpret_cast<void*>(at), std::min(kRequestBytes, end - at), MADV_WILLNEED);
+  }
 }
 
 }  // namespace kvasir

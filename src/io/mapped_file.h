@@ -40,6 +40,9 @@ class MappedFile {
   size_t size_ = 0;
 };
 
+// Starts to read `range` of a mapped file from the disk, and does not wait for it.
+void PrefetchPages(std::span<const std::byte> range);
+
 }  // namespace kvasir
 
 #endif  // KVASIR_IO_MAPPED_FILE_H_

@@ -11,7 +11,7 @@ set_source_files_properties(${avx512_sources} PROPERTIES COMPILE_OPTIONS
   "-O3;-mavx512f;-mavx512bw;-mavx512vl;-mavx512dq;-mavx512vnni;-mavx512vbmi;-mgfni;-mfma;-mf16c;-mprefer-vector-width=512;-Wno-uninitialized;-Wno-maybe-uninitialized")
 set_source_files_properties(${avx2_sources} PROPERTIES COMPILE_OPTIONS "-O3;-mavx2;-mfma;-mf16c")
 if(NOT KVASIR_SANITIZE MATCHES "address")
-  set_source_files_properties(${scalar_sources} weights/search.cc PROPERTIES COMPILE_OPTIONS "-O3")
+  set_source_files_properties(${scalar_sources} weights/search.cc matmul/pack.cc PROPERTIES COMPILE_OPTIONS "-O3")
 endif()
 
 # Kernels for AVX are never instrumented: intrinsics on arrays of registers would take minutes to compile.

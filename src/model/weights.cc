@@ -11,17 +11,12 @@
 
 namespace kvasir {
 
-// One Load: first lays out the buffer, then moves tensor by tensor from the file into it.
+// One Load: first lays out the buffer, then moves the tensors from the file into it.
 class WeightsLoader {
  public:
   WeightsLoader(const GgufFile& file, const ModelConfig& config, WorkerTeam& team,
                 const WeightsLoadOptions& options)
-      : file_(file), config_(config), team_(team), options_(options), digester_(file) {
-    for (uint32_t i = 0; i < digester_.leaf_count(); ++i) {
-      leaf_at_.emplace(digester_.leaf(i).data(), i);
-    }
-    hashed_.resize(digester_.leaf_count());
-  }
+      : file_(file), config_(config), team_(team), options_(options), digester_(file) {}
 
   size_t PackedBytes() {
     LayOut();
@@ -33,11 +28,9 @@ class WeightsLoader {
     KV_ASSIGN_OR_RETURN(weights_.buffer_, HugeBuffer::Allocate(buffer_bytes_));
     // Addresses exist only now: the same walk again, this time with a base.
     buffer_bytes_ = 0;
-    moves_.clear();
     LayOut();
     StartSketch();
-    for (const Move& move : moves_) MoveTensor(move);
-    HashRest();
+    MoveLeaves();
     if (sketch_failed_.load()) weights_.head_sketch_.reset();
     weights_.digest_ = digester_.Root();
     return std::move(weights_);
@@ -45,13 +38,12 @@ class WeightsLoader {
 
  private:
   using Sketch = WeightsLoadOptions::Sketch;
-  struct Move {
-    const GgufTensor* tensor;
-    std::byte* target;
+  struct Target {
+    std::byte* bytes;
     bool is_vector;
   };
-  // A part of the file that is hashed, repacked and let go before the next: bounds resident memory.
-  static constexpr size_t kSliceBytes = 4 * ModelDigester::kLeafBytes;
+  // The disk reads so many leaves ahead of the workers.
+  static constexpr uint32_t kLeavesAhead = 16;
   // Bytes of a decode step with the whole head, relative to those of a greedy one with a sketch.
   static constexpr double kLeastSketchGain = 1.15;
 
@@ -71,7 +63,7 @@ class WeightsLoader {
   std::span<const float> Vector(const std::string& name) {
     const GgufTensor& tensor = Tensor(name);
     std::byte* at = Place(tensor.cols() * sizeof(float));
-    moves_.push_back({&tensor, at, true});
+    targets_[&tensor] = {at, true};
     return {reinterpret_cast<const float*>(at), tensor.cols()};
   }
 
@@ -83,7 +75,7 @@ class WeightsLoader {
     matrix.cols = static_cast<uint32_t>(tensor.cols());
     std::byte* at = Place(matrix.panel_count() * PackedPanelBytes(matrix.format, matrix.cols));
     matrix.bytes = at;
-    moves_.push_back({&tensor, at, false});
+    targets_[&tensor] = {at, false};
     return matrix;
   }
 
@@ -172,87 +164,56 @@ class WeightsLoader {
     return Tensor(config_.tied_head ? "token_embd.weight" : "output.weight");
   }
 
-  void MoveTensor(const Move& move) {
-    const GgufTensor& tensor = *move.tensor;
-    const size_t row_bytes = FileRowBytes(tensor.format, static_cast<uint32_t>(tensor.cols()));
-    const size_t panel_bytes = kPanelRows * row_bytes;
-    const uint32_t panels = static_cast<uint32_t>((tensor.rows() + kPanelRows - 1) / kPanelRows);
-    size_t released = 0;
-    uint32_t packed = 0;
-    for (size_t end = 0; end < tensor.bytes.size();) {
-      const size_t begin = end;
-      end = std::min(tensor.bytes.size(), begin + kSliceBytes);
-      Hash(tensor.bytes.subspan(begin, end - begin));
-      if (move.is_vector) {
-        std::memcpy(move.target + begin, tensor.bytes.data() + begin, end - begin);
-        continue;
-      }
-      const bool last = end == tensor.bytes.size();
-      const uint32_t ready = last ? panels : static_cast<uint32_t>(end / panel_bytes);
-      Pack(tensor, packed, ready, move.target);
-      packed = ready;
-      const size_t done = last ? end : ready * panel_bytes;
-      Release(tensor.bytes.subspan(released, done - released));
-      released = done;
-    }
-    if (move.is_vector) Release(tensor.bytes);
-  }
-
-  void Pack(const GgufTensor& tensor, uint32_t begin, uint32_t end, std::byte* target) {
-    const uint32_t rows = static_cast<uint32_t>(tensor.rows());
-    const uint32_t cols = static_cast<uint32_t>(tensor.cols());
-    const size_t bytes =
-        (rows + kPanelRows - 1) / kPanelRows * PackedPanelBytes(tensor.format, cols);
-    const bool sketched = weights_.head_sketch_.has_value() && &tensor == &HeadTensor();
-    team_.Run([&](int) {
-      team_.For(end - begin, 8, [&](uint32_t from, uint32_t to) {
-        PackPanels(tensor.format, tensor.bytes, rows, cols, begin + from, begin + to,
-                   {target, bytes});
-        if (!sketched) return;
-        if (!weights_.head_sketch_->BuildPanels(tensor.bytes, begin + from, begin + to)) {
-          sketch_failed_.store(true);
+  // Workers take the digest's leaves in the order of the file, so that the disk is read from front to back.
+  // A leaf is hashed, repacked and released before its worker takes the next one.
+  void MoveLeaves() {
+    const uint32_t count = digester_.leaf_count();
+    std::atomic<uint64_t> moved_bytes{0};
+    team_.Run([&](int worker) {
+      team_.For(count, 1, [&](uint32_t leaf, uint32_t) {
+        if (options_.prefetch && leaf + kLeavesAhead < count) {
+          options_.prefetch(digester_.leaf(leaf + kLeavesAhead));
+        }
+        digester_.HashLeaf(leaf);
+        const std::span<const std::byte> read =
+            Move(digester_.tensor_of(leaf), digester_.leaf(leaf));
+        if (options_.release) options_.release(read);
+        const auto moved = static_cast<double>(moved_bytes += digester_.leaf(leaf).size());
+        if (worker == 0 && options_.progress) {
+          options_.progress(moved / static_cast<double>(file_.tensor_bytes()));
         }
       });
     });
+    if (options_.progress) options_.progress(1.0);
   }
 
-  // Hashes the leaves that lie in `slice`; slices are cut at leaf borders.
-  void Hash(std::span<const std::byte> slice) {
-    auto at = leaf_at_.lower_bound(slice.data());
-    pending_.clear();
-    for (; at != leaf_at_.end() && at->first < slice.data() + slice.size(); ++at) {
-      pending_.push_back(at->second);
-      hashed_[at->second] = true;
+  // Repacks the panels that begin in `leaf`. Returns the leaf together with the rest of its last panel.
+  std::span<const std::byte> Move(const GgufTensor& tensor, std::span<const std::byte> leaf) {
+    const auto found = targets_.find(&tensor);
+    if (found == targets_.end()) return leaf;  // The forward pass does not read this tensor.
+    const Target& target = found->second;
+    const auto offset = static_cast<size_t>(leaf.data() - tensor.bytes.data());
+    if (target.is_vector) {
+      std::memcpy(target.bytes + offset, leaf.data(), leaf.size());
+      return leaf;
     }
-    HashPending();
-  }
-
-  void HashPending() {
-    team_.Run([&](int) {
-      team_.For(static_cast<uint32_t>(pending_.size()), 1, [&](uint32_t from, uint32_t to) {
-        for (uint32_t i = from; i < to; ++i) digester_.HashLeaf(pending_[i]);
-      });
-    });
-  }
-
-  // Tensors that the forward pass does not read belong to the model's identity all the same.
-  void HashRest() {
-    for (uint32_t i = 0; i < digester_.leaf_count(); ++i) {
-      if (hashed_[i]) continue;
-      pending_.assign(1, i);
-      HashPending();
-      Release(digester_.leaf(i));
+    const uint32_t rows = static_cast<uint32_t>(tensor.rows());
+    const uint32_t cols = static_cast<uint32_t>(tensor.cols());
+    const size_t file_panel_bytes = kPanelRows * FileRowBytes(tensor.format, cols);
+    const auto panels_before = [&](size_t byte) {
+      return static_cast<uint32_t>((byte + file_panel_bytes - 1) / file_panel_bytes);
+    };
+    const uint32_t begin = panels_before(offset);
+    const uint32_t end = panels_before(offset + leaf.size());
+    const size_t packed_bytes =
+        panels_before(tensor.bytes.size()) * PackedPanelBytes(tensor.format, cols);
+    PackPanels(tensor.format, tensor.bytes, rows, cols, begin, end, {target.bytes, packed_bytes});
+    if (weights_.head_sketch_.has_value() && &tensor == &HeadTensor() &&
+        !weights_.head_sketch_->BuildPanels(tensor.bytes, begin, end)) {
+      sketch_failed_.store(true);
     }
-  }
-
-  void Release(std::span<const std::byte> bytes) {
-    if (bytes.empty()) return;
-    if (options_.release) options_.release(bytes);
-    moved_bytes_ += bytes.size();
-    if (options_.progress) {
-      options_.progress(static_cast<double>(moved_bytes_) /
-                        static_cast<double>(std::max<uint64_t>(1, file_.tensor_bytes())));
-    }
+    return tensor.bytes.first(std::min(tensor.bytes.size(), end * file_panel_bytes))
+        .subspan(offset);
   }
 
   const GgufFile& file_;
@@ -260,14 +221,10 @@ class WeightsLoader {
   WorkerTeam& team_;
   const WeightsLoadOptions& options_;
   ModelDigester digester_;
-  std::map<const std::byte*, uint32_t> leaf_at_;
-  std::vector<bool> hashed_;
-  std::vector<uint32_t> pending_;
-  std::vector<Move> moves_;
+  std::map<const GgufTensor*, Target> targets_;
   std::string whole_name_;  // The matrix that Part divides.
   PackedMatrix whole_;
   size_t buffer_bytes_ = 0;
-  uint64_t moved_bytes_ = 0;
   std::atomic<bool> sketch_failed_{false};
   Weights weights_;
 };

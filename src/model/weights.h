@@ -46,7 +46,9 @@ struct LayerWeights {
 };
 
 struct WeightsLoadOptions {
-  // Called on the loading thread with parts of the file that are not needed any more. May be empty.
+  // Called on any worker with parts of the file that will be read soon. May be empty.
+  std::function<void(std::span<const std::byte>)> prefetch;
+  // Called on any worker with parts of the file that it has read. They must stay readable. May be empty.
   std::function<void(std::span<const std::byte>)> release;
   // Called on the loading thread with the share of bytes done, in [0, 1]. May be empty.
   std::function<void(double)> progress;

@@ -1,6 +1,8 @@
 // Repacking: file form to panels and back. layout.h says where every byte goes.
 #include "kernels/matmul/pack.h"
 
+#include <emmintrin.h>
+
 #include <algorithm>
 #include <cstring>
 
@@ -43,52 +45,65 @@ BlockPlace PlaceOf(const PanelLayout& layout, uint32_t block) {
   return place;
 }
 
-// The four codes of a k-group, one in each byte.
-uint32_t FourCodes(const WeightBlock& block, uint32_t group) {
-  uint32_t codes = 0;
-  std::memcpy(&codes, block.q + 4 * group, 4);
-  return codes;
+// Sets groups[g] to k-group first + g of four rows: a transposition of 4 x 4 words.
+void GroupsOf(const WeightBlock* rows, int first, __m128i* groups) {
+  const auto load = [&](int row) {
+    return _mm_loadu_si128(reinterpret_cast<const __m128i*>(rows[row].q + 4 * first));
+  };
+  const __m128i low[] = {_mm_unpacklo_epi32(load(0), load(1)),
+                         _mm_unpacklo_epi32(load(2), load(3))};
+  const __m128i high[] = {_mm_unpackhi_epi32(load(0), load(1)),
+                          _mm_unpackhi_epi32(load(2), load(3))};
+  groups[0] = _mm_unpacklo_epi64(low[0], low[1]);
+  groups[1] = _mm_unpackhi_epi64(low[0], low[1]);
+  groups[2] = _mm_unpacklo_epi64(high[0], high[1]);
+  groups[3] = _mm_unpackhi_epi64(high[0], high[1]);
 }
 
-void AddBits(uint8_t* four_bytes, uint32_t bits) {
-  uint32_t old = 0;
-  std::memcpy(&old, four_bytes, 4);
-  bits |= old;
-  std::memcpy(four_bytes, &bits, 4);
+// Writes kBits bits of each code, from bit `from` on, to kBits lines. Each line takes 8 / kBits groups.
+template <int kBits>
+void WriteBits(const __m128i (&groups)[8], int from, uint8_t* lines) {
+  constexpr int kGroups = 8 / kBits;
+  const __m128i mask = _mm_set1_epi8(static_cast<char>((1 << kBits) - 1));
+  for (int line = 0; line < kBits; ++line) {
+    __m128i bytes = _mm_setzero_si128();
+    for (int g = 0; g < kGroups; ++g) {
+      const __m128i bits = _mm_and_si128(_mm_srli_epi16(groups[line * kGroups + g], from), mask);
+      bytes = _mm_or_si128(bytes, _mm_slli_epi16(bits, g * kBits));
+    }
+    _mm_storeu_si128(reinterpret_cast<__m128i*>(lines + 64 * line), bytes);
+  }
 }
 
-// Adds one row's block to a zeroed panel.
-void WriteBlock(const PanelLayout& layout, const WeightBlock& block, const BlockPlace& place,
-                uint32_t row, uint8_t* panel) {
-  uint8_t* lines = panel + place.lines + row * 4;
-  uint8_t* planes = panel + place.planes + row * 4;
-  uint8_t* scales = panel + place.scales;
-  if (layout.line_bits == 8) {
-    for (uint32_t g = 0; g < 8; ++g) std::memcpy(lines + 64 * g, block.q + 4 * g, 4);
-  } else if (layout.line_bits == 4) {
-    for (uint32_t j = 0; j < 4; ++j) {
-      const uint32_t low = FourCodes(block, 2 * j) & 0x0F0F0F0F;
-      const uint32_t high = FourCodes(block, 2 * j + 1) & 0x0F0F0F0F;
-      AddBits(lines + 64 * j, low | high << 4);
+// Writes one 32-block of all rows of a panel.
+void WriteBlocks(const PanelLayout layout, const WeightBlock (&rows)[kPanelRows],
+                 const BlockPlace place, uint8_t* panel) {
+  const int pair_bits = layout.plane_bits & 2;
+  for (uint32_t row = 0; row < kPanelRows; row += 4) {
+    __m128i groups[8];
+    GroupsOf(rows + row, 0, groups);
+    GroupsOf(rows + row, 4, groups + 4);
+    uint8_t* lines = panel + place.lines + row * 4;
+    uint8_t* planes = panel + place.planes + row * 4;
+    if (layout.line_bits == 8) WriteBits<8>(groups, 0, lines);
+    if (layout.line_bits == 4) WriteBits<4>(groups, 0, lines);
+    if (pair_bits != 0) WriteBits<2>(groups, layout.line_bits, planes);
+    if (layout.plane_bits % 2 != 0) {
+      WriteBits<1>(groups, layout.line_bits + pair_bits, planes + 64 * pair_bits);
     }
   }
-  const int pair_bits = layout.plane_bits & 2;
-  for (uint32_t g = 0; g < 8 && pair_bits != 0; ++g) {
-    const uint32_t codes = FourCodes(block, g) >> layout.line_bits & 0x03030303;
-    AddBits(planes + 64 * (g / 4), codes << (g % 4 * 2));
-  }
-  for (uint32_t g = 0; g < 8 && layout.plane_bits % 2 != 0; ++g) {
-    const uint32_t codes = FourCodes(block, g) >> (layout.line_bits + pair_bits) & 0x01010101;
-    AddBits(planes + 64 * pair_bits, codes << g);
-  }
-  if (layout.header_bytes != 0) {
-    std::memcpy(panel + place.header + 2 * row, &block.d, 2);
-    std::memcpy(panel + place.header + 32 + 2 * row, &block.m, 2);  // Zero for those without.
-    scales[row] = block.sub[0];
-    scales[16 + row] = block.sub[1];
-  } else {
-    std::memcpy(scales + 2 * row, &block.d, 2);
-    if (layout.scale_bytes == 64) std::memcpy(scales + 32 + 2 * row, &block.m, 2);
+  uint8_t* scales = panel + place.scales;
+  for (uint32_t row = 0; row < kPanelRows; ++row) {
+    const WeightBlock& block = rows[row];
+    if (layout.header_bytes != 0) {
+      std::memcpy(panel + place.header + 2 * row, &block.d, 2);
+      std::memcpy(panel + place.header + 32 + 2 * row, &block.m, 2);  // Zero for those without.
+      scales[row] = block.sub[0];
+      scales[16 + row] = block.sub[1];
+    } else {
+      std::memcpy(scales + 2 * row, &block.d, 2);
+      if (layout.scale_bytes == 64) std::memcpy(scales + 32 + 2 * row, &block.m, 2);
+    }
   }
 }
 
@@ -134,12 +149,11 @@ void PackPanels(WeightFormat format, std::span<const std::byte> file, uint32_t r
       }
       continue;
     }
+    WeightBlock blocks[kPanelRows] = {};  // Rows beyond the matrix stay zero.
     for (uint32_t b = 0; b < cols / kBlockValues; ++b) {
-      const BlockPlace place = PlaceOf(layout, b);
-      for (uint32_t r = 0; r < row_count; ++r) {
-        const std::byte* row = file.data() + (first_row + r) * row_bytes;
-        WriteBlock(layout, ReadFileBlock(format, row, b), place, r, out);
-      }
+      ReadFileBlocks(format, file.data() + first_row * row_bytes, row_bytes, b,
+                     {blocks, row_count});
+      WriteBlocks(layout, blocks, PlaceOf(layout, b), out);
     }
   }
 }

@@ -1,5 +1,6 @@
 #include "kernels/weights/block.h"
 
+#include <array>
 #include <bit>
 
 #include "base/check.h"
@@ -122,21 +123,9 @@ uint16_t Bf16FromExponent(uint8_t exponent) {
   return static_cast<uint16_t>(exponent < 2 ? 0x20 << exponent : (exponent - 1) << 7);
 }
 
-}  // namespace
-
-int CodeValue(const WeightFormatTraits& format, uint8_t q) {
-  return format.code_values != nullptr ? format.code_values[q] : int{q} - format.zero_code();
-}
-
-float FloatFromBf16(uint16_t bits) { return std::bit_cast<float>(uint32_t{bits} << 16); }
-
-WeightBlock ReadFileBlock(WeightFormat format, const std::byte* file_row, uint32_t block) {
-  const WeightFormatTraits& traits = TraitsOf(format);
-  const bool is_super = traits.has_super_blocks();
-  const uint32_t part = block % kSuperBlocks;
-  const uint8_t* p = reinterpret_cast<const uint8_t*>(file_row) +
-                     size_t{is_super ? block / kSuperBlocks : block} * traits.block_bytes;
-  WeightBlock out = {};
+// `p` is a block of the file. In a super-block, `part` chooses one of the 32-blocks.
+void ReadBlock(WeightFormat format, const uint8_t* p, uint32_t part, WeightBlock& out) {
+  out.m = out.sub[0] = out.sub[1] = 0;
   switch (format) {
     case WeightFormat::kQ4_0:
       out.d = ReadU16(p);
@@ -190,8 +179,40 @@ WeightBlock ReadFileBlock(WeightFormat format, const std::byte* file_row, uint32
     case WeightFormat::kF32:
     case WeightFormat::kF16:
     case WeightFormat::kBF16:
-      KV_CHECK(traits.is_quantized());
+      KV_CHECK(IsQuantized(format));
   }
+}
+
+// With a constant format and everything inlined, the compiler uses vector instructions.
+template <WeightFormat F>
+[[gnu::flatten]] void ReadBlocks(const uint8_t* __restrict rows, size_t row_bytes, uint32_t block,
+                                 WeightBlock* __restrict out, size_t count) {
+  constexpr WeightFormatTraits kTraits = kWeightFormats[static_cast<size_t>(F)];
+  rows += size_t{kTraits.has_super_blocks() ? block / kSuperBlocks : block} * kTraits.block_bytes;
+  for (size_t i = 0; i < count; ++i)
+    ReadBlock(F, rows + i * row_bytes, block % kSuperBlocks, out[i]);
+}
+
+}  // namespace
+
+int CodeValue(const WeightFormatTraits& format, uint8_t q) {
+  return format.code_values != nullptr ? format.code_values[q] : int{q} - format.zero_code();
+}
+
+float FloatFromBf16(uint16_t bits) { return std::bit_cast<float>(uint32_t{bits} << 16); }
+
+void ReadFileBlocks(WeightFormat format, const std::byte* first_row, size_t row_bytes,
+                    uint32_t block, std::span<WeightBlock> out) {
+#define KVASIR_READER(unused, name, ...) ReadBlocks<WeightFormat::k##name>,
+  static constexpr std::array kReaders = {KVASIR_WEIGHT_FORMATS(KVASIR_READER, KVASIR_READER, )};
+#undef KVASIR_READER
+  kReaders[static_cast<size_t>(format)](reinterpret_cast<const uint8_t*>(first_row), row_bytes,
+                                        block, out.data(), out.size());
+}
+
+WeightBlock ReadFileBlock(WeightFormat format, const std::byte* file_row, uint32_t block) {
+  WeightBlock out;
+  ReadFileBlocks(format, file_row, 0, block, {&out, 1});
   return out;
 }
 

@@ -8,6 +8,7 @@
 
 #include <cstddef>
 #include <cstdint>
+#include <span>
 
 #include "kernels/weights/format.h"
 
@@ -38,6 +39,9 @@ float FloatFromBf16(uint16_t bits);
 
 // Block `block` (32 values, whatever the format's own block is) of a row in the file.
 WeightBlock ReadFileBlock(WeightFormat format, const std::byte* file_row, uint32_t block);
+// The same block of out.size() consecutive rows. This is several times as fast as one call a row.
+void ReadFileBlocks(WeightFormat format, const std::byte* first_row, size_t row_bytes,
+                    uint32_t block, std::span<WeightBlock> out);
 
 BlockScales ScalesOf(WeightFormat format, const WeightBlock& block);
 

@@ -61,6 +61,7 @@ size_t LeavesOf(const GgufTensor& tensor) {
 ModelDigester::ModelDigester(const GgufFile& file) : file_(&file) {
   for (const GgufTensor& tensor : file.tensors()) {
     for (size_t at = 0; at < tensor.bytes.size(); at += kLeafBytes) {
+      tensors_.push_back(&tensor);
       leaves_.push_back(tensor.bytes.subspan(at, std::min(kLeafBytes, tensor.bytes.size() - at)));
     }
   }

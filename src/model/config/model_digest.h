@@ -30,12 +30,14 @@ class ModelDigester {
 
   uint32_t leaf_count() const { return static_cast<uint32_t>(leaves_.size()); }
   std::span<const std::byte> leaf(uint32_t i) const { return leaves_[i]; }  // File order.
+  const GgufTensor& tensor_of(uint32_t i) const { return *tensors_[i]; }
   void HashLeaf(uint32_t i);  // Reads leaf(i). REQUIRES: i < leaf_count().
   Digest Root() const;        // REQUIRES: every leaf has been hashed.
 
  private:
   const GgufFile* file_;
   std::vector<std::span<const std::byte>> leaves_;
+  std::vector<const GgufTensor*> tensors_;  // By leaf.
   std::vector<Digest> digests_;
   std::vector<uint8_t> hashed_;  // Not vector<bool>: threads write neighbours.
 };
