@@ -18,8 +18,9 @@ namespace {
 constexpr int kRounds = 5;
 constexpr double kMinSeconds = 0.1;  // Time for workers that began on one core to spread out.
 constexpr uint32_t kSliceBytes = 1u << 20;
-constexpr int kChains = 16;  // Independent sums. In theory 10 hide a latency of 5 cycles at 2
-                             // operations a cycle, but they measured a sixth too little.
+constexpr int kChains = 16;      // Independent sums. In theory 10 hide a latency of 5 cycles at 2
+                                 // operations a cycle, but they measured a sixth too little.
+constexpr int kAvx2Chains = 12;  // AVX2 has 16 registers, and the operands need four.
 constexpr int kInnerLoops = 250000;  // About 2 ms a round.
 
 // Takes the loops' results, so that the compiler cannot drop the loops.
@@ -39,7 +40,7 @@ uint64_t ReadSlice(const std::byte* bytes) {
   return static_cast<uint64_t>(_mm_cvtsi128_si64(sums[0]));
 }
 
-// Each loop makes lanes * kChains * kInnerLoops multiply-accumulates and returns a value that
+// Each loop makes kInnerLoops passes over its sums and returns a value that
 // depends on all of them. It must be unrolled: -O2 alone would keep the sums in memory.
 __attribute__((target("avx512f,avx512bw,avx512vnni"))) uint64_t Int8LoopAvx512() {
   __m512i sums[kChains];
@@ -62,22 +63,22 @@ __attribute__((target("avx512f,avx512bw,avx512vnni"))) uint64_t Int8LoopAvx512()
 }
 
 __attribute__((target("avx2"))) uint64_t Int8LoopAvx2() {
-  __m256i sums[kChains];
+  __m256i sums[kAvx2Chains];
 #pragma GCC unroll 16
-  for (int i = 0; i < kChains; ++i) sums[i] = _mm256_set1_epi32(i);
+  for (int i = 0; i < kAvx2Chains; ++i) sums[i] = _mm256_set1_epi32(i);
   __m256i a = _mm256_set1_epi8(3);
   const __m256i b = _mm256_set1_epi8(5);
   const __m256i ones = _mm256_set1_epi16(1);
   for (int loop = 0; loop < kInnerLoops; ++loop) {
 #pragma GCC unroll 16
-    for (int i = 0; i < kChains; ++i) {
+    for (int i = 0; i < kAvx2Chains; ++i) {
       asm volatile("" : "+x"(a));  // Else the compiler computes the product once.
       const __m256i pairs = _mm256_maddubs_epi16(a, b);
       sums[i] = _mm256_add_epi32(sums[i], _mm256_madd_epi16(pairs, ones));
     }
   }
 #pragma GCC unroll 16
-  for (int i = 1; i < kChains; ++i) sums[0] = _mm256_add_epi32(sums[0], sums[i]);
+  for (int i = 1; i < kAvx2Chains; ++i) sums[0] = _mm256_add_epi32(sums[0], sums[i]);
   return static_cast<uint64_t>(_mm_cvtsi128_si64(_mm256_castsi256_si128(sums[0])));
 }
 
@@ -102,33 +103,33 @@ __attribute__((target("avx512f"))) uint64_t FloatLoopAvx512() {
 }
 
 __attribute__((target("avx2,fma"))) uint64_t FloatLoopAvx2() {
-  __m256 sums[kChains];
+  __m256 sums[kAvx2Chains];
 #pragma GCC unroll 16
-  for (int i = 0; i < kChains; ++i) sums[i] = _mm256_set1_ps(static_cast<float>(i));
+  for (int i = 0; i < kAvx2Chains; ++i) sums[i] = _mm256_set1_ps(static_cast<float>(i));
   const __m256 a = _mm256_set1_ps(0.5f);
   for (int loop = 0; loop < kInnerLoops; ++loop) {
 #pragma GCC unroll 16
-    for (int i = 0; i < kChains; ++i) {
+    for (int i = 0; i < kAvx2Chains; ++i) {
       sums[i] = _mm256_fmadd_ps(sums[i], a, a);
       asm volatile("" : "+x"(sums[i]));
     }
   }
 #pragma GCC unroll 16
-  for (int i = 1; i < kChains; ++i) sums[0] = _mm256_add_ps(sums[0], sums[i]);
+  for (int i = 1; i < kAvx2Chains; ++i) sums[0] = _mm256_add_ps(sums[0], sums[i]);
   return static_cast<uint64_t>(_mm_cvtss_f32(_mm256_castps256_ps128(sums[0])));
 }
 
 struct MultiplyLoop {
   uint64_t (*run)();  // Null: the instruction set has none.
-  int lanes;
+  int macs;           // In one pass over all sums.
 };
 
 MultiplyLoop Int8Loop() {
   switch (ActiveIsa()) {
     case Isa::kAvx512:
-      return {Int8LoopAvx512, 64};
+      return {Int8LoopAvx512, 64 * kChains};
     case Isa::kAvx2:
-      return {Int8LoopAvx2, 32};
+      return {Int8LoopAvx2, 32 * kAvx2Chains};
     case Isa::kScalar:
       break;
   }
@@ -138,9 +139,9 @@ MultiplyLoop Int8Loop() {
 MultiplyLoop Fp32Loop() {
   switch (ActiveIsa()) {
     case Isa::kAvx512:
-      return {FloatLoopAvx512, 16};
+      return {FloatLoopAvx512, 16 * kChains};
     case Isa::kAvx2:
-      return {FloatLoopAvx2, 8};
+      return {FloatLoopAvx2, 8 * kAvx2Chains};
     case Isa::kScalar:
       break;
   }
@@ -158,7 +159,7 @@ double Round(WorkerTeam& team, const MultiplyLoop& loop) {
     seconds[static_cast<size_t>(worker)] = NowSeconds() - start;
   });
   double rate = 0.0;
-  for (const double s : seconds) rate += 1e-9 * loop.lanes * kChains * kInnerLoops / s;
+  for (const double s : seconds) rate += 1e-9 * loop.macs * kInnerLoops / s;
   return rate;
 }
 
