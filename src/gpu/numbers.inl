@@ -9,13 +9,13 @@ GPU_INLINE V Add(V a, V b) { return a + b; }
 GPU_INLINE V Sub(V a, V b) { return a - b; }
 GPU_INLINE V Mul(V a, V b) { return a * b; }
 GPU_INLINE V Div(V a, V b) { return a / b; }
-GPU_INLINE V Max(V a, V b) { return a > b ? a : b; }  // b if either is NaN.
-GPU_INLINE V Min(V a, V b) { return a < b ? a : b; }
+GPU_CALLED V Max(V a, V b) { return a > b ? a : b; }  // b if either is NaN.
+GPU_CALLED V Min(V a, V b) { return a < b ? a : b; }
 GPU_INLINE V NegAbs(V a) { return AsFloat(AsInt(a) | static_cast<int32_t>(0x80000000u)); }
-GPU_INLINE Mask Less(V a, V b) { return a < b; }
-GPU_INLINE Mask NotLess(V a, V b) { return (a < b) == Mask{}; }
-GPU_INLINE V Select(Mask mask, V a, V b) { return mask ? a : b; }
-GPU_INLINE I32 SelectInt(Mask mask, I32 a, I32 b) { return mask ? a : b; }
+GPU_CALLED Mask Less(V a, V b) { return a < b; }
+GPU_CALLED Mask NotLess(V a, V b) { return (a < b) == Mask{}; }
+GPU_CALLED V Select(Mask mask, V a, V b) { return mask ? a : b; }
+GPU_CALLED I32 SelectInt(Mask mask, I32 a, I32 b) { return mask ? a : b; }
 // p * 2^n, rounded once; shifted = n + kRoundShift. n in [-126, 128].
 GPU_INLINE V ScaleByPowerOf2(V p, V shifted, V) {
   const I32 exponent = AsInt(shifted) - 0x4B400000;

@@ -26,6 +26,7 @@
 
 #if defined(__CUDA__)  // The GPU's form.
 #define GPU_INLINE static inline __attribute__((device, always_inline))
+#define GPU_CALLED GPU_INLINE
 #define GPU_SHARED(Type, name) static __attribute__((shared)) Type name
 
 using F32 = float;
@@ -147,7 +148,9 @@ struct PerWarp {
 
 #else  // This machine's form.
 #include <immintrin.h>
-#define GPU_INLINE static inline __attribute__((always_inline))
+#define GPU_INLINE static inline
+// For functions that g++ compiles lane by lane. Inlined everywhere, they take minutes to compile.
+#define GPU_CALLED static __attribute__((noinline, noclone, unused))
 // Shared memory begins as NaNs, so that a kernel that reads what it has not written gives a wrong answer.
 #define GPU_SHARED(Type, name)   \
   static thread_local Type name; \
@@ -183,7 +186,7 @@ GPU_INLINE F32 Fma(F32 a, F32 b, F32 c) {
   for (int i = 0; i < 32; ++i) c[i] = __builtin_fmaf(a[i], b[i], c[i]);
   return c;
 }
-GPU_INLINE F32 Sqrt(F32 x) {
+GPU_CALLED F32 Sqrt(F32 x) {
   for (int i = 0; i < 32; ++i) x[i] = __builtin_sqrtf(x[i]);
   return x;
 }
@@ -203,7 +206,7 @@ struct ElementOf<U32> {
   using Type = uint32_t;
 };
 template <typename T, typename P>
-GPU_INLINE T Get(const P* p, I32 byte_offset) {
+GPU_CALLED T Get(const P* p, const I32& byte_offset) {
   T value;
   for (int i = 0; i < 32; ++i) {
     typename ElementOf<T>::Type element;
@@ -213,11 +216,11 @@ GPU_INLINE T Get(const P* p, I32 byte_offset) {
   return value;
 }
 template <typename P, typename T>
-GPU_INLINE void Put(P* p, I32 index, T value) {
+GPU_CALLED void Put(P* p, const I32& index, const T& value) {
   for (int i = 0; i < 32; ++i) p[index[i]] = static_cast<P>(value[i]);
 }
 template <typename P, typename T>
-GPU_INLINE void Put(P* p, I32 index, T value, Mask where) {
+GPU_CALLED void Put(P* p, const I32& index, const T& value, const Mask& where) {
   for (int i = 0; i < 32; ++i) {
     if (where[i] != 0) p[index[i]] = static_cast<P>(value[i]);
   }
@@ -239,7 +242,7 @@ GPU_INLINE I32 TakeNumber(int32_t* counter, Mask where) {
 }
 GPU_INLINE int32_t First(I32 value) { return value[0]; }
 
-GPU_INLINE F32 GetHalf(const void* p, I32 byte_offset) {
+GPU_CALLED F32 GetHalf(const void* p, const I32& byte_offset) {
   F32 value;
   for (int i = 0; i < 32; ++i) {
     uint16_t half;
@@ -248,24 +251,24 @@ GPU_INLINE F32 GetHalf(const void* p, I32 byte_offset) {
   }
   return value;
 }
-GPU_INLINE I32 GetByte(const void* p, I32 byte_offset) {
+GPU_CALLED I32 GetByte(const void* p, const I32& byte_offset) {
   I32 value;
   for (int i = 0; i < 32; ++i) value[i] = static_cast<const uint8_t*>(p)[byte_offset[i]];
   return value;
 }
-GPU_INLINE I32 GetSignedByte(const void* p, I32 byte_offset) {
+GPU_CALLED I32 GetSignedByte(const void* p, const I32& byte_offset) {
   I32 value;
   for (int i = 0; i < 32; ++i) value[i] = static_cast<const int8_t*>(p)[byte_offset[i]];
   return value;
 }
-GPU_INLINE I32 HalfOfFloat(F32 value) {
+GPU_CALLED I32 HalfOfFloat(const F32& value) {
   I32 half;
   for (int i = 0; i < 32; ++i) half[i] = _cvtss_sh(value[i], 0);
   return half;
 }
 
 template <typename T>
-GPU_INLINE T Shuffle(T value, I32 lane) {
+GPU_CALLED T Shuffle(const T& value, const I32& lane) {
 #if defined(__clang__)
   T result;
   for (int i = 0; i < 32; ++i) result[i] = value[lane[i]];
@@ -274,7 +277,7 @@ GPU_INLINE T Shuffle(T value, I32 lane) {
   return __builtin_shuffle(value, lane);
 #endif
 }
-GPU_INLINE U32 Permute(uint32_t low, uint32_t high, U32 selector) {
+GPU_CALLED U32 Permute(uint32_t low, uint32_t high, const U32& selector) {
   const uint64_t bytes = low | uint64_t{high} << 32;
   U32 result;
   for (int i = 0; i < 32; ++i) {
@@ -286,27 +289,34 @@ GPU_INLINE U32 Permute(uint32_t low, uint32_t high, U32 selector) {
   }
   return result;
 }
-GPU_INLINE I32 Dot4(U32 a, U32 b, I32 c) {
+GPU_CALLED I32 Dot4(const U32& a, const U32& b, I32 c) {
   const I32 s = AsSigned(b);
   c += AsSigned(a & 255u) * (s << 24 >> 24);
   c += AsSigned(a >> 8 & 255u) * (s << 16 >> 24);
   c += AsSigned(a >> 16 & 255u) * (s << 8 >> 24);
   return c + AsSigned(a >> 24) * (s >> 24);
 }
-GPU_INLINE void Mma16(I32 (&d)[4], U32 a0, U32 a1, U32 b, const I32 (&c)[2]) {
-  const I32 lane = Lane();
-  for (int i = 0; i < 4; ++i) d[i] = c[i % 2];
-  for (int t = 0; t < 4; ++t) {
-    const I32 row = lane / 4 * 4 + t;
-    const U32 rows[2] = {Shuffle(a0, row), Shuffle(a1, row)};
-    for (int j = 0; j < 2; ++j) {
-      const U32 column = Shuffle(b, (lane % 4 * 2 + j) * 4 + t);
-      d[j] = Dot4(rows[0], column, d[j]);
-      d[2 + j] = Dot4(rows[1], column, d[2 + j]);
+GPU_CALLED void Mma16(I32 (&d)[4], const U32& a0, const U32& a1, const U32& b, const I32 (&c)[2]) {
+  // The four lanes of a group hold the 16 bytes of one row or column.
+  const auto group = [](const U32& lanes, int g) {
+    return _mm_loadu_si128(reinterpret_cast<const __m128i*>(&lanes) + g);
+  };
+  for (int i = 0; i < 4; ++i) {
+    for (int g = 0; g < 8; ++g) {
+      const __m256i row = _mm256_cvtepu8_epi16(group(i < 2 ? a0 : a1, g));
+      const auto times = [&](int t) {
+        return _mm256_madd_epi16(row, _mm256_cvtepi8_epi16(group(b, 2 * t + i % 2)));
+      };
+      const __m256i sums = _mm256_hadd_epi32(_mm256_hadd_epi32(times(0), times(1)),
+                                             _mm256_hadd_epi32(times(2), times(3)));
+      _mm_storeu_si128(
+          reinterpret_cast<__m128i*>(&d[i]) + g,
+          _mm_add_epi32(_mm256_castsi256_si128(sums), _mm256_extracti128_si256(sums, 1)));
     }
+    d[i] += c[i % 2];
   }
 }
-GPU_INLINE void Mma32(I32 (&d)[4], const U32 (&a)[4], const U32 (&b)[2], const I32 (&c)[2]) {
+GPU_CALLED void Mma32(I32 (&d)[4], const U32 (&a)[4], const U32 (&b)[2], const I32 (&c)[2]) {
   I32 first[4];
   Mma16(first, a[0], a[1], b[0], c);
   const I32 zero[2] = {};
@@ -318,7 +328,7 @@ struct Pointers {
   const void* half[2];
 };
 GPU_INLINE Pointers Halves(const void* low, const void* high) { return {{low, high}}; }
-GPU_INLINE F32 GetHalf(Pointers p, I32 byte_offset) {
+GPU_CALLED F32 GetHalf(Pointers p, const I32& byte_offset) {
   F32 value;
   for (int i = 0; i < 32; ++i) {
     uint16_t half;
@@ -328,7 +338,7 @@ GPU_INLINE F32 GetHalf(Pointers p, I32 byte_offset) {
   return value;
 }
 template <typename T>
-GPU_INLINE T Get(Pointers p, I32 byte_offset) {
+GPU_CALLED T Get(Pointers p, const I32& byte_offset) {
   T value;
   for (int i = 0; i < 32; ++i) {
     typename ElementOf<T>::Type element;
