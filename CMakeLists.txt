@@ -12,6 +12,7 @@ list(APPEND CMAKE_MODULE_PATH "${CMAKE_SOURCE_DIR}/cmake")
 include(KvasirFlags)
 include(KvasirModule)
 include(KvasirDependencies)
+include(KvasirHeaders)
 
 include(GNUInstallDirs)
 

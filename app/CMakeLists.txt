@@ -5,7 +5,12 @@ if(app_sources)
   set_target_properties(kvasir PROPERTIES RUNTIME_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR})
   target_link_libraries(kvasir PRIVATE kvasir_sim kvasir_route kvasir_api kvasir_cluster kvasir_engine kvasir_http kvasir_io PkgConfig::EDIT)
   target_include_directories(kvasir PRIVATE ${CMAKE_CURRENT_SOURCE_DIR})
-  target_compile_definitions(kvasir PRIVATE _GLIBCXX_ASSERTIONS KVASIR_VERSION="${PROJECT_VERSION}")
+  target_compile_definitions(kvasir PRIVATE KVASIR_VERSION="${PROJECT_VERSION}")
+  kvasir_use_headers(kvasir product)
+  # Commands read options and print results; the libraries do the work. Only the loops that measure the
+  # machine must be fast.
+  target_compile_options(kvasir PRIVATE -O1)
+  set_source_files_properties(bench/machine_limits.cc bench/quiet_rounds.cc PROPERTIES COMPILE_OPTIONS -O2)
   kvasir_compile_folders(kvasir)
   install(TARGETS kvasir RUNTIME DESTINATION bin)
 endif()

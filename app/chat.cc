@@ -16,6 +16,7 @@
 
 #include "answer.h"
 #include "base/counted.h"
+#include "base/json.h"
 #include "chat_prompt.h"
 #include "cli/command.h"
 #include "cli/line_reader.h"
@@ -101,12 +102,12 @@ class Conversation {
   }
 
   Status Save(const std::string& path) const {
-    nlohmann::ordered_json json = nlohmann::ordered_json::array();
+    Json json = Json::array();
     for (const ChatMessage& message : messages_) {
       json.push_back({{"role", message.role}, {"content", message.content}});
     }
     std::ofstream file(path, std::ios::binary | std::ios::trunc);
-    file << json.dump(1, ' ', false, nlohmann::json::error_handler_t::replace) << '\n';
+    file << DumpJson(json, 1) << '\n';
     file.close();
     if (!file) return Internal("{}: cannot be written: {}", path, std::strerror(errno));
     return OkStatus();

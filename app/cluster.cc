@@ -10,6 +10,7 @@
 
 #include "base/byte_size.h"
 #include "base/counted.h"
+#include "base/json.h"
 #include "cli/command.h"
 #include "cli/etcd_flags.h"
 #include "cli/output.h"
@@ -134,18 +135,18 @@ void PrintStatus(const ClusterState& state, const std::vector<NodeStatus>& nodes
 }
 
 std::string StatusJson(const ClusterState& state, const std::vector<NodeStatus>& nodes) {
-  nlohmann::ordered_json json = {{"epoch", nullptr}, {"placement", nullptr}, {"copies", nullptr}};
+  Json json = {{"epoch", nullptr}, {"placement", nullptr}, {"copies", nullptr}};
   if (state.map.has_value()) {
     json = {{"epoch", state.map->epoch},
             {"placement", PartitionerName(state.map->partitioner)},
             {"copies", state.map->copies}};
   }
-  json["nodes"] = nlohmann::ordered_json::array();
+  json["nodes"] = Json::array();
   for (const NodeStatus& node : nodes) {
-    nlohmann::ordered_json item = {{"address", node.node.address},
-                                   {"state", node.state()},
-                                   {"weight", node.node.weight},
-                                   {"numbers", nullptr}};
+    Json item = {{"address", node.node.address},
+                 {"state", node.state()},
+                 {"weight", node.node.weight},
+                 {"numbers", nullptr}};
     if (node.report.has_value()) {
       const NodeReport& report = *node.report;
       item["numbers"] = {{"uptime_seconds", report.uptime_seconds},
@@ -165,7 +166,7 @@ std::string StatusJson(const ClusterState& state, const std::vector<NodeStatus>&
     }
     json["nodes"].push_back(std::move(item));
   }
-  return json.dump() + "\n";
+  return DumpJson(json) + "\n";
 }
 
 class ClusterCommand : public Command {

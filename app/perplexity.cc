@@ -9,6 +9,7 @@
 
 #include "base/check.h"
 #include "base/counted.h"
+#include "base/json.h"
 #include "cli/command.h"
 #include "cli/model_flags.h"
 #include "cli/model_path.h"
@@ -165,7 +166,7 @@ class PerplexityCommand : public Command {
                kl, top1 * 100);
       return;
     }
-    nlohmann::ordered_json json;
+    Json json;
     json["perplexity"] = scores.perplexity();
     json["stderr"] = scores.standard_error();
     json["tokens"] = scores.nll.count();
@@ -182,7 +183,7 @@ class PerplexityCommand : public Command {
     json["files"] = files_;
     json["seconds"] = seconds;
     json["tokens_per_s"] = speed;
-    PrintOut("{}\n", json.dump(-1, ' ', false, nlohmann::json::error_handler_t::replace));
+    PrintOut("{}\n", DumpJson(json));
   }
 
   ModelFlags flags_;

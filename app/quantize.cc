@@ -10,6 +10,7 @@
 #include <vector>
 
 #include "base/counted.h"
+#include "base/json.h"
 #include "base/worker_team.h"
 #include "cli/command.h"
 #include "cli/model_flags.h"
@@ -346,13 +347,13 @@ class QuantizeCommand : public Command {
   void PrintJson(const QuantizeType& type, const GgufFile& from, const GgufOutput& to,
                  double seconds, const PerplexityScores& before,
                  const PerplexityScores& after) const {
-    nlohmann::ordered_json json;
+    Json json;
     json["model"] = out_;
     json["type"] = std::string(type.name);
     json["bytes"] = to.file_bytes;
     json["bytes_before"] = from.file_bytes();
     json["seconds"] = seconds;
-    json["formats"] = nlohmann::ordered_json::object();
+    json["formats"] = Json::object();
     for (size_t f = 0; f < tallies_.size(); ++f) {
       const Tally& tally = tallies_[f];
       if (tally.tensors == 0) continue;
@@ -361,7 +362,7 @@ class QuantizeCommand : public Command {
           {"bytes", tally.bytes},
           {"relative_error", tally.relative_error()}};
     }
-    json["fallbacks"] = nlohmann::ordered_json::array();
+    json["fallbacks"] = Json::array();
     for (const Fallback& fallback : fallbacks_) {
       json["fallbacks"].push_back({{"wanted", std::string(TraitsOf(fallback.wanted).name)},
                                    {"format", std::string(TraitsOf(fallback.format).name)},
@@ -375,7 +376,7 @@ class QuantizeCommand : public Command {
       json["stderr_after"] = after.standard_error();
       json["tokens"] = after.nll.count();
     }
-    PrintOut("{}\n", json.dump(-1, ' ', false, nlohmann::json::error_handler_t::replace));
+    PrintOut("{}\n", DumpJson(json));
   }
 
   ModelFlags flags_;

@@ -6,6 +6,7 @@
 #include <vector>
 
 #include "answer.h"
+#include "base/json.h"
 #include "chat_prompt.h"
 #include "cli/command.h"
 #include "cli/model_flags.h"
@@ -146,9 +147,9 @@ class RunCommand : public Command {
   }
 
   void PrintJson(const Answer& answer, uint64_t seed) const {
-    nlohmann::ordered_json json;
+    Json json;
     json["text"] = answer.text;
-    json["tokens"] = nlohmann::ordered_json::array();
+    json["tokens"] = Json::array();
     for (const TokenId token : answer.tokens) json["tokens"].push_back(Index(token));
     json["prompt_tokens"] = answer.prompt_tokens;
     json["cached_tokens"] = answer.cached_tokens;
@@ -161,7 +162,7 @@ class RunCommand : public Command {
                        {"decode_ms", answer.decode_s * 1e3},
                        {"prompt_tok_s", answer.prompt_tok_s()},
                        {"decode_tok_s", answer.decode_tok_s()}};
-    PrintOut("{}\n", json.dump(-1, ' ', false, nlohmann::json::error_handler_t::replace));
+    PrintOut("{}\n", DumpJson(json));
   }
 
   ModelFlags flags_;

@@ -12,6 +12,7 @@
 #include <vector>
 
 #include "base/byte_size.h"
+#include "base/json.h"
 #include "cli/command.h"
 #include "cli/etcd_flags.h"
 #include "cli/option_values.h"
@@ -235,13 +236,13 @@ class StoreCommand : public Command {
                         exchange->Reply(200, "text/plain; version=0.0.4; charset=utf-8",
                                         NodeMetrics(node, disk_.has_value()));
                       }});
-    routes.push_back({"GET", "/health", [&node](std::shared_ptr<HttpExchange> exchange) {
-                        // With a disk that fails, the node still keeps KV in memory.
-                        const std::string problem = node.problem();
-                        const nlohmann::ordered_json json = {
-                            {"status", "ok"}, {"disk", problem.empty() ? "ok" : problem}};
-                        exchange->Reply(200, "application/json", json.dump());
-                      }});
+    routes.push_back(
+        {"GET", "/health", [&node](std::shared_ptr<HttpExchange> exchange) {
+           // With a disk that fails, the node still keeps KV in memory.
+           const std::string problem = node.problem();
+           const Json json = {{"status", "ok"}, {"disk", problem.empty() ? "ok" : problem}};
+           exchange->Reply(200, "application/json", DumpJson(json));
+         }});
     StatusOr<std::unique_ptr<HttpServer>> server =
         HttpServer::Create(std::move(options), std::move(routes));
     if (!server.ok()) return WithPrefix(server.status(), "--metrics-port");

@@ -46,9 +46,9 @@ class TemplateCommand : public Command {
       return InvalidArgument("template: --messages and --tools cannot both be standard input");
     }
     ChatInput input;
-    KV_ASSIGN_OR_RETURN(input.messages, ReadJson(messages_path_));
+    KV_ASSIGN_OR_RETURN(input.messages, ReadJsonFile(messages_path_));
     if (!tools_path_.empty()) {
-      KV_ASSIGN_OR_RETURN(input.tools, ReadJson(tools_path_));
+      KV_ASSIGN_OR_RETURN(input.tools, ReadJsonFile(tools_path_));
     }
     KV_RETURN_IF_ERROR(FetchModel(&path_, models_dir_));
     KV_ASSIGN_OR_RETURN(const std::unique_ptr<TextModel> text, LoadTextModel(path_));
@@ -68,7 +68,7 @@ class TemplateCommand : public Command {
   }
 
  private:
-  static StatusOr<jinja::Value> ReadJson(const std::string& path) {
+  static StatusOr<jinja::Value> ReadJsonFile(const std::string& path) {
     KV_ASSIGN_OR_RETURN(const std::string text, ReadText(path));
     StatusOr<jinja::Value> value = jinja::ParseJson(text);
     if (!value.ok()) return TemplateProblem(value.status(), InputName(path));

@@ -5,6 +5,7 @@
 #include <string>
 #include <vector>
 
+#include "base/json.h"
 #include "chat_prompt.h"
 #include "cli/command.h"
 #include "cli/model_path.h"
@@ -92,11 +93,11 @@ class DetokenizeCommand : public Command {
 
  private:
   static StatusOr<std::vector<TokenId>> ParseIds(const std::string& text) {
-    const nlohmann::json json = nlohmann::json::parse(text, nullptr, /*allow_exceptions=*/false);
+    const SortedJson json = ReadSortedJson(text);
     if (!json.is_array()) return InvalidArgument("must be a JSON array of token ids");
     std::vector<TokenId> ids;
     ids.reserve(json.size());
-    for (const nlohmann::json& item : json) {
+    for (const SortedJson& item : json) {
       const bool fits = item.is_number_integer() && item >= 0 && item <= INT32_MAX;
       if (!fits) return InvalidArgument("element {} is not a token id", ids.size());
       ids.push_back(TokenId{item.get<int32_t>()});

@@ -6,6 +6,7 @@
 #include <unordered_map>
 
 #include "api/request_log.h"
+#include "base/json.h"
 #include "bench/trace_file.h"
 #include "cli/command.h"
 #include "cli/output.h"
@@ -38,13 +39,13 @@ class TraceCommand : public Command {
         ParseTrace(TracedLines(log), InputName(log_), kTraceBlockTokens, TraceNeeds::kAll));
     std::unordered_map<uint64_t, size_t> ids;  // Counted from 0, in the order of the trace.
     for (const TraceEntry& entry : trace) {
-      nlohmann::ordered_json line = {{"timestamp", std::llround(entry.start_s * 1000)},
-                                     {"input_length", entry.input_tokens},
-                                     {"output_length", entry.output_tokens}};
+      Json line = {{"timestamp", std::llround(entry.start_s * 1000)},
+                   {"input_length", entry.input_tokens},
+                   {"output_length", entry.output_tokens}};
       for (const uint64_t block : entry.blocks) {
         line["hash_ids"].push_back(ids.emplace(block, ids.size()).first->second);
       }
-      PrintOut("{}\n", line.dump());
+      PrintOut("{}\n", DumpJson(line));
     }
     return kExitOk;
   }

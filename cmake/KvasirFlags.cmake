@@ -14,7 +14,7 @@ find_program(CCACHE_PROGRAM ccache)
 if(CCACHE_PROGRAM)
   # Object files do not depend on where the checkout lies, so that a fresh clone hits the cache.
   set(CMAKE_CXX_COMPILER_LAUNCHER ${CMAKE_COMMAND} -E env CCACHE_BASEDIR=${CMAKE_SOURCE_DIR}
-      CCACHE_NOHASHDIR=1 CCACHE_SLOPPINESS=pch_defines,time_macros ${CCACHE_PROGRAM})
+      CCACHE_NOHASHDIR=1 CCACHE_DEPEND=1 CCACHE_SLOPPINESS=pch_defines,time_macros ${CCACHE_PROGRAM})
 endif()
 
 # kvasir_flags is for all targets; kvasir_plain_flags is the same without sanitizers.
@@ -46,10 +46,9 @@ if(KVASIR_FUZZ)
   target_compile_options(kvasir_flags INTERFACE -fsanitize=fuzzer-no-link)
 endif()
 if(KVASIR_SANITIZE)
-  # Instrumented code takes several times as long to compile, so it is optimized less, and not at all where
-  # it runs for a moment only. With sanitizers g++ 12 takes empty optionals for uninitialized memory.
-  target_compile_options(kvasir_flags INTERFACE
-    $<IF:$<BOOL:$<TARGET_PROPERTY:KVASIR_RUNS_BRIEFLY>>,-O0,-O1>
+  # Instrumented code takes several times as long to compile, so it is optimized less. With sanitizers
+  # g++ 12 takes empty optionals for uninitialized memory.
+  target_compile_options(kvasir_flags INTERFACE -Og
     -fsanitize=${KVASIR_SANITIZE} -fno-omit-frame-pointer -Wno-maybe-uninitialized)
   add_link_options(-fsanitize=${KVASIR_SANITIZE})
   if(KVASIR_SANITIZE MATCHES "undefined")

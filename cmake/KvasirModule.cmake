@@ -21,11 +21,8 @@ function(kvasir_module name)
     endif()
   endforeach()
   target_link_libraries(kvasir_${name} PRIVATE ${ARG_LIBS})
-  if(name MATCHES "^(http|api|engine)$" OR (KVASIR_SANITIZE MATCHES "thread" AND name MATCHES "^(gguf|text|model)$"))
-    set_target_properties(kvasir_${name} PROPERTIES KVASIR_RUNS_BRIEFLY ON)  # In the tests with sanitizers.
-  endif()
   if(NOT name STREQUAL "kernels")
-    target_compile_definitions(kvasir_${name} PRIVATE _GLIBCXX_ASSERTIONS)
+    kvasir_use_headers(kvasir_${name} product)
     kvasir_compile_folders(kvasir_${name})
   endif()
   if(KVASIR_TESTS AND tests)
@@ -43,11 +40,11 @@ function(kvasir_test name)
   cmake_parse_arguments(ARG "" "" "SOURCES;LIBS" ${ARGN})
   add_executable(${name} ${ARG_SOURCES})
   target_link_libraries(${name} PRIVATE kvasir_flags ${ARG_LIBS} GTest::gtest GTest::gmock GTest::gtest_main)
-  # -O1: tests are compiled more often than run, and what they test has its own flags.
-  target_compile_options(${name} PRIVATE -O1)
-  set_target_properties(${name} PROPERTIES KVASIR_RUNS_BRIEFLY ON)
+  # -Og: tests are compiled more often than run, and what they test has its own flags.
+  target_compile_options(${name} PRIVATE -Og -Wno-maybe-uninitialized)
+  kvasir_use_headers(${name} test)
   file(RELATIVE_PATH folder ${CMAKE_SOURCE_DIR} ${CMAKE_CURRENT_SOURCE_DIR})
-  target_compile_definitions(${name} PRIVATE _GLIBCXX_ASSERTIONS
+  target_compile_definitions(${name} PRIVATE
     KVASIR_TESTDATA_DIR="${folder}/testdata" KVASIR_GOLDEN_DIR="tests/golden")
   add_test(NAME ${name} COMMAND ${name} WORKING_DIRECTORY ${CMAKE_SOURCE_DIR})
   set_property(GLOBAL APPEND PROPERTY KVASIR_TEST_PROGRAMS ${name})

@@ -3,7 +3,9 @@
 
 add_library(kvasir_golden_model STATIC golden/golden_model.cc golden/tiny_variants.cc)
 target_link_libraries(kvasir_golden_model PUBLIC kvasir_flags kvasir_model kvasir_gguf kvasir_kv kvasir_io)
-target_link_libraries(kvasir_golden_model PRIVATE GTest::gtest)
+target_link_libraries(kvasir_golden_model PRIVATE GTest::gtest GTest::gmock)
+target_compile_options(kvasir_golden_model PRIVATE -O1)
+kvasir_use_headers(kvasir_golden_model test)
 target_include_directories(kvasir_golden_model PUBLIC ${CMAKE_SOURCE_DIR})
 target_compile_definitions(kvasir_golden_model PRIVATE KVASIR_GOLDEN_DIR="tests/golden")
 kvasir_compile_folders(kvasir_golden_model)

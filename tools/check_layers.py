@@ -2,7 +2,7 @@
 """Checks every #include against the table of layers in docs/ARCHITECTURE.md.
 
 Fails on: an include of ours that the table does not allow (tests too), a table with a cycle or an
-unknown folder, a third-party header in a .h file (exceptions: Abseil status and fmt in base,
+unknown folder, a third-party header in a .h file (exceptions: Abseil status, fmt and JSON's declarations in base,
 GoogleTest in a header that only tests include),
 and more than four translation units that include Boost.Beast, each of which costs half a minute.
 """
@@ -16,7 +16,7 @@ TABLE = "docs/ARCHITECTURE.md"
 BEAST_LIMIT = 4
 INCLUDE = re.compile(r'^\s*#\s*include\s*(<([^>]+)>|"([^"]+)")')
 # What a third-party header may be in a .h of base/.
-BASE_HEADERS = ("absl/status/", "fmt/")
+BASE_HEADERS = ("absl/status/", "fmt/", "nlohmann/json_fwd.hpp")
 # What it may be in a .h that only tests include.
 TEST_HEADERS = ("gtest/", "gmock/")
 # Headers of the system and the compiler that have a folder or a ".h": all others with one of

@@ -25,7 +25,7 @@ import typing
 import unittest
 
 ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
-PROGRAM_TIME_LIMIT_S = 900
+PROGRAM_TIME_LIMIT_S = 1800  # Ends a program that hangs. On old processors golden_test needs half of it.
 # Runs a command with the lowest priority. Each session is a group, and `nice` has no effect between groups.
 BEHIND = ["sh", "-c", 'echo 19 2>/dev/null > /proc/self/autogroup; exec nice "$@"', "sh"]
 RUNNING = set()  # Processes that must end with this one.

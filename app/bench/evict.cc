@@ -11,6 +11,7 @@
 #include <vector>
 
 #include "base/counted.h"
+#include "base/json.h"
 #include "bench/trace_file.h"
 #include "cli/command.h"
 #include "cli/option_values.h"
@@ -169,14 +170,14 @@ class BenchEvictCommand : public Command {
 
  private:
   void PrintJson(const RequestTrace& trace, const std::vector<Row>& rows) const {
-    nlohmann::ordered_json json;
+    Json json;
     json["trace"] = trace_;
     json["requests"] = trace.request_count();
     json["references"] = trace.reference_count();
     json["blocks"] = trace.block_count();
-    json["rows"] = nlohmann::ordered_json::array();
+    json["rows"] = Json::array();
     for (const Row& row : rows) {
-      nlohmann::ordered_json out;
+      Json out;
       out["policy"] = row.policy;
       if (row.capacity == kEndless) {
         out["capacity"] = "inf";
@@ -187,7 +188,7 @@ class BenchEvictCommand : public Command {
       out["compute_saved"] = row.result.compute_saved();
       json["rows"].push_back(std::move(out));
     }
-    PrintOut("{}\n", json.dump(1, ' ', false, nlohmann::json::error_handler_t::replace));
+    PrintOut("{}\n", DumpJson(json, 1));
   }
 
   void PrintTable(const RequestTrace& trace, const std::vector<Row>& rows) const {

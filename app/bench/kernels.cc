@@ -12,6 +12,7 @@
 #include <vector>
 
 #include "base/huge_buffer.h"
+#include "base/json.h"
 #include "base/rng.h"
 #include "bench/gpu_limits.h"
 #include "bench/kernels_rows.h"
@@ -304,8 +305,7 @@ class BenchKernelsCommand : public Command {
       return InvalidArgument("--shape: no shape has a whole number of blocks of the formats");
     }
     if (json_) {
-      nlohmann::ordered_json json = {{"isa", std::string(IsaName(ActiveIsa()))},
-                                     {"threads", threads}};
+      Json json = {{"isa", std::string(IsaName(ActiveIsa()))}, {"threads", threads}};
       if (undisturbed_) {
         json["undisturbed"] = {{"counted", rounds.counted()}, {"made", rounds.made()}};
       }
@@ -407,11 +407,11 @@ class BenchKernelsCommand : public Command {
   static double Share(double value, double limit) { return limit > 0.0 ? value / limit : 0.0; }
 
   // `json` already says what has computed.
-  void PrintJson(nlohmann::ordered_json json, const std::vector<Measurement>& results,
+  void PrintJson(Json json, const std::vector<Measurement>& results,
                  const std::vector<KernelFigure>& others) const {
     json["memory"] = memory_;
     json["repeats"] = repeats_;
-    json["kernels"] = nlohmann::ordered_json::array();
+    json["kernels"] = Json::array();
     for (const Measurement& m : results) {
       json["kernels"].push_back({{"format", std::string(TraitsOf(m.format).name)},
                                  {"outputs", m.shape.out_rows},
@@ -424,7 +424,7 @@ class BenchKernelsCommand : public Command {
                                  {"spread", m.spread}});
       if (undisturbed_) json["kernels"].back()["undisturbed"] = m.undisturbed;
     }
-    json["others"] = nlohmann::ordered_json::array();
+    json["others"] = Json::array();
     for (const KernelFigure& figure : others) {
       json["others"].push_back({{"kernel", figure.kernel},
                                 {"shape", figure.shape},
@@ -437,7 +437,7 @@ class BenchKernelsCommand : public Command {
     json["limits"] = {{"read_gb_s", limits_.read_gb_s},
                       {"int8_gmac_s", limits_.int8_gmac_s},
                       {"fp32_gmac_s", limits_.fp32_gmac_s}};
-    PrintOut("{}\n", json.dump(1, ' ', false, nlohmann::json::error_handler_t::replace));
+    PrintOut("{}\n", DumpJson(json, 1));
   }
 
   void PrintOthers(const std::vector<KernelFigure>& figures) const {

@@ -5,6 +5,7 @@
 #include <nlohmann/json.hpp>
 
 #include "base/counted.h"
+#include "base/json.h"
 #include "bench/load.h"
 #include "cli/option_values.h"
 #include "cli/output.h"
@@ -117,9 +118,8 @@ void PrintKvTypeSpeeds(std::span<const KvTypeSpeed> speeds, const KvTypeLoad& lo
 }
 
 std::string KvTypeSpeedsJson(std::span<const KvTypeSpeed> speeds, const KvTypeLoad& load) {
-  nlohmann::ordered_json json = {
-      {"context", load.context}, {"steps", load.steps - 1}, {"rounds", load.rounds}};
-  json["kv_types"] = nlohmann::ordered_json::array();
+  Json json = {{"context", load.context}, {"steps", load.steps - 1}, {"rounds", load.rounds}};
+  json["kv_types"] = Json::array();
   for (const KvTypeSpeed& speed : speeds) {
     json["kv_types"].push_back({{"kv_type", KvTypesName(speed.types)},
                                 {"bytes_per_token", speed.bytes_per_token},
@@ -130,7 +130,7 @@ std::string KvTypeSpeedsJson(std::span<const KvTypeSpeed> speeds, const KvTypeLo
                                 {"gain", speed.gain.median_s},
                                 {"gain_spread", speed.gain.spread}});
   }
-  return json.dump(1);
+  return DumpJson(json, 1);
 }
 
 }  // namespace kvasir

@@ -8,37 +8,32 @@
 #include <thread>
 #include <utility>
 
+#include "base/json.h"
 #include "cli/terminal.h"
 
 namespace kvasir {
 namespace {
 
-using Json = nlohmann::json;
-
 constexpr size_t kMessageBytes = 200;
 constexpr size_t kMaxLineBytes = 16 << 20;  // A longer line is no event.
 
-std::string Dump(const Json& json) {
-  return json.dump(-1, ' ', false, Json::error_handler_t::replace);
-}
-
 // The member `key` of an object; null if it is absent or `json` is no object.
-const Json& Member(const Json& json, const char* key) {
-  static const Json null;
+const SortedJson& Member(const SortedJson& json, const char* key) {
+  static const SortedJson null;
   if (!json.is_object()) return null;
   const auto found = json.find(key);
   return found == json.end() ? null : *found;
 }
 
 // Sets *out if `json` is a count.
-bool ReadCount(const Json& json, uint64_t* out) {
+bool ReadCount(const SortedJson& json, uint64_t* out) {
   if (!json.is_number_unsigned()) return false;
   *out = json.get<uint64_t>();
   return true;
 }
 
 // Appends a text; true if it is not empty.
-bool AppendText(const Json& json, std::string* out) {
+bool AppendText(const SortedJson& json, std::string* out) {
   if (!json.is_string()) return false;
   const std::string& text = json.get_ref<const std::string&>();
   out->append(text);
@@ -47,8 +42,8 @@ bool AppendText(const Json& json, std::string* out) {
 
 // {"error": {"message": ...}}, {"error": "..."}, {"message": "..."} or the text itself.
 std::string ErrorText(std::string_view body) {
-  const Json json = Json::parse(body, nullptr, /*allow_exceptions=*/false);
-  const Json& error = Member(json, "error");
+  const SortedJson json = ReadSortedJson(body);
+  const SortedJson& error = Member(json, "error");
   std::string text;
   if (AppendText(Member(error, "message"), &text) || AppendText(error, &text) ||
       AppendText(Member(json, "message"), &text)) {
@@ -108,7 +103,7 @@ class AnswerReader {
       finished_ = true;
       return true;
     }
-    const Json json = Json::parse(text, nullptr, /*allow_exceptions=*/false);
+    const SortedJson json = ReadSortedJson(text);
     if (!json.is_object()) {
       SetError("malformed event", text, &record_);
       return false;
@@ -118,9 +113,9 @@ class AnswerReader {
       return false;
     }
     ReadUsage(json);
-    const Json& choices = Member(json, "choices");
+    const SortedJson& choices = Member(json, "choices");
     if (!choices.is_array()) return true;
-    for (const Json& choice : choices) {
+    for (const SortedJson& choice : choices) {
       if (ReadChoice(choice)) record_.piece_s.push_back(now_s);
       if (Member(choice, "finish_reason").is_string()) finished_ = true;
     }
@@ -128,26 +123,26 @@ class AnswerReader {
   }
 
   // True if the choice, of a chat or a completion, has any text.
-  bool ReadChoice(const Json& choice) {
+  bool ReadChoice(const SortedJson& choice) {
     if (AppendText(Member(choice, "text"), &answer_)) return true;
-    const Json& delta = Member(choice, "delta");
+    const SortedJson& delta = Member(choice, "delta");
     if (AppendText(Member(delta, "content"), &answer_)) return true;
     // Reasoning and tool calls arrive like text, but the next turn does not repeat them.
     for (const char* key : {"reasoning_content", "reasoning", "refusal"}) {
       std::string thought;
       if (AppendText(Member(delta, key), &thought)) return true;
     }
-    const Json& calls = Member(delta, "tool_calls");
+    const SortedJson& calls = Member(delta, "tool_calls");
     return calls.is_array() && !calls.empty();
   }
 
-  void ReadUsage(const Json& json) {
-    const Json& usage = Member(json, "usage");
+  void ReadUsage(const SortedJson& json) {
+    const SortedJson& usage = Member(json, "usage");
     if (ReadCount(Member(usage, "prompt_tokens"), &record_.prompt_tokens) &&
         ReadCount(Member(usage, "completion_tokens"), &record_.output_tokens)) {
       record_.has_usage = true;
     }
-    const Json& details = Member(usage, "prompt_tokens_details");
+    const SortedJson& details = Member(usage, "prompt_tokens_details");
     if (ReadCount(Member(details, "cached_tokens"), &record_.cached_tokens) ||
         ReadCount(Member(Member(json, "timings"), "cache_n"), &record_.cached_tokens)) {
       record_.has_cached = true;
@@ -192,7 +187,7 @@ std::string_view KindOf(const Status& transport_error) {
 }
 
 // The JSON of a 200; kUnavailable otherwise.
-StatusOr<Json> Exchange(const LoadTarget& target, const HttpClientRequest& request) {
+StatusOr<SortedJson> Exchange(const LoadTarget& target, const HttpClientRequest& request) {
   HttpClient client(target.url.server().host, target.url.server().port, ClientOptions(target));
   const StatusOr<HttpResponse> response = client.Send(request);
   if (!response.ok()) {
@@ -204,7 +199,7 @@ StatusOr<Json> Exchange(const LoadTarget& target, const HttpClientRequest& reque
                                   target.url.server().port, request.method, request.target,
                                   response->status, ErrorText(response->body)));
   }
-  return Json::parse(response->body, nullptr, /*allow_exceptions=*/false);
+  return ReadSortedJson(response->body);
 }
 
 }  // namespace
@@ -215,10 +210,10 @@ LoadClient::LoadClient(const LoadTarget& target)
 
 std::string LoadClient::Body(const std::vector<std::string>& messages,
                              uint32_t output_tokens) const {
-  Json json;
+  SortedJson json;
   json["model"] = target_.model;
   if (target_.chat) {
-    Json& list = json["messages"] = Json::array();
+    SortedJson& list = json["messages"] = SortedJson::array();
     for (const std::string& message : messages) {
       list.push_back({{"role", list.size() % 2 == 0 ? "user" : "assistant"}, {"content", message}});
     }
@@ -230,7 +225,7 @@ std::string LoadClient::Body(const std::vector<std::string>& messages,
   json["stream"] = true;
   json["stream_options"] = {{"include_usage", true}};
   if (target_.ignore_eos) json["ignore_eos"] = true;
-  return Dump(json);
+  return DumpSortedJson(json);
 }
 
 LoadRecord LoadClient::Ask(const std::vector<std::string>& messages, uint32_t output_tokens,
@@ -297,8 +292,9 @@ Status AwaitReady(const LoadTarget& target) {
 }
 
 StatusOr<std::string> AskModelName(const LoadTarget& target) {
-  KV_ASSIGN_OR_RETURN(const Json json, Exchange(target, Request(target, "GET", "/v1/models")));
-  const Json& models = Member(json, "data");
+  KV_ASSIGN_OR_RETURN(const SortedJson json,
+                      Exchange(target, Request(target, "GET", "/v1/models")));
+  const SortedJson& models = Member(json, "data");
   std::string name;
   for (size_t i = 0; models.is_array() && i < models.size(); ++i) {
     if (AppendText(Member(models[i], "id"), &name)) return name;
@@ -312,10 +308,10 @@ StatusOr<std::string> AskModelName(const LoadTarget& target) {
 std::optional<uint64_t> AskTokenCount(const LoadTarget& target, const std::string& text) {
   HttpClientRequest request = Request(target, "POST", "/tokenize");
   // The forms of llama-server and of vLLM.
-  for (const Json& form :
-       {Json{{"content", text}}, Json{{"model", target.model}, {"prompt", text}}}) {
-    request.body = Dump(form);
-    const StatusOr<Json> reply = Exchange(target, request);
+  for (const SortedJson& form :
+       {SortedJson{{"content", text}}, SortedJson{{"model", target.model}, {"prompt", text}}}) {
+    request.body = DumpSortedJson(form);
+    const StatusOr<SortedJson> reply = Exchange(target, request);
     if (reply.ok() && Member(*reply, "tokens").is_array()) return Member(*reply, "tokens").size();
   }
   return std::nullopt;

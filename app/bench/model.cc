@@ -5,6 +5,7 @@
 #include <vector>
 
 #include "base/counted.h"
+#include "base/json.h"
 #include "bench/gpu_limits.h"
 #include "bench/kv_types.h"
 #include "bench/load.h"
@@ -225,7 +226,7 @@ class BenchModelCommand : public Command {
   static double Share(double value, double limit) { return limit > 0.0 ? value / limit : 0.0; }
 
   // Counts by step; the attention's bytes grow with the context, so theirs are a mean.
-  static nlohmann::ordered_json CountersJson(const StepCounters& counters) {
+  static Json CountersJson(const StepCounters& counters) {
     const double steps = static_cast<double>(counters.steps);
     return {{"barriers", static_cast<double>(counters.barriers) / steps},
             {"launches", static_cast<double>(counters.launches) / steps},
@@ -235,9 +236,9 @@ class BenchModelCommand : public Command {
   }
 
   // Milliseconds of each phase in a step of `step_s`: worker 0's share of ticks.
-  static nlohmann::ordered_json BreakdownJson(const StepProfile& profile, double step_s) {
+  static Json BreakdownJson(const StepProfile& profile, double step_s) {
     const double ms_a_tick = step_s * 1e3 / static_cast<double>(profile.total());
-    nlohmann::ordered_json json;
+    Json json;
     for (size_t i = 0; i < kStepPhaseCount; ++i) {
       const StepProfile::Ticks& ticks = profile.phases[i];
       json[kStepPhaseNames[i]] = {{"work", static_cast<double>(ticks.work) * ms_a_tick},
@@ -276,7 +277,7 @@ class BenchModelCommand : public Command {
 
   void PrintJson(LoadedModel& model, const PrefillResult& prefill,
                  const std::vector<DecodeResult>& decode) const {
-    nlohmann::ordered_json json;
+    Json json;
     json["model"] = flags_.path;
     json["isa"] = std::string(IsaName(ActiveIsa()));
     json["threads"] = model.team().worker_count();
@@ -289,7 +290,7 @@ class BenchModelCommand : public Command {
     if (breakdown_) {
       json["prefill"]["breakdown_ms"] = BreakdownJson(prefill.profile, prefill.timing.median_s);
     }
-    json["decode"] = nlohmann::ordered_json::array();
+    json["decode"] = Json::array();
     for (const DecodeResult& row : decode) {
       json["decode"].push_back({{"batch", row.batch},
                                 {"decode_tok_s", row.tok_s},
@@ -314,7 +315,7 @@ class BenchModelCommand : public Command {
     json["limits"] = {{"read_gb_s", limits_.read_gb_s},
                       {"int8_gmac_s", limits_.int8_gmac_s},
                       {"fp32_gmac_s", limits_.fp32_gmac_s}};
-    PrintOut("{}\n", json.dump(1, ' ', false, nlohmann::json::error_handler_t::replace));
+    PrintOut("{}\n", DumpJson(json, 1));
   }
 
   void PrintTable(LoadedModel& model, const PrefillResult& prefill,

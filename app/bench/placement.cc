@@ -8,6 +8,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/json.h"
 #include "base/rng.h"
 #include "cli/command.h"
 #include "cli/option_values.h"
@@ -69,7 +70,7 @@ class BenchPlacementCommand : public Command {
 
   StatusOr<int> Run() override {
     KV_ASSIGN_OR_RETURN(const std::vector<uint32_t> counts, ParseCounts(stores_));
-    nlohmann::ordered_json rows = nlohmann::ordered_json::array();
+    Json rows = Json::array();
     if (!json_)
       PrintOut("{:<12}{:>8}{:>16}{:>16}\n", "placement", "stores", "fullest store", "moved");
     for (const Partitioner partitioner : kAllPartitioners) {
@@ -86,7 +87,7 @@ class BenchPlacementCommand : public Command {
                  figures.fullest, 100 * figures.moved);
       }
     }
-    if (json_) PrintOut("{}\n", nlohmann::ordered_json({{"runs", runs_}, {"rows", rows}}).dump(1));
+    if (json_) PrintOut("{}\n", DumpJson({{"runs", runs_}, {"rows", rows}}, 1));
     return kExitOk;
   }
 

@@ -17,13 +17,12 @@
 #include <system_error>
 #include <utility>
 
+#include "base/json.h"
 #include "cli/output.h"
 #include "io/whole_file.h"
 
 namespace kvasir {
 namespace {
-
-using ReportJson = nlohmann::ordered_json;
 
 constexpr double kUnknown = std::numeric_limits<double>::quiet_NaN();
 
@@ -33,24 +32,24 @@ struct {
 } constexpr kPercentiles[] = {{"p50", 50.0}, {"p95", 95.0}, {"p99", 99.0}, {"max", 100.0}};
 
 struct JsonOf {
-  ReportJson operator()(std::monostate) const { return nullptr; }
-  ReportJson operator()(const Distribution& distribution) const {
-    ReportJson json = {{"count", distribution.sorted().size()}, {"mean", distribution.mean()}};
+  Json operator()(std::monostate) const { return nullptr; }
+  Json operator()(const Distribution& distribution) const {
+    Json json = {{"count", distribution.sorted().size()}, {"mean", distribution.mean()}};
     for (const auto& [name, percent] : kPercentiles) json[name] = distribution.Percentile(percent);
     return json;
   }
-  ReportJson operator()(const ReportFields& fields) const {
-    ReportJson json = ReportJson::object();
+  Json operator()(const ReportFields& fields) const {
+    Json json = Json::object();
     for (const ReportField& field : fields) json[field.key] = std::visit(*this, field.value);
     return json;
   }
-  ReportJson operator()(const std::vector<ReportFields>& list) const {
-    ReportJson json = ReportJson::array();
+  Json operator()(const std::vector<ReportFields>& list) const {
+    Json json = Json::array();
     for (const ReportFields& fields : list) json.push_back((*this)(fields));
     return json;
   }
   template <typename T>
-  ReportJson operator()(const T& value) const {
+  Json operator()(const T& value) const {
     return value;
   }
 };
@@ -212,20 +211,20 @@ std::string ToTable(const Report& report) {
 
 std::string ToJson(const Report& report) {
   const JsonOf json_of;
-  ReportJson json;
+  Json json;
   if (!report.started.empty()) json["started"] = report.started;
   json["kvasir_version"] = KVASIR_VERSION;
   json["interrupted"] = report.interrupted;
   json.update(json_of(report.facts));
-  ReportJson& rows = json[report.rows_key] = ReportJson::array();
+  Json& rows = json[report.rows_key] = Json::array();
   for (const ReportRow& row : report.rows) rows.push_back(json_of(row.fields));
   if (report.has_ratios) {
-    ReportJson& ratios = json["ratios"] = nullptr;
+    Json& ratios = json["ratios"] = nullptr;
     for (const ReportLine& line : LinesOf(report)) {
       if (report.shows_ratios()) ratios[line.key] = line.ratio();
     }
   }
-  return json.dump(1, ' ', false, ReportJson::error_handler_t::replace) + "\n";
+  return DumpJson(json, 1) + "\n";
 }
 
 std::string UtcTime() {

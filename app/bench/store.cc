@@ -17,6 +17,7 @@
 
 #include "base/byte_size.h"
 #include "base/counted.h"
+#include "base/json.h"
 #include "base/rng.h"
 #include "bench/timing.h"
 #include "cli/command.h"
@@ -358,10 +359,10 @@ class BenchStoreCommand : public Command {
              size_t block_bytes) const {
     const bool several = all.size() > 2;
     if (json_) {
-      nlohmann::ordered_json json = {{"block_bytes", block_bytes},
-                                     {"blocks", numbers.blocks},
-                                     {"rounds", rounds_},
-                                     {"open_s", open_s}};
+      Json json = {{"block_bytes", block_bytes},
+                   {"blocks", numbers.blocks},
+                   {"rounds", rounds_},
+                   {"open_s", open_s}};
       for (const Comparison& one : all) {
         (several ? json[one.name] : json)[one.what] = {
             {"gb_s", Median(one.store, &Rate::gb_s)},
@@ -371,7 +372,7 @@ class BenchStoreCommand : public Command {
             {"cpu_s_per_gb", Median(one.store, &Rate::cpu_s_per_gb)},
             {"raw_cpu_s_per_gb", Median(one.raw, &Rate::cpu_s_per_gb)}};
       }
-      return PrintOut("{}\n", json.dump(1));
+      return PrintOut("{}\n", DumpJson(json, 1));
     }
     const std::string raw = remote_.empty() ? "disk" : "TCP";
     PrintOut("{:<8}{:>10}{:>12}{:>18}{:>12}{:>12}\n", "", "GB/s", raw + " GB/s", "share of " + raw,

@@ -5,6 +5,8 @@
 #include <cmath>
 #include <nlohmann/json.hpp>
 
+#include "base/json.h"
+
 namespace kvasir {
 namespace {
 
@@ -63,10 +65,8 @@ std::string FormatEmbeddings(const std::string& model, const EmbeddingForm& form
     text += '}';
   }
   return text +
-         fmt::format(
-             "],\"model\":{},\"usage\":{{\"prompt_tokens\":{},\"total_tokens\":{}}}}}",
-             nlohmann::json(model).dump(-1, ' ', false, nlohmann::json::error_handler_t::replace),
-             usage.prompt_tokens, usage.prompt_tokens);
+         fmt::format("],\"model\":{},\"usage\":{{\"prompt_tokens\":{},\"total_tokens\":{}}}}}",
+                     DumpJson(model), usage.prompt_tokens, usage.prompt_tokens);
 }
 
 }  // namespace kvasir

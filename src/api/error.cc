@@ -2,6 +2,8 @@
 
 #include <nlohmann/json.hpp>
 
+#include "base/json.h"
+
 namespace kvasir {
 
 ApiError UnsupportedField(std::string_view param, std::string_view what) {
@@ -90,17 +92,17 @@ ApiError ErrorFromStatus(const Status& status) {
 }
 
 std::string FormatError(const ApiError& error) {
-  nlohmann::ordered_json body;
+  Json body;
   body["message"] = error.message;
   body["type"] = error.type;
   body["param"] = nullptr;
   body["code"] = nullptr;
   if (error.param.has_value()) body["param"] = *error.param;
   if (error.code.has_value()) body["code"] = *error.code;
-  nlohmann::ordered_json root;
+  Json root;
   root["error"] = std::move(body);
   // Messages may quote the request.
-  return root.dump(-1, ' ', false, nlohmann::json::error_handler_t::replace);
+  return DumpJson(root);
 }
 
 }  // namespace kvasir

@@ -2,6 +2,7 @@
 #include <nlohmann/json.hpp>
 
 #include "api/handlers.h"
+#include "base/json.h"
 
 namespace kvasir {
 
@@ -11,11 +12,11 @@ void HandleHealth(ApiService& service, std::shared_ptr<HttpExchange> exchange) {
     return service.ReplyError(*exchange, "/health", NotAvailable("The model is being loaded"));
   }
   // A store that fails costs time and no answer, so the server is well without it.
-  nlohmann::ordered_json json = {{"status", "ok"}};
+  Json json = {{"status", "ok"}};
   for (const StoreState& store : StatesOf(*model->engine)) {
     json["stores"][std::string(store.kind)] = store.problem.empty() ? "ok" : store.problem;
   }
-  service.Reply(*exchange, "/health", 200, json.dump());
+  service.Reply(*exchange, "/health", 200, DumpJson(json));
 }
 
 void HandleReady(ApiService& service, std::shared_ptr<HttpExchange> exchange) {
@@ -29,8 +30,8 @@ void HandleReady(ApiService& service, std::shared_ptr<HttpExchange> exchange) {
 }
 
 void HandleVersion(ApiService& service, std::shared_ptr<HttpExchange> exchange) {
-  const nlohmann::ordered_json json = {{"version", service.options().version}};
-  service.Reply(*exchange, "/version", 200, json.dump());
+  const Json json = {{"version", service.options().version}};
+  service.Reply(*exchange, "/version", 200, DumpJson(json));
 }
 
 }  // namespace kvasir

@@ -12,13 +12,12 @@
 #include "api/handlers.h"
 #include "api/kv_schema.h"
 #include "base/counted.h"
+#include "base/json.h"
 #include "engine/engine.h"
 #include "text/utf8.h"
 
 namespace kvasir {
 namespace {
-
-using Json = nlohmann::ordered_json;
 
 // An answer comes between two steps; a step of seconds is not normal.
 constexpr std::chrono::milliseconds kAnswerTime{10'000};
@@ -53,8 +52,7 @@ void Finish(Pending& pending, const Status& status, const Formatter& format) {
   const std::optional<ApiError> error = format(&json);
   if (error.has_value()) return pending.Fail(*error);
   pending.over = true;
-  pending.service.Reply(*pending.exchange, pending.route, 200,
-                        json.dump(-1, ' ', false, Json::error_handler_t::replace));
+  pending.service.Reply(*pending.exchange, pending.route, 200, DumpJson(json));
 }
 
 void Ask(std::shared_ptr<Pending> pending, Work work, Formatter format) {

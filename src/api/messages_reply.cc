@@ -3,16 +3,11 @@
 #include <nlohmann/json.hpp>
 
 #include "api/sse.h"
+#include "base/json.h"
 #include "base/json_shape.h"
 
 namespace kvasir {
 namespace {
-
-using Json = nlohmann::ordered_json;
-
-std::string MessageToText(const Json& json) {
-  return json.dump(-1, ' ', false, nlohmann::json::error_handler_t::replace);
-}
 
 // Anthropic does not count tokens from the cache as input tokens.
 Json MessageUsage(const UsageCounts& usage) {
@@ -56,7 +51,7 @@ const char* ErrorTypeOf(int status) {
 std::string FormatMessagesError(const ApiError& error) {
   const Json json = {{"type", "error"},
                      {"error", {{"type", ErrorTypeOf(error.status)}, {"message", error.message}}}};
-  return MessageToText(json);
+  return DumpJson(json);
 }
 
 std::string MessagesReply::ErrorEvent(const ApiError& error) {
@@ -80,8 +75,7 @@ std::string MessagesReply::Whole() const {
     } else {
       // Arguments that a length limit has cut are no JSON any more; the call stays visible.
       Json input = Json::object();
-      if (HasSaneShape(block.text))
-        input = Json::parse(block.text, nullptr, /*allow_exceptions=*/false);
+      if (HasSaneShape(block.text)) input = ReadJson(block.text);
       if (!input.is_object()) input = Json::object();
       content = {{"type", "tool_use"}, {"id", block.id}, {"name", block.name}, {"input", input}};
     }
@@ -90,14 +84,14 @@ std::string MessagesReply::Whole() const {
   json["stop_reason"] = StopReason();
   if (end().stop.has_value()) json["stop_sequence"] = *end().stop;
   json["usage"] = MessageUsage(end().usage);
-  return MessageToText(json);
+  return DumpJson(json);
 }
 
 void MessagesReply::OnOpen(uint64_t prompt_tokens) {
   Json message = MessageHead(id_, model_);
   // How much was cached is known when the answer begins; the last event corrects the counts.
   message["usage"] = MessageUsage({prompt_tokens, 0, 0});
-  Send("message_start", MessageToText({{"type", "message_start"}, {"message", message}}));
+  Send("message_start", DumpJson({{"type", "message_start"}, {"message", message}}));
 }
 
 void MessagesReply::OnBegin(const Block& block) {
@@ -110,9 +104,9 @@ void MessagesReply::OnBegin(const Block& block) {
     content = {
         {"type", "tool_use"}, {"id", block.id}, {"name", block.name}, {"input", Json::object()}};
   }
-  Send("content_block_start", MessageToText({{"type", "content_block_start"},
-                                             {"index", blocks().size() - 1},
-                                             {"content_block", content}}));
+  Send("content_block_start", DumpJson({{"type", "content_block_start"},
+                                        {"index", blocks().size() - 1},
+                                        {"content_block", content}}));
 }
 
 void MessagesReply::OnText(const Block& block, std::string_view text) {
@@ -125,20 +119,20 @@ void MessagesReply::OnText(const Block& block, std::string_view text) {
     delta = {{"type", "input_json_delta"}, {"partial_json", text}};
   }
   Send("content_block_delta",
-       MessageToText(
+       DumpJson(
            {{"type", "content_block_delta"}, {"index", blocks().size() - 1}, {"delta", delta}}));
 }
 
 void MessagesReply::OnEnd(const Block&) {
   Send("content_block_stop",
-       MessageToText({{"type", "content_block_stop"}, {"index", blocks().size() - 1}}));
+       DumpJson({{"type", "content_block_stop"}, {"index", blocks().size() - 1}}));
 }
 
 void MessagesReply::OnFinish() {
   Json delta = {{"stop_reason", StopReason()}, {"stop_sequence", nullptr}};
   if (end().stop.has_value()) delta["stop_sequence"] = *end().stop;
   Send("message_delta",
-       MessageToText(
+       DumpJson(
            {{"type", "message_delta"}, {"delta", delta}, {"usage", MessageUsage(end().usage)}}));
   Send("message_stop", R"({"type":"message_stop"})");
 }

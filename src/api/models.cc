@@ -2,11 +2,10 @@
 #include <nlohmann/json.hpp>
 
 #include "api/handlers.h"
+#include "base/json.h"
 
 namespace kvasir {
 namespace {
-
-using Json = nlohmann::ordered_json;
 
 Json ModelJson(const ApiService& service, const std::string& id) {
   Json json;
@@ -19,10 +18,6 @@ Json ModelJson(const ApiService& service, const std::string& id) {
   return json;
 }
 
-std::string ModelsToText(const Json& json) {
-  return json.dump(-1, ' ', false, nlohmann::json::error_handler_t::replace);
-}
-
 }  // namespace
 
 void HandleModels(ApiService& service, std::shared_ptr<HttpExchange> exchange) {
@@ -32,7 +27,7 @@ void HandleModels(ApiService& service, std::shared_ptr<HttpExchange> exchange) {
   for (const std::string& name : service.options().served_names) {
     json["data"].push_back(ModelJson(service, name));
   }
-  service.Reply(*exchange, "/v1/models", 200, ModelsToText(json));
+  service.Reply(*exchange, "/v1/models", 200, DumpJson(json));
 }
 
 void HandleModel(ApiService& service, std::shared_ptr<HttpExchange> exchange) {
@@ -40,7 +35,7 @@ void HandleModel(ApiService& service, std::shared_ptr<HttpExchange> exchange) {
   if (!service.HasName(id)) {
     return service.ReplyError(*exchange, "/v1/models/{id}", ModelNotFound(id));
   }
-  service.Reply(*exchange, "/v1/models/{id}", 200, ModelsToText(ModelJson(service, id)));
+  service.Reply(*exchange, "/v1/models/{id}", 200, DumpJson(ModelJson(service, id)));
 }
 
 void HandleMetrics(ApiService& service, std::shared_ptr<HttpExchange> exchange) {

@@ -5,19 +5,14 @@
 #include <nlohmann/json.hpp>
 
 #include "base/check.h"
+#include "base/json.h"
 #include "text/utf8.h"
 
 namespace kvasir {
 namespace {
 
-using Json = nlohmann::ordered_json;
-
 // What OpenAI writes for a probability of zero; JSON has no infinity.
 constexpr double kLowestLogProb = -9999.0;
-
-std::string ReplyToText(const Json& json) {
-  return json.dump(-1, ' ', false, nlohmann::json::error_handler_t::replace);
-}
 
 double LogProbNumber(float log_prob) {
   return std::isfinite(log_prob) ? std::max<double>(log_prob, kLowestLogProb) : kLowestLogProb;
@@ -267,7 +262,7 @@ void AddEvent(AnswerEvent event, ChoicePiece* piece) {
 std::string FormatReply(const ReplyStyle& style, const std::vector<ChoicePiece>& choices,
                         const UsageCounts& usage, const std::optional<Explanation>& explanation) {
   // Written choice by choice: as a tree, log-probabilities take ten times the room of their text.
-  std::string text = ReplyToText(Head(style, style.chat ? "chat.completion" : "text_completion"));
+  std::string text = DumpJson(Head(style, style.chat ? "chat.completion" : "text_completion"));
   constexpr std::string_view kNoChoices = "]}";
   KV_CHECK(text.ends_with(kNoChoices));  // "choices" is the last member, and empty.
   text.resize(text.size() - kNoChoices.size());
@@ -282,13 +277,13 @@ std::string FormatReply(const ReplyStyle& style, const std::vector<ChoicePiece>&
     SetLogProbsAndFinish(style, piece, &choice);
     AddTokenIds(style, piece, &choice);
     if (&piece != &choices.front()) text += ',';
-    text += ReplyToText(choice);
+    text += DumpJson(choice);
   }
   Json rest = {{"usage", UsageJson(usage)}};
   if (style.chat && !choices.empty()) AddPrompt(style, choices.front(), &rest);
-  text += "]," + ReplyToText(rest).substr(1);
+  text += "]," + DumpJson(rest).substr(1);
   text.pop_back();
-  if (explanation.has_value()) text += ",\"kvasir\":" + ReplyToText(ExplanationJson(*explanation));
+  if (explanation.has_value()) text += ",\"kvasir\":" + DumpJson(ExplanationJson(*explanation));
   return text + '}';
 }
 
@@ -302,7 +297,7 @@ std::string FormatRoleChunk(const ReplyStyle& style, uint32_t index,
   choice["logprobs"] = nullptr;
   choice["finish_reason"] = nullptr;
   json["choices"].push_back(std::move(choice));
-  return ReplyToText(json);
+  return DumpJson(json);
 }
 
 std::string FormatChunk(const ReplyStyle& style, const ChoicePiece& piece) {
@@ -322,7 +317,7 @@ std::string FormatChunk(const ReplyStyle& style, const ChoicePiece& piece) {
   }
   AddTokenIds(style, piece, &choice);
   json["choices"].push_back(std::move(choice));
-  return ReplyToText(json);
+  return DumpJson(json);
 }
 
 std::string FormatClosingChunk(const ReplyStyle& style, const std::optional<UsageCounts>& usage,
@@ -330,7 +325,7 @@ std::string FormatClosingChunk(const ReplyStyle& style, const std::optional<Usag
   Json json = ChunkHead(style);
   if (usage.has_value()) json["usage"] = UsageJson(*usage);
   if (explanation.has_value()) json["kvasir"] = ExplanationJson(*explanation);
-  return ReplyToText(json);
+  return DumpJson(json);
 }
 
 size_t CharactersOf(const Tokenizer& tokenizer, const std::vector<ScoredToken>& tokens) {

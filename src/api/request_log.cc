@@ -5,10 +5,10 @@
 #include <cmath>
 #include <nlohmann/json.hpp>
 
+#include "base/json.h"
+
 namespace kvasir {
 namespace {
-
-using Json = nlohmann::ordered_json;
 
 // Messages may quote what the client sent.
 constexpr size_t kMaxErrorBytes = 300;
@@ -69,10 +69,6 @@ Json ToJson(const RequestRecord& record) {
   return json;
 }
 
-std::string ToLogLine(const Json& json) {
-  return json.dump(-1, ' ', false, nlohmann::json::error_handler_t::replace);
-}
-
 bool NeedsQuotes(const std::string& value) {
   if (value.empty()) return true;
   for (const char c : value) {
@@ -87,7 +83,7 @@ bool NeedsQuotes(const std::string& value) {
 
 std::string FormatRecord(const RequestRecord& record, bool json) {
   const Json fields = ToJson(record);
-  if (json) return ToLogLine(fields);
+  if (json) return DumpJson(fields);
   std::string line;
   for (const auto& [key, value] : fields.items()) {
     if (!line.empty()) line.push_back(' ');
@@ -96,7 +92,7 @@ std::string FormatRecord(const RequestRecord& record, bool json) {
     if (value.is_string() && !NeedsQuotes(value.get_ref<const std::string&>())) {
       line += value.get_ref<const std::string&>();
     } else {
-      line += ToLogLine(value);  // A JSON string is quoted and escaped as we need it.
+      line += DumpJson(value);  // A JSON string is quoted and escaped as we need it.
     }
   }
   return line;

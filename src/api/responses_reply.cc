@@ -3,17 +3,9 @@
 #include <nlohmann/json.hpp>
 
 #include "api/sse.h"
+#include "base/json.h"
 
 namespace kvasir {
-namespace {
-
-using Json = nlohmann::ordered_json;
-
-std::string ResponseToText(const Json& json) {
-  return json.dump(-1, ' ', false, nlohmann::json::error_handler_t::replace);
-}
-
-}  // namespace
 
 std::string ResponsesReply::ItemId(size_t index) const {
   const Kind kind = blocks()[index].kind;
@@ -23,12 +15,12 @@ std::string ResponsesReply::ItemId(size_t index) const {
 
 std::string ResponsesReply::Part(const Block& block, std::string_view text) const {
   if (block.kind == Kind::kReasoning) {
-    return ResponseToText({{"type", "reasoning_text"}, {"text", text}});
+    return DumpJson({{"type", "reasoning_text"}, {"text", text}});
   }
-  return ResponseToText({{"type", "output_text"},
-                         {"text", text},
-                         {"annotations", Json::array()},
-                         {"logprobs", Json::array()}});
+  return DumpJson({{"type", "output_text"},
+                   {"text", text},
+                   {"annotations", Json::array()},
+                   {"logprobs", Json::array()}});
 }
 
 std::string ResponsesReply::Item(size_t index, Status status) const {
@@ -53,10 +45,10 @@ std::string ResponsesReply::Item(size_t index, Status status) const {
     item["content"] = Json::array();
     // An item begins empty; its text comes in events of its own.
     if (status != Status::kInProgress) {
-      item["content"].push_back(Json::parse(Part(block, block.text)));
+      item["content"].push_back(ReadJson(Part(block, block.text)));
     }
   }
-  return ResponseToText(item);
+  return DumpJson(item);
 }
 
 ResponsesReply::Status ResponsesReply::final_status() const {
@@ -78,13 +70,13 @@ std::string ResponsesReply::Response(Status status) const {
   json["model"] = model_;
   json["previous_response_id"] = nullptr;
   json["store"] = false;
-  json.update(Json::parse(settings_));
+  json.update(ReadJson(settings_));
   json["output"] = Json::array();
   json["usage"] = nullptr;
-  if (status == Status::kInProgress) return ResponseToText(json);
+  if (status == Status::kInProgress) return DumpJson(json);
   for (size_t i = 0; i < blocks().size(); ++i) {
     const bool last = i + 1 == blocks().size();
-    json["output"].push_back(Json::parse(Item(i, last ? status : Status::kCompleted)));
+    json["output"].push_back(ReadJson(Item(i, last ? status : Status::kCompleted)));
   }
   const UsageCounts& usage = end().usage;
   json["usage"] = {
@@ -93,7 +85,7 @@ std::string ResponsesReply::Response(Status status) const {
       {"output_tokens", usage.completion_tokens},
       {"output_tokens_details", {{"reasoning_tokens", 0}}},
       {"total_tokens", usage.prompt_tokens + usage.completion_tokens}};
-  return ResponseToText(json);
+  return DumpJson(json);
 }
 
 std::string ResponsesReply::Whole() const { return Response(final_status()); }
@@ -109,7 +101,7 @@ std::string ResponsesReply::ErrorEvent(const ApiError& error) {
   json["code"] = error.code.has_value() ? Json(*error.code) : Json();
   json["message"] = error.message;
   json["param"] = error.param.has_value() ? Json(*error.param) : Json();
-  return SseEvent("error", ResponseToText(json));
+  return SseEvent("error", DumpJson(json));
 }
 
 void ResponsesReply::OnOpen(uint64_t) {
@@ -138,7 +130,7 @@ void ResponsesReply::OnText(const Block& block, std::string_view text) {
   SendNumbered(block.kind == Kind::kText        ? "response.output_text.delta"
                : block.kind == Kind::kReasoning ? "response.reasoning_text.delta"
                                                 : "response.function_call_arguments.delta",
-               ResponseToText(json));
+               DumpJson(json));
 }
 
 void ResponsesReply::OnEnd(const Block& block) {
@@ -147,17 +139,17 @@ void ResponsesReply::OnEnd(const Block& block) {
   if (block.kind == Kind::kCall) {
     json["name"] = block.name;
     json["arguments"] = block.text;
-    SendNumbered("response.function_call_arguments.done", ResponseToText(json));
+    SendNumbered("response.function_call_arguments.done", DumpJson(json));
   } else {
     json["content_index"] = 0;
     Json part = json;
-    part["part"] = Json::parse(Part(block, block.text));
+    part["part"] = ReadJson(Part(block, block.text));
     json["text"] = block.text;
     if (block.kind == Kind::kText) json["logprobs"] = Json::array();
     SendNumbered(
         block.kind == Kind::kText ? "response.output_text.done" : "response.reasoning_text.done",
-        ResponseToText(json));
-    SendNumbered("response.content_part.done", ResponseToText(part));
+        DumpJson(json));
+    SendNumbered("response.content_part.done", DumpJson(part));
   }
   SendNumbered("response.output_item.done", fmt::format("{{\"output_index\":{},\"item\":{}}}",
                                                         index, Item(index, final_status())));

@@ -3,16 +3,11 @@
 #include <nlohmann/json.hpp>
 
 #include "api/handlers.h"
+#include "base/json.h"
 #include "text/utf8.h"
 
 namespace kvasir {
 namespace {
-
-using Json = nlohmann::ordered_json;
-
-std::string TokensToText(const Json& json) {
-  return json.dump(-1, ' ', false, nlohmann::json::error_handler_t::replace);
-}
 
 // A token's bytes as a string, or as an array of numbers where they are not whole characters.
 Json PieceOf(const Tokenizer& tokenizer, TokenId id) {
@@ -63,7 +58,7 @@ void HandleTokenize(ApiService& service, std::shared_ptr<HttpExchange> exchange)
   json["tokens"] = TokensJson(tokenizer, tokens, request.with_pieces);
   json["count"] = tokens.size();
   json["max_model_len"] = model->context_tokens;
-  service.Reply(*exchange, kRoute, 200, TokensToText(json));
+  service.Reply(*exchange, kRoute, 200, DumpJson(json));
 }
 
 void HandleTokenizerInfo(ApiService& service, std::shared_ptr<HttpExchange> exchange) {
@@ -84,7 +79,7 @@ void HandleTokenizerInfo(ApiService& service, std::shared_ptr<HttpExchange> exch
   json["eos_token"] = model->text->eos_text();
   json["chat_template"] = nullptr;
   if (model->chat_template.has_value()) json["chat_template"] = model->chat_template->source();
-  service.Reply(*exchange, kRoute, 200, TokensToText(json));
+  service.Reply(*exchange, kRoute, 200, DumpJson(json));
 }
 
 void HandleDetokenize(ApiService& service, std::shared_ptr<HttpExchange> exchange) {
@@ -103,7 +98,7 @@ void HandleDetokenize(ApiService& service, std::shared_ptr<HttpExchange> exchang
   const std::string text = RepairUtf8(model->text->tokenizer().Decode(request.tokens, options));
   // llama-server calls it content, vLLM prompt.
   const Json json = {{"content", text}, {"prompt", text}};
-  service.Reply(*exchange, kRoute, 200, TokensToText(json));
+  service.Reply(*exchange, kRoute, 200, DumpJson(json));
 }
 
 void HandleApplyTemplate(ApiService& service, std::shared_ptr<HttpExchange> exchange) {
@@ -121,7 +116,7 @@ void HandleApplyTemplate(ApiService& service, std::shared_ptr<HttpExchange> exch
   if (!error.has_value()) error = RenderPrompt(*model, input, service.LocalTime(), &prompt);
   if (error.has_value()) return service.ReplyError(*exchange, kRoute, *error);
   const Json json = {{"prompt", prompt.bytes()}};
-  service.Reply(*exchange, kRoute, 200, TokensToText(json));
+  service.Reply(*exchange, kRoute, 200, DumpJson(json));
 }
 
 }  // namespace kvasir

@@ -7,9 +7,9 @@
 
 namespace kvasir::check_internal {
 
-void Fail(const char* file, int line, const char* text, const std::string& values) {
+void Fail(const char* file, int line, const char* text, const char* values) {
   std::fprintf(stderr, "%s:%d: check failed: %s%s%s%s\n", file, line, text,
-               values.empty() ? "" : " (", values.c_str(), values.empty() ? "" : ")");
+               *values == '\0' ? "" : " (", values, *values == '\0' ? "" : ")");
   std::fflush(stderr);
   std::abort();
 }

@@ -12,7 +12,7 @@
 namespace kvasir::check_internal {
 
 // Prints "file:line: check failed: text (values)" on standard error and aborts.
-[[noreturn]] void Fail(const char* file, int line, const char* text, const std::string& values);
+[[noreturn]] void Fail(const char* file, int line, const char* text, const char* values = "");
 
 std::string ToText(long long value);
 std::string ToText(unsigned long long value);
@@ -36,22 +36,27 @@ std::string Format(const T& value) {
   }
 }
 
+// Not inlined, so that a check is only a comparison and a call.
+template <typename A, typename B>
+[[noreturn, gnu::noinline, gnu::cold]] void Fail(const char* file, int line, const char* text,
+                                                 const A& a, const B& b) {
+  Fail(file, line, text, (Format(a) + " vs " + Format(b)).c_str());
+}
+
 }  // namespace kvasir::check_internal
 
-#define KV_CHECK(condition)                                                          \
-  do {                                                                               \
-    if (!(condition)) [[unlikely]]                                                   \
-      ::kvasir::check_internal::Fail(__FILE__, __LINE__, #condition, std::string()); \
+#define KV_CHECK(condition)                                           \
+  do {                                                                \
+    if (!(condition)) [[unlikely]]                                    \
+      ::kvasir::check_internal::Fail(__FILE__, __LINE__, #condition); \
   } while (false)
 
-#define KV_CHECK_OP(a, op, b)                                                           \
-  do {                                                                                  \
-    const auto& kv_a_ = (a);                                                            \
-    const auto& kv_b_ = (b);                                                            \
-    if (!(kv_a_ op kv_b_)) [[unlikely]]                                                 \
-      ::kvasir::check_internal::Fail(__FILE__, __LINE__, #a " " #op " " #b,             \
-                                     ::kvasir::check_internal::Format(kv_a_) + " vs " + \
-                                         ::kvasir::check_internal::Format(kv_b_));      \
+#define KV_CHECK_OP(a, op, b)                                                              \
+  do {                                                                                     \
+    const auto& kv_a_ = (a);                                                               \
+    const auto& kv_b_ = (b);                                                               \
+    if (!(kv_a_ op kv_b_)) [[unlikely]]                                                    \
+      ::kvasir::check_internal::Fail(__FILE__, __LINE__, #a " " #op " " #b, kv_a_, kv_b_); \
   } while (false)
 
 #define KV_CHECK_EQ(a, b) KV_CHECK_OP(a, ==, b)

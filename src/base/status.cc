@@ -6,6 +6,10 @@ Status MakeStatus(StatusCode code, std::string_view message) {
   return Status(code, absl::string_view(message.data(), message.size()));
 }
 
+Status FormatStatus(StatusCode code, fmt::string_view format, fmt::format_args args) {
+  return MakeStatus(code, fmt::vformat(format, args));
+}
+
 std::string_view MessageOf(const Status& status) {
   const absl::string_view message = status.message();
   return {message.data(), message.size()};

@@ -28,6 +28,9 @@ using StatusOr = absl::StatusOr<T>;
 // std::string_view, so code elsewhere never calls absl's constructors.
 Status MakeStatus(StatusCode code, std::string_view message);
 
+// The same from a format and its arguments. `cold` keeps the code of error paths small.
+[[gnu::cold]] Status FormatStatus(StatusCode code, fmt::string_view format, fmt::format_args args);
+
 // The message of `status` as a std type; empty for OK. Lives as long as `status`.
 std::string_view MessageOf(const Status& status);
 
@@ -37,32 +40,31 @@ Status WithPrefix(const Status& status, std::string_view prefix);
 // The input (a file, an option, a request) is wrong.
 template <typename... Args>
 Status InvalidArgument(fmt::format_string<Args...> format, Args&&... args) {
-  return MakeStatus(StatusCode::kInvalidArgument, fmt::format(format, std::forward<Args>(args)...));
+  return FormatStatus(StatusCode::kInvalidArgument, format, fmt::make_format_args(args...));
 }
 
 // A named thing that does not exist.
 template <typename... Args>
 Status NotFound(fmt::format_string<Args...> format, Args&&... args) {
-  return MakeStatus(StatusCode::kNotFound, fmt::format(format, std::forward<Args>(args)...));
+  return FormatStatus(StatusCode::kNotFound, format, fmt::make_format_args(args...));
 }
 
 // The input is correct but asks for something that Kvasir cannot do.
 template <typename... Args>
 Status Unimplemented(fmt::format_string<Args...> format, Args&&... args) {
-  return MakeStatus(StatusCode::kUnimplemented, fmt::format(format, std::forward<Args>(args)...));
+  return FormatStatus(StatusCode::kUnimplemented, format, fmt::make_format_args(args...));
 }
 
 // The machine has not enough of something: memory, disk, descriptors.
 template <typename... Args>
 Status ResourceExhausted(fmt::format_string<Args...> format, Args&&... args) {
-  return MakeStatus(StatusCode::kResourceExhausted,
-                    fmt::format(format, std::forward<Args>(args)...));
+  return FormatStatus(StatusCode::kResourceExhausted, format, fmt::make_format_args(args...));
 }
 
 // An operating-system call failed; `format` names the call and the object, errno's text follows.
 template <typename... Args>
 Status Internal(fmt::format_string<Args...> format, Args&&... args) {
-  return MakeStatus(StatusCode::kInternal, fmt::format(format, std::forward<Args>(args)...));
+  return FormatStatus(StatusCode::kInternal, format, fmt::make_format_args(args...));
 }
 
 }  // namespace kvasir

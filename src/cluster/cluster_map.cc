@@ -4,10 +4,10 @@
 #include <nlohmann/json.hpp>
 #include <utility>
 
+#include "base/json.h"
+
 namespace kvasir {
 namespace {
-
-using ClusterJson = nlohmann::ordered_json;
 
 constexpr size_t kMaxNodes = 1024;
 constexpr size_t kMaxAddressBytes = 255;
@@ -22,30 +22,30 @@ bool IsStoreAddress(std::string_view text) {
          std::all_of(text.begin(), text.end(), is_plain);
 }
 
-std::optional<uint64_t> NumberField(const ClusterJson& object, const char* name, uint64_t max) {
+std::optional<uint64_t> NumberField(const Json& object, const char* name, uint64_t max) {
   const auto field = object.find(name);
   if (field == object.end() || !field->is_number_unsigned()) return std::nullopt;
   const auto number = field->get<uint64_t>();
   return number <= max ? std::optional(number) : std::nullopt;
 }
 
-std::string TextField(const ClusterJson& object, const char* name) {
+std::string TextField(const Json& object, const char* name) {
   const auto field = object.find(name);
   return field != object.end() && field->is_string() ? field->get<std::string>() : std::string();
 }
 
-ClusterJson NodesToJson(const std::vector<StoreMap::Node>& nodes) {
-  ClusterJson list = ClusterJson::array();
+Json NodesToJson(const std::vector<StoreMap::Node>& nodes) {
+  Json list = Json::array();
   for (const StoreMap::Node& node : nodes) {
     list.push_back({{"address", node.address}, {"weight", node.weight}});
   }
   return list;
 }
 
-bool ReadNodes(const ClusterJson& object, const char* name, std::vector<StoreMap::Node>* nodes) {
+bool ReadNodes(const Json& object, const char* name, std::vector<StoreMap::Node>* nodes) {
   const auto list = object.find(name);
   if (list == object.end() || !list->is_array() || list->size() > kMaxNodes) return false;
-  for (const ClusterJson& item : *list) {
+  for (const Json& item : *list) {
     if (!item.is_object()) return false;
     const std::optional<uint64_t> weight = NumberField(item, "weight", kMaxWeight);
     StoreMap::Node node = {TextField(item, "address"), static_cast<uint32_t>(weight.value_or(0))};
@@ -61,18 +61,17 @@ bool ReadNodes(const ClusterJson& object, const char* name, std::vector<StoreMap
 }  // namespace
 
 std::string MapToJson(const StoreMap& map) {
-  return ClusterJson({{"epoch", map.epoch},
-                      {"partitioner", PartitionerName(map.partitioner)},
-                      {"copies", map.copies},
-                      {"nodes", NodesToJson(map.nodes)},
-                      {"previous", NodesToJson(map.previous)},
-                      {"previous_partitioner", PartitionerName(map.previous_partitioner)},
-                      {"leaving", NodesToJson(map.leaving)}})
-      .dump();
+  return DumpJson(Json({{"epoch", map.epoch},
+                        {"partitioner", PartitionerName(map.partitioner)},
+                        {"copies", map.copies},
+                        {"nodes", NodesToJson(map.nodes)},
+                        {"previous", NodesToJson(map.previous)},
+                        {"previous_partitioner", PartitionerName(map.previous_partitioner)},
+                        {"leaving", NodesToJson(map.leaving)}}));
 }
 
 std::optional<StoreMap> MapFromJson(std::string_view text) {
-  const ClusterJson json = ClusterJson::parse(text, nullptr, /*allow_exceptions=*/false);
+  const Json json = ReadJson(text);
   if (!json.is_object()) return std::nullopt;
   const std::optional<uint64_t> epoch = NumberField(json, "epoch", kMaxEpoch);
   const std::optional<uint64_t> copies = NumberField(json, "copies", kMaxCopies);
@@ -93,13 +92,12 @@ std::optional<StoreMap> MapFromJson(std::string_view text) {
 }
 
 std::string NodeToJson(const ClusterNode& node) {
-  return ClusterJson(
-             {{"weight", node.weight}, {"control", node.control}, {"draining", node.draining}})
-      .dump();
+  return DumpJson(
+      Json({{"weight", node.weight}, {"control", node.control}, {"draining", node.draining}}));
 }
 
 std::optional<ClusterNode> NodeFromJson(std::string_view address, std::string_view text) {
-  const ClusterJson json = ClusterJson::parse(text, nullptr, /*allow_exceptions=*/false);
+  const Json json = ReadJson(text);
   if (!json.is_object() || !IsStoreAddress(address)) return std::nullopt;
   const std::optional<uint64_t> weight = NumberField(json, "weight", kMaxWeight);
   if (!weight.has_value()) return std::nullopt;

@@ -14,12 +14,11 @@
 #include "api/service.h"
 #include "api/sse.h"
 #include "base/check.h"
+#include "base/json.h"
 #include "base/json_shape.h"
 
 namespace kvasir {
 namespace {
-
-using Json = nlohmann::ordered_json;
 
 constexpr size_t kMostAttempts = 3;  // So that a request that kills engines does not kill all.
 // Answers up to this length are sent as a whole.
@@ -73,7 +72,7 @@ std::optional<uint64_t> NumberIn(const HttpHeaders& headers, std::string_view na
 std::vector<Json> ModelsIn(const std::string& reply) {
   std::vector<Json> models;
   if (!HasSaneShape(reply)) return models;
-  const Json json = Json::parse(reply, nullptr, /*allow_exceptions=*/false);
+  const Json json = ReadJson(reply);
   if (!json.is_object() || !json.contains("data")) return models;
   for (const Json& model : json["data"]) {
     if (model.is_object() && model.contains("id") && model["id"].is_string())
@@ -549,8 +548,7 @@ void RouteDoor::HandleModels(std::shared_ptr<HttpExchange> exchange) {
   // Perhaps the engines want a key, which the client has.
   if (all.empty()) return std::make_shared<Relay>(this, std::move(exchange))->Begin();
   const Json json = {{"object", "list"}, {"data", std::move(all)}};
-  exchange->Reply(200, "application/json",
-                  json.dump(-1, ' ', false, Json::error_handler_t::replace));
+  exchange->Reply(200, "application/json", DumpJson(json));
 }
 
 void RouteDoor::HandleHealth(HttpExchange& exchange) const {
@@ -559,7 +557,7 @@ void RouteDoor::HandleHealth(HttpExchange& exchange) const {
     return engine.listed && engine.working;
   });
   const Json json = {{"status", working > 0 ? "ok" : "no server answers"}, {"engines", working}};
-  exchange.Reply(working > 0 ? 200 : 503, "application/json", json.dump());
+  exchange.Reply(working > 0 ? 200 : 503, "application/json", DumpJson(json));
 }
 
 void RouteDoor::HandleMetrics(HttpExchange& exchange) const {

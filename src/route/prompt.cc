@@ -6,12 +6,11 @@
 #include <charconv>
 #include <nlohmann/json.hpp>
 
+#include "base/json.h"
 #include "base/json_shape.h"
 
 namespace kvasir {
 namespace {
-
-using SortedJson = nlohmann::json;  // Its keys are in alphabetical order.
 
 // Separates strings, so that "ab" + "c" differs from "a" + "bc". It does not occur in JSON text.
 constexpr char kEndOfString = '\x1e';
@@ -28,7 +27,7 @@ void AppendText(const SortedJson& json, std::string* text) {
     for (const SortedJson& part : json) AppendText(part, text);
     return;
   } else {
-    *text += json.dump();
+    *text += DumpSortedJson(json);
   }
   *text += kEndOfString;
 }
@@ -84,7 +83,7 @@ RouteRequest ReadRouteRequest(std::string_view body, std::string_view client) {
   RouteRequest request;
   // The router has one thread, so that a body that takes seconds to parse would delay all requests.
   if (!HasSaneShape(body)) return request;
-  const SortedJson json = SortedJson::parse(body, nullptr, /*allow_exceptions=*/false);
+  const SortedJson json = ReadSortedJson(body);
   if (!json.is_object()) return request;
   request.model = StringOf(json, "model");
   const auto stream = json.find("stream");

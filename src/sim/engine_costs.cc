@@ -5,12 +5,11 @@
 #include <nlohmann/json.hpp>
 #include <optional>
 
+#include "base/json.h"
 #include "base/json_shape.h"
 
 namespace kvasir {
 namespace {
-
-using Json = nlohmann::json;
 
 // Memory bandwidth, and dense multiplications of bfloat16. Source: NVIDIA's data sheets (SXM).
 constexpr struct {
@@ -47,8 +46,9 @@ constexpr double kMostMeasured = 1e9;
 constexpr double kMostKvBytes = 16 << 20;  // For a token. Large models need less than 1 MiB.
 
 // A number above 0 and up to `most` at `path`, such as /prefill/tokens.
-StatusOr<double> NumberAt(const Json& json, const std::string& path, double most = kMostMeasured) {
-  const Json::json_pointer pointer(path);
+StatusOr<double> NumberAt(const SortedJson& json, const std::string& path,
+                          double most = kMostMeasured) {
+  const SortedJson::json_pointer pointer(path);
   if (json.contains(pointer) && json[pointer].is_number()) {
     const double number = json[pointer].get<double>();
     if (number >= 1 / kMostMeasured && number <= most) return number;
@@ -97,8 +97,8 @@ StepCost::Options EngineCosts::ForScheduler() const {
 }
 
 StatusOr<EngineCosts> MeasuredCosts(std::string_view json) {
-  Json root;
-  if (HasSaneShape(json)) root = Json::parse(json, nullptr, /*allow_exceptions=*/false);
+  SortedJson root;
+  if (HasSaneShape(json)) root = ReadSortedJson(json);
   if (!root.is_object()) {
     return InvalidArgument("no JSON object; write the file with `kvasir bench model MODEL --json`");
   }
@@ -145,7 +145,7 @@ StatusOr<EngineCosts> MeasuredCosts(std::string_view json) {
     return root.contains(key) && root[key].is_string() ? root[key].get<std::string>() : "?";
   };
   costs.about = fmt::format("{}, measured ({}, {} threads)", text("model"), text("isa"),
-                            root.contains("threads") ? root["threads"].dump() : "?");
+                            root.contains("threads") ? DumpSortedJson(root["threads"]) : "?");
   return costs;
 }
 

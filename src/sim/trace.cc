@@ -6,18 +6,17 @@
 #include <utility>
 
 #include "base/counted.h"
+#include "base/json.h"
 
 namespace kvasir {
 namespace {
-
-using Json = nlohmann::json;
 
 constexpr uint64_t kMaxTraceTokens = 10'000'000;  // The longest request.
 // Unix time in the year 2096. In microseconds and a thousand times slower it still fits TimeUs.
 constexpr int64_t kMaxTimestampMs = 4'000'000'000'000;
 
 // nullptr if the member is absent and not needed.
-StatusOr<const Json*> TraceMember(const Json& object, const char* key, bool needed) {
+StatusOr<const SortedJson*> TraceMember(const SortedJson& object, const char* key, bool needed) {
   const auto found = object.find(key);
   if (found != object.end()) return &*found;
   if (needed) return InvalidArgument("has no \"{}\"", key);
@@ -25,25 +24,27 @@ StatusOr<const Json*> TraceMember(const Json& object, const char* key, bool need
 }
 
 // A whole number from `least` to kMaxTraceTokens; `least` if the member is absent and not needed.
-StatusOr<uint32_t> TokenCount(const Json& object, const char* key, uint64_t least, bool needed) {
-  KV_ASSIGN_OR_RETURN(const Json* const member, TraceMember(object, key, needed));
+StatusOr<uint32_t> TokenCount(const SortedJson& object, const char* key, uint64_t least,
+                              bool needed) {
+  KV_ASSIGN_OR_RETURN(const SortedJson* const member, TraceMember(object, key, needed));
   if (member == nullptr) return static_cast<uint32_t>(least);
   const uint64_t count = member->is_number_unsigned() ? member->get<uint64_t>() : UINT64_MAX;
   if (count < least || count > kMaxTraceTokens) {
     return InvalidArgument("\"{}\" must be a count of tokens from {} to {}, is {}", key, least,
                            kMaxTraceTokens,
-                           member->is_number() ? member->dump() : member->type_name());
+                           member->is_number() ? DumpSortedJson(*member) : member->type_name());
   }
   return static_cast<uint32_t>(count);
 }
 
-Status ReadBlocks(const Json& object, std::vector<uint64_t>* blocks) {
-  KV_ASSIGN_OR_RETURN(const Json* const ids, TraceMember(object, "hash_ids", /*needed=*/true));
+Status ReadBlocks(const SortedJson& object, std::vector<uint64_t>* blocks) {
+  KV_ASSIGN_OR_RETURN(const SortedJson* const ids,
+                      TraceMember(object, "hash_ids", /*needed=*/true));
   if (!ids->is_array()) {
     return InvalidArgument("\"hash_ids\" must be an array, is {}", ids->type_name());
   }
   blocks->reserve(ids->size());
-  for (const Json& id : *ids) {
+  for (const SortedJson& id : *ids) {
     if (!id.is_number_unsigned()) {
       return InvalidArgument("hash_ids[{}] must be a whole number from 0 to {}", blocks->size(),
                              UINT64_MAX);
@@ -54,12 +55,12 @@ Status ReadBlocks(const Json& object, std::vector<uint64_t>* blocks) {
 }
 
 StatusOr<TraceEntry> ParseLine(std::string_view line, uint32_t block_tokens, TraceNeeds needs) {
-  const Json json = Json::parse(line, nullptr, /*allow_exceptions=*/false);
+  const SortedJson json = ReadSortedJson(line);
   if (json.is_discarded()) return InvalidArgument("not JSON");
   if (!json.is_object()) return InvalidArgument("must be an object, is {}", json.type_name());
   const bool all = needs == TraceNeeds::kAll;
   TraceEntry entry;
-  KV_ASSIGN_OR_RETURN(const Json* const timestamp, TraceMember(json, "timestamp", all));
+  KV_ASSIGN_OR_RETURN(const SortedJson* const timestamp, TraceMember(json, "timestamp", all));
   if (timestamp != nullptr) {
     if (!timestamp->is_number()) {
       return InvalidArgument("\"timestamp\" must be a number, is {}", timestamp->type_name());
@@ -67,7 +68,7 @@ StatusOr<TraceEntry> ParseLine(std::string_view line, uint32_t block_tokens, Tra
     const double ms = timestamp->get<double>();
     if (!(ms >= 0 && ms <= kMaxTimestampMs)) {
       return InvalidArgument("\"timestamp\" must be milliseconds from 0 to {}, is {}",
-                             kMaxTimestampMs, timestamp->dump());
+                             kMaxTimestampMs, DumpSortedJson(*timestamp));
     }
     entry.start_s = ms / 1000.0;
   }

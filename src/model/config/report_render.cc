@@ -5,12 +5,11 @@
 #include <tuple>
 
 #include "base/counted.h"
+#include "base/json.h"
 #include "model/config/report.h"
 
 namespace kvasir {
 namespace {
-
-using Json = nlohmann::ordered_json;
 
 std::string_view NameOf(Activation activation) {
   return activation == Activation::kSilu ? "silu" : "gelu_tanh";
@@ -337,7 +336,7 @@ std::string RenderJson(const ModelReport& report) {
                      {"unused_tensors", report.unused_tensors},
                      {"support", std::move(support)}};
   // Bytes that are not UTF-8 become U+FFFD: a file can say anything, JSON cannot.
-  return json.dump(2, ' ', /*ensure_ascii=*/false, Json::error_handler_t::replace);
+  return DumpJson(json, 2);
 }
 
 }  // namespace kvasir

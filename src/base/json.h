@@ -1,0 +1,28 @@
+// Reads and prints JSON without exceptions.
+//
+// The library's parser and printer take many seconds to compile, so only json.cc uses them. To work with
+// the values, include <nlohmann/json.hpp>. Thread: any.
+#ifndef KVASIR_BASE_JSON_H_
+#define KVASIR_BASE_JSON_H_
+
+#include <nlohmann/json_fwd.hpp>
+#include <string>
+#include <string_view>
+
+namespace kvasir {
+
+using Json = nlohmann::ordered_json;  // Keys stay in the order in which they were added.
+using SortedJson = nlohmann::json;    // Keys are in alphabetical order.
+
+// If `text` is not JSON, the result's is_discarded() is true. Check text from the network with
+// HasSaneShape first (base/json_shape.h).
+Json ReadJson(std::string_view text);
+SortedJson ReadSortedJson(std::string_view text);
+
+// Prints one line, or several if `indent` is given. Bytes that are not UTF-8 become U+FFFD.
+std::string DumpJson(const Json& json, int indent = -1);
+std::string DumpSortedJson(const SortedJson& json);
+
+}  // namespace kvasir
+
+#endif  // KVASIR_BASE_JSON_H_
