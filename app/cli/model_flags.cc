@@ -10,7 +10,9 @@
 #include "base/worker_team.h"
 #include "cli/model_path.h"
 #include "cli/option_values.h"
+#include "cli/output.h"
 #include "cli/terminal.h"
+#include "cli/weight_cache.h"
 #include "kernels/simd/isa.h"
 
 namespace kvasir {
@@ -125,6 +127,11 @@ void ModelFlags::Register(Options& options) {
       .Type("NAME")
       .Check(IsaProblem)
       .Group("Machine");
+  options
+      .Add("--cache-weights", &cache_weights,
+           "Keep the repacked weights in this folder, so that the next start is faster")
+      .Type("DIR")
+      .Group("Machine");
   options.Add("--ctx", &context_tokens, context_help)
       .Type("N")
       .Range(least_context, kMaxContext)
@@ -168,11 +175,21 @@ StatusOr<OpenedModel> OpenModel(const ModelFlags& flags, const OpenNeeds& needs)
   OpenedModel opened;
   KV_ASSIGN_OR_RETURN(opened.file, MappedParts::Open(flags.path));
   ProgressBar bar("loading");
-  options.loading.prefetch = PrefetchPages;
   options.loading.release = [&file = opened.file](std::span<const std::byte> range) {
     file.ReleasePages(range);
   };
   options.loading.progress = [&bar](double share) { bar.Update(share); };
+  StatusOr<WeightCache> cache;
+  if (!flags.cache_weights.empty()) {
+    cache = WeightCache::Open(flags.cache_weights, opened.file, options.thread_count);
+    if (!cache.ok()) return WithPrefix(cache.status(), "--cache-weights");
+    options.loading.repacked = cache->Read();
+    options.loading.keep = [&cache](const Weights& weights) {
+      const Status status = cache->Write(weights);
+      if (!status.ok())
+        PrintError("kvasir: --cache-weights: {}; going on without it\n", MessageOf(status));
+    };
+  }
   StatusOr<std::unique_ptr<LoadedModel>> model = LoadedModel::Load(opened.file.parts(), options);
   if (!model.ok()) return WithPrefix(model.status(), flags.path);
   opened.model = *std::move(model);

@@ -5,7 +5,6 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include <algorithm>
 #include <cerrno>
 #include <cstdint>
 #include <cstring>
@@ -45,6 +44,9 @@ StatusOr<MappedFile> MappedFile::Open(const std::string& path) {
   if (data == MAP_FAILED) return FromErrno(path, errno);
   MappedFile file;
   file.path_ = path;
+  file.version_ =
+      fmt::format("{} {} {}.{} {}.{}", status.st_ino, size, status.st_mtim.tv_sec,
+                  status.st_mtim.tv_nsec, status.st_ctim.tv_sec, status.st_ctim.tv_nsec);
   file.data_ = static_cast<const std::byte*>(data);
   file.size_ = size;
   return file;
@@ -56,14 +58,21 @@ MappedFile::~MappedFile() {
 
 MappedFile::MappedFile(MappedFile&& other) noexcept
     : path_(std::exchange(other.path_, std::string())),
+      version_(std::move(other.version_)),
       data_(std::exchange(other.data_, nullptr)),
       size_(std::exchange(other.size_, 0)) {}
 
 MappedFile& MappedFile::operator=(MappedFile&& other) noexcept {
   std::swap(path_, other.path_);
+  std::swap(version_, other.version_);
   std::swap(data_, other.data_);
   std::swap(size_, other.size_);
   return *this;
+}
+
+void MappedFile::ExpectWholeRead() const {
+  // If the kernel refuses, only time is lost.
+  (void)madvise(const_cast<std::byte*>(data_), size_, MADV_HUGEPAGE);
 }
 
 void MappedFile::ReleasePages(std::span<const std::byte> range) const {
@@ -79,17 +88,6 @@ void MappedFile::ReleasePages(std::span<const std::byte> range) const {
   if (begin >= end) return;
   // If the kernel refuses, only memory is lost.
   (void)madvise(const_cast<std::byte*>(data_) + begin, end - begin, MADV_DONTNEED);
-}
-
-void PrefetchPages(std::span<const std::byte> range) {
-  // Linux cuts a larger request down to the device's read-ahead size, and this is its default.
-  constexpr uintptr_t kRequestBytes = 128 << 10;
-  const auto page = static_cast<uintptr_t>(sysconf(_SC_PAGESIZE));
-  const auto begin = reinterpret_cast<uintptr_t>(range.data());
-  const uintptr_t end = begin + range.size();
-  for (uintptr_t at = begin / page * page; at < end; at += kRequestBytes) {
-    (void)madvise(reinterpret_cast<void*>(at), std::min(kRequestBytes, end - at), MADV_WILLNEED);
-  }
 }
 
 }  // namespace kvasir

@@ -29,6 +29,11 @@ class MappedFile {
 
   const std::string& path() const { return path_; }
   std::span<const std::byte> bytes() const { return {data_, size_}; }  // Not empty after Open.
+  // A text that changes when the file is written to or replaced.
+  const std::string& version() const { return version_; }
+
+  // Asks the system to read the file in large pieces, ahead of its use, and into huge pages.
+  void ExpectWholeRead() const;
 
   // Drops the pages that lie completely in `range`. Their bytes are loaded again if they are read.
   // REQUIRES: range lies in bytes().
@@ -36,12 +41,10 @@ class MappedFile {
 
  private:
   std::string path_;
+  std::string version_;
   const std::byte* data_ = nullptr;
   size_t size_ = 0;
 };
-
-// Starts to read `range` of a mapped file from the disk, and does not wait for it.
-void PrefetchPages(std::span<const std::byte> range);
 
 }  // namespace kvasir
 

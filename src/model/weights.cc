@@ -25,25 +25,31 @@ class WeightsLoader {
 
   StatusOr<Weights> Load() {
     LayOut();
-    KV_ASSIGN_OR_RETURN(weights_.buffer_, HugeBuffer::Allocate(buffer_bytes_));
+    const std::optional<RepackedWeights>& repacked = options_.repacked;
+    const bool reuse = repacked.has_value() && repacked->bytes.size() == buffer_bytes_;
+    if (reuse) {
+      weights_.owner_ = repacked->owner;
+    } else {
+      KV_ASSIGN_OR_RETURN(weights_.buffer_, HugeBuffer::Allocate(buffer_bytes_));
+    }
+    weights_.bytes_ = reuse ? repacked->bytes : weights_.buffer_.bytes();
     // Addresses exist only now: the same walk again, this time with a base.
     buffer_bytes_ = 0;
     LayOut();
     StartSketch();
-    MoveLeaves();
+    reuse ? SketchWholeHead() : MoveLeaves();
     if (sketch_failed_.load()) weights_.head_sketch_.reset();
-    weights_.digest_ = digester_.Root();
+    weights_.digest_ = reuse ? repacked->digest : digester_.Root();
+    if (!reuse && options_.keep) options_.keep(weights_);
     return std::move(weights_);
   }
 
  private:
   using Sketch = WeightsLoadOptions::Sketch;
   struct Target {
-    std::byte* bytes;
+    size_t offset;  // In the buffer.
     bool is_vector;
   };
-  // The disk reads so many leaves ahead of the workers.
-  static constexpr uint32_t kLeavesAhead = 16;
   // Bytes of a decode step with the whole head, relative to those of a greedy one with a sketch.
   static constexpr double kLeastSketchGain = 1.15;
 
@@ -53,17 +59,17 @@ class WeightsLoader {
     return *tensor;
   }
 
-  std::byte* Place(size_t bytes) {
-    std::byte* at =
-        weights_.buffer_.size() == 0 ? nullptr : weights_.buffer_.data() + buffer_bytes_;
+  const std::byte* Place(const GgufTensor& tensor, size_t bytes, bool is_vector) {
+    const std::byte* at =
+        weights_.bytes_.empty() ? nullptr : weights_.bytes_.data() + buffer_bytes_;
+    targets_[&tensor] = {buffer_bytes_, is_vector};
     buffer_bytes_ += (bytes + 63) / 64 * 64;
     return at;
   }
 
   std::span<const float> Vector(const std::string& name) {
     const GgufTensor& tensor = Tensor(name);
-    std::byte* at = Place(tensor.cols() * sizeof(float));
-    targets_[&tensor] = {at, true};
+    const std::byte* at = Place(tensor, tensor.cols() * sizeof(float), /*is_vector=*/true);
     return {reinterpret_cast<const float*>(at), tensor.cols()};
   }
 
@@ -73,9 +79,10 @@ class WeightsLoader {
     matrix.format = tensor.format;
     matrix.rows = static_cast<uint32_t>(tensor.rows());
     matrix.cols = static_cast<uint32_t>(tensor.cols());
-    std::byte* at = Place(matrix.panel_count() * PackedPanelBytes(matrix.format, matrix.cols));
+    const std::byte* at =
+        Place(tensor, matrix.panel_count() * PackedPanelBytes(matrix.format, matrix.cols),
+              /*is_vector=*/false);
     matrix.bytes = at;
-    targets_[&tensor] = {at, false};
     return matrix;
   }
 
@@ -160,6 +167,19 @@ class WeightsLoader {
     weights_.head_sketch_.emplace(*std::move(sketch));
   }
 
+  void SketchPanels(uint32_t begin, uint32_t end) {
+    if (!weights_.head_sketch_.has_value()) return;
+    if (!weights_.head_sketch_->BuildPanels(HeadTensor().bytes, begin, end)) sketch_failed_ = true;
+  }
+
+  void SketchWholeHead() {
+    team_.Run([&](int) {
+      team_.For(weights_.head_.panel_count(), 64,
+                [&](uint32_t begin, uint32_t end) { SketchPanels(begin, end); });
+    });
+    if (options_.release) options_.release(HeadTensor().bytes);
+  }
+
   const GgufTensor& HeadTensor() const {
     return Tensor(config_.tied_head ? "token_embd.weight" : "output.weight");
   }
@@ -171,9 +191,6 @@ class WeightsLoader {
     std::atomic<uint64_t> moved_bytes{0};
     team_.Run([&](int worker) {
       team_.For(count, 1, [&](uint32_t leaf, uint32_t) {
-        if (options_.prefetch && leaf + kLeavesAhead < count) {
-          options_.prefetch(digester_.leaf(leaf + kLeavesAhead));
-        }
         digester_.HashLeaf(leaf);
         const std::span<const std::byte> read =
             Move(digester_.tensor_of(leaf), digester_.leaf(leaf));
@@ -191,10 +208,10 @@ class WeightsLoader {
   std::span<const std::byte> Move(const GgufTensor& tensor, std::span<const std::byte> leaf) {
     const auto found = targets_.find(&tensor);
     if (found == targets_.end()) return leaf;  // The forward pass does not read this tensor.
-    const Target& target = found->second;
+    std::byte* const target = weights_.buffer_.data() + found->second.offset;
     const auto offset = static_cast<size_t>(leaf.data() - tensor.bytes.data());
-    if (target.is_vector) {
-      std::memcpy(target.bytes + offset, leaf.data(), leaf.size());
+    if (found->second.is_vector) {
+      std::memcpy(target + offset, leaf.data(), leaf.size());
       return leaf;
     }
     const uint32_t rows = static_cast<uint32_t>(tensor.rows());
@@ -207,11 +224,8 @@ class WeightsLoader {
     const uint32_t end = panels_before(offset + leaf.size());
     const size_t packed_bytes =
         panels_before(tensor.bytes.size()) * PackedPanelBytes(tensor.format, cols);
-    PackPanels(tensor.format, tensor.bytes, rows, cols, begin, end, {target.bytes, packed_bytes});
-    if (weights_.head_sketch_.has_value() && &tensor == &HeadTensor() &&
-        !weights_.head_sketch_->BuildPanels(tensor.bytes, begin, end)) {
-      sketch_failed_.store(true);
-    }
+    PackPanels(tensor.format, tensor.bytes, rows, cols, begin, end, {target, packed_bytes});
+    if (&tensor == &HeadTensor()) SketchPanels(begin, end);
     return tensor.bytes.first(std::min(tensor.bytes.size(), end * file_panel_bytes))
         .subspan(offset);
   }
@@ -235,6 +249,7 @@ size_t Weights::PackedBytes(const GgufFile& file, const ModelConfig& config, Wor
 }
 
 void Weights::KeepEmbeddingOnly() {
+  if (owner_ != nullptr) return;  // The system takes back the pages of a file by itself.
   const PackedMatrix& kept = token_embedding_;
   const size_t begin = static_cast<size_t>(kept.bytes - buffer_.data());
   const size_t end = begin + kept.panel_count() * PackedPanelBytes(kept.format, kept.cols);

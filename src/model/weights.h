@@ -10,6 +10,7 @@
 #include <cstddef>
 #include <cstdint>
 #include <functional>
+#include <memory>
 #include <optional>
 #include <span>
 #include <vector>
@@ -45,9 +46,20 @@ struct LayerWeights {
   PackedMatrix down;         // [d_model, d_ffn]
 };
 
+class Weights;
+
+// Weights::bytes() and digest() from an earlier Load of the same file by the same program.
+struct RepackedWeights {
+  std::span<const std::byte> bytes;  // 64-byte aligned.
+  Digest digest;
+  std::shared_ptr<const void> owner;  // Keeps `bytes` valid.
+};
+
 struct WeightsLoadOptions {
-  // Called on any worker with parts of the file that will be read soon. May be empty.
-  std::function<void(std::span<const std::byte>)> prefetch;
+  // If given, these bytes are used in place, and the file's tensors are neither hashed nor repacked.
+  std::optional<RepackedWeights> repacked;
+  // Called on the loading thread at the end, if the weights had to be repacked. May be empty.
+  std::function<void(const Weights&)> keep;
   // Called on any worker with parts of the file that it has read. They must stay readable. May be empty.
   std::function<void(std::span<const std::byte>)> release;
   // Called on the loading thread with the share of bytes done, in [0, 1]. May be empty.
@@ -81,9 +93,9 @@ class Weights {
   std::span<const float> output_norm() const { return output_norm_; }
   // Null when the head does not suit or the sketch would save too little.
   const HeadSketch* head_sketch() const { return head_sketch_ ? &*head_sketch_ : nullptr; }
-  size_t packed_bytes() const { return buffer_.size(); }
+  size_t packed_bytes() const { return bytes_.size(); }
   // All of it: matrices and vectors lie in this one buffer.
-  std::span<const std::byte> bytes() const { return buffer_.bytes(); }
+  std::span<const std::byte> bytes() const { return bytes_; }
 
   // Some matrix multiplies floats, not their int8 form.
   bool has_float_matrices() const;
@@ -101,7 +113,9 @@ class Weights {
   friend class WeightsLoader;
   Weights() = default;
 
+  std::span<const std::byte> bytes_;  // They belong to buffer_ or to owner_.
   HugeBuffer buffer_;
+  std::shared_ptr<const void> owner_;
   std::vector<LayerWeights> layers_;
   PackedMatrix token_embedding_;
   PackedMatrix head_;

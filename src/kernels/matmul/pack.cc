@@ -150,7 +150,13 @@ void PackPanels(WeightFormat format, std::span<const std::byte> file, uint32_t r
       continue;
     }
     WeightBlock blocks[kPanelRows] = {};  // Rows beyond the matrix stay zero.
+    // The processor does not prefetch 16 short rows at once. So each block fetches a share of the next panel.
+    const size_t share = kPanelRows * row_bytes / (cols / kBlockValues);
+    size_t ahead = (first_row + row_count) * row_bytes;
     for (uint32_t b = 0; b < cols / kBlockValues; ++b) {
+      for (const size_t end = std::min(file.size(), ahead + share); ahead < end; ahead += 64) {
+        __builtin_prefetch(file.data() + ahead, 0, 2);
+      }
       ReadFileBlocks(format, file.data() + first_row * row_bytes, row_bytes, b,
                      {blocks, row_count});
       WriteBlocks(layout, blocks, PlaceOf(layout, b), out);
