@@ -27,7 +27,7 @@ constexpr uint32_t kDefaultWindow = 512;
 constexpr uint32_t kRows = 256;
 constexpr uint32_t kPerplexityRows = 64;
 
-// A runner and a cache of one KV type over weights that somebody else holds.
+// A runner and a cache of one KV type. The weights belong to the loaded model.
 struct OwnedSubject {
   std::unique_ptr<ModelRunner> runner;
   std::unique_ptr<KvCache> kv;

@@ -16,7 +16,7 @@ if(KVASIR_TESTS)
   target_link_libraries(kvasir_test_headers PRIVATE GTest::gtest GTest::gmock)
 endif()
 
-# kvasir_use_headers(TARGET product|test). Builds with clang do without, so that they find a missing #include.
+# kvasir_use_headers(TARGET product|test). Clang builds use no precompiled headers, so that they detect a missing #include.
 function(kvasir_use_headers target kind)
   target_compile_definitions(${target} PRIVATE _GLIBCXX_ASSERTIONS)
   if(CMAKE_CXX_COMPILER_ID STREQUAL "GNU")

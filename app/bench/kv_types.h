@@ -16,7 +16,7 @@ namespace kvasir {
 
 struct KvTypeSpeed {
   KvTypes types;
-  size_t bytes_per_token = 0;  // Of KV.
+  size_t bytes_per_token = 0;  // The size of one token's KV.
   double kv_read_bytes = 0.0;  // A step, on average.
   Timing step;
   Timing gain;  // A ratio, not seconds: in each round, the first type's time over this one's.

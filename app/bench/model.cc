@@ -34,7 +34,7 @@ struct DecodeResult {
   uint32_t batch = 0;
   Timing step;
   double tok_s = 0.0;
-  StepCounters counters;  // Of the measured steps together.
+  StepCounters counters;  // Summed over the measured steps.
   double gb_s = 0.0;
   double gmac_s = 0.0;
   StepProfile profile;

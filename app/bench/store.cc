@@ -70,7 +70,7 @@ double Median(const std::vector<Rate>& rates, double Rate::*field) {
 // Medians of a store and of the disk itself, or of plain TCP, and of their ratio in each round.
 struct Comparison {
   std::string what;
-  std::string name;  // Of the store.
+  std::string name;  // The store's name.
   std::vector<Rate> store;
   std::vector<Rate> raw;
 

@@ -45,9 +45,9 @@ struct ScriptedLoad {
     uint32_t requests = 0;
     uint32_t clients = 0;
     uint32_t prefix_tokens = 0;  // That prompts have in common; exact.
-    uint32_t tail_tokens = 0;    // Of each request's own, on average; mixed: of a short one.
+    uint32_t tail_tokens = 0;    // Mean unshared tokens of a request; if mixed, of a short one.
     uint32_t output_tokens = 0;  // On average.
-    uint32_t turns = 1;          // Of a conversation.
+    uint32_t turns = 1;          // Requests in one conversation.
   };
   static constexpr uint32_t kLongTimes = 8;  // In kMixed: length of a long tail, in short ones.
 
@@ -65,7 +65,7 @@ struct ScriptedLoad {
   std::vector<ScriptedConversation> conversations;
   uint32_t request_count = 0;
   uint32_t longest_tokens = 0;  // Prompt and answer of the longest request.
-  uint64_t prompt_tokens = 0;   // Of all requests, with the conversation before each.
+  uint64_t prompt_tokens = 0;   // Summed over all requests, earlier turns included.
   uint64_t output_tokens = 0;
 };
 

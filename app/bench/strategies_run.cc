@@ -18,7 +18,7 @@ constexpr uint32_t kMaxStepRows = 512;
 // The length of a step on the scheduler's clock: about that of a step with a full batch and a chunk
 // of a prompt on two cores. So requests that waited long go first as soon as in `kvasir serve`.
 constexpr TimeUs kStepUs = 50'000;
-constexpr int kMostIdleTurns = 10'000;  // Of an engine that has work and does none: a bug.
+constexpr int kMostIdleTurns = 10'000;  // An engine with work that idles for longer has a bug.
 
 // Time as the scheduler sees it: steps.
 class StepClock : public Clock {

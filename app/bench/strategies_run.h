@@ -28,7 +28,7 @@ struct StrategyRunOptions {
   KvEvict evict = KvEvict::kGdsf;
   uint64_t budget_bytes = 0;
   uint32_t context_tokens = 0;
-  uint32_t prefill_rows = 128;  // Of prompts, in a step beside running answers.
+  uint32_t prefill_rows = 128;  // The most prompt rows in a step beside running answers.
 };
 
 // The end of one step.
@@ -45,7 +45,7 @@ struct StrategyOutcome {
   std::vector<StrategySample> samples;  // By step.
   SchedulerCounters scheduler;
   KvCounters kv;
-  LockWaits lock_waits;  // Of the engine's thread.
+  LockWaits lock_waits;  // The engine thread's waits for locks.
   uint64_t bytes_per_token = 0;
   bool interrupted = false;  // What was under way is missing.
 };

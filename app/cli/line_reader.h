@@ -24,7 +24,7 @@ class LineReader {
   enum class Event {
     kLine,
     kCleared,  // Ctrl-C. A caller that collects several lines drops them.
-    kEnd,      // Of input.
+    kEnd,      // The input has ended.
   };
 
   // Waits for the next one. For kLine, `line` is it without its newline; otherwise it is empty.

@@ -51,7 +51,7 @@ struct OpenNeeds {
   uint32_t max_sequences = 1;
   uint32_t held_prefixes = 0;  // As in LoadedModelOptions.
   uint32_t max_logits_rows = 1;
-  uint32_t max_rows = StepLimits().max_rows;  // Of one step.
+  uint32_t max_rows = StepLimits().max_rows;  // The most tokens in one step.
   uint32_t context_tokens = 0;                // At least; 0: what flags and model say.
   std::string context_advice;                 // What to change when those cannot be had.
 };

@@ -17,7 +17,7 @@
 namespace kvasir {
 
 struct ApiError {
-  int status = 400;  // Of the HTTP reply.
+  int status = 400;  // The HTTP status code.
   std::string message;
   std::string type = "invalid_request_error";
   std::optional<std::string> param;  // The field of the request, as a path: "messages[1].role".

@@ -1,6 +1,6 @@
 // Reads and prints JSON without exceptions.
 //
-// The library's parser and printer take many seconds to compile, so only json.cc uses them. To work with
+// The library's parser and printer take many seconds to compile, so json.cc compiles them once. To work with
 // the values, include <nlohmann/json.hpp>. Thread: any.
 #ifndef KVASIR_BASE_JSON_H_
 #define KVASIR_BASE_JSON_H_

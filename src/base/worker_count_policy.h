@@ -31,7 +31,7 @@ class WorkerCountPolicy {
 
   int most_;
   int count_;
-  std::chrono::nanoseconds elapsed_{0};  // Of this window.
+  std::chrono::nanoseconds elapsed_{0};  // Time measured in this window.
   std::chrono::nanoseconds stalled_{0};
   std::chrono::nanoseconds until_trial_{0};
   bool on_trial_ = false;  // All workers again; the window that judges it is not over.

@@ -47,7 +47,7 @@ std::chrono::nanoseconds WaitWhile(std::atomic<uint32_t>& word, uint32_t old,
   return std::chrono::steady_clock::now() - start;
 }
 
-constexpr uint32_t kCountBits = 10;  // Of WorkerTeam::job_.
+constexpr uint32_t kCountBits = 10;  // The low bits of WorkerTeam::job_ count workers.
 constexpr uint32_t kMostWorkers = 1u << kCountBits;
 
 // "max 100000" or "150000 100000" (cgroup v2 cpu.max): the quota in cores, or 0 for none.

@@ -32,7 +32,7 @@ class ClusterSeat {
     std::string listen_host;    // Where the control port listens.
     uint16_t control_port = 0;  // 0: any free one; other processes find it through etcd.
     std::string host;           // By which other machines reach this one. An IPv6 address has [ ].
-    uint16_t kv_port = 0;       // Of node://HOST:PORT.
+    uint16_t kv_port = 0;       // The port in node://HOST:PORT.
     uint32_t weight = 1;        // As in StoreMap::Node.
     EtcdAccess etcd;
     std::function<void(const std::string& line)> log;  // As in Membership::Options.

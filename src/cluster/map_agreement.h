@@ -30,7 +30,7 @@ inline constexpr int64_t kNodeLeaseSeconds = 4;
 class MapAgreement {
  public:
   struct Swap {
-    int64_t revision = 0;  // Of the map to replace; 0: there is none.
+    int64_t revision = 0;  // The revision to replace; 0 if there is no map yet.
     StoreMap map;
   };
 
@@ -52,7 +52,7 @@ class MapAgreement {
  private:
   MapWishes wishes_;
   StoreMap map_;
-  int64_t created_revision_ = 0;  // Of the map in etcd.
+  int64_t created_revision_ = 0;  // etcd created the map at this revision.
   TimeUs created_at_ = 0;         // When this process first saw it.
   std::set<std::string> seen_;    // Nodes that were announced since then.
   TimeUs wrong_since_ = kNever;   // Since when the map in etcd is wrong.

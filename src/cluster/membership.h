@@ -82,7 +82,7 @@ class Membership {
   EtcdClient client_;
   EtcdMirror mirror_;
   MapAgreement agreement_;
-  Status swap_status_;  // Of the last attempt to put the map right.
+  Status swap_status_;  // The result of the last attempt to update the map.
   TimeUs problem_since_ = kNever;
   bool problem_logged_ = false;
 

@@ -54,7 +54,7 @@ class RunningMean {
   void Add(double value);
   uint64_t count() const { return count_; }
   double mean() const { return mean_; }
-  double standard_error() const;  // Of the mean; 0 for fewer than two numbers.
+  double standard_error() const;  // The mean's standard error; 0 for fewer than two numbers.
 
  private:
   uint64_t count_ = 0;
@@ -63,7 +63,7 @@ class RunningMean {
 };
 
 struct RowComparison {
-  double base_nll = 0;  // Of the target, in nats.
+  double base_nll = 0;  // The target's negative log-likelihood, in nats.
   double nll = 0;
   double kl = 0;  // KL(base || row), >= 0 but for rounding.
   bool same_best = false;
@@ -115,7 +115,7 @@ class PerplexityMeter {
   const std::vector<Subject> subjects_;
   WorkerTeam& team_;
   std::vector<PerplexityScores> scores_;
-  std::vector<RowComparison> rows_;  // Of one chunk and subject.
+  std::vector<RowComparison> rows_;  // The results for one chunk and subject.
 };
 
 }  // namespace kvasir

@@ -63,7 +63,7 @@ struct Scheduler::Request {
   std::vector<std::unique_ptr<Choice>> choices;
   uint64_t arrival = 0;  // Order of submission.
   TimeUs submitted_at = 0;
-  TimeUs admitted_at = -1;  // Of choice 0; -1: not yet.
+  TimeUs admitted_at = -1;  // When choice 0 was admitted; -1: not yet.
   TimeUs first_token_at = -1;
   uint32_t done = 0;  // Choices with a finish reason.
   bool siblings_started = false;
@@ -383,7 +383,7 @@ Status Scheduler::CheckPlaces(const GenerateRequest& request) {
         options_.max_batch, options_.max_queue);
   }
   const RequestId group = request.group.value_or(request.id);
-  size_t waiting = 0, running = 0;  // Of others.
+  size_t waiting = 0, running = 0;  // These count only the others.
   for (const auto& [id, other] : requests_) {
     if (other->want.group.value_or(id) == group) continue;
     for (const std::unique_ptr<Choice>& choice : other->choices) {

@@ -94,17 +94,17 @@ struct SchedulerCounters {
   uint64_t preemptions = 0;
   uint64_t recomputed_tokens = 0;      // That preempted sequences had to compute again.
   uint64_t dedupe_waits = 0;           // Requests that waited for another one's blocks.
-  uint64_t prompt_tokens = 0;          // Of admitted requests.
+  uint64_t prompt_tokens = 0;          // Summed over admitted requests.
   uint64_t cached_tokens = 0;          // Part of prompt_tokens: found in the cache.
   StoredTokens stored_tokens;          // Part of cached_tokens: loaded from a store.
   uint64_t computed_tokens = 0;        // Rows of all steps.
-  uint64_t draft_tokens = 0;           // Of those, guesses to be verified,
+  uint64_t draft_tokens = 0;           // The guesses among those tokens,
   uint64_t accepted_draft_tokens = 0;  // and how many of them were right.
   uint64_t generated_tokens = 0;
   uint64_t forced_tokens = 0;  // Part of generated_tokens: nothing else was allowed.
   uint64_t steps = 0;
-  RowHistogram step_rows;           // Of each step.
-  RowHistogram prompt_rows_beside;  // Of prompts, in steps with rows of running streams.
+  RowHistogram step_rows;           // The number of rows in each step.
+  RowHistogram prompt_rows_beside;  // Prompt rows in steps that also decode.
   uint32_t running = 0;
   uint32_t waiting = 0;
   TimeUs pending_us = 0;  // Predicted time to read all prompts that wait or are being read.
@@ -292,7 +292,7 @@ class Scheduler {
   TimeUs earliest_deadline_ = kNever;  // Not later than any request's.
   TimeUs wait_until_ = kNever;         // Admission waits for more requests; kNever: it does not.
   uint32_t planned_forks_ = 0;         // Siblings that Commit will add to running_.
-  std::vector<KvCopy> fork_copies_;    // Of forks since the last Plan.
+  std::vector<KvCopy> fork_copies_;    // Copies for the forks since the last Plan.
   StepPlan plan_;
   SchedulerCounters counters_;
 };

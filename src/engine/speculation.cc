@@ -172,7 +172,7 @@ bool ProposeDraft(const Sequence& sequence, const KvCache& kv, SequenceId id,
 namespace {
 
 constexpr double kLeastGain = 1.08;  // Chances and times are estimates: less than this is nothing.
-constexpr double kMaxStepStretch = 1.25;  // Of a step, with streams that gain nothing.
+constexpr double kMaxStepStretch = 1.25;  // Guesses may slow other streams by this factor.
 constexpr double kLeastChance = 0.05;     // Worse guesses never pay.
 constexpr uint32_t kMaxRows = StepCost::kMaxRows;
 

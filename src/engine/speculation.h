@@ -74,7 +74,7 @@ class Drafter {
  private:
   static constexpr uint32_t kLongestGram = 4;
   static constexpr uint32_t kShortestGram = 2;
-  static constexpr uint32_t kClasses = 9;  // Of match lengths, and resumed ones.
+  static constexpr uint32_t kClasses = 9;  // Match lengths and resumed matches.
 
   // How often guesses of one kind are right; forgets slowly.
   struct Chance {

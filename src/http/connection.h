@@ -71,7 +71,7 @@ class HttpConnection : public std::enable_shared_from_this<HttpConnection> {
   // --- what the deriving class has to do; may change with each event and before each Pump ---
 
   bool wants_read() const;
-  bool wants_shutdown() const { return phase_ == Phase::kLingering; }  // Of the sending side.
+  bool wants_shutdown() const { return phase_ == Phase::kLingering; }  // Stop sending.
   bool closed() const { return phase_ == Phase::kClosed; }
   bool has_output() const { return !output_.empty(); }
   std::string TakeOutput();  // REQUIRES: all earlier output has been reported to OnWritten.
@@ -116,7 +116,7 @@ class HttpConnection : public std::enable_shared_from_this<HttpConnection> {
   void Head(int status, std::string_view content_type, std::optional<uint64_t> length,
             const HttpHeaders& headers);
   void Output(std::string_view bytes);
-  void OutputPiece(std::string_view bytes);  // Of a stream.
+  void OutputPiece(std::string_view bytes);  // Sends the next piece of a stream.
   void Complete();
   void AfterFlush();
   void Disconnect(HttpDisconnect reason);

@@ -225,7 +225,7 @@ class HttpServer::Core::TcpConnection final : public HttpConnection {
   TimeUs armed_for_ = kNever;
   std::array<char, kReadBytes> read_;
   std::string buffer_;  // Being written.
-  size_t written_ = 0;  // Of buffer_.
+  size_t written_ = 0;  // Bytes of buffer_ that have been sent.
   bool reading_ = false;
   bool writing_ = false;
   bool shut_ = false;

@@ -109,7 +109,7 @@ class HttpExchange {
 
   HttpDisconnect disconnect() const;
   bool connected() const { return disconnect() == HttpDisconnect::kNone; }
-  int status() const { return status_; }                    // Of the reply; 0 before it.
+  int status() const { return status_; }  // The reply's status code; 0 before the reply.
   uint64_t body_bytes_sent() const { return body_bytes_; }  // Queued for sending, without framing.
 
  private:
@@ -154,7 +154,7 @@ struct HttpServerCounters {
   uint64_t connections_open = 0;     // Now.
   uint64_t requests = 0;             // Handed to a handler.
   uint64_t requests_rejected = 0;    // Answered by the server itself: 4xx, 5xx.
-  uint64_t request_timeouts = 0;     // Of these, 408.
+  uint64_t request_timeouts = 0;     // Those that were answered with 408.
   uint64_t hang_ups = 0;             // While a request was pending.
   uint64_t too_slow = 0;             // Dropped for not reading.
 };

@@ -39,7 +39,7 @@ class RequestTrace {
   std::unordered_map<uint64_t, uint32_t> known_;  // (block before it + 1, id) -> block
   std::vector<TokenId> ids_;                      // [block]
   std::vector<BlockHash> hashes_;                 // [block]
-  std::vector<uint32_t> blocks_;                  // Of all requests, in order.
+  std::vector<uint32_t> blocks_;                  // The blocks of all requests, in order.
   std::vector<size_t> ends_;                      // [request] in blocks_.
   uint32_t longest_ = 0;
 };
@@ -53,7 +53,7 @@ struct ReplayOptions {
 struct ReplayResult {
   uint64_t references = 0;
   uint64_t hits = 0;
-  double cost = 0.0;   // Of all references,
+  double cost = 0.0;   // The cost of all references,
   double saved = 0.0;  // and of the hits.
   uint64_t evictions = 0;
   double hit_rate() const {

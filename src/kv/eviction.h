@@ -59,7 +59,7 @@ class EvictionHeap {
   void Remove(uint32_t item);                                       // REQUIRES: item is present.
   uint32_t Top() const;                                             // REQUIRES: not empty. O(1).
 
-  uint64_t comparisons() const { return comparisons_; }  // Of two entries, since construction.
+  uint64_t comparisons() const { return comparisons_; }  // How often entries were compared.
 
   void CheckInvariants() const;
 

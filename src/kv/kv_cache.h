@@ -137,7 +137,7 @@ enum class KvPinOutcome : uint8_t {
 };
 struct KvPin {
   KvPinOutcome outcome = KvPinOutcome::kNotCached;
-  BlockHash hash;       // Of the last block that is kept: the pin's name.
+  BlockHash hash;       // The hash of the last kept block is the pin's name.
   uint32_t tokens = 0;  // The longest cached prefix of what was asked for.
   uint32_t blocks = 0;  // On the pin's path, in group 0.
   uint32_t limit = 0;   // Blocks of group 0 that the owner's pins together may hold.
@@ -289,7 +289,7 @@ class KvCache {
     uint32_t reserved = 0;    // Writable slots after them.
     uint32_t quantized = 0;   // Tokens whose stored form is final; only with a staged layout.
     uint32_t min_tokens = 0;  // The strategy reserves blocks for at least so many.
-    std::span<const BlockHash> names;  // Of the prompt's full blocks.
+    std::span<const BlockHash> names;  // The names of the prompt's full blocks.
     std::vector<BlockTable> tables;    // [group]; all of one size.
     std::vector<TokenId> tail_tokens;  // Computed after `tail`.
   };

@@ -28,7 +28,8 @@ struct BatchSequence {
   // The caller reads only so many of the largest logits of each row, or all of them with
   // ModelRunner::AllLogits. 0: it reads all.
   uint32_t largest_only = 0;
-  bool may_read_all = false;  // AllLogits may be called. On a GPU, it is slow without this notice.
+  // Set this if AllLogits may be called. A GPU then sends the whole row with the step.
+  bool may_read_all = false;
   bool wants_log_sums = false;  // Log-probabilities will be computed from its logits.
   bool wants_hidden = false;    // ModelRunner::hidden will be read for its rows.
 };

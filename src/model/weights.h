@@ -1,6 +1,6 @@
 // Weights: a model's tensors, repacked once at load into the layouts that the kernels read.
 //
-// The repacked bytes lie in one buffer of huge pages, in the order in which a forward pass reads them.
+// The repacked bytes lie in huge pages or in a mapped file, in the order in which a step reads them.
 // `release` is called with each part of the file as soon as it has been repacked, so that the peak of
 // resident memory stays near the size of one copy. Thread:
 // immutable after Load.
@@ -80,8 +80,8 @@ class Weights {
   // Bytes of the buffer that Load would allocate.
   static size_t PackedBytes(const GgufFile& file, const ModelConfig& config, WorkerTeam& team);
 
-  // Gives back the memory of everything but the token embedding, once a device has a copy: what was there
-  // reads as zeros.
+  // Gives back the memory of everything but the token embedding, once a device has a copy. The other
+  // weights must not be read afterwards.
   void KeepEmbeddingOnly();
 
   Weights(Weights&&) = default;

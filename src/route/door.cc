@@ -152,7 +152,7 @@ class RouteDoor::Relay : public std::enable_shared_from_this<RouteDoor::Relay> {
   }
 
   void TryNext() {
-    whole_.clear();  // Of an engine that failed.
+    whole_.clear();  // Drops the reply of an engine that failed.
     std::vector<uint32_t> engines;
     if (tried_.size() < kMostAttempts) engines = door_->roster_.Candidates(route_.model, tried_);
     if (engines.empty()) return GiveUp();
@@ -330,7 +330,7 @@ class RouteDoor::Relay : public std::enable_shared_from_this<RouteDoor::Relay> {
   std::vector<uint32_t> tried_;  // Engines.
   std::optional<EngineChooser::Call> call_;
   HttpUpstream::CallId call_id_ = 0;
-  std::optional<HttpResponse> refusal_;  // Of the engine that was tried last.
+  std::optional<HttpResponse> refusal_;  // The reply of the engine that was tried last.
   std::string whole_;                    // An answer of known length.
   std::string tail_;
   uint64_t events_ = 0;
@@ -565,7 +565,7 @@ void RouteDoor::HandleMetrics(HttpExchange& exchange) const {
     const char* name;
     const char* type;
     const char* help;
-    std::function<double(uint32_t)> value;  // Of an engine.
+    std::function<double(uint32_t)> value;  // Returns the value for an engine.
   };
   const TimeUs now = clock_.Now();
   const Row rows[] = {

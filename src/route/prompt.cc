@@ -17,7 +17,7 @@ constexpr char kEndOfString = '\x1e';
 
 constexpr uint64_t kMaxTokens = 1'000'000'000;  // A reply that claims more is wrong.
 
-constexpr size_t kRecognisedBytes = 1024;  // Of a prompt without messages.
+constexpr size_t kRecognisedBytes = 1024;  // Applies to prompts without messages.
 
 // The strings and numbers in `json`, keys of objects in alphabetical order.
 void AppendText(const SortedJson& json, std::string* text) {

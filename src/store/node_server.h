@@ -107,7 +107,7 @@ class NodeServer {
   struct DiskLoading {
     uint64_t peer = 0;
     BlockHash root;
-    std::vector<size_t> indices;  // Of the blocks in the kLoad.
+    std::vector<size_t> indices;  // The blocks' positions in the kLoad message.
     bool dropped = false;         // kDropRoot came meanwhile.
   };
 

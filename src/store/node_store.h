@@ -62,7 +62,7 @@ class NodeStore final : public BlockStore {
 
   struct Finding {
     uint64_t ticket = 0;
-    size_t names = 0;  // Of all groups.
+    size_t names = 0;  // Summed over all groups.
     uint32_t group_count = 1;
   };
   struct Loading {

@@ -44,7 +44,7 @@ constexpr std::array<uint32_t, (1 << kStepBits) + 1> kLogs = [] {
 uint64_t NegativeLog(uint64_t x) {
   x |= 1;
   const int zeros = std::countl_zero(x);
-  const uint64_t fraction = x << zeros << 1;  // Of x = 2^k * (1 + fraction / 2^64).
+  const uint64_t fraction = x << zeros << 1;  // Here x = 2^k * (1 + fraction / 2^64).
   const uint64_t step = fraction >> (64 - kStepBits);
   const uint64_t rest = fraction << kStepBits >> 32;
   const uint64_t log = kLogs[step] + ((kLogs[step + 1] - kLogs[step]) * rest >> 32);

@@ -63,7 +63,7 @@ class Placement {
 
  private:
   struct Node {
-    uint64_t hash = 0;            // Of its address.
+    uint64_t hash = 0;            // The hash of its address.
     uint64_t inverse_weight = 0;  // In units of 2^-32.
     uint64_t end = 0;             // Sum of the weights up to this node.
     uint32_t index = 0;

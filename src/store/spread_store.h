@@ -120,7 +120,7 @@ class SpreadStore final : public BlockStore {
     uint32_t waiting = 0;  // Parts without an answer.
     bool answered = false;
     std::vector<Part> parts;
-    std::vector<Holding> holdings;  // Of the nodes that answered, also if they hold nothing.
+    std::vector<Holding> holdings;  // One for each node that answered, even if it holds nothing.
   };
   struct Loading {
     uint64_t ticket = 0;

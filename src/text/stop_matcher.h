@@ -54,7 +54,7 @@ class StopMatcher {
   // A node of the trie of stop strings: the text read so far ends with the string that leads here,
   // and with no longer prefix of a stop string.
   struct Node {
-    uint32_t first_child = 0;  // 0: none (the root is nobody's child).
+    uint32_t first_child = 0;  // 0: none, because the root is never a child.
     uint32_t sibling = 0;      // Next child of the same parent; 0: none.
     uint32_t fail = 0;         // The longest proper suffix that is a node.
     uint32_t depth = 0;        // Bytes from the root: what has to be held back.

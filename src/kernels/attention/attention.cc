@@ -136,7 +136,7 @@ uint32_t MakeSegments(const AttentionTile& tile, uint32_t base, const UnitMasks&
   for (uint32_t unit = 0; unit < kChunkUnits; ++unit) {
     const bool same_runs = unit > 0 && masks.linked[unit] == masks.linked[unit - 1] &&
                            masks.own[unit] == masks.own[unit - 1];
-    const uint64_t heads = ~masks.linked[unit] & rows_mask;  // Of runs.
+    const uint64_t heads = ~masks.linked[unit] & rows_mask;  // The first row of each run.
     for (uint32_t row = 0; row < tile.row_count;) {
       const uint64_t later = row == 63 ? 0 : heads >> (row + 1) << (row + 1);
       const uint32_t end =

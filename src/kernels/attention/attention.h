@@ -63,7 +63,7 @@ struct AttentionTile {
   size_t v_offset = 0;
   KvType k_type = KvType::kF16;
   KvType v_type = KvType::kF16;
-  // Of a staged k_type: [row_count], each row's own K unit, f16.
+  // [row_count] If keys are staged, each row's own K unit in f16.
   const std::byte* const* own_k = nullptr;
 };
 

@@ -92,7 +92,7 @@ struct VUnits {
 template <typename Source>
 struct Filling {
   Source source;
-  float* panel;  // Of depth `base`, the tile's first column.
+  float* panel;  // The tile's first column at depth `base`.
   int base;
   static constexpr int kFetchStep = Source::kFetchStep, kFetchCols = Source::kFetchCols;
   static int End(int k) { return Source::End(k); }
@@ -208,7 +208,7 @@ struct Work {
 
   const AttentionJob& job;
   const float scale;       // To apply to the scores in p; 1 if CapScores scales them.
-  const bool one_segment;  // Of all rows.
+  const bool one_segment;  // All rows are in one segment.
   RowBlock block[AttentionJob::kRows];
   int blocks = 0;
   const AttentionJob::Segment* planned = nullptr;  // The segment that `block` is about.

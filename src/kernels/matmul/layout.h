@@ -46,9 +46,9 @@ struct PanelLayout {
   uint32_t pair_bytes;    // Two 32-blocks.
   uint32_t line_bytes;    // Code lines of one block.
   uint32_t plane_offset;  // In the pair, first block's.
-  uint32_t plane_bytes;   // Of one block.
+  uint32_t plane_bytes;   // The planes of one block.
   uint32_t scale_offset;  // In the pair, first block's.
-  uint32_t scale_bytes;   // Of one block.
+  uint32_t scale_bytes;   // The scales of one block.
 };
 static constexpr PanelLayout MakeLayout(const WeightFormatTraits& format) {
   PanelLayout layout = {};

@@ -28,7 +28,7 @@ struct PlannedTile {
   uint32_t row_count = 0;
   uint32_t first_chunk = 0;
   uint32_t chunk_count = 0;
-  // Of a tile that was cut by chunk: the state slots of KV head h, chunk first_chunk + c, one for
+  // If a tile was cut by chunk, the state slots of KV head h, chunk first_chunk + c, one for
   // each row, begin at first_state + (h * chunk_count + c) * row_count, and h's pieces are counted
   // by counter first_counter + h.
   uint32_t first_state = kWholeRange;
@@ -109,7 +109,7 @@ class AttentionPlan {
   uint32_t max_states_;
   std::vector<AttentionPiece> pieces_;
   std::vector<PlannedTile> tiles_;
-  std::vector<uint64_t> costs_;  // Of a KV head, by tile.
+  std::vector<uint64_t> costs_;  // [tile] The cost of one KV head.
   std::vector<AttentionRow> rows_;
   std::vector<uint32_t> batch_rows_;
   std::vector<uint32_t> first_rows_;  // [sequences] in the batch.

@@ -446,7 +446,7 @@ void CpuModelRunner::Multiply(int worker, StepPhase phase, const Activations& in
   for (const MatrixProduct& product : products) panels += product.matrix->panel_count();
   const uint32_t grain = PanelGrain(panels, input.rows, team_.worker_count());
   const uint32_t units = panels * RowBlocks(input.rows, input.cols);
-  // Of neighbours, so that each worker reads one run of the weights.
+  // Workers claim neighbouring units, so that each reads one run of the weights.
   team_.ClaimNear(worker, units, grain, [&](uint32_t begin, uint32_t end) {
     ForRowBlocks(panels, begin, end, [&](uint32_t block, uint32_t from, uint32_t to) {
       MultiplyPanels(worker, input, products, block, from, to);
@@ -755,7 +755,7 @@ void CpuModelRunner::AttendPiece(int worker, const LayerKvPlace& place, const La
     next.tile = &after_tile;
     next.chunk = after->chunk == kWholeRange ? plan.tiles()[after->tile].first_chunk : after->chunk;
   }
-  // Of a K and a V unit; a row's own K unit of a staged type counts like the others.
+  // The size of a K and a V unit together. A staged K unit counts like the others.
   const size_t unit_bytes =
       (layout_.k_unit_bytes(place.group) + layout_.v_unit_bytes(place.group)) / 2;
   if (piece.chunk == kWholeRange) {

@@ -169,8 +169,8 @@ class CpuModelRunner : public ModelRunner {
 
   uint32_t q_width() const { return config_.q_width(); }
   uint32_t kv_width() const { return config_.kv_width(); }
-  uint32_t head_floats() const { return config_.group() * config_.head_dim; }  // Of a KV head.
-  // Of one row's AttentionState; rounded up, since its first part must be aligned.
+  uint32_t head_floats() const { return config_.group() * config_.head_dim; }  // Per KV head.
+  // The size of one row's AttentionState, rounded up because its first part must be aligned.
   size_t state_floats() const {
     return (static_cast<size_t>(config_.group()) * (config_.head_dim + 2) + 15) / 16 * 16;
   }
@@ -200,7 +200,7 @@ class CpuModelRunner : public ModelRunner {
   bool heads_are_blocks_ = false;        // A KV head's query heads are whole 32-blocks of q.
   std::vector<AttentionPlan> plans_;     // [groups]
   KeyStaging staging_;                   // After kv_, which it refers to.
-  const size_t max_blocks_;              // Of the longest sequence.
+  const size_t max_blocks_;              // The longest sequence has so many blocks.
   std::vector<LayerKvPlace> kv_places_;  // [layers]
   const RopeKinds rope_;
 

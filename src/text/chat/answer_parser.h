@@ -36,7 +36,7 @@ struct AnswerEvent {
   Kind kind = Kind::kContent;
   std::string text = {};
   uint32_t call = 0;    // Counts from 0 in each answer.
-  std::string id = {};  // Of kCallBegin: nine letters and digits, because Mistral requires that.
+  std::string id = {};  // For kCallBegin: nine letters and digits, as Mistral requires.
 };
 
 class AnswerParser {

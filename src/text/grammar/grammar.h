@@ -34,7 +34,7 @@ struct GrammarProgram;
 class Grammar {
  public:
   using Shared = std::shared_ptr<const Grammar>;
-  static constexpr size_t kMaxSourceBytes = size_t{1} << 20;  // Of a GBNF text or an expression.
+  static constexpr size_t kMaxSourceBytes = size_t{1} << 20;  // Limits GBNF texts and expressions.
 
   // The JSON texts that a JSON Schema (draft 2020-12) allows; docs/TEXT.md has the keywords.
   // InvalidArgument names the keyword that cannot be guaranteed, and its path.

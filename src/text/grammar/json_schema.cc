@@ -26,7 +26,7 @@ using Piece = GrammarBuilder::Piece;
 
 constexpr uint32_t kUnlimited = GrammarBuilder::kUnlimited;
 constexpr size_t kMaxCompiled = 20'000;  // Schemas, each counted as often as it is used.
-constexpr size_t kMaxProperties = 1000;  // Of one object.
+constexpr size_t kMaxProperties = 1000;  // The limit for one object.
 constexpr int64_t kMaxStep = 200;        // For multipleOf.
 constexpr int kMaxReferences = 64;       // That lead to one another without any text between.
 

@@ -14,7 +14,7 @@ constexpr uint32_t kFailAt = 0;
 constexpr uint32_t kReturnAt = 1;
 constexpr uint32_t kLastCharacter = 0x10FFFF;
 constexpr uint64_t kEndless = uint64_t{1} << 40;  // As a length; sums and products stop here.
-constexpr uint32_t kMaxCopies = 32;               // Of a body that may be empty.
+constexpr uint32_t kMaxCopies = 32;  // The limit for a repeated body that may be empty.
 constexpr uint64_t kMaxInlineSize = 64;
 
 uint64_t Bounded(uint64_t length) { return std::min(length, kEndless); }

@@ -119,7 +119,7 @@ class GrammarBuilder {
     Kind kind;
     Spelling spelling = Spelling::kPlain;
     uint32_t min = 0, max = 0;
-    uint32_t index = 0;  // Of a rule.
+    uint32_t index = 0;  // A rule's number.
     std::string text = {};
     CharacterSet set = {};
     std::vector<Piece> parts = {};
@@ -160,7 +160,7 @@ class GrammarBuilder {
   std::vector<Rule> rules_;
   bool too_large_ = false;
   // While Build runs:
-  const std::vector<uint32_t>* borders_ = nullptr;  // Of BuildForClasses.
+  const std::vector<uint32_t>* borders_ = nullptr;  // Set by BuildForClasses.
   std::vector<bool> finite_;                        // By piece: allows some finite text.
   std::vector<bool> empty_;                         // By piece: allows the empty text.
   std::vector<uint64_t> sizes_;                     // By piece, see FindSizes.

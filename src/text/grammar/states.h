@@ -41,7 +41,7 @@ class GrammarStates {
   static constexpr size_t kMaxFollowed = 4 * kMaxReadings;  // Places passed on the way to them.
   static constexpr uint32_t kMaxDepth = 256;
   static constexpr size_t kMaxBytes = size_t{16} << 20;
-  // Of the walk for a mask: places that its steps follow, each step counted once.
+  // The most places that the walk for one mask may follow. Each step counts once.
   static constexpr size_t kMaxWork = 100'000;
   static constexpr size_t kMaxParts = 32;  // Rules and callers that a text may be in at once.
   static constexpr size_t kMaxWalks = 4;   // Over the whole tree, for all parts of a mask together.
@@ -78,7 +78,7 @@ class GrammarStates {
   // What a rule returns to, or a repetition that is under way.
   struct Frame {
     uint32_t at;        // The kCall or kRepeat instruction.
-    uint32_t min, max;  // Of a repetition: how many times more, this time included.
+    uint32_t min, max;  // How often a repetition may still occur, this time included.
     uint32_t below;
     friend bool operator==(const Frame&, const Frame&) = default;
   };

@@ -14,7 +14,7 @@ namespace {
 struct Spec {
   bool left = false;
   bool zeros = false;
-  std::string sign;  // Of numbers that are not negative: "", "+" or " ".
+  std::string sign;  // The prefix of numbers that are not negative: "", "+" or " ".
   size_t width = 0;
   int precision = -1;  // -1: not given.
   char type = 's';

@@ -48,7 +48,7 @@ constexpr size_t kShortNeedle = 256;
 // Knuth, Morris, Pratt; jumps to the next first byte while nothing matches.
 // REQUIRES: 0 < needle.size() <= kShortNeedle.
 size_t FindShort(std::string_view text, std::string_view needle, size_t from) {
-  uint16_t border[kShortNeedle];  // Of needle[0, i]: its longest prefix that is also its suffix.
+  uint16_t border[kShortNeedle];  // [i] The longest prefix of needle[0, i] that is also its suffix.
   border[0] = 0;
   for (size_t i = 1, length = 0; i < needle.size(); ++i) {
     while (length > 0 && needle[i] != needle[length]) length = border[length - 1];

@@ -46,7 +46,7 @@ struct Test {
   std::string_view name;
   bool (*is_of_type)(const Value& value) = nullptr;  // Tests of the value's type have this only.
   StatusOr<bool> (*relates)(Runtime& runtime, const Value& value, const Value& other) = nullptr;
-  size_t argument_count = 1;  // Of `relates`: 0 or 1.
+  size_t argument_count = 1;  // `relates` takes 0 or 1 arguments.
 };
 
 constexpr Test kTests[] = {

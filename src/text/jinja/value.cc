@@ -14,7 +14,7 @@ bool ListsEqual(const ValueList& a, const ValueList& b) {
   return a.size() == b.size() && std::equal(a.begin(), a.end(), b.begin(), Equals);
 }
 
-// Of two dicts, with the keys alone or key and value in each item; in linear time.
+// Compares the keys, or the keys and values, of two dicts in linear time.
 bool ViewsEqual(const ValueList& a, const ValueList& b, bool has_values) {
   if (a.size() != b.size()) return false;
   DictObject other;

@@ -66,7 +66,7 @@ class BpeMerge {
  private:
   struct Entry {
     uint64_t key;     // priority << 32 | offset of the left symbol: ties go to the leftmost pair.
-    uint32_t length;  // Of both together; another value now means that one of them has changed.
+    uint32_t length;  // The pair's length. If it differs later, one of the two has changed.
     int32_t id;
   };
   struct Later {

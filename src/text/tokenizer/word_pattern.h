@@ -44,7 +44,7 @@ class WordPattern {
     bool negated = false;
     std::vector<std::pair<uint32_t, uint32_t>> ranges;  // First and last; sorted, apart.
 
-    bool Has(uint32_t code_point) const;  // Of any well-formed character but ASCII.
+    bool Has(uint32_t code_point) const;  // REQUIRES: a well-formed character outside ASCII.
     bool operator==(const CharSet&) const = default;
   };
 
