@@ -12,7 +12,7 @@
 namespace kvasir {
 namespace {
 
-// It follows the weights, so that they begin at a huge page of the file.
+// The trailer comes last, so that the weights start at offset 0, aligned for huge pages.
 struct WeightTrailer {
   Digest digest;
   uint64_t checksum;
@@ -59,8 +59,9 @@ std::optional<RepackedWeights> WeightCache::Read() {
 Status WeightCache::Write(const Weights& weights) {
   const std::span<const std::byte> bytes = weights.bytes();
   const WeightTrailer trailer = {weights.digest(), Checksum(bytes, weights.digest())};
-  KV_ASSIGN_OR_RETURN(WholeFile file, WholeFile::Create(path_, bytes.size() + sizeof(trailer),
-                                                        WholeFile::Existing::kReplace));
+  KV_ASSIGN_OR_RETURN(WholeFile file,
+                      WholeFile::Create(path_, bytes.size() + sizeof(trailer),
+                                        WholeFile::Existing::kReplace, /*mode=*/0600));
   KV_RETURN_IF_ERROR(file.WriteAt(0, bytes));
   KV_RETURN_IF_ERROR(file.WriteAt(bytes.size(), std::as_bytes(std::span(&trailer, 1))));
   return file.Commit();

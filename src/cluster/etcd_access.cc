@@ -17,7 +17,7 @@ StatusOr<EtcdAccess> ParseEtcdUrl(std::string_view text) {
     return InvalidArgument("the login must have the form {}://USER:PASSWORD@HOST", scheme);
   }
   if (access.url.path != "/") {
-    return InvalidArgument("the address of etcd has no path; leave out \"{}\"", access.url.path);
+    return InvalidArgument("the address of etcd has no path; leave it out");
   }
   return access;
 }

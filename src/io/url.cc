@@ -11,6 +11,15 @@ namespace {
 
 constexpr std::string_view kAfterScheme = "://";
 
+// A wrong URL as a message shows it. Everything that may be a password or a query is left out.
+std::string Censored(std::string_view text) {
+  const size_t query = text.find('?');
+  const size_t at = text.rfind('@');
+  const std::string_view shown = text.substr(0, query);
+  if (at == std::string_view::npos) return std::string(shown);
+  return fmt::format("...{}", at < query ? shown.substr(at) : "");
+}
+
 // hf:OWNER/REPO[@REVISION]/FILE as a web address.
 StatusOr<std::string> HuggingFaceUrl(std::string_view text) {
   const std::string_view rest = text.substr(text.starts_with("hf://") ? 5 : 3);
@@ -22,7 +31,7 @@ StatusOr<std::string> HuggingFaceUrl(std::string_view text) {
                   at == std::string_view::npos ? "main" : repo.substr(at + 1), rest.substr(slash));
   if (slash == rest.size() || path.ends_with('/') || path.find("//") != std::string::npos ||
       path.find_first_of("?#") != std::string::npos) {
-    return InvalidArgument("{}: want hf:OWNER/REPO[@REVISION]/FILE", text);
+    return InvalidArgument("{}: want hf:OWNER/REPO[@REVISION]/FILE", Censored(text));
   }
   return "https://huggingface.co" + path;
 }
@@ -71,8 +80,12 @@ StatusOr<Url> ParseHttpUrl(std::string_view text) {
       curl_url_set(parsed.get(), CURLUPART_URL, address.c_str(),
                    CURLU_GUESS_SCHEME | CURLU_NON_SUPPORT_SCHEME | CURLU_DISALLOW_USER |
                        CURLU_URLENCODE | CURLU_ALLOW_SPACE);
+  if (code == CURLUE_USER_NOT_ALLOWED) {
+    return InvalidArgument("{}: a user name or password in the URL is not supported; remove it",
+                           Censored(text));
+  }
   if (code != CURLUE_OK) {
-    return InvalidArgument("{}: {}", WithoutLogin(text), curl_url_strerror(code));
+    return InvalidArgument("{}: {}", Censored(text), curl_url_strerror(code));
   }
   curl_url_set(parsed.get(), CURLUPART_FRAGMENT, nullptr, 0);
   const auto part = [&](CURLUPart which, unsigned flags) {
@@ -87,13 +100,13 @@ StatusOr<Url> ParseHttpUrl(std::string_view text) {
   url.scheme = SchemeOf(url.text);
   url.tls = url.scheme == "https";
   if (!url.tls && url.scheme != "http") {
-    return InvalidArgument("{}: only http:// and https:// are supported", text);
+    return InvalidArgument("{}: only http:// and https:// are supported", Censored(text));
   }
   const std::optional<ServerAddress> server = ParseServerAddress(
       part(CURLUPART_HOST, 0) + ":" + part(CURLUPART_PORT, CURLU_DEFAULT_PORT), 0);
   // libcurl is as tolerant as a browser: to it the host of http:///x is x.
   if (!server.has_value() || text.find(":///") < 6) {
-    return InvalidArgument("{}: want http://HOST[:PORT]/PATH", text);
+    return InvalidArgument("{}: want http://HOST[:PORT]/PATH", Censored(text));
   }
   url.servers = {*server};
   url.path = part(CURLUPART_PATH, 0);
@@ -123,11 +136,16 @@ StatusOr<Url> ParseServiceUrl(std::string_view text, uint16_t default_port) {
   url.text = WithoutLogin(text);
   url.scheme = SchemeOf(text);
   text.remove_prefix(url.scheme.size() + kAfterScheme.size());
+  // No message quotes the text, because a password may be in the wrong place.
+  if (text.find(kAfterScheme) != std::string_view::npos) {
+    return InvalidArgument("write {}:// and the login only once, before the first server",
+                           url.scheme);
+  }
   if (const size_t at = text.rfind('@'); at != std::string_view::npos) {
     const std::string_view login = text.substr(0, at);
     const size_t colon = login.find(':');
     if (colon == std::string_view::npos) {
-      return InvalidArgument("the password needs a colon before it: {}://[USER]:PASSWORD@HOST",
+      return InvalidArgument("the password needs a colon before it: {}://USER:PASSWORD@HOST",
                              url.scheme);
     }
     url.user = PercentDecoded(login.substr(0, colon));
@@ -142,7 +160,8 @@ StatusOr<Url> ParseServiceUrl(std::string_view text, uint16_t default_port) {
     const std::string_view part = text.substr(0, comma);
     const std::optional<ServerAddress> server = ParseServerAddress(part, default_port);
     if (!server.has_value()) {
-      return InvalidArgument("\"{}\" is not a server; write HOST or HOST:PORT", part);
+      return InvalidArgument("server {} of the address is wrong; write HOST or HOST:PORT",
+                             url.servers.size() + 1);
     }
     url.servers.push_back(*server);
     if (comma == std::string_view::npos) return url;

@@ -52,8 +52,18 @@ TEST(ParseHttpUrl, ExpandsHuggingFaceNames) {
 }
 
 TEST(ParseHttpUrl, DoesNotShowAPassword) {
-  for (const char* text : {"http://u:secret@h/x", "u:secret@h:1", "https://u:secret@h:x/"}) {
+  for (const char* text : {"http://u:secret@h/x", "u:secret@h:1", "https://u:secret@h:x/",
+                           "ftp://h/?t=secret", "http://h:0/?a@secret", "hf://u:secret@a"}) {
     EXPECT_THAT(Parsed(text), ::testing::Not(HasSubstr("secret")));
+  }
+}
+
+TEST(ParseServiceUrl, RefusesAMisplacedPasswordWithoutShowingIt) {
+  for (const char* text :
+       {"x://u:secret", "x://h:1?password=secret", "x://u:secret@a,x://u:secret@b"}) {
+    const Status status = ParseServiceUrl(text, 1).status();
+    EXPECT_FALSE(status.ok()) << text;
+    EXPECT_THAT(std::string(MessageOf(status)), ::testing::Not(HasSubstr("secret")));
   }
 }
 

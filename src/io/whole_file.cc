@@ -9,6 +9,7 @@
 #include <cstdio>
 #include <cstring>
 #include <filesystem>
+#include <random>
 #include <utility>
 
 #include "base/check.h"
@@ -27,9 +28,9 @@ Status CannotWrite(const std::string& path, int error) {
   return MakeStatus(code, fmt::format("{}: cannot be written: {}", path, std::strerror(error)));
 }
 
-// A temporary name in the folder of `path` that no other process uses.
+// A temporary name in the folder of `path`. It is random, because containers repeat process ids.
 std::string NameBeside(const std::string& path) {
-  return fmt::format("{}.{}.part", path, static_cast<long>(::getpid()));
+  return fmt::format("{}.{:08x}.part", path, std::random_device()());
 }
 
 std::string FolderOf(const std::string& path) {
@@ -39,7 +40,8 @@ std::string FolderOf(const std::string& path) {
 
 }  // namespace
 
-StatusOr<WholeFile> WholeFile::Create(const std::string& path, uint64_t bytes, Existing existing) {
+StatusOr<WholeFile> WholeFile::Create(const std::string& path, uint64_t bytes, Existing existing,
+                                      uint32_t mode) {
   if (path.empty() || path.find('\0') != std::string::npos) {
     return InvalidArgument("the name of the file to write is empty or has a NUL character");
   }
@@ -51,14 +53,13 @@ StatusOr<WholeFile> WholeFile::Create(const std::string& path, uint64_t bytes, E
   WholeFile file;
   file.path_ = path;
   file.existing_ = existing;
-  constexpr mode_t kMode = 0666;  // The process's umask applies.
   // Link needs /proc to name a file that has no name yet.
   if (::access("/proc/self/fd", X_OK) == 0) {
-    file.descriptor_ = ::open(FolderOf(path).c_str(), O_TMPFILE | O_WRONLY | O_CLOEXEC, kMode);
+    file.descriptor_ = ::open(FolderOf(path).c_str(), O_TMPFILE | O_WRONLY | O_CLOEXEC, mode);
   }
   if (file.descriptor_ < 0) {
     const std::string name = NameBeside(path);
-    file.descriptor_ = ::open(name.c_str(), O_CREAT | O_EXCL | O_WRONLY | O_CLOEXEC, kMode);
+    file.descriptor_ = ::open(name.c_str(), O_CREAT | O_EXCL | O_WRONLY | O_CLOEXEC, mode);
     if (file.descriptor_ < 0) return CannotWrite(path, errno);
     file.temporary_ = name;
   }

@@ -21,8 +21,9 @@ class WholeFile {
 
   // Reserves `bytes` on the disk if the file system supports it. Errors name the path:
   // kAlreadyExists (with kRefuse), kInvalidArgument if the target is not a regular file,
-  // kResourceExhausted if the disk is full, kNotFound, kPermissionDenied.
-  static StatusOr<WholeFile> Create(const std::string& path, uint64_t bytes, Existing existing);
+  // kResourceExhausted if the disk is full, kNotFound, kPermissionDenied. The umask applies to `mode`.
+  static StatusOr<WholeFile> Create(const std::string& path, uint64_t bytes, Existing existing,
+                                    uint32_t mode = 0666);
 
   WholeFile(WholeFile&& other) noexcept;
   WholeFile& operator=(WholeFile&& other) noexcept;

@@ -367,10 +367,11 @@ StatusOr<RouteDoor::Engine> RouteDoor::ParseEngine(std::string_view text) {
   if (!is_visible(engine.key)) {
     return InvalidArgument(
         "{}: the key behind the address may only have visible ASCII characters, and no spaces",
-        address);
+        engine.url.WithoutQuery());
   }
   if (address.find_first_of("?\"\\") != std::string_view::npos) {
-    return InvalidArgument("{}: the address of a server must not contain ?, \" or \\", address);
+    return InvalidArgument("{}: the address of a server must not contain ?, \" or \\",
+                           engine.url.WithoutQuery());
   }
   // http://host:port and http://host:port/v1 name the same server.
   for (std::string* part : {&engine.url.path, &engine.url.text}) {

@@ -32,8 +32,8 @@ constexpr size_t kMaxDamaged = 10'000;
 StatusOr<std::unique_ptr<NodeStore>> NodeStore::Open(Options options, const BlockCodec& codec) {
   const std::optional<ServerAddress> address = ParseServerAddress(options.address, kNodePort);
   if (!address.has_value()) {
-    return InvalidArgument("--kv-remote: \"{}\" is not a storage node; write node://HOST:PORT",
-                           options.address);
+    return InvalidArgument(
+        "--kv-remote: write a storage node as node://HOST:PORT, without a login or path");
   }
   std::unique_ptr<NodeStore> store(new NodeStore(std::move(options), codec, *address));
   const auto limit = std::chrono::steady_clock::now() + kNodeOpenLimit;

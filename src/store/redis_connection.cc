@@ -51,8 +51,9 @@ StatusOr<Url> ParseRedisUrl(std::string_view text) {
   KV_ASSIGN_OR_RETURN(Url url, ParseServiceUrl(text, kRedisPort));
   url.tls = scheme.starts_with("rediss");
   if (IsRedisCluster(url) ? url.path != "/" : !DatabaseOf(url).has_value()) {
-    return InvalidArgument("\"{}\" is not the number of a database; clusters have only one",
-                           url.path);
+    return InvalidArgument("{}", IsRedisCluster(url)
+                                     ? "a cluster has only one database; leave out the path"
+                                     : "the path must be the number of a database, such as /0");
   }
   if (!IsRedisCluster(url) && url.servers.size() > 1) {
     return InvalidArgument(

@@ -38,6 +38,7 @@ class CacheWeightsTest(unittest.TestCase):
         expected = self.logits()
         self.assertEqual(self.cached_logits("--device", "simulated"), expected)
         (kept,) = self.cache.iterdir()
+        self.assertEqual(kept.stat().st_mode & 0o077, 0)
         written = kept.stat().st_mtime_ns
         for device in ("cpu", "simulated"):
             self.assertEqual(self.cached_logits("--device", device), expected)
