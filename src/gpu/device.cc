@@ -230,19 +230,22 @@ void Device::BeginRecording() {
   Check(driver().cuStreamBeginCapture_v2(stream_, /*mode: this thread*/ 1), "cuStreamBeginCapture");
 }
 
-Device::Graph Device::EndRecording() {
+StatusOr<Device::Graph> Device::EndRecording() {
   void* recorded = nullptr;
   Check(driver().cuStreamEndCapture(stream_, &recorded), "cuStreamEndCapture");
   Graph graph;
   graph.device_ = this;
   graph.launch_count_ = launch_count_ - launches_before_recording_;
   launch_count_ = launches_before_recording_;
-  if (driver().cuGraphInstantiateWithFlags(&graph.executable_, recorded, 0) != 0) {
-    graph.executable_ = nullptr;
-  }
+  int error = driver().cuGraphInstantiateWithFlags(&graph.executable_, recorded, 0);
   Check(driver().cuGraphDestroy(recorded), "cuGraphDestroy");
   // Otherwise the first launch would allocate the graph's memory on the device.
-  if (graph.empty() || driver().cuGraphUpload(graph.executable_, stream_) != 0) return Graph();
+  if (error == 0) error = driver().cuGraphUpload(graph.executable_, stream_);
+  if (error != 0) {
+    return ResourceExhausted(
+        "{} cannot hold the graphs of the steps: {}; give a smaller --kv-memory", name_,
+        ErrorText(error));
+  }
   return graph;
 }
 

@@ -86,7 +86,6 @@ class Device {
     Graph(Graph&& other) noexcept { *this = std::move(other); }
     Graph& operator=(Graph&& other) noexcept;
     ~Graph();
-    bool empty() const { return executable_ == nullptr; }
 
    private:
     friend class Device;
@@ -94,10 +93,10 @@ class Device {
     void* executable_ = nullptr;
     uint64_t launch_count_ = 0;
   };
-  // Kernels that are launched between the two calls are recorded instead of run. The graph is empty if the
-  // device has no memory for it.
+  // Kernels that are launched between the two calls are recorded instead of run. kResourceExhausted if the
+  // device has no memory for the graph.
   void BeginRecording();
-  Graph EndRecording();
+  StatusOr<Graph> EndRecording();
   void Launch(const Graph& graph);
 
   // Kernels that were launched, those of graphs included.

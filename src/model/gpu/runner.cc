@@ -19,6 +19,8 @@ using gpu::KernelId;
 constexpr float kMinusInfinity = -std::numeric_limits<float>::infinity();
 constexpr uint32_t kBlocksAMultiprocessor = 4;  // Enough blocks of attention to keep it busy.
 constexpr uint32_t kMaxGraphRows = 64;          // In larger steps, launches cost little.
+// The driver does not say how much memory a graph needs. This estimate allows 8 KiB for each launch.
+constexpr size_t kGraphBytesALayer = 12 * 8192;
 
 KernelId AttendKernel(KvTypes types) {
   static constexpr KernelId kKernels[3][3] = {
@@ -108,24 +110,28 @@ StatusOr<std::unique_ptr<GpuModelRunner>> GpuModelRunner::Create(
       new GpuModelRunner(config, weights, device_weights, layout, max_sequences, limits, device));
   KV_RETURN_IF_ERROR(runner->AllocateKv(block_counts));
   KV_RETURN_IF_ERROR(runner->AllocateScratch());
-  runner->RecordGraphs();
+  KV_RETURN_IF_ERROR(runner->RecordGraphs());
   return runner;
 }
 
 Status GpuModelRunner::AllocateKv(std::span<const uint32_t> block_counts) {
   KV_CHECK_EQ(block_counts.size(), layout_.groups.size());
-  for (uint32_t g = 0; g < layout_.group_count(); ++g) {
-    KvGroupMemory& memory = kv_.emplace_back();
-    memory.block_bytes = layout_.block_bytes(g);
-    KV_ASSIGN_OR_RETURN(memory.blocks,
-                        device_.Allocate(size_t{block_counts[g]} * memory.block_bytes));
-    memory.copying.resize(block_counts[g]);
-    if (!layout_.staged()) continue;
-    max_passed_units_ = MaxPassedUnits(limits_);
-    memory.staged_bytes = layout_.newest_keys_bytes(g);
-    KV_ASSIGN_OR_RETURN(memory.staged, device_.Allocate((max_sequences_ + max_passed_units_) *
-                                                        memory.staged_bytes));
-  }
+  if (layout_.staged()) max_passed_units_ = MaxPassedUnits(limits_);
+  kv_.resize(layout_.group_count());
+  const auto lay_out = [&](std::byte* base) {
+    Pieces pieces(base);
+    for (uint32_t g = 0; g < layout_.group_count(); ++g) {
+      KvGroupMemory& memory = kv_[g];
+      memory.block_bytes = layout_.block_bytes(g);
+      memory.staged_bytes = layout_.staged() ? layout_.newest_keys_bytes(g) : 0;
+      memory.copying.resize(block_counts[g]);
+      pieces.Take(block_counts[g] * memory.block_bytes, &memory.blocks);
+      pieces.Take((max_sequences_ + max_passed_units_) * memory.staged_bytes, &memory.staged);
+    }
+    return pieces.used();
+  };
+  KV_ASSIGN_OR_RETURN(kv_memory_, device_.Allocate(lay_out(nullptr)));
+  lay_out(kv_memory_.data());
   return OkStatus();
 }
 
@@ -173,6 +179,7 @@ size_t GpuModelRunner::ScratchBytes(const ModelConfig& config, const KvLayout& l
   size_t bytes = scratch.LayOut(config, limits, /*with_floats=*/true, nullptr);
   const StepInput input(config, layout, limits, RopeKinds(config).count());
   bytes += limits.max_rows * input.row_bytes + input.number_bytes;
+  bytes += kGraphBytesALayer * (config.layer_count + 1) * std::min(kMaxGraphRows, limits.max_rows);
   return bytes + (max_sequences + MaxPassedUnits(limits)) * layout.newest_keys_bytes();
 }
 
@@ -209,8 +216,16 @@ void GpuModelRunner::Run(const Batch& batch) {
   if (shape_.rows == 0) return;
   SendStep(batch);
   if (needs_copies_) device_.WaitForCopiesAside();
-  if (!LaunchGraph(layer_graphs_, shape_.rows)) LaunchLayers();
-  if (shape_.logits_rows > 0 && !LaunchGraph(head_graphs_, shape_.logits_rows)) LaunchHead();
+  if (shape_.rows > layer_graphs_.size()) {
+    LaunchLayers();
+  } else {
+    device_.Launch(layer_graphs_[shape_.rows - 1]);
+  }
+  if (shape_.logits_rows > head_graphs_.size()) {
+    LaunchHead();
+  } else if (shape_.logits_rows > 0) {
+    device_.Launch(head_graphs_[shape_.logits_rows - 1]);
+  }
   ReceiveLogits(batch);
   device_.Synchronize();
   if (needs_copies_) ForgetCopies();
@@ -220,24 +235,19 @@ void GpuModelRunner::Run(const Batch& batch) {
   }
 }
 
-void GpuModelRunner::RecordGraphs() {
+Status GpuModelRunner::RecordGraphs() {
   for (uint32_t rows = 1; rows <= std::min(kMaxGraphRows, limits_.max_rows); ++rows) {
     shape_.rows = shape_.logits_rows = rows;
     device_.BeginRecording();
     LaunchLayers();
-    layer_graphs_.push_back(device_.EndRecording());
+    KV_ASSIGN_OR_RETURN(layer_graphs_.emplace_back(), device_.EndRecording());
     if (rows > limits_.max_logits_rows) continue;
     device_.BeginRecording();
     LaunchHead();
-    head_graphs_.push_back(device_.EndRecording());
+    KV_ASSIGN_OR_RETURN(head_graphs_.emplace_back(), device_.EndRecording());
   }
   shape_ = {};
-}
-
-bool GpuModelRunner::LaunchGraph(std::span<const gpu::Device::Graph> graphs, uint32_t rows) {
-  if (rows > graphs.size() || graphs[rows - 1].empty()) return false;
-  device_.Launch(graphs[rows - 1]);
-  return true;
+  return OkStatus();
 }
 
 void GpuModelRunner::LaunchLayers() {
@@ -326,7 +336,7 @@ uint32_t GpuModelRunner::StageKeys(const BatchSequence& sequence) {
       complete.block[g] = Index(sequence.kv.blocks[g][position / layout_.block_tokens]);
       if (!has_tokens) continue;
       const KvGroupMemory& memory = kv_[g];
-      std::byte* const base = memory.staged.data();
+      std::byte* const base = memory.staged;
       device_.Copy(base + staged * memory.staged_bytes,
                    base + Index(sequence.kv.sequence) * memory.staged_bytes, memory.staged_bytes);
     }
@@ -435,7 +445,7 @@ gpu::LayerKv GpuModelRunner::KvOf(uint32_t layer) const {
   const KvLayout::LayerPlace place = layout_.PlaceOf(layer);
   const uint32_t g = place.group;
   gpu::LayerKv kv = {};
-  kv.blocks = reinterpret_cast<char*>(kv_[g].blocks.data());
+  kv.blocks = reinterpret_cast<char*>(kv_[g].blocks);
   kv.block_bytes = kv_[g].block_bytes;
   kv.offset = layout_.k_offset(g, place.slot, 0);
   kv.v_offset = layout_.v_offset(g, place.slot, 0) - kv.offset;
@@ -445,7 +455,7 @@ gpu::LayerKv GpuModelRunner::KvOf(uint32_t layer) const {
   kv.table = Numbers<const uint32_t>(numbers_, input_.tables);
   if (layout_.staged()) {
     const size_t offset = layout_.newest_keys_offset(g, place.slot, 0);
-    kv.staged = reinterpret_cast<char*>(kv_[g].staged.data()) + offset;
+    kv.staged = reinterpret_cast<char*>(kv_[g].staged) + offset;
     kv.staged_bytes = kv_[g].staged_bytes;
     kv.staged_head_bytes = KUnitBytes(KvType::kF16, config_.head_dim);
   }
@@ -641,15 +651,15 @@ void GpuModelRunner::CopyKv(std::span<const KvCopy> copies) {
     if (copy.what == KvCopy::What::kNewestKeys) {
       // The next step copies these again in the main stream, before it waits for the second one.
       for (const KvGroupMemory& memory : kv_) {
-        device_.Copy(memory.staged.data() + copy.to * memory.staged_bytes,
-                     memory.staged.data() + copy.from * memory.staged_bytes, memory.staged_bytes);
+        device_.Copy(memory.staged + copy.to * memory.staged_bytes,
+                     memory.staged + copy.from * memory.staged_bytes, memory.staged_bytes);
       }
       continue;
     }
     const KvGroupMemory& memory = kv_[copy.group];
     needs_copies_ = true;
-    device_.CopyAside(memory.blocks.data() + copy.to * memory.block_bytes,
-                      memory.blocks.data() + copy.from * memory.block_bytes, memory.block_bytes);
+    device_.CopyAside(memory.blocks + copy.to * memory.block_bytes,
+                      memory.blocks + copy.from * memory.block_bytes, memory.block_bytes);
   }
 }
 
@@ -657,15 +667,14 @@ void GpuModelRunner::ReadKv(uint32_t group, BlockId block, std::span<std::byte> 
   KvGroupMemory& memory = kv_[group];
   KV_CHECK_EQ(to.size(), memory.block_bytes);
   memory.copying[Index(block)] = true;
-  device_.CopyAside(to.data(), memory.blocks.data() + Index(block) * memory.block_bytes, to.size());
+  device_.CopyAside(to.data(), memory.blocks + Index(block) * memory.block_bytes, to.size());
 }
 
 void GpuModelRunner::WriteKv(uint32_t group, BlockId block, std::span<const std::byte> from) {
   KvGroupMemory& memory = kv_[group];
   KV_CHECK_EQ(from.size(), memory.block_bytes);
   memory.copying[Index(block)] = true;
-  device_.CopyAside(memory.blocks.data() + Index(block) * memory.block_bytes, from.data(),
-                    from.size());
+  device_.CopyAside(memory.blocks + Index(block) * memory.block_bytes, from.data(), from.size());
 }
 
 bool GpuModelRunner::KvIsCopied() {

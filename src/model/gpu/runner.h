@@ -61,11 +61,11 @@ class GpuModelRunner : public ModelRunner {
 
  private:
   struct KvGroupMemory {
-    gpu::Device::Memory blocks;
+    std::byte* blocks = nullptr;
     size_t block_bytes = 0;
     std::vector<bool> copying;  // [block] ReadKv or WriteKv may still use it.
     // Staged keys: an f16 unit for each SequenceId (its newest keys), then those that a step passes.
-    gpu::Device::Memory staged;
+    std::byte* staged = nullptr;
     size_t staged_bytes = 0;  // Size of one unit in all layers.
   };
   // The logits of a row that this machine has.
@@ -121,7 +121,7 @@ class GpuModelRunner : public ModelRunner {
   Status AllocateKv(std::span<const uint32_t> block_counts);
   Status AllocateScratch();
 
-  void RecordGraphs();
+  Status RecordGraphs();
 
   // The kernels of the layers depend only on `rows`, and those of the head only on `logits_rows`.
   struct Shape {
@@ -129,8 +129,6 @@ class GpuModelRunner : public ModelRunner {
     uint32_t logits_rows = 0;
     uint32_t passed_units = 0;  // Units of staged keys that become complete.
   };
-  // Returns false if there is no graph for so many rows.
-  bool LaunchGraph(std::span<const gpu::Device::Graph> graphs, uint32_t rows);
   void LaunchLayers();
   void CountStep(const Batch& batch);
   void SendStep(const Batch& batch);
@@ -182,8 +180,9 @@ class GpuModelRunner : public ModelRunner {
   const StepInput input_;
   bool float_inputs_ = false;  // Some matrix multiplies floats, not their int8 form.
 
-  std::vector<KvGroupMemory> kv_;
-  bool needs_copies_ = false;  // The next step uses KV whose copy may not have ended.
+  gpu::Device::Memory kv_memory_;
+  std::vector<KvGroupMemory> kv_;  // Parts of kv_memory_.
+  bool needs_copies_ = false;      // The next step uses KV whose copy may not have ended.
   const uint32_t max_sequences_;
   uint32_t max_passed_units_ = 0;  // Most Shape::passed_units.
 
