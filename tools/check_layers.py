@@ -31,7 +31,8 @@ def read_table():
     """Returns {folder: set of folders it may include} and a list of complaints."""
     allowed, problems = {}, []
     with open(os.path.join(ROOT, TABLE), encoding="utf-8") as file:
-        for line in file.read().partition("## Folders")[2].partition("\n## ")[0].splitlines():
+        table = file.read().partition("| may include |")[2].partition("\n\n")[0]
+        for line in table.splitlines():
             cells = [cell.strip() for cell in line.strip().strip("|").split("|")]
             if len(cells) != 3 or not re.fullmatch(r"`\w+`", cells[0]):
                 continue

@@ -383,7 +383,7 @@ Status Scheduler::CheckPlaces(const GenerateRequest& request) {
         options_.max_batch, options_.max_queue);
   }
   const RequestId group = request.group.value_or(request.id);
-  size_t waiting = 0, running = 0;  // These count only the others.
+  size_t waiting = 0, running = 0;  // Requests of other groups.
   for (const auto& [id, other] : requests_) {
     if (other->want.group.value_or(id) == group) continue;
     for (const std::unique_ptr<Choice>& choice : other->choices) {

@@ -15,7 +15,7 @@ from cli_harness import BINARY, SMOLLM2, kvasir, need
 def flip_a_bit(path, offset):
     with open(path, "r+b") as file:
         byte = os.pread(file.fileno(), 1, offset)[0]
-        os.pwrite(file.fileno(), bytes([byte ^ 8]), offset)
+        os.pwrite(file.fileno(), bytes([byte ^ 128]), offset)
 
 
 class CacheWeightsTest(unittest.TestCase):
@@ -55,7 +55,7 @@ class CacheWeightsTest(unittest.TestCase):
 
     def test_a_changed_model_with_the_old_size_and_date_is_noticed(self):
         before, stat = self.cached_logits(), self.model.stat()
-        flip_a_bit(self.model, stat.st_size - 2)  # A weight of the last norm.
+        flip_a_bit(self.model, stat.st_size - 1)  # The sign of a weight of the last norm.
         os.utime(self.model, ns=(stat.st_atime_ns, stat.st_mtime_ns))
         after = self.cached_logits()
         self.assertNotEqual(after, before)
@@ -74,7 +74,7 @@ class CacheWeightsTest(unittest.TestCase):
 
     def test_a_folder_that_cannot_be_created_is_an_error(self):
         result = kvasir(*self.command, "--cache-weights", str(self.model))
-        self.assertEqual(result.returncode, 1)
+        self.assertEqual(result.returncode, 2)
         self.assertIn(b"--cache-weights: cannot create the folder", result.stderr)
 
 

@@ -18,8 +18,9 @@ PTX = "build/release/src/gpu/kernels.ptx"
 ARCHITECTURES = (80, 86, 89, 90, 100, 120)  # Ampere, Ada, Hopper, Blackwell.
 # A multiprocessor has 65,536 registers: 256 threads of 168 still fit, and 128 threads of 255.
 MOST_REGISTERS = {"many_rows": 255, "": 168}
-# Instructions in the inner loop for each tensor-core instruction, 16 or 32 of which are in it.
-MOST_PER_TENSOR_INSTRUCTION = {"many_rows_Q8_0": 24, "many_rows_Q4_0": 26, "many_rows_Q4_K": 34, "many_rows_Q6_K": 28}
+# Instructions in the inner loop for each tensor-core instruction. `many_rows` shares its loads among 16 or 32 of them.
+MOST_PER_TENSOR_INSTRUCTION = {"many_rows_Q8_0": 24, "many_rows_Q4_0": 26, "many_rows_Q4_K": 34, "many_rows_Q6_K": 28,
+                               "some_rows_Q8_0": 66, "some_rows_Q4_0": 75, "some_rows_Q4_K": 107, "some_rows_Q6_K": 68}
 
 
 def tool(name):
@@ -91,7 +92,7 @@ class MachineCode(unittest.TestCase):
             loop = inner_loop(self.code[name], "IMMA")
             tensor = sum("IMMA" in each for each in loop)
             with self.subTest(kernel=name):
-                self.assertGreaterEqual(tensor, 16)
+                self.assertGreaterEqual(tensor, 16 if name.startswith("many_rows") else 1)
                 self.assertLessEqual(len(loop) / tensor, most)
 
     def test_every_format_has_tensor_core_instructions(self):
