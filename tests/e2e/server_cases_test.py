@@ -214,7 +214,7 @@ class PressureTest(unittest.TestCase):
             done, gaps = {}, []
 
             def stream():
-                with Stream(server, "/v1/completions", {"prompt": "Once upon a time", "max_tokens": 250,
+                with Stream(server, "/v1/completions", {"prompt": "Once upon a time", "max_tokens": 8000,
                                                         "ignore_eos": True, "temperature": 0}) as s:
                     s.open()
                     last = None
@@ -224,6 +224,8 @@ class PressureTest(unittest.TestCase):
                             gaps.append(now - last)
                         last = now
                         started.set()
+                        if len(done) == 2 and len(gaps) >= 250:  # The stream must outlast both prompts.
+                            break
 
             def ask(name, prompt):
                 server.complete(prompt, max_tokens=1)
