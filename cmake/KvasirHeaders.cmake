@@ -1,5 +1,4 @@
-# Precompiled headers. Reading the headers of libraries is a third of the compiler's work, so it is done
-# once for the product and once for the tests.
+# Precompiled headers. The libraries' headers are parsed once for the product and once for the tests.
 set(product_headers <algorithm> <array> <atomic> <charconv> <chrono> <cmath> <condition_variable> <deque>
   <filesystem> <fstream> <functional> <map> <memory> <mutex> <optional> <set> <span> <string> <thread>
   <unordered_map> <variant> <vector> <absl/status/statusor.h> <fmt/core.h>)

@@ -35,7 +35,7 @@ endfunction()
 #
 # A GoogleTest program that `./dev test` builds and runs (tools/run_tests.py says under which presets).
 # It finds its files from the top folder of the repository, where it must be started. So its object files
-# do not depend on where the checkout lies, and a fresh clone finds them in the compiler cache.
+# do not depend on where the checkout lies.
 function(kvasir_test name)
   cmake_parse_arguments(ARG "" "" "SOURCES;LIBS" ${ARGN})
   add_executable(${name} ${ARG_SOURCES})

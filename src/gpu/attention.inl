@@ -663,7 +663,7 @@ GPU_INLINE uint32_t FirstSeen(const StepRow& row, uint32_t window) {
 }
 
 // The chunks that a row sees are divided into parts, which different blocks can compute. Chunks must be
-// joined from the first to the last. So only part 0 may have several, and each other part has one.
+// joined from the first to the last. So part 0 may have several chunks, and every other part has one.
 GPU_INLINE uint32_t PartCount(const StepRow& row, uint32_t window, uint32_t splits) {
   const uint32_t chunks = row.position / kChunkTokens - FirstSeen(row, window) / kChunkTokens + 1;
   return chunks < splits ? chunks : splits;

@@ -102,7 +102,7 @@ class Device {
   // Kernels that were launched, those of graphs included.
   uint64_t launch_count() const { return launch_count_; }
   uint64_t wait_count() const { return wait_count_; }  // Calls of Synchronize.
-  // Pieces of memory and graphs that were asked for.
+  // Counts allocations of memory and recordings of graphs.
   uint64_t allocation_count() const { return allocation_count_; }
   uint64_t graph_launch_count() const { return graph_launch_count_; }
 

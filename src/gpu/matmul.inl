@@ -264,7 +264,7 @@ GPU_INLINE void MultiplyFew(const ProductParams& p) {
 
 // --- Many rows: integer tensor cores. ---
 // A warp takes kPanels panels and kTiles tiles of 8 rows. BlockX counts groups of panels, BlockY groups
-// of kManyRows rows. More panels a warp need fewer loads. Fewer panels keep more warps busy.
+// of kManyRows rows. More panels per warp need fewer loads. Fewer panels keep more warps busy.
 constexpr uint32_t kManyWarps = 4;
 
 template <WeightFormat F, uint32_t kPanels, uint32_t kTiles>

@@ -139,7 +139,7 @@ GPU_INLINE I32 OrderOf(F32 x) {
   return bits ^ ((bits >> 31) & 0x7FFFFFFF);
 }
 
-// One warp's share of a copy that a whole block makes.
+// Copies `count` floats. Every warp of the block must call it, and each copies a part.
 GPU_INLINE void CopyFloats(const float* from, uint32_t count, uint32_t warp, float* to) {
   for (uint32_t i = warp * 32; i < count; i += kRowWarps * 32) {
     const I32 at = Lane() + static_cast<int32_t>(i);

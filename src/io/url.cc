@@ -11,7 +11,7 @@ namespace {
 
 constexpr std::string_view kAfterScheme = "://";
 
-// A wrong URL as a message shows it. Everything that may be a password or a query is left out.
+// Shortens a wrong URL for an error message: removes the query and everything before the last @.
 std::string Censored(std::string_view text) {
   const size_t query = text.find('?');
   const size_t at = text.rfind('@');

@@ -1,6 +1,6 @@
 // Url: where a web server, a Redis server or an etcd cluster is, and how to log in to it.
 //
-// Error messages never contain a password. Thread: any. Source: RFC 3986.
+// Error messages leave out the login and the query. Thread: any. Source: RFC 3986.
 #ifndef KVASIR_IO_URL_H_
 #define KVASIR_IO_URL_H_
 

@@ -283,8 +283,8 @@ TEST(GpuGate, ARowMaySeeMoreChunksThanItHasParts) {
   ExpectSameBits(LoadShape("long", {.layers = 1, .kv_heads = 1, .context = 2048}), 1600, {});
 }
 
-// With the last logit alone in its block, it is the threshold for the two largest. About every other
-// time, more logits reach it than the device can list.
+// The last logit is alone in its block, so the search for the two largest uses it as the threshold.
+// In about half of those searches, more logits reach the threshold than the device can list.
 TEST(GpuGate, TooManyLargeLogitsCostNoSecondWait) {
   ExpectSameBits(LoadShape("wide", {.layers = 1, .vocab = kLogitsBlock + 1, .context = 512}), 500,
                  {});
