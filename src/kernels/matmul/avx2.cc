@@ -14,10 +14,10 @@ namespace {
 #define KV_INLINE inline __attribute__((always_inline))
 
 constexpr uint32_t kPanelsAtOnce = 1;
-constexpr uint32_t kManyRowsTile = 12;  // Three times the four rows that 16 registers hold.
+constexpr uint32_t kManyRowsTile = 12;  // A multiple of the 2 or 3 rows that 16 registers hold.
 constexpr uint32_t kMaxExpandedBytes = 768;
 constexpr int kFloatRows = 12;
-constexpr uint32_t kDirectRows = 3;  // With more, the sums do not fit into 16 registers.
+constexpr uint32_t kDirectRows = 6;  // With more, unpacking a panel once for all rows is as fast.
 constexpr size_t kPrefetchBytes = 1536;
 
 #include "kernels/matmul/matmul.inl"
@@ -170,143 +170,135 @@ constexpr int kGroupsInInt16 = kTraits<F>.code_values != nullptr         ? 1
                                                                          : 8;
 
 // Makes the compiler compute x here. Otherwise it adds in an order that needs more registers than there are.
-KV_INLINE void KeepOrder(__m256i& x) { __asm__("" : "+x"(x)); }
+KV_INLINE __m256i InOrder(__m256i x) {
+  __asm__("" : "+x"(x));
+  return x;
+}
 
-// Sums over groups [begin, end) for N rows and 8 output rows. line_at(g) returns the output rows' codes of
-// group g.
+// Sums over groups [begin, end) for N rows and both halves of a panel. line_at(g, half) returns the codes of
+// group g of 8 output rows.
 template <int kGroups, int N, typename LineAt>
 KV_INLINE void Dot(const LineAt& line_at, const unsigned char* records, int begin, int end,
-                   __m256i* sum) {
+                   __m256i (&sum)[N][2]) {
   const __m256i ones = _mm256_set1_epi16(1);
   const int step = end - begin < kGroups ? end - begin : kGroups;
 #pragma GCC unroll 8
   for (int g = begin; g < end; g += step) {
-    __m256i part[N];
+    __m256i part[N][2];
 #pragma GCC unroll 8
     for (int i = 0; i < step; ++i) {
-      const __m256i line = line_at(g + i);
+      const __m256i lines[2] = {line_at(g + i, 0), line_at(g + i, 1)};
 #pragma GCC unroll 8
-      for (int r = 0; r < N; ++r) {
+      for (int j = 0; j < 2 * N; ++j) {
+        const int r = j / 2, half = j % 2;
+        const __m256i line = lines[half];
         const __m256i code = _mm256_set1_epi32(ReadInt(records + r * kRecordBytes + 4 * (g + i)));
-        __m256i product;
-        if constexpr (kGroups == 1) {
-          product = _mm256_maddubs_epi16(_mm256_abs_epi8(line), _mm256_sign_epi8(code, line));
-        } else {
-          product = _mm256_maddubs_epi16(line, code);
-        }
-        part[r] = i == 0 ? product : _mm256_add_epi16(part[r], product);
-        if constexpr (kGroups > 1) KeepOrder(part[r]);
+        __m256i product =
+            kGroups == 1 ? _mm256_maddubs_epi16(_mm256_abs_epi8(line), _mm256_sign_epi8(code, line))
+                         : _mm256_maddubs_epi16(line, code);
+        if (i > 0) product = InOrder(_mm256_add_epi16(part[r][half], product));
+        part[r][half] = product;
+        if (i + 1 < step) continue;
+        product = _mm256_madd_epi16(product, ones);
+        sum[r][half] = InOrder(g == begin ? product : _mm256_add_epi32(sum[r][half], product));
       }
     }
+  }
+}
+
+// acc += scales [16] * the rows' scales * sum. The sums' start values, in `slot` or else kMagicBits, are
+// added only here, which keeps registers free until then.
+template <int N>
+KV_INLINE void AddScaled(const __m256i (&sum)[N][2], int slot, const float* scales,
+                         const unsigned char* records, __m256 (&acc)[N][2]) {
 #pragma GCC unroll 8
-    for (int r = 0; r < N; ++r) {
-      const __m256i product = _mm256_madd_epi16(part[r], ones);
-      sum[r] = g == begin ? product : _mm256_add_epi32(sum[r], product);
-      if constexpr (kGroups == 1) KeepOrder(sum[r]);
-    }
-  }
-}
-
-template <int N>
-KV_INLINE void AddScaled(const __m256i* sum, __m256 scale, const unsigned char* records,
-                         __m256* acc) {
-  for (int r = 0; r < N; ++r) {
+  for (int j = 0; j < 2 * N; ++j) {
+    const int r = j / 2, half = j % 2;
     const unsigned char* const record = records + r * kRecordBytes;
-    const __m256 product =
-        _mm256_fmadd_ps(_mm256_castsi256_ps(sum[r]), BroadcastFloat(record + kSlotScale),
-                        BroadcastFloat(record + kSlotMinusMagic));
-    acc[r] = _mm256_fmadd_ps(product, scale, acc[r]);
+    const __m256i start = _mm256_set1_epi32(slot < 0 ? kMagicBits : ReadInt(record + slot));
+    const __m256 product = _mm256_fmadd_ps(
+        _mm256_castsi256_ps(_mm256_add_epi32(sum[r][half], start)),
+        BroadcastFloat(record + kSlotScale), BroadcastFloat(record + kSlotMinusMagic));
+    acc[r][half] = _mm256_fmadd_ps(product, _mm256_loadu_ps(scales + 8 * half), acc[r][half]);
   }
 }
 
-// Adds the start values of the integer sums. Adding them last keeps registers free until then.
-template <int N>
-KV_INLINE void AddStart(const unsigned char* records, int slot, __m256i* sum) {
-  for (int r = 0; r < N; ++r) {
-    const int32_t start = slot < 0 ? kMagicBits : ReadInt(records + r * kRecordBytes + slot);
-    sum[r] = _mm256_add_epi32(sum[r], _mm256_set1_epi32(start));
-  }
-}
-
-// acc [N] += the products of N activation rows with a 32-block of 8 output rows. Its scales and minima lie
+// acc += the products of N activation rows with a 32-block of a panel. Its scales and minima lie
 // 16 floats apart.
 template <int kScales, int kMinima, int kGroups, int N, typename LineAt>
 KV_INLINE void AddBlock(const LineAt& line_at, const float* scales, const unsigned char* records,
-                        int zero_slot, __m256* acc) {
-  __m256i sum[N];
+                        __m256 (&acc)[N][2]) {
+  __m256i sum[N][2];
   if constexpr (kScales == 1) {
-    if constexpr (kMinima == 1) {
-      const __m256 min = _mm256_loadu_ps(scales + 16);
-      for (int r = 0; r < N; ++r) {
-        const __m256 s = BroadcastFloat(records + r * kRecordBytes + kSlotScaleSum);
-        acc[r] = _mm256_fmadd_ps(min, s, acc[r]);
-      }
-    }
     Dot<kGroups, N>(line_at, records, 0, 8, sum);
-    AddStart<N>(records, kMinima == 1 || kGroups == 1 ? -1 : zero_slot, sum);
-    AddScaled<N>(sum, _mm256_loadu_ps(scales), records, acc);
+#pragma GCC unroll 8
+    for (int j = 0; j < 2 * N * kMinima; ++j) {
+      const int r = j / 2, half = j % 2;
+      const __m256 s = BroadcastFloat(records + r * kRecordBytes + kSlotScaleSum);
+      acc[r][half] = _mm256_fmadd_ps(_mm256_loadu_ps(scales + 16 + 8 * half), s, acc[r][half]);
+    }
+    constexpr int kZeroSlot = kGroups == 8 ? kSlotZero8 : kSlotZero16;  // Q4_0 or Q5_0.
+    AddScaled(sum, kMinima == 1 || kGroups == 1 ? -1 : kZeroSlot, scales, records, acc);
   } else {
     Dot<kGroups, N>(line_at, records, 0, 4, sum);
-    AddStart<N>(records, kMinima == 0 ? kSlotZero32Low : -1, sum);
-    AddScaled<N>(sum, _mm256_loadu_ps(scales), records, acc);
+    AddScaled(sum, kMinima == 0 ? kSlotZero32Low : -1, scales, records, acc);
     Dot<kGroups, N>(line_at, records, 4, 8, sum);
-    AddStart<N>(records, kMinima == 0 ? kSlotZero32High : -1, sum);
-    AddScaled<N>(sum, _mm256_loadu_ps(scales + 16), records, acc);
+    AddScaled(sum, kMinima == 0 ? kSlotZero32High : -1, scales + 16, records, acc);
   }
   if constexpr (kMinima == 2) {
-    for (int r = 0; r < N; ++r) sum[r] = _mm256_setzero_si256();
-    AddStart<N>(records, kSlotZero32Low, sum);
-    AddScaled<N>(sum, _mm256_loadu_ps(scales + 32), records, acc);
-    for (int r = 0; r < N; ++r) sum[r] = _mm256_setzero_si256();
-    AddStart<N>(records, kSlotZero32High, sum);
-    AddScaled<N>(sum, _mm256_loadu_ps(scales + 48), records, acc);
+    const __m256i zeros[N][2] = {};
+    AddScaled(zeros, kSlotZero32Low, scales + 32, records, acc);
+    AddScaled(zeros, kSlotZero32High, scales + 48, records, acc);
   }
 }
 
-// N rows times output rows [8 * half, 8 * half + 8); records of the next 32-block lie `step` apart.
+// N rows of a tile; records of the next 32-block lie `step` apart. Each block prefetches a few lines of `ahead`.
 template <int kScales, int kMinima, int kGroups, int N>
 __attribute__((noinline)) void SubTile(const unsigned char* chunk, const unsigned char* records,
-                                       size_t step, uint32_t block_count, int zero_slot, int half,
+                                       size_t step, uint32_t block_count,
+                                       const unsigned char* ahead, uint32_t ahead_lines,
                                        float* acc_out) {
-  __m256 acc[N];
-  for (int r = 0; r < N; ++r) acc[r] = _mm256_loadu_ps(acc_out + 16 * r + 8 * half);
+  __m256 acc[N][2];
+#pragma GCC unroll 8
+  for (int j = 0; j < 2 * N; ++j) acc[j / 2][j % 2] = _mm256_loadu_ps(acc_out + 8 * j);
   for (uint32_t b = 0; b < block_count; ++b) {
-    const unsigned char* const lines = chunk + 32 * half;
-    AddBlock<kScales, kMinima, kGroups, N>([&](int g) { return LoadInt(lines + 64 * g); },
-                                           reinterpret_cast<const float*>(chunk + 512) + 8 * half,
-                                           records, zero_slot, acc);
+    for (uint32_t i = 0; i < ahead_lines; ++i, ahead += 64) _mm_prefetch(ahead, _MM_HINT_T1);
+    AddBlock<kScales, kMinima, kGroups, N>(
+        [&](int g, int half) { return LoadInt(chunk + 64 * g + 32 * half); },
+        reinterpret_cast<const float*>(chunk + 512), records, acc);
     chunk += kExpandedBytes<kScales, kMinima>;
     records += step;
   }
-  for (int r = 0; r < N; ++r) _mm256_storeu_ps(acc_out + 16 * r + 8 * half, acc[r]);
+#pragma GCC unroll 8
+  for (int j = 0; j < 2 * N; ++j) _mm256_storeu_ps(acc_out + 8 * j, acc[j / 2][j % 2]);
 }
 
+// A TileFn.
 template <int kScales, int kMinima, int kGroups>
 void TileExpanded(const unsigned char* chunk, const unsigned char* records, uint32_t rows,
-                  uint32_t block_count, int zero_slot, float* acc) {
-  constexpr int kMost = 4;  // As many as 16 registers hold.
-  const size_t step = size_t{rows} * kRecordBytes;
-  for (int half = 0; half < 2; ++half) {
-    for (uint32_t r = 0; r < rows; r += kMost) {
-      const int count = rows - r < kMost ? static_cast<int>(rows - r) : kMost;
-      WithConstant<kMost>(count, [&](auto tile_rows) {
-        SubTile<kScales, kMinima, kGroups, tile_rows.value>(
-            chunk, records + r * kRecordBytes, step, block_count, zero_slot, half, acc + 16 * r);
-      });
-    }
+                  uint32_t block_count, const Ahead& ahead, float* acc) {
+  constexpr uint32_t kMost =
+      kGroups == 8 || kGroups == 1 ? 3 : 2;  // The other formats keep int16 and int32 sums at once.
+  const uint32_t passes = (rows + kMost - 1) / kMost;
+  const uint32_t lines = (ahead.bytes_per_block / 64 + passes - 1) / passes;
+  uint32_t fetched = 0;
+  for (uint32_t r = 0; r < rows; r += kMost, fetched += 64 * lines * block_count) {
+    WithConstant<kMost>(static_cast<int>(rows - r < kMost ? rows - r : kMost), [&](auto tile_rows) {
+      SubTile<kScales, kMinima, kGroups, tile_rows.value>(
+          chunk, records + r * kRecordBytes, size_t{rows} * kRecordBytes, block_count,
+          ahead.bytes + fetched, fetched < ahead.bytes_per_tile ? lines : 0, acc + 16 * r);
+    });
   }
 }
 
-template <WeightFormat F>
-constexpr int kZeroSlot = kTraits<F>.zero_code() == 8 ? kSlotZero8 : kSlotZero16;
-
-// A DirectFn for R rows.
+// R rows of a tile, straight from the packed bytes. Records of the next 32-block lie `step` apart.
 template <WeightFormat F, int R>
-void TileDirect(const unsigned char* panel, const unsigned char* records, uint32_t block_count,
-                const unsigned char* prefetch_end, float* acc_out) {
+__attribute__((noinline)) void SubTileDirect(const unsigned char* panel,
+                                             const unsigned char* records, size_t step,
+                                             uint32_t block_count,
+                                             const unsigned char* prefetch_end, float* acc_out) {
   constexpr PanelLayout kPanel = kLayout<F>;
-  __m256 acc[2][R];
-  for (int r = 0; r < R; ++r) acc[0][r] = acc[1][r] = _mm256_setzero_ps();
+  __m256 acc[R][2] = {};
   const unsigned char* header = panel;
   const unsigned char* pair = panel;
   for (uint32_t b = 0; b + 2 <= block_count; b += 2) {
@@ -319,24 +311,33 @@ void TileDirect(const unsigned char* panel, const unsigned char* records, uint32
         _mm_prefetch(pair + kPrefetchBytes + i, _MM_HINT_T0);
       }
     }
-    for (uint32_t block = 0; block < 2; ++block, records += R * kRecordBytes) {
+#pragma GCC unroll 1
+    for (uint32_t block = 0; block < 2; ++block, records += step) {
       const unsigned char* const codes = pair + block * kPanel.line_bytes;
       const unsigned char* const planes = pair + kPanel.plane_offset + block * kPanel.plane_bytes;
       const unsigned char* const scales = pair + kPanel.scale_offset + block * kPanel.scale_bytes;
-#pragma GCC unroll 2
-      for (int half = 0; half < 2; ++half) {
-        float expanded[64];
-        ExpandScales<F>(scales, header, 8 * half, expanded);
-        AddBlock<kTraits<F>.scales, kTraits<F>.minima, kGroupsInInt16<F>, R>(
-            [&](int g) { return Line<F>(codes, planes, g, 32 * half); }, expanded + 8 * half,
-            records, kZeroSlot<F>, acc[half]);
-      }
+      float expanded[64];
+      ExpandScales<F>(scales, header, 0, expanded);
+      ExpandScales<F>(scales, header, 8, expanded);
+      AddBlock<kTraits<F>.scales, kTraits<F>.minima, kGroupsInInt16<F>, R>(
+          [&](int g, int half) { return Line<F>(codes, planes, g, 32 * half); }, expanded, records,
+          acc);
     }
     pair += kPanel.pair_bytes;
   }
-  for (int r = 0; r < R; ++r) {
-    _mm256_storeu_ps(acc_out + 16 * r, acc[0][r]);
-    _mm256_storeu_ps(acc_out + 16 * r + 8, acc[1][r]);
+#pragma GCC unroll 8
+  for (int j = 0; j < 2 * R; ++j) _mm256_storeu_ps(acc_out + 8 * j, acc[j / 2][j % 2]);
+}
+
+// A DirectFn for R rows. More than three rows take two passes, and the second finds the panel in the cache.
+template <WeightFormat F, int R>
+void TileDirect(const unsigned char* panel, const unsigned char* records, uint32_t block_count,
+                const unsigned char* prefetch_end, float* acc) {
+  constexpr int kFirst = R <= 3 ? R : (R + 1) / 2;
+  SubTileDirect<F, kFirst>(panel, records, R * kRecordBytes, block_count, prefetch_end, acc);
+  if constexpr (R > kFirst) {
+    SubTileDirect<F, R - kFirst>(panel, records + kFirst * kRecordBytes, R * kRecordBytes,
+                                 block_count, panel, acc + 16 * kFirst);
   }
 }
 
@@ -348,7 +349,7 @@ void AddLastBlock(const unsigned char* pair, const unsigned char* records, uint3
   constexpr int kMinima = kTraits<F>.minima;
   alignas(64) unsigned char block[kExpandedBytes<kScales, kMinima>];
   ExpandBlock<F>(pair, pair + kLayout<F>.plane_offset, pair + kLayout<F>.scale_offset, pair, block);
-  TileExpanded<kScales, kMinima, kGroupsInInt16<F>>(block, records, rows, 1, kZeroSlot<F>, acc);
+  TileExpanded<kScales, kMinima, kGroupsInInt16<F>>(block, records, rows, 1, Ahead{}, acc);
 }
 
 template <WeightFormat F, int R>
@@ -385,10 +386,11 @@ constexpr QuantizedKernels KernelsOf() {
   constexpr int kMinima = kTraits<F>.minima;
   return {kLayout<F>,
           kExpandedBytes<kScales, kMinima>,
-          kZeroSlot<F>,
+          -1,
           ExpandChunk<F>,
           TilesExpanded<TileExpanded<kScales, kMinima, kGroupsInInt16<F>>>,
-          {TileDirect<F, 1>, TileDirect<F, 2>, TileDirect<F, 3>},
+          {TileDirect<F, 1>, TileDirect<F, 2>, TileDirect<F, 3>, TileDirect<F, 4>, TileDirect<F, 5>,
+           TileDirect<F, 6>},
           AddLastBlock<F>};
 }
 

@@ -148,7 +148,7 @@ inline void AddMinima(const signed char* codes, const float* min, float d, float
 
 template <int kScales, int kMinima>
 void TileExpanded(const unsigned char* chunk, const unsigned char* records, uint32_t rows,
-                  uint32_t block_count, int, float* acc) {
+                  uint32_t block_count, const Ahead&, float* acc) {
   for (uint32_t b = 0; b < block_count; ++b) {
     const int16_t* weights = reinterpret_cast<const int16_t*>(chunk);
     const float* scale = reinterpret_cast<const float*>(chunk + 1024);

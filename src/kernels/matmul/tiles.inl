@@ -3,7 +3,7 @@
 
 // acc [rows][16] += the 32-blocks of a chunk, in order.
 using TileFn = void (*)(const unsigned char* chunk, const unsigned char* records, uint32_t rows,
-                        uint32_t block_count, int zero_slot, float* acc);
+                        uint32_t block_count, const Ahead& ahead, float* acc);
 
 // Tells the cache that lines of `rows` rows will be written: they come from the last-level cache
 // when there are many, and stores wait for them in order.
@@ -14,15 +14,16 @@ void PrefetchStores(const TileSums& sums, uint32_t rows) {
 
 // A TilesFn.
 template <TileFn kTile>
-void TilesExpanded(const unsigned char* chunk, const TileRun& run, Ahead, TileSums sums) {
+void TilesExpanded(const unsigned char* chunk, const TileRun& run, Ahead ahead, TileSums sums) {
   const unsigned char* activations = run.activations;
   for (uint32_t tile = 0; tile < run.tile_count; ++tile) {
     if (sums.is_first) __builtin_memset(sums.acc, 0, run.rows * 16 * sizeof(float));
     if (sums.is_last) PrefetchStores(sums, run.rows);
-    kTile(chunk, activations, run.rows, run.block_count, run.zero_slot, sums.acc);
+    kTile(chunk, activations, run.rows, run.block_count, ahead, sums.acc);
     if (sums.is_last) {
       StoreRows(sums.acc, 16, run.rows, sums.lanes, sums.add, sums.out, sums.out_stride);
     }
+    ahead.bytes += ahead.bytes_per_tile;
     activations += run.tile_bytes;
     sums.acc += run.acc_step;
     sums.out += run.rows * sums.out_stride;
