@@ -171,10 +171,8 @@ class BenchModelCommand : public Command {
     result.depth_cost = load.depth_cost();
     result.timing = Summarise(seconds);
     result.tok_s = prefill_tokens_ / result.timing.median_s;
-    const double macs = static_cast<double>(model.weights().layer_macs()) * prefill_tokens_ +
-                        static_cast<double>(model.weights().head_macs()) +
-                        AttentionMacs(model.config(), prefill_depth_, prefill_tokens_);
-    result.gmac_s = macs / result.timing.median_s * 1e-9;
+    result.gmac_s =
+        NeededMacs(model, prefill_depth_, prefill_tokens_) / result.timing.median_s * 1e-9;
     return result;
   }
 
@@ -204,20 +202,23 @@ class BenchModelCommand : public Command {
     // The middle of the measured stretch stands for all of it.
     const uint32_t depth =
         shared_prefix_ + context_ + decode_steps_ * static_cast<uint32_t>(repeats_) / 2;
-    const double macs_a_row =
-        static_cast<double>(model.weights().layer_macs() + model.weights().head_macs()) +
-        AttentionMacs(model.config(), depth, 1);
-    result.gmac_s = batch * macs_a_row / result.step.median_s * 1e-9;
+    result.gmac_s = batch * NeededMacs(model, depth, 1) / result.step.median_s * 1e-9;
     return result;
   }
 
-  // Scores and weighted values of rows [start, start + rows).
-  static double AttentionMacs(const ModelConfig& config, uint32_t start, uint32_t rows) {
-    double macs = 0.0;
+  // Multiply-accumulates that give the KV of rows [start, start + rows) and the logits of the last one.
+  // In the last layer, the other rows need only their keys and values.
+  static double NeededMacs(const LoadedModel& model, uint32_t start, uint32_t rows) {
+    const ModelConfig& config = model.config();
+    const double layer_macs =
+        static_cast<double>(model.weights().layer_macs()) / config.layer_count;
+    auto macs = static_cast<double>(model.weights().head_macs());
     for (const LayerConfig& layer : config.layers) {
-      for (uint32_t row = start; row < start + rows; ++row) {
-        const uint32_t seen = layer.window == 0 ? row + 1 : std::min(layer.window, row + 1);
-        macs += 2.0 * seen * config.q_width();
+      for (uint32_t end = start + 1; end <= start + rows; ++end) {
+        const bool only_kv = &layer == &config.layers.back() && end < start + rows;
+        const uint32_t seen = layer.window == 0 ? end : std::min(layer.window, end);
+        macs += only_kv ? 2.0 * config.kv_width() * config.d_model
+                        : layer_macs + 2.0 * seen * config.q_width();
       }
     }
     return macs;

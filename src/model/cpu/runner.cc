@@ -247,10 +247,12 @@ void CpuModelRunner::Run(const Batch& batch) {
         sums_wanted_[logits_rows_] = sequence.wants_log_sums ? 1 : 0;
         logits_sources_[logits_rows_++] = rows_;
       }
-      row_places_[rows_++] = {s, sequence.start + i};
+      row_places_[rows_++] = {s, sequence.start + i, i >= sequence.logits_begin};
     }
   }
   if (rows_ == 0) return;
+  redundant_ = rows_ <= kRedundantRows;
+  drops_rows_ = !redundant_ && logits_rows_ < rows_;
   scans_head_ = head_scan_.has_value() && logits_rows_ <= HeadScan::kMaxRows;
   for (const BatchSequence& sequence : batch.sequences) {
     if (sequence.logits_begin < sequence.tokens.size() && sequence.largest_only != 1) {
@@ -292,6 +294,11 @@ void CpuModelRunner::Program(int worker) {
     Multiply(worker, StepPhase::kQkv, Normed(worker, rows_), qkv);
     if (!pieces_store(place)) RotateAndStore(worker, place, layer);
     AttendAll(worker, place, layer);
+    if (drops_rows(place)) {
+      if (logits_rows_ == 0) return;
+      if (worker == 0) KeepLogitsRows();
+      EndPhase(worker, StepPhase::kCollect);
+    }
     const MatrixProduct output[] = {Residual(layer.attn_output, !layer.post_attn_norm.empty())};
     Multiply(worker, StepPhase::kOutput, Attended(), output);
     Normalize(worker, StepPhase::kFfnNorm, layer.post_attn_norm, layer.ffn_norm);
@@ -303,10 +310,22 @@ void CpuModelRunner::Program(int worker) {
   if (logits_rows_ > 0) ProjectLogits(worker);
 }
 
+// Moves the rows that need logits to the front, and drops the others from the step. The other workers wait.
+void CpuModelRunner::KeepLogitsRows() {
+  rows_ = logits_rows_;
+  for (uint32_t row = 0; row < rows_; ++row) {
+    const uint32_t source = std::exchange(logits_sources_[row], row);
+    for (const auto& [values, width] : {std::pair(x_, config_.d_model), {attended_, q_width()}}) {
+      std::memmove(Row(values, row, width), Row(values, source, width), width * sizeof(float));
+    }
+    QuantizeRow({Row(attended_, row, q_width()), q_width()}, row, Attended());
+  }
+}
+
 void CpuModelRunner::CountStep(uint32_t barriers_before) {
   last_step_ = StepCounters{};
   last_step_.steps = 1;
-  last_step_.rows = rows_;
+  last_step_.rows = batch_->row_count();
   last_step_.barriers = team_.barrier_count() - barriers_before;
   for (const MovedBytes& moved : moved_) {
     last_step_.weight_bytes += moved.weights;
@@ -346,13 +365,13 @@ CpuModelRunner::MatrixProduct CpuModelRunner::Residual(const PackedMatrix& matri
 // the addition is a part of the next phase. Workers that normalize for themselves then also add for
 // themselves.
 float* CpuModelRunner::ResidualStream(int worker) const {
-  return redundant() && post_norms_ ? OwnOf(worker).x : x_;
+  return redundant_ && post_norms_ ? OwnOf(worker).x : x_;
 }
 
 Activations CpuModelRunner::Normed(int worker, uint32_t rows) const {
   const WorkerBuffers& own = OwnOf(worker);
-  return redundant() ? Activations{rows, config_.d_model, own.normed, own.normed_q}
-                     : Activations{rows, config_.d_model, normed_, normed_q_};
+  return redundant_ ? Activations{rows, config_.d_model, own.normed, own.normed_q}
+                    : Activations{rows, config_.d_model, normed_, normed_q_};
 }
 
 void CpuModelRunner::EmbedRow(uint32_t row, float* x) const {
@@ -400,7 +419,7 @@ void CpuModelRunner::NormalizeRow(int worker, uint32_t row, std::span<const floa
   const std::span<float> out(own.row, width);
   RmsNorm(x, norm, config_.norm_eps, out);
   if (float_inputs_) {
-    float* const values = redundant() ? own.normed : normed_;
+    float* const values = redundant_ ? own.normed : normed_;
     std::memcpy(Row(values, out_row, width), out.data(), width * sizeof(float));
   }
   QuantizeRow(out, out_row, into);
@@ -414,7 +433,7 @@ void CpuModelRunner::Normalize(int worker, StepPhase phase, std::span<const floa
       NormalizeRow(worker, row, branch_norm, norm, row, into);
     }
   };
-  if (redundant()) {
+  if (redundant_) {
     body(0, rows_);
     MarkWork(worker, phase);
   } else {
@@ -538,16 +557,16 @@ void CpuModelRunner::ProjectLogits(int worker) {
     for (uint32_t i = begin; i < end; ++i) {
       NormalizeRow(worker, logits_sources_[i], post_norm, weights_.output_norm(), i, input);
       // With few rows, every worker computes all of them.
-      if (hidden_wanted_ && (!redundant() || worker == 0)) {
+      if (hidden_wanted_ && (!redundant_ || worker == 0)) {
         std::memcpy(Row(hidden_, i, config_.d_model), own.row, config_.d_model * sizeof(float));
       }
       if (!scans_head_) continue;
       // The bounds want floats: NormalizeRow has left them in the worker's row.
-      std::memcpy(Row(redundant() ? own.normed : normed_, i, config_.d_model), own.row,
+      std::memcpy(Row(redundant_ ? own.normed : normed_, i, config_.d_model), own.row,
                   config_.d_model * sizeof(float));
     }
   };
-  if (redundant()) {
+  if (redundant_) {
     body(0, logits_rows_);
   } else {
     Share(worker, StepPhase::kHead, logits_rows_, RowGrain(logits_rows_, team_.worker_count()),
@@ -781,6 +800,16 @@ void CpuModelRunner::AttendPiece(int worker, const LayerKvPlace& place, const La
   if (heads_are_blocks_) QuantizeAttended(planned, plan, piece.kv_head);
 }
 
+// A piece is needed if it stores KV, or if a later phase reads one of its rows.
+bool CpuModelRunner::IsNeeded(const LayerKvPlace& place, const AttentionPiece& piece) const {
+  if (!drops_rows(place) || pieces_store(place)) return true;
+  const AttentionPlan& plan = plans_[place.group];
+  const PlannedTile& tile = plan.tiles()[piece.tile];
+  const auto first = plan.batch_rows().begin() + tile.first_row;
+  return std::any_of(first, first + tile.row_count,
+                     [&](uint32_t row) { return row_places_[row].needs_logits; });
+}
+
 void CpuModelRunner::AttendAll(int worker, const LayerKvPlace& place, const LayerWeights& layer) {
   const std::vector<AttentionPiece>& pieces = plans_[place.group].pieces();
   const uint32_t count = static_cast<uint32_t>(pieces.size());
@@ -793,6 +822,7 @@ void CpuModelRunner::AttendAll(int worker, const LayerKvPlace& place, const Laye
   const uint32_t grain = single ? 1 : std::max(count / (workers * 4), 1u);
   Share(worker, StepPhase::kAttention, count, grain, [&](uint32_t begin, uint32_t end) {
     for (uint32_t i = begin; i < end; ++i) {
+      if (!IsNeeded(place, pieces[i])) continue;
       const uint32_t next = single ? i + workers : i + 1;
       const bool known = next < (single ? count : end);
       AttendPiece(worker, place, layer, pieces[i], known ? &pieces[next] : nullptr);

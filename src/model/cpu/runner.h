@@ -75,6 +75,7 @@ class CpuModelRunner : public ModelRunner {
   struct BatchRowPlace {
     uint32_t sequence;
     uint32_t position;
+    bool needs_logits;
   };
   // Buffers of one worker.
   struct WorkerBuffers {
@@ -114,6 +115,7 @@ class CpuModelRunner : public ModelRunner {
   void LayOutWorkers(ScratchLayout& scratch);
   void ResolveBlocks(const Batch& batch);
   void Program(int worker);
+  void KeepLogitsRows();
   void CountStep(uint32_t barriers_before);
   // Claims units until none is left, then ends the phase.
   template <typename Body>
@@ -145,6 +147,7 @@ class CpuModelRunner : public ModelRunner {
 
   void RotateAndStore(int worker, const LayerKvPlace& place, const LayerWeights& layer);
   void AttendAll(int worker, const LayerKvPlace& place, const LayerWeights& layer);
+  bool IsNeeded(const LayerKvPlace& place, const AttentionPiece& piece) const;
   AttentionTile TileOf(const LayerKvPlace& place, const AttentionPiece& piece) const;
   void AttendPiece(int worker, const LayerKvPlace& place, const LayerWeights& layer,
                    const AttentionPiece& piece, const AttentionPiece* after);
@@ -179,7 +182,9 @@ class CpuModelRunner : public ModelRunner {
   }
   MovedBytes& Moved(int worker) { return moved_[static_cast<size_t>(worker)]; }
   const WorkerBuffers& OwnOf(int worker) const { return own_[static_cast<size_t>(worker)]; }
-  bool redundant() const { return rows_ <= kRedundantRows; }
+  bool drops_rows(const LayerKvPlace& place) const {
+    return drops_rows_ && place.layer + 1 == config_.layer_count;
+  }
   float* ResidualStream(int worker) const;
   Activations Normed(int worker, uint32_t rows) const;
   Activations Attended() const { return {rows_, q_width(), attended_, attended_q_}; }
@@ -229,8 +234,10 @@ class CpuModelRunner : public ModelRunner {
   std::vector<std::vector<std::atomic<uint32_t>>> chunks_left_;  // [groups][counters]
 
   const Batch* batch_ = nullptr;
-  uint32_t rows_ = 0;
+  uint32_t rows_ = 0;  // KeepLogitsRows lowers it.
   uint32_t logits_rows_ = 0;
+  bool redundant_ = false;   // The step has at most kRedundantRows rows.
+  bool drops_rows_ = false;  // The last layer computes only KV for rows that need no logits.
   // [groups][max_sequences][max_blocks_] addresses of the blocks that the step may read.
   const std::byte** block_addresses_ = nullptr;
   std::vector<uint32_t> order_;            // [sequences] by prefix

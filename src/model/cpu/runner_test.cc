@@ -147,7 +147,11 @@ TEST(CpuModelRunner, CountsWhatAStepMoves) {
       const uint64_t kv_row = uint64_t{config.layer_count} * 2 * config.kv_width() * 2;
       StepCounters step = tiny.runner().last_step();
       EXPECT_EQ(step.rows, 40u);
-      EXPECT_EQ(step.weight_bytes, WeightBytes(tiny.weights(), 40, false));
+      // Without logits, the last layer ends as soon as its KV is stored.
+      const LayerWeights& last = tiny.weights().layers().back();
+      EXPECT_EQ(step.weight_bytes, WeightBytes(tiny.weights(), 40, false) -
+                                       MatrixBytes(last.attn_output) - MatrixBytes(last.gate) -
+                                       MatrixBytes(last.up) - MatrixBytes(last.down));
       EXPECT_EQ(step.kv_written_bytes, 40 * kv_row);
 
       Batch decode;
