@@ -13,9 +13,9 @@ set(CMAKE_CXX_FLAGS_RELEASE "-O2")
 find_program(CCACHE_PROGRAM ccache)
 if(CCACHE_PROGRAM)
   # Object files do not depend on where the checkout lies, so that clones can share the cache.
-  # A fresh clone still compiles much again, probably because of the precompiled headers.
+  # CCACHE_DEPEND would prevent that, because CMake's unity files contain absolute paths.
   set(CMAKE_CXX_COMPILER_LAUNCHER ${CMAKE_COMMAND} -E env CCACHE_BASEDIR=${CMAKE_SOURCE_DIR}
-      CCACHE_NOHASHDIR=1 CCACHE_DEPEND=1 CCACHE_SLOPPINESS=pch_defines,time_macros ${CCACHE_PROGRAM})
+      CCACHE_NOHASHDIR=1 CCACHE_SLOPPINESS=pch_defines,time_macros ${CCACHE_PROGRAM})
 endif()
 
 # kvasir_flags is for all targets; kvasir_plain_flags is the same without sanitizers.

@@ -10,6 +10,7 @@ file(GLOB_RECURSE scalar_sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/*
 set_source_files_properties(${avx512_sources} PROPERTIES COMPILE_OPTIONS
   "-O3;-mavx512f;-mavx512bw;-mavx512vl;-mavx512dq;-mavx512vnni;-mavx512vbmi;-mgfni;-mfma;-mf16c;-mprefer-vector-width=512;-Wno-uninitialized;-Wno-maybe-uninitialized")
 set_source_files_properties(${avx2_sources} PROPERTIES COMPILE_OPTIONS "-O3;-mavx2;-mfma;-mf16c")
+set_source_files_properties(${scalar_sources} PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)
 if(NOT KVASIR_SANITIZE MATCHES "address")
   set_source_files_properties(${scalar_sources} weights/search.cc matmul/pack.cc PROPERTIES COMPILE_OPTIONS "-O3")
 endif()
