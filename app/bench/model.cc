@@ -112,6 +112,14 @@ class BenchModelCommand : public Command {
       KV_ASSIGN_OR_RETURN(const DecodeResult result, MeasureDecode(model, batch));
       decode.push_back(result);
     }
+    if (model.gpu() == nullptr) {
+      // Another program may have disturbed the first measurement, which would make the shares too high.
+      KV_ASSIGN_OR_RETURN(const MachineLimits again,
+                          MeasureMachineLimits(model.team(), step_bytes));
+      limits_.read_gb_s = std::max(limits_.read_gb_s, again.read_gb_s);
+      limits_.int8_gmac_s = std::max(limits_.int8_gmac_s, again.int8_gmac_s);
+      limits_.fp32_gmac_s = std::max(limits_.fp32_gmac_s, again.fp32_gmac_s);
+    }
     json_ ? PrintJson(model, prefill, decode) : PrintTable(model, prefill, decode);
     return kExitOk;
   }

@@ -18,7 +18,7 @@ constexpr uint32_t kManyRowsTile = 12;  // A multiple of the 2 or 3 rows that 16
 constexpr uint32_t kMaxExpandedBytes = 768;
 constexpr int kFloatRows = 12;
 constexpr uint32_t kDirectRows = 6;  // With more, unpacking a panel once for all rows is as fast.
-constexpr size_t kPrefetchBytes = 1536;
+constexpr size_t kPrefetchBytes = 3072;
 
 #include "kernels/matmul/matmul.inl"
 #include "kernels/matmul/quantize_row.inl"
@@ -302,26 +302,30 @@ __attribute__((noinline)) void SubTileDirect(const unsigned char* panel,
   const unsigned char* header = panel;
   const unsigned char* pair = panel;
   for (uint32_t b = 0; b + 2 <= block_count; b += 2) {
+    const size_t distance = pair + kPrefetchBytes < prefetch_end ? kPrefetchBytes : 0;
     if (kPanel.header_bytes != 0 && b % (2 * kPairsPerHeader) == 0) {
       header = pair;
+      __builtin_prefetch(header + distance);
       pair += kPanel.header_bytes;
-    }
-    if (pair + kPrefetchBytes < prefetch_end) {
-      for (uint32_t i = 0; i < kPanel.pair_bytes; i += 64) {
-        _mm_prefetch(pair + kPrefetchBytes + i, _MM_HINT_T0);
-      }
     }
 #pragma GCC unroll 1
     for (uint32_t block = 0; block < 2; ++block, records += step) {
       const unsigned char* const codes = pair + block * kPanel.line_bytes;
       const unsigned char* const planes = pair + kPanel.plane_offset + block * kPanel.plane_bytes;
       const unsigned char* const scales = pair + kPanel.scale_offset + block * kPanel.scale_bytes;
+      // The prefetches are spread over the block's 16 loads. A burst of them would stall the processor.
+      const unsigned char* const ahead = pair + distance + block * kPanel.pair_bytes / 2;
+      const auto line_at = [&](int g, int half) {
+        constexpr int kLines = (kLayout<F>.pair_bytes / 2 + 63) / 64;
+        const int at = (2 * g + half) * kLines;
+        if (at % 16 < kLines) __builtin_prefetch(ahead + at / 16 * 64);
+        return Line<F>(codes, planes, g, 32 * half);
+      };
       float expanded[64];
       ExpandScales<F>(scales, header, 0, expanded);
       ExpandScales<F>(scales, header, 8, expanded);
-      AddBlock<kTraits<F>.scales, kTraits<F>.minima, kGroupsInInt16<F>, R>(
-          [&](int g, int half) { return Line<F>(codes, planes, g, 32 * half); }, expanded, records,
-          acc);
+      AddBlock<kTraits<F>.scales, kTraits<F>.minima, kGroupsInInt16<F>, R>(line_at, expanded,
+                                                                           records, acc);
     }
     pair += kPanel.pair_bytes;
   }

@@ -103,6 +103,10 @@ size_t RowBlockBytes() {
   return bytes;
 }
 
+uint32_t FirstTile(const Activations& x, uint32_t row_block) {
+  return SplitOf(x.rows).count * row_block / RowBlocks(x.rows, x.cols);
+}
+
 }  // namespace
 
 size_t ActivationBytes(uint32_t rows, uint32_t cols) {
@@ -153,6 +157,10 @@ uint32_t RowBlocks(uint32_t rows, uint32_t cols) {
   return (tiles + most - 1) / most;
 }
 
+uint32_t RowBlockStart(const Activations& x, uint32_t row_block) {
+  return TileStart(SplitOf(x.rows), FirstTile(x, row_block));
+}
+
 void MatMulRowBlock(const PackedMatrix& w, const Activations& x, uint32_t row_block,
                     uint32_t panel_begin, uint32_t panel_end, Store store, float* out,
                     size_t out_stride) {
@@ -168,12 +176,9 @@ void MatMulRowBlock(const PackedMatrix& w, const Activations& x, uint32_t row_bl
   args.cols = w.cols;
   args.rows = x.rows;
   args.split = SplitOf(x.rows);
-  const uint32_t row_blocks = RowBlocks(x.rows, x.cols);
-  KV_CHECK_LT(row_block, row_blocks);
-  const uint32_t tiles = (args.split.count + row_blocks - 1) / row_blocks;
-  args.tile_begin = std::min(row_block * tiles, args.split.count);
-  args.tile_end = std::min(args.tile_begin + tiles, args.split.count);
-  if (args.tile_begin == args.tile_end) return;
+  KV_CHECK_LT(row_block, RowBlocks(x.rows, x.cols));
+  args.tile_begin = FirstTile(x, row_block);
+  args.tile_end = FirstTile(x, row_block + 1);
   args.quantized = reinterpret_cast<const unsigned char*>(x.quantized);
   args.values = x.values;
   args.add = store == Store::kAdd;

@@ -90,6 +90,9 @@ void MatMulPanels(const PackedMatrix& w, const Activations& x, uint32_t panel_be
 // core's second-level cache while it computes one panel after the other. Usually 1; 0 without rows.
 uint32_t RowBlocks(uint32_t rows, uint32_t cols);
 
+// The first row of a block, or x.rows for the block after the last. REQUIRES: x.rows > 0.
+uint32_t RowBlockStart(const Activations& x, uint32_t row_block);
+
 // MatMulPanels for one of the RowBlocks(x.rows, x.cols) blocks only. Different blocks and different
 // panels may be computed by several threads. REQUIRES: row_block < RowBlocks(x.rows, x.cols).
 void MatMulRowBlock(const PackedMatrix& w, const Activations& x, uint32_t row_block,

@@ -488,8 +488,8 @@ PackedMatrix PanelsFrom(const PackedMatrix& matrix, uint32_t begin) {
 
 // Blocks of 32 columns of the activation, each from two panels of gate and the same two of up:
 // products, activation and quantization while all of it is in the nearest cache.
-void CpuModelRunner::GateUpBlocks(int worker, const LayerWeights& layer, uint32_t begin,
-                                  uint32_t end) {
+void CpuModelRunner::GateUpBlocks(int worker, const LayerWeights& layer, uint32_t row_block,
+                                  uint32_t begin, uint32_t end) {
   constexpr uint32_t kPanels = kActivationBlock / kPanelRows;
   const WorkerBuffers& own = OwnOf(worker);
   const Activations input = Normed(worker, rows_);
@@ -497,19 +497,21 @@ void CpuModelRunner::GateUpBlocks(int worker, const LayerWeights& layer, uint32_
   const uint32_t width = (end - begin) * kActivationBlock;
   const uint32_t panels = (end - begin) * kPanels;
   for (const auto& [matrix, out] : {std::pair(&layer.gate, own.gate), {&layer.up, own.up}}) {
-    MatMulPanels(PanelsFrom(*matrix, begin * kPanels), input, 0, panels, Store::kAssign, out,
-                 width);
+    MatMulRowBlock(PanelsFrom(*matrix, begin * kPanels), input, row_block, 0, panels,
+                   Store::kAssign, out, width);
     Moved(worker).weights += panels * PackedPanelBytes(matrix->format, matrix->cols);
   }
+  const uint32_t first_row = RowBlockStart(input, row_block);
+  const uint32_t end_row = RowBlockStart(input, row_block + 1);
   // Rows of the worker's buffers lie one behind the other; so many at once stay in the L1.
   constexpr uint32_t kRows = 32;
-  for (uint32_t row = 0; row < rows_; row += kRows) {
-    const uint32_t row_end = std::min(row + kRows, rows_);
+  for (uint32_t row = first_row; row < end_row; row += kRows) {
+    const uint32_t row_end = std::min(row + kRows, end_row);
     const std::span<float> gate(Row(own.gate, row, width), size_t{row_end - row} * width);
     GatedActivation(config_.activation, gate, {Row(own.up, row, width), gate.size()}, gate);
     QuantizeRows(gate.data(), width, width, row, row_end, begin, output);
   }
-  for (uint32_t row = 0; float_inputs_ && row < rows_; ++row) {
+  for (uint32_t row = first_row; float_inputs_ && row < end_row; ++row) {
     std::memcpy(Row(activated_, row, config_.d_ffn) + begin * kActivationBlock,
                 Row(own.gate, row, width), width * sizeof(float));
   }
@@ -522,8 +524,12 @@ void CpuModelRunner::GateUp(int worker, const LayerWeights& layer) {
     const uint32_t claims = static_cast<uint32_t>(team_.worker_count()) * 8;
     grain = std::clamp(blocks / claims, 1u, uint32_t{kSmallGateCols / kActivationBlock});
   }
-  team_.ClaimNear(worker, blocks, grain,
-                  [&](uint32_t begin, uint32_t end) { GateUpBlocks(worker, layer, begin, end); });
+  team_.ClaimNear(
+      worker, blocks * RowBlocks(rows_, config_.d_model), grain, [&](uint32_t begin, uint32_t end) {
+        ForRowBlocks(blocks, begin, end, [&](uint32_t row_block, uint32_t from, uint32_t to) {
+          GateUpBlocks(worker, layer, row_block, from, to);
+        });
+      });
   EndPhase(worker, StepPhase::kGateUp);
 }
 

@@ -139,7 +139,8 @@ class CpuModelRunner : public ModelRunner {
   void MultiplyPanels(int worker, const Activations& input, std::span<const MatrixProduct> products,
                       uint32_t row_block, uint32_t begin, uint32_t end);
   void GateUp(int worker, const LayerWeights& layer);
-  void GateUpBlocks(int worker, const LayerWeights& layer, uint32_t begin, uint32_t end);
+  void GateUpBlocks(int worker, const LayerWeights& layer, uint32_t row_block, uint32_t begin,
+                    uint32_t end);
   void ProjectLogits(int worker);
   void ProjectWholeHead(int worker, const Activations& input);
   void ProjectBlocks(int worker, const Activations& input, uint32_t begin, uint32_t end);

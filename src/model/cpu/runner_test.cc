@@ -34,7 +34,7 @@ class TinyRunner {
     config_ = *ReadModelConfig(*file_);
     weights_ = std::make_unique<Weights>(*Weights::Load(*file_, config_, team_, loading));
     StepLimits limits;
-    limits.max_rows = 64;
+    limits.max_rows = kMostTokens;
     limits.max_sequences = 8;
     limits.max_logits_rows = 16;
     KvMemory memory = PlainMemory(config_, kMostSequences, kMostTokens, kBlockTokens);
@@ -192,6 +192,39 @@ struct LogitsOf {
     return largest == other.largest && largest_bits == other.largest_bits;
   }
 };
+
+// Steps of one row neither divide their rows into blocks nor drop any in the last layer.
+TEST(CpuModelRunner, AWideStepGivesTheLogitsOfSingleSteps) {
+  const TinyShape shape = {.d_model = 2048, .context = kMostTokens};
+  const struct {
+    uint32_t rows, logits_begin;
+  } parts[] = {{1, 0}, {150, 150}, {230, 227}, {4, 0}, {15, 15}};
+  for (const char* arch : {"llama", "gemma3"}) {
+    TinyRunner tiny(arch, shape, 3);
+    std::vector<Stream> streams;
+    streams.reserve(2 * std::size(parts));
+    const auto open = [&](uint32_t rows) -> const Stream& {
+      return streams.emplace_back(tiny.runner(), streams.size(),
+                                  RandomTokens(rows, rows, shape.vocab));
+    };
+    Batch wide;
+    std::vector<float> expected;
+    for (const auto& [rows, logits_begin] : parts) {
+      wide.sequences.push_back(open(rows).Rows(0, rows, logits_begin));
+      const Stream& alone = open(rows);
+      for (uint32_t row = 0; row < rows; ++row) {
+        Batch single;
+        single.sequences = {alone.Rows(row, 1, row < logits_begin ? 1 : 0)};
+        const LogitsOf logits(tiny.runner(), single);
+        expected.insert(expected.end(), logits.all.begin(), logits.all.end());
+      }
+    }
+    ASSERT_EQ(expected.size(), 8 * shape.vocab);
+    EXPECT_EQ(LogitsOf(tiny.runner(), wide).all, expected) << arch;
+    for (size_t i = 0; i < streams.size(); i += 2)
+      EXPECT_TRUE(streams[i].SameBlocks(streams[i + 1])) << arch << " " << i;
+  }
+}
 
 // Rows that each worker normalizes itself, a long chunk with few logits, and drafts.
 TEST(CpuModelRunner, AHeadWithASketchIsReadInPartWhereTheLargestIsAllThatIsAskedFor) {
