@@ -40,8 +40,8 @@ struct Answer {
   std::string Summary() const;
 };
 
-// If the answer ended because the context was full: says so, and how to get `max_new_tokens`
-// (UINT32_MAX: the user gave no length), as a part of a sentence. Otherwise empty.
+// If the answer ended because the context was full, returns a clause that says so and explains how
+// to get `max_new_tokens` (UINT32_MAX: the user gave no length). Otherwise empty.
 std::string FullContextNote(const LoadedModel& model, const Answer& answer,
                             uint32_t max_new_tokens);
 
@@ -51,7 +51,7 @@ class Answerer {
   Answerer(LoadedModel& model, Speculation speculate);
 
   // `show` is called with each piece of text as it comes. Ends early, with kCancelled, when Interrupted()
-  // is set (terminal.h); that is left set.
+  // is set (terminal.h); the flag is not cleared.
   StatusOr<Answer> Generate(std::vector<TokenId> prompt, SequenceOptions options,
                             const std::function<void(std::string_view)>& show);
 

@@ -16,7 +16,7 @@ struct KernelFigure {
   std::string kernel;  // "attention int8", "rms norm".
   std::string shape;   // A description of the input.
   double call_us = 0.0;
-  double gmac_s = 0.0;  // 0: not a matter of multiplications.
+  double gmac_s = 0.0;  // 0 if multiplications are not counted for this kernel.
   double gb_s = 0.0;    // Read and written, each value once a call.
   double spread = 0.0;  // (slowest - fastest) / median.
 };

@@ -1,4 +1,4 @@
-// Decoding with several KV types on the same weights and threads, by turns: what a type gains.
+// Compares the decoding speed of KV types, which take turns on the same weights and threads.
 #ifndef KVASIR_APP_BENCH_KV_TYPES_H_
 #define KVASIR_APP_BENCH_KV_TYPES_H_
 
@@ -17,7 +17,7 @@ namespace kvasir {
 struct KvTypeSpeed {
   KvTypes types;
   size_t bytes_per_token = 0;  // The size of one token's KV.
-  double kv_read_bytes = 0.0;  // A step, on average.
+  double kv_read_bytes = 0.0;  // Mean per step.
   Timing step;
   Timing gain;  // A ratio, not seconds: in each round, the first type's time over this one's.
 };
@@ -25,10 +25,11 @@ struct KvTypeSpeed {
 struct KvTypeLoad {
   uint32_t context = 0;  // Tokens before decoding.
   uint32_t steps = 0;    // Decoded with each type in a round, by one sequence.
-  int rounds = 0;        // Types take turns within each; one more before them warms up.
+  int rounds = 0;        // Each round runs all types. An extra first round warms up.
 };
 
-// "f16,int8,int4", and types that differ for K and V apart by semicolons: "f16;k=int8,v=int4".
+// Parses a list such as "f16,int8,int4". If an entry has different types for K and V, semicolons
+// separate the entries: "f16;k=int8,v=int4".
 StatusOr<std::vector<KvTypes>> ParseKvTypeList(const std::string& text);
 std::string KvTypeListProblem(const std::string& text);
 

@@ -1,5 +1,5 @@
-// BenchLoad: random prompts and greedy answers through an engine, for measuring steps. Nothing but its
-// clock decides what is measured: guesses are off, and prompts take whole steps.
+// BenchLoad: random prompts and greedy answers through an engine, for measuring steps. The content
+// of a step does not depend on timing: guesses are off, and prompts take whole steps.
 #ifndef KVASIR_APP_BENCH_LOAD_H_
 #define KVASIR_APP_BENCH_LOAD_H_
 
@@ -23,8 +23,8 @@ class BenchLoad {
   // first token of the answer.
   StatusOr<double> Prefill(uint32_t depth, uint32_t count);
 
-  // What a token costs for each token before it, relative to the first one. Measured if prompts were longer
-  // than a step.
+  // The extra cost of a token per preceding token, relative to the cost of the first token.
+  // Measured if prompts were longer than a step.
   double depth_cost() const { return engine_.snapshot().depth_cost; }
 
   // Starts `batch` answers of `steps` tokens behind `context` tokens each, the first `shared` of which are
@@ -37,7 +37,7 @@ class BenchLoad {
  private:
   void AppendRandom(uint32_t count, std::vector<TokenId>* tokens);
   Status Submit(const std::vector<TokenId>& prompt, uint32_t max_tokens);
-  // Until every request has its first token.
+  // Runs steps until every request has its first token.
   Status Start();
 
   const BlockHash root_;

@@ -2,9 +2,9 @@
 // what share of the limit a model reaches.
 //
 // Arithmetic is measured on registers only. Memory is read from a buffer of `read_bytes` again and
-// again. That should be what a decode step of the model reads: a large last-level cache keeps a
-// part of it, so a larger buffer would give too low a limit. Each number is the best of several
-// rounds on all workers at once.
+// again. That should be as many bytes as a decode step of the model reads: a large last-level cache
+// keeps a part of it, so a larger buffer would give too low a limit. Each number is the best of
+// several rounds on all workers at once.
 #ifndef KVASIR_APP_BENCH_MACHINE_LIMITS_H_
 #define KVASIR_APP_BENCH_MACHINE_LIMITS_H_
 

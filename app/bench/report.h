@@ -145,8 +145,8 @@ std::string UtcTime();
 
 void AddHtmlOption(Options& options, std::optional<std::string>* path);
 
-// Fails if the files could not be written: better known before a load of an hour than after it.
-// "-" is standard output, which only one of them can have.
+// Checks that the files can be written, so that a long benchmark does not fail at its end. "-"
+// means standard output and is allowed for only one of the files.
 Status CheckReportFiles(const std::optional<std::string>& json,
                         const std::optional<std::string>& html);
 // Writes the files, each whole or not at all, and prints the table unless a file goes to standard

@@ -1,9 +1,9 @@
 // ScriptedLoad: the requests of `kvasir bench strategies`, token by token, before any of them is
 // sent.
 //
-// The same options and vocabulary make the same load, so that every strategy is asked the same.
-// Lengths are drawn around their means, from half to three halves of them; texts are common English
-// words. A conversation's later turns follow the exact tokens of the earlier ones and their
+// The same options and vocabulary make the same load, so that every strategy gets the same
+// requests. Lengths are drawn around their means, from 0.5 to 1.5 times the mean; texts are common
+// English words. A conversation's later turns follow the exact tokens of the earlier ones and their
 // answers. Plain values. Thread: any.
 #ifndef KVASIR_APP_BENCH_STRATEGIES_LOAD_H_
 #define KVASIR_APP_BENCH_STRATEGIES_LOAD_H_
@@ -44,7 +44,7 @@ struct ScriptedLoad {
     uint64_t seed = 1;
     uint32_t requests = 0;
     uint32_t clients = 0;
-    uint32_t prefix_tokens = 0;  // That prompts have in common; exact.
+    uint32_t prefix_tokens = 0;  // Exact length of the shared prefix.
     uint32_t tail_tokens = 0;    // Mean unshared tokens of a request; if mixed, of a short one.
     uint32_t output_tokens = 0;  // On average.
     uint32_t turns = 1;          // Requests in one conversation.
@@ -55,7 +55,7 @@ struct ScriptedLoad {
   // 135 million parameters on two cores.
   static Options Defaults(StrategyScenario scenario);
 
-  // Tokens that no request of such a load exceeds, prompt and answer.
+  // An upper bound on the tokens of one request, prompt and answer together.
   static uint64_t MostTokens(const Options& options);
 
   // REQUIRES: all counts but prefix_tokens above 0.

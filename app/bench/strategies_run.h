@@ -47,10 +47,10 @@ struct StrategyOutcome {
   KvCounters kv;
   LockWaits lock_waits;  // The engine thread's waits for locks.
   uint64_t bytes_per_token = 0;
-  bool interrupted = false;  // What was under way is missing.
+  bool interrupted = false;  // If true, the requests that were in flight are missing.
 };
 
-// The smallest budget with which the load comes to its end.
+// The smallest budget with which the load can finish.
 uint64_t LeastBudget(LoadedModel& model, const ScriptedLoad& load,
                      const StrategyRunOptions& options);
 

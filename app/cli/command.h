@@ -1,8 +1,8 @@
 // Command: one subcommand of the program: which options it has and what it does.
 //
 // Its options are members that Register binds; Run reads them. An object is registered and run at
-// most once. Exit codes (docs/CLI.md): 0 done, 1 the machine failed us, 2 bad input or usage, 130
-// stopped by Ctrl-C.
+// most once. Exit codes (docs/CLI.md): 0 done, 1 system failure, 2 bad input or usage, 130 stopped
+// by Ctrl-C.
 #ifndef KVASIR_APP_CLI_COMMAND_H_
 #define KVASIR_APP_CLI_COMMAND_H_
 
@@ -29,8 +29,9 @@ class Command {
   virtual std::string description() const = 0;
   virtual void Register(Options& options) = 0;
 
-  // The exit code, having printed what there is to say; or an error for the caller to print on one
-  // line. kInvalidArgument, kNotFound and kUnimplemented become exit code 2, the rest 1.
+  // Prints the command's output and returns the exit code, or returns an error for the caller to
+  // print on one line. kInvalidArgument, kNotFound and kUnimplemented become exit code 2, all other
+  // errors exit code 1.
   virtual StatusOr<int> Run() = 0;
 };
 

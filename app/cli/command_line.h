@@ -16,7 +16,7 @@
 namespace kvasir {
 
 struct ParsedCommandLine {
-  std::unique_ptr<Command> command;  // nullptr: help or version, which `text` is.
+  std::unique_ptr<Command> command;  // nullptr if `text` holds the help or the version.
   std::string text;
 };
 

@@ -24,9 +24,9 @@ struct EtcdFlags {
 
   // --etcd-ca, --etcd-cert and --etcd-key, for commands that get the URL in another way.
   void RegisterTls(Options& options, const char* group);
-  // Those and --etcd.
+  // Registers the TLS options and --etcd.
   void Register(Options& options, const char* group);
-  // Those, --control-port and --advertise: for a storage node.
+  // As Register, plus --control-port and --advertise, which a storage node needs.
   void RegisterNode(Options& options, const char* group);
 
   // Reads the URL and the files. An error names the option, `url_option` for the URL.

@@ -2,8 +2,8 @@
 // codes, no prompt).
 //
 // On a terminal libedit edits: arrows, history with up and down, Ctrl-A/E/K/U/R. Ctrl-C clears the
-// line, empty or not, and stays; Ctrl-D on an empty line is the end. The history file is read at
-// construction and appended to; errors in writing it are ignored. Thread: one.
+// line, empty or not, and does not exit; Ctrl-D on an empty line is the end. The history file is
+// read at construction and appended to; errors in writing it are ignored. Thread: one.
 // Source: editline(3).
 #ifndef KVASIR_APP_CLI_LINE_READER_H_
 #define KVASIR_APP_CLI_LINE_READER_H_
@@ -27,7 +27,8 @@ class LineReader {
     kEnd,      // The input has ended.
   };
 
-  // Waits for the next one. For kLine, `line` is it without its newline; otherwise it is empty.
+  // Waits for the next event. For kLine, `line` gets the text without its newline; otherwise it is
+  // empty.
   Event Read(std::string* line);
 
   bool is_terminal() const { return editor_ != nullptr; }

@@ -52,8 +52,8 @@ struct OpenNeeds {
   uint32_t held_prefixes = 0;  // As in LoadedModelOptions.
   uint32_t max_logits_rows = 1;
   uint32_t max_rows = StepLimits().max_rows;  // The most tokens in one step.
-  uint32_t context_tokens = 0;                // At least; 0: what flags and model say.
-  std::string context_advice;                 // What to change when those cannot be had.
+  uint32_t context_tokens = 0;                // Minimum context; 0: the flags and the model decide.
+  std::string context_advice;                 // Advice for the user if context_tokens do not fit.
 };
 
 // Bytes that can be had without swapping, as the system estimates them.
@@ -67,7 +67,7 @@ Status CheckMachineHolds(const char* flag, const std::string& text, uint64_t byt
 // a second. Errors are prefixed with the file's name.
 StatusOr<OpenedModel> OpenModel(const ModelFlags& flags, const OpenNeeds& needs);
 
-// Applies --isa and --threads without a model; the number of threads.
+// Applies --isa and --threads without a model. Returns the number of threads.
 StatusOr<int> ApplyMachineFlags(const ModelFlags& flags);
 
 }  // namespace kvasir

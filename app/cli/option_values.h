@@ -19,7 +19,7 @@ namespace kvasir {
 StatusOr<uint64_t> ParseByteSize(std::string_view text);
 std::string ByteSizeProblem(const std::string& text);
 
-// The parts of "a,b,c": views of `text`, as many as commas and one.
+// Splits "a,b,c" into views of `text`. A text with n commas has n + 1 parts.
 std::vector<std::string_view> SplitList(std::string_view text);
 
 // "1,2,3"; blanks are allowed around numbers. At least one.

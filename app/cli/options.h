@@ -1,8 +1,9 @@
 // Options: how a command says which options it has, without the parser's headers, which take many
 // seconds to compile: only options.cc and command_line.cc see CLI11.
 //
-// Add binds a variable; its value at that time is the default. The handle that Add returns says the
-// rest and is used at once: options.Add("-n,--max-tokens", &n, "...").Range(1, 100).Type("N").
+// Add binds a variable; its value at that time is the default. The handle that Add returns sets
+// further properties and is used at once:
+//   options.Add("-n,--max-tokens", &n, "...").Range(1, 100).Type("N").
 // A name without dashes ("MODEL,--model") also takes a positional argument.
 #ifndef KVASIR_APP_CLI_OPTIONS_H_
 #define KVASIR_APP_CLI_OPTIONS_H_

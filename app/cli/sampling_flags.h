@@ -28,7 +28,7 @@ struct SamplingFlags {
 
   // All options, for a command that generates one answer after another.
   void Register(Options& options);
-  // Those that a server can have defaults for.
+  // Registers only the options for which a server can have defaults.
   void RegisterDefaults(Options& options);
 
   // `defaults` with the options that were given, validated.

@@ -6,11 +6,11 @@
 
 namespace kvasir {
 
-// Blocks them here and in every thread started from here on. Also ignores SIGPIPE: a reader of our
-// output that leaves must not end us.
+// Blocks both signals in this thread and in the threads that it starts later. Also ignores SIGPIPE,
+// so that a closed output pipe does not end the process.
 void BlockSignals();
 
-// Waits for one of them, which must be blocked; false when the time is over.
+// Waits for SIGINT or SIGTERM, which must be blocked. Returns false on timeout.
 bool SignalWithin(std::chrono::milliseconds time);
 
 }  // namespace kvasir

@@ -1,4 +1,4 @@
-// SpeculationFlag: --speculate, of the commands that generate.
+// SpeculationFlag: the option --speculate, for commands that generate text.
 #ifndef KVASIR_APP_CLI_SPECULATION_FLAG_H_
 #define KVASIR_APP_CLI_SPECULATION_FLAG_H_
 
@@ -15,7 +15,7 @@ struct SpeculationFlag {
 
   void Register(Options& options);
   Speculation value() const;
-  // What one sequence needs: with speculation, logits of the guesses' rows too.
+  // The needs of one sequence. With speculation, they include logits for the guessed tokens.
   OpenNeeds Needs() const;
 };
 

@@ -29,9 +29,9 @@ StatusOr<DiskStore::Options> ParseDirectory(std::string_view option, const std::
 std::vector<std::string> SplitUrls(const std::string& text);
 
 struct OpenedStores {
-  std::unique_ptr<SteadyClock> clock = std::make_unique<SteadyClock>();  // The stores have it.
+  std::unique_ptr<SteadyClock> clock = std::make_unique<SteadyClock>();  // Used by the stores.
   std::vector<std::unique_ptr<BlockStore>> stores;
-  std::unique_ptr<ClusterStores> cluster;  // Changes one of them; nullptr: there is no cluster.
+  std::unique_ptr<ClusterStores> cluster;  // Updates one of `stores`; nullptr without a cluster.
   std::shared_ptr<BlockBuffers> buffers;
   std::string places;  // Their directories and addresses, for people; empty: there are none.
 

@@ -1,4 +1,4 @@
-// The terminal: Ctrl-C as a flag, a progress bar, and whether anybody is looking.
+// The terminal: Ctrl-C as a flag, a progress bar, and whether a stream is a terminal.
 #ifndef KVASIR_APP_CLI_TERMINAL_H_
 #define KVASIR_APP_CLI_TERMINAL_H_
 

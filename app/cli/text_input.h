@@ -1,4 +1,4 @@
-// Text from where the user says: a file, or standard input for "-".
+// Reads text from a file, or from standard input for "-".
 #ifndef KVASIR_APP_CLI_TEXT_INPUT_H_
 #define KVASIR_APP_CLI_TEXT_INPUT_H_
 

@@ -18,7 +18,7 @@ class ApiKeys {
 
   bool empty() const { return digests_.empty(); }  // Then no key is asked for.
   // The number of the key in the header Authorization or X-Api-Key; nullopt: it is none of these.
-  // The time does not tell where a wrong key differs from a right one.
+  // The running time does not reveal where a wrong key differs from a right one.
   std::optional<uint32_t> Find(const HttpRequest& request) const;
   const BlockHash& digest(uint32_t number) const { return digests_[number]; }
 

@@ -25,7 +25,7 @@ class BodyBuilder {
   void Set(std::string_view name, jinja::Value value);
   void Set(std::string_view name, std::string_view text);
   bool Has(std::string_view name) const { return dict_->Find(name) != nullptr; }
-  // Takes members of `body` over if they are there: {name there, name here}.
+  // Copies the listed members that `body` has. Each pair is {name in `body`, new name}.
   void Copy(const jinja::Value& body,
             std::initializer_list<std::pair<const char*, const char*>> names);
   // REQUIRES: called at most once, last.

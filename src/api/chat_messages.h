@@ -1,8 +1,8 @@
 // The "messages" and "tools" of a chat request: checked, and messages brought into the one form
 // that chat templates expect.
 //
-// Errors name the path of what is wrong: "messages[2].content[0].type". What the functions in
-// "tools" mean to the model, their schemas above all, is not looked at.
+// Errors name the path of what is wrong: "messages[2].content[0].type". The meaning of the
+// functions in "tools", in particular their schemas, is not checked.
 // Thread: pure functions.
 // Source: OpenAI API reference, "Create chat completion".
 #ifndef KVASIR_API_CHAT_MESSAGES_H_

@@ -43,13 +43,13 @@ ApiError NotAvailable(std::string_view message);  // 503: loading or shutting do
 ApiError TimedOut();                              // 504: the request's deadline passed.
 
 // 400 with both counts. `where` says what the prompt is: "messages" or "prompt". With `at_least`
-// the prompt's is a lower bound.
+// the prompt's count is a lower bound.
 ApiError ContextLengthExceeded(uint32_t context_tokens, uint64_t prompt_tokens,
                                uint64_t completion_tokens, std::string_view where,
                                bool at_least = false);
 
-// What the engine or a template said: kInvalidArgument is 400, kResourceExhausted 429, kUnavailable
-// 503, kDeadlineExceeded 504, the rest 500.
+// Converts an error of the engine or of a template: kInvalidArgument is 400, kResourceExhausted
+// 429, kUnavailable 503, kDeadlineExceeded 504, the rest 500.
 ApiError ErrorFromStatus(const Status& status);
 
 // The JSON text of the reply's body.

@@ -54,7 +54,7 @@ class GenerationExchange : public std::enable_shared_from_this<GenerationExchang
  private:
   struct Choice {
     uint32_t index = 0;                  // Among all choices of the reply.
-    std::string text;                    // Whole replies: all of it.
+    std::string text;                    // The complete text, unless the reply is streamed.
     std::vector<ScoredToken> tokens;     // Likewise; streams: since the last chunk.
     std::vector<TokenId> token_ids;      // Likewise, if asked for.
     size_t offset = 0;                   // Characters before `tokens`.

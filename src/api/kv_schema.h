@@ -1,4 +1,4 @@
-// What /v1/kv and its sub-paths are asked, as typed values. docs/HTTP_API.md lists the fields.
+// Requests to /v1/kv and its sub-paths, as typed values. docs/HTTP_API.md lists the fields.
 // Thread: pure functions.
 #ifndef KVASIR_API_KV_SCHEMA_H_
 #define KVASIR_API_KV_SCHEMA_H_
@@ -36,7 +36,7 @@ struct KvPrefixRequest {
   TimeUs ttl_us = 3'600'000'000;
 };
 
-// Each returns what is wrong, or nullopt having filled `out`. `query` is as sent.
+// Each function returns an error, or fills `out` and returns nullopt. `query` is as sent.
 std::optional<ApiError> ParseKvListRequest(std::string_view query, KvListRequest* out);
 std::optional<ApiError> ParseKvPrefixRequest(std::string_view body, const SchemaContext& context,
                                              KvPrefixRequest* out);

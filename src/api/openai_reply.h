@@ -49,7 +49,7 @@ struct ScoredToken {
 // A tool call, or what a chunk adds to it.
 struct ToolCallPiece {
   uint32_t index = 0;
-  std::string id;  // With the name: empty in chunks that only continue the arguments.
+  std::string id;  // Like `name`, empty in chunks that only continue the arguments.
   std::string name;
   std::string arguments;
 };
@@ -65,7 +65,7 @@ struct ChoicePiece {
   std::vector<TokenId> token_ids = {};
   std::span<const TokenId> prompt_token_ids = {};
   std::span<const ScoredToken> prompt_logprobs = {};
-  std::string reasoning = {};  // Chat only, as all that follows.
+  std::string reasoning = {};  // This and the following fields are for chat only.
   std::vector<ToolCallPiece> calls = {};
   // The choice has tool calls, perhaps in earlier chunks, and the last of them is complete.
   bool calls_tools = false;
@@ -106,13 +106,13 @@ std::string FormatReply(const ReplyStyle& style, const std::vector<ChoicePiece>&
 // The first chunk of a chat choice: its role.
 std::string FormatRoleChunk(const ReplyStyle& style, uint32_t index,
                             std::span<const TokenId> prompt_token_ids = {});
-// What a choice grew by; a chunk with a finish reason is the choice's last.
+// A chunk with the new part of a choice. A chunk with a finish reason is the choice's last.
 std::string FormatChunk(const ReplyStyle& style, const ChoicePiece& piece);
 // A chunk without a choice, but with usage, the explanation, or both.
 std::string FormatClosingChunk(const ReplyStyle& style, const std::optional<UsageCounts>& usage,
                                const std::optional<Explanation>& explanation);
 
-// UTF-8 characters of the tokens' bytes: what first_offset counts.
+// Counts the UTF-8 characters in the tokens' bytes, which is the unit of first_offset.
 size_t CharactersOf(const Tokenizer& tokenizer, const std::vector<ScoredToken>& tokens);
 
 }  // namespace kvasir

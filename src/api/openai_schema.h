@@ -30,7 +30,7 @@ struct SchemaContext {
   // Templates that do not know the role "developer" get "system" in its place.
   bool developer_is_system = true;
   GrammarCache* grammars = nullptr;  // May be nullptr.
-  SamplingDefaults sampling = {};    // For what the request does not say.
+  SamplingDefaults sampling = {};    // For fields that the request omits.
 };
 
 inline constexpr uint32_t kMaxChoices = 128;
@@ -110,7 +110,7 @@ struct DetokenizeRequest {
   std::vector<TokenId> tokens;
 };
 
-// Each returns what is wrong, or nullopt having filled `out`.
+// Each function returns an error, or fills `out` and returns nullopt.
 std::optional<ApiError> ParseChatRequest(std::string_view body, const SchemaContext& context,
                                          ChatRequest* out);
 std::optional<ApiError> ParseChatRequest(jinja::Value body, const SchemaContext& context,

@@ -23,7 +23,7 @@ struct GenerationRecord {
   bool stream = false;
   uint32_t choices = 0;
   int32_t priority = 0;
-  RequestSummary summary;  // Summed over the prompts of the request; of times, the longest.
+  RequestSummary summary;  // Over all prompts: counts are sums, times are maxima.
   std::string finish;      // The choices' reasons: "stop", "length,stop".
   std::string prompt;      // Only when prompts are logged.
 };

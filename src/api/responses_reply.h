@@ -37,7 +37,7 @@ class ResponsesReply : public BlockReply {
   void OnFinish() override;
 
   std::string ItemId(size_t index) const;
-  std::string Item(size_t index, Status status) const;  // JSON, as the next two.
+  std::string Item(size_t index, Status status) const;  // Item, Response and Part return JSON.
   std::string Response(Status status) const;
   std::string Part(const Block& block, std::string_view text) const;
   Status final_status() const;

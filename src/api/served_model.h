@@ -1,4 +1,4 @@
-// ServedModel: what a loaded model and its engine are to the API: how to make prompts for it, and
+// ServedModel: the API's view of a loaded model and its engine: how to make prompts for it, and
 // where to send them.
 //
 // Made once by the program when loading is over; immutable from then on, so any thread may use it.
@@ -38,7 +38,7 @@ struct ServedModel {
   uint32_t unlimited_context_tokens = 0;
   uint32_t block_tokens = 0;
   SamplingDefaults sampling;  // For requests that do not say how to choose tokens.
-  std::string fingerprint;    // Changes when answers may: build and model.
+  std::string fingerprint;    // Identifies build and model; changes whenever answers may change.
   std::shared_ptr<GrammarCache> grammars = std::make_shared<GrammarCache>();
 
   SchemaContext schema_context() const;

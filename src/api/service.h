@@ -44,7 +44,7 @@ class ApiService {
     bool page = true;        // GET / is a page for people.
     std::function<void(const std::string& line)> log;  // Any thread.
     std::function<std::time_t()> wall_clock;           // Any thread.
-    uint64_t random_seed = 0;  // Where ids and the seeds of requests without one begin.
+    uint64_t random_seed = 0;  // Seeds the ids, and requests that have no seed.
   };
   explicit ApiService(Options options);
 
@@ -70,18 +70,18 @@ class ApiService {
   bool HasName(const std::string& name) const;
   // 404 unless requests may name this model; empty stands for the default.
   std::optional<ApiError> CheckModelName(const std::string& name) const;
-  // What replies call the model that was asked for by `name`.
+  // The model name for the reply to a request that asked for `name`.
   std::string ReplyName(const std::string& name) const;
 
-  // Whose request it is: the index of its key, or 0 when no keys are asked for. nullopt: a wrong
-  // key or none. Compares with every key in constant time.
+  // The tenant of a request: the index of its key, or 0 when no keys are asked for. nullopt: a
+  // wrong key or none. Compares with every key in constant time.
   std::optional<uint32_t> TenantOf(const HttpRequest& request) const;
   // The salt of a tenant's KV names, divided further by the request's own salt.
   std::string SaltOf(uint32_t tenant, const std::string& cache_salt) const;
 
   uint64_t NextRandom();
   std::tm LocalTime() const;
-  int64_t started_at() const { return started_at_; }  // Unix time, as the next.
+  int64_t started_at() const { return started_at_; }  // Unix time.
   int64_t UnixTime() const { return static_cast<int64_t>(options_.wall_clock()); }
   // Converts `moment`, a time of the engine's clock, to Unix time. `now` is that clock's current
   // time. Later calls return the same for the same moment, unless the wall clock was set.
@@ -90,7 +90,7 @@ class ApiService {
   // Replies, counts and logs. `route` is the metrics' label: the path's pattern.
   void Reply(HttpExchange& exchange, std::string_view route, int status, std::string body);
   void ReplyError(HttpExchange& exchange, std::string_view route, ApiError error);
-  // Logs a reply of the HTTP server's own, which counts those itself.
+  // Logs a request that the HTTP server answered itself. The HTTP server counts such requests.
   void LogRejection(const HttpRejection& rejection);
   // Counts and logs a reply that was sent otherwise.
   void Record(std::string_view route, RequestRecord record);

@@ -8,7 +8,8 @@
 
 namespace kvasir {
 
-// A token of the model's vocabulary. Signed width of the file formats; valid ids are 0..vocab-1.
+// A token of the model's vocabulary. Signed 32 bits, as in the file formats; valid ids are
+// 0..vocab-1.
 enum class TokenId : int32_t {};
 
 // A KV block; each KV group has numbers of its own.

@@ -13,7 +13,7 @@ namespace kvasir {
 
 struct JsonShape {
   size_t depth = 0;   // The most arrays and objects inside each other.
-  size_t values = 0;  // At least the number of values, at most twice that number and one.
+  size_t values = 0;  // At least the number of values, at most twice that number plus one.
 };
 
 // Correct for valid JSON. A parser fails on other texts, so their shape does not matter. O(length).

@@ -25,7 +25,7 @@ class WorkerCountPolicy {
   void Observe(std::chrono::nanoseconds elapsed, std::chrono::nanoseconds stalled);
 
  private:
-  static constexpr std::chrono::milliseconds kWindow{30};      // Judged at a time.
+  static constexpr std::chrono::milliseconds kWindow{30};      // Length of one measurement.
   static constexpr std::chrono::milliseconds kFirstPause{60};  // Until the first trial.
   static constexpr std::chrono::milliseconds kLongestPause{4000};
 
@@ -34,7 +34,7 @@ class WorkerCountPolicy {
   std::chrono::nanoseconds elapsed_{0};  // Time measured in this window.
   std::chrono::nanoseconds stalled_{0};
   std::chrono::nanoseconds until_trial_{0};
-  bool on_trial_ = false;  // All workers again; the window that judges it is not over.
+  bool on_trial_ = false;  // All workers are being tried again in the current window.
   std::chrono::nanoseconds pause_ = kFirstPause;
 };
 

@@ -102,7 +102,8 @@ class WorkerTeam {
  private:
   struct NotStarted {};
   WorkerTeam(int worker_count, NotStarted);
-  bool StartThreads();  // False: refused; some may run, which the destructor ends.
+  // Returns false if the system refuses a thread. The destructor ends those that did start.
+  bool StartThreads();
 
   using Entry = void (*)(void* context, int worker);
   template <typename Program>

@@ -31,14 +31,14 @@ class ClusterSeat {
   struct Options {
     std::string listen_host;    // Where the control port listens.
     uint16_t control_port = 0;  // 0: any free one; other processes find it through etcd.
-    std::string host;           // By which other machines reach this one. An IPv6 address has [ ].
+    std::string host;           // This machine's address for other machines; IPv6 in brackets.
     uint16_t kv_port = 0;       // The port in node://HOST:PORT.
     uint32_t weight = 1;        // As in StoreMap::Node.
     EtcdAccess etcd;
     std::function<void(const std::string& line)> log;  // As in Membership::Options.
   };
 
-  // Enters the node into the map. If etcd does not answer, that happens later; but an error if it
+  // Enters the node into the map. If etcd does not answer, that happens later. Fails if etcd
   // refuses the login.
   static StatusOr<std::unique_ptr<ClusterSeat>> Take(Options options);
 

@@ -53,7 +53,7 @@ class ControlServer {
   const std::unique_ptr<Service> service_;
 };
 
-// The other side. Each call takes at most two seconds.
+// The client side of ControlServer. Each call takes at most two seconds.
 StatusOr<NodeReport> FetchNodeReport(const std::string& control_address);
 Status RequestDrain(const std::string& control_address);
 

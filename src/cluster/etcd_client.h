@@ -90,7 +90,8 @@ class EtcdClient {
   // Describes a failed call. Unless etcd has refused it, also goes to the next server.
   Status Failure(const grpc::Status& status);
 
-  // What Interrupt ends. Begin returns false if nothing may begin.
+  // Begin and End track the calls that Interrupt cancels. Begin returns false while the client is
+  // interrupted.
   bool Begin(grpc::ClientContext* context) KV_EXCLUDES(mutex_);
   void End(grpc::ClientContext* context) KV_EXCLUDES(mutex_);
 

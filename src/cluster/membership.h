@@ -15,7 +15,7 @@
 //     // To end that thread:                          m->SetDraining();
 //     m->StopWaiting();
 //
-// Thread: any; it has its own, which talk to etcd.
+// Thread: any; it has threads of its own, which talk to etcd.
 #ifndef KVASIR_CLUSTER_MEMBERSHIP_H_
 #define KVASIR_CLUSTER_MEMBERSHIP_H_
 
@@ -63,10 +63,10 @@ class Membership {
   // Ends WaitForMap, also when it is called later.
   void StopWaiting();
 
-  // The node leaves the map, but goes on living. REQUIRES: Options::node.
+  // The node leaves the map, but keeps running. REQUIRES: Options::node.
   void SetDraining();
 
-  std::string problem() const;  // With etcd; empty if there is none.
+  std::string problem() const;  // The current problem with etcd; empty if there is none.
 
  private:
   explicit Membership(Options options);

@@ -51,7 +51,7 @@ struct EngineSnapshot {
   double depth_cost = 0;
   static constexpr size_t kMaxStores = 4;             // Others are not measured.
   std::array<StoreSpeed, kMaxStores> store_speeds{};  // By Engine::stores().
-  uint64_t unsaved_blocks = 0;                        // StoreClient
+  uint64_t unsaved_blocks = 0;                        // From StoreClient::unsaved_blocks().
   LockWaits lock_waits;  // How long the engine thread waited for locks.
 };
 
@@ -61,7 +61,7 @@ class Engine {
     SchedulerOptions scheduler;
     StepCost::Options cost;
     std::vector<BlockStore*> stores;        // Where KV is kept outside the process.
-    std::shared_ptr<BlockBuffers> buffers;  // For them.
+    std::shared_ptr<BlockBuffers> buffers;  // For transfers to and from `stores`.
   };
   static constexpr size_t kMaxCommands = 4096;      // Waiting in the mailbox.
   static constexpr size_t kMaxQuestions = 256;      // Waiting for their turn.
@@ -94,7 +94,7 @@ class Engine {
   // The engine's access to the stores, for use in questions; nullptr if there are no stores.
   StoreClient* store_client() const { return stores_.get(); }
 
-  // Forgets what the stores have under a root, soon.
+  // Asks the stores to drop all blocks under a root, and does not wait for them.
   void DropStored(const BlockHash& root);
   // The stores, in the order of Options::stores.
   const std::vector<BlockStore*>& stores() const { return store_list_; }
@@ -102,7 +102,7 @@ class Engine {
   // As of the end of the last step. Neither waits for the engine nor makes it wait.
   EngineSnapshot snapshot() const { return snapshot_.Read(); }
 
-  // Works until Stop, then ends what is left with kShutDown.
+  // Works until Stop, then ends the remaining requests with kShutDown.
   void Run();
   // One turn. False if there was nothing to do.
   bool RunOnce();

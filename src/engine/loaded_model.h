@@ -86,14 +86,14 @@ class LoadedModel {
   uint32_t context_tokens() const { return kv_->max_sequence_tokens(); }
   // True if only the KV memory keeps sequences from being as long as model and options allow.
   bool memory_limits_context() const { return memory_limits_context_; }
-  // All of the KV memory: blocks, and the newest keys of sequences if the layout keeps such.
+  // All of the KV memory: blocks, and the newest keys of sequences if the layout stages keys.
   uint64_t kv_bytes() const { return kv_bytes_; }
   // Advice to a user whose sequence of `tokens` does not fit, as the end of a message:
   // "give --ctx 300 (the model's context is 8192)", or why nothing helps.
   // REQUIRES: tokens > context_tokens().
   std::string AdviceFor(uint64_t tokens) const;
 
-  // The name of the empty prefix for a tenant; KV of tenants with different salts never meets.
+  // The name of the empty prefix for a tenant; tenants with different salts never share KV.
   BlockHash Root(const std::string& tenant_salt) const;
 
  private:

@@ -9,7 +9,8 @@
 // logarithm of the token's probability in nats. With m their mean over n tokens, perplexity is
 // exp(m). Its standard error, by the delta method, is perplexity * s / sqrt(n), where s is the
 // standard deviation of the scores.
-// This treats scores as independent. Neighbours are not quite, so the error is slightly too small.
+// This treats scores as independent. Neighbouring scores are not quite independent, so the error is
+// slightly too small.
 //
 // Comparison. All subjects read the same windows, chunk by chunk in turn. Each is compared with
 // subject 0 in three ways, where d is the difference of their scores for a token:
@@ -77,7 +78,7 @@ RowComparison CompareRows(std::span<const float> base, std::span<const float> ro
 // What was measured of one subject so far.
 struct PerplexityScores {
   RunningMean nll;
-  // Against subject 0; its own has none.
+  // The comparison with subject 0. Empty for subject 0 itself.
   RunningMean difference;  // nll minus subject 0's.
   RunningMean kl;
   uint64_t same_best = 0;

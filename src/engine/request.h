@@ -34,7 +34,7 @@ struct GenerateRequest {
   uint32_t tenant = 0;           // Index of the API key, for fair shares.
   int32_t priority = 0;          // Lower goes first.
   SequenceOptions options;       // Choice i draws with seed + i.
-  // Whether max_new_tokens is the client's wish: only then may memory be reserved for all of it.
+  // Whether max_new_tokens was set by the client: only then may memory be reserved for all of it.
   bool length_given = true;
   uint32_t choice_count = 1;
   // A client's request with several prompts becomes several of these. `group` is the id of the
@@ -102,9 +102,9 @@ struct TokenEvent {
   uint32_t choice = 0;
   bool of_prompt = false;
   TokenId token{};
-  std::string text;                           // What may be shown now; often the text of one token.
-  LogProbReport logprobs;                     // If it was asked for.
-  std::vector<float> hidden;                  // From which the token was predicted, if asked for.
+  std::string text;           // What may be shown now; often the text of one token.
+  LogProbReport logprobs;     // If it was asked for.
+  std::vector<float> hidden;  // The hidden state that predicted the token, if asked for.
   FinishReason finish = FinishReason::kNone;  // Set on a choice's last event.
   std::optional<uint32_t> matched_stop;       // Which stop string ended the text, if one did.
   std::optional<RequestSummary> start;  // With the request's first token: what is known by then.

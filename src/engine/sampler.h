@@ -16,9 +16,9 @@
 // instruction set (the C library is not used: its exponential differs between CPUs in the last
 // bit).
 //
-// Cost: one scan of the notes (kernels/rows/logits_row.h) when greedy; otherwise the ranking is
-// read through TopK in windows of 64, 512, ... until the draw is decided, in practice in the first
-// window.
+// Cost: one scan of the block summaries (kernels/rows/logits_row.h) when greedy; otherwise the
+// ranking is read through TopK in windows of 64, 512, ... until the draw is decided, in practice in
+// the first window.
 // Thread: one at a time per object; SamplerScratch is shared by the samplers of one thread.
 #ifndef KVASIR_ENGINE_SAMPLER_H_
 #define KVASIR_ENGINE_SAMPLER_H_
@@ -83,7 +83,7 @@ struct SamplerScratch {
   std::vector<float> adjusted;      // [vocab] logits after bias and penalties.
   std::vector<float> scaled;        // [vocab] (logit - max) / temperature.
   std::vector<uint32_t> ranking;    // [vocab] ids, best first.
-  std::vector<uint32_t> selection;  // [vocab] TopK's own.
+  std::vector<uint32_t> selection;  // [vocab] scratch for TopK.
   std::vector<uint64_t> allowed;    // One bit a token, if a grammar says which may come.
 };
 

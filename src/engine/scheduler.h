@@ -92,7 +92,7 @@ struct SchedulerCounters {
   uint64_t cancelled = 0;
   uint64_t timed_out = 0;
   uint64_t preemptions = 0;
-  uint64_t recomputed_tokens = 0;      // That preempted sequences had to compute again.
+  uint64_t recomputed_tokens = 0;      // Tokens computed again after a preemption.
   uint64_t dedupe_waits = 0;           // Requests that waited for another one's blocks.
   uint64_t prompt_tokens = 0;          // Summed over admitted requests.
   uint64_t cached_tokens = 0;          // Part of prompt_tokens: found in the cache.
@@ -118,7 +118,7 @@ struct PlannedSample {
   RequestId request{};
   uint32_t choice = 0;
   uint32_t logits_row = 0;
-  const Sequence* sequence = nullptr;  // Chooses; valid until Commit.
+  const Sequence* sequence = nullptr;  // Chooses the token; valid until Commit.
   std::span<const TokenId> ahead;      // Guesses between the known tokens and this one.
   bool want_logprobs = false;
   uint32_t top_logprobs = 0;
@@ -197,16 +197,16 @@ class Scheduler {
 
   // Ends a request at the next Plan; unknown and ended ids are ignored.
   void Cancel(RequestId id);
-  // Ends all.
+  // Ends all requests.
   void CancelAll(RequestEnd end);
 
   // Decides the next step. The batch is empty if there is nothing to do, or if the scheduler waits
-  // for more requests until NextWakeUp(). `outcome` gets what ended meanwhile. The plan is valid
-  // until the next call.
+  // for more requests until NextWakeUp(). `outcome` gets the requests that ended meanwhile. The
+  // plan is valid until the next call.
   const StepPlan& Plan(TimeUs now, StepOutcome* outcome);
 
   // Takes the step's results: tokens[i] belongs to plan.samples[i], scores[i] to plan.scores[i].
-  // `elapsed_us` is what acting took. REQUIRES: the last Plan's batch was run.
+  // `elapsed_us` is the time that running the plan took. REQUIRES: the last Plan's batch was run.
   void Commit(std::span<const SampledToken> tokens, std::span<const SampledToken> scores,
               TimeUs now, TimeUs elapsed_us, StepOutcome* outcome);
 
@@ -276,7 +276,7 @@ class Scheduler {
   std::unordered_map<RequestId, std::unique_ptr<Request>> requests_;
   std::vector<Choice*> queue_;    // Unordered; NextInLine picks.
   std::vector<Choice*> running_;  // In order of admission.
-  std::vector<Choice*> decode_;   // Scratch of PlanRows, as the next three.
+  std::vector<Choice*> decode_;   // This and the next three are scratch for PlanRows.
   std::vector<Choice*> prefill_;
   std::vector<Choice*> drafting_;  // By entry of drafts_.
   std::vector<Draft> drafts_;

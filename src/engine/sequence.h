@@ -1,6 +1,5 @@
-// Sequence: one request on its way: the tokens known so far, what turns sampled tokens into text,
-// and whether it is over. Pure bookkeeping: KvCache has the KV, and the
-// scheduler plans the steps.
+// Sequence: the state of one request: its known tokens, their conversion to text, and whether it
+// has finished. Pure bookkeeping: KvCache has the KV, and the scheduler plans the steps.
 //
 // A sequence has `known` tokens (the prompt, then one more per sampled token), and its KV cache has
 // `computed` ones; each step moves computed towards known. There is no prefill phase and no decode
@@ -48,7 +47,7 @@ struct SequenceOptions {
   // Before so many are generated, tokens that end generation are never chosen. Stop strings still
   // end the sequence.
   uint32_t min_new_tokens = 0;
-  // The texts that the answer may be; nullptr: any. The answer ends when it is complete; if it is
+  // Constrains the answer; nullptr allows any text. The answer ends when it is complete; if it is
   // cut before that, its finish reason is kLength.
   Grammar::Shared grammar;
   // Control tokens that appear in the text, also to the grammar; the others do not.
@@ -93,7 +92,8 @@ class Sequence {
 
   // Whether ChooseLargest may know the token.
   bool chooses_largest() const { return sampler_.takes_largest(); }
-  // The token that Choose returns if the largest logit alone decides it: if the token is allowed.
+  // Returns the same token as Choose if the largest logit alone decides the choice and its token is
+  // allowed; otherwise nullopt.
   // Reads no other logit, and needs no mask of the grammar.
   std::optional<TokenId> ChooseLargest(const LogitsRow& logits,
                                        std::span<const TokenId> ahead = {}) const;
@@ -118,7 +118,7 @@ class Sequence {
   std::optional<uint32_t> matched_stop() const { return matched_stop_; }
   std::span<const TokenId> known() const { return known_; }
   uint32_t prompt_tokens() const { return prompt_tokens_; }
-  // The most tokens that known() can come to, and how many are still missing to that.
+  // The maximum length of known(), and how many more tokens fit.
   uint32_t max_tokens() const { return prompt_tokens_ + options_.max_new_tokens; }
   uint32_t room() const { return max_tokens() - static_cast<uint32_t>(known_.size()); }
   std::span<const TokenId> generated() const {
@@ -132,7 +132,7 @@ class Sequence {
   bool MayEndAfter(std::span<const TokenId> ahead) const {
     return known_.size() + ahead.size() - prompt_tokens_ >= options_.min_new_tokens;
   }
-  // Whether the grammar allows `token` where `matcher` is, which it moves on.
+  // Advances `matcher` by `token`. Returns whether the grammar allows the token there.
   bool Follow(TokenId token, GrammarMatcher& matcher) const;
   bool MayFollow(TokenId token, GrammarMatcher matcher) const;
 

@@ -46,7 +46,7 @@ inline constexpr uint32_t kForcedDraftTokens = 7;
 // Guesses for the tokens after the known ones.
 struct Draft {
   std::array<TokenId, kMaxDraftTokens> tokens{};
-  // chances[i]: that tokens 0 to i are all right. Not increasing.
+  // chances[i] is the probability that tokens 0 to i are all right. Not increasing.
   std::array<float, kMaxDraftTokens> chances{};
   uint32_t count = 0;
 };
@@ -113,8 +113,8 @@ bool ProposeDraft(const Sequence& sequence, const KvCache& kv, SequenceId id,
 // Reduces the count of each draft to what is granted; returns the sum. `stream_count` sequences
 // take a row each, and at most `max_rows` more are free. No step is planned beyond `max_us`, and
 // while a stream has no guess the step grows by at most a quarter. Nothing is granted while the
-// time of a step without guesses is not known well: one step in 128 goes without. REQUIRES:
-// stream_count > 0, at least drafts.size().
+// time of a step without guesses is not known well: one step in 128 runs without guesses to measure
+// it. REQUIRES: stream_count > 0, at least drafts.size().
 uint32_t GrantDrafts(std::span<Draft> drafts, uint32_t stream_count, uint32_t max_rows,
                      double max_us, const StepCost& cost);
 // For Speculation::kNgram: grants all guesses, as far as there are rows.

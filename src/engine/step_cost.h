@@ -44,8 +44,9 @@ class StepCost {
   // REQUIRES: rows > 0.
   double PredictDecode(uint32_t rows) const;
   bool decode_measured() const { return decode_measured_; }
-  // Whether PredictDecode(rows) rests on several measurements, one of them recent. True where none
-  // can be awaited: above kMaxRows, and while there is no measurement at all.
+  // Whether PredictDecode(rows) rests on several measurements, one of them recent. Also true where
+  // waiting for a measurement is pointless: above kMaxRows, and while there is no measurement at
+  // all.
   bool KnowsDecode(uint32_t rows) const;
 
   // Prompt rows.
@@ -60,15 +61,15 @@ class StepCost {
   // A step of nothing but prompt rows took that long.
   void ObservePrompts(double work, uint32_t rows, TimeUs elapsed_us);
   double macs_per_us() const { return macs_per_us_; }
-  // What a row costs for each token before it, relative to a row at depth 0: as the options say
-  // until it was measured, and never more than 8 times away from that.
+  // The extra cost of a row per preceding token, relative to a row at depth 0. It comes from the
+  // options until it is measured, and stays within a factor of 8 of that value.
   double depth_cost() const;
 
  private:
   Options options_;
   std::array<double, kMaxRows + 1> average_us_{};     // By rows; 0: never measured.
   std::array<uint32_t, kMaxRows + 1> count_{};        // By rows: measurements, up to kEnough.
-  std::array<uint64_t, kMaxRows + 1> measured_at_{};  // By rows: the last step that did so.
+  std::array<uint64_t, kMaxRows + 1> measured_at_{};  // By rows: the last measured step.
   uint64_t step_count_ = 0;
   bool decode_measured_ = false;
   double macs_per_us_;

@@ -111,9 +111,9 @@ class StoreClient {
     RestoreId id{};
     KvPrompt prompt;
     State state = State::kAsking;
-    TimeUs began = 0;                                          // To ask, then to load.
-    TimeUs deadline = 0;                                       // For asking, then for loading.
-    uint32_t tries = 0;                                        // To load.
+    TimeUs began = 0;     // When the look-up began; later, when loading began.
+    TimeUs deadline = 0;  // For asking, then for loading.
+    uint32_t tries = 0;   // Attempts to load.
     std::vector<std::optional<std::vector<uint8_t>>> answers;  // [store] as StoreReplies::Found.
     size_t source = 0;                                         // The store that loads.
     uint32_t next_load = 0;   // Index of the next block to ask for,
@@ -161,7 +161,7 @@ class StoreClient {
   std::vector<std::weak_ptr<StoreSearch>> searches_;
   uint32_t loading_ = 0;
   TimeUs moved_at_ = 0;      // The last MoveBlocks.
-  double copy_time_us_ = 0;  // What copying out may take now.
+  double copy_time_us_ = 0;  // Time budget left for copying blocks out.
   uint64_t unsaved_blocks_ = 0;
   // Buffers that the runner may still use: of blocks for the stores, and of loaded blocks.
   std::vector<std::pair<BlockStore*, StoreOffer>> copied_out_;

@@ -25,7 +25,7 @@ class TokenRun {
 
   uint32_t computed() const { return kv_.computed(id_); }
 
-  // Appends the tokens. runner.logits(i) is then what follows token logits_begin + i of them.
+  // Appends the tokens. runner.logits(i) then predicts the token after tokens[logits_begin + i].
   // kResourceExhausted if the cache cannot hold them. REQUIRES: within the runner's limits.
   Status Compute(std::span<const TokenId> tokens, uint32_t logits_begin);
 

@@ -1,4 +1,4 @@
-// Explains what a file is that does not start with the GGUF magic. The usual reason is a download that
+// Identifies a file that does not start with the GGUF magic. The usual reason is a download that
 // went wrong.
 #ifndef KVASIR_GGUF_FOREIGN_FILE_H_
 #define KVASIR_GGUF_FOREIGN_FILE_H_

@@ -110,9 +110,10 @@ GPU_INLINE I32 Dot4(U32 a, U32 b, I32 c) {
   asm("dp4a.u32.s32 %0, %1, %2, %3;" : "=r"(d) : "r"(a), "r"(b), "r"(c));
   return d;
 }
-// The tensor core's product of [16 rows][32] unsigned by [32][8 columns] signed bytes. Lane 4 g + t has
-// of A the rows g and g + 8, columns 4 t .. 4 t + 3 and 4 t + 16 ..; of B column g; of C and D the
-// rows g and g + 8, columns 2 t and 2 t + 1. Both rows start at the same c.
+// The tensor core's product of [16 rows][32] unsigned by [32][8 columns] signed bytes. Lane 4 g + t
+// holds rows g and g + 8 of A, in columns 4 t .. 4 t + 3 and 4 t + 16 .. 4 t + 19. It holds column
+// g of B, and rows g and g + 8 of C and D, in columns 2 t and 2 t + 1. Both rows start at the same
+// c.
 GPU_INLINE void Mma32(I32 (&d)[4], const U32 (&a)[4], const U32 (&b)[2], const I32 (&c)[2]) {
   asm("mma.sync.aligned.m16n8k32.row.col.s32.u8.s8.s32 {%0,%1,%2,%3}, {%4,%5,%6,%7}, {%8,%9}, "
       "{%10,%11,%10,%11};"

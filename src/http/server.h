@@ -212,7 +212,7 @@ class HttpServer {
 
   HttpServerCounters counters() const;
 
-  // What the workers run, for http/upstream.h.
+  // The event loop of the workers, for http/upstream.h.
   boost::asio::io_context& loop();
 
  private:

@@ -48,7 +48,7 @@ class HttpUpstream {
   ~HttpUpstream();  // REQUIRES: Close was called, or the server has stopped.
 
   // Sends the request to the server of `url`.
-  // Never calls an event before it returns. `timeout`: of the whole call; 0: none.
+  // Never calls an event before it returns. `timeout` limits the whole call; 0 means no limit.
   CallId Send(const Url& url, const HttpClientRequest& request, HttpCallEvents events,
               std::chrono::milliseconds timeout = {});
   // Ends a call without an event. Ids of calls that have ended are ignored, as in Resume.

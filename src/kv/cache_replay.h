@@ -28,7 +28,7 @@ class RequestTrace {
 
   size_t request_count() const { return ends_.size(); }
   size_t reference_count() const { return blocks_.size(); }
-  uint32_t block_count() const { return static_cast<uint32_t>(ids_.size()); }  // Different ones.
+  uint32_t block_count() const { return static_cast<uint32_t>(ids_.size()); }  // Distinct blocks.
   uint32_t longest() const { return longest_; }  // Blocks of the longest request.
   std::span<const uint32_t> request(size_t index) const;
   size_t begin(size_t index) const { return index == 0 ? 0 : ends_[index - 1]; }

@@ -95,13 +95,13 @@ struct KvCachedEntry {
   BlockHash hash;
   BlockHash parent;         // Name of the block before it, or the root's.
   uint32_t depth = 0;       // Tokens before it.
-  uint32_t tokens = 0;      // Its own.
+  uint32_t tokens = 0;      // Tokens in this block.
   uint64_t bytes = 0;       // In all groups.
   uint32_t uses = 0;        // Sequences that had it, including the one that computed it.
   TimeUs last_use = 0;      // When a sequence last began or ended to use it.
   bool in_use = false;      // A running sequence has it.
   bool pinned = false;      // It lies on the path of a pin.
-  TimeUs pinned_until = 0;  // If a pin ends in this block: its time. 0: none does.
+  TimeUs pinned_until = 0;  // Expiry of the pin that ends in this block; 0: no such pin.
 };
 
 // Where the KV of a cached block lies.
@@ -123,7 +123,7 @@ struct KvCleared {
   std::optional<KvCursor> next;  // nullopt: the clearing is complete.
 };
 
-// How long a pin holds, and whose it is. Owners have equal shares of what all pins may hold.
+// The expiry and the owner of a pin. Owners have equal shares of the limit on all pins.
 struct KvPinTerms {
   TimeUs until = 0;
   uint32_t owner = 0;  // Index of an API key.
@@ -240,8 +240,7 @@ class KvCache {
   // Sets the time with which uses are stamped, and ends the pins that have expired. The cache has
   // no clock: call it before each step.
   void AdvanceTo(TimeUs now);
-  // What a token costs to compute for each token before it, relative to one at depth 0, as
-  // measured.
+  // Sets the measured extra cost of a token per preceding token, relative to a token at depth 0.
   void SetDepthCost(double depth_cost) { tree_.SetDepthCost(depth_cost); }
 
   // The methods below see and touch only what is cached under one root, which stands for a tenant.
@@ -254,8 +253,8 @@ class KvCache {
   uint32_t CachedTokens(const BlockHash& root, const BlockHash& hash, std::span<TokenId> out) const;
   // Keeps the longest cached prefix of the prompt, or the block `hash` and all before it, until a
   // time; for a pin that exists already, changes that time. All pins together hold at most half of
-  // the blocks. A sequence that is open alone and needs their blocks ends pins, the one that
-  // expires first before others. REQUIRES: all pins under one root have one owner.
+  // the blocks. If the only open sequence needs their blocks, pins are dropped in order of expiry.
+  // REQUIRES: all pins under one root have one owner.
   KvPin Pin(const KvPrompt& prompt, KvPinTerms terms);
   KvPin Pin(const BlockHash& root, const BlockHash& hash, KvPinTerms terms);
   // Ends the pin of that name. False if there is none.
@@ -313,7 +312,7 @@ class KvCache {
   const Sequence& At(SequenceId id) const;
   std::optional<SequenceId> TakeSequence();
   uint32_t BlocksFor(uint32_t tokens) const { return layout_.BlocksFor(tokens); }
-  uint32_t FullBlocks(const Sequence& sequence) const;  // Those with a name.
+  uint32_t FullBlocks(const Sequence& sequence) const;  // Counts its named blocks.
   uint32_t available_blocks(uint32_t group) const {
     return free_blocks(group) + evictable_blocks(group);
   }

@@ -56,8 +56,8 @@ struct KvLayout {
   KvTypes types;
   std::vector<KvGroup> groups;  // 1..kMaxKvGroups; [0] has window 0, the others do not.
 
-  // What is wrong with it, if anything. The methods below REQUIRE a valid layout and `group`,
-  // `layer_slot`, `head` in range.
+  // Returns an error if the layout is invalid. The methods below REQUIRE a valid layout and
+  // `group`, `layer_slot`, `head` in range.
   Status Validate() const;
 
   // Blocks needed for `tokens` tokens, rounded up.
@@ -65,7 +65,7 @@ struct KvLayout {
     return tokens / block_tokens + (tokens % block_tokens != 0 ? 1 : 0);
   }
   // Blocks that a sequence of `tokens` tokens may need at once: one more than it fills, because a
-  // sequence that starts inside a cached block copies that block. And the inverse.
+  // sequence that starts inside a cached block copies that block. SequenceTokens is the inverse.
   uint64_t SequenceBlocks(uint64_t tokens) const {
     return (tokens + block_tokens - 1) / block_tokens + 1;
   }

@@ -1,4 +1,4 @@
-// Questions about what a PrefixTree holds of some tokens. They change nothing.
+// Read-only searches for tokens in a PrefixTree.
 // Thread: engine thread. Only FollowBlocks may allocate, if `path` has no room left.
 #ifndef KVASIR_KV_PREFIX_SEARCH_H_
 #define KVASIR_KV_PREFIX_SEARCH_H_

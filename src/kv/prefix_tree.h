@@ -70,7 +70,8 @@ class PrefixTree {
                                                   std::span<const TokenId> tokens) const;
   static constexpr uint32_t kMaxScannedChildren = 256;
 
-  // An unreferenced partial child whose tokens begin `tokens`; among the newest children.
+  // An unreferenced partial child whose tokens are a proper prefix of `tokens`. Searches only the
+  // newest children.
   std::optional<NodeId> FindUnreferencedPrefix(NodeId parent,
                                                std::span<const TokenId> tokens) const;
 
@@ -89,7 +90,8 @@ class PrefixTree {
   void AdvanceTo(TimeUs now) { now_ = now; }
   void SetDepthCost(double depth_cost) { rule_.SetDepthCost(depth_cost); }
 
-  // Gives a node that has none a window block (referenced), or takes it away. REQUIRES: group > 0.
+  // Attaches a referenced window block to a node that has none, or detaches the block. REQUIRES:
+  // group > 0.
   void AttachBlock(NodeId node, uint32_t group, BlockId block);
   void DetachBlock(NodeId node, uint32_t group);
 
@@ -140,7 +142,7 @@ class PrefixTree {
     NodeId first_child = kNoNode;
     NodeId next = kNoNode;  // Older sibling; for an unused record, the next unused one.
     NodeId previous = kNoNode;
-    NodeId root = kNoNode;  // A root's is itself.
+    NodeId root = kNoNode;  // A root points to itself.
     std::array<BlockId, kMaxKvGroups> blocks{};
     std::array<bool, kMaxKvGroups> unreferenced{};
     bool used = false;
@@ -150,7 +152,7 @@ class PrefixTree {
     uint32_t uses = 0;
     TimeUs last_use = 0;
     uint64_t rank = 0;   // In group 0, set when the node becomes unreferenced.
-    uint64_t stamp = 0;  // As given then.
+    uint64_t stamp = 0;  // As passed to MarkUnreferenced.
   };
 
   void CheckNode(NodeId node) const;

@@ -62,7 +62,7 @@ class FakeModelRunner : public ModelRunner {
   StepLimits limits_;
   const bool copies_late_;
   std::vector<std::function<void()>> late_copies_;
-  bool asked_if_copied_ = false;  // KvIsCopied was called since the last of them was added.
+  bool asked_if_copied_ = false;  // KvIsCopied was called since late_copies_ last grew.
   std::vector<float> logits_;
   uint64_t rows_computed_ = 0;
 };

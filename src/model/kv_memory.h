@@ -26,7 +26,8 @@ KvLayout KvLayoutFor(const ModelConfig& config, uint32_t block_tokens, KvTypes t
 
 class KvMemory {
  public:
-  // For as many blocks of each group, and sequences whose ids are below `max_sequences`.
+  // Allocates the given number of blocks in each group, for sequences whose ids are below
+  // `max_sequences`.
   // kInvalidArgument if the layout is wrong, kResourceExhausted if the memory cannot be mapped.
   static StatusOr<KvMemory> Allocate(const KvLayout& layout, std::span<const uint32_t> block_counts,
                                      uint32_t max_sequences);

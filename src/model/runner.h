@@ -65,7 +65,7 @@ class ModelRunner {
   // ties; any other value may be replaced by another one below those.
   virtual std::span<const float> logits(uint32_t row) const = 0;
 
-  // The same row with the runner's notes about it, which save the sampler work. For a sequence with
+  // The same row with its block summaries, which save the sampler work. For a sequence with
   // wants_log_sums, they include sums.
   virtual LogitsRow logits_row(uint32_t row) const { return logits(row); }
 
@@ -76,7 +76,7 @@ class ModelRunner {
   // [d_model]. Embeddings are made of it. REQUIRES: a row of a sequence with wants_hidden.
   virtual std::span<const float> hidden(uint32_t row) const = 0;
 
-  // What all steps so far have moved. The same batches give the same counts.
+  // The counters summed over all steps so far. The same batches give the same counts.
   const StepCounters& totals() const { return totals_; }
 
  protected:

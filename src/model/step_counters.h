@@ -34,7 +34,7 @@ struct StepCounters {
     kv_written_bytes += other.kv_written_bytes;
     return *this;
   }
-  // What came after `earlier`, an earlier state of the same totals.
+  // The increase since `earlier`, an earlier state of the same totals.
   StepCounters operator-(const StepCounters& earlier) const {
     return {steps - earlier.steps,
             rows - earlier.rows,

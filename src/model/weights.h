@@ -94,7 +94,7 @@ class Weights {
   // Null when the head does not suit or the sketch would save too little.
   const HeadSketch* head_sketch() const { return head_sketch_ ? &*head_sketch_ : nullptr; }
   size_t packed_bytes() const { return bytes_.size(); }
-  // All of it: matrices and vectors lie in this one buffer.
+  // All matrices and vectors lie in this one buffer.
   std::span<const std::byte> bytes() const { return bytes_; }
 
   // Some matrix multiplies floats, not their int8 form.
@@ -106,7 +106,7 @@ class Weights {
   uint64_t layer_macs() const { return layer_macs_; }
   uint64_t head_macs() const { return uint64_t{head_.rows} * head_.cols; }
 
-  // The model's identity (model_digest.h), computed while the bytes passed by.
+  // The model's identity (model_digest.h), computed while the weights were repacked.
   const Digest& digest() const { return digest_; }
 
  private:

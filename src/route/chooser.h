@@ -2,8 +2,8 @@
 //
 // The default policy, kTime, takes the engine with the lowest estimated time to the first token:
 // the time that its pending prompts need, plus the time for the part of this prompt that it does not
-// have cached. Engines whose times are nearly equal count as equal. Of those the home of the
-// conversation is taken, then the one with the fewest requests in flight.
+// have cached. Engines whose times are nearly equal count as equal. Among them, the policy prefers
+// the home of the conversation, then the engine with the fewest requests in flight.
 //
 // Several routers need not talk to each other, because a hash gives each conversation a home: an engine
 // that is the same in every router. The home may also have text that other routers have sent. The replies
@@ -74,12 +74,12 @@ class EngineChooser {
   // REQUIRES: `engines` is not empty, and all of them were added.
   Choice Choose(const RoutePrompt& prompt, std::span<const uint32_t> engines, TimeUs now);
 
-  // A request on its way. The caller keeps it from Send to OnEnd.
+  // A request in flight. The caller keeps it from Send to OnEnd.
   struct Call {
     uint32_t engine = 0;
     uint64_t number = 0;
     uint64_t size = 0;      // The size of the prompt.
-    uint64_t uncached = 0;  // What the engine probably has to compute of it.
+    uint64_t uncached = 0;  // The part that the engine probably has to compute.
     uint32_t chunk_size = 1;
     bool as_home = false;  // Choice::as_home
     TimeUs sent_at = 0;

@@ -93,7 +93,7 @@ class RouteDoor {
   const SteadyClock clock_;
   EngineChooser chooser_;
   EngineRoster roster_;
-  std::vector<Engine> engines_;           // By number, as the next three.
+  std::vector<Engine> engines_;           // This and the next three are by engine number.
   std::vector<std::string> model_lists_;  // Replies to GET /v1/models.
   std::vector<Counts> counts_;
   std::vector<TimeUs> heard_at_;  // When each engine last sent a part of an answer.

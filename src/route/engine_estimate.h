@@ -8,8 +8,8 @@
 //   accepts the request. Such a report counts neither this request nor later ones, so these are added.
 // - A streamed answer begins. Then the engine has read all prompts that were sent before this one.
 //   If the engine reports, this is not assumed, because it may have prompts from other routers.
-// - An answer is late. The engine is expected to need as long again, so that an engine that hangs gets
-//   no more requests.
+// - An answer is late. The engine is expected to need as much more time as the answer is already
+//   late, so that an engine that hangs gets no more requests.
 // The speed is learned from streamed answers. Reading a prompt begins when it is sent, or when the answer
 // before it begins, if that is later. Sizes are those of RoutePrompt, in bytes of text.
 // Deterministic. Thread: one at a time.

@@ -50,7 +50,7 @@ struct StoreLoad {
   uint32_t loaded = 0;        // In the reply: how many of the first ones were loaded.
 };
 
-// Gives a store the copy of a block. It may drop it.
+// Gives a store a copy of a block. The store may drop the copy.
 struct StoreOffer {
   BlockHash root;
   BlockHash run;

@@ -1,4 +1,4 @@
-// DiskIndex: which blocks a DiskStore has on the disk, and which of them goes first.
+// DiskIndex: which blocks a DiskStore has on the disk, and which of them is evicted first.
 //
 // A block is known by the name that the codec gives it. Its stamp is the time when its prefix was
 // last used, less one microsecond for each block before it. So the last block of an old prefix is

@@ -66,7 +66,7 @@ struct NodeMessage {
   std::string held;  // '\1' for each block that is held, '\0' for the others.
 
   std::string Encode() const;
-  // nullopt: that is no message.
+  // Returns nullopt if `text` is not a valid message.
   static std::optional<NodeMessage> Parse(std::string_view text);
 
   friend bool operator==(const NodeMessage&, const NodeMessage&) = default;

@@ -36,7 +36,7 @@ namespace kvasir {
 // Totals since the start, and what there is now.
 struct NodeNumbers {
   uint64_t connections = 0;  // Now.
-  uint64_t blocks = 0;       // In memory, as the next two.
+  uint64_t blocks = 0;       // This and the next two refer to memory.
   uint64_t bytes = 0;
   uint64_t limit_bytes = 0;
   uint64_t evicted_blocks = 0;  // From memory.
@@ -145,7 +145,7 @@ class NodeServer {
   const std::shared_ptr<std::atomic<size_t>> writing_bytes_;
   std::atomic<bool> stopping_{false};
 
-  // The thread's own.
+  // Only the node's thread uses these.
   NodeTable table_;
   TimeUs now_ = 0;
   std::unordered_map<uint64_t, Client> clients_;

@@ -69,7 +69,7 @@ class NodeStore final : public BlockStore {
     std::optional<StoreLoad> load;  // nullopt: it was returned, and the node has not answered yet.
     std::vector<bool> here;         // [block]
     size_t end = 0;                 // The blocks from here on are not awaited.
-    size_t coming = 0;              // Blocks whose buffers the wire has.
+    size_t coming = 0;              // Blocks in flight; NodeWire holds their buffers.
     bool answered = false;
   };
   struct Waiting {
@@ -132,7 +132,7 @@ class NodeStore final : public BlockStore {
   std::unordered_map<uint64_t, Offered> unanswered_;  // Offers that the node knows.
   uint32_t sending_ = 0;                              // Offers that still hold a buffer.
   std::set<BlockHash> damaged_;  // Blocks that the node must replace, if we get them.
-  StoreReplies new_replies_;     // Publish passes on this and totals_.
+  StoreReplies new_replies_;     // Publish hands these replies and totals_ to other threads.
   StoreNumbers totals_;
 
   mutable Mutex mutex_;

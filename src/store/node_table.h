@@ -1,4 +1,5 @@
-// NodeTable: the blocks that a storage node or a MemoryStore has, and which of them go first.
+// NodeTable: the blocks that a storage node or a MemoryStore has, and which of them are evicted
+// first.
 // Thread: one at a time.
 #ifndef KVASIR_STORE_NODE_TABLE_H_
 #define KVASIR_STORE_NODE_TABLE_H_

@@ -54,7 +54,7 @@ class NodeWire {
   ~NodeWire();
 
   uint64_t server() const;  // The peer that Connect connects to.
-  uint16_t port() const;    // That it listens on.
+  uint16_t port() const;    // The listening port.
 
   // All of these may be called for a peer that was lost. The transfer then fails.
   void Send(uint64_t peer, std::string text);

@@ -126,7 +126,7 @@ class RedisConnection {
   size_t out_sent_ = 0;
 
   int greetings_ = 0;              // Replies that come before those to commands.
-  std::deque<RedisCommand> sent_;  // At least in part.
+  std::deque<RedisCommand> sent_;  // Commands that were sent at least in part.
   std::deque<RedisCommand> urgent_;
   std::deque<RedisCommand> later_;
   RespReader reader_;

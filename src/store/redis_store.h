@@ -119,7 +119,7 @@ class RedisStore : public BlockStore {
   std::vector<Node*> owners_;  // One for each slot of a cluster; nullptr: unknown.
   std::vector<RedisConnection::Ended> ended_;
   std::vector<std::shared_ptr<Loading>> loadings_;
-  StoreReplies new_replies_;  // Publish passes on this and totals_.
+  StoreReplies new_replies_;  // Publish hands these replies and totals_ to other threads.
   StoreNumbers totals_;
   bool was_usable_ = false;
   bool problem_logged_ = false;

@@ -89,7 +89,7 @@ class SpreadStore final : public BlockStore {
     bool removed = false;     // From the map; it stays until its loads have ended.
     TimeUs silent_until = 0;  // It did not answer in time, and is passed over until then.
     TimeUs pause_us = 0;
-    double load_us = 0;  // What loading a whole run takes, on average; 0: unknown.
+    double load_us = 0;  // Mean time to load a whole run; 0: unknown.
     TimeUs measured_at = 0;
     bool busy = false;    // As of the last Look.
     uint32_t loads = 0;   // In flight.
@@ -165,15 +165,15 @@ class SpreadStore final : public BlockStore {
   Division before_;              // Without nodes if the map has no predecessor.
   std::vector<NodeId> leaving_;  // Nodes that are asked as long as they answer.
   uint32_t passed_ = 0;          // Nodes that were silent or busy at the last Look.
-  uint32_t awaited_ = 0;         // By all nodes.
+  uint32_t awaited_ = 0;         // Outstanding replies of all nodes.
   std::deque<Question> questions_;
   uint64_t first_question_ = 1;    // The number of questions_[0]; the others follow.
   uint64_t first_unanswered_ = 1;  // All before this one are answered.
   uint64_t next_load_ = 1;
   std::unordered_map<uint64_t, Loading> loadings_;  // By our ticket.
-  size_t repair_bytes_ = 0;                         // What repairs may copy until the next Poll.
-  StoreReplies replies_;                            // For the caller.
-  StoreReplies from_node_;                          // Scratch of Poll.
+  size_t repair_bytes_ = 0;  // Bytes that repairs may copy until the next Poll.
+  StoreReplies replies_;     // For the caller.
+  StoreReplies from_node_;   // Scratch of Poll.
 };
 
 }  // namespace kvasir

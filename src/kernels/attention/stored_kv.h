@@ -31,7 +31,7 @@ namespace kvasir {
 
 std::string_view KvTypeName(KvType type);  // "f16", "int8", "int4".
 
-// ValueBytes: bytes of a unit's values, without scales and minimums. The others: of whole units.
+// ValueBytes is the size of a unit without scales and minimums; the others measure whole units.
 // REQUIRES: head_dim a multiple of 16.
 size_t ValueBytes(KvType type, uint32_t head_dim);
 size_t KUnitBytes(KvType type, uint32_t head_dim);
@@ -46,7 +46,7 @@ void WriteV(KvType type, std::span<const float> v, std::byte* unit, uint32_t pla
 // A whole K unit of a staged type from an f16 unit, all 16 tokens of which are there.
 void QuantizeKUnit(KvType type, uint32_t head_dim, const std::byte* f16_unit, std::byte* unit);
 
-// The value that is stored: what attention means by K and V. Slow.
+// Decodes one stored value of K or V, as attention interprets it. Slow.
 float StoredK(KvType type, uint32_t head_dim, const std::byte* unit, uint32_t place,
               uint32_t channel);
 float StoredV(KvType type, uint32_t head_dim, const std::byte* unit, uint32_t place,

@@ -113,8 +113,8 @@ void ForRowBlocks(uint32_t panels, uint32_t begin, uint32_t end, Body&& body) {
 }
 
 // How many units a worker should claim at once if `workers` of them compute `panels` panels. Larger
-// claims read memory in longer streams; smaller ones let all workers finish at the same time. Even
-// where kernels compute two panels side by side.
+// claims read memory in longer streams; smaller ones let all workers finish at the same time. The
+// result is an even number where kernels compute two panels side by side.
 uint32_t PanelGrain(uint32_t panels, uint32_t rows, int workers);
 
 // The definition of the product, for tests: sums in double of the exact weights and the quantized

@@ -20,8 +20,8 @@ struct WeightBlock {
   uint8_t q[kBlockValues];  // Unsigned codes; Q8_0 is stored as q + 128.
   uint16_t d;  // Bits of the f16 scale, for K-quants that of 256 values; MXFP4: of a bf16 one.
   uint16_t m;  // Bits of the f16 minimum (Q4_1, Q5_1), or of its scale (Q2_K, Q4_K, Q5_K).
-  // Q4_K, Q5_K: scale and minimum of this block. Q3_K, Q6_K: int8 scales of its halves. Q2_K: of
-  // each half the scale (low nibble) and the minimum. IQ4_XS: the int8 scale, and zero.
+  // Q4_K, Q5_K: scale and minimum of this block. Q3_K, Q6_K: int8 scales of its halves. Q2_K: the
+  // scale (low nibble) and the minimum of each half. IQ4_XS: the int8 scale, and zero.
   uint8_t sub[2];
 };
 
@@ -45,7 +45,7 @@ void ReadFileBlocks(WeightFormat format, const std::byte* first_row, size_t row_
 
 BlockScales ScalesOf(WeightFormat format, const WeightBlock& block);
 
-// The 32 values as the format's reference makes them, rounding for rounding.
+// The 32 values with exactly the same rounding as the format's reference implementation.
 void DequantizeBlock(WeightFormat format, const WeightBlock& block, float* out);
 
 }  // namespace kvasir

@@ -31,7 +31,7 @@ struct Architecture {
 
   // Reads the metadata into a ModelConfig. vocab_size and tied_head are set by the caller from the
   // tensors; plausibility and tensors are checked by the caller too.
-  // `context_tokens` as of ReadModelConfig.
+  // `context_tokens` is as in ReadModelConfig.
   StatusOr<ModelConfig> (*read_config)(const GgufFile& file, uint32_t context_tokens);
 
   // Every tensor that a model with this configuration needs.
@@ -72,20 +72,22 @@ std::string LayerBiasName(uint32_t layer, std::string_view part);
 StatusOr<ModelConfig> ReadCommonConfig(const GgufFile& file, std::string_view architecture,
                                        bool partial_rope = false);
 std::vector<ExpectedTensor> CommonTensors(const ModelConfig& config);
-// And "rope_freqs.weight", if there are divisors.
+// The common tensors, plus "rope_freqs.weight" if there are divisors.
 std::vector<ExpectedTensor> TensorsWithDivisors(const ModelConfig& config);
 
 // The value of `<architecture>.attention.sliding_window`; 0 when it is absent or not below the
 // context, so that nothing is hidden.
 StatusOr<uint32_t> ReadWindow(const GgufFile& file, const ModelConfig& config);
-Status RefuseWindow(const GgufFile& file, const ModelConfig& config);  // Unless it is 0.
+// Fails unless ReadWindow returns 0.
+Status RefuseWindow(const GgufFile& file, const ModelConfig& config);
 // The same for layers that alternate between a window and full attention, but returns the file's
 // window even if the context is shorter. If the key is absent, returns `fallback`, or an error if
 // that is 0.
 StatusOr<uint32_t> ReadLayerWindow(const GgufFile& file, const ModelConfig& config,
                                    uint32_t fallback);
-// Which layers have it: `attention.sliding_window_pattern` as a number (the period, its last layer
-// sees everything) or as one bool a layer (true: a window); `fallback` is the period when absent.
+// Which layers have a sliding window. Reads `attention.sliding_window_pattern` as a number (the
+// period, its last layer sees everything) or as one bool a layer (true: a window); `fallback` is
+// the period when absent.
 StatusOr<std::vector<bool>> ReadWindowPattern(const GgufFile& file, const ModelConfig& config,
                                               uint32_t fallback);
 
@@ -93,8 +95,8 @@ StatusOr<std::vector<bool>> ReadWindowPattern(const GgufFile& file, const ModelC
 StatusOr<double> ReadPositiveOr(const GgufFile& file, const std::string& key, double fallback);
 
 // kUnimplemented, with the name of the first metadata key that asks for something that ModelConfig
-// cannot describe (experts, ALiBi, ...): such a model would run and give wrong answers. `soft_caps`: those of scores
-// and logits are read by the architecture.
+// cannot describe (experts, ALiBi, ...): such a model would run and give wrong answers.
+// `soft_caps`: whether the architecture reads the soft caps of scores and logits.
 Status RefuseUnsupportedFeatures(const GgufFile& file, std::string_view architecture,
                                  bool soft_caps = false);
 

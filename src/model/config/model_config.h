@@ -74,11 +74,11 @@ struct ModelConfig {
 
   uint32_t q_width() const { return head_count * head_dim; }
   uint32_t kv_width() const { return kv_head_count * head_dim; }
-  uint32_t group() const { return head_count / kv_head_count; }  // Query heads a KV head.
+  uint32_t group() const { return head_count / kv_head_count; }  // Query heads per KV head.
 };
 
-// Limits of what is accepted; larger numbers are taken for damage. Products of any two fit 64 bit,
-// and a matrix's rows and columns fit 32 bit.
+// Upper limits; a file with larger numbers counts as damaged. Products of any two fit 64 bit, and a
+// matrix's rows and columns fit 32 bit.
 inline constexpr uint32_t kMaxLayers = 1024;
 inline constexpr uint32_t kMaxWidth = 1u << 17;  // d_model, d_ffn, head_count * head_dim.
 inline constexpr uint32_t kMaxContext = 1u << 24;

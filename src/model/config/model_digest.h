@@ -1,10 +1,10 @@
-// ModelDigest: the identity of a model's tensors, the first word of every KV name.
+// ModelDigest: the identity of a model's tensors, on which the name of every KV block depends.
 //
 // SHA-256 over a list of leaves: each leaf is at most kLeafBytes of one tensor's data, and the root
 // hashes, in file order, every tensor's name, type and shape with its leaves' digests. So it can be
 // computed by many threads in any order, slice by slice while weights are repacked, or later; and
-// it does not depend on padding, metadata or the place of the data in the file. What metadata
-// changes is CanonicalText (model_config.h).
+// it does not depend on padding, metadata or the place of the data in the file. CanonicalText
+// (model_config.h) covers the metadata that change results.
 // Thread: HashLeaf on distinct leaves from any threads; Root after all of them.
 #ifndef KVASIR_MODEL_CONFIG_MODEL_DIGEST_H_
 #define KVASIR_MODEL_CONFIG_MODEL_DIGEST_H_
@@ -42,7 +42,7 @@ class ModelDigester {
   std::vector<uint8_t> hashed_;  // Not vector<bool>: threads write neighbours.
 };
 
-// All of it at once, on `thread_count` threads of its own. About 1.5 GB/s a thread with SHA
+// Computes the whole digest, on `thread_count` threads of its own. About 1.5 GB/s a thread with SHA
 // instructions. REQUIRES: thread_count >= 1.
 Digest ModelDigest(const GgufFile& file, int thread_count = 1);
 

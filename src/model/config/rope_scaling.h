@@ -14,7 +14,7 @@ namespace kvasir {
 
 // Reads the keys `<architecture>.rope.scaling.*` (and the old `rope.scale_linear`) and the tensor
 // `rope_freqs.weight` into `config`: factor of every layer, YaRN, magnitude, divisors.
-// kInvalidArgument for keys that contradict each other, numbers that are none or not positive and a
+// kInvalidArgument for keys that contradict each other, values that are not positive numbers, and a
 // tensor of another shape; kUnimplemented for scalings that rope.h does not know.
 //
 // The type is none, linear or yarn; linear if there is only a factor. The magnitude is attn_factor.

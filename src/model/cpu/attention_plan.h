@@ -60,7 +60,7 @@ class AttentionPlan {
  public:
   struct Options {
     uint32_t kv_heads = 1;
-    uint32_t group = 1;  // Query heads a KV head.
+    uint32_t group = 1;  // Query heads per KV head.
     uint32_t window = 0;
     uint32_t worker_count = 1;
     uint32_t max_rows = 1;  // As in StepLimits.
@@ -105,7 +105,7 @@ class AttentionPlan {
   void AddPieces(uint32_t tile_index, uint64_t cost, uint64_t total_cost, uint32_t* next_state);
 
   Options options_;
-  uint32_t pieces_wanted_;  // Enough for a fair share-out.
+  uint32_t pieces_wanted_;  // Enough pieces to balance the workers.
   uint32_t max_states_;
   std::vector<AttentionPiece> pieces_;
   std::vector<PlannedTile> tiles_;

@@ -8,7 +8,8 @@
 // before last are quantized into their blocks before any row reads. So what a row reads follows
 // from its position, however the prompt was cut into steps.
 //
-// Thread: Plan by one; then each (KV head, sequence) by one worker: Begin, the writes, End.
+// Thread: one thread calls Plan. Then, for each KV head and sequence, one worker calls Begin,
+// writes the keys and calls End.
 #ifndef KVASIR_MODEL_CPU_KEY_STAGING_H_
 #define KVASIR_MODEL_CPU_KEY_STAGING_H_
 
@@ -33,7 +34,7 @@ class KeyStaging {
  public:
   KeyStaging(const KvMemory& memory, const StepLimits& limits);  // `memory` must outlive it.
 
-  // 0 when the layout stages nothing; then Plan and the questions below are all there is to call.
+  // 0 when the layout stages nothing; OwnUnit, Begin and End are then not used.
   size_t scratch_bytes() const;
   void set_scratch(std::byte* scratch) { scratch_ = scratch; }
 

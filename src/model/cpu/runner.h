@@ -1,13 +1,13 @@
 // CpuModelRunner: the forward pass on this machine's cores.
 //
 // A step is one program that every worker runs (Program, with the phases in order). Workers share
-// out the units of a phase, whose results do not depend on who computes them, and meet at a barrier
-// where the next phase reads what others wrote: after the embedding, and in each layer after QKV,
-// attention, output, gate and up, and down. With few rows each worker normalizes and quantizes all
-// of them into buffers of its own, which costs less than sharing it out; with more rows the two
-// norms end in barriers too. Where a sequence has so many rows that it is cut into several
-// attention tiles, RoPE and the KV write become a phase of their own. docs/COMPUTE.md explains the
-// phases and the rules that keep results the same bit for bit.
+// out the units of a phase, whose results do not depend on which worker computes them, and meet at
+// a barrier where the next phase reads what others wrote: after the embedding, and in each layer
+// after QKV, attention, output, gate and up, and down. With few rows each worker normalizes and
+// quantizes all of them into buffers of its own, which costs less than sharing it out; with more
+// rows the two norms end in barriers too. Where a sequence has so many rows that it is cut into
+// several attention tiles, RoPE and the KV write become a phase of their own. docs/COMPUTE.md
+// explains the phases and the rules that keep results the same bit for bit.
 #ifndef KVASIR_MODEL_CPU_RUNNER_H_
 #define KVASIR_MODEL_CPU_RUNNER_H_
 
@@ -155,7 +155,7 @@ class CpuModelRunner : public ModelRunner {
   void MergeChunks(const AttentionTile& tile, const PlannedTile& planned, uint32_t kv_head) const;
   void PrepareHead(float* head, std::span<const float> bias, std::span<const float> norm,
                    uint32_t layer, uint32_t row) const;
-  // The part of a bias of all heads that is of head `head`; empty where the model has none.
+  // The part of `bias` that belongs to `head`; empty where the model has none.
   std::span<const float> HeadBias(std::span<const float> bias, uint32_t head) const {
     return bias.empty() ? bias : bias.subspan(size_t{head} * config_.head_dim, config_.head_dim);
   }
@@ -211,7 +211,7 @@ class CpuModelRunner : public ModelRunner {
   const RopeKinds rope_;
 
   std::optional<HeadScan> head_scan_;  // Where the weights have a sketch of the head.
-  bool scans_head_ = false;            // This step does.
+  bool scans_head_ = false;            // This step uses head_scan_.
   HugeBuffer scratch_;
   float* x_ = nullptr;          // [rows, d_model] the residual stream
   float* branch_ = nullptr;     // [rows, d_model] a projection waiting for its own norm

@@ -33,9 +33,9 @@ class GpuModelRunner : public ModelRunner {
   // machine from then on (Weights::KeepEmbeddingOnly).
   static StatusOr<gpu::Device::Memory> SendWeights(const Weights& weights, gpu::Device& device);
 
-  // `block_counts` by KV group; `max_sequences` is one more than the largest SequenceId. `weights`, what
-  // SendWeights made of them, and `device` must outlive the runner. kResourceExhausted if the device lacks
-  // memory.
+  // `block_counts` by KV group; `max_sequences` is one more than the largest SequenceId. `weights`,
+  // their device copy from SendWeights, and `device` must outlive the runner. kResourceExhausted if
+  // the device lacks memory.
   static StatusOr<std::unique_ptr<GpuModelRunner>> Create(
       const ModelConfig& config, const Weights& weights, const gpu::Device::Memory& device_weights,
       const KvLayout& layout, std::span<const uint32_t> block_counts, uint32_t max_sequences,
@@ -90,7 +90,8 @@ class GpuModelRunner : public ModelRunner {
     float* hidden = nullptr;           // [logits rows, d_model]
     uint32_t max_states = 0;
 
-    // Places all of it behind `base`, and returns the bytes that it takes. With a null base it only measures.
+    // Places all buffers from `base` on, and returns their total size in bytes. With a null base it
+    // only measures.
     size_t LayOut(const ModelConfig& config, const StepLimits& limits, bool with_floats,
                   std::byte* base);
   };
@@ -184,7 +185,7 @@ class GpuModelRunner : public ModelRunner {
   std::vector<KvGroupMemory> kv_;  // Parts of kv_memory_.
   bool needs_copies_ = false;      // The next step uses KV whose copy may not have ended.
   const uint32_t max_sequences_;
-  uint32_t max_passed_units_ = 0;  // Most Shape::passed_units.
+  uint32_t max_passed_units_ = 0;  // Upper limit of Shape::passed_units.
 
   gpu::Device::Memory host_rows_, rows_;
   gpu::Device::Memory host_numbers_, numbers_;

@@ -102,7 +102,7 @@ class AnswerParser {
   std::string name_;              // Empty if the JSON has it.
   std::optional<CallJson> json_;  // Set when its first bracket was found.
 
-  // What stands around guaranteed calls: before the first name, between the arguments of one and the
+  // The text around guaranteed calls: before the first name, between the arguments of one and the
   // next name, and after the last arguments.
   std::string open_, next_, last_;
 

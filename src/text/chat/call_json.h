@@ -18,8 +18,8 @@ namespace kvasir {
 // Collects an object or an array until its last bracket.
 class CallJson {
  public:
-  // With `has_name` the value should describe a whole call, otherwise its arguments. An object that
-  // begins with another member than a call has is given up early, so that it can be shown.
+  // With `has_name` the value should describe a whole call, otherwise its arguments. If an object's
+  // first member cannot begin a call, reading stops early, so that the text can be shown.
   explicit CallJson(bool has_name) : check_key_(has_name) {}
 
   // Reads `text` from `*at` on and moves `*at` behind what belongs to the value. Returns whether

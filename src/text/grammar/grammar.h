@@ -1,5 +1,5 @@
-// Grammar: which texts an answer may be. A GrammarMatcher follows one answer through it and says
-// which tokens may come next.
+// Grammar: the set of texts allowed as an answer. A GrammarMatcher follows one answer through it
+// and says which tokens may come next.
 //
 // JSON Schemas, GBNF, regular expressions and lists of choices are all compiled to one pushdown
 // automaton over bytes (program.h). The matcher walks it together with the tree of the

@@ -32,7 +32,7 @@ class GrammarCache {
 
   Mutex mutex_;
   std::list<std::pair<std::string, Grammar::Shared>> grammars_
-      KV_GUARDED_BY(mutex_);  // Last first.
+      KV_GUARDED_BY(mutex_);  // Most recently used first.
 };
 
 }  // namespace kvasir

@@ -138,7 +138,7 @@ class GrammarStates {
   const std::vector<Part>& PartsOf(uint32_t state);
   const LocalMask& LocalMaskOf(uint32_t local);
   bool TakesTooLong(const std::vector<Part>& parts);
-  // Walks the subtree of `node`, which `state` was reached at, as long as `visit` returns true.
+  // Walks the subtree of `node`, starting in `state`, as long as `visit` returns true.
   template <typename Visit>
   void Walk(uint32_t node, uint32_t state, const Visit& visit);
   void BeginWork();
@@ -150,7 +150,7 @@ class GrammarStates {
   const TokenTrie* trie_;
   uint32_t start_ = 0;
   std::vector<State> states_;
-  // By state, apart from it because the walk over the tokens reads nothing else.
+  // Indexed by state. Stored separately because the walk over the tokens reads nothing else.
   std::vector<uint8_t> flags_;
   std::vector<Step> steps_;  // [state][class]
   uint32_t walk_ = 0;

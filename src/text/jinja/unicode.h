@@ -33,9 +33,9 @@ bool IsSpace(uint32_t code_point);
 bool IsLineEnd(uint32_t code_point);
 bool IsAlpha(uint32_t code_point);
 bool IsNumeric(uint32_t code_point);
-// Letters that have a case, and what else changes with it (circled letters, Roman numbers).
+// Letters that have a case, and other characters that have one (circled letters, Roman numbers).
 bool IsCased(uint32_t code_point);
-// What casing looks through: accents, apostrophes, full stops ...
+// Characters that case conversion ignores: accents, apostrophes, full stops ...
 bool IsCaseIgnorable(uint32_t code_point);
 // Whether Python's repr() prints the character as it is.
 bool IsPrintable(uint32_t code_point);

@@ -51,8 +51,9 @@ class BpeMerge {
     filled_ += length;
   }
 
-  // Merges until no pair may. Rules::operator()(left, right, offset, length, MergeCandidate*) says
-  // whether the neighbours `left` and `right`, together the bytes [offset, offset + length), may.
+  // Merges until no mergeable pair is left. Rules::operator()(left, right, offset, length,
+  // MergeCandidate*) says whether the neighbours `left` and `right`, together the bytes [offset,
+  // offset + length), may merge.
   template <typename Rules>
   void Run(const Rules& rules);
 

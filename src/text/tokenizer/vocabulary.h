@@ -57,7 +57,8 @@ class Vocabulary {
     return Index(id) >= 0 && static_cast<size_t>(Index(id)) < size();
   }
 
-  // As the file spells it: "\u0120the", "\u2581the", "<0x0A>". REQUIRES: IsValid(id); so below.
+  // As the file spells it: "\u0120the", "\u2581the", "<0x0A>". REQUIRES: IsValid(id), here and
+  // below.
   std::string_view text(TokenId id) const { return texts_.View(Index(id)); }
   // What the token stands for: " the", " the", "\n". Control tokens: their text.
   std::string_view bytes(TokenId id) const { return bytes_.View(Index(id)); }

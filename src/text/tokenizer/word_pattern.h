@@ -56,7 +56,7 @@ class WordPattern {
   // For each alternative, an offset before which it cannot match. One object per text.
   using Hopeless = std::vector<size_t>;
 
-  // InvalidArgument names the offset and what stands there that the dialect does not have.
+  // InvalidArgument names the offset and the unsupported construct there.
   static StatusOr<WordPattern> Compile(std::string_view expression,
                                        Alphabet alphabet = Alphabet::kCharacters);
 
