@@ -1,7 +1,6 @@
 #include "http/client.h"
 
 #include <fmt/format.h>
-#include <netdb.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
 #include <poll.h>
@@ -63,19 +62,11 @@ Status HttpClient::Connect() {
     if (StillOpen()) return OkStatus();
     Close();
   }
-  struct addrinfo hints {};
-  hints.ai_socktype = SOCK_STREAM;
-  hints.ai_flags = AI_NUMERICSERV;
-  struct addrinfo* found = nullptr;
-  const int error = getaddrinfo(host_.c_str(), fmt::format("{}", port_).c_str(), &hints, &found);
-  if (error != 0) {
-    return MakeStatus(StatusCode::kUnavailable,
-                      fmt::format("{} port {}: {}", host_, port_, gai_strerror(error)));
-  }
-  const std::unique_ptr<struct addrinfo, decltype(&freeaddrinfo)> addresses(found, &freeaddrinfo);
+  const StatusOr<std::vector<SocketAddress>> found = ResolveHost({host_, port_});
+  if (!found.ok()) return WithPrefix(found.status(), fmt::format("{} port {}", host_, port_));
   Status status = OkStatus();
-  for (const struct addrinfo* a = found; a != nullptr; a = a->ai_next) {
-    status = ConnectTo(*a);
+  for (const SocketAddress& address : *found) {
+    status = ConnectTo(address);
     if (status.ok()) return status;
     Close();
     if (status.code() == StatusCode::kCancelled) break;
@@ -83,12 +74,12 @@ Status HttpClient::Connect() {
   return status;
 }
 
-Status HttpClient::ConnectTo(const struct addrinfo& address) {
-  fd_ = socket(address.ai_family, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
+Status HttpClient::ConnectTo(const SocketAddress& address) {
+  fd_ = socket(address.storage.ss_family, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
   if (fd_ < 0) return Trouble("no socket", errno);
   const int one = 1;
   setsockopt(fd_, IPPROTO_TCP, TCP_NODELAY, &one, sizeof(one));
-  if (connect(fd_, address.ai_addr, address.ai_addrlen) == 0) return OkStatus();
+  if (connect(fd_, address.any(), address.bytes) == 0) return OkStatus();
   if (errno != EINPROGRESS) return Trouble("cannot connect", errno);
   KV_RETURN_IF_ERROR(Wait(POLLOUT, options_.connect_timeout, "connecting"));
   int error = 0;

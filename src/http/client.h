@@ -13,8 +13,8 @@
 
 #include "base/status.h"
 #include "http/parser.h"
+#include "io/socket_address.h"
 
-struct addrinfo;  // <netdb.h>
 
 namespace kvasir {
 
@@ -60,7 +60,7 @@ class HttpClient {
   bool connected() const { return fd_ >= 0; }
 
  private:
-  Status ConnectTo(const struct addrinfo& address);
+  Status ConnectTo(const SocketAddress& address);
   bool StillOpen() const;
   StatusOr<size_t> Receive(char* bytes, size_t size);  // 0 at the end.
   Status SendAll(std::string_view bytes);

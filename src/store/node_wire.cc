@@ -22,6 +22,7 @@
 
 #include "base/check.h"
 #include "io/descriptor.h"
+#include "io/socket_address.h"
 
 namespace kvasir {
 
@@ -91,32 +92,14 @@ StatusOr<Ucx> LoadUcx() {
   return ucx;
 }
 
-struct SocketAddress {
-  sockaddr_storage storage{};
-  socklen_t bytes = 0;
-
-  sockaddr* any() { return reinterpret_cast<sockaddr*>(&storage); }
-  const sockaddr* any() const { return reinterpret_cast<const sockaddr*>(&storage); }
-};
-
 // The host's first IPv4 address, or else its first address: "localhost" has both kinds.
-StatusOr<SocketAddress> LookUp(const ServerAddress& address, int flags) {
-  addrinfo wanted = {};
-  wanted.ai_socktype = SOCK_STREAM;
-  wanted.ai_flags = AI_NUMERICSERV | flags;
-  addrinfo* list = nullptr;
-  const int error =
-      getaddrinfo(address.host.c_str(), std::to_string(address.port).c_str(), &wanted, &list);
-  if (error != 0) return InvalidArgument("{}: {}", address.host, gai_strerror(error));
-  const addrinfo* chosen = list;
-  for (const addrinfo* each = list; each != nullptr; each = each->ai_next) {
-    if (each->ai_family == AF_INET && chosen->ai_family != AF_INET) chosen = each;
+StatusOr<SocketAddress> LookUp(const ServerAddress& address) {
+  const StatusOr<std::vector<SocketAddress>> found = ResolveHost(address);
+  if (!found.ok()) return InvalidArgument("{}: {}", address.host, MessageOf(found.status()));
+  for (const SocketAddress& each : *found) {
+    if (each.storage.ss_family == AF_INET) return each;
   }
-  SocketAddress found;
-  std::memcpy(&found.storage, chosen->ai_addr, chosen->ai_addrlen);
-  found.bytes = chosen->ai_addrlen;
-  freeaddrinfo(list);
-  return found;
+  return found->front();
 }
 
 // The network device that has this address; empty: all or none.
@@ -457,7 +440,7 @@ StatusOr<std::unique_ptr<NodeWire>> NodeWire::Create(const std::string& device) 
 }
 
 StatusOr<std::unique_ptr<NodeWire>> NodeWire::Connect(const ServerAddress& address) {
-  KV_ASSIGN_OR_RETURN(const SocketAddress target, LookUp(address, 0));
+  KV_ASSIGN_OR_RETURN(const SocketAddress target, LookUp(address));
   KV_ASSIGN_OR_RETURN(std::unique_ptr<NodeWire> wire, Create(DeviceOf(SourceFor(target))));
   ucp_ep_params_t params = {};
   params.field_mask = UCP_EP_PARAM_FIELD_FLAGS | UCP_EP_PARAM_FIELD_SOCK_ADDR;
@@ -470,7 +453,7 @@ StatusOr<std::unique_ptr<NodeWire>> NodeWire::Connect(const ServerAddress& addre
 
 StatusOr<std::unique_ptr<NodeWire>> NodeWire::Listen(const ServerAddress& address,
                                                      size_t max_peers) {
-  KV_ASSIGN_OR_RETURN(SocketAddress own, LookUp(address, AI_PASSIVE));
+  KV_ASSIGN_OR_RETURN(SocketAddress own, LookUp(address));
   {
     // UCX would not say why an address cannot be used.
     const Descriptor probe(socket(own.storage.ss_family, SOCK_STREAM | SOCK_CLOEXEC, 0));

@@ -1,6 +1,5 @@
 #include "store/redis_connection.h"
 
-#include <netdb.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
 #include <openssl/err.h>
@@ -121,30 +120,11 @@ void RedisConnection::Work(TimeUs now, std::vector<Ended>* ended) {
 // which may outlive this object.
 void RedisConnection::StartLookUp(TimeUs now) {
   std::packaged_task<std::vector<SocketAddress>()> task(
-      [address = address_] { return LookUp(address); });
+      [address = address_] { return ResolveHost(address).value_or(std::vector<SocketAddress>()); });
   look_up_ = task.get_future();
   std::thread(std::move(task)).detach();
   state_ = State::kLookUp;
   limit_at_ = now + kConnectLimit;
-}
-
-std::vector<RedisConnection::SocketAddress> RedisConnection::LookUp(const ServerAddress& address) {
-  addrinfo wanted = {};
-  wanted.ai_socktype = SOCK_STREAM;
-  wanted.ai_flags = AI_NUMERICSERV;
-  addrinfo* list = nullptr;
-  std::vector<SocketAddress> found;
-  if (getaddrinfo(address.host.c_str(), std::to_string(address.port).c_str(), &wanted, &list) !=
-      0) {
-    return found;
-  }
-  for (const addrinfo* each = list; each != nullptr; each = each->ai_next) {
-    SocketAddress& next = found.emplace_back();
-    std::memcpy(&next.storage, each->ai_addr, each->ai_addrlen);
-    next.bytes = each->ai_addrlen;
-  }
-  freeaddrinfo(list);
-  return found;
 }
 
 // Starts to connect, or goes on: a second connect() on the same socket tells how the first one ended.
@@ -164,8 +144,7 @@ Status RedisConnection::Connect(TimeUs now) {
       events_ = POLLOUT;
       limit_at_ = now + kConnectLimit;
     }
-    if (connect(socket_->get(), reinterpret_cast<const sockaddr*>(&to.storage), to.bytes) == 0 ||
-        errno == EISCONN) {
+    if (connect(socket_->get(), to.any(), to.bytes) == 0 || errno == EISCONN) {
       Greet(now);
       return url_.tls ? StartTls() : OkStatus();
     }

@@ -25,6 +25,7 @@
 #include "base/clock.h"
 #include "base/status.h"
 #include "io/descriptor.h"
+#include "io/socket_address.h"
 #include "io/url.h"
 #include "store/resp.h"
 
@@ -82,16 +83,11 @@ class RedisConnection {
   TimeUs wake_at(TimeUs now) const;
 
  private:
-  struct SocketAddress {
-    sockaddr_storage storage;
-    socklen_t bytes;
-  };
   enum class State : uint8_t { kPause, kLookUp, kConnect, kGreet, kReady };
   struct FreeTls {
     void operator()(ssl_st* tls) const;
   };
 
-  static std::vector<SocketAddress> LookUp(const ServerAddress& address);
   void StartLookUp(TimeUs now);
   Status Connect(TimeUs now);
   void Greet(TimeUs now);
