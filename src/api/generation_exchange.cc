@@ -180,6 +180,7 @@ void GenerationExchange::Submit() {
     StatusOr<Engine::Submitted> submitted =
         model_->engine->Submit(std::move(request), std::move(waker));
     if (!submitted.ok()) return Fail(ErrorFromStatus(submitted.status()));
+    if (i == 0) last_block_ = submitted->last_block;
     parts_[i].id = submitted->id;
     parts_[i].stream = std::move(submitted->stream);
   }
@@ -408,9 +409,7 @@ Explanation GenerationExchange::Explain(const RequestSummary& total) const {
   explanation.prompt_tokens = total.prompt_tokens;
   explanation.cached_tokens = total.cached_tokens;
   explanation.stored_tokens = total.stored_tokens;
-  const std::vector<BlockHash> names =
-      HashBlocks(Root(), input_.prompts.front().tokens, model_->block_tokens);
-  if (!names.empty() && !input_.parameters.no_store) explanation.last_block = ToHex(names.back());
+  if (last_block_.has_value()) explanation.last_block = ToHex(*last_block_);
   explanation.draft_tokens = total.draft_tokens;
   explanation.accepted_draft_tokens = total.accepted_draft_tokens;
   explanation.queue_ms = static_cast<double>(total.queue_us) / 1000.0;

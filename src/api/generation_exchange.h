@@ -113,6 +113,7 @@ class GenerationExchange : public std::enable_shared_from_this<GenerationExchang
   uint32_t tenant_ = 0;
   UsageCounts so_far_;
   bool explain_ = false;
+  std::optional<BlockHash> last_block_;  // From submitting the first prompt.
   bool scores_prompt_ = false;
   bool keep_generated_ = true;  // False for max_tokens 0: one token is computed and dropped.
   std::vector<Part> parts_;

@@ -74,6 +74,8 @@ class Engine {
   struct Submitted {
     RequestId id{};
     std::shared_ptr<TokenStream> stream;
+    // The name of the prompt's last full block, if other requests will be able to find it.
+    std::optional<BlockHash> last_block;
   };
   // Sends a request to the engine; gives it its id and names the blocks of its prompt. Whether it
   // is accepted is the stream's first message. kResourceExhausted if too many commands wait,

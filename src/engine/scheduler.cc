@@ -290,11 +290,14 @@ void Scheduler::Preempt(Choice& choice) {
   choice.computed_before = kv_.computed(choice.kv);
   Save(choice);
   StopRunning(choice);
-  // What it generated is found again under the names of its blocks.
+  // The blocks of generated tokens get names too, so that the sequence finds them when it resumes.
   const std::span<const TokenId> known = choice.sequence->known();
-  const size_t blocks = known.size() / kv_.layout().block_tokens;
-  if (blocks > choice.prompt().names.size()) {
-    choice.own_names = HashBlocks(choice.request->want.root, known, kv_.layout().block_tokens);
+  const size_t block_tokens = kv_.layout().block_tokens;
+  std::vector<BlockHash>& names = choice.own_names;
+  while (choice.prompt().names.size() < known.size() / block_tokens) {
+    if (names.empty()) names = choice.request->want.names;
+    const BlockHash& parent = names.empty() ? choice.request->want.root : names.back();
+    names.push_back(ChildHash(parent, known.subspan(names.size() * block_tokens, block_tokens)));
   }
   choice.state = State::kQueued;
   choice.stores_asked = false;
