@@ -9,6 +9,7 @@ A build that breaks, a program that crashes, runs out of time or runs no test is
 failure more. Exit code 0 exactly when nothing failed (2 for a wrong argument).
 """
 
+import concurrent.futures
 import fcntl
 import glob
 import hashlib
@@ -280,8 +281,18 @@ def run_gtest(tally, preset, name, path, environment, extra):
 
 
 def run_programs(tally, preset, programs, environment, extra):
-    for name, path in programs.items():
-        run_gtest(tally, preset, name, path, environment, extra)
+    """Runs two programs at a time, since most of them use only one core."""
+    def run(name):
+        later = Later()
+        run_gtest(later, preset, name, programs[name], environment, extra)
+        return later
+
+    pool = concurrent.futures.ThreadPoolExecutor(2)
+    try:
+        for later in pool.map(run, programs):
+            later.tell(tally)
+    finally:
+        pool.shutdown(wait=False, cancel_futures=True)  # After Ctrl-C, main() ends the running ones.
 
 
 def python_for(name, tally):
