@@ -4,7 +4,7 @@
 // Requests and answers are not changed. A request is tried on another engine only while no byte of an
 // answer has been sent to its client. An answer of known length is sent when it is complete. If its
 // engine fails before that, another one can still answer.
-// The router's own routes are GET /health, /metrics and /v1/models (the models of all engines).
+// The router's own routes are its web page, /health, /metrics and /v1/models.
 // What it knows (route/chooser.h) may be lost at any time: that costs cache hits, never a request.
 // Thread: the server's only worker, unless noted otherwise.
 #ifndef KVASIR_ROUTE_DOOR_H_

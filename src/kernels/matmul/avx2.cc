@@ -206,8 +206,8 @@ KV_INLINE void Dot(const LineAt& line_at, const unsigned char* records, int begi
   }
 }
 
-// acc += scales [16] * the rows' scales * sum. The sums' start values, in `slot` or else kMagicBits, are
-// added only here, which keeps registers free until then.
+// acc += scales [16] * the rows' scales * (start + sum). The start is read from `slot` of each
+// record, or is kMagicBits if slot < 0. Adding it last keeps registers free until then.
 template <int N>
 KV_INLINE void AddScaled(const __m256i (&sum)[N][2], int slot, const float* scales,
                          const unsigned char* records, __m256 (&acc)[N][2]) {
@@ -277,8 +277,8 @@ __attribute__((noinline)) void SubTile(const unsigned char* chunk, const unsigne
 template <int kScales, int kMinima, int kGroups>
 void TileExpanded(const unsigned char* chunk, const unsigned char* records, uint32_t rows,
                   uint32_t block_count, const Ahead& ahead, float* acc) {
-  constexpr uint32_t kMost =
-      kGroups == 8 || kGroups == 1 ? 3 : 2;  // The other formats keep int16 and int32 sums at once.
+  // With 2 or 4 groups, int16 and int32 sums both need registers, so only two rows fit.
+  constexpr uint32_t kMost = kGroups == 8 || kGroups == 1 ? 3 : 2;
   const uint32_t passes = (rows + kMost - 1) / kMost;
   const uint32_t lines = (ahead.bytes_per_block / 64 + passes - 1) / passes;
   uint32_t fetched = 0;
@@ -318,7 +318,7 @@ __attribute__((noinline)) void SubTileDirect(const unsigned char* panel,
       const auto line_at = [&](int g, int half) {
         constexpr int kLines = (kLayout<F>.pair_bytes / 2 + 63) / 64;
         const int at = (2 * g + half) * kLines;
-        if (at % 16 < kLines) __builtin_prefetch(ahead + at / 16 * 64);
+        if (at % 16 < kLines) __builtin_prefetch(ahead + at / 16 * 64);  // kLines times of 16.
         return Line<F>(codes, planes, g, 32 * half);
       };
       float expanded[64];
@@ -388,6 +388,9 @@ template <WeightFormat F>
 constexpr QuantizedKernels KernelsOf() {
   constexpr int kScales = kTraits<F>.scales;
   constexpr int kMinima = kTraits<F>.minima;
+  // AddBlock infers the zero code from the number of groups.
+  static_assert(kScales != 1 || kMinima != 0 || kGroupsInInt16<F> == 1 ||
+                kTraits<F>.zero_code() == (kGroupsInInt16<F> == 8 ? 8 : 16));
   return {kLayout<F>,
           kExpandedBytes<kScales, kMinima>,
           -1,

@@ -3,7 +3,7 @@
 //
 // Weights are repacked once at load into panels of 16 output rows, k in groups of 4, each panel one
 // linear stream (matmul/layout.h). Quantized formats multiply int8
-// activations with one f32 scale per 32 values; F32 and F16 weights multiply the float activations.
+// activations with one f32 scale per 32 values; unquantized weights multiply the float activations.
 //
 // Numerics: one accumulation order per output, 32-blocks of k in order, in one lane, with the
 // integer part exact. A result depends on the weights' row and the activation row only: not on the
@@ -53,7 +53,7 @@ void UnpackRow(const PackedMatrix& matrix, uint32_t row, std::span<float> out);
 struct Activations {
   uint32_t rows = 0;
   uint32_t cols = 0;               // REQUIRES: a multiple of 32.
-  const float* values = nullptr;   // [rows][cols], read by F32 and F16 weights only.
+  const float* values = nullptr;   // [rows][cols], read by unquantized weights only.
   std::byte* quantized = nullptr;  // 64-byte aligned.
 };
 size_t ActivationBytes(uint32_t rows, uint32_t cols);

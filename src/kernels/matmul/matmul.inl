@@ -73,7 +73,7 @@ using LastBlockFn = void (*)(const unsigned char* pair, const unsigned char* rec
 struct QuantizedKernels {
   PanelLayout layout;
   uint32_t expanded_bytes;  // The size of an unpacked 32-block of a panel.
-  int zero_slot;            // Where records have the start of integer sums; -1 if TilesFn knows it.
+  int zero_slot;            // Where records have the start of integer sums; -1 if unused.
   ExpandFn expand;
   TilesFn tiles;
   // The faster way for up to kDirectRows rows, by the tile's rows - 1.

@@ -1,7 +1,7 @@
 // IEEE half precision in integer arithmetic, bit for bit what F16C does: round to nearest even,
 // overflow to infinity, subnormals exact, a NaN keeps the top of its payload and becomes quiet.
 // Included inside an anonymous namespace by every file that needs it.
-#pragma once
+#pragma once  // The files of a folder are compiled as one.
 
 inline uint32_t BitsOfFloat(float value) {
   uint32_t bits;

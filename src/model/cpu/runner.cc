@@ -452,8 +452,10 @@ void CpuModelRunner::MultiplyPanels(int worker, const Activations& input,
     if (from < to) {
       MatMulRowBlock(*product.matrix, input, row_block, from - first, to - first, product.store,
                      product.out, product.out_stride);
-      Moved(worker).weights +=
-          (to - from) * PackedPanelBytes(product.matrix->format, product.matrix->cols);
+      if (row_block == 0) {
+        Moved(worker).weights +=
+            (to - from) * PackedPanelBytes(product.matrix->format, product.matrix->cols);
+      }
     }
     first += count;
   }
@@ -499,7 +501,9 @@ void CpuModelRunner::GateUpBlocks(int worker, const LayerWeights& layer, uint32_
   for (const auto& [matrix, out] : {std::pair(&layer.gate, own.gate), {&layer.up, own.up}}) {
     MatMulRowBlock(PanelsFrom(*matrix, begin * kPanels), input, row_block, 0, panels,
                    Store::kAssign, out, width);
-    Moved(worker).weights += panels * PackedPanelBytes(matrix->format, matrix->cols);
+    if (row_block == 0) {
+      Moved(worker).weights += panels * PackedPanelBytes(matrix->format, matrix->cols);
+    }
   }
   const uint32_t first_row = RowBlockStart(input, row_block);
   const uint32_t end_row = RowBlockStart(input, row_block + 1);
@@ -834,7 +838,7 @@ void CpuModelRunner::AttendAll(int worker, const LayerKvPlace& place, const Laye
       AttendPiece(worker, place, layer, pieces[i], known ? &pieces[next] : nullptr);
     }
   });
-  if (heads_are_blocks_) return;
+  if (heads_are_blocks_ || drops_rows(place)) return;
   // A KV head's output ends inside a block of 32: quantize when all of them are there.
   Share(worker, StepPhase::kCollect, rows_, 1, [&](uint32_t begin, uint32_t end) {
     for (uint32_t row = begin; row < end; ++row) {

@@ -237,8 +237,8 @@ class CpuModelRunner : public ModelRunner {
   const Batch* batch_ = nullptr;
   uint32_t rows_ = 0;  // KeepLogitsRows lowers it.
   uint32_t logits_rows_ = 0;
-  bool redundant_ = false;   // The step has at most kRedundantRows rows.
-  bool drops_rows_ = false;  // The last layer computes only KV for rows that need no logits.
+  bool redundant_ = false;   // The step began with at most kRedundantRows rows.
+  bool drops_rows_ = false;  // Rows without logits end once the last layer has stored their KV.
   // [groups][max_sequences][max_blocks_] addresses of the blocks that the step may read.
   const std::byte** block_addresses_ = nullptr;
   std::vector<uint32_t> order_;            // [sequences] by prefix

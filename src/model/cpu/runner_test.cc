@@ -22,7 +22,7 @@ namespace {
 
 constexpr uint32_t kBlockTokens = 16;
 constexpr uint32_t kMostSequences = 10;  // Streams of one runner, and their longest.
-constexpr uint32_t kMostTokens = 400;
+constexpr uint32_t kMostTokens = 560;
 
 // A tiny model, ready to run.
 class TinyRunner {
@@ -198,7 +198,7 @@ TEST(CpuModelRunner, AWideStepGivesTheLogitsOfSingleSteps) {
   const TinyShape shape = {.d_model = 2048, .context = kMostTokens};
   const struct {
     uint32_t rows, logits_begin;
-  } parts[] = {{1, 0}, {150, 150}, {230, 227}, {4, 0}, {15, 15}};
+  } parts[] = {{1, 0}, {150, 150}, {390, 387}, {4, 0}, {15, 15}};
   for (const char* arch : {"llama", "gemma3"}) {
     TinyRunner tiny(arch, shape, 3);
     std::vector<Stream> streams;
@@ -221,6 +221,9 @@ TEST(CpuModelRunner, AWideStepGivesTheLogitsOfSingleSteps) {
     }
     ASSERT_EQ(expected.size(), 8 * shape.vocab);
     EXPECT_EQ(LogitsOf(tiny.runner(), wide).all, expected) << arch;
+    ASSERT_GT(RowBlocks(wide.row_count(), shape.d_model), 1u);
+    EXPECT_EQ(tiny.runner().last_step().weight_bytes,
+              WeightBytes(tiny.weights(), wide.row_count(), true));
     for (size_t i = 0; i < streams.size(); i += 2)
       EXPECT_TRUE(streams[i].SameBlocks(streams[i + 1])) << arch << " " << i;
   }

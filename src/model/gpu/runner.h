@@ -144,7 +144,7 @@ class GpuModelRunner : public ModelRunner {
                  const float* branch_norm, float* values);
   // Multiplies scratch_.records, or `values` where weights are floats.
   void Multiply(uint32_t rows, const float* values, bool add, std::span<const Product> products);
-  // A projection's result joins the residual stream at once, or waits in branch_ for a norm.
+  // A projection's result joins the residual stream at once, or waits in scratch_.branch.
   void AddToStream(const PackedMatrix& matrix, bool has_norm);
   gpu::LayerKv KvOf(uint32_t layer) const;
   template <typename T>
