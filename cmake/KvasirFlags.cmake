@@ -33,10 +33,10 @@ if(KVASIR_WERROR)
   target_compile_options(kvasir_plain_flags INTERFACE -Werror)
 endif()
 if(CMAKE_CXX_COMPILER_ID STREQUAL "Clang")
-  # Sources may switch off a warning that only g++ knows; an .inl file need not use all its constants in
+  # Sources may use warnings and attributes that only g++ knows; an .inl file need not use all its constants in
   # each instruction set.
   target_compile_options(kvasir_plain_flags INTERFACE -Wthread-safety -Werror=thread-safety
-    -Wno-unknown-warning-option -Wno-unused-const-variable)
+    -Wno-unknown-warning-option -Wno-unknown-attributes -Wno-unused-const-variable)
 endif()
 if(KVASIR_TIDY)
   find_program(CLANG_TIDY_PROGRAM NAMES clang-tidy-14 clang-tidy REQUIRED)

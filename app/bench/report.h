@@ -44,10 +44,6 @@ using ReportValue = std::variant<std::monostate,  // Unknown: null in JSON, "-" 
                                  Distribution,                // Tables show p50, p95, p99, max.
                                  ReportFields,                // An object.
                                  std::vector<ReportFields>>;  // A list of objects.
-template <typename T>
-ReportValue ValueIf(bool known, T value) {
-  return known ? ReportValue(std::move(value)) : ReportValue();
-}
 
 struct ReportField {
   std::string key;  // The member's name in JSON; charts use it too.
@@ -59,6 +55,11 @@ struct ReportField {
 
   friend bool operator==(const ReportField&, const ReportField&) = default;
 };
+
+template <typename T>
+ReportValue ValueIf(bool known, T value) {
+  return known ? ReportValue(std::move(value)) : ReportValue();
+}
 
 struct ReportRow {
   std::string name;   // "paged". Heads the row's column in tables.

@@ -217,8 +217,9 @@ class BenchServeCommand : public Command {
         .Type("NAME")
         .Check(EndpointProblem)
         .ShowDefault();
-    AddNumber(options, "--timeout", &target_.timeout_s, 0, kMaxSeconds,
-              "Seconds until a request counts as failed, and to wait for a server that is starting")
+    AddNumber(
+        options, "--timeout", &target_.timeout_s, 0, kMaxSeconds,
+        "Seconds until a request counts as failed, and to wait while a server loads its model")
         .ShowDefault();
   }
 

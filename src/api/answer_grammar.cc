@@ -72,9 +72,9 @@ void AddStructuredOutputs(RequestFields& fields, std::vector<Constraint>* constr
   const size_t before = constraints->size();
   for (const auto& [key, source] : outputs->dict().entries) {
     const std::string path = fmt::format("structured_outputs.{}", key.view());
-    const auto* const known =
-        std::find_if(std::begin(kStructuredOutputs), std::end(kStructuredOutputs),
-                     [&](const ConstraintField& field) { return field.name == key.view(); });
+    const auto* const known = std::find_if(
+        std::begin(kStructuredOutputs), std::end(kStructuredOutputs),
+        [name = key.view()](const ConstraintField& field) { return field.name == name; });
     // Where others fall back to another method, there is only one here.
     if (source.is(Kind::kNone) || AsksForNothing(&source) || key.view() == "disable_fallback") {
       continue;

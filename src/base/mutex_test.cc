@@ -4,6 +4,7 @@
 
 #include <chrono>
 #include <deque>
+#include <optional>
 #include <thread>
 #include <vector>
 
@@ -100,10 +101,10 @@ TEST(LockWaits, CountTheLocksThatSomebodyElseHeldOfThisThreadOnly) {
   const LockWaits before = LockWaits::OfThisThread();
   LockWaits waited;
   while (waited.count == 0) {  // A thread that starts late finds the lock free.
-    mutex.Lock();
+    std::optional<MutexLock> held(std::in_place, mutex);
     waited = wait_of_a_thread([&] {
       std::this_thread::sleep_for(std::chrono::milliseconds(20));
-      mutex.Unlock();
+      held.reset();
     });
   }
   EXPECT_EQ(waited.count, 1u);

@@ -49,7 +49,7 @@ class ClusterSeat {
  private:
   ClusterSeat() = default;
 
-  const SteadyClock clock_;
+  const SteadyClock clock_{};
   const TimeUs started_at_ = clock_.Now();
   std::function<void(const std::string& line)> log_;
   bool draining_ = false;

@@ -144,7 +144,7 @@ StatusOr<HttpResponse> HttpClient::Send(const HttpClientRequest& request) {
 }
 
 StatusOr<HttpResponse> HttpClient::Stream(const HttpClientRequest& request,
-                                          HttpResponseParser::Sink on_body) {
+                                          const HttpResponseParser::Sink& on_body) {
   for (bool kept = connected();; kept = false) {
     KV_RETURN_IF_ERROR(Connect());
     bool answered = false;

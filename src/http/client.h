@@ -15,7 +15,6 @@
 #include "http/parser.h"
 #include "io/socket_address.h"
 
-
 namespace kvasir {
 
 struct HttpClientRequest {
@@ -51,7 +50,8 @@ class HttpClient {
 
   // As Send, but passes the body of a 2xx response to `on_body` piece by piece as it arrives. If
   // that returns false, the connection is closed and the response is returned as it stands.
-  StatusOr<HttpResponse> Stream(const HttpClientRequest& request, HttpResponseParser::Sink on_body);
+  StatusOr<HttpResponse> Stream(const HttpClientRequest& request,
+                                const HttpResponseParser::Sink& on_body);
 
   // Makes the call that runs on another thread, or the next one, fail with kCancelled. Any thread.
   void Cancel();

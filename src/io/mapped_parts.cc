@@ -61,7 +61,7 @@ StatusOr<MappedParts> MappedParts::Open(const std::string& path) {
   }
   for (uint32_t number = 1; number <= name.count; ++number) {
     if (number == name.number) {
-      opened.files_.push_back(std::move(named));
+      opened.files_.push_back(std::move(named));  // NOLINT: only one number matches.
       continue;
     }
     StatusOr<MappedFile> part = MappedFile::Open(NameOfPart(name, number));

@@ -34,7 +34,10 @@ StatusOr<std::shared_ptr<BlockBuffers>> BlockBuffers::Create(size_t piece_bytes,
   state->piece_bytes = piece_bytes;
   state->count = static_cast<uint32_t>(count);
   // The same few pieces are used again and again, so that the others never become real memory.
-  for (uint32_t i = state->count; i > 0; --i) state->free.push_back(i - 1);
+  {
+    MutexLock lock(state->mutex);
+    for (uint32_t i = state->count; i > 0; --i) state->free.push_back(i - 1);
+  }
   return std::shared_ptr<BlockBuffers>(new BlockBuffers(std::move(state)));
 }
 

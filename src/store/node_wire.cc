@@ -95,7 +95,9 @@ StatusOr<Ucx> LoadUcx() {
 // The host's first IPv4 address, or else its first address: "localhost" has both kinds.
 StatusOr<SocketAddress> LookUp(const ServerAddress& address) {
   const StatusOr<std::vector<SocketAddress>> found = ResolveHost(address);
-  if (!found.ok()) return InvalidArgument("{}: {}", address.host, MessageOf(found.status()));
+  if (!found.ok()) {
+    return InvalidArgument("{}: {}; check the host name", address.host, MessageOf(found.status()));
+  }
   for (const SocketAddress& each : *found) {
     if (each.storage.ss_family == AF_INET) return each;
   }

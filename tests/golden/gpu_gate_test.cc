@@ -28,7 +28,7 @@ constexpr uint32_t kSequences = 3;
 // One model on the CPU and on the GPU, with the same block numbers.
 class BothRunners {
  public:
-  BothRunners(const GoldenModel& model, uint32_t tokens, KvTypes types) : model_(model) {
+  BothRunners(const GoldenModel& model, uint32_t tokens, KvTypes types) {
     StepLimits limits;
     limits.max_rows = 64;
     limits.max_sequences = kSequences;
@@ -175,7 +175,6 @@ class BothRunners {
     }
   }
 
-  const GoldenModel& model_;
   WorkerTeam team_{2};
   std::unique_ptr<gpu::Device> device_;
   gpu::Device::Memory device_weights_;

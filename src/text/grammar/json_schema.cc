@@ -139,7 +139,7 @@ struct Located {
     return std::tie(a.schema, a.any_of_done, a.one_of_done) <=>
            std::tie(b.schema, b.any_of_done, b.one_of_done);
   }
-  friend bool operator==(const Located& a, const Located& b) { return (a <=> b) == 0; }
+  bool operator==(const Located& other) const { return (*this <=> other) == 0; }
 };
 // Schemas that one value must satisfy together. All but `true` are objects or `false`.
 using Together = std::vector<Located>;
