@@ -39,11 +39,17 @@ class WorkerTeam {
   // Runs program(int worker) on all workers. `program` must not throw, here and below.
   template <typename Program>
   void Run(Program&& program) {
-    RunErased(Erase<Program>, Pointer(program), worker_count_);
+    RunOn(worker_count_, program);
+  }
+
+  // As Run, but only on the first `workers`. REQUIRES: 1 <= workers <= worker_count().
+  template <typename Program>
+  void RunOn(int workers, Program&& program) {
+    RunErased(Erase<Program>, Pointer(program), workers);
   }
 
   // As Run, but on as many workers as WorkerCountPolicy says. For programs that run again and
-  // again.
+  // again. A worker may skip a run, so a program must not rely on it to clear its earlier results.
   template <typename Program>
   void RunElastic(Program&& program) {
     RunLearning(Erase<Program>, Pointer(program));

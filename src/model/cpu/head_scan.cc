@@ -47,6 +47,8 @@ HeadScan::HeadScan(const PackedMatrix& head, const HeadSketch& sketch, WorkerTea
 void HeadScan::PrepareRow(const Activations& input, uint32_t row) {
   const std::span<const float> h(input.values + size_t{row} * input.cols, input.cols);
   proven_[row] = sketch_->PrepareRow(h, row, input.rows, prepared_.data()) ? 1 : 0;
+  // Clear the entries of all workers: on a busy machine, some of them skip this scan.
+  for (size_t i = row; i < best_.size(); i += kMaxRows) best_[i] = {-kInfinity, 0};
 }
 
 std::span<const float> HeadScan::Lanes(const float* row, uint32_t begin, uint32_t end) const {
@@ -72,7 +74,6 @@ uint64_t HeadScan::ArgMaxLogits(const Activations& input, float* logits, size_t 
 
 uint64_t HeadScan::Bound(uint32_t rows, float* logits, size_t stride, int worker) {
   Best* const best = &best_[static_cast<size_t>(worker) * kMaxRows];
-  std::fill(best, best + rows, Best{-kInfinity, 0});
   uint64_t panels = 0;
   team_->For(head_->panel_count(), kGrain, [&](uint32_t begin, uint32_t end) {
     sketch_->BoundPanels(rows, prepared_.data(), begin, end, logits, stride);

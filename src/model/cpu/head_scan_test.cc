@@ -51,11 +51,11 @@ class ScannedHead {
     return Answers(logits, h.size());
   }
 
-  std::vector<Answer> Scanned(const std::vector<std::vector<float>>& h) {
+  std::vector<Answer> Scanned(const std::vector<std::vector<float>>& h, int idle_workers = 0) {
     const Activations input = Quantize(h);
     std::vector<float> logits(h.size() * rows_, 1e30f);  // What an earlier step left.
     std::vector<uint64_t> bytes(static_cast<size_t>(team_.worker_count()));
-    team_.Run([&](int worker) {
+    team_.RunOn(team_.worker_count() - idle_workers, [&](int worker) {
       bytes[static_cast<size_t>(worker)] = scan_->ArgMaxLogits(input, logits.data(), rows_, worker);
     });
     bytes_read = 0;
@@ -201,6 +201,20 @@ TEST(HeadScanTest, ASureAnswerReadsLessThanTheHead) {
   EXPECT_EQ(answer[0].index, 777u);
   EXPECT_EQ(answer, head.Full({h}));
   EXPECT_LT(head.bytes_read, head.head_bytes() * 70 / 100);
+}
+
+TEST(HeadScanTest, IdleWorkersDoNotChangeWhatIsRead) {
+  Rng rng(9);
+  const uint32_t rows = 20000, cols = 128;
+  ScannedHead head(Normals(rng, size_t{rows} * cols, 0.05f), rows, cols, 3);
+  const std::vector<float> h = Normals(rng, cols, 1.0f);
+  const std::vector<Answer> answer = head.Scanned({h});
+  const uint64_t bytes = head.bytes_read;
+  for (int step = 0; step < 50; ++step) {
+    head.Scanned({Normals(rng, cols, 100.0f)});  // Leaves much higher bounds behind.
+    ASSERT_EQ(head.Scanned({h}, /*idle_workers=*/2), answer);
+    ASSERT_EQ(head.bytes_read, bytes);
+  }
 }
 
 }  // namespace
