@@ -42,14 +42,14 @@ class WorkerTeam {
     RunOn(worker_count_, program);
   }
 
-  // As Run, but only on the first `workers`. REQUIRES: 1 <= workers <= worker_count().
+  // As Run, but on that many workers. REQUIRES: 1 <= workers <= worker_count().
   template <typename Program>
   void RunOn(int workers, Program&& program) {
     RunErased(Erase<Program>, Pointer(program), workers);
   }
 
   // As Run, but on as many workers as WorkerCountPolicy says. For programs that run again and
-  // again. A worker may skip a run, so a program must not rely on it to clear its earlier results.
+  // again. The workers that run must clear any old results of the idle ones.
   template <typename Program>
   void RunElastic(Program&& program) {
     RunLearning(Erase<Program>, Pointer(program));

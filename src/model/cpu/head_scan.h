@@ -6,7 +6,7 @@
 // have the same bits as without the scan, ties included. If a row's activations allow no bound (not
 // finite, tiny or huge), all of its panels are computed. A cap (ModelConfig::logit_cap) can make
 // different logits equal, and the first of equals wins; then every panel that could hold an equal is
-// computed too. Thread: one scan at a time; all workers of the team call it together.
+// computed too. Thread: one scan at a time; all active workers call it together.
 #ifndef KVASIR_MODEL_CPU_HEAD_SCAN_H_
 #define KVASIR_MODEL_CPU_HEAD_SCAN_H_
 
@@ -31,7 +31,7 @@ class HeadScan {
   static StatusOr<HeadScan> Create(const PackedMatrix& head, const HeadSketch& sketch,
                                    WorkerTeam& team, float logit_cap = 0.0f);
 
-  // Called by every worker at the same point of the program. `input` has the rows both as floats
+  // Called by every active worker at the same point of the program. `input` has the rows both as floats
   // and quantized for the head; each worker may pass a copy of its own. Afterwards ArgMax of
   // logits[r * stride ..) is that of the exact (capped) row, and its value exact; other values are
   // exact or some upper bound below the largest. Ends with a barrier. Returns the bytes that this
