@@ -31,6 +31,7 @@ enum class Tag : uint8_t {
   kRopeShape = 0x0C,  // u32 dimensions, pairing.
   kRopeScaling = 0x0D,
   kTenantSalt = 0x0E,
+  kGroupValues = 0x0F,  // u32 v_dim; only if it differs from head_dim.
   kParent = 0x20,
   kTokens = 0x21,
   kBlock = 0x30,
@@ -118,6 +119,7 @@ BlockHash RootHash(const KvFormat& format) {
     digest.Number(Tag::kGroup, index);
     const uint32_t shape[] = {group.kv_heads, group.head_dim, group.window};
     digest.Field(Tag::kGroupShape, shape, sizeof(shape));
+    if (group.value_channels() != group.head_dim) digest.Number(Tag::kGroupValues, group.v_dim);
     digest.Field(Tag::kGroupLayers, group.layers.data(), group.layers.size() * sizeof(uint32_t));
     digest.Field(Tag::kRopeBase, &rope.base, sizeof(rope.base));
     const uint32_t pairing[] = {rope.dimensions, rope.neox ? 1u : 0u};

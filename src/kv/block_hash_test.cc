@@ -65,6 +65,7 @@ TEST(BlockHash, RootCoversEveryField) {
       [](KvFormat& f) { f.layout.groups[0].layers = {5}; },
       [](KvFormat& f) { f.layout.groups[0].kv_heads = 2; },
       [](KvFormat& f) { f.layout.groups[1].head_dim = 128; },
+      [](KvFormat& f) { f.layout.groups[1].v_dim = 128; },
       [](KvFormat& f) { f.layout.groups[1].window = 513; },
       [](KvFormat& f) { f.rope[0].base = 1e6 + 1; },
       [](KvFormat& f) { f.rope[1].dimensions = 128; },

@@ -25,9 +25,11 @@ Status ValidateGroup(const KvGroup& group, uint32_t index) {
     return InvalidArgument("KV group {}: {} KV heads; 1 to 4096 are possible", index,
                            group.kv_heads);
   }
-  if (group.head_dim == 0 || group.head_dim % 16 != 0 || group.head_dim > 4096) {
-    return InvalidArgument("KV group {}: head dimension {} is not a multiple of 16 up to 4096",
-                           index, group.head_dim);
+  for (const uint32_t channels : {group.head_dim, group.value_channels()}) {
+    if (channels == 0 || channels % 16 != 0 || channels > 4096) {
+      return InvalidArgument("KV group {}: head dimension {} is not a multiple of 16 up to 4096",
+                             index, channels);
+    }
   }
   if (group.layers.size() > 4096) {
     return InvalidArgument("KV group {}: {} layers; at most 4096 are possible", index,
@@ -36,10 +38,6 @@ Status ValidateGroup(const KvGroup& group, uint32_t index) {
   if (index == 0 && group.window != 0) {
     return InvalidArgument("KV group 0 must have full attention, not a window of {} tokens",
                            group.window);
-  }
-  if (index > 0 && group.window == 0) {
-    return InvalidArgument("KV group {} has no window; layers with full attention are group 0",
-                           index);
   }
   return OkStatus();
 }
@@ -111,7 +109,7 @@ size_t KvLayout::k_unit_bytes(uint32_t group) const {
 }
 
 size_t KvLayout::v_unit_bytes(uint32_t group) const {
-  return VUnitBytes(types.v, GroupAt(*this, group).head_dim);
+  return VUnitBytes(types.v, GroupAt(*this, group).value_channels());
 }
 
 size_t KvLayout::bytes_per_token() const {
@@ -158,6 +156,30 @@ KvLayout::LayerPlace KvLayout::PlaceOf(uint32_t layer) const {
   }
   KV_CHECK(false && "no KV group lists this layer");
   return LayerPlace{};
+}
+
+KvLayout GroupKvLayers(std::span<const std::optional<KeptKv>> layers, uint32_t block_tokens,
+                       KvTypes types) {
+  // Group 0 carries the prefix tree, so it must keep every block.
+  const bool all_have_windows = std::none_of(layers.begin(), layers.end(), [](const auto& kept) {
+    return kept.has_value() && kept->window == 0;
+  });
+  KvLayout layout{block_tokens, types, {}};
+  for (uint32_t layer = 0; layer < layers.size(); ++layer) {
+    if (!layers[layer].has_value()) continue;
+    KeptKv kept = *layers[layer];
+    if (all_have_windows) kept.window = 0;
+    auto group = std::find_if(layout.groups.begin(), layout.groups.end(), [&](const KvGroup& each) {
+      return KeptKv{each.kv_heads, each.head_dim, each.v_dim, each.window} == kept;
+    });
+    if (group == layout.groups.end()) {
+      group = layout.groups.insert(group, {{}, kept.kv_heads, kept.k_dim, kept.window, kept.v_dim});
+    }
+    group->layers.push_back(layer);
+  }
+  std::stable_partition(layout.groups.begin(), layout.groups.end(),
+                        [](const KvGroup& group) { return group.window == 0; });
+  return layout;
 }
 
 }  // namespace kvasir

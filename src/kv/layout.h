@@ -8,15 +8,16 @@
 // Staged types (int4 K): the keys of 16 tokens are quantized together, when the next 16 are begun.
 // Until then a sequence keeps them as f16 beside its blocks: its newest keys.
 //
-// Groups: layers that see everything form group 0, layers with a sliding window group 1. A model
-// without any full-attention layer declares its layers as group 0 with window 0: its blocks are
-// then kept longer than necessary, with the same results.
+// Groups: layers that keep the same (heads, widths and window) form a group with blocks of its own.
+// The window is the group's rule for a hit: a prefix needs the blocks from FirstNeeded on.
 // Thread: a value; const methods only.
 #ifndef KVASIR_KV_LAYOUT_H_
 #define KVASIR_KV_LAYOUT_H_
 
 #include <cstddef>
 #include <cstdint>
+#include <optional>
+#include <span>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -38,23 +39,36 @@ std::string KvTypesName(KvTypes types);
 // The inverse; kInvalidArgument for anything else.
 StatusOr<KvTypes> ParseKvTypes(std::string_view text);
 
-// Full attention and window. Every node of a prefix tree has an array of this size.
-inline constexpr uint32_t kMaxKvGroups = 2;
+// Stores report the groups that they hold of a block as the bits of one byte.
+inline constexpr uint32_t kMaxKvGroups = 8;
 // In one group. More would overflow the 32-bit node ids of a prefix tree.
 inline constexpr uint64_t kMaxKvBlocks = uint64_t{1} << 29;
 
-// Layers whose blocks live and die together: same heads, same window.
+// What one layer of a model keeps in the cache.
+struct KeptKv {
+  uint32_t kv_heads = 0;
+  uint32_t k_dim = 0;   // Channels of a head's keys,
+  uint32_t v_dim = 0;   // and of its values.
+  uint32_t window = 0;  // Tokens that a query sees, itself included; 0 = all.
+
+  friend bool operator==(const KeptKv&, const KeptKv&) = default;
+};
+
+// Layers whose blocks live and die together: same heads, same widths, same window.
 struct KvGroup {
   std::vector<uint32_t> layers;  // Model layer indices; the position in this list is the slot.
   uint32_t kv_heads = 0;
-  uint32_t head_dim = 0;
-  uint32_t window = 0;  // Tokens that a query sees, itself included; 0 = all.
+  uint32_t head_dim = 0;  // Channels of a head's keys.
+  uint32_t window = 0;    // Tokens that a query sees, itself included; 0 = all.
+  uint32_t v_dim = 0;     // Channels of a head's values; 0 = as many as its keys have.
+
+  uint32_t value_channels() const { return v_dim == 0 ? head_dim : v_dim; }
 };
 
 struct KvLayout {
   uint32_t block_tokens = 16;
   KvTypes types;
-  std::vector<KvGroup> groups;  // 1..kMaxKvGroups; [0] has window 0, the others do not.
+  std::vector<KvGroup> groups;  // 1..kMaxKvGroups; [0] has no window.
 
   // Returns an error if the layout is invalid. The methods below REQUIRE a valid layout and
   // `group`, `layer_slot`, `head` in range.
@@ -114,6 +128,13 @@ struct KvLayout {
   };
   LayerPlace PlaceOf(uint32_t layer) const;
 };
+
+// The layout for a model whose layer i keeps layers[i]; nullopt for a layer that keeps nothing.
+// Groups without a window come first, and otherwise groups are in the order of their first layers.
+// This order enters the names of blocks. If every layer has a window, the groups have none: their
+// blocks are then kept longer than necessary, with the same results. The caller validates the layout.
+KvLayout GroupKvLayers(std::span<const std::optional<KeptKv>> layers, uint32_t block_tokens,
+                       KvTypes types);
 
 }  // namespace kvasir
 

@@ -113,6 +113,30 @@ TEST(KvLayout, PlaceOfFindsGroupAndSlot) {
   EXPECT_EQ(layout.PlaceOf(6).slot, 5u);
 }
 
+TEST(KvLayout, LayersThatKeepTheSameFormAGroupAndWindowsComeLast) {
+  const KeptKv narrow{2, 64, 64, 0}, wide{1, 192, 128, 0}, near{2, 64, 64, 128},
+      far{2, 64, 64, 512};
+  const std::optional<KeptKv> layers[] = {far, narrow, near, std::nullopt, wide, far, narrow};
+  const KvLayout layout = GroupKvLayers(layers, 16, {});
+  ASSERT_TRUE(layout.Validate().ok());
+  ASSERT_EQ(layout.group_count(), 4u);
+  const std::vector<uint32_t> members[] = {{1, 6}, {4}, {0, 5}, {2}};
+  const uint32_t windows[] = {0, 0, 512, 128};
+  for (uint32_t group = 0; group < 4; ++group) {
+    EXPECT_EQ(layout.groups[group].layers, members[group]);
+    EXPECT_EQ(layout.groups[group].window, windows[group]);
+  }
+  EXPECT_EQ(layout.bytes_per_token(1), (192u + 128) * 2);
+}
+
+TEST(KvLayout, AModelWithAWindowInEveryLayerKeepsEverythingInOneGroup) {
+  const std::optional<KeptKv> layers[] = {KeptKv{2, 64, 64, 128}, KeptKv{2, 64, 64, 512}};
+  const KvLayout layout = GroupKvLayers(layers, 16, {});
+  ASSERT_EQ(layout.group_count(), 1u);
+  EXPECT_EQ(layout.groups[0].layers, (std::vector<uint32_t>{0, 1}));
+  EXPECT_EQ(layout.groups[0].window, 0u);
+}
+
 TEST(KvLayout, ValidateNamesWhatIsWrong) {
   const auto message = [](const KvLayout& layout) {
     return std::string(MessageOf(layout.Validate()));
@@ -132,8 +156,8 @@ TEST(KvLayout, ValidateNamesWhatIsWrong) {
   layout.groups[0].window = 512;
   EXPECT_NE(message(layout).find("group 0 must have full attention"), std::string::npos);
   layout = Gemma3();
-  layout.groups[1].window = 0;
-  EXPECT_NE(message(layout).find("group 1 has no window"), std::string::npos);
+  layout.groups[1].v_dim = 24;
+  EXPECT_NE(message(layout).find("group 1: head dimension 24"), std::string::npos);
   layout = Gemma3();
   layout.groups[1].layers.push_back(17);
   EXPECT_NE(message(layout).find("layer 17 is listed twice"), std::string::npos);

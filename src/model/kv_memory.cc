@@ -1,27 +1,17 @@
 #include "model/kv_memory.h"
 
-#include <algorithm>
 #include <cstring>
+#include <optional>
 #include <utility>
 
 namespace kvasir {
 
 KvLayout KvLayoutFor(const ModelConfig& config, uint32_t block_tokens, KvTypes types) {
-  KvGroup full{{}, config.kv_head_count, config.head_dim, 0};
-  KvGroup window{{}, config.kv_head_count, config.head_dim, 0};
-  for (uint32_t layer = 0; layer < config.layer_count; ++layer) {
-    const uint32_t layer_window = config.layers[layer].window;
-    (layer_window == 0 ? full : window).layers.push_back(layer);
-    window.window = std::max(window.window, layer_window);
+  std::vector<std::optional<KeptKv>> kept;
+  for (const LayerConfig& layer : config.layers) {
+    kept.emplace_back(KeptKv{config.kv_head_count, config.head_dim, config.head_dim, layer.window});
   }
-  // Group 0 must exist and keeps everything: a model of window layers only keeps more than it needs.
-  if (full.layers.empty()) std::swap(full.layers, window.layers);
-  KvLayout layout;
-  layout.block_tokens = block_tokens;
-  layout.types = types;
-  layout.groups.push_back(full);
-  if (!window.layers.empty()) layout.groups.push_back(window);
-  return layout;
+  return GroupKvLayers(kept, block_tokens, types);
 }
 
 StatusOr<KvMemory> KvMemory::Allocate(const KvLayout& layout,

@@ -21,7 +21,7 @@
 
 namespace kvasir {
 
-// The KV groups that a model needs: all layers with full attention, then all with a window, if any.
+// The KV groups that a model needs (GroupKvLayers).
 KvLayout KvLayoutFor(const ModelConfig& config, uint32_t block_tokens, KvTypes types = {});
 
 class KvMemory {
