@@ -13,7 +13,7 @@ import threading
 import time
 import unittest
 
-from cli_harness import BINARY, SMOLLM2, ProgramTest, clean_environment, kvasir, need
+from cli_harness import BINARY, SMOLLM2, ProgramTest, clean_environment, kvasir, need, wait_until
 from server_harness import Server
 
 PIECES = 4  # Of each answer of the stub.
@@ -31,6 +31,7 @@ class StubServer:
         stub = self
         self.bodies = []
         self.keys = []
+        self.pauses = []  # (begin, end) of each pause of the mode "slow".
         self.lock = threading.Lock()
 
         class Handler(http.server.BaseHTTPRequestHandler):
@@ -154,10 +155,12 @@ class StubServer:
                 self.event({"error": {"message": "lost my mind", "code": 500}})
 
             def silent(self, _):
-                time.sleep(5)
+                self.rfile.read()  # Until the client hangs up.
 
             def slow(self, number):
+                begin = time.monotonic()
                 time.sleep(0.2)
+                stub.pauses.append((begin, time.monotonic()))
                 self.good(number)
 
             def endless(self, number):
@@ -431,9 +434,10 @@ class StubTest(ProgramTest):
         server = report["servers"][0]
         self.assertEqual(report["load"]["loop"], "open")
         self.assertEqual(server["succeeded"], 5)
-        # One after the other, 0.2 s each, all meant to start at once: the last one waited for the others.
-        self.assertGreaterEqual(server["ttft_ms"]["max"], 5 * 200 - 50)
+        # One after the other, all meant to start at once: the last one waited for all pauses of the server.
         starts = sorted(s["start_ms"] for s in server["samples"])
+        paused_ms = 1000 * (stub.pauses[-1][1] - stub.pauses[0][0])
+        self.assertGreaterEqual(starts[-1] + server["ttft_ms"]["max"], paused_ms)
         self.assertLess(starts[-1], 100)
         with StubServer() as stub:
             self.assertEqual([s["start_ms"] for s in sorted(
@@ -442,18 +446,23 @@ class StubTest(ProgramTest):
 
     def test_duration_ends_the_load(self):
         with StubServer() as stub:
-            report = bench(stub.url + "/slow", "--duration", 0.5, "-c", 2)["servers"][0]
-            self.assertEqual(report["failed"], 0)
-            self.assertGreaterEqual(report["succeeded"], 2)
-            self.assertLessEqual(report["succeeded"], 8)
+            # With a rate, the seed alone decides when requests begin.
+            whole, cut = (bench(stub.url + "/good", "--rate", 200, *end)["servers"][0]
+                          for end in (["-n", 60], ["--duration", 0.1]))
+            early = sorted(s["start_ms"] for s in whole["samples"] if s["start_ms"] <= 100)
+            self.assertIn(len(early), range(2, 60))
+            self.assertEqual(sorted(s["start_ms"] for s in cut["samples"]), early)
+            # Without one, nothing but the duration ends this load.
+            closed = bench(stub.url + "/good", "--duration", 0.5, "-c", 2)["servers"][0]
+            self.assertEqual((cut["failed"], closed["failed"]), (0, 0))
+            self.assertGreater(closed["succeeded"], 0)
 
     def test_interrupted(self):
         with StubServer() as stub:
             process = subprocess.Popen([BINARY, "bench", "serve", "--url", stub.url + "/slow", "--warmup", "0", "-n",
                                         "100000", "-c", "2", "--json", "-"], stdout=subprocess.PIPE,
                                        stderr=subprocess.PIPE, env=clean_environment())
-            while len(stub.bodies) < 5:
-                time.sleep(0.01)
+            wait_until(lambda: len(stub.bodies) >= 5, "five requests")
             process.send_signal(signal.SIGINT)
             out, _ = process.communicate(timeout=20)
         self.assertEqual(process.returncode, 130)

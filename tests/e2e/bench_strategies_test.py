@@ -7,11 +7,11 @@ import re
 import subprocess
 import sys
 import tempfile
-import time
 import unittest
 
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
-from cli_harness import BINARY, GEMMA, SMALL_SHARE, SMOLLM2, ProgramTest, kvasir, need, small_model  # noqa: E402
+from cli_harness import (BINARY, GEMMA, SMALL_SHARE, SMOLLM2, ProgramTest, kvasir, need, process_file,  # noqa: E402
+                         small_model, wait_until)
 
 SMALL = ["-n", "10", "-c", "6", "--tail-tokens", "16", "--prefix-tokens", "48", "--output-tokens", "8",
          "--ctx", "512", "--budget", str(48 * 2**20 // SMALL_SHARE), "--prefill-rows", "64"]
@@ -166,7 +166,7 @@ class PageTest(BenchStrategies):
                     with open(page, "w", encoding="utf-8") as file:
                         file.write(content)
                 process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-                time.sleep(0.2)  # It reads the model.
+                wait_until(lambda: os.path.realpath(SMOLLM2) in process_file(process.pid, "maps"), "the model")
                 process.kill()
                 process.wait()
                 if content is None:

@@ -2,13 +2,15 @@
 
 import json
 import os
+import re
+import signal
 import sys
 import tempfile
-import time
 import unittest
 
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
-from cli_harness import GEMMA, SMOLLM2, ProgramTest, Terminal, clean_environment, kvasir, need  # noqa: E402
+from cli_harness import (GEMMA, SMOLLM2, ProgramTest, Terminal, clean_environment, kvasir, need,  # noqa: E402
+                         process_file, wait_until)
 
 STATUS = r"\[(\d+) prompt tokens? \((\d+) reused\), (\d+) generated, [\d.]+ tokens/s[^\]]*\]"
 
@@ -95,10 +97,15 @@ class ChatTest(ProgramTest):
         terminal = self.open("--system", "word " * 3000)  # Is read for much longer than three Ctrl-C take.
         terminal.type("Hello\r")
         terminal.read_until("Hello\r\n")
-        time.sleep(0.3)
+
+        def ticks():
+            return int(process_file(terminal.pid, "stat").split()[13])
+
+        before = ticks()
+        wait_until(lambda: ticks() > before + 5, "work on the prompt")
         for _ in range(3):
-            terminal.type("\x03")
-            time.sleep(0.05)
+            os.kill(terminal.pid, signal.SIGINT)  # Signals that are pending together count as one.
+            wait_until(lambda: re.search(r"ShdPnd:\s+0+\n", process_file(terminal.pid, "status")), "its delivery")
         terminal.read_until(r"stopped\]")
         terminal.read_until("> ")
         terminal.type("/help\r")

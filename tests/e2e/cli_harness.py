@@ -40,6 +40,22 @@ def kvasir(*args, stdin=b"", env=None, timeout=120):
                           env=env or clean_environment(), check=False)
 
 
+def wait_until(condition, what, limit_s=120):
+    """Returns the first true value of condition(). The limit only ends a test that would hang."""
+    deadline = time.monotonic() + limit_s
+    while not (value := condition()):
+        if time.monotonic() > deadline:
+            raise AssertionError(f"waited in vain for {what}")
+        time.sleep(0.01)
+    return value
+
+
+def process_file(pid, name):
+    """The text of a file in which Linux describes the process."""
+    with open(f"/proc/{pid}/{name}", encoding="utf-8") as file:
+        return file.read()
+
+
 def make_certificate(folder, name):
     """(certificate, key): files in the folder, for a server of this name."""
     certificate, key = os.path.join(folder, "cert.pem"), os.path.join(folder, "key.pem")

@@ -162,6 +162,7 @@ class Load:
     def __init__(self, servers, wanted):
         self.servers, self.wanted, self.stopped, self.stories = servers, wanted, False, STORIES
         self.failures, self.times, self.remote = [], [], 0
+        self.answered = 0  # The highest number of a story that was answered.
         self.threads = [threading.Thread(target=self.run, args=(seed,)) for seed in range(3)]
         for thread in self.threads:
             thread.start()
@@ -176,6 +177,7 @@ class Load:
                 if answer != self.wanted[number]:
                     self.failures.append(f"story {number}: a different answer")
                 self.remote += cached["remote"]
+                self.answered = max(self.answered, number)
             except (OSError, AssertionError, ValueError) as error:
                 if server in self.servers:  # Else it was killed on purpose.
                     self.failures.append(f"story {number}: {error!r}")
@@ -227,7 +229,7 @@ class ClusterTest(unittest.TestCase):
         load.during("nothing fails", 2 * PAUSE_S)
 
         load.stories += 3  # KV of the new ones is being saved.
-        time.sleep(0.5)
+        wait_for(lambda: load.answered >= STORIES, "an answer to a new story")
         nodes[0].kill()
         load.during("a node is killed")
         self.assertNotIn(nodes[0].address, wait_for(

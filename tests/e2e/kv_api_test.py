@@ -8,7 +8,7 @@ import time
 import unittest
 
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
-from cli_harness import SMALL_SHARE, SMOLLM2, need, small_model  # noqa: E402
+from cli_harness import SMALL_SHARE, SMOLLM2, need, small_model, wait_until  # noqa: E402
 from server_harness import Server, words  # noqa: E402
 
 BLOCK = 16
@@ -75,6 +75,7 @@ class TwoKeysTest(KvApiTest):
         full = tokens // BLOCK
         before = time.time()
         entries = self.entries(ALPHA)
+        after = time.time()
         own = {e["hash"]: e for e in entries}
         self.assertEqual(len(own), len(entries), "each entry is listed once")
         self.assertGreaterEqual(len(own), full)
@@ -84,7 +85,7 @@ class TwoKeysTest(KvApiTest):
             self.assertGreater(entry["bytes"], 0)
             self.assertGreaterEqual(entry["uses"], 1)
             self.assertFalse(entry["in_use"] or entry["pinned"])
-            self.assertLess(abs(entry["last_used_at"] + entry["idle_s"] - before), 60)
+            self.assertTrue(before - 2 < entry["last_used_at"] + entry["idle_s"] < after + 2, entry)  # Both are rounded.
             self.assertNotIn("text", entry)
             if entry["depth"] > 0:
                 self.assertEqual(own[entry["parent"]]["depth"] + own[entry["parent"]]["tokens"], entry["depth"])
@@ -154,12 +155,13 @@ class PressureTest(KvApiTest):
         kept, lost = words("kept", 30), words("lost", 30)
         _, tokens = self.ask(kept)
         self.ask(lost)
+        before = time.time()
         pin = self.post("/v1/kv/pin", {"prompt": kept, "ttl_s": 600})
         self.assertEqual(pin["object"], "kv.pin")
         self.assertLessEqual(pin["tokens"], tokens)
         self.assertGreaterEqual(pin["tokens"], tokens // BLOCK * BLOCK)
         self.assertEqual(pin["blocks"], -(-pin["tokens"] // BLOCK))
-        self.assertLess(abs(pin["expires_at"] - time.time() - 600), 30)
+        self.assertTrue(before - 2 < pin["expires_at"] - 600 < time.time() + 2, pin)
         self.assertEqual(pin["ttl_s"], 600)
         self.assertGreater(self.get("/v1/kv")["usage"]["pinned_bytes"], 0)
         self.fill("first")
@@ -170,8 +172,7 @@ class PressureTest(KvApiTest):
         # Another time to live: the same pin, by its name, for a second.
         again = self.post("/v1/kv/pin", {"hash": pin["hash"], "ttl_s": 1})
         self.assertEqual((again["hash"], again["tokens"]), (pin["hash"], pin["tokens"]))
-        time.sleep(2.2)
-        self.assertFalse(any(e["pinned"] for e in self.entries()))
+        wait_until(lambda: not any(e["pinned"] for e in self.entries()), "the end of the pin")
         self.assertEqual(self.get("/v1/kv")["usage"]["pinned_bytes"], 0)
         self.fill("second")
         self.assertEqual(self.ask(kept)[0], 0, "its time is over")

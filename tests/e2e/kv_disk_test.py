@@ -1,5 +1,6 @@
 """KV on the disk: a server that ends, in whatever way, leaves its KV to the next one, and no answer changes."""
 
+import itertools
 import os
 import random
 import shutil
@@ -8,10 +9,9 @@ import stat
 import subprocess
 import tempfile
 import threading
-import time
 import unittest
 
-from cli_harness import BINARY, GEMMA, SMOLLM2, clean_environment, need, small_model
+from cli_harness import BINARY, GEMMA, SMOLLM2, clean_environment, need, small_model, wait_until
 from server_harness import Server
 
 
@@ -101,7 +101,9 @@ class KvDiskTest(unittest.TestCase):
                 clients = [threading.Thread(target=client, args=(number,)) for number in range(4)]
                 for thread in clients:
                     thread.start()
-                time.sleep(rng.uniform(0.2, 3.0))
+                steps = rng.randrange(1, 14)
+                wait_until(lambda: len(answers) == 4 or server.metrics()["kvasir_engine_steps_total"] >= steps,
+                           f"step {steps}")
                 server.process.send_signal(signal.SIGKILL)
                 for thread in clients:
                     thread.join()
@@ -148,9 +150,10 @@ class KvDiskTest(unittest.TestCase):
                 self.assertGreater(cached["disk"], 700)
                 one.terminate()
                 one.process.wait(30)
-                # The second one writes now.
-                ask(two, story(6))
-                time.sleep(2.5)
+                # The second one writes when it has noticed that.
+                numbers = itertools.count(100)
+                wait_until(lambda: ask(two, story(next(numbers), 4))
+                           and two.metrics()['kvasir_store_stored_blocks_total{store="disk"}'], "a saved block")
                 ask(two, story(7))
                 self.wait_saved(two, 50)
 
@@ -184,7 +187,8 @@ class KvDiskTest(unittest.TestCase):
     def test_requests_that_want_no_trace_leave_none(self):
         with self.serve() as server:
             ask(server, story(9), no_store=True)
-            time.sleep(0.5)
+            server.terminate()  # It saves what is left before it ends.
+            self.assertEqual(server.process.wait(30), 0)
             self.assertEqual(self.files(), [])
 
     def test_bad_options_name_the_remedy(self):

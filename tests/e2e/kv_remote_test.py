@@ -1,6 +1,7 @@
 """KV shared through Redis: what one server computed another one reuses, and whatever happens to Redis costs time only."""
 
 import os
+import re
 import signal
 import socket
 import subprocess
@@ -86,13 +87,12 @@ class KvRemoteTest(unittest.TestCase):
             wanted = {number: ask(plain, story(number))[0] for number in range(2, 8)}
         with Redis() as redis, self.serve(redis) as server:
             self.assertEqual(ask(server, story(2))[0], wanted[2])
-            with self.subTest("it answers nothing for 5 seconds"):
+            with self.subTest("it answers nothing until the server gives it up"):
                 self.wait_stored(server, 50)
                 redis.process.send_signal(signal.SIGSTOP)
-                stopped = time.monotonic()
                 for number in (3, 4, 5):
                     self.assertEqual(ask(server, story(number))[0], wanted[number])
-                time.sleep(max(0, 5 - (time.monotonic() - stopped)))
+                self.assertEqual(server.wait_for_metric('kvasir_store_up{store="remote"}', lambda up: up == 0, 60), 0)
                 redis.process.send_signal(signal.SIGCONT)
             with self.subTest("it is killed and comes back empty"):
                 redis.process.kill()
@@ -188,7 +188,8 @@ class KvRemoteTest(unittest.TestCase):
             cluster.send_signal(signal.SIGINT)
             cluster.communicate(timeout=30)
         self.assertEqual(cluster.returncode, 0)
-        self.assertNotIn("kvasir-cluster-", subprocess.run(["ps", "ax"], capture_output=True, text=True, check=True).stdout)
+        folder = re.search(r"kvasir-cluster-\w+", text).group()
+        self.assertNotIn(folder, subprocess.run(["ps", "axww"], capture_output=True, text=True, check=True).stdout)
 
 
 if __name__ == "__main__":

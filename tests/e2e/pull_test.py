@@ -19,7 +19,7 @@ import unittest
 
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
 from cli_harness import (BINARY, SMOLLM2, ProgramTest, clean_environment, kvasir, make_certificate,  # noqa: E402
-                         need)
+                         need, wait_until)
 
 BODY = b"GGUF" + random.Random(7).randbytes(300_000)
 SUM = hashlib.sha256(BODY).hexdigest()
@@ -378,12 +378,13 @@ class PullTest(ProgramTest):
             self.refused(server.url(), code=code, says=f"HTTP {status}")
             self.assertEqual(len(server.seen), 1)
 
-        def busy(handler, n):
-            return handler.head(503, Retry_After=1, Content_Length=0) if n == 0 else handler.serve()
+        asked_at = []
 
-        start = time.monotonic()
+        def busy(handler, n):  # Refuses a client that comes back too early.
+            asked_at.append(time.monotonic())
+            return handler.serve() if asked_at[-1] >= asked_at[0] + 1 else handler.head(503, Retry_After=1, Content_Length=0)
+
         self.pulls(self.server(busy).url(), "--retries", "1")
-        self.assertGreater(time.monotonic() - start, 0.9)
         shutil.rmtree(self.folder)
         long = self.server(lambda h, n: h.head(503, Retry_After=4000, Content_Length=0))
         self.refused(long.url(), "--retries", "3", code=1, says="4000 s")
@@ -472,13 +473,17 @@ class PullTest(ProgramTest):
         self.assertEqual(server.seen[-1][1]["Range"], f"bytes={limit}-")
 
     def test_two_at_once(self):
-        server = self.server(lambda h, n: (time.sleep(0.5), h.serve()))
-        both = [subprocess.Popen([BINARY, "pull", server.url()], env=self.env, stdout=subprocess.PIPE,
-                                 stderr=subprocess.PIPE) for _ in range(2)]
-        errors = b"".join(process.communicate(timeout=20)[1] for process in both)
-        self.assertEqual([process.returncode for process in both], [0, 0], errors)
+        errors = self.enterContext(tempfile.TemporaryFile("ab+"))
+
+        def said():
+            return os.pread(errors.fileno(), 1 << 16, 0)
+
+        server = self.server(lambda h, n: (wait_until(lambda: b"waiting" in said(), "the second process"), h.serve()))
+        both = [subprocess.Popen([BINARY, "pull", server.url()], env=self.env, stdout=subprocess.DEVNULL,
+                                 stderr=errors) for _ in range(2)]
+        self.assertEqual([process.wait(60) for process in both], [0, 0], said())
         self.assertEqual(len(server.seen), 1)
-        self.assertIn(b"waiting", errors)
+        self.assertIn(b"waiting", said())
         self.assertTrue(self.content() == BODY)
         # The lock of a process that was killed does not stop anyone.
         shutil.rmtree(self.folder)

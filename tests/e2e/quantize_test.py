@@ -14,11 +14,10 @@ import struct
 import subprocess
 import sys
 import tempfile
-import time
 import unittest
 
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
-from cli_harness import BINARY, ProgramTest, clean_environment, gguf_string  # noqa: E402
+from cli_harness import BINARY, ProgramTest, clean_environment, gguf_string, process_file, wait_until  # noqa: E402
 
 LAYERS, D_MODEL, D_FFN, HEAD_DIM, VOCAB = 8, 256, 288, 64, 288
 UINT16, UINT32, INT32, FLOAT32, STRING, ARRAY = 2, 4, 5, 6, 8, 9
@@ -248,7 +247,7 @@ class QuantizeTest(TinyModelTest):
         os.truncate(big, len(data) + side * side * 4)
         program = subprocess.Popen([BINARY, "quantize", big, self.at("out.gguf"), "Q8_0", "--threads", "1"],
                                    env=clean_environment(), stdout=subprocess.PIPE, stderr=subprocess.PIPE)
-        time.sleep(0.15)
+        wait_until(lambda: "big.gguf" in process_file(program.pid, "maps"), "work on the file")
         program.send_signal(signal.SIGINT)
         out, _ = program.communicate(timeout=60)
         self.assertEqual(program.returncode, 130)

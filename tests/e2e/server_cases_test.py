@@ -15,10 +15,17 @@ import time
 import unittest
 
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
-from cli_harness import GEMMA, SMALL_SHARE, SMOLLM2, need, small_model  # noqa: E402
+from cli_harness import GEMMA, SMALL_SHARE, SMOLLM2, need, process_file, small_model, wait_until  # noqa: E402
 from server_harness import Server, Stream, text_of, words  # noqa: E402
 
 BLOCK = 16
+
+
+def unsent_bytes(server, client):
+    """The bytes for this client that wait in the server's socket."""
+    ends = f"0100007F:{server.port:04X} 0100007F:{client.socket.getsockname()[1]:04X}"
+    queues = process_file(server.process.pid, "net/tcp").split(ends)[1].split()[1]
+    return int(queues.split(":")[0], 16)
 
 
 def together(functions):
@@ -237,7 +244,7 @@ class PressureTest(unittest.TestCase):
             started.wait(60)
             threads.append(threading.Thread(target=ask, args=("long", long)))
             threads[1].start()
-            time.sleep(0.05)
+            server.wait_for_metric("kvasir_engine_running_sequences", lambda v: v == 2)
             threads.append(threading.Thread(target=ask, args=("short", "A short prompt of a few words")))
             threads[2].start()
             for thread in threads:
@@ -267,7 +274,8 @@ class LeavingTest(unittest.TestCase):
             for stream in (True, False):
                 client = Stream(server, "/v1/completions", {**endless, "stream": stream})
                 server.wait_for_metric("kvasir_engine_running_sequences", lambda v: v == 1)
-                time.sleep(0.1)
+                generated = server.metrics()["kvasir_engine_generated_tokens_total"]
+                server.wait_for_metric("kvasir_engine_generated_tokens_total", lambda v: v > generated)
                 client.close()
                 count += 1
                 self.assertEqual(server.wait_for_metric(cancelled, lambda v: v >= count), count)
@@ -310,7 +318,7 @@ class LeavingTest(unittest.TestCase):
                 client.open()
                 next(client.events())
                 server.terminate()
-                time.sleep(0.3)
+                wait_until(lambda: "draining" in server.log_text(), "the drain")
                 self.assertIsNone(server.process.poll())
                 server.terminate()
                 events = list(client.events())
@@ -327,9 +335,10 @@ class LeavingTest(unittest.TestCase):
                     server.wait_for_metric("kvasir_engine_running_sequences", lambda v: v > 0)
                     # Its buffers fill: the kernel's on both sides hold some megabytes.
                     client.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
-                    time.sleep(1)
+                    wait_until(lambda: unsent_bytes(server, client) > 32_000, "bytes that the client does not take")
                     server.terminate()
-                    time.sleep(0.8)
+                    said = "stopped before all requests were done" if first_ends else "draining"
+                    wait_until(lambda: said in server.log_text(), said)
                     self.assertIsNone(server.process.poll())
                     server.terminate()
                     self.assertEqual(server.process.wait(20), 0)

@@ -10,8 +10,9 @@ import socket
 import subprocess
 import tempfile
 import time
+import urllib.request
 
-from cli_harness import BINARY, clean_environment
+from cli_harness import BINARY, clean_environment, wait_until
 
 START_TIMEOUT_S = 120
 
@@ -186,11 +187,21 @@ def text_of(events):
 
 def ask_as_printed(text):
     """Runs the curl commands in what tools/cluster.py prints. Returns the "cached_tokens" of each reply."""
+    def finds_the_text(url, path):
+        with open(path, encoding="utf-8") as file:
+            body = json.dumps({"messages": json.load(file)["messages"]}).encode()
+        request = urllib.request.Request(f"{url}/v1/kv/find", body, {"Content-Type": "application/json"})
+        with urllib.request.urlopen(request, timeout=60) as reply:
+            return max(json.load(reply)["cached_tokens"].values()) > 100
+
     cached = []
-    for command in re.findall(r"^  (curl .*)$", text, re.M):
+    commands = re.findall(r"^  (curl (\S+)/v1/.* @(.*))$", text, re.M)
+    router = commands[0][1]
+    for command, url, path in commands:
+        if url != router:  # A reply comes before its KV is saved.
+            wait_until(lambda: finds_the_text(url, path), f"the text's KV at {url}")
         reply = subprocess.run([*shlex.split(command), "-s"], capture_output=True, text=True, check=True, timeout=60)
         cached.append(json.loads(reply.stdout)["kvasir"]["cached_tokens"])
-        time.sleep(1)  # The reply comes before the KV is saved.
     return cached
 
 
