@@ -1,0 +1,31 @@
+#!/usr/bin/env python3
+"""Records what the program of a release offers, computes and stores. The tests beside this file check later programs.
+
+usage: KVASIR_BINARY=PROGRAM tests/compat/record.py RELEASE [arithmetic] [stored] [surface]
+
+A record is written once, with the release's own program. Never record again to make a test pass.
+"""
+
+import importlib
+import json
+import sys
+
+from harness import HERE
+
+PARTS = ["arithmetic", "stored", "surface"]
+
+
+def main():
+    if len(sys.argv) < 2 or sys.argv[1].startswith("-") or not set(sys.argv[2:]) <= set(PARTS):
+        sys.exit(__doc__)
+    folder = HERE / "releases" / sys.argv[1]
+    folder.mkdir(parents=True, exist_ok=True)
+    for part in sys.argv[2:] or PARTS:
+        record = importlib.import_module(f"{part}_test").observe()
+        lines = ",\n".join(f"{json.dumps(key)}: {json.dumps(value)}" for key, value in record.items())
+        (folder / f"{part}.json").write_text(f"{{\n{lines}\n}}\n")
+        print(f"{part}: {len(record)} entries")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,180 @@
+"""KV that earlier releases saved on a disk, on a node or in Redis is used, and their keys in etcd are understood."""
+
+import base64
+import contextlib
+import json
+import pathlib
+import re
+import subprocess
+import tempfile
+import unittest
+import zlib
+
+import tiny_models
+from harness import Etcd, Node, Redis, Router, Server, block_files, cli, free_port, records, wait_until
+
+PROMPT = tiny_models.tokens("stored", 49)
+STORED_TOKENS = 48
+STORE_KEY = "0123456789abcdef" * 4
+FORMS = ("plain", "encrypted")
+TRIES = 8  # A server computes what does not arrive by a deadline, which a busy machine can miss.
+
+
+def packed(blocks):
+    return {name: base64.b64encode(zlib.compress(data)).decode() for name, data in sorted(blocks.items())}
+
+
+def unpacked(blocks):
+    return {name: zlib.decompress(base64.b64decode(text)) for name, text in blocks.items()}
+
+
+def write_files(folder, blocks):
+    for name, data in blocks.items():
+        path = pathlib.Path(folder, name)
+        path.parent.parent.mkdir(mode=0o700, exist_ok=True)
+        path.parent.mkdir(mode=0o700, exist_ok=True)
+        path.write_bytes(data)
+
+
+def redis_cli(redis, *words, stdin=b""):
+    return subprocess.run(["redis-cli", "-p", str(redis.port), *words], input=stdin, capture_output=True, check=True).stdout
+
+
+# Each store starts with the given blocks. It yields the options of a server, and a function that reads all its blocks.
+@contextlib.contextmanager
+def disk_store(blocks):
+    with tempfile.TemporaryDirectory() as folder:
+        write_files(folder, blocks)
+        yield ["--kv-disk", folder], lambda: block_files(folder)
+
+
+@contextlib.contextmanager
+def node_store(blocks):
+    with Node() as node:
+        node.kill()
+        write_files(node.folder.name + "/kv", blocks)
+        node.start()
+        yield ["--kv-remote", f"node://127.0.0.1:{node.port}"], lambda: block_files(node.folder.name + "/kv")
+
+
+@contextlib.contextmanager
+def redis_store(blocks):
+    with Redis() as redis:
+        for key, data in blocks.items():
+            redis_cli(redis, "-x", "set", key, stdin=data)
+        yield (["--kv-remote", f"redis://127.0.0.1:{redis.port}"],
+               lambda: {key: redis_cli(redis, "get", key)[:-1] for key in redis.cli("keys", "*").split()})
+
+
+STORES = {"disk": disk_store, "node": node_store, "redis": redis_store}
+
+
+def serve(form, *options):
+    if form == "encrypted":
+        key = pathlib.Path(cli.HOME.name, "store.key")
+        key.write_text(STORE_KEY + "\n")
+        options += ("--store-key", key)
+    # Scalar code gives the same bits, and is so slow that loading pays.
+    return Server(tiny_models.write(tiny_models.slow_shape()), "--threads", 1, "--isa", "scalar", "--ctx", 256,
+                  "--kv-memory", "16M", "--kv-type", "int8", *options)
+
+
+def ask(server):
+    """The answer, and how many tokens came from stores."""
+    reply = server.complete(PROMPT, max_tokens=3, ignore_eos=True, logprobs=0, return_token_ids=True, kvasir=True)
+    choice, cached = reply["choices"][0], reply["kvasir"]["cached_tokens"]
+    return [choice["token_ids"], choice["logprobs"]["token_logprobs"]], cached["disk"] + cached["remote"]
+
+
+def tokens_in_stores(server):
+    cached = server.post("/v1/kv/find", {"prompt": PROMPT})["cached_tokens"]
+    return cached["disk"] + cached["remote"]
+
+
+def etcd_keys(etcd):
+    listed = json.loads(etcd.ctl("get", "--prefix", "kvasir/", "-w", "json")).get("kvs", [])
+    return {base64.b64decode(entry["key"]).decode(): base64.b64decode(entry.get("value", "")).decode() for entry in listed}
+
+
+def observe_etcd():
+    """The keys of a cluster with one node and one server, with PORT in place of every port."""
+    command = [cli.BINARY, "store", "--listen", f"127.0.0.1:{free_port()}", "--weight", "2", "--etcd"]
+    with Etcd() as etcd, subprocess.Popen([*command, etcd.url], stdout=subprocess.DEVNULL,
+                                          env=cli.clean_environment()) as node:
+        try:
+            with serve("plain", "--etcd", etcd.url):
+                wait_until(lambda: {"engines", "map", "nodes"} <= {key.split("/")[1] for key in etcd_keys(etcd)}, "keys")
+                return json.loads(re.sub(r"(?<=127\.0\.0\.1:)\d+", "PORT", json.dumps(etcd_keys(etcd))))
+        finally:
+            node.kill()
+
+
+def observe():
+    record = {"etcd": observe_etcd()}
+    for kind, store in STORES.items():
+        for form in FORMS:
+            with store({}) as (options, read), serve(form, *options) as server:
+                record["answer"] = ask(server)[0]
+                wait_until(lambda: tokens_in_stores(server) == STORED_TOKENS, "saved KV")  # noqa: B023
+                # Three blocks of the full layer, and the two that the window reaches.
+                record[f"{kind} {form}"] = packed(wait_until(lambda: len(read()) >= 5 and read(), "blocks"))  # noqa: B023
+    return record
+
+
+class StoredTest(unittest.TestCase):
+    def check_loads(self, record, form, *options):
+        for _ in range(TRIES):
+            with serve(form, *options) as server:
+                wait_until(lambda: tokens_in_stores(server) == STORED_TOKENS, "the recorded KV")  # noqa: B023
+                answer, loaded = ask(server)
+            self.assertEqual(answer, record["answer"])
+            if loaded == STORED_TOKENS:
+                break
+        self.assertEqual(loaded, STORED_TOKENS)
+
+    def check(self, kind):
+        for release, record in records("stored").items():
+            for form in FORMS:
+                blocks = unpacked(record[f"{kind} {form}"])
+                with self.subTest(release=release, form=form), STORES[kind](blocks) as (options, read):
+                    self.check_loads(record, form, *options)
+                    # A rejected block would be written again, and an encrypted one would then have another nonce.
+                    self.assertLessEqual(blocks.items(), read().items())
+
+    def test_kv_on_a_disk(self):
+        self.check("disk")
+
+    def test_kv_on_a_node(self):
+        self.check("node")
+
+    def test_kv_in_redis(self):
+        self.check("redis")
+
+    def test_encrypted_kv_is_not_found_without_the_key(self):
+        for record in records("stored").values():
+            with disk_store(unpacked(record["disk encrypted"])) as (options, _), serve("plain", *options) as server:
+                self.assertEqual(ask(server), (record["answer"], 0))
+
+    def test_etcd_gets_the_keys_and_fields_that_earlier_releases_read(self):
+        written = observe_etcd()
+        for record in records("stored").values():
+            for key, value in record["etcd"].items():
+                self.assertIn(key, written)
+                if value:
+                    self.assertLessEqual(json.loads(value).items(), json.loads(written[key]).items(), key)
+
+    def test_nodes_and_servers_are_found_by_the_keys_of_earlier_releases(self):
+        for record in records("stored").values():
+            with Etcd() as etcd, node_store(unpacked(record["node plain"])) as (options, _), serve("plain") as server:
+                for key, value in record["etcd"].items():
+                    port = str(server.port) if "engines" in key else options[1].rsplit(":", 1)[1]
+                    etcd.ctl("put", key.replace("PORT", port), value.replace("PORT", port))
+                self.check_loads(record, "plain", "--kv-remote", etcd.url)
+                with Router("--etcd", etcd.url) as router:
+                    wait_until(lambda: router.request("GET", "/health")[0] == 200, "the router")  # noqa: B023
+                    self.assertEqual(ask(router)[0], record["answer"])
+                self.assertEqual(json.loads(etcd_keys(etcd)["kvasir/map"])["epoch"], 1)
+
+
+if __name__ == "__main__":
+    unittest.main()

@@ -1,0 +1,125 @@
+"""Tiny models with random weights that are the same on every machine. Needs no packages.
+
+The shapes of the architectures are those of tests/golden/architectures.json.
+"""
+
+import functools
+import hashlib
+import json
+import math
+import os
+import struct
+
+from harness import HERE, cli, gguf
+
+VOCABULARY = 48
+F32, F16, BF16, Q8_0, MXFP4 = 0, 1, 30, 8, 39
+BOOL = 7
+# By GGUF type: name, values and bytes of a block, offsets of its f16 scales, and the typical size of a value in scales.
+BLOCKS = {2: ("q4_0", 32, 18, [0], 5), 3: ("q4_1", 32, 20, [0, 2], 9), 6: ("q5_0", 32, 22, [0], 9),
+          7: ("q5_1", 32, 24, [0, 2], 18), Q8_0: ("q8_0", 32, 34, [0], 74), 10: ("q2_k", 256, 84, [80, 82], 14),
+          11: ("q3_k", 256, 110, [108], 43), 12: ("q4_k", 256, 144, [0, 2], 300), 13: ("q5_k", 256, 176, [0, 2], 600),
+          14: ("q6_k", 256, 210, [208], 1365), 20: ("iq4_nl", 32, 18, [0], 68), 23: ("iq4_xs", 256, 136, [0], 1250),
+          MXFP4: ("mxfp4", 32, 17, [], 6)}
+FORMATS = {F16: "f16", BF16: "bf16", **{kind: block[0] for kind, block in BLOCKS.items()}}
+
+
+def random_bytes(seed, count):
+    return hashlib.shake_128(seed.encode()).digest(count)
+
+
+def tokens(seed, count):
+    """Ids of ordinary tokens."""
+    return [3 + byte % (VOCABULARY - 3) for byte in random_bytes(seed, count)]
+
+
+def floats(seed, count, kind, scale, middle):
+    """Uniform in middle +- scale."""
+    steps = [middle + scale * (byte - 127.5) / 127.5 for byte in range(256)]
+    table = [struct.pack("<e" if kind == F16 else "<f", step)[2 if kind == BF16 else 0:] for step in steps]
+    return b"".join(map(table.__getitem__, random_bytes(seed, count)))
+
+
+def blocks(seed, count, kind, halves):
+    """Random codes. `halves` are the bits of the f16 scales of every block."""
+    _, values, size, offsets, _ = BLOCKS[kind]
+    data = bytearray(random_bytes(seed, count // values * size))
+    fixed = {0: 122} if kind == MXFP4 else {}  # Its scale is a power of two.
+    for offset, half in zip(offsets, halves, strict=False):
+        fixed.update({offset: half & 255, offset + 1: half >> 8})
+    for offset, byte in fixed.items():
+        data[offset::size] = bytes([byte]) * (count // values)
+    return bytes(data)
+
+
+def tensor_bytes(seed, dims, kind, first, middle=0.0):
+    if kind in BLOCKS:
+        return blocks(seed, math.prod(dims), kind, first)
+    if isinstance(first, list):
+        return struct.pack(f"<{len(first)}f", *first)
+    return floats(seed, math.prod(dims), kind, first, middle)
+
+
+def field(key, value):
+    if isinstance(value, list):
+        return gguf.string(key) + struct.pack("<IIQ", gguf.ARRAY, BOOL, len(value)) + bytes(value)
+    return gguf.field(key, {int: gguf.U32, float: gguf.F32, str: gguf.STRING}[type(value)], value)
+
+
+def file_bytes(shape):
+    fields = [field(*pair) for pair in [("general.architecture", shape["arch"]), *shape["keys"],
+                                        ("tokenizer.ggml.model", "llama"), ("tokenizer.ggml.unknown_token_id", 0),
+                                        ("tokenizer.ggml.bos_token_id", 1), ("tokenizer.ggml.eos_token_id", 2)]]
+    fields += [gguf.field("tokenizer.ggml.tokens", gguf.STRING, [f"t{i}" for i in range(VOCABULARY)]),
+               gguf.field("tokenizer.ggml.scores", gguf.F32, [-i for i in range(VOCABULARY)]),
+               gguf.field("tokenizer.ggml.token_type", gguf.I32, [2, 3, 3] + [1] * (VOCABULARY - 3))]
+    infos, weights = [], bytearray()
+    for pattern, dims, kind, *values in shape["tensors"]:
+        for layer in range(shape["layers"] if "*" in pattern else 1):
+            name = pattern.replace("*", str(layer))
+            infos.append(gguf.string(name) + struct.pack(f"<I{len(dims)}QIQ", len(dims), *dims, kind, len(weights)))
+            weights += tensor_bytes(f"{shape['name']}/{name}", dims, kind, *values)
+            weights += bytes(-len(weights) % 32)
+    head = b"GGUF" + struct.pack("<IQQ", 3, len(infos), len(fields)) + b"".join(fields + infos)
+    return head + bytes(-len(head) % 32) + weights
+
+
+def reshaped(shape, name, kind, sizes, keys):
+    """`shape` with matrices of another format, other `sizes` of dimensions ({old: new}) and other keys."""
+    tensors = []
+    for pattern, old_dims, *rest in shape["tensors"]:
+        dims = [sizes.get(size, size) for size in old_dims]
+        if len(dims) == 2:
+            scale = 1.5 / math.sqrt(dims[0]) / (BLOCKS[kind][4] if kind in BLOCKS else 1)
+            rest = [kind, struct.unpack("<2H", struct.pack("<2e", scale, -4 * scale)) if kind in BLOCKS else scale]
+        tensors.append([pattern, dims, *rest])
+    keys = dict(shape["keys"]) | {f"{shape['arch']}.{key}": value for key, value in keys.items()}
+    return {**shape, "name": name, "keys": list(keys.items()), "tensors": tensors,
+            "layers": keys[shape["arch"] + ".block_count"]}
+
+
+@functools.cache
+def shapes():
+    """{name: shape}: every architecture, and Llama in every format of weights."""
+    golden = json.loads((HERE.parent / "golden" / "architectures.json").read_text())
+    found = {shape["name"]: shape for shape in golden["variants"]}
+    for kind, name in FORMATS.items():
+        found[f"weights_{name}"] = reshaped(found["llama_tied"], f"weights_{name}", kind, {64: 256, 96: 256, 32: 128},
+                                            {"block_count": 1, "embedding_length": 256, "feed_forward_length": 256})
+    return found
+
+
+def slow_shape():
+    """Much arithmetic and little KV, so that a server prefers loading. One layer has a window, the other has none."""
+    return reshaped(shapes()["gemma3_period"], "slow", Q8_0, {96: 65536},
+                    {"block_count": 2, "feed_forward_length": 65536, "attention.sliding_window_pattern": 2,
+                     "attention.sliding_window": 24})
+
+
+def write(shape):
+    """Returns the path of the model file."""
+    path = os.path.join(cli.HOME.name, shape["name"] + ".gguf")
+    if not os.path.exists(path):
+        with open(path, "wb") as file:
+            file.write(file_bytes(shape))
+    return path
