@@ -54,3 +54,10 @@ class ClientTest(unittest.TestCase):
     def tearDownClass(cls):
         cls.server.kill()
         cls.folder.cleanup()
+
+    def assert_embeds(self, text, embedding):
+        """The library returns the numbers that the server gives to a plain HTTP request."""
+        wanted = self.server.post("/v1/embeddings", {"input": text})["data"][0]["embedding"]
+        self.assertAlmostEqual(sum(x * x for x in embedding), 1, places=4)
+        for got, number in zip(embedding, wanted, strict=True):
+            self.assertAlmostEqual(got, number, places=6)

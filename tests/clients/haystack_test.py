@@ -36,4 +36,4 @@ class HaystackTest(ClientTest):
 
     def test_embeddings(self):
         embedder = OpenAITextEmbedder(api_key=KEY, model="scripted", api_base_url=self.url)
-        self.assertGreater(len(embedder.run("Good morning")["embedding"]), 100)
+        self.assert_embeds("Good morning", embedder.run("Good morning")["embedding"])

@@ -34,4 +34,4 @@ class LangChainTest(ClientTest):
 
     def test_embeddings(self):
         embeddings = OpenAIEmbeddings(model="scripted", base_url=self.url, api_key="none", check_embedding_ctx_length=False)
-        self.assertGreater(len(embeddings.embed_query("Good morning")), 100)
+        self.assert_embeds("Good morning", embeddings.embed_query("Good morning"))

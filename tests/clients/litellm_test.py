@@ -31,4 +31,4 @@ class LiteLlmTest(ClientTest):
 
     def test_embeddings(self):
         reply = litellm.embedding(model="openai/scripted", api_base=self.url, api_key="none", input=["Good morning"])
-        self.assertGreater(len(reply.data[0]["embedding"]), 100)
+        self.assert_embeds("Good morning", reply.data[0]["embedding"])

@@ -34,4 +34,4 @@ class LlamaIndexTest(ClientTest):
 
     def test_embeddings(self):
         embedding = OpenAILikeEmbedding(model_name="scripted", api_base=self.url, api_key="none")
-        self.assertGreater(len(embedding.get_text_embedding("Good morning")), 100)
+        self.assert_embeds("Good morning", embedding.get_text_embedding("Good morning"))
