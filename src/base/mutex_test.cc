@@ -63,26 +63,24 @@ TEST(Mutex, QueueHandsEveryValueOverOnceAndInOrder) {
 TEST(CondVar, WaitUntilReturnsAtTheDeadlineWithTheLockHeld) {
   Mutex mutex;
   CondVar never;
-  const auto start = std::chrono::steady_clock::now();
-  const auto deadline = start + std::chrono::milliseconds(30);
+  const auto another_thread_enters = [&] {
+    bool entered = false;
+    std::thread([&] {
+      if (!mutex.TryLock()) return;
+      entered = true;
+      mutex.Unlock();
+    }).join();
+    return entered;
+  };
+  const auto deadline = std::chrono::steady_clock::now() + std::chrono::milliseconds(30);
   {
     MutexLock lock(mutex);
     while (never.WaitUntil(mutex, deadline)) {  // A spurious wake-up waits on.
     }
     EXPECT_GE(std::chrono::steady_clock::now(), deadline);
-    // Held again: another thread cannot get in before this scope ends.
-    std::atomic<bool> entered{false};
-    std::thread other([&] {
-      MutexLock inner(mutex);
-      entered = true;
-    });
-    std::this_thread::sleep_for(std::chrono::milliseconds(5));
-    EXPECT_FALSE(entered.load());
-    mutex.Unlock();
-    other.join();
-    mutex.Lock();
-    EXPECT_TRUE(entered.load());
+    EXPECT_FALSE(another_thread_enters());
   }
+  EXPECT_TRUE(another_thread_enters());
 }
 
 TEST(LockWaits, CountTheLocksThatSomebodyElseHeldOfThisThreadOnly) {

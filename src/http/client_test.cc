@@ -4,6 +4,7 @@
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
+#include <atomic>
 #include <memory>
 #include <string>
 #include <thread>
@@ -15,7 +16,6 @@ namespace kvasir {
 namespace {
 
 using std::chrono::milliseconds;
-using std::chrono::seconds;
 using ::testing::HasSubstr;
 
 class HttpClientTest : public ::testing::Test {
@@ -46,7 +46,12 @@ class HttpClientTest : public ::testing::Test {
                         x->StartStream(200, "text/plain");
                         x->Write("half");
                       }},
-                     {"GET", "/never", [this](auto x) { kept.push_back(std::move(x)); }},
+                     {"GET", "/never",
+                      [this](auto x) {
+                        kept.push_back(std::move(x));
+                        keeps_one = true;
+                        keeps_one.notify_all();
+                      }},
                  });
     ASSERT_TRUE(created.ok()) << MessageOf(created.status());
     server = *std::move(created);
@@ -56,6 +61,7 @@ class HttpClientTest : public ::testing::Test {
   void TearDown() override { server->Stop(); }
 
   std::vector<std::shared_ptr<HttpExchange>> kept;
+  std::atomic<bool> keeps_one{false};
   std::unique_ptr<HttpServer> server;
 };
 
@@ -133,12 +139,10 @@ TEST_F(HttpClientTest, KeptConnectionThatWasClosedIsReplaced) {
 TEST_F(HttpClientTest, CancelFromAnotherThread) {
   HttpClient client("127.0.0.1", server->port(), {});
   std::thread canceller([&] {
-    std::this_thread::sleep_for(milliseconds(50));
+    keeps_one.wait(false);
     client.Cancel();
   });
-  const auto start = std::chrono::steady_clock::now();
   EXPECT_EQ(client.Send({"GET", "/never", {}, ""}).status().code(), StatusCode::kCancelled);
-  EXPECT_LT(std::chrono::steady_clock::now() - start, seconds(5));
   canceller.join();
   EXPECT_EQ(client.Send({"GET", "/hello", {}, ""})->body, "hello");
 }

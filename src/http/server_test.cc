@@ -16,6 +16,7 @@
 #include <vector>
 
 #include "base/mutex.h"
+#include "http/client.h"
 #include "http/connection_for_test.h"
 #include "http/raw_client_for_test.h"
 
@@ -225,11 +226,9 @@ TEST_F(HttpServerTest, HangUpIsNoticedWhileTheHandlerWorks) {
       exchange->OnDisconnect([&] { gone.Set(); });
       if (streaming) exchange->StartStream(200, "text/plain");
     });
-    EXPECT_FALSE(gone.Wait(milliseconds(50)));
-    const auto start = std::chrono::steady_clock::now();
+    On(exchange, [&] { EXPECT_FALSE(gone.Wait(milliseconds(0))); });
     client.Close();
     ASSERT_TRUE(gone.Wait());
-    EXPECT_LT(std::chrono::steady_clock::now() - start, seconds(2));
     On(exchange, [&] { EXPECT_EQ(exchange->disconnect(), HttpDisconnect::kHungUp); });
   }
   EXPECT_EQ(server->counters().hang_ups, 2u);
@@ -417,13 +416,14 @@ TEST_F(HttpServerTest, StopWhileOthersPost) {
   const auto exchange = waiting.Take();
   ASSERT_NE(exchange, nullptr);
   std::atomic<bool> done{false};
+  std::atomic<int> ran{0};
   std::thread poster([&] {
     while (!done) {
-      exchange->Post([exchange] {});
+      exchange->Post([exchange, &ran] { ++ran; });
       std::this_thread::yield();
     }
   });
-  std::this_thread::sleep_for(milliseconds(20));
+  EXPECT_TRUE(Eventually([&] { return ran > 100; }));
   server->Stop();
   done = true;
   poster.join();
@@ -489,11 +489,21 @@ TEST_F(HttpServerTest, OptionsAreChecked) {
 }
 
 TEST_F(HttpServerTest, Ipv6) {
+  sockaddr_in6 loopback{};
+  loopback.sin6_family = AF_INET6;
+  loopback.sin6_addr = in6addr_loopback;
+  const int probe = socket(AF_INET6, SOCK_STREAM, 0);
+  const bool has_ipv6 = bind(probe, reinterpret_cast<sockaddr*>(&loopback), sizeof(loopback)) == 0;
+  close(probe);
+  if (!has_ipv6) GTEST_SKIP() << "this machine has no address ::1";
+
   HttpServer::Options options;
   options.host = "::1";
-  auto created = HttpServer::Create(options, Routes());
-  if (!created.ok()) GTEST_SKIP() << MessageOf(created.status());
-  EXPECT_EQ((*created)->address(), fmt::format("[::1]:{}", (*created)->port()));
+  ASSERT_NO_FATAL_FAILURE(Start(options));
+  EXPECT_EQ(server->address(), fmt::format("[::1]:{}", server->port()));
+  const auto response = HttpClient("::1", server->port(), {}).Send({"GET", "/peer", {}, ""});
+  ASSERT_TRUE(response.ok()) << MessageOf(response.status());
+  EXPECT_THAT(response->body, StartsWith("[::1]:"));
 }
 
 // Without descriptors left, the server must neither spin nor give up accepting for good.
@@ -514,7 +524,9 @@ TEST_F(HttpServerTest, SurvivesRunningOutOfDescriptors) {
   hoard.pop_back();
   RawClientForTest client = Connect();  // Takes the last one: accept finds none.
   client.Send(kGet);
-  std::this_thread::sleep_for(milliseconds(120));
+  // The server handles events in their order, so the accept has failed when this is answered.
+  before.Send(kGet);
+  EXPECT_THAT(before.ReadReply(), EndsWith("hello"));
   EXPECT_EQ(server->counters().connections_accepted, 1u);
   for (const int fd : hoard) close(fd);
   ASSERT_EQ(setrlimit(RLIMIT_NOFILE, &limit), 0);

@@ -36,6 +36,7 @@ class EngineForTest {
                   {"GET", "/ready", [this](Exchange x) {
                      if (!hangs) return x->Reply(200, "text/plain", "");
                      kept.push_back(std::move(x));
+                     ++unanswered_checks;
                    }}});
     KV_CHECK(created.ok());
     server = *std::move(created);
@@ -46,6 +47,7 @@ class EngineForTest {
 
   std::atomic<int> requests{0};
   std::atomic<bool> hangs{false};
+  std::atomic<int> unanswered_checks{0};
   std::vector<Exchange> kept;
   std::unique_ptr<HttpServer> server;
 };
@@ -185,10 +187,11 @@ TEST_F(RouteDoorTest, TheUsageCountsAlsoIfTheClientDoesNotWaitForTheEnd) {
 
 TEST_F(RouteDoorTest, AnEngineThatIsTooBusyForHealthChecksKeepsItsRequests) {
   std::thread writer;
-  EngineForTest busy([&writer](const Exchange& x) {
+  std::atomic<size_t> events{0};
+  EngineForTest busy([&](const Exchange& x) {
     x->StartStream(200, kEvents);
-    writer = std::thread([x] {
-      for (int i = 0; i < 250; ++i) {
+    writer = std::thread([&, x] {
+      for (; events == 0 || busy.unanswered_checks < 2; ++events) {
         x->Post([x] { x->Write("data: more\n\n"); });
         std::this_thread::sleep_for(std::chrono::milliseconds(10));
       }
@@ -199,8 +202,9 @@ TEST_F(RouteDoorTest, AnEngineThatIsTooBusyForHealthChecksKeepsItsRequests) {
   RouteDoor::Options options;
   options.check_timeout = std::chrono::milliseconds(50);
   Open({&busy}, std::move(options));
-  EXPECT_EQ(Ask().body.size(), 250 * std::string_view("data: more\n\n").size());
+  const size_t bytes = Ask().body.size();
   writer.join();
+  EXPECT_EQ(bytes, events * std::string_view("data: more\n\n").size());
 }
 
 TEST_F(RouteDoorTest, IfNoEngineTakesARequestItsClientHearsWhy) {

@@ -420,6 +420,7 @@ TEST_F(NodeStoreTest, WrongAndLateBlocksAreMissing) {
     return buffer;
   };
   std::atomic<int> late{0};
+  std::atomic<int> loads_ended{0};
   int turn = 0;
   const FakeNode node([&](NodeWire& wire, uint64_t peer, const NodeMessage& request) {
     if (request.kind != NodeMessage::Kind::kLoad) return;
@@ -432,7 +433,7 @@ TEST_F(NodeStoreTest, WrongAndLateBlocksAreMissing) {
     if (turn == 1) send(1, block(1), bytes - 4096);  // Too short.
     if (turn == 2) send(1 << 30, block(1), bytes);   // No such index.
     if (turn == 3) {                                 // After the deadline.
-      std::this_thread::sleep_for(std::chrono::milliseconds(300));
+      Await([&] { return loads_ended > 3; });
       send(1, block(1), bytes);
       ++late;
     }
@@ -462,6 +463,7 @@ TEST_F(NodeStoreTest, WrongAndLateBlocksAreMissing) {
       store_->Poll(&replies);
       return !replies.loaded.empty();
     }));
+    ++loads_ended;
     const StoreLoad& loaded = replies.loaded[0];
     EXPECT_LE(loaded.loaded, 1u);
     if (i != 3) continue;
@@ -476,7 +478,6 @@ TEST_F(NodeStoreTest, ASilentNodeIsGivenUp) {
   port_ = node.port();
   Connect();
   // Without a question there is nothing to wait for.
-  std::this_thread::sleep_for(std::chrono::milliseconds(10));
   EXPECT_EQ(store_->problem(), "");
   EXPECT_THAT(FindFront(3), ElementsAre());
   EXPECT_TRUE(Await([&] { return log().size() == 2; })) << "given up, and connected again";
