@@ -352,7 +352,7 @@ class ServeCommand : public Command {
   Status Load(Serving* serving) const {
     OpenNeeds needs;
     needs.max_sequences = scheduler_.max_batch;
-    needs.held_prefixes = StoreClient::kMaxLoading;
+    needs.held_prefixes = StoreLoader::kMaxLoading;
     needs.max_logits_rows = std::max(scheduler_.max_batch, 64u);
     needs.max_rows = scheduler_.max_batch_tokens;
     KV_ASSIGN_OR_RETURN(serving->opened, OpenModel(flags_, needs));

@@ -14,6 +14,8 @@ namespace {
 constexpr TimeUs kMaxSleepUs = 1'000'000;
 // How long the engine, when it ends, waits for the last blocks to reach the stores.
 constexpr TimeUs kMaxSavingUs = 3'000'000;
+// While nothing runs, how often the engine looks whether copies have ended.
+constexpr TimeUs kCopyingTurnUs = 200;
 constexpr TokenId kNoChoice{-1};  // No guess is this token.
 
 }  // namespace
@@ -24,12 +26,9 @@ Engine::Engine(const Options& options, ModelRunner& runner, KvCache& kv, const T
       kv_(kv),
       clock_(clock),
       mailbox_(kMaxCommands),
-      store_list_(options.stores),
-      stores_(options.stores.empty() ? nullptr
-                                     : std::make_unique<StoreClient>(
-                                           options.stores, options.buffers, kv, runner, clock)),
+      stores_(options.stores, options.buffers, runner, clock),
       scheduler_(options.scheduler, options.cost, kv, tokenizer, runner.config().vocab_size,
-                 stores_.get()),
+                 stores_.setup()),
       scratch_(runner.config().vocab_size) {
   KV_CHECK_LE(options.scheduler.max_batch_tokens, runner.limits().max_rows);
   KV_CHECK_LE(options.scheduler.max_batch, runner.limits().max_sequences);
@@ -92,29 +91,32 @@ void Engine::Run() {
   for (const Question& question : questions_) question(Refusal(), clock_.Now());
   questions_.clear();
   scheduler_.CancelAll(RequestEnd::kShutDown);
-  outcome_.Clear();
-  scheduler_.Plan(clock_.Now(), &outcome_);
-  Deliver();
+  Plan(clock_.Now());
   PublishSnapshot(0, 0);
-  if (stores_ != nullptr) FinishSaving();
+  FinishSaving();
 }
 
 TimeUs Engine::NextWakeUp() const {
-  const TimeUs wake = scheduler_.NextWakeUp();
-  return stores_ == nullptr ? wake : std::min(wake, stores_->NextWakeUp(clock_.Now()));
+  const TimeUs now = clock_.Now();
+  return std::min(scheduler_.NextWakeUp(now), stores_.copying() ? now + kCopyingTurnUs : kNever);
 }
 
 void Engine::FinishSaving() {
   const TimeUs deadline = clock_.Now() + kMaxSavingUs;
-  for (TimeUs now = clock_.Now(); stores_->saving() && now < deadline && !stop_now_.load();
-       now = clock_.Now()) {
-    stores_->MoveBlocks(now, /*requests_run=*/false);
-    std::this_thread::sleep_for(std::chrono::microseconds(500));
+  while ((scheduler_.saver().saving() || stores_.copying()) && clock_.Now() < deadline &&
+         !stop_now_.load()) {
+    Plan(clock_.Now());
+    std::this_thread::sleep_for(std::chrono::microseconds(kCopyingTurnUs));
   }
 }
 
+void Engine::StopTransfers(const BlockHash& root, TimeUs now) {
+  scheduler_.DropRoot(root, now);
+  stores_.DropRoot(root);
+}
+
 void Engine::DropStored(const BlockHash& root) {
-  for (BlockStore* store : store_list_) store->DropRoot(root);
+  for (BlockStore* store : stores()) store->DropRoot(root);
 }
 
 bool Engine::RunOnce() {
@@ -122,11 +124,7 @@ bool Engine::RunOnce() {
   const TimeUs start = clock_.Now();
   kv_.AdvanceTo(start);
   AnswerQuestions(start);
-  if (stores_ != nullptr) stores_->MoveBlocks(start, scheduler_.counters().running > 0);
-  outcome_.Clear();
-  const StepPlan& plan = scheduler_.Plan(start, &outcome_);
-  Deliver();
-  runner_.CopyKv(plan.copies);
+  const StepPlan& plan = Plan(start);
   if (plan.batch.sequences.empty()) {
     PublishSnapshot(0, 0);
     return !questions_.empty();
@@ -140,6 +138,18 @@ bool Engine::RunOnce() {
   PublishSnapshot(rows, end - start);
   Deliver();
   return true;
+}
+
+// Lets the scheduler plan, and carries out all of the plan that comes before its batch.
+const StepPlan& Engine::Plan(TimeUs now) {
+  StoreNews& news =
+      stores_.Collect(scheduler_.saver().saving(), scheduler_.counters().running > 0, now);
+  outcome_.Clear();
+  StepPlan& plan = scheduler_.Plan(now, news, &outcome_);
+  Deliver();
+  stores_.CarryOut(plan.stores);
+  runner_.CopyKv(plan.copies);
+  return plan;
 }
 
 // If another thread holds the mailbox lock while requests run, its commands wait for the next turn.
@@ -257,11 +267,9 @@ void Engine::PublishSnapshot(uint64_t rows, TimeUs elapsed_us) {
   }
   now.macs_per_us = scheduler_.cost().macs_per_us();
   now.depth_cost = scheduler_.cost().depth_cost();
-  if (stores_ != nullptr) {
-    now.unsaved_blocks = stores_->unsaved_blocks();
-    for (size_t i = 0; i < std::min(stores_->store_count(), now.store_speeds.size()); ++i) {
-      now.store_speeds[i] = stores_->speed(i);
-    }
+  now.unsaved_blocks = scheduler_.saver().lost_blocks();
+  for (size_t i = 0; i < std::min(stores().size(), now.store_speeds.size()); ++i) {
+    now.store_speeds[i] = scheduler_.loader().speed(i);
   }
   now.lock_waits = LockWaits::OfThisThread();
   snapshot_.Publish(now);

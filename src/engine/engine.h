@@ -6,8 +6,8 @@
 // threads use Submit, Cancel and Ask, whose commands wait in a mailbox until the next turn, and
 // read snapshots. So a step never waits for a request handler.
 //
-// A turn: take commands, answer questions about the cache, Plan, copy KV, run the model, choose
-// tokens, Commit, deliver.
+// A turn: take commands, answer questions about the cache, collect the stores' replies, Plan, carry
+// out its store commands and copies, run the model, choose tokens, Commit, deliver.
 // Thread: Run and RunOnce by one thread; everything else by any.
 #ifndef KVASIR_ENGINE_ENGINE_H_
 #define KVASIR_ENGINE_ENGINE_H_
@@ -28,6 +28,7 @@
 #include "base/published.h"
 #include "engine/request.h"
 #include "engine/scheduler.h"
+#include "engine/store_client.h"
 #include "model/runner.h"
 
 namespace kvasir {
@@ -51,7 +52,7 @@ struct EngineSnapshot {
   double depth_cost = 0;
   static constexpr size_t kMaxStores = 4;             // Others are not measured.
   std::array<StoreSpeed, kMaxStores> store_speeds{};  // By Engine::stores().
-  uint64_t unsaved_blocks = 0;                        // From StoreClient::unsaved_blocks().
+  uint64_t unsaved_blocks = 0;                        // Lost before a store got them.
   LockWaits lock_waits;  // How long the engine thread waited for locks.
 };
 
@@ -93,13 +94,16 @@ class Engine {
   using Question = std::function<bool(StatusOr<KvCache*> cache, TimeUs now)>;
   Status Ask(Question question);
 
-  // The engine's access to the stores, for use in questions; nullptr if there are no stores.
-  StoreClient* store_client() const { return stores_.get(); }
+  // The engine's access to the stores, for use in questions.
+  StoreClient* store_client() { return &stores_; }
 
+  // For use in questions, before a root is cleared: nothing under it is loaded or saved any more,
+  // until a request asks for it or computes it again.
+  void StopTransfers(const BlockHash& root, TimeUs now);
   // Asks the stores to drop all blocks under a root, and does not wait for them.
   void DropStored(const BlockHash& root);
   // The stores, in the order of Options::stores.
-  const std::vector<BlockStore*>& stores() const { return store_list_; }
+  const std::vector<BlockStore*>& stores() const { return stores_.stores(); }
 
   // As of the end of the last step. Neither waits for the engine nor makes it wait.
   EngineSnapshot snapshot() const { return snapshot_.Read(); }
@@ -126,6 +130,7 @@ class Engine {
   void Take(NewRequest submitted);
   void Take(Question question);
   void AnswerQuestions(TimeUs now);
+  const StepPlan& Plan(TimeUs now);
   void Act(const StepPlan& plan);
   std::vector<float> HiddenState(uint32_t logits_row) const;
   void Deliver();
@@ -139,8 +144,7 @@ class Engine {
   Mailbox<Command> mailbox_;
   std::vector<Command> commands_;  // Scratch of TakeCommands.
   std::deque<Question> questions_;
-  const std::vector<BlockStore*> store_list_;
-  std::unique_ptr<StoreClient> stores_;  // nullptr: there are none.
+  StoreClient stores_;
   Scheduler scheduler_;
   SamplerScratch scratch_;
   std::unordered_map<RequestId, std::shared_ptr<TokenStream>> streams_;

@@ -18,6 +18,7 @@
 
 #include "base/rng.h"
 #include "engine/scheduler.h"
+#include "engine/store_client.h"
 #include "model/fake_runner.h"
 #include "store/store_for_test.h"
 
@@ -82,7 +83,7 @@ class Harness {
     fake_ = fake;
     kv_.strategy = strategy;
     kv_.layout = FakeModelRunner(fake).kv_layout();
-    kv_.max_sequences = options_.max_batch + StoreClient::kMaxLoading;
+    kv_.max_sequences = options_.max_batch + StoreLoader::kMaxLoading;
     kv_.max_sequence_tokens = 256;
     // Group 0 from one long sequence upwards; the window group as tight as it may be.
     const uint32_t most = 18 + static_cast<uint32_t>(rng_.Below(40));
@@ -102,17 +103,17 @@ class Harness {
     auto cache = KvCache::Create(kv_);
     EXPECT_TRUE(cache.ok()) << MessageOf(cache.status());
     cache_ = std::move(cache).value();
+    std::vector<BlockStore*> stores;
+    std::shared_ptr<BlockBuffers> buffers;
     if (store_ != nullptr) {
       const size_t piece = BlockCodec(kv_.layout, std::nullopt).largest_sealed_bytes();
-      auto buffers = BlockBuffers::Create(piece, piece * static_cast<size_t>(rng_.Between(2, 60)));
-      EXPECT_TRUE(buffers.ok());
-      std::vector<BlockStore*> stores = {store_.get()};
+      buffers = *BlockBuffers::Create(piece, piece * static_cast<size_t>(rng_.Between(2, 60)));
+      stores = {store_.get()};
       if (host_ != nullptr) stores.insert(stores.begin(), host_.get());
-      stores_ =
-          std::make_unique<StoreClient>(std::move(stores), *buffers, *cache_, *runner_, clock_);
     }
+    stores_ = std::make_unique<StoreClient>(std::move(stores), buffers, *runner_, clock_);
     scheduler_ = std::make_unique<Scheduler>(options_, StepCost::Options{1e6, 1e4, 1e4}, *cache_,
-                                             tokenizer_, kPropertyVocab, stores_.get());
+                                             tokenizer_, kPropertyVocab, stores_->setup());
     requests_.clear();
     results_.clear();
   }
@@ -195,9 +196,10 @@ class Harness {
   void CancelRandom() { scheduler_->Cancel(live_[rng_.Below(live_.size())]); }
 
   void Step() {
-    if (stores_ != nullptr) stores_->MoveBlocks(now_, scheduler_->counters().running > 0);
+    StoreNews& news =
+        stores_->Collect(scheduler_->saver().saving(), scheduler_->counters().running > 0, now_);
     StepOutcome outcome;
-    const StepPlan& plan = scheduler_->Plan(now_, &outcome);
+    StepPlan& plan = scheduler_->Plan(now_, news, &outcome);
     ASSERT_LE(plan.batch.row_count(), options_.max_batch_tokens);
     ASSERT_EQ(plan.batch.row_count(), plan.decode_rows + plan.draft_rows + plan.prefill_rows);
     ASSERT_TRUE(plan.draft_rows == 0 || plan.prefill_rows == 0) << "drafts before prompts";
@@ -207,10 +209,10 @@ class Harness {
     }
     Take(outcome);
     outcome.Clear();
+    stores_->CarryOut(plan.stores);
     runner_->CopyKv(plan.copies);
     if (plan.batch.sequences.empty()) {
-      TimeUs wake = scheduler_->NextWakeUp();
-      if (stores_ != nullptr) wake = std::min(wake, stores_->NextWakeUp(now_));
+      const TimeUs wake = scheduler_->NextWakeUp(now_);
       ASSERT_TRUE(scheduler_->idle() || wake != kNever) << "work, but nothing to do";
       now_ = wake == kNever ? now_ + 1'000 : std::max(now_ + 1, wake);
       return;
@@ -380,7 +382,7 @@ class Harness {
   std::unique_ptr<KvCache> cache_;
   TimeUs now_ = 1'000'000;
   const ClockOfTest clock_{now_};
-  std::unique_ptr<FaultyStore> store_;  // nullptr: none, as the next two.
+  std::unique_ptr<FaultyStore> store_;  // nullptr: none, as the next one.
   std::unique_ptr<FaultyStore> host_;
   std::unique_ptr<StoreClient> stores_;
   std::unique_ptr<Scheduler> scheduler_;

@@ -3,14 +3,17 @@
 // A file in testdata/ is stanzas of commands, `----`, the expected output and an empty line. `./dev test
 // --rewrite` (KVASIR_REWRITE=1) writes what came out instead of comparing. Commands:
 //   setup  batch=4 rows=64 logits=16 blocks=32 chunk=0 target_ms=80 ageing_ms=5000 queue=16
-//          wait_ms=0 speculate=off took_ms=0  (comes first; took_ms is what the scheduler is told that
-//          each step took, 0: nothing that teaches it)
+//          wait_ms=0 speculate=off took_ms=0 store=0  (comes first; took_ms is what the scheduler is
+//          told that each step took, 0: nothing that teaches it)
 //   submit NAME prompt=a*40,bcd new=2 priority=0 tenant=0 n=1 deadline_ms=- says=abc stop=x eos=0
 //          Prompts are runs of letters and words. The model says what `says` says, then something
 //          that follows from all tokens before; | in it is the token that ends the text, which
 //          counts with eos=1. salt=1: another tenant's cache.
 //   cancel NAME | sleep MS | step [COUNT]: a step takes 10 ms
-// In a plan, a[40,41)+xyz is row 40 with three drafts after it.
+//   restart: the cache is empty, the store keeps its blocks | store lose | store hang
+//   clear: stops the transfers, as /v1/kv/clear does; cache and store keep their blocks
+// In a plan, a[40,41)+xyz is row 40 with three drafts after it. A line "stores" has the plan's store
+// commands, which count in blocks. Each block has two groups.
 #include <fmt/format.h>
 #include <gtest/gtest.h>
 
@@ -22,7 +25,9 @@
 
 #include "engine/letters_for_test.h"
 #include "engine/scheduler.h"
+#include "engine/store_client.h"
 #include "model/fake_runner.h"
+#include "store/store_for_test.h"
 
 namespace kvasir {
 namespace {
@@ -30,6 +35,12 @@ namespace {
 constexpr TimeUs kStepUs = 10'000;
 
 using Arguments = std::map<std::string, std::string>;
+
+// By this clock, copying a block takes no time.
+class StoppedClock final : public Clock {
+ public:
+  TimeUs Now() const override { return 0; }
+};
 
 class Transcript {
  public:
@@ -50,6 +61,19 @@ class Transcript {
     if (verb == "submit") return Submit(name, arguments);
     if (verb == "cancel") {
       scheduler_->Cancel(ids_.at(name));
+      return "";
+    }
+    if (verb == "restart") {
+      Start();
+      return "";
+    }
+    if (verb == "clear") {
+      scheduler_->DropRoot(BlockHash(), now_);
+      stores_->DropRoot(BlockHash());
+      return "";
+    }
+    if (verb == "store") {
+      name == "lose" ? store_->Clear() : store_->set_dead(true);
       return "";
     }
     if (verb == "sleep") {
@@ -91,21 +115,38 @@ class Transcript {
     fake.vocab_size = kLettersVocab;
     fake.window = 64;
     fake.limits = {options.max_batch_tokens, options.max_batch, options.max_logits_rows};
-    runner_ = std::make_unique<FakeModelRunner>(fake);
-    KvCache::Options kv;
-    kv.layout = runner_->kv_layout();
-    kv.max_sequences = options.max_batch;
-    kv.max_sequence_tokens = 512;
+    options_ = options;
+    fake_ = fake;
+    kv_.layout = FakeModelRunner(fake).kv_layout();
+    kv_.max_sequences = options.max_batch;
+    kv_.max_sequence_tokens = 512;
     const auto blocks = static_cast<uint32_t>(Number(arguments, "blocks", 32));
-    kv.block_counts = {blocks, blocks};
-    auto cache = KvCache::Create(kv);
+    kv_.block_counts = {blocks, blocks};
+    if (Number(arguments, "store", 0) != 0) {
+      kv_.max_sequences += StoreLoader::kMaxLoading;
+      store_ = std::make_unique<FaultyStore>(kv_.layout, /*seed=*/1);
+      store_->set_faults(false);
+    }
+    Start();
+    return "";
+  }
+
+  void Start() {
+    scheduler_.reset();
+    stores_.reset();
+    runner_ = std::make_unique<FakeModelRunner>(fake_);
+    auto cache = KvCache::Create(kv_);
     EXPECT_TRUE(cache.ok());
     cache_ = std::move(cache).value();
+    std::vector<BlockStore*> stores;
+    if (store_ != nullptr) stores.push_back(store_.get());
+    const size_t piece = BlockCodec(kv_.layout, std::nullopt).largest_sealed_bytes();
+    stores_ = std::make_unique<StoreClient>(stores, *BlockBuffers::Create(piece, 64 * piece),
+                                            *runner_, clock_);
     // One row is predicted to take 1 ms, whatever its depth; 10 ms a step never teach otherwise
     // here.
-    scheduler_ = std::make_unique<Scheduler>(options, StepCost::Options{1000, 0, 1}, *cache_,
-                                             *tokenizer_, kLettersVocab);
-    return "";
+    scheduler_ = std::make_unique<Scheduler>(options_, StepCost::Options{1000, 0, 1}, *cache_,
+                                             *tokenizer_, kLettersVocab, stores_->setup());
   }
 
   std::string Submit(const std::string& name, const Arguments& arguments) {
@@ -158,6 +199,10 @@ class Transcript {
   // What the model answers at this row: the script, if the text has followed it so far.
   TokenId Answer(const PlannedSample& sample) {
     const std::span<const float> logits = runner_->logits(sample.logits_row);
+    if (sample.ahead.empty()) {
+      const std::vector<float> right = runner_->Logits(sample.sequence->known());
+      EXPECT_TRUE(std::equal(logits.begin(), logits.end(), right.begin())) << "wrong KV was read";
+    }
     SamplerScratch scratch(kLettersVocab);
     const auto script = says_.find(sample.request);
     if (script != says_.end()) {
@@ -185,6 +230,8 @@ class Transcript {
       out += fmt::format(" | {} {} cached={} preempted={}", names_.at(ended.request),
                          kEnds[static_cast<int>(ended.summary.end)], ended.summary.cached_tokens,
                          ended.summary.preemptions);
+      const uint64_t loaded = ended.summary.stored_tokens.all();
+      if (loaded > 0) out += fmt::format(" loaded={}", loaded);
       if (ended.summary.draft_tokens == 0) continue;
       out += fmt::format(" generated={} drafts={} right={}", ended.summary.generated_tokens,
                          ended.summary.draft_tokens, ended.summary.accepted_draft_tokens);
@@ -192,11 +239,29 @@ class Transcript {
     return out;
   }
 
+  static std::string Describe(const StoreCommands& commands) {
+    std::string out;
+    if (!commands.copies_in.empty()) out += fmt::format(" copy-in*{}", commands.copies_in.size());
+    if (!commands.offers.empty()) out += fmt::format(" offer*{}", commands.offers.size());
+    for (const StoreCommands::Find& each : commands.finds) {
+      out += fmt::format(" {}[0,{})", each.find.ticket == 0 ? "touch" : "find",
+                         each.find.names.size());
+    }
+    for (const StoreCommands::Load& each : commands.loads) {
+      const auto count = std::count_if(each.blocks.begin(), each.blocks.end(),
+                                       [](const auto& block) { return block.group == 0; });
+      out += fmt::format(" load[{},{})", each.load.first, each.load.first + count);
+    }
+    if (!commands.stopped.empty()) out += " stop";
+    return out.empty() ? out : "stores " + out + "\n";
+  }
+
   std::string Step() {
     StepOutcome outcome;
     const SchedulerCounters before = scheduler_->counters();
-    const StepPlan& plan = scheduler_->Plan(now_, &outcome);
-    std::string out = "plan   ";
+    StoreNews& news = stores_->Collect(scheduler_->saver().saving(), before.running > 0, now_);
+    StepPlan& plan = scheduler_->Plan(now_, news, &outcome);
+    std::string out = Describe(plan.stores) + "plan   ";
     for (size_t i = 0; i < plan.batch.sequences.size(); ++i) {
       const BatchSequence& sequence = plan.batch.sequences[i];
       const size_t drafts = plan.draft_rows == 0 ? 0 : sequence.tokens.size() - 1;
@@ -211,6 +276,7 @@ class Transcript {
     out += fmt::format(" | running {} waiting {}\n", scheduler_->counters().running,
                        scheduler_->counters().waiting);
     now_ += kStepUs;
+    stores_->CarryOut(plan.stores);
     runner_->CopyKv(plan.copies);
     if (plan.batch.sequences.empty()) return out;
     runner_->Run(plan.batch);
@@ -229,8 +295,14 @@ class Transcript {
 
   std::unique_ptr<Tokenizer> tokenizer_ = Letters();
   TimeUs took_us_ = 0;
+  SchedulerOptions options_;
+  FakeModelRunner::Options fake_;
+  KvCache::Options kv_;
+  StoppedClock clock_;
   std::unique_ptr<FakeModelRunner> runner_;
   std::unique_ptr<KvCache> cache_;
+  std::unique_ptr<FaultyStore> store_;  // nullptr: none.
+  std::unique_ptr<StoreClient> stores_;
   std::unique_ptr<Scheduler> scheduler_;
   TimeUs now_ = 0;
   uint64_t next_id_ = 1;

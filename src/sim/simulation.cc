@@ -221,7 +221,7 @@ class Simulator {
     KvCache::Options cache;
     cache.evict = options_.evict;
     cache.layout = LayoutFor(options_.costs.kv_bytes_per_token, options_.block_tokens);
-    cache.max_sequences = options_.scheduler.max_batch + StoreClient::kMaxLoading;
+    cache.max_sequences = options_.scheduler.max_batch + StoreLoader::kMaxLoading;
     uint64_t most_blocks = 0;  // All requests together need no more.
     for (const TraceEntry& entry : trace_) {
       const uint32_t tokens = entry.input_tokens + AnswerTokens(entry);

@@ -1,0 +1,326 @@
+#include "engine/admission.h"
+
+#include <algorithm>
+#include <optional>
+
+#include "base/check.h"
+
+namespace kvasir {
+namespace {
+
+bool CameBefore(const Choice& a, const Choice& b) {
+  if (a.request != b.request) return a.request->arrival < b.request->arrival;
+  return a.index < b.index;
+}
+
+// Gives names to the blocks of generated tokens too, so that the choice finds them when it resumes.
+void NameKnownBlocks(Choice& choice, size_t block_tokens) {
+  const GenerateRequest& want = choice.request->want;
+  const std::span<const TokenId> known = choice.sequence->known();
+  std::vector<BlockHash>& names = choice.own_names;
+  while (choice.prompt().names.size() < known.size() / block_tokens) {
+    if (names.empty()) names = want.names;
+    const BlockHash& parent = names.empty() ? want.root : names.back();
+    names.push_back(ChildHash(parent, known.subspan(names.size() * block_tokens, block_tokens)));
+  }
+}
+
+}  // namespace
+
+bool RanksBefore(const Choice& a, const Choice& b) {
+  if (a.effective_rank() != b.effective_rank()) return a.effective_rank() < b.effective_rank();
+  return CameBefore(a, b);
+}
+
+Admission::Admission(const SchedulerOptions& options, KvCache& kv, BlocksInFlight& in_flight,
+                     StoreLoader& loader, StoreSaver& saver, SchedulerCounters& counters)
+    : options_(options),
+      kv_(kv),
+      in_flight_(in_flight),
+      loader_(loader),
+      saver_(saver),
+      counters_(counters) {
+  KV_CHECK_GT(options.max_batch, 0u);
+  KV_CHECK_GT(options.ageing_us, 0);
+  // A steady step must not make them grow.
+  queue_.reserve(options.max_queue + options.max_batch);
+  running_.reserve(options.max_batch);
+  demands_.reserve(options.max_batch);
+}
+
+// The queue.
+
+void Admission::Enqueue(Choice& choice) {
+  const uint32_t tenant = choice.request->want.tenant;
+  if (tenant >= tenant_running_.size()) tenant_running_.resize(tenant + 1);
+  choice.state = Choice::State::kQueued;
+  queue_.push_back(&choice);
+}
+
+void Admission::Admit(TimeUs now) {
+  for (Choice* choice : queue_) {
+    if (choice->awaited.has_value() && in_flight_.OwnerOf(*choice->awaited) == nullptr) {
+      choice->awaited.reset();
+    }
+    choice->waits_for_stores = false;
+  }
+  if (WaitsForMoreRequests(now)) return;
+  while (Choice* next = NextInLine(now)) {
+    if (!TryStart(*next, now)) break;
+  }
+  InheritPriorities(now);
+  std::sort(running_.begin(), running_.end(),
+            [](const Choice* a, const Choice* b) { return RanksBefore(*a, *b); });
+}
+
+bool Admission::WaitsForMoreRequests(TimeUs now) {
+  if (running_.empty() && !queue_.empty() && options_.batch_wait_us > 0) {
+    if (wait_until_ == kNever) wait_until_ = now + options_.batch_wait_us;
+    if (now < wait_until_ && queue_.size() < options_.max_batch) return true;
+  }
+  wait_until_ = kNever;
+  return false;
+}
+
+int64_t Admission::BestPriority() const {
+  int64_t best = INT64_MAX;
+  for (const Choice* choice : queue_) {
+    best = std::min<int64_t>(best, choice->request->want.priority);
+  }
+  for (const Choice* choice : running_) best = std::min(best, choice->effective_rank());
+  return best;
+}
+
+int64_t Admission::QueuePriority(const Choice& choice, TimeUs now, int64_t best) const {
+  const int64_t base = choice.request->want.priority;
+  const int64_t aged = base - (now - choice.request->submitted_at) / options_.ageing_us;
+  // Waiting improves a request's priority at most to the best that waits or runs. Among equal
+  // priorities the fair shares of tenants decide, however long a request has waited.
+  return std::max(aged, std::min(base, best));
+}
+
+Choice* Admission::NextInLine(TimeUs now) {
+  const int64_t best = BestPriority();
+  const auto before = [&](const Choice& a, const Choice& b) {
+    const int64_t priority_a = QueuePriority(a, now, best);
+    const int64_t priority_b = QueuePriority(b, now, best);
+    if (priority_a != priority_b) return priority_a < priority_b;
+    const uint32_t share_a = tenant_running_[a.request->want.tenant];
+    const uint32_t share_b = tenant_running_[b.request->want.tenant];
+    return share_a != share_b ? share_a < share_b : CameBefore(a, b);
+  };
+  while (true) {
+    Choice* first = nullptr;
+    for (Choice* choice : queue_) {
+      if (!choice->waits() && (first == nullptr || before(*choice, *first))) first = choice;
+    }
+    // Check only the first in line for whether it must wait: the check looks up its whole prompt.
+    if (first == nullptr) return nullptr;
+    if (WaitsForAnother(*first)) continue;
+    first->waits_for_stores = WaitsForStores(*first, now);
+    if (!first->waits_for_stores) return first;
+  }
+}
+
+bool Admission::WaitsForAnother(Choice& choice) {
+  const GenerateRequest& want = choice.request->want;
+  if (in_flight_.empty() || want.prompt_logprobs) return false;
+  const uint32_t block = kv_.MatchTokens(choice.prompt()) / kv_.layout().block_tokens;
+  const Choice* owner = block < want.names.size() ? in_flight_.OwnerOf(want.names[block]) : nullptr;
+  if (owner == nullptr || owner == &choice) return false;
+  choice.awaited = want.names[block];
+  if (owner->state == Choice::State::kRunning) ++counters_.dedupe_waits;
+  return true;
+}
+
+bool Admission::WaitsForStores(Choice& choice, TimeUs now) {
+  const GenerateRequest& want = choice.request->want;
+  if (!loader_.has_stores() || want.no_store || want.prompt_logprobs) return false;
+  if (!loader_.Began(choice)) {
+    // A choice without a place or without memory could not start, and what was loaded for it would
+    // be evicted again.
+    const size_t places = options_.max_batch - running_.size();
+    if (places == 0 && VictimFor(choice) == nullptr) return false;
+    if (kv_.layout().BlocksFor(choice.known_tokens()) >
+        kv_.free_blocks(0) + kv_.evictable_blocks(0)) {
+      return false;
+    }
+    // As many loads as there are places, so that they do not take the memory from each other.
+    if (places > 0 && loader_.CountNotAwaiting() >= places) return true;
+    loader_.Begin(choice, now);
+  }
+  return loader_.Waits(choice, now);
+}
+
+void Admission::InheritPriorities(TimeUs now) {
+  for (Choice* choice : running_) choice->inherited_rank = INT64_MAX;
+  const int64_t best = BestPriority();
+  for (const Choice* waiter : queue_) {
+    Choice* owner = waiter->awaited.has_value() ? in_flight_.OwnerOf(*waiter->awaited) : nullptr;
+    if (owner == nullptr || owner->state != Choice::State::kRunning) continue;
+    owner->inherited_rank = std::min(owner->inherited_rank, QueuePriority(*waiter, now, best));
+  }
+}
+
+// Starting.
+
+bool Admission::TryStart(Choice& choice, TimeUs now) {
+  const GenerateRequest& want = choice.request->want;
+  const int64_t rank = QueuePriority(choice, now, BestPriority());
+  const auto make_room = [&] {
+    Choice* victim = VictimFor(choice);
+    if (victim != nullptr) Preempt(*victim, now);
+    return victim != nullptr;
+  };
+  if (running_.size() >= options_.max_batch && !make_room()) return false;
+  // The cache has sequences for the whole batch beside those that the loader holds.
+  // Log-probabilities of the prompt need its rows: reuse nothing then.
+  const std::optional<SequenceId> id =
+      kv_.Open(choice.prompt(), want.length_given ? choice.sequence->max_tokens() : 0,
+               /*reuse=*/!want.prompt_logprobs);
+  KV_CHECK(id.has_value());
+  std::erase(queue_, &choice);
+  Run(choice, *id, rank, now);
+  while (!FitsNow()) {
+    if (loader_.GiveUpMemory(now) || make_room()) continue;
+    StopRunning(choice);
+    Enqueue(choice);
+    return false;
+  }
+  CountStart(choice, now);
+  in_flight_.Add(choice, want.names, choice.first_computed, SIZE_MAX);
+  return true;
+}
+
+bool Admission::FitsNow() {
+  // A choice that runs alone fits: Submit has checked that, and all other blocks can be evicted.
+  if (running_.size() <= 1) return true;
+  demands_.clear();
+  for (const Choice* choice : running_)
+    demands_.push_back({choice->kv, choice->known_tokens() + 1});
+  return kv_.FitsTogether(demands_, options_.max_batch_tokens);
+}
+
+// Notes how much of its tokens a choice that has just started found in the cache, and from where.
+void Admission::CountStart(Choice& choice, TimeUs now) {
+  const uint32_t computed = kv_.computed(choice.kv);
+  counters_.recomputed_tokens += std::max(choice.computed_before, computed) - computed;
+  choice.computed_before = 0;
+  ActiveRequest& request = *choice.request;
+  const bool first = request.admitted_at < 0;
+  if (first) request.divergence = kv_.DivergedAt(choice.prompt());
+  StoredTokens stored = loader_.End(choice, now);
+  if (!first) return;
+  request.admitted_at = now;
+  RequestSummary& summary = request.summary;
+  summary.cached_tokens = std::min(computed, summary.prompt_tokens);
+  // Do not count tokens that were loaded but evicted before the choice started: it computes them.
+  uint64_t left = summary.cached_tokens;
+  for (uint64_t* each : {&stored.host, &stored.disk, &stored.remote}) {
+    *each = std::min(*each, left);
+    left -= *each;
+  }
+  summary.stored_tokens = stored;
+  counters_.prompt_tokens += summary.prompt_tokens;
+  counters_.cached_tokens += summary.cached_tokens;
+  counters_.stored_tokens += stored;
+}
+
+bool Admission::Fork(const Choice& stem, Choice& sibling, TimeUs now, std::vector<KvCopy>* copies) {
+  const std::optional<SequenceId> id = kv_.Fork(stem.kv, copies);
+  if (id.has_value()) Run(sibling, *id, stem.rank, now);
+  return id.has_value();
+}
+
+void Admission::Run(Choice& choice, SequenceId id, int64_t rank, TimeUs now) {
+  choice.state = Choice::State::kRunning;
+  choice.kv = id;
+  choice.rank = rank;
+  choice.inherited_rank = INT64_MAX;
+  choice.last_rows_at = now;
+  choice.first_computed = kv_.computed(id) / kv_.layout().block_tokens;
+  running_.push_back(&choice);
+  ++tenant_running_[choice.request->want.tenant];
+}
+
+// Stopping.
+
+Choice* Admission::WorstRunning() const {
+  Choice* worst = nullptr;
+  for (Choice* choice : running_) {
+    if (!choice->planned && (worst == nullptr || RanksBefore(*worst, *choice))) worst = choice;
+  }
+  return worst;
+}
+
+// The running choice that must make way for one that is being admitted; nullptr if there is none.
+Choice* Admission::VictimFor(const Choice& choice) const {
+  Choice* worst = WorstRunning();
+  if (worst == nullptr || worst == &choice) return nullptr;
+  return worst->effective_rank() > choice.request->want.priority ? worst : nullptr;
+}
+
+bool Admission::FreeMemoryFor(const Choice& choice, TimeUs now) {
+  if (loader_.GiveUpMemory(now)) return true;
+  Choice* worst = WorstRunning();
+  if (worst == nullptr || !RanksBefore(choice, *worst)) return false;
+  Preempt(*worst, now);
+  return true;
+}
+
+void Admission::Preempt(Choice& choice, TimeUs now) {
+  choice.computed_before = kv_.computed(choice.kv);
+  Save(choice, now);
+  StopRunning(choice);
+  NameKnownBlocks(choice, kv_.layout().block_tokens);
+  Enqueue(choice);
+  ++choice.request->summary.preemptions;
+  ++counters_.preemptions;
+}
+
+void Admission::Finish(Choice& choice, TimeUs now) {
+  if (choice.state == Choice::State::kRunning) {
+    Save(choice, now);
+    StopRunning(choice);
+  } else if (choice.state == Choice::State::kQueued) {
+    loader_.End(choice, now);
+    std::erase(queue_, &choice);
+  }
+  choice.state = Choice::State::kDone;
+}
+
+void Admission::Save(const Choice& choice, TimeUs now) {
+  const GenerateRequest& want = choice.request->want;
+  if (!want.no_store) saver_.Save(choice.kv, want.root, choice.first_computed, now);
+}
+
+void Admission::StopRunning(Choice& choice) {
+  KV_CHECK(choice.state == Choice::State::kRunning);
+  in_flight_.Remove(choice, choice.request->want.names, 0, SIZE_MAX);
+  kv_.Close(choice.kv);
+  std::erase(running_, &choice);
+  --tenant_running_[choice.request->want.tenant];
+  choice.planned = false;
+  choice.drafter.reset();
+}
+
+void Admission::CheckInvariants() const {
+  std::vector<uint32_t> tenants(tenant_running_.size());
+  size_t in_flight = 0;
+  for (const Choice* choice : running_) {
+    KV_CHECK(choice->state == Choice::State::kRunning && !loader_.Began(*choice));
+    KV_CHECK_GT(choice->remaining(kv_), 0u);
+    ++tenants[choice->request->want.tenant];
+    in_flight += in_flight_.CountOf(*choice);
+  }
+  for (const Choice* choice : queue_) {
+    KV_CHECK(choice->state == Choice::State::kQueued);
+    if (loader_.Began(*choice)) in_flight += in_flight_.CountOf(*choice);
+  }
+  KV_CHECK(tenants == tenant_running_);
+  KV_CHECK_EQ(in_flight, in_flight_.size());
+  KV_CHECK_LE(running_.size(), options_.max_batch);
+  KV_CHECK_EQ(running_.size() + loader_.held_sequences(), kv_.open_sequences());
+}
+
+}  // namespace kvasir
