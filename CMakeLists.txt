@@ -10,6 +10,7 @@ set(KVASIR_SANITIZE "" CACHE STRING "Value for -fsanitize=, for instance address
 
 list(APPEND CMAKE_MODULE_PATH "${CMAKE_SOURCE_DIR}/cmake")
 include(KvasirFlags)
+include(KvasirEntries)
 include(KvasirModule)
 include(KvasirDependencies)
 include(KvasirHeaders)
@@ -26,10 +27,11 @@ if(KVASIR_TESTS OR KVASIR_FUZZ)
 endif()
 if(KVASIR_TESTS)
   add_subdirectory(tests)
-  kvasir_write_test_list()
 endif()
 if(KVASIR_BENCH)
   add_subdirectory(bench)
+elseif(KVASIR_TESTS)
+  add_subdirectory(bench EXCLUDE_FROM_ALL)  # `./dev test` compiles it.
 endif()
 
 install(FILES README.md LICENSE DESTINATION ${CMAKE_INSTALL_DATADIR}/doc/kvasir)

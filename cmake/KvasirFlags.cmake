@@ -18,6 +18,11 @@ if(CCACHE_PROGRAM)
       CCACHE_NOHASHDIR=1 CCACHE_SLOPPINESS=pch_defines,time_macros ${CCACHE_PROGRAM})
 endif()
 
+find_program(LLD_PROGRAM ld.lld)
+if(LLD_PROGRAM)
+  add_link_options(-fuse-ld=lld)  # `./dev test` links some forty programs.
+endif()
+
 # kvasir_flags is for all targets; kvasir_plain_flags is the same without sanitizers.
 add_library(kvasir_plain_flags INTERFACE)
 add_library(kvasir_flags INTERFACE)

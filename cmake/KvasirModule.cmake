@@ -1,11 +1,12 @@
-# kvasir_module(NAME [DEPS module...] [LIBS library...])
+# kvasir_module(NAME [DEPS module...] [LIBS library...] [WITHOUT asan|tsan...] [RELEASE_ONLY pattern...])
 #
 # One folder of src/ is one static library kvasir_NAME of all *.cc files in it and below, and, if there are
 # *_test.cc files, one test program NAME_test. DEPS are the modules that the table in docs/ARCHITECTURE.md
 # allows; LIBS are third-party targets, private since their headers appear only in .cc files.
+# The tests run under both sanitizers; kvasir_test() explains the two options that restrict this.
 # Files are globbed with CONFIGURE_DEPENDS: adding a file needs no edit here.
 function(kvasir_module name)
-  cmake_parse_arguments(ARG "" "" "DEPS;LIBS" ${ARGN})
+  cmake_parse_arguments(ARG "" "" "DEPS;LIBS;WITHOUT;RELEASE_ONLY" ${ARGN})
   file(GLOB_RECURSE sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/*.cc)
   set(tests ${sources})
   list(FILTER sources EXCLUDE REGEX "_(test|bench|fuzz)\\.cc$")
@@ -26,18 +27,24 @@ function(kvasir_module name)
   endif()
   kvasir_compile_folders(kvasir_${name})
   if(KVASIR_TESTS AND tests)
-    kvasir_test(${name}_test SOURCES ${tests} LIBS kvasir_${name} ${ARG_LIBS})
+    kvasir_test(${name}_test SOURCES ${tests} LIBS kvasir_${name} ${ARG_LIBS}
+      WITHOUT ${ARG_WITHOUT} RELEASE_ONLY ${ARG_RELEASE_ONLY})
     kvasir_compile_folders(${name}_test)
   endif()
 endfunction()
 
-# kvasir_test(NAME SOURCES file... LIBS target...)
+# kvasir_test(NAME_test SOURCES file... LIBS target... [option...])
 #
-# A GoogleTest program that `./dev test` builds and runs (tools/run_tests.py says under which presets).
+# A GoogleTest program, and the entry PRESET/NAME of the CTest queue. It runs in the release build and under both
+# sanitizers, unless the options say otherwise:
+#   WITHOUT asan|tsan...      the presets that leave it out
+#   RELEASE_ONLY pattern...   the cases that the sanitizers leave out
+#   SHARDS count              splits a long program into entries PRESET/NAME/1 and so on, which start first
+#   MODELS                    it needs the real models
 # It finds its files from the top folder of the repository, where it must be started. So its object files
 # do not depend on where the checkout lies.
 function(kvasir_test name)
-  cmake_parse_arguments(ARG "" "" "SOURCES;LIBS" ${ARGN})
+  cmake_parse_arguments(ARG "MODELS" "SHARDS" "SOURCES;LIBS;WITHOUT;RELEASE_ONLY" ${ARGN})
   add_executable(${name} ${ARG_SOURCES})
   target_link_libraries(${name} PRIVATE kvasir_flags ${ARG_LIBS} GTest::gtest GTest::gmock GTest::gtest_main)
   # -Og: tests are compiled more often than run, and what they test has its own flags.
@@ -46,18 +53,36 @@ function(kvasir_test name)
   file(RELATIVE_PATH folder ${CMAKE_SOURCE_DIR} ${CMAKE_CURRENT_SOURCE_DIR})
   target_compile_definitions(${name} PRIVATE
     KVASIR_TESTDATA_DIR="${folder}/testdata" KVASIR_GOLDEN_DIR="tests/golden")
-  add_test(NAME ${name} COMMAND ${name} WORKING_DIRECTORY ${CMAKE_SOURCE_DIR})
-  set_property(GLOBAL APPEND PROPERTY KVASIR_TEST_PROGRAMS ${name})
-endfunction()
 
-# Writes test_programs.txt into the build folder, one "target path" a line: what tools/run_tests.py runs.
-function(kvasir_write_test_list)
-  get_property(programs GLOBAL PROPERTY KVASIR_TEST_PROGRAMS)
-  set(lines "")
-  foreach(program ${programs})
-    string(APPEND lines "${program} $<TARGET_FILE:${program}>\n")
+  cmake_path(GET CMAKE_BINARY_DIR FILENAME preset)
+  if(preset IN_LIST ARG_WITHOUT)
+    return()
+  endif()
+  kvasir_build_entry(${preset} ${CMAKE_BINARY_DIR} ${name})
+  set(fixtures build/${preset}/${name})
+  if(ARG_MODELS)
+    list(APPEND fixtures fetch/models)
+  endif()
+  # The options that the user has set come last, and so they win.
+  set(environment ASAN_OPTIONS=string_prepend:detect_stack_use_after_return=1:strict_string_checks=1:
+    UBSAN_OPTIONS=string_prepend:print_stacktrace=1: TSAN_OPTIONS=string_prepend:second_deadlock_stack=1:)
+  if(KVASIR_SANITIZE AND ARG_RELEASE_ONLY)
+    list(JOIN ARG_RELEASE_ONLY : left_out)
+    list(APPEND environment GTEST_FILTER=string_append:-${left_out})
+  endif()
+  string(REGEX REPLACE "(.*)_test$" "${preset}/\\1" entry ${name})
+  set(arguments COMMAND ${CMAKE_CURRENT_BINARY_DIR}/${name} PROPERTIES)
+  if(NOT ARG_SHARDS)
+    kvasir_entry(${entry} ${arguments} COST 20
+      FIXTURES_REQUIRED "${fixtures}" ENVIRONMENT_MODIFICATION "${environment}")
+    return()
+  endif()
+  foreach(shard RANGE 1 ${ARG_SHARDS})
+    math(EXPR index "${shard} - 1")
+    kvasir_entry(${entry}/${shard} ${arguments} COST 90
+      ENVIRONMENT "GTEST_TOTAL_SHARDS=${ARG_SHARDS};GTEST_SHARD_INDEX=${index}"
+      FIXTURES_REQUIRED "${fixtures}" ENVIRONMENT_MODIFICATION "${environment}")
   endforeach()
-  file(GENERATE OUTPUT ${CMAKE_BINARY_DIR}/test_programs.txt CONTENT "${lines}")
 endfunction()
 
 # kvasir_compile_folders(TARGET)
@@ -80,27 +105,14 @@ function(kvasir_compile_folders target)
   set_target_properties(${target} PROPERTIES UNITY_BUILD ON UNITY_BUILD_MODE GROUP)
 endfunction()
 
-# kvasir_plain_objects(MODULE SOURCE...): compiles these sources of a module without sanitizers. Builds with
-# sanitizers take the objects from the release build, since they take a minute to compile.
+# kvasir_plain_objects(MODULE SOURCE...): compiles these sources of a module without sanitizers. They take minutes
+# to compile. Their flags are the same in every build, so the builds with sanitizers find them in ccache.
 function(kvasir_plain_objects module)
   set(name kvasir_plain_${module})
   get_target_property(sources kvasir_${module} SOURCES)
   list(REMOVE_ITEM sources ${ARGN})
   set_target_properties(kvasir_${module} PROPERTIES SOURCES "${sources}")
-  if(NOT KVASIR_SANITIZE)
-    add_library(${name} OBJECT ${ARGN})
-    target_link_libraries(${name} PRIVATE kvasir_plain_flags)
-    target_sources(kvasir_${module} PRIVATE $<TARGET_OBJECTS:${name}>)
-    return()
-  endif()
-  set(objects ${ARGN})
-  list(TRANSFORM objects REPLACE "^${CMAKE_CURRENT_SOURCE_DIR}"
-       "${CMAKE_SOURCE_DIR}/build/release/src/${module}/CMakeFiles/${name}.dir")
-  list(TRANSFORM objects APPEND .o)
-  set_property(GLOBAL PROPERTY JOB_POOLS release_build=1)  # Two at once would write the same files.
-  add_custom_target(${name} COMMAND ${CMAKE_SOURCE_DIR}/dev build release ${name}
-    BYPRODUCTS ${objects} JOB_POOL release_build VERBATIM)
-  add_dependencies(kvasir_${module} ${name})
-  set_source_files_properties(${objects} PROPERTIES EXTERNAL_OBJECT ON GENERATED ON)
-  target_sources(kvasir_${module} PRIVATE ${objects})
+  add_library(${name} OBJECT ${ARGN})
+  target_link_libraries(${name} PRIVATE kvasir_plain_flags)
+  target_sources(kvasir_${module} PRIVATE $<TARGET_OBJECTS:${name}>)
 endfunction()

@@ -10,11 +10,14 @@ target_include_directories(kvasir_golden_model PUBLIC ${CMAKE_SOURCE_DIR})
 target_compile_definitions(kvasir_golden_model PRIVATE KVASIR_GOLDEN_DIR="tests/golden")
 kvasir_compile_folders(kvasir_golden_model)
 
-# Models, tokenizers and answers against oracles, on the real models and on small random ones.
+# Models, tokenizers and answers against oracles, on the real models and on small random ones. Under a
+# sanitizer they would take hours.
 file(GLOB golden_tests CONFIGURE_DEPENDS golden/*_test.cc)
 list(FILTER golden_tests EXCLUDE REGEX "allocation_test.cc$")
-kvasir_test(golden_test SOURCES ${golden_tests} LIBS kvasir_golden_model kvasir_engine)
+kvasir_test(golden_test SOURCES ${golden_tests} LIBS kvasir_golden_model kvasir_engine
+  MODELS SHARDS 6 WITHOUT asan tsan)
 kvasir_compile_folders(golden_test)
 
 # A program of its own, since it replaces operator new.
-kvasir_test(allocation_test SOURCES golden/allocation_test.cc LIBS kvasir_golden_model)
+kvasir_test(allocation_test SOURCES golden/allocation_test.cc LIBS kvasir_golden_model
+  MODELS WITHOUT asan tsan)

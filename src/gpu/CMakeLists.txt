@@ -1,4 +1,6 @@
-kvasir_module(gpu DEPS base kernels LIBS ${CMAKE_DL_LIBS})
+# The tests run only kernels, which are not instrumented.
+kvasir_module(gpu DEPS base kernels LIBS ${CMAKE_DL_LIBS}
+  WITHOUT asan tsan)
 
 # The kernels' form for the simulated GPU uses AVX2. Like the CPU's kernels it is never instrumented.
 set(simulated ${CMAKE_CURRENT_SOURCE_DIR}/simulated.cc)

@@ -1,4 +1,7 @@
-kvasir_module(kernels DEPS base)
+# The tests compare instruction sets, and most kernels are not instrumented (see below). The tests of
+# src/model run the portable ones under the address sanitizer.
+kvasir_module(kernels DEPS base
+  WITHOUT asan tsan)
 
 # One translation unit for each instruction set: avx512.cc, avx2.cc, scalar.cc. Only these see the
 # flags; everything else in the program stays at the floor of x86-64-v2. Loops over registers are

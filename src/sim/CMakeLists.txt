@@ -1,1 +1,3 @@
-kvasir_module(sim DEPS base kv model text gguf store engine route)
+# A simulation has one thread.
+kvasir_module(sim DEPS base kv model text gguf store engine route
+  WITHOUT tsan)

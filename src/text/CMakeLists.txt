@@ -1,1 +1,5 @@
-kvasir_module(text DEPS base gguf LIBS PkgConfig::PCRE2 PkgConfig::UTF8PROC)
+# The tests have one thread. The cases that are left out run the same code as others, on large inputs.
+kvasir_module(text DEPS base gguf LIBS PkgConfig::PCRE2 PkgConfig::UTF8PROC
+  WITHOUT tsan
+  RELEASE_ONLY ChatTemplateLimits.* *.LongRunsTakeLinearTime *.AgreesWithPcre2OnEveryCharacter
+    *.SizeIsBoundedBeforeAnythingIsBuilt *.LongTextsTakeBoundedMemory)

@@ -1,4 +1,4 @@
-"""The developer's tools: each check must find what it is for, and the runner must count right."""
+"""The developer's tools: each check must find what it is for."""
 
 import contextlib
 import importlib.util
@@ -200,39 +200,6 @@ class FetchModels(unittest.TestCase):
         self.assertFalse(self.fetch())
         self.assertEqual(self.downloads, self.tool.ATTEMPTS)
         self.assertEqual(os.listdir(self.folder), ["reference"])
-
-
-class RunTests(unittest.TestCase):
-    def run_program(self, script):
-        """Runs a shell script as if it were a GoogleTest program; returns (passed, failed, skipped)."""
-        tool = load_tool("run_tests")
-        with tempfile.TemporaryDirectory() as folder, contextlib.redirect_stdout(io.StringIO()):
-            path = os.path.join(folder, "program")
-            with open(path, "w", encoding="ascii") as file:
-                file.write("#!/bin/sh\nreport=${1#*json:}\n" + script)
-            os.chmod(path, 0o755)
-            tally = tool.Tally()
-            tool.run_gtest(tally, "release", "x_test", path, dict(os.environ), [])
-        return tally.passed, tally.failed, tally.skipped
-
-    REPORT = ("""echo '{"testsuites": [{"testsuite": ["""
-              """{"status": "RUN", "result": "COMPLETED"}, {"status": "RUN", "result": "SKIPPED"},"""
-              """{"status": "NOTRUN", "result": "SUPPRESSED"}%s]}]}' > "$report"\n""")
-
-    def test_counts(self):
-        self.assertEqual(self.run_program(self.REPORT % ""), (1, 0, 1))
-        failing = ', {"status": "RUN", "result": "COMPLETED", "failures": [{"failure": "x"}]}'
-        self.assertEqual(self.run_program(self.REPORT % failing + "exit 1"), (1, 1, 1))
-
-    def test_a_sanitizer_report_after_the_last_test_is_a_failure(self):
-        self.assertEqual(self.run_program(self.REPORT % "" + "exit 66"), (1, 1, 1))
-
-    def test_a_crash_is_a_failure_beside_what_passed(self):
-        script = "echo '[       OK ] A.B (0 ms)'\necho '[ RUN      ] A.C'\nkill -SEGV $$"
-        self.assertEqual(self.run_program(script), (1, 1, 0))
-
-    def test_no_test_is_a_failure(self):
-        self.assertEqual(self.run_program("""echo '{"testsuites": []}' > "$report" """), (0, 1, 0))
 
 
 if __name__ == "__main__":

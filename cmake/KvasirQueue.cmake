@@ -1,0 +1,61 @@
+# The queue of `./dev test`: checks, linters, scripts, and the test programs of each configured build.
+# CTest reads this file through build/CTestTestfile.cmake, which also sets PYTHON and PRESETS.
+#
+# An entry with a higher COST starts earlier. The label `extra` keeps it out of a run of everything.
+cmake_policy(VERSION 3.25)
+include(${CMAKE_CURRENT_LIST_DIR}/KvasirEntries.cmake)
+foreach(preset ${PRESETS})
+  subdirs(${preset})
+endforeach()
+
+foreach(check layers limits docs)
+  kvasir_entry(check/${check} COMMAND ${PYTHON} tools/check_${check}.py PROPERTIES COST 1000)
+endforeach()
+kvasir_entry(check/format COMMAND ./dev format --check PROPERTIES COST 1000)
+
+foreach(linter ruff mypy shellcheck)
+  kvasir_entry(lint/${linter} COMMAND ${PYTHON} tools/lint.py --only ${linter} PROPERTIES COST 1000)
+endforeach()
+kvasir_entry(lint/clang-tidy COMMAND nice -n 19 ${PYTHON} tools/lint.py --only clang-tidy
+  PROPERTIES COST 900 TIMEOUT 3600)
+
+kvasir_entry(compile/bench COMMAND nice -n 19 ninja -C build/release --quiet -j ${KVASIR_CORES} bench/all
+  PROPERTIES RESOURCE_LOCK release_build FIXTURES_REQUIRED build/release/kvasir TIMEOUT 3600 COST 100)
+
+kvasir_entry(fetch/models COMMAND ${PYTHON} tools/fetch_models.py
+  PROPERTIES FIXTURES_SETUP fetch/models TIMEOUT 3600 COST 500)
+kvasir_build_entry(release build/release kvasir)
+set_tests_properties(build/release/kvasir PROPERTIES COST 1000)
+
+# These scripts stop, slow down or cut off processes, and the outcome depends on how fast the others are.
+set(serial_scripts "_(drills|faults|link)$")
+
+# add_scripts(GROUP PACKAGES PATTERN...): an entry GROUP/NAME for each file NAME_test.py. It runs with the
+# packages of tests/PACKAGES/requirements.txt.
+function(add_scripts group packages)
+  set(python tools/python_with.sh tests/${packages}/requirements.txt)
+  kvasir_entry(fetch/${group} COMMAND ${python} --version
+    PROPERTIES FIXTURES_SETUP fetch/${group} TIMEOUT 3600 COST 500)
+  list(TRANSFORM ARGN PREPEND ${KVASIR_ROOT}/tests/)
+  file(GLOB scripts ${ARGN})
+  foreach(script ${scripts})
+    cmake_path(GET script PARENT_PATH folder)
+    cmake_path(GET script FILENAME file)
+    string(REGEX REPLACE "(.*)_test\\.py$" "${group}/\\1" name ${file})
+    file(SIZE ${script} bytes)
+    math(EXPR cost "1 + ${bytes} / 1000")
+    kvasir_entry(${name} COMMAND ${python} -m unittest discover -v -s ${folder} -p ${file} PROPERTIES COST ${cost}
+      FIXTURES_REQUIRED "build/release/kvasir;fetch/models;fetch/${group}")
+    if(name MATCHES "${serial_scripts}")
+      set_tests_properties(${name} PROPERTIES RUN_SERIAL TRUE)
+    endif()
+    if(group STREQUAL "clients")
+      set_tests_properties(${name} PROPERTIES LABELS extra)
+    endif()
+  endforeach()
+endfunction()
+
+add_scripts(e2e e2e e2e/*_test.py clients/openai_test.py clients/anthropic_test.py)
+add_scripts(compat e2e compat/*_test.py)
+add_scripts(gpu gpu gpu/*_test.py)
+add_scripts(clients clients clients/*_test.py)

@@ -1,0 +1,179 @@
+"""`./dev test` counts right and overlooks no failure. Real CTest runs small stand-ins for tests."""
+
+import json
+import os
+import shutil
+import subprocess
+import sys
+import tempfile
+import textwrap
+import unittest
+from pathlib import Path
+
+from cli_harness import ROOT, wait_until
+
+sys.path.insert(0, os.path.join(ROOT, "tools"))
+import run_tests
+
+TWO_CASES = "echo '[       OK ] A.B (0 ms)'; echo '[  SKIPPED ] A.C (1 ms)'; echo '[  SKIPPED ] A.C'\n"
+
+
+class CountTest(unittest.TestCase):
+    def setUp(self):
+        self.folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        self.queue = f'include("{ROOT}/cmake/KvasirEntries.cmake")\n'
+
+    def add(self, entry, script, properties=""):
+        path = self.folder / entry.replace("/", "_")
+        path.write_text(script)
+        self.queue += f"kvasir_entry({entry} COMMAND sh {path} PROPERTIES COST 1 {properties})\n"
+
+    def add_python(self, entry, body):
+        name = entry.split("/")[1] + "_test.py"
+        (self.folder / name).write_text("import os, unittest\nclass T(unittest.TestCase):\n"
+                                        + textwrap.indent(textwrap.dedent(body), "    "))
+        self.add(entry, f"{sys.executable} -m unittest discover -v -s {self.folder} -p {name}")
+
+    def counts(self, *entries, **environment):
+        """{entry: [passed, failed, skipped]}. Another process runs CTest, to keep its output out of ours."""
+        (self.folder / "CTestTestfile.cmake").write_text(self.queue)
+        code = (f"import json, os, pathlib, run_tests\nprint(json.dumps(run_tests.run_queue("
+                f"pathlib.Path('{self.folder}'), {list(entries)}, dict(os.environ))))")
+        output = subprocess.check_output([sys.executable, "-c", code], cwd=os.path.join(ROOT, "tools"), text=True,
+                                         env={"PATH": os.environ["PATH"], **environment}, stderr=subprocess.DEVNULL)
+        return json.loads(output.splitlines()[-1])
+
+    def test_programs(self):
+        failing = "echo 'text[  FAILED  ] A.D, where GetParam() = 1 (3 ms)'; echo '[  FAILED  ] A.D'; exit 1"
+        programs = {
+            "release/good": (TWO_CASES, [1, 0, 1]),
+            "release/talkative": (r"yes | head -c 2000000; printf '\0\377<\33\n';" + TWO_CASES, [1, 0, 1]),
+            "release/failing": (TWO_CASES + failing, [1, 1, 1]),
+            "tsan/report_at_the_end": (TWO_CASES + "exit 66", [1, 1, 1]),
+            "asan/crash": (TWO_CASES + "kill -SEGV $$", [1, 1, 1]),
+            "release/empty": ("echo '[  PASSED  ] 0 tests.'", [0, 1, 0]),
+            "check/good": ("true", [1, 0, 0]),
+            "lint/bad": ("false", [0, 1, 0]),
+        }
+        for entry, (script, _) in programs.items():
+            self.add(entry, script)
+        self.assertEqual(self.counts(*programs, "release/unknown"),
+                         {"release/unknown": [0, 1, 0], **{entry: want for entry, (_, want) in programs.items()}})
+
+    def test_scripts(self):
+        self.add_python("e2e/mixed", """
+            def test_good(self): print("OK")
+            def test_skipped(self): self.skipTest("why")
+            def test_error(self): raise OSError
+            def test_subtests(self):
+                for i in range(3):
+                    with self.subTest(i=i): self.fail()
+            """)
+        self.add_python("e2e/crash", "def test_a(self): pass\ndef test_b(self): os.abort()")
+        self.add_python("e2e/broken", "import no_such_module")
+        self.add_python("compat/empty", "pass")
+        wanted = {"e2e/mixed": [1, 2, 1], "e2e/crash": [1, 1, 0], "e2e/broken": [0, 1, 0], "compat/empty": [0, 1, 0]}
+        self.assertEqual(self.counts(*wanted), wanted)
+
+    def test_a_broken_build_fails_its_own_tests_only(self):
+        for name, build in (("a", "false"), ("b", "true"), ("c", "true")):
+            self.add(f"build/{name}", build, f"FIXTURES_SETUP {name}")
+            self.add(f"release/{name}", TWO_CASES, f"FIXTURES_REQUIRED {name}")
+        self.assertEqual(self.counts("release/a", "release/b"),
+                         {"build/a": [0, 1, 0], "release/a": [0, 1, 0], "build/b": [0, 0, 0], "release/b": [1, 0, 1]})
+
+    def test_a_program_that_hangs_fails(self):
+        self.add("release/hangs", "sleep 1000", "TIMEOUT 0.2")
+        self.assertEqual(self.counts("release/hangs"), {"release/hangs": [0, 1, 0]})
+
+    def test_what_a_test_leaves_running_is_ended(self):
+        self.add("release/leaves", f"sleep 1000 & echo $! > {self.folder}/pid\n" + TWO_CASES)
+        self.assertEqual(self.counts("release/leaves"), {"release/leaves": [1, 0, 1]})
+        pid = (self.folder / "pid").read_text().strip()
+        wait_until(lambda: not os.path.exists(f"/proc/{pid}/cwd"), "the end of the process")
+
+    def test_a_filter_must_match_in_some_program(self):
+        self.add("release/a", TWO_CASES)
+        self.add("release/b", "true")
+        self.assertEqual(self.counts("release/a", "release/b", GTEST_FILTER="A.*"),
+                         {"release/a": [1, 0, 1], "release/b": [0, 0, 0]})
+        self.assertEqual(self.counts("release/b", GTEST_FILTER="A.*"), {"release/b": [0, 1, 0]})
+
+
+class NameTest(unittest.TestCase):
+    def test_names(self):
+        entries = ["release/route", "asan/route", "release/golden/1", "release/golden/2", "release/gpu", "e2e/route",
+                   "e2e/route_drills", "e2e/gpu", "e2e/openai", "gpu/machine_code", "clients/openai"]
+        for names, wanted in (
+                (["route", "route_test", "release/route"], ["release/route"]),
+                (["golden", "golden_test"], ["release/golden/1", "release/golden/2"]),
+                (["asan", "asan/route"], ["asan/route"]),
+                (["gpu"], ["release/gpu", "gpu/machine_code"]),
+                (["route_test.py", "e2e/route", "tests/e2e/route_test.py", "/a/tests/e2e/route_test.py"], ["e2e/route"]),
+                (["route_drills", "route_drills_test"], ["e2e/route_drills"]),
+                (["openai"], ["e2e/openai"]),
+                (["clients", "tests/clients/", "tests/clients/openai_test.py"], ["clients/openai"]),
+                (["rout", "drills", ""], [])):
+            for name in names:
+                self.assertEqual(run_tests.entries_called(name, entries), wanted, name)
+
+
+class LintTest(unittest.TestCase):
+    """A planted fault fails each linter, in a tree without git."""
+
+    def setUp(self):
+        self.root = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        for name in (".clang-tidy", "ruff.toml", "mypy.ini", "tools/lint.py", "tools/lint_requirements.txt",
+                     "tools/python_with.sh"):
+            self.write(name, "")
+            shutil.copy(os.path.join(ROOT, name), self.root / name)
+        self.write("tools/lint_exempt.txt", "tools/lint.py\ntools/old.py\nsrc/a/old.h\n")
+        self.write("tools/old.py", "import os\n")
+        self.write("src/a/old.h", "inline int* Old() { return 0; }\n")
+        # Stand-ins for the configured build.
+        self.write("dev", "#!/bin/sh\n")
+        (self.root / "dev").chmod(0o755)
+        self.write("build/clang/build.ninja", "build generated_headers: phony\n")
+        sources = [self.write(f"src/a/{name}.cc", '#include "a/old.h"\n' * (name == "a")) for name in "ab"]
+        self.write("build/clang/compile_commands.json", json.dumps(
+            [{"file": str(path), "command": f"clang++-14 -I{self.root}/src -o x.o -c {path}"} for path in sources]))
+
+    def write(self, name, text):
+        path = self.root / name
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text(text)
+        return path
+
+    def lint(self, *arguments):
+        done = subprocess.run([sys.executable, "tools/lint.py", *arguments], cwd=self.root, capture_output=True, text=True)
+        return done.returncode, done.stdout + done.stderr
+
+    def test_older_files_are_left_out_and_tests_need_no_annotations(self):
+        self.write("tests/new_test.py", "def f(x):\n    return x\n")
+        code, output = self.lint()
+        self.assertEqual(code, 0, output)
+
+    def test_planted_faults(self):
+        for name, text, says in (
+                ("tests/new_test.py", "import os\n", "(?s)`os` imported but unused.*ruff: FAILED"),
+                ("bench/new.py", "def f(x):\n    return x\n", "(?s)no-untyped-def.*mypy: FAILED"),
+                ("tools/new", "#!/usr/bin/env bash\nrm $1\n", "(?s)SC2086.*shellcheck: FAILED"),
+                ("src/a/b.cc", "\nint* New() { return 0; }\n", r"src/a/b.cc:2:\d+: .*modernize-use-nullptr"),
+                ("src/a/new.h", "inline int* New() { return 0; }\n", r"src/a/new.h:1:\d+: .*modernize-use-nullptr")):
+            with self.subTest(name):
+                self.write(name, text)
+                code, output = self.lint(os.path.dirname(name))
+                self.assertEqual(code, 1, output)
+                self.assertRegex(output, says)
+                self.write(name, "")
+
+    def test_a_file_that_passed_is_checked_again_when_a_header_changes(self):
+        self.write("src/a/a.cc", '#include "a/old.h"\nint Size(Text text) { return text.size; }\n')
+        self.write("src/a/old.h", "struct Text { int size; };\n")
+        self.assertEqual(self.lint("src/a/a.cc")[0], 0)
+        self.write("src/a/old.h", "struct Text { Text(const Text&); int size; };\n")
+        self.assertIn("performance-unnecessary-value-param", self.lint("src/a/a.cc")[1])
+
+
+if __name__ == "__main__":
+    unittest.main()

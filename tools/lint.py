@@ -1,0 +1,155 @@
+#!/usr/bin/env python3
+"""Runs clang-tidy, ruff, mypy and shellcheck on all files, or on the named ones. `./dev lint` calls it.
+
+The files in tools/lint_exempt.txt are older than the linters and are left out. mypy leaves out the tests.
+
+clang-tidy spends most of its time in the headers of libraries. So it gets the files of a folder as one text, and
+a text that has passed is not checked again until it changes, or a header, a flag or a rule.
+"""
+
+import argparse
+import concurrent.futures
+import hashlib
+import json
+import os
+import re
+import shlex
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parent.parent
+PYTHON = ["tools/python_with.sh", "tools/lint_requirements.txt", "-m"]
+CLANG_TIDY = "clang-tidy-14"
+PASSED = Path.home() / ".cache/kvasir/tidy"  # An empty file for each text that has passed.
+Flags = tuple[str, ...]  # A compiler and its options.
+
+
+def all_files() -> list[str]:
+    found = []
+    for folder, folders, names in os.walk("."):
+        folders[:] = [name for name in folders if name == ".ci" or not name.startswith(".")
+                      and (folder, name) != (".", "build") and "pyvenv.cfg" not in os.listdir(f"{folder}/{name}")]
+        found += [os.path.relpath(f"{folder}/{name}") for name in names]
+    return sorted(found)
+
+
+def is_shell(path: str) -> bool:
+    with open(path, "rb") as file:
+        return path.endswith(".sh") or bool(re.match(rb"#!.*\b(ba)?sh\b", file.readline(100)))
+
+
+def compile_flags() -> dict[str, Flags]:
+    """The flags of each source file in the preset `clang`. Also makes the generated headers."""
+    for command in (["./dev", "configure", "clang"], ["ninja", "-C", "build/clang", "--quiet", "generated_headers"]):
+        done = subprocess.run(command, capture_output=True, text=True, check=False)
+        if done.returncode:
+            sys.exit(done.stdout + done.stderr)
+    flags = {}
+    for entry in json.loads(Path("build/clang/compile_commands.json").read_text()):
+        words = shlex.split(entry["command"])
+        if not (path := os.path.relpath(entry["file"])).startswith("build/"):
+            flags[path] = tuple(words[:words.index("-o")])
+    return flags
+
+
+def source_for(header: str, sources: list[str]) -> str:
+    """The source file whose flags suit the header: the nearest one, and a test for a header of tests."""
+    for_tests = header.endswith("_test.h") or header.startswith("tests/")
+    return max(sources, key=lambda source: (len(os.path.commonpath([header, source])),
+                                            source.endswith("_test.cc") == for_tests, -source.count("/"),
+                                            len(os.path.commonprefix([header, source]))))
+
+
+def includer_of(part: str) -> str:
+    """A source file that includes this .inl file, which does not compile by itself."""
+    line = f'#include "{part.removeprefix("src/")}"'
+    for path in all_files():
+        if path != part and path.endswith((".cc", ".inl")) and line in Path(path).read_text():
+            return path if path.endswith(".cc") else includer_of(path)
+    sys.exit(f"{part}: no source file includes it")
+
+
+def tidy_together(paths: list[str], flags: Flags, checked: list[str]) -> str:
+    """What clang-tidy finds in these files, and in the headers of `checked` that they include."""
+    # Sources are pasted and not included, since some checks look only at the main file.
+    lines, origins = [], []
+    for path in paths:
+        pasted = path in checked and path.endswith(".cc")
+        own = Path(path).read_text().split("\n") if pasted else [f'#include "{ROOT / path}"  // NOLINT']
+        lines += own
+        origins += [f"{path}:{number}" for number in range(1, len(own) + 1)]
+    with tempfile.NamedTemporaryFile("w", suffix=".cc") as unit:
+        unit.write("\n".join(lines) + "\n")
+        unit.flush()
+        expanded = subprocess.run([*flags, "-E", "-P", "-C", "-dD", unit.name], capture_output=True, check=False)
+        inputs = [expanded.stdout, *(Path(name).read_bytes() for name in (".clang-tidy", "tools/lint_exempt.txt")),
+                  repr((flags, lines)).encode()]
+        # The name depends neither on the temporary file nor on where the checkout lies.
+        key = b"\0".join(inputs).replace(unit.name.encode(), b"").replace(bytes(ROOT), b"")
+        stamp = PASSED / hashlib.sha256(key).hexdigest()
+        if expanded.returncode == 0 and stamp.exists():
+            return ""
+        done = subprocess.run(
+            [CLANG_TIDY, "--quiet", "--config-file=.clang-tidy", f"--header-filter=/({'|'.join(checked)})$",
+             unit.name, "--", *flags[1:]], capture_output=True, text=True, errors="replace", check=False)
+    if done.returncode == 0:
+        PASSED.mkdir(parents=True, exist_ok=True)
+        stamp.touch()
+        return ""
+    found = re.sub(rf"{unit.name}:(\d+)", lambda match: origins[int(match[1]) - 1], done.stdout)
+    return found.replace(f"{ROOT}/", "") or f"{' '.join(paths)}: {CLANG_TIDY} failed\n{done.stderr}"
+
+
+def tidy(paths: list[str], checked: list[str]) -> bool:
+    """Runs clang-tidy on `paths`. It also reports what it finds in other files of `checked`."""
+    flags = compile_flags()
+    groups: dict[tuple[str, Flags], list[str]] = {}
+    for path in dict.fromkeys(includer_of(path) if path.endswith(".inl") else path for path in paths):
+        source = source_for(path, list(flags)) if path.endswith(".h") else path
+        if source not in flags:
+            sys.exit(f"{path}: no target compiles it")
+        groups.setdefault((os.path.dirname(path), flags[source]), []).append(path)
+    with concurrent.futures.ThreadPoolExecutor(len(os.sched_getaffinity(0))) as pool:
+        findings = "".join(pool.map(lambda group: tidy_together(groups[group], group[1], checked), groups))
+    print(findings, end="")
+    return not findings
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="./dev lint", description=__doc__.splitlines()[0])
+    parser.add_argument("--only", choices=("ruff", "mypy", "shellcheck", "clang-tidy"))
+    parser.add_argument("files", nargs="*", type=Path)
+    arguments = parser.parse_args()
+    for path in arguments.files:
+        if not path.exists():
+            parser.error(f"{path} does not exist")
+    named = [path.resolve() for path in arguments.files] or [ROOT]
+    os.chdir(ROOT)
+    exempt = set(Path("tools/lint_exempt.txt").read_text().splitlines())
+    checked = [path for path in all_files() if path not in exempt and os.path.isfile(path)]
+    paths = [path for path in checked if any((ROOT / path).is_relative_to(name) for name in named)]
+    python = [path for path in paths if path.endswith(".py")]
+    cxx = (".cc", ".h", ".inl")
+    linters = {
+        "ruff": (python, [*PYTHON, "ruff", "check", "--quiet"]),
+        "mypy": ([path for path in python if not path.startswith("tests/")], [*PYTHON, "mypy"]),
+        "shellcheck": ([path for path in paths if is_shell(path)], ["shellcheck"]),
+        "clang-tidy": ([path for path in paths if path.endswith(cxx)], None),
+    }
+    failed = False
+    for linter, (files, command) in linters.items():
+        if arguments.only not in (None, linter) or not files:
+            continue
+        if command:
+            passed = subprocess.run([*command, *files], check=False).returncode == 0
+        else:
+            passed = tidy(files, [path for path in checked if path.endswith(cxx)])
+        print(f"{linter}: {'passed' if passed else 'FAILED'} (files: {len(files)})", flush=True)
+        failed |= not passed
+    return int(failed)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
