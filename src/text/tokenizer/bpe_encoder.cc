@@ -106,12 +106,13 @@ bool BpeEncoder::covers_all_bytes() const {
 
 void BpeEncoder::Encode(std::string_view run, BpeMerge* scratch, std::vector<TokenId>* out) const {
   WordCutter cutter(rule_, run);
-  for (std::string_view word; cutter.Next(&word);) {
+  for (std::string_view word; !scratch->stopped() && cutter.Next(&word);) {
     if (rule_->whole_words_first) {
       const int32_t id =
           words_.Find(word, [this](int32_t other) { return vocabulary_->bytes(TokenId{other}); });
       if (id >= 0) {
         out->push_back(TokenId{id});
+        scratch->Spend(word.size());
         continue;
       }
     }
@@ -121,19 +122,20 @@ void BpeEncoder::Encode(std::string_view run, BpeMerge* scratch, std::vector<Tok
 
 void BpeEncoder::EncodeWord(std::string_view word, BpeMerge* scratch,
                             std::vector<TokenId>* out) const {
-  scratch->Reset(word.size());
-  for (const char c : word) scratch->Add(byte_ids_[static_cast<uint8_t>(c)], 1);
-  scratch->Run([this](const MergeSymbol& left, const MergeSymbol& right, uint32_t /*offset*/,
-                      uint32_t /*length*/, MergeCandidate* candidate) {
+  const auto first = [this, word](uint32_t offset) {
+    return MergeSymbol{byte_ids_[static_cast<uint8_t>(word[offset])], 1};
+  };
+  const auto rules = [this](const MergeSymbol& left, const MergeSymbol& right, uint32_t /*offset*/,
+                            uint32_t /*length*/, MergeCandidate* candidate) {
     if (left.id < 0 || right.id < 0) return false;
     const Slot* const slot = FindMerge(left.id, right.id);
     if (slot == nullptr) return false;
     *candidate = {slot->rank, slot->merged};
     return true;
+  };
+  scratch->Run(word.size(), first, rules, [out](const MergeSymbol& symbol, uint32_t /*offset*/) {
+    if (symbol.id >= 0) out->push_back(TokenId{symbol.id});
   });
-  for (size_t offset = 0; offset < scratch->size(); offset += scratch->at(offset).length) {
-    if (scratch->at(offset).id >= 0) out->push_back(TokenId{scratch->at(offset).id});
-  }
 }
 
 }  // namespace kvasir

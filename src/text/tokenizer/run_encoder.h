@@ -18,7 +18,7 @@ class RunEncoder {
   virtual ~RunEncoder() = default;
 
   // Appends the tokens of `run` to `*out`; any bytes are accepted. The result depends on `run`
-  // only.
+  // only, but is incomplete if scratch->stopped() is true afterwards.
   virtual void Encode(std::string_view run, BpeMerge* scratch, std::vector<TokenId>* out) const = 0;
 };
 

@@ -109,6 +109,7 @@ void SpmEncoder::Encode(std::string_view run, BpeMerge* scratch, std::vector<Tok
     const Utf8Char character = SymbolAt(run, offset);
     if (offset > begin && !MayJoin(previous, character.code_point)) {
       EncodePiece(run.substr(begin, offset - begin), run_begin, scratch, out);
+      if (scratch->stopped()) return;
       begin = offset;
     }
     previous = character.code_point;
@@ -119,22 +120,19 @@ void SpmEncoder::Encode(std::string_view run, BpeMerge* scratch, std::vector<Tok
 
 void SpmEncoder::EncodePiece(std::string_view piece, size_t run_begin, BpeMerge* scratch,
                              std::vector<TokenId>* out) const {
-  scratch->Reset(piece.size());
-  for (size_t offset = 0; offset < piece.size();) {
+  const auto first = [this, piece](uint32_t offset) {
     const uint32_t length = SymbolAt(piece, offset).length;
-    scratch->Add(Find(piece.substr(offset, length)), length);
-    offset += length;
-  }
-  scratch->Run([this, piece](const MergeSymbol& /*left*/, const MergeSymbol& /*right*/,
-                             uint32_t offset, uint32_t length, MergeCandidate* candidate) {
+    return MergeSymbol{Find(piece.substr(offset, length)), length};
+  };
+  const auto rules = [this, piece](const MergeSymbol& /*left*/, const MergeSymbol& /*right*/,
+                                   uint32_t offset, uint32_t length, MergeCandidate* candidate) {
     if (length > max_token_bytes_) return false;
     const int32_t id = Find(piece.substr(offset, length));
     if (id < 0) return false;
     *candidate = {priorities_[static_cast<size_t>(id)], id};
     return true;
-  });
-  for (size_t offset = 0; offset < piece.size();) {
-    const MergeSymbol& symbol = scratch->at(offset);
+  };
+  scratch->Run(piece.size(), first, rules, [&](const MergeSymbol& symbol, uint32_t offset) {
     if (symbol.id >= 0) {
       out->push_back(TokenId{symbol.id});
     } else if (unknown_id_ >= 0) {
@@ -147,8 +145,7 @@ void SpmEncoder::EncodePiece(std::string_view piece, size_t run_begin, BpeMerge*
         out->push_back(TokenId{byte_ids_[static_cast<uint8_t>(c)]});
       }
     }
-    offset += symbol.length;
-  }
+  });
 }
 
 }  // namespace kvasir

@@ -25,12 +25,16 @@ constexpr std::array<std::string_view, 13> kEndNames = {
 // belongs and without the spaces that the model does not want.
 class RunSink {
  public:
-  RunSink(const RunEncoder& encoder, const Vocabulary& vocabulary, std::vector<TokenId>* out)
+  RunSink(const RunEncoder& encoder, const Vocabulary& vocabulary, const StopCheck& stop,
+          std::vector<TokenId>* out)
       : encoder_(encoder),
         space_prefix_(vocabulary.add_space_prefix()),
         squeezes_(vocabulary.remove_extra_whitespaces()),
         prefix_due_(space_prefix_),
+        scratch_(stop),
         out_(out) {}
+
+  bool stopped() const { return scratch_.stopped(); }
 
   // `ends`: a control token or the end of the text follows.
   void Text(std::string_view run, bool ends) {
@@ -127,32 +131,42 @@ void Tokenizer::FindEndOfGeneration() {
 }
 
 std::vector<TokenId> Tokenizer::Encode(std::string_view text, EncodeOptions options) const {
-  std::vector<TokenId> out;
-  if (options.add_bos && adds_bos()) out.push_back(*bos());
-  const TracedText::Run all{text.size(), options.parse_special};
-  EncodeText(text, std::span(&all, 1), &out);
-  return out;
+  return *Encode(text, options, StopCheck());
 }
 
 std::vector<TokenId> Tokenizer::EncodePrompt(const TracedText& prompt, bool add_bos) const {
+  return *EncodePrompt(prompt, add_bos, StopCheck());
+}
+
+StatusOr<std::vector<TokenId>> Tokenizer::Encode(std::string_view text, EncodeOptions options,
+                                                 const StopCheck& stop) const {
+  std::vector<TokenId> out;
+  if (options.add_bos && adds_bos()) out.push_back(*bos());
+  const TracedText::Run all{text.size(), options.parse_special};
+  KV_RETURN_IF_ERROR(EncodeText(text, std::span(&all, 1), stop, &out));
+  return out;
+}
+
+StatusOr<std::vector<TokenId>> Tokenizer::EncodePrompt(const TracedText& prompt, bool add_bos,
+                                                       const StopCheck& stop) const {
   std::vector<TokenId> out;
   if (add_bos && adds_bos()) out.push_back(*bos());
   const size_t before = out.size();
-  EncodeText(prompt.view(), prompt.runs(), &out);
+  KV_RETURN_IF_ERROR(EncodeText(prompt.view(), prompt.runs(), stop, &out));
   const bool doubled = before > 0 && out.size() > before && out[before] == *bos();
   if (doubled) out.erase(out.begin());
   return out;
 }
 
-void Tokenizer::EncodeText(std::string_view text, std::span<const TracedText::Run> runs,
-                           std::vector<TokenId>* out) const {
+Status Tokenizer::EncodeText(std::string_view text, std::span<const TracedText::Run> runs,
+                             const StopCheck& stop, std::vector<TokenId>* out) const {
   KV_CHECK_LE(text.size(), kMaxTextBytes);
   const SpecialTokens& specials = parts_->specials;
-  RunSink sink(*parts_->encoder, vocabulary_, out);
+  RunSink sink(*parts_->encoder, vocabulary_, stop, out);
   out->reserve(out->size() + text.size() / 4);
   size_t plain_begin = 0;
   size_t run = 0;  // The one that holds text[offset].
-  for (size_t offset = 0; offset < text.size();) {
+  for (size_t offset = 0; offset < text.size() && !sink.stopped();) {
     if (!specials.MayStart(text[offset])) {
       ++offset;
       continue;
@@ -169,7 +183,8 @@ void Tokenizer::EncodeText(std::string_view text, std::span<const TracedText::Ru
     offset += match.length;
     plain_begin = offset;
   }
-  sink.Text(text.substr(plain_begin), true);
+  if (!sink.stopped()) sink.Text(text.substr(plain_begin), true);
+  return sink.stopped() ? MakeStatus(StatusCode::kCancelled, "tokenizing was stopped") : OkStatus();
 }
 
 std::string Tokenizer::Decode(std::span<const TokenId> tokens, DecodeOptions options) const {

@@ -8,8 +8,8 @@
 // too. Callers that must refuse invalid UTF-8 call ValidateUtf8 first.
 //
 // Thread: immutable after Create; any number of threads may encode at once.
-// Cost:   O(n log n) in the bytes of the text, whatever the text; about 40 bytes of working memory
-//         per byte of the longest unbroken word.
+// Cost:   linear in the bytes of the text, whatever the text; 8 bytes of working memory per token of
+//         the longest unbroken word.
 #ifndef KVASIR_TEXT_TOKENIZER_TOKENIZER_H_
 #define KVASIR_TEXT_TOKENIZER_TOKENIZER_H_
 
@@ -24,6 +24,7 @@
 
 #include "base/ids.h"
 #include "base/status.h"
+#include "base/stop_check.h"
 #include "text/tokenizer/token_trie.h"
 #include "text/tokenizer/vocabulary.h"
 #include "text/traced_text.h"
@@ -58,6 +59,12 @@ class Tokenizer {
   // front if `add_bos`, the model asks for it and the prompt does not itself begin with it.
   // REQUIRES: prompt.size() <= kMaxTextBytes.
   std::vector<TokenId> EncodePrompt(const TracedText& prompt, bool add_bos = true) const;
+
+  // The same two for the text of a request, which may be long. kCancelled: `stop` has ended them.
+  StatusOr<std::vector<TokenId>> Encode(std::string_view text, EncodeOptions options,
+                                        const StopCheck& stop) const;
+  StatusOr<std::vector<TokenId>> EncodePrompt(const TracedText& prompt, bool add_bos,
+                                              const StopCheck& stop) const;
 
   // The bytes of a whole text. Undoes Encode: the space that the model's rule put in front is taken
   // off again. Pieces of a text cannot be decoded apart and joined; for that there is Detokenizer.
@@ -98,8 +105,8 @@ class Tokenizer {
   explicit Tokenizer(Vocabulary vocabulary);
   void FindEndOfGeneration();
   // Appends the tokens of `text`, which `runs` cover.
-  void EncodeText(std::string_view text, std::span<const TracedText::Run> runs,
-                  std::vector<TokenId>* out) const;
+  Status EncodeText(std::string_view text, std::span<const TracedText::Run> runs,
+                    const StopCheck& stop, std::vector<TokenId>* out) const;
 
   Vocabulary vocabulary_;
   std::unique_ptr<Parts> parts_;

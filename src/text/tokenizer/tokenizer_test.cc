@@ -175,6 +175,21 @@ TEST(Decode, ControlTokensOnRequest) {
   EXPECT_EQ(t->Decode({}), "");
 }
 
+TEST(Cost, AStopEndsEveryKindOfLongTextAtOnce) {
+  for (const auto& t : {SmallBpeVocabulary().Create(), SmallBpeVocabulary("llama3").Create(),
+                        SmallSpmVocabulary().Create()}) {
+    for (const std::string_view unit : {"a", "1", "hello ", "a<|im_end|>"}) {
+      std::string text;
+      while (text.size() < (1u << 20)) text += unit;
+      int checks = 0;
+      const auto tokens =
+          t->Encode(text, {.parse_special = true}, [&checks] { return ++checks == 2; });
+      EXPECT_EQ(tokens.status().code(), StatusCode::kCancelled) << unit;
+      EXPECT_EQ(checks, 2) << unit;
+    }
+  }
+}
+
 // The cost that would explode: entries of the merge queue. Merging a run of n bytes starts with at
 // most n - 1 of them and each of at most n - 1 merges adds at most two.
 TEST(Cost, QueueEntriesStayLinear) {
