@@ -22,6 +22,7 @@
 #include "base/counted.h"
 #include "chat_prompt.h"
 #include "cli/command.h"
+#include "cli/http_flags.h"
 #include "cli/key_flags.h"
 #include "cli/model_flags.h"
 #include "cli/model_path.h"
@@ -253,12 +254,7 @@ class ServeCommand : public Command {
         .ShowDefault()
         .Group(group);
     keys_.Register(options, group);
-    options
-        .Add("--cors-origin", &cors_origin_,
-             "Allow web pages of this origin, *, or none to use the server")
-        .Type("ORIGIN")
-        .ShowDefault()
-        .Group(group);
+    http_.Register(options, group);
     options
         .Add("--etcd", &stores_.etcd.url,
              "Announce this server to the routers that use this etcd (kvasir route --etcd)")
@@ -328,7 +324,7 @@ class ServeCommand : public Command {
     options.port = static_cast<uint16_t>(port_);
     options.max_connections = max_connections_;
     KV_ASSIGN_OR_RETURN(options.max_body_bytes, ParseByteSize(max_body_));
-    if (cors_origin_ != "none") options.cors_origin = cors_origin_;
+    KV_RETURN_IF_ERROR(http_.Apply(keys_.given(), &options));
     return options;
   }
 
@@ -468,7 +464,7 @@ class ServeCommand : public Command {
   std::string host_ = "127.0.0.1";
   uint32_t port_ = 8080;
   KeyFlags keys_;
-  std::string cors_origin_ = std::string(kLocalhostOrigins);
+  HttpFlags http_;
   bool no_page_ = false;
   std::string max_body_ = "16M";
   uint32_t max_connections_ = 1024;

@@ -6,24 +6,13 @@
 #include <ctime>
 #include <utility>
 
+#include "base/byte_size.h"
 #include "base/check.h"
 
 namespace kvasir {
 namespace {
 
 TimeUs Us(std::chrono::milliseconds duration) { return duration.count() * 1000; }
-
-// Whether the page comes from a web server on this machine: kLocalhostOrigins.
-bool IsLocalOrigin(std::string_view origin) {
-  for (const std::string_view host : {"http://localhost", "http://127.0.0.1"}) {
-    if (!origin.starts_with(host)) continue;
-    const std::string_view port = origin.substr(host.size());
-    if (port.empty()) return true;
-    return port.size() > 1 && port.size() <= 6 && port.front() == ':' &&
-           port.find_first_not_of("0123456789", 1) == std::string_view::npos;
-  }
-  return false;
-}
 
 // A bijection of 64 bits (splitmix64's finalizer): ids look random and never repeat.
 uint64_t Mix(uint64_t x) {
@@ -55,7 +44,9 @@ std::string JsonText(std::string_view text) {
 std::string ErrorJson(const HttpError& error) {
   return fmt::format(R"({{"error": {{"message": {}, "type": "{}", "param": null, "code": {}}}}})",
                      JsonText(error.message),
-                     error.status >= 500 ? "server_error" : "invalid_request_error",
+                     error.status >= 500   ? "server_error"
+                     : error.status == 429 ? "rate_limit_error"
+                                           : "invalid_request_error",
                      JsonText(error.code));
 }
 
@@ -69,6 +60,9 @@ std::string HttpDate(time_t seconds) {
 
 bool HasBody(int status) { return status != 204 && status != 304; }
 
+// Empties `text` and frees its memory, which clear() and assigning an empty string do not.
+void Release(std::string* text) { std::string().swap(*text); }
+
 }  // namespace
 
 bool IsDecidedByServer(std::string_view name) {
@@ -76,29 +70,61 @@ bool IsDecidedByServer(std::string_view name) {
                                      "Content-Type", "X-Request-Id"}) {
     if (EqualsIgnoreCase(name, own)) return true;
   }
-  return false;
+  constexpr std::string_view kCors = "Access-Control-";
+  return EqualsIgnoreCase(name.substr(0, kCors.size()), kCors);
+}
+
+StatusOr<std::shared_ptr<HttpService>> HttpService::Create(HttpServer::Options options,
+                                                           std::vector<HttpRoute> routes) {
+  auto service = std::make_shared<HttpService>(std::move(options));
+  KV_ASSIGN_OR_RETURN(service->router, HttpRouter::Create(std::move(routes)));
+  if (const std::optional<std::string>& origins = service->options.cors_origin) {
+    KV_ASSIGN_OR_RETURN(service->origins, OriginPolicy::Create(*origins));
+  }
+  return service;
 }
 
 HttpConnection::HttpConnection(std::shared_ptr<HttpService> service, std::string peer)
     : service_(std::move(service)),
       peer_(std::move(peer)),
       parser_({.header_bytes = service_->options.max_header_bytes,
-               .body_bytes = service_->options.max_body_bytes}) {}
+               .body_bytes = service_->options.max_body_bytes}),
+      share_(&service_->memory) {}
 
 // --- events ---
 
-void HttpConnection::OnOpen() { phase_deadline_ = Now() + Us(service_->options.idle_timeout); }
+void HttpConnection::OnOpen() {
+  phase_deadline_ = Now() + Us(service_->options.idle_timeout);
+  share_.OnEvicted([weak = weak_from_this()] {
+    if (const auto self = weak.lock()) self->Post([self] { self->OnEvicted(); });
+  });
+}
 
 void HttpConnection::OnOpenRefused() {
-  BeginReply();
-  ReplyError({503, "too_many_connections", "The server has too many open connections."},
-             {{"Retry-After", "1"}}, /*close=*/true);
+  Refuse(
+      {503, "too_many_connections",
+       fmt::format("The server has too many open connections; the limit is {} (--max-connections).",
+                   service_->options.max_connections)});
 }
 
 void HttpConnection::OnBytes(std::string_view bytes) {
-  if (phase_ == Phase::kLingering || phase_ == Phase::kClosed) return;
+  if (phase_ == Phase::kClosed) return;
+  if (phase_ == Phase::kLingering) {
+    // Most clients read a refusal only after they have sent the whole body.
+    if (ClientMoved(bytes.size())) phase_deadline_ = std::min(Now() + kLingerUs, linger_end_);
+    return;
+  }
+  // The rest of a refused request needs no memory.
+  if (phase_ == Phase::kFlushing && !keep_alive_) return;
   input_.append(bytes);
-  if (phase_ == Phase::kReceiving) Receive();
+  if (phase_ == Phase::kReceiving) {
+    ClientMoved(bytes.size());
+    Receive();
+  } else if (Charge().has_value()) {
+    // There is no room for further requests. Clients send those again that got no answer.
+    Release(&input_);
+    keep_alive_ = false;
+  }
 }
 
 void HttpConnection::OnReadEnd() {
@@ -114,7 +140,11 @@ void HttpConnection::OnWritten(size_t count) {
   KV_CHECK_LE(count, in_flight_);
   in_flight_ -= count;
   write_deadline_ = queued_bytes() > 0 ? Now() + Us(service_->options.write_timeout) : kNever;
+  ClientMoved(count);
+  if (in_flight_ == 0) taken_bytes_ = 0;
   if (queued_bytes() > 0) return;
+  if (phase_ != Phase::kReceiving) share_.set_lags_at(kNever);
+  Charge();
   if (on_flushed_) Post(std::exchange(on_flushed_, nullptr));
   if (phase_ == Phase::kFlushing) AfterFlush();
 }
@@ -131,15 +161,7 @@ void HttpConnection::OnWriteFailed() {
 void HttpConnection::OnTime() {
   if (phase_ == Phase::kClosed) return;
   const TimeUs now = Now();
-  if (now >= write_deadline_) {
-    if (phase_ == Phase::kHandling) {
-      Disconnect(HttpDisconnect::kTooSlow);
-    } else {
-      ++service_->too_slow;
-      Close();
-    }
-    return;
-  }
+  if (now >= write_deadline_) return DropSlowReader();
   if (now >= phase_deadline_) {
     phase_deadline_ = kNever;
     if (phase_ != Phase::kReceiving || parser_.state() == HttpRequestParser::State::kEmpty) {
@@ -147,11 +169,11 @@ void HttpConnection::OnTime() {
       return;
     }
     ++service_->request_timeouts;
-    const HttpError error = {
-        408, "request_timeout",
-        fmt::format("The {} did not arrive in time.", in_body_ ? "body" : "headers")};
-    BeginReply();
-    ReplyError(error, {}, /*close=*/true);
+    const HttpServer::Options& options = service_->options;
+    const auto limit = in_body_ ? options.body_timeout : options.header_timeout;
+    Refuse({408, "request_timeout",
+            fmt::format("The {} did not arrive in time; the limit is {} ms.",
+                        in_body_ ? "body" : "headers", limit.count())});
   }
   if (now >= comment_at_) {
     // No empty line after it: that is the end of an event, and OpenAI's client for Go fails on an
@@ -191,8 +213,11 @@ bool HttpConnection::wants_read() const {
 
 std::string HttpConnection::TakeOutput() {
   KV_CHECK_EQ(in_flight_, 0u);
-  in_flight_ = output_.size();
-  return std::exchange(output_, std::string());
+  std::string bytes;
+  bytes.swap(output_.empty() ? large_body_ : output_);
+  in_flight_ = bytes.size();
+  taken_bytes_ = bytes.capacity();
+  return bytes;
 }
 
 TimeUs HttpConnection::deadline() const {
@@ -207,6 +232,9 @@ void HttpConnection::Receive() {
     const State before = parser_.state();
     const size_t used = parser_.Feed(input_);
     input_.erase(0, used);
+    if (input_.empty()) Release(&input_);
+    if (before == State::kEmpty) share_.set_lags_at(Now() + kLagUs);
+    if (const std::optional<HttpError> error = Charge()) return Refuse(*error);
     switch (parser_.state()) {
       case State::kEmpty:
         return;
@@ -226,12 +254,8 @@ void HttpConnection::Receive() {
       case State::kDone:
         Dispatch();
         break;
-      case State::kFailed: {
-        const HttpError error = *parser_.error();
-        BeginReply();
-        ReplyError(error, {}, /*close=*/true);
-        break;
-      }
+      case State::kFailed:
+        return Refuse(HttpError(*parser_.error()));  // A copy, because the parser is reset.
     }
   }
 }
@@ -252,6 +276,7 @@ void HttpConnection::BodyBegins() {
 std::optional<HttpError> HttpConnection::Objection(HttpRouter::Match* match) {
   if (parser_.error()) return parser_.error();
   const HttpRequest& request = parser_.request();
+  if (std::optional<HttpError> error = service_->origins.Check(request.headers)) return error;
   *match = service_->router.Find(request.method, request.path);
   if (match->route != nullptr) return std::nullopt;
   if (match->allow.empty()) {
@@ -266,8 +291,9 @@ std::optional<HttpError> HttpConnection::Objection(HttpRouter::Match* match) {
 }
 
 bool HttpConnection::IsPreflight(const HttpRouter::Match& match) {
-  return match.route == nullptr && service_->options.cors_origin &&
-         parser_.request().method == "OPTIONS";
+  const HttpRequest& request = parser_.request();
+  if (request.method != "OPTIONS" || !service_->origins.lists_origins()) return false;
+  return match.route == nullptr || request.headers.Find("Access-Control-Request-Method") != nullptr;
 }
 
 HttpHeaders HttpConnection::AllowOf(const HttpRouter::Match& match) {
@@ -282,20 +308,47 @@ void HttpConnection::Dispatch() {
   const auto error = Objection(&match);
   const bool preflight = !error && IsPreflight(match);
   const bool keep_alive = parser_.keep_alive();
+  request_bytes_ = parser_.held_bytes();
   HttpRequest request = BeginReply();
   keep_alive_ = keep_alive && !draining_;
   if (error) {
     ReplyError(*error, AllowOf(match), /*close=*/false);
   } else if (preflight) {
-    Preflight(request, match.allow);
+    Preflight(request, match);
   } else {
-    ++service_->requests;
     request.peer = peer_;
     request.request_id = request_id_;
     request.received_us = Now();
     request.path_parameter = std::move(match.parameter);
-    match.route->handler(std::make_shared<HttpExchange>(std::move(request), shared_from_this()));
+    request.foreign_host = service_->origins.HasForeignHost(request.headers);
+    if (request.body.size() > kLargeBodyBytes) return WaitForTurn(*match.route, std::move(request));
+    Handle(*match.route, std::move(request));
   }
+}
+
+void HttpConnection::WaitForTurn(const HttpRoute& route, HttpRequest request) {
+  const bool largest = request.body.size() > kLargestBodyBytes;
+  turns_ = largest ? &service_->largest_bodies : &service_->large_bodies;
+  waiting_ = std::move(request);
+  turns_->Join(this, [self = shared_from_this(), &route] {
+    self->Post([self, &route] { self->TakeTurn(route); });
+  });
+}
+
+void HttpConnection::TakeTurn(const HttpRoute& route) {
+  if (!waiting_.has_value()) return;  // The client has left.
+  Handle(route, *std::exchange(waiting_, std::nullopt));
+  EndTurn();
+}
+
+void HttpConnection::EndTurn() {
+  if (turns_ != nullptr) std::exchange(turns_, nullptr)->Leave(this);
+}
+
+void HttpConnection::Handle(const HttpRoute& route, HttpRequest request) {
+  ++service_->requests;
+  handled_at_ = Now();
+  route.handler(std::make_shared<HttpExchange>(std::move(request), shared_from_this()));
 }
 
 HttpRequest HttpConnection::BeginReply() {
@@ -309,8 +362,7 @@ HttpRequest HttpConnection::BeginReply() {
     request_id_ =
         fmt::format("req-{:016x}", Mix(service_->request_id_seed + service_->next_request++));
   }
-  const std::string* origin = request.headers.Find("Origin");
-  local_origin_ = origin != nullptr && IsLocalOrigin(*origin) ? *origin : std::string();
+  cors_fields_ = service_->origins.ReplyFields(request.headers);
   method_ = request.method;
   path_ = request.path;
   version_ = request.version;
@@ -319,20 +371,105 @@ HttpRequest HttpConnection::BeginReply() {
   large_piece_ = 0;
   phase_ = Phase::kHandling;
   phase_deadline_ = kNever;
+  share_.set_lags_at(kNever);
   return request;
+}
+
+void HttpConnection::Refuse(const HttpError& error) {
+  BeginReply();
+  Release(&input_);
+  ReplyError(error, {}, /*close=*/true);
+}
+
+// --- memory ---
+
+std::optional<HttpError> HttpConnection::Charge(size_t more_output) {
+  // Each part is rounded by itself, so that a short write never needs the budget.
+  size_t bytes = 0;
+  for (const size_t part :
+       {input_.capacity() + parser_.held_bytes(), request_bytes_, handler_bytes_,
+        output_.capacity() + large_body_.capacity() + taken_bytes_ + more_output}) {
+    bytes += part - part % kMemoryUnitBytes;
+  }
+  if (share_.Resize(bytes, Now())) return std::nullopt;
+  ++service_->memory_refusals;
+  const size_t most = service_->memory.max_share_bytes();
+  if (bytes <= most) return MemoryIsFull();
+  return HttpError{
+      400, "request_too_large",
+      fmt::format("This request and its reply need {} of memory or more, and the limit "
+                  "is {} (half of --request-memory). Ask for less at once.",
+                  ShownBytes(bytes), ShownBytes(most))};
+}
+
+HttpError HttpConnection::MemoryIsFull() const {
+  return {429, "rate_limit_exceeded",
+          fmt::format("The memory for requests and replies is full; the limit is {} for all "
+                      "clients together (--request-memory). Try again later.",
+                      ShownBytes(service_->memory.bytes()))};
+}
+
+std::optional<HttpError> HttpConnection::Hold(size_t bytes) {
+  if (phase_ != Phase::kHandling) return std::nullopt;
+  const size_t before = std::exchange(handler_bytes_, bytes);
+  std::optional<HttpError> error = Charge();
+  if (error.has_value()) handler_bytes_ = before;
+  return error;
+}
+
+bool HttpConnection::ClientMoved(size_t bytes) {
+  moved_bytes_ += bytes;
+  if (moved_bytes_ < kLagBytes) return false;
+  moved_bytes_ = 0;
+  share_.set_lags_at(Now() + kLagUs);
+  return true;
+}
+
+void HttpConnection::OnEvicted() {
+  if (phase_ == Phase::kClosed) return;
+  if (share_.lags_at() <= Now()) {
+    ++service_->memory_refusals;
+  } else if (!Charge().has_value()) {
+    return;  // The client has caught up, and there is room again.
+  }
+  if (phase_ == Phase::kReceiving) {
+    Refuse(MemoryIsFull());
+  } else {
+    DropSlowReader();
+  }
+  Pump();
 }
 
 // --- replying ---
 
-void HttpConnection::Reply(int status, std::string_view content_type, std::string_view body,
-                           const HttpHeaders& headers) {
+bool HttpConnection::Abandoned() {
+  if (phase_ == Phase::kHandling && Now() >= handled_at_ + kAbandonAfterUs && ClientHasClosed()) {
+    Disconnect(HttpDisconnect::kHungUp);
+    Pump();
+  }
+  return disconnect_ != HttpDisconnect::kNone;
+}
+
+int HttpConnection::Reply(int status, std::string_view content_type, std::string body,
+                          const HttpHeaders& headers) {
   // Destroyed at the end of the function, because it may hold the exchange.
   const std::function<void()> callback = std::exchange(on_disconnect_, nullptr);
-  if (phase_ != Phase::kHandling) return;
-  Head(status, content_type, body.size(), headers);
-  if (!head_only_ && HasBody(status)) Output(body);
-  Complete();
+  if (phase_ != Phase::kHandling) return status;
+  const size_t length = body.size();
+  if (head_only_ || !HasBody(status)) Release(&body);
+  const bool large = body.size() >= kMemoryUnitBytes;
+  if (large && body.capacity() > length + length / 8) body.shrink_to_fit();
+  request_bytes_ = handler_bytes_ = 0;  // The reply takes their place.
+  if (const std::optional<HttpError> error = Charge(large ? body.capacity() : 0)) {
+    status = error->status;
+    ReplyError(*error, {}, /*close=*/false);
+  } else {
+    Head(status, content_type, length, headers);
+    large ? large_body_.swap(body) : Output(body);
+    Complete();
+  }
   Pump();
+  return status;
 }
 
 void HttpConnection::StartStream(int status, std::string_view content_type,
@@ -357,7 +494,8 @@ void HttpConnection::Write(std::string_view bytes) {
   const size_t queued = queued_bytes();
   if (queued == 0) large_piece_ = 0;
   if (bytes.size() > limit) large_piece_ = std::max(large_piece_, bytes.size());
-  if (queued > 0 && queued + bytes.size() > limit + large_piece_) {
+  const bool overflows = queued > 0 && queued + bytes.size() > limit + large_piece_;
+  if (overflows || Charge(bytes.size()).has_value()) {
     Disconnect(HttpDisconnect::kTooSlow);
   } else {
     OutputPiece(bytes);
@@ -413,24 +551,27 @@ void HttpConnection::Abandon() {
   Pump();
 }
 
-void HttpConnection::Preflight(const HttpRequest& request, const std::string& allow) {
+void HttpConnection::Preflight(const HttpRequest& request, const HttpRouter::Match& match) {
+  // A path with a route for OPTIONS belongs to a handler that takes every method.
+  const std::string& allow =
+      match.route == nullptr ? match.allow : *request.headers.Find("Access-Control-Request-Method");
   const std::string* wanted = request.headers.Find("Access-Control-Request-Headers");
-  HttpHeaders headers;
-  headers.Add("Access-Control-Allow-Methods", allow);
-  headers.Add("Access-Control-Allow-Headers",
-              wanted != nullptr ? *wanted : "Authorization, Content-Type, X-Request-Id");
-  headers.Add("Access-Control-Max-Age", "600");
-  Head(204, "", std::nullopt, headers);
+  cors_fields_.Add("Access-Control-Allow-Methods", allow);
+  cors_fields_.Add("Access-Control-Allow-Headers",
+                   wanted != nullptr ? *wanted : "Authorization, Content-Type, X-Request-Id");
+  cors_fields_.Add("Access-Control-Max-Age", "600");
+  Head(204, "", std::nullopt, {});
   Complete();
 }
 
-void HttpConnection::ReplyError(const HttpError& error, const HttpHeaders& headers, bool close) {
+void HttpConnection::ReplyError(const HttpError& error, HttpHeaders headers, bool close) {
   ++service_->requests_rejected;
   if (service_->options.on_rejection) {
     service_->options.on_rejection(
         {peer_, request_id_, method_, path_, error.status, error.message});
   }
   if (close) keep_alive_ = false;
+  if (error.status == 429 || error.status == 503) headers.Add("Retry-After", "1");
   const std::string body = ErrorJson(error);
   Head(error.status, "application/json", body.size(), headers);
   if (!head_only_) Output(body);
@@ -463,26 +604,24 @@ void HttpConnection::Head(int status, std::string_view content_type, std::option
       AppendField(name, value, &out);
     }
   }
-  if (const auto& allowed = service_->options.cors_origin) {
-    const bool local = *allowed == kLocalhostOrigins;
-    const std::string& origin = local ? local_origin_ : *allowed;
-    if (!origin.empty()) {
-      AppendField("Access-Control-Allow-Origin", origin, &out);
-      AppendField("Access-Control-Expose-Headers", "X-Request-Id", &out);
-    }
-    if (origin != "*") AppendField("Vary", "Origin", &out);
-  }
+  for (const auto& [name, value] : cors_fields_) AppendField(name, value, &out);
   Output(out + "\r\n");
 }
 
 void HttpConnection::Output(std::string_view bytes) {
   if (bytes.empty()) return;
-  if (queued_bytes() == 0) write_deadline_ = Now() + Us(service_->options.write_timeout);
+  if (queued_bytes() == 0) {
+    write_deadline_ = Now() + Us(service_->options.write_timeout);
+    share_.set_lags_at(Now() + kLagUs);
+  }
   output_.append(bytes);
 }
 
 void HttpConnection::OutputPiece(std::string_view bytes) {
-  Output(chunked_ ? fmt::format("{:x}\r\n{}\r\n", bytes.size(), bytes) : std::string(bytes));
+  if (!chunked_) return Output(bytes);
+  Output(fmt::format("{:x}\r\n", bytes.size()));
+  output_.reserve(output_.size() + bytes.size() + 2);  // Or the last two bytes could double it.
+  output_.append(bytes).append("\r\n");
 }
 
 // --- between requests, and the end ---
@@ -490,6 +629,8 @@ void HttpConnection::OutputPiece(std::string_view bytes) {
 void HttpConnection::Complete() {
   phase_ = Phase::kFlushing;
   comment_at_ = reply_deadline_ = kNever;
+  request_bytes_ = handler_bytes_ = 0;
+  Charge();
   // Destroyed later, because it may hold the exchange that is replying.
   if (on_deadline_) Post([callback = std::exchange(on_deadline_, nullptr)] {});
   if (on_flushed_) Post([callback = std::exchange(on_flushed_, nullptr)] {});
@@ -502,7 +643,9 @@ void HttpConnection::AfterFlush() {
   } else if (!keep_alive_) {
     phase_ = Phase::kLingering;
     phase_deadline_ = Now() + kLingerUs;
-    input_ = std::string();
+    linger_end_ = Now() + Us(service_->options.body_timeout);
+    Release(&input_);
+    Charge();
   } else {
     phase_ = Phase::kReceiving;
     phase_deadline_ = Now() + Us(service_->options.idle_timeout);
@@ -519,13 +662,22 @@ void HttpConnection::Disconnect(HttpDisconnect reason) {
   if (on_disconnect_) Post(std::exchange(on_disconnect_, nullptr));
 }
 
+void HttpConnection::DropSlowReader() {
+  if (phase_ == Phase::kHandling) return Disconnect(HttpDisconnect::kTooSlow);
+  ++service_->too_slow;
+  Close();
+}
+
+// The share stays until the connection is destroyed, because an exchange may still hold the body.
 void HttpConnection::Close() {
   phase_ = Phase::kClosed;
+  if (std::exchange(waiting_, std::nullopt).has_value()) EndTurn();
   phase_deadline_ = write_deadline_ = comment_at_ = reply_deadline_ = kNever;
   if (on_deadline_) Post([callback = std::exchange(on_deadline_, nullptr)] {});
   if (on_flushed_) Post([callback = std::exchange(on_flushed_, nullptr)] {});
-  input_ = std::string();
-  output_ = std::string();
+  Release(&input_);
+  Release(&output_);
+  Release(&large_body_);
 }
 
 // --- HttpExchange ---
@@ -544,11 +696,17 @@ void HttpExchange::Reply(int status, std::string_view content_type, std::string 
                          const HttpHeaders& headers) {
   KV_CHECK(state_ == State::kWaiting);
   state_ = State::kDone;
-  status_ = status;
   body_bytes_ = body.size();
-  const auto connection = connection_;
-  connection->Reply(status, content_type, body, headers);
+  // Keeps this exchange, if the callback that Reply destroys is its last owner.
+  const auto self = shared_from_this();
+  status_ = connection_->Reply(status, content_type, std::move(body), headers);
 }
+
+std::optional<HttpError> HttpExchange::Hold(size_t bytes) {
+  return state_ == State::kDone ? std::nullopt : connection_->Hold(bytes);
+}
+
+bool HttpExchange::Abandoned() const { return connection_->Abandoned(); }
 
 void HttpExchange::StartStream(int status, std::string_view content_type,
                                const HttpHeaders& headers) {

@@ -5,12 +5,13 @@
 //
 // Phases: kReceiving -> kHandling -> kFlushing -> kReceiving ..., or -> kLingering -> kClosed.
 //   kReceiving  The connection is idle, or a request is arriving. There is no exchange.
-//   kHandling   An exchange has the request. Reading continues so that a disconnection is noticed
-//               at once; up to kPipelineBytes of further requests are kept for later.
+//   kHandling   The request waits for its turn, or an exchange has it. Reading continues so that a
+//               disconnection is noticed at once; up to kPipelineBytes of further requests are kept
+//               for later.
 //   kFlushing   The reply is complete and is being sent.
-//   kLingering  The sending side is shut down. Input is dropped until the client closes, for at
-//               most kLingerUs: closing a socket with unread input could destroy the end of the
-//               reply.
+//   kLingering  The sending side is shut down. Input is dropped until the client closes or
+//               lags for kLingerUs: closing a socket with unread input could destroy the end of
+//               the reply.
 // Invariant: there are no callbacks in kReceiving and kFlushing. After OnTime, deadline() is kNever
 //            or in the future.
 // Thread:    one strand; Post alone may be called from any thread.
@@ -21,21 +22,39 @@
 #include <atomic>
 #include <functional>
 #include <memory>
+#include <optional>
 #include <string>
 #include <string_view>
+#include <utility>
+#include <vector>
 
 #include "base/clock.h"
+#include "http/memory_budget.h"
+#include "http/origin.h"
 #include "http/parser.h"
 #include "http/router.h"
 #include "http/server.h"
+#include "http/turn_queue.h"
 
 namespace kvasir {
 
-// Shared by all connections of a server. Only the counts change.
+// Shared by all connections of a server. The first four members do not change once it runs.
 struct HttpService {
+  // kInvalidArgument: a route or a CORS origin is malformed.
+  static StatusOr<std::shared_ptr<HttpService>> Create(HttpServer::Options options,
+                                                       std::vector<HttpRoute> routes);
+  explicit HttpService(HttpServer::Options given)
+      : options(std::move(given)), memory(options.memory_bytes) {}
+
   HttpServer::Options options;
   HttpRouter router;
+  OriginPolicy origins;
   uint64_t request_id_seed = 0;
+
+  MemoryBudget memory;
+  // Two queues, so that the long prompts of ordinary use never wait for the largest bodies.
+  TurnQueue large_bodies{2};
+  TurnQueue largest_bodies{1};
 
   std::atomic<uint64_t> next_request{0};  // For the ids of requests that have none.
   std::atomic<uint64_t> requests{0};      // This and the following: see HttpServerCounters.
@@ -43,6 +62,7 @@ struct HttpService {
   std::atomic<uint64_t> request_timeouts{0};
   std::atomic<uint64_t> hang_ups{0};
   std::atomic<uint64_t> too_slow{0};
+  std::atomic<uint64_t> memory_refusals{0};
 };
 
 class HttpConnection : public std::enable_shared_from_this<HttpConnection> {
@@ -50,6 +70,17 @@ class HttpConnection : public std::enable_shared_from_this<HttpConnection> {
   // Reading pauses after so many bytes that a client sends before it has its reply.
   static constexpr size_t kPipelineBytes = 64 << 10;
   static constexpr TimeUs kLingerUs = 2'000'000;
+  // Bodies above these sizes take turns in the two queues of HttpService.
+  static constexpr size_t kLargeBodyBytes = 64 << 10;
+  static constexpr size_t kLargestBodyBytes = 1 << 20;
+  // The budget is charged in whole units, rounded down. So small requests and replies are never
+  // refused, and the tokens of a stream take no lock.
+  static constexpr size_t kMemoryUnitBytes = 32 << 10;
+  // A client lags if it takes longer than kLagUs to send or read kLagBytes.
+  static constexpr size_t kLagBytes = 64 << 10;
+  static constexpr TimeUs kLagUs = 1'000'000;
+  // A client that closes its sending side right after the request still gets a quick reply.
+  static constexpr TimeUs kAbandonAfterUs = 50'000;
 
   HttpConnection(std::shared_ptr<HttpService> service, std::string peer);
   virtual ~HttpConnection() = default;
@@ -73,7 +104,7 @@ class HttpConnection : public std::enable_shared_from_this<HttpConnection> {
   bool wants_read() const;
   bool wants_shutdown() const { return phase_ == Phase::kLingering; }  // Stop sending.
   bool closed() const { return phase_ == Phase::kClosed; }
-  bool has_output() const { return !output_.empty(); }
+  bool has_output() const { return !output_.empty() || !large_body_.empty(); }
   std::string TakeOutput();  // REQUIRES: all earlier output has been reported to OnWritten.
   TimeUs deadline() const;
 
@@ -81,15 +112,18 @@ class HttpConnection : public std::enable_shared_from_this<HttpConnection> {
 
   // They do nothing outside kHandling.
 
-  void Reply(int status, std::string_view content_type, std::string_view body,
-             const HttpHeaders& headers);
+  std::optional<HttpError> Hold(size_t bytes);
+  bool Abandoned();
+  // Returns the status that was sent.
+  int Reply(int status, std::string_view content_type, std::string body,
+            const HttpHeaders& headers);
   void StartStream(int status, std::string_view content_type, const HttpHeaders& headers);
   void Write(std::string_view bytes);
   void Finish();
   void SetOnDisconnect(std::function<void()> callback);
   void SetOnDeadline(TimeUs after, std::function<void()> callback);
   void SetOnFlushed(std::function<void()> callback);
-  size_t queued_bytes() const { return output_.size() + in_flight_; }
+  size_t queued_bytes() const { return output_.size() + large_body_.size() + in_flight_; }
   void Abandon();  // The exchange was destroyed before its reply was complete.
   HttpDisconnect disconnect() const { return disconnect_; }
 
@@ -98,6 +132,8 @@ class HttpConnection : public std::enable_shared_from_this<HttpConnection> {
 
  protected:
   virtual TimeUs Now() const = 0;
+  // Whether the client has closed the connection, even if no read has reported it yet.
+  virtual bool ClientHasClosed() = 0;
   // wants_read(), ... deadline() may have changed. Must not call the On... methods.
   virtual void Pump() = 0;
 
@@ -107,19 +143,31 @@ class HttpConnection : public std::enable_shared_from_this<HttpConnection> {
   void Receive();
   void BodyBegins();
   void Dispatch();
+  void WaitForTurn(const HttpRoute& route, HttpRequest request);
+  void TakeTurn(const HttpRoute& route);
+  void EndTurn();
+  void Handle(const HttpRoute& route, HttpRequest request);
   std::optional<HttpError> Objection(HttpRouter::Match* match);  // Why parser_'s request fails.
   bool IsPreflight(const HttpRouter::Match& match);
   static HttpHeaders AllowOf(const HttpRouter::Match& match);
   HttpRequest BeginReply();  // Takes the request out of parser_, even if it is incomplete.
-  void Preflight(const HttpRequest& request, const std::string& allow);
-  void ReplyError(const HttpError& error, const HttpHeaders& headers, bool close);
+  void Preflight(const HttpRequest& request, const HttpRouter::Match& match);
+  void ReplyError(const HttpError& error, HttpHeaders headers, bool close);
   void Head(int status, std::string_view content_type, std::optional<uint64_t> length,
             const HttpHeaders& headers);
   void Output(std::string_view bytes);
   void OutputPiece(std::string_view bytes);  // Sends the next piece of a stream.
+  // Resizes share_ to what the connection holds, and `more_output` bytes. The error if it fails.
+  std::optional<HttpError> Charge(size_t more_output = 0);
+  HttpError MemoryIsFull() const;
+  // Counts what the client has sent or read. True each time that kLagBytes have come together.
+  bool ClientMoved(size_t bytes);
+  void OnEvicted();
+  void Refuse(const HttpError& error);  // Ends a request that has not arrived completely.
   void Complete();
   void AfterFlush();
   void Disconnect(HttpDisconnect reason);
+  void DropSlowReader();
   void Close();
 
   const std::shared_ptr<HttpService> service_;
@@ -132,12 +180,23 @@ class HttpConnection : public std::enable_shared_from_this<HttpConnection> {
   HttpRequestParser parser_;
   bool in_body_ = false;  // parser_ has reported the end of the headers.
 
-  std::string output_;    // Waits for TakeOutput.
-  size_t in_flight_ = 0;  // Taken, but not yet reported to OnWritten.
+  std::string output_;      // Waits for TakeOutput.
+  std::string large_body_;  // Follows output_; it is not appended, to spare the copy.
+  size_t in_flight_ = 0;    // Taken, but not yet reported to OnWritten.
+
+  MemoryBudget::Share share_;
+  size_t request_bytes_ = 0;  // The request that is being handled.
+  size_t handler_bytes_ = 0;  // From Hold.
+  size_t taken_bytes_ = 0;    // The buffer that holds the bytes in flight.
+  size_t moved_bytes_ = 0;    // Since the client last proved that it does not lag.
+
+  TurnQueue* turns_ = nullptr;          // The queue that the request has joined.
+  std::optional<HttpRequest> waiting_;  // Until its turn.
+  TimeUs handled_at_ = 0;
 
   // The current request, once its headers are complete.
   std::string request_id_;
-  std::string local_origin_;  // The page that asks, if kLocalhostOrigins includes it.
+  HttpHeaders cors_fields_;
   std::string method_, path_;
   int version_ = 11;
   bool head_only_ = false;  // HEAD.
@@ -151,6 +210,7 @@ class HttpConnection : public std::enable_shared_from_this<HttpConnection> {
   HttpDisconnect disconnect_ = HttpDisconnect::kNone;
 
   TimeUs phase_deadline_ = kNever;  // For receiving a request, or for lingering.
+  TimeUs linger_end_ = kNever;      // Even if the client goes on sending.
   TimeUs write_deadline_ = kNever;  // For the next progress, while queued_bytes() > 0.
   TimeUs comment_at_ = kNever;      // Time of the next keep-alive comment.
   TimeUs reply_deadline_ = kNever;  // Set by SetOnDeadline.

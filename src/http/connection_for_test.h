@@ -23,12 +23,9 @@ class ConnectionForTest final : public HttpConnection {
  public:
   static std::shared_ptr<HttpService> Service(HttpServer::Options options,
                                               std::vector<HttpRoute> routes) {
-    auto service = std::make_shared<HttpService>();
-    auto router = HttpRouter::Create(std::move(routes));
-    KV_CHECK(router.ok());
-    service->router = *std::move(router);
-    service->options = std::move(options);
-    return service;
+    auto service = HttpService::Create(std::move(options), std::move(routes));
+    KV_CHECK(service.ok());
+    return *std::move(service);
   }
 
   explicit ConnectionForTest(std::shared_ptr<HttpService> service)
@@ -83,6 +80,7 @@ class ConnectionForTest final : public HttpConnection {
 
  private:
   TimeUs Now() const override { return now_; }
+  bool ClientHasClosed() override { return false; }
   void Pump() override {}
 
   TimeUs now_ = 1'000'000;

@@ -147,7 +147,7 @@ size_t HttpHeaders::Count(std::string_view name) const {
 // Receives Beast's callbacks while it splits a request.
 class HttpRequestParser::Message final : public http::basic_parser<true> {
  public:
-  explicit Message(const Limits& limits) {
+  explicit Message(const Limits& limits) : body_bytes_(limits.body_bytes) {
     header_limit(static_cast<uint32_t>(std::min<size_t>(limits.header_bytes, UINT32_MAX)));
     body_limit(uint64_t{limits.body_bytes});
   }
@@ -188,8 +188,22 @@ class HttpRequestParser::Message final : public http::basic_parser<true> {
   bool headers_reported_ = false;  // Feed has stopped at the end of the headers.
   bool expects_continue_ = false;
   size_t header_bytes_ = 0;  // Consumed so far.
+  size_t field_count_ = 0;
 
  private:
+  // The body's room doubles as a string's does, but in steps that end at the announced length.
+  size_t AppendToBody(BeastView bytes) {
+    std::string& body = request_.body;
+    const size_t needed = body.size() + bytes.size();
+    if (needed > body.capacity()) {
+      size_t room = body_bytes_;
+      while (room / 2 >= needed) room /= 2;
+      body.reserve(room);
+    }
+    body.append(bytes.data(), bytes.size());
+    return bytes.size();
+  }
+
   void Object(HttpError error) {
     if (!error_) error_ = std::move(error);
   }
@@ -225,6 +239,7 @@ class HttpRequestParser::Message final : public http::basic_parser<true> {
       }
     }
     request_.headers.Add(std::string(View(name)), std::string(View(value)));
+    ++field_count_;
   }
 
   void on_header_impl(ErrorCode&) override {
@@ -242,18 +257,17 @@ class HttpRequestParser::Message final : public http::basic_parser<true> {
     }
   }
 
-  void on_body_init_impl(const boost::optional<std::uint64_t>&, ErrorCode&) override {}
-  std::size_t on_body_impl(BeastView body, ErrorCode&) override {
-    request_.body.append(body.data(), body.size());
-    return body.size();
+  void on_body_init_impl(const boost::optional<std::uint64_t>& length, ErrorCode&) override {
+    body_bytes_ = length.value_or(body_bytes_);
   }
+  std::size_t on_body_impl(BeastView body, ErrorCode&) override { return AppendToBody(body); }
   void on_chunk_header_impl(std::uint64_t, BeastView, ErrorCode&) override {}
   std::size_t on_chunk_body_impl(std::uint64_t, BeastView body, ErrorCode&) override {
-    request_.body.append(body.data(), body.size());
-    return body.size();
+    return AppendToBody(body);
   }
   void on_finish_impl(ErrorCode&) override {}
 
+  size_t body_bytes_;                 // The announced length of the body, or else its limit.
   std::optional<HttpError> refusal_;  // The reason behind an error of our own.
 };
 
@@ -307,6 +321,12 @@ const std::optional<HttpError>& HttpRequestParser::error() const { return messag
 bool HttpRequestParser::expects_continue() const { return message_->expects_continue_; }
 bool HttpRequestParser::keep_alive() const { return message_->keep_alive(); }
 HttpRequest& HttpRequestParser::request() { return message_->request_; }
+
+size_t HttpRequestParser::held_bytes() const {
+  constexpr size_t kFieldBytes = 4 * sizeof(std::string);  // Name and value, in a growing vector.
+  return message_->header_bytes_ + message_->field_count_ * kFieldBytes +
+         message_->request_.body.capacity();
+}
 
 // Receives Beast's callbacks while it splits a response.
 class HttpResponseParser::Message final : public http::basic_parser<false> {

@@ -72,6 +72,8 @@ struct HttpRequest {
   std::string peer;        // "127.0.0.1:54321", "[::1]:54321".
   std::string request_id;  // The client's X-Request-Id, or a new one. See IsSaneRequestId.
   TimeUs received_us = 0;  // SteadyClock, when the last byte had arrived.
+  // OriginPolicy::HasForeignHost. The reply must not show what other requests have sent.
+  bool foreign_host = false;
 };
 
 // An answer that the server gives without calling a handler.
@@ -119,9 +121,12 @@ class HttpRequestParser {
   bool keep_alive() const;
 
   // The request so far. Method, version and headers are complete from kBody on, the body in kDone;
-  // in kFailed any of them may be missing. peer, request_id, path_parameter and received_us are not
-  // set.
+  // in kFailed any of them may be missing. peer, request_id, path_parameter, received_us and
+  // foreign_host are not set.
   HttpRequest& request();
+
+  // The memory that request() takes.
+  size_t held_bytes() const;
 
   // Starts anew with the next request.
   void Reset();

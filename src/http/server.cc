@@ -2,6 +2,7 @@
 #include "http/server.h"
 
 #include <fmt/format.h>
+#include <poll.h>
 
 #include <algorithm>
 #include <array>
@@ -45,6 +46,11 @@ std::string ToText(const Tcp::endpoint& endpoint) {
   const std::string address = endpoint.address().to_string();
   if (endpoint.address().is_v6()) return fmt::format("[{}]:{}", address, endpoint.port());
   return fmt::format("{}:{}", address, endpoint.port());
+}
+
+bool IsLoopback(const asio::ip::address& address) {
+  if (!address.is_v6() || !address.to_v6().is_v4_mapped()) return address.is_loopback();
+  return asio::ip::make_address_v4(asio::ip::v4_mapped, address.to_v6()).is_loopback();
 }
 
 }  // namespace
@@ -139,6 +145,11 @@ class HttpServer::Core::TcpConnection final : public HttpConnection {
 
   TimeUs Now() const override { return SteadyClock().Now(); }
 
+  bool ClientHasClosed() override {
+    pollfd watched = {socket_.native_handle(), POLLRDHUP, 0};
+    return ::poll(&watched, 1, 0) > 0;
+  }
+
   void Pump() override {
     if (socket_closed_) return;
     if (closed()) {
@@ -195,7 +206,11 @@ class HttpServer::Core::TcpConnection final : public HttpConnection {
       OnWriteFailed();
     } else {
       written_ += count;
-      if (written_ < buffer_.size()) WriteSome();  // Before OnWritten, which may call Pump.
+      if (written_ < buffer_.size()) {
+        WriteSome();  // Before OnWritten, which may call Pump.
+      } else {
+        std::string().swap(buffer_);  // An idle connection must not keep a large reply's memory.
+      }
       OnWritten(count);
     }
     Pump();
@@ -249,6 +264,9 @@ Status HttpServer::Core::Listen() {
   for (const auto& entry : found) {
     status = TryListen(entry.endpoint());
     if (status.ok()) break;
+  }
+  if (status.ok() && IsLoopback(endpoint_.address()) && !options.has_keys) {
+    service_->origins.GuardHost(options.host);
   }
   return status;
 }
@@ -400,6 +418,8 @@ HttpServerCounters HttpServer::Core::counters() const {
   counters.request_timeouts = service_->request_timeouts;
   counters.hang_ups = service_->hang_ups;
   counters.too_slow = service_->too_slow;
+  counters.memory_bytes = service_->memory.used_bytes();
+  counters.memory_refusals = service_->memory_refusals;
   MutexLock lock(mutex_);
   counters.connections_accepted = accepted_;
   counters.connections_refused = refused_;
@@ -422,14 +442,8 @@ StatusOr<std::unique_ptr<HttpServer>> HttpServer::Create(Options options,
     return InvalidArgument("{} header bytes, {} connections: want at least {} and 1",
                            options.max_header_bytes, options.max_connections, kMinHeaderBytes);
   }
-  // An origin may have the same characters as a request id.
-  if (options.cors_origin && !IsSaneRequestId(*options.cors_origin)) {
-    return InvalidArgument("CORS origin \"{}\": want \"*\" or scheme://host[:port]",
-                           *options.cors_origin);
-  }
-  auto service = std::make_shared<HttpService>();
-  KV_ASSIGN_OR_RETURN(service->router, HttpRouter::Create(std::move(routes)));
-  service->options = std::move(options);
+  KV_ASSIGN_OR_RETURN(std::shared_ptr<HttpService> service,
+                      HttpService::Create(std::move(options), std::move(routes)));
   std::random_device random;
   service->request_id_seed = uint64_t{random()} << 32 | random();
   auto core = std::make_shared<Core>(std::move(service));

@@ -1,10 +1,14 @@
 // HttpServer: an HTTP/1.1 and 1.0 server that passes complete requests to a table of handlers.
 //
 // It deals with sockets and the protocol: framing, keep-alive, pipelining, limits, timeouts,
-// routing by method and path, CORS. The only JSON it knows is the body of its own errors,
+// routing by method and path, and which web pages may ask (origin.h). The only JSON it knows is the
+// body of its own errors,
 //   {"error": {"message", "type", "param": null, "code"}}
 // It has neither TLS nor HTTP/2; a reverse proxy can add them.
 //
+// Memory:  what connections hold comes out of one budget (memory_budget.h). A handler needs many
+//          times the size of a body for a moment, so large bodies take turns: one above 1 MiB and
+//          two above 64 KiB are handled at once. That also leaves workers for streams.
 // Thread:  each connection has a strand, so its handler, callbacks and posted functions never run
 //          at the same time. They run on one of Options.threads workers. A handler may compute
 //          there (tokenize, parse), but must not wait, because other connections use the same
@@ -24,6 +28,7 @@
 #include <vector>
 
 #include "base/status.h"
+#include "http/origin.h"
 #include "http/parser.h"
 
 namespace boost::asio {
@@ -38,7 +43,7 @@ class HttpConnection;
 enum class HttpDisconnect : uint8_t {
   kNone,     // The client is still connected, as far as the server knows.
   kHungUp,   // It closed its connection, or its half of it (which looks the same).
-  kTooSlow,  // More than write_limit_bytes waited for it, or nothing moved for write_timeout.
+  kTooSlow,  // It did not read: see write_limit_bytes, write_timeout and memory_bytes.
   kStopped,  // HttpServer::Stop.
 };
 
@@ -54,7 +59,7 @@ bool IsDecidedByServer(std::string_view name);
 // of a stream, the connection is closed without the final chunk, so the client can tell that the
 // reply is incomplete.
 // Thread: Post and the destructor on any thread; everything else on the strand.
-class HttpExchange {
+class HttpExchange : public std::enable_shared_from_this<HttpExchange> {
  public:
   HttpExchange(HttpRequest request, std::shared_ptr<HttpConnection> connection);
   ~HttpExchange();
@@ -67,8 +72,18 @@ class HttpExchange {
   // afterwards.
   std::string TakeBody() { return std::move(request_.body); }
 
-  // Sends the whole reply. REQUIRES: the names in `headers` are tokens, and none of the fields for
-  // which IsDecidedByServer is true. Control characters in values become spaces. A HEAD request gets no body.
+  // Charges the server's memory budget with what the handler keeps besides the request, until the
+  // reply is complete. `bytes` replaces the amount of an earlier call. If the memory is refused,
+  // returns the error for the client: 429 if others have it, 400 if no request may have so much.
+  [[nodiscard]] std::optional<HttpError> Hold(size_t bytes);
+
+  // Whether the client has left. Unlike connected(), this also notices it while the handler
+  // computes. It costs a system call, so long work asks about once a millisecond.
+  bool Abandoned() const;
+
+  // Sends the whole reply, or the error of Hold if the budget has no room for it; status() tells.
+  // Control characters in values become spaces. A HEAD request gets no body. REQUIRES: the names in
+  // `headers` are tokens, and none of the fields for which IsDecidedByServer is true.
   void Reply(int status, std::string_view content_type, std::string body,
              const HttpHeaders& headers = {});
 
@@ -122,9 +137,6 @@ class HttpExchange {
   uint64_t body_bytes_ = 0;
 };
 
-// As a CORS origin: pages of http://localhost and http://127.0.0.1, on any port.
-inline constexpr std::string_view kLocalhostOrigins = "http://localhost:*";
-
 using HttpHandler = std::function<void(std::shared_ptr<HttpExchange>)>;
 
 // `path` is exact, or ends in "/{id}", which matches the rest of the path if it is not empty,
@@ -136,8 +148,8 @@ struct HttpRoute {
   HttpHandler handler;
 };
 
-// A request that the server answered itself: unknown route, malformed, too large, too slow, or
-// dropped by its handler (500). Fields that could not be read are empty.
+// A request that the server answered itself: unknown route or origin, malformed, too large, too
+// slow, or dropped by its handler (500). Fields that could not be read are empty.
 struct HttpRejection {
   std::string peer;
   std::string request_id;
@@ -147,7 +159,7 @@ struct HttpRejection {
   std::string message;
 };
 
-// Counts since Create, except connections_open.
+// Counts since Create, except connections_open and memory_bytes.
 struct HttpServerCounters {
   uint64_t connections_accepted = 0;
   uint64_t connections_refused = 0;  // Above max_connections: answered 503.
@@ -157,6 +169,8 @@ struct HttpServerCounters {
   uint64_t request_timeouts = 0;     // Those that were answered with 408.
   uint64_t hang_ups = 0;             // While a request was pending.
   uint64_t too_slow = 0;             // Dropped for not reading.
+  uint64_t memory_bytes = 0;         // The part of Options::memory_bytes that is in use now.
+  uint64_t memory_refusals = 0;      // Requests that were ended for lack of that memory.
 };
 
 class HttpServer {
@@ -170,6 +184,7 @@ class HttpServer {
     size_t max_connections = 1024;
     size_t max_header_bytes = 32 << 10;  // Request line and fields together: 414, 431.
     size_t max_body_bytes = 16 << 20;    // 413.
+    size_t memory_bytes = 256 << 20;     // For the requests and replies of all connections: 429.
     // For all headers, and for the whole body, from their first byte: 408.
     std::chrono::milliseconds header_timeout{10'000};
     std::chrono::milliseconds body_timeout{60'000};
@@ -177,8 +192,10 @@ class HttpServer {
     std::chrono::milliseconds write_timeout{60'000};                // Without one byte of progress.
     std::chrono::milliseconds keep_alive_comment_interval{10'000};  // 0: none.
     size_t write_limit_bytes = 1 << 20;  // Bytes of a stream that a connection may queue.
-    // The pages that may use the server: "*", one origin, or kLocalhostOrigins; nullopt: none.
+    // The pages besides its own that may use the server, as OriginPolicy::Create takes them.
     std::optional<std::string> cors_origin;
+    // Whether the handlers ask for a key. If not, a server on loopback distrusts a foreign Host.
+    bool has_keys = false;
     // Fields to add to every reply, also to the server's own. May be empty. On the strand.
     std::function<HttpHeaders()> common_headers;
     // Called for each request that reaches no handler, for a log. May be empty. On the strand.

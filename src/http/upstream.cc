@@ -155,7 +155,7 @@ class HttpUpstream::Connection : public std::enable_shared_from_this<HttpUpstrea
     connect_deadline_ = kNever;
     const auto written = [self = shared_from_this()](ErrorCode, size_t) {
       if (self->owner_ == nullptr) return;
-      self->request_ = std::string();
+      std::string().swap(self->request_);  // Assigning an empty string would keep the memory.
       self->Read();
     };
     if (tls_.has_value()) {

@@ -1,0 +1,147 @@
+#include "http/origin.h"
+
+#include <arpa/inet.h>
+#include <fmt/format.h>
+
+#include <algorithm>
+
+namespace kvasir {
+namespace {
+
+// "host" or "host:port".
+struct Authority {
+  std::string_view name;  // An IPv6 address keeps its brackets.
+  std::string_view port;  // Empty if there is none.
+};
+
+Authority SplitAuthority(std::string_view text) {
+  const size_t colon = text.find_last_not_of("0123456789");
+  if (colon == std::string_view::npos || text[colon] != ':' || colon + 1 == text.size()) {
+    return {text, {}};
+  }
+  return {text.substr(0, colon), text.substr(colon + 1)};
+}
+
+// The host and port of an origin with this scheme, which includes "://".
+std::optional<Authority> AuthorityOf(std::string_view origin, std::string_view scheme) {
+  if (!EqualsIgnoreCase(origin.substr(0, scheme.size()), scheme)) return std::nullopt;
+  return SplitAuthority(origin.substr(scheme.size()));
+}
+
+// Names that no DNS server can point at another machine.
+bool IsLoopbackName(std::string_view name) {
+  constexpr std::string_view kDomain = ".localhost";
+  if (name == "[::1]" || EqualsIgnoreCase(name, kDomain.substr(1))) return true;
+  if (name.size() > kDomain.size() &&
+      EqualsIgnoreCase(name.substr(name.size() - kDomain.size()), kDomain)) {
+    return true;
+  }
+  in_addr address{};
+  return name.starts_with("127.") && inet_pton(AF_INET, std::string(name).c_str(), &address) == 1;
+}
+
+bool IsLocalhostOrigin(std::string_view origin) {
+  const std::optional<Authority> page = AuthorityOf(origin, "http://");
+  return page && (page->name == "localhost" || page->name == "127.0.0.1" || page->name == "[::1]");
+}
+
+// Whether a browser that shows `origin` sends this Host to the page's own server.
+bool IsHostOf(std::string_view origin, std::string_view host_field) {
+  const Authority host = SplitAuthority(host_field);
+  if (const std::optional<Authority> page = AuthorityOf(origin, "http://")) {
+    const auto port = [](const Authority& of) { return of.port.empty() ? "80" : of.port; };
+    return EqualsIgnoreCase(page->name, host.name) && port(*page) == port(host);
+  }
+  const std::optional<Authority> page = AuthorityOf(origin, "https://");
+  // Reverse proxies often pass on the name without the port.
+  return page && EqualsIgnoreCase(page->name, host.name) &&
+         (host.port.empty() || host.port == (page->port.empty() ? "443" : page->port));
+}
+
+std::string_view FieldOf(const HttpHeaders& headers, std::string_view name) {
+  const std::string* value = headers.Find(name);
+  return value != nullptr ? std::string_view(*value) : std::string_view();
+}
+
+}  // namespace
+
+StatusOr<OriginPolicy> OriginPolicy::Create(std::string_view origins) {
+  OriginPolicy policy;
+  for (size_t begin = 0, end = 0; begin <= origins.size(); begin = end + 1) {
+    end = std::min(origins.find(',', begin), origins.size());
+    std::string_view origin = origins.substr(begin, end - begin);
+    while (origin.starts_with(' ')) origin.remove_prefix(1);
+    // An address that is copied from a browser ends with a slash, but an origin never does.
+    if (origin.ends_with('/') && !origin.ends_with("://")) origin.remove_suffix(1);
+    // An origin may have the same characters as a request id.
+    if (!IsSaneRequestId(origin)) {
+      return InvalidArgument("CORS origin \"{}\": want \"*\" or scheme://host[:port]", origin);
+    }
+    policy.origins_.emplace_back(origin);
+  }
+  return policy;
+}
+
+bool OriginPolicy::IsListed(std::string_view origin) const {
+  return std::any_of(origins_.begin(), origins_.end(), [origin](const std::string& listed) {
+    if (listed == kLocalhostOrigins) return IsLocalhostOrigin(origin);
+    return listed == "*" || EqualsIgnoreCase(listed, origin);
+  });
+}
+
+bool OriginPolicy::IsForeign(std::string_view host) const {
+  if (!own_name_.has_value() || host.empty()) return false;
+  const std::string_view name = SplitAuthority(host).name;
+  if (IsLoopbackName(name) || EqualsIgnoreCase(name, *own_name_)) return false;
+  return std::none_of(origins_.begin(), origins_.end(), [host](const std::string& listed) {
+    return listed == "*" || IsHostOf(listed, host);
+  });
+}
+
+bool OriginPolicy::IsOwnPage(std::string_view origin, const HttpHeaders& request) const {
+  if (!AuthorityOf(origin, "https://").has_value()) {
+    const std::optional<Authority> page = AuthorityOf(origin, "http://");
+    if (!page.has_value() || IsForeign(origin.substr(origin.find("//") + 2))) return false;
+  }
+  // The other two fields are for proxies that replace Host. No page can set Sec-Fetch-Site, and a
+  // page of another origin can set X-Forwarded-Host only after a preflight, which is refused.
+  const std::string_view forwarded = FieldOf(request, "X-Forwarded-Host");
+  return IsHostOf(origin, FieldOf(request, "Host")) ||
+         IsHostOf(origin, forwarded.substr(0, forwarded.find(','))) ||
+         FieldOf(request, "Sec-Fetch-Site") == "same-origin";
+}
+
+std::optional<HttpError> OriginPolicy::Check(const HttpHeaders& request) const {
+  for (const auto& [name, origin] : request) {
+    if (!EqualsIgnoreCase(name, "Origin")) continue;
+    if (IsListed(origin) || IsOwnPage(origin, request)) continue;
+    return HttpError{403, "origin_not_allowed",
+                     fmt::format("Web pages of the origin {0} may not use this server. To allow "
+                                 "them, start it with --cors-origin {0}",
+                                 Excerpt(origin))};
+  }
+  return std::nullopt;
+}
+
+bool OriginPolicy::HasForeignHost(const HttpHeaders& request) const {
+  return IsForeign(FieldOf(request, "Host")) || request.Find(kForeignHostField) != nullptr;
+}
+
+HttpHeaders OriginPolicy::ReplyFields(const HttpHeaders& request) const {
+  HttpHeaders fields;
+  if (origins_.empty()) return fields;
+  std::string_view allowed = FieldOf(request, "Origin");
+  if (origins_.size() == 1 && origins_.front() != kLocalhostOrigins) {
+    allowed = origins_.front();
+  } else if (!IsListed(allowed)) {
+    allowed = {};
+  }
+  if (!allowed.empty()) {
+    fields.Add("Access-Control-Allow-Origin", std::string(allowed));
+    fields.Add("Access-Control-Expose-Headers", "X-Request-Id");
+  }
+  if (allowed != "*") fields.Add("Vary", "Origin");
+  return fields;
+}
+
+}  // namespace kvasir
