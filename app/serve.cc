@@ -16,6 +16,7 @@
 #include <utility>
 #include <vector>
 
+#include "api/routes.h"
 #include "api/service.h"
 #include "base/byte_size.h"
 #include "base/clock.h"
@@ -215,7 +216,7 @@ class ServeCommand : public Command {
     };
     http.common_headers = [&service] { return service.LoadHeaders(); };
     KV_ASSIGN_OR_RETURN(const std::unique_ptr<HttpServer> server,
-                        HttpServer::Create(std::move(http), service.Routes()));
+                        HttpServer::Create(std::move(http), HttpRoutesOf(service)));
     service.SetHttpServer(server.get());
     server->Start();
     Say(fmt::format("kvasir {}: listening on http://{}, loading {}", kVersion, server->address(),

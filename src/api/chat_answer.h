@@ -7,20 +7,18 @@
 #include <optional>
 
 #include "api/block_reply.h"
+#include "api/call.h"
 #include "api/openai_schema.h"
-#include "api/service.h"
 
 namespace kvasir {
 
 // The prompt of a chat request as its template writes it, checked.
-std::optional<ApiError> RenderChat(ApiService& service, const ServedModel& model,
-                                   const ChatRequest& request, TracedText* prompt);
+std::optional<ApiError> RenderChat(const ApiCall& call, const ChatRequest& request,
+                                   TracedText* prompt);
 
-// Replies now if the request cannot be served, later otherwise. `route` is the label in metrics.
+// Replies now if the request cannot be served, later otherwise.
 // `reply` gives the answer its form; nullptr stands for OpenAI's chat completions.
-void AnswerChat(ApiService& service, std::shared_ptr<const ServedModel> model,
-                std::shared_ptr<HttpExchange> exchange, const char* route, ChatRequest request,
-                std::unique_ptr<BlockReply> reply);
+void AnswerChat(const ApiCall& call, ChatRequest request, std::unique_ptr<BlockReply> reply);
 
 }  // namespace kvasir
 

@@ -27,36 +27,30 @@ GenerationPrompt Encode(const Tokenizer& tokenizer, PromptInput input, bool pars
 
 }  // namespace
 
-void HandleCompletion(ApiService& service, std::shared_ptr<HttpExchange> exchange) {
-  constexpr const char* kRoute = "/v1/completions";
-  std::shared_ptr<const ServedModel> model = service.model();
-  if (model == nullptr) {
-    return service.ReplyError(*exchange, kRoute, NotAvailable("The model is being loaded"));
-  }
+void HandleCompletion(const ApiCall& call) {
   CompletionRequest request;
   std::optional<ApiError> error =
-      ParseCompletionRequest(exchange->TakeBody(), model->schema_context(), &request);
-  if (!error.has_value()) error = service.CheckModelName(request.generation.model);
+      ParseCompletionRequest(call.exchange->TakeBody(), call.model->schema_context(), &request);
+  if (!error.has_value()) error = call.service.CheckModelName(request.generation.model);
   for (const PromptInput& prompt : request.prompts) {
     if (error.has_value()) break;
-    error = CheckTextLength(*model, prompt.text, request.generation.max_tokens, "prompt");
+    error = CheckTextLength(*call.model, prompt.text, request.generation.max_tokens, "prompt");
   }
-  if (error.has_value()) return service.ReplyError(*exchange, kRoute, *error);
+  if (error.has_value()) return call.Fail(*error);
 
   GenerationInput input;
-  input.route = kRoute;
   input.where = "prompt";
   input.parameters = std::move(request.generation);
   input.echo = request.echo;
   for (PromptInput& prompt : request.prompts) {
-    if (service.options().log_prompts) {
+    if (call.service.options().log_prompts) {
       if (!input.prompt_text.empty()) input.prompt_text += '\n';
       input.prompt_text += prompt.text;
     }
-    input.prompts.push_back(
-        Encode(model->text->tokenizer(), std::move(prompt), request.parse_special, request.echo));
+    input.prompts.push_back(Encode(call.model->text->tokenizer(), std::move(prompt),
+                                   request.parse_special, request.echo));
   }
-  GenerationExchange::Start(service, std::move(model), std::move(exchange), std::move(input));
+  GenerationExchange::Start(call, std::move(input));
 }
 
 }  // namespace kvasir

@@ -20,33 +20,27 @@ std::vector<TokenId> EncodeForEmbedding(const Tokenizer& tokenizer, PromptInput 
 
 }  // namespace
 
-void HandleEmbeddings(ApiService& service, std::shared_ptr<HttpExchange> exchange) {
-  constexpr const char* kRoute = "/v1/embeddings";
-  std::shared_ptr<const ServedModel> model = service.model();
-  if (model == nullptr) {
-    return service.ReplyError(*exchange, kRoute, NotAvailable("The model is being loaded"));
-  }
+void HandleEmbeddings(const ApiCall& call) {
   EmbeddingRequest request;
   std::optional<ApiError> error =
-      ParseEmbeddingRequest(exchange->TakeBody(), model->schema_context(), &request);
-  if (!error.has_value()) error = service.CheckModelName(request.generation.model);
+      ParseEmbeddingRequest(call.exchange->TakeBody(), call.model->schema_context(), &request);
+  if (!error.has_value()) error = call.service.CheckModelName(request.generation.model);
   for (const PromptInput& input : request.inputs) {
-    if (!error.has_value()) error = CheckTextLength(*model, input.text, 1, "input");
+    if (!error.has_value()) error = CheckTextLength(*call.model, input.text, 1, "input");
   }
-  if (error.has_value()) return service.ReplyError(*exchange, kRoute, *error);
+  if (error.has_value()) return call.Fail(*error);
 
   GenerationInput input;
-  input.route = kRoute;
   input.where = "input";
   input.parameters = std::move(request.generation);
   input.parameters.max_tokens = 1;
   input.embedding = request.form;
   for (PromptInput& prompt : request.inputs) {
-    if (service.options().log_prompts) input.prompt_text += prompt.text + "\n";
+    if (call.service.options().log_prompts) input.prompt_text += prompt.text + "\n";
     input.prompts.emplace_back().tokens =
-        EncodeForEmbedding(model->text->tokenizer(), std::move(prompt));
+        EncodeForEmbedding(call.model->text->tokenizer(), std::move(prompt));
   }
-  GenerationExchange::Start(service, std::move(model), std::move(exchange), std::move(input));
+  GenerationExchange::Start(call, std::move(input));
 }
 
 }  // namespace kvasir

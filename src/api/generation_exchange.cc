@@ -33,40 +33,31 @@ bool AsksForExplanation(const HttpRequest& request) {
 
 }  // namespace
 
-void GenerationExchange::Start(ApiService& service, std::shared_ptr<const ServedModel> model,
-                               std::shared_ptr<HttpExchange> exchange, GenerationInput input) {
-  const std::shared_ptr<GenerationExchange> self(
-      new GenerationExchange(service, std::move(model), std::move(exchange), std::move(input)));
+void GenerationExchange::Start(const ApiCall& call, GenerationInput input) {
+  const std::shared_ptr<GenerationExchange> self(new GenerationExchange(call, std::move(input)));
   const std::optional<ApiError> error = self->CheckLengths();
   if (error.has_value()) return self->Fail(*error);
   self->MakeParts();
-  self->exchange_->OnDisconnect([weak = std::weak_ptr<GenerationExchange>(self)] {
+  self->call_.exchange->OnDisconnect([weak = std::weak_ptr<GenerationExchange>(self)] {
     if (const auto alive = weak.lock()) alive->CancelAll();
   });
   self->Submit();
 }
 
-GenerationExchange::GenerationExchange(ApiService& service,
-                                       std::shared_ptr<const ServedModel> model,
-                                       std::shared_ptr<HttpExchange> exchange,
-                                       GenerationInput input)
-    : service_(service),
-      model_(std::move(model)),
-      exchange_(std::move(exchange)),
-      input_(std::move(input)) {
+GenerationExchange::GenerationExchange(const ApiCall& call, GenerationInput input)
+    : call_(call), input_(std::move(input)) {
   const GenerationParameters& parameters = input_.parameters;
   style_.chat = input_.chat;
-  style_.id = fmt::format("{}-{:016x}", input_.chat ? "chatcmpl" : "cmpl", service_.NextRandom());
-  style_.created = service_.UnixTime();
-  style_.model = service_.ReplyName(parameters.model);
-  style_.fingerprint = model_->fingerprint;
-  style_.tokenizer = &model_->text->tokenizer();
+  style_.id =
+      fmt::format("{}-{:016x}", input_.chat ? "chatcmpl" : "cmpl", call_.service.NextRandom());
+  style_.created = call_.service.UnixTime();
+  style_.model = call_.service.ReplyName(parameters.model);
+  style_.fingerprint = call_.model->fingerprint;
+  style_.tokenizer = &call_.model->text->tokenizer();
   style_.logprobs = parameters.want_logprobs;
   style_.tokens_as_ids = parameters.return_tokens_as_token_ids;
   style_.usage_in_stream = parameters.include_usage;
-  // The key was checked before the handler ran.
-  tenant_ = service_.TenantOf(exchange_->request()).value_or(0);
-  explain_ = (parameters.explain || AsksForExplanation(exchange_->request())) &&
+  explain_ = (parameters.explain || AsksForExplanation(call_.exchange->request())) &&
              input_.reply == nullptr && !input_.embedding.has_value();
   scores_prompt_ =
       (input_.echo && parameters.want_logprobs) || parameters.prompt_logprobs.has_value();
@@ -78,7 +69,7 @@ GenerationExchange::GenerationExchange(ApiService& service,
 }
 
 std::optional<ApiError> GenerationExchange::CheckLengths() const {
-  const uint32_t context = model_->context_tokens;
+  const uint32_t context = call_.model->context_tokens;
   const GenerationParameters& parameters = input_.parameters;
   for (size_t i = 0; i < input_.prompts.size(); ++i) {
     const GenerationPrompt& prompt = input_.prompts[i];
@@ -90,7 +81,7 @@ std::optional<ApiError> GenerationExchange::CheckLengths() const {
     // Without max_tokens there must be room for one token.
     const uint64_t completion = parameters.max_tokens.value_or(1);
     if (prompt.tokens.size() + completion > context) {
-      return model_->TooLong(prompt.tokens.size(), completion, input_.where);
+      return call_.model->TooLong(prompt.tokens.size(), completion, input_.where);
     }
     if (prompt.tokens.size() + parameters.sequence.min_new_tokens > context) {
       return BadField("min_tokens", "'min_tokens' is {}, but the context has room for {}",
@@ -109,7 +100,7 @@ void GenerationExchange::MakeParts() {
       Choice& choice = part.choices.emplace_back();
       choice.index = index++;
       if (!input_.chat) continue;
-      input_.answer.id_seed = service_.NextRandom();
+      input_.answer.id_seed = call_.service.NextRandom();
       choice.parser.emplace(input_.answer);
     }
     if (scores_prompt_) {
@@ -123,16 +114,16 @@ GenerateRequest GenerationExchange::RequestFor(GenerationPrompt& prompt, TimeUs 
                                                uint64_t seed, const BlockHash& root) const {
   const GenerationParameters& parameters = input_.parameters;
   GenerateRequest request;
-  const uint32_t room = model_->context_tokens - static_cast<uint32_t>(prompt.tokens.size());
+  const uint32_t room = call_.model->context_tokens - static_cast<uint32_t>(prompt.tokens.size());
   const bool shown = explain_ || parameters.return_token_ids;
   request.prompt = shown ? prompt.tokens : std::move(prompt.tokens);
   request.root = root;
   request.no_store = parameters.no_store;
-  request.tenant = tenant_;
+  request.tenant = call_.tenant;
   request.priority = parameters.priority;
   request.options = parameters.sequence;
   // Built here if this is its first use, and not by the engine thread.
-  if (request.options.grammar != nullptr) model_->text->tokenizer().trie();
+  if (request.options.grammar != nullptr) call_.model->text->tokenizer().trie();
   request.options.sampling.seed = seed;
   request.options.max_new_tokens = std::max(1u, parameters.max_tokens.value_or(room));
   request.length_given = parameters.max_tokens.has_value();
@@ -144,41 +135,41 @@ GenerateRequest GenerationExchange::RequestFor(GenerationPrompt& prompt, TimeUs 
   if (input_.embedding.has_value()) {
     request.want_hidden = true;
     // For a mean every position of the prompt must be computed, not only the last one.
-    request.prompt_logprobs = model_->text->mean_pooling();
+    request.prompt_logprobs = call_.model->text->mean_pooling();
   }
   return request;
 }
 
 BlockHash GenerationExchange::Root() const {
-  return model_->root(service_.SaltOf(tenant_, input_.parameters.cache_salt));
+  return call_.model->root(call_.service.SaltOf(call_.tenant, input_.parameters.cache_salt));
 }
 
 void GenerationExchange::Submit() {
   const GenerationParameters& parameters = input_.parameters;
-  TimeUs allowed_us = service_.options().request_timeout_us;
+  TimeUs allowed_us = call_.service.options().request_timeout_us;
   if (parameters.timeout_s.has_value()) {
     const TimeUs asked_us = static_cast<TimeUs>(*parameters.timeout_s * 1e6);
     allowed_us = allowed_us == 0 ? asked_us : std::min(allowed_us, asked_us);
   }
-  const TimeUs deadline = allowed_us == 0 ? kNever : model_->clock->Now() + allowed_us;
+  const TimeUs deadline = allowed_us == 0 ? kNever : call_.model->clock->Now() + allowed_us;
   const uint64_t seed =
-      parameters.seed_given ? parameters.sequence.sampling.seed : service_.NextRandom();
+      parameters.seed_given ? parameters.sequence.sampling.seed : call_.service.NextRandom();
   const BlockHash root = Root();
   for (size_t i = 0; i < parts_.size(); ++i) {
     // The engine's thread only posts; the waker keeps this object while the stream lives.
     auto waker = [self = shared_from_this(), i] {
-      self->exchange_->Post([self, i] { self->OnEvents(i); });
+      self->call_.exchange->Post([self, i] { self->OnEvents(i); });
     };
-    if (service_.options().log_trace) {
+    if (call_.service.options().log_trace) {
       parts_[i].trace_blocks =
-          TraceBlocks(parameters.no_store ? PrivateRoot(root, service_.NextRandom()) : root,
+          TraceBlocks(parameters.no_store ? PrivateRoot(root, call_.service.NextRandom()) : root,
                       input_.prompts[i].tokens);
     }
     GenerateRequest request = RequestFor(input_.prompts[i], deadline, seed, root);
     if (i > 0) request.group = parts_.front().id;
     request.group_sequences = parameters.choice_count * static_cast<uint32_t>(parts_.size());
     StatusOr<Engine::Submitted> submitted =
-        model_->engine->Submit(std::move(request), std::move(waker));
+        call_.model->engine->Submit(std::move(request), std::move(waker));
     if (!submitted.ok()) return Fail(ErrorFromStatus(submitted.status()));
     if (i == 0) last_block_ = submitted->last_block;
     parts_[i].id = submitted->id;
@@ -207,7 +198,7 @@ void GenerationExchange::OnEvents(size_t part_index) {
     for (TokenEvent& event : each.held) TakeEvent(each, event);
     each.held.clear();
   }
-  if (!outbox_.empty()) exchange_->Write(std::exchange(outbox_, {}));
+  if (!outbox_.empty()) call_.exchange->Write(std::exchange(outbox_, {}));
   const bool all_ended =
       std::all_of(parts_.begin(), parts_.end(), [](const Part& p) { return p.end.has_value(); });
   if (all_ended) Complete();
@@ -217,8 +208,8 @@ void GenerationExchange::OpenReply() {
   open_ = true;
   if (!input_.parameters.stream) return;
   // Proxies must neither keep nor collect the events.
-  exchange_->StartStream(200, kSseContentType,
-                         {{"Cache-Control", "no-cache"}, {"X-Accel-Buffering", "no"}});
+  call_.exchange->StartStream(200, kSseContentType,
+                              {{"Cache-Control", "no-cache"}, {"X-Accel-Buffering", "no"}});
   if (input_.reply == nullptr) return;
   input_.reply->Open(so_far_.prompt_tokens);
   outbox_ += input_.reply->TakeEvents();
@@ -234,9 +225,9 @@ void GenerationExchange::TakeEvent(Part& part, TokenEvent& event) {
   }
   Choice& choice = part.choices[event.choice];
   if (choice.last_token_us != 0) {
-    service_.metrics().ObserveGap(SecondsSince(choice.last_token_us));
+    call_.service.metrics().ObserveGap(SecondsSince(choice.last_token_us));
   } else if (event.choice == 0) {
-    service_.metrics().ObserveFirstToken(SecondsSince(exchange_->request().received_us));
+    call_.service.metrics().ObserveFirstToken(SecondsSince(call_.exchange->request().received_us));
   }
   choice.last_token_us = SteadyClock().Now();
   if (event.start.has_value()) so_far_.cached_tokens += event.start->cached_tokens;
@@ -342,14 +333,14 @@ void GenerationExchange::Emit(Choice& choice, ChoicePiece piece) {
 
 void GenerationExchange::CancelAll() {
   for (const Part& part : parts_) {
-    if (part.stream != nullptr && !part.end.has_value()) model_->engine->Cancel(part.id);
+    if (part.stream != nullptr && !part.end.has_value()) call_.model->engine->Cancel(part.id);
   }
 }
 
 void GenerationExchange::Fail(const ApiError& error) {
   over_ = true;
   CancelAll();
-  service_.ReplyError(*exchange_, input_.route, error);
+  call_.Fail(error);
   // The streams are not needed any more, and their wakers would keep this object alive.
   for (Part& part : parts_) part.stream = nullptr;
 }
@@ -378,8 +369,8 @@ RequestSummary GenerationExchange::Total() const {
 void GenerationExchange::Complete() {
   over_ = true;
   const RequestSummary total = Total();
-  service_.metrics().ObserveEnd(SecondsSince(exchange_->request().received_us), total);
-  if (!exchange_->connected()) {
+  call_.service.metrics().ObserveEnd(SecondsSince(call_.exchange->request().received_us), total);
+  if (!call_.exchange->connected()) {
     RecordEnd(499, total, "the client went away");
   } else if (total.end == RequestEnd::kFinished) {
     FinishReply(total);
@@ -389,15 +380,15 @@ void GenerationExchange::Complete() {
                                ? TimedOut()
                                : NotAvailable("The server is shutting down");
     if (input_.parameters.stream) {
-      exchange_->Write(input_.reply != nullptr
-                           ? input_.reply->ErrorEvent(error)
-                           : SseEvent(FormatError(error)) + std::string(kSseDone));
-      exchange_->Finish();
+      call_.exchange->Write(input_.reply != nullptr
+                                ? input_.reply->ErrorEvent(error)
+                                : SseEvent(FormatError(error)) + std::string(kSseDone));
+      call_.exchange->Finish();
     } else {
       HttpHeaders headers;
       if (error.status == 503) headers.Add("Retry-After", "1");
-      exchange_->Reply(error.status, "application/json", FormatErrorOf(input_.route, error),
-                       headers);
+      call_.exchange->Reply(error.status, "application/json",
+                            call_.route.protocol->error_body(error), headers);
     }
     RecordEnd(error.status, total, error.message);
   }
@@ -443,8 +434,8 @@ void GenerationExchange::FinishReply(const RequestSummary& total) {
   if (input_.embedding.has_value()) {
     std::vector<std::vector<double>> sums;
     for (Part& part : parts_) sums.push_back(std::move(part.embedding));
-    return exchange_->Reply(200, "application/json",
-                            FormatEmbeddings(style_.model, *input_.embedding, sums, usage));
+    return call_.exchange->Reply(200, "application/json",
+                                 FormatEmbeddings(style_.model, *input_.embedding, sums, usage));
   }
   std::optional<Explanation> explanation;
   if (explain_) explanation = Explain(total);
@@ -455,8 +446,8 @@ void GenerationExchange::FinishReply(const RequestSummary& total) {
       if (style_.usage_in_stream) shown = usage;
       closing = SseEvent(FormatClosingChunk(style_, shown, explanation));
     }
-    exchange_->Write(closing + std::string(kSseDone));
-    exchange_->Finish();
+    call_.exchange->Write(closing + std::string(kSseDone));
+    call_.exchange->Finish();
     return;
   }
   std::vector<ChoicePiece> pieces;
@@ -480,26 +471,26 @@ void GenerationExchange::FinishReply(const RequestSummary& total) {
       for (AnswerEvent& event : choice.parser->Finish()) AddEvent(std::move(event), &piece);
     }
   }
-  exchange_->Reply(200, "application/json", FormatReply(style_, pieces, usage, explanation));
+  call_.exchange->Reply(200, "application/json", FormatReply(style_, pieces, usage, explanation));
 }
 
 void GenerationExchange::FinishBlocks(const UsageCounts& usage) {
   input_.reply->Finish({parts_.front().choices.front().finish, stop_, usage});
   if (!input_.parameters.stream) {
-    return exchange_->Reply(200, "application/json", input_.reply->Whole());
+    return call_.exchange->Reply(200, "application/json", input_.reply->Whole());
   }
-  exchange_->Write(input_.reply->TakeEvents());
-  exchange_->Finish();
+  call_.exchange->Write(input_.reply->TakeEvents());
+  call_.exchange->Finish();
 }
 
 void GenerationExchange::RecordEnd(int status, const RequestSummary& total,
                                    const std::string& error) {
-  RequestRecord record = RecordOf(*exchange_, status);
+  RequestRecord record = call_.RecordOf(status);
   record.error = error;
   GenerationRecord& generation = record.generation.emplace();
   generation.model = style_.model;
   generation.user = input_.parameters.user;
-  generation.tenant = tenant_;
+  generation.tenant = call_.tenant;
   generation.stream = input_.parameters.stream;
   generation.priority = input_.parameters.priority;
   generation.summary = total;
@@ -507,27 +498,27 @@ void GenerationExchange::RecordEnd(int status, const RequestSummary& total,
     for (const Choice& choice : part.choices) {
       ++generation.choices;
       if (choice.finish == FinishReason::kNone) continue;
-      service_.metrics().ObserveFinish(choice.finish);
+      call_.service.metrics().ObserveFinish(choice.finish);
       if (!generation.finish.empty()) generation.finish += ',';
       generation.finish += NameOf(choice.finish);
     }
   }
-  if (service_.options().log_prompts) generation.prompt = input_.prompt_text;
-  service_.Record(input_.route, std::move(record));
-  if (service_.options().log_trace) LogTrace();
+  if (call_.service.options().log_prompts) generation.prompt = input_.prompt_text;
+  call_.Record(record);
+  if (call_.service.options().log_trace) LogTrace();
 }
 
 // A line for each answer, except those that were cancelled before they began.
 void GenerationExchange::LogTrace() const {
   using std::chrono::duration_cast, std::chrono::milliseconds, std::chrono::system_clock;
   const auto now = duration_cast<milliseconds>(system_clock::now().time_since_epoch());
-  const TimeUs age = SteadyClock().Now() - exchange_->request().received_us;
+  const TimeUs age = SteadyClock().Now() - call_.exchange->request().received_us;
   for (const Part& part : parts_) {
     if (!part.end.has_value() || part.end->generated_tokens == 0) continue;
     const auto choices = static_cast<uint32_t>(part.choices.size());
     const TracedRequest traced = {now.count() - age / 1000, part.end->prompt_tokens,
                                   part.end->generated_tokens / choices, part.trace_blocks};
-    for (uint32_t i = 0; i < choices; ++i) service_.options().log(FormatTraced(traced));
+    for (uint32_t i = 0; i < choices; ++i) call_.service.options().log(FormatTraced(traced));
   }
 }
 

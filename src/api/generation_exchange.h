@@ -16,10 +16,10 @@
 #include <vector>
 
 #include "api/block_reply.h"
+#include "api/call.h"
 #include "api/embedding_reply.h"
 #include "api/openai_reply.h"
 #include "api/openai_schema.h"
-#include "api/service.h"
 #include "text/chat/answer_parser.h"
 
 namespace kvasir {
@@ -31,7 +31,6 @@ struct GenerationPrompt {
 };
 
 struct GenerationInput {
-  const char* route = "";  // The metrics' label.
   const char* where = "";  // The field that holds the prompt, for messages.
   bool chat = false;
   GenerationParameters parameters;
@@ -48,8 +47,7 @@ struct GenerationInput {
 class GenerationExchange : public std::enable_shared_from_this<GenerationExchange> {
  public:
   // Replies now if the input cannot be served, later otherwise.
-  static void Start(ApiService& service, std::shared_ptr<const ServedModel> model,
-                    std::shared_ptr<HttpExchange> exchange, GenerationInput input);
+  static void Start(const ApiCall& call, GenerationInput input);
 
  private:
   struct Choice {
@@ -77,8 +75,7 @@ class GenerationExchange : public std::enable_shared_from_this<GenerationExchang
     std::optional<RequestSummary> end;
   };
 
-  GenerationExchange(ApiService& service, std::shared_ptr<const ServedModel> model,
-                     std::shared_ptr<HttpExchange> exchange, GenerationInput input);
+  GenerationExchange(const ApiCall& call, GenerationInput input);
 
   std::optional<ApiError> CheckLengths() const;
   GenerateRequest RequestFor(GenerationPrompt& prompt, TimeUs deadline, uint64_t seed,
@@ -105,12 +102,9 @@ class GenerationExchange : public std::enable_shared_from_this<GenerationExchang
   RequestSummary Total() const;
   Explanation Explain(const RequestSummary& total) const;
 
-  ApiService& service_;
-  const std::shared_ptr<const ServedModel> model_;
-  const std::shared_ptr<HttpExchange> exchange_;
+  const ApiCall call_;
   GenerationInput input_;
   ReplyStyle style_;
-  uint32_t tenant_ = 0;
   UsageCounts so_far_;
   bool explain_ = false;
   std::optional<BlockHash> last_block_;  // From submitting the first prompt.

@@ -27,16 +27,14 @@ constexpr uint32_t kClearBlocks = 64;
 constexpr uint32_t kMaxShownTokens = 4096;  // In one entry.
 
 // One request on its way to the engine and back. Used on the exchange's strand only.
-struct Pending {
-  ApiService& service;
-  const char* route;
-  std::shared_ptr<const ServedModel> model;
-  std::shared_ptr<HttpExchange> exchange;
+struct Pending : ApiCall {
+  explicit Pending(const ApiCall& call) : ApiCall(call) {}
+
   bool over = false;
 
   void Fail(const ApiError& error) {
     if (std::exchange(over, true)) return;
-    service.ReplyError(*exchange, route, error);
+    ApiCall::Fail(error);
   }
 };
 
@@ -52,7 +50,7 @@ void Finish(Pending& pending, const Status& status, const Formatter& format) {
   const std::optional<ApiError> error = format(&json);
   if (error.has_value()) return pending.Fail(*error);
   pending.over = true;
-  pending.service.Reply(*pending.exchange, pending.route, 200, DumpJson(json));
+  pending.Reply(DumpJson(json));
 }
 
 void Ask(std::shared_ptr<Pending> pending, Work work, Formatter format) {
@@ -73,25 +71,9 @@ void Ask(std::shared_ptr<Pending> pending, Work work, Formatter format) {
   if (!asked.ok()) pending->Fail(ErrorFromStatus(asked));
 }
 
-// nullptr, having replied, if the model is still being loaded.
-std::shared_ptr<Pending> Begin(ApiService& service, const char* route,
-                               std::shared_ptr<HttpExchange> exchange) {
-  std::shared_ptr<const ServedModel> model = service.model();
-  if (model == nullptr) {
-    service.ReplyError(*exchange, route, NotAvailable("The model is being loaded"));
-    return nullptr;
-  }
-  return std::make_shared<Pending>(Pending{service, route, std::move(model), std::move(exchange)});
-}
-
-// Whose key it is; it was checked before the handler ran.
-uint32_t TenantOf(const Pending& pending) {
-  return pending.service.TenantOf(pending.exchange->request()).value_or(0);
-}
-
 // The name of the empty prefix, under which all blocks are cached that the request's key may see.
 BlockHash RootFor(const Pending& pending, const std::string& cache_salt) {
-  return pending.model->root(pending.service.SaltOf(TenantOf(pending), cache_salt));
+  return pending.model->root(pending.service.SaltOf(pending.tenant, cache_salt));
 }
 
 // The tokens that a prompt in a request stands for, cut to the longest context.
@@ -252,16 +234,15 @@ std::shared_ptr<Wanted> ReadWanted(Pending& pending, KvPrefixRequest* request) {
 
 }  // namespace
 
-void HandleKvList(ApiService& service, std::shared_ptr<HttpExchange> exchange) {
-  const std::shared_ptr<Pending> pending = Begin(service, "/v1/kv", std::move(exchange));
-  if (pending == nullptr) return;
+void HandleKvList(const ApiCall& call) {
+  const auto pending = std::make_shared<Pending>(call);
   KvListRequest request;
   const std::optional<ApiError> error =
       ParseKvListRequest(pending->exchange->request().query, &request);
   if (error.has_value()) return pending->Fail(*error);
   auto list = std::make_shared<Listing>();
   list->next = request.from;
-  const bool with_tokens = service.options().kv_show_text;
+  const bool with_tokens = call.service.options().kv_show_text;
   Ask(
       pending,
       [list, root = RootFor(*pending, request.cache_salt), limit = request.limit, with_tokens](
@@ -275,9 +256,8 @@ void HandleKvList(ApiService& service, std::shared_ptr<HttpExchange> exchange) {
       });
 }
 
-void HandleKvFind(ApiService& service, std::shared_ptr<HttpExchange> exchange) {
-  const std::shared_ptr<Pending> pending = Begin(service, "/v1/kv/find", std::move(exchange));
-  if (pending == nullptr) return;
+void HandleKvFind(const ApiCall& call) {
+  const auto pending = std::make_shared<Pending>(call);
   KvPrefixRequest request;
   const std::shared_ptr<Wanted> wanted = ReadWanted(*pending, &request);
   if (wanted == nullptr) return;
@@ -315,9 +295,8 @@ void HandleKvFind(ApiService& service, std::shared_ptr<HttpExchange> exchange) {
       });
 }
 
-void HandleKvPin(ApiService& service, std::shared_ptr<HttpExchange> exchange) {
-  const std::shared_ptr<Pending> pending = Begin(service, "/v1/kv/pin", std::move(exchange));
-  if (pending == nullptr) return;
+void HandleKvPin(const ApiCall& call) {
+  const auto pending = std::make_shared<Pending>(call);
   KvPrefixRequest request;
   const std::shared_ptr<Wanted> wanted = ReadWanted(*pending, &request);
   if (wanted == nullptr) return;
@@ -328,11 +307,11 @@ void HandleKvPin(ApiService& service, std::shared_ptr<HttpExchange> exchange) {
   };
   auto made = std::make_shared<Made>();
   const uint32_t owners =
-      static_cast<uint32_t>(std::max<size_t>(1, service.options().api_keys.size()));
+      static_cast<uint32_t>(std::max<size_t>(1, call.service.options().api_keys.size()));
   Ask(
       pending,
-      [wanted, made, owners, owner = TenantOf(*pending), ttl = request.ttl_us](KvCache& cache,
-                                                                               TimeUs now) {
+      [wanted, made, owners, owner = call.tenant, ttl = request.ttl_us](KvCache& cache,
+                                                                        TimeUs now) {
         const KvPinTerms terms{now + ttl, owner, owners};
         made->now = now;
         made->strategy = cache.strategy();
@@ -360,9 +339,8 @@ void HandleKvPin(ApiService& service, std::shared_ptr<HttpExchange> exchange) {
       });
 }
 
-void HandleKvUnpin(ApiService& service, std::shared_ptr<HttpExchange> exchange) {
-  const std::shared_ptr<Pending> pending = Begin(service, "/v1/kv/unpin", std::move(exchange));
-  if (pending == nullptr) return;
+void HandleKvUnpin(const ApiCall& call) {
+  const auto pending = std::make_shared<Pending>(call);
   KvPrefixRequest request;
   const std::shared_ptr<Wanted> wanted = ReadWanted(*pending, &request);
   if (wanted == nullptr) return;
@@ -384,13 +362,12 @@ void HandleKvUnpin(ApiService& service, std::shared_ptr<HttpExchange> exchange) 
       });
 }
 
-void HandleKvClear(ApiService& service, std::shared_ptr<HttpExchange> exchange) {
-  const std::shared_ptr<Pending> pending = Begin(service, "/v1/kv/clear", std::move(exchange));
-  if (pending == nullptr) return;
+void HandleKvClear(const ApiCall& call) {
+  const auto pending = std::make_shared<Pending>(call);
   std::string model, cache_salt;
   std::optional<ApiError> error =
       ParseKvClearRequest(pending->exchange->request().body, &model, &cache_salt);
-  if (!error.has_value()) error = service.CheckModelName(model);
+  if (!error.has_value()) error = call.service.CheckModelName(model);
   if (error.has_value()) return pending->Fail(*error);
   auto cleared = std::make_shared<KvCleared>();  // All blocks so far, and where to continue.
   cleared->next = KvCursor();

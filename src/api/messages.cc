@@ -22,36 +22,26 @@ std::optional<ApiError> ParseMessagesRequest(std::string_view text, const Schema
 
 }  // namespace
 
-void HandleMessages(ApiService& service, std::shared_ptr<HttpExchange> exchange) {
-  constexpr const char* kRoute = "/v1/messages";
-  std::shared_ptr<const ServedModel> model = service.model();
-  if (model == nullptr) {
-    return service.ReplyError(*exchange, kRoute, NotAvailable("The model is being loaded"));
-  }
+void HandleMessages(const ApiCall& call) {
   ChatRequest request;
   const std::optional<ApiError> error =
-      ParseMessagesRequest(exchange->TakeBody(), model->schema_context(), &request);
-  if (error.has_value()) return service.ReplyError(*exchange, kRoute, *error);
-  auto reply = std::make_unique<MessagesReply>(fmt::format("msg_{:016x}", service.NextRandom()),
-                                               service.ReplyName(request.generation.model));
-  AnswerChat(service, std::move(model), std::move(exchange), kRoute, std::move(request),
-             std::move(reply));
+      ParseMessagesRequest(call.exchange->TakeBody(), call.model->schema_context(), &request);
+  if (error.has_value()) return call.Fail(*error);
+  auto reply =
+      std::make_unique<MessagesReply>(fmt::format("msg_{:016x}", call.service.NextRandom()),
+                                      call.service.ReplyName(request.generation.model));
+  AnswerChat(call, std::move(request), std::move(reply));
 }
 
-void HandleCountTokens(ApiService& service, std::shared_ptr<HttpExchange> exchange) {
-  constexpr const char* kRoute = "/v1/messages/count_tokens";
-  const std::shared_ptr<const ServedModel> model = service.model();
-  if (model == nullptr) {
-    return service.ReplyError(*exchange, kRoute, NotAvailable("The model is being loaded"));
-  }
+void HandleCountTokens(const ApiCall& call) {
   ChatRequest request;
   TracedText prompt;
   std::optional<ApiError> error =
-      ParseMessagesRequest(exchange->TakeBody(), model->schema_context(), &request);
-  if (!error.has_value()) error = RenderChat(service, *model, request, &prompt);
-  if (error.has_value()) return service.ReplyError(*exchange, kRoute, *error);
-  const size_t tokens = model->text->tokenizer().EncodePrompt(prompt).size();
-  service.Reply(*exchange, kRoute, 200, fmt::format("{{\"input_tokens\":{}}}", tokens));
+      ParseMessagesRequest(call.exchange->TakeBody(), call.model->schema_context(), &request);
+  if (!error.has_value()) error = RenderChat(call, request, &prompt);
+  if (error.has_value()) return call.Fail(*error);
+  const size_t tokens = call.model->text->tokenizer().EncodePrompt(prompt).size();
+  call.Reply(fmt::format("{{\"input_tokens\":{}}}", tokens));
 }
 
 }  // namespace kvasir

@@ -48,16 +48,15 @@ bool ReplyPageFile(HttpExchange& exchange, std::string_view name) {
 }
 
 // GET / and /page/{id}: a chat and a picture of the cache.
-void HandlePage(ApiService& service, std::shared_ptr<HttpExchange> exchange) {
-  const std::string& path = exchange->request().path_parameter;
-  const char* const route = path.empty() ? "/" : "/page/{id}";
-  RequestRecord record = RecordOf(*exchange, 200);
-  if (!ReplyPageFile(*exchange, path.empty() ? "index.html" : std::string_view(path))) {
-    ApiError error = BadField("", "There is no file {}", exchange->request().path);
+void HandlePage(const ApiCall& call) {
+  const std::string& path = call.request().path_parameter;
+  const RequestRecord record = call.RecordOf(200);
+  if (!ReplyPageFile(*call.exchange, path.empty() ? "index.html" : std::string_view(path))) {
+    ApiError error = BadField("", "There is no file {}", call.request().path);
     error.status = 404;
-    return service.ReplyError(*exchange, route, error);
+    return call.Fail(error);
   }
-  service.Record(route, std::move(record));
+  call.Record(record);
 }
 
 }  // namespace kvasir

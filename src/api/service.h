@@ -1,7 +1,7 @@
 // ApiService: what all handlers share: the model and its names, the API keys, the state of the
 // server, metrics and the request log.
 //
-// Handlers are free functions over it, one file per endpoint; Routes() is the table for HttpServer.
+// Handlers are free functions over it (handlers.h); routes.h has their table.
 // States: loading (health and ready say 503, requests are refused with 503), ready, draining (ready
 // says 503; the engine refuses new requests while running ones end).
 // Thread: any, once constructed. Must outlive the HttpServer that has its routes.
@@ -48,9 +48,6 @@ class ApiService {
   };
   explicit ApiService(Options options);
 
-  // The table for the HTTP server; handlers refer to this object.
-  std::vector<HttpRoute> Routes();
-
   void SetReady(std::shared_ptr<const ServedModel> model) KV_EXCLUDES(mutex_);
   void BeginDrain() { draining_.store(true); }
   // Where GET /metrics reads the server's counters. It must live as long as its handlers run.
@@ -87,19 +84,10 @@ class ApiService {
   // time. Later calls return the same for the same moment, unless the wall clock was set.
   int64_t UnixTimeOf(TimeUs moment, TimeUs now);
 
-  // Replies, counts and logs. `route` is the metrics' label: the path's pattern.
-  void Reply(HttpExchange& exchange, std::string_view route, int status, std::string body);
-  void ReplyError(HttpExchange& exchange, std::string_view route, ApiError error);
   // Logs a request that the HTTP server answered itself. The HTTP server counts such requests.
   void LogRejection(const HttpRejection& rejection);
-  // Counts and logs a reply that was sent otherwise.
-  void Record(std::string_view route, RequestRecord record);
 
  private:
-  // Wraps a handler in the checks that come before it.
-  HttpRoute Route(const char* method, const char* path, bool needs_key,
-                  void (*handler)(ApiService&, std::shared_ptr<HttpExchange>));
-
   const Options options_;
   const int64_t started_at_;
   const ApiKeys keys_;
@@ -111,12 +99,6 @@ class ApiService {
   mutable Mutex mutex_;
   std::shared_ptr<const ServedModel> model_ KV_GUARDED_BY(mutex_);
 };
-
-// The body of an error in the form that clients of this route expect.
-std::string FormatErrorOf(std::string_view route, const ApiError& error);
-
-// A record with what the exchange knows; status and times as of now.
-RequestRecord RecordOf(const HttpExchange& exchange, int status);
 
 }  // namespace kvasir
 

@@ -32,22 +32,17 @@ Json TokensJson(const Tokenizer& tokenizer, const std::vector<TokenId>& tokens, 
 
 }  // namespace
 
-void HandleTokenize(ApiService& service, std::shared_ptr<HttpExchange> exchange) {
-  constexpr const char* kRoute = "/tokenize";
-  const std::shared_ptr<const ServedModel> model = service.model();
-  if (model == nullptr) {
-    return service.ReplyError(*exchange, kRoute, NotAvailable("The model is being loaded"));
-  }
+void HandleTokenize(const ApiCall& call) {
   TokenizeRequest request;
   std::optional<ApiError> error =
-      ParseTokenizeRequest(exchange->request().body, model->schema_context(), &request);
-  if (!error.has_value()) error = service.CheckModelName(request.model);
+      ParseTokenizeRequest(call.request().body, call.model->schema_context(), &request);
+  if (!error.has_value()) error = call.service.CheckModelName(request.model);
   TracedText prompt;
   if (!error.has_value() && request.chat.has_value()) {
-    error = RenderPrompt(*model, *request.chat, service.LocalTime(), &prompt);
+    error = RenderPrompt(*call.model, *request.chat, call.service.LocalTime(), &prompt);
   }
-  if (error.has_value()) return service.ReplyError(*exchange, kRoute, *error);
-  const Tokenizer& tokenizer = model->text->tokenizer();
+  if (error.has_value()) return call.Fail(*error);
+  const Tokenizer& tokenizer = call.model->text->tokenizer();
   EncodeOptions options;
   options.parse_special = request.parse_special;
   options.add_bos = request.add_special;
@@ -57,66 +52,54 @@ void HandleTokenize(ApiService& service, std::shared_ptr<HttpExchange> exchange)
   Json json;
   json["tokens"] = TokensJson(tokenizer, tokens, request.with_pieces);
   json["count"] = tokens.size();
-  json["max_model_len"] = model->context_tokens;
-  service.Reply(*exchange, kRoute, 200, DumpJson(json));
+  json["max_model_len"] = call.model->context_tokens;
+  call.Reply(DumpJson(json));
 }
 
-void HandleTokenizerInfo(ApiService& service, std::shared_ptr<HttpExchange> exchange) {
-  constexpr const char* kRoute = "/tokenizer_info";
-  const std::shared_ptr<const ServedModel> model = service.model();
-  if (model == nullptr) {
-    return service.ReplyError(*exchange, kRoute, NotAvailable("The model is being loaded"));
-  }
+void HandleTokenizerInfo(const ApiCall& call) {
   // The names are those of Hugging Face's tokenizer_config.json.
-  const Tokenizer& tokenizer = model->text->tokenizer();
+  const Tokenizer& tokenizer = call.model->text->tokenizer();
   Json json;
   json["tokenizer_class"] = "kvasir";
   json["vocab_size"] = tokenizer.vocab_size();
-  json["model_max_length"] = model->context_tokens;
+  json["model_max_length"] = call.model->context_tokens;
   json["add_bos_token"] = tokenizer.adds_bos();
   json["add_eos_token"] = tokenizer.adds_eos();
-  json["bos_token"] = model->text->bos_text();
-  json["eos_token"] = model->text->eos_text();
+  json["bos_token"] = call.model->text->bos_text();
+  json["eos_token"] = call.model->text->eos_text();
   json["chat_template"] = nullptr;
-  if (model->chat_template.has_value()) json["chat_template"] = model->chat_template->source();
-  service.Reply(*exchange, kRoute, 200, DumpJson(json));
+  if (call.model->chat_template.has_value())
+    json["chat_template"] = call.model->chat_template->source();
+  call.Reply(DumpJson(json));
 }
 
-void HandleDetokenize(ApiService& service, std::shared_ptr<HttpExchange> exchange) {
-  constexpr const char* kRoute = "/detokenize";
-  const std::shared_ptr<const ServedModel> model = service.model();
-  if (model == nullptr) {
-    return service.ReplyError(*exchange, kRoute, NotAvailable("The model is being loaded"));
-  }
+void HandleDetokenize(const ApiCall& call) {
   DetokenizeRequest request;
   std::optional<ApiError> error =
-      ParseDetokenizeRequest(exchange->request().body, model->schema_context(), &request);
-  if (!error.has_value()) error = service.CheckModelName(request.model);
-  if (error.has_value()) return service.ReplyError(*exchange, kRoute, *error);
+      ParseDetokenizeRequest(call.request().body, call.model->schema_context(), &request);
+  if (!error.has_value()) error = call.service.CheckModelName(request.model);
+  if (error.has_value()) return call.Fail(*error);
   DecodeOptions options;
   options.special = true;
-  const std::string text = RepairUtf8(model->text->tokenizer().Decode(request.tokens, options));
+  const std::string text =
+      RepairUtf8(call.model->text->tokenizer().Decode(request.tokens, options));
   // llama-server calls it content, vLLM prompt.
   const Json json = {{"content", text}, {"prompt", text}};
-  service.Reply(*exchange, kRoute, 200, DumpJson(json));
+  call.Reply(DumpJson(json));
 }
 
-void HandleApplyTemplate(ApiService& service, std::shared_ptr<HttpExchange> exchange) {
-  constexpr const char* kRoute = "/apply-template";
-  const std::shared_ptr<const ServedModel> model = service.model();
-  if (model == nullptr) {
-    return service.ReplyError(*exchange, kRoute, NotAvailable("The model is being loaded"));
-  }
+void HandleApplyTemplate(const ApiCall& call) {
   std::string name;
   ChatPromptInput input;
   TracedText prompt;
   std::optional<ApiError> error =
-      ParseApplyTemplateRequest(exchange->request().body, model->schema_context(), &name, &input);
-  if (!error.has_value()) error = service.CheckModelName(name);
-  if (!error.has_value()) error = RenderPrompt(*model, input, service.LocalTime(), &prompt);
-  if (error.has_value()) return service.ReplyError(*exchange, kRoute, *error);
+      ParseApplyTemplateRequest(call.request().body, call.model->schema_context(), &name, &input);
+  if (!error.has_value()) error = call.service.CheckModelName(name);
+  if (!error.has_value())
+    error = RenderPrompt(*call.model, input, call.service.LocalTime(), &prompt);
+  if (error.has_value()) return call.Fail(*error);
   const Json json = {{"prompt", prompt.bytes()}};
-  service.Reply(*exchange, kRoute, 200, DumpJson(json));
+  call.Reply(DumpJson(json));
 }
 
 }  // namespace kvasir

@@ -8,11 +8,8 @@
 #include <utility>
 
 #include "api/error.h"
-#include "api/messages_reply.h"
 #include "api/page.h"
-#include "api/responses_reply.h"
-#include "api/service.h"
-#include "api/sse.h"
+#include "api/routes.h"
 #include "base/check.h"
 #include "base/json.h"
 #include "base/json_shape.h"
@@ -85,13 +82,6 @@ constexpr int kLoopDetected = 508;
 
 bool MayAnotherDoIt(int status) {
   return status == 429 || status == 502 || status == 503 || status == kLoopDetected;
-}
-
-// An error in the middle of a stream, as the API of this path sends it.
-std::string ErrorEvents(std::string_view path, const ApiError& error) {
-  if (path.starts_with("/v1/messages")) return MessagesReply({}, {}).ErrorEvent(error);
-  if (path.starts_with("/v1/responses")) return ResponsesReply({}, {}, 0, {}).ErrorEvent(error);
-  return SseEvent(FormatError(error)) + std::string(kSseDone);
 }
 
 }  // namespace
@@ -307,8 +297,8 @@ class RouteDoor::Relay : public std::enable_shared_from_this<RouteDoor::Relay> {
     ++door_->refused_;
     const TimeUs seconds = (too_long_us + 999'999) / 1'000'000;
     exchange_->Reply(429, "application/json",
-                     FormatErrorOf(exchange_->request().path,
-                                   Overloaded("All servers are busy; try again later")),
+                     ProtocolOf(exchange_->request().path)
+                         .error_body(Overloaded("All servers are busy; try again later")),
                      {{"Retry-After", fmt::format("{}", seconds)}});
   }
 
@@ -316,11 +306,12 @@ class RouteDoor::Relay : public std::enable_shared_from_this<RouteDoor::Relay> {
     if (opened_) {
       // Dropping the exchange closes the connection, so that the client sees that a part is missing.
       if (!tail_.ends_with("\n\n")) return;
-      exchange_->Write(ErrorEvents(exchange_->request().path, error));
+      exchange_->Write(ProtocolOf(exchange_->request().path).error_events(error));
       return exchange_->Finish();
     }
     exchange_->Reply(error.status, "application/json",
-                     FormatErrorOf(exchange_->request().path, error), {{"Retry-After", "1"}});
+                     ProtocolOf(exchange_->request().path).error_body(error),
+                     {{"Retry-After", "1"}});
   }
 
   RouteDoor* const door_;
@@ -388,7 +379,7 @@ std::vector<HttpRoute> RouteDoor::Routes() {
         return handler(std::move(exchange));
       }
       exchange->Reply(401, "application/json",
-                      FormatErrorOf(exchange->request().path, InvalidApiKey()),
+                      ProtocolOf(exchange->request().path).error_body(InvalidApiKey()),
                       {{"WWW-Authenticate", "Bearer"}});
     };
   };
@@ -401,7 +392,7 @@ std::vector<HttpRoute> RouteDoor::Routes() {
       ApiError error = NotAvailable("The router has itself in its list of servers");
       error.status = kLoopDetected;
       return exchange->Reply(error.status, "application/json",
-                             FormatErrorOf(exchange->request().path, error));
+                             ProtocolOf(exchange->request().path).error_body(error));
     }
     relay(std::move(exchange));
   };

@@ -1,0 +1,44 @@
+// ApiCall: one request that has passed the checks of its route, and the ways to answer it.
+//
+// Every reply is counted and logged here. A handler that replies later keeps a copy.
+// Thread: the exchange's strand.
+#ifndef KVASIR_API_CALL_H_
+#define KVASIR_API_CALL_H_
+
+#include <cstdint>
+#include <memory>
+#include <string>
+#include <string_view>
+
+#include "api/error.h"
+#include "api/request_log.h"
+#include "api/routes.h"
+#include "api/served_model.h"
+#include "api/service.h"
+#include "http/server.h"
+
+namespace kvasir {
+
+struct ApiCall {
+  ApiService& service;
+  const ApiRoute& route;
+  std::shared_ptr<HttpExchange> exchange;
+  std::shared_ptr<const ServedModel> model;  // nullptr only on routes with kWhileLoading.
+  uint32_t tenant = 0;                       // The number of the request's key; 0 if it has none.
+
+  const HttpRequest& request() const { return exchange->request(); }
+
+  // Replies with 200.
+  void Reply(std::string body, std::string_view content_type = "application/json") const;
+  // Replies with the error in the form of the route's protocol.
+  void Fail(const ApiError& error) const;
+
+  // For replies that are sent through `exchange`: a record with the times as of now, and the call
+  // that counts and logs it.
+  RequestRecord RecordOf(int status) const;
+  void Record(const RequestRecord& record) const;
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_API_CALL_H_

@@ -1,0 +1,85 @@
+#include "api/routes.h"
+
+#include <memory>
+#include <optional>
+#include <utility>
+
+#include "api/call.h"
+#include "api/handlers.h"
+#include "api/protocols/messages/messages.h"
+#include "api/protocols/openai/openai.h"
+#include "api/protocols/responses/responses.h"
+
+namespace kvasir {
+namespace {
+
+using enum ApiRoute::Trait;
+
+constexpr ApiRoute kRoutes[] = {
+    {"POST", "/v1/chat/completions", HandleChatCompletion, &kOpenAiProtocol},
+    {"POST", "/v1/responses", HandleResponses, &kResponsesProtocol},
+    {"POST", "/v1/messages", HandleMessages, &kMessagesProtocol},
+    {"POST", "/v1/messages/count_tokens", HandleCountTokens, &kMessagesProtocol},
+    {"POST", "/v1/completions", HandleCompletion, &kOpenAiProtocol},
+    {"POST", "/v1/embeddings", HandleEmbeddings, &kOpenAiProtocol},
+    {"GET", "/v1/models", HandleModels, &kOpenAiProtocol, kWhileLoading},
+    {"GET", "/v1/models/{id}", HandleModel, &kOpenAiProtocol, kWhileLoading},
+    {"POST", "/tokenize", HandleTokenize, &kOpenAiProtocol},
+    {"GET", "/tokenizer_info", HandleTokenizerInfo, &kOpenAiProtocol},
+    {"POST", "/detokenize", HandleDetokenize, &kOpenAiProtocol},
+    {"POST", "/apply-template", HandleApplyTemplate, &kOpenAiProtocol},
+    {"GET", "/metrics", HandleMetrics, &kOpenAiProtocol, kWhileLoading | kNotLogged},
+    {"GET", "/v1/kv", HandleKvList, &kOpenAiProtocol, kNotLogged},
+    {"POST", "/v1/kv/find", HandleKvFind, &kOpenAiProtocol, kNotLogged},
+    {"POST", "/v1/kv/pin", HandleKvPin, &kOpenAiProtocol},
+    {"POST", "/v1/kv/unpin", HandleKvUnpin, &kOpenAiProtocol},
+    {"POST", "/v1/kv/clear", HandleKvClear, &kOpenAiProtocol},
+    // Probes send no key, and these replies say nothing about any request.
+    {"GET", "/health", HandleHealth, &kOpenAiProtocol, kNoKey | kNotLogged},
+    {"GET", "/ready", HandleReady, &kOpenAiProtocol, kNoKey | kNotLogged},
+    {"GET", "/version", HandleVersion, &kOpenAiProtocol, kNoKey | kWhileLoading},
+    // It is the page that asks people for their key. Its files contain nothing but the page.
+    {"GET", "/", HandlePage, &kOpenAiProtocol, kPage | kNoKey | kWhileLoading},
+    {"GET", "/page/{id}", HandlePage, &kOpenAiProtocol,
+     kPage | kNoKey | kWhileLoading | kNotLogged},
+};
+
+void Dispatch(ApiService& service, const ApiRoute& route, std::shared_ptr<HttpExchange> exchange) {
+  const std::optional<uint32_t> tenant = service.TenantOf(exchange->request());
+  const ApiCall call = {service, route, std::move(exchange), service.model(), tenant.value_or(0)};
+  if (!tenant.has_value() && !route.has(kNoKey)) return call.Fail(InvalidApiKey());
+  if (call.model == nullptr && !route.has(kWhileLoading)) {
+    return call.Fail(NotAvailable("The model is being loaded"));
+  }
+  route.handler(call);
+}
+
+}  // namespace
+
+std::span<const ApiRoute> ApiRoutes() { return kRoutes; }
+
+const Protocol& ProtocolOf(std::string_view path) {
+  const Protocol* protocol = &kOpenAiProtocol;
+  size_t longest = 0;
+  for (const ApiRoute& route : kRoutes) {
+    const std::string_view known = route.path;
+    if (known.size() <= longest || !path.starts_with(known)) continue;
+    longest = known.size();
+    protocol = route.protocol;
+  }
+  return *protocol;
+}
+
+std::vector<HttpRoute> HttpRoutesOf(ApiService& service) {
+  std::vector<HttpRoute> routes;
+  for (const ApiRoute& route : kRoutes) {
+    if (route.has(kPage) && !service.options().page) continue;
+    routes.push_back(
+        {route.method, route.path, [&service, &route](std::shared_ptr<HttpExchange> exchange) {
+           Dispatch(service, route, std::move(exchange));
+         }});
+  }
+  return routes;
+}
+
+}  // namespace kvasir

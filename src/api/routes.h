@@ -1,0 +1,51 @@
+// The table of routes: the one place that knows what a path means.
+//
+// The server answers the routes of this table. The router, which passes on any path, asks the table
+// for the protocol in which to write errors of its own. Thread: any.
+#ifndef KVASIR_API_ROUTES_H_
+#define KVASIR_API_ROUTES_H_
+
+#include <cstdint>
+#include <span>
+#include <string_view>
+#include <vector>
+
+#include "api/protocols/protocol.h"
+#include "http/server.h"
+
+namespace kvasir {
+
+class ApiService;
+struct ApiCall;
+
+struct ApiRoute {
+  // A route without traits needs a key and the loaded model, and its requests are logged.
+  enum Trait : uint8_t {
+    kNoKey = 1,
+    kWhileLoading = 2,  // The handler also runs before the model is loaded.
+    kNotLogged = 4,     // Called every few seconds; lines about it would hide the other requests.
+    kPage = 8,          // Exists only if the page is switched on.
+  };
+
+  const char* method;
+  const char* path;  // As HttpRoute::path. Also the label in metrics.
+  void (*handler)(const ApiCall& call);
+  const Protocol* protocol;
+  uint8_t traits = 0;
+
+  bool has(Trait trait) const { return (traits & trait) != 0; }
+};
+
+std::span<const ApiRoute> ApiRoutes();
+
+// The protocol of the longest route with which `path` begins. So paths that only other servers have,
+// such as /v1/messages/batches, have a protocol too.
+const Protocol& ProtocolOf(std::string_view path);
+
+// The table for an HttpServer, which `service` must outlive. Each handler runs after the checks that
+// the traits of its route ask for.
+std::vector<HttpRoute> HttpRoutesOf(ApiService& service);
+
+}  // namespace kvasir
+
+#endif  // KVASIR_API_ROUTES_H_
