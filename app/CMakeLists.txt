@@ -11,7 +11,8 @@ if(app_sources)
   # Commands read options and print results; the libraries do the work. Only the loops that measure the
   # machine must be fast.
   target_compile_options(kvasir PRIVATE -O1)
-  set_source_files_properties(bench/machine_limits.cc bench/quiet_rounds.cc PROPERTIES COMPILE_OPTIONS -O2)
+  set_source_files_properties(bench/machine_limits.cc bench/quiet_rounds.cc PROPERTIES COMPILE_OPTIONS -O2
+    SKIP_PRECOMPILE_HEADERS ON)  # g++ 12 crashes at -O2 on headers that were precompiled at -Og.
   kvasir_compile_folders(kvasir)
   install(TARGETS kvasir RUNTIME DESTINATION bin)
 endif()
