@@ -133,13 +133,14 @@ bool ListPage(const KvCache& cache, const BlockHash& root, uint32_t limit, bool 
               Listing* list) {
   const size_t before = list->entries.size();
   list->entries.resize(before + std::min<size_t>(limit - before, kPageEntries));
-  const KvPage page = cache.ListCached(root, *list->next, std::span(list->entries).subspan(before));
+  const KvPage page =
+      cache.listing().List(root, *list->next, std::span(list->entries).subspan(before));
   list->entries.resize(before + page.count);
   list->next = page.next;
   for (size_t i = before; with_tokens && i < list->entries.size(); ++i) {
     std::vector<TokenId>& tokens = list->tokens.emplace_back();
     tokens.resize(std::min(list->entries[i].tokens, kMaxShownTokens));
-    tokens.resize(cache.CachedTokens(root, list->entries[i].hash, tokens));
+    tokens.resize(cache.listing().Tokens(root, list->entries[i].hash, tokens));
   }
   return !page.next.has_value() || list->entries.size() >= limit;
 }
@@ -188,6 +189,15 @@ std::optional<ApiError> PinError(const KvPin& pin) {
       return Refused(404, "not_cached",
                      "This prompt is not cached; send a request with it first, then pin it");
     case KvPinOutcome::kOverLimit:
+      if (pin.of_window) {
+        return Refused(
+            409, "pin_limit",
+            fmt::format("This prompt needs {} of the layers with a sliding window, and "
+                        "all pins of a key can keep at most {} of those together; {}give "
+                        "the server more --kv-memory",
+                        Counted(pin.blocks, "block"), pin.limit,
+                        pin.blocks > pin.limit ? "" : "unpin another one first, or "));
+      }
       if (pin.blocks > pin.limit) {
         return Refused(409, "pin_limit",
                        fmt::format("This prompt has {}, and all pins of a key can keep at most {} "
@@ -315,8 +325,8 @@ void HandleKvPin(const ApiCall& call) {
         const KvPinTerms terms{now + ttl, owner, owners};
         made->now = now;
         made->strategy = cache.strategy();
-        made->pin = wanted->hash.has_value() ? cache.Pin(wanted->root, *wanted->hash, terms)
-                                             : cache.Pin(wanted->prompt(), terms);
+        made->pin = wanted->hash.has_value() ? cache.pins().Pin(wanted->root, *wanted->hash, terms)
+                                             : cache.pins().Pin(wanted->prompt(), terms);
         return true;
       },
       [pending, made, ttl = request.ttl_us](Json* reply) {
@@ -349,8 +359,8 @@ void HandleKvUnpin(const ApiCall& call) {
       pending,
       [wanted, unpinned](KvCache& cache, TimeUs) {
         if (!wanted->hash.has_value()) {
-          *unpinned = cache.Unpin(wanted->prompt());
-        } else if (cache.Unpin(wanted->root, *wanted->hash)) {
+          *unpinned = cache.pins().Unpin(wanted->prompt());
+        } else if (cache.pins().Unpin(wanted->root, *wanted->hash)) {
           *unpinned = wanted->hash;
         }
         return true;
@@ -374,7 +384,7 @@ void HandleKvClear(const ApiCall& call) {
   Ask(
       pending,
       [cleared, root = RootFor(*pending, cache_salt)](KvCache& cache, TimeUs) {
-        const KvCleared page = cache.ClearCached(root, *cleared->next, kClearBlocks);
+        const KvCleared page = cache.listing().Clear(root, *cleared->next, kClearBlocks);
         *cleared = {cleared->blocks + page.blocks, page.next};
         return !page.next.has_value();
       },

@@ -82,7 +82,7 @@ struct ActiveRequest {
 
 inline KvPrompt Choice::prompt() const {
   const std::vector<BlockHash>& names = own_names.empty() ? request->want.names : own_names;
-  return {request->want.root, sequence->known(), names};
+  return {request->want.root, sequence->known(), names, request->want.system_tokens};
 }
 
 }  // namespace kvasir

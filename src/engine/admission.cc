@@ -141,10 +141,7 @@ bool Admission::WaitsForStores(Choice& choice, TimeUs now) {
     // be evicted again.
     const size_t places = options_.max_batch - running_.size();
     if (places == 0 && VictimFor(choice) == nullptr) return false;
-    if (kv_.layout().BlocksFor(choice.known_tokens()) >
-        kv_.free_blocks(0) + kv_.evictable_blocks(0)) {
-      return false;
-    }
+    if (!kv_.HasRoomFor(choice.known_tokens())) return false;
     // As many loads as there are places, so that they do not take the memory from each other.
     if (places > 0 && loader_.CountNotAwaiting() >= places) return true;
     loader_.Begin(choice, now);

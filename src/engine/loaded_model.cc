@@ -9,13 +9,14 @@
 
 #include "base/byte_size.h"
 #include "base/counted.h"
+#include "kv/sizing.h"
 #include "model/gpu/runner.h"
 
 namespace kvasir {
 namespace {
 
 struct KvSize {
-  uint32_t blocks = 0;  // In each group.
+  std::vector<uint32_t> block_counts;  // By group.
   uint32_t context_tokens = 0;
 };
 
@@ -30,23 +31,24 @@ StatusOr<KvSize> SizeKv(const LoadedModelOptions& options, const ModelConfig& co
   }
   const uint64_t wanted_context =
       options.context_tokens == 0 ? config.context_length : options.context_tokens;
-  const uint64_t block_bytes = layout.block_bytes();
-  const uint64_t sequence_blocks = layout.SequenceBlocks(wanted_context);
-  const uint64_t wanted_blocks = sequence_blocks * options.max_sequences;
+  const uint32_t step_tokens = options.limits.max_rows;
+  const uint64_t wanted_bytes =
+      layout.SequenceBlocks(wanted_context) * options.max_sequences * layout.block_bytes();
   const uint64_t newest_bytes = layout.newest_keys_bytes() * options.max_sequences;
-  const uint64_t bytes =
-      options.kv_bytes != 0
-          ? options.kv_bytes
-          : std::min(wanted_blocks * block_bytes + newest_bytes, options.kv_bytes_cap);
+  const uint64_t bytes = options.kv_bytes != 0
+                             ? options.kv_bytes
+                             : std::min(wanted_bytes + newest_bytes, options.kv_bytes_cap);
   const std::string newest =
       newest_bytes == 0 ? std::string()
                         : fmt::format(" ({} of them for the newest keys of {})", newest_bytes,
                                       Counted(options.max_sequences, "sequence"));
-  const uint64_t blocks = layout.BlocksIn(bytes, options.max_sequences);
-  if (blocks < layout.SequenceBlocks(1)) {
+  const uint64_t block_bytes = bytes - std::min(bytes, newest_bytes);
+  // Only a context that was asked for takes memory from the windows, and so from short requests.
+  const uint64_t least_context = std::max(options.context_tokens, 1u);
+  const uint64_t least = KvSequenceBytes(layout, least_context, step_tokens);
+  if (block_bytes < KvSequenceBytes(layout, 1, step_tokens)) {
     // Advise enough for the context that was asked for. Otherwise the next start would fail, too.
     const bool any_context = options.context_tokens == 0;
-    const uint64_t least = (any_context ? layout.SequenceBlocks(1) : sequence_blocks) * block_bytes;
     const std::string purpose =
         any_context ? "" : fmt::format(" for a context of {} tokens", wanted_context);
     std::string fewer;  // Sequences, whose newest keys then leave room.
@@ -61,9 +63,9 @@ StatusOr<KvSize> SizeKv(const LoadedModelOptions& options, const ModelConfig& co
         Counted(bytes, "byte"), least + newest_bytes, newest, purpose,
         SizeForAtLeast(least + newest_bytes), fewer);
   }
-  const uint64_t most_context = layout.SequenceTokens(blocks);
-  if (options.context_tokens > most_context) {
-    const uint64_t needed = sequence_blocks * block_bytes + newest_bytes;
+  if (block_bytes < least) {
+    const uint64_t needed = least + newest_bytes;
+    const uint64_t most_context = KvSequenceTokens(layout, block_bytes, step_tokens);
     return InvalidArgument(
         "a context of {} tokens needs {} bytes of KV memory{}, but there are only {}: give "
         "--kv-memory {} or {}",
@@ -71,8 +73,9 @@ StatusOr<KvSize> SizeKv(const LoadedModelOptions& options, const ModelConfig& co
         options.context_advice.empty() ? fmt::format("--ctx {}", most_context)
                                        : options.context_advice);
   }
-  return KvSize{static_cast<uint32_t>(blocks),
-                static_cast<uint32_t>(std::min(wanted_context, most_context))};
+  std::vector<uint32_t> counts = KvBlockCounts(layout, block_bytes, least_context, step_tokens);
+  const uint64_t context = std::min(wanted_context, layout.SequenceTokens(counts[0]));
+  return KvSize{std::move(counts), static_cast<uint32_t>(context)};
 }
 
 KvRope RopeOf(const ModelConfig& config, const KvGroup& group) {
@@ -143,7 +146,7 @@ Status LoadedModel::CreateRunner(const LoadedModelOptions& options) {
   cache.strategy = options.kv_strategy;
   cache.layout = KvLayoutFor(config_, options.block_tokens, options.kv_types);
   KV_ASSIGN_OR_RETURN(const KvSize size, SizeKv(options, config_, cache.layout));
-  cache.block_counts.assign(cache.layout.group_count(), size.blocks);
+  cache.block_counts = size.block_counts;
   cache.evict = options.kv_evict;
   cache.max_sequences = options.max_sequences + options.held_prefixes;
   cache.max_sequence_tokens = size.context_tokens;
@@ -181,7 +184,7 @@ StatusOr<uint64_t> LoadedModel::GpuMemoryForKv(const LoadedModelOptions& options
       config_, layout, options.max_sequences + options.held_prefixes, options.limits);
   const uint32_t context = options.context_tokens == 0 ? 1 : options.context_tokens;
   const uint64_t least_kv =
-      std::max(options.kv_bytes, layout.SequenceBlocks(context) * layout.block_bytes());
+      std::max(options.kv_bytes, KvSequenceBytes(layout, context, options.limits.max_rows));
   const uint64_t needed = weights + scratch + least_kv;
   if (needed > free) {
     return ResourceExhausted(
@@ -218,13 +221,18 @@ std::string LoadedModel::AdviceFor(uint64_t tokens) const {
   if (tokens > longest) {
     return fmt::format("the model's context is {}, and no option makes it longer", longest);
   }
-  if (!memory_limits_context_) {
+  const KvLayout& layout = kv_->layout();
+  const uint64_t needed =
+      KvSequenceBytes(layout, tokens, runner_->limits().max_rows) + newest_keys_bytes_;
+  if (!memory_limits_context_ || needed <= kv_bytes_) {
     return fmt::format("give --ctx {} (the model's context is {})", tokens, longest);
   }
-  const KvLayout& layout = kv_->layout();
-  const uint64_t needed = layout.SequenceBlocks(tokens) * layout.block_bytes() + newest_keys_bytes_;
+  // Windows save memory only for a context that was asked for.
+  const bool windows_save =
+      needed - newest_keys_bytes_ < layout.SequenceBlocks(tokens) * layout.block_bytes();
+  const std::string context = windows_save ? fmt::format("--ctx {} and ", tokens) : "";
   const bool least = layout.types == KvTypes{KvType::kInt4, KvType::kInt4};
-  return fmt::format("give --kv-memory {}{} (it is {}; the model's context is {})",
+  return fmt::format("give {}--kv-memory {}{} (it is {}; the model's context is {})", context,
                      SizeForAtLeast(needed), least ? "" : ", or a smaller --kv-type",
                      ShownBytes(kv_bytes_), longest);
 }

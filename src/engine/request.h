@@ -28,6 +28,7 @@ enum class RequestId : uint64_t {};
 struct GenerateRequest {
   RequestId id{};
   std::vector<TokenId> prompt;
+  uint32_t system_tokens = 0;    // Where the prompt's system messages and tools end; 0: not known.
   BlockHash root{};              // Names model, KV format and tenant. Only equal roots share KV.
   bool no_store = false;         // Neither finds cached KV nor leaves any for others.
   std::vector<BlockHash> names;  // HashBlocks(root, prompt); Engine::Submit fills them in.

@@ -58,12 +58,17 @@ struct Result {
 
 class Harness {
  public:
-  Harness(KvStrategy strategy, uint64_t seed, const Tokenizer& tokenizer)
+  // `small_windows`: three to five KV groups, and those with a window have few blocks.
+  Harness(KvStrategy strategy, uint64_t seed, const Tokenizer& tokenizer,
+          bool small_windows = false)
       : rng_(seed), tokenizer_(tokenizer) {
     FakeModelRunner::Options fake;
     fake.vocab_size = kPropertyVocab;
     fake.context_length = 256;
     fake.window = static_cast<uint32_t>(rng_.Between(5, 40));
+    for (int64_t more = small_windows ? rng_.Between(1, 3) : 0; more > 0; --more) {
+      fake.more_windows.push_back(static_cast<uint32_t>(rng_.Below(5) * 19));
+    }
     options_.max_batch = static_cast<uint32_t>(rng_.Between(1, 6));
     options_.max_batch_tokens = options_.max_batch + static_cast<uint32_t>(rng_.Between(0, 64));
     options_.max_logits_rows = options_.max_batch + static_cast<uint32_t>(rng_.Between(0, 4));
@@ -85,9 +90,13 @@ class Harness {
     kv_.layout = FakeModelRunner(fake).kv_layout();
     kv_.max_sequences = options_.max_batch + StoreLoader::kMaxLoading;
     kv_.max_sequence_tokens = 256;
-    // Group 0 from one long sequence upwards; the window group as tight as it may be.
+    // Group 0 from one long sequence upwards.
     const uint32_t most = 18 + static_cast<uint32_t>(rng_.Below(40));
-    kv_.block_counts = {most, most};
+    kv_.block_counts.assign(kv_.layout.group_count(), most);
+    for (uint32_t group = 1; small_windows && group < kv_.layout.group_count(); ++group) {
+      const uint64_t least = kv_.layout.HeldBlocks(group, kv_.max_sequence_tokens, 1);
+      kv_.block_counts[group] = static_cast<uint32_t>(least + rng_.Below(3) * 4);
+    }
     if (rng_.Below(2) == 0) store_ = std::make_unique<FaultyStore>(kv_.layout, seed);
     if (store_ != nullptr && seed % 2 == 0) {
       host_ = std::make_unique<FaultyStore>(kv_.layout, seed + 1, BlockStore::Kind::kHost);
@@ -158,6 +167,7 @@ class Harness {
       request.no_store = true;
       request.root = PrivateRoot(request.root, static_cast<uint64_t>(request.id));
     }
+    request.system_tokens = static_cast<uint32_t>(shared);
     request.names = HashBlocks(request.root, request.prompt, cache_->layout().block_tokens);
     request.tenant = static_cast<uint32_t>(rng_.Below(3));
     request.priority = static_cast<int32_t>(rng_.Between(-2, 2));
@@ -305,7 +315,7 @@ class Harness {
     }
     cache_->CheckInvariants();
     EXPECT_EQ(cache_->open_sequences(), 0u);
-    for (uint32_t group = 0; group < 2; ++group) {
+    for (uint32_t group = 0; group < kv_.layout.group_count(); ++group) {
       EXPECT_EQ(cache_->free_blocks(group) + cache_->evictable_blocks(group),
                 cache_->block_count(group))
           << "blocks leaked in group " << group;
@@ -451,6 +461,28 @@ TEST_P(SchedulerProperty, EveryRequestEndsOnceWithItsOwnText) {
   EXPECT_GT(total.draft_tokens - total.accepted_draft_tokens, 10u * seeds);
   EXPECT_GT(copies, seeds);
   EXPECT_GT(largest_only_samples, 10u * seeds);
+}
+
+TEST_P(SchedulerProperty, ManyGroupsWithFewWindowBlocksChangeNoText) {
+  const std::unique_ptr<Tokenizer> tokenizer = MakeTokenizer();
+  constexpr uint32_t kSeeds = 100;
+  uint64_t preemptions = 0, window_evictions = 0, stored_tokens = 0;
+  for (const uint64_t seed : TestSeeds(kSeeds)) {
+    SCOPED_TRACE(fmt::format("KVASIR_TEST_SEED={}", seed));
+    Harness harness(GetParam(), seed, *tokenizer, /*small_windows=*/true);
+    for (const int actions : {150, 50}) {
+      harness.Start();
+      harness.Run(actions);
+      if (HasFailure()) return;
+      preemptions += harness.counters().preemptions;
+      window_evictions += harness.kv_counters().evictions[2];
+      stored_tokens += harness.counters().stored_tokens.all();
+    }
+  }
+  if (std::getenv("KVASIR_TEST_SEED") != nullptr) return;
+  EXPECT_GT(preemptions, kSeeds);
+  EXPECT_GT(window_evictions, 10u * kSeeds);
+  EXPECT_EQ(stored_tokens > kSeeds, FindsBlocksOfOthers(GetParam()));
 }
 
 INSTANTIATE_TEST_SUITE_P(Strategies, SchedulerProperty, ::testing::ValuesIn(kAllKvStrategies),

@@ -285,13 +285,15 @@ bool StoreLoader::InsertBlock(Restore& restore, StoreLoad& load, uint32_t* next)
                         std::span(to_fill).first(kv_.layout().group_count()))) {
     return false;
   }
+  bool filled = false;  // The cache may have had the block in some groups, or in all.
   for (; *next < end; ++*next) {
     StoreLoad::Block& block = load.blocks[*next];
+    restore.bytes += kv_.layout().block_bytes(block.group);
     if (to_fill[block.group] == kNoBlock) continue;
     commands_.copies_in.push_back({block.group, to_fill[block.group], std::move(block.buffer)});
-    restore.bytes += kv_.layout().block_bytes(block.group);
+    filled = true;
   }
-  if (to_fill[0] != kNoBlock) restore.tokens.From(stores_[restore.source].kind) += block_tokens_;
+  if (filled) restore.tokens.From(stores_[restore.source].kind) += block_tokens_;
   ++restore.next_block;
   return true;
 }

@@ -159,7 +159,7 @@ class CheckedCache {
     return cache_->MatchTokens(Named(tokens, root));
   }
   KvPin Pin(const std::vector<TokenId>& tokens, KvPinTerms terms, const BlockHash& root = {}) {
-    return cache_->Pin(Named(tokens, root), terms);
+    return cache_->pins().Pin(Named(tokens, root), terms);
   }
   [[nodiscard]] bool Reserve(SequenceId id, uint32_t count) {
     std::vector<KvCopy> copies;

@@ -18,6 +18,8 @@
 //   shared    as dynamic                         yes
 //   paged     a block at a time                  yes
 //
+// In a group with a window, a sequence reserves at most the blocks of one window in advance.
+//
 // Invariant: reuse is exact. Open gives KV that was computed for the very same tokens, or none.
 // Thread:    engine thread. Nothing allocates after Create, except that a list of copies may grow.
 // Source:    Kwon et al. 2023 (PagedAttention, arXiv:2309.06180); Zheng et al. 2024 (the tree,
@@ -37,13 +39,16 @@
 #include "base/ids.h"
 #include "base/status.h"
 #include "kv/block_hash.h"
-#include "kv/block_pool.h"
 #include "kv/block_table.h"
+#include "kv/cached_blocks.h"
 #include "kv/eviction.h"
 #include "kv/kv_view.h"
 #include "kv/layout.h"
+#include "kv/listing.h"
+#include "kv/pins.h"
 #include "kv/prefix_search.h"
 #include "kv/prefix_tree.h"
+#include "kv/window_ends.h"
 
 namespace kvasir {
 
@@ -90,72 +95,20 @@ struct KvUsage {
   uint64_t wasted() const { return reserved - used; }  // Reserved slots without a token.
 };
 
-// A cached block, as listed. All of these are names and counts, no text.
-struct KvCachedEntry {
-  BlockHash hash;
-  BlockHash parent;         // Name of the block before it, or the root's.
-  uint32_t depth = 0;       // Tokens before it.
-  uint32_t tokens = 0;      // Tokens in this block.
-  uint64_t bytes = 0;       // In all groups.
-  uint32_t uses = 0;        // Sequences that had it, including the one that computed it.
-  TimeUs last_use = 0;      // When a sequence last began or ended to use it.
-  bool in_use = false;      // A running sequence has it.
-  bool pinned = false;      // It lies on the path of a pin.
-  TimeUs pinned_until = 0;  // Expiry of the pin that ends in this block; 0: no such pin.
-};
-
 // Where the KV of a cached block lies.
 struct KvBlockPlace {
   std::array<BlockId, kMaxKvGroups> blocks{};  // kNoBlock: not in this group.
   uint32_t uses = 0;                           // As in KvCachedEntry.
 };
 
-// How far a listing or a clearing has come. Begin with {}.
-struct KvCursor {
-  uint64_t at = 0;
-};
-struct KvPage {
-  uint32_t count = 0;            // Entries written; may be 0 although more follow.
-  std::optional<KvCursor> next;  // nullopt: the listing is complete.
-};
-struct KvCleared {
-  uint32_t blocks = 0;           // In group 0.
-  std::optional<KvCursor> next;  // nullopt: the clearing is complete.
-};
-
-// The expiry and the owner of a pin. Owners have equal shares of the limit on all pins.
-struct KvPinTerms {
-  TimeUs until = 0;
-  uint32_t owner = 0;  // Index of an API key.
-  uint32_t owner_count = 1;
-};
-enum class KvPinOutcome : uint8_t {
-  kPinned,
-  kNotCached,  // Nothing of the prefix is cached.
-  kOverLimit,  // The owner's pins would hold more blocks than its share.
-  kTooMany,    // The owner has its share of kMaxPins already.
-};
-struct KvPin {
-  KvPinOutcome outcome = KvPinOutcome::kNotCached;
-  BlockHash hash;       // The hash of the last kept block is the pin's name.
-  uint32_t tokens = 0;  // The longest cached prefix of what was asked for.
-  uint32_t blocks = 0;  // On the pin's path, in group 0.
-  uint32_t limit = 0;   // Blocks of group 0 that the owner's pins together may hold.
-};
-
 class KvCache {
  public:
-  static constexpr uint32_t kMaxPins = 256;
-
   struct Options {
     KvStrategy strategy = KvStrategy::kPaged;
     KvEvict evict = KvEvict::kGdsf;
     KvLayout layout;
-    // By group. Give every group the same number: a group's share of the memory is then
-    // proportional to its bytes per token, and the window blocks of a prefix fit whenever its group
-    // 0 blocks do.
-    std::vector<uint32_t> block_counts;
-    uint32_t max_sequences = 0;  // Ids of sequences are below this.
+    std::vector<uint32_t> block_counts;  // By group; kv/sizing.h chooses them.
+    uint32_t max_sequences = 0;          // Ids of sequences are below this.
     uint32_t max_sequence_tokens = 0;
   };
 
@@ -220,7 +173,7 @@ class KvCache {
   void DropRoot(const BlockHash& root);
 
   // Evicts everything that no sequence or pin uses; returns how many blocks of group 0.
-  uint32_t EvictAll();
+  uint32_t EvictAll() { return blocks_.EvictAll(); }
 
   uint32_t computed(SequenceId id) const { return At(id).computed; }
   uint32_t reserved(SequenceId id) const { return At(id).reserved; }  // Writable slots.
@@ -234,7 +187,10 @@ class KvCache {
   // `step_tokens`, if everything that no sequence uses is evicted. Other open sequences keep what
   // they have. This is an estimate: Reserve may still fail.
   bool FitsTogether(std::span<const KvDemand> demands, uint32_t step_tokens) const;
-  // Length of the longest sequence that fits if it is open alone; at most max_sequence_tokens.
+  // Whether each group has the free or evictable blocks that a hit of `tokens` tokens needs.
+  bool HasRoomFor(uint32_t tokens) const;
+  // Length of the longest sequence that fits if it is open alone and may be computed a block at a
+  // time; at most max_sequence_tokens.
   uint32_t max_tokens_alone() const;
 
   // Sets the time with which uses are stamped, and ends the pins that have expired. The cache has
@@ -243,34 +199,19 @@ class KvCache {
   // Sets the measured extra cost of a token per preceding token, relative to a token at depth 0.
   void SetDepthCost(double depth_cost) { tree_.SetDepthCost(depth_cost); }
 
-  // The methods below see and touch only what is cached under one root, which stands for a tenant.
-
-  // Lists cached blocks in pages: writes at most out.size() entries and looks at a bounded number
-  // of blocks, so that it can run between two steps. A block that stays cached from the first page
-  // to the last is listed once, in no particular order.
-  KvPage ListCached(const BlockHash& root, KvCursor from, std::span<KvCachedEntry> out) const;
-  // Copies the tokens of a cached block, at most out.size(); 0 if it is not cached any more.
-  uint32_t CachedTokens(const BlockHash& root, const BlockHash& hash, std::span<TokenId> out) const;
-  // Keeps the longest cached prefix of the prompt, or the block `hash` and all before it, until a
-  // time; for a pin that exists already, changes that time. All pins together hold at most half of
-  // the blocks. If the only open sequence needs their blocks, pins are dropped in order of expiry.
-  // REQUIRES: all pins under one root have one owner.
-  KvPin Pin(const KvPrompt& prompt, KvPinTerms terms);
-  KvPin Pin(const BlockHash& root, const BlockHash& hash, KvPinTerms terms);
-  // Ends the pin of that name. False if there is none.
-  bool Unpin(const BlockHash& root, const BlockHash& hash);
-  // Ends the pin that holds the longest prefix of the prompt; returns its name.
-  std::optional<BlockHash> Unpin(const KvPrompt& prompt);
-  // Evicts what no sequence or pin uses, in pages that look at `max_looked_at` blocks each.
-  KvCleared ClearCached(const BlockHash& root, KvCursor from, uint32_t max_looked_at);
+  // If the only open sequence needs the blocks of pins, Reserve drops them in order of expiry.
+  KvPins& pins() { return pins_; }
+  KvListing& listing() { return listing_; }
+  const KvListing& listing() const { return listing_; }
 
   const KvLayout& layout() const { return layout_; }
   KvStrategy strategy() const { return strategy_; }
+  KvEvict evict() const { return evict_; }
   uint32_t max_sequence_tokens() const { return max_sequence_tokens_; }
   uint32_t open_sequences() const;
-  uint32_t block_count(uint32_t group) const { return pools_[group].block_count(); }
-  uint32_t free_blocks(uint32_t group) const { return pools_[group].free_count(); }
-  uint32_t evictable_blocks(uint32_t group) const { return tree_.unreferenced_count(group); }
+  uint32_t block_count(uint32_t group) const { return blocks_.block_count(group); }
+  uint32_t free_blocks(uint32_t group) const { return blocks_.free_count(group); }
+  uint32_t evictable_blocks(uint32_t group) const { return blocks_.evictable_count(group); }
   KvUsage usage() const;  // O(open sequences).
   const KvCounters& counters() const { return counters_; }
 
@@ -288,22 +229,17 @@ class KvCache {
     uint32_t reserved = 0;    // Writable slots after them.
     uint32_t quantized = 0;   // Tokens whose stored form is final; only with a staged layout.
     uint32_t min_tokens = 0;  // The strategy reserves blocks for at least so many.
+    uint32_t max_tokens = 0;  // It is not expected to get longer.
     std::span<const BlockHash> names;  // The names of the prompt's full blocks.
-    std::vector<BlockTable> tables;    // [group]; all of one size.
+    std::vector<BlockTable> tables;    // [group]
     std::vector<TokenId> tail_tokens;  // Computed after `tail`.
+    WindowEnds ends;
   };
   // What Reserve takes from one group.
   struct Demand {
     uint32_t fresh = 0;  // New blocks at the table's end.
     bool copy = false;   // The partial block is shared: copy it.
     bool take = false;   // It is shared with the tree only, which gives it up.
-  };
-  // Keeps `tokens` of the path that ends at `node`.
-  struct PinRecord {
-    NodeId node = kNoNode;
-    uint32_t tokens = 0;
-    TimeUs until = 0;
-    uint32_t owner = 0;
   };
 
   explicit KvCache(const Options& options);
@@ -313,51 +249,40 @@ class KvCache {
   std::optional<SequenceId> TakeSequence();
   uint32_t BlocksFor(uint32_t tokens) const { return layout_.BlocksFor(tokens); }
   uint32_t FullBlocks(const Sequence& sequence) const;  // Counts its named blocks.
-  uint32_t available_blocks(uint32_t group) const {
-    return free_blocks(group) + evictable_blocks(group);
-  }
-  uint32_t FindPrefix(const KvPrompt& prompt, size_t limit) const;
+  uint32_t group_count() const { return layout_.group_count(); }
   void Start(Sequence& sequence, const KvPrompt& prompt, uint32_t token_count);
+  void KeepWindows(const Sequence& sequence, NodeId node);
+  void KeepLastWindows(Sequence& sequence, NodeId last);
   void DropOutsideWindows(Sequence& sequence);
-  uint32_t LimitByWindows(uint32_t token_count) const;
   void NameFullBlock(Sequence& sequence);
-  void NamePartialBlock(const Sequence& sequence);
-  void InsertTail(const Sequence& sequence, uint32_t index, const BlockHash& name, NodeId* node);
-  void UseTwin(Sequence& sequence, uint32_t index, NodeId twin);
+  NodeId NamePartialBlock(const Sequence& sequence);
+  NodeId InsertTail(const Sequence& sequence, const BlockHash& name);
+  void UseTwin(Sequence& sequence, NodeId twin);
 
   bool NeedsCopy(const Sequence& sequence, uint32_t group) const;
   bool TakesLeafOver(const Sequence& sequence) const;
-  bool PlanDemand(const Sequence& sequence, uint32_t tokens, uint32_t group, Demand* demand) const;
-  bool FitsAlone(const Sequence& sequence, uint32_t tokens) const;
+  uint32_t TableSize(const Sequence& sequence, uint32_t token_count, uint32_t group) const;
+  bool PlanDemand(const Sequence& sequence, uint32_t token_count, uint32_t group,
+                  Demand* demand) const;
+  bool FitsAlone(const Sequence& sequence, uint32_t token_count) const;
   void CopyTail(Sequence& sequence, uint32_t group, std::vector<KvCopy>* copies);
-  void EvictUntilFree(uint32_t group, uint32_t block_count);
-  void TakeFromTree(uint32_t group, NodeId node);
-  void EraseNode(NodeId node);
-  void AddReference(uint32_t group, BlockId id);
-  void RemoveReference(uint32_t group, BlockId id);
-
-  KvPin PinPath(uint32_t token_count, KvPinTerms terms);
-  void EndPin(size_t index);
-  bool DropPin();
+  uint64_t BlocksTaken(const Sequence& sequence, uint32_t group, uint32_t tokens) const;
+  uint64_t BlocksKept(const Sequence& sequence, uint32_t group, uint32_t tokens) const;
 
   double EmptySlots(const Sequence& sequence, uint32_t group) const;
   void CheckSequence(const Sequence& sequence) const;
-  void CheckPins(uint32_t group, std::span<uint32_t> references) const;
 
   const KvLayout layout_;
   const KvStrategy strategy_;
+  const KvEvict evict_;
   const uint32_t max_sequence_tokens_;
-  PrefixTree tree_;
-  std::vector<BlockPool> pools_;     // By group.
+  CachedBlocks blocks_;
+  PrefixTree& tree_;  // That of blocks_.
+  KvPins pins_;
+  KvListing listing_;
   std::vector<Sequence> sequences_;  // [max_sequences]
   std::vector<uint32_t> free_sequences_;
   mutable std::vector<NodeId> path_;  // The nodes that FindPrefix found.
-  uint64_t clock_ = 0;                // Grows with every block that becomes unreferenced.
-  std::vector<PinRecord> pins_;
-  TimeUs next_expiry_ = kNever;                         // Not later than any pin's.
-  std::vector<std::vector<uint16_t>> pins_of_;          // [group][block] pins that hold it.
-  std::array<uint32_t, kMaxKvGroups> pinned_blocks_{};  // Blocks with pins_of_ > 0.
-  std::vector<uint32_t> pinned_by_owner_;               // [owner] those of group 0.
   KvCounters counters_;
 };
 

@@ -48,7 +48,8 @@ KvCache::Options SomeOptions() {
   KvCache::Options options;
   options.layout.groups.push_back(KvGroup{{0}, 1, 16, 0});
   options.layout.groups.push_back(KvGroup{{1, 2}, 1, 16, 40});
-  options.block_counts = {8 * 66, 8 * 66};
+  options.layout.groups.push_back(KvGroup{{3}, 2, 32, 100});
+  options.block_counts = {8 * 66, 8 * 66, 8 * 11};
   options.max_sequences = 8;
   options.max_sequence_tokens = 1024;
   return options;
@@ -116,7 +117,7 @@ TEST(KvEvictAllocation, NoPolicyAllocates) {
     SCOPED_TRACE(KvEvictName(evict));
     KvCache::Options options = SomeOptions();
     options.evict = evict;
-    options.block_counts = {64, 64};
+    options.block_counts = {64, 64, 32};
     Subject subject(options);
     constexpr int kRequests = 400;
     std::deque<std::vector<TokenId>> prompts;
@@ -136,7 +137,7 @@ TEST(KvEvictAllocation, NoPolicyAllocates) {
       subject.cache->Close(id);
       subject.cache->Close(fork);
       subject.cache->AdvanceTo(name * 10);
-      const KvPin pin = subject.cache->Pin(named[name], {name * 10 + 9});
+      const KvPin pin = subject.cache->pins().Pin(named[name], {name * 10 + 9});
       KV_CHECK(pin.outcome == KvPinOutcome::kPinned);
     }
     EXPECT_EQ(g_allocations.load() - before, 0u);

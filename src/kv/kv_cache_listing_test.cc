@@ -45,7 +45,7 @@ std::vector<KvCachedEntry> List(const KvCache& cache, const BlockHash& root, siz
   std::vector<KvCachedEntry> page(page_size);
   std::optional<KvCursor> from = KvCursor{};
   while (from.has_value()) {
-    const KvPage got = cache.ListCached(root, *from, page);
+    const KvPage got = cache.listing().List(root, *from, page);
     all.insert(all.end(), page.begin(), page.begin() + got.count);
     from = got.next;
     if (pages != nullptr) ++*pages;
@@ -75,11 +75,12 @@ TEST(KvListing, SaysWhatIsCachedInPages) {
       EXPECT_EQ(entry->last_use, depth < 64 ? 5000 : 1000);
       EXPECT_FALSE(entry->in_use || entry->pinned);
       std::vector<TokenId> tokens(40);
-      tokens.resize(cache->CachedTokens(kRoot, entry->hash, tokens));
+      tokens.resize(cache->listing().Tokens(kRoot, entry->hash, tokens));
       const std::vector<TokenId> prompt = Prompt(1, 100);
       EXPECT_EQ(tokens, std::vector<TokenId>(prompt.begin() + depth,
                                              prompt.begin() + depth + entry->tokens));
-      EXPECT_EQ(cache->CachedTokens(OtherRoot(), entry->hash, tokens), 0u) << "another tenant's";
+      EXPECT_EQ(cache->listing().Tokens(OtherRoot(), entry->hash, tokens), 0u)
+          << "another tenant's";
       parent = entry->hash;
     }
   }
@@ -90,7 +91,7 @@ TEST(KvListing, SaysWhatIsCachedInPages) {
   }
   cache->Close(*id);
   EXPECT_TRUE(List(*cache, BlockHash{{9}}, 10).empty());
-  EXPECT_EQ(cache->ListCached(kRoot, KvCursor{UINT64_MAX}, {}).count, 0u);
+  EXPECT_EQ(cache->listing().List(kRoot, KvCursor{UINT64_MAX}, {}).count, 0u);
 }
 
 // What is cached from the first page to the last is listed once, whatever happens between pages.
@@ -105,7 +106,7 @@ TEST(KvListing, PagesAreBoundedAndMissNothingThatStays) {
   std::vector<KvCachedEntry> page(64);
   std::optional<KvCursor> from = KvCursor{};
   for (int step = 0; from.has_value(); ++step) {
-    const KvPage got = cache->ListCached(OtherRoot(), *from, page);
+    const KvPage got = cache->listing().List(OtherRoot(), *from, page);
     for (uint32_t i = 0; i < got.count; ++i) ++seen[page[i].hash];
     from = got.next;
     if (step < 40) RunThrough(cache, Prompt(100 + step, 64 * 16));  // 2,560 blocks: evicts some.
@@ -123,7 +124,7 @@ TEST(KvListing, ClearDropsATenantsIdleBlocksInPages) {
   uint32_t cleared = 0;
   std::optional<KvCursor> from = KvCursor{};
   while (from.has_value()) {
-    const KvCleared page = cache->ClearCached(kRoot, *from, 7);
+    const KvCleared page = cache->listing().Clear(kRoot, *from, 7);
     cleared += page.blocks;
     from = page.next;
     cache->CheckInvariants();
@@ -132,8 +133,8 @@ TEST(KvListing, ClearDropsATenantsIdleBlocksInPages) {
   EXPECT_EQ(List(*cache, kRoot, 100).size(), 50u) << "a running sequence keeps what it has";
   EXPECT_EQ(List(*cache, OtherRoot(), 100).size(), 20u);
   cache->Close(*running);
-  EXPECT_EQ(cache->ClearCached(kRoot, {}, 100'000).blocks, 50u);
-  EXPECT_FALSE(cache->ClearCached(BlockHash{{9}}, {}, 10).next.has_value());
+  EXPECT_EQ(cache->listing().Clear(kRoot, {}, 100'000).blocks, 50u);
+  EXPECT_FALSE(cache->listing().Clear(BlockHash{{9}}, {}, 10).next.has_value());
 }
 
 TEST(KvPins, KeepAPrefixUntilTheirTimeIsOver) {
@@ -165,7 +166,7 @@ TEST(KvPins, KeepAPrefixUntilTheirTimeIsOver) {
     cache->AdvanceTo(1999);
     EXPECT_EQ(cache->usage().pinned, 10 * cache->layout().block_bytes(0) + kept);
     // By name, and later: the same pin.
-    EXPECT_EQ(cache->Pin(kRoot, pin.hash, {3000}).outcome, KvPinOutcome::kPinned);
+    EXPECT_EQ(cache->pins().Pin(kRoot, pin.hash, {3000}).outcome, KvPinOutcome::kPinned);
     cache->AdvanceTo(2999);
     EXPECT_GT(cache->usage().pinned, 0u);
     cache->AdvanceTo(3000);
@@ -186,15 +187,15 @@ TEST(KvPins, OverlapAndEndOneByOne) {
   EXPECT_EQ(cache->usage().pinned,
             10 * cache->layout().block_bytes(0) + 4 * cache->layout().block_bytes(1));
   cache->CheckInvariants();
-  EXPECT_FALSE(cache->Unpin(OtherRoot(), whole.hash));
-  EXPECT_TRUE(cache->Unpin(kRoot, whole.hash));
-  EXPECT_FALSE(cache->Unpin(kRoot, whole.hash));
+  EXPECT_FALSE(cache->pins().Unpin(OtherRoot(), whole.hash));
+  EXPECT_TRUE(cache->pins().Unpin(kRoot, whole.hash));
+  EXPECT_FALSE(cache->pins().Unpin(kRoot, whole.hash));
   cache->CheckInvariants();
   cache->EvictAll();
   EXPECT_EQ(cache.Match(Prompt(1, 160)), 64u);
-  EXPECT_EQ(cache->ClearCached(kRoot, {}, 1000).blocks, 0u) << "pins outlive clearing";
-  EXPECT_TRUE(cache->Unpin(kRoot, part.hash));
-  EXPECT_EQ(cache->ClearCached(kRoot, {}, 1000).blocks, 4u);
+  EXPECT_EQ(cache->listing().Clear(kRoot, {}, 1000).blocks, 0u) << "pins outlive clearing";
+  EXPECT_TRUE(cache->pins().Unpin(kRoot, part.hash));
+  EXPECT_EQ(cache->listing().Clear(kRoot, {}, 1000).blocks, 4u);
 }
 
 TEST(KvPins, AreFoundAgainByTheirPrompt) {
@@ -207,7 +208,7 @@ TEST(KvPins, AreFoundAgainByTheirPrompt) {
   ASSERT_EQ(pin.outcome, KvPinOutcome::kPinned);
   EXPECT_EQ(pin.tokens, 37u);
   const auto unpin = [&](const std::vector<TokenId>& wanted, const BlockHash& root = kRoot) {
-    return cache->Unpin(cache.Named(wanted, root));
+    return cache->pins().Unpin(cache.Named(wanted, root));
   };
   EXPECT_EQ(unpin(prompt, OtherRoot()), std::nullopt);
   EXPECT_EQ(unpin(Prompt(1, 32)), std::nullopt) << "it ends before the pin's block";
@@ -227,7 +228,7 @@ TEST(KvPins, AreFoundAgainByTheirPrompt) {
 TEST(KvPins, RefuseWhatIsNotThereOrTooMuch) {
   CheckedCache cache(Make(40));
   EXPECT_EQ(cache.Pin(Prompt(1, 10), {9}).outcome, KvPinOutcome::kNotCached);
-  EXPECT_EQ(cache->Pin(kRoot, BlockHash{{5}}, {9}).outcome, KvPinOutcome::kNotCached);
+  EXPECT_EQ(cache->pins().Pin(kRoot, BlockHash{{5}}, {9}).outcome, KvPinOutcome::kNotCached);
   RunThrough(cache, Prompt(1, 16 * 21));
   EXPECT_EQ(cache.Pin(Prompt(1, 160), {9}, OtherRoot()).outcome, KvPinOutcome::kNotCached);
   const KvPin over = cache.Pin(Prompt(1, 16 * 21), {9});
@@ -242,11 +243,11 @@ TEST(KvPins, RefuseWhatIsNotThereOrTooMuch) {
   EXPECT_EQ(cache.Pin(Prompt(2, 40), {9}).outcome, KvPinOutcome::kOverLimit);
   EXPECT_EQ(cache.Pin(Prompt(1, 300'000), {9}).blocks, 21u) << "longer than any sequence";
   CheckedCache many(Make(2000));
-  RunThrough(many, Prompt(1, 16 * (KvCache::kMaxPins + 2)));
-  for (uint32_t i = 1; i <= KvCache::kMaxPins; ++i) {
+  RunThrough(many, Prompt(1, 16 * (KvPins::kMaxPins + 2)));
+  for (uint32_t i = 1; i <= KvPins::kMaxPins; ++i) {
     ASSERT_EQ(many.Pin(Prompt(1, 16 * i), {9}).outcome, KvPinOutcome::kPinned);
   }
-  EXPECT_EQ(many.Pin(Prompt(1, 16 * KvCache::kMaxPins + 16), {9}).outcome, KvPinOutcome::kTooMany);
+  EXPECT_EQ(many.Pin(Prompt(1, 16 * KvPins::kMaxPins + 16), {9}).outcome, KvPinOutcome::kTooMany);
   many->CheckInvariants();
 }
 

@@ -9,6 +9,7 @@
 #include <cstdlib>
 #include <iterator>
 #include <map>
+#include <numeric>
 #include <string>
 
 #include "kv/cache_for_test.h"
@@ -70,7 +71,9 @@ class Walk {
   }
 
   const KvCounters& counters() const { return cache_->counters(); }
-  uint64_t evictions() const { return counters().evictions[0] + counters().evictions[1]; }
+  uint64_t evictions() const {
+    return std::accumulate(counters().evictions.begin(), counters().evictions.end(), uint64_t{0});
+  }
   bool evicted() const { return counters().failed_reserves + evictions() > 0; }
   uint64_t pins() const { return pins_; }
 
@@ -81,16 +84,18 @@ class Walk {
     options.evict = kAllKvEvicts[Below(3)];
     options.layout.block_tokens = Below(4) == 0 ? 32 : 16;
     options.layout.groups.push_back(KvGroup{{1}, 1, 16, 0});
-    if (Below(4) != 0) {
-      const uint32_t windows[] = {17, 20, 40, 64, 1, 2, 5, 16};
-      options.layout.groups.push_back(KvGroup{{0, 2}, 1, 16, windows[Below(staged ? 4 : 8)]});
+    // Up to five groups of different widths; a window of 0 is a further group that keeps everything.
+    const uint32_t windows[] = {17, 20, 40, 64, 0, 1, 2, 5, 16};
+    for (uint32_t more = Below(5); more > 0; --more) {
+      options.layout.groups.push_back(
+          KvGroup{{2 * more, 2 * more + 1}, more, 16 * more, windows[Below(staged ? 5 : 9)], 32});
     }
     if (staged) options.layout.types.k = KvType::kInt4;
     const uint32_t blocks = roomy_ ? 2000 : 1 + Below(24);
     options.block_counts.assign(options.layout.groups.size(), blocks);
-    // Sometimes there are fewer window blocks: their own pressure.
-    if (!roomy_ && options.block_counts.size() > 1 && Below(2) == 0) {
-      options.block_counts[1] = 1 + Below(blocks);
+    // Sometimes another group has fewer blocks, and so a pressure of its own, or it has more.
+    for (size_t group = 1; !roomy_ && group < options.block_counts.size(); ++group) {
+      if (Below(2) == 0) options.block_counts[group] = 2 + Below(blocks + 2);
     }
     options.max_sequences = 1 + Below(5);
     options.max_sequence_tokens = 20 + Below(181);
@@ -118,7 +123,7 @@ class Walk {
   KvPrompt Named(uint32_t root, const std::vector<TokenId>& tokens) {
     auto& [kept, names] = prompts_.emplace_back(tokens, std::vector<BlockHash>());
     names = HashBlocks(RootOf(root), kept, block_tokens());
-    return {RootOf(root), kept, names};
+    return {RootOf(root), kept, names, /*system_tokens=*/Below(tokens.size() + 1)};
   }
   uint32_t Match(uint32_t root, const std::vector<TokenId>& tokens) {
     return cache_->MatchTokens(Named(root, tokens));
@@ -253,11 +258,16 @@ class Walk {
     ASSERT_EQ(FreeAndEvictable(), before) << "a failed Reserve changed something";
     // A sequence that fits alone never fails: what it shares, it shares with the tree only, and pins end
     // for it.
-    const uint32_t smallest =
-        *std::min_element(options_.block_counts.begin(), options_.block_counts.end());
-    const bool reserves_all = options_.strategy != KvStrategy::kPaged;
-    ASSERT_TRUE(open_.size() > 1 || options_.layout.BlocksFor(computed + count) > smallest ||
-                (reserves_all && smallest < options_.block_counts[0]));
+    bool too_long = false;
+    for (uint32_t g = 0; g < groups(); ++g) {
+      // It keeps the window before its last full block.
+      const uint32_t first = options_.layout.FirstNeeded(g, Whole(computed));
+      too_long |= options_.layout.BlocksFor(computed + count) - first > options_.block_counts[g];
+    }
+    ASSERT_TRUE(open_.size() > 1 || too_long);
+    if (open_.size() == 1 && count <= block_tokens()) {
+      ASSERT_GT(computed + count, cache_->max_tokens_alone());
+    }
   }
 
   // Computes the first reserved tokens; the other slots get what a wrong guess leaves behind.
@@ -313,7 +323,7 @@ class Walk {
     const uint32_t root = Below(2);
     now_ += static_cast<TimeUs>(Below(100));
     cache_->AdvanceTo(now_);
-    const KvPin pin = cache_->Pin(Named(root, tokens), {now_ + 1 + Below(300), root, 2});
+    const KvPin pin = cache_->pins().Pin(Named(root, tokens), {now_ + 1 + Below(300), root, 2});
     if (pin.outcome != KvPinOutcome::kPinned) return;
     ++pins_;
     tokens.push_back(TokenId{9});  // All but the last token can be matched.
@@ -325,9 +335,9 @@ class Walk {
     if (named_pins_.empty()) return;
     const auto [root, hash] = named_pins_.back();
     named_pins_.pop_back();
-    ASSERT_FALSE(cache_->Unpin(RootOf(1 - root), hash)) << "another tenant's";
-    cache_->Unpin(RootOf(root), hash);
-    ASSERT_FALSE(cache_->Unpin(RootOf(root), hash));
+    ASSERT_FALSE(cache_->pins().Unpin(RootOf(1 - root), hash)) << "another tenant's";
+    cache_->pins().Unpin(RootOf(root), hash);
+    ASSERT_FALSE(cache_->pins().Unpin(RootOf(root), hash));
   }
 
   void CarryOutCopies() {
@@ -385,15 +395,14 @@ KvCounters RunWalks(KvStrategy strategy, int seeds, int steps, bool staged, uint
     sum.hits += walk.counters().hits;
     sum.duplicate_blocks += walk.counters().duplicate_blocks;
     sum.failed_reserves += walk.counters().failed_reserves;
-    sum.evictions[0] += walk.counters().evictions[0];
-    sum.evictions[1] += walk.counters().evictions[1];
+    for (uint32_t g = 0; g < kMaxKvGroups; ++g) sum.evictions[g] += walk.counters().evictions[g];
   }
   return sum;
 }
 
 TEST_P(KvCacheProperty, EverySequenceReadsItsOwnPrefix) {
   uint64_t pins = 0;
-  const KvCounters sum = RunWalks(GetParam(), 10, 10'000, /*staged=*/false, &pins);
+  const KvCounters sum = RunWalks(GetParam(), 25, 4000, /*staged=*/false, &pins);
   if (HasFailure() || std::getenv("KVASIR_TEST_SEED") != nullptr) return;
   // The walk is worth little unless it often reaches the rare cases.
   fmt::print("copies {} taken {} hits {} twins {} refusals {} evictions {} {} pins {} {}\n",
@@ -403,6 +412,7 @@ TEST_P(KvCacheProperty, EverySequenceReadsItsOwnPrefix) {
   EXPECT_GT(sum.failed_reserves, 1000u);
   EXPECT_GT(sum.evictions[0], 1000u);
   EXPECT_GT(sum.evictions[1], 1000u);
+  EXPECT_GT(sum.evictions[3], 300u);
   if (!FindsBlocksOfOthers(GetParam())) {
     EXPECT_EQ(sum.hits, 0u);
     return;
@@ -417,7 +427,7 @@ TEST_P(KvCacheProperty, EverySequenceReadsItsOwnPrefix) {
 // The same with keys that wait for their unit outside the blocks.
 TEST_P(KvCacheProperty, StagedKeysAreThoseOfTheOwnPrefix) {
   uint64_t pins = 0;
-  const KvCounters sum = RunWalks(GetParam(), 10, 5000, /*staged=*/true, &pins);
+  const KvCounters sum = RunWalks(GetParam(), 20, 2500, /*staged=*/true, &pins);
   if (HasFailure() || std::getenv("KVASIR_TEST_SEED") != nullptr) return;
   if (FindsBlocksOfOthers(GetParam())) {
     EXPECT_GT(sum.hits, 200u);

@@ -91,7 +91,7 @@ TEST(KvCache, ALeafThatOthersWantIsCopied) {
   cache->Close(reserve(Join(first, Prompt(2, 3))));
   EXPECT_EQ(cache->counters().copies, 2u);
   EXPECT_EQ(cache.Match(Join(first, Prompt(3, 1))), 40u);
-  ASSERT_TRUE(cache->Unpin(kRoot, pin.hash));
+  ASSERT_TRUE(cache->pins().Unpin(kRoot, pin.hash));
   // Two at once: the first copies, the other is then alone with it.
   const auto other = cache.Open(Join(first, Prompt(4, 3)));
   const SequenceId id = reserve(Join(first, Prompt(2, 3)));

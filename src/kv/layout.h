@@ -87,6 +87,10 @@ struct KvLayout {
     return blocks == 0 ? 0 : (blocks - 1) * block_tokens;
   }
 
+  // The most blocks of one group that such a sequence holds, if a step computes at most
+  // `step_tokens` of it: with a window, those of the window before its last full block and of a step.
+  uint64_t HeldBlocks(uint32_t group, uint64_t tokens, uint32_t step_tokens) const;
+
   // Index of the first block that a sequence must have in this group to compute the token at
   // `position`.
   uint32_t FirstNeeded(uint32_t group, uint32_t position) const {
@@ -98,6 +102,7 @@ struct KvLayout {
   uint64_t BlocksIn(uint64_t bytes, uint32_t max_sequences) const;
 
   uint32_t group_count() const { return static_cast<uint32_t>(groups.size()); }
+  bool has_windows() const;
 
   // Bytes of one K and one V unit.
   size_t k_unit_bytes(uint32_t group) const;

@@ -29,6 +29,49 @@ void FollowBlocks(const PrefixTree& tree, const KvPrompt& prompt, std::vector<No
   }
 }
 
+uint32_t CutToHit(const PrefixTree& tree, const KvLayout& layout, uint32_t token_count,
+                  std::vector<NodeId>* path) {
+  for (uint32_t group = 1; group < layout.group_count();) {
+    const uint32_t first = layout.FirstNeeded(group, token_count);
+    uint32_t end = layout.BlocksFor(token_count);
+    while (end > first && tree.block((*path)[end - 1], group) != kNoBlock) --end;
+    if (end <= first) {
+      ++group;
+      continue;
+    }
+    // Block end - 1 is missing, and every n beyond its begin needs it too: the first block that such
+    // an n needs lies at or before it. Fewer tokens need other blocks: begin again with group 1.
+    token_count = (end - 1) * layout.block_tokens;
+    group = 1;
+  }
+  path->resize(layout.BlocksFor(token_count), kNoNode);
+  return token_count;
+}
+
+uint32_t FindPrefix(const PrefixTree& tree, const KvLayout& layout, const KvPrompt& prompt,
+                    size_t limit, std::vector<NodeId>* path) {
+  path->clear();
+  if (limit == 0) return 0;
+  FollowBlocks(tree, prompt, path);
+  size_t token_count = path->size() * layout.block_tokens;
+  // K and V of a token depend on the tokens before it only, so the first slots of a block serve every
+  // prompt that begins like it; but staged keys are quantized a unit at a time.
+  const std::optional<NodeId> root = tree.FindRoot(prompt.root);
+  if (root.has_value() && !layout.staged()) {
+    const std::span<const TokenId> rest = prompt.tokens.subspan(token_count);
+    const auto partial =
+        tree.LongestPartialMatch(path->empty() ? *root : path->back(),
+                                 rest.first(std::min<size_t>(rest.size(), layout.block_tokens)));
+    if (partial.has_value()) {
+      path->push_back(partial->node);
+      token_count += partial->token_count;
+    }
+  }
+  token_count = std::min(token_count, limit);
+  if (layout.staged()) token_count -= token_count % layout.block_tokens;
+  return CutToHit(tree, layout, static_cast<uint32_t>(token_count), path);
+}
+
 std::optional<KvDivergence> FindDivergence(const PrefixTree& tree, const KvPrompt& prompt) {
   const std::optional<NodeId> root = tree.FindRoot(prompt.root);
   if (!root.has_value()) return std::nullopt;

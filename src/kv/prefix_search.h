@@ -1,5 +1,5 @@
 // Read-only searches for tokens in a PrefixTree.
-// Thread: engine thread. Only FollowBlocks may allocate, if `path` has no room left.
+// Thread: engine thread. Nothing allocates, unless `path` has no room left.
 #ifndef KVASIR_KV_PREFIX_SEARCH_H_
 #define KVASIR_KV_PREFIX_SEARCH_H_
 
@@ -9,6 +9,7 @@
 #include <span>
 #include <vector>
 
+#include "kv/layout.h"
 #include "kv/prefix_tree.h"
 
 namespace kvasir {
@@ -18,6 +19,7 @@ struct KvPrompt {
   BlockHash root;  // Names model, KV format and tenant (RootHash).
   std::span<const TokenId> tokens;
   std::span<const BlockHash> names;
+  uint32_t system_tokens = 0;  // Where its system prompt ends, if that is known (window_ends.h).
 };
 
 // Where a prompt leaves a cached branch.
@@ -31,6 +33,15 @@ struct KvDivergence {
 // Appends to `path` the cached nodes of the prompt's full blocks, from the first on without a gap.
 // O(blocks found).
 void FollowBlocks(const PrefixTree& tree, const KvPrompt& prompt, std::vector<NodeId>* path);
+
+// The longest prefix of at most `limit` tokens for which every group has the blocks that a hit needs.
+// `path` becomes the nodes of that prefix.
+uint32_t FindPrefix(const PrefixTree& tree, const KvLayout& layout, const KvPrompt& prompt,
+                    size_t limit, std::vector<NodeId>* path);
+
+// The same for the first `token_count` tokens of the nodes in `path`, which is cut to the result.
+uint32_t CutToHit(const PrefixTree& tree, const KvLayout& layout, uint32_t token_count,
+                  std::vector<NodeId>* path);
 
 // The first token at which the prompt leaves the cached branch that it follows longest. nullopt if
 // nothing of it is cached, or if it ends or continues where the cached branch ends.

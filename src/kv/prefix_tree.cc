@@ -164,6 +164,11 @@ std::optional<NodeId> PrefixTree::FindNode(NodeId root_node, const BlockHash& ha
   return node;
 }
 
+std::optional<NodeId> PrefixTree::FindNode(const BlockHash& root, const BlockHash& hash) const {
+  const std::optional<NodeId> root_node = FindRoot(root);
+  return root_node.has_value() ? FindNode(*root_node, hash) : std::nullopt;
+}
+
 std::optional<NodeId> PrefixTree::node_at(uint32_t place) const {
   KV_CHECK_LT(place, nodes_.size());
   if (!nodes_[place].used || is_root(NodeId{place})) return std::nullopt;
@@ -287,7 +292,7 @@ void PrefixTree::MarkUnreferenced(NodeId id, uint32_t group, uint64_t stamp,
   node.unreferenced[group] = true;
   ++unreferenced_count_[group];
   if (group > 0) {
-    evictable_[group].Push(Index(node.blocks[group]), stamp);
+    evictable_[group].Push(Index(node.blocks[group]), rank.value_or(0), stamp);
     return;
   }
   node.last_use = now_;

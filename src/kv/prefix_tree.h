@@ -5,17 +5,17 @@
 // A root stands for one model, KV format and tenant and holds no tokens. Every other node is a full
 // block, or a partial one, which is always a leaf. Tokens are kept beside the hash, to show where a
 // prompt leaves a cached branch and to notice a wrong name. The group 0 block of a node exists as
-// long as the node; blocks of window groups may be missing.
+// long as the node; blocks of the other groups may be missing.
 //
 // A node is referenced in a group while a sequence or a pin uses its block there; the caller says
-// when that changes. Unreferenced blocks may be evicted: in group 0 leaves only, the one with the
-// lowest rank first (eviction.h); in a window group any, the one unreferenced longest first, since
-// a lost window block costs only the hits within the next window of tokens.
+// when that changes. Unreferenced blocks may be evicted, the one with the lowest rank first: in group
+// 0 leaves only (eviction.h), in the other groups any, since a lost window block costs only the hits
+// within the next window of tokens.
 //
 // Invariant: in group 0 the descendants of an unreferenced node are unreferenced (whatever uses a
 //            node uses its ancestors), so all of them can be freed by evicting leaves.
 // Thread:    engine thread; nothing allocates after construction.
-// Cost:      O(1) look-up and insertion, O(log nodes) for a change of references; about 180 bytes a
+// Cost:      O(1) look-up and insertion, O(log nodes) for a change of references; about 240 bytes a
 //            node, and its tokens.
 #ifndef KVASIR_KV_PREFIX_TREE_H_
 #define KVASIR_KV_PREFIX_TREE_H_
@@ -59,6 +59,7 @@ class PrefixTree {
                                   std::span<const TokenId> tokens) const;
   // The node of that name under `root`; not the root itself.
   std::optional<NodeId> FindNode(NodeId root, const BlockHash& hash) const;
+  std::optional<NodeId> FindNode(const BlockHash& root, const BlockHash& hash) const;
 
   // The child that shares the most first tokens with `tokens`, if any shares one; ties go to the
   // newest. Looks at the newest kMaxScannedChildren children only.
@@ -96,7 +97,8 @@ class PrefixTree {
   void DetachBlock(NodeId node, uint32_t group);
 
   // Nothing but the tree uses the node's block from now on. `stamp` grows from call to call and
-  // decides between equal ranks. `rank`, if given, replaces that of the eviction rule.
+  // decides between equal ranks. `rank`, if given, replaces that of the eviction rule,
+  // or 0 outside group 0.
   // REQUIRES: the node has the block and is referenced.
   void MarkUnreferenced(NodeId node, uint32_t group, uint64_t stamp,
                         std::optional<uint64_t> rank = std::nullopt);
@@ -118,6 +120,7 @@ class PrefixTree {
   NodeId parent(NodeId node) const { return At(node).parent; }
   NodeId root(NodeId node) const { return At(node).root; }
   uint32_t depth(NodeId node) const { return At(node).depth; }  // Tokens before it.
+  uint32_t end(NodeId node) const { return depth(node) + At(node).token_count; }  // With its own.
   uint32_t uses(NodeId node) const { return At(node).uses; }  // Includes the sequence that made it.
   TimeUs last_use(NodeId node) const { return At(node).last_use; }
   const BlockHash& hash(NodeId node) const { return At(node).hash; }

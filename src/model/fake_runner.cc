@@ -73,7 +73,10 @@ FakeModelRunner::FakeModelRunner(const Options& options)
   layout.block_tokens = options.block_tokens;
   layout.groups.push_back({{0}, 1, kHeadDim, 0});
   layout.groups.push_back({{1}, 1, kHeadDim, options.window});
-  const uint32_t block_counts[] = {options.block_count, options.block_count};
+  for (const uint32_t window : options.more_windows) {
+    layout.groups.push_back({{layout.group_count()}, 1, kHeadDim, window});
+  }
+  const std::vector<uint32_t> block_counts(layout.group_count(), options.block_count);
   StatusOr<KvMemory> kv = KvMemory::Allocate(layout, block_counts, limits_.max_sequences);
   KV_CHECK(kv.ok());
   kv_ = *std::move(kv);
@@ -126,11 +129,12 @@ void FakeModelRunner::Run(const Batch& batch) {
       KV_CHECK_LT(position, config_.context_length);
       const uint64_t before = position == 0 ? kBeforeFirst : Read(slot_at(0, position - 1));
       const uint64_t digest = NextDigest(before, sequence.tokens[i]);
-      for (uint32_t group = 0; group < 2; ++group) Write(slot_at(group, position), digest);
+      for (uint32_t group = 0; group < kv_layout().group_count(); ++group)
+        Write(slot_at(group, position), digest);
       ++rows_computed_;
       if (i < sequence.logits_begin) continue;
       uint64_t seen = 0;
-      for (uint32_t group = 0; group < 2; ++group) {
+      for (uint32_t group = 0; group < kv_layout().group_count(); ++group) {
         const uint32_t window = kv_layout().groups[group].window;
         for (uint32_t p = FirstSeen(position, window); p <= position; ++p) {
           seen = Fold(seen, Read(slot_at(group, p)));

@@ -7,7 +7,7 @@
 // changes the reply, and a reply that equals Logits() of the same tokens proves that every block
 // held what it should.
 //
-// Two KV groups (full attention, and a window), each one layer with one head of 16 channels.
+// At least two KV groups (full attention, and a window), each one layer with one head of 16 channels.
 // Thread: as ModelRunner.
 #ifndef KVASIR_MODEL_FAKE_RUNNER_H_
 #define KVASIR_MODEL_FAKE_RUNNER_H_
@@ -28,6 +28,7 @@ class FakeModelRunner : public ModelRunner {
     uint32_t vocab_size = 64;
     uint32_t context_length = 1024;
     uint32_t window = 24;
+    std::vector<uint32_t> more_windows;  // One further group for each; 0: full attention.
     uint32_t block_tokens = 16;
     StepLimits limits;
     uint32_t block_count = 64;  // In each group.

@@ -1,0 +1,78 @@
+#include "kv/listing.h"
+
+#include <algorithm>
+
+namespace kvasir {
+namespace {
+
+// Blocks that one page of a listing looks at. That takes some 30 microseconds, little beside a step; the
+// page of a tenant with few blocks in a large cache may then be empty.
+constexpr uint32_t kMaxListedPlaces = 4096;
+
+}  // namespace
+
+KvPage KvListing::List(const BlockHash& root, KvCursor from, std::span<KvCachedEntry> out) const {
+  KvPage page;
+  const std::optional<NodeId> root_node = tree_.FindRoot(root);
+  if (!root_node.has_value() || out.empty()) return page;
+  const uint32_t places = tree_.place_count();
+  uint32_t place = static_cast<uint32_t>(std::min<uint64_t>(from.at, places));
+  for (uint32_t looked_at = 0;
+       place < places && looked_at < kMaxListedPlaces && page.count < out.size();
+       ++place, ++looked_at) {
+    const std::optional<NodeId> node = tree_.node_at(place);
+    if (!node.has_value() || tree_.root(*node) != *root_node) continue;
+    KvCachedEntry& entry = out[page.count++];
+    const BlockId block = tree_.block(*node, 0);
+    const uint32_t pins = pins_.pin_count(0, block);
+    entry = KvCachedEntry{};
+    entry.hash = tree_.hash(*node);
+    entry.parent = tree_.hash(tree_.parent(*node));
+    entry.depth = tree_.depth(*node);
+    entry.tokens = static_cast<uint32_t>(tree_.tokens(*node).size());
+    entry.uses = tree_.uses(*node);
+    entry.last_use = tree_.last_use(*node);
+    entry.pinned = pins > 0;
+    entry.in_use = blocks_.references(0, block) > pins;
+    for (uint32_t group = 0; group < layout_.group_count(); ++group) {
+      if (tree_.block(*node, group) != kNoBlock) entry.bytes += layout_.block_bytes(group);
+    }
+    if (entry.pinned) entry.pinned_until = pins_.expiry(*node);
+  }
+  if (place < places) page.next = KvCursor{place};
+  return page;
+}
+
+uint32_t KvListing::Tokens(const BlockHash& root, const BlockHash& hash,
+                           std::span<TokenId> out) const {
+  const std::optional<NodeId> node = tree_.FindNode(root, hash);
+  if (!node.has_value()) return 0;
+  const std::span<const TokenId> tokens = tree_.tokens(*node);
+  const size_t count = std::min(tokens.size(), out.size());
+  std::copy_n(tokens.begin(), count, out.begin());
+  return static_cast<uint32_t>(count);
+}
+
+KvCleared KvListing::Clear(const BlockHash& root, KvCursor from, uint32_t max_looked_at) {
+  KvCleared cleared;
+  const uint32_t places = tree_.place_count();
+  uint32_t place = static_cast<uint32_t>(std::min<uint64_t>(from.at, places));
+  for (uint32_t looked_at = 0; place < places && looked_at < max_looked_at; ++place, ++looked_at) {
+    const std::optional<NodeId> root_node = tree_.FindRoot(root);
+    if (!root_node.has_value()) return cleared;
+    std::optional<NodeId> node = tree_.node_at(place);
+    // Erase from a leaf upwards: the parent may become a leaf, and `place` may be past it already.
+    while (node.has_value() && !tree_.is_root(*node) && tree_.root(*node) == *root_node &&
+           tree_.unreferenced(*node, 0) && !tree_.has_children(*node)) {
+      const NodeId parent = tree_.parent(*node);
+      const bool last = parent == *root_node;
+      blocks_.Forget(*node);
+      ++cleared.blocks;
+      node = last ? std::nullopt : std::optional<NodeId>(parent);
+    }
+  }
+  if (place < places) cleared.next = KvCursor{place};
+  return cleared;
+}
+
+}  // namespace kvasir

@@ -1,0 +1,71 @@
+// KvListing: lists or clears what one tenant has cached, in pages that fit between two steps.
+//
+// Every call sees and touches only what is cached under one root, which stands for the tenant.
+// Thread: engine thread. Nothing allocates.
+#ifndef KVASIR_KV_LISTING_H_
+#define KVASIR_KV_LISTING_H_
+
+#include <cstdint>
+#include <optional>
+#include <span>
+
+#include "base/clock.h"
+#include "base/ids.h"
+#include "kv/block_hash.h"
+#include "kv/cached_blocks.h"
+#include "kv/layout.h"
+#include "kv/pins.h"
+
+namespace kvasir {
+
+// A cached block, as listed. All of these are names and counts, no text.
+struct KvCachedEntry {
+  BlockHash hash;
+  BlockHash parent;         // Name of the block before it, or the root's.
+  uint32_t depth = 0;       // Tokens before it.
+  uint32_t tokens = 0;      // Tokens in this block.
+  uint64_t bytes = 0;       // In all groups.
+  uint32_t uses = 0;        // Sequences that had it, including the one that computed it.
+  TimeUs last_use = 0;      // When a sequence last began or ended to use it.
+  bool in_use = false;      // A running sequence has it.
+  bool pinned = false;      // It lies on the path of a pin.
+  TimeUs pinned_until = 0;  // Expiry of the pin that ends in this block; 0: no such pin.
+};
+
+// How far a listing or a clearing has come. Begin with {}.
+struct KvCursor {
+  uint64_t at = 0;
+};
+struct KvPage {
+  uint32_t count = 0;            // Entries written; may be 0 although more follow.
+  std::optional<KvCursor> next;  // nullopt: the listing is complete.
+};
+struct KvCleared {
+  uint32_t blocks = 0;           // In group 0.
+  std::optional<KvCursor> next;  // nullopt: the clearing is complete.
+};
+
+class KvListing {
+ public:
+  // All must outlive it.
+  KvListing(const KvLayout& layout, CachedBlocks& blocks, const KvPins& pins)
+      : layout_(layout), blocks_(blocks), tree_(blocks.tree()), pins_(pins) {}
+
+  // Writes at most out.size() entries, and looks at a bounded number of blocks. A block that stays
+  // cached from the first page to the last is listed once, in no particular order.
+  KvPage List(const BlockHash& root, KvCursor from, std::span<KvCachedEntry> out) const;
+  // Copies the tokens of a cached block, at most out.size(); 0 if it is not cached any more.
+  uint32_t Tokens(const BlockHash& root, const BlockHash& hash, std::span<TokenId> out) const;
+  // Evicts what no sequence or pin uses, in pages that look at `max_looked_at` blocks each.
+  KvCleared Clear(const BlockHash& root, KvCursor from, uint32_t max_looked_at);
+
+ private:
+  const KvLayout& layout_;
+  CachedBlocks& blocks_;
+  const PrefixTree& tree_;
+  const KvPins& pins_;
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_KV_LISTING_H_

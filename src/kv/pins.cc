@@ -1,0 +1,190 @@
+#include "kv/pins.h"
+
+#include <algorithm>
+
+#include "base/check.h"
+
+namespace kvasir {
+
+KvPins::KvPins(const KvLayout& layout, CachedBlocks& blocks, uint32_t max_tokens)
+    : layout_(layout), blocks_(blocks), tree_(blocks.tree()), pinned_by_owner_(1) {
+  pins_.reserve(kMaxPins);
+  path_.reserve(size_t{layout.BlocksFor(max_tokens)} + 1);
+  for (uint32_t group = 0; group < blocks.group_count(); ++group) {
+    pin_counts_.emplace_back(blocks.block_count(group), 0);
+  }
+}
+
+// Calls visit(group, block) for the blocks of a pin, in the order in which KvCache::Close releases
+// those of a sequence: group 0 last, and the deepest block first.
+template <typename Visit>
+void KvPins::ForEachBlock(const Record& pin, const Visit& visit) const {
+  for (uint32_t group = layout_.group_count(); group-- > 0;) {
+    NodeId node = pin.node;
+    for (uint32_t i = layout_.FirstNeeded(group, pin.tokens); i < layout_.BlocksFor(pin.tokens);
+         ++i, node = tree_.parent(node)) {
+      visit(group, tree_.block(node, group));
+    }
+  }
+}
+
+std::optional<size_t> KvPins::IndexOf(NodeId node) const {
+  for (size_t i = 0; i < pins_.size(); ++i) {
+    if (pins_[i].node == node) return i;
+  }
+  return std::nullopt;
+}
+
+void KvPins::Begin(const Record& pin) {
+  ForEachBlock(pin, [&](uint32_t group, BlockId id) {
+    blocks_.AddReference(group, id);
+    if (pin_counts_[group][Index(id)]++ > 0) return;
+    ++pinned_[group];
+    ++pinned_by_owner_[pin.owner][group];
+  });
+  pins_.push_back(pin);
+  next_expiry_ = std::min(next_expiry_, pin.until);
+}
+
+void KvPins::End(size_t index) {
+  const Record pin = pins_[index];
+  pins_[index] = pins_.back();
+  pins_.pop_back();
+  ForEachBlock(pin, [&](uint32_t group, BlockId id) {
+    blocks_.RemoveReference(group, id);
+    if (--pin_counts_[group][Index(id)] > 0) return;
+    --pinned_[group];
+    --pinned_by_owner_[pin.owner][group];
+  });
+}
+
+KvPin KvPins::Pin(const KvPrompt& prompt, KvPinTerms terms) {
+  return PinPath(FindPrefix(tree_, layout_, prompt, prompt.tokens.size(), &path_), terms);
+}
+
+KvPin KvPins::Pin(const BlockHash& root, const BlockHash& hash, KvPinTerms terms) {
+  const std::optional<NodeId> node = tree_.FindNode(root, hash);
+  if (!node.has_value()) return {};
+  path_.clear();
+  for (NodeId at = *node; !tree_.is_root(at); at = tree_.parent(at)) path_.push_back(at);
+  std::reverse(path_.begin(), path_.end());
+  return PinPath(CutToHit(tree_, layout_, tree_.end(*node), &path_), terms);
+}
+
+// Pins the prefix of `token_count` tokens whose nodes are in path_.
+KvPin KvPins::PinPath(uint32_t token_count, KvPinTerms terms) {
+  if (token_count == 0) return {};
+  Record pin{path_.back(), token_count, terms.until, terms.owner};
+  const auto limit = [&](uint32_t group) {
+    return blocks_.block_count(group) / 2 / terms.owner_count;
+  };
+  KvPin result{KvPinOutcome::kPinned, tree_.hash(pin.node), token_count,
+               layout_.BlocksFor(token_count), limit(0)};
+  const std::optional<size_t> known = IndexOf(pin.node);
+  // One that ends earlier in the same block needs earlier window blocks.
+  if (known.has_value()) pin.tokens = std::min(pin.tokens, pins_[*known].tokens);
+  if (terms.owner >= pinned_by_owner_.size()) pinned_by_owner_.resize(terms.owner + 1);
+  const auto own_pins = std::count_if(
+      pins_.begin(), pins_.end(), [&](const Record& each) { return each.owner == terms.owner; });
+  if (!known.has_value() &&
+      (pins_.size() == kMaxPins || own_pins >= std::max(1U, kMaxPins / terms.owner_count))) {
+    result.outcome = KvPinOutcome::kTooMany;
+    return result;
+  }
+  ByGroup held = pinned_by_owner_[terms.owner];
+  ForEachBlock(pin, [&](uint32_t group, BlockId id) {
+    if (pin_count(group, id) == 0) ++held[group];
+  });
+  for (uint32_t group = 0; group < layout_.group_count(); ++group) {
+    if (held[group] <= limit(group)) continue;
+    result.outcome = KvPinOutcome::kOverLimit;
+    result.blocks -= layout_.FirstNeeded(group, pin.tokens);
+    result.limit = limit(group);
+    result.of_window = layout_.groups[group].window != 0;
+    return result;
+  }
+  if (known.has_value()) End(*known);
+  Begin(pin);
+  return result;
+}
+
+bool KvPins::Unpin(const BlockHash& root, const BlockHash& hash) {
+  const std::optional<size_t> index = IndexOf(tree_.FindNode(root, hash).value_or(kNoNode));
+  if (index.has_value()) End(*index);
+  return index.has_value();
+}
+
+std::optional<BlockHash> KvPins::Unpin(const KvPrompt& prompt) {
+  const std::optional<NodeId> root = tree_.FindRoot(prompt.root);
+  if (!root.has_value()) return std::nullopt;
+  path_.clear();
+  FollowBlocks(tree_, prompt, &path_);
+  const uint32_t followed = static_cast<uint32_t>(path_.size()) * layout_.block_tokens;
+  const std::span<const TokenId> rest = prompt.tokens.subspan(followed);
+  const auto lies_on_prompt = [&](NodeId node) {
+    const uint32_t depth = tree_.depth(node);
+    if (depth < followed) return path_[depth / layout_.block_tokens] == node;
+    // A pin may end inside a block that continues with other tokens than the prompt.
+    const std::span<const TokenId> tokens = tree_.tokens(node);
+    return tree_.parent(node) == (path_.empty() ? *root : path_.back()) && !rest.empty() &&
+           std::equal(rest.begin(), rest.begin() + std::min(rest.size(), tokens.size()),
+                      tokens.begin());
+  };
+  std::optional<size_t> deepest;
+  for (size_t i = 0; i < pins_.size(); ++i) {
+    if (!lies_on_prompt(pins_[i].node)) continue;
+    if (!deepest || tree_.depth(pins_[i].node) > tree_.depth(pins_[*deepest].node)) deepest = i;
+  }
+  if (!deepest.has_value()) return std::nullopt;
+  const BlockHash name = tree_.hash(pins_[*deepest].node);
+  End(*deepest);
+  return name;
+}
+
+void KvPins::Expire(TimeUs now) {
+  if (now < next_expiry_) return;
+  next_expiry_ = kNever;
+  for (size_t i = pins_.size(); i > 0; --i) {
+    if (pins_[i - 1].until <= now) {
+      End(i - 1);
+    } else {
+      next_expiry_ = std::min(next_expiry_, pins_[i - 1].until);
+    }
+  }
+}
+
+bool KvPins::DropFirst() {
+  if (pins_.empty()) return false;
+  const auto first =
+      std::min_element(pins_.begin(), pins_.end(),
+                       [](const Record& a, const Record& b) { return a.until < b.until; });
+  End(static_cast<size_t>(first - pins_.begin()));
+  return true;
+}
+
+TimeUs KvPins::expiry(NodeId node) const {
+  const std::optional<size_t> index = IndexOf(node);
+  return index.has_value() ? pins_[*index].until : 0;
+}
+
+void KvPins::CheckInvariants() const {
+  std::vector<std::vector<uint16_t>> counts;
+  counts.reserve(pin_counts_.size());
+  for (const std::vector<uint16_t>& group : pin_counts_) counts.emplace_back(group.size(), 0);
+  ByGroup pinned{};
+  for (const Record& pin : pins_) {
+    ForEachBlock(pin, [&](uint32_t group, BlockId id) {
+      if (counts[group][Index(id)]++ == 0) ++pinned[group];
+    });
+  }
+  KV_CHECK(counts == pin_counts_);
+  KV_CHECK(pinned == pinned_);
+  for (uint32_t group = 0; group < layout_.group_count(); ++group) {
+    uint32_t by_owners = 0;
+    for (const ByGroup& owner : pinned_by_owner_) by_owners += owner[group];
+    KV_CHECK_EQ(by_owners, pinned[group]);
+    KV_CHECK_LE(pinned[group], blocks_.block_count(group) / 2);
+  }
+}
+
+}  // namespace kvasir

@@ -1,0 +1,57 @@
+#include "kv/sizing.h"
+
+#include <algorithm>
+
+#include "base/check.h"
+
+namespace kvasir {
+namespace {
+
+// The largest n up to kMaxKvBlocks for which bytes_for(n) <= bytes, or 0. `bytes_for` never falls.
+template <typename BytesFor>
+uint64_t MostBlocksWithin(uint64_t bytes, const BytesFor& bytes_for) {
+  uint64_t most = 0;
+  for (uint64_t step = kMaxKvBlocks; step > 0; step /= 2) {
+    if (most + step <= kMaxKvBlocks && bytes_for(most + step) <= bytes) most += step;
+  }
+  return most;
+}
+
+// KvSequenceBytes, if every group has at least `least` blocks.
+uint64_t BytesWithAtLeast(const KvLayout& layout, uint64_t tokens, uint32_t step_tokens,
+                          uint64_t least) {
+  uint64_t bytes = 0;
+  for (uint32_t group = 0; group < layout.group_count(); ++group) {
+    const uint64_t blocks = std::max(least, layout.HeldBlocks(group, tokens, step_tokens));
+    bytes += blocks * layout.block_bytes(group);
+  }
+  return bytes;
+}
+
+}  // namespace
+
+uint64_t KvSequenceBytes(const KvLayout& layout, uint64_t tokens, uint32_t step_tokens) {
+  return BytesWithAtLeast(layout, tokens, step_tokens, 0);
+}
+
+uint64_t KvSequenceTokens(const KvLayout& layout, uint64_t bytes, uint32_t step_tokens) {
+  return layout.SequenceTokens(MostBlocksWithin(bytes, [&](uint64_t blocks) {
+    return KvSequenceBytes(layout, layout.SequenceTokens(blocks), step_tokens);
+  }));
+}
+
+std::vector<uint32_t> KvBlockCounts(const KvLayout& layout, uint64_t bytes, uint64_t tokens,
+                                    uint32_t step_tokens) {
+  KV_CHECK_LE(KvSequenceBytes(layout, tokens, step_tokens), bytes);
+  const uint64_t least = MostBlocksWithin(bytes, [&](uint64_t blocks) {
+    return BytesWithAtLeast(layout, tokens, step_tokens, blocks);
+  });
+  std::vector<uint32_t> counts(layout.group_count());
+  for (uint32_t group = 0; group < layout.group_count(); ++group) {
+    counts[group] =
+        static_cast<uint32_t>(std::max(least, layout.HeldBlocks(group, tokens, step_tokens)));
+  }
+  return counts;
+}
+
+}  // namespace kvasir

@@ -1,0 +1,31 @@
+// How many blocks each KV group gets from a number of bytes.
+//
+// A prompt that is shorter than the windows needs equally many blocks in all groups. So equal
+// numbers serve the most requests at once, and no window is ever lost before its prefix. Groups
+// differ only if one sequence would not fit otherwise: a group without a window then has the blocks
+// of that sequence, and the groups with a window share the rest.
+// Thread: pure functions. All REQUIRE a valid layout.
+#ifndef KVASIR_KV_SIZING_H_
+#define KVASIR_KV_SIZING_H_
+
+#include <cstdint>
+#include <vector>
+
+#include "kv/layout.h"
+
+namespace kvasir {
+
+// Bytes of the blocks that one sequence needs to reach `tokens`, in steps of `step_tokens`.
+uint64_t KvSequenceBytes(const KvLayout& layout, uint64_t tokens, uint32_t step_tokens);
+
+// The inverse: the longest sequence that fits into `bytes`; 0 if none does.
+uint64_t KvSequenceTokens(const KvLayout& layout, uint64_t bytes, uint32_t step_tokens);
+
+// Blocks by group, in numbers that are as equal as a sequence of `tokens` allows.
+// REQUIRES: KvSequenceBytes(layout, tokens, step_tokens) <= bytes.
+std::vector<uint32_t> KvBlockCounts(const KvLayout& layout, uint64_t bytes, uint64_t tokens,
+                                    uint32_t step_tokens);
+
+}  // namespace kvasir
+
+#endif  // KVASIR_KV_SIZING_H_

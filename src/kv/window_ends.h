@@ -1,0 +1,31 @@
+// WindowEnds: the places in a sequence at which later prompts are likely to leave or continue it.
+//
+// A hit needs the window blocks before its end. If a window group cannot keep all its blocks, it
+// keeps those before these places longest. A window's worth is the number of tokens that are
+// computed again without it, for each of its blocks. The window of the system prompt saves the
+// system prompt; a later one saves only what follows the system prompt.
+// Thread: a value.
+// Source: Pan et al. 2024 (Marconi, arXiv:2411.19379) choose such places for recurrent states.
+#ifndef KVASIR_KV_WINDOW_ENDS_H_
+#define KVASIR_KV_WINDOW_ENDS_H_
+
+#include <cstdint>
+
+#include "kv/layout.h"
+
+namespace kvasir {
+
+// All are numbers of tokens from the start of the sequence; 0: there is no such place.
+struct WindowEnds {
+  uint32_t system = 0;  // The system messages and tools.
+  uint32_t fork = 0;    // Where the prompt left a cached branch.
+  uint32_t prompt = 0;
+  uint32_t answer = 0;
+
+  // The worth of the sequence's block `index` in a group; 0 if no window of these places has it.
+  uint32_t WorthOf(const KvLayout& layout, uint32_t group, uint32_t index) const;
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_KV_WINDOW_ENDS_H_
