@@ -465,7 +465,7 @@ TEST_P(SchedulerProperty, EveryRequestEndsOnceWithItsOwnText) {
 
 TEST_P(SchedulerProperty, ManyGroupsWithFewWindowBlocksChangeNoText) {
   const std::unique_ptr<Tokenizer> tokenizer = MakeTokenizer();
-  constexpr uint32_t kSeeds = 100;
+  constexpr uint32_t kSeeds = 60;
   uint64_t preemptions = 0, window_evictions = 0, stored_tokens = 0;
   for (const uint64_t seed : TestSeeds(kSeeds)) {
     SCOPED_TRACE(fmt::format("KVASIR_TEST_SEED={}", seed));

@@ -38,7 +38,7 @@ void CachedBlocks::RemoveReference(uint32_t group, BlockId id) {
 void CachedBlocks::MarkEvictable(NodeId node, uint32_t group) {
   if (group == 0) return tree_.MarkUnreferenced(node, group, ++clock_);
   Value& value = groups_[group].values[Index(tree_.block(node, group))];
-  value.rank = value.worth == 0 ? 0 : groups_[group].floor + value.worth;
+  value.rank = value.worth + (value.worth > kSpareWorth ? groups_[group].floor : 0);
   tree_.MarkUnreferenced(node, group, ++clock_, value.rank);
 }
 

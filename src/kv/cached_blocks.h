@@ -25,6 +25,9 @@
 
 namespace kvasir {
 
+// A block of this worth is evicted after the ordinary ones, but before all that are worth more.
+inline constexpr uint32_t kSpareWorth = 1;
+
 class CachedBlocks {
  public:
   explicit CachedBlocks(const PrefixTree::Options& options);

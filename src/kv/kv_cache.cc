@@ -197,9 +197,10 @@ void KvCache::KeepWindows(const Sequence& sequence, NodeId node) {
 void KvCache::KeepLastWindows(Sequence& sequence, NodeId last) {
   if (!layout_.has_windows()) return;
   sequence.ends.answer = std::min(sequence.computed, tree_.end(last));
-  for (NodeId node = last; node != sequence.root; node = tree_.parent(node)) {
-    KeepWindows(sequence, node);
-  }
+  path_.clear();
+  for (NodeId node = last; node != sequence.root; node = tree_.parent(node)) path_.push_back(node);
+  // First to last, so that of equal ranks the block that is farthest from its end is evicted first.
+  for (size_t i = path_.size(); i-- > 0;) KeepWindows(sequence, path_[i]);
 }
 
 std::optional<SequenceId> KvCache::Fork(SequenceId id, std::vector<KvCopy>* copies) {

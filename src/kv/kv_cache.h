@@ -282,7 +282,7 @@ class KvCache {
   KvListing listing_;
   std::vector<Sequence> sequences_;  // [max_sequences]
   std::vector<uint32_t> free_sequences_;
-  mutable std::vector<NodeId> path_;  // The nodes that FindPrefix found.
+  mutable std::vector<NodeId> path_;  // Scratch: the nodes of a prefix.
   KvCounters counters_;
 };
 

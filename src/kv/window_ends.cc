@@ -2,11 +2,17 @@
 
 #include <algorithm>
 
+#include "kv/cached_blocks.h"
+
 namespace kvasir {
 
 uint32_t WindowEnds::WorthOf(const KvLayout& layout, uint32_t group, uint32_t index) const {
-  if (layout.groups[group].window == 0) return 0;
-  uint32_t worth = 0;
+  const uint32_t window = layout.groups[group].window;
+  if (window == 0) return 0;
+  const bool near_prompt_end =
+      index >= layout.FirstNeeded(group, prompt - std::min(prompt, window)) &&
+      index < layout.BlocksFor(prompt);
+  uint32_t worth = near_prompt_end ? kSpareWorth : 0;
   for (const uint32_t end : {system, fork, prompt, answer}) {
     // A hit may end a little earlier: at the border of a block, if it comes from a store or keys
     // are staged, or because the last tokens were cut differently when the text was sent back.
@@ -14,7 +20,7 @@ uint32_t WindowEnds::WorthOf(const KvLayout& layout, uint32_t group, uint32_t in
     const uint32_t last = layout.BlocksFor(end);
     if (index < first || index >= last) continue;
     const uint32_t saved = end > system ? end - system : end;
-    worth = std::max({worth, saved / (last - first), 1U});
+    worth = std::max({worth, saved / (last - first), kSpareWorth + 1});
   }
   return worth;
 }

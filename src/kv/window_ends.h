@@ -4,6 +4,9 @@
 // keeps those before these places longest. A window's worth is the number of tokens that are
 // computed again without it, for each of its blocks. The window of the system prompt saves the
 // system prompt; a later one saves only what follows the system prompt.
+//
+// Prompts often differ only in a question at their end, and nothing says where that begins. So one
+// more window of blocks before that of the prompt's end is kept, as long as no end needs the room.
 // Thread: a value.
 // Source: Pan et al. 2024 (Marconi, arXiv:2411.19379) choose such places for recurrent states.
 #ifndef KVASIR_KV_WINDOW_ENDS_H_
@@ -22,7 +25,7 @@ struct WindowEnds {
   uint32_t prompt = 0;
   uint32_t answer = 0;
 
-  // The worth of the sequence's block `index` in a group; 0 if no window of these places has it.
+  // The worth of the sequence's block `index` in a group; 0 for an ordinary block.
   uint32_t WorthOf(const KvLayout& layout, uint32_t group, uint32_t index) const;
 };
 

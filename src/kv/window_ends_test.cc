@@ -105,6 +105,12 @@ TEST(WindowEnds, AWindowThatIsNotUsedAgainMakesWayInTheEnd) {
 }
 
 // Without a chat template nothing tells where the common part of prompts ends.
+TEST(WindowEnds, AShortQuestionMayBeReplacedAfterALongAnswer) {
+  CheckedCache cache(FewWindowBlocks(3));
+  Converse(cache, AfterSystem(2, 45), 0, Prompt(3, 900));
+  EXPECT_EQ(cache.Match(AfterSystem(4, 45)), kSystemTokens);
+}
+
 TEST(WindowEnds, ThePlaceWhereTwoPromptsPartedIsKeptForTheThird) {
   CheckedCache cache(FewWindowBlocks(2));
   Converse(cache, AfterSystem(2, 900), 0);
