@@ -72,9 +72,11 @@ class CallGrammar {
   Grammar::Schemas Schemas() const {
     Grammar::Schemas schemas;
     for (size_t i = 0; i < options_.tools.size(); ++i) {
-      schemas.emplace_back(fmt::format("arguments-{}", i), options_.tools[i].second);
+      const auto& [name, schema] = options_.tools[i];
+      schemas.push_back(
+          {fmt::format("arguments-{}", i), schema, fmt::format("the parameters of '{}'", name)});
     }
-    if (options_.content.has_value()) schemas.emplace_back("content", *options_.content);
+    if (options_.content.has_value()) schemas.push_back({"content", *options_.content});
     return schemas;
   }
 
@@ -136,20 +138,15 @@ StatusOr<Grammar::Shared> MakeCallGrammar(const CallGrammarOptions& options, Gra
   const CallGrammar grammar(options);
   const std::string rules = grammar.Rules();
   const Grammar::Schemas schemas = grammar.Schemas();
-  const auto compile = [&]() -> StatusOr<Grammar::Shared> {
-    StatusOr<Grammar::Shared> compiled = Grammar::FromGbnf(rules, schemas);
-    if (compiled.ok()) return compiled;
-    for (const auto& [name, schema] : options.tools) {
-      const Status status = Grammar::FromSchema(schema).status();
-      if (!status.ok())
-        return InvalidArgument("the parameters of '{}': {}", name, MessageOf(status));
-    }
-    return compiled;
-  };
+  const auto compile = [&] { return Grammar::FromGbnf(rules, schemas, options.stop); };
   if (cache == nullptr) return compile();
   std::string key = rules;
-  for (const auto& [name, schema] : schemas)
-    key += fmt::format("{} {}\n", name, jinja::ToText(schema).view());
+  for (const Grammar::NamedSchema& named : schemas) {
+    if (key.size() + static_cast<size_t>(named.schema.weight()) > GrammarCache::kMaxKeyBytes) {
+      return compile();
+    }
+    key += fmt::format("{} {}\n", named.name, jinja::ToText(named.schema).view());
+  }
   return cache->Get(std::move(key), compile);
 }
 

@@ -24,6 +24,7 @@ struct CallGrammarOptions {
   bool must_call = false;
   bool parallel = true;                 // Several calls in one answer, if the family knows that.
   std::optional<jinja::Value> content;  // The schema of an answer without calls; nullopt: any text.
+  StopCheck stop = {};
 };
 
 // InvalidArgument as Grammar::FromSchema, beginning with the name of the tool. `cache` may be nullptr.

@@ -12,6 +12,9 @@ namespace {
 
 using Piece = GrammarBuilder::Piece;
 
+// Each sign nests the piece one level deeper, and pieces are compiled recursively.
+constexpr int kMaxRepeatSigns = 16;
+
 bool IsNameCharacter(char c) {
   return (c >= '0' && c <= '9') || (c >= 'A' && c <= 'Z') || (c >= 'a' && c <= 'z') || c == '-' ||
          c == '_';
@@ -106,6 +109,7 @@ class GbnfParser {
     if (depth > kMaxGroupDepth) return Wrong("too many groups within groups");
     std::vector<Piece> choices;
     do {
+      KV_RETURN_IF_ERROR(builder_.status());
       KV_ASSIGN_OR_RETURN(const Piece sequence, ParseSequence(depth));
       choices.push_back(sequence);
     } while (Next("|"));
@@ -117,11 +121,15 @@ class GbnfParser {
     for (SkipWithinRule(); at_ < text_.size(); SkipWithinRule()) {
       const char c = Peek();
       if (c == '|' || c == ')' || c == '\n' || c == '\r') break;
+      KV_RETURN_IF_ERROR(builder_.status());
       KV_ASSIGN_OR_RETURN(Piece item, ParseItem(depth));
-      while (true) {
+      for (int repeats = 1;; ++repeats) {
         const StatusOr<std::optional<RepeatCount>> count = ReadRepeatCount(text_, &at_);
         if (!count.ok()) return Wrong(MessageOf(count.status()));
         if (!count->has_value()) break;
+        if (repeats > kMaxRepeatSigns) {
+          return Wrong(fmt::format("more than {} signs of repetition in a row", kMaxRepeatSigns));
+        }
         item = builder_.Repeat(item, (*count)->min, (*count)->max);
       }
       parts.push_back(item);
@@ -154,7 +162,7 @@ class GbnfParser {
 
   StatusOr<Piece> ParseClass() {
     const bool negated = Next("^");
-    CharacterSet set;
+    std::vector<CharacterSet::Range> ranges;
     while (!Next("]")) {
       KV_ASSIGN_OR_RETURN(const uint32_t low, ParseCharacter());
       uint32_t high = low;
@@ -163,10 +171,10 @@ class GbnfParser {
         KV_ASSIGN_OR_RETURN(high, ParseCharacter());
       }
       if (low > high) return Wrong("a range of characters is the wrong way round");
-      set.Add(low, high);
+      ranges.push_back({low, high});
     }
     // A range may go across the surrogates, which are no characters.
-    const CharacterSet others = CharacterSet::All().Without(set);
+    const CharacterSet others = CharacterSet::All().Without(CharacterSet::Of(std::move(ranges)));
     return builder_.Character(negated ? others : CharacterSet::All().Without(others));
   }
 
@@ -200,6 +208,7 @@ class GbnfParser {
 StatusOr<Piece> AddGbnf(std::string_view text,
                         const std::vector<std::pair<std::string, Piece>>& named,
                         GrammarBuilder& builder) {
+  KV_RETURN_IF_ERROR(builder.budget().Pay(text.size()));
   KV_RETURN_IF_ERROR(ValidateUtf8(text));
   return GbnfParser(text, builder).Parse(named);
 }

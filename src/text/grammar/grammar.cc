@@ -13,12 +13,18 @@ namespace {
 
 using Piece = GrammarBuilder::Piece;
 
+WorkBudget NewBudget(const StopCheck& stop) {
+  return {"compiling the grammar", Grammar::kMaxSteps, stop};
+}
+
 StatusOr<Grammar::Shared> Compile(GrammarBuilder& builder, Piece root) {
   KV_ASSIGN_OR_RETURN(GrammarProgram program, builder.Build(root));
-  auto grammar = std::make_shared<const Grammar>(std::move(program));
+  auto grammar = std::make_shared<const Grammar>(std::move(program), builder.budget().spent());
   const GrammarMatcher matcher(grammar, nullptr);
   if (matcher.can_end() || matcher.can_continue()) return grammar;
-  return ResourceExhausted("the grammar can begin in too many ways");
+  return ResourceExhausted(
+      "the grammar can begin in too many ways: at most {} are followed at once",
+      GrammarStates::kMaxReadings);
 }
 
 Status CheckSource(std::string_view text) {
@@ -29,14 +35,18 @@ Status CheckSource(std::string_view text) {
 
 }  // namespace
 
-Grammar::Grammar(GrammarProgram program)
-    : program_(std::make_unique<const GrammarProgram>(std::move(program))) {}
+Grammar::Grammar(GrammarProgram program, uint64_t step_count)
+    : program_(std::make_unique<const GrammarProgram>(std::move(program))),
+      step_count_(step_count) {}
 Grammar::~Grammar() = default;
 
-StatusOr<Grammar::Shared> Grammar::FromSchema(const jinja::Value& schema) {
-  GrammarBuilder builder;
-  KV_ASSIGN_OR_RETURN(const Piece root, AddJsonSchema(schema, builder));
-  return Compile(builder, root);
+size_t Grammar::bytes() const { return program_->code.capacity() * sizeof(GrammarInstruction); }
+
+StatusOr<Grammar::Shared> Grammar::FromSchema(const jinja::Value& schema, const StopCheck& stop) {
+  WorkBudget budget = NewBudget(stop);
+  GrammarBuilder builder(&budget);
+  KV_ASSIGN_OR_RETURN(const std::vector<Piece> pieces, AddJsonSchemas({{"", schema}}, builder));
+  return Compile(builder, pieces.front());
 }
 
 Grammar::Shared Grammar::AnyObject() {
@@ -45,28 +55,31 @@ Grammar::Shared Grammar::AnyObject() {
   return *FromSchema(schema);
 }
 
-StatusOr<Grammar::Shared> Grammar::FromRegex(std::string_view pattern) {
+StatusOr<Grammar::Shared> Grammar::FromRegex(std::string_view pattern, const StopCheck& stop) {
   KV_RETURN_IF_ERROR(CheckSource(pattern));
-  GrammarBuilder builder;
+  WorkBudget budget = NewBudget(stop);
+  GrammarBuilder builder(&budget);
   KV_ASSIGN_OR_RETURN(const Piece root, AddRegex(pattern, RegexUse::kWholeText, builder));
   return Compile(builder, root);
 }
 
-StatusOr<Grammar::Shared> Grammar::FromChoices(const std::vector<std::string>& choices) {
-  GrammarBuilder builder;
+StatusOr<Grammar::Shared> Grammar::FromChoices(const std::vector<std::string>& choices,
+                                               const StopCheck& stop) {
+  WorkBudget budget = NewBudget(stop);
+  GrammarBuilder builder(&budget);
   std::vector<Piece> pieces;
   for (const std::string& choice : choices) pieces.push_back(builder.Text(choice));
   return Compile(builder, builder.Choice(std::move(pieces)));
 }
 
-StatusOr<Grammar::Shared> Grammar::FromGbnf(std::string_view text, const Schemas& schemas) {
+StatusOr<Grammar::Shared> Grammar::FromGbnf(std::string_view text, const Schemas& schemas,
+                                            const StopCheck& stop) {
   KV_RETURN_IF_ERROR(CheckSource(text));
-  GrammarBuilder builder;
+  WorkBudget budget = NewBudget(stop);
+  GrammarBuilder builder(&budget);
   std::vector<std::pair<std::string, Piece>> named;
-  for (const auto& [name, schema] : schemas) {
-    KV_ASSIGN_OR_RETURN(const Piece piece, AddJsonSchema(schema, builder));
-    named.emplace_back(name, piece);
-  }
+  KV_ASSIGN_OR_RETURN(const std::vector<Piece> pieces, AddJsonSchemas(schemas, builder));
+  for (size_t i = 0; i < pieces.size(); ++i) named.emplace_back(schemas[i].name, pieces[i]);
   KV_ASSIGN_OR_RETURN(const Piece root, AddGbnf(text, named, builder));
   return Compile(builder, root);
 }

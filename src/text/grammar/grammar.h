@@ -23,6 +23,7 @@
 #include <vector>
 
 #include "base/status.h"
+#include "base/stop_check.h"
 #include "text/jinja/value.h"
 #include "text/tokenizer/token_trie.h"
 
@@ -35,29 +36,43 @@ class Grammar {
  public:
   using Shared = std::shared_ptr<const Grammar>;
   static constexpr size_t kMaxSourceBytes = size_t{1} << 20;  // Limits GBNF texts and expressions.
+  // Limits the work for one grammar (text/work_budget.h). The functions below return
+  // ResourceExhausted beyond it, and Cancelled once `stop` returns true.
+  static constexpr uint64_t kMaxSteps = 20'000'000;
 
-  // The JSON texts that a JSON Schema (draft 2020-12) allows; docs/TEXT.md has the keywords.
+  // The JSON texts that a JSON Schema allows; docs/TEXT.md has the keywords.
   // InvalidArgument names the keyword that cannot be guaranteed, and its path.
-  static StatusOr<Shared> FromSchema(const jinja::Value& schema);
+  static StatusOr<Shared> FromSchema(const jinja::Value& schema, const StopCheck& stop = {});
   // Any JSON object.
   static Shared AnyObject();
   // Texts that the whole expression matches.
-  static StatusOr<Shared> FromRegex(std::string_view pattern);
-  static StatusOr<Shared> FromChoices(const std::vector<std::string>& choices);
+  static StatusOr<Shared> FromRegex(std::string_view pattern, const StopCheck& stop = {});
+  static StatusOr<Shared> FromChoices(const std::vector<std::string>& choices,
+                                      const StopCheck& stop = {});
   // llama.cpp's notation, beginning at the rule "root". Rules may use the names in `schemas` like
   // rules: they stand for the JSON texts that the schema allows. So a schema can be put into other
   // text:  root ::= "<tool_call>" arguments "</tool_call>"
-  using Schemas = std::vector<std::pair<std::string, jinja::Value>>;
-  static StatusOr<Shared> FromGbnf(std::string_view text, const Schemas& schemas = {});
+  struct NamedSchema {
+    std::string name;
+    jinja::Value schema;
+    std::string label = {};  // Stands in front of its errors.
+  };
+  using Schemas = std::vector<NamedSchema>;
+  static StatusOr<Shared> FromGbnf(std::string_view text, const Schemas& schemas = {},
+                                   const StopCheck& stop = {});
 
-  explicit Grammar(GrammarProgram program);
+  Grammar(GrammarProgram program, uint64_t step_count);
   ~Grammar();
+
+  uint64_t step_count() const { return step_count_; }  // The work that compiling it took.
+  size_t bytes() const;  // The program, without what matchers have learned.
 
  private:
   friend class GrammarMatcher;
   std::shared_ptr<GrammarStates> StatesFor(const TokenTrie* trie) const;
 
   const std::unique_ptr<const GrammarProgram> program_;
+  const uint64_t step_count_;
   mutable std::shared_ptr<GrammarStates> states_;  // What the matchers have learned.
 };
 

@@ -29,7 +29,7 @@ class Intersection {
     automaton.program = std::make_unique<const GrammarProgram>(std::move(program));
     automaton.states = std::make_unique<GrammarStates>(*automaton.program, nullptr);
     automaton.forbidden = grammar.forbidden;
-    return OkStatus();
+    return grammar.builder.budget().Pay(automaton.states->effort());
   }
 
   StatusOr<Piece> AddTo(GrammarBuilder& builder) {
@@ -43,7 +43,10 @@ class Intersection {
       }
       std::vector<Piece> choices;
       if (Ends(found_[i])) choices.push_back(builder.Empty());
-      const std::map<size_t, CharacterSet> steps = StepsOf(found_[i]);
+      // Each automaton may get a new state, with a step for every class of characters.
+      builder.budget().Spend(2 * borders_.size() * automata_.size());
+      KV_RETURN_IF_ERROR(builder.status());
+      const std::map<size_t, CharacterSet> steps = StepsOf(found_[i], builder.budget());
       while (rules.size() < found_.size()) rules.push_back(builder.NewRule("pattern"));
       for (const auto& [to, characters] : steps) {
         const Piece character = builder.Character(characters, GrammarBuilder::Spelling::kJson);
@@ -81,16 +84,20 @@ class Intersection {
   }
 
   // Which characters lead to which combination.
-  std::map<size_t, CharacterSet> StepsOf(Combination from) {  // A copy: found_ grows.
+  std::map<size_t, CharacterSet> StepsOf(Combination from,
+                                         WorkBudget& budget) {  // A copy: found_ grows.
     std::map<size_t, CharacterSet> steps;
     for (size_t n = 0; n + 1 < borders_.size(); ++n) {
       Combination to;
       bool allowed = true;
       for (size_t i = 0; i < automata_.size() && allowed; ++i) {
-        to.push_back(automata_[i].states->Next(from[i], static_cast<uint8_t>(n)));
+        GrammarStates& states = *automata_[i].states;
+        const size_t effort = states.effort();
+        to.push_back(states.Next(from[i], static_cast<uint8_t>(n)));
+        if (!budget.Spend(states.effort() - effort)) return steps;
         allowed = automata_[i].forbidden || to.back() != GrammarStates::kDead;
       }
-      if (allowed) steps[IdOf(to)].Add(borders_[n], borders_[n + 1] - 1);
+      if (allowed) steps[IdOf(to)].Append(borders_[n], borders_[n + 1] - 1);
     }
     return steps;
   }

@@ -17,6 +17,8 @@ namespace kvasir {
 inline constexpr size_t kMaxIntersectionStates = 8000;
 
 struct CharacterGrammar {
+  explicit CharacterGrammar(WorkBudget* budget) : builder(budget) {}
+
   GrammarBuilder builder;  // Its texts are ASCII.
   GrammarBuilder::Piece root{};
   bool forbidden = false;  // The texts that it allows are left out.

@@ -4,7 +4,6 @@
 #include <deque>
 #include <map>
 #include <optional>
-#include <set>
 #include <string>
 #include <string_view>
 #include <tuple>
@@ -14,10 +13,14 @@
 #include "text/grammar/intersection.h"
 #include "text/grammar/json_text.h"
 #include "text/grammar/number_range.h"
+#include "text/grammar/one_of.h"
 #include "text/grammar/regex.h"
+#include "text/grammar/schema_reader.h"
 #include "text/grammar/string_formats.h"
+#include "text/jinja/unicode.h"
 
 namespace kvasir {
+namespace json_schema {
 namespace {
 
 using jinja::Kind;
@@ -27,127 +30,13 @@ using Piece = GrammarBuilder::Piece;
 constexpr uint32_t kUnlimited = GrammarBuilder::kUnlimited;
 constexpr size_t kMaxCompiled = 20'000;  // Schemas, each counted as often as it is used.
 constexpr size_t kMaxProperties = 1000;  // The limit for one object.
-constexpr int64_t kMaxStep = 200;        // For multipleOf.
-constexpr int kMaxReferences = 64;       // That lead to one another without any text between.
-
-enum Type : uint8_t {
-  kNull = 1,
-  kBoolean = 2,
-  kInteger = 4,
-  kFraction = 8,  // Numbers that are no integers.
-  kNumber = kInteger | kFraction,
-  kString = 16,
-  kArray = 32,
-  kObject = 64,
-  kAnyType = 127,
-  kNoType = 0,
-};
-
-struct TypeName {
-  std::string_view name;
-  uint8_t types;
-};
-constexpr TypeName kTypeNames[] = {
-    {"null", kNull},     {"boolean", kBoolean}, {"integer", kInteger}, {"number", kNumber},
-    {"string", kString}, {"array", kArray},     {"object", kObject}};
-
-// The keywords that are known, with the types that they say something about.
-struct Keyword {
-  std::string_view name;
-  uint8_t types;
-};
-constexpr Keyword kKeywords[] = {
-    {"minLength", kString},
-    {"maxLength", kString},
-    {"pattern", kString},
-    {"format", kString},
-    {"minimum", kNumber},
-    {"maximum", kNumber},
-    {"exclusiveMinimum", kNumber},
-    {"exclusiveMaximum", kNumber},
-    {"multipleOf", kNumber},
-    {"properties", kObject},
-    {"required", kObject},
-    {"additionalProperties", kObject},
-    {"patternProperties", kObject},
-    {"propertyNames", kObject},
-    {"minProperties", kObject},
-    {"maxProperties", kObject},
-    {"items", kArray},
-    {"prefixItems", kArray},
-    {"minItems", kArray},
-    {"maxItems", kArray},
-    {"uniqueItems", kArray},
-    {"type", kNoType},
-    {"enum", kNoType},
-    {"const", kNoType},
-    {"anyOf", kNoType},
-    {"oneOf", kNoType},
-    {"allOf", kNoType},
-    {"$ref", kNoType},
-    // These say nothing about which values are valid.
-    {"title", kNoType},
-    {"description", kNoType},
-    {"default", kNoType},
-    {"example", kNoType},
-    {"examples", kNoType},
-    {"deprecated", kNoType},
-    {"readOnly", kNoType},
-    {"writeOnly", kNoType},
-    {"discriminator", kNoType},
-    {"$comment", kNoType},
-    {"$schema", kNoType},
-    {"$id", kNoType},
-    {"$defs", kNoType},
-    {"definitions", kNoType},
-};
-
-const Value* Find(const Value& object, std::string_view name) {
-  return object.is(Kind::kDict) ? object.dict().Find(name) : nullptr;
-}
-
-bool IsList(const Value& value) { return value.is_sequence(jinja::SequenceType::kList); }
-bool IsFalse(const Value& value) { return value.is(Kind::kBool) && !value.as_bool(); }
-
-uint8_t TypeOf(const Value& value) {
-  if (value.is(Kind::kNone)) return kNull;
-  if (value.is(Kind::kBool)) return kBoolean;
-  if (value.is(Kind::kInt)) return kInteger;
-  if (value.is(Kind::kFloat)) {
-    const bool whole = Decimal::Parse(jinja::ToText(value).view()).fraction.empty();
-    return whole ? kInteger : kFraction;
-  }
-  if (value.is(Kind::kString)) return kString;
-  return value.is(Kind::kDict) ? kObject : kArray;
-}
-
-// Python holds 1 and true for equal, JSON Schema does not.
-bool SameValue(const Value& a, const Value& b) {
-  return a.is(Kind::kBool) == b.is(Kind::kBool) && jinja::Equals(a, b);
-}
-
-// A schema where it is used.
-struct Located {
-  const Value* schema;
-  std::string path;          // "#/properties/name"
-  int named_by = -1;         // Index, in its Together, of the schema whose keyword refers to it.
-  bool any_of_done = false;  // A branch of it was taken.
-  bool one_of_done = false;
-
-  std::string At(std::string_view keyword) const { return fmt::format("{}/{}", path, keyword); }
-  friend auto operator<=>(const Located& a, const Located& b) {
-    return std::tie(a.schema, a.any_of_done, a.one_of_done) <=>
-           std::tie(b.schema, b.any_of_done, b.one_of_done);
-  }
-  bool operator==(const Located& other) const { return (*this <=> other) == 0; }
-};
-// Schemas that one value must satisfy together. All but `true` are objects or `false`.
-using Together = std::vector<Located>;
+constexpr uint32_t kMaxStep = 200;       // For multipleOf.
+constexpr uint64_t kStepsPerPattern = 500;
 
 class SchemaCompiler {
  public:
-  SchemaCompiler(const Value& root, GrammarBuilder& builder)
-      : root_(root), builder_(builder), json_(builder) {}
+  SchemaCompiler(const Value& root, JsonText& json, GrammarBuilder& builder)
+      : root_(root), builder_(builder), json_(json), reader_(&root, &builder.budget()) {}
 
   StatusOr<Piece> CompileRoot() {
     KV_ASSIGN_OR_RETURN(const Piece piece, Compile({{&root_, "#"}}));
@@ -156,8 +45,12 @@ class SchemaCompiler {
       KV_ASSIGN_OR_RETURN(const Piece body, CompileFlat(open_rules_.front().second));
       builder_.Define(open_rules_.front().first, body);
     }
-    const std::vector<bool> finite = builder_.FindFinite();
-    if (finite[static_cast<uint32_t>(piece)]) return piece;
+    KV_RETURN_IF_ERROR(builder_.status());
+    return piece;
+  }
+
+  // Names the innermost schema that allows no value. `finite` is GrammarBuilder::FindFinite.
+  Status ExplainEmpty(const std::vector<bool>& finite) const {
     for (const auto& [part, path] : compiled_) {
       if (finite[static_cast<uint32_t>(part)]) continue;
       return Wrong(path, "allows no value: its keywords exclude each other");
@@ -166,70 +59,57 @@ class SchemaCompiler {
   }
 
  private:
-  static Status Wrong(const std::string& path, std::string_view what) {
-    return InvalidArgument("{} {}", path, what);
-  }
-  static Status Unsupported(const std::string& path, std::string_view why = "") {
-    return InvalidArgument("{} is not supported{}{}", path, why.empty() ? "" : ": ", why);
-  }
-
-  // The values that satisfy `flat`, of which all references were followed, and `others`.
-  StatusOr<Piece> Compile(const Together& others, Together flat = {});
-  Status Flatten(Located located, int depth, Together* flat, bool* refers) const;
-  StatusOr<const Value*> Resolve(const Located& located, std::string_view reference) const;
-  StatusOr<Piece> CompileFlat(const Together& flat);
-  StatusOr<Piece> CompileBranches(const Together& flat, size_t which, std::string_view keyword);
-  Status CheckKeywords(const Located& located) const;
-  StatusOr<bool> NeverSatisfies(const Together& made, const Together& other, const Together& common,
-                                int depth) const;
-  StatusOr<uint8_t> TypesOf(const Together& flat, bool implied) const;
-  StatusOr<std::optional<std::vector<Value>>> LiteralsOf(const Together& flat) const;
   struct Pattern {
     std::string path;
     std::string text;
     bool forbidden = false;  // The string must not match it.
   };
+  // The schemas of a flat list that restrict the value, and the branches that were taken in them.
+  using RuleKey = std::vector<std::tuple<const Value*, bool, bool>>;
+
+  // The values that satisfy `flat`, of which all references were followed, and `others`.
+  StatusOr<Piece> Compile(const Together& others, Together flat = {});
+  StatusOr<Piece> CompileFlat(const Together& flat);
+  StatusOr<Piece> CompileBranches(const Together& flat, size_t which, std::string_view keyword);
+  StatusOr<Piece> CompileLiterals(const Together& flat, const std::vector<const Value*>& literals);
   StatusOr<Piece> CompileString(const Together& flat);
+  StatusOr<Piece> CompilePatterns(const std::vector<Pattern>& patterns, const Limits& limits);
   StatusOr<Piece> CompileNumber(const Together& flat, bool integer);
   StatusOr<Piece> CompileArray(const Together& flat);
   StatusOr<Piece> CompileObject(const Together& flat);
-  // What an object has, as far as it is written here.
-  struct Properties {
-    std::vector<std::string_view> names;  // In the order of the schemas.
-    std::set<std::string_view> required;  // Part of `names`.
-    bool others = false;                  // It may have properties with other names.
-  };
-  StatusOr<Properties> PropertiesOf(const Together& flat) const;
-  static Together SchemasOfProperty(const Together& flat, std::string_view name);
   StatusOr<Piece> CompileOtherProperty(const Together& flat, const Properties& properties);
-  // The strictest of the limits `min` and `max`.
-  struct Limits {
-    uint32_t min = 0, max = kUnlimited;
-    std::string min_path, max_path;  // Empty: not given.
-  };
-  StatusOr<Limits> LimitsOf(const Together& flat, std::string_view min, std::string_view max) const;
-  StatusOr<Piece> CompilePatterns(const std::vector<Pattern>& patterns, const Limits& limits);
+  StatusOr<Piece> Intersect(std::vector<CharacterGrammar>& grammars, std::string_view path);
 
   const Value& root_;
   GrammarBuilder& builder_;
-  JsonText json_;
+  JsonText& json_;
+  SchemaReader reader_;
   std::vector<std::pair<Piece, std::string>> compiled_;  // With their paths, the inner ones first.
   std::deque<Value> own_schemas_;                        // Made here; others point to them.
-  std::map<Together, Piece> rules_;
+  std::map<RuleKey, Piece> rules_;
   std::deque<std::pair<Piece, Together>> open_rules_;
+  std::map<std::string, Piece> intersections_;  // By their patterns and lengths.
 };
 
 StatusOr<Piece> SchemaCompiler::Compile(const Together& others, Together flat) {
-  if (compiled_.size() >= kMaxCompiled) return ResourceExhausted("the schema is too large");
+  KV_RETURN_IF_ERROR(builder_.status());
+  if (compiled_.size() >= kMaxCompiled) {
+    return ResourceExhausted("the schema is too large: it has more than {} schemas", kMaxCompiled);
+  }
   const std::string path = others.empty() ? "" : others.front().path;
-  bool refers = false;
-  for (const Located& other : others) KV_RETURN_IF_ERROR(Flatten(other, 0, &flat, &refers));
+  KV_ASSIGN_OR_RETURN(const bool refers, reader_.Flatten(others, &flat));
   if (!refers) {
     KV_ASSIGN_OR_RETURN(const Piece piece, CompileFlat(flat));
     compiled_.emplace_back(piece, path);
     return piece;
   }
-  const auto [found, is_new] = rules_.try_emplace(flat);
+  // All places that merely refer to a schema share its rule.
+  RuleKey key;
+  for (const Located& located : flat) {
+    if (OnlyRefers(*located.schema)) continue;
+    key.emplace_back(located.schema, located.any_of_done, located.one_of_done);
+  }
+  const auto [found, is_new] = rules_.try_emplace(std::move(key));
   if (is_new) {
     found->second = builder_.NewRule(flat.front().path);
     open_rules_.emplace_back(found->second, std::move(flat));
@@ -238,96 +118,10 @@ StatusOr<Piece> SchemaCompiler::Compile(const Together& others, Together flat) {
   return found->second;
 }
 
-// Adds the schema and all that its $ref and allOf name.
-Status SchemaCompiler::Flatten(Located located, int depth, Together* flat, bool* refers) const {
-  const Value& schema = *located.schema;
-  if (schema.is(Kind::kBool) && schema.as_bool()) return OkStatus();
-  if (!IsFalse(schema) && !schema.is(Kind::kDict)) {
-    return Wrong(located.path, "must be an object, true or false");
-  }
-  for (int i = located.named_by; i >= 0; i = (*flat)[static_cast<size_t>(i)].named_by) {
-    const bool itself = (*flat)[static_cast<size_t>(i)].schema == &schema;
-    if (itself || depth > kMaxReferences) return Wrong(located.path, "refers to itself");
-  }
-  const auto same = [&](const Located& other) { return other.schema == &schema; };
-  if (std::any_of(flat->begin(), flat->end(), same)) return OkStatus();
-  const int index = static_cast<int>(flat->size());
-  flat->push_back(located);
-  if (const Value* const reference = Find(schema, "$ref")) {
-    if (!reference->is(Kind::kString)) return Wrong(located.At("$ref"), "must be a string");
-    KV_ASSIGN_OR_RETURN(const Value* const target, Resolve(located, reference->view()));
-    *refers = true;
-    const Located named{target, std::string(reference->view()), index};
-    KV_RETURN_IF_ERROR(Flatten(named, depth + 1, flat, refers));
-  }
-  if (const Value* const all = Find(schema, "allOf")) {
-    if (!IsList(*all)) return Wrong(located.At("allOf"), "must be an array");
-    for (size_t i = 0; i < all->items().size(); ++i) {
-      const Located part{&all->items()[i], fmt::format("{}/allOf/{}", located.path, i), index};
-      KV_RETURN_IF_ERROR(Flatten(part, depth + 1, flat, refers));
-    }
-  }
-  return OkStatus();
-}
-
-// Follows a JSON pointer within the schema: "#/$defs/name".
-StatusOr<const Value*> SchemaCompiler::Resolve(const Located& located,
-                                               std::string_view reference) const {
-  const std::string path = located.At("$ref");
-  if (reference.substr(0, 1) != "#") return Unsupported(path, "it must begin with '#'");
-  const Value* target = &root_;
-  std::string decoded;  // Other characters than those of URLs are written as %20.
-  for (size_t i = 1; i < reference.size(); ++i) {
-    size_t at = i + 1;
-    const bool escape = reference[i] == '%';
-    const std::optional<uint32_t> byte =
-        escape ? ReadHexCharacter(reference, 2, &at) : std::nullopt;
-    decoded += byte.has_value() ? static_cast<char>(*byte) : reference[i];
-    i = at - 1;
-  }
-  std::string_view rest = decoded;
-  while (!rest.empty()) {
-    if (rest[0] != '/') return Unsupported(path, "it must be '#' or begin with '#/'");
-    const size_t end = std::min(rest.find('/', 1), rest.size());
-    std::string key;
-    for (size_t i = 1; i < end; ++i) {
-      const std::string_view code = rest.substr(i, 2);
-      const bool escape = code == "~0" || code == "~1";
-      key += escape ? (code == "~0" ? '~' : '/') : rest[i];
-      if (escape) ++i;
-    }
-    rest.remove_prefix(end);
-    if (IsList(*target)) {
-      const bool index = !key.empty() && key.size() < 8 &&
-                         key.find_first_not_of("0123456789") == std::string::npos;
-      const size_t i = index ? std::stoul(key) : SIZE_MAX;
-      target = i < target->items().size() ? &target->items()[i] : nullptr;
-    } else {
-      target = Find(*target, key);
-    }
-    if (target == nullptr)
-      return Wrong(path, fmt::format("names '{}', which is missing", reference));
-  }
-  return target;
-}
-
-Status SchemaCompiler::CheckKeywords(const Located& located) const {
-  if (!located.schema->is(Kind::kDict)) return OkStatus();
-  for (const auto& entry : located.schema->dict().entries) {
-    const std::string_view name = entry.first.view();
-    if (name.starts_with("x-")) continue;  // By convention these are notes.
-    const auto is_name = [&](const Keyword& keyword) { return keyword.name == name; };
-    if (std::none_of(std::begin(kKeywords), std::end(kKeywords), is_name)) {
-      return Unsupported(located.At(name));
-    }
-  }
-  return OkStatus();
-}
-
 StatusOr<Piece> SchemaCompiler::CompileFlat(const Together& flat) {
   for (const Located& located : flat) {
     if (IsFalse(*located.schema)) return builder_.Never();
-    KV_RETURN_IF_ERROR(CheckKeywords(located));
+    KV_RETURN_IF_ERROR(SchemaReader::CheckKeywords(located));
   }
   for (size_t i = 0; i < flat.size(); ++i) {
     if (!flat[i].any_of_done && Find(*flat[i].schema, "anyOf")) {
@@ -337,25 +131,20 @@ StatusOr<Piece> SchemaCompiler::CompileFlat(const Together& flat) {
       return CompileBranches(flat, i, "oneOf");
     }
   }
-  KV_ASSIGN_OR_RETURN(const uint8_t types, TypesOf(flat, /*implied=*/true));
-  KV_ASSIGN_OR_RETURN(const std::optional<std::vector<Value>> literals, LiteralsOf(flat));
-  std::vector<Piece> choices;
+  KV_ASSIGN_OR_RETURN(Literals literals, reader_.LiteralsOf(flat));
+  KV_ASSIGN_OR_RETURN(const uint8_t types, reader_.TypesOf(flat, !literals.has_value()));
   if (literals.has_value()) {
-    for (const Value& literal : *literals) {
-      if (types & TypeOf(literal)) choices.push_back(json_.Literal(literal));
-    }
-    return builder_.Choice(std::move(choices));
+    std::erase_if(*literals, [&](const Value* literal) { return !(types & TypeOf(*literal)); });
+    return CompileLiterals(flat, *literals);
   }
   const bool constrained = std::any_of(flat.begin(), flat.end(), [](const Located& located) {
     const auto& entries = located.schema->dict().entries;
     return std::any_of(entries.begin(), entries.end(), [](const auto& entry) {
-      const auto says = [&](const Keyword& keyword) {
-        return keyword.types != kNoType && keyword.name == entry.first.view();
-      };
-      return std::any_of(std::begin(kKeywords), std::end(kKeywords), says);
+      return TypesOfKeyword(entry.first.view()) != kNoType;
     });
   });
   if (types == kAnyType && !constrained) return json_.value();
+  std::vector<Piece> choices;
   if (types & kNull) choices.push_back(builder_.Text("null"));
   if (types & kBoolean) {
     choices.push_back(builder_.Text("true"));
@@ -396,145 +185,45 @@ StatusOr<Piece> SchemaCompiler::CompileBranches(const Together& flat, size_t whi
     KV_ASSIGN_OR_RETURN(const Piece piece, Compile({all.back()}, rest));
     choices.push_back(piece);
     all.back().named_by = -1;
-    for (size_t j = 0; only_one && j < i; ++j) {
-      KV_ASSIGN_OR_RETURN(const bool first, NeverSatisfies({all[j]}, {all[i]}, rest, 0));
-      KV_ASSIGN_OR_RETURN(const bool second, NeverSatisfies({all[i]}, {all[j]}, rest, 0));
-      if (first && second) continue;
-      return Unsupported(path, fmt::format("a value may match both {} and {}; use anyOf", j, i));
+  }
+  if (only_one) KV_RETURN_IF_ERROR(CheckBranchesApart(reader_, all, rest, path));
+  return builder_.Choice(std::move(choices));
+}
+
+// The values of enum or const that satisfy the bounds and lengths beside them.
+StatusOr<Piece> SchemaCompiler::CompileLiterals(const Together& flat,
+                                                const std::vector<const Value*>& literals) {
+  constexpr std::string_view kChecked[] = {"minLength", "maxLength",        "minimum",
+                                           "maximum",   "exclusiveMinimum", "exclusiveMaximum"};
+  uint8_t types = kNoType;
+  for (const Value* const literal : literals) types |= TypeOf(*literal);
+  for (const Located& located : flat) {
+    for (const auto& [key, given] : located.schema->dict().entries) {
+      const std::string_view keyword = key.view();
+      const bool is_hint =
+          keyword == "format" && given.is(Kind::kString) && PatternOfFormat(given.view()) == "";
+      const bool checked = std::count(std::begin(kChecked), std::end(kChecked), keyword) > 0;
+      if (is_hint || checked || !(TypesOfKeyword(keyword) & types)) continue;
+      return Unsupported(located.At(keyword), "enum or const says which values are allowed");
     }
+  }
+  KV_ASSIGN_OR_RETURN(const Limits lengths, SchemaReader::LimitsOf(flat, "minLength", "maxLength"));
+  KV_ASSIGN_OR_RETURN(const NumberRange range, SchemaReader::RangeOf(flat));
+  std::vector<Piece> choices;
+  for (const Value* const literal : literals) {
+    if (literal->is(Kind::kString)) {
+      const size_t length = jinja::CodePointCount(literal->view());
+      if (length < lengths.min || length > lengths.max) continue;
+    } else if (TypeOf(*literal) & kNumber) {
+      if (!range.Contains(Decimal::Parse(jinja::ToText(*literal).view()))) continue;
+    }
+    choices.push_back(json_.Literal(*literal));
   }
   return builder_.Choice(std::move(choices));
 }
 
-// True if no text that is generated for `made` satisfies `other`; false if one may. The schemas in
-// `common` apply to both, and their references were already followed.
-StatusOr<bool> SchemaCompiler::NeverSatisfies(const Together& made, const Together& other,
-                                              const Together& common, int depth) const {
-  Together flat = common, others = common;
-  bool refers = false;
-  for (const Located& schema : made) KV_RETURN_IF_ERROR(Flatten(schema, 0, &flat, &refers));
-  for (const Located& schema : other) KV_RETURN_IF_ERROR(Flatten(schema, 0, &others, &refers));
-  const auto never = [](const Located& located) { return IsFalse(*located.schema); };
-  if (std::any_of(flat.begin(), flat.end(), never)) return true;
-  if (std::any_of(others.begin(), others.end(), never)) return true;
-  KV_ASSIGN_OR_RETURN(const auto literals, LiteralsOf(flat));
-  KV_ASSIGN_OR_RETURN(const auto other_literals, LiteralsOf(others));
-  if (literals.has_value() && other_literals.has_value()) {
-    return std::none_of(literals->begin(), literals->end(), [&](const Value& literal) {
-      return std::any_of(other_literals->begin(), other_literals->end(),
-                         [&](const Value& each) { return SameValue(literal, each); });
-    });
-  }
-  const auto types_of = [](const std::optional<std::vector<Value>>& values) -> uint8_t {
-    uint8_t types = values.has_value() ? kNoType : kAnyType;
-    for (size_t i = 0; values.has_value() && i < values->size(); ++i) types |= TypeOf((*values)[i]);
-    return types;
-  };
-  KV_ASSIGN_OR_RETURN(const uint8_t types, TypesOf(flat, /*implied=*/true));
-  KV_ASSIGN_OR_RETURN(const uint8_t other_types, TypesOf(others, /*implied=*/false));
-  const uint8_t shared = types & other_types & types_of(literals) & types_of(other_literals);
-  if (shared == kNoType) return true;
-  if (shared != kObject || literals.has_value() || depth == kMaxReferences) return false;
-  KV_ASSIGN_OR_RETURN(const Properties properties, PropertiesOf(flat));
-  for (const std::string_view name : properties.required) {
-    KV_ASSIGN_OR_RETURN(const bool never_fits,
-                        NeverSatisfies(SchemasOfProperty(flat, name),
-                                       SchemasOfProperty(others, name), {}, depth + 1));
-    if (never_fits) return true;
-  }
-  // The other schema needs a property that these texts do not have.
-  KV_ASSIGN_OR_RETURN(const Properties needed, PropertiesOf(others));
-  return !properties.others &&
-         std::any_of(needed.required.begin(), needed.required.end(), [&](std::string_view name) {
-           return std::count(properties.names.begin(), properties.names.end(), name) == 0;
-         });
-}
-
-// The types that the schemas allow. If none gives a type: with `implied`, the types that their
-// keywords apply to, otherwise all.
-StatusOr<uint8_t> SchemaCompiler::TypesOf(const Together& flat, bool implied) const {
-  uint8_t types = kAnyType;
-  uint8_t described = kNoType;
-  bool given = false;
-  for (const Located& located : flat) {
-    if (!located.schema->is(Kind::kDict)) continue;
-    for (const Keyword& keyword : kKeywords) {
-      if (keyword.types != kNoType && Find(*located.schema, keyword.name))
-        described |= keyword.types;
-    }
-    const Value* const type = Find(*located.schema, "type");
-    if (type == nullptr) continue;
-    given = true;
-    uint8_t allowed = kNoType;
-    for (const Value& name : IsList(*type) ? type->items() : jinja::ValueList{*type}) {
-      uint8_t known = kNoType;
-      for (const TypeName& each : kTypeNames) {
-        if (name.is(Kind::kString) && each.name == name.view()) known = each.types;
-      }
-      if (known == kNoType) return Wrong(located.At("type"), "is not a type");
-      allowed |= known;
-    }
-    types &= allowed;
-  }
-  return given || !implied || described == kNoType ? types : described;
-}
-
-// The values that enum and const leave, or nullopt without them.
-StatusOr<std::optional<std::vector<Value>>> SchemaCompiler::LiteralsOf(const Together& flat) const {
-  std::optional<std::vector<Value>> literals;
-  for (const Located& located : flat) {
-    for (const std::string_view keyword : {"enum", "const"}) {
-      const Value* const given = Find(*located.schema, keyword);
-      if (given == nullptr) continue;
-      const bool single = keyword == "const";
-      if (!single && !IsList(*given)) return Wrong(located.At(keyword), "must be an array");
-      const std::vector<Value> allowed = single ? std::vector<Value>{*given} : given->items();
-      if (!literals.has_value()) {
-        literals = allowed;
-        continue;
-      }
-      std::erase_if(*literals, [&](const Value& literal) {
-        return std::none_of(allowed.begin(), allowed.end(),
-                            [&](const Value& other) { return SameValue(literal, other); });
-      });
-    }
-  }
-  if (!literals.has_value()) return literals;
-  for (const Located& located : flat) {
-    for (const Keyword& keyword : kKeywords) {
-      if (keyword.types == kNoType || !Find(*located.schema, keyword.name)) continue;
-      return Unsupported(located.At(keyword.name), "enum or const says which values are allowed");
-    }
-  }
-  return literals;
-}
-
-StatusOr<SchemaCompiler::Limits> SchemaCompiler::LimitsOf(const Together& flat,
-                                                          std::string_view min,
-                                                          std::string_view max) const {
-  Limits limits;
-  for (const Located& located : flat) {
-    for (const std::string_view keyword : {min, max}) {
-      const Value* const given = Find(*located.schema, keyword);
-      if (given == nullptr) continue;
-      const bool count = given->is(Kind::kInt) && given->as_int() >= 0;
-      if (!count) return Wrong(located.At(keyword), "must be a whole number that is not negative");
-      const uint32_t limit =
-          static_cast<uint32_t>(std::min<int64_t>(given->as_int(), int64_t{kUnlimited} - 1));
-      if (keyword == min) {
-        limits.min = std::max(limits.min, limit);
-        limits.min_path = located.At(keyword);
-      } else {
-        limits.max = std::min(limits.max, limit);
-        limits.max_path = located.At(keyword);
-      }
-    }
-  }
-  return limits;
-}
-
 StatusOr<Piece> SchemaCompiler::CompileString(const Together& flat) {
-  KV_ASSIGN_OR_RETURN(const Limits limits, LimitsOf(flat, "minLength", "maxLength"));
+  KV_ASSIGN_OR_RETURN(const Limits limits, SchemaReader::LimitsOf(flat, "minLength", "maxLength"));
   std::vector<Pattern> patterns;
   for (const Located& located : flat) {
     for (const std::string_view keyword : {"pattern", "format"}) {
@@ -549,7 +238,14 @@ StatusOr<Piece> SchemaCompiler::CompileString(const Together& flat) {
         if (of_format->empty()) continue;  // Says nothing about the text.
         pattern = *of_format;
       }
+      if (pattern.size() > Grammar::kMaxSourceBytes) {
+        return ResourceExhausted("{} is too large: it may have {} bytes", path,
+                                 Grammar::kMaxSourceBytes);
+      }
+      KV_RETURN_IF_ERROR(builder_.budget().Pay(pattern.size()));
       SplitPattern split = SplitLookAhead(pattern);
+      const size_t count = 1 + split.required.size() + split.forbidden.size();
+      KV_RETURN_IF_ERROR(builder_.budget().Pay(count * (kStepsPerPattern + path.size())));
       patterns.push_back({path, std::move(split.rest)});
       for (std::string& each : split.required) patterns.push_back({path, std::move(each)});
       for (std::string& each : split.forbidden) patterns.push_back({path, std::move(each), true});
@@ -571,76 +267,67 @@ StatusOr<Piece> SchemaCompiler::CompileString(const Together& flat) {
 // Strings that match several patterns, or one whose length is hard to limit.
 StatusOr<Piece> SchemaCompiler::CompilePatterns(const std::vector<Pattern>& patterns,
                                                 const Limits& limits) {
+  // Generators repeat the same format and pattern for many properties.
+  std::string key = fmt::format("{} {}", limits.min, limits.max);
+  for (const Pattern& pattern : patterns) {
+    key += fmt::format(" {} {} {}", pattern.forbidden, pattern.text.size(), pattern.text);
+  }
+  if (const auto found = intersections_.find(key); found != intersections_.end()) {
+    return found->second;
+  }
   std::vector<CharacterGrammar> grammars;
   for (const Pattern& pattern : patterns) {
-    CharacterGrammar& grammar = grammars.emplace_back();
+    CharacterGrammar& grammar = grammars.emplace_back(&builder_.budget());
     const StatusOr<Piece> root = AddRegex(pattern.text, RegexUse::kJsonString, grammar.builder);
     if (!root.ok()) return WithPrefix(root.status(), pattern.path);
     grammar.root = *root;
     grammar.forbidden = pattern.forbidden;
   }
   if (limits.min > 0 || limits.max != kUnlimited) {
-    CharacterGrammar& grammar = grammars.emplace_back();
+    CharacterGrammar& grammar = grammars.emplace_back(&builder_.budget());
     const Piece any = grammar.builder.Character(CharacterSet::All());
     grammar.root = grammar.builder.Repeat(any, limits.min, limits.max);
   }
+  KV_ASSIGN_OR_RETURN(const Piece both, Intersect(grammars, patterns.front().path));
+  return intersections_[key] = json_.Quoted(both);
+}
+
+StatusOr<Piece> SchemaCompiler::Intersect(std::vector<CharacterGrammar>& grammars,
+                                          std::string_view path) {
   const StatusOr<Piece> both = AddIntersection(grammars, builder_);
-  if (both.ok()) return json_.Quoted(*both);
-  return Unsupported(patterns.front().path, MessageOf(both.status()));
+  KV_RETURN_IF_ERROR(builder_.status());
+  return both.ok() ? both : Unsupported(path, MessageOf(both.status()));
 }
 
 StatusOr<Piece> SchemaCompiler::CompileNumber(const Together& flat, bool integer) {
-  NumberRange range;
+  KV_ASSIGN_OR_RETURN(const NumberRange range, SchemaReader::RangeOf(flat));
   std::vector<CharacterGrammar> grammars;  // Numbers must be allowed by all of them.
   std::string step_path;
-  // Whether `a` is below `b`.
-  const auto below = [](const Decimal& a, const Decimal& b) {
-    if (a.negative != b.negative) return a.negative;
-    const bool smaller = a.whole != b.whole ? a.whole < b.whole : a.fraction < b.fraction;
-    const bool equal = a.whole == b.whole && a.fraction == b.fraction;
-    return !equal && smaller != a.negative;
-  };
-  constexpr std::string_view kBounds[] = {"minimum", "exclusiveMinimum", "maximum",
-                                          "exclusiveMaximum"};
   for (const Located& located : flat) {
-    for (const std::string_view keyword : kBounds) {
-      const Value* const given = Find(*located.schema, keyword);
-      if (given == nullptr) continue;
-      if (!(TypeOf(*given) & kNumber)) return Wrong(located.At(keyword), "must be a number");
-      const Decimal bound = Decimal::Parse(jinja::ToText(*given).view());
-      if (bound.whole >= Decimal::kTooLarge) return Unsupported(located.At(keyword), "too large");
-      const bool excluded = keyword.substr(0, 9) == "exclusive";
-      const bool is_low = keyword == kBounds[0] || keyword == kBounds[1];
-      std::optional<Decimal>& limit = is_low ? range.low : range.high;
-      bool& limit_excluded = is_low ? range.above_low : range.below_high;
-      const bool stricter =
-          !limit.has_value() || (is_low ? below(*limit, bound) : below(bound, *limit));
-      const bool weaker =
-          limit.has_value() && (is_low ? below(bound, *limit) : below(*limit, bound));
-      if (stricter) limit = bound;
-      if (!weaker) limit_excluded = excluded || (!stricter && limit_excluded);
-    }
-    const Value* const step = Find(*located.schema, "multipleOf");
-    if (step == nullptr) continue;
-    const bool small = step->is(Kind::kInt) && step->as_int() > 0 && step->as_int() <= kMaxStep;
-    if (!small)
+    const Value* const given = Find(*located.schema, "multipleOf");
+    if (given == nullptr) continue;
+    const uint32_t step = CountOf(*given).value_or(0);
+    if (step == 0 || step > kMaxStep) {
       return Unsupported(located.At("multipleOf"),
                          fmt::format("it must be a whole number from 1 to {}", kMaxStep));
+    }
     integer = true;
-    if (step->as_int() == 1) continue;
+    if (step == 1) continue;
+    KV_RETURN_IF_ERROR(builder_.budget().Pay(kStepsPerPattern));
     step_path = located.At("multipleOf");
-    CharacterGrammar& multiples = grammars.emplace_back();
-    multiples.root = AddMultiples(static_cast<uint32_t>(step->as_int()), multiples.builder);
+    CharacterGrammar& multiples = grammars.emplace_back(&builder_.budget());
+    multiples.root = AddMultiples(step, multiples.builder);
   }
+  const bool unbounded = !range.low.has_value() && !range.high.has_value();
+  if (grammars.empty() && unbounded) return integer ? json_.integer() : json_.number();
   if (grammars.empty()) return integer ? AddInteger(range, builder_) : AddNumber(range, builder_);
-  CharacterGrammar& within = grammars.emplace_back();
+  CharacterGrammar& within = grammars.emplace_back(&builder_.budget());
   within.root = AddInteger(range, within.builder);
-  const StatusOr<Piece> both = AddIntersection(grammars, builder_);
-  return both.ok() ? both : Unsupported(step_path, MessageOf(both.status()));
+  return Intersect(grammars, step_path);
 }
 
 StatusOr<Piece> SchemaCompiler::CompileArray(const Together& flat) {
-  KV_ASSIGN_OR_RETURN(const Limits limits, LimitsOf(flat, "minItems", "maxItems"));
+  KV_ASSIGN_OR_RETURN(const Limits limits, SchemaReader::LimitsOf(flat, "minItems", "maxItems"));
   size_t first_count = 0;  // Items that have schemas of their own.
   bool closed = false;     // There are no others.
   for (const Located& located : flat) {
@@ -648,23 +335,30 @@ StatusOr<Piece> SchemaCompiler::CompileArray(const Together& flat) {
     if (unique != nullptr && !IsFalse(*unique) && limits.max > 1) {
       return Unsupported(located.At("uniqueItems"));
     }
-    const Value* const first = Find(*located.schema, "prefixItems");
+    const ItemKeywords keywords = ItemKeywordsOf(*located.schema);
+    const Value* const first = Find(*located.schema, keywords.first);
     if (first == nullptr) continue;
-    if (!IsList(*first)) return Wrong(located.At("prefixItems"), "must be an array");
+    if (!IsList(*first)) return Wrong(located.At(keywords.first), "must be an array");
+    if (first->items().size() > kMaxProperties) {
+      return ResourceExhausted("{} is too large: a tuple may have {} items",
+                               located.At(keywords.first), kMaxProperties);
+    }
     first_count = std::max(first_count, first->items().size());
-    closed = closed || !Find(*located.schema, "items");
+    closed = closed || !Find(*located.schema, keywords.later);
   }
-  if (first_count > kMaxProperties) return ResourceExhausted("the schema is too large");
   // What item i must satisfy; i == first_count stands for all later ones.
   const auto item = [&](size_t i) {
+    builder_.budget().Spend(2 * flat.size());
     Together schemas;
     for (const Located& located : flat) {
-      const Value* const first = Find(*located.schema, "prefixItems");
-      const Value* const items = Find(*located.schema, "items");
+      const ItemKeywords keywords = ItemKeywordsOf(*located.schema);
+      const Value* const first = Find(*located.schema, keywords.first);
+      const Value* const later = Find(*located.schema, keywords.later);
       if (first != nullptr && i < first->items().size()) {
-        schemas.push_back({&first->items()[i], fmt::format("{}/prefixItems/{}", located.path, i)});
-      } else if (items != nullptr) {
-        schemas.push_back({items, located.At("items")});
+        schemas.push_back(
+            {&first->items()[i], fmt::format("{}/{}", located.At(keywords.first), i)});
+      } else if (later != nullptr) {
+        schemas.push_back({later, located.At(keywords.later)});
       }
     }
     return Compile(schemas);
@@ -689,59 +383,6 @@ StatusOr<Piece> SchemaCompiler::CompileArray(const Together& flat) {
     if (i >= min) rest = builder_.Optional(rest);
   }
   return json_.Array(rest);
-}
-
-StatusOr<SchemaCompiler::Properties> SchemaCompiler::PropertiesOf(const Together& flat) const {
-  Properties properties;
-  std::set<std::string_view> known;
-  const auto add = [&](std::string_view name) {
-    if (known.insert(name).second) properties.names.push_back(name);
-  };
-  bool closed = false, open = false, listed = false;
-  std::string pattern_path;
-  for (const Located& located : flat) {
-    if (const Value* const given = Find(*located.schema, "properties")) {
-      if (!given->is(Kind::kDict)) return Wrong(located.At("properties"), "must be an object");
-      listed = true;
-      for (const auto& [name, schema] : given->dict().entries) add(name.view());
-    }
-    if (Find(*located.schema, "patternProperties")) {
-      pattern_path = located.At("patternProperties");
-      open = true;
-    } else if (const Value* const others = Find(*located.schema, "additionalProperties")) {
-      (IsFalse(*others) ? closed : open) = true;
-    }
-  }
-  for (const Located& located : flat) {
-    const Value* const required = Find(*located.schema, "required");
-    if (required == nullptr) continue;
-    if (!IsList(*required)) return Wrong(located.At("required"), "must be an array");
-    for (const Value& name : required->items()) {
-      if (!name.is(Kind::kString)) return Wrong(located.At("required"), "must have strings only");
-      add(name.view());
-      properties.required.insert(name.view());
-    }
-  }
-  if (!pattern_path.empty() && !properties.names.empty()) {
-    return Unsupported(pattern_path, "together with named properties");
-  }
-  properties.others = !closed && (open || !listed);
-  return properties;
-}
-
-Together SchemaCompiler::SchemasOfProperty(const Together& flat, std::string_view name) {
-  Together schemas;
-  for (const Located& located : flat) {
-    const Value* const given = Find(*located.schema, "properties");
-    const Value* const own = given == nullptr ? nullptr : Find(*given, name);
-    const Value* const others = Find(*located.schema, "additionalProperties");
-    if (own != nullptr) {
-      schemas.push_back({own, fmt::format("{}/properties/{}", located.path, name)});
-    } else if (others != nullptr) {
-      schemas.push_back({others, located.At("additionalProperties")});
-    }
-  }
-  return schemas;
 }
 
 StatusOr<Piece> SchemaCompiler::CompileOtherProperty(const Together& flat,
@@ -779,10 +420,14 @@ StatusOr<Piece> SchemaCompiler::CompileOtherProperty(const Together& flat,
 }
 
 StatusOr<Piece> SchemaCompiler::CompileObject(const Together& flat) {
-  KV_ASSIGN_OR_RETURN(const Limits limits, LimitsOf(flat, "minProperties", "maxProperties"));
-  KV_ASSIGN_OR_RETURN(const Properties properties, PropertiesOf(flat));
+  KV_ASSIGN_OR_RETURN(const Limits limits,
+                      SchemaReader::LimitsOf(flat, "minProperties", "maxProperties"));
+  KV_ASSIGN_OR_RETURN(const Properties properties, reader_.PropertiesOf(flat));
   const size_t count = properties.names.size();
-  if (count > kMaxProperties) return ResourceExhausted("the schema is too large");
+  if (count > kMaxProperties) {
+    return ResourceExhausted("{} is too large: an object may have {} properties", flat.front().path,
+                             kMaxProperties);
+  }
   // Properties with free names may get the same name, so only one of them can be guaranteed.
   const bool only_others = count == 0 && properties.others;
   if (limits.min > std::max<size_t>(properties.required.size(), only_others ? 1 : 0)) {
@@ -800,7 +445,8 @@ StatusOr<Piece> SchemaCompiler::CompileObject(const Together& flat) {
   }
   for (size_t i = count; i-- > 0;) {
     const std::string_view name = properties.names[i];
-    KV_ASSIGN_OR_RETURN(const Piece value, Compile(SchemasOfProperty(flat, name)));
+    KV_ASSIGN_OR_RETURN(const Piece value,
+                        Compile(SchemaReader::SchemasOfProperty(flat, properties, name)));
     const Piece with = builder_.Sequence({json_.Member(json_.Literal(name), value), later});
     const Piece with_comma = builder_.Sequence({json_.comma(), with});
     const bool required = properties.required.contains(name);
@@ -811,9 +457,30 @@ StatusOr<Piece> SchemaCompiler::CompileObject(const Together& flat) {
 }
 
 }  // namespace
+}  // namespace json_schema
 
-StatusOr<Piece> AddJsonSchema(const Value& schema, GrammarBuilder& builder) {
-  return SchemaCompiler(schema, builder).CompileRoot();
+StatusOr<std::vector<GrammarBuilder::Piece>> AddJsonSchemas(const Grammar::Schemas& schemas,
+                                                            GrammarBuilder& builder) {
+  std::vector<GrammarBuilder::Piece> pieces;
+  if (schemas.empty()) return pieces;
+  const auto labelled = [&](size_t i, const Status& status) {
+    return schemas[i].label.empty() ? status : WithPrefix(status, schemas[i].label);
+  };
+  JsonText json(builder);
+  std::deque<json_schema::SchemaCompiler> compilers;
+  for (size_t i = 0; i < schemas.size(); ++i) {
+    const auto piece = compilers.emplace_back(schemas[i].schema, json, builder).CompileRoot();
+    // The limits of the builder are those of all schemas together.
+    KV_RETURN_IF_ERROR(builder.status());
+    if (!piece.ok()) return labelled(i, piece.status());
+    pieces.push_back(*piece);
+  }
+  const std::vector<bool> finite = builder.FindFinite();
+  for (size_t i = 0; i < schemas.size(); ++i) {
+    if (!finite[static_cast<uint32_t>(pieces[i])])
+      return labelled(i, compilers[i].ExplainEmpty(finite));
+  }
+  return pieces;
 }
 
 }  // namespace kvasir

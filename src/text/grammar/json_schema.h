@@ -1,4 +1,4 @@
-// JSON Schema (draft 2020-12) as a piece of a grammar: the JSON texts that it allows.
+// JSON Schema (drafts 4 to 2020-12, and OpenAPI) as a piece of a grammar: the JSON texts that it allows.
 //
 // Everything that the grammar allows validates; the grammar allows less than the schema where that
 // keeps small models on track. Properties come in the order of the schema. Objects have other
@@ -11,14 +11,18 @@
 #ifndef KVASIR_TEXT_GRAMMAR_JSON_SCHEMA_H_
 #define KVASIR_TEXT_GRAMMAR_JSON_SCHEMA_H_
 
+#include <vector>
+
 #include "base/status.h"
+#include "text/grammar/grammar.h"
 #include "text/grammar/program.h"
-#include "text/jinja/value.h"
 
 namespace kvasir {
 
-// InvalidArgument names the keyword that cannot be guaranteed, and the path of its schema.
-StatusOr<GrammarBuilder::Piece> AddJsonSchema(const jinja::Value& schema, GrammarBuilder& builder);
+// A piece for each schema. InvalidArgument names the keyword that cannot be guaranteed, and the
+// path of its schema. ResourceExhausted names a limit.
+StatusOr<std::vector<GrammarBuilder::Piece>> AddJsonSchemas(const Grammar::Schemas& schemas,
+                                                            GrammarBuilder& builder);
 
 }  // namespace kvasir
 

@@ -19,6 +19,7 @@ constexpr size_t kMaxSharedName = 256;  // No other name begins with more bytes 
 }  // namespace
 
 JsonText::JsonText(GrammarBuilder& builder) : builder_(builder) {
+  quote_ = builder_.Text("\"");
   const Piece blank = builder_.Text(" ");
   const Piece indentation =
       builder_.Choice({builder_.Repeat(blank, 0, kMaxIndentation),
@@ -35,17 +36,16 @@ JsonText::JsonText(GrammarBuilder& builder) : builder_(builder) {
   const Piece members =
       builder_.Repeat(Member(string_, value_), 0, GrammarBuilder::kUnlimited, comma_);
   const Piece items = builder_.Repeat(value_, 0, GrammarBuilder::kUnlimited, comma_);
-  const Piece number = builder_.NewRule("number");
-  builder_.Define(number, AddNumber({}, builder_));
-  builder_.Define(value_, builder_.Choice({Object(members), Array(items), string_, number,
+  number_ = builder_.NewRule("number");
+  builder_.Define(number_, AddNumber({}, builder_));
+  integer_ = builder_.NewRule("integer");
+  builder_.Define(integer_, AddInteger({}, builder_));
+  builder_.Define(value_, builder_.Choice({Object(members), Array(items), string_, number_,
                                            builder_.Text("true"), builder_.Text("false"),
                                            builder_.Text("null")}));
 }
 
-Piece JsonText::Quoted(Piece inside) {
-  const Piece quote = builder_.Text("\"");
-  return builder_.Sequence({quote, inside, quote});
-}
+Piece JsonText::Quoted(Piece inside) { return builder_.Sequence({quote_, inside, quote_}); }
 
 Piece JsonText::Member(Piece name, Piece value) { return builder_.Sequence({name, colon_, value}); }
 
@@ -60,7 +60,7 @@ Piece JsonText::Array(Piece items) {
 Piece JsonText::Literal(std::string_view text) {
   std::vector<Piece> parts;
   std::string plain;  // Not yet in `parts`.
-  for (size_t i = 0; i < text.size();) {
+  for (size_t i = 0; i < text.size() && builder_.status().ok();) {
     const Utf8Char character = DecodeUtf8(text, i);
     const uint32_t c = character.code_point;
     i += character.length;
@@ -105,7 +105,7 @@ Piece JsonText::OtherName(std::vector<std::string_view> names) {
 // The texts that are not the rest of any of `names` from `offset` on. `names` are sorted and equal up
 // to there. Characters are written as themselves: an escape could spell one of the names.
 Piece JsonText::OtherThan(const std::vector<std::string_view>& names, size_t offset) {
-  if (offset > kMaxSharedName) return builder_.Never();
+  if (offset > kMaxSharedName || !builder_.budget().Spend(names.size())) return builder_.Never();
   const CharacterSet plain = CharacterSet::All().Without({{0, 0x1F}, {'"', '"'}, {'\\', '\\'}});
   CharacterSet others = plain;
   std::vector<Piece> choices;

@@ -17,10 +17,12 @@ class JsonText {
   using Piece = GrammarBuilder::Piece;
   explicit JsonText(GrammarBuilder& builder);
 
-  Piece space() const { return space_; }    // After "{", "[" and ",", before "}" and "]".
-  Piece comma() const { return comma_; }    // With the space after it.
-  Piece string() const { return string_; }  // Any string.
-  Piece value() const { return value_; }    // Any value.
+  Piece space() const { return space_; }      // After "{", "[" and ",", before "}" and "]".
+  Piece comma() const { return comma_; }      // With the space after it.
+  Piece string() const { return string_; }    // Any string.
+  Piece number() const { return number_; }    // Any number.
+  Piece integer() const { return integer_; }  // Any integer.
+  Piece value() const { return value_; }      // Any value.
   Piece character() const { return character_; }
 
   Piece Quoted(Piece inside);
@@ -38,7 +40,7 @@ class JsonText {
   Piece OtherThan(const std::vector<std::string_view>& names, size_t offset);
 
   GrammarBuilder& builder_;
-  Piece space_, comma_, colon_, character_, string_, value_;
+  Piece quote_, space_, comma_, colon_, character_, string_, number_, integer_, value_;
 };
 
 }  // namespace kvasir

@@ -7,6 +7,7 @@
 #include <optional>
 #include <string>
 #include <string_view>
+#include <tuple>
 
 #include "text/grammar/program.h"
 
@@ -21,12 +22,23 @@ struct Decimal {
 
   // `text` is a number in JSON's notation.
   static Decimal Parse(std::string_view text);
+
+  friend bool operator<(const Decimal& a, const Decimal& b) {
+    if (a.negative != b.negative) return a.negative;
+    const auto size_a = std::tie(a.whole, a.fraction), size_b = std::tie(b.whole, b.fraction);
+    return a.negative ? size_b < size_a : size_a < size_b;
+  }
 };
 
 struct NumberRange {
   std::optional<Decimal> low, high;
   bool above_low = false;   // `low` itself is excluded.
   bool below_high = false;  // Likewise.
+
+  bool Contains(const Decimal& number) const {
+    return (!low.has_value() || (above_low ? *low < number : !(number < *low))) &&
+           (!high.has_value() || (below_high ? number < *high : !(*high < number)));
+  }
 };
 
 // REQUIRES: no bound is kTooLarge. Integers have at most 18 digits where there is no bound; other

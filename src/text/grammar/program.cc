@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/check.h"
+#include "text/grammar/start_merger.h"
 #include "text/utf8.h"
 
 namespace kvasir {
@@ -10,12 +11,15 @@ namespace {
 
 using Op = GrammarInstruction::Op;
 
-constexpr uint32_t kFailAt = 0;
-constexpr uint32_t kReturnAt = 1;
+constexpr uint32_t kFailAt = kGrammarFailAt;
+constexpr uint32_t kReturnAt = kGrammarReturnAt;
 constexpr uint32_t kLastCharacter = 0x10FFFF;
 constexpr uint64_t kEndless = uint64_t{1} << 40;  // As a length; sums and products stop here.
 constexpr uint32_t kMaxCopies = 32;  // The limit for a repeated body that may be empty.
 constexpr uint64_t kMaxInlineSize = 64;
+// Prices in steps. They bound the memory too: no step stands for more than a few bytes.
+constexpr uint64_t kStepsPerPiece = 24;
+constexpr uint64_t kStepsPerEmit = 24;
 
 uint64_t Bounded(uint64_t length) { return std::min(length, kEndless); }
 uint64_t BoundedProduct(uint64_t a, uint64_t b) {
@@ -34,51 +38,47 @@ std::string JsonEscape(uint32_t character) {
 
 }  // namespace
 
-CharacterSet::CharacterSet(std::initializer_list<Range> ranges) {
-  for (const Range& range : ranges) Add(range.low, range.high);
+CharacterSet::CharacterSet(std::initializer_list<Range> ranges) : CharacterSet(Of(ranges)) {}
+
+CharacterSet CharacterSet::Of(std::vector<Range> ranges) {
+  std::sort(ranges.begin(), ranges.end(), [](Range a, Range b) { return a.low < b.low; });
+  CharacterSet set;
+  for (const Range& range : ranges) set.Append(range.low, range.high);
+  return set;
 }
 
 CharacterSet CharacterSet::All() { return {{0, 0xD7FF}, {0xE000, kLastCharacter}}; }
 
-void CharacterSet::Add(uint32_t low, uint32_t high) {
-  const auto begin = std::find_if(ranges_.begin(), ranges_.end(),
-                                  [&](const Range& range) { return range.high + 1 >= low; });
-  auto end = begin;
-  for (; end != ranges_.end() && end->low <= high + 1; ++end) {
-    low = std::min(low, end->low);
-    high = std::max(high, end->high);
-  }
-  ranges_.insert(ranges_.erase(begin, end), {low, high});
-}
-
-void CharacterSet::Add(const CharacterSet& other) {
-  for (const Range& range : other.ranges_) Add(range.low, range.high);
+void CharacterSet::Append(uint32_t low, uint32_t high) {
+  if (ranges_.empty() || ranges_.back().high + 1 < low) ranges_.push_back({low, high});
+  ranges_.back().high = std::max(ranges_.back().high, high);
 }
 
 CharacterSet CharacterSet::Without(const CharacterSet& other) const {
   CharacterSet rest;
+  auto first = other.ranges_.begin();  // The holes before it lie below all remaining ranges.
   for (const Range& range : ranges_) {
     uint32_t low = range.low;
-    for (const Range& hole : other.ranges_) {
-      if (hole.high < low || hole.low > range.high) continue;
-      if (hole.low > low) rest.ranges_.push_back({low, hole.low - 1});
-      low = hole.high + 1;
+    while (first != other.ranges_.end() && first->high < low) ++first;
+    for (auto hole = first; hole != other.ranges_.end() && hole->low <= range.high; ++hole) {
+      if (hole->low > low) rest.ranges_.push_back({low, hole->low - 1});
+      low = hole->high + 1;
     }
     if (low <= range.high) rest.ranges_.push_back({low, range.high});
   }
   return rest;
 }
 
-GrammarBuilder::GrammarBuilder() {
-  Sequence({});
-  Choice({});
-}
+GrammarBuilder::GrammarBuilder(WorkBudget* budget)
+    : budget_(budget), nodes_{{.kind = Kind::kSequence}, {.kind = Kind::kChoice}} {}
 
 GrammarBuilder::Piece GrammarBuilder::Add(Node node) {
-  if (nodes_.size() >= kMaxPieces) {
-    too_large_ = true;
-    return Never();
+  budget_->Spend(kStepsPerPiece + node.text.size() + node.set.ranges().size() + node.parts.size());
+  if (status().ok() && nodes_.size() >= kMaxPieces) {
+    too_large_ =
+        ResourceExhausted("the grammar is too large: it has more than {} parts", kMaxPieces);
   }
+  if (!status().ok()) return Never();
   nodes_.push_back(std::move(node));
   return Piece{static_cast<uint32_t>(nodes_.size() - 1)};
 }
@@ -110,16 +110,17 @@ GrammarBuilder::Piece GrammarBuilder::Repeat(Piece piece, uint32_t min, uint32_t
 }
 
 GrammarBuilder::Piece GrammarBuilder::NewRule(std::string name) {
-  if (rules_.size() >= kMaxRules) {
-    too_large_ = true;
-    return Never();
+  if (status().ok() && rules_.size() >= kMaxRules) {
+    too_large_ =
+        ResourceExhausted("the grammar is too large: it has more than {} rules", kMaxRules);
   }
+  if (!status().ok()) return Never();
   rules_.push_back({.name = std::move(name)});
   return Add({.kind = Kind::kRule, .index = static_cast<uint32_t>(rules_.size() - 1)});
 }
 
 void GrammarBuilder::Define(Piece rule, Piece body) {
-  if (too_large_) return;
+  if (!status().ok()) return;
   KV_CHECK(at(rule).kind == Kind::kRule);
   rules_[at(rule).index].body = body;
 }
@@ -127,6 +128,7 @@ void GrammarBuilder::Define(Piece rule, Piece body) {
 GrammarBuilder::Lengths GrammarBuilder::LengthsOf(Piece piece) const {
   const Node& node = at(piece);
   Lengths sum{0, 0};
+  budget_->Spend(1);
   switch (node.kind) {
     case Kind::kCharacter:
       return {1, 1};
@@ -158,6 +160,7 @@ GrammarBuilder::Lengths GrammarBuilder::LengthsOf(Piece piece) const {
 
 std::optional<GrammarBuilder::Piece> GrammarBuilder::WithLength(Piece piece, uint32_t min,
                                                                 uint32_t max) {
+  if (!status().ok()) return Never();
   const Lengths lengths = LengthsOf(piece);
   const uint64_t limit = max == kUnlimited ? kEndless : max;
   if (lengths.min >= min && lengths.max <= limit) return piece;
@@ -210,47 +213,56 @@ std::optional<GrammarBuilder::Piece> GrammarBuilder::WithLength(Piece piece, uin
 // a rule if its body has. `empty`: allows the empty text; otherwise: allows any finite text.
 std::vector<bool> GrammarBuilder::Spread(bool empty) const {
   std::vector<bool> has(nodes_.size());
-  const auto holds = [&](const Node& node) {
-    const auto part_has = [&](Piece part) { return bool{has[static_cast<uint32_t>(part)]}; };
+  std::vector<size_t> missing(nodes_.size());  // How many more of its parts must have it.
+  std::vector<std::vector<uint32_t>> users(nodes_.size());
+  std::vector<uint32_t> found;
+  for (uint32_t i = 0; i < nodes_.size(); ++i) {
+    const Node& node = nodes_[i];
+    const auto uses = [&](Piece part) { users[static_cast<uint32_t>(part)].push_back(i); };
     switch (node.kind) {
       case Kind::kText:
-        return !empty || node.text.empty();
+        missing[i] = empty && !node.text.empty() ? 1 : 0;
+        break;
       case Kind::kCharacter:
-        return !empty && !node.set.ranges().empty();
+        missing[i] = empty || node.set.ranges().empty() ? 1 : 0;
+        break;
       case Kind::kSequence:
-        return std::all_of(node.parts.begin(), node.parts.end(), part_has);
       case Kind::kChoice:
-        return std::any_of(node.parts.begin(), node.parts.end(), part_has);
+        missing[i] = node.kind == Kind::kChoice ? 1 : node.parts.size();
+        for (const Piece part : node.parts) uses(part);
+        break;
       case Kind::kRepeat:
-        return node.min == 0 || part_has(node.parts.front());
+        missing[i] = node.min == 0 ? 0 : 1;
+        uses(node.parts.front());
+        break;
       case Kind::kRule:
-        return part_has(rules_[node.index].body);
+        missing[i] = 1;
+        uses(rules_[node.index].body);
+        break;
     }
-    return false;
-  };
-  // Alternately up and down: rules may refer to earlier ones, each to the next, or to later ones.
-  bool down = false;
-  for (bool changed = true; changed; down = !down) {
-    changed = false;
-    for (size_t k = 0; k < nodes_.size(); ++k) {
-      const size_t i = down ? nodes_.size() - 1 - k : k;
-      if (has[i] || !holds(nodes_[i])) continue;
-      has[i] = changed = true;
+    if (missing[i] == 0) found.push_back(i);
+  }
+  budget_->Spend(nodes_.size());
+  while (!found.empty()) {
+    const uint32_t i = found.back();
+    found.pop_back();
+    has[i] = true;
+    for (const uint32_t user : users[i]) {
+      if (missing[user] > 0 && --missing[user] == 0) found.push_back(user);
     }
   }
   return has;
 }
 
-// The rules that `piece` can call before its first byte.
-void GrammarBuilder::AddStarts(Piece piece, std::vector<bool>* seen,
+// The rules that `piece`, a part of `rule`, can call before its first byte.
+void GrammarBuilder::AddStarts(Piece piece, uint32_t rule, std::vector<uint32_t>* seen_by,
                                std::vector<uint32_t>* rules) const {
-  std::vector<bool>::reference mark = (*seen)[static_cast<uint32_t>(piece)];
-  if (mark) return;
-  mark = true;
+  if (std::exchange((*seen_by)[static_cast<uint32_t>(piece)], rule) == rule) return;
+  if (!budget_->Spend(1)) return;
   const Node& node = at(piece);
   if (node.kind == Kind::kRule) rules->push_back(node.index);
   for (const Piece part : node.parts) {
-    AddStarts(part, seen, rules);
+    AddStarts(part, rule, seen_by, rules);
     if (node.kind != Kind::kChoice && !empty_[static_cast<uint32_t>(part)]) break;
   }
 }
@@ -260,10 +272,10 @@ Status GrammarBuilder::CheckStarts() const {
   std::vector<std::vector<uint32_t>> called_by(rules_.size());
   std::vector<size_t> open(rules_.size());  // Rules at its start that are not known to be good.
   std::vector<uint32_t> good;
+  std::vector<uint32_t> seen_by(nodes_.size(), UINT32_MAX);
   for (uint32_t i = 0; i < rules_.size(); ++i) {
-    std::vector<bool> seen(nodes_.size());
     std::vector<uint32_t> starts;
-    AddStarts(rules_[i].body, &seen, &starts);
+    AddStarts(rules_[i].body, i, &seen_by, &starts);
     open[i] = starts.size();
     for (const uint32_t callee : starts) called_by[callee].push_back(i);
     if (starts.empty()) good.push_back(i);
@@ -280,19 +292,22 @@ Status GrammarBuilder::CheckStarts() const {
 }
 
 StatusOr<GrammarProgram> GrammarBuilder::Build(Piece root) {
-  if (too_large_) return ResourceExhausted("the grammar is too large");
+  KV_RETURN_IF_ERROR(status());
   finite_ = Spread(/*empty=*/false);
   empty_ = Spread(/*empty=*/true);
   KV_RETURN_IF_ERROR(CheckStarts());
   if (!finite_[static_cast<uint32_t>(root)]) return InvalidArgument("no text is allowed");
   program_.code = {{.op = Op::kFail}, {.op = Op::kReturn}};
   FindSizes();
+  StartMerger merger(&program_.code, budget_);
+  merger_ = &merger;
   program_.start = Emit(root, kReturnAt);
   for (size_t i = 0; i < called_.size(); ++i) {
     const uint32_t start = Emit(rules_[called_[i]].body, kReturnAt);
     rules_[called_[i]].start = start;
   }
-  if (too_large_) return ResourceExhausted("the grammar is too large");
+  merger_ = nullptr;
+  KV_RETURN_IF_ERROR(status());
   if (endless_copies_) {
     return InvalidArgument("something that may be empty is repeated up to a limit above {}",
                            kMaxCopies);
@@ -336,21 +351,27 @@ void GrammarBuilder::FindSizes() {
 }
 
 uint32_t GrammarBuilder::New(GrammarInstruction instruction) {
-  if (program_.code.size() >= kMaxInstructions) {
-    too_large_ = true;
-    return kFailAt;
+  budget_->Spend(1);
+  if (status().ok() && program_.code.size() - merger_->added_count() >= kMaxInstructions) {
+    too_large_ = ResourceExhausted(
+        "the grammar is too large: it has more than {} instructions, and each byte of a text, a "
+        "name or an enum value is at least one",
+        kMaxInstructions);
   }
+  if (!status().ok()) return kFailAt;
   program_.code.push_back(instruction);
   return static_cast<uint32_t>(program_.code.size() - 1);
 }
 
 // The instruction where `piece`, followed by the instruction at `next`, begins.
 uint32_t GrammarBuilder::Emit(Piece piece, uint32_t next) {
-  if (too_large_ || next == kFailAt || !finite_[static_cast<uint32_t>(piece)]) return kFailAt;
+  budget_->Spend(1);
+  if (!status().ok() || next == kFailAt || !finite_[static_cast<uint32_t>(piece)]) return kFailAt;
   // Pieces that several others end with are written once.
   const uint64_t key = (uint64_t{static_cast<uint32_t>(piece)} << 32) | next;
   const auto found = emitted_.find(key);
   if (found != emitted_.end()) return found->second;
+  budget_->Spend(kStepsPerEmit);
   const uint32_t start = EmitNew(at(piece), next);
   emitted_.emplace(key, start);
   return start;
@@ -368,7 +389,8 @@ uint32_t GrammarBuilder::EmitNew(const Node& node, uint32_t next) {
       return next;
     case Kind::kChoice:
       for (const Piece part : node.parts) starts.push_back(Emit(part, next));
-      return EmitAny(starts);
+      if (starts.size() <= StartMerger::kFewStarts || !status().ok()) return EmitAny(starts);
+      return merger_->Merge(std::move(starts));
     case Kind::kRepeat:
       return EmitRepeat(node, next);
     case Kind::kRule:
@@ -415,6 +437,7 @@ uint32_t GrammarBuilder::EmitRepeat(const Node& node, uint32_t next) {
     const uint32_t end = New({.op = Op::kSplit, .next = kFailAt, .other = next});
     const uint32_t start = Emit(body, end);
     const uint32_t again = emit_again(start);
+    if (!status().ok()) return kFailAt;
     program_.code[end].next = again;
     return min == 1 ? start : EmitAny({start, next});
   }

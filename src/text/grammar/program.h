@@ -20,6 +20,7 @@
 #include <vector>
 
 #include "base/status.h"
+#include "text/work_budget.h"
 
 namespace kvasir {
 
@@ -31,10 +32,12 @@ class CharacterSet {
   };
   CharacterSet() = default;
   CharacterSet(std::initializer_list<Range> ranges);
+  // The ranges may overlap and come in any order.
+  static CharacterSet Of(std::vector<Range> ranges);
   static CharacterSet All();
 
-  void Add(uint32_t low, uint32_t high);
-  void Add(const CharacterSet& other);
+  // REQUIRES: no range begins after `low`.
+  void Append(uint32_t low, uint32_t high);
   CharacterSet Without(const CharacterSet& other) const;
   const std::vector<Range>& ranges() const { return ranges_; }  // Sorted, apart.
 
@@ -59,6 +62,10 @@ struct GrammarInstruction {
   uint32_t min = 0, max = 0;
 };
 
+// The first two instructions of every program.
+inline constexpr uint32_t kGrammarFailAt = 0;
+inline constexpr uint32_t kGrammarReturnAt = 1;
+
 struct GrammarProgram {
   static constexpr uint32_t kUnlimited = UINT32_MAX;  // As `max`.
 
@@ -68,6 +75,8 @@ struct GrammarProgram {
   std::array<uint8_t, 256> class_of{};
   uint32_t class_count = 0;
 };
+
+class StartMerger;
 
 class GrammarBuilder {
  public:
@@ -79,7 +88,13 @@ class GrammarBuilder {
   static constexpr size_t kMaxInstructions = 400'000;
   static constexpr size_t kMaxRules = 20'000;
 
-  GrammarBuilder();
+  // `budget` pays for every piece and for Build, and must outlive the builder.
+  explicit GrammarBuilder(WorkBudget* budget);
+
+  WorkBudget& budget() const { return *budget_; }
+  // The first limit that was reached, or the end of the budget. From then on every new piece is
+  // Never, so a caller that loops over its input must look at this.
+  const Status& status() const { return too_large_.ok() ? budget_->status() : too_large_; }
 
   Piece Empty() const { return Piece{0}; }  // Only the empty text.
   Piece Never() const { return Piece{1}; }  // No text at all.
@@ -103,7 +118,7 @@ class GrammarBuilder {
   std::vector<bool> FindFinite() const { return Spread(/*empty=*/false); }
 
   // InvalidArgument: a rule begins with itself, or no finite text is allowed; ResourceExhausted:
-  // the grammar is too large.
+  // the grammar is too large. Other errors as status().
   StatusOr<GrammarProgram> Build(Piece root);
 
   // For grammars that are compared character by character: BuildForClasses makes a program that
@@ -139,7 +154,8 @@ class GrammarBuilder {
   Lengths LengthsOf(Piece piece) const;
   std::vector<bool> Spread(bool empty) const;
   Status CheckStarts() const;
-  void AddStarts(Piece piece, std::vector<bool>* seen, std::vector<uint32_t>* rules) const;
+  void AddStarts(Piece piece, uint32_t rule, std::vector<uint32_t>* seen_by,
+                 std::vector<uint32_t>* rules) const;
   void FindSizes();
 
   uint32_t Emit(Piece piece, uint32_t next);
@@ -156,10 +172,12 @@ class GrammarBuilder {
   uint32_t New(GrammarInstruction instruction);
   void FindClasses();
 
+  WorkBudget* budget_;
   std::vector<Node> nodes_;
   std::vector<Rule> rules_;
-  bool too_large_ = false;
+  Status too_large_;
   // While Build runs:
+  StartMerger* merger_ = nullptr;
   const std::vector<uint32_t>* borders_ = nullptr;  // Set by BuildForClasses.
   std::vector<bool> finite_;                        // By piece: allows some finite text.
   std::vector<bool> empty_;                         // By piece: allows the empty text.

@@ -84,6 +84,7 @@ class RegexParser {
     if (depth > kMaxGroupDepth) return Unsupported("too many groups within groups");
     std::vector<Piece> choices;
     do {
+      KV_RETURN_IF_ERROR(builder_.status());
       KV_ASSIGN_OR_RETURN(const Piece sequence, ParseSequence(depth));
       choices.push_back(sequence);
     } while (Next("|"));
@@ -102,6 +103,7 @@ class RegexParser {
         ends = true;
         break;
       }
+      KV_RETURN_IF_ERROR(builder_.status());
       KV_ASSIGN_OR_RETURN(const Piece atom, ParseAtom(depth));
       KV_ASSIGN_OR_RETURN(const std::optional<RepeatCount> count, ReadRepeatCount(text_, &at_));
       if (count.has_value()) {
@@ -152,13 +154,14 @@ class RegexParser {
   StatusOr<CharacterSet> ParseClass() {
     const bool negated = Next("^");
     negated_ = negated;
-    CharacterSet set;
+    std::vector<CharacterSet::Range> ranges;
     while (!Next("]")) {
       if (at_ >= text_.size()) return Wrong("'[' without ']'");
       KV_ASSIGN_OR_RETURN(const CharacterSet first, ParseCharacter(/*in_class=*/true));
+      KV_RETURN_IF_ERROR(builder_.budget().Pay(2 + 2 * first.ranges().size()));
       const bool is_range = at_ + 1 < text_.size() && text_[at_] == '-' && text_[at_ + 1] != ']';
       if (!is_range) {
-        set.Add(first);
+        ranges.insert(ranges.end(), first.ranges().begin(), first.ranges().end());
         continue;
       }
       ++at_;
@@ -166,11 +169,11 @@ class RegexParser {
       const uint32_t low = first.ranges().front().low, high = last.ranges().back().high;
       const bool single = first.ranges().front().high == low && last.ranges().front().low == high;
       if (!single || low > high) return Wrong("a range that is none");
-      set.Add(low, high);
+      ranges.push_back({low, high});
     }
     negated_ = false;
     // A range may go across the surrogates, which are no characters.
-    const CharacterSet others = CharacterSet::All().Without(set);
+    const CharacterSet others = CharacterSet::All().Without(CharacterSet::Of(std::move(ranges)));
     return negated ? others : CharacterSet::All().Without(others);
   }
 
@@ -238,6 +241,7 @@ size_t FindEndOrChoice(std::string_view pattern, size_t begin) {
 }  // namespace
 
 StatusOr<Piece> AddRegex(std::string_view pattern, RegexUse use, GrammarBuilder& builder) {
+  KV_RETURN_IF_ERROR(builder.budget().Pay(pattern.size()));
   KV_RETURN_IF_ERROR(ValidateUtf8(pattern));
   return RegexParser(pattern, use, builder).Parse();
 }
@@ -272,8 +276,9 @@ StatusOr<std::optional<RepeatCount>> ReadRepeatCount(std::string_view text, size
     ++*at;
     return RepeatCount{sign == '+' ? 1u : 0u, sign == '?' ? 1u : GrammarBuilder::kUnlimited};
   }
-  const size_t end = sign == '{' ? text.find('}', *at) : std::string_view::npos;
-  if (end == std::string_view::npos) return std::nullopt;
+  if (sign != '{') return std::nullopt;
+  const size_t end = text.find_first_not_of("0123456789,", *at + 1);
+  if (end == std::string_view::npos || text[end] != '}') return std::nullopt;
   const std::string_view counts = text.substr(*at + 1, end - *at - 1);
   const size_t comma = counts.find(',');
   const auto number = [](std::string_view digits) -> std::optional<uint32_t> {
@@ -284,8 +289,7 @@ StatusOr<std::optional<RepeatCount>> ReadRepeatCount(std::string_view text, size
   };
   const std::string_view low = counts.substr(0, comma);
   const std::string_view high = comma == std::string_view::npos ? low : counts.substr(comma + 1);
-  if (low.find_first_not_of("0123456789") != std::string_view::npos || counts == "," ||
-      high.find_first_not_of("0123456789") != std::string_view::npos || counts.empty()) {
+  if (counts.empty() || counts == "," || high.find(',') != std::string_view::npos) {
     return std::nullopt;  // Not a count: the brace is a character.
   }
   const std::optional<uint32_t> min = low.empty() ? 0 : number(low);

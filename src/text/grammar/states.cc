@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <array>
+#include <atomic>
 #include <utility>
 
 #include "base/check.h"
@@ -17,6 +18,9 @@ constexpr uint32_t kFar = TokenTrie::kMaxTokenBytes + 1;
 
 // With more exits than this, what lies behind them is remembered.
 constexpr size_t kManyExits = 1000;
+
+// The bytes of all GrammarStates. It decides when they forget, never what they allow.
+std::atomic<size_t> total_state_bytes = 0;
 
 uint32_t OneLess(uint32_t count) {
   return count == 0 || count == GrammarProgram::kUnlimited ? count : count - 1;
@@ -39,13 +43,24 @@ GrammarStates::GrammarStates(const GrammarProgram& program, const TokenTrie* tri
   start_ = Finish();
 }
 
+GrammarStates::~GrammarStates() { total_state_bytes -= bytes_; }
+
+void GrammarStates::AddBytes(size_t bytes) {
+  bytes_ += bytes;
+  total_state_bytes += bytes;
+}
+
+bool GrammarStates::full() const {
+  return bytes_ > (total_state_bytes > kMaxTotalBytes ? kFewBytes : kMaxBytes);
+}
+
 uint32_t GrammarStates::Push(const Frame& frame) {
   const auto [found, is_new] = frame_ids_.emplace(frame, static_cast<uint32_t>(frames_.size()));
   if (!is_new) return found->second;
   const FrameFacts& below = frames_[frame.below];
   const bool is_call = program_.code[frame.at].op == Op::kCall;
   frames_.push_back({frame, below.depth + 1, is_call ? found->second : below.caller});
-  bytes_ += 100;
+  AddBytes(100);
   return found->second;
 }
 
@@ -137,7 +152,7 @@ uint32_t GrammarStates::Finish() {
   }
   const uint32_t id = static_cast<uint32_t>(states_.size());
   state_ids_.emplace(hash, id);
-  bytes_ += 150 + readings.size() * sizeof(Reading) + program_.class_count * sizeof(Step);
+  AddBytes(150 + readings.size() * sizeof(Reading) + program_.class_count * sizeof(Step));
   steps_.resize(steps_.size() + program_.class_count);
   flags_.push_back(flags);
   states_.push_back({std::move(readings), {}});
@@ -260,7 +275,7 @@ const GrammarStates::LocalMask& GrammarStates::LocalMaskOf(uint32_t local) {
     return true;
   });
   mask.walked = visited_ + work_;
-  bytes_ += mask.tokens.size() * sizeof(uint64_t) + mask.exits.size() * sizeof(uint32_t);
+  AddBytes(mask.tokens.size() * sizeof(uint64_t) + mask.exits.size() * sizeof(uint32_t));
   return mask;
 }
 
@@ -320,7 +335,7 @@ void GrammarStates::Allow(uint32_t state, std::span<uint64_t> mask) {
     if (is_new) {
       found->second.resize(mask.size());
       AddExits(local, after, found->second);
-      bytes_ += mask.size() * sizeof(uint64_t);
+      AddBytes(mask.size() * sizeof(uint64_t));
     }
     add(found->second);
   }

@@ -41,6 +41,9 @@ class GrammarStates {
   static constexpr size_t kMaxFollowed = 4 * kMaxReadings;  // Places passed on the way to them.
   static constexpr uint32_t kMaxDepth = 256;
   static constexpr size_t kMaxBytes = size_t{16} << 20;
+  // While all objects of the process together have more than kMaxTotalBytes, each may have kFewBytes.
+  static constexpr size_t kMaxTotalBytes = size_t{128} << 20;
+  static constexpr size_t kFewBytes = size_t{2} << 20;
   // The most places that the walk for one mask may follow. Each step counts once.
   static constexpr size_t kMaxWork = 100'000;
   static constexpr size_t kMaxParts = 32;  // Rules and callers that a text may be in at once.
@@ -48,6 +51,9 @@ class GrammarStates {
 
   // Both must outlive it. `trie` may be nullptr; then there are no masks.
   GrammarStates(const GrammarProgram& program, const TokenTrie* trie);
+  GrammarStates(const GrammarStates&) = delete;
+  GrammarStates& operator=(const GrammarStates&) = delete;
+  ~GrammarStates();
 
   uint32_t start() const { return start_; }
   uint32_t Next(uint32_t state, uint8_t byte) {
@@ -63,7 +69,7 @@ class GrammarStates {
 
   // Converts a state of `other` to a state of this object. REQUIRES: both have the same program.
   uint32_t Import(const GrammarStates& other, uint32_t state);
-  bool full() const { return bytes_ > kMaxBytes; }
+  bool full() const;
   // Whether a limit has ever left out a reading or a token.
   bool limited() const { return limited_; }
   // Places that were followed since construction: a measure of time that repeats exactly.
@@ -126,6 +132,7 @@ class GrammarStates {
   Step& StepOf(uint32_t state, uint8_t byte) {
     return steps_[state * program_.class_count + program_.class_of[byte]];
   }
+  void AddBytes(size_t bytes);
   uint32_t Compute(uint32_t state, uint8_t byte);
   void Follow(uint32_t at, uint32_t frame);
   void FollowOne(uint32_t at, uint32_t frame);

@@ -45,6 +45,9 @@ constexpr Format kFormats[] = {
             "){0,4}(:[1-9][0-9]{1,3})?(/([A-Za-z0-9._~!$&'()*+,;=:@-]|%[0-9A-F]{2}){0,60}){0,6}"
             "(\\?([A-Za-z0-9._~!$&'()*+,;=:@/?-]|%[0-9A-F]{2}){0,150})?"
             "(#([A-Za-z0-9._~!$&'()*+,;=:@/?-]|%[0-9A-F]{2}){0,40})?$"},
+    {"json-pointer", "^(/([A-Za-z0-9 _.-]|~[01])*)*$"},
+    {"relative-json-pointer", "^(0|[1-9][0-9]{0,3})(#|(/([A-Za-z0-9 _.-]|~[01])*)*)$"},
+    {"byte", "^([A-Za-z0-9+/]{4})*([A-Za-z0-9+/][AQgw]==|[A-Za-z0-9+/]{2}[AEIMQUYcgkosw048]=)?$"},
     // Hints for forms and programs.
     {"binary", ""},
     {"password", ""},
@@ -53,7 +56,17 @@ constexpr Format kFormats[] = {
     {"int64", ""},
     {"float", ""},
     {"double", ""},
+    {"enum", ""},
 };
+
+// Formats that allow all texts of another one, and more.
+struct WiderFormat {
+  std::string_view name;
+  std::string_view narrower;
+};
+constexpr WiderFormat kWiderFormats[] = {{"idn-email", "email"},   {"idn-hostname", "hostname"},
+                                         {"iri", "uri"},           {"iri-reference", "uri"},
+                                         {"uri-reference", "uri"}, {"url", "uri"}};
 
 #undef KV_DATE
 #undef KV_TIME
@@ -63,6 +76,9 @@ constexpr Format kFormats[] = {
 }  // namespace
 
 std::optional<std::string_view> PatternOfFormat(std::string_view format) {
+  for (const WiderFormat& wider : kWiderFormats) {
+    if (wider.name == format) format = wider.narrower;
+  }
   for (const Format& each : kFormats) {
     if (each.name == format) return each.pattern;
   }
