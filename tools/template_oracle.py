@@ -8,18 +8,20 @@ or an expression under src/text/testdata:
 
     python3 tools/template_oracle.py            # rewrites the expected outputs
     python3 tools/template_oracle.py --check    # fails when a committed file differs
+    python3 tools/template_oracle.py --templates DIR    # writes DIR/NAME.json for each DIR/NAME.jinja
 
 Files, all under src/text/testdata:
     template_expressions.json   [[template, expected or null for an error], ...]
     template_context.json       the variables those templates see
     conversations.json          [{name, messages, tools, variables, add_generation_prompt}, ...]
-    templates/NAME.jinja        a template in the manner of a model family
+    templates/NAME.jinja        a template of our own
     templates/NAME.json         {conversation: expected, {"raises": message} when the template
                                 itself refuses with raise_exception, or null for another error}
 """
 import argparse
 import copy
 import datetime
+import functools
 import json
 import pathlib
 import sys
@@ -70,10 +72,15 @@ def environment():
     return env
 
 
+@functools.lru_cache(maxsize=1)
+def compiled(source):
+    return environment().from_string(source)
+
+
 def render(source, variables):
     """The output, {"raises": message}, or None when jinja2 reports an error."""
     try:
-        text = environment().from_string(source).render(**variables)
+        text = compiled(source).render(**variables)
         text.encode("utf-8")  # A lone surrogate is no text.
         return text
     except Refusal as refusal:
@@ -94,26 +101,34 @@ def expressions():
     return path, "[\n" + ",\n".join(lines) + "\n]\n"
 
 
-def conversations():
+def conversations(folder):
     cases = json.loads((TESTDATA / "conversations.json").read_text())
-    for path in sorted((TESTDATA / "templates").glob("*.jinja")):
+    for path in sorted(folder.glob("*.jinja")):
         expected = {}
         for case in cases:
             variables = {"documents": None, **case.get("variables", {})}
             variables.update(messages=case["messages"], tools=case.get("tools"),
                              add_generation_prompt=case.get("add_generation_prompt", True),
                              bos_token=BOS, eos_token=EOS)
-            expected[case["name"]] = render(path.read_text(), variables)
+            expected[case["name"]] = render(path.read_text(), copy.deepcopy(variables))
         yield path.with_suffix(".json"), json.dumps(expected, ensure_ascii=False, indent=0) + "\n"
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
     parser.add_argument("--check", action="store_true", help="write nothing; fail on differences")
-    check = parser.parse_args().check
+    parser.add_argument("--templates", type=pathlib.Path, metavar="DIR",
+                        help="write the expected outputs of the templates in this folder, and nothing else")
+    arguments = parser.parse_args()
+    if arguments.templates:
+        files = list(conversations(arguments.templates))
+        if not files:
+            sys.exit(f"{arguments.templates} has no file NAME.jinja")
+    else:
+        files = [expressions(), *conversations(TESTDATA / "templates")]
     stale = []
-    for path, text in [expressions(), *conversations()]:
-        if check:
+    for path, text in files:
+        if arguments.check:
             if not path.exists() or path.read_text() != text:
                 stale.append(path.name)
         else:

@@ -69,77 +69,80 @@ struct Case {
 };
 
 constexpr Case kCases[] = {
-    {"qwen25_tools",
+    {"tagged_calls",
      "<tool_call>\n{\"name\": \"weather\", \"arguments\": {\"city\": \"Oslo\"}}\n</tool_call>",
      "[weather{\"city\": \"Oslo\"}]"},
-    {"hermes3",
+    {"tagged_calls",
      "Let me look.\n<tool_call>{\"arguments\": {\"a\": 1}, \"name\": \"weather\"}</tool_call>\n"
      "<tool_call>{\"name\": \"get_time\", \"arguments\": {}}</tool_call>\nDone.",
      "Let me look.[weather{\"a\": 1}][get_time{}]Done."},
-    {"qwen3_reasoning", "<think>\nWhy?\n</think>\n\nBecause.", "(Why?)Because."},
-    {"qwen3_reasoning", "Why?\n</think>\n\nBecause <think> is a tag.",
+    {"tagged_thoughts", "<think>\nWhy?\n</think>\n\nBecause.", "(Why?)Because."},
+    {"tagged_thoughts", "Why?\n</think>\n\nBecause <think> is a tag.",
      "(Why?)Because <think> is a tag.", "<|im_start|>assistant\n<think>\n"},
-    {"qwen3_reasoning", "<think>\n\n</think>\n\n<tool_call>{\"name\": \"get_time\"}</tool_call>",
+    {"tagged_thoughts", "<think>\n\n</think>\n\n<tool_call>{\"name\": \"get_time\"}</tool_call>",
      "[get_time{}]"},
-    {"qwen3_reasoning", "<think>Cut </thi", "(Cut </thi)"},
-    {"llama31_tools", "{\"name\": \"weather\", \"parameters\": {\"city\": \"Oslo\"}}",
+    {"tagged_thoughts", "<think>Cut </thi", "(Cut </thi)"},
+    {"bare_calls", "{\"name\": \"weather\", \"parameters\": {\"city\": \"Oslo\"}}",
      "[weather{\"city\": \"Oslo\"}]"},
-    {"llama32_tools",
+    {"bare_calls",
      "<|python_tag|>{\"type\": \"function\", \"name\": \"weather\", \"parameters\": {}}; "
      "{\"name\": \"get_time\", \"parameters\": {\"zone\": null}}",
      "[weather{}][get_time{\"zone\": null}]"},
-    {"llama31_tools", "<function=weather>{\"city\": \"Oslo\"}</function>",
+    {"bare_calls", "<function=weather>{\"city\": \"Oslo\"}</function>",
      "[weather{\"city\": \"Oslo\"}]"},
-    {"llama31_tools", "{\"answer\": 42} is {\"name\": \"weather\"}",
+    {"bare_calls", "{\"answer\": 42} is {\"name\": \"weather\"}",
      "{\"answer\": 42} is {\"name\": \"weather\"}"},
-    {"mistral_v3",
+    {"listed_calls",
      "[TOOL_CALLS] [{\"name\": \"weather\", \"arguments\": {}, \"id\": \"abcdefghi\"}, "
      "{\"name\": \"get_time\", \"arguments\": {\"a\": [1, {}]}}]",
      "[weather{}][get_time{\"a\": [1, {}]}]"},
-    {"mistral_nemo",
+    {"named_calls",
      "[TOOL_CALLS]weather[ARGS]{\"a\": 1}[TOOL_CALLS]get_time[CALL_ID]123456789[ARGS]{}",
      "[weather{\"a\": 1}][get_time{}]"},
-    {"gemma2", "```json\n{\"name\": \"weather\", \"parameters\": {\"a\": 1}}\n```",
+    {"two_speakers", "```json\n{\"name\": \"weather\", \"parameters\": {\"a\": 1}}\n```",
      "[weather{\"a\": 1}]"},
-    {"gemma2", "```json\n{\"city\": \"Oslo\"}\n```", "```json\n{\"city\": \"Oslo\"}\n```"},
-    {"functionary", "all\nI look.>>>weather\n{\"a\": 1}>>>get_time\n{}",
+    {"two_speakers", "```json\n{\"city\": \"Oslo\"}\n```", "```json\n{\"city\": \"Oslo\"}\n```"},
+    {"addressed_calls", "all\nI look.>>>weather\n{\"a\": 1}>>>get_time\n{}",
      "I look.[weather{\"a\": 1}][get_time{}]", "assistant<|end_header_id|>\n\n>>>"},
-    {"functionary", "No marker.", "No marker.", "assistant<|end_header_id|>\n\n>>>"},
-    {"phi4_mini", "<|tool_call|>[{\"name\": \"weather\", \"arguments\": {\"a\": 1}}]<|/tool_call|>",
+    {"addressed_calls", "No marker.", "No marker.", "assistant<|end_header_id|>\n\n>>>"},
+    {"closed_list",
+     "<|tool_call|>[{\"name\": \"weather\", \"arguments\": {\"a\": 1}}]<|/tool_call|>",
      "[weather{\"a\": 1}]"},
-    {"phi4_mini", "functools[{\"name\": \"weather\", \"arguments\": {\"a\": 1}}]",
+    {"closed_list", "functools[{\"name\": \"weather\", \"arguments\": {\"a\": 1}}]",
      "[weather{\"a\": 1}]"},
-    {"deepseek_r1",
+    {"fenced_calls",
      "<think>\nHm.\n</"
      "think>\n\n<｜tool▁calls▁begin｜><｜tool▁call▁begin｜>function<｜tool▁sep｜>weather\n"
      "```json\n{\"a\": "
      "1}\n```<｜tool▁call▁end｜>\n<｜tool▁call▁begin｜>function<｜tool▁sep｜>get_time\n"
      "```json\n{}\n```<｜tool▁call▁end｜><｜tool▁calls▁end｜>",
      "(Hm.)[weather{\"a\": 1}][get_time{}]"},
-    {"smollm", "<tool_call>{\"name\": \"weather\", \"arguments\": {}}</tool_call>", "[weather{}]"},
-    {"smollm", "{\"function\": \"weather\", \"arguments\": \"{\\\"a\\\": 1}\"}",
+    {"plain_turns", "<tool_call>{\"name\": \"weather\", \"arguments\": {}}</tool_call>",
+     "[weather{}]"},
+    {"plain_turns", "{\"function\": \"weather\", \"arguments\": \"{\\\"a\\\": 1}\"}",
      "[weather{\"a\": 1}]"},
     // Mistakes whose meaning is clear.
-    {"hermes3", "<tool_call>{\"name\": \"weather\", \"arguments\": {\"a\": 1}</tool_call>",
+    {"tagged_calls", "<tool_call>{\"name\": \"weather\", \"arguments\": {\"a\": 1}</tool_call>",
      "[weather{\"a\": 1}]"},
-    {"hermes3", "<tool_call>{\"name\": \"weather\", \"arguments\": {\"a\": 1}}}</tool_call>",
+    {"tagged_calls", "<tool_call>{\"name\": \"weather\", \"arguments\": {\"a\": 1}}}</tool_call>",
      "[weather{\"a\": 1}]"},
-    {"hermes3", "<tool_call>{\"name\": \"run-code\", \"arguments\": {\"a\": \"x\ny\"}}</tool_call>",
+    {"tagged_calls",
+     "<tool_call>{\"name\": \"run-code\", \"arguments\": {\"a\": \"x\ny\"}}</tool_call>",
      "[run-code{\"a\": \"x\\u000ay\"}]"},
     // Everything else is text.
-    {"hermes3", "<tool_call>{\"name\": \"unknown\", \"arguments\": {}}</tool_call>",
+    {"tagged_calls", "<tool_call>{\"name\": \"unknown\", \"arguments\": {}}</tool_call>",
      "<tool_call>{\"name\": \"unknown\", \"arguments\": {}}</tool_call>"},
-    {"hermes3", "A \n<tool_call>\n{'name': 'weather'}\n</tool_call>",
+    {"tagged_calls", "A \n<tool_call>\n{'name': 'weather'}\n</tool_call>",
      "A \n<tool_call>\n{'name': 'weather'}\n</tool_call>"},
-    {"hermes3", "<tool_call>{\"name\": \"weather\", \"arguments\": [1]}</tool_call>",
+    {"tagged_calls", "<tool_call>{\"name\": \"weather\", \"arguments\": [1]}</tool_call>",
      "<tool_call>{\"name\": \"weather\", \"arguments\": [1]}</tool_call>"},
-    {"hermes3", "<tool_call>{\"name\": \"weather\", \"arguments\": {\"a\": \"cu",
+    {"tagged_calls", "<tool_call>{\"name\": \"weather\", \"arguments\": {\"a\": \"cu",
      "<tool_call>{\"name\": \"weather\", \"arguments\": {\"a\": \"cu"},
-    {"hermes3", "<tool_call>weather</tool_call> <tool_call>{\"name\": \"weather\"}",
+    {"tagged_calls", "<tool_call>weather</tool_call> <tool_call>{\"name\": \"weather\"}",
      "<tool_call>weather</tool_call>[weather{}]"},
-    {"hermes3", "<tool_call>", "<tool_call>"},
-    {"hermes3", "a < b <tool_cal", "a < b <tool_cal"},
-    {"hermes3", " two  spaces \n", " two  spaces \n"},
+    {"tagged_calls", "<tool_call>", "<tool_call>"},
+    {"tagged_calls", "a < b <tool_cal", "a < b <tool_cal"},
+    {"tagged_calls", " two  spaces \n", " two  spaces \n"},
 };
 
 TEST(AnswerParser, ReadsTheCallsAndThoughtsOfEachFamily) {
@@ -161,12 +164,8 @@ std::vector<std::string> CutAtRandom(std::string_view text, std::mt19937& random
 
 // What a template shows of a past call is what its model was trained to write.
 TEST(AnswerParser, ReadsTheCallsThatTemplatesShow) {
-  // The first two test the interpreter, and change all text that they show. The others belong to
-  // architectures that we cannot run.
-  const std::set<std::string> kOthers = {
-      "threads", "generation_blocks", "command_r", "command_r_plus", "command_r7b",
-      "glm4",    "gpt_oss",           "internlm2", "jamba",          "kimi_k2",
-      "llama4",  "minicpm3",          "nemotron",  "qwen3_coder",    "xlam"};
+  // These two test the interpreter, and change all text that they show.
+  const std::set<std::string> kOthers = {"threads", "generation_blocks"};
   const std::string question = R"([{"role": "user", "content": "Weather?"})";
   const std::string call = R"(, {"role": "assistant", "content": "", "tool_calls": [{"id": )"
                            R"("abcdefghi", "type": "function", "function": {"name": "weather", )"
@@ -241,9 +240,9 @@ TEST(AnswerParser, PiecesDoNotChangeTheResultOfNonsense) {
                                          "function<｜tool▁sep｜>",
                                          "<tool_call>\n{\"name\": \"weather\", \"arguments\": {",
                                          "}\n</tool_call>"};
-  constexpr const char* kFamilies[] = {"hermes3",    "qwen3_reasoning", "llama31_tools",
-                                       "mistral_v3", "gemma2",          "functionary",
-                                       "phi4_mini",  "deepseek_r1",     "smollm"};
+  constexpr const char* kFamilies[] = {"tagged_calls", "tagged_thoughts", "bare_calls",
+                                       "listed_calls", "two_speakers",    "addressed_calls",
+                                       "closed_list",  "fenced_calls",    "plain_turns"};
   std::map<std::string, AnswerFormat> formats;
   for (const char* family : kFamilies) formats[family] = FormatOf(family);
   std::mt19937 random(12);
@@ -265,25 +264,32 @@ TEST(AnswerParser, PiecesDoNotChangeTheResultOfNonsense) {
 TEST(AnswerParser, TextWithoutToolsIsUnchanged) {
   for (const Case& c : kCases) {
     const std::string family = c.family;
-    if (FormatOf(family).thinking != nullptr || family == "functionary" || family == "mistral_nemo")
+    if (FormatOf(family).thinking != nullptr || family == "addressed_calls" ||
+        family == "named_calls")
       continue;
     EXPECT_EQ(Parse(FormatOf(family), {c.text}, c.prompt, {}), c.text);
   }
 }
 
 TEST(AnswerParser, TextIsShownAsSoonAsItCannotBeAMarker) {
-  AnswerParser parser({FormatOf("hermes3"), kTools, "", 7});
+  AnswerParser parser({FormatOf("tagged_calls"), kTools, "", 7});
   EXPECT_EQ(Joined(parser.Feed("Hello <tool")), "Hello");
   EXPECT_EQ(Joined(parser.Feed("box>")), " <toolbox>");
 }
 
 TEST(AnswerFormat, EachFamilyHasItsRow) {
   const std::pair<const char*, const char*> wanted[] = {
-      {"hermes2_pro", "hermes"},      {"hermes3", "hermes"},       {"qwen25_tools", "hermes"},
-      {"qwen3_reasoning", "hermes"},  {"llama31_tools", "llama3"}, {"llama32_tools", "llama3"},
-      {"mistral_v3", "mistral"},      {"mistral_nemo", "mistral"}, {"gemma2", "gemma"},
-      {"functionary", "functionary"}, {"phi4_mini", "phi"},        {"deepseek_r1", "deepseek"},
-      {"deepseek_v3", "deepseek"},    {"smollm", "generic"},       {"chatml", "generic"},
+      {"tagged_calls", "hermes"},
+      {"tagged_thoughts", "hermes"},
+      {"bare_calls", "llama3"},
+      {"listed_calls", "mistral"},
+      {"named_calls", "mistral-args"},
+      {"two_speakers", "gemma"},
+      {"addressed_calls", "functionary"},
+      {"closed_list", "phi"},
+      {"fenced_calls", "deepseek"},
+      {"plain_turns", "generic"},
+      {"dossier", "generic"},
   };
   for (const auto& [family, row] : wanted) EXPECT_EQ(FormatOf(family).calls->name, row) << family;
 }

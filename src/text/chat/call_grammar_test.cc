@@ -80,9 +80,9 @@ TEST(CallGrammar, RequiredAnswersAreCallsThatValidate) {
   for (const auto& entry : std::filesystem::directory_iterator(KVASIR_TESTDATA_DIR "/templates")) {
     if (entry.path().extension() != ".jinja") continue;
     const std::string family = entry.path().stem();
-    CallGrammarOptions options = OptionsOf(family, family == "functionary" ? "\n\n>>>" : "\n");
+    CallGrammarOptions options = OptionsOf(family, family == "addressed_calls" ? "\n\n>>>" : "\n");
     options.must_call = true;
-    for (uint64_t seed = 0; seed < 8; ++seed) {
+    for (uint64_t seed = 0; seed < 36; ++seed) {
       options.parallel = seed % 2 == 0;
       const std::string text =
           RandomText(MakeCallGrammar(options, nullptr).value(), *tokenizer, seed, 600);
@@ -106,7 +106,7 @@ TEST(CallGrammar, RequiredAnswersAreCallsThatValidate) {
 }
 
 TEST(CallGrammar, TextIsFreeUpToTheMarker) {
-  CallGrammarOptions options = OptionsOf("hermes3");
+  CallGrammarOptions options = OptionsOf("tagged_calls");
   const std::string call =
       "<tool_call>\n{\"name\": \"weather\", \"arguments\": {\"city\": \"Oslo\"}}\n</tool_call>";
   for (const std::string text : {"", "Hello <tool_cal", "{\"a\": 1} <<tool_<tool", "é"}) {
@@ -125,11 +125,11 @@ TEST(CallGrammar, TextIsFreeUpToTheMarker) {
 }
 
 TEST(CallGrammar, FamiliesThatMarkNothingOrEverything) {
-  const CallGrammarOptions llama = OptionsOf("llama31_tools");
+  const CallGrammarOptions llama = OptionsOf("bare_calls");
   EXPECT_EQ(Judge(llama, "\nNo {\"name\"}"), "yes");
   EXPECT_EQ(Judge(llama, "{\"name\": \"weather\", \"parameters\": {\"city\": \"\"}}"), "yes");
   EXPECT_EQ(Judge(llama, "{\"city\""), "2");
-  const CallGrammarOptions functionary = OptionsOf("functionary", ">>>");
+  const CallGrammarOptions functionary = OptionsOf("addressed_calls", ">>>");
   const std::string both =
       "all\nI look.>>>weather\n{\"city\": \"Rome\"}>>>weather\n{\"city\": \"Oslo\"}";
   EXPECT_EQ(Judge(functionary, both), "yes");
@@ -139,7 +139,8 @@ TEST(CallGrammar, FamiliesThatMarkNothingOrEverything) {
 }
 
 TEST(CallGrammar, NothingButACallFollowsAMarker) {
-  for (const char* family : {"hermes3", "mistral_v3", "phi4_mini", "deepseek_v3", "gemma2"}) {
+  for (const char* family :
+       {"tagged_calls", "listed_calls", "closed_list", "fenced_calls", "two_speakers"}) {
     const CallGrammarOptions options = OptionsOf(family);
     const std::string marker(options.format.calls->written.marker);
     EXPECT_EQ(Judge(options, marker), "more") << family;
@@ -148,7 +149,7 @@ TEST(CallGrammar, NothingButACallFollowsAMarker) {
 }
 
 TEST(CallGrammar, ThoughtsComeFirst) {
-  CallGrammarOptions options = OptionsOf("qwen3_reasoning", "<think>\n");
+  CallGrammarOptions options = OptionsOf("tagged_thoughts", "<think>\n");
   options.must_call = true;
   const std::string text =
       "Is <tool_call> needed?\n</think>\n\n<tool_call>\n{\"name\": \"weather\", \"arguments\": "
@@ -164,7 +165,7 @@ TEST(CallGrammar, ThoughtsComeFirst) {
 }
 
 TEST(CallGrammar, AnAnswerMayHaveASchemaBesideCalls) {
-  CallGrammarOptions options = OptionsOf("hermes3");
+  CallGrammarOptions options = OptionsOf("tagged_calls");
   options.content = jinja::ParseJson(R"({"type": "integer"})").value();
   EXPECT_EQ(Judge(options, "42"), "yes");
   EXPECT_EQ(Judge(options, "<tool_call>\n{"), "more");
@@ -174,15 +175,36 @@ TEST(CallGrammar, AnAnswerMayHaveASchemaBesideCalls) {
 }
 
 TEST(CallGrammar, ArgumentsComeInPiecesAndMayBeCutOff) {
-  const CallGrammarOptions options = OptionsOf("hermes3");
+  const CallGrammarOptions options = OptionsOf("tagged_calls");
   const std::string_view cut =
       "<tool_call>\n{\"name\": \"weather\", \"arguments\": {\"city\": \"Os";
   EXPECT_EQ(Parse(options, cut, 4), (Parsed{"", "", {{"weather", "{\"city\": \"Os"}}}));
   EXPECT_EQ(Parse(options, cut.substr(0, 20), 4).content, cut.substr(0, 20));
 }
 
+TEST(CallGrammar, WorkGrowsLinearlyWithTheTools) {
+  const auto with_tools = [](int count) {
+    CallGrammarOptions options = OptionsOf("tagged_calls");
+    const jinja::Value schema = options.tools[0].second;
+    options.tools.clear();
+    for (int i = 0; i < count; ++i) options.tools.emplace_back(fmt::format("tool{}", i), schema);
+    return options;
+  };
+  const uint64_t few = MakeCallGrammar(with_tools(100), nullptr).value()->step_count();
+  EXPECT_LE(MakeCallGrammar(with_tools(1000), nullptr).value()->step_count(), 11 * few);
+  EXPECT_EQ(Judge(with_tools(1000),
+                  "<tool_call>\n{\"name\": \"tool999\", \"arguments\": {\"city\": "
+                  "\"Oslo\"}}\n</tool_call>"),
+            "yes");
+  EXPECT_EQ(MessageOf(MakeCallGrammar(with_tools(10'000), nullptr).status()),
+            "the grammar is too large: it has more than 200000 parts");
+  CallGrammarOptions abandoned = with_tools(1000);
+  abandoned.stop = [] { return true; };
+  EXPECT_EQ(MakeCallGrammar(abandoned, nullptr).status().code(), StatusCode::kCancelled);
+}
+
 TEST(CallGrammar, ErrorsNameTheTool) {
-  CallGrammarOptions options = OptionsOf("hermes3");
+  CallGrammarOptions options = OptionsOf("tagged_calls");
   options.tools[0].second = jinja::ParseJson(R"({"type": "object", "if": {}})").value();
   const Status status = MakeCallGrammar(options, nullptr).status();
   EXPECT_NE(MessageOf(status).find("'weather': #"), std::string_view::npos) << status;

@@ -45,6 +45,17 @@ StatusOr<Value> CheckMessages(const Value& messages, ToolArgumentForm form) {
   return Value::Sequence(std::move(checked));
 }
 
+// A small request must not make a huge prompt, as deep nesting does under tojson(indent=4).
+ChatTemplateLimits LimitsFor(const ChatInput& input, ChatTemplateLimits limits) {
+  constexpr size_t kFreeOutputBytes = size_t{16} << 20;
+  constexpr size_t kOutputBytesPerInputByte = 12;
+  const auto bytes = static_cast<size_t>(input.messages.weight() + input.tools.weight() +
+                                         input.variables.weight());
+  limits.output_bytes =
+      std::min(limits.output_bytes, kFreeOutputBytes + kOutputBytesPerInputByte * bytes);
+  return limits;
+}
+
 }  // namespace
 
 ChatTemplate::ChatTemplate() = default;
@@ -67,7 +78,7 @@ StatusOr<ChatTemplate> ChatTemplate::Parse(std::string source, std::string_view 
 
 StatusOr<TracedText> ChatTemplate::Render(const ChatInput& input,
                                           const ChatTemplateLimits& limits) const {
-  jinja::Runtime runtime(limits, input.now);
+  jinja::Runtime runtime(LimitsFor(input, limits), input.now, input.stop);
   // Variables that Hugging Face always defines; a template may test them for none.
   std::vector<std::pair<std::string_view, Value>> variables = {{"documents", Value::None()}};
   if (input.variables.is(Kind::kDict)) {

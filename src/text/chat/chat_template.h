@@ -52,6 +52,7 @@ struct ChatInput {
   // Whether tools and their calls are brought into a form that this template shows to the model
   // (tool_arguments.h, tool_prompt.h). apply_chat_template leaves them as they are.
   bool adapt_tools = true;
+  StopCheck stop = {};  // Render returns Cancelled once this returns true.
 };
 
 // What one rendering may use; beyond it Render returns ResourceExhausted.

@@ -6,6 +6,7 @@
 #include <gtest/gtest.h>
 
 #include <algorithm>
+#include <cstdlib>
 #include <filesystem>
 #include <nlohmann/json.hpp>
 #include <string>
@@ -52,7 +53,7 @@ TEST(ChatTemplateOracle, ExpressionsEqualJinja2) {
   const Json cases = ReadJsonFile("template_expressions.json");
   ChatInput input = EmptyInput();
   input.variables = jinja::ParseJson(ReadFile(TestData("template_context.json"))).value();
-  ASSERT_GE(cases.size(), 300u);
+  ASSERT_GE(cases.size(), 1856u);
   size_t equal = 0;
   for (const Json& entry : cases) {
     const std::string source = entry[0];
@@ -70,44 +71,48 @@ TEST(ChatTemplateOracle, ExpressionsEqualJinja2) {
   std::printf("expressions equal to jinja2: %zu of %zu\n", equal, cases.size());
 }
 
-std::vector<std::filesystem::path> TemplateFiles() {
-  std::vector<std::filesystem::path> paths;
-  for (const auto& entry : std::filesystem::directory_iterator(TestData("templates"))) {
-    if (entry.path().extension() == ".jinja") paths.push_back(entry.path());
-  }
-  std::sort(paths.begin(), paths.end());
-  return paths;
-}
-
-TEST(ChatTemplateOracle, ConversationsEqualJinja2) {
+// Renders every conversation with each NAME.jinja in `folder`, and compares the prompts with those in
+// NAME.json. Returns how many were compared.
+size_t CompareConversations(const std::filesystem::path& folder) {
   const Json conversations = ReadJsonFile("conversations.json");
   size_t compared = 0;
-  for (const auto& path : TemplateFiles()) {
+  for (const auto& entry : std::filesystem::directory_iterator(folder)) {
+    std::filesystem::path path = entry.path();
+    if (path.extension() != ".jinja") continue;
+    SCOPED_TRACE(path.string());
     const StatusOr<ChatTemplate> parsed = ChatTemplate::Parse(ReadFile(path), "<s>", "</s>");
-    ASSERT_TRUE(parsed.ok()) << path << ": " << MessageOf(parsed.status());
-    std::filesystem::path expected_path = path;
-    const Json expected = Json::parse(ReadFile(expected_path.replace_extension(".json")));
+    const Json expected = Json::parse(ReadFile(path.replace_extension(".json")));
     for (const Json& conversation : conversations) {
       const std::string name = conversation["name"];
-      ASSERT_TRUE(expected.contains(name)) << path << ": run tools/template_oracle.py";
-      const StatusOr<TracedText> prompt = parsed->Render(InputOf(conversation));
+      SCOPED_TRACE(name);
+      const StatusOr<TracedText> prompt =
+          parsed.ok() ? parsed->Render(InputOf(conversation)) : parsed.status();
       ++compared;
-      if (expected[name].is_null()) {
-        EXPECT_FALSE(prompt.ok()) << path << ", " << name << ": " << Text(prompt);
-        continue;
-      }
-      if (expected[name].is_object()) {
+      const Json& wanted = expected.at(name);  // If it is missing, run tools/template_oracle.py.
+      if (wanted.is_null()) {
+        EXPECT_FALSE(prompt.ok()) << Text(prompt);
+      } else if (wanted.is_object()) {
         EXPECT_THAT(Text(prompt), testing::EndsWith("the template refuses: " +
-                                                    expected[name]["raises"].get<std::string>()))
-            << path << ", " << name;
-        continue;
+                                                    wanted["raises"].get<std::string>()));
+      } else {
+        EXPECT_EQ(Text(prompt), wanted.get<std::string>());
       }
-      EXPECT_EQ(Text(prompt), expected[name].get<std::string>()) << path << ", " << name;
       if (prompt.ok()) prompt->CheckInvariants();
     }
   }
-  EXPECT_GE(compared, 60u * 30u);
   std::printf("template renderings compared with jinja2: %zu\n", compared);
+  return compared;
+}
+
+TEST(ChatTemplateOracle, ConversationsEqualJinja2) {
+  EXPECT_GE(CompareConversations(TestData("templates")), 13u * 32u);
+}
+
+// The templates of published models are not ours to keep. docs/TEXT.md says how to try them.
+TEST(ChatTemplateOracle, TemplatesOfAnotherFolderEqualJinja2) {
+  const char* const folder = std::getenv("KVASIR_TEST_TEMPLATES");
+  if (folder == nullptr) GTEST_SKIP() << "KVASIR_TEST_TEMPLATES names no folder";
+  EXPECT_GT(CompareConversations(folder), 0u);
 }
 
 TEST(ChatTemplateErrors, NameLineAndConstruct) {
@@ -116,11 +121,11 @@ TEST(ChatTemplateErrors, NameLineAndConstruct) {
             "line 2: unexpected 'endfor' inside the 'if' of line 1");
   EXPECT_THAT(ErrorOf("\n\n{{ 'x' | foo }}"),
               testing::StartsWith("line 3: unknown filter 'foo' (known: abs, "));
-  EXPECT_THAT(ErrorOf("{{ 'x' | xmlattr }}"), testing::HasSubstr("unknown filter 'xmlattr'"));
-  EXPECT_THAT(ErrorOf("{{ 'x'.zfill(3) }}"),
-              testing::StartsWith("line 1: 'str' has no attribute 'zfill' (known: capitalize, "));
-  EXPECT_THAT(ErrorOf("{{ '{:>5}'.format(1) }}"),
-              testing::StartsWith("line 1: format(): nothing to put in '{:>5}'"));
+  EXPECT_THAT(ErrorOf("{{ 'x' | urlize }}"), testing::HasSubstr("unknown filter 'urlize'"));
+  EXPECT_THAT(ErrorOf("{{ 'x'.encode() }}"),
+              testing::StartsWith("line 1: 'str' has no attribute 'encode' (known: capitalize, "));
+  EXPECT_EQ(ErrorOf("{{ '{:d}'.format('1') }}"),
+            "line 1: format(): the format 'd' does not fit str");
   EXPECT_THAT(ErrorOf("{{ 1 is bar }}"),
               testing::StartsWith("line 1: unknown test 'bar' (known: "));
   EXPECT_THAT(ErrorOf("{% frob %}"),
@@ -235,7 +240,7 @@ TEST(ChatTemplate, ManyMessagesRenderInLinearTime) {
   }
   ChatInput input = EmptyInput();
   input.messages = ValueOf(messages);
-  for (const char* name : {"qwen3_reasoning", "llama31_tools", "gemma", "mistral_v3"}) {
+  for (const char* name : {"tagged_thoughts", "bare_calls", "two_speakers", "listed_calls"}) {
     const auto parsed =
         ChatTemplate::Parse(ReadFile(TestData("templates") / (std::string(name) + ".jinja")));
     ASSERT_TRUE(parsed.ok());

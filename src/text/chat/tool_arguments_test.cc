@@ -1,4 +1,4 @@
-// What templates of the families in testdata want as tool call arguments, and that they get it.
+// What the templates in testdata want as tool call arguments, and that they get it.
 #include "text/chat/tool_arguments.h"
 
 #include <gmock/gmock.h>
@@ -45,16 +45,13 @@ std::string Rendered(const ChatTemplate& parsed, const std::string& arguments) {
 
 TEST(ToolArguments, FamiliesWantWhatTheyPrint) {
   for (const char* name :
-       {"qwen25_tools", "qwen3_coder", "llama31_tools", "llama32_tools", "llama4",    "mistral_v3",
-        "mistral_nemo", "command_r",   "command_r7b",   "hermes3",       "granite",   "granite33",
-        "gpt_oss",      "internlm2",   "falcon3",       "minicpm3",      "phi4_mini", "jamba",
-        "xlam",         "nemotron",    "firefunction"}) {
+       {"tagged_calls", "bare_calls", "listed_calls", "named_calls", "closed_list"}) {
     EXPECT_EQ(Family(name).tool_argument_form(), ToolArgumentForm::kObject) << name;
   }
-  for (const char* name : {"deepseek_v3", "functionary"}) {
+  for (const char* name : {"fenced_calls", "addressed_calls"}) {
     EXPECT_EQ(Family(name).tool_argument_form(), ToolArgumentForm::kJsonText) << name;
   }
-  for (const char* name : {"hermes2_pro", "glm4", "kimi_k2", "chatml", "gemma2", "vicuna"}) {
+  for (const char* name : {"tagged_thoughts", "plain_turns", "two_speakers", "dossier"}) {
     EXPECT_EQ(Family(name).tool_argument_form(), ToolArgumentForm::kAsGiven) << name;
   }
 }
@@ -62,9 +59,8 @@ TEST(ToolArguments, FamiliesWantWhatTheyPrint) {
 TEST(ToolArguments, BothFormsRenderAlike) {
   const std::string object = R"({"a": 1, "b": "ü \"x\"", "c": [1.5, null]})";
   const std::string text = R"("{\"a\": 1, \"b\": \"ü \\\"x\\\"\", \"c\": [1.5, null]}")";
-  for (const char* name :
-       {"qwen25_tools", "llama31_tools", "mistral_v3", "mistral_nemo", "deepseek_v3", "functionary",
-        "command_r", "hermes3", "granite", "gpt_oss", "phi4_mini"}) {
+  for (const char* name : {"tagged_calls", "bare_calls", "listed_calls", "named_calls",
+                           "closed_list", "fenced_calls", "addressed_calls"}) {
     const ChatTemplate parsed = Family(name);
     const std::string rendered = Rendered(parsed, object);
     EXPECT_EQ(Rendered(parsed, text), rendered) << name;
@@ -75,7 +71,7 @@ TEST(ToolArguments, BothFormsRenderAlike) {
 }
 
 TEST(ToolArguments, WhatIsNoObjectStays) {
-  const ChatTemplate parsed = Family("qwen25_tools");
+  const ChatTemplate parsed = Family("tagged_calls");
   EXPECT_THAT(Rendered(parsed, R"("[1]")"), HasSubstr(R"("[1]")"));
   EXPECT_THAT(Rendered(parsed, R"("{broken")"), HasSubstr("{broken"));
   EXPECT_THAT(Rendered(parsed, "null"), HasSubstr("null"));

@@ -112,14 +112,15 @@ StatusOr<Value> WithCallsAsText(const Value& message, const Value& calls) {
 
 // Results become messages of the user. Those of parallel calls become one message, because many
 // templates want users and assistants to alternate.
-void AddResultAsText(const Value& message, bool continues, jinja::ValueList* out) {
-  const std::string text = fmt::format("<tool_response>\n{}\n</tool_response>", ContentOf(message));
-  if (continues) {
-    Value& last = out->back();
-    last = last.With("content", Value::String(ContentOf(last) + "\n" + text, false));
-  } else {
-    out->push_back(Message("user", text));
+// Takes the results from messages[*i] on, and leaves *i at the last one.
+Value ResultsAsText(const jinja::ValueList& messages, size_t* i) {
+  std::string text;
+  for (;; ++*i) {
+    text += fmt::format("<tool_response>\n{}\n</tool_response>", ContentOf(messages[*i]));
+    if (*i + 1 == messages.size() || RoleOf(messages[*i + 1]) != "tool") break;
+    text += '\n';
   }
+  return Message("user", text);
 }
 
 // Some templates print the name of the function beside its result, but clients of OpenAI's API send
@@ -179,14 +180,14 @@ StatusOr<Value> WithToolsAsText(const ShownByTemplate& shown, const Value& tools
                                 const Value& messages) {
   jinja::ValueList changed;
   ResultNames names;
-  bool after_result = false;
-  for (const Value& message : messages.items()) {
+  for (size_t i = 0; i < messages.items().size(); ++i) {
+    const Value& message = messages.items()[i];
     const bool is_result = RoleOf(message) == "tool";
     const Value* const calls = message.dict().Find("tool_calls");
     const bool has_calls = calls != nullptr && calls->is_sequence(SequenceType::kList);
     if (has_calls) names.NoteCalls(*calls);
     if (is_result && !shown.results) {
-      AddResultAsText(message, after_result, &changed);
+      changed.push_back(ResultsAsText(messages.items(), &i));
     } else if (is_result) {
       changed.push_back(names.AddTo(message));
     } else if (has_calls && !shown.calls) {
@@ -195,7 +196,6 @@ StatusOr<Value> WithToolsAsText(const ShownByTemplate& shown, const Value& tools
     } else {
       changed.push_back(message);
     }
-    after_result = is_result;
   }
   if (shown.tools != ShownByTemplate::Tools::kYes && tools.is_sequence(SequenceType::kList) &&
       !tools.items().empty()) {

@@ -71,22 +71,30 @@ constexpr std::string_view kCall = R"(<tool_call>
 </tool_call>)";
 
 TEST(ToolPrompt, FunctionsJoinTheSystemMessage) {
-  EXPECT_EQ(PromptOf(TemplateOf("chatml"), true),
-            fmt::format("<|im_start|>system\nBe brief.\n\n{}<|im_end|>\n"
-                        "<|im_start|>user\nWeather?<|im_end|>\n"
-                        "<|im_start|>assistant\n{}<|im_end|>\n"
-                        "<|im_start|>tool\n21.5<|im_end|>\n<|im_start|>assistant\n",
+  EXPECT_EQ(PromptOf(TemplateOf("plain_turns"), true),
+            fmt::format("⟦system⟧Be brief.\n\n{}⟦/⟧\n⟦user⟧Weather?⟦/⟧\n⟦assistant⟧{}⟦/⟧\n"
+                        "⟦tool⟧21.5⟦/⟧\n⟦assistant⟧",
                         kInstructions, kCall));
 }
 
 TEST(ToolPrompt, WithoutSystemMessagesFunctionsStandBeforeTheQuestion) {
-  EXPECT_EQ(
-      PromptOf(TemplateOf("gemma2"), false),
-      fmt::format("<s><start_of_turn>user\n{}\n\nWeather?<end_of_turn>\n"
-                  "<start_of_turn>model\n{}<end_of_turn>\n"
-                  "<start_of_turn>user\n<tool_response>\n21.5\n</tool_response><end_of_turn>\n"
-                  "<start_of_turn>model\n",
-                  kInstructions, kCall));
+  EXPECT_EQ(PromptOf(TemplateOf("two_speakers"), false),
+            fmt::format("<s>«Q {}\n\nWeather?»\n«A {}»\n"
+                        "«Q <tool_response>\n21.5\n</tool_response>»\n«A ",
+                        kInstructions, kCall));
+}
+
+TEST(ToolPrompt, ResultsInARowBecomeOneMessage) {
+  constexpr int kCount = 20'000;
+  std::string messages, expected;
+  for (int i = 0; i < kCount; ++i) {
+    messages += fmt::format(R"({}{{"role": "tool", "content": "{}"}})", i == 0 ? "[" : ",", i);
+    expected += fmt::format("{}<tool_response>\n{}\n</tool_response>", i == 0 ? "" : "\n", i);
+  }
+  ChatInput input = EmptyInput();
+  input.messages = jinja::ParseJson(messages + "]").value();
+  EXPECT_TRUE(TemplateOf("two_speakers").Render(input).value().bytes() ==
+              "<s>«Q " + expected + "»\n«A ");
 }
 
 }  // namespace

@@ -13,6 +13,12 @@ std::string_view ObjectName(const Value& value) {
   return value.is(Kind::kDict) ? "dict object" : TypeName(value);
 }
 
+std::string_view KnownStringMethods() {
+  static const std::string kKnown =
+      fmt::format(" (known: {})", NamesIn({&StringMethods(), &SearchMethods(), &ClassMethods()}));
+  return kKnown;
+}
+
 StatusOr<Value> MissingMember(Runtime& runtime, const Value& value, const Value& key) {
   KV_RETURN_IF_ERROR(runtime.Spend(key.weight() / 4));
   TracedText repr;
@@ -21,8 +27,8 @@ StatusOr<Value> MissingMember(Runtime& runtime, const Value& value, const Value&
     return Value::Undefined(
         fmt::format("'{} object' has no element {}", ObjectName(value), repr.view()));
   }
-  std::string known;
-  if (value.is(Kind::kString)) known = fmt::format(" (known: {})", NamesIn({&StringMethods()}));
+  std::string_view known;
+  if (value.is(Kind::kString)) known = KnownStringMethods();
   return Value::Undefined(fmt::format("'{}' has no attribute {}{}", ObjectName(value),
                                       repr.view().substr(0, 100), known));
 }
@@ -42,8 +48,7 @@ StatusOr<std::optional<Value>> FindItem(Runtime& runtime, const Value& value, co
     const auto count = static_cast<int64_t>(CodePointCount(text));
     if (index < 0) index += count;
     if (index < 0 || index >= count) return std::optional<Value>();
-    size_t offset = 0;
-    for (int64_t i = 0; i < index; ++i) offset += CharLength(text, offset);
+    const size_t offset = CharOffset(text, static_cast<size_t>(index));
     KV_ASSIGN_OR_RETURN(
         Value item, runtime.String(value.text().Slice(offset, offset + CharLength(text, offset))));
     return std::optional<Value>(std::move(item));
@@ -53,73 +58,6 @@ StatusOr<std::optional<Value>> FindItem(Runtime& runtime, const Value& value, co
   if (index < 0) index += count;
   if (index < 0 || index >= count) return std::optional<Value>();
   return std::optional<Value>(value.items()[static_cast<size_t>(index)]);
-}
-
-StatusOr<Value> DictGet(Runtime& runtime, const Value& self, const Bound& bound) {
-  KV_RETURN_IF_ERROR(runtime.SpendOn(bound[0]));
-  if (!HashKey(bound[0])) return InvalidArgument("unhashable type: '{}'", TypeName(bound[0]));
-  if (const Value* found = self.dict().Find(bound[0])) return *found;
-  return bound.has(1) ? bound[1] : Value::None();
-}
-
-template <SequenceType type>
-StatusOr<Value> DictView(Runtime& runtime, const Value& self, const Bound&) {
-  ValueList items;
-  for (const auto& [key, value] : self.dict().entries) {
-    if (type == SequenceType::kDictKeys) {
-      items.push_back(key);
-    } else if (type == SequenceType::kDictValues) {
-      items.push_back(value);
-    } else {
-      KV_ASSIGN_OR_RETURN(Value pair, runtime.Sequence({key, value}, SequenceType::kTuple));
-      items.push_back(std::move(pair));
-    }
-  }
-  return runtime.Sequence(std::move(items), type);
-}
-
-const std::vector<NativeEntry>& DictMethods() {
-  static const std::vector<NativeEntry> kMethods = {
-      {"get", DictGet, {"key", "default"}, 1},
-      {"keys", DictView<SequenceType::kDictKeys>},
-      {"values", DictView<SequenceType::kDictValues>},
-      {"items", DictView<SequenceType::kDictItems>},
-  };
-  return kMethods;
-}
-
-// Methods that change an object do not exist, as in jinja2's immutable sandbox.
-bool Mutates(const Value& value, std::string_view name) {
-  static constexpr std::string_view kDict[] = {"clear", "pop", "popitem", "setdefault", "update"};
-  static constexpr std::string_view kList[] = {"append", "clear", "pop",    "reverse",
-                                               "insert", "sort",  "extend", "remove"};
-  if (value.is(Kind::kDict)) {
-    return std::find(std::begin(kDict), std::end(kDict), name) != std::end(kDict);
-  }
-  return value.is_sequence(SequenceType::kList) &&
-         std::find(std::begin(kList), std::end(kList), name) != std::end(kList);
-}
-
-// A member of a namespace, a part of a group, a method; nullopt when there is none.
-std::optional<Value> FindAttribute(const Value& value, std::string_view name) {
-  if (value.is(Kind::kNamespace)) {
-    const auto& members = static_cast<const NamespaceObject*>(value.object())->members;
-    const Value* const found = members.Find(name);
-    return found == nullptr ? std::nullopt : std::optional<Value>(*found);
-  }
-  if (value.is(Kind::kSequence) && static_cast<SequenceObject*>(value.object())->is_group) {
-    if (name == "grouper") return value.items()[0];
-    if (name == "list") return value.items()[1];
-  }
-  if (Mutates(value, name)) {
-    return Value::Undefined(
-        fmt::format("'{}' would change the {}, which templates cannot do", name, TypeName(value)));
-  }
-  const NativeEntry* method = nullptr;
-  if (value.is(Kind::kDict)) method = FindNative(DictMethods(), name);
-  if (value.is(Kind::kString)) method = FindNative(StringMethods(), name);
-  if (method == nullptr) return std::nullopt;
-  return MakeNative(method, value);
 }
 
 struct SliceRange {

@@ -81,6 +81,22 @@ StatusOr<Value> LoopChanged(Runtime& runtime, const Value& self, const Bound& bo
 const NativeEntry kLoopCycle = {"cycle", LoopCycle, {"*"}};
 const NativeEntry kLoopChanged = {"changed", LoopChanged, {"*"}};
 
+bool IsAddition(const Expr& expr) { return expr.kind == ExprKind::kBinary && expr.text == "+"; }
+
+// Whether `expr` is a chain of + and ~ whose first operand is the member that `target` names.
+bool Extends(const Expr& expr, const Target& target) {
+  const Expr* first = &expr;
+  while (IsAddition(*first) || first->kind == ExprKind::kConcat) first = first->children[0].get();
+  return first != &expr && first->kind == ExprKind::kAttribute && first->text == target.attribute &&
+         first->children[0]->kind == ExprKind::kName &&
+         first->children[0]->name_id == target.name_id;
+}
+
+// Whether such a chain has no ~.
+bool OnlyAdds(const Expr& expr) {
+  return expr.kind == ExprKind::kAttribute || (IsAddition(expr) && OnlyAdds(*expr.children[0]));
+}
+
 // Walks the tree of a template and produces its output.
 //
 // Variables live in scopes chained to the enclosing one, as jinja2's: loops, macros, with, block
@@ -161,10 +177,8 @@ class Interpreter {
         return ExecuteIf(stmt, flow);
       case StmtKind::kFor:
         return ExecuteFor(stmt);
-      case StmtKind::kSet: {
-        KV_ASSIGN_OR_RETURN(const Value value, Evaluate(*stmt.exprs[0]));
-        return Assign(stmt.target, value);
-      }
+      case StmtKind::kSet:
+        return ExecuteSet(stmt);
       case StmtKind::kSetBlock: {
         KV_ASSIGN_OR_RETURN(const Value value, CaptureFiltered(stmt));
         return Assign(stmt.target, value);
@@ -191,10 +205,7 @@ class Interpreter {
   }
 
   Status Write(const TracedText& text) {
-    if (output_->size() + text.size() > runtime_.limits().output_bytes) {
-      return ResourceExhausted("the output is larger than {} MiB",
-                               runtime_.limits().output_bytes >> 20);
-    }
+    KV_RETURN_IF_ERROR(runtime_.CheckOutput(output_->size() + text.size()));
     KV_RETURN_IF_ERROR(runtime_.Spend(static_cast<int64_t>(text.size() / 256)));
     output_->Append(text);
     return OkStatus();
@@ -216,6 +227,60 @@ class Interpreter {
     return OkStatus();
   }
 
+  // The namespace whose member `target` is, or nullptr.
+  NamespaceObject* NamespaceOf(const Target& target) const {
+    for (const Scope* scope = scope_.get(); scope != nullptr; scope = scope->parent.get()) {
+      const Value* const found = scope->FindHere(target.name_id);
+      if (found == nullptr) continue;
+      if (!found->is(Kind::kNamespace)) break;
+      auto* const space = static_cast<NamespaceObject*>(found->object());
+      return space->is_cycler ? nullptr : space;
+    }
+    return nullptr;
+  }
+
+  // Templates collect a text or a list with `set ns.a = ns.a + ...`, once for each message. That
+  // appends in place, because a copy each time would take quadratic time.
+  Status ExecuteSet(const Stmt& stmt) {
+    const Expr& expr = *stmt.exprs[0];
+    const NamespaceObject* const space =
+        Extends(expr, stmt.target) ? NamespaceOf(stmt.target) : nullptr;
+    const Value* const member =
+        space == nullptr ? nullptr : space->members.Find(stmt.target.attribute);
+    if (member != nullptr && member->is(Kind::kString)) return Extend(stmt, *member);
+    if (member != nullptr && member->is_sequence(SequenceType::kList) && OnlyAdds(expr)) {
+      return Extend(stmt, *member);
+    }
+    KV_ASSIGN_OR_RETURN(const Value value, Evaluate(expr));
+    return Assign(stmt.target, value);
+  }
+
+  Status Extend(const Stmt& stmt, Value head) {
+    Value added = head.is(Kind::kString) ? Value::String(TracedText()) : Value::Sequence({});
+    KV_RETURN_IF_ERROR(EvaluateAdded(*stmt.exprs[0], &added));
+    // Unless something else refers to it, `head` is then the only reference.
+    KV_RETURN_IF_ERROR(Assign(stmt.target, Value()));
+    KV_RETURN_IF_ERROR(AddInPlace(runtime_, &head, added));
+    return Assign(stmt.target, head);
+  }
+
+  // Adds all operands of a chain of + and ~ to `added`, except for the first one.
+  Status EvaluateAdded(const Expr& expr, Value* added) {
+    if (expr.kind == ExprKind::kAttribute) return OkStatus();
+    KV_RETURN_IF_ERROR(EnterNode(expr.line));
+    KV_RETURN_IF_ERROR(EvaluateAdded(*expr.children[0], added));
+    for (size_t i = 1; i < expr.children.size(); ++i) {
+      KV_ASSIGN_OR_RETURN(Value operand, Evaluate(*expr.children[i]));
+      if (expr.kind == ExprKind::kConcat && !operand.is(Kind::kString)) {
+        KV_ASSIGN_OR_RETURN(TracedText text, runtime_.Text(operand));
+        operand = Value::String(std::move(text));
+      }
+      KV_RETURN_IF_ERROR(At(expr.line, AddInPlace(runtime_, added, operand)));
+    }
+    --depth_;
+    return OkStatus();
+  }
+
   Status Assign(const Target& target, const Value& value) {
     if (target.is_tuple) {
       KV_ASSIGN_OR_RETURN(const ValueList items, Iterate(runtime_, value));
@@ -232,11 +297,7 @@ class Interpreter {
       scope_->Set(target.name_id, value);
       return runtime_.Spend(static_cast<int64_t>(scope_->variables.size() / 64));
     }
-    for (const Scope* scope = scope_.get(); scope != nullptr; scope = scope->parent.get()) {
-      const Value* found = scope->FindHere(target.name_id);
-      if (found == nullptr) continue;
-      if (!found->is(Kind::kNamespace)) break;
-      auto* space = static_cast<NamespaceObject*>(found->object());
+    if (NamespaceObject* const space = NamespaceOf(target)) {
       KV_RETURN_IF_ERROR(runtime_.Allocate(192 + target.attribute.size()));
       space->members.Set(Value::String(target.attribute, true), value);
       return OkStatus();
@@ -354,6 +415,24 @@ class Interpreter {
       return Value::Int(length - index0 - (name == "revindex" ? 0 : 1));
     }
     return Value::Undefined(fmt::format("'loop' has no attribute '{}'", name));
+  }
+
+  StatusOr<Value> MacroAttribute(const Value& value, std::string_view name) {
+    const Stmt& definition = *static_cast<const MacroObject*>(value.object())->definition;
+    if (name == "name") return runtime_.String(TracedText(definition.text, true));
+    if (name == "arguments") {
+      KV_RETURN_IF_ERROR(runtime_.Spend(static_cast<int64_t>(definition.parameters.size())));
+      ValueList names;
+      for (const Parameter& parameter : definition.parameters) {
+        KV_ASSIGN_OR_RETURN(names.emplace_back(),
+                            runtime_.String(TracedText(parameter.name, true)));
+      }
+      return runtime_.Sequence(std::move(names), SequenceType::kTuple);
+    }
+    if (name == "catch_varargs") return Value::Bool(definition.uses_varargs);
+    if (name == "catch_kwargs") return Value::Bool(definition.uses_kwargs);
+    if (name == "caller") return Value::Bool(definition.uses_caller);
+    return Value::Undefined(fmt::format("'macro object' has no attribute '{}'", name));
   }
 
   Status At(int line, const Status& status) const {
@@ -516,6 +595,7 @@ class Interpreter {
   StatusOr<Value> EvaluateAttribute(const Expr& expr) {
     KV_ASSIGN_OR_RETURN(const Value value, Evaluate(*expr.children[0]));
     if (value.is(Kind::kLoop)) return LoopAttribute(value, expr.text);
+    if (value.is(Kind::kMacro)) return MacroAttribute(value, expr.text);
     return GetAttribute(runtime_, value, expr.text);
   }
 
@@ -533,6 +613,7 @@ class Interpreter {
     }
     KV_ASSIGN_OR_RETURN(const Value key, Evaluate(index));
     if (value.is(Kind::kLoop) && key.is(Kind::kString)) return LoopAttribute(value, key.view());
+    if (value.is(Kind::kMacro) && key.is(Kind::kString)) return MacroAttribute(value, key.view());
     KV_RETURN_IF_ERROR(runtime_.SpendOn(key));
     return GetItem(runtime_, value, key);
   }

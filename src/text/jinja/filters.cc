@@ -31,7 +31,20 @@ StatusOr<Value> CallFilter(Runtime& runtime, const NativeEntry& filter, const Va
   return result;
 }
 
+// A filter that is no generator, or nullptr.
+const NativeEntry* FindPlainFilter(std::string_view name) {
+  for (const auto* table :
+       {&TextFilters(), &SequenceFilters(), &ValueFilters(), &MarkupFilters()}) {
+    if (const NativeEntry* const filter = FindNative(*table, name)) return filter;
+  }
+  return nullptr;
+}
+
 }  // namespace
+
+bool IsFilterName(std::string_view name) {
+  return FindNative(GeneratorFilters(), name) != nullptr || FindPlainFilter(name) != nullptr;
+}
 
 const NativeEntry* FindNative(const std::vector<NativeEntry>& table, std::string_view name) {
   for (const NativeEntry& entry : table) {
@@ -59,13 +72,12 @@ StatusOr<Value> ApplyFilter(Runtime& runtime, std::string_view name, const Value
     }
     return CallFilter(runtime, *generator, input, arguments);
   }
-  for (const auto* table : {&TextFilters(), &SequenceFilters(), &ValueFilters()}) {
-    const NativeEntry* const filter = FindNative(*table, name);
-    if (filter != nullptr) return CallFilter(runtime, *filter, input, arguments);
+  if (const NativeEntry* const filter = FindPlainFilter(name)) {
+    return CallFilter(runtime, *filter, input, arguments);
   }
-  return InvalidArgument(
-      "unknown filter '{}' (known: {})", name,
-      NamesIn({&TextFilters(), &SequenceFilters(), &GeneratorFilters(), &ValueFilters()}));
+  return InvalidArgument("unknown filter '{}' (known: {})", name,
+                         NamesIn({&TextFilters(), &SequenceFilters(), &GeneratorFilters(),
+                                  &ValueFilters(), &MarkupFilters()}));
 }
 
 StatusOr<ValueList> RunPostponed(Runtime& runtime, const SequenceObject& call) {

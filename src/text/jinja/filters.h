@@ -1,11 +1,12 @@
 // The tables of filters and methods, one function per topic.
 //
-// Internal to this folder; the interpreter calls ApplyFilter, ApplyTest, FindMethod and FindGlobal
-// of runtime.h. Only what chat templates use is here (docs/TEXT.md).
+// Internal to this folder; the interpreter calls ApplyFilter, ApplyTest, GetAttribute and
+// FindGlobal of runtime.h. docs/TEXT.md lists the names.
 #ifndef KVASIR_TEXT_JINJA_FILTERS_H_
 #define KVASIR_TEXT_JINJA_FILTERS_H_
 
 #include <initializer_list>
+#include <optional>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -22,8 +23,17 @@ const std::vector<NativeEntry>& SequenceFilters();
 const std::vector<NativeEntry>& GeneratorFilters();
 // Numbers, conversion, tojson.
 const std::vector<NativeEntry>& ValueFilters();
+// Filters for HTML and URLs: escape, striptags, urlencode ...
+const std::vector<NativeEntry>& MarkupFilters();
+bool IsFilterName(std::string_view name);
 
+// Methods of strings: those that make a new text, that search and split, and isdigit with its kin.
 const std::vector<NativeEntry>& StringMethods();
+const std::vector<NativeEntry>& SearchMethods();
+const std::vector<NativeEntry>& ClassMethods();
+
+// A member of a namespace, a part of a group or a number, a method; nullopt when there is none.
+std::optional<Value> FindAttribute(const Value& value, std::string_view name);
 
 // The filter pprint (pprint.cc).
 StatusOr<Value> PrettyPrint(Runtime& runtime, const Value& self, const Bound& bound);

@@ -15,6 +15,7 @@ StatusOr<Value> LengthFilter(Runtime& runtime, const Value& self, const Bound&) 
 
 StatusOr<Value> First(Runtime& runtime, const Value& self, const Bound&) {
   if (self.is(Kind::kString)) return GetItem(runtime, self, Value::Int(0));
+  if (self.is_indexable() && !self.items().empty()) return self.items().front();
   KV_ASSIGN_OR_RETURN(const ValueList items, Iterate(runtime, self));
   return items.empty() ? Value::Undefined("no first item, the sequence was empty") : items.front();
 }
@@ -23,6 +24,7 @@ StatusOr<Value> Last(Runtime& runtime, const Value& self, const Bound&) {
   if (self.is_sequence(SequenceType::kIterator)) {
     return InvalidArgument("'{}' object is not reversible", TypeName(self));
   }
+  if (self.is_indexable() && !self.items().empty()) return self.items().back();
   KV_ASSIGN_OR_RETURN(const ValueList items, Iterate(runtime, self));
   return items.empty() ? Value::Undefined("no last item, the sequence was empty") : items.back();
 }
@@ -108,9 +110,26 @@ struct Keyed {
   Value item;
 };
 
+// The list of what the paths "a,b" read from `item`.
+StatusOr<Value> KeysOf(Runtime& runtime, const Value& item, std::string_view paths,
+                       bool case_sensitive) {
+  ValueList keys;
+  for (size_t begin = 0, end = 0; begin <= paths.size(); begin = end + 1) {
+    end = std::min(paths.find(',', begin), paths.size());
+    KV_ASSIGN_OR_RETURN(
+        Value key, ReadPath(runtime, item, Value::String(paths.substr(begin, end - begin), true)));
+    KV_ASSIGN_OR_RETURN(keys.emplace_back(), case_sensitive ? key : FoldCase(runtime, key));
+  }
+  return runtime.Sequence(std::move(keys));
+}
+
 // What `path` reads from `item`, or the item itself without a path; strings in lower case unless
 // case counts.
 StatusOr<Value> KeyOf(Runtime& runtime, const Value& item, const Value* path, bool case_sensitive) {
+  if (path != nullptr && path->is(Kind::kString) &&
+      path->view().find(',') != std::string_view::npos) {
+    return KeysOf(runtime, item, path->view(), case_sensitive);
+  }
   Value key = item;
   if (path != nullptr && !path->is(Kind::kNone)) {
     KV_ASSIGN_OR_RETURN(key, ReadPath(runtime, item, *path));

@@ -44,23 +44,6 @@ StatusOr<Value> ToString(Runtime& runtime, const Value& self, const Bound&) {
   return runtime.String(std::move(text));
 }
 
-StatusOr<Value> Escape(Runtime& runtime, const Value& self, const Bound&) {
-  KV_ASSIGN_OR_RETURN(const TracedText text, runtime.Text(self));
-  KV_RETURN_IF_ERROR(runtime.SpendOnChars(text.size()));
-  TracedText out;
-  for (size_t i = 0; i < text.size(); ++i) {
-    const char c = text.view()[i];
-    std::string_view escaped = text.view().substr(i, 1);
-    if (c == '&') escaped = "&amp;";
-    if (c == '<') escaped = "&lt;";
-    if (c == '>') escaped = "&gt;";
-    if (c == '\'') escaped = "&#39;";
-    if (c == '"') escaped = "&#34;";
-    out.Append(escaped, text.TrustedAt(i));
-  }
-  return runtime.String(std::move(out));
-}
-
 template <bool left, bool right>
 StatusOr<Value> Stripped(Runtime& runtime, const Value& self, const Bound& bound) {
   KV_ASSIGN_OR_RETURN(const TracedText text, runtime.Text(self));
@@ -164,9 +147,17 @@ StatusOr<Value> WordCount(Runtime& runtime, const Value& self, const Bound&) {
 StatusOr<Value> FormatFilter(Runtime& runtime, const Value& self, const Bound& bound) {
   KV_ASSIGN_OR_RETURN(const TracedText text, runtime.Text(self));
   const Arguments& arguments = bound.all();
-  if (!arguments.named.empty()) return InvalidArgument("keyword arguments are not supported");
-  KV_ASSIGN_OR_RETURN(const Value values,
-                      runtime.Sequence(arguments.positional, SequenceType::kTuple));
+  if (arguments.named.empty()) {
+    KV_ASSIGN_OR_RETURN(const Value values,
+                        runtime.Sequence(arguments.positional, SequenceType::kTuple));
+    return FormatPercent(runtime, text, values);
+  }
+  if (!arguments.positional.empty()) {
+    return InvalidArgument("takes positional or keyword arguments, not both");
+  }
+  auto dict = std::make_shared<DictObject>();
+  for (const auto& [key, value] : arguments.named) dict->Set(key, value);
+  KV_ASSIGN_OR_RETURN(const Value values, runtime.Dict(std::move(dict)));
   return FormatPercent(runtime, text, values);
 }
 
@@ -270,88 +261,57 @@ StatusOr<Value> WordWrap(Runtime& runtime, const Value& self, const Bound& bound
   return runtime.String(std::move(out));
 }
 
-using ByteRange = std::pair<size_t, size_t>;
+// Where ljust, rjust and center put the text.
+enum class Side : uint8_t { kLeft, kRight, kCenter };
 
-// Fields between white space. After `limit` fields the rest is one field, which keeps the white
-// space at its end, as in Python.
-std::vector<ByteRange> SplitSpaces(std::string_view text, int64_t limit) {
-  std::vector<ByteRange> ranges;
-  for (size_t i = SkipSpaces(text, 0); i < text.size();) {
-    if (limit-- == 0) {
-      ranges.emplace_back(i, text.size());
-      break;
+template <Side side>
+StatusOr<Value> Justify(Runtime& runtime, const Value& self, const Bound& bound) {
+  KV_ASSIGN_OR_RETURN(const TracedText text, runtime.Text(self));
+  KV_ASSIGN_OR_RETURN(const int64_t width, bound.Int(0, 80));
+  KV_ASSIGN_OR_RETURN(const TracedText fill, bound.Text(1, " "));
+  KV_RETURN_IF_ERROR(runtime.SpendOnChars(text.size() + fill.size()));
+  if (CodePointCount(fill.view()) != 1) return InvalidArgument("fillchar must be one character");
+  const auto length = static_cast<int64_t>(CodePointCount(text.view()));
+  const int64_t missing = std::max(width, length) - length;
+  int64_t before = side == Side::kRight ? missing : 0;
+  if (side == Side::kCenter) before = missing / 2 + (missing & width & 1);
+  KV_ASSIGN_OR_RETURN(TracedText out, Padded(runtime, text, fill, before, missing - before));
+  return runtime.String(std::move(out));
+}
+
+StatusOr<Value> ZeroFill(Runtime& runtime, const Value& self, const Bound& bound) {
+  KV_ASSIGN_OR_RETURN(const int64_t width, bound.Int(0, 0));
+  const TracedText& text = self.text();
+  KV_RETURN_IF_ERROR(runtime.SpendOnChars(text.size()));
+  const auto length = static_cast<int64_t>(CodePointCount(text.view()));
+  if (width <= length) return self;
+  const size_t sign = text.view().starts_with('-') || text.view().starts_with('+') ? 1 : 0;
+  KV_ASSIGN_OR_RETURN(TracedText out, Padded(runtime, text.Slice(0, sign), TracedText("0", false),
+                                             0, width - length));
+  out.AppendSlice(text, sign, text.size());
+  return runtime.String(std::move(out));
+}
+
+StatusOr<Value> ExpandTabs(Runtime& runtime, const Value& self, const Bound& bound) {
+  KV_ASSIGN_OR_RETURN(const int64_t size, bound.Int(0, 8));
+  KV_RETURN_IF_ERROR(runtime.SpendOnChars(self.view().size()));
+  const TracedText& text = self.text();
+  TracedText out;
+  int64_t column = 0;
+  for (size_t i = 0; i < text.size(); i += CharLength(text.view(), i)) {
+    const char c = text.view()[i];
+    if (c != '\t') {
+      out.AppendSlice(text, i, i + CharLength(text.view(), i));
+      column = c == '\n' || c == '\r' ? 0 : column + 1;
+      continue;
     }
-    size_t end = i;
-    while (end < text.size() && !IsSpace(CodePointAt(text, end))) end += CharLength(text, end);
-    ranges.emplace_back(i, end);
-    i = SkipSpaces(text, end);
+    const int64_t spaces = size <= 0 ? 0 : size - column % size;
+    KV_RETURN_IF_ERROR(runtime.Spend(spaces / 4));
+    KV_RETURN_IF_ERROR(runtime.Allocate(static_cast<size_t>(spaces)));
+    out.Append(std::string(static_cast<size_t>(spaces), ' '), text.TrustedAt(i));
+    column += spaces;
   }
-  return ranges;
-}
-
-std::vector<ByteRange> SplitBy(std::string_view text, std::string_view separator, int64_t limit) {
-  std::vector<ByteRange> ranges;
-  size_t begin = 0;
-  for (size_t at = FindText(text, separator); at != text.npos && limit != 0;
-       at = FindText(text, separator, begin)) {
-    ranges.emplace_back(begin, at);
-    begin = at + separator.size();
-    --limit;
-  }
-  ranges.emplace_back(begin, text.size());
-  return ranges;
-}
-
-// The fields from the right: those of the reversed text, turned back.
-std::vector<ByteRange> SplitFromRight(std::string_view text, std::string_view separator,
-                                      int64_t limit) {
-  const std::string text_reversed(text.rbegin(), text.rend());
-  const std::string separator_reversed(separator.rbegin(), separator.rend());
-  std::vector<ByteRange> ranges = SplitBy(text_reversed, separator_reversed, limit);
-  for (auto& [begin, end] : ranges) {
-    begin = text.size() - std::exchange(end, text.size() - begin);
-  }
-  std::reverse(ranges.begin(), ranges.end());
-  return ranges;
-}
-
-template <bool from_right>
-StatusOr<Value> Split(Runtime& runtime, const Value& self, const Bound& bound) {
-  KV_ASSIGN_OR_RETURN(const int64_t limit, bound.Int(1, -1));
-  const std::string_view text = self.view();
-  KV_RETURN_IF_ERROR(runtime.Allocate(text.size()));
-  std::vector<ByteRange> ranges;
-  if (!bound.has_value(0)) {
-    if (from_right && limit >= 0) return InvalidArgument("a limit needs a separator");
-    KV_RETURN_IF_ERROR(runtime.SpendOnChars(text.size()));
-    ranges = SplitSpaces(text, limit);
-  } else {
-    KV_ASSIGN_OR_RETURN(const TracedText separator, bound.Text(0, ""));
-    if (separator.empty()) return InvalidArgument("empty separator");
-    KV_RETURN_IF_ERROR(runtime.SpendOnSearch(text, separator.view()));
-    ranges = (from_right ? SplitFromRight : SplitBy)(text, separator.view(), limit);
-  }
-  ValueList items;
-  for (const auto& [begin, end] : ranges) {
-    KV_RETURN_IF_ERROR(runtime.Spend(1));
-    KV_ASSIGN_OR_RETURN(Value item, runtime.String(self.text().Slice(begin, end)));
-    items.push_back(std::move(item));
-  }
-  return runtime.Sequence(std::move(items));
-}
-
-template <bool at_end>
-StatusOr<Value> HasAffix(Runtime& runtime, const Value& self, const Bound& bound) {
-  ValueList affixes = {bound[0]};
-  if (bound[0].is_sequence(SequenceType::kTuple)) affixes = bound[0].items();
-  for (const Value& affix : affixes) {
-    KV_RETURN_IF_ERROR(RequireString(affix));
-    KV_RETURN_IF_ERROR(runtime.SpendOnBytes(affix.view().size()));
-    if (at_end ? self.view().ends_with(affix.view()) : self.view().starts_with(affix.view())) {
-      return Value::Bool(true);
-    }
-  }
-  return Value::Bool(false);
+  return runtime.String(std::move(out));
 }
 
 StatusOr<Value> JoinMethod(Runtime& runtime, const Value& self, const Bound& bound) {
@@ -365,6 +325,18 @@ StatusOr<Value> FormatMethod(Runtime& runtime, const Value& self, const Bound& b
   return FormatBraces(runtime, self.text(), bound.all());
 }
 
+StatusOr<Value> FormatMap(Runtime& runtime, const Value& self, const Bound& bound) {
+  if (!bound[0].is(Kind::kDict)) {
+    return InvalidArgument("needs a dict, not {}", TypeName(bound[0]));
+  }
+  KV_RETURN_IF_ERROR(runtime.Spend(static_cast<int64_t>(bound[0].dict().entries.size())));
+  Arguments named;
+  for (const auto& [key, value] : bound[0].dict().entries) {
+    if (key.is(Kind::kString)) named.named.emplace_back(key, value);
+  }
+  return FormatBraces(runtime, self.text(), named);
+}
+
 }  // namespace
 
 const std::vector<NativeEntry>& TextFilters() {
@@ -375,8 +347,7 @@ const std::vector<NativeEntry>& TextFilters() {
       {"title", TitleFilter},
       {"string", ToString},
       {"safe", ToString},
-      {"escape", Escape},
-      {"e", Escape},
+      {"center", Justify<Side::kCenter>, {"width"}},
       {"trim", Stripped<true, true>, {"chars"}},
       {"replace", Replaced<false>, {"old", "new", "count"}, 2},
       {"indent", Indent, {"width", "first", "blank"}},
@@ -398,12 +369,16 @@ const std::vector<NativeEntry>& StringMethods() {
       {"lstrip", Stripped<true, false>, {"chars"}},
       {"rstrip", Stripped<false, true>, {"chars"}},
       {"replace", Replaced<true>, {"old", "new", "count"}, 2},
-      {"split", Split<false>, {"sep", "maxsplit"}},
-      {"rsplit", Split<true>, {"sep", "maxsplit"}},
-      {"startswith", HasAffix<false>, {"affix"}, 1},
-      {"endswith", HasAffix<true>, {"affix"}, 1},
+      {"swapcase", Cased<CaseChange::kSwap>},
+      {"casefold", Cased<CaseChange::kFold>},
+      {"ljust", Justify<Side::kLeft>, {"width", "fillchar"}, 1},
+      {"rjust", Justify<Side::kRight>, {"width", "fillchar"}, 1},
+      {"center", Justify<Side::kCenter>, {"width", "fillchar"}, 1},
+      {"zfill", ZeroFill, {"width"}, 1},
+      {"expandtabs", ExpandTabs, {"tabsize"}},
       {"join", JoinMethod, {"iterable"}, 1},
       {"format", FormatMethod, {"*"}},
+      {"format_map", FormatMap, {"mapping"}, 1},
   };
   return kMethods;
 }

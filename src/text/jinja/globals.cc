@@ -70,24 +70,42 @@ StatusOr<Value> Namespace(Runtime& runtime, const Value&, const Bound& bound) {
   return Value::Wrap(Kind::kNamespace, std::move(space));
 }
 
-// The items of a cycler are turned round: the one that was returned last is the last one.
-StatusOr<Value> CyclerNext(Runtime& runtime, const Value& self, const Bound&) {
-  ValueList& items = static_cast<SequenceObject*>(self.object())->items;
-  KV_RETURN_IF_ERROR(runtime.Spend(static_cast<int64_t>(items.size() / 4)));
-  std::rotate(items.begin(), items.begin() + 1, items.end());
-  return items.back();
+// A cycler is a namespace with the members of jinja2's class: items, pos and current.
+void MoveCycler(const Value& cycler, size_t position) {
+  DictObject& members = static_cast<NamespaceObject*>(cycler.object())->members;
+  const ValueList& items = members.Find("items")->items();
+  position %= items.size();
+  members.Set(Value::String("pos", true), Value::Int(static_cast<int64_t>(position)));
+  members.Set(Value::String("current", true), items[position]);
+}
+
+StatusOr<Value> CyclerNext(Runtime&, const Value& self, const Bound&) {
+  const DictObject& members = static_cast<const NamespaceObject*>(self.object())->members;
+  Value current = *members.Find("current");
+  MoveCycler(self, static_cast<size_t>(members.Find("pos")->as_int()) + 1);
+  return current;
+}
+
+StatusOr<Value> CyclerReset(Runtime&, const Value& self, const Bound&) {
+  MoveCycler(self, 0);
+  return Value::None();
 }
 
 StatusOr<Value> Cycler(Runtime& runtime, const Value&, const Bound& bound) {
-  static const NativeEntry kNext = {"next", CyclerNext};
+  static const NativeEntry kMethods[] = {{"next", CyclerNext}, {"reset", CyclerReset}};
   if (bound.all().positional.empty()) return InvalidArgument("needs at least one item");
-  KV_ASSIGN_OR_RETURN(Value items,
-                      runtime.Sequence(bound.all().positional, SequenceType::kIterator));
-  KV_RETURN_IF_ERROR(runtime.Allocate(sizeof(NamespaceObject) + 1024));
+  KV_ASSIGN_OR_RETURN(Value items, runtime.Sequence(bound.all().positional, SequenceType::kTuple));
+  KV_RETURN_IF_ERROR(runtime.Allocate(sizeof(NamespaceObject) + 2048));
   auto space = std::make_shared<NamespaceObject>();
-  space->members.Set(Value::String("next", true), MakeNative(&kNext, std::move(items)));
-  runtime.Register(space);
-  return Value::Wrap(Kind::kNamespace, std::move(space));
+  space->is_cycler = true;
+  runtime.Register(space);  // Its methods hold it.
+  Value cycler = Value::Wrap(Kind::kNamespace, space);
+  space->members.Set(Value::String("items", true), std::move(items));
+  for (const NativeEntry& method : kMethods) {
+    space->members.Set(Value::String(method.name, true), MakeNative(&method, cycler));
+  }
+  MoveCycler(cycler, 0);
+  return cycler;
 }
 
 // The separator is an iterator of one item that keeps whether it was used.

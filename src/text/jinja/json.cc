@@ -187,6 +187,7 @@ class Dumper {
   Status Newline(int level) {
     if (!style_.indent) return OkStatus();
     out_.Append("\n", false);
+    KV_RETURN_IF_ERROR(runtime_.CheckOutput(out_.size()));
     KV_RETURN_IF_ERROR(runtime_.Spend(level / 4));
     KV_RETURN_IF_ERROR(runtime_.Allocate(style_.indent->size() * static_cast<size_t>(level) + 1));
     for (int i = 0; i < level; ++i) out_.Append(*style_.indent);

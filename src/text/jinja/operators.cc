@@ -1,4 +1,5 @@
 // Arithmetic, comparison and membership with Python's meaning.
+#include <algorithm>
 #include <cmath>
 #include <limits>
 
@@ -149,6 +150,31 @@ StatusOr<Value> BinaryOperation(Runtime& runtime, std::string_view op, const Val
   if (op == "%" && a.is(Kind::kString)) return FormatPercent(runtime, a.text(), b);
   return InvalidArgument("unsupported operand types for {}: '{}' and '{}'", op, TypeName(a),
                          TypeName(b));
+}
+
+Status AddInPlace(Runtime& runtime, Value* a, const Value& b) {
+  const bool unshared = a->shared().use_count() == 1;
+  if (unshared && a->is(Kind::kString) && b.is(Kind::kString)) {
+    const TracedText& added = b.text();
+    KV_RETURN_IF_ERROR(runtime.SpendOnBytes(added.size()));
+    // Twice, because the capacity doubles.
+    KV_RETURN_IF_ERROR(
+        runtime.Allocate(2 * (added.size() + added.runs().size() * sizeof(TracedText::Run))));
+    static_cast<StringObject*>(a->object())->text.Append(added);
+    return OkStatus();
+  }
+  if (unshared && a->is_sequence(SequenceType::kList) && b.is_sequence(SequenceType::kList) &&
+      a->weight() + b.weight() <= kMaxWeight) {
+    KV_RETURN_IF_ERROR(runtime.Spend(static_cast<int64_t>(b.items().size() / 8)));
+    KV_RETURN_IF_ERROR(runtime.Allocate(2 * b.items().size() * sizeof(Value)));
+    auto& list = *static_cast<SequenceObject*>(a->object());
+    list.items.insert(list.items.end(), b.items().begin(), b.items().end());
+    list.weight += b.weight() - 1;
+    list.depth = std::max(list.depth, b.container_depth());
+    return OkStatus();
+  }
+  KV_ASSIGN_OR_RETURN(*a, BinaryOperation(runtime, "+", *a, b));
+  return OkStatus();
 }
 
 StatusOr<Value> Negate(const Value& value) {

@@ -11,12 +11,6 @@ const Value* Arguments::Named(std::string_view name) const {
   return nullptr;
 }
 
-Status Runtime::Spend(int64_t steps) {
-  steps_left_ -= steps;
-  if (steps_left_ >= 0) return OkStatus();
-  return ResourceExhausted("the template needs more than {} steps", limits_.steps);
-}
-
 Status Runtime::Allocate(size_t bytes) {
   if (bytes > static_cast<size_t>(bytes_left_)) {
     bytes_left_ = 0;
@@ -92,6 +86,11 @@ StatusOr<Value> Runtime::Dict(std::shared_ptr<DictObject> dict) {
                              kMaxContainerDepth);
   }
   return value;
+}
+
+Status Runtime::CheckOutput(size_t bytes) const {
+  if (bytes <= limits_.output_bytes) return OkStatus();
+  return ResourceExhausted("the output is larger than {} MiB", limits_.output_bytes >> 20);
 }
 
 void Runtime::ClearNamespaces() {

@@ -19,6 +19,7 @@
 
 #include "base/status.h"
 #include "text/jinja/value.h"
+#include "text/work_budget.h"
 
 namespace kvasir::jinja {
 
@@ -40,10 +41,13 @@ struct Arguments {
 
 class Runtime {
  public:
-  Runtime(const Limits& limits, const std::optional<std::tm>& now)
-      : limits_(limits), steps_left_(limits.steps), bytes_left_(limits.value_bytes), now_(now) {}
+  Runtime(const Limits& limits, const std::optional<std::tm>& now, StopCheck stop = {})
+      : limits_(limits),
+        budget_("the template", static_cast<uint64_t>(limits.steps), std::move(stop)),
+        bytes_left_(limits.value_bytes),
+        now_(now) {}
 
-  Status Spend(int64_t steps);
+  Status Spend(int64_t steps) { return budget_.Pay(static_cast<uint64_t>(steps)); }
   Status Allocate(size_t bytes);
 
   // The prices of linear work. They are chosen so that a step takes at most about 0.1 us.
@@ -66,6 +70,8 @@ class Runtime {
   StatusOr<Value> String(TracedText text);
   StatusOr<Value> Sequence(ValueList items, SequenceType type = SequenceType::kList);
   StatusOr<Value> Dict(std::shared_ptr<DictObject> dict);
+  // The error if a text of this size, made for the output, is beyond Limits::output_bytes.
+  Status CheckOutput(size_t bytes) const;
 
   const Limits& limits() const { return limits_; }
   const std::optional<std::tm>& now() const { return now_; }
@@ -75,7 +81,7 @@ class Runtime {
 
  private:
   const Limits limits_;
-  int64_t steps_left_;
+  WorkBudget budget_;
   int64_t bytes_left_;
   const std::optional<std::tm> now_;
   std::vector<std::shared_ptr<NamespaceObject>> spaces_;
@@ -101,7 +107,7 @@ class Bound {
   // and `arguments` must outlive the result.
   static StatusOr<Bound> Make(const NativeEntry& function, const Arguments& arguments);
 
-  bool has(size_t i) const { return values_[i] != nullptr; }
+  bool has(size_t i) const { return i < values_.size() && values_[i] != nullptr; }
   bool has_value(size_t i) const { return has(i) && !values_[i]->is(Kind::kNone); }
   const Value& operator[](size_t i) const { return *values_[i]; }  // REQUIRES: has(i).
   StatusOr<int64_t> Int(size_t i, int64_t fallback) const;
@@ -142,6 +148,8 @@ StatusOr<Value> GetSlice(Runtime& runtime, const Value& value, const Value& star
 
 StatusOr<Value> BinaryOperation(Runtime& runtime, std::string_view op, const Value& a,
                                 const Value& b);
+// `*a = *a + b`. If nothing else refers to a string or list `*a`, the time depends on `b` alone.
+Status AddInPlace(Runtime& runtime, Value* a, const Value& b);
 StatusOr<Value> Negate(const Value& value);
 StatusOr<bool> Contains(Runtime& runtime, const Value& container, const Value& item);
 // op: == != < <= > >=.

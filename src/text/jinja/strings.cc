@@ -19,6 +19,15 @@ std::string ChangeChar(uint32_t c, CaseChange change, bool starts_word, bool is_
       return starts_word ? ToTitle(c) : ToLower(c);
     case CaseChange::kCapitalize:
       return is_first ? ToTitle(c) : ToLower(c);
+    case CaseChange::kSwap: {
+      if (IsUpper(c)) return ToLower(c);
+      if (IsLower(c)) return ToUpper(c);
+      std::string same;
+      AppendUtf8(c, &same);
+      return same;
+    }
+    case CaseChange::kFold:
+      return ToFolded(c);
   }
   return {};
 }
@@ -104,14 +113,25 @@ size_t FindText(std::string_view text, std::string_view needle, size_t from) {
   return static_cast<size_t>(static_cast<const char*>(found) - text.data());
 }
 
+size_t FindTextFromRight(std::string_view text, std::string_view needle) {
+  if (needle.size() <= 16) return text.rfind(needle);
+  const std::string text_reversed(text.rbegin(), text.rend());
+  const std::string needle_reversed(needle.rbegin(), needle.rend());
+  const size_t at = FindText(text_reversed, needle_reversed);
+  return at == text.npos ? at : text.size() - at - needle.size();
+}
+
+Line LineAt(std::string_view text, size_t begin) {
+  size_t end = begin;
+  while (end < text.size() && !IsLineEnd(CodePointAt(text, end))) end += CharLength(text, end);
+  if (end == text.size()) return {begin, end, end};
+  return {begin, end, end + (text.substr(end, 2) == "\r\n" ? 2 : CharLength(text, end))};
+}
+
 std::vector<Line> SplitLines(std::string_view text) {
   std::vector<Line> lines;
-  for (size_t begin = 0, i = 0; begin < text.size();) {
-    while (i < text.size() && !IsLineEnd(CodePointAt(text, i))) i += CharLength(text, i);
-    const size_t end = i;
-    if (i < text.size()) i += text.substr(i, 2) == "\r\n" ? 2 : CharLength(text, i);
-    lines.push_back({begin, end, i});
-    begin = i;
+  for (size_t begin = 0; begin < text.size(); begin = lines.back().next) {
+    lines.push_back(LineAt(text, begin));
   }
   return lines;
 }
@@ -123,10 +143,34 @@ TracedText ChangeCase(const TracedText& text, CaseChange change) {
   for (size_t i = 0; i < bytes.size(); i += CharLength(bytes, i)) {
     const uint32_t c = CodePointAt(bytes, i);
     std::string changed = ChangeChar(c, change, !in_word, i == 0);
-    if (c == 0x3a3 && changed == "\xcf\x83" && IsFinalSigma(bytes, i)) changed = "\xcf\x82";
+    const bool lowered_sigma = c == 0x3a3 && changed == "\xcf\x83" && change != CaseChange::kFold;
+    if (lowered_sigma && IsFinalSigma(bytes, i)) changed = "\xcf\x82";
     out.Append(changed, text.TrustedAt(i));
     in_word = IsCased(c);
   }
+  return out;
+}
+
+bool HasOnlyCase(std::string_view text, bool upper) {
+  bool found = false;
+  for (size_t i = 0; i < text.size(); i += CharLength(text, i)) {
+    const uint32_t c = CodePointAt(text, i);
+    const bool wanted = upper ? IsUpper(c) : IsLower(c);
+    if (!wanted && IsCased(c)) return false;
+    found = found || wanted;
+  }
+  return found;
+}
+
+StatusOr<TracedText> Padded(Runtime& runtime, const TracedText& text, const TracedText& fill,
+                            int64_t before, int64_t after) {
+  // The steps come first: they keep the product below from overflowing.
+  KV_RETURN_IF_ERROR(runtime.Spend((before + after) / 4));
+  KV_RETURN_IF_ERROR(runtime.Allocate(static_cast<size_t>(before + after) * fill.size()));
+  TracedText out;
+  for (int64_t i = 0; i < before; ++i) out.Append(fill);
+  out.Append(text);
+  for (int64_t i = 0; i < after; ++i) out.Append(fill);
   return out;
 }
 

@@ -14,7 +14,7 @@
 
 namespace kvasir::jinja {
 
-enum class CaseChange : uint8_t { kUpper, kLower, kTitle, kCapitalize };
+enum class CaseChange : uint8_t { kUpper, kLower, kTitle, kCapitalize, kSwap, kFold };
 
 // A line of a text: [begin, end) without its line end. The next line begins at `next`.
 struct Line {
@@ -22,13 +22,23 @@ struct Line {
   size_t end;
   size_t next;
 };
+Line LineAt(std::string_view text, size_t begin);
 std::vector<Line> SplitLines(std::string_view text);
 
-// Like text.find(needle, from), in time linear in both; see Runtime::SpendOnSearch.
+// Like text.find(needle, from) and text.rfind(needle), in time linear in both; see
+// Runtime::SpendOnSearch.
 size_t FindText(std::string_view text, std::string_view needle, size_t from = 0);
+size_t FindTextFromRight(std::string_view text, std::string_view needle);
 
 // Each resulting character has the trust of the one it came from.
 TracedText ChangeCase(const TracedText& text, CaseChange change);
+
+// str.isupper() or islower(): a character has that case, and none has another.
+bool HasOnlyCase(std::string_view text, bool upper);
+
+// `text` with `before` and `after` times `fill` around it. Pays before it allocates.
+StatusOr<TracedText> Padded(Runtime& runtime, const TracedText& text, const TracedText& fill,
+                            int64_t before, int64_t after);
 
 // Python's strip family; `chars` nullopt means white space.
 TracedText Strip(const TracedText& text, std::optional<std::string_view> chars, bool left,
@@ -41,9 +51,9 @@ StatusOr<TracedText> Replace(Runtime& runtime, const TracedText& text, std::stri
 // str() of each item with `separator` between.
 StatusOr<TracedText> Join(Runtime& runtime, const TracedText& separator, const ValueList& items);
 
-// `text % arguments` with %s %d %i %f %%, flags, width and precision.
+// `text % arguments`: %s %r %a %c %d %i %u %o %x %e %f %g %% with names, flags, width and precision.
 StatusOr<Value> FormatPercent(Runtime& runtime, const TracedText& text, const Value& arguments);
-// text.format(...) with {} {0} {name}.
+// text.format(...): {} {0} {name} {a.b} {a[0]} with !s !r !a and format specifications.
 StatusOr<Value> FormatBraces(Runtime& runtime, const TracedText& text, const Arguments& arguments);
 
 }  // namespace kvasir::jinja

@@ -1,7 +1,8 @@
 // The tests behind `is`.
 #include <algorithm>
 
-#include "text/jinja/runtime.h"
+#include "text/jinja/filters.h"
+#include "text/jinja/strings.h"
 
 namespace kvasir::jinja {
 namespace {
@@ -34,6 +35,24 @@ StatusOr<bool> IsIn(Runtime& runtime, const Value& item, const Value& container)
   return Contains(runtime, container, item);
 }
 
+template <bool upper>
+StatusOr<bool> HasCase(Runtime& runtime, const Value& value, const Value&) {
+  KV_ASSIGN_OR_RETURN(const TracedText text, runtime.Text(value));
+  KV_RETURN_IF_ERROR(runtime.SpendOnChars(text.size()));
+  return HasOnlyCase(text.view(), upper);
+}
+
+bool IsTestName(std::string_view name);
+
+// jinja2 looks the value up in a dict.
+template <bool (*exists)(std::string_view)>
+StatusOr<bool> IsNameOf(Runtime&, const Value& value, const Value&) {
+  if (value.is(Kind::kDict) || value.is_sequence(SequenceType::kList)) {
+    return InvalidArgument("unhashable type: '{}'", TypeName(value));
+  }
+  return value.is(Kind::kString) && exists(value.view());
+}
+
 constexpr char kEqual[] = "==", kUnequal[] = "!=", kLess[] = "<",
                kLessOrEqual[] = "<=", kGreater[] = ">", kGreaterOrEqual[] = ">=";
 
@@ -46,7 +65,8 @@ struct Test {
   std::string_view name;
   bool (*is_of_type)(const Value& value) = nullptr;  // Tests of the value's type have this only.
   StatusOr<bool> (*relates)(Runtime& runtime, const Value& value, const Value& other) = nullptr;
-  size_t argument_count = 1;  // `relates` takes 0 or 1 arguments.
+  size_t argument_count = 1;             // `relates` takes 0 or 1 arguments.
+  std::string_view parameter = "other";  // The name under which its argument may be given.
 };
 
 constexpr Test kTests[] = {
@@ -76,11 +96,16 @@ constexpr Test kTests[] = {
        return v.is(Kind::kMacro) || v.is(Kind::kNative) || v.is(Kind::kLoop) ||
               v.is(Kind::kUndefined);
      }},
+    {"escaped", [](const Value&) { return false; }},
+    {"lower", nullptr, HasCase<false>, 0},
+    {"upper", nullptr, HasCase<true>, 0},
+    {"filter", nullptr, IsNameOf<IsFilterName>, 0},
+    {"test", nullptr, IsNameOf<IsTestName>, 0},
     {"odd", nullptr, IsOdd, 0},
     {"even", nullptr, IsEven, 0},
-    {"divisibleby", nullptr, IsDivisible},
+    {"divisibleby", nullptr, IsDivisible, 1, "num"},
     {"sameas", nullptr, IsSame},
-    {"in", nullptr, IsIn},
+    {"in", nullptr, IsIn, 1, "seq"},
     {"==", nullptr, Compares<kEqual>},
     {"eq", nullptr, Compares<kEqual>},
     {"equalto", nullptr, Compares<kEqual>},
@@ -98,6 +123,14 @@ constexpr Test kTests[] = {
     {"ge", nullptr, Compares<kGreaterOrEqual>},
 };
 
+const Test* FindTest(std::string_view name) {
+  const auto* const test = std::find_if(std::begin(kTests), std::end(kTests),
+                                        [name](const Test& t) { return t.name == name; });
+  return test == std::end(kTests) ? nullptr : test;
+}
+
+bool IsTestName(std::string_view name) { return FindTest(name) != nullptr; }
+
 std::string KnownTests() {
   std::string known;
   for (const Test& test : kTests)
@@ -111,18 +144,19 @@ StatusOr<bool> ApplyTest(Runtime& runtime, std::string_view name, const Value& i
                          const Arguments& arguments) {
   KV_RETURN_IF_ERROR(runtime.Spend(1));
   KV_RETURN_IF_ERROR(runtime.SpendOnCall(input, arguments));
-  const auto* const test = std::find_if(std::begin(kTests), std::end(kTests),
-                                        [name](const Test& t) { return t.name == name; });
-  if (test == std::end(kTests)) {
+  const Test* const test = FindTest(name);
+  if (test == nullptr) {
     return InvalidArgument("unknown test '{}' (known: {})", name, KnownTests());
   }
   const size_t wanted = test->relates == nullptr ? 0 : test->argument_count;
-  if (arguments.positional.size() != wanted || !arguments.named.empty()) {
+  const Value* const other =
+      arguments.positional.empty() ? arguments.Named(test->parameter) : &arguments.positional[0];
+  if (arguments.positional.size() + arguments.named.size() != wanted ||
+      (wanted > 0 && other == nullptr)) {
     return InvalidArgument("test '{}': takes {} arguments", name, wanted);
   }
   if (test->relates == nullptr) return test->is_of_type(input);
-  const StatusOr<bool> result =
-      test->relates(runtime, input, wanted == 0 ? Value() : arguments.positional[0]);
+  const StatusOr<bool> result = test->relates(runtime, input, wanted == 0 ? Value() : *other);
   if (!result.ok()) return WithPrefix(result.status(), fmt::format("test '{}'", name));
   return result;
 }

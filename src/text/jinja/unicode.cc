@@ -1,5 +1,6 @@
 #include "text/jinja/unicode.h"
 
+#include <fmt/core.h>
 #include <utf8proc.h>
 
 #include <algorithm>
@@ -37,6 +38,12 @@ size_t CodePointCount(std::string_view text) {
   return text.size() - static_cast<size_t>(std::count_if(text.begin(), text.end(), IsContinuation));
 }
 
+size_t CharOffset(std::string_view text, size_t index) {
+  size_t offset = 0;
+  for (; index > 0 && offset < text.size(); --index) offset += CharLength(text, offset);
+  return offset;
+}
+
 std::vector<size_t> CharOffsets(std::string_view text) {
   std::vector<size_t> offsets;
   offsets.reserve(text.size() + 1);
@@ -59,18 +66,6 @@ bool IsLineEnd(uint32_t c) {
 bool IsAlpha(uint32_t c) {
   const auto category = Category(c);
   return category >= UTF8PROC_CATEGORY_LU && category <= UTF8PROC_CATEGORY_LO;
-}
-
-bool IsNumeric(uint32_t c) {
-  const auto category = Category(c);
-  return category >= UTF8PROC_CATEGORY_ND && category <= UTF8PROC_CATEGORY_NO;
-}
-
-bool IsCased(uint32_t c) {
-  const auto category = Category(c);
-  const auto signed_c = static_cast<utf8proc_int32_t>(c);
-  return (category >= UTF8PROC_CATEGORY_LU && category <= UTF8PROC_CATEGORY_LT) ||
-         utf8proc_toupper(signed_c) != signed_c || utf8proc_tolower(signed_c) != signed_c;
 }
 
 bool IsCaseIgnorable(uint32_t c) {
@@ -108,6 +103,11 @@ bool IsPrintable(uint32_t c) {
   }
 }
 
+std::string PythonEscape(uint32_t c) {
+  if (c < 0x100) return fmt::format("\\x{:02x}", c);
+  return c < 0x10000 ? fmt::format("\\u{:04x}", c) : fmt::format("\\U{:08x}", c);
+}
+
 std::string ToUpper(uint32_t c) {
   if (c < 0x80)
     return Encode(static_cast<uint32_t>(utf8proc_toupper(static_cast<utf8proc_int32_t>(c))));
@@ -136,6 +136,19 @@ std::string ToTitle(uint32_t c) {
   for (size_t i = 1; i < expanded.size(); ++i) {
     // A small iota after a capital letter is written below it.
     AppendUtf8(expanded[i] == 0x3b9 ? 0x345 : static_cast<uint32_t>(expanded[i]), &out);
+  }
+  return out;
+}
+
+std::string ToFolded(uint32_t c) {
+  utf8proc_int32_t folded[8];
+  int boundary = 0;
+  const auto count = utf8proc_decompose_char(static_cast<utf8proc_int32_t>(c), folded, 8,
+                                             UTF8PROC_CASEFOLD, &boundary);
+  if (count <= 0 || count > 8) return Encode(c);
+  std::string out;
+  for (utf8proc_ssize_t i = 0; i < count; ++i) {
+    AppendUtf8(static_cast<uint32_t>(folded[i]), &out);
   }
   return out;
 }

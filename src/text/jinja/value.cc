@@ -70,9 +70,7 @@ void AppendStringRepr(const TracedText& text, TracedText* out) {
     } else if (c == '\t') {
       escaped = "\\t";
     } else if (!IsPrintable(c)) {
-      escaped = c < 0x100     ? fmt::format("\\x{:02x}", c)
-                : c < 0x10000 ? fmt::format("\\u{:04x}", c)
-                              : fmt::format("\\U{:08x}", c);
+      escaped = PythonEscape(c);
     } else {
       escaped = bytes.substr(i, length);
     }
@@ -129,6 +127,10 @@ void AppendDictRepr(const DictObject& dict, TracedText* out) {
     AppendRepr(dict.entries[i].second, out);
   }
   out->Append("}", false);
+}
+
+bool IsCycler(const Value& space) {
+  return static_cast<const NamespaceObject*>(space.object())->is_cycler;
 }
 
 }  // namespace
@@ -492,7 +494,7 @@ std::string FloatRepr(double value) {
 TracedText ToText(const Value& value) {
   if (value.is(Kind::kString)) return value.text();
   TracedText out;
-  if (value.is(Kind::kNamespace)) {
+  if (value.is(Kind::kNamespace) && !IsCycler(value)) {
     out.Append("<Namespace ", false);
     AppendDictRepr(static_cast<const NamespaceObject*>(value.object())->members, &out);
     out.Append(">", false);
@@ -522,7 +524,7 @@ void AppendRepr(const Value& value, TracedText* out) {
     case Kind::kDict:
       return AppendDictRepr(value.dict(), out);
     case Kind::kNamespace:
-      return out->Append("<Namespace {...}>", false);
+      return out->Append(IsCycler(value) ? "<Cycler>" : "<Namespace {...}>", false);
     case Kind::kLoop:
       return out->Append("<LoopContext>", false);
     case Kind::kMacro:

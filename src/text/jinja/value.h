@@ -161,6 +161,7 @@ struct DictObject : Object {
 
 struct NamespaceObject : Object {
   DictObject members;
+  bool is_cycler = false;  // Templates cannot set its members.
 };
 
 // A Python type name for messages: "str", "list", "NoneType" ...
