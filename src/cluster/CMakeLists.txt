@@ -22,5 +22,12 @@ set_target_properties(kvasir_protocols PROPERTIES UNITY_BUILD ON UNITY_BUILD_BAT
 target_include_directories(kvasir_protocols SYSTEM INTERFACE ${CMAKE_CURRENT_BINARY_DIR})
 target_link_libraries(kvasir_protocols PUBLIC ${GRPC_LIBRARIES})
 
-kvasir_module(cluster DEPS base io kv store LIBS kvasir_protocols)
+# The case that is left out runs the same code as its neighbours, for 500 seeds.
+kvasir_module(cluster DEPS base io kv store LIBS kvasir_protocols
+  RELEASE_ONLY MapAgreementTest.ProcessesInAnyOrder*)
 target_compile_options(kvasir_cluster PRIVATE -Og)
+if(TARGET cluster_test AND KVASIR_SANITIZE MATCHES "thread")
+  # thread_sanitizer_test.cc says why the program exports nothing else.
+  file(CONFIGURE OUTPUT exports.map CONTENT "{ global: __tsan_default_options; local: *; };\n")
+  target_link_options(cluster_test PRIVATE LINKER:--version-script=${CMAKE_CURRENT_BINARY_DIR}/exports.map)
+endif()
