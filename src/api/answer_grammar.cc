@@ -21,7 +21,7 @@ enum class Notation : uint8_t { kSchema, kAnyObject, kRegex, kChoice, kGbnf };
 struct Constraint {
   std::string path;  // "response_format.json_schema.schema"
   Notation notation;
-  const Value* source;
+  Value source;
 };
 
 struct ConstraintField {
@@ -45,25 +45,27 @@ bool AsksForNothing(const Value* source) {
   return !IsTruthy(*source) && (source->is(Kind::kString) || source->is(Kind::kBool));
 }
 
+// The format in the field `name`. Its schema is expected at `schema_path`.
+void AddFormat(RequestFields& fields, const std::string& name, std::string_view type,
+               std::string schema_path, const Value* schema, std::vector<Constraint>* constraints) {
+  if (type == "text") return;
+  if (type != "json_object" && type != "json_schema") {
+    fields.Fail(UnsupportedField(name, fmt::format("the format '{}'", type)));
+  } else if (schema != nullptr) {
+    constraints->push_back({std::move(schema_path), Notation::kSchema, *schema});
+  } else if (type == "json_object") {
+    constraints->push_back({name, Notation::kAnyObject, Value::None()});
+  } else {
+    fields.Fail(BadField(schema_path, "'{}' is missing", schema_path));
+  }
+}
+
 void AddResponseFormat(RequestFields& fields, std::vector<Constraint>* constraints) {
   std::string type;
-  if (!fields.ReadTypeOf("response_format", &type) || type == "text") return;
-  const Value& format = *fields.ReadObject("response_format");
-  const Value* schema = FindMember(format, "schema");  // llama-server's place for it.
-  std::string path = "response_format.schema";
-  if (type == "json_schema" && schema == nullptr) {
-    const Value* const named = FindMember(format, "json_schema");
-    schema = named == nullptr ? nullptr : FindMember(*named, "schema");
-    path = "response_format.json_schema.schema";
-    if (schema == nullptr) return fields.Fail(BadField(path, "'{}' is missing", path));
-  } else if (type != "json_object" && type != "json_schema") {
-    return fields.Fail(UnsupportedField("response_format", fmt::format("the format '{}'", type)));
-  }
-  if (schema == nullptr) {
-    constraints->push_back({"response_format", Notation::kAnyObject, &format});
-  } else {
-    constraints->push_back({std::move(path), Notation::kSchema, schema});
-  }
+  if (!fields.ReadTypeOf("response_format", &type)) return;
+  const char* path = "response_format.schema";  // llama-server's place for it.
+  if (type == "json_schema" && !fields.Has(path)) path = "response_format.json_schema.schema";
+  AddFormat(fields, "response_format", type, path, fields.ReadValue(path), constraints);
 }
 
 void AddStructuredOutputs(RequestFields& fields, std::vector<Constraint>* constraints) {
@@ -82,7 +84,7 @@ void AddStructuredOutputs(RequestFields& fields, std::vector<Constraint>* constr
     if (known == std::end(kStructuredOutputs)) {
       return fields.Fail(UnsupportedField(path, fmt::format("'{}'", key.view())));
     }
-    constraints->push_back({path, known->notation, &source});
+    constraints->push_back({path, known->notation, source});
   }
   if (constraints->size() == before) {
     fields.Fail(BadField("structured_outputs",
@@ -97,11 +99,11 @@ std::optional<Value> SchemaOf(const Constraint& constraint) {
     return Value::Dict({{"type", Value::String("object", /*trusted=*/false)}});
   }
   if (constraint.notation != Notation::kSchema) return std::nullopt;
-  if (!constraint.source->is(Kind::kString)) return *constraint.source;
-  return jinja::ParseJson(constraint.source->view()).value();
+  if (!constraint.source.is(Kind::kString)) return constraint.source;
+  return jinja::ParseJson(constraint.source.view()).value();
 }
 
-StatusOr<Grammar::Shared> Compile(Notation notation, const Value& source) {
+StatusOr<Grammar::Shared> Compile(Notation notation, const Value& source, const StopCheck& stop) {
   if (notation == Notation::kAnyObject) return Grammar::AnyObject();
   if (notation == Notation::kSchema) {
     if (!source.is(Kind::kString)) return Grammar::FromSchema(source);
@@ -122,37 +124,50 @@ StatusOr<Grammar::Shared> Compile(Notation notation, const Value& source) {
                                       : Grammar::FromGbnf(source.view());
 }
 
+void Constrain(RequestFields& fields, const std::vector<Constraint>& constraints,
+               const SchemaContext& context, GenerationParameters* out) {
+  if (fields.error().has_value() || constraints.empty()) return;
+  const Constraint& only = constraints.front();
+  if (constraints.size() > 1) {
+    fields.Fail(BadField(only.path, "'{}' and '{}' exclude each other", only.path,
+                         constraints.back().path));
+    return;
+  }
+  GrammarCache* const cache = context.grammars;
+  const StopCheck stop = context.stop_check ? context.stop_check(out->timeout_s) : StopCheck();
+  const auto compile = [&] { return Compile(only.notation, only.source, stop); };
+  StatusOr<Grammar::Shared> grammar =
+      cache == nullptr ? compile()
+                       : cache->Get(fmt::format("{} {}", static_cast<int>(only.notation),
+                                                jinja::ToText(only.source).view()),
+                                    compile);
+  if (!grammar.ok()) {
+    return fields.Fail(RefusedField(only.path, fmt::format("'{}'", only.path), grammar.status()));
+  }
+  out->answer_schema = SchemaOf(only);
+  out->sequence.grammar = *std::move(grammar);
+}
+
 }  // namespace
 
-Grammar::Shared ReadAnswerGrammar(RequestFields& fields, GrammarCache* cache,
-                                  std::optional<Value>* schema) {
+void ReadAnswerGrammar(RequestFields& fields, const SchemaContext& context,
+                       GenerationParameters* out) {
   std::vector<Constraint> constraints;
   AddResponseFormat(fields, &constraints);
   for (const ConstraintField& field : kFields) {
     const Value* const source = fields.ReadValue(field.name);
     if (AsksForNothing(source)) continue;
-    constraints.push_back({std::string(field.name), field.notation, source});
+    constraints.push_back({std::string(field.name), field.notation, *source});
   }
   AddStructuredOutputs(fields, &constraints);
-  if (fields.error().has_value() || constraints.empty()) return nullptr;
-  const Constraint& only = constraints.front();
-  if (constraints.size() > 1) {
-    fields.Fail(BadField(only.path, "'{}' and '{}' exclude each other", only.path,
-                         constraints.back().path));
-    return nullptr;
-  }
-  const auto compile = [&] { return Compile(only.notation, *only.source); };
-  StatusOr<Grammar::Shared> grammar =
-      cache == nullptr ? compile()
-                       : cache->Get(fmt::format("{} {}", static_cast<int>(only.notation),
-                                                jinja::ToText(*only.source).view()),
-                                    compile);
-  if (grammar.ok()) {
-    *schema = SchemaOf(only);
-    return *std::move(grammar);
-  }
-  fields.Fail(BadField(only.path, "'{}': {}", only.path, MessageOf(grammar.status())));
-  return nullptr;
+  Constrain(fields, constraints, context, out);
+}
+
+void SetAnswerFormat(RequestFields& fields, const std::string& name, std::string_view type,
+                     const Value* schema, const SchemaContext& context, GenerationParameters* out) {
+  std::vector<Constraint> constraints;
+  AddFormat(fields, name, type, name + ".schema", schema, &constraints);
+  Constrain(fields, constraints, context, out);
 }
 
 }  // namespace kvasir

@@ -1,20 +1,27 @@
-// The fields of a request that constrain its answer, as one grammar: those of OpenAI, vLLM and
-// llama-server. docs/HTTP_API.md lists them.
-// Thread: pure function.
+// The fields of a request that constrain its answer, as one grammar. docs/HTTP_API.md lists them.
+//
+// Both functions set the grammar and answer_schema of `out`, or leave an error in `fields`.
+// Thread: pure functions.
 #ifndef KVASIR_API_ANSWER_GRAMMAR_H_
 #define KVASIR_API_ANSWER_GRAMMAR_H_
 
-#include <optional>
+#include <string>
+#include <string_view>
 
+#include "api/protocols/chat_request.h"
 #include "api/request_fields.h"
-#include "text/grammar/grammar_cache.h"
 
 namespace kvasir {
 
-// Returns the grammar that the answer must follow, or nullptr if any text is allowed or `fields`
-// has an error. `cache` may be nullptr. Sets `schema` if the grammar is that of a JSON Schema.
-Grammar::Shared ReadAnswerGrammar(RequestFields& fields, GrammarCache* cache,
-                                  std::optional<jinja::Value>* schema);
+// Reads the fields of OpenAI's chat completions, vLLM and llama-server.
+void ReadAnswerGrammar(RequestFields& fields, const SchemaContext& context,
+                       GenerationParameters* out);
+
+// Takes the format that a protocol's field `name` asks for. Its `type` is "text", "json_object" or
+// "json_schema", and `schema`, which may be nullptr, is its member "schema".
+void SetAnswerFormat(RequestFields& fields, const std::string& name, std::string_view type,
+                     const jinja::Value* schema, const SchemaContext& context,
+                     GenerationParameters* out);
 
 }  // namespace kvasir
 

@@ -1,27 +1,51 @@
 #include "api/call.h"
 
+#include <algorithm>
 #include <utility>
 
-#include "api/body_translation.h"
 #include "base/clock.h"
 
 namespace kvasir {
 
+TimeUs ApiCall::Deadline(std::optional<double> timeout_s) const {
+  const TimeUs start = request().received_us;
+  const TimeUs allowed_us = service.options().request_timeout_us;
+  const TimeUs deadline = allowed_us == 0 ? kNever : start + allowed_us;
+  if (!timeout_s.has_value()) return deadline;
+  return std::min(deadline, start + static_cast<TimeUs>(*timeout_s * 1e6));
+}
+
+StopCheck ApiCall::stop_check(std::optional<double> timeout_s) const {
+  return [this, deadline = Deadline(timeout_s)] {
+    return SteadyClock().Now() >= deadline || exchange->Abandoned();
+  };
+}
+
+SchemaContext ApiCall::schema_context() const {
+  SchemaContext context = model->schema_context();
+  context.stop_check = [this](std::optional<double> timeout_s) { return stop_check(timeout_s); };
+  return context;
+}
+
 void ApiCall::Reply(std::string body, std::string_view content_type) const {
-  const RequestRecord record = RecordOf(200);
   exchange->Reply(200, content_type, std::move(body));
+  Record(RecordOf(exchange->status()));
+}
+
+void ApiCall::Fail(const ApiError& error) const {
+  // Work that a stop check has ended fails as if its time were over.
+  const bool left = error.status == TimedOut().status && exchange->Abandoned();
+  RequestRecord record = RecordOf(left ? kClientLeftStatus : error.status);
+  record.error = left ? kClientLeftMessage : error.message;
+  SendError(error);
   Record(record);
 }
 
-void ApiCall::Fail(const ApiError& given) const {
-  const ApiError error = InTermsOf(route.path, given);
+void ApiCall::SendError(const ApiError& error) const {
   HttpHeaders headers;
   if (error.status == 429 || error.status == 503) headers.Add("Retry-After", "1");
   if (error.status == 401) headers.Add("WWW-Authenticate", "Bearer");
-  RequestRecord record = RecordOf(error.status);
-  record.error = error.message;
   exchange->Reply(error.status, "application/json", route.protocol->error_body(error), headers);
-  Record(record);
 }
 
 RequestRecord ApiCall::RecordOf(int status) const {

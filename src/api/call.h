@@ -7,6 +7,7 @@
 
 #include <cstdint>
 #include <memory>
+#include <optional>
 #include <string>
 #include <string_view>
 
@@ -15,9 +16,15 @@
 #include "api/routes.h"
 #include "api/served_model.h"
 #include "api/service.h"
+#include "base/clock.h"
+#include "base/stop_check.h"
 #include "http/server.h"
 
 namespace kvasir {
+
+// How log and metrics show a request whose client left before its reply was complete.
+inline constexpr int kClientLeftStatus = 499;
+inline constexpr const char* kClientLeftMessage = "the client went away";
 
 struct ApiCall {
   ApiService& service;
@@ -28,12 +35,22 @@ struct ApiCall {
 
   const HttpRequest& request() const { return exchange->request(); }
 
+  // When the time of the request is over, on the steady clock, or kNever. `timeout_s` is the request's
+  // own limit.
+  TimeUs Deadline(std::optional<double> timeout_s) const;
+  // True after that time, or when the client has left. For use while the handler runs.
+  StopCheck stop_check(std::optional<double> timeout_s = {}) const;
+  // The model's, with stop_check. REQUIRES: a model.
+  SchemaContext schema_context() const;
+
   // Replies with 200.
   void Reply(std::string body, std::string_view content_type = "application/json") const;
   // Replies with the error in the form of the route's protocol.
   void Fail(const ApiError& error) const;
 
-  // For replies that are sent through `exchange`: a record with the times as of now, and the call
+  // Only sends what Fail sends.
+  void SendError(const ApiError& error) const;
+  // For replies that are sent that way or through `exchange`: a record with the times as of now, and the call
   // that counts and logs it.
   RequestRecord RecordOf(int status) const;
   void Record(const RequestRecord& record) const;

@@ -1,28 +1,66 @@
-// POST /v1/completions.
+// POST /v1/completions and /v1/embeddings: requests whose prompts are plain texts or tokens.
+//
+// An embedding comes from the hidden states of an ordinary request that generates one token. So it
+// shares the engine's batches, limits and cache with all other requests.
+#include <memory>
+#include <optional>
 #include <utility>
+#include <vector>
 
 #include "api/generation_exchange.h"
 #include "api/handlers.h"
+#include "api/protocols/openai/choices_writer.h"
+#include "api/protocols/openai/embedding_reply.h"
+#include "api/protocols/openai/schema.h"
 #include "text/utf8.h"
 
 namespace kvasir {
 namespace {
 
-GenerationPrompt Encode(const Tokenizer& tokenizer, PromptInput input, bool parse_special,
-                        bool echo) {
-  GenerationPrompt prompt;
+// How texts become prompts.
+struct PromptForm {
+  const char* field;  // Where the request has them.
+  EncodeOptions options = {};
+  std::optional<TokenId> end = {};  // Follows each text.
+};
+
+Status EncodeInput(const Tokenizer& tokenizer, const PromptForm& form, bool echo,
+                   const StopCheck& stop, PromptInput input, GenerationPrompt* out) {
   if (input.is_tokens) {
-    if (echo) prompt.echo = RepairUtf8(tokenizer.Decode(input.tokens, {.special = true}));
-    prompt.tokens = std::move(input.tokens);
-    return prompt;
+    out->tokens = std::move(input.tokens);
+    return OkStatus();
   }
-  EncodeOptions options;
-  options.parse_special = parse_special;
-  prompt.tokens = tokenizer.Encode(input.text, options);
-  prompt.bos_added =
-      tokenizer.adds_bos() && !prompt.tokens.empty() && tokenizer.bos() == prompt.tokens.front();
-  if (echo) prompt.echo = std::move(input.text);
-  return prompt;
+  KV_ASSIGN_OR_RETURN(out->tokens, tokenizer.Encode(input.text, form.options, stop));
+  out->bos_added =
+      tokenizer.adds_bos() && !out->tokens.empty() && tokenizer.bos() == out->tokens.front();
+  if (form.end.has_value()) out->tokens.push_back(*form.end);
+  if (echo) out->echo = std::move(input.text);
+  return OkStatus();
+}
+
+// Fills the prompts of `out`. Stops at the first that does not fit, so that a refusal is quick.
+std::optional<ApiError> ReadPrompts(const ApiCall& call, const PromptForm& form,
+                                    std::vector<PromptInput> inputs, Generation* out) {
+  const ServedModel& model = *call.model;
+  const GenerationParameters& parameters = out->parameters;
+  if (auto error = call.service.CheckModelName(parameters.model)) return error;
+  const StopCheck stop = call.stop_check(parameters.timeout_s);
+  for (size_t i = 0; i < inputs.size(); ++i) {
+    if (auto error = CheckTextLength(model, inputs[i].text, parameters.max_tokens, form.field))
+      return error;
+    if (call.service.options().log_prompts) {
+      if (!out->log_text.empty()) out->log_text += '\n';
+      out->log_text += inputs[i].text;
+    }
+    GenerationPrompt& prompt = out->prompts[i];
+    const bool decodes = parameters.echo && inputs[i].is_tokens;
+    const Status status =
+        EncodeInput(*out->tokenizer, form, parameters.echo, stop, std::move(inputs[i]), &prompt);
+    if (!status.ok()) return ErrorFromStatus(status);
+    if (auto error = CheckPrompt(model, *out, i, form.field, form.field)) return error;
+    if (decodes) prompt.echo = RepairUtf8(out->tokenizer->Decode(prompt.tokens, {.special = true}));
+  }
+  return std::nullopt;
 }
 
 }  // namespace
@@ -30,27 +68,38 @@ GenerationPrompt Encode(const Tokenizer& tokenizer, PromptInput input, bool pars
 void HandleCompletion(const ApiCall& call) {
   CompletionRequest request;
   std::optional<ApiError> error =
-      ParseCompletionRequest(call.exchange->TakeBody(), call.model->schema_context(), &request);
-  if (!error.has_value()) error = call.service.CheckModelName(request.generation.model);
-  for (const PromptInput& prompt : request.prompts) {
-    if (error.has_value()) break;
-    error = CheckTextLength(*call.model, prompt.text, request.generation.max_tokens, "prompt");
-  }
+      ParseCompletionRequest(call.exchange->TakeBody(), call.schema_context(), &request);
   if (error.has_value()) return call.Fail(*error);
+  request.generation.answer_schema.reset();  // It is in the grammar, and takes many times its text.
+  Generation generation =
+      BeginGeneration(call, std::move(request.generation), request.prompts.size());
+  PromptForm form = {.field = "prompt"};
+  form.options.parse_special = request.parse_special;
+  error = ReadPrompts(call, form, std::move(request.prompts), &generation);
+  if (error.has_value()) return call.Fail(*error);
+  auto writer = std::make_unique<ChoicesWriter>(generation, /*chat=*/false);
+  GenerationExchange::Start(call, std::move(generation), std::move(writer));
+}
 
-  GenerationInput input;
-  input.where = "prompt";
-  input.parameters = std::move(request.generation);
-  input.echo = request.echo;
-  for (PromptInput& prompt : request.prompts) {
-    if (call.service.options().log_prompts) {
-      if (!input.prompt_text.empty()) input.prompt_text += '\n';
-      input.prompt_text += prompt.text;
-    }
-    input.prompts.push_back(Encode(call.model->text->tokenizer(), std::move(prompt),
-                                   request.parse_special, request.echo));
-  }
-  GenerationExchange::Start(call, std::move(input));
+void HandleEmbeddings(const ApiCall& call) {
+  EmbeddingRequest request;
+  std::optional<ApiError> error =
+      ParseEmbeddingRequest(call.exchange->TakeBody(), call.schema_context(), &request);
+  if (error.has_value()) return call.Fail(*error);
+  request.generation.max_tokens = 1;
+  request.generation.want_hidden = true;
+  // For a mean every position of the prompt must be computed, not only the last one.
+  request.generation.scores_prompt = call.model->text->mean_pooling();
+  Generation generation =
+      BeginGeneration(call, std::move(request.generation), request.inputs.size());
+  PromptForm form = {.field = "input"};
+  // Models whose last hidden state is the embedding were trained with this token there.
+  if (generation.tokenizer->adds_eos()) form.end = generation.tokenizer->eos();
+  error = ReadPrompts(call, form, std::move(request.inputs), &generation);
+  if (error.has_value()) return call.Fail(*error);
+  auto writer = std::make_unique<EmbeddingsWriter>(
+      generation.model_name, request.form, generation.prompts.size(), call.model->embedding_size);
+  GenerationExchange::Start(call, std::move(generation), std::move(writer));
 }
 
 }  // namespace kvasir

@@ -80,6 +80,7 @@ ApiError ErrorFromStatus(const Status& status) {
     case StatusCode::kUnavailable:
       return NotAvailable(MessageOf(status));
     case StatusCode::kDeadlineExceeded:
+    case StatusCode::kCancelled:
       return TimedOut();
     default:
       break;
@@ -89,6 +90,11 @@ ApiError ErrorFromStatus(const Status& status) {
   error.message = std::string(MessageOf(status));
   error.type = "server_error";
   return error;
+}
+
+ApiError RefusedField(std::string_view param, std::string_view context, const Status& status) {
+  if (status.code() == StatusCode::kCancelled) return ErrorFromStatus(status);
+  return BadField(param, "{}: {}", context, MessageOf(status));
 }
 
 std::string FormatError(const ApiError& error) {

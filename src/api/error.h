@@ -49,8 +49,10 @@ ApiError ContextLengthExceeded(uint32_t context_tokens, uint64_t prompt_tokens,
                                bool at_least = false);
 
 // Converts an error of the engine or of a template: kInvalidArgument is 400, kResourceExhausted
-// 429, kUnavailable 503, kDeadlineExceeded 504, the rest 500.
+// 429, kUnavailable 503, kDeadlineExceeded and kCancelled (by a StopCheck) 504, the rest 500.
 ApiError ErrorFromStatus(const Status& status);
+// 400 with `context` in front of the status's message, unless a StopCheck has ended the work.
+ApiError RefusedField(std::string_view param, std::string_view context, const Status& status);
 
 // The JSON text of the reply's body.
 std::string FormatError(const ApiError& error);

@@ -7,7 +7,6 @@
 #include <span>
 #include <utility>
 
-#include "api/sse.h"
 #include "base/counted.h"
 #include "text/utf8.h"
 
@@ -16,14 +15,14 @@ namespace {
 
 // How much of the prompt an explanation shows on either side of where it left the cache.
 constexpr size_t kDivergenceTokens = 12;
+// How long a later prompt waits when it has found the engine's queue full.
+constexpr std::chrono::milliseconds kFullQueuePause{50};
+// A sequence's matcher of stop strings takes this much for each of their bytes.
+constexpr size_t kStopStateBytes = 30;
 
 // `start` is on the steady clock, as HttpRequest::received_us.
 double SecondsSince(TimeUs start) {
   return static_cast<double>(SteadyClock().Now() - start) * 1e-6;
-}
-
-void Trim(uint32_t count, LogProbReport* report) {
-  if (report->top.size() > count) report->top.resize(count);
 }
 
 bool AsksForExplanation(const HttpRequest& request) {
@@ -31,318 +30,260 @@ bool AsksForExplanation(const HttpRequest& request) {
   return value != nullptr && *value == "1";
 }
 
+// About what the prompts, and the sequences that are in the engine at a time, keep in memory.
+size_t RequestBytes(const Generation& generation) {
+  const GenerationParameters& parameters = generation.parameters;
+  const SequenceOptions& options = parameters.sequence;
+  size_t stop_bytes = 0;
+  for (const std::string& stop : options.stops) stop_bytes += stop.size();
+  size_t bytes = generation.log_text.size();
+  for (size_t i = 0; i < generation.prompts.size(); ++i) {
+    const size_t prompt_tokens = generation.prompts[i].tokens.size();
+    bytes += prompt_tokens * sizeof(TokenId);
+    if (i >= kMaxEnginePrompts) continue;
+    bytes +=
+        parameters.choice_count * (prompt_tokens * sizeof(TokenId) + stop_bytes * kStopStateBytes);
+  }
+  return bytes;
+}
+
 }  // namespace
 
-void GenerationExchange::Start(const ApiCall& call, GenerationInput input) {
-  const std::shared_ptr<GenerationExchange> self(new GenerationExchange(call, std::move(input)));
-  const std::optional<ApiError> error = self->CheckLengths();
-  if (error.has_value()) return self->Fail(*error);
-  self->MakeParts();
-  self->call_.exchange->OnDisconnect([weak = std::weak_ptr<GenerationExchange>(self)] {
-    if (const auto alive = weak.lock()) alive->CancelAll();
-  });
-  self->Submit();
+Generation BeginGeneration(const ApiCall& call, GenerationParameters parameters,
+                           size_t prompt_count) {
+  Generation generation;
+  generation.parameters = std::move(parameters);
+  generation.prompts.resize(prompt_count);
+  generation.model_name = call.service.ReplyName(generation.parameters.model);
+  generation.fingerprint = call.model->fingerprint;
+  generation.created = call.service.UnixTime();
+  generation.random = call.service.NextRandom();
+  generation.tokenizer = &call.model->text->tokenizer();
+  return generation;
 }
 
-GenerationExchange::GenerationExchange(const ApiCall& call, GenerationInput input)
-    : call_(call), input_(std::move(input)) {
-  const GenerationParameters& parameters = input_.parameters;
-  style_.chat = input_.chat;
-  style_.id =
-      fmt::format("{}-{:016x}", input_.chat ? "chatcmpl" : "cmpl", call_.service.NextRandom());
-  style_.created = call_.service.UnixTime();
-  style_.model = call_.service.ReplyName(parameters.model);
-  style_.fingerprint = call_.model->fingerprint;
-  style_.tokenizer = &call_.model->text->tokenizer();
-  style_.logprobs = parameters.want_logprobs;
-  style_.tokens_as_ids = parameters.return_tokens_as_token_ids;
-  style_.usage_in_stream = parameters.include_usage;
-  explain_ = (parameters.explain || AsksForExplanation(call_.exchange->request())) &&
-             input_.reply == nullptr && !input_.embedding.has_value();
-  scores_prompt_ =
-      (input_.echo && parameters.want_logprobs) || parameters.prompt_logprobs.has_value();
-  keep_generated_ = parameters.max_tokens != 0u;
-  for (const GenerationPrompt& prompt : input_.prompts) {
-    so_far_.prompt_tokens += prompt.tokens.size();
+std::optional<ApiError> CheckPrompt(const ServedModel& model, const Generation& generation,
+                                    size_t index, std::string_view field, std::string_view noun) {
+  const GenerationParameters& parameters = generation.parameters;
+  const size_t tokens = generation.prompts[index].tokens.size();
+  if (tokens == 0 && generation.prompts.size() > 1) {
+    const std::string path = fmt::format("{}[{}]", field, index);
+    return BadField(path, "'{}' is empty", path);
   }
-  if (parameters.include_usage && parameters.continuous_usage) style_.usage_so_far = &so_far_;
-}
-
-std::optional<ApiError> GenerationExchange::CheckLengths() const {
-  const uint32_t context = call_.model->context_tokens;
-  const GenerationParameters& parameters = input_.parameters;
-  for (size_t i = 0; i < input_.prompts.size(); ++i) {
-    const GenerationPrompt& prompt = input_.prompts[i];
-    if (prompt.tokens.empty() && input_.prompts.size() > 1) {
-      const std::string where = fmt::format("{}[{}]", input_.where, i);
-      return BadField(where, "'{}' is empty", where);
-    }
-    if (prompt.tokens.empty()) return BadField(input_.where, "The prompt is empty");
-    // Without max_tokens there must be room for one token.
-    const uint64_t completion = parameters.max_tokens.value_or(1);
-    if (prompt.tokens.size() + completion > context) {
-      return call_.model->TooLong(prompt.tokens.size(), completion, input_.where);
-    }
-    if (prompt.tokens.size() + parameters.sequence.min_new_tokens > context) {
-      return BadField("min_tokens", "'min_tokens' is {}, but the context has room for {}",
-                      parameters.sequence.min_new_tokens,
-                      Counted(context - prompt.tokens.size(), "token"));
-    }
+  if (tokens == 0) return BadField(field, "The prompt is empty");
+  // Without max_tokens there must be room for one token.
+  const uint64_t completion = parameters.max_tokens.value_or(1);
+  if (tokens + completion > model.context_tokens) {
+    ApiError error = model.TooLong(tokens, completion, noun);
+    error.param = field;
+    return error;
+  }
+  if (tokens + parameters.sequence.min_new_tokens > model.context_tokens) {
+    return BadField("min_tokens", "'min_tokens' is {}, but the context has room for {}",
+                    parameters.sequence.min_new_tokens,
+                    Counted(model.context_tokens - tokens, "token"));
   }
   return std::nullopt;
 }
 
-void GenerationExchange::MakeParts() {
-  uint32_t index = 0;
-  for (const GenerationPrompt& prompt : input_.prompts) {
-    Part& part = parts_.emplace_back();
-    for (uint32_t i = 0; i < input_.parameters.choice_count; ++i) {
-      Choice& choice = part.choices.emplace_back();
-      choice.index = index++;
-      if (!input_.chat) continue;
-      input_.answer.id_seed = call_.service.NextRandom();
-      choice.parser.emplace(input_.answer);
-    }
-    if (scores_prompt_) {
-      part.prompt_tokens.push_back({prompt.tokens.front(), std::nullopt, prompt.bos_added});
-    }
+void GenerationExchange::Start(const ApiCall& call, Generation generation,
+                               std::unique_ptr<ReplyWriter> writer) {
+  const std::shared_ptr<GenerationExchange> self(
+      new GenerationExchange(call, std::move(generation), std::move(writer)));
+  if (!self->HoldMemory()) return;
+  call.exchange->OnDisconnect([weak = std::weak_ptr<GenerationExchange>(self)] {
+    if (const auto alive = weak.lock()) alive->OnDisconnect();
+  });
+  self->Advance();
+}
+
+GenerationExchange::GenerationExchange(const ApiCall& call, Generation generation,
+                                       std::unique_ptr<ReplyWriter> writer)
+    : call_(call),
+      generation_(std::move(generation)),
+      events_(call.route.protocol->framing),
+      writer_(std::move(writer)),
+      root_(call.model->root(call.service.SaltOf(call.tenant, parameters_.cache_salt))),
+      seed_(parameters_.seed_given ? parameters_.sequence.sampling.seed
+                                   : call.service.NextRandom()),
+      explain_(parameters_.explain || AsksForExplanation(call.request())),
+      request_bytes_(RequestBytes(generation_)),
+      parts_(generation_.prompts.size()) {
+  if (const TimeUs deadline = call.Deadline(parameters_.timeout_s); deadline != kNever) {
+    deadline_ = call.model->clock->Now() + (deadline - SteadyClock().Now());
+  }
+  for (size_t i = 0; i < parts_.size(); ++i) {
+    parts_[i].choices.resize(parameters_.choice_count);
+    unsent_.push_back(i);
+    if (!call.service.options().log_trace) continue;
+    parts_[i].trace_blocks =
+        TraceBlocks(parameters_.no_store ? PrivateRoot(root_, call.service.NextRandom()) : root_,
+                    generation_.prompts[i].tokens);
   }
 }
 
-// Takes the prompt's tokens, except for a reply that will show them.
-GenerateRequest GenerationExchange::RequestFor(GenerationPrompt& prompt, TimeUs deadline,
-                                               uint64_t seed, const BlockHash& root) const {
-  const GenerationParameters& parameters = input_.parameters;
+GenerateRequest GenerationExchange::RequestFor(size_t index) {
+  GenerationPrompt& prompt = generation_.prompts[index];
   GenerateRequest request;
   const uint32_t room = call_.model->context_tokens - static_cast<uint32_t>(prompt.tokens.size());
-  const bool shown = explain_ || parameters.return_token_ids;
-  request.prompt = shown ? prompt.tokens : std::move(prompt.tokens);
-  request.root = root;
-  request.no_store = parameters.no_store;
+  const bool later = index >= kMaxEnginePrompts;  // It may have to be submitted again.
+  request.prompt = explain_ || later ? prompt.tokens : std::move(prompt.tokens);
+  request.root = root_;
+  request.no_store = parameters_.no_store;
   request.tenant = call_.tenant;
-  request.priority = parameters.priority;
-  request.options = parameters.sequence;
+  request.priority = parameters_.priority;
+  request.options = parameters_.sequence;
   // Built here if this is its first use, and not by the engine thread.
-  if (request.options.grammar != nullptr) call_.model->text->tokenizer().trie();
-  request.options.sampling.seed = seed;
-  request.options.max_new_tokens = std::max(1u, parameters.max_tokens.value_or(room));
-  request.length_given = parameters.max_tokens.has_value();
-  request.choice_count = parameters.choice_count;
-  request.deadline = deadline;
-  request.want_logprobs = parameters.want_logprobs;
-  request.top_logprobs = std::max(parameters.top_logprobs, parameters.prompt_logprobs.value_or(0));
-  request.prompt_logprobs = scores_prompt_;
-  if (input_.embedding.has_value()) {
-    request.want_hidden = true;
-    // For a mean every position of the prompt must be computed, not only the last one.
-    request.prompt_logprobs = call_.model->text->mean_pooling();
-  }
+  if (request.options.grammar != nullptr) generation_.tokenizer->trie();
+  request.options.sampling.seed = seed_;
+  request.options.max_new_tokens = std::max(1u, parameters_.max_tokens.value_or(room));
+  request.length_given = parameters_.max_tokens.has_value();
+  request.choice_count = parameters_.choice_count;
+  if (index > 0) request.group = parts_.front().id;
+  const size_t together = later ? running_count_ + 1 : std::min(parts_.size(), kMaxEnginePrompts);
+  request.group_sequences = parameters_.choice_count * static_cast<uint32_t>(together);
+  request.deadline = deadline_;
+  request.want_logprobs = parameters_.want_logprobs;
+  request.top_logprobs =
+      std::max(parameters_.top_logprobs, parameters_.prompt_logprobs.value_or(0));
+  request.prompt_logprobs = parameters_.scores_prompt;
+  request.want_hidden = parameters_.want_hidden;
   return request;
 }
 
-BlockHash GenerationExchange::Root() const {
-  return call_.model->root(call_.service.SaltOf(call_.tenant, input_.parameters.cache_salt));
-}
-
-void GenerationExchange::Submit() {
-  const GenerationParameters& parameters = input_.parameters;
-  TimeUs allowed_us = call_.service.options().request_timeout_us;
-  if (parameters.timeout_s.has_value()) {
-    const TimeUs asked_us = static_cast<TimeUs>(*parameters.timeout_s * 1e6);
-    allowed_us = allowed_us == 0 ? asked_us : std::min(allowed_us, asked_us);
-  }
-  const TimeUs deadline = allowed_us == 0 ? kNever : call_.model->clock->Now() + allowed_us;
-  const uint64_t seed =
-      parameters.seed_given ? parameters.sequence.sampling.seed : call_.service.NextRandom();
-  const BlockHash root = Root();
-  for (size_t i = 0; i < parts_.size(); ++i) {
+void GenerationExchange::Advance() {
+  if (over_) return;
+  while (!unsent_.empty() && running_count_ < kMaxEnginePrompts) {
+    if (open_ && call_.model->clock->Now() >= deadline_) return Fail(TimedOut());
+    const size_t index = unsent_.front();
+    unsent_.pop_front();
     // The engine's thread only posts; the waker keeps this object while the stream lives.
-    auto waker = [self = shared_from_this(), i] {
-      self->call_.exchange->Post([self, i] { self->OnEvents(i); });
+    auto waker = [self = shared_from_this(), index] {
+      self->call_.exchange->Post([self, index] { self->OnEvents(index); });
     };
-    if (call_.service.options().log_trace) {
-      parts_[i].trace_blocks =
-          TraceBlocks(parameters.no_store ? PrivateRoot(root, call_.service.NextRandom()) : root,
-                      input_.prompts[i].tokens);
-    }
-    GenerateRequest request = RequestFor(input_.prompts[i], deadline, seed, root);
-    if (i > 0) request.group = parts_.front().id;
-    request.group_sequences = parameters.choice_count * static_cast<uint32_t>(parts_.size());
     StatusOr<Engine::Submitted> submitted =
-        call_.model->engine->Submit(std::move(request), std::move(waker));
-    if (!submitted.ok()) return Fail(ErrorFromStatus(submitted.status()));
-    if (i == 0) last_block_ = submitted->last_block;
-    parts_[i].id = submitted->id;
-    parts_[i].stream = std::move(submitted->stream);
+        call_.model->engine->Submit(RequestFor(index), std::move(waker));
+    if (!submitted.ok()) return OnRefused(index, submitted.status());
+    if (index == 0) last_block_ = submitted->last_block;
+    parts_[index].id = submitted->id;
+    parts_[index].stream = std::move(submitted->stream);
+    ++running_count_;
   }
+  if (running_count_ == 0) Complete();
 }
 
-void GenerationExchange::OnEvents(size_t part_index) {
-  Part& part = parts_[part_index];
+void GenerationExchange::OnEvents(size_t index) {
+  Part& part = parts_[index];
   if (over_ || part.stream == nullptr) return;
   TokenStream::Batch batch = part.stream->Take();
-  if (batch.rejected.has_value()) {
+  if (batch.rejected.has_value() || batch.end.has_value()) {
     part.stream = nullptr;
-    return Fail(ErrorFromStatus(*batch.rejected));
+    part.end = batch.end;
+    --running_count_;
   }
-  part.accepted = part.accepted || batch.accepted;
+  if (batch.rejected.has_value()) return OnRefused(index, *batch.rejected);
   for (TokenEvent& event : batch.events) part.held.push_back(std::move(event));
-  if (batch.end.has_value()) part.end = batch.end;
-  if (!open_) {
-    const bool all =
-        std::all_of(parts_.begin(), parts_.end(), [](const Part& other) { return other.accepted; });
-    if (!all) return;
+  if (open_) {
+    TakeEvents(index);
+  } else {
+    accepted_count_ += batch.accepted ? 1 : 0;
+    if (accepted_count_ < std::min(parts_.size(), kMaxEnginePrompts)) return;
     OpenReply();
   }
-  for (Part& each : parts_) {
-    for (TokenEvent& event : each.held) TakeEvent(each, event);
-    each.held.clear();
-  }
-  if (!outbox_.empty()) call_.exchange->Write(std::exchange(outbox_, {}));
-  const bool all_ended =
-      std::all_of(parts_.begin(), parts_.end(), [](const Part& p) { return p.end.has_value(); });
-  if (all_ended) Complete();
+  if (std::string bytes = events_.Take(); !bytes.empty()) call_.exchange->Write(std::move(bytes));
+  if (HoldMemory()) Advance();
+}
+
+// A request that the engine has accepted does not fail because others have filled the queue since.
+void GenerationExchange::OnRefused(size_t index, const Status& status) {
+  if (!open_ || status.code() != StatusCode::kResourceExhausted)
+    return Fail(ErrorFromStatus(status));
+  if (!call_.exchange->connected()) return OnDisconnect();
+  unsent_.push_front(index);
+  call_.exchange->OnDeadline(kFullQueuePause, [self = shared_from_this()] { self->Advance(); });
+}
+
+void GenerationExchange::OnDisconnect() {
+  unsent_.clear();
+  CancelAll();
+  if (!over_ && running_count_ == 0) Complete();
 }
 
 void GenerationExchange::OpenReply() {
   open_ = true;
-  if (!input_.parameters.stream) return;
-  // Proxies must neither keep nor collect the events.
-  call_.exchange->StartStream(200, kSseContentType,
-                              {{"Cache-Control", "no-cache"}, {"X-Accel-Buffering", "no"}});
-  if (input_.reply == nullptr) return;
-  input_.reply->Open(so_far_.prompt_tokens);
-  outbox_ += input_.reply->TakeEvents();
+  if (parameters_.stream) {
+    // Proxies must neither keep nor collect the events.
+    call_.exchange->StartStream(200, call_.route.protocol->framing.content_type,
+                                {{"Cache-Control", "no-cache"}, {"X-Accel-Buffering", "no"}});
+    writer_->Open(events_);
+  }
+  for (size_t i = 0; i < parts_.size(); ++i) TakeEvents(i);
 }
 
-void GenerationExchange::TakeEvent(Part& part, TokenEvent& event) {
-  if (input_.embedding.has_value()) return AddHiddenState(event.hidden, &part.embedding);
-  if (event.of_prompt) {
-    const GenerationParameters& parameters = input_.parameters;
-    Trim(parameters.prompt_logprobs.value_or(parameters.top_logprobs), &event.logprobs);
-    part.prompt_tokens.push_back({event.token, std::move(event.logprobs)});
-    return;
+void GenerationExchange::TakeEvents(size_t index) {
+  for (TokenEvent& event : std::exchange(parts_[index].held, {})) {
+    if (event.of_prompt || !event.hidden.empty()) {
+      writer_->AddPosition(index, std::move(event));
+    } else {
+      TakeToken(index, event);
+    }
   }
+}
+
+void GenerationExchange::TakeToken(size_t index, TokenEvent& event) {
+  Part& part = parts_[index];
   Choice& choice = part.choices[event.choice];
   if (choice.last_token_us != 0) {
     call_.service.metrics().ObserveGap(SecondsSince(choice.last_token_us));
   } else if (event.choice == 0) {
-    call_.service.metrics().ObserveFirstToken(SecondsSince(call_.exchange->request().received_us));
+    call_.service.metrics().ObserveFirstToken(SecondsSince(call_.request().received_us));
   }
   choice.last_token_us = SteadyClock().Now();
-  if (event.start.has_value()) so_far_.cached_tokens += event.start->cached_tokens;
-  if (!choice.begun) BeginChoice(part, static_cast<size_t>(&part - parts_.data()), choice);
-  if (event.start.has_value() && explain_ && input_.parameters.stream && parts_.size() == 1) {
+  if (event.start.has_value() && explain_ && parameters_.stream && parts_.size() == 1) {
     // The reader of a stream need not wait for its end to see what was reused.
     part.start = event.start;
-    outbox_ += SseEvent(FormatClosingChunk(style_, std::nullopt, Explain(*part.start)));
+    writer_->Explain(Explain(*part.start));
   }
-  TakeToken(part, choice, event);
-}
-
-void GenerationExchange::BeginChoice(const Part& part, size_t part_index, Choice& choice) {
-  choice.begun = true;
-  const GenerationPrompt& prompt = input_.prompts[part_index];
-  const bool stream = input_.parameters.stream;
-  if (stream && input_.reply == nullptr) {
-    std::span<const TokenId> ids;
-    if (input_.parameters.return_token_ids) ids = prompt.tokens;
-    if (input_.chat) {
-      outbox_ += SseEvent(FormatRoleChunk(style_, choice.index, ids));
-    } else if (!ids.empty()) {
-      Emit(choice, {.prompt_token_ids = ids});
-    }
+  if (parameters_.max_tokens == 0u) {
+    // The engine cannot read a prompt without choosing a token, which is dropped.
+    event.text.clear();
+    event.matched_stop.reset();
+    event.finish = FinishReason::kLength;
   }
-  if (!input_.echo) return;
-  if (style_.logprobs) choice.tokens = part.prompt_tokens;
-  if (stream) {
-    TakeText(choice, prompt.echo);
-  } else {
-    choice.text = prompt.echo;
-  }
-}
-
-void GenerationExchange::TakeToken(Part& part, Choice& choice, TokenEvent& event) {
-  const bool stream = input_.parameters.stream;
   choice.finish = event.finish;
-  if (!keep_generated_) {
-    choice.finish = FinishReason::kLength;
-    if (stream) EmitEnd(choice);
-    return;
-  }
-  ++so_far_.completion_tokens;
-  if (input_.parameters.return_token_ids) choice.token_ids.push_back(event.token);
-  Trim(input_.parameters.top_logprobs, &event.logprobs);
-  // The token that ends an answer is no part of it.
-  const bool ends_silently = event.finish == FinishReason::kStop &&
-                             !input_.parameters.sequence.ignore_eos &&
-                             style_.tokenizer->IsEndOfGeneration(event.token);
-  if (style_.logprobs && !ends_silently) {
-    choice.tokens.push_back({event.token, std::move(event.logprobs)});
-  }
-  if (event.matched_stop.has_value()) {
-    stop_ = input_.parameters.sequence.stops[*event.matched_stop];
-  }
-  if (!stream && input_.reply == nullptr) {
-    choice.text += event.text;
-    return;
-  }
-  TakeText(choice, std::move(event.text));
-  if (event.finish != FinishReason::kNone && input_.reply == nullptr) EmitEnd(choice);
+  writer_->AddToken(index, std::move(event));
 }
 
-// Adds to a streamed choice. An answer to a chat has an event for each thing that its parser finds.
-void GenerationExchange::TakeText(Choice& choice, std::string text) {
-  if (!choice.parser.has_value()) {
-    if (!text.empty()) Emit(choice, {.text = std::move(text)});
-    return;
-  }
-  std::vector<AnswerEvent> events = choice.parser->Feed(text);
-  if (choice.finish != FinishReason::kNone) {
-    for (AnswerEvent& event : choice.parser->Finish()) events.push_back(std::move(event));
-  }
-  for (AnswerEvent& event : events) {
-    if (input_.reply != nullptr) {
-      input_.reply->Add(std::move(event));
-      continue;
-    }
-    const bool shown = event.kind != AnswerEvent::Kind::kCallEnd;
-    ChoicePiece piece;
-    piece.calls_tools = choice.calls_tools;
-    AddEvent(std::move(event), &piece);
-    choice.calls_tools = piece.calls_tools;
-    if (shown) Emit(choice, std::move(piece));
-  }
-  if (input_.reply != nullptr) outbox_ += input_.reply->TakeEvents();
-}
-
-// Some clients stop reading at the finish reason, so it has an event of its own after all text.
-void GenerationExchange::EmitEnd(Choice& choice) {
-  if (!choice.tokens.empty() || !choice.token_ids.empty()) Emit(choice, {});
-  Emit(choice, {.finish = choice.finish, .calls_tools = choice.calls_tools});
-}
-
-void GenerationExchange::Emit(Choice& choice, ChoicePiece piece) {
-  piece.index = choice.index;
-  piece.first_offset = choice.offset;
-  choice.offset += CharactersOf(*style_.tokenizer, choice.tokens);
-  piece.tokens = std::exchange(choice.tokens, {});
-  piece.token_ids = std::exchange(choice.token_ids, {});
-  outbox_ += SseEvent(FormatChunk(style_, piece));
+bool GenerationExchange::HoldMemory() {
+  if (!call_.exchange->connected()) return true;
+  const std::optional<HttpError> refusal = call_.exchange->Hold(request_bytes_ + writer_->bytes());
+  if (!refusal.has_value()) return true;
+  ApiError error =
+      refusal->status == 429 ? Overloaded(refusal->message) : BadField("", "{}", refusal->message);
+  error.code = refusal->code;
+  Fail(error);
+  return false;
 }
 
 void GenerationExchange::CancelAll() {
   for (const Part& part : parts_) {
-    if (part.stream != nullptr && !part.end.has_value()) call_.model->engine->Cancel(part.id);
+    if (part.stream != nullptr) call_.model->engine->Cancel(part.id);
   }
 }
 
 void GenerationExchange::Fail(const ApiError& error) {
   over_ = true;
   CancelAll();
-  call_.Fail(error);
   // The streams are not needed any more, and their wakers would keep this object alive.
   for (Part& part : parts_) part.stream = nullptr;
+  if (!open_) return call_.Fail(error);
+  if (parameters_.stream) {
+    call_.exchange->Write(call_.route.protocol->error_events(error, events_.sent()));
+    call_.exchange->Finish();
+  } else {
+    call_.SendError(error);
+  }
+  RecordEnd(error.status, Total(), error.message);
 }
 
 RequestSummary GenerationExchange::Total() const {
@@ -362,37 +303,27 @@ RequestSummary GenerationExchange::Total() const {
     total.prefill_us = std::max(total.prefill_us, end.prefill_us);
     total.decode_us = std::max(total.decode_us, end.decode_us);
   }
-  if (!keep_generated_) total.generated_tokens = 0;
+  if (parameters_.max_tokens == 0u) total.generated_tokens = 0;
   return total;
 }
 
 void GenerationExchange::Complete() {
   over_ = true;
   const RequestSummary total = Total();
-  call_.service.metrics().ObserveEnd(SecondsSince(call_.exchange->request().received_us), total);
-  if (!call_.exchange->connected()) {
-    RecordEnd(499, total, "the client went away");
-  } else if (total.end == RequestEnd::kFinished) {
-    FinishReply(total);
-    RecordEnd(200, total, "");
+  call_.service.metrics().ObserveEnd(SecondsSince(call_.request().received_us), total);
+  if (!call_.exchange->connected()) return RecordEnd(kClientLeftStatus, total, kClientLeftMessage);
+  if (total.end == RequestEnd::kTimedOut) return Fail(TimedOut());
+  if (total.end != RequestEnd::kFinished) return Fail(NotAvailable("The server is shutting down"));
+  if (explain_) writer_->Explain(Explain(total));
+  std::string whole =
+      writer_->Finish({total.prompt_tokens, total.cached_tokens, total.generated_tokens});
+  if (parameters_.stream) {
+    call_.exchange->Write(events_.Take().append(call_.route.protocol->framing.end));
+    call_.exchange->Finish();
   } else {
-    const ApiError error = total.end == RequestEnd::kTimedOut
-                               ? TimedOut()
-                               : NotAvailable("The server is shutting down");
-    if (input_.parameters.stream) {
-      call_.exchange->Write(input_.reply != nullptr
-                                ? input_.reply->ErrorEvent(error)
-                                : SseEvent(FormatError(error)) + std::string(kSseDone));
-      call_.exchange->Finish();
-    } else {
-      HttpHeaders headers;
-      if (error.status == 503) headers.Add("Retry-After", "1");
-      call_.exchange->Reply(error.status, "application/json",
-                            call_.route.protocol->error_body(error), headers);
-    }
-    RecordEnd(error.status, total, error.message);
+    call_.exchange->Reply(200, "application/json", std::move(whole));
   }
-  for (Part& part : parts_) part.stream = nullptr;
+  RecordEnd(call_.exchange->status(), total, "");
 }
 
 Explanation GenerationExchange::Explain(const RequestSummary& total) const {
@@ -411,12 +342,12 @@ Explanation GenerationExchange::Explain(const RequestSummary& total) const {
         parts_[i].end.has_value() ? parts_[i].end : parts_[i].start;
     const std::optional<uint32_t> at = summary->diverged_at;
     if (!at.has_value()) continue;
-    const std::span<const TokenId> tokens = input_.prompts[i].tokens;
+    const std::span<const TokenId> tokens = generation_.prompts[i].tokens;
     const size_t token = std::min<size_t>(*at, tokens.size());
     const size_t begin = token - std::min(token, kDivergenceTokens);
     const auto text = [&](size_t from, size_t to) {
       return RepairUtf8(
-          style_.tokenizer->Decode(tokens.subspan(from, to - from), {.special = true}));
+          generation_.tokenizer->Decode(tokens.subspan(from, to - from), {.special = true}));
     };
     Divergence& divergence = explanation.diverged_at.emplace();
     divergence.prompt = static_cast<uint32_t>(i);
@@ -428,71 +359,16 @@ Explanation GenerationExchange::Explain(const RequestSummary& total) const {
   return explanation;
 }
 
-void GenerationExchange::FinishReply(const RequestSummary& total) {
-  const UsageCounts usage{total.prompt_tokens, total.cached_tokens, total.generated_tokens};
-  if (input_.reply != nullptr) return FinishBlocks(usage);
-  if (input_.embedding.has_value()) {
-    std::vector<std::vector<double>> sums;
-    for (Part& part : parts_) sums.push_back(std::move(part.embedding));
-    return call_.exchange->Reply(200, "application/json",
-                                 FormatEmbeddings(style_.model, *input_.embedding, sums, usage));
-  }
-  std::optional<Explanation> explanation;
-  if (explain_) explanation = Explain(total);
-  if (input_.parameters.stream) {
-    std::string closing;
-    if (style_.usage_in_stream || explanation.has_value()) {
-      std::optional<UsageCounts> shown;
-      if (style_.usage_in_stream) shown = usage;
-      closing = SseEvent(FormatClosingChunk(style_, shown, explanation));
-    }
-    call_.exchange->Write(closing + std::string(kSseDone));
-    call_.exchange->Finish();
-    return;
-  }
-  std::vector<ChoicePiece> pieces;
-  for (size_t i = 0; i < parts_.size(); ++i) {
-    for (Choice& choice : parts_[i].choices) {
-      ChoicePiece& piece = pieces.emplace_back();
-      piece.index = choice.index;
-      if (input_.parameters.return_token_ids) piece.prompt_token_ids = input_.prompts[i].tokens;
-      if (input_.parameters.prompt_logprobs.has_value()) {
-        piece.prompt_logprobs = parts_[i].prompt_tokens;
-      }
-      piece.tokens = std::move(choice.tokens);
-      piece.token_ids = std::move(choice.token_ids);
-      piece.finish = choice.finish;
-      if (!choice.parser.has_value()) {
-        piece.text = std::move(choice.text);
-        continue;
-      }
-      for (AnswerEvent& event : choice.parser->Feed(choice.text))
-        AddEvent(std::move(event), &piece);
-      for (AnswerEvent& event : choice.parser->Finish()) AddEvent(std::move(event), &piece);
-    }
-  }
-  call_.exchange->Reply(200, "application/json", FormatReply(style_, pieces, usage, explanation));
-}
-
-void GenerationExchange::FinishBlocks(const UsageCounts& usage) {
-  input_.reply->Finish({parts_.front().choices.front().finish, stop_, usage});
-  if (!input_.parameters.stream) {
-    return call_.exchange->Reply(200, "application/json", input_.reply->Whole());
-  }
-  call_.exchange->Write(input_.reply->TakeEvents());
-  call_.exchange->Finish();
-}
-
 void GenerationExchange::RecordEnd(int status, const RequestSummary& total,
                                    const std::string& error) {
   RequestRecord record = call_.RecordOf(status);
   record.error = error;
   GenerationRecord& generation = record.generation.emplace();
-  generation.model = style_.model;
-  generation.user = input_.parameters.user;
+  generation.model = generation_.model_name;
+  generation.user = parameters_.user;
   generation.tenant = call_.tenant;
-  generation.stream = input_.parameters.stream;
-  generation.priority = input_.parameters.priority;
+  generation.stream = parameters_.stream;
+  generation.priority = parameters_.priority;
   generation.summary = total;
   for (const Part& part : parts_) {
     for (const Choice& choice : part.choices) {
@@ -503,7 +379,7 @@ void GenerationExchange::RecordEnd(int status, const RequestSummary& total,
       generation.finish += NameOf(choice.finish);
     }
   }
-  if (call_.service.options().log_prompts) generation.prompt = input_.prompt_text;
+  if (call_.service.options().log_prompts) generation.prompt = generation_.log_text;
   call_.Record(record);
   if (call_.service.options().log_trace) LogTrace();
 }
@@ -512,7 +388,7 @@ void GenerationExchange::RecordEnd(int status, const RequestSummary& total,
 void GenerationExchange::LogTrace() const {
   using std::chrono::duration_cast, std::chrono::milliseconds, std::chrono::system_clock;
   const auto now = duration_cast<milliseconds>(system_clock::now().time_since_epoch());
-  const TimeUs age = SteadyClock().Now() - call_.exchange->request().received_us;
+  const TimeUs age = SteadyClock().Now() - call_.request().received_us;
   for (const Part& part : parts_) {
     if (!part.end.has_value() || part.end->generated_tokens == 0) continue;
     const auto choices = static_cast<uint32_t>(part.choices.size());

@@ -1,120 +1,102 @@
 // GenerationExchange: the life of one HTTP request that generates: from its tokenized prompts
-// through the engine to the reply, whole or streamed.
+// through the engine to a ReplyWriter, whose reply it sends whole or streamed.
 //
 // One HTTP request may hold several prompts; each is one GenerateRequest, and they are answered
-// together or not at all: nothing of the reply is sent before the engine has taken all of them. The
-// engine's events come as posts on the exchange's strand. When the client goes away its requests
-// are cancelled at once.
+// together or not at all: nothing of the reply is sent before the engine has taken all of them, or the
+// first kMaxEnginePrompts. Further prompts follow as those end. The engine's events come as posts on
+// the exchange's strand. When the client goes away its requests are cancelled at once.
 // Owned by the wakers of its token streams until the last one ends. Thread: the exchange's strand.
 #ifndef KVASIR_API_GENERATION_EXCHANGE_H_
 #define KVASIR_API_GENERATION_EXCHANGE_H_
 
+#include <cstddef>
 #include <cstdint>
+#include <deque>
 #include <memory>
 #include <optional>
 #include <string>
+#include <string_view>
 #include <vector>
 
-#include "api/block_reply.h"
 #include "api/call.h"
-#include "api/embedding_reply.h"
-#include "api/openai_reply.h"
-#include "api/openai_schema.h"
-#include "text/chat/answer_parser.h"
+#include "api/generation.h"
+#include "api/protocols/reply_writer.h"
 
 namespace kvasir {
 
-struct GenerationPrompt {
-  std::vector<TokenId> tokens;
-  std::string echo;  // Put in front of each choice's text.
-  bool bos_added = false;
-};
+// The most prompts of one request that are in the engine at a time.
+inline constexpr size_t kMaxEnginePrompts = 256;
 
-struct GenerationInput {
-  const char* where = "";  // The field that holds the prompt, for messages.
-  bool chat = false;
-  GenerationParameters parameters;
-  std::vector<GenerationPrompt> prompts;
-  bool echo = false;
-  // Chat only: how to read the answer, and how to write the reply. If `reply` is nullptr, the reply
-  // is an OpenAI chat completion. REQUIRES: one choice, if `reply` is set.
-  AnswerParser::Options answer;
-  std::unique_ptr<BlockReply> reply;
-  std::optional<EmbeddingForm> embedding;  // The reply is embeddings of the prompts.
-  std::string prompt_text;                 // For the log, if prompts are logged.
-};
+// A generation with `prompt_count` empty prompts, and with what replies to `call` say about their origin.
+Generation BeginGeneration(const ApiCall& call, GenerationParameters parameters,
+                           size_t prompt_count);
+
+// 400 if the prompt with this index is empty, or leaves too little room in the context. The error is
+// about the request's `field`, and calls its content `noun`.
+std::optional<ApiError> CheckPrompt(const ServedModel& model, const Generation& generation,
+                                    size_t index, std::string_view field, std::string_view noun);
 
 class GenerationExchange : public std::enable_shared_from_this<GenerationExchange> {
  public:
-  // Replies now if the input cannot be served, later otherwise.
-  static void Start(const ApiCall& call, GenerationInput input);
+  // Replies now if the request cannot be served, later otherwise. REQUIRES: all prompts have passed
+  // CheckPrompt; a reply with more than kMaxEnginePrompts is not streamed.
+  static void Start(const ApiCall& call, Generation generation,
+                    std::unique_ptr<ReplyWriter> writer);
 
  private:
   struct Choice {
-    uint32_t index = 0;                  // Among all choices of the reply.
-    std::string text;                    // The complete text, unless the reply is streamed.
-    std::vector<ScoredToken> tokens;     // Likewise; streams: since the last chunk.
-    std::vector<TokenId> token_ids;      // Likewise, if asked for.
-    size_t offset = 0;                   // Characters before `tokens`.
-    std::optional<AnswerParser> parser;  // Chat only.
-    bool calls_tools = false;
-    bool begun = false;
     FinishReason finish = FinishReason::kNone;
     TimeUs last_token_us = 0;  // 0: none yet.
   };
   struct Part {  // One prompt.
     RequestId id{};
-    std::shared_ptr<TokenStream> stream;
-    std::vector<ScoredToken> prompt_tokens;  // If their log-probabilities were asked for.
+    std::shared_ptr<TokenStream> stream;  // nullptr unless the engine has the part.
     std::vector<Choice> choices;
-    std::vector<TokenEvent> held;        // Came before all parts were accepted.
-    std::vector<double> embedding;       // Sum of the hidden states that count.
-    std::vector<uint64_t> trace_blocks;  // Empty unless the log has traces.
-    bool accepted = false;
+    std::vector<TokenEvent> held;         // Came before the reply was open.
+    std::vector<uint64_t> trace_blocks;   // Empty unless the log has traces.
     std::optional<RequestSummary> start;  // As of the first token.
     std::optional<RequestSummary> end;
   };
 
-  GenerationExchange(const ApiCall& call, GenerationInput input);
+  GenerationExchange(const ApiCall& call, Generation generation,
+                     std::unique_ptr<ReplyWriter> writer);
 
-  std::optional<ApiError> CheckLengths() const;
-  GenerateRequest RequestFor(GenerationPrompt& prompt, TimeUs deadline, uint64_t seed,
-                             const BlockHash& root) const;
-  // The name of the empty prefix, from which the names of the prompts' blocks follow.
-  BlockHash Root() const;
-  void MakeParts();
-  void Submit();
-  void OnEvents(size_t part_index);
+  GenerateRequest RequestFor(size_t index);
+  // Gives parts to the engine as far as it may have them, and completes the reply if none is left.
+  void Advance();
+  void OnEvents(size_t index);
+  void OnRefused(size_t index, const Status& status);
+  void OnDisconnect();
   void OpenReply();
-  void TakeEvent(Part& part, TokenEvent& event);
-  void TakeToken(Part& part, Choice& choice, TokenEvent& event);
-  void BeginChoice(const Part& part, size_t part_index, Choice& choice);
-  void TakeText(Choice& choice, std::string text);
-  void Emit(Choice& choice, ChoicePiece piece);
-  void EmitEnd(Choice& choice);
+  void TakeEvents(size_t index);
+  void TakeToken(size_t index, TokenEvent& event);
+  // Charges the server's memory budget. False: the request has failed.
+  bool HoldMemory();
   void CancelAll();
   void Fail(const ApiError& error);
   void Complete();
-  void FinishReply(const RequestSummary& total);
-  void FinishBlocks(const UsageCounts& usage);
   void RecordEnd(int status, const RequestSummary& total, const std::string& error);
   void LogTrace() const;
   RequestSummary Total() const;
   Explanation Explain(const RequestSummary& total) const;
 
   const ApiCall call_;
-  GenerationInput input_;
-  ReplyStyle style_;
-  UsageCounts so_far_;
-  bool explain_ = false;
-  std::optional<BlockHash> last_block_;  // From submitting the first prompt.
-  bool scores_prompt_ = false;
-  bool keep_generated_ = true;  // False for max_tokens 0: one token is computed and dropped.
+  Generation generation_;
+  const GenerationParameters& parameters_ = generation_.parameters;
+  EventStream events_;
+  const std::unique_ptr<ReplyWriter> writer_;
+  const BlockHash root_;  // The name of the empty prefix, from which those of the blocks follow.
+  const uint64_t seed_;
+  const bool explain_;
+  TimeUs deadline_ = kNever;  // On the engine's clock.
+  size_t request_bytes_ = 0;  // The memory of prompts and sequences.
   std::vector<Part> parts_;
-  std::optional<std::string> stop_;  // The stop string that ended the only choice.
-  std::string outbox_;               // SSE text of this turn.
-  bool open_ = false;                // All parts are accepted.
-  bool over_ = false;                // The reply is complete or has failed.
+  std::deque<size_t> unsent_;  // Parts that the engine does not have yet.
+  size_t running_count_ = 0;   // Parts that it has.
+  size_t accepted_count_ = 0;
+  std::optional<BlockHash> last_block_;  // From submitting the first prompt.
+  bool open_ = false;                    // The engine has accepted the request.
+  bool over_ = false;                    // The reply is complete or has failed.
 };
 
 }  // namespace kvasir

@@ -7,10 +7,8 @@
 
 namespace kvasir {
 
-void HandleChatCompletion(const ApiCall& call);
+void HandleChat(const ApiCall& call);
 void HandleEmbeddings(const ApiCall& call);
-void HandleResponses(const ApiCall& call);
-void HandleMessages(const ApiCall& call);
 void HandleCountTokens(const ApiCall& call);
 void HandleCompletion(const ApiCall& call);
 void HandleModels(const ApiCall& call);

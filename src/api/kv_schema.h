@@ -9,7 +9,7 @@
 #include <string_view>
 
 #include "api/error.h"
-#include "api/openai_schema.h"
+#include "api/protocols/openai/schema.h"
 #include "base/clock.h"
 #include "kv/block_hash.h"
 #include "kv/kv_cache.h"

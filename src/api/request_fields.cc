@@ -69,6 +69,11 @@ const Value* FindMember(const Value& object, std::string_view name) {
   return found == nullptr || found->is(Kind::kNone) ? nullptr : found;
 }
 
+std::string_view StringMember(const Value& object, std::string_view name) {
+  const Value* const member = FindMember(object, name);
+  return member != nullptr && member->is(Kind::kString) ? member->view() : std::string_view();
+}
+
 RequestFields::RequestFields(std::string_view body) {
   StatusOr<Value> parsed = jinja::ParseJson(body);
   if (!parsed.ok()) {
@@ -80,8 +85,18 @@ RequestFields::RequestFields(std::string_view body) {
   }
 }
 
-void RequestFields::Fail(ApiError error) {
+void RequestFields::Fail(std::optional<ApiError> error) {
   if (!error_.has_value()) error_ = std::move(error);
+}
+
+const Value* RequestFields::Find(std::string_view name) const {
+  const Value* object = &body_;
+  for (size_t dot = name.find('.'); dot != std::string_view::npos; dot = name.find('.')) {
+    object = FindMember(*object, name.substr(0, dot));
+    if (object == nullptr) return nullptr;
+    name.remove_prefix(dot + 1);
+  }
+  return FindMember(*object, name);
 }
 
 const Value* RequestFields::FindUnlessFailed(std::string_view name) const {

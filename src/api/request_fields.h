@@ -4,7 +4,8 @@
 // The body is parsed once, into the values that chat templates read, so messages and tools go on
 // from here as they are. The first thing that is wrong becomes error(), naming the field; reads
 // after it do nothing. A field that is absent or null leaves its output as it was. If a key comes
-// twice, the last one counts. The HTTP server limits the size of a body. Thread: one.
+// twice, the last one counts. A name may be a path into objects, such as "metadata.user_id".
+// The HTTP server limits the size of a body. Thread: one.
 #ifndef KVASIR_API_REQUEST_FIELDS_H_
 #define KVASIR_API_REQUEST_FIELDS_H_
 
@@ -32,17 +33,18 @@ struct PromptInput {
 // The member `name` of a JSON object; nullptr when it is absent or null, or `object` is none.
 const jinja::Value* FindMember(const jinja::Value& object, std::string_view name);
 
+// The member `name` if it is a string, otherwise "".
+std::string_view StringMember(const jinja::Value& object, std::string_view name);
+
 class RequestFields {
  public:
   // A body that is not a JSON object, or one that ParseJson refuses, gives an object without fields
   // whose error() says why.
   explicit RequestFields(std::string_view body);
-  // The fields of a JSON object that is already parsed.
-  explicit RequestFields(jinja::Value body) : body_(std::move(body)) {}
 
   const jinja::Value& body() const { return body_; }
   const std::optional<ApiError>& error() const { return error_; }
-  void Fail(ApiError error);  // Kept if it is the first.
+  void Fail(std::optional<ApiError> error);  // Kept if it is the first.
 
   bool Has(std::string_view name) const;  // Present and not null.
   bool IsString(std::string_view name) const;
@@ -76,7 +78,7 @@ class RequestFields {
   const jinja::Value* ReadObject(std::string_view name);
 
  private:
-  const jinja::Value* Find(std::string_view name) const { return FindMember(body_, name); }
+  const jinja::Value* Find(std::string_view name) const;
   // The field as FindMember finds it, or nullptr after an error.
   const jinja::Value* FindUnlessFailed(std::string_view name) const;
 

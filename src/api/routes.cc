@@ -16,9 +16,9 @@ namespace {
 using enum ApiRoute::Trait;
 
 constexpr ApiRoute kRoutes[] = {
-    {"POST", "/v1/chat/completions", HandleChatCompletion, &kOpenAiProtocol},
-    {"POST", "/v1/responses", HandleResponses, &kResponsesProtocol},
-    {"POST", "/v1/messages", HandleMessages, &kMessagesProtocol},
+    {"POST", "/v1/chat/completions", HandleChat, &kOpenAiProtocol},
+    {"POST", "/v1/responses", HandleChat, &kResponsesProtocol},
+    {"POST", "/v1/messages", HandleChat, &kMessagesProtocol},
     {"POST", "/v1/messages/count_tokens", HandleCountTokens, &kMessagesProtocol},
     {"POST", "/v1/completions", HandleCompletion, &kOpenAiProtocol},
     {"POST", "/v1/embeddings", HandleEmbeddings, &kOpenAiProtocol},

@@ -6,6 +6,7 @@
 #include <string_view>
 #include <utility>
 
+#include "api/request_fields.h"
 #include "text/chat/call_grammar.h"
 
 namespace kvasir {
@@ -75,7 +76,7 @@ std::optional<ApiError> RenderPrompt(const ServedModel& model, const ChatPromptI
                                      const std::tm& now, TracedText* out) {
   if (!model.chat_template.has_value()) {
     return BadField(
-        "messages",
+        input.field,
         "This model has no chat template: use /v1/completions, or start the server with "
         "--chat-template FILE");
   }
@@ -84,8 +85,7 @@ std::optional<ApiError> RenderPrompt(const ServedModel& model, const ChatPromptI
   AddDate(*model.chat_template, now, &chat.variables);
   StatusOr<TracedText> rendered = model.chat_template->Render(chat);
   if (!rendered.ok()) {
-    return BadField("messages", "The chat template refuses these messages: {}",
-                    MessageOf(rendered.status()));
+    return RefusedField(input.field, "The chat template refuses these messages", rendered.status());
   }
   *out = *std::move(rendered);
   if (input.continue_final_message &&
@@ -141,7 +141,7 @@ std::optional<ApiError> PrepareAnswer(const ServedModel& model, const ChatPrompt
   rules.format = out->format;
   rules.prompt_end = out->prompt_end;
   StatusOr<Grammar::Shared> grammar = MakeCallGrammar(rules, model.grammars.get());
-  if (!grammar.ok()) return BadField("tools", "'tools': {}", MessageOf(grammar.status()));
+  if (!grammar.ok()) return RefusedField("tools", "'tools'", grammar.status());
   sequence.grammar = *std::move(grammar);
   return std::nullopt;
 }

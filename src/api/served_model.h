@@ -14,7 +14,7 @@
 #include <vector>
 
 #include "api/error.h"
-#include "api/openai_schema.h"
+#include "api/protocols/chat_request.h"
 #include "base/clock.h"
 #include "engine/engine.h"
 #include "engine/text_model.h"

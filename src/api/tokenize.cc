@@ -3,6 +3,7 @@
 #include <nlohmann/json.hpp>
 
 #include "api/handlers.h"
+#include "api/protocols/openai/schema.h"
 #include "base/json.h"
 #include "text/utf8.h"
 

@@ -2,14 +2,18 @@
 
 #include <nlohmann/json.hpp>
 
+#include "base/json_escapes.h"
+
 namespace kvasir {
 
 Json ReadJson(std::string_view text) {
-  return Json::parse(text, nullptr, /*allow_exceptions=*/false);
+  std::string storage;
+  return Json::parse(RepairSurrogates(text, &storage), nullptr, /*allow_exceptions=*/false);
 }
 
 SortedJson ReadSortedJson(std::string_view text) {
-  return SortedJson::parse(text, nullptr, /*allow_exceptions=*/false);
+  std::string storage;
+  return SortedJson::parse(RepairSurrogates(text, &storage), nullptr, /*allow_exceptions=*/false);
 }
 
 std::string DumpJson(const Json& json, int indent) {

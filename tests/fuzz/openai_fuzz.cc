@@ -5,10 +5,10 @@
 #include <string>
 #include <string_view>
 
-#include "api/chat_messages.h"
-#include "api/messages_schema.h"
-#include "api/openai_schema.h"
-#include "api/responses_schema.h"
+#include "api/protocols/messages/schema.h"
+#include "api/protocols/openai/chat_messages.h"
+#include "api/protocols/openai/schema.h"
+#include "api/protocols/responses/schema.h"
 #include "base/check.h"
 #include "tests/fuzz/fuzz_target.h"
 #include "text/utf8.h"
@@ -16,7 +16,7 @@
 namespace kvasir {
 namespace {
 
-constexpr SchemaContext kContext{.vocab_size = 1000, .developer_is_system = true};
+const SchemaContext kContext{.vocab_size = 1000, .developer_is_system = true};
 
 void CheckError(const ApiError& error) {
   KV_CHECK_EQ(error.status, 400);
@@ -66,16 +66,11 @@ void Embeddings(std::string_view body) {
   if (const auto error = ParseEmbeddingRequest(body, kContext, &request)) CheckError(*error);
 }
 
-// Requests of other protocols become chat requests.
-void Translated(std::string_view body) {
-  const RequestFields fields(body);
-  if (fields.error().has_value()) return;
-  for (const auto translate : {TranslateMessagesRequest, TranslateResponsesRequest}) {
-    jinja::Value chat;
+void OtherChats(std::string_view body) {
+  for (const auto parse : {ParseMessagesRequest, ParseResponsesRequest}) {
     ChatRequest request;
-    std::optional<ApiError> error = translate(fields.body(), &chat);
-    if (!error.has_value()) error = ParseChatRequest(chat, kContext, &request);
-    if (error.has_value()) CheckError(*error);
+    const auto error = parse(body, kContext, &request);
+    error.has_value() ? CheckError(*error) : CheckGeneration(request.generation);
   }
 }
 
@@ -88,5 +83,5 @@ KVASIR_FUZZ_TARGET(openai) {
   kvasir::Completion(body);
   kvasir::Tokens(body);
   kvasir::Embeddings(body);
-  kvasir::Translated(body);
+  kvasir::OtherChats(body);
 }

@@ -4,6 +4,7 @@
 #include <cmath>
 #include <nlohmann/json.hpp>
 
+#include "base/json_escapes.h"
 #include "text/jinja/runtime.h"
 #include "text/jinja/unicode.h"
 
@@ -55,7 +56,10 @@ class Builder : public nlohmann::json_sax<nlohmann::json> {
     Container& object = open_.back();
     object.key = Value::String(TracedText(std::move(value), false));
     comparisons_ += object.dict->entries.size();
-    if (comparisons_ > kMaxKeyComparisons) return Refuse("has objects with too many members");
+    if (comparisons_ > kMaxKeyComparisons) {
+      return Refuse(
+          "has objects with too many members; the limit is 10,000 in one, less in several");
+    }
     return CountObject();
   }
   bool end_object() override { return Close(Value::Dict(std::move(open_.back().dict))); }
@@ -279,6 +283,8 @@ StatusOr<Value> ParseJson(std::string_view json) {
                              kMaxJsonBytes >> 20);
   }
   if (json.find_first_not_of(" \t\r\n") == json.npos) return InvalidArgument("is empty");
+  std::string repaired;
+  json = RepairSurrogates(json, &repaired);
   Builder builder;
   nlohmann::json::sax_parse(json.begin(), json.end(), &builder);
   return builder.Take();

@@ -19,7 +19,8 @@ inline constexpr int kMaxJsonDepth = 64;
 inline constexpr size_t kMaxJsonBytes = size_t{32} << 20;
 
 // The value of a JSON text. All strings are untrusted. Objects keep the order of their keys; if a
-// key comes twice, the last value counts. Integers of any length keep their digits.
+// key comes twice, the last value counts. Integers of any length keep their digits. Half a
+// surrogate pair is U+FFFD.
 //
 // An error message continues a sentence that begins with the name of the text: "is not valid JSON:
 // ...". It never quotes the text, so it may be logged. kInvalidArgument means malformed JSON,

@@ -1,4 +1,5 @@
-// OpenAI's chat completions.
+// OpenAI's chat completions. Plain completions, embeddings and Kvasir's own routes share its form of
+// errors and its framing of streams.
 #ifndef KVASIR_API_PROTOCOLS_OPENAI_OPENAI_H_
 #define KVASIR_API_PROTOCOLS_OPENAI_OPENAI_H_
 

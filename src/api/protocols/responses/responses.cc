@@ -1,13 +1,19 @@
 #include "api/protocols/responses/responses.h"
 
-#include "api/responses_reply.h"
+#include "api/protocols/responses/reply.h"
+#include "api/protocols/responses/schema.h"
+#include "api/sse.h"
 
 namespace kvasir {
 
-const Protocol kResponsesProtocol = {
+constinit const Protocol kResponsesProtocol = {
+    .read = ParseResponsesRequest,
+    .make_writer = [](const Generation& generation) -> std::unique_ptr<ReplyWriter> {
+      return std::make_unique<ResponsesReply>(generation);
+    },
     .error_body = FormatError,
-    .error_events =
-        [](const ApiError& error) { return ResponsesReply({}, {}, 0, {}).ErrorEvent(error); },
+    .error_event = FormatResponsesErrorEvent,
+    .framing = kNamedEvents,
 };
 
 }  // namespace kvasir

@@ -1,0 +1,39 @@
+// Generation: the tokenized prompts of one request, with all that is needed to answer them. A value.
+#ifndef KVASIR_API_GENERATION_H_
+#define KVASIR_API_GENERATION_H_
+
+#include <cstddef>
+#include <cstdint>
+#include <string>
+#include <vector>
+
+#include "api/protocols/chat_request.h"
+#include "base/ids.h"
+#include "text/chat/answer_parser.h"
+#include "text/tokenizer/tokenizer.h"
+
+namespace kvasir {
+
+struct GenerationPrompt {
+  std::vector<TokenId> tokens;
+  std::string echo;  // Put in front of each choice's text.
+  bool bos_added = false;
+};
+
+struct Generation {
+  GenerationParameters parameters;
+  std::vector<GenerationPrompt> prompts;
+  AnswerParser::Options answer;  // How to find thoughts and calls in the answer to a chat.
+  std::string log_text;          // The prompts, if they are logged.
+
+  // What replies say about their origin.
+  std::string model_name;
+  std::string fingerprint;
+  int64_t created = 0;                   // Unix time.
+  uint64_t random = 0;                   // The source of all ids in the reply.
+  const Tokenizer* tokenizer = nullptr;  // Names the tokens of log-probabilities.
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_API_GENERATION_H_

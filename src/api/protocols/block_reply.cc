@@ -1,0 +1,88 @@
+#include "api/protocols/block_reply.h"
+
+#include <algorithm>
+#include <utility>
+
+namespace kvasir {
+namespace {
+
+AnswerParser::Options ParserOptions(const Generation& generation) {
+  AnswerParser::Options options = generation.answer;
+  options.id_seed = generation.random;
+  return options;
+}
+
+}  // namespace
+
+BlockReply::BlockReply(const Generation& generation)
+    : prompt_tokens_(generation.prompts.front().tokens.size()),
+      stops_(generation.parameters.sequence.stops),
+      parser_(ParserOptions(generation)),
+      // A stream shows these fields twice when it opens.
+      bytes_(generation.parameters.repeated_json.size() * 3) {}
+
+void BlockReply::Open(EventStream& stream) {
+  stream_ = &stream;
+  OnOpen(prompt_tokens_);
+}
+
+void BlockReply::AddToken(size_t /*prompt*/, TokenEvent&& event) {
+  bytes_ += event.text.size();
+  for (AnswerEvent& found : parser_.Feed(event.text)) Add(std::move(found));
+  if (event.finish == FinishReason::kNone) return;
+  for (AnswerEvent& found : parser_.Finish()) Add(std::move(found));
+  finish_ = event.finish;
+  if (event.matched_stop.has_value()) end_.stop = stops_[*event.matched_stop];
+}
+
+void BlockReply::Add(AnswerEvent event) {
+  switch (event.kind) {
+    case AnswerEvent::Kind::kContent:
+      return AddText(Kind::kText, event.text);
+    case AnswerEvent::Kind::kReasoning:
+      return AddText(Kind::kReasoning, event.text);
+    case AnswerEvent::Kind::kCallBegin:
+      return Begin({Kind::kCall, "", std::move(event.id), std::move(event.text)});
+    case AnswerEvent::Kind::kArguments:
+      return AddText(Kind::kCall, event.text);
+    case AnswerEvent::Kind::kCallEnd:
+      return EndBlock();
+  }
+}
+
+std::string BlockReply::Finish(const UsageCounts& usage) {
+  end_.finish = finish_;
+  end_.usage = usage;
+  // Clients look for the text in the first block, so an empty answer has a block too.
+  if (blocks_.empty()) Begin({});
+  EndBlock();
+  if (stream_ == nullptr) return Whole();
+  OnFinish();
+  return {};
+}
+
+bool BlockReply::has_calls() const {
+  return std::any_of(blocks_.begin(), blocks_.end(),
+                     [](const Block& block) { return block.kind == Kind::kCall; });
+}
+
+void BlockReply::Begin(Block block) {
+  EndBlock();
+  blocks_.push_back(std::move(block));
+  block_open_ = true;
+  if (stream_ != nullptr) OnBegin(blocks_.back());
+}
+
+void BlockReply::AddText(Kind kind, std::string_view text) {
+  if (text.empty()) return;
+  if (!block_open_ || blocks_.back().kind != kind) Begin({kind, "", "", ""});
+  blocks_.back().text += text;
+  if (stream_ != nullptr) OnText(blocks_.back(), text);
+}
+
+void BlockReply::EndBlock() {
+  if (block_open_ && stream_ != nullptr) OnEnd(blocks_.back());
+  block_open_ = false;
+}
+
+}  // namespace kvasir

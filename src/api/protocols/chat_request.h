@@ -1,0 +1,89 @@
+// ChatRequest: what a client asks for, whichever protocol it speaks. Values.
+//
+// Messages and tools have the form that chat templates read (text/chat/chat_template.h).
+#ifndef KVASIR_API_PROTOCOLS_CHAT_REQUEST_H_
+#define KVASIR_API_PROTOCOLS_CHAT_REQUEST_H_
+
+#include <cstddef>
+#include <cstdint>
+#include <functional>
+#include <optional>
+#include <string>
+
+#include "base/stop_check.h"
+#include "engine/sampler.h"
+#include "engine/sequence.h"
+#include "text/chat/chat_template.h"
+#include "text/grammar/grammar_cache.h"
+
+namespace kvasir {
+
+// What the parsers need to know about the model.
+struct SchemaContext {
+  uint32_t vocab_size = 0;
+  uint32_t embedding_size = 0;
+  // Templates that do not know the role "developer" get "system" in its place.
+  bool developer_is_system = true;
+  GrammarCache* grammars = nullptr;  // May be nullptr.
+  SamplingDefaults sampling = {};    // For fields that the request omits.
+  // Makes the check that ends long work for a request with this "timeout_s". May be empty.
+  std::function<StopCheck(std::optional<double> timeout_s)> stop_check = {};
+};
+
+inline constexpr size_t kMaxNameBytes = 1024;
+inline constexpr size_t kMaxStops = 16;
+inline constexpr size_t kMaxStopBytes = 4096;  // The limit for all stop strings together.
+inline constexpr double kMaxTimeoutSeconds = 86'400.0;
+
+// How to generate and deliver answers. A protocol sets the members that it has fields for.
+struct GenerationParameters {
+  std::string model;                   // Empty: not named.
+  std::optional<uint32_t> max_tokens;  // nullopt: the room left. 0: only read the prompt.
+  bool fit_max_tokens = false;         // A max_tokens beyond the context is lowered, not refused.
+  SequenceOptions sequence;            // Without max_new_tokens, which needs the prompt's length.
+  // Set if sequence.grammar is that of a JSON Schema.
+  std::optional<jinja::Value> answer_schema;
+  bool seed_given = false;  // Otherwise the handler draws one.
+  uint32_t choice_count = 1;
+  bool want_logprobs = false;
+  uint32_t top_logprobs = 0;
+  std::optional<uint32_t> prompt_logprobs;  // The same for each token of the prompt.
+  bool scores_prompt = false;               // The engine reports every position of the prompt.
+  bool want_hidden = false;                 // It reports hidden states, for embeddings.
+  bool echo = false;                        // Answers begin with their prompt.
+  bool return_tokens_as_token_ids = false;
+  bool return_token_ids = false;
+  bool stream = false;
+  bool include_usage = false;
+  bool continuous_usage = false;  // In every event, not only in the last.
+  bool explain = false;           // "kvasir": true.
+  std::string user;
+  std::string cache_salt;
+  bool no_store = false;  // Neither finds cached KV nor leaves any that another request finds.
+  int32_t priority = 0;
+  std::optional<double> timeout_s;
+  std::string repeated_json;  // An object with the fields of the request that the reply repeats.
+};
+
+// Which of the tools an answer may call, and whether it must.
+struct ToolChoice {
+  bool required = false;
+  std::string only;  // Empty: any tool.
+  std::optional<bool> parallel;
+};
+
+struct ChatPromptInput {
+  ChatInput chat;  // Without a time. "content" is always a string.
+  ToolChoice tool_choice;
+  bool continue_final_message = false;
+  const char* field = "messages";  // The request's field with the conversation, for errors.
+};
+
+struct ChatRequest {
+  GenerationParameters generation;
+  ChatPromptInput prompt;
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_API_PROTOCOLS_CHAT_REQUEST_H_

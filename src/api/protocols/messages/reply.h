@@ -1,0 +1,38 @@
+// Replies of Anthropic's API as JSON text: messages, the events of their streams, errors.
+//
+// Thread: MessagesReply: one at a time; FormatMessagesError is a pure function.
+// Source: Anthropic API reference, "Messages", "Streaming Messages" and "Errors".
+#ifndef KVASIR_API_PROTOCOLS_MESSAGES_REPLY_H_
+#define KVASIR_API_PROTOCOLS_MESSAGES_REPLY_H_
+
+#include <string>
+#include <string_view>
+
+#include "api/error.h"
+#include "api/protocols/block_reply.h"
+
+namespace kvasir {
+
+class MessagesReply : public BlockReply {
+ public:
+  explicit MessagesReply(const Generation& generation);
+
+ private:
+  std::string Whole() const override;
+  void OnOpen(uint64_t prompt_tokens) override;
+  void OnBegin(const Block& block) override;
+  void OnText(const Block& block, std::string_view text) override;
+  void OnEnd(const Block& block) override;
+  void OnFinish() override;
+  std::string StopReason() const;
+
+  const std::string id_;
+  const std::string model_;
+};
+
+// An error, as the body of a reply and as an event.
+std::string FormatMessagesError(const ApiError& error);
+
+}  // namespace kvasir
+
+#endif  // KVASIR_API_PROTOCOLS_MESSAGES_REPLY_H_

@@ -1,0 +1,31 @@
+// The "messages" and "tools" of a chat request: checked, and messages brought into the one form
+// that chat templates expect.
+//
+// Errors name the path of what is wrong: "messages[2].content[0].type". The meaning of the
+// functions in "tools", in particular their schemas, is not checked.
+// Thread: pure functions.
+// Source: OpenAI API reference, "Create chat completion".
+#ifndef KVASIR_API_PROTOCOLS_OPENAI_CHAT_MESSAGES_H_
+#define KVASIR_API_PROTOCOLS_OPENAI_CHAT_MESSAGES_H_
+
+#include <optional>
+
+#include "api/error.h"
+#include "text/jinja/value.h"
+
+namespace kvasir {
+
+// Fills `out` with the messages of the array `messages`: every "content" is a string (text parts
+// are joined by newlines, a null content of the assistant becomes "") and the order of keys is
+// kept. Arguments of tool calls stay as they are, text or object: the template gets the form that
+// it expects (text/chat/chat_template.h).
+std::optional<ApiError> NormalizeMessages(const jinja::Value& messages, bool developer_is_system,
+                                          jinja::Value* out);
+
+// Whether each entry of the array `tools` is a function as the API describes it. Templates print
+// whatever they find, so a wrong entry would silently become part of the prompt.
+std::optional<ApiError> CheckTools(const jinja::Value& tools);
+
+}  // namespace kvasir
+
+#endif  // KVASIR_API_PROTOCOLS_OPENAI_CHAT_MESSAGES_H_

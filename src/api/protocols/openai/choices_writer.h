@@ -1,0 +1,60 @@
+// ChoicesWriter: writes OpenAI's chat completions and plain completions, whose replies are lists of
+// choices. Choice `i` of prompt `p` has the index `p * n + i`. Thread: one at a time.
+#ifndef KVASIR_API_PROTOCOLS_OPENAI_CHOICES_WRITER_H_
+#define KVASIR_API_PROTOCOLS_OPENAI_CHOICES_WRITER_H_
+
+#include <cstddef>
+#include <optional>
+#include <string>
+#include <vector>
+
+#include "api/generation.h"
+#include "api/protocols/openai/reply.h"
+#include "api/protocols/reply_writer.h"
+
+namespace kvasir {
+
+class ChoicesWriter : public ReplyWriter {
+ public:
+  ChoicesWriter(const Generation& generation, bool chat);
+
+  void Open(EventStream& stream) override { stream_ = &stream; }
+  void AddPosition(size_t prompt, TokenEvent&& event) override;
+  void AddToken(size_t prompt, TokenEvent&& event) override;
+  void Explain(const Explanation& explanation) override { explanation_ = explanation; }
+  std::string Finish(const UsageCounts& usage) override;
+  size_t bytes() const override { return bytes_; }
+
+ private:
+  // What the reply shows of a prompt. Each member is empty unless the request asks for it.
+  struct Prompt {
+    std::string echo;
+    std::vector<TokenId> ids;
+    std::vector<ScoredToken> scores;
+  };
+  struct Choice {
+    ChoicePiece piece;  // All of the choice; in a stream, the part that no chunk has shown yet.
+    std::optional<AnswerParser> parser;  // Chat only.
+    bool begun = false;
+  };
+
+  void Begin(const Prompt& prompt, Choice& choice);
+  void AddText(Choice& choice, const std::string& text, bool last);
+  // Sends `choice.piece` as a chunk and empties it. Does nothing for a whole reply.
+  void Flush(Choice& choice);
+
+  const GenerationParameters parameters_;
+  const AnswerParser::Options answer_;
+  const uint64_t random_;
+  ReplyStyle style_;
+  UsageCounts so_far_;
+  EventStream* stream_ = nullptr;
+  std::vector<Prompt> prompts_;
+  std::vector<Choice> choices_;
+  std::optional<Explanation> explanation_;  // Not shown yet.
+  size_t bytes_ = 0;
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_API_PROTOCOLS_OPENAI_CHOICES_WRITER_H_

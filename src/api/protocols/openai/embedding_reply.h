@@ -1,0 +1,51 @@
+// Embeddings: hidden states of the model, pooled into one vector of length 1 for each text.
+//
+// Thread: pure functions; a writer, one at a time.
+// Source: OpenAI API reference, "Create embeddings".
+#ifndef KVASIR_API_PROTOCOLS_OPENAI_EMBEDDING_REPLY_H_
+#define KVASIR_API_PROTOCOLS_OPENAI_EMBEDDING_REPLY_H_
+
+#include <cstdint>
+#include <span>
+#include <string>
+#include <vector>
+
+#include "api/protocols/reply_writer.h"
+
+namespace kvasir {
+
+struct EmbeddingForm {
+  uint32_t dimensions = 0;  // Keep so many numbers of each vector; 0: all.
+  bool base64 = false;      // The bytes of float32 numbers, least significant first.
+};
+
+// Adds a hidden state to the sum for a mean. `sum` may be empty.
+void AddHiddenState(std::span<const float> hidden, std::vector<double>* sum);
+
+// The vector in the direction of `pooled` with `dimensions` numbers (0: all) and the length 1.
+std::vector<float> NormalizedEmbedding(std::span<const double> pooled, uint32_t dimensions);
+
+// The whole reply.
+std::string FormatEmbeddings(const std::string& model, const EmbeddingForm& form,
+                             const std::vector<std::vector<double>>& pooled,
+                             const UsageCounts& usage);
+
+class EmbeddingsWriter : public ReplyWriter {
+ public:
+  // `width` is the number of values in a hidden state.
+  EmbeddingsWriter(std::string model, const EmbeddingForm& form, size_t input_count, size_t width);
+
+  void AddPosition(size_t prompt, TokenEvent&& event) override;
+  std::string Finish(const UsageCounts& usage) override;
+  size_t bytes() const override { return bytes_; }
+
+ private:
+  const std::string model_;
+  const EmbeddingForm form_;
+  const size_t bytes_;
+  std::vector<std::vector<double>> sums_;  // For each input, the hidden states that count.
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_API_PROTOCOLS_OPENAI_EMBEDDING_REPLY_H_

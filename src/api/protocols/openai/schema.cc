@@ -1,0 +1,236 @@
+#include "api/protocols/openai/schema.h"
+
+#include <utility>
+
+#include "api/answer_grammar.h"
+#include "api/protocols/openai/chat_messages.h"
+#include "api/protocols/shared_fields.h"
+
+namespace kvasir {
+namespace {
+
+constexpr size_t kMaxTextBytes = size_t{1} << 30;
+
+// Unsupported fields that would change the answer. They are accepted if they are off: null, false,
+// [], ..., or the number that means off for this field.
+struct Unsupported {
+  const char* name;
+  const char* what;
+  double off = 0.0;
+};
+constexpr Unsupported kUnsupported[] = {
+    {"audio", "audio output"},
+    {"web_search_options", "web search"},
+    {"functions", "this older form of 'tools'"},
+    {"function_call", "this older form of 'tool_choice'"},
+    {"use_beam_search", "beam search"},
+    {"stop_token_ids", "a list of stop tokens"},
+    {"bad_words", "a list of banned words"},
+    {"truncate_prompt_tokens", "truncation of the prompt"},
+    {"allowed_token_ids", "a list of allowed tokens"},
+    {"logits_processors", "code in a request"},
+    {"include_stop_str_in_output", "keeping the stop string in the answer"},
+    {"n_predict", "this name of 'max_tokens'", -1.0},
+    {"repeat_penalty", "this name of 'repetition_penalty'", 1.0},
+    {"typical_p", "typical sampling", 1.0},
+    {"mirostat", "Mirostat sampling"},
+    {"dynatemp_range", "a dynamic temperature"},
+    {"dry_multiplier", "DRY sampling"},
+    {"xtc_probability", "XTC sampling"},
+    {"suffix", "inserting text before a suffix"},
+    {"lora", "adapters"},
+};
+
+void RefuseUnsupported(RequestFields& fields) {
+  for (const Unsupported& field : kUnsupported) {
+    if (fields.IsOff(field.name) || fields.IsNumber(field.name, field.off)) continue;
+    fields.Fail(UnsupportedField(field.name, field.what));
+  }
+  if (!fields.IsOff("modalities")) {
+    std::vector<std::string> modalities;
+    fields.ReadStrings("modalities", 8, &modalities);
+    for (const std::string& modality : modalities) {
+      if (modality == "text") continue;
+      fields.Fail(UnsupportedField("modalities", fmt::format("the modality '{}'", modality)));
+    }
+  }
+}
+
+// What the reply shows besides the answers.
+void ReadReplyOptions(RequestFields& fields, GenerationParameters* out) {
+  fields.ReadBoolIn("stream_options", "include_usage", &out->include_usage);
+  fields.ReadBoolIn("stream_options", "continuous_usage_stats", &out->continuous_usage);
+  if (fields.Has("stream_options") && !out->stream) {
+    fields.Fail(
+        BadField("stream_options", "'stream_options' is only allowed with \"stream\": true"));
+  }
+  fields.ReadBool("return_tokens_as_token_ids", &out->return_tokens_as_token_ids);
+  fields.ReadBool("return_token_ids", &out->return_token_ids);
+  fields.ReadBool("kvasir", &out->explain);
+  int64_t top = 0;
+  if (!fields.ReadInteger("prompt_logprobs", 0, kMaxTopLogprobs, &top)) return;
+  out->prompt_logprobs = static_cast<uint32_t>(top);
+  out->scores_prompt = true;
+  if (out->stream) fields.Fail(BadField("prompt_logprobs", "'prompt_logprobs' cannot be streamed"));
+}
+
+void ReadChoiceCount(RequestFields& fields, GenerationParameters* out) {
+  int64_t integer = 0;
+  if (fields.ReadInteger("n", 1, kMaxChoices, &integer)) {
+    out->choice_count = static_cast<uint32_t>(integer);
+  }
+  if (fields.ReadInteger("best_of", 0, kMaxChoices, &integer) && integer != 0 &&
+      integer != int64_t{out->choice_count}) {
+    fields.Fail(UnsupportedField("best_of", "choosing among more answers than 'n'"));
+  }
+}
+
+// The fields that chat and plain completions have in common.
+void ReadGeneration(RequestFields& fields, const FieldNames& names, const SchemaContext& context,
+                    GenerationParameters* out) {
+  RefuseUnsupported(fields);
+  ReadDelivery(fields, names, out);
+  ReadReplyOptions(fields, out);
+  ReadLength(fields, names, out);
+  ReadChoiceCount(fields, out);
+  ReadSampling(fields, context.sampling, out);
+  fields.ReadLogitBias("logit_bias", &out->sequence.sampling.logit_bias);
+  ReadAnswerGrammar(fields, context, out);
+  if (fields.error().has_value()) return;
+  const Status status = out->sequence.sampling.Validate(context.vocab_size);
+  // Every range was checked above but that of the ids.
+  if (!status.ok()) fields.Fail(BadField("logit_bias", "{}", MessageOf(status)));
+}
+
+void ReadChatPrompt(RequestFields& fields, const SchemaContext& context, ChatPromptInput* out) {
+  ChatInput& chat = out->chat;
+  const jinja::Value* const messages = fields.ReadArray("messages");
+  if (messages == nullptr) {
+    return fields.Fail(BadField("messages", "'messages' is missing; an array is expected"));
+  }
+  fields.Fail(NormalizeMessages(*messages, context.developer_is_system, &chat.messages));
+  if (const jinja::Value* const tools = fields.ReadArray("tools")) {
+    fields.Fail(CheckTools(*tools));
+    if (!tools->items().empty()) chat.tools = *tools;
+  }
+  ReadToolChoice(fields, "tool_choice.function.name", out);
+  ReadTemplateVariables(fields, out);
+  bool continues = false;
+  fields.ReadBool("continue_final_message", &continues);
+  const bool given = fields.ReadBool("add_generation_prompt", &chat.add_generation_prompt);
+  if (!continues) return;
+  if (given && chat.add_generation_prompt) {
+    fields.Fail(
+        BadField("continue_final_message",
+                 "'continue_final_message' and 'add_generation_prompt' exclude each other"));
+  }
+  ContinueFinalMessage(fields, "continue_final_message", out);
+}
+
+}  // namespace
+
+std::optional<ApiError> ParseChatRequest(std::string_view body, const SchemaContext& context,
+                                         ChatRequest* out) {
+  RequestFields fields(body);
+  ReadGeneration(fields, {.newer_max_tokens = "max_completion_tokens"}, context, &out->generation);
+  if (!fields.IsOff("echo")) {
+    fields.Fail(UnsupportedField("echo", "repeating messages (POST /v1/completions repeats)"));
+  }
+  ReadChatPrompt(fields, context, &out->prompt);
+  fields.ReadBool("logprobs", &out->generation.want_logprobs);
+  int64_t top = 0;
+  if (fields.ReadInteger("top_logprobs", 0, kMaxTopLogprobs, &top)) {
+    out->generation.top_logprobs = static_cast<uint32_t>(top);
+    if (top > 0 && !out->generation.want_logprobs) {
+      fields.Fail(BadField("top_logprobs", "'top_logprobs' needs \"logprobs\": true"));
+    }
+  }
+  return fields.error();
+}
+
+std::optional<ApiError> ParseCompletionRequest(std::string_view body, const SchemaContext& context,
+                                               CompletionRequest* out) {
+  RequestFields fields(body);
+  ReadGeneration(fields, {.least_max_tokens = 0}, context, &out->generation);
+  if (!fields.ReadPrompts("prompt", context.vocab_size, kMaxPrompts, &out->prompts)) {
+    fields.Fail(BadField("prompt", "'prompt' is missing"));
+  }
+  int64_t top = 0;
+  if (fields.ReadInteger("logprobs", 0, kMaxTopLogprobs, &top)) {
+    out->generation.want_logprobs = true;
+    out->generation.top_logprobs = static_cast<uint32_t>(top);
+  }
+  fields.ReadBool("echo", &out->generation.echo);
+  if (out->generation.echo && out->generation.want_logprobs) out->generation.scores_prompt = true;
+  fields.ReadBool("parse_special", &out->parse_special);
+  return fields.error();
+}
+
+std::optional<ApiError> ParseTokenizeRequest(std::string_view body, const SchemaContext& context,
+                                             TokenizeRequest* out) {
+  RequestFields fields(body);
+  fields.ReadString("model", kMaxNameBytes, &out->model);
+  if (fields.Has("messages") && (fields.Has("content") || fields.Has("prompt"))) {
+    fields.Fail(BadField("messages", "'messages' and a text exclude each other"));
+  }
+  // llama-server's form, or vLLM's, each with its own default.
+  if (fields.ReadString("content", kMaxTextBytes, &out->text)) {
+    out->add_special = false;
+  } else if (fields.ReadString("prompt", kMaxTextBytes, &out->text)) {
+    out->add_special = true;
+  } else if (fields.Has("messages")) {
+    ReadChatPrompt(fields, context, &out->chat.emplace());
+  } else {
+    fields.Fail(BadField("content", "'content' is missing; a string is expected"));
+  }
+  fields.ReadBool("add_special", &out->add_special);
+  fields.ReadBool("add_special_tokens", &out->add_special);
+  fields.ReadBool("parse_special", &out->parse_special);
+  fields.ReadBool("with_pieces", &out->with_pieces);
+  return fields.error();
+}
+
+std::optional<ApiError> ParseDetokenizeRequest(std::string_view body, const SchemaContext& context,
+                                               DetokenizeRequest* out) {
+  RequestFields fields(body);
+  fields.ReadString("model", kMaxNameBytes, &out->model);
+  if (!fields.ReadTokens("tokens", context.vocab_size, &out->tokens)) {
+    fields.Fail(BadField("tokens", "'tokens' is missing; an array of token ids is expected"));
+  }
+  return fields.error();
+}
+
+std::optional<ApiError> ParseApplyTemplateRequest(std::string_view body,
+                                                  const SchemaContext& context, std::string* model,
+                                                  ChatPromptInput* out) {
+  RequestFields fields(body);
+  fields.ReadString("model", kMaxNameBytes, model);
+  ReadChatPrompt(fields, context, out);
+  return fields.error();
+}
+
+std::optional<ApiError> ParseEmbeddingRequest(std::string_view body, const SchemaContext& context,
+                                              EmbeddingRequest* out) {
+  RequestFields fields(body);
+  ReadDelivery(fields, {}, &out->generation);
+  ReadReplyOptions(fields, &out->generation);
+  if (out->generation.stream) fields.Fail(BadField("stream", "Embeddings cannot be streamed"));
+  if (!fields.ReadPrompts("input", context.vocab_size, kMaxEmbeddingInputs, &out->inputs)) {
+    fields.Fail(BadField("input", "'input' is missing"));
+  }
+  std::string format;
+  if (fields.ReadString("encoding_format", kMaxNameBytes, &format)) {
+    out->form.base64 = format == "base64";
+    if (format != "base64" && format != "float") {
+      fields.Fail(BadField("encoding_format",
+                           "'encoding_format' is '{}', must be \"float\" or \"base64\"", format));
+    }
+  }
+  int64_t dimensions = 0;
+  if (fields.ReadInteger("dimensions", 1, context.embedding_size, &dimensions)) {
+    out->form.dimensions = static_cast<uint32_t>(dimensions);
+  }
+  return fields.error();
+}
+
+}  // namespace kvasir

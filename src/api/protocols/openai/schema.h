@@ -1,0 +1,73 @@
+// Request bodies of the OpenAI API, with the extensions that vLLM's and llama-server's users know,
+// as typed values. Every 400 that does not need the tokenized prompt is decided here.
+//
+// docs/HTTP_API.md lists the fields, their ranges and defaults. Unknown fields are ignored; fields
+// that are known elsewhere and would change the answer but are not supported are refused by name.
+// Thread: pure functions.
+// Source: OpenAI API reference, "Create chat completion" and "Create completion".
+#ifndef KVASIR_API_PROTOCOLS_OPENAI_SCHEMA_H_
+#define KVASIR_API_PROTOCOLS_OPENAI_SCHEMA_H_
+
+#include <cstdint>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "api/error.h"
+#include "api/protocols/chat_request.h"
+#include "api/protocols/openai/embedding_reply.h"
+#include "api/request_fields.h"
+
+namespace kvasir {
+
+inline constexpr uint32_t kMaxChoices = 128;
+inline constexpr size_t kMaxPrompts = 256;
+inline constexpr size_t kMaxEmbeddingInputs = 2048;
+inline constexpr uint32_t kMaxTopLogprobs = 20;
+
+struct CompletionRequest {
+  GenerationParameters generation;
+  std::vector<PromptInput> prompts;  // At least one.
+  bool parse_special = true;         // Control tokens written in string prompts are control tokens.
+};
+
+struct EmbeddingRequest {
+  GenerationParameters generation;
+  std::vector<PromptInput> inputs;  // At least one.
+  EmbeddingForm form;
+};
+
+struct TokenizeRequest {
+  std::string model;
+  std::string text;
+  std::optional<ChatPromptInput> chat;  // In place of the text.
+  bool add_special = false;             // BOS in front, if the model has it.
+  bool parse_special = true;
+  bool with_pieces = false;
+};
+
+struct DetokenizeRequest {
+  std::string model;
+  std::vector<TokenId> tokens;
+};
+
+// Each function returns an error, or fills `out` and returns nullopt.
+std::optional<ApiError> ParseChatRequest(std::string_view body, const SchemaContext& context,
+                                         ChatRequest* out);
+std::optional<ApiError> ParseCompletionRequest(std::string_view body, const SchemaContext& context,
+                                               CompletionRequest* out);
+std::optional<ApiError> ParseTokenizeRequest(std::string_view body, const SchemaContext& context,
+                                             TokenizeRequest* out);
+std::optional<ApiError> ParseDetokenizeRequest(std::string_view body, const SchemaContext& context,
+                                               DetokenizeRequest* out);
+std::optional<ApiError> ParseEmbeddingRequest(std::string_view body, const SchemaContext& context,
+                                              EmbeddingRequest* out);
+// The fields of a chat request that make its prompt; the others are ignored.
+std::optional<ApiError> ParseApplyTemplateRequest(std::string_view body,
+                                                  const SchemaContext& context, std::string* model,
+                                                  ChatPromptInput* out);
+
+}  // namespace kvasir
+
+#endif  // KVASIR_API_PROTOCOLS_OPENAI_SCHEMA_H_

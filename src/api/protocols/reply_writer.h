@@ -1,0 +1,91 @@
+// ReplyWriter: turns what the engine generates for one request into the reply of a protocol.
+//
+// The calls come in this order: Open if the reply is streamed; AddPosition, AddToken and Explain as
+// the engine goes on; Finish, unless the request fails. Thread: one at a time.
+#ifndef KVASIR_API_PROTOCOLS_REPLY_WRITER_H_
+#define KVASIR_API_PROTOCOLS_REPLY_WRITER_H_
+
+#include <cstddef>
+#include <cstdint>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <utility>
+
+#include "api/protocols/protocol.h"
+#include "engine/request.h"
+
+namespace kvasir {
+
+struct UsageCounts {
+  uint64_t prompt_tokens = 0;
+  uint64_t cached_tokens = 0;
+  uint64_t completion_tokens = 0;
+};
+
+// The place where a prompt differs from the cached branch with the longest common prefix.
+struct Divergence {
+  uint32_t prompt = 0;  // Which prompt of the request.
+  uint32_t token = 0;   // Index of the first token that is not in the cache.
+  // A few tokens of the prompt's text: before `token`, and from `token` on.
+  std::string before;
+  std::string after;
+  bool retokenized = false;  // The cached branch has the same text there in other tokens.
+};
+
+// The "kvasir" block: where the time went, and what was reused.
+struct Explanation {
+  uint64_t prompt_tokens = 0;
+  uint64_t cached_tokens = 0;
+  StoredTokens stored_tokens;  // Part of cached_tokens.
+  // The first prompt's last full block, as GET /v1/kv names it. Empty: there is none.
+  std::string last_block;
+  std::optional<Divergence> diverged_at;
+  uint64_t draft_tokens = 0;           // Guessed tokens that were verified,
+  uint64_t accepted_draft_tokens = 0;  // and those of them that were right.
+  double queue_ms = 0;
+  double prefill_ms = 0;
+  double decode_ms = 0;
+};
+
+// The events of a streamed reply, framed, until they are taken to be sent.
+class EventStream {
+ public:
+  explicit EventStream(const StreamFraming& framing) : framing_(framing) {}
+
+  // `json` has no line break. Framings without names of events ignore `name`.
+  void Send(std::string_view name, std::string_view json) {
+    bytes_ += framing_.frame(name, json);
+    ++sent_;
+  }
+  uint64_t sent() const { return sent_; }
+  std::string Take() { return std::exchange(bytes_, {}); }
+
+ private:
+  const StreamFraming framing_;
+  std::string bytes_;
+  uint64_t sent_ = 0;
+};
+
+class ReplyWriter {
+ public:
+  virtual ~ReplyWriter() = default;
+
+  // Sends the first events to `stream`, which gets all later ones too and must outlive the writer.
+  virtual void Open(EventStream& /*stream*/) {}
+  // A position of a prompt with its log-probabilities or hidden state, if the request wants them.
+  virtual void AddPosition(size_t /*prompt*/, TokenEvent&& /*event*/) {}
+  // The next token of an answer to this prompt.
+  virtual void AddToken(size_t /*prompt*/, TokenEvent&& /*event*/) {}
+  // To be shown before the next token or at the end, if the protocol has a place for it.
+  virtual void Explain(const Explanation& /*explanation*/) {}
+  // Returns the whole reply as JSON. A stream gets its last events instead.
+  virtual std::string Finish(const UsageCounts& usage) = 0;
+
+  // About how much memory the reply needs, as far as that is known. O(1).
+  virtual size_t bytes() const = 0;
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_API_PROTOCOLS_REPLY_WRITER_H_

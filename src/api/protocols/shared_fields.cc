@@ -1,0 +1,180 @@
+#include "api/protocols/shared_fields.h"
+
+#include <algorithm>
+
+#include "text/jinja/json.h"
+
+namespace kvasir {
+namespace {
+
+constexpr int64_t kMaxTokenCount = INT32_MAX;
+
+void ReadStops(RequestFields& fields, std::string_view name, std::vector<std::string>* out) {
+  fields.ReadStrings(name, kMaxStops, out);
+  size_t bytes = 0;
+  for (const std::string& stop : *out) bytes += stop.size();
+  if (bytes <= kMaxStopBytes) return;
+  fields.Fail(BadField(name, "The strings of '{}' have {} bytes together, at most {} are allowed",
+                       name, bytes, kMaxStopBytes));
+}
+
+bool HasTool(const jinja::Value& tools, std::string_view name) {
+  if (tools.is(jinja::Kind::kNone)) return false;
+  return std::any_of(tools.items().begin(), tools.items().end(), [&](const jinja::Value& tool) {
+    return StringMember(*FindMember(tool, "function"), "name") == name;
+  });
+}
+
+}  // namespace
+
+void ReadDelivery(RequestFields& fields, const FieldNames& names, GenerationParameters* out) {
+  fields.ReadString("model", kMaxNameBytes, &out->model);
+  fields.ReadBool("stream", &out->stream);
+  fields.ReadString(names.user, kMaxNameBytes, &out->user);
+  fields.ReadString("cache_salt", kMaxNameBytes, &out->cache_salt);
+  fields.ReadBool("no_store", &out->no_store);
+  int64_t integer = 0;
+  if (fields.ReadInteger("priority", INT32_MIN, INT32_MAX, &integer)) {
+    out->priority = static_cast<int32_t>(integer);
+  }
+  double seconds = 0.0;
+  if (fields.ReadNumber("timeout_s", 0.001, kMaxTimeoutSeconds, &seconds)) out->timeout_s = seconds;
+}
+
+void ReadLength(RequestFields& fields, const FieldNames& names, GenerationParameters* out) {
+  int64_t integer = 0;
+  for (const char* name : {names.max_tokens, names.newer_max_tokens}) {
+    if (name != nullptr &&
+        fields.ReadInteger(name, names.least_max_tokens, kMaxTokenCount, &integer)) {
+      out->max_tokens = static_cast<uint32_t>(integer);
+    }
+  }
+  if (fields.ReadInteger("min_tokens", 0, kMaxTokenCount, &integer)) {
+    out->sequence.min_new_tokens = static_cast<uint32_t>(integer);
+    if (out->max_tokens.has_value() && out->sequence.min_new_tokens > *out->max_tokens) {
+      fields.Fail(BadField("min_tokens", "'min_tokens' is {}, more than the {} of '{}'", integer,
+                           *out->max_tokens, names.max_tokens));
+    }
+  }
+  if (names.stop != nullptr) ReadStops(fields, names.stop, &out->sequence.stops);
+  fields.ReadBool("ignore_eos", &out->sequence.ignore_eos);
+}
+
+void ReadSampling(RequestFields& fields, const SamplingDefaults& defaults,
+                  GenerationParameters* out) {
+  SamplingOptions& sampling = out->sequence.sampling;
+  defaults.ApplyTo(&sampling);
+  double number = 0.0;
+  int64_t integer = 0;
+  if (fields.ReadNumber("temperature", 0.0, 2.0, &number)) {
+    sampling.temperature = static_cast<float>(number);
+  }
+  // 0 is in OpenAI's range and means the best token alone.
+  if (fields.ReadNumber("top_p", 0.0, 1.0, &number)) {
+    sampling.top_p = number > 1e-9 ? static_cast<float>(number) : 1e-9f;
+  }
+  if (fields.ReadInteger("top_k", -1, kMaxTokenCount, &integer)) {
+    sampling.top_k = integer < 0 ? 0 : static_cast<uint32_t>(integer);
+  }
+  if (fields.ReadNumber("min_p", 0.0, 1.0, &number)) sampling.min_p = static_cast<float>(number);
+  if (fields.ReadNumber("presence_penalty", -2.0, 2.0, &number)) {
+    sampling.presence_penalty = static_cast<float>(number);
+  }
+  if (fields.ReadNumber("frequency_penalty", -2.0, 2.0, &number)) {
+    sampling.frequency_penalty = static_cast<float>(number);
+  }
+  if (fields.ReadNumber("repetition_penalty", 0.01, 100.0, &number)) {
+    sampling.repetition_penalty = static_cast<float>(number);
+  }
+  if (fields.ReadInteger("seed", INT64_MIN, INT64_MAX, &integer)) {
+    sampling.seed = static_cast<uint64_t>(integer);
+    out->seed_given = true;
+  }
+}
+
+std::optional<ApiError> CheckFunction(const std::string& path, const jinja::Value& function,
+                                      std::string_view schema) {
+  const jinja::Value* const parameters = FindMember(function, schema);
+  if (parameters != nullptr && !parameters->is(jinja::Kind::kDict)) {
+    return WrongMember(fmt::format("{}.{}", path, schema), parameters, "an object");
+  }
+  const jinja::Value* const type =
+      parameters == nullptr ? nullptr : FindMember(*parameters, "type");
+  if (type != nullptr && type->is(jinja::Kind::kString) && type->view() != "object") {
+    return WrongMember(fmt::format("{}.{}.type", path, schema), type, "\"object\"");
+  }
+  const jinja::Value* const description = FindMember(function, "description");
+  if (description == nullptr || description->is(jinja::Kind::kString)) return std::nullopt;
+  return BadField(path + ".description", "{}.description must be a string", path);
+}
+
+void RequireAnyCall(RequestFields& fields, ChatPromptInput* out) {
+  out->tool_choice.required = true;
+  if (!out->chat.tools.is(jinja::Kind::kNone)) return;
+  fields.Fail(BadField("tool_choice", "'tool_choice' asks for a call, but there are no 'tools'"));
+}
+
+void RequireCallOf(RequestFields& fields, std::string_view name, ChatPromptInput* out) {
+  if (!HasTool(out->chat.tools, name)) {
+    return fields.Fail(BadField("tool_choice", "'tool_choice' must name a function of 'tools'"));
+  }
+  out->tool_choice.required = true;
+  out->tool_choice.only = name;
+}
+
+void ReadToolChoice(RequestFields& fields, std::string_view name_field, ChatPromptInput* out) {
+  bool parallel = true;
+  if (fields.ReadBool("parallel_tool_calls", &parallel)) out->tool_choice.parallel = parallel;
+  std::string choice;
+  if (!fields.IsString("tool_choice")) {
+    if (!fields.ReadTypeOf("tool_choice", &choice)) return;
+    if (choice != "function") {
+      return fields.Fail(UnsupportedField("tool_choice", fmt::format("the type '{}'", choice)));
+    }
+    const bool named = fields.IsString(name_field);
+    return RequireCallOf(fields, named ? fields.ReadValue(name_field)->view() : "", out);
+  }
+  if (!fields.ReadString("tool_choice", kMaxNameBytes, &choice)) return;
+  if (choice == "none") {
+    out->chat.tools = jinja::Value::None();
+  } else if (choice == "required") {
+    RequireAnyCall(fields, out);
+  } else if (choice != "auto") {
+    fields.Fail(BadField("tool_choice",
+                         "'tool_choice' is '{}', must be \"none\", \"auto\", \"required\" or an "
+                         "object",
+                         choice));
+  }
+}
+
+void ReadTemplateVariables(RequestFields& fields, ChatPromptInput* out) {
+  if (const jinja::Value* const variables = fields.ReadObject("chat_template_kwargs")) {
+    out->chat.variables = *variables;
+  }
+}
+
+void ContinueFinalMessage(RequestFields& fields, std::string_view asked_by, ChatPromptInput* out) {
+  const jinja::Value& last = out->chat.messages.items().back();
+  if (StringMember(last, "role") != "assistant" || StringMember(last, "content").empty()) {
+    fields.Fail(BadField(asked_by,
+                         "'{}' needs an assistant message with content at the end of '{}'",
+                         asked_by, out->field));
+  }
+  out->continue_final_message = true;
+  out->chat.add_generation_prompt = false;
+}
+
+std::optional<ApiError> CheckArgumentText(const std::string& path, std::string_view arguments) {
+  // A template may want the object that the text spells; text that is no JSON stays text.
+  const Status parsed = jinja::ParseJson(arguments).status();
+  if (parsed.code() != StatusCode::kResourceExhausted) return std::nullopt;
+  return BadField(path, "The JSON of {} {}", path, MessageOf(parsed));
+}
+
+ApiError WrongMember(const std::string& path, const jinja::Value* member,
+                     std::string_view expected) {
+  return BadField(path, "{} {}; {} is expected", path,
+                  member == nullptr ? "is missing" : "has the wrong type", expected);
+}
+
+}  // namespace kvasir
