@@ -20,7 +20,7 @@ kvasir_entry(lint/clang-tidy COMMAND nice -n 19 ${PYTHON} tools/lint.py --only c
   PROPERTIES COST 900 TIMEOUT 3600)
 
 kvasir_entry(compile/bench COMMAND nice -n 19 ninja -C build/release --quiet -j ${KVASIR_CORES} bench/all
-  PROPERTIES RESOURCE_LOCK release_build FIXTURES_REQUIRED build/release/kvasir TIMEOUT 3600 COST 100)
+  PROPERTIES RESOURCE_LOCK release_build DEPENDS build/release/kvasir TIMEOUT 3600 COST 100)
 
 kvasir_entry(fetch/models COMMAND ${PYTHON} tools/fetch_models.py
   PROPERTIES FIXTURES_SETUP fetch/models TIMEOUT 3600 COST 500)
@@ -42,12 +42,12 @@ function(add_scripts group packages)
     cmake_path(GET script PARENT_PATH folder)
     cmake_path(GET script FILENAME file)
     string(REGEX REPLACE "(.*)_test\\.py$" "${group}/\\1" name ${file})
-    file(SIZE ${script} bytes)
+    file(SIZE ${script} bytes)  # A script with more text tends to run longer.
     math(EXPR cost "1 + ${bytes} / 1000")
     kvasir_entry(${name} COMMAND ${python} -m unittest discover -v -s ${folder} -p ${file} PROPERTIES COST ${cost}
       FIXTURES_REQUIRED "build/release/kvasir;fetch/models;fetch/${group}")
     if(name MATCHES "${serial_scripts}")
-      set_tests_properties(${name} PROPERTIES RUN_SERIAL TRUE)
+      set_tests_properties(${name} PROPERTIES RUN_SERIAL TRUE TIMEOUT 1800)  # For KVASIR_DRILLS=100.
     endif()
     if(group STREQUAL "clients")
       set_tests_properties(${name} PROPERTIES LABELS extra)
