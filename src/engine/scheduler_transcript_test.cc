@@ -21,6 +21,7 @@
 #include <filesystem>
 #include <fstream>
 #include <map>
+#include <set>
 #include <sstream>
 
 #include "engine/letters_for_test.h"
@@ -239,15 +240,17 @@ class Transcript {
     return out;
   }
 
-  static std::string Describe(const StoreCommands& commands) {
+  std::string Describe(const StoreCommands& commands) {
     std::string out;
     if (!commands.copies_in.empty()) out += fmt::format(" copy-in*{}", commands.copies_in.size());
     if (!commands.offers.empty()) out += fmt::format(" offer*{}", commands.offers.size());
     for (const StoreCommands::Find& each : commands.finds) {
+      tickets_.insert(each.find.ticket);
       out += fmt::format(" {}[0,{})", each.find.ticket == 0 ? "touch" : "find",
                          each.find.names.size());
     }
     for (const StoreCommands::Load& each : commands.loads) {
+      EXPECT_TRUE(tickets_.contains(each.load.ticket)) << "a load without the ticket of its find";
       const auto count = std::count_if(each.blocks.begin(), each.blocks.end(),
                                        [](const auto& block) { return block.group == 0; });
       out += fmt::format(" load[{},{})", each.load.first, each.load.first + count);
@@ -306,6 +309,7 @@ class Transcript {
   std::unique_ptr<Scheduler> scheduler_;
   TimeUs now_ = 0;
   uint64_t next_id_ = 1;
+  std::set<uint64_t> tickets_;
   std::map<std::string, RequestId> ids_;
   std::map<RequestId, std::string> names_;
   std::map<RequestId, std::vector<TokenId>> says_;

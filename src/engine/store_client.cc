@@ -78,10 +78,10 @@ void StoreClient::CarryOut(StoreCommands& commands) {
   CopyOut(commands.offers);
   for (StoreCommands::Find& find : commands.finds) stores_[find.store]->Find(std::move(find.find));
   EndCopies();
-  for (StoreCommands::Load& load : commands.loads) loads_.push_back(std::move(load));
   for (const uint64_t ticket : commands.stopped) {
     std::erase_if(loads_, [ticket](const auto& each) { return each.load.ticket == ticket; });
   }
+  for (StoreCommands::Load& load : commands.loads) loads_.push_back(std::move(load));
   StartLoads();
 }
 

@@ -67,8 +67,8 @@ struct StoreCommands {
   std::vector<CopyIn> copies_in;
   std::vector<Offer> offers;
   std::vector<Find> finds;
+  std::vector<uint64_t> stopped;  // Tickets whose earlier loads need not start any more.
   std::vector<Load> loads;
-  std::vector<uint64_t> stopped;  // Tickets whose loads need not start any more.
 
   void Clear() {
     copies_in.clear();

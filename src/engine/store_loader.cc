@@ -108,7 +108,7 @@ void StoreLoader::Begin(Choice& choice, TimeUs now) {
   const double compute_us = cached < restore.end ? ComputeUs(cached, restore.end) : 0;
   if (compute_us < kWorthAskingUs) return;
   restore.state = State::kAsking;
-  restore.find_ticket = next_ticket_++;
+  restore.ticket = next_ticket_++;
   restore.began = now;
   restore.deadline = now + std::min(kMaxFindUs, static_cast<TimeUs>(compute_us));
   restore.answers.resize(stores_.size());
@@ -121,11 +121,9 @@ void StoreLoader::Begin(Choice& choice, TimeUs now) {
       restore.answers[i].emplace();  // As if it had nothing.
       continue;
     }
-    commands_.finds.push_back({i,
-                               {restore.find_ticket,
-                                prompt.root,
-                                {names.begin(), names.end()},
-                                kv_.layout().group_count()}});
+    commands_.finds.push_back(
+        {i,
+         {restore.ticket, prompt.root, {names.begin(), names.end()}, kv_.layout().group_count()}});
   }
 }
 
@@ -188,7 +186,6 @@ void StoreLoader::TryToLoad(Restore& restore, TimeUs now) {
   restore.state = State::kLoading;
   ++restore.tries;
   ++loading_;
-  restore.load_ticket = next_ticket_++;
   restore.source = best.source;
   restore.next_block = kv_.computed(*restore.held) / block_tokens_;
   restore.end = best.end;
@@ -207,7 +204,7 @@ void StoreLoader::RequestRuns(const Restore& restore) {
     const uint32_t run = block / kRunBlocks * kRunBlocks;
     StoreCommands::Load& command = commands_.loads.emplace_back();
     command.store = restore.source;
-    command.load.ticket = restore.load_ticket;
+    command.load.ticket = restore.ticket;
     command.load.root = prompt.root;
     command.load.run = prompt.names[run];
     command.load.first = block;
@@ -234,7 +231,7 @@ void StoreLoader::Advance(std::span<StoreReplies> replies, bool requests_run, Ti
 void StoreLoader::TakeReplies(size_t store, StoreReplies& replies, TimeUs now) {
   for (const std::unique_ptr<Restore>& restore : restores_) {
     for (StoreReplies::Found& found : replies.found) {
-      if (found.ticket != restore->find_ticket || restore->answers[store].has_value()) continue;
+      if (found.ticket != restore->ticket || restore->answers[store].has_value()) continue;
       restore->answers[store] = std::move(found.groups);
       if (found.failed || restore->state != State::kAsking) continue;
       stores_[store].silent_until = 0;
@@ -243,7 +240,7 @@ void StoreLoader::TakeReplies(size_t store, StoreReplies& replies, TimeUs now) {
     }
     if (restore->state != State::kLoading) continue;
     for (StoreLoad& load : replies.loaded) {
-      if (load.ticket == restore->load_ticket) restore->arrived.push_back(std::move(load));
+      if (load.ticket == restore->ticket) restore->arrived.push_back(std::move(load));
     }
   }
   replies.Clear();  // The others came too late.
@@ -266,7 +263,7 @@ void StoreLoader::InsertArrived(Restore& restore, uint64_t* byte_budget, TimeUs 
                       restore.next_block);
     *byte_budget -= std::min(*byte_budget, restore.bytes - bytes_before);
     const bool whole = next == load.blocks.size();
-    if (!whole || restore.next_block == restore.end) StopLoading(restore, now);
+    if (!whole || restore.next_block >= restore.end) StopLoading(restore, now);
   }
 }
 
@@ -305,7 +302,9 @@ void StoreLoader::StopLoading(Restore& restore, TimeUs now) {
   if (restore.next_block < restore.end) {
     in_flight_.Remove(*restore.choice, restore.choice->prompt().names, restore.next_block,
                       restore.end);
-    commands_.stopped.push_back(restore.load_ticket);
+    std::erase_if(commands_.loads,
+                  [&](const auto& each) { return each.load.ticket == restore.ticket; });
+    commands_.stopped.push_back(restore.ticket);
   }
   StoreSpeed& speed = stores_[restore.source].speed;
   if (restore.bytes == 0) {

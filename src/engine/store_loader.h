@@ -84,11 +84,11 @@ class StoreLoader {
   struct Restore {
     Choice* choice = nullptr;
     State state = State::kDone;
-    uint64_t find_ticket = 0;
-    uint64_t load_ticket = 0;  // A new one for each attempt.
-    TimeUs began = 0;          // When the search began; later, when loading began.
-    TimeUs deadline = 0;       // For asking, then for loading.
-    uint32_t tries = 0;        // Attempts to load.
+    // The loads have the ticket of the question, so that a store knows which of its parts answered.
+    uint64_t ticket = 0;
+    TimeUs began = 0;     // When the search began; later, when loading began.
+    TimeUs deadline = 0;  // For asking, then for loading.
+    uint32_t tries = 0;   // Attempts to load.
     std::vector<std::optional<std::vector<uint8_t>>> answers;  // [store] as StoreReplies::Found.
     size_t source = 0;                                         // The store that loads.
     uint32_t next_block = 0;  // The blocks [next_block, end) are still wanted.
