@@ -13,6 +13,7 @@
 
 #include "base/byte_size.h"
 #include "base/json.h"
+#include "base/prometheus_text.h"
 #include "cli/command.h"
 #include "cli/etcd_flags.h"
 #include "cli/option_values.h"
@@ -40,63 +41,46 @@ bool IsThisMachine(const std::string& host) {
 // All numbers of a node as Prometheus text.
 std::string NodeMetrics(const NodeServer& server, bool has_disk) {
   const NodeNumbers now = server.numbers();
-  struct Row {
-    const char* name;
-    const char* type;
-    const char* help;
-    uint64_t value;
-  };
-  std::vector<Row> rows = {
-      {"kvasir_node_connections", "gauge", "Connected engines", now.connections},
-      {"kvasir_node_closed_connections_total", "counter",
-       "Connections closed because the engine broke a rule or did not read",
-       now.closed_connections},
-      {"kvasir_node_memory_blocks", "gauge", "Blocks in memory", now.blocks},
-      {"kvasir_node_memory_bytes", "gauge", "Bytes of blocks in memory", now.bytes},
-      {"kvasir_node_memory_limit_bytes", "gauge", "Memory for blocks", now.limit_bytes},
-      {"kvasir_node_memory_evicted_blocks_total", "counter", "Blocks evicted from memory",
-       now.evicted_blocks},
-      {"kvasir_node_sent_blocks_total", "counter", "Blocks sent to engines", now.sent_blocks},
-      {"kvasir_node_sent_bytes_total", "counter", "Bytes of blocks sent to engines",
-       now.sent_bytes},
-      {"kvasir_node_missing_blocks_total", "counter",
-       "Blocks that engines asked for and did not get", now.missing_blocks},
-      {"kvasir_node_stored_blocks_total", "counter", "Blocks taken from engines",
-       now.stored_blocks},
-      {"kvasir_node_stored_bytes_total", "counter", "Bytes of blocks taken from engines",
-       now.stored_bytes},
-      {"kvasir_node_repaired_blocks_total", "counter",
-       "Blocks taken from engines that another node had and this one lacked", now.repaired_blocks},
-      {"kvasir_node_refused_blocks_total", "counter",
-       "Blocks not taken, because they were damaged or there was no memory", now.refused_blocks},
-  };
-  if (has_disk) {
-    const std::vector<Row> disk_rows = {
-        {"kvasir_node_disk_blocks", "gauge", "Blocks on the disk", now.disk.blocks},
-        {"kvasir_node_disk_bytes", "gauge", "Bytes of blocks on the disk", now.disk.bytes},
-        {"kvasir_node_disk_limit_bytes", "gauge", "Largest size on the disk", now.disk.limit_bytes},
-        {"kvasir_node_disk_loaded_blocks_total", "counter", "Blocks read from the disk",
-         now.disk.loaded_blocks},
-        {"kvasir_node_disk_written_bytes_total", "counter", "Bytes written to the disk",
-         now.disk.written_bytes},
-        {"kvasir_node_disk_damaged_blocks_total", "counter",
-         "Blocks on the disk that were not what they should be", now.disk.damaged_blocks},
-        {"kvasir_node_disk_dropped_blocks_total", "counter",
-         "Blocks that were kept in memory only, because the disk was too slow or failed",
-         now.disk.dropped_blocks + now.not_written_blocks},
-        {"kvasir_node_disk_evicted_blocks_total", "counter", "Blocks evicted from the disk",
-         now.disk.evicted_blocks},
-        {"kvasir_node_disk_up", "gauge", "1 if the disk works",
-         uint64_t{server.problem().empty() ? 1u : 0u}},
-    };
-    rows.insert(rows.end(), disk_rows.begin(), disk_rows.end());
-  }
-  std::string text;
-  for (const Row& row : rows) {
-    text += fmt::format("# HELP {0} {1}\n# TYPE {0} {2}\n{0} {3}\n", row.name, row.help, row.type,
-                        row.value);
-  }
-  return text;
+  PrometheusText text;
+  text.Gauge("kvasir_node_connections", "Connected engines", now.connections);
+  text.Counter("kvasir_node_closed_connections_total",
+               "Connections closed because the engine broke a rule or did not read",
+               now.closed_connections);
+  text.Gauge("kvasir_node_memory_blocks", "Blocks in memory", now.blocks);
+  text.Gauge("kvasir_node_memory_bytes", "Bytes of blocks in memory", now.bytes);
+  text.Gauge("kvasir_node_memory_limit_bytes", "Memory for blocks", now.limit_bytes);
+  text.Counter("kvasir_node_memory_evicted_blocks_total", "Blocks evicted from memory",
+               now.evicted_blocks);
+  text.Counter("kvasir_node_sent_blocks_total", "Blocks sent to engines", now.sent_blocks);
+  text.Counter("kvasir_node_sent_bytes_total", "Bytes of blocks sent to engines", now.sent_bytes);
+  text.Counter("kvasir_node_missing_blocks_total", "Blocks that engines asked for and did not get",
+               now.missing_blocks);
+  text.Counter("kvasir_node_stored_blocks_total", "Blocks taken from engines", now.stored_blocks);
+  text.Counter("kvasir_node_stored_bytes_total", "Bytes of blocks taken from engines",
+               now.stored_bytes);
+  text.Counter("kvasir_node_repaired_blocks_total",
+               "Blocks taken from engines that another node had and this one lacked",
+               now.repaired_blocks);
+  text.Counter("kvasir_node_refused_blocks_total",
+               "Blocks not taken, because they were damaged or there was no memory",
+               now.refused_blocks);
+  if (!has_disk) return text.Take();
+  text.Gauge("kvasir_node_disk_blocks", "Blocks on the disk", now.disk.blocks);
+  text.Gauge("kvasir_node_disk_bytes", "Bytes of blocks on the disk", now.disk.bytes);
+  text.Gauge("kvasir_node_disk_limit_bytes", "Largest size on the disk", now.disk.limit_bytes);
+  text.Counter("kvasir_node_disk_loaded_blocks_total", "Blocks read from the disk",
+               now.disk.loaded_blocks);
+  text.Counter("kvasir_node_disk_written_bytes_total", "Bytes written to the disk",
+               now.disk.written_bytes);
+  text.Counter("kvasir_node_disk_damaged_blocks_total",
+               "Blocks on the disk that were not what they should be", now.disk.damaged_blocks);
+  text.Counter("kvasir_node_disk_dropped_blocks_total",
+               "Blocks that were kept in memory only, because the disk was too slow or failed",
+               now.disk.dropped_blocks + now.not_written_blocks);
+  text.Counter("kvasir_node_disk_evicted_blocks_total", "Blocks evicted from the disk",
+               now.disk.evicted_blocks);
+  text.Gauge("kvasir_node_disk_up", "1 if the disk works", server.problem().empty() ? 1 : 0);
+  return text.Take();
 }
 
 // The same numbers for `kvasir cluster status`.
@@ -233,7 +217,7 @@ class StoreCommand : public Command {
     options.threads = 1;
     std::vector<HttpRoute> routes;
     routes.push_back({"GET", "/metrics", [&node, this](std::shared_ptr<HttpExchange> exchange) {
-                        exchange->Reply(200, "text/plain; version=0.0.4; charset=utf-8",
+                        exchange->Reply(200, PrometheusText::kContentType,
                                         NodeMetrics(node, disk_.has_value()));
                       }});
     routes.push_back(

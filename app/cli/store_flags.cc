@@ -208,6 +208,7 @@ Status StoreFlags::OpenDisk(const BlockCodec& codec, bool evict_by_uses,
   if (store.ok()) {
     opened->stores.push_back(*std::move(store));
     opened->places += (opened->places.empty() ? "" : ", ") + directory;
+    opened->directory = directory;
     return OkStatus();
   }
   if (wanted) return WithPrefix(store.status(), "--kv-disk");
@@ -227,8 +228,8 @@ Status StoreFlags::OpenCluster(const BlockCodec& codec, OpenedStores* opened) co
   auto spread = std::make_unique<SpreadStore>(SpreadStore::Options{replication == kMultiPrimary},
                                               StoreMap(), std::vector<SpreadStore::Member>(),
                                               opened->buffers, *opened->clock);
-  opened->cluster =
-      std::make_unique<ClusterStores>(*std::move(membership), *spread, codec, LogLine);
+  opened->cluster = std::make_unique<ClusterStores>(*std::move(membership), *spread, codec, LogLine,
+                                                    opened->directory);
   opened->stores.push_back(std::move(spread));
   opened->places +=
       (opened->places.empty() ? "" : ", ") + ("the storage nodes of " + WithoutLogin(*remote));
@@ -243,7 +244,7 @@ Status StoreFlags::OpenRemote(const BlockCodec& codec, OpenedStores* opened) con
   for (const std::string& url : urls) {
     // If there are several servers, Kvasir also starts while one of them is down.
     KV_ASSIGN_OR_RETURN(std::unique_ptr<BlockStore> store,
-                        OpenRemoteStore({url, LogLine, urls.size() > 1}, codec));
+                        OpenRemoteStore({url, LogLine, urls.size() > 1, opened->directory}, codec));
     if (const std::string problem = store->problem(); !problem.empty()) {
       LogLine("--kv-remote: " + problem);
       ++down;

@@ -33,7 +33,8 @@ struct OpenedStores {
   std::vector<std::unique_ptr<BlockStore>> stores;
   std::unique_ptr<ClusterStores> cluster;  // Updates one of `stores`; nullptr without a cluster.
   std::shared_ptr<BlockBuffers> buffers;
-  std::string places;  // Their directories and addresses, for people; empty: there are none.
+  std::string directory;  // The one of --kv-disk; empty: there is none.
+  std::string places;     // Their directories and addresses, for people; empty: there are none.
 
   std::vector<BlockStore*> pointers() const;
   // Saves what was offered, and disconnects.

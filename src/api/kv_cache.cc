@@ -10,6 +10,7 @@
 #include <vector>
 
 #include "api/handlers.h"
+#include "api/kv_clear_reply.h"
 #include "api/kv_schema.h"
 #include "base/counted.h"
 #include "base/json.h"
@@ -43,32 +44,33 @@ using Work = std::function<bool(KvCache& cache, TimeUs now)>;
 // Makes the reply from what Work found, on the exchange's strand, or says why there is none.
 using Formatter = std::function<std::optional<ApiError>(Json* reply)>;
 
-void Finish(Pending& pending, const Status& status, const Formatter& format) {
-  if (pending.over) return;
-  if (!status.ok()) return pending.Fail(ErrorFromStatus(status));
-  Json json;
-  const std::optional<ApiError> error = format(&json);
-  if (error.has_value()) return pending.Fail(*error);
-  pending.over = true;
-  pending.Reply(DumpJson(json));
-}
-
-void Ask(std::shared_ptr<Pending> pending, Work work, Formatter format) {
+// Runs `work`, and then `then` on the exchange's strand, unless the client has got an error.
+void AskThen(const std::shared_ptr<Pending>& pending, Work work, std::function<void()> then) {
   pending->exchange->OnDeadline(kAnswerTime, [weak = std::weak_ptr<Pending>(pending)] {
     if (const auto alive = weak.lock()) alive->Fail(TimedOut());
   });
   const TimeUs deadline =
       pending->model->clock->Now() + std::chrono::microseconds(kAnswerTime).count();
   const Status asked = pending->model->engine->Ask(
-      [pending, deadline, work = std::move(work), format = std::move(format)](
+      [pending, deadline, work = std::move(work), then = std::move(then)](
           const StatusOr<KvCache*>& cache, TimeUs now) {
         if (now >= deadline) return true;  // The client has been told.
         if (cache.ok() && !work(**cache, now)) return false;
-        pending->exchange->Post(
-            [pending, format, status = cache.status()] { Finish(*pending, status, format); });
+        pending->exchange->Post([pending, then, status = cache.status()] {
+          if (!status.ok()) pending->Fail(ErrorFromStatus(status));
+          if (!std::exchange(pending->over, true)) then();
+        });
         return true;
       });
   if (!asked.ok()) pending->Fail(ErrorFromStatus(asked));
+}
+
+void Ask(const std::shared_ptr<Pending>& pending, Work work, Formatter format) {
+  AskThen(pending, std::move(work), [pending, format = std::move(format)] {
+    Json json;
+    const std::optional<ApiError> error = format(&json);
+    error.has_value() ? pending->ApiCall::Fail(*error) : pending->Reply(DumpJson(json));
+  });
 }
 
 // The name of the empty prefix, under which all blocks are cached that the request's key may see.
@@ -381,17 +383,18 @@ void HandleKvClear(const ApiCall& call) {
   if (error.has_value()) return pending->Fail(*error);
   auto cleared = std::make_shared<KvCleared>();  // All blocks so far, and where to continue.
   cleared->next = KvCursor();
-  Ask(
+  const BlockHash root = RootFor(*pending, cache_salt);
+  AskThen(
       pending,
-      [cleared, root = RootFor(*pending, cache_salt)](KvCache& cache, TimeUs) {
+      [cleared, root, engine = call.model->engine](KvCache& cache, TimeUs now) {
+        engine->StopTransfers(root, now);
         const KvCleared page = cache.listing().Clear(root, *cleared->next, kClearBlocks);
         *cleared = {cleared->blocks + page.blocks, page.next};
         return !page.next.has_value();
       },
-      [cleared, pending, root = RootFor(*pending, cache_salt)](Json* reply) {
+      [cleared, pending, root] {
         pending->model->engine->DropStored(root);
-        *reply = {{"object", "kv.clear"}, {"blocks", cleared->blocks}};
-        return std::nullopt;
+        ReplyWhenDropped(*pending, root, cleared->blocks);
       });
 }
 

@@ -17,13 +17,19 @@ class GrowingPause {
 
   // Counts a failure, and returns the pause that follows it.
   constexpr TimeUs Next() { return last_us_ = std::clamp(2 * last_us_, first_us_, max_us_); }
-  // Counts a success: the next failure gets the first pause.
-  constexpr void Reset() { last_us_ = 0; }
+  // Counts a failure, and begins the pause that follows it.
+  constexpr void Begin(TimeUs now) { until_ = now + Next(); }
+  // Counts a success: a pause that has begun ends, and the next failure gets the first one.
+  constexpr void Reset() { last_us_ = until_ = 0; }
+
+  bool Lasts(TimeUs now) const { return now < until_; }
+  TimeUs until() const { return until_; }
 
  private:
   TimeUs first_us_;
   TimeUs max_us_;
   TimeUs last_us_ = 0;
+  TimeUs until_ = 0;
 };
 
 }  // namespace kvasir

@@ -15,8 +15,12 @@ constexpr TimeUs kFirstMapLimit = 2'000'000;
 }  // namespace
 
 ClusterStores::ClusterStores(std::unique_ptr<Membership> membership, SpreadStore& spread,
-                             const BlockCodec& codec, Log log)
-    : membership_(std::move(membership)), spread_(spread), codec_(codec), log_(std::move(log)) {
+                             const BlockCodec& codec, Log log, std::string drops_directory)
+    : membership_(std::move(membership)),
+      spread_(spread),
+      codec_(codec),
+      log_(std::move(log)),
+      drops_directory_(std::move(drops_directory)) {
   uint64_t epoch = 0;
   if (const auto map = membership_->WaitForMap(0, SteadyClock().Now() + kFirstMapLimit)) {
     Adopt(*map);
@@ -40,7 +44,7 @@ void ClusterStores::Adopt(StoreMap map) {
   const auto cannot_be_used = [&](const StoreMap::Node& node) {
     if (connected_.contains(node.address)) return false;
     StatusOr<std::unique_ptr<BlockStore>> store =
-        OpenRemoteStore({node.address, log_, /*may_be_down=*/true}, codec_);
+        OpenRemoteStore({node.address, log_, /*may_be_down=*/true, drops_directory_}, codec_);
     if (!store.ok()) {
       log_(fmt::format("the cluster has a node that cannot be used: {}: {}", node.address,
                        MessageOf(store.status())));

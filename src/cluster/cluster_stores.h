@@ -23,9 +23,10 @@ class ClusterStores {
   using Log = std::function<void(const std::string& line)>;
 
   // `spread` has no stores yet, and must outlive this object. If there is a map, it is in force when
-  // the constructor returns. `log` gets lines on several threads.
+  // the constructor returns. `log` gets lines on several threads. `drops_directory` is as in
+  // RemoteStoreOptions.
   ClusterStores(std::unique_ptr<Membership> membership, SpreadStore& spread,
-                const BlockCodec& codec, Log log);
+                const BlockCodec& codec, Log log, std::string drops_directory);
   ~ClusterStores();
 
  private:
@@ -35,6 +36,7 @@ class ClusterStores {
   SpreadStore& spread_;
   const BlockCodec codec_;
   const Log log_;
+  const std::string drops_directory_;
   std::set<std::string> connected_;  // Addresses whose stores `spread_` has.
   std::thread thread_;
 };

@@ -23,6 +23,7 @@
 
 #include "base/check.h"
 #include "base/counted.h"
+#include "base/growing_pause.h"
 #include "io/mapped_file.h"
 #include "io/whole_file.h"
 
@@ -38,8 +39,7 @@ constexpr size_t kMaxFileName = 200;  // Leaves room for ".part.origin".
 constexpr long kMaxRedirects = 10;
 constexpr int kMaxChanges = 3;  // A file that changes more often during one call is given up.
 constexpr milliseconds kPoll{100};
-constexpr milliseconds kFirstWait{500};  // Doubles with each attempt that brings no new byte.
-constexpr milliseconds kMaxWait{30'000};
+constexpr GrowingPause kFetchPause{500'000, 30'000'000};  // After attempts that bring no new byte.
 constexpr std::chrono::seconds kMaxRetryAfter{120};
 // How long to listen for surplus bytes if the server keeps the connection open.
 constexpr milliseconds kLinger{200};
@@ -476,6 +476,7 @@ void Fetcher::SetUpCurl() {
 // Repeats Ask until it succeeds, fails for good, or fails too often without progress.
 Status Fetcher::AskUntilDone() {
   failures_ = 0;
+  GrowingPause pause = kFetchPause;
   while (true) {
     retry_after_ = milliseconds(0);
     const Status status = Ask();
@@ -490,9 +491,9 @@ Status Fetcher::AskUntilDone() {
                    Counted(static_cast<uint64_t>(failures_), "attempt"));
     }
     if (record_.version.empty()) received_ = 0;
-    milliseconds wait = kPoll;
-    if (failures_ > 0) wait = std::min(kFirstWait * (1 << std::min(failures_ - 1, 10)), kMaxWait);
-    wait = std::max(wait, retry_after_);
+    if (failures_ <= 0) pause.Reset();
+    const milliseconds wait =
+        std::max(failures_ > 0 ? milliseconds(pause.Next() / 1000) : kPoll, retry_after_);
     Report(fmt::format("{}; trying again in {:.1f} s", MessageOf(status),
                        std::chrono::duration<double>(wait).count()));
     KV_RETURN_IF_ERROR(Sleep(wait));

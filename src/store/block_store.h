@@ -98,6 +98,14 @@ struct StoreNumbers {
   uint64_t dropped_blocks = 0;  // Offered and not stored.
   uint64_t evicted_blocks = 0;
   uint64_t repaired_blocks = 0;  // Copied here because the store lacked them when they were read.
+  uint64_t pending_drops = 0;    // Dropped roots whose blocks may still be there.
+};
+
+// A place that may still have blocks of a dropped root.
+struct UnconfirmedDrop {
+  std::string address;  // Or directory.
+  std::string reason;   // Empty: nothing has failed, and the store is still at work.
+  bool will_retry = true;
 };
 
 // One of the stores that a store consists of.
@@ -121,8 +129,11 @@ class BlockStore {
   // Adds the replies that came since the last call.
   virtual void Poll(StoreReplies* replies) = 0;
 
-  // Forgets all blocks under a root, soon.
+  // Deletes all blocks under a root, soon. They are not found or loaded any more, even if the place
+  // that has them is down now and comes back.
   virtual void DropRoot(const BlockHash& root) = 0;
+  // The places that have not yet confirmed the last DropRoot of this root.
+  virtual std::vector<UnconfirmedDrop> UnconfirmedDrops(const BlockHash& root) const { return {}; }
   virtual StoreNumbers numbers() const = 0;
   // Why the store does not work now; empty if it works.
   virtual std::string problem() const = 0;

@@ -31,7 +31,6 @@ constexpr TimeUs kDayUs = 86'400'000'000;
 constexpr uint64_t kWritesADay = 10;  // Multiples of the directory's limit.
 // Free space that a directory with a size limit leaves to others, at most a tenth of the disk.
 constexpr uint64_t kSpareBytes = 64 << 20;
-constexpr TimeUs kFirstWritePauseUs = 1'000'000, kLastWritePauseUs = 60'000'000;
 // A use updates the time of the block's file only if that time is older by more than this.
 constexpr TimeUs kRememberUseUs = 600'000'000;
 constexpr const char* kUnfinished = "writing-";
@@ -97,6 +96,10 @@ void ReadFolder(const std::string& path, const BlockHash& root, bool remove_unfi
 }
 
 std::string ErrorText(int error) { return std::generic_category().message(error); }
+
+std::string DropProblem(const std::string& directory, const std::string& error) {
+  return fmt::format("cleared KV is not deleted in {}: {}", directory, error);
+}
 
 // Reads until `to` is full or the file ends; the number of bytes, or -1.
 ssize_t ReadAll(int file, std::span<std::byte> to) {
@@ -211,9 +214,6 @@ void DiskStore::Poll(StoreReplies* replies) {
 
 void DiskStore::DropRoot(const BlockHash& root) {
   const BlockHash stored_root = codec_.StoredRoot(root);
-  // Renamed at once, so that no process finds its blocks any more; deleted later.
-  const std::string dropped = options_.directory + "/" + kDropped + std::to_string(::getpid()) +
-                              "-" + std::to_string(next_file_.fetch_add(1));
   {
     MutexLock lock(queue_mutex_);
     std::erase_if(offers_, [&](const StoreOffer& offer) { return offer.root == root; });
@@ -221,14 +221,40 @@ void DiskStore::DropRoot(const BlockHash& root) {
   }
   {
     MutexLock lock(mutex_);
-    index_.EraseRoot(stored_root);
+    RenameFolder(stored_root, &drops_[stored_root]);
   }
-  if (::rename(FolderOf(stored_root).c_str(), dropped.c_str()) != 0) return;  // There is none.
   {
     MutexLock lock(queue_mutex_);
-    dropped_folders_.push_back(dropped);
+    drop_came_ = true;
   }
   keeper_woken_.NotifyAll();
+}
+
+// After this no process finds the root's blocks any more. The keeper deletes them.
+void DiskStore::RenameFolder(const BlockHash& stored_root, Drop* drop) {
+  const std::string folder =
+      fmt::format("{}/{}{}-{}", options_.directory, kDropped, ::getpid(), next_file_.fetch_add(1));
+  const int error = ::rename(FolderOf(stored_root).c_str(), folder.c_str()) == 0 ? 0 : errno;
+  if (error == 0) drop->folders.push_back(folder);
+  // A read-only file system refuses even if there is no such folder.
+  drop->renamed = error == 0 || error == ENOENT ||
+                  (::access(FolderOf(stored_root).c_str(), F_OK) != 0 && errno == ENOENT);
+  drop->error = drop->renamed ? "" : ErrorText(error);
+  index_.EraseRoot(stored_root);
+}
+
+bool DiskStore::IsHidden(const BlockHash& stored_root) const {
+  MutexLock lock(mutex_);
+  const auto drop = drops_.find(stored_root);
+  return drop != drops_.end() && !drop->second.renamed;
+}
+
+std::vector<UnconfirmedDrop> DiskStore::UnconfirmedDrops(const BlockHash& root) const {
+  const BlockHash stored_root = codec_.StoredRoot(root);
+  MutexLock lock(mutex_);
+  const auto drop = drops_.find(stored_root);
+  if (drop == drops_.end()) return {};
+  return {{options_.directory, drop->second.error}};
 }
 
 StoreNumbers DiskStore::numbers() const {
@@ -237,11 +263,15 @@ StoreNumbers DiskStore::numbers() const {
   numbers.blocks = index_.blocks();
   numbers.bytes = index_.bytes();
   numbers.limit_bytes = limit_bytes_;
+  numbers.pending_drops = drops_.size();
   return numbers;
 }
 
 std::string DiskStore::problem() const {
   MutexLock lock(mutex_);
+  for (const auto& [root, drop] : drops_) {
+    if (!drop.error.empty()) return DropProblem(options_.directory, drop.error);
+  }
   return problem_;
 }
 
@@ -310,6 +340,8 @@ void DiskStore::Do(StoreFind find) {
   };
   std::vector<OldStamp> old_stamps;
   std::vector<BlockHash> names;
+  const BlockHash stored_root = codec_.StoredRoot(find.root);
+  if (IsHidden(stored_root)) find.names.clear();
   // Run by run, so that the lock is never held for long.
   for (size_t begin = 0; begin < find.names.size(); begin += kRunBlocks) {
     const size_t end = std::min(begin + kRunBlocks, find.names.size());
@@ -335,7 +367,7 @@ void DiskStore::Do(StoreFind find) {
     MutexLock lock(queue_mutex_);
     replies_.found.push_back(std::move(found));
   }
-  const std::string folder = FolderOf(codec_.StoredRoot(find.root)) + "/";
+  const std::string folder = FolderOf(stored_root) + "/";
   for (const OldStamp& old : old_stamps) {
     const timespec times[2] = {{0, UTIME_OMIT}, ToTimespec(old.stamp)};
     ::utimensat(AT_FDCWD, (folder + ToHex(old.name)).c_str(), times, 0);
@@ -350,8 +382,8 @@ void DiskStore::Do(const BlockRead& job) {
     // Blocks after a missing one are of no use.
     read = job.block < reading.loaded && !stopping_;
   }
-  read =
-      read && SteadyNow() < reading.load.deadline && Read(reading, &reading.load.blocks[job.block]);
+  read = read && SteadyNow() < reading.load.deadline && !IsHidden(reading.stored_root) &&
+         Read(reading, &reading.load.blocks[job.block]);
   {
     MutexLock lock(queue_mutex_);
     if (!read) reading.loaded = std::min(reading.loaded, job.block);
@@ -415,7 +447,7 @@ void DiskStore::Do(const std::shared_ptr<Writing>& writing) {
   {
     MutexLock lock(mutex_);
     const bool known = !offer.replace && index_.Contains(entry.name);
-    dropped = known || !owner_ || SteadyNow() < no_writes_until_ || entry.bytes > limit_bytes_ ||
+    dropped = known || !owner_ || write_pause_.Lasts(SteadyNow()) || entry.bytes > limit_bytes_ ||
               written_today_ + entry.bytes > kWritesADay * limit_bytes_;
     if (dropped && !known) ++numbers_.dropped_blocks;
     if (!dropped) writing_bytes_ += entry.bytes;
@@ -490,14 +522,13 @@ void DiskStore::NoteWritten(const DiskIndex::Entry& entry, int error) {
       ++numbers_.stored_blocks;
       numbers_.written_bytes += entry.bytes;
       written_today_ += entry.bytes;
-      pause_us_ = 0;
+      write_pause_.Reset();
     } else {
       ++numbers_.dropped_blocks;
     }
     // Writes that fail together count once.
-    if (error != 0 && error != ECANCELED && SteadyNow() >= no_writes_until_) {
-      pause_us_ = std::clamp(2 * pause_us_, kFirstWritePauseUs, kLastWritePauseUs);
-      no_writes_until_ = SteadyNow() + pause_us_;
+    if (error != 0 && error != ECANCELED && !write_pause_.Lasts(SteadyNow())) {
+      write_pause_.Begin(SteadyNow());
     }
   }
   if (error != ECANCELED) SetProblem(error == 0 ? "" : ErrorText(error));
@@ -553,9 +584,10 @@ void DiskStore::Keep() {
     RemoveDropped();
     MutexLock lock(queue_mutex_);
     const auto wake = std::chrono::steady_clock::now() + kKeeperTurn;
-    while (!stopping_ && dropped_folders_.empty() && keeper_woken_.WaitUntil(queue_mutex_, wake)) {
+    while (!stopping_ && !drop_came_ && keeper_woken_.WaitUntil(queue_mutex_, wake)) {
     }
     if (stopping_) return;
+    drop_came_ = false;
   }
 }
 
@@ -618,8 +650,10 @@ void DiskStore::ReadDirectory(bool remove_unfinished) {
   while (const dirent* root = top == nullptr ? nullptr : ::readdir(top.get())) {
     const std::optional<BlockHash> root_name = BlockHashFromHex(root->d_name);
     if (remove_unfinished && std::string_view(root->d_name).starts_with(kDropped)) {
-      MutexLock lock(queue_mutex_);
-      dropped_folders_.push_back(options_.directory + "/" + root->d_name);
+      MutexLock lock(mutex_);
+      Drop& left_over = drops_[BlockHash{}];
+      left_over.renamed = true;
+      left_over.folders.push_back(options_.directory + "/" + root->d_name);
     }
     if (!root_name.has_value()) continue;
     ReadFolder(options_.directory + "/" + root->d_name, *root_name, remove_unfinished, &index);
@@ -659,14 +693,37 @@ void DiskStore::FitToSpace() {
   if (!reason.empty()) SetProblem(reason);
 }
 
+// Deletes the folders of dropped roots. What fails is tried again in the next turn.
 void DiskStore::RemoveDropped() {
-  std::vector<std::string> folders;
+  std::vector<std::pair<BlockHash, std::string>> folders;
   {
-    MutexLock lock(queue_mutex_);
-    folders.swap(dropped_folders_);
+    MutexLock lock(mutex_);
+    for (auto& [root, drop] : drops_) {
+      if (!drop.renamed) RenameFolder(root, &drop);
+      for (const std::string& folder : drop.folders) folders.emplace_back(root, folder);
+    }
   }
-  std::error_code ignored;
-  for (const std::string& folder : folders) std::filesystem::remove_all(folder, ignored);
+  for (const auto& [root, folder] : folders) {
+    std::error_code error;
+    std::filesystem::remove_all(folder, error);
+    MutexLock lock(mutex_);
+    Drop& drop = drops_[root];
+    if (error) drop.error = error.message();
+    if (!error) std::erase(drop.folders, folder);
+  }
+  std::string failure;
+  {
+    MutexLock lock(mutex_);
+    std::erase_if(drops_, [](const auto& each) {
+      return each.second.renamed && each.second.folders.empty();
+    });
+    for (const auto& [root, drop] : drops_) {
+      if (!drop.error.empty()) failure = DropProblem(options_.directory, drop.error);
+    }
+  }
+  if (failure != std::exchange(logged_drop_failure_, failure) && !failure.empty() && options_.log) {
+    options_.log(failure);
+  }
 }
 
 }  // namespace kvasir

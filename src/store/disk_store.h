@@ -24,6 +24,7 @@
 #include <atomic>
 #include <deque>
 #include <functional>
+#include <map>
 #include <memory>
 #include <optional>
 #include <string>
@@ -31,6 +32,7 @@
 #include <variant>
 #include <vector>
 
+#include "base/growing_pause.h"
 #include "base/mutex.h"
 #include "base/status.h"
 #include "store/block_codec.h"
@@ -62,6 +64,7 @@ class DiskStore final : public BlockStore {
   void Offer(StoreOffer offer) override;
   void Poll(StoreReplies* replies) override;
   void DropRoot(const BlockHash& root) override;
+  std::vector<UnconfirmedDrop> UnconfirmedDrops(const BlockHash& root) const override;
   StoreNumbers numbers() const override;
   std::string problem() const override;
 
@@ -84,6 +87,12 @@ class DiskStore final : public BlockStore {
   struct Writing {
     StoreOffer offer;
     bool dropped = false;  // DropRoot was called meanwhile. Guarded by queue_mutex_.
+  };
+  // A dropped root whose files are not all deleted yet.
+  struct Drop {
+    bool renamed = false;              // Until then nothing under the root is found or loaded.
+    std::vector<std::string> folders;  // The new names of its folder.
+    std::string error;                 // Why the last attempt has failed.
   };
   struct Stop {};
   using Job = std::variant<Stop, StoreFind, BlockRead, std::shared_ptr<Writing>>;
@@ -109,6 +118,8 @@ class DiskStore final : public BlockStore {
   void ReadDirectory(bool remove_unfinished);
   void FitToSpace();
   void RemoveDropped();
+  void RenameFolder(const BlockHash& stored_root, Drop* drop) KV_REQUIRES(mutex_);
+  bool IsHidden(const BlockHash& stored_root) const KV_EXCLUDES(mutex_);
 
   std::string FolderOf(const BlockHash& stored_root) const;
 
@@ -120,6 +131,7 @@ class DiskStore final : public BlockStore {
   std::atomic<int> direct_flag_;  // O_DIRECT, or 0 where the file system refuses it.
   std::atomic<uint64_t> next_file_{1};
   std::array<uint64_t, 2> remembered_{};  // What the lock file says. Only the keeper uses it.
+  std::string logged_drop_failure_;       // Only the keeper uses it.
   int lock_file_ = -1;                    // Only the keeper uses it. Negative: not the owner.
 
   // Guards what callers and workers share. Held only briefly, because the engine thread must not
@@ -133,7 +145,7 @@ class DiskStore final : public BlockStore {
   std::deque<StoreFind> finds_ KV_GUARDED_BY(queue_mutex_);
   std::deque<std::shared_ptr<Reading>> readings_ KV_GUARDED_BY(queue_mutex_);
   std::deque<StoreOffer> offers_ KV_GUARDED_BY(queue_mutex_);
-  std::vector<std::string> dropped_folders_ KV_GUARDED_BY(queue_mutex_);
+  bool drop_came_ KV_GUARDED_BY(queue_mutex_) = false;
   StoreReplies replies_ KV_GUARDED_BY(queue_mutex_);
 
   mutable Mutex mutex_;
@@ -143,8 +155,9 @@ class DiskStore final : public BlockStore {
   TimeUs day_began_ KV_GUARDED_BY(mutex_) = 0;  // On the wall clock.
   uint64_t written_today_ KV_GUARDED_BY(mutex_) = 0;
   uint64_t writing_bytes_ KV_GUARDED_BY(mutex_) = 0;  // In unfinished files.
-  TimeUs no_writes_until_ KV_GUARDED_BY(mutex_) = 0;
-  TimeUs pause_us_ KV_GUARDED_BY(mutex_) = 0;
+  GrowingPause write_pause_ KV_GUARDED_BY(mutex_){1'000'000, 60'000'000};
+  // By stored root. Folders that earlier processes have left are under the empty name.
+  std::map<BlockHash, Drop> drops_ KV_GUARDED_BY(mutex_);
   std::string problem_ KV_GUARDED_BY(mutex_);
   StoreNumbers numbers_ KV_GUARDED_BY(mutex_);
 

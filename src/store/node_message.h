@@ -36,7 +36,7 @@ struct NodeMessage {
     kLoad,       // Send these blocks, in this order, within `number` milliseconds.
     kOffer,      // I have this block. It was last used `number` milliseconds ago.
     kDropRoot,   // Forget all blocks of the root.
-    kFound,      // Reply to kFind: `held`.
+    kFound,      // Reply to kFind: `held`. `number` is 1 if the disk has failed to drop the root.
     kWanted,     // Send the block of a kOffer.
     kEnd,        // Only the first `number` blocks of a kLoad are sent.
     kStored,     // Last reply to kOffer. `number` is 1 if the block is held now, else 0.

@@ -200,6 +200,11 @@ void NodeServer::Find(uint64_t peer, const NodeMessage& request) {
   NodeMessage reply;
   reply.kind = NodeMessage::Kind::kFound;
   reply.id = request.id;
+  if (disk_ != nullptr && request.blocks.empty()) {
+    for (const UnconfirmedDrop& drop : disk_->UnconfirmedDrops(request.root)) {
+      if (!drop.reason.empty()) reply.number = 1;
+    }
+  }
   StoreFind find;
   find.root = request.root;
   bool all_here = true;

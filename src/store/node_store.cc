@@ -1,132 +1,44 @@
 #include "store/node_store.h"
 
-#include <poll.h>
-#include <pthread.h>
-#include <signal.h>
-#include <sys/eventfd.h>
-#include <sys/resource.h>
-
 #include <algorithm>
-#include <array>
 #include <chrono>
 #include <iterator>
 #include <utility>
 
-#include "base/check.h"
-
 namespace kvasir {
 namespace {
 
-constexpr int kNodeStoreNice = 5;              // The thread gives way to those that compute.
 constexpr TimeUs kNodeSilence = 2'000'000;     // Then the connection counts as lost.
 constexpr TimeUs kNodeOfferLimit = 1'000'000;  // What cannot be sent so soon is dropped.
-constexpr TimeUs kNodeCloseLimit = 800'000;
-constexpr TimeUs kFirstNodePause = 250'000, kLastNodePause = 8'000'000;
-constexpr TimeUs kLongestNodeWait = 1'000'000;
 constexpr uint32_t kNodeOffersAtOnce = 4;
 constexpr std::chrono::seconds kNodeOpenLimit{5};
 constexpr size_t kMaxDamaged = 10'000;
 
 }  // namespace
 
-StatusOr<std::unique_ptr<NodeStore>> NodeStore::Open(Options options, const BlockCodec& codec) {
-  const std::optional<ServerAddress> address = ParseServerAddress(options.address, kNodePort);
+StatusOr<std::unique_ptr<NodeStore>> NodeStore::Open(const RemoteStoreOptions& options,
+                                                     const BlockCodec& codec) {
+  const size_t scheme_bytes = options.url.starts_with(kNodeScheme) ? kNodeScheme.size() : 0;
+  const std::optional<ServerAddress> address =
+      ParseServerAddress(options.url.substr(scheme_bytes), kNodePort);
   if (!address.has_value()) {
     return InvalidArgument(
         "--kv-remote: write a storage node as node://HOST:PORT, without a login or path");
   }
-  std::unique_ptr<NodeStore> store(new NodeStore(std::move(options), codec, *address));
-  const auto limit = std::chrono::steady_clock::now() + kNodeOpenLimit;
-  MutexLock lock(store->mutex_);
-  while (!store->settled_ && store->settled_changed_.WaitUntil(store->mutex_, limit)) {
-  }
-  if (store->settled_ && store->problem_.empty()) return store;
-  if (store->options_.may_be_down) return store;
-  return Internal("--kv-remote: {}",
-                  store->problem_.empty() ? address->Text() + " does not answer" : store->problem_);
+  std::unique_ptr<NodeStore> store(new NodeStore(options, codec, *address));
+  KV_RETURN_IF_ERROR(store->WaitUntilTried(kNodeOpenLimit, address->Text()));
+  return store;
 }
 
-NodeStore::NodeStore(Options options, const BlockCodec& codec, const ServerAddress& address)
-    : options_(std::move(options)),
-      codec_(codec),
-      address_(address),
-      wake_(eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC)),
-      pause_(kFirstNodePause) {
-  KV_CHECK(wake_.get() >= 0);
-  thread_ = std::thread([this] { Run(); });
+NodeStore::NodeStore(const RemoteStoreOptions& options, const BlockCodec& codec,
+                     const ServerAddress& address)
+    : ThreadedStore(options, codec), address_(address) {
+  Start();
 }
 
-NodeStore::~NodeStore() {
-  {
-    MutexLock lock(mutex_);
-    closing_ = true;
-  }
-  eventfd_write(wake_.get(), 1);
-  thread_.join();
-}
-
-void NodeStore::Post(Message message) {
-  {
-    MutexLock lock(mutex_);
-    inbox_.push_back(std::move(message));
-  }
-  eventfd_write(wake_.get(), 1);
-}
-
-void NodeStore::Find(StoreFind find) { Post(std::move(find)); }
-void NodeStore::Load(StoreLoad load) { Post(std::move(load)); }
-void NodeStore::Offer(StoreOffer offer) { Post(std::move(offer)); }
-void NodeStore::DropRoot(const BlockHash& root) { Post(root); }
-
-void NodeStore::Poll(StoreReplies* replies) {
-  // The store's thread may be descheduled while it holds the lock. The caller does not wait for it.
-  if (!mutex_.TryLock()) return;
-  replies_.MoveTo(replies);
-  mutex_.Unlock();
-}
-
-StoreNumbers NodeStore::numbers() const {
-  MutexLock lock(mutex_);
-  return numbers_;
-}
-
-std::string NodeStore::problem() const {
-  MutexLock lock(mutex_);
-  return problem_;
-}
-
-void NodeStore::Run() {
-  setpriority(PRIO_PROCESS, 0, kNodeStoreNice);  // On Linux, 0 is this thread.
-  sigset_t all;
-  sigfillset(&all);
-  pthread_sigmask(SIG_BLOCK, &all, nullptr);
-  const SteadyClock clock;
-  TimeUs close_at = kNever;
-  while (true) {
-    const TimeUs now = clock.Now();
-    if (!IsOwedAnswer()) heard_at_ = now;
-    std::vector<Message> messages;
-    bool closing = false;
-    {
-      MutexLock lock(mutex_);
-      messages.swap(inbox_);
-      closing = closing_;
-    }
-    for (Message& message : messages) {
-      std::visit([&](auto& each) { Take(std::move(each), now); }, message);
-    }
-    Turn(now);
-    Publish();
-    const bool idle = offers_.empty() && unanswered_.empty() && sending_ == 0;
-    if (closing) close_at = std::min(close_at, now + kNodeCloseLimit);
-    if (closing && (idle || now >= close_at)) break;
-    WaitForEvents(clock.Now());
-  }
-  wire_.reset();  // On this thread, which has used it.
-}
-
-void NodeStore::Turn(TimeUs now) {
-  if (wire_ == nullptr && now >= retry_at_) Connect(now);
+NodeStore::Condition NodeStore::Turn(TimeUs now) {
+  if (!was_owed_answer_) heard_at_ = now;
+  if (wire_ == nullptr && !pause_.Lasts(now)) Connect(now);
   std::vector<NodeWire::Event> events;
   if (wire_ != nullptr) {
     wire_->Poll(&events);
@@ -144,56 +56,35 @@ void NodeStore::Turn(TimeUs now) {
     return each.second.answered && !each.second.load.has_value();
   });
   SendOffers(now);
+  was_owed_answer_ = IsOwedAnswer();
+  return {.problem = problem_now_.empty() ? ""
+                                          : fmt::format("the storage node {} cannot be used: {}",
+                                                        address_.Text(), problem_now_),
+          .usable = ready_,
+          .tried = ready_ || !problem_now_.empty(),
+          .idle = offers_.empty() && unanswered_.empty() && sending_ == 0};
 }
 
-void NodeStore::WaitForEvents(TimeUs now) {
-  if (wire_ != nullptr && !wire_->Rest()) return;
-  TimeUs until = now + kLongestNodeWait;
-  if (wire_ == nullptr) until = std::min(until, retry_at_);
-  if (IsOwedAnswer()) until = std::min(until, heard_at_ + kNodeSilence + 1);
+TimeUs NodeStore::AddEvents(TimeUs now, std::vector<pollfd>* events) {
+  if (wire_ == nullptr) return pause_.until();
+  if (!wire_->Rest()) return now;
+  events->push_back({wire_->descriptor(), POLLIN, 0});
+  TimeUs until = IsOwedAnswer() ? heard_at_ + kNodeSilence + 1 : kNever;
   for (const auto& [id, loading] : loadings_) {
     // After the deadline it only waits for buffers.
     if (loading.load.has_value() && loading.end > 0)
       until = std::min(until, loading.load->deadline);
   }
-  const TimeUs wait_ms = (std::max(until, now) - now + 999) / 1000;
-  std::array<pollfd, 2> events = {pollfd{wake_.get(), POLLIN, 0}, pollfd{-1, POLLIN, 0}};
-  if (wire_ != nullptr) events[1].fd = wire_->descriptor();
-  poll(events.data(), events.size(), static_cast<int>(wait_ms));
-  eventfd_t ignored = 0;
-  eventfd_read(wake_.get(), &ignored);
-}
-
-// Shows the other threads what the last turn brought.
-void NodeStore::Publish() {
-  const std::string problem =
-      problem_now_.empty()
-          ? ""
-          : fmt::format("the storage node {} cannot be used: {}", address_.Text(), problem_now_);
-  const bool settled = ready_ || !problem.empty();
-  {
-    MutexLock lock(mutex_);
-    problem_ = problem;
-    numbers_ = totals_;
-    new_replies_.MoveTo(&replies_);
-    settled_ = settled;
-  }
-  if (settled) settled_changed_.NotifyAll();
-  was_usable_ |= ready_;  // Before that, Open reports the problem.
-  if (was_usable_ && problem.empty() == problem_logged_) {
-    problem_logged_ = !problem_logged_;
-    options_.log("--kv-remote: " + (problem.empty() ? "the store works again" : problem));
-  }
+  return until;
 }
 
 // --- the connection ---------------------------------------------------------------------------------
 
 void NodeStore::Connect(TimeUs now) {
-  retry_at_ = now + pause_;
-  pause_ = std::min(2 * pause_, kLastNodePause);
   StatusOr<std::unique_ptr<NodeWire>> wire = NodeWire::Connect(address_);
   if (!wire.ok()) {
     problem_now_ = MessageOf(wire.status());
+    pause_.Begin(now);
     return;
   }
   wire_ = *std::move(wire);
@@ -206,7 +97,7 @@ void NodeStore::Connect(TimeUs now) {
 // Whether the node must say something soon.
 bool NodeStore::IsOwedAnswer() const {
   return wire_ != nullptr && (!ready_ || !findings_.empty() || !loadings_.empty() ||
-                              !unanswered_.empty() || sending_ > 0);
+                              !unanswered_.empty() || sending_ > 0 || drop_id_ != 0);
 }
 
 // Ends the connection and everything that was asked.
@@ -216,7 +107,8 @@ void NodeStore::Lose(TimeUs now) {
   wire_.reset();
   ready_ = false;
   problem_now_ = std::exchange(lost_because_, {});
-  retry_at_ = now + pause_;
+  pause_.Begin(now);
+  if (std::exchange(drop_id_, 0) != 0) EndDrop(/*confirmed=*/false);
   for (auto& [id, loading] : loadings_) loading.end = 0;
   for (NodeWire::Event& event : events) {
     if (event.type == NodeWire::Event::Type::kReceived) EndBlock(std::move(event));
@@ -262,7 +154,13 @@ void NodeStore::TakeMessage(const NodeMessage& message) {
       return;
     }
     problem_now_.clear();
-    pause_ = kFirstNodePause;
+    pause_.Reset();
+  } else if (message.kind == NodeMessage::Kind::kFound && drop_id_ != 0 && message.id == drop_id_) {
+    drop_id_ = 0;
+    if (message.number == 0) return EndDrop(/*confirmed=*/true);
+    EndDrop(/*confirmed=*/false,
+            fmt::format("the storage node {} cannot delete cleared KV on its disk; see its log",
+                        address_.Text()));
   } else if (message.kind == NodeMessage::Kind::kFound && finding != findings_.end()) {
     AnswerFind(finding->second, message.held, message.held.size() != finding->second.names);
     findings_.erase(finding);
@@ -425,12 +323,18 @@ void NodeStore::SendOffered(uint64_t id, Offered* offered) {
   wire_->SendBlock(wire_->server(), id, std::move(buffer), offered->bytes);
 }
 
-void NodeStore::Take(const BlockHash& dropped_root, TimeUs) {
-  std::erase_if(offers_, [&](const Waiting& each) { return each.offer.root == dropped_root; });
-  if (!ready_) return;
+void NodeStore::BeginDrop(const BlockHash& stored_root) {
+  totals_.dropped_blocks += std::erase_if(offers_, [&](const Waiting& each) {
+    return codec_.StoredRoot(each.offer.root) == stored_root;
+  });
+  if (!ready_) return EndDrop(/*confirmed=*/false);
   NodeMessage message;
   message.kind = NodeMessage::Kind::kDropRoot;
-  message.root = codec_.StoredRoot(dropped_root);
+  message.root = stored_root;
+  wire_->Send(wire_->server(), message.Encode());
+  // A node takes messages in order, so its answer to an empty question confirms the drop.
+  message.kind = NodeMessage::Kind::kFind;
+  message.id = drop_id_ = next_id_++;
   wire_->Send(wire_->server(), message.Encode());
 }
 

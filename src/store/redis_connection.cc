@@ -20,8 +20,6 @@ namespace {
 
 constexpr TimeUs kConnectLimit = 3'000'000;
 constexpr TimeUs kSilenceLimit = 5'000'000;
-constexpr TimeUs kFirstPause = 500'000;
-constexpr TimeUs kLongestPause = 30'000'000;
 constexpr int kKeepAliveSeconds = 60;
 constexpr TimeUs kLookUpTick = 2'000;
 // Reads in one call of Work, so that one busy server does not hold up the others.
@@ -70,7 +68,7 @@ RedisConnection::Ended RedisConnection::WithoutReply(RedisCommand command) {
 }
 
 RedisConnection::RedisConnection(const Url& url, const ServerAddress& address)
-    : url_(url), address_(address), pause_(kFirstPause) {}
+    : url_(url), address_(address) {}
 
 RedisConnection::~RedisConnection() = default;
 
@@ -303,7 +301,7 @@ Status RedisConnection::TakeReplies(std::vector<Ended>* ended) {
       if (--greetings_ > 0) continue;
       state_ = State::kReady;
       problem_.clear();
-      pause_ = kFirstPause;
+      pause_.Reset();
       continue;
     }
     // The value of a command is freed with it, so a reply must not come before the value is sent.
@@ -336,8 +334,7 @@ void RedisConnection::Lose(const Status& reason, TimeUs now, std::vector<Ended>*
     commands->clear();
   }
   state_ = State::kPause;
-  limit_at_ = now + pause_;
-  pause_ = std::min(2 * pause_, kLongestPause);
+  limit_at_ = now + pause_.Next();
 }
 
 }  // namespace kvasir

@@ -23,6 +23,7 @@
 #include <vector>
 
 #include "base/clock.h"
+#include "base/growing_pause.h"
 #include "base/status.h"
 #include "io/descriptor.h"
 #include "io/socket_address.h"
@@ -106,7 +107,7 @@ class RedisConnection {
 
   State state_ = State::kPause;
   TimeUs limit_at_ = 0;  // When kPause is over, or when another state counts as failed.
-  TimeUs pause_;         // After the next failure.
+  GrowingPause pause_{500'000, 30'000'000};
   std::string problem_;
 
   std::future<std::vector<SocketAddress>> look_up_;

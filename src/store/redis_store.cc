@@ -1,20 +1,12 @@
 #include "store/redis_store.h"
 
-#include <pthread.h>
-#include <signal.h>
-#include <sys/eventfd.h>
-#include <sys/resource.h>
-
 #include <algorithm>
 #include <chrono>
 #include <utility>
 
-#include "base/check.h"
-
 namespace kvasir {
 namespace {
 
-constexpr int kRedisNice = 5;              // The thread gives way to those that compute.
 constexpr TimeUs kOfferLimit = 1'000'000;  // What cannot be sent so soon is dropped.
 // A full server still stores a block now and then. It counts as working after this many in a row.
 constexpr uint32_t kStoredWhenWell = 32;
@@ -22,10 +14,7 @@ constexpr size_t kMaxRedisNodes = 1000;
 constexpr int kMaxRedirections = 3;
 constexpr size_t kRedisSlots = 16384;
 constexpr std::chrono::seconds kOpenLimit{8};
-constexpr TimeUs kCloseLimit = 800'000;
 constexpr TimeUs kMapPause = 500'000;
-constexpr TimeUs kScanPause = 10'000'000;  // After a failure.
-constexpr TimeUs kLongestPoll = 1'000'000;
 
 constexpr std::string_view kKeyPrefix = "kvasir:{";
 constexpr size_t kShortNameDigits = 16;
@@ -55,109 +44,32 @@ RedisCommand PlainCommand(const std::vector<std::string>& arguments) {
 
 }  // namespace
 
-StatusOr<std::unique_ptr<RedisStore>> RedisStore::Open(Options options, const BlockCodec& codec) {
+StatusOr<std::unique_ptr<RedisStore>> RedisStore::Open(const RemoteStoreOptions& options,
+                                                       const BlockCodec& codec) {
   StatusOr<Url> url = ParseRedisUrl(options.url);
   if (!url.ok()) return WithPrefix(url.status(), "--kv-remote");
-  std::unique_ptr<RedisStore> store(new RedisStore(std::move(options), codec, *url));
-  const auto limit = std::chrono::steady_clock::now() + kOpenLimit;
-  MutexLock lock(store->mutex_);
-  while (!store->settled_ && store->settled_changed_.WaitUntil(store->mutex_, limit)) {
-  }
-  if (store->usable_ || store->options_.may_be_down) return store;
-  return Internal("--kv-remote: {}", store->problem_.empty()
-                                         ? url->servers[0].Text() + " does not answer"
-                                         : store->problem_);
+  std::unique_ptr<RedisStore> store(new RedisStore(options, codec, *url));
+  KV_RETURN_IF_ERROR(store->WaitUntilTried(kOpenLimit, url->servers[0].Text()));
+  return store;
 }
 
-RedisStore::RedisStore(Options options, const BlockCodec& codec, const Url& url)
-    : options_(std::move(options)),
-      codec_(codec),
+RedisStore::RedisStore(const RemoteStoreOptions& options, const BlockCodec& codec, const Url& url)
+    : ThreadedStore(options, codec),
       url_(url),
-      wake_(eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC)),
       owners_(kRedisSlots),
       is_cluster_(IsRedisCluster(url)),
       map_known_(!IsRedisCluster(url)),
       map_old_(IsRedisCluster(url)) {
-  KV_CHECK(wake_.get() >= 0);
   for (const ServerAddress& server : url.servers) {
     Node* node = NodeAt(server);
     if (IsRedisCluster(url)) continue;
     node->is_master = true;
     std::fill(owners_.begin(), owners_.end(), node);
   }
-  thread_ = std::thread([this] { Run(); });
+  Start();
 }
 
-RedisStore::~RedisStore() {
-  {
-    MutexLock lock(mutex_);
-    closing_ = true;
-  }
-  eventfd_write(wake_.get(), 1);
-  thread_.join();
-}
-
-void RedisStore::Post(Message message) {
-  {
-    MutexLock lock(mutex_);
-    inbox_.push_back(std::move(message));
-  }
-  eventfd_write(wake_.get(), 1);
-}
-
-void RedisStore::Find(StoreFind find) { Post(std::move(find)); }
-void RedisStore::Load(StoreLoad load) { Post(std::move(load)); }
-void RedisStore::Offer(StoreOffer offer) { Post(std::move(offer)); }
-void RedisStore::DropRoot(const BlockHash& root) { Post(root); }
-
-void RedisStore::Poll(StoreReplies* replies) {
-  // The store's thread may be descheduled while it holds the lock. The caller does not wait for it.
-  if (!mutex_.TryLock()) return;
-  replies_.MoveTo(replies);
-  mutex_.Unlock();
-}
-
-StoreNumbers RedisStore::numbers() const {
-  MutexLock lock(mutex_);
-  return numbers_;
-}
-
-std::string RedisStore::problem() const {
-  MutexLock lock(mutex_);
-  return problem_;
-}
-
-void RedisStore::Run() {
-  setpriority(PRIO_PROCESS, 0, kRedisNice);  // On Linux, 0 is this thread.
-  sigset_t all;
-  sigfillset(&all);
-  pthread_sigmask(SIG_BLOCK, &all, nullptr);
-  const SteadyClock clock;
-  TimeUs close_at = kNever;
-  while (true) {
-    const TimeUs now = clock.Now();
-    std::vector<Message> messages;
-    bool closing = false;
-    {
-      MutexLock lock(mutex_);
-      messages.swap(inbox_);
-      closing = closing_;
-    }
-    for (Message& message : messages) {
-      std::visit([&](auto& each) { Take(std::move(each), now); }, message);
-    }
-    Turn(now);
-    Publish();
-    const bool idle = dropped_roots_.empty() && ended_.empty() &&
-                      std::all_of(nodes_.begin(), nodes_.end(),
-                                  [](const auto& each) { return each.second.connection.idle(); });
-    if (closing) close_at = std::min(close_at, now + kCloseLimit);
-    if (closing && (idle || now >= close_at)) return;
-    WaitForEvents(clock.Now());
-  }
-}
-
-void RedisStore::Turn(TimeUs now) {
+RedisStore::Condition RedisStore::Turn(TimeUs now) {
   for (size_t i = loadings_.size(); i-- > 0;) {
     const std::shared_ptr<Loading> loading = loadings_[i];
     if (now >= loading->load.deadline) ReturnLoad(loading);
@@ -168,27 +80,21 @@ void RedisStore::Turn(TimeUs now) {
     for (RedisConnection::Ended& ended : std::exchange(ended_, {})) EndCommand(std::move(ended));
   }
   ReadMap(now);
-  SweepRoots(now);
+  return condition();
 }
 
-void RedisStore::WaitForEvents(TimeUs now) {
-  TimeUs until = now + kLongestPoll;
-  std::vector<pollfd> events = {{wake_.get(), POLLIN, 0}};
+TimeUs RedisStore::AddEvents(TimeUs now, std::vector<pollfd>* events) {
+  TimeUs until = ended_.empty() ? kNever : now;
   for (const auto& [address, node] : nodes_) {
-    events.push_back(node.connection.events());
+    events->push_back(node.connection.events());
     until = std::min(until, node.connection.wake_at(now));
   }
   for (const auto& loading : loadings_) until = std::min(until, loading->load.deadline);
   if (map_old_ && map_next_at_ > now) until = std::min(until, map_next_at_);
-  if (!ended_.empty()) until = now;
-  const TimeUs wait_ms = (std::max(until, now) - now + 999) / 1000;
-  poll(events.data(), events.size(), static_cast<int>(wait_ms));
-  eventfd_t ignored = 0;
-  eventfd_read(wake_.get(), &ignored);
+  return until;
 }
 
-// Shows the other threads what the last turn brought.
-void RedisStore::Publish() {
+RedisStore::Condition RedisStore::condition() const {
   std::string problem = map_problem_;
   bool ready = false, trying = false;
   for (const auto& [address, node] : nodes_) {
@@ -198,22 +104,11 @@ void RedisStore::Publish() {
     if (problem.empty()) problem = node.connection.problem();
     if (problem.empty()) problem = node.refusal;
   }
-  const bool usable = map_known_ && ready;
-  const bool settled = !trying && (map_known_ || !ready || !map_problem_.empty());
-  {
-    MutexLock lock(mutex_);
-    problem_ = problem;
-    numbers_ = totals_;
-    new_replies_.MoveTo(&replies_);
-    usable_ = usable;
-    settled_ = settled;
-  }
-  if (settled) settled_changed_.NotifyAll();
-  was_usable_ |= usable;  // Before that, Open reports the problem.
-  if (was_usable_ && problem.empty() == problem_logged_) {
-    problem_logged_ = !problem_logged_;
-    options_.log("--kv-remote: " + (problem.empty() ? "the store works again" : problem));
-  }
+  const auto is_idle = [](const auto& each) { return each.second.connection.idle(); };
+  return {.problem = std::move(problem),
+          .usable = map_known_ && ready,
+          .tried = !trying && (map_known_ || !ready || !map_problem_.empty()),
+          .idle = ended_.empty() && std::all_of(nodes_.begin(), nodes_.end(), is_idle)};
 }
 
 // --- requests ---------------------------------------------------------------------------------------
@@ -455,41 +350,49 @@ void RedisStore::AdoptMap(const ServerAddress& from, const RespReply& reply) {
   }
 }
 
-void RedisStore::Take(const BlockHash& dropped_root, TimeUs now) {
-  const std::string root = ToHex(codec_.StoredRoot(dropped_root)).substr(0, kShortNameDigits);
-  dropped_roots_.push_back(fmt::format("{}*}}:{}:*", kKeyPrefix, root));
-}
+// --- dropping a root ------------------------------------------------------------------------------
 
-// Searches all masters for the keys of the first dropped root. If that fails, starts again later.
-void RedisStore::SweepRoots(TimeUs now) {
-  if (dropped_roots_.empty() || scans_ > 0 || now < scan_next_at_) return;
-  scan_failed_ = false;
-  scan_next_at_ = now + kScanPause;
+void RedisStore::BeginDrop(const BlockHash& stored_root) {
+  if (!map_known_) return EndDrop(/*confirmed=*/false);
+  sweep_ = {};
+  sweep_.pattern =
+      fmt::format("{}*}}:{}:*", kKeyPrefix, ToHex(stored_root).substr(0, kShortNameDigits));
   for (const auto& [address, node] : nodes_) {
-    if (!node.is_master) continue;
-    ++scans_;
-    Scan(address, "0");
+    if (node.is_master) Scan(address, "0");
   }
+  if (sweep_.awaited == 0) EndDrop(/*confirmed=*/false);
 }
 
 void RedisStore::Scan(const ServerAddress& address, const std::string& cursor) {
-  const auto node = nodes_.find(address);
-  RedisCommand command =
-      PlainCommand({"SCAN", cursor, "MATCH", dropped_roots_.front(), "COUNT", "1000"});
-  command.done = [this, address](const RespReply& reply) {
-    const auto scanned = nodes_.find(address);
-    const bool good = reply.elements.size() == 2 && scanned != nodes_.end();
-    if (good) {
-      for (const RespReply& key : reply.elements[1].elements) {
-        Send(&scanned->second, PlainCommand({"UNLINK", key.text}), /*urgent=*/false);
-      }
-      if (reply.elements[0].text != "0") return Scan(address, reply.elements[0].text);
+  const auto take = [this, address](const RespReply& reply) {
+    if (reply.elements.size() != 2) return false;
+    for (const RespReply& key : reply.elements[1].elements) {
+      SendForSweep(address, {"UNLINK", key.text}, [](const RespReply& unlinked) {
+        return unlinked.type == RespReply::Type::kNumber;
+      });
     }
-    scan_failed_ |= !good;
-    if (--scans_ > 0 || scan_failed_) return;
-    dropped_roots_.pop_front();
-    scan_next_at_ = 0;
+    if (reply.elements[0].text != "0") Scan(address, reply.elements[0].text);
+    return true;
   };
+  SendForSweep(address, {"SCAN", cursor, "MATCH", sweep_.pattern, "COUNT", "1000"}, take);
+}
+
+// `take` returns whether the reply is good. The last reply of a sweep ends the drop.
+void RedisStore::SendForSweep(const ServerAddress& address,
+                              const std::vector<std::string>& arguments,
+                              const std::function<bool(const RespReply& reply)>& take) {
+  RedisCommand command = PlainCommand(arguments);
+  command.done = [this, address, take](const RespReply& reply) {
+    sweep_.failed |= !take(reply);
+    if (reply.type == RespReply::Type::kError && !reply.text.empty()) {
+      sweep_.refusal = fmt::format("the Redis server {} does not delete cleared KV: {}",
+                                   address.Text(), reply.text);
+    }
+    // With an old map, keys may be on a server that was not searched.
+    if (--sweep_.awaited == 0) EndDrop(!sweep_.failed && !map_old_, sweep_.refusal);
+  };
+  ++sweep_.awaited;
+  const auto node = nodes_.find(address);
   Send(node == nodes_.end() ? nullptr : &node->second, std::move(command), /*urgent=*/false);
 }
 

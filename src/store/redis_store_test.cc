@@ -234,7 +234,8 @@ TEST_F(RedisStoreTest, FindsAndLoadsWhatWasOffered) {
   }
   EXPECT_THAT(redis.Cli("--scan"), ::testing::Not(HasSubstr(ToHex(NumberedName(0)).substr(0, 16))));
   store_->DropRoot(kRoot);
-  EXPECT_TRUE(Await([&] { return FindFront(20).empty(); }));
+  EXPECT_TRUE(FindFront(20).empty());
+  EXPECT_TRUE(Await([&] { return store_->UnconfirmedDrops(kRoot).empty(); }));
   EXPECT_THAT(redis.Cli("DBSIZE"), HasSubstr("36")) << "the blocks under the other root stay";
   EXPECT_TRUE(log().empty());
 }
@@ -400,6 +401,33 @@ TEST_F(RedisStoreTest, SurvivesHostileReplies) {
     EXPECT_EQ(LoadAll(0, 1).loaded, 0u) << answer.substr(0, 100);
     store_.reset();
   }
+}
+
+TEST_F(RedisStoreTest, ADropIsRepeatedUntilEveryMasterOfAClusterHasObeyed) {
+  const std::vector<std::string> options = {"--cluster-enabled", "yes"};
+  const RedisForTest a(options), b(options), c(options);
+  ASSERT_THAT(RunShell(fmt::format("redis-cli --cluster create 127.0.0.1:{} 127.0.0.1:{} "
+                                   "127.0.0.1:{} --cluster-yes",
+                                   a.port(), b.port(), c.port())),
+              HasSubstr("All 16384 slots covered"));
+  for (const RedisForTest* master : {&a, &b, &c}) {
+    ASSERT_TRUE(Await(
+        [&] { return master->Cli("CLUSTER INFO").find("cluster_state:ok") != std::string::npos; }));
+  }
+  Open("redis-cluster" + a.url().substr(5));
+  constexpr uint32_t kRuns = 24;
+  for (uint32_t run = 0; run < kRuns; ++run) OfferAll(run * kRunBlocks, run * kRunBlocks + 1);
+  b.Cli("ACL SETUSER default -unlink");
+  store_->DropRoot(kRoot);
+  ASSERT_TRUE(Await([&] { return !store_->problem().empty(); }));
+  EXPECT_THAT(store_->UnconfirmedDrops(kRoot).at(0).reason, HasSubstr("NOPERM"));
+  EXPECT_NE(b.Cli("DBSIZE"), "0");
+  for (uint32_t run = 0; run < kRuns; ++run) {
+    EXPECT_EQ(LoadAll(run * kRunBlocks, run * kRunBlocks + 1).loaded, 0u);
+  }
+  b.Cli("ACL SETUSER default +unlink");
+  ASSERT_TRUE(Await([&] { return store_->UnconfirmedDrops(kRoot).empty(); }));
+  for (const RedisForTest* master : {&a, &b, &c}) EXPECT_EQ(master->Cli("DBSIZE"), "0");
 }
 
 TEST_F(RedisStoreTest, AKilledMasterOfAClusterMeansMissesOnly) {

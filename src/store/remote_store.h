@@ -14,12 +14,14 @@ namespace kvasir {
 
 struct RemoteStoreOptions {
   std::string url;  // node://HOST:PORT, or what ParseRedisUrl reads.
-  // Gets a line when a problem begins and when it is over. Called on the store's thread.
+  // Gets a line when a problem begins and when it is over. Any thread.
   std::function<void(const std::string& line)> log;
   bool may_be_down = false;  // Then this succeeds without a server, and problem() says why.
+  // Where orders to drop a root wait until they are confirmed. Empty: in memory only.
+  std::string drops_directory = {};
 };
 
-StatusOr<std::unique_ptr<BlockStore>> OpenRemoteStore(RemoteStoreOptions options,
+StatusOr<std::unique_ptr<BlockStore>> OpenRemoteStore(const RemoteStoreOptions& options,
                                                       const BlockCodec& codec);
 
 }  // namespace kvasir

@@ -11,7 +11,7 @@ namespace {
 
 // How long Find waits for answers. Stores that work answer within a few milliseconds.
 constexpr TimeUs kPatienceUs = 50'000;
-constexpr TimeUs kFirstSilenceUs = 1'000'000, kLastSilenceUs = 60'000'000;
+constexpr size_t kKeptDrops = 16384;
 constexpr size_t kKeptQuestions = 256;
 constexpr int kPartBits = 16;  // A node's ticket is the number of the question, then of the part.
 
@@ -24,11 +24,13 @@ constexpr TimeUs kMeasuredUs = 1'000'000;
 // Copying takes time between two steps of the engine: less than a millisecond for this much.
 constexpr size_t kRepairedBytesAPoll = 4 << 20;
 
+bool Names(const std::vector<StoreMap::Node>& nodes, const std::string& address) {
+  return std::any_of(nodes.begin(), nodes.end(),
+                     [&](const StoreMap::Node& node) { return node.address == address; });
+}
+
 bool Names(const StoreMap& map, const std::string& address) {
-  const auto names = [&](const StoreMap::Node& node) { return node.address == address; };
-  return std::any_of(map.nodes.begin(), map.nodes.end(), names) ||
-         std::any_of(map.previous.begin(), map.previous.end(), names) ||
-         std::any_of(map.leaving.begin(), map.leaving.end(), names);
+  return Names(map.nodes, address) || Names(map.previous, address) || Names(map.leaving, address);
 }
 
 template <typename T>
@@ -58,14 +60,26 @@ std::vector<SpreadStore::Member> SpreadStore::Adopt(StoreMap map, std::vector<Me
     Owned& owned = stores_[member.address];
     if (owned.store == nullptr) {
       owned.store = std::move(member.store);
+      const uint64_t confirmed = confirmed_drops_[member.address];
+      for (const DroppedRoot& dropped : dropped_) {
+        if (dropped.number > confirmed) owned.store->DropRoot(dropped.root);
+      }
     } else {
       unused.push_back(std::move(member));
     }
   }
   for (auto each = stores_.begin(); each != stores_.end();) {
+    each->second.has_left = !Names(map.nodes, each->first) && !Names(map.leaving, each->first);
     if (each->second.in_use || Names(map, each->first)) {
       ++each;
     } else {
+      const BlockStore& store = *each->second.store;
+      const auto is_confirmed = [&](const DroppedRoot& dropped) {
+        return store.UnconfirmedDrops(dropped.root).empty();
+      };
+      const auto open = std::find_if_not(dropped_.begin(), dropped_.end(), is_confirmed);
+      confirmed_drops_[each->first] =
+          open == dropped_.end() ? drop_count_.load() : open->number - 1;
       unused.push_back({each->first, std::move(each->second.store)});
       each = stores_.erase(each);
     }
@@ -142,7 +156,7 @@ void SpreadStore::Look(TimeUs now) {
   passed_ = 0;
   for (auto& [id, node] : nodes_) {
     node.busy = node.load_us > kBusyFactor * fastest_us + kBusyUs;
-    passed_ += node.busy || now < node.silent_until;
+    passed_ += node.busy || node.silence.Lasts(now);
   }
 }
 
@@ -151,7 +165,7 @@ void SpreadStore::AddOwners(const Division& division, const BlockHash& run, uint
                             TimeUs now, std::vector<NodeId>* owners) const {
   for (const uint32_t index : division.placement.Owners(run, count + passed_)) {
     const auto node = nodes_.find(division.nodes[index]);
-    if (node == nodes_.end() || now < node->second.silent_until) continue;
+    if (node == nodes_.end() || node->second.silence.Lasts(now)) continue;
     if (!Contains(*owners, node->first)) owners->push_back(node->first);
     if (!node->second.busy && --count == 0) return;
   }
@@ -165,7 +179,7 @@ std::vector<SpreadStore::NodeId> SpreadStore::NodesToAsk(const BlockHash& run, T
   AddOwners(before_, run, copies_, now, &nodes);
   for (const NodeId id : leaving_) {
     const auto node = nodes_.find(id);
-    if (node == nodes_.end() || now < node->second.silent_until || Contains(nodes, id)) continue;
+    if (node == nodes_.end() || node->second.silence.Lasts(now) || Contains(nodes, id)) continue;
     nodes.push_back(id);
   }
   return nodes;
@@ -233,7 +247,7 @@ void SpreadStore::TakeFound(Node& node, NodeId id, StoreReplies::Found found) {
   if (std::exchange(part.answered, true)) return;
   // A late answer says nothing about now. Its node was passed over when it did not come.
   if (!question.answered && found.failed) PassOver(node, clock_.Now());
-  if (!question.answered && !found.failed) node.silent_until = node.pause_us = 0;
+  if (!question.answered && !found.failed) node.silence.Reset();
   for (size_t i = 0; i < part.runs.size(); ++i) {
     Holding holding{id, part.runs[i]};
     bool holds = false;
@@ -264,9 +278,7 @@ void SpreadStore::Answer(Question& question) {
 }
 
 void SpreadStore::PassOver(Node& node, TimeUs now) {
-  if (now < node.silent_until) return;
-  node.pause_us = std::clamp(2 * node.pause_us, kFirstSilenceUs, kLastSilenceUs);
-  node.silent_until = now + node.pause_us;
+  if (!node.silence.Lasts(now)) node.silence.Begin(now);
 }
 
 // Answers questions without the nodes that are late, and passes these over for some time.
@@ -293,6 +305,7 @@ void SpreadStore::Load(StoreLoad load) {
   Loading loading;
   loading.ticket = load.ticket;
   loading.deadline = load.deadline;
+  loading.drop_count = drop_count_;
   const std::vector<NodeId> owners = NodesToAsk(load.run, now);
   std::vector<NodeId> without_first;  // Nodes that have only later blocks of the run.
   if (const Question* question = FindQuestion(load.ticket); question != nullptr) {
@@ -310,7 +323,7 @@ void SpreadStore::Load(StoreLoad load) {
   // Among equally busy nodes, the order of ownership decides.
   const auto rank = [&](NodeId id) {
     const Node& node = nodes_.at(id);
-    return std::tuple(Contains(without_first, id), now < node.silent_until, node.busy, node.loads,
+    return std::tuple(Contains(without_first, id), node.silence.Lasts(now), node.busy, node.loads,
                       std::find(owners.begin(), owners.end(), id) - owners.begin());
   };
   std::sort(loading.nodes.begin(), loading.nodes.end(),
@@ -328,7 +341,8 @@ void SpreadStore::AskNext(Loading loading, StoreLoad rest) {
     rest.loaded = static_cast<uint32_t>(loading.loaded.size());
     for (StoreLoad::Block& block : rest.blocks) loading.loaded.push_back(std::move(block));
     rest.blocks = std::move(loading.loaded);
-    Repair(rest);
+    // A root that was dropped meanwhile must not be copied back.
+    if (loading.drop_count == drop_count_) Repair(rest);
     replies_.loaded.push_back(std::move(rest));
     return;
   }
@@ -464,7 +478,21 @@ void SpreadStore::Poll(StoreReplies* replies) {
 
 void SpreadStore::DropRoot(const BlockHash& root) {
   MutexLock lock(mutex_);
+  std::erase_if(dropped_, [&](const DroppedRoot& dropped) { return dropped.root == root; });
+  if (dropped_.size() == kKeptDrops) dropped_.pop_front();
+  dropped_.push_back({++drop_count_, root});
   for (const auto& [address, owned] : stores_) owned.store->DropRoot(root);
+}
+
+std::vector<UnconfirmedDrop> SpreadStore::UnconfirmedDrops(const BlockHash& root) const {
+  MutexLock lock(mutex_);
+  if (stores_.empty()) return {{"", "no storage node is known yet"}};
+  std::vector<UnconfirmedDrop> all;
+  for (const auto& [address, owned] : stores_) {
+    for (UnconfirmedDrop& drop : owned.store->UnconfirmedDrops(root))
+      all.push_back(std::move(drop));
+  }
+  return all;
 }
 
 std::vector<StoreMember> SpreadStore::members() const {
@@ -472,23 +500,28 @@ std::vector<StoreMember> SpreadStore::members() const {
   MutexLock lock(mutex_);
   for (const auto& [address, owned] : stores_) {
     if (!owned.in_use) continue;
-    members.push_back({address, owned.store->numbers(), owned.store->problem()});
-    members.back().numbers.repaired_blocks = owned.repaired_blocks;
+    StoreMember member = {address, owned.store->numbers(), owned.store->problem()};
+    member.numbers.repaired_blocks = owned.repaired_blocks;
+    if (!owned.has_left || member.problem.empty()) members.push_back(std::move(member));
   }
   return members;
 }
 
 StoreNumbers SpreadStore::numbers() const {
   StoreNumbers sum;
-  for (const StoreMember& member : members()) {
+  MutexLock lock(mutex_);
+  for (const auto& [address, owned] : stores_) {
+    if (!owned.in_use) continue;
+    const StoreNumbers numbers = owned.store->numbers();
     for (const auto field :
          {&StoreNumbers::blocks, &StoreNumbers::bytes, &StoreNumbers::limit_bytes,
           &StoreNumbers::loaded_blocks, &StoreNumbers::loaded_bytes, &StoreNumbers::missing_blocks,
           &StoreNumbers::damaged_blocks, &StoreNumbers::stored_blocks, &StoreNumbers::written_bytes,
           &StoreNumbers::dropped_blocks, &StoreNumbers::evicted_blocks,
-          &StoreNumbers::repaired_blocks}) {
-      sum.*field += member.numbers.*field;
+          &StoreNumbers::pending_drops}) {
+      sum.*field += numbers.*field;
     }
+    sum.repaired_blocks += owned.repaired_blocks;
   }
   return sum;
 }

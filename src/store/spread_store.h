@@ -15,6 +15,7 @@
 // - A store is busy if its loads take much longer than those of others. The next owner then gets
 //   copies of the runs that are read, and loads go there. When they are no longer read, that store
 //   evicts them.
+// - A store that joins is first told to drop the roots that were dropped while it was away.
 //
 // Invariant: every Find with a ticket is answered once. Every load comes back once, unless a store
 //            never returns it.
@@ -35,6 +36,7 @@
 #include <vector>
 
 #include "base/clock.h"
+#include "base/growing_pause.h"
 #include "base/mutex.h"
 #include "store/block_store.h"
 #include "store/placement.h"
@@ -69,8 +71,11 @@ class SpreadStore final : public BlockStore {
   void Offer(StoreOffer offer) override;
   void Poll(StoreReplies* replies) override;
   void DropRoot(const BlockHash& root) override KV_EXCLUDES(mutex_);
+  std::vector<UnconfirmedDrop> UnconfirmedDrops(const BlockHash& root) const override
+      KV_EXCLUDES(mutex_);
   StoreNumbers numbers() const override KV_EXCLUDES(mutex_);
   std::string problem() const override KV_EXCLUDES(mutex_);
+  // Without failed stores that have left the map, because they are not expected to work.
   std::vector<StoreMember> members() const override KV_EXCLUDES(mutex_);
 
  private:
@@ -78,6 +83,7 @@ class SpreadStore final : public BlockStore {
   struct Owned {
     std::unique_ptr<BlockStore> store;
     std::atomic<bool> in_use = false;  // Set and cleared by the thread that polls.
+    bool has_left = false;             // It is only in the previous map. Guarded by mutex_.
     std::atomic<uint64_t> repaired_blocks = 0;
     uint32_t awaited = 0;  // Replies that have not come. For the thread that polls.
   };
@@ -86,10 +92,10 @@ class SpreadStore final : public BlockStore {
     BlockStore* store = nullptr;
     Owned* owned = nullptr;
     std::string address;
-    bool removed = false;     // From the map; it stays until its loads have ended.
-    TimeUs silent_until = 0;  // It did not answer in time, and is passed over until then.
-    TimeUs pause_us = 0;
-    double load_us = 0;  // Mean time to load a whole run; 0: unknown.
+    bool removed = false;  // From the map; it stays until its loads have ended.
+    GrowingPause silence{1'000'000,
+                         60'000'000};  // It is passed over after it did not answer in time.
+    double load_us = 0;                // Mean time to load a whole run; 0: unknown.
     TimeUs measured_at = 0;
     bool busy = false;    // As of the last Look.
     uint32_t loads = 0;   // In flight.
@@ -129,6 +135,11 @@ class SpreadStore final : public BlockStore {
     std::vector<NodeId> nodes;             // Still to be asked, the next one last.
     NodeId node = 0;                       // The node that is being asked.
     TimeUs asked_at = 0;                   // When `node` was asked.
+    uint64_t drop_count = 0;               // drop_count_ when the load began.
+  };
+  struct DroppedRoot {
+    uint64_t number = 0;  // drop_count_ after its last drop.
+    BlockHash root;
   };
 
   void TakeMap() KV_EXCLUDES(mutex_);
@@ -156,6 +167,10 @@ class SpreadStore final : public BlockStore {
   std::map<std::string, Owned> stores_ KV_GUARDED_BY(mutex_);  // By address.
   std::optional<StoreMap> next_map_ KV_GUARDED_BY(mutex_);
   std::atomic<bool> has_next_map_ = false;
+  std::atomic<uint64_t> drop_count_ = 0;
+  std::deque<DroppedRoot> dropped_ KV_GUARDED_BY(mutex_);  // The latest ones, oldest first.
+  // By address of a store that is gone: it has confirmed the drops up to this number.
+  std::map<std::string, uint64_t> confirmed_drops_ KV_GUARDED_BY(mutex_);
 
   // The rest belongs to the thread that polls.
   uint32_t copies_ = 1;

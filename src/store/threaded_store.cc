@@ -1,0 +1,180 @@
+#include "store/threaded_store.h"
+
+#include <pthread.h>
+#include <sys/eventfd.h>
+#include <sys/resource.h>
+
+#include <algorithm>
+#include <csignal>
+#include <utility>
+
+#include "base/check.h"
+#include "io/url.h"
+
+namespace kvasir {
+namespace {
+
+constexpr int kStoreThreadNice = 5;  // The thread gives way to those that compute.
+constexpr TimeUs kMaxClosingUs = 800'000;
+constexpr TimeUs kMaxWaitUs = 1'000'000;
+
+}  // namespace
+
+ThreadedStore::ThreadedStore(const RemoteStoreOptions& options, const BlockCodec& codec)
+    : codec_(codec),
+      options_(options),
+      wake_(eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC)),
+      drops_(options.drops_directory, WithoutLogin(options.url)) {
+  KV_CHECK(wake_.get() >= 0);
+}
+
+void ThreadedStore::Start() {
+  thread_ = std::thread([this] { Run(); });
+}
+
+void ThreadedStore::Stop() {
+  {
+    MutexLock lock(mutex_);
+    closing_ = true;
+  }
+  eventfd_write(wake_.get(), 1);
+  thread_.join();
+}
+
+Status ThreadedStore::WaitUntilTried(std::chrono::seconds limit, const std::string& server) {
+  const auto end = std::chrono::steady_clock::now() + limit;
+  MutexLock lock(mutex_);
+  while (!condition_.tried && published_.WaitUntil(mutex_, end)) {
+  }
+  if (condition_.usable || options_.may_be_down) return OkStatus();
+  return Internal("--kv-remote: {}",
+                  condition_.problem.empty() ? server + " does not answer" : condition_.problem);
+}
+
+void ThreadedStore::Post(Message message) {
+  {
+    MutexLock lock(mutex_);
+    inbox_.push_back(std::move(message));
+  }
+  eventfd_write(wake_.get(), 1);
+}
+
+void ThreadedStore::Find(StoreFind find) { Post(std::move(find)); }
+void ThreadedStore::Load(StoreLoad load) { Post(std::move(load)); }
+void ThreadedStore::Offer(StoreOffer offer) { Post(std::move(offer)); }
+
+void ThreadedStore::Poll(StoreReplies* replies) {
+  // The store's thread may be descheduled while it holds the lock. The caller does not wait for it.
+  if (!mutex_.TryLock()) return;
+  replies_.MoveTo(replies);
+  mutex_.Unlock();
+}
+
+void ThreadedStore::DropRoot(const BlockHash& root) {
+  const Status kept = drops_.Add(codec_.StoredRoot(root));
+  if (!kept.ok()) options_.log(fmt::format("--kv-remote: {}", MessageOf(kept)));
+  eventfd_write(wake_.get(), 1);
+}
+
+std::vector<UnconfirmedDrop> ThreadedStore::UnconfirmedDrops(const BlockHash& root) const {
+  const bool kept = drops_.Contains(codec_.StoredRoot(root));
+  if (!kept && drops_.count() < PendingDrops::kMaxCount) return {};
+  return {{WithoutLogin(options_.url), kept ? problem() : "too many clears wait for it", kept}};
+}
+
+StoreNumbers ThreadedStore::numbers() const {
+  MutexLock lock(mutex_);
+  return numbers_;
+}
+
+std::string ThreadedStore::problem() const {
+  MutexLock lock(mutex_);
+  return condition_.problem;
+}
+
+void ThreadedStore::Run() {
+  setpriority(PRIO_PROCESS, 0, kStoreThreadNice);  // On Linux, 0 is this thread.
+  sigset_t all;
+  sigfillset(&all);
+  pthread_sigmask(SIG_BLOCK, &all, nullptr);
+  const SteadyClock clock;
+  TimeUs close_at = kNever;
+  while (true) {
+    const TimeUs now = clock.Now();
+    std::vector<Message> messages;
+    {
+      MutexLock lock(mutex_);
+      messages.swap(inbox_);
+      if (closing_) close_at = std::min(close_at, now + kMaxClosingUs);
+    }
+    for (Message& message : messages) Deliver(std::move(message), now);
+    if (!running_drop_.has_value() && !drop_pause_.Lasts(now)) {
+      running_drop_ = drops_.First();
+      if (running_drop_.has_value()) BeginDrop(BlockHash(running_drop_->root));
+    }
+    const Condition condition = Turn(now);
+    Publish(condition);
+    const bool drops_rest = drops_.count() == 0 || drop_pause_.Lasts(now);
+    if (close_at != kNever && ((condition.idle && drops_rest) || now >= close_at)) break;
+    WaitForEvents(clock.Now());
+  }
+  Leave();
+}
+
+void ThreadedStore::Deliver(Message message, TimeUs now) {
+  const BlockHash root = std::visit([](const auto& each) { return each.root; }, message);
+  if (drops_.count() == 0 || !drops_.Contains(codec_.StoredRoot(root))) {
+    return std::visit([&](auto& each) { Take(std::move(each), now); }, message);
+  }
+  if (const StoreFind* find = std::get_if<StoreFind>(&message)) {
+    if (find->ticket != 0) new_replies_.found.push_back({find->ticket, {}});
+  } else if (StoreLoad* load = std::get_if<StoreLoad>(&message)) {
+    totals_.missing_blocks += load->blocks.size();
+    load->loaded = 0;
+    new_replies_.loaded.push_back(std::move(*load));
+  } else {
+    ++totals_.dropped_blocks;
+  }
+}
+
+void ThreadedStore::EndDrop(bool confirmed, std::string refusal) {
+  const std::optional<PendingDrops::Order> order = std::exchange(running_drop_, std::nullopt);
+  if (confirmed && order.has_value()) {
+    drops_.Confirm(*order);
+    drop_pause_.Reset();
+  } else {
+    drop_pause_.Begin(SteadyClock().Now());
+  }
+  drop_refusal_ = std::move(refusal);
+}
+
+void ThreadedStore::Publish(Condition condition) {
+  if (condition.problem.empty()) condition.problem = drop_refusal_;
+  totals_.pending_drops = drops_.count();
+  {
+    MutexLock lock(mutex_);
+    condition_ = condition;
+    numbers_ = totals_;
+    new_replies_.MoveTo(&replies_);
+  }
+  if (condition.tried) published_.NotifyAll();
+  was_usable_ |= condition.usable;  // Before that, WaitUntilTried reports the problem.
+  if (was_usable_ && condition.problem.empty() == problem_logged_) {
+    problem_logged_ = !problem_logged_;
+    options_.log("--kv-remote: " + (problem_logged_ ? condition.problem : "the store works again"));
+  }
+}
+
+void ThreadedStore::WaitForEvents(TimeUs now) {
+  std::vector<pollfd> events = {{wake_.get(), POLLIN, 0}};
+  TimeUs until = std::min(AddEvents(now, &events), now + kMaxWaitUs);
+  if (!running_drop_.has_value() && drops_.count() > 0) {
+    until = std::min(until, drop_pause_.until());
+  }
+  if (until <= now) return;
+  poll(events.data(), events.size(), static_cast<int>((until - now + 999) / 1000));
+  eventfd_t ignored = 0;
+  eventfd_read(wake_.get(), &ignored);
+}
+
+}  // namespace kvasir

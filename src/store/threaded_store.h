@@ -1,0 +1,117 @@
+// ThreadedStore: the thread and the mailbox of a store on another machine.
+//
+// Callers leave their requests in the mailbox. One thread of low priority passes them to the subclass,
+// which speaks the protocol, and publishes its replies, totals and problem after each turn.
+//
+// Invariant: from DropRoot until the other side has confirmed it, nothing under that root is found,
+//            loaded or offered here. The order is repeated as long as it fails.
+// Thread:    as store/block_store.h says. The virtual methods of the subclass run on the store's
+//            thread, so its constructor must end with Start and its destructor begin with Stop.
+#ifndef KVASIR_STORE_THREADED_STORE_H_
+#define KVASIR_STORE_THREADED_STORE_H_
+
+#include <poll.h>
+
+#include <chrono>
+#include <optional>
+#include <string>
+#include <thread>
+#include <variant>
+#include <vector>
+
+#include "base/growing_pause.h"
+#include "base/mutex.h"
+#include "base/status.h"
+#include "io/descriptor.h"
+#include "store/block_codec.h"
+#include "store/block_store.h"
+#include "store/pending_drops.h"
+#include "store/remote_store.h"
+
+namespace kvasir {
+
+class ThreadedStore : public BlockStore {
+ public:
+  Kind kind() const final { return Kind::kRemote; }
+  void Find(StoreFind find) final;
+  void Load(StoreLoad load) final;
+  void Offer(StoreOffer offer) final;
+  void Poll(StoreReplies* replies) final;
+  void DropRoot(const BlockHash& root) final;
+  std::vector<UnconfirmedDrop> UnconfirmedDrops(const BlockHash& root) const final;
+  StoreNumbers numbers() const final;
+  std::string problem() const final;
+
+ protected:
+  // How the connection is after a turn.
+  struct Condition {
+    std::string problem;
+    bool usable = false;
+    bool tried = false;  // Every server has answered or failed.
+    bool idle = false;   // Nothing that was offered waits to be sent or confirmed.
+  };
+
+  ThreadedStore(const RemoteStoreOptions& options, const BlockCodec& codec);
+
+  void Start();
+  // Takes up to a second, in which offered blocks are still sent.
+  void Stop();
+  // Waits for the first attempt to connect. An error says why the store cannot be used; it names
+  // `server` if there was no answer within `limit`.
+  Status WaitUntilTried(std::chrono::seconds limit, const std::string& server);
+
+  virtual void Take(const StoreFind& find, TimeUs now) = 0;
+  virtual void Take(StoreLoad load, TimeUs now) = 0;
+  virtual void Take(StoreOffer offer, TimeUs now) = 0;
+  // Removes the blocks under a root as the codec names it, and calls EndDrop once, now or later.
+  // One drop runs at a time.
+  virtual void BeginDrop(const BlockHash& stored_root) = 0;
+  // Does all that can be done without waiting.
+  virtual Condition Turn(TimeUs now) = 0;
+  // Adds the descriptors to wait for, and returns the time of the next turn if none gets ready.
+  virtual TimeUs AddEvents(TimeUs now, std::vector<pollfd>* events) = 0;
+  // The last call on the store's thread.
+  virtual void Leave() {}
+
+  // `refusal` is what a server has said against the drop; empty if none was reached.
+  void EndDrop(bool confirmed, std::string refusal = "");
+
+  const BlockCodec codec_;
+  StoreReplies new_replies_;  // These two are shown to other threads after each turn.
+  StoreNumbers totals_;
+
+ private:
+  using Message = std::variant<StoreFind, StoreLoad, StoreOffer>;
+
+  void Post(Message message);
+  void Run();
+  void Deliver(Message message, TimeUs now);
+  void Publish(Condition condition);
+  void WaitForEvents(TimeUs now);
+
+  const RemoteStoreOptions options_;
+  const Descriptor wake_;  // An eventfd.
+  PendingDrops drops_;
+
+  // Only the store's thread uses these.
+  std::optional<PendingDrops::Order> running_drop_;
+  GrowingPause drop_pause_{100'000, 4'000'000};
+  std::string drop_refusal_;
+  bool was_usable_ = false;
+  bool problem_logged_ = false;
+
+  mutable Mutex mutex_;
+  // Needs no limit: loads and offers hold buffers, of which there are few.
+  std::vector<Message> inbox_ KV_GUARDED_BY(mutex_);
+  bool closing_ KV_GUARDED_BY(mutex_) = false;
+  CondVar published_;
+  Condition condition_ KV_GUARDED_BY(mutex_);
+  StoreReplies replies_ KV_GUARDED_BY(mutex_);
+  StoreNumbers numbers_ KV_GUARDED_BY(mutex_);
+
+  std::thread thread_;
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_STORE_THREADED_STORE_H_
