@@ -17,6 +17,7 @@
 #include "base/counted.h"
 #include "cli/command.h"
 #include "cli/etcd_flags.h"
+#include "cli/http_flags.h"
 #include "cli/key_flags.h"
 #include "cli/output.h"
 #include "cli/signals.h"
@@ -82,6 +83,7 @@ class RouteCommand : public Command {
         .Type("SECONDS")
         .Range(0, 86'400)
         .ShowDefault();
+    http_.Register(options, "");
     keys_.Register(options, "Keys");
     etcd_.Register(options, "Servers found through etcd");
   }
@@ -94,7 +96,7 @@ class RouteCommand : public Command {
       announced_ = announced->urls();
     }
     (void)FileChanged();  // Only later changes count.
-    KV_ASSIGN_OR_RETURN(std::vector<RouteDoor::Engine> engines, ReadEngines());
+    KV_ASSIGN_OR_RETURN(std::vector<EngineAddress> engines, ReadEngines());
     if (engines.empty() && announced == nullptr) {
       return InvalidArgument(
           "no servers are given; add their URLs, a file with --engines, or --etcd");
@@ -102,7 +104,7 @@ class RouteCommand : public Command {
     BlockSignals();
     RouteDoor::Options options = DoorOptions();
     KV_ASSIGN_OR_RETURN(options.api_keys, keys_.Read());
-    RouteDoor door(std::move(options));
+    RouteDoor door(options);
     KV_ASSIGN_OR_RETURN(HttpServer::Options http, HttpOptions());
     KV_ASSIGN_OR_RETURN(const std::unique_ptr<HttpServer> server,
                         HttpServer::Create(std::move(http), door.Routes()));
@@ -126,6 +128,7 @@ class RouteCommand : public Command {
     RouteDoor::Options options;
     options.chooser.policy = *RoutePolicyFromName(policy_);
     options.first_token_limit_us = static_cast<TimeUs>(first_token_limit_s_ * 1e6);
+    options.version = KVASIR_VERSION;
     options.log = [](std::string_view line) { LogLine(line); };
     return options;
   }
@@ -155,16 +158,17 @@ class RouteCommand : public Command {
     KV_ASSIGN_OR_RETURN(options.max_connections, MaxConnections());
     options.max_body_bytes = kMaxBodyBytes;
     options.keep_alive_comment_interval = {};  // The engines send their own.
+    KV_RETURN_IF_ERROR(http_.Apply(keys_.given(), &options));
     return options;
   }
 
-  StatusOr<std::vector<RouteDoor::Engine>> ReadEngines() const {
-    std::vector<RouteDoor::Engine> engines;
+  StatusOr<std::vector<EngineAddress>> ReadEngines() const {
+    std::vector<EngineAddress> engines;
     for (const std::string& text : urls_) {
-      KV_ASSIGN_OR_RETURN(engines.emplace_back(), RouteDoor::ParseEngine(text));
+      KV_ASSIGN_OR_RETURN(engines.emplace_back(), ParseEngineAddress(text));
     }
     for (const std::string& text : announced_) {
-      StatusOr<RouteDoor::Engine> engine = RouteDoor::ParseEngine(text);
+      StatusOr<EngineAddress> engine = ParseEngineAddress(text);
       if (engine.ok()) {
         engines.push_back(*std::move(engine));
       } else {  // Must not keep the others away.
@@ -175,7 +179,7 @@ class RouteCommand : public Command {
     KV_ASSIGN_OR_RETURN(const std::vector<std::string> lines, ReadLines(*engines_file_));
     for (size_t i = 0; i < lines.size(); ++i) {
       const size_t comment = std::min(lines[i].find(" #"), lines[i].find("\t#"));
-      StatusOr<RouteDoor::Engine> engine = RouteDoor::ParseEngine(lines[i].substr(0, comment));
+      StatusOr<EngineAddress> engine = ParseEngineAddress(lines[i].substr(0, comment));
       if (!engine.ok()) {
         return WithPrefix(engine.status(), fmt::format("{}: server {}", *engines_file_, i + 1));
       }
@@ -200,7 +204,7 @@ class RouteCommand : public Command {
 
   // A file that is wrong, missing or empty for a moment changes nothing.
   void RereadEngines(RouteDoor* door) const {
-    StatusOr<std::vector<RouteDoor::Engine>> engines = ReadEngines();
+    StatusOr<std::vector<EngineAddress>> engines = ReadEngines();
     if (engines.ok() && engines->empty()) engines = InvalidArgument("it would be empty");
     if (!engines.ok()) {
       LogLine(fmt::format("the list of servers stays as it is: {}", MessageOf(engines.status())));
@@ -231,6 +235,7 @@ class RouteCommand : public Command {
   std::vector<std::string> urls_;
   std::optional<std::string> engines_file_;
   std::filesystem::file_time_type engines_changed_;
+  HttpFlags http_;
   KeyFlags keys_;
   EtcdFlags etcd_;
   std::vector<std::string> announced_;  // Addresses of the servers that etcd knows.

@@ -43,7 +43,7 @@ class RouteForBench {
                       }});
     router_ = StartServer(std::move(routes));
     door_.Attach(*router_);
-    door_.SetEngines({*RouteDoor::ParseEngine("http://" + engine_->address())});
+    door_.SetEngines({*ParseEngineAddress("http://" + engine_->address())});
     router_->Start();
   }
   ~RouteForBench() {

@@ -3,6 +3,8 @@
 #include <span>
 #include <string_view>
 
+#include "base/status.h"
+
 namespace kvasir {
 namespace {
 
@@ -19,7 +21,8 @@ bool EqualInConstantTime(const BlockHash& a, const BlockHash& b) {
   return difference == 0;
 }
 
-// The key that a request shows; empty: none.
+}  // namespace
+
 std::string_view ShownKey(const HttpRequest& request) {
   constexpr std::string_view kBearer = "Bearer ";
   if (const std::string* value = request.headers.Find("Authorization")) {
@@ -33,7 +36,11 @@ std::string_view ShownKey(const HttpRequest& request) {
   return value == nullptr ? std::string_view() : std::string_view(*value);
 }
 
-}  // namespace
+std::string ClientMark(std::string_view key, std::string_view cache_salt) {
+  // With the lengths in front, no mark can be extended to the mark of a longer salt.
+  return ToHex(DigestOfText(
+      fmt::format("kvasir client {} {} {}{}", key.size(), cache_salt.size(), key, cache_salt)));
+}
 
 ApiKeys::ApiKeys(const std::vector<std::string>& keys) {
   for (const std::string& key : keys) digests_.push_back(DigestOfText(key));

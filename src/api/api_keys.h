@@ -5,6 +5,7 @@
 #include <cstdint>
 #include <optional>
 #include <string>
+#include <string_view>
 #include <vector>
 
 #include "http/parser.h"
@@ -25,6 +26,14 @@ class ApiKeys {
  private:
   std::vector<BlockHash> digests_;
 };
+
+// The key in the header Authorization or X-Api-Key; empty if the request shows none.
+std::string_view ShownKey(const HttpRequest& request);
+
+// The `cache_salt` that a router sends for a client with this key and this salt of its own. It can
+// only be computed with the key, and does not reveal it. Stored KV is named after it, so it must
+// stay the same in all releases.
+std::string ClientMark(std::string_view key, std::string_view cache_salt);
 
 }  // namespace kvasir
 

@@ -9,6 +9,7 @@
 #include "api/protocols/messages/messages.h"
 #include "api/protocols/openai/openai.h"
 #include "api/protocols/responses/responses.h"
+#include "api/setup_tag.h"
 
 namespace kvasir {
 namespace {
@@ -22,7 +23,7 @@ constexpr ApiRoute kRoutes[] = {
     {"POST", "/v1/messages/count_tokens", HandleCountTokens, &kMessagesProtocol},
     {"POST", "/v1/completions", HandleCompletion, &kOpenAiProtocol},
     {"POST", "/v1/embeddings", HandleEmbeddings, &kOpenAiProtocol},
-    {"GET", "/v1/models", HandleModels, &kOpenAiProtocol, kWhileLoading},
+    {"GET", "/v1/models", HandleModels, &kOpenAiProtocol, kWhileLoading | kNotLogged},
     {"GET", "/v1/models/{id}", HandleModel, &kOpenAiProtocol, kWhileLoading},
     {"POST", "/tokenize", HandleTokenize, &kOpenAiProtocol},
     {"GET", "/tokenizer_info", HandleTokenizerInfo, &kOpenAiProtocol},
@@ -47,6 +48,9 @@ constexpr ApiRoute kRoutes[] = {
 void Dispatch(ApiService& service, const ApiRoute& route, std::shared_ptr<HttpExchange> exchange) {
   const std::optional<uint32_t> tenant = service.TenantOf(exchange->request());
   const ApiCall call = {service, route, std::move(exchange), service.model(), tenant.value_or(0)};
+  if (const std::optional<ApiError> error = CheckSetup(call.request(), service.setup_tag())) {
+    return call.Fail(*error);
+  }
   if (!tenant.has_value() && !route.has(kNoKey)) return call.Fail(InvalidApiKey());
   if (call.model == nullptr && !route.has(kWhileLoading)) {
     return call.Fail(NotAvailable("The model is being loaded"));

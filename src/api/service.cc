@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "api/setup_tag.h"
 #include "base/check.h"
 #include "base/rng.h"
 
@@ -12,6 +13,7 @@ ApiService::ApiService(Options options)
     : options_(std::move(options)),
       started_at_(options_.wall_clock()),
       keys_(options_.api_keys),
+      setup_tag_(SetupTag(options_.served_names, !keys_.empty())),
       random_counter_(options_.random_seed) {
   KV_CHECK(!options_.served_names.empty());
   KV_CHECK(options_.log);
@@ -52,9 +54,11 @@ bool ApiService::HasName(const std::string& name) const {
 
 HttpHeaders ApiService::LoadHeaders() const {
   const std::shared_ptr<const ServedModel> served = model();
-  if (served == nullptr) return {};
+  HttpHeaders headers = {{kSetupField, setup_tag_}};
+  if (served == nullptr) return headers;
   const TimeUs pending_us = served->engine->snapshot().scheduler.pending_us;
-  return {{"X-Kvasir-Pending-Ms", fmt::format("{}", pending_us / 1000)}};
+  headers.Add("X-Kvasir-Pending-Ms", fmt::format("{}", pending_us / 1000));
+  return headers;
 }
 
 std::optional<ApiError> ApiService::CheckModelName(const std::string& name) const {

@@ -57,9 +57,10 @@ class ApiService {
   std::shared_ptr<const ServedModel> model() const KV_EXCLUDES(mutex_);
   bool draining() const { return draining_.load(); }
   std::optional<HttpServerCounters> http_counters() const;
-  // The headers that tell routers the engine's load in every reply: how long the pending prompts
-  // will take.
+  // The headers that tell routers in every reply how long the pending prompts will take, and the
+  // tag of the server's setup (api/setup_tag.h).
   HttpHeaders LoadHeaders() const;
+  const std::string& setup_tag() const { return setup_tag_; }
   const Options& options() const { return options_; }
   ApiMetrics& metrics() { return metrics_; }
 
@@ -91,6 +92,7 @@ class ApiService {
   const Options options_;
   const int64_t started_at_;
   const ApiKeys keys_;
+  const std::string setup_tag_;
   std::atomic<bool> draining_{false};
   std::atomic<const HttpServer*> http_server_{nullptr};
   std::atomic<uint64_t> random_counter_;

@@ -58,7 +58,7 @@ class RouteDoorTest : public ::testing::Test {
     // Requests go to the first engine first.
     options.chooser.policy = RoutePolicy::kRoundRobin;
     options.log = [](std::string_view) {};
-    door_ = std::make_unique<RouteDoor>(std::move(options));
+    door_ = std::make_unique<RouteDoor>(options);
     HttpServer::Options http;
     http.threads = 1;
     http.keep_alive_comment_interval = {};
@@ -66,9 +66,8 @@ class RouteDoorTest : public ::testing::Test {
     ASSERT_TRUE(created.ok());
     server_ = *std::move(created);
     door_->Attach(*server_);
-    std::vector<RouteDoor::Engine> urls;
-    for (const EngineForTest* engine : engines)
-      urls.push_back(*RouteDoor::ParseEngine(engine->url()));
+    std::vector<EngineAddress> urls;
+    for (const EngineForTest* engine : engines) urls.push_back(*ParseEngineAddress(engine->url()));
     door_->SetEngines(std::move(urls));
     server_->Start();
     over_ = false;
@@ -276,7 +275,7 @@ TEST_F(RouteDoorTest, ModelsOfAllEnginesAreListedAndFound) {
 
 TEST_F(RouteDoorTest, ARouterThatIsItsOwnEngineNoticesIt) {
   Open({});
-  door_->SetEngines({*RouteDoor::ParseEngine("http://" + server_->address())});
+  door_->SetEngines({*ParseEngineAddress("http://" + server_->address())});
   HttpResponse response;
   do response = Ask();
   while (response.status == 503);  // Until the list has arrived.
@@ -298,7 +297,7 @@ TEST(RouteEngine, IsAnAddressAndPerhapsAKey) {
       {"http://a:1\t KEY \t", "http://a:1", "KEY"},
   };
   for (const auto& each : good) {
-    const StatusOr<RouteDoor::Engine> engine = RouteDoor::ParseEngine(each.text);
+    const StatusOr<EngineAddress> engine = ParseEngineAddress(each.text);
     ASSERT_TRUE(engine.ok()) << engine.status();
     EXPECT_EQ(engine->url.text, each.url);
     EXPECT_EQ(engine->key, each.key);
@@ -312,7 +311,7 @@ TEST(RouteEngine, ErrorsDoNotShowTheKey) {
         std::pair("http://a:1 SECRET\xc3\xb6", "visible ASCII"),
         std::pair("http://a:x\tSECRET", "http://a:x"), std::pair("SECRET\x01", "visible ASCII"),
         std::pair("http://a:1/v1?b=c SECRET", "must not contain ?")}) {
-    const Status status = RouteDoor::ParseEngine(text).status();
+    const Status status = ParseEngineAddress(text).status();
     EXPECT_THAT(std::string(MessageOf(status)), HasSubstr(says));
     EXPECT_THAT(std::string(MessageOf(status)), ::testing::Not(HasSubstr("SECRET")));
   }

@@ -85,7 +85,6 @@ RouteRequest ReadRouteRequest(std::string_view body, std::string_view client) {
   if (!HasSaneShape(body)) return request;
   const SortedJson json = ReadSortedJson(body);
   if (!json.is_object()) return request;
-  request.model = StringOf(json, "model");
   const auto stream = json.find("stream");
   request.stream = stream != json.end() && stream->is_boolean() && stream->get<bool>();
   std::string text;
@@ -99,7 +98,7 @@ RouteRequest ReadRouteRequest(std::string_view body, std::string_view client) {
     if (found != json.end()) recognised = AppendPrompt(*found, &text);
   }
   std::string root(client);
-  root += kEndOfString + request.model + kEndOfString + StringOf(json, "cache_salt");
+  root += kEndOfString + StringOf(json, "model") + kEndOfString + StringOf(json, "cache_salt");
   const uint64_t seed = XXH3_64bits(root.data(), root.size());
   request.prompt = NameChunks(text, seed);
   request.prompt.conversation = XXH3_64bits_withSeed(text.data(), recognised, seed);

@@ -31,13 +31,12 @@ RoutePrompt NameChunks(std::string_view text, uint64_t root);
 
 // What the router needs to know of a request.
 struct RouteRequest {
-  std::string model;    // Empty: the request names none.
   bool stream = false;  // The answer comes piece by piece.
   RoutePrompt prompt;
 };
 
 // Reads the body of a request to an API like OpenAI's or Anthropic's. If it is not JSON, or
-// has too many values to be read quickly (base/json_shape.h), the prompt and the model are empty.
+// has too many values to be read quickly (base/json_shape.h), the prompt is empty.
 // Requests with different `client`s, such as API keys, share no cached KV.
 RouteRequest ReadRouteRequest(std::string_view body, std::string_view client);
 

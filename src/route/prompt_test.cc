@@ -61,7 +61,6 @@ TEST(RoutePrompt, ClientsModelsAndSaltsShareNothing) {
 TEST(RoutePrompt, WhatIsNoJsonHasAnEmptyPrompt) {
   for (const char* body : {"", "{", "[1]", "\"text\"", "{\"model\": 3}", "\xff"}) {
     const RouteRequest request = ReadRouteRequest(body, "");
-    EXPECT_TRUE(request.model.empty()) << body;
     EXPECT_TRUE(request.prompt.chunks.empty()) << body;
   }
 }
@@ -73,7 +72,6 @@ TEST(RoutePrompt, WhatWouldOverflowTheStackOrTakeSecondsIsNotRead) {
   for (const std::string& prompt : {deep, many + "]"}) {
     const RouteRequest request =
         ReadRouteRequest(R"({"model": "m", "prompt": )" + prompt + "}", "");
-    EXPECT_TRUE(request.model.empty());
     EXPECT_EQ(request.prompt.size, 0u);
   }
 }

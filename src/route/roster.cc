@@ -1,15 +1,23 @@
 #include "route/roster.h"
 
 #include <algorithm>
+#include <map>
+#include <utility>
 
 namespace kvasir {
 namespace {
 
-constexpr TimeUs kFirstPauseUs = 500'000;
-constexpr TimeUs kLongestPauseUs = 30'000'000;
-
-TimeUs PauseAfter(uint32_t failures) {
-  return std::min(kLongestPauseUs, kFirstPauseUs << std::min(failures - 1, 10u));
+// Whether the lists of these engines are names of one model: one list has all the names, and one
+// name is in all lists. REQUIRES: there is an engine, and all have a list.
+bool HaveOneModel(const std::vector<const EngineRoster::Engine*>& engines) {
+  std::map<std::string_view, size_t> counts;
+  size_t longest = 0;
+  for (const EngineRoster::Engine* engine : engines) {
+    for (const std::string& name : *engine->models) ++counts[name];
+    longest = std::max(longest, engine->models->size());
+  }
+  const auto is_in_all = [&](const auto& count) { return count.second >= engines.size(); };
+  return counts.size() <= longest && std::any_of(counts.begin(), counts.end(), is_in_all);
 }
 
 }  // namespace
@@ -28,25 +36,51 @@ std::vector<uint32_t> EngineRoster::SetUrls(std::span<const std::string> urls) {
   return added;
 }
 
-bool EngineRoster::MayHave(const Engine& engine, std::string_view model) const {
-  return model.empty() || engine.models.empty() ||
-         std::find(engine.models.begin(), engine.models.end(), model) != engine.models.end();
+bool EngineRoster::Engine::Lists(std::string_view model) const {
+  return models.has_value() && std::find(models->begin(), models->end(), model) != models->end();
+}
+
+void EngineRoster::SetModels(uint32_t engine, std::optional<std::vector<std::string>> models) {
+  if (models.has_value()) ever_listed_.insert(models->begin(), models->end());
+  engines_[engine].models = std::move(models);
+}
+
+EngineRoster::Match EngineRoster::MatchOf(std::string_view model) const {
+  if (model.empty()) return Match::kAny;
+  std::vector<const Engine*> listed;
+  bool unknown = false;
+  bool without_list = false;
+  for (const Engine& engine : engines_) {
+    if (!engine.listed) continue;
+    if (engine.Lists(model)) return Match::kListed;
+    listed.push_back(&engine);
+    unknown |= !engine.models.has_value();
+    without_list |= engine.models.has_value() && engine.models->empty();
+  }
+  if (ever_listed_.contains(model)) return Match::kGone;
+  if (listed.size() <= 1) return Match::kAny;
+  if (without_list) return Match::kUnlisted;
+  if (unknown) return Match::kUndecided;
+  return HaveOneModel(listed) ? Match::kAny : Match::kWrong;
 }
 
 std::vector<uint32_t> EngineRoster::Candidates(std::string_view model,
                                                std::span<const uint32_t> tried) const {
-  const bool known = std::any_of(engines_.begin(), engines_.end(), [&](const Engine& engine) {
-    return engine.listed && MayHave(engine, model);
-  });
+  const Match match = MatchOf(model);
+  const auto may_have = [&](const Engine& engine) {
+    if (match == Match::kUnlisted) return engine.models.has_value() && engine.models->empty();
+    return match == Match::kAny || engine.Lists(model);
+  };
+  std::vector<uint32_t> known;
   std::vector<uint32_t> working;
   std::vector<uint32_t> failing;
   for (uint32_t i = 0; i < engines_.size(); ++i) {
     const Engine& engine = engines_[i];
-    if (!engine.listed || std::find(tried.begin(), tried.end(), i) != tried.end()) continue;
-    // If no engine has the model, any engine may report that.
-    if (known && !MayHave(engine, model)) continue;
-    (engine.working ? working : failing).push_back(i);
+    if (!engine.listed || !may_have(engine)) continue;
+    if (std::find(tried.begin(), tried.end(), i) != tried.end()) continue;
+    (!engine.working ? failing : engine.models.has_value() ? known : working).push_back(i);
   }
+  if (!known.empty()) return known;
   if (!working.empty() || failing.empty()) return working;
   return {*std::min_element(failing.begin(), failing.end(), [this](uint32_t a, uint32_t b) {
     return engines_[a].check_at < engines_[b].check_at;
@@ -59,7 +93,8 @@ bool EngineRoster::OnFailure(uint32_t number, bool by_check, TimeUs now) {
   // All requests of an engine fail together, which is one failure.
   if (!change && !by_check) return false;
   engine.working = false;
-  engine.check_at = now + PauseAfter(++engine.failures);
+  ++engine.failures;
+  engine.check_at = now + engine.pause.Next();
   return change;
 }
 
@@ -68,6 +103,7 @@ bool EngineRoster::OnSuccess(uint32_t number, TimeUs now, TimeUs check_after) {
   const bool change = !engine.working;
   engine.working = true;
   engine.failures = 0;
+  engine.pause.Reset();
   engine.check_at = now + check_after;
   return change;
 }

@@ -3,18 +3,25 @@
 // An engine that fails gets no requests until a health check succeeds. The pauses between the checks
 // grow from half a second to half a minute. If no engine works, requests still try the one that is
 // checked next, because it may be back already.
+// A request that names a model goes only to engines that list this name. Many clients send a fixed
+// name that no engine lists; such a request is accepted only if all engines are known to have one
+// and the same model.
 // An engine that is taken off the list gets no further requests; those that it has can end.
 // Deterministic, no I/O. Thread: one at a time.
 #ifndef KVASIR_ROUTE_ROSTER_H_
 #define KVASIR_ROUTE_ROSTER_H_
 
 #include <cstdint>
+#include <functional>
+#include <optional>
+#include <set>
 #include <span>
 #include <string>
 #include <string_view>
 #include <vector>
 
 #include "base/clock.h"
+#include "base/growing_pause.h"
 
 namespace kvasir {
 
@@ -24,16 +31,35 @@ class EngineRoster {
     std::string url;
     bool listed = true;
     bool working = true;
-    uint32_t failures = 0;            // Since it last worked.
-    TimeUs check_at = 0;              // Time of the next health check.
-    std::vector<std::string> models;  // Empty: not known, so it may have any.
+    uint32_t failures = 0;  // Since it last worked.
+    TimeUs check_at = 0;    // Time of the next health check.
+    GrowingPause pause{500'000, 30'000'000};
+    // nullopt: not known yet. Empty: the engine has no list of its models.
+    std::optional<std::vector<std::string>> models;
+
+    bool Lists(std::string_view model) const;
+    bool MayHave(std::string_view model) const {
+      return !models.has_value() || models->empty() || Lists(model);
+    }
   };
+
+  // What the name of a model in a request stands for.
+  enum class Match : uint8_t {
+    kAny,        // There is no name, or no choice: every engine may answer.
+    kListed,     // Some engines list it.
+    kUnlisted,   // Only engines without a list may have it.
+    kGone,       // It was listed, but no engine that is left has it.
+    kUndecided,  // An engine whose models are not known yet may have it.
+    kWrong,      // There are several models, and none has this name.
+  };
+  Match MatchOf(std::string_view model) const;
 
   // Replaces the list. Engines keep their numbers, which begin at 0 and are never given again.
   // Returns those that are new.
   std::vector<uint32_t> SetUrls(std::span<const std::string> urls);
 
   // The engines that may get a request for this model, without those in `tried`. May be empty.
+  // They are all of one kind: working with known models, else working, else a single failed one.
   std::vector<uint32_t> Candidates(std::string_view model, std::span<const uint32_t> tried) const;
 
   // A request or a health check found that the engine does not work, or that it does. True if that
@@ -43,9 +69,7 @@ class EngineRoster {
   bool OnSuccess(uint32_t engine, TimeUs now, TimeUs check_after);
   // A request was answered. An engine that was thought not to work is checked at once.
   void OnReply(uint32_t engine, TimeUs now);
-  void SetModels(uint32_t engine, std::vector<std::string> models) {
-    engines_[engine].models = std::move(models);
-  }
+  void SetModels(uint32_t engine, std::optional<std::vector<std::string>> models);
 
   // The engines to check now. Each is returned once; OnFailure or OnSuccess must follow.
   std::vector<uint32_t> TakeChecks(TimeUs now);
@@ -53,9 +77,8 @@ class EngineRoster {
   const std::vector<Engine>& engines() const { return engines_; }  // By number.
 
  private:
-  bool MayHave(const Engine& engine, std::string_view model) const;
-
   std::vector<Engine> engines_;
+  std::set<std::string, std::less<>> ever_listed_;  // Names of models.
 };
 
 }  // namespace kvasir

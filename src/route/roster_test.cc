@@ -29,16 +29,39 @@ TEST_F(EngineRosterTest, AnEngineThatLeavesAndReturnsKeepsItsNumber) {
 }
 
 TEST_F(EngineRosterTest, ARequestGoesToEnginesThatHaveItsModel) {
-  roster_.SetModels(0, {"small"});
-  roster_.SetModels(1, {"small", "large"});
-  roster_.SetModels(2, {"large"});
+  roster_.SetModels(0, std::vector<std::string>{"small"});
+  roster_.SetModels(1, std::vector<std::string>{"small", "large"});
+  roster_.SetModels(2, std::vector<std::string>{"large"});
   EXPECT_THAT(For("large"), ElementsAre(1, 2));
   EXPECT_THAT(For("large", {1}), ElementsAre(2));
   EXPECT_THAT(For("large", {1, 2}), IsEmpty());
-  EXPECT_THAT(For("neither"), ElementsAre(0, 1, 2));  // To hear it from an engine.
+  EXPECT_THAT(For("neither"), IsEmpty());
   roster_.OnFailure(1, false, 0);
   roster_.OnFailure(2, false, 1);
   EXPECT_THAT(For("large"), ElementsAre(1));  // Not 0, which works and does not have it.
+}
+
+TEST_F(EngineRosterTest, ANameThatIsNotListedIsAcceptedOnlyIfThereIsOneModel) {
+  using Match = EngineRoster::Match;
+  using Names = std::vector<std::string>;
+  roster_.SetModels(0, Names{"small"});
+  roster_.SetModels(1, Names{"small", "alias"});
+  EXPECT_EQ(roster_.MatchOf("other"), Match::kUndecided);
+  EXPECT_THAT(For("other"), IsEmpty());
+  EXPECT_THAT(For(""), ElementsAre(0, 1));
+  roster_.SetModels(2, Names{"small"});
+  EXPECT_THAT(For("other"), ElementsAre(0, 1, 2));
+  roster_.SetModels(2, Names{"small", "large"});
+  EXPECT_EQ(roster_.MatchOf("other"), Match::kWrong);
+  roster_.SetModels(2, Names{});
+  EXPECT_THAT(For("other"), ElementsAre(2));
+  EXPECT_THAT(For("small"), ElementsAre(0, 1));
+  SetUrls({"a"});
+  EXPECT_THAT(For("other"), ElementsAre(0));
+  for (const char* name : {"alias", "large"}) {
+    EXPECT_EQ(roster_.MatchOf(name), Match::kGone);
+    EXPECT_THAT(For(name), IsEmpty());
+  }
 }
 
 TEST_F(EngineRosterTest, AnEngineThatFailsIsCheckedInGrowingPauses) {

@@ -1,0 +1,193 @@
+#include "route/clears.h"
+
+#include <chrono>
+#include <nlohmann/json.hpp>
+#include <optional>
+#include <utility>
+#include <vector>
+
+#include "api/api_keys.h"
+#include "api/kv_schema.h"
+#include "api/setup_tag.h"
+#include "base/json.h"
+#include "base/json_shape.h"
+#include "route/error_reply.h"
+
+namespace kvasir {
+namespace {
+
+constexpr std::chrono::seconds kClearTimeout{15};  // Longer than a server takes for it.
+constexpr size_t kMaxMissedOrders = 4096;          // For each engine.
+
+}  // namespace
+
+struct Clears::Result {
+  enum class Kind : uint8_t {
+    kCleared,
+    kOtherModel,
+    kWrongKey,     // The engine refuses the client's key.
+    kUnsupported,  // The engine cannot clear.
+    kFailed,       // Another attempt may succeed.
+  };
+  Kind kind;
+  std::string text;  // The engine's reply if it has cleared, else the reason.
+};
+
+// The reply to a client, as far as the engines have answered.
+struct Clears::Summary {
+  size_t awaited = 0;
+  bool any_cleared = false;
+  bool any_wrong_key = false;
+  uint64_t blocks = 0;
+  Json not_reached = Json::array();
+
+  void AddReply(const std::string& server, const std::string& text) {
+    any_cleared = true;
+    const Json reply = HasSaneShape(text) ? ReadJson(text) : Json();
+    if (reply.contains("blocks") && reply["blocks"].is_number_unsigned()) {
+      blocks += reply["blocks"].get<uint64_t>();
+    }
+    if (!reply.contains("not_reached")) return;
+    for (const Json& place : reply["not_reached"]) {
+      if (!place.is_object()) continue;
+      not_reached.push_back({{"server", server}});
+      not_reached.back().update(place);
+    }
+  }
+};
+
+void Clears::Handle(const std::shared_ptr<HttpExchange>& exchange) {
+  Order order;
+  order.client_key = ShownKey(exchange->request());
+  if (const std::optional<ApiError> error =
+          ParseKvClearRequest(exchange->request().body, &order.model, &order.cache_salt)) {
+    return ReplyRouteError(*exchange, *error);
+  }
+  lists_.Resolve(order.model, order.client_key, [=, this](const std::optional<ApiError>& error) {
+    if (error.has_value()) return ReplyRouteError(*exchange, *error);
+    Order resolved = order;
+    if (fleet_.roster().MatchOf(order.model) == EngineRoster::Match::kAny) resolved.model.clear();
+    SendToAll(resolved, exchange);
+  });
+}
+
+void Clears::SendToAll(const Order& order, const std::shared_ptr<HttpExchange>& exchange) {
+  std::vector<uint32_t> engines;
+  for (uint32_t engine = 0; engine < fleet_.size(); ++engine) {
+    const EngineRoster::Engine& state = fleet_.state(engine);
+    if (!state.listed) {
+      Keep(engine, order);
+    } else if (order.model.empty() || state.MayHave(order.model)) {
+      engines.push_back(engine);
+    }
+  }
+  if (engines.empty()) return ReplyRouteError(*exchange, NoServerAnswers());
+  const auto summary = std::make_shared<Summary>();
+  summary->awaited = engines.size();
+  for (const uint32_t engine : engines) {
+    Send(engine, order, [=, this](const Result& result) {
+      summary->any_wrong_key |= result.kind == Result::Kind::kWrongKey;
+      if (result.kind == Result::Kind::kCleared) {
+        summary->AddReply(fleet_.url(engine), result.text);
+      } else if (result.kind != Result::Kind::kOtherModel) {
+        const bool kept = result.kind == Result::Kind::kFailed && Keep(engine, order);
+        summary->not_reached.push_back(
+            {{"server", fleet_.url(engine)}, {"reason", result.text}, {"will_retry", kept}});
+      }
+      if (--summary->awaited > 0) return;
+      if (summary->any_wrong_key && !summary->any_cleared) {
+        return ReplyRouteError(*exchange, InvalidApiKey());
+      }
+      const Json reply = {{"object", "kv.clear"},
+                          {"blocks", summary->blocks},
+                          {"not_reached", summary->not_reached}};
+      exchange->Reply(200, "application/json", DumpJson(reply));
+    });
+  }
+}
+
+// The list comes first, because it decides whether the engine is concerned and needs a mark.
+void Clears::Send(uint32_t engine, const Order& order, const OnResult& done) {
+  lists_.Ask(engine, order.client_key, [=, this](ModelLists::Outcome outcome) {
+    if (outcome == ModelLists::Outcome::kFailed) {
+      return done({Result::Kind::kFailed, "it does not answer"});
+    }
+    if (outcome == ModelLists::Outcome::kRefused) {
+      const bool is_clients = fleet_.engine(engine).address.key.empty();
+      return done(
+          {is_clients ? Result::Kind::kWrongKey : Result::Kind::kFailed, "it refuses the key"});
+    }
+    if (!order.model.empty() && !fleet_.state(engine).MayHave(order.model)) {
+      return done({Result::Kind::kOtherModel, ""});
+    }
+    Post(engine, order, done);
+  });
+}
+
+void Clears::Post(uint32_t engine, const Order& order, const OnResult& done) {
+  const bool marked = fleet_.KeysOf(engine).NeedsMark(order.client_key);
+  const std::string& tag = fleet_.engine(engine).traits.setup_tag;
+  HttpClientRequest request;
+  request.method = "POST";
+  request.target = "/v1/kv/clear";
+  request.headers.Add("Content-Type", "application/json");
+  if (!tag.empty()) request.headers.Add(kSetupField, tag);
+  request.body = DumpJson(
+      {{"cache_salt", marked ? ClientMark(order.client_key, order.cache_salt) : order.cache_salt}});
+  const auto on_end = [done](const StatusOr<HttpResponse>& response) {
+    if (!response.ok()) {
+      return done({Result::Kind::kFailed, std::string(MessageOf(response.status()))});
+    }
+    const int status = response->status;
+    if (status == 200) return done({Result::Kind::kCleared, response->body});
+    if (status == 429 || status == kMisdirectedRequest || (status >= 500 && status != 501)) {
+      return done({Result::Kind::kFailed, fmt::format("it answers with status {}", status)});
+    }
+    done(
+        {Result::Kind::kUnsupported, fmt::format("it cannot clear its cache (status {})", status)});
+  };
+  fleet_.Ask(engine, request, fleet_.KeyFor(engine, order.client_key), kClearTimeout, on_end);
+}
+
+// False if there is no room for the order.
+bool Clears::Keep(uint32_t engine, const Order& order) {
+  std::set<Order>& orders = missed_[engine].orders;
+  if (orders.size() >= kMaxMissedOrders) return orders.contains(order);
+  orders.insert(order);
+  if (orders.size() == kMaxMissedOrders) {
+    fleet_.options().log(fmt::format("{} has missed {} clears; further ones are not kept for it",
+                                     fleet_.url(engine), kMaxMissedOrders));
+  }
+  return true;
+}
+
+void Clears::SendMissed(uint32_t engine) {
+  Missed& missed = missed_[engine];
+  if (missed.orders.empty() || std::exchange(missed.sending, true)) return;
+  const Order order = *missed.orders.begin();
+  Send(engine, order, [this, engine, order, &missed](const Result& result) {
+    missed.sending = false;
+    if (result.kind == Result::Kind::kFailed) return;
+    missed.orders.erase(order);
+    if (result.kind == Result::Kind::kWrongKey || result.kind == Result::Kind::kUnsupported) {
+      fleet_.options().log(fmt::format("a clear that {} has missed is given up: {}",
+                                       fleet_.url(engine), result.text));
+    }
+    SendMissed(engine);
+  });
+}
+
+bool Clears::HasMissed(uint32_t engine, const std::string& client_key) const {
+  if (missed_count(engine) == 0) return false;
+  if (!fleet_.KeysOf(engine).TellsClientsApart()) return true;
+  const std::set<Order>& orders = missed_.at(engine).orders;
+  const auto first = orders.lower_bound({client_key, "", ""});
+  return first != orders.end() && first->client_key == client_key;
+}
+
+size_t Clears::missed_count(uint32_t engine) const {
+  const auto missed = missed_.find(engine);
+  return missed == missed_.end() ? 0 : missed->second.orders.size();
+}
+
+}  // namespace kvasir

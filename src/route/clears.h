@@ -1,0 +1,67 @@
+// Clears: brings POST /v1/kv/clear to every engine.
+//
+// An engine that cannot be reached may come back with the KV on its disk. So the order is kept, in
+// memory, until the engine confirms it, and the client's requests avoid that engine meanwhile. Engines
+// that have left the list get their orders too if they return.
+// Thread: the HTTP server's only worker.
+#ifndef KVASIR_ROUTE_CLEARS_H_
+#define KVASIR_ROUTE_CLEARS_H_
+
+#include <compare>
+#include <cstddef>
+#include <cstdint>
+#include <functional>
+#include <map>
+#include <memory>
+#include <set>
+#include <string>
+
+#include "http/server.h"
+#include "route/fleet.h"
+#include "route/model_lists.h"
+
+namespace kvasir {
+
+class Clears {
+ public:
+  Clears(Fleet& fleet, ModelLists& lists) : fleet_(fleet), lists_(lists) {}
+
+  // Replies when each engine has answered or failed. The reply names those that have failed.
+  void Handle(const std::shared_ptr<HttpExchange>& exchange);
+
+  // Sends an engine the orders that it has missed, one after the other, until one fails.
+  void SendMissed(uint32_t engine);
+
+  // Whether the engine may still have KV that the client with this key has cleared.
+  bool HasMissed(uint32_t engine, const std::string& client_key) const;
+  size_t missed_count(uint32_t engine) const;
+
+ private:
+  struct Order {
+    std::string client_key;
+    std::string cache_salt;
+    std::string model;  // Engines that list other models are left alone. Empty: none is.
+
+    friend std::strong_ordering operator<=>(const Order&, const Order&) = default;
+  };
+  struct Missed {
+    std::set<Order> orders;
+    bool sending = false;
+  };
+  struct Result;
+  struct Summary;
+  using OnResult = std::function<void(const Result& result)>;
+
+  void SendToAll(const Order& order, const std::shared_ptr<HttpExchange>& exchange);
+  void Send(uint32_t engine, const Order& order, const OnResult& done);
+  void Post(uint32_t engine, const Order& order, const OnResult& done);
+  bool Keep(uint32_t engine, const Order& order);
+
+  Fleet& fleet_;
+  ModelLists& lists_;
+  std::map<uint32_t, Missed> missed_;  // By engine.
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_ROUTE_CLEARS_H_

@@ -1,0 +1,31 @@
+// The errors with which the router itself answers. Thread: the exchange's strand.
+#ifndef KVASIR_ROUTE_ERROR_REPLY_H_
+#define KVASIR_ROUTE_ERROR_REPLY_H_
+
+#include <string>
+
+#include "api/error.h"
+#include "api/routes.h"
+#include "http/server.h"
+
+namespace kvasir {
+
+inline ApiError NoServerAnswers() {
+  return NotAvailable("No server answers at the moment; try again later");
+}
+
+// Replies in the form of the request's protocol.
+inline void ReplyRouteError(HttpExchange& exchange, const ApiError& error,
+                            TimeUs retry_after_s = 1) {
+  HttpHeaders headers;
+  if (error.status == 401) headers.Add("WWW-Authenticate", "Bearer");
+  if (error.status == 429 || error.status == 503) {
+    headers.Add("Retry-After", std::to_string(retry_after_s));
+  }
+  exchange.Reply(error.status, "application/json",
+                 ProtocolOf(exchange.request().path).error_body(error), headers);
+}
+
+}  // namespace kvasir
+
+#endif  // KVASIR_ROUTE_ERROR_REPLY_H_

@@ -1,0 +1,118 @@
+#include "route/fleet.h"
+
+#include <algorithm>
+#include <map>
+#include <optional>
+#include <random>
+#include <utility>
+
+#include "api/setup_tag.h"
+#include "base/check.h"
+
+namespace kvasir {
+namespace {
+
+// Replies to the router's own questions are short. A longer one is given up when its time is over.
+constexpr size_t kMaxAskedBytes = 4 << 20;
+
+}  // namespace
+
+Fleet::Fleet(Options options)
+    : options_(std::move(options)),
+      via_(fmt::format("1.1 kvasir-{:08x}", std::random_device()())),
+      chooser_(options_.chooser) {}
+
+void Fleet::SetEngines(const std::vector<EngineAddress>& addresses) {
+  std::vector<std::string> urls;
+  std::map<std::string_view, const EngineAddress*> by_url;  // The last entry of an address counts.
+  for (const EngineAddress& address : addresses) {
+    urls.push_back(address.url.text);
+    by_url[address.url.text] = &address;
+  }
+  for (const uint32_t number : roster_.SetUrls(urls)) {
+    KV_CHECK_EQ(chooser_.AddEngine(url(number)), number);
+  }
+  engines_.resize(roster_.engines().size());
+  for (uint32_t number = 0; number < size(); ++number) {
+    const auto listed = by_url.find(url(number));
+    if (listed == by_url.end() || listed->second->key != engines_[number].address.key) {
+      Forget(number);
+    }
+    if (listed != by_url.end()) engines_[number].address = *listed->second;
+  }
+}
+
+void Fleet::Forget(uint32_t number) {
+  roster_.SetModels(number, std::nullopt);
+  engines_[number].traits = {};
+}
+
+KeyArrangement Fleet::KeysOf(uint32_t number) const {
+  const Engine& engine = engines_[number];
+  KeyArrangement keys;
+  keys.router_checks_keys = !options_.api_keys.empty();
+  keys.engine_key = engine.address.key;
+  keys.engine_checks_keys = engine.traits.checks_keys;
+  // The keys may be checked by a proxy in front of an open server.
+  keys.engine_has_cache_for_each_key = engine.traits.is_kvasir && engine.traits.checks_keys &&
+                                       !IsTagOfOpenServer(engine.traits.setup_tag);
+  return keys;
+}
+
+std::string Fleet::KeyFor(uint32_t number, std::string_view client_key) const {
+  const std::string& own = engines_[number].address.key;
+  return own.empty() ? std::string(client_key) : own;
+}
+
+void Fleet::Ask(uint32_t number, const HttpClientRequest& request, const std::string& key,
+                std::chrono::milliseconds timeout, const OnEnd& on_end) {
+  const Url& address = engines_[number].address.url;
+  HttpClientRequest sent = request;
+  sent.target = address.path + request.target;
+  sent.headers.Add("Via", via_);
+  if (!key.empty()) sent.headers.Add("Authorization", "Bearer " + key);
+  const auto body = std::make_shared<std::string>();
+  HttpCallEvents events;
+  events.on_head = [](const HttpResponse&) {};
+  events.on_body = [body](const HttpResponse&, std::string_view piece) {
+    body->append(piece);
+    return body->size() <= kMaxAskedBytes;
+  };
+  events.on_end = [=, this](StatusOr<HttpResponse> response) {
+    if (response.status().code() == StatusCode::kAborted) {
+      return Ask(number, request, key, timeout, on_end);
+    }
+    if (response.ok() && !body->empty()) response->body = std::move(*body);
+    on_end(response);
+  };
+  upstream_->Send(address, sent, std::move(events), timeout);
+}
+
+void Fleet::Get(uint32_t number, const std::string& path, const std::string& key,
+                const OnEnd& on_end) {
+  HttpClientRequest request;
+  request.target = path;
+  Ask(number, request, key, options_.check_timeout, on_end);
+}
+
+bool Fleet::HasSent(const HttpRequest& request) const {
+  return std::any_of(request.headers.begin(), request.headers.end(), [this](const auto& field) {
+    return EqualsIgnoreCase(field.first, "Via") && field.second.find(via_) != std::string::npos;
+  });
+}
+
+void Fleet::Failed(uint32_t number, bool by_check, std::string_view reason) {
+  if (roster_.OnFailure(number, by_check, Now())) {
+    options_.log(
+        fmt::format("{} gets no requests until it answers again: {}", url(number), reason));
+  }
+}
+
+// When thousands of requests come at once, a health check may wait behind them. An engine that sends
+// something else meanwhile does not hang.
+bool Fleet::IsOnlyLate(uint32_t number, const Status& status) const {
+  return status.code() == StatusCode::kDeadlineExceeded &&
+         engines_[number].heard_at + options_.check_timeout.count() * 1000 > Now();
+}
+
+}  // namespace kvasir

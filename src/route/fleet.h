@@ -1,0 +1,113 @@
+// Fleet: the router's engines, what it knows of each, and the connections to them.
+//
+// Relays, health checks, model lists and clears all work on this one object. Engines have the numbers
+// that the roster gives them.
+// Thread: the HTTP server's only worker.
+#ifndef KVASIR_ROUTE_FLEET_H_
+#define KVASIR_ROUTE_FLEET_H_
+
+#include <chrono>
+#include <cstdint>
+#include <functional>
+#include <memory>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/clock.h"
+#include "base/status.h"
+#include "http/server.h"
+#include "http/upstream.h"
+#include "route/chooser.h"
+#include "route/client_mark.h"
+#include "route/engine_address.h"
+#include "route/roster.h"
+
+namespace kvasir {
+
+inline constexpr int kLoopDetected = 508;  // A request has come back to the router that sent it.
+
+class Fleet {
+ public:
+  struct Options {
+    EngineChooser::Options chooser;
+    std::vector<std::string> api_keys;  // Clients must use one of these. Empty: they need none.
+    std::chrono::milliseconds check_timeout{2'000};  // For each of the router's own questions.
+    std::function<void(std::string_view line)> log;  // Changes of an engine's state.
+  };
+
+  // What an engine's replies have shown of it.
+  struct Traits {
+    enum class Salt : uint8_t { kUnknown, kHonoured, kRefused };
+
+    std::string setup_tag;  // See api/setup_tag.h. Empty: it sends none.
+    bool checks_keys = false;
+    bool is_kvasir = false;
+    Salt cache_salt = Salt::kUnknown;
+    std::string accepted_key;  // For the router's own questions, if the list names no key.
+  };
+  struct Counts {
+    uint64_t requests = 0;
+    uint64_t failures = 0;  // Requests that this engine did not answer.
+    uint64_t prompt_tokens = 0;
+    uint64_t cached_tokens = 0;
+    uint64_t answer_tokens = 0;
+  };
+  struct Engine {
+    EngineAddress address;
+    Traits traits;
+    Counts counts;
+    TimeUs heard_at = 0;  // When it last sent a part of an answer.
+  };
+
+  explicit Fleet(Options options);
+
+  // Must be called between HttpServer::Create and HttpServer::Start.
+  void Attach(HttpServer& server) { upstream_ = std::make_unique<HttpUpstream>(server); }
+
+  // Replaces the list of engines. Engines that are no longer in it complete their requests.
+  void SetEngines(const std::vector<EngineAddress>& addresses);
+  // Drops the models and traits of an engine, because it may be another program now.
+  void Forget(uint32_t number);
+
+  KeyArrangement KeysOf(uint32_t number) const;
+  // The key that an engine gets on behalf of a client with `client_key`.
+  std::string KeyFor(uint32_t number, std::string_view client_key) const;
+
+  // Sends a request of the router's own, whose target is relative to the engine's address. An empty
+  // `key` is left out. `on_end` is called once, and never before Ask returns.
+  using OnEnd = std::function<void(const StatusOr<HttpResponse>& response)>;
+  void Ask(uint32_t number, const HttpClientRequest& request, const std::string& key,
+           std::chrono::milliseconds timeout, const OnEnd& on_end);
+  void Get(uint32_t number, const std::string& path, const std::string& key, const OnEnd& on_end);
+
+  // Whether the request was sent by this router.
+  bool HasSent(const HttpRequest& request) const;
+  // The engine gets no requests until a health check succeeds.
+  void Failed(uint32_t number, bool by_check, std::string_view reason);
+  // Whether a call that ended with `status` only waited behind others, on an engine that works.
+  bool IsOnlyLate(uint32_t number, const Status& status) const;
+
+  uint32_t size() const { return static_cast<uint32_t>(engines_.size()); }
+  Engine& engine(uint32_t number) { return engines_[number]; }
+  const EngineRoster::Engine& state(uint32_t number) const { return roster_.engines()[number]; }
+  const std::string& url(uint32_t number) const { return state(number).url; }
+  EngineRoster& roster() { return roster_; }
+  EngineChooser& chooser() { return chooser_; }
+  HttpUpstream& upstream() { return *upstream_; }
+  const Options& options() const { return options_; }
+  const std::string& via() const { return via_; }  // The header Via of requests to engines.
+  TimeUs Now() const { return SteadyClock().Now(); }
+
+ private:
+  const Options options_;
+  const std::string via_;
+  EngineChooser chooser_;
+  EngineRoster roster_;
+  std::vector<Engine> engines_;
+  std::unique_ptr<HttpUpstream> upstream_;
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_ROUTE_FLEET_H_

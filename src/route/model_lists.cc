@@ -1,0 +1,236 @@
+#include "route/model_lists.h"
+
+#include <algorithm>
+#include <memory>
+#include <nlohmann/json.hpp>
+#include <set>
+#include <string_view>
+
+#include "api/setup_tag.h"
+#include "base/json_shape.h"
+
+namespace kvasir {
+namespace {
+
+// The entries of a reply to GET /v1/models. Each has an id.
+std::vector<Json> ModelsIn(const std::string& reply) {
+  std::vector<Json> models;
+  if (!HasSaneShape(reply)) return models;
+  const Json json = ReadJson(reply);
+  if (!json.is_object() || !json.contains("data")) return models;
+  for (const Json& model : json["data"]) {
+    if (model.is_object() && model.contains("id") && model["id"].is_string()) {
+      models.push_back(model);
+    }
+  }
+  return models;
+}
+
+// Engines name themselves as the owner of their models.
+bool AreOwnedBy(const std::vector<Json>& models, const char* program) {
+  return !models.empty() && std::all_of(models.begin(), models.end(), [&](const Json& model) {
+    return model.contains("owned_by") && model["owned_by"] == program;
+  });
+}
+
+std::string SetupTagOf(const HttpResponse& response) {
+  const std::string* tag = response.headers.Find(kSetupField);
+  return tag != nullptr ? *tag : std::string();
+}
+
+}  // namespace
+
+void ModelLists::Ask(uint32_t engine, const std::string& client_key, OnOutcome done) {
+  const Question question = {engine, fleet_.KeyFor(engine, client_key)};
+  std::vector<OnOutcome>& waiting = in_flight_[question];
+  waiting.push_back(std::move(done));
+  if (waiting.size() > 1) return;
+  // Only a question without a key shows whether the engine checks keys. Once is enough, except for a
+  // Kvasir server without a tag: it could be restarted as an open one, and would then need marks.
+  const Fleet::Traits& traits = fleet_.engine(engine).traits;
+  const bool is_settled = traits.checks_keys && (!traits.is_kvasir || !traits.setup_tag.empty());
+  const bool has_own_key = !fleet_.engine(engine).address.key.empty();
+  Send(question, has_own_key || (is_settled && !question.second.empty()), /*may_start_again=*/true);
+}
+
+void ModelLists::Refresh(uint32_t engine, OnOutcome done) {
+  std::string key = fleet_.engine(engine).traits.accepted_key;
+  const std::vector<std::string>& router_keys = fleet_.options().api_keys;
+  if (key.empty() && !router_keys.empty()) {
+    key = router_keys[lists_[engine].next_router_key++ % router_keys.size()];
+  }
+  Ask(engine, key, std::move(done));
+}
+
+void ModelLists::Send(const Question& question, bool with_key, bool may_start_again) {
+  const auto on_end = [=, this](const StatusOr<HttpResponse>& response) {
+    const auto& [engine, key] = question;
+    if (!response.ok()) return End(question, Outcome::kFailed, "");  // Health checks report it.
+    const int status = response->status;
+    if (status >= 500 || status == 429) {
+      return End(question, Outcome::kFailed, fmt::format("it answers with status {}", status));
+    }
+    Fleet::Traits& traits = fleet_.engine(engine).traits;
+    const bool has_own_key = !fleet_.engine(engine).address.key.empty();
+    // With a key, 403 means that this key may not read the list.
+    const bool refused = status == 401 || (status == 403 && !with_key);
+    // A refusal without a tag may come from a proxy in front of the engine.
+    const std::string tag = SetupTagOf(*response);
+    if (tag != traits.setup_tag && !(refused && tag.empty())) {
+      fleet_.Forget(engine);
+      traits.setup_tag = tag;
+      if (with_key && !has_own_key && may_start_again) return Send(question, false, false);
+    }
+    traits.checks_keys = with_key || refused;
+    if (!refused) {
+      traits.accepted_key = with_key ? key : "";
+      Learn(engine, *response);
+      return End(question, Outcome::kLearned, "");
+    }
+    if (!with_key && !key.empty()) return Send(question, true, false);
+    if (!key.empty() && key == traits.accepted_key) fleet_.Forget(engine);
+    End(question, Outcome::kRefused,
+        has_own_key ? "it refuses the key that the list of servers has for it"
+                    : "it needs a key. The keys of clients will be tried; or write one behind its "
+                      "address in --engines");
+  };
+  fleet_.Get(question.first, "/v1/models", with_key ? question.second : "", on_end);
+}
+
+void ModelLists::Learn(uint32_t engine, const HttpResponse& response) {
+  List& list = lists_[engine];
+  list.reply = response.status == 200 ? response.body : "";
+  const std::vector<Json> models = ModelsIn(list.reply);
+  std::vector<std::string> names;
+  names.reserve(models.size());
+  for (const Json& model : models) names.push_back(model["id"]);
+  if (names.empty() && fleet_.state(engine).models != names) {
+    fleet_.options().log(fmt::format(
+        "{} lists no models, so it gets no requests for a model that another server lists",
+        fleet_.url(engine)));
+  }
+  fleet_.roster().SetModels(engine, std::move(names));
+  fleet_.roster().OnReply(engine, fleet_.Now());
+
+  Fleet::Traits& traits = fleet_.engine(engine).traits;
+  traits.is_kvasir = !traits.setup_tag.empty() || AreOwnedBy(models, "kvasir");
+  if (traits.is_kvasir || AreOwnedBy(models, "vllm")) {
+    traits.cache_salt = Fleet::Traits::Salt::kHonoured;
+    return;
+  }
+  if (traits.cache_salt == Fleet::Traits::Salt::kHonoured) traits.cache_salt = {};
+  if (fleet_.KeysOf(engine).TellsClientsApart() &&
+      !std::exchange(list.warned_of_shared_cache, true)) {
+    fleet_.options().log(fmt::format(
+        "warning: {} is not known to honour cache_salt, so clients with different keys may share "
+        "its cache",
+        fleet_.url(engine)));
+  }
+}
+
+void ModelLists::End(const Question& question, Outcome outcome, const std::string& problem) {
+  const uint32_t engine = question.first;
+  std::string& logged = lists_[engine].logged_problem;
+  if (outcome == Outcome::kLearned && !std::exchange(logged, {}).empty()) {
+    fleet_.options().log(fmt::format("the models of {} are known now", fleet_.url(engine)));
+  }
+  // A client with a wrong key is no problem of the engine's.
+  if (!problem.empty() && problem != logged && !fleet_.state(engine).models.has_value()) {
+    logged = problem;
+    fleet_.options().log(
+        fmt::format("cannot learn the models of {}: {}", fleet_.url(engine), problem));
+  }
+  const auto ended = in_flight_.extract(question);
+  for (const OnOutcome& done : ended.mapped()) done(outcome);
+}
+
+void ModelLists::AskAll(const std::vector<uint32_t>& engines, const std::string& client_key,
+                        const std::function<void(const Outcomes& outcomes)>& done) {
+  if (engines.empty()) return done({});
+  const auto outcomes = std::make_shared<Outcomes>();
+  for (const uint32_t engine : engines) {
+    Ask(engine, client_key, [=, count = engines.size()](Outcome outcome) {
+      outcomes->emplace(engine, outcome);
+      if (outcomes->size() == count) done(*outcomes);
+    });
+  }
+}
+
+void ModelLists::Resolve(const std::string& model, const std::string& client_key,
+                         const std::function<void(const std::optional<ApiError>& error)>& done) {
+  std::vector<uint32_t> unclear;
+  for (uint32_t engine = 0; engine < fleet_.size(); ++engine) {
+    const EngineRoster::Engine& state = fleet_.state(engine);
+    if (state.listed && !state.models.has_value()) unclear.push_back(engine);
+  }
+  const std::vector<uint32_t> candidates = fleet_.roster().Candidates(model, {});
+  const EngineRoster::Engine* first = candidates.empty() ? nullptr : &fleet_.state(candidates[0]);
+  // The first request waits for all engines. Later, a new one that hangs must not delay the others.
+  if (has_asked_all_ && first != nullptr && first->working && first->models.has_value()) {
+    for (const uint32_t engine : unclear) {
+      if (fleet_.engine(engine).traits.checks_keys) Ask(engine, client_key, [](Outcome) {});
+    }
+    return done(std::nullopt);
+  }
+  // An engine that has failed may be back with another model.
+  if (first != nullptr && !first->working && first->models.has_value()) {
+    unclear.push_back(candidates[0]);
+  }
+  AskAll(unclear, client_key, [this, model, done](const Outcomes& outcomes) {
+    has_asked_all_ = true;
+    done(ErrorFor(model, outcomes));
+  });
+}
+
+std::optional<ApiError> ModelLists::ErrorFor(const std::string& model, const Outcomes& outcomes) {
+  using Match = EngineRoster::Match;
+  const Match match = fleet_.roster().MatchOf(model);
+  if (match == Match::kWrong) return ModelNotFound(Excerpt(model));
+  if (match != Match::kGone && match != Match::kUndecided) return std::nullopt;
+  bool refuses_client = false;
+  bool may_serve_client = false;
+  for (uint32_t engine = 0; engine < fleet_.size(); ++engine) {
+    const auto outcome = outcomes.find(engine);
+    refuses_client |= outcome != outcomes.end() && outcome->second == Outcome::kRefused &&
+                      fleet_.engine(engine).address.key.empty();
+    may_serve_client |= fleet_.state(engine).listed && fleet_.state(engine).models.has_value();
+  }
+  if (refuses_client && !may_serve_client) return InvalidApiKey();
+  return NotAvailable(fmt::format(
+      "No server for the model '{}' answers at the moment; try again later, or name a model that "
+      "GET /v1/models lists",
+      Excerpt(model)));
+}
+
+void ModelLists::Collect(const std::string& client_key,
+                         const std::function<void(const Json& entries)>& done) {
+  // If only the engine checks keys, it must see this client's before the client sees its list.
+  const auto is_private = [this](uint32_t engine) {
+    const KeyArrangement keys = fleet_.KeysOf(engine);
+    return keys.TellsClientsApart() && !keys.router_checks_keys;
+  };
+  std::vector<uint32_t> asked;
+  for (uint32_t engine = 0; engine < fleet_.size(); ++engine) {
+    const EngineRoster::Engine& state = fleet_.state(engine);
+    const bool may_answer = state.working || fleet_.engine(engine).traits.checks_keys;
+    if (state.listed && may_answer && (!state.models.has_value() || is_private(engine))) {
+      asked.push_back(engine);
+    }
+  }
+  AskAll(asked, client_key, [this, is_private, done](const Outcomes& outcomes) {
+    Json entries = Json::array();
+    std::set<std::string> ids;
+    for (const auto& [engine, list] : lists_) {
+      if (!fleet_.state(engine).listed || !fleet_.state(engine).models.has_value()) continue;
+      const auto outcome = outcomes.find(engine);
+      const bool accepted = outcome != outcomes.end() && outcome->second == Outcome::kLearned;
+      if (is_private(engine) && !accepted) continue;
+      for (const Json& model : ModelsIn(list.reply)) {
+        if (ids.insert(model["id"].get<std::string>()).second) entries.push_back(model);
+      }
+    }
+    done(entries);
+  });
+}
+
+}  // namespace kvasir

@@ -1,0 +1,73 @@
+// ModelLists: learns from GET /v1/models which models each engine has, and how it treats keys.
+//
+// An engine that needs a key is asked with the key in the list of engines, with one of the router's
+// keys, or with the key of a client whose request is on its way. The key that it accepts is kept for
+// later questions to the same engine. A failure is logged once.
+// Thread: the HTTP server's only worker.
+#ifndef KVASIR_ROUTE_MODEL_LISTS_H_
+#define KVASIR_ROUTE_MODEL_LISTS_H_
+
+#include <cstdint>
+#include <functional>
+#include <map>
+#include <optional>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "api/error.h"
+#include "base/json.h"
+#include "route/fleet.h"
+
+namespace kvasir {
+
+class ModelLists {
+ public:
+  enum class Outcome : uint8_t {
+    kLearned,  // Also that the engine has no list.
+    kRefused,  // It does not accept the key.
+    kFailed,
+  };
+  using OnOutcome = std::function<void(Outcome outcome)>;
+
+  explicit ModelLists(Fleet& fleet) : fleet_(fleet) {}
+
+  // Asks an engine on behalf of a client, whose key may be empty. Equal questions share one call.
+  void Ask(uint32_t engine, const std::string& client_key, OnOutcome done);
+  // Asks an engine with the best key that the router has.
+  void Refresh(uint32_t engine, OnOutcome done);
+
+  // Calls `done` when the roster can say which engines may get a request for `model`: at once, unless
+  // engines must be asked first. `error` is the reply if the name rules out all engines.
+  void Resolve(const std::string& model, const std::string& client_key,
+               const std::function<void(const std::optional<ApiError>& error)>& done);
+
+  // Calls `done` with the entries of all lists that a client may see, each id once.
+  void Collect(const std::string& client_key, const std::function<void(const Json& entries)>& done);
+
+ private:
+  struct List {
+    std::string reply;
+    std::string logged_problem;
+    bool warned_of_shared_cache = false;
+    size_t next_router_key = 0;
+  };
+  using Question = std::pair<uint32_t, std::string>;  // Engine and key.
+  using Outcomes = std::map<uint32_t, Outcome>;       // By engine.
+
+  void AskAll(const std::vector<uint32_t>& engines, const std::string& client_key,
+              const std::function<void(const Outcomes& outcomes)>& done);
+  void Send(const Question& question, bool with_key, bool may_start_again);
+  void Learn(uint32_t engine, const HttpResponse& response);
+  void End(const Question& question, Outcome outcome, const std::string& problem);
+  std::optional<ApiError> ErrorFor(const std::string& model, const Outcomes& outcomes);
+
+  Fleet& fleet_;
+  std::map<uint32_t, List> lists_;  // By engine.
+  std::map<Question, std::vector<OnOutcome>> in_flight_;
+  bool has_asked_all_ = false;
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_ROUTE_MODEL_LISTS_H_

@@ -1,0 +1,70 @@
+// Relays: passes requests to the engines that answer them soonest, and the answers back as they come.
+//
+// Answers are not changed, and requests only by a mark (route/client_mark.h). A request is tried on
+// another engine only while no byte of an answer has been sent to its client. An answer of known
+// length is sent when it is complete. If its engine fails before that, another one can still answer.
+// Thread: the HTTP server's only worker.
+#ifndef KVASIR_ROUTE_RELAY_H_
+#define KVASIR_ROUTE_RELAY_H_
+
+#include <cstdint>
+#include <memory>
+#include <unordered_set>
+
+#include "base/clock.h"
+#include "http/server.h"
+#include "route/clears.h"
+#include "route/fleet.h"
+#include "route/model_lists.h"
+#include "route/response_homes.h"
+
+namespace kvasir {
+
+// How the requests of a route differ from the usual ones, which have model, prompt and salt in their
+// body. The table of routes combines these bits.
+using RelayRule = uint8_t;
+inline constexpr RelayRule kNoPrompt = 1;         // No engine computes the text in the body.
+inline constexpr RelayRule kSaltInQuery = 2;      // As for GET /v1/kv.
+inline constexpr RelayRule kModelInPath = 4;      // The route's {id} is a model.
+inline constexpr RelayRule kResponseInPath = 8;   // It begins with the id of a stored response.
+inline constexpr RelayRule kStoresResponse = 16;  // Later requests may name the id in the reply.
+inline constexpr RelayRule kOnOneEngine = 32;     // After 404 the other engines are tried.
+inline constexpr RelayRule kFirstEngine = 64;     // All pages of a list come from one engine.
+
+class Relays {
+ public:
+  // Requests get 429 if every engine would need longer than `first_token_limit_us`; 0: no limit.
+  Relays(Fleet& fleet, ModelLists& lists, const Clears& clears, TimeUs first_token_limit_us)
+      : fleet_(fleet),
+        lists_(lists),
+        clears_(clears),
+        first_token_limit_us_(first_token_limit_us) {}
+
+  // Replies once, now or later.
+  void Pass(std::shared_ptr<HttpExchange> exchange, RelayRule rule);
+
+  // Ends the calls to an engine that hangs. Requests without an answer go to other engines.
+  void TakeRequestsFrom(uint32_t engine);
+
+  uint64_t retries() const { return retries_; }
+  uint64_t refused() const { return refused_; }  // Because of the limit.
+
+ private:
+  class Relay;
+
+  Fleet& fleet_;
+  ModelLists& lists_;
+  const Clears& clears_;
+  const TimeUs first_token_limit_us_;
+  ResponseHomes homes_;
+  // Requests whose reply is not complete. They share the set, because one that waits for an engine
+  // may outlive this object when the router stops.
+  using Open = std::unordered_set<Relay*>;
+  const std::shared_ptr<Open> open_ = std::make_shared<Open>();
+  uint64_t retries_ = 0;
+  uint64_t refused_ = 0;
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_ROUTE_RELAY_H_

@@ -1,0 +1,189 @@
+"""POST /v1/kv/clear reaches every server and every store, also those that are down at that moment."""
+
+import glob
+import os
+import shutil
+import signal
+import subprocess
+import unittest
+
+from cli_harness import BINARY, clean_environment, need, wait_until
+from cluster_faults_test import free_port
+from cluster_test import Etcd
+from kv_remote_test import Redis
+from route_harness import FleetTest, key, story
+
+PROMPT = story("private")
+WHOLE = len(PROMPT) // 16 * 16  # The tokens in full blocks.
+NOWHERE = {"memory": 0, "host": 0, "disk": 0, "remote": 0}
+
+
+def block_files(folder):
+    return glob.glob(os.path.join(folder, "*", "[0-9a-f]" * 64))
+
+
+def stop(process):
+    process.terminate()
+    process.wait()
+
+
+class DiskNode:
+    """`kvasir store` with a directory. It can be stopped and started again."""
+
+    def __init__(self, folder, *options):
+        self.url = f"node://127.0.0.1:{free_port()}"
+        self.folder = os.path.join(folder, self.url.rsplit(":", 1)[1])
+        self.options = options
+        self.start()
+
+    def start(self):
+        self.process = subprocess.Popen(
+            [BINARY, "store", "--listen", self.url.removeprefix("node://"), "--memory", "32M", "--disk", self.folder,
+             *self.options], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, env=clean_environment())
+        with self.process.stdout:
+            self.process.stdout.readline()
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        self.process.kill()
+        self.process.wait()
+
+
+class ClearTest(FleetTest):
+    def node(self, *options):
+        return self.enterContext(DiskNode(self.folder, *options))
+
+    @staticmethod
+    def clear(server, who=None):
+        return server.post("/v1/kv/clear", "", key(who))["not_reached"]
+
+    def save(self, server, *folders):
+        self.cached(server, PROMPT)
+        wait_until(lambda: all(len(block_files(folder)) >= WHOLE // 16 for folder in folders), "the saved blocks")
+
+    def test_the_router_clears_all_servers_and_keeps_the_order_for_one_that_is_down(self):
+        servers = [self.server("--api-key", "ann", "--api-key", "ben", disk=name) for name in "abc"]
+        router = self.router(*(server.url for server in servers))
+        for server in servers:
+            for who in ("ann", "ben"):
+                self.cached(server, PROMPT, who)
+                wait_until(lambda: self.found(server, PROMPT, who)["disk"] == WHOLE, "the saved prompt")
+        stop(servers[2].process)
+        reply = router.post("/v1/kv/clear", "", key("ann"))
+        self.assertGreaterEqual(reply["blocks"], 2 * WHOLE // 16)
+        self.assertEqual([(one["server"], one["will_retry"]) for one in reply["not_reached"]], [(servers[2].url, True)])
+        self.assertEqual([len(block_files(os.path.join(self.folder, name))) // (WHOLE // 16) for name in "abc"],
+                         [1, 1, 2])
+
+        for server in servers[:2]:
+            self.assertEqual(self.found(server, PROMPT, "ann"), NOWHERE)
+            stop(server.process)
+        back = self.server("--api-key", "ann", "--api-key", "ben", "--port", servers[2].port, disk="c")
+
+        def find_through_router():
+            status, _, found = router.request("POST", "/v1/kv/find", {"prompt": PROMPT}, key("ann"))
+            return status == 200 and found["cached_tokens"]
+
+        self.assertEqual(wait_until(find_through_router, "the server's return"), NOWHERE)
+        self.assertEqual(self.found(back, PROMPT, "ben")["disk"], WHOLE)
+
+    def test_a_node_that_was_down_neither_serves_nor_spreads_cleared_kv(self):
+        nodes = [self.node(), self.node()]
+        server = self.server("--kv-remote", ",".join(node.url for node in nodes), "--copies", "2")
+        self.save(server, *(node.folder for node in nodes))
+        stop(nodes[1].process)
+        [missed] = self.clear(server)
+        self.assertEqual((missed["store"], missed["address"], missed["will_retry"]), ("remote", nodes[1].url, True))
+        self.assertTrue(block_files(nodes[1].folder))
+        nodes[1].start()
+
+        def is_cleared():
+            self.assertEqual(self.found(server, PROMPT), NOWHERE)
+            return not block_files(nodes[1].folder)
+
+        wait_until(is_cleared, "the late clear")
+        self.assertEqual(block_files(nodes[0].folder), [])
+        self.assertEqual(self.cached(server, PROMPT), 0)
+        self.assertEqual(self.clear(server), [])
+
+    def test_an_order_survives_a_restart_of_the_server(self):
+        node = self.node()
+        server = self.server("--kv-remote", node.url, disk="kv")
+        self.save(server, node.folder)
+        node.process.send_signal(signal.SIGSTOP)
+        self.assertEqual([one["address"] for one in self.clear(server)], [node.url])
+        for process in (server.process, node.process):
+            process.kill()
+            process.wait()
+        node.start()
+        self.assertTrue(block_files(node.folder))
+        server = self.server("--kv-remote", node.url, disk="kv")
+        self.assertEqual(self.found(server, PROMPT), NOWHERE)
+        wait_until(lambda: not block_files(node.folder), "the late clear")
+        wait_until(lambda: not glob.glob(os.path.join(self.folder, "kv", "clear-*")), "the end of the order")
+
+    def test_a_node_that_has_left_the_cluster_raises_no_alarm_and_is_cleared_when_it_returns(self):
+        need(shutil.which("etcd") or "/usr/bin/etcd")
+        etcd = self.enterContext(Etcd())
+        nodes = [self.node("--etcd", etcd.url) for _ in range(2)]
+        server = self.server("--kv-remote", etcd.url)
+
+        def wait_for_members(*members):
+            wait_until(lambda: {name.split('node="')[1].split('"')[0]: up for name, up in server.metrics().items()
+                                if name.startswith("kvasir_store_up{") and "node://" in name}
+                       == {node.url: 1 for node in members}, "the members")
+
+        wait_for_members(*nodes)
+        for number in range(8):  # So many runs that each node owns some.
+            self.cached(server, story(f"run{number}"))
+        wait_until(lambda: block_files(nodes[1].folder), "the saved blocks")
+        stop(nodes[1].process)
+        wait_for_members(nodes[0])
+        self.assertEqual(server.request("GET", "/health")[2]["stores"], {"remote": "ok"})
+        # After two more changes of the map, the server has no connection to the node any more.
+        later = []
+        for _ in range(2):
+            later.append(self.node("--etcd", etcd.url))
+            wait_for_members(nodes[0], *later)
+        self.assertEqual(self.clear(server), [])
+        self.assertTrue(block_files(nodes[1].folder))
+        nodes[1].start()
+        wait_until(lambda: not block_files(nodes[1].folder), "the late clear")
+
+    def test_redis_that_refuses_to_delete_is_named_until_it_does(self):
+        need(shutil.which("redis-server") or "/usr/bin/redis-server")
+        redis = self.enterContext(Redis())
+        url = f"redis://127.0.0.1:{redis.port}"
+        server = self.server("--kv-remote", url)
+        self.cached(server, PROMPT)
+        wait_until(lambda: self.found(server, PROMPT)["remote"] == WHOLE, "the saved prompt")
+        redis.cli("ACL", "SETUSER", "default", "-unlink")
+        [missed] = self.clear(self.router(server.url))
+        self.assertEqual((missed["server"], missed["store"], missed["address"]), (server.url, "remote", url))
+        wait_until(lambda: "NOPERM" in server.request("GET", "/health")[2]["stores"]["remote"], "the problem")
+        self.assertEqual(int(redis.cli("DBSIZE")), WHOLE // 16)
+        self.assertEqual(self.found(server, PROMPT), NOWHERE)
+        redis.cli("ACL", "SETUSER", "default", "+unlink")
+        wait_until(lambda: server.request("GET", "/health")[2]["stores"]["remote"] == "ok", "the late clear")
+        self.assertEqual(int(redis.cli("DBSIZE")), 0)
+
+    def test_a_disk_that_refuses_is_named_until_it_obeys(self):
+        server = self.server(disk="kv")
+        disk = os.path.join(self.folder, "kv")
+        self.save(server, disk)
+        # A folder cannot be renamed to the name of a file. Unlike permissions, this also stops root.
+        obstacles = [os.path.join(disk, f"dropped-{server.process.pid}-{number}") for number in range(500)]
+        for path in obstacles:
+            open(path, "wb").close()
+        self.assertEqual([(one["store"], one["address"]) for one in self.clear(server)], [("disk", disk)])
+        self.assertIn("cleared KV is not deleted", server.request("GET", "/health")[2]["stores"]["disk"])
+        self.assertEqual(self.found(server, PROMPT), NOWHERE)
+        for path in obstacles:
+            os.remove(path)
+        wait_until(lambda: not block_files(disk), "the late clear")
+
+
+if __name__ == "__main__":
+    unittest.main()
