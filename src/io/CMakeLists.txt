@@ -1,1 +1,2 @@
-kvasir_module(io DEPS base LIBS CURL::libcurl OpenSSL::Crypto)
+find_package(ZLIB REQUIRED)
+kvasir_module(io DEPS base LIBS CURL::libcurl OpenSSL::Crypto ZLIB::ZLIB)

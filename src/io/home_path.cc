@@ -1,0 +1,42 @@
+#include "io/home_path.h"
+
+#include <pwd.h>
+
+#include <array>
+#include <cstdlib>
+
+namespace kvasir {
+namespace {
+
+std::string VariableOrEmpty(const char* name) {
+  const char* value = std::getenv(name);
+  return value == nullptr ? "" : value;
+}
+
+// Empty if there is no such user.
+std::string HomeOf(const std::string& user) {
+  std::array<char, 16384> strings{};
+  passwd entry{};
+  passwd* found = nullptr;
+  ::getpwnam_r(user.c_str(), &entry, strings.data(), strings.size(), &found);
+  return found == nullptr ? "" : found->pw_dir;
+}
+
+}  // namespace
+
+StatusOr<std::string> ExpandHome(std::string_view path) {
+  if (!path.starts_with('~')) return std::string(path);
+  const std::string user(path.substr(1, path.find('/') - 1));
+  const std::string home = user.empty() ? VariableOrEmpty("HOME") : HomeOf(user);
+  if (!home.empty()) return home + std::string(path.substr(1 + user.size()));
+  if (!user.empty()) return std::string(path);
+  return InvalidArgument("{}: ~ has no meaning because HOME is not set; write the whole path",
+                         path);
+}
+
+std::string UserFolder(const char* variable, std::string_view below_home) {
+  const std::string given = VariableOrEmpty(variable);
+  return ExpandHome(given.empty() ? fmt::format("~/{}", below_home) : given).value_or("");
+}
+
+}  // namespace kvasir

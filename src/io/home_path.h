@@ -1,0 +1,25 @@
+// Paths in the user's home folder.
+//
+// A shell expands ~ only at the start of an unquoted word. Paths from settings files, variables and
+// --option=~/x arrive unexpanded. Thread: any, while no thread changes the environment.
+#ifndef KVASIR_IO_HOME_PATH_H_
+#define KVASIR_IO_HOME_PATH_H_
+
+#include <string>
+#include <string_view>
+
+#include "base/status.h"
+
+namespace kvasir {
+
+// Replaces a leading ~ or ~USER by that home folder. Other paths stay as they are, and so does the
+// name of a user who does not exist. kInvalidArgument: the path needs a home, and there is none.
+StatusOr<std::string> ExpandHome(std::string_view path);
+
+// The folder in `variable`, such as XDG_CACHE_HOME, or else `below_home` in $HOME. Empty if neither
+// variable is set.
+std::string UserFolder(const char* variable, std::string_view below_home);
+
+}  // namespace kvasir
+
+#endif  // KVASIR_IO_HOME_PATH_H_

@@ -1,0 +1,202 @@
+#include "io/text_file.h"
+
+#include <iconv.h>
+#include <sys/stat.h>
+#define ZLIB_CONST
+#include <zlib.h>
+
+#include <algorithm>
+#include <array>
+#include <cerrno>
+#include <cstdio>
+#include <cstring>
+#include <memory>
+#include <utility>
+
+namespace kvasir {
+namespace {
+
+using std::string_view_literals::operator""sv;
+
+constexpr std::string_view kUtf8Mark = "\xEF\xBB\xBF";
+constexpr std::string_view kGzipMagic = "\x1F\x8B";
+constexpr size_t kTextChunkBytes = 1 << 16;
+
+struct TextSignature {
+  std::string_view start;
+  const char* meaning;
+};
+
+// UTF-32LE comes first, because its mark begins with that of UTF-16LE.
+constexpr TextSignature kWideMarks[] = {{"\xFF\xFE\0\0"sv, "UTF-32LE"},
+                                        {"\0\0\xFE\xFF"sv, "UTF-32BE"},
+                                        {"\xFF\xFE", "UTF-16LE"},
+                                        {"\xFE\xFF", "UTF-16BE"}};
+
+constexpr TextSignature kNotText[] = {
+    {"PK\x03\x04",
+     "a ZIP archive or an office document; unpack it, or save it as plain text or CSV"},
+    {"\xD0\xCF\x11\xE0", "an office document; save it as plain text or CSV"},
+    {"{\\rtf1", "an RTF document; save it as plain text"},
+    {"%PDF-1.", "a PDF document; save it as plain text"},
+    {"PAR1\x15", "a Parquet file; save it as CSV"},
+    {"\x28\xB5\x2F\xFD", "packed by zstd; unpack it"},
+    {"\xFD\x37zXZ", "packed by xz; unpack it"},
+    {"BZh91AY&SY", "packed by bzip2; unpack it"},
+    {"GGUF\x03", "a model file, not text"}};
+
+Status TooLong(size_t max_bytes) {
+  return InvalidArgument("is longer than {} MiB; give a part of it", max_bytes >> 20);
+}
+
+StatusOr<std::string> Gunzip(std::string_view packed, size_t max_bytes) {
+  z_stream stream{};
+  if (::inflateInit2(&stream, MAX_WBITS + 16) != Z_OK) return Internal("zlib does not start");
+  const std::unique_ptr<z_stream, int (*)(z_stream*)> end(&stream, ::inflateEnd);
+  stream.next_in = reinterpret_cast<const Bytef*>(packed.data());
+  stream.avail_in = static_cast<uInt>(std::min<size_t>(packed.size(), UINT32_MAX));
+  std::string text;
+  std::array<char, kTextChunkBytes> chunk{};
+  while (text.size() <= max_bytes) {
+    stream.next_out = reinterpret_cast<Bytef*>(chunk.data());
+    stream.avail_out = chunk.size();
+    const int result = ::inflate(&stream, Z_NO_FLUSH);
+    if (result != Z_OK && result != Z_STREAM_END) {
+      return InvalidArgument("is a gzip file that is {}; fetch or pack it again",
+                             result == Z_BUF_ERROR ? "cut off" : "damaged");
+    }
+    text.append(chunk.data(), chunk.size() - stream.avail_out);
+    if (result != Z_STREAM_END) continue;
+    if (stream.avail_in == 0 && text.size() <= max_bytes) return text;
+    ::inflateReset(&stream);  // Several packed files were joined.
+  }
+  return TooLong(max_bytes);
+}
+
+// The name of the encoding, or null for UTF-8. Without a mark, UTF-16 shows in the zero bytes of
+// its ASCII characters: they are frequent, and most are at even or most at odd offsets.
+const char* WideEncodingOf(std::string_view bytes) {
+  for (const TextSignature& mark : kWideMarks) {
+    if (bytes.starts_with(mark.start)) return mark.meaning;
+  }
+  const size_t units = std::min<size_t>(bytes.size() / 2, 512);
+  std::array<size_t, 2> zeros{};
+  for (size_t i = 0; i < 2 * units; ++i) zeros[i % 2] += bytes[i] == '\0' ? 1 : 0;
+  const auto [few, many] = std::minmax(zeros[0], zeros[1]);
+  if (many < 2 || 2 * many <= units || 4 * few > many) return nullptr;
+  return zeros[1] > zeros[0] ? "UTF-16LE" : "UTF-16BE";
+}
+
+StatusOr<std::string> WideToUtf8(std::string wide, const char* encoding) {
+  const iconv_t opened = ::iconv_open("UTF-8", encoding);
+  if (reinterpret_cast<intptr_t>(opened) == -1) {
+    return InvalidArgument("is {}, which this system cannot convert; save it as UTF-8", encoding);
+  }
+  const std::unique_ptr<void, int (*)(iconv_t)> converter(opened, ::iconv_close);
+  std::string text(wide.size() / 2 * 3, '\0');
+  char* from = wide.data();
+  char* to = text.data();
+  size_t unread = wide.size();
+  size_t room = text.size();
+  if (::iconv(converter.get(), &from, &unread, &to, &room) == static_cast<size_t>(-1)) {
+    return InvalidArgument("begins as {}, but byte {} does not fit that; save it as UTF-8",
+                           encoding, wide.size() - unread);
+  }
+  text.resize(text.size() - room);
+  return text;
+}
+
+void UnifyLines(std::string& text) {
+  size_t kept = 0;
+  for (size_t at = 0; at < text.size(); ++at) {
+    const bool begins_line = kept == 0 || text[kept - 1] == '\n';
+    if (begins_line && std::string_view(text).substr(at).starts_with(kUtf8Mark)) {
+      at += kUtf8Mark.size() - 1;
+    } else if (text[at] != '\r' || text[at + 1] != '\n') {
+      text[kept++] = text[at] == '\r' ? '\n' : text[at];
+    }
+  }
+  text.resize(kept);
+  if (text.ends_with('\x1A')) text.pop_back();  // `copy a+b` of Windows ends a file with Ctrl-Z.
+}
+
+StatusOr<std::string> ReadBytes(std::FILE* file, size_t max_bytes) {
+  std::string bytes;
+  struct stat status {};
+  if (::fstat(::fileno(file), &status) == 0) {
+    if (S_ISDIR(status.st_mode)) return InvalidArgument("is a directory");
+    if (static_cast<size_t>(status.st_size) > max_bytes) return TooLong(max_bytes);
+    bytes.reserve(static_cast<size_t>(status.st_size));
+  }
+  std::array<char, kTextChunkBytes> chunk{};
+  while (const size_t count = std::fread(chunk.data(), 1, chunk.size(), file)) {
+    if (bytes.size() + count > max_bytes) return TooLong(max_bytes);
+    bytes.append(chunk.data(), count);
+  }
+  if (std::ferror(file) != 0) return NotFound("cannot be read: {}", std::strerror(errno));
+  return bytes;
+}
+
+}  // namespace
+
+StatusOr<std::string> ReadText(const std::string& path, LineEnds line_ends, size_t max_bytes) {
+  if (path.empty()) return InvalidArgument("the name of the file is empty");
+  std::unique_ptr<std::FILE, int (*)(std::FILE*)> opened(nullptr, std::fclose);
+  if (path != "-") {
+    opened.reset(std::fopen(path.c_str(), "rbe"));
+    if (opened == nullptr) return NotFound("{}: cannot be opened: {}", path, std::strerror(errno));
+  }
+  StatusOr<std::string> text = ReadBytes(opened == nullptr ? stdin : opened.get(), max_bytes);
+  if (text.ok()) text = DecodeText(*std::move(text), line_ends, max_bytes);
+  if (!text.ok()) return WithPrefix(text.status(), InputName(path));
+  return text;
+}
+
+StatusOr<std::string> DecodeText(std::string bytes, LineEnds line_ends, size_t max_bytes) {
+  if (bytes.starts_with(kGzipMagic)) {
+    KV_ASSIGN_OR_RETURN(bytes, Gunzip(bytes, max_bytes));
+  }
+  for (const TextSignature& signature : kNotText) {
+    // A model may be asked about the source of a document.
+    const bool is_source = signature.start.front() == '{' || signature.start.front() == '%';
+    if (is_source && line_ends == LineEnds::kKeep) continue;
+    if (bytes.starts_with(signature.start)) return InvalidArgument("is {}", signature.meaning);
+  }
+  if (const char* encoding = WideEncodingOf(bytes)) {
+    KV_ASSIGN_OR_RETURN(bytes, WideToUtf8(std::move(bytes), encoding));
+  }
+  if (bytes.starts_with(kUtf8Mark)) bytes.erase(0, kUtf8Mark.size());
+  if (line_ends == LineEnds::kUnify) UnifyLines(bytes);
+  return bytes;
+}
+
+bool NeedsWholeDecoding(std::string_view start) {
+  return start.starts_with(kGzipMagic) || WideEncodingOf(start) != nullptr;
+}
+
+std::string_view WithoutBlanks(std::string_view line) {
+  // The last three: no-break space, zero-width space, byte order mark.
+  constexpr std::string_view kBlanks[] = {" ", "\t", "\f", "\xC2\xA0", "\xE2\x80\x8B", kUtf8Mark};
+  for (size_t before = 0; before != line.size();) {
+    before = line.size();
+    for (const std::string_view blank : kBlanks) {
+      if (line.starts_with(blank)) line.remove_prefix(blank.size());
+      if (line.ends_with(blank)) line.remove_suffix(blank.size());
+    }
+  }
+  return line;
+}
+
+std::vector<std::string_view> TrimmedLines(std::string_view text) {
+  std::vector<std::string_view> lines;
+  while (!text.empty()) {
+    const std::string_view line = text.substr(0, text.find('\n'));
+    text.remove_prefix(std::min(line.size() + 1, text.size()));
+    lines.push_back(WithoutBlanks(line));
+  }
+  return lines;
+}
+
+std::string InputName(const std::string& path) { return path == "-" ? "standard input" : path; }
+
+}  // namespace kvasir

@@ -1,0 +1,55 @@
+// The reader of all text files that people write, and of standard input.
+//
+// It returns the same UTF-8 however the file was saved: with a byte order mark, as UTF-16 or UTF-32,
+// or packed by gzip. Files that are no text, such as a spreadsheet, get an error that says what they
+// are. Bytes of other encodings pass unchanged, because they do no harm in a comment; callers that
+// need valid UTF-8 check it. Thread: any.
+#ifndef KVASIR_IO_TEXT_FILE_H_
+#define KVASIR_IO_TEXT_FILE_H_
+
+#include <cstddef>
+#include <cstdint>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/status.h"
+
+namespace kvasir {
+
+enum class LineEnds : uint8_t {
+  // CR LF and CR become LF. Byte order marks go at the start of every line, since files that were
+  // joined have them there. For files that Kvasir parses.
+  kUnify,
+  // For text that a model reads, whose tokens depend on every character.
+  kKeep,
+};
+
+// Longer than any context. Keeps a wrong file name, such as that of a disk image, from filling memory.
+inline constexpr size_t kMaxTextBytes = size_t{256} << 20;
+
+// The text of a file, or of standard input for "-". Errors begin with InputName(path).
+// kNotFound: it cannot be read. kInvalidArgument: it is no text, damaged, or has over `max_bytes`.
+StatusOr<std::string> ReadText(const std::string& path, LineEnds line_ends = LineEnds::kUnify,
+                               size_t max_bytes = kMaxTextBytes);
+
+// The same for bytes that have been read already. Errors do not name a file.
+StatusOr<std::string> DecodeText(std::string bytes, LineEnds line_ends,
+                                 size_t max_bytes = kMaxTextBytes);
+
+// Whether a file that begins with `start` is packed or has wide characters. Such a file cannot be
+// cut into lines before it is decoded.
+bool NeedsWholeDecoding(std::string_view start);
+
+// `line` without the blanks around it, also the invisible ones that come with text from web pages.
+std::string_view WithoutBlanks(std::string_view line);
+
+// The lines of a text with unified line ends, each WithoutBlanks.
+std::vector<std::string_view> TrimmedLines(std::string_view text);
+
+// How messages name a path: "standard input" for "-".
+std::string InputName(const std::string& path);
+
+}  // namespace kvasir
+
+#endif  // KVASIR_IO_TEXT_FILE_H_
