@@ -96,6 +96,8 @@ StatusOr<TokenizerFields> ReadTokenizerFields(const GgufFile& file) {
   KV_ASSIGN_OR_RETURN(fields.bos, ReadId(file, "bos_token_id", count));
   KV_ASSIGN_OR_RETURN(fields.eos, ReadId(file, "eos_token_id", count));
   KV_ASSIGN_OR_RETURN(fields.eot, ReadId(file, "eot_token_id", count));
+  // Only models that call tools use it, so a wrong one must not keep a file from loading.
+  fields.eom = ReadId(file, "eom_token_id", count).value_or(std::nullopt);
   KV_ASSIGN_OR_RETURN(fields.unk, ReadId(file, "unknown_token_id", count));
   KV_ASSIGN_OR_RETURN(fields.pad, ReadId(file, "padding_token_id", count));
   KV_ASSIGN_OR_RETURN(fields.add_bos, ReadFlag(file, "add_bos_token"));

@@ -38,7 +38,7 @@ struct TokenizerFields {
   std::vector<std::string_view> merges;  // "left right", best first; may be empty.
 
   // Token ids, each below tokens.size().
-  std::optional<uint32_t> bos, eos, eot, unk, pad;
+  std::optional<uint32_t> bos, eos, eot, eom, unk, pad;
 
   // nullopt: the file does not say, and the default depends on the model.
   std::optional<bool> add_bos, add_eos, add_space_prefix, remove_extra_whitespaces;

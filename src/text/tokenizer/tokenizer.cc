@@ -122,6 +122,7 @@ void Tokenizer::FindEndOfGeneration() {
   std::vector<TokenId>& ends = end_of_generation_;
   if (eos()) ends.push_back(*eos());
   if (eot()) ends.push_back(*eot());
+  if (vocabulary_.eom()) ends.push_back(*vocabulary_.eom());
   for (const std::string_view name : kEndNames) {
     const std::optional<TokenId> id = Find(name);
     if (id && IsControl(*id)) ends.push_back(*id);

@@ -143,6 +143,7 @@ Status Vocabulary::ReadSettings(const TokenizerFields& fields) {
   bos_ = AsTokenId(fields.bos);
   eos_ = AsTokenId(fields.eos);
   eot_ = AsTokenId(fields.eot);
+  eom_ = AsTokenId(fields.eom);
   unk_ = AsTokenId(fields.unk);
   pad_ = AsTokenId(fields.pad);
   const bool sentence_piece = model_ == TokenizerModel::kSentencePieceBpe;

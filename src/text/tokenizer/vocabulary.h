@@ -69,6 +69,7 @@ class Vocabulary {
   std::optional<TokenId> bos() const { return bos_; }
   std::optional<TokenId> eos() const { return eos_; }
   std::optional<TokenId> eot() const { return eot_; }
+  std::optional<TokenId> eom() const { return eom_; }  // Ends a message that calls a tool.
   std::optional<TokenId> unk() const { return unk_; }
   std::optional<TokenId> pad() const { return pad_; }
   bool add_bos() const { return add_bos_; }  // Implies bos().
@@ -99,7 +100,7 @@ class Vocabulary {
   Arena bytes_;
   std::vector<TokenKind> kinds_;  // [size]
   TextIndex by_text_;
-  std::optional<TokenId> bos_, eos_, eot_, unk_, pad_;
+  std::optional<TokenId> bos_, eos_, eot_, eom_, unk_, pad_;
   bool add_bos_ = false;
   bool add_eos_ = false;
   bool add_space_prefix_ = false;
