@@ -1,73 +1,18 @@
 #include "api/metrics.h"
 
+#include "api/retired.h"
+
 namespace kvasir {
 namespace {
 
-// Label values may hold anything; these three characters end or break them.
-std::string Escaped(std::string_view value) {
-  std::string out;
-  for (const char c : value) {
-    if (c == '\n') {
-      out += "\\n";
-      continue;
-    }
-    if (c == '\\' || c == '"') out.push_back('\\');
-    out.push_back(c);
-  }
-  return out;
-}
-
-class Exposition {
- public:
-  void Header(std::string_view name, std::string_view type, std::string_view help) {
-    text_ += fmt::format("# HELP {} {}\n# TYPE {} {}\n", name, help, name, type);
-  }
-
-  template <typename Number>
-  void Line(std::string_view name, std::string_view labels, Number value) {
-    if (labels.empty()) {
-      text_ += fmt::format("{} {}\n", name, value);
-    } else {
-      text_ += fmt::format("{}{{{}}} {}\n", name, labels, value);
-    }
-  }
-
-  template <typename Number>
-  void Counter(std::string_view name, std::string_view help, Number value,
-               std::string_view labels = "") {
-    Header(name, "counter", help);
-    Line(name, labels, value);
-  }
-
-  template <typename Number>
-  void Gauge(std::string_view name, std::string_view help, Number value,
-             std::string_view labels = "") {
-    Header(name, "gauge", help);
-    Line(name, labels, value);
-  }
-
-  std::string* text() { return &text_; }
-
- private:
-  std::string text_;
-};
-
 void AppendRows(std::string_view name, std::string_view help, const RowHistogram& rows,
-                Exposition* out) {
-  out->Header(name, "histogram", help);
-  const std::string bucket = fmt::format("{}_bucket", name);
-  uint64_t below = 0;
-  for (size_t i = 0; i < RowHistogram::kBounds.size(); ++i) {
-    below += rows.counts[i];
-    out->Line(bucket, fmt::format("le=\"{}\"", RowHistogram::kBounds[i]), below);
-  }
-  out->Line(bucket, "le=\"+Inf\"", rows.steps);
-  out->Line(fmt::format("{}_sum", name), "", rows.rows);
-  out->Line(fmt::format("{}_count", name), "", rows.steps);
+                PrometheusText* out) {
+  const std::vector<double> bounds(RowHistogram::kBounds.begin(), RowHistogram::kBounds.end());
+  out->Histogram(name, help, bounds, rows.counts, rows.steps, static_cast<double>(rows.rows));
   out->Gauge(fmt::format("{}_max", name), "Largest value of any step", rows.max);
 }
 
-void AppendScheduler(const EngineSnapshot& engine, Exposition* out) {
+void AppendScheduler(const EngineSnapshot& engine, PrometheusText* out) {
   const SchedulerCounters& s = engine.scheduler;
   out->Counter("kvasir_engine_requests_submitted_total", "Requests taken into the queue",
                s.submitted);
@@ -116,7 +61,7 @@ void AppendScheduler(const EngineSnapshot& engine, Exposition* out) {
                std::chrono::duration<double>(engine.lock_waits.time).count());
 }
 
-void AppendKv(const EngineSnapshot& engine, Exposition* out) {
+void AppendKv(const EngineSnapshot& engine, PrometheusText* out) {
   const KvCounters& kv = engine.kv;
   out->Counter(
       "kvasir_kv_queries_total",
@@ -132,19 +77,18 @@ void AppendKv(const EngineSnapshot& engine, Exposition* out) {
                kv.published_blocks);
   out->Counter("kvasir_kv_duplicate_blocks_total",
                "Blocks that were computed although they were cached", kv.duplicate_blocks);
-  out->Counter("kvasir_kv_copies_total", "KV blocks copied before writing to them", kv.copies);
   out->Counter("kvasir_kv_failed_reserves_total",
                "Times that a sequence could not get the KV memory it needed", kv.failed_reserves);
-  out->Header("kvasir_kv_evictions_total", "counter", "Blocks evicted");
+  out->Begin("kvasir_kv_evictions_total", MetricType::kCounter, "Blocks evicted");
   for (size_t group = 0; group < engine.group_count; ++group) {
-    out->Line("kvasir_kv_evictions_total", fmt::format("group=\"{}\"", group), kv.evictions[group]);
+    out->Sample(kv.evictions[group], {{"group", std::to_string(group)}});
   }
   out->Counter("kvasir_kv_dropped_pins_total",
                "Pins that ended early because a sequence that ran alone needed their blocks",
                kv.dropped_pins);
   const KvUsage& usage = engine.kv_usage;
-  out->Header(
-      "kvasir_kv_bytes", "gauge",
+  out->Begin(
+      "kvasir_kv_bytes", MetricType::kGauge,
       "KV memory: total = reserved + free; used, wasted, idle and pinned are parts of reserved");
   for (const auto& [state, bytes] : {std::pair{"total", usage.total},
                                      {"reserved", usage.reserved},
@@ -152,14 +96,15 @@ void AppendKv(const EngineSnapshot& engine, Exposition* out) {
                                      {"used", usage.used},
                                      {"wasted", usage.wasted()},
                                      {"idle", usage.evictable},
-                                     {"pinned", usage.pinned}}) {
-    out->Line("kvasir_kv_bytes", fmt::format("state=\"{}\"", state), bytes);
+                                     {"pinned", usage.pinned},
+                                     {"largest_free", LargestFreeBytes(usage)}}) {
+    out->Sample(bytes, {{"state", state}});
   }
-  out->Header("kvasir_kv_blocks", "gauge", "KV blocks that are free, cached or in use");
+  out->Begin("kvasir_kv_blocks", MetricType::kGauge, "KV blocks that are free, cached or in use");
   for (size_t group = 0; group < engine.group_count; ++group) {
     const EngineSnapshot::Group& g = engine.groups[group];
     const auto line = [&](const char* state, uint32_t count) {
-      out->Line("kvasir_kv_blocks", fmt::format("group=\"{}\",state=\"{}\"", group, state), count);
+      out->Sample(count, {{"group", std::to_string(group)}, {"state", state}});
     };
     line("free", g.free_blocks);
     line("cached", g.evictable_blocks);
@@ -171,64 +116,65 @@ void AppendKv(const EngineSnapshot& engine, Exposition* out) {
 }
 
 void AppendStores(const EngineSnapshot& engine, const std::vector<StoreState>& stores,
-                  Exposition* out) {
+                  PrometheusText* out) {
   if (stores.empty()) return;
-  out->Header("kvasir_engine_stored_tokens_total", "counter",
-              "Prompt tokens of admitted requests whose KV was loaded from a store");
+  out->Begin("kvasir_engine_stored_tokens_total", MetricType::kCounter,
+             "Prompt tokens of admitted requests whose KV was loaded from a store");
   const StoredTokens& stored = engine.scheduler.stored_tokens;
-  out->Line("kvasir_engine_stored_tokens_total", "store=\"host\"", stored.host);
-  out->Line("kvasir_engine_stored_tokens_total", "store=\"disk\"", stored.disk);
-  out->Line("kvasir_engine_stored_tokens_total", "store=\"remote\"", stored.remote);
+  out->Sample(stored.host, {{"store", "host"}});
+  out->Sample(stored.disk, {{"store", "disk"}});
+  out->Sample(stored.remote, {{"store", "remote"}});
   out->Counter("kvasir_store_unsaved_blocks_total",
                "Blocks that were evicted from memory before a store got them",
                engine.unsaved_blocks);
-  const auto add = [&](const char* name, const char* type, const char* help, auto value) {
-    out->Header(name, type, help);
+  const auto add = [&](const char* name, MetricType type, const char* help, auto value) {
+    out->Begin(name, type, help);
     for (const StoreState& store : stores) {
-      out->Line(name, fmt::format("store=\"{}\"", store.kind), value(store));
+      out->Sample(value(store), {{"store", std::string(store.kind)}});
     }
   };
   // Numbers of each node, if a store has several.
-  const auto add_by_node = [&](const char* name, const char* type, const char* help, auto value) {
-    out->Header(name, type, help);
+  const auto add_by_node = [&](const char* name, MetricType type, const char* help, auto value) {
+    out->Begin(name, type, help);
     for (const StoreState& store : stores) {
       for (const StoreMember& member : store.members) {
-        const std::string node =
-            member.address.empty() ? "" : fmt::format(",node=\"{}\"", Escaped(member.address));
-        out->Line(name, fmt::format("store=\"{}\"{}", store.kind, node), value(member));
+        MetricLabels labels = {{"store", std::string(store.kind)}};
+        if (!member.address.empty()) labels.emplace_back("node", member.address);
+        out->Sample(value(member), labels);
       }
     }
   };
   using Number = uint64_t StoreNumbers::*;
   struct Row {
     const char* name;
-    const char* type;
+    MetricType type;
     const char* help;
     Number number;
   };
   for (const Row& row : {
-           Row{"kvasir_store_blocks", "gauge", "Blocks in the store", &StoreNumbers::blocks},
-           Row{"kvasir_store_bytes", "gauge", "Size of the store", &StoreNumbers::bytes},
-           Row{"kvasir_store_limit_bytes", "gauge", "Largest size of the store",
+           Row{"kvasir_store_blocks", MetricType::kGauge, "Blocks in the store",
+               &StoreNumbers::blocks},
+           Row{"kvasir_store_bytes", MetricType::kGauge, "Size of the store", &StoreNumbers::bytes},
+           Row{"kvasir_store_limit_bytes", MetricType::kGauge, "Largest size of the store",
                &StoreNumbers::limit_bytes},
-           Row{"kvasir_store_loaded_blocks_total", "counter", "Blocks loaded",
+           Row{"kvasir_store_loaded_blocks_total", MetricType::kCounter, "Blocks loaded",
                &StoreNumbers::loaded_blocks},
-           Row{"kvasir_store_loaded_bytes_total", "counter", "Bytes loaded",
+           Row{"kvasir_store_loaded_bytes_total", MetricType::kCounter, "Bytes loaded",
                &StoreNumbers::loaded_bytes},
-           Row{"kvasir_store_missing_blocks_total", "counter",
+           Row{"kvasir_store_missing_blocks_total", MetricType::kCounter,
                "Blocks that were asked for and did not come in time",
                &StoreNumbers::missing_blocks},
-           Row{"kvasir_store_damaged_blocks_total", "counter",
+           Row{"kvasir_store_damaged_blocks_total", MetricType::kCounter,
                "Blocks that were not what they should be", &StoreNumbers::damaged_blocks},
-           Row{"kvasir_store_stored_blocks_total", "counter", "Blocks stored",
+           Row{"kvasir_store_stored_blocks_total", MetricType::kCounter, "Blocks stored",
                &StoreNumbers::stored_blocks},
-           Row{"kvasir_store_written_bytes_total", "counter", "Bytes written",
+           Row{"kvasir_store_written_bytes_total", MetricType::kCounter, "Bytes written",
                &StoreNumbers::written_bytes},
-           Row{"kvasir_store_dropped_blocks_total", "counter",
+           Row{"kvasir_store_dropped_blocks_total", MetricType::kCounter,
                "Blocks that the store got and could not keep", &StoreNumbers::dropped_blocks},
-           Row{"kvasir_store_evicted_blocks_total", "counter", "Blocks evicted from the store",
-               &StoreNumbers::evicted_blocks},
-           Row{"kvasir_store_repaired_blocks_total", "counter",
+           Row{"kvasir_store_evicted_blocks_total", MetricType::kCounter,
+               "Blocks evicted from the store", &StoreNumbers::evicted_blocks},
+           Row{"kvasir_store_repaired_blocks_total", MetricType::kCounter,
                "Blocks copied to the node because it lacked them when they were read",
                &StoreNumbers::repaired_blocks},
        }) {
@@ -239,15 +185,16 @@ void AppendStores(const EngineSnapshot& engine, const std::vector<StoreState>& s
     const size_t at = static_cast<size_t>(&store - stores.data());
     return engine.store_speeds[std::min(at, engine.store_speeds.size() - 1)];
   };
-  add("kvasir_store_answer_seconds", "gauge", "Measured time until the store answers a question",
+  add("kvasir_store_answer_seconds", MetricType::kGauge,
+      "Measured time until the store answers a question",
       [&](const StoreState& store) { return speed(store).latency_us * 1e-6; });
-  add("kvasir_store_load_bytes_per_second", "gauge", "Measured speed of loading",
+  add("kvasir_store_load_bytes_per_second", MetricType::kGauge, "Measured speed of loading",
       [&](const StoreState& store) { return 1e6 / speed(store).us_per_byte; });
-  add_by_node("kvasir_store_up", "gauge", "1 if the store works",
+  add_by_node("kvasir_store_up", MetricType::kGauge, "1 if the store works",
               [](const StoreMember& member) { return member.problem.empty() ? 1 : 0; });
 }
 
-void AppendHttp(const HttpServerCounters& http, Exposition* out) {
+void AppendHttp(const HttpServerCounters& http, PrometheusText* out) {
   out->Counter("kvasir_http_connections_accepted_total", "Accepted connections",
                http.connections_accepted);
   out->Counter("kvasir_http_connections_refused_total",
@@ -264,7 +211,8 @@ void AppendHttp(const HttpServerCounters& http, Exposition* out) {
                "Clients disconnected because they did not read their reply", http.too_slow);
 }
 
-void AppendVllmNames(const EngineSnapshot& engine, std::string_view labels, Exposition* out) {
+void AppendVllmNames(const EngineSnapshot& engine, const MetricLabels& labels,
+                     PrometheusText* out) {
   out->Gauge("vllm:num_requests_running", "As kvasir_engine_running_sequences",
              engine.scheduler.running, labels);
   out->Gauge("vllm:num_requests_waiting", "As kvasir_engine_waiting_sequences",
@@ -327,18 +275,9 @@ void Histogram::Observe(double value) {
   ++count_;
 }
 
-void Histogram::AppendTo(std::string_view name, std::string_view help, std::string_view labels,
-                         std::string* out) const {
-  *out += fmt::format("# HELP {} {}\n# TYPE {} histogram\n", name, help, name);
-  const std::string more = labels.empty() ? "" : fmt::format("{},", labels);
-  uint64_t below = 0;
-  for (size_t i = 0; i < bounds_.size(); ++i) {
-    below += counts_[i];
-    *out += fmt::format("{}_bucket{{{}le=\"{}\"}} {}\n", name, more, bounds_[i], below);
-  }
-  *out += fmt::format("{}_bucket{{{}le=\"+Inf\"}} {}\n", name, more, count_);
-  const std::string set = labels.empty() ? "" : fmt::format("{{{}}}", labels);
-  *out += fmt::format("{}_sum{} {}\n{}_count{} {}\n", name, set, sum_, name, set, count_);
+void Histogram::AppendTo(std::string_view name, std::string_view help, const MetricLabels& labels,
+                         PrometheusText* out) const {
+  out->Histogram(name, help, bounds_, counts_, count_, sum_, labels);
 }
 
 void ApiMetrics::CountReply(std::string_view route, int status) {
@@ -380,54 +319,52 @@ std::string ApiMetrics::Render(std::string_view model_name,
                                const std::optional<EngineSnapshot>& engine,
                                const std::optional<HttpServerCounters>& http,
                                const std::vector<StoreState>& stores) const {
-  Exposition out;
-  const std::string labels = fmt::format("model_name=\"{}\"", Escaped(model_name));
+  PrometheusText out;
+  const MetricLabels labels = {{"model_name", std::string(model_name)}};
   if (engine.has_value()) {
     AppendScheduler(*engine, &out);
     AppendKv(*engine, &out);
     AppendStores(*engine, stores, &out);
     AppendVllmNames(*engine, labels, &out);
+    AppendRetiredMetrics(*engine, &out);
   }
   if (http.has_value()) AppendHttp(*http, &out);
   MutexLock lock(mutex_);
-  out.Header("kvasir_api_replies_total", "counter", "Replies by route and status");
+  out.Begin("kvasir_api_replies_total", MetricType::kCounter, "Replies by route and status");
   for (const auto& [key, count] : replies_) {
-    out.Line("kvasir_api_replies_total",
-             fmt::format("route=\"{}\",status=\"{}\"", Escaped(key.first), key.second), count);
+    out.Sample(count, {{"route", key.first}, {"status", std::to_string(key.second)}});
   }
   first_token_.AppendTo("kvasir_api_first_token_seconds", "Time from a request to its first token",
-                        "", out.text());
-  gap_.AppendTo("kvasir_api_token_gap_seconds", "Time between two tokens of an answer", "",
-                out.text());
-  end_.AppendTo("kvasir_api_request_seconds", "Time from a request to the end of its reply", "",
-                out.text());
-  queue_.AppendTo("kvasir_api_queue_seconds", "Time in the queue", "", out.text());
+                        {}, &out);
+  gap_.AppendTo("kvasir_api_token_gap_seconds", "Time between two tokens of an answer", {}, &out);
+  end_.AppendTo("kvasir_api_request_seconds", "Time from a request to the end of its reply", {},
+                &out);
+  queue_.AppendTo("kvasir_api_queue_seconds", "Time in the queue", {}, &out);
   first_token_.AppendTo("vllm:time_to_first_token_seconds",
-                        "Time from a request to its first token", labels, out.text());
+                        "Time from a request to its first token", labels, &out);
   gap_.AppendTo("vllm:inter_token_latency_seconds", "Time between two tokens of an answer", labels,
-                out.text());
+                &out);
   end_.AppendTo("vllm:e2e_request_latency_seconds", "Time from a request to the end of its reply",
-                labels, out.text());
-  queue_.AppendTo("vllm:request_queue_time_seconds", "Time in the queue", labels, out.text());
+                labels, &out);
+  queue_.AppendTo("vllm:request_queue_time_seconds", "Time in the queue", labels, &out);
   prefill_.AppendTo("vllm:request_prefill_time_seconds", "Time from the queue to the first token",
-                    labels, out.text());
+                    labels, &out);
   decode_.AppendTo("vllm:request_decode_time_seconds", "Time from the first token to the last",
-                   labels, out.text());
+                   labels, &out);
   per_token_.AppendTo("vllm:request_time_per_output_token_seconds",
-                      "Mean time between two tokens of a request", labels, out.text());
-  prompt_tokens_.AppendTo("vllm:request_prompt_tokens", "Prompt tokens of a request", labels,
-                          out.text());
+                      "Mean time between two tokens of a request", labels, &out);
+  prompt_tokens_.AppendTo("vllm:request_prompt_tokens", "Prompt tokens of a request", labels, &out);
   generated_tokens_.AppendTo("vllm:request_generation_tokens", "Generated tokens of a request",
-                             labels, out.text());
+                             labels, &out);
   // Its dashboard shows this one for the longest answer; here an answer is all that is generated.
   generated_tokens_.AppendTo("vllm:request_max_num_generation_tokens",
-                             "As vllm:request_generation_tokens", labels, out.text());
-  out.Header("vllm:request_success_total", "counter", "Complete answers by finish reason");
+                             "As vllm:request_generation_tokens", labels, &out);
+  out.Begin("vllm:request_success_total", MetricType::kCounter,
+            "Complete answers by finish reason");
   for (const auto& [reason, count] : finished_) {
-    out.Line("vllm:request_success_total",
-             fmt::format("{},finished_reason=\"{}\"", labels, NameOf(reason)), count);
+    out.Sample(count, {labels[0], {"finished_reason", std::string(NameOf(reason))}});
   }
-  return std::move(*out.text());
+  return out.Take();
 }
 
 }  // namespace kvasir

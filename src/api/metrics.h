@@ -3,7 +3,6 @@
 // Latencies are taken where a client would see them: on the way out, when an event reaches the
 // reply. Names are kvasir_*; a few come under vLLM's names too, so that dashboards and autoscalers
 // made for it work. Thread: any.
-// Source: Prometheus documentation, "Exposition formats", text format 0.0.4.
 #ifndef KVASIR_API_METRICS_H_
 #define KVASIR_API_METRICS_H_
 
@@ -18,6 +17,7 @@
 #include <vector>
 
 #include "base/mutex.h"
+#include "base/prometheus_text.h"
 #include "engine/engine.h"
 #include "http/server.h"
 
@@ -31,9 +31,8 @@ class Histogram {
 
   void Observe(double value);
 
-  // The lines of one histogram called `name` with label `labels` ("" or `model_name="x"`).
-  void AppendTo(std::string_view name, std::string_view help, std::string_view labels,
-                std::string* out) const;
+  void AppendTo(std::string_view name, std::string_view help, const MetricLabels& labels,
+                PrometheusText* out) const;
 
  private:
   using Bounds = std::array<double, 17>;

@@ -46,7 +46,7 @@ void HandleMetrics(const ApiCall& call) {
   }
   std::string text = call.service.metrics().Render(call.service.options().served_names.front(),
                                                    engine, call.service.http_counters(), stores);
-  call.Reply(std::move(text), "text/plain; version=0.0.4; charset=utf-8");
+  call.Reply(std::move(text), PrometheusText::kContentType);
 }
 
 }  // namespace kvasir

@@ -33,6 +33,8 @@ Engine::Engine(const Options& options, ModelRunner& runner, KvCache& kv, const T
   KV_CHECK_LE(options.scheduler.max_batch_tokens, runner.limits().max_rows);
   KV_CHECK_LE(options.scheduler.max_batch, runner.limits().max_sequences);
   KV_CHECK_LE(options.scheduler.max_logits_rows, runner.limits().max_logits_rows);
+  latest_.max_batch = options.scheduler.max_batch;
+  latest_.evict = kv.evict();
   tokens_.reserve(options.scheduler.max_batch + options.scheduler.max_logits_rows);
   PublishSnapshot(0, 0);
 }

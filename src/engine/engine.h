@@ -46,6 +46,8 @@ struct EngineSnapshot {
   };
   std::array<Group, kMaxKvGroups> groups{};
   uint32_t group_count = 0;
+  uint32_t max_batch = 0;
+  KvEvict evict = KvEvict::kGdsf;
   uint64_t last_step_rows = 0;
   TimeUs last_step_us = 0;
   double macs_per_us = 0;  // From StepCost, like depth_cost.

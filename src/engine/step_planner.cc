@@ -7,8 +7,6 @@
 namespace kvasir {
 namespace {
 
-// A step with prompts takes at most so many times as long as one of the streams alone.
-constexpr double kMaxStretch = 3.0;
 // The prompts' part of a step is at least this share of the streams' part.
 constexpr double kLeastPromptShare = 0.5;
 // A step beside streams reads at least this many prompt tokens, even if they are predicted to take too long.
