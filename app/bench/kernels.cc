@@ -382,12 +382,11 @@ class BenchKernelsCommand : public Command {
       const size_t count = static_cast<size_t>(std::max(1.0, round_s / one_s));
       size_t next = 0;
       const double macs = static_cast<double>(shape.out_rows) * shape.cols * row_count;
-      const auto peak = IsQuantized(format) ? MeasureInt8Round : MeasureFp32Round;
       const int counted_before = rounds.counted();
       const auto measured = rounds.Collect([&] {
         const double seconds = product.Time(team, matrices, next, count);
         next = (next + count) % all;
-        return std::pair(seconds / static_cast<double>(count), peak(team));
+        return std::pair(seconds / static_cast<double>(count), MeasurePeakRound(team, format));
       });
       std::vector<double> seconds;
       std::vector<double> shares;
@@ -469,8 +468,7 @@ class BenchKernelsCommand : public Command {
           undisturbed_ ? fmt::format("  {:>3} undisturbed", m.undisturbed) : "");
     }
     PrintOut(
-        "\npeak: int8 dot products (F32, F16: float multiply-adds) on registers; ceiling: what the "
-        "format's arithmetic leaves of it\n");
+        "\npeak: the format's dot products on registers; ceiling: what its scales leave of that\n");
   }
 
   ModelFlags flags_;  // Machine options only.

@@ -21,7 +21,8 @@ constexpr uint32_t kSliceBytes = 1u << 20;
 constexpr int kChains = 16;      // Independent sums. In theory 10 hide a latency of 5 cycles at 2
                                  // operations a cycle, but they measured a sixth too little.
 constexpr int kAvx2Chains = 12;  // AVX2 has 16 registers, and the operands need four.
-constexpr int kInnerLoops = 250000;  // About 2 ms a round.
+constexpr int kInt8Avx2Products = 8;  // In one pass, as in a block of 32 weights.
+constexpr int kInnerLoops = 250000;   // About 2 ms a round.
 
 // Takes the loops' results, so that the compiler cannot drop the loops.
 std::atomic<uint64_t> sink{0};
@@ -62,24 +63,32 @@ __attribute__((target("avx512f,avx512bw,avx512vnni"))) uint64_t Int8LoopAvx512()
   return lanes[0];
 }
 
+// AVX2 multiplies bytes into 16-bit sums, and needs a second multiplication to widen these. Small
+// codes let kProducts products share that one.
+template <int kProducts>
 __attribute__((target("avx2"))) uint64_t Int8LoopAvx2() {
-  __m256i sums[kAvx2Chains];
+  __m256i sums[kInt8Avx2Products / kProducts];
 #pragma GCC unroll 16
-  for (int i = 0; i < kAvx2Chains; ++i) sums[i] = _mm256_set1_epi32(i);
+  for (__m256i& sum : sums) sum = _mm256_setzero_si256();
   __m256i a = _mm256_set1_epi8(3);
   const __m256i b = _mm256_set1_epi8(5);
   const __m256i ones = _mm256_set1_epi16(1);
   for (int loop = 0; loop < kInnerLoops; ++loop) {
 #pragma GCC unroll 16
-    for (int i = 0; i < kAvx2Chains; ++i) {
-      asm volatile("" : "+x"(a));  // Else the compiler computes the product once.
-      const __m256i pairs = _mm256_maddubs_epi16(a, b);
-      sums[i] = _mm256_add_epi32(sums[i], _mm256_madd_epi16(pairs, ones));
+    for (__m256i& sum : sums) {
+      __m256i pairs = _mm256_setzero_si256();
+#pragma GCC unroll 16
+      for (int i = 0; i < kProducts; ++i) {
+        asm volatile("" : "+x"(a));  // Else the compiler computes the product once.
+        pairs = _mm256_add_epi16(pairs, _mm256_maddubs_epi16(a, b));
+      }
+      sum = _mm256_add_epi32(sum, _mm256_madd_epi16(pairs, ones));
     }
   }
+  __m256i all = _mm256_setzero_si256();
 #pragma GCC unroll 16
-  for (int i = 1; i < kAvx2Chains; ++i) sums[0] = _mm256_add_epi32(sums[0], sums[i]);
-  return static_cast<uint64_t>(_mm_cvtsi128_si64(_mm256_castsi256_si128(sums[0])));
+  for (const __m256i& sum : sums) all = _mm256_add_epi32(all, sum);
+  return static_cast<uint64_t>(_mm_cvtsi128_si64(_mm256_castsi256_si128(all)));
 }
 
 __attribute__((target("avx512f"))) uint64_t FloatLoopAvx512() {
@@ -124,12 +133,19 @@ struct MultiplyLoop {
   int macs;           // In one pass over all sums.
 };
 
-MultiplyLoop Int8Loop() {
+// 16 bits hold 8 products of pairs with codes of 4 bits, 4 with 5 bits and 2 with 6 bits.
+auto Int8LoopAvx2For(const WeightFormatTraits& format) {
+  if (format.code_values != nullptr || format.code_bits > 6) return Int8LoopAvx2<1>;
+  if (format.code_bits == 6) return Int8LoopAvx2<2>;
+  return format.code_bits == 5 ? Int8LoopAvx2<4> : Int8LoopAvx2<8>;
+}
+
+MultiplyLoop Int8Loop(WeightFormat format) {
   switch (ActiveIsa()) {
     case Isa::kAvx512:
       return {Int8LoopAvx512, 64 * kChains};
     case Isa::kAvx2:
-      return {Int8LoopAvx2, 32 * kAvx2Chains};
+      return {Int8LoopAvx2For(TraitsOf(format)), 32 * kInt8Avx2Products};
     case Isa::kScalar:
       break;
   }
@@ -197,13 +213,22 @@ StatusOr<double> ReadRate(WorkerTeam& team, size_t wanted_bytes) {
 
 }  // namespace
 
-double MeasureInt8Round(WorkerTeam& team) { return Round(team, Int8Loop()); }
-double MeasureFp32Round(WorkerTeam& team) { return Round(team, Fp32Loop()); }
+double MeasurePeakRound(WorkerTeam& team, WeightFormat format) {
+  return Round(team, IsQuantized(format) ? Int8Loop(format) : Fp32Loop());
+}
 
-StatusOr<MachineLimits> MeasureMachineLimits(WorkerTeam& team, size_t read_bytes) {
+StatusOr<MachineLimits> MeasureMachineLimits(WorkerTeam& team, size_t read_bytes,
+                                             const WeightMix& mix) {
   MachineLimits limits;
   KV_ASSIGN_OR_RETURN(limits.read_gb_s, ReadRate(team, read_bytes));
-  limits.int8_gmac_s = BestRound(team, Int8Loop());
+  double weights = 0.0, seconds = 0.0;
+  for (const auto& [format, count] : mix.empty() ? WeightMix{{WeightFormat::kQ8_0, 1}} : mix) {
+    const double peak = BestRound(team, Int8Loop(format));
+    if (peak == 0.0) continue;
+    weights += static_cast<double>(count);
+    seconds += static_cast<double>(count) / peak;
+  }
+  limits.int8_gmac_s = seconds > 0.0 ? weights / seconds : 0.0;
   limits.fp32_gmac_s = BestRound(team, Fp32Loop());
   return limits;
 }

@@ -9,9 +9,12 @@
 #define KVASIR_APP_BENCH_MACHINE_LIMITS_H_
 
 #include <cstddef>
+#include <cstdint>
+#include <map>
 
 #include "base/status.h"
 #include "base/worker_team.h"
+#include "kernels/weights/format.h"
 
 namespace kvasir {
 
@@ -22,12 +25,17 @@ struct MachineLimits {
   double fp32_gmac_s = 0.0;  // The same for float multiply-adds.
 };
 
-// One short round of the measurement of int8_gmac_s or fp32_gmac_s. The processor's clock changes
-// by a few per cent from second to second, so compare a measurement with a round right beside it.
-double MeasureInt8Round(WorkerTeam& team);
-double MeasureFp32Round(WorkerTeam& team);
+// One short round of the measurement of the peak for weights of `format`. The processor's clock
+// changes by a few per cent from second to second, so compare a measurement with a round beside it.
+double MeasurePeakRound(WorkerTeam& team, WeightFormat format);
 
-StatusOr<MachineLimits> MeasureMachineLimits(WorkerTeam& team, size_t read_bytes);
+// How many weights have each quantized format.
+using WeightMix = std::map<WeightFormat, uint64_t>;
+
+// On AVX2, small codes are multiplied faster than large ones. So int8_gmac_s is the peak for `mix`,
+// or for 8-bit weights if that is empty.
+StatusOr<MachineLimits> MeasureMachineLimits(WorkerTeam& team, size_t read_bytes,
+                                             const WeightMix& mix = {});
 
 }  // namespace kvasir
 

@@ -17,6 +17,7 @@
 #include "cli/option_values.h"
 #include "cli/output.h"
 #include "cli/terminal.h"
+#include "gguf/file.h"
 #include "kernels/simd/isa.h"
 
 namespace kvasir {
@@ -39,6 +40,18 @@ struct DecodeResult {
   double gmac_s = 0.0;
   StepProfile profile;
 };
+
+// The head is left out, because a prompt uses it for one token only.
+StatusOr<WeightMix> MixOfLayers(const MappedParts& file) {
+  KV_ASSIGN_OR_RETURN(const GgufFile gguf, GgufFile::ParseParts(file.parts()));
+  WeightMix mix;
+  for (const GgufTensor& tensor : gguf.tensors()) {
+    if (!tensor.name.starts_with("blk.") || !IsQuantized(tensor.format)) continue;
+    const WeightFormatTraits& traits = TraitsOf(tensor.format);
+    mix[tensor.format] += tensor.bytes.size() / traits.block_bytes * traits.block_values;
+  }
+  return mix;
+}
 
 class BenchModelCommand : public Command {
  public:
@@ -102,10 +115,11 @@ class BenchModelCommand : public Command {
     if (breakdown_ && model.cpu_runner() == nullptr) {
       return InvalidArgument("--breakdown works on the CPU only; leave it or --device out");
     }
+    KV_ASSIGN_OR_RETURN(const WeightMix mix, MixOfLayers(opened.file));
     const size_t step_bytes = model.weights().step_bytes();
     KV_ASSIGN_OR_RETURN(limits_, model.gpu() != nullptr
                                      ? MeasureGpuLimits(*model.gpu(), step_bytes)
-                                     : MeasureMachineLimits(model.team(), step_bytes));
+                                     : MeasureMachineLimits(model.team(), step_bytes, mix));
     KV_ASSIGN_OR_RETURN(const PrefillResult prefill, MeasurePrefill(model));
     std::vector<DecodeResult> decode;
     for (const uint32_t batch : batches) {
@@ -115,7 +129,7 @@ class BenchModelCommand : public Command {
     if (model.gpu() == nullptr) {
       // Another program may have disturbed the first measurement, which would make the shares too high.
       KV_ASSIGN_OR_RETURN(const MachineLimits again,
-                          MeasureMachineLimits(model.team(), step_bytes));
+                          MeasureMachineLimits(model.team(), step_bytes, mix));
       limits_.read_gb_s = std::max(limits_.read_gb_s, again.read_gb_s);
       limits_.int8_gmac_s = std::max(limits_.int8_gmac_s, again.int8_gmac_s);
       limits_.fp32_gmac_s = std::max(limits_.fp32_gmac_s, again.fp32_gmac_s);
