@@ -1,5 +1,5 @@
 cmake_minimum_required(VERSION 3.25)
-project(kvasir VERSION 0.1.0 LANGUAGES CXX)
+project(kvasir VERSION 0.2.0 LANGUAGES CXX)
 
 option(KVASIR_WERROR "Treat warnings as errors" OFF)
 option(KVASIR_TESTS "Build the tests" ON)

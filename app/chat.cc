@@ -26,6 +26,7 @@
 #include "cli/sampling_flags.h"
 #include "cli/speculation_flag.h"
 #include "cli/terminal.h"
+#include "io/home_path.h"
 #include "text/utf8.h"
 
 namespace kvasir {
@@ -41,11 +42,8 @@ constexpr const char* kHelp =
     "Ctrl-C stops an answer, or clears the line.\n";
 
 std::string HistoryPath() {
-  const char* state = std::getenv("XDG_STATE_HOME");
-  if (state != nullptr && *state != '\0') return std::string(state) + "/kvasir/chat_history";
-  const char* home = std::getenv("HOME");
-  if (home == nullptr || *home == '\0') return {};
-  return std::string(home) + "/.local/state/kvasir/chat_history";
+  const std::string state = UserFolder("XDG_STATE_HOME", ".local/state");
+  return state.empty() ? state : state + "/kvasir/chat_history";
 }
 
 // A line about the conversation, not part of it: on standard error, dimmed on a terminal.
@@ -101,7 +99,8 @@ class Conversation {
     return OkStatus();
   }
 
-  Status Save(const std::string& path) const {
+  Status Save(const std::string& name) const {
+    KV_ASSIGN_OR_RETURN(const std::string path, ExpandHome(name));
     Json json = Json::array();
     for (const ChatMessage& message : messages_) {
       json.push_back({{"role", message.role}, {"content", message.content}});
@@ -176,6 +175,7 @@ class ChatCommand : public Command {
       if (!status.ok()) Note(fmt::format("kvasir: {}", MessageOf(status)));
       failed_ = failed_ || (!status.ok() && !reader.is_terminal());
     }
+    KV_RETURN_IF_ERROR(reader.status());
     // A script must learn that a turn failed; a person has seen it.
     return failed_ ? kExitFailure : kExitOk;
   }

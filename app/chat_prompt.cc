@@ -4,9 +4,9 @@
 #include <optional>
 #include <utility>
 
-#include "cli/text_input.h"
 #include "gguf/file.h"
 #include "io/mapped_parts.h"
+#include "io/text_file.h"
 #include "text/utf8.h"
 
 namespace kvasir {

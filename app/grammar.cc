@@ -10,7 +10,7 @@
 #include "cli/command.h"
 #include "cli/model_path.h"
 #include "cli/output.h"
-#include "cli/text_input.h"
+#include "io/text_file.h"
 #include "text/jinja/json.h"
 
 namespace kvasir {
@@ -56,12 +56,13 @@ class GrammarCommand : public Command {
     const bool is_schema = !schema_path_.empty();
     KV_ASSIGN_OR_RETURN(const Grammar::Shared grammar,
                         ReadGrammarFile(is_schema ? schema_path_ : gbnf_path_, is_schema));
-    KV_ASSIGN_OR_RETURN(std::string text, ReadText("-"));
+    KV_ASSIGN_OR_RETURN(std::string text, ReadText("-", LineEnds::kKeep));
     // JSON allows a line break after a text, and most tools write one.
-    if (is_schema && text.ends_with('\n')) {
-      const std::string_view line = std::string_view(text).substr(0, text.size() - 1);
+    if (is_schema && (text.ends_with('\n') || text.ends_with('\r'))) {
+      const std::string_view line =
+          std::string_view(text).substr(0, text.find_last_not_of("\r\n") + 1);
       GrammarMatcher matcher(grammar, nullptr);
-      if (matcher.Accept(line) == line.size() && matcher.can_end()) text.pop_back();
+      if (matcher.Accept(line) == line.size() && matcher.can_end()) text.resize(line.size());
     }
     if (model_path_.empty()) return Report(GrammarMatcher(grammar, nullptr), {text});
     KV_RETURN_IF_ERROR(FetchModel(&model_path_, models_dir_));

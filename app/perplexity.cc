@@ -17,7 +17,6 @@
 #include "cli/output.h"
 #include "cli/terminal.h"
 #include "cli/text_input.h"
-#include "text/utf8.h"
 
 namespace kvasir {
 namespace {
@@ -61,9 +60,8 @@ class PerplexityCommand : public Command {
   StatusOr<int> Run() override {
     std::vector<std::string> contents;
     for (const std::string& file : files_) {
-      KV_ASSIGN_OR_RETURN(std::string content, ReadText(file));
+      KV_ASSIGN_OR_RETURN(std::string content, ReadModelText(file));
       if (content.empty()) return InvalidArgument("{}: is empty", InputName(file));
-      KV_RETURN_IF_ERROR(WithPrefix(ValidateUtf8(content), InputName(file)));
       contents.push_back(std::move(content));
     }
     OpenNeeds needs;

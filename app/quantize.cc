@@ -23,7 +23,6 @@
 #include "io/whole_file.h"
 #include "kernels/weights/encoder.h"
 #include "model/config/quantize_plan.h"
-#include "text/utf8.h"
 
 namespace kvasir {
 namespace {
@@ -214,8 +213,7 @@ class QuantizeCommand : public Command {
     const QuantizeType& type = *FindQuantizeType(type_);  // The option's check has found it.
     std::string text;
     if (!check_.empty()) {
-      KV_ASSIGN_OR_RETURN(text, ReadText(check_));
-      KV_RETURN_IF_ERROR(WithPrefix(ValidateUtf8(text), InputName(check_)));
+      KV_ASSIGN_OR_RETURN(text, ReadModelText(check_));
     }
     // Even a second Ctrl-C must not end the process while a file is half written.
     CatchInterrupts(SecondInterrupt::kIsIgnored);

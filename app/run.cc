@@ -118,7 +118,7 @@ class RunCommand : public Command {
     std::string source = "-p";
     if (prompt_file_.has_value()) {
       source = InputName(*prompt_file_);
-      KV_ASSIGN_OR_RETURN(prompt_, ReadText(*prompt_file_));
+      KV_ASSIGN_OR_RETURN(prompt_, ReadModelText(*prompt_file_));
     }
     if (prompt_->empty()) return InvalidArgument("{}: the prompt is empty", source);
     if (raw_ && !system_.empty()) return InvalidArgument("run: --system does not go with --raw");

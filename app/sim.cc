@@ -18,7 +18,7 @@
 #include "cli/command.h"
 #include "cli/option_values.h"
 #include "cli/output.h"
-#include "cli/text_input.h"
+#include "io/text_file.h"
 #include "sim/simulation.h"
 
 namespace kvasir {
@@ -75,7 +75,7 @@ class SimCommand : public Command {
   }
 
   void Register(Options& options) override {
-    options.Add("--trace", &trace_, "Requests, one JSON object a line; - is stdin")
+    options.Add("--trace", &trace_, "Requests as JSON lines or CSV; - is stdin")
         .Type("FILE")
         .Required();
     options

@@ -8,7 +8,7 @@
 #include "cli/command.h"
 #include "cli/model_path.h"
 #include "cli/output.h"
-#include "cli/text_input.h"
+#include "io/text_file.h"
 #include "text/jinja/json.h"
 
 namespace kvasir {

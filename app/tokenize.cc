@@ -12,7 +12,6 @@
 #include "cli/option_values.h"
 #include "cli/output.h"
 #include "cli/text_input.h"
-#include "text/utf8.h"
 
 namespace kvasir {
 namespace {
@@ -34,9 +33,7 @@ class TokenizeCommand : public Command {
   StatusOr<int> Run() override {
     KV_RETURN_IF_ERROR(FetchModel(&path_, models_dir_));
     KV_ASSIGN_OR_RETURN(const std::unique_ptr<TextModel> model, LoadTextModel(path_));
-    KV_ASSIGN_OR_RETURN(const std::string text, ReadText("-"));
-    const Status valid = ValidateUtf8(text);
-    if (!valid.ok()) return WithPrefix(valid, InputName("-"));
+    KV_ASSIGN_OR_RETURN(const std::string text, ReadModelText("-"));
     EncodeOptions options;
     options.parse_special = special_;
     options.add_bos = !no_bos_;
@@ -98,7 +95,8 @@ class DetokenizeCommand : public Command {
     std::vector<TokenId> ids;
     ids.reserve(json.size());
     for (const SortedJson& item : json) {
-      const bool fits = item.is_number_integer() && item >= 0 && item <= INT32_MAX;
+      const bool fits =
+          item.is_number() && item >= 0 && item <= INT32_MAX && item == item.get<int32_t>();
       if (!fits) return InvalidArgument("element {} is not a token id", ids.size());
       ids.push_back(TokenId{item.get<int32_t>()});
     }

@@ -10,7 +10,7 @@
 #include "bench/trace_file.h"
 #include "cli/command.h"
 #include "cli/output.h"
-#include "cli/text_input.h"
+#include "io/text_file.h"
 
 namespace kvasir {
 namespace {

@@ -10,6 +10,7 @@
 #include <utility>
 #include <vector>
 
+#include "api/retired.h"
 #include "base/counted.h"
 #include "base/json.h"
 #include "bench/trace_file.h"
@@ -17,7 +18,7 @@
 #include "cli/option_values.h"
 #include "cli/output.h"
 #include "cli/terminal.h"
-#include "cli/text_input.h"
+#include "io/text_file.h"
 #include "kv/cache_replay.h"
 
 namespace kvasir {
@@ -59,7 +60,8 @@ struct NamedPolicy {
 StatusOr<std::vector<NamedPolicy>> ParsePolicies(std::string_view text) {
   std::vector<NamedPolicy> policies;
   for (const std::string_view item : SplitList(text)) {
-    const std::optional<KvEvict> evict = KvEvictFromName(item);
+    const std::optional<KvEvict> evict =
+        IsRetiredEvict(item) ? kRetiredEvictSuccessor : KvEvictFromName(item);
     if (!evict.has_value() && item != "belady") {
       return InvalidArgument("policy '{}' is unknown; use lru, lfu, gdsf, belady", item);
     }
@@ -112,7 +114,7 @@ class BenchEvictCommand : public Command {
   }
 
   void Register(Options& options) override {
-    options.Add("--trace", &trace_, "Requests, one JSON object with hash_ids a line; - is stdin")
+    options.Add("--trace", &trace_, "Requests as JSON lines or CSV; - is stdin")
         .Type("FILE")
         .Required();
     options.Add("--capacities", &capacities_, "Sizes of the cache in blocks; inf is unlimited")
@@ -141,6 +143,9 @@ class BenchEvictCommand : public Command {
   StatusOr<int> Run() override {
     KV_ASSIGN_OR_RETURN(const std::vector<uint64_t> capacities, ParseCapacities(capacities_));
     KV_ASSIGN_OR_RETURN(const std::vector<NamedPolicy> policies, ParsePolicies(policies_));
+    for (const NamedPolicy& policy : policies) {
+      if (IsRetiredEvict(policy.name)) LogLine(RetiredEvictWarning(policy.name));
+    }
     KV_ASSIGN_OR_RETURN(const std::vector<TraceEntry> entries,
                         ReadTraceFile(trace_, trace_block_, TraceNeeds::kBlocks));
     const RequestTrace trace = BlocksOf(entries);
@@ -186,6 +191,7 @@ class BenchEvictCommand : public Command {
       }
       out["hit_rate"] = row.result.hit_rate();
       out["compute_saved"] = row.result.compute_saved();
+      if (IsRetiredEvict(row.policy)) AddRetiredEvictFields(row.result.evictions, &out);
       json["rows"].push_back(std::move(out));
     }
     PrintOut("{}\n", DumpJson(json, 1));
@@ -200,8 +206,11 @@ class BenchEvictCommand : public Command {
     for (const Row& row : rows) {
       if (before != 0 && row.capacity != before) PrintOut("\n");
       before = row.capacity;
-      PrintOut("{:>10}  {:<9}{:>9.2f}%{:>14.2f}%\n", CapacityText(row.capacity), row.policy,
-               100.0 * row.result.hit_rate(), 100.0 * row.result.compute_saved());
+      PrintOut("{:>10}  {:<9}{:>9.2f}%{:>14.2f}%{}\n", CapacityText(row.capacity), row.policy,
+               100.0 * row.result.hit_rate(), 100.0 * row.result.compute_saved(),
+               IsRetiredEvict(row.policy)
+                   ? fmt::format("  (means {})", KvEvictName(kRetiredEvictSuccessor))
+                   : "");
     }
   }
 

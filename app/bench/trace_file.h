@@ -11,7 +11,8 @@
 
 namespace kvasir {
 
-// ParseTrace for a file of at most 256 MiB, or standard input for "-".
+// ParseTrace for a file of at most 2 GiB, or standard input for "-". Says on standard error if the
+// trace has no ids.
 StatusOr<std::vector<TraceEntry>> ReadTraceFile(const std::string& path, uint32_t block_tokens,
                                                 TraceNeeds needs);
 

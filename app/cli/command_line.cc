@@ -5,11 +5,15 @@
 #include <cstdlib>
 #include <filesystem>
 #include <optional>
+#include <set>
 #include <string_view>
 #include <utility>
 
+#include "api/retired.h"
 #include "cli/nearest_name.h"
+#include "cli/output.h"
 #include "cli/settings.h"
+#include "io/home_path.h"
 
 namespace kvasir {
 namespace {
@@ -48,6 +52,8 @@ class CommandTree {
   CLI::App& app(size_t i) { return *apps_[i]; }
   std::vector<std::string> path(size_t i) const { return commands_[i]->path(); }
   std::unique_ptr<Command> Take(size_t i) { return std::move(commands_[i]); }
+  // One for each retired setting that the parse has met.
+  const std::set<std::string>& warnings() const { return warnings_; }
 
  private:
   void AddCommonFlags(CLI::App& app) {
@@ -87,6 +93,7 @@ class CommandTree {
     app->option_defaults()->multi_option_policy(CLI::MultiOptionPolicy::TakeLast);
     Options options(app);
     command.Register(options);
+    AcceptRetired(*app);
     app->footer(
         "Every option with a long name can also be set as KVASIR_<OPTION> in the environment or\n"
         "as `option = value` in the configuration file; the command line comes first.");
@@ -95,7 +102,27 @@ class CommandTree {
     return app;
   }
 
+  void AcceptRetired(CLI::App& app) {
+    for (const RetiredOption& retired : RetiredOptions()) {
+      if (app.get_option_no_throw(retired.beside) == nullptr) continue;
+      const std::string name = retired.name;
+      CLI::Option* option = retired.takes_value ? app.add_option(name) : app.add_flag(name);
+      // Help leaves out the options that have no group.
+      option->group("")->each([this, retired](const std::string&) {
+        warnings_.insert(fmt::format("{} has no effect: {}", retired.name, retired.why));
+      });
+    }
+    if (CLI::Option* evict = app.get_option_no_throw("--kv-evict")) {
+      evict->transform([this](const std::string& policy) {
+        if (!IsRetiredEvict(policy)) return policy;
+        warnings_.insert(RetiredEvictWarning(policy));
+        return std::string(KvEvictName(kRetiredEvictSuccessor));
+      });
+    }
+  }
+
   CLI::App root_;
+  std::set<std::string> warnings_;
   std::string config_;
   std::vector<std::unique_ptr<Command>> commands_;
   std::vector<CLI::App*> apps_;
@@ -104,6 +131,7 @@ class CommandTree {
 std::vector<std::string> OptionNames(const CLI::App& app) {
   std::vector<std::string> names;
   for (const CLI::Option* option : app.get_options()) {
+    if (option->get_group().empty()) continue;  // Retired.
     for (const std::string& name : option->get_lnames()) names.push_back("--" + name);
     for (const std::string& name : option->get_snames()) names.push_back("-" + name);
   }
@@ -175,7 +203,7 @@ CLI::Option* FindSettable(CLI::App& app, const std::string& name) {
 std::vector<std::string> SettableNames(CLI::App& app) {
   std::vector<std::string> names;
   for (const CLI::Option* option : app.get_options()) {
-    if (!Settable(*option)) continue;
+    if (!Settable(*option) || option->get_group().empty()) continue;
     for (const std::string& name : option->get_lnames()) names.push_back(name);
   }
   return names;
@@ -185,6 +213,10 @@ std::vector<std::string> SettableNames(CLI::App& app) {
 Args AsArguments(const CLI::Option& option, const Setting& setting) {
   Args args;
   const bool flag = option.get_expected_min() == 0;
+  // An empty list of keys must be refused like an empty key, because it would open the server.
+  if (setting.values.empty() && setting.name.find("-key") != std::string::npos) {
+    return {"--" + setting.name, ""};
+  }
   for (const std::string& value : setting.values) {
     if (flag) {
       args.push_back("--" + setting.name + "=" + value);
@@ -266,19 +298,21 @@ bool Contains(const std::vector<std::string>& names, const std::string& name) {
   return std::find(names.begin(), names.end(), name) != names.end();
 }
 
-std::string ConfigPathGiven(const Args& args) {
-  std::string path;
+// Empty if no file is named.
+StatusOr<std::string> ConfigPathGiven(const Args& args) {
+  std::optional<std::string> path;
   for (size_t at = 0; at < args.size() && args[at] != "--"; ++at) {
     if (args[at] == "--config" && at + 1 < args.size()) path = args[++at];
     if (args[at].rfind("--config=", 0) == 0) path = args[at].substr(9);
   }
-  if (!path.empty()) return path;
+  // The file that was meant may have the keys of a server.
+  if (path == "") return InvalidArgument("--config is empty; is a shell variable not set?");
   const char* variable = std::getenv("KVASIR_CONFIG");
-  return variable == nullptr ? std::string() : std::string(variable);
+  return ExpandHome(path.value_or(variable == nullptr ? "" : variable));
 }
 
 StatusOr<std::vector<Setting>> FileSettings(const Args& args) {
-  std::string path = ConfigPathGiven(args);
+  KV_ASSIGN_OR_RETURN(std::string path, ConfigPathGiven(args));
   if (path.empty()) {
     path = DefaultSettingsPath();
     std::error_code ignored;
@@ -430,6 +464,7 @@ StatusOr<ParsedCommandLine> ParseCommandLine(const Args& given) {
   }
   if (!located.has_value()) return InvalidArgument("no command given");
   KV_RETURN_IF_ERROR(CheckExtras(tree.app(located->command), name));
+  for (const std::string& warning : tree.warnings()) LogLine(warning);
   return ParsedCommandLine{tree.Take(located->command), ""};
 }
 

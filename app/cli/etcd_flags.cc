@@ -3,7 +3,7 @@
 #include <utility>
 
 #include "cli/output.h"
-#include "cli/text_input.h"
+#include "io/text_file.h"
 
 namespace kvasir {
 namespace {
@@ -26,6 +26,7 @@ void EtcdFlags::RegisterTls(Options& options, const char* group) {
       .Add("--etcd-ca", &ca_file,
            "Trust only an etcd with a certificate of this authority (default: those of the system)")
       .Type("FILE")
+      .NotEmpty()
       .Group(group);
   options.Add("--etcd-cert", &certificate_file, "Certificate to show to etcd")
       .Type("FILE")

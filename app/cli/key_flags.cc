@@ -1,31 +1,138 @@
 #include "cli/key_flags.h"
 
+#include <unistd.h>
+
+#include <algorithm>
+#include <cctype>
+#include <string_view>
+
+#include "cli/output.h"
 #include "cli/text_input.h"
 
 namespace kvasir {
+namespace {
+
+// "API_Key" -> "apikey".
+std::string LettersOf(std::string_view text) {
+  std::string letters;
+  for (const unsigned char c : text) {
+    if (std::isalnum(c) != 0) letters.push_back(static_cast<char>(std::tolower(c)));
+  }
+  return letters;
+}
+
+bool IsNameForKeys(std::string_view text) {
+  std::string name = LettersOf(text);
+  if (name.ends_with('s')) name.pop_back();
+  for (const std::string_view owner : {"kvasir", "openai", "api", "access", "secret"}) {
+    if (name.starts_with(owner) && name != owner) name.erase(0, owner.size());
+  }
+  return name == "key" || name == "token" || name == "secret" || name == "password";
+}
+
+// Why no client could send this key, or why it is probably something else; null: it is fine.
+const char* KeyProblem(std::string_view key) {
+  if (key.empty()) return "is empty";
+  if (std::any_of(key.begin(), key.end(), [](unsigned char c) { return std::iscntrl(c) != 0; })) {
+    return "has a tab, a line end or another control character";
+  }
+  if (key.front() == ' ' || key.back() == ' ') return "begins or ends with a blank";
+  const bool is_option = key.starts_with("--") &&
+                         key.find_first_not_of("-abcdefghijklmnopqrstuvwxyz") >= key.find('=');
+  return is_option ? "has an option in place of a key" : nullptr;
+}
+
+// Titles, comments in other styles and the like must not become keys, because anyone can guess them.
+const char* KeyLineProblem(std::string_view line, bool may_be_title) {
+  if (line.find_first_of(" \t") != line.npos || line.find("\xC2\xA0") != line.npos) {
+    return "has several words; write one key in each line, and # before a title or a note";
+  }
+  if (line.front() == ';' || (line.starts_with("//") && line.size() < 24)) {
+    return "looks like a comment; begin comments with #";
+  }
+  if (line.starts_with("\xE2\x80")) return "begins with a typographic character; remove it";
+  if (LettersOf(line).empty() || line.front() == '[' || line.front() == '{') {
+    return "does not look like a key; write one key in each line, and # before other lines";
+  }
+  if (const size_t end = line.find_first_of("=:"); end != line.npos) {
+    if (IsNameForKeys(line.substr(0, end))) return "names a variable; write only the key";
+  }
+  for (size_t begin = 0; may_be_title && begin < line.size();) {
+    const std::string_view cell = line.substr(begin, line.find_first_of(",;", begin) - begin);
+    if (IsNameForKeys(cell)) return "looks like a title; remove it, or put # before it";
+    begin += cell.size() + 1;
+  }
+  return KeyProblem(line);
+}
+
+bool IsQuoted(std::string_view line) {
+  return line.size() >= 2 && (line.front() == '"' || line.front() == '\'') &&
+         line.find(line.front(), 1) == line.size() - 1;
+}
+
+// Messages name the line but never show it, because logs are less secret than keys.
+Status ReadKeyFile(const std::string& path, std::vector<std::string>* keys) {
+  KV_ASSIGN_OR_RETURN(const std::string text, ReadText(path));
+  std::vector<std::string_view> lines = TrimmedLines(text);
+  std::transform(lines.begin(), lines.end(), lines.begin(), WithoutComment);
+  const auto count = std::count_if(lines.begin(), lines.end(), [](auto l) { return !l.empty(); });
+  if (count == 0) return InvalidArgument("{}: contains no key", InputName(path));
+  for (size_t i = 0; i < lines.size(); ++i) {
+    if (lines[i].empty()) continue;
+    const std::string where = fmt::format("{}:{}", InputName(path), i + 1);
+    const bool quoted = IsQuoted(lines[i]);
+    const std::string_view key = quoted ? lines[i].substr(1, lines[i].size() - 2) : lines[i];
+    const bool literal = quoted && !IsNameForKeys(key);
+    if (const char* problem =
+            literal || key.empty() ? KeyProblem(key) : KeyLineProblem(key, count > 1)) {
+      return InvalidArgument(
+          "{}: the line {}{}", where, problem,
+          KeyProblem(key) == nullptr ? " (if it is a key, put it in quotes)" : "");
+    }
+    if (!quoted && key.find_first_of(",;") != key.npos) {
+      LogLine(where + ": the whole line is one key, with its comma or semicolon");
+    }
+    keys->emplace_back(key);
+  }
+  return OkStatus();
+}
+
+// A variable that was meant to give keys but gave none: it is empty or misspelt.
+Status CheckNoKeyVariable() {
+  for (char** entry = environ; *entry != nullptr; ++entry) {
+    const std::string_view variable = *entry;
+    const std::string_view name = variable.substr(0, variable.find('='));
+    if (!LettersOf(name).starts_with("kvasirapikey")) continue;
+    return InvalidArgument(
+        "{} is {}, so anyone could use the server; set KVASIR_API_KEY or KVASIR_API_KEY_FILE, or "
+        "remove the variable",
+        name, variable.size() <= name.size() + 1 ? "empty" : "not a known variable");
+  }
+  return OkStatus();
+}
+
+}  // namespace
 
 void KeyFlags::Register(Options& options, const char* group) {
   options
       .Add("--api-key", &keys,
            "Accept only requests with this key; repeatable, each key has its own cache")
       .Type("KEY")
+      .NotEmpty()
       .Group(group);
   options.Add("--api-key-file", &file, "File with a key in each line; # begins a comment")
       .Type("FILE")
+      .NotEmpty()
       .Group(group);
 }
 
 StatusOr<std::vector<std::string>> KeyFlags::Read() const {
+  for (const std::string& key : keys) {
+    if (const char* problem = KeyProblem(key)) return InvalidArgument("--api-key {}", problem);
+  }
   std::vector<std::string> all = keys;
-  if (!file.empty()) {
-    KV_ASSIGN_OR_RETURN(const std::vector<std::string> lines, ReadLines(file));
-    // An empty file must not open the server to everybody.
-    if (lines.empty()) return InvalidArgument("{}: contains no key", file);
-    all.insert(all.end(), lines.begin(), lines.end());
-  }
-  for (const std::string& key : all) {
-    if (key.empty()) return InvalidArgument("--api-key is empty");
-  }
+  if (!file.empty()) KV_RETURN_IF_ERROR(ReadKeyFile(file, &all));
+  if (all.empty()) KV_RETURN_IF_ERROR(CheckNoKeyVariable());
   return all;
 }
 

@@ -17,7 +17,7 @@ struct KeyFlags {
   void Register(Options& options, const char* group);
   // Whether clients need a key.
   bool given() const { return !keys.empty() || !file.empty(); }
-  // All keys, at least one if they are needed.
+  // All keys. Whatever was meant to give keys and gives none is an error, not an open server.
   StatusOr<std::vector<std::string>> Read() const;
 };
 

@@ -9,9 +9,11 @@
 #include <cstring>
 #include <filesystem>
 #include <iostream>
+#include <iterator>
 #include <utility>
 
 #include "cli/terminal.h"
+#include "io/text_file.h"
 
 namespace kvasir {
 namespace {
@@ -124,9 +126,22 @@ LineReader::~LineReader() = default;
 LineReader::Event LineReader::Read(std::string* line) {
   line->clear();
   if (editor_ != nullptr) return editor_->Read(line);
-  if (!std::getline(std::cin, *line)) return Event::kEnd;
-  if (!line->empty() && line->back() == '\r') line->pop_back();
+  if (!std::getline(decoded_, *line) && !(DecodeMore() && std::getline(decoded_, *line))) {
+    return Event::kEnd;
+  }
   return Event::kLine;
+}
+
+// One line if possible, because the writer may wait for its answer.
+bool LineReader::DecodeMore() {
+  std::string bytes;
+  if (!std::getline(std::cin, bytes)) return false;
+  if (!std::cin.eof()) bytes.push_back('\n');
+  if (NeedsWholeDecoding(bytes)) bytes.append(std::istreambuf_iterator<char>(std::cin), {});
+  StatusOr<std::string> text = DecodeText(std::move(bytes), LineEnds::kUnify);
+  status_ = WithPrefix(text.status(), InputName("-"));
+  if (text.ok()) decoded_ = std::istringstream(*std::move(text));
+  return text.ok();
 }
 
 }  // namespace kvasir

@@ -9,7 +9,10 @@
 #define KVASIR_APP_CLI_LINE_READER_H_
 
 #include <memory>
+#include <sstream>
 #include <string>
+
+#include "base/status.h"
 
 namespace kvasir {
 
@@ -32,9 +35,15 @@ class LineReader {
   Event Read(std::string* line);
 
   bool is_terminal() const { return editor_ != nullptr; }
+  // After kEnd: an error if the input was no text.
+  const Status& status() const { return status_; }
 
  private:
   class Editor;
+  bool DecodeMore();
+
+  std::istringstream decoded_;  // Lines of a pipe that have not been returned yet.
+  Status status_;
   std::unique_ptr<Editor> editor_;  // Null when standard input or output is not a terminal.
 };
 

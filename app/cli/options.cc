@@ -5,7 +5,10 @@
 #include <CLI/CLI.hpp>
 #include <charconv>
 #include <limits>
+#include <string_view>
 #include <system_error>
+
+#include "io/home_path.h"
 
 namespace kvasir {
 namespace {
@@ -26,10 +29,36 @@ std::string NumberProblem(const std::string& text) {
   return CLI::detail::lexical_cast(text, value) ? std::string() : "must be a number, is " + text;
 }
 
+// "600.0" -> "600".
+std::string WithoutZeroDecimals(std::string text) {
+  const size_t point = text.find('.');
+  if (point != std::string::npos && point > 0 && text.size() - point <= 3 &&
+      text.find_first_not_of('0', point + 1) == std::string::npos) {
+    text.resize(point);  // Not 1.000, which may be a thousand.
+  }
+  return text;
+}
+
+std::string ExpandPath(std::string& text) {
+  StatusOr<std::string> path = ExpandHome(text);
+  if (!path.ok()) return std::string(MessageOf(path.status()));
+  text = *std::move(path);
+  return {};
+}
+
+template <typename Unsigned>
+OptionHandle AsUnsigned(CLI::Option* option) {
+  return OptionHandle(option->transform(WithoutZeroDecimals)->check(UnsignedProblem<Unsigned>));
+}
+
 }  // namespace
 
 OptionHandle& OptionHandle::Type(const char* name) {
   option_->type_name(name);
+  for (const char* path : {"FILE", "DIR", "MODEL"}) {
+    if (std::string_view(name).find(path) == std::string_view::npos) continue;
+    option_->transform(CLI::Validator(ExpandPath, ""));
+  }
   return *this;
 }
 
@@ -52,6 +81,15 @@ OptionHandle& OptionHandle::Range(double low, double high) {
 
 OptionHandle& OptionHandle::Check(std::string (*problem)(const std::string&)) {
   option_->check(problem);
+  return *this;
+}
+
+OptionHandle& OptionHandle::NotEmpty() {
+  // CLI11 reads all of these as no value.
+  option_->check([](const std::string& text) {
+    const bool empty = text.empty() || text == "{}" || text == "[]" || text == "%%";
+    return std::string(empty ? "is empty; is a shell variable not set?" : "");
+  });
   return *this;
 }
 
@@ -80,13 +118,11 @@ OptionHandle Options::Add(const char* names, std::string* value, const char* des
 }
 
 OptionHandle Options::Add(const char* names, int* value, const char* description) {
-  return OptionHandle(app_->add_option(names, *value, description));
+  return OptionHandle(app_->add_option(names, *value, description)->transform(WithoutZeroDecimals));
 }
 
 OptionHandle Options::Add(const char* names, uint32_t* value, const char* description) {
-  CLI::Option* option = app_->add_option(names, *value, description);
-  option->check(UnsignedProblem<uint32_t>);
-  return OptionHandle(option);
+  return AsUnsigned<uint32_t>(app_->add_option(names, *value, description));
 }
 
 OptionHandle Options::Add(const char* names, float* value, const char* description) {
@@ -102,9 +138,7 @@ OptionHandle Options::Add(const char* names, std::optional<std::string>* value,
 
 OptionHandle Options::Add(const char* names, std::optional<uint32_t>* value,
                           const char* description) {
-  CLI::Option* option = app_->add_option(names, *value, description);
-  option->check(UnsignedProblem<uint32_t>);
-  return OptionHandle(option);
+  return AsUnsigned<uint32_t>(app_->add_option(names, *value, description));
 }
 
 OptionHandle Options::Add(const char* names, std::optional<float>* value, const char* description) {
@@ -115,9 +149,7 @@ OptionHandle Options::Add(const char* names, std::optional<float>* value, const 
 
 OptionHandle Options::Add(const char* names, std::optional<uint64_t>* value,
                           const char* description) {
-  CLI::Option* option = app_->add_option(names, *value, description);
-  option->check(UnsignedProblem<uint64_t>);
-  return OptionHandle(option);
+  return AsUnsigned<uint64_t>(app_->add_option(names, *value, description));
 }
 
 OptionHandle Options::Add(const char* names, std::vector<std::string>* values,

@@ -24,11 +24,13 @@ class OptionHandle {
  public:
   explicit OptionHandle(CLI::Option* option) : option_(option) {}
 
-  OptionHandle& Type(const char* name);    // What help calls the value: "FILE".
+  // What help calls the value. If that has FILE, DIR or MODEL in it, ~/ is the home folder.
+  OptionHandle& Type(const char* name);
   OptionHandle& Group(const char* title);  // The heading in help.
   OptionHandle& Range(double low, double high);
   // `problem` says what is wrong with a value; empty: nothing.
   OptionHandle& Check(std::string (*problem)(const std::string&));
+  OptionHandle& NotEmpty();  // For options whose absence switches a protection off.
   OptionHandle& Required();
   OptionHandle& ShowDefault();
   OptionHandle& ManyValues();       // One mention takes all values up to the next option.

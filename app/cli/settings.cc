@@ -2,20 +2,20 @@
 
 #include <algorithm>
 #include <cctype>
-#include <cstdlib>
 #include <filesystem>
 
-#include "cli/text_input.h"
+#include "io/home_path.h"
+#include "io/text_file.h"
 
 namespace kvasir {
 namespace {
 
 constexpr std::string_view kBlank = " \t\r";
 
-std::string_view TrimSpaces(std::string_view text) {
-  const size_t begin = text.find_first_not_of(kBlank);
-  if (begin == std::string_view::npos) return {};
-  return text.substr(begin, text.find_last_not_of(kBlank) - begin + 1);
+std::string LowerCase(std::string_view text) {
+  std::string lower;
+  for (const unsigned char c : text) lower.push_back(static_cast<char>(std::tolower(c)));
+  return lower;
 }
 
 // Reads the text after '=': one value or a list of values.
@@ -72,7 +72,7 @@ class ValueReader {
       if (comment && (end == 0 || kBlank.find(rest_[end - 1]) != std::string_view::npos)) break;
       ++end;
     }
-    const std::string value(TrimSpaces(rest_.substr(0, end)));
+    const std::string value(WithoutBlanks(rest_.substr(0, end)));
     rest_.remove_prefix(end);
     if (value.empty()) return InvalidArgument("a value is missing; write \"\" for an empty one");
     return value;
@@ -107,10 +107,11 @@ StatusOr<Setting> ParseLine(std::string_view line) {
     return InvalidArgument("'{}' is neither 'key = value' nor '[command]'", line);
   }
   Setting setting;
-  setting.name = std::string(TrimSpaces(line.substr(0, equals)));
+  setting.name = LowerCase(WithoutBlanks(line.substr(0, equals)));
   std::replace(setting.name.begin(), setting.name.end(), '_', '-');
   if (setting.name.empty()) return InvalidArgument("a key is missing before '='");
-  StatusOr<std::vector<std::string>> values = ValueReader(line.substr(equals + 1)).ReadAll();
+  StatusOr<std::vector<std::string>> values =
+      ValueReader(WithoutBlanks(line.substr(equals + 1))).ReadAll();
   if (!values.ok()) return WithPrefix(values.status(), setting.name);
   setting.values = *std::move(values);
   return setting;
@@ -119,11 +120,11 @@ StatusOr<Setting> ParseLine(std::string_view line) {
 StatusOr<std::string> ParseHeading(std::string_view line) {
   const size_t close = line.find(']');
   if (close == std::string_view::npos) return InvalidArgument("'{}' has no closing ]", line);
-  const std::string_view rest = TrimSpaces(line.substr(close + 1));
+  const std::string_view rest = WithoutBlanks(line.substr(close + 1));
   if (!rest.empty() && rest.front() != '#' && rest.front() != ';') {
     return InvalidArgument("unexpected '{}' after ]", rest);
   }
-  std::string section(TrimSpaces(line.substr(1, close - 1)));
+  std::string section = LowerCase(WithoutBlanks(line.substr(1, close - 1)));
   std::replace(section.begin(), section.end(), '.', ' ');
   return section;
 }
@@ -134,14 +135,7 @@ StatusOr<std::vector<Setting>> ParseSettings(std::string_view text, const std::s
   std::vector<Setting> settings;
   std::string section;
   int line_number = 0;
-  constexpr std::string_view kByteOrderMark = "\xEF\xBB\xBF";
-  if (text.substr(0, kByteOrderMark.size()) == kByteOrderMark) {
-    text.remove_prefix(kByteOrderMark.size());  // Some editors write one.
-  }
-  while (!text.empty()) {
-    const size_t end = std::min(text.find('\n'), text.size());
-    const std::string_view line = TrimSpaces(text.substr(0, end));
-    text.remove_prefix(std::min(end + 1, text.size()));
+  for (const std::string_view line : TrimmedLines(text)) {
     const std::string source = fmt::format("{}:{}", path, ++line_number);
     if (line.empty() || line.front() == '#' || line.front() == ';') continue;
     if (line.front() == '[') {
@@ -179,13 +173,8 @@ StatusOr<std::vector<Setting>> ReadSettingsFile(const std::string& path) {
 }
 
 std::string DefaultSettingsPath() {
-  const char* config_home = std::getenv("XDG_CONFIG_HOME");
-  if (config_home != nullptr && *config_home != '\0') {
-    return std::string(config_home) + "/kvasir/config.ini";
-  }
-  const char* home = std::getenv("HOME");
-  if (home == nullptr || *home == '\0') return {};
-  return std::string(home) + "/.config/kvasir/config.ini";
+  const std::string folder = UserFolder("XDG_CONFIG_HOME", ".config");
+  return folder.empty() ? folder : folder + "/kvasir/config.ini";
 }
 
 std::string EnvironmentName(std::string_view option) {

@@ -10,6 +10,7 @@
 #include "cli/output.h"
 #include "cli/text_input.h"
 #include "cluster/membership.h"
+#include "io/home_path.h"
 #include "store/memory_store.h"
 #include "store/remote_store.h"
 #include "store/spread_store.h"
@@ -25,10 +26,8 @@ constexpr const char* kMultiPrimary = "multi-primary";
 
 // $XDG_CACHE_HOME/kvasir/kv or ~/.cache/kvasir/kv; empty if neither is set.
 std::string DefaultDirectory() {
-  const char* cache = std::getenv("XDG_CACHE_HOME");
-  if (cache != nullptr && *cache != '\0') return std::string(cache) + "/kvasir/kv";
-  const char* home = std::getenv("HOME");
-  return home == nullptr || *home == '\0' ? std::string() : std::string(home) + "/.cache/kvasir/kv";
+  const std::string cache = UserFolder("XDG_CACHE_HOME", ".cache");
+  return cache.empty() ? cache : cache + "/kvasir/kv";
 }
 
 std::string PlacementProblem(const std::string& text) {
@@ -44,6 +43,21 @@ std::string ReplicationProblem(const std::string& text) {
 
 std::string HostMemoryProblem(const std::string& text) {
   return text == "auto" || text == "off" ? std::string() : ByteSizeProblem(text);
+}
+
+StatusOr<std::optional<BlockCodec::Key>> ReadStoreKey(const std::optional<std::string>& path) {
+  if (!path.has_value()) {
+    if (std::getenv("KVASIR_STORE_KEY") == nullptr) return std::nullopt;
+    return InvalidArgument(
+        "KVASIR_STORE_KEY is empty, so KV would be saved unencrypted; name the file of the key, or "
+        "remove the variable");
+  }
+  const StatusOr<std::vector<std::string>> lines = ReadLines(*path);
+  if (!lines.ok()) return WithPrefix(lines.status(), "--store-key");
+  const StatusOr<BlockCodec::Key> key =
+      BlockCodec::ParseKey(lines->size() == 1 ? lines->front() : "");
+  if (!key.ok()) return WithPrefix(key.status(), "--store-key " + *path);
+  return *key;
 }
 
 // For memory that KV passes through: with a GPU, page-locked memory.
@@ -150,6 +164,7 @@ void StoreFlags::Register(Options& options) {
       .Add("--store-key", &key_file,
            "Encrypt KV outside the process with the key in this file (openssl rand -hex 32)")
       .Type("FILE")
+      .NotEmpty()
       .Group(group);
 }
 
@@ -282,14 +297,7 @@ Status StoreFlags::OpenRemote(const BlockCodec& codec, OpenedStores* opened) con
 StatusOr<OpenedStores> StoreFlags::Open(const KvCache& kv, gpu::Device* gpu,
                                         bool evict_by_uses) const {
   OpenedStores opened;
-  std::optional<BlockCodec::Key> key;
-  if (key_file.has_value()) {
-    const StatusOr<std::string> text = ReadText(*key_file);
-    if (!text.ok()) return WithPrefix(text.status(), "--store-key");
-    const StatusOr<BlockCodec::Key> parsed = BlockCodec::ParseKey(*text);
-    if (!parsed.ok()) return WithPrefix(parsed.status(), "--store-key " + *key_file);
-    key = *parsed;
-  }
+  KV_ASSIGN_OR_RETURN(const std::optional<BlockCodec::Key> key, ReadStoreKey(key_file));
   const auto given = [](const std::string& text) { return text != "auto" && text != "off"; };
   const char* const wanted = remote.has_value()   ? "--kv-remote"
                              : given(disk)        ? "--kv-disk"
