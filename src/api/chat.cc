@@ -6,6 +6,7 @@
 
 #include "api/generation_exchange.h"
 #include "api/handlers.h"
+#include "api/system_prompt.h"
 
 namespace kvasir {
 namespace {
@@ -38,6 +39,10 @@ std::optional<ApiError> ReadChat(const ApiCall& call, TokenizedChat* out) {
       model.text->tokenizer().EncodePrompt(out->text, /*add_bos=*/true, stop);
   if (!tokens.ok()) return ErrorFromStatus(tokens.status());
   out->prompt.tokens = *std::move(tokens);
+  if (model.engine->evicts_windows()) {
+    out->prompt.system_tokens =
+        SystemPromptTokens(model, request.prompt, now, out->prompt.tokens, stop);
+  }
   return std::nullopt;
 }
 

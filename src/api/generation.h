@@ -16,7 +16,8 @@ namespace kvasir {
 
 struct GenerationPrompt {
   std::vector<TokenId> tokens;
-  std::string echo;  // Put in front of each choice's text.
+  uint32_t system_tokens = 0;  // As in GenerateRequest.
+  std::string echo;            // Put in front of each choice's text.
   bool bos_added = false;
 };
 

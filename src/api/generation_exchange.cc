@@ -128,6 +128,7 @@ GenerateRequest GenerationExchange::RequestFor(size_t index) {
   const uint32_t room = call_.model->context_tokens - static_cast<uint32_t>(prompt.tokens.size());
   const bool later = index >= kMaxEnginePrompts;  // It may have to be submitted again.
   request.prompt = explain_ || later ? prompt.tokens : std::move(prompt.tokens);
+  request.system_tokens = prompt.system_tokens;
   request.root = root_;
   request.no_store = parameters_.no_store;
   request.tenant = call_.tenant;

@@ -106,6 +106,8 @@ class Engine {
   void DropStored(const BlockHash& root);
   // The stores, in the order of Options::stores.
   const std::vector<BlockStore*>& stores() const { return stores_.stores(); }
+  // As KvCache::evicts_windows, which never changes.
+  bool evicts_windows() const { return kv_.evicts_windows(); }
 
   // As of the end of the last step. Neither waits for the engine nor makes it wait.
   EngineSnapshot snapshot() const { return snapshot_.Read(); }

@@ -59,6 +59,8 @@ KvCache::KvCache(const Options& options)
     : layout_(options.layout),
       strategy_(options.strategy),
       evict_(options.evict),
+      evicts_windows_(*std::min_element(options.block_counts.begin(), options.block_counts.end()) <
+                      options.block_counts[0]),
       max_sequence_tokens_(options.max_sequence_tokens),
       blocks_({layout_.block_tokens, options.block_counts, options.max_sequences, options.evict}),
       tree_(blocks_.tree()),
@@ -175,7 +177,7 @@ void KvCache::Start(Sequence& sequence, const KvPrompt& prompt, uint32_t token_c
       sequence.tables[group].Append(block);
     }
   }
-  if (!layout_.has_windows()) return;
+  if (!evicts_windows_) return;
   sequence.ends = {.system = prompt.system_tokens,
                    .fork = DivergedAt(prompt).value_or(KvDivergence{}).at,
                    .prompt = static_cast<uint32_t>(prompt.tokens.size())};
@@ -195,7 +197,7 @@ void KvCache::KeepWindows(const Sequence& sequence, NodeId node) {
 // The sequence ends in the node `last`. The windows at its other ends are renewed too: the
 // eviction of others has raised the ranks while it ran.
 void KvCache::KeepLastWindows(Sequence& sequence, NodeId last) {
-  if (!layout_.has_windows()) return;
+  if (!evicts_windows_) return;
   sequence.ends.answer = std::min(sequence.computed, tree_.end(last));
   path_.clear();
   for (NodeId node = last; node != sequence.root; node = tree_.parent(node)) path_.push_back(node);

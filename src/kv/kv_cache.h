@@ -207,6 +207,8 @@ class KvCache {
   const KvLayout& layout() const { return layout_; }
   KvStrategy strategy() const { return strategy_; }
   KvEvict evict() const { return evict_; }
+  // Whether a group has fewer blocks than group 0. Only then does KvPrompt::system_tokens matter.
+  bool evicts_windows() const { return evicts_windows_; }
   uint32_t max_sequence_tokens() const { return max_sequence_tokens_; }
   uint32_t open_sequences() const;
   uint32_t block_count(uint32_t group) const { return blocks_.block_count(group); }
@@ -275,6 +277,7 @@ class KvCache {
   const KvLayout layout_;
   const KvStrategy strategy_;
   const KvEvict evict_;
+  const bool evicts_windows_;
   const uint32_t max_sequence_tokens_;
   CachedBlocks blocks_;
   PrefixTree& tree_;  // That of blocks_.

@@ -93,11 +93,6 @@ uint64_t KvLayout::HeldBlocks(uint32_t group, uint64_t tokens, uint32_t step_tok
   return std::min(SequenceBlocks(tokens), BlocksFor(window) + SequenceBlocks(step_tokens));
 }
 
-bool KvLayout::has_windows() const {
-  return std::any_of(groups.begin(), groups.end(),
-                     [](const KvGroup& group) { return group.window != 0; });
-}
-
 uint64_t KvLayout::BlocksIn(uint64_t bytes, uint32_t max_sequences) const {
   const uint64_t newest = uint64_t{newest_keys_bytes()} * max_sequences;
   return std::min(bytes > newest ? (bytes - newest) / block_bytes() : 0, kMaxKvBlocks);

@@ -102,7 +102,6 @@ struct KvLayout {
   uint64_t BlocksIn(uint64_t bytes, uint32_t max_sequences) const;
 
   uint32_t group_count() const { return static_cast<uint32_t>(groups.size()); }
-  bool has_windows() const;
 
   // Bytes of one K and one V unit.
   size_t k_unit_bytes(uint32_t group) const;
