@@ -7,7 +7,6 @@
 #ifndef KVASIR_ROUTE_CLEARS_H_
 #define KVASIR_ROUTE_CLEARS_H_
 
-#include <compare>
 #include <cstddef>
 #include <cstdint>
 #include <functional>
@@ -15,6 +14,7 @@
 #include <memory>
 #include <set>
 #include <string>
+#include <tuple>
 
 #include "http/server.h"
 #include "route/fleet.h"
@@ -42,7 +42,10 @@ class Clears {
     std::string cache_salt;
     std::string model;  // Engines that list other models are left alone. Empty: none is.
 
-    friend std::strong_ordering operator<=>(const Order&, const Order&) = default;
+    friend bool operator<(const Order& a, const Order& b) {
+      return std::tie(a.client_key, a.cache_salt, a.model) <
+             std::tie(b.client_key, b.cache_salt, b.model);
+    }
   };
   struct Missed {
     std::set<Order> orders;
