@@ -232,15 +232,16 @@ class BenchModelCommand : public Command {
   // In the last layer, the other rows need only their keys and values.
   static double NeededMacs(const LoadedModel& model, uint32_t start, uint32_t rows) {
     const ModelConfig& config = model.config();
-    const double layer_macs =
-        static_cast<double>(model.weights().layer_macs()) / config.layer_count;
     auto macs = static_cast<double>(model.weights().head_macs());
-    for (const LayerConfig& layer : config.layers) {
+    bool only_kv = false;
+    for (const BoundPart& part : model.weights().Bind(config)) {
+      only_kv = only_kv || part.keeps_last;
+      const PartCost cost = part.part.Cost(config.d_model);
       for (uint32_t end = start + 1; end <= start + rows; ++end) {
-        const bool only_kv = &layer == &config.layers.back() && end < start + rows;
-        const uint32_t seen = layer.window == 0 ? end : std::min(layer.window, end);
-        macs += only_kv ? 2.0 * config.kv_width() * config.d_model
-                        : layer_macs + 2.0 * seen * config.q_width();
+        const uint32_t seen = cost.max_seen_tokens == 0 ? end : std::min(cost.max_seen_tokens, end);
+        macs += static_cast<double>(only_kv && end < start + rows
+                                        ? cost.keeping_macs
+                                        : cost.matrix_macs + seen * cost.macs_per_seen);
       }
     }
     return macs;

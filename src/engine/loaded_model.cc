@@ -10,7 +10,9 @@
 #include "base/byte_size.h"
 #include "base/counted.h"
 #include "kv/sizing.h"
+#include "model/config/model_settings.h"
 #include "model/gpu/runner.h"
+#include "model/gpu/support.h"
 
 namespace kvasir {
 namespace {
@@ -80,9 +82,11 @@ StatusOr<KvSize> SizeKv(const LoadedModelOptions& options, const ModelConfig& co
 
 KvRope RopeOf(const ModelConfig& config, const KvGroup& group) {
   KvRope rope;
-  rope.base = config.layers[group.layers.front()].rope_base;
-  rope.dimensions = config.rope_dim;
-  rope.neox = config.rope_pairing == RopePairing::kHalves;
+  if (const Attention* attention = config.layers[group.layers.front()].Find<Attention>()) {
+    rope.base = attention->rope.base;
+    rope.dimensions = attention->rope.dim;
+    rope.neox = attention->rope.pairing == RopePairing::kHalves;
+  }
   return rope;
 }
 
@@ -104,6 +108,7 @@ StatusOr<std::unique_ptr<LoadedModel>> LoadedModel::Load(
   KV_RETURN_IF_ERROR(layout.Validate());
   KV_ASSIGN_OR_RETURN(model->team_, WorkerTeam::Create(options.thread_count));
   if (options.gpu.has_value()) {
+    KV_RETURN_IF_ERROR(CheckGpuSupport(model->config_, layout));
     KV_ASSIGN_OR_RETURN(model->gpu_, gpu::Device::Open(*options.gpu));
     options.loading.head_sketch = WeightsLoadOptions::Sketch::kOmitted;
     KV_ASSIGN_OR_RETURN(options.kv_bytes_cap, model->GpuMemoryForKv(options, layout));
@@ -203,13 +208,14 @@ StepCost::Options LoadedModel::cost() const {
   // Attention multiplies floats, a quarter as many at a time as the int8 values of the matrices.
   constexpr double kInt8PerFloat = 4.0;
   StepCost::Options cost;
-  cost.linear_macs = static_cast<double>(weights_->layer_macs());
-  cost.attention_macs = 0.0;
-  for (const LayerConfig& layer : config_.layers) {
-    // Scores and weighted values: two products of the queries' width for each token that is seen.
-    const double per_token = kInt8PerFloat * 2.0 * config_.q_width();
-    (layer.window == 0 ? cost.attention_macs : cost.linear_macs) +=
-        layer.window == 0 ? per_token : per_token * layer.window;
+  cost.linear_macs = cost.attention_macs = 0.0;
+  for (const Layer& layer : config_.layers) {
+    for (const Part& part : layer.parts) {
+      const PartCost own = part.Cost(config_.d_model);
+      const double per_seen = kInt8PerFloat * static_cast<double>(own.macs_per_seen);
+      cost.linear_macs += static_cast<double>(own.matrix_macs) + per_seen * own.max_seen_tokens;
+      if (own.max_seen_tokens == 0) cost.attention_macs += per_seen;
+    }
   }
   return cost;
 }

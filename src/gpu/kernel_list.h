@@ -18,8 +18,8 @@
 namespace kvasir::gpu {
 
 // The host's description of a row of the step. The record of a row begins with it, and then has the
-// cosines and sines of its position, [RoPE kinds][2][rope_dim / 2], and the row of the residual stream,
-// which begins as the token's embedding.
+// numbers of its position (model/position_table.h) and the row of the residual stream, which begins as the
+// token's embedding.
 struct StepRow {
   uint32_t position;
   uint32_t table[2];  // By KV group: where the sequence's block numbers begin in the block table.
@@ -33,17 +33,18 @@ struct CompleteUnit {
   uint32_t unit;      // In the block.
 };
 
-// x += normalized branch, if there is a branch; then records (and floats) of normalized x.
+// x += [norm](branch), if there is a branch; then records (and floats) of normalized x.
 struct NormalizeParams {
   char* rows;  // StepRow records.
   size_t row_stride;
   size_t x_offset;           // In the record of a row.
   const uint32_t* sources;   // Row of each output row; null: the same.
   const float* branch;       // [rows][width] or null.
-  const float* branch_norm;  // [width]
+  const float* branch_norm;  // [width] or null.
   const float* norm;         // [width]
   unsigned char* records;
   float* values;  // [rows][width] or null.
+  float* hidden;  // The same again, or null.
   uint32_t width;
   float epsilon;
 };

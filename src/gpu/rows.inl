@@ -70,11 +70,13 @@ GPU_INLINE void Normalize(const NormalizeParams& p) {
   if (p.branch != nullptr) {
     const float* const branch = p.branch + size_t{row} * p.width;
     ForWarps<kRowWarps>([&](uint32_t warp) {
-      const F32 factor = NormFactor(branch, p.width, p.epsilon);
+      const F32 factor =
+          p.branch_norm == nullptr ? Set1(1.0f) : NormFactor(branch, p.width, p.epsilon);
       for (uint32_t i = warp * 32; i < p.width; i += kRowWarps * 32) {
         const I32 at = Lane() * 4;
-        const F32 normed = Get<F32>(branch + i, at) * factor * Get<F32>(p.branch_norm + i, at);
-        Put(x + i, Lane(), Get<F32>(x + i, at) + normed);
+        F32 added = Get<F32>(branch + i, at);
+        if (p.branch_norm != nullptr) added = added * factor * Get<F32>(p.branch_norm + i, at);
+        Put(x + i, Lane(), Get<F32>(x + i, at) + added);
       }
     });
   }
@@ -84,7 +86,9 @@ GPU_INLINE void Normalize(const NormalizeParams& p) {
     for (uint32_t b = warp; b < blocks; b += kRowWarps) {
       const I32 at = Lane() * 4;
       const F32 normed = Get<F32>(x + b * 32, at) * factor * Get<F32>(p.norm + b * 32, at);
-      if (p.values != nullptr) Put(p.values + size_t{out_row} * p.width + b * 32, Lane(), normed);
+      const size_t first = size_t{out_row} * p.width + b * 32;
+      if (p.hidden != nullptr) Put(p.hidden + first, Lane(), normed);
+      if (p.values != nullptr) Put(p.values + first, Lane(), normed);
       WriteRecord(normed, p.records + (size_t{out_row} * blocks + b) * matmul::kRecordBytes);
     }
   });

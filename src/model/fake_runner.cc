@@ -61,14 +61,9 @@ uint32_t FirstSeen(uint32_t position, uint32_t window) {
 FakeModelRunner::FakeModelRunner(const Options& options)
     : limits_(options.limits), copies_late_(options.copies_late) {
   config_.architecture = "fake";
-  config_.layer_count = 2;
-  config_.d_model = config_.d_ffn = 32;
-  config_.head_count = config_.kv_head_count = 1;
-  config_.head_dim = kHeadDim;
+  config_.d_model = 32;
   config_.context_length = options.context_length;
   config_.vocab_size = options.vocab_size;
-  config_.layers.resize(2);
-  config_.layers[1].window = options.window;
   KvLayout layout;
   layout.block_tokens = options.block_tokens;
   layout.groups.push_back({{0}, 1, kHeadDim, 0});

@@ -1,17 +1,12 @@
 #include "model/kv_memory.h"
 
 #include <cstring>
-#include <optional>
 #include <utility>
 
 namespace kvasir {
 
 KvLayout KvLayoutFor(const ModelConfig& config, uint32_t block_tokens, KvTypes types) {
-  std::vector<std::optional<KeptKv>> kept;
-  for (const LayerConfig& layer : config.layers) {
-    kept.emplace_back(KeptKv{config.kv_head_count, config.head_dim, config.head_dim, layer.window});
-  }
-  return GroupKvLayers(kept, block_tokens, types);
+  return GroupKvLayers(KeptKvOf(config), block_tokens, types);
 }
 
 StatusOr<KvMemory> KvMemory::Allocate(const KvLayout& layout,

@@ -4,10 +4,9 @@
 #include <atomic>
 #include <cstring>
 #include <map>
-#include <string>
+#include <string_view>
 
 #include "base/check.h"
-#include "model/config/architecture.h"
 
 namespace kvasir {
 
@@ -53,7 +52,7 @@ class WeightsLoader {
   // Bytes of a decode step with the whole head, relative to those of a greedy one with a sketch.
   static constexpr double kLeastSketchGain = 1.15;
 
-  const GgufTensor& Tensor(const std::string& name) const {
+  const GgufTensor& Tensor(std::string_view name) const {
     const GgufTensor* tensor = file_.FindTensor(name);
     KV_CHECK(tensor != nullptr);  // ReadModelConfig has looked.
     return *tensor;
@@ -67,13 +66,13 @@ class WeightsLoader {
     return at;
   }
 
-  std::span<const float> Vector(const std::string& name) {
+  std::span<const float> Vector(std::string_view name) {
     const GgufTensor& tensor = Tensor(name);
     const std::byte* at = Place(tensor, tensor.cols() * sizeof(float), /*is_vector=*/true);
     return {reinterpret_cast<const float*>(at), tensor.cols()};
   }
 
-  PackedMatrix Matrix(const std::string& name) {
+  PackedMatrix Matrix(std::string_view name) {
     const GgufTensor& tensor = Tensor(name);
     PackedMatrix matrix;
     matrix.format = tensor.format;
@@ -86,65 +85,36 @@ class WeightsLoader {
     return matrix;
   }
 
-  // Rows of a matrix that has just been laid out, or of one that starts here.
-  PackedMatrix Part(const TensorRows& rows) {
-    if (rows.name != whole_name_) {
-      whole_ = Matrix(rows.name);
-      whole_name_ = rows.name;
+  PartWeights LayOutPart(uint32_t layer, const Part& part) {
+    PartWeights placed;
+    PackedMatrix whole;  // The pieces of a fused matrix follow one another.
+    for (const TensorUse& use : part.Tensors(layer, config_.d_model)) {
+      if (use.is_vector()) {
+        placed.vectors[use.role] = Vector(use.name);
+        continue;
+      }
+      if (use.first_row == 0) whole = Matrix(use.name);
+      KV_CHECK_EQ(use.first_row % kPanelRows, 0u);  // Widths are multiples of 16.
+      PackedMatrix& piece = placed.matrices[use.role] = whole;
+      piece.rows = use.rows;
+      if (piece.bytes != nullptr) {
+        piece.bytes += use.first_row / kPanelRows * PackedPanelBytes(piece.format, piece.cols);
+      }
     }
-    KV_CHECK_EQ(rows.first % kPanelRows, 0u);  // Widths are multiples of 16.
-    PackedMatrix part = whole_;
-    part.rows = rows.rows;
-    if (part.bytes != nullptr) {
-      part.bytes += rows.first / kPanelRows * PackedPanelBytes(part.format, part.cols);
-    }
-    return part;
+    return placed;
   }
 
   void LayOut() {
-    whole_name_.clear();
-    weights_.layers_.clear();
-    weights_.layer_macs_ = 0;
-    for (uint32_t i = 0; i < config_.layer_count; ++i) {
-      const auto name = [&](const char* part) { return LayerTensorName(i, part); };
-      LayerWeights layer;
-      layer.attn_norm = Vector(name("attn_norm"));
-      if (config_.qk_norm) {
-        layer.q_norm = Vector(name("attn_q_norm"));
-        layer.k_norm = Vector(name("attn_k_norm"));
+    weights_.parts_.clear();
+    for (uint32_t i = 0; i < config_.layer_count(); ++i) {
+      for (const Part& part : config_.layers[i].parts) {
+        weights_.parts_.push_back(LayOutPart(i, part));
       }
-      const LayerProjections at = ProjectionsOf(config_, i);
-      layer.q = Part(at.q);
-      layer.k = Part(at.k);
-      layer.v = Part(at.v);
-      if (config_.qkv_bias) {
-        layer.q_bias = Vector(LayerBiasName(i, "attn_q"));
-        layer.k_bias = Vector(LayerBiasName(i, "attn_k"));
-        layer.v_bias = Vector(LayerBiasName(i, "attn_v"));
-      }
-      layer.attn_output = Matrix(name("attn_output"));
-      if (config_.post_norms) layer.post_attn_norm = Vector(name("post_attention_norm"));
-      layer.ffn_norm = Vector(name("ffn_norm"));
-      layer.gate = Part(at.gate);
-      layer.up = Part(at.up);
-      layer.down = Matrix(name("ffn_down"));
-      if (config_.post_norms) layer.post_ffn_norm = Vector(name("post_ffw_norm"));
-      for (const PackedMatrix* matrix : {&layer.q, &layer.k, &layer.v, &layer.attn_output,
-                                         &layer.gate, &layer.up, &layer.down}) {
-        weights_.layer_macs_ += uint64_t{matrix->rows} * matrix->cols;
-      }
-      weights_.layers_.push_back(layer);
     }
-    weights_.output_norm_ = Vector("output_norm.weight");
+    weights_.output_norm_ = Vector(kOutputNormTensor);
+    weights_.head_ = Matrix(config_.head_tensor());
     weights_.step_bytes_ = buffer_bytes_;
-    if (config_.tied_head) {
-      weights_.token_embedding_ = weights_.head_ = Matrix("token_embd.weight");
-      weights_.step_bytes_ = buffer_bytes_;
-    } else {
-      weights_.head_ = Matrix("output.weight");
-      weights_.step_bytes_ = buffer_bytes_;
-      weights_.token_embedding_ = Matrix("token_embd.weight");
-    }
+    weights_.token_embedding_ = config_.tied_head ? weights_.head_ : Matrix(kEmbeddingTensor);
   }
 
   // Before anything is released: looks at the final norm and some rows of the head. Without memory
@@ -153,7 +123,7 @@ class WeightsLoader {
     const PackedMatrix& head = weights_.head_;
     if (options_.head_sketch == Sketch::kOmitted || !HeadSketch::Suits(head.format, head.cols))
       return;
-    const GgufTensor& norm = Tensor("output_norm.weight");
+    const GgufTensor& norm = Tensor(kOutputNormTensor);
     std::vector<float> channels(norm.cols());
     std::memcpy(channels.data(), norm.bytes.data(), channels.size() * sizeof(float));
     StatusOr<HeadSketch> sketch =
@@ -180,9 +150,7 @@ class WeightsLoader {
     if (options_.release) options_.release(HeadTensor().bytes);
   }
 
-  const GgufTensor& HeadTensor() const {
-    return Tensor(config_.tied_head ? "token_embd.weight" : "output.weight");
-  }
+  const GgufTensor& HeadTensor() const { return Tensor(config_.head_tensor()); }
 
   // Workers take the digest's leaves in the order of the file, so that the disk is read from front to back.
   // A leaf is hashed, repacked and released before its worker takes the next one.
@@ -236,8 +204,6 @@ class WeightsLoader {
   const WeightsLoadOptions& options_;
   ModelDigester digester_;
   std::map<const GgufTensor*, Target> targets_;
-  std::string whole_name_;  // The matrix that Part divides.
-  PackedMatrix whole_;
   size_t buffer_bytes_ = 0;
   std::atomic<bool> sketch_failed_{false};
   Weights weights_;
@@ -257,12 +223,26 @@ void Weights::KeepEmbeddingOnly() {
   buffer_.Discard(end, buffer_.size());
 }
 
+std::vector<BoundPart> Weights::Bind(const ModelConfig& config) const {
+  std::vector<BoundPart> bound;
+  size_t keeping = 0;
+  for (uint32_t i = 0; i < config.layer_count(); ++i) {
+    for (const Part& part : config.layers[i].parts) {
+      KV_CHECK_LT(bound.size(), parts_.size());
+      if (part.Kept().has_value()) keeping = bound.size();
+      bound.push_back({i, part, parts_[bound.size()]});
+    }
+  }
+  KV_CHECK_EQ(bound.size(), parts_.size());
+  bound[keeping].keeps_last = true;
+  return bound;
+}
+
 bool Weights::has_float_matrices() const {
   bool floats = !IsQuantized(head_.format);
-  for (const LayerWeights& layer : layers_) {
-    for (const PackedMatrix* matrix :
-         {&layer.q, &layer.k, &layer.v, &layer.attn_output, &layer.gate, &layer.up, &layer.down}) {
-      floats = floats || !IsQuantized(matrix->format);
+  for (const PartWeights& part : parts_) {
+    for (const PackedMatrix& matrix : part.matrices) {
+      floats = floats || (matrix.rows != 0 && !IsQuantized(matrix.format));
     }
   }
   return floats;

@@ -7,6 +7,7 @@
 #ifndef KVASIR_MODEL_WEIGHTS_H_
 #define KVASIR_MODEL_WEIGHTS_H_
 
+#include <array>
 #include <cstddef>
 #include <cstdint>
 #include <functional>
@@ -26,24 +27,22 @@
 
 namespace kvasir {
 
-struct LayerWeights {
-  std::span<const float> attn_norm;       // [d_model]
-  std::span<const float> q_norm;          // [head_dim], empty when the model has none
-  std::span<const float> k_norm;          // [head_dim], likewise
-  std::span<const float> post_attn_norm;  // [d_model], likewise
-  std::span<const float> q_bias;          // [heads * head_dim], likewise
-  std::span<const float> k_bias;          // [kv_heads * head_dim], likewise
-  std::span<const float> v_bias;          // [kv_heads * head_dim], likewise
-  std::span<const float> ffn_norm;        // [d_model]
-  std::span<const float> post_ffn_norm;   // [d_model], likewise
-  // q, k, v and gate, up may be parts of one matrix: rows that begin at a panel's border.
-  PackedMatrix q;            // [heads * head_dim, d_model]
-  PackedMatrix k;            // [kv_heads * head_dim, d_model]
-  PackedMatrix v;            // [kv_heads * head_dim, d_model]
-  PackedMatrix attn_output;  // [d_model, heads * head_dim]
-  PackedMatrix gate;         // [d_ffn, d_model]
-  PackedMatrix up;           // [d_ffn, d_model]
-  PackedMatrix down;         // [d_model, d_ffn]
+// A part's tensors by role (model/layers/statements.h); empty where it has none. Matrices may be
+// pieces of a fused one: rows that begin at a panel's border.
+struct PartWeights {
+  std::array<PackedMatrix, kRoleCount> matrices;
+  std::array<std::span<const float>, kRoleCount> vectors;
+};
+
+// A part of a model together with its weights: what a runner computes.
+struct BoundPart {
+  uint32_t layer;
+  const Part& part;
+  const PartWeights& weights;
+  bool keeps_last = false;  // The last of the parts that keep something in the cache.
+
+  const PackedMatrix& matrix(uint32_t role) const { return weights.matrices[role]; }
+  std::span<const float> vector(uint32_t role) const { return weights.vectors[role]; }
 };
 
 class Weights;
@@ -87,7 +86,10 @@ class Weights {
   Weights(Weights&&) = default;
   Weights& operator=(Weights&&) = default;
 
-  const std::vector<LayerWeights>& layers() const { return layers_; }
+  // All parts of all layers, in order. They refer to `config` and to this object. REQUIRES: the
+  // weights were loaded for an equal configuration.
+  std::vector<BoundPart> Bind(const ModelConfig& config) const;
+
   const PackedMatrix& token_embedding() const { return token_embedding_; }  // [vocab, d_model]
   const PackedMatrix& head() const { return head_; }  // token_embedding() itself when tied
   std::span<const float> output_norm() const { return output_norm_; }
@@ -102,8 +104,7 @@ class Weights {
 
   // Bytes that a decode step of one sequence reads: all matrices of the layers and the head.
   size_t step_bytes() const { return step_bytes_; }
-  // Multiply-accumulates of a token in the layers' matrices, and in the head.
-  uint64_t layer_macs() const { return layer_macs_; }
+  // Multiply-accumulates of a token in the head.
   uint64_t head_macs() const { return uint64_t{head_.rows} * head_.cols; }
 
   // The model's identity (model_digest.h), computed while the weights were repacked.
@@ -116,13 +117,12 @@ class Weights {
   std::span<const std::byte> bytes_;  // They belong to buffer_ or to owner_.
   HugeBuffer buffer_;
   std::shared_ptr<const void> owner_;
-  std::vector<LayerWeights> layers_;
+  std::vector<PartWeights> parts_;
   PackedMatrix token_embedding_;
   PackedMatrix head_;
   std::span<const float> output_norm_;
   std::optional<HeadSketch> head_sketch_;
   size_t step_bytes_ = 0;
-  uint64_t layer_macs_ = 0;
   Digest digest_{};
 };
 

@@ -75,7 +75,7 @@ class PerplexityTest(ProgramTest):
         # Less to look back at: every token is still scored, and is foretold less well.
         self.assertEqual(short["tokens"], apart[0]["tokens"])
         self.assertGreater(short["perplexity"], apart[0]["perplexity"])
-        # Promise P1: not a bit depends on threads and instruction set.
+        # Not a bit depends on threads and instruction set.
         self.assertEqual(threads["perplexity"], usual["perplexity"])
 
     def test_another_kv_type_beside_f16(self):

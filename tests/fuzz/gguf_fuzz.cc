@@ -62,7 +62,9 @@ void CheckViews(std::span<const std::byte> bytes, const GgufFile& file) {
 }
 
 void RunIfSmall(const GgufFile& file, const ModelConfig& config) {
-  if (file.tensor_bytes() > kSmallModelBytes || config.d_ffn > kSmallWidth) return;
+  if (file.tensor_bytes() > kSmallModelBytes ||
+      config.Largest<FeedForward>(&FeedForward::width) > kSmallWidth)
+    return;
   const ReferenceModel model(file, config, /*thread_count=*/1);
   const TokenId tokens[] = {TokenId{0}, TokenId{static_cast<int32_t>(config.vocab_size - 1)}};
   const uint32_t positions[] = {1};

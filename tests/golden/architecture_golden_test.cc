@@ -122,7 +122,7 @@ TEST(ArchitectureGolden, FastPathAgreesWithTheOracle) {
     std::printf("  %-20s fast: max |error| / max |logit| %.1e, mean KL %.1e\n",
                 variant.name.c_str(), worst, kl);
     if (!variant.is_quantized) {
-      EXPECT_LE(worst, kFloatTolerance * std::max(1.0, model.config.layer_count / 8.0));
+      EXPECT_LE(worst, kFloatTolerance * std::max(1.0, model.config.layer_count() / 8.0));
     }
     EXPECT_LE(kl, kQuantizedKl);
   }

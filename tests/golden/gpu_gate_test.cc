@@ -289,7 +289,7 @@ TEST(GpuGate, TooManyLargeLogitsCostNoSecondWait) {
                  {});
 }
 
-// docs/ARCHITECTURE.md lists them.
+// docs/GPU.md lists them.
 TEST(GpuGate, ALayerIsTenLaunches) {
   const GoldenModel& model = LoadTinyLlama();
   BothRunners runners(model, 32, {});
@@ -302,11 +302,12 @@ TEST(GpuGate, ALayerIsTenLaunches) {
     sequence.kv = runners.kv(0).view(step);
     sequence.largest_only = step == 2 ? 1 : 0;
     runners.RunAndCompare(batch, "step");
-    EXPECT_EQ(runners.TakeLaunches(), 10 * model.config.layer_count + 4);
+    EXPECT_EQ(runners.TakeLaunches(), 10 * model.config.layer_count() + 4);
   }
   // Three tokens, each of which has K and V in half precision, and sees less than one unit of 16.
-  const uint64_t token_bytes =
-      2 * sizeof(uint16_t) * model.config.kv_width() * model.config.layer_count;
+  const uint64_t token_bytes = 2 * sizeof(uint16_t) *
+                               model.config.layers[0].Find<Attention>()->kv_width() *
+                               model.config.layer_count();
   EXPECT_EQ(runners.totals().kv_written_bytes, 3 * token_bytes);
   EXPECT_EQ(runners.totals().kv_read_bytes, 3 * 16 * token_bytes);
 }

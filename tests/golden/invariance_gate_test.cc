@@ -1,5 +1,5 @@
-// The gate of promise P1: one prompt, computed in every way that the engine knows, gives the same
-// KV bytes and the same logits, compared with memcmp.
+// Reuse never changes an answer: one prompt, computed in every way that the engine knows, gives the
+// same KV bytes and the same logits, compared with memcmp.
 //
 // Ways: single steps; chunks of 7, 64 and 512; beside strangers in the batch; 1, 2 and 3 threads;
 // block sizes 16 to 256; AVX-512, AVX2 and scalar kernels; through the KvCache as miss, hit and

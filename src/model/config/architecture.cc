@@ -1,5 +1,6 @@
 #include "model/config/architecture.h"
 
+#include <algorithm>
 #include <array>
 #include <cmath>
 #include <limits>
@@ -7,10 +8,17 @@
 #include "gguf/quoted_text.h"
 
 namespace kvasir {
+
+extern const Architecture kLlama;
+extern const Architecture kQwen2;
+extern const Architecture kQwen3;
+extern const Architecture kGemma2;
+extern const Architecture kGemma3;
+extern const Architecture kPhi3;
+
 namespace {
 
-constexpr std::array<const Architecture*, 6> kArchitectures = {&kLlama,  &kQwen2,  &kQwen3,
-                                                               &kGemma2, &kGemma3, &kPhi3};
+constexpr std::array kArchitectures = {&kLlama, &kQwen2, &kQwen3, &kGemma2, &kGemma3, &kPhi3};
 
 // The value of an integer key, at most `limit`.
 StatusOr<uint32_t> ReadSize(const GgufFile& file, const std::string& key, uint64_t limit) {
@@ -26,6 +34,48 @@ StatusOr<uint32_t> ReadSizeOr(const GgufFile& file, const std::string& key, uint
                               uint32_t fallback) {
   if (file.FindEntry(key) == nullptr) return fallback;
   return ReadSize(file, key, limit);
+}
+
+// [layer_count] The values of a key that is one width for all layers, or a list with one for each.
+StatusOr<std::vector<uint32_t>> ReadWidths(const GgufFile& file, const std::string& key,
+                                           uint32_t layer_count) {
+  const GgufEntry* entry = file.FindEntry(key);
+  if (entry == nullptr || entry->type != GgufType::kArray) {
+    KV_ASSIGN_OR_RETURN(const uint32_t width, ReadSize(file, key, kMaxWidth));
+    return std::vector<uint32_t>(layer_count, width);
+  }
+  KV_ASSIGN_OR_RETURN(const GgufNumbers numbers, file.GetNumbers(key));
+  if (!numbers.is_integer() || numbers.size() != layer_count) {
+    return InvalidArgument(
+        "metadata key {}: expected an integer, or one for each of {} layers (at offset {})",
+        Quoted(key), layer_count, entry->offset);
+  }
+  std::vector<uint32_t> widths;
+  for (uint32_t i = 0; i < layer_count; ++i) {
+    if (numbers.Int(i) < 1 || numbers.Int(i) > kMaxWidth) {
+      return InvalidArgument("metadata key {}: {} of layer {} is not within 1 to {} (at offset {})",
+                             Quoted(key), numbers.Int(i), i, kMaxWidth, entry->offset);
+    }
+    widths.push_back(static_cast<uint32_t>(numbers.Int(i)));
+  }
+  return widths;
+}
+
+StatusOr<std::vector<CommonConfig::Sizes>> ReadLayerSizes(const GgufFile& file,
+                                                          std::string_view architecture) {
+  const auto key = [&](std::string_view name) { return fmt::format("{}.{}", architecture, name); };
+  KV_ASSIGN_OR_RETURN(const uint32_t count, ReadSize(file, key("block_count"), kMaxLayers));
+  KV_ASSIGN_OR_RETURN(const std::vector<uint32_t> d_ffn,
+                      ReadWidths(file, key("feed_forward_length"), count));
+  KV_ASSIGN_OR_RETURN(const std::vector<uint32_t> heads,
+                      ReadWidths(file, key("attention.head_count"), count));
+  std::vector<uint32_t> kv_heads = heads;
+  if (const std::string name = key("attention.head_count_kv"); file.FindEntry(name) != nullptr) {
+    KV_ASSIGN_OR_RETURN(kv_heads, ReadWidths(file, name, count));
+  }
+  std::vector<CommonConfig::Sizes> sizes;
+  for (uint32_t i = 0; i < count; ++i) sizes.push_back({heads[i], kv_heads[i], d_ffn[i]});
+  return sizes;
 }
 
 Status Unsupported(const GgufEntry& entry, std::string_view what) {
@@ -54,117 +104,64 @@ const Architecture* FindArchitecture(std::string_view name) {
   return nullptr;
 }
 
-std::string LayerTensorName(uint32_t layer, std::string_view part) {
-  return fmt::format("blk.{}.{}.weight", layer, part);
-}
-
-std::string LayerBiasName(uint32_t layer, std::string_view part) {
-  return fmt::format("blk.{}.{}.bias", layer, part);
-}
-
-LayerProjections ProjectionsOf(const ModelConfig& config, uint32_t layer) {
-  const auto name = [&](std::string_view part) { return LayerTensorName(layer, part); };
-  const uint32_t q = config.q_width();
-  const uint32_t kv = config.kv_width();
-  const uint32_t ffn = config.d_ffn;
-  LayerProjections at = {{name("attn_q"), 0, q},
-                         {name("attn_k"), 0, kv},
-                         {name("attn_v"), 0, kv},
-                         {name("ffn_gate"), 0, ffn},
-                         {name("ffn_up"), 0, ffn}};
-  if (config.fused_qkv) {
-    at.q = {name("attn_qkv"), 0, q};
-    at.k = {name("attn_qkv"), q, kv};
-    at.v = {name("attn_qkv"), q + kv, kv};
+ModelConfig CommonConfig::Stacked() const {
+  ModelConfig config = model;
+  for (const Sizes& own : sizes) {
+    Attention own_attention = attention;
+    own_attention.head_count = own.head_count;
+    own_attention.kv_head_count = own.kv_head_count;
+    FeedForward own_feed_forward = feed_forward;
+    own_feed_forward.width = own.d_ffn;
+    config.layers.emplace_back().parts = {
+        {"attn_norm.weight", own_attention, post_norms ? "post_attention_norm.weight" : ""},
+        {"ffn_norm.weight", own_feed_forward, post_norms ? "post_ffw_norm.weight" : ""}};
   }
-  if (config.fused_gate_up) {
-    at.gate = {name("ffn_up"), 0, ffn};
-    at.up = {name("ffn_up"), ffn, ffn};
-  }
-  return at;
-}
-
-StatusOr<ModelConfig> ReadCommonConfig(const GgufFile& file, std::string_view architecture,
-                                       bool partial_rope) {
-  const auto key = [&](std::string_view name) { return fmt::format("{}.{}", architecture, name); };
-  ModelConfig config;
-  config.architecture = architecture;
-  KV_ASSIGN_OR_RETURN(const std::string_view name, file.GetStringOr("general.name", ""));
-  config.name = name;
-  KV_ASSIGN_OR_RETURN(config.layer_count, ReadSize(file, key("block_count"), kMaxLayers));
-  KV_ASSIGN_OR_RETURN(config.d_model, ReadSize(file, key("embedding_length"), kMaxWidth));
-  KV_ASSIGN_OR_RETURN(config.d_ffn, ReadSize(file, key("feed_forward_length"), kMaxWidth));
-  KV_ASSIGN_OR_RETURN(config.context_length, ReadSize(file, key("context_length"), kMaxContext));
-  KV_ASSIGN_OR_RETURN(config.head_count, ReadSize(file, key("attention.head_count"), kMaxWidth));
-  KV_ASSIGN_OR_RETURN(config.kv_head_count, ReadSizeOr(file, key("attention.head_count_kv"),
-                                                       kMaxWidth, config.head_count));
-  KV_ASSIGN_OR_RETURN(config.head_dim, ReadSizeOr(file, key("attention.key_length"), kMaxWidth,
-                                                  config.d_model / config.head_count));
-  KV_ASSIGN_OR_RETURN(const uint32_t value_dim,
-                      ReadSizeOr(file, key("attention.value_length"), kMaxWidth, config.head_dim));
-  if (value_dim != config.head_dim) {
-    return Unsupported(
-        *file.FindEntry(key("attention.value_length")),
-        fmt::format("a value length of {} beside a key length of {}", value_dim, config.head_dim));
-  }
-  KV_ASSIGN_OR_RETURN(config.rope_dim,
-                      ReadSizeOr(file, key("rope.dimension_count"), kMaxWidth, config.head_dim));
-  if (!partial_rope && config.rope_dim != config.head_dim) {
-    return Unsupported(
-        *file.FindEntry(key("rope.dimension_count")),
-        fmt::format("RoPE on {} of {} dimensions of a head", config.rope_dim, config.head_dim));
-  }
-  KV_ASSIGN_OR_RETURN(const double eps, file.GetFloat(key("attention.layer_norm_rms_epsilon")));
-  config.norm_eps = static_cast<float>(eps);
-  KV_ASSIGN_OR_RETURN(const double rope_base, file.GetFloatOr(key("rope.freq_base"), 10000.0));
-  config.layers.assign(config.layer_count, LayerConfig{0, rope_base, 1.0});
-  config.attention_scale = 1.0 / std::sqrt(static_cast<double>(config.head_dim));
   return config;
 }
 
-std::vector<ExpectedTensor> CommonTensors(const ModelConfig& config) {
-  std::vector<ExpectedTensor> out;
-  out.push_back({"token_embd.weight", config.vocab_size, config.d_model});
-  for (uint32_t i = 0; i < config.layer_count; ++i) {
-    const auto add = [&](std::string_view part, uint32_t rows, uint32_t cols) {
-      out.push_back({LayerTensorName(i, part), rows, cols});
-    };
-    add("attn_norm", 0, config.d_model);
-    if (config.fused_qkv) {
-      add("attn_qkv", config.q_width() + 2 * config.kv_width(), config.d_model);
-    } else {
-      add("attn_q", config.q_width(), config.d_model);
-      add("attn_k", config.kv_width(), config.d_model);
-      add("attn_v", config.kv_width(), config.d_model);
-    }
-    if (config.qkv_bias) {
-      out.push_back({LayerBiasName(i, "attn_q"), 0, config.q_width()});
-      out.push_back({LayerBiasName(i, "attn_k"), 0, config.kv_width()});
-      out.push_back({LayerBiasName(i, "attn_v"), 0, config.kv_width()});
-    }
-    if (config.qk_norm) {
-      add("attn_q_norm", 0, config.head_dim);
-      add("attn_k_norm", 0, config.head_dim);
-    }
-    add("attn_output", config.d_model, config.q_width());
-    if (config.post_norms) add("post_attention_norm", 0, config.d_model);
-    add("ffn_norm", 0, config.d_model);
-    if (!config.fused_gate_up) add("ffn_gate", config.d_ffn, config.d_model);
-    add("ffn_up", config.fused_gate_up ? 2 * config.d_ffn : config.d_ffn, config.d_model);
-    add("ffn_down", config.d_model, config.d_ffn);
-    if (config.post_norms) add("post_ffw_norm", 0, config.d_model);
+StatusOr<CommonConfig> ReadCommonConfig(const GgufFile& file, std::string_view architecture,
+                                        bool partial_rope) {
+  const auto key = [&](std::string_view name) { return fmt::format("{}.{}", architecture, name); };
+  CommonConfig common;
+  ModelConfig& model = common.model;
+  model.architecture = architecture;
+  KV_ASSIGN_OR_RETURN(const std::string_view name, file.GetStringOr("general.name", ""));
+  model.name = name;
+  KV_ASSIGN_OR_RETURN(common.sizes, ReadLayerSizes(file, architecture));
+  KV_ASSIGN_OR_RETURN(model.d_model, ReadSize(file, key("embedding_length"), kMaxWidth));
+  KV_ASSIGN_OR_RETURN(model.context_length, ReadSize(file, key("context_length"), kMaxContext));
+  KV_ASSIGN_OR_RETURN(const double eps, file.GetFloat(key("attention.layer_norm_rms_epsilon")));
+  model.norm_eps = static_cast<float>(eps);
+  common.feed_forward.width = common.sizes.front().d_ffn;
+
+  Attention& attention = common.attention;
+  attention.head_count = common.sizes.front().head_count;
+  attention.kv_head_count = common.sizes.front().kv_head_count;
+  KV_ASSIGN_OR_RETURN(attention.head_dim, ReadSizeOr(file, key("attention.key_length"), kMaxWidth,
+                                                     model.d_model / attention.head_count));
+  const uint32_t head_dim = attention.head_dim;
+  KV_ASSIGN_OR_RETURN(const uint32_t value_dim,
+                      ReadSizeOr(file, key("attention.value_length"), kMaxWidth, head_dim));
+  if (value_dim != head_dim) {
+    return Unsupported(
+        *file.FindEntry(key("attention.value_length")),
+        fmt::format("a value length of {} beside a key length of {}", value_dim, head_dim));
   }
-  out.push_back({"output_norm.weight", 0, config.d_model});
-  if (!config.tied_head) out.push_back({"output.weight", config.vocab_size, config.d_model});
-  return out;
+  KV_ASSIGN_OR_RETURN(attention.rope.dim,
+                      ReadSizeOr(file, key("rope.dimension_count"), kMaxWidth, head_dim));
+  if (!partial_rope && attention.rope.dim != head_dim) {
+    return Unsupported(
+        *file.FindEntry(key("rope.dimension_count")),
+        fmt::format("RoPE on {} of {} dimensions of a head", attention.rope.dim, head_dim));
+  }
+  KV_ASSIGN_OR_RETURN(attention.rope.base, file.GetFloatOr(key("rope.freq_base"), 10000.0));
+  attention.scale = 1.0 / std::sqrt(static_cast<double>(head_dim));
+  return common;
 }
 
-std::vector<ExpectedTensor> TensorsWithDivisors(const ModelConfig& config) {
-  std::vector<ExpectedTensor> out = CommonTensors(config);
-  if (!config.rope_divisors.empty()) {
-    out.push_back({"rope_freqs.weight", 0, config.rope_dim / 2});
-  }
-  return out;
+bool HasQkvBias(const GgufFile& file) {
+  const std::string_view name = Attention::kTensorNames[Attention::kQBias].name;
+  return file.FindTensor(LayerTensorName(0, name)) != nullptr;
 }
 
 Status RefuseWindow(const GgufFile& file, const ModelConfig& config) {
@@ -195,20 +192,20 @@ StatusOr<uint32_t> ReadLayerWindow(const GgufFile& file, const ModelConfig& conf
 StatusOr<std::vector<bool>> ReadWindowPattern(const GgufFile& file, const ModelConfig& config,
                                               uint32_t fallback) {
   const std::string key = fmt::format("{}.attention.sliding_window_pattern", config.architecture);
-  std::vector<bool> windowed(config.layer_count);
+  std::vector<bool> windowed(config.layer_count());
   const GgufEntry* entry = file.FindEntry(key);
   if (entry != nullptr && entry->type == GgufType::kArray) {
     KV_ASSIGN_OR_RETURN(const GgufNumbers flags, file.GetNumbers(key));
-    if (flags.type() != GgufType::kBool || flags.size() != config.layer_count) {
+    if (flags.type() != GgufType::kBool || flags.size() != config.layer_count()) {
       return InvalidArgument(
           "metadata key {}: expected a number or one bool for each of {} layers (at offset {})",
-          Quoted(key), config.layer_count, entry->offset);
+          Quoted(key), config.layer_count(), entry->offset);
     }
-    for (uint32_t i = 0; i < config.layer_count; ++i) windowed[i] = flags.Int(i) != 0;
+    for (uint32_t i = 0; i < config.layer_count(); ++i) windowed[i] = flags.Int(i) != 0;
     return windowed;
   }
   KV_ASSIGN_OR_RETURN(const uint32_t period, ReadPeriod(file, key, fallback));
-  for (uint32_t i = 0; i < config.layer_count; ++i) windowed[i] = i % period != period - 1;
+  for (uint32_t i = 0; i < config.layer_count(); ++i) windowed[i] = i % period != period - 1;
   return windowed;
 }
 
@@ -220,8 +217,9 @@ StatusOr<double> ReadPositiveOr(const GgufFile& file, const std::string& key, do
 }
 
 Status RefuseUnsupportedFeatures(const GgufFile& file, std::string_view architecture,
-                                 bool soft_caps) {
-  const auto find = [&](std::string_view name) {
+                                 std::initializer_list<std::string_view> known) {
+  const auto find = [&](std::string_view name) -> const GgufEntry* {
+    if (std::find(known.begin(), known.end(), name) != known.end()) return nullptr;
     return file.FindEntry(fmt::format("{}.{}", architecture, name));
   };
   const GgufEntry* experts = find("expert_count");
@@ -229,7 +227,7 @@ Status RefuseUnsupportedFeatures(const GgufFile& file, std::string_view architec
     return Unsupported(*experts, "a mixture of experts");
   for (const std::string_view name : {"attn_logit_softcapping", "final_logit_softcapping"}) {
     const GgufEntry* entry = find(name);
-    if (!soft_caps && entry != nullptr && entry->AsFloat() != 0.0) {
+    if (entry != nullptr && entry->AsFloat() != 0.0) {
       return Unsupported(*entry, "a soft cap in this architecture");
     }
   }

@@ -1,12 +1,13 @@
 // Architecture: how to read the files of one family of models.
 //
-// To add one, write a file <name>.cc that defines a `const Architecture k<Name>`, and add a line to the
-// table in architecture.cc. An architecture reads metadata and names tensors; the forward pass only
-// reads the ModelConfig.
+// To add one, write a file <name>.cc that defines an `extern const Architecture k<Name>`, and list it
+// in architecture.cc. An architecture turns metadata into layers; the forward pass only reads the
+// ModelConfig.
 #ifndef KVASIR_MODEL_CONFIG_ARCHITECTURE_H_
 #define KVASIR_MODEL_CONFIG_ARCHITECTURE_H_
 
 #include <cstdint>
+#include <initializer_list>
 #include <span>
 #include <string>
 #include <string_view>
@@ -18,14 +19,6 @@
 
 namespace kvasir {
 
-// A tensor that the forward pass reads. Matrices are [rows, cols], row-major, any WeightFormat with
-// cols a multiple of its block; vectors have rows == 0 and are float32.
-struct ExpectedTensor {
-  std::string name;
-  uint32_t rows = 0;  // Output features; 0 marks a vector.
-  uint32_t cols = 0;  // Input features, or the vector's length.
-};
-
 struct Architecture {
   std::string_view name;  // general.architecture; also the prefix of its metadata keys.
 
@@ -34,46 +27,40 @@ struct Architecture {
   // `context_tokens` is as in ReadModelConfig.
   StatusOr<ModelConfig> (*read_config)(const GgufFile& file, uint32_t context_tokens);
 
-  // Every tensor that a model with this configuration needs.
-  std::vector<ExpectedTensor> (*expected_tensors)(const ModelConfig& config);
+  // The tensors of RoPE divisors that read_config applies. A file with others is refused.
+  std::span<const std::string_view> rope_tensors = {};
 };
-
-extern const Architecture kLlama;
-extern const Architecture kQwen2;
-extern const Architecture kQwen3;
-extern const Architecture kGemma2;
-extern const Architecture kGemma3;
-extern const Architecture kPhi3;
 
 std::span<const Architecture* const> Architectures();
 const Architecture* FindArchitecture(std::string_view name);  // nullptr when unknown.
 
-// "blk.<layer>.<part>.weight", the naming of all GGUF files.
-std::string LayerTensorName(uint32_t layer, std::string_view part);
+// For architecture files: the usual transformer, as the keys that nearly all files share describe it.
+// An architecture changes what is different in all its layers, stacks them, and then changes single
+// layers. RoPE scaling is apart, in model/config/rope_scaling.h.
+struct CommonConfig {
+  // A file may give one of each of these for every layer.
+  struct Sizes {
+    uint32_t head_count;
+    uint32_t kv_head_count;
+    uint32_t d_ffn;
+  };
 
-// Rows [first, first + rows) of a matrix of the file.
-struct TensorRows {
-  std::string name;
-  uint32_t first = 0;
-  uint32_t rows = 0;
+  ModelConfig model;    // Without layers.
+  Attention attention;  // With the sizes of layer 0.
+  FeedForward feed_forward;
+  bool post_norms = false;
+  std::vector<Sizes> sizes;  // [layers]
+
+  // The model with all its layers: attention, then a feed-forward network.
+  ModelConfig Stacked() const;
 };
-// Where the products of a layer find those matrices that may be parts of a fused one.
-struct LayerProjections {
-  TensorRows q, k, v, gate, up;
-};
-LayerProjections ProjectionsOf(const ModelConfig& config, uint32_t layer);
 
-// "blk.<layer>.<part>.bias".
-std::string LayerBiasName(uint32_t layer, std::string_view part);
-
-// For architecture files: the keys and tensors that nearly all share. `architecture` prefixes keys.
-// RoPE scaling is apart, in model/config/rope_scaling.h.
-// `partial_rope`: whether this architecture may apply RoPE to only some dimensions of a head.
-StatusOr<ModelConfig> ReadCommonConfig(const GgufFile& file, std::string_view architecture,
-                                       bool partial_rope = false);
-std::vector<ExpectedTensor> CommonTensors(const ModelConfig& config);
-// The common tensors, plus "rope_freqs.weight" if there are divisors.
-std::vector<ExpectedTensor> TensorsWithDivisors(const ModelConfig& config);
+// `architecture` prefixes keys. `partial_rope`: whether this architecture may apply RoPE to only some
+// dimensions of a head.
+StatusOr<CommonConfig> ReadCommonConfig(const GgufFile& file, std::string_view architecture,
+                                        bool partial_rope = false);
+// Whether the file has biases of q, k and v. Its first layer decides.
+bool HasQkvBias(const GgufFile& file);
 
 // The value of `<architecture>.attention.sliding_window`; 0 when it is absent or not below the
 // context, so that nothing is hidden.
@@ -96,9 +83,9 @@ StatusOr<double> ReadPositiveOr(const GgufFile& file, const std::string& key, do
 
 // kUnimplemented, with the name of the first metadata key that asks for something that ModelConfig
 // cannot describe (experts, ALiBi, ...): such a model would run and give wrong answers.
-// `soft_caps`: whether the architecture reads the soft caps of scores and logits.
+// `known`: the keys, without the prefix, that this architecture reads or may ignore.
 Status RefuseUnsupportedFeatures(const GgufFile& file, std::string_view architecture,
-                                 bool soft_caps = false);
+                                 std::initializer_list<std::string_view> known = {});
 
 }  // namespace kvasir
 

@@ -10,7 +10,6 @@
 #include <limits>
 
 #include "model/config/config_for_test.h"
-#include "model/rope.h"
 
 namespace kvasir {
 namespace {
@@ -36,9 +35,7 @@ std::string FloatBytes(const std::vector<float>& values) {
 }
 
 std::vector<double> FrequenciesOf(const ModelConfig& config, uint32_t layer = 0) {
-  std::vector<double> frequencies(config.rope_dim / 2);
-  RopeFrequenciesOf(config, config.layers[layer], frequencies);
-  return frequencies;
+  return AttentionOf(config, layer).rope.Frequencies();
 }
 
 void Yarn(GgufWriter& w) {
@@ -53,7 +50,7 @@ TEST(Architecture, LinearScalingDividesEveryAngle) {
     w.String("llama.rope.scaling.type", "linear");
     w.Float("llama.rope.scaling.factor", 2.5f);
   }));
-  EXPECT_EQ(scaled.rope_magnitude, 1.0);
+  EXPECT_EQ(AttentionOf(scaled).rope.magnitude, 1.0);
   for (size_t i = 0; i < 8; ++i) {
     EXPECT_EQ(FrequenciesOf(scaled)[i], FrequenciesOf(plain)[i] / 2.5);
     EXPECT_NEAR(FrequenciesOf(plain)[i], std::pow(1e4, -static_cast<double>(i) / 8), 1e-15);
@@ -67,7 +64,7 @@ TEST(Architecture, YarnKeepsFastPairsAndDividesSlowOnes) {
     w.Float("llama.rope.scaling.factor", 4.0f);
     w.Uint("llama.rope.scaling.original_context_length", 4096);
   }));
-  EXPECT_NEAR(scaled.rope_magnitude, 1.0 + 0.1 * std::log(4.0), 1e-15);
+  EXPECT_NEAR(AttentionOf(scaled).rope.magnitude, 1.0 + 0.1 * std::log(4.0), 1e-15);
   // The pair that turns r times in 4096 tokens: 64 ln(4096 / (2 pi r)) / (2 ln 1e4), 10.5 for r =
   // 32 and 22.5 for r = 1. Between pair 10 and pair 23 angles are mixed.
   const std::vector<double> before = FrequenciesOf(plain);
@@ -82,12 +79,11 @@ TEST(Architecture, YarnKeepsFastPairsAndDividesSlowOnes) {
 
 TEST(Architecture, YarnFactorsOfTheMagnitude) {
   const auto magnitude = [](const Change& change) {
-    return ReadGood(Model("llama", {},
-                          [&](GgufWriter& w) {
-                            Yarn(w);
-                            change(w);
-                          }))
-        .rope_magnitude;
+    const ModelConfig config = ReadGood(Model("llama", {}, [&](GgufWriter& w) {
+      Yarn(w);
+      change(w);
+    }));
+    return AttentionOf(config).rope.magnitude;
   };
   const double plain = 1.0 + 0.1 * std::log(4.0);
   EXPECT_NEAR(magnitude([](GgufWriter&) {}), plain, 1e-15);
@@ -105,7 +101,7 @@ TEST(Architecture, DivisorsAreOfPairs) {
   };
   const std::string bytes = Model("llama", {}, add);
   const ModelConfig config = ReadGood(bytes);
-  EXPECT_EQ(config.rope_divisors, divisors);
+  EXPECT_EQ(AttentionOf(config).rope.divisors, divisors);
   EXPECT_NEAR(FrequenciesOf(config)[3], std::pow(1e4, -3.0 / 8) / 3, 1e-15);
   EXPECT_THAT(UnusedTensors(*GgufFile::Parse(BytesOf(bytes)), config), ElementsAre());
   // Only where they are applied.
@@ -184,10 +180,9 @@ TEST(Architecture, RefusesContradictingScaling) {
 
 TEST(Architecture, AWindowThatHidesNothingIsNone) {
   const auto window = [](uint32_t tokens) {
-    return ReadGood(Model("llama", {},
-                          [&](GgufWriter& w) { w.Uint("llama.attention.sliding_window", tokens); }))
-        .layers[1]
-        .window;
+    const ModelConfig config = ReadGood(Model(
+        "llama", {}, [&](GgufWriter& w) { w.Uint("llama.attention.sliding_window", tokens); }));
+    return AttentionOf(config, 1).window;
   };
   EXPECT_EQ(window(64), 64u);
   EXPECT_EQ(window(128), 0u);
@@ -228,21 +223,21 @@ TEST(Architecture, BiasesAreOfAllLayersOrNone) {
 TEST(Architecture, Gemma2KnowsWhatItsFilesDoNotSay) {
   const ModelConfig silent =
       ReadGood(Model("gemma2", {.layers = 3, .window = 0}, [](GgufWriter&) {}));
-  EXPECT_EQ(silent.attention_cap, 50.0);
+  EXPECT_EQ(AttentionOf(silent).cap, 50.0);
   EXPECT_EQ(silent.logit_cap, 30.0);
-  EXPECT_EQ(silent.attention_scale, 0.25);
+  EXPECT_EQ(AttentionOf(silent).scale, 0.25);
   EXPECT_EQ(silent.embedding_scale, 8.0);
-  EXPECT_TRUE(silent.post_norms);
-  EXPECT_FALSE(silent.qk_norm);
-  EXPECT_EQ(silent.layers[0].window, 4096u);
-  EXPECT_EQ(silent.layers[1].window, 0u);
-  EXPECT_EQ(silent.layers[2].window, 4096u);
+  for (const Part& part : silent.layers[0].parts) EXPECT_FALSE(part.post_norm.empty());
+  EXPECT_FALSE(AttentionOf(silent).qk_norm);
+  EXPECT_EQ(AttentionOf(silent, 0).window, 4096u);
+  EXPECT_EQ(AttentionOf(silent, 1).window, 0u);
+  EXPECT_EQ(AttentionOf(silent, 2).window, 4096u);
   const ModelConfig large =
       ReadGood(Model("gemma2", {.layers = 46, .heads = 2, .window = 9},
                      [](GgufWriter& w) { w.Float("gemma2.attn_logit_softcapping", 7.0f); }));
-  EXPECT_EQ(large.attention_cap, 7.0);
-  EXPECT_EQ(large.layers[44].window, 9u);
-  EXPECT_EQ(large.attention_scale, 1 / std::sqrt(32.0));
+  EXPECT_EQ(AttentionOf(large).cap, 7.0);
+  EXPECT_EQ(AttentionOf(large, 44).window, 9u);
+  EXPECT_EQ(AttentionOf(large).scale, 1 / std::sqrt(32.0));
   for (const float bad : {0.0f, -3.0f, std::nanf("")}) {
     EXPECT_THAT(
         ErrorOf("gemma2", [&](GgufWriter& w) { w.Float("gemma2.final_logit_softcapping", bad); }),
@@ -257,7 +252,7 @@ TEST(Architecture, Gemma3TakesAnyPattern) {
   const auto pattern = [](const Change& change) {
     const ModelConfig config = ReadGood(Model("gemma3", {.layers = 4}, change));
     std::string text;
-    for (const LayerConfig& layer : config.layers) text += layer.window == 0 ? 'F' : 'w';
+    for (const Layer& layer : config.layers) text += layer.Kept()->window == 0 ? 'F' : 'w';
     return text;
   };
   constexpr const char* kKey = "gemma3.attention.sliding_window_pattern";
@@ -291,8 +286,8 @@ TEST(Architecture, Gemma3ScalesLayersWithFullAttentionOnly) {
     w.String("gemma3.rope.scaling.type", "linear");
     w.Float("gemma3.rope.scaling.factor", 8.0f);
   }));
-  EXPECT_EQ(config.layers[0].rope_factor, 1.0);
-  EXPECT_EQ(config.layers[5].rope_factor, 8.0);
+  EXPECT_EQ(AttentionOf(config, 0).rope.factor, 1.0);
+  EXPECT_EQ(AttentionOf(config, 5).rope.factor, 8.0);
 }
 
 // What a Phi-3 file with long divisors says, but for `change`.
@@ -307,15 +302,15 @@ void LongRope(GgufWriter& w, uint32_t original = 32, const std::vector<float>& l
 TEST(Architecture, Phi3ChoosesDivisorsByTheContextItIsOpenedFor) {
   const std::string bytes = Model("phi3", {}, [](GgufWriter& w) { LongRope(w); });
   const ModelConfig whole = ReadGood(bytes);
-  EXPECT_TRUE(whole.fused_qkv);
-  EXPECT_TRUE(whole.fused_gate_up);
-  EXPECT_EQ(whole.rope_magnitude, 1.25);
-  EXPECT_EQ(whole.rope_divisors, std::vector<float>(8, 4.0f));
+  EXPECT_TRUE(AttentionOf(whole).fused_qkv);
+  EXPECT_TRUE(FeedForwardOf(whole).fused_gate_up);
+  EXPECT_EQ(AttentionOf(whole).rope.magnitude, 1.25);
+  EXPECT_EQ(AttentionOf(whole).rope.divisors, std::vector<float>(8, 4.0f));
   EXPECT_EQ(whole.context_length, 128u);
-  EXPECT_EQ(ReadGood(bytes, 33).rope_divisors, whole.rope_divisors);
+  EXPECT_EQ(AttentionOf(ReadGood(bytes, 33)).rope.divisors, AttentionOf(whole).rope.divisors);
   for (const uint32_t context : {1u, 32u}) {
     const ModelConfig brief = ReadGood(bytes, context);
-    EXPECT_EQ(brief.rope_divisors, std::vector<float>(8, 2.0f));
+    EXPECT_EQ(AttentionOf(brief).rope.divisors, std::vector<float>(8, 2.0f));
     EXPECT_EQ(brief.context_length, 32u);  // Beyond it these divisors are not meant.
     EXPECT_NE(CanonicalText(brief), CanonicalText(whole));
   }
@@ -352,15 +347,21 @@ TEST(Architecture, Phi3RefusesHalfOfWhatItNeeds) {
 
 TEST(Architecture, FusedMatricesAreFoundInParts) {
   const ModelConfig config = ReadGood(Model("phi3", {}, [](GgufWriter&) {}));
-  const LayerProjections at = ProjectionsOf(config, 1);
-  EXPECT_EQ(at.q.name, "blk.1.attn_qkv.weight");
-  EXPECT_EQ(at.k.first, 64u);
-  EXPECT_EQ(at.v.first, 96u);
-  EXPECT_EQ(at.v.rows, 32u);
-  EXPECT_EQ(at.gate.name, "blk.1.ffn_up.weight");
-  EXPECT_EQ(at.gate.first, 0u);
-  EXPECT_EQ(at.up.first, 96u);
-  EXPECT_EQ(at.up.rows, 96u);
+  std::vector<std::string> matrices;
+  for (const Part& part : config.layers[1].parts) {
+    for (const TensorUse& use : part.Tensors(1, config.d_model)) {
+      if (use.rows == use.file_rows) continue;
+      matrices.push_back(fmt::format("{}: {} {}+{}", use.role, use.name, use.first_row, use.rows));
+    }
+  }
+  const auto piece = [](uint32_t role, std::string_view text) {
+    return fmt::format("{}: {}", role, text);
+  };
+  EXPECT_THAT(matrices, ElementsAre(piece(Attention::kQ, "blk.1.attn_qkv.weight 0+64"),
+                                    piece(Attention::kK, "blk.1.attn_qkv.weight 64+32"),
+                                    piece(Attention::kV, "blk.1.attn_qkv.weight 96+32"),
+                                    piece(FeedForward::kGate, "blk.1.ffn_up.weight 0+96"),
+                                    piece(FeedForward::kUp, "blk.1.ffn_up.weight 96+96")));
 }
 
 }  // namespace

@@ -4,9 +4,11 @@
 
 #include <functional>
 #include <string>
+#include <variant>
 
 #include "gguf/tiny_model_for_test.h"
 #include "model/config/model_config.h"
+#include "model/config/model_settings.h"
 
 namespace kvasir {
 
@@ -25,6 +27,14 @@ inline std::string Model(const std::string& arch, const TinyShape& shape, const 
 inline StatusOr<ModelConfig> Read(const std::string& bytes, uint32_t context_tokens = 0) {
   KV_ASSIGN_OR_RETURN(const GgufFile file, GgufFile::Parse(BytesOf(bytes)));
   return ReadModelConfig(file, context_tokens);
+}
+
+inline const Attention& AttentionOf(const ModelConfig& config, size_t layer = 0) {
+  return std::get<Attention>(config.layers.at(layer).parts.at(0).operation);
+}
+
+inline const FeedForward& FeedForwardOf(const ModelConfig& config, size_t layer = 0) {
+  return std::get<FeedForward>(config.layers.at(layer).parts.at(1).operation);
 }
 
 }  // namespace kvasir

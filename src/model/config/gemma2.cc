@@ -19,33 +19,34 @@ constexpr double kDefaultLogitCap = 30.0;
 constexpr uint32_t kGemma2Of27BLayers = 46;
 
 StatusOr<ModelConfig> ReadGemma2(const GgufFile& file, uint32_t) {
-  KV_RETURN_IF_ERROR(RefuseUnsupportedFeatures(file, "gemma2", /*soft_caps=*/true));
-  KV_ASSIGN_OR_RETURN(ModelConfig config, ReadCommonConfig(file, "gemma2"));
-  config.rope_pairing = RopePairing::kHalves;
-  config.activation = Activation::kGeluTanh;
-  config.post_norms = true;
-  config.embedding_scale = std::sqrt(static_cast<double>(config.d_model));
-  KV_ASSIGN_OR_RETURN(config.attention_cap,
+  KV_RETURN_IF_ERROR(RefuseUnsupportedFeatures(
+      file, "gemma2", {"attn_logit_softcapping", "final_logit_softcapping"}));
+  KV_ASSIGN_OR_RETURN(CommonConfig common, ReadCommonConfig(file, "gemma2"));
+  common.attention.rope.pairing = RopePairing::kHalves;
+  common.feed_forward.activation = Activation::kGeluTanh;
+  common.post_norms = true;
+  const auto d_model = static_cast<double>(common.model.d_model);
+  common.model.embedding_scale = std::sqrt(d_model);
+  KV_ASSIGN_OR_RETURN(common.attention.cap,
                       ReadPositiveOr(file, "gemma2.attn_logit_softcapping", kDefaultAttentionCap));
-  KV_ASSIGN_OR_RETURN(config.logit_cap,
+  KV_ASSIGN_OR_RETURN(common.model.logit_cap,
                       ReadPositiveOr(file, "gemma2.final_logit_softcapping", kDefaultLogitCap));
-  if (config.layer_count == kGemma2Of27BLayers) {
-    config.attention_scale =
-        1.0 / std::sqrt(static_cast<double>(config.d_model) / config.head_count);
+  if (common.sizes.size() == kGemma2Of27BLayers) {
+    common.attention.scale = 1.0 / std::sqrt(d_model / common.attention.head_count);
   }
-  KV_RETURN_IF_ERROR(ReadRopeScaling(file, config));
+  KV_RETURN_IF_ERROR(ReadRopeScaling(file, "gemma2", common.attention.rope));
+  ModelConfig config = common.Stacked();
   KV_ASSIGN_OR_RETURN(const uint32_t window, ReadLayerWindow(file, config, kDefaultWindow));
   KV_ASSIGN_OR_RETURN(const std::vector<bool> windowed,
                       ReadWindowPattern(file, config, kGemma2Pattern));
-  for (uint32_t i = 0; i < config.layer_count; ++i) {
-    if (windowed[i]) config.layers[i].window = window;
+  for (uint32_t i = 0; i < config.layer_count(); ++i) {
+    if (windowed[i]) config.layers[i].Find<Attention>()->window = window;
   }
   return config;
 }
 
 }  // namespace
 
-const Architecture kGemma2 = {
-    .name = "gemma2", .read_config = ReadGemma2, .expected_tensors = CommonTensors};
+extern const Architecture kGemma2 = {.name = "gemma2", .read_config = ReadGemma2};
 
 }  // namespace kvasir

@@ -18,37 +18,43 @@ constexpr double kDefaultLocalRopeBase = 10000.0;
 constexpr uint32_t kGemma3Of27BLayers = 62;
 
 StatusOr<ModelConfig> ReadGemma3(const GgufFile& file, uint32_t) {
-  KV_RETURN_IF_ERROR(RefuseUnsupportedFeatures(file, "gemma3", /*soft_caps=*/true));
-  KV_ASSIGN_OR_RETURN(ModelConfig config, ReadCommonConfig(file, "gemma3"));
-  config.rope_pairing = RopePairing::kHalves;
-  config.activation = Activation::kGeluTanh;
-  config.qk_norm = true;
-  config.post_norms = true;
-  config.embedding_scale = std::sqrt(static_cast<double>(config.d_model));
-  KV_ASSIGN_OR_RETURN(config.attention_cap, file.GetFloatOr("gemma3.attn_logit_softcapping", 0.0));
-  KV_ASSIGN_OR_RETURN(config.logit_cap, file.GetFloatOr("gemma3.final_logit_softcapping", 0.0));
-  if (config.layer_count == kGemma3Of27BLayers) {
-    config.attention_scale =
-        1.0 / std::sqrt(static_cast<double>(config.d_model) / config.head_count);
+  KV_RETURN_IF_ERROR(RefuseUnsupportedFeatures(
+      file, "gemma3", {"attn_logit_softcapping", "final_logit_softcapping"}));
+  KV_ASSIGN_OR_RETURN(CommonConfig common, ReadCommonConfig(file, "gemma3"));
+  common.attention.rope.pairing = RopePairing::kHalves;
+  common.attention.qk_norm = true;
+  common.feed_forward.activation = Activation::kGeluTanh;
+  common.post_norms = true;
+  const auto d_model = static_cast<double>(common.model.d_model);
+  common.model.embedding_scale = std::sqrt(d_model);
+  KV_ASSIGN_OR_RETURN(common.attention.cap, file.GetFloatOr("gemma3.attn_logit_softcapping", 0.0));
+  KV_ASSIGN_OR_RETURN(common.model.logit_cap,
+                      file.GetFloatOr("gemma3.final_logit_softcapping", 0.0));
+  if (common.sizes.size() == kGemma3Of27BLayers) {
+    common.attention.scale = 1.0 / std::sqrt(d_model / common.attention.head_count);
   }
-  KV_RETURN_IF_ERROR(ReadRopeScaling(file, config));
-  if (config.yarn.original_context != 0 || config.rope_magnitude != 1.0) {
+  KV_RETURN_IF_ERROR(ReadRopeScaling(file, "gemma3", common.attention.rope));
+  if (common.attention.rope.yarn.original_context != 0 || common.attention.rope.magnitude != 1.0) {
     return Unimplemented("architecture 'gemma3' with RoPE scaled other than linearly");
   }
+  ModelConfig config = common.Stacked();
   KV_ASSIGN_OR_RETURN(const uint32_t window, ReadLayerWindow(file, config, 0));
   KV_ASSIGN_OR_RETURN(const double local_base,
                       file.GetFloatOr("gemma3.rope.freq_base_swa", kDefaultLocalRopeBase));
   KV_ASSIGN_OR_RETURN(const std::vector<bool> windowed,
                       ReadWindowPattern(file, config, kGemma3Pattern));
-  for (uint32_t i = 0; i < config.layer_count; ++i) {
-    if (windowed[i]) config.layers[i] = {window, local_base, 1.0};
+  for (uint32_t i = 0; i < config.layer_count(); ++i) {
+    if (!windowed[i]) continue;
+    Attention& local = *config.layers[i].Find<Attention>();
+    local.window = window;
+    local.rope.base = local_base;
+    local.rope.factor = 1.0;
   }
   return config;
 }
 
 }  // namespace
 
-const Architecture kGemma3 = {
-    .name = "gemma3", .read_config = ReadGemma3, .expected_tensors = CommonTensors};
+extern const Architecture kGemma3 = {.name = "gemma3", .read_config = ReadGemma3};
 
 }  // namespace kvasir

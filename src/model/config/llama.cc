@@ -10,19 +10,17 @@ namespace {
 
 StatusOr<ModelConfig> ReadLlama(const GgufFile& file, uint32_t) {
   KV_RETURN_IF_ERROR(RefuseUnsupportedFeatures(file, "llama"));
-  KV_ASSIGN_OR_RETURN(ModelConfig config, ReadCommonConfig(file, "llama"));
-  config.rope_pairing = RopePairing::kInterleaved;
-  config.activation = Activation::kSilu;
-  config.qkv_bias = file.FindTensor(LayerBiasName(0, "attn_q")) != nullptr;
-  KV_RETURN_IF_ERROR(ReadRopeScaling(file, config));
-  KV_ASSIGN_OR_RETURN(const uint32_t window, ReadWindow(file, config));
-  for (LayerConfig& layer : config.layers) layer.window = window;
-  return config;
+  KV_ASSIGN_OR_RETURN(CommonConfig common, ReadCommonConfig(file, "llama"));
+  common.attention.rope.pairing = RopePairing::kInterleaved;
+  common.attention.qkv_bias = HasQkvBias(file);
+  KV_RETURN_IF_ERROR(ReadRopeScaling(file, "llama", common.attention.rope));
+  KV_ASSIGN_OR_RETURN(common.attention.window, ReadWindow(file, common.model));
+  return common.Stacked();
 }
 
 }  // namespace
 
-const Architecture kLlama = {
-    .name = "llama", .read_config = ReadLlama, .expected_tensors = TensorsWithDivisors};
+extern const Architecture kLlama = {
+    .name = "llama", .read_config = ReadLlama, .rope_tensors = kRopeDivisorsTensor};
 
 }  // namespace kvasir

@@ -5,6 +5,7 @@
 
 #include <cmath>
 #include <functional>
+#include <set>
 
 #include "model/config/architecture.h"
 #include "model/config/config_for_test.h"
@@ -42,25 +43,25 @@ TEST(ModelConfig, ReadsLlama) {
   ASSERT_TRUE(config.ok()) << MessageOf(config.status());
   EXPECT_EQ(config->architecture, "llama");
   EXPECT_EQ(config->name, "tiny");
-  EXPECT_EQ(config->layer_count, 2u);
+  EXPECT_EQ(config->layer_count(), 2u);
   EXPECT_EQ(config->d_model, 64u);
-  EXPECT_EQ(config->d_ffn, 96u);
-  EXPECT_EQ(config->q_width(), 64u);
-  EXPECT_EQ(config->kv_width(), 32u);
-  EXPECT_EQ(config->group(), 2u);
+  EXPECT_EQ(FeedForwardOf(*config).width, 96u);
+  EXPECT_EQ(AttentionOf(*config).q_width(), 64u);
+  EXPECT_EQ(AttentionOf(*config).kv_width(), 32u);
+  EXPECT_EQ(AttentionOf(*config).group(), 2u);
   EXPECT_EQ(config->context_length, 128u);
   EXPECT_EQ(config->vocab_size, 40u);
   EXPECT_FLOAT_EQ(config->norm_eps, 1e-5f);
-  EXPECT_EQ(config->rope_pairing, RopePairing::kInterleaved);
-  EXPECT_EQ(config->activation, Activation::kSilu);
-  EXPECT_FALSE(config->qk_norm);
-  EXPECT_FALSE(config->post_norms);
+  EXPECT_EQ(AttentionOf(*config).rope.pairing, RopePairing::kInterleaved);
+  EXPECT_EQ(FeedForwardOf(*config).activation, Activation::kSilu);
+  EXPECT_FALSE(AttentionOf(*config).qk_norm);
+  for (const Part& part : config->layers[0].parts) EXPECT_TRUE(part.post_norm.empty());
   EXPECT_TRUE(config->tied_head);
   EXPECT_EQ(config->embedding_scale, 1.0);
-  EXPECT_EQ(config->attention_scale, 0.25);
+  EXPECT_EQ(AttentionOf(*config).scale, 0.25);
   ASSERT_EQ(config->layers.size(), 2u);
-  EXPECT_EQ(config->layers[1].window, 0u);
-  EXPECT_EQ(config->layers[1].rope_base, 10000.0);
+  EXPECT_EQ(AttentionOf(*config, 1).window, 0u);
+  EXPECT_EQ(AttentionOf(*config, 1).rope.base, 10000.0);
 }
 
 TEST(ModelConfig, Gemma3KnowsWhatItsFilesDoNotSay) {
@@ -71,15 +72,15 @@ TEST(ModelConfig, Gemma3KnowsWhatItsFilesDoNotSay) {
   const auto config =
       Read(Replaced(writer.Finish(), "\x06\0\0\0\0\x40\x1c\x46"s, "\x06\0\0\0\0\x24\x74\x49"s));
   ASSERT_TRUE(config.ok()) << MessageOf(config.status());
-  EXPECT_EQ(config->rope_pairing, RopePairing::kHalves);
-  EXPECT_EQ(config->activation, Activation::kGeluTanh);
-  EXPECT_TRUE(config->qk_norm);
-  EXPECT_TRUE(config->post_norms);
+  EXPECT_EQ(AttentionOf(*config).rope.pairing, RopePairing::kHalves);
+  EXPECT_EQ(FeedForwardOf(*config).activation, Activation::kGeluTanh);
+  EXPECT_TRUE(AttentionOf(*config).qk_norm);
+  for (const Part& part : config->layers[0].parts) EXPECT_FALSE(part.post_norm.empty());
   EXPECT_EQ(config->embedding_scale, 8.0);
   for (uint32_t i = 0; i < 13; ++i) {
     const bool is_global = i == 5 || i == 11;
-    EXPECT_EQ(config->layers[i].window, is_global ? 0u : 8u) << i;
-    EXPECT_EQ(config->layers[i].rope_base, is_global ? 1e6 : 1e4) << i;
+    EXPECT_EQ(AttentionOf(*config, i).window, is_global ? 0u : 8u) << i;
+    EXPECT_EQ(AttentionOf(*config, i).rope.base, is_global ? 1e6 : 1e4) << i;
   }
 }
 
@@ -89,11 +90,11 @@ TEST(ModelConfig, Gemma3HonoursWhatItsFileSays) {
     writer.Float("gemma3.rope.freq_base_swa", 500.0f);
   }));
   ASSERT_TRUE(config.ok()) << MessageOf(config.status());
-  EXPECT_EQ(config->layers[0].window, 8u);
-  EXPECT_EQ(config->layers[0].rope_base, 500.0);
-  EXPECT_EQ(config->layers[1].window, 0u);
-  EXPECT_EQ(config->layers[1].rope_base, 10000.0);
-  EXPECT_EQ(config->layers[3].window, 0u);
+  EXPECT_EQ(AttentionOf(*config, 0).window, 8u);
+  EXPECT_EQ(AttentionOf(*config, 0).rope.base, 500.0);
+  EXPECT_EQ(AttentionOf(*config, 1).window, 0u);
+  EXPECT_EQ(AttentionOf(*config, 1).rope.base, 10000.0);
+  EXPECT_EQ(AttentionOf(*config, 3).window, 0u);
 }
 
 TEST(ModelConfig, AHeadOfItsOwnIsNotTied) {
@@ -119,7 +120,7 @@ TEST(ModelConfig, RefusesOtherArchitectures) {
       HasSubstr("'general.architecture': 'mamba' is not supported, only llama, qwen2, qwen3, "
                 "gemma2, gemma3, phi3"));
   EXPECT_EQ(FindArchitecture("llama2"), nullptr);
-  EXPECT_EQ(FindArchitecture("gemma3"), &kGemma3);
+  EXPECT_EQ(FindArchitecture("gemma3")->name, "gemma3");
 }
 
 TEST(ModelConfig, RefusesMissingAndImplausibleNumbers) {
@@ -218,36 +219,75 @@ TEST(ModelConfig, MoreTokensThanRowsIsAnError) {
 TEST(ModelConfig, CanonicalTextTellsModelsApart) {
   const ModelConfig base = *Read(TinyModel("gemma3"));
   EXPECT_EQ(CanonicalText(base), CanonicalText(*Read(TinyModel("gemma3"))));
-  const std::vector<std::function<void(ModelConfig&)>> changes = {
-      [](ModelConfig& c) { c.layers[0].window = 9; },
-      [](ModelConfig& c) { c.layers[1].rope_base = std::nextafter(1e4, 2e4); },
-      [](ModelConfig& c) { c.norm_eps = std::nextafterf(c.norm_eps, 1.0f); },
-      [](ModelConfig& c) { c.qk_norm = false; },
-      [](ModelConfig& c) { c.post_norms = false; },
-      [](ModelConfig& c) { c.tied_head = false; },
-      [](ModelConfig& c) { c.activation = Activation::kSilu; },
-      [](ModelConfig& c) { c.rope_pairing = RopePairing::kInterleaved; },
-      [](ModelConfig& c) { c.embedding_scale = 1.0; },
-      [](ModelConfig& c) { c.attention_scale *= 2.0; },
-      [](ModelConfig& c) { c.head_dim = 32; },
-      [](ModelConfig& c) { c.layers[1].rope_factor = 2.0; },
-      [](ModelConfig& c) { c.rope_dim = 8; },
-      [](ModelConfig& c) { c.rope_magnitude = std::nextafter(1.0, 2.0); },
-      [](ModelConfig& c) { c.rope_divisors.assign(8, 1.0f); },
-      [](ModelConfig& c) { c.yarn.original_context = 64; },
-      [](ModelConfig& c) { c.yarn.beta_fast = 31.0; },
-      [](ModelConfig& c) { c.yarn.beta_slow = 2.0; },
-      [](ModelConfig& c) { c.attention_cap = 50.0; },
-      [](ModelConfig& c) { c.logit_cap = 30.0; },
-      [](ModelConfig& c) { c.qkv_bias = true; },
-      [](ModelConfig& c) { c.fused_qkv = true; },
-      [](ModelConfig& c) { c.fused_gate_up = true; },
+  using PartChange = std::function<void(Attention&, FeedForward&)>;
+  const std::vector<PartChange> of_parts = {
+      [](Attention& a, FeedForward&) { a.window = 9; },
+      [](Attention& a, FeedForward&) { a.rope.base = std::nextafter(1e4, 2e4); },
+      [](Attention& a, FeedForward&) { a.qk_norm = false; },
+      [](Attention& a, FeedForward&) { a.rope.pairing = RopePairing::kInterleaved; },
+      [](Attention& a, FeedForward&) { a.scale *= 2.0; },
+      [](Attention& a, FeedForward&) { a.head_count = 8; },
+      [](Attention& a, FeedForward&) { a.kv_head_count = 1; },
+      [](Attention& a, FeedForward&) { a.head_dim = 32; },
+      [](Attention& a, FeedForward&) { a.rope.factor = 2.0; },
+      [](Attention& a, FeedForward&) { a.rope.dim = 8; },
+      [](Attention& a, FeedForward&) { a.rope.magnitude = std::nextafter(1.0, 2.0); },
+      [](Attention& a, FeedForward&) { a.rope.divisors.assign(8, 1.0f); },
+      [](Attention& a, FeedForward&) { a.rope.yarn.original_context = 64; },
+      [](Attention& a, FeedForward&) { a.rope.yarn.beta_fast = 31.0; },
+      [](Attention& a, FeedForward&) { a.rope.yarn.beta_slow = 2.0; },
+      [](Attention& a, FeedForward&) { a.cap = 50.0; },
+      [](Attention& a, FeedForward&) { a.qkv_bias = true; },
+      [](Attention& a, FeedForward&) { a.fused_qkv = true; },
+      [](Attention&, FeedForward& f) { f.width = 32; },
+      [](Attention&, FeedForward& f) { f.activation = Activation::kSilu; },
+      [](Attention&, FeedForward& f) { f.fused_gate_up = true; },
   };
+  std::vector<std::function<void(ModelConfig&)>> changes = {
+      [](ModelConfig& c) { c.norm_eps = std::nextafterf(c.norm_eps, 1.0f); },
+      [](ModelConfig& c) { c.tied_head = false; },
+      [](ModelConfig& c) { c.embedding_scale = 1.0; },
+      [](ModelConfig& c) { c.logit_cap = 30.0; },
+      [](ModelConfig& c) { c.layers[1].parts[0].post_norm = {}; },
+      [](ModelConfig& c) { c.layers[1].parts[1].post_norm = {}; },
+      [](ModelConfig& c) { c.layers[1].parts.pop_back(); },
+      [](ModelConfig& c) { std::swap(c.layers[1].parts[0], c.layers[1].parts[1]); },
+  };
+  // In the first layer, in the second, and in both.
+  for (const PartChange& change : of_parts) {
+    for (const auto& layers : {std::vector<size_t>{0}, {1}, {0, 1}}) {
+      changes.emplace_back([=](ModelConfig& c) {
+        for (const size_t i : layers) {
+          change(*c.layers[i].Find<Attention>(), *c.layers[i].Find<FeedForward>());
+        }
+      });
+    }
+  }
+  std::set<std::string> texts = {CanonicalText(base)};
   for (size_t i = 0; i < changes.size(); ++i) {
     ModelConfig other = base;
     changes[i](other);
-    EXPECT_NE(CanonicalText(base), CanonicalText(other)) << i;
+    EXPECT_TRUE(texts.insert(CanonicalText(other)).second) << i;
   }
+}
+
+TEST(ModelConfig, RefusesListsOfSizesThatDoNotFitTheLayers) {
+  const auto with = [](GgufType type, const auto& values) {
+    GgufWriter writer;
+    writer.Numbers("llama.attention.head_count_kX", type, values);
+    WriteTinyConfig(writer, {}, "llama");
+    WriteTinyTensors(writer, {}, "llama");
+    return ReadError(Replaced(Replaced(writer.Finish(), "count_kv", "count_kY"), "_kX", "_kv"));
+  };
+  using Ints = std::vector<int32_t>;
+  EXPECT_EQ(with(GgufType::kInt32, Ints{2, 2}), "read");
+  EXPECT_THAT(with(GgufType::kInt32, Ints{2}), HasSubstr("or one for each of 2 layers"));
+  EXPECT_THAT(with(GgufType::kFloat32, std::vector<float>{2, 2}), HasSubstr("expected an integer"));
+  EXPECT_THAT(with(GgufType::kInt32, Ints{2, 0}), HasSubstr("0 of layer 1 is not within 1 to"));
+  EXPECT_THAT(with(GgufType::kInt32, Ints{-2, 2}), HasSubstr("-2 of layer 0 is not within"));
+  EXPECT_THAT(with(GgufType::kInt32, Ints{2, 3}), HasSubstr("not a multiple of 3 KV heads"));
+  EXPECT_THAT(with(GgufType::kInt32, Ints{2, 1}),
+              HasSubstr("'blk.1.attn_k.weight': expected shape [64, 16], found [64, 32]"));
 }
 
 }  // namespace

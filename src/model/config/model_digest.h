@@ -4,7 +4,7 @@
 // hashes, in file order, every tensor's name, type and shape with its leaves' digests. So it can be
 // computed by many threads in any order, slice by slice while weights are repacked, or later; and
 // it does not depend on padding, metadata or the place of the data in the file. CanonicalText
-// (model_config.h) covers the metadata that change results.
+// (model_settings.h) covers the metadata that change results.
 // Thread: HashLeaf on distinct leaves from any threads; Root after all of them.
 #ifndef KVASIR_MODEL_CONFIG_MODEL_DIGEST_H_
 #define KVASIR_MODEL_CONFIG_MODEL_DIGEST_H_

@@ -15,8 +15,10 @@ namespace {
 
 constexpr std::string_view kLong = "rope_factors_long.weight";
 constexpr std::string_view kShort = "rope_factors_short.weight";
+constexpr std::string_view kLongAndShort[] = {kLong, kShort};
 
-Status ReadLongRope(const GgufFile& file, uint32_t context_tokens, ModelConfig& config) {
+Status ReadLongRope(const GgufFile& file, uint32_t context_tokens, ModelConfig& config,
+                    RopeConfig& rope) {
   const GgufTensor* long_divisors = file.FindTensor(kLong);
   const GgufTensor* short_divisors = file.FindTensor(kShort);
   if (long_divisors == nullptr && short_divisors == nullptr) return OkStatus();
@@ -33,40 +35,29 @@ Status ReadLongRope(const GgufFile& file, uint32_t context_tokens, ModelConfig& 
         Quoted(kOriginal), original, config.context_length, file.FindEntry(kOriginal)->offset);
   }
   KV_RETURN_IF_ERROR(file.GetFloat("phi3.rope.scaling.attn_factor").status());
-  KV_ASSIGN_OR_RETURN(const std::vector<float> when_long, ReadRopeDivisors(*long_divisors, config));
-  KV_ASSIGN_OR_RETURN(const std::vector<float> when_short,
-                      ReadRopeDivisors(*short_divisors, config));
+  KV_ASSIGN_OR_RETURN(const std::vector<float> when_long, ReadRopeDivisors(*long_divisors, rope));
+  KV_ASSIGN_OR_RETURN(const std::vector<float> when_short, ReadRopeDivisors(*short_divisors, rope));
   const uint64_t wanted = context_tokens == 0 ? config.context_length : context_tokens;
-  config.rope_divisors = wanted > original ? when_long : when_short;
+  rope.divisors = wanted > original ? when_long : when_short;
   if (wanted <= original) config.context_length = static_cast<uint32_t>(original);
   return OkStatus();
 }
 
 StatusOr<ModelConfig> ReadPhi3(const GgufFile& file, uint32_t context_tokens) {
   KV_RETURN_IF_ERROR(RefuseUnsupportedFeatures(file, "phi3"));
-  KV_ASSIGN_OR_RETURN(ModelConfig config, ReadCommonConfig(file, "phi3", /*partial_rope=*/true));
-  config.rope_pairing = RopePairing::kHalves;
-  config.activation = Activation::kSilu;
-  config.fused_qkv = true;
-  config.fused_gate_up = true;
-  KV_RETURN_IF_ERROR(ReadRopeScaling(file, config));
-  KV_ASSIGN_OR_RETURN(const uint32_t window, ReadWindow(file, config));
-  for (LayerConfig& layer : config.layers) layer.window = window;
-  KV_RETURN_IF_ERROR(ReadLongRope(file, context_tokens, config));
-  return config;
-}
-
-std::vector<ExpectedTensor> Phi3Tensors(const ModelConfig& config) {
-  std::vector<ExpectedTensor> out = CommonTensors(config);
-  if (config.rope_divisors.empty()) return out;
-  out.push_back({std::string(kLong), 0, config.rope_dim / 2});
-  out.push_back({std::string(kShort), 0, config.rope_dim / 2});
-  return out;
+  KV_ASSIGN_OR_RETURN(CommonConfig common, ReadCommonConfig(file, "phi3", /*partial_rope=*/true));
+  common.attention.rope.pairing = RopePairing::kHalves;
+  common.attention.fused_qkv = true;
+  common.feed_forward.fused_gate_up = true;
+  KV_RETURN_IF_ERROR(ReadRopeScaling(file, "phi3", common.attention.rope));
+  KV_ASSIGN_OR_RETURN(common.attention.window, ReadWindow(file, common.model));
+  KV_RETURN_IF_ERROR(ReadLongRope(file, context_tokens, common.model, common.attention.rope));
+  return common.Stacked();
 }
 
 }  // namespace
 
-const Architecture kPhi3 = {
-    .name = "phi3", .read_config = ReadPhi3, .expected_tensors = Phi3Tensors};
+extern const Architecture kPhi3 = {
+    .name = "phi3", .read_config = ReadPhi3, .rope_tensors = kLongAndShort};
 
 }  // namespace kvasir

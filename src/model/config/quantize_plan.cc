@@ -7,11 +7,13 @@
 #include <string>
 
 #include "gguf/quoted_text.h"
+#include "model/config/model_config.h"
 
 namespace kvasir {
 namespace {
 
 constexpr uint32_t kSmallBlock = 32;
+constexpr std::string_view kLayerPrefix = "blk.";
 
 constexpr QuantizeType Plain(WeightFormat format, uint32_t file_type) {
   return {kWeightFormats[static_cast<size_t>(format)].name, format, false, file_type};
@@ -40,9 +42,10 @@ bool IsMatrix(const GgufTensor& tensor) {
 
 // N of "blk.N.part.weight"; nullopt for tensors of no layer.
 std::optional<uint32_t> LayerOf(std::string_view name) {
-  if (name.substr(0, 4) != "blk.") return std::nullopt;
+  if (!name.starts_with(kLayerPrefix)) return std::nullopt;
   uint32_t layer = 0;
-  const auto [end, error] = std::from_chars(name.data() + 4, name.data() + name.size(), layer);
+  const auto [end, error] =
+      std::from_chars(name.data() + kLayerPrefix.size(), name.data() + name.size(), layer);
   if (error != std::errc() || end == name.data() + name.size() || *end != '.') return std::nullopt;
   return layer;
 }
@@ -57,13 +60,11 @@ bool IsSensitiveLayer(uint32_t layer, uint32_t layer_count) {
 
 WeightFormat MixedFormat(const GgufFile& file, const GgufTensor& tensor, uint32_t layer_count) {
   const std::string_view name = tensor.name;
-  const bool is_tied = file.FindTensor("output.weight") == nullptr;
-  if (name == (is_tied ? "token_embd.weight" : "output.weight")) return WeightFormat::kQ6_K;
-  const bool is_sensitive = name.ends_with(".attn_v.weight") ||
-                            name.ends_with(".attn_qkv.weight") ||
-                            name.ends_with(".ffn_down.weight");
+  const bool is_tied = file.FindTensor(kOwnHeadTensor) == nullptr;
+  if (name == (is_tied ? kEmbeddingTensor : kOwnHeadTensor)) return WeightFormat::kQ6_K;
   const std::optional<uint32_t> layer = LayerOf(name);
-  if (is_sensitive && layer.has_value() && IsSensitiveLayer(*layer, layer_count)) {
+  if (layer.has_value() && IsSensitiveLayer(*layer, layer_count) &&
+      IsSensitiveTensor(name.substr(name.find('.', kLayerPrefix.size()) + 1))) {
     return WeightFormat::kQ6_K;
   }
   return WeightFormat::kQ4_K;

@@ -1,7 +1,7 @@
 // PlanQuantization: which tensor of a model is written in which format.
 //
 // A type is one format for all matrices, or a mix. The mix Q4_K_M stores the most sensitive matrices
-// in Q6_K: the head and, in half of the layers, V and the second matrix of the feed-forward part.
+// in Q6_K: the head and, in half of the layers, those that their kind of part calls sensitive.
 // Norms, biases and RoPE factors are copied. If the rows of a matrix are not a whole number of
 // blocks, it gets a similar format: Q5_0 for Q4_K, Q8_0 for Q6_K, and F16 if the rows are not a
 // multiple of 32. Thread: pure functions.

@@ -9,18 +9,17 @@ namespace {
 
 StatusOr<ModelConfig> ReadQwen2(const GgufFile& file, uint32_t) {
   KV_RETURN_IF_ERROR(RefuseUnsupportedFeatures(file, "qwen2"));
-  KV_ASSIGN_OR_RETURN(ModelConfig config, ReadCommonConfig(file, "qwen2"));
-  config.rope_pairing = RopePairing::kHalves;
-  config.activation = Activation::kSilu;
-  config.qkv_bias = true;
-  KV_RETURN_IF_ERROR(ReadRopeScaling(file, config));
-  KV_RETURN_IF_ERROR(RefuseWindow(file, config));
-  return config;
+  KV_ASSIGN_OR_RETURN(CommonConfig common, ReadCommonConfig(file, "qwen2"));
+  common.attention.rope.pairing = RopePairing::kHalves;
+  common.attention.qkv_bias = true;
+  KV_RETURN_IF_ERROR(ReadRopeScaling(file, "qwen2", common.attention.rope));
+  KV_RETURN_IF_ERROR(RefuseWindow(file, common.model));
+  return common.Stacked();
 }
 
 }  // namespace
 
-const Architecture kQwen2 = {
-    .name = "qwen2", .read_config = ReadQwen2, .expected_tensors = TensorsWithDivisors};
+extern const Architecture kQwen2 = {
+    .name = "qwen2", .read_config = ReadQwen2, .rope_tensors = kRopeDivisorsTensor};
 
 }  // namespace kvasir

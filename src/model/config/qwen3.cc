@@ -8,18 +8,17 @@ namespace {
 
 StatusOr<ModelConfig> ReadQwen3(const GgufFile& file, uint32_t) {
   KV_RETURN_IF_ERROR(RefuseUnsupportedFeatures(file, "qwen3"));
-  KV_ASSIGN_OR_RETURN(ModelConfig config, ReadCommonConfig(file, "qwen3"));
-  config.rope_pairing = RopePairing::kHalves;
-  config.activation = Activation::kSilu;
-  config.qk_norm = true;
-  KV_RETURN_IF_ERROR(ReadRopeScaling(file, config));
-  KV_RETURN_IF_ERROR(RefuseWindow(file, config));
-  return config;
+  KV_ASSIGN_OR_RETURN(CommonConfig common, ReadCommonConfig(file, "qwen3"));
+  common.attention.rope.pairing = RopePairing::kHalves;
+  common.attention.qk_norm = true;
+  KV_RETURN_IF_ERROR(ReadRopeScaling(file, "qwen3", common.attention.rope));
+  KV_RETURN_IF_ERROR(RefuseWindow(file, common.model));
+  return common.Stacked();
 }
 
 }  // namespace
 
-const Architecture kQwen3 = {
-    .name = "qwen3", .read_config = ReadQwen3, .expected_tensors = TensorsWithDivisors};
+extern const Architecture kQwen3 = {
+    .name = "qwen3", .read_config = ReadQwen3, .rope_tensors = kRopeDivisorsTensor};
 
 }  // namespace kvasir

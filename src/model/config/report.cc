@@ -10,10 +10,15 @@
 namespace kvasir {
 namespace {
 
-// Bytes of one token's K and V in one layer.
-uint64_t LayerKvBytes(const ModelConfig& config, KvType type) {
-  const uint64_t unit = KUnitBytes(type, config.head_dim) + VUnitBytes(type, config.head_dim);
-  return config.kv_head_count * unit / kUnitTokens;
+// Bytes of one token's K and V in all layers, or in those with a window.
+uint64_t KeptBytes(const ModelConfig& config, KvType type, bool windows_only) {
+  uint64_t bytes = 0;
+  for (const std::optional<KeptKv>& kept : KeptKvOf(config)) {
+    if (!kept.has_value() || (windows_only && kept->window == 0)) continue;
+    const uint64_t unit = KUnitBytes(type, kept->k_dim) + VUnitBytes(type, kept->v_dim);
+    bytes += kept->kv_heads * unit / kUnitTokens;
+  }
+  return bytes;
 }
 
 std::vector<FormatTotal> TotalByFormat(const GgufFile& file) {
@@ -58,13 +63,11 @@ TokenizerReport ReportTokenizer(const TokenizerFields& fields) {
 }  // namespace
 
 uint64_t KvBytesPerToken(const ModelConfig& config, KvType type) {
-  return config.layer_count * LayerKvBytes(config, type);
+  return KeptBytes(config, type, /*windows_only=*/false);
 }
 
 uint64_t WindowKvBytesPerToken(const ModelConfig& config, KvType type) {
-  const auto windowed = std::count_if(config.layers.begin(), config.layers.end(),
-                                      [](const LayerConfig& layer) { return layer.window != 0; });
-  return static_cast<uint64_t>(windowed) * LayerKvBytes(config, type);
+  return KeptBytes(config, type, /*windows_only=*/true);
 }
 
 StatusOr<ModelReport> BuildModelReport(const GgufFile& file) {

@@ -2,33 +2,16 @@
 #include <algorithm>
 #include <map>
 #include <nlohmann/json.hpp>
-#include <tuple>
+#include <variant>
 
 #include "base/counted.h"
+#include "base/grouped.h"
 #include "base/json.h"
+#include "model/config/model_settings.h"
 #include "model/config/report.h"
 
 namespace kvasir {
 namespace {
-
-std::string_view NameOf(Activation activation) {
-  return activation == Activation::kSilu ? "silu" : "gelu_tanh";
-}
-
-std::string_view NameOf(RopePairing pairing) {
-  return pairing == RopePairing::kInterleaved ? "interleaved" : "halves";
-}
-
-// 12345678 as "12,345,678".
-std::string Grouped(uint64_t value) {
-  const std::string digits = fmt::format("{}", value);
-  std::string text;
-  for (size_t i = 0; i < digits.size(); ++i) {
-    if (i > 0 && (digits.size() - i) % 3 == 0) text += ',';
-    text += digits[i];
-  }
-  return text;
-}
 
 // Printable on a terminal whatever the file says: control codes (also the second set, U+0080 to
 // U+009F) as \xNN, newlines kept when `keep_newlines`; other UTF-8 stays.
@@ -60,71 +43,97 @@ class Lines {
   std::string text_;
 };
 
-// "0, 1, 2" of the layers with (or without) a window.
-std::string LayersText(const ModelConfig& config, bool windowed) {
+// "0, 1, 2" of the layers that keep the KV of all tokens.
+std::string FullLayersText(const ModelConfig& config) {
   std::string text;
   for (size_t i = 0; i < config.layers.size(); ++i) {
-    if ((config.layers[i].window != 0) != windowed) continue;
-    text += fmt::format("{}{}", text.empty() ? "" : ", ", i);
+    const std::optional<KeptKv> kept = config.layers[i].Kept();
+    if (kept.has_value() && kept->window == 0) {
+      text += fmt::format("{}{}", text.empty() ? "" : ", ", i);
+    }
   }
   return text;
 }
 
-// Windows, RoPE bases and factors that occur, with how many layers have each.
-using LayerKind = std::tuple<uint32_t, double, double>;
-std::map<LayerKind, uint32_t> LayerKinds(const ModelConfig& config) {
-  std::map<LayerKind, uint32_t> kinds;
-  for (const LayerConfig& layer : config.layers) {
-    ++kinds[{layer.window, layer.rope_base, layer.rope_factor}];
-  }
-  return kinds;
-}
+// What the parts of a model say about themselves, by label.
+class Phrases {
+ public:
+  struct Text {
+    std::string text;
+    uint32_t part_count;
+  };
 
-// Describes scaled RoPE; empty if the model has none.
-std::string RopeText(const ModelConfig& config, double factor) {
-  std::string text;
-  if (config.rope_dim != config.head_dim) {
-    text += fmt::format(", of {} dimensions", config.rope_dim);
+  explicit Phrases(const ModelConfig& config) {
+    for (const Layer& layer : config.layers) {
+      for (const Part& part : layer.parts) {
+        for (const Phrase& phrase : part.Describe()) Add(phrase);
+      }
+    }
   }
-  if (config.yarn.original_context != 0) {
-    text += fmt::format(", YaRN factor {:.10g} of a context of {}", factor,
-                        Grouped(config.yarn.original_context));
-  } else if (factor != 1.0) {
-    text += fmt::format(", linear factor {:.10g}", factor);
+
+  void Add(const Phrase& phrase) {
+    std::vector<Text>& texts = texts_[phrase.label];
+    for (Text& known : texts) {
+      if (known.text != phrase.text) continue;
+      ++known.part_count;
+      return;
+    }
+    texts.push_back({phrase.text, 1});
   }
-  if (!config.rope_divisors.empty()) text += ", divisors of each pair";
-  if (config.rope_magnitude != 1.0) text += fmt::format(", times {:.6g}", config.rope_magnitude);
-  return text;
-}
+
+  // Removes the different texts of a label and returns them in the order of the parts.
+  std::vector<Text> Take(std::string_view label) {
+    auto node = texts_.extract(label);
+    return node.empty() ? std::vector<Text>() : std::move(node.mapped());
+  }
+  // The same as one text, which begins with `lead` unless it is empty.
+  std::string TakeJoined(std::string_view label, std::string_view lead = "",
+                         std::string_view separator = "; ") {
+    std::string joined;
+    for (const Text& one : Take(label)) {
+      joined += joined.empty() ? lead : separator;
+      joined += one.text;
+    }
+    return joined;
+  }
+
+  bool empty() const { return texts_.empty(); }
+  std::string_view first_label() const { return texts_.begin()->first; }
+
+ private:
+  std::map<std::string_view, std::vector<Text>> texts_;
+};
 
 void AddConfig(const ModelConfig& config, Lines& lines) {
+  Phrases phrases(config);
   lines.Gap();
-  lines.Add("layers", fmt::format("{}", config.layer_count));
-  lines.Add("width", fmt::format("{}, feed-forward {} ({})", config.d_model, config.d_ffn,
-                                 NameOf(config.activation)));
-  lines.Add("heads", fmt::format("{} of {}, KV heads {}", config.head_count, config.head_dim,
-                                 config.kv_head_count));
+  lines.Add("layers", fmt::format("{}", config.layer_count()));
+  lines.Add("width", fmt::format("{}{}", config.d_model, phrases.TakeJoined("width", ", ")));
+  lines.Add("heads", phrases.TakeJoined("heads"));
   lines.Add("context", fmt::format("{} tokens", Grouped(config.context_length)));
   lines.Add("vocabulary", fmt::format("{} tokens, head {}", Grouped(config.vocab_size),
                                       config.tied_head ? "tied to the embedding" : "of its own"));
-  lines.Add("norms", fmt::format("RMS, epsilon {:g}{}{}", config.norm_eps,
-                                 config.qk_norm ? ", of q and k" : "",
-                                 config.post_norms ? ", after attention and feed-forward" : ""));
-  for (const auto& [kind, count] : LayerKinds(config)) {
-    const auto& [window, base, factor] = kind;
-    const std::string sees = window == 0 ? "full attention" : fmt::format("window of {}", window);
-    lines.Add("attention",
-              fmt::format("{}: {}, RoPE base {:.10g} ({}){}", Counted(count, "layer"), sees, base,
-                          NameOf(config.rope_pairing), RopeText(config, factor)));
+  lines.Add("norms",
+            fmt::format("RMS, epsilon {:g}{}{}", config.norm_eps, phrases.TakeJoined("norms", ", "),
+                        phrases.TakeJoined("norms after", ", after ", " and ")));
+  std::vector<Phrases::Text> attention = phrases.Take("attention");
+  std::sort(attention.begin(), attention.end(),
+            [](const Phrases::Text& a, const Phrases::Text& b) { return a.text < b.text; });
+  for (const auto& [text, count] : attention) {
+    lines.Add("attention", fmt::format("{}: {}", Counted(count, "layer"), text));
   }
-  if (config.attention_cap != 0.0 || config.logit_cap != 0.0) {
-    lines.Add("soft caps", fmt::format("scores {:g}, logits {:g} (0: none)", config.attention_cap,
-                                       config.logit_cap));
+  const std::string caps = phrases.TakeJoined("soft caps");
+  if (!caps.empty() || config.logit_cap != 0.0) {
+    lines.Add("soft caps", fmt::format("{}, logits {:g} (0: none)",
+                                       caps.empty() ? "scores 0" : caps, config.logit_cap));
   }
-  if (config.qkv_bias) lines.Add("biases", "of q, k and v");
-  if (config.fused_qkv) lines.Add("fused matrices", "q, k and v; gate and up");
-  if (LayerKinds(config).size() > 1) {
-    lines.Add("full layers", LayersText(config, /*windowed=*/false));
+  while (!phrases.empty()) {
+    const std::string_view label = phrases.first_label();
+    lines.Add(label, phrases.TakeJoined(label));
+  }
+  const std::string full_layers = FullLayersText(config);
+  if (!full_layers.empty() && WindowKvBytesPerToken(config, KvType::kF16) > 0) {
+    lines.Add("full layers", full_layers);
   }
   for (const KvType type : kAllKvTypes) {
     const uint64_t window_bytes = WindowKvBytesPerToken(config, type);
@@ -204,41 +213,63 @@ Json OrNull(const std::optional<T>& value) {
   return value.has_value() ? Json(*value) : Json(nullptr);
 }
 
-Json ConfigJson(const ModelConfig& config) {
-  Json layers = Json::array();
-  for (const LayerConfig& layer : config.layers) {
-    layers.push_back({{"window", layer.window},
-                      {"rope_base", layer.rope_base},
-                      {"rope_factor", layer.rope_factor}});
+// null for a setting that is not there.
+Json SettingJson(const ModelSetting* setting) {
+  if (setting == nullptr) return nullptr;
+  return std::visit(
+      []<typename T>(const T& value) {
+        if constexpr (std::is_same_v<T, ModelSetting::Choice>) {
+          return Json(value.name);
+        } else {
+          return Json(value);
+        }
+      },
+      setting->value);
+}
+
+Json LayerJson(const Layer& layer, bool with_parts) {
+  std::vector<ModelSetting> all;
+  Json parts = Json::array();
+  for (const Part& part : layer.parts) {
+    Json json = {{"kind", part.kind()}};
+    for (const ModelSetting& setting : part.Settings()) {
+      json[std::string(setting.name)] = SettingJson(&setting);
+      all.push_back(setting);
+    }
+    parts.push_back(std::move(json));
   }
-  return {{"layer_count", config.layer_count},
-          {"d_model", config.d_model},
-          {"d_ffn", config.d_ffn},
-          {"head_count", config.head_count},
-          {"kv_head_count", config.kv_head_count},
-          {"head_dim", config.head_dim},
-          {"context_length", config.context_length},
-          {"vocab_size", config.vocab_size},
-          {"norm_eps", config.norm_eps},
-          {"rope_pairing", NameOf(config.rope_pairing)},
-          {"activation", NameOf(config.activation)},
-          {"rope_dim", config.rope_dim},
-          {"rope_magnitude", config.rope_magnitude},
-          {"rope_divisors", config.rope_divisors},
-          {"yarn_original_context", config.yarn.original_context},
-          {"yarn_beta_fast", config.yarn.beta_fast},
-          {"yarn_beta_slow", config.yarn.beta_slow},
-          {"attention_cap", config.attention_cap},
-          {"logit_cap", config.logit_cap},
-          {"qkv_bias", config.qkv_bias},
-          {"fused_qkv", config.fused_qkv},
-          {"fused_gate_up", config.fused_gate_up},
-          {"qk_norm", config.qk_norm},
-          {"post_norms", config.post_norms},
-          {"tied_head", config.tied_head},
-          {"embedding_scale", config.embedding_scale},
-          {"attention_scale", config.attention_scale},
-          {"layers", std::move(layers)}};
+  Json json = Json::object();
+  for (const std::string_view name : kLayerSettings) {
+    json[std::string(name)] = SettingJson(FindSetting(all, name));
+  }
+  if (with_parts) json["parts"] = std::move(parts);
+  return json;
+}
+
+// Each setting has the value of the first part that has it. Unless the model is uniform, the layers
+// list their parts too.
+Json ConfigJson(const ModelConfig& config) {
+  std::vector<ModelSetting> all = AllSettings(config);
+  all.push_back({"context_length", config.context_length});
+  Json json = Json::object();
+  // Every model has these fields, in this order.
+  for (const char* name : {"layer_count",    "d_model",         "d_ffn",
+                           "head_count",     "kv_head_count",   "head_dim",
+                           "context_length", "vocab_size",      "norm_eps",
+                           "rope_pairing",   "activation",      "rope_dim",
+                           "rope_magnitude", "rope_divisors",   "yarn_original_context",
+                           "yarn_beta_fast", "yarn_beta_slow",  "attention_cap",
+                           "logit_cap",      "qkv_bias",        "fused_qkv",
+                           "fused_gate_up",  "qk_norm",         "post_norms",
+                           "tied_head",      "embedding_scale", "attention_scale"}) {
+    json[name] = SettingJson(FindSetting(all, name));
+  }
+  for (const ModelSetting& setting : all)
+    json.emplace(std::string(setting.name), SettingJson(&setting));
+  for (const std::string_view name : kLayerSettings) json.erase(std::string(name));
+  const bool with_parts = !IsUniform(config);
+  for (const Layer& layer : config.layers) json["layers"].push_back(LayerJson(layer, with_parts));
+  return json;
 }
 
 // Bytes a token by type, from one of the two functions of model_report.h.

@@ -20,10 +20,10 @@ StatusOr<ModelReport> Report(const std::string& bytes) {
 
 ModelConfig Config(uint32_t layers, uint32_t kv_heads, uint32_t head_dim) {
   ModelConfig config;
-  config.layer_count = layers;
-  config.kv_head_count = kv_heads;
-  config.head_dim = head_dim;
-  config.layers.resize(layers);
+  Attention attention;
+  attention.kv_head_count = kv_heads;
+  attention.head_dim = head_dim;
+  config.layers.assign(layers, Layer{{Part{"attn_norm.weight", attention}}});
   return config;
 }
 
@@ -34,7 +34,8 @@ TEST(ModelReport, KvBytesPerToken) {
   EXPECT_EQ(KvBytesPerToken(smollm2, KvType::kInt4), 7560u);
   EXPECT_EQ(WindowKvBytesPerToken(smollm2, KvType::kF16), 0u);
   ModelConfig gemma = Config(18, 1, 256);
-  for (uint32_t i = 0; i < 18; ++i) gemma.layers[i].window = i % 6 == 5 ? 0 : 512;
+  for (uint32_t i = 0; i < 18; ++i)
+    gemma.layers[i].Find<Attention>()->window = i % 6 == 5 ? 0 : 512;
   EXPECT_EQ(KvBytesPerToken(gemma, KvType::kF16), 18432u);
   EXPECT_EQ(WindowKvBytesPerToken(gemma, KvType::kF16), 15360u);
   EXPECT_EQ(KvBytesPerToken(gemma, KvType::kInt8), 18u * 2 * (256 + 4 * 2));

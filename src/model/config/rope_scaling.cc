@@ -6,7 +6,6 @@
 
 #include "gguf/quoted_text.h"
 #include "model/config/architecture.h"
-#include "model/rope.h"
 
 namespace kvasir {
 namespace {
@@ -70,25 +69,25 @@ StatusOr<double> ReadFactor(const ScalingKeys& keys, std::string_view type) {
   return value;
 }
 
-Status ReadYarn(const GgufFile& file, const ScalingKeys& keys, ModelConfig& config) {
+Status ReadYarn(const GgufFile& file, const ScalingKeys& keys, RopeConfig& rope) {
   const std::string original = keys.Name("scaling.original_context_length");
   KV_ASSIGN_OR_RETURN(const uint64_t context, file.GetUint(original));
   if (context == 0 || context > kMaxContext) {
     return keys.Contradiction("scaling.original_context_length",
                               fmt::format("{} is not within 1 to {}", context, kMaxContext));
   }
-  config.yarn.original_context = static_cast<uint32_t>(context);
-  KV_ASSIGN_OR_RETURN(config.yarn.beta_fast, keys.PositiveOr("scaling.yarn_beta_fast", 32.0));
-  KV_ASSIGN_OR_RETURN(config.yarn.beta_slow, keys.PositiveOr("scaling.yarn_beta_slow", 1.0));
-  if (config.yarn.beta_fast < config.yarn.beta_slow) {
+  rope.yarn.original_context = static_cast<uint32_t>(context);
+  KV_ASSIGN_OR_RETURN(rope.yarn.beta_fast, keys.PositiveOr("scaling.yarn_beta_fast", 32.0));
+  KV_ASSIGN_OR_RETURN(rope.yarn.beta_slow, keys.PositiveOr("scaling.yarn_beta_slow", 1.0));
+  if (rope.yarn.beta_fast < rope.yarn.beta_slow) {
     const std::string_view there = keys.Find("scaling.yarn_beta_fast") != nullptr
                                        ? "scaling.yarn_beta_fast"
                                        : "scaling.yarn_beta_slow";
     return keys.Contradiction(there, fmt::format("beta_fast {} is below beta_slow {}",
-                                                 config.yarn.beta_fast, config.yarn.beta_slow));
+                                                 rope.yarn.beta_fast, rope.yarn.beta_slow));
   }
-  if (config.layers.front().rope_base <= 1.0) {
-    return InvalidArgument("YaRN with a RoPE base of {}", config.layers.front().rope_base);
+  if (rope.base <= 1.0) {
+    return InvalidArgument("YaRN with a RoPE base of {}", rope.base);
   }
   const GgufEntry* extrapolation = keys.Find("scaling.yarn_ext_factor");
   if (extrapolation != nullptr && extrapolation->AsFloat() != 1.0) {
@@ -114,33 +113,33 @@ Status RefuseYarnKeys(const ScalingKeys& keys, std::string_view type) {
 
 }  // namespace
 
-Status ReadRopeScaling(const GgufFile& file, ModelConfig& config) {
-  const ScalingKeys keys(file, config.architecture);
+Status ReadRopeScaling(const GgufFile& file, std::string_view architecture, RopeConfig& rope) {
+  const ScalingKeys keys(file, architecture);
   KV_ASSIGN_OR_RETURN(const std::string_view type, ReadType(file, keys));
   KV_ASSIGN_OR_RETURN(const double factor, ReadFactor(keys, type));
-  KV_ASSIGN_OR_RETURN(config.rope_magnitude, keys.PositiveOr("scaling.attn_factor", 1.0));
+  KV_ASSIGN_OR_RETURN(rope.magnitude, keys.PositiveOr("scaling.attn_factor", 1.0));
   if (type == "yarn") {
-    KV_RETURN_IF_ERROR(ReadYarn(file, keys, config));
+    KV_RETURN_IF_ERROR(ReadYarn(file, keys, rope));
     KV_ASSIGN_OR_RETURN(const double magnitude,
                         keys.PositiveOr("scaling.yarn_attn_factor", YarnMagnitude(factor)));
-    config.rope_magnitude *= magnitude;
+    rope.magnitude *= magnitude;
   } else {
     KV_RETURN_IF_ERROR(RefuseYarnKeys(keys, type));
   }
-  for (LayerConfig& layer : config.layers) layer.rope_factor = factor;
-  const GgufTensor* divisors = file.FindTensor("rope_freqs.weight");
+  rope.factor = factor;
+  const GgufTensor* divisors = file.FindTensor(kRopeDivisorsTensor[0]);
   if (divisors != nullptr) {
-    KV_ASSIGN_OR_RETURN(config.rope_divisors, ReadRopeDivisors(*divisors, config));
+    KV_ASSIGN_OR_RETURN(rope.divisors, ReadRopeDivisors(*divisors, rope));
   }
   return OkStatus();
 }
 
-StatusOr<std::vector<float>> ReadRopeDivisors(const GgufTensor& tensor, const ModelConfig& config) {
-  const uint32_t count = config.rope_dim / 2;
+StatusOr<std::vector<float>> ReadRopeDivisors(const GgufTensor& tensor, const RopeConfig& rope) {
+  const uint32_t count = rope.dim / 2;
   if (tensor.format != WeightFormat::kF32 || tensor.cols() != count || tensor.rows() != 1) {
     return InvalidArgument(
         "tensor {}: expected {} float32 values, half of the {} dimensions that turn (at offset {})",
-        Quoted(tensor.name), count, config.rope_dim, tensor.entry_offset);
+        Quoted(tensor.name), count, rope.dim, tensor.entry_offset);
   }
   std::vector<float> values(count);
   std::memcpy(values.data(), tensor.bytes.data(), count * sizeof(float));

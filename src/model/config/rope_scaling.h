@@ -8,22 +8,25 @@
 
 #include "base/status.h"
 #include "gguf/file.h"
-#include "model/config/model_config.h"
+#include "model/layers/rope.h"
 
 namespace kvasir {
 
+// For Architecture::rope_tensors: the tensor that ReadRopeScaling applies.
+inline constexpr std::string_view kRopeDivisorsTensor[] = {"rope_freqs.weight"};
+
 // Reads the keys `<architecture>.rope.scaling.*` (and the old `rope.scale_linear`) and the tensor
-// `rope_freqs.weight` into `config`: factor of every layer, YaRN, magnitude, divisors.
+// `rope_freqs.weight` into `rope`: factor, YaRN, magnitude, divisors.
 // kInvalidArgument for keys that contradict each other, values that are not positive numbers, and a
 // tensor of another shape; kUnimplemented for scalings that rope.h does not know.
 //
 // The type is none, linear or yarn; linear if there is only a factor. The magnitude is attn_factor.
 // For yarn it is multiplied by yarn_attn_factor or, if that is absent, by YarnMagnitude(factor).
-// REQUIRES: config.layers and rope_dim are set.
-Status ReadRopeScaling(const GgufFile& file, ModelConfig& config);
+// REQUIRES: rope.base and rope.dim are set.
+Status ReadRopeScaling(const GgufFile& file, std::string_view architecture, RopeConfig& rope);
 
-// The values of a tensor of RoPE divisors: [rope_dim / 2] float32, each positive and finite.
-StatusOr<std::vector<float>> ReadRopeDivisors(const GgufTensor& tensor, const ModelConfig& config);
+// The values of a tensor of RoPE divisors: [rope.dim / 2] float32, each positive and finite.
+StatusOr<std::vector<float>> ReadRopeDivisors(const GgufTensor& tensor, const RopeConfig& rope);
 
 }  // namespace kvasir
 

@@ -14,7 +14,7 @@
 #include "kernels/attention/attention.h"
 #include "kernels/rows/logits_row.h"
 #include "kernels/rows/row_ops.h"
-#include "model/config/architecture.h"
+#include "model/config/config_for_test.h"
 #include "model/plain_kv_for_test.h"
 
 namespace kvasir {
@@ -110,15 +110,17 @@ size_t MatrixBytes(const PackedMatrix& matrix) {
   return matrix.panel_count() * PackedPanelBytes(matrix.format, matrix.cols);
 }
 
+size_t MatrixBytes(const BoundPart& part) {
+  size_t bytes = 0;
+  for (const PackedMatrix& matrix : part.weights.matrices) bytes += MatrixBytes(matrix);
+  return bytes;
+}
+
 // Every matrix of the layers once, the head when logits are wanted, and a row of embeddings each.
-uint64_t WeightBytes(const Weights& weights, uint32_t rows, bool logits) {
+uint64_t WeightBytes(const TinyRunner& tiny, uint32_t rows, bool logits) {
+  const Weights& weights = tiny.weights();
   uint64_t bytes = logits ? MatrixBytes(weights.head()) : 0;
-  for (const LayerWeights& layer : weights.layers()) {
-    for (const PackedMatrix* matrix :
-         {&layer.q, &layer.k, &layer.v, &layer.attn_output, &layer.gate, &layer.up, &layer.down}) {
-      bytes += MatrixBytes(*matrix);
-    }
-  }
+  for (const BoundPart& part : weights.Bind(tiny.config())) bytes += MatrixBytes(part);
   const PackedMatrix& table = weights.token_embedding();
   return bytes + rows * PackedPanelBytes(table.format, table.cols) / kPanelRows;
 }
@@ -126,12 +128,13 @@ uint64_t WeightBytes(const Weights& weights, uint32_t rows, bool logits) {
 // K and V units that a single row at `position` sees, in all layers and KV heads.
 uint64_t KvBytesOfRow(const ModelConfig& config, uint32_t position) {
   uint64_t units = 0;
-  for (const LayerConfig& layer : config.layers) {
+  for (uint32_t i = 0; i < config.layer_count(); ++i) {
+    const Attention& layer = AttentionOf(config, i);
     const uint32_t first =
         layer.window == 0 || position < layer.window ? 0 : position - layer.window + 1;
     units += position / kUnitTokens + 1 - first / kUnitTokens;
   }
-  return 2 * units * config.kv_head_count * kUnitTokens * config.head_dim * sizeof(uint16_t);
+  return 2 * units * AttentionOf(config).kv_width() * kUnitTokens * sizeof(uint16_t);
 }
 
 TEST(CpuModelRunner, CountsWhatAStepMoves) {
@@ -144,14 +147,15 @@ TEST(CpuModelRunner, CountsWhatAStepMoves) {
       Batch prefill;
       prefill.sequences = {stream.Rows(0, 40, 40)};
       tiny.runner().Run(prefill);
-      const uint64_t kv_row = uint64_t{config.layer_count} * 2 * config.kv_width() * 2;
+      const uint64_t kv_row =
+          uint64_t{config.layer_count()} * 2 * AttentionOf(config).kv_width() * 2;
       StepCounters step = tiny.runner().last_step();
       EXPECT_EQ(step.rows, 40u);
       // Without logits, the last layer ends as soon as its KV is stored.
-      const LayerWeights& last = tiny.weights().layers().back();
-      EXPECT_EQ(step.weight_bytes, WeightBytes(tiny.weights(), 40, false) -
-                                       MatrixBytes(last.attn_output) - MatrixBytes(last.gate) -
-                                       MatrixBytes(last.up) - MatrixBytes(last.down));
+      const std::vector<BoundPart> parts = tiny.weights().Bind(config);
+      const PackedMatrix& last_output = parts[parts.size() - 2].matrix(Attention::kOutput);
+      EXPECT_EQ(step.weight_bytes, WeightBytes(tiny, 40, false) - MatrixBytes(last_output) -
+                                       MatrixBytes(parts.back()));
       EXPECT_EQ(step.kv_written_bytes, 40 * kv_row);
 
       Batch decode;
@@ -160,10 +164,10 @@ TEST(CpuModelRunner, CountsWhatAStepMoves) {
       step = tiny.runner().last_step();
       EXPECT_EQ(step.steps, 1u);
       EXPECT_EQ(step.rows, 1u);
-      EXPECT_EQ(step.weight_bytes, WeightBytes(tiny.weights(), 1, true));
+      EXPECT_EQ(step.weight_bytes, WeightBytes(tiny, 1, true));
       EXPECT_EQ(step.kv_written_bytes, kv_row);
       EXPECT_EQ(step.kv_read_bytes, KvBytesOfRow(config, 40));
-      EXPECT_EQ(step.barriers, uint64_t{config.layer_count} * 5 + 3);
+      EXPECT_EQ(step.barriers, uint64_t{config.layer_count()} * 5 + 3);
       tiny.runner().Run(decode);
       EXPECT_EQ(tiny.runner().last_step().barriers, step.barriers);
       EXPECT_EQ(tiny.runner().last_step().kv_read_bytes, step.kv_read_bytes);
@@ -222,8 +226,7 @@ TEST(CpuModelRunner, AWideStepGivesTheLogitsOfSingleSteps) {
     ASSERT_EQ(expected.size(), 8 * shape.vocab);
     EXPECT_EQ(LogitsOf(tiny.runner(), wide).all, expected) << arch;
     ASSERT_GT(RowBlocks(wide.row_count(), shape.d_model), 1u);
-    EXPECT_EQ(tiny.runner().last_step().weight_bytes,
-              WeightBytes(tiny.weights(), wide.row_count(), true));
+    EXPECT_EQ(tiny.runner().last_step().weight_bytes, WeightBytes(tiny, wide.row_count(), true));
     for (size_t i = 0; i < streams.size(); i += 2)
       EXPECT_TRUE(streams[i].SameBlocks(streams[i + 1])) << arch << " " << i;
   }
@@ -252,7 +255,7 @@ TEST(CpuModelRunner, AHeadWithASketchIsReadInPartWhereTheLargestIsAllThatIsAsked
         Batch batch;
         batch.sequences = {stream.Rows(0, one.rows, one.rows - one.logits_rows)};
         const LogitsOf whole(runner, batch);
-        ASSERT_EQ(runner.last_step().weight_bytes, WeightBytes(tiny.weights(), one.rows, true));
+        ASSERT_EQ(runner.last_step().weight_bytes, WeightBytes(tiny, one.rows, true));
         batch.sequences[0].largest_only = 1;
         const LogitsOf scanned(runner, batch);
         EXPECT_TRUE(scanned.SameLargest(whole));
@@ -261,7 +264,7 @@ TEST(CpuModelRunner, AHeadWithASketchIsReadInPartWhereTheLargestIsAllThatIsAsked
           continue;
         }
         // What was read: the sketch, and of the head some panels, one at least.
-        const uint64_t others = WeightBytes(tiny.weights(), one.rows, false);
+        const uint64_t others = WeightBytes(tiny, one.rows, false);
         const uint64_t sketch_bytes = sketch->panel_count() * sketch->panel_bytes();
         const uint64_t panel_bytes =
             MatrixBytes(tiny.weights().head()) / tiny.weights().head().panel_count();
@@ -347,11 +350,11 @@ TEST(CpuModelRunner, SharedBlocksAreReadOnceAndChangeNothing) {
       EXPECT_EQ(together.kv_written_bytes, alone.kv_written_bytes);
       EXPECT_EQ(together.barriers, alone.barriers);
       uint32_t full_layers = 0;
-      for (const LayerConfig& layer : tiny.config().layers) full_layers += layer.window == 0;
-      const uint64_t once = uint64_t{kSharedBlocks} * full_layers * 2 * tiny.config().kv_width() *
-                            kBlockTokens * sizeof(uint16_t);
+      for (const Layer& layer : tiny.config().layers) full_layers += layer.Kept()->window == 0;
+      const uint64_t once = uint64_t{kSharedBlocks} * full_layers * 2 *
+                            AttentionOf(tiny.config()).kv_width() * kBlockTokens * sizeof(uint16_t);
       const uint64_t saved = alone.kv_read_bytes - together.kv_read_bytes;
-      if (full_layers == tiny.config().layer_count) {
+      if (full_layers == tiny.config().layer_count()) {
         EXPECT_EQ(saved, (kSequences - 1) * once);
       } else {
         EXPECT_GT(saved, (kSequences - 1) * once);  // And shared units inside the windows.

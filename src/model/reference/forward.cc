@@ -3,13 +3,12 @@
 #include <algorithm>
 #include <cmath>
 #include <limits>
-#include <string>
+#include <string_view>
+#include <variant>
 
 #include "base/check.h"
 #include "kernels/weights/format.h"
-#include "model/config/architecture.h"
 #include "model/reference/matmul.h"
-#include "model/rope.h"
 
 namespace kvasir {
 namespace {
@@ -69,7 +68,7 @@ class ReferenceModel::Pass {
  public:
   Pass(const ReferenceModel& model, std::span<const TokenId> tokens)
       : file_(*model.file_), config_(model.config_), threads_(model.thread_count_) {
-    const GgufTensor& embedding = Tensor("token_embd.weight");
+    const GgufTensor& embedding = Tensor(kEmbeddingTensor);
     const size_t row_bytes = embedding.bytes.size() / embedding.rows();
     std::vector<float> row(config_.d_model);
     for (const TokenId token : tokens) {
@@ -81,20 +80,21 @@ class ReferenceModel::Pass {
     }
   }
 
-  void RunLayer(uint32_t layer) {
-    Rows added = Attention(layer);
-    if (config_.post_norms) Normalize(added, LayerTensorName(layer, "post_attention_norm"));
-    AddTo(x_, added);
-    added = FeedForward(layer);
-    if (config_.post_norms) Normalize(added, LayerTensorName(layer, "post_ffw_norm"));
+  void RunPart(uint32_t layer, const Part& part) {
+    tensors_ = part.Tensors(layer, config_.d_model);
+    Rows h = x_;
+    Normalize(h, Use(kNormRole).name);
+    Rows added =
+        std::visit([&](const auto& kind) { return Compute(kind, Tiled(h)); }, part.operation);
+    if (!part.post_norm.empty()) Normalize(added, Use(kPostNormRole).name);
     AddTo(x_, added);
   }
 
   Rows Logits(std::span<const uint32_t> positions) const {
     Rows rows;
     for (const uint32_t position : positions) rows.push_back(x_[position]);
-    Normalize(rows, "output_norm.weight");
-    const GgufTensor& head = Tensor(config_.tied_head ? "token_embd.weight" : "output.weight");
+    Normalize(rows, kOutputNormTensor);
+    const GgufTensor& head = Tensor(config_.head_tensor());
     Rows logits;
     ReferenceMatMul(head, Tiled(rows), threads_, logits);
     for (std::vector<double>& row : logits) {
@@ -104,32 +104,36 @@ class ReferenceModel::Pass {
   }
 
  private:
-  const GgufTensor& Tensor(const std::string& name) const {
+  const GgufTensor& Tensor(std::string_view name) const {
     const GgufTensor* tensor = file_.FindTensor(name);
     KV_CHECK(tensor != nullptr);  // ReadModelConfig has seen it.
     return *tensor;
   }
 
-  std::vector<float> Vector(const std::string& name) const {
+  std::vector<float> Vector(std::string_view name) const {
     const GgufTensor& tensor = Tensor(name);
     std::vector<float> values(tensor.cols());
     DequantizeRow(tensor.format, tensor.bytes, values);
     return values;
   }
 
-  void Normalize(Rows& rows, const std::string& weight_name) const {
+  void Normalize(Rows& rows, std::string_view weight_name) const {
     const std::vector<float> weight = Vector(weight_name);
     for (std::vector<double>& row : rows) RmsNormInPlace(row, weight, config_.norm_eps);
   }
 
-  Rows Times(const TiledRows& x, const std::string& weight_name) const {
-    return Times(x, TensorRows{weight_name, 0, static_cast<uint32_t>(Tensor(weight_name).rows())});
+  const TensorUse& Use(uint32_t role) const {
+    const auto found = std::find_if(tensors_.begin(), tensors_.end(),
+                                    [role](const TensorUse& use) { return use.role == role; });
+    KV_CHECK(found != tensors_.end());
+    return *found;
   }
 
-  Rows Times(const TiledRows& x, const TensorRows& at) const {
+  Rows Times(const TiledRows& x, uint32_t role) const {
+    const TensorUse& at = Use(role);
     GgufTensor part = Tensor(at.name);
     const size_t row_bytes = part.bytes.size() / part.rows();
-    part.bytes = part.bytes.subspan(at.first * row_bytes, at.rows * row_bytes);
+    part.bytes = part.bytes.subspan(at.first_row * row_bytes, at.rows * row_bytes);
     part.dims[1] = at.rows;
     part.dims[2] = part.dims[3] = 1;
     Rows out;
@@ -137,55 +141,51 @@ class ReferenceModel::Pass {
     return out;
   }
 
-  void AddBias(Rows& rows, uint32_t layer, std::string_view part) const {
-    if (!config_.qkv_bias) return;
-    const std::vector<float> bias = Vector(LayerBiasName(layer, part));
+  void AddBias(Rows& rows, uint32_t role) const {
+    const std::vector<float> bias = Vector(Use(role).name);
     for (std::vector<double>& row : rows) {
       for (size_t c = 0; c < row.size(); ++c) row[c] += bias[c];
     }
   }
 
   // Norm per head where the model has one, then RoPE, on q [heads] or k [kv_heads].
-  void FinishHeads(Rows& rows, uint32_t layer, std::string_view norm_part) const {
+  void FinishHeads(const Attention& shape, Rows& rows, uint32_t norm_role) const {
     std::vector<float> norm;
-    if (config_.qk_norm) norm = Vector(LayerTensorName(layer, norm_part));
-    std::vector<double> frequencies(config_.rope_dim / 2);
-    RopeFrequenciesOf(config_, config_.layers[layer], frequencies);
+    if (shape.qk_norm) norm = Vector(Use(norm_role).name);
+    const std::vector<double> frequencies = shape.rope.Frequencies();
     ForEachOnThreads(rows.size(), threads_, [&](size_t position) {
-      for (size_t at = 0; at < rows[position].size(); at += config_.head_dim) {
-        const std::span<double> head = std::span(rows[position]).subspan(at, config_.head_dim);
-        if (config_.qk_norm) RmsNormInPlace(head, norm, config_.norm_eps);
-        RopeInPlace(head, position, frequencies, config_.rope_magnitude, config_.rope_pairing);
+      for (size_t at = 0; at < rows[position].size(); at += shape.head_dim) {
+        const std::span<double> head = std::span(rows[position]).subspan(at, shape.head_dim);
+        if (shape.qk_norm) RmsNormInPlace(head, norm, config_.norm_eps);
+        RopeInPlace(head, position, frequencies, shape.rope.magnitude, shape.rope.pairing);
       }
     });
   }
 
-  Rows Attention(uint32_t layer) const {
-    Rows h = x_;
-    Normalize(h, LayerTensorName(layer, "attn_norm"));
-    const TiledRows tiled = Tiled(h);
-    const LayerProjections at = ProjectionsOf(config_, layer);
-    Rows q = Times(tiled, at.q);
-    Rows k = Times(tiled, at.k);
-    Rows v = Times(tiled, at.v);
-    AddBias(q, layer, "attn_q");
-    AddBias(k, layer, "attn_k");
-    AddBias(v, layer, "attn_v");
-    FinishHeads(q, layer, "attn_q_norm");
-    FinishHeads(k, layer, "attn_k_norm");
-    Rows mixed(x_.size(), std::vector<double>(config_.q_width()));
-    for (uint32_t kv_head = 0; kv_head < config_.kv_head_count; ++kv_head) {
-      MixKvHead(layer, kv_head, q, k, v, mixed);
+  Rows Compute(const Attention& shape, const TiledRows& h) const {
+    Rows q = Times(h, Attention::kQ);
+    Rows k = Times(h, Attention::kK);
+    Rows v = Times(h, Attention::kV);
+    if (shape.qkv_bias) {
+      AddBias(q, Attention::kQBias);
+      AddBias(k, Attention::kKBias);
+      AddBias(v, Attention::kVBias);
     }
-    return Times(Tiled(mixed), LayerTensorName(layer, "attn_output"));
+    FinishHeads(shape, q, Attention::kQNorm);
+    FinishHeads(shape, k, Attention::kKNorm);
+    Rows mixed(x_.size(), std::vector<double>(shape.q_width()));
+    for (uint32_t kv_head = 0; kv_head < shape.kv_head_count; ++kv_head) {
+      MixKvHead(shape, kv_head, q, k, v, mixed);
+    }
+    return Times(Tiled(mixed), Attention::kOutput);
   }
 
   // Attention of all query heads that share `kv_head`. K and V are rounded to float32 here: K as
   // [positions][head_dim], V transposed, so that both products are the one tile.
-  void MixKvHead(uint32_t layer, uint32_t kv_head, const Rows& q, const Rows& k, const Rows& v,
-                 Rows& mixed) const {
+  void MixKvHead(const Attention& shape, uint32_t kv_head, const Rows& q, const Rows& k,
+                 const Rows& v, Rows& mixed) const {
     const size_t count = x_.size();
-    const size_t dim = config_.head_dim;
+    const size_t dim = shape.head_dim;
     const size_t from = kv_head * dim;
     std::vector<double> keys(count * dim);
     std::vector<double> values(dim * count);
@@ -196,20 +196,21 @@ class ReferenceModel::Pass {
       }
     }
     const size_t tiles = (count + kReferenceLanes - 1) / kReferenceLanes;
-    ForEachOnThreads(tiles * config_.group(), threads_, [&](size_t unit) {
-      const size_t head = kv_head * config_.group() + unit / tiles;
-      MixTile(config_.layers[layer].window, unit % tiles, head, q, keys, values, mixed);
+    ForEachOnThreads(tiles * shape.group(), threads_, [&](size_t unit) {
+      const size_t head = kv_head * shape.group() + unit / tiles;
+      MixTile(shape, unit % tiles, head, q, keys, values, mixed);
     });
   }
 
   // Eight consecutive query positions of one head against all positions that any of them sees.
-  void MixTile(uint32_t window, size_t tile, size_t head, const Rows& q,
+  void MixTile(const Attention& shape, size_t tile, size_t head, const Rows& q,
                const std::vector<double>& keys, const std::vector<double>& values,
                Rows& mixed) const {
     const size_t count = x_.size();
-    const size_t dim = config_.head_dim;
+    const size_t dim = shape.head_dim;
     const size_t first = tile * kReferenceLanes;
     const size_t lanes = std::min(kReferenceLanes, count - first);
+    const uint32_t window = shape.window;
     const size_t begin = window == 0 || first + 1 < window ? 0 : first + 1 - window;
     const size_t seen = first + lanes - begin;
     TiledRows queries(lanes, dim);
@@ -218,7 +219,7 @@ class ReferenceModel::Pass {
     }
     std::vector<double> scores(seen * kReferenceLanes);
     ReferenceTile(keys.data() + begin * dim, dim, seen, queries.tile(0), dim, scores.data());
-    for (size_t r = 0; r < lanes; ++r) SoftmaxLane(window, first + r, begin, r, scores);
+    for (size_t r = 0; r < lanes; ++r) SoftmaxLane(shape, first + r, begin, r, scores);
     std::vector<double> sums(dim * kReferenceLanes);
     ReferenceTile(values.data() + begin, count, dim, scores.data(), seen, sums.data());
     for (size_t r = 0; r < lanes; ++r) {
@@ -230,15 +231,16 @@ class ReferenceModel::Pass {
 
   // Scores of one query, lane `lane` of [seen][8], to probabilities; what it does not see to 0.
   // Score i belongs to position begin + i.
-  void SoftmaxLane(uint32_t window, size_t position, size_t begin, size_t lane,
+  void SoftmaxLane(const Attention& shape, size_t position, size_t begin, size_t lane,
                    std::vector<double>& scores) const {
     const size_t seen = scores.size() / kReferenceLanes;
     double max = -std::numeric_limits<double>::infinity();
     for (size_t i = 0; i < seen; ++i) {
       double& score = scores[i * kReferenceLanes + lane];
       const size_t other = begin + i;
-      const bool visible = other <= position && (window == 0 || position - other < window);
-      score = visible ? Capped(score * config_.attention_scale, config_.attention_cap)
+      const bool visible =
+          other <= position && (shape.window == 0 || position - other < shape.window);
+      score = visible ? Capped(score * shape.scale, shape.cap)
                       : -std::numeric_limits<double>::infinity();
       max = std::max(max, score);
     }
@@ -251,25 +253,22 @@ class ReferenceModel::Pass {
     for (size_t i = 0; i < seen; ++i) scores[i * kReferenceLanes + lane] /= sum;
   }
 
-  Rows FeedForward(uint32_t layer) const {
-    Rows h = x_;
-    Normalize(h, LayerTensorName(layer, "ffn_norm"));
-    const TiledRows tiled = Tiled(h);
-    const LayerProjections at = ProjectionsOf(config_, layer);
-    Rows gate = Times(tiled, at.gate);
-    const Rows up = Times(tiled, at.up);
+  Rows Compute(const FeedForward& network, const TiledRows& h) const {
+    Rows gate = Times(h, FeedForward::kGate);
+    const Rows up = Times(h, FeedForward::kUp);
     ForEachOnThreads(gate.size(), threads_, [&](size_t r) {
       for (size_t c = 0; c < gate[r].size(); ++c) {
-        gate[r][c] = Activate(config_.activation, gate[r][c]) * up[r][c];
+        gate[r][c] = Activate(network.activation, gate[r][c]) * up[r][c];
       }
     });
-    return Times(Tiled(gate), LayerTensorName(layer, "ffn_down"));
+    return Times(Tiled(gate), FeedForward::kDown);
   }
 
   const GgufFile& file_;
   const ModelConfig& config_;
   const int threads_;
-  Rows x_;  // [tokens][d_model], the residual stream.
+  Rows x_;                          // [tokens][d_model], the residual stream.
+  std::vector<TensorUse> tensors_;  // Those of the part that is being computed.
 };
 
 ReferenceModel::ReferenceModel(const GgufFile& file, ModelConfig config, int thread_count)
@@ -298,7 +297,9 @@ StatusOr<std::vector<std::vector<double>>> ReferenceModel::Logits(
   if (positions.empty()) return std::vector<std::vector<double>>();
   // No position sees what comes after it.
   Pass pass(*this, tokens.first(*std::max_element(positions.begin(), positions.end()) + 1));
-  for (uint32_t layer = 0; layer < config_.layer_count; ++layer) pass.RunLayer(layer);
+  for (uint32_t layer = 0; layer < config_.layer_count(); ++layer) {
+    for (const Part& part : config_.layers[layer].parts) pass.RunPart(layer, part);
+  }
   return pass.Logits(positions);
 }
 

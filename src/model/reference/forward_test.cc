@@ -8,7 +8,7 @@
 #include <cmath>
 
 #include "gguf/tiny_model_for_test.h"
-#include "model/config/architecture.h"
+#include "model/config/config_for_test.h"
 #include "model/reference/matmul.h"
 
 namespace kvasir {
@@ -17,18 +17,23 @@ namespace {
 using ::testing::HasSubstr;
 using Vector = std::vector<double>;
 
+std::string WeightName(uint32_t layer, std::string_view part) {
+  return fmt::format("blk.{}.{}.weight", layer, part);
+}
+
 class NaiveModel {
  public:
-  NaiveModel(const GgufFile& file, const ModelConfig& config) : file_(file), config_(config) {}
+  NaiveModel(const GgufFile& file, const ModelConfig& config)
+      : file_(file), config_(config), shape_(AttentionOf(config)) {}
 
   Vector LastLogits(const std::vector<TokenId>& tokens) {
-    std::vector<std::vector<Vector>> keys(config_.layer_count);
-    std::vector<std::vector<Vector>> values(config_.layer_count);
+    std::vector<std::vector<Vector>> keys(config_.layer_count());
+    std::vector<std::vector<Vector>> values(config_.layer_count());
     Vector x;
     for (size_t p = 0; p < tokens.size(); ++p) {
       x = Row("token_embd.weight", static_cast<size_t>(Index(tokens[p])));
       for (double& value : x) value *= config_.embedding_scale;
-      for (uint32_t i = 0; i < config_.layer_count; ++i) Layer(i, p, keys[i], values[i], x);
+      for (uint32_t i = 0; i < config_.layer_count(); ++i) Layer(i, p, keys[i], values[i], x);
     }
     return Times("token_embd.weight", Norm(x, "output_norm.weight"));
   }
@@ -67,15 +72,15 @@ class NaiveModel {
   }
 
   Vector Head(const Vector& x, size_t head) const {
-    return {x.begin() + static_cast<long>(head * config_.head_dim),
-            x.begin() + static_cast<long>((head + 1) * config_.head_dim)};
+    return {x.begin() + static_cast<long>(head * shape_.head_dim),
+            x.begin() + static_cast<long>((head + 1) * shape_.head_dim)};
   }
 
   Vector Rotated(Vector head, size_t position, double base) const {
     const size_t dim = head.size();
     Vector out(dim);
     for (size_t i = 0; i < dim / 2; ++i) {
-      const bool pairs = config_.rope_pairing == RopePairing::kInterleaved;
+      const bool pairs = shape_.rope.pairing == RopePairing::kInterleaved;
       const size_t a = pairs ? 2 * i : i;
       const size_t b = pairs ? 2 * i + 1 : i + dim / 2;
       const double angle = static_cast<double>(position) /
@@ -88,43 +93,44 @@ class NaiveModel {
 
   void Layer(uint32_t i, size_t p, std::vector<Vector>& keys, std::vector<Vector>& values,
              Vector& x) {
-    const LayerConfig& layer = config_.layers[i];
-    const auto name = [&](const char* part) { return LayerTensorName(i, part); };
+    const Attention& layer = AttentionOf(config_, i);
+    const bool post_norms = config_.architecture == "gemma3";
+    const auto name = [&](const char* part) { return WeightName(i, part); };
     const Vector h = Norm(x, name("attn_norm"));
     const Vector q = Times(name("attn_q"), h);
     keys.push_back({});
-    for (size_t kv = 0; kv < config_.kv_head_count; ++kv) {
+    for (size_t kv = 0; kv < shape_.kv_head_count; ++kv) {
       Vector k = Head(Times(name("attn_k"), h), kv);
-      if (config_.qk_norm) k = Norm(k, name("attn_k_norm"));
-      for (const double value : Rotated(k, p, layer.rope_base)) keys[p].push_back(value);
+      if (shape_.qk_norm) k = Norm(k, name("attn_k_norm"));
+      for (const double value : Rotated(k, p, layer.rope.base)) keys[p].push_back(value);
     }
     values.push_back(Times(name("attn_v"), h));
     Vector mixed;
-    for (size_t head = 0; head < config_.head_count; ++head) {
+    for (size_t head = 0; head < shape_.head_count; ++head) {
       Vector own = Head(q, head);
-      if (config_.qk_norm) own = Norm(own, name("attn_q_norm"));
+      if (shape_.qk_norm) own = Norm(own, name("attn_q_norm"));
       const Vector o =
-          Attend(layer, p, Rotated(own, p, layer.rope_base), head / config_.group(), keys, values);
+          Attend(layer, p, Rotated(own, p, layer.rope.base), head / shape_.group(), keys, values);
       mixed.insert(mixed.end(), o.begin(), o.end());
     }
     Vector added = Times(name("attn_output"), mixed);
-    if (config_.post_norms) added = Norm(added, name("post_attention_norm"));
+    if (post_norms) added = Norm(added, name("post_attention_norm"));
     for (size_t c = 0; c < x.size(); ++c) x[c] += added[c];
     added = FeedForward(i, Norm(x, name("ffn_norm")));
-    if (config_.post_norms) added = Norm(added, name("post_ffw_norm"));
+    if (post_norms) added = Norm(added, name("post_ffw_norm"));
     for (size_t c = 0; c < x.size(); ++c) x[c] += added[c];
   }
 
-  Vector Attend(const LayerConfig& layer, size_t p, const Vector& q, size_t kv_head,
+  Vector Attend(const Attention& layer, size_t p, const Vector& q, size_t kv_head,
                 const std::vector<Vector>& keys, const std::vector<Vector>& values) const {
     const size_t first = layer.window == 0 || p < layer.window ? 0 : p - layer.window + 1;
-    Vector out(config_.head_dim);
+    Vector out(shape_.head_dim);
     double total = 0.0;
     for (size_t t = first; t <= p; ++t) {
       const Vector k = Head(keys[t], kv_head);
       double score = 0.0;
       for (size_t c = 0; c < k.size(); ++c) score += q[c] * k[c];
-      const double weight = std::exp(score * config_.attention_scale);
+      const double weight = std::exp(score * shape_.scale);
       total += weight;
       const Vector v = Head(values[t], kv_head);
       for (size_t c = 0; c < v.size(); ++c) out[c] += weight * v[c];
@@ -134,19 +140,22 @@ class NaiveModel {
   }
 
   Vector FeedForward(uint32_t i, const Vector& h) const {
-    Vector gate = Times(LayerTensorName(i, "ffn_gate"), h);
-    const Vector up = Times(LayerTensorName(i, "ffn_up"), h);
+    Vector gate = Times(WeightName(i, "ffn_gate"), h);
+    const Vector up = Times(WeightName(i, "ffn_up"), h);
     for (size_t c = 0; c < gate.size(); ++c) {
       const double g = gate[c];
       const double gelu =
           0.5 * g * (1.0 + std::tanh(std::sqrt(2.0 / M_PI) * (g + 0.044715 * std::pow(g, 3))));
-      gate[c] = (config_.activation == Activation::kSilu ? g / (1.0 + std::exp(-g)) : gelu) * up[c];
+      gate[c] = (FeedForwardOf(config_).activation == Activation::kSilu ? g / (1.0 + std::exp(-g))
+                                                                        : gelu) *
+                up[c];
     }
-    return Times(LayerTensorName(i, "ffn_down"), gate);
+    return Times(WeightName(i, "ffn_down"), gate);
   }
 
   const GgufFile& file_;
   const ModelConfig& config_;
+  const Attention& shape_;  // What all layers have in common.
 };
 
 struct Loaded {

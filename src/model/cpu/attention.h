@@ -1,0 +1,133 @@
+// CpuAttention: computes the Attention parts of a model (model/layers/attention.h) and stores their
+// KV.
+//
+// Three phases: the products for q, k and v; the pieces of an AttentionPlan, which also apply RoPE
+// and store the new KV; the output product. Where a sequence has so many rows that it is cut into
+// several tiles, RoPE and storing become a phase of their own. The scratch memory suits the widest
+// layer. Thread: as CpuStep.
+#ifndef KVASIR_MODEL_CPU_ATTENTION_H_
+#define KVASIR_MODEL_CPU_ATTENTION_H_
+
+#include <atomic>
+#include <cstddef>
+#include <cstdint>
+#include <span>
+#include <vector>
+
+#include "kernels/attention/attention.h"
+#include "kernels/matmul/matmul.h"
+#include "model/config/model_config.h"
+#include "model/cpu/attention_plan.h"
+#include "model/cpu/key_staging.h"
+#include "model/cpu/step.h"
+#include "model/cpu/stream.h"
+#include "model/kv_memory.h"
+#include "model/position_table.h"
+#include "model/scratch_layout.h"
+#include "model/weights.h"
+
+namespace kvasir {
+
+class CpuAttention {
+ public:
+  static constexpr StepPhase kNormPhase = StepPhase::kNorm;
+
+  // All references must outlive this object.
+  CpuAttention(const ModelConfig& config, const KvMemory& kv, CpuStep& step, CpuStream& stream);
+  void LayOut(ScratchLayout& scratch);
+  void LayOutWorker(int worker, ScratchLayout& scratch);
+
+  // Once a step, for all layers: one thread calls Plan before the workers start, and one worker calls
+  // PrepareRow for each row in the first phase.
+  void Plan();
+  void PrepareRow(uint32_t row);
+
+  // Stores the KV of `input`, and adds the part's result to the stream. The last part that keeps
+  // something may drop rows from the step before it adds (CpuStep::drops_rows).
+  void Run(int worker, const Attention& shape, const BoundPart& part, const Activations& input);
+
+ private:
+  // What the layers share that have one KV group and as many query heads for each KV head.
+  struct Tiling {
+    uint32_t kv_group;
+    uint32_t query_group;
+    uint32_t state_floats;  // Of one row's AttentionState.
+    AttentionPlan plan;
+    std::vector<std::atomic<uint32_t>> chunks_left;  // [counters]
+  };
+  struct LayerPlace {
+    KvLayout::LayerPlace kv;
+    uint32_t tiling = 0;
+  };
+  // A worker at work on one part.
+  struct Site {
+    int worker;
+    const Attention& shape;
+    const BoundPart& part;
+    KvLayout::LayerPlace kv;
+    PositionTable::Place numbers;
+    Tiling& tiling;
+    uint32_t head_floats;  // Of the queries of one KV head.
+    bool drops_rows;
+    // Each piece stores the new KV that it reads, because no other piece reads it. Otherwise storing
+    // is a phase of its own.
+    bool pieces_store;
+  };
+  struct WorkerBuffers {
+    float* q = nullptr;       // [kMaxAttentionRows, head_dim] queries after RoPE
+    float* attend = nullptr;  // Attend's scratch.
+  };
+
+  uint32_t FindOrAddTiling(const Attention& shape, uint32_t kv_group);
+  void ResolveBlocks();
+  const std::byte** BlockAddresses(uint32_t kv_group, size_t sequence) const;
+
+  void PrepareHead(const Site& site, std::span<float> head, std::span<const float> bias,
+                   std::span<const float> norm, uint32_t row) const;
+  void PrepareQueries(const Site& site, float* queries, uint32_t row, uint32_t kv_head) const;
+  void StoreKv(const Site& site, uint32_t row, uint32_t kv_head);
+  void StoreSequence(const Site& site, uint32_t sequence, uint32_t kv_head);
+  void RotateAndStore(const Site& site);
+
+  void AttendAll(const Site& site);
+  bool IsNeeded(const Site& site, const AttentionPiece& piece) const;
+  AttentionTile TileOf(const Site& site, const AttentionPiece& piece) const;
+  void AttendPiece(const Site& site, const AttentionPiece& piece, const AttentionPiece* after);
+  bool AttendChunks(const Site& site, const AttentionPiece& piece, const AttentionTile& tile,
+                    const AttentionNext& next, float* const* out);
+  AttentionState StateAt(const Site& site, uint32_t slot, uint32_t rows) const;
+  void CountRead(const Site& site, uint32_t units);
+  void KeepLogitsRows(const Site& site);
+  void QuantizeAttendedRow(const Site& site, uint32_t row);
+  Activations Attended(const Site& site) const {
+    return {step_.rows(), site.shape.q_width(), attended_, attended_q_};
+  }
+
+  const ModelConfig& config_;
+  const KvMemory& kv_;
+  const KvLayout& layout_;
+  CpuStep& step_;
+  CpuStream& stream_;
+  const PositionTable positions_;
+  const uint32_t record_stride_;  // Floats from one row's record of positions_ to the next.
+  const size_t max_blocks_;       // The longest sequence has so many blocks.
+  KeyStaging staging_;
+  std::vector<Tiling> tilings_;
+  std::vector<LayerPlace> places_;  // [layers]
+  std::vector<uint32_t> order_;     // [sequences] by prefix
+
+  float* q_ = nullptr;               // [rows, heads * head_dim]
+  float* k_ = nullptr;               // [rows, kv_heads * head_dim]
+  float* v_ = nullptr;               // likewise
+  float* attended_ = nullptr;        // [rows, heads * head_dim]
+  std::byte* attended_q_ = nullptr;  // Its int8 form.
+  float* records_ = nullptr;         // [rows, record_stride_]
+  float* states_ = nullptr;          // [states, Tiling::state_floats]
+  // [groups][max_sequences][max_blocks_] addresses of the blocks that the step may read.
+  const std::byte** block_addresses_ = nullptr;
+  std::vector<WorkerBuffers> own_;  // [workers]
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_MODEL_CPU_ATTENTION_H_

@@ -1,0 +1,135 @@
+#include "model/cpu/head.h"
+
+#include <algorithm>
+#include <cstring>
+#include <utility>
+
+#include "base/check.h"
+#include "kernels/rows/row_ops.h"
+
+namespace kvasir {
+
+CpuHead::CpuHead(const ModelConfig& config, const Weights& weights, CpuStep& step,
+                 CpuStream& stream)
+    : config_(config), weights_(weights), step_(step), stream_(stream) {
+  sums_wanted_.reserve(step.limits().max_logits_rows);
+}
+
+void CpuHead::LayOut(ScratchLayout& scratch) {
+  const size_t rows = step_.limits().max_logits_rows;
+  logits_ = scratch.Take<float>(rows * config_.vocab_size);
+  maxima_ = scratch.Take<float>(rows * LogitsBlocks(config_.vocab_size));
+  sums_ = scratch.Take<float>(rows * LogitsBlocks(config_.vocab_size));
+  hidden_ = scratch.Take<float>(rows * config_.d_model);
+}
+
+Status CpuHead::PrepareScans() {
+  if (weights_.head_sketch() == nullptr) return OkStatus();
+  KV_ASSIGN_OR_RETURN(HeadScan scan,
+                      HeadScan::Create(weights_.head(), *weights_.head_sketch(), step_.team(),
+                                       static_cast<float>(config_.logit_cap)));
+  scan_.emplace(std::move(scan));
+  return OkStatus();
+}
+
+void CpuHead::Plan() {
+  scans_ = scan_.has_value() && step_.logits_rows() <= HeadScan::kMaxRows;
+  hidden_wanted_ = false;
+  sums_wanted_.clear();
+  for (const BatchSequence& sequence : step_.batch().sequences) {
+    const size_t rows = sequence.tokens.size() - sequence.logits_begin;
+    if (rows > 0 && sequence.largest_only != 1) scans_ = false;
+    hidden_wanted_ = hidden_wanted_ || sequence.wants_hidden;
+    sums_wanted_.insert(sums_wanted_.end(), rows, sequence.wants_log_sums ? 1 : 0);
+  }
+}
+
+void CpuHead::Run(int worker, const BoundPart& last) {
+  const uint32_t rows = step_.logits_rows();
+  const auto body = [&](uint32_t begin, uint32_t end) {
+    for (uint32_t i = begin; i < end; ++i) {
+      const std::span<float> normed =
+          stream_.NormalizeRow(worker, step_.logits_sources()[i], &last, weights_.output_norm());
+      // With few rows, every worker computes all of them.
+      if (hidden_wanted_ && (!step_.redundant() || worker == 0)) {
+        std::memcpy(RowOf(hidden_, i, config_.d_model), normed.data(), normed.size_bytes());
+      }
+      stream_.SetNormed(worker, i, rows, normed, /*with_floats=*/scans_);
+    }
+  };
+  if (step_.redundant()) {
+    body(0, rows);
+  } else {
+    step_.ShareRows(worker, StepPhase::kHead, rows, body);
+  }
+  const Activations input = stream_.Normed(worker, rows);
+  if (scans_) {
+    step_.moved(worker).weights += scan_->ArgMaxLogits(input, logits_, config_.vocab_size, worker);
+    step_.EndWork(worker, StepPhase::kHead);
+    return;
+  }
+  ProjectAll(worker, input);
+  step_.EndPhase(worker, StepPhase::kHead);
+}
+
+void CpuHead::ProjectAll(int worker, const Activations& input) {
+  const uint32_t blocks = static_cast<uint32_t>(LogitsBlocks(config_.vocab_size));
+  const uint32_t claims = step_.worker_count() * 16;
+  step_.team().ClaimNear(
+      worker, blocks, std::clamp(blocks / claims, 1u, 2u),
+      [&](uint32_t begin, uint32_t end) { ProjectBlocks(worker, input, begin, end); });
+}
+
+// Blocks of logits, and their summaries while they lie in the nearest cache.
+void CpuHead::ProjectBlocks(int worker, const Activations& input, uint32_t begin, uint32_t end) {
+  constexpr uint32_t kPanels = kLogitsBlock / kPanelRows;
+  static_assert(kLogitsBlock % kPanelRows == 0);
+  const PackedMatrix& head = weights_.head();
+  const uint32_t vocab = config_.vocab_size;
+  const uint32_t panel_end = std::min(end * kPanels, head.panel_count());
+  MatMulPanels(head, input, begin * kPanels, panel_end, Store::kAssign, logits_, vocab);
+  step_.moved(worker).weights +=
+      (panel_end - begin * kPanels) * PackedPanelBytes(head.format, head.cols);
+  const size_t first = begin * kLogitsBlock;
+  const size_t size = std::min<size_t>(end * kLogitsBlock, vocab) - first;
+  const size_t row_blocks = LogitsBlocks(vocab);
+  for (uint32_t row = 0; row < input.rows; ++row) {
+    const size_t at = row * row_blocks + begin;
+    const std::span<float> values(RowOf(logits_, row, vocab) + first, size);
+    if (config_.logit_cap != 0.0) SoftCap(values, static_cast<float>(config_.logit_cap));
+    SummarizeBlocks(values, {maxima_ + at, end - begin},
+                    {sums_ + at, sums_wanted_[row] != 0 ? end - begin : size_t{0}});
+  }
+}
+
+std::span<const float> CpuHead::logits(uint32_t row) const {
+  KV_CHECK_LT(row, step_.logits_rows());
+  return {RowOf(logits_, row, config_.vocab_size), config_.vocab_size};
+}
+
+LogitsRow CpuHead::logits_row(uint32_t row) const {
+  const std::span<const float> values = logits(row);
+  if (scans_) return values;
+  const size_t blocks = LogitsBlocks(config_.vocab_size);
+  const std::span<const float> sums(sums_ + row * blocks, blocks);
+  return {values,
+          {maxima_ + row * blocks, blocks},
+          sums_wanted_[row] != 0 ? sums : std::span<const float>()};
+}
+
+LogitsRow CpuHead::AllLogits(uint32_t row) {
+  if (std::exchange(scans_, false)) {
+    // Worker 0 takes part in every step, so its copy of the normalized rows is complete.
+    const Activations input = stream_.Normed(0, step_.logits_rows());
+    step_.team().RunElastic([&](int worker) { ProjectAll(worker, input); });
+  }
+  return logits_row(row);
+}
+
+std::span<const float> CpuHead::hidden(uint32_t row) const {
+  KV_CHECK_LT(row, step_.logits_rows());
+  KV_CHECK(hidden_wanted_);
+  return {RowOf(hidden_, row, config_.d_model), config_.d_model};
+}
+
+}  // namespace kvasir

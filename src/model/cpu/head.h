@@ -1,0 +1,62 @@
+// CpuHead: the last norm and the product that gives the logits, which it keeps until the next step.
+//
+// If every sequence asks only for its largest logit, and the weights have a sketch of the head, it
+// reads only a part of the head (head_scan.h). Thread: as CpuStep.
+#ifndef KVASIR_MODEL_CPU_HEAD_H_
+#define KVASIR_MODEL_CPU_HEAD_H_
+
+#include <cstdint>
+#include <optional>
+#include <span>
+#include <vector>
+
+#include "base/status.h"
+#include "kernels/rows/logits_row.h"
+#include "model/config/model_config.h"
+#include "model/cpu/head_scan.h"
+#include "model/cpu/step.h"
+#include "model/cpu/stream.h"
+#include "model/scratch_layout.h"
+#include "model/weights.h"
+
+namespace kvasir {
+
+class CpuHead {
+ public:
+  // All references must outlive this object.
+  CpuHead(const ModelConfig& config, const Weights& weights, CpuStep& step, CpuStream& stream);
+  void LayOut(ScratchLayout& scratch);
+  // Allocates what a scan needs, if there is a sketch. kResourceExhausted without memory.
+  Status PrepareScans();
+
+  // One thread calls Plan before the workers start. `last` is the model's last part.
+  void Plan();
+  void Run(int worker, const BoundPart& last);
+
+  // As in ModelRunner.
+  std::span<const float> logits(uint32_t row) const;
+  LogitsRow logits_row(uint32_t row) const;
+  LogitsRow AllLogits(uint32_t row);
+  std::span<const float> hidden(uint32_t row) const;
+
+ private:
+  void ProjectAll(int worker, const Activations& input);
+  void ProjectBlocks(int worker, const Activations& input, uint32_t begin, uint32_t end);
+
+  const ModelConfig& config_;
+  const Weights& weights_;
+  CpuStep& step_;
+  CpuStream& stream_;
+  std::optional<HeadScan> scan_;
+  bool scans_ = false;                // This step uses scan_.
+  bool hidden_wanted_ = false;        // By some sequence of the step.
+  std::vector<uint8_t> sums_wanted_;  // [logits rows] The sequence's wants_log_sums.
+  float* logits_ = nullptr;           // [logits rows, vocab]
+  float* maxima_ = nullptr;           // [logits rows, LogitsBlocks(vocab)]
+  float* sums_ = nullptr;             // likewise; only of rows with sums_wanted_
+  float* hidden_ = nullptr;           // [logits rows, d_model], if hidden_wanted_
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_MODEL_CPU_HEAD_H_

@@ -1,0 +1,118 @@
+#include "model/cpu/step.h"
+
+#if defined(__x86_64__)
+#include <x86intrin.h>
+#endif
+
+#include <cstring>
+#include <numeric>
+
+namespace kvasir {
+namespace {
+
+// Time stamps; 0 where there is no counter.
+uint64_t TimeStamp() {
+#if defined(__x86_64__)
+  return __rdtsc();
+#else
+  return 0;
+#endif
+}
+
+}  // namespace
+
+CpuStep::CpuStep(const StepLimits& limits, WorkerTeam& team)
+    : limits_(limits),
+      team_(team),
+      places_(limits.max_rows),
+      sources_(limits.max_logits_rows),
+      moved_(worker_count()) {}
+
+void CpuStep::Begin(const Batch& batch) {
+  last_mark_ = profile_ == nullptr ? 0 : TimeStamp();
+  batch_ = &batch;
+  rows_ = 0;
+  logits_rows_ = 0;
+  for (uint32_t s = 0; s < batch.sequences.size(); ++s) {
+    const BatchSequence& sequence = batch.sequences[s];
+    for (uint32_t i = 0; i < sequence.tokens.size(); ++i) {
+      if (i >= sequence.logits_begin) sources_[logits_rows_++] = rows_;
+      places_[rows_++] = {s, sequence.start + i, i >= sequence.logits_begin};
+    }
+  }
+  redundant_ = rows_ <= kRedundantRows;
+  drops_rows_ = !redundant_ && logits_rows_ < rows_;
+  std::fill(moved_.begin(), moved_.end(), MovedBytes{});
+  barriers_before_ = team_.barrier_count();
+}
+
+StepCounters CpuStep::End() {
+  StepCounters counters;
+  counters.steps = 1;
+  counters.rows = batch_->row_count();
+  counters.barriers = team_.barrier_count() - barriers_before_;
+  for (const MovedBytes& moved : moved_) {
+    counters.weight_bytes += moved.weights;
+    counters.kv_read_bytes += moved.kv_read;
+    counters.kv_written_bytes += moved.kv_written;
+  }
+  if (profile_ != nullptr) Mark(StepPhase::kHead, /*waited=*/true);
+  batch_ = nullptr;
+  return counters;
+}
+
+void CpuStep::MoveLogitsRows(float* values, uint32_t width) const {
+  for (uint32_t row = 0; row < logits_rows_; ++row) {
+    std::memmove(RowOf(values, row, width), RowOf(values, sources_[row], width),
+                 width * sizeof(float));
+  }
+}
+
+void CpuStep::KeepLogitsRows() {
+  rows_ = logits_rows_;
+  std::iota(sources_.begin(), sources_.begin() + rows_, 0u);
+}
+
+void CpuStep::Mark(StepPhase phase, bool waited) {
+  const uint64_t now = TimeStamp();
+  StepProfile::Ticks& ticks = profile_->phases[static_cast<size_t>(phase)];
+  (waited ? ticks.wait : ticks.work) += now - last_mark_;
+  last_mark_ = now;
+}
+
+void CpuStep::MultiplyPanels(int worker, const Activations& input,
+                             std::span<const Product> products, uint32_t row_block, uint32_t begin,
+                             uint32_t end) {
+  uint32_t first = 0;
+  for (const Product& product : products) {
+    const uint32_t count = product.matrix->panel_count();
+    const uint32_t from = std::max(begin, first);
+    const uint32_t to = std::min(end, first + count);
+    if (from < to) {
+      MatMulRowBlock(*product.matrix, input, row_block, from - first, to - first, product.store,
+                     product.out, product.out_stride);
+      if (row_block == 0) {
+        moved(worker).weights +=
+            (to - from) * PackedPanelBytes(product.matrix->format, product.matrix->cols);
+      }
+    }
+    first += count;
+  }
+}
+
+void CpuStep::Multiply(int worker, StepPhase phase, const Activations& input,
+                       std::span<const Product> products) {
+  uint32_t panels = 0;
+  for (const Product& product : products) panels += product.matrix->panel_count();
+  const uint32_t grain = PanelGrain(panels, input.rows, team_.worker_count());
+  const uint32_t units = panels * RowBlocks(input.rows, input.cols);
+  // Workers claim neighbouring units, so that each reads one run of the weights.
+  team_.ClaimNear(worker, units, grain, [&](uint32_t begin, uint32_t end) {
+    ForRowBlocks(panels, begin, end, [&](uint32_t block, uint32_t from, uint32_t to) {
+      MultiplyPanels(worker, input, products, block, from, to);
+    });
+  });
+  EndPhase(worker, phase);
+}
+
+}  // namespace kvasir

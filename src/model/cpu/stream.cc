@@ -1,0 +1,115 @@
+#include "model/cpu/stream.h"
+
+#include <algorithm>
+#include <cstring>
+
+#include "kernels/rows/row_ops.h"
+
+namespace kvasir {
+
+CpuStream::CpuStream(const ModelConfig& config, const Weights& weights, CpuStep& step)
+    : config_(config),
+      embedding_(weights.token_embedding()),
+      step_(step),
+      width_(config.d_model),
+      keeps_branches_(!AllPartsAddPlainly(config)),
+      float_inputs_(weights.has_float_matrices()),
+      own_(step.worker_count()) {}
+
+void CpuStream::LayOut(ScratchLayout& scratch) {
+  const StepLimits& limits = step_.limits();
+  const uint32_t normed_rows = std::max(limits.max_rows, limits.max_logits_rows);
+  x_ = scratch.Take<float>(size_t{limits.max_rows} * width_);
+  branch_ = scratch.Take<float>(size_t{limits.max_rows} * width_);
+  normed_.values = scratch.Take<float>(size_t{normed_rows} * width_);
+  normed_.quantized = scratch.Take<std::byte>(ActivationBytes(normed_rows, width_));
+}
+
+void CpuStream::LayOutWorker(int worker, ScratchLayout& scratch) {
+  constexpr uint32_t kRows = CpuStep::kRedundantRows;
+  WorkerBuffers& own = own_[static_cast<size_t>(worker)];
+  own.x = scratch.Take<float>(size_t{kRows} * width_);
+  own.row = scratch.Take<float>(width_);
+  own.branch = scratch.Take<float>(width_);
+  own.normed.values = scratch.Take<float>(size_t{kRows} * width_);
+  own.normed.quantized = scratch.Take<std::byte>(ActivationBytes(kRows, width_));
+}
+
+void CpuStream::LookUp(uint32_t row, float* x) const {
+  const CpuStep::RowPlace& place = step_.place(row);
+  const BatchSequence& sequence = step_.batch().sequences[place.sequence];
+  const TokenId token = sequence.tokens[place.position - sequence.start];
+  const std::span<float> values(RowOf(x, row, width_), width_);
+  UnpackRow(embedding_, static_cast<uint32_t>(Index(token)), values);
+  if (config_.embedding_scale != 1.0) Scale(values, static_cast<float>(config_.embedding_scale));
+}
+
+void CpuStream::EmbedOwnRows(int worker) {
+  if (!has_own_x()) return;
+  for (uint32_t row = 0; row < step_.rows(); ++row) LookUp(row, OwnOf(worker).x);
+}
+
+void CpuStream::EmbedRow(int worker, uint32_t row) {
+  if (!has_own_x()) LookUp(row, x_);
+  step_.moved(worker).weights += PackedPanelBytes(embedding_.format, embedding_.cols) / kPanelRows;
+}
+
+std::span<float> CpuStream::NormalizeRow(int worker, uint32_t row, const BoundPart* before,
+                                         std::span<const float> norm) {
+  const WorkerBuffers& own = OwnOf(worker);
+  const std::span<float> x(RowOf(has_own_x() ? own.x : x_, row, width_), width_);
+  if (keeps_branches_ && before != nullptr) {
+    // Other workers may read this row of branch_ too, so it stays as it is.
+    const std::span<const float> product(RowOf(branch_, row, width_), width_);
+    const std::span<const float> post_norm = before->vector(kPostNormRole);
+    const std::span<float> branch(own.branch, width_);
+    if (post_norm.empty()) {
+      std::copy(product.begin(), product.end(), branch.begin());
+    } else {
+      RmsNorm(product, post_norm, config_.norm_eps, branch);
+    }
+    Add(x, branch);
+  }
+  const std::span<float> out(own.row, width_);
+  RmsNorm(x, norm, config_.norm_eps, out);
+  return out;
+}
+
+void CpuStream::SetNormed(int worker, uint32_t row, uint32_t rows, std::span<const float> values,
+                          bool with_floats) {
+  if (with_floats || float_inputs_) {
+    std::memcpy(RowOf(NormedOf(worker).values, row, width_), values.data(), values.size_bytes());
+  }
+  QuantizeRow(values, row, Normed(worker, rows));
+}
+
+Activations CpuStream::Normed(int worker, uint32_t rows) const {
+  const NormedRows& normed = NormedOf(worker);
+  return {rows, width_, normed.values, normed.quantized};
+}
+
+Activations CpuStream::Normalize(int worker, StepPhase phase, const BoundPart* before,
+                                 std::span<const float> norm) {
+  const uint32_t rows = step_.rows();
+  const auto body = [&](uint32_t begin, uint32_t end) {
+    for (uint32_t row = begin; row < end; ++row) {
+      SetNormed(worker, row, rows, NormalizeRow(worker, row, before, norm), /*with_floats=*/false);
+    }
+  };
+  if (step_.redundant()) {
+    body(0, rows);
+    step_.EndWork(worker, phase);
+  } else {
+    step_.ShareRows(worker, phase, rows, body);
+  }
+  return Normed(worker, rows);
+}
+
+void CpuStream::AddProduct(int worker, StepPhase phase, const PackedMatrix& matrix,
+                           const Activations& input) {
+  const CpuStep::Product product = {&matrix, keeps_branches_ ? branch_ : x_, width_,
+                                    keeps_branches_ ? Store::kAssign : Store::kAdd};
+  step_.Multiply(worker, phase, input, {&product, 1});
+}
+
+}  // namespace kvasir

@@ -1,0 +1,83 @@
+// CpuStream: the residual stream x of a step, which every part reads through its norm and adds to.
+//
+// Where all parts of a model add plainly, a part's last product adds to x. Otherwise that product
+// is kept as a branch, and the next norm adds it, which saves a phase. Workers that normalize for
+// themselves then also keep an x of their own. Thread: as CpuStep.
+#ifndef KVASIR_MODEL_CPU_STREAM_H_
+#define KVASIR_MODEL_CPU_STREAM_H_
+
+#include <cstddef>
+#include <cstdint>
+#include <span>
+#include <vector>
+
+#include "kernels/matmul/matmul.h"
+#include "model/config/model_config.h"
+#include "model/cpu/step.h"
+#include "model/scratch_layout.h"
+#include "model/weights.h"
+
+namespace kvasir {
+
+class CpuStream {
+ public:
+  // All references must outlive the stream.
+  CpuStream(const ModelConfig& config, const Weights& weights, CpuStep& step);
+  void LayOut(ScratchLayout& scratch);
+  void LayOutWorker(int worker, ScratchLayout& scratch);
+
+  // x begins as the embeddings. Every worker calls EmbedOwnRows, and one worker EmbedRow for each row.
+  void EmbedOwnRows(int worker);
+  void EmbedRow(int worker, uint32_t row);
+
+  // The phase before a part: norm(x) of all rows. `before` is the part before, or null.
+  Activations Normalize(int worker, StepPhase phase, const BoundPart* before,
+                        std::span<const float> norm);
+  // The last phase of a part: the product that joins x.
+  void AddProduct(int worker, StepPhase phase, const PackedMatrix& matrix,
+                  const Activations& input);
+
+  // The pieces of Normalize. NormalizeRow returns the worker's own buffer, which its next call
+  // overwrites. SetNormed makes `values` a row of Normed; as floats too if `with_floats`.
+  std::span<float> NormalizeRow(int worker, uint32_t row, const BoundPart* before,
+                                std::span<const float> norm);
+  void SetNormed(int worker, uint32_t row, uint32_t rows, std::span<const float> values,
+                 bool with_floats);
+  Activations Normed(int worker, uint32_t rows) const;
+
+  void MoveLogitsRows() const { step_.MoveLogitsRows(x_, width_); }
+
+ private:
+  struct NormedRows {
+    float* values = nullptr;
+    std::byte* quantized = nullptr;
+  };
+  struct WorkerBuffers {
+    float* x = nullptr;       // [kRedundantRows, d_model]
+    float* row = nullptr;     // [d_model]
+    float* branch = nullptr;  // [d_model]
+    NormedRows normed;        // [kRedundantRows, d_model]
+  };
+
+  bool has_own_x() const { return step_.redundant() && keeps_branches_; }
+  const WorkerBuffers& OwnOf(int worker) const { return own_[static_cast<size_t>(worker)]; }
+  const NormedRows& NormedOf(int worker) const {
+    return step_.redundant() ? OwnOf(worker).normed : normed_;
+  }
+  void LookUp(uint32_t row, float* x) const;
+
+  const ModelConfig& config_;
+  const PackedMatrix& embedding_;
+  CpuStep& step_;
+  const uint32_t width_;
+  const bool keeps_branches_;
+  const bool float_inputs_;         // Some matrix multiplies floats, not their int8 form.
+  float* x_ = nullptr;              // [rows, d_model]
+  float* branch_ = nullptr;         // likewise
+  NormedRows normed_;               // likewise
+  std::vector<WorkerBuffers> own_;  // [workers]
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_MODEL_CPU_STREAM_H_

@@ -1,0 +1,25 @@
+// Which models a GPU can compute.
+//
+// The GPU's units name the settings that they apply. So a kind of part or a setting that is added
+// for the CPU is refused here until the GPU has it too.
+#ifndef KVASIR_MODEL_GPU_SUPPORT_H_
+#define KVASIR_MODEL_GPU_SUPPORT_H_
+
+#include <span>
+#include <string_view>
+
+#include "base/status.h"
+#include "kv/layout.h"
+#include "model/config/model_config.h"
+
+namespace kvasir {
+
+// kUnimplemented, with the first thing that the GPU lacks and its layer.
+Status CheckGpuSupport(const ModelConfig& config, const KvLayout& layout);
+
+// The same for one part.
+Status CheckGpuSupport(std::string_view kind, std::span<const ModelSetting> settings);
+
+}  // namespace kvasir
+
+#endif  // KVASIR_MODEL_GPU_SUPPORT_H_

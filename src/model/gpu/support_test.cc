@@ -1,0 +1,30 @@
+#include "model/gpu/support.h"
+
+#include <gmock/gmock.h>
+#include <gtest/gtest.h>
+
+#include <string>
+#include <vector>
+
+namespace kvasir {
+namespace {
+
+TEST(GpuSupport, AKindThatTheGpuLacksIsRefusedByName) {
+  const Status status = CheckGpuSupport("experts", {});
+  EXPECT_EQ(status.code(), StatusCode::kUnimplemented);
+  EXPECT_EQ(MessageOf(status),
+            "a GPU cannot compute parts of the kind 'experts'; use --device cpu");
+}
+
+TEST(GpuSupport, ASettingThatTheGpuLacksIsRefusedByName) {
+  for (const Part& part : {Part{"norm", Attention{}}, Part{"norm", FeedForward{}}}) {
+    std::vector<ModelSetting> settings = part.Settings();
+    EXPECT_TRUE(CheckGpuSupport(part.kind(), settings).ok());
+    settings.push_back({"sinks", true});
+    EXPECT_THAT(std::string(MessageOf(CheckGpuSupport(part.kind(), settings))),
+                testing::HasSubstr(std::string(part.kind()) + " with the setting 'sinks'"));
+  }
+}
+
+}  // namespace
+}  // namespace kvasir

@@ -1,0 +1,81 @@
+// A layer is a list of parts. Each part reads the residual stream x and adds to it:
+//
+//   x += [post_norm](operation(norm(x)))
+//
+// Each kind of operation is one unit of this folder, which states these things once:
+//
+//   kKind, kTensorNames  its name, and the names of its tensors by role
+//   Check                which settings make sense and suit the kernels
+//   ListTensors          the tensors that it reads, with their shapes
+//   Kept                 what it keeps in the cache
+//   Cost                 its arithmetic for one token
+//   Settings             all that changes its results
+//   Describe             its words in `kvasir inspect`
+//
+// Checks of files, repacking, quantizing, the KV layout, the costs of steps and `kvasir inspect`
+// follow from them. The settings enter the names of KV blocks. So list a setting that is added
+// later only where it differs from its default: models without it then keep their names.
+// Values, without pointers into a file.
+#ifndef KVASIR_MODEL_LAYERS_PART_H_
+#define KVASIR_MODEL_LAYERS_PART_H_
+
+#include <cstdint>
+#include <optional>
+#include <string_view>
+#include <utility>
+#include <variant>
+#include <vector>
+
+#include "base/status.h"
+#include "kv/layout.h"
+#include "model/layers/attention.h"
+#include "model/layers/feed_forward.h"
+#include "model/layers/statements.h"
+
+namespace kvasir {
+
+using Operation = std::variant<Attention, FeedForward>;
+
+struct Part {
+  std::string_view norm;  // A constant: the name of the RMS norm's tensor after "blk.<layer>.".
+  Operation operation;
+  std::string_view post_norm = {};  // Likewise; empty: none.
+
+  // Whether the operation's result joins the residual stream unchanged.
+  bool adds_plainly() const { return post_norm.empty(); }
+
+  // The operation's statements, with the norms included.
+  std::string_view kind() const;
+  Status Check(uint32_t context_length) const;
+  std::vector<TensorUse> Tensors(uint32_t layer, uint32_t d_model) const;
+  std::optional<KeptKv> Kept() const;
+  PartCost Cost(uint32_t d_model) const;
+  std::vector<ModelSetting> Settings() const;
+  std::vector<Phrase> Describe() const;
+};
+
+struct Layer {
+  std::vector<Part> parts;  // At most one of them keeps something in the cache.
+
+  std::optional<KeptKv> Kept() const;
+
+  // The first operation of a kind, or null.
+  template <typename Kind>
+  const Kind* Find() const {
+    for (const Part& part : parts) {
+      if (const Kind* found = std::get_if<Kind>(&part.operation)) return found;
+    }
+    return nullptr;
+  }
+  template <typename Kind>
+  Kind* Find() {
+    return const_cast<Kind*>(std::as_const(*this).template Find<Kind>());
+  }
+};
+
+// Whether some kind calls the tensor of this name (after "blk.<layer>.") sensitive.
+bool IsSensitiveTensor(std::string_view name);
+
+}  // namespace kvasir
+
+#endif  // KVASIR_MODEL_LAYERS_PART_H_

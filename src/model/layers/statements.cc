@@ -1,0 +1,51 @@
+#include "model/layers/statements.h"
+
+#include "base/check.h"
+#include "kernels/matmul/matmul.h"
+
+namespace kvasir {
+
+Status CheckWidth(std::string_view what, uint32_t width) {
+  if (width % kActivationBlock == 0) return OkStatus();
+  return InvalidArgument("the {} of {} is not a multiple of {}", what, width, kActivationBlock);
+}
+
+Status CheckSoftCap(double cap) {
+  if (cap == 0.0 || (cap >= 1e-3 && cap <= 1e6)) return OkStatus();
+  return InvalidArgument("a soft cap of {} is not within 0.001 to 1000000", cap);
+}
+
+std::string LayerTensorName(uint32_t layer, std::string_view name) {
+  return fmt::format("blk.{}.{}", layer, name);
+}
+
+void TensorList::Fused(uint32_t role, std::initializer_list<Rows> pieces, uint32_t cols) {
+  KV_CHECK_LT(role, names_.size());
+  TensorUse use{.name = LayerTensorName(layer_, names_[role].name), .cols = cols};
+  for (const Rows& piece : pieces) use.file_rows += piece.count;
+  for (const Rows& piece : pieces) {
+    KV_CHECK_LT(piece.role, kNormRole);
+    use.role = piece.role;
+    use.rows = piece.count;
+    out_.push_back(use);
+    use.first_row += piece.count;
+  }
+}
+
+std::string ModelSetting::ExactText() const {
+  // {:a} prints a number exactly; a decimal form could merge two configurations.
+  struct {
+    std::string operator()(bool flag) const { return fmt::format("{}", flag); }
+    std::string operator()(uint32_t count) const { return fmt::format("{}", count); }
+    std::string operator()(double number) const { return fmt::format("{:a}", number); }
+    std::string operator()(const Choice& choice) const { return fmt::format("{}", choice.number); }
+    std::string operator()(const std::vector<float>& numbers) const {
+      std::string text;
+      for (const float number : numbers) text += fmt::format(" {:a}", number);
+      return text;
+    }
+  } print;
+  return std::visit(print, value);
+}
+
+}  // namespace kvasir

@@ -1,0 +1,35 @@
+#include "model/position_table.h"
+
+#include <utility>
+
+#include "kernels/rows/row_ops.h"
+
+namespace kvasir {
+
+PositionTable::PositionTable(const ModelConfig& config) : places_(config.layer_count()) {
+  for (uint32_t i = 0; i < config.layer_count(); ++i) {
+    const Attention* attention = config.layers[i].Find<Attention>();
+    if (attention == nullptr) continue;
+    if (attention->rope.dim != 0) places_[i].angles = PlaceAngles(attention->rope);
+  }
+}
+
+uint32_t PositionTable::PlaceAngles(const RopeConfig& rope) {
+  std::vector<double> frequencies = rope.Frequencies();
+  for (const Turn& turn : turns_) {
+    if (turn.frequencies == frequencies && turn.magnitude == rope.magnitude) return turn.offset;
+  }
+  turns_.push_back({std::move(frequencies), rope.magnitude, record_floats_});
+  record_floats_ += rope.dim;
+  return turns_.back().offset;
+}
+
+void PositionTable::Fill(uint32_t position, float* record) const {
+  for (const Turn& turn : turns_) {
+    const size_t half = turn.frequencies.size();
+    float* const cosine = record + turn.offset;
+    RopeTable(position, turn.frequencies, {cosine, half}, {cosine + half, half}, turn.magnitude);
+  }
+}
+
+}  // namespace kvasir

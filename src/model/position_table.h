@@ -1,0 +1,44 @@
+// PositionTable: the numbers that attention derives from a token's position.
+//
+// A runner fills one record of floats for each row of a step, for all layers. Layers that turn alike
+// share their cosines and sines. Thread: immutable.
+#ifndef KVASIR_MODEL_POSITION_TABLE_H_
+#define KVASIR_MODEL_POSITION_TABLE_H_
+
+#include <cstdint>
+#include <vector>
+
+#include "model/config/model_config.h"
+
+namespace kvasir {
+
+class PositionTable {
+ public:
+  // Where a layer's attention finds its numbers in a record.
+  struct Place {
+    uint32_t angles = 0;  // Cosines [rope.dim / 2], then as many sines.
+  };
+
+  explicit PositionTable(const ModelConfig& config);
+
+  uint32_t record_floats() const { return record_floats_; }
+  Place place(uint32_t layer) const { return places_[layer]; }
+  void Fill(uint32_t position, float* record) const;
+
+ private:
+  struct Turn {
+    std::vector<double> frequencies;
+    double magnitude;
+    uint32_t offset;
+  };
+
+  uint32_t PlaceAngles(const RopeConfig& rope);
+
+  std::vector<Turn> turns_;
+  std::vector<Place> places_;  // [layers]
+  uint32_t record_floats_ = 0;
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_MODEL_POSITION_TABLE_H_
