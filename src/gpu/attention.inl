@@ -252,6 +252,11 @@ GPU_INLINE void PrepareHeads(const PrepareHeadsParams& p) {
         each([&](I32 at) { return Get<F32>(head, at) * factor * Get<F32>(norm, at); });
       }
       if (what < 2) Rotate(p, angles, head);
+      if (what == 0 && p.factor_offset != 0) {
+        const char* const record = p.rows + BlockX() * p.row_stride;
+        const F32 factor = Set1(*reinterpret_cast<const float*>(record + p.factor_offset));
+        each([&](I32 at) { return Get<F32>(head, at) * factor; });
+      }
       const KvType type = what == 2 ? p.kv.v_type : p.kv.k_type;
       if (what == 2 ? SpreadsV(type) : SpreadsK(type)) SpreadHead(head, p.head_dim);
       if (what == 0) {

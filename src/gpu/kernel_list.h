@@ -33,7 +33,8 @@ struct CompleteUnit {
   uint32_t unit;      // In the block.
 };
 
-// x += [norm](branch), if there is a branch; then records (and floats) of normalized x.
+// x += branch_scale * [norm](branch), if there is a branch; then records (and floats) of
+// scale * norm(x).
 struct NormalizeParams {
   char* rows;  // StepRow records.
   size_t row_stride;
@@ -44,9 +45,11 @@ struct NormalizeParams {
   const float* norm;         // [width]
   unsigned char* records;
   float* values;  // [rows][width] or null.
-  float* hidden;  // The same again, or null.
+  float* hidden;  // The same without the scale, or null.
   uint32_t width;
   float epsilon;
+  float branch_scale;
+  float scale;
 };
 
 // Products of the same activations with up to three matrices of one format and width.
@@ -102,9 +105,10 @@ struct LayerKv {
 struct PrepareHeadsParams {
   const char* rows;
   size_t row_stride;
-  size_t angle_offset;  // In the record of a row: cosines, then sines.
-  float* q;             // [rows][heads][head_dim], changed in place.
-  const float* k;       // [rows][kv_heads][head_dim]
+  size_t angle_offset;   // In the record of a row: cosines, then sines.
+  size_t factor_offset;  // Likewise: the factor of the queries; 0: none.
+  float* q;              // [rows][heads][head_dim], changed in place.
+  const float* k;        // [rows][kv_heads][head_dim]
   const float* v;
   const float* bias[3];  // For q, k and v; null: none.
   const float* norm[2];  // For q and k; null: none.

@@ -76,7 +76,7 @@ GPU_INLINE void Normalize(const NormalizeParams& p) {
         const I32 at = Lane() * 4;
         F32 added = Get<F32>(branch + i, at);
         if (p.branch_norm != nullptr) added = added * factor * Get<F32>(p.branch_norm + i, at);
-        Put(x + i, Lane(), Get<F32>(x + i, at) + added);
+        Put(x + i, Lane(), Get<F32>(x + i, at) + added * Set1(p.branch_scale));
       }
     });
   }
@@ -88,8 +88,9 @@ GPU_INLINE void Normalize(const NormalizeParams& p) {
       const F32 normed = Get<F32>(x + b * 32, at) * factor * Get<F32>(p.norm + b * 32, at);
       const size_t first = size_t{out_row} * p.width + b * 32;
       if (p.hidden != nullptr) Put(p.hidden + first, Lane(), normed);
-      if (p.values != nullptr) Put(p.values + first, Lane(), normed);
-      WriteRecord(normed, p.records + (size_t{out_row} * blocks + b) * matmul::kRecordBytes);
+      const F32 scaled = normed * Set1(p.scale);
+      if (p.values != nullptr) Put(p.values + first, Lane(), scaled);
+      WriteRecord(scaled, p.records + (size_t{out_row} * blocks + b) * matmul::kRecordBytes);
     }
   });
 }

@@ -11,6 +11,9 @@ PositionTable::PositionTable(const ModelConfig& config) : places_(config.layer_c
     const Attention* attention = config.layers[i].Find<Attention>();
     if (attention == nullptr) continue;
     if (attention->rope.dim != 0) places_[i].angles = PlaceAngles(attention->rope);
+    if (attention->query_growth.rate != 0.0) {
+      places_[i].query_factor = PlaceFactor(attention->query_growth);
+    }
   }
 }
 
@@ -24,12 +27,22 @@ uint32_t PositionTable::PlaceAngles(const RopeConfig& rope) {
   return turns_.back().offset;
 }
 
+uint32_t PositionTable::PlaceFactor(const QueryGrowth& growth) {
+  for (const Factor& factor : factors_) {
+    if (factor.growth == growth) return factor.offset;
+  }
+  factors_.push_back({growth, record_floats_});
+  record_floats_ += 4;  // What follows in a record stays aligned to 16 bytes.
+  return factors_.back().offset;
+}
+
 void PositionTable::Fill(uint32_t position, float* record) const {
   for (const Turn& turn : turns_) {
     const size_t half = turn.frequencies.size();
     float* const cosine = record + turn.offset;
     RopeTable(position, turn.frequencies, {cosine, half}, {cosine + half, half}, turn.magnitude);
   }
+  for (const Factor& factor : factors_) record[factor.offset] = factor.growth.At(position);
 }
 
 }  // namespace kvasir

@@ -16,7 +16,8 @@ class PositionTable {
  public:
   // Where a layer's attention finds its numbers in a record.
   struct Place {
-    uint32_t angles = 0;  // Cosines [rope.dim / 2], then as many sines.
+    uint32_t angles = 0;        // Cosines [rope.dim / 2], then as many sines.
+    uint32_t query_factor = 0;  // QueryGrowth::At, if its rate is not 0.
   };
 
   explicit PositionTable(const ModelConfig& config);
@@ -31,10 +32,16 @@ class PositionTable {
     double magnitude;
     uint32_t offset;
   };
+  struct Factor {
+    QueryGrowth growth;
+    uint32_t offset;
+  };
 
   uint32_t PlaceAngles(const RopeConfig& rope);
+  uint32_t PlaceFactor(const QueryGrowth& growth);
 
   std::vector<Turn> turns_;
+  std::vector<Factor> factors_;
   std::vector<Place> places_;  // [layers]
   uint32_t record_floats_ = 0;
 };

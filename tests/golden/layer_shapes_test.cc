@@ -56,6 +56,7 @@ std::vector<Layer> LayersOfTwoGroups() {
   fourth.rope.dim = 0;
   fourth.qkv_bias = true;
   fourth.cap = 2.0;
+  fourth.query_growth = {0.25, 50};
   return layers;
 }
 
@@ -67,9 +68,11 @@ std::vector<Layer> LayersOfFourGroups() {
   return layers;
 }
 
-// With a norm after one part only, so that the others join the stream as branches without one.
+// With a norm after one part and scales for two, so that all results join the stream as branches.
 std::vector<Layer> WithOnePostNorm(std::vector<Layer> layers) {
   layers[0].parts[1].post_norm = "post_ffw_norm.weight";
+  layers[0].parts[1].scale = 0.75;
+  layers.back().parts[0].scale = 0.5;
   return layers;
 }
 
@@ -81,6 +84,7 @@ class UnevenModel {
     config_.context_length = kUnevenTokens;
     config_.vocab_size = kUnevenVocab;
     config_.norm_eps = 1e-5f;
+    config_.logit_scale = 0.75;
     config_.tied_head = true;
     config_.layers = std::move(layers);
     Rng rng(3);
@@ -171,7 +175,7 @@ TEST(LayerShapes, TheCpuAgreesWithTheReferenceAtEveryPosition) {
     const std::vector<float> logits = model.CpuLogits(100, 0);
     ASSERT_EQ(logits.size(), size_t{kUnevenTokens} * kUnevenVocab);
     for (size_t i = 0; i < logits.size(); ++i) {
-      // Logits have a deviation of 1, and K and V are rounded to half precision.
+      // Logits have a deviation near 1, and K and V are rounded to half precision.
       ASSERT_NEAR(logits[i], expected[i / kUnevenVocab][i % kUnevenVocab], 5e-3) << i;
     }
   }

@@ -126,7 +126,12 @@ class Builder {
       if (value.is_string()) writer_.String(name, value.get<std::string>());
       if (value.is_number_unsigned()) writer_.Uint(name, value.get<uint32_t>());
       if (value.is_number_float()) writer_.Float(name, value.get<float>());
+      if (value.is_boolean()) writer_.Bool(name, value.get<bool>());
       if (!value.is_array()) continue;
+      if (!value[0].is_boolean()) {
+        writer_.Numbers(name, GgufType::kInt32, value.get<std::vector<int32_t>>());
+        continue;
+      }
       std::vector<uint8_t> flags;
       for (const Json& flag : value) flags.push_back(flag.get<bool>() ? 1 : 0);
       writer_.Numbers(name, GgufType::kBool, flags);
@@ -178,11 +183,13 @@ class Builder {
 }  // namespace
 
 std::vector<TinyVariant> LoadTinyVariants() {
-  std::ifstream stream(std::string(KVASIR_GOLDEN_DIR) + "/architectures.json");
-  const Json json = Json::parse(stream);
   std::vector<TinyVariant> variants;
-  for (const Json& entry : json["variants"]) {
-    variants.push_back(Builder(entry).Build(json["vocab"].get<uint32_t>()));
+  for (const char* name : {"/architectures.json", "/families.json"}) {
+    std::ifstream stream(std::string(KVASIR_GOLDEN_DIR) + name);
+    const Json json = Json::parse(stream);
+    for (const Json& entry : json["variants"]) {
+      variants.push_back(Builder(entry).Build(json["vocab"].get<uint32_t>()));
+    }
   }
   return variants;
 }

@@ -46,6 +46,8 @@ Status CheckSettings(const ModelConfig& config) {
     }
     if (keeping > 1) return Unimplemented("{} parts of one layer keep KV", keeping);
   }
+  KV_RETURN_IF_ERROR(CheckScale("embeddings", config.embedding_scale));
+  KV_RETURN_IF_ERROR(CheckScale("logits", config.logit_scale));
   return CheckSoftCap(config.logit_cap);
 }
 

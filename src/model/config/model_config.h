@@ -5,7 +5,7 @@
 //
 //   x = embedding[token] * embedding_scale
 //   each part of each layer adds to x (model/layers/part.h)
-//   logits = [cap](norm(x) Whead)
+//   logits = [cap]((logit_scale * norm(x)) Whead)
 //
 // Every norm is an RMS norm with norm_eps. A cap turns a value s into cap * tanh(s / cap).
 // A value; no pointers into the file. Thread: immutable after reading.
@@ -42,6 +42,7 @@ struct ModelConfig {
   float norm_eps = 0.0f;
   bool tied_head = false;  // The head is the embedding.
   double embedding_scale = 1.0;
+  double logit_scale = 1.0;
   double logit_cap = 0.0;  // 0: none.
   std::vector<Layer> layers;
 

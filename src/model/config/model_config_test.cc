@@ -237,6 +237,15 @@ TEST(ModelConfig, CanonicalTextTellsModelsApart) {
       [](Attention& a, FeedForward&) { a.rope.yarn.beta_fast = 31.0; },
       [](Attention& a, FeedForward&) { a.rope.yarn.beta_slow = 2.0; },
       [](Attention& a, FeedForward&) { a.cap = 50.0; },
+      [](Attention& a, FeedForward&) {
+        a.query_growth = {0.1, 16};
+      },
+      [](Attention& a, FeedForward&) {
+        a.query_growth = {0.2, 16};
+      },
+      [](Attention& a, FeedForward&) {
+        a.query_growth = {0.1, 17};
+      },
       [](Attention& a, FeedForward&) { a.qkv_bias = true; },
       [](Attention& a, FeedForward&) { a.fused_qkv = true; },
       [](Attention&, FeedForward& f) { f.width = 32; },
@@ -248,6 +257,9 @@ TEST(ModelConfig, CanonicalTextTellsModelsApart) {
       [](ModelConfig& c) { c.tied_head = false; },
       [](ModelConfig& c) { c.embedding_scale = 1.0; },
       [](ModelConfig& c) { c.logit_cap = 30.0; },
+      [](ModelConfig& c) { c.logit_scale = 0.5; },
+      [](ModelConfig& c) { c.layers[1].parts[0].scale = 0.5; },
+      [](ModelConfig& c) { c.layers[1].parts[1].scale = 0.5; },
       [](ModelConfig& c) { c.layers[1].parts[0].post_norm = {}; },
       [](ModelConfig& c) { c.layers[1].parts[1].post_norm = {}; },
       [](ModelConfig& c) { c.layers[1].parts.pop_back(); },
@@ -269,6 +281,24 @@ TEST(ModelConfig, CanonicalTextTellsModelsApart) {
     changes[i](other);
     EXPECT_TRUE(texts.insert(CanonicalText(other)).second) << i;
   }
+}
+
+// Stored KV has its names from this text. tests/compat holds the short form to the last release's.
+TEST(ModelConfig, TheLongCanonicalTextNeverChanges) {
+  ModelConfig config = *Read(TinyModel("llama", {.layers = 1}));
+  config.logit_scale = 0.25;
+  config.layers[0].parts[1].scale = 0.5;
+  config.layers[0].Find<Attention>()->query_growth = {0.125, 16};
+  EXPECT_EQ(CanonicalText(config),
+            "model 3;llama,layer_count 1,d_model 64,vocab_size 40,norm_eps 0x1.4f8b58p-17,"
+            "tied_head true,embedding_scale 0x1p+0,logit_cap 0x0p+0,logit_scale 0x1p-2;layer;"
+            "attention,head_count 4,kv_head_count 2,head_dim 16,window 0,rope_dim 16,"
+            "rope_pairing 0,rope_base 0x1.388p+13,rope_factor 0x1p+0,yarn_original_context 0,"
+            "yarn_beta_fast 0x1p+5,yarn_beta_slow 0x1p+0,rope_divisors ,rope_magnitude 0x1p+0,"
+            "attention_scale 0x1p-2,attention_cap 0x0p+0,qk_norm false,qkv_bias false,"
+            "fused_qkv false,query_growth_rate 0x1p-3,query_growth_period 16,post_norms false;"
+            "feed-forward,d_ffn 96,activation 0,fused_gate_up false,post_norms false,"
+            "residual_scale 0x1p-1");
 }
 
 TEST(ModelConfig, RefusesListsOfSizesThatDoNotFitTheLayers) {

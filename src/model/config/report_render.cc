@@ -106,6 +106,8 @@ class Phrases {
 
 void AddConfig(const ModelConfig& config, Lines& lines) {
   Phrases phrases(config);
+  if (config.logit_scale != 1.0)
+    phrases.Add({"scales", fmt::format("logits {:g}", config.logit_scale)});
   lines.Gap();
   lines.Add("layers", fmt::format("{}", config.layer_count()));
   lines.Add("width", fmt::format("{}{}", config.d_model, phrases.TakeJoined("width", ", ")));

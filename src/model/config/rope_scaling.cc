@@ -93,11 +93,16 @@ Status ReadYarn(const GgufFile& file, const ScalingKeys& keys, RopeConfig& rope)
   if (extrapolation != nullptr && extrapolation->AsFloat() != 1.0) {
     return keys.Unsupported("scaling.yarn_ext_factor", "an extrapolation factor other than 1");
   }
-  const GgufEntry* log_multiplier = keys.Find("scaling.yarn_log_multiplier");
-  if (log_multiplier != nullptr && log_multiplier->AsFloat() != 0.0) {
-    return keys.Unsupported("scaling.yarn_log_multiplier", "a multiplier of the logarithm");
-  }
   return OkStatus();
+}
+
+// 0 if the file has none.
+StatusOr<double> ReadLogMultiplier(const ScalingKeys& keys, bool is_allowed) {
+  constexpr std::string_view kKey = "scaling.yarn_log_multiplier";
+  const GgufEntry* entry = keys.Find(kKey);
+  if (entry == nullptr || entry->AsFloat() == 0.0) return 0.0;
+  if (!is_allowed) return keys.Unsupported(kKey, "a multiplier of the logarithm");
+  return keys.PositiveOr(kKey, 0.0);
 }
 
 // Keys that only YaRN gives a meaning to.
@@ -113,15 +118,17 @@ Status RefuseYarnKeys(const ScalingKeys& keys, std::string_view type) {
 
 }  // namespace
 
-Status ReadRopeScaling(const GgufFile& file, std::string_view architecture, RopeConfig& rope) {
+Status ReadRopeScaling(const GgufFile& file, std::string_view architecture, RopeConfig& rope,
+                       bool log_multiplier) {
   const ScalingKeys keys(file, architecture);
   KV_ASSIGN_OR_RETURN(const std::string_view type, ReadType(file, keys));
   KV_ASSIGN_OR_RETURN(const double factor, ReadFactor(keys, type));
   KV_ASSIGN_OR_RETURN(rope.magnitude, keys.PositiveOr("scaling.attn_factor", 1.0));
   if (type == "yarn") {
     KV_RETURN_IF_ERROR(ReadYarn(file, keys, rope));
-    KV_ASSIGN_OR_RETURN(const double magnitude,
-                        keys.PositiveOr("scaling.yarn_attn_factor", YarnMagnitude(factor)));
+    KV_ASSIGN_OR_RETURN(const double multiplier, ReadLogMultiplier(keys, log_multiplier));
+    KV_ASSIGN_OR_RETURN(const double magnitude, keys.PositiveOr("scaling.yarn_attn_factor",
+                                                                YarnMagnitude(factor, multiplier)));
     rope.magnitude *= magnitude;
   } else {
     KV_RETURN_IF_ERROR(RefuseYarnKeys(keys, type));

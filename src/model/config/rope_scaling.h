@@ -22,8 +22,10 @@ inline constexpr std::string_view kRopeDivisorsTensor[] = {"rope_freqs.weight"};
 //
 // The type is none, linear or yarn; linear if there is only a factor. The magnitude is attn_factor.
 // For yarn it is multiplied by yarn_attn_factor or, if that is absent, by YarnMagnitude(factor).
+// With `log_multiplier`, the file may have yarn_log_multiplier, which YarnMagnitude takes.
 // REQUIRES: rope.base and rope.dim are set.
-Status ReadRopeScaling(const GgufFile& file, std::string_view architecture, RopeConfig& rope);
+Status ReadRopeScaling(const GgufFile& file, std::string_view architecture, RopeConfig& rope,
+                       bool log_multiplier = false);
 
 // The values of a tensor of RoPE divisors: [rope.dim / 2] float32, each positive and finite.
 StatusOr<std::vector<float>> ReadRopeDivisors(const GgufTensor& tensor, const RopeConfig& rope);

@@ -183,8 +183,7 @@ void CpuAttention::QuantizeAttendedRow(const Site& site, uint32_t row) {
   QuantizeRow({RowOf(attended_, row, width), width}, row, Attended(site));
 }
 
-// Applies bias, norm and RoPE to one head of batch row `row`, in place. Then spreads it, be it a
-// query or a key, if keys of the stored type are spread.
+// Applies bias, norm and RoPE to one head of batch row `row`, in place.
 void CpuAttention::PrepareHead(const Site& site, std::span<float> head, std::span<const float> bias,
                                std::span<const float> norm, uint32_t row) const {
   if (!bias.empty()) Add(head, bias);
@@ -194,18 +193,21 @@ void CpuAttention::PrepareHead(const Site& site, std::span<float> head, std::spa
     const float* const cosine = RowOf(records_, row, record_stride_) + site.numbers.angles;
     Rope(head.first(rope.dim), {cosine, half}, {cosine + half, half}, rope.pairing);
   }
-  if (SpreadsK(layout_.types.k)) SpreadHead(head);
 }
 
-// The query heads of one KV head.
+// The query heads of one KV head. They are spread if keys of the stored type are.
 void CpuAttention::PrepareQueries(const Site& site, float* queries, uint32_t row,
                                   uint32_t kv_head) const {
   const uint32_t dim = site.shape.head_dim;
   const uint32_t group = site.tiling.query_group;
   for (uint32_t g = 0; g < group; ++g) {
-    PrepareHead(site, {RowOf(queries, g, dim), dim},
-                HeadBias(site.part.vector(Attention::kQBias), kv_head * group + g, dim),
+    const std::span<float> head(RowOf(queries, g, dim), dim);
+    PrepareHead(site, head, HeadBias(site.part.vector(Attention::kQBias), kv_head * group + g, dim),
                 site.part.vector(Attention::kQNorm), row);
+    if (site.shape.query_growth.rate != 0.0) {
+      Scale(head, RowOf(records_, row, record_stride_)[site.numbers.query_factor]);
+    }
+    if (SpreadsK(layout_.types.k)) SpreadHead(head);
   }
 }
 
@@ -217,6 +219,7 @@ void CpuAttention::StoreKv(const Site& site, uint32_t row, uint32_t kv_head) {
   const std::span<float> k(RowOf(k_, row, site.shape.kv_width()) + kv_head * dim, dim);
   PrepareHead(site, k, HeadBias(site.part.vector(Attention::kKBias), kv_head, dim),
               site.part.vector(Attention::kKNorm), row);
+  if (SpreadsK(layout_.types.k)) SpreadHead(k);
   const std::span<float> v(RowOf(v_, row, site.shape.kv_width()) + kv_head * dim, dim);
   if (site.shape.qkv_bias) Add(v, HeadBias(site.part.vector(Attention::kVBias), kv_head, dim));
   if (SpreadsV(layout_.types.v)) SpreadHead(v);

@@ -54,6 +54,8 @@ void CpuHead::Run(int worker, const BoundPart& last) {
       if (hidden_wanted_ && (!step_.redundant() || worker == 0)) {
         std::memcpy(RowOf(hidden_, i, config_.d_model), normed.data(), normed.size_bytes());
       }
+      // Scaling the input instead of the logits leaves the bounds of a scan valid.
+      if (config_.logit_scale != 1.0) Scale(normed, static_cast<float>(config_.logit_scale));
       stream_.SetNormed(worker, i, rows, normed, /*with_floats=*/scans_);
     }
   };

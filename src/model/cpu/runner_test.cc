@@ -28,10 +28,11 @@ constexpr uint32_t kMostTokens = 560;
 class TinyRunner {
  public:
   TinyRunner(const std::string& arch, const TinyShape& shape, int workers,
-             const WeightsLoadOptions& loading = {})
+             const WeightsLoadOptions& loading = {}, double logit_scale = 1.0)
       : bytes_(TinyModel(arch, shape)), team_(workers) {
     file_ = std::make_unique<GgufFile>(*GgufFile::Parse(BytesOf(bytes_)));
     config_ = *ReadModelConfig(*file_);
+    config_.logit_scale = logit_scale;
     weights_ = std::make_unique<Weights>(*Weights::Load(*file_, config_, team_, loading));
     StepLimits limits;
     limits.max_rows = kMostTokens;
@@ -281,6 +282,31 @@ TEST(CpuModelRunner, AHeadWithASketchIsReadInPartWhereTheLargestIsAllThatIsAsked
       }
     }
   }
+}
+
+// Halving is exact, so the model without the scale is the judge.
+TEST(CpuModelRunner, AScaleOfTheLogitsHoldsInAScanAndSparesTheHiddenState) {
+  WeightsLoadOptions loading;
+  loading.head_sketch = WeightsLoadOptions::Sketch::kIfPossible;
+  const TinyShape shape = {.d_model = 128, .vocab = 1000, .q8_head = true};
+  TinyRunner plain("llama", shape, 2, loading);
+  TinyRunner halved("llama", shape, 2, loading, /*logit_scale=*/0.5);
+  const Stream a(plain.runner(), 0, RandomTokens(3, 1, shape.vocab));
+  const Stream b(halved.runner(), 0, RandomTokens(3, 1, shape.vocab));
+  Batch batch;
+  batch.sequences = {a.Rows(0, 3, 2)};
+  batch.sequences[0].wants_hidden = true;
+  std::vector<float> expected = LogitsOf(plain.runner(), batch).all;
+  for (float& logit : expected) logit /= 2;
+  batch.sequences[0].kv = b.Rows(0, 3, 2).kv;
+  const LogitsOf whole(halved.runner(), batch);
+  EXPECT_EQ(whole.all, expected);
+  batch.sequences[0].largest_only = 1;
+  const LogitsOf scanned(halved.runner(), batch);
+  EXPECT_NE(scanned.all, whole.all);
+  EXPECT_TRUE(scanned.SameLargest(whole));
+  const std::span<const float> hidden = plain.runner().hidden(0);
+  EXPECT_EQ(std::memcmp(halved.runner().hidden(0).data(), hidden.data(), hidden.size_bytes()), 0);
 }
 
 TEST(CpuModelRunner, OneSequenceThatWantsItsLogitsGetsThemWholeBesideOthers) {

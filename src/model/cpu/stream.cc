@@ -68,6 +68,7 @@ std::span<float> CpuStream::NormalizeRow(int worker, uint32_t row, const BoundPa
     } else {
       RmsNorm(product, post_norm, config_.norm_eps, branch);
     }
+    if (before->part.scale != 1.0) Scale(branch, static_cast<float>(before->part.scale));
     Add(x, branch);
   }
   const std::span<float> out(own.row, width_);

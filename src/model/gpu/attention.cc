@@ -78,8 +78,11 @@ void GpuAttention::PrepareHeads(uint32_t rows, const Attention& shape, const Bou
   gpu::PrepareHeadsParams prepare = {};
   prepare.rows = step_.rows();
   prepare.row_stride = input.row_bytes;
-  prepare.angle_offset =
-      input.positions + step_.positions().place(part.layer).angles * sizeof(float);
+  const PositionTable::Place numbers = step_.positions().place(part.layer);
+  prepare.angle_offset = input.positions + numbers.angles * sizeof(float);
+  if (shape.query_growth.rate != 0.0) {
+    prepare.factor_offset = input.positions + numbers.query_factor * sizeof(float);
+  }
   prepare.q = scratch_.q;
   prepare.k = scratch_.k;
   prepare.v = scratch_.v;

@@ -31,13 +31,26 @@ struct GpuKvGroup {
 class GpuAttention {
  public:
   // The settings that it applies (support.h).
-  static constexpr std::string_view kSettings[] = {
-      "head_count",     "kv_head_count",   "head_dim",
-      "window",         "rope_dim",        "rope_pairing",
-      "rope_base",      "rope_factor",     "yarn_original_context",
-      "yarn_beta_fast", "yarn_beta_slow",  "rope_divisors",
-      "rope_magnitude", "attention_scale", "attention_cap",
-      "qk_norm",        "qkv_bias",        "fused_qkv"};
+  static constexpr std::string_view kSettings[] = {"head_count",
+                                                   "kv_head_count",
+                                                   "head_dim",
+                                                   "window",
+                                                   "rope_dim",
+                                                   "rope_pairing",
+                                                   "rope_base",
+                                                   "rope_factor",
+                                                   "yarn_original_context",
+                                                   "yarn_beta_fast",
+                                                   "yarn_beta_slow",
+                                                   "rope_divisors",
+                                                   "rope_magnitude",
+                                                   "attention_scale",
+                                                   "attention_cap",
+                                                   "qk_norm",
+                                                   "qkv_bias",
+                                                   "fused_qkv",
+                                                   "query_growth_rate",
+                                                   "query_growth_period"};
 
   struct Scratch {
     float* q = nullptr;  // [rows, q_width]

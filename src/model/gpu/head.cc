@@ -66,6 +66,7 @@ void GpuHead::Plan(const Batch& batch) {
 void GpuHead::Launch(uint32_t rows, const BoundPart& last) {
   gpu::NormalizeParams normalize = step_.Normalizing(&last, weights_.output_norm());
   normalize.sources = step_.Numbers<uint32_t>(0);
+  normalize.scale = static_cast<float>(config_.logit_scale);
   normalize.hidden = scratch_.hidden;
   device_.Launch(gpu::KernelId::normalize, rows, 1, normalize);
   const GpuStep::Product product{&weights_.head(), scratch_.logits, config_.vocab_size};

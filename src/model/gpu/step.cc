@@ -88,8 +88,10 @@ gpu::NormalizeParams GpuStep::Normalizing(const BoundPart* before,
   if (keeps_branches_ && before != nullptr) {
     params.branch = scratch_.branch;
     params.branch_norm = OnDevice(before->vector(kPostNormRole));
+    params.branch_scale = static_cast<float>(before->part.scale);
   }
   params.norm = OnDevice(norm);
+  params.scale = 1.0f;
   params.records = scratch_.records;
   params.values = scratch_.floats;
   params.width = config_.d_model;

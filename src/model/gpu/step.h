@@ -47,7 +47,7 @@ struct GpuStepInput {
 class GpuStep {
  public:
   // The settings of all kinds of parts that this class applies.
-  static constexpr std::string_view kSettings[] = {"post_norms"};
+  static constexpr std::string_view kSettings[] = {"post_norms", "residual_scale"};
 
   struct Scratch {
     float* branch = nullptr;  // [rows, d_model] a product that the next norm adds

@@ -1,5 +1,6 @@
 #include "model/layers/attention.h"
 
+#include <cmath>
 #include <string>
 
 #include "base/grouped.h"
@@ -32,6 +33,12 @@ std::string RopeText(const RopeConfig& rope, uint32_t head_dim) {
 
 }  // namespace
 
+float QueryGrowth::At(uint32_t position) const {
+  const uint32_t periods = position / period;
+  // long double: x87 arithmetic, the same on every x86 CPU.
+  return static_cast<float>(1.0L + rate * std::log(1.0L + periods));
+}
+
 Status Attention::Check(uint32_t context_length) const {
   if (kv_head_count == 0 || head_count % kv_head_count != 0) {
     return InvalidArgument("{} heads are not a multiple of {} KV heads", head_count, kv_head_count);
@@ -53,6 +60,11 @@ Status Attention::Check(uint32_t context_length) const {
   }
   KV_RETURN_IF_ERROR(CheckWidth("width of all heads", q_width()));
   KV_RETURN_IF_ERROR(rope.Check(context_length));
+  if (!(query_growth.rate >= 0.0 && query_growth.rate <= 100.0) || query_growth.period == 0) {
+    return InvalidArgument("queries that grow at a rate of {:g} every {} tokens are not plausible",
+                           query_growth.rate, query_growth.period);
+  }
+  KV_RETURN_IF_ERROR(CheckScale("scores", scale));
   return CheckSoftCap(cap);
 }
 
@@ -107,6 +119,10 @@ std::vector<ModelSetting> Attention::Settings() const {
                                         {"qk_norm", qk_norm},
                                         {"qkv_bias", qkv_bias},
                                         {"fused_qkv", fused_qkv}};
+  if (query_growth.rate != 0.0) {
+    settings.push_back({"query_growth_rate", query_growth.rate});
+    settings.push_back({"query_growth_period", query_growth.period});
+  }
   return settings;
 }
 
@@ -119,6 +135,10 @@ std::vector<Phrase> Attention::Describe() const {
   if (cap != 0.0) phrases.push_back({"soft caps", fmt::format("scores {:g}", cap)});
   if (qkv_bias) phrases.push_back({"biases", "of q, k and v"});
   if (fused_qkv) phrases.push_back({"fused matrices", "q, k and v"});
+  if (query_growth.rate != 0.0) {
+    phrases.push_back({"scales", fmt::format("queries 1 + {:g} ln(1 + floor(position / {}))",
+                                             query_growth.rate, query_growth.period)});
+  }
   return phrases;
 }
 

@@ -1,6 +1,7 @@
 // Attention: the kind of part in which a token looks at the keys and values of those before it.
 //
 //   q, k, v = h Wq [+ bq], h Wk [+ bk], h Wv [+ bv];  [q, k = norm of each head];  rope(q), rope(k)
+//   [q *= query_growth.At(position)]
 //   result = softmax([cap](scale * q . k)) v Wo
 //
 // where [..] depends on a field. Several query heads share a KV head. A cap turns a score s into
@@ -20,6 +21,17 @@
 #include "model/layers/statements.h"
 
 namespace kvasir {
+
+// A factor of the queries that grows in steps with the position, so that attention stays sharp in
+// contexts beyond the one of the training: 1 + rate * ln(1 + floor(position / period)).
+struct QueryGrowth {
+  double rate = 0.0;  // 0: the factor is 1.
+  uint32_t period = 1;
+
+  float At(uint32_t position) const;  // The same bits on every machine.
+
+  friend bool operator==(const QueryGrowth&, const QueryGrowth&) = default;
+};
 
 struct Attention {
   static constexpr std::string_view kKind = "attention";
@@ -42,6 +54,7 @@ struct Attention {
   uint32_t head_dim = 0;  // The same for q, k and v; a multiple of 16, at most 256.
   uint32_t window = 0;    // Position p sees (p - window, p]; 0 means all before it.
   RopeConfig rope;
+  QueryGrowth query_growth;
   double scale = 0.0;  // Multiplies q . k.
   double cap = 0.0;    // 0: none.
   bool qk_norm = false;

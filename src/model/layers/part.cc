@@ -24,6 +24,7 @@ std::string_view Part::kind() const {
 }
 
 Status Part::Check(uint32_t context_length) const {
+  KV_RETURN_IF_ERROR(CheckScale("results of parts", scale));
   return std::visit([&](const auto& kind) { return kind.Check(context_length); }, operation);
 }
 
@@ -53,6 +54,7 @@ std::vector<ModelSetting> Part::Settings() const {
   std::vector<ModelSetting> settings =
       std::visit([](const auto& kind) { return kind.Settings(); }, operation);
   settings.push_back({"post_norms", !post_norm.empty()});
+  if (scale != 1.0) settings.push_back({"residual_scale", scale});
   return settings;
 }
 
@@ -60,6 +62,7 @@ std::vector<Phrase> Part::Describe() const {
   std::vector<Phrase> phrases =
       std::visit([](const auto& kind) { return kind.Describe(); }, operation);
   if (!post_norm.empty()) phrases.push_back({"norms after", std::string(kind())});
+  if (scale != 1.0) phrases.push_back({"scales", fmt::format("results of parts {:g}", scale)});
   return phrases;
 }
 

@@ -1,6 +1,6 @@
 // A layer is a list of parts. Each part reads the residual stream x and adds to it:
 //
-//   x += [post_norm](operation(norm(x)))
+//   x += scale * [post_norm](operation(norm(x)))
 //
 // Each kind of operation is one unit of this folder, which states these things once:
 //
@@ -40,11 +40,12 @@ struct Part {
   std::string_view norm;  // A constant: the name of the RMS norm's tensor after "blk.<layer>.".
   Operation operation;
   std::string_view post_norm = {};  // Likewise; empty: none.
+  double scale = 1.0;
 
   // Whether the operation's result joins the residual stream unchanged.
-  bool adds_plainly() const { return post_norm.empty(); }
+  bool adds_plainly() const { return post_norm.empty() && scale == 1.0; }
 
-  // The operation's statements, with the norms included.
+  // The operation's statements, with the norms and the scale included.
   std::string_view kind() const;
   Status Check(uint32_t context_length) const;
   std::vector<TensorUse> Tensors(uint32_t layer, uint32_t d_model) const;

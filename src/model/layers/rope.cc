@@ -74,8 +74,9 @@ Status RopeConfig::Check(uint32_t context_length) const {
   return OkStatus();
 }
 
-double YarnMagnitude(double factor) {
-  return static_cast<double>(1.0L + 0.1L * std::log(static_cast<long double>(factor)));
+double YarnMagnitude(double factor, double log_multiplier) {
+  const long double growth = 0.1L * std::log(static_cast<long double>(factor));
+  return static_cast<double>((1.0L + growth) / (1.0L + log_multiplier * growth));
 }
 
 }  // namespace kvasir

@@ -43,7 +43,8 @@ struct RopeConfig {
 };
 
 // 1 + 0.1 ln(factor): what YaRN multiplies cosines and sines by, so that scores keep their spread.
-double YarnMagnitude(double factor);
+// With a `log_multiplier` m (Transformers' mscale_all_dim), it is divided by 1 + 0.1 m ln(factor).
+double YarnMagnitude(double factor, double log_multiplier = 0.0);
 
 }  // namespace kvasir
 

@@ -15,6 +15,11 @@ Status CheckSoftCap(double cap) {
   return InvalidArgument("a soft cap of {} is not within 0.001 to 1000000", cap);
 }
 
+Status CheckScale(std::string_view what, double scale) {
+  if (scale >= 1e-6 && scale <= 1e6) return OkStatus();
+  return InvalidArgument("the scale of {} is {:g}, not within 0.000001 to 1000000", what, scale);
+}
+
 std::string LayerTensorName(uint32_t layer, std::string_view name) {
   return fmt::format("blk.{}.{}", layer, name);
 }

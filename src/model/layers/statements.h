@@ -21,6 +21,8 @@ inline constexpr uint32_t kMaxWidth = 1u << 17;
 Status CheckWidth(std::string_view what, uint32_t width);
 // Fails unless `cap` is 0 or a plausible soft cap.
 Status CheckSoftCap(double cap);
+// Fails unless `scale` is a plausible factor.
+Status CheckScale(std::string_view what, double scale);
 
 // A kind numbers its tensors from 0. These numbers are their roles; the last two are the norms
 // around the part.

@@ -55,9 +55,9 @@ double Activate(Activation activation, double x) {
   return 0.5 * x * (1.0 + std::tanh(inner));
 }
 
-void AddTo(Rows& x, const Rows& y) {
+void AddTo(Rows& x, double scale, const Rows& y) {
   for (size_t r = 0; r < x.size(); ++r) {
-    for (size_t c = 0; c < x[r].size(); ++c) x[r][c] += y[r][c];
+    for (size_t c = 0; c < x[r].size(); ++c) x[r][c] += scale * y[r][c];
   }
 }
 
@@ -87,7 +87,7 @@ class ReferenceModel::Pass {
     Rows added =
         std::visit([&](const auto& kind) { return Compute(kind, Tiled(h)); }, part.operation);
     if (!part.post_norm.empty()) Normalize(added, Use(kPostNormRole).name);
-    AddTo(x_, added);
+    AddTo(x_, part.scale, added);
   }
 
   Rows Logits(std::span<const uint32_t> positions) const {
@@ -98,7 +98,7 @@ class ReferenceModel::Pass {
     Rows logits;
     ReferenceMatMul(head, Tiled(rows), threads_, logits);
     for (std::vector<double>& row : logits) {
-      for (double& logit : row) logit = Capped(logit, config_.logit_cap);
+      for (double& logit : row) logit = Capped(logit * config_.logit_scale, config_.logit_cap);
     }
     return logits;
   }
@@ -173,6 +173,12 @@ class ReferenceModel::Pass {
     }
     FinishHeads(shape, q, Attention::kQNorm);
     FinishHeads(shape, k, Attention::kKNorm);
+    for (size_t position = 0; position < q.size(); ++position) {
+      const size_t periods = position / shape.query_growth.period;
+      const double factor =
+          1.0 + shape.query_growth.rate * std::log1p(static_cast<double>(periods));
+      for (double& value : q[position]) value *= factor;
+    }
     Rows mixed(x_.size(), std::vector<double>(shape.q_width()));
     for (uint32_t kv_head = 0; kv_head < shape.kv_head_count; ++kv_head) {
       MixKvHead(shape, kv_head, q, k, v, mixed);
