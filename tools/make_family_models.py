@@ -74,8 +74,19 @@ def uneven_cases() -> Iterator[Case]:
     yield Case(variant, "llama", layers=[dict(zip(names, size)) for size in sizes])
 
 
+def granite_cases() -> Iterator[Case]:
+    scales = {"embedding_multiplier": 3.0, "attention_multiplier": 0.125, "residual_multiplier": 0.625,
+              "logits_scaling": 1.5}
+    variant = Variant("granite_scales", "granite", layers=3)
+    for key, value in zip(("embedding_scale", "attention.scale", "residual_scale", "logit_scale"), scales.values()):
+        variant.add(key, value)
+    variant.add("expert_count", 0).add("rope.scaling.finetuned", True)
+    yield Case(variant, "granite", scales, [{name: 1.25 * value} for name, value in scales.items()])
+
+
 FAMILIES = [
     uneven_cases,
+    granite_cases,
 ]
 
 

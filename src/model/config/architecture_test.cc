@@ -364,5 +364,22 @@ TEST(Architecture, FusedMatricesAreFoundInParts) {
                                     piece(FeedForward::kUp, "blk.1.ffn_up.weight 96+96")));
 }
 
+TEST(Architecture, GraniteRefusesScalesThatAreNotPlausible) {
+  for (const std::string key :
+       {"embedding_scale", "attention.scale", "residual_scale", "logit_scale"}) {
+    const auto with = [&](float value) {
+      return ErrorOf("granite", [&](GgufWriter& w) { w.Float("granite." + key, value); });
+    };
+    EXPECT_EQ(with(0.25f), "read");
+    EXPECT_THAT(with(0.0f), HasSubstr(key + "': 0 is not a positive number"));
+    EXPECT_THAT(with(1e-30f), HasSubstr("not within 0.000001 to 1000000"));
+  }
+}
+
+TEST(Architecture, GraniteMayHaveNoRope) {
+  const Change off = [](GgufWriter& w) { w.Bool("granite.rope.scaling.finetuned", false); };
+  EXPECT_EQ(AttentionOf(ReadGood(Model("granite", {}, off))).rope.dim, 0u);
+}
+
 }  // namespace
 }  // namespace kvasir
