@@ -84,9 +84,18 @@ def granite_cases() -> Iterator[Case]:
     yield Case(variant, "granite", scales, [{name: 1.25 * value} for name, value in scales.items()])
 
 
+def smollm3_cases() -> Iterator[Case]:
+    """With YaRN, as for long contexts: layers without RoPE lack its magnitude too."""
+    variant = Variant("smollm3_yarn", "smollm3", layers=5).add("rope.scaling.type", "yarn")
+    variant.add("rope.scaling.factor", 4.0).add("rope.scaling.original_context_length", 256)
+    yield Case(variant, "smollm3", rope("yarn", factor=4.0, original_max_position_embeddings=256),
+               [rope(), {"no_rope_layers": [1] * 5}, {"no_rope_layer_interval": 5}])
+
+
 FAMILIES = [
     uneven_cases,
     granite_cases,
+    smollm3_cases,
 ]
 
 
