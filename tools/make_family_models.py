@@ -92,10 +92,26 @@ def smollm3_cases() -> Iterator[Case]:
                [rope(), {"no_rope_layers": [1] * 5}, {"no_rope_layer_interval": 5}])
 
 
+def mistral3_cases() -> Iterator[Case]:
+    def yarn(multiplier: float, beta: float) -> Settings:
+        return rope("yarn", factor=128.0, original_max_position_embeddings=8, mscale=1.0, mscale_all_dim=multiplier,
+                    llama_4_scaling_beta=beta)
+
+    for name, multiplier, window in (("mistral3_growth", 1.0, None), ("mistral3_half_window", 0.5, 12)):
+        variant = Variant(name, "mistral3", head_dim=32, tied=window is None).add("rope.scaling.type", "yarn")
+        variant.add("rope.scaling.factor", 128.0).add("rope.scaling.original_context_length", 8)
+        variant.add("rope.scaling.yarn_log_multiplier", multiplier).add("attention.temperature_scale", 0.25)
+        if window:
+            variant.add("attention.sliding_window", window)
+        yield Case(variant, "ministral3", yarn(multiplier, 0.25) | {"sliding_window": window},
+                   [yarn(0.75, 0.25), yarn(multiplier, 0.2), {"sliding_window": 13}])
+
+
 FAMILIES = [
     uneven_cases,
     granite_cases,
     smollm3_cases,
+    mistral3_cases,
 ]
 
 

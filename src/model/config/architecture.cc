@@ -17,11 +17,12 @@ extern const Architecture kGemma3;
 extern const Architecture kPhi3;
 extern const Architecture kGranite;
 extern const Architecture kSmolLm3;
+extern const Architecture kMistral3;
 
 namespace {
 
-constexpr std::array kArchitectures = {&kLlama,  &kQwen2, &kQwen3,   &kGemma2,
-                                       &kGemma3, &kPhi3,  &kGranite, &kSmolLm3};
+constexpr std::array kArchitectures = {&kLlama, &kQwen2,   &kQwen3,   &kGemma2,  &kGemma3,
+                                       &kPhi3,  &kGranite, &kSmolLm3, &kMistral3};
 
 // The value of an integer key, at most `limit`.
 StatusOr<uint32_t> ReadSize(const GgufFile& file, const std::string& key, uint64_t limit) {

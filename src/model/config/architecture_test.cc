@@ -381,5 +381,21 @@ TEST(Architecture, GraniteMayHaveNoRope) {
   EXPECT_EQ(AttentionOf(ReadGood(Model("granite", {}, off))).rope.dim, 0u);
 }
 
+TEST(Architecture, Mistral3NeedsYarnForQueriesThatGrow) {
+  const auto with = [](float rate, bool yarn) {
+    return ErrorOf("mistral3", [=](GgufWriter& w) {
+      w.Float("mistral3.attention.temperature_scale", rate);
+      if (!yarn) return;
+      w.String("mistral3.rope.scaling.type", "yarn");
+      w.Float("mistral3.rope.scaling.factor", 4.0f);
+      w.Uint("mistral3.rope.scaling.original_context_length", 32);
+    });
+  };
+  EXPECT_EQ(with(0.0f, false), "read");
+  EXPECT_EQ(with(0.1f, true), "read");
+  EXPECT_THAT(with(0.1f, false), HasSubstr("temperature_scale' needs YaRN's original context"));
+  EXPECT_THAT(with(std::nanf(""), true), HasSubstr("at a rate of nan every 32 tokens"));
+}
+
 }  // namespace
 }  // namespace kvasir
