@@ -107,11 +107,21 @@ def mistral3_cases() -> Iterator[Case]:
                    [yarn(0.75, 0.25), yarn(multiplier, 0.2), {"sliding_window": 13}])
 
 
+def qwen3vl_cases() -> Iterator[Case]:
+    variant = Variant("qwen3vl_text", "qwen3vl", head_dim=32)
+    variant.norm("blk.*.attn_q_norm.weight", 32, 1.5)
+    variant.norm("blk.*.attn_k_norm.weight", 32, 1.5)
+    variant.add("rope.dimension_sections", [6, 5, 5, 0]).add("n_deepstack_layers", 2)
+    sections = {"mrope_section": [6, 5, 5], "mrope_interleaved": True}
+    yield Case(variant, "qwen3_vl_text", rope(**sections), [rope(rope_theta=5000.0, **sections)], interleaved=False)
+
+
 FAMILIES = [
     uneven_cases,
     granite_cases,
     smollm3_cases,
     mistral3_cases,
+    qwen3vl_cases,
 ]
 
 

@@ -18,11 +18,12 @@ extern const Architecture kPhi3;
 extern const Architecture kGranite;
 extern const Architecture kSmolLm3;
 extern const Architecture kMistral3;
+extern const Architecture kQwen3Vl;
 
 namespace {
 
-constexpr std::array kArchitectures = {&kLlama, &kQwen2,   &kQwen3,   &kGemma2,  &kGemma3,
-                                       &kPhi3,  &kGranite, &kSmolLm3, &kMistral3};
+constexpr std::array kArchitectures = {&kLlama, &kQwen2,   &kQwen3,   &kGemma2,   &kGemma3,
+                                       &kPhi3,  &kGranite, &kSmolLm3, &kMistral3, &kQwen3Vl};
 
 // The value of an integer key, at most `limit`.
 StatusOr<uint32_t> ReadSize(const GgufFile& file, const std::string& key, uint64_t limit) {
