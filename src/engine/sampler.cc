@@ -223,33 +223,29 @@ Sampler::Sampler(SamplingOptions options, uint32_t vocab_size, uint32_t max_toke
     : options_(std::move(options)), vocab_size_(vocab_size) {
   KV_CHECK_GT(vocab_size, 0u);
   KV_CHECK(options_.Validate(vocab_size).ok());
-  if (options_.has_penalties()) {
-    seen_.resize(vocab_size);
-    seen_ids_.reserve(std::min(vocab_size, max_tokens));
-  }
-}
-
-void Sampler::List(TokenId token) {
-  Seen& seen = seen_[static_cast<size_t>(Index(token))];
-  if (seen.listed) return;
-  seen.listed = true;
-  seen_ids_.push_back(token);
+  if (options_.has_penalties()) seen_.reserve(std::min(vocab_size, max_tokens));
 }
 
 void Sampler::NotePrompt(std::span<const TokenId> tokens) {
   // Presence and frequency look at generated tokens only; the prompt matters to repetition alone.
   if (options_.repetition_penalty == 1.0f) return;
+  std::vector<bool> listed(vocab_size_);
+  for (const Seen& seen : seen_) listed[static_cast<size_t>(Index(seen.id))] = true;
   for (const TokenId token : tokens) {
-    KV_CHECK_LT(static_cast<uint32_t>(Index(token)), vocab_size_);
-    List(token);
+    const auto index = static_cast<uint32_t>(Index(token));
+    KV_CHECK_LT(index, vocab_size_);
+    if (!listed[index]) seen_.push_back({token});
+    listed[index] = true;
   }
+  std::ranges::sort(seen_, {}, &Seen::id);
 }
 
 void Sampler::NoteGenerated(TokenId token) {
   if (!options_.has_penalties()) return;
   KV_CHECK_LT(static_cast<uint32_t>(Index(token)), vocab_size_);
-  List(token);
-  ++seen_[static_cast<size_t>(Index(token))].generated;
+  auto seen = std::ranges::lower_bound(seen_, token, {}, &Seen::id);
+  if (seen == seen_.end() || seen->id != token) seen = seen_.insert(seen, {token});
+  ++seen->generated;
 }
 
 void Sampler::Penalize(TokenId token, uint32_t times_generated, std::span<float> logits) const {
@@ -270,11 +266,9 @@ void Sampler::Adjust(std::span<float> logits, std::span<const TokenId> ahead) co
   const auto count_in = [](std::span<const TokenId> tokens, TokenId id) {
     return static_cast<uint32_t>(std::count(tokens.begin(), tokens.end(), id));
   };
-  for (const TokenId id : seen_ids_) {
-    Penalize(id, seen_[static_cast<size_t>(Index(id))].generated + count_in(ahead, id), logits);
-  }
+  for (const auto& [id, generated] : seen_) Penalize(id, generated + count_in(ahead, id), logits);
   for (size_t i = 0; i < ahead.size(); ++i) {
-    if (seen_[static_cast<size_t>(Index(ahead[i]))].listed) continue;
+    if (std::ranges::binary_search(seen_, ahead[i], {}, &Seen::id)) continue;
     if (count_in(ahead.first(i), ahead[i]) > 0) continue;
     Penalize(ahead[i], count_in(ahead, ahead[i]), logits);
   }
@@ -304,7 +298,7 @@ TokenId Sampler::Sample(const LogitsRow& raw, uint64_t position, SamplerScratch&
   LogitsRow logits = raw;
   KV_CHECK_EQ(logits.values.size(), vocab_size_);
   KV_CHECK_EQ(scratch.adjusted.size(), vocab_size_);
-  const bool penalized = !seen_ids_.empty() || (options_.has_penalties() && !ahead.empty());
+  const bool penalized = !seen_.empty() || (options_.has_penalties() && !ahead.empty());
   if (!options_.logit_bias.empty() || penalized || !banned.empty() || !allowed.empty()) {
     std::copy(raw.values.begin(), raw.values.end(), scratch.adjusted.begin());
     Adjust(scratch.adjusted, ahead);

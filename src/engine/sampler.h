@@ -118,17 +118,17 @@ class Sampler {
 
  private:
   struct Seen {
+    TokenId id{};
     uint32_t generated = 0;
-    bool listed = false;  // Is in seen_ids_.
   };
-  void List(TokenId token);
   void Adjust(std::span<float> logits, std::span<const TokenId> ahead) const;
   void Penalize(TokenId token, uint32_t times_generated, std::span<float> logits) const;
 
   SamplingOptions options_;
   uint32_t vocab_size_;
-  std::vector<Seen> seen_;         // [vocab]; empty without penalties.
-  std::vector<TokenId> seen_ids_;  // Distinct ids of the sequence, in order of appearance.
+  // The distinct tokens of the sequence, sorted by id; empty without penalties. A table of the whole
+  // vocabulary would cost up to 2 MiB for each sequence in the queue.
+  std::vector<Seen> seen_;
 };
 
 struct TokenLogProb {
