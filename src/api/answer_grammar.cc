@@ -107,7 +107,7 @@ StatusOr<Grammar::Shared> Compile(Notation notation, const Value& source, const 
   if (notation == Notation::kAnyObject) return Grammar::AnyObject();
   if (notation == Notation::kSchema) {
     if (!source.is(Kind::kString)) return Grammar::FromSchema(source);
-    const StatusOr<Value> parsed = jinja::ParseJson(source.view());
+    const StatusOr<Value> parsed = jinja::ParseJson(source.view(), jinja::kMaxInnerJsonValues);
     return parsed.ok() ? Grammar::FromSchema(*parsed) : parsed.status();
   }
   if (notation == Notation::kChoice) {

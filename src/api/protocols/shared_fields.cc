@@ -166,7 +166,7 @@ void ContinueFinalMessage(RequestFields& fields, std::string_view asked_by, Chat
 
 std::optional<ApiError> CheckArgumentText(const std::string& path, std::string_view arguments) {
   // A template may want the object that the text spells; text that is no JSON stays text.
-  const Status parsed = jinja::ParseJson(arguments).status();
+  const Status parsed = jinja::ParseJson(arguments, jinja::kMaxInnerJsonValues).status();
   if (parsed.code() != StatusCode::kResourceExhausted) return std::nullopt;
   return BadField(path, "The JSON of {} {}", path, MessageOf(parsed));
 }

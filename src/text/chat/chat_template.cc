@@ -27,6 +27,7 @@ StatusOr<Value> CheckMessages(const Value& messages, ToolArgumentForm form) {
   }
   jinja::ValueList checked;
   checked.reserve(messages.items().size());
+  size_t value_count = 0;
   for (size_t i = 0; i < messages.items().size(); ++i) {
     const Value& message = messages.items()[i];
     if (!message.is(Kind::kDict)) {
@@ -37,7 +38,7 @@ StatusOr<Value> CheckMessages(const Value& messages, ToolArgumentForm form) {
     if (!role->is(Kind::kString)) {
       return InvalidArgument("messages[{}].role: must be a string, not {}", i, JsonTypeName(*role));
     }
-    KV_ASSIGN_OR_RETURN(Value adapted, WithToolArguments(message, form));
+    KV_ASSIGN_OR_RETURN(Value adapted, WithToolArguments(message, form, &value_count));
     if (IsKnownRole(role->view()))
       adapted = adapted.With("role", Value::String(role->view(), true));
     checked.push_back(std::move(adapted));

@@ -4,6 +4,7 @@
 #include <optional>
 #include <utility>
 
+#include "base/json_shape.h"
 #include "text/chat/chat_template.h"
 #include "text/jinja/json.h"
 #include "text/jinja/runtime.h"
@@ -54,8 +55,14 @@ bool Holds(const std::optional<std::string>& text, std::string_view part) {
 }
 
 // The value in the other form, or nullopt when it stays.
-StatusOr<std::optional<Value>> Converted(const Value& arguments, ToolArgumentForm form) {
+StatusOr<std::optional<Value>> Converted(const Value& arguments, ToolArgumentForm form,
+                                         size_t* value_count) {
   if (form == ToolArgumentForm::kObject && arguments.is(Kind::kString)) {
+    *value_count += ShapeOfJson(arguments.view()).values;
+    if (*value_count > jinja::kMaxInnerJsonValues) {
+      return ResourceExhausted("the arguments of all tool calls have more than {} values",
+                               jinja::kMaxInnerJsonValues);
+    }
     StatusOr<Value> object = jinja::ParseJson(arguments.view());
     if (!object.ok() || !object->is(Kind::kDict)) return std::optional<Value>();
     return std::optional<Value>(std::move(*object));
@@ -69,16 +76,17 @@ StatusOr<std::optional<Value>> Converted(const Value& arguments, ToolArgumentFor
   return std::optional<Value>();
 }
 
-StatusOr<Value> ConvertedCall(const Value& call, ToolArgumentForm form) {
+StatusOr<Value> ConvertedCall(const Value& call, ToolArgumentForm form, size_t* value_count) {
   if (!call.is(Kind::kDict)) return call;
   const Value* const function = call.dict().Find("function");
   if (function != nullptr && function->is(Kind::kDict)) {
-    KV_ASSIGN_OR_RETURN(const Value inner, ConvertedCall(*function, form));
+    KV_ASSIGN_OR_RETURN(const Value inner, ConvertedCall(*function, form, value_count));
     return call.With("function", inner);
   }
   const Value* const arguments = call.dict().Find("arguments");
   if (arguments == nullptr) return call;
-  KV_ASSIGN_OR_RETURN(const std::optional<Value> converted, Converted(*arguments, form));
+  KV_ASSIGN_OR_RETURN(const std::optional<Value> converted,
+                      Converted(*arguments, form, value_count));
   return converted ? call.With("arguments", *converted) : call;
 }
 
@@ -118,14 +126,15 @@ ToolArgumentForm FindToolArgumentForm(const ChatTemplate& parsed) {
   return ToolArgumentForm::kAsGiven;
 }
 
-StatusOr<Value> WithToolArguments(const Value& message, ToolArgumentForm form) {
+StatusOr<Value> WithToolArguments(const Value& message, ToolArgumentForm form,
+                                  size_t* value_count) {
   if (form == ToolArgumentForm::kAsGiven || !message.is(Kind::kDict)) return message;
   const Value* const calls = message.dict().Find("tool_calls");
   if (calls == nullptr || !calls->is_sequence(SequenceType::kList)) return message;
   jinja::ValueList converted;
   converted.reserve(calls->items().size());
   for (const Value& call : calls->items()) {
-    KV_ASSIGN_OR_RETURN(Value in_form, ConvertedCall(call, form));
+    KV_ASSIGN_OR_RETURN(Value in_form, ConvertedCall(call, form, value_count));
     converted.push_back(std::move(in_form));
   }
   return message.With("tool_calls", Value::Sequence(std::move(converted)));

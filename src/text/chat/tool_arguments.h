@@ -33,7 +33,10 @@ ToolArgumentForm FindToolArgumentForm(const ChatTemplate& parsed);
 
 // `message` with the arguments of its calls in `form`. Objects become text as json.dumps writes
 // them. Text that is a JSON object becomes that object. Anything else stays as it is.
-StatusOr<jinja::Value> WithToolArguments(const jinja::Value& message, ToolArgumentForm form);
+// `value_count` adds up the values that were read from text in one conversation.
+// kResourceExhausted: they are more than jinja::kMaxInnerJsonValues.
+StatusOr<jinja::Value> WithToolArguments(const jinja::Value& message, ToolArgumentForm form,
+                                         size_t* value_count);
 
 }  // namespace kvasir
 

@@ -77,6 +77,17 @@ TEST(ToolArguments, WhatIsNoObjectStays) {
   EXPECT_THAT(Rendered(parsed, "null"), HasSubstr("null"));
 }
 
+TEST(ToolArguments, TheValuesOfAllCallsHaveOneLimit) {
+  std::string arguments = R"({\"a\": [0)";
+  for (size_t i = 0; i < jinja::kMaxInnerJsonValues / 2; ++i) arguments += ",0";
+  const jinja::Value message =
+      jinja::ParseJson(R"({"tool_calls": [{"arguments": ")" + arguments + R"(]}"}]})").value();
+  size_t value_count = 0;
+  EXPECT_TRUE(WithToolArguments(message, ToolArgumentForm::kObject, &value_count).ok());
+  EXPECT_EQ(WithToolArguments(message, ToolArgumentForm::kObject, &value_count).status().code(),
+            StatusCode::kResourceExhausted);
+}
+
 // Arguments come from the model: whatever form they take, they are no template's text.
 TEST(ToolArguments, StayUntrusted) {
   for (const char* source : {"{% for m in messages %}{% for c in m.tool_calls or [] %}"

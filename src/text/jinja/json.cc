@@ -28,6 +28,8 @@ std::string ParseProblem(std::string_view what) {
 // Builds values bottom-up from the parser's events.
 class Builder : public nlohmann::json_sax<nlohmann::json> {
  public:
+  explicit Builder(size_t max_values) : max_values_(max_values) {}
+
   StatusOr<Value> Take() {
     if (!status_.ok()) return status_;
     return std::move(result_);
@@ -98,6 +100,7 @@ class Builder : public nlohmann::json_sax<nlohmann::json> {
   }
   bool Add(Value value) {
     if (value.object() != nullptr && !CountObject()) return false;
+    if (++values_ > max_values_) return Refuse(fmt::format("has more than {} values", max_values_));
     if (open_.empty()) {
       result_ = std::move(value);
     } else if (open_.back().dict != nullptr) {
@@ -108,9 +111,11 @@ class Builder : public nlohmann::json_sax<nlohmann::json> {
     return true;
   }
 
+  const size_t max_values_;
   Status status_;
   Value result_;
   size_t objects_ = 0;
+  size_t values_ = 0;
   uint64_t comparisons_ = 0;
   std::vector<Container> open_;
 };
@@ -276,7 +281,7 @@ StatusOr<TracedText> DumpJson(Runtime& runtime, const Value& value, const JsonSt
   return dumper.Take();
 }
 
-StatusOr<Value> ParseJson(std::string_view json) {
+StatusOr<Value> ParseJson(std::string_view json, size_t max_values) {
   // A value weighs at most as much as its JSON has bytes, so this also ensures kMaxWeight.
   if (json.size() > kMaxJsonBytes) {
     return ResourceExhausted("has {} bytes of JSON; at most {} MiB are supported", json.size(),
@@ -285,7 +290,7 @@ StatusOr<Value> ParseJson(std::string_view json) {
   if (json.find_first_not_of(" \t\r\n") == json.npos) return InvalidArgument("is empty");
   std::string repaired;
   json = RepairSurrogates(json, &repaired);
-  Builder builder;
+  Builder builder(max_values);
   nlohmann::json::sax_parse(json.begin(), json.end(), &builder);
   return builder.Take();
 }

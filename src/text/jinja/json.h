@@ -17,6 +17,10 @@ class Runtime;
 
 inline constexpr int kMaxJsonDepth = 64;
 inline constexpr size_t kMaxJsonBytes = size_t{32} << 20;
+// A value takes 32 bytes or more, although two bytes of JSON are enough for it.
+inline constexpr size_t kMaxJsonValues = 2'000'000;
+// For JSON inside the strings of a request, which is in memory beside the request's own values.
+inline constexpr size_t kMaxInnerJsonValues = 200'000;
 
 // The value of a JSON text. All strings are untrusted. Objects keep the order of their keys; if a
 // key comes twice, the last value counts. Integers of any length keep their digits. Half a
@@ -25,7 +29,7 @@ inline constexpr size_t kMaxJsonBytes = size_t{32} << 20;
 // An error message continues a sentence that begins with the name of the text: "is not valid JSON:
 // ...". It never quotes the text, so it may be logged. kInvalidArgument means malformed JSON,
 // kResourceExhausted a text that would take too much time or memory.
-StatusOr<Value> ParseJson(std::string_view json);
+StatusOr<Value> ParseJson(std::string_view json, size_t max_values = kMaxJsonValues);
 
 // What JSON calls the type of a value that ParseJson made: "a number", "an object", "null" ...
 std::string_view JsonTypeName(const Value& value);

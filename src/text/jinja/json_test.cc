@@ -55,11 +55,13 @@ TEST(ParseJson, DepthIsThatOutsideOfStrings) {
 
 // Keys that share a hash bucket are compared with each other: 150,000 of them would take minutes.
 TEST(ParseJson, ObjectsWithTooManyMembersAreRefused) {
+  const std::string too_many =
+      "has objects with too many members; the limit is 10,000 in one, less in several";
   EXPECT_TRUE(ParseJson(ObjectOf(8'000)).ok());
-  EXPECT_EQ(Read(ObjectOf(15'000)), "has objects with too many members");
+  EXPECT_EQ(Read(ObjectOf(15'000)), too_many);
   std::string many = "[" + ObjectOf(2'000);
   for (int i = 0; i < 40; ++i) many += "," + ObjectOf(2'000);
-  EXPECT_EQ(Read(many + "]"), "has objects with too many members");
+  EXPECT_EQ(Read(many + "]"), too_many);
   std::string messages = "[" + ObjectOf(3);
   for (int i = 0; i < 100'000; ++i) messages += "," + ObjectOf(3);
   EXPECT_TRUE(ParseJson(messages + "]").ok());
@@ -72,6 +74,8 @@ TEST(ParseJson, SizeIsBoundedBeforeAnythingIsBuilt) {
   std::string many = "[";
   for (int i = 0; i < 500'000; ++i) many += R"({"role":"user"},)";
   EXPECT_EQ(Read(many + "{}]"), "has more than 1000000 strings, arrays and objects");
+  EXPECT_TRUE(ParseJson("[1, null, {}]", 4).ok());
+  EXPECT_EQ(MessageOf(ParseJson("[1, null, {}]", 3).status()), "has more than 3 values");
 }
 
 }  // namespace
