@@ -49,6 +49,8 @@ constexpr std::chrono::milliseconds kFlush{2'000};
 constexpr std::chrono::milliseconds kFlushAtOnce{80};
 // The time for the stores to save the last KV.
 constexpr std::chrono::seconds kCloseStores{10};
+// What all handlers together may make of their bodies at one time; bench/limits.py measures it.
+constexpr uint64_t kHandlerBytes = uint64_t{1} << 30;
 
 std::string PrefillChunkProblem(const std::string& text) {
   if (text == "auto") return {};
@@ -194,6 +196,7 @@ class ServeCommand : public Command {
     KV_RETURN_IF_ERROR(FetchModel(&flags_.path, flags_.models_dir));
     KV_ASSIGN_OR_RETURN(ApiService::Options api, ApiOptions());
     KV_ASSIGN_OR_RETURN(HttpServer::Options http, HttpOptions());
+    request_bytes_ = http.memory_bytes + kHandlerBytes;
     EtcdAccess etcd;
     std::string own_host;
     if (stores_.etcd.url.has_value()) {
@@ -352,6 +355,7 @@ class ServeCommand : public Command {
     needs.held_prefixes = StoreLoader::kMaxLoading;
     needs.max_logits_rows = std::max(scheduler_.max_batch, 64u);
     needs.max_rows = scheduler_.max_batch_tokens;
+    needs.request_bytes = request_bytes_;
     KV_ASSIGN_OR_RETURN(serving->opened, OpenModel(flags_, needs));
     LoadedModel& model = *serving->opened.model;
 
@@ -466,6 +470,7 @@ class ServeCommand : public Command {
   uint32_t port_ = 8080;
   KeyFlags keys_;
   HttpFlags http_;
+  uint64_t request_bytes_ = 0;  // The most that requests take, in the budget and in handlers.
   bool no_page_ = false;
   std::string max_body_ = "16M";
   uint32_t max_connections_ = 1024;

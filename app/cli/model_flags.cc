@@ -1,5 +1,6 @@
 #include "cli/model_flags.h"
 
+#include <sys/resource.h>
 #include <unistd.h>
 
 #include <algorithm>
@@ -19,6 +20,7 @@ namespace kvasir {
 namespace {
 
 constexpr int kMaxThreads = 1024;
+constexpr uint64_t kLeastKvBytes = 256 << 20;  // Unless that is more than half of all memory.
 
 uint64_t MemoryBytes() {
   return static_cast<uint64_t>(::sysconf(_SC_PHYS_PAGES)) *
@@ -27,6 +29,25 @@ uint64_t MemoryBytes() {
 
 // Weights and scratch want the other half.
 uint64_t HalfOfAvailable() { return AvailableMemoryBytes() / 2; }
+
+// The limit of a container (cgroup v2). It is "max" if there is none.
+uint64_t ContainerBytes() {
+  uint64_t limit = 0;
+  return std::ifstream("/sys/fs/cgroup/memory.max") >> limit ? limit : UINT64_MAX;
+}
+
+// What a container or `ulimit -v` leaves for KV, if the process must survive a need of `other_bytes`.
+// A limit that is too low for that still gets some KV.
+uint64_t RoomUnderLimits(uint64_t other_bytes) {
+  uint64_t room = ContainerBytes();
+  rlimit space = {};
+  if (uint64_t pages = 0;
+      ::getrlimit(RLIMIT_AS, &space) == 0 && std::ifstream("/proc/self/statm") >> pages) {
+    const uint64_t mapped = pages * static_cast<uint64_t>(::sysconf(_SC_PAGE_SIZE));
+    room = std::min<uint64_t>(room, space.rlim_cur - std::min<uint64_t>(space.rlim_cur, mapped));
+  }
+  return std::max(room - std::min(room, other_bytes), std::min(room / 2, kLeastKvBytes));
+}
 
 std::string DeviceProblem(const std::string& text) {
   if (text == "cpu" || text == "gpu" || text == "simulated") return {};
@@ -81,9 +102,7 @@ std::string KvEvictProblem(const std::string& text) {
 }
 
 uint64_t AvailableMemoryBytes() {
-  // The limit of a container (cgroup v2). It is "max" if there is none.
-  uint64_t limit = 0;
-  if (!(std::ifstream("/sys/fs/cgroup/memory.max") >> limit)) limit = UINT64_MAX;
+  const uint64_t limit = ContainerBytes();
   std::ifstream file("/proc/meminfo");
   std::string key;
   uint64_t kib = 0;
@@ -174,6 +193,9 @@ StatusOr<OpenedModel> OpenModel(const ModelFlags& flags, const OpenNeeds& needs)
   KV_ASSIGN_OR_RETURN(LoadedModelOptions options, LoadOptions(flags, needs));
   OpenedModel opened;
   KV_ASSIGN_OR_RETURN(opened.file, MappedParts::Open(flags.path));
+  uint64_t other_bytes = needs.request_bytes;
+  for (const MappedFile& file : opened.file.files()) other_bytes += file.bytes().size();
+  options.kv_bytes_cap = std::min(options.kv_bytes_cap, RoomUnderLimits(other_bytes));
   ProgressBar bar("loading");
   options.loading.release = [&file = opened.file](std::span<const std::byte> range) {
     file.ReleasePages(range);

@@ -54,6 +54,7 @@ struct OpenNeeds {
   uint32_t max_rows = StepLimits().max_rows;  // The most tokens in one step.
   uint32_t context_tokens = 0;                // Minimum context; 0: the flags and the model decide.
   std::string context_advice;                 // Advice for the user if context_tokens do not fit.
+  uint64_t request_bytes = 0;  // What the requests of clients may take beside the model.
 };
 
 // Bytes that can be had without swapping, as the system estimates them.

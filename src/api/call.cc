@@ -27,6 +27,15 @@ SchemaContext ApiCall::schema_context() const {
   return context;
 }
 
+std::optional<ApiError> ApiCall::Hold(size_t bytes) const {
+  const std::optional<HttpError> refusal = exchange->Hold(bytes);
+  if (!refusal.has_value()) return std::nullopt;
+  ApiError error =
+      refusal->status == 429 ? Overloaded(refusal->message) : BadField("", "{}", refusal->message);
+  error.code = refusal->code;
+  return error;
+}
+
 void ApiCall::Reply(std::string body, std::string_view content_type) const {
   exchange->Reply(200, content_type, std::move(body));
   Record(RecordOf(exchange->status()));

@@ -43,6 +43,9 @@ struct ApiCall {
   // The model's, with stop_check. REQUIRES: a model.
   SchemaContext schema_context() const;
 
+  // HttpExchange::Hold, with the refusal as an error of the API.
+  std::optional<ApiError> Hold(size_t bytes) const;
+
   // Replies with 200.
   void Reply(std::string body, std::string_view content_type = "application/json") const;
   // Replies with the error in the form of the route's protocol.

@@ -257,13 +257,12 @@ void GenerationExchange::TakeToken(size_t index, TokenEvent& event) {
 
 bool GenerationExchange::HoldMemory() {
   if (!call_.exchange->connected()) return true;
-  const std::optional<HttpError> refusal = call_.exchange->Hold(request_bytes_ + writer_->bytes());
-  if (!refusal.has_value()) return true;
-  ApiError error =
-      refusal->status == 429 ? Overloaded(refusal->message) : BadField("", "{}", refusal->message);
-  error.code = refusal->code;
-  Fail(error);
-  return false;
+  // A stream's text is charged again while it waits in the connection, whose buffer grows by
+  // doubling. A stream that has no room for that is refused before it begins.
+  const size_t copies = parameters_.stream && !open_ ? 3 : 1;
+  const std::optional<ApiError> error = call_.Hold(request_bytes_ + copies * writer_->bytes());
+  if (error.has_value()) Fail(*error);
+  return !error.has_value();
 }
 
 void GenerationExchange::CancelAll() {

@@ -82,23 +82,29 @@ BlockHash RootFor(const Pending& pending, const std::string& cache_salt) {
 std::optional<ApiError> TokensOf(const Pending& pending, KvPrefixRequest& request,
                                  std::vector<TokenId>* out) {
   const ServedModel& model = *pending.model;
+  const StopCheck stop = pending.stop_check();
+  StatusOr<std::vector<TokenId>> tokens = std::vector<TokenId>();
   if (request.chat.has_value()) {
+    request.chat->chat.stop = stop;
     TracedText rendered;
     std::optional<ApiError> error =
         RenderPrompt(model, *request.chat, pending.service.LocalTime(), &rendered);
     if (!error.has_value()) error = CheckTextLength(model, rendered.view(), 1, "messages");
     if (error.has_value()) return error;
-    *out = model.text->tokenizer().EncodePrompt(rendered);
+    tokens = model.text->tokenizer().EncodePrompt(rendered, /*add_bos=*/true, stop);
   } else if (request.prompt.has_value() && !request.prompt->is_tokens) {
     const std::optional<ApiError> error = CheckTextLength(model, request.prompt->text, 1, "prompt");
     if (error.has_value()) return error;
     EncodeOptions options;
     options.parse_special = request.parse_special;
-    *out = model.text->tokenizer().Encode(request.prompt->text, options);
+    tokens = model.text->tokenizer().Encode(request.prompt->text, options, stop);
   } else if (request.prompt.has_value()) {
-    *out = std::move(request.prompt->tokens);
+    tokens = std::move(request.prompt->tokens);
   }
+  if (!tokens.ok()) return ErrorFromStatus(tokens.status());
+  *out = *std::move(tokens);
   out->resize(std::min<size_t>(out->size(), model.context_tokens));
+  out->shrink_to_fit();  // The tokens wait for the engine.
   if (out->empty() && !request.hash.has_value()) return BadField("prompt", "The prompt is empty");
   return std::nullopt;
 }
@@ -254,7 +260,8 @@ void HandleKvList(const ApiCall& call) {
   if (error.has_value()) return pending->Fail(*error);
   auto list = std::make_shared<Listing>();
   list->next = request.from;
-  const bool with_tokens = call.service.options().kv_show_text;
+  const bool withheld = call.service.options().kv_show_text && call.request().foreign_host;
+  const bool with_tokens = call.service.options().kv_show_text && !withheld;
   Ask(
       pending,
       [list, root = RootFor(*pending, request.cache_salt), limit = request.limit, with_tokens](
@@ -262,8 +269,12 @@ void HandleKvList(const ApiCall& call) {
         list->now = now;
         return ListPage(cache, root, limit, with_tokens, list.get());
       },
-      [pending, list](Json* reply) {
+      [pending, list, withheld](Json* reply) {
         *reply = ListJson(*pending, *list);
+        if (withheld) {
+          (*reply)["text_withheld"] =
+              "The request's Host is not a name of this machine; list it in --cors-origin";
+        }
         return std::nullopt;
       });
 }

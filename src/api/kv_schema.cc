@@ -110,11 +110,10 @@ std::optional<ApiError> ParseKvPrefixRequest(std::string_view body, const Schema
     out->prompt = std::move(prompts.front());
   }
   if (fields.error().has_value() || !messages) return fields.error();
-  const std::optional<ApiError> error =
-      ParseApplyTemplateRequest(body, context, &out->model, &out->chat.emplace());
+  ReadChatPrompt(fields, context, &out->chat.emplace());
   // The next message may have any role, so the prompt does not begin the assistant's answer.
   if (!fields.Has("add_generation_prompt")) out->chat->chat.add_generation_prompt = false;
-  return error;
+  return fields.error();
 }
 
 std::optional<ApiError> ParseKvClearRequest(std::string_view body, std::string* model,

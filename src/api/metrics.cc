@@ -209,6 +209,11 @@ void AppendHttp(const HttpServerCounters& http, PrometheusText* out) {
                http.hang_ups);
   out->Counter("kvasir_http_too_slow_total",
                "Clients disconnected because they did not read their reply", http.too_slow);
+  out->Gauge("kvasir_http_request_memory_bytes", "The part of --request-memory that is in use",
+             http.memory_bytes);
+  out->Counter("kvasir_http_memory_refusals_total",
+               "Requests that were ended because --request-memory had no room",
+               http.memory_refusals);
 }
 
 void AppendVllmNames(const EngineSnapshot& engine, const MetricLabels& labels,

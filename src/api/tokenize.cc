@@ -1,6 +1,10 @@
 // POST /tokenize, /detokenize, /apply-template: what the server would make of a text, in the forms
 // of both llama-server and vLLM.
+#include <functional>
 #include <nlohmann/json.hpp>
+#include <span>
+#include <unordered_map>
+#include <utility>
 
 #include "api/handlers.h"
 #include "api/protocols/openai/schema.h"
@@ -19,42 +23,86 @@ Json PieceOf(const Tokenizer& tokenizer, TokenId id) {
   return array;
 }
 
-Json TokensJson(const Tokenizer& tokenizer, const std::vector<TokenId>& tokens, bool with_pieces) {
-  Json array = Json::array();
-  for (const TokenId id : tokens) {
-    if (with_pieces) {
-      array.push_back({{"id", Index(id)}, {"piece", PieceOf(tokenizer, id)}});
-    } else {
-      array.push_back(Index(id));
+// Appends `text` as a JSON string, piece by piece, so that a long text is not copied as a whole.
+void AppendJsonString(std::string_view text, std::string* out) {
+  constexpr size_t kPieceBytes = 64 << 10;
+  *out += '"';
+  while (!text.empty()) {
+    std::string piece;
+    const size_t used = AppendValidUtf8(text.substr(0, kPieceBytes), &piece);
+    if (used == 0) piece = kReplacementUtf8;  // The text ends inside a character.
+    text.remove_prefix(used == 0 ? text.size() : used);
+    const std::string quoted = DumpJson(std::move(piece));
+    out->append(quoted, 1, quoted.size() - 2);
+  }
+  *out += '"';
+}
+
+// The JSON text that stands for each distinct token of a list. As a tree of values, a reply would
+// take twenty times the memory of its text, and its size would be known only afterwards.
+struct TokenTexts {
+  TokenTexts(std::span<const TokenId> tokens, const std::function<Json(TokenId)>& json_of) {
+    for (const TokenId id : tokens) {
+      std::string& text = by_id[id];
+      if (text.empty()) text = DumpJson(json_of(id));
+      bytes += text.size();
     }
   }
-  return array;
+
+  std::unordered_map<TokenId, std::string> by_id;
+  size_t bytes = 0;  // For all tokens of the list.
+};
+
+// Takes room for a reply of `bytes` and a few short fields from the server's budget.
+std::optional<ApiError> ReserveReply(const ApiCall& call, size_t bytes, std::string* reply) {
+  bytes += 100;
+  std::optional<ApiError> error = call.Hold(bytes);
+  if (!error.has_value()) reply->reserve(bytes);
+  return error;
+}
+
+std::optional<ApiError> ReadAndEncode(const ApiCall& call, std::vector<TokenId>* tokens,
+                                      bool* with_pieces) {
+  TokenizeRequest request;
+  std::optional<ApiError> error =
+      ParseTokenizeRequest(call.exchange->TakeBody(), call.schema_context(), &request);
+  if (!error.has_value()) error = call.service.CheckModelName(request.model);
+  TracedText prompt;
+  if (!error.has_value() && request.chat.has_value()) {
+    request.chat->chat.stop = call.stop_check();
+    error = RenderPrompt(*call.model, *request.chat, call.service.LocalTime(), &prompt);
+  }
+  if (error.has_value()) return error;
+  const Tokenizer& tokenizer = call.model->text->tokenizer();
+  const EncodeOptions options = {request.parse_special, request.add_special};
+  StatusOr<std::vector<TokenId>> encoded =
+      request.chat.has_value() ? tokenizer.EncodePrompt(prompt, /*add_bos=*/true, call.stop_check())
+                               : tokenizer.Encode(request.text, options, call.stop_check());
+  if (!encoded.ok()) return ErrorFromStatus(encoded.status());
+  *tokens = *std::move(encoded);
+  *with_pieces = request.with_pieces;
+  return std::nullopt;
 }
 
 }  // namespace
 
 void HandleTokenize(const ApiCall& call) {
-  TokenizeRequest request;
-  std::optional<ApiError> error =
-      ParseTokenizeRequest(call.request().body, call.model->schema_context(), &request);
-  if (!error.has_value()) error = call.service.CheckModelName(request.model);
-  TracedText prompt;
-  if (!error.has_value() && request.chat.has_value()) {
-    error = RenderPrompt(*call.model, *request.chat, call.service.LocalTime(), &prompt);
-  }
+  std::vector<TokenId> tokens;
+  bool with_pieces = false;
+  std::optional<ApiError> error = ReadAndEncode(call, &tokens, &with_pieces);
   if (error.has_value()) return call.Fail(*error);
-  const Tokenizer& tokenizer = call.model->text->tokenizer();
-  EncodeOptions options;
-  options.parse_special = request.parse_special;
-  options.add_bos = request.add_special;
-  const std::vector<TokenId> tokens = request.chat.has_value()
-                                          ? tokenizer.EncodePrompt(prompt)
-                                          : tokenizer.Encode(request.text, options);
-  Json json;
-  json["tokens"] = TokensJson(tokenizer, tokens, request.with_pieces);
-  json["count"] = tokens.size();
-  json["max_model_len"] = call.model->context_tokens;
-  call.Reply(DumpJson(json));
+  const TokenTexts texts(tokens, [&](TokenId id) -> Json {
+    if (!with_pieces) return Index(id);
+    return {{"id", Index(id)}, {"piece", PieceOf(call.model->text->tokenizer(), id)}};
+  });
+  std::string reply = R"({"tokens":[)";
+  error = ReserveReply(call, texts.bytes + tokens.size(), &reply);
+  if (error.has_value()) return call.Fail(*error);
+  for (const TokenId id : tokens) reply.append(texts.by_id.at(id)).push_back(',');
+  if (!tokens.empty()) reply.pop_back();
+  reply += fmt::format(R"(],"count":{},"max_model_len":{}}})", tokens.size(),
+                       call.model->context_tokens);
+  call.Reply(std::move(reply));
 }
 
 void HandleTokenizerInfo(const ApiCall& call) {
@@ -77,16 +125,23 @@ void HandleTokenizerInfo(const ApiCall& call) {
 void HandleDetokenize(const ApiCall& call) {
   DetokenizeRequest request;
   std::optional<ApiError> error =
-      ParseDetokenizeRequest(call.request().body, call.model->schema_context(), &request);
+      ParseDetokenizeRequest(call.exchange->TakeBody(), call.schema_context(), &request);
   if (!error.has_value()) error = call.service.CheckModelName(request.model);
   if (error.has_value()) return call.Fail(*error);
-  DecodeOptions options;
-  options.special = true;
-  const std::string text =
-      RepairUtf8(call.model->text->tokenizer().Decode(request.tokens, options));
-  // llama-server calls it content, vLLM prompt.
-  const Json json = {{"content", text}, {"prompt", text}};
-  call.Reply(DumpJson(json));
+  const Tokenizer& tokenizer = call.model->text->tokenizer();
+  // Joining tokens never makes their JSON longer, and drops the quotes between them.
+  const TokenTexts texts(request.tokens,
+                         [&](TokenId id) -> Json { return RepairUtf8(tokenizer.TokenBytes(id)); });
+  // llama-server calls the text content, vLLM prompt.
+  std::string reply = R"({"content":)";
+  error = ReserveReply(call, 2 * (texts.bytes - 2 * request.tokens.size()), &reply);
+  if (error.has_value()) return call.Fail(*error);
+  const std::string text = tokenizer.Decode(request.tokens, {.special = true});
+  AppendJsonString(text, &reply);
+  reply += R"(,"prompt":)";
+  AppendJsonString(text, &reply);
+  reply += '}';
+  call.Reply(std::move(reply));
 }
 
 void HandleApplyTemplate(const ApiCall& call) {
@@ -94,13 +149,16 @@ void HandleApplyTemplate(const ApiCall& call) {
   ChatPromptInput input;
   TracedText prompt;
   std::optional<ApiError> error =
-      ParseApplyTemplateRequest(call.request().body, call.model->schema_context(), &name, &input);
+      ParseApplyTemplateRequest(call.exchange->TakeBody(), call.schema_context(), &name, &input);
   if (!error.has_value()) error = call.service.CheckModelName(name);
+  input.chat.stop = call.stop_check();
   if (!error.has_value())
     error = RenderPrompt(*call.model, input, call.service.LocalTime(), &prompt);
   if (error.has_value()) return call.Fail(*error);
-  const Json json = {{"prompt", prompt.bytes()}};
-  call.Reply(DumpJson(json));
+  std::string reply = R"({"prompt":)";
+  AppendJsonString(prompt.view(), &reply);
+  reply += '}';
+  call.Reply(std::move(reply));
 }
 
 }  // namespace kvasir

@@ -291,6 +291,7 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
     const std::optional<uint64_t> length = NumberIn(head.headers, "Content-Length");
     collects_ = length.has_value() && *length <= kMostWholeBytes &&
                 !exchange_->Hold(send_.body.size() + *length).has_value();
+    if (collects_) whole_.reserve(*length);
     const std::optional<uint64_t> pending_ms = NumberIn(head.headers, "X-Kvasir-Pending-Ms");
     if (!pending_ms.has_value()) return;
     const TimeUs pending_us = static_cast<TimeUs>(std::min<uint64_t>(*pending_ms, 1 << 30)) * 1000;

@@ -102,6 +102,8 @@ void ReadGeneration(RequestFields& fields, const FieldNames& names, const Schema
   if (!status.ok()) fields.Fail(BadField("logit_bias", "{}", MessageOf(status)));
 }
 
+}  // namespace
+
 void ReadChatPrompt(RequestFields& fields, const SchemaContext& context, ChatPromptInput* out) {
   ChatInput& chat = out->chat;
   const jinja::Value* const messages = fields.ReadArray("messages");
@@ -126,8 +128,6 @@ void ReadChatPrompt(RequestFields& fields, const SchemaContext& context, ChatPro
   }
   ContinueFinalMessage(fields, "continue_final_message", out);
 }
-
-}  // namespace
 
 std::optional<ApiError> ParseChatRequest(std::string_view body, const SchemaContext& context,
                                          ChatRequest* out) {

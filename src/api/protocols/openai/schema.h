@@ -67,6 +67,8 @@ std::optional<ApiError> ParseEmbeddingRequest(std::string_view body, const Schem
 std::optional<ApiError> ParseApplyTemplateRequest(std::string_view body,
                                                   const SchemaContext& context, std::string* model,
                                                   ChatPromptInput* out);
+// The same for a body that is parsed already. An error goes into `fields`.
+void ReadChatPrompt(RequestFields& fields, const SchemaContext& context, ChatPromptInput* out);
 
 }  // namespace kvasir
 
