@@ -5,6 +5,8 @@
 #include <utility>
 #include <vector>
 
+#include "api/request_fields.h"
+
 namespace kvasir {
 
 uint32_t SystemPromptTokens(const ServedModel& model, const ChatPromptInput& input,
