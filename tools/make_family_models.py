@@ -112,7 +112,7 @@ def qwen3vl_cases() -> Iterator[Case]:
     variant.norm("blk.*.attn_q_norm.weight", 32, 1.5)
     variant.norm("blk.*.attn_k_norm.weight", 32, 1.5)
     variant.add("rope.dimension_sections", [6, 5, 5, 0]).add("n_deepstack_layers", 2)
-    sections = {"mrope_section": [6, 5, 5], "mrope_interleaved": True}
+    sections: Settings = {"mrope_section": [6, 5, 5], "mrope_interleaved": True}
     yield Case(variant, "qwen3_vl_text", rope(**sections), [rope(rope_theta=5000.0, **sections)], interleaved=False)
 
 
