@@ -12,6 +12,7 @@
 #include "api/handlers.h"
 #include "api/kv_clear_reply.h"
 #include "api/kv_schema.h"
+#include "api/retired.h"
 #include "base/counted.h"
 #include "base/json.h"
 #include "engine/engine.h"
@@ -125,6 +126,7 @@ Json UsageJson(const KvUsage& usage) {
   json["wasted_bytes"] = usage.wasted();
   json["idle_bytes"] = usage.evictable;
   json["pinned_bytes"] = usage.pinned;
+  json["largest_free_bytes"] = LargestFreeBytes(usage);
   return json;
 }
 

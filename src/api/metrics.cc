@@ -190,6 +190,9 @@ void AppendStores(const EngineSnapshot& engine, const std::vector<StoreState>& s
       [&](const StoreState& store) { return speed(store).latency_us * 1e-6; });
   add("kvasir_store_load_bytes_per_second", MetricType::kGauge, "Measured speed of loading",
       [&](const StoreState& store) { return 1e6 / speed(store).us_per_byte; });
+  add_by_node("kvasir_store_pending_clears", MetricType::kGauge,
+              "Clears that the store has not confirmed yet",
+              [](const StoreMember& member) { return member.numbers.pending_drops; });
   add_by_node("kvasir_store_up", MetricType::kGauge, "1 if the store works",
               [](const StoreMember& member) { return member.problem.empty() ? 1 : 0; });
 }
