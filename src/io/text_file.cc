@@ -43,7 +43,7 @@ constexpr TextSignature kNotText[] = {
     {"\x28\xB5\x2F\xFD", "packed by zstd; unpack it"},
     {"\xFD\x37zXZ", "packed by xz; unpack it"},
     {"BZh91AY&SY", "packed by bzip2; unpack it"},
-    {"GGUF\x03", "a model file, not text"}};
+    {"GGUF\x03", "a model file, which is invalid UTF-8; give a text file"}};
 
 Status TooLong(size_t max_bytes) {
   return InvalidArgument("is longer than {} MiB; give a part of it", max_bytes >> 20);
