@@ -115,9 +115,9 @@ def observe():
         for form in FORMS:
             with store({}) as (options, read), serve(form, *options) as server:
                 record["answer"] = ask(server)[0]
-                wait_until(lambda: tokens_in_stores(server) == STORED_TOKENS, "saved KV")  # noqa: B023
+                wait_until(lambda: tokens_in_stores(server) == STORED_TOKENS, "saved KV")
                 # Three blocks of the full layer, and the two that the window reaches.
-                record[f"{kind} {form}"] = packed(wait_until(lambda: len(read()) >= 5 and read(), "blocks"))  # noqa: B023
+                record[f"{kind} {form}"] = packed(wait_until(lambda: len(read()) >= 5 and read(), "blocks"))
     return record
 
 
@@ -125,7 +125,7 @@ class StoredTest(unittest.TestCase):
     def check_loads(self, record, form, *options):
         for _ in range(TRIES):
             with serve(form, *options) as server:
-                wait_until(lambda: tokens_in_stores(server) == STORED_TOKENS, "the recorded KV")  # noqa: B023
+                wait_until(lambda: tokens_in_stores(server) == STORED_TOKENS, "the recorded KV")
                 answer, loaded = ask(server)
             self.assertEqual(answer, record["answer"])
             if loaded == STORED_TOKENS:
@@ -171,7 +171,7 @@ class StoredTest(unittest.TestCase):
                     etcd.ctl("put", key.replace("PORT", port), value.replace("PORT", port))
                 self.check_loads(record, "plain", "--kv-remote", etcd.url)
                 with Router("--etcd", etcd.url) as router:
-                    wait_until(lambda: router.request("GET", "/health")[0] == 200, "the router")  # noqa: B023
+                    wait_until(lambda: router.request("GET", "/health")[0] == 200, "the router")
                     self.assertEqual(ask(router)[0], record["answer"])
                 self.assertEqual(json.loads(etcd_keys(etcd)["kvasir/map"])["epoch"], 1)
 

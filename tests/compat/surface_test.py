@@ -1,0 +1,246 @@
+"""Every command, option, route, field and metric of earlier releases is still there. Additions are free.
+
+The record of f6c7ba9 was written from its source, and lists only what b3edb19 lacked.
+"""
+
+import functools
+import json
+import os
+import pathlib
+import re
+import tempfile
+import unittest
+
+from harness import Node, Router, Server, cli, gguf, records, wait_until
+
+TALK = [{"role": "user", "content": "Hello"}]
+TOOL = {"name": "clock", "parameters": {"type": "object"}}
+CALL = [{"role": "user", "content": "What time is it?"}]
+PROTOCOLS = {  # Path: a plain request, and one that is answered by a call.
+    "/v1/chat/completions": ({"messages": TALK, "logprobs": True, "top_logprobs": 1, "return_token_ids": True},
+                             {"messages": CALL, "tools": [{"type": "function", "function": TOOL}]}),
+    "/v1/completions": ({"prompt": "One two", "max_tokens": 2, "echo": True, "logprobs": 1},
+                        {"prompt": "One tea", "max_tokens": 2, "return_token_ids": True}),
+    "/v1/responses": ({"input": TALK}, {"input": CALL, "tools": [{"type": "function", **TOOL}]}),
+    "/v1/messages": ({"messages": TALK, "max_tokens": 40},
+                     {"messages": CALL, "max_tokens": 40, "tools": [{"name": "clock", "input_schema": TOOL["parameters"]}]}),
+}
+OTHER_REQUESTS = [  # In this order. No body: GET.
+    ("/v1/messages/count_tokens", {"messages": TALK}), ("/v1/embeddings", {"input": "a"}),
+    ("/tokenize", {"content": "a b", "with_pieces": True}), ("/tokenize", {"prompt": "a b"}),
+    ("/detokenize", {"tokens": [100]}), ("/apply-template", {"messages": TALK}), ("/v1/kv/find", {"messages": TALK}),
+    ("/v1/kv/pin", {"messages": TALK}), ("/v1/kv", None), ("/v1/kv/unpin", {"messages": TALK}), ("/v1/kv/clear", {}),
+    *[(path, None) for path in ("/v1/models", "/v1/models/m", "/tokenizer_info", "/health", "/ready", "/version", "/")]]
+REQUEST_FIELDS = """model messages prompt input instructions system max_tokens max_completion_tokens max_output_tokens
+    min_tokens temperature top_p top_k min_p presence_penalty frequency_penalty repetition_penalty repeat_penalty logit_bias
+    seed n best_of stop stop_sequences stop_token_ids ignore_eos stream stream_options priority timeout_s cache_salt no_store
+    user kvasir return_token_ids return_tokens_as_token_ids logprobs top_logprobs prompt_logprobs tools tool_choice
+    parallel_tool_calls chat_template_kwargs add_generation_prompt continue_final_message parse_special echo response_format
+    structured_outputs guided_json guided_regex guided_choice guided_grammar grammar json_schema text thinking""".split()
+VALUES = {
+    "serve --kv-type": "f16 int8 int4 k=int8,v=int4", "serve --kv-evict": "lru lfu gdsf s3fifo adaptive",
+    "serve --kv-strategy": "static dynamic shared paged", "serve --speculate": "off ngram auto",
+    "serve --placement": "consistent hash range", "serve --replication": "primary-replica multi-primary",
+    "serve --isa": "scalar", "serve --device": "cpu gpu simulated", "serve --prefill-chunk": "auto 64",
+    "serve --kv-host-memory": "auto off 1M", "store --eviction": "lru lfu", "serve --kv-adapt": "on off",
+    "route --policy": "time hash longest-prefix least-busy two-choices random round-robin",
+    "bench evict --policies": "lru lfu gdsf belady s3fifo adaptive", "bench strategies --kv-evict": "lru s3fifo adaptive",
+    "bench strategies --scenario": "mixed shared chat unique", "bench serve --scenario": "shared chat unique replay",
+    "bench serve --endpoint": "chat completions", "bench kernels --kernels": "products attention rows"}
+LOAD = "-n 2 --prefix-tokens 4 --tail-tokens 4 --output-tokens 3"
+REPORTS = {
+    "run": "MODEL --threads 1 --ctx 256 -p Hello --json", "inspect": "MODEL --json", "sim": "--trace TRACE --json -",
+    "logits": "MODEL --threads 1 --ctx 256 --tokens 1,2 --top 2",
+    "perplexity": "MODEL --threads 1 -f TRACE --kv-type int8 --json", "quantize": "MODEL OUT Q8_0 --check TRACE --force --json",
+    "bench evict": "--trace TRACE --json", "bench placement": "--stores 3 --runs 100 --json",
+    "bench model": "MODEL --threads 1 -p 8 -n 2 -b 1 --context 8 -r 1 --breakdown --json",
+    "bench kernels": "--threads 1 --kernels products,rows --format Q4_0 --shape 64x64 --rows 1 --memory 1M -r 1 --json",
+    "bench strategies": f"MODEL --threads 1 --scenario shared --strategies paged --kv-types f16 {LOAD} --json",
+    "bench serve": f"--url URL --vs-url URL --ignore-eos --warmup 0 {LOAD} --json -"}
+
+
+@functools.cache
+def files():
+    paths = {name: os.path.join(cli.HOME.name, name.lower()) for name in ("MODEL", "TRACE", "OUT")}
+    gguf.write(paths["MODEL"], {"time": '<tool_call>\n{"name": "clock", "arguments": {}}\n</tool_call>',
+                                "": "Good morning to you."}, "<tool_call>")
+    pathlib.Path(paths["TRACE"]).write_text("".join(
+        json.dumps({"timestamp": i, "input_length": 600, "output_length": 4, "hash_ids": [1, 2 + i]}) + "\n" for i in range(3)))
+    return paths
+
+
+def run(words, variables=None, **more):
+    return cli.kvasir(*({**files(), **more}.get(word, word) for word in words.split()),
+                      env=cli.clean_environment(**(variables or {})))
+
+
+def serve(*options):
+    return Server(files()["MODEL"], "--threads", 1, "--ctx", 2048, "--served-model-name", "m", "--temp", 0, *options)
+
+
+def paths_in(value, prefix=""):
+    """Such as "choices[].message.content". Keys that are data, not names, become *."""
+    if isinstance(value, list):
+        return {path for item in value for path in paths_in(item, prefix + "[]")}
+    found = set()
+    for key, item in value.items() if isinstance(value, dict) else ():
+        path = f"{prefix}.{'*' if key.isdigit() or prefix.endswith('.logprobs.top_logprobs[]') else key}"
+        found |= {path[1:]} | paths_in(item, path)
+    return found
+
+
+def surface_of_reply(status, headers, body):
+    found = {f"status {status}", *(f"header {name.lower()}" for name in headers if name.lower().startswith("x-"))}
+    if not isinstance(body, str):
+        return found | paths_in(body)
+    found |= {"event " + name for name in re.findall(r"^event: (\S+)", body, re.M)}
+    return found.union(*(paths_in(json.loads(data)) for data in re.findall(r"^data: (\{.*)", body, re.M)))
+
+
+def surface_of_metrics(text):
+    """Names with their types and labels. The value of a label is kept where it is a word of Kvasir's."""
+    found = set(re.findall(r"^# TYPE (.*)", text, re.M))
+    for name, labels in re.findall(r"^([\w:]+)\{(.*)\} ", text, re.M):
+        for label, value in re.findall(r'(\w+)="([^"]*)"', labels):
+            found.add(f"{name}{{{label}={value}}}" if label in ("state", "reason", "store", "policy") else f"{name}{{{label}}}")
+    return found
+
+
+def observe_commands(command="kvasir"):
+    text = run(command.removeprefix("kvasir") + " --help").stdout.decode()
+    below = re.findall(r"^  ([a-z][\w-]*) ", text.partition("Subcommands:")[2], re.M)
+    surface = {command: {name for names in re.findall(r"^  (-[\w,-]+)", text, re.M) for name in names.split(",")} | set(below)}
+    for name in below:
+        surface |= observe_commands(f"{command} {name}")
+    return surface
+
+
+def accepts(command, option, value):
+    """Asks through a settings file, whose values are checked before anything runs, and before the unknown option."""
+    with tempfile.NamedTemporaryFile("w") as file:
+        file.write(f"[{command}]\n{option.lstrip('-')} = {value}\n")
+        file.flush()
+        return b"unknown option --the-end" in run(f"{command} --config {file.name} --the-end").stderr
+
+
+def observe_requests(server):
+    surface = {}
+    for path, requests in PROTOCOLS.items():
+        usage = {"stream_options": {"include_usage": True}} if "completions" in path else {}
+        for name, more in {"": {}, " stream": {"stream": True, **usage}}.items():
+            surface[f"POST {path}{name}"] = set().union(*(
+                surface_of_reply(*server.request("POST", path, {**body, **more, "kvasir": True})) for body in requests))
+        surface[f"POST {path} error"] = surface_of_reply(*server.request("POST", path, {}))
+        # A field that the server does not know is ignored, so a wrong value shows which ones it reads.
+        surface[f"POST {path} reads"] = {field for field in REQUEST_FIELDS
+                                         if server.request("POST", path, {**requests[0], field: [[None]]})[0] == 400}
+    for path, body in OTHER_REQUESTS:
+        method = "GET" if body is None else "POST"
+        surface.setdefault(f"{method} {path}", set()).update(surface_of_reply(*server.request(method, path, body)))
+    return surface
+
+
+def has_own_list(router):
+    """Until a router knows the models, it may pass the question on. That reply has the headers of a server."""
+    _, headers, body = router.request("GET", "/v1/models")
+    return body.get("data") and "X-Kvasir-Pending-Ms" not in headers
+
+
+def observe_servers():
+    with tempfile.TemporaryDirectory() as disk, Node() as node, serve(
+            "--kv-show-text", "--log-json", "--kv-disk", disk, "--kv-remote", f"node://127.0.0.1:{node.port}") as server:
+        surface = observe_requests(server)
+        surface["metrics"] = surface_of_metrics(server.request("GET", "/metrics")[2])
+        surface["log"] = set().union(*(paths_in(json.loads(line)) for line in server.log_text().split("\n")[:-1]
+                                       if line.startswith("{")))
+        surface["node metrics"] = surface_of_metrics(node.get("/metrics"))
+        with Router(server.url) as router:
+            wait_until(lambda: has_own_list(router), "the router's list of models")
+            for method, path, body in [("POST", "/v1/chat/completions", {"messages": TALK}), ("GET", "/v1/models", None),
+                                       ("GET", "/health", None), ("GET", "/", None)]:
+                surface[f"router {method} {path}"] = surface_of_reply(*router.request(method, path, body))
+            surface["router metrics"] = surface_of_metrics(router.request("GET", "/metrics")[2])
+        for command, options in REPORTS.items():
+            done = run(f"{command} {options}", URL=server.url)
+            assert done.returncode == 0, f"{command}: {done.stderr.decode()}"
+            surface[f"output of {command}"] = paths_in(json.loads(done.stdout))
+    return surface
+
+
+@functools.cache
+def observe():
+    surface = {"version": {run("--version").stdout.decode().strip()}, **observe_commands(), **observe_servers()}
+    for name, values in VALUES.items():
+        surface[f"values of {name}"] = {value for value in values.split() if accepts(*name.rsplit(" ", 1), value)}
+    return {group: sorted(items) for group, items in surface.items()}
+
+
+class SurfaceTest(unittest.TestCase):
+    def test_nothing_of_an_earlier_release_is_missing(self):
+        for release, record in records("surface").items():
+            for group in record.keys() - {"version"}:
+                missing = set(record[group]) - set(observe().get(group, ()))
+                if group.startswith("kvasir "):  # Retired options are not in the help.
+                    missing = {name for name in missing if not accepts(group.removeprefix("kvasir "), name, 1)}
+                with self.subTest(release=release, group=group):
+                    self.assertEqual(missing, set())
+
+    def test_a_wrong_option_or_value_would_be_noticed(self):
+        self.assertFalse(accepts("serve", "--no-such-option", 1))
+        self.assertFalse(accepts("serve", "--kv-evict", "fifo"))
+
+    def test_the_version_is_not_that_of_an_earlier_release(self):
+        for record in records("surface").values():
+            self.assertNotEqual(observe()["version"], record["version"])
+
+
+class RetiredTest(unittest.TestCase):
+    def test_a_retired_setting_gives_one_warning_from_any_source(self):
+        settings = pathlib.Path(cli.HOME.name, "old.ini")
+        settings.write_text("head-sketch = true\nkv_evict = s3fifo\nany-model = true\n[serve]\nkv-adapt = on\n")
+        command = "logits MODEL --threads 1 --ctx 256 --tokens 1,2"
+        for options, variables in [("--head-sketch --kv-evict s3fifo", {}), (f"--config {settings} --head-sketch", {}),
+                                   ("", {"KVASIR_HEAD_SKETCH": "1", "KVASIR_KV_EVICT": "s3fifo"})]:
+            done = run(f"{command} {options}", variables)
+            self.assertEqual(done.stdout, run(command).stdout)
+            self.assertRegex(done.stderr.decode(), r"\Akvasir: --head-sketch has no effect: .*\n.*s3fifo means gdsf\n\Z")
+        self.assertNotIn(b"--head-sketch", run("logits --help").stdout)
+
+    def test_retired_policies_are_gdsf_and_the_report_says_so(self):
+        command = "bench evict --trace TRACE --capacities 2 --policies gdsf,s3fifo,adaptive"
+        gdsf, *retired = json.loads(run(command + " --json").stdout)["rows"]
+        for row, name in zip(retired, ("s3fifo", "adaptive"), strict=True):
+            # The second and the third request each push one block out.
+            self.assertEqual(row, {**gdsf, "policy": name, "ruling": "gdsf", "switches": 0,
+                                   "evictions": {"lru": 0, "lfu": 0, "gdsf": 2, "s3fifo": 0}})
+        self.assertEqual(run(command).stdout.count(b"(means gdsf)"), 2)
+
+    def test_retired_metrics_and_fields_are_true(self):
+        with serve("--kv-evict", "lfu", "--max-batch", 5, "--kv-memory", "600K", "--any-model", "--step-stretch", 9,
+                   "--kv-adapt", "on") as server:
+            replies = [server.complete(letter * 1001, max_tokens=2, n=2) for letter in "aabcd"]
+            server.wait_for_metric("kvasir_engine_requests_finished_total", lambda count: count == len(replies))
+            now, usage = server.metrics(), server.request("GET", "/v1/kv")[2]["usage"]
+            self.assertEqual(server.log_text().count("has no effect"), 3)
+        evictions = now['kvasir_kv_evictions_total{group="0"}']
+        cached = sum(reply["usage"]["prompt_tokens_details"]["cached_tokens"] for reply in replies)
+        self.assertGreater(min(evictions, cached, now['kvasir_kv_copies_total{reason="copy_on_write"}']), 0)
+        for name, value in {
+                'kvasir_kv_policy_rules{policy="lfu"}': 1, 'kvasir_kv_policy_rules{policy="gdsf"}': 0,
+                'kvasir_kv_policy_evictions_total{policy="lfu"}': evictions, "kvasir_adapt_running_limit": 5,
+                'kvasir_kv_policy_saved_ratio{policy="lfu"}': cached / 5005, "kvasir_adapt_step_stretch": 3,
+                'kvasir_kv_bytes{state="largest_free"}': now['kvasir_kv_bytes{state="free"}']}.items():
+            self.assertEqual(now[name], value, name)
+        self.assertEqual(usage["largest_free_bytes"], usage["total_bytes"] - usage["reserved_bytes"])
+
+    def test_the_token_that_ends_a_message_ends_an_answer(self):
+        path = os.path.join(cli.HOME.name, "eom.gguf")
+        answers = {"": ["I call a tool.", {"control": "<|observation|>"}, "This is past the end."]}
+        token = gguf.Script(answers).tokens.index("<|observation|>")
+        for eom, text in ((token, "I call a tool."), (10**6, "I call a tool.This is past the end.")):
+            gguf.write(path, answers, more_fields=[gguf.field("tokenizer.ggml.eom_token_id", gguf.U32, eom)])
+            self.assertEqual(json.loads(run(f"run {path} --threads 1 --ctx 256 -p x --json").stdout)["text"], text)
+
+
+if __name__ == "__main__":
+    unittest.main()
