@@ -1,6 +1,7 @@
 #include "http/connection.h"
 
 #include <fmt/format.h>
+#include <malloc.h>
 
 #include <algorithm>
 #include <ctime>
@@ -338,6 +339,8 @@ void HttpConnection::WaitForTurn(const HttpRoute& route, HttpRequest request) {
 void HttpConnection::TakeTurn(const HttpRoute& route) {
   if (!waiting_.has_value()) return;  // The client has left.
   Handle(route, *std::exchange(waiting_, std::nullopt));
+  // The heap would keep the pages of a million small values that the handler has freed.
+  if (turns_ == &service_->largest_bodies) malloc_trim(0);
   EndTurn();
 }
 

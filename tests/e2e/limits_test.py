@@ -100,10 +100,13 @@ class LimitsTest(unittest.TestCase):
         # All of these at once would take more than the cap.
         bodies = [compact({"messages": HELLO, "max_tokens": 1, "x": [{}] * 999_000, "y": "a" * (12 * MIB)})] * 9
         bodies += [compact({"messages": HELLO, "max_tokens": 1, "x": [{}] * 340_000})] * 8
+        before = status_bytes(self.server, "VmRSS")
         with concurrent.futures.ThreadPoolExecutor(len(bodies)) as pool:
             statuses = list(pool.map(lambda body: self.server.request("POST", "/v1/chat/completions", body)[0], bodies))
         self.assertLessEqual(set(statuses), {200, 429})
         self.assertEqual(statuses[-1], 200)
+        self.server.post("/v1/chat/completions", bodies[0])
+        wait_until(lambda: status_bytes(self.server, "VmRSS") < before + 100 * MIB, "the pages to go back to the system")
 
     def test_senders_that_stall_starve_nobody(self):
         unfinished = head("/tokenize", 16 * MIB) + b" " * (16 * MIB - 1)
