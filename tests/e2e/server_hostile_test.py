@@ -71,7 +71,7 @@ class CostTest(unittest.TestCase):
 
     def test_long_work_of_a_worker_holds_up_no_stream(self):
         """More texts to tokenize than this machine has cores: streams and probes go on meanwhile."""
-        long = {"content": "a" * 8_000_000}
+        long = {"content": "a" * 16_000_000}
         with Server(SMOLLM2, "--kv-memory", "64M", "--ctx", "512") as server:
             with Stream(server, "/v1/completions", {"prompt": "x", "max_tokens": 500, "ignore_eos": True}) as client:
                 client.open()
