@@ -106,9 +106,9 @@ std::optional<Value> SchemaOf(const Constraint& constraint) {
 StatusOr<Grammar::Shared> Compile(Notation notation, const Value& source, const StopCheck& stop) {
   if (notation == Notation::kAnyObject) return Grammar::AnyObject();
   if (notation == Notation::kSchema) {
-    if (!source.is(Kind::kString)) return Grammar::FromSchema(source);
+    if (!source.is(Kind::kString)) return Grammar::FromSchema(source, stop);
     const StatusOr<Value> parsed = jinja::ParseJson(source.view(), jinja::kMaxInnerJsonValues);
-    return parsed.ok() ? Grammar::FromSchema(*parsed) : parsed.status();
+    return parsed.ok() ? Grammar::FromSchema(*parsed, stop) : parsed.status();
   }
   if (notation == Notation::kChoice) {
     std::vector<std::string> choices;
@@ -117,11 +117,11 @@ StatusOr<Grammar::Shared> Compile(Notation notation, const Value& source, const 
       if (!choice.is(Kind::kString)) return InvalidArgument("must have strings only");
       choices.emplace_back(choice.view());
     }
-    return Grammar::FromChoices(choices);
+    return Grammar::FromChoices(choices, stop);
   }
   if (!source.is(Kind::kString)) return InvalidArgument("must be a string");
-  return notation == Notation::kRegex ? Grammar::FromRegex(source.view())
-                                      : Grammar::FromGbnf(source.view());
+  return notation == Notation::kRegex ? Grammar::FromRegex(source.view(), stop)
+                                      : Grammar::FromGbnf(source.view(), {}, stop);
 }
 
 void Constrain(RequestFields& fields, const std::vector<Constraint>& constraints,
@@ -133,7 +133,8 @@ void Constrain(RequestFields& fields, const std::vector<Constraint>& constraints
                          constraints.back().path));
     return;
   }
-  GrammarCache* const cache = context.grammars;
+  const bool fits_cache = only.source.weight() <= int64_t{GrammarCache::kMaxKeyBytes};
+  GrammarCache* const cache = fits_cache ? context.grammars : nullptr;
   const StopCheck stop = context.stop_check ? context.stop_check(out->timeout_s) : StopCheck();
   const auto compile = [&] { return Compile(only.notation, only.source, stop); };
   StatusOr<Grammar::Shared> grammar =

@@ -25,7 +25,7 @@ std::optional<ApiError> ReadChat(const ApiCall& call, TokenizedChat* out) {
       call.route.protocol->read(call.exchange->TakeBody(), call.schema_context(), &request);
   if (!error.has_value()) error = call.service.CheckModelName(request.generation.model);
   if (error.has_value()) return error;
-  const StopCheck stop = call.stop_check(request.generation.timeout_s);
+  const StopCheck& stop = request.prompt.chat.stop = call.stop_check(request.generation.timeout_s);
   const std::tm now = call.service.LocalTime();
   error = RenderPrompt(model, request.prompt, now, &out->text);
   if (error.has_value()) return error;

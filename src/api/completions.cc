@@ -17,6 +17,9 @@
 namespace kvasir {
 namespace {
 
+// The tokenizer asks a StopCheck only within a long text. After this much, it is asked between texts.
+constexpr size_t kQuickTextBytes = 64 << 10;
+
 // How texts become prompts.
 struct PromptForm {
   const char* field;  // Where the request has them.
@@ -45,7 +48,10 @@ std::optional<ApiError> ReadPrompts(const ApiCall& call, const PromptForm& form,
   const GenerationParameters& parameters = out->parameters;
   if (auto error = call.service.CheckModelName(parameters.model)) return error;
   const StopCheck stop = call.stop_check(parameters.timeout_s);
+  size_t text_bytes = 0;
   for (size_t i = 0; i < inputs.size(); ++i) {
+    text_bytes += inputs[i].text.size();
+    if (text_bytes > kQuickTextBytes && stop()) return TimedOut();
     if (auto error = CheckTextLength(model, inputs[i].text, parameters.max_tokens, form.field))
       return error;
     if (call.service.options().log_prompts) {

@@ -19,6 +19,8 @@ constexpr size_t kDivergenceTokens = 12;
 constexpr std::chrono::milliseconds kFullQueuePause{50};
 // A sequence's matcher of stop strings takes this much for each of their bytes.
 constexpr size_t kStopStateBytes = 30;
+// More than the tokens of a step take. Pieces that repeat a prompt or the request can be larger.
+constexpr size_t kLargePieceBytes = 256 << 10;
 
 // `start` is on the steady clock, as HttpRequest::received_us.
 double SecondsSince(TimeUs start) {
@@ -37,6 +39,7 @@ size_t RequestBytes(const Generation& generation) {
   size_t stop_bytes = 0;
   for (const std::string& stop : options.stops) stop_bytes += stop.size();
   size_t bytes = generation.log_text.size();
+  if (options.grammar != nullptr) bytes += options.grammar->bytes();
   for (size_t i = 0; i < generation.prompts.size(); ++i) {
     const size_t prompt_tokens = generation.prompts[i].tokens.size();
     bytes += prompt_tokens * sizeof(TokenId);
@@ -191,7 +194,8 @@ void GenerationExchange::OnEvents(size_t index) {
     if (accepted_count_ < std::min(parts_.size(), kMaxEnginePrompts)) return;
     OpenReply();
   }
-  if (std::string bytes = events_.Take(); !bytes.empty()) call_.exchange->Write(std::move(bytes));
+  outbox_ += events_.Take();
+  if (!outbox_.empty()) SendOutbox();
   if (HoldMemory()) Advance();
 }
 
@@ -255,12 +259,28 @@ void GenerationExchange::TakeToken(size_t index, TokenEvent& event) {
   writer_->AddToken(index, std::move(event));
 }
 
+// The HTTP server takes a client for which several large pieces wait to be too slow, however fast it
+// reads. So a large piece waits here until the client has read the earlier ones.
+void GenerationExchange::SendOutbox() {
+  if (awaits_client_) return;
+  if (outbox_.size() > kLargePieceBytes && call_.exchange->queued_bytes() > 0) {
+    awaits_client_ = true;
+    return call_.exchange->OnFlushed([self = shared_from_this()] {
+      self->awaits_client_ = false;
+      self->SendOutbox();
+    });
+  }
+  call_.exchange->Write(std::exchange(outbox_, {}));
+  if (over_) call_.exchange->Finish();
+}
+
 bool GenerationExchange::HoldMemory() {
   if (!call_.exchange->connected()) return true;
   // A stream's text is charged again while it waits in the connection, whose buffer grows by
   // doubling. A stream that has no room for that is refused before it begins.
   const size_t copies = parameters_.stream && !open_ ? 3 : 1;
-  const std::optional<ApiError> error = call_.Hold(request_bytes_ + copies * writer_->bytes());
+  const std::optional<ApiError> error =
+      call_.Hold(request_bytes_ + std::max(copies * writer_->bytes(), outbox_.size()));
   if (error.has_value()) Fail(*error);
   return !error.has_value();
 }
@@ -278,8 +298,8 @@ void GenerationExchange::Fail(const ApiError& error) {
   for (Part& part : parts_) part.stream = nullptr;
   if (!open_) return call_.Fail(error);
   if (parameters_.stream) {
-    call_.exchange->Write(call_.route.protocol->error_events(error, events_.sent()));
-    call_.exchange->Finish();
+    outbox_ += call_.route.protocol->error_events(error, events_.sent());
+    SendOutbox();
   } else {
     call_.SendError(error);
   }
@@ -318,8 +338,8 @@ void GenerationExchange::Complete() {
   std::string whole =
       writer_->Finish({total.prompt_tokens, total.cached_tokens, total.generated_tokens});
   if (parameters_.stream) {
-    call_.exchange->Write(events_.Take().append(call_.route.protocol->framing.end));
-    call_.exchange->Finish();
+    outbox_ += events_.Take().append(call_.route.protocol->framing.end);
+    SendOutbox();
   } else {
     call_.exchange->Reply(200, "application/json", std::move(whole));
   }

@@ -70,6 +70,8 @@ class GenerationExchange : public std::enable_shared_from_this<GenerationExchang
   void OpenReply();
   void TakeEvents(size_t index);
   void TakeToken(size_t index, TokenEvent& event);
+  // Sends the bytes of the stream, and ends it if the reply is over.
+  void SendOutbox();
   // Charges the server's memory budget. False: the request has failed.
   bool HoldMemory();
   void CancelAll();
@@ -95,6 +97,8 @@ class GenerationExchange : public std::enable_shared_from_this<GenerationExchang
   size_t running_count_ = 0;   // Parts that it has.
   size_t accepted_count_ = 0;
   std::optional<BlockHash> last_block_;  // From submitting the first prompt.
+  std::string outbox_;                   // Events that the HTTP server does not have yet.
+  bool awaits_client_ = false;           // They wait until the client has read the earlier ones.
   bool open_ = false;                    // The engine has accepted the request.
   bool over_ = false;                    // The reply is complete or has failed.
 };

@@ -8,6 +8,7 @@
 
 #include "api/request_fields.h"
 #include "text/chat/call_grammar.h"
+#include "text/jinja/strings.h"
 
 namespace kvasir {
 namespace {
@@ -27,7 +28,7 @@ std::string_view Trimmed(std::string_view text) {
 // rendered.
 bool CutAfterFinalMessage(std::string_view content, TracedText* prompt) {
   const std::string_view trimmed = Trimmed(content);
-  const size_t at = prompt->view().rfind(trimmed);
+  const size_t at = jinja::FindTextFromRight(prompt->view(), trimmed);
   if (trimmed.empty() || at == std::string::npos) return false;
   content.remove_prefix(static_cast<size_t>(trimmed.data() - content.data()));
   const bool tail_rendered = prompt->view().compare(at, content.size(), content) == 0;
@@ -106,6 +107,7 @@ std::optional<ApiError> PrepareAnswer(const ServedModel& model, const ChatPrompt
   out->format = FindAnswerFormat(model.chat_template->source());
   out->prompt_end = prompt.substr(prompt.size() - std::min(prompt.size(), kPromptEndBytes));
   CallGrammarOptions rules;
+  rules.stop = input.chat.stop;
   rules.must_call = choice.required;
   rules.content = parameters->answer_schema;
   // Where only another call may follow, small models would call for ever.

@@ -65,6 +65,30 @@ class GenerationLimitsTest(unittest.TestCase):
             self.assertIn("128 MiB", self.refusal(COMPLETIONS, body))
         self.assertEqual(self.server.metrics()["kvasir_engine_prompt_tokens_total"], computed)
 
+    def test_work_before_the_engine_ends_with_the_time_of_the_request(self):
+        # Unless it is stopped, the work for each of these ends with a 400: one for the keyword, one for the length.
+        schema = {"properties": {f"p{i}": {"enum": [f"{i} {j}" for j in range(20)]} for i in range(2000)}}
+        schema["properties"]["last"] = {"not": {}}
+        answer = {"type": "json_schema", "schema": schema}
+        hi = [{"role": "user", "content": "hi"}]
+        for path, body in [(CHAT, {"messages": hi, "response_format": answer}),
+                           (MESSAGES, {"messages": hi, "output_config": {"format": answer}}),
+                           (RESPONSES, {"input": hi, "text": {"format": answer}}),
+                           (CHAT, {"messages": hi * 20_000})]:
+            with self.subTest(path=path):
+                self.refusal(path, body)
+                self.assertEqual(self.server.request("POST", path, {**body, "timeout_s": 0.001})[0], 504)
+
+    def test_a_stream_with_several_large_events_reaches_a_client_that_reads(self):
+        metadata = {"note": "x" * (8 << 20)}
+        body = {"input": "hi", "metadata": metadata, "max_output_tokens": 1}
+        with Stream(self.server, RESPONSES, body, ["X-Request-Id: large"]) as stream:
+            self.assertEqual(self.server.log_of("large")["status"], "200")  # All events are written, none is read.
+            self.assertEqual(stream.open(), 200)
+            last = list(stream.events())[-1]
+        self.assertEqual(last["type"], "response.incomplete")
+        self.assertTrue(last["response"]["metadata"] == metadata)
+
     def embed(self, texts):
         reply = self.server.post(EMBEDDINGS, {"input": texts, "dimensions": 32})
         self.assertEqual([item["index"] for item in reply["data"]], list(range(len(texts))))
