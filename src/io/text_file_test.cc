@@ -9,7 +9,7 @@
 namespace kvasir {
 namespace {
 
-using std::string_literals::operator""s;
+using namespace std::string_literals;
 
 // `printf 'a\r\nb\n' | gzip -n`
 std::string Gzipped() {
