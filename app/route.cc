@@ -178,8 +178,7 @@ class RouteCommand : public Command {
     if (!engines_file_.has_value()) return engines;
     KV_ASSIGN_OR_RETURN(const std::vector<std::string> lines, ReadLines(*engines_file_));
     for (size_t i = 0; i < lines.size(); ++i) {
-      const size_t comment = std::min(lines[i].find(" #"), lines[i].find("\t#"));
-      StatusOr<EngineAddress> engine = ParseEngineAddress(lines[i].substr(0, comment));
+      StatusOr<EngineAddress> engine = ParseEngineAddress(lines[i]);
       if (!engine.ok()) {
         return WithPrefix(engine.status(), fmt::format("{}: server {}", *engines_file_, i + 1));
       }
