@@ -2,4 +2,5 @@
 kvasir_module(text DEPS base gguf LIBS PkgConfig::PCRE2 PkgConfig::UTF8PROC
   WITHOUT tsan
   RELEASE_ONLY ChatTemplateLimits.* *.LongRunsTakeLinearTime *.AgreesWithPcre2OnEveryCharacter
-    *.SizeIsBoundedBeforeAnythingIsBuilt *.LongTextsTakeBoundedMemory)
+    *.SizeIsBoundedBeforeAnythingIsBuilt *.LongTextsTakeBoundedMemory Cost.* *.WorkGrowsLinearly*
+    GrammarLimits.WorkThatMultiplies* GrammarLimits.ThousandsOfAlternatives*)
