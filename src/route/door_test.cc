@@ -162,6 +162,7 @@ TEST_F(RouteDoorTest, AnEngineThatHangsLosesTheRequestsThatItHasNotAnswered) {
   EXPECT_EQ(bad.requests, 1);
   EXPECT_EQ(Ask().body, "data: good\n\n");
   EXPECT_EQ(bad.requests, 1);
+  bad.server->Stop();  // Its thread wrote to `held`.
   held.clear();
 }
 
