@@ -315,8 +315,15 @@ StatusOr<std::vector<Setting>> FileSettings(const Args& args) {
   KV_ASSIGN_OR_RETURN(std::string path, ConfigPathGiven(args));
   if (path.empty()) {
     path = DefaultSettingsPath();
+    if (path.empty()) return std::vector<Setting>();
+    // A link that leads nowhere is an error, because the file may have the keys of a server.
     std::error_code ignored;
-    if (path.empty() || !std::filesystem::exists(path, ignored)) return std::vector<Setting>();
+    if (!std::filesystem::exists(std::filesystem::symlink_status(path, ignored))) {
+      if (std::filesystem::exists(path + ".txt", ignored)) {
+        LogLine(path + ".txt is not read; rename it to config.ini if it has your settings");
+      }
+      return std::vector<Setting>();
+    }
   }
   return ReadSettingsFile(path);
 }

@@ -42,8 +42,26 @@ const char* KeyProblem(std::string_view key) {
   return is_option ? "has an option in place of a key" : nullptr;
 }
 
+// A value that a script or a spreadsheet writes where the key is missing.
+bool IsPlaceholder(std::string_view line) {
+  constexpr std::string_view kOfVariables = "$%{}()_ABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789";
+  const bool is_variable = (line.starts_with('$') || line.starts_with('%')) &&
+                           line.find_first_not_of(kOfVariables) == line.npos;
+  const std::string word = LettersOf(line);
+  return is_variable || line.starts_with("${") || line.starts_with("sep=") || word == "null" ||
+         word == "none" || word == "undefined" || word == "nan" || word == "na";
+}
+
+// "Name", "Column1" or "Schlüssel": a capital, small letters, and perhaps a number.
+bool IsCapitalizedWord(std::string_view line) {
+  const std::string_view word = line.substr(0, line.find_last_not_of("0123456789") + 1);
+  return word.size() > 1 && std::isupper(static_cast<unsigned char>(word.front())) != 0 &&
+         std::all_of(word.begin() + 1, word.end(),
+                     [](unsigned char c) { return std::islower(c) != 0 || c >= 0x80; });
+}
+
 // Titles, comments in other styles and the like must not become keys, because anyone can guess them.
-const char* KeyLineProblem(std::string_view line, bool may_be_title) {
+const char* KeyLineProblem(std::string_view line, bool may_be_title, bool is_heading) {
   if (line.find_first_of(" \t") != line.npos || line.find("\xC2\xA0") != line.npos) {
     return "has several words; write one key in each line, and # before a title or a note";
   }
@@ -57,9 +75,12 @@ const char* KeyLineProblem(std::string_view line, bool may_be_title) {
   if (const size_t end = line.find_first_of("=:"); end != line.npos) {
     if (IsNameForKeys(line.substr(0, end))) return "names a variable; write only the key";
   }
+  if (IsPlaceholder(line)) return "has a variable or a placeholder instead of a key";
+  constexpr const char* kTitle = "looks like a title; remove it, or put # before it";
+  if (may_be_title && (is_heading || line.back() == ':')) return kTitle;
   for (size_t begin = 0; may_be_title && begin < line.size();) {
     const std::string_view cell = line.substr(begin, line.find_first_of(",;", begin) - begin);
-    if (IsNameForKeys(cell)) return "looks like a title; remove it, or put # before it";
+    if (IsNameForKeys(cell)) return kTitle;
     begin += cell.size() + 1;
   }
   return KeyProblem(line);
@@ -77,14 +98,18 @@ Status ReadKeyFile(const std::string& path, std::vector<std::string>* keys) {
   std::transform(lines.begin(), lines.end(), lines.begin(), WithoutComment);
   const auto count = std::count_if(lines.begin(), lines.end(), [](auto l) { return !l.empty(); });
   if (count == 0) return InvalidArgument("{}: contains no key", InputName(path));
+  // A word above keys of another form is the heading of a column.
+  const bool one_word = std::count_if(lines.begin(), lines.end(), IsCapitalizedWord) == 1;
+  const size_t keys_before = keys->size();
   for (size_t i = 0; i < lines.size(); ++i) {
     if (lines[i].empty()) continue;
+    const bool is_heading = one_word && keys->size() == keys_before && IsCapitalizedWord(lines[i]);
     const std::string where = fmt::format("{}:{}", InputName(path), i + 1);
     const bool quoted = IsQuoted(lines[i]);
     const std::string_view key = quoted ? lines[i].substr(1, lines[i].size() - 2) : lines[i];
     const bool literal = quoted && !IsNameForKeys(key);
     if (const char* problem =
-            literal || key.empty() ? KeyProblem(key) : KeyLineProblem(key, count > 1)) {
+            literal || key.empty() ? KeyProblem(key) : KeyLineProblem(key, count > 1, is_heading)) {
       return InvalidArgument(
           "{}: the line {}{}", where, problem,
           KeyProblem(key) == nullptr ? " (if it is a key, put it in quotes)" : "");
@@ -102,7 +127,14 @@ Status CheckNoKeyVariable() {
   for (char** entry = environ; *entry != nullptr; ++entry) {
     const std::string_view variable = *entry;
     const std::string_view name = variable.substr(0, variable.find('='));
-    if (!LettersOf(name).starts_with("kvasirapikey")) continue;
+    // The configuration file that was meant may have the keys.
+    if (variable == "KVASIR_CONFIG=") {
+      return InvalidArgument(
+          "KVASIR_CONFIG is empty and no key is given, so anyone could use the server; name a "
+          "file, or remove the variable");
+    }
+    const std::string letters = LettersOf(name);
+    if (!letters.starts_with("kvasirapikey") && !letters.starts_with("kvasirkey")) continue;
     return InvalidArgument(
         "{} is {}, so anyone could use the server; set KVASIR_API_KEY or KVASIR_API_KEY_FILE, or "
         "remove the variable",

@@ -112,6 +112,13 @@ std::vector<BlockStore*> OpenedStores::pointers() const {
 
 void OpenedStores::Close() {
   cluster.reset();
+  for (const std::unique_ptr<BlockStore>& store : stores) {
+    if (!directory.empty() || store->numbers().pending_drops == 0) continue;
+    LogLine(
+        "a store has not confirmed every /v1/kv/clear, and without --kv-disk these orders are "
+        "lost; "
+        "repeat them after the next start");
+  }
   stores.clear();
 }
 

@@ -309,6 +309,8 @@ TEST(RouteEngine, ErrorsDoNotShowTheKey) {
   for (const auto& [text, says] :
        {std::pair("SECRET http://a:1", "address must come first"),
         std::pair("http://a:1 SECRET TWO", "no spaces"),
+        std::pair("http://a:1,SECRET", "a blank before the key"),
+        std::pair("\"http://a:1\" SECRET", "without quotes"),
         std::pair("http://a:1 SECRET\xc3\xb6", "visible ASCII"),
         std::pair("http://a:x\tSECRET", "http://a:x"), std::pair("SECRET\x01", "visible ASCII"),
         std::pair("http://a:1/v1?b=c SECRET", "must not contain ?")}) {

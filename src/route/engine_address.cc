@@ -21,6 +21,10 @@ StatusOr<EngineAddress> ParseEngineAddress(std::string_view text) {
   if (engine.key.find("://") != std::string::npos) {
     return InvalidArgument("the address must come first, and then the key");
   }
+  if (!ParseHttpUrl(address).ok() && address.find_first_of(",;\"'") != std::string_view::npos) {
+    return InvalidArgument(
+        "write the address without quotes, commas and semicolons, and a blank before the key");
+  }
   KV_ASSIGN_OR_RETURN(engine.url, ParseHttpUrl(address));
   if (!is_visible(engine.key)) {
     return InvalidArgument(

@@ -427,7 +427,8 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
           NotAvailable("The server failed in the middle of this answer; send the request again"));
     }
     if (refusal_.has_value()) return PassOn(*std::move(refusal_));
-    Fail(NoServerAnswers());
+    if (model_.empty()) return Fail(NoServerAnswers());
+    Fail(NotAvailable("No server with this model answers at the moment; try again later"));
   }
 
   void Fail(const ApiError& error) {

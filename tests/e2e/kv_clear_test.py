@@ -124,6 +124,16 @@ class ClearTest(FleetTest):
         wait_until(lambda: not block_files(node.folder), "the late clear")
         wait_until(lambda: not glob.glob(os.path.join(self.folder, "kv", "clear-*")), "the end of the order")
 
+    def test_a_server_without_a_disk_says_that_it_loses_an_order(self):
+        node = self.node()
+        server = self.server("--kv-remote", node.url)
+        self.save(server, node.folder)
+        stop(node.process)
+        self.assertEqual([one["address"] for one in self.clear(server)], [node.url])
+        server.terminate()
+        server.process.wait(timeout=60)
+        self.assertIn("these orders are lost", server.log_text())
+
     def test_a_node_that_has_left_the_cluster_raises_no_alarm_and_is_cleared_when_it_returns(self):
         need(shutil.which("etcd") or "/usr/bin/etcd")
         etcd = self.enterContext(Etcd())

@@ -149,6 +149,8 @@ class KeysTest(FilesTest):
         self.refused(says="KVASIR_API_KEY is empty", KVASIR_API_KEY="")
         self.refused(says="KVASIR_API_KEY_FILE is empty", KVASIR_API_KEY_FILE="")
         self.refused(says="KVASIR_API_KEYS is not a known variable", KVASIR_API_KEYS="sk-alice")
+        self.refused(says="KVASIR_KEY is not a known variable", KVASIR_KEY="sk-alice")
+        self.refused(says="KVASIR_CONFIG is empty", KVASIR_CONFIG="")
         self.refused("--api-key", "--drain-timeout=1", says="an option in place of a key")
         self.refused("--api-key", "sk-alice\r", says="line end")
 
@@ -161,13 +163,28 @@ class KeysTest(FilesTest):
         done = kvasir("serve", self.model, *SMALL, "--port", "0", env=clean_environment(KVASIR_STORE_KEY=""), timeout=20)
         self.assertIn(b"KVASIR_STORE_KEY is empty", done.stderr)
 
+    def test_a_default_configuration_that_cannot_be_read_is_named(self):
+        folder = self.folder / "config" / "kvasir"
+        folder.mkdir(parents=True)
+        (folder / "config.ini.txt").write_text("api-key = sk-alice\n")
+        done = kvasir("inspect", self.model, env=clean_environment(XDG_CONFIG_HOME=str(folder.parent)))
+        self.assertIn(b"config.ini.txt is not read", done.stderr)
+        (folder / "config.ini").symlink_to("gone")
+        self.refused(says="config.ini", XDG_CONFIG_HOME=str(folder.parent))
+
+    def test_words_are_keys_among_their_like(self):
+        with Server(self.model, *SMALL, "--api-key-file", self.file("Alice\nBob\n$2b9xQ\n")) as server:
+            for key in ("Alice", "Bob", "$2b9xQ"):
+                self.assertEqual(server.request("GET", "/v1/models", headers={"Authorization": f"Bearer {key}"})[0], 200)
+
     def test_a_file_without_keys_is_refused(self):
         for content in (b"", codecs.BOM_UTF8, codecs.BOM_UTF16_LE, b"\r\n \r\n", FORMS["mark"]("# none yet\n")):
             self.refused("--api-key-file", self.file(content), says="contains no key")
 
     def test_a_line_that_anyone_could_guess_is_no_key(self):
         for line in ("API keys of the team", "key", '"API_Key"', "name,key", "; staff", ";staff", "//staff", "[keys]", ",,",
-                     "-----", '""', "API_KEY=", "KVASIR_API_KEY=sk-bob", "sk-bob Bob", "sk-bob\tBob", "\u201csk-bob\u201d"):
+                     "-----", '""', "API_KEY=", "KVASIR_API_KEY=sk-bob", "sk-bob Bob", "sk-bob\tBob", "\u201csk-bob\u201d",
+                     "Name", "Column1", "Schlüssel", "staff:", "null", "N/A", "sep=,", "$API_KEY", "${key}", "%KEY%"):
             path = self.file(f"# first\n{line}\nsk-alice\n")
             self.refused("--api-key-file", path, says=f"{path}:2: the line")
 

@@ -201,7 +201,7 @@ void AddVerdicts(const ModelReport& report, Lines& lines) {
                                              "no: there is none in the file"));
   lines.Add("usable: template",
             VerdictText(report.chat_template.has_value(), report.template_problem,
-                        "none in the file: chat needs --template"));
+                        "none in the file: chat needs --chat-template"));
 }
 
 // {"supported": bool, "problem": text or null}.
