@@ -38,6 +38,10 @@ const int g_crypto_counted = CRYPTO_set_mem_functions(&CryptoMalloc, &CryptoReal
   if (pointer == nullptr) std::abort();
   return pointer;
 }
+// The address sanitizer has a form of its own, whose memory `free` would refuse.
+[[gnu::noinline]] void* operator new(size_t size, const std::nothrow_t&) noexcept {
+  return CountedMalloc(size);
+}
 [[gnu::noinline]] void operator delete(void* pointer) noexcept { std::free(pointer); }
 [[gnu::noinline]] void operator delete(void* pointer, size_t) noexcept { std::free(pointer); }
 
