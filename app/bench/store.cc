@@ -153,12 +153,12 @@ class BenchStoreCommand : public Command {
   // One for each address, or the one on the disk.
   StatusOr<std::vector<std::unique_ptr<BlockStore>>> Open(const BlockCodec& codec) const {
     std::vector<std::unique_ptr<BlockStore>> stores;
-    for (const std::string& url : SplitUrls(remote_)) {
-      KV_ASSIGN_OR_RETURN(std::unique_ptr<BlockStore> store,
-                          OpenRemoteStore({url, LogLine}, codec));
-      stores.push_back(std::move(store));
+    if (!remote_.empty()) {
+      for (const std::string& url : SplitUrls(remote_)) {
+        KV_ASSIGN_OR_RETURN(stores.emplace_back(), OpenRemoteStore({url, LogLine}, codec));
+      }
+      return stores;
     }
-    if (!remote_.empty()) return stores;
     DiskStore::Options options;
     options.directory = folder_ + "/kv";
     options.max_bytes = runs_ * kRunBlocks * (codec.sealed_bytes(0) + BlockBuffers::kPageBytes);
