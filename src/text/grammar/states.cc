@@ -282,13 +282,15 @@ const GrammarStates::LocalMask& GrammarStates::LocalMaskOf(uint32_t local) {
 // Whether the parts of a mask need more than kMaxWalks, which does not depend on their order. Looks
 // at no more of them than needed to know.
 bool GrammarStates::TakesTooLong(const std::vector<Part>& parts) {
+  // In a small vocabulary, a few walks cost less than the states that they compute.
+  const size_t limit = std::max(kMaxWalks * trie_->nodes().size(), kMaxWork);
   size_t walked = 0;
   for (size_t i = 0; i < parts.size(); ++i) {
     const LocalMask& mask = LocalMaskOf(parts[i].local);
     const bool is_new = std::none_of(parts.begin(), parts.begin() + static_cast<ptrdiff_t>(i),
                                      [&](Part other) { return other.local == parts[i].local; });
     walked += mask.behind + (is_new ? mask.walked : 0);
-    if (walked > kMaxWalks * trie_->nodes().size()) return true;
+    if (walked > limit) return true;
   }
   return false;
 }
