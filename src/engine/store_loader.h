@@ -93,7 +93,7 @@ class StoreLoader {
     size_t source = 0;                                         // The store that loads.
     uint32_t next_block = 0;  // The blocks [next_block, end) are still wanted.
     uint32_t end = 0;
-    uint64_t bytes = 0;  // Of the blocks before next_block that were loaded.
+    uint64_t bytes = 0;  // Loaded so far.
     std::vector<StoreLoad> arrived;
     std::optional<SequenceId> held;
     StoredTokens tokens;

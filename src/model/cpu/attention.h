@@ -51,7 +51,7 @@ class CpuAttention {
   struct Tiling {
     uint32_t kv_group;
     uint32_t query_group;
-    uint32_t state_floats;  // Of one row's AttentionState.
+    uint32_t state_floats;  // The size of one row's AttentionState.
     AttentionPlan plan;
     std::vector<std::atomic<uint32_t>> chunks_left;  // [counters]
   };
@@ -67,7 +67,7 @@ class CpuAttention {
     KvLayout::LayerPlace kv;
     PositionTable::Place numbers;
     Tiling& tiling;
-    uint32_t head_floats;  // Of the queries of one KV head.
+    uint32_t head_floats;  // The size of one KV head's queries.
     bool drops_rows;
     // Each piece stores the new KV that it reads, because no other piece reads it. Otherwise storing
     // is a phase of its own.
