@@ -59,3 +59,15 @@ add_scripts(e2e e2e e2e/*_test.py clients/openai_test.py clients/anthropic_test.
 add_scripts(compat e2e compat/*_test.py)
 add_scripts(gpu gpu gpu/*_test.py)
 add_scripts(clients clients clients/*_test.py)
+
+# The tests of stores once more, with a current Valkey in the place of Redis, and a current etcd.
+foreach(script kv_remote kv_clear cluster cluster_faults)
+  kvasir_entry(current/${script} COMMAND tools/with_programs.sh valkey-server etcd --
+    tools/python_with.sh tests/e2e/requirements.txt -m unittest discover -v -s tests/e2e -p ${script}_test.py
+    PROPERTIES FIXTURES_REQUIRED "build/release/kvasir;fetch/models" RUN_SERIAL TRUE LABELS extra)
+endforeach()
+kvasir_entry(current/store COMMAND tools/with_programs.sh valkey-server --
+  env KVASIR_TEST_REDIS=valkey-server build/release/src/store/store_test
+  PROPERTIES FIXTURES_REQUIRED build/release/store_test LABELS extra)
+kvasir_entry(current/etcd COMMAND tools/with_programs.sh etcd -- build/release/src/cluster/cluster_test
+  PROPERTIES FIXTURES_REQUIRED build/release/cluster_test LABELS extra)

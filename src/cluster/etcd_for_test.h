@@ -53,7 +53,7 @@ inline pid_t StartForTest(std::vector<std::string> words) {
   const pid_t process = fork();
   if (process != 0) return process;
   prctl(PR_SET_PDEATHSIG, SIGKILL);
-  execv(arguments[0], arguments.data());
+  execvp(arguments[0], arguments.data());
   _exit(1);
 }
 
@@ -81,7 +81,7 @@ class EtcdForTest {
     const std::string client =
         fmt::format("{}://127.0.0.1:{}", tls_.empty() ? "http" : "https", port_);
     const std::string peer = fmt::format("http://127.0.0.1:{}", peer_port_);
-    std::vector<std::string> words = {kEtcdServerPath,
+    std::vector<std::string> words = {"etcd",
                                       "--data-dir=" + folder_ + "/data",
                                       "--listen-client-urls=" + client,
                                       "--advertise-client-urls=" + client,
