@@ -50,6 +50,12 @@ def wait_until(condition, what, limit_s=120):
     return value
 
 
+def freeze(process):
+    """Stops a child process, and returns once all its threads stand still. The signal alone does not wait for that."""
+    process.send_signal(signal.SIGSTOP)
+    os.waitid(os.P_PID, process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+
+
 def process_file(pid, name):
     """The text of a file in which Linux describes the process."""
     with open(f"/proc/{pid}/{name}", encoding="utf-8") as file:

@@ -3,11 +3,10 @@
 import glob
 import os
 import shutil
-import signal
 import subprocess
 import unittest
 
-from cli_harness import BINARY, clean_environment, need, wait_until
+from cli_harness import BINARY, clean_environment, freeze, need, wait_until
 from cluster_faults_test import free_port
 from cluster_test import Etcd
 from kv_remote_test import Redis
@@ -112,7 +111,7 @@ class ClearTest(FleetTest):
         node = self.node()
         server = self.server("--kv-remote", node.url, disk="kv")
         self.save(server, node.folder)
-        node.process.send_signal(signal.SIGSTOP)
+        freeze(node.process)
         self.assertEqual([one["address"] for one in self.clear(server)], [node.url])
         for process in (server.process, node.process):
             process.kill()
