@@ -32,10 +32,12 @@ enum class Tag : uint8_t {
   kRopeScaling = 0x0D,
   kTenantSalt = 0x0E,
   kGroupValues = 0x0F,  // u32 v_dim; only if it differs from head_dim.
+  kState = 0x10,        // u64 bytes, version; only if the layout has states.
   kParent = 0x20,
   kTokens = 0x21,
   kBlock = 0x30,
   kBlockGroup = 0x31,
+  kStatePiece = 0x32,
   kPrivateRoot = 0x40,
   kPrivateNumber = 0x41,
 };
@@ -126,6 +128,10 @@ BlockHash RootHash(const KvFormat& format) {
     digest.Field(Tag::kRopeShape, pairing, sizeof(pairing));
     digest.Text(Tag::kRopeScaling, rope.scaling);
   }
+  if (layout.has_states()) {
+    const uint64_t state[] = {layout.state.bytes, layout.state.version};
+    digest.Field(Tag::kState, state, sizeof(state));
+  }
   digest.Text(Tag::kTenantSalt, format.tenant_salt);
   return digest.Finish();
 }
@@ -151,6 +157,14 @@ BlockHash GroupHash(const BlockHash& block, uint32_t group) {
   Digest digest;
   digest.Field(Tag::kBlock, block.bytes.data(), block.bytes.size());
   digest.Number(Tag::kBlockGroup, group);
+  return digest.Finish();
+}
+
+BlockHash StatePieceHash(const BlockHash& block, uint32_t piece) {
+  if (piece == 0) return block;
+  Digest digest;
+  digest.Field(Tag::kBlock, block.bytes.data(), block.bytes.size());
+  digest.Number(Tag::kStatePiece, piece);
   return digest.Finish();
 }
 

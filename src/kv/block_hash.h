@@ -68,6 +68,9 @@ BlockHash ChildHash(const BlockHash& parent, std::span<const TokenId> tokens);
 // The name of one group's block.
 BlockHash GroupHash(const BlockHash& block, uint32_t group);
 
+// The name of a piece of the state at the end of a block. Piece 0 has the block's own name.
+BlockHash StatePieceHash(const BlockHash& block, uint32_t piece);
+
 // The names of all full blocks of `tokens`, in order: tokens.size() / block_tokens of them.
 std::vector<BlockHash> HashBlocks(const BlockHash& root, std::span<const TokenId> tokens,
                                   uint32_t block_tokens);

@@ -17,11 +17,27 @@ struct KvCopy {
   enum class What : uint8_t {
     kBlock,       // Block `from` of `group` to block `to`.
     kNewestKeys,  // The f16 keys that sequence `from` keeps for its newest tokens, to sequence `to`.
+    kNewestInputs,  // The newest inputs `from` of recurrent layers to `to` (StateView::inputs).
   };
   What what = What::kBlock;
   uint32_t group = 0;
   uint32_t from = 0;
   uint32_t to = 0;
+};
+
+// Where the state of a sequence's recurrent layers lies, for a step over the positions [start, end).
+//
+// The step begins with the state in `from`, applies the inputs of the positions [at, start) again,
+// and computes its rows. Afterwards the newest inputs are those of the last token's block. So a
+// wrong guess inside that block needs no undoing: the next step has a smaller `start`.
+struct StateView {
+  uint32_t at = 0;          // A multiple of 16; start - at is 0 to 16.
+  BlockId from = kNoBlock;  // The slot with the state after `at` tokens; kNoBlock: all zeros.
+  // [k] The slot that gets the state after at + 16 * (k + 1) tokens, for every such border before
+  // the step's last token; kNoBlock if it is not wanted. The last one is always wanted, and is the
+  // only one that may be `from`.
+  std::span<const BlockId> to;
+  uint32_t inputs = 0;  // Which of the newest inputs are this sequence's.
 };
 
 // Where the KV of one sequence lies.
@@ -32,6 +48,7 @@ struct KvView {
   SequenceId sequence{};
   // The 16 newest keys are complete there and not quantized yet: the next step does that first.
   bool newest_keys_complete = false;
+  StateView state = {};  // If the layout has states.
 };
 
 }  // namespace kvasir

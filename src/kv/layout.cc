@@ -42,6 +42,26 @@ Status ValidateGroup(const KvGroup& group, uint32_t index) {
   return OkStatus();
 }
 
+Status ValidateStates(const KvLayout& layout) {
+  if (layout.block_tokens != kUnitTokens) {
+    return InvalidArgument("a model with recurrent layers needs KV blocks of {} tokens, not {}",
+                           kUnitTokens, layout.block_tokens);
+  }
+  if (layout.stored_group_count() > kMaxKvGroups) {
+    return InvalidArgument("{} KV groups beside recurrent layers; at most {} are possible",
+                           layout.group_count(), kMaxKvGroups - 1);
+  }
+  if (layout.state.bytes % 64 != 0 || layout.state.inputs_bytes % 64 != 0) {
+    return InvalidArgument("a state of {} bytes with inputs of {}; both must be multiples of 64",
+                           layout.state.bytes, layout.state.inputs_bytes);
+  }
+  if (layout.state.bytes / layout.block_bytes(0) >= kMaxStatePieces) {
+    return InvalidArgument("a state of {} bytes is larger than {} KV blocks of {} bytes",
+                           layout.state.bytes, kMaxStatePieces, layout.block_bytes(0));
+  }
+  return OkStatus();
+}
+
 }  // namespace
 
 std::string KvTypesName(KvTypes types) {
@@ -84,7 +104,7 @@ Status KvLayout::Validate() const {
       }
     }
   }
-  return OkStatus();
+  return has_states() ? ValidateStates(*this) : OkStatus();
 }
 
 uint64_t KvLayout::HeldBlocks(uint32_t group, uint64_t tokens, uint32_t step_tokens) const {
@@ -98,7 +118,22 @@ uint64_t KvLayout::BlocksIn(uint64_t bytes, uint32_t max_sequences) const {
   return std::min(bytes > newest ? (bytes - newest) / block_bytes() : 0, kMaxKvBlocks);
 }
 
+uint32_t KvLayout::state_pieces() const {
+  return static_cast<uint32_t>((state.bytes + block_bytes(0) - 1) / block_bytes(0));
+}
+
+size_t KvLayout::state_slot_bytes() const {
+  return has_states() ? state_pieces() * block_bytes(state_group()) : 0;
+}
+
+uint32_t KvLayout::checkpoint_distance() const {
+  return static_cast<uint32_t>((state.bytes + block_bytes() - 1) / block_bytes()) * block_tokens;
+}
+
 size_t KvLayout::block_bytes(uint32_t group) const {
+  if (has_states() && group == state_group()) {
+    return (state.bytes / 64 + state_pieces() - 1) / state_pieces() * 64;
+  }
   const KvGroup& g = GroupAt(*this, group);
   // One int8 unit may be an odd number of halves of a cache line.
   return (g.layers.size() * g.kv_heads * PairBytes(*this, group) + 63) / 64 * 64;

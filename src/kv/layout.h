@@ -10,6 +10,9 @@
 //
 // Groups: layers that keep the same (heads, widths and window) form a group with blocks of its own.
 // The window is the group's rule for a hit: a prefix needs the blocks from FirstNeeded on.
+//
+// States: recurrent layers keep no KV, but one state that every token changes. It is staged too: a
+// sequence has the state at the border of a block, and the layers' inputs since then (kv_view.h).
 // Thread: a value; const methods only.
 #ifndef KVASIR_KV_LAYOUT_H_
 #define KVASIR_KV_LAYOUT_H_
@@ -22,6 +25,7 @@
 #include <string_view>
 #include <vector>
 
+#include "base/ids.h"
 #include "base/status.h"
 #include "kernels/attention/stored_kv.h"
 
@@ -43,6 +47,8 @@ StatusOr<KvTypes> ParseKvTypes(std::string_view text);
 inline constexpr uint32_t kMaxKvGroups = 8;
 // In one group. More would overflow the 32-bit node ids of a prefix tree.
 inline constexpr uint64_t kMaxKvBlocks = uint64_t{1} << 29;
+// In one state.
+inline constexpr uint32_t kMaxStatePieces = 1 << 20;
 
 // What one layer of a model keeps in the cache.
 struct KeptKv {
@@ -65,10 +71,18 @@ struct KvGroup {
   uint32_t value_channels() const { return v_dim == 0 ? head_dim : v_dim; }
 };
 
+// What all recurrent layers of a model keep together. Only the runner knows what lies where.
+struct StateLayout {
+  size_t bytes = 0;         // One state; 0: the model has no recurrent layers.
+  size_t inputs_bytes = 0;  // The inputs of 16 tokens. Both are multiples of 64.
+  uint32_t version = 1;     // Raised when the meaning of a state's bytes changes.
+};
+
 struct KvLayout {
   uint32_t block_tokens = 16;
   KvTypes types;
   std::vector<KvGroup> groups;  // 1..kMaxKvGroups; [0] has no window.
+  StateLayout state = {};
 
   // Returns an error if the layout is invalid. The methods below REQUIRE a valid layout and
   // `group`, `layer_slot`, `head` in range.
@@ -103,12 +117,27 @@ struct KvLayout {
 
   uint32_t group_count() const { return static_cast<uint32_t>(groups.size()); }
 
+  bool has_states() const { return state.bytes != 0; }
+  // States are one more group after those of KV. In the cache, a block of this group is a slot for
+  // a whole state. For stores and for copies out of the KV memory, it is a piece of a state.
+  uint32_t state_group() const { return group_count(); }
+  uint32_t stored_group_count() const { return group_count() + (has_states() ? 1 : 0); }
+  // A state has so many pieces of block_bytes(state_group()), none larger than a block of group 0.
+  uint32_t state_pieces() const;
+  BlockId StatePiece(BlockId slot, uint32_t piece) const {
+    return BlockId{Index(slot) * state_pieces() + piece};
+  }
+  // Bytes of all pieces of a state; the last one is padded.
+  size_t state_slot_bytes() const;
+  // Tokens between the checkpoints of a long text: as many as have the KV bytes of one state.
+  uint32_t checkpoint_distance() const;
+
   // Bytes of one K and one V unit.
   size_t k_unit_bytes(uint32_t group) const;
   size_t v_unit_bytes(uint32_t group) const;
   // Bytes of one block, and of one token in a full block of it.
   size_t block_bytes(uint32_t group) const;
-  size_t block_bytes() const;  // One block in each group.
+  size_t block_bytes() const;  // One block in each group of KV.
   size_t bytes_per_token(uint32_t group) const { return block_bytes(group) / block_tokens; }
   // Bytes of one cached token in all groups.
   size_t bytes_per_token() const;

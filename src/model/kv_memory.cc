@@ -11,7 +11,7 @@ KvLayout KvLayoutFor(const ModelConfig& config, uint32_t block_tokens, KvTypes t
 
 StatusOr<KvMemory> KvMemory::Allocate(const KvLayout& layout,
                                       std::span<const uint32_t> block_counts,
-                                      uint32_t max_sequences) {
+                                      uint32_t max_sequences, uint32_t state_count) {
   KV_RETURN_IF_ERROR(layout.Validate());
   KV_CHECK_EQ(block_counts.size(), layout.groups.size());
   KvMemory memory;
@@ -27,6 +27,16 @@ StatusOr<KvMemory> KvMemory::Allocate(const KvLayout& layout,
     KV_ASSIGN_OR_RETURN(group.newest_keys,
                         HugeBuffer::Allocate(size_t{max_sequences} * layout.newest_keys_bytes(g)));
   }
+  if (!layout.has_states()) return memory;
+  const uint64_t pieces =
+      uint64_t{state_count == 0 ? max_sequences : state_count} * layout.state_pieces();
+  if (pieces >= Index(kNoBlock)) return ResourceExhausted("{} pieces of states", pieces);
+  Group& states = memory.groups_.emplace_back();
+  states.block_count = static_cast<uint32_t>(pieces);
+  states.block_bytes = layout.block_bytes(layout.state_group());
+  KV_ASSIGN_OR_RETURN(states.blocks, HugeBuffer::Allocate(pieces * states.block_bytes));
+  KV_ASSIGN_OR_RETURN(memory.newest_inputs_,
+                      HugeBuffer::Allocate(max_sequences * layout.state.inputs_bytes));
   return memory;
 }
 
@@ -45,6 +55,10 @@ void KvMemory::Copy(std::span<const KvCopy> copies) const {
     if (copy.what == KvCopy::What::kBlock) {
       std::memcpy(block(copy.group, BlockId{copy.to}), block(copy.group, BlockId{copy.from}),
                   groups_[copy.group].block_bytes);
+      continue;
+    }
+    if (copy.what == KvCopy::What::kNewestInputs) {
+      std::memcpy(newest_inputs(copy.to), newest_inputs(copy.from), layout_.state.inputs_bytes);
       continue;
     }
     for (uint32_t g = 0; g < layout_.group_count(); ++g) {

@@ -1,7 +1,8 @@
 // KvMemory: the bytes of the KV blocks, which a KvCache knows by number only.
 //
 // One allocation per group, [block_count][block_bytes], mapped at once; a page costs memory when it
-// is first written. Staged layouts have the newest keys of each sequence beside them.
+// is first written. Staged layouts have the newest keys of each sequence beside them. Layouts with
+// states have slots for states, and the newest inputs of each sequence.
 // Thread: the addresses never change. Which thread may write to a block follows from the step.
 #ifndef KVASIR_MODEL_KV_MEMORY_H_
 #define KVASIR_MODEL_KV_MEMORY_H_
@@ -27,10 +28,10 @@ KvLayout KvLayoutFor(const ModelConfig& config, uint32_t block_tokens, KvTypes t
 class KvMemory {
  public:
   // Allocates the given number of blocks in each group, for sequences whose ids are below
-  // `max_sequences`.
+  // `max_sequences`. If the layout has states: `state_count` slots, or with 0 one for each sequence.
   // kInvalidArgument if the layout is wrong, kResourceExhausted if the memory cannot be mapped.
   static StatusOr<KvMemory> Allocate(const KvLayout& layout, std::span<const uint32_t> block_counts,
-                                     uint32_t max_sequences);
+                                     uint32_t max_sequences, uint32_t state_count = 0);
 
   const KvLayout& layout() const { return layout_; }
 
@@ -46,7 +47,16 @@ class KvMemory {
            size_t{Index(sequence)} * layout_.newest_keys_bytes(group);
   }
 
-  // Copies a whole block out, or in.
+  // A state, and the inputs since a sequence's state (StateView). REQUIRES: a layout with states.
+  std::byte* state(BlockId slot) const {
+    return block(layout_.state_group(), layout_.StatePiece(slot, 0));
+  }
+  std::byte* newest_inputs(uint32_t inputs) const {
+    KV_CHECK_LT(inputs, max_sequences_);
+    return newest_inputs_.data() + inputs * layout_.state.inputs_bytes;
+  }
+
+  // Copies a whole block out, or in. In the group of states, that is a piece (KvLayout::StatePiece).
   void Read(uint32_t group, BlockId id, std::span<std::byte> to) const;
   void Write(uint32_t group, BlockId id, std::span<const std::byte> from) const;
 
@@ -63,7 +73,8 @@ class KvMemory {
 
   KvLayout layout_;
   uint32_t max_sequences_ = 0;
-  std::vector<Group> groups_;
+  std::vector<Group> groups_;  // [stored_group_count]
+  HugeBuffer newest_inputs_;   // [max_sequences][inputs_bytes]
 };
 
 }  // namespace kvasir

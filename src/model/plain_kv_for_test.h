@@ -5,6 +5,7 @@
 #include <algorithm>
 #include <cstdint>
 #include <cstring>
+#include <span>
 #include <utility>
 #include <vector>
 
@@ -40,6 +41,11 @@ class PlainKv {
       if (!layout.staged()) continue;
       std::memset(memory.newest_keys(group, sequence_), 0xFF, layout.newest_keys_bytes(group));
     }
+    if (!layout.has_states()) return;
+    std::memset(memory.state(BlockId{sequence}), 0xFF, layout.state.bytes);
+    std::memset(memory.newest_inputs(sequence), 0xFF, layout.state.inputs_bytes);
+    state_slots_.assign(count, kNoBlock);
+    state_slots_.back() = BlockId{sequence};
   }
 
   // For a step whose first token is at `start`, all tokens before it having been computed here.
@@ -49,6 +55,16 @@ class PlainKv {
     view.sequence = sequence_;
     view.newest_keys_complete = memory_->layout().staged() && start > 0 && start % kUnitTokens == 0;
     return view;
+  }
+
+  // The same with the state, for a step over the positions [start, end).
+  KvView view(uint32_t start, uint32_t end) const {
+    KvView whole = view(start);
+    if (state_slots_.empty()) return whole;
+    const uint32_t at = start == 0 ? 0 : (start - 1) / kUnitTokens * kUnitTokens;
+    whole.state = {at, at == 0 ? kNoBlock : state_slots_.back(),
+                   std::span(state_slots_).last((end - 1 - at) / kUnitTokens), Index(sequence_)};
+    return whole;
   }
 
   // From now on the first `count` blocks are those of `other`.
@@ -61,7 +77,8 @@ class PlainKv {
  private:
   const KvMemory* memory_;
   SequenceId sequence_;
-  std::vector<BlockId> blocks_;  // In every group.
+  std::vector<BlockId> blocks_;       // In every group.
+  std::vector<BlockId> state_slots_;  // kNoBlock, and the sequence's slot at the end.
 };
 
 }  // namespace kvasir

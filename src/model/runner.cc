@@ -17,6 +17,13 @@ void CheckBatch(const Batch& batch, const ModelConfig& config, const KvLayout& l
     for (size_t g = 0; g < layout.groups.size(); ++g) {
       KV_CHECK_GE(sequence.kv.blocks[g].size() * layout.block_tokens, end);
     }
+    if (layout.has_states()) {
+      const StateView& state = sequence.kv.state;
+      KV_CHECK(state.at % kUnitTokens == 0 && sequence.start - state.at <= kUnitTokens);
+      KV_CHECK_EQ(state.at == 0, state.from == kNoBlock);
+      KV_CHECK_EQ(state.to.size(), (end - 1 - state.at) / kUnitTokens);
+      KV_CHECK(state.to.empty() || state.to.back() != kNoBlock);
+    }
     for (const TokenId token : sequence.tokens) {
       KV_CHECK_GE(Index(token), 0);
       KV_CHECK_LT(static_cast<uint32_t>(Index(token)), config.vocab_size);
