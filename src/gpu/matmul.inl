@@ -85,7 +85,8 @@ GPU_INLINE Scales ScalesOf(const PanelBlock& block, I32 row) {
     s.scale[0] = GetHalf(block.scales, row * 2);
     if constexpr (traits.minima == 1) s.minimum[0] = GetHalf(block.scales + 32, row * 2);
   } else if constexpr (traits.minima == 0) {
-    const F32 d = GetHalf(block.header, row * 2);
+    F32 d = GetHalf(block.header, row * 2);
+    if constexpr (traits.scale_factor != 1) d = d * traits.scale_factor;
     s.scale[0] = d * ToFloat(GetSignedByte(block.scales, row));
     if constexpr (traits.scales == 2) {
       s.scale[1] = d * ToFloat(GetSignedByte(block.scales + 16, row));

@@ -122,7 +122,8 @@ KV_INLINE void ExpandScales(const unsigned char* scales, const unsigned char* he
     extra = _mm256_xor_ps(extra, _mm256_set1_ps(-0.0f));
   } else {
     __m256 d = LoadHalves(header + 2 * row);
-    if constexpr (F == kQ3_K) d = _mm256_mul_ps(d, _mm256_set1_ps(0.125f));
+    constexpr float kFactor = F == kQ3_K ? 0.125f : kTraits<F>.scale_factor;
+    if constexpr (kFactor != 1) d = _mm256_mul_ps(d, _mm256_set1_ps(kFactor));
     scale = _mm256_mul_ps(d, LoadI8(scales + row));
     extra = _mm256_mul_ps(d, LoadI8(scales + 16 + row));
   }

@@ -147,7 +147,8 @@ KV_INLINE void UnpackScales(const unsigned char* scales, const SuperScale& super
     *scale = _mm512_mul_ps(super.d, LoadU8(scales));
     *extra = _mm512_xor_ps(_mm512_set1_ps(-0.0f), _mm512_mul_ps(super.dmin, LoadU8(scales + 16)));
   } else {
-    const __m512 d = F == kQ3_K ? _mm512_mul_ps(super.d, _mm512_set1_ps(0.125f)) : super.d;
+    constexpr float kFactor = F == kQ3_K ? 0.125f : kTraits<F>.scale_factor;
+    const __m512 d = kFactor != 1 ? _mm512_mul_ps(super.d, _mm512_set1_ps(kFactor)) : super.d;
     *scale = _mm512_mul_ps(d, LoadI8(scales));
     if constexpr (kHasHalves<F>) *extra = _mm512_mul_ps(d, LoadI8(scales + 16));
   }

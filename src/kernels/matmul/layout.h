@@ -24,7 +24,7 @@
 //   Q4_K, Q5_K                u8 scale[16], u8 min[16]
 //   Q3_K, Q6_K                i8 [2 halves of 16 k][16]
 //   Q2_K                      u8 [2 halves][16], minima in the high nibbles
-//   IQ4_XS                    i8 scale[16], 16 bytes unused
+//   IQ4_XS, IQ3_XXS, IQ3_S    i8 scale[16], 16 bytes unused
 // Panel of F32, F16, BF16: [k][16].
 //
 // Activations: rows are divided evenly into tiles (SplitRows). A tile of R rows has R records of 64

@@ -165,6 +165,12 @@ TEST_P(MatMulFormatTest, PackingHardlyGrows) {
     case WeightFormat::kIQ4_XS:  // Every line of codes is aligned.
       EXPECT_LE(growth, 1.09);
       break;
+    case WeightFormat::kIQ3_XXS:  // These two have the panels of IQ4_XS.
+      EXPECT_LE(growth, 1.52);
+      break;
+    case WeightFormat::kIQ3_S:
+      EXPECT_LE(growth, 1.35);
+      break;
     default:
       EXPECT_EQ(packed_bytes, file_bytes);
   }

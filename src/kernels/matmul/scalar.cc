@@ -102,7 +102,7 @@ void ExpandScales(const unsigned char* scales, const unsigned char* header, floa
       out[row] = Half(header + 2 * row) * static_cast<float>(scales[row]);
       out[16 + row] = -(Half(header + 32 + 2 * row) * static_cast<float>(scales[16 + row]));
     } else {
-      const float d = Half(header + 2 * row);
+      const float d = Half(header + 2 * row) * kTraits<F>.scale_factor;
       out[row] = d * static_cast<float>(static_cast<signed char>(scales[row]));
       if constexpr (kTraits<F>.scales == 2) {
         out[16 + row] = d * static_cast<float>(static_cast<signed char>(scales[16 + row]));

@@ -24,6 +24,8 @@ FORMATS = [
     ("IQ4_NL", 18, [0], 4),
     ("IQ4_XS", 136, [0], 2),
     ("MXFP4", 17, [], 6),
+    ("IQ3_XXS", 98, [0], 4),
+    ("IQ3_S", 110, [0], 8),
 ]
 # Among ordinary scales: zero, minus zero, the smallest subnormal, the largest number.
 SPECIAL = [0x0000, 0x8000, 0x0001, 0x7BFF]
@@ -41,5 +43,9 @@ for name, block_bytes, half_offsets, count in FORMATS:
             blocks[b, offset : offset + 2] = np.frombuffer(half.tobytes(), np.uint8)
     if name == "MXFP4":  # Both subnormal scales, the smallest normal one, the largest.
         blocks[:4, 0] = [0, 1, 2, 255]
+    if name.startswith("IQ3"):  # Every entry of the code book.
+        blocks[:, 2:66] = np.arange(count * 64).reshape(count, 64) % 256
+    if name == "IQ3_S":
+        blocks[4:, 66:74] = ~blocks[:4, 66:74]
     values = quants.dequantize(blocks.reshape(-1), GGMLQuantizationType[name])
     print(name, blocks.tobytes().hex(), values.astype("<f4").tobytes().hex())

@@ -5,6 +5,7 @@
 
 #include "base/check.h"
 #include "kernels/rows/row_ops.h"
+#include "kernels/weights/iq3_grids.h"
 
 namespace kvasir {
 namespace {
@@ -118,6 +119,38 @@ void ReadIq4Xs(const uint8_t* super, uint32_t part, WeightBlock* block) {
   ReadNibbles(super + 8 + 16 * part, block->q);
 }
 
+// The codes of four values from an entry of a code book and the four low bits of `signs`.
+void ReadGridEntry(uint32_t entry, uint32_t signs, uint8_t* q) {
+  for (uint32_t i = 0; i < 4; ++i) {
+    q[i] = static_cast<uint8_t>(((entry >> (3 * i)) & 7) | ((signs >> i) & 1) << 3);
+  }
+}
+
+// Super-block: d, 64 indices into the code book, then 32 bits a 32-block: four times 7 signs, and
+// the scale. The eighth sign makes the number of negative values even.
+void ReadIq3Xxs(const uint8_t* super, uint32_t part, WeightBlock* block) {
+  block->d = ReadU16(super);
+  const uint8_t* bits = super + 66 + 4 * part;
+  const uint32_t word = uint32_t{ReadU16(bits)} | uint32_t{ReadU16(bits + 2)} << 16;
+  block->sub[0] = static_cast<uint8_t>(2 * (word >> 28) + 1);
+  for (uint32_t i = 0; i < 8; ++i) {
+    const uint32_t seven = (word >> (7 * (i / 2))) & 127;
+    const uint32_t signs = seven | static_cast<uint32_t>(std::popcount(seven) & 1) << 7;
+    ReadGridEntry(kIq3XxsGrid[super[2 + 8 * part + i]], signs >> (i % 2 * 4), block->q + 4 * i);
+  }
+}
+
+// Super-block: d, 64 indices into the code book, 8 bytes of their ninth bits, 32 bytes of signs, and
+// a nibble of scale a 32-block.
+void ReadIq3S(const uint8_t* super, uint32_t part, WeightBlock* block) {
+  block->d = ReadU16(super);
+  block->sub[0] = static_cast<uint8_t>(2 * ((super[106 + part / 2] >> (part % 2 * 4)) & 15) + 1);
+  for (uint32_t i = 0; i < 8; ++i) {
+    const uint32_t index = super[2 + 8 * part + i] | ((super[66 + part] >> i) & 1U) << 8;
+    ReadGridEntry(kIq3SGrid[index], super[74 + 4 * part + i / 2] >> (i % 2 * 4), block->q + 4 * i);
+  }
+}
+
 // 2^(exponent - 128), as MXFP4 stores it, in bf16: exact, also the two subnormal ones.
 uint16_t Bf16FromExponent(uint8_t exponent) {
   return static_cast<uint16_t>(exponent < 2 ? 0x20 << exponent : (exponent - 1) << 7);
@@ -171,6 +204,12 @@ void ReadBlock(WeightFormat format, const uint8_t* p, uint32_t part, WeightBlock
       break;
     case WeightFormat::kIQ4_XS:
       ReadIq4Xs(p, part, &out);
+      break;
+    case WeightFormat::kIQ3_XXS:
+      ReadIq3Xxs(p, part, &out);
+      break;
+    case WeightFormat::kIQ3_S:
+      ReadIq3S(p, part, &out);
       break;
     case WeightFormat::kMXFP4:
       out.d = Bf16FromExponent(p[0]);
@@ -233,7 +272,7 @@ BlockScales ScalesOf(WeightFormat format, const WeightBlock& block) {
     const float min = -(m * static_cast<float>(second));
     return {{scale, scale}, {min, min}};
   }
-  const float scale = d * static_cast<float>(static_cast<int8_t>(first));
+  const float scale = d * traits.scale_factor * static_cast<float>(static_cast<int8_t>(first));
   if (traits.scales == 1) return {{scale, scale}, {0.0f, 0.0f}};
   return {{scale, d * static_cast<float>(static_cast<int8_t>(second))}, {0.0f, 0.0f}};
 }

@@ -21,7 +21,7 @@ struct WeightBlock {
   uint16_t d;  // Bits of the f16 scale, for K-quants that of 256 values; MXFP4: of a bf16 one.
   uint16_t m;  // Bits of the f16 minimum (Q4_1, Q5_1), or of its scale (Q2_K, Q4_K, Q5_K).
   // Q4_K, Q5_K: scale and minimum of this block. Q3_K, Q6_K: int8 scales of its halves. Q2_K: the
-  // scale (low nibble) and the minimum of each half. IQ4_XS: the int8 scale, and zero.
+  // scale (low nibble) and the minimum of each half. IQ4_XS, IQ3: the int8 scale, and zero.
   uint8_t sub[2];
 };
 

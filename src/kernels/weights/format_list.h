@@ -13,24 +13,26 @@
 namespace kvasir {
 
 // Calls FLOATS or QUANTIZED for each format, with `with` and the members of its WeightFormatTraits:
-// name, GGUF type, values and bytes of a block, code bits, scales, minima, code values.
-#define KVASIR_WEIGHT_FORMATS(FLOATS, QUANTIZED, with)       \
-  FLOATS(with, F32, 0, 1, 4)                                 \
-  FLOATS(with, F16, 1, 1, 2)                                 \
-  QUANTIZED(with, Q4_0, 2, 32, 18, 4, 1, 0)                  \
-  QUANTIZED(with, Q4_1, 3, 32, 20, 4, 1, 1)                  \
-  QUANTIZED(with, Q5_0, 6, 32, 22, 5, 1, 0)                  \
-  QUANTIZED(with, Q8_0, 8, 32, 34, 8, 1, 0)                  \
-  QUANTIZED(with, Q4_K, 12, 256, 144, 4, 1, 1)               \
-  QUANTIZED(with, Q6_K, 14, 256, 210, 6, 2, 0)               \
-  FLOATS(with, BF16, 30, 1, 2)                               \
-  QUANTIZED(with, Q5_1, 7, 32, 24, 5, 1, 1)                  \
-  QUANTIZED(with, Q2_K, 10, 256, 84, 2, 2, 2)                \
-  QUANTIZED(with, Q3_K, 11, 256, 110, 3, 2, 0)               \
-  QUANTIZED(with, Q5_K, 13, 256, 176, 5, 1, 1)               \
-  QUANTIZED(with, IQ4_NL, 20, 32, 18, 4, 1, 0, kIq4Values)   \
-  QUANTIZED(with, IQ4_XS, 23, 256, 136, 4, 1, 0, kIq4Values) \
-  QUANTIZED(with, MXFP4, 39, 32, 17, 4, 1, 0, kFp4Values)
+// name, GGUF type, values and bytes of a block, code bits, scales, minima, code values, scale factor.
+#define KVASIR_WEIGHT_FORMATS(FLOATS, QUANTIZED, with)                \
+  FLOATS(with, F32, 0, 1, 4)                                          \
+  FLOATS(with, F16, 1, 1, 2)                                          \
+  QUANTIZED(with, Q4_0, 2, 32, 18, 4, 1, 0)                           \
+  QUANTIZED(with, Q4_1, 3, 32, 20, 4, 1, 1)                           \
+  QUANTIZED(with, Q5_0, 6, 32, 22, 5, 1, 0)                           \
+  QUANTIZED(with, Q8_0, 8, 32, 34, 8, 1, 0)                           \
+  QUANTIZED(with, Q4_K, 12, 256, 144, 4, 1, 1)                        \
+  QUANTIZED(with, Q6_K, 14, 256, 210, 6, 2, 0)                        \
+  FLOATS(with, BF16, 30, 1, 2)                                        \
+  QUANTIZED(with, Q5_1, 7, 32, 24, 5, 1, 1)                           \
+  QUANTIZED(with, Q2_K, 10, 256, 84, 2, 2, 2)                         \
+  QUANTIZED(with, Q3_K, 11, 256, 110, 3, 2, 0)                        \
+  QUANTIZED(with, Q5_K, 13, 256, 176, 5, 1, 1)                        \
+  QUANTIZED(with, IQ4_NL, 20, 32, 18, 4, 1, 0, kIq4Values)            \
+  QUANTIZED(with, IQ4_XS, 23, 256, 136, 4, 1, 0, kIq4Values)          \
+  QUANTIZED(with, MXFP4, 39, 32, 17, 4, 1, 0, kFp4Values)             \
+  QUANTIZED(with, IQ3_XXS, 18, 256, 98, 4, 1, 0, kIq3XxsValues, 0.5f) \
+  QUANTIZED(with, IQ3_S, 21, 256, 110, 4, 1, 0, kIq3SValues)
 
 // kF32, kQ4_0 and so on.
 #define KVASIR_FORMAT_ID(unused, name, ...) k##name,
@@ -49,6 +51,8 @@ struct WeightFormatTraits {
   int scales = 0;
   int minima = 0;
   const int8_t* code_values = nullptr;  // What each code stands for; null: codes are numbers.
+  float scale_factor =
+      1;  // For the scale of a super-block. A power of two, so that it never rounds.
 
   constexpr bool is_quantized() const { return code_bits != 0; }
   // The scales (and minima) of the 256 values of a block are themselves quantized.
@@ -63,6 +67,11 @@ struct WeightFormatTraits {
 inline constexpr int8_t kIq4Values[16] = {-127, -104, -83, -65, -49, -35, -22, -10,
                                           1,    13,   25,  38,  53,  69,  89,  113};
 inline constexpr int8_t kFp4Values[16] = {0, 1, 2, 3, 4, 6, 8, 12, 0, -1, -2, -3, -4, -6, -8, -12};
+// The IQ3 formats have 16 values too, so their blocks are read as codes of 4 bits, the sign on top.
+inline constexpr int8_t kIq3XxsValues[16] = {2,  6,  10,  14,  18,  22,  26,  31,
+                                             -2, -6, -10, -14, -18, -22, -26, -31};
+inline constexpr int8_t kIq3SValues[16] = {1,  3,  5,  7,  9,  11,  13,  15,
+                                           -1, -3, -5, -7, -9, -11, -13, -15};
 
 // In the order of WeightFormat.
 #define KVASIR_FORMAT_TRAITS(unused, name, ...) {#name, __VA_ARGS__},

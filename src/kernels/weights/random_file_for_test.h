@@ -26,6 +26,8 @@ inline std::vector<uint32_t> HalfOffsets(WeightFormat format) {
     case WeightFormat::kQ8_0:
     case WeightFormat::kIQ4_NL:
     case WeightFormat::kIQ4_XS:
+    case WeightFormat::kIQ3_XXS:
+    case WeightFormat::kIQ3_S:
       return {0};
     case WeightFormat::kQ4_1:
     case WeightFormat::kQ5_1:
