@@ -217,7 +217,7 @@ GPU_INLINE void Rotate(const PrepareHeadsParams& p, const float* angles, float* 
 // A block for each row; its warps share out the heads of q, k and v.
 GPU_INLINE void PrepareHeads(const PrepareHeadsParams& p) {
   struct Shared {
-    float head[kHeadWarps][kMaxHeadDim];
+    float head[kHeadWarps][kMaxGpuHeadDim];
   };
   GPU_SHARED(Shared, shared);
   const StepRow& row = RowAt(p.rows, p.row_stride, BlockX());
@@ -337,7 +337,7 @@ GPU_INLINE void Join(SoftmaxState next, SoftmaxState& state) {
 // their products are exact (kernels/attention/quantized.inl).
 constexpr float kCoefficientMax = 32512.0f;
 constexpr float kLeastMagnitude = 0x1p-100f;
-constexpr uint32_t kMaxGroups = kMaxHeadDim / kScaleGroup;
+constexpr uint32_t kMaxGroups = kMaxGpuHeadDim / kScaleGroup;
 
 struct AttendShared {
   float score[kQueries][kChunkTokens];
@@ -347,7 +347,7 @@ struct QueryCoefficients {  // By head and group of 64 channels.
   float unit[kQueries][kMaxGroups];
   float inverse[kQueries][kMaxGroups];
   int32_t start[kQueries][kMaxGroups];
-  int32_t code[kQueries][kMaxHeadDim];  // int8 keys only.
+  int32_t code[kQueries][kMaxGpuHeadDim];  // int8 keys only.
 };
 struct UnitCoefficients {  // For int4 keys: a warp has coefficients for each of its two units.
   int32_t code[kHeadWarps][2][kQueries][kScaleGroup];
@@ -800,7 +800,7 @@ GPU_INLINE void Attend(const AttendParams& p) {
 // of 16 channels. BlockX counts them, BlockY rows.
 GPU_INLINE void JoinChunks(const JoinChunksParams& p) {
   struct Shared {
-    float head[2 * kMaxHeadDim];
+    float head[2 * kMaxGpuHeadDim];
   };
   GPU_SHARED(Shared, shared);
   const uint32_t heads = p.head_dim % 32 == 0 ? 1 : 2;

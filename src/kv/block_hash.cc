@@ -33,6 +33,7 @@ enum class Tag : uint8_t {
   kTenantSalt = 0x0E,
   kGroupValues = 0x0F,  // u32 v_dim; only if it differs from head_dim.
   kState = 0x10,        // u64 bytes, version; only if the layout has states.
+  kGroupLatent = 0x11,  // u32 1; only if the values lie in the keys.
   kParent = 0x20,
   kTokens = 0x21,
   kBlock = 0x30,
@@ -122,6 +123,7 @@ BlockHash RootHash(const KvFormat& format) {
     const uint32_t shape[] = {group.kv_heads, group.head_dim, group.window};
     digest.Field(Tag::kGroupShape, shape, sizeof(shape));
     if (group.value_channels() != group.head_dim) digest.Number(Tag::kGroupValues, group.v_dim);
+    if (group.latent) digest.Number(Tag::kGroupLatent, 1u);
     digest.Field(Tag::kGroupLayers, group.layers.data(), group.layers.size() * sizeof(uint32_t));
     digest.Field(Tag::kRopeBase, &rope.base, sizeof(rope.base));
     const uint32_t pairing[] = {rope.dimensions, rope.neox ? 1u : 0u};

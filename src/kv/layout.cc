@@ -93,6 +93,11 @@ Status KvLayout::Validate() const {
   std::set<uint32_t> seen;
   for (uint32_t index = 0; index < group_count(); ++index) {
     KV_RETURN_IF_ERROR(ValidateGroup(groups[index], index));
+    if (groups[index].latent && types != KvTypes{}) {
+      return InvalidArgument(
+          "latent attention keeps its compressed KV as f16, not as {}; use --kv-type f16",
+          KvTypesName(types));
+    }
     if (staged() && groups[index].window != 0 && groups[index].window <= kUnitTokens) {
       return InvalidArgument(
           "KV group {}: K of type {} needs a window of more than {} tokens, not {}", index,
@@ -150,6 +155,7 @@ size_t KvLayout::k_unit_bytes(uint32_t group) const {
 }
 
 size_t KvLayout::v_unit_bytes(uint32_t group) const {
+  if (GroupAt(*this, group).latent) return 0;
   return VUnitBytes(types.v, GroupAt(*this, group).value_channels());
 }
 
@@ -211,10 +217,11 @@ KvLayout GroupKvLayers(std::span<const std::optional<KeptKv>> layers, uint32_t b
     KeptKv kept = *layers[layer];
     if (all_have_windows) kept.window = 0;
     auto group = std::find_if(layout.groups.begin(), layout.groups.end(), [&](const KvGroup& each) {
-      return KeptKv{each.kv_heads, each.head_dim, each.v_dim, each.window} == kept;
+      return KeptKv{each.kv_heads, each.head_dim, each.v_dim, each.window, each.latent} == kept;
     });
     if (group == layout.groups.end()) {
-      group = layout.groups.insert(group, {{}, kept.kv_heads, kept.k_dim, kept.window, kept.v_dim});
+      group = layout.groups.insert(
+          group, {{}, kept.kv_heads, kept.k_dim, kept.window, kept.v_dim, kept.latent});
     }
     group->layers.push_back(layer);
   }

@@ -56,6 +56,7 @@ struct KeptKv {
   uint32_t k_dim = 0;   // Channels of a head's keys,
   uint32_t v_dim = 0;   // and of its values.
   uint32_t window = 0;  // Tokens that a query sees, itself included; 0 = all.
+  bool latent = false;  // The values are the first channels of the keys, and take no room.
 
   friend bool operator==(const KeptKv&, const KeptKv&) = default;
 };
@@ -67,6 +68,7 @@ struct KvGroup {
   uint32_t head_dim = 0;  // Channels of a head's keys.
   uint32_t window = 0;    // Tokens that a query sees, itself included; 0 = all.
   uint32_t v_dim = 0;     // Channels of a head's values; 0 = as many as its keys have.
+  bool latent = false;    // As in KeptKv: blocks have no V units. Needs f16.
 
   uint32_t value_channels() const { return v_dim == 0 ? head_dim : v_dim; }
 };

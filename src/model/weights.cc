@@ -106,6 +106,11 @@ class WeightsLoader {
 
   void LayOut() {
     weights_.parts_.clear();
+    const bool embeds_layers = config_.Largest<LayerEmbedding>(&LayerEmbedding::width) != 0;
+    if (embeds_layers) {
+      weights_.layer_embedding_.projection = Matrix(LayerEmbedding::kProjectionTensor);
+      weights_.layer_embedding_.norm = Vector(LayerEmbedding::kNormTensor);
+    }
     for (uint32_t i = 0; i < config_.layer_count(); ++i) {
       for (const Part& part : config_.layers[i].parts) {
         weights_.parts_.push_back(LayOutPart(i, part));
@@ -115,6 +120,7 @@ class WeightsLoader {
     weights_.head_ = Matrix(config_.head_tensor());
     weights_.step_bytes_ = buffer_bytes_;
     weights_.token_embedding_ = config_.tied_head ? weights_.head_ : Matrix(kEmbeddingTensor);
+    if (embeds_layers) weights_.layer_embedding_.table = Matrix(LayerEmbedding::kTableTensor);
   }
 
   // Before anything is released: looks at the final norm and some rows of the head. Without memory
@@ -239,7 +245,9 @@ std::vector<BoundPart> Weights::Bind(const ModelConfig& config) const {
 }
 
 bool Weights::has_float_matrices() const {
-  bool floats = !IsQuantized(head_.format);
+  const PackedMatrix& projection = layer_embedding_.projection;
+  bool floats =
+      !IsQuantized(head_.format) || (projection.rows != 0 && !IsQuantized(projection.format));
   for (const PartWeights& part : parts_) {
     for (const PackedMatrix& matrix : part.matrices) {
       floats = floats || (matrix.rows != 0 && !IsQuantized(matrix.format));

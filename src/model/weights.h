@@ -34,6 +34,13 @@ struct PartWeights {
   std::array<std::span<const float>, kRoleCount> vectors;
 };
 
+// The tensors that all LayerEmbedding parts share; empty if the model has no such parts.
+struct LayerEmbeddingWeights {
+  PackedMatrix table;       // [vocab, layers * width]
+  PackedMatrix projection;  // [layers * width, d_model]
+  std::span<const float> norm;
+};
+
 // A part of a model together with its weights: what a runner computes.
 struct BoundPart {
   uint32_t layer;
@@ -93,6 +100,7 @@ class Weights {
   const PackedMatrix& token_embedding() const { return token_embedding_; }  // [vocab, d_model]
   const PackedMatrix& head() const { return head_; }  // token_embedding() itself when tied
   std::span<const float> output_norm() const { return output_norm_; }
+  const LayerEmbeddingWeights& layer_embedding() const { return layer_embedding_; }
   // Null when the head does not suit or the sketch would save too little.
   const HeadSketch* head_sketch() const { return head_sketch_ ? &*head_sketch_ : nullptr; }
   size_t packed_bytes() const { return bytes_.size(); }
@@ -119,6 +127,7 @@ class Weights {
   std::shared_ptr<const void> owner_;
   std::vector<PartWeights> parts_;
   PackedMatrix token_embedding_;
+  LayerEmbeddingWeights layer_embedding_;
   PackedMatrix head_;
   std::span<const float> output_norm_;
   std::optional<HeadSketch> head_sketch_;

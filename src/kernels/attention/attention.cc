@@ -47,6 +47,10 @@ void CheckTile(const AttentionTile& tile) {
   KV_CHECK_EQ(tile.block_tokens % kUnitTokens, 0u);
   KV_CHECK_EQ(kChunkTokens % tile.block_tokens, 0u);
   KV_CHECK(!IsStaged(tile.k_type) || tile.own_k != nullptr);
+  if (tile.latent_dim == 0) return;
+  KV_CHECK_LE(tile.latent_dim, tile.head_dim);
+  KV_CHECK_EQ(tile.latent_dim % 16, 0u);
+  KV_CHECK(tile.k_type == KvType::kF16 && tile.v_type == KvType::kF16);
 }
 
 // Where a tile's units lie; made once, since a division costs as much as a unit's lookup.
@@ -54,7 +58,7 @@ struct UnitFinder {
   explicit UnitFinder(const AttentionTile& tile)
       : block_shift(std::countr_zero(tile.block_tokens)),
         k_offset(tile.k_offset),
-        v_offset(tile.v_offset),
+        v_offset(tile.latent_dim == 0 ? tile.v_offset : tile.k_offset),
         k_bytes(KUnitBytes(tile.k_type, tile.head_dim)),
         v_bytes(VUnitBytes(tile.v_type, tile.head_dim)) {}
 
@@ -268,6 +272,7 @@ uint32_t AttendChunk(const AttentionTile& tile, uint32_t chunk, const AttentionS
   AttentionJob job;
   job.rows = static_cast<int>(RowsOf(tile));
   job.head_dim = static_cast<int>(tile.head_dim);
+  job.latent_dim = static_cast<int>(tile.latent_dim);
   job.scale = tile.scale;
   job.cap = tile.cap;
   job.k_type = tile.k_type;
@@ -283,31 +288,36 @@ uint32_t AttendChunk(const AttentionTile& tile, uint32_t chunk, const AttentionS
   return units;
 }
 
-void MergeAttention(uint32_t rows, uint32_t head_dim, const AttentionState& next,
+void MergeAttention(uint32_t rows, uint32_t value_dim, const AttentionState& next,
                     const AttentionState& state) {
-  KV_CHECK_EQ(head_dim % 16, 0u);
+  KV_CHECK_EQ(value_dim % 16, 0u);
   const AttentionTable& table = ActiveAttention();
   for (uint32_t r = 0; r < rows; ++r) {
-    table.merge(head_dim, next.o + size_t{r} * head_dim, next.max[r], next.sum[r],
-                state.o + size_t{r} * head_dim, state.max + r, state.sum + r);
+    table.merge(value_dim, next.o + size_t{r} * value_dim, next.max[r], next.sum[r],
+                state.o + size_t{r} * value_dim, state.max + r, state.sum + r);
   }
 }
 
 void FinishAttention(const AttentionTile& tile, const AttentionState& state, float* const* out) {
+  static constexpr float kNoValue[kMaxHeadDim] = {};
   const AttentionTable& table = ActiveAttention();
+  const size_t dim = tile.value_dim();
   for (uint32_t i = 0; i < tile.row_count; ++i) {
     for (uint32_t g = 0; g < tile.group; ++g) {
       const size_t row = size_t{i} * tile.group + g;
-      table.divide(tile.head_dim, state.o + row * tile.head_dim, state.sum[row],
-                   out[i] + size_t{g} * tile.head_dim);
+      float* const o = state.o + row * dim;
+      if (tile.sinks != nullptr) {
+        table.merge(dim, kNoValue, tile.sinks[g], 1.0f, o, state.max + row, state.sum + row);
+      }
+      table.divide(dim, o, state.sum[row], out[i] + g * dim);
     }
   }
 }
 
-size_t AttendScratchFloats(uint32_t row_count, uint32_t group, uint32_t head_dim) {
+size_t AttendScratchFloats(uint32_t row_count, uint32_t group, uint32_t value_dim) {
   const size_t rows = size_t{row_count} * group;
   const size_t padded_rows = (rows + 15) / 16 * 16;
-  return 2 * (rows * head_dim + 2 * padded_rows);
+  return 2 * (rows * value_dim + 2 * padded_rows);
 }
 
 uint32_t Attend(const AttentionTile& tile, float* scratch, float* const* out,
@@ -315,12 +325,12 @@ uint32_t Attend(const AttentionTile& tile, float* scratch, float* const* out,
   const size_t rows = RowsOf(tile);
   const size_t padded_rows = (rows + 15) / 16 * 16;
   const auto carve = [&](float* from) {
-    float* const max = from + rows * tile.head_dim;
+    float* const max = from + rows * tile.value_dim();
     return AttentionState{from, max, max + padded_rows};
   };
   const AttentionState state = carve(scratch);
   const AttentionState right =
-      carve(scratch + AttendScratchFloats(tile.row_count, tile.group, tile.head_dim) / 2);
+      carve(scratch + AttendScratchFloats(tile.row_count, tile.group, tile.value_dim()) / 2);
   const ChunkRange chunks = ChunksOf(tile);
   uint32_t units = 0;
   for (uint32_t chunk = chunks.begin; chunk < chunks.end; ++chunk) {
@@ -328,7 +338,7 @@ uint32_t Attend(const AttentionTile& tile, float* scratch, float* const* out,
     units += AttendChunk(tile, chunk, chunk == chunks.begin ? state : right,
                          last ? next : AttentionNext{&tile, chunk + 1});
     if (chunk == chunks.begin) continue;
-    MergeAttention(static_cast<uint32_t>(rows), tile.head_dim, right, state);
+    MergeAttention(static_cast<uint32_t>(rows), tile.value_dim(), right, state);
   }
   FinishAttention(tile, state, out);
   return units;

@@ -6,6 +6,9 @@
 // staged type, a row reads f16 keys in its own unit (the one that holds its position) and stored
 // keys in the units before it. This depends on the position only, not on how the prompt was cut.
 //
+// Latent attention stores no V units: a token's value is the first channels of its f16 key. The results
+// have the bits that a copy of these channels in V units would give.
+//
 // Numerics (the contract that makes reuse exact): positions are cut into fixed chunks of 256 at
 // absolute positions. Within a chunk: all scores, their maximum, the exponentials and their sum in
 // a fixed order of 16 lanes, then P*V token by token in f32. Chunks merge left to right. The result
@@ -54,7 +57,7 @@ struct AttentionTile {
   const float* const* q = nullptr;     // [row_count], each [group][head_dim], after RoPE.
   uint32_t row_count = 0;
   uint32_t group = 0;
-  uint32_t head_dim = 0;  // A multiple of 16, at most 256.
+  uint32_t head_dim = 0;  // A multiple of 16, at most kMaxHeadDim.
   float scale = 0;        // Multiplies q . k; positive.
   float cap = 0;          // Positive: a score s becomes cap * tanh(s / cap). 0: no cap.
   uint32_t window = 0;
@@ -65,12 +68,18 @@ struct AttentionTile {
   KvType v_type = KvType::kF16;
   // [row_count] If keys are staged, each row's own K unit in f16.
   const std::byte* const* own_k = nullptr;
+  // Not 0: the values are so many of the keys' first channels, a multiple of 16. Both types are f16.
+  uint32_t latent_dim = 0;
+  // [group] or null. Each head has one more score, which takes part in the softmax but has no value.
+  const float* sinks = nullptr;
+
+  uint32_t value_dim() const { return latent_dim == 0 ? head_dim : latent_dim; }
 };
 
 // Un-normalised softmax state of a tile's rows (row i * group + g): o = sum p v, max, sum of p.
 // A row that sees no token has sum 0 and max -infinity.
 struct AttentionState {
-  float* o = nullptr;    // [row_count * group][head_dim], 64-byte aligned
+  float* o = nullptr;    // [row_count * group][value_dim], 64-byte aligned
   float* max = nullptr;  // [row_count * group]
   float* sum = nullptr;  // [row_count * group]
 };
@@ -94,18 +103,18 @@ struct AttentionNext {
 uint32_t AttendChunk(const AttentionTile& tile, uint32_t chunk, const AttentionState& state,
                      const AttentionNext& next = {});
 
-// state = state merged with `next`, the chunk to its right; both for `rows` rows of head_dim.
+// state = state merged with `next`, the chunk to its right; both for `rows` rows of value_dim.
 // Merging all chunks into the state of chunk `ChunksOf().begin`, left to right, gives the same bits
 // as Attend.
-void MergeAttention(uint32_t rows, uint32_t head_dim, const AttentionState& next,
+void MergeAttention(uint32_t rows, uint32_t value_dim, const AttentionState& next,
                     const AttentionState& state);
 
-// out = o / sum. Row i's heads go to out[i], [group][head_dim].
+// Merges the sinks into `state`; then out = o / sum. Row i's heads go to out[i], [group][value_dim].
 void FinishAttention(const AttentionTile& tile, const AttentionState& state, float* const* out);
 
 // All chunks left to right, then Finish; returns the units of all. `scratch` holds
 // AttendScratchFloats(tile) floats, 64-byte aligned.
-size_t AttendScratchFloats(uint32_t row_count, uint32_t group, uint32_t head_dim);
+size_t AttendScratchFloats(uint32_t row_count, uint32_t group, uint32_t value_dim);
 uint32_t Attend(const AttentionTile& tile, float* scratch, float* const* out,
                 const AttentionNext& next = {});
 
@@ -114,7 +123,7 @@ void WriteKv(std::span<const float> k, std::span<const float> v, std::byte* bloc
              size_t v_offset, uint32_t slot);
 
 // The definition, in double, dense and without chunks, over the same stored values.
-// out is [row_count][group][head_dim].
+// out is [row_count][group][value_dim].
 void AttentionReference(const AttentionTile& tile, double* out);
 
 }  // namespace kvasir

@@ -199,6 +199,8 @@ struct RowBlock {
   bool fresh;                    // The common tokens are the first of all that the rows see.
 };
 
+constexpr int kMaxScaleGroups = ScaleGroups(kMaxHeadDim);
+
 struct Work {
   // The buffers stay uninitialised.
   explicit Work(const AttentionJob& the_job)
@@ -220,9 +222,9 @@ struct Work {
   // unit, its inverse and the start value of integer sums.
   alignas(64) uint8_t coef[AttentionJob::kRows * 2 * kCoefSpan];
   alignas(64) int32_t sums[AttentionJob::kRows * 64];
-  float unit[AttentionJob::kRows][4];
-  float inverse[AttentionJob::kRows][4];
-  int32_t start[AttentionJob::kRows][4];
+  float unit[AttentionJob::kRows][kMaxScaleGroups];
+  float inverse[AttentionJob::kRows][kMaxScaleGroups];
+  int32_t start[AttentionJob::kRows][kMaxScaleGroups];
   float offset[AttentionJob::kRows];
 };
 
@@ -517,24 +519,20 @@ void ClearOutputs(Work& work) {
 }
 
 #include "kernels/attention/fetch.inl"
+#include "kernels/attention/latent.inl"
 #include "kernels/attention/quantized.inl"
 
 void Chunk(const AttentionJob& job) {
   Work work(job);
   FetchAhead(job, 0);
   for (int r = 0; r < job.rows; ++r) work.p_row[r] = PRow(work, r);
-  for (int r = 0; r < job.rows; ++r) {
-    if (job.k_type == KvType::kInt8) RoundQuery(work, r);
-    if (job.k_type == KvType::kInt4) MeasureQuery(work, r);
-  }
-  for (int i = 0; i < job.segments; ++i) {
-    const AttentionJob::Segment& segment = job.segment[i];
-    if (job.k_type == KvType::kF16 || segment.own) {
-      Scores(work, segment);
-    } else if (job.k_type == KvType::kInt8) {
-      ScoresInt8(work, segment);
-    } else {
-      ScoresInt4(work, segment);
+  for (int r = 0; job.k_type != KvType::kF16 && r < job.rows; ++r) MeasureQuery(work, r);
+  if (job.k_type == KvType::kInt8) {
+    ScoresInt8(work);
+  } else {
+    for (int i = 0; i < job.segments; ++i) {
+      const AttentionJob::Segment& segment = job.segment[i];
+      job.k_type == KvType::kF16 || segment.own ? Scores(work, segment) : ScoresInt4(work, segment);
     }
   }
   CapScores(work);
@@ -546,6 +544,7 @@ void Chunk(const AttentionJob& job) {
   }
   if (job.v_type == KvType::kInt8) return ValuesInt<false>(work);
   if (job.v_type == KvType::kInt4) return ValuesInt<true>(work);
+  if (job.latent_dim != 0) return ValuesFromKeys(work);
   FetchAhead(job, 5);
   ClearOutputs(work);
   for (int i = 0; i < job.segments; ++i) WeightedValues(work, job.segment[i]);

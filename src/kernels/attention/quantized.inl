@@ -186,17 +186,16 @@ void MeasureQuery(Work& work, int row) {
   }
 }
 
-// Coefficients of an int8 query.
-void RoundQuery(Work& work, int row) {
+// Coefficients of channels [begin, end) of a measured query, for int8 keys.
+void RoundQuery(Work& work, int row, int begin, int end) {
   const AttentionJob& job = work.job;
-  MeasureQuery(work, row);
   const V shift = Set1(kCoefShift);
-  for (int first = 0, g = 0; first < job.head_dim; first += kScaleChannels, ++g) {
-    const int last = Smaller(first + kScaleChannels, job.head_dim);
+  for (int first = begin, g = begin / kScaleChannels; first < end; first += kScaleChannels, ++g) {
+    const int last = Smaller(first + kScaleChannels, end);
     V sum = Zero();
     for (int d = first; d < last; d += 16) {
       const V shifted = Fma(Load(job.q[row] + d), Set1(work.inverse[row][g]), shift);
-      StoreCoefs(shifted, CoefRow(work, row), d);
+      StoreCoefs(shifted, CoefRow(work, row), d - begin);
       sum = Add(sum, Sub(shifted, shift));
     }
     const float total = SumLanes(sum);  // Exact; NaN if the query holds one.
@@ -206,8 +205,8 @@ void RoundQuery(Work& work, int row) {
   }
 }
 
-// Scores of a segment's int8 units, before the scale.
-void ScoresInt8(Work& work, const AttentionJob::Segment& segment) {
+// What channels [begin, end) of a segment's int8 units add to the scores, before the scale.
+void ScoresOfSpan(Work& work, const AttentionJob::Segment& segment, int begin, int end) {
   const AttentionJob& job = work.job;
   int32_t dot[kIntRows * kIntCols * 16];
   for (int u = 0; u < segment.units; u += kIntCols) {
@@ -217,11 +216,12 @@ void ScoresInt8(Work& work, const AttentionJob::Segment& segment) {
       const int row = segment.first_row + r;
       const int rows = Smaller(kIntRows, segment.rows - r);
       if (!AnySees(job, row, rows, base, base + cols * 16)) continue;
-      for (int first = 0, g = 0; first < job.head_dim; first += kScaleChannels, ++g) {
+      for (int first = begin, g = begin / kScaleChannels; first < end;
+           first += kScaleChannels, ++g) {
         const uint8_t* a[kIntRows];
         for (int i = 0; i < rows; ++i) {
           // A row of coefficients is not split by group, its low and high bytes are.
-          a[i] = CoefRow(work, row + i) + first * kCoefBytes;
+          a[i] = CoefRow(work, row + i) + (first - begin) * kCoefBytes;
           for (int j = 0; j < cols * 16; ++j) dot[i * kIntCols * 16 + j] = work.start[row + i][g];
         }
         DotOfCols<false>(
@@ -242,6 +242,16 @@ void ScoresInt8(Work& work, const AttentionJob::Segment& segment) {
         }
       }
     }
+  }
+}
+
+// A row has room for kCoefSpan coefficients, so wider heads take several passes.
+void ScoresInt8(Work& work) {
+  const AttentionJob& job = work.job;
+  for (int begin = 0; begin < job.head_dim; begin += kCoefSpan) {
+    const int end = Smaller(begin + kCoefSpan, job.head_dim);
+    for (int r = 0; r < job.rows; ++r) RoundQuery(work, r, begin, end);
+    for (int i = 0; i < job.segments; ++i) ScoresOfSpan(work, job.segment[i], begin, end);
   }
 }
 

@@ -34,7 +34,8 @@ double ValueAt(const AttentionTile& tile, const AttentionRow& row, uint32_t posi
                  position % kUnitTokens, channel);
 }
 
-void AttendRow(const AttentionTile& tile, uint32_t row_index, const float* q, double* out) {
+void AttendRow(const AttentionTile& tile, uint32_t row_index, uint32_t head, double* out) {
+  const float* const q = tile.q[row_index] + size_t{head} * tile.head_dim;
   const AttentionRow& row = tile.rows[row_index];
   const uint32_t position = row.position;
   const uint32_t first =
@@ -48,13 +49,15 @@ void AttendRow(const AttentionTile& tile, uint32_t row_index, const float* q, do
     score *= tile.scale;
     weight.push_back(tile.cap > 0 ? tile.cap * std::tanh(score / tile.cap) : score);
   }
+  if (tile.sinks != nullptr) weight.push_back(tile.sinks[head]);
   const double max = *std::max_element(weight.begin(), weight.end());
   double sum = 0;
   for (double& w : weight) sum += w = std::exp(w - max);
-  for (uint32_t d = 0; d < tile.head_dim; ++d) {
+  for (uint32_t d = 0; d < tile.value_dim(); ++d) {
     double value = 0;
     for (uint32_t t = first; t <= position; ++t) {
-      value += weight[t - first] * ValueAt(tile, row, t, d);
+      value += weight[t - first] *
+               (tile.latent_dim == 0 ? ValueAt(tile, row, t, d) : KeyAt(tile, row_index, t, d));
     }
     out[d] = value / sum;
   }
@@ -65,8 +68,7 @@ void AttendRow(const AttentionTile& tile, uint32_t row_index, const float* q, do
 void AttentionReference(const AttentionTile& tile, double* out) {
   for (uint32_t i = 0; i < tile.row_count; ++i) {
     for (uint32_t g = 0; g < tile.group; ++g) {
-      AttendRow(tile, i, tile.q[i] + size_t{g} * tile.head_dim,
-                out + (size_t{i} * tile.group + g) * tile.head_dim);
+      AttendRow(tile, i, g, out + (size_t{i} * tile.group + g) * tile.value_dim());
     }
   }
 }

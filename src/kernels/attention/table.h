@@ -32,13 +32,14 @@ struct AttentionJob {
   int rows;
   int segments;
   int head_dim;
+  int latent_dim;  // Not 0: the values are the first channels of the keys, and v points to K units.
   float scale;
   float cap;              // 0: none.
   const float* q[kRows];  // [head_dim] of each row
   int begin[kRows];       // Row r sees tokens begin[r] .. end[r] - 1; none when they are equal.
   int end[kRows];         //
   const uint16_t* after[kUnits];  // K units needed after this job, to prefetch; may be null.
-  float* o;                       // [rows][head_dim]
+  float* o;                       // [rows][head_dim], or [rows][latent_dim]
   float* max;                     // [rows]
   float* sum;                     // [rows]
   Segment segment[kRows * kUnits];

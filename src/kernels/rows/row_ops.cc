@@ -88,6 +88,16 @@ void RmsNorm(std::span<const float> x, std::span<const float> weight, float eps,
   ActiveRowOps().rms_norm(x.data(), weight.data(), eps, out.data(), x.size());
 }
 
+void RmsNormUnweighted(std::span<float> x, float eps) {
+  KV_CHECK_GT(x.size(), 0u);
+  Scale(x, ActiveRowOps().inverse_rms(x.data(), eps, x.size()));
+}
+
+void SigmoidGate(std::span<float> x, std::span<const float> gate) {
+  KV_CHECK_EQ(gate.size(), x.size());
+  ActiveRowOps().sigmoid_gate(x.data(), gate.data(), x.size());
+}
+
 void Rope(std::span<float> head, std::span<const float> cosine, std::span<const float> sine,
           RopePairing pairing) {
   KV_CHECK_EQ(head.size() % 2, 0u);

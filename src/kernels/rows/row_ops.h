@@ -23,6 +23,12 @@ void RmsNorm(std::span<const float> x, std::span<const float> weight, float eps,
 void RmsNormReference(std::span<const float> x, std::span<const float> weight, float eps,
                       std::span<double> out);
 
+// The same in place, with weights of 1.
+void RmsNormUnweighted(std::span<float> x, float eps);
+
+// x[c] *= 1 / (1 + e^-gate[c]). Absolute error <= 1e-6 * |x[c]|.
+void SigmoidGate(std::span<float> x, std::span<const float> gate);
+
 // Rotary position embedding of one head [n], or of the part of it that is rotated, in place, with the
 // cosines and sines [n / 2] of its position. kInterleaved rotates pairs (2i, 2i+1) (llama files),
 // kHalves (i, i + n/2) (NEOX). Source: Su et al. 2021, arXiv:2104.09864.

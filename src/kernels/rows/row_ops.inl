@@ -42,10 +42,18 @@ float SumOfSquares(const float* x, size_t count) {
   return SumLanes(Add(Add(sum[0], sum[1]), Add(sum[2], sum[3])));
 }
 
-void RmsNormRow(const float* x, const float* weight, float eps, float* out, size_t count) {
+float InverseRms(const float* x, float eps, size_t count) {
   const float mean = SumOfSquares(x, count) / static_cast<float>(count);
-  const V factor = Set1(1.0f / __builtin_sqrtf(mean + eps));
+  return 1.0f / __builtin_sqrtf(mean + eps);
+}
+
+void RmsNormRow(const float* x, const float* weight, float eps, float* out, size_t count) {
+  const V factor = Set1(InverseRms(x, eps, count));
   Map2(x, weight, out, count, [factor](V v, V w) { return Mul(Mul(v, factor), w); });
+}
+
+void SigmoidGateRow(float* x, const float* gate, size_t count) {
+  Map2(x, gate, x, count, [](V v, V g) { return Mul(v, Logistic(g)); });
 }
 
 // (a, b) becomes (a cos - b sin, b cos + a sin); the product with the sine is rounded first.
@@ -230,6 +238,8 @@ size_t CollectEqual(const float* x, size_t count, float threshold, size_t limit,
 
 constexpr RowOpsTable kTable = {
     .rms_norm = RmsNormRow,
+    .inverse_rms = InverseRms,
+    .sigmoid_gate = SigmoidGateRow,
     .rope_interleaved = RopeInterleavedHead,
     .rope_halves = RopeHalvesHead,
     .silu_gate = SiluGateRow,

@@ -13,6 +13,8 @@ namespace kvasir {
 
 struct RowOpsTable {
   void (*rms_norm)(const float* x, const float* weight, float eps, float* out, size_t count);
+  float (*inverse_rms)(const float* x, float eps, size_t count);
+  void (*sigmoid_gate)(float* x, const float* gate, size_t count);
   void (*rope_interleaved)(float* head, const float* cosine, const float* sine, size_t pairs);
   void (*rope_halves)(float* head, const float* cosine, const float* sine, size_t pairs);
   void (*silu_gate)(const float* gate, const float* up, float* out, size_t count);

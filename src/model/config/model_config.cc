@@ -33,6 +33,22 @@ bool StartsWith(std::string_view text, std::string_view begin) {
   return text.substr(0, begin.size()) == begin;
 }
 
+// The CPU keeps the staged keys of only the latest layer in each KV group, so no other can be shared.
+Status CheckSharedKv(const ModelConfig& config) {
+  const std::vector<std::optional<KeptKv>> kept = KeptKvOf(config);
+  for (uint32_t i = 0; i < config.layer_count(); ++i) {
+    const Attention* shape = config.layers[i].Find<Attention>();
+    if (shape == nullptr || !shape->kv_layer.has_value()) continue;
+    const auto last = std::find(kept.rbegin(), kept.rend(), shape->kv_shape());
+    if (*shape->kv_layer >= i || kept.rend() - last != *shape->kv_layer + 1) {
+      return InvalidArgument(
+          "layer {} reads the KV of layer {}, which is not the last that keeps KV of its shape", i,
+          *shape->kv_layer);
+    }
+  }
+  return OkStatus();
+}
+
 Status CheckSettings(const ModelConfig& config) {
   KV_RETURN_IF_ERROR(CheckWidth("embedding length", config.d_model));
   if (!(config.norm_eps >= 0.0f && config.norm_eps < 1.0f)) {
@@ -46,6 +62,7 @@ Status CheckSettings(const ModelConfig& config) {
     }
     if (keeping > 1) return Unimplemented("{} parts of one layer keep KV", keeping);
   }
+  KV_RETURN_IF_ERROR(CheckSharedKv(config));
   KV_RETURN_IF_ERROR(CheckScale("embeddings", config.embedding_scale));
   KV_RETURN_IF_ERROR(CheckScale("logits", config.logit_scale));
   return CheckSoftCap(config.logit_cap);
@@ -66,6 +83,14 @@ std::vector<TensorUse> TensorsOfModel(const ModelConfig& config) {
     for (const Part& part : config.layers[i].parts) {
       for (TensorUse& use : part.Tensors(i, config.d_model)) tensors.push_back(std::move(use));
     }
+  }
+  if (const uint32_t width = config.Largest<LayerEmbedding>(&LayerEmbedding::width); width != 0) {
+    const uint32_t all = width * config.layer_count();
+    tensors.push_back({.name = std::string(LayerEmbedding::kTableTensor),
+                       .cols = all,
+                       .file_rows = config.vocab_size});
+    tensors.push_back(whole(LayerEmbedding::kProjectionTensor, all));
+    tensors.push_back({.name = std::string(LayerEmbedding::kNormTensor), .cols = width});
   }
   tensors.push_back(whole(kOutputNormTensor, 0));
   tensors.push_back(whole(config.head_tensor(), config.vocab_size));

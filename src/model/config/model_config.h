@@ -3,7 +3,7 @@
 // A file for each family (llama.cc, gemma3.cc, ...) turns metadata into a list of layers, so that
 // the forward pass does not know the family's name:
 //
-//   x = embedding[token] * embedding_scale
+//   x = [norm](embedding[token]) * embedding_scale
 //   each part of each layer adds to x (model/layers/part.h)
 //   logits = [cap]((logit_scale * norm(x)) Whead)
 //
@@ -40,7 +40,8 @@ struct ModelConfig {
   uint32_t context_length = 0;  // Tokens the model was trained for.
   uint32_t vocab_size = 0;      // Rows of the embedding; token ids are below it.
   float norm_eps = 0.0f;
-  bool tied_head = false;  // The head is the embedding.
+  bool tied_head = false;       // The head is the embedding.
+  bool embedding_norm = false;  // Embeddings are normalized, without weights.
   double embedding_scale = 1.0;
   double logit_scale = 1.0;
   double logit_cap = 0.0;  // 0: none.

@@ -140,7 +140,7 @@ TEST(ModelConfig, RefusesMissingAndImplausibleNumbers) {
   const std::string odd = WithUint(good, "llama.attention.key_length", 20);
   EXPECT_THAT(ReadError(odd), HasSubstr("a value length of 16 beside a key length of 20"));
   EXPECT_THAT(ReadError(WithUint(odd, "llama.attention.value_length", 20)),
-              HasSubstr("a head dimension of 20 is not a multiple of 16 up to 256"));
+              HasSubstr("a head dimension of 20 is not a multiple of 16 up to 576"));
   EXPECT_THAT(ReadError(WithUint(good, "llama.feed_forward_length", 100)),
               HasSubstr("the feed-forward length of 100 is not a multiple of 32"));
 }

@@ -45,6 +45,7 @@ std::vector<ModelSetting> OwnSettings(const ModelConfig& config) {
       {"vocab_size", config.vocab_size},     {"norm_eps", double{config.norm_eps}},
       {"tied_head", config.tied_head},       {"embedding_scale", config.embedding_scale},
       {"logit_cap", config.logit_cap}};
+  if (config.embedding_norm) settings.push_back({"embedding_norm", true});
   if (config.logit_scale != 1.0) settings.push_back({"logit_scale", config.logit_scale});
   return settings;
 }

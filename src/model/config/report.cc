@@ -15,7 +15,8 @@ uint64_t KeptBytes(const ModelConfig& config, KvType type, bool windows_only) {
   uint64_t bytes = 0;
   for (const std::optional<KeptKv>& kept : KeptKvOf(config)) {
     if (!kept.has_value() || (windows_only && kept->window == 0)) continue;
-    const uint64_t unit = KUnitBytes(type, kept->k_dim) + VUnitBytes(type, kept->v_dim);
+    const uint64_t unit =
+        KUnitBytes(type, kept->k_dim) + (kept->latent ? 0 : VUnitBytes(type, kept->v_dim));
     bytes += kept->kv_heads * unit / kUnitTokens;
   }
   return bytes;

@@ -17,11 +17,21 @@ std::span<const float> HeadBias(std::span<const float> bias, uint32_t head, uint
   return bias.empty() ? bias : bias.subspan(size_t{head} * head_dim, head_dim);
 }
 
-// Sums of spread values become sums of the values.
-void SpreadSums(const AttentionTile& tile, float* const* out) {
-  for (uint32_t head = 0; head < tile.row_count * tile.group; ++head) {
-    SpreadHead({out[head / tile.group] + head % tile.group * tile.head_dim, tile.head_dim});
-  }
+// The weights of the norm that each head gets by itself; empty where there is none.
+std::span<const float> HeadNorm(const Attention& shape, const BoundPart& part, uint32_t role) {
+  return shape.qk_norm_across_heads ? std::span<const float>() : part.vector(role);
+}
+
+// The largest equal share of a KV head's query heads that a tile holds.
+uint32_t BandHeads(const Attention& shape) {
+  uint32_t heads = std::min(shape.group(), kMaxAttentionRows);
+  while (shape.group() % heads != 0) --heads;
+  return heads;
+}
+
+uint32_t GatesWidth(const Attention& shape) {
+  if (shape.gate == AttentionGate::kNone) return 0;
+  return shape.gate == AttentionGate::kInQueries ? 2 * shape.q_width() : shape.q_width();
 }
 
 }  // namespace
@@ -37,23 +47,28 @@ CpuAttention::CpuAttention(const ModelConfig& config, const KvMemory& kv, CpuSte
       record_stride_(WholeCacheLines(positions_.record_floats())),
       max_blocks_(layout_.BlocksFor(config.context_length)),
       staging_(kv, step.limits()),
+      latent_(config, step),
       places_(config.layer_count()),
       own_(step.worker_count()) {
   for (uint32_t i = 0; i < config.layer_count(); ++i) {
     const Attention* shape = config.layers[i].Find<Attention>();
     if (shape == nullptr) continue;
-    places_[i].kv = layout_.PlaceOf(i);
+    places_[i].kv = layout_.PlaceOf(shape->kv_layer.value_or(i));
+    shares_kv_ = shares_kv_ || shape->kv_layer.has_value();
     places_[i].tiling = FindOrAddTiling(*shape, places_[i].kv.group);
   }
   order_.reserve(step.limits().max_sequences);
+  if (shares_kv_) logits_batch_.sequences.reserve(step.limits().max_sequences);
 }
 
 uint32_t CpuAttention::FindOrAddTiling(const Attention& shape, uint32_t kv_group) {
   for (uint32_t i = 0; i < tilings_.size(); ++i) {
     if (tilings_[i].kv_group == kv_group && tilings_[i].query_group == shape.group()) return i;
   }
-  AttentionPlan plan({.kv_heads = shape.kv_head_count,
-                      .group = shape.group(),
+  const uint32_t band_heads = BandHeads(shape);
+  const uint32_t band_count = shape.head_count / band_heads;
+  AttentionPlan plan({.kv_heads = band_count,
+                      .group = band_heads,
                       .window = layout_.groups[kv_group].window,
                       .worker_count = step_.worker_count(),
                       .max_rows = step_.limits().max_rows,
@@ -61,8 +76,8 @@ uint32_t CpuAttention::FindOrAddTiling(const Attention& shape, uint32_t kv_group
                       .block_tokens = layout_.block_tokens,
                       .kv_group = kv_group});
   std::vector<std::atomic<uint32_t>> chunks_left(plan.max_states());
-  tilings_.push_back({kv_group, shape.group(),
-                      WholeCacheLines(shape.group() * (shape.head_dim + 2)), std::move(plan),
+  tilings_.push_back({kv_group, shape.group(), band_heads, band_count,
+                      WholeCacheLines(band_heads * (shape.value_dim() + 2)), std::move(plan),
                       std::move(chunks_left)});
   return static_cast<uint32_t>(tilings_.size()) - 1;
 }
@@ -75,8 +90,11 @@ void CpuAttention::LayOut(ScratchLayout& scratch) {
   q_ = scratch.Take<float>(rows * q_width);
   k_ = scratch.Take<float>(rows * kv_width);
   v_ = scratch.Take<float>(rows * kv_width);
-  attended_ = scratch.Take<float>(rows * q_width);
-  attended_q_ = scratch.Take<std::byte>(ActivationBytes(limits.max_rows, q_width));
+  gates_ = scratch.Take<float>(rows * config_.Largest<Attention>(GatesWidth));
+  const uint32_t attended_width = config_.Largest<Attention>(&Attention::attended_width);
+  attended_ = scratch.Take<float>(rows * attended_width);
+  attended_q_ = scratch.Take<std::byte>(ActivationBytes(limits.max_rows, attended_width));
+  latent_.LayOut(scratch);
   records_ = scratch.Take<float>(rows * record_stride_);
   staging_.set_scratch(scratch.Take<std::byte>(staging_.scratch_bytes()));
   size_t state_floats = 0;
@@ -93,8 +111,10 @@ void CpuAttention::LayOutWorker(int worker, ScratchLayout& scratch) {
   own.q = scratch.Take<float>(size_t{kMaxAttentionRows} *
                               config_.Largest<Attention>(&Attention::head_dim));
   own.attend = scratch.Take<float>(config_.Largest<Attention>([](const Attention& shape) {
-    return AttendScratchFloats(kMaxAttentionRows / shape.group(), shape.group(), shape.head_dim);
+    const uint32_t heads = BandHeads(shape);
+    return AttendScratchFloats(kMaxAttentionRows / heads, heads, shape.value_dim());
   }));
+  latent_.LayOutWorker(worker, scratch);
 }
 
 const std::byte** CpuAttention::BlockAddresses(uint32_t kv_group, size_t sequence) const {
@@ -123,12 +143,27 @@ void CpuAttention::Plan() {
   staging_.Plan(batch);
   ResolveBlocks();
   OrderByPrefix(batch, order_);
+  BuildPlans(batch);
+}
+
+// The same sequences, each cut to its rows with logits, so that their numbers stay valid.
+void CpuAttention::PlanLogitsRows() {
+  logits_batch_.sequences = step_.batch().sequences;
+  for (BatchSequence& sequence : logits_batch_.sequences) {
+    sequence.tokens = sequence.tokens.subspan(sequence.logits_begin);
+    sequence.start += std::exchange(sequence.logits_begin, 0);
+  }
+  std::erase_if(order_, [&](uint32_t s) { return logits_batch_.sequences[s].tokens.empty(); });
+  BuildPlans(logits_batch_);
+}
+
+void CpuAttention::BuildPlans(const Batch& batch) {
   for (Tiling& tiling : tilings_) {
     tiling.plan.Build(batch, order_, {BlockAddresses(tiling.kv_group, 0), max_blocks_});
     for (const PlannedTile& tile : tiling.plan.tiles()) {
       if (!tile.is_cut()) continue;
-      for (uint32_t head = 0; head < layout_.groups[tiling.kv_group].kv_heads; ++head) {
-        tiling.chunks_left[tile.first_counter + head].store(tile.chunk_count,
+      for (uint32_t band = 0; band < tiling.band_count; ++band) {
+        tiling.chunks_left[tile.first_counter + band].store(tile.chunk_count,
                                                             std::memory_order_relaxed);
       }
     }
@@ -143,43 +178,77 @@ void CpuAttention::Run(int worker, const Attention& shape, const BoundPart& part
                        const Activations& input) {
   const LayerPlace& place = places_[part.layer];
   Tiling& tiling = tilings_[place.tiling];
+  const bool reads_only_own_kv = tiling.plan.one_tile_each() && !staging_.crosses() &&
+                                 tiling.band_count == shape.kv_head_count;
   const Site site = {.worker = worker,
                      .shape = shape,
                      .part = part,
                      .kv = place.kv,
                      .numbers = positions_.place(part.layer),
                      .tiling = tiling,
-                     .head_floats = tiling.query_group * shape.head_dim,
+                     .query_floats = tiling.band_heads * shape.head_dim,
+                     .result_floats = tiling.band_heads * shape.value_dim(),
                      .drops_rows = step_.drops_rows() && part.keeps_last,
-                     .pieces_store = tiling.plan.one_tile_each() && !staging_.crosses()};
-  const CpuStep::Product qkv[] = {{&part.matrix(Attention::kQ), q_, shape.q_width()},
-                                  {&part.matrix(Attention::kK), k_, shape.kv_width()},
-                                  {&part.matrix(Attention::kV), v_, shape.kv_width()}};
-  step_.Multiply(worker, StepPhase::kQkv, input, qkv);
-  if (!site.pieces_store) RotateAndStore(site);
+                     .pieces_prepare = reads_only_own_kv || shape.kv_layer.has_value()};
+  Project(site, input);
+  if (shape.qk_norm_across_heads) NormalizeAcrossHeads(site);
+  if (!site.pieces_prepare) RotateAndStore(site);
   AttendAll(site);
   if (site.drops_rows) {
     if (step_.logits_rows() == 0) return;
     if (worker == 0) KeepLogitsRows(site);
     step_.EndPhase(worker, StepPhase::kCollect);
-  } else if (site.head_floats % kActivationBlock != 0) {
-    // A KV head's output ends inside a block of 32: quantize when all of them are there.
+  } else if (!site.pieces_quantize() && !shape.is_latent()) {
+    // A band's output ends inside a block of 32: quantize when all of them are there.
     step_.Share(worker, StepPhase::kCollect, input.rows, 1, [&](uint32_t begin, uint32_t end) {
       for (uint32_t row = begin; row < end; ++row) QuantizeAttendedRow(site, row);
     });
   }
-  stream_.AddProduct(worker, StepPhase::kOutput, part.matrix(Attention::kOutput), Attended(site));
+  const Activations results =
+      shape.is_latent() ? latent_.Expand(worker, shape, part, attended_) : Attended(site);
+  stream_.AddProduct(worker, StepPhase::kOutput, part.matrix(Attention::kOutput), results,
+                     part.vector(Attention::kOutputBias));
+}
+
+// A matrix that the part lacks has no rows, and so no panels to compute.
+void CpuAttention::Project(const Site& site, const Activations& input) {
+  const Attention& shape = site.shape;
+  if (shape.is_latent()) return latent_.Project(site.worker, shape, site.part, input, q_, k_);
+  const PackedMatrix& queries = site.part.matrix(Attention::kQ);
+  const CpuStep::Product products[] = {
+      {&queries, shape.gate == AttentionGate::kInQueries ? gates_ : q_, queries.rows},
+      {&site.part.matrix(Attention::kK), k_, shape.kv_width()},
+      {&site.part.matrix(Attention::kV), v_, shape.kv_width()},
+      {&site.part.matrix(Attention::kGate), gates_, shape.q_width()}};
+  step_.Multiply(site.worker, StepPhase::kQkv, input, products);
+}
+
+void CpuAttention::NormalizeAcrossHeads(const Site& site) {
+  step_.ShareRows(site.worker, StepPhase::kRope, step_.rows(), [&](uint32_t begin, uint32_t end) {
+    for (const auto& [rows, role] : {std::pair(q_, Attention::kQNorm), {k_, Attention::kKNorm}}) {
+      const std::span<const float> norm = site.part.vector(role);
+      for (uint32_t row = begin; row < end; ++row) {
+        const std::span<float> values(rows + row * norm.size(), norm.size());
+        RmsNorm(values, norm, config_.norm_eps, values);
+      }
+    }
+  });
 }
 
 void CpuAttention::KeepLogitsRows(const Site& site) {
   stream_.MoveLogitsRows();
-  step_.MoveLogitsRows(attended_, site.shape.q_width());
+  step_.MoveLogitsRows(attended_, site.shape.attended_width());
+  if (shares_kv_) {
+    step_.MoveLogitsRows(records_, record_stride_);
+    PlanLogitsRows();
+  }
   step_.KeepLogitsRows();
+  if (site.shape.is_latent()) return;
   for (uint32_t row = 0; row < step_.rows(); ++row) QuantizeAttendedRow(site, row);
 }
 
 void CpuAttention::QuantizeAttendedRow(const Site& site, uint32_t row) {
-  const uint32_t width = site.shape.q_width();
+  const uint32_t width = site.shape.attended_width();
   QuantizeRow({RowOf(attended_, row, width), width}, row, Attended(site));
 }
 
@@ -191,20 +260,27 @@ void CpuAttention::PrepareHead(const Site& site, std::span<float> head, std::spa
   if (const RopeConfig& rope = site.shape.rope; rope.dim != 0) {
     const uint32_t half = rope.dim / 2;
     const float* const cosine = RowOf(records_, row, record_stride_) + site.numbers.angles;
-    Rope(head.first(rope.dim), {cosine, half}, {cosine + half, half}, rope.pairing);
+    Rope(head.subspan(site.shape.rope_begin(), rope.dim), {cosine, half}, {cosine + half, half},
+         rope.pairing);
   }
 }
 
-// The query heads of one KV head. They are spread if keys of the stored type are.
+// Writes the query heads of one band to `queries`, which may be their place in q_. They are spread if
+// keys of the stored type are.
 void CpuAttention::PrepareQueries(const Site& site, float* queries, uint32_t row,
-                                  uint32_t kv_head) const {
-  const uint32_t dim = site.shape.head_dim;
-  const uint32_t group = site.tiling.query_group;
-  for (uint32_t g = 0; g < group; ++g) {
+                                  uint32_t band) const {
+  const Attention& shape = site.shape;
+  const uint32_t dim = shape.head_dim;
+  for (uint32_t g = 0; g < site.tiling.band_heads; ++g) {
+    const uint32_t index = band * site.tiling.band_heads + g;
+    const float* const product = shape.gate == AttentionGate::kInQueries
+                                     ? RowOf(gates_, row * shape.head_count + index, 2 * dim)
+                                     : RowOf(q_, row * shape.head_count + index, dim);
     const std::span<float> head(RowOf(queries, g, dim), dim);
-    PrepareHead(site, head, HeadBias(site.part.vector(Attention::kQBias), kv_head * group + g, dim),
-                site.part.vector(Attention::kQNorm), row);
-    if (site.shape.query_growth.rate != 0.0) {
+    if (head.data() != product) std::memcpy(head.data(), product, head.size_bytes());
+    PrepareHead(site, head, HeadBias(site.part.vector(Attention::kQBias), index, dim),
+                HeadNorm(shape, site.part, Attention::kQNorm), row);
+    if (shape.query_growth.rate != 0.0) {
       Scale(head, RowOf(records_, row, record_stride_)[site.numbers.query_factor]);
     }
     if (SpreadsK(layout_.types.k)) SpreadHead(head);
@@ -217,12 +293,11 @@ void CpuAttention::StoreKv(const Site& site, uint32_t row, uint32_t kv_head) {
   const uint32_t dim = site.shape.head_dim;
   const auto [group, slot] = site.kv;
   const std::span<float> k(RowOf(k_, row, site.shape.kv_width()) + kv_head * dim, dim);
-  PrepareHead(site, k, HeadBias(site.part.vector(Attention::kKBias), kv_head, dim),
-              site.part.vector(Attention::kKNorm), row);
-  if (SpreadsK(layout_.types.k)) SpreadHead(k);
   const std::span<float> v(RowOf(v_, row, site.shape.kv_width()) + kv_head * dim, dim);
-  if (site.shape.qkv_bias) Add(v, HeadBias(site.part.vector(Attention::kVBias), kv_head, dim));
-  if (SpreadsV(layout_.types.v)) SpreadHead(v);
+  if (site.shape.v_from_k) std::copy(k.begin(), k.end(), v.begin());
+  PrepareHead(site, k, HeadBias(site.part.vector(Attention::kKBias), kv_head, dim),
+              HeadNorm(site.shape, site.part, Attention::kKNorm), row);
+  if (SpreadsK(layout_.types.k)) SpreadHead(k);
   const CpuStep::RowPlace& at = step_.place(row);
   const KvView& view = step_.batch().sequences[at.sequence].kv;
   std::byte* const block = kv_.block(group, view.blocks[group][at.position / layout_.block_tokens]);
@@ -237,9 +312,21 @@ void CpuAttention::StoreKv(const Site& site, uint32_t row, uint32_t kv_head) {
     WriteK(layout_.types.k, k, block + layout_.k_offset(group, slot, kv_head) + unit * k_bytes,
            token);
   }
-  WriteV(layout_.types.v, v, block + layout_.v_offset(group, slot, kv_head) + unit * v_bytes,
-         token);
+  if (!site.shape.is_latent()) {
+    StoreValue(site, v, kv_head, block + layout_.v_offset(group, slot, kv_head) + unit * v_bytes,
+               token);
+  }
   step_.moved(site.worker).kv_written += (k_bytes + v_bytes) / kUnitTokens;
+}
+
+void CpuAttention::StoreValue(const Site& site, std::span<float> v, uint32_t kv_head,
+                              std::byte* unit, uint32_t token) const {
+  const Attention& shape = site.shape;
+  if (shape.qkv_bias)
+    Add(v, HeadBias(site.part.vector(Attention::kVBias), kv_head, shape.head_dim));
+  if (shape.v_norm) RmsNormUnweighted(v, config_.norm_eps);
+  if (SpreadsV(layout_.types.v)) SpreadHead(v);
+  WriteV(layout_.types.v, v, unit, token);
 }
 
 // All rows of a sequence, where some of a unit's bytes hold several tokens: by one worker.
@@ -254,11 +341,12 @@ void CpuAttention::StoreSequence(const Site& site, uint32_t sequence, uint32_t k
 }
 
 // A phase of its own, for batches in which pieces of attention read what other pieces would write.
-// Units are a KV head of 16 rows, so that workers seldom write into the same cache lines of a
+// Units are a band of 16 rows, so that workers seldom write into the same cache lines of a
 // block. Two nibbles share a byte, and a K unit can only be quantized as a whole. For such types KV
 // is stored in units of a KV head and a sequence, which come first.
 void CpuAttention::RotateAndStore(const Site& site) {
   const uint32_t heads = site.shape.kv_head_count;
+  const uint32_t bands = site.tiling.band_count;
   const uint32_t rows = step_.rows();
   const uint32_t row_groups = (rows + kUnitTokens - 1) / kUnitTokens;
   const bool by_sequence = staging_.staged() || layout_.types.v == KvType::kInt4;
@@ -266,20 +354,21 @@ void CpuAttention::RotateAndStore(const Site& site) {
       by_sequence ? static_cast<uint32_t>(step_.batch().sequences.size()) * heads : 0;
   const auto body = [&](uint32_t begin, uint32_t end) {
     for (uint32_t unit = begin; unit < end; ++unit) {
-      const uint32_t kv_head = unit % heads;
       if (unit < store_units) {
-        StoreSequence(site, unit / heads, kv_head);
+        StoreSequence(site, unit / heads, unit % heads);
         continue;
       }
-      const uint32_t first = (unit - store_units) / heads * kUnitTokens;
+      const uint32_t band = (unit - store_units) % bands;
+      const uint32_t first = (unit - store_units) / bands * kUnitTokens;
+      const bool stores = !by_sequence && band % (bands / heads) == 0;
       for (uint32_t row = first; row < std::min(first + kUnitTokens, rows); ++row) {
-        float* const queries = RowOf(q_, row, site.shape.q_width()) + kv_head * site.head_floats;
-        PrepareQueries(site, queries, row, kv_head);
-        if (!by_sequence) StoreKv(site, row, kv_head);
+        float* const queries = RowOf(q_, row, site.shape.q_width()) + band * site.query_floats;
+        PrepareQueries(site, queries, row, band);
+        if (stores) StoreKv(site, row, site.KvHeadOf(band));
       }
     }
   };
-  step_.Share(site.worker, StepPhase::kRope, store_units + row_groups * heads, 1, body);
+  step_.Share(site.worker, StepPhase::kRope, store_units + row_groups * bands, 1, body);
 }
 
 void CpuAttention::AttendAll(const Site& site) {
@@ -304,7 +393,7 @@ void CpuAttention::AttendAll(const Site& site) {
 
 // A piece is needed if it stores KV, or if a later phase reads one of its rows.
 bool CpuAttention::IsNeeded(const Site& site, const AttentionPiece& piece) const {
-  if (!site.drops_rows || site.pieces_store) return true;
+  if (!site.drops_rows || site.pieces_prepare) return true;
   const AttentionPlan& plan = site.tiling.plan;
   const PlannedTile& tile = plan.tiles()[piece.tile];
   const auto first = plan.batch_rows().begin() + tile.first_row;
@@ -319,16 +408,20 @@ AttentionTile CpuAttention::TileOf(const Site& site, const AttentionPiece& piece
   AttentionTile tile;
   tile.rows = plan.rows().data() + planned.first_row;
   tile.row_count = planned.row_count;
-  tile.group = site.tiling.query_group;
+  tile.group = site.tiling.band_heads;
   tile.head_dim = site.shape.head_dim;
   tile.scale = static_cast<float>(site.shape.scale);
   tile.cap = static_cast<float>(site.shape.cap);
   tile.window = site.shape.window;
   tile.block_tokens = layout_.block_tokens;
-  tile.k_offset = layout_.k_offset(site.kv.group, site.kv.slot, piece.kv_head);
-  tile.v_offset = layout_.v_offset(site.kv.group, site.kv.slot, piece.kv_head);
+  tile.k_offset = layout_.k_offset(site.kv.group, site.kv.slot, site.KvHeadOf(piece.kv_head));
+  tile.v_offset = layout_.v_offset(site.kv.group, site.kv.slot, site.KvHeadOf(piece.kv_head));
   tile.k_type = layout_.types.k;
   tile.v_type = layout_.types.v;
+  tile.latent_dim = site.shape.latent.kv_rank;
+  if (site.shape.sinks) {
+    tile.sinks = &site.part.vector(Attention::kSinks)[size_t{piece.kv_head} * tile.group];
+  }
   return tile;
 }
 
@@ -338,26 +431,27 @@ void CpuAttention::AttendPiece(const Site& site, const AttentionPiece& piece,
   const PlannedTile& planned = plan.tiles()[piece.tile];
   const uint32_t* const rows = plan.batch_rows().data() + planned.first_row;
   const WorkerBuffers& own = own_[static_cast<size_t>(site.worker)];
-  const uint32_t first_float = piece.kv_head * site.head_floats;
+  const uint32_t band = piece.kv_head;
+  const uint32_t kv_head = site.KvHeadOf(band);
   const float* q[kMaxAttentionRows];
   float* out[kMaxAttentionRows];
   const std::byte* own_k[kMaxAttentionRows];
   for (uint32_t i = 0; i < planned.row_count; ++i) {
     const CpuStep::RowPlace& at = step_.place(rows[i]);
-    q[i] = RowOf(q_, rows[i], site.shape.q_width()) + first_float;
-    out[i] = RowOf(attended_, rows[i], site.shape.q_width()) + first_float;
+    q[i] = RowOf(q_, rows[i], site.shape.q_width()) + band * site.query_floats;
+    out[i] = RowOf(attended_, rows[i], site.shape.attended_width()) + band * site.result_floats;
     if (staging_.staged()) {
-      own_k[i] =
-          staging_.OwnUnit({site.kv.group, site.kv.slot, piece.kv_head}, at.sequence, at.position);
+      own_k[i] = staging_.OwnUnit({site.kv.group, site.kv.slot, kv_head}, at.sequence, at.position);
     }
-    if (!site.pieces_store) continue;
+    if (!site.pieces_prepare) continue;
     // Several pieces may need these queries, so each turns a copy.
-    float* const copy = RowOf(own.q, i, site.head_floats);
-    std::memcpy(copy, q[i], site.head_floats * sizeof(float));
-    PrepareQueries(site, copy, rows[i], piece.kv_head);
+    float* const copy = RowOf(own.q, i, site.query_floats);
+    PrepareQueries(site, copy, rows[i], band);
     q[i] = copy;
     // The new tokens are read by the piece that has their chunk, and by no other.
-    if (piece.computes(at.position / kChunkTokens)) StoreKv(site, rows[i], piece.kv_head);
+    if (site.stores() && piece.computes(at.position / kChunkTokens)) {
+      StoreKv(site, rows[i], kv_head);
+    }
   }
   AttentionTile tile = TileOf(site, piece);
   tile.q = q;
@@ -374,12 +468,26 @@ void CpuAttention::AttendPiece(const Site& site, const AttentionPiece& piece,
   } else if (!AttendChunks(site, piece, tile, next, out)) {
     return;
   }
-  if (SpreadsV(tile.v_type)) SpreadSums(tile, out);
-  if (site.head_floats % kActivationBlock != 0) return;
-  for (uint32_t i = 0; i < planned.row_count; ++i) {
-    QuantizeBlocks({out[i], site.head_floats}, rows[i], first_float / kActivationBlock,
-                   Attended(site));
+  for (uint32_t i = 0; i < planned.row_count; ++i) FinishResults(site, out[i], rows[i], band);
+}
+
+// Turns a band's weighted sums into its share of the output product's input.
+void CpuAttention::FinishResults(const Site& site, float* results, uint32_t row,
+                                 uint32_t band) const {
+  const Attention& shape = site.shape;
+  const uint32_t dim = shape.value_dim();
+  for (uint32_t g = 0; g < site.tiling.band_heads; ++g) {
+    const std::span<float> head(RowOf(results, g, dim), dim);
+    // Sums of spread values become sums of the values.
+    if (SpreadsV(layout_.types.v)) SpreadHead(head);
+    if (shape.gate == AttentionGate::kNone) continue;
+    const uint32_t index = row * shape.head_count + band * site.tiling.band_heads + g;
+    const bool follows_query = shape.gate == AttentionGate::kInQueries;
+    SigmoidGate(head, {RowOf(gates_, follows_query ? 2 * index + 1 : index, dim), dim});
   }
+  if (!site.pieces_quantize()) return;
+  QuantizeBlocks({results, site.result_floats}, row, band * site.result_floats / kActivationBlock,
+                 Attended(site));
 }
 
 // A piece of a tile that was cut. The worker that finishes the last chunk of the KV head merges them
@@ -402,7 +510,7 @@ bool CpuAttention::AttendChunks(const Site& site, const AttentionPiece& piece,
   left.store(planned.chunk_count, std::memory_order_relaxed);  // For the next layer.
   const AttentionState total = state(planned.first_chunk);
   for (uint32_t c = 1; c < planned.chunk_count; ++c) {
-    MergeAttention(tile.row_count * tile.group, tile.head_dim, state(planned.first_chunk + c),
+    MergeAttention(tile.row_count * tile.group, tile.value_dim(), state(planned.first_chunk + c),
                    total);
   }
   FinishAttention(tile, total, out);
@@ -411,8 +519,8 @@ bool CpuAttention::AttendChunks(const Site& site, const AttentionPiece& piece,
 
 AttentionState CpuAttention::StateAt(const Site& site, uint32_t slot, uint32_t rows) const {
   float* const o = RowOf(states_, slot, site.tiling.state_floats);
-  float* const max = RowOf(o, rows, site.head_floats);
-  return {o, max, max + rows * site.tiling.query_group};
+  float* const max = RowOf(o, rows, site.result_floats);
+  return {o, max, max + rows * site.tiling.band_heads};
 }
 
 // Half of the units are keys and half are values. A staged K unit counts like the others.

@@ -4,7 +4,8 @@
 // Three phases: the products for q, k and v; the pieces of an AttentionPlan, which also apply RoPE
 // and store the new KV; the output product. Where a sequence has so many rows that it is cut into
 // several tiles, RoPE and storing become a phase of their own. The scratch memory suits the widest
-// layer. Thread: as CpuStep.
+// layer. The "KV heads" of a plan are bands: the query heads of one KV head, or an equal share of them
+// if a tile cannot hold them all. Thread: as CpuStep.
 #ifndef KVASIR_MODEL_CPU_ATTENTION_H_
 #define KVASIR_MODEL_CPU_ATTENTION_H_
 
@@ -19,6 +20,7 @@
 #include "model/config/model_config.h"
 #include "model/cpu/attention_plan.h"
 #include "model/cpu/key_staging.h"
+#include "model/cpu/latent.h"
 #include "model/cpu/step.h"
 #include "model/cpu/stream.h"
 #include "model/kv_memory.h"
@@ -50,7 +52,9 @@ class CpuAttention {
   // What the layers share that have one KV group and as many query heads for each KV head.
   struct Tiling {
     uint32_t kv_group;
-    uint32_t query_group;
+    uint32_t query_group;  // Query heads for each KV head.
+    uint32_t band_heads;   // Query heads in a band.
+    uint32_t band_count;
     uint32_t state_floats;  // The size of one row's AttentionState.
     AttentionPlan plan;
     std::vector<std::atomic<uint32_t>> chunks_left;  // [counters]
@@ -67,11 +71,23 @@ class CpuAttention {
     KvLayout::LayerPlace kv;
     PositionTable::Place numbers;
     Tiling& tiling;
-    uint32_t head_floats;  // The size of one KV head's queries.
+    uint32_t query_floats;   // The size of one band's queries,
+    uint32_t result_floats;  // and of its results.
     bool drops_rows;
-    // Each piece stores the new KV that it reads, because no other piece reads it. Otherwise storing
-    // is a phase of its own.
-    bool pieces_store;
+    // Each piece prepares its queries and stores the new KV that it reads, because no other piece reads
+    // it. Otherwise that is a phase of its own.
+    bool pieces_prepare;
+
+    uint32_t KvHeadOf(uint32_t band) const {
+      return tiling.band_count == shape.kv_head_count
+                 ? band
+                 : band * tiling.band_heads / tiling.query_group;
+    }
+    bool stores() const { return !shape.kv_layer.has_value(); }
+    // A band's results are whole blocks of the output product's input.
+    bool pieces_quantize() const {
+      return !shape.is_latent() && result_floats % kActivationBlock == 0;
+    }
   };
   struct WorkerBuffers {
     float* q = nullptr;       // [kMaxAttentionRows, head_dim] queries after RoPE
@@ -80,12 +96,18 @@ class CpuAttention {
 
   uint32_t FindOrAddTiling(const Attention& shape, uint32_t kv_group);
   void ResolveBlocks();
+  void BuildPlans(const Batch& batch);
+  void PlanLogitsRows();
   const std::byte** BlockAddresses(uint32_t kv_group, size_t sequence) const;
 
+  void Project(const Site& site, const Activations& input);
+  void NormalizeAcrossHeads(const Site& site);
   void PrepareHead(const Site& site, std::span<float> head, std::span<const float> bias,
                    std::span<const float> norm, uint32_t row) const;
-  void PrepareQueries(const Site& site, float* queries, uint32_t row, uint32_t kv_head) const;
+  void PrepareQueries(const Site& site, float* queries, uint32_t row, uint32_t band) const;
   void StoreKv(const Site& site, uint32_t row, uint32_t kv_head);
+  void StoreValue(const Site& site, std::span<float> v, uint32_t kv_head, std::byte* unit,
+                  uint32_t token) const;
   void StoreSequence(const Site& site, uint32_t sequence, uint32_t kv_head);
   void RotateAndStore(const Site& site);
 
@@ -95,12 +117,13 @@ class CpuAttention {
   void AttendPiece(const Site& site, const AttentionPiece& piece, const AttentionPiece* after);
   bool AttendChunks(const Site& site, const AttentionPiece& piece, const AttentionTile& tile,
                     const AttentionNext& next, float* const* out);
+  void FinishResults(const Site& site, float* results, uint32_t row, uint32_t band) const;
   AttentionState StateAt(const Site& site, uint32_t slot, uint32_t rows) const;
   void CountRead(const Site& site, uint32_t units);
   void KeepLogitsRows(const Site& site);
   void QuantizeAttendedRow(const Site& site, uint32_t row);
   Activations Attended(const Site& site) const {
-    return {step_.rows(), site.shape.q_width(), attended_, attended_q_};
+    return {step_.rows(), site.shape.attended_width(), attended_, attended_q_};
   }
 
   const ModelConfig& config_;
@@ -112,14 +135,19 @@ class CpuAttention {
   const uint32_t record_stride_;  // Floats from one row's record of positions_ to the next.
   const size_t max_blocks_;       // The longest sequence has so many blocks.
   KeyStaging staging_;
+  CpuLatent latent_;
   std::vector<Tiling> tilings_;
   std::vector<LayerPlace> places_;  // [layers]
   std::vector<uint32_t> order_;     // [sequences] by prefix
+  // Some layers read the KV of others, so attention goes on after rows have been dropped.
+  bool shares_kv_ = false;
+  Batch logits_batch_;  // The rows that are then left.
 
   float* q_ = nullptr;               // [rows, heads * head_dim]
   float* k_ = nullptr;               // [rows, kv_heads * head_dim]
   float* v_ = nullptr;               // likewise
-  float* attended_ = nullptr;        // [rows, heads * head_dim]
+  float* gates_ = nullptr;           // [rows, heads * head_dim], or twice that with the queries.
+  float* attended_ = nullptr;        // [rows, heads * value_dim]
   std::byte* attended_q_ = nullptr;  // Its int8 form.
   float* records_ = nullptr;         // [rows, record_stride_]
   float* states_ = nullptr;          // [states, Tiling::state_floats]

@@ -79,7 +79,7 @@ class AttentionPlan {
     const std::byte* const* first = nullptr;
     size_t stride = 0;
   };
-  // `order` is a permutation of the batch's sequences, as OrderByPrefix gives it.
+  // `order` lists the batch's sequences that have tokens, as OrderByPrefix sorts them.
   void Build(const Batch& batch, std::span<const uint32_t> order, BlockAddresses addresses);
 
   const std::vector<AttentionPiece>& pieces() const { return pieces_; }

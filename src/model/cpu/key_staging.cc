@@ -18,15 +18,13 @@ KeyStaging::KeyStaging(const KvMemory& memory, const StepLimits& limits)
   sequences_.reserve(limits.max_sequences);
   // n rows of a sequence go beyond at most n / 16 + 1 units, and a single row beyond none.
   max_units_ = limits.max_rows / kUnitTokens + std::min(limits.max_sequences, limits.max_rows / 2);
+  for (const KvGroup& group : layout_.groups) {
+    group_offsets_.push_back(group_offsets_.back() +
+                             size_t{max_units_} * group.kv_heads * HalfUnitBytes(group));
+  }
 }
 
-size_t KeyStaging::scratch_bytes() const {
-  size_t unit = 0;
-  for (const KvGroup& group : layout_.groups) {
-    unit = std::max(unit, group.kv_heads * HalfUnitBytes(group));
-  }
-  return staged_ ? max_units_ * unit : 0;
-}
+size_t KeyStaging::scratch_bytes() const { return group_offsets_.back(); }
 
 void KeyStaging::Plan(const Batch& batch) {
   batch_ = &batch;
@@ -48,7 +46,8 @@ void KeyStaging::Plan(const Batch& batch) {
 
 std::byte* KeyStaging::ScratchUnit(KvHeadPlace place, uint32_t index) const {
   const KvGroup& group = layout_.groups[place.group];
-  return scratch_ + (size_t{index} * group.kv_heads + place.head) * HalfUnitBytes(group);
+  return scratch_ + group_offsets_[place.group] +
+         (size_t{index} * group.kv_heads + place.head) * HalfUnitBytes(group);
 }
 
 std::byte* KeyStaging::NewestUnit(KvHeadPlace place, uint32_t sequence) const {

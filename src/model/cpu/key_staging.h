@@ -3,7 +3,7 @@
 //
 // In a step each sequence has rows in units first .. last. Keys of the last unit go to the
 // sequence's newest keys, where the next step finds them. Keys of the units before it go to
-// scratch, which holds only the current layer. The newest keys that belong to the first of these
+// scratch, which holds only the latest layer of each group. The newest keys that belong to the first of these
 // units are copied there, too. Every row then finds the f16 keys of its own unit, and the units
 // before last are quantized into their blocks before any row reads. So what a row reads follows
 // from its position, however the prompt was cut into steps.
@@ -63,7 +63,8 @@ class KeyStaging {
   const KvMemory& memory_;
   const KvLayout& layout_;
   const bool staged_;
-  uint32_t max_units_ = 0;  // In scratch.
+  uint32_t max_units_ = 0;                   // In scratch, for each group and head.
+  std::vector<size_t> group_offsets_ = {0};  // [groups + 1] in scratch
   std::byte* scratch_ = nullptr;
   const Batch* batch_ = nullptr;
   bool crosses_ = false;

@@ -17,6 +17,7 @@ CpuModelRunner::CpuModelRunner(ModelConfig config, const Weights& weights, KvMem
       stream_(config_, weights, step_),
       attention_(config_, kv_, step_, stream_),
       feed_forward_(config_, weights, step_, stream_),
+      layer_embedding_(config_, weights, step_, stream_),
       head_(config_, weights, step_, stream_) {}
 
 StatusOr<std::unique_ptr<CpuModelRunner>> CpuModelRunner::Create(const ModelConfig& config,
@@ -40,12 +41,14 @@ size_t CpuModelRunner::LayOut(std::byte* base) {
   stream_.LayOut(scratch);
   attention_.LayOut(scratch);
   feed_forward_.LayOut(scratch);
+  layer_embedding_.LayOut(scratch);
   head_.LayOut(scratch);
   for (int worker = 0; worker < step_.team().worker_count(); ++worker) {
     scratch.NextWorker();
     stream_.LayOutWorker(worker, scratch);
     feed_forward_.LayOutWorker(worker, scratch);
     attention_.LayOutWorker(worker, scratch);
+    layer_embedding_.LayOutWorker(worker, scratch);
   }
   return scratch.used();
 }
@@ -86,6 +89,7 @@ void CpuModelRunner::Embed(int worker) {
       attention_.PrepareRow(row);
     }
   });
+  layer_embedding_.Embed(worker);
 }
 
 }  // namespace kvasir

@@ -19,6 +19,7 @@
 #include "model/cpu/attention.h"
 #include "model/cpu/feed_forward.h"
 #include "model/cpu/head.h"
+#include "model/cpu/layer_embedding.h"
 #include "model/cpu/step.h"
 #include "model/cpu/stream.h"
 #include "model/kv_memory.h"
@@ -71,6 +72,7 @@ class CpuModelRunner : public ModelRunner {
 
   CpuAttention& UnitFor(const Attention&) { return attention_; }
   CpuFeedForward& UnitFor(const FeedForward&) { return feed_forward_; }
+  CpuLayerEmbedding& UnitFor(const LayerEmbedding&) { return layer_embedding_; }
 
   const ModelConfig config_;
   const KvMemory kv_;
@@ -80,6 +82,7 @@ class CpuModelRunner : public ModelRunner {
   CpuStream stream_;
   CpuAttention attention_;
   CpuFeedForward feed_forward_;
+  CpuLayerEmbedding layer_embedding_;
   CpuHead head_;
   StepCounters last_step_;
 };

@@ -7,6 +7,8 @@
 #include <cstring>
 #include <numeric>
 
+#include "kernels/rows/row_ops.h"
+
 namespace kvasir {
 namespace {
 
@@ -17,6 +19,17 @@ uint64_t TimeStamp() {
 #else
   return 0;
 #endif
+}
+
+void AddBiasToPanels(const CpuStep::Product& product, const Activations& input, uint32_t row_block,
+                     uint32_t panel_begin, uint32_t panel_end) {
+  const uint32_t first = panel_begin * kPanelRows;
+  const uint32_t count = std::min(panel_end * kPanelRows, product.matrix->rows) - first;
+  const uint32_t row_end = RowBlockStart(input, row_block + 1);
+  for (uint32_t row = RowBlockStart(input, row_block); row < row_end; ++row) {
+    Add({RowOf(product.out, row, product.out_stride) + first, count},
+        product.bias.subspan(first, count));
+  }
 }
 
 }  // namespace
@@ -37,7 +50,8 @@ void CpuStep::Begin(const Batch& batch) {
     const BatchSequence& sequence = batch.sequences[s];
     for (uint32_t i = 0; i < sequence.tokens.size(); ++i) {
       if (i >= sequence.logits_begin) sources_[logits_rows_++] = rows_;
-      places_[rows_++] = {s, sequence.start + i, i >= sequence.logits_begin};
+      places_[rows_] = {s, sequence.start + i, i >= sequence.logits_begin, rows_};
+      ++rows_;
     }
   }
   redundant_ = rows_ <= kRedundantRows;
@@ -70,6 +84,7 @@ void CpuStep::MoveLogitsRows(float* values, uint32_t width) const {
 
 void CpuStep::KeepLogitsRows() {
   rows_ = logits_rows_;
+  for (uint32_t row = 0; row < rows_; ++row) places_[row] = places_[sources_[row]];
   std::iota(sources_.begin(), sources_.begin() + rows_, 0u);
 }
 
@@ -91,6 +106,8 @@ void CpuStep::MultiplyPanels(int worker, const Activations& input,
     if (from < to) {
       MatMulRowBlock(*product.matrix, input, row_block, from - first, to - first, product.store,
                      product.out, product.out_stride);
+      if (!product.bias.empty())
+        AddBiasToPanels(product, input, row_block, from - first, to - first);
       if (row_block == 0) {
         moved(worker).weights +=
             (to - from) * PackedPanelBytes(product.matrix->format, product.matrix->cols);

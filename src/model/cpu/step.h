@@ -30,12 +30,14 @@ class CpuStep {
     uint32_t sequence;
     uint32_t position;
     bool needs_logits;
+    uint32_t batch_row;  // The row's number before KeepLogitsRows.
   };
   struct Product {
     const PackedMatrix* matrix;
     float* out;
     uint32_t out_stride;
     Store store = Store::kAssign;
+    std::span<const float> bias = {};  // [matrix->rows] Added to each row of `out`; empty: none.
   };
 
   // Up to this many rows every worker normalizes and quantizes all of them itself, which costs less
@@ -55,7 +57,11 @@ class CpuStep {
   uint32_t worker_count() const { return static_cast<uint32_t>(team_.worker_count()); }
   const Batch& batch() const { return *batch_; }
   uint32_t rows() const { return rows_; }
-  const RowPlace& place(uint32_t row) const { return places_[row]; }  // Until KeepLogitsRows.
+  const RowPlace& place(uint32_t row) const { return places_[row]; }
+  TokenId token(uint32_t row) const {
+    const BatchSequence& sequence = batch_->sequences[places_[row].sequence];
+    return sequence.tokens[places_[row].position - sequence.start];
+  }
   // The rows that need logits, in order.
   std::span<const uint32_t> logits_sources() const { return {sources_.data(), logits_rows_}; }
   uint32_t logits_rows() const { return logits_rows_; }

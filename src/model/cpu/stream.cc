@@ -36,11 +36,9 @@ void CpuStream::LayOutWorker(int worker, ScratchLayout& scratch) {
 }
 
 void CpuStream::LookUp(uint32_t row, float* x) const {
-  const CpuStep::RowPlace& place = step_.place(row);
-  const BatchSequence& sequence = step_.batch().sequences[place.sequence];
-  const TokenId token = sequence.tokens[place.position - sequence.start];
   const std::span<float> values(RowOf(x, row, width_), width_);
-  UnpackRow(embedding_, static_cast<uint32_t>(Index(token)), values);
+  UnpackRow(embedding_, static_cast<uint32_t>(Index(step_.token(row))), values);
+  if (config_.embedding_norm) RmsNormUnweighted(values, config_.norm_eps);
   if (config_.embedding_scale != 1.0) Scale(values, static_cast<float>(config_.embedding_scale));
 }
 
@@ -66,13 +64,19 @@ std::span<float> CpuStream::NormalizeRow(int worker, uint32_t row, const BoundPa
     if (post_norm.empty()) {
       std::copy(product.begin(), product.end(), branch.begin());
     } else {
-      RmsNorm(product, post_norm, config_.norm_eps, branch);
+      const float own_eps = before->part.post_norm_eps;
+      RmsNorm(product, post_norm, own_eps == 0.0f ? config_.norm_eps : own_eps, branch);
     }
     if (before->part.scale != 1.0) Scale(branch, static_cast<float>(before->part.scale));
     Add(x, branch);
+    if (!before->part.sum_scale.empty()) Scale(x, before->vector(kSumScaleRole)[0]);
   }
   const std::span<float> out(own.row, width_);
-  RmsNorm(x, norm, config_.norm_eps, out);
+  if (norm.empty()) {
+    std::copy(x.begin(), x.end(), out.begin());
+  } else {
+    RmsNorm(x, norm, config_.norm_eps, out);
+  }
   return out;
 }
 
@@ -107,9 +111,9 @@ Activations CpuStream::Normalize(int worker, StepPhase phase, const BoundPart* b
 }
 
 void CpuStream::AddProduct(int worker, StepPhase phase, const PackedMatrix& matrix,
-                           const Activations& input) {
+                           const Activations& input, std::span<const float> bias) {
   const CpuStep::Product product = {&matrix, keeps_branches_ ? branch_ : x_, width_,
-                                    keeps_branches_ ? Store::kAssign : Store::kAdd};
+                                    keeps_branches_ ? Store::kAssign : Store::kAdd, bias};
   step_.Multiply(worker, phase, input, {&product, 1});
 }
 

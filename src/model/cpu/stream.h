@@ -30,12 +30,13 @@ class CpuStream {
   void EmbedOwnRows(int worker);
   void EmbedRow(int worker, uint32_t row);
 
-  // The phase before a part: norm(x) of all rows. `before` is the part before, or null.
+  // The phase before a part: norm(x) of all rows. `before` is the part before, or null. An
+  // empty `norm` leaves x as it is.
   Activations Normalize(int worker, StepPhase phase, const BoundPart* before,
                         std::span<const float> norm);
   // The last phase of a part: the product that joins x.
-  void AddProduct(int worker, StepPhase phase, const PackedMatrix& matrix,
-                  const Activations& input);
+  void AddProduct(int worker, StepPhase phase, const PackedMatrix& matrix, const Activations& input,
+                  std::span<const float> bias = {});
 
   // The pieces of Normalize. NormalizeRow returns the worker's own buffer, which its next call
   // overwrites. SetNormed makes `values` a row of Normed; as floats too if `with_floats`.

@@ -4,6 +4,7 @@
 #include <type_traits>
 
 #include "gpu/kernel_list.h"
+#include "kernels/attention/kv_type.h"
 #include "model/gpu/attention.h"
 #include "model/gpu/feed_forward.h"
 #include "model/gpu/step.h"
@@ -45,6 +46,14 @@ Status CheckGpuSupport(const ModelConfig& config, const KvLayout& layout) {
       const Status status = CheckGpuSupport(part.kind(), part.Settings());
       if (!status.ok()) return WithPrefix(status, fmt::format("layer {}", i));
     }
+  }
+  if (config.embedding_norm) {
+    return Unimplemented("a GPU cannot normalize embeddings; use --device cpu");
+  }
+  if (const uint32_t dim = config.Largest<Attention>(&Attention::head_dim); dim > kMaxGpuHeadDim) {
+    return Unimplemented(
+        "a GPU computes heads of at most {} dimensions, not of {}; use --device cpu",
+        kMaxGpuHeadDim, dim);
   }
   constexpr size_t kMaxGroups = std::extent_v<decltype(gpu::StepRow::table)>;
   if (layout.group_count() > kMaxGroups) {

@@ -2,6 +2,7 @@
 
 #include <cmath>
 #include <string>
+#include <utility>
 
 #include "base/grouped.h"
 #include "kernels/attention/attention.h"
@@ -31,6 +32,69 @@ std::string RopeText(const RopeConfig& rope, uint32_t head_dim) {
   return text;
 }
 
+// The settings that most models lack, where they differ from their defaults.
+void AddRareSettings(const Attention& shape, std::vector<ModelSetting>& settings) {
+  if (shape.query_growth.rate != 0.0) {
+    settings.push_back({"query_growth_rate", shape.query_growth.rate});
+    settings.push_back({"query_growth_period", shape.query_growth.period});
+  }
+  const std::pair<std::string_view, bool> flags[] = {
+      {"yarn_without_rounding", !shape.rope.yarn.rounds},
+      {"qk_norm_across_heads", shape.qk_norm_across_heads},
+      {"v_norm", shape.v_norm},
+      {"v_from_k", shape.v_from_k},
+      {"output_bias", shape.output_bias},
+      {"sinks", shape.sinks},
+      {"gate_matrix", shape.gate == AttentionGate::kOwnMatrix},
+      {"gate_in_queries", shape.gate == AttentionGate::kInQueries}};
+  for (const auto& [name, is_set] : flags) {
+    if (is_set) settings.push_back({name, true});
+  }
+  if (shape.kv_layer.has_value()) settings.push_back({"kv_of_layer", *shape.kv_layer});
+  if (shape.is_latent()) {
+    settings.push_back({"latent_kv_rank", shape.latent.kv_rank});
+    settings.push_back({"latent_q_rank", shape.latent.q_rank});
+    settings.push_back({"latent_key_dim", shape.latent.key_dim});
+    settings.push_back({"latent_value_dim", shape.latent.value_dim});
+  }
+}
+
+Status CheckLatent(const Attention& shape) {
+  const LatentShape& latent = shape.latent;
+  KV_RETURN_IF_ERROR(CheckWidth("rank of KV", latent.kv_rank));
+  KV_RETURN_IF_ERROR(CheckWidth("rank of queries", latent.q_rank));
+  KV_RETURN_IF_ERROR(CheckWidth("key length without RoPE", latent.key_dim));
+  KV_RETURN_IF_ERROR(CheckWidth("value length", latent.value_dim));
+  if (shape.kv_head_count != 1 || shape.head_dim != latent.kv_rank + shape.rope.dim) {
+    return InvalidArgument("latent attention has one KV head of {} + {}, not {} of {}",
+                           latent.kv_rank, shape.rope.dim, shape.kv_head_count, shape.head_dim);
+  }
+  for (const uint32_t dim : {latent.key_dim, latent.value_dim}) {
+    if (dim == 0 || dim > kMaxWidth / shape.head_count) {
+      return InvalidArgument("{} heads of {} are not within a width of 1 to {}", shape.head_count,
+                             dim, kMaxWidth);
+    }
+  }
+  return OkStatus();
+}
+
+void ListLatentTensors(const Attention& shape, uint32_t d_model, TensorList& list) {
+  const LatentShape& latent = shape.latent;
+  const uint32_t query_rows = shape.head_count * (latent.key_dim + shape.rope.dim);
+  list.Matrix(Attention::kKvDown, shape.head_dim, d_model);
+  list.Vector(Attention::kKvDownNorm, latent.kv_rank);
+  if (latent.q_rank == 0) {
+    list.Matrix(Attention::kQ, query_rows, d_model);
+  } else {
+    list.Matrix(Attention::kQDown, latent.q_rank, d_model);
+    list.Vector(Attention::kQDownNorm, latent.q_rank);
+    list.Matrix(Attention::kQUp, query_rows, latent.q_rank);
+  }
+  list.Matrix(Attention::kKUp, shape.head_count * latent.kv_rank, latent.key_dim);
+  list.Matrix(Attention::kVUp, shape.head_count * latent.value_dim, latent.kv_rank);
+  list.Matrix(Attention::kOutput, d_model, shape.head_count * latent.value_dim);
+}
+
 }  // namespace
 
 float QueryGrowth::At(uint32_t position) const {
@@ -40,10 +104,10 @@ float QueryGrowth::At(uint32_t position) const {
 }
 
 Status Attention::Check(uint32_t context_length) const {
-  if (kv_head_count == 0 || head_count % kv_head_count != 0) {
+  if (head_count == 0 || kv_head_count == 0 || head_count % kv_head_count != 0) {
     return InvalidArgument("{} heads are not a multiple of {} KV heads", head_count, kv_head_count);
   }
-  if (group() > kMaxAttentionRows) {
+  if (!is_latent() && group() > kMaxAttentionRows) {
     return Unimplemented("{} query heads for each KV head are more than {}", group(),
                          kMaxAttentionRows);
   }
@@ -58,7 +122,12 @@ Status Attention::Check(uint32_t context_length) const {
   if (head_count > kMaxWidth / head_dim) {
     return InvalidArgument("{} heads of {} are wider than {}", head_count, head_dim, kMaxWidth);
   }
-  KV_RETURN_IF_ERROR(CheckWidth("width of all heads", q_width()));
+  KV_RETURN_IF_ERROR(CheckWidth("width of all heads", attended_width()));
+  if (is_latent()) KV_RETURN_IF_ERROR(CheckLatent(*this));
+  if (qkv_bias && (qk_norm_across_heads || v_from_k || kv_layer.has_value() ||
+                   gate == AttentionGate::kInQueries)) {
+    return Unimplemented("biases of q, k and v are not supported in this variant of attention");
+  }
   KV_RETURN_IF_ERROR(rope.Check(context_length));
   if (!(query_growth.rate >= 0.0 && query_growth.rate <= 100.0) || query_growth.period == 0) {
     return InvalidArgument("queries that grow at a rate of {:g} every {} tokens are not plausible",
@@ -69,35 +138,54 @@ Status Attention::Check(uint32_t context_length) const {
 }
 
 void Attention::ListTensors(uint32_t d_model, TensorList& list) const {
-  if (qk_norm) {
-    list.Vector(kQNorm, head_dim);
-    list.Vector(kKNorm, head_dim);
-  }
+  if (is_latent()) return ListLatentTensors(*this, d_model, list);
+  const bool keeps = !kv_layer.has_value();
+  if (qk_norm) list.Vector(kQNorm, qk_norm_across_heads ? q_width() : head_dim);
+  if (qk_norm && keeps) list.Vector(kKNorm, qk_norm_across_heads ? kv_width() : head_dim);
   if (fused_qkv) {
     list.Fused(kQkv, {{kQ, q_width()}, {kK, kv_width()}, {kV, kv_width()}}, d_model);
   } else {
-    list.Matrix(kQ, q_width(), d_model);
-    list.Matrix(kK, kv_width(), d_model);
-    list.Matrix(kV, kv_width(), d_model);
+    list.Matrix(kQ, gate == AttentionGate::kInQueries ? 2 * q_width() : q_width(), d_model);
+    if (keeps) list.Matrix(kK, kv_width(), d_model);
+    if (keeps && !v_from_k) list.Matrix(kV, kv_width(), d_model);
   }
+  if (gate == AttentionGate::kOwnMatrix) list.Matrix(kGate, q_width(), d_model);
   if (qkv_bias) {
     list.Vector(kQBias, q_width());
     list.Vector(kKBias, kv_width());
     list.Vector(kVBias, kv_width());
   }
+  if (sinks) list.Vector(kSinks, head_count);
   list.Matrix(kOutput, d_model, q_width());
+  if (output_bias) list.Vector(kOutputBias, d_model);
+}
+
+KeptKv Attention::kv_shape() const {
+  return {.kv_heads = kv_head_count,
+          .k_dim = head_dim,
+          .v_dim = value_dim(),
+          .window = window,
+          .latent = is_latent()};
 }
 
 std::optional<KeptKv> Attention::Kept() const {
-  return KeptKv{.kv_heads = kv_head_count, .k_dim = head_dim, .v_dim = head_dim, .window = window};
+  if (kv_layer.has_value()) return std::nullopt;
+  return kv_shape();
 }
 
 PartCost Attention::Cost(uint32_t d_model) const {
-  const uint64_t keeping = uint64_t{2} * kv_width() * d_model;
-  return {.matrix_macs = uint64_t{2} * q_width() * d_model + keeping,
-          .keeping_macs = keeping,
-          .macs_per_seen = uint64_t{2} * q_width(),  // A score and a weighted value in each head.
-          .max_seen_tokens = window};
+  // A score and a weighted value in each head.
+  PartCost cost = {.macs_per_seen = uint64_t{q_width()} + attended_width(),
+                   .max_seen_tokens = window};
+  std::vector<TensorUse> tensors;
+  TensorList list(0, kTensorNames, tensors);
+  ListTensors(d_model, list);
+  for (const TensorUse& use : tensors) {
+    const uint64_t macs = uint64_t{use.rows} * use.cols;
+    cost.matrix_macs += macs;
+    if (use.role == kK || use.role == kV || use.role == kKvDown) cost.keeping_macs += macs;
+  }
+  return cost;
 }
 
 std::vector<ModelSetting> Attention::Settings() const {
@@ -119,10 +207,7 @@ std::vector<ModelSetting> Attention::Settings() const {
                                         {"qk_norm", qk_norm},
                                         {"qkv_bias", qkv_bias},
                                         {"fused_qkv", fused_qkv}};
-  if (query_growth.rate != 0.0) {
-    settings.push_back({"query_growth_rate", query_growth.rate});
-    settings.push_back({"query_growth_period", query_growth.period});
-  }
+  AddRareSettings(*this, settings);
   return settings;
 }
 
@@ -131,9 +216,22 @@ std::vector<Phrase> Attention::Describe() const {
   std::vector<Phrase> phrases = {
       {"heads", fmt::format("{} of {}, KV heads {}", head_count, head_dim, kv_head_count)},
       {"attention", fmt::format("{}, {}", sees, RopeText(rope, head_dim))}};
-  if (qk_norm) phrases.push_back({"norms", "of q and k"});
+  if (qk_norm) {
+    phrases.push_back({"norms", qk_norm_across_heads ? "of q and k across heads" : "of q and k"});
+  }
+  if (v_norm) phrases.push_back({"norms", "of v"});
+  if (is_latent()) {
+    phrases.push_back(
+        {"latent", fmt::format("KV of rank {}, expanded to keys of {} and values of {}",
+                               latent.kv_rank, latent.key_dim + rope.dim, latent.value_dim)});
+  }
+  if (kv_layer.has_value()) phrases.push_back({"shared KV", fmt::format("of layer {}", *kv_layer)});
+  if (v_from_k) phrases.push_back({"fused matrices", "v from the matrix of k"});
+  if (gate != AttentionGate::kNone) phrases.push_back({"gates", "after attention"});
+  if (sinks) phrases.push_back({"sinks", "one for each head"});
   if (cap != 0.0) phrases.push_back({"soft caps", fmt::format("scores {:g}", cap)});
   if (qkv_bias) phrases.push_back({"biases", "of q, k and v"});
+  if (output_bias) phrases.push_back({"biases", "of the output of attention"});
   if (fused_qkv) phrases.push_back({"fused matrices", "q, k and v"});
   if (query_growth.rate != 0.0) {
     phrases.push_back({"scales", fmt::format("queries 1 + {:g} ln(1 + floor(position / {}))",

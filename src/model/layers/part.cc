@@ -29,7 +29,8 @@ Status Part::Check(uint32_t context_length) const {
 }
 
 std::vector<TensorUse> Part::Tensors(uint32_t layer, uint32_t d_model) const {
-  std::vector<TensorUse> tensors = {{LayerTensorName(layer, norm), kNormRole, d_model}};
+  std::vector<TensorUse> tensors;
+  if (!norm.empty()) tensors.push_back({LayerTensorName(layer, norm), kNormRole, d_model});
   std::visit(
       [&](const auto& kind) {
         TensorList list(layer, kind.kTensorNames, tensors);
@@ -39,6 +40,7 @@ std::vector<TensorUse> Part::Tensors(uint32_t layer, uint32_t d_model) const {
   if (!post_norm.empty()) {
     tensors.push_back({LayerTensorName(layer, post_norm), kPostNormRole, d_model});
   }
+  if (!sum_scale.empty()) tensors.push_back({LayerTensorName(layer, sum_scale), kSumScaleRole, 1});
   return tensors;
 }
 
@@ -55,6 +57,9 @@ std::vector<ModelSetting> Part::Settings() const {
       std::visit([](const auto& kind) { return kind.Settings(); }, operation);
   settings.push_back({"post_norms", !post_norm.empty()});
   if (scale != 1.0) settings.push_back({"residual_scale", scale});
+  if (norm.empty()) settings.push_back({"without_norm", true});
+  if (!sum_scale.empty()) settings.push_back({"sum_scale", true});
+  if (post_norm_eps != 0.0f) settings.push_back({"post_norm_eps", double{post_norm_eps}});
   return settings;
 }
 
@@ -63,6 +68,10 @@ std::vector<Phrase> Part::Describe() const {
       std::visit([](const auto& kind) { return kind.Describe(); }, operation);
   if (!post_norm.empty()) phrases.push_back({"norms after", std::string(kind())});
   if (scale != 1.0) phrases.push_back({"scales", fmt::format("results of parts {:g}", scale)});
+  if (!sum_scale.empty()) phrases.push_back({"scales", "the sum after each layer"});
+  if (post_norm_eps != 0.0f) {
+    phrases.push_back({"norms", fmt::format("{:g} after parts", post_norm_eps)});
+  }
   return phrases;
 }
 

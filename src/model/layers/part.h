@@ -1,6 +1,6 @@
 // A layer is a list of parts. Each part reads the residual stream x and adds to it:
 //
-//   x += scale * [post_norm](operation(norm(x)))
+//   x = [sum_scale] * (x + scale * [post_norm](operation([norm](x))))
 //
 // Each kind of operation is one unit of this folder, which states these things once:
 //
@@ -30,20 +30,23 @@
 #include "kv/layout.h"
 #include "model/layers/attention.h"
 #include "model/layers/feed_forward.h"
+#include "model/layers/layer_embedding.h"
 #include "model/layers/statements.h"
 
 namespace kvasir {
 
-using Operation = std::variant<Attention, FeedForward>;
+using Operation = std::variant<Attention, FeedForward, LayerEmbedding>;
 
 struct Part {
-  std::string_view norm;  // A constant: the name of the RMS norm's tensor after "blk.<layer>.".
+  std::string_view norm;  // A constant: the RMS norm's tensor after "blk.<layer>."; empty: none.
   Operation operation;
-  std::string_view post_norm = {};  // Likewise; empty: none.
+  std::string_view post_norm = {};  // Likewise.
   double scale = 1.0;
+  std::string_view sum_scale = {};  // Likewise, a tensor with one number.
+  float post_norm_eps = 0.0f;       // 0: that of the model.
 
   // Whether the operation's result joins the residual stream unchanged.
-  bool adds_plainly() const { return post_norm.empty() && scale == 1.0; }
+  bool adds_plainly() const { return post_norm.empty() && scale == 1.0 && sum_scale.empty(); }
 
   // The operation's statements, with the norms and the scale included.
   std::string_view kind() const;

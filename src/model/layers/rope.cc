@@ -23,10 +23,10 @@ class YarnRamp {
  public:
   YarnRamp(const YarnScaling& yarn, uint32_t rope_dim, double base) {
     const double last = rope_dim - 1.0;
-    const double fast = std::floor(PairOf(yarn.beta_fast, yarn.original_context, rope_dim, base));
-    const double slow = std::ceil(PairOf(yarn.beta_slow, yarn.original_context, rope_dim, base));
-    begin_ = std::max(fast, 0.0);
-    const double end = std::min(slow, last);
+    const double fast = PairOf(yarn.beta_fast, yarn.original_context, rope_dim, base);
+    const double slow = PairOf(yarn.beta_slow, yarn.original_context, rope_dim, base);
+    begin_ = std::max(yarn.rounds ? std::floor(fast) : fast, 0.0);
+    const double end = std::min(yarn.rounds ? std::ceil(slow) : slow, last);
     width_ = std::max(end - begin_, 0.001);
   }
   double Kept(size_t pair) const {

@@ -17,6 +17,7 @@ struct YarnScaling {
   uint32_t original_context = 0;  // 0: not a YaRN model.
   double beta_fast = 32.0;
   double beta_slow = 1.0;
+  bool rounds = true;  // The range of pairs in between is widened to whole pairs.
 };
 
 struct RopeConfig {

@@ -24,11 +24,12 @@ Status CheckSoftCap(double cap);
 // Fails unless `scale` is a plausible factor.
 Status CheckScale(std::string_view what, double scale);
 
-// A kind numbers its tensors from 0. These numbers are their roles; the last two are the norms
-// around the part.
-inline constexpr uint32_t kRoleCount = 16;
-inline constexpr uint32_t kNormRole = kRoleCount - 2;
-inline constexpr uint32_t kPostNormRole = kRoleCount - 1;
+// A kind numbers its tensors from 0. These numbers are their roles; the last three are the norms
+// around the part and the scale of its sum.
+inline constexpr uint32_t kRoleCount = 32;
+inline constexpr uint32_t kNormRole = kRoleCount - 3;
+inline constexpr uint32_t kPostNormRole = kRoleCount - 2;
+inline constexpr uint32_t kSumScaleRole = kRoleCount - 1;
 
 struct TensorName {
   std::string_view name;      // After "blk.<layer>.".

@@ -3,7 +3,9 @@
 #include <algorithm>
 #include <cmath>
 #include <limits>
+#include <map>
 #include <string_view>
+#include <utility>
 #include <variant>
 
 #include "base/check.h"
@@ -21,11 +23,12 @@ TiledRows Tiled(const Rows& rows) {
   return out;
 }
 
+// An empty `weight` stands for ones.
 void RmsNormInPlace(std::span<double> x, std::span<const float> weight, double eps) {
   double total = 0.0;
   for (const double value : x) total += value * value;
   const double root = std::sqrt(total / static_cast<double>(x.size()) + eps);
-  for (size_t c = 0; c < x.size(); ++c) x[c] = x[c] / root * weight[c];
+  for (size_t c = 0; c < x.size(); ++c) x[c] = x[c] / root * (weight.empty() ? 1.0 : weight[c]);
 }
 
 // Rotates the first dimensions of `head`, two for each of `frequencies`.
@@ -55,6 +58,37 @@ double Activate(Activation activation, double x) {
   return 0.5 * x * (1.0 + std::tanh(inner));
 }
 
+// Columns [first, first + count) of every `period` columns.
+Rows Columns(const Rows& rows, size_t period, size_t first, size_t count) {
+  Rows out(rows.size());
+  for (size_t r = 0; r < rows.size(); ++r) {
+    for (size_t c = 0; c < rows[r].size(); ++c) {
+      if (c % period >= first && c % period < first + count) out[r].push_back(rows[r][c]);
+    }
+  }
+  return out;
+}
+
+void AppendColumns(Rows& rows, const Rows& more) {
+  for (size_t r = 0; r < rows.size(); ++r)
+    rows[r].insert(rows[r].end(), more[r].begin(), more[r].end());
+}
+
+// Normalizes each run of `width` columns by itself.
+void NormalizeRuns(Rows& rows, size_t width, std::span<const float> weight, double eps) {
+  for (std::vector<double>& row : rows) {
+    for (size_t at = 0; at < row.size(); at += width) {
+      RmsNormInPlace(std::span(row).subspan(at, width), weight, eps);
+    }
+  }
+}
+
+void ScaleRows(Rows& rows, double factor) {
+  for (std::vector<double>& row : rows) {
+    for (double& value : row) value *= factor;
+  }
+}
+
 void AddTo(Rows& x, double scale, const Rows& y) {
   for (size_t r = 0; r < x.size(); ++r) {
     for (size_t c = 0; c < x[r].size(); ++c) x[r][c] += scale * y[r][c];
@@ -68,26 +102,25 @@ class ReferenceModel::Pass {
  public:
   Pass(const ReferenceModel& model, std::span<const TokenId> tokens)
       : file_(*model.file_), config_(model.config_), threads_(model.thread_count_) {
-    const GgufTensor& embedding = Tensor(kEmbeddingTensor);
-    const size_t row_bytes = embedding.bytes.size() / embedding.rows();
-    std::vector<float> row(config_.d_model);
-    for (const TokenId token : tokens) {
-      DequantizeRow(
-          embedding.format,
-          embedding.bytes.subspan(static_cast<size_t>(Index(token)) * row_bytes, row_bytes), row);
-      std::vector<double>& x = x_.emplace_back(row.begin(), row.end());
-      for (double& value : x) value *= config_.embedding_scale;
-    }
+    x_ = LookUp(kEmbeddingTensor, tokens);
+    if (config_.embedding_norm) NormalizeRuns(x_, config_.d_model, {}, config_.norm_eps);
+    ScaleRows(x_, config_.embedding_scale);
+    EmbedLayers(tokens);
   }
 
   void RunPart(uint32_t layer, const Part& part) {
+    layer_ = layer;
     tensors_ = part.Tensors(layer, config_.d_model);
     Rows h = x_;
-    Normalize(h, Use(kNormRole).name);
+    if (!part.norm.empty()) Normalize(h, Use(kNormRole).name);
     Rows added =
         std::visit([&](const auto& kind) { return Compute(kind, Tiled(h)); }, part.operation);
-    if (!part.post_norm.empty()) Normalize(added, Use(kPostNormRole).name);
+    if (!part.post_norm.empty()) {
+      NormalizeBy(added, kPostNormRole,
+                  part.post_norm_eps == 0.0f ? config_.norm_eps : part.post_norm_eps);
+    }
     AddTo(x_, part.scale, added);
+    if (!part.sum_scale.empty()) ScaleRows(x_, Vector(Use(kSumScaleRole).name)[0]);
   }
 
   Rows Logits(std::span<const uint32_t> positions) const {
@@ -148,31 +181,145 @@ class ReferenceModel::Pass {
     }
   }
 
-  // Norm per head where the model has one, then RoPE, on q [heads] or k [kv_heads].
-  void FinishHeads(const Attention& shape, Rows& rows, uint32_t norm_role) const {
-    std::vector<float> norm;
-    if (shape.qk_norm) norm = Vector(Use(norm_role).name);
+  Rows LookUp(std::string_view name, std::span<const TokenId> tokens) const {
+    const GgufTensor& table = Tensor(name);
+    const size_t row_bytes = table.bytes.size() / table.rows();
+    std::vector<float> row(table.cols());
+    Rows rows;
+    for (const TokenId token : tokens) {
+      DequantizeRow(table.format,
+                    table.bytes.subspan(static_cast<size_t>(Index(token)) * row_bytes, row_bytes),
+                    row);
+      rows.emplace_back(row.begin(), row.end());
+    }
+    return rows;
+  }
+
+  // Normalizes each run of as many columns as the role's vector has.
+  void NormalizeBy(Rows& rows, uint32_t role, double eps) const {
+    const std::vector<float> weight = Vector(Use(role).name);
+    NormalizeRuns(rows, weight.size(), weight, eps);
+  }
+
+  void EmbedLayers(std::span<const TokenId> tokens) {
+    const uint32_t width = config_.Largest<LayerEmbedding>(&LayerEmbedding::width);
+    if (width == 0) return;
+    Rows& all = layer_embeddings_;
+    ReferenceMatMul(Tensor(LayerEmbedding::kProjectionTensor), Tiled(x_), threads_, all);
+    ScaleRows(all, 1.0 / std::sqrt(config_.d_model));
+    NormalizeRuns(all, width, Vector(LayerEmbedding::kNormTensor), config_.norm_eps);
+    AddTo(all, std::sqrt(width), LookUp(LayerEmbedding::kTableTensor, tokens));
+    ScaleRows(all, std::sqrt(0.5));
+  }
+
+  Rows Compute(const LayerEmbedding& shape, const TiledRows& h) const {
+    Rows gate = Times(h, LayerEmbedding::kGate);
+    for (size_t r = 0; r < gate.size(); ++r) {
+      for (size_t c = 0; c < shape.width; ++c) {
+        gate[r][c] = Activate(Activation::kGeluTanh, gate[r][c]) *
+                     layer_embeddings_[r][size_t{layer_} * shape.width + c];
+      }
+    }
+    return Times(Tiled(gate), LayerEmbedding::kOutput);
+  }
+
+  // RoPE on all heads of q or k.
+  void Rotate(const Attention& shape, Rows& rows) const {
     const std::vector<double> frequencies = shape.rope.Frequencies();
     ForEachOnThreads(rows.size(), threads_, [&](size_t position) {
       for (size_t at = 0; at < rows[position].size(); at += shape.head_dim) {
-        const std::span<double> head = std::span(rows[position]).subspan(at, shape.head_dim);
-        if (shape.qk_norm) RmsNormInPlace(head, norm, config_.norm_eps);
-        RopeInPlace(head, position, frequencies, shape.rope.magnitude, shape.rope.pairing);
+        RopeInPlace(std::span(rows[position]).subspan(at + shape.rope_begin()), position,
+                    frequencies, shape.rope.magnitude, shape.rope.pairing);
       }
     });
   }
 
-  Rows Compute(const Attention& shape, const TiledRows& h) const {
-    Rows q = Times(h, Attention::kQ);
+  // K and V of this layer, or those that it shares.
+  std::pair<Rows, Rows> KeysAndValues(const Attention& shape, const TiledRows& h) {
+    if (shape.kv_layer.has_value()) return shared_kv_.at(*shape.kv_layer);
     Rows k = Times(h, Attention::kK);
-    Rows v = Times(h, Attention::kV);
+    Rows v = shape.v_from_k ? k : Times(h, Attention::kV);
     if (shape.qkv_bias) {
-      AddBias(q, Attention::kQBias);
       AddBias(k, Attention::kKBias);
       AddBias(v, Attention::kVBias);
     }
-    FinishHeads(shape, q, Attention::kQNorm);
-    FinishHeads(shape, k, Attention::kKNorm);
+    if (shape.qk_norm) NormalizeBy(k, Attention::kKNorm, config_.norm_eps);
+    if (shape.v_norm) NormalizeRuns(v, shape.head_dim, {}, config_.norm_eps);
+    Rotate(shape, k);
+    if (config_.Largest<Attention>(
+            [&](const Attention& other) { return other.kv_layer == layer_; })) {
+      shared_kv_[layer_] = {k, v};
+    }
+    return {std::move(k), std::move(v)};
+  }
+
+  Rows Compute(const Attention& shape, const TiledRows& h) {
+    if (shape.is_latent()) return ComputeLatent(shape, h);
+    const size_t dim = shape.head_dim;
+    Rows q = Times(h, Attention::kQ);
+    Rows gate;
+    if (shape.gate == AttentionGate::kOwnMatrix) gate = Times(h, Attention::kGate);
+    if (shape.gate == AttentionGate::kInQueries) {
+      gate = Columns(q, 2 * dim, dim, dim);
+      q = Columns(q, 2 * dim, 0, dim);
+    }
+    if (shape.qkv_bias) AddBias(q, Attention::kQBias);
+    if (shape.qk_norm) NormalizeBy(q, Attention::kQNorm, config_.norm_eps);
+    const auto [k, v] = KeysAndValues(shape, h);
+    Rows mixed = Mix(shape, std::move(q), k, v);
+    for (size_t r = 0; r < gate.size(); ++r) {
+      for (size_t c = 0; c < gate[r].size(); ++c) mixed[r][c] /= 1.0 + std::exp(-gate[r][c]);
+    }
+    Rows result = Times(Tiled(mixed), Attention::kOutput);
+    if (shape.output_bias) AddBias(result, Attention::kOutputBias);
+    return result;
+  }
+
+  // `x` times one head's share of the rows of a matrix.
+  Rows TimesHead(const Attention& shape, const Rows& x, uint32_t role, size_t head) const {
+    GgufTensor part = Tensor(Use(role).name);
+    const size_t bytes = part.bytes.size() / shape.head_count;
+    part.bytes = part.bytes.subspan(head * bytes, bytes);
+    part.dims[1] = Use(role).rows / shape.head_count;
+    part.dims[2] = part.dims[3] = 1;
+    Rows out;
+    ReferenceMatMul(part, Tiled(x), threads_, out);
+    return out;
+  }
+
+  Rows ComputeLatent(const Attention& shape, const TiledRows& h) const {
+    const LatentShape& latent = shape.latent;
+    const Rows down = Times(h, Attention::kKvDown);
+    Rows k = Columns(down, shape.head_dim, 0, latent.kv_rank);
+    NormalizeBy(k, Attention::kKvDownNorm, LatentShape::kNormEps);
+    AppendColumns(k, Columns(down, shape.head_dim, latent.kv_rank, shape.rope.dim));
+    Rotate(shape, k);
+    Rows heads = Times(h, latent.q_rank == 0 ? Attention::kQ : Attention::kQDown);
+    if (latent.q_rank != 0) {
+      NormalizeBy(heads, Attention::kQDownNorm, LatentShape::kNormEps);
+      heads = Times(Tiled(heads), Attention::kQUp);
+    }
+    Rows q(x_.size());
+    const size_t width = heads[0].size();
+    for (size_t head = 0; head < shape.head_count; ++head) {
+      const size_t at = head * (latent.key_dim + shape.rope.dim);
+      AppendColumns(
+          q, TimesHead(shape, Columns(heads, width, at, latent.key_dim), Attention::kKUp, head));
+      AppendColumns(q, Columns(heads, width, at + latent.key_dim, shape.rope.dim));
+    }
+    // The whole keys serve as values here, and the sums of their last channels go unused.
+    const Rows mixed = Mix(shape, std::move(q), k, k);
+    Rows results(x_.size());
+    for (size_t head = 0; head < shape.head_count; ++head) {
+      const Rows sums = Columns(mixed, shape.q_width(), head * shape.head_dim, latent.kv_rank);
+      AppendColumns(results, TimesHead(shape, sums, Attention::kVUp, head));
+    }
+    return Times(Tiled(results), Attention::kOutput);
+  }
+
+  // The weighted sums of all heads. `q` is before RoPE, and `k` after it.
+  Rows Mix(const Attention& shape, Rows q, const Rows& k, const Rows& v) const {
+    Rotate(shape, q);
     for (size_t position = 0; position < q.size(); ++position) {
       const size_t periods = position / shape.query_growth.period;
       const double factor =
@@ -183,7 +330,7 @@ class ReferenceModel::Pass {
     for (uint32_t kv_head = 0; kv_head < shape.kv_head_count; ++kv_head) {
       MixKvHead(shape, kv_head, q, k, v, mixed);
     }
-    return Times(Tiled(mixed), Attention::kOutput);
+    return mixed;
   }
 
   // Attention of all query heads that share `kv_head`. K and V are rounded to float32 here: K as
@@ -225,7 +372,9 @@ class ReferenceModel::Pass {
     }
     std::vector<double> scores(seen * kReferenceLanes);
     ReferenceTile(keys.data() + begin * dim, dim, seen, queries.tile(0), dim, scores.data());
-    for (size_t r = 0; r < lanes; ++r) SoftmaxLane(shape, first + r, begin, r, scores);
+    const double sink = shape.sinks ? double{Vector(Use(Attention::kSinks).name)[head]}
+                                    : -std::numeric_limits<double>::infinity();
+    for (size_t r = 0; r < lanes; ++r) SoftmaxLane(shape, first + r, begin, r, sink, scores);
     std::vector<double> sums(dim * kReferenceLanes);
     ReferenceTile(values.data() + begin, count, dim, scores.data(), seen, sums.data());
     for (size_t r = 0; r < lanes; ++r) {
@@ -237,10 +386,10 @@ class ReferenceModel::Pass {
 
   // Scores of one query, lane `lane` of [seen][8], to probabilities; what it does not see to 0.
   // Score i belongs to position begin + i.
-  void SoftmaxLane(const Attention& shape, size_t position, size_t begin, size_t lane,
+  void SoftmaxLane(const Attention& shape, size_t position, size_t begin, size_t lane, double sink,
                    std::vector<double>& scores) const {
     const size_t seen = scores.size() / kReferenceLanes;
-    double max = -std::numeric_limits<double>::infinity();
+    double max = sink;
     for (size_t i = 0; i < seen; ++i) {
       double& score = scores[i * kReferenceLanes + lane];
       const size_t other = begin + i;
@@ -250,7 +399,7 @@ class ReferenceModel::Pass {
                       : -std::numeric_limits<double>::infinity();
       max = std::max(max, score);
     }
-    double sum = 0.0;
+    double sum = std::exp(sink - max);
     for (size_t i = 0; i < seen; ++i) {
       double& score = scores[i * kReferenceLanes + lane];
       score = std::exp(score - max);
@@ -275,6 +424,9 @@ class ReferenceModel::Pass {
   const int threads_;
   Rows x_;                          // [tokens][d_model], the residual stream.
   std::vector<TensorUse> tensors_;  // Those of the part that is being computed.
+  uint32_t layer_ = 0;              // Its layer.
+  Rows layer_embeddings_;           // [tokens][layers * width]
+  std::map<uint32_t, std::pair<Rows, Rows>> shared_kv_;  // K and V of layers that others read.
 };
 
 ReferenceModel::ReferenceModel(const GgufFile& file, ModelConfig config, int thread_count)

@@ -1,0 +1,74 @@
+#include "model/cpu/layer_embedding.h"
+
+#include <cmath>
+#include <span>
+
+#include "kernels/rows/row_ops.h"
+
+namespace kvasir {
+
+CpuLayerEmbedding::CpuLayerEmbedding(const ModelConfig& config, const Weights& weights,
+                                     CpuStep& step, CpuStream& stream)
+    : config_(config),
+      weights_(weights.layer_embedding()),
+      step_(step),
+      stream_(stream),
+      width_(config.Largest<LayerEmbedding>(&LayerEmbedding::width)),
+      looked_up_(step.worker_count()) {}
+
+void CpuLayerEmbedding::LayOut(ScratchLayout& scratch) {
+  if (width_ == 0) return;
+  const uint32_t rows = step_.limits().max_rows;
+  embeddings_ = scratch.Take<float>(size_t{rows} * weights_.table.cols);
+  gated_ = scratch.Take<float>(size_t{rows} * width_);
+  gated_q_ = scratch.Take<std::byte>(ActivationBytes(rows, width_));
+}
+
+void CpuLayerEmbedding::LayOutWorker(int worker, ScratchLayout& scratch) {
+  looked_up_[static_cast<size_t>(worker)] = scratch.Take<float>(weights_.table.cols);
+}
+
+void CpuLayerEmbedding::Embed(int worker) {
+  if (width_ == 0) return;
+  const Activations input = stream_.Normalize(worker, StepPhase::kEmbed, nullptr, {});
+  const CpuStep::Product product = {&weights_.projection, embeddings_, weights_.table.cols};
+  step_.Multiply(worker, StepPhase::kEmbed, input, {&product, 1});
+  step_.ShareRows(worker, StepPhase::kEmbed, input.rows, [&](uint32_t begin, uint32_t end) {
+    for (uint32_t row = begin; row < end; ++row) MixRow(worker, row);
+  });
+}
+
+// Joins a row's projections with its token's row of the table.
+void CpuLayerEmbedding::MixRow(int worker, uint32_t row) {
+  const PackedMatrix& table = weights_.table;
+  const std::span<float> all(RowOf(embeddings_, row, table.cols), table.cols);
+  Scale(all, 1.0f / std::sqrt(static_cast<float>(config_.d_model)));
+  for (uint32_t at = 0; at < table.cols; at += width_) {
+    RmsNorm(all.subspan(at, width_), weights_.norm, config_.norm_eps, all.subspan(at, width_));
+  }
+  const std::span<float> looked_up(looked_up_[static_cast<size_t>(worker)], table.cols);
+  UnpackRow(table, static_cast<uint32_t>(Index(step_.token(row))), looked_up);
+  step_.moved(worker).weights += PackedPanelBytes(table.format, table.cols) / kPanelRows;
+  Scale(looked_up, std::sqrt(static_cast<float>(width_)));
+  Add(all, looked_up);
+  Scale(all, std::sqrt(0.5f));
+}
+
+void CpuLayerEmbedding::Run(int worker, const LayerEmbedding& /*shape*/, const BoundPart& part,
+                            const Activations& input) {
+  const CpuStep::Product gate = {&part.matrix(LayerEmbedding::kGate), gated_, width_};
+  step_.Multiply(worker, StepPhase::kGateUp, input, {&gate, 1});
+  const Activations gated = {input.rows, width_, gated_, gated_q_};
+  step_.ShareRows(worker, StepPhase::kGateUp, input.rows, [&](uint32_t begin, uint32_t end) {
+    for (uint32_t row = begin; row < end; ++row) {
+      const std::span<float> values(RowOf(gated_, row, width_), width_);
+      float* const all = RowOf(embeddings_, step_.place(row).batch_row, weights_.table.cols);
+      GatedActivation(Activation::kGeluTanh, values, {RowOf(all, part.layer, width_), width_},
+                      values);
+      QuantizeRow(values, row, gated);
+    }
+  });
+  stream_.AddProduct(worker, StepPhase::kDown, part.matrix(LayerEmbedding::kOutput), gated);
+}
+
+}  // namespace kvasir
