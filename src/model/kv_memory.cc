@@ -6,7 +6,9 @@
 namespace kvasir {
 
 KvLayout KvLayoutFor(const ModelConfig& config, uint32_t block_tokens, KvTypes types) {
-  return GroupKvLayers(KeptKvOf(config), block_tokens, types);
+  KvLayout layout = GroupKvLayers(KeptKvOf(config), block_tokens, types);
+  layout.state = StateLayoutOf(config);
+  return layout;
 }
 
 StatusOr<KvMemory> KvMemory::Allocate(const KvLayout& layout,

@@ -22,7 +22,7 @@
 
 namespace kvasir {
 
-// The KV groups that a model needs (GroupKvLayers).
+// The KV groups that a model needs (GroupKvLayers), and the sizes of its states.
 KvLayout KvLayoutFor(const ModelConfig& config, uint32_t block_tokens, KvTypes types = {});
 
 class KvMemory {

@@ -20,7 +20,7 @@ struct StepCounters {
   // (model/cpu/head_scan.h) counts as the whole sketch and the panels that were computed.
   uint64_t weight_bytes = 0;
   // K and V units of 16 tokens that attention went through: once for each tile of rows, however
-  // many of them share the unit.
+  // many of them share the unit. States count too.
   uint64_t kv_read_bytes = 0;
   uint64_t kv_written_bytes = 0;
 
@@ -60,6 +60,8 @@ enum class StepPhase : uint8_t {
   kQkv,
   kRope,
   kAttention,
+  kConvolve,
+  kScan,
   kCollect,
   kOutput,
   kFfnNorm,
@@ -69,8 +71,8 @@ enum class StepPhase : uint8_t {
 };
 inline constexpr size_t kStepPhaseCount = static_cast<size_t>(StepPhase::kHead) + 1;
 inline constexpr std::array<const char*, kStepPhaseCount> kStepPhaseNames = {
-    "embed",  "norm",     "qkv",     "rope", "attention", "collect",
-    "output", "ffn norm", "gate up", "down", "head"};
+    "embed",   "norm",   "qkv",      "rope",    "attention", "convolve", "scan",
+    "collect", "output", "ffn norm", "gate up", "down",      "head"};
 
 // Where worker 0 spent its time, in ticks of the time stamp counter. Phases follow one another
 // without a gap, so their sum is the step.

@@ -68,8 +68,9 @@ class WeightsLoader {
 
   std::span<const float> Vector(std::string_view name) {
     const GgufTensor& tensor = Tensor(name);
-    const std::byte* at = Place(tensor, tensor.cols() * sizeof(float), /*is_vector=*/true);
-    return {reinterpret_cast<const float*>(at), tensor.cols()};
+    const size_t count = tensor.rows() * tensor.cols();
+    const std::byte* at = Place(tensor, count * sizeof(float), /*is_vector=*/true);
+    return {reinterpret_cast<const float*>(at), count};
   }
 
   PackedMatrix Matrix(std::string_view name) {
@@ -116,7 +117,7 @@ class WeightsLoader {
         weights_.parts_.push_back(LayOutPart(i, part));
       }
     }
-    weights_.output_norm_ = Vector(kOutputNormTensor);
+    weights_.output_norm_ = Vector(config_.output_norm);
     weights_.head_ = Matrix(config_.head_tensor());
     weights_.step_bytes_ = buffer_bytes_;
     weights_.token_embedding_ = config_.tied_head ? weights_.head_ : Matrix(kEmbeddingTensor);
@@ -129,7 +130,7 @@ class WeightsLoader {
     const PackedMatrix& head = weights_.head_;
     if (options_.head_sketch == Sketch::kOmitted || !HeadSketch::Suits(head.format, head.cols))
       return;
-    const GgufTensor& norm = Tensor(kOutputNormTensor);
+    const GgufTensor& norm = Tensor(config_.output_norm);
     std::vector<float> channels(norm.cols());
     std::memcpy(channels.data(), norm.bytes.data(), channels.size() * sizeof(float));
     StatusOr<HeadSketch> sketch =
@@ -235,7 +236,7 @@ std::vector<BoundPart> Weights::Bind(const ModelConfig& config) const {
   for (uint32_t i = 0; i < config.layer_count(); ++i) {
     for (const Part& part : config.layers[i].parts) {
       KV_CHECK_LT(bound.size(), parts_.size());
-      if (part.Kept().has_value()) keeping = bound.size();
+      if (part.keeps_something()) keeping = bound.size();
       bound.push_back({i, part, parts_[bound.size()]});
     }
   }

@@ -143,7 +143,7 @@ void RunInChunks(ModelRunner& runner, const PlainKv& kv, const std::vector<Token
     sequence.tokens = std::span<const TokenId>(tokens).subspan(start, count);
     sequence.start = start;
     sequence.logits_begin = logits_from <= start ? 0 : std::min(count, logits_from - start);
-    sequence.kv = kv.view(start);
+    sequence.kv = kv.view(start, start + count);
     Batch batch;
     batch.sequences.push_back(sequence);
     KV_CHECK_LE(batch.logits_row_count(), runner.limits().max_logits_rows);

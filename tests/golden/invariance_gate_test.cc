@@ -118,7 +118,7 @@ Outcome ComputeBesideStrangers(const GoldenModel& model, const std::vector<Token
       const uint32_t from = count - kLogitsRows;
       sequence.logits_begin =
           is_prompt ? (from <= stream.done ? 0 : std::min(size, from - stream.done)) : size;
-      sequence.kv = stream.kv.view(stream.done);
+      sequence.kv = stream.kv.view(stream.done, stream.done + size);
       batch.sequences.push_back(sequence);
       stream.done += size;
     }

@@ -19,31 +19,19 @@ extern const Architecture kGranite;
 extern const Architecture kSmolLm3;
 extern const Architecture kMistral3;
 extern const Architecture kQwen3Vl;
+extern const Architecture kLfm2;
+extern const Architecture kQwen35;
 
 namespace {
 
-constexpr std::array kArchitectures = {&kLlama, &kQwen2,   &kQwen3,   &kGemma2,   &kGemma3,
-                                       &kPhi3,  &kGranite, &kSmolLm3, &kMistral3, &kQwen3Vl};
-
-// The value of an integer key, at most `limit`.
-StatusOr<uint32_t> ReadSize(const GgufFile& file, const std::string& key, uint64_t limit) {
-  KV_ASSIGN_OR_RETURN(const uint64_t value, file.GetUint(key));
-  if (value == 0 || value > limit) {
-    return InvalidArgument("metadata key {}: {} is not within 1 to {} (at offset {})", Quoted(key),
-                           value, limit, file.FindEntry(key)->offset);
-  }
-  return static_cast<uint32_t>(value);
-}
-
-StatusOr<uint32_t> ReadSizeOr(const GgufFile& file, const std::string& key, uint64_t limit,
-                              uint32_t fallback) {
-  if (file.FindEntry(key) == nullptr) return fallback;
-  return ReadSize(file, key, limit);
-}
+constexpr std::array kArchitectures = {&kLlama,    &kQwen2,   &kQwen3,   &kGemma2,
+                                       &kGemma3,   &kPhi3,    &kGranite, &kSmolLm3,
+                                       &kMistral3, &kQwen3Vl, &kLfm2,    &kQwen35};
 
 // [layer_count] The values of a key that is one width for all layers, or a list with one for each.
+// Those in a list are at least `least`.
 StatusOr<std::vector<uint32_t>> ReadWidths(const GgufFile& file, const std::string& key,
-                                           uint32_t layer_count) {
+                                           uint32_t layer_count, uint32_t least = 1) {
   const GgufEntry* entry = file.FindEntry(key);
   if (entry == nullptr || entry->type != GgufType::kArray) {
     KV_ASSIGN_OR_RETURN(const uint32_t width, ReadSize(file, key, kMaxWidth));
@@ -57,9 +45,10 @@ StatusOr<std::vector<uint32_t>> ReadWidths(const GgufFile& file, const std::stri
   }
   std::vector<uint32_t> widths;
   for (uint32_t i = 0; i < layer_count; ++i) {
-    if (numbers.Int(i) < 1 || numbers.Int(i) > kMaxWidth) {
-      return InvalidArgument("metadata key {}: {} of layer {} is not within 1 to {} (at offset {})",
-                             Quoted(key), numbers.Int(i), i, kMaxWidth, entry->offset);
+    if (numbers.Int(i) < least || numbers.Int(i) > kMaxWidth) {
+      return InvalidArgument(
+          "metadata key {}: {} of layer {} is not within {} to {} (at offset {})", Quoted(key),
+          numbers.Int(i), i, least, kMaxWidth, entry->offset);
     }
     widths.push_back(static_cast<uint32_t>(numbers.Int(i)));
   }
@@ -67,16 +56,21 @@ StatusOr<std::vector<uint32_t>> ReadWidths(const GgufFile& file, const std::stri
 }
 
 StatusOr<std::vector<CommonConfig::Sizes>> ReadLayerSizes(const GgufFile& file,
-                                                          std::string_view architecture) {
+                                                          std::string_view architecture,
+                                                          bool hybrid) {
   const auto key = [&](std::string_view name) { return fmt::format("{}.{}", architecture, name); };
   KV_ASSIGN_OR_RETURN(const uint32_t count, ReadSize(file, key("block_count"), kMaxLayers));
-  KV_ASSIGN_OR_RETURN(const std::vector<uint32_t> d_ffn,
-                      ReadWidths(file, key("feed_forward_length"), count));
+  const uint32_t least = hybrid ? 0 : 1;
+  std::vector<uint32_t> d_ffn(count);
+  if (const std::string name = key("feed_forward_length");
+      !hybrid || file.FindEntry(name) != nullptr) {
+    KV_ASSIGN_OR_RETURN(d_ffn, ReadWidths(file, name, count, least));
+  }
   KV_ASSIGN_OR_RETURN(const std::vector<uint32_t> heads,
                       ReadWidths(file, key("attention.head_count"), count));
   std::vector<uint32_t> kv_heads = heads;
   if (const std::string name = key("attention.head_count_kv"); file.FindEntry(name) != nullptr) {
-    KV_ASSIGN_OR_RETURN(kv_heads, ReadWidths(file, name, count));
+    KV_ASSIGN_OR_RETURN(kv_heads, ReadWidths(file, name, count, least));
   }
   std::vector<CommonConfig::Sizes> sizes;
   for (uint32_t i = 0; i < count; ++i) sizes.push_back({heads[i], kv_heads[i], d_ffn[i]});
@@ -99,6 +93,21 @@ StatusOr<uint32_t> ReadPeriod(const GgufFile& file, const std::string& key, uint
 }
 
 }  // namespace
+
+StatusOr<uint32_t> ReadSize(const GgufFile& file, const std::string& key, uint64_t limit) {
+  KV_ASSIGN_OR_RETURN(const uint64_t value, file.GetUint(key));
+  if (value == 0 || value > limit) {
+    return InvalidArgument("metadata key {}: {} is not within 1 to {} (at offset {})", Quoted(key),
+                           value, limit, file.FindEntry(key)->offset);
+  }
+  return static_cast<uint32_t>(value);
+}
+
+StatusOr<uint32_t> ReadSizeOr(const GgufFile& file, const std::string& key, uint64_t limit,
+                              uint32_t fallback) {
+  if (file.FindEntry(key) == nullptr) return fallback;
+  return ReadSize(file, key, limit);
+}
 
 std::span<const Architecture* const> Architectures() { return kArchitectures; }
 
@@ -125,17 +134,22 @@ ModelConfig CommonConfig::Stacked() const {
 }
 
 StatusOr<CommonConfig> ReadCommonConfig(const GgufFile& file, std::string_view architecture,
-                                        bool partial_rope) {
+                                        bool partial_rope, bool hybrid) {
   const auto key = [&](std::string_view name) { return fmt::format("{}.{}", architecture, name); };
   CommonConfig common;
   ModelConfig& model = common.model;
   model.architecture = architecture;
   KV_ASSIGN_OR_RETURN(const std::string_view name, file.GetStringOr("general.name", ""));
   model.name = name;
-  KV_ASSIGN_OR_RETURN(common.sizes, ReadLayerSizes(file, architecture));
+  KV_ASSIGN_OR_RETURN(common.sizes, ReadLayerSizes(file, architecture, hybrid));
   KV_ASSIGN_OR_RETURN(model.d_model, ReadSize(file, key("embedding_length"), kMaxWidth));
   KV_ASSIGN_OR_RETURN(model.context_length, ReadSize(file, key("context_length"), kMaxContext));
-  KV_ASSIGN_OR_RETURN(const double eps, file.GetFloat(key("attention.layer_norm_rms_epsilon")));
+  std::string eps_key = key("attention.layer_norm_rms_epsilon");
+  if (const std::string other = key("attention.layer_norm_epsilon");
+      hybrid && file.FindEntry(eps_key) == nullptr && file.FindEntry(other) != nullptr) {
+    eps_key = other;
+  }
+  KV_ASSIGN_OR_RETURN(const double eps, file.GetFloat(eps_key));
   model.norm_eps = static_cast<float>(eps);
   common.feed_forward.width = common.sizes.front().d_ffn;
 

@@ -58,7 +58,13 @@ struct CommonConfig {
 // `architecture` prefixes keys. `partial_rope`: whether this architecture may apply RoPE to only some
 // dimensions of a head.
 StatusOr<CommonConfig> ReadCommonConfig(const GgufFile& file, std::string_view architecture,
-                                        bool partial_rope = false);
+                                        bool partial_rope = false, bool hybrid = false);
+// The same for models with recurrent layers. A layer without attention has no KV heads, and one
+// without a dense feed-forward network has a d_ffn of 0; the architecture replaces such parts.
+inline StatusOr<CommonConfig> ReadHybridConfig(const GgufFile& file,
+                                               std::string_view architecture) {
+  return ReadCommonConfig(file, architecture, /*partial_rope=*/true, /*hybrid=*/true);
+}
 // Whether the file has biases of q, k and v. Its first layer decides.
 bool HasQkvBias(const GgufFile& file);
 
@@ -78,6 +84,10 @@ StatusOr<uint32_t> ReadLayerWindow(const GgufFile& file, const ModelConfig& conf
 StatusOr<std::vector<bool>> ReadWindowPattern(const GgufFile& file, const ModelConfig& config,
                                               uint32_t fallback);
 
+// An integer key that must be within 1 to `limit`.
+StatusOr<uint32_t> ReadSize(const GgufFile& file, const std::string& key, uint64_t limit);
+StatusOr<uint32_t> ReadSizeOr(const GgufFile& file, const std::string& key, uint64_t limit,
+                              uint32_t fallback);
 // A float key that must be positive and finite; `fallback` when absent.
 StatusOr<double> ReadPositiveOr(const GgufFile& file, const std::string& key, double fallback);
 

@@ -58,11 +58,14 @@ Status CheckSettings(const ModelConfig& config) {
     uint32_t keeping = 0;
     for (const Part& part : layer.parts) {
       KV_RETURN_IF_ERROR(part.Check(config.context_length));
-      keeping += part.Kept().has_value() ? 1 : 0;
+      keeping += part.keeps_something() ? 1 : 0;
     }
     if (keeping > 1) return Unimplemented("{} parts of one layer keep KV", keeping);
   }
   KV_RETURN_IF_ERROR(CheckSharedKv(config));
+  if (StateLayoutOf(config).bytes != 0 && config.Largest<Attention>(&Attention::head_count) == 0) {
+    return Unimplemented("recurrent layers without any layer of attention are not supported");
+  }
   KV_RETURN_IF_ERROR(CheckScale("embeddings", config.embedding_scale));
   KV_RETURN_IF_ERROR(CheckScale("logits", config.logit_scale));
   return CheckSoftCap(config.logit_cap);
@@ -92,7 +95,7 @@ std::vector<TensorUse> TensorsOfModel(const ModelConfig& config) {
     tensors.push_back(whole(LayerEmbedding::kProjectionTensor, all));
     tensors.push_back({.name = std::string(LayerEmbedding::kNormTensor), .cols = width});
   }
-  tensors.push_back(whole(kOutputNormTensor, 0));
+  tensors.push_back(whole(config.output_norm, 0));
   tensors.push_back(whole(config.head_tensor(), config.vocab_size));
   return tensors;
 }
@@ -118,13 +121,14 @@ std::string ShapeText(const GgufTensor& tensor) {
 
 Status CheckTensor(const GgufFile& file, const TensorUse& expected) {
   const bool is_vector = expected.is_vector();
-  const std::string wanted = is_vector ? fmt::format("{}", expected.cols)
-                                       : fmt::format("{}, {}", expected.cols, expected.file_rows);
+  const uint32_t rows = is_vector ? expected.vector_count : expected.file_rows;
+  const std::string wanted = is_vector && rows == 1 ? fmt::format("{}", expected.cols)
+                                                    : fmt::format("{}, {}", expected.cols, rows);
   const GgufTensor* tensor = file.FindTensor(expected.name);
   if (tensor == nullptr) {
     return InvalidArgument("tensor {} of shape [{}] is missing", Quoted(expected.name), wanted);
   }
-  if (tensor->cols() != expected.cols || tensor->rows() != std::max(expected.file_rows, 1u)) {
+  if (tensor->cols() != expected.cols || tensor->rows() != rows) {
     return InvalidArgument("tensor {}: expected shape [{}], found [{}] (at offset {})",
                            Quoted(tensor->name), wanted, ShapeText(*tensor), tensor->entry_offset);
   }
@@ -214,6 +218,19 @@ std::vector<std::optional<KeptKv>> KeptKvOf(const ModelConfig& config) {
   std::vector<std::optional<KeptKv>> kept;
   for (const Layer& layer : config.layers) kept.push_back(layer.Kept());
   return kept;
+}
+
+StateLayout StateLayoutOf(const ModelConfig& config) {
+  StateLayout layout;
+  for (const Layer& layer : config.layers) {
+    for (const Part& part : layer.parts) {
+      const std::optional<StateShape> shape = part.State();
+      if (!shape.has_value()) continue;
+      layout.bytes += shape->state_floats() * sizeof(float);
+      layout.inputs_bytes += size_t{kUnitTokens} * shape->record_floats() * sizeof(float);
+    }
+  }
+  return layout;
 }
 
 bool AllPartsAddPlainly(const ModelConfig& config) {

@@ -46,6 +46,7 @@ struct ModelConfig {
   double logit_scale = 1.0;
   double logit_cap = 0.0;  // 0: none.
   std::vector<Layer> layers;
+  std::string_view output_norm = kOutputNormTensor;  // A constant: the last norm's tensor.
 
   uint32_t layer_count() const { return static_cast<uint32_t>(layers.size()); }
   std::string_view head_tensor() const { return tied_head ? kEmbeddingTensor : kOwnHeadTensor; }
@@ -89,6 +90,9 @@ std::vector<std::string_view> UnusedTensors(const GgufFile& file, const ModelCon
 
 // [layers] What each layer keeps in the cache.
 std::vector<std::optional<KeptKv>> KeptKvOf(const ModelConfig& config);
+
+// The sizes of what all recurrent parts keep together.
+StateLayout StateLayoutOf(const ModelConfig& config);
 
 // Whether every part of the model adds_plainly().
 bool AllPartsAddPlainly(const ModelConfig& config);

@@ -124,6 +124,9 @@ void AddConfig(const ModelConfig& config, Lines& lines) {
   for (const auto& [text, count] : attention) {
     lines.Add("attention", fmt::format("{}: {}", Counted(count, "layer"), text));
   }
+  for (const auto& [text, count] : phrases.Take("recurrent")) {
+    lines.Add("recurrent", fmt::format("{}: {}", Counted(count, "layer"), text));
+  }
   const std::string caps = phrases.TakeJoined("soft caps");
   if (!caps.empty() || config.logit_cap != 0.0) {
     lines.Add("soft caps", fmt::format("{}, logits {:g} (0: none)",
@@ -144,6 +147,13 @@ void AddConfig(const ModelConfig& config, Lines& lines) {
       text += fmt::format(", {} of them in layers with a window", Grouped(window_bytes));
     }
     lines.Add(fmt::format("KV {}", KvTypeName(type)), text);
+  }
+  if (const StateLayout state = StateLayoutOf(config); state.bytes != 0) {
+    lines.Add("state", fmt::format("{} bytes a checkpoint, as much as the f16 KV of {} tokens",
+                                   Grouped(state.bytes),
+                                   Grouped(state.bytes / KvBytesPerToken(config, KvType::kF16))));
+    lines.Add("newest inputs",
+              fmt::format("{} bytes a running sequence", Grouped(state.inputs_bytes)));
   }
 }
 
@@ -339,10 +349,12 @@ std::string RenderJson(const ModelReport& report) {
   Json config = nullptr;
   Json kv_bytes = nullptr;
   Json window_kv_bytes = nullptr;
+  Json state_bytes = nullptr;
   if (report.config.has_value()) {
     config = ConfigJson(*report.config);
     kv_bytes = KvJson(*report.config, KvBytesPerToken);
     window_kv_bytes = KvJson(*report.config, WindowKvBytesPerToken);
+    state_bytes = StateLayoutOf(*report.config).bytes;
   }
   Json support = {
       {"runnable", report.is_runnable()},
@@ -361,6 +373,7 @@ std::string RenderJson(const ModelReport& report) {
                      {"config", std::move(config)},
                      {"kv_bytes_per_token", std::move(kv_bytes)},
                      {"window_kv_bytes_per_token", std::move(window_kv_bytes)},
+                     {"state_bytes", std::move(state_bytes)},
                      {"tokenizer", report.tokenizer.has_value() ? TokenizerJson(*report.tokenizer)
                                                                 : Json(nullptr)},
                      {"chat_template", OrNull(report.chat_template)},

@@ -15,6 +15,7 @@ CpuModelRunner::CpuModelRunner(ModelConfig config, const Weights& weights, KvMem
       parts_(weights.Bind(config_)),
       step_(limits, team),
       stream_(config_, weights, step_),
+      recurrent_(config_, parts_, kv_, step_, stream_),
       attention_(config_, kv_, step_, stream_),
       feed_forward_(config_, weights, step_, stream_),
       layer_embedding_(config_, weights, step_, stream_),
@@ -39,6 +40,7 @@ StatusOr<std::unique_ptr<CpuModelRunner>> CpuModelRunner::Create(const ModelConf
 size_t CpuModelRunner::LayOut(std::byte* base) {
   ScratchLayout scratch(base, /*alignment=*/64);
   stream_.LayOut(scratch);
+  recurrent_.LayOut(scratch);
   attention_.LayOut(scratch);
   feed_forward_.LayOut(scratch);
   layer_embedding_.LayOut(scratch);
@@ -46,6 +48,7 @@ size_t CpuModelRunner::LayOut(std::byte* base) {
   for (int worker = 0; worker < step_.team().worker_count(); ++worker) {
     scratch.NextWorker();
     stream_.LayOutWorker(worker, scratch);
+    recurrent_.LayOutWorker(worker, scratch);
     feed_forward_.LayOutWorker(worker, scratch);
     attention_.LayOutWorker(worker, scratch);
     layer_embedding_.LayOutWorker(worker, scratch);
@@ -57,6 +60,7 @@ void CpuModelRunner::Run(const Batch& batch) {
   CheckBatch(batch, config_, kv_layout(), limits());
   step_.Begin(batch);
   if (step_.rows() == 0) return;
+  recurrent_.Plan();
   attention_.Plan();
   head_.Plan();
   step_.team().RunElastic([this](int worker) { Program(worker); });

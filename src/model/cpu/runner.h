@@ -20,6 +20,7 @@
 #include "model/cpu/feed_forward.h"
 #include "model/cpu/head.h"
 #include "model/cpu/layer_embedding.h"
+#include "model/cpu/recurrent.h"
 #include "model/cpu/step.h"
 #include "model/cpu/stream.h"
 #include "model/kv_memory.h"
@@ -70,6 +71,7 @@ class CpuModelRunner : public ModelRunner {
   void Program(int worker);
   void Embed(int worker);
 
+  CpuRecurrent& UnitFor(const Recurrent auto&) { return recurrent_; }
   CpuAttention& UnitFor(const Attention&) { return attention_; }
   CpuFeedForward& UnitFor(const FeedForward&) { return feed_forward_; }
   CpuLayerEmbedding& UnitFor(const LayerEmbedding&) { return layer_embedding_; }
@@ -80,6 +82,7 @@ class CpuModelRunner : public ModelRunner {
   HugeBuffer scratch_;
   CpuStep step_;
   CpuStream stream_;
+  CpuRecurrent recurrent_;
   CpuAttention attention_;
   CpuFeedForward feed_forward_;
   CpuLayerEmbedding layer_embedding_;

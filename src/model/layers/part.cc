@@ -48,6 +48,15 @@ std::optional<KeptKv> Part::Kept() const {
   return std::visit([](const auto& kind) { return kind.Kept(); }, operation);
 }
 
+std::optional<StateShape> Part::State() const {
+  return std::visit(
+      []<typename Kind>(const Kind& kind) -> std::optional<StateShape> {
+        if constexpr (Recurrent<Kind>) return kind.State();
+        return std::nullopt;
+      },
+      operation);
+}
+
 PartCost Part::Cost(uint32_t d_model) const {
   return std::visit([&](const auto& kind) { return kind.Cost(d_model); }, operation);
 }

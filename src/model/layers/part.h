@@ -8,6 +8,7 @@
 //   Check                which settings make sense and suit the kernels
 //   ListTensors          the tensors that it reads, with their shapes
 //   Kept                 what it keeps in the cache
+//   State                what it keeps in place of KV; only recurrent kinds have this
 //   Cost                 its arithmetic for one token
 //   Settings             all that changes its results
 //   Describe             its words in `kvasir inspect`
@@ -29,13 +30,23 @@
 #include "base/status.h"
 #include "kv/layout.h"
 #include "model/layers/attention.h"
+#include "model/layers/delta_rule.h"
 #include "model/layers/feed_forward.h"
 #include "model/layers/layer_embedding.h"
+#include "model/layers/mamba2.h"
+#include "model/layers/short_convolution.h"
 #include "model/layers/statements.h"
 
 namespace kvasir {
 
-using Operation = std::variant<Attention, FeedForward, LayerEmbedding>;
+using Operation =
+    std::variant<Attention, FeedForward, LayerEmbedding, DeltaRule, Mamba2, ShortConvolution>;
+
+// A kind that keeps a state. The weights of its convolution have the role kConvolution.
+template <typename Kind>
+concept Recurrent = requires(const Kind& kind) {
+  kind.State();
+};
 
 struct Part {
   std::string_view norm;  // A constant: the RMS norm's tensor after "blk.<layer>."; empty: none.
@@ -53,6 +64,8 @@ struct Part {
   Status Check(uint32_t context_length) const;
   std::vector<TensorUse> Tensors(uint32_t layer, uint32_t d_model) const;
   std::optional<KeptKv> Kept() const;
+  std::optional<StateShape> State() const;
+  bool keeps_something() const { return Kept().has_value() || State().has_value(); }
   PartCost Cost(uint32_t d_model) const;
   std::vector<ModelSetting> Settings() const;
   std::vector<Phrase> Describe() const;

@@ -48,6 +48,7 @@ struct TensorUse {
   uint32_t file_rows = 0;  // Output features of the whole tensor; 0 marks a vector.
   uint32_t first_row = 0;  // The role has rows [first_row, first_row + rows) of it.
   uint32_t rows = 0;
+  uint32_t vector_count = 1;  // A tensor may hold several vectors, which are read as one span.
 
   bool is_vector() const { return file_rows == 0; }
 };
@@ -65,6 +66,10 @@ class TensorList {
       : layer_(layer), names_(names), out_(out) {}
 
   void Vector(uint32_t role, uint32_t length) { Fused(role, {{role, 0}}, length); }
+  void Vectors(uint32_t role, uint32_t count, uint32_t length) {
+    Vector(role, length);
+    out_.back().vector_count = count;
+  }
   void Matrix(uint32_t role, uint32_t rows, uint32_t cols) { Fused(role, {{role, rows}}, cols); }
   // One matrix of the file, with the name of `role`, whose rows serve several roles in turn.
   void Fused(uint32_t role, std::initializer_list<Rows> pieces, uint32_t cols);

@@ -11,6 +11,7 @@
 #include "base/check.h"
 #include "kernels/weights/format.h"
 #include "model/reference/matmul.h"
+#include "model/reference/recurrent.h"
 
 namespace kvasir {
 namespace {
@@ -126,7 +127,7 @@ class ReferenceModel::Pass {
   Rows Logits(std::span<const uint32_t> positions) const {
     Rows rows;
     for (const uint32_t position : positions) rows.push_back(x_[position]);
-    Normalize(rows, kOutputNormTensor);
+    Normalize(rows, config_.output_norm);
     const GgufTensor& head = Tensor(config_.head_tensor());
     Rows logits;
     ReferenceMatMul(head, Tiled(rows), threads_, logits);
@@ -145,7 +146,7 @@ class ReferenceModel::Pass {
 
   std::vector<float> Vector(std::string_view name) const {
     const GgufTensor& tensor = Tensor(name);
-    std::vector<float> values(tensor.cols());
+    std::vector<float> values(tensor.rows() * tensor.cols());
     DequantizeRow(tensor.format, tensor.bytes, values);
     return values;
   }
@@ -417,6 +418,14 @@ class ReferenceModel::Pass {
       }
     });
     return Times(Tiled(gate), FeedForward::kDown);
+  }
+
+  template <Recurrent Kind>
+  Rows Compute(const Kind& kind, const TiledRows& h) const {
+    const RecurrentOperands operands = {[&](uint32_t role) { return Times(h, role); },
+                                        [&](uint32_t role) { return Vector(Use(role).name); },
+                                        config_.norm_eps};
+    return Times(Tiled(ReferenceRecurrence(kind, operands)), Kind::kOutput);
   }
 
   const GgufFile& file_;

@@ -1,0 +1,35 @@
+// LFM2 and LFM2.5: most layers have a short convolution in place of attention, and the others
+// attention as Qwen3 has it. With experts, the first layers are dense, and the router's scores are
+// sigmoids with a bias for the choice. Source: LFM2 technical report, arXiv:2511.23404.
+#include "model/config/architecture.h"
+#include "model/config/recurrent_keys.h"
+#include "model/config/rope_scaling.h"
+
+namespace kvasir {
+namespace {
+
+StatusOr<ModelConfig> ReadLfm2Layers(const GgufFile& file, std::string_view name) {
+  KV_ASSIGN_OR_RETURN(CommonConfig common, ReadHybridConfig(file, name));
+  common.model.output_norm = "token_embd_norm.weight";  // Despite its name, it comes last.
+  common.attention.rope.pairing = RopePairing::kHalves;
+  common.attention.qk_norm = true;
+  KV_RETURN_IF_ERROR(ReadRopeScaling(file, name, common.attention.rope));
+  KV_RETURN_IF_ERROR(RefuseWindow(file, common.model));
+  KV_ASSIGN_OR_RETURN(const uint32_t taps,
+                      ReadSize(file, fmt::format("{}.shortconv.l_cache", name), kMaxTaps));
+  ModelConfig config = common.Stacked();
+  UseWhereNoKvHeads(ShortConvolution{.width = config.d_model, .taps = taps}, config);
+  return config;
+}
+
+StatusOr<ModelConfig> ReadLfm2(const GgufFile& file, uint32_t) {
+  KV_RETURN_IF_ERROR(RefuseUnsupportedFeatures(file, "lfm2"));
+  return ReadLfm2Layers(file, "lfm2");
+}
+
+}  // namespace
+
+extern const Architecture kLfm2 = {
+    .name = "lfm2", .read_config = ReadLfm2, .rope_tensors = kRopeDivisorsTensor};
+
+}  // namespace kvasir

@@ -1,0 +1,130 @@
+// Random models with recurrent layers, for tests of runners.
+#ifndef KVASIR_MODEL_HYBRID_FOR_TEST_H_
+#define KVASIR_MODEL_HYBRID_FOR_TEST_H_
+
+#include <cmath>
+#include <cstdint>
+#include <memory>
+#include <span>
+#include <string>
+#include <vector>
+
+#include "base/check.h"
+#include "base/rng.h"
+#include "gguf/writer_for_test.h"
+#include "kernels/weights/encoder.h"
+#include "model/config/model_config.h"
+#include "model/cpu/runner.h"
+#include "model/plain_kv_for_test.h"
+#include "model/weights.h"
+
+namespace kvasir {
+
+// One of each kind. The heads have narrow strips too, and their number is no multiple of a panel.
+inline std::vector<Operation> SmallRecurrentKinds() {
+  return {DeltaRule{{.count = 6, .dim = 48, .key_count = 2, .key_dim = 16}, 4},
+          DeltaRule{{.count = 4, .dim = 16, .key_count = 2, .key_dim = 32}, 2, /*grouped=*/true},
+          Mamba2{{.count = 6, .dim = 48, .key_count = 2, .key_dim = 16}, 4},
+          Mamba2{{.count = 2, .dim = 32, .key_count = 1, .key_dim = 32}, kMaxTaps, false},
+          ShortConvolution{.width = 64, .taps = 3}};
+}
+
+// The layers are `recurrent`, attention, and `recurrent` with a feed-forward network.
+class RandomHybrid {
+ public:
+  static constexpr uint32_t kVocab = 48;
+  static constexpr uint32_t kContext = 128;
+
+  explicit RandomHybrid(const Operation& recurrent, WeightFormat format = WeightFormat::kF32,
+                        uint32_t d_model = 64)
+      : config_(Configure(recurrent, d_model)),
+        bytes_(Write(config_, format)),
+        file_(*GgufFile::Parse(BytesOf(bytes_))) {
+    KV_CHECK(CheckModelConfig(file_, config_).ok());
+    WorkerTeam team(1);
+    weights_ = std::make_unique<Weights>(*Weights::Load(file_, config_, team, {}));
+  }
+
+  const ModelConfig& config() const { return config_; }
+  const GgufFile& file() const { return file_; }
+
+  // With PlainMemory for so many sequences of kContext tokens.
+  std::unique_ptr<CpuModelRunner> Runner(WorkerTeam& team, uint32_t sequences) const {
+    const StepLimits limits = {2 * kContext, sequences, 2 * kContext};
+    return *CpuModelRunner::Create(config_, *weights_, PlainMemory(config_, sequences, kContext),
+                                   limits, team);
+  }
+
+  static std::vector<TokenId> Text(uint64_t seed, uint32_t count) {
+    Rng rng(seed);
+    std::vector<TokenId> tokens(count);
+    for (TokenId& token : tokens) token = TokenId{static_cast<int32_t>(rng.Below(kVocab))};
+    return tokens;
+  }
+
+ private:
+  static ModelConfig Configure(const Operation& recurrent, uint32_t d_model) {
+    Attention attention;
+    attention.head_count = attention.kv_head_count = d_model / 32;
+    attention.head_dim = attention.rope.dim = 32;
+    attention.scale = 0.125;
+    FeedForward network;
+    network.width = d_model;
+    ModelConfig config;
+    config.architecture = "hybrid";
+    config.d_model = d_model;
+    config.context_length = kContext;
+    config.vocab_size = kVocab;
+    config.norm_eps = 1e-5f;
+    config.tied_head = true;
+    config.layers = {{{{"attn_norm.weight", recurrent}}},
+                     {{{"attn_norm.weight", attention}}},
+                     {{{"attn_norm.weight", recurrent}, {"ffn_norm.weight", network}}}};
+    return config;
+  }
+
+  static void WriteTensor(const TensorUse& use, WeightFormat format, Rng& rng, GgufWriter& writer) {
+    const uint32_t rows = use.is_vector() ? use.vector_count : use.file_rows;
+    if (use.is_vector()) format = WeightFormat::kF32;
+    const float scale = use.is_vector() ? 0.7f : 1.0f / std::sqrt(static_cast<float>(use.cols));
+    const size_t row_bytes = FileRowBytes(format, use.cols);
+    std::string data(rows * row_bytes, '\0');
+    std::vector<float> row(use.cols);
+    for (uint32_t r = 0; r < rows; ++r) {
+      for (float& value : row) {
+        value = scale * rng.Normal();
+        // From heads that remember the whole text to heads that forget at once.
+        if (use.name.ends_with("ssm_a")) value = -std::exp(3.0f * value - 2.0f);
+      }
+      EncodeRow(format, row,
+                std::as_writable_bytes(std::span(data)).subspan(r * row_bytes, row_bytes));
+    }
+    writer.Tensor(use.name, {use.cols, rows}, TraitsOf(format).gguf_type, data);
+  }
+
+  static std::string Write(const ModelConfig& config, WeightFormat format) {
+    std::vector<TensorUse> uses = {
+        {.name = std::string(kEmbeddingTensor), .cols = config.d_model, .file_rows = kVocab},
+        {.name = std::string(kOutputNormTensor), .cols = config.d_model}};
+    for (uint32_t i = 0; i < config.layer_count(); ++i) {
+      for (const Part& part : config.layers[i].parts) {
+        for (const TensorUse& use : part.Tensors(i, config.d_model)) {
+          if (use.first_row == 0) uses.push_back(use);
+        }
+      }
+    }
+    Rng rng(5);
+    GgufWriter writer;
+    for (const TensorUse& use : uses) WriteTensor(use, format, rng, writer);
+    return writer.Finish();
+  }
+
+  ModelConfig config_;
+  std::string bytes_;
+  GgufFile file_;
+  std::unique_ptr<Weights> weights_;
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_MODEL_HYBRID_FOR_TEST_H_

@@ -1,0 +1,43 @@
+#include "model/layers/delta_rule.h"
+
+namespace kvasir {
+
+Status DeltaRule::Check(uint32_t /*context_length*/) const {
+  KV_RETURN_IF_ERROR(heads.Check());
+  return CheckTaps(taps);
+}
+
+void DeltaRule::ListTensors(uint32_t d_model, TensorList& list) const {
+  list.Matrix(kQkv, heads.channels(), d_model);
+  list.Matrix(kGate, heads.width(), d_model);
+  if (grouped) {
+    list.Matrix(kStrengthAndStep, 2 * heads.count, d_model);
+  } else {
+    list.Matrix(kStrength, heads.count, d_model);
+    list.Matrix(kStep, heads.count, d_model);
+  }
+  list.Vectors(kConvolution, heads.channels(), taps);
+  list.Vector(kStepBias, heads.count);
+  list.Vector(kRate, heads.count);
+  list.Vector(kHeadNorm, heads.dim);
+  list.Matrix(kOutput, d_model, heads.width());
+}
+
+PartCost DeltaRule::Cost(uint32_t d_model) const {
+  const uint64_t keeping =
+      uint64_t{heads.channels() + heads.width() + 2 * heads.count} * d_model + State().macs();
+  return {.matrix_macs = keeping + uint64_t{heads.width()} * d_model, .keeping_macs = keeping};
+}
+
+std::vector<ModelSetting> DeltaRule::Settings() const {
+  return {{"state_head_count", heads.count},    {"state_head_dim", heads.dim},
+          {"state_key_count", heads.key_count}, {"state_key_dim", heads.key_dim},
+          {"convolution_taps", taps},           {"grouped_heads", grouped}};
+}
+
+std::vector<Phrase> DeltaRule::Describe() const {
+  return {{"recurrent", fmt::format("delta rule, {} heads of {} by {}, convolution over {} tokens",
+                                    heads.count, heads.key_dim, heads.dim, taps)}};
+}
+
+}  // namespace kvasir
