@@ -148,6 +148,11 @@ def write(path, answers, template_text="", more_fields=()):
                ("output_norm.weight", (WIDTH,), ones), ("blk.0.attn_norm.weight", (WIDTH,), ones),
                ("blk.0.ffn_norm.weight", (WIDTH,), ones)]
     tensors += [(f"blk.0.{name}.weight", shape, [[0.0] * (shape[0] * shape[1])]) for name, shape in zeros.items()]
+    write_file(path, fields, tensors)
+
+
+def write_file(path, fields, tensors):
+    """Writes a GGUF file. A tensor is its name, its shape with the rows first, and rows of floats."""
     infos, data = b"", b""
     for name, shape, rows in tensors:
         infos += string(name) + struct.pack("<I", len(shape))

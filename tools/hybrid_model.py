@@ -1,0 +1,98 @@
+#!/usr/bin/env python3
+"""Writes a tiny random GGUF model with recurrent layers, for tests of states that need a real runner.
+
+Its tokens are the 256 bytes and the two marks of ChatML, and a greedy answer never ends by itself. Some heads remember
+a long text, so a wrong state changes the logits. The weights are the same on every machine. Needs no packages.
+
+usage: hybrid_model.py MODEL.gguf qwen35|lfm2|granitehybrid
+"""
+import math
+import random
+import sys
+from typing import Any
+
+from scripted_model import ALPHABET, CONTROL, F32, I32, NORMAL, STRING, U32, field, write_file
+
+ARCHITECTURES = ("qwen35", "lfm2", "granitehybrid")  # The delta rule, short convolutions, Mamba-2.
+WIDTH, HEADS, HEAD_DIM, KEY_DIM, TAPS = 64, 2, 32, 32, 4
+CHANNELS = WIDTH + 2 * KEY_DIM
+ATTENDS = (False, True, False)
+MARKS = ["<|im_start|>", "<|im_end|>"]
+TEMPLATE = ("{% for m in messages %}<|im_start|>{{ m.role }}\n{{ m.content }}<|im_end|>\n{% endfor %}"
+            "{% if add_generation_prompt %}<|im_start|>assistant\n{% endif %}")
+
+Shapes = dict[str, tuple[int, ...]]
+
+
+def recurrent_shapes(architecture: str) -> Shapes:
+    if architecture == "lfm2":
+        return {"shortconv.in_proj.weight": (3 * WIDTH, WIDTH), "shortconv.conv.weight": (WIDTH, TAPS),
+                "shortconv.out_proj.weight": (WIDTH, WIDTH)}
+    shapes: Shapes = {"ssm_conv1d.weight": (CHANNELS, TAPS), "ssm_dt.bias": (HEADS,), "ssm_out.weight": (WIDTH, WIDTH)}
+    if architecture == "qwen35":
+        return shapes | {"attn_qkv.weight": (CHANNELS, WIDTH), "attn_gate.weight": (WIDTH, WIDTH), "ssm_a": (HEADS,),
+                         "ssm_alpha.weight": (HEADS, WIDTH), "ssm_beta.weight": (HEADS, WIDTH),
+                         "ssm_norm.weight": (HEAD_DIM,)}
+    return shapes | {"ssm_in.weight": (WIDTH + CHANNELS + HEADS, WIDTH), "ssm_a": (HEADS, 1), "ssm_d": (HEADS, 1),
+                     "ssm_norm.weight": (WIDTH,)}
+
+
+def layer_shapes(architecture: str, attends: bool) -> Shapes:
+    second_norm = "post_attention_norm" if architecture == "qwen35" else "ffn_norm"
+    shapes: Shapes = {"attn_norm.weight": (WIDTH,), f"{second_norm}.weight": (WIDTH,)}
+    shapes |= {f"ffn_{name}.weight": (WIDTH, WIDTH) for name in ("gate", "up", "down")}
+    if not attends:
+        return shapes | recurrent_shapes(architecture)
+    shapes |= {f"attn_{name}.weight": (WIDTH, WIDTH) for name in ("q", "k", "v", "output")}
+    if architecture != "granitehybrid":
+        shapes |= {"attn_q_norm.weight": (HEAD_DIM,), "attn_k_norm.weight": (HEAD_DIM,)}
+    if architecture == "qwen35":
+        shapes["attn_q.weight"] = (2 * WIDTH, WIDTH)  # With the gate.
+    return shapes
+
+
+def values_of(name: str, shape: tuple[int, ...]) -> list[float]:
+    count = math.prod(shape)
+    if name.endswith("ssm_a"):
+        return [-0.001, -0.3]
+    if "norm" in name:
+        return [1.0] * count
+    source, scale = random.Random(name), math.sqrt(12 / shape[-1])
+    values = [(source.random() - 0.5) * scale for _ in range(count)]
+    if name == "output.weight":  # Only printable ASCII has logits other than 0, so answers are text.
+        return [3 * value if 32 <= i // WIDTH < 127 else 0.0 for i, value in enumerate(values)]
+    return values
+
+
+def write(path: str, architecture: str, template: str = TEMPLATE) -> None:
+    tokens = ALPHABET + MARKS
+    sizes: dict[str, Any] = {
+        "context_length": 65536, "embedding_length": WIDTH, "feed_forward_length": WIDTH, "block_count": len(ATTENDS),
+        "attention.head_count": HEADS, "attention.head_count_kv": [HEADS * attends for attends in ATTENDS],
+        "shortconv.l_cache": TAPS, "ssm.conv_kernel": TAPS, "ssm.state_size": KEY_DIM, "ssm.group_count": 1,
+        "ssm.inner_size": WIDTH, "ssm.time_step_rank": HEADS}
+    if architecture == "qwen35":
+        sizes |= {"attention.head_count_kv": HEADS, "full_attention_interval": 2}
+    fields = [field(f"{architecture}.{key}", U32, size) for key, size in sizes.items()] + [
+        field(f"{architecture}.attention.layer_norm_rms_epsilon", F32, 1e-5),
+        field("general.architecture", STRING, architecture), field("general.name", STRING, "hybrid"),
+        field("tokenizer.ggml.model", STRING, "gpt2"), field("tokenizer.ggml.pre", STRING, "gpt-2"),
+        field("tokenizer.ggml.tokens", STRING, tokens), field("tokenizer.ggml.merges", STRING, []),
+        field("tokenizer.ggml.token_type", I32, [NORMAL] * len(ALPHABET) + [CONTROL] * len(MARKS)),
+        field("tokenizer.ggml.eos_token_id", U32, len(tokens) - 1), field("tokenizer.chat_template", STRING, template)]
+    last_norm = "token_embd_norm" if architecture == "lfm2" else "output_norm"
+    shapes: Shapes = {"token_embd.weight": (len(tokens), WIDTH), "output.weight": (len(tokens), WIDTH),
+                      f"{last_norm}.weight": (WIDTH,)}
+    for layer, attends in enumerate(ATTENDS):
+        shapes |= {f"blk.{layer}.{name}": shape for name, shape in layer_shapes(architecture, attends).items()}
+    write_file(path, fields, [(name, shape, [values_of(name, shape)]) for name, shape in shapes.items()])
+
+
+def main() -> None:
+    if len(sys.argv) != 3 or sys.argv[2] not in ARCHITECTURES:
+        sys.exit(__doc__)
+    write(sys.argv[1], sys.argv[2])
+
+
+if __name__ == "__main__":
+    main()
