@@ -84,10 +84,17 @@ Status StrategyRun::Create(const StrategyRunOptions& options) {
   cache.layout = KvLayoutFor(model_.config(), model_.kv().layout().block_tokens, options.types);
   cache.max_sequences = clients;
   cache.max_sequence_tokens = options.context_tokens;
-  cache.block_counts.assign(cache.layout.group_count(), static_cast<uint32_t>(cache.layout.BlocksIn(
-                                                            options.budget_bytes, clients)));
-  KV_ASSIGN_OR_RETURN(runner_,
-                      model_.MakeRunner(cache.layout, cache.block_counts, clients, limits));
+  const uint64_t least = LeastBudget(model_, load_, options);
+  if (cache.layout.has_states() && options.budget_bytes < least) {
+    return InvalidArgument("the budget does not hold one sequence and its recurrent states");
+  }
+  const uint64_t least_block_bytes = least - StateBytes(cache.layout, kLeastStates);
+  cache.states = StateCountsIn(cache.layout, options.budget_bytes, least_block_bytes, clients);
+  const uint64_t block_bytes = options.budget_bytes - StateBytes(cache.layout, cache.states);
+  cache.block_counts.assign(cache.layout.group_count(),
+                            static_cast<uint32_t>(cache.layout.BlocksIn(block_bytes, clients)));
+  KV_ASSIGN_OR_RETURN(runner_, model_.MakeRunner(cache.layout, cache.block_counts, clients, limits,
+                                                 cache.states.slots));
   KV_ASSIGN_OR_RETURN(kv_, KvCache::Create(cache));
   // The cache would reserve less than the context, and the comparison would flatter static.
   if (options.strategy == KvStrategy::kStatic && kv_->max_tokens_alone() < options.context_tokens) {
@@ -211,7 +218,7 @@ uint64_t LeastBudget(LoadedModel& model, const ScriptedLoad& load,
                               ? options.context_tokens
                               : std::min(options.context_tokens, load.longest_tokens);
   return layout.SequenceBlocks(tokens) * layout.block_bytes() +
-         layout.newest_keys_bytes() * load.options.clients;
+         layout.newest_keys_bytes() * load.options.clients + StateBytes(layout, kLeastStates);
 }
 
 StatusOr<StrategyOutcome> RunStrategy(LoadedModel& model, const ScriptedLoad& load,

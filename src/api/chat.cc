@@ -4,6 +4,7 @@
 #include <optional>
 #include <utility>
 
+#include "api/answer_headers.h"
 #include "api/generation_exchange.h"
 #include "api/handlers.h"
 #include "api/system_prompt.h"
@@ -39,7 +40,13 @@ std::optional<ApiError> ReadChat(const ApiCall& call, TokenizedChat* out) {
       model.text->tokenizer().EncodePrompt(out->text, /*add_bos=*/true, stop);
   if (!tokens.ok()) return ErrorFromStatus(tokens.status());
   out->prompt.tokens = *std::move(tokens);
-  if (model.engine->evicts_windows()) {
+  if (model.engine->has_states()) {
+    const AnswerHeaders headers =
+        FindAnswerHeaders(model, request.prompt, now, out->text.view(), out->prompt.tokens);
+    out->prompt.turn_tokens = headers.turn_tokens;
+    out->prompt.header_tokens = headers.header_tokens;
+  }
+  if (model.engine->evicts_windows() || model.engine->has_states()) {
     out->prompt.system_tokens =
         SystemPromptTokens(model, request.prompt, now, out->prompt.tokens, stop);
   }

@@ -16,8 +16,10 @@ namespace kvasir {
 
 struct GenerationPrompt {
   std::vector<TokenId> tokens;
-  uint32_t system_tokens = 0;  // As in GenerateRequest.
-  std::string echo;            // Put in front of each choice's text.
+  uint32_t system_tokens = 0;  // These three as in GenerateRequest.
+  uint32_t turn_tokens = 0;
+  uint32_t header_tokens = 0;
+  std::string echo;  // Put in front of each choice's text.
   bool bos_added = false;
 };
 

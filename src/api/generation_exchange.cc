@@ -132,6 +132,8 @@ GenerateRequest GenerationExchange::RequestFor(size_t index) {
   const bool later = index >= kMaxEnginePrompts;  // It may have to be submitted again.
   request.prompt = explain_ || later ? prompt.tokens : std::move(prompt.tokens);
   request.system_tokens = prompt.system_tokens;
+  request.turn_tokens = prompt.turn_tokens;
+  request.header_tokens = prompt.header_tokens;
   request.root = root_;
   request.no_store = parameters_.no_store;
   request.tenant = call_.tenant;
@@ -315,6 +317,7 @@ RequestSummary GenerationExchange::Total() const {
     total.prompt_tokens += end.prompt_tokens;
     total.cached_tokens += end.cached_tokens;
     total.stored_tokens += end.stored_tokens;
+    total.stateless_tokens += end.stateless_tokens;
     total.generated_tokens += end.generated_tokens;
     total.draft_tokens += end.draft_tokens;
     total.accepted_draft_tokens += end.accepted_draft_tokens;
@@ -351,6 +354,7 @@ Explanation GenerationExchange::Explain(const RequestSummary& total) const {
   explanation.prompt_tokens = total.prompt_tokens;
   explanation.cached_tokens = total.cached_tokens;
   explanation.stored_tokens = total.stored_tokens;
+  if (call_.model->engine->has_states()) explanation.stateless_tokens = total.stateless_tokens;
   if (last_block_.has_value()) explanation.last_block = ToHex(*last_block_);
   explanation.draft_tokens = total.draft_tokens;
   explanation.accepted_draft_tokens = total.accepted_draft_tokens;

@@ -23,6 +23,8 @@ namespace {
 
 // An answer comes between two steps; a step of seconds is not normal.
 constexpr std::chrono::milliseconds kAnswerTime{10'000};
+// For the tokens between two checkpoints, and the wait in the queue.
+constexpr std::chrono::milliseconds kPinComputeTime{600'000};
 // Limits for one turn on the engine thread, so that a step never waits long for it.
 constexpr uint32_t kPageEntries = 64;
 constexpr uint32_t kClearBlocks = 64;
@@ -32,7 +34,8 @@ constexpr uint32_t kMaxShownTokens = 4096;  // In one entry.
 struct Pending : ApiCall {
   explicit Pending(const ApiCall& call) : ApiCall(call) {}
 
-  bool over = false;
+  bool over = false;  // The question that was asked last has got its answer, or an error.
+  std::shared_ptr<TokenStream> stream;  // While a prompt is computed for a pin.
 
   void Fail(const ApiError& error) {
     if (std::exchange(over, true)) return;
@@ -163,6 +166,7 @@ Json EntryJson(const Pending& pending, const Listing& list, size_t index) {
   json["depth"] = entry.depth;
   json["tokens"] = entry.tokens;
   json["bytes"] = entry.bytes;
+  if (pending.model->engine->has_states()) json["state"] = entry.has_state;
   json["uses"] = entry.uses;
   json["last_used_at"] = pending.service.UnixTimeOf(entry.last_use, list.now);
   json["idle_s"] = static_cast<double>(std::max<TimeUs>(0, list.now - entry.last_use)) / 1e6;
@@ -199,6 +203,13 @@ std::optional<ApiError> PinError(const KvPin& pin) {
       return Refused(404, "not_cached",
                      "This prompt is not cached; send a request with it first, then pin it");
     case KvPinOutcome::kOverLimit:
+      if (pin.of_states) {
+        return Refused(409, "pin_limit",
+                       fmt::format("All pins of a key can keep at most {} of the recurrent layers; "
+                                   "{}give the server more --kv-memory",
+                                   Counted(pin.limit, "state"),
+                                   pin.limit == 0 ? "" : "unpin another one first, or "));
+      }
       if (pin.of_window) {
         return Refused(
             409, "pin_limit",
@@ -252,6 +263,90 @@ std::shared_ptr<Wanted> ReadWanted(Pending& pending, KvPrefixRequest* request) {
   return wanted;
 }
 
+// A prompt that leaves a checkpoint at the end of what a pin will keep. Empty if one is near enough.
+std::vector<TokenId> TokensForMissingState(const KvCache& cache, const Wanted& wanted) {
+  std::vector<TokenId> tokens =
+      wanted.hash.has_value() ? cache.listing().Prefix(wanted.root, *wanted.hash) : wanted.tokens;
+  const uint32_t block_tokens = cache.layout().block_tokens;
+  const std::vector<BlockHash> names =
+      wanted.hash.has_value() ? HashBlocks(wanted.root, tokens, block_tokens) : wanted.names;
+  const KvPrompt prompt{wanted.root, tokens, names};
+  const uint32_t cached = cache.MatchKvTokens(prompt);
+  const uint32_t hit = cache.MatchTokens(prompt);
+  if (cached < hit + (hit == 0 ? 1 : 2) * block_tokens) return {};
+  tokens.resize(cached + 1);
+  return tokens;
+}
+
+// Has the engine read a prompt, and then runs `then` on the exchange's strand.
+void ComputeThen(const std::shared_ptr<Pending>& pending, const BlockHash& root,
+                 std::vector<TokenId> tokens, std::function<void()> then) {
+  GenerateRequest request;
+  request.prompt = std::move(tokens);
+  request.root = root;
+  request.tenant = pending->tenant;
+  request.options.max_new_tokens = 1;
+  request.deadline =
+      pending->model->clock->Now() + std::chrono::microseconds(kPinComputeTime).count();
+  pending->exchange->OnDeadline(kPinComputeTime, [weak = std::weak_ptr<Pending>(pending)] {
+    if (const auto alive = weak.lock()) alive->Fail(TimedOut());
+  });
+  const auto listen = [pending, then = std::move(then)] {
+    if (pending->stream == nullptr) return;
+    const TokenStream::Batch news = pending->stream->Take();
+    if (!news.rejected.has_value() && !news.end.has_value()) return;
+    pending->stream.reset();  // Its waker refers to `pending`.
+    if (news.rejected.has_value()) return pending->Fail(ErrorFromStatus(*news.rejected));
+    if (!pending->over) then();
+  };
+  pending->over = false;
+  const StatusOr<Engine::Submitted> submitted = pending->model->engine->Submit(
+      std::move(request), [pending, listen] { pending->exchange->Post(listen); });
+  if (!submitted.ok()) return pending->Fail(ErrorFromStatus(submitted.status()));
+  pending->stream = submitted->stream;
+}
+
+void MakePin(const std::shared_ptr<Pending>& pending, const std::shared_ptr<Wanted>& wanted,
+             TimeUs ttl) {
+  pending->over = false;
+  struct Made {
+    KvPin pin;
+    TimeUs now = 0;
+    KvStrategy strategy{};
+  };
+  auto made = std::make_shared<Made>();
+  const uint32_t owners =
+      static_cast<uint32_t>(std::max<size_t>(1, pending->service.options().api_keys.size()));
+  Ask(
+      pending,
+      [wanted, made, owners, owner = pending->tenant, ttl](KvCache& cache, TimeUs now) {
+        const KvPinTerms terms{now + ttl, owner, owners};
+        made->now = now;
+        made->strategy = cache.strategy();
+        made->pin = wanted->hash.has_value() ? cache.pins().Pin(wanted->root, *wanted->hash, terms)
+                                             : cache.pins().Pin(wanted->prompt(), terms);
+        return true;
+      },
+      [pending, made, ttl](Json* reply) {
+        const KvPin& pin = made->pin;
+        if (!FindsBlocksOfOthers(made->strategy)) {
+          return std::optional<ApiError>(Refused(
+              400, "unsupported",
+              fmt::format("With --kv-strategy {} no request reuses the KV of another, so there is "
+                          "nothing to pin; use shared or paged",
+                          KvStrategyName(made->strategy))));
+        }
+        if (std::optional<ApiError> error = PinError(pin)) return error;
+        *reply = {{"object", "kv.pin"},
+                  {"hash", ToHex(pin.hash)},
+                  {"tokens", pin.tokens},
+                  {"blocks", pin.blocks}};
+        (*reply)["expires_at"] = pending->service.UnixTimeOf(made->now + ttl, made->now);
+        (*reply)["ttl_s"] = static_cast<double>(ttl) / 1e6;
+        return std::optional<ApiError>();
+      });
+}
+
 }  // namespace
 
 void HandleKvList(const ApiCall& call) {
@@ -292,6 +387,7 @@ void HandleKvFind(const ApiCall& call) {
   struct Found {
     std::shared_ptr<StoreSearch> search;
     uint32_t memory = 0;
+    uint32_t kv_tokens = 0;
     StoredTokens stored;
   };
   auto found = std::make_shared<Found>();
@@ -306,9 +402,10 @@ void HandleKvFind(const ApiCall& call) {
           found->stored = *stored;
         }
         found->memory = cache.MatchTokens(wanted->prompt());
+        if (cache.layout().has_states()) found->kv_tokens = cache.MatchKvTokens(wanted->prompt());
         return true;
       },
-      [wanted, found](Json* reply) {
+      [pending, wanted, found](Json* reply) {
         *reply = {{"object", "kv.find"},
                   {"prompt_tokens", wanted->tokens.size()},
                   {"cached_tokens",
@@ -316,6 +413,9 @@ void HandleKvFind(const ApiCall& call) {
                     {"host", found->stored.host},
                     {"disk", found->stored.disk},
                     {"remote", found->stored.remote}}}};
+        if (pending->model->engine->has_states()) {
+          (*reply)["tokens_without_state"] = found->kv_tokens - found->memory;
+        }
         return std::nullopt;
       });
 }
@@ -325,42 +425,17 @@ void HandleKvPin(const ApiCall& call) {
   KvPrefixRequest request;
   const std::shared_ptr<Wanted> wanted = ReadWanted(*pending, &request);
   if (wanted == nullptr) return;
-  struct Made {
-    KvPin pin;
-    TimeUs now = 0;
-    KvStrategy strategy{};
-  };
-  auto made = std::make_shared<Made>();
-  const uint32_t owners =
-      static_cast<uint32_t>(std::max<size_t>(1, call.service.options().api_keys.size()));
-  Ask(
+  const auto pin = [pending, wanted, ttl = request.ttl_us] { MakePin(pending, wanted, ttl); };
+  if (!call.model->engine->has_states()) return pin();
+  auto tokens = std::make_shared<std::vector<TokenId>>();
+  AskThen(
       pending,
-      [wanted, made, owners, owner = call.tenant, ttl = request.ttl_us](KvCache& cache,
-                                                                        TimeUs now) {
-        const KvPinTerms terms{now + ttl, owner, owners};
-        made->now = now;
-        made->strategy = cache.strategy();
-        made->pin = wanted->hash.has_value() ? cache.pins().Pin(wanted->root, *wanted->hash, terms)
-                                             : cache.pins().Pin(wanted->prompt(), terms);
+      [wanted, tokens](const KvCache& cache, TimeUs) {
+        *tokens = TokensForMissingState(cache, *wanted);
         return true;
       },
-      [pending, made, ttl = request.ttl_us](Json* reply) {
-        const KvPin& pin = made->pin;
-        if (!FindsBlocksOfOthers(made->strategy)) {
-          return std::optional<ApiError>(Refused(
-              400, "unsupported",
-              fmt::format("With --kv-strategy {} no request reuses the KV of another, so there is "
-                          "nothing to pin; use shared or paged",
-                          KvStrategyName(made->strategy))));
-        }
-        if (std::optional<ApiError> error = PinError(pin)) return error;
-        *reply = {{"object", "kv.pin"},
-                  {"hash", ToHex(pin.hash)},
-                  {"tokens", pin.tokens},
-                  {"blocks", pin.blocks}};
-        (*reply)["expires_at"] = pending->service.UnixTimeOf(made->now + ttl, made->now);
-        (*reply)["ttl_s"] = static_cast<double>(ttl) / 1e6;
-        return std::optional<ApiError>();
+      [pending, wanted, tokens, pin] {
+        tokens->empty() ? pin() : ComputeThen(pending, wanted->root, std::move(*tokens), pin);
       });
 }
 

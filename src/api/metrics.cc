@@ -115,6 +115,30 @@ void AppendKv(const EngineSnapshot& engine, PrometheusText* out) {
              engine.depth_cost);
 }
 
+// Only for a model with recurrent layers.
+void AppendStates(const EngineSnapshot& engine, PrometheusText* out) {
+  const EngineSnapshot::States& states = engine.states;
+  const EngineSnapshot::Group& slots = states.slots;
+  if (slots.blocks == 0) return;
+  out->Begin("kvasir_kv_state_slots", MetricType::kGauge,
+             "Slots for states of recurrent layers that are free, cached or in use");
+  out->Sample(slots.free_blocks, {{"state", "free"}});
+  out->Sample(slots.evictable_blocks, {{"state", "cached"}});
+  out->Sample(slots.blocks - slots.free_blocks - slots.evictable_blocks, {{"state", "in_use"}});
+  out->Gauge("kvasir_kv_state_bytes", "Size of one state", states.bytes);
+  out->Gauge("kvasir_kv_checkpoint_distance_tokens",
+             "Tokens between the checkpoints of a long text", states.distance);
+  out->Counter("kvasir_kv_checkpoints_total", "States that were computed and cached",
+               states.checkpoints.taken);
+  out->Counter("kvasir_kv_skipped_checkpoints_total",
+               "States that were not cached for lack of a slot", states.checkpoints.skipped);
+  out->Counter("kvasir_kv_state_evictions_total", "States evicted", states.evictions);
+  out->Counter(
+      "kvasir_engine_tokens_without_state_total",
+      "Prompt tokens whose KV was cached, but which were computed again for lack of a state",
+      engine.scheduler.stateless_tokens);
+}
+
 void AppendStores(const EngineSnapshot& engine, const std::vector<StoreState>& stores,
                   PrometheusText* out) {
   if (stores.empty()) return;
@@ -332,6 +356,7 @@ std::string ApiMetrics::Render(std::string_view model_name,
   if (engine.has_value()) {
     AppendScheduler(*engine, &out);
     AppendKv(*engine, &out);
+    AppendStates(*engine, &out);
     AppendStores(*engine, stores, &out);
     AppendVllmNames(*engine, labels, &out);
     AppendRetiredMetrics(*engine, &out);

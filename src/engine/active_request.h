@@ -81,8 +81,9 @@ struct ActiveRequest {
 };
 
 inline KvPrompt Choice::prompt() const {
-  const std::vector<BlockHash>& names = own_names.empty() ? request->want.names : own_names;
-  return {request->want.root, sequence->known(), names, request->want.system_tokens};
+  const GenerateRequest& want = request->want;
+  return {want.root,          sequence->known(), own_names.empty() ? want.names : own_names,
+          want.system_tokens, want.turn_tokens,  want.header_tokens};
 }
 
 }  // namespace kvasir

@@ -125,12 +125,31 @@ Choice* Admission::NextInLine(TimeUs now) {
 bool Admission::WaitsForAnother(Choice& choice) {
   const GenerateRequest& want = choice.request->want;
   if (in_flight_.empty() || want.prompt_logprobs) return false;
-  const uint32_t block = kv_.MatchTokens(choice.prompt()) / kv_.layout().block_tokens;
+  const uint32_t block = AwaitableBlock(choice);
   const Choice* owner = block < want.names.size() ? in_flight_.OwnerOf(want.names[block]) : nullptr;
   if (owner == nullptr || owner == &choice) return false;
   choice.awaited = want.names[block];
-  if (owner->state == Choice::State::kRunning) ++counters_.dedupe_waits;
+  if (owner->state != Choice::State::kRunning) return true;
+  ++counters_.dedupe_waits;
+  if (Checkpoints* checkpoints = kv_.checkpoints()) {
+    checkpoints->Request(owner->kv, (block + 1) * kv_.layout().block_tokens);
+  }
   return true;
+}
+
+// The block that a choice waits for if it is in flight: the first that the cache lacks. With states
+// only a checkpoint helps, so it is the last block in flight at whose end the choice could start.
+uint32_t Admission::AwaitableBlock(const Choice& choice) const {
+  const uint32_t block_tokens = kv_.layout().block_tokens;
+  const uint32_t first = kv_.MatchTokens(choice.prompt()) / block_tokens;
+  if (!kv_.layout().has_states()) return first;
+  const std::vector<BlockHash>& names = choice.request->want.names;
+  const auto count = static_cast<uint32_t>(names.size());
+  for (uint32_t block = std::min(count, (choice.known_tokens() - 1) / block_tokens);
+       block-- > first;) {
+    if (in_flight_.OwnerOf(names[block]) != nullptr) return block;
+  }
+  return count;
 }
 
 bool Admission::WaitsForStores(Choice& choice, TimeUs now) {
@@ -218,6 +237,10 @@ void Admission::CountStart(Choice& choice, TimeUs now) {
     left -= *each;
   }
   summary.stored_tokens = stored;
+  if (kv_.layout().has_states() && !request.want.prompt_logprobs) {
+    summary.stateless_tokens = std::max(kv_.MatchKvTokens(choice.prompt()), computed) - computed;
+  }
+  counters_.stateless_tokens += summary.stateless_tokens;
   counters_.prompt_tokens += summary.prompt_tokens;
   counters_.cached_tokens += summary.cached_tokens;
   counters_.stored_tokens += stored;

@@ -7,7 +7,8 @@
 //   tenant, then by arrival. Waiting improves the priority by one per ageing_us, up to the best
 //   that waits or runs. A choice that was admitted by ageing keeps the better rank.
 // - A choice whose next block is in flight for another one waits for that block. It holds no memory
-//   meanwhile, and others may overtake it.
+//   meanwhile, and others may overtake it. With recurrent layers it asks the other one for a
+//   checkpoint after the last block that both have, and waits for that.
 // - A choice whose KV a store has waits while it is loaded, if that is expected to be faster than
 //   computing it (engine/store_loader.h).
 // - A choice that does not fit the KV memory holds up those behind it.
@@ -69,6 +70,7 @@ class Admission {
   bool WaitsForMoreRequests(TimeUs now);
   Choice* NextInLine(TimeUs now);
   bool WaitsForAnother(Choice& choice);
+  uint32_t AwaitableBlock(const Choice& choice) const;
   bool WaitsForStores(Choice& choice, TimeUs now);
   void InheritPriorities(TimeUs now);
   Choice* WorstRunning() const;

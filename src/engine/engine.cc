@@ -34,6 +34,7 @@ Engine::Engine(const Options& options, ModelRunner& runner, KvCache& kv, const T
   KV_CHECK_LE(options.scheduler.max_batch, runner.limits().max_sequences);
   KV_CHECK_LE(options.scheduler.max_logits_rows, runner.limits().max_logits_rows);
   latest_.max_batch = options.scheduler.max_batch;
+  if (has_states()) latest_.max_batch = std::min(latest_.max_batch, kv.max_computing());
   latest_.evict = kv.evict();
   tokens_.reserve(options.scheduler.max_batch + options.scheduler.max_logits_rows);
   PublishSnapshot(0, 0);
@@ -259,9 +260,16 @@ void Engine::PublishSnapshot(uint64_t rows, TimeUs elapsed_us) {
   now.kv = kv_.counters();
   now.kv_usage = kv_.usage();
   now.group_count = kv_.layout().group_count();
-  for (uint32_t group = 0; group < now.group_count; ++group) {
-    now.groups[group] = {kv_.block_count(group), kv_.free_blocks(group),
-                         kv_.evictable_blocks(group)};
+  const auto blocks_of = [&](uint32_t group) {
+    return EngineSnapshot::Group{kv_.block_count(group), kv_.free_blocks(group),
+                                 kv_.evictable_blocks(group)};
+  };
+  for (uint32_t group = 0; group < now.group_count; ++group) now.groups[group] = blocks_of(group);
+  if (const Checkpoints* checkpoints = kv_.checkpoints()) {
+    const KvLayout& layout = kv_.layout();
+    now.states = {blocks_of(layout.state_group()), layout.state_slot_bytes(),
+                  layout.checkpoint_distance(), now.kv.evictions[layout.state_group()],
+                  checkpoints->counters()};
   }
   if (rows > 0) {
     now.last_step_rows = rows;

@@ -46,6 +46,15 @@ struct EngineSnapshot {
   };
   std::array<Group, kMaxKvGroups> groups{};
   uint32_t group_count = 0;
+  // For a model with recurrent layers; otherwise zeros.
+  struct States {
+    Group slots;
+    uint64_t bytes = 0;     // Of one slot.
+    uint32_t distance = 0;  // As KvLayout::checkpoint_distance.
+    uint64_t evictions = 0;
+    CheckpointCounters checkpoints;
+  };
+  States states;
   uint32_t max_batch = 0;
   KvEvict evict = KvEvict::kGdsf;
   uint64_t last_step_rows = 0;
@@ -108,6 +117,7 @@ class Engine {
   const std::vector<BlockStore*>& stores() const { return stores_.stores(); }
   // As KvCache::evicts_windows, which never changes.
   bool evicts_windows() const { return kv_.evicts_windows(); }
+  bool has_states() const { return kv_.layout().has_states(); }
 
   // As of the end of the last step. Neither waits for the engine nor makes it wait.
   EngineSnapshot snapshot() const { return snapshot_.Read(); }

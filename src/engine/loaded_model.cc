@@ -20,7 +20,31 @@ namespace {
 struct KvSize {
   std::vector<uint32_t> block_counts;  // By group.
   uint32_t context_tokens = 0;
+  StateCounts states;
 };
+
+// What `max_sequences` of the longest sequences need. States get half of the memory.
+uint64_t WantedKvBytes(const KvLayout& layout, uint64_t context_tokens, uint32_t max_sequences) {
+  const uint64_t blocks = layout.SequenceBlocks(context_tokens) * layout.block_bytes();
+  return max_sequences *
+         (layout.newest_keys_bytes() +
+          (layout.has_states() ? 2 * (blocks + StateBytes(layout, kLeastStates)) : blocks));
+}
+
+// For messages: the part of the memory that no block can have.
+std::string FixedKvBytesText(const KvLayout& layout, uint32_t max_sequences) {
+  std::string text;
+  if (layout.staged()) {
+    text =
+        fmt::format(" ({} of them for the newest keys of {})",
+                    layout.newest_keys_bytes() * max_sequences, Counted(max_sequences, "sequence"));
+  }
+  if (layout.has_states()) {
+    text += fmt::format(" ({} of them for the states of recurrent layers)",
+                        StateBytes(layout, kLeastStates));
+  }
+  return text;
+}
 
 StatusOr<KvSize> SizeKv(const LoadedModelOptions& options, const ModelConfig& config,
                         const KvLayout& layout) {
@@ -34,39 +58,34 @@ StatusOr<KvSize> SizeKv(const LoadedModelOptions& options, const ModelConfig& co
   const uint64_t wanted_context =
       options.context_tokens == 0 ? config.context_length : options.context_tokens;
   const uint32_t step_tokens = options.limits.max_rows;
-  const uint64_t wanted_bytes =
-      layout.SequenceBlocks(wanted_context) * options.max_sequences * layout.block_bytes();
+  const uint64_t wanted_bytes = WantedKvBytes(layout, wanted_context, options.max_sequences);
   const uint64_t newest_bytes = layout.newest_keys_bytes() * options.max_sequences;
-  const uint64_t bytes = options.kv_bytes != 0
-                             ? options.kv_bytes
-                             : std::min(wanted_bytes + newest_bytes, options.kv_bytes_cap);
-  const std::string newest =
-      newest_bytes == 0 ? std::string()
-                        : fmt::format(" ({} of them for the newest keys of {})", newest_bytes,
-                                      Counted(options.max_sequences, "sequence"));
-  const uint64_t block_bytes = bytes - std::min(bytes, newest_bytes);
+  const uint64_t bytes =
+      options.kv_bytes != 0 ? options.kv_bytes : std::min(wanted_bytes, options.kv_bytes_cap);
+  const std::string newest = FixedKvBytesText(layout, options.max_sequences);
+  const uint64_t least_states = StateBytes(layout, kLeastStates);
+  const uint64_t block_bytes = bytes - std::min(bytes, newest_bytes + least_states);
   // Only a context that was asked for takes memory from the windows, and so from short requests.
   const uint64_t least_context = std::max(options.context_tokens, 1u);
   const uint64_t least = KvSequenceBytes(layout, least_context, step_tokens);
+  const uint64_t needed = least + newest_bytes + least_states;
   if (block_bytes < KvSequenceBytes(layout, 1, step_tokens)) {
     // Advise enough for the context that was asked for. Otherwise the next start would fail, too.
     const bool any_context = options.context_tokens == 0;
     const std::string purpose =
         any_context ? "" : fmt::format(" for a context of {} tokens", wanted_context);
     std::string fewer;  // Sequences, whose newest keys then leave room.
-    if (newest_bytes > 0 && bytes > least) {
-      const uint64_t fit = (bytes - least) / layout.newest_keys_bytes();
+    if (newest_bytes > 0 && bytes > least + least_states) {
+      const uint64_t fit = (bytes - least - least_states) / layout.newest_keys_bytes();
       if (fit > 0)
         fewer =
             fmt::format(", or no more than {} at a time (--max-batch)", Counted(fit, "sequence"));
     }
     return InvalidArgument(
         "KV memory of {} is too small; this model needs at least {}{}{}: give --kv-memory {}{}",
-        Counted(bytes, "byte"), least + newest_bytes, newest, purpose,
-        SizeForAtLeast(least + newest_bytes), fewer);
+        Counted(bytes, "byte"), needed, newest, purpose, SizeForAtLeast(needed), fewer);
   }
   if (block_bytes < least) {
-    const uint64_t needed = least + newest_bytes;
     const uint64_t most_context = KvSequenceTokens(layout, block_bytes, step_tokens);
     return InvalidArgument(
         "a context of {} tokens needs {} bytes of KV memory{}, but there are only {}: give "
@@ -75,9 +94,12 @@ StatusOr<KvSize> SizeKv(const LoadedModelOptions& options, const ModelConfig& co
         options.context_advice.empty() ? fmt::format("--ctx {}", most_context)
                                        : options.context_advice);
   }
-  std::vector<uint32_t> counts = KvBlockCounts(layout, block_bytes, least_context, step_tokens);
+  const StateCounts states =
+      StateCountsIn(layout, bytes - newest_bytes, least, options.max_sequences);
+  std::vector<uint32_t> counts = KvBlockCounts(
+      layout, bytes - newest_bytes - StateBytes(layout, states), least_context, step_tokens);
   const uint64_t context = std::min(wanted_context, layout.SequenceTokens(counts[0]));
-  return KvSize{std::move(counts), static_cast<uint32_t>(context)};
+  return KvSize{std::move(counts), static_cast<uint32_t>(context), states};
 }
 
 KvRope RopeOf(const ModelConfig& config, const KvGroup& group) {
@@ -152,28 +174,30 @@ Status LoadedModel::CreateRunner(const LoadedModelOptions& options) {
   cache.layout = KvLayoutFor(config_, options.block_tokens, options.kv_types);
   KV_ASSIGN_OR_RETURN(const KvSize size, SizeKv(options, config_, cache.layout));
   cache.block_counts = size.block_counts;
+  cache.states = size.states;
   cache.evict = options.kv_evict;
   cache.max_sequences = options.max_sequences + options.held_prefixes;
   cache.max_sequence_tokens = size.context_tokens;
   memory_limits_context_ =
       options.context_tokens == 0 && size.context_tokens < config_.context_length;
-  KV_ASSIGN_OR_RETURN(
-      runner_, MakeRunner(cache.layout, cache.block_counts, cache.max_sequences, options.limits));
+  KV_ASSIGN_OR_RETURN(runner_, MakeRunner(cache.layout, cache.block_counts, cache.max_sequences,
+                                          options.limits, size.states.slots));
   KV_ASSIGN_OR_RETURN(kv_, KvCache::Create(cache));
   newest_keys_bytes_ = cache.layout.newest_keys_bytes() * options.max_sequences;
-  kv_bytes_ = kv_->usage().total + newest_keys_bytes_;
+  kv_bytes_ = kv_->usage().total + newest_keys_bytes_ +
+              StateBytes(cache.layout, {0, size.states.computing});
   return OkStatus();
 }
 
 StatusOr<std::unique_ptr<ModelRunner>> LoadedModel::MakeRunner(
     const KvLayout& layout, std::span<const uint32_t> block_counts, uint32_t max_sequences,
-    const StepLimits& limits) {
+    const StepLimits& limits, uint32_t state_count) {
   if (gpu_ != nullptr) {
     return GpuModelRunner::Create(config_, *weights_, gpu_weights_, layout, block_counts,
                                   max_sequences, limits, *gpu_);
   }
   // Some of the `max_sequences` may never have newest keys: memory that is not touched is free.
-  StatusOr<KvMemory> memory = KvMemory::Allocate(layout, block_counts, max_sequences);
+  StatusOr<KvMemory> memory = KvMemory::Allocate(layout, block_counts, max_sequences, state_count);
   if (!memory.ok()) {
     return ResourceExhausted("cannot allocate the KV memory: {}; lower --kv-memory or --ctx",
                              MessageOf(memory.status()));
@@ -228,15 +252,16 @@ std::string LoadedModel::AdviceFor(uint64_t tokens) const {
     return fmt::format("the model's context is {}, and no option makes it longer", longest);
   }
   const KvLayout& layout = kv_->layout();
-  const uint64_t needed =
-      KvSequenceBytes(layout, tokens, runner_->limits().max_rows) + newest_keys_bytes_;
+  const uint64_t needed = KvSequenceBytes(layout, tokens, runner_->limits().max_rows) +
+                          newest_keys_bytes_ + StateBytes(layout, kLeastStates);
   if (!memory_limits_context_ || needed <= kv_bytes_) {
     return fmt::format("give --ctx {} (the model's context is {})", tokens, longest);
   }
-  // Windows save memory only for a context that was asked for.
-  const bool windows_save =
+  // Windows and states give up memory only for a context that was asked for.
+  const bool needs_context =
+      layout.has_states() ||
       needed - newest_keys_bytes_ < layout.SequenceBlocks(tokens) * layout.block_bytes();
-  const std::string context = windows_save ? fmt::format("--ctx {} and ", tokens) : "";
+  const std::string context = needs_context ? fmt::format("--ctx {} and ", tokens) : "";
   const bool least = layout.types == KvTypes{KvType::kInt4, KvType::kInt4};
   return fmt::format("give {}--kv-memory {}{} (it is {}; the model's context is {})", context,
                      SizeForAtLeast(needed), least ? "" : ", or a smaller --kv-type",

@@ -74,11 +74,12 @@ class LoadedModel {
   // The same runner, if it computes on the CPU; otherwise null.
   CpuModelRunner* cpu_runner() { return dynamic_cast<CpuModelRunner*>(runner_.get()); }
   // Another runner for the same weights, with KV memory of its own: `block_counts` by KV group, for sequences
-  // whose ids are below `max_sequences`. The model must outlive it.
+  // whose ids are below `max_sequences`, and `state_count` as in KvMemory::Allocate. The model must outlive it.
   StatusOr<std::unique_ptr<ModelRunner>> MakeRunner(const KvLayout& layout,
                                                     std::span<const uint32_t> block_counts,
                                                     uint32_t max_sequences,
-                                                    const StepLimits& limits);
+                                                    const StepLimits& limits,
+                                                    uint32_t state_count = 0);
   gpu::Device* gpu() const { return gpu_.get(); }  // Null: the CPU computes.
   KvCache& kv() { return *kv_; }
   // What computing with the model costs, for an engine.
@@ -86,7 +87,7 @@ class LoadedModel {
   uint32_t context_tokens() const { return kv_->max_sequence_tokens(); }
   // True if only the KV memory keeps sequences from being as long as model and options allow.
   bool memory_limits_context() const { return memory_limits_context_; }
-  // All of the KV memory: blocks, and the newest keys of sequences if the layout stages keys.
+  // All of the KV memory: blocks, states, and the newest keys and inputs of sequences.
   uint64_t kv_bytes() const { return kv_bytes_; }
   // Advice to a user whose sequence of `tokens` does not fit, as the end of a message:
   // "give --ctx 300 (the model's context is 8192)", or why nothing helps.

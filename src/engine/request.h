@@ -28,7 +28,9 @@ enum class RequestId : uint64_t {};
 struct GenerateRequest {
   RequestId id{};
   std::vector<TokenId> prompt;
-  uint32_t system_tokens = 0;    // Where the prompt's system messages and tools end; 0: not known.
+  uint32_t system_tokens = 0;  // Where the prompt's system messages and tools end; 0: not known.
+  uint32_t turn_tokens = 0;    // These two as in KvPrompt.
+  uint32_t header_tokens = 0;
   BlockHash root{};              // Names model, KV format and tenant. Only equal roots share KV.
   bool no_store = false;         // Neither finds cached KV nor leaves any for others.
   std::vector<BlockHash> names;  // HashBlocks(root, prompt); Engine::Submit fills them in.
@@ -83,6 +85,8 @@ struct RequestSummary {
   uint32_t prompt_tokens = 0;
   uint32_t cached_tokens = 0;  // Prompt tokens that were in the cache when choice 0 was admitted.
   StoredTokens stored_tokens;  // Part of cached_tokens: loaded from a store for this request.
+  // Tokens after those whose KV was cached too, but not the state of the recurrent layers.
+  uint32_t stateless_tokens = 0;
   // Where the prompt left the cached branch that it followed longest, and whether both continue
   // with the same text there, but cut into different tokens. That happens when a client sends
   // generated text back and it is tokenized again.

@@ -14,6 +14,12 @@ namespace {
 // that offer blocks.
 constexpr TimeUs kLoadingTurnUs = 200, kSavingTurnUs = 1'000;
 
+// The memory for states may allow fewer sequences than the options do.
+SchedulerOptions WithinMemory(SchedulerOptions options, const KvCache& kv) {
+  if (kv.layout().has_states()) options.max_batch = std::min(options.max_batch, kv.max_computing());
+  return options;
+}
+
 }  // namespace
 
 Scheduler::Scheduler(const SchedulerOptions& options, const StepCost::Options& cost, KvCache& kv,
@@ -25,8 +31,8 @@ Scheduler::Scheduler(const SchedulerOptions& options, const StepCost::Options& c
       cost_(cost),
       loader_(stores, kv, cost_, in_flight_, store_commands_),
       saver_(stores.kinds.size(), kv, store_commands_),
-      admission_(options, kv, in_flight_, loader_, saver_, counters_),
-      planner_(options, kv, cost_, admission_, plan_) {}
+      admission_(WithinMemory(options, kv), kv, in_flight_, loader_, saver_, counters_),
+      planner_(WithinMemory(options, kv), kv, cost_, admission_, plan_) {}
 
 // Requests come and go.
 
@@ -221,7 +227,6 @@ void Scheduler::Commit(std::span<const SampledToken> tokens, std::span<const Sam
     event.hidden = scores[i].hidden;
     outcome->events.push_back({plan_.scores[i].request, std::move(event)});
   }
-  const uint32_t block_tokens = kv_.layout().block_tokens;
   size_t next_sample = 0;
   for (size_t i = 0; i < plan_.batch.sequences.size(); ++i) {
     Choice& choice = *planner_.planned()[i];
@@ -232,10 +237,10 @@ void Scheduler::Commit(std::span<const SampledToken> tokens, std::span<const Sam
     const size_t samples = CountSamples(choice, next_sample);
     const size_t taken =
         samples == 0 ? 0 : TakeSamples(choice, tokens.subspan(next_sample, samples), now, outcome);
+    const uint32_t passed_blocks = kv_.passed_blocks(choice.kv);
     // Only the KV before the newest token may ever be seen: that of wrong guesses is written over.
     kv_.Commit(choice.kv, sequence.tokens.first(sequence.tokens.size() - samples + taken));
-    in_flight_.Remove(choice, request.want.names, sequence.start / block_tokens,
-                      kv_.computed(choice.kv) / block_tokens);
+    in_flight_.Remove(choice, request.want.names, passed_blocks, kv_.passed_blocks(choice.kv));
     if (samples == 0) continue;
     next_sample += samples;
     const bool first = choice.index == 0 && !request.siblings_started;

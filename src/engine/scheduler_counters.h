@@ -45,6 +45,7 @@ struct SchedulerCounters {
   uint64_t prompt_tokens = 0;          // Summed over admitted requests.
   uint64_t cached_tokens = 0;          // Part of prompt_tokens: found in the cache.
   StoredTokens stored_tokens;          // Part of cached_tokens: loaded from a store.
+  uint64_t stateless_tokens = 0;       // Part of prompt_tokens: their KV was cached, but no state.
   uint64_t computed_tokens = 0;        // Rows of all steps.
   uint64_t draft_tokens = 0;           // The guesses among those tokens,
   uint64_t accepted_draft_tokens = 0;  // and how many of them were right.

@@ -59,8 +59,9 @@ struct Result {
 class Harness {
  public:
   // `small_windows`: three to five KV groups, and those with a window have few blocks.
+  // `states`: a recurrent layer, from one slot upwards.
   Harness(KvStrategy strategy, uint64_t seed, const Tokenizer& tokenizer,
-          bool small_windows = false)
+          bool small_windows = false, bool states = false)
       : rng_(seed), tokenizer_(tokenizer) {
     FakeModelRunner::Options fake;
     fake.vocab_size = kPropertyVocab;
@@ -85,6 +86,13 @@ class Harness {
     repetition_ = static_cast<float>(rng_.Below(3)) * 4.0f;
     fake.limits = {options_.max_batch_tokens, options_.max_batch, options_.max_logits_rows};
     fake.copies_late = rng_.Below(2) == 0;
+    if (states) {
+      fake.state_bytes = 64 * rng_.Between(1, 100);  // Up to seven pieces.
+      kv_.states.computing = static_cast<uint32_t>(rng_.Between(1, options_.max_batch));
+      kv_.states.slots =
+          kv_.states.computing + static_cast<uint32_t>(rng_.Below(4) * rng_.Below(8));
+      fake.state_count = kv_.states.slots;
+    }
     fake_ = fake;
     kv_.strategy = strategy;
     kv_.layout = FakeModelRunner(fake).kv_layout();
@@ -147,6 +155,7 @@ class Harness {
   bool has_store() const { return store_ != nullptr; }
   const SchedulerCounters& counters() const { return scheduler_->counters(); }
   const KvCounters& kv_counters() const { return cache_->counters(); }
+  const CheckpointCounters& checkpoints() const { return cache_->checkpoints()->counters(); }
   uint64_t largest_only_samples() const { return largest_only_samples_; }
 
  private:
@@ -315,7 +324,7 @@ class Harness {
     }
     cache_->CheckInvariants();
     EXPECT_EQ(cache_->open_sequences(), 0u);
-    for (uint32_t group = 0; group < kv_.layout.group_count(); ++group) {
+    for (uint32_t group = 0; group < kv_.layout.stored_group_count(); ++group) {
       EXPECT_EQ(cache_->free_blocks(group) + cache_->evictable_blocks(group),
                 cache_->block_count(group))
           << "blocks leaked in group " << group;
@@ -483,6 +492,35 @@ TEST_P(SchedulerProperty, ManyGroupsWithFewWindowBlocksChangeNoText) {
   EXPECT_GT(preemptions, kSeeds);
   EXPECT_GT(window_evictions, 10u * kSeeds);
   EXPECT_EQ(stored_tokens > kSeeds, FindsBlocksOfOthers(GetParam()));
+}
+
+TEST_P(SchedulerProperty, RecurrentStatesInFewSlotsChangeNoText) {
+  const std::unique_ptr<Tokenizer> tokenizer = MakeTokenizer();
+  const uint32_t seeds = GetParam() == KvStrategy::kPaged ? 300 : 60;
+  uint64_t preemptions = 0, waits = 0, cached = 0, stateless = 0, wrong_guesses = 0, skipped = 0;
+  for (const uint64_t seed : TestSeeds(seeds)) {
+    SCOPED_TRACE(fmt::format("KVASIR_TEST_SEED={}", seed));
+    Harness harness(GetParam(), seed, *tokenizer, /*small_windows=*/seed % 3 == 0, /*states=*/true);
+    for (const int actions : {150, 50}) {
+      harness.Start();
+      harness.Run(actions);
+      if (HasFailure()) return;
+      const SchedulerCounters& one = harness.counters();
+      preemptions += one.preemptions;
+      waits += one.dedupe_waits;
+      cached += one.cached_tokens;
+      stateless += one.stateless_tokens;
+      wrong_guesses += one.draft_tokens - one.accepted_draft_tokens;
+      skipped += harness.checkpoints().skipped;
+    }
+  }
+  if (std::getenv("KVASIR_TEST_SEED") != nullptr) return;
+  for (const uint64_t count : {preemptions, wrong_guesses, skipped}) EXPECT_GT(count, seeds);
+  if (FindsBlocksOfOthers(GetParam())) {
+    for (const uint64_t count : {waits, cached, stateless}) EXPECT_GT(count, seeds / 2);
+  } else {
+    EXPECT_EQ(cached + stateless, 0u);
+  }
 }
 
 INSTANTIATE_TEST_SUITE_P(Strategies, SchedulerProperty, ::testing::ValuesIn(kAllKvStrategies),

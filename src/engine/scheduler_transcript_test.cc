@@ -5,10 +5,11 @@
 //   setup  batch=4 rows=64 logits=16 blocks=32 chunk=0 target_ms=80 ageing_ms=5000 queue=16
 //          wait_ms=0 speculate=off took_ms=0 store=0  (comes first; took_ms is what the scheduler is
 //          told that each step took, 0: nothing that teaches it)
+//          states=0: slots for the states of a recurrent layer; checkpoints are then 64 tokens apart
 //   submit NAME prompt=a*40,bcd new=2 priority=0 tenant=0 n=1 deadline_ms=- says=abc stop=x eos=0
 //          Prompts are runs of letters and words. The model says what `says` says, then something
 //          that follows from all tokens before; | in it is the token that ends the text, which
-//          counts with eos=1. salt=1: another tenant's cache.
+//          counts with eos=1. salt=1: another tenant's cache. system=0 header=0: as in KvPrompt.
 //   cancel NAME | sleep MS | step [COUNT]: a step takes 10 ms
 //   restart: the cache is empty, the store keeps its blocks | store lose | store hang
 //   clear: stops the transfers, as /v1/kv/clear does; cache and store keep their blocks
@@ -116,6 +117,8 @@ class Transcript {
     fake.vocab_size = kLettersVocab;
     fake.window = 64;
     fake.limits = {options.max_batch_tokens, options.max_batch, options.max_logits_rows};
+    kv_.states.slots = fake.state_count = static_cast<uint32_t>(Number(arguments, "states", 0));
+    if (fake.state_count > 0) fake.state_bytes = 8192;
     options_ = options;
     fake_ = fake;
     kv_.layout = FakeModelRunner(fake).kv_layout();
@@ -160,6 +163,8 @@ class Transcript {
     request.options.max_new_tokens = static_cast<uint32_t>(Number(arguments, "new", 2));
     request.options.ignore_eos = Number(arguments, "eos", 0) == 0;
     if (arguments.contains("stop")) request.options.stops = {arguments.at("stop")};
+    request.system_tokens = static_cast<uint32_t>(Number(arguments, "system", 0));
+    request.header_tokens = static_cast<uint32_t>(Number(arguments, "header", 0));
     request.priority = static_cast<int32_t>(Number(arguments, "priority", 0));
     request.tenant = static_cast<uint32_t>(Number(arguments, "tenant", 0));
     request.choice_count = static_cast<uint32_t>(Number(arguments, "n", 1));
@@ -233,6 +238,8 @@ class Transcript {
                          ended.summary.preemptions);
       const uint64_t loaded = ended.summary.stored_tokens.all();
       if (loaded > 0) out += fmt::format(" loaded={}", loaded);
+      const uint32_t stateless = ended.summary.stateless_tokens;
+      if (stateless > 0) out += fmt::format(" stateless={}", stateless);
       if (ended.summary.draft_tokens == 0) continue;
       out += fmt::format(" generated={} drafts={} right={}", ended.summary.generated_tokens,
                          ended.summary.draft_tokens, ended.summary.accepted_draft_tokens);

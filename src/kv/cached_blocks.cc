@@ -77,8 +77,11 @@ void CachedBlocks::Forget(NodeId node, uint32_t group) {
 void CachedBlocks::RaiseWorth(NodeId node, uint32_t group, uint32_t worth) {
   const BlockId id = tree_.block(node, group);
   if (id == kNoBlock) return;
-  Value& value = groups_[group].values[Index(id)];
-  value.worth = std::max(value.worth, worth);
+  SetWorth(node, group, std::max(groups_[group].values[Index(id)].worth, worth));
+}
+
+void CachedBlocks::SetWorth(NodeId node, uint32_t group, uint32_t worth) {
+  groups_[group].values[Index(tree_.block(node, group))].worth = worth;
   if (!tree_.unreferenced(node, group)) return;
   tree_.MarkReferenced(node, group);
   MarkEvictable(node, group);

@@ -7,7 +7,8 @@
 //
 // Another group is short of blocks only if it has fewer than group 0. It then gives up single
 // blocks: first ordinary ones, the one unreferenced longest first, and last those that have a worth
-// (window_ends.h). These are ranked as by gdsf (eviction.h), with their worth as the cost.
+// (window_ends.h). These are ranked as by gdsf (eviction.h), with their worth as the cost. The
+// states of recurrent layers are such a group, too (checkpoints.h).
 //
 // Invariant: the tree knows of each of its blocks whether it is evictable.
 // Thread:    engine thread. Nothing allocates after construction.
@@ -54,6 +55,8 @@ class CachedBlocks {
   // Raises the worth of the node's block to at least `worth`, and counts that as a use of it. Does
   // nothing if the node has no block in the group. REQUIRES: group > 0, worth > 0.
   void RaiseWorth(NodeId node, uint32_t group, uint32_t worth);
+  // The same, but it may also lower the worth. REQUIRES: the node has a block in the group.
+  void SetWorth(NodeId node, uint32_t group, uint32_t worth);
 
   // Evicts until `count` blocks of the group are free, and adds the evicted blocks of each group g
   // to evictions[g]. REQUIRES: count <= available_count(group).

@@ -31,6 +31,15 @@ Status ValidateOptions(const KvCache::Options& options) {
   return OkStatus();
 }
 
+// The numbers of blocks by group, and after them that of slots for states.
+std::vector<uint32_t> StoredBlockCounts(const KvCache::Options& options) {
+  std::vector<uint32_t> counts = options.block_counts;
+  if (options.layout.has_states()) {
+    counts.push_back(options.states.slots == 0 ? options.max_sequences : options.states.slots);
+  }
+  return counts;
+}
+
 // What a prompt may reuse: its last token must be computed.
 size_t AllButLast(std::span<const TokenId> tokens) {
   return tokens.empty() ? 0 : tokens.size() - 1;
@@ -62,7 +71,8 @@ KvCache::KvCache(const Options& options)
       evicts_windows_(*std::min_element(options.block_counts.begin(), options.block_counts.end()) <
                       options.block_counts[0]),
       max_sequence_tokens_(options.max_sequence_tokens),
-      blocks_({layout_.block_tokens, options.block_counts, options.max_sequences, options.evict}),
+      blocks_(
+          {layout_.block_tokens, StoredBlockCounts(options), options.max_sequences, options.evict}),
       tree_(blocks_.tree()),
       pins_(layout_, blocks_, max_sequence_tokens_),
       listing_(layout_, blocks_, pins_),
@@ -74,6 +84,13 @@ KvCache::KvCache(const Options& options)
     for (uint32_t group = 0; group < group_count(); ++group) sequence.tables.emplace_back(capacity);
     sequence.tail_tokens.reserve(layout_.block_tokens);
   }
+  if (!layout_.has_states()) return;
+  const uint32_t computing = options.states.computing;
+  checkpoints_ = std::make_unique<Checkpoints>(
+      layout_, blocks_, counters_.evictions,
+      Checkpoints::Options{options.max_sequences,
+                           computing == 0 ? options.max_sequences : computing,
+                           max_sequence_tokens_});
 }
 
 KvCache::Sequence& KvCache::At(SequenceId id) {
@@ -96,6 +113,14 @@ uint32_t KvCache::open_sequences() const {
   return static_cast<uint32_t>(sequences_.size() - free_sequences_.size());
 }
 
+uint32_t KvCache::max_computing() const {
+  return checkpoints_ ? checkpoints_->max_computing() : static_cast<uint32_t>(sequences_.size());
+}
+
+uint32_t KvCache::passed_blocks(SequenceId id) const {
+  return (checkpoints_ ? checkpoints_->state_tokens(id) : computed(id)) / layout_.block_tokens;
+}
+
 KvView KvCache::view(SequenceId id) const {
   const Sequence& sequence = At(id);
   KvView view;
@@ -105,16 +130,23 @@ KvView KvCache::view(SequenceId id) const {
   view.sequence = id;
   view.newest_keys_complete =
       layout_.staged() && sequence.computed - sequence.quantized == kUnitTokens;
+  if (checkpoints_) view.state = checkpoints_->view(id);
   return view;
 }
 
 uint32_t KvCache::max_guessed_rows(SequenceId id) const {
-  if (!layout_.staged()) return UINT32_MAX;
+  if (!layout_.staged() && !checkpoints_) return UINT32_MAX;
   return kUnitTokens - 1 - computed(id) % kUnitTokens;
 }
 
 uint32_t KvCache::MatchTokens(const KvPrompt& prompt) const {
   return FindPrefix(tree_, layout_, prompt, AllButLast(prompt.tokens), &path_);
+}
+
+uint32_t KvCache::MatchKvTokens(const KvPrompt& prompt) const {
+  const uint32_t cached =
+      FindCachedTokens(tree_, layout_, prompt, AllButLast(prompt.tokens), &path_);
+  return CutToWindows(tree_, layout_, cached, &path_);
 }
 
 uint32_t KvCache::Continuation(SequenceId id, std::span<const TokenId> next,
@@ -140,6 +172,7 @@ std::optional<SequenceId> KvCache::Open(const KvPrompt& prompt, uint32_t max_tok
   const uint32_t token_count =
       FindPrefix(tree_, layout_, prompt, reuse ? AllButLast(prompt.tokens) : 0, &path_);
   Start(At(*id), prompt, token_count);
+  if (checkpoints_) checkpoints_->Open(*id, prompt, At(*id).tail);
   At(*id).max_tokens = max_tokens == 0 ? max_sequence_tokens_ : max_tokens;
   if (strategy_ == KvStrategy::kStatic) max_tokens = max_sequence_tokens_;
   if (strategy_ == KvStrategy::kPaged) max_tokens = 0;
@@ -207,6 +240,7 @@ void KvCache::KeepLastWindows(Sequence& sequence, NodeId last) {
 
 std::optional<SequenceId> KvCache::Fork(SequenceId id, std::vector<KvCopy>* copies) {
   Sequence& source = At(id);
+  if (checkpoints_ && !checkpoints_->CanFork()) return std::nullopt;
   const std::optional<SequenceId> fork = TakeSequence();
   if (!fork.has_value()) return std::nullopt;
   source.reserved = 0;  // The partial block has two owners now: neither may write to it.
@@ -234,6 +268,7 @@ std::optional<SequenceId> KvCache::Fork(SequenceId id, std::vector<KvCopy>* copi
   if (layout_.staged()) {
     copies->push_back({KvCopy::What::kNewestKeys, 0, Index(id), Index(*fork)});
   }
+  if (checkpoints_) checkpoints_->Fork(id, *fork, copies);
   return fork;
 }
 
@@ -241,6 +276,7 @@ void KvCache::Close(SequenceId id) {
   Sequence& sequence = At(id);
   const bool partial = !sequence.tail_tokens.empty() && !layout_.staged();
   KeepLastWindows(sequence, partial ? NamePartialBlock(sequence) : sequence.tail);
+  if (checkpoints_) checkpoints_->Close(id, sequence.tail);
   // Release window groups first: a node that is unreferenced in group 0 must be unreferenced
   // everywhere. Release the last block first: of equal ranks it is then evicted first, and is the
   // smallest loss.
@@ -329,13 +365,15 @@ bool KvCache::Reserve(SequenceId id, uint32_t token_count, std::vector<KvCopy>* 
   Sequence& sequence = At(id);
   KV_CHECK_LE(token_count, max_sequence_tokens_ - sequence.computed);
   sequence.reserved = 0;
+  if (checkpoints_) checkpoints_->EndReservation(id);
   if (token_count == 0) return true;
+  const uint32_t end = sequence.computed + token_count;
   std::array<Demand, kMaxKvGroups> demands{};
   const auto plan = [&] {
     for (uint32_t group = 0; group < group_count(); ++group) {
       if (!PlanDemand(sequence, token_count, group, &demands[group])) return false;
     }
-    return true;
+    return !checkpoints_ || checkpoints_->CanReserve(id, end);
   };
   while (!plan()) {
     if (open_sequences() > 1 || !FitsAlone(sequence, token_count) || !pins_.DropFirst()) {
@@ -361,6 +399,7 @@ bool KvCache::Reserve(SequenceId id, uint32_t token_count, std::vector<KvCopy>* 
     for (uint32_t i = 0; i < demand.fresh; ++i) table.Append(blocks_.Allocate(group));
     KV_CHECK(!NeedsCopy(sequence, group));
   }
+  if (checkpoints_) checkpoints_->Reserve(id, end);
   sequence.reserved = token_count;
   return true;
 }
@@ -451,6 +490,10 @@ void KvCache::Commit(SequenceId id, std::span<const TokenId> tokens) {
     const uint32_t final_tokens = (sequence.computed - 1) / kUnitTokens * kUnitTokens;
     sequence.quantized = std::max(sequence.quantized, final_tokens);
   }
+  if (checkpoints_) {
+    if (tokens.empty()) checkpoints_->EndReservation(id);
+    checkpoints_->Commit(id, sequence.computed, sequence.tail);
+  }
   DropOutsideWindows(sequence);
 }
 
@@ -508,8 +551,14 @@ NodeId KvCache::InsertTail(const Sequence& sequence, const BlockHash& name) {
     blocks[group] = sequence.tables[group].id(FullBlocks(sequence));
     KV_CHECK_NE(blocks[group], kNoBlock);
   }
-  return blocks_.Insert(sequence.tail, name, sequence.tail_tokens,
-                        std::span<const BlockId>(blocks).first(group_count()));
+  return InsertNode(sequence.tail, name, sequence.tail_tokens, blocks);
+}
+
+// Adds a node with these blocks of KV, and without a state.
+NodeId KvCache::InsertNode(NodeId parent, const BlockHash& name, std::span<const TokenId> tokens,
+                           std::array<BlockId, kMaxKvGroups> blocks) {
+  std::fill(blocks.begin() + group_count(), blocks.end(), kNoBlock);
+  return blocks_.Insert(parent, name, tokens, std::span(blocks).first(blocks_.group_count()));
 }
 
 // When a sequence ends, caches its partial block as a leaf, unless a cached block begins with it.
@@ -529,9 +578,10 @@ NodeId KvCache::NamePartialBlock(const Sequence& sequence) {
 
 std::optional<SequenceId> KvCache::Hold(const KvPrompt& prompt) {
   if (free_sequences_.empty()) return std::nullopt;
-  uint32_t token_count = MatchTokens(prompt);
+  uint32_t token_count = MatchKvTokens(prompt);
   // Fewer tokens need other window blocks.
-  token_count = CutToHit(tree_, layout_, token_count - token_count % layout_.block_tokens, &path_);
+  token_count =
+      CutToWindows(tree_, layout_, token_count - token_count % layout_.block_tokens, &path_);
   const std::optional<SequenceId> id = TakeSequence();
   Start(At(*id), prompt, token_count);
   At(*id).computes = false;
@@ -571,10 +621,7 @@ bool KvCache::AppendStored(SequenceId id, std::span<const TokenId> tokens, uint3
     blocks[group] = to_fill[group] = blocks_.Allocate(group);
     if (node.has_value()) blocks_.Attach(*node, group, blocks[group]);
   }
-  if (!node.has_value()) {
-    node = blocks_.Insert(sequence.tail, name, tokens,
-                          std::span<const BlockId>(blocks).first(group_count()));
-  }
+  if (!node.has_value()) node = InsertNode(sequence.tail, name, tokens, blocks);
   for (uint32_t group = 0; group < group_count(); ++group) {
     BlockTable& table = sequence.tables[group];
     if (blocks[group] != kNoBlock) {
@@ -612,6 +659,11 @@ std::optional<KvBlockPlace> KvCache::FindBlock(const BlockHash& root, const Bloc
   return block;
 }
 
+BlockId KvCache::FindState(const BlockHash& root, const BlockHash& name) const {
+  const std::optional<NodeId> node = tree_.FindNode(root, name);
+  return node.has_value() && checkpoints_ ? tree_.block(*node, layout_.state_group()) : kNoBlock;
+}
+
 void KvCache::AdvanceTo(TimeUs now) {
   tree_.AdvanceTo(now);
   pins_.Expire(now);
@@ -636,11 +688,12 @@ double KvCache::EmptySlots(const Sequence& sequence, uint32_t group) const {
 
 KvUsage KvCache::usage() const {
   KvUsage usage;
-  for (uint32_t group = 0; group < group_count(); ++group) {
-    const uint64_t block_bytes = layout_.block_bytes(group);
+  for (uint32_t group = 0; group < blocks_.group_count(); ++group) {
+    const bool of_kv = group < group_count();
+    const uint64_t block_bytes = of_kv ? layout_.block_bytes(group) : layout_.state_slot_bytes();
     double empty = static_cast<double>(tree_.empty_slots(group));
     for (const Sequence& sequence : sequences_) {
-      if (sequence.open) empty += EmptySlots(sequence, group);
+      if (sequence.open && of_kv) empty += EmptySlots(sequence, group);
     }
     const uint64_t reserved = (block_count(group) - free_blocks(group)) * block_bytes;
     const double empty_bytes = empty * static_cast<double>(block_bytes) / layout_.block_tokens;
@@ -692,15 +745,19 @@ void KvCache::CheckInvariants() const {
     CheckSequence(sequence);
   }
   KV_CHECK_EQ(open, open_sequences());
-  for (uint32_t group = 0; group < group_count(); ++group) {
+  for (uint32_t group = 0; group < blocks_.group_count(); ++group) {
     std::vector<uint32_t> references(block_count(group));
     for (uint32_t i = 0; i < references.size(); ++i) {
       references[i] = pins_.pin_count(group, BlockId{i});
     }
-    for (const Sequence& sequence : sequences_) {
-      const BlockTable& table = sequence.tables[group];
-      KV_CHECK(sequence.open || table.size() == 0);
-      for (const BlockId id : table.ids().subspan(table.first_held())) ++references[Index(id)];
+    if (group == layout_.state_group()) {
+      checkpoints_->CountReferences(references);
+    } else {
+      for (const Sequence& sequence : sequences_) {
+        const BlockTable& table = sequence.tables[group];
+        KV_CHECK(sequence.open || table.size() == 0);
+        for (const BlockId id : table.ids().subspan(table.first_held())) ++references[Index(id)];
+      }
     }
     blocks_.CheckReferences(group, references);
   }

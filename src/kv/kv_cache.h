@@ -19,6 +19,7 @@
 //   paged     a block at a time                  yes
 //
 // In a group with a window, a sequence reserves at most the blocks of one window in advance.
+// The states of recurrent layers are the job of Checkpoints, which this class calls at each turn.
 //
 // Invariant: reuse is exact. Open gives KV that was computed for the very same tokens, or none.
 // Thread:    engine thread. Nothing allocates after Create, except that a list of copies may grow.
@@ -41,6 +42,7 @@
 #include "kv/block_hash.h"
 #include "kv/block_table.h"
 #include "kv/cached_blocks.h"
+#include "kv/checkpoints.h"
 #include "kv/eviction.h"
 #include "kv/kv_view.h"
 #include "kv/layout.h"
@@ -48,6 +50,7 @@
 #include "kv/pins.h"
 #include "kv/prefix_search.h"
 #include "kv/prefix_tree.h"
+#include "kv/sizing.h"
 #include "kv/window_ends.h"
 
 namespace kvasir {
@@ -110,6 +113,7 @@ class KvCache {
     std::vector<uint32_t> block_counts;  // By group; kv/sizing.h chooses them.
     uint32_t max_sequences = 0;          // Ids of sequences are below this.
     uint32_t max_sequence_tokens = 0;
+    StateCounts states;  // If the layout has states. A count of 0 means max_sequences.
   };
 
   // kInvalidArgument if the layout is wrong or a limit is 0 or too large.
@@ -126,6 +130,8 @@ class KvCache {
                                  bool reuse = true);
   // How many tokens Open would reuse now.
   uint32_t MatchTokens(const KvPrompt& prompt) const;
+  // The same, if no state were needed.
+  uint32_t MatchKvTokens(const KvPrompt& prompt) const;
   std::optional<KvDivergence> DivergedAt(const KvPrompt& prompt) const {
     return FindDivergence(tree_, prompt);
   }
@@ -142,11 +148,12 @@ class KvCache {
 
   // The KV of `tokens` was written to the first reserved slots. Names the blocks that became full,
   // gives back those that left the window, and ends the reservation (blocks that were reserved and
-  // not filled stay with the sequence). REQUIRES: tokens.size() <= reserved(id).
+  // not filled stay with the sequence). REQUIRES: tokens.size() <= reserved(id); with states,
+  // the tokens end in the block of the last reserved slot, or there are none.
   void Commit(SequenceId id, std::span<const TokenId> tokens);
 
   // A second sequence with the same computed tokens, which shares all blocks until one of the two
-  // writes. Ends the reservation of `id`. nullopt if max_sequences are open.
+  // writes. Ends the reservation of `id`. nullopt if max_sequences are open, or max_computing run.
   std::optional<SequenceId> Fork(SequenceId id, std::vector<KvCopy>* copies);
 
   // Ends a sequence. What it computed stays cached until the memory is needed.
@@ -155,7 +162,7 @@ class KvCache {
   // The methods up to FindBlock are for KV that a store keeps (store/block_store.h).
 
   // Starts a sequence that computes nothing. It protects the longest cached prefix of full blocks
-  // from eviction, and later what AppendStored adds. nullopt if max_sequences are open.
+  // from eviction, with or without a state, and later what AppendStored adds. nullopt if max_sequences are open.
   std::optional<SequenceId> Hold(const KvPrompt& prompt);
   // Adds the next full block to a sequence from Hold, in the groups whose bits are set in `groups`.
   // REQUIRES: bit 0 is set. Before the next step, the caller copies the block's bytes into
@@ -163,6 +170,10 @@ class KvCache {
   // evicting; then nothing has changed.
   [[nodiscard]] bool AppendStored(SequenceId id, std::span<const TokenId> tokens, uint32_t groups,
                                   std::span<BlockId> to_fill);
+  // The slot from Checkpoints::SlotForStored has become the state at the end of a sequence from Hold.
+  void AppendStoredState(SequenceId id) { checkpoints_->AddStored(id, At(id).tail); }
+  // The slot of the state at the end of a cached block; kNoBlock if there is none.
+  BlockId FindState(const BlockHash& root, const BlockHash& name) const;
   // The names of the sequence's full blocks, first to last.
   void BlockNames(SequenceId id, std::vector<BlockHash>* names) const;
   // Where a cached block lies now.
@@ -176,11 +187,14 @@ class KvCache {
   uint32_t EvictAll() { return blocks_.EvictAll(); }
 
   uint32_t computed(SequenceId id) const { return At(id).computed; }
+  // The first blocks of a sequence at whose end other sequences can no longer get a checkpoint; without
+  // states, its full blocks.
+  uint32_t passed_blocks(SequenceId id) const;
   uint32_t reserved(SequenceId id) const { return At(id).reserved; }  // Writable slots.
   // For the next step; valid until the next call that is not const.
   KvView view(SequenceId id) const;
-  // How many guessed rows a step may compute after the sequence's next one. With staged keys, they
-  // must lie in the same unit, because quantizing a unit cannot be undone.
+  // How many guessed rows a step may compute after the sequence's next one. With staged keys or
+  // states, they must lie in the same unit, because what a step does at its border cannot be undone.
   uint32_t max_guessed_rows(SequenceId id) const;
 
   // Whether all of these sequences could grow to their `tokens` now, in steps of at most
@@ -201,6 +215,9 @@ class KvCache {
 
   // If the only open sequence needs the blocks of pins, Reserve drops them in order of expiry.
   KvPins& pins() { return pins_; }
+  // Null if the layout has no states.
+  Checkpoints* checkpoints() { return checkpoints_.get(); }
+  const Checkpoints* checkpoints() const { return checkpoints_.get(); }
   KvListing& listing() { return listing_; }
   const KvListing& listing() const { return listing_; }
 
@@ -210,7 +227,10 @@ class KvCache {
   // Whether a group has fewer blocks than group 0. Only then does KvPrompt::system_tokens matter.
   bool evicts_windows() const { return evicts_windows_; }
   uint32_t max_sequence_tokens() const { return max_sequence_tokens_; }
+  // How many sequences can compute at once.
+  uint32_t max_computing() const;
   uint32_t open_sequences() const;
+  // These three also take the group of states, whose blocks are slots.
   uint32_t block_count(uint32_t group) const { return blocks_.block_count(group); }
   uint32_t free_blocks(uint32_t group) const { return blocks_.free_count(group); }
   uint32_t evictable_blocks(uint32_t group) const { return blocks_.evictable_count(group); }
@@ -259,6 +279,8 @@ class KvCache {
   void NameFullBlock(Sequence& sequence);
   NodeId NamePartialBlock(const Sequence& sequence);
   NodeId InsertTail(const Sequence& sequence, const BlockHash& name);
+  NodeId InsertNode(NodeId parent, const BlockHash& name, std::span<const TokenId> tokens,
+                    std::array<BlockId, kMaxKvGroups> blocks);
   void UseTwin(Sequence& sequence, NodeId twin);
 
   bool NeedsCopy(const Sequence& sequence, uint32_t group) const;
@@ -287,6 +309,7 @@ class KvCache {
   std::vector<uint32_t> free_sequences_;
   mutable std::vector<NodeId> path_;  // Scratch: the nodes of a prefix.
   KvCounters counters_;
+  std::unique_ptr<Checkpoints> checkpoints_;
 };
 
 }  // namespace kvasir

@@ -37,6 +37,8 @@ KvPage KvListing::List(const BlockHash& root, KvCursor from, std::span<KvCachedE
     for (uint32_t group = 0; group < layout_.group_count(); ++group) {
       if (tree_.block(*node, group) != kNoBlock) entry.bytes += layout_.block_bytes(group);
     }
+    entry.has_state = layout_.has_states() && tree_.block(*node, layout_.state_group()) != kNoBlock;
+    if (entry.has_state) entry.bytes += layout_.state_slot_bytes();
     if (entry.pinned) entry.pinned_until = pins_.expiry(*node);
   }
   if (place < places) page.next = KvCursor{place};
@@ -51,6 +53,17 @@ uint32_t KvListing::Tokens(const BlockHash& root, const BlockHash& hash,
   const size_t count = std::min(tokens.size(), out.size());
   std::copy_n(tokens.begin(), count, out.begin());
   return static_cast<uint32_t>(count);
+}
+
+std::vector<TokenId> KvListing::Prefix(const BlockHash& root, const BlockHash& hash) const {
+  const std::optional<NodeId> last = tree_.FindNode(root, hash);
+  if (!last.has_value()) return {};
+  std::vector<TokenId> tokens(tree_.end(*last));
+  for (NodeId node = *last; !tree_.is_root(node); node = tree_.parent(node)) {
+    const std::span<const TokenId> own = tree_.tokens(node);
+    std::copy(own.begin(), own.end(), tokens.begin() + tree_.depth(node));
+  }
+  return tokens;
 }
 
 KvCleared KvListing::Clear(const BlockHash& root, KvCursor from, uint32_t max_looked_at) {

@@ -8,6 +8,7 @@
 #include <cstdint>
 #include <optional>
 #include <span>
+#include <vector>
 
 #include "base/clock.h"
 #include "base/ids.h"
@@ -25,6 +26,7 @@ struct KvCachedEntry {
   uint32_t depth = 0;       // Tokens before it.
   uint32_t tokens = 0;      // Tokens in this block.
   uint64_t bytes = 0;       // In all groups.
+  bool has_state = false;   // A checkpoint lies at its end, and counts in `bytes`.
   uint32_t uses = 0;        // Sequences that had it, including the one that computed it.
   TimeUs last_use = 0;      // When a sequence last began or ended to use it.
   bool in_use = false;      // A running sequence has it.
@@ -56,6 +58,8 @@ class KvListing {
   KvPage List(const BlockHash& root, KvCursor from, std::span<KvCachedEntry> out) const;
   // Copies the tokens of a cached block, at most out.size(); 0 if it is not cached any more.
   uint32_t Tokens(const BlockHash& root, const BlockHash& hash, std::span<TokenId> out) const;
+  // All tokens up to the end of a cached block; empty if it is not cached. This one allocates.
+  std::vector<TokenId> Prefix(const BlockHash& root, const BlockHash& hash) const;
   // Evicts what no sequence or pin uses, in pages that look at `max_looked_at` blocks each.
   KvCleared Clear(const BlockHash& root, KvCursor from, uint32_t max_looked_at);
 

@@ -19,10 +19,13 @@ KvPins::KvPins(const KvLayout& layout, CachedBlocks& blocks, uint32_t max_tokens
 // those of a sequence: group 0 last, and the deepest block first.
 template <typename Visit>
 void KvPins::ForEachBlock(const Record& pin, const Visit& visit) const {
+  NodeId hit = pin.node;
+  while (tree_.depth(hit) >= pin.tokens) hit = tree_.parent(hit);
+  if (layout_.has_states()) visit(layout_.state_group(), tree_.block(hit, layout_.state_group()));
   for (uint32_t group = layout_.group_count(); group-- > 0;) {
-    NodeId node = pin.node;
-    for (uint32_t i = layout_.FirstNeeded(group, pin.tokens); i < layout_.BlocksFor(pin.tokens);
-         ++i, node = tree_.parent(node)) {
+    const uint32_t first = layout_.FirstNeeded(group, pin.tokens) * layout_.block_tokens;
+    for (NodeId node = group == 0 ? pin.node : hit;
+         !tree_.is_root(node) && tree_.depth(node) >= first; node = tree_.parent(node)) {
       visit(group, tree_.block(node, group));
     }
   }
@@ -59,7 +62,7 @@ void KvPins::End(size_t index) {
 }
 
 KvPin KvPins::Pin(const KvPrompt& prompt, KvPinTerms terms) {
-  return PinPath(FindPrefix(tree_, layout_, prompt, prompt.tokens.size(), &path_), terms);
+  return PinPath(FindCachedTokens(tree_, layout_, prompt, prompt.tokens.size(), &path_), terms);
 }
 
 KvPin KvPins::Pin(const BlockHash& root, const BlockHash& hash, KvPinTerms terms) {
@@ -68,21 +71,27 @@ KvPin KvPins::Pin(const BlockHash& root, const BlockHash& hash, KvPinTerms terms
   path_.clear();
   for (NodeId at = *node; !tree_.is_root(at); at = tree_.parent(at)) path_.push_back(at);
   std::reverse(path_.begin(), path_.end());
-  return PinPath(CutToHit(tree_, layout_, tree_.end(*node), &path_), terms);
+  return PinPath(tree_.end(*node), terms);
 }
 
-// Pins the prefix of `token_count` tokens whose nodes are in path_.
-KvPin KvPins::PinPath(uint32_t token_count, KvPinTerms terms) {
+// Pins the longest hit within the first `cached_tokens` tokens of the nodes in path_.
+KvPin KvPins::PinPath(uint32_t cached_tokens, KvPinTerms terms) {
+  if (cached_tokens == 0) return {};
+  const NodeId last = path_[layout_.BlocksFor(cached_tokens) - 1];
+  const uint32_t token_count = CutToHit(tree_, layout_, cached_tokens, &path_);
   if (token_count == 0) return {};
-  Record pin{path_.back(), token_count, terms.until, terms.owner};
+  // Few blocks have a state. The pin still has the name that was asked for, by which it is ended.
+  Record pin{layout_.has_states() ? last : path_.back(), token_count, terms.until, terms.owner};
   const auto limit = [&](uint32_t group) {
     return blocks_.block_count(group) / 2 / terms.owner_count;
   };
   KvPin result{KvPinOutcome::kPinned, tree_.hash(pin.node), token_count,
-               layout_.BlocksFor(token_count), limit(0)};
+               layout_.BlocksFor(tree_.end(pin.node)), limit(0)};
   const std::optional<size_t> known = IndexOf(pin.node);
   // One that ends earlier in the same block needs earlier window blocks.
-  if (known.has_value()) pin.tokens = std::min(pin.tokens, pins_[*known].tokens);
+  if (known.has_value() && !layout_.has_states()) {
+    pin.tokens = std::min(pin.tokens, pins_[*known].tokens);
+  }
   if (terms.owner >= pinned_by_owner_.size()) pinned_by_owner_.resize(terms.owner + 1);
   const auto own_pins = std::count_if(
       pins_.begin(), pins_.end(), [&](const Record& each) { return each.owner == terms.owner; });
@@ -95,12 +104,13 @@ KvPin KvPins::PinPath(uint32_t token_count, KvPinTerms terms) {
   ForEachBlock(pin, [&](uint32_t group, BlockId id) {
     if (pin_count(group, id) == 0) ++held[group];
   });
-  for (uint32_t group = 0; group < layout_.group_count(); ++group) {
+  for (uint32_t group = 0; group < layout_.stored_group_count(); ++group) {
     if (held[group] <= limit(group)) continue;
     result.outcome = KvPinOutcome::kOverLimit;
-    result.blocks -= layout_.FirstNeeded(group, pin.tokens);
     result.limit = limit(group);
-    result.of_window = layout_.groups[group].window != 0;
+    result.of_states = group == layout_.state_group();
+    result.of_window = !result.of_states && layout_.groups[group].window != 0;
+    result.blocks = result.of_states ? 1 : result.blocks - layout_.FirstNeeded(group, pin.tokens);
     return result;
   }
   if (known.has_value()) End(*known);
@@ -179,7 +189,7 @@ void KvPins::CheckInvariants() const {
   }
   KV_CHECK(counts == pin_counts_);
   KV_CHECK(pinned == pinned_);
-  for (uint32_t group = 0; group < layout_.group_count(); ++group) {
+  for (uint32_t group = 0; group < layout_.stored_group_count(); ++group) {
     uint32_t by_owners = 0;
     for (const ByGroup& owner : pinned_by_owner_) by_owners += owner[group];
     KV_CHECK_EQ(by_owners, pinned[group]);

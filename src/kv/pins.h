@@ -1,7 +1,8 @@
 // KvPins: cached prefixes that clients keep from eviction until a given time.
 //
 // A pin references the blocks that a hit at its end needs: all blocks of the prefix, and in a group
-// with a window those of the last window. Every call sees only what is cached under one root, which
+// with a window those of the last window. With recurrent layers, the hit ends at the prefix's last
+// checkpoint, whose state the pin keeps too. Every call sees only what is cached under one root, which
 // stands for a tenant.
 //
 // Invariant: all pins together hold at most half of the blocks of each group.
@@ -40,11 +41,12 @@ enum class KvPinOutcome : uint8_t {
 struct KvPin {
   KvPinOutcome outcome = KvPinOutcome::kNotCached;
   BlockHash hash;       // The hash of the last kept block is the pin's name.
-  uint32_t tokens = 0;  // The longest cached prefix of what was asked for.
+  uint32_t tokens = 0;  // The longest hit within what was asked for.
   // The next two are of group 0, or for kOverLimit of the group that is over its limit.
   uint32_t blocks = 0;     // That the pin holds.
   uint32_t limit = 0;      // That the owner's pins together may hold.
   bool of_window = false;  // That group has a window.
+  bool of_states = false;  // It is the group of states.
 };
 
 class KvPins {
@@ -79,7 +81,8 @@ class KvPins {
   void CheckInvariants() const;
 
  private:
-  // Keeps `tokens` of the path that ends at `node`.
+  // Keeps the path that ends at `node` in group 0, and in the others what a hit of `tokens` needs.
+  // Only a pin with a state may have blocks after that hit.
   struct Record {
     NodeId node = kNoNode;
     uint32_t tokens = 0;
@@ -88,7 +91,7 @@ class KvPins {
   };
   using ByGroup = std::array<uint32_t, kMaxKvGroups>;
 
-  KvPin PinPath(uint32_t token_count, KvPinTerms terms);
+  KvPin PinPath(uint32_t cached_tokens, KvPinTerms terms);
   template <typename Visit>
   void ForEachBlock(const Record& pin, const Visit& visit) const;
   std::optional<size_t> IndexOf(NodeId node) const;

@@ -29,8 +29,8 @@ void FollowBlocks(const PrefixTree& tree, const KvPrompt& prompt, std::vector<No
   }
 }
 
-uint32_t CutToHit(const PrefixTree& tree, const KvLayout& layout, uint32_t token_count,
-                  std::vector<NodeId>* path) {
+uint32_t CutToWindows(const PrefixTree& tree, const KvLayout& layout, uint32_t token_count,
+                      std::vector<NodeId>* path) {
   for (uint32_t group = 1; group < layout.group_count();) {
     const uint32_t first = layout.FirstNeeded(group, token_count);
     uint32_t end = layout.BlocksFor(token_count);
@@ -48,8 +48,20 @@ uint32_t CutToHit(const PrefixTree& tree, const KvLayout& layout, uint32_t token
   return token_count;
 }
 
-uint32_t FindPrefix(const PrefixTree& tree, const KvLayout& layout, const KvPrompt& prompt,
-                    size_t limit, std::vector<NodeId>* path) {
+uint32_t CutToHit(const PrefixTree& tree, const KvLayout& layout, uint32_t token_count,
+                  std::vector<NodeId>* path) {
+  if (!layout.has_states()) return CutToWindows(tree, layout, token_count, path);
+  while (true) {
+    uint32_t blocks = token_count / layout.block_tokens;
+    while (blocks > 0 && tree.block((*path)[blocks - 1], layout.state_group()) == kNoBlock)
+      --blocks;
+    token_count = CutToWindows(tree, layout, blocks * layout.block_tokens, path);
+    if (token_count == blocks * layout.block_tokens) return token_count;
+  }
+}
+
+uint32_t FindCachedTokens(const PrefixTree& tree, const KvLayout& layout, const KvPrompt& prompt,
+                          size_t limit, std::vector<NodeId>* path) {
   path->clear();
   if (limit == 0) return 0;
   FollowBlocks(tree, prompt, path);
@@ -69,7 +81,12 @@ uint32_t FindPrefix(const PrefixTree& tree, const KvLayout& layout, const KvProm
   }
   token_count = std::min(token_count, limit);
   if (layout.staged()) token_count -= token_count % layout.block_tokens;
-  return CutToHit(tree, layout, static_cast<uint32_t>(token_count), path);
+  return static_cast<uint32_t>(token_count);
+}
+
+uint32_t FindPrefix(const PrefixTree& tree, const KvLayout& layout, const KvPrompt& prompt,
+                    size_t limit, std::vector<NodeId>* path) {
+  return CutToHit(tree, layout, FindCachedTokens(tree, layout, prompt, limit, path), path);
 }
 
 std::optional<KvDivergence> FindDivergence(const PrefixTree& tree, const KvPrompt& prompt) {

@@ -19,7 +19,10 @@ struct KvPrompt {
   BlockHash root;  // Names model, KV format and tenant (RootHash).
   std::span<const TokenId> tokens;
   std::span<const BlockHash> names;
-  uint32_t system_tokens = 0;  // Where its system prompt ends, if that is known (window_ends.h).
+  // Places at which windows and states are kept (window_ends.h, checkpoints.h); 0: not known.
+  uint32_t system_tokens = 0;  // Its system prompt ends here.
+  uint32_t turn_tokens = 0;    // The header of the first answer to the user's last message begins.
+  uint32_t header_tokens = 0;  // The header of the answer begins.
 };
 
 // Where a prompt leaves a cached branch.
@@ -34,14 +37,22 @@ struct KvDivergence {
 // O(blocks found).
 void FollowBlocks(const PrefixTree& tree, const KvPrompt& prompt, std::vector<NodeId>* path);
 
-// The longest prefix of at most `limit` tokens for which every group has the blocks that a hit needs.
-// `path` becomes the nodes of that prefix.
+// The longest prefix of at most `limit` tokens whose KV group 0 has. `path` begins with its nodes.
+uint32_t FindCachedTokens(const PrefixTree& tree, const KvLayout& layout, const KvPrompt& prompt,
+                          size_t limit, std::vector<NodeId>* path);
+
+// The longest such prefix for which every group has the blocks that a hit needs. If the layout has
+// states, it ends at a checkpoint. `path` becomes the nodes of that prefix.
 uint32_t FindPrefix(const PrefixTree& tree, const KvLayout& layout, const KvPrompt& prompt,
                     size_t limit, std::vector<NodeId>* path);
 
 // The same for the first `token_count` tokens of the nodes in `path`, which is cut to the result.
 uint32_t CutToHit(const PrefixTree& tree, const KvLayout& layout, uint32_t token_count,
                   std::vector<NodeId>* path);
+
+// As CutToHit, but the prefix need not have a state.
+uint32_t CutToWindows(const PrefixTree& tree, const KvLayout& layout, uint32_t token_count,
+                      std::vector<NodeId>* path);
 
 // The first token at which the prompt leaves the cached branch that it follows longest. nullopt if
 // nothing of it is cached, or if it ends or continues where the cached branch ends.

@@ -54,4 +54,21 @@ std::vector<uint32_t> KvBlockCounts(const KvLayout& layout, uint64_t bytes, uint
   return counts;
 }
 
+uint64_t StateBytes(const KvLayout& layout, StateCounts counts) {
+  return uint64_t{counts.slots} * layout.state_slot_bytes() +
+         uint64_t{counts.computing} * layout.state.inputs_bytes;
+}
+
+StateCounts StateCountsIn(const KvLayout& layout, uint64_t bytes, uint64_t least_block_bytes,
+                          uint32_t max_sequences) {
+  if (!layout.has_states()) return {};
+  const uint64_t least = StateBytes(layout, kLeastStates);
+  KV_CHECK_LE(least_block_bytes + least, bytes);
+  const uint64_t share = std::clamp(bytes / 2, least, bytes - least_block_bytes);
+  const uint64_t fit = 1 + (share - least) / StateBytes(layout, {.slots = 2, .computing = 1});
+  const auto computing = static_cast<uint32_t>(std::min<uint64_t>(fit, max_sequences));
+  const uint64_t slots = (share - StateBytes(layout, {0, computing})) / layout.state_slot_bytes();
+  return {static_cast<uint32_t>(std::min(slots, kMaxKvBlocks / layout.state_pieces())), computing};
+}
+
 }  // namespace kvasir

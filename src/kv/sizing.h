@@ -26,6 +26,23 @@ uint64_t KvSequenceTokens(const KvLayout& layout, uint64_t bytes, uint32_t step_
 std::vector<uint32_t> KvBlockCounts(const KvLayout& layout, uint64_t bytes, uint64_t tokens,
                                     uint32_t step_tokens);
 
+// The memory of recurrent layers.
+struct StateCounts {
+  uint32_t slots = 0;      // For the states of sequences and for checkpoints.
+  uint32_t computing = 0;  // Sequences that can run at once: each needs its newest inputs.
+};
+// One conversation's own state, and checkpoints at its system prompt, its header and its end.
+inline constexpr StateCounts kLeastStates = {.slots = 4, .computing = 1};
+
+// 0 if the layout has no states.
+uint64_t StateBytes(const KvLayout& layout, StateCounts counts);
+
+// States get half of `bytes`, but at least kLeastStates, and leave `least_block_bytes` to the blocks.
+// At most half of the slots are those of running sequences. No slots if the layout has no states.
+// REQUIRES: least_block_bytes + StateBytes(layout, kLeastStates) <= bytes.
+StateCounts StateCountsIn(const KvLayout& layout, uint64_t bytes, uint64_t least_block_bytes,
+                          uint32_t max_sequences);
+
 }  // namespace kvasir
 
 #endif  // KVASIR_KV_SIZING_H_

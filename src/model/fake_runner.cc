@@ -52,6 +52,26 @@ uint64_t Read(const Slot& slot) {
   return from_v == from_k ? from_v : from_v ^ Mix64(from_k);
 }
 
+// Word i of a state follows from its digest and from i, so that every piece of it matters.
+void WriteState(std::span<uint64_t> words, uint64_t digest) {
+  for (size_t i = 0; i < words.size(); ++i) words[i] = digest + i;
+}
+
+uint64_t ReadState(std::span<const uint64_t> words) {
+  for (size_t i = 0; i < words.size(); ++i) {
+    if (words[i] != words[0] + i) return Fold(words[0], words[i]);
+  }
+  return words[0];
+}
+
+std::span<uint64_t> StateWords(const KvMemory& memory, BlockId slot) {
+  return {reinterpret_cast<uint64_t*>(memory.state(slot)), memory.layout().state.bytes / 8};
+}
+
+TokenId& NewestInput(const KvMemory& memory, const StateView& view, uint32_t position) {
+  return reinterpret_cast<TokenId*>(memory.newest_inputs(view.inputs))[position % kUnitTokens];
+}
+
 uint32_t FirstSeen(uint32_t position, uint32_t window) {
   return window == 0 || position + 1 <= window ? 0 : position + 1 - window;
 }
@@ -71,8 +91,10 @@ FakeModelRunner::FakeModelRunner(const Options& options)
   for (const uint32_t window : options.more_windows) {
     layout.groups.push_back({{layout.group_count()}, 1, kHeadDim, window});
   }
+  if (options.state_bytes > 0) layout.state = {options.state_bytes, kUnitTokens * sizeof(TokenId)};
   const std::vector<uint32_t> block_counts(layout.group_count(), options.block_count);
-  StatusOr<KvMemory> kv = KvMemory::Allocate(layout, block_counts, limits_.max_sequences);
+  StatusOr<KvMemory> kv =
+      KvMemory::Allocate(layout, block_counts, limits_.max_sequences, options.state_count);
   KV_CHECK(kv.ok());
   kv_ = *std::move(kv);
   logits_.resize(size_t{limits_.max_logits_rows} * options.vocab_size);
@@ -107,11 +129,37 @@ bool FakeModelRunner::KvIsCopied() {
   return late_copies_.empty();
 }
 
+// The state before the sequence's first row; 0 without states.
+uint64_t FakeModelRunner::BeginState(const BatchSequence& sequence) const {
+  if (!kv_layout().has_states()) return 0;
+  const StateView& view = sequence.kv.state;
+  uint64_t state = view.from == kNoBlock ? 0 : ReadState(StateWords(kv_, view.from));
+  for (uint32_t position = view.at; position < sequence.start; ++position) {
+    state = NextDigest(state, NewestInput(kv_, view, position));
+  }
+  return state;
+}
+
+// The state after a row, from that before it.
+uint64_t FakeModelRunner::AdvanceState(const BatchSequence& sequence, uint32_t row,
+                                       uint64_t state) const {
+  if (!kv_layout().has_states()) return 0;
+  const StateView& view = sequence.kv.state;
+  const uint32_t position = sequence.start + row;
+  if (position > view.at && position % kUnitTokens == 0) {
+    const BlockId slot = view.to[(position - view.at) / kUnitTokens - 1];
+    if (slot != kNoBlock) WriteState(StateWords(kv_, slot), state);
+  }
+  NewestInput(kv_, view, position) = sequence.tokens[row];
+  return NextDigest(state, sequence.tokens[row]);
+}
+
 void FakeModelRunner::Run(const Batch& batch) {
   EndCopies();
   KV_CHECK_LE(batch.row_count(), limits_.max_rows);
   KV_CHECK_LE(batch.sequences.size(), limits_.max_sequences);
   KV_CHECK_LE(batch.logits_row_count(), limits_.max_logits_rows);
+  if (kv_layout().has_states()) CheckBatch(batch, config_, kv_layout(), limits_);
   uint32_t logits_row = 0;
   for (const BatchSequence& sequence : batch.sequences) {
     KV_CHECK(!sequence.tokens.empty());
@@ -119,7 +167,9 @@ void FakeModelRunner::Run(const Batch& batch) {
       const BlockId block = sequence.kv.blocks[group][position / kv_layout().block_tokens];
       return SlotOf(kv_layout(), group, kv_.block(group, block), position);
     };
+    uint64_t state = BeginState(sequence);
     for (uint32_t i = 0; i < sequence.tokens.size(); ++i) {
+      state = AdvanceState(sequence, i, state);
       const uint32_t position = sequence.start + i;
       KV_CHECK_LT(position, config_.context_length);
       const uint64_t before = position == 0 ? kBeforeFirst : Read(slot_at(0, position - 1));
@@ -128,7 +178,7 @@ void FakeModelRunner::Run(const Batch& batch) {
         Write(slot_at(group, position), digest);
       ++rows_computed_;
       if (i < sequence.logits_begin) continue;
-      uint64_t seen = 0;
+      uint64_t seen = state;
       for (uint32_t group = 0; group < kv_layout().group_count(); ++group) {
         const uint32_t window = kv_layout().groups[group].window;
         for (uint32_t p = FirstSeen(position, window); p <= position; ++p) {
@@ -152,6 +202,9 @@ std::vector<float> FakeModelRunner::Logits(std::span<const TokenId> tokens) cons
     digests.push_back(NextDigest(digests.empty() ? kBeforeFirst : digests.back(), token));
   }
   uint64_t seen = 0;
+  if (kv_layout().has_states()) {
+    for (const TokenId token : tokens) seen = NextDigest(seen, token);
+  }
   const auto last = static_cast<uint32_t>(tokens.size() - 1);
   for (const KvGroup& group : kv_layout().groups) {
     for (uint32_t p = FirstSeen(last, group.window); p <= last; ++p) seen = Fold(seen, digests[p]);

@@ -8,6 +8,7 @@
 // held what it should.
 //
 // At least two KV groups (full attention, and a window), each one layer with one head of 16 channels.
+// With `state_bytes`, a running digest of the tokens is its state, and the logits depend on that too.
 // Thread: as ModelRunner.
 #ifndef KVASIR_MODEL_FAKE_RUNNER_H_
 #define KVASIR_MODEL_FAKE_RUNNER_H_
@@ -34,6 +35,8 @@ class FakeModelRunner : public ModelRunner {
     uint32_t block_count = 64;  // In each group.
     // As with a GPU, ReadKv and WriteKv copy at the last moment that ModelRunner allows.
     bool copies_late = false;
+    size_t state_bytes = 0;    // A multiple of 64; 0: no recurrent layer.
+    uint32_t state_count = 0;  // As in KvMemory::Allocate.
   };
   explicit FakeModelRunner(const Options& options);
 
@@ -56,6 +59,8 @@ class FakeModelRunner : public ModelRunner {
  private:
   void Copy(std::function<void()> copy);
   void EndCopies();
+  uint64_t BeginState(const BatchSequence& sequence) const;
+  uint64_t AdvanceState(const BatchSequence& sequence, uint32_t row, uint64_t state) const;
   void FillLogits(uint64_t digest, std::span<float> row) const;
 
   ModelConfig config_;

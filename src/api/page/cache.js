@@ -64,6 +64,10 @@ export function showReuse(reuse, totalMs) {
     children.push(make('p', '', `All ${counted(reuse.prompt, 'token')} (pieces of words) were new to the ` +
       'model. It remembers them now: your next message will need less reading.'));
   }
+  if (reuse.stateless) {
+    children.push(make('p', 'dim', `${counted(reuse.stateless, 'token')} matched too, but had to be read ` +
+      'again: this model can only continue where it has saved its state, and there was none.'));
+  }
   if (reuse.left) {
     const after = readable(reuse.left.text_after);
     children.push(
@@ -106,6 +110,12 @@ function showPlaces(metrics) {
     const [used, idle] = [kv('reserved') - kv('idle'), kv('idle')];
     show('Memory', barOf([['used', used / total], ['kept', idle / total]]),
          `${size(used + idle)} of ${size(total)}`);
+  }
+  const slots = (state) => metrics.get(`kvasir_kv_state_slots{state="${state}"}`) || 0;
+  const allSlots = slots('free') + slots('cached') + slots('in_use');
+  if (allSlots) {
+    show('States in it', barOf([['used', slots('in_use') / allSlots], ['kept', slots('cached') / allSlots]]),
+         `${number(allSlots - slots('free'))} of ${number(allSlots)}`);
   }
   const store = (what, place) => {
     const values = [...metrics].filter(([key]) => key.startsWith(`kvasir_store_${what}{store="${place}"`));
@@ -207,6 +217,7 @@ function squaresOf(paths, perSquare, drawn, now) {
       const age = now - Math.max(...group.map((block) => seen.get(block.hash)));
       if (group.some((block) => block.in_use)) square.className = 'used';
       else if (group.every((block) => above.has(block.hash))) square.className = 'shared';
+      if (group.some((block) => block.state)) square.classList.add('state');
       if (version && !at) square.classList.add('version');
       if (age < FRESH_MS) {
         square.classList.add('new');
@@ -289,6 +300,7 @@ function showChats(blocks) {
   $('blocks-legend').replaceChildren(...($('chats').querySelector('.squares i') ? [
     `Each square: ${counted(tokensPerSquare, 'token')}`, ...key('used', 'in use'), ...key('new', 'just read'),
     ...key('shared', 'shared with a chat above'), ...key('version', 'after the gap: an earlier version'),
+    ...key('state', 'with a saved state'),
     ...key('host', 'only in host memory'), ...key('disk', 'only on disk'), ...key('remote', 'only on other machines'),
   ] : rows.length ? [] : ['Nothing yet.']));
 }
@@ -308,7 +320,7 @@ async function refresh() {
   showPlaces(metrics);
   const busy = view.reading() || metrics.get('kvasir_engine_running_sequences') > 0;
   const state = [...metrics].filter(([name]) => 
-    /^kvasir_(kv_(blocks|evictions|published|hits)|store_(stored|evicted))/.test(name))
+    /^kvasir_(kv_(blocks|checkpoints|state_evictions|evictions|published|hits)|store_(stored|evicted))/.test(name))
     .concat(busy, view.chats.length, view.current().title, view.current().blocks.length).join();
   if (state !== shown) {
     const blocks = await listBlocks();

@@ -60,7 +60,8 @@ function reuseOf(kvasir) {
   }
   savedMs += kept * readMs;
   sessionStorage.setItem('savedMs', savedMs);
-  return { prompt, memory, host, disk, remote, kept, left: kvasir.diverged_at, savedMs: kept * readMs };
+  return { prompt, memory, host, disk, remote, kept, left: kvasir.diverged_at, savedMs: kept * readMs,
+           stateless: kvasir.tokens_without_state };
 }
 
 function reuseLine({ reuse, end }) {

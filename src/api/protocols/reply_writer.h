@@ -38,6 +38,8 @@ struct Explanation {
   uint64_t prompt_tokens = 0;
   uint64_t cached_tokens = 0;
   StoredTokens stored_tokens;  // Part of cached_tokens.
+  // As in RequestSummary; nullopt if the model has no recurrent layers.
+  std::optional<uint64_t> stateless_tokens;
   // The first prompt's last full block, as GET /v1/kv names it. Empty: there is none.
   std::string last_block;
   std::optional<Divergence> diverged_at;

@@ -242,6 +242,8 @@ Json ExplanationJson(const Explanation& explanation) {
                            {"host", explanation.stored_tokens.host},
                            {"disk", explanation.stored_tokens.disk},
                            {"remote", explanation.stored_tokens.remote}};
+  if (explanation.stateless_tokens.has_value())
+    json["tokens_without_state"] = *explanation.stateless_tokens;
   json["last_block"] = nullptr;
   if (!explanation.last_block.empty()) json["last_block"] = explanation.last_block;
   json["diverged_at"] = nullptr;

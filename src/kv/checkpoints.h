@@ -1,0 +1,127 @@
+// Checkpoints: the states of recurrent layers, of running sequences and in the cache.
+//
+// Every token changes the state, so a prefix can only be reused where a copy was kept. Such a
+// checkpoint lies at the end of a full block, and is that node's block in the group of states. A
+// sequence refers to the state at its last border. It writes the next one in place, unless the tree or a
+// fork has the same slot. So a hit, a fork and the end of a sequence copy no state.
+//
+// Checkpoints are taken at the last border before these places (docs/KV.md has the reasons):
+//
+//   shared   the end of the system prompt, where the prompt leaves a cached branch, and where a
+//            waiting request leaves it
+//   turn     the header of the answer and of the turn's first answer, and the end of the answer
+//   spare    every KvLayout::checkpoint_distance() tokens
+//
+// Invariant: a checkpoint is skipped rather than take a slot that a sequence needs.
+// Thread:    engine thread. Nothing allocates after construction.
+// Source:    Pan et al. 2024 (Marconi, arXiv:2411.19379).
+#ifndef KVASIR_KV_CHECKPOINTS_H_
+#define KVASIR_KV_CHECKPOINTS_H_
+
+#include <cstdint>
+#include <optional>
+#include <span>
+#include <vector>
+
+#include "base/ids.h"
+#include "kv/block_hash.h"
+#include "kv/cached_blocks.h"
+#include "kv/kv_view.h"
+#include "kv/layout.h"
+#include "kv/prefix_search.h"
+
+namespace kvasir {
+
+// Totals since construction.
+struct CheckpointCounters {
+  uint64_t taken = 0;    // States that were computed and entered the tree.
+  uint64_t skipped = 0;  // Wanted, but there was no slot.
+};
+
+class Checkpoints {
+ public:
+  struct Options {
+    uint32_t max_sequences = 0;  // Ids of sequences are below this.
+    uint32_t max_computing = 0;  // So many of them can have newest inputs.
+    uint32_t max_tokens = 0;     // In a sequence.
+  };
+  // The references must outlive it. Evicted states are counted in `evictions`, by group.
+  // REQUIRES: the layout has states, and `blocks` has their group.
+  Checkpoints(const KvLayout& layout, CachedBlocks& blocks, std::span<uint64_t> evictions,
+              const Options& options);
+
+  // The methods up to Close follow those of KvCache. `tail` is the node of the sequence's last
+  // named block, or its root.
+
+  // REQUIRES: `tail` has a state or is a root.
+  void Open(SequenceId id, const KvPrompt& prompt, NodeId tail);
+  // Whether Reserve can prepare a step that ends before the position `end`.
+  bool CanReserve(SequenceId id, uint32_t end) const;
+  // REQUIRES: CanReserve, and nothing is reserved.
+  void Reserve(SequenceId id, uint32_t end);
+  void EndReservation(SequenceId id);
+  // REQUIRES: `computed` ends in the same block as the reserved step.
+  void Commit(SequenceId id, uint32_t computed, NodeId tail);
+  bool CanFork() const { return !free_inputs_.empty(); }
+  void Fork(SequenceId id, SequenceId fork, std::vector<KvCopy>* copies);
+  void Close(SequenceId id, NodeId tail);
+
+  // Asks a running sequence for a checkpoint after `tokens`, which another request will use.
+  // REQUIRES: a border after state_tokens(id) and within its prompt.
+  void Request(SequenceId id, uint32_t tokens);
+
+  // Gives a sequence from KvCache::Hold a slot into which a store's state can be copied, or the slot
+  // that it has already. nullopt if running sequences need all slots.
+  std::optional<BlockId> SlotForStored(SequenceId id);
+  // That slot has become the state at the end of `node`.
+  void AddStored(SequenceId id, NodeId node);
+
+  StateView view(SequenceId id) const;
+  // The border at which the sequence's state stands.
+  uint32_t state_tokens(SequenceId id) const { return sequences_[Index(id)].at; }
+  uint32_t max_computing() const { return max_computing_; }
+  const CheckpointCounters& counters() const { return counters_; }
+
+  // Adds the references of sequences to references[slot]. For checks.
+  void CountReferences(std::span<uint32_t> references) const;
+
+ private:
+  // The values are weights: how much more likely than a spare one the checkpoint is used.
+  enum class Place : uint8_t { kNone = 0, kSpare = 1, kTurn = 2, kShared = 4 };
+  struct Sequence {
+    bool computes = false;
+    uint32_t opened_at = 0;
+    uint32_t system_tokens = 0;
+    uint32_t at = 0;  // This and the next three are those of StateView.
+    BlockId slot = kNoBlock;
+    std::vector<BlockId> to;
+    std::optional<uint32_t> inputs;
+    std::vector<Place> places;  // [tokens / 16] within the prompt; without the spare ones.
+  };
+
+  static void Mark(Sequence& sequence, uint32_t tokens, Place place);
+  Place PlaceAt(const Sequence& sequence, uint32_t tokens) const;
+  bool Owns(const Sequence& sequence) const;
+  uint32_t CountUnneededSlots() const;
+  BlockId TakeSlot();
+  uint32_t TakeInputs();
+  void ReserveCheckpoints(Sequence& sequence);
+  void Keep(const Sequence& sequence, NodeId node, BlockId slot, Place place);
+  void Rank(NodeId node, Place place, uint32_t saved_tokens);
+  void RankPath(const Sequence& sequence, NodeId last);
+
+  CachedBlocks& blocks_;
+  const PrefixTree& tree_;
+  const std::span<uint64_t> evictions_;
+  const uint32_t group_;
+  const uint32_t distance_;
+  const uint32_t max_computing_;
+  std::vector<Sequence> sequences_;  // [max_sequences]
+  std::vector<uint32_t> free_inputs_;
+  std::vector<Place> ranked_as_;  // [slot], while the tree has it.
+  CheckpointCounters counters_;
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_KV_CHECKPOINTS_H_
