@@ -27,7 +27,7 @@ StatusOr<std::shared_ptr<BlockBuffers>> BlockBuffers::Create(size_t piece_bytes,
 
 StatusOr<std::shared_ptr<BlockBuffers>> BlockBuffers::Create(size_t piece_bytes, size_t total_bytes,
                                                              const AllocateMemory& allocate) {
-  piece_bytes = (piece_bytes + kPageBytes - 1) / kPageBytes * kPageBytes;
+  piece_bytes = WholePages(piece_bytes);
   const size_t count = std::max<size_t>(2, total_bytes / piece_bytes);
   KV_ASSIGN_OR_RETURN(BlockBuffer memory, allocate(count * piece_bytes));
   auto state = std::make_shared<State>(std::move(memory));
@@ -45,12 +45,20 @@ BlockBuffers::BlockBuffers(std::shared_ptr<State> state) : state_(std::move(stat
 BlockBuffers::~BlockBuffers() = default;
 
 std::optional<BlockBuffer> BlockBuffers::Take(uint32_t spare) {
-  MutexLock lock(state_->mutex);
-  if (state_->free.size() <= spare) return std::nullopt;
-  const size_t piece = state_->free.back();
-  state_->free.pop_back();
-  return BlockBuffer(
-      state_, state_->memory.bytes().subspan(piece * state_->piece_bytes, state_->piece_bytes));
+  uint32_t piece = 0;
+  {
+    MutexLock lock(state_->mutex);
+    if (state_->free.size() <= spare) return std::nullopt;
+    piece = state_->free.back();
+    state_->free.pop_back();
+  }
+  const std::span<std::byte> bytes =
+      state_->memory.bytes().subspan(piece * state_->piece_bytes, state_->piece_bytes);
+  const auto give_back = [state = state_, piece](const void*) {
+    MutexLock lock(state->mutex);
+    state->free.push_back(piece);
+  };
+  return BlockBuffer(bytes, std::shared_ptr<const void>(bytes.data(), give_back));
 }
 
 uint32_t BlockBuffers::count() const { return state_->count; }
@@ -68,33 +76,5 @@ StatusOr<BlockBuffer> BlockBuffer::Allocate(size_t bytes) {
 
 BlockBuffer::BlockBuffer(std::span<std::byte> bytes, std::shared_ptr<const void> owner)
     : bytes_(bytes), owner_(std::move(owner)) {}
-
-BlockBuffer::BlockBuffer(const std::shared_ptr<BlockBuffers::State>& pool,
-                         std::span<std::byte> piece)
-    : bytes_(piece), owner_(pool), pool_(pool.get()) {}
-
-BlockBuffer::~BlockBuffer() { Return(); }
-
-BlockBuffer& BlockBuffer::operator=(BlockBuffer&& other) noexcept {
-  if (this != &other) {
-    Return();
-    bytes_ = other.bytes_;
-    owner_ = std::move(other.owner_);
-    pool_ = other.pool_;
-  }
-  return *this;
-}
-
-BlockBuffer BlockBuffer::Share() const {
-  KV_CHECK(pool_ == nullptr);
-  return BlockBuffer(bytes_, owner_);
-}
-
-void BlockBuffer::Return() {
-  if (owner_ == nullptr || pool_ == nullptr) return;
-  const auto offset = static_cast<size_t>(bytes_.data() - pool_->memory.bytes().data());
-  MutexLock lock(pool_->mutex);
-  pool_->free.push_back(static_cast<uint32_t>(offset / pool_->piece_bytes));
-}
 
 }  // namespace kvasir

@@ -1,11 +1,11 @@
 // BlockBuffers: memory through which blocks pass on their way to a store and back.
 //
 // One allocation is cut into equal pieces. Each piece has room for the largest block of a model and
-// its header page, and is aligned to pages for direct I/O. A BlockBuffer owns one piece, and its
-// destructor gives the piece back. So no piece is reused while a read or write of it is in flight.
+// its header page, and is aligned to pages for direct I/O. A piece is free again when the last
+// BlockBuffer that shares it ends. So no piece is reused while a read or write of it is in flight.
 //
 // Storage nodes keep blocks of many sizes, and their BlockBuffers come from BlockMemory
-// (store/block_memory.h). Several BlockBuffers may share that memory.
+// (store/block_memory.h).
 // Thread: any.
 #ifndef KVASIR_STORE_BLOCK_BUFFERS_H_
 #define KVASIR_STORE_BLOCK_BUFFERS_H_
@@ -30,6 +30,9 @@ using AllocateMemory = std::function<StatusOr<BlockBuffer>(size_t bytes)>;
 class BlockBuffers {
  public:
   static constexpr size_t kPageBytes = 4096;
+  static constexpr size_t WholePages(size_t bytes) {
+    return (bytes + kPageBytes - 1) / kPageBytes * kPageBytes;
+  }
 
   // As many pieces of at least `piece_bytes` as `total_bytes` hold, but at least two.
   // kResourceExhausted if the system has no memory.
@@ -45,7 +48,6 @@ class BlockBuffers {
   uint32_t free_count() const;
 
  private:
-  friend class BlockBuffer;
   struct State;
   explicit BlockBuffers(std::shared_ptr<State> state);
 
@@ -58,22 +60,16 @@ class BlockBuffer {
   static StatusOr<BlockBuffer> Allocate(size_t bytes);
   // Uses `bytes`, which live as long as `owner`.
   BlockBuffer(std::span<std::byte> bytes, std::shared_ptr<const void> owner);
-  ~BlockBuffer();
   BlockBuffer(BlockBuffer&& other) noexcept = default;
-  BlockBuffer& operator=(BlockBuffer&& other) noexcept;
+  BlockBuffer& operator=(BlockBuffer&& other) noexcept = default;
 
   std::span<std::byte> bytes() const { return bytes_; }
-  // Another owner of the same memory. REQUIRES: not a piece of BlockBuffers.
-  BlockBuffer Share() const;
+  // Another owner of the same memory.
+  BlockBuffer Share() const { return {bytes_, owner_}; }
 
  private:
-  friend class BlockBuffers;
-  BlockBuffer(const std::shared_ptr<BlockBuffers::State>& pool, std::span<std::byte> piece);
-  void Return();
-
   std::span<std::byte> bytes_;
-  std::shared_ptr<const void> owner_;    // nullptr: moved from.
-  BlockBuffers::State* pool_ = nullptr;  // Gets the piece back. Kept alive by `owner_`.
+  std::shared_ptr<const void> owner_;  // nullptr: moved from.
 };
 
 }  // namespace kvasir

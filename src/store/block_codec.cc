@@ -119,6 +119,14 @@ size_t BlockCodec::largest_sealed_bytes() const {
   return kHeaderBytes + *std::max_element(block_bytes_.begin(), block_bytes_.end());
 }
 
+std::optional<uint64_t> BlockCodec::SealedBytesOf(std::span<const std::byte, kHeaderBytes> header) {
+  uint64_t block_bytes = 0;
+  std::memcpy(&block_bytes, header.data() + 24, sizeof(block_bytes));
+  const bool is_header = std::memcmp(header.data(), kMagic.data(), kMagic.size()) == 0;
+  if (!is_header || block_bytes > UINT32_MAX) return std::nullopt;
+  return kHeaderBytes + block_bytes;
+}
+
 bool BlockCodec::OpenAtNode(const BlockHash& stored_name, uint32_t block_bytes,
                             std::span<const std::byte> sealed) {
   if (sealed.size() != kHeaderBytes + block_bytes) return false;

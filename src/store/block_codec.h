@@ -62,6 +62,9 @@ class BlockCodec {
   // Only kHeaderBytes in a storage node, which does not know its largest block.
   size_t largest_sealed_bytes() const;
 
+  // The length of the sealed block that begins with `header`; nullopt if that is no header.
+  static std::optional<uint64_t> SealedBytesOf(std::span<const std::byte, kHeaderBytes> header);
+
   // Writes the header before the block's bytes, and encrypts the block in place if there is a key.
   // REQUIRES: `sealed` has sealed_bytes(group) bytes.
   void Seal(const BlockHash& stored_name, uint32_t group, std::span<std::byte> sealed) const;

@@ -7,18 +7,24 @@
 //
 // Every call returns at once. A store works on threads of its own, and the caller fetches its
 // replies with Poll.
-// Thread: one thread calls Find, Load, Offer and Poll; any thread may call the others.
+// Thread: one thread calls Find, Load, Offer, NoteMissedCopies and Poll; any thread may call the others.
 #ifndef KVASIR_STORE_BLOCK_STORE_H_
 #define KVASIR_STORE_BLOCK_STORE_H_
 
+#include <cstddef>
 #include <cstdint>
+#include <memory>
+#include <mutex>
+#include <span>
 #include <string>
+#include <string_view>
 #include <utility>
 #include <vector>
 
 #include "base/clock.h"
 #include "kv/block_hash.h"
 #include "store/block_buffers.h"
+#include "store/block_codec.h"
 
 namespace kvasir {
 
@@ -26,12 +32,19 @@ namespace kvasir {
 // keep the blocks of a run together.
 inline constexpr uint32_t kRunBlocks = 16;
 
-// Asks which blocks of a prefix are held, and marks them as used.
+// Asks which blocks of a prefix are held, and marks them as used. The store answers for every name,
+// also after one that it lacks.
 struct StoreFind {
   uint64_t ticket = 0;           // Comes back in the reply; 0: no reply is wanted.
   BlockHash root;                // The first name of the chain: model, KV format and tenant.
-  std::vector<BlockHash> names;  // The blocks of the prefix, from the first one on.
+  std::vector<BlockHash> names;  // Consecutive blocks of the prefix, from the start of a run on.
   uint32_t group_count = 1;
+  // The names before this one only say which run it is. A store may leave them out of its answer.
+  uint32_t first = 0;
+  // The last `needed` blocks are computed unless they are found, which takes `patience_us`. A store
+  // that has several parts looks for these in more places, and waits no longer than this.
+  uint32_t needed = 0;
+  TimeUs patience_us = 2'000'000;
 };
 
 // Asks for blocks of one run.
@@ -48,27 +61,45 @@ struct StoreLoad {
   std::vector<Block> blocks;  // In the order in which they are needed.
   TimeUs deadline = kNever;   // On the steady clock. Later blocks count as missing.
   uint32_t loaded = 0;        // In the reply: how many of the first ones were loaded.
+  TimeUs ended_at = 0;        // In the reply, on the steady clock; 0: not known.
 };
 
-// Gives a store a copy of a block. The store may drop the copy.
+// Gives a store a copy of a block. The store may drop the copy. All stores that get the block share
+// one buffer, so they must have the same codec and must not write to the buffer.
 struct StoreOffer {
   BlockHash root;
   BlockHash run;
   BlockHash name;
   uint32_t index = 0;  // In the prefix, in blocks.
   uint32_t group = 0;
-  TimeUs used_at = 0;    // When the request that computed the block ended.
+  TimeUs used_at = 0;    // When the request that used the block began.
   BlockBuffer buffer;    // The block is in its bytes from BlockCodec::kHeaderBytes on.
-  bool repair = false;   // Another store had the block, and this one should have had it.
+  bool repair = false;   // The block is not new, and the store should have had it.
   bool replace = false;  // What the store has under this name is damaged.
+  uint32_t holders = 0;  // From StoreReplies::TooFewCopies; 0: no part of the store has it.
+  std::shared_ptr<std::once_flag> sealing = std::make_shared<std::once_flag>();
+
+  // The same offer with the same buffer, for another store.
+  StoreOffer Share() const;
+  // Header and block, followed in the buffer by zeros up to the end of the page. The first call for
+  // a buffer seals it, so the engine thread does not. Thread: any.
+  std::span<const std::byte> Sealed(const BlockCodec& codec) const;
 };
 
 struct StoreReplies {
+  // A block that a store of several parts holds, but not in every part that should have it.
+  struct TooFewCopies {
+    uint32_t block = 0;  // Index in StoreFind::names.
+    uint32_t group = 0;
+    uint32_t holders = 0;  // Bit i is set if the i-th owner of its run has it.
+  };
   struct Found {
     uint64_t ticket = 0;
     // [name] Bit g is set if the store holds group g of the block. Ends with the last held block.
     std::vector<uint8_t> groups;
     bool failed = false;  // The store, or a part of it, cannot answer now.
+    std::vector<TooFewCopies> too_few_copies = {};
+    TimeUs ended_at = 0;  // As in StoreLoad.
   };
   std::vector<Found> found;
   std::vector<StoreLoad> loaded;
@@ -76,6 +107,11 @@ struct StoreReplies {
   void Clear() {
     found.clear();
     loaded.clear();
+  }
+  // Notes when the replies were complete. The engine may see them a whole step later.
+  void Stamp(TimeUs now) {
+    for (Found& each : found) each.ended_at = now;
+    for (StoreLoad& each : loaded) each.ended_at = now;
   }
   void MoveTo(StoreReplies* to) {
     for (Found& each : found) to->found.push_back(std::move(each));
@@ -97,8 +133,10 @@ struct StoreNumbers {
   uint64_t written_bytes = 0;
   uint64_t dropped_blocks = 0;  // Offered and not stored.
   uint64_t evicted_blocks = 0;
-  uint64_t repaired_blocks = 0;  // Copied here because the store lacked them when they were read.
+  uint64_t repaired_blocks = 0;  // Copied here because the store lacked them when they were used.
   uint64_t pending_drops = 0;    // Dropped roots whose blocks may still be there.
+  uint64_t missed_copies = 0;    // In a store of several parts: copies that were not made.
+  std::string_view transport;    // For a store on another machine: "tcp", "tls" or "rdma".
 };
 
 // A place that may still have blocks of a dropped root.
@@ -126,6 +164,8 @@ class BlockStore {
   virtual void Find(StoreFind find) = 0;
   virtual void Load(StoreLoad load) = 0;
   virtual void Offer(StoreOffer offer) = 0;
+  // So many copies of blocks were not made. A storage node is told, for `kvasir cluster status`.
+  virtual void NoteMissedCopies(uint64_t count) {}
   // Adds the replies that came since the last call.
   virtual void Poll(StoreReplies* replies) = 0;
 

@@ -36,11 +36,6 @@ constexpr TimeUs kRememberUseUs = 600'000'000;
 constexpr const char* kUnfinished = "writing-";
 constexpr const char* kDropped = "dropped-";
 
-size_t Padded(size_t bytes) {
-  constexpr size_t kPage = BlockBuffers::kPageBytes;
-  return (bytes + kPage - 1) / kPage * kPage;
-}
-
 TimeUs SteadyNow() { return SteadyClock().Now(); }
 
 TimeUs WallNow() {
@@ -230,6 +225,24 @@ void DiskStore::DropRoot(const BlockHash& root) {
   keeper_woken_.NotifyAll();
 }
 
+void DiskStore::Erase(const BlockHash& stored_root, const BlockHash& stored_name) {
+  {
+    MutexLock lock(mutex_);
+    index_.Erase(stored_name);
+  }
+  ::unlink((FolderOf(stored_root) + "/" + ToHex(stored_name)).c_str());
+}
+
+std::optional<uint64_t> DiskStore::SealedBytes(const BlockHash& stored_root,
+                                               const BlockHash& stored_name) const {
+  if (IsHidden(stored_root)) return std::nullopt;
+  const std::string path = FolderOf(stored_root) + "/" + ToHex(stored_name);
+  const Descriptor file(::open(path.c_str(), O_RDONLY | O_CLOEXEC | O_NOFOLLOW));
+  std::array<std::byte, BlockCodec::kHeaderBytes> header;
+  if (file.get() < 0 || ReadAll(file.get(), header) != std::ssize(header)) return std::nullopt;
+  return BlockCodec::SealedBytesOf(header);
+}
+
 // After this no process finds the root's blocks any more. The keeper deletes them.
 void DiskStore::RenameFolder(const BlockHash& stored_root, Drop* drop) {
   const std::string folder =
@@ -361,7 +374,6 @@ void DiskStore::Do(StoreFind find) {
       found.groups[block] |= static_cast<uint8_t>(1 << i % find.group_count);
       if (stamp - *before > kRememberUseUs) old_stamps.push_back({names[i], stamp});
     }
-    if (found.groups.size() <= begin) break;  // A whole run is missing, so the rest is too.
   }
   if (find.ticket != 0) {
     MutexLock lock(queue_mutex_);
@@ -413,7 +425,8 @@ bool DiskStore::Read(const Reading& reading, StoreLoad::Block* block) {
   const auto read_by = [&](int flags) {
     const Descriptor file(::open(path.c_str(), O_RDONLY | O_CLOEXEC | O_NOFOLLOW | flags));
     if (file.get() >= 0)
-      got = ReadAll(file.get(), block->buffer.bytes().first(Padded(sealed.size())));
+      got =
+          ReadAll(file.get(), block->buffer.bytes().first(BlockBuffers::WholePages(sealed.size())));
     return got >= 0;
   };
   const int direct = direct_flag_.load();
@@ -436,7 +449,7 @@ bool DiskStore::Read(const Reading& reading, StoreLoad::Block* block) {
 void DiskStore::Do(const std::shared_ptr<Writing>& writing) {
   const StoreOffer& offer = writing->offer;
   const std::span<std::byte> buffer =
-      offer.buffer.bytes().first(Padded(codec_.sealed_bytes(offer.group)));
+      offer.buffer.bytes().first(BlockBuffers::WholePages(codec_.sealed_bytes(offer.group)));
   DiskIndex::Entry entry;
   entry.name = codec_.StoredName(offer.name, offer.group);
   entry.root = codec_.StoredRoot(offer.root);
@@ -462,10 +475,7 @@ void DiskStore::Do(const std::shared_ptr<Writing>& writing) {
     EndWriting(writing);
     return;
   }
-  const std::span<std::byte> sealed = buffer.first(codec_.sealed_bytes(offer.group));
-  codec_.Seal(entry.name, offer.group, sealed);
-  // The buffer may still have the end of a longer block.
-  std::fill(buffer.begin() + static_cast<ptrdiff_t>(sealed.size()), buffer.end(), std::byte{0});
+  offer.Sealed(codec_);
   for (size_t i = 1; i < evicted.size(); ++i) ::unlink(evicted[i].c_str());
   const std::string folder = FolderOf(entry.root);
   int error = Write(folder, evicted.empty() ? std::string() : evicted[0], entry, buffer);

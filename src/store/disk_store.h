@@ -68,6 +68,12 @@ class DiskStore final : public BlockStore {
   StoreNumbers numbers() const override;
   std::string problem() const override;
 
+  // These two take names as the codec gives them, and wait for the file system.
+  void Erase(const BlockHash& stored_root, const BlockHash& stored_name);
+  // The length that the block's header states; nullopt if there is no such block.
+  std::optional<uint64_t> SealedBytes(const BlockHash& stored_root,
+                                      const BlockHash& stored_name) const;
+
   // Waits until the directory has been read, for tests and measurements.
   void WaitUntilRead();
 

@@ -317,8 +317,8 @@ void NodeStore::SendOffers(TimeUs now) {
 
 void NodeStore::SendOffered(uint64_t id, Offered* offered) {
   if (!offered->offer.has_value()) return;
+  offered->offer->Sealed(codec_);
   BlockBuffer buffer = std::move(offered->offer->buffer);
-  codec_.Seal(offered->stored_name, offered->offer->group, buffer.bytes().first(offered->bytes));
   offered->offer.reset();
   wire_->SendBlock(wire_->server(), id, std::move(buffer), offered->bytes);
 }

@@ -216,8 +216,7 @@ void RedisStore::Take(StoreOffer offer, TimeUs now) {
     return;
   }
   const auto kept = std::make_shared<StoreOffer>(std::move(offer));
-  const std::span<std::byte> sealed = kept->buffer.bytes().first(codec_.sealed_bytes(kept->group));
-  codec_.Seal(stored, kept->group, sealed);
+  const std::span<const std::byte> sealed = kept->Sealed(codec_);
   RedisCommand command;
   command.text = EncodeRespCommand({"SET", key}, sealed.size());
   command.value = sealed;

@@ -113,6 +113,7 @@ void ThreadedStore::Run() {
       if (running_drop_.has_value()) BeginDrop(BlockHash(running_drop_->root));
     }
     const Condition condition = Turn(now);
+    new_replies_.Stamp(clock.Now());
     Publish(condition);
     const bool drops_rest = drops_.count() == 0 || drop_pause_.Lasts(now);
     if (close_at != kNever && ((condition.idle && drops_rest) || now >= close_at)) break;
