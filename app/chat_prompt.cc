@@ -5,18 +5,16 @@
 #include <utility>
 
 #include "gguf/file.h"
-#include "io/mapped_parts.h"
+#include "hub/model_source.h"
 #include "io/text_file.h"
 #include "text/utf8.h"
 
 namespace kvasir {
 
 StatusOr<std::unique_ptr<TextModel>> LoadTextModel(const std::string& path) {
-  KV_ASSIGN_OR_RETURN(const MappedParts file, MappedParts::Open(path));
-  const StatusOr<GgufFile> gguf = GgufFile::ParseParts(file.parts());
-  if (!gguf.ok()) return WithPrefix(gguf.status(), path);
-  StatusOr<std::unique_ptr<TextModel>> text = TextModel::Load(*gguf);
-  if (!text.ok()) return WithPrefix(text.status(), path);
+  KV_ASSIGN_OR_RETURN(const std::unique_ptr<ModelSource> source, ModelSource::Open(path));
+  StatusOr<std::unique_ptr<TextModel>> text = TextModel::Load(source->gguf());
+  if (!text.ok()) return source->Explain(text.status());
   return text;
 }
 

@@ -6,7 +6,7 @@
 #include "cli/output.h"
 #include "engine/text_model.h"
 #include "gguf/file.h"
-#include "io/mapped_parts.h"
+#include "hub/model_source.h"
 #include "model/config/report.h"
 #include "text/chat/chat_template.h"
 
@@ -27,21 +27,23 @@ class InspectCommand : public Command {
 
   StatusOr<int> Run() override {
     KV_RETURN_IF_ERROR(FetchModel(&path_, models_dir_));
-    KV_ASSIGN_OR_RETURN(const MappedParts file, MappedParts::Open(path_));
-    const StatusOr<ModelReport> report = Report(file);
-    if (!report.ok()) return WithPrefix(report.status(), path_);
+    KV_ASSIGN_OR_RETURN(const std::unique_ptr<ModelSource> source, ModelSource::Open(path_));
+    const StatusOr<ModelReport> report = Report(*source);
+    if (!report.ok()) return source->Explain(report.status());
     PrintOut("{}", json_ ? RenderJson(*report) + "\n" : RenderText(*report));
     const std::string& problem =
         report->model_problem.empty() ? report->tokenizer_problem : report->model_problem;
     if (problem.empty()) return kExitOk;
-    PrintError("kvasir: {}: this build cannot use it: {}\n", path_, problem);
+    PrintError("kvasir: {}\n",
+               MessageOf(source->Explain(Unimplemented("this build cannot use it: {}", problem))));
     return kExitFailure;
   }
 
  private:
-  static StatusOr<ModelReport> Report(const MappedParts& file) {
-    KV_ASSIGN_OR_RETURN(const GgufFile gguf, GgufFile::ParseParts(file.parts()));
+  static StatusOr<ModelReport> Report(const ModelSource& source) {
+    const GgufFile& gguf = source.gguf();
     KV_ASSIGN_OR_RETURN(ModelReport report, BuildModelReport(gguf));
+    report.skipped_tensor_count = source.skipped_tensor_count();
     if (report.tokenizer.has_value()) {
       const auto text = TextModel::Load(gguf);
       if (!text.ok()) report.tokenizer_problem = MessageOf(text.status());

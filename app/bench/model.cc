@@ -42,8 +42,7 @@ struct DecodeResult {
 };
 
 // The head is left out, because a prompt uses it for one token only.
-StatusOr<WeightMix> MixOfLayers(const MappedParts& file) {
-  KV_ASSIGN_OR_RETURN(const GgufFile gguf, GgufFile::ParseParts(file.parts()));
+WeightMix MixOfLayers(const GgufFile& gguf) {
   WeightMix mix;
   for (const GgufTensor& tensor : gguf.tensors()) {
     if (!tensor.name.starts_with("blk.") || !IsQuantized(tensor.format)) continue;
@@ -115,7 +114,7 @@ class BenchModelCommand : public Command {
     if (breakdown_ && model.cpu_runner() == nullptr) {
       return InvalidArgument("--breakdown works on the CPU only; leave it or --device out");
     }
-    KV_ASSIGN_OR_RETURN(const WeightMix mix, MixOfLayers(opened.file));
+    const WeightMix mix = MixOfLayers(model.file());
     const size_t step_bytes = model.weights().step_bytes();
     KV_ASSIGN_OR_RETURN(limits_, model.gpu() != nullptr
                                      ? MeasureGpuLimits(*model.gpu(), step_bytes)

@@ -192,18 +192,16 @@ StatusOr<int> ApplyMachineFlags(const ModelFlags& flags) {
 StatusOr<OpenedModel> OpenModel(const ModelFlags& flags, const OpenNeeds& needs) {
   KV_ASSIGN_OR_RETURN(LoadedModelOptions options, LoadOptions(flags, needs));
   OpenedModel opened;
-  KV_ASSIGN_OR_RETURN(opened.file, MappedParts::Open(flags.path));
-  uint64_t other_bytes = needs.request_bytes;
-  for (const MappedFile& file : opened.file.files()) other_bytes += file.bytes().size();
+  KV_ASSIGN_OR_RETURN(opened.source, ModelSource::Open(flags.path));
+  const ModelSource& source = *opened.source;
+  const uint64_t other_bytes = needs.request_bytes + source.gguf().file_bytes();
   options.kv_bytes_cap = std::min(options.kv_bytes_cap, RoomUnderLimits(other_bytes));
   ProgressBar bar("loading");
-  options.loading.release = [&file = opened.file](std::span<const std::byte> range) {
-    file.ReleasePages(range);
-  };
+  source.Connect(options.loading);
   options.loading.progress = [&bar](double share) { bar.Update(share); };
   StatusOr<WeightCache> cache;
   if (!flags.cache_weights.empty()) {
-    cache = WeightCache::Open(flags.cache_weights, opened.file, options.thread_count);
+    cache = WeightCache::Open(flags.cache_weights, source.files(), options.thread_count);
     if (!cache.ok()) return WithPrefix(cache.status(), "--cache-weights");
     options.loading.repacked = cache->Read();
     options.loading.keep = [&cache](const Weights& weights) {
@@ -212,8 +210,8 @@ StatusOr<OpenedModel> OpenModel(const ModelFlags& flags, const OpenNeeds& needs)
         PrintError("kvasir: --cache-weights: {}; going on without it\n", MessageOf(status));
     };
   }
-  StatusOr<std::unique_ptr<LoadedModel>> model = LoadedModel::Load(opened.file.parts(), options);
-  if (!model.ok()) return WithPrefix(model.status(), flags.path);
+  StatusOr<std::unique_ptr<LoadedModel>> model = LoadedModel::Load(source.gguf(), options);
+  if (!model.ok()) return source.Explain(model.status());
   opened.model = *std::move(model);
   return opened;
 }

@@ -11,7 +11,7 @@
 #include "base/status.h"
 #include "cli/options.h"
 #include "engine/loaded_model.h"
-#include "io/mapped_parts.h"
+#include "hub/model_source.h"
 
 namespace kvasir {
 
@@ -42,7 +42,7 @@ struct ModelFlags {
 
 // A model and the file it was read from.
 struct OpenedModel {
-  MappedParts file;
+  std::unique_ptr<ModelSource> source;
   std::unique_ptr<LoadedModel> model;
 };
 

@@ -25,19 +25,19 @@ uint64_t QuickHash(const Range& range, uint64_t seed = 0) {
 
 }  // namespace
 
-StatusOr<WeightCache> WeightCache::Open(const std::string& folder, const MappedParts& model,
-                                        int thread_count) {
+StatusOr<WeightCache> WeightCache::Open(const std::string& folder,
+                                        const std::vector<MappedFile>& files, int thread_count) {
   std::error_code error;
   std::filesystem::create_directories(folder, error);
   if (error) return InvalidArgument("cannot create the folder {}: {}", folder, error.message());
-  const std::filesystem::path source = std::filesystem::canonical(model.files()[0].path(), error);
+  const std::filesystem::path source = std::filesystem::canonical(files[0].path(), error);
   WeightCache cache;
   cache.path_ = fmt::format("{}/{:.100}-{:016x}.weights", folder, source.stem().string(),
                             QuickHash(source.string()));
   // Any other build may lay the weights out differently.
   KV_ASSIGN_OR_RETURN(const MappedFile program, MappedFile::Open("/proc/self/exe"));
   cache.source_hash_ = QuickHash(program.bytes());
-  for (const MappedFile& part : model.files()) {
+  for (const MappedFile& part : files) {
     cache.source_hash_ = QuickHash(part.version(), cache.source_hash_);
   }
   KV_ASSIGN_OR_RETURN(cache.team_, WorkerTeam::Create(thread_count));

@@ -11,10 +11,11 @@
 #include <memory>
 #include <optional>
 #include <string>
+#include <vector>
 
 #include "base/status.h"
 #include "base/worker_team.h"
-#include "io/mapped_parts.h"
+#include "io/mapped_file.h"
 #include "model/weights.h"
 
 namespace kvasir {
@@ -22,7 +23,7 @@ namespace kvasir {
 class WeightCache {
  public:
   // Creates the folder if it is missing.
-  static StatusOr<WeightCache> Open(const std::string& folder, const MappedParts& model,
+  static StatusOr<WeightCache> Open(const std::string& folder, const std::vector<MappedFile>& files,
                                     int thread_count);
 
   // Reads and checks the whole file. Returns nullopt if there is none, or if it must not be used.

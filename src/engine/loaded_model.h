@@ -54,15 +54,16 @@ struct LoadedModelOptions {
 
 class LoadedModel {
  public:
-  // `parts` are the whole model file, or all parts of a split one. kInvalidArgument or
+  // kInvalidArgument or
   // kUnimplemented if the file cannot be used (also if it computes NaN or infinity), or if the
   // context asked for exceeds the model's or the KV memory; kResourceExhausted if the machine
   // lacks memory.
-  static StatusOr<std::unique_ptr<LoadedModel>> Load(
-      std::span<const std::span<const std::byte>> parts, const LoadedModelOptions& options);
+  static StatusOr<std::unique_ptr<LoadedModel>> Load(GgufFile gguf,
+                                                     const LoadedModelOptions& options);
   static StatusOr<std::unique_ptr<LoadedModel>> Load(std::span<const std::byte> file,
                                                      const LoadedModelOptions& options) {
-    return Load(std::span(&file, 1), options);
+    KV_ASSIGN_OR_RETURN(GgufFile gguf, GgufFile::Parse(file));
+    return Load(std::move(gguf), options);
   }
 
   const ModelConfig& config() const { return config_; }

@@ -124,6 +124,17 @@ StatusOr<GgufFile> GgufFile::ParseParts(std::span<const std::span<const std::byt
   return whole;
 }
 
+StatusOr<GgufFile> GgufFile::Assemble(std::span<const std::byte> header,
+                                      std::vector<GgufTensor> tensors, uint64_t file_bytes) {
+  KV_ASSIGN_OR_RETURN(GgufFile whole, Parse(header));
+  whole.version_ = 0;
+  whole.file_bytes_ = file_bytes;
+  whole.tensors_ = std::move(tensors);
+  for (const GgufTensor& tensor : whole.tensors_) whole.tensor_bytes_ += tensor.bytes.size();
+  KV_RETURN_IF_ERROR(whole.IndexParts());
+  return whole;
+}
+
 // Tensors of all parts: as many as the first one says, each once.
 Status GgufFile::IndexParts() {
   KV_ASSIGN_OR_RETURN(const uint64_t wanted, GetUintOr("split.tensors.count", tensors_.size()));

@@ -54,6 +54,11 @@ class GgufFile {
   // parsed as by Parse. REQUIRES: at least one part.
   static StatusOr<GgufFile> ParseParts(std::span<const std::span<const std::byte>> parts);
 
+  // The metadata of `header`, a file without tensors, together with tensors that lie anywhere. This is
+  // how a hub folder is presented; version() is 0. REQUIRES: the tensors are as Parse would give them.
+  static StatusOr<GgufFile> Assemble(std::span<const std::byte> header,
+                                     std::vector<GgufTensor> tensors, uint64_t file_bytes);
+
   uint32_t version() const { return version_; }
   uint64_t alignment() const { return alignment_; }
   uint64_t data_begin() const { return data_begin_; }      // Where tensor data starts (first part).

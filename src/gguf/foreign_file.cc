@@ -69,7 +69,7 @@ Status NotGguf(std::span<const std::byte> file) {
   }
   if (head.size() > 9 && head[8] == '{') {
     return InvalidArgument(
-        "not a GGUF model: the file looks like safetensors; convert it to GGUF (at offset 0)");
+        "not a GGUF model: the file looks like safetensors; name its folder instead (at offset 0)");
   }
   if (LooksLikeText(head)) {
     return InvalidArgument("not a GGUF model: the file is text that begins {} (at offset 0)",

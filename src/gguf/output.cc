@@ -1,27 +1,14 @@
 #include "gguf/output.h"
 
-#include <cstring>
 #include <string_view>
 
 #include "gguf/parser.h"
+#include "gguf/put.h"
 
 namespace kvasir {
 namespace {
 
-constexpr uint32_t kVersion = 3;
 constexpr uint32_t kQuantizationVersion = 2;  // The version of the formats is 2 since 2023.
-
-template <typename T>
-void Put(std::string& to, T value) {
-  char bytes[sizeof(T)];
-  std::memcpy(bytes, &value, sizeof(T));
-  to.append(bytes, sizeof(T));
-}
-
-void PutString(std::string& to, std::string_view text) {
-  Put(to, static_cast<uint64_t>(text.size()));
-  to += text;
-}
 
 void PutUint32(std::string& to, std::string_view key, uint32_t value) {
   PutString(to, key);
@@ -77,7 +64,7 @@ GgufOutput LayOutGguf(const GgufFile& source, std::span<const PlannedTensor> ten
     at = Aligned(at + planned.bytes());
   }
   out.header = "GGUF";
-  Put(out.header, kVersion);
+  Put(out.header, kWrittenGgufVersion);
   Put(out.header, static_cast<uint64_t>(tensors.size()));
   Put(out.header, entry_count);
   out.header += entries;

@@ -85,6 +85,35 @@ Status ReadTokens(const GgufFile& file, TokenizerFields& fields) {
   return OkStatus();
 }
 
+StatusOr<std::vector<uint32_t>> ReadIds(const GgufFile& file, std::string_view name,
+                                        uint64_t token_count) {
+  const std::string key = fmt::format("tokenizer.kvasir.{}_token_ids", name);
+  KV_ASSIGN_OR_RETURN(const GgufNumbers numbers, file.GetNumbers(key));
+  std::vector<uint32_t> ids;
+  for (uint64_t i = 0; i < numbers.size(); ++i) {
+    if (static_cast<uint64_t>(numbers.Int(i)) >= token_count || i == token_count) {
+      return InvalidArgument(
+          "metadata key {}: token {} is outside the vocabulary of {} (at offset {})", Quoted(key),
+          numbers.Int(i), token_count, file.FindEntry(key)->offset);
+    }
+    ids.push_back(static_cast<uint32_t>(numbers.Int(i)));
+  }
+  return ids;
+}
+
+Status ReadOwnKeys(const GgufFile& file, TokenizerFields& fields) {
+  KV_ASSIGN_OR_RETURN(fields.nfc, file.GetBoolOr("tokenizer.kvasir.nfc", false));
+  KV_ASSIGN_OR_RETURN(fields.by_merges, file.GetBoolOr("tokenizer.kvasir.by_merges", false));
+  KV_ASSIGN_OR_RETURN(fields.space_prefix, file.GetStringOr("tokenizer.kvasir.space_prefix", ""));
+  fields.whole_words_first = file.FindBool("tokenizer.kvasir.whole_words_first");
+  const uint64_t count = fields.tokens.size();
+  KV_ASSIGN_OR_RETURN(fields.end_ids, ReadIds(file, "end", count));
+  KV_ASSIGN_OR_RETURN(fields.whole_ids, ReadIds(file, "whole", count));
+  KV_ASSIGN_OR_RETURN(fields.lstrip_ids, ReadIds(file, "lstrip", count));
+  KV_ASSIGN_OR_RETURN(fields.rstrip_ids, ReadIds(file, "rstrip", count));
+  return OkStatus();
+}
+
 }  // namespace
 
 StatusOr<TokenizerFields> ReadTokenizerFields(const GgufFile& file) {
@@ -107,6 +136,7 @@ StatusOr<TokenizerFields> ReadTokenizerFields(const GgufFile& file) {
   if (file.FindEntry("tokenizer.chat_template") != nullptr) {
     KV_ASSIGN_OR_RETURN(fields.chat_template, file.GetString("tokenizer.chat_template"));
   }
+  KV_RETURN_IF_ERROR(ReadOwnKeys(file, fields));
   return fields;
 }
 

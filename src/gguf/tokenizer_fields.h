@@ -44,6 +44,16 @@ struct TokenizerFields {
   std::optional<bool> add_bos, add_eos, add_space_prefix, remove_extra_whitespaces;
 
   std::optional<std::string_view> chat_template;  // Jinja source.
+
+  // tokenizer.kvasir.*: what a tokenizer.json can say and GGUF has no key for (docs/TEXT.md).
+  bool nfc = false;
+  bool by_merges = false;                 // The model "llama" follows its merges, not its scores.
+  std::optional<bool> whole_words_first;  // Replaces the pre-tokenizer's own setting.
+  std::string space_prefix;               // "every", "always" or "first"; see SpacePrefix.
+  std::vector<uint32_t> end_ids;          // They end an answer, as eos does.
+  std::vector<uint32_t> whole_ids;  // Normal tokens that are also recognised by their spelling.
+  // Tokens that swallow the white space before them, and after them.
+  std::vector<uint32_t> lstrip_ids, rstrip_ids;
 };
 
 // kInvalidArgument when the file has no tokenizer, or one whose parts do not fit together (counts

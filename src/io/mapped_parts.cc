@@ -1,10 +1,6 @@
 #include "io/mapped_parts.h"
 
-#include <algorithm>
-#include <functional>
 #include <utility>
-
-#include "base/check.h"
 
 namespace kvasir {
 namespace {
@@ -20,12 +16,6 @@ std::optional<uint32_t> ReadDigits(std::string_view text, size_t at) {
     number = number * 10 + static_cast<uint32_t>(c - '0');
   }
   return number;
-}
-
-bool Holds(const MappedFile& file, std::span<const std::byte> range) {
-  const std::span<const std::byte> bytes = file.bytes();
-  return !std::less<>()(range.data(), bytes.data()) &&
-         std::less<>()(range.data(), bytes.data() + bytes.size());
 }
 
 }  // namespace
@@ -73,14 +63,6 @@ StatusOr<MappedParts> MappedParts::Open(const std::string& path) {
   }
   for (const MappedFile& file : opened.files_) opened.parts_.push_back(file.bytes());
   return opened;
-}
-
-void MappedParts::ReleasePages(std::span<const std::byte> range) const {
-  if (range.empty()) return;
-  const auto file = std::find_if(files_.begin(), files_.end(),
-                                 [&](const MappedFile& each) { return Holds(each, range); });
-  KV_CHECK(file != files_.end());
-  file->ReleasePages(range);
 }
 
 }  // namespace kvasir

@@ -43,9 +43,6 @@ class MappedParts {
   std::span<const std::span<const std::byte>> parts() const { return parts_; }
   const std::vector<MappedFile>& files() const { return files_; }
 
-  // As MappedFile::ReleasePages. REQUIRES: range lies in one of the parts.
-  void ReleasePages(std::span<const std::byte> range) const;
-
  private:
   std::vector<MappedFile> files_;
   std::vector<std::span<const std::byte>> parts_;

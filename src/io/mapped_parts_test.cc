@@ -43,7 +43,7 @@ TEST_F(MappedPartsTest, AnyPartOpensAllInOrder) {
     EXPECT_EQ(static_cast<char>(parts->parts()[0][0]), 'o');
     EXPECT_EQ(parts->parts()[1].size(), 4u);
     EXPECT_EQ(static_cast<char>(parts->parts()[2][1]), 'h');
-    parts->ReleasePages(parts->parts()[2]);
+    parts->files()[2].ReleasePages(parts->parts()[2]);
     EXPECT_EQ(static_cast<char>(parts->parts()[2][4]), 'e');
   }
 }

@@ -164,12 +164,17 @@ class WeightsLoader {
   void MoveLeaves() {
     const uint32_t count = digester_.leaf_count();
     std::atomic<uint64_t> moved_bytes{0};
+    std::vector<std::atomic<size_t>> moved_by_tensor(file_.tensors().size());
     team_.Run([&](int worker) {
       team_.For(count, 1, [&](uint32_t leaf, uint32_t) {
+        const GgufTensor& tensor = digester_.tensor_of(leaf);
+        if (options_.prepare) options_.prepare(tensor);
         digester_.HashLeaf(leaf);
-        const std::span<const std::byte> read =
-            Move(digester_.tensor_of(leaf), digester_.leaf(leaf));
+        const std::span<const std::byte> read = Move(tensor, digester_.leaf(leaf));
         if (options_.release) options_.release(read);
+        const size_t own = moved_by_tensor[&tensor - file_.tensors().data()] +=
+            digester_.leaf(leaf).size();
+        if (options_.finish && own == tensor.bytes.size()) options_.finish(tensor);
         const auto moved = static_cast<double>(moved_bytes += digester_.leaf(leaf).size());
         if (worker == 0 && options_.progress) {
           options_.progress(moved / static_cast<double>(file_.tensor_bytes()));

@@ -68,6 +68,10 @@ struct WeightsLoadOptions {
   std::function<void(const Weights&)> keep;
   // Called on any worker with parts of the file that it has read. They must stay readable. May be empty.
   std::function<void(std::span<const std::byte>)> release;
+  // Called on any worker before it reads a part of a layer's matrix, and once when all parts are read.
+  // A hub folder converts the matrix in between. May be empty.
+  std::function<void(const GgufTensor&)> prepare;
+  std::function<void(const GgufTensor&)> finish;
   // Called on the loading thread with the share of bytes done, in [0, 1]. May be empty.
   std::function<void(double)> progress;
   // When to build the head's sketch (docs/HEAD.md): if greedy decoding reads much less with it; for

@@ -31,25 +31,6 @@ constexpr std::array<QuantizeType, 8> kTypes = {{
 
 char Upper(char c) { return c >= 'a' && c <= 'z' ? static_cast<char>(c - 'a' + 'A') : c; }
 
-bool IsMatrix(const GgufTensor& tensor) {
-  const std::string_view name = tensor.name;
-  constexpr std::string_view kWeight = ".weight";
-  const bool is_weight =
-      name.size() > kWeight.size() && name.substr(name.size() - kWeight.size()) == kWeight;
-  return is_weight && tensor.rows() > 1 && name.find("norm") == std::string_view::npos &&
-         name.find("rope_") == std::string_view::npos;
-}
-
-// N of "blk.N.part.weight"; nullopt for tensors of no layer.
-std::optional<uint32_t> LayerOf(std::string_view name) {
-  if (!name.starts_with(kLayerPrefix)) return std::nullopt;
-  uint32_t layer = 0;
-  const auto [end, error] =
-      std::from_chars(name.data() + kLayerPrefix.size(), name.data() + name.size(), layer);
-  if (error != std::errc() || end == name.data() + name.size() || *end != '.') return std::nullopt;
-  return layer;
-}
-
 // Half of the layers: the first and the last eighth, whose errors cost most, and every third
 // between.
 bool IsSensitiveLayer(uint32_t layer, uint32_t layer_count) {
@@ -62,7 +43,7 @@ WeightFormat MixedFormat(const GgufFile& file, const GgufTensor& tensor, uint32_
   const std::string_view name = tensor.name;
   const bool is_tied = file.FindTensor(kOwnHeadTensor) == nullptr;
   if (name == (is_tied ? kEmbeddingTensor : kOwnHeadTensor)) return WeightFormat::kQ6_K;
-  const std::optional<uint32_t> layer = LayerOf(name);
+  const std::optional<uint32_t> layer = LayerOfTensor(name);
   if (layer.has_value() && IsSensitiveLayer(*layer, layer_count) &&
       IsSensitiveTensor(name.substr(name.find('.', kLayerPrefix.size()) + 1))) {
     return WeightFormat::kQ6_K;
@@ -79,6 +60,24 @@ WeightFormat FittingFormat(WeightFormat wanted, uint64_t cols) {
 
 }  // namespace
 
+bool IsMatrix(std::string_view name, uint64_t rows) {
+  // A router's rounding would change the choice of experts. Convolutions have rows of 3 or 4 values.
+  constexpr std::string_view kFloatNames[] = {"norm", "rope_", "ffn_gate_inp", "conv1d.", ".conv."};
+  return name.ends_with(".weight") && rows > 1 &&
+         std::none_of(std::begin(kFloatNames), std::end(kFloatNames), [&](std::string_view part) {
+           return name.find(part) != std::string_view::npos;
+         });
+}
+
+std::optional<uint32_t> LayerOfTensor(std::string_view name) {
+  if (!name.starts_with(kLayerPrefix)) return std::nullopt;
+  uint32_t layer = 0;
+  const auto [end, error] =
+      std::from_chars(name.data() + kLayerPrefix.size(), name.data() + name.size(), layer);
+  if (error != std::errc() || end == name.data() + name.size() || *end != '.') return std::nullopt;
+  return layer;
+}
+
 std::span<const QuantizeType> QuantizeTypes() { return kTypes; }
 
 const QuantizeType* FindQuantizeType(std::string_view name) {
@@ -94,14 +93,14 @@ StatusOr<std::vector<PlannedTensor>> PlanQuantization(const GgufFile& file,
                                                       bool allow_requantize) {
   uint32_t layer_count = 0;
   for (const GgufTensor& tensor : file.tensors()) {
-    const std::optional<uint32_t> layer = LayerOf(tensor.name);
+    const std::optional<uint32_t> layer = LayerOfTensor(tensor.name);
     if (layer.has_value()) layer_count = std::max(layer_count, *layer + 1);
   }
   std::vector<PlannedTensor> planned;
   for (const GgufTensor& tensor : file.tensors()) {
     WeightFormat wanted = tensor.format;
     WeightFormat format = tensor.format;
-    if (IsMatrix(tensor)) {
+    if (IsMatrix(tensor.name, tensor.rows())) {
       wanted = type.is_mix ? MixedFormat(file, tensor, layer_count) : type.format;
       format = FittingFormat(wanted, tensor.cols());
     }

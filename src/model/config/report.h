@@ -54,7 +54,8 @@ struct TokenizerReport {
 struct ModelReport {
   std::string architecture;
   std::string name;
-  uint32_t version = 0;
+  uint32_t version = 0;               // Of GGUF; 0 for a hub folder.
+  uint32_t skipped_tensor_count = 0;  // A folder's tensors that text does not need.
   uint64_t file_bytes = 0;
   uint64_t tensor_bytes = 0;
   uint64_t tensor_count = 0;

@@ -316,8 +316,12 @@ std::string RenderText(const ModelReport& report) {
   Lines lines;
   lines.Add("architecture", Printable(report.architecture));
   if (!report.name.empty()) lines.Add("name", Printable(report.name));
-  lines.Add("file", fmt::format("{} bytes, GGUF version {}, alignment {}",
-                                Grouped(report.file_bytes), report.version, report.alignment));
+  lines.Add("file",
+            report.version == 0
+                ? fmt::format("{} bytes, a hub folder, {} skipped", Grouped(report.file_bytes),
+                              Counted(report.skipped_tensor_count, "tensor"))
+                : fmt::format("{} bytes, GGUF version {}, alignment {}", Grouped(report.file_bytes),
+                              report.version, report.alignment));
   if (report.tensor_count == 0) {
     lines.Add("tensors", "none: a vocabulary-only file");
   } else {
@@ -380,6 +384,7 @@ std::string RenderJson(const ModelReport& report) {
                      {"tool_arguments",
                       report.tool_arguments.empty() ? Json(nullptr) : Json(report.tool_arguments)},
                      {"unused_tensors", report.unused_tensors},
+                     {"skipped_tensors", report.skipped_tensor_count},
                      {"support", std::move(support)}};
   // Bytes that are not UTF-8 become U+FFFD: a file can say anything, JSON cannot.
   return DumpJson(json, 2);

@@ -17,6 +17,7 @@
 
 #include "base/status.h"
 #include "text/tokenizer/bpe_pretokenizer.h"
+#include "text/tokenizer/merge_table.h"
 #include "text/tokenizer/run_encoder.h"
 #include "text/tokenizer/vocabulary.h"
 
@@ -36,35 +37,18 @@ class BpeEncoder final : public RunEncoder {
   bool covers_all_bytes() const;
 
  private:
-  // A merge, keyed by the pair: an open-addressing table at most half full.
-  struct Slot {
-    uint64_t pair = kNoPair;
-    uint32_t rank = 0;
-    int32_t merged = -1;
-  };
-  static constexpr uint64_t kNoPair = ~uint64_t{0};
-  static uint64_t Pair(int32_t left, int32_t right) {
-    return static_cast<uint64_t>(static_cast<uint32_t>(left)) << 32 | static_cast<uint32_t>(right);
-  }
-  static size_t Hash(uint64_t pair) {
-    const uint64_t mixed = pair * 0x9E3779B97F4A7C15ull;
-    return static_cast<size_t>(mixed ^ mixed >> 32);
-  }
-
   BpeEncoder() = default;
   Status ReadBytes(const Vocabulary& vocabulary);
   void IndexWords(const Vocabulary& vocabulary);
-  Status ReadMerges(const Vocabulary& vocabulary, const TokenizerFields& fields);
-  const Slot* FindMerge(int32_t left, int32_t right) const;
   void EncodeWord(std::string_view word, BpeMerge* scratch, std::vector<TokenId>* out) const;
 
   const PretokenizerRule* rule_ = nullptr;
+  bool whole_words_first_ = false;
   // Tokens by their bytes, for rules that look words up; else empty.
   TextIndex words_;
   const Vocabulary* vocabulary_ = nullptr;
   std::array<int32_t, 256> byte_ids_{};  // -1: this byte has no token.
-  std::vector<Slot> slots_;              // A power of two.
-  size_t mask_ = 0;
+  MergeTable merges_;
 };
 
 }  // namespace kvasir

@@ -10,11 +10,6 @@ namespace {
 
 using Expressions = std::vector<std::string_view>;
 
-// GPT-2's; written there with a last alternative \s+, which takes the one white-space character
-// that would be left over as a piece of its own anyway.
-constexpr std::string_view kGpt2 =
-    R"('s|'t|'re|'ve|'m|'ll|'d| ?\p{L}+| ?\p{N}+| ?[^\s\p{L}\p{N}]+|\s+(?!\S)|\s+)";
-
 // What GPT-4's (cl100k) and its descendants share.
 #define KVASIR_CONTRACTIONS "(?i:'s|'t|'re|'ve|'m|'ll|'d)"
 #define KVASIR_WORD R"([^\r\n\p{L}\p{N}]?\p{L}+)"
@@ -28,6 +23,17 @@ constexpr std::string_view kGpt2 =
 constexpr std::string_view kLlama3 =
     KVASIR_CONTRACTIONS "|" KVASIR_WORD R"(|\p{N}{1,3})" KVASIR_TAIL;
 constexpr std::string_view kQwen2 = KVASIR_CONTRACTIONS "|" KVASIR_WORD R"(|\p{N})" KVASIR_TAIL;
+// Qwen 2's, with combining marks as letters.
+constexpr std::string_view kQwen35 = KVASIR_CONTRACTIONS
+    "|" KVASIR_HEAD
+    R"([\p{L}\p{M}]+|\p{N}| ?[^\s\p{L}\p{M}\p{N}]+[\r\n]*|\s*[\r\n]+|\s+(?!\S)|\s+)";
+// As o200k's, but runs of Chinese characters are words of their own.
+#define KVASIR_UPPER_NO_HAN R"([\p{Lu}\p{Lt}\p{Lm}\p{Lo}\p{M}&&[^\p{Han}]])"
+#define KVASIR_LOWER_NO_HAN R"([\p{Ll}\p{Lm}\p{Lo}\p{M}&&[^\p{Han}]])"
+constexpr std::string_view kKimiK2 =
+    R"([\p{Han}]+|)" KVASIR_HEAD KVASIR_UPPER_NO_HAN "*" KVASIR_LOWER_NO_HAN "+" KVASIR_CONTRACTIONS
+    "?|" KVASIR_HEAD KVASIR_UPPER_NO_HAN "+" KVASIR_LOWER_NO_HAN "*" KVASIR_CONTRACTIONS
+    R"(?|\p{N}{1,3})" KVASIR_TAIL;
 constexpr std::string_view kO200k = KVASIR_HEAD KVASIR_UPPER
     "*" KVASIR_LOWER "+" KVASIR_CONTRACTIONS "?|" KVASIR_HEAD KVASIR_UPPER "+" KVASIR_LOWER
     "*" KVASIR_CONTRACTIONS R"(?|\p{N}{1,3})" KVASIR_SLASH_TAIL;
@@ -72,13 +78,13 @@ struct Family {
 
 const std::vector<Family>& Families() {
   static const std::vector<Family> kFamilies = {
-      {{"default"}, {R"([\p{P}$+<=>\^~|]+)", kGpt2, R"(\p{N}+)", "[0-9][0-9][0-9]"}},
+      {{"default"}, {R"([\p{P}$+<=>\^~|]+)", kGpt2Expression, R"(\p{N}+)", "[0-9][0-9][0-9]"}},
       {{"gpt-2", "phi-2", "mpt", "olmo", "jais", "roberta-bpe", "jina-es", "jina-de", "jina-v1-en",
         "jina-v2-es", "jina-v2-de", "jina-v2-code", "gigachat", "a.x-4.0", "mellum", "trillion",
         "granite-docling", "exaone4"},
-       {kGpt2}},
+       {kGpt2Expression}},
       {{"smollm", "starcoder", "refact", "command-r", "codeshell", "exaone", "minerva-7b"},
-       {R"(\p{N})", kGpt2}},
+       {R"(\p{N})", kGpt2Expression}},
       {{"llama-bpe", "llama3", "llama-v3", "falcon3", "falcon-h1", "pixtral", "midm-2.0", "lfm2"},
        {kLlama3},
        false,
@@ -86,14 +92,16 @@ const std::vector<Family>& Families() {
        true},
       {{"dbrx", "smaug-bpe", "chatglm-bpe", "glm4"}, {kLlama3}},
       {{"qwen2", "deepseek-r1-qwen", "stablelm2", "hunyuan", "megrez", "kormo"}, {kQwen2}},
-      {{"gpt-4o", "llama4", "kanana2"}, {kO200k}},
+      {{"gpt-4o", "llama4", "kanana2", "minimax-m2"}, {kO200k}},
+      {{"qwen35"}, {kQwen35}},
+      {{"kimi-k2"}, {kKimiK2}},
       {{"tekken"}, {kTekken}, false, true, true},
       {{"deepseek-llm"},
        {R"([\r\n])", kDeepseekLetters, R"(\s?[!-/:-~！-／：-～‘-‟　-。]+)", R"(\s+$)", kDeepseekHan,
         R"(\p{N})"}},
       {{"deepseek-coder"}, {R"([\r\n])", R"(\s?\p{L}+)", R"(\s?\p{P}+)", kDeepseekHan, R"(\p{N})"}},
       {{"deepseek-v3", "hunyuan-dense"}, {R"(\p{N}{1,3})", "[一-龥぀-ゟ゠-ヿ]+", kDeepseek3}},
-      {{"falcon"}, {R"([\p{P}$+<=>\^~|`]+)", kGpt2}, true},
+      {{"falcon"}, {R"([\p{P}$+<=>\^~|`]+)", kGpt2Expression}, true},
       {{"bloom", "poro-chat", "gpt3-finnish"}, {kBloom}},
       {{"viking"}, {kBloom, R"(\p{N})"}},
   };
@@ -138,6 +146,25 @@ const std::map<std::string_view, const PretokenizerRule*>& RulesByName() {
 const PretokenizerRule* FindPretokenizerRule(std::string_view name) {
   const auto found = RulesByName().find(name);
   return found == RulesByName().end() ? nullptr : found->second;
+}
+
+std::string_view NameOfPretokenizer(const std::vector<std::string>& expressions,
+                                    bool whole_words_first) {
+  constexpr size_t kMaxPasses = 8;
+  constexpr size_t kMaxExpressionBytes = 2048;
+  std::vector<WordPattern> passes;
+  for (const std::string& expression : expressions) {
+    if (passes.size() == kMaxPasses || expression.size() > kMaxExpressionBytes) return {};
+    StatusOr<WordPattern> pattern = WordPattern::Compile(expression);
+    if (!pattern.ok()) return {};
+    passes.push_back(*std::move(pattern));
+  }
+  std::string_view name;
+  for (const Family& family : Families()) {
+    if (FindPretokenizerRule(family.names[0])->passes != passes) continue;
+    if (name.empty() || family.whole_words_first == whole_words_first) name = family.names[0];
+  }
+  return name;
 }
 
 std::string KnownPretokenizerRules() {

@@ -20,6 +20,11 @@
 
 namespace kvasir {
 
+// GPT-2's; written there with a last alternative \s+, which takes the one white-space character
+// that would be left over as a piece of its own anyway.
+inline constexpr std::string_view kGpt2Expression =
+    R"('s|'t|'re|'ve|'m|'ll|'d| ?\p{L}+| ?\p{N}+| ?[^\s\p{L}\p{N}]+|\s+(?!\S)|\s+)";
+
 struct PretokenizerRule {
   std::vector<WordPattern> passes;  // Not empty.
   // A word that is a token as it stands becomes that token, whatever the merges say.
@@ -30,6 +35,9 @@ struct PretokenizerRule {
 
 // The rule that tokenizer.ggml.pre names, or nullptr. Lives as long as the program.
 const PretokenizerRule* FindPretokenizerRule(std::string_view name);
+// The name of a rule with these expressions, if possible with this setting too; empty if there is none.
+std::string_view NameOfPretokenizer(const std::vector<std::string>& expressions,
+                                    bool whole_words_first);
 // "default, gpt-2, ...": for messages.
 std::string KnownPretokenizerRules();
 

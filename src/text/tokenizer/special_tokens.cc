@@ -4,14 +4,23 @@
 
 namespace kvasir {
 
-SpecialTokens::SpecialTokens(const Vocabulary& vocabulary) {
+SpecialTokens::SpecialTokens(const Vocabulary& vocabulary, const TokenizerFields& fields) {
+  const auto marked = [&](const std::vector<uint32_t>& ids) {
+    std::vector<bool> marks(vocabulary.size());
+    for (const uint32_t id : ids) marks[id] = true;
+    return marks;
+  };
+  const std::vector<bool> whole = marked(fields.whole_ids);
+  const std::vector<bool> lstrip = marked(fields.lstrip_ids);
+  const std::vector<bool> rstrip = marked(fields.rstrip_ids);
   const int32_t size = static_cast<int32_t>(vocabulary.size());
   for (int32_t id = 0; id < size; ++id) {
     const TokenKind kind = vocabulary.kind(TokenId{id});
     const bool control = kind == TokenKind::kControl || kind == TokenKind::kUnknown;
-    if (!control && kind != TokenKind::kUserDefined) continue;
-    const std::string_view bytes = vocabulary.bytes(TokenId{id});
-    if (!bytes.empty()) entries_.push_back({bytes, id, control});
+    if (!control && kind != TokenKind::kUserDefined && !whole[id]) continue;
+    const std::string_view bytes =
+        whole[id] ? vocabulary.text(TokenId{id}) : vocabulary.bytes(TokenId{id});
+    if (!bytes.empty()) entries_.push_back({bytes, id, control, lstrip[id], rstrip[id]});
   }
   std::sort(entries_.begin(), entries_.end(), [](const Entry& a, const Entry& b) {
     if (const int order = a.bytes.compare(b.bytes); order != 0) return order < 0;
@@ -34,7 +43,9 @@ SpecialTokens::Match SpecialTokens::LongestMatch(std::string_view text, size_t o
       const Entry& entry = entries_[range.begin];
       const bool allowed = !entry.control || offset + depth <= trusted_end;
       // If two tokens have the same bytes, the first allowed one counts.
-      if (allowed && best.length < depth) best = {entry.id, depth, entry.control};
+      if (allowed && best.length < depth) {
+        best = {entry.id, depth, entry.control, entry.lstrip, entry.rstrip};
+      }
     }
     if (offset + depth >= text.size()) break;
     const uint8_t wanted = static_cast<uint8_t>(text[offset + depth]);

@@ -25,10 +25,13 @@ class SpecialTokens {
     int32_t id = -1;  // -1: none.
     size_t length = 0;
     bool control = false;
+    // The token swallows the white space before it, and after it.
+    bool lstrip = false;
+    bool rstrip = false;
   };
 
   // Views into `vocabulary`, which must outlive this.
-  explicit SpecialTokens(const Vocabulary& vocabulary);
+  SpecialTokens(const Vocabulary& vocabulary, const TokenizerFields& fields);
 
   // Whether any token starts with this byte.
   bool MayStart(char byte) const { return Bucket(byte).begin < Bucket(byte).end; }
@@ -42,6 +45,8 @@ class SpecialTokens {
     std::string_view bytes;  // Not empty.
     int32_t id;
     bool control;  // Control and unknown tokens.
+    bool lstrip;
+    bool rstrip;
   };
   struct Range {
     uint32_t begin = 0;

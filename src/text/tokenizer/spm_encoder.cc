@@ -30,7 +30,12 @@ Utf8Char SymbolAt(std::string_view text, size_t offset) {
 StatusOr<std::unique_ptr<SpmEncoder>> SpmEncoder::Create(const Vocabulary* vocabulary,
                                                          const TokenizerFields& fields) {
   std::unique_ptr<SpmEncoder> encoder(new SpmEncoder(vocabulary));
-  KV_RETURN_IF_ERROR(encoder->ReadScores(fields));
+  if (vocabulary->by_merges()) {
+    if (fields.merges.empty()) return InvalidArgument("tokenizer.ggml.merges is missing");
+    KV_ASSIGN_OR_RETURN(encoder->merges_, MergeTable::Read(*vocabulary, fields.merges));
+  } else {
+    KV_RETURN_IF_ERROR(encoder->ReadScores(fields));
+  }
   KV_RETURN_IF_ERROR(encoder->ReadBytes());
   const int32_t size = static_cast<int32_t>(vocabulary->size());
   encoder->index_ = TextIndex(vocabulary->size());
@@ -63,6 +68,12 @@ Status SpmEncoder::ReadBytes() {
     if (vocabulary_->kind(TokenId{id}) != TokenKind::kByte) continue;
     byte_ids_[static_cast<uint8_t>(vocabulary_->bytes(TokenId{id})[0])] = id;
   }
+  // Gemma 2's tokenizer.json has a tab in the place of its byte token.
+  for (char c = 0; merges_ && c < ' '; ++c) {
+    const std::optional<TokenId> plain = vocabulary_->Find({&c, 1});
+    if (plain && byte_ids_[static_cast<uint8_t>(c)] < 0)
+      byte_ids_[static_cast<uint8_t>(c)] = Index(*plain);
+  }
   const auto missing = std::count(byte_ids_.begin(), byte_ids_.end(), -1);
   if (missing == 0) return OkStatus();
   if (missing < 256) {
@@ -84,6 +95,8 @@ Status SpmEncoder::ReadBytes() {
 void SpmEncoder::AddToken(int32_t id) {
   const std::string_view text = vocabulary_->bytes(TokenId{id});
   if (text.empty()) return;
+  // Merges know a space only as U+2581.
+  if (merges_ && vocabulary_->text(TokenId{id}).find(' ') != std::string_view::npos) return;
   max_token_bytes_ = std::max(max_token_bytes_, text.size());
   // Two spellings of one text (with U+2581 and with a space): the first one is it.
   index_.Insert(text, id, [this](int32_t other) { return vocabulary_->bytes(TokenId{other}); });
@@ -124,8 +137,9 @@ void SpmEncoder::EncodePiece(std::string_view piece, size_t run_begin, BpeMerge*
     const uint32_t length = SymbolAt(piece, offset).length;
     return MergeSymbol{Find(piece.substr(offset, length)), length};
   };
-  const auto rules = [this, piece](const MergeSymbol& /*left*/, const MergeSymbol& /*right*/,
+  const auto rules = [this, piece](const MergeSymbol& left, const MergeSymbol& right,
                                    uint32_t offset, uint32_t length, MergeCandidate* candidate) {
+    if (merges_) return merges_->Find(left, right, candidate);
     if (length > max_token_bytes_) return false;
     const int32_t id = Find(piece.substr(offset, length));
     if (id < 0) return false;

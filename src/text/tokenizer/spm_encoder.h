@@ -5,6 +5,9 @@
 // The vocabulary spells a space as U+2581. It is read as a space when the vocabulary is loaded, so
 // a U+2581 in the text is a character like any other.
 //
+// The `tokenizers` package merges the same symbols by a list of pairs instead, and reads U+2581 as a
+// space. So does this class, for a vocabulary that comes from there (Vocabulary::by_merges).
+//
 // Thread: immutable after Create.
 // Source: Kudo, Richardson 2018 (arXiv:1808.06226).
 #ifndef KVASIR_TEXT_TOKENIZER_SPM_ENCODER_H_
@@ -13,10 +16,12 @@
 #include <array>
 #include <cstdint>
 #include <memory>
+#include <optional>
 #include <string_view>
 #include <vector>
 
 #include "base/status.h"
+#include "text/tokenizer/merge_table.h"
 #include "text/tokenizer/run_encoder.h"
 #include "text/tokenizer/vocabulary.h"
 
@@ -61,6 +66,7 @@ class SpmEncoder final : public RunEncoder {
   const Vocabulary* vocabulary_;
   TextIndex index_;                      // Tokens that text may become, by their bytes.
   std::vector<uint32_t> priorities_;     // [vocabulary] lower is a higher score.
+  std::optional<MergeTable> merges_;     // If present, priorities_ is empty.
   std::vector<uint64_t> joins_;          // [kJoinBits / 64]
   std::array<int32_t, 256> byte_ids_{};  // All -1 when the vocabulary has no byte tokens.
   int32_t unknown_id_ = -1;              // Used only without byte tokens.

@@ -8,18 +8,22 @@
 
 #include "base/check.h"
 #include "text/tokenizer/bpe_encoder.h"
+#include "text/tokenizer/nfc.h"
 #include "text/tokenizer/special_tokens.h"
 #include "text/tokenizer/spm_encoder.h"
+#include "text/tokenizer/word_pattern.h"
+#include "text/utf8.h"
 
 namespace kvasir {
 namespace {
 
 // Names under which models mark the end of a turn or a text. They count only as control tokens:
 // Gemma has "</s>", the HTML tag, among its ordinary tokens.
-constexpr std::array<std::string_view, 13> kEndNames = {
-    "</s>",       "<eos>",         "<end_of_turn>", "<|end_of_text|>", "<|endoftext|>",
-    "<|im_end|>", "<|eot_id|>",    "<|eom_id|>",    "<|end|>",         "<|end_of_turn|>",
-    "<|eot|>",    "<|endofturn|>", "<EOT>"};
+constexpr std::array<std::string_view, 16> kEndNames = {
+    "</s>",          "<eos>",           "<end_of_turn>", "<|end_of_text|>",
+    "<|endoftext|>", "<|im_end|>",      "<|eot_id|>",    "<|eom_id|>",
+    "<|end|>",       "<|end_of_turn|>", "<|eot|>",       "<|endofturn|>",
+    "<EOT>",         "<turn|>",         "<|return|>",    "<|call|>"};
 
 // Sends stretches of plain text to the run encoder, with the model's space in front where it
 // belongs and without the spaces that the model does not want.
@@ -27,40 +31,41 @@ class RunSink {
  public:
   RunSink(const RunEncoder& encoder, const Vocabulary& vocabulary, const StopCheck& stop,
           std::vector<TokenId>* out)
-      : encoder_(encoder),
-        space_prefix_(vocabulary.add_space_prefix()),
-        squeezes_(vocabulary.remove_extra_whitespaces()),
-        prefix_due_(space_prefix_),
-        scratch_(stop),
-        out_(out) {}
+      : encoder_(encoder), vocabulary_(vocabulary), scratch_(stop), out_(out) {}
 
   bool stopped() const { return scratch_.stopped(); }
 
   // `ends`: a control token or the end of the text follows.
   void Text(std::string_view run, bool ends) {
-    if (squeezes_) {
+    if (vocabulary_.nfc()) run = composed_ = Nfc(run);
+    if (vocabulary_.by_merges()) {
+      spaced_.clear();
+      AppendWithSpaces(run, &spaced_);
+      run = spaced_;
+    }
+    if (vocabulary_.remove_extra_whitespaces()) {
       Squeeze(run, ends);
       run = squeezed_;
     }
     if (run.empty()) return;
     stretch_begun_ = true;
-    if (prefix_due_) {
-      prefix_due_ = false;
+    const SpacePrefix prefix = vocabulary_.space_prefix();
+    const bool has_own =
+        run[0] == ' ' && (prefix == SpacePrefix::kAlways || prefix == SpacePrefix::kFirst);
+    if (std::exchange(prefix_due_, false) && !has_own) {
       encoder_.Encode(std::string(" ").append(run), &scratch_, out_);
     } else {
       encoder_.Encode(run, &scratch_, out_);
     }
   }
-  void UserDefined(int32_t id) {
-    if (prefix_due_) encoder_.Encode(" ", &scratch_, out_);
-    prefix_due_ = false;
-    stretch_begun_ = true;
-    out_->push_back(TokenId{id});
-  }
-  void Control(int32_t id) {
-    out_->push_back(TokenId{id});
-    prefix_due_ = space_prefix_;
-    stretch_begun_ = false;
+  void Special(const SpecialTokens::Match& match) {
+    const SpacePrefix prefix = vocabulary_.space_prefix();
+    // For SentencePiece, a user-defined token is a part of the text around it.
+    const bool is_text = !match.control && prefix == SpacePrefix::kAfterControl;
+    if (is_text && prefix_due_) encoder_.Encode(" ", &scratch_, out_);
+    out_->push_back(TokenId{match.id});
+    prefix_due_ = !is_text && prefix != SpacePrefix::kNone && prefix != SpacePrefix::kFirst;
+    stretch_begun_ = !match.control;
   }
 
  private:
@@ -74,35 +79,57 @@ class RunSink {
   }
 
   const RunEncoder& encoder_;
-  const bool space_prefix_;
-  const bool squeezes_;
-  bool prefix_due_;  // The next text begins a stretch.
+  const Vocabulary& vocabulary_;
+  bool prefix_due_ = vocabulary_.add_space_prefix();  // The next text begins a stretch.
   bool stretch_begun_ = false;
+  std::string composed_;
+  std::string spaced_;
   std::string squeezed_;
   BpeMerge scratch_;
   std::vector<TokenId>* out_;
 };
 
+// The bytes of white space at the beginning of `text`.
+size_t LeadingSpaceBytes(std::string_view text) {
+  size_t bytes = 0;
+  while (bytes < text.size()) {
+    const Utf8Char character = DecodeUtf8(text, bytes);
+    if (!character.valid || !IsUnicodeSpace(character.code_point)) break;
+    bytes += character.length;
+  }
+  return bytes;
+}
+
+std::string_view WithoutTrailingSpace(std::string_view text) {
+  size_t end = 0;
+  for (size_t at = LeadingSpaceBytes(text); at < text.size();
+       at += LeadingSpaceBytes(text.substr(at))) {
+    end = ++at;
+  }
+  return text.substr(0, end);
+}
+
 }  // namespace
 
 class Tokenizer::Parts {
  public:
-  explicit Parts(const Vocabulary& vocabulary) : specials(vocabulary) {}
+  Parts(const Vocabulary& vocabulary, const TokenizerFields& fields)
+      : specials(vocabulary, fields) {}
   SpecialTokens specials;
   std::unique_ptr<RunEncoder> encoder;
   std::once_flag trie_begun;
   std::optional<TokenTrie> trie;
 };
 
-Tokenizer::Tokenizer(Vocabulary vocabulary)
-    : vocabulary_(std::move(vocabulary)), parts_(std::make_unique<Parts>(vocabulary_)) {}
+Tokenizer::Tokenizer(Vocabulary vocabulary, const TokenizerFields& fields)
+    : vocabulary_(std::move(vocabulary)), parts_(std::make_unique<Parts>(vocabulary_, fields)) {}
 
 Tokenizer::~Tokenizer() = default;
 
 StatusOr<std::unique_ptr<Tokenizer>> Tokenizer::Create(const TokenizerFields& fields) {
   KV_ASSIGN_OR_RETURN(Vocabulary vocabulary, Vocabulary::Create(fields));
   // The parts point into the vocabulary, which therefore has its final address first.
-  std::unique_ptr<Tokenizer> tokenizer(new Tokenizer(std::move(vocabulary)));
+  std::unique_ptr<Tokenizer> tokenizer(new Tokenizer(std::move(vocabulary), fields));
   const Vocabulary& words = tokenizer->vocabulary_;
   if (words.model() == TokenizerModel::kByteLevelBpe) {
     KV_ASSIGN_OR_RETURN(std::unique_ptr<BpeEncoder> encoder, BpeEncoder::Create(words, fields));
@@ -114,16 +141,24 @@ StatusOr<std::unique_ptr<Tokenizer>> Tokenizer::Create(const TokenizerFields& fi
         encoder->covers_all_bytes() && !words.remove_extra_whitespaces();
     tokenizer->parts_->encoder = std::move(encoder);
   }
-  tokenizer->FindEndOfGeneration();
+  if (words.nfc() || words.by_merges() || !fields.lstrip_ids.empty() ||
+      !fields.rstrip_ids.empty()) {
+    tokenizer->encodes_all_bytes_ = false;
+  }
+  tokenizer->FindEndOfGeneration(fields);
   return tokenizer;
 }
 
-void Tokenizer::FindEndOfGeneration() {
+void Tokenizer::FindEndOfGeneration(const TokenizerFields& fields) {
   std::vector<TokenId>& ends = end_of_generation_;
   if (eos()) ends.push_back(*eos());
   if (eot()) ends.push_back(*eot());
   if (vocabulary_.eom()) ends.push_back(*vocabulary_.eom());
+  for (const uint32_t id : fields.end_ids) ends.push_back(TokenId{static_cast<int32_t>(id)});
+  // For gpt-oss, "<|end|>" ends one message, and the answer follows the thoughts in another.
+  const bool has_channels = Find("<|channel|>").has_value() && Find("<|return|>").has_value();
   for (const std::string_view name : kEndNames) {
+    if (has_channels && name == "<|end|>") continue;
     const std::optional<TokenId> id = Find(name);
     if (id && IsControl(*id)) ends.push_back(*id);
   }
@@ -179,9 +214,11 @@ Status Tokenizer::EncodeText(std::string_view text, std::span<const TracedText::
       ++offset;
       continue;
     }
-    sink.Text(text.substr(plain_begin, offset - plain_begin), match.control);
-    match.control ? sink.Control(match.id) : sink.UserDefined(match.id);
+    const std::string_view plain = text.substr(plain_begin, offset - plain_begin);
+    sink.Text(match.lstrip ? WithoutTrailingSpace(plain) : plain, match.control);
+    sink.Special(match);
     offset += match.length;
+    if (match.rstrip) offset += LeadingSpaceBytes(text.substr(offset));
     plain_begin = offset;
   }
   if (!sink.stopped()) sink.Text(text.substr(plain_begin), true);
@@ -195,7 +232,7 @@ std::string Tokenizer::Decode(std::span<const TokenId> tokens, DecodeOptions opt
     std::string_view bytes = TokenBytes(id);
     if (IsControl(id)) {
       if (options.special) out.append(bytes);
-      stretch_starts = true;
+      stretch_starts = stretch_starts || vocabulary_.space_prefix() != SpacePrefix::kFirst;
       continue;
     }
     if (stretch_starts && adds_space_prefix() && !bytes.empty() && bytes[0] == ' ') {

@@ -93,7 +93,7 @@ class Tokenizer {
   // Each stretch of text between control tokens is encoded with a space in front.
   bool adds_space_prefix() const { return vocabulary_.add_space_prefix(); }
   // Whether decoding returns exactly the encoded bytes. False if the vocabulary lacks tokens for
-  // some bytes (they are lost), or if the model drops spaces.
+  // some bytes (they are lost), or if the model drops spaces or normalizes text.
   bool encodes_all_bytes() const { return encodes_all_bytes_; }
   const Vocabulary& vocabulary() const { return vocabulary_; }
   // The tokens by their bytes. The first call builds it, which takes some 100 ms for 262,144 tokens.
@@ -102,8 +102,8 @@ class Tokenizer {
  private:
   class Parts;  // What only the .cc needs.
 
-  explicit Tokenizer(Vocabulary vocabulary);
-  void FindEndOfGeneration();
+  Tokenizer(Vocabulary vocabulary, const TokenizerFields& fields);
+  void FindEndOfGeneration(const TokenizerFields& fields);
   // Appends the tokens of `text`, which `runs` cover.
   Status EncodeText(std::string_view text, std::span<const TracedText::Run> runs,
                     const StopCheck& stop, std::vector<TokenId>* out) const;

@@ -41,6 +41,23 @@ int ByteOf(std::string_view text) {
   return value;
 }
 
+StatusOr<SpacePrefix> SpacePrefixOf(const TokenizerFields& fields) {
+  if (!fields.add_space_prefix.value_or(fields.model == "llama")) return SpacePrefix::kNone;
+  if (fields.space_prefix.empty()) return SpacePrefix::kAfterControl;
+  if (fields.space_prefix == "every") return SpacePrefix::kEvery;
+  if (fields.space_prefix == "always") return SpacePrefix::kAlways;
+  if (fields.space_prefix == "first") return SpacePrefix::kFirst;
+  return InvalidArgument("tokenizer.kvasir.space_prefix is {}; known: every, always, first",
+                         Quote(fields.space_prefix));
+}
+
+std::optional<TokenId> AsTokenId(std::optional<uint32_t> id) {
+  if (!id.has_value()) return std::nullopt;
+  return TokenId{static_cast<int32_t>(*id)};
+}
+
+}  // namespace
+
 void AppendWithSpaces(std::string_view text, std::string* out) {
   for (size_t i = 0;;) {
     const size_t mark = text.find(kSpaceMark, i);
@@ -50,13 +67,6 @@ void AppendWithSpaces(std::string_view text, std::string* out) {
     i = mark + kSpaceMark.size();
   }
 }
-
-std::optional<TokenId> AsTokenId(std::optional<uint32_t> id) {
-  if (!id.has_value()) return std::nullopt;
-  return TokenId{static_cast<int32_t>(*id)};
-}
-
-}  // namespace
 
 uint64_t HashText(std::string_view text) {
   constexpr uint64_t kMul = 0x9E3779B97F4A7C15ull;
@@ -97,11 +107,12 @@ StatusOr<Vocabulary> Vocabulary::Create(const TokenizerFields& fields) {
   Vocabulary vocabulary;
   if (fields.model == "gpt2") {
     vocabulary.model_ = TokenizerModel::kByteLevelBpe;
-  } else if (fields.model == "llama") {
+  } else if (fields.model == "llama" || fields.model == "gemma4") {
+    vocabulary.by_merges_ = fields.by_merges || fields.model == "gemma4";
     vocabulary.model_ = TokenizerModel::kSentencePieceBpe;
   } else {
     return InvalidArgument(
-        "tokenizer.ggml.model is {}, which is not supported; known models: gpt2, llama",
+        "tokenizer.ggml.model is {}, which is not supported; known models: gpt2, llama, gemma4",
         Quote(fields.model));
   }
   vocabulary.kinds_ = fields.kinds;
@@ -154,7 +165,10 @@ Status Vocabulary::ReadSettings(const TokenizerFields& fields) {
   }
   add_bos_ = fields.add_bos.value_or(wants_bos && bos_.has_value());
   add_eos_ = fields.add_eos.value_or(false);
-  add_space_prefix_ = sentence_piece && fields.add_space_prefix.value_or(true);
+  nfc_ = fields.nfc;
+  if (sentence_piece) {
+    KV_ASSIGN_OR_RETURN(space_prefix_, SpacePrefixOf(fields));
+  }
   remove_extra_whitespaces_ = sentence_piece && fields.remove_extra_whitespaces.value_or(false);
   if (add_bos_ && !bos_) {
     return InvalidArgument("tokenizer.ggml.add_bos_token is true without a bos_token_id");

@@ -22,6 +22,18 @@ namespace kvasir {
 
 enum class TokenizerModel : uint8_t { kByteLevelBpe, kSentencePieceBpe };
 
+// Where a space is put in front of text. The last three are those of tokenizer.json.
+enum class SpacePrefix : uint8_t {
+  kNone,
+  kAfterControl,  // At the start and after each control token.
+  kEvery,         // Before each stretch of text between any recognised tokens.
+  kAlways,        // The same, unless the stretch begins with a space.
+  kFirst,         // At the very start only, unless the text begins with a space.
+};
+
+// Replaces each U+2581, SentencePiece's visible space, by a space.
+void AppendWithSpaces(std::string_view text, std::string* out);
+
 // An open-addressing table from byte strings to ids. The strings live elsewhere: `view_of(id)` must
 // return the string an id was inserted with.
 class TextIndex {
@@ -74,7 +86,11 @@ class Vocabulary {
   std::optional<TokenId> pad() const { return pad_; }
   bool add_bos() const { return add_bos_; }  // Implies bos().
   bool add_eos() const { return add_eos_; }  // Implies eos().
-  bool add_space_prefix() const { return add_space_prefix_; }
+  SpacePrefix space_prefix() const { return space_prefix_; }
+  bool add_space_prefix() const { return space_prefix_ != SpacePrefix::kNone; }
+  // A SentencePiece vocabulary that follows its list of merges instead of its scores.
+  bool by_merges() const { return by_merges_; }
+  bool nfc() const { return nfc_; }  // Text is normalized before it is encoded.
   // Several spaces count as one, and spaces at either end of a stretch of text are dropped.
   bool remove_extra_whitespaces() const { return remove_extra_whitespaces_; }
 
@@ -103,7 +119,9 @@ class Vocabulary {
   std::optional<TokenId> bos_, eos_, eot_, eom_, unk_, pad_;
   bool add_bos_ = false;
   bool add_eos_ = false;
-  bool add_space_prefix_ = false;
+  SpacePrefix space_prefix_ = SpacePrefix::kNone;
+  bool by_merges_ = false;
+  bool nfc_ = false;
   bool remove_extra_whitespaces_ = false;
 };
 

@@ -5,6 +5,7 @@
 #include <algorithm>
 #include <bit>
 #include <optional>
+#include <span>
 
 #include "text/utf8.h"
 
@@ -16,6 +17,23 @@ constexpr size_t kNoMatch = ~size_t{0};
 bool IsWhiteSpace(uint32_t c) {
   return c == 0x85 || c == 0xA0 || c == 0x1680 || (c >= 0x2000 && c <= 0x200A) || c == 0x2028 ||
          c == 0x2029 || c == 0x202F || c == 0x205F || c == 0x3000;
+}
+
+// The script Han in Unicode 16.
+constexpr std::pair<uint32_t, uint32_t> kHanRanges[] = {
+    {0x2E80, 0x2E99},   {0x2E9B, 0x2EF3},   {0x2F00, 0x2FD5},   {0x3005, 0x3005},
+    {0x3007, 0x3007},   {0x3021, 0x3029},   {0x3038, 0x303B},   {0x3400, 0x4DBF},
+    {0x4E00, 0x9FFF},   {0xF900, 0xFA6D},   {0xFA70, 0xFAD9},   {0x16FE2, 0x16FE3},
+    {0x16FF0, 0x16FF1}, {0x20000, 0x2A6DF}, {0x2A700, 0x2B739}, {0x2B740, 0x2B81D},
+    {0x2B820, 0x2CEA1}, {0x2CEB0, 0x2EBE0}, {0x2EBF0, 0x2EE5D}, {0x2F800, 0x2FA1D},
+    {0x30000, 0x3134A}, {0x31350, 0x323AF}};
+
+// REQUIRES: the ranges are sorted and apart.
+bool IsInRanges(std::span<const std::pair<uint32_t, uint32_t>> ranges, uint32_t code_point) {
+  const auto after = std::upper_bound(
+      ranges.begin(), ranges.end(), code_point,
+      [](uint32_t c, const std::pair<uint32_t, uint32_t>& range) { return c < range.first; });
+  return after != ranges.begin() && code_point <= std::prev(after)->second;
 }
 
 bool IsContinuation(char c) { return (static_cast<uint8_t>(c) & 0xC0) == 0x80; }
@@ -42,6 +60,10 @@ bool IsAsciiSpace(uint32_t c) { return c == ' ' || (c >= '\t' && c <= '\r'); }
 
 }  // namespace
 
+bool IsUnicodeSpace(uint32_t code_point) {
+  return IsAsciiSpace(code_point) || IsWhiteSpace(code_point);
+}
+
 size_t WordPattern::Before(std::string_view text, size_t offset) const {
   const size_t last = offset - 1;
   if (alphabet_ == Alphabet::kBytes || !IsContinuation(text[last])) return last;
@@ -56,12 +78,8 @@ bool WordPattern::CharSet::Has(uint32_t code_point) const {
   bool inside = (white_space && IsWhiteSpace(code_point)) ||
                 (categories != 0 &&
                  (categories >> utf8proc_category(static_cast<utf8proc_int32_t>(code_point)) & 1));
-  if (!inside && !ranges.empty()) {
-    auto after = std::upper_bound(
-        ranges.begin(), ranges.end(), code_point,
-        [](uint32_t c, const std::pair<uint32_t, uint32_t>& range) { return c < range.first; });
-    inside = after != ranges.begin() && code_point <= std::prev(after)->second;
-  }
+  inside = inside || IsInRanges(ranges, code_point);
+  if (without_han && IsInRanges(kHanRanges, code_point)) inside = false;
   return inside != negated;
 }
 
@@ -230,6 +248,10 @@ class WordPattern::Parser {
     set->negated = Accept("^");
     while (!Accept("]")) {
       if (AtEnd()) return Unsupported("a class without ']'");
+      if (Accept(R"(&&[^\p{Han}]])")) {
+        set->without_han = true;
+        return OkStatus();
+      }
       std::optional<uint32_t> first;
       if (expression_[offset_] == '\\') {
         KV_RETURN_IF_ERROR(ParseEscape(set, &first));
@@ -284,6 +306,10 @@ class WordPattern::Parser {
   }
 
   Status ParseCategory(CharSet* set) {
+    if (Accept("{Han}")) {
+      set->ranges.insert(set->ranges.end(), std::begin(kHanRanges), std::end(kHanRanges));
+      return OkStatus();
+    }
     const size_t end = expression_.find('}', offset_);
     if (!Accept("{") || end == std::string_view::npos) return Unsupported("\\p without {..}");
     const std::string_view name = expression_.substr(offset_, end - offset_);

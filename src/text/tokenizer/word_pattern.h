@@ -1,8 +1,8 @@
 // WordPattern: a compiled regular expression of a pre-tokenizer, which finds words in a text.
 //
 // Supports what published pre-tokenizer expressions use, and refuses the rest:
-// alternatives of sequences of characters, escapes (\s \S \r \n \t \p{L} \p{Lu} and quoted
-// punctuation), bracket classes with ranges and ^, groups (?:...) and (?i:...), the quantifiers
+// alternatives of sequences of characters, escapes (\s \S \r \n \t \p{L} \p{Lu} \p{Han} and quoted
+// punctuation), bracket classes with ranges, ^ and &&[^\p{Han}], groups (?:...) and (?i:...), the quantifiers
 // ? * + {n} {n,m}, and, at the end of an alternative, $ or (?!\S). The first alternative that
 // matches wins, and repetition is greedy with backtracking, as in PCRE, Oniguruma and Python.
 //
@@ -32,6 +32,9 @@
 
 namespace kvasir {
 
+// Unicode's White_Space.
+bool IsUnicodeSpace(uint32_t code_point);
+
 class WordPattern {
  public:
   enum class Alphabet : uint8_t { kCharacters, kBytes };
@@ -42,6 +45,7 @@ class WordPattern {
     uint32_t categories = 0;          // Bit per utf8proc category; like the rest before negation.
     bool white_space = false;
     bool negated = false;
+    bool without_han = false;
     std::vector<std::pair<uint32_t, uint32_t>> ranges;  // First and last; sorted, apart.
 
     bool Has(uint32_t code_point) const;  // REQUIRES: a well-formed character outside ASCII.
@@ -66,6 +70,9 @@ class WordPattern {
   // The first match that begins at or after `offset`. The text's end is where $ matches.
   Match Find(std::string_view text, size_t offset, Hopeless* hopeless) const;
 
+  // True for two spellings of one expression, such as with "\n" and with a line feed.
+  bool operator==(const WordPattern&) const = default;
+
   size_t alternatives() const { return branches_.size(); }
 
  private:
@@ -76,11 +83,13 @@ class WordPattern {
     uint16_t set;
     uint16_t min;
     uint16_t max;  // kNoLimit: any number.
+    bool operator==(const Item&) const = default;
   };
   struct Branch {
     std::vector<Item> items;
     std::vector<std::vector<Item>> tails;  // The first of them that fits is added to a match.
     Ending ending = Ending::kAny;
+    bool operator==(const Branch&) const = default;
   };
   static constexpr uint16_t kNoLimit = 0xFFFF;
 

@@ -1,0 +1,115 @@
+#include "hub/family.h"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <set>
+#include <utility>
+#include <vector>
+
+#include "gguf/file.h"
+#include "hub/folder_view.h"
+#include "model/config/model_config.h"
+
+namespace kvasir {
+
+// In alphabetical order: X(Llama) stands for kLlamaFolder.
+// clang-format off
+#define KVASIR_HUB_FAMILIES(X) \
+  X(Gemma2) \
+  X(Gemma3) \
+  X(Granite) \
+  X(Llama) \
+  X(Ministral3) \
+  X(Mistral) \
+  X(Phi3) \
+  X(Qwen2) \
+  X(Qwen3) \
+  X(Qwen3Vl) \
+  X(SmolLm3)
+// clang-format on
+
+#define KVASIR_DECLARE_FAMILY(name) extern const HubFamily k##name##Folder;
+#define KVASIR_POINT_TO_FAMILY(name) &k##name##Folder,
+KVASIR_HUB_FAMILIES(KVASIR_DECLARE_FAMILY)
+
+namespace {
+
+constexpr std::array kHubFamilies = {KVASIR_HUB_FAMILIES(KVASIR_POINT_TO_FAMILY)};
+constexpr size_t kMaxConfigBytes = size_t{4} << 20;
+
+// nullptr, and an error in config.status(), if there is none.
+const HubFamily* HubFamilyOf(const HubConfig& config) {
+  const std::string type = config.Text("model_type");
+  std::set<std::string_view> known;
+  for (const HubFamily* family : kHubFamilies) {
+    for (const std::string_view name : family->model_types) {
+      if (name.empty()) continue;
+      if (name == type) return family;
+      known.insert(name);
+    }
+  }
+  config.Refuse("model_type", fmt::format("is not supported, only {}", fmt::join(known, ", ")));
+  return nullptr;
+}
+
+void RefuseOtherWeights(const HubConfig& config) {
+  if (config.Has("quantization_config|quantization")) {
+    config.Refuse("quantization_config|quantization",
+                  "says that the weights are quantized, and only BF16, F16 and F32 can be read "
+                  "from a folder; use the original model or a GGUF file of it");
+  }
+  for (const std::string& name : config.Texts("architectures")) {
+    if (name.ends_with("Classification") || name.ends_with("QuestionAnswering")) {
+      config.Refuse("architectures", "is not a model that generates text");
+    }
+  }
+}
+
+// The architecture's own limits, as far as they show without the weights.
+Status CheckArchitecture(const FolderModel& model) {
+  KV_ASSIGN_OR_RETURN(const auto view,
+                      FolderView::Create(model.Metadata(), model.keys.vectors, {}, 0));
+  const Status status = ReadModelConfig(view->gguf()).status();
+  if (status.code() != StatusCode::kUnimplemented) return OkStatus();
+  return WithPrefix(WithoutOffset(status), "config.json");
+}
+
+}  // namespace
+
+GgufMetadata FolderModel::Metadata() const {
+  GgufMetadata metadata;
+  metadata.String("general.architecture", keys.architecture);
+  metadata.Add(keys, keys.architecture + ".");
+  return metadata;
+}
+
+StatusOr<FolderModel> ReadFolderModel(std::string_view config_json) {
+  if (config_json.size() > kMaxConfigBytes) {
+    return InvalidArgument("config.json: has {} bytes, at most {} can be read", config_json.size(),
+                           kMaxConfigBytes);
+  }
+  KV_ASSIGN_OR_RETURN(const HubConfig outer, HubConfig::Parse("config.json", config_json));
+  const HubFamily* family = HubFamilyOf(outer);
+  RefuseOtherWeights(outer);
+  HubConfig text = outer;
+  if (outer.Has("text_config")) {
+    text = outer.Child("text_config").WithDefaults(outer, {"model_type", "tie_word_embeddings"});
+    family = HubFamilyOf(text);
+    RefuseOtherWeights(text);
+  }
+  KV_RETURN_IF_ERROR(outer.status());
+  KV_ASSIGN_OR_RETURN(const HubConfig defaults, HubConfig::Parse("defaults", family->defaults));
+  FolderModel model = {
+      family, text.WithDefaults(defaults).WithDefaults(outer, {"eos_token_id"}), {}};
+  family->write_keys(model.config, model.keys);
+  KV_RETURN_IF_ERROR(outer.status());
+  KV_RETURN_IF_ERROR(CheckArchitecture(model));
+  return model;
+}
+
+Status CheckHubConfig(std::string_view config_json) {
+  return ReadFolderModel(config_json).status();
+}
+
+}  // namespace kvasir

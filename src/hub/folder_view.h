@@ -1,0 +1,62 @@
+// FolderView: a GgufFile that no file holds. Its metadata are in memory, and its tensors are views.
+//
+// A tensor that lies in a safetensors file in GGUF's order is used in place. Vectors and the tensors
+// outside the layers are converted at once, if they must be. The other matrices, such as stacked
+// experts, only get addresses: reading them stops the program unless Prepare was called. So a model
+// can pass through memory one tensor at a time.
+// Thread: any.
+#ifndef KVASIR_HUB_FOLDER_VIEW_H_
+#define KVASIR_HUB_FOLDER_VIEW_H_
+
+#include <cstddef>
+#include <cstdint>
+#include <map>
+#include <memory>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/status.h"
+#include "gguf/file.h"
+#include "gguf/metadata.h"
+#include "hub/tensor_view.h"
+
+namespace kvasir {
+
+class FolderView {
+ public:
+  // The tensors are ordered by layer and name, whatever files they came from. `release` is called
+  // with the parts of files that were converted, and may be empty.
+  static StatusOr<std::unique_ptr<FolderView>> Create(
+      const GgufMetadata& metadata, const std::map<std::string, std::vector<float>>& vectors,
+      const std::map<std::string, TensorView>& views, uint64_t file_bytes,
+      const TensorView::Release& release = {});
+  ~FolderView();
+
+  const GgufFile& gguf() const { return *gguf_; }
+
+  // Makes the bytes of the tensor readable until Drop. Does nothing if they are.
+  void Prepare(std::string_view name) const;
+  void Drop(std::string_view name) const;
+  // The view behind a tensor that needs Prepare, for reading it in slices; otherwise nullptr.
+  const TensorView* FindUnprepared(std::string_view name) const;
+
+ private:
+  class Converted;
+  FolderView();
+
+  std::string header_;
+  std::map<std::string, std::vector<float>> vectors_;
+  std::map<std::string, TensorView> views_;
+  std::map<std::string_view, std::unique_ptr<Converted>> lazy_;
+  std::vector<std::unique_ptr<Converted>> eager_;
+  std::optional<GgufFile> gguf_;
+};
+
+// `status` without the offset in a GGUF file at the end of its message, which a folder does not have.
+Status WithoutOffset(const Status& status);
+
+}  // namespace kvasir
+
+#endif  // KVASIR_HUB_FOLDER_VIEW_H_

@@ -1,0 +1,193 @@
+#include "hub/model_source.h"
+
+#include <algorithm>
+#include <filesystem>
+#include <functional>
+#include <map>
+#include <utility>
+
+#include "gguf/quoted_text.h"
+#include "hub/family.h"
+#include "hub/folder_view.h"
+#include "hub/safetensors.h"
+#include "hub/text_files.h"
+#include "model/weights.h"
+
+namespace kvasir {
+namespace {
+
+constexpr const char* kWeightsFile = "model.safetensors";
+constexpr const char* kIndexFile = "model.safetensors.index.json";
+
+// Advice for a folder that lacks `missing`, from the files that it has instead.
+Status MissingFile(const std::string& folder, std::string_view missing) {
+  std::string gguf;
+  bool has_pickle = false;
+  std::error_code error;
+  for (std::filesystem::directory_iterator at(folder, error), end; !error && at != end;
+       at.increment(error)) {
+    const std::string name = at->path().filename();
+    if (name.ends_with(".gguf") && (gguf.empty() || name < gguf)) gguf = name;
+    has_pickle = has_pickle || name.starts_with("pytorch_model");
+  }
+  std::string advice = "a model's folder has config.json, tokenizer.json and safetensors files";
+  if (has_pickle) advice = "PyTorch's files cannot be read, save the model as safetensors";
+  if (missing == "tokenizer.json") advice = "save the tokenizer with Transformers, which writes it";
+  if (!gguf.empty()) advice = fmt::format("to use a GGUF file, name it, such as {}", Quoted(gguf));
+  return InvalidArgument("is a directory without {}; {}", missing, advice);
+}
+
+// Some folders store a tied head a second time. Its beginning shows whether it is such a copy.
+bool IsCopyOf(const TensorView& head, const TensorView& embedding) {
+  if (head.shape() != embedding.shape() || head.format() != embedding.format()) return false;
+  constexpr uint64_t kComparedBytes = uint64_t{1} << 20;
+  std::vector<std::byte> of_head(std::min(kComparedBytes, head.byte_count()));
+  std::vector<std::byte> of_embedding(of_head.size());
+  head.Read(0, of_head, {});
+  embedding.Read(0, of_embedding, {});
+  return of_head == of_embedding;
+}
+
+}  // namespace
+
+ModelSource::ModelSource() = default;
+ModelSource::~ModelSource() = default;
+
+StatusOr<std::unique_ptr<ModelSource>> ModelSource::Open(const std::string& path) {
+  std::unique_ptr<ModelSource> source(new ModelSource());
+  source->path_ = path;
+  std::error_code error;
+  if (path.find('\0') == std::string::npos && std::filesystem::is_directory(path, error)) {
+    KV_RETURN_IF_ERROR(WithPrefix(source->OpenFolder(), path));
+    return source;
+  }
+  KV_ASSIGN_OR_RETURN(source->parts_, MappedParts::Open(path));
+  StatusOr<GgufFile> gguf = GgufFile::ParseParts(source->parts_.parts());
+  if (!gguf.ok()) return WithPrefix(gguf.status(), path);
+  source->gguf_ = *std::move(gguf);
+  return source;
+}
+
+StatusOr<std::optional<std::string_view>> ModelSource::MapFile(const std::string& name) {
+  const std::filesystem::path path = std::filesystem::path(path_) / name;
+  std::error_code error;
+  // A link whose target is gone is an error, not an absent file.
+  if (std::filesystem::symlink_status(path, error).type() ==
+      std::filesystem::file_type::not_found) {
+    return std::optional<std::string_view>();
+  }
+  KV_ASSIGN_OR_RETURN(MappedFile file, MappedFile::Open(path));
+  const std::span<const std::byte> bytes = files_.emplace_back(std::move(file)).bytes();
+  return std::optional(std::string_view(reinterpret_cast<const char*>(bytes.data()), bytes.size()));
+}
+
+StatusOr<std::vector<Safetensor>> ModelSource::MapWeights() {
+  KV_ASSIGN_OR_RETURN(const auto whole, MapFile(kWeightsFile));
+  if (whole.has_value()) return ReadSafetensors(kWeightsFile, files_.back().bytes());
+  KV_ASSIGN_OR_RETURN(const auto index, MapFile(kIndexFile));
+  if (!index.has_value())
+    return MissingFile(path_, fmt::format("{} or {}", kWeightsFile, kIndexFile));
+  KV_ASSIGN_OR_RETURN(const auto shard_of, ReadShardIndex(*index));
+  std::map<std::string, std::vector<std::string_view>> listed;  // Tensors by shard.
+  for (const auto& [tensor, shard] : shard_of) listed[shard].push_back(tensor);
+  std::vector<Safetensor> tensors;
+  for (const auto& [shard, names] : listed) {
+    KV_ASSIGN_OR_RETURN(const auto file, MapFile(shard));
+    if (!file.has_value()) {
+      return NotFound("{} lists {}, which is missing; is the download complete?", kIndexFile,
+                      Quoted(shard));
+    }
+    KV_ASSIGN_OR_RETURN(std::vector<Safetensor> own, ReadSafetensors(shard, files_.back().bytes()));
+    std::sort(own.begin(), own.end(), [](const auto& a, const auto& b) { return a.name < b.name; });
+    for (const std::string_view name : names) {
+      const auto at = std::partition_point(own.begin(), own.end(),
+                                           [&](const auto& tensor) { return tensor.name < name; });
+      if (at != own.end() && at->name == name) continue;
+      return InvalidArgument("{}: lacks tensor {}, although {} lists it there", shard, Quoted(name),
+                             kIndexFile);
+    }
+    std::move(own.begin(), own.end(), std::back_inserter(tensors));
+  }
+  return tensors;
+}
+
+Status ModelSource::OpenFolder() {
+  KV_ASSIGN_OR_RETURN(const auto config_json, MapFile("config.json"));
+  if (!config_json.has_value()) return MissingFile(path_, "config.json");
+  KV_ASSIGN_OR_RETURN(const FolderModel model, ReadFolderModel(*config_json));
+
+  KV_ASSIGN_OR_RETURN(const std::vector<Safetensor> tensors, MapWeights());
+  std::swap(files_.front(), files_.back());
+  TensorTable table(tensors, LayerCountOf(model.config));
+  if (model.family->map_tensors != nullptr) model.family->map_tensors(model.config, table);
+  const bool is_tied = model.config.Flag("tie_word_embeddings", true);
+  KV_RETURN_IF_ERROR(model.config.status());
+  KV_ASSIGN_OR_RETURN(auto views, table.Finish());
+  skipped_tensor_count_ = table.skipped_count();
+  const auto embedding = views.find(std::string(kEmbeddingTensor));
+  const auto head = views.find(std::string(kOwnHeadTensor));
+  if (embedding == views.end()) return InvalidArgument("tensor 'embed_tokens.weight' is missing");
+  if (head == views.end() && !is_tied) {
+    return InvalidArgument("tensor 'lm_head.weight' is missing, and tie_word_embeddings is false");
+  }
+  if (head != views.end() && is_tied && IsCopyOf(head->second, embedding->second)) {
+    views.erase(head);
+    ++skipped_tensor_count_;
+  }
+
+  TextFiles text;
+  for (const std::string_view name : kTextFileNames) {
+    KV_ASSIGN_OR_RETURN(const auto content, MapFile(std::string(name)));
+    if (content.has_value()) text[name] = *content;
+  }
+  if (text.count("tokenizer.json") == 0) return MissingFile(path_, "tokenizer.json");
+  GgufMetadata metadata = model.Metadata();
+  KV_RETURN_IF_ERROR(WriteTextKeys(text, model, embedding->second.shape().front(), metadata));
+
+  uint64_t file_bytes = 0;
+  for (const MappedFile& file : files_) {
+    file_bytes += file.bytes().size();
+    file.ReleasePages(file.bytes());
+  }
+  KV_ASSIGN_OR_RETURN(folder_, FolderView::Create(metadata, model.keys.vectors, views, file_bytes,
+                                                  [this](auto range) { ReleasePages(range); }));
+  gguf_ = folder_->gguf();
+  return OkStatus();
+}
+
+Status ModelSource::Explain(const Status& status) const {
+  return WithPrefix(is_folder() ? WithoutOffset(status) : status, path_);
+}
+
+void ModelSource::Connect(WeightsLoadOptions& options) const {
+  options.release = [this](std::span<const std::byte> range) { ReleasePages(range); };
+  if (!is_folder()) return;
+  options.prepare = [this](const GgufTensor& tensor) { folder_->Prepare(tensor.name); };
+  options.finish = [this](const GgufTensor& tensor) { folder_->Drop(tensor.name); };
+}
+
+std::span<const std::byte> ModelSource::Read(const GgufTensor& tensor, uint64_t offset,
+                                             uint64_t size, std::vector<std::byte>& scratch) const {
+  const TensorView* view = is_folder() ? folder_->FindUnprepared(tensor.name) : nullptr;
+  if (view == nullptr) return tensor.bytes.subspan(offset, size);
+  scratch.resize(size);
+  view->Read(offset, scratch, [this](auto range) { ReleasePages(range); });
+  return scratch;
+}
+
+void ModelSource::PrepareAll() const {
+  if (!is_folder()) return;
+  for (const GgufTensor& tensor : gguf_->tensors()) folder_->Prepare(tensor.name);
+}
+
+void ModelSource::ReleasePages(std::span<const std::byte> range) const {
+  for (const MappedFile& file : files()) {
+    const std::span<const std::byte> bytes = file.bytes();
+    if (!std::less<>()(range.data(), bytes.data()) &&
+        std::less<>()(range.data(), bytes.data() + bytes.size())) {
+      file.ReleasePages(range);
+    }
+  }
+}
+
+}  // namespace kvasir

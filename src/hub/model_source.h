@@ -1,0 +1,73 @@
+// ModelSource: a model on the disk, mapped read-only and presented as a GgufFile. It is a GGUF file,
+// the parts of a split one, or a hub folder (docs/MODEL_FILES.md).
+//
+// Some matrices of a folder must be converted before their bytes can be read (folder_view.h). Code that
+// reads the bytes of tensors therefore uses Connect, Read or PrepareAll. Thread: any.
+#ifndef KVASIR_HUB_MODEL_SOURCE_H_
+#define KVASIR_HUB_MODEL_SOURCE_H_
+
+#include <cstddef>
+#include <cstdint>
+#include <memory>
+#include <optional>
+#include <span>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/status.h"
+#include "gguf/file.h"
+#include "io/mapped_file.h"
+#include "io/mapped_parts.h"
+
+namespace kvasir {
+
+class FolderView;
+struct Safetensor;
+struct WeightsLoadOptions;
+
+class ModelSource {
+ public:
+  // Errors begin with `path`.
+  static StatusOr<std::unique_ptr<ModelSource>> Open(const std::string& path);
+  ~ModelSource();
+
+  const GgufFile& gguf() const { return *gguf_; }
+  // All files that were read. The first one holds weights.
+  const std::vector<MappedFile>& files() const { return is_folder() ? files_ : parts_.files(); }
+  bool is_folder() const { return !files_.empty(); }
+  // A folder's tensors that text does not need: those for images, sound and drafts, and copies.
+  uint32_t skipped_tensor_count() const { return skipped_tensor_count_; }
+
+  // An error about the content of gguf(), with the path in front.
+  Status Explain(const Status& status) const;
+
+  // Sets the functions with which Weights::Load converts tensors and gives back the memory of those
+  // that it has repacked. This object must outlive that call.
+  void Connect(WeightsLoadOptions& options) const;
+  // Bytes of a tensor, in whole values: a view into the file or into `scratch`.
+  std::span<const std::byte> Read(const GgufTensor& tensor, uint64_t offset, uint64_t size,
+                                  std::vector<std::byte>& scratch) const;
+  // Converts all tensors and keeps them in memory.
+  void PrepareAll() const;
+  // As MappedFile::ReleasePages. Does nothing if `range` is in no file.
+  void ReleasePages(std::span<const std::byte> range) const;
+
+ private:
+  ModelSource();
+  Status OpenFolder();
+  // nullopt if the folder has no such file.
+  StatusOr<std::optional<std::string_view>> MapFile(const std::string& name);
+  StatusOr<std::vector<Safetensor>> MapWeights();
+
+  std::string path_;
+  MappedParts parts_;
+  std::vector<MappedFile> files_;
+  std::unique_ptr<FolderView> folder_;
+  std::optional<GgufFile> gguf_;
+  uint32_t skipped_tensor_count_ = 0;
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_HUB_MODEL_SOURCE_H_

@@ -1,0 +1,161 @@
+#include "hub/quantize.h"
+
+#include <algorithm>
+#include <memory>
+
+#include "base/worker_team.h"
+#include "gguf/tokenizer_fields.h"
+#include "kernels/weights/encoder.h"
+#include "model/config/model_config.h"
+#include "text/tokenizer/tokenizer.h"
+
+namespace kvasir {
+namespace {
+
+constexpr size_t kSliceBytes = size_t{8} << 20;  // Output that is encoded and written at once.
+
+// Writes the tensors of one file, on all workers.
+class TensorWriter {
+ public:
+  TensorWriter(const ModelSource& source, const WholeFile& target, WorkerTeam& team)
+      : source_(source), target_(target), team_(team) {}
+
+  // Adds to `tally`. kCancelled when `go_on` said false; it is told the bytes of each slice.
+  Status Write(const PlannedTensor& planned, uint64_t offset, QuantizeTally& tally,
+               const std::function<bool(uint64_t)>& go_on) {
+    const GgufTensor& tensor = *planned.tensor;
+    const uint32_t cols = static_cast<uint32_t>(tensor.cols());
+    const size_t from_bytes = FileRowBytes(tensor.format, cols);
+    const size_t to_bytes = FileRowBytes(planned.format, cols);
+    const uint64_t slice_rows = std::max<uint64_t>(1, kSliceBytes / to_bytes);
+    ++tally.tensors;
+    for (uint64_t row = 0; row < tensor.rows(); row += slice_rows) {
+      const uint64_t rows = std::min(slice_rows, tensor.rows() - row);
+      const std::span<const std::byte> from =
+          source_.Read(tensor, row * from_bytes, rows * from_bytes, converted_);
+      std::span<const std::byte> bytes = from;
+      if (planned.format != tensor.format) {
+        KV_RETURN_IF_ERROR(Encode(planned, from, static_cast<uint32_t>(rows), &tally));
+        bytes = encoded_;
+      }
+      KV_RETURN_IF_ERROR(target_.WriteAt(offset + row * to_bytes, bytes));
+      source_.ReleasePages(from);
+      tally.bytes += bytes.size();
+      if (!go_on(bytes.size())) return MakeStatus(StatusCode::kCancelled, "stopped");
+    }
+    return OkStatus();
+  }
+
+ private:
+  // Sums of one row, kept apart so that their sum does not depend on who computed what.
+  struct RowSums {
+    double squares = 0;
+    double errors = 0;
+    bool is_finite = true;
+  };
+
+  Status Encode(const PlannedTensor& planned, std::span<const std::byte> from, uint32_t rows,
+                QuantizeTally* tally) {
+    const GgufTensor& tensor = *planned.tensor;
+    const uint32_t cols = static_cast<uint32_t>(tensor.cols());
+    const size_t from_bytes = FileRowBytes(tensor.format, cols);
+    const size_t to_bytes = FileRowBytes(planned.format, cols);
+    encoded_.resize(rows * to_bytes);
+    sums_.assign(rows, {});
+    team_.Run([&](int) {
+      std::vector<float> values(cols);
+      std::vector<float> decoded(cols);
+      team_.For(rows, 1, [&](uint32_t begin, uint32_t end) {
+        for (uint32_t r = begin; r < end; ++r) {
+          const std::span<std::byte> to = std::span(encoded_).subspan(r * to_bytes, to_bytes);
+          DequantizeRow(tensor.format, from.subspan(r * from_bytes, from_bytes), values);
+          if (std::all_of(values.begin(), values.end(), [](float v) { return std::isfinite(v); })) {
+            EncodeRow(planned.format, values, to);
+          }
+          DequantizeRow(planned.format, to, decoded);
+          sums_[r] = Compare(values, decoded);
+        }
+      });
+    });
+    for (const RowSums& sums : sums_) {
+      if (!sums.is_finite) {
+        return InvalidArgument(
+            "tensor '{}' has values that {} cannot store: not numbers, or too large", tensor.name,
+            TraitsOf(planned.format).name);
+      }
+      tally->squares += sums.squares;
+      tally->errors += sums.errors;
+    }
+    return OkStatus();
+  }
+
+  static RowSums Compare(std::span<const float> values, std::span<const float> decoded) {
+    RowSums sums;
+    for (size_t i = 0; i < values.size(); ++i) {
+      const double error = double{values[i]} - decoded[i];
+      sums.squares += double{values[i]} * values[i];
+      sums.errors += error * error;
+    }
+    sums.is_finite = std::isfinite(sums.squares) && std::isfinite(sums.errors);
+    return sums;
+  }
+
+  const ModelSource& source_;
+  const WholeFile& target_;
+  WorkerTeam& team_;
+  std::vector<std::byte> converted_;
+  std::vector<std::byte> encoded_;
+  std::vector<RowSums> sums_;
+};
+
+Status CheckUsable(const GgufFile& gguf) {
+  KV_RETURN_IF_ERROR(ReadModelConfig(gguf).status());
+  KV_ASSIGN_OR_RETURN(const TokenizerFields fields, ReadTokenizerFields(gguf));
+  return Tokenizer::Create(fields).status();
+}
+
+}  // namespace
+
+StatusOr<std::vector<PlannedTensor>> PlanQuantization(const ModelSource& source,
+                                                      const QuantizeType& type,
+                                                      bool allow_requantize) {
+  if (source.is_folder()) KV_RETURN_IF_ERROR(source.Explain(CheckUsable(source.gguf())));
+  StatusOr<std::vector<PlannedTensor>> plan =
+      PlanQuantization(source.gguf(), type, allow_requantize);
+  if (!plan.ok()) return source.Explain(plan.status());
+  return plan;
+}
+
+StatusOr<QuantizeTallies> WriteQuantized(const ModelSource& source,
+                                         std::span<const PlannedTensor> plan,
+                                         const GgufOutput& layout, WholeFile& target,
+                                         int thread_count, const QuantizeProgress& go_on) {
+  KV_ASSIGN_OR_RETURN(const std::unique_ptr<WorkerTeam> team, WorkerTeam::Create(thread_count));
+  KV_RETURN_IF_ERROR(target.WriteAt(0, std::as_bytes(std::span(layout.header))));
+  TensorWriter writer(source, target, *team);
+  QuantizeTallies tallies;
+  uint64_t done = layout.header.size();
+  const auto report = [&](uint64_t bytes) {
+    done += bytes;
+    return go_on(static_cast<double>(done) / static_cast<double>(layout.file_bytes));
+  };
+  for (size_t i = 0; i < plan.size(); ++i) {
+    QuantizeTally& tally = tallies[static_cast<size_t>(plan[i].format)];
+    KV_RETURN_IF_ERROR(writer.Write(plan[i], layout.offsets[i], tally, report));
+  }
+  KV_RETURN_IF_ERROR(target.Commit());
+  return tallies;
+}
+
+Status QuantizeModel(const std::string& source, const QuantizeType& type, const std::string& out,
+                     int thread_count, const QuantizeProgress& go_on) {
+  KV_ASSIGN_OR_RETURN(const std::unique_ptr<ModelSource> model, ModelSource::Open(source));
+  KV_ASSIGN_OR_RETURN(const std::vector<PlannedTensor> plan,
+                      PlanQuantization(*model, type, /*allow_requantize=*/false));
+  const GgufOutput layout = LayOutGguf(model->gguf(), plan, type.file_type);
+  KV_ASSIGN_OR_RETURN(WholeFile target,
+                      WholeFile::Create(out, layout.file_bytes, WholeFile::Existing::kReplace));
+  return WriteQuantized(*model, plan, layout, target, thread_count, go_on).status();
+}
+
+}  // namespace kvasir

@@ -1,0 +1,56 @@
+// Writes a model as a GGUF file with its matrices in another format.
+//
+// The model passes through memory in slices of a few megabytes. The bytes depend only on the source's
+// content and the type: not on the machine, the number of threads, or the source's path or shards.
+// Thread: one caller, whose team does the encoding.
+#ifndef KVASIR_HUB_QUANTIZE_H_
+#define KVASIR_HUB_QUANTIZE_H_
+
+#include <array>
+#include <cmath>
+#include <cstdint>
+#include <functional>
+#include <span>
+#include <string>
+#include <vector>
+
+#include "base/status.h"
+#include "gguf/output.h"
+#include "hub/model_source.h"
+#include "io/whole_file.h"
+#include "model/config/quantize_plan.h"
+
+namespace kvasir {
+
+// Is told the share of the output that is done, in [0, 1]. Returning false gives kCancelled.
+using QuantizeProgress = std::function<bool(double)>;
+
+// What has been written in one format, and its difference from the input.
+struct QuantizeTally {
+  uint64_t tensors = 0;
+  uint64_t bytes = 0;
+  double squares = 0;  // Sum of the values' squares.
+  double errors = 0;   // Sum of squared errors.
+
+  double relative_error() const { return squares > 0 ? std::sqrt(errors / squares) : 0.0; }
+};
+using QuantizeTallies = std::array<QuantizeTally, kWeightFormatCount>;
+
+// PlanQuantization. A folder must also be a model that Kvasir can run: otherwise the file could be wrong.
+StatusOr<std::vector<PlannedTensor>> PlanQuantization(const ModelSource& source,
+                                                      const QuantizeType& type,
+                                                      bool allow_requantize);
+
+// Writes all of `target` and commits it. `layout` is LayOutGguf's for `plan`.
+StatusOr<QuantizeTallies> WriteQuantized(const ModelSource& source,
+                                         std::span<const PlannedTensor> plan,
+                                         const GgufOutput& layout, WholeFile& target,
+                                         int thread_count, const QuantizeProgress& go_on);
+
+// All steps for the GGUF file or folder at `source`. `out` appears or is replaced only when it is complete.
+Status QuantizeModel(const std::string& source, const QuantizeType& type, const std::string& out,
+                     int thread_count, const QuantizeProgress& go_on);
+
+}  // namespace kvasir
+
+#endif  // KVASIR_HUB_QUANTIZE_H_

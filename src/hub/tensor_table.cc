@@ -1,0 +1,184 @@
+#include "hub/tensor_table.h"
+
+#include <charconv>
+#include <utility>
+
+#include "gguf/file.h"
+#include "gguf/quoted_text.h"
+#include "model/config/quantize_plan.h"
+
+namespace kvasir {
+namespace {
+
+using Renaming = std::pair<std::string_view, std::string_view>;
+
+constexpr Renaming kUsualModelNames[] = {
+    {"embed_tokens", "token_embd"}, {"norm", "output_norm"}, {"lm_head", "output"}};
+
+constexpr Renaming kUsualLayerNames[] = {
+    {"input_layernorm", "attn_norm"},
+    {"self_attn.q_proj", "attn_q"},
+    {"self_attn.k_proj", "attn_k"},
+    {"self_attn.v_proj", "attn_v"},
+    {"self_attn.o_proj", "attn_output"},
+    {"self_attn.q_norm", "attn_q_norm"},
+    {"self_attn.k_norm", "attn_k_norm"},
+    {"post_attention_layernorm", "ffn_norm"},
+    {"mlp.gate_proj", "ffn_gate"},
+    {"mlp.up_proj", "ffn_up"},
+    {"mlp.down_proj", "ffn_down"},
+    {"mlp.gate", "ffn_gate_inp"},
+    {"mlp.gate.e_score_correction_bias", "exp_probs_b.bias"},
+    {"mlp.experts.#.gate_proj", "ffn_gate_exps"},
+    {"mlp.experts.#.up_proj", "ffn_up_exps"},
+    {"mlp.experts.#.down_proj", "ffn_down_exps"},
+    {"mlp.shared_expert.gate_proj", "ffn_gate_shexp"},
+    {"mlp.shared_expert.up_proj", "ffn_up_shexp"},
+    {"mlp.shared_expert.down_proj", "ffn_down_shexp"},
+    {"mlp.shared_expert_gate", "ffn_gate_inp_shexp"},
+    {"mlp.shared_experts.gate_proj", "ffn_gate_shexp"},
+    {"mlp.shared_experts.up_proj", "ffn_up_shexp"},
+    {"mlp.shared_experts.down_proj", "ffn_down_shexp"},
+};
+
+constexpr std::string_view kPrefixesBesideText[] = {
+    "visual.", "vision_",      "embed_vision.", "multi_modal_projector.",
+    "audio_",  "embed_audio.", "mtp."};
+
+std::string_view WithoutWrappers(std::string_view name) {
+  for (const std::string_view wrapper : {"model.", "language_model.", "model.", "backbone."}) {
+    if (name.starts_with(wrapper)) name.remove_prefix(wrapper.size());
+  }
+  return name;
+}
+
+bool IsInLayerFrom(std::string_view name, uint32_t first) {
+  constexpr std::string_view kLayers = "layers.";
+  if (!name.starts_with(kLayers)) return false;
+  uint32_t layer = 0;
+  std::from_chars(name.data() + kLayers.size(), name.data() + name.size(), layer);
+  return layer >= first;
+}
+
+// One half of each expert's rows: [experts, gate and up, columns].
+TensorChange HalfOfExperts(uint64_t half) {
+  return [half](const TensorView& both) {
+    const uint64_t experts = both.shape().front();
+    const uint64_t cols = both.shape().back();
+    return both.Reshape({experts, 2, kRest, cols})
+        .Slice(1, half, 1)
+        .Reshape({experts, kRest, cols});
+  };
+}
+
+}  // namespace
+
+TensorChange InterleavedPairs(uint64_t head_dim) {
+  return [head_dim](const TensorView& rows) {
+    const uint64_t cols = rows.shape().size() > 1 ? rows.shape().back() : 1;
+    return rows.Reshape({kRest, 2, head_dim / 2, cols}).Swap(1, 2).Reshape(rows.shape());
+  };
+}
+
+TensorView PlusOne(const TensorView& norm) {
+  return norm.Map([](float weight) { return weight + 1.0f; });
+}
+
+TensorTable::TensorTable(std::span<const Safetensor> tensors, uint32_t layer_count)
+    : layer_count_(layer_count) {
+  for (const Safetensor& tensor : tensors) {
+    const std::string_view name = WithoutWrappers(tensor.name);
+    // Old folders store the frequencies of RoPE, which follow from config.json.
+    const bool is_skipped =
+        IsInLayerFrom(name, layer_count) || name.ends_with("rotary_emb.inv_freq");
+    if (!sources_.emplace(name, Source{&tensor, false, is_skipped}).second) {
+      status_.Update(InvalidArgument("tensor {} occurs twice", Quoted(tensor.name)));
+    }
+  }
+  for (const std::string_view prefix : kPrefixesBesideText) Skip(prefix);
+}
+
+void TensorTable::Skip(std::string_view prefix) {
+  for (auto at = sources_.lower_bound(std::string(prefix));
+       at != sources_.end() && at->first.starts_with(prefix); ++at) {
+    at->second.is_skipped = true;
+  }
+}
+
+std::optional<TensorView> TensorTable::Take(const std::string& name) {
+  if (const size_t mark = name.find('#'); mark != std::string::npos) {
+    std::vector<TensorView> experts;
+    while (std::optional<TensorView> expert =
+               Take(std::string(name).replace(mark, 1, std::to_string(experts.size())))) {
+      experts.push_back(*std::move(expert));
+    }
+    return experts.empty() ? std::nullopt : std::optional(TensorView::Stack(experts));
+  }
+  const auto found = sources_.find(name);
+  if (found == sources_.end()) return std::nullopt;
+  Source& source = found->second;
+  if (takes_unused_only_ && (source.is_used || source.is_skipped)) return std::nullopt;
+  source.is_used = true;
+  return TensorView(*source.tensor);
+}
+
+void TensorTable::Apply(const std::string& from, const std::string& to,
+                        const TensorChange& change) {
+  for (const char* ending : {"", ".weight", ".bias"}) {
+    std::optional<TensorView> view = Take(from + ending);
+    if (!view.has_value()) continue;
+    if (change && view->problem().empty()) view = change(*view);
+    const std::string name = to + ending;
+    std::string problem = view->problem();
+    const TensorView::Shape& shape = view->shape();
+    if (problem.empty() && shape.size() > kMaxTensorDims) problem = "it has too many dimensions";
+    if (problem.empty() && views_.count(name) > 0) problem = "another tensor has the same role";
+    if (!problem.empty()) {
+      status_.Update(InvalidArgument("tensor {}: {}", Quoted(from + ending), problem));
+      continue;
+    }
+    const bool is_matrix = IsMatrix(name, view->value_count() / shape.back());
+    views_.emplace(name, is_matrix ? *view : view->Float32());
+  }
+}
+
+void TensorTable::Model(std::string_view from, std::string_view to, const TensorChange& change) {
+  Apply(std::string(from), std::string(to), change);
+}
+
+void TensorTable::Layer(uint32_t layer, std::string_view from, std::string_view to,
+                        const TensorChange& change) {
+  Apply(fmt::format("layers.{}.{}", layer, from), fmt::format("blk.{}.{}", layer, to), change);
+}
+
+void TensorTable::Layers(std::string_view from, std::string_view to, const TensorChange& change) {
+  for (uint32_t layer = 0; layer < layer_count_; ++layer) Layer(layer, from, to, change);
+}
+
+StatusOr<std::map<std::string, TensorView>> TensorTable::Finish() {
+  takes_unused_only_ = true;
+  for (const auto& [from, to] : kUsualModelNames) Model(from, to);
+  for (const auto& [from, to] : kUsualLayerNames) Layers(from, to);
+  // Transformers 5 may keep all experts of a layer in two tensors.
+  Layers("mlp.experts.down_proj", "ffn_down_exps.weight");
+  for (uint32_t layer = 0; layer < layer_count_; ++layer) {
+    const size_t count = views_.size();
+    takes_unused_only_ = true;
+    Layer(layer, "mlp.experts.gate_up_proj", "ffn_gate_exps.weight", HalfOfExperts(0));
+    if (views_.size() == count) continue;
+    takes_unused_only_ = false;
+    Layer(layer, "mlp.experts.gate_up_proj", "ffn_up_exps.weight", HalfOfExperts(1));
+  }
+  KV_RETURN_IF_ERROR(status_);
+  for (const auto& [name, source] : sources_) {
+    if (source.is_used) continue;
+    if (!source.is_skipped) {
+      return Unimplemented("tensor {} is not supported in this family of models",
+                           Quoted(source.tensor->name));
+    }
+    ++skipped_count_;
+  }
+  return std::move(views_);
+}
+
+}  // namespace kvasir

@@ -1,0 +1,79 @@
+// TensorTable: gives the tensors of a folder the names, shapes and orders that they have in GGUF.
+//
+// Names on the folder's side lack the prefixes "model.", "language_model." and "backbone.". A rule for
+// "a.b" also covers "a.b.weight" and "a.b.bias", and keeps that ending. A rule whose tensor is absent
+// does nothing. After a family's rules, Finish applies the usual names to the tensors that no rule
+// has used. Tensors that are no matrices (IsMatrix in quantize_plan.h) become float32.
+// Thread: one.
+#ifndef KVASIR_HUB_TENSOR_TABLE_H_
+#define KVASIR_HUB_TENSOR_TABLE_H_
+
+#include <cstdint>
+#include <functional>
+#include <map>
+#include <optional>
+#include <span>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/status.h"
+#include "hub/safetensors.h"
+#include "hub/tensor_view.h"
+
+namespace kvasir {
+
+using TensorChange = std::function<TensorView(const TensorView&)>;
+
+// Changes that several families need.
+// For q and k: Transformers turns the two halves of a head together, and GGUF's Llama neighbours.
+TensorChange InterleavedPairs(uint64_t head_dim);
+TensorView PlusOne(const TensorView& norm);  // For norms that multiply by 1 + w.
+
+class TensorTable {
+ public:
+  // `tensors` must outlive the table and its views. Tensors for images and sound are skipped, and so
+  // are the layers for drafts, which follow the `layer_count` others.
+  TensorTable(std::span<const Safetensor> tensors, uint32_t layer_count);
+
+  // A tensor outside the layers.
+  void Model(std::string_view from, std::string_view to, const TensorChange& change = {});
+  // In one layer or in all: "layers.N.`from`" becomes "blk.N.`to`". A '#' in `from` stands for the
+  // numbers of experts, whose tensors are stacked. Several rules may use the same tensor.
+  void Layer(uint32_t layer, std::string_view from, std::string_view to,
+             const TensorChange& change = {});
+  void Layers(std::string_view from, std::string_view to, const TensorChange& change = {});
+  // Leaves out the tensors whose names begin with `prefix`, unless a rule uses them.
+  void Skip(std::string_view prefix);
+
+  // Whether there is a tensor of exactly this name: "layers.0.mlp.gate.weight".
+  bool Has(std::string_view name) const { return sources_.count(std::string(name)) > 0; }
+  uint32_t layer_count() const { return layer_count_; }
+
+  // The views by their GGUF names. Fails if a rule did not fit, or if a tensor was neither used nor
+  // skipped: the model would run without it and answer wrongly.
+  StatusOr<std::map<std::string, TensorView>> Finish();
+  uint32_t skipped_count() const { return skipped_count_; }  // After Finish.
+
+ private:
+  struct Source {
+    const Safetensor* tensor = nullptr;
+    bool is_used = false;
+    bool is_skipped = false;
+  };
+
+  // Marks what `name` stands for as used. nullopt if it is absent.
+  std::optional<TensorView> Take(const std::string& name);
+  void Apply(const std::string& from, const std::string& to, const TensorChange& change);
+
+  std::map<std::string, Source> sources_;
+  std::map<std::string, TensorView> views_;
+  uint32_t layer_count_;
+  uint32_t skipped_count_ = 0;
+  bool takes_unused_only_ = false;
+  Status status_;  // The first error.
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_HUB_TENSOR_TABLE_H_

@@ -1,0 +1,122 @@
+#include "hub/text_files.h"
+
+#include <algorithm>
+#include <nlohmann/json.hpp>
+#include <optional>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "hub/tokenizer_json.h"
+
+namespace kvasir {
+namespace {
+
+// An absent file is like an empty one.
+StatusOr<HubConfig> ParseOptional(const TextFiles& files, std::string_view name) {
+  const auto found = files.find(name);
+  return HubConfig::Parse(name, found == files.end() ? "{}" : found->second);
+}
+
+// The token that `key` names, by its text or by an object with its content.
+std::optional<uint32_t> NamedToken(const HubConfig& names, std::string_view key,
+                                   const FolderVocabulary& vocabulary) {
+  if (!names.Has(key)) return std::nullopt;
+  const std::string text =
+      names.Find(key)->is_object() ? names.Child(key).Text("content") : names.Text(key);
+  const auto found = std::find(vocabulary.tokens.begin(), vocabulary.tokens.end(), text);
+  if (found == vocabulary.tokens.end()) return std::nullopt;
+  return static_cast<uint32_t>(found - vocabulary.tokens.begin());
+}
+
+void WriteBeginToken(const HubConfig& names, const HubConfig& config,
+                     const FolderVocabulary& vocabulary, GgufMetadata& keys) {
+  std::optional<uint32_t> bos = vocabulary.bos;
+  if (!bos.has_value()) bos = NamedToken(names, "bos_token", vocabulary);
+  const SortedJson* id = config.Find("bos_token_id");
+  if (!bos.has_value() && id != nullptr && id->is_number_unsigned() &&
+      *id < vocabulary.tokens.size()) {
+    bos = id->get<uint32_t>();
+  }
+  if (bos.has_value()) keys.Uint("tokenizer.ggml.bos_token_id", *bos);
+  const bool adds = vocabulary.has_template ? vocabulary.bos.has_value()
+                                            : bos.has_value() && names.Flag("add_bos_token", false);
+  keys.Bool("tokenizer.ggml.add_bos_token", adds);
+}
+
+// The tokenizer's own end token comes first, because templates print it. GGUF has keys for three.
+void WriteEndTokens(const HubConfig& names, const HubConfig& generation, const HubConfig& config,
+                    const FolderVocabulary& vocabulary, GgufMetadata& keys) {
+  std::vector<int32_t> ends;
+  if (const auto eos = NamedToken(names, "eos_token", vocabulary))
+    ends = {static_cast<int32_t>(*eos)};
+  std::vector<bool> is_end(vocabulary.tokens.size());
+  for (const int32_t id : ends) is_end[id] = true;
+  for (const int32_t id :
+       (generation.Has("eos_token_id") ? generation : config).Counts("eos_token_id")) {
+    if (static_cast<size_t>(id) >= is_end.size() || is_end[id]) continue;
+    is_end[id] = true;
+    ends.push_back(id);
+  }
+  constexpr std::string_view kKeys[] = {"eos", "eot", "eom"};
+  for (size_t i = 0; i < std::min(ends.size(), std::size(kKeys)); ++i) {
+    keys.Uint(fmt::format("tokenizer.ggml.{}_token_id", kKeys[i]), static_cast<uint32_t>(ends[i]));
+  }
+  if (ends.size() > std::size(kKeys)) keys.Ints("tokenizer.kvasir.end_token_ids", ends);
+}
+
+// One template, or a list of them with names.
+std::optional<std::string> TemplateIn(const HubConfig& file) {
+  constexpr std::string_view kKey = "chat_template";
+  if (!file.Has(kKey)) return std::nullopt;
+  if (!file.Find(kKey)->is_array()) return file.Text(kKey);
+  for (const HubConfig& named : file.Children(kKey)) {
+    if (named.Text("name") == "default") return named.Text("template");
+  }
+  return std::nullopt;
+}
+
+void WriteSampling(const HubConfig& generation, GgufMetadata& keys) {
+  constexpr std::pair<std::string_view, std::string_view> kNumbers[] = {
+      {"temperature", "general.sampling.temp"},
+      {"top_p", "general.sampling.top_p"},
+      {"min_p", "general.sampling.min_p"},
+      {"repetition_penalty", "general.sampling.penalty_repeat"}};
+  for (const auto& [from, to] : kNumbers) {
+    if (generation.Has(from)) keys.Float(to, generation.Number(from));
+  }
+  // Some folders turn it off with -1.
+  if (generation.Number("top_k", -1) >= 0)
+    keys.Uint("general.sampling.top_k", generation.Count("top_k"));
+}
+
+}  // namespace
+
+Status WriteTextKeys(const TextFiles& files, const FolderModel& model, uint64_t token_count,
+                     GgufMetadata& keys) {
+  KV_ASSIGN_OR_RETURN(
+      const FolderVocabulary vocabulary,
+      WriteTokenizerKeys(files.at("tokenizer.json"), token_count, model.keys.architecture, keys));
+  KV_ASSIGN_OR_RETURN(const HubConfig settings, ParseOptional(files, "tokenizer_config.json"));
+  KV_ASSIGN_OR_RETURN(const HubConfig special, ParseOptional(files, "special_tokens_map.json"));
+  KV_ASSIGN_OR_RETURN(const HubConfig generation, ParseOptional(files, "generation_config.json"));
+  KV_ASSIGN_OR_RETURN(const HubConfig for_images, ParseOptional(files, "chat_template.json"));
+  const HubConfig names = settings.WithDefaults(special);
+  WriteBeginToken(names, model.config, vocabulary, keys);
+  WriteEndTokens(names, generation, model.config, vocabulary, keys);
+  if (const auto id = NamedToken(names, "pad_token", vocabulary)) {
+    keys.Uint("tokenizer.ggml.padding_token_id", *id);
+  }
+  std::optional<std::string> chat_template = TemplateIn(settings);
+  if (!chat_template.has_value()) chat_template = TemplateIn(for_images);
+  if (const auto own = files.find("chat_template.jinja"); own != files.end())
+    chat_template = own->second;
+  if (chat_template.has_value()) keys.String("tokenizer.chat_template", *chat_template);
+  WriteSampling(generation, keys);
+  for (const HubConfig* file : {&settings, &generation, &for_images, &model.config}) {
+    KV_RETURN_IF_ERROR(file->status());
+  }
+  return OkStatus();
+}
+
+}  // namespace kvasir

@@ -1,0 +1,28 @@
+// The files of a hub folder that are about text, as GGUF keys: the tokenizer, its special tokens, the
+// chat template and the recommended sampling. Thread: pure function.
+#ifndef KVASIR_HUB_TEXT_FILES_H_
+#define KVASIR_HUB_TEXT_FILES_H_
+
+#include <cstdint>
+#include <map>
+#include <string_view>
+
+#include "base/status.h"
+#include "gguf/metadata.h"
+#include "hub/family.h"
+
+namespace kvasir {
+
+inline constexpr std::string_view kTextFileNames[] = {
+    "tokenizer.json",         "tokenizer_config.json", "special_tokens_map.json",
+    "generation_config.json", "chat_template.jinja",   "chat_template.json"};
+
+using TextFiles = std::map<std::string_view, std::string_view>;  // Contents by name.
+
+// `token_count`: the rows of the model's embedding. REQUIRES: `files` has tokenizer.json.
+Status WriteTextKeys(const TextFiles& files, const FolderModel& model, uint64_t token_count,
+                     GgufMetadata& keys);
+
+}  // namespace kvasir
+
+#endif  // KVASIR_HUB_TEXT_FILES_H_

@@ -1,0 +1,225 @@
+#include "hub/tokenizer_json.h"
+
+#include <algorithm>
+#include <nlohmann/json.hpp>
+#include <unordered_map>
+#include <utility>
+
+#include "gguf/quoted_text.h"
+#include "gguf/tokenizer_fields.h"
+#include "hub/config.h"
+#include "hub/tokenizer_steps.h"
+#include "model/config/model_config.h"
+
+namespace kvasir {
+namespace {
+
+// Some folders do not mark such tokens as special, but a user's text must not become one.
+bool LooksLikeControl(std::string_view text) {
+  return (text.starts_with("<|") && text.ends_with("|>") && text != "<|\"|>") ||
+         (text.starts_with("<｜") && text.ends_with("｜>"));
+}
+
+std::optional<std::pair<std::string_view, std::string_view>> HalvesOf(const SortedJson& merge) {
+  if (merge.is_array() && merge.size() == 2 && merge[0].is_string() && merge[1].is_string()) {
+    return {{merge[0].get_ref<const std::string&>(), merge[1].get_ref<const std::string&>()}};
+  }
+  if (!merge.is_string()) return std::nullopt;
+  const std::string_view text = merge.get_ref<const std::string&>();
+  const size_t space = text.find(' ');
+  if (space == std::string_view::npos) return std::nullopt;
+  return {{text.substr(0, space), text.substr(space + 1)}};
+}
+
+// Errors go into the status of `tokenizer`.
+class TokenizerWriter {
+ public:
+  TokenizerWriter(const HubConfig& tokenizer, size_t token_count, GgufMetadata& keys)
+      : tokenizer_(tokenizer),
+        model_(tokenizer.Child("model")),
+        keys_(keys),
+        kinds_(token_count, TokenKind::kUnused) {
+    vocabulary_.tokens.resize(token_count);
+  }
+
+  FolderVocabulary Write(std::string_view architecture) {
+    CheckModel();
+    steps_ = ReadTokenizerSteps(tokenizer_);
+    ReadVocabulary();
+    ReadAddedTokens();
+    ReadTemplate();
+    if (!tokenizer_.status().ok()) return {};
+    if (is_byte_level()) {
+      keys_.String("tokenizer.ggml.model", "gpt2");
+      keys_.String("tokenizer.ggml.pre", steps_.pretokenizer);
+      keys_.Bool("tokenizer.kvasir.whole_words_first", model_.Flag("ignore_merges", false));
+    } else {
+      WriteCharacterModel(architecture);
+    }
+    if (steps_.nfc) keys_.Bool("tokenizer.kvasir.nfc", true);
+    WriteMerges();
+    WriteTokens();
+    return std::move(vocabulary_);
+  }
+
+ private:
+  bool is_byte_level() const { return !steps_.pretokenizer.empty(); }
+
+  void CheckModel() const {
+    if (!tokenizer_.Has("model")) tokenizer_.Fail("model", "is missing");
+    if (model_.Text("type", "BPE") != "BPE") model_.Refuse("type", "is not supported, only BPE");
+    if (model_.Number("dropout", 0) != 0) model_.Refuse("dropout");
+    for (const std::string_view affix : {"continuing_subword_prefix", "end_of_word_suffix"}) {
+      if (!model_.Text(affix, "").empty()) model_.Refuse(affix);
+    }
+  }
+
+  void ReadVocabulary() {
+    const HubConfig vocab = model_.Child("vocab");
+    if (vocab.json().empty()) model_.Fail("vocab", "has no tokens");
+    for (auto at = vocab.json().begin(); at != vocab.json().end(); ++at) {
+      const uint64_t id = at->is_number_unsigned() ? at->get<uint64_t>() : UINT64_MAX;
+      if (id >= kinds_.size() || kinds_[id] != TokenKind::kUnused) {
+        return model_.Fail("vocab",
+                           fmt::format("gives token {} an id that is taken, or is not one of "
+                                       "the {} rows of the model's embedding",
+                                       Quoted(at.key(), 40), kinds_.size()));
+      }
+      vocabulary_.tokens[id] = at.key();
+      kinds_[id] = TokenKind::kNormal;
+      ids_[at.key()] = static_cast<uint32_t>(id);
+    }
+  }
+
+  void ReadAddedTokens() {
+    std::vector<int32_t> whole, left, right;
+    for (const HubConfig& added : tokenizer_.Children("added_tokens")) {
+      const std::string text = added.Text("content");
+      const uint32_t id = Find(text).value_or(added.Count("id"));
+      if (id >= kinds_.size() || text.empty()) continue;
+      if (kinds_[id] != TokenKind::kUnused && vocabulary_.tokens[id] != text) {
+        added.Fail("id", fmt::format("is that of two tokens, one of them {}", Quoted(text, 40)));
+      }
+      if (added.Flag("single_word", false)) added.Refuse("single_word");
+      vocabulary_.tokens[id] = text;
+      if (added.Flag("special", false) || LooksLikeControl(text)) {
+        kinds_[id] = TokenKind::kControl;
+      } else if (is_byte_level() || added.Flag("normalized", false) ||
+                 text.find(kVisibleSpace) == std::string::npos) {
+        kinds_[id] = TokenKind::kUserDefined;
+      } else {
+        // Gemma's runs of U+2581 match that character only. Spaces reach them through merges.
+        kinds_[id] = TokenKind::kNormal;
+        whole.push_back(static_cast<int32_t>(id));
+      }
+      if (added.Flag("lstrip", false)) left.push_back(static_cast<int32_t>(id));
+      if (added.Flag("rstrip", false)) right.push_back(static_cast<int32_t>(id));
+    }
+    if (!whole.empty()) keys_.Ints("tokenizer.kvasir.whole_token_ids", whole);
+    if (!left.empty()) keys_.Ints("tokenizer.kvasir.lstrip_token_ids", left);
+    if (!right.empty()) keys_.Ints("tokenizer.kvasir.rstrip_token_ids", right);
+  }
+
+  // The tokens before a text. Those after it do not matter, because a model continues its prompt.
+  void ReadTemplate() {
+    for (const HubConfig& step : StepsOf(tokenizer_, "post_processor", "processors")) {
+      const std::string type = step.Text("type");
+      if (type == "ByteLevel") continue;  // It only changes offsets.
+      if (type != "TemplateProcessing") step.Refuse("type");
+      vocabulary_.has_template = true;
+      for (const HubConfig& piece : step.Children("single")) {
+        if (!piece.Has("SpecialToken")) break;
+        const std::string text = piece.Child("SpecialToken").Text("id");
+        const auto& tokens = vocabulary_.tokens;
+        const auto found = std::find(tokens.begin(), tokens.end(), text);
+        if (found == tokens.end()) return step.Fail("single", "names an unknown token");
+        if (vocabulary_.bos.has_value())
+          return step.Refuse("single", "has several tokens before the text");
+        vocabulary_.bos = static_cast<uint32_t>(found - tokens.begin());
+      }
+    }
+  }
+
+  void WriteCharacterModel(std::string_view architecture) {
+    if (!model_.Flag("byte_fallback", false)) model_.Refuse("byte_fallback", "must be true");
+    if (model_.Flag("ignore_merges", false)) model_.Refuse("ignore_merges");
+    keys_.String("tokenizer.ggml.model", architecture == "gemma4" ? "gemma4" : "llama");
+    keys_.Bool("tokenizer.kvasir.by_merges", true);
+    keys_.Bool("tokenizer.ggml.add_space_prefix", !steps_.space_prefix.empty());
+    if (!steps_.space_prefix.empty())
+      keys_.String("tokenizer.kvasir.space_prefix", steps_.space_prefix);
+    for (int byte = 0; byte < 256; ++byte) {
+      if (const auto id = Find(fmt::format("<0x{:02X}>", byte))) kinds_[*id] = TokenKind::kByte;
+    }
+    if (const auto id = Find(model_.Text("unk_token", ""))) {
+      kinds_[*id] = TokenKind::kUnknown;
+      keys_.Uint("tokenizer.ggml.unknown_token_id", *id);
+    }
+  }
+
+  // Other programs merge characters by scores, so a token also gets the score of its best merge.
+  void WriteMerges() {
+    const SortedJson* list = model_.Find("merges");
+    if (list == nullptr || !list->is_array()) return model_.Fail("merges", "is not a list");
+    std::vector<std::string> merges;
+    std::vector<float> scores(kinds_.size(), -1e9f);
+    for (size_t i = 0; i < list->size(); ++i) {
+      const auto halves = HalvesOf((*list)[i]);
+      const auto [left, right] = halves.value_or(std::pair<std::string_view, std::string_view>());
+      const std::string text = std::string(left).append(right);
+      const std::optional<uint32_t> ids[] = {Find(left), Find(right), Find(text)};
+      if (!halves.has_value() || !ids[0] || !ids[1] || !ids[2]) {
+        return model_.Fail("merges",
+                           fmt::format("has no two tokens that form a third at index {}", i));
+      }
+      scores[*ids[2]] = std::max(scores[*ids[2]], -static_cast<float>(i));
+      // Added tokens and spaces are gone from a text before it is merged.
+      const bool applies = text.find(' ') == std::string::npos &&
+                           std::all_of(std::begin(ids), std::end(ids), [&](const auto& id) {
+                             return kinds_[*id] == TokenKind::kNormal;
+                           });
+      if (applies) merges.push_back(fmt::format("{} {}", left, right));
+    }
+    keys_.Strings("tokenizer.ggml.merges", merges);
+    if (!is_byte_level()) keys_.Floats("tokenizer.ggml.scores", scores);
+  }
+
+  void WriteTokens() {
+    std::vector<int32_t> types;
+    for (size_t id = 0; id < kinds_.size(); ++id) {
+      if (kinds_[id] == TokenKind::kUnused) vocabulary_.tokens[id] = fmt::format("[PAD{}]", id);
+      types.push_back(static_cast<int32_t>(kinds_[id]));
+    }
+    keys_.Strings("tokenizer.ggml.tokens", vocabulary_.tokens);
+    keys_.Ints("tokenizer.ggml.token_type", types);
+  }
+
+  std::optional<uint32_t> Find(std::string_view text) const {
+    const auto found = ids_.find(text);
+    return found == ids_.end() ? std::nullopt : std::optional(found->second);
+  }
+
+  const HubConfig& tokenizer_;
+  const HubConfig model_;
+  GgufMetadata& keys_;
+  TokenizerSteps steps_;
+  FolderVocabulary vocabulary_;
+  std::vector<TokenKind> kinds_;
+  std::unordered_map<std::string_view, uint32_t> ids_;  // model.vocab; views into the JSON.
+};
+
+}  // namespace
+
+StatusOr<FolderVocabulary> WriteTokenizerKeys(std::string_view json, uint64_t token_count,
+                                              std::string_view architecture, GgufMetadata& keys) {
+  if (token_count > kMaxVocab) {
+    return InvalidArgument("tokenizer.json: a vocabulary of {} is larger than {}", token_count,
+                           kMaxVocab);
+  }
+  KV_ASSIGN_OR_RETURN(const HubConfig tokenizer, HubConfig::Parse("tokenizer.json", json));
+  FolderVocabulary vocabulary = TokenizerWriter(tokenizer, token_count, keys).Write(architecture);
+  KV_RETURN_IF_ERROR(tokenizer.status());
+  return vocabulary;
+}
+
+}  // namespace kvasir

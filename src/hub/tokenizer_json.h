@@ -1,0 +1,34 @@
+// Translates a tokenizer.json into the tokenizer keys of a GGUF file (gguf/tokenizer_fields.h).
+//
+// Two kinds are known: byte-level BPE with a pre-tokenizer of bpe_pretokenizer.h, and BPE over
+// characters with U+2581 for spaces, as converted from SentencePiece. Any step that Kvasir would
+// apply differently than the `tokenizers` package is refused. Thread: pure function.
+#ifndef KVASIR_HUB_TOKENIZER_JSON_H_
+#define KVASIR_HUB_TOKENIZER_JSON_H_
+
+#include <cstdint>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/status.h"
+#include "gguf/metadata.h"
+
+namespace kvasir {
+
+// What the folder's other files need to know.
+struct FolderVocabulary {
+  std::vector<std::string> tokens;  // By id.
+  bool has_template = false;        // The post-processor says which tokens surround a text.
+  std::optional<uint32_t> bos;      // The token that it puts in front.
+};
+
+// Writes exactly `token_count` tokens, the rows of the embedding: unused ones fill the gaps, and
+// added tokens without a row are left out. Messages begin with "tokenizer.json".
+StatusOr<FolderVocabulary> WriteTokenizerKeys(std::string_view json, uint64_t token_count,
+                                              std::string_view architecture, GgufMetadata& keys);
+
+}  // namespace kvasir
+
+#endif  // KVASIR_HUB_TOKENIZER_JSON_H_

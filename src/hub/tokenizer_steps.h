@@ -1,0 +1,32 @@
+// The steps that a tokenizer.json applies before BPE: its normalizer and its pre-tokenizer.
+#ifndef KVASIR_HUB_TOKENIZER_STEPS_H_
+#define KVASIR_HUB_TOKENIZER_STEPS_H_
+
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "hub/config.h"
+
+namespace kvasir {
+
+inline constexpr std::string_view kVisibleSpace = "\xE2\x96\x81";  // U+2581.
+
+struct TokenizerSteps {
+  bool nfc = false;
+  // Byte-level BPE: the value of tokenizer.ggml.pre. Empty: BPE over characters, with visible spaces.
+  std::string pretokenizer;
+  // The value of tokenizer.kvasir.space_prefix, or empty if no space is put in front.
+  std::string space_prefix;
+};
+
+// Errors go into tokenizer.status().
+TokenizerSteps ReadTokenizerSteps(const HubConfig& tokenizer);
+
+// The steps under `key`: none, one, or those that a "Sequence" lists under `list`.
+std::vector<HubConfig> StepsOf(const HubConfig& tokenizer, std::string_view key,
+                               std::string_view list);
+
+}  // namespace kvasir
+
+#endif  // KVASIR_HUB_TOKENIZER_STEPS_H_

@@ -1,0 +1,50 @@
+#include "text/tokenizer/merge_table.h"
+
+#include <optional>
+#include <string>
+
+#include "text/utf8.h"
+
+namespace kvasir {
+
+StatusOr<MergeTable> MergeTable::Read(const Vocabulary& vocabulary,
+                                      std::span<const std::string_view> merges) {
+  MergeTable table;
+  size_t capacity = 16;
+  while (capacity < 2 * merges.size()) capacity *= 2;
+  table.slots_.resize(capacity);
+  table.mask_ = capacity - 1;
+
+  std::string merged;
+  for (size_t rank = 0; rank < merges.size(); ++rank) {
+    const std::string_view merge = merges[rank];
+    // Tokens spell a space as U+0120 or U+2581, so the one space separates the halves.
+    const size_t space = merge.find(' ');
+    if (space == std::string_view::npos || space == 0 || space + 1 == merge.size() ||
+        merge.find(' ', space + 1) != std::string_view::npos) {
+      return InvalidArgument("tokenizer.ggml.merges[{}] is not two tokens with a space between",
+                             rank);
+    }
+    merged.assign(merge.substr(0, space)).append(merge.substr(space + 1));
+    const std::string_view texts[] = {merge.substr(0, space), merge.substr(space + 1), merged};
+    int32_t ids[3] = {};
+    bool applies = true;
+    for (size_t i = 0; i < 3; ++i) {
+      const std::optional<TokenId> id = vocabulary.Find(texts[i]);
+      applies = applies && id && vocabulary.kind(*id) == TokenKind::kNormal;
+      if (!id || (!applies && vocabulary.model() == TokenizerModel::kByteLevelBpe)) {
+        return InvalidArgument(
+            "tokenizer.ggml.merges[{}] names \"{}\", which is not an ordinary token", rank,
+            RepairUtf8(texts[i].substr(0, 60)));
+      }
+      ids[i] = Index(*id);
+    }
+    const uint64_t pair = Pair(ids[0], ids[1]);
+    Slot& slot = table.slots_[table.PlaceOf(pair)];
+    // A repeated merge keeps its first, better rank.
+    if (applies && slot.pair == kNoPair) slot = {pair, {static_cast<uint32_t>(rank), ids[2]}};
+  }
+  return table;
+}
+
+}  // namespace kvasir

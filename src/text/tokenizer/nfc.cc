@@ -1,0 +1,68 @@
+#include "text/tokenizer/nfc.h"
+
+#include <utf8proc.h>
+
+#include <algorithm>
+#include <vector>
+
+#include "base/check.h"
+#include "text/utf8.h"
+
+namespace kvasir {
+namespace {
+
+constexpr auto kNfcOptions = static_cast<utf8proc_option_t>(UTF8PROC_STABLE | UTF8PROC_COMPOSE);
+// No character below it changes, and none joins the character before it.
+constexpr uint32_t kFirstCombining = 0x300;
+
+int CombiningClass(int32_t c) { return utf8proc_get_property(c)->combining_class; }
+
+// Orders the marks of decomposed characters, composes them and moves them to `out`. utf8proc's own
+// ordering takes quadratic time.
+void Compose(std::vector<int32_t>& characters, std::string& out) {
+  const auto is_starter = [](int32_t c) { return CombiningClass(c) == 0; };
+  for (auto at = characters.begin(); at != characters.end();) {
+    const auto marks = std::find_if_not(at, characters.end(), is_starter);
+    at = std::find_if(marks, characters.end(), is_starter);
+    if (at - marks < 2) continue;
+    std::stable_sort(marks, at,
+                     [](int32_t a, int32_t b) { return CombiningClass(a) < CombiningClass(b); });
+  }
+  const utf8proc_ssize_t count = utf8proc_normalize_utf32(
+      characters.data(), static_cast<utf8proc_ssize_t>(characters.size()), kNfcOptions);
+  for (utf8proc_ssize_t i = 0; i < count; ++i) {
+    utf8proc_uint8_t bytes[4];
+    out.append(bytes, bytes + utf8proc_encode_char(characters[i], bytes));
+  }
+  characters.clear();
+}
+
+}  // namespace
+
+std::string Nfc(std::string_view text) {
+  if (std::all_of(text.begin(), text.end(),
+                  [](char c) { return static_cast<uint8_t>(c) < 0xCC; })) {
+    return std::string(text);  // 0xCC begins kFirstCombining.
+  }
+  std::string out;
+  std::vector<int32_t> pending;
+  for (size_t offset = 0; offset < text.size();) {
+    const Utf8Char character = DecodeUtf8(text, offset);
+    if (!character.valid || character.code_point < kFirstCombining) Compose(pending, out);
+    if (character.valid) {
+      int32_t parts[4];  // The longest canonical decomposition.
+      const utf8proc_ssize_t count =
+          utf8proc_decompose_char(static_cast<int32_t>(character.code_point), parts,
+                                  std::size(parts), kNfcOptions, nullptr);
+      KV_CHECK(count >= 1 && count <= 4);
+      pending.insert(pending.end(), parts, parts + count);
+    } else {
+      out.append(text.substr(offset, character.length));
+    }
+    offset += character.length;
+  }
+  Compose(pending, out);
+  return out;
+}
+
+}  // namespace kvasir
