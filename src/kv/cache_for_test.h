@@ -62,6 +62,7 @@ class DigestMemory {
 
   void Copy(std::span<const KvCopy> copies) {
     for (const KvCopy& copy : copies) {
+      if (copy.what == KvCopy::What::kNewestInputs) continue;  // FakeModelRunner checks states.
       if (copy.what == KvCopy::What::kNewestKeys) {
         newest_keys_[copy.to] = newest_keys_[copy.from];
         continue;
