@@ -16,15 +16,28 @@ namespace kvasir {
 // In alphabetical order: X(Llama) stands for kLlamaFolder.
 // clang-format off
 #define KVASIR_HUB_FAMILIES(X) \
+  X(DeepSeek) \
   X(Gemma2) \
   X(Gemma3) \
+  X(Gemma4) \
+  X(Glm4Moe) \
+  X(GptOss) \
   X(Granite) \
+  X(GraniteHybrid) \
+  X(GraniteMoe) \
+  X(Lfm2) \
   X(Llama) \
+  X(MiniMaxM2) \
   X(Ministral3) \
   X(Mistral) \
+  X(MuseGlimmer) \
+  X(Nemotron) \
   X(Phi3) \
   X(Qwen2) \
   X(Qwen3) \
+  X(Qwen35) \
+  X(Qwen3Moe) \
+  X(Qwen3Next) \
   X(Qwen3Vl) \
   X(SmolLm3)
 // clang-format on

@@ -6,6 +6,7 @@
 #include <set>
 #include <utility>
 
+#include "base/counted.h"
 #include "gguf/quoted_text.h"
 #include "hub/config.h"
 
@@ -109,7 +110,8 @@ StatusOr<std::vector<Safetensor>> ReadSafetensors(std::string_view name,
     end += tensor.bytes.size();
   }
   if (end != data.size()) {
-    return InvalidArgument("{}: its last {} bytes belong to no tensor", name, data.size() - end);
+    return InvalidArgument("{}: has {} at its end outside all tensors", name,
+                           Counted(data.size() - end, "byte"));
   }
   return tensors;
 }

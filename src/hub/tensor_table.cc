@@ -42,8 +42,8 @@ constexpr Renaming kUsualLayerNames[] = {
 };
 
 constexpr std::string_view kPrefixesBesideText[] = {
-    "visual.", "vision_",      "embed_vision.", "multi_modal_projector.",
-    "audio_",  "embed_audio.", "mtp."};
+    "visual.",       "vision_", "embed_vision.", "multi_modal_projector.",
+    "mm_projector.", "audio_",  "embed_audio.",  "mtp."};
 
 std::string_view WithoutWrappers(std::string_view name) {
   for (const std::string_view wrapper : {"model.", "language_model.", "model.", "backbone."}) {
@@ -60,23 +60,20 @@ bool IsInLayerFrom(std::string_view name, uint32_t first) {
   return layer >= first;
 }
 
-// One half of each expert's rows: [experts, gate and up, columns].
-TensorChange HalfOfExperts(uint64_t half) {
-  return [half](const TensorView& both) {
-    const uint64_t experts = both.shape().front();
-    const uint64_t cols = both.shape().back();
-    return both.Reshape({experts, 2, kRest, cols})
-        .Slice(1, half, 1)
-        .Reshape({experts, kRest, cols});
-  };
-}
-
 }  // namespace
 
 TensorChange InterleavedPairs(uint64_t head_dim) {
   return [head_dim](const TensorView& rows) {
     const uint64_t cols = rows.shape().size() > 1 ? rows.shape().back() : 1;
     return rows.Reshape({kRest, 2, head_dim / 2, cols}).Swap(1, 2).Reshape(rows.shape());
+  };
+}
+
+TensorChange HalfOfRows(uint64_t half) {
+  return [half](const TensorView& both) {
+    const TensorView::Shape& shape = both.shape();
+    const size_t axis = shape.size() < 2 ? 0 : shape.size() - 2;
+    return both.Slice(axis, half * (shape[axis] / 2), shape[axis] % 2 == 0 ? shape[axis] / 2 : 0);
   };
 }
 
@@ -96,6 +93,11 @@ TensorTable::TensorTable(std::span<const Safetensor> tensors, uint32_t layer_cou
     }
   }
   for (const std::string_view prefix : kPrefixesBesideText) Skip(prefix);
+}
+
+void TensorTable::Require(uint32_t layer, std::string_view name) {
+  const std::string whole = fmt::format("layers.{}.{}", layer, name);
+  if (sources_.count(whole) == 0) status_.Update(InvalidArgument("tensor '{}' is missing", whole));
 }
 
 void TensorTable::Skip(std::string_view prefix) {
@@ -156,19 +158,17 @@ void TensorTable::Layers(std::string_view from, std::string_view to, const Tenso
 }
 
 StatusOr<std::map<std::string, TensorView>> TensorTable::Finish() {
+  // Transformers 5 may keep all experts of a layer in two tensors.
+  for (uint32_t layer = 0; layer < layer_count_; ++layer) {
+    const auto fused = sources_.find(fmt::format("layers.{}.mlp.experts.gate_up_proj", layer));
+    if (fused == sources_.end() || fused->second.is_used) continue;
+    Layer(layer, "mlp.experts.gate_up_proj", "ffn_gate_exps.weight", HalfOfRows(0));
+    Layer(layer, "mlp.experts.gate_up_proj", "ffn_up_exps.weight", HalfOfRows(1));
+    Layer(layer, "mlp.experts.down_proj", "ffn_down_exps.weight");
+  }
   takes_unused_only_ = true;
   for (const auto& [from, to] : kUsualModelNames) Model(from, to);
   for (const auto& [from, to] : kUsualLayerNames) Layers(from, to);
-  // Transformers 5 may keep all experts of a layer in two tensors.
-  Layers("mlp.experts.down_proj", "ffn_down_exps.weight");
-  for (uint32_t layer = 0; layer < layer_count_; ++layer) {
-    const size_t count = views_.size();
-    takes_unused_only_ = true;
-    Layer(layer, "mlp.experts.gate_up_proj", "ffn_gate_exps.weight", HalfOfExperts(0));
-    if (views_.size() == count) continue;
-    takes_unused_only_ = false;
-    Layer(layer, "mlp.experts.gate_up_proj", "ffn_up_exps.weight", HalfOfExperts(1));
-  }
   KV_RETURN_IF_ERROR(status_);
   for (const auto& [name, source] : sources_) {
     if (source.is_used) continue;

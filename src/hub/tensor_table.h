@@ -28,6 +28,7 @@ using TensorChange = std::function<TensorView(const TensorView&)>;
 // Changes that several families need.
 // For q and k: Transformers turns the two halves of a head together, and GGUF's Llama neighbours.
 TensorChange InterleavedPairs(uint64_t head_dim);
+TensorChange HalfOfRows(uint64_t half);      // 0 or 1, of a matrix or of each expert's.
 TensorView PlusOne(const TensorView& norm);  // For norms that multiply by 1 + w.
 
 class TensorTable {
@@ -43,11 +44,11 @@ class TensorTable {
   void Layer(uint32_t layer, std::string_view from, std::string_view to,
              const TensorChange& change = {});
   void Layers(std::string_view from, std::string_view to, const TensorChange& change = {});
+  // Fails if "layers.N.`name`" is absent. Only for tensors whose absence has a meaning in GGUF.
+  void Require(uint32_t layer, std::string_view name);
   // Leaves out the tensors whose names begin with `prefix`, unless a rule uses them.
   void Skip(std::string_view prefix);
 
-  // Whether there is a tensor of exactly this name: "layers.0.mlp.gate.weight".
-  bool Has(std::string_view name) const { return sources_.count(std::string(name)) > 0; }
   uint32_t layer_count() const { return layer_count_; }
 
   // The views by their GGUF names. Fails if a rule did not fit, or if a tensor was neither used nor

@@ -51,6 +51,12 @@ WeightFormat MixedFormat(const GgufFile& file, const GgufTensor& tensor, uint32_
   return WeightFormat::kQ4_K;
 }
 
+// These matrices of the delta rule are tiny, and their errors add up over all tokens.
+bool SetsDecay(std::string_view name) {
+  return name.ends_with(".ssm_alpha.weight") || name.ends_with(".ssm_beta.weight") ||
+         name.ends_with(".ssm_ba.weight");
+}
+
 // `wanted`, or what is near to it and has blocks that the rows are a multiple of.
 WeightFormat FittingFormat(WeightFormat wanted, uint64_t cols) {
   if (cols % TraitsOf(wanted).block_values == 0) return wanted;
@@ -102,6 +108,7 @@ StatusOr<std::vector<PlannedTensor>> PlanQuantization(const GgufFile& file,
     WeightFormat format = tensor.format;
     if (IsMatrix(tensor.name, tensor.rows())) {
       wanted = type.is_mix ? MixedFormat(file, tensor, layer_count) : type.format;
+      if (SetsDecay(tensor.name) && !IsQuantized(tensor.format)) wanted = WeightFormat::kF16;
       format = FittingFormat(wanted, tensor.cols());
     }
     if (format != tensor.format && IsQuantized(tensor.format) && !allow_requantize) {

@@ -22,7 +22,7 @@ std::string_view Detokenizer::Append(TokenId id) {
   out_.clear();
   std::string_view bytes = tokenizer_->TokenBytes(id);
   if (tokenizer_->IsControl(id)) {
-    stretch_starts_ = true;
+    if (tokenizer_->vocabulary().space_prefix() != SpacePrefix::kFirst) stretch_starts_ = true;
     const std::vector<TokenId>& shown = options_.shown;
     if (!options_.special && std::find(shown.begin(), shown.end(), id) == shown.end()) return out_;
   } else {

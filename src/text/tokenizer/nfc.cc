@@ -14,6 +14,8 @@ namespace {
 constexpr auto kNfcOptions = static_cast<utf8proc_option_t>(UTF8PROC_STABLE | UTF8PROC_COMPOSE);
 // No character below it changes, and none joins the character before it.
 constexpr uint32_t kFirstCombining = 0x300;
+// It joins nothing, but utf8proc 2.8 drops it after a Hangul syllable.
+constexpr uint32_t kBeforeHangulTails = 0x11A7;
 
 int CombiningClass(int32_t c) { return utf8proc_get_property(c)->combining_class; }
 
@@ -48,12 +50,12 @@ std::string Nfc(std::string_view text) {
   std::vector<int32_t> pending;
   for (size_t offset = 0; offset < text.size();) {
     const Utf8Char character = DecodeUtf8(text, offset);
-    if (!character.valid || character.code_point < kFirstCombining) Compose(pending, out);
+    const uint32_t c = character.code_point;
+    if (!character.valid || c < kFirstCombining || c == kBeforeHangulTails) Compose(pending, out);
     if (character.valid) {
       int32_t parts[4];  // The longest canonical decomposition.
-      const utf8proc_ssize_t count =
-          utf8proc_decompose_char(static_cast<int32_t>(character.code_point), parts,
-                                  std::size(parts), kNfcOptions, nullptr);
+      const utf8proc_ssize_t count = utf8proc_decompose_char(
+          static_cast<int32_t>(c), parts, std::size(parts), kNfcOptions, nullptr);
       KV_CHECK(count >= 1 && count <= 4);
       pending.insert(pending.end(), parts, parts + count);
     } else {
