@@ -14,6 +14,7 @@
 #include "cli/command.h"
 #include "cli/etcd_flags.h"
 #include "cli/output.h"
+#include "cli/store_login_flags.h"
 #include "cluster/cluster_map.h"
 #include "cluster/control.h"
 #include "cluster/etcd_client.h"
@@ -80,6 +81,24 @@ std::string ShownTime(uint64_t seconds) {
                           : fmt::format("{} days", seconds / 86400);
 }
 
+// How the blocks of the connected servers travel, such as "rdma" or "tcp,rdma".
+std::string TransportsInUse(const NodeReport& report) {
+  std::string names;
+  for (const auto& [name, count] :
+       {std::pair("tcp", report.tcp_connections), std::pair("tls", report.tls_connections),
+        std::pair("rdma", report.rdma_connections)}) {
+    if (count > 0) names += fmt::format("{}{}", names.empty() ? "" : ",", name);
+  }
+  return names.empty() ? "-" : names;
+}
+
+// A server tells any one node that is alive, so only the sum has a meaning.
+uint64_t MissedCopies(const std::vector<NodeStatus>& nodes) {
+  uint64_t sum = 0;
+  for (const NodeStatus& node : nodes) sum += node.report.value_or(NodeReport()).missed_copies;
+  return sum;
+}
+
 void PrintTable(const std::vector<std::vector<std::string>>& rows) {
   std::vector<size_t> widths(rows[0].size());
   for (const std::vector<std::string>& row : rows) {
@@ -109,22 +128,23 @@ void PrintStatus(const ClusterState& state, const std::vector<NodeStatus>& nodes
     all_blocks += node.blocks();
     all_bytes += node.bytes();
   }
-  std::vector<std::vector<std::string>> rows = {{"node", "state", "blocks", "", "size", "",
-                                                 "memory full", "disk full", "hits in memory",
-                                                 "on disk", "misses", "repairs", "running for"}};
+  std::vector<std::vector<std::string>> rows = {
+      {"node", "state", "blocks", "", "size", "", "memory full", "disk full", "hits in memory",
+       "on disk", "misses", "repairs", "running for", "transport"}};
   for (const NodeStatus& node : nodes) {
     std::vector<std::string> row = {node.node.address, node.state()};
     if (node.report.has_value()) {
       const NodeReport& report = *node.report;
       const uint64_t from_disk = std::min(report.disk_loaded_blocks, report.sent_blocks);
-      row.insert(row.end(),
-                 {fmt::format("{}", node.blocks()), ShownPercent(node.blocks(), all_blocks),
-                  ShownBytes(node.bytes()), ShownPercent(node.bytes(), all_bytes),
-                  ShownPercent(report.memory_bytes, report.memory_limit_bytes),
-                  ShownPercent(report.disk_bytes, report.disk_limit_bytes),
-                  fmt::format("{}", report.sent_blocks - from_disk), fmt::format("{}", from_disk),
-                  fmt::format("{}", report.missing_blocks),
-                  fmt::format("{}", report.repaired_blocks), ShownTime(report.uptime_seconds)});
+      row.insert(
+          row.end(),
+          {fmt::format("{}", node.blocks()), ShownPercent(node.blocks(), all_blocks),
+           ShownBytes(node.bytes()), ShownPercent(node.bytes(), all_bytes),
+           ShownPercent(report.memory_bytes, report.memory_limit_bytes),
+           ShownPercent(report.disk_bytes, report.disk_limit_bytes),
+           fmt::format("{}", report.sent_blocks - from_disk), fmt::format("{}", from_disk),
+           fmt::format("{}", report.missing_blocks), fmt::format("{}", report.repaired_blocks),
+           ShownTime(report.uptime_seconds), TransportsInUse(report)});
     } else {
       row.resize(rows[0].size(), "-");
     }
@@ -132,6 +152,10 @@ void PrintStatus(const ClusterState& state, const std::vector<NodeStatus>& nodes
   }
   PrintTable(rows);
   PrintOut("\nThe shares beside blocks and size are those of the whole cluster.\n");
+  PrintOut("Copies that were not made: {}\n", MissedCopies(nodes));
+  if (state.map.has_value() && state.map->nodes.size() < state.map->copies) {
+    PrintOut("The map has fewer nodes than copies; start another node.\n");
+  }
 }
 
 std::string StatusJson(const ClusterState& state, const std::vector<NodeStatus>& nodes) {
@@ -141,6 +165,7 @@ std::string StatusJson(const ClusterState& state, const std::vector<NodeStatus>&
             {"placement", PartitionerName(state.map->partitioner)},
             {"copies", state.map->copies}};
   }
+  json["missed_copies"] = MissedCopies(nodes);
   json["nodes"] = Json::array();
   for (const NodeStatus& node : nodes) {
     Json item = {{"address", node.node.address},
@@ -162,7 +187,12 @@ std::string StatusJson(const ClusterState& state, const std::vector<NodeStatus>&
                          {"missing_blocks", report.missing_blocks},
                          {"stored_blocks", report.stored_blocks},
                          {"stored_bytes", report.stored_bytes},
-                         {"repaired_blocks", report.repaired_blocks}};
+                         {"repaired_blocks", report.repaired_blocks},
+                         {"missed_copies", report.missed_copies},
+                         {"connections",
+                          {{"tcp", report.tcp_connections},
+                           {"tls", report.tls_connections},
+                           {"rdma", report.rdma_connections}}}};
     }
     json["nodes"].push_back(std::move(item));
   }
@@ -171,7 +201,10 @@ std::string StatusJson(const ClusterState& state, const std::vector<NodeStatus>&
 
 class ClusterCommand : public Command {
  public:
-  void Register(Options& options) override { etcd_.Register(options, "etcd"); }
+  void Register(Options& options) override {
+    etcd_.Register(options, "etcd");
+    login_.RegisterClient(options, "Storage nodes");
+  }
 
  protected:
   StatusOr<std::unique_ptr<EtcdClient>> Connect() const {
@@ -180,8 +213,11 @@ class ClusterCommand : public Command {
     return std::make_unique<EtcdClient>(std::move(access));
   }
 
+  StatusOr<ControlLogin> Login() const { return login_.Control(); }
+
  private:
   EtcdFlags etcd_;
+  StoreLoginFlags login_;
 };
 
 class ClusterStatusCommand : public ClusterCommand {
@@ -197,13 +233,18 @@ class ClusterStatusCommand : public ClusterCommand {
   }
 
   StatusOr<int> Run() override {
+    KV_ASSIGN_OR_RETURN(const ControlLogin login, Login());
     KV_ASSIGN_OR_RETURN(const std::unique_ptr<EtcdClient> client, Connect());
     KV_ASSIGN_OR_RETURN(const ClusterState state, ReadCluster(client.get()));
     std::vector<NodeStatus> nodes = NodesOf(state);
     for (NodeStatus& node : nodes) {
       if (node.node.control.empty()) continue;
-      StatusOr<NodeReport> report = FetchNodeReport(node.node.control);
-      if (report.ok()) node.report = *report;
+      StatusOr<NodeReport> report = FetchNodeReport(node.node.control, login);
+      if (report.ok()) {
+        node.report = *report;
+      } else {
+        LogLine(fmt::format("{}: {}", node.node.address, MessageOf(report.status())));
+      }
     }
     if (json_) {
       PrintOut("{}", StatusJson(state, nodes));
@@ -234,6 +275,7 @@ class ClusterDrainCommand : public ClusterCommand {
   }
 
   StatusOr<int> Run() override {
+    KV_ASSIGN_OR_RETURN(const ControlLogin login, Login());
     KV_ASSIGN_OR_RETURN(const std::unique_ptr<EtcdClient> client, Connect());
     KV_ASSIGN_OR_RETURN(ClusterState state, ReadCluster(client.get()));
     KV_ASSIGN_OR_RETURN(const ClusterNode node, Find(state));
@@ -244,7 +286,7 @@ class ClusterDrainCommand : public ClusterCommand {
       return InvalidArgument("{} is the last node; start another one before it is drained",
                              node.address);
     }
-    const Status asked = RequestDrain(node.control);
+    const Status asked = RequestDrain(node.control, login);
     if (!asked.ok()) return WithPrefix(asked, node.address);
     const auto give_up_at = std::chrono::steady_clock::now() + kDrainLimit;
     while (IsInMap(state, node.address)) {

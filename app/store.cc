@@ -20,6 +20,7 @@
 #include "cli/output.h"
 #include "cli/signals.h"
 #include "cli/store_flags.h"
+#include "cli/store_login_flags.h"
 #include "http/server.h"
 #include "store/disk_store.h"
 #include "store/node_server.h"
@@ -34,8 +35,14 @@ std::string EvictionProblem(const std::string& text) {
   return text == "lru" || text == "lfu" ? std::string() : "must be lru or lfu, is " + text;
 }
 
-bool IsThisMachine(const std::string& host) {
-  return host == "localhost" || host == "::1" || host.starts_with("127.");
+uint64_t ConnectionsOver(const NodeNumbers& numbers, const char* transport) {
+  const auto found = numbers.transports.find(transport);
+  return found == numbers.transports.end() ? 0 : found->second;
+}
+
+std::string TransportsOf(const NodeDoor& door) {
+  const std::string tcp = door.tls.has_value() ? "TCP with TLS" : "TCP";
+  return door.rdma == nullptr ? tcp : fmt::format("RDMA ({}) or {}", door.rdma->devices(), tcp);
 }
 
 // All numbers of a node as Prometheus text.
@@ -43,6 +50,15 @@ std::string NodeMetrics(const NodeServer& server, bool has_disk) {
   const NodeNumbers now = server.numbers();
   PrometheusText text;
   text.Gauge("kvasir_node_connections", "Connected engines", now.connections);
+  text.Begin("kvasir_node_transport_connections", MetricType::kGauge,
+             "Connected engines, by how their blocks travel");
+  for (const char* transport : {"tcp", "tls", "rdma"}) {
+    text.Sample(ConnectionsOver(now, transport), {{"transport", transport}});
+  }
+  text.Counter("kvasir_node_refused_logins_total", "Logins with a wrong password",
+               now.refused_logins);
+  text.Counter("kvasir_node_missed_copies_total",
+               "Copies that were not made, as the engines have told this node", now.missed_copies);
   text.Counter("kvasir_node_closed_connections_total",
                "Connections closed because the engine broke a rule or did not read",
                now.closed_connections);
@@ -99,6 +115,10 @@ NodeReport ReportOf(const NodeNumbers& now) {
   report.stored_blocks = now.stored_blocks;
   report.stored_bytes = now.stored_bytes;
   report.repaired_blocks = now.repaired_blocks;
+  report.missed_copies = now.missed_copies;
+  report.tcp_connections = ConnectionsOver(now, "tcp");
+  report.tls_connections = ConnectionsOver(now, "tls");
+  report.rdma_connections = ConnectionsOver(now, "rdma");
   return report;
 }
 
@@ -137,6 +157,8 @@ class StoreCommand : public Command {
         .Type("N")
         .Range(1, 100'000)
         .ShowDefault();
+    login_.RegisterNode(options, "Access");
+    login_.RegisterRdma(options, "Access");
     const char* group = "Cluster";
     etcd_.RegisterNode(options, group);
     options.Add("--weight", &weight_, "Share of the KV that this node gets, relative to the others")
@@ -149,6 +171,7 @@ class StoreCommand : public Command {
   StatusOr<int> Run() override {
     BlockSignals();
     KV_ASSIGN_OR_RETURN(const NodeServer::Options node, NodeOptions());
+    KV_ASSIGN_OR_RETURN(const ControlLogin login, login_.Control());
     std::unique_ptr<DiskStore> disk;
     if (disk_.has_value()) {
       KV_ASSIGN_OR_RETURN(disk, OpenNodeDisk());
@@ -157,18 +180,19 @@ class StoreCommand : public Command {
                         NodeServer::Open(node, std::move(disk)));
     KV_ASSIGN_OR_RETURN(const std::unique_ptr<HttpServer> metrics,
                         ServeMetrics(node.listen.host, *server));
-    if (!IsThisMachine(node.listen.host)) {
+    if (!server->is_loopback() && node.door.password.empty()) {
       PrintError(
-          "kvasir: warning: every machine that reaches {} can read the KV and take over this "
-          "process. Let only trusted machines reach it, and start the servers with --store-key\n",
+          "kvasir: warning: every machine that reaches {} can read, replace and delete the KV. "
+          "Give "
+          "this node and its servers --store-password-file\n",
           listen_);
     }
-    PrintOut("kvasir {}: keeping KV at node://{} ({} of memory, {}{})\n", KVASIR_VERSION,
+    PrintOut("kvasir {}: keeping KV at node://{} ({} of memory, {}{}), over {}\n", KVASIR_VERSION,
              node.listen.Text(), ShownBytes(node.memory_bytes), eviction_,
-             disk_.has_value() ? ", disk " + *disk_ : "");
+             disk_.has_value() ? ", disk " + *disk_ : "", TransportsOf(node.door));
     std::fflush(stdout);
     KV_ASSIGN_OR_RETURN(const std::unique_ptr<ClusterSeat> seat,
-                        etcd_.TakeSeat(node.listen.host, server->port(), weight_));
+                        etcd_.TakeSeat(node.listen.host, server->port(), weight_, login));
     while (!SignalWithin(kStoreTurn)) {
       if (seat != nullptr) seat->Update(ReportOf(server->numbers()));
     }
@@ -193,7 +217,8 @@ class StoreCommand : public Command {
                              memory_, ShownBytes(kLeastMemory), ShownBytes(all));
     }
     options.evict_by_uses = eviction_ == "lfu";
-    options.max_connections = max_connections_;
+    KV_ASSIGN_OR_RETURN(options.door, login_.Door());
+    options.door.max_connections = max_connections_;
     return options;
   }
 
@@ -240,6 +265,7 @@ class StoreCommand : public Command {
   std::string eviction_ = "lru";
   std::optional<uint32_t> metrics_port_;
   uint32_t max_connections_ = 1024;
+  StoreLoginFlags login_;
   EtcdFlags etcd_;
   uint32_t weight_ = 1;
 };

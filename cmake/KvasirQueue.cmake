@@ -60,8 +60,11 @@ add_scripts(compat e2e compat/*_test.py)
 add_scripts(gpu gpu gpu/*_test.py)
 add_scripts(clients clients clients/*_test.py)
 
+kvasir_entry(rdma/soft_roce COMMAND ${PYTHON} -m unittest discover -v -s tests/rdma -p soft_roce_test.py
+  PROPERTIES FIXTURES_REQUIRED build/release/kvasir LABELS extra)
+
 # The tests of stores once more, with a current Valkey in the place of Redis, and a current etcd.
-foreach(script kv_remote kv_clear cluster cluster_faults)
+foreach(script kv_login kv_remote kv_clear cluster cluster_faults)
   kvasir_entry(current/${script} COMMAND tools/with_programs.sh valkey-server etcd --
     tools/python_with.sh tests/e2e/requirements.txt -m unittest discover -v -s tests/e2e -p ${script}_test.py
     PROPERTIES FIXTURES_REQUIRED "build/release/kvasir;fetch/models" RUN_SERIAL TRUE LABELS extra)

@@ -24,6 +24,7 @@
 #include "cli/option_values.h"
 #include "cli/output.h"
 #include "cli/store_flags.h"
+#include "cli/store_login_flags.h"
 #include "cli/terminal.h"
 #include "io/descriptor.h"
 #include "store/disk_store.h"
@@ -58,6 +59,7 @@ Rate Measure(const Move& move) {
   const double cpu = CpuSeconds();
   const double start = NowSeconds();
   const double gigabytes = static_cast<double>(move()) / kGigabyte;
+  if (gigabytes == 0) return {};
   return {gigabytes / (NowSeconds() - start), (CpuSeconds() - cpu) / gigabytes};
 }
 
@@ -73,6 +75,8 @@ struct Comparison {
   std::string name;  // The store's name.
   std::vector<Rate> store;
   std::vector<Rate> raw;
+  uint64_t lost_blocks = 0;  // Dropped, or missing; the speed counts only the others.
+  std::string_view transport = {};
 
   Timing ratio() const {
     std::vector<double> ratios;
@@ -125,6 +129,8 @@ class BenchStoreCommand : public Command {
         .Type("N")
         .Range(1, 1000)
         .ShowDefault();
+    login_.RegisterClient(options, "Stores");
+    login_.RegisterRdma(options, "Stores");
     options.AddFlag("--json", &json_, "Print one JSON object");
   }
 
@@ -137,6 +143,7 @@ class BenchStoreCommand : public Command {
       return InvalidArgument("--size {} is less than {} blocks of {}; give more", size_,
                              2 * kRunsAtOnce * kRunBlocks, ShownBytes(codec.sealed_bytes(0)));
     }
+    KV_ASSIGN_OR_RETURN(access_, login_.Access(remote_));
     KV_ASSIGN_OR_RETURN(buffers_, BlockBuffers::Create(codec.largest_sealed_bytes(), kBufferTotal));
     // A store may still have the blocks of an earlier call, which it would not take again.
     root_ = NameOf(BlockHash(), static_cast<uint32_t>(::getpid()),
@@ -155,7 +162,9 @@ class BenchStoreCommand : public Command {
     std::vector<std::unique_ptr<BlockStore>> stores;
     if (!remote_.empty()) {
       for (const std::string& url : SplitUrls(remote_)) {
-        KV_ASSIGN_OR_RETURN(stores.emplace_back(), OpenRemoteStore({url, LogLine}, codec));
+        KV_ASSIGN_OR_RETURN(
+            stores.emplace_back(),
+            OpenRemoteStore({.url = url, .log = LogLine, .access = access_}, codec));
       }
       return stores;
     }
@@ -188,6 +197,8 @@ class BenchStoreCommand : public Command {
             return remote_.empty() ? WriteRaw(runs, codec.sealed_bytes(0)) : SendRaw(bytes);
           }));
           writing[i].store.push_back(Measure([&] { return Write(*stores[i], codec, runs); }));
+          KV_RETURN_IF_ERROR(
+              NoteRound(*stores[i], stores[i]->numbers().dropped_blocks, &writing[i]));
         }
         next_prefix_ += runs;
       }
@@ -202,6 +213,7 @@ class BenchStoreCommand : public Command {
                                  : SendRaw(uint64_t{runs_} * kRunBlocks * codec.sealed_bytes(0));
         }));
         loading[i].store.push_back(Measure([&] { return Load(*stores[i], codec); }));
+        KV_RETURN_IF_ERROR(NoteRound(*stores[i], stores[i]->numbers().missing_blocks, &loading[i]));
       }
     }
     if (Interrupted().load()) return kExitInterrupted;
@@ -209,6 +221,18 @@ class BenchStoreCommand : public Command {
     all.insert(all.end(), loading.begin(), loading.end());
     Print(all, open_s, stores[0]->numbers(), codec.sealed_bytes(0));
     return kExitOk;
+  }
+
+  // Fails if the round has measured a store that does not work.
+  static Status NoteRound(const BlockStore& store, uint64_t lost_blocks, Comparison* comparison) {
+    comparison->lost_blocks = lost_blocks;
+    comparison->transport = store.numbers().transport;
+    const std::string problem = store.problem();
+    if (Interrupted().load() || (problem.empty() && comparison->store.back().gb_s > 0)) {
+      return OkStatus();
+    }
+    return Internal("the store has failed to {} blocks: {}", comparison->what,
+                    problem.empty() ? "it keeps none; give a smaller --size" : problem);
   }
 
   // Sends `bytes` over a TCP connection from one thread to another. Uses all buffers in turn, so
@@ -251,6 +275,7 @@ class BenchStoreCommand : public Command {
   }
 
   uint64_t Write(BlockStore& store, const BlockCodec& codec, uint32_t runs) {
+    const StoreNumbers before = store.numbers();
     for (uint32_t i = 0; i < runs * kRunBlocks; ++i) {
       std::optional<BlockBuffer> buffer = buffers_->Take();
       while (!buffer.has_value()) {
@@ -261,10 +286,15 @@ class BenchStoreCommand : public Command {
       store.Offer({root_, NameOf(root_, prefix, 0), NameOf(root_, prefix, i % kRunBlocks),
                    i % kRunBlocks, 0, SteadyClock().Now(), *std::move(buffer)});
     }
-    while (buffers_->free_count() < buffers_->count()) {
+    // Each block ends as stored or as dropped.
+    const uint64_t end = before.stored_blocks + before.dropped_blocks + uint64_t{runs} * kRunBlocks;
+    StoreNumbers after = store.numbers();
+    while (buffers_->free_count() < buffers_->count() ||
+           (after.stored_blocks + after.dropped_blocks < end && !Interrupted().load())) {
       std::this_thread::sleep_for(kPause);
+      after = store.numbers();
     }
-    return uint64_t{runs} * kRunBlocks * codec.sealed_bytes(0);
+    return (after.stored_blocks - before.stored_blocks) * codec.sealed_bytes(0);
   }
 
   // As much into one file, from several threads.
@@ -368,6 +398,8 @@ class BenchStoreCommand : public Command {
             {"gb_s", Median(one.store, &Rate::gb_s)},
             {"raw_gb_s", Median(one.raw, &Rate::gb_s)},
             {"ratio", one.ratio().median_s},
+            {one.what == "write" ? "dropped_blocks" : "missing_blocks", one.lost_blocks},
+            {"transport", one.transport},
             {"ratio_spread", one.ratio().spread},
             {"cpu_s_per_gb", Median(one.store, &Rate::cpu_s_per_gb)},
             {"raw_cpu_s_per_gb", Median(one.raw, &Rate::cpu_s_per_gb)}};
@@ -384,6 +416,10 @@ class BenchStoreCommand : public Command {
                Median(one.raw, &Rate::cpu_s_per_gb), several ? "  " + one.name : "");
     }
     for (const Comparison& one : all) {
+      if (one.lost_blocks > 0) {
+        PrintOut("{}: {} {}{}, and not counted\n", one.what, Counted(one.lost_blocks, "block"),
+                 one.what == "write" ? "dropped" : "missing", several ? " at " + one.name : "");
+      }
       const Comparison& first = one.what == all[0].what ? all[0] : all[all.size() / 2];
       if (&one == &first) continue;
       const Comparison versus = {one.what, one.name, first.store, one.store};
@@ -401,6 +437,9 @@ class BenchStoreCommand : public Command {
   int rounds_ = 7;
   bool json_ = false;
 
+  StoreLoginFlags login_;
+
+  StoreAccess access_;
   std::string folder_;
   BlockHash root_;
   uint32_t runs_ = 0;  // That the store holds.

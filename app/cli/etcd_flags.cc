@@ -88,7 +88,8 @@ StatusOr<std::string> EtcdFlags::AdvertisedHost(const std::string& listen_host,
 }
 
 StatusOr<std::unique_ptr<ClusterSeat>> EtcdFlags::TakeSeat(const std::string& listen_host,
-                                                           uint16_t port, uint32_t weight) const {
+                                                           uint16_t port, uint32_t weight,
+                                                           const ControlLogin& login) const {
   if (!url.has_value()) return nullptr;
   ClusterSeat::Options options;
   KV_ASSIGN_OR_RETURN(options.host, AdvertisedHost(listen_host, "--listen"));
@@ -96,6 +97,7 @@ StatusOr<std::unique_ptr<ClusterSeat>> EtcdFlags::TakeSeat(const std::string& li
   options.control_port = static_cast<uint16_t>(control_port);
   options.kv_port = port;
   options.weight = weight;
+  options.login = login;
   KV_ASSIGN_OR_RETURN(options.etcd, Access(*url, "--etcd"));
   options.log = LogLine;
   return ClusterSeat::Take(std::move(options));

@@ -40,7 +40,7 @@ struct EtcdFlags {
   // Enters a storage node that listens on this host and port into the cluster. nullptr: there is no
   // --etcd.
   StatusOr<std::unique_ptr<ClusterSeat>> TakeSeat(const std::string& listen_host, uint16_t port,
-                                                  uint32_t weight) const;
+                                                  uint32_t weight, const ControlLogin& login) const;
 };
 
 }  // namespace kvasir

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <cstdlib>
+#include <future>
 #include <utility>
 
 #include "base/byte_size.h"
@@ -166,6 +167,8 @@ void StoreFlags::Register(Options& options) {
       .Check(ReplicationProblem)
       .ShowDefault()
       .Group(group);
+  login.RegisterClient(options, group);
+  login.RegisterRdma(options, group);
   etcd.RegisterTls(options, group);
   options
       .Add("--store-key", &key_file,
@@ -245,41 +248,46 @@ Status StoreFlags::OpenCluster(const BlockCodec& codec, OpenedStores* opened) co
   if (placement.has_value()) options.wishes.partitioner = PartitionerFromName(*placement);
   options.wishes.copies = copies;
   options.log = LogLine;
+  options.may_be_down = true;
   StatusOr<std::unique_ptr<Membership>> membership = Membership::Open(std::move(options));
   if (!membership.ok()) return WithPrefix(membership.status(), "--kv-remote");
   auto spread = std::make_unique<SpreadStore>(SpreadStore::Options{replication == kMultiPrimary},
                                               StoreMap(), std::vector<SpreadStore::Member>(),
                                               opened->buffers, *opened->clock);
-  opened->cluster = std::make_unique<ClusterStores>(*std::move(membership), *spread, codec, LogLine,
-                                                    opened->directory);
+  KV_ASSIGN_OR_RETURN(RemoteStoreOptions common, RemoteOptions(*opened));
+  opened->cluster =
+      std::make_unique<ClusterStores>(*std::move(membership), *spread, codec, std::move(common));
   opened->stores.push_back(std::move(spread));
   opened->places +=
       (opened->places.empty() ? "" : ", ") + ("the storage nodes of " + WithoutLogin(*remote));
   return OkStatus();
 }
 
+// All but the URL.
+StatusOr<RemoteStoreOptions> StoreFlags::RemoteOptions(const OpenedStores& opened) const {
+  KV_ASSIGN_OR_RETURN(StoreAccess access, login.Access(*remote));
+  return RemoteStoreOptions{"", LogLine, /*may_be_down=*/true, opened.directory, std::move(access)};
+}
+
 Status StoreFlags::OpenRemote(const BlockCodec& codec, OpenedStores* opened) const {
   if (remote->starts_with("etcd")) return OpenCluster(codec, opened);
   std::vector<SpreadStore::Member> members;
   const std::vector<std::string> urls = SplitUrls(*remote);
-  size_t down = 0;
+  KV_ASSIGN_OR_RETURN(RemoteStoreOptions options, RemoteOptions(*opened));
+  // All at once, because each that is down may take seconds.
+  std::vector<std::future<StatusOr<std::unique_ptr<BlockStore>>>> opening;
   for (const std::string& url : urls) {
-    // If there are several servers, Kvasir also starts while one of them is down.
-    KV_ASSIGN_OR_RETURN(std::unique_ptr<BlockStore> store,
-                        OpenRemoteStore({url, LogLine, urls.size() > 1, opened->directory}, codec));
-    if (const std::string problem = store->problem(); !problem.empty()) {
-      LogLine("--kv-remote: " + problem);
-      ++down;
-    }
-    const std::string name = WithoutLogin(url);
+    options.url = url;
+    opening.push_back(std::async(std::launch::async, OpenRemoteStore, options, codec));
+  }
+  for (size_t i = 0; i < urls.size(); ++i) {
+    KV_ASSIGN_OR_RETURN(std::unique_ptr<BlockStore> store, opening[i].get());
+    const std::string name = WithoutLogin(urls[i]);
     for (const SpreadStore::Member& other : members) {
       if (other.address == name) return InvalidArgument("--kv-remote names {} twice", name);
     }
     opened->places += (opened->places.empty() ? "" : ", ") + name;
     members.push_back({name, std::move(store)});
-  }
-  if (urls.size() > 1 && down == urls.size()) {
-    return Internal("--kv-remote: none of the {} servers can be used", urls.size());
   }
   StoreMap map;
   map.copies = copies.value_or(map.copies);
@@ -324,7 +332,8 @@ StatusOr<OpenedStores> StoreFlags::Open(const KvCache& kv, gpu::Device* gpu,
     KV_RETURN_IF_ERROR(OpenHostMemory(kv.layout(), allocate, evict_by_uses, &opened));
   }
   if (disk != "off") KV_RETURN_IF_ERROR(OpenDisk(codec, evict_by_uses, &opened));
-  if (remote.has_value()) KV_RETURN_IF_ERROR(OpenRemote(codec, &opened));
+  // Without stores on other machines, this still refuses a wrong --rdma.
+  KV_RETURN_IF_ERROR(remote.has_value() ? OpenRemote(codec, &opened) : login.Access("").status());
   return opened;
 }
 

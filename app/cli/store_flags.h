@@ -12,6 +12,7 @@
 #include "base/status.h"
 #include "cli/etcd_flags.h"
 #include "cli/options.h"
+#include "cli/store_login_flags.h"
 #include "cluster/cluster_stores.h"
 #include "gpu/device.h"
 #include "io/url.h"
@@ -46,6 +47,7 @@ struct StoreFlags {
   std::string disk = "auto";
   std::optional<std::string> remote;
   EtcdFlags etcd;
+  StoreLoginFlags login;
   std::optional<std::string> placement;
   std::optional<uint32_t> copies;
   std::string replication = "primary-replica";
@@ -56,13 +58,14 @@ struct StoreFlags {
   Status Check(const std::string& device) const;
   // Opens the stores for the KV of this cache. `gpu` is null if the CPU computes, and otherwise must
   // outlive them. With `evict_by_uses`, memory and disk evict the least used blocks first. Fails if a
-  // store that the user named cannot be used.
+  // directory, an address or a login is wrong, but not if a store on another machine is down.
   StatusOr<OpenedStores> Open(const KvCache& kv, gpu::Device* gpu, bool evict_by_uses) const;
 
  private:
   Status OpenHostMemory(const KvLayout& layout, const AllocateMemory& allocate, bool evict_by_uses,
                         OpenedStores* opened) const;
   Status OpenDisk(const BlockCodec& codec, bool evict_by_uses, OpenedStores* opened) const;
+  StatusOr<RemoteStoreOptions> RemoteOptions(const OpenedStores& opened) const;
   Status OpenRemote(const BlockCodec& codec, OpenedStores* opened) const;
   Status OpenCluster(const BlockCodec& codec, OpenedStores* opened) const;
 };

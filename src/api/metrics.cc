@@ -219,6 +219,16 @@ void AppendStores(const EngineSnapshot& engine, const std::vector<StoreState>& s
               [](const StoreMember& member) { return member.numbers.pending_drops; });
   add_by_node("kvasir_store_up", MetricType::kGauge, "1 if the store works",
               [](const StoreMember& member) { return member.problem.empty() ? 1 : 0; });
+  out->Begin("kvasir_store_transport", MetricType::kGauge, "1 for the way in which blocks travel");
+  for (const StoreState& store : stores) {
+    for (const StoreMember& member : store.members) {
+      if (member.numbers.transport.empty()) continue;
+      MetricLabels labels = {{"store", std::string(store.kind)}};
+      if (!member.address.empty()) labels.emplace_back("node", member.address);
+      labels.emplace_back("transport", member.numbers.transport);
+      out->Sample(1, labels);
+    }
+  }
 }
 
 void AppendHttp(const HttpServerCounters& http, PrometheusText* out) {

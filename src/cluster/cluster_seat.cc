@@ -7,8 +7,10 @@ namespace kvasir {
 StatusOr<std::unique_ptr<ClusterSeat>> ClusterSeat::Take(Options options) {
   std::unique_ptr<ClusterSeat> seat(new ClusterSeat);
   seat->log_ = options.log;
-  KV_ASSIGN_OR_RETURN(seat->control_, ControlServer::Listen(fmt::format(
-                                          "{}:{}", options.listen_host, options.control_port)));
+  KV_ASSIGN_OR_RETURN(
+      seat->control_,
+      ControlServer::Listen(fmt::format("{}:{}", options.listen_host, options.control_port),
+                            options.login));
   Membership::Options membership;
   membership.etcd = std::move(options.etcd);
   membership.node =

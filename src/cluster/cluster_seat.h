@@ -34,6 +34,7 @@ class ClusterSeat {
     std::string host;           // This machine's address for other machines; IPv6 in brackets.
     uint16_t kv_port = 0;       // The port in node://HOST:PORT.
     uint32_t weight = 1;        // As in StoreMap::Node.
+    ControlLogin login;
     EtcdAccess etcd;
     std::function<void(const std::string& line)> log;  // As in Membership::Options.
   };

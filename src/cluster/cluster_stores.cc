@@ -5,7 +5,7 @@
 #include <vector>
 
 #include "base/clock.h"
-#include "store/remote_store.h"
+#include "io/url.h"
 
 namespace kvasir {
 namespace {
@@ -15,12 +15,11 @@ constexpr TimeUs kFirstMapLimit = 2'000'000;
 }  // namespace
 
 ClusterStores::ClusterStores(std::unique_ptr<Membership> membership, SpreadStore& spread,
-                             const BlockCodec& codec, Log log, std::string drops_directory)
+                             const BlockCodec& codec, RemoteStoreOptions common)
     : membership_(std::move(membership)),
       spread_(spread),
       codec_(codec),
-      log_(std::move(log)),
-      drops_directory_(std::move(drops_directory)) {
+      common_(std::move(common)) {
   uint64_t epoch = 0;
   if (const auto map = membership_->WaitForMap(0, SteadyClock().Now() + kFirstMapLimit)) {
     Adopt(*map);
@@ -43,11 +42,13 @@ void ClusterStores::Adopt(StoreMap map) {
   std::vector<SpreadStore::Member> added;
   const auto cannot_be_used = [&](const StoreMap::Node& node) {
     if (connected_.contains(node.address)) return false;
-    StatusOr<std::unique_ptr<BlockStore>> store =
-        OpenRemoteStore({node.address, log_, /*may_be_down=*/true, drops_directory_}, codec_);
+    RemoteStoreOptions options = common_;
+    options.url = WithoutLogin(node.address);  // A login never comes from etcd.
+    options.discovered = true;
+    StatusOr<std::unique_ptr<BlockStore>> store = OpenRemoteStore(options, codec_);
     if (!store.ok()) {
-      log_(fmt::format("the cluster has a node that cannot be used: {}: {}", node.address,
-                       MessageOf(store.status())));
+      common_.log(fmt::format("the cluster has a node that cannot be used: {}: {}", node.address,
+                              MessageOf(store.status())));
       return true;
     }
     added.push_back({node.address, *std::move(store)});

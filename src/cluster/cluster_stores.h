@@ -6,7 +6,6 @@
 #ifndef KVASIR_CLUSTER_CLUSTER_STORES_H_
 #define KVASIR_CLUSTER_CLUSTER_STORES_H_
 
-#include <functional>
 #include <memory>
 #include <set>
 #include <string>
@@ -14,19 +13,17 @@
 
 #include "cluster/membership.h"
 #include "store/block_codec.h"
+#include "store/remote_store.h"
 #include "store/spread_store.h"
 
 namespace kvasir {
 
 class ClusterStores {
  public:
-  using Log = std::function<void(const std::string& line)>;
-
   // `spread` has no stores yet, and must outlive this object. If there is a map, it is in force when
-  // the constructor returns. `log` gets lines on several threads. `drops_directory` is as in
-  // RemoteStoreOptions.
+  // the constructor returns. Each node is opened with `common` and its own URL.
   ClusterStores(std::unique_ptr<Membership> membership, SpreadStore& spread,
-                const BlockCodec& codec, Log log, std::string drops_directory);
+                const BlockCodec& codec, RemoteStoreOptions common);
   ~ClusterStores();
 
  private:
@@ -35,8 +32,7 @@ class ClusterStores {
   const std::unique_ptr<Membership> membership_;
   SpreadStore& spread_;
   const BlockCodec codec_;
-  const Log log_;
-  const std::string drops_directory_;
+  const RemoteStoreOptions common_;
   std::set<std::string> connected_;  // Addresses whose stores `spread_` has.
   std::thread thread_;
 };

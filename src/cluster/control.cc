@@ -7,6 +7,7 @@
 #include <utility>
 
 #include "base/mutex.h"
+#include "store/node_protocol.h"
 
 namespace kvasir {
 namespace {
@@ -15,6 +16,7 @@ namespace wire = kvasir::control;
 
 constexpr std::chrono::seconds kControlLimit{2};
 constexpr int kMaxRequestBytes = 4096;
+constexpr const char* kPasswordHeader = "kvasir-password-bin";  // With -bin, any bytes may follow.
 
 wire::NumbersReply ToReply(const NodeReport& report) {
   wire::NumbersReply reply;
@@ -33,6 +35,10 @@ wire::NumbersReply ToReply(const NodeReport& report) {
   reply.set_stored_blocks(report.stored_blocks);
   reply.set_stored_bytes(report.stored_bytes);
   reply.set_repaired_blocks(report.repaired_blocks);
+  reply.set_missed_copies(report.missed_copies);
+  reply.set_tcp_connections(report.tcp_connections);
+  reply.set_tls_connections(report.tls_connections);
+  reply.set_rdma_connections(report.rdma_connections);
   return reply;
 }
 
@@ -53,39 +59,65 @@ NodeReport ToReport(const wire::NumbersReply& reply) {
   report.stored_blocks = reply.stored_blocks();
   report.stored_bytes = reply.stored_bytes();
   report.repaired_blocks = reply.repaired_blocks();
+  report.missed_copies = reply.missed_copies();
+  report.tcp_connections = reply.tcp_connections();
+  report.tls_connections = reply.tls_connections();
+  report.rdma_connections = reply.rdma_connections();
   return report;
 }
 
 // Sends one request to a node: `call` gets the stub and the context.
 template <typename Call>
-Status AskNode(const std::string& address, Call call) {
+Status AskNode(const std::string& address, const ControlLogin& login, Call call) {
   if (address.empty()) return InvalidArgument("the node has no control port");
   grpc::ChannelArguments arguments;
   arguments.SetInt(GRPC_ARG_ENABLE_HTTP_PROXY, 0);
-  wire::Node::Stub stub(grpc::CreateCustomChannel("dns:///" + address,
-                                                  grpc::InsecureChannelCredentials(), arguments));
+  const auto credentials =
+      login.tls ? grpc::SslCredentials({login.ca, "", ""}) : grpc::InsecureChannelCredentials();
+  wire::Node::Stub stub(grpc::CreateCustomChannel("dns:///" + address, credentials, arguments));
   grpc::ClientContext context;
   context.set_deadline(std::chrono::system_clock::now() + kControlLimit);
+  if (!login.password.empty()) context.AddMetadata(kPasswordHeader, login.password);
   const grpc::Status status = call(stub, &context);
-  return status.ok() ? OkStatus() : Internal("the control port {} does not answer", address);
+  if (status.error_code() == grpc::StatusCode::UNAUTHENTICATED) {
+    return InvalidArgument(
+        "the control port {} refuses the login; give the node's password with "
+        "--store-password-file",
+        address);
+  }
+  return status.ok() ? OkStatus()
+                     : Internal(
+                           "the control port {} does not answer; if it uses TLS, check --store-tls "
+                           "and --store-ca",
+                           address);
 }
 
 }  // namespace
 
 struct ControlServer::Service : wire::Node::Service {
-  grpc::Status Numbers(grpc::ServerContext* /*context*/, const wire::NumbersRequest* /*request*/,
+  grpc::Status Numbers(grpc::ServerContext* context, const wire::NumbersRequest* /*request*/,
                        wire::NumbersReply* reply) override {
+    if (!IsLoggedIn(*context)) return {grpc::StatusCode::UNAUTHENTICATED, ""};
     MutexLock lock(mutex);
     *reply = ToReply(report);
     return grpc::Status::OK;
   }
-  grpc::Status Drain(grpc::ServerContext* /*context*/, const wire::DrainRequest* /*request*/,
+  grpc::Status Drain(grpc::ServerContext* context, const wire::DrainRequest* /*request*/,
                      wire::DrainReply* /*reply*/) override {
+    if (!IsLoggedIn(*context)) return {grpc::StatusCode::UNAUTHENTICATED, ""};
     MutexLock lock(mutex);
     drain_requested = true;
     return grpc::Status::OK;
   }
 
+  bool IsLoggedIn(const grpc::ServerContext& context) const {
+    const auto given = context.client_metadata().find(kPasswordHeader);
+    return password.empty() ||
+           (given != context.client_metadata().end() &&
+            IsSamePassword({given->second.data(), given->second.size()}, password));
+  }
+
+  std::string password;
   Mutex mutex;
   NodeReport report KV_GUARDED_BY(mutex);
   bool drain_requested KV_GUARDED_BY(mutex) = false;
@@ -93,15 +125,21 @@ struct ControlServer::Service : wire::Node::Service {
   std::unique_ptr<grpc::Server> server;  // Ends first: it calls the functions above.
 };
 
-StatusOr<std::unique_ptr<ControlServer>> ControlServer::Listen(const std::string& address) {
+StatusOr<std::unique_ptr<ControlServer>> ControlServer::Listen(const std::string& address,
+                                                               const ControlLogin& login) {
   auto service = std::make_unique<Service>();
+  service->password = login.password;
+  grpc::SslServerCredentialsOptions tls;
+  tls.pem_key_cert_pairs.push_back({login.key, login.certificate});
   grpc::ServerBuilder builder;
   // Otherwise a second node could listen on the same port, and each would get some of the requests.
   builder.AddChannelArgument(GRPC_ARG_ALLOW_REUSEPORT, 0);
   builder.SetSyncServerOption(grpc::ServerBuilder::NUM_CQS, 1);
   builder.SetSyncServerOption(grpc::ServerBuilder::MAX_POLLERS, 1);
   builder.SetMaxReceiveMessageSize(kMaxRequestBytes);
-  builder.AddListeningPort(address, grpc::InsecureServerCredentials(), &service->port);
+  builder.AddListeningPort(
+      address, login.tls ? grpc::SslServerCredentials(tls) : grpc::InsecureServerCredentials(),
+      &service->port);
   builder.RegisterService(service.get());
   service->server = builder.BuildAndStart();
   if (service->server == nullptr || service->port == 0) {
@@ -129,17 +167,18 @@ bool ControlServer::drain_requested() const {
   return service_->drain_requested;
 }
 
-StatusOr<NodeReport> FetchNodeReport(const std::string& control_address) {
+StatusOr<NodeReport> FetchNodeReport(const std::string& control_address,
+                                     const ControlLogin& login) {
   wire::NumbersReply reply;
-  KV_RETURN_IF_ERROR(AskNode(control_address, [&](wire::Node::Stub& stub, auto* context) {
+  KV_RETURN_IF_ERROR(AskNode(control_address, login, [&](wire::Node::Stub& stub, auto* context) {
     return stub.Numbers(context, wire::NumbersRequest(), &reply);
   }));
   return ToReport(reply);
 }
 
-Status RequestDrain(const std::string& control_address) {
+Status RequestDrain(const std::string& control_address, const ControlLogin& login) {
   wire::DrainReply reply;
-  return AskNode(control_address, [&](wire::Node::Stub& stub, auto* context) {
+  return AskNode(control_address, login, [&](wire::Node::Stub& stub, auto* context) {
     return stub.Drain(context, wire::DrainRequest(), &reply);
   });
 }

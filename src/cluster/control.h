@@ -1,8 +1,7 @@
 // ControlServer: answers `kvasir cluster` in a storage node: numbers, and the request to drain.
 //
 // It calls nothing in the node. The node's main loop hands over new numbers now and then, and asks
-// whether a drain was requested. There is no login, as for the node's KV: only trusted machines may
-// reach the port.
+// whether a drain was requested. It has the same password and certificate as the node's data port.
 // Thread: any; gRPC has its own.
 #ifndef KVASIR_CLUSTER_CONTROL_H_
 #define KVASIR_CLUSTER_CONTROL_H_
@@ -32,14 +31,28 @@ struct NodeReport {
   uint64_t stored_blocks = 0;       // Taken from engines.
   uint64_t stored_bytes = 0;
   uint64_t repaired_blocks = 0;  // Those of them that another node had and this one lacked.
+  uint64_t missed_copies = 0;    // Copies that were not made, as the engines have told this node.
+  uint64_t tcp_connections = 0;  // Engines, by how their blocks travel.
+  uint64_t tls_connections = 0;
+  uint64_t rdma_connections = 0;
 
   friend bool operator==(const NodeReport&, const NodeReport&) = default;
+};
+
+struct ControlLogin {
+  std::string password;  // Empty: none.
+  bool tls = false;
+  // Contents of PEM files: the first for a client (empty: the system's), the others for a node.
+  std::string ca;
+  std::string certificate;
+  std::string key;
 };
 
 class ControlServer {
  public:
   // Listens on HOST:PORT; port 0 is any free one.
-  static StatusOr<std::unique_ptr<ControlServer>> Listen(const std::string& address);
+  static StatusOr<std::unique_ptr<ControlServer>> Listen(const std::string& address,
+                                                         const ControlLogin& login = {});
   ~ControlServer();
 
   int port() const;
@@ -53,9 +66,11 @@ class ControlServer {
   const std::unique_ptr<Service> service_;
 };
 
-// The client side of ControlServer. Each call takes at most two seconds.
-StatusOr<NodeReport> FetchNodeReport(const std::string& control_address);
-Status RequestDrain(const std::string& control_address);
+// The client side of ControlServer. Each call takes at most two seconds. kInvalidArgument: the
+// node has refused the password.
+StatusOr<NodeReport> FetchNodeReport(const std::string& control_address,
+                                     const ControlLogin& login = {});
+Status RequestDrain(const std::string& control_address, const ControlLogin& login = {});
 
 }  // namespace kvasir
 

@@ -26,6 +26,10 @@ StatusOr<std::unique_ptr<Membership>> Membership::Open(Options options) {
   const Status status = membership->Turn();
   const bool is_refused = status.code() == StatusCode::kInvalidArgument;
   if (!status.ok() && (is_refused || !membership->options_.may_be_down)) return status;
+  if (!status.ok()) {
+    membership->problem_since_ = membership->clock_.Now() - kBriefProblem;
+    membership->Report(status);
+  }
   if (membership->options_.node.has_value()) {
     const ClusterNode& node = *membership->options_.node;
     membership->announcement_ = std::make_unique<Announcement>(

@@ -1,4 +1,4 @@
-#include "store/node_store.h"
+#include "store/node_server.h"
 
 #include <arpa/inet.h>
 #include <gmock/gmock.h>
@@ -6,18 +6,17 @@
 #include <netinet/in.h>
 #include <sys/socket.h>
 
-#include <atomic>
+#include <deque>
 #include <filesystem>
 #include <fstream>
-#include <functional>
 #include <map>
 #include <optional>
 #include <string>
-#include <thread>
 #include <vector>
 
 #include "store/disk_store.h"
-#include "store/node_server.h"
+#include "store/rdma.h"
+#include "store/redis_store.h"
 #include "store/remote_store_for_test.h"
 
 namespace kvasir {
@@ -26,39 +25,51 @@ namespace {
 using ::testing::ElementsAre;
 using ::testing::HasSubstr;
 
-NodeMessage RandomMessage(Rng* rng) {
-  NodeMessage message;
-  message.kind = NodeMessage::Kind{static_cast<uint32_t>(rng->Below(11)) + 1};
-  message.number = static_cast<uint32_t>(rng->Next());
-  message.id = rng->Next();
-  message.root = NumberedName(static_cast<uint32_t>(rng->Next()));
-  if (message.kind == NodeMessage::Kind::kFound) {
-    for (uint64_t i = rng->Below(40); i > 0; --i) message.held += static_cast<char>(rng->Below(2));
-    return message;
+// A client that sends any bytes.
+class RawClient {
+ public:
+  explicit RawClient(uint16_t port) {
+    sockaddr_in to = {};
+    to.sin_family = AF_INET;
+    to.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
+    to.sin_port = htons(port);
+    EXPECT_EQ(connect(socket_.get(), reinterpret_cast<const sockaddr*>(&to), sizeof(to)), 0);
   }
-  const uint64_t blocks = message.is_offer() ? 1 : rng->Below(40);
-  for (uint64_t i = 0; i < blocks; ++i) {
-    message.blocks.push_back({NumberedName(static_cast<uint32_t>(rng->Next())),
-                              static_cast<uint32_t>(rng->Below(NodeMessage::kMaxBlockBytes + 1))});
+  void Send(const std::string& bytes) const {
+    send(socket_.get(), bytes.data(), bytes.size(), MSG_NOSIGNAL);
   }
-  return message;
-}
+  // Reads until the text ends with `end`, or the node closes the connection.
+  std::string Read(const std::string& end = "never") const {
+    std::string text;
+    char c = 0;
+    while (!text.ends_with(end) && recv(socket_.get(), &c, 1, 0) == 1) text += c;
+    return text;
+  }
+  std::string Ask(const std::vector<std::string>& words) const {
+    Send(EncodeRespCommand(words));
+    return Read("\r\n");
+  }
 
-TEST(NodeMessageTest, TextsAreMessagesOrRefused) {
-  Rng rng(1);
-  for (int i = 0; i < 20'000; ++i) {
-    const NodeMessage message = RandomMessage(&rng);
-    std::string text = message.Encode();
-    ASSERT_EQ(NodeMessage::Parse(text), message);
-    for (uint64_t changes = rng.Below(4); changes > 0; --changes) {
-      text[rng.Below(text.size())] = static_cast<char>(rng.Next());
-    }
-    if (rng.Below(2) == 0) text.resize(rng.Below(text.size() + 50));
-    const std::optional<NodeMessage> parsed = NodeMessage::Parse(text);
-    if (parsed.has_value()) {
-      ASSERT_EQ(parsed->Encode(), text);
-    }
-  }
+ private:
+  const Descriptor socket_{socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0)};
+};
+
+TEST(RdmaSettingsTest, OnlyRdmaIsLeftOfTheVariables) {
+  const auto chosen = [](const char* option, const char* transports, const char* devices) {
+    const RdmaSettings settings = ChooseRdma(option, transports, devices);
+    if (settings.transports.empty()) return "none; " + settings.ignored;
+    return settings.transports + " on " + settings.devices + "; " + settings.ignored;
+  };
+  EXPECT_EQ(chosen("", "", ""), "none; ");
+  EXPECT_EQ(chosen("", "rc,tcp", "mlx5_0:1,eth0"), "rc on mlx5_0:1; tcp,eth0");
+  EXPECT_EQ(chosen("", "rc_x,ud_x", ""), "rc_x,ud_x on all; ");
+  EXPECT_EQ(chosen("", "tcp", "mlx5_0:1"), "none; tcp");
+  EXPECT_EQ(chosen("", "rc,tcp", "eth0"), "none; tcp,eth0");
+  EXPECT_EQ(chosen("", "", "mlx5_0:1"), "rc on mlx5_0:1; ");
+  EXPECT_EQ(chosen("", "all", "all"), "rc on all; ");
+  EXPECT_EQ(chosen("", "^sm", ""), "rc on all; ");
+  EXPECT_EQ(chosen("", "^ib", "mlx5_0:1"), "none; ");
+  EXPECT_EQ(chosen("rxe0", "tcp", "mlx5_0:1"), "rc on rxe0:1; tcp");
 }
 
 // Against a list that is searched for the block that goes first.
@@ -137,17 +148,21 @@ class NodeStoreTest : public RemoteStoreTest {
     NodeServer::Options options;
     options.listen = {"127.0.0.1", port_};
     options.memory_bytes = memory;
-    options.max_connections = max_connections;
+    options.door = door_;
+    options.door.max_connections = max_connections;
     auto server = NodeServer::Open(options, std::move(disk));
     ASSERT_TRUE(server.ok()) << server.status();
     server_ = *std::move(server);
     port_ = server_->port();
   }
 
-  std::string address() const { return "127.0.0.1:" + std::to_string(port_); }
+  std::string address() const { return "node://127.0.0.1:" + std::to_string(port_); }
 
-  StatusOr<std::unique_ptr<NodeStore>> OpenStore() {
-    return NodeStore::Open({address(), [this](const std::string& line) { Log(line); }}, *codec_);
+  StatusOr<std::unique_ptr<RedisStore>> OpenStore() {
+    return RedisStore::Open({.url = address(),
+                             .log = [this](const std::string& line) { Log(line); },
+                             .access = access_},
+                            *codec_);
   }
   void Connect(const std::optional<BlockCodec::Key>& key = std::nullopt) {
     Prepare(key);
@@ -157,6 +172,8 @@ class NodeStoreTest : public RemoteStoreTest {
   }
 
   const std::string folder_ = ::testing::TempDir() + "kvasir_node_" + std::to_string(getpid());
+  NodeDoor door_;
+  StoreAccess access_;
   uint16_t port_ = 0;
   std::unique_ptr<NodeServer> server_;
 };
@@ -179,14 +196,25 @@ TEST_F(NodeStoreTest, FindsAndLoadsWhatWasOffered) {
   }
 }
 
-// As over RDMA, where the receiver fetches large parts from the sender's memory.
-TEST_F(NodeStoreTest, BlocksCanBeFetched) {
-  setenv("UCX_RNDV_THRESH", "10000", 1);
+// UCX's TCP transport stands in for a card, which the options of the program never allow.
+TEST_F(NodeStoreTest, BlocksTravelBesideTheConnectionIfBothSidesHaveRdma) {
+  access_.rdma = Rdma::Open({"tcp", "lo", ""}).value();
   StartNode();
   Connect();
-  unsetenv("UCX_RNDV_THRESH");
+  EXPECT_EQ(store_->numbers().transport, "tcp");
+  EXPECT_TRUE(Await([&] { return !log().empty(); }));
+  EXPECT_THAT(log().at(0), HasSubstr("the node was started without --rdma"));
+  server_.reset();
+  door_.rdma = access_.rdma;
+  StartNode();
+  Connect();
+  EXPECT_EQ(store_->numbers().transport, "rdma");
   OfferAll(0, 10);
   EXPECT_EQ(LoadAll(2, 12).loaded, 16u);
+  EXPECT_EQ(LoadAll(0, 10).loaded, 20u);
+  EXPECT_TRUE(Await([&] { return server_->numbers().transports["rdma"] == 1; }));
+  server_.reset();
+  EXPECT_EQ(LoadAll(0, 10).loaded, 0u);
 }
 
 TEST_F(NodeStoreTest, CountsRepairs) {
@@ -194,8 +222,10 @@ TEST_F(NodeStoreTest, CountsRepairs) {
   Connect();
   OfferAll(0, 2);
   OfferAll(2, 5, /*repair=*/true);
-  EXPECT_EQ(server_->numbers().stored_blocks, 10u);
+  EXPECT_TRUE(Await([&] { return server_->numbers().stored_blocks == 10; }));
   EXPECT_EQ(server_->numbers().repaired_blocks, 6u);
+  store_->NoteMissedCopies(7);
+  EXPECT_TRUE(Await([&] { return server_->numbers().missed_copies == 7; }));
 }
 
 TEST_F(NodeStoreTest, TheDiskHasWhatMemoryLostAlsoAfterARestart) {
@@ -217,7 +247,8 @@ TEST_F(NodeStoreTest, TheDiskHasWhatMemoryLostAlsoAfterARestart) {
   ASSERT_TRUE(Await([&] { return server_->numbers().disk.blocks == 128; }));
   EXPECT_EQ(FindFront(80), std::vector<uint8_t>(64, 3));
   EXPECT_EQ(LoadAll(8, 16).loaded, 16u);
-  EXPECT_EQ(log().size(), 2u) << "lost, and works again";
+  EXPECT_THAT(log(), ElementsAre(HasSubstr("over TCP"), HasSubstr("cannot be used"),
+                                 HasSubstr("works again")));
 }
 
 TEST_F(NodeStoreTest, DamagedBlocksThatANodeCannotCheckAreReplaced) {
@@ -241,7 +272,8 @@ TEST_F(NodeStoreTest, DamagedBlocksThatANodeCannotCheckAreReplaced) {
   };
   restart(/*damage=*/true);
   EXPECT_EQ(LoadAll(0, 4).loaded, 0u);
-  EXPECT_EQ(store_->numbers().damaged_blocks, 1u);
+  EXPECT_EQ(store_->numbers().damaged_blocks, 8u);
+  EXPECT_THAT(FindFront(4), ElementsAre());
   OfferAll(0, 4);
   EXPECT_EQ(LoadAll(0, 4).loaded, 8u);
   restart(/*damage=*/false);
@@ -268,51 +300,82 @@ TEST_F(NodeStoreTest, TooManyConnectionsAreRefusedWithAReason) {
   EXPECT_EQ(store_->problem(), "");
 }
 
-TEST_F(NodeStoreTest, AnEngineThatBreaksARuleLosesItsConnection) {
+TEST_F(NodeStoreTest, AClientThatBreaksARuleLosesItsConnection) {
   StartNode();
   Connect();
   OfferAll(0, 4);
-  NodeMessage hello;
-  hello.number = NodeMessage::kVersion;
-  NodeMessage big_load;
-  big_load.kind = NodeMessage::Kind::kLoad;
-  big_load.blocks.resize(1000);
-  NodeMessage offer;
-  offer.kind = NodeMessage::Kind::kOffer;
-  offer.blocks = {{NumberedName(77), 5000}};
-  NodeMessage empty_offer = offer;
-  empty_offer.blocks[0].bytes = BlockCodec::kHeaderBytes;
-  NodeMessage answer;
-  answer.kind = NodeMessage::Kind::kEnd;
-  NodeMessage find;
-  find.kind = NodeMessage::Kind::kFind;
-  struct Case {
-    const char* what;
-    std::vector<std::string> messages;
-  };
-  const std::vector<Case> cases = {
-      {"rubbish", {"rubbish"}},
-      {"no hello", {find.Encode()}},
-      {"too large a load", {hello.Encode(), big_load.Encode()}},
-      {"an answer", {hello.Encode(), answer.Encode()}},
-      {"an offer of nothing", {hello.Encode(), empty_offer.Encode()}},
-      {"an offer twice", {hello.Encode(), offer.Encode(), offer.Encode()}},
-  };
-  for (const Case& one : cases) {
-    SCOPED_TRACE(one.what);
-    const std::unique_ptr<NodeWire> wire = *NodeWire::Connect({"127.0.0.1", port_});
-    const uint64_t node = wire->server();
-    for (const std::string& message : one.messages) wire->Send(node, message);
-    bool lost = false;
-    EXPECT_TRUE(Await([&] {
-      std::vector<NodeWire::Event> events;
-      wire->Poll(&events);
-      for (const auto& event : events) lost |= event.type == NodeWire::Event::Type::kLost;
-      return lost;
-    }));
+  const std::vector<std::string> cases = {"*0\r\n",
+                                          "*1025\r\n",
+                                          "*1\r\n:5\r\n",
+                                          "*1\r\n$-1\r\n",
+                                          "*1\r\n$4\r\nPINGxx",
+                                          "*2\r\n$3\r\nSET\r\n$67108865\r\n",
+                                          "*3\r\n$3\r\nSET\r\n$4097\r\n",
+                                          "*2\r\n$4\r\nPING\r\n@5000\r\n",
+                                          "POST / HTTP/1.1\r\n\r\nPING\r\n",
+                                          std::string(4096, 'x')};
+  for (const std::string& bytes : cases) {
+    const RawClient client(port_);
+    ASSERT_EQ(client.Ask({"PING"}), "+PONG\r\n");
+    client.Send(bytes);
+    EXPECT_THAT(client.Read(), ::testing::MatchesRegex("-ERR [^\n]*\n")) << bytes;
   }
-  EXPECT_EQ(server_->numbers().closed_connections, cases.size());
+  EXPECT_TRUE(Await([&] { return server_->numbers().closed_connections == cases.size(); }));
   EXPECT_EQ(LoadAll(0, 4).loaded, 8u);
+}
+
+TEST_F(NodeStoreTest, NothingIsDoneBeforeTheLogin) {
+  door_.password = access_.password = "secret";
+  StartNode();
+  Connect();
+  OfferAll(0, 4);
+  const std::string key = NodeKey{kRoot, codec_->StoredName(NumberedName(0), 0)}.Text();
+  for (const std::vector<std::string>& words :
+       std::vector<std::vector<std::string>>{{"PING"},
+                                             {"INFO"},
+                                             {"GET", key},
+                                             {"UNLINK", key},
+                                             {"KV.DROP", ToHex(kRoot)},
+                                             {"KV.RDMA", "x"}}) {
+    const RawClient client(port_);
+    EXPECT_THAT(client.Ask(words), HasSubstr("-NOAUTH"));
+    EXPECT_THAT(client.Ask({"AUTH", "secre"}), HasSubstr("-WRONGPASS"));
+    EXPECT_THAT(client.Ask(words), HasSubstr("-NOAUTH"));
+  }
+  const RawClient eager(port_);
+  eager.Send(EncodeRespCommand({"SET", key}, /*value_follows=*/true) + "$5000\r\n");
+  EXPECT_THAT(eager.Read(), HasSubstr("too long"));
+  EXPECT_EQ(LoadAll(0, 4).loaded, 8u);
+
+  std::deque<RawClient> silent;
+  for (int i = 0; i < 300; ++i) silent.emplace_back(port_);
+  EXPECT_TRUE(OpenStore().ok()) << "connections without a login lock nobody out";
+  access_.password = "other";
+  EXPECT_THAT(std::string(OpenStore().status().message()), HasSubstr("--store-password-file"));
+}
+
+TEST_F(NodeStoreTest, AClientThatDoesNotReadHoldsLittleMemory) {
+  StartNode();
+  Connect();
+  OfferAll(0, 1);
+  const RawClient client(port_);
+  const std::string key = NodeKey{kRoot, codec_->StoredName(NumberedName(0), 0)}.Text();
+  std::string commands;
+  for (int i = 0; i < 400; ++i) commands += EncodeRespCommand({"GET", key});
+  client.Send(commands);
+  EXPECT_TRUE(Await([&] { return server_->numbers().sent_blocks > 0; }));
+  OfferAll(1, 16);
+  EXPECT_EQ(LoadAll(0, 16).loaded, 32u);
+  EXPECT_LT(server_->numbers().sent_blocks, 300u);
+}
+
+TEST_F(NodeStoreTest, APrefixOfMoreNamesThanOneCommandTakesIsFound) {
+  StartNode();
+  Connect();
+  OfferAll(9000, 9001);
+  std::vector<uint8_t> wanted(9001);
+  wanted.back() = 3;
+  EXPECT_EQ(FindFront(10'000), wanted);
 }
 
 TEST_F(NodeStoreTest, RubbishOnThePortHarmsNobody) {
@@ -337,158 +400,34 @@ TEST_F(NodeStoreTest, RubbishOnThePortHarmsNobody) {
   EXPECT_TRUE(OpenStore().ok());
 }
 
-TEST_F(NodeStoreTest, TheWireCountsWhatAPeerHasNotTaken) {
-  const std::unique_ptr<NodeWire> server = *NodeWire::Listen({"127.0.0.1", 0}, 1);
-  const std::unique_ptr<NodeWire> client = *NodeWire::Connect({"127.0.0.1", server->port()});
-  client->Send(client->server(), "hello");
-  uint64_t peer = 0;
-  std::vector<NodeWire::Event> events;
-  ASSERT_TRUE(Await([&] {
-    client->Poll(&events);
-    server->Poll(&events);
-    for (const NodeWire::Event& event : events) {
-      if (event.text == "hello") peer = event.peer;
-    }
-    return peer != 0;
-  }));
-  const std::string message(10'000, 'x');
-  // More than the kernel's buffers hold.
-  for (int i = 0; i < 2000; ++i) server->Send(peer, message);
-  EXPECT_GT(server->unsent_bytes(peer), message.size());
-  EXPECT_TRUE(Await([&] {
-    server->Poll(&events);
-    client->Poll(&events);
-    return server->unsent_bytes(peer) == 0;
-  }));
-}
-
-// A node that answers as a test wants it.
-class FakeNode {
- public:
-  using Answer = std::function<void(NodeWire& wire, uint64_t peer, const NodeMessage& request)>;
-
-  explicit FakeNode(Answer answer) : answer_(std::move(answer)) {
-    wire_ = *NodeWire::Listen({"127.0.0.1", 0}, 8);
-    port_ = wire_->port();
-    thread_ = std::thread([this] { Run(); });
-  }
-  ~FakeNode() {
-    stop_ = true;
-    thread_.join();
-  }
-  uint16_t port() const { return port_; }
-  int returned() const { return returned_; }  // Blocks that were sent or refused.
-
- private:
-  void Run() {
-    while (!stop_) {
-      std::vector<NodeWire::Event> events;
-      wire_->Poll(&events);
-      for (const NodeWire::Event& event : events) {
-        if (event.type == NodeWire::Event::Type::kSent) ++returned_;
-        if (event.type != NodeWire::Event::Type::kMessage) continue;
-        const NodeMessage message = *NodeMessage::Parse(event.text);
-        if (message.kind == NodeMessage::Kind::kHello) {
-          wire_->Send(event.peer, event.text);
-        } else {
-          answer_(*wire_, event.peer, message);
-        }
-      }
-      if (events.empty()) std::this_thread::sleep_for(std::chrono::milliseconds(1));
-    }
-    wire_.reset();
-  }
-
-  const Answer answer_;
-  std::unique_ptr<NodeWire> wire_;
-  uint16_t port_ = 0;
-  std::atomic<bool> stop_{false};
-  std::atomic<int> returned_{0};
-  std::thread thread_;
-};
-
-// Whatever a node sends, a load returns what is right, and nothing is written into its buffers
-// afterwards.
-TEST_F(NodeStoreTest, WrongAndLateBlocksAreMissing) {
+TEST_F(NodeStoreTest, ASilentNodeIsNotUp) {
   Prepare(std::nullopt);
-  auto memory = BlockMemory::Create(8 << 20);
-  const auto block = [&](uint32_t number) {
-    BlockBuffer buffer = *memory->Take(codec_->sealed_bytes(0));
-    Fill(number, 0, BlockIn(buffer, 0));
-    codec_->Seal(codec_->StoredName(NumberedName(number), 0), 0,
-                 buffer.bytes().first(codec_->sealed_bytes(0)));
-    return buffer;
-  };
-  std::atomic<int> late{0};
-  std::atomic<int> loads_ended{0};
-  int turn = 0;
-  const FakeNode node([&](NodeWire& wire, uint64_t peer, const NodeMessage& request) {
-    if (request.kind != NodeMessage::Kind::kLoad) return;
-    const size_t bytes = codec_->sealed_bytes(0);
-    const auto send = [&](uint32_t index, BlockBuffer buffer, size_t size) {
-      wire.SendBlock(peer, request.id + index, std::move(buffer), size);
-    };
-    send(0, block(0), bytes);
-    if (turn == 0) send(1, block(5), bytes);         // Another block.
-    if (turn == 1) send(1, block(1), bytes - 4096);  // Too short.
-    if (turn == 2) send(1 << 30, block(1), bytes);   // No such index.
-    if (turn == 3) {                                 // After the deadline.
-      Await([&] { return loads_ended > 3; });
-      send(1, block(1), bytes);
-      ++late;
-    }
-    if (turn == 4) send(0, block(0), bytes);  // Twice, and then the end.
-    NodeMessage end;
-    end.kind = NodeMessage::Kind::kEnd;
-    end.id = request.id;
-    end.number = turn == 4 ? 1 : 4;
-    wire.Send(peer, end.Encode());
-    ++turn;
-  });
-  port_ = node.port();
-  Connect();
-  for (int i = 0; i < 5; ++i) {
-    SCOPED_TRACE(i);
-    StoreLoad load;
-    load.root = kRoot;
-    for (uint32_t number = 0; number < 4; ++number) {
-      load.blocks.push_back({NumberedName(number), 0, *buffers_->Take()});
-      std::fill(BlockIn(load.blocks.back().buffer, 0).begin(),
-                BlockIn(load.blocks.back().buffer, 0).end(), std::byte{9});
-    }
-    load.deadline = SteadyClock().Now() + 200'000;
-    store_->Load(std::move(load));
-    StoreReplies replies;
-    ASSERT_TRUE(Await([&] {
-      store_->Poll(&replies);
-      return !replies.loaded.empty();
-    }));
-    ++loads_ended;
-    const StoreLoad& loaded = replies.loaded[0];
-    EXPECT_LE(loaded.loaded, 1u);
-    if (i != 3) continue;
-    ASSERT_TRUE(Await([&] { return late == 1 && node.returned() >= 8; }));
-    EXPECT_EQ(BlockIn(loaded.blocks[1].buffer, 0)[0], std::byte{9}) << "it was given back before";
-  }
-}
-
-TEST_F(NodeStoreTest, ASilentNodeIsGivenUp) {
-  Prepare(std::nullopt);
-  const FakeNode node([](NodeWire&, uint64_t, const NodeMessage&) {});
-  port_ = node.port();
-  Connect();
-  // Without a question there is nothing to wait for.
-  EXPECT_EQ(store_->problem(), "");
+  // The system accepts the connection, and nothing reads it.
+  const Descriptor listener(socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0));
+  sockaddr_in own = {};
+  own.sin_family = AF_INET;
+  own.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
+  socklen_t bytes = sizeof(own);
+  ASSERT_EQ(bind(listener.get(), reinterpret_cast<sockaddr*>(&own), bytes), 0);
+  ASSERT_EQ(listen(listener.get(), 4), 0);
+  getsockname(listener.get(), reinterpret_cast<sockaddr*>(&own), &bytes);
+  port_ = ntohs(own.sin_port);
+  store_ = RedisStore::Open({.url = address(),
+                             .log = [this](const std::string& line) { Log(line); },
+                             .discovered = true},
+                            *codec_)
+               .value();
+  EXPECT_NE(store_->problem(), "");
   EXPECT_THAT(FindFront(3), ElementsAre());
-  EXPECT_TRUE(Await([&] { return log().size() == 2; })) << "given up, and connected again";
-  EXPECT_THAT(log()[0], HasSubstr("does not answer"));
+  EXPECT_TRUE(Await([&] { return !log().empty(); }));
+  EXPECT_THAT(log().at(0), HasSubstr("does not answer"));
 }
 
 TEST_F(NodeStoreTest, WhatDoesNotAnswerIsNamed) {
   Prepare(std::nullopt);
   port_ = 1;
   EXPECT_THAT(std::string(OpenStore().status().message()), HasSubstr("127.0.0.1:1"));
-  auto store = NodeStore::Open({address(), [](const std::string&) {}, true}, *codec_);
+  auto store = RedisStore::Open({address(), [](const std::string&) {}, true}, *codec_);
   ASSERT_TRUE(store.ok());
   store_ = *std::move(store);
   EXPECT_NE(store_->problem(), "");

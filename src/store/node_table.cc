@@ -24,13 +24,31 @@ std::optional<BlockBuffer> NodeTable::Allocate(size_t bytes) {
 
 void NodeTable::Insert(const DiskIndex::Entry& entry, BlockBuffer buffer) {
   index_.Insert(entry);
-  held_.insert_or_assign(entry.name, Held{std::move(buffer), entry.bytes});
+  held_.insert_or_assign(entry.name, Held{std::move(buffer), entry.bytes, entry.root});
 }
 
 std::optional<BlockBuffer> NodeTable::Get(const BlockHash& name, size_t bytes) const {
   const auto found = held_.find(name);
   if (found == held_.end() || found->second.bytes != bytes) return std::nullopt;
   return found->second.buffer.Share();
+}
+
+std::optional<size_t> NodeTable::SizeOf(const BlockHash& name) const {
+  const auto found = held_.find(name);
+  return found == held_.end() ? std::nullopt : std::optional(found->second.bytes);
+}
+
+std::vector<DiskIndex::Entry> NodeTable::List(const BlockHash& from, size_t count) const {
+  std::vector<DiskIndex::Entry> entries;
+  for (auto at = held_.lower_bound(from); at != held_.end() && entries.size() < count; ++at) {
+    entries.push_back({at->first, at->second.root, at->second.bytes});
+  }
+  return entries;
+}
+
+void NodeTable::Erase(const BlockHash& name) {
+  index_.Erase(name);
+  held_.erase(name);
 }
 
 void NodeTable::EraseRoot(const BlockHash& root) {

@@ -9,6 +9,7 @@
 #include <map>
 #include <optional>
 #include <utility>
+#include <vector>
 
 #include "base/clock.h"
 #include "kv/block_hash.h"
@@ -33,6 +34,11 @@ class NodeTable {
   bool Use(const BlockHash& name, TimeUs stamp) { return index_.Use(name, stamp).has_value(); }
   // Another owner of the block's memory. nullopt if there is no such block of that size.
   std::optional<BlockBuffer> Get(const BlockHash& name, size_t bytes) const;
+  // nullopt if there is no such block.
+  std::optional<size_t> SizeOf(const BlockHash& name) const;
+  // The first `count` blocks whose names are not below `from`, sorted by name.
+  std::vector<DiskIndex::Entry> List(const BlockHash& from, size_t count) const;
+  void Erase(const BlockHash& name);
   void EraseRoot(const BlockHash& root);
 
   uint64_t blocks() const { return index_.blocks(); }
@@ -44,6 +50,7 @@ class NodeTable {
   struct Held {
     BlockBuffer buffer;
     size_t bytes = 0;
+    BlockHash root;
   };
 
   BlockMemory memory_;

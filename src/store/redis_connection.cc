@@ -1,12 +1,9 @@
 #include "store/redis_connection.h"
 
 #include <netinet/in.h>
-#include <netinet/tcp.h>
-#include <openssl/err.h>
-#include <openssl/ssl.h>
-#include <openssl/x509_vfy.h>
 
 #include <algorithm>
+#include <array>
 #include <cerrno>
 #include <charconv>
 #include <cstring>
@@ -14,17 +11,19 @@
 #include <utility>
 
 #include "base/check.h"
+#include "store/node_protocol.h"
 
 namespace kvasir {
 namespace {
 
 constexpr TimeUs kConnectLimit = 3'000'000;
 constexpr TimeUs kSilenceLimit = 5'000'000;
-constexpr int kKeepAliveSeconds = 60;
+constexpr TimeUs kReopenPause = 500'000;
 constexpr TimeUs kLookUpTick = 2'000;
 // Reads in one call of Work, so that one busy server does not hold up the others.
 constexpr int kReadsAtOnce = 64;
-constexpr std::string_view kRedisLineEnd = "\r\n";
+constexpr size_t kMaxUnreadRdmaBytes = size_t{1} << 30;  // More than a server has buffers.
+constexpr std::array<std::byte, 16384> kRdmaProbe = {};
 
 // The number of the database that a URL's path names; nullopt if the path is not a number.
 std::optional<uint32_t> DatabaseOf(const Url& url) {
@@ -37,15 +36,20 @@ std::optional<uint32_t> DatabaseOf(const Url& url) {
 
 }  // namespace
 
-StatusOr<Url> ParseRedisUrl(std::string_view text) {
+StatusOr<Url> ParseStoreUrl(std::string_view text) {
   const std::string_view scheme = SchemeOf(text);
   if (scheme != "redis" && scheme != "rediss" && scheme != "redis-cluster" &&
-      scheme != "rediss-cluster") {
+      scheme != "rediss-cluster" && scheme != "node") {
     return InvalidArgument(
         "the address must begin with redis:// or redis-cluster://, with rediss:// or "
         "rediss-cluster:// for TLS, or with node:// for a storage node");
   }
-  KV_ASSIGN_OR_RETURN(Url url, ParseServiceUrl(text, kRedisPort));
+  KV_ASSIGN_OR_RETURN(Url url, ParseServiceUrl(text, scheme == "node" ? kNodePort : kRedisPort));
+  if (IsStorageNode(url) &&
+      (url.path != "/" || url.servers.size() > 1 || (!url.user.empty() && url.user != "default"))) {
+    return InvalidArgument(
+        "write each storage node as node://HOST:PORT or node://:PASSWORD@HOST:PORT");
+  }
   url.tls = scheme.starts_with("rediss");
   if (IsRedisCluster(url) ? url.path != "/" : !DatabaseOf(url).has_value()) {
     return InvalidArgument("{}", IsRedisCluster(url)
@@ -59,36 +63,37 @@ StatusOr<Url> ParseRedisUrl(std::string_view text) {
   return url;
 }
 
-void RedisConnection::FreeTls::operator()(ssl_st* tls) const { SSL_free(tls); }
-
 RedisConnection::Ended RedisConnection::WithoutReply(RedisCommand command) {
-  Ended ended = {std::move(command), {}};
+  Ended ended = {std::move(command), {}, ""};
   ended.reply.type = RespReply::Type::kError;
   return ended;
 }
 
-RedisConnection::RedisConnection(const Url& url, const ServerAddress& address)
-    : url_(url), address_(address) {}
+RedisConnection::RedisConnection(Url url, ServerAddress address, StoreAccess access)
+    : url_(std::move(url)), address_(std::move(address)), access_(std::move(access)) {}
 
 RedisConnection::~RedisConnection() = default;
 
 void RedisConnection::Send(RedisCommand command, bool urgent) {
-  KV_CHECK(ready());
+  KV_CHECK(takes_commands());
   (urgent ? urgent_ : later_).push_back(std::move(command));
-  events_ |= POLLOUT;
+  more_to_do_ = true;
 }
 
-pollfd RedisConnection::events() const {
-  return {socket_.has_value() ? socket_->get() : -1, events_, 0};
-}
-
-TimeUs RedisConnection::wake_at(TimeUs now) const {
-  if (more_to_read_) return now;
+TimeUs RedisConnection::AddEvents(TimeUs now, std::vector<pollfd>* events) {
+  if (more_to_do_) return now;
   if (state_ == State::kLookUp) return now + kLookUpTick;  // There is no event when it ends.
-  return ready() && idle() ? kNever : limit_at_;
+  if (state_ == State::kConnect) {
+    events->push_back({link_->socket(), POLLOUT, 0});
+  } else if (link_.has_value() && !link_->AddEvents(/*reading=*/true, events)) {
+    return now;
+  }
+  if (ready() && idle()) return kNever;
+  return later_.empty() ? limit_at_ : std::min(limit_at_, later_.front().send_by);
 }
 
 void RedisConnection::Work(TimeUs now, std::vector<Ended>* ended) {
+  more_to_do_ = false;
   if (state_ == State::kPause) {
     if (now < limit_at_) return;
     StartLookUp(now);
@@ -104,12 +109,12 @@ void RedisConnection::Work(TimeUs now, std::vector<Ended>* ended) {
     ended->push_back(WithoutReply(std::move(later_.front())));
     later_.pop_front();
   }
-  if (state_ == State::kGreet || state_ == State::kReady) {
+  if (state_ >= State::kGreet) {
     status = Write(now);
     if (status.ok()) status = Read(now, ended);
   }
   if (status.ok() && now >= limit_at_ && !(ready() && idle())) {
-    status = Internal("it does not answer");
+    status = MakeStatus(StatusCode::kDeadlineExceeded, "it does not answer");
   }
   if (!status.ok()) Lose(status, now, ended);
 }
@@ -130,211 +135,222 @@ Status RedisConnection::Connect(TimeUs now) {
   std::string error = "the name is unknown";
   for (; !candidates_.empty(); candidates_.erase(candidates_.begin())) {
     const SocketAddress& to = candidates_.front();
-    if (!socket_.has_value()) {
-      socket_.emplace(
+    if (!link_.has_value()) {
+      link_.emplace(
           socket(to.storage.ss_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, IPPROTO_TCP));
-      const int on = 1;
-      setsockopt(socket_->get(), IPPROTO_TCP, TCP_NODELAY, &on, sizeof(on));
-      // Firewalls forget connections on which nothing happens for some minutes.
-      setsockopt(socket_->get(), SOL_SOCKET, SO_KEEPALIVE, &on, sizeof(on));
-      setsockopt(socket_->get(), IPPROTO_TCP, TCP_KEEPIDLE, &kKeepAliveSeconds,
-                 sizeof(kKeepAliveSeconds));
-      events_ = POLLOUT;
       limit_at_ = now + kConnectLimit;
     }
-    if (connect(socket_->get(), to.any(), to.bytes) == 0 || errno == EISCONN) {
-      Greet(now);
-      return url_.tls ? StartTls() : OkStatus();
-    }
+    if (connect(link_->socket(), to.any(), to.bytes) == 0 || errno == EISCONN) return Greet(now);
     const bool waiting = errno == EINPROGRESS || errno == EALREADY || errno == EINTR;
     if (waiting && now < limit_at_) return OkStatus();
     error = waiting ? "it does not answer" : std::strerror(errno);
-    socket_.reset();
+    link_.reset();
   }
   return Internal("{}; check the address, and that the server is running", error);
 }
 
-void RedisConnection::Greet(TimeUs now) {
+Status RedisConnection::Greet(TimeUs now) {
+  if (url_.tls || access_.tls) {
+    KV_ASSIGN_OR_RETURN(const TlsContext tls, TlsContext::ForClient(access_.ca_file));
+    link_->UseTls(tls.Connect(link_->socket(), address_.host));
+  }
   std::vector<std::vector<std::string>> commands;
-  if (!url_.password.empty()) {
-    commands.push_back({"AUTH", url_.password});
+  const std::string& password = url_.password.empty() ? access_.password : url_.password;
+  if (!password.empty()) {
+    commands.push_back({"AUTH", password});
     if (!url_.user.empty()) commands.back().insert(commands.back().begin() + 1, url_.user);
   }
   const uint32_t database = DatabaseOf(url_).value_or(0);
   if (database != 0) commands.push_back({"SELECT", std::to_string(database)});
-  commands.push_back({"PING"});
-  for (const std::vector<std::string>& command : commands) out_text_ += EncodeRespCommand(command);
-  greetings_ = static_cast<int>(commands.size());
+  if (IsStorageNode(url_)) {
+    commands.push_back({"KV.HELLO", std::string(kNodeProtocolVersion)});
+  } else {
+    commands.push_back({"EXISTS", "kvasir:hello"});  // A Sentinel knows PING, but no keys.
+    commands.push_back({"PING"});
+  }
+  for (const std::vector<std::string>& command : commands) {
+    link_->Put(EncodeRespCommand(command));
+    greetings_.push_back(command[0]);
+  }
   state_ = State::kGreet;
   limit_at_ = now + kConnectLimit;
-}
-
-Status RedisConnection::StartTls() {
-  SSL_CTX* context = SSL_CTX_new(TLS_client_method());
-  if (context == nullptr || SSL_CTX_set_default_verify_paths(context) != 1) {
-    SSL_CTX_free(context);
-    return Internal("OpenSSL cannot read the system's certificates");
-  }
-  SSL_CTX_set_verify(context, SSL_VERIFY_PEER, nullptr);
-  SSL_CTX_set_mode(context, SSL_MODE_ENABLE_PARTIAL_WRITE | SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER);
-  tls_.reset(SSL_new(context));
-  SSL_CTX_free(context);  // tls_ keeps it alive.
-  KV_CHECK(tls_ != nullptr);
-  // The name that the certificate must have. Servers are told it too, unless it is an IP address.
-  SSL_set1_host(tls_.get(), address_.host.c_str());
-  const bool is_name = address_.host.find(':') == std::string::npos &&
-                       !(address_.host.back() >= '0' && address_.host.back() <= '9');
-  if (is_name) SSL_set_tlsext_host_name(tls_.get(), address_.host.c_str());
-  SSL_set_fd(tls_.get(), socket_->get());
-  SSL_set_connect_state(tls_.get());
   return OkStatus();
 }
 
+// kPermissionDenied: the login or the URL is wrong.
+Status RedisConnection::CheckGreeting(std::string_view command, const RespReply& reply) const {
+  if (reply.type != RespReply::Type::kError) return OkStatus();
+  const std::string& text = reply.text;
+  const auto refusal = [](const std::string& why) {
+    return MakeStatus(StatusCode::kPermissionDenied, why);
+  };
+  if (text.find("without any password configured") != std::string::npos) return OkStatus();
+  if (text.starts_with("NOAUTH") || text.starts_with("WRONGPASS")) {
+    return refusal(fmt::format(
+        "it answers \"{}\"; give --store-password-file, or write the login as in {}", text,
+        IsStorageNode(url_) ? "node://:PASSWORD@HOST"
+                            : "redis://USER:PASSWORD@HOST or redis://:PASSWORD@HOST"));
+  }
+  if (text.starts_with("WRONGKEY")) return refusal("it is a storage node; write node://HOST:PORT");
+  if (text.starts_with("ERR unknown command")) {
+    return refusal(IsStorageNode(url_)
+                       ? "it is no storage node; for Redis or Valkey write redis://HOST:PORT"
+                       : "it keeps no keys, so it seems to be a Sentinel, which is not supported; "
+                         "give an address that leads to the master, or use redis-cluster://");
+  }
+  // The key may be in another slot, and the user may lack these two commands.
+  if (command == "EXISTS" && !text.starts_with("ERR")) return OkStatus();
+  if (command == "PING" && text.starts_with("NOPERM")) return OkStatus();
+  const std::string answer = fmt::format("it answers \"{}\"", text);
+  const bool is_wrong = command == "SELECT" && text.find("max number") == std::string::npos;
+  return is_wrong ? refusal(answer) : MakeStatus(StatusCode::kUnavailable, answer);
+}
+
+// The login comes first. Then both sides exchange their RDMA addresses, and a value tries that path.
+Status RedisConnection::TakeGreeting(const RespReply& reply) {
+  const std::string command = std::move(greetings_.front());
+  greetings_.pop_front();
+  if (state_ == State::kGreet) {
+    KV_RETURN_IF_ERROR(CheckGreeting(command, reply));
+    if (!greetings_.empty()) return OkStatus();
+  } else if (reply.type != RespReply::Type::kText) {
+    return Internal("{}", reply.text.substr(reply.text.find(' ') + 1));
+  }
+  if (state_ == State::kGreet && access_.rdma != nullptr && IsStorageNode(url_) &&
+      rdma_problem_.empty()) {
+    state_ = State::kAskRdma;
+    KV_ASSIGN_OR_RETURN(offered_rdma_, RdmaStream::Create(access_.rdma, kMaxUnreadRdmaBytes));
+    link_->Put(EncodeRespCommand({greetings_.emplace_back("KV.RDMA"), offered_rdma_->address()}));
+  } else if (state_ == State::kAskRdma) {
+    state_ = State::kTryRdma;
+    KV_RETURN_IF_ERROR(offered_rdma_->Connect(reply.text));
+    link_->UseRdma(std::move(offered_rdma_));
+    link_->Put(EncodeRespCommand({greetings_.emplace_back("PING")}, /*value_follows=*/true));
+    link_->PutValue(kRdmaProbe, nullptr);
+  } else {
+    state_ = State::kReady;
+    transport_ = link_->transport();
+    problem_.clear();
+    refused_ = false;
+    pause_.Reset();
+  }
+  more_to_do_ = true;
+  limit_at_ = SteadyClock().Now() + kSilenceLimit;  // UCX may have taken a while.
+  return OkStatus();
+}
+
+// The link gets one value at a time, so that urgent commands can pass the others.
 Status RedisConnection::Write(TimeUs now) {
-  events_ = POLLIN;
   while (true) {
-    const std::string_view end = out_value_.empty() ? std::string_view() : kRedisLineEnd;
-    const std::array<std::span<const std::byte>, 3> parts = {
-        std::as_bytes(std::span(out_text_)), out_value_, std::as_bytes(std::span(end))};
-    std::array<iovec, 3> pieces;
-    size_t count = 0, skip = out_sent_;
-    for (const std::span<const std::byte> part : parts) {
-      const std::span<const std::byte> rest = part.subspan(std::min(skip, part.size()));
-      skip -= part.size() - rest.size();
-      if (!rest.empty()) pieces[count++] = {const_cast<std::byte*>(rest.data()), rest.size()};
+    KV_ASSIGN_OR_RETURN(const size_t sent, link_->Flush());
+    if (sent > 0 && sent_value_bytes_ > 0) limit_at_ = now + kSilenceLimit;
+    if (!ready() || link_->unsent_bytes() > 0) return OkStatus();
+    if (sent_.empty()) limit_at_ = now + kSilenceLimit;
+    const size_t count_before = sent_.size();
+    while (!urgent_.empty() || (!later_.empty() && sent_value_bytes_ < kMaxUnansweredBytes)) {
+      std::deque<RedisCommand>& from = urgent_.empty() ? later_ : urgent_;
+      const RedisCommand& command = sent_.emplace_back(std::move(from.front()));
+      from.pop_front();
+      link_->Put(command.text);
+      if (command.value.empty()) continue;
+      link_->PutValue(command.value, command.value_owner);
+      sent_value_bytes_ += command.value.size();
+      break;
     }
-    if (count == 0) {
-      if (!ready() || !FillOutput(now)) return OkStatus();
-      continue;
-    }
-    KV_ASSIGN_OR_RETURN(const size_t sent, WriteSome(std::span(pieces).first(count)));
-    if (sent == 0) return OkStatus();
-    out_sent_ += sent;
-    if (!out_value_.empty()) limit_at_ = now + kSilenceLimit;
+    if (sent_.size() == count_before) return OkStatus();
   }
-}
-
-// Takes the waiting commands up to the first one with a value.
-bool RedisConnection::FillOutput(TimeUs now) {
-  if (sent_.empty()) limit_at_ = now + kSilenceLimit;
-  out_text_.clear();
-  out_value_ = {};
-  out_sent_ = 0;
-  while (out_value_.empty() && !(urgent_.empty() && later_.empty())) {
-    std::deque<RedisCommand>& from = urgent_.empty() ? later_ : urgent_;
-    sent_.push_back(std::move(from.front()));
-    from.pop_front();
-    out_text_ += sent_.back().text;
-    out_value_ = sent_.back().value;
-  }
-  return !out_text_.empty();
-}
-
-// Both return 0 if the socket has no room, or no bytes, now.
-StatusOr<size_t> RedisConnection::WriteSome(std::span<const iovec> pieces) {
-  if (tls_ != nullptr) {
-    ERR_clear_error();
-    const size_t bytes = std::min<size_t>(pieces[0].iov_len, INT_MAX);
-    return TlsResult(SSL_write(tls_.get(), pieces[0].iov_base, static_cast<int>(bytes)));
-  }
-  const ssize_t sent = writev(socket_->get(), pieces.data(), static_cast<int>(pieces.size()));
-  if (sent >= 0) return static_cast<size_t>(sent);
-  events_ |= POLLOUT;
-  if (errno == EAGAIN || errno == EINTR) return 0;
-  return Internal("{}", std::strerror(errno));
-}
-
-StatusOr<size_t> RedisConnection::ReadSome(const std::array<iovec, 2>& space) {
-  if (tls_ != nullptr) {
-    ERR_clear_error();
-    const size_t bytes = std::min<size_t>(space[0].iov_len, INT_MAX);
-    return TlsResult(SSL_read(tls_.get(), space[0].iov_base, static_cast<int>(bytes)));
-  }
-  const ssize_t count = readv(socket_->get(), space.data(), static_cast<int>(space.size()));
-  if (count > 0) return static_cast<size_t>(count);
-  if (count == 0) return Internal("it closed the connection");
-  if (errno == EAGAIN || errno == EINTR) return 0;
-  return Internal("{}", std::strerror(errno));
-}
-
-StatusOr<size_t> RedisConnection::TlsResult(int result) {
-  if (result > 0) return static_cast<size_t>(result);
-  const int error = SSL_get_error(tls_.get(), result);
-  if (error == SSL_ERROR_WANT_WRITE) events_ |= POLLOUT;
-  if (error == SSL_ERROR_WANT_WRITE || error == SSL_ERROR_WANT_READ) return 0;
-  const long verified = SSL_get_verify_result(tls_.get());
-  if (verified != X509_V_OK) {
-    return Internal("its certificate is not accepted: {}", X509_verify_cert_error_string(verified));
-  }
-  const char* reason = ERR_reason_error_string(ERR_peek_error());
-  return Internal("{}", reason == nullptr ? "it closed the TLS connection" : reason);
 }
 
 Status RedisConnection::Read(TimeUs now, std::vector<Ended>* ended) {
-  more_to_read_ = false;
+  const size_t ended_before = ended->size();
   for (int i = 0; i < kReadsAtOnce; ++i) {
-    KV_RETURN_IF_ERROR(TakeReplies(ended));
-    KV_ASSIGN_OR_RETURN(const size_t bytes, ReadSome(reader_.Space()));
-    if (bytes == 0) return OkStatus();
-    reader_.Received(bytes);
+    KV_RETURN_IF_ERROR(TakeReplies(now, ended));
+    // The owner checks a block at once, while it is in the processor's cache.
+    if (ended->size() > ended_before) break;
+    KV_ASSIGN_OR_RETURN(const size_t bytes, link_->Receive());
+    if (bytes == 0) {
+      // Receive drives RDMA too, so a send may have ended that no event will announce.
+      more_to_do_ |= ready() && !urgent_.empty() && link_->unsent_bytes() == 0;
+      more_to_do_ |= ready() && !later_.empty() && link_->unsent_bytes() == 0 &&
+                     sent_value_bytes_ < kMaxUnansweredBytes;
+      return OkStatus();
+    }
     limit_at_ = now + kSilenceLimit;
   }
-  more_to_read_ = true;
+  more_to_do_ = true;
   return OkStatus();
 }
 
-Status RedisConnection::TakeReplies(std::vector<Ended>* ended) {
-  while (greetings_ > 0 || !sent_.empty()) {
-    const bool placed = greetings_ == 0 && sent_.front().place != nullptr;
+Status RedisConnection::TakeReplies(TimeUs now, std::vector<Ended>* ended) {
+  RespReader& reader = link_->reader();
+  while (!greetings_.empty() || !sent_.empty()) {
+    const bool placed = greetings_.empty() && sent_.front().place != nullptr;
     KV_ASSIGN_OR_RETURN(std::optional<RespReply> reply,
-                        reader_.Next(placed ? *sent_.front().place : std::span<std::byte>()));
+                        reader.Next(placed ? *sent_.front().place : std::span<std::byte>()));
     if (!reply.has_value()) return OkStatus();
-    if (greetings_ > 0) {
-      if (reply->type == RespReply::Type::kError) {
-        const bool login = reply->text.find("AUTH") != std::string::npos ||
-                           reply->text.find("PASS") != std::string::npos;
-        return InvalidArgument("it answers \"{}\"{}", reply->text,
-                               login ? "; write user and password as in "
-                                       "redis://USER:PASSWORD@HOST or redis://:PASSWORD@HOST"
-                                     : "");
-      }
-      if (--greetings_ > 0) continue;
-      state_ = State::kReady;
-      problem_.clear();
-      pause_.Reset();
+    if (!greetings_.empty()) {
+      KV_RETURN_IF_ERROR(TakeGreeting(*reply));
       continue;
     }
-    // The value of a command is freed with it, so a reply must not come before the value is sent.
-    const size_t value_end = out_text_.size() + out_value_.size() + kRedisLineEnd.size();
-    if (sent_.size() == 1 && !out_value_.empty() && out_sent_ < value_end) {
-      return Internal("it answers before it was asked: {}", reply->text);
+    // After a failover the address may lead to the new master, but this connection does not.
+    if (reply->type == RespReply::Type::kError && !sent_.front().repeated &&
+        now >= may_reopen_at_ &&
+        (reply->text.starts_with("READONLY") || reply->text.starts_with("MASTERDOWN"))) {
+      return Internal("it has become a replica");
     }
-    ended->push_back({std::move(sent_.front()), *std::move(reply)});
+    sent_value_bytes_ -= sent_.front().value.size();
+    ended->push_back({std::move(sent_.front()), *std::move(reply), address_.host});
     sent_.pop_front();
   }
-  return reader_.in_reply() ? Internal("it sends more replies than it should") : OkStatus();
+  return reader.in_reply() ? Internal("it sends more replies than it should") : OkStatus();
+}
+
+std::string RedisConnection::Explain(const Status& reason) const {
+  // A node that ends the greeting without a word has not understood it.
+  const bool is_mute = IsStorageNode(url_) && state_ == State::kGreet &&
+                       reason.code() == StatusCode::kInternal &&
+                       MessageOf(reason).find("certificate") == std::string_view::npos;
+  return fmt::format("the {} {} cannot be used: {}{}",
+                     IsStorageNode(url_) ? "storage node" : "Redis server", address_.Text(),
+                     MessageOf(reason),
+                     is_mute ? "; check that both sides use TLS (--store-tls) or neither, and that "
+                               "the node is of this release"
+                             : "");
 }
 
 void RedisConnection::Lose(const Status& reason, TimeUs now, std::vector<Ended>* ended) {
-  // Servers close connections that were not used for a while. That is no problem.
-  problem_ = ready() && idle() ? ""
-                               : fmt::format("the Redis server {} cannot be used: {}",
-                                             address_.Text(), MessageOf(reason));
-  tls_.reset();
-  socket_.reset();
+  const bool rdma_failed = state_ == State::kAskRdma || state_ == State::kTryRdma;
+  const bool reopen = rdma_failed || (ready() && now >= may_reopen_at_ &&
+                                      reason.code() != StatusCode::kDeadlineExceeded);
+  rdma_problem_ = rdma_failed ? MessageOf(reason) : "";
+  if (!reopen) {
+    problem_ = Explain(reason);
+    refused_ = reason.code() == StatusCode::kPermissionDenied;
+  }
+  link_.reset();
+  offered_rdma_.reset();
   candidates_.clear();
-  reader_ = RespReader();
-  more_to_read_ = false;
-  out_text_.clear();
-  out_value_ = {};
-  out_sent_ = 0;
-  greetings_ = 0;
-  for (std::deque<RedisCommand>* commands : {&sent_, &urgent_, &later_}) {
+  greetings_.clear();
+  sent_value_bytes_ = 0;
+  more_to_do_ = false;
+  for (; !sent_.empty(); sent_.pop_back()) {
+    RedisCommand& command = sent_.back();
+    if (std::exchange(command.repeated, true)) {
+      ended->push_back(WithoutReply(std::move(command)));
+    } else {
+      urgent_.push_front(std::move(command));
+    }
+  }
+  state_ = State::kPause;
+  limit_at_ = reopen ? now : now + pause_.Next();
+  if (reopen) {
+    may_reopen_at_ = now + kReopenPause;
+    return;
+  }
+  for (std::deque<RedisCommand>* commands : {&urgent_, &later_}) {
     for (RedisCommand& command : *commands) ended->push_back(WithoutReply(std::move(command)));
     commands->clear();
   }
-  state_ = State::kPause;
-  limit_at_ = now + pause_.Next();
 }
 
 }  // namespace kvasir

@@ -1,8 +1,12 @@
-// RedisConnection: one connection to one Redis server, which is opened again whenever it is lost.
+// RedisConnection: one connection to a Redis server or a storage node, which is opened again whenever
+// it is lost. The host's name is looked up each time.
 //
 // Commands are sent without waiting for the replies before them, and replies come in the same order.
-// Nothing here blocks: the owner waits with poll for events(), at most until wake_at(), and then
-// calls Work. A command whose connection is lost ends with an error; it is never sent twice.
+// Nothing here blocks: the owner waits with poll as AddEvents says, and then calls Work.
+//
+// A working connection may be closed at any time: it was idle, or its server has become a replica.
+// Then a new one is opened at once, and the unanswered commands are sent once more. So commands must
+// be safe to repeat. If that fails too, they end with an error.
 // Thread: one, which must have SIGPIPE blocked.
 #ifndef KVASIR_STORE_REDIS_CONNECTION_H_
 #define KVASIR_STORE_REDIS_CONNECTION_H_
@@ -25,27 +29,28 @@
 #include "base/clock.h"
 #include "base/growing_pause.h"
 #include "base/status.h"
-#include "io/descriptor.h"
 #include "io/socket_address.h"
 #include "io/url.h"
+#include "store/remote_store.h"
 #include "store/resp.h"
-
-struct ssl_st;  // OpenSSL's SSL.
+#include "store/resp_link.h"
 
 namespace kvasir {
 
 inline constexpr uint16_t kRedisPort = 6379;
 
-// Reads redis://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE] and, for a cluster,
+// Reads node://[:PASSWORD@]HOST[:PORT], redis://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE] and, for a cluster,
 // redis-cluster://[[USER]:PASSWORD@]HOST[:PORT][,HOST[:PORT]...]; with rediss for TLS.
 // Messages never contain the password.
-StatusOr<Url> ParseRedisUrl(std::string_view text);
+StatusOr<Url> ParseStoreUrl(std::string_view text);
 inline bool IsRedisCluster(const Url& url) { return url.scheme.ends_with("-cluster"); }
+inline bool IsStorageNode(const Url& url) { return url.scheme == "node"; }
 
 struct RedisCommand {
   std::string text;  // From EncodeRespCommand.
-  // The last argument, if `text` has only its length. It is sent without a copy.
+  // The last argument, if `text` lacks it. It is sent without a copy.
   std::span<const std::byte> value;
+  std::shared_ptr<const void> value_owner;
   // Where the value in the reply belongs. The owner empties the span when it gives the memory away.
   std::shared_ptr<const std::span<std::byte>> place;
   // Takes the reply; an error without text if there is none. What it captures lives as long as the
@@ -53,6 +58,7 @@ struct RedisCommand {
   std::function<void(const RespReply& reply)> done;
   TimeUs send_by = kNever;  // If it is not urgent and was not sent by then, it ends with an error.
   int redirections = 0;
+  bool repeated = false;
 };
 
 class RedisConnection {
@@ -60,12 +66,13 @@ class RedisConnection {
   struct Ended {
     RedisCommand command;
     RespReply reply;
+    std::string host;  // Of the server that has replied.
   };
 
   // What becomes of a command that cannot be sent.
   static Ended WithoutReply(RedisCommand command);
 
-  RedisConnection(const Url& url, const ServerAddress& address);
+  RedisConnection(Url url, ServerAddress address, StoreAccess access);
   ~RedisConnection();
 
   bool ready() const { return state_ == State::kReady; }
@@ -74,59 +81,62 @@ class RedisConnection {
   // Why it is not ready; empty if it is, or if it was not tried yet.
   const std::string& problem() const { return problem_; }
 
+  // Whether the problem is a wrong login or URL, which waiting does not cure.
+  bool refused() const { return refused_; }
+  // Whether it is ready, or is being opened and has not failed.
+  bool takes_commands() const { return problem_.empty(); }
+  // How blocks travel, or did last: "tcp", "tls" or "rdma". Empty if it was never ready.
+  std::string_view transport() const { return transport_; }
+  // Why that is not RDMA, if RDMA was asked for.
+  const std::string& rdma_problem() const { return rdma_problem_; }
+
   // Sends `command` soon: after all urgent ones, and if it is not urgent, after the others too.
-  // REQUIRES: ready().
+  // REQUIRES: takes_commands().
   void Send(RedisCommand command, bool urgent);
 
-  // Does all that can be done without waiting, and adds the commands that have ended.
+  // Does what can be done without waiting, and adds the commands that have ended.
   void Work(TimeUs now, std::vector<Ended>* ended);
-  pollfd events() const;
-  TimeUs wake_at(TimeUs now) const;
+  // Adds what poll must wait for, and returns when Work is due if none of that happens.
+  TimeUs AddEvents(TimeUs now, std::vector<pollfd>* events);
 
  private:
-  enum class State : uint8_t { kPause, kLookUp, kConnect, kGreet, kReady };
-  struct FreeTls {
-    void operator()(ssl_st* tls) const;
-  };
+  enum class State : uint8_t { kPause, kLookUp, kConnect, kGreet, kAskRdma, kTryRdma, kReady };
 
   void StartLookUp(TimeUs now);
   Status Connect(TimeUs now);
-  void Greet(TimeUs now);
-  Status StartTls();
+  Status Greet(TimeUs now);
+  Status CheckGreeting(std::string_view command, const RespReply& reply) const;
+  Status TakeGreeting(const RespReply& reply);
   Status Write(TimeUs now);
-  bool FillOutput(TimeUs now);
-  StatusOr<size_t> WriteSome(std::span<const iovec> pieces);
   Status Read(TimeUs now, std::vector<Ended>* ended);
-  Status TakeReplies(std::vector<Ended>* ended);
-  StatusOr<size_t> ReadSome(const std::array<iovec, 2>& space);
-  StatusOr<size_t> TlsResult(int result);
+  Status TakeReplies(TimeUs now, std::vector<Ended>* ended);
+  std::string Explain(const Status& reason) const;
   void Lose(const Status& reason, TimeUs now, std::vector<Ended>* ended);
 
   const Url url_;
   const ServerAddress address_;
+  const StoreAccess access_;
 
   State state_ = State::kPause;
   TimeUs limit_at_ = 0;  // When kPause is over, or when another state counts as failed.
-  GrowingPause pause_{500'000, 30'000'000};
+  GrowingPause pause_{250'000, 4'000'000};
+  TimeUs may_reopen_at_ = 0;  // Before that, a connection that is closed counts as failed.
   std::string problem_;
+  bool refused_ = false;
+  std::string_view transport_;
+  std::string rdma_problem_;  // While it is not empty, RDMA is not tried.
 
   std::future<std::vector<SocketAddress>> look_up_;
   std::vector<SocketAddress> candidates_;  // The first is being tried.
-  std::optional<Descriptor> socket_;
-  std::unique_ptr<ssl_st, FreeTls> tls_;
-  short events_ = 0;           // What poll shall wait for.
-  bool more_to_read_ = false;  // Work returned before it had read everything.
+  std::optional<RespLink> link_;
+  std::unique_ptr<RdmaStream> offered_rdma_;  // During kAskRdma.
+  bool more_to_do_ = false;
 
-  // What is being sent: the text, then the value and "\r\n" if there is a value.
-  std::string out_text_;
-  std::span<const std::byte> out_value_;
-  size_t out_sent_ = 0;
-
-  int greetings_ = 0;              // Replies that come before those to commands.
-  std::deque<RedisCommand> sent_;  // Commands that were sent at least in part.
+  std::deque<std::string> greetings_;  // Names of the commands that open the connection.
+  std::deque<RedisCommand> sent_;      // Commands that the link has got.
+  size_t sent_value_bytes_ = 0;        // Their values.
   std::deque<RedisCommand> urgent_;
   std::deque<RedisCommand> later_;
-  RespReader reader_;
 };
 
 }  // namespace kvasir

@@ -1,20 +1,22 @@
-// RedisStore: KV blocks in a Redis or Valkey server, or in a cluster of them.
+// RedisStore: KV blocks in a Redis or Valkey server, in a cluster of them, or in a storage node.
 //
-// Each block is one value, sealed by the codec, under
+// In Redis, each block is one value, sealed by the codec, under
 //
 //   kvasir:{RUN}:ROOT:NAME
 //
 // All three are names from the codec, in hexadecimal. NAME is the block's. RUN is the name of the
 // run's first block, and ROOT the root's, both cut to 16 digits. Redis hashes only the part in
-// braces, so a run is on one server of a cluster, and one command finds which blocks are held. The
-// servers evict by themselves (maxmemory-policy allkeys-lru or allkeys-lfu).
+// braces, so a run is on one server of a cluster. Every command has one key, so it also works while
+// the key's slot is moving. The servers evict by themselves (maxmemory-policy allkeys-lru or
+// allkeys-lfu). A storage node has keys and commands of its own (store/node_protocol.h).
 //
-// The store always answers, even if servers fail. A
-// block that does not arrive in time is missing, and a block that cannot be sent soon is dropped.
+// The store always answers, even if servers fail. A block that does not arrive in time is missing,
+// and a block that cannot be sent soon is dropped.
 // Thread: as store/block_store.h says.
 #ifndef KVASIR_STORE_REDIS_STORE_H_
 #define KVASIR_STORE_REDIS_STORE_H_
 
+#include <atomic>
 #include <cstddef>
 #include <cstdint>
 #include <functional>
@@ -34,26 +36,39 @@ namespace kvasir {
 
 class RedisStore final : public ThreadedStore {
  public:
-  // Connects, which takes a few seconds if a server does not answer. Fails if no server can be used.
+  // Connects, which takes a few seconds if a server does not answer. The options say when it fails.
   static StatusOr<std::unique_ptr<RedisStore>> Open(const RemoteStoreOptions& options,
                                                     const BlockCodec& codec);
   ~RedisStore() override { Stop(); }
 
+  void NoteMissedCopies(uint64_t count) override { missed_copies_ += count; }
+
  private:
   struct Node {
-    Node(const Url& url, const ServerAddress& address) : connection(url, address) {}
+    Node(const Url& url, const ServerAddress& address, const StoreAccess& access)
+        : connection(url, address, access) {}
     RedisConnection connection;
     bool is_master = false;  // Has slots, or is the only server.
     std::string refusal;     // Why the server does not store blocks; empty if it does.
     uint32_t stored_since_refusal = 0;
+    std::string find_refusal;  // Likewise for these two.
+    std::string load_refusal;
   };
   struct Finding {
     StoreReplies::Found found;
-    size_t runs_left = 0;
+    uint32_t group_count = 1;
+    size_t awaited = 1;  // Replies, and one more until all questions are sent.
+
+    // Keys are counted through the groups of each block.
+    void NoteHeld(size_t key) {
+      found.groups[key / group_count] |= static_cast<uint8_t>(1 << key % group_count);
+    }
   };
   struct Loading {
     StoreLoad load;
     std::vector<std::span<std::byte>> places;  // One a block; all are empty after the return.
+    std::vector<bool> here;                    // [block]
+    size_t awaited = 0;                        // Replies.
     bool returned = false;
   };
   // The search for the keys of a dropped root on all masters.
@@ -70,11 +85,15 @@ class RedisStore final : public ThreadedStore {
   Condition Turn(TimeUs now) override;
   TimeUs AddEvents(TimeUs now, std::vector<pollfd>* events) override;
   Condition condition() const;
+  void TendNode(Node* node);
 
   void Take(const StoreFind& find, TimeUs now) override;
   void Take(StoreLoad load, TimeUs now) override;
   void Take(StoreOffer offer, TimeUs now) override;
-  void AnswerFind(Finding* finding);
+  void FindInRedis(const StoreFind& find, const std::shared_ptr<Finding>& finding);
+  void FindInNode(const StoreFind& find, const std::shared_ptr<Finding>& finding);
+  void EndQuestion(Finding* finding);
+  void NoteRead(std::string Node::*refusal, Node* node, const RespReply& reply);
   void EndGet(const std::shared_ptr<Loading>& loading, uint32_t index, const std::string& key,
               const RespReply& reply);
   void ReturnLoad(const std::shared_ptr<Loading>& loading);
@@ -93,6 +112,9 @@ class RedisStore final : public ThreadedStore {
                     const std::function<bool(const RespReply& reply)>& take);
 
   const Url url_;
+  const StoreAccess access_;
+  const bool is_node_;
+  std::atomic<uint64_t> missed_copies_{0};  // That the node has not been told.
 
   std::map<ServerAddress, Node> nodes_;
   std::vector<Node*> owners_;  // One for each slot of a cluster; nullptr: unknown.

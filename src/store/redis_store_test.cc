@@ -14,6 +14,7 @@
 #include <cstdlib>
 #include <cstring>
 #include <filesystem>
+#include <fstream>
 #include <optional>
 #include <random>
 #include <string>
@@ -28,9 +29,14 @@ namespace {
 using std::chrono::milliseconds;
 using ::testing::HasSubstr;
 
-constexpr const char* kRedisServer = "/usr/bin/redis-server";
 // A load with this time left surely reaches the server, even if the machine is busy.
 constexpr TimeUs kLongEnoughToAsk = 400'000;
+
+// The program of Redis or Valkey: a path, or a name in PATH.
+std::string RedisProgram() {
+  const char* const chosen = std::getenv("KVASIR_TEST_REDIS");
+  return chosen == nullptr ? "redis-server" : chosen;
+}
 
 sockaddr_in LoopbackAddress(uint16_t port) {
   sockaddr_in address = {};
@@ -91,16 +97,20 @@ class RedisForTest {
 
   void Start() {
     std::vector<std::string> words = {
-        kRedisServer, "--port", std::to_string(port_), "--bind",        "127.0.0.1", "--save", "",
-        "--dir",      folder_,  "--logfile",           folder_ + "/log"};
+        RedisProgram(), "--port", std::to_string(port_), "--bind",        "127.0.0.1", "--save", "",
+        "--dir",        folder_,  "--logfile",           folder_ + "/log"};
     words.insert(words.end(), options_.begin(), options_.end());
+    if (words.back() == "--sentinel") {  // It needs a file, to which it writes.
+      std::ofstream(folder_ + "/conf").put('\n');
+      words.insert(words.begin() + 1, folder_ + "/conf");
+    }
     std::vector<char*> arguments;
     for (std::string& word : words) arguments.push_back(word.data());
     arguments.push_back(nullptr);
     process_ = fork();
     if (process_ == 0) {
       prctl(PR_SET_PDEATHSIG, SIGKILL);
-      execv(arguments[0], arguments.data());
+      execvp(arguments[0], arguments.data());
       _exit(1);
     }
     for (int i = 0; i < 6000; ++i) {
@@ -157,7 +167,7 @@ class FakeRedis {
       if (poll(&waiting, 1, 10) != 1) continue;
       const Descriptor client(accept4(listener_.get(), nullptr, nullptr, SOCK_CLOEXEC));
       if (!Await(client.get(), "PING")) continue;
-      send(client.get(), "+PONG\r\n", 7, MSG_NOSIGNAL);
+      send(client.get(), ":0\r\n+PONG\r\n", 11, MSG_NOSIGNAL);
       if (!Await(client.get(), "GET")) continue;
       while (!may_answer_ && !stop_) std::this_thread::sleep_for(milliseconds(1));
       send(client.get(), answer_.data(), answer_.size(), MSG_NOSIGNAL);
@@ -188,12 +198,55 @@ class FakeRedis {
   std::thread thread_;
 };
 
+// A port that leads to one server after another, as a service's address does. Connections stay with
+// the server that they began with.
+class MovingAddress {
+ public:
+  explicit MovingAddress(uint16_t target) : target_(target), thread_([this] { Run(); }) {}
+  ~MovingAddress() {
+    stop_ = true;
+    thread_.join();
+  }
+  void MoveTo(uint16_t target) { target_ = target; }
+  std::string url() const { return "redis://127.0.0.1:" + std::to_string(port_); }
+
+ private:
+  void Run() {
+    std::vector<pollfd> ends = {{listener_.get(), POLLIN, 0}, {-1, 0, 0}};  // Then pairs.
+    std::vector<char> bytes(1 << 16);
+    while (!stop_) {
+      if (poll(ends.data(), ends.size(), 10) <= 0) continue;
+      for (size_t i = 2; i < ends.size(); ++i) {
+        if (ends[i].fd < 0 || ends[i].revents == 0) continue;
+        const ssize_t size = recv(ends[i].fd, bytes.data(), bytes.size(), 0);
+        if (size > 0) {
+          send(ends[i ^ 1].fd, bytes.data(), static_cast<size_t>(size), MSG_NOSIGNAL);
+        } else {
+          for (const size_t end : {i, i ^ 1}) close(std::exchange(ends[end].fd, -1));
+        }
+      }
+      if (ends[0].revents == 0) continue;
+      ends.push_back({accept4(listener_.get(), nullptr, nullptr, SOCK_CLOEXEC), POLLIN, 0});
+      ends.push_back({socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0), POLLIN, 0});
+      const sockaddr_in to = LoopbackAddress(target_);
+      EXPECT_EQ(connect(ends.back().fd, reinterpret_cast<const sockaddr*>(&to), sizeof(to)), 0);
+    }
+    for (size_t i = 2; i < ends.size(); ++i) close(ends[i].fd);
+  }
+
+  const uint16_t port_ = FreeRedisPort();
+  const Descriptor listener_{ListenOn(port_)};
+  std::atomic<uint16_t> target_;
+  std::atomic<bool> stop_{false};
+  std::thread thread_;
+};
+
 class RedisStoreTest : public RemoteStoreTest {
  protected:
   void SetUp() override {
-    if (std::filesystem::exists(kRedisServer)) return;
-    if (std::getenv("KVASIR_REQUIRE_MODELS") != nullptr) FAIL() << kRedisServer << " is missing";
-    GTEST_SKIP() << kRedisServer << " is missing";
+    if (RunShell("command -v " + RedisProgram()).ends_with(RedisProgram())) return;
+    if (std::getenv("KVASIR_REQUIRE_MODELS") != nullptr) FAIL() << RedisProgram() << " is missing";
+    GTEST_SKIP() << RedisProgram() << " is missing";
   }
 
   void Open(const std::string& url, const std::optional<BlockCodec::Key>& key = std::nullopt) {
@@ -312,18 +365,126 @@ TEST_F(RedisStoreTest, OpensOnlyWhatItCanUseAndSaysWhy) {
   EXPECT_THAT(WhyNot("redis://" + server + "/x"), HasSubstr("number of a database"));
 }
 
+TEST_F(RedisStoreTest, AUserNeedsNoScriptsAndLearnsWhatItLacks) {
+  const RedisForTest redis;
+  redis.Cli("ACL SETUSER kv on '>word' '~kvasir:*' +get +set +touch");
+  Open("redis://kv:word@127.0.0.1:" + std::to_string(redis.port()));
+  OfferAll(0, 4);
+  EXPECT_EQ(FindFront(8), std::vector<uint8_t>(4, 3));
+  EXPECT_EQ(store_->problem(), "");
+  for (const std::string command : {"touch", "get"}) {
+    for (const char* sign : {"-", "+"}) {
+      redis.Cli("ACL SETUSER kv " + (sign + command));
+      const bool works = FindFront(4).size() == 4 && LoadAll(0, 4).loaded == 8;
+      EXPECT_EQ(works, *sign == '+');
+      EXPECT_EQ(store_->problem().find("'" + command + "'") == std::string::npos, works);
+    }
+  }
+}
+
+TEST_F(RedisStoreTest, NoBlockIsLostWhenTheAddressMovesToANewMaster) {
+  const RedisForTest first, second;
+  MovingAddress address(first.port());
+  Open(address.url());
+  OfferAll(0, 1);
+  address.MoveTo(second.port());
+  first.Cli("REPLICAOF 127.0.0.1 " + std::to_string(second.port()));
+  OfferAll(1, 4);
+  EXPECT_EQ(store_->numbers().dropped_blocks, 0u);
+  EXPECT_EQ(second.Cli("DBSIZE"), "6");
+  EXPECT_EQ(store_->problem(), "");
+}
+
+TEST_F(RedisStoreTest, AnIdleConnectionThatIsClosedCostsNoMiss) {
+  const RedisForTest redis({"--timeout", "1"});
+  Open(redis.url());
+  OfferAll(0, 4);
+  const std::string find_ours = "CLIENT LIST | grep -c cmd=set";
+  ASSERT_TRUE(Await([&] { return redis.Cli(find_ours) == "0"; }));
+  EXPECT_EQ(FindFront(4), std::vector<uint8_t>(4, 3));
+  EXPECT_TRUE(log().empty());
+}
+
+TEST_F(RedisStoreTest, ASentinelIsRefusedEvenIfStoresMayBeDown) {
+  const RedisForTest sentinel({"--sentinel"});
+  Prepare(std::nullopt);
+  for (const std::string& url :
+       {sentinel.url(), sentinel.url() + "/2", "redis-cluster" + sentinel.url().substr(5)}) {
+    const auto store = RedisStore::Open({url, [](const std::string&) {}, true}, *codec_);
+    EXPECT_THAT(std::string(store.status().message()),
+                HasSubstr("Sentinel, which is not supported"));
+  }
+  EXPECT_THAT(WhyNot("node" + sentinel.url().substr(5)), HasSubstr("no storage node"));
+}
+
+TEST_F(RedisStoreTest, AMovingSlotAndAFailoverCostNoBlock) {
+  const std::vector<std::string> options = {
+      "--cluster-enabled",          "yes", "--cluster-preferred-endpoint-type", "unknown-endpoint",
+      "--repl-diskless-sync-delay", "0"};
+  const RedisForTest from(options), to(options), replica(options);
+  const auto says = [](const RedisForTest& redis, const char* command, const std::string& text) {
+    return Await([&] { return redis.Cli(command).find(text) != std::string::npos; });
+  };
+  const std::string from_id = from.Cli("CLUSTER MYID"), to_id = to.Cli("CLUSTER MYID");
+  from.Cli("CLUSTER ADDSLOTSRANGE 0 16383");
+  for (const RedisForTest* other : {&to, &replica}) {
+    from.Cli("CLUSTER MEET 127.0.0.1 " + std::to_string(other->port()));
+  }
+  for (const RedisForTest* each : {&from, &to, &replica}) {
+    ASSERT_TRUE(says(*each, "CLUSTER INFO", "cluster_state:ok"));
+  }
+  ASSERT_TRUE(says(from, "CLUSTER NODES", to_id));
+  ASSERT_EQ(replica.Cli("CLUSTER REPLICATE " + from_id), "OK");
+  Open("redis-cluster" + from.url().substr(5));
+  OfferAll(0, 4);
+  OfferAll(16, 20);
+
+  // Every second block of the first run moves to a master that has no slot yet.
+  const std::string slot =
+      "CLUSTER SETSLOT " + from.Cli("CLUSTER KEYSLOT '" + KeyInRedis(from, 0, 0) + "'");
+  ASSERT_EQ(to.Cli(slot + " IMPORTING " + from_id), "OK");
+  ASSERT_EQ(from.Cli(slot + " MIGRATING " + to_id), "OK");
+  const auto migrate = [&](uint32_t group) {
+    for (uint32_t block = 0; block < 4; ++block) {
+      EXPECT_EQ(from.Cli(fmt::format("MIGRATE 127.0.0.1 {} '{}' 0 5000", to.port(),
+                                     KeyInRedis(from, block, group))),
+                "OK");
+    }
+  };
+  const auto expect_all = [&](const char* when) {
+    const std::vector<uint8_t> found = FindFront(20);
+    EXPECT_EQ(std::count(found.begin(), found.end(), 3), 8) << when;
+    EXPECT_EQ(LoadAll(0, 4).loaded + LoadAll(16, 20).loaded, 16u) << when;
+  };
+  migrate(0);
+  expect_all("half moved");
+  migrate(1);
+  to.Cli(slot + " NODE " + to_id);
+  from.Cli(slot + " NODE " + to_id);
+  expect_all("moved");
+
+  ASSERT_TRUE(says(replica, "INFO replication", "master_link_status:up"));
+  ASSERT_TRUE(Await([&] { return replica.Cli("DBSIZE") == "8"; }));
+  ASSERT_TRUE(says(replica, "CLUSTER INFO", "cluster_size:2"));
+  ASSERT_EQ(replica.Cli("CLUSTER FAILOVER TAKEOVER"), "OK");
+  ASSERT_TRUE(says(from, "INFO replication", "role:slave"));
+  expect_all("after the failover");
+  OfferAll(20, 22);
+  EXPECT_EQ(store_->numbers().dropped_blocks, 0u);
+}
+
 TEST_F(RedisStoreTest, ReadsUrls) {
-  const auto url = ParseRedisUrl("rediss-cluster://me:a%20b@one:7000,[::1]:7001,two");
+  const auto url = ParseStoreUrl("rediss-cluster://me:a%20b@one:7000,[::1]:7001,two");
   ASSERT_TRUE(url.ok()) << url.status();
   EXPECT_TRUE(url->tls && IsRedisCluster(*url));
   EXPECT_EQ(url->user, "me");
   EXPECT_EQ(url->password, "a b");
   EXPECT_EQ(url->servers,
             (std::vector<ServerAddress>{{"one", 7000}, {"::1", 7001}, {"two", 6379}}));
-  for (const char* bad :
-       {"", "redis:", "redis://", "redis://:1", "redis://a:0", "redis://a:70000", "redis://a,b",
-        "redis://secret@a", "redis-cluster://a,", "redis://[a", "redis-cluster://a/1"}) {
-    EXPECT_FALSE(ParseRedisUrl(bad).ok()) << bad;
+  for (const char* bad : {"", "redis:", "redis://", "redis://:1", "redis://a:0", "redis://a:70000",
+                          "redis://a,b", "redis://secret@a", "redis-cluster://a,", "redis://[a",
+                          "redis-cluster://a/1", "node://a/1", "node://a,b", "node://ann:word@a"}) {
+    EXPECT_FALSE(ParseStoreUrl(bad).ok()) << bad;
   }
 }
 

@@ -1,13 +1,11 @@
 #include "store/remote_store.h"
 
-#include "store/node_store.h"
 #include "store/redis_store.h"
 
 namespace kvasir {
 
 StatusOr<std::unique_ptr<BlockStore>> OpenRemoteStore(const RemoteStoreOptions& options,
                                                       const BlockCodec& codec) {
-  if (options.url.starts_with(kNodeScheme)) return NodeStore::Open(options, codec);
   return RedisStore::Open(options, codec);
 }
 

@@ -12,13 +12,28 @@
 
 namespace kvasir {
 
+class Rdma;
+
+// How a client reaches its stores, beside what their URLs say.
+struct StoreAccess {
+  std::string password;  // For URLs that have none.
+  bool tls = false;
+  std::string ca_file;         // Empty: the system's authorities are trusted.
+  std::shared_ptr<Rdma> rdma;  // For storage nodes that have it too.
+};
+
 struct RemoteStoreOptions {
-  std::string url;  // node://HOST:PORT, or what ParseRedisUrl reads.
+  std::string url;  // What ParseStoreUrl reads.
   // Gets a line when a problem begins and when it is over. Any thread.
   std::function<void(const std::string& line)> log;
-  bool may_be_down = false;  // Then this succeeds without a server, and problem() says why.
+  // Opening then succeeds without a server, and problem() says why. It still fails if the server
+  // refuses the login, or is not what the URL says.
+  bool may_be_down = false;
   // Where orders to drop a root wait until they are confirmed. Empty: in memory only.
   std::string drops_directory = {};
+  StoreAccess access = {};
+  // The URL comes from etcd or DNS. Opening hardly waits, and fails only if the URL is malformed.
+  bool discovered = false;
 };
 
 StatusOr<std::unique_ptr<BlockStore>> OpenRemoteStore(const RemoteStoreOptions& options,

@@ -99,35 +99,125 @@ StatusOr<std::optional<RespReply>> RespReader::Next(std::span<std::byte> place) 
 
 // Whether a large value begins here; then the line with its length has been taken.
 bool RespReader::BeginsValue(std::string_view rest, std::span<std::byte> place) {
+  const bool beside = beside_allowed_ && rest.starts_with('@');
+  if (!beside && !rest.starts_with('$')) return false;
   std::string_view line;
-  if (!rest.starts_with('$') || TakeRespLine(&rest, &line) != RespProgress::kDone) return false;
+  if (TakeRespLine(&rest, &line) != RespProgress::kDone) return false;
   const std::optional<int64_t> length = RespNumber(line);
   if (!length.has_value() || *length <= 0 || *length > int64_t{kMaxValueBytes}) return false;
-  value_left_ = static_cast<size_t>(*length);
-  placing_ = value_left_ == place.size();
-  if (!placing_ && value_left_ <= kMaxTextBytes) return false;
-  place_ = place;
-  in_value_ = true;
+  const auto bytes = static_cast<size_t>(*length);
+  if (!beside && bytes != place.size() && bytes <= kMaxTextBytes) return false;
   begin_ = end_ - rest.size();
+  BeginValue(bytes, beside);
+  PlaceValue(place);
   return true;
+}
+
+void RespReader::BeginValue(size_t bytes, bool beside) {
+  in_value_ = true;
+  value_left_ = bytes;
+  beside_ = beside;
+  placing_ = false;
+}
+
+void RespReader::PlaceValue(std::span<std::byte> place) {
+  placing_ = value_left_ == place.size();
+  place_ = place;
 }
 
 // Moves what buffer_ has of the value to its place.
 StatusOr<std::optional<RespReply>> RespReader::TakeValue() {
-  const size_t here = std::min(value_left_, end_ - begin_);
-  if (placing_) std::memcpy(place_.last(value_left_).data(), buffer_.data() + begin_, here);
-  begin_ += here;
-  value_left_ -= here;
-  if (value_left_ > 0 || end_ - begin_ < 2) return std::optional<RespReply>();
-  if (std::memcmp(buffer_.data() + begin_, "\r\n", 2) != 0) return NotResp();
-  begin_ += 2;
+  if (!beside_) {
+    const size_t here = std::min(value_left_, end_ - begin_);
+    if (placing_) std::memcpy(place_.last(value_left_).data(), buffer_.data() + begin_, here);
+    begin_ += here;
+    value_left_ -= here;
+    if (value_left_ > 0 || end_ - begin_ < 2) return std::optional<RespReply>();
+    if (std::memcmp(buffer_.data() + begin_, "\r\n", 2) != 0) return NotResp();
+    begin_ += 2;
+  }
+  if (value_left_ > 0) return std::optional<RespReply>();
   in_value_ = false;
   RespReply reply;
   reply.type = placing_ ? RespReply::Type::kPlaced : RespReply::Type::kSkipped;
   return std::optional<RespReply>(std::move(reply));
 }
 
+StatusOr<std::optional<RespCommand>> RespReader::NextCommand(const CommandLimits& limits) {
+  KV_CHECK(!in_value_);
+  while (begin_ < end_ && (buffer_[begin_] == '\r' || buffer_[begin_] == '\n')) ++begin_;
+  // Bytes beyond the limit are not looked at, so the result does not depend on what has arrived.
+  const std::string_view rest(buffer_.data() + begin_, std::min(end_ - begin_, limits.text_bytes));
+  KV_ASSIGN_OR_RETURN(std::optional<RespCommand> command, rest.starts_with('*')
+                                                              ? TakeArray(rest, limits.value_bytes)
+                                                              : TakeTypedLine(rest));
+  if (!command.has_value() && rest.size() == limits.text_bytes) {
+    return InvalidArgument("a command has more than {} bytes", limits.text_bytes);
+  }
+  return command;
+}
+
+StatusOr<std::optional<RespCommand>> RespReader::TakeArray(std::string_view rest,
+                                                           size_t max_value_bytes) {
+  std::string_view line;
+  if (TakeRespLine(&rest, &line) != RespProgress::kDone) return std::optional<RespCommand>();
+  const int64_t count = RespNumber(line).value_or(0);
+  if (count < 1 || count > int64_t{kMaxWords}) {
+    return InvalidArgument("a command must have from 1 to {} words", kMaxWords);
+  }
+  std::vector<std::string_view> words;  // Nothing is copied until the command is complete.
+  size_t value_bytes = 0;
+  for (int64_t i = 0; i < count; ++i) {
+    if (TakeRespLine(&rest, &line) != RespProgress::kDone) return std::optional<RespCommand>();
+    const bool beside = beside_allowed_ && line.starts_with('@');
+    const int64_t length = beside || line.starts_with('$') ? RespNumber(line).value_or(-1) : -1;
+    if (length < (beside ? 1 : 0)) return InvalidArgument("the words of a command must be strings");
+    const auto bytes = static_cast<size_t>(length);
+    if (beside || bytes > kMaxWordBytes) {
+      if (i == 0 || i + 1 < count || bytes > max_value_bytes) {
+        return InvalidArgument("a word of {} bytes is too long", bytes);
+      }
+      value_bytes = bytes;
+      BeginValue(bytes, beside);
+      break;
+    }
+    if (rest.size() < bytes + 2) return std::optional<RespCommand>();
+    if (rest.substr(bytes, 2) != "\r\n") return NotResp();
+    words.push_back(rest.substr(0, bytes));
+    rest.remove_prefix(bytes + 2);
+  }
+  begin_ = static_cast<size_t>(rest.data() - buffer_.data());
+  return std::optional(RespCommand{{words.begin(), words.end()}, value_bytes});
+}
+
+StatusOr<std::optional<RespCommand>> RespReader::TakeTypedLine(std::string_view rest) {
+  const size_t end = rest.find('\n');
+  const std::string_view line = rest.substr(0, std::min(end, kMaxWordBytes));
+  const auto is_binary = [](unsigned char c) { return c < ' ' && c != '\r' && c != '\t'; };
+  if (std::any_of(line.begin(), line.end(), is_binary)) {
+    return MakeStatus(StatusCode::kDataLoss, "this is not Redis's protocol");
+  }
+  if (line.size() == kMaxWordBytes) return InvalidArgument("a line is too long");
+  if (end == std::string_view::npos) return std::optional<RespCommand>();
+  RespCommand command;
+  constexpr std::string_view kBlanks = " \t\r";
+  for (size_t at = line.find_first_not_of(kBlanks); at != std::string_view::npos;) {
+    const size_t stop = line.find_first_of(kBlanks, at);
+    command.words.emplace_back(line.substr(at, stop - at));
+    at = line.find_first_not_of(kBlanks, stop);
+  }
+  if (command.words.empty() || command.words.size() > kMaxWords) return NotResp();
+  // Otherwise a web page could send commands in the body of a request.
+  if (command.words.back().starts_with("HTTP/")) return InvalidArgument("this port has no HTTP");
+  begin_ += end + 1;
+  return std::optional(std::move(command));
+}
+
 std::array<iovec, 2> RespReader::Space() {
+  if (awaits_beside()) {
+    return {iovec{placing_ ? place_.last(value_left_).data() : nullptr, value_left_},
+            iovec{nullptr, 0}};
+  }
   if (begin_ > 0) {
     std::memmove(buffer_.data(), buffer_.data() + begin_, end_ - begin_);
     end_ -= std::exchange(begin_, 0);
@@ -141,7 +231,7 @@ std::array<iovec, 2> RespReader::Space() {
 }
 
 void RespReader::Received(size_t bytes) {
-  if (in_value_ && placing_) {
+  if (awaits_beside() || (in_value_ && placing_)) {
     const size_t placed = std::min(bytes, value_left_);
     value_left_ -= placed;
     bytes -= placed;
@@ -150,14 +240,14 @@ void RespReader::Received(size_t bytes) {
   KV_CHECK_LE(end_, buffer_.size());
 }
 
-std::string EncodeRespCommand(const std::vector<std::string>& arguments,
-                              std::optional<size_t> value_bytes) {
-  std::string text = fmt::format("*{}\r\n", arguments.size() + (value_bytes.has_value() ? 1 : 0));
-  for (const std::string& argument : arguments) {
-    text += fmt::format("${}\r\n{}\r\n", argument.size(), argument);
-  }
-  if (value_bytes.has_value()) text += fmt::format("${}\r\n", *value_bytes);
+std::string EncodeRespCommand(const std::vector<std::string>& arguments, bool value_follows) {
+  std::string text = fmt::format("*{}\r\n", arguments.size() + (value_follows ? 1 : 0));
+  for (const std::string& argument : arguments) text += EncodeRespString(argument);
   return text;
+}
+
+std::string EncodeRespString(std::string_view text) {
+  return fmt::format("${}\r\n{}\r\n", text.size(), text);
 }
 
 }  // namespace kvasir

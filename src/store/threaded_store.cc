@@ -5,6 +5,7 @@
 #include <sys/resource.h>
 
 #include <algorithm>
+#include <chrono>
 #include <csignal>
 #include <utility>
 
@@ -26,6 +27,7 @@ ThreadedStore::ThreadedStore(const RemoteStoreOptions& options, const BlockCodec
       wake_(eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC)),
       drops_(options.drops_directory, WithoutLogin(options.url)) {
   KV_CHECK(wake_.get() >= 0);
+  condition_.problem = WithoutLogin(options.url) + " has not answered yet";
 }
 
 void ThreadedStore::Start() {
@@ -41,14 +43,20 @@ void ThreadedStore::Stop() {
   thread_.join();
 }
 
-Status ThreadedStore::WaitUntilTried(std::chrono::seconds limit, const std::string& server) {
+Status ThreadedStore::WaitUntilTried() {
+  std::chrono::milliseconds limit(options_.may_be_down ? 4000 : 10'000);
+  if (options_.discovered) limit = std::chrono::milliseconds(200);
   const auto end = std::chrono::steady_clock::now() + limit;
-  MutexLock lock(mutex_);
-  while (!condition_.tried && published_.WaitUntil(mutex_, end)) {
+  {
+    MutexLock lock(mutex_);
+    while (!condition_.tried && published_.WaitUntil(mutex_, end)) {
+    }
+    const bool may_fail = options_.discovered || (options_.may_be_down && !condition_.refused);
+    if (!condition_.usable && !may_fail) return Internal("--kv-remote: {}", condition_.problem);
+    opened_ = true;
   }
-  if (condition_.usable || options_.may_be_down) return OkStatus();
-  return Internal("--kv-remote: {}",
-                  condition_.problem.empty() ? server + " does not answer" : condition_.problem);
+  LogChange();
+  return OkStatus();
 }
 
 void ThreadedStore::Post(Message message) {
@@ -154,16 +162,30 @@ void ThreadedStore::Publish(Condition condition) {
   totals_.pending_drops = drops_.count();
   {
     MutexLock lock(mutex_);
+    // A store that has never answered keeps the problem that it began with.
+    if (!condition_.tried && !condition.tried) condition.problem = condition_.problem;
+    condition.tried |= condition_.tried;
     condition_ = condition;
     numbers_ = totals_;
     new_replies_.MoveTo(&replies_);
   }
   if (condition.tried) published_.NotifyAll();
-  was_usable_ |= condition.usable;  // Before that, WaitUntilTried reports the problem.
-  if (was_usable_ && condition.problem.empty() == problem_logged_) {
-    problem_logged_ = !problem_logged_;
-    options_.log("--kv-remote: " + (problem_logged_ ? condition.problem : "the store works again"));
+  LogChange();
+}
+
+// One line when a problem begins, one if it turns out to be the login, and one when it is over.
+void ThreadedStore::LogChange() {
+  std::string line;
+  {
+    MutexLock lock(mutex_);
+    const bool has_problem = !condition_.problem.empty();
+    const bool is_new = has_problem != problem_logged_ || (condition_.refused && !refusal_logged_);
+    if (!opened_ || !condition_.tried || !is_new) return;
+    problem_logged_ = has_problem;
+    refusal_logged_ = condition_.refused;
+    line = has_problem ? condition_.problem : "the store works again";
   }
+  options_.log("--kv-remote: " + line);
 }
 
 void ThreadedStore::WaitForEvents(TimeUs now) {

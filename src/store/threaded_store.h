@@ -12,7 +12,6 @@
 
 #include <poll.h>
 
-#include <chrono>
 #include <optional>
 #include <string>
 #include <thread>
@@ -47,8 +46,9 @@ class ThreadedStore : public BlockStore {
   struct Condition {
     std::string problem;
     bool usable = false;
-    bool tried = false;  // Every server has answered or failed.
-    bool idle = false;   // Nothing that was offered waits to be sent or confirmed.
+    bool tried = false;    // Every server has answered or failed.
+    bool refused = false;  // The login or the URL is wrong.
+    bool idle = false;     // Nothing that was offered waits to be sent or confirmed.
   };
 
   ThreadedStore(const RemoteStoreOptions& options, const BlockCodec& codec);
@@ -56,9 +56,10 @@ class ThreadedStore : public BlockStore {
   void Start();
   // Takes up to a second, in which offered blocks are still sent.
   void Stop();
-  // Waits for the first attempt to connect. An error says why the store cannot be used; it names
-  // `server` if there was no answer within `limit`.
-  Status WaitUntilTried(std::chrono::seconds limit, const std::string& server);
+  // Waits for the first attempt to connect, as far as the options ask for that. An error says why
+  // the store cannot be used. Otherwise problems are logged from here on.
+  Status WaitUntilTried();
+  void Log(const std::string& line) const { options_.log(line); }
 
   virtual void Take(const StoreFind& find, TimeUs now) = 0;
   virtual void Take(StoreLoad load, TimeUs now) = 0;
@@ -87,6 +88,7 @@ class ThreadedStore : public BlockStore {
   void Run();
   void Deliver(Message message, TimeUs now);
   void Publish(Condition condition);
+  void LogChange() KV_EXCLUDES(mutex_);
   void WaitForEvents(TimeUs now);
 
   const RemoteStoreOptions options_;
@@ -97,8 +99,6 @@ class ThreadedStore : public BlockStore {
   std::optional<PendingDrops::Order> running_drop_;
   GrowingPause drop_pause_{100'000, 4'000'000};
   std::string drop_refusal_;
-  bool was_usable_ = false;
-  bool problem_logged_ = false;
 
   mutable Mutex mutex_;
   // Needs no limit: loads and offers hold buffers, of which there are few.
@@ -106,6 +106,9 @@ class ThreadedStore : public BlockStore {
   bool closing_ KV_GUARDED_BY(mutex_) = false;
   CondVar published_;
   Condition condition_ KV_GUARDED_BY(mutex_);
+  bool opened_ KV_GUARDED_BY(mutex_) = false;
+  bool problem_logged_ KV_GUARDED_BY(mutex_) = false;
+  bool refusal_logged_ KV_GUARDED_BY(mutex_) = false;
   StoreReplies replies_ KV_GUARDED_BY(mutex_);
   StoreNumbers numbers_ KV_GUARDED_BY(mutex_);
 

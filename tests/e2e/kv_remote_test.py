@@ -37,7 +37,8 @@ class Redis:
 
     def start(self):
         self.process = subprocess.Popen(
-            ["redis-server", "--port", str(self.port), "--bind", "127.0.0.1", "--save", "", "--dir", self.folder.name,
+            [os.environ.get("KVASIR_TEST_REDIS", "redis-server"),
+             "--port", str(self.port), "--bind", "127.0.0.1", "--save", "", "--dir", self.folder.name,
              *self.options], stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL)
         for _ in range(500):
             with socket.socket() as probe:
@@ -124,7 +125,7 @@ class KvRemoteTest(unittest.TestCase):
 
     def test_bad_addresses_name_the_remedy(self):
         with Redis("--requirepass", "secret") as redis:
-            for url, wanted in [("http://x", "redis://"), ("redis://127.0.0.1:1", "check the address"),
+            for url, wanted in [("http://x", "redis://"), ("node://127.0.0.1:1/0", "node://HOST:PORT"),
                                 (f"redis://:secret@127.0.0.1:{redis.port},redis://:secret@127.0.0.1:{redis.port}", "twice"),
                                 (f"redis://127.0.0.1:{redis.port}", "redis://:PASSWORD@HOST"),
                                 (f"redis://:wrong@127.0.0.1:{redis.port}", "redis://:PASSWORD@HOST")]:

@@ -1,0 +1,179 @@
+#include "cli/store_login_flags.h"
+
+#include <cstdlib>
+#include <utility>
+#include <vector>
+
+#include "cli/output.h"
+#include "io/text_file.h"
+#include "store/node_protocol.h"
+#include "store/rdma.h"
+#include "store/tls_context.h"
+
+namespace kvasir {
+namespace {
+
+std::string_view UcxVariable(const char* name) {
+  const char* const value = std::getenv(name);
+  return value == nullptr ? "" : value;
+}
+
+// An empty variable counts as not set, which here would switch a protection off.
+Status CheckNotEmptyVariable(const char* name) {
+  const char* const value = std::getenv(name);
+  if (value == nullptr || *value != '\0') return OkStatus();
+  return InvalidArgument("{} is empty; give it a value, or remove the variable", name);
+}
+
+}  // namespace
+
+void StoreLoginFlags::RegisterPassword(Options& options, const char* group,
+                                       const char* description) {
+  options.Add("--store-password-file", &password_file_, description)
+      .Type("FILE")
+      .NotEmpty()
+      .Group(group);
+  options
+      .Add("--store-password", &password_,
+           "The password itself; other users of the machine can see a command line")
+      .Type("TEXT")
+      .NotEmpty()
+      .Group(group);
+}
+
+void StoreLoginFlags::RegisterClient(Options& options, const char* group) {
+  RegisterPassword(options, group, "File with the password of the stores whose address has none");
+  options.AddFlag("--store-tls", &tls_, "Reach all stores with TLS").Group(group);
+  options
+      .Add("--store-ca", &ca_file_,
+           "As --store-tls, and trust only this authority (default: those of the system)")
+      .Type("FILE")
+      .NotEmpty()
+      .Group(group);
+}
+
+void StoreLoginFlags::RegisterNode(Options& options, const char* group) {
+  RegisterPassword(options, group, "File with the password that clients must give");
+  options.Add("--tls-cert", &certificate_file_, "Speak only TLS, with this certificate")
+      .Type("FILE")
+      .NotEmpty()
+      .Group(group);
+  options.Add("--tls-key", &key_file_, "Private key of --tls-cert")
+      .Type("FILE")
+      .NotEmpty()
+      .Group(group);
+}
+
+void StoreLoginFlags::RegisterRdma(Options& options, const char* group) {
+  options
+      .Add("--rdma", &rdma_,
+           "Move blocks between servers and storage nodes over this RDMA device, such as mlx5_0:1")
+      .Type("DEVICE")
+      .Group(group);
+}
+
+StatusOr<std::string> StoreLoginFlags::ReadPassword() const {
+  if (password_.has_value() && password_file_.has_value()) {
+    return InvalidArgument("give either --store-password or --store-password-file");
+  }
+  std::string password = password_.value_or("");
+  if (password_file_.has_value()) {
+    const StatusOr<std::string> text = ReadText(*password_file_);
+    if (!text.ok()) return WithPrefix(text.status(), "--store-password-file");
+    std::vector<std::string_view> lines = TrimmedLines(*text);
+    std::erase(lines, "");
+    if (lines.size() != 1) {
+      return InvalidArgument(
+          "--store-password-file {}: must have one line; make one with: openssl rand -hex 32 > "
+          "FILE",
+          *password_file_);
+    }
+    password = lines[0];
+  }
+  if (password.size() > kMaxStorePasswordBytes) {
+    return InvalidArgument(
+        "the password of the stores has more than {} bytes; choose a shorter one",
+        kMaxStorePasswordBytes);
+  }
+  if (password.empty()) {
+    KV_RETURN_IF_ERROR(CheckNotEmptyVariable("KVASIR_STORE_PASSWORD"));
+    KV_RETURN_IF_ERROR(CheckNotEmptyVariable("KVASIR_STORE_PASSWORD_FILE"));
+  }
+  return password;
+}
+
+// nullptr: blocks travel over TCP. The variables may be meant for other programs, so with them alone a
+// device that cannot be used is no error.
+StatusOr<std::shared_ptr<Rdma>> StoreLoginFlags::OpenRdma() const {
+  const RdmaSettings settings =
+      ChooseRdma(rdma_, UcxVariable("UCX_TLS"), UcxVariable("UCX_NET_DEVICES"));
+  StatusOr<std::shared_ptr<Rdma>> rdma = std::shared_ptr<Rdma>();
+  if (!settings.transports.empty()) {
+    const Status status = CheckRdmaDevices(settings.devices);
+    rdma = status.ok() ? Rdma::Open(settings) : status;
+  }
+  if (!rdma.ok() && !rdma_.empty()) return WithPrefix(rdma.status(), "--rdma");
+  if (!settings.ignored.empty()) {
+    LogLine(
+        "warning: UCX is used only for RDMA, so these are ignored in UCX_TLS and "
+        "UCX_NET_DEVICES: " +
+        settings.ignored);
+  }
+  if (rdma.ok()) return rdma;
+  LogLine(fmt::format("warning: blocks travel over TCP: {}", MessageOf(rdma.status())));
+  return nullptr;
+}
+
+StatusOr<StoreAccess> StoreLoginFlags::Access(std::string_view urls) const {
+  StoreAccess access;
+  KV_ASSIGN_OR_RETURN(access.password, ReadPassword());
+  access.tls = tls_ || !ca_file_.empty();
+  access.ca_file = ca_file_;
+  if (!access.tls) KV_RETURN_IF_ERROR(CheckNotEmptyVariable("KVASIR_STORE_CA"));
+  if (!ca_file_.empty()) {
+    const Status status = TlsContext::ForClient(ca_file_).status();
+    if (!status.ok()) return WithPrefix(status, "--store-ca");
+  }
+  if (urls.starts_with("etcd") || urls.find("node://") != std::string_view::npos) {
+    KV_ASSIGN_OR_RETURN(access.rdma, OpenRdma());
+  } else if (!rdma_.empty()) {
+    return InvalidArgument(
+        "--rdma works only with storage nodes; give --kv-remote node://HOST:PORT");
+  }
+  return access;
+}
+
+StatusOr<NodeDoor> StoreLoginFlags::Door() const {
+  NodeDoor door;
+  KV_ASSIGN_OR_RETURN(door.password, ReadPassword());
+  if (certificate_file_.empty() != key_file_.empty()) {
+    return InvalidArgument("--tls-cert and --tls-key must be given together");
+  }
+  if (certificate_file_.empty()) {
+    KV_RETURN_IF_ERROR(CheckNotEmptyVariable("KVASIR_TLS_CERT"));
+  } else {
+    StatusOr<TlsContext> tls = TlsContext::ForServer(certificate_file_, key_file_);
+    if (!tls.ok()) return WithPrefix(tls.status(), "--tls-cert and --tls-key");
+    door.tls = *std::move(tls);
+  }
+  KV_ASSIGN_OR_RETURN(door.rdma, OpenRdma());
+  return door;
+}
+
+StatusOr<ControlLogin> StoreLoginFlags::Control() const {
+  ControlLogin login;
+  KV_ASSIGN_OR_RETURN(login.password, ReadPassword());
+  login.tls = tls_ || !ca_file_.empty() || !certificate_file_.empty();
+  if (!ca_file_.empty()) {
+    StatusOr<std::string> text = ReadText(ca_file_);
+    if (!text.ok()) return WithPrefix(text.status(), "--store-ca");
+    login.ca = *std::move(text);
+  }
+  if (!certificate_file_.empty()) {
+    KV_ASSIGN_OR_RETURN(login.certificate, ReadText(certificate_file_));
+    KV_ASSIGN_OR_RETURN(login.key, ReadText(key_file_));
+  }
+  return login;
+}
+
+}  // namespace kvasir

@@ -1,0 +1,46 @@
+// StoreLoginFlags: the options for the password, TLS and RDMA between stores and their clients.
+#ifndef KVASIR_APP_CLI_STORE_LOGIN_FLAGS_H_
+#define KVASIR_APP_CLI_STORE_LOGIN_FLAGS_H_
+
+#include <memory>
+#include <optional>
+#include <string>
+#include <string_view>
+
+#include "base/status.h"
+#include "cli/options.h"
+#include "cluster/control.h"
+#include "store/node_session.h"
+#include "store/remote_store.h"
+
+namespace kvasir {
+
+class StoreLoginFlags {
+ public:
+  void RegisterClient(Options& options, const char* group);
+  void RegisterNode(Options& options, const char* group);
+  void RegisterRdma(Options& options, const char* group);
+
+  // For a client of the stores in `urls`. Errors of all three name the option.
+  StatusOr<StoreAccess> Access(std::string_view urls) const;
+  StatusOr<NodeDoor> Door() const;
+  // For either side of the control port.
+  StatusOr<ControlLogin> Control() const;
+
+ private:
+  void RegisterPassword(Options& options, const char* group, const char* description);
+  StatusOr<std::string> ReadPassword() const;
+  StatusOr<std::shared_ptr<Rdma>> OpenRdma() const;
+
+  std::optional<std::string> password_;
+  std::optional<std::string> password_file_;
+  bool tls_ = false;
+  std::string ca_file_;
+  std::string certificate_file_;
+  std::string key_file_;
+  std::string rdma_;
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_APP_CLI_STORE_LOGIN_FLAGS_H_
