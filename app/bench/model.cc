@@ -353,8 +353,8 @@ class BenchModelCommand : public Command {
              limits_.read_gb_s, limits_.int8_gmac_s, limits_.fp32_gmac_s);
     constexpr const char* kRow =
         "{:<10}{:>7}{:>11.1f} tok/s  +-{:3.0f} %{:>9.1f} GB/s {:4.0f} %{:>9.1f} GMAC/s {:4.0f} %\n";
-    const double prefill_gb_s =
-        static_cast<double>(model.weights().step_bytes()) / prefill.timing.median_s * 1e-9;
+    const double prefill_gb_s = static_cast<double>(model.weights().step_bytes(prefill_tokens_)) /
+                                prefill.timing.median_s * 1e-9;
     PrintOut(kRow, "prefill", prefill_tokens_, prefill.tok_s, 50.0 * prefill.timing.spread,
              prefill_gb_s, 100.0 * Share(prefill_gb_s, limits_.read_gb_s), prefill.gmac_s,
              100.0 * Share(prefill.gmac_s, limits_.int8_gmac_s));

@@ -238,6 +238,8 @@ StepCost::Options LoadedModel::cost() const {
       const double per_seen = kInt8PerFloat * static_cast<double>(own.macs_per_seen);
       cost.linear_macs += static_cast<double>(own.matrix_macs) + per_seen * own.max_seen_tokens;
       if (own.max_seen_tokens == 0) cost.attention_macs += per_seen;
+      cost.expert_macs += static_cast<double>(own.expert_macs);
+      cost.chosen_share = std::min(cost.chosen_share, own.chosen_share);
     }
   }
   return cost;

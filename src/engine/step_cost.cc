@@ -1,6 +1,7 @@
 #include "engine/step_cost.h"
 
 #include <algorithm>
+#include <cmath>
 
 #include "base/check.h"
 
@@ -18,8 +19,8 @@ constexpr double kRowShare = 0.1;       // What another row adds to a step of on
 constexpr double kMaxSurprise =
     2.0;  // A single step counts for at most so many times its prediction.
 
-// The shape that is assumed between measured numbers of rows.
-double ShapeOf(uint32_t rows) { return 1.0 + kRowShare * (rows - 1); }
+// Reading a weight from memory takes about as long as so many multiply-accumulates.
+constexpr double kMacsPerRead = 8.0;
 
 // Weight of the newest step in the learned rate of prompt rows beside streams. A step that took longer
 // than predicted delayed running answers, so it counts at once; a faster one counts after about ten steps.
@@ -39,6 +40,22 @@ StepCost::StepCost(const Options& options)
     : options_(options), macs_per_us_(options.initial_macs_per_us) {
   KV_CHECK_GT(options.linear_macs, 0.0);
   KV_CHECK_GT(options.initial_macs_per_us, 0.0);
+}
+
+double StepCost::ExpertsRead(uint32_t rows) const {
+  if (options_.expert_macs == 0.0) return 1.0;
+  return (1.0 - std::pow(1.0 - options_.chosen_share, rows)) / options_.chosen_share;
+}
+
+double StepCost::ShapeOf(uint32_t rows) const {
+  const double in_experts = options_.expert_macs / options_.linear_macs;
+  const double arithmetic = 1.0 + kRowShare * (rows - 1);
+  return arithmetic + in_experts * std::max(0.0, ExpertsRead(rows) - arithmetic);
+}
+
+double StepCost::LinearWork(uint32_t rows) const {
+  const double waiting = std::max(0.0, kMacsPerRead * ExpertsRead(rows) - rows);
+  return rows * options_.linear_macs + waiting * options_.expert_macs;
 }
 
 void StepCost::ObserveDecode(uint32_t rows, TimeUs elapsed_us) {
@@ -89,7 +106,7 @@ double StepCost::PredictDecode(uint32_t rows) const {
 double StepCost::Work(uint32_t rows, uint32_t depth) const {
   const double n = rows;
   // Rows see depth, depth + 1, ..., depth + rows - 1 tokens before them.
-  return n * options_.linear_macs + options_.attention_macs * (n * depth + n * (n - 1) / 2);
+  return LinearWork(rows) + options_.attention_macs * (n * depth + n * (n - 1) / 2);
 }
 
 uint32_t StepCost::RowsWithin(double budget_us, uint32_t depth, uint32_t limit) const {
@@ -116,8 +133,8 @@ void StepCost::ObservePromptsBesideStreams(double work, TimeUs elapsed_us) {
 
 void StepCost::ObservePrompts(double work, uint32_t rows, TimeUs elapsed_us) {
   if (rows < kPromptRows || elapsed_us <= 0 || options_.attention_macs <= 0.0) return;
-  const double r = rows;
-  const double p = std::max(0.0, (work - r * options_.linear_macs) / options_.attention_macs);
+  const double r = LinearWork(rows) / options_.linear_macs;
+  const double p = std::max(0.0, (work - LinearWork(rows)) / options_.attention_macs);
   const double t = static_cast<double>(elapsed_us);
   rr_ = kKept * rr_ + r * r;
   rp_ = kKept * rp_ + r * p;

@@ -15,6 +15,10 @@
 // are the steps that the prediction is for. The share of attention in a row's time is learned from
 // steps that had only prompts.
 //
+// With routed experts, more rows read more of them: 8 rows read 57 of 256 experts if each chooses 8
+// evenly. So another row of a small step is expensive, and a small piece of a prompt costs at least
+// the reading of its experts.
+//
 // Deterministic: a function of what it was told. Thread: one at a time.
 #ifndef KVASIR_ENGINE_STEP_COST_H_
 #define KVASIR_ENGINE_STEP_COST_H_
@@ -32,6 +36,8 @@ class StepCost {
     double linear_macs = 1e8;       // Per row, all layers.
     double attention_macs = 3.5e4;  // Per row and token before it.
     double initial_macs_per_us = 5e4;
+    double expert_macs = 0.0;   // The share of linear_macs in routed experts.
+    double chosen_share = 1.0;  // The share of those experts that one row uses.
   };
   explicit StepCost(const Options& options);
 
@@ -66,6 +72,13 @@ class StepCost {
   double depth_cost() const;
 
  private:
+  // The experts that `rows` rows read, in units of those of one row.
+  double ExpertsRead(uint32_t rows) const;
+  // The time that is assumed for a step without prompts, relative to a step of one row.
+  double ShapeOf(uint32_t rows) const;
+  // The work of prompt rows, without their attention.
+  double LinearWork(uint32_t rows) const;
+
   Options options_;
   std::array<double, kMaxRows + 1> average_us_{};     // By rows; 0: never measured.
   std::array<uint32_t, kMaxRows + 1> count_{};        // By rows: measurements, up to kEnough.

@@ -25,6 +25,16 @@ double Learned(double a, double b, int steps, uint32_t most_depth) {
   return model.depth_cost();
 }
 
+// Each row uses 8 of 256 experts, so 8 rows read 57.4 of them.
+TEST(StepCostExperts, SmallStepsPayForTheExpertsThatTheyRead) {
+  const StepCost dense({kLinear, 0.0, 5e4});
+  const StepCost routed({kLinear, 0.0, 5e4, kLinear, 8.0 / 256});
+  EXPECT_NEAR(routed.PredictDecode(8) / routed.PredictDecode(1), 57.4 / 8, 0.01);
+  EXPECT_NEAR(routed.Work(8, 0) / routed.Work(1, 0), 57.4 / 8, 0.01);
+  EXPECT_LT(routed.RowsWithin(1e5, 0, 512), dense.RowsWithin(1e5, 0, 512) / 4);
+  EXPECT_EQ(routed.Work(512, 0), dense.Work(512, 0));
+}
+
 TEST(StepCostDepth, StartsWithTheOptionsAndLearnsWhatIsMeasured) {
   const double assumed = kAttention / kLinear;
   EXPECT_DOUBLE_EQ(Learned(100, 0, 0, 0), assumed);

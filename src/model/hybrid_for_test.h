@@ -1,4 +1,4 @@
-// Random models with recurrent layers, for tests of runners.
+// Random models with recurrent layers or experts, for tests of runners.
 #ifndef KVASIR_MODEL_HYBRID_FOR_TEST_H_
 #define KVASIR_MODEL_HYBRID_FOR_TEST_H_
 
@@ -29,7 +29,8 @@ inline std::vector<Operation> SmallRecurrentKinds() {
           ShortConvolution{.width = 64, .taps = 3}};
 }
 
-// The layers are `recurrent`, attention, and `recurrent` with a feed-forward network.
+// The layers are `recurrent`, attention, and `recurrent` with a feed-forward network. In place of
+// a recurrent kind there may be experts or a network; then no further network follows.
 class RandomHybrid {
  public:
   static constexpr uint32_t kVocab = 48;
@@ -80,12 +81,13 @@ class RandomHybrid {
     config.layers = {{{{"attn_norm.weight", recurrent}}},
                      {{{"attn_norm.weight", attention}}},
                      {{{"attn_norm.weight", recurrent}, {"ffn_norm.weight", network}}}};
+    if (!config.layers[0].parts[0].State().has_value()) config.layers[2].parts.pop_back();
     return config;
   }
 
   static void WriteTensor(const TensorUse& use, WeightFormat format, Rng& rng, GgufWriter& writer) {
     const uint32_t rows = use.is_vector() ? use.vector_count : use.file_rows;
-    if (use.is_vector()) format = WeightFormat::kF32;
+    if (use.is_vector() || use.name.ends_with("gate_inp.weight")) format = WeightFormat::kF32;
     const float scale = use.is_vector() ? 0.7f : 1.0f / std::sqrt(static_cast<float>(use.cols));
     const size_t row_bytes = FileRowBytes(format, use.cols);
     std::string data(rows * row_bytes, '\0');

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <atomic>
+#include <cmath>
 #include <cstring>
 #include <map>
 #include <string_view>
@@ -95,6 +96,8 @@ class WeightsLoader {
         continue;
       }
       if (use.first_row == 0) whole = Matrix(use.name);
+      if (use.read_share < 1.0)
+        weights_.expert_bytes_[use.read_share] += kvasir::PackedBytes(whole);
       KV_CHECK_EQ(use.first_row % kPanelRows, 0u);  // Widths are multiples of 16.
       PackedMatrix& piece = placed.matrices[use.role] = whole;
       piece.rows = use.rows;
@@ -107,6 +110,7 @@ class WeightsLoader {
 
   void LayOut() {
     weights_.parts_.clear();
+    weights_.expert_bytes_.clear();
     const bool embeds_layers = config_.Largest<LayerEmbedding>(&LayerEmbedding::width) != 0;
     if (embeds_layers) {
       weights_.layer_embedding_.projection = Matrix(LayerEmbedding::kProjectionTensor);
@@ -137,9 +141,9 @@ class WeightsLoader {
         HeadSketch::Create(HeadTensor().bytes, head.rows, head.cols, channels);
     if (!sketch.ok()) return;
     const size_t head_bytes = head.panel_count() * PackedPanelBytes(head.format, head.cols);
-    const size_t greedy_bytes = weights_.step_bytes_ - head_bytes + sketch->bytes();
+    const size_t greedy_bytes = weights_.step_bytes() - head_bytes + sketch->bytes();
     const double gain =
-        static_cast<double>(weights_.step_bytes_) / static_cast<double>(greedy_bytes);
+        static_cast<double>(weights_.step_bytes()) / static_cast<double>(greedy_bytes);
     if (gain < kLeastSketchGain && options_.head_sketch == Sketch::kIfUseful) return;
     weights_.head_sketch_.emplace(*std::move(sketch));
   }
@@ -248,6 +252,14 @@ std::vector<BoundPart> Weights::Bind(const ModelConfig& config) const {
   KV_CHECK_EQ(bound.size(), parts_.size());
   bound[keeping].keeps_last = true;
   return bound;
+}
+
+size_t Weights::step_bytes(uint32_t rows) const {
+  double unread = 0.0;
+  for (const auto& [share, bytes] : expert_bytes_) {
+    unread += std::pow(1.0 - share, rows) * static_cast<double>(bytes);
+  }
+  return step_bytes_ - static_cast<size_t>(unread);
 }
 
 bool Weights::has_float_matrices() const {

@@ -11,6 +11,7 @@
 #include <cstddef>
 #include <cstdint>
 #include <functional>
+#include <map>
 #include <memory>
 #include <optional>
 #include <span>
@@ -114,8 +115,9 @@ class Weights {
   // Some matrix multiplies floats, not their int8 form.
   bool has_float_matrices() const;
 
-  // Bytes that a decode step of one sequence reads: all matrices of the layers and the head.
-  size_t step_bytes() const { return step_bytes_; }
+  // Bytes that a decode step of `rows` rows reads: the matrices of the layers and the head. Experts
+  // count as if each row chose them evenly at random.
+  size_t step_bytes(uint32_t rows = 1) const;
   // Multiply-accumulates of a token in the head.
   uint64_t head_macs() const { return uint64_t{head_.rows} * head_.cols; }
 
@@ -135,7 +137,8 @@ class Weights {
   PackedMatrix head_;
   std::span<const float> output_norm_;
   std::optional<HeadSketch> head_sketch_;
-  size_t step_bytes_ = 0;
+  size_t step_bytes_ = 0;                  // With all experts.
+  std::map<double, size_t> expert_bytes_;  // By the share of them that one row reads.
   Digest digest_{};
 };
 

@@ -10,6 +10,7 @@
 #include "kernels/rows/logits_row.h"
 #include "kernels/rows/row_ops.h"
 #include "kv/kv_cache.h"
+#include "model/hybrid_for_test.h"
 #include "tests/golden/golden_model.h"
 
 namespace {
@@ -116,6 +117,24 @@ void ExpectNoAllocation(const char* file_name) {
 
 TEST(SteadyDecodeAllocation, SmolLm2) { ExpectNoAllocation(kSmolLm2); }
 TEST(SteadyDecodeAllocation, Gemma3) { ExpectNoAllocation(kGemma3); }
+
+TEST(SteadyDecodeAllocation, Experts) {
+  const Routing routing = {8, 3, ExpertScoring::kSigmoid, 4, 2};
+  const RandomHybrid model(Experts{.routing = routing, .width = 32, .shared_width = 64},
+                           WeightFormat::kQ8_0);
+  WorkerTeam team(2);
+  const auto runner = model.Runner(team, 1);
+  const PlainKv kv(runner->kv_memory(), 0, RandomHybrid::kContext);
+  const std::vector<TokenId> text = RandomHybrid::Text(1, RandomHybrid::kContext);
+  Batch batch;
+  batch.sequences.resize(1);
+  const uint64_t before = allocation_count.load();
+  for (uint32_t start = 0, count = 1; count <= 64; start += count, count *= 2) {
+    batch.sequences[0] = {std::span(text).subspan(start, count), start, count - 1, kv.view(start)};
+    runner->Run(batch);
+  }
+  EXPECT_EQ(allocation_count.load() - before, 0u);
+}
 
 }  // namespace
 }  // namespace kvasir

@@ -109,6 +109,17 @@ uint32_t FirstTile(const Activations& x, uint32_t row_block) {
 
 }  // namespace
 
+size_t PackedBytes(const PackedMatrix& matrix) {
+  return matrix.panel_count() * PackedPanelBytes(matrix.format, matrix.cols);
+}
+
+PackedMatrix MatrixRows(const PackedMatrix& matrix, uint32_t first_row, uint32_t rows) {
+  KV_CHECK_EQ(first_row % kPanelRows, 0u);
+  KV_CHECK_LE(first_row + rows, matrix.rows);
+  const size_t offset = first_row / kPanelRows * PackedPanelBytes(matrix.format, matrix.cols);
+  return {matrix.format, rows, matrix.cols, matrix.bytes + offset};
+}
+
 size_t ActivationBytes(uint32_t rows, uint32_t cols) {
   return size_t{rows} * (cols / kBlockValues) * matmul::kRecordBytes;
 }
@@ -136,6 +147,24 @@ void QuantizeRows(const float* x, size_t x_stride, uint32_t cols, uint32_t row_b
     std::byte* const record = activations.quantized + place.offset + first_block * place.step;
     ActiveKernels().quantize_row(x, cols / kBlockValues, place.step,
                                  reinterpret_cast<unsigned char*>(record));
+  }
+}
+
+void GatherRows(const Activations& from, std::span<const uint32_t> rows, std::byte* quantized,
+                float* values) {
+  const matmul::TileSplit from_split = SplitOf(from.rows);
+  const matmul::TileSplit to_split = SplitOf(static_cast<uint32_t>(rows.size()));
+  const size_t cols = from.cols;
+  for (uint32_t i = 0; i < rows.size(); ++i) {
+    KV_CHECK_LT(rows[i], from.rows);
+    const RecordPlace source = RecordsOf(from_split, rows[i], from.cols);
+    const RecordPlace target = RecordsOf(to_split, i, from.cols);
+    const std::byte* const records = from.quantized + source.offset;
+    for (size_t block = 0; block < cols / kBlockValues; ++block) {
+      std::memcpy(quantized + target.offset + block * target.step, records + block * source.step,
+                  matmul::kRecordBytes);
+    }
+    if (values != nullptr) std::copy_n(from.values + rows[i] * cols, cols, values + i * cols);
   }
 }
 

@@ -36,6 +36,11 @@ struct PackedMatrix {
 
 // Bytes of one panel, a multiple of 64; a matrix takes panel_count() of them.
 size_t PackedPanelBytes(WeightFormat format, uint32_t cols);
+size_t PackedBytes(const PackedMatrix& matrix);
+
+// Rows [first_row, first_row + rows) as a matrix of their own, such as one expert.
+// REQUIRES: they lie within the matrix, and first_row is a multiple of kPanelRows.
+PackedMatrix MatrixRows(const PackedMatrix& matrix, uint32_t first_row, uint32_t rows);
 
 // Repacks panels [panel_begin, panel_end) of a file-form matrix. `file` holds all rows, contiguous;
 // `packed` is the whole packed matrix. Disjoint ranges may run on several threads.
@@ -74,6 +79,11 @@ void QuantizeBlocks(std::span<const float> x, uint32_t row, uint32_t first_block
 // x + (row - row_begin) * x_stride.
 void QuantizeRows(const float* x, size_t x_stride, uint32_t cols, uint32_t row_begin,
                   uint32_t row_end, uint32_t first_block, const Activations& activations);
+
+// Copies some rows of `from`, so that `quantized` and `values` are Activations of rows.size() rows.
+// `values` may be null; then the floats are not read.
+void GatherRows(const Activations& from, std::span<const uint32_t> rows, std::byte* quantized,
+                float* values);
 
 enum class Store : uint8_t {
   kAssign,  // out = result

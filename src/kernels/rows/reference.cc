@@ -1,4 +1,5 @@
 // The slow twins of kernels/rows/row_ops.h: the definitions in double precision.
+#include <algorithm>
 #include <cmath>
 
 #include "base/check.h"
@@ -29,16 +30,20 @@ void RopeReference(std::span<double> head, std::span<const double> cosine,
   }
 }
 
+double ActivationReference(Activation activation, double gate, double up) {
+  if (activation == Activation::kSilu) return gate / (1 + std::exp(-gate)) * up;
+  if (activation == Activation::kSquaredRelu) return up < 0 ? 0 : up * up;
+  if (activation == Activation::kClampedSilu) {
+    const double g = std::min(gate, 7.0);
+    return g / (1 + std::exp(-1.702 * g)) * (std::clamp(up, -7.0, 7.0) + 1);
+  }
+  const double inner = std::sqrt(2.0 / M_PI) * (gate + 0.044715 * gate * gate * gate);
+  return 0.5 * gate * (1 + std::tanh(inner)) * up;
+}
+
 void GatedActivationReference(Activation activation, std::span<const float> gate,
                               std::span<const float> up, std::span<double> out) {
-  const double root_2_over_pi = 0.79788456080286535588;
-  for (size_t c = 0; c < out.size(); ++c) {
-    const double g = gate[c];
-    const double act = activation == Activation::kSilu
-                           ? g / (1 + std::exp(-g))
-                           : 0.5 * g * (1 + std::tanh(root_2_over_pi * (g + 0.044715 * g * g * g)));
-    out[c] = act * up[c];
-  }
+  for (size_t c = 0; c < out.size(); ++c) out[c] = ActivationReference(activation, gate[c], up[c]);
 }
 
 double SoftCapReference(double x, double cap) { return cap * std::tanh(x / cap); }

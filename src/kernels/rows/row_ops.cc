@@ -134,7 +134,10 @@ void GatedActivation(Activation activation, std::span<const float> gate, std::sp
   KV_CHECK_EQ(gate.size(), out.size());
   KV_CHECK_EQ(up.size(), out.size());
   const RowOpsTable& ops = ActiveRowOps();
-  const auto apply = activation == Activation::kSilu ? ops.silu_gate : ops.gelu_gate;
+  const auto apply = activation == Activation::kSilu          ? ops.silu_gate
+                     : activation == Activation::kGeluTanh    ? ops.gelu_gate
+                     : activation == Activation::kClampedSilu ? ops.clamped_silu_gate
+                                                              : ops.squared_relu;
   apply(gate.data(), up.data(), out.data(), out.size());
 }
 
@@ -148,6 +151,11 @@ void SoftCap(std::span<float> x, float cap) {
 void Add(std::span<float> x, std::span<const float> y) {
   KV_CHECK_EQ(x.size(), y.size());
   ActiveRowOps().add(x.data(), y.data(), x.size());
+}
+
+void AddScaled(std::span<float> x, float factor, std::span<const float> y) {
+  KV_CHECK_EQ(x.size(), y.size());
+  ActiveRowOps().add_scaled(x.data(), factor, y.data(), x.size());
 }
 
 uint16_t HalfFromFloat(float value) { return HalfOfFloat(value); }

@@ -50,17 +50,24 @@ void RopeFrequencies(double base, std::span<double> out);
 void RopeTable(uint32_t position, std::span<const double> frequencies, std::span<float> cosine,
                std::span<float> sine, double magnitude = 1.0);
 
-// out[c] = act(gate[c]) * up[c]; act is SiLU or the tanh form of GELU. out may be gate or up.
-// Absolute error <= 1e-6 * (1 + |out|).
-enum class Activation : uint8_t { kSilu, kGeluTanh };
+// The activation of a feed-forward network:
+//   kSilu, kGeluTanh  out = act(gate) * up, with SiLU or the tanh form of GELU
+//   kClampedSilu      out = g * sigmoid(1.702 g) * (u + 1), where g is gate, at most 7, and u is up,
+//                     within -7 to 7 (gpt-oss, arXiv:2508.10925)
+//   kSquaredRelu      out = max(up, 0)^2; gate is not read
+// out may be gate or up. Absolute error <= 1e-6 * (1 + |out|).
+enum class Activation : uint8_t { kSilu, kGeluTanh, kClampedSilu, kSquaredRelu };
+constexpr bool HasGate(Activation activation) { return activation != Activation::kSquaredRelu; }
 void GatedActivation(Activation activation, std::span<const float> gate, std::span<const float> up,
                      std::span<float> out);
+double ActivationReference(Activation activation, double gate, double up);
 void GatedActivationReference(Activation activation, std::span<const float> gate,
                               std::span<const float> up, std::span<double> out);
 
-// x[c] *= factor;  x[c] += y[c].
+// x[c] *= factor;  x[c] += y[c];  x[c] += factor * y[c], rounded once.
 void Scale(std::span<float> x, float factor);
 void Add(std::span<float> x, std::span<const float> y);
+void AddScaled(std::span<float> x, float factor, std::span<const float> y);
 
 // x[c] = cap * tanh(x[c] / cap): the results lie in (-cap, cap). Not exactly monotone: the
 // result of a value may be two units in the last place below that of a smaller value. REQUIRES:

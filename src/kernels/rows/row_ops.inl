@@ -100,6 +100,19 @@ void GeluGateRow(const float* gate, const float* up, float* out, size_t count) {
   });
 }
 
+// Min and Max return their second argument if that is NaN.
+void ClampedSiluGateRow(const float* gate, const float* up, float* out, size_t count) {
+  Map2(gate, up, out, count, [](V g, V u) {
+    g = Min(Set1(7.0f), g);
+    u = Max(Set1(-7.0f), Min(Set1(7.0f), u));
+    return Mul(Mul(g, Logistic(Mul(g, Set1(1.702f)))), Add(u, Set1(1.0f)));
+  });
+}
+
+void SquaredReluRow(const float* /*gate*/, const float* up, float* out, size_t count) {
+  Map2(up, up, out, count, [](V u, V) { return Mul(Max(Zero(), u), Max(Zero(), u)); });
+}
+
 void ScaleRow(float* x, float factor, size_t count) {
   const V f = Set1(factor);
   Map2(x, x, x, count, [f](V v, V) { return Mul(v, f); });
@@ -113,6 +126,11 @@ void SoftCapRow(float* x, float cap, size_t count) {
 
 void AddRow(float* x, const float* y, size_t count) {
   Map2(x, y, x, count, [](V a, V b) { return Add(a, b); });
+}
+
+void AddScaledRow(float* x, float factor, const float* y, size_t count) {
+  const V f = Set1(factor);
+  Map2(x, y, x, count, [f](V a, V b) { return Fma(f, b, a); });
 }
 
 void ExpRow(const float* x, float* out, size_t count) {
@@ -244,9 +262,12 @@ constexpr RowOpsTable kTable = {
     .rope_halves = RopeHalvesHead,
     .silu_gate = SiluGateRow,
     .gelu_gate = GeluGateRow,
+    .clamped_silu_gate = ClampedSiluGateRow,
+    .squared_relu = SquaredReluRow,
     .scale = ScaleRow,
     .soft_cap = SoftCapRow,
     .add = AddRow,
+    .add_scaled = AddScaledRow,
     .exp = ExpRow,
     .half_from_float = HalfFromFloatRow,
     .float_from_half = FloatFromHalfRow,

@@ -191,7 +191,8 @@ TEST_F(RowOpsTest, GatedActivationFollowsItsTwin) {
     for (size_t c = 0; c < size; c += 3) gate[c] *= 1e-4f;
     for (size_t c = 1; c < size; c += 9) gate[c] *= 20;
     const std::vector<float> up = RandomRow(rng, size, 2);
-    for (const Activation act : {Activation::kSilu, Activation::kGeluTanh}) {
+    for (const Activation act : {Activation::kSilu, Activation::kGeluTanh, Activation::kClampedSilu,
+                                 Activation::kSquaredRelu}) {
       std::vector<double> expected(size);
       GatedActivationReference(act, gate, up, expected);
       const auto got = SameOnEveryIsa("GatedActivation", [&] {
@@ -207,7 +208,7 @@ TEST_F(RowOpsTest, GatedActivationFollowsItsTwin) {
       for (size_t c = 0; c < size; ++c) {
         ASSERT_NEAR(got[c], expected[c], 1e-6 * (1 + std::abs(expected[c]))) << gate[c];
         // Near zero the digits are kept too: act(g) is close to g / 2.
-        if (std::abs(gate[c]) < 1e-2f) {
+        if (HasGate(act) && std::abs(gate[c]) < 1e-2f) {
           ASSERT_NEAR(got[c] / expected[c], 1, 1e-6) << gate[c];
         }
       }

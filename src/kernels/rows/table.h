@@ -19,9 +19,12 @@ struct RowOpsTable {
   void (*rope_halves)(float* head, const float* cosine, const float* sine, size_t pairs);
   void (*silu_gate)(const float* gate, const float* up, float* out, size_t count);
   void (*gelu_gate)(const float* gate, const float* up, float* out, size_t count);
+  void (*clamped_silu_gate)(const float* gate, const float* up, float* out, size_t count);
+  void (*squared_relu)(const float* gate, const float* up, float* out, size_t count);
   void (*scale)(float* x, float factor, size_t count);
   void (*soft_cap)(float* x, float cap, size_t count);
   void (*add)(float* x, const float* y, size_t count);
+  void (*add_scaled)(float* x, float factor, const float* y, size_t count);
   void (*exp)(const float* x, float* out, size_t count);
   void (*half_from_float)(const float* x, uint16_t* out, size_t count);
   void (*float_from_half)(const uint16_t* x, float* out, size_t count);

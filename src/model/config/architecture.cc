@@ -12,6 +12,11 @@ namespace kvasir {
 extern const Architecture kLlama;
 extern const Architecture kQwen2;
 extern const Architecture kQwen3;
+extern const Architecture kQwen3Moe;
+extern const Architecture kGraniteMoe;
+extern const Architecture kGptOss;
+extern const Architecture kGlm4Moe;
+extern const Architecture kMiniMaxM2;
 extern const Architecture kGemma2;
 extern const Architecture kGemma3;
 extern const Architecture kPhi3;
@@ -24,9 +29,10 @@ extern const Architecture kQwen35;
 
 namespace {
 
-constexpr std::array kArchitectures = {&kLlama,    &kQwen2,   &kQwen3,   &kGemma2,
-                                       &kGemma3,   &kPhi3,    &kGranite, &kSmolLm3,
-                                       &kMistral3, &kQwen3Vl, &kLfm2,    &kQwen35};
+constexpr std::array kArchitectures = {&kLlama,   &kQwen2,    &kQwen3,    &kGemma2,     &kGemma3,
+                                       &kPhi3,    &kGranite,  &kSmolLm3,  &kMistral3,   &kQwen3Vl,
+                                       &kLfm2,    &kQwen35,   &kQwen3Moe, &kGraniteMoe, &kGptOss,
+                                       &kGlm4Moe, &kMiniMaxM2};
 
 // [layer_count] The values of a key that is one width for all layers, or a list with one for each.
 // Those in a list are at least `least`.
@@ -142,6 +148,13 @@ StatusOr<CommonConfig> ReadCommonConfig(const GgufFile& file, std::string_view a
   KV_ASSIGN_OR_RETURN(const std::string_view name, file.GetStringOr("general.name", ""));
   model.name = name;
   KV_ASSIGN_OR_RETURN(common.sizes, ReadLayerSizes(file, architecture, hybrid));
+  KV_ASSIGN_OR_RETURN(const uint64_t drafts, file.GetUintOr(key("nextn_predict_layers"), 0));
+  if (drafts >= common.sizes.size()) {
+    return Unsupported(*file.FindEntry(key("nextn_predict_layers")),
+                       "a file with nothing but layers for drafts");
+  }
+  model.draft_layer_count = static_cast<uint32_t>(drafts);
+  common.sizes.resize(common.sizes.size() - drafts);
   KV_ASSIGN_OR_RETURN(model.d_model, ReadSize(file, key("embedding_length"), kMaxWidth));
   KV_ASSIGN_OR_RETURN(model.context_length, ReadSize(file, key("context_length"), kMaxContext));
   std::string eps_key = key("attention.layer_norm_rms_epsilon");

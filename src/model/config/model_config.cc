@@ -139,6 +139,13 @@ Status CheckTensor(const GgufFile& file, const TensorUse& expected) {
   return OkStatus();
 }
 
+bool BelongsToDraftLayer(std::string_view tensor, const ModelConfig& config) {
+  for (uint32_t i = 0; i < config.draft_layer_count; ++i) {
+    if (tensor.starts_with(LayerTensorName(config.layer_count() + i, ""))) return true;
+  }
+  return false;
+}
+
 // Refuses tensors that would have to be applied but are not expected: any tensor of a layer, and
 // biases or RoPE divisors anywhere.
 Status RefuseOtherTensors(const GgufFile& file, const ModelConfig& config) {
@@ -150,6 +157,7 @@ Status RefuseOtherTensors(const GgufFile& file, const ModelConfig& config) {
     const bool is_layer = StartsWith(name, "blk.") && !name.ends_with("attn_rot_embd.weight");
     if (!is_bias && !is_rope && !is_layer) continue;
     if (std::binary_search(expected.begin(), expected.end(), name)) continue;
+    if (BelongsToDraftLayer(name, config)) continue;
     const std::string_view what = is_bias   ? "a bias"
                                   : is_rope ? "RoPE with a factor per dimension"
                                             : "this part of a layer";

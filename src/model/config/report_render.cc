@@ -136,6 +136,13 @@ void AddConfig(const ModelConfig& config, Lines& lines) {
     const std::string_view label = phrases.first_label();
     lines.Add(label, phrases.TakeJoined(label));
   }
+  if (config.Largest<Experts>(&Experts::width) != 0) {
+    uint64_t used = uint64_t{config.vocab_size} * config.d_model;
+    for (const Layer& layer : config.layers) {
+      for (const Part& part : layer.parts) used += part.Cost(config.d_model).matrix_macs;
+    }
+    lines.Add("active", fmt::format("{} parameters for each token", Grouped(used)));
+  }
   const std::string full_layers = FullLayersText(config);
   if (!full_layers.empty() && WindowKvBytesPerToken(config, KvType::kF16) > 0) {
     lines.Add("full layers", full_layers);

@@ -10,6 +10,7 @@
 
 #include "kernels/matmul/matmul.h"
 #include "model/config/model_config.h"
+#include "model/cpu/gate_up.h"
 #include "model/cpu/step.h"
 #include "model/cpu/stream.h"
 #include "model/scratch_layout.h"
@@ -31,19 +32,6 @@ class CpuFeedForward {
   void Run(int worker, const FeedForward& network, const BoundPart& part, const Activations& input);
 
  private:
-  struct WorkerBuffers {
-    float* gate = nullptr;
-    float* up = nullptr;
-  };
-  // Some blocks of 32 columns, in one block of rows.
-  struct Claim {
-    uint32_t row_block;
-    uint32_t begin;
-    uint32_t end;
-  };
-
-  void GateUp(int worker, const FeedForward& network, const BoundPart& part,
-              const Activations& input, Claim claim);
   Activations Activated(const FeedForward& network) const {
     return {step_.rows(), network.width, activated_, activated_q_};
   }
@@ -54,7 +42,7 @@ class CpuFeedForward {
   const bool float_inputs_;           // Some matrix multiplies floats, not their int8 form.
   float* activated_ = nullptr;        // [rows, width], if float_inputs_
   std::byte* activated_q_ = nullptr;  // Its int8 form.
-  std::vector<WorkerBuffers> own_;    // [workers]
+  std::vector<CpuGateUp> own_;        // [workers]
 };
 
 }  // namespace kvasir

@@ -18,6 +18,7 @@ CpuModelRunner::CpuModelRunner(ModelConfig config, const Weights& weights, KvMem
       recurrent_(config_, parts_, kv_, step_, stream_),
       attention_(config_, kv_, step_, stream_),
       feed_forward_(config_, weights, step_, stream_),
+      experts_(config_, weights, step_, stream_),
       layer_embedding_(config_, weights, step_, stream_),
       head_(config_, weights, step_, stream_) {}
 
@@ -43,6 +44,7 @@ size_t CpuModelRunner::LayOut(std::byte* base) {
   recurrent_.LayOut(scratch);
   attention_.LayOut(scratch);
   feed_forward_.LayOut(scratch);
+  experts_.LayOut(scratch);
   layer_embedding_.LayOut(scratch);
   head_.LayOut(scratch);
   for (int worker = 0; worker < step_.team().worker_count(); ++worker) {
@@ -50,6 +52,7 @@ size_t CpuModelRunner::LayOut(std::byte* base) {
     stream_.LayOutWorker(worker, scratch);
     recurrent_.LayOutWorker(worker, scratch);
     feed_forward_.LayOutWorker(worker, scratch);
+    experts_.LayOutWorker(worker, scratch);
     attention_.LayOutWorker(worker, scratch);
     layer_embedding_.LayOutWorker(worker, scratch);
   }

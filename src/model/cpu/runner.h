@@ -17,6 +17,7 @@
 #include "base/worker_team.h"
 #include "kernels/rows/logits_row.h"
 #include "model/cpu/attention.h"
+#include "model/cpu/experts.h"
 #include "model/cpu/feed_forward.h"
 #include "model/cpu/head.h"
 #include "model/cpu/layer_embedding.h"
@@ -74,6 +75,7 @@ class CpuModelRunner : public ModelRunner {
   CpuRecurrent& UnitFor(const Recurrent auto&) { return recurrent_; }
   CpuAttention& UnitFor(const Attention&) { return attention_; }
   CpuFeedForward& UnitFor(const FeedForward&) { return feed_forward_; }
+  CpuExperts& UnitFor(const Experts&) { return experts_; }
   CpuLayerEmbedding& UnitFor(const LayerEmbedding&) { return layer_embedding_; }
 
   const ModelConfig config_;
@@ -85,6 +87,7 @@ class CpuModelRunner : public ModelRunner {
   CpuRecurrent recurrent_;
   CpuAttention attention_;
   CpuFeedForward feed_forward_;
+  CpuExperts experts_;
   CpuLayerEmbedding layer_embedding_;
   CpuHead head_;
   StepCounters last_step_;

@@ -110,6 +110,14 @@ Activations CpuStream::Normalize(int worker, StepPhase phase, const BoundPart* b
   return Normed(worker, rows);
 }
 
+void CpuStream::Join(uint32_t row, uint32_t first_col, std::span<const float> values) {
+  if (keeps_branches_) {
+    std::copy(values.begin(), values.end(), RowOf(branch_, row, width_) + first_col);
+  } else {
+    Add({RowOf(x_, row, width_) + first_col, values.size()}, values);
+  }
+}
+
 void CpuStream::AddProduct(int worker, StepPhase phase, const PackedMatrix& matrix,
                            const Activations& input, std::span<const float> bias) {
   const CpuStep::Product product = {&matrix, keeps_branches_ ? branch_ : x_, width_,

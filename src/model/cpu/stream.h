@@ -37,6 +37,8 @@ class CpuStream {
   // The last phase of a part: the product that joins x.
   void AddProduct(int worker, StepPhase phase, const PackedMatrix& matrix, const Activations& input,
                   std::span<const float> bias = {});
+  // In place of AddProduct: some columns of the part's result for one row.
+  void Join(uint32_t row, uint32_t first_col, std::span<const float> values);
 
   // The pieces of Normalize. NormalizeRow returns the worker's own buffer, which its next call
   // overwrites. SetNormed makes `values` a row of Normed; as floats too if `with_floats`.

@@ -1,6 +1,6 @@
-// FeedForward: the kind of part that is a dense, gated feed-forward network.
+// FeedForward: the kind of part that is a dense feed-forward network.
 //
-//   result = (activation(h Wgate) * (h Wup)) Wdown
+//   result = (activation(h Wgate) * (h Wup)) Wdown,  or activation(h Wup) Wdown if it has no gate
 //
 // layers/part.h says what the methods are for. Source: Shazeer 2020, arXiv:2002.05202.
 #ifndef KVASIR_MODEL_LAYERS_FEED_FORWARD_H_
@@ -17,6 +17,8 @@
 #include "model/layers/statements.h"
 
 namespace kvasir {
+
+ModelSetting::Choice ActivationChoice(Activation activation);
 
 struct FeedForward {
   static constexpr std::string_view kKind = "feed-forward";

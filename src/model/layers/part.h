@@ -31,6 +31,7 @@
 #include "kv/layout.h"
 #include "model/layers/attention.h"
 #include "model/layers/delta_rule.h"
+#include "model/layers/experts.h"
 #include "model/layers/feed_forward.h"
 #include "model/layers/layer_embedding.h"
 #include "model/layers/mamba2.h"
@@ -39,8 +40,8 @@
 
 namespace kvasir {
 
-using Operation =
-    std::variant<Attention, FeedForward, LayerEmbedding, DeltaRule, Mamba2, ShortConvolution>;
+using Operation = std::variant<Attention, FeedForward, Experts, LayerEmbedding, DeltaRule, Mamba2,
+                               ShortConvolution>;
 
 // A kind that keeps a state. The weights of its convolution have the role kConvolution.
 template <typename Kind>

@@ -49,6 +49,7 @@ struct TensorUse {
   uint32_t first_row = 0;  // The role has rows [first_row, first_row + rows) of it.
   uint32_t rows = 0;
   uint32_t vector_count = 1;  // A tensor may hold several vectors, which are read as one span.
+  double read_share = 1.0;    // The share of the rows that one token reads: those of its experts.
 
   bool is_vector() const { return file_rows == 0; }
 };
@@ -71,6 +72,10 @@ class TensorList {
     out_.back().vector_count = count;
   }
   void Matrix(uint32_t role, uint32_t rows, uint32_t cols) { Fused(role, {{role, rows}}, cols); }
+  void PartlyRead(uint32_t role, uint32_t rows, uint32_t cols, double share) {
+    Matrix(role, rows, cols);
+    out_.back().read_share = share;
+  }
   // One matrix of the file, with the name of `role`, whose rows serve several roles in turn.
   void Fused(uint32_t role, std::initializer_list<Rows> pieces, uint32_t cols);
 
@@ -86,6 +91,8 @@ struct PartCost {
   uint64_t keeping_macs = 0;     // The share of matrix_macs that computes what the cache keeps.
   uint64_t macs_per_seen = 0;    // For each token that this one looks at.
   uint32_t max_seen_tokens = 0;  // 0: no limit.
+  uint64_t expert_macs = 0;      // The share of matrix_macs in routed experts.
+  double chosen_share = 1.0;     // The share of those experts that a token uses.
 };
 
 // A value that changes what a model computes.

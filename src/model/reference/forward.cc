@@ -12,6 +12,7 @@
 #include "kernels/weights/format.h"
 #include "model/reference/matmul.h"
 #include "model/reference/recurrent.h"
+#include "model/reference/routing.h"
 
 namespace kvasir {
 namespace {
@@ -51,12 +52,6 @@ void RopeInPlace(std::span<double> head, size_t position, std::span<const double
 
 double Capped(double value, double cap) {
   return cap == 0.0 ? value : cap * std::tanh(value / cap);
-}
-
-double Activate(Activation activation, double x) {
-  if (activation == Activation::kSilu) return x / (1.0 + std::exp(-x));
-  const double inner = std::sqrt(2.0 / M_PI) * (x + 0.044715 * x * x * x);
-  return 0.5 * x * (1.0 + std::tanh(inner));
 }
 
 // Columns [first, first + count) of every `period` columns.
@@ -163,15 +158,19 @@ class ReferenceModel::Pass {
     return *found;
   }
 
+  GgufTensor RowsOf(std::string_view name, uint32_t first_row, uint32_t rows) const {
+    GgufTensor part = Tensor(name);
+    const size_t row_bytes = part.bytes.size() / part.rows();
+    part.bytes = part.bytes.subspan(first_row * row_bytes, rows * row_bytes);
+    part.dims[1] = rows;
+    part.dims[2] = part.dims[3] = 1;
+    return part;
+  }
+
   Rows Times(const TiledRows& x, uint32_t role) const {
     const TensorUse& at = Use(role);
-    GgufTensor part = Tensor(at.name);
-    const size_t row_bytes = part.bytes.size() / part.rows();
-    part.bytes = part.bytes.subspan(at.first_row * row_bytes, at.rows * row_bytes);
-    part.dims[1] = at.rows;
-    part.dims[2] = part.dims[3] = 1;
     Rows out;
-    ReferenceMatMul(part, x, threads_, out);
+    ReferenceMatMul(RowsOf(at.name, at.first_row, at.rows), x, threads_, out);
     return out;
   }
 
@@ -217,8 +216,8 @@ class ReferenceModel::Pass {
     Rows gate = Times(h, LayerEmbedding::kGate);
     for (size_t r = 0; r < gate.size(); ++r) {
       for (size_t c = 0; c < shape.width; ++c) {
-        gate[r][c] = Activate(Activation::kGeluTanh, gate[r][c]) *
-                     layer_embeddings_[r][size_t{layer_} * shape.width + c];
+        gate[r][c] = ActivationReference(Activation::kGeluTanh, gate[r][c],
+                                         layer_embeddings_[r][size_t{layer_} * shape.width + c]);
       }
     }
     return Times(Tiled(gate), LayerEmbedding::kOutput);
@@ -409,15 +408,93 @@ class ReferenceModel::Pass {
     for (size_t i = 0; i < seen; ++i) scores[i * kReferenceLanes + lane] /= sum;
   }
 
-  Rows Compute(const FeedForward& network, const TiledRows& h) const {
-    Rows gate = Times(h, FeedForward::kGate);
-    const Rows up = Times(h, FeedForward::kUp);
-    ForEachOnThreads(gate.size(), threads_, [&](size_t r) {
-      for (size_t c = 0; c < gate[r].size(); ++c) {
-        gate[r][c] = Activate(network.activation, gate[r][c]) * up[r][c];
+  // Without a gate, `gate` is not read.
+  Rows Activated(Activation activation, const Rows& gate, Rows up) const {
+    ForEachOnThreads(up.size(), threads_, [&](size_t r) {
+      for (size_t c = 0; c < up[r].size(); ++c) {
+        up[r][c] = ActivationReference(activation, HasGate(activation) ? gate[r][c] : 0, up[r][c]);
       }
     });
-    return Times(Tiled(gate), FeedForward::kDown);
+    return up;
+  }
+
+  Rows Compute(const FeedForward& network, const TiledRows& h) const {
+    const Rows gate = HasGate(network.activation) ? Times(h, FeedForward::kGate) : Rows();
+    return Times(Tiled(Activated(network.activation, gate, Times(h, FeedForward::kUp))),
+                 FeedForward::kDown);
+  }
+
+  Rows ComputeExpert(const Experts& experts, uint32_t expert, const TiledRows& h) const {
+    const auto times = [&](const TiledRows& x, const Experts::Slice& slice, uint32_t bias_role) {
+      Rows out;
+      ReferenceMatMul(RowsOf(Use(slice.role).name, slice.first_row, slice.rows), x, threads_, out);
+      if (!experts.biases || expert == experts.shared_expert()) return out;
+      std::vector<float> bias(slice.rows);
+      DequantizeRow(WeightFormat::kF32, RowsOf(Use(bias_role).name, expert, 1).bytes, bias);
+      AddTo(out, 1.0, Rows(out.size(), {bias.begin(), bias.end()}));
+      return out;
+    };
+    const Experts::Matrices at = experts.MatricesOf(expert, config_.d_model);
+    const Rows gate = HasGate(experts.activation) ? times(h, at.gate, Experts::kGateBias) : Rows();
+    const Rows activated = Activated(experts.activation, gate, times(h, at.up, Experts::kUpBias));
+    return times(Tiled(activated), at.down, Experts::kDownBias);
+  }
+
+  Rows NormedStream(uint32_t norm_role) const {
+    Rows rows = x_;
+    Normalize(rows, Use(norm_role).name);
+    return rows;
+  }
+
+  // [positions][experts] 0 for the experts that a position does not use.
+  Rows ExpertWeights(const Experts& experts) const {
+    Rows input = NormedStream(experts.beside_dense ? uint32_t{Experts::kRouterNorm} : kNormRole);
+    if (experts.beside_dense) ScaleRows(input, 1.0 / std::sqrt(config_.d_model));
+    Rows weights = Times(Tiled(input), Experts::kRouter);
+    if (experts.biases) AddBias(weights, Experts::kRouterBias);
+    std::vector<float> bias(experts.routing.count, 0.0f);
+    std::vector<float> scales(experts.routing.count, 1.0f);
+    if (experts.choice_bias) bias = Vector(Use(Experts::kChoiceBias).name);
+    if (experts.beside_dense) scales = Vector(Use(Experts::kExpertScales).name);
+    for (std::vector<double>& row : weights) {
+      row = ReferenceRouting(experts.routing, row, bias);
+      for (size_t e = 0; e < row.size(); ++e) row[e] *= scales[e];
+    }
+    return weights;
+  }
+
+  Rows Compute(const Experts& experts, const TiledRows& h) const {
+    const Rows weights = ExpertWeights(experts);
+    const Rows input =
+        NormedStream(experts.beside_dense ? uint32_t{Experts::kRoutedNorm} : kNormRole);
+    Rows sum(x_.size(), std::vector<double>(config_.d_model));
+    for (uint32_t expert = 0; expert < experts.routing.count; ++expert) {
+      Rows own;
+      for (size_t r = 0; r < sum.size(); ++r) {
+        if (weights[r][expert] != 0.0) own.push_back(input[r]);
+      }
+      if (own.empty()) continue;
+      own = ComputeExpert(experts, expert, Tiled(own));
+      for (size_t r = 0, i = 0; r < sum.size(); ++r) {
+        if (weights[r][expert] == 0.0) continue;
+        for (size_t c = 0; c < sum[r].size(); ++c) sum[r][c] += weights[r][expert] * own[i][c];
+        ++i;
+      }
+    }
+    if (experts.shared_width == 0) return sum;
+    Rows shared = ComputeExpert(experts, experts.shared_expert(), h);
+    if (experts.shared_gate) {
+      const Rows gate = Times(h, Experts::kSharedWeight);
+      for (size_t r = 0; r < shared.size(); ++r) {
+        for (double& value : shared[r]) value /= 1.0 + std::exp(-gate[r][0]);
+      }
+    }
+    if (experts.beside_dense) {
+      Normalize(sum, Use(Experts::kRoutedPostNorm).name);
+      Normalize(shared, Use(Experts::kDensePostNorm).name);
+    }
+    AddTo(sum, 1.0, shared);
+    return sum;
   }
 
   template <Recurrent Kind>

@@ -1,0 +1,55 @@
+// ExpertGroups: the rows of a step, sorted by the experts that they chose.
+//
+// A group is one expert with some of its rows: the input of one matrix product. Groups are in the
+// order of their experts, the shared one last, and rows ascend. Allocates nothing. Thread: each
+// worker sorts for itself, which costs less than a barrier.
+#ifndef KVASIR_MODEL_CPU_EXPERT_GROUPS_H_
+#define KVASIR_MODEL_CPU_EXPERT_GROUPS_H_
+
+#include <cstddef>
+#include <cstdint>
+#include <span>
+
+#include "kernels/rows/routing.h"
+#include "model/scratch_layout.h"
+
+namespace kvasir {
+
+class ExpertGroups {
+ public:
+  // An expert with more rows gets several groups of nearly equal size. This bounds the workers'
+  // buffers, and unpacking the weights once more for so many rows costs little.
+  static constexpr uint32_t kMaxRows = 252;
+
+  struct Group {
+    uint32_t expert;
+    uint32_t first;  // Its place among the sorted choices.
+    uint32_t row_count;
+    bool repeats;  // The group before has the same expert.
+  };
+
+  // For up to `max_choices` choices of experts below `expert_count`.
+  void LayOut(size_t max_choices, uint32_t expert_count, ScratchLayout& scratch);
+
+  // `choices` is [rows, per_row]. REQUIRES: the experts of a row differ and are below expert_count.
+  void Sort(std::span<const ExpertChoice> choices, uint32_t per_row, uint32_t expert_count);
+
+  std::span<const Group> groups() const { return {groups_, group_count_}; }
+  std::span<const uint32_t> rows(const Group& group) const {
+    return {rows_ + group.first, group.row_count};
+  }
+  std::span<const float> weights(const Group& group) const {
+    return {weights_ + group.first, group.row_count};
+  }
+
+ private:
+  uint32_t* next_ = nullptr;  // [experts]
+  uint32_t* rows_ = nullptr;  // [choices]
+  float* weights_ = nullptr;  // [choices]
+  Group* groups_ = nullptr;
+  size_t group_count_ = 0;
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_MODEL_CPU_EXPERT_GROUPS_H_

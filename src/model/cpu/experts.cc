@@ -1,0 +1,232 @@
+#include "model/cpu/experts.h"
+
+#include <algorithm>
+#include <span>
+#include <variant>
+
+#include "kernels/rows/row_ops.h"
+
+namespace kvasir {
+namespace {
+
+// The columns of a claim of down, at most. A worker's sums for all rows of a prompt must stay in its
+// second-level cache; with few rows, wider claims read the weights in longer runs.
+constexpr uint32_t kFewDownRows = 64;
+constexpr uint32_t MaxDownCols(uint32_t rows) { return rows <= kFewDownRows ? 256 : 128; }
+
+size_t MaxDownFloats(uint32_t rows) {
+  return std::max(size_t{rows} * MaxDownCols(rows), size_t{kFewDownRows} * MaxDownCols(1));
+}
+
+PackedMatrix MatrixOf(const BoundPart& part, const Experts::Slice& slice) {
+  return MatrixRows(part.matrix(slice.role), slice.first_row, slice.rows);
+}
+
+// Empty if the expert has no bias.
+std::span<const float> BiasOf(const Experts& experts, const BoundPart& part, Experts::Role role,
+                              uint32_t expert) {
+  const std::span<const float> all = part.vector(role);
+  if (all.empty() || expert == experts.shared_expert()) return {};
+  const size_t length = all.size() / experts.routing.count;
+  return all.subspan(expert * length, length);
+}
+
+CpuGateUp::Network NetworkOf(const Experts& experts, const BoundPart& part, uint32_t expert,
+                             uint32_t d_model) {
+  const Experts::Matrices matrices = experts.MatricesOf(expert, d_model);
+  return {experts.activation,
+          HasGate(experts.activation) ? MatrixOf(part, matrices.gate) : PackedMatrix{},
+          MatrixOf(part, matrices.up), BiasOf(experts, part, Experts::kGateBias, expert),
+          BiasOf(experts, part, Experts::kUpBias, expert)};
+}
+
+// Routers do not count: they are nearly always floats, and have an input of their own.
+bool SomeExpertMultipliesFloats(const ModelConfig& config, const Weights& weights) {
+  for (const BoundPart& part : weights.Bind(config)) {
+    if (!std::holds_alternative<Experts>(part.part.operation)) continue;
+    for (uint32_t role = Experts::kGate; role <= Experts::kDenseDown; ++role) {
+      if (part.matrix(role).rows != 0 && !IsQuantized(part.matrix(role).format)) return true;
+    }
+  }
+  return false;
+}
+
+}  // namespace
+
+CpuExperts::CpuExperts(const ModelConfig& config, const Weights& weights, CpuStep& step,
+                       CpuStream& stream)
+    : step_(step),
+      stream_(stream),
+      router_(config, step, stream),
+      d_model_(config.d_model),
+      norm_eps_(config.norm_eps),
+      max_active_width_(static_cast<uint32_t>(config.Largest<Experts>(&Experts::active_width))),
+      has_branches_(config.Largest<Experts>(&Experts::beside_dense)),
+      float_inputs_(SomeExpertMultipliesFloats(config, weights)),
+      own_(step.worker_count()) {}
+
+CpuExperts::Buffer CpuExperts::TakeBuffer(size_t rows, uint32_t cols,
+                                          ScratchLayout& scratch) const {
+  return {scratch.Take<float>(float_inputs_ ? rows * cols : 0),
+          scratch.Take<std::byte>(rows * ActivationBytes(1, cols))};
+}
+
+void CpuExperts::LayOut(ScratchLayout& scratch) {
+  if (max_active_width_ == 0) return;
+  const size_t rows = step_.limits().max_rows;
+  router_.LayOut(scratch);
+  activated_ = TakeBuffer(rows, max_active_width_, scratch);
+  if (!has_branches_) return;
+  routed_input_ = TakeBuffer(rows, d_model_, scratch);
+  routed_result_ = scratch.Take<float>(rows * d_model_);
+  dense_result_ = scratch.Take<float>(rows * d_model_);
+}
+
+void CpuExperts::LayOutWorker(int worker, ScratchLayout& scratch) {
+  if (max_active_width_ == 0) return;
+  const uint32_t rows = step_.limits().max_rows;
+  const uint32_t group_rows = std::min(rows, ExpertGroups::kMaxRows);
+  router_.LayOutWorker(worker, scratch);
+  WorkerBuffers& own = own_[static_cast<size_t>(worker)];
+  own.gathered = TakeBuffer(group_rows, d_model_, scratch);
+  own.gate_up.LayOut(group_rows, scratch);
+  own.product = scratch.Take<float>(MaxDownFloats(group_rows));
+  own.sums = scratch.Take<float>(MaxDownFloats(rows));
+}
+
+void CpuExperts::Run(int worker, const Experts& experts, const BoundPart& part,
+                     const Activations& input) {
+  const Activations routed_input = experts.beside_dense ? NormalizeForRouted(worker, part) : input;
+  const Job job = {worker, own_[static_cast<size_t>(worker)], experts, part,
+                   router_.Run(worker, experts, part)};
+  GateUp(job, routed_input, input);
+  Down(job);
+  if (experts.beside_dense) JoinBranches(job);
+}
+
+Activations CpuExperts::NormalizeForRouted(int worker, const BoundPart& part) {
+  const Activations routed = routed_input_.Shaped(step_.rows(), d_model_);
+  step_.ShareRows(worker, kNormPhase, routed.rows, [&](uint32_t begin, uint32_t end) {
+    for (uint32_t row = begin; row < end; ++row) {
+      const std::span<const float> normed =
+          stream_.NormalizeRow(worker, row, /*before=*/nullptr, part.vector(Experts::kRoutedNorm));
+      QuantizeRow(normed, row, routed);
+      if (!float_inputs_) continue;
+      std::copy(normed.begin(), normed.end(), RowOf(routed_input_.values, row, d_model_));
+    }
+  });
+  return routed;
+}
+
+CpuExperts::Buffer CpuExperts::ActivatedOf(const Experts& experts, const Group& group) const {
+  const uint32_t routed = std::min(group.first, step_.rows() * experts.routing.used);
+  const uint32_t shared = group.first - routed;
+  const size_t values = size_t{routed} * experts.width + size_t{shared} * experts.shared_width;
+  const size_t bytes =
+      ActivationBytes(routed, experts.width) + ActivationBytes(shared, experts.shared_width);
+  return {float_inputs_ ? activated_.values + values : nullptr, activated_.quantized + bytes};
+}
+
+// A unit is a block of 32 columns of one group. A worker's claims are neighbours, so it gathers
+// each group once, and most groups are gathered by one worker only.
+void CpuExperts::GateUp(const Job& job, const Activations& routed_input,
+                        const Activations& shared_input) {
+  const Experts& experts = job.experts;
+  const std::span<const Group> groups = job.groups.groups();
+  const auto blocks_of = [&](const Group& group) {
+    return experts.WidthOf(group.expert) / kActivationBlock;
+  };
+  uint32_t units = 0;
+  for (const Group& group : groups) units += blocks_of(group);
+  const Group* gathered = nullptr;
+  const auto compute = [&](const Group& group, uint32_t begin, uint32_t end) {
+    const Buffer& own = job.own.gathered;
+    const Activations input = own.Shaped(group.row_count, d_model_);
+    if (gathered != &group) {
+      const bool is_shared = group.expert == experts.shared_expert();
+      GatherRows(is_shared ? shared_input : routed_input, job.groups.rows(group), own.quantized,
+                 own.values);
+      gathered = &group;
+    }
+    const CpuGateUp::Network network = NetworkOf(experts, job.part, group.expert, d_model_);
+    const Buffer out = ActivatedOf(experts, group);
+    for (uint32_t block = 0; block < RowBlocks(input.rows, input.cols); ++block) {
+      const size_t bytes = job.own.gate_up.Compute(
+          network, input, {block, begin, end}, out.Shaped(input.rows, network.up.rows), out.values);
+      if (block == 0 && !group.repeats) step_.moved(job.worker).weights += bytes;
+    }
+  };
+  const uint32_t rows_of_expert = step_.rows() * experts.routing.used / experts.routing.count;
+  const uint32_t grain = CpuGateUp::Grain(units, rows_of_expert, step_.worker_count());
+  const Group* at = groups.data();
+  uint32_t first_unit = 0;  // Of that group.
+  step_.team().ClaimNear(job.worker, units, grain, [&](uint32_t begin, uint32_t end) {
+    while (begin < end) {
+      while (begin < first_unit) first_unit -= blocks_of(*--at);
+      while (begin >= first_unit + blocks_of(*at)) first_unit += blocks_of(*at++);
+      const uint32_t until = std::min(end, first_unit + blocks_of(*at));
+      compute(*at, begin - first_unit, until - first_unit);
+      begin = until;
+    }
+  });
+  step_.EndPhase(job.worker, StepPhase::kGateUp);
+}
+
+// Claims are equally expensive, so there are equally many for each worker.
+void CpuExperts::Down(const Job& job) {
+  const uint32_t blocks = d_model_ / kActivationBlock;
+  const uint32_t workers = step_.worker_count();
+  const uint32_t round = workers * (MaxDownCols(step_.rows()) / kActivationBlock);
+  const uint32_t claims = std::min(blocks, (blocks + round - 1) / round * workers);
+  step_.Share(job.worker, StepPhase::kDown, claims, 1, [&](uint32_t claim, uint32_t /*end*/) {
+    const uint32_t begin = blocks * claim / claims * kActivationBlock;
+    DownColumns(job, begin, blocks * (claim + 1) / claims * kActivationBlock - begin);
+  });
+}
+
+void CpuExperts::DownColumns(const Job& job, uint32_t first_col, uint32_t cols) {
+  const Experts& experts = job.experts;
+  std::fill_n(job.own.sums, size_t{step_.rows()} * cols, 0.0f);
+  for (const Group& group : job.groups.groups()) {
+    const Experts::Slice all = experts.MatricesOf(group.expert, d_model_).down;
+    const PackedMatrix down = MatrixOf(job.part, {all.role, all.first_row + first_col, cols});
+    MatMulPanels(down, ActivatedOf(experts, group).Shaped(group.row_count, down.cols), 0,
+                 down.panel_count(), Store::kAssign, job.own.product, cols);
+    if (!group.repeats) step_.moved(job.worker).weights += PackedBytes(down);
+    const std::span<const float> bias = BiasOf(experts, job.part, Experts::kDownBias, group.expert);
+    const bool is_dense = experts.beside_dense && group.expert == experts.shared_expert();
+    for (uint32_t i = 0; i < group.row_count; ++i) {
+      const uint32_t row = job.groups.rows(group)[i];
+      const std::span<float> product(RowOf(job.own.product, i, cols), cols);
+      if (!bias.empty()) Add(product, bias.subspan(first_col, cols));
+      if (is_dense) {
+        std::copy(product.begin(), product.end(), RowOf(dense_result_, row, d_model_) + first_col);
+      } else {
+        AddScaled({RowOf(job.own.sums, row, cols), cols}, job.groups.weights(group)[i], product);
+      }
+    }
+  }
+  for (uint32_t row = 0; row < step_.rows(); ++row) {
+    const std::span<const float> sums(RowOf(job.own.sums, row, cols), cols);
+    if (experts.beside_dense) {
+      std::copy(sums.begin(), sums.end(), RowOf(routed_result_, row, d_model_) + first_col);
+    } else {
+      stream_.Join(row, first_col, sums);
+    }
+  }
+}
+
+void CpuExperts::JoinBranches(const Job& job) {
+  step_.ShareRows(job.worker, StepPhase::kDown, step_.rows(), [&](uint32_t begin, uint32_t end) {
+    for (uint32_t row = begin; row < end; ++row) {
+      const std::span<float> routed(RowOf(routed_result_, row, d_model_), d_model_);
+      const std::span<float> dense(RowOf(dense_result_, row, d_model_), d_model_);
+      RmsNorm(routed, job.part.vector(Experts::kRoutedPostNorm), norm_eps_, routed);
+      RmsNorm(dense, job.part.vector(Experts::kDensePostNorm), norm_eps_, dense);
+      Add(routed, dense);
+      stream_.Join(row, 0, routed);
+    }
+  });
+}
+
+}  // namespace kvasir

@@ -1,0 +1,148 @@
+#include <gmock/gmock.h>
+#include <gtest/gtest.h>
+
+#include <algorithm>
+#include <numeric>
+#include <string>
+#include <vector>
+
+#include "kernels/simd/isa.h"
+#include "model/gpu/support.h"
+#include "model/hybrid_for_test.h"
+#include "model/reference/forward.h"
+
+namespace kvasir {
+namespace {
+
+constexpr uint32_t kRoutedTokens = RandomHybrid::kContext;
+
+// Every setting occurs in one of them.
+std::vector<Experts> VariantsOfExperts() {
+  const Routing grouped = {18, 3, ExpertScoring::kSigmoid, 3, 2, true, 1.8};
+  const Routing plain = {.count = 5, .used = 2, .normalizes = false};
+  return {{.routing = plain, .width = 32, .shared_width = 96, .shared_gate = true},
+          {.routing = grouped, .width = 64, .choice_bias = true, .shared_width = 32},
+          {.routing = {4, 3}, .width = 96, .activation = Activation::kClampedSilu, .biases = true},
+          {.routing = plain, .width = 32, .activation = Activation::kSquaredRelu},
+          {.routing = {6, 2},
+           .width = 32,
+           .activation = Activation::kGeluTanh,
+           .fused_gate_up = true,
+           .shared_width = 64,
+           .beside_dense = true}};
+}
+
+// The logits of one text, computed in steps of `chunk` tokens beside `others` other texts.
+std::vector<float> RoutedLogits(const RandomHybrid& model, int threads, uint32_t chunk,
+                                uint32_t others = 0) {
+  WorkerTeam team(threads);
+  const auto runner = model.Runner(team, others + 1);
+  std::vector<PlainKv> kv;
+  std::vector<std::vector<TokenId>> texts;
+  for (uint32_t s = 0; s <= others; ++s) {
+    kv.emplace_back(runner->kv_memory(), s, kRoutedTokens);
+    texts.push_back(RandomHybrid::Text(others - s + 1, kRoutedTokens));
+  }
+  std::vector<float> logits;
+  for (uint32_t start = 0; start < kRoutedTokens; start += chunk) {
+    const uint32_t count = std::min(chunk, kRoutedTokens - start);
+    Batch batch;
+    for (uint32_t s = 0; s <= others; ++s) {
+      batch.sequences.push_back(
+          {std::span(texts[s]).subspan(start, count), start, 0, kv[s].view(start)});
+    }
+    runner->Run(batch);
+    for (uint32_t row = others * count; row < (others + 1) * count; ++row) {
+      logits.insert(logits.end(), runner->logits(row).begin(), runner->logits(row).end());
+    }
+  }
+  return logits;
+}
+
+TEST(CpuExperts, EveryVariantAgreesWithTheReference) {
+  std::vector<uint32_t> positions(kRoutedTokens);
+  std::iota(positions.begin(), positions.end(), 0u);
+  std::vector<Operation> kinds = {FeedForward{64, Activation::kSquaredRelu}};
+  for (const Experts& experts : VariantsOfExperts()) kinds.emplace_back(experts);
+  for (size_t kind = 0; kind < kinds.size(); ++kind) {
+    const RandomHybrid model(kinds[kind]);
+    const auto expected = *ReferenceModel(model.file(), model.config(), 1)
+                               .Logits(RandomHybrid::Text(1, kRoutedTokens), positions);
+    const std::vector<float> logits = RoutedLogits(model, 2, kRoutedTokens);
+    for (size_t i = 0; i < logits.size(); ++i) {
+      // Logits have a deviation near 1, and K and V are rounded to half precision.
+      ASSERT_NEAR(logits[i], expected[i / RandomHybrid::kVocab][i % RandomHybrid::kVocab], 5e-3)
+          << "kind " << kind << ", logit " << i;
+    }
+  }
+}
+
+// With 256 rows, a shared expert has two groups.
+TEST(CpuExperts, NoBitDependsOnOtherRowsThreadsOrTheInstructionSet) {
+  const Isa active = ActiveIsa();
+  for (const Experts& experts : VariantsOfExperts()) {
+    for (const WeightFormat format : {WeightFormat::kBF16, WeightFormat::kQ4_0}) {
+      const RandomHybrid model(experts, format);
+      SetActiveIsa(active);
+      const std::vector<float> expected = RoutedLogits(model, 1, 1);
+      for (const Isa isa : SupportedIsas()) {
+        SetActiveIsa(isa);
+        EXPECT_EQ(RoutedLogits(model, 2, kRoutedTokens, 1), expected) << IsaName(isa);
+      }
+      EXPECT_EQ(RoutedLogits(model, 3, 5, 1), expected);
+      EXPECT_EQ(RoutedLogits(model, 2, 7), expected);
+      EXPECT_EQ(RoutedLogits(model, 2, 13, 2), expected);
+    }
+  }
+  SetActiveIsa(active);
+}
+
+// A wide model has several claims of down for each worker. A row that rounding sends to another
+// expert differs much, so the median judges.
+TEST(CpuExperts, WideQuantizedExpertsStayNearTheReference) {
+  const RandomHybrid model(Experts{.routing = {4, 2}, .width = 256}, WeightFormat::kQ4_K, 512);
+  std::vector<uint32_t> positions(16);
+  std::iota(positions.begin(), positions.end(), 0u);
+  const auto expected = *ReferenceModel(model.file(), model.config(), 1)
+                             .Logits(RandomHybrid::Text(1, kRoutedTokens), positions);
+  const std::vector<float> logits = RoutedLogits(model, 1, kRoutedTokens);
+  EXPECT_EQ(RoutedLogits(model, 3, 16), logits);
+  std::vector<double> errors(positions.size() * RandomHybrid::kVocab);
+  for (size_t i = 0; i < errors.size(); ++i) {
+    errors[i] = std::abs(logits[i] - expected[i / RandomHybrid::kVocab][i % RandomHybrid::kVocab]);
+  }
+  std::sort(errors.begin(), errors.end());
+  EXPECT_LT(errors[errors.size() / 2], 0.02);
+}
+
+TEST(CpuExperts, AStepReadsOnlyTheExpertsThatItsRowsChose) {
+  const RandomHybrid model(Experts{.routing = {16, 2}, .width = 64});
+  WorkerTeam team(2);
+  const auto runner = model.Runner(team, 1);
+  const PlainKv kv(runner->kv_memory(), 0, kRoutedTokens);
+  const auto bytes_for = [&](std::span<const TokenId> tokens) {
+    runner->Run({{{tokens, 0, 0, kv.view(0)}}});
+    return runner->last_step().weight_bytes - tokens.size() * 64 * sizeof(float);  // Embeddings.
+  };
+  constexpr size_t kMatrix = size_t{64} * 64 * sizeof(float);
+  constexpr size_t kExpertInBothLayers = 2 * (3 * kMatrix);
+  constexpr size_t kOthers = 4 * kMatrix + kMatrix / 2 + kMatrix * 3 / 4;  // With routers and head.
+  EXPECT_EQ(bytes_for(RandomHybrid::Text(1, 1)), kOthers + 2 * kExpertInBothLayers);
+  EXPECT_EQ(bytes_for(std::vector(20, TokenId{7})), kOthers + 2 * kExpertInBothLayers);
+  EXPECT_GT(bytes_for(RandomHybrid::Text(1, 100)), kOthers + 12 * kExpertInBothLayers);
+
+  const Weights weights = *Weights::Load(model.file(), model.config(), team, {});
+  EXPECT_EQ(weights.packed_bytes() - weights.step_bytes(), 14 * kExpertInBothLayers);
+  EXPECT_EQ(weights.step_bytes(2) - weights.step_bytes(), kExpertInBothLayers * 7 / 4);
+}
+
+TEST(CpuExperts, TheGpuRefusesExpertsAndNetworksWithoutAGate) {
+  for (const Part& part : {Part{"norm", VariantsOfExperts()[0]},
+                           Part{"norm", FeedForward{64, Activation::kSquaredRelu}}}) {
+    EXPECT_THAT(std::string(MessageOf(CheckGpuSupport(part.kind(), part.Settings()))),
+                testing::HasSubstr("use --device cpu"));
+  }
+}
+
+}  // namespace
+}  // namespace kvasir
