@@ -45,7 +45,7 @@ void BM_Spread(benchmark::State& state, Part part) {
     map.nodes.push_back({"node://10.0.0." + std::to_string(i)});
     members.push_back({map.nodes.back().address, std::make_unique<InstantStore>()});
   }
-  SpreadStore store({}, map, std::move(members), *BlockBuffers::Create(4096, 1 << 20), clock);
+  SpreadStore store({}, map, std::move(members), clock);
   StoreFind prompt{0, BlockHash(), {BlockHash()}, 1};
   for (int32_t i = 1; i < 250; ++i) {
     const TokenId token{i};

@@ -19,7 +19,10 @@
 namespace kvasir {
 namespace {
 
-constexpr size_t kBufferBytes = size_t{64} << 20;
+// The buffers for stores hold the KV of so many tokens, within these limits. Half of them are for
+// saving, and a copy stays there for two or three steps of 512 tokens.
+constexpr size_t kBufferTokens = 4096;
+constexpr size_t kMinBufferBytes = size_t{64} << 20, kMaxBufferBytes = size_t{1} << 30;
 // More would delay the start, because all of it is locked then; and other programs cannot have it.
 constexpr uint64_t kMaxAutoHostBytes = uint64_t{16} << 30;
 constexpr const char* kPrimaryReplica = "primary-replica";
@@ -251,9 +254,9 @@ Status StoreFlags::OpenCluster(const BlockCodec& codec, OpenedStores* opened) co
   options.may_be_down = true;
   StatusOr<std::unique_ptr<Membership>> membership = Membership::Open(std::move(options));
   if (!membership.ok()) return WithPrefix(membership.status(), "--kv-remote");
-  auto spread = std::make_unique<SpreadStore>(SpreadStore::Options{replication == kMultiPrimary},
-                                              StoreMap(), std::vector<SpreadStore::Member>(),
-                                              opened->buffers, *opened->clock);
+  auto spread =
+      std::make_unique<SpreadStore>(SpreadStore::Options{replication == kMultiPrimary}, StoreMap(),
+                                    std::vector<SpreadStore::Member>(), *opened->clock);
   KV_ASSIGN_OR_RETURN(RemoteStoreOptions common, RemoteOptions(*opened));
   opened->cluster =
       std::make_unique<ClusterStores>(*std::move(membership), *spread, codec, std::move(common));
@@ -303,9 +306,9 @@ Status StoreFlags::OpenRemote(const BlockCodec& codec, OpenedStores* opened) con
   if (placement.has_value()) map.partitioner = *PartitionerFromName(*placement);
   for (const SpreadStore::Member& member : members) map.nodes.push_back({member.address});
   std::sort(map.nodes.begin(), map.nodes.end());
-  opened->stores.push_back(std::make_unique<SpreadStore>(
-      SpreadStore::Options{replication == kMultiPrimary}, std::move(map), std::move(members),
-      opened->buffers, *opened->clock));
+  opened->stores.push_back(
+      std::make_unique<SpreadStore>(SpreadStore::Options{replication == kMultiPrimary},
+                                    std::move(map), std::move(members), *opened->clock));
   return OkStatus();
 }
 
@@ -326,8 +329,11 @@ StatusOr<OpenedStores> StoreFlags::Open(const KvCache& kv, gpu::Device* gpu,
   }
   const BlockCodec codec(kv.layout(), key);
   const AllocateMemory allocate = AllocatorFor(gpu);
+  const size_t pieces = kBufferTokens / kv.layout().block_tokens * kv.layout().group_count();
+  const size_t buffer_bytes =
+      std::clamp(pieces * codec.largest_sealed_bytes(), kMinBufferBytes, kMaxBufferBytes);
   KV_ASSIGN_OR_RETURN(opened.buffers,
-                      BlockBuffers::Create(codec.largest_sealed_bytes(), kBufferBytes, allocate));
+                      BlockBuffers::Create(codec.largest_sealed_bytes(), buffer_bytes, allocate));
   if (gpu != nullptr && host_memory != "off") {
     KV_RETURN_IF_ERROR(OpenHostMemory(kv.layout(), allocate, evict_by_uses, &opened));
   }

@@ -318,6 +318,9 @@ RequestSummary GenerationExchange::Total() const {
     total.cached_tokens += end.cached_tokens;
     total.stored_tokens += end.stored_tokens;
     total.stateless_tokens += end.stateless_tokens;
+    for (size_t kind = 0; kind < end.store_skips.size(); ++kind) {
+      total.store_skips[kind] = std::max(total.store_skips[kind], end.store_skips[kind]);
+    }
     total.generated_tokens += end.generated_tokens;
     total.draft_tokens += end.draft_tokens;
     total.accepted_draft_tokens += end.accepted_draft_tokens;
@@ -355,6 +358,7 @@ Explanation GenerationExchange::Explain(const RequestSummary& total) const {
   explanation.cached_tokens = total.cached_tokens;
   explanation.stored_tokens = total.stored_tokens;
   if (call_.model->engine->has_states()) explanation.stateless_tokens = total.stateless_tokens;
+  explanation.store_skips = total.store_skips;
   if (last_block_.has_value()) explanation.last_block = ToHex(*last_block_);
   explanation.draft_tokens = total.draft_tokens;
   explanation.accepted_draft_tokens = total.accepted_draft_tokens;

@@ -393,10 +393,11 @@ void HandleKvFind(const ApiCall& call) {
   auto found = std::make_shared<Found>();
   Ask(
       pending,
-      [wanted, found, stores = pending->model->engine->store_client()](const KvCache& cache,
-                                                                       TimeUs now) {
+      [wanted, found, stores = pending->model->engine->store_client(),
+       cost = &pending->model->engine->cost()](const KvCache& cache, TimeUs now) {
         if (stores != nullptr) {
-          if (found->search == nullptr) found->search = stores->Search(wanted->prompt(), now);
+          if (found->search == nullptr)
+            found->search = stores->Search(wanted->prompt(), *cost, now);
           const std::optional<StoredTokens> stored = stores->ResultOf(*found->search, now);
           if (!stored.has_value()) return false;
           found->stored = *stored;

@@ -151,6 +151,22 @@ void AppendStores(const EngineSnapshot& engine, const std::vector<StoreState>& s
   out->Counter("kvasir_store_unsaved_blocks_total",
                "Blocks that were evicted from memory before a store got them",
                engine.unsaved_blocks);
+  out->Begin("kvasir_store_skips_total", MetricType::kCounter,
+             "Requests that computed KV and did not load it from this store, by reason");
+  for (size_t kind = 0; kind < kStoreKindNames.size(); ++kind) {
+    for (size_t why = 1; why < kStoreSkipNames.size(); ++why) {
+      out->Sample(engine.scheduler.store_skips[kind][why],
+                  {{"store", std::string(kStoreKindNames[kind])},
+                   {"reason", std::string(kStoreSkipNames[why])}});
+    }
+  }
+  out->Counter("kvasir_store_holes_total",
+               "Stretches of prompts that were computed before more was loaded",
+               engine.scheduler.holes);
+  uint64_t missed_copies = 0;
+  for (const StoreState& store : stores) missed_copies += store.missed_copies;
+  out->Counter("kvasir_store_missed_copies_total",
+               "Copies of blocks on several remote stores that were not made", missed_copies);
   const auto add = [&](const char* name, MetricType type, const char* help, auto value) {
     out->Begin(name, type, help);
     for (const StoreState& store : stores) {
@@ -199,7 +215,7 @@ void AppendStores(const EngineSnapshot& engine, const std::vector<StoreState>& s
            Row{"kvasir_store_evicted_blocks_total", MetricType::kCounter,
                "Blocks evicted from the store", &StoreNumbers::evicted_blocks},
            Row{"kvasir_store_repaired_blocks_total", MetricType::kCounter,
-               "Blocks copied to the node because it lacked them when they were read",
+               "Blocks copied to the node because it lacked them when they were used",
                &StoreNumbers::repaired_blocks},
        }) {
     add_by_node(row.name, row.type, row.help,
@@ -303,6 +319,7 @@ std::vector<StoreState> StatesOf(const Engine& engine) {
   std::vector<StoreState> states;
   for (const BlockStore* store : engine.stores()) {
     states.push_back({NameOf(store->kind()), store->problem(), store->members()});
+    states.back().missed_copies = store->numbers().missed_copies;
     std::vector<StoreMember>& members = states.back().members;
     if (members.empty()) members.push_back({"", store->numbers(), store->problem()});
   }

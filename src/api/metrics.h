@@ -51,6 +51,7 @@ struct StoreState {
   std::string_view kind;             // "host", "disk" or "remote".
   std::string problem;               // Empty: it works.
   std::vector<StoreMember> members;  // At least one; without address if the store has no parts.
+  uint64_t missed_copies = 0;
 };
 std::vector<StoreState> StatesOf(const Engine& engine);
 

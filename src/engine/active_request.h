@@ -47,6 +47,12 @@ struct Choice {
   uint32_t first_computed = 0;       // Its own blocks begin here.
   int64_t rank = 0;                  // Its priority at admission, with ageing.
   int64_t inherited_rank = INT64_MAX;  // The best of those that wait for its blocks.
+  uint32_t pause_at = 0;   // While running: with so many tokens computed, it asks the stores again.
+  uint32_t paused_at = 0;  // The block at which it last did so.
+
+  // Saving.
+  TimeUs started_at = 0;
+  uint32_t listed_blocks = 0;
 
   // Planning.
   TimeUs last_rows_at = 0;           // When it was last part of a step, or admitted.

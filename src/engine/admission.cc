@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <optional>
+#include <utility>
 
 #include "base/check.h"
 
@@ -58,6 +59,7 @@ void Admission::Enqueue(Choice& choice) {
 }
 
 void Admission::Admit(TimeUs now) {
+  PauseAfterHoles();
   for (Choice* choice : queue_) {
     if (choice->awaited.has_value() && in_flight_.OwnerOf(*choice->awaited) == nullptr) {
       choice->awaited.reset();
@@ -71,6 +73,18 @@ void Admission::Admit(TimeUs now) {
   InheritPriorities(now);
   std::sort(running_.begin(), running_.end(),
             [](const Choice* a, const Choice* b) { return RanksBefore(*a, *b); });
+}
+
+// Choices that have computed a hole return to the queue, where the blocks after it are loaded.
+void Admission::PauseAfterHoles() {
+  for (size_t i = running_.size(); i-- > 0;) {
+    Choice& choice = *running_[i];
+    if (choice.pause_at == 0 || kv_.computed(choice.kv) < choice.pause_at) continue;
+    choice.computed_before = choice.paused_at * kv_.layout().block_tokens;
+    StopRunning(choice);
+    Enqueue(choice);
+    ++counters_.holes;
+  }
 }
 
 bool Admission::WaitsForMoreRequests(TimeUs now) {
@@ -185,7 +199,7 @@ bool Admission::TryStart(Choice& choice, TimeUs now) {
   const int64_t rank = QueuePriority(choice, now, BestPriority());
   const auto make_room = [&] {
     Choice* victim = VictimFor(choice);
-    if (victim != nullptr) Preempt(*victim, now);
+    if (victim != nullptr) Preempt(*victim);
     return victim != nullptr;
   };
   if (running_.size() >= options_.max_batch && !make_room()) return false;
@@ -204,6 +218,7 @@ bool Admission::TryStart(Choice& choice, TimeUs now) {
     return false;
   }
   CountStart(choice, now);
+  saver_.Start(choice, now);
   in_flight_.Add(choice, want.names, choice.first_computed, SIZE_MAX);
   return true;
 }
@@ -221,34 +236,60 @@ bool Admission::FitsNow() {
 void Admission::CountStart(Choice& choice, TimeUs now) {
   const uint32_t computed = kv_.computed(choice.kv);
   counters_.recomputed_tokens += std::max(choice.computed_before, computed) - computed;
-  choice.computed_before = 0;
+  const uint32_t before = std::min(computed, std::exchange(choice.computed_before, 0));
   ActiveRequest& request = *choice.request;
   const bool first = request.admitted_at < 0;
+  const bool after_hole = std::exchange(choice.pause_at, 0) != 0 && request.first_token_at < 0;
   if (first) request.divergence = kv_.DivergedAt(choice.prompt());
-  StoredTokens stored = loader_.End(choice, now);
-  if (!first) return;
-  request.admitted_at = now;
-  RequestSummary& summary = request.summary;
-  summary.cached_tokens = std::min(computed, summary.prompt_tokens);
+  const StoreLoader::Result loaded = loader_.End(choice, now);
+  // Each pause is later than the one before, so that evictions cannot make it go in circles.
+  const KvLayout& layout = kv_.layout();
+  if (loaded.pause_at > std::max(choice.paused_at, computed / layout.block_tokens)) {
+    choice.paused_at = loaded.pause_at;
+    // A staged block gets its name one token later, and the prompt's last token needs a step.
+    const uint32_t tokens = loaded.pause_at * layout.block_tokens + (layout.staged() ? 1 : 0);
+    if (tokens < choice.known_tokens()) choice.pause_at = tokens;
+  }
+  if (first) {
+    request.admitted_at = now;
+    counters_.prompt_tokens += request.summary.prompt_tokens;
+    if (layout.has_states() && !request.want.prompt_logprobs) {
+      request.summary.stateless_tokens =
+          std::max(kv_.MatchKvTokens(choice.prompt()), computed) - computed;
+    }
+    counters_.stateless_tokens += request.summary.stateless_tokens;
+  }
+  if (first || after_hole) CountStores(choice, computed - before, loaded);
+}
+
+// Adds `reused` tokens to those of the request, and says which of them came from which store.
+void Admission::CountStores(Choice& choice, uint32_t reused, const StoreLoader::Result& loaded) {
+  RequestSummary& summary = choice.request->summary;
+  reused = std::min(reused, summary.prompt_tokens - summary.cached_tokens);
   // Do not count tokens that were loaded but evicted before the choice started: it computes them.
-  uint64_t left = summary.cached_tokens;
+  StoredTokens stored = loaded.tokens;
+  uint64_t left = reused;
   for (uint64_t* each : {&stored.host, &stored.disk, &stored.remote}) {
     *each = std::min(*each, left);
     left -= *each;
   }
-  summary.stored_tokens = stored;
-  if (kv_.layout().has_states() && !request.want.prompt_logprobs) {
-    summary.stateless_tokens = std::max(kv_.MatchKvTokens(choice.prompt()), computed) - computed;
-  }
-  counters_.stateless_tokens += summary.stateless_tokens;
-  counters_.prompt_tokens += summary.prompt_tokens;
-  counters_.cached_tokens += summary.cached_tokens;
+  summary.cached_tokens += reused;
+  summary.stored_tokens += stored;
+  counters_.cached_tokens += reused;
   counters_.stored_tokens += stored;
+  for (size_t kind = 0; kind < loaded.skips.size(); ++kind) {
+    const StoreSkip skip = loaded.skips[kind];
+    if (skip == StoreSkip::kNone || skip == summary.store_skips[kind]) continue;
+    ++counters_.store_skips[kind][static_cast<size_t>(skip)];
+    summary.store_skips[kind] = skip;
+  }
 }
 
 bool Admission::Fork(const Choice& stem, Choice& sibling, TimeUs now, std::vector<KvCopy>* copies) {
   const std::optional<SequenceId> id = kv_.Fork(stem.kv, copies);
   if (id.has_value()) Run(sibling, *id, stem.rank, now);
+  sibling.started_at = stem.started_at;
+  sibling.listed_blocks = stem.listed_blocks;
   return id.has_value();
 }
 
@@ -284,13 +325,14 @@ bool Admission::FreeMemoryFor(const Choice& choice, TimeUs now) {
   if (loader_.GiveUpMemory(now)) return true;
   Choice* worst = WorstRunning();
   if (worst == nullptr || !RanksBefore(choice, *worst)) return false;
-  Preempt(*worst, now);
+  Preempt(*worst);
   return true;
 }
 
-void Admission::Preempt(Choice& choice, TimeUs now) {
+void Admission::Preempt(Choice& choice) {
   choice.computed_before = kv_.computed(choice.kv);
-  Save(choice, now);
+  if (choice.pause_at != 0) choice.paused_at = 0;  // It may plan the same pause again.
+  saver_.Stop(choice);
   StopRunning(choice);
   NameKnownBlocks(choice, kv_.layout().block_tokens);
   Enqueue(choice);
@@ -300,18 +342,13 @@ void Admission::Preempt(Choice& choice, TimeUs now) {
 
 void Admission::Finish(Choice& choice, TimeUs now) {
   if (choice.state == Choice::State::kRunning) {
-    Save(choice, now);
+    saver_.Stop(choice);
     StopRunning(choice);
   } else if (choice.state == Choice::State::kQueued) {
     loader_.End(choice, now);
     std::erase(queue_, &choice);
   }
   choice.state = Choice::State::kDone;
-}
-
-void Admission::Save(const Choice& choice, TimeUs now) {
-  const GenerateRequest& want = choice.request->want;
-  if (!want.no_store) saver_.Save(choice.kv, want.root, choice.first_computed, now);
 }
 
 void Admission::StopRunning(Choice& choice) {

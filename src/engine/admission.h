@@ -10,7 +10,7 @@
 //   meanwhile, and others may overtake it. With recurrent layers it asks the other one for a
 //   checkpoint after the last block that both have, and waits for that.
 // - A choice whose KV a store has waits while it is loaded, if that is expected to be faster than
-//   computing it (engine/store_loader.h).
+//   computing it (engine/store_loader.h). After a hole in that KV, it returns to the queue.
 // - A choice that does not fit the KV memory holds up those behind it.
 // - If a place or memory is missing, the running choice that ranks last is preempted. A new request
 //   preempts only choices of worse priority. What a preempted choice computed stays cached, and it
@@ -79,9 +79,10 @@ class Admission {
   bool FitsNow();
   void CountStart(Choice& choice, TimeUs now);
   void Run(Choice& choice, SequenceId id, int64_t rank, TimeUs now);
-  void Save(const Choice& choice, TimeUs now);
+  void PauseAfterHoles();
+  void CountStores(Choice& choice, uint32_t reused, const StoreLoader::Result& loaded);
   void StopRunning(Choice& choice);
-  void Preempt(Choice& choice, TimeUs now);
+  void Preempt(Choice& choice);
 
   const SchedulerOptions options_;
   KvCache& kv_;

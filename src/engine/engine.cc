@@ -26,7 +26,7 @@ Engine::Engine(const Options& options, ModelRunner& runner, KvCache& kv, const T
       kv_(kv),
       clock_(clock),
       mailbox_(kMaxCommands),
-      stores_(options.stores, options.buffers, runner, clock),
+      stores_(options.stores, options.buffers, runner),
       scheduler_(options.scheduler, options.cost, kv, tokenizer, runner.config().vocab_size,
                  stores_.setup()),
       scratch_(runner.config().vocab_size) {
@@ -145,8 +145,7 @@ bool Engine::RunOnce() {
 
 // Lets the scheduler plan, and carries out all of the plan that comes before its batch.
 const StepPlan& Engine::Plan(TimeUs now) {
-  StoreNews& news =
-      stores_.Collect(scheduler_.saver().saving(), scheduler_.counters().running > 0, now);
+  StoreNews& news = stores_.Collect();
   outcome_.Clear();
   StepPlan& plan = scheduler_.Plan(now, news, &outcome_);
   Deliver();

@@ -107,6 +107,7 @@ class Engine {
 
   // The engine's access to the stores, for use in questions.
   StoreClient* store_client() { return &stores_; }
+  const StepCost& cost() const { return scheduler_.cost(); }  // Likewise.
 
   // For use in questions, before a root is cleared: nothing under it is loaded or saved any more,
   // until a request asks for it or computes it again.

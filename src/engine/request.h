@@ -16,6 +16,7 @@
 #include "base/status.h"
 #include "engine/sampler.h"
 #include "engine/sequence.h"
+#include "engine/store_skips.h"
 #include "kv/block_hash.h"
 #include "store/block_store.h"
 
@@ -87,6 +88,7 @@ struct RequestSummary {
   StoredTokens stored_tokens;  // Part of cached_tokens: loaded from a store for this request.
   // Tokens after those whose KV was cached too, but not the state of the recurrent layers.
   uint32_t stateless_tokens = 0;
+  StoreSkips store_skips{};
   // Where the prompt left the cached branch that it followed longest, and whether both continue
   // with the same text there, but cut into different tokens. That happens when a client sends
   // generated text back and it is tokenized again.

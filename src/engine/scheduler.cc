@@ -30,7 +30,7 @@ Scheduler::Scheduler(const SchedulerOptions& options, const StepCost::Options& c
       vocab_size_(vocab_size),
       cost_(cost),
       loader_(stores, kv, cost_, in_flight_, store_commands_),
-      saver_(stores.kinds.size(), kv, store_commands_),
+      saver_(stores, kv, store_commands_),
       admission_(WithinMemory(options, kv), kv, in_flight_, loader_, saver_, counters_),
       planner_(WithinMemory(options, kv), kv, cost_, admission_, plan_) {}
 
@@ -173,10 +173,10 @@ void Scheduler::EndRequest(ActiveRequest& request, RequestEnd end, TimeUs now,
 StepPlan& Scheduler::Plan(TimeUs now, StoreNews& news, StepOutcome* outcome) {
   plan_.Clear();
   plan_.copies.swap(fork_copies_);
-  // Blocks are copied in and out before the step. So these two come before any reservation, which
-  // may give a block that is copied to another sequence.
+  // Blocks are copied out, then in, before the step. So these two come before any reservation,
+  // which may give a block that is copied to another sequence.
+  saver_.Advance(news, now);
   loader_.Advance(news.replies, !admission_.running().empty(), now);
-  saver_.Offer(news.max_offers);
   ExpireRequests(now, outcome);
   admission_.Admit(now);
   planner_.Plan(now);
@@ -240,6 +240,7 @@ void Scheduler::Commit(std::span<const SampledToken> tokens, std::span<const Sam
     const uint32_t passed_blocks = kv_.passed_blocks(choice.kv);
     // Only the KV before the newest token may ever be seen: that of wrong guesses is written over.
     kv_.Commit(choice.kv, sequence.tokens.first(sequence.tokens.size() - samples + taken));
+    saver_.Continue(choice);
     in_flight_.Remove(choice, request.want.names, passed_blocks, kv_.passed_blocks(choice.kv));
     if (samples == 0) continue;
     next_sample += samples;

@@ -40,14 +40,17 @@ struct SchedulerCounters {
   uint64_t cancelled = 0;
   uint64_t timed_out = 0;
   uint64_t preemptions = 0;
-  uint64_t recomputed_tokens = 0;      // Tokens computed again after a preemption.
-  uint64_t dedupe_waits = 0;           // Requests that waited for another one's blocks.
-  uint64_t prompt_tokens = 0;          // Summed over admitted requests.
-  uint64_t cached_tokens = 0;          // Part of prompt_tokens: found in the cache.
-  StoredTokens stored_tokens;          // Part of cached_tokens: loaded from a store.
-  uint64_t stateless_tokens = 0;       // Part of prompt_tokens: their KV was cached, but no state.
-  uint64_t computed_tokens = 0;        // Rows of all steps.
-  uint64_t draft_tokens = 0;           // The guesses among those tokens,
+  uint64_t recomputed_tokens = 0;  // Tokens computed again after a preemption.
+  uint64_t dedupe_waits = 0;       // Requests that waited for another one's blocks.
+  uint64_t prompt_tokens = 0;      // Summed over admitted requests.
+  uint64_t cached_tokens = 0;      // Part of prompt_tokens: found in the cache.
+  StoredTokens stored_tokens;      // Part of cached_tokens: loaded from a store.
+  uint64_t stateless_tokens = 0;   // Part of prompt_tokens: their KV was cached, but no state.
+  // [BlockStore::Kind][StoreSkip] Requests that computed KV for this reason.
+  std::array<std::array<uint64_t, kStoreSkipNames.size()>, kStoreKindNames.size()> store_skips{};
+  uint64_t holes = 0;            // Stretches that were computed between blocks that a store had.
+  uint64_t computed_tokens = 0;  // Rows of all steps.
+  uint64_t draft_tokens = 0;     // The guesses among those tokens,
   uint64_t accepted_draft_tokens = 0;  // and how many of them were right.
   uint64_t generated_tokens = 0;
   uint64_t forced_tokens = 0;  // Part of generated_tokens: nothing else was allowed.

@@ -128,7 +128,7 @@ class Harness {
       stores = {store_.get()};
       if (host_ != nullptr) stores.insert(stores.begin(), host_.get());
     }
-    stores_ = std::make_unique<StoreClient>(std::move(stores), buffers, *runner_, clock_);
+    stores_ = std::make_unique<StoreClient>(std::move(stores), buffers, *runner_);
     scheduler_ = std::make_unique<Scheduler>(options_, StepCost::Options{1e6, 1e4, 1e4}, *cache_,
                                              tokenizer_, kPropertyVocab, stores_->setup());
     requests_.clear();
@@ -215,8 +215,7 @@ class Harness {
   void CancelRandom() { scheduler_->Cancel(live_[rng_.Below(live_.size())]); }
 
   void Step() {
-    StoreNews& news =
-        stores_->Collect(scheduler_->saver().saving(), scheduler_->counters().running > 0, now_);
+    StoreNews& news = stores_->Collect();
     StepOutcome outcome;
     StepPlan& plan = scheduler_->Plan(now_, news, &outcome);
     ASSERT_LE(plan.batch.row_count(), options_.max_batch_tokens);
@@ -377,16 +376,6 @@ class Harness {
     return result;
   }
 
-  // Shows the time of the harness.
-  class ClockOfTest final : public Clock {
-   public:
-    explicit ClockOfTest(const TimeUs& now) : now_(now) {}
-    TimeUs Now() const override { return now_; }
-
-   private:
-    const TimeUs& now_;
-  };
-
   Rng rng_;
   const Tokenizer& tokenizer_;
   // They often leave a single token.
@@ -400,7 +389,6 @@ class Harness {
   std::unique_ptr<FakeModelRunner> runner_;
   std::unique_ptr<KvCache> cache_;
   TimeUs now_ = 1'000'000;
-  const ClockOfTest clock_{now_};
   std::unique_ptr<FaultyStore> store_;  // nullptr: none, as the next one.
   std::unique_ptr<FaultyStore> host_;
   std::unique_ptr<StoreClient> stores_;

@@ -11,7 +11,8 @@
 //          that follows from all tokens before; | in it is the token that ends the text, which
 //          counts with eos=1. salt=1: another tenant's cache. system=0 header=0: as in KvPrompt.
 //   cancel NAME | sleep MS | step [COUNT]: a step takes 10 ms
-//   restart: the cache is empty, the store keeps its blocks | store lose | store hang
+//   restart: the cache is empty, the store keeps its blocks | store lose | store hang | store wake
+//   store lose prompt=a*32 group=0: it loses only the last block of this prompt
 //   clear: stops the transfers, as /v1/kv/clear does; cache and store keep their blocks
 // In a plan, a[40,41)+xyz is row 40 with three drafts after it. A line "stores" has the plan's store
 // commands, which count in blocks. Each block has two groups.
@@ -37,12 +38,6 @@ namespace {
 constexpr TimeUs kStepUs = 10'000;
 
 using Arguments = std::map<std::string, std::string>;
-
-// By this clock, copying a block takes no time.
-class StoppedClock final : public Clock {
- public:
-  TimeUs Now() const override { return 0; }
-};
 
 class Transcript {
  public:
@@ -75,7 +70,13 @@ class Transcript {
       return "";
     }
     if (verb == "store") {
-      name == "lose" ? store_->Clear() : store_->set_dead(true);
+      if (name == "lose" && arguments.contains("prompt")) {
+        const std::vector<BlockHash> names =
+            HashBlocks(BlockHash(), Tokens(arguments.at("prompt")), kv_.layout.block_tokens);
+        store_->Erase(names.back(), static_cast<uint32_t>(Number(arguments, "group", 0)));
+      } else {
+        name == "lose" ? store_->Clear() : store_->set_dead(name == "hang");
+      }
       return "";
     }
     if (verb == "sleep") {
@@ -145,8 +146,8 @@ class Transcript {
     std::vector<BlockStore*> stores;
     if (store_ != nullptr) stores.push_back(store_.get());
     const size_t piece = BlockCodec(kv_.layout, std::nullopt).largest_sealed_bytes();
-    stores_ = std::make_unique<StoreClient>(stores, *BlockBuffers::Create(piece, 64 * piece),
-                                            *runner_, clock_);
+    stores_ =
+        std::make_unique<StoreClient>(stores, *BlockBuffers::Create(piece, 64 * piece), *runner_);
     // One row is predicted to take 1 ms, whatever its depth; 10 ms a step never teach otherwise
     // here.
     scheduler_ = std::make_unique<Scheduler>(options_, StepCost::Options{1000, 0, 1}, *cache_,
@@ -240,6 +241,10 @@ class Transcript {
       if (loaded > 0) out += fmt::format(" loaded={}", loaded);
       const uint32_t stateless = ended.summary.stateless_tokens;
       if (stateless > 0) out += fmt::format(" stateless={}", stateless);
+      const StoreSkip skip =
+          ended.summary.store_skips[static_cast<size_t>(BlockStore::Kind::kDisk)];
+      if (skip != StoreSkip::kNone)
+        out += fmt::format(" ({})", kStoreSkipNames[static_cast<size_t>(skip)]);
       if (ended.summary.draft_tokens == 0) continue;
       out += fmt::format(" generated={} drafts={} right={}", ended.summary.generated_tokens,
                          ended.summary.draft_tokens, ended.summary.accepted_draft_tokens);
@@ -249,12 +254,17 @@ class Transcript {
 
   std::string Describe(const StoreCommands& commands) {
     std::string out;
+    if (!commands.copies_out.empty())
+      out += fmt::format(" copy-out*{}", commands.copies_out.size());
     if (!commands.copies_in.empty()) out += fmt::format(" copy-in*{}", commands.copies_in.size());
     if (!commands.offers.empty()) out += fmt::format(" offer*{}", commands.offers.size());
     for (const StoreCommands::Find& each : commands.finds) {
       tickets_.insert(each.find.ticket);
-      out += fmt::format(" {}[0,{})", each.find.ticket == 0 ? "touch" : "find",
-                         each.find.names.size());
+      out += fmt::format(" {}[{},{})",
+                         each.find.ticket == 0  ? "touch"
+                         : each.find.needed > 0 ? "find"
+                                                : "ask",
+                         each.find.first, each.find.names.size());
     }
     for (const StoreCommands::Load& each : commands.loads) {
       EXPECT_TRUE(tickets_.contains(each.load.ticket)) << "a load without the ticket of its find";
@@ -262,6 +272,7 @@ class Transcript {
                                        [](const auto& block) { return block.group == 0; });
       out += fmt::format(" load[{},{})", each.load.first, each.load.first + count);
     }
+    if (!commands.lost.empty()) out += fmt::format(" lost*{}", commands.lost.size());
     if (!commands.stopped.empty()) out += " stop";
     return out.empty() ? out : "stores " + out + "\n";
   }
@@ -269,7 +280,7 @@ class Transcript {
   std::string Step() {
     StepOutcome outcome;
     const SchedulerCounters before = scheduler_->counters();
-    StoreNews& news = stores_->Collect(scheduler_->saver().saving(), before.running > 0, now_);
+    StoreNews& news = stores_->Collect();
     StepPlan& plan = scheduler_->Plan(now_, news, &outcome);
     std::string out = Describe(plan.stores) + "plan   ";
     for (size_t i = 0; i < plan.batch.sequences.size(); ++i) {
@@ -308,7 +319,6 @@ class Transcript {
   SchedulerOptions options_;
   FakeModelRunner::Options fake_;
   KvCache::Options kv_;
-  StoppedClock clock_;
   std::unique_ptr<FakeModelRunner> runner_;
   std::unique_ptr<KvCache> cache_;
   std::unique_ptr<FaultyStore> store_;  // nullptr: none.

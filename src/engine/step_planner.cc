@@ -178,6 +178,7 @@ void StepPlanner::PlanPrefill(TimeUs now) {
     if (choice->state != Choice::State::kRunning) continue;
     const uint32_t depth = kv_.computed(choice->kv);
     uint32_t rows = std::min(choice->remaining(kv_), rows_left);
+    if (choice->pause_at != 0) rows = std::min(rows, choice->pause_at - depth);
     uint32_t cut_to = 0;  // Rows that the time allows, if there are more.
     if (by_time) {
       const uint32_t least = plan_.prefill_rows == 0 ? std::min(rows, kMinPrefillRows) : 0;

@@ -10,21 +10,18 @@
 namespace kvasir {
 namespace {
 
-// While requests run: the share of time for copying out, and the most that is saved up.
-constexpr double kCopyShare = 0.02;
-constexpr double kMaxCopyCreditUs = 2'000;
-// Time for copying out in one turn while no request runs. A new request waits about this long.
-constexpr double kIdleCopyUs = 5'000;
+constexpr TimeUs kMinSearchUs = 250'000;
 
 }  // namespace
 
 StoreClient::StoreClient(std::vector<BlockStore*> stores, std::shared_ptr<BlockBuffers> buffers,
-                         ModelRunner& runner, const Clock& clock)
+                         ModelRunner& runner)
     : stores_(std::move(stores)),
       buffers_(std::move(buffers)),
       runner_(runner),
       layout_(runner.kv_layout()),
-      clock_(clock) {
+      copies_(stores_.size()) {
+  news_.saving.resize(stores_.size());
   news_.replies.resize(stores_.size());
 }
 
@@ -45,37 +42,49 @@ std::span<std::byte> StoreClient::KvBytes(const BlockBuffer& buffer, uint32_t gr
   return buffer.bytes().subspan(BlockCodec::kHeaderBytes, layout_.block_bytes(group));
 }
 
-StoreNews& StoreClient::Collect(bool saving, bool requests_run, TimeUs now) {
+StoreNews& StoreClient::Collect() {
+  if (stores_.empty()) return news_;
+  EndCopies();
+  // Half of the buffers are for loading, for which requests wait. Of the other half, a slow store
+  // leaves a quarter to the others.
+  const uint32_t for_loading = buffers_->count() / 2;
+  const size_t for_saving = buffers_->count() - for_loading;
+  const size_t max_copies = stores_.size() == 1 ? for_saving : for_saving - for_saving / 4;
   for (size_t i = 0; i < stores_.size(); ++i) {
     stores_[i]->Poll(&news_.replies[i]);
     AnswerSearches(i, news_.replies[i].found);
+    StoreNews::Saving& saving = news_.saving[i];
+    saving.ended.clear();
+    std::erase_if(copies_[i].offered, [&](const auto& each) {
+      const bool ended = each.second.expired();
+      if (ended) saving.ended.push_back(each.first);
+      return ended;
+    });
+    const size_t copies = copies_[i].kept.size() + copies_[i].offered.size();
+    saving.room = static_cast<uint32_t>(max_copies - std::min(max_copies, copies));
   }
-  const auto earned_us = kCopyShare * static_cast<double>(now - collected_at_);
-  copy_credit_us_ =
-      requests_run ? std::min(kMaxCopyCreditUs, copy_credit_us_ + earned_us) : kIdleCopyUs;
-  collected_at_ = now;
-  const bool copies_ended = EndCopies();
   StartLoads();
-  if (saving && copies_ended) ReserveBuffers();
-  news_.max_offers = static_cast<uint32_t>(reserved_.size());
+  news_.free_buffers = std::min(buffers_->free_count(), SavingBuffersLeft(for_saving));
   return news_;
 }
 
-void StoreClient::ReserveBuffers() {
-  while (static_cast<double>(reserved_.size()) * copy_us_ < copy_credit_us_) {
-    // Half of the buffers are for loading, for which requests wait.
-    std::optional<BlockBuffer> buffer = buffers_->Take(buffers_->count() / 2);
-    if (!buffer.has_value()) return;
-    reserved_.push_back(*std::move(buffer));
-  }
+// How many of `for_saving` buffers no copy uses.
+uint32_t StoreClient::SavingBuffersLeft(size_t for_saving) {
+  std::erase_if(copied_, [](const auto& each) { return each.expired(); });
+  return static_cast<uint32_t>(for_saving - std::min(for_saving, copied_.size()));
 }
 
 void StoreClient::CarryOut(StoreCommands& commands) {
+  for (const StoreCommands::Discard& discard : commands.discards) {
+    copies_[discard.store].kept.erase(discard.key);
+  }
+  for (const StoreCommands::CopyOut& copy : commands.copies_out) CopyOut(copy);
   for (StoreCommands::CopyIn& copy : commands.copies_in) {
     runner_.WriteKv(copy.group, copy.to, KvBytes(copy.from, copy.group));
-    copied_in_.push_back(std::move(copy.from));
+    in_transfer_.push_back(std::move(copy.from));
   }
-  CopyOut(commands.offers);
+  for (const StoreCommands::Offer& offer : commands.offers) Offer(offer);
+  for (const size_t store : commands.lost) stores_[store]->NoteMissedCopies(1);
   for (StoreCommands::Find& find : commands.finds) stores_[find.store]->Find(std::move(find.find));
   EndCopies();
   for (const uint64_t ticket : commands.stopped) {
@@ -85,26 +94,42 @@ void StoreClient::CarryOut(StoreCommands& commands) {
   StartLoads();
 }
 
-void StoreClient::CopyOut(std::span<const StoreCommands::Offer> offers) {
-  KV_CHECK_LE(offers.size(), reserved_.size());
-  for (size_t i = 0; i < offers.size(); ++i) {
-    const StoreCommands::Offer& offer = offers[i];
-    const TimeUs begin = clock_.Now();
-    runner_.ReadKv(offer.group, offer.from, KvBytes(reserved_[i], offer.group));
-    const auto elapsed_us = static_cast<double>(clock_.Now() - begin);
-    copy_credit_us_ -= elapsed_us;
-    Average(&copy_us_, elapsed_us);
-    copied_out_.emplace_back(stores_[offer.store],
-                             StoreOffer{offer.root, offer.run, offer.name, offer.index, offer.group,
-                                        offer.used_at, std::move(reserved_[i])});
+void StoreClient::CopyOut(const StoreCommands::CopyOut& copy) {
+  std::optional<BlockBuffer> taken = buffers_->Take();
+  KV_CHECK(taken.has_value());  // Only this thread takes buffers.
+  const auto owner = std::make_shared<const BlockBuffer>(*std::move(taken));
+  copied_.push_back(owner);
+  BlockBuffer buffer(owner->bytes(), owner);
+  runner_.ReadKv(copy.key.group, copy.from, KvBytes(buffer, copy.key.group));
+  const auto sealing = std::make_shared<std::once_flag>();
+  for (size_t i = 0; i < stores_.size(); ++i) {
+    if ((copy.stores >> i & 1) != 0)
+      copies_[i].kept.emplace(copy.key, Copy{buffer.Share(), sealing});
   }
-  reserved_.clear();
+  in_transfer_.push_back(std::move(buffer));
+}
+
+void StoreClient::Offer(const StoreCommands::Offer& offer) {
+  Copies& copies = copies_[offer.store];
+  auto copy = copies.kept.extract({offer.name, offer.group});
+  KV_CHECK(!copy.empty());
+  const auto owner = std::make_shared<const BlockBuffer>(std::move(copy.mapped().buffer));
+  copies.offered.emplace_back(copy.key(), owner);
+  offers_.emplace_back(stores_[offer.store],
+                       StoreOffer{.root = offer.root,
+                                  .run = offer.run,
+                                  .name = offer.name,
+                                  .index = offer.index,
+                                  .group = offer.group,
+                                  .used_at = offer.used_at,
+                                  .buffer = BlockBuffer(owner->bytes(), owner),
+                                  .repair = offer.repair,
+                                  .holders = offer.holders,
+                                  .sealing = std::move(copy.mapped().sealing)});
 }
 
 void StoreClient::DropRoot(const BlockHash& root) {
-  for (auto& [store, offer] : copied_out_) {
-    if (offer.root == root) store = nullptr;
-  }
+  std::erase_if(offers_, [&](const auto& each) { return each.second.root == root; });
 }
 
 // Starts the loads in their order, each when all its buffers can be had.
@@ -125,27 +150,33 @@ void StoreClient::StartLoads() {
 bool StoreClient::EndCopies() {
   if (!copying()) return true;
   if (!runner_.KvIsCopied()) return false;
-  for (auto& [store, offer] : copied_out_) {
-    if (store != nullptr) store->Offer(std::move(offer));
-  }
-  copied_out_.clear();
-  copied_in_.clear();
+  for (auto& [store, offer] : offers_) store->Offer(std::move(offer));
+  offers_.clear();
+  in_transfer_.clear();
   return true;
 }
 
-std::shared_ptr<StoreSearch> StoreClient::Search(const KvPrompt& prompt, TimeUs now) {
+std::shared_ptr<StoreSearch> StoreClient::Search(const KvPrompt& prompt, const StepCost& cost,
+                                                 TimeUs now) {
   std::erase_if(searches_, [](const auto& each) { return each.expired(); });
   auto search = std::make_shared<StoreSearch>();
   search->ticket = next_ticket_++;
   search->blocks = static_cast<uint32_t>(prompt.names.size());
-  search->deadline = now + kMaxFindUs;
+  const double compute_us =
+      cost.MicrosecondsFor(cost.Work(search->blocks * layout_.block_tokens, 0));
+  const TimeUs patience_us = std::max(kMinSearchUs, static_cast<TimeUs>(compute_us));
+  // A store of several parts answers with what it has when the patience ends.
+  search->deadline = now + patience_us + kMinSearchUs;
   search->answers.resize(stores_.size());
   searches_.push_back(search);
   for (BlockStore* store : stores_) {
     store->Find({search->ticket,
                  prompt.root,
                  {prompt.names.begin(), prompt.names.end()},
-                 layout_.group_count()});
+                 layout_.group_count(),
+                 /*first=*/0,
+                 /*needed=*/search->blocks,
+                 patience_us});
   }
   return search;
 }

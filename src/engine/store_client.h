@@ -1,7 +1,7 @@
 // StoreClient: carries out the scheduler's commands to the stores, and collects their replies.
 //
-// It has what the scheduler must not touch: the stores, the buffers through which blocks pass, the
-// runner's KV memory, and a clock that tells how long copying takes. It never waits for any of them.
+// It has what the scheduler must not touch: the stores, the buffers through which blocks pass, and
+// the runner's KV memory. It never waits for any of them.
 //
 // Invariant: only this class, on the engine thread, starts copies between buffers and the KV memory,
 //            and only between two steps.
@@ -12,13 +12,16 @@
 #include <cstdint>
 #include <deque>
 #include <memory>
+#include <mutex>
 #include <optional>
 #include <span>
+#include <unordered_map>
 #include <utility>
 #include <vector>
 
 #include "base/clock.h"
 #include "engine/request.h"
+#include "engine/step_cost.h"
 #include "engine/store_commands.h"
 #include "kv/prefix_search.h"
 #include "model/runner.h"
@@ -38,33 +41,44 @@ class StoreClient {
  public:
   // All must outlive it. Without stores it does nothing, and `buffers` may be nullptr.
   StoreClient(std::vector<BlockStore*> stores, std::shared_ptr<BlockBuffers> buffers,
-              ModelRunner& runner, const Clock& clock);
+              ModelRunner& runner);
   ~StoreClient();
 
   StoreSetup setup() const;  // For the scheduler.
 
-  // The argument of the next Plan. `saving` says whether the scheduler has blocks to offer. While
-  // requests run, the news allow only so many offers that copying takes little of the time.
-  StoreNews& Collect(bool saving, bool requests_run, TimeUs now);
+  // The argument of the next Plan.
+  StoreNews& Collect();
   // Moves the commands out and starts them. REQUIRES: they were planned with the last news.
   void CarryOut(StoreCommands& commands);
   // Offers none of the blocks under a root that are still being copied out.
   void DropRoot(const BlockHash& root);
   // Whether the runner still copies. If so, call Collect soon, even if nothing runs.
-  bool copying() const { return !copied_out_.empty() || !copied_in_.empty(); }
+  bool copying() const { return !offers_.empty() || !in_transfer_.empty(); }
 
   // Asks how much the stores have from the beginning of a prompt on. Loads nothing. The stores count
-  // it as a use.
-  std::shared_ptr<StoreSearch> Search(const KvPrompt& prompt, TimeUs now);
+  // it as a use. They have as long as computing the prompt takes, and at least a quarter second.
+  std::shared_ptr<StoreSearch> Search(const KvPrompt& prompt, const StepCost& cost, TimeUs now);
   // The answer; nullopt: ask again after the next Collect.
   std::optional<StoredTokens> ResultOf(const StoreSearch& search, TimeUs now) const;
 
   const std::vector<BlockStore*>& stores() const { return stores_; }
 
  private:
+  struct Copy {
+    BlockBuffer buffer;
+    std::shared_ptr<std::once_flag> sealing;
+  };
+  // The copies for one store.
+  struct Copies {
+    std::unordered_map<CopyKey, Copy, HashOfCopyKey> kept;
+    // Offered; the pointer expires when the store lets go of the buffer.
+    std::vector<std::pair<CopyKey, std::weak_ptr<const void>>> offered;
+  };
+
   void AnswerSearches(size_t store, std::span<const StoreReplies::Found> replies);
-  void ReserveBuffers();
-  void CopyOut(std::span<const StoreCommands::Offer> offers);
+  void CopyOut(const StoreCommands::CopyOut& copy);
+  void Offer(const StoreCommands::Offer& offer);
+  uint32_t SavingBuffersLeft(size_t for_saving);
   void StartLoads();
   bool EndCopies();
   std::span<std::byte> KvBytes(const BlockBuffer& buffer, uint32_t group) const;
@@ -73,16 +87,12 @@ class StoreClient {
   const std::shared_ptr<BlockBuffers> buffers_;
   ModelRunner& runner_;
   const KvLayout& layout_;
-  const Clock& clock_;
   StoreNews news_;
-  std::deque<StoreCommands::Load> loads_;  // They wait for buffers.
-  std::vector<BlockBuffer> reserved_;      // From Collect to CarryOut: for the plan's offers.
-  TimeUs collected_at_ = 0;
-  double copy_credit_us_ = 0;  // Time left for copying blocks out.
-  double copy_us_ = 500;       // Copying one block out takes this long, as measured.
-  // Buffers that the runner may still use: of blocks for the stores, and of loaded blocks.
-  std::vector<std::pair<BlockStore*, StoreOffer>> copied_out_;  // nullptr: dropped.
-  std::vector<BlockBuffer> copied_in_;
+  std::deque<StoreCommands::Load> loads_;          // They wait for buffers.
+  std::vector<Copies> copies_;                     // [store]
+  std::vector<std::weak_ptr<const void>> copied_;  // One for each buffer with a copy.
+  std::vector<BlockBuffer> in_transfer_;           // The runner may still copy from or to them.
+  std::vector<std::pair<BlockStore*, StoreOffer>> offers_;  // They wait for the runner.
   std::vector<std::weak_ptr<StoreSearch>> searches_;
   uint64_t next_ticket_ = uint64_t{1} << 62;  // Far from the scheduler's tickets.
 };

@@ -8,6 +8,7 @@
 
 #include <cstddef>
 #include <cstdint>
+#include <cstring>
 #include <vector>
 
 #include "base/clock.h"
@@ -17,8 +18,19 @@
 
 namespace kvasir {
 
-// The longest wait for a store to say what it has.
-inline constexpr TimeUs kMaxFindUs = 250'000;
+// Names one group of a block while it is saved.
+struct CopyKey {
+  BlockHash name;
+  uint32_t group = 0;
+  friend bool operator==(const CopyKey&, const CopyKey&) = default;
+};
+struct HashOfCopyKey {
+  size_t operator()(const CopyKey& key) const {
+    size_t word = 0;  // Any eight bytes of a SHA-256 are a hash.
+    std::memcpy(&word, key.name.bytes.data(), sizeof(word));
+    return word + key.group;
+  }
+};
 
 // Takes a new measurement of a store or a copy into its moving average.
 inline void Average(double* average, double value) { *average += 0.3 * (value - *average); }
@@ -31,23 +43,33 @@ struct StoreSetup {
 
 // Carried out in the order of the members.
 struct StoreCommands {
+  // Copies a block out of the KV memory. The copy is kept for each store until an Offer or Discard.
+  struct CopyOut {
+    CopyKey key;
+    BlockId from{};
+    uint32_t stores = 0;  // One bit for each.
+  };
   // Copies a loaded block into the KV memory.
   struct CopyIn {
     uint32_t group = 0;
     BlockId to{};
     BlockBuffer from;
   };
-  // Copies a block out of the KV memory, and offers the copy to a store. The fields after `from`
-  // are those of StoreOffer.
+  // Gives a store the copy that is kept for it. The other fields are those of StoreOffer.
   struct Offer {
     size_t store = 0;
-    BlockId from{};
     BlockHash root;
     BlockHash run;
     BlockHash name;
     uint32_t index = 0;
     uint32_t group = 0;
     TimeUs used_at = 0;
+    bool repair = false;
+    uint32_t holders = 0;
+  };
+  struct Discard {
+    size_t store = 0;
+    CopyKey key;
   };
   struct Find {
     size_t store = 0;
@@ -64,13 +86,19 @@ struct StoreCommands {
     std::vector<Block> blocks;
   };
 
+  std::vector<Discard> discards;
+  std::vector<CopyOut> copies_out;
   std::vector<CopyIn> copies_in;
   std::vector<Offer> offers;
+  std::vector<size_t> lost;  // For each block that a store lacks and will not get: that store.
   std::vector<Find> finds;
   std::vector<uint64_t> stopped;  // Tickets whose earlier loads need not start any more.
   std::vector<Load> loads;
 
   void Clear() {
+    discards.clear();
+    copies_out.clear();
+    lost.clear();
     copies_in.clear();
     offers.clear();
     finds.clear();
@@ -81,8 +109,13 @@ struct StoreCommands {
 
 // What has happened since the last plan.
 struct StoreNews {
+  struct Saving {
+    uint32_t room = 0;           // So many more copies may be kept for the store.
+    std::vector<CopyKey> ended;  // Offers that it has written or dropped.
+  };
   std::vector<StoreReplies> replies;  // [store]; may be empty. Plan moves the replies out.
-  uint32_t max_offers = 0;            // There are buffers and time for so many offers now.
+  std::vector<Saving> saving;         // [store]; as many as `replies`.
+  uint32_t free_buffers = 0;          // For copies out of the KV memory.
 };
 
 }  // namespace kvasir

@@ -14,6 +14,7 @@ constexpr double kWorthAskingUs = 2'000;
 // The shortest deadline for loading.
 constexpr TimeUs kMinLoadUs = 20'000;
 constexpr uint32_t kMaxTries = 3;  // To load one prompt, if its memory is needed for others.
+constexpr uint32_t kMaxLoads = 8;  // For one question.
 constexpr double kForget = 0.9;    // Factor for a bad measurement each time it rules out a store.
 // While requests run: the bytes that one plan inserts before it stops.
 constexpr uint64_t kInsertedBytesATurn = 16 << 20;
@@ -102,29 +103,45 @@ void StoreLoader::Begin(Choice& choice, TimeUs now) {
   restore.choice = &choice;
   const KvPrompt prompt = choice.prompt();
   // The last token must be computed.
-  restore.end = static_cast<uint32_t>(
+  restore.most = static_cast<uint32_t>(
       std::min(prompt.names.size(), (prompt.tokens.size() - 1) / block_tokens_));
   const uint32_t cached = kv_.MatchTokens(prompt) / block_tokens_;
-  const double compute_us = cached < restore.end ? ComputeUs(cached, restore.end) : 0;
-  if (compute_us < kWorthAskingUs) return;
+  if (cached >= restore.most) return;
+  const double compute_us = ComputeUs(cached, restore.most);
+  restore.answers.resize(stores_.size());
+  if (compute_us < kWorthAskingUs) {
+    for (size_t i = 0; i < stores_.size(); ++i) Skip(restore, i, StoreSkip::kComputingFaster);
+    return;
+  }
   restore.state = State::kAsking;
   restore.ticket = next_ticket_++;
-  restore.began = now;
-  restore.deadline = now + std::min(kMaxFindUs, static_cast<TimeUs>(compute_us));
-  restore.answers.resize(stores_.size());
-  const std::span<const BlockHash> names = prompt.names.first(restore.end);
+  restore.asked_at = restore.began = now;
+  restore.deadline = now + static_cast<TimeUs>(compute_us);
+  const std::span<const BlockHash> names = prompt.names.first(restore.most);
   for (size_t i = 0; i < stores_.size(); ++i) {
     Store& store = stores_[i];
     const bool too_far = store.speed.latency_us >= compute_us;
     if (too_far) store.speed.latency_us *= kForget;
     if (too_far || now < store.silent_until) {
       restore.answers[i].emplace();  // As if it had nothing.
+      Skip(restore, i, too_far ? StoreSkip::kComputingFaster : StoreSkip::kNoAnswer);
       continue;
     }
-    commands_.finds.push_back(
-        {i,
-         {restore.ticket, prompt.root, {names.begin(), names.end()}, kv_.layout().group_count()}});
+    commands_.finds.push_back({i,
+                               {restore.ticket,
+                                prompt.root,
+                                {names.begin(), names.end()},
+                                kv_.layout().group_count(),
+                                /*first=*/0,
+                                /*needed=*/restore.most - cached,
+                                static_cast<TimeUs>(compute_us)}});
   }
+}
+
+// The first reason stands.
+void StoreLoader::Skip(Restore& restore, size_t store, StoreSkip why) const {
+  StoreSkip& skip = restore.result.skips[static_cast<size_t>(stores_[store].kind)];
+  if (skip == StoreSkip::kNone) skip = why;
 }
 
 bool StoreLoader::Waits(const Choice& choice, TimeUs now) {
@@ -134,62 +151,116 @@ bool StoreLoader::Waits(const Choice& choice, TimeUs now) {
   return restore->state != State::kDone;
 }
 
-// Whether it is time to choose a store. After the deadline, a silent store counts as empty.
+// Whether it is time to choose a store. A store is awaited for as long as the prompt would take
+// without it: by computing, or with the help of a store before it in the list.
 bool StoreLoader::HasAnswers(Restore& restore, uint32_t cached, TimeUs now) {
+  double gain_us = 0;
   for (size_t i = 0; i < stores_.size(); ++i) {
     std::optional<std::vector<uint8_t>>& answer = restore.answers[i];
-    if (!answer.has_value()) {
-      if (now < restore.deadline) return false;
-      stores_[i].silent_until = now + stores_[i].pause.Next();
+    if (answer.has_value()) {
+      const Candidate candidate = CandidateOf(restore, i, cached);
+      // No other store is faster than this machine's memory.
+      if (stores_[i].kind == BlockStore::Kind::kHost && candidate.end == restore.most) break;
+      gain_us = std::max(gain_us, candidate.gain_us);
+    } else if (now >= restore.deadline) {
+      Store& store = stores_[i];
+      store.silent_until = now + store.pause.Next();
+      store.late_ticket = restore.ticket;
+      store.late_since = restore.asked_at;
       answer.emplace();
-    } else if (stores_[i].kind == BlockStore::Kind::kHost &&
-               StoredPrefixEnd(kv_.layout(), *answer, cached, restore.end) == restore.end) {
-      break;  // No other store is faster than this machine's memory.
+      Skip(restore, i, StoreSkip::kNoAnswer);
+    } else if (now < restore.deadline - static_cast<TimeUs>(gain_us)) {
+      return false;
     }
   }
   return true;
 }
 
+StoreLoader::Candidate StoreLoader::CandidateOf(const Restore& restore, size_t store,
+                                                uint32_t cached) const {
+  const std::optional<std::vector<uint8_t>>& answer = restore.answers[store];
+  const uint32_t end =
+      answer.has_value() ? StoredPrefixEnd(kv_.layout(), *answer, cached, restore.most) : cached;
+  if (end <= cached) return {store, cached};
+  const StoreSpeed& speed = stores_[store].speed;
+  const double compute_us = ComputeUs(cached, end);
+  const double load_us =
+      speed.latency_us + speed.us_per_byte * static_cast<double>(BytesOf(cached, end));
+  return {store, end, compute_us, compute_us - load_us};
+}
+
 StoreLoader::Candidate StoreLoader::BestCandidate(const Restore& restore, uint32_t cached) const {
   Candidate best;
   for (size_t i = 0; i < stores_.size(); ++i) {
-    if (!restore.answers[i].has_value()) continue;
-    const uint32_t end = StoredPrefixEnd(kv_.layout(), *restore.answers[i], cached, restore.end);
-    if (end <= cached) continue;
-    const StoreSpeed& speed = stores_[i].speed;
-    const double compute_us = ComputeUs(cached, end);
-    const double load_us =
-        speed.latency_us + speed.us_per_byte * static_cast<double>(BytesOf(cached, end));
-    if (compute_us - load_us > best.gain_us) best = {i, end, compute_us, compute_us - load_us};
+    const Candidate candidate = CandidateOf(restore, i, cached);
+    if (candidate.gain_us > best.gain_us) best = candidate;
   }
   return best;
+}
+
+// The first block after `cached` from which on loading pays, with the second question; 0: none.
+uint32_t StoreLoader::EndOfHole(const Restore& restore, uint32_t cached) const {
+  if (kv_.layout().has_states()) return 0;  // The state after the hole needs all tokens before it.
+  const uint32_t all_groups = (1u << kv_.layout().group_count()) - 1;
+  uint32_t first = 0;
+  for (size_t i = 0; i < stores_.size(); ++i) {
+    const std::optional<std::vector<uint8_t>>& answer = restore.answers[i];
+    if (!answer.has_value()) continue;
+    const std::vector<uint8_t>& held = *answer;
+    for (uint32_t at = cached + 1; at < held.size() && (first == 0 || at < first); ++at) {
+      // Within a stretch of group 0, only a block with all its windows can begin something new.
+      const bool begins = (held[at] & 1) != 0 && ((held[at - 1] & 1) == 0 || at == cached + 1);
+      if (!begins && (held[at] & all_groups) != all_groups) continue;
+      const Candidate candidate = CandidateOf(restore, i, at);
+      if (candidate.gain_us > stores_[i].speed.latency_us + kWorthAskingUs) first = at;
+      at = std::max(at + 1, candidate.end) - 1;
+    }
+  }
+  return first;
+}
+
+// Nothing more is loaded before the choice starts.
+void StoreLoader::StopAsking(Restore& restore, uint32_t cached) {
+  restore.state = State::kDone;
+  if (cached >= restore.most) return;
+  restore.result.pause_at = EndOfHole(restore, cached);
+  for (size_t i = 0; i < stores_.size(); ++i) {
+    const Candidate candidate = CandidateOf(restore, i, cached);
+    if (!restore.answers[i].has_value()) {
+      Skip(restore, i, StoreSkip::kNoAnswer);
+    } else if (candidate.gain_us > 0) {
+      Skip(restore, i, StoreSkip::kNoRoom);
+    } else if (candidate.end > cached) {
+      Skip(restore, i, StoreSkip::kComputingFaster);
+      stores_[i].speed.us_per_byte *= kForget;  // A store that was slow once is tried again.
+    } else if (restore.result.tokens.From(stores_[i].kind) == 0) {
+      Skip(restore, i, StoreSkip::kNotHeld);
+    }
+  }
 }
 
 void StoreLoader::TryToLoad(Restore& restore, TimeUs now) {
   const KvPrompt prompt = restore.choice->prompt();
   const uint32_t cached = kv_.MatchTokens(prompt) / block_tokens_;
-  if (!HasAnswers(restore, cached, now)) return;
+  if (restore.tries == 0 && !HasAnswers(restore, cached, now)) return;
   const Candidate best = BestCandidate(restore, cached);
-  // Waiting for others' loads must not take longer than computing.
-  if (best.gain_us > 0 && static_cast<double>(now - restore.began) < best.compute_us) {
-    if (loading_ == kMaxLoading) return;
-    restore.held = kv_.Hold(prompt);
-  }
-  if (!restore.held.has_value()) {
-    restore.state = State::kDone;
-    // A store that was slow once is tried again some day.
-    if (best.gain_us <= 0 && cached < restore.end) {
-      for (Store& store : stores_) store.speed.us_per_byte *= kForget;
-    }
+  if (best.gain_us <= 0) return StopAsking(restore, cached);
+  if (loading_ == kMaxLoading) {
+    // Waiting for others' loads must not take longer than computing.
+    if (static_cast<double>(now - restore.began) >= best.compute_us) StopAsking(restore, cached);
     return;
   }
+  if (restore.held.has_value()) kv_.Close(*restore.held);
+  restore.held = kv_.Hold(prompt);
+  if (!restore.held.has_value()) return StopAsking(restore, cached);
   restore.state = State::kLoading;
   ++restore.tries;
   ++loading_;
   restore.source = best.source;
-  restore.next_block = kv_.computed(*restore.held) / block_tokens_;
+  restore.first_block = restore.next_block = kv_.computed(*restore.held) / block_tokens_;
   restore.end = best.end;
-  restore.began = now;
+  restore.bytes = 0;
+  restore.began = restore.arrived_at = now;
   restore.deadline = now + std::max(kMinLoadUs, static_cast<TimeUs>(best.compute_us));
   in_flight_.Add(*restore.choice, prompt.names, restore.next_block, restore.end);
   RequestRuns(restore);
@@ -224,23 +295,41 @@ void StoreLoader::Advance(std::span<StoreReplies> replies, bool requests_run, Ti
   uint64_t byte_budget = requests_run ? kInsertedBytesATurn : UINT64_MAX;
   for (const std::unique_ptr<Restore>& restore : restores_) {
     InsertArrived(*restore, &byte_budget, now);
-    if (restore->state == State::kLoading && now >= restore->deadline) StopLoading(*restore, now);
+    // What has arrived and only waits for the next plan is not late.
+    if (restore->state == State::kLoading && now >= restore->deadline && byte_budget > 0) {
+      EndLoad(*restore, StoreSkip::kLoadLate, now);
+    }
+  }
+}
+
+void StoreLoader::TakeAnswer(size_t index, StoreReplies::Found& found, TimeUs now) {
+  Store& store = stores_[index];
+  const TimeUs ended_at = found.ended_at != 0 ? found.ended_at : now;
+  const auto measure = [&](TimeUs asked_at) {
+    if (!found.failed) Average(&store.speed.latency_us, static_cast<double>(ended_at - asked_at));
+  };
+  // Any answer is a sign of life, also a late one and one to the saver.
+  store.silent_until = 0;
+  store.pause.Reset();
+  if (found.ticket == store.late_ticket) measure(store.late_since);
+  for (const std::unique_ptr<Restore>& restore : restores_) {
+    if (found.ticket != restore->ticket || restore->answers[index].has_value()) continue;
+    restore->answers[index] = std::exchange(found.groups, {});
+    if (found.failed) Skip(*restore, index, StoreSkip::kFailed);
+    if (found.late) Skip(*restore, index, StoreSkip::kNoAnswer);
+    measure(restore->asked_at);
   }
 }
 
 void StoreLoader::TakeReplies(size_t store, StoreReplies& replies, TimeUs now) {
+  for (StoreReplies::Found& found : replies.found) TakeAnswer(store, found, now);
   for (const std::unique_ptr<Restore>& restore : restores_) {
-    for (StoreReplies::Found& found : replies.found) {
-      if (found.ticket != restore->ticket || restore->answers[store].has_value()) continue;
-      restore->answers[store] = std::move(found.groups);
-      if (found.failed || restore->state != State::kAsking) continue;
-      stores_[store].silent_until = 0;
-      stores_[store].pause.Reset();
-      Average(&stores_[store].speed.latency_us, static_cast<double>(now - restore->began));
-    }
-    if (restore->state != State::kLoading) continue;
+    if (restore->state != State::kLoading || restore->source != store) continue;
     for (StoreLoad& load : replies.loaded) {
-      if (load.ticket == restore->ticket) restore->arrived.push_back(std::move(load));
+      // A load of an earlier attempt has another deadline.
+      if (load.ticket != restore->ticket || load.deadline != restore->deadline) continue;
+      if (load.ended_at == 0) load.ended_at = now;
+      restore->arrived.push_back(std::move(load));
     }
   }
   replies.Clear();  // The others came too late.
@@ -262,9 +351,36 @@ void StoreLoader::InsertArrived(Restore& restore, uint64_t* byte_budget, TimeUs 
     in_flight_.Remove(*restore.choice, restore.choice->prompt().names, load.first,
                       restore.next_block);
     *byte_budget -= std::min(*byte_budget, restore.bytes - bytes_before);
-    const bool whole = next == load.blocks.size();
-    if (!whole || restore.next_block >= restore.end) StopLoading(restore, now);
+    if (next > 0) restore.arrived_at = std::max(restore.arrived_at, load.ended_at);
+    if (next == load.blocks.size()) {
+      if (restore.next_block >= restore.end) EndLoad(restore, StoreSkip::kNone, now);
+    } else if (load.loaded == load.blocks.size()) {
+      EndLoad(restore, StoreSkip::kNoRoom, now);
+    } else {
+      EndLoad(restore,
+              load.ended_at >= load.deadline ? StoreSkip::kLoadLate : StoreSkip::kLoadFailed, now);
+    }
   }
+}
+
+// Ends a load that is whole, or else for the reason `why`. Then a store is chosen again, because
+// another one may have more.
+void StoreLoader::EndLoad(Restore& restore, StoreSkip why, TimeUs now) {
+  StopLoading(restore, now);
+  // The store may have kept up, while long steps of other requests used up the time.
+  const bool kept_up = static_cast<double>(restore.arrived_at - restore.began) <
+                       ComputeUs(restore.first_block, restore.next_block);
+  const bool goes_on = why == StoreSkip::kLoadLate && kept_up;
+  if (!goes_on) Skip(restore, restore.source, why);
+  if (why == StoreSkip::kNoRoom || restore.tries >= kMaxLoads) return;
+  if (std::optional<std::vector<uint8_t>>& held = restore.answers[restore.source]) {
+    if (why == StoreSkip::kLoadLate && !goes_on) held->clear();
+    if (why == StoreSkip::kLoadFailed && restore.next_block < held->size()) {
+      (*held)[restore.next_block] = 0;  // A hole.
+    }
+  }
+  restore.state = State::kAsking;
+  restore.began = now;
 }
 
 // Inserts the block that begins with load.blocks[*next], in all groups, and moves *next past it.
@@ -290,7 +406,7 @@ bool StoreLoader::InsertBlock(Restore& restore, StoreLoad& load, uint32_t* next)
     commands_.copies_in.push_back({block.group, to_fill[block.group], std::move(block.buffer)});
     filled = true;
   }
-  if (filled) restore.tokens.From(stores_[restore.source].kind) += block_tokens_;
+  if (filled) restore.result.tokens.From(stores_[restore.source].kind) += block_tokens_;
   ++restore.next_block;
   return true;
 }
@@ -311,7 +427,9 @@ void StoreLoader::StopLoading(Restore& restore, TimeUs now) {
     if (now >= restore.deadline) speed.us_per_byte *= 2;
     return;
   }
-  const double elapsed_us = static_cast<double>(now - restore.began) - speed.latency_us;
+  const bool late = restore.next_block < restore.end && now >= restore.deadline;
+  const TimeUs ended_at = late ? restore.deadline : restore.arrived_at;
+  const double elapsed_us = static_cast<double>(ended_at - restore.began) - speed.latency_us;
   Average(&speed.us_per_byte, std::max(1e-5, elapsed_us / static_cast<double>(restore.bytes)));
 }
 
@@ -321,16 +439,17 @@ void StoreLoader::Release(Restore& restore, TimeUs now) {
   if (restore.held.has_value()) kv_.Close(*restore.held);
   restore.state = State::kDone;
   restore.held.reset();
-  restore.tokens = {};
+  restore.result.tokens = {};
+  restore.result.pause_at = 0;
 }
 
-StoredTokens StoreLoader::End(const Choice& choice, TimeUs now) {
+StoreLoader::Result StoreLoader::End(const Choice& choice, TimeUs now) {
   Restore* restore = Find(choice);
   if (restore == nullptr) return {};
-  const StoredTokens tokens = restore->tokens;
+  const Result result = restore->result;
   Release(*restore, now);
   std::erase_if(restores_, [restore](const auto& each) { return each.get() == restore; });
-  return tokens;
+  return result;
 }
 
 bool StoreLoader::GiveUpMemory(TimeUs now) {
@@ -341,7 +460,12 @@ bool StoreLoader::GiveUpMemory(TimeUs now) {
   Restore& restore = **newest;
   Release(restore, now);
   // What is evicted now can be loaded again when there is room.
-  if (restore.tries < kMaxTries) restore.state = State::kAsking;
+  if (++restore.evictions < kMaxTries) {
+    restore.state = State::kAsking;
+    restore.began = now;
+  } else {
+    Skip(restore, restore.source, StoreSkip::kNoRoom);
+  }
   return true;
 }
 

@@ -5,6 +5,9 @@
 // blocks become ordinary cached blocks. A second sequence, opened with KvCache::Hold, protects them
 // from eviction until the waiting choice starts.
 //
+// A hole is a stretch of blocks that no store has. If loading what follows it pays, the choice runs
+// only to the end of the hole (Result::pause_at), and returns to the queue to ask again.
+//
 // It does no I/O: it adds commands to the plan, and gets the replies and the time as arguments.
 // Invariant: a reply that comes too late is dropped, so it never lands in another request's block.
 // Thread:    engine thread.
@@ -24,6 +27,7 @@
 #include "engine/blocks_in_flight.h"
 #include "engine/step_cost.h"
 #include "engine/store_commands.h"
+#include "engine/store_skips.h"
 #include "kv/kv_cache.h"
 
 namespace kvasir {
@@ -44,6 +48,12 @@ class StoreLoader {
   // Prompts that are loaded at the same time. The KvCache needs room for as many extra sequences.
   static constexpr uint32_t kMaxLoading = 4;
 
+  struct Result {
+    StoredTokens tokens;    // What was loaded.
+    StoreSkips skips{};     // Why no more was.
+    uint32_t pause_at = 0;  // The block at which a hole ends; 0: there is none.
+  };
+
   // All references must outlive it. Its commands are appended to `commands`.
   StoreLoader(const StoreSetup& setup, KvCache& kv, const StepCost& cost, BlocksInFlight& in_flight,
               StoreCommands& commands);
@@ -58,8 +68,8 @@ class StoreLoader {
   bool Began(const Choice& choice) const { return Find(choice) != nullptr; }
   // Whether the choice should go on waiting. If so, ask again in the next plan.
   bool Waits(const Choice& choice, TimeUs now);
-  // The choice has started, or never will. Returns what was loaded for it.
-  StoredTokens End(const Choice& choice, TimeUs now);
+  // The choice has started, or never will.
+  Result End(const Choice& choice, TimeUs now);
   // Lets the cache evict what is kept for one waiting choice. False if nothing is kept.
   bool GiveUpMemory(TimeUs now);
   // Ends the searches and loads under a root as misses, and lets the cache evict what they loaded.
@@ -76,8 +86,11 @@ class StoreLoader {
   struct Store {
     BlockStore::Kind kind{};
     StoreSpeed speed;
-    TimeUs silent_until = 0;  // It did not answer in time, and is not asked before this time.
+    TimeUs silent_until = 0;  // It did not answer in time, and is not asked before this time,
+                              // unless it answers something.
     GrowingPause pause{1'000'000, 60'000'000};
+    uint64_t late_ticket = 0;  // The question that it did not answer in time,
+    TimeUs late_since = 0;     // and when that was asked.
   };
   enum class State : uint8_t { kAsking, kLoading, kDone };
   // The search for one choice's KV, and its loading.
@@ -86,9 +99,14 @@ class StoreLoader {
     State state = State::kDone;
     // The loads have the ticket of the question, so that a store knows which of its parts answered.
     uint64_t ticket = 0;
-    TimeUs began = 0;     // When the search began; later, when loading began.
-    TimeUs deadline = 0;  // For asking, then for loading.
-    uint32_t tries = 0;   // Attempts to load.
+    TimeUs asked_at = 0;
+    TimeUs began = 0;          // When loading began, or the wait for it.
+    TimeUs arrived_at = 0;     // When the latest load ended.
+    TimeUs deadline = 0;       // For asking, then for loading.
+    uint32_t most = 0;         // The blocks that may be loaded.
+    uint32_t first_block = 0;  // Where the present load began.
+    uint32_t tries = 0;        // Attempts to load.
+    uint32_t evictions = 0;    // How often it had to give up its memory.
     std::vector<std::optional<std::vector<uint8_t>>> answers;  // [store] as StoreReplies::Found.
     size_t source = 0;                                         // The store that loads.
     uint32_t next_block = 0;  // The blocks [next_block, end) are still wanted.
@@ -96,7 +114,7 @@ class StoreLoader {
     uint64_t bytes = 0;  // Loaded so far.
     std::vector<StoreLoad> arrived;
     std::optional<SequenceId> held;
-    StoredTokens tokens;
+    Result result;
   };
   // What a store could load of a prompt.
   struct Candidate {
@@ -109,8 +127,14 @@ class StoreLoader {
   Restore* Find(const Choice& choice) const;
   double ComputeUs(uint32_t begin, uint32_t end) const;
   uint64_t BytesOf(uint32_t begin, uint32_t end) const;
+  void Skip(Restore& restore, size_t store, StoreSkip why) const;
   bool HasAnswers(Restore& restore, uint32_t cached, TimeUs now);
+  Candidate CandidateOf(const Restore& restore, size_t store, uint32_t cached) const;
   Candidate BestCandidate(const Restore& restore, uint32_t cached) const;
+  uint32_t EndOfHole(const Restore& restore, uint32_t cached) const;
+  void StopAsking(Restore& restore, uint32_t cached);
+  void TakeAnswer(size_t store, StoreReplies::Found& found, TimeUs now);
+  void EndLoad(Restore& restore, StoreSkip why, TimeUs now);
   void TryToLoad(Restore& restore, TimeUs now);
   void RequestRuns(const Restore& restore);
   void TakeReplies(size_t store, StoreReplies& replies, TimeUs now);

@@ -140,7 +140,7 @@ struct SimEngine {
       }
       std::sort(map.nodes.begin(), map.nodes.end());
       stores.push_back(std::make_unique<SpreadStore>(SpreadStore::Options(), std::move(map),
-                                                     std::move(members), buffers, clock));
+                                                     std::move(members), clock));
     }
     for (const auto& store : stores) engine_options.stores.push_back(store.get());
     engine_options.buffers = std::move(buffers);

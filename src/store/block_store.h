@@ -100,6 +100,7 @@ struct StoreReplies {
     bool failed = false;  // The store, or a part of it, cannot answer now.
     std::vector<TooFewCopies> too_few_copies = {};
     TimeUs ended_at = 0;  // As in StoreLoad.
+    bool late = false;    // A part of the store that may have more has not answered in time.
   };
   std::vector<Found> found;
   std::vector<StoreLoad> loaded;

@@ -9,8 +9,12 @@
 namespace kvasir {
 namespace {
 
-// How long Find waits for answers. Stores that work answer within a few milliseconds.
-constexpr TimeUs kPatienceUs = 50'000;
+// A store that may have more is awaited at least this long, unless computing everything is faster.
+constexpr TimeUs kMinPatienceUs = 50'000;
+constexpr TimeUs kSilentUs = 1'000'000;
+constexpr TimeUs kReportUs = 1'000'000;
+// Where a needed run is looked up. Asking so many costs one lookup for each token at stake.
+constexpr uint32_t kSearchedOwners = 16;
 constexpr size_t kKeptDrops = 16384;
 constexpr size_t kKeptQuestions = 256;
 constexpr int kPartBits = 16;  // A node's ticket is the number of the question, then of the part.
@@ -20,9 +24,6 @@ constexpr double kBusyFactor = 4, kBusyUs = 5'000;
 constexpr double kNewLoadShare = 0.3;  // Weight of a new measurement in the average.
 // A measurement is forgotten after this time. So a busy store that gets no loads is tried again.
 constexpr TimeUs kMeasuredUs = 1'000'000;
-
-// Copying takes time between two steps of the engine: less than a millisecond for this much.
-constexpr size_t kRepairedBytesAPoll = 4 << 20;
 
 bool Names(const std::vector<StoreMap::Node>& nodes, const std::string& address) {
   return std::any_of(nodes.begin(), nodes.end(),
@@ -41,12 +42,8 @@ bool Contains(const std::vector<T>& all, const T& one) {
 }  // namespace
 
 SpreadStore::SpreadStore(const Options& options, StoreMap map, std::vector<Member> members,
-                         std::shared_ptr<BlockBuffers> buffers, const Clock& clock)
-    : options_(options),
-      buffers_(std::move(buffers)),
-      clock_(clock),
-      now_{Placement(map.partitioner, {}), {}},
-      before_(now_) {
+                         const Clock& clock)
+    : options_(options), clock_(clock), now_{Placement(map.partitioner, {}), {}}, before_(now_) {
   const std::vector<Member> unused = Adopt(std::move(map), std::move(members));
   TakeMap();
 }
@@ -101,6 +98,7 @@ void SpreadStore::TakeMap() {
     node.store = owned.store.get();
     node.owned = &owned;
     node.address = address;
+    node.dropped_blocks = owned.store->numbers().dropped_blocks;
     awaited_ += owned.awaited;
   }
   mutex_.Unlock();
@@ -156,32 +154,38 @@ void SpreadStore::Look(TimeUs now) {
   passed_ = 0;
   for (auto& [id, node] : nodes_) {
     node.busy = node.load_us > kBusyFactor * fastest_us + kBusyUs;
-    passed_ += node.busy || node.silence.Lasts(now);
+    passed_ += node.busy || !node.works();
   }
 }
 
-// Adds the first `count` owners of a run that answer. Busy ones are added too, but not counted.
-void SpreadStore::AddOwners(const Division& division, const BlockHash& run, uint32_t count,
-                            TimeUs now, std::vector<NodeId>* owners) const {
-  for (const uint32_t index : division.placement.Owners(run, count + passed_)) {
-    const auto node = nodes_.find(division.nodes[index]);
-    if (node == nodes_.end() || node->second.silence.Lasts(now)) continue;
-    if (!Contains(*owners, node->first)) owners->push_back(node->first);
-    if (!node->second.busy && --count == 0) return;
+// The first `count` owners of a run that work. Busy ones are among them, but do not count.
+std::vector<SpreadStore::Owner> SpreadStore::OwnersOf(const Division& division,
+                                                      const BlockHash& run, uint32_t count) const {
+  std::vector<Owner> owners;
+  const std::vector<uint32_t> indices = division.placement.Owners(run, count + passed_);
+  for (size_t rank = 0; rank < indices.size() && count > 0; ++rank) {
+    const auto node = nodes_.find(division.nodes[indices[rank]]);
+    if (node == nodes_.end() || !node->second.works()) continue;
+    owners.push_back({node->first, rank < 32 ? 1u << rank : 0});
+    if (!node->second.busy) --count;
   }
+  return owners;
 }
 
-std::vector<SpreadStore::NodeId> SpreadStore::NodesToAsk(const BlockHash& run, TimeUs now) const {
+// In the order of ownership, and with those that do not work: they may have come back.
+std::vector<SpreadStore::NodeId> SpreadStore::NodesToAsk(const BlockHash& run, bool needed) const {
   std::vector<NodeId> nodes;
-  // One more than there are copies, because that node may have stood in for an owner that was busy,
-  // down or not yet there.
-  AddOwners(now_, run, copies_ + 1, now, &nodes);
-  AddOwners(before_, run, copies_, now, &nodes);
-  for (const NodeId id : leaving_) {
-    const auto node = nodes_.find(id);
-    if (node == nodes_.end() || node->second.silence.Lasts(now) || Contains(nodes, id)) continue;
-    nodes.push_back(id);
+  const auto add = [&](NodeId id) {
+    if (nodes_.contains(id) && !Contains(nodes, id)) nodes.push_back(id);
+  };
+  // One more than there are copies, because that node stands in if an owner turns out to fail.
+  const uint32_t count = std::max(copies_ + 1 + passed_, needed ? kSearchedOwners : 0);
+  for (const uint32_t index : now_.placement.Owners(run, count)) add(now_.nodes[index]);
+  if (!needed) return nodes;
+  for (const uint32_t index : before_.placement.Owners(run, copies_ + passed_)) {
+    add(before_.nodes[index]);
   }
+  for (const NodeId id : leaving_) add(id);
   return nodes;
 }
 
@@ -191,109 +195,195 @@ void SpreadStore::Find(StoreFind find) {
   const TimeUs now = clock_.Now();
   Look(now);
   Question question;
-  const auto run_count = static_cast<uint32_t>((find.names.size() + kRunBlocks - 1) / kRunBlocks);
-  for (uint32_t run = 0; run < run_count; ++run) {
-    for (const NodeId node : NodesToAsk(find.names[run * kRunBlocks], now)) {
+  question.asked_at = now;
+  for (size_t begin = 0; begin < find.names.size(); begin += kRunBlocks) {
+    const bool needed = find.needed > 0 && begin + kRunBlocks + find.needed > find.names.size();
+    for (const NodeId id : NodesToAsk(find.names[begin], needed)) {
+      const Node& node = nodes_.at(id);
+      // Questions must not pile up before a store that hangs.
+      if (node.silent && (find.ticket == 0 || now < node.asked_at + kSilentUs)) continue;
       auto part = std::find_if(question.parts.begin(), question.parts.end(),
-                               [node](const Part& each) { return each.node == node; });
-      if (part == question.parts.end()) part = question.parts.insert(part, {node, false, {}});
-      part->runs.push_back(run);
+                               [id](const Part& each) { return each.node == id; });
+      if (part == question.parts.end()) {
+        part = question.parts.insert(part, {id, /*answered=*/false, /*awaited=*/!node.silent, {}});
+      }
+      part->runs.push_back(static_cast<uint32_t>(begin / kRunBlocks));
     }
+    question.runs.push_back(find.names[begin]);
   }
-  const uint64_t number = first_question_ + questions_.size();
+  const uint64_t number = next_question_++;
+  AskParts(find, number, question);
+  if (find.ticket == 0) return;
+  question.found = {find.ticket, std::vector<uint8_t>(find.names.size())};
+  question.patience_us = find.patience_us;
+  question.first = find.first;
+  question.needed = find.needed;
+  question.group_count = find.group_count;
+  question.answer_at = now + PatienceOf(question);
+  questions_.emplace(number, std::move(question));
+  open_questions_.insert(number);
+}
+
+void SpreadStore::AskParts(const StoreFind& find, uint64_t number, Question& question) {
   for (size_t i = 0; i < question.parts.size(); ++i) {
+    const std::vector<uint32_t>& runs = question.parts[i].runs;
     StoreFind part;
     part.root = find.root;
     part.group_count = find.group_count;
-    part.names.reserve(question.parts[i].runs.size() * kRunBlocks);
-    for (const uint32_t run : question.parts[i].runs) {
-      const auto begin = find.names.begin() + run * kRunBlocks;
+    part.first = runs[0] == 0 ? std::min(find.first, kRunBlocks) : 0;
+    part.names.reserve(runs.size() * kRunBlocks);
+    for (const uint32_t run : runs) {
+      const auto begin = find.names.begin() + ptrdiff_t{run} * kRunBlocks;
       part.names.insert(part.names.end(), begin,
                         begin + std::min<ptrdiff_t>(kRunBlocks, find.names.end() - begin));
     }
     Node& node = nodes_.at(question.parts[i].node);
     if (find.ticket != 0) {
       part.ticket = number << kPartBits | i;
+      node.asked_at = question.asked_at;
       ++node.owned->awaited;
       ++awaited_;
     }
     node.store->Find(std::move(part));
   }
-  if (find.ticket == 0) return;
-  question.found = {find.ticket, std::vector<uint8_t>(find.names.size())};
-  question.asked_at = now;
-  question.waiting = static_cast<uint32_t>(question.parts.size());
-  questions_.push_back(std::move(question));
-  if (questions_.back().waiting == 0) Answer(questions_.back());
-  if (questions_.size() > kKeptQuestions) {
-    if (!questions_.front().answered) Answer(questions_.front());
-    questions_.pop_front();
-    ++first_question_;
-  }
 }
 
-SpreadStore::Question* SpreadStore::FindQuestion(uint64_t ticket) {
-  const auto question =
-      std::find_if(questions_.rbegin(), questions_.rend(),
-                   [ticket](const Question& each) { return each.found.ticket == ticket; });
-  return question == questions_.rend() ? nullptr : &*question;
+const SpreadStore::Question* SpreadStore::FindQuestion(uint64_t ticket) const {
+  const auto question = std::find_if(questions_.rbegin(), questions_.rend(), [&](const auto& each) {
+    return each.second.found.ticket == ticket;
+  });
+  return question == questions_.rend() ? nullptr : &question->second;
 }
 
-void SpreadStore::TakeFound(Node& node, NodeId id, StoreReplies::Found found) {
-  const uint64_t number = found.ticket >> kPartBits;
-  if (number < first_question_) return;  // Forgotten.
-  Question& question = questions_[number - first_question_];
+void SpreadStore::TakeFound(Node& node, NodeId id, const StoreReplies::Found& found) {
+  node.silent = false;
+  node.heard_at = clock_.Now();
+  node.failing = found.failed;
+  const auto entry = questions_.find(found.ticket >> kPartBits);
+  if (entry == questions_.end()) return;  // Forgotten.
+  Question& question = entry->second;
   Part& part = question.parts[found.ticket & ((1 << kPartBits) - 1)];
   if (std::exchange(part.answered, true)) return;
-  // A late answer says nothing about now. Its node was passed over when it did not come.
-  if (!question.answered && found.failed) PassOver(node, clock_.Now());
-  if (!question.answered && !found.failed) node.silence.Reset();
+  std::vector<uint8_t>& groups = question.found.groups;
   for (size_t i = 0; i < part.runs.size(); ++i) {
     Holding holding{id, part.runs[i]};
-    bool holds = false;
     for (size_t block = 0; block < kRunBlocks; ++block) {
-      const size_t at = i * kRunBlocks + block;
-      if (at >= found.groups.size() || found.groups[at] == 0) continue;
-      holds = true;
-      holding.groups[block] = found.groups[at];
-      // After the answer, only the holdings are of interest.
-      if (!question.answered) {
-        question.found.groups[holding.run * kRunBlocks + block] |= found.groups[at];
-      }
+      const size_t from = i * kRunBlocks + block, to = size_t{holding.run} * kRunBlocks + block;
+      if (from >= found.groups.size() || to >= groups.size()) break;
+      holding.groups[block] = found.groups[from];
+      groups[to] |= found.groups[from];
     }
-    if (holds || !found.failed) question.holdings.push_back(holding);
+    question.holdings.push_back(holding);
   }
-  --question.waiting;
-  if (question.waiting == 0 && !question.answered) Answer(question);
+  // Nodes that have left are not expected to work.
+  question.found.failed |= found.failed && Contains(now_.nodes, id);
+  question.found.ended_at = std::max(question.found.ended_at, found.ended_at);
+  question.answer_at = question.asked_at + PatienceOf(question);
+}
+
+// How long the parts that have not answered are worth waiting for.
+TimeUs SpreadStore::PatienceOf(const Question& question) {
+  std::vector<bool> awaited(question.runs.size());
+  bool any_awaited = false;
+  for (const Part& part : question.parts) {
+    if (part.answered || !part.awaited) continue;
+    any_awaited = true;
+    for (const uint32_t run : part.runs) awaited[run] = true;
+  }
+  if (!any_awaited) return 0;
+  if (question.needed == 0) return question.patience_us;
+  const std::vector<uint8_t>& groups = question.found.groups;
+  const uint32_t all_groups = (1u << question.group_count) - 1;
+  TimeUs lacking = 0;
+  for (size_t i = groups.size() - std::min<size_t>(groups.size(), question.needed);
+       i < groups.size(); ++i) {
+    lacking += awaited[i / kRunBlocks] && groups[i] != all_groups ? 1 : 0;
+  }
+  if (lacking == 0) return 0;
+  return std::min(question.patience_us,
+                  std::max(kMinPatienceUs, question.patience_us * lacking / question.needed));
+}
+
+// Lists the blocks of a run that are held, but not by all their owners.
+void SpreadStore::AddTooFewCopies(const Question& question, uint32_t run,
+                                  StoreReplies::Found* found) const {
+  std::vector<std::pair<uint32_t, const Holding*>> owners;  // Those that have answered.
+  for (const Owner& owner : OwnersOf(now_, question.runs[run], copies_)) {
+    const auto holding = std::find_if(
+        question.holdings.begin(), question.holdings.end(),
+        [&](const Holding& each) { return each.node == owner.node && each.run == run; });
+    owners.emplace_back(owner.bit, holding == question.holdings.end() ? nullptr : &*holding);
+  }
+  const uint32_t end =
+      std::min(static_cast<uint32_t>(found->groups.size()), (run + 1) * kRunBlocks);
+  for (uint32_t block = std::max(question.first, run * kRunBlocks); block < end; ++block) {
+    for (uint32_t group = 0; group < question.group_count; ++group) {
+      if ((found->groups[block] >> group & 1) == 0) continue;
+      uint32_t holders = 0;
+      bool lacking = false;
+      for (const auto& [bit, holding] : owners) {
+        const bool has =
+            holding == nullptr || (holding->groups[block % kRunBlocks] >> group & 1) != 0;
+        holders |= has ? bit : 0;
+        lacking |= !has;
+      }
+      if (lacking) found->too_few_copies.push_back({block, group, holders});
+    }
+  }
 }
 
 void SpreadStore::Answer(Question& question) {
-  StoreReplies::Found found = std::move(question.found);
-  question.found.ticket = found.ticket;
-  question.found.groups.clear();
   question.answered = true;
+  StoreReplies::Found found = question.found;
+  found.late = question.answer_at > question.asked_at ||
+               std::any_of(question.parts.begin(), question.parts.end(),
+                           [](const Part& part) { return !part.answered && !part.awaited; });
+  if (question.needed == 0) {
+    for (uint32_t run = 0; run < question.runs.size(); ++run)
+      AddTooFewCopies(question, run, &found);
+    // Other owners stand in for those that fail, so the caller may rely on this answer.
+    found.failed = std::none_of(nodes_.begin(), nodes_.end(),
+                                [](const auto& each) { return each.second.works(); });
+  } else if (question.holdings.empty()) {
+    found.failed = !found.late;
+    found.ended_at = 0;
+  }
   while (!found.groups.empty() && found.groups.back() == 0) found.groups.pop_back();
-  found.failed = question.holdings.empty();
   replies_.found.push_back(std::move(found));
 }
 
-void SpreadStore::PassOver(Node& node, TimeUs now) {
-  if (!node.silence.Lasts(now)) node.silence.Begin(now);
-}
-
-// Answers questions without the nodes that are late, and passes these over for some time.
-void SpreadStore::PassOverTheSilent() {
-  first_unanswered_ = std::max(first_unanswered_, first_question_);
-  for (; first_unanswered_ < first_question_ + questions_.size(); ++first_unanswered_) {
-    Question& question = questions_[first_unanswered_ - first_question_];
-    if (question.answered) continue;
-    const TimeUs now = clock_.Now();
-    if (now < question.asked_at + kPatienceUs) return;
+// Answers the questions whose time has come, and passes over the nodes that are silent.
+void SpreadStore::AnswerQuestions() {
+  if (open_questions_.empty()) return;
+  const TimeUs now = clock_.Now();
+  for (auto number = open_questions_.begin(); number != open_questions_.end();) {
+    Question& question = questions_.at(*number);
+    const bool is_due = question.answered || now >= question.answer_at;
+    const bool is_old = is_due && now >= question.asked_at + kSilentUs;
+    bool complete = true;
     for (const Part& part : question.parts) {
-      const auto node = nodes_.find(part.node);
-      if (!part.answered && node != nodes_.end()) PassOver(node->second, now);
+      complete &= part.answered;
+      const auto node = part.answered || !is_old ? nodes_.end() : nodes_.find(part.node);
+      if (node != nodes_.end() && node->second.heard_at <= question.asked_at)
+        node->second.silent = true;
     }
-    Answer(question);
+    if (is_due && !question.answered) {
+      Look(now);
+      Answer(question);
+    }
+    if (!complete && !is_old) {
+      ++number;
+      continue;
+    }
+    if (question.needed == 0) {
+      questions_.erase(*number);
+    } else {
+      kept_questions_.push_back(*number);
+    }
+    number = open_questions_.erase(number);
+  }
+  for (; kept_questions_.size() > kKeptQuestions; kept_questions_.pop_front()) {
+    questions_.erase(kept_questions_.front());
   }
 }
 
@@ -305,8 +395,7 @@ void SpreadStore::Load(StoreLoad load) {
   Loading loading;
   loading.ticket = load.ticket;
   loading.deadline = load.deadline;
-  loading.drop_count = drop_count_;
-  const std::vector<NodeId> owners = NodesToAsk(load.run, now);
+  const std::vector<NodeId> owners = NodesToAsk(load.run, /*needed=*/true);
   std::vector<NodeId> without_first;  // Nodes that have only later blocks of the run.
   if (const Question* question = FindQuestion(load.ticket); question != nullptr) {
     for (const Holding& holding : question->holdings) {
@@ -323,7 +412,7 @@ void SpreadStore::Load(StoreLoad load) {
   // Among equally busy nodes, the order of ownership decides.
   const auto rank = [&](NodeId id) {
     const Node& node = nodes_.at(id);
-    return std::tuple(Contains(without_first, id), node.silence.Lasts(now), node.busy, node.loads,
+    return std::tuple(Contains(without_first, id), !node.works(), node.busy, node.loads,
                       std::find(owners.begin(), owners.end(), id) - owners.begin());
   };
   std::sort(loading.nodes.begin(), loading.nodes.end(),
@@ -341,8 +430,6 @@ void SpreadStore::AskNext(Loading loading, StoreLoad rest) {
     rest.loaded = static_cast<uint32_t>(loading.loaded.size());
     for (StoreLoad::Block& block : rest.blocks) loading.loaded.push_back(std::move(block));
     rest.blocks = std::move(loading.loaded);
-    // A root that was dropped meanwhile must not be copied back.
-    if (loading.drop_count == drop_count_) Repair(rest);
     replies_.loaded.push_back(std::move(rest));
     return;
   }
@@ -367,7 +454,7 @@ void SpreadStore::TakeLoaded(Node& node, StoreLoad load) {
   KV_CHECK(!entry.empty());
   Loading& loading = entry.mapped();
   --node.loads;
-  const TimeUs now = clock_.Now();
+  const TimeUs now = load.ended_at != 0 ? load.ended_at : clock_.Now();
   // Short loads say little about the speed, and loads with missing blocks return at once.
   const bool late = now >= load.deadline;
   if (load.blocks.size() >= kRunBlocks && (late || load.loaded == load.blocks.size())) {
@@ -382,38 +469,6 @@ void SpreadStore::TakeLoaded(Node& node, StoreLoad load) {
   AskNext(std::move(loading), std::move(load));
 }
 
-// Gives the first owners copies of the blocks that they lacked when they were asked.
-void SpreadStore::Repair(const StoreLoad& load) {
-  Question* const question = load.loaded == 0 ? nullptr : FindQuestion(load.ticket);
-  if (question == nullptr) return;
-  const TimeUs now = clock_.Now();
-  std::vector<NodeId> owners;
-  AddOwners(now_, load.run, copies_, now, &owners);
-  for (Holding& holding : question->holdings) {
-    if (holding.run != load.first / kRunBlocks || !Contains(owners, holding.node)) continue;
-    Node& node = nodes_.at(holding.node);
-    if (node.busy) continue;
-    uint32_t index = load.first;
-    for (uint32_t i = 0; i < load.loaded; ++i) {
-      const StoreLoad::Block& block = load.blocks[i];
-      if (i > 0 && block.name != load.blocks[i - 1].name) ++index;
-      uint8_t& held = holding.groups[index % kRunBlocks];
-      if ((held >> block.group & 1) != 0) continue;
-      const std::span<const std::byte> bytes = block.buffer.bytes();
-      if (repair_bytes_ == 0) return;  // The next load repairs the rest.
-      std::optional<BlockBuffer> copy = buffers_->Take(buffers_->count() / 4);
-      if (!copy.has_value()) return;
-      repair_bytes_ -= std::min(repair_bytes_, bytes.size());
-      std::copy(bytes.begin(), bytes.end(), copy->bytes().begin());
-      held |= static_cast<uint8_t>(1 << block.group);
-      ++node.offers;
-      node.owned->repaired_blocks.fetch_add(1, std::memory_order_relaxed);
-      node.store->Offer(
-          {load.root, load.run, block.name, index, block.group, now, *std::move(copy), true});
-    }
-  }
-}
-
 // Saving.
 
 uint64_t SpreadStore::OffersUnderWay(const Node& node) {
@@ -423,36 +478,49 @@ uint64_t SpreadStore::OffersUnderWay(const Node& node) {
 }
 
 void SpreadStore::Offer(StoreOffer offer) {
-  const TimeUs now = clock_.Now();
-  Look(now);
-  std::vector<NodeId> owners;
-  AddOwners(now_, offer.run, copies_, now, &owners);
-  if (owners.empty()) return;
-  if (owners.size() > copies_) owners.resize(copies_);
+  Look(clock_.Now());
+  std::vector<Owner> owners = OwnersOf(now_, offer.run, copies_);
+  if (owners.size() < copies_) missed_copies_ += copies_ - owners.size();
+  // Only blocks that are used again go to the stores that relieve busy ones.
+  if (!offer.repair && owners.size() > copies_) owners.resize(copies_);
   if (options_.any_owner_first && owners.size() > 1) {
-    std::stable_sort(owners.begin(), owners.end(), [&](NodeId a, NodeId b) {
-      return OffersUnderWay(nodes_.at(a)) < OffersUnderWay(nodes_.at(b));
+    std::stable_sort(owners.begin(), owners.end(), [&](const Owner& a, const Owner& b) {
+      return OffersUnderWay(nodes_.at(a.node)) < OffersUnderWay(nodes_.at(b.node));
     });
   }
-  std::vector<StoreOffer> copies;
-  for (size_t i = 1; i < owners.size(); ++i) {
-    std::optional<BlockBuffer> copy = buffers_->Take(buffers_->count() / 4);
-    if (!copy.has_value()) break;  // Read repair makes up for it.
-    std::copy(offer.buffer.bytes().begin(), offer.buffer.bytes().end(), copy->bytes().begin());
-    copies.push_back({offer.root, offer.run, offer.name, offer.index, offer.group, offer.used_at,
-                      *std::move(copy)});
-  }
-  copies.insert(copies.begin(), std::move(offer));
-  for (size_t i = 0; i < copies.size(); ++i) {
-    Node& node = nodes_.at(owners[i]);
+  for (const Owner& owner : owners) {
+    if ((offer.holders & owner.bit) != 0) continue;
+    Node& node = nodes_.at(owner.node);
     ++node.offers;
-    node.store->Offer(std::move(copies[i]));
+    if (offer.repair) node.owned->repaired_blocks.fetch_add(1, std::memory_order_relaxed);
+    node.store->Offer(offer.Share());
   }
+}
+
+// Counts what the nodes have dropped, and tells one that works of all copies that were not made.
+void SpreadStore::ReportMissedCopies() {
+  const TimeUs now = clock_.Now();
+  if (now < report_at_) return;
+  report_at_ = now + kReportUs;
+  BlockStore* working = nullptr;
+  for (auto& [id, node] : nodes_) {
+    if (node.offers > 0) {
+      const uint64_t dropped = node.store->numbers().dropped_blocks;
+      missed_copies_ += dropped - std::exchange(node.dropped_blocks, dropped);
+    }
+    if (working == nullptr && missed_copies_ > reported_copies_ && node.works() &&
+        Contains(now_.nodes, id) && node.store->problem().empty()) {
+      working = node.store;
+    }
+  }
+  if (working == nullptr) return;
+  const uint64_t missed = missed_copies_;
+  working->NoteMissedCopies(missed - std::exchange(reported_copies_, missed));
 }
 
 void SpreadStore::Poll(StoreReplies* replies) {
   if (has_next_map_) TakeMap();
-  repair_bytes_ = kRepairedBytesAPoll;
+  ReportMissedCopies();
   // Without requests in flight there is nothing to ask the stores for.
   for (auto each = nodes_.begin(); awaited_ > 0 && each != nodes_.end();) {
     const NodeId id = each->first;
@@ -464,11 +532,11 @@ void SpreadStore::Poll(StoreReplies* replies) {
     const auto count = static_cast<uint32_t>(from_node_.found.size() + from_node_.loaded.size());
     node.owned->awaited -= count;
     awaited_ -= count;
-    for (StoreReplies::Found& found : from_node_.found) TakeFound(node, id, std::move(found));
+    for (const StoreReplies::Found& found : from_node_.found) TakeFound(node, id, found);
     for (StoreLoad& load : from_node_.loaded) TakeLoaded(node, std::move(load));
     ReleaseIfRemoved(id);
   }
-  PassOverTheSilent();
+  AnswerQuestions();
   for (StoreReplies::Found& found : replies_.found) replies->found.push_back(std::move(found));
   for (StoreLoad& load : replies_.loaded) replies->loaded.push_back(std::move(load));
   replies_.Clear();
@@ -509,6 +577,7 @@ std::vector<StoreMember> SpreadStore::members() const {
 
 StoreNumbers SpreadStore::numbers() const {
   StoreNumbers sum;
+  sum.missed_copies = missed_copies_;
   MutexLock lock(mutex_);
   for (const auto& [address, owned] : stores_) {
     if (!owned.in_use) continue;

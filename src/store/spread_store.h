@@ -5,13 +5,14 @@
 // their content, so the stores need not agree on anything. A block that a store lacks only costs
 // time.
 //
-// - A run is looked up at its first owners (one more than there are copies), at its owners in the
-//   previous map, and at all stores that are leaving. So blocks are found after a store was added,
-//   removed or down.
-// - Read repair: if one of the first owners lacks a block that another store had, it gets a copy.
-//   So a store that is new or comes back empty fills with the blocks in use, and no others move.
-// - A store that does not answer in time gets no requests for one second, and for twice as long
-//   after each further failure. The next owner takes its place.
+// - A run is looked up at its first owners (one more than there are copies). If a request would
+//   have to compute it, it is looked up at its first 16 owners, at its owners in the previous map,
+//   and at all stores that are leaving. So blocks are found however the stores have changed.
+// - The answer names the blocks that one of their owners lacks, and an offer goes to exactly those
+//   owners. So a store that is new or comes back empty fills with the blocks in use.
+// - A question waits for a store as long as computing the blocks that it may add would take.
+// - If a store fails or is silent for a second, the next owner takes its place. It is still asked,
+//   and any good answer ends that.
 // - A store is busy if its loads take much longer than those of others. The next owner then gets
 //   copies of the runs that are read, and loads go there. When they are no longer read, that store
 //   evicts them.
@@ -31,12 +32,12 @@
 #include <map>
 #include <memory>
 #include <optional>
+#include <set>
 #include <string>
 #include <unordered_map>
 #include <vector>
 
 #include "base/clock.h"
-#include "base/growing_pause.h"
 #include "base/mutex.h"
 #include "store/block_store.h"
 #include "store/placement.h"
@@ -57,7 +58,7 @@ class SpreadStore final : public BlockStore {
 
   // `members` has a store for each address in `map`. `clock` must outlive it.
   SpreadStore(const Options& options, StoreMap map, std::vector<Member> members,
-              std::shared_ptr<BlockBuffers> buffers, const Clock& clock);
+              const Clock& clock);
 
   // Puts another map into force at the next Poll. `added` has a store for each address in the map
   // for which this object has none. Returns the stores that are no longer needed; a store with
@@ -69,6 +70,7 @@ class SpreadStore final : public BlockStore {
   void Find(StoreFind find) override;
   void Load(StoreLoad load) override;
   void Offer(StoreOffer offer) override;
+  void NoteMissedCopies(uint64_t count) override { missed_copies_ += count * copies_; }
   void Poll(StoreReplies* replies) override;
   void DropRoot(const BlockHash& root) override KV_EXCLUDES(mutex_);
   std::vector<UnconfirmedDrop> UnconfirmedDrops(const BlockHash& root) const override
@@ -92,14 +94,19 @@ class SpreadStore final : public BlockStore {
     BlockStore* store = nullptr;
     Owned* owned = nullptr;
     std::string address;
-    bool removed = false;  // From the map; it stays until its loads have ended.
-    GrowingPause silence{1'000'000,
-                         60'000'000};  // It is passed over after it did not answer in time.
-    double load_us = 0;                // Mean time to load a whole run; 0: unknown.
+    bool removed = false;         // From the map; it stays until its loads have ended.
+    bool failing = false;         // Its last answer said so.
+    bool silent = false;          // It owes an answer for too long, and no question waits for it.
+    TimeUs asked_at = 0;          // When it got its last question.
+    TimeUs heard_at = 0;          // When it last answered one.
+    uint64_t dropped_blocks = 0;  // As far as they are in missed_copies_.
+    double load_us = 0;           // Mean time to load a whole run; 0: unknown.
     TimeUs measured_at = 0;
     bool busy = false;    // As of the last Look.
     uint32_t loads = 0;   // In flight.
     uint64_t offers = 0;  // So far.
+
+    bool works() const { return !failing && !silent; }
   };
   using NodeId = uint32_t;  // Never used again for another node.
   // How one list of nodes divides the runs.
@@ -107,10 +114,15 @@ class SpreadStore final : public BlockStore {
     Placement placement;
     std::vector<NodeId> nodes;  // In the order of the map.
   };
+  struct Owner {
+    NodeId node = 0;
+    uint32_t bit = 0;  // In StoreOffer::holders.
+  };
   // What one node was asked, and what it holds of one run.
   struct Part {
     NodeId node = 0;
     bool answered = false;
+    bool awaited = true;
     std::vector<uint32_t> runs;
   };
   struct Holding {
@@ -123,7 +135,12 @@ class SpreadStore final : public BlockStore {
   struct Question {
     StoreReplies::Found found;
     TimeUs asked_at = 0;
-    uint32_t waiting = 0;  // Parts without an answer.
+    TimeUs answer_at = 0;  // With the answers so far.
+    TimeUs patience_us = 0;
+    uint32_t first = 0;  // These three as in StoreFind.
+    uint32_t needed = 0;
+    uint32_t group_count = 0;
+    std::vector<BlockHash> runs;  // The name of each.
     bool answered = false;
     std::vector<Part> parts;
     std::vector<Holding> holdings;  // One for each node that answered, even if it holds nothing.
@@ -135,7 +152,6 @@ class SpreadStore final : public BlockStore {
     std::vector<NodeId> nodes;             // Still to be asked, the next one last.
     NodeId node = 0;                       // The node that is being asked.
     TimeUs asked_at = 0;                   // When `node` was asked.
-    uint64_t drop_count = 0;               // drop_count_ when the load began.
   };
   struct DroppedRoot {
     uint64_t number = 0;  // drop_count_ after its last drop.
@@ -146,21 +162,21 @@ class SpreadStore final : public BlockStore {
   void ReleaseIfRemoved(NodeId id);
   Division Divide(Partitioner partitioner, const std::vector<StoreMap::Node>& nodes) const;
   void Look(TimeUs now);
-  void AddOwners(const Division& division, const BlockHash& run, uint32_t count, TimeUs now,
-                 std::vector<NodeId>* owners) const;
-  std::vector<NodeId> NodesToAsk(const BlockHash& run, TimeUs now) const;
-  Question* FindQuestion(uint64_t ticket);
-  void TakeFound(Node& node, NodeId id, StoreReplies::Found found);
+  std::vector<Owner> OwnersOf(const Division& division, const BlockHash& run, uint32_t count) const;
+  std::vector<NodeId> NodesToAsk(const BlockHash& run, bool needed) const;
+  void AskParts(const StoreFind& find, uint64_t number, Question& question);
+  const Question* FindQuestion(uint64_t ticket) const;
+  void TakeFound(Node& node, NodeId id, const StoreReplies::Found& found);
+  static TimeUs PatienceOf(const Question& question);
+  void AddTooFewCopies(const Question& question, uint32_t run, StoreReplies::Found* found) const;
   void Answer(Question& question);
-  static void PassOver(Node& node, TimeUs now);
-  void PassOverTheSilent();
+  void AnswerQuestions();
   void TakeLoaded(Node& node, StoreLoad load);
   void AskNext(Loading loading, StoreLoad rest);
-  void Repair(const StoreLoad& load);
+  void ReportMissedCopies();
   static uint64_t OffersUnderWay(const Node& node);
 
   const Options options_;
-  const std::shared_ptr<BlockBuffers> buffers_;
   const Clock& clock_;
 
   mutable Mutex mutex_;
@@ -168,6 +184,7 @@ class SpreadStore final : public BlockStore {
   std::optional<StoreMap> next_map_ KV_GUARDED_BY(mutex_);
   std::atomic<bool> has_next_map_ = false;
   std::atomic<uint64_t> drop_count_ = 0;
+  std::atomic<uint64_t> missed_copies_ = 0;
   std::deque<DroppedRoot> dropped_ KV_GUARDED_BY(mutex_);  // The latest ones, oldest first.
   // By address of a store that is gone: it has confirmed the drops up to this number.
   std::map<std::string, uint64_t> confirmed_drops_ KV_GUARDED_BY(mutex_);
@@ -179,16 +196,18 @@ class SpreadStore final : public BlockStore {
   Division now_;
   Division before_;              // Without nodes if the map has no predecessor.
   std::vector<NodeId> leaving_;  // Nodes that are asked as long as they answer.
-  uint32_t passed_ = 0;          // Nodes that were silent or busy at the last Look.
+  uint32_t passed_ = 0;          // Nodes that were failing, silent or busy at the last Look.
   uint32_t awaited_ = 0;         // Outstanding replies of all nodes.
-  std::deque<Question> questions_;
-  uint64_t first_question_ = 1;    // The number of questions_[0]; the others follow.
-  uint64_t first_unanswered_ = 1;  // All before this one are answered.
+  std::map<uint64_t, Question> questions_;  // By number.
+  std::set<uint64_t> open_questions_;       // Some of their parts may still answer.
+  std::deque<uint64_t> kept_questions_;     // The others, oldest first.
+  uint64_t next_question_ = 1;
+  uint64_t reported_copies_ = 0;  // The part of missed_copies_ that a node was told.
+  TimeUs report_at_ = 0;
   uint64_t next_load_ = 1;
   std::unordered_map<uint64_t, Loading> loadings_;  // By our ticket.
-  size_t repair_bytes_ = 0;  // Bytes that repairs may copy until the next Poll.
-  StoreReplies replies_;     // For the caller.
-  StoreReplies from_node_;   // Scratch of Poll.
+  StoreReplies replies_;                            // For the caller.
+  StoreReplies from_node_;                          // Scratch of Poll.
 };
 
 }  // namespace kvasir

@@ -51,6 +51,9 @@ struct SimNode {
   std::map<SimKey, uint64_t> blocks;  // And when they were used.
   uint64_t uses = 0;
   uint64_t loads = 0;
+  uint64_t offers = 0;
+  uint64_t missed_copies = 0;  // As it was told.
+  TimeUs answer_us = 200;
 
   void Store(const SimKey& key) {
     blocks[key] = ++uses;
@@ -125,6 +128,7 @@ class SimStore final : public BlockStore {
     uint64_t content;
     std::memcpy(&content, offer.buffer.bytes().data(), sizeof(content));
     EXPECT_EQ(content, SimContent(key)) << "a wrong block is saved";
+    ++node_.offers;
     if (!node_.dead && !world_.Fails(20)) node_.Store(key);
   }
 
@@ -140,12 +144,13 @@ class SimStore final : public BlockStore {
     loaded_.erase(loaded_.begin(), loaded_end);
   }
 
+  void NoteMissedCopies(uint64_t count) override { node_.missed_copies += count; }
   void DropRoot(const BlockHash&) override {}
   StoreNumbers numbers() const override { return {}; }
   std::string problem() const override { return {}; }
 
  private:
-  TimeUs Delay() { return world_.Fails(10) ? world_.rng.Between(1'000, 200'000) : 200; }
+  TimeUs Delay() { return world_.Fails(10) ? world_.rng.Between(1'000, 200'000) : node_.answer_us; }
 
   SimWorld& world_;
   SimNode& node_;
@@ -166,7 +171,7 @@ class SimEngine {
   SimEngine(SimWorld& world, const StoreMap& map, bool any_owner_first) : world_(world) {
     buffers_ = *BlockBuffers::Create(BlockBuffers::kPageBytes, 160 * BlockBuffers::kPageBytes);
     store_ = std::make_unique<SpreadStore>(SpreadStore::Options{any_owner_first}, map,
-                                           NewMembers(map), buffers_, world.clock);
+                                           NewMembers(map), world.clock);
   }
 
   void Adopt(const StoreMap& map) {
@@ -177,23 +182,54 @@ class SimEngine {
 
   void Save(uint32_t prefix, uint32_t first, uint32_t end) {
     for (uint32_t i = first; i < end; ++i) {
-      for (uint32_t group = 0; group < kSimGroups; ++group) {
-        std::optional<BlockBuffer> buffer = buffers_->Take();
-        if (!buffer.has_value()) return;
-        const uint64_t content = SimContent({SimName(prefix, i), group});
-        std::memcpy(buffer->bytes().data(), &content, sizeof(content));
-        store_->Offer({BlockHash(), SimName(prefix, i / kRunBlocks * kRunBlocks),
-                       SimName(prefix, i), i, group, world_.clock.now, *std::move(buffer)});
-      }
+      for (uint32_t group = 0; group < kSimGroups; ++group) Offer(prefix, i, group, std::nullopt);
     }
   }
 
-  uint64_t Find(uint32_t prefix, uint32_t count) {
-    StoreFind find{++ticket_, BlockHash(), {}, kSimGroups};
+  // `holders`: from an answer that lists the block as having too few copies.
+  void Offer(uint32_t prefix, uint32_t index, uint32_t group, std::optional<uint32_t> holders) {
+    std::optional<BlockBuffer> buffer = buffers_->Take();
+    if (!buffer.has_value()) return;
+    const uint64_t content = SimContent({SimName(prefix, index), group});
+    std::memcpy(buffer->bytes().data(), &content, sizeof(content));
+    StoreOffer offer = {BlockHash(),
+                        SimName(prefix, index / kRunBlocks * kRunBlocks),
+                        SimName(prefix, index),
+                        index,
+                        group,
+                        world_.clock.now,
+                        *std::move(buffer)};
+    offer.repair = holders.has_value();
+    offer.holders = holders.value_or(0);
+    store_->Offer(std::move(offer));
+  }
+
+  // As the loader asks, or else as the saver does, whose answer makes Poll offer what is lacking.
+  uint64_t Find(uint32_t prefix, uint32_t count, bool for_loading = true) {
+    StoreFind find{++ticket_, BlockHash(), {}, kSimGroups, 0, for_loading ? count : 0, 140'000};
     for (uint32_t i = 0; i < count; ++i) find.names.push_back(SimName(prefix, i));
     asked_[ticket_] = {prefix, count};
+    if (!for_loading) saving_.insert(ticket_);
     store_->Find(std::move(find));
     return ticket_;
+  }
+
+  // A request uses the first `count` blocks of a prefix.
+  void Use(uint32_t prefix, uint32_t count) {
+    const uint64_t ticket = Find(prefix, count, /*for_loading=*/false);
+    for (int i = 0; i < 300 && !answers.contains(ticket); ++i) Step();
+  }
+
+  void OfferLacking(const StoreReplies::Found& found) {
+    const auto [prefix, count] = asked_[found.ticket];
+    for (const StoreReplies::TooFewCopies& each : found.too_few_copies) {
+      Offer(prefix, each.block, each.group, each.holders);
+    }
+    for (uint32_t i = 0; i < count * kSimGroups; ++i) {
+      const uint32_t block = i / kSimGroups, group = i % kSimGroups;
+      const bool held = block < found.groups.size() && (found.groups[block] >> group & 1) != 0;
+      if (!held) Offer(prefix, block, group, 0);
+    }
   }
 
   void Load(uint64_t ticket, uint32_t first, uint32_t end) {
@@ -221,6 +257,7 @@ class SimEngine {
       ASSERT_TRUE(asked_.contains(found.ticket));
       ASSERT_LE(found.groups.size(), asked_[found.ticket].second);
       ASSERT_TRUE(answers.emplace(found.ticket, found.groups).second) << "a second answer";
+      if (saving_.contains(found.ticket)) OfferLacking(found);
     }
     for (const StoreLoad& load : replies.loaded) {
       const auto asked = loads_.extract(std::pair(load.ticket, load.first));
@@ -249,9 +286,11 @@ class SimEngine {
       Load(ticket, first, std::min(first + kRunBlocks, held));
       for (int i = 0; i < 2000 && loads_.contains({ticket, first}); ++i) Step();
     }
+    if (loaded_blocks - before == uint64_t{count} * kSimGroups) Use(prefix, count);
     return loaded_blocks - before;
   }
 
+  uint32_t PrefixOf(uint64_t ticket) const { return asked_.at(ticket).first; }
   uint64_t questions() const { return ticket_; }
   size_t loads_under_way() const { return loads_.size(); }
   uint32_t buffers_in_use() const { return buffers_->count() - buffers_->free_count(); }
@@ -285,6 +324,7 @@ class SimEngine {
   std::set<std::string> known_;
   std::unique_ptr<SpreadStore> store_;
   uint64_t ticket_ = 0;
+  std::set<uint64_t> saving_;
   std::map<uint64_t, std::pair<uint32_t, uint32_t>> asked_;  // By ticket: prefix, blocks.
   std::map<std::pair<uint64_t, uint32_t>, size_t> loads_;    // By ticket and first block: blocks.
 };
@@ -427,7 +467,14 @@ class SpreadSimulation {
       }
     }
     ASSERT_EQ(under_way, world_.lost_loads);
-    world_.clock.now += 200'000'000;  // No node is passed over any more.
+    // A node that was passed over counts again when it has answered.
+    for (int round = 0; round < 2; ++round) {
+      PollAll(2'000'000);
+      for (const auto& engine : engines_) engine->Adopt(cluster_.map);
+      PollAll(1'000);
+      for (const auto& engine : engines_) engine->Find(0, 40);
+      PollAll(1'000);
+    }
   }
 
   void CheckThatAllIsFound() {
@@ -512,6 +559,7 @@ class BusyEngines {
     for (int i = 0; i < count; ++i)
       engines_.push_back(std::make_unique<SimEngine>(world, map, false));
     asking_.resize(engines_.size());
+    loaded_.resize(engines_.size());
   }
 
   // Of `hot_percent` of the loads, the run is always the same. Returns how many loads ended.
@@ -523,12 +571,18 @@ class BusyEngines {
         SimEngine& engine = *engines_[i];
         engine.Poll();
         if (engine.loads_under_way() > 0) continue;
+        if (const std::optional<uint32_t> prefix = std::exchange(loaded_[i], std::nullopt)) {
+          engine.Find(*prefix, kRunBlocks, /*for_loading=*/false);  // The request starts.
+        }
         if (asking_[i] == 0) {
           const bool hot = world_.rng.Below(100) < hot_percent;
           asking_[i] = engine.Find(
               hot ? 0 : static_cast<uint32_t>(world_.rng.Between(1, prefixes - 1)), kRunBlocks);
         } else if (engine.answers.contains(asking_[i])) {
-          if (!engine.answers[asking_[i]].empty()) engine.Load(asking_[i], 0, kRunBlocks);
+          if (!engine.answers[asking_[i]].empty()) {
+            engine.Load(asking_[i], 0, kRunBlocks);
+            loaded_[i] = engine.PrefixOf(asking_[i]);
+          }
           asking_[i] = 0;
         }
       }
@@ -548,6 +602,7 @@ class BusyEngines {
   SimWorld& world_;
   std::vector<std::unique_ptr<SimEngine>> engines_;
   std::vector<uint64_t> asking_;  // The question that each engine waits for; 0: none.
+  std::vector<std::optional<uint32_t>> loaded_;  // The prefix of its last load.
 };
 
 int HoldersOf(const SimWorld& world, uint32_t prefix) {
@@ -607,6 +662,79 @@ TEST(SpreadStore, AServerThatIsAddedToAListCostsNoBlocks) {
   EXPECT_GT(members.back().numbers.repaired_blocks, 0u);
   EXPECT_EQ(members.back().numbers.repaired_blocks,
             world.nodes.at(members.back().address).blocks.size());
+}
+
+uint64_t OffersOf(const SimWorld& world) {
+  uint64_t offers = 0;
+  for (const auto& [address, node] : world.nodes) offers += node.offers;
+  return offers;
+}
+
+TEST(SpreadStore, OneUseGivesABlockToExactlyTheOwnersThatLackIt) {
+  constexpr uint32_t kBlocks = 200;
+  SimWorld world(1);
+  SimCluster cluster(world, 3);
+  cluster.map.copies = 2;
+  SimEngine engine(world, cluster.map, false);
+  engine.Save(1, 0, kBlocks);
+  engine.Use(1, kBlocks);
+  EXPECT_EQ(OffersOf(world), 2 * kBlocks * kSimGroups);
+  for (auto& [address, node] : world.nodes) {
+    node.dead = true;
+    EXPECT_EQ(SimEngine(world, cluster.map, false).Read(1, kBlocks), kBlocks * kSimGroups);
+    node.dead = false;
+    const size_t had = std::exchange(node.blocks, {}).size();
+    const uint64_t before = OffersOf(world);
+    engine.Use(1, kBlocks);
+    EXPECT_EQ(OffersOf(world) - before, node.blocks.size());
+    EXPECT_GT(node.blocks.size(), 0u);
+    EXPECT_LE(node.blocks.size(), had);
+  }
+  EXPECT_EQ(engine.store().numbers().missed_copies, 0u);
+}
+
+TEST(SpreadStore, CopiesThatHaveNoOwnerAreCountedAndReported) {
+  SimWorld world(1);
+  SimCluster cluster(world, 2);
+  cluster.map.copies = 2;
+  SimEngine engine(world, cluster.map, false);
+  world.nodes.begin()->second.dead = true;
+  engine.Use(1, 20);
+  world.clock.now += 1'000'000;
+  engine.Poll();
+  EXPECT_EQ(engine.store().numbers().missed_copies, 20 * kSimGroups);
+  EXPECT_EQ(world.nodes.rbegin()->second.missed_copies, 20 * kSimGroups);
+}
+
+TEST(SpreadStore, NodesThatAnswerSoonerThanComputingEndsAreUsed) {
+  SimWorld world(1);
+  SimCluster cluster(world, 2);
+  for (auto& [address, node] : world.nodes) node.answer_us = 60'000;
+  SimEngine engine(world, cluster.map, false);
+  for (uint32_t prefix = 0; prefix < 4; ++prefix) {
+    engine.Use(prefix, 40);
+    EXPECT_EQ(engine.Read(prefix, 40), 40 * kSimGroups);
+  }
+}
+
+TEST(SpreadStore, NodesThatJoinOneAfterAnotherHideNothing) {
+  for (const Partitioner partitioner : kAllPartitioners) {
+    SimWorld world(1);
+    SimCluster cluster(world, 2);
+    StoreMap& map = cluster.map;
+    map.partitioner = map.previous_partitioner = partitioner;
+    SimEngine engine(world, map, false);
+    for (uint32_t prefix = 0; prefix < 30; ++prefix) engine.Save(prefix, 0, 40);
+    while (map.nodes.size() < 16) {
+      map.previous = map.nodes;
+      map.nodes.push_back(cluster.NewNode());
+      engine.Adopt(map);
+      engine.Poll();
+    }
+    for (uint32_t prefix = 0; prefix < 30; ++prefix) {
+      ASSERT_EQ(engine.Read(prefix, 40), 40 * kSimGroups) << prefix;
+    }
+  }
 }
 
 TEST(SpreadStore, DrainedNodesAreAskedAsLongAsTheyAnswer) {

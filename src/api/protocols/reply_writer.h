@@ -40,6 +40,7 @@ struct Explanation {
   StoredTokens stored_tokens;  // Part of cached_tokens.
   // As in RequestSummary; nullopt if the model has no recurrent layers.
   std::optional<uint64_t> stateless_tokens;
+  StoreSkips store_skips{};
   // The first prompt's last full block, as GET /v1/kv names it. Empty: there is none.
   std::string last_block;
   std::optional<Divergence> diverged_at;

@@ -244,6 +244,11 @@ Json ExplanationJson(const Explanation& explanation) {
                            {"remote", explanation.stored_tokens.remote}};
   if (explanation.stateless_tokens.has_value())
     json["tokens_without_state"] = *explanation.stateless_tokens;
+  for (size_t kind = 0; kind < explanation.store_skips.size(); ++kind) {
+    const std::string_view why =
+        kStoreSkipNames[static_cast<size_t>(explanation.store_skips[kind])];
+    if (!why.empty()) json["not_loaded"][std::string(kStoreKindNames[kind])] = why;
+  }
   json["last_block"] = nullptr;
   if (!explanation.last_block.empty()) json["last_block"] = explanation.last_block;
   json["diverged_at"] = nullptr;
