@@ -596,6 +596,10 @@ StoreNumbers SpreadStore::numbers() const {
 }
 
 std::string SpreadStore::problem() const {
+  {
+    MutexLock lock(mutex_);
+    if (stores_.empty()) return "no storage node is known yet";
+  }
   std::string all;
   for (const StoreMember& member : members()) {
     if (!member.problem.empty()) all += (all.empty() ? "" : "; ") + member.problem;
