@@ -2,13 +2,13 @@
 
 #include <dirent.h>
 #include <fcntl.h>
-#include <sys/file.h>
 #include <sys/resource.h>
 #include <sys/stat.h>
 #include <sys/statvfs.h>
 #include <unistd.h>
 
 #include <algorithm>
+#include <array>
 #include <cerrno>
 #include <chrono>
 #include <filesystem>
@@ -26,13 +26,15 @@ constexpr uint32_t kMaxWriters = 2;  // The others are left for loads, for which
 constexpr int kNiceness = 10;
 constexpr size_t kMaxWaitingUses = 256;
 constexpr std::chrono::seconds kKeeperTurn{1};
-constexpr uint32_t kReadEveryTurns = 10;  // By a process that does not write.
+constexpr uint32_t kReadEveryTurns = 10;  // By a process that cannot write.
 constexpr TimeUs kDayUs = 86'400'000'000;
 constexpr uint64_t kWritesADay = 10;  // Multiples of the directory's limit.
 // Free space that a directory with a size limit leaves to others, at most a tenth of the disk.
 constexpr uint64_t kSpareBytes = 64 << 20;
 // A use updates the time of the block's file only if that time is older by more than this.
 constexpr TimeUs kRememberUseUs = 600'000'000;
+// An unfinished file of this age has no writer any more.
+constexpr time_t kAbandonedSeconds = 600;
 constexpr const char* kUnfinished = "writing-";
 constexpr const char* kDropped = "dropped-";
 
@@ -58,9 +60,31 @@ struct CloseFolder {
 };
 using Folder = std::unique_ptr<DIR, CloseFolder>;
 
-// Adds the blocks of one root to the index.
-void ReadFolder(const std::string& path, const BlockHash& root, bool remove_unfinished,
-                DiskIndex* index) {
+bool IsAbandoned(int folder, const char* name) {
+  struct stat status {};
+  return ::fstatat(folder, name, &status, AT_SYMLINK_NOFOLLOW) == 0 &&
+         status.st_ctime + kAbandonedSeconds < WallNow() / 1'000'000;
+}
+
+void ApplyTo(DiskIndex* index, const DiskChange& change) {
+  switch (change.kind) {
+    case DiskChange::Kind::kWritten:
+      index->Insert(change.entry);
+      break;
+    case DiskChange::Kind::kUsed:
+      index->Use(change.entry.name, change.entry.stamp);
+      break;
+    case DiskChange::Kind::kErased:
+      index->Erase(change.entry.name);
+      break;
+    case DiskChange::Kind::kRootErased:
+      index->EraseRoot(change.entry.root);
+      break;
+  }
+}
+
+// Adds the blocks of one root to the index. `no_writers`: no process is writing a block.
+void ReadFolder(const std::string& path, const BlockHash& root, bool no_writers, DiskIndex* index) {
   struct File {
     ino_t inode;
     BlockHash name;
@@ -72,7 +96,8 @@ void ReadFolder(const std::string& path, const BlockHash& root, bool remove_unfi
   while (const dirent* file = ::readdir(folder.get())) {
     if (const std::optional<BlockHash> name = BlockHashFromHex(file->d_name)) {
       files.push_back({file->d_ino, *name});
-    } else if (remove_unfinished && std::string_view(file->d_name).starts_with(kUnfinished)) {
+    } else if (std::string_view(file->d_name).starts_with(kUnfinished) &&
+               (no_writers || IsAbandoned(folder_file, file->d_name))) {
       ::unlinkat(folder_file, file->d_name, 0);
     }
   }
@@ -167,7 +192,6 @@ DiskStore::~DiskStore() {
   work_came_.NotifyAll();
   keeper_woken_.NotifyAll();
   for (std::thread& thread : threads_) thread.join();
-  if (lock_file_ >= 0) ::close(lock_file_);
 }
 
 // The interface: queues of work.
@@ -218,6 +242,8 @@ void DiskStore::DropRoot(const BlockHash& root) {
     MutexLock lock(mutex_);
     RenameFolder(stored_root, &drops_[stored_root]);
   }
+  const DiskChange change = {DiskChange::Kind::kRootErased, {{}, stored_root}};
+  Tell({&change, 1});
   {
     MutexLock lock(queue_mutex_);
     drop_came_ = true;
@@ -226,10 +252,12 @@ void DiskStore::DropRoot(const BlockHash& root) {
 }
 
 void DiskStore::Erase(const BlockHash& stored_root, const BlockHash& stored_name) {
+  const DiskChange change = {DiskChange::Kind::kErased, {stored_name, stored_root}};
   {
     MutexLock lock(mutex_);
-    index_.Erase(stored_name);
+    Apply(change);
   }
+  Tell({&change, 1});
   ::unlink((FolderOf(stored_root) + "/" + ToHex(stored_name)).c_str());
 }
 
@@ -253,7 +281,7 @@ void DiskStore::RenameFolder(const BlockHash& stored_root, Drop* drop) {
   drop->renamed = error == 0 || error == ENOENT ||
                   (::access(FolderOf(stored_root).c_str(), F_OK) != 0 && errno == ENOENT);
   drop->error = drop->renamed ? "" : ErrorText(error);
-  index_.EraseRoot(stored_root);
+  Apply({DiskChange::Kind::kRootErased, {{}, stored_root}});
 }
 
 bool DiskStore::IsHidden(const BlockHash& stored_root) const {
@@ -295,6 +323,50 @@ void DiskStore::WaitUntilRead() {
 
 std::string DiskStore::FolderOf(const BlockHash& stored_root) const {
   return options_.directory + "/" + ToHex(stored_root);
+}
+
+std::string DiskStore::PathOf(const DiskIndex::Entry& block) const {
+  return FolderOf(block.root) + "/" + ToHex(block.name);
+}
+
+// The index, and the other processes.
+
+std::shared_ptr<DiskJournal> DiskStore::journal() const {
+  MutexLock lock(mutex_);
+  return journal_;
+}
+
+void DiskStore::Apply(const DiskChange& change) {
+  ApplyTo(&index_, change);
+  if (change.kind == DiskChange::Kind::kWritten) written_today_ += change.entry.bytes;
+  if (meanwhile_.has_value()) meanwhile_->push_back(change);
+}
+
+void DiskStore::Tell(std::span<const DiskChange> changes) {
+  if (const std::shared_ptr<DiskJournal> others = journal()) others->Append(changes);
+}
+
+void DiskStore::FollowOthers() {
+  MutexLock following(follow_mutex_);
+  const std::shared_ptr<DiskJournal> others = journal();
+  if (others == nullptr) return;
+  std::vector<DiskChange> changes;
+  const bool whole = others->Read(&changes);
+  MutexLock lock(mutex_);
+  for (const DiskChange& change : changes) Apply(change);
+  must_list_ |= !whole;
+}
+
+// Takes blocks out of the index until `room_bytes` more fit. The caller removes their files.
+std::vector<DiskChange> DiskStore::Evict(uint64_t room_bytes) {
+  std::vector<DiskChange> evicted;
+  while (index_.bytes() + room_bytes > limit_bytes_) {
+    const std::optional<DiskIndex::Entry> victim = index_.TakeVictim();
+    if (!victim.has_value()) break;
+    ++numbers_.evicted_blocks;
+    Apply(evicted.emplace_back(DiskChange{DiskChange::Kind::kErased, *victim}));
+  }
+  return evicted;
 }
 
 // The workers.
@@ -344,46 +416,57 @@ DiskStore::Job DiskStore::TakeJob() {
 }
 
 void DiskStore::Do(StoreFind find) {
+  FollowOthers();
+  bool listed = false;
+  {
+    MutexLock lock(queue_mutex_);
+    listed = was_read_;
+  }
   const TimeUs now = wall_minus_steady_us_ + SteadyNow();
   StoreReplies::Found found;
   found.ticket = find.ticket;
-  struct OldStamp {
-    BlockHash name;
-    TimeUs stamp;
-  };
-  std::vector<OldStamp> old_stamps;
-  std::vector<BlockHash> names;
+  std::vector<DiskChange> changes;
   const BlockHash stored_root = codec_.StoredRoot(find.root);
   if (IsHidden(stored_root)) find.names.clear();
-  // Run by run, so that the lock is never held for long.
-  for (size_t begin = 0; begin < find.names.size(); begin += kRunBlocks) {
-    const size_t end = std::min(begin + kRunBlocks, find.names.size());
-    names.clear();
-    for (size_t i = begin; i < end; ++i) {
-      for (uint32_t group = 0; group < find.group_count; ++group) {
-        names.push_back(codec_.StoredName(find.names[i], group));
-      }
+  for (size_t i = find.first; i < find.names.size(); ++i) {
+    for (uint32_t group = 0; group < find.group_count; ++group) {
+      const BlockHash name = codec_.StoredName(find.names[i], group);
+      if (!Holds({name, stored_root, 0, now - static_cast<TimeUs>(i)}, listed, &changes)) continue;
+      found.groups.resize(i + 1);
+      found.groups[i] |= static_cast<uint8_t>(1 << group);
     }
+  }
+  Tell(changes);
+  if (find.ticket == 0) return;
+  found.ended_at = SteadyNow();
+  MutexLock lock(queue_mutex_);
+  replies_.found.push_back(std::move(found));
+}
+
+// Whether the block is there; if so, notes the use. The file decides, because the user may delete
+// files, and because the index is empty until the directory has been `listed`.
+bool DiskStore::Holds(const DiskIndex::Entry& block, bool listed,
+                      std::vector<DiskChange>* changes) {
+  std::optional<TimeUs> before;
+  {
     MutexLock lock(mutex_);
-    for (size_t i = 0; i < names.size(); ++i) {
-      const size_t block = begin + i / find.group_count;
-      const TimeUs stamp = now - static_cast<TimeUs>(block);
-      const std::optional<TimeUs> before = index_.Use(names[i], stamp);
-      if (!before.has_value()) continue;
-      found.groups.resize(block + 1);
-      found.groups[block] |= static_cast<uint8_t>(1 << i % find.group_count);
-      if (stamp - *before > kRememberUseUs) old_stamps.push_back({names[i], stamp});
-    }
+    before = index_.Use(block.name, block.stamp);
+    listed = listed && !must_list_ && !meanwhile_.has_value();
   }
-  if (find.ticket != 0) {
-    MutexLock lock(queue_mutex_);
-    replies_.found.push_back(std::move(found));
+  if (listed && !before.has_value()) return false;
+  const std::string path = PathOf(block);
+  if (::access(path.c_str(), F_OK) != 0) {
+    if (!before.has_value()) return false;
+    MutexLock lock(mutex_);
+    Apply(changes->emplace_back(DiskChange{DiskChange::Kind::kErased, block}));
+    return false;
   }
-  const std::string folder = FolderOf(stored_root) + "/";
-  for (const OldStamp& old : old_stamps) {
-    const timespec times[2] = {{0, UTIME_OMIT}, ToTimespec(old.stamp)};
-    ::utimensat(AT_FDCWD, (folder + ToHex(old.name)).c_str(), times, 0);
+  changes->push_back({DiskChange::Kind::kUsed, block});
+  if (before.has_value() && block.stamp - *before > kRememberUseUs) {
+    const timespec times[2] = {{0, UTIME_OMIT}, ToTimespec(block.stamp)};
+    ::utimensat(AT_FDCWD, path.c_str(), times, 0);
   }
+  return true;
 }
 
 void DiskStore::Do(const BlockRead& job) {
@@ -412,6 +495,7 @@ void DiskStore::Do(const BlockRead& job) {
       numbers_.loaded_bytes += codec_.sealed_bytes(load.blocks[i].group);
     }
   }
+  load.ended_at = SteadyNow();
   MutexLock lock(queue_mutex_);
   replies_.loaded.push_back(std::move(load));
 }
@@ -437,12 +521,15 @@ bool DiskStore::Read(const Reading& reading, StoreLoad::Block* block) {
   if (got >= static_cast<ssize_t>(sealed.size()) && codec_.Open(name, block->group, sealed)) {
     return true;
   }
-  MutexLock lock(mutex_);
-  // If it was evicted while we read it, its file has another block now.
-  if (!index_.Erase(name)) return false;
-  if (got < 0) return false;
-  ++numbers_.damaged_blocks;
-  if (owner_) ::unlink(path.c_str());
+  FollowOthers();
+  {
+    MutexLock lock(mutex_);
+    // If it was evicted while we read it, its file has another block now.
+    if (!index_.Contains(name)) return false;
+    if (got >= 0) ++numbers_.damaged_blocks;
+    if (got < 0) Apply({DiskChange::Kind::kErased, {name, reading.stored_root}});
+  }
+  if (got >= 0) Erase(reading.stored_root, name);
   return false;
 }
 
@@ -455,30 +542,29 @@ void DiskStore::Do(const std::shared_ptr<Writing>& writing) {
   entry.root = codec_.StoredRoot(offer.root);
   entry.bytes = buffer.size();
   entry.stamp = wall_minus_steady_us_ + offer.used_at - static_cast<TimeUs>(offer.index);
-  std::vector<std::string> evicted;
+  FollowOthers();
+  std::vector<DiskChange> evicted;
   bool dropped = false;
   {
     MutexLock lock(mutex_);
     const bool known = !offer.replace && index_.Contains(entry.name);
-    dropped = known || !owner_ || write_pause_.Lasts(SteadyNow()) || entry.bytes > limit_bytes_ ||
+    dropped = known || journal_ == nullptr || write_pause_.Lasts(SteadyNow()) ||
+              entry.bytes > limit_bytes_ ||
               written_today_ + entry.bytes > kWritesADay * limit_bytes_;
     if (dropped && !known) ++numbers_.dropped_blocks;
     if (!dropped) writing_bytes_ += entry.bytes;
-    while (!dropped && index_.bytes() + writing_bytes_ > limit_bytes_) {
-      const std::optional<DiskIndex::Entry> victim = index_.TakeVictim();
-      if (!victim.has_value()) break;
-      ++numbers_.evicted_blocks;
-      evicted.push_back(FolderOf(victim->root) + "/" + ToHex(victim->name));
-    }
+    if (!dropped) evicted = Evict(writing_bytes_);
   }
   if (dropped) {
     EndWriting(writing);
     return;
   }
   offer.Sealed(codec_);
-  for (size_t i = 1; i < evicted.size(); ++i) ::unlink(evicted[i].c_str());
+  Tell(evicted);
+  for (size_t i = 1; i < evicted.size(); ++i) ::unlink(PathOf(evicted[i].entry).c_str());
   const std::string folder = FolderOf(entry.root);
-  int error = Write(folder, evicted.empty() ? std::string() : evicted[0], entry, buffer);
+  int error =
+      Write(folder, evicted.empty() ? std::string() : PathOf(evicted[0].entry), entry, buffer);
   if (EndWriting(writing)) {
     ::unlink((folder + "/" + ToHex(entry.name)).c_str());
     error = ECANCELED;
@@ -524,14 +610,16 @@ int DiskStore::Write(const std::string& folder, const std::string& reused,
 }
 
 void DiskStore::NoteWritten(const DiskIndex::Entry& entry, int error) {
+  const DiskChange change = {DiskChange::Kind::kWritten, entry};
+  if (error == 0) Tell({&change, 1});
   {
     MutexLock lock(mutex_);
     writing_bytes_ -= entry.bytes;
+    if (error != ECANCELED) disk_was_full_ = error == ENOSPC;
     if (error == 0) {
-      index_.Insert(entry);
+      Apply(change);
       ++numbers_.stored_blocks;
       numbers_.written_bytes += entry.bytes;
-      written_today_ += entry.bytes;
       write_pause_.Reset();
     } else {
       ++numbers_.dropped_blocks;
@@ -575,16 +663,16 @@ void DiskStore::Keep() {
   for (uint32_t turn = 0;; ++turn) {
     // The first turn has normal priority, because the first requests may need blocks on the disk.
     if (turn == 1) ::setpriority(PRIO_PROCESS, 0, kNiceness);
-    const bool owned = OwnsDirectory();
-    const bool owns = owned || TryToOwn();
-    // A new owner must know everything. The others look from time to time for what the owner wrote.
-    if (owns ? !owned : turn % kReadEveryTurns == 0) ReadDirectory(/*remove_unfinished=*/owns);
+    const bool writes = OpenJournal();
+    FollowOthers();
+    bool lists = !writes && turn % kReadEveryTurns == 0;
     {
       MutexLock lock(mutex_);
-      owner_ = owns;
+      lists |= must_list_;
     }
+    if (lists) ReadDirectory();
     FitToSpace();
-    if (owns) RememberToday();
+    if (writes) RememberToday();
     {
       MutexLock lock(queue_mutex_);
       was_read_ = true;
@@ -601,45 +689,30 @@ void DiskStore::Keep() {
   }
 }
 
-// Whether this process holds the lock, and its lock file is still the one in the directory.
-bool DiskStore::OwnsDirectory() {
-  if (lock_file_ < 0) return false;
-  struct stat here {};
-  struct stat held {};
-  if (::stat((options_.directory + "/lock").c_str(), &here) == 0 &&
-      ::fstat(lock_file_, &held) == 0 && here.st_ino == held.st_ino && here.st_dev == held.st_dev) {
+// Opens it at the start, and again if the directory was removed. False if that fails.
+bool DiskStore::OpenJournal() {
+  if (const std::shared_ptr<DiskJournal> open = journal(); open != nullptr && !open->WasRemoved()) {
+    open->Trim();
     return true;
   }
-  ::close(std::exchange(lock_file_, -1));  // The directory was removed.
-  return false;
-}
-
-bool DiskStore::TryToOwn() {
-  ::mkdir(options_.directory.c_str(), 0700);  // In case it was removed.
-  const int file = ::open((options_.directory + "/lock").c_str(),
-                          O_RDWR | O_CREAT | O_CLOEXEC | O_NOFOLLOW, 0600);
-  if (file < 0) {
-    SetProblem(ErrorText(errno));
-    return false;
-  }
-  if (::flock(file, LOCK_EX | LOCK_NB) != 0) {  // Another server saves here.
-    ::close(file);
-    return false;
-  }
-  lock_file_ = file;
-  remembered_ = {};
-  std::array<uint64_t, 2> today = {};
+  ::mkdir(options_.directory.c_str(), 0700);
+  const StatusOr<std::shared_ptr<DiskJournal>> opened = DiskJournal::Open(options_.directory);
+  SetProblem(std::string(MessageOf(opened.status())));
+  remembered_ = opened.ok() ? (*opened)->ReadDay() : DiskJournal::Day();
   MutexLock lock(mutex_);
-  if (::pread(file, today.data(), sizeof(today), 0) == static_cast<ssize_t>(sizeof(today))) {
-    day_began_ = static_cast<TimeUs>(today[0]);
-    written_today_ = today[1];
+  journal_ = opened.ok() ? *opened : nullptr;
+  if (!opened.ok()) return false;
+  must_list_ = true;
+  if (remembered_.began != 0) {
+    day_began_ = remembered_.began;
+    written_today_ = remembered_.written_bytes;
   }
   return true;
 }
 
-// The limit of a day holds for all servers that use the directory one after the other.
+// The limit of a day holds for all servers that use the directory.
 void DiskStore::RememberToday() {
-  std::array<uint64_t, 2> today;
+  DiskJournal::Day today;
   {
     MutexLock lock(mutex_);
     const TimeUs now = WallNow();
@@ -647,28 +720,43 @@ void DiskStore::RememberToday() {
       day_began_ = now;
       written_today_ = 0;
     }
-    today = {static_cast<uint64_t>(day_began_), written_today_};
+    today = {day_began_, written_today_};
   }
-  // If it cannot be written, a restart forgets it. An idle server writes nothing.
-  if (today == remembered_ || ::pwrite(lock_file_, today.data(), sizeof(today), 0) < 0) return;
-  remembered_ = today;
+  // An idle server writes nothing.
+  if (today != std::exchange(remembered_, today)) journal()->WriteDay(today);
 }
 
-void DiskStore::ReadDirectory(bool remove_unfinished) {
+void DiskStore::ReadDirectory() {
+  const std::shared_ptr<DiskJournal> others = journal();
+  bool no_writers = others != nullptr && !others->IsShared();
+  {
+    MutexLock lock(queue_mutex_);
+    no_writers = no_writers && !was_read_;
+  }
+  {
+    MutexLock lock(mutex_);
+    must_list_ = false;
+    meanwhile_.emplace();
+  }
   DiskIndex index(options_.evict_by_uses);
   const Folder top(::opendir(options_.directory.c_str()));
   while (const dirent* root = top == nullptr ? nullptr : ::readdir(top.get())) {
     const std::optional<BlockHash> root_name = BlockHashFromHex(root->d_name);
-    if (remove_unfinished && std::string_view(root->d_name).starts_with(kDropped)) {
+    if (std::string_view(root->d_name).starts_with(kDropped) && others != nullptr &&
+        (no_writers || IsAbandoned(::dirfd(top.get()), root->d_name))) {
       MutexLock lock(mutex_);
       Drop& left_over = drops_[BlockHash{}];
       left_over.renamed = true;
       left_over.folders.push_back(options_.directory + "/" + root->d_name);
     }
     if (!root_name.has_value()) continue;
-    ReadFolder(options_.directory + "/" + root->d_name, *root_name, remove_unfinished, &index);
+    ReadFolder(options_.directory + "/" + root->d_name, *root_name, no_writers, &index);
   }
   MutexLock lock(mutex_);
+  for (const DiskChange& change : meanwhile_.value_or(std::vector<DiskChange>())) {
+    ApplyTo(&index, change);
+  }
+  meanwhile_.reset();
   std::swap(index_, index);
 }
 
@@ -678,29 +766,33 @@ void DiskStore::FitToSpace() {
   const bool known = ::statvfs(options_.directory.c_str(), &space) == 0;
   const uint64_t free_bytes = known ? uint64_t{space.f_bavail} * space.f_frsize : 0;
   const uint64_t spare = std::min(kSpareBytes, uint64_t{space.f_blocks} * space.f_frsize / 10);
-  std::vector<std::string> evicted;
+  std::vector<DiskChange> evicted;
   std::string reason;  // Why nothing more can be saved.
+  bool has_room_again = false;
   {
     MutexLock lock(mutex_);
     const uint64_t all = free_bytes + index_.bytes();
     limit_bytes_ = options_.max_bytes == 0
                        ? all / 4
                        : std::min(options_.max_bytes, all - std::min(all, spare));
-    while (owner_ && index_.bytes() > limit_bytes_) {
-      const std::optional<DiskIndex::Entry> victim = index_.TakeVictim();
-      if (!victim.has_value()) break;
-      ++numbers_.evicted_blocks;
-      evicted.push_back(FolderOf(victim->root) + "/" + ToHex(victim->name));
-    }
+    if (journal_ == nullptr) return;
+    evicted = Evict(0);
     const uint64_t block_bytes = codec_.largest_sealed_bytes();
-    if (owner_ && limit_bytes_ < block_bytes) {
+    if (limit_bytes_ < block_bytes) {
       reason = "the disk has too little free space";
-    } else if (owner_ && written_today_ + block_bytes > kWritesADay * limit_bytes_) {
+    } else if (written_today_ + block_bytes > kWritesADay * limit_bytes_) {
       reason = "the limit for today is reached, ten times the directory's size limit";
     }
+    if (disk_was_full_ && free_bytes > spare) {
+      has_room_again = true;
+      disk_was_full_ = false;
+      write_pause_.Reset();
+    }
   }
-  for (const std::string& path : evicted) ::unlink(path.c_str());
-  if (!reason.empty()) SetProblem(reason);
+  Tell(evicted);
+  for (const DiskChange& change : evicted) ::unlink(PathOf(change.entry).c_str());
+  const bool lacked_room = std::exchange(lacked_room_, !reason.empty());
+  if (lacked_room_ || lacked_room || has_room_again) SetProblem(reason);
 }
 
 // Deletes the folders of dropped roots. What fails is tried again in the next turn.

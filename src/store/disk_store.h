@@ -1,32 +1,31 @@
 // DiskStore: KV blocks in a directory, one file for each.
 //
-//   DIRECTORY/lock                  locked by the one process that writes and evicts; says how much
-//                                   was written today
+//   DIRECTORY/lock                  what was written today, and what other processes must know
 //   DIRECTORY/<root>/<block>        names in hexadecimal, as BlockCodec gives them
 //   DIRECTORY/<root>/writing-<...>  a file that is not complete yet
 //   DIRECTORY/dropped-<...>         a folder that is being deleted
 //
-// There is no database and no log. A file gets its final name when it is complete, and its content
+// There is no database. A file gets its final name when it is complete, and its content
 // is checked when it is read. So complete files survive a crash of the process, and a damaged file
 // counts as a missing block. A file's modification time is the block's stamp (disk_index.h).
 //
 // A new block is written over the file of an evicted one. That is twice as fast as deleting and
 // creating files, and the file system need not find new space.
 //
-// Several processes may use one directory. One at a time writes; the others read, and one of them
-// takes over when the first ends.
+// Several processes may use one directory. All write and evict, and each keeps the whole directory
+// within its own limit, because it follows the changes of the others (disk_journal.h).
 // Thread: as BlockStore. Eight threads of low priority read and write blocks. One more, the keeper,
-// locks and lists the directory, and keeps it within its size limit.
+// lists the directory, and keeps it within its size limit.
 #ifndef KVASIR_STORE_DISK_STORE_H_
 #define KVASIR_STORE_DISK_STORE_H_
 
-#include <array>
 #include <atomic>
 #include <deque>
 #include <functional>
 #include <map>
 #include <memory>
 #include <optional>
+#include <span>
 #include <string>
 #include <thread>
 #include <variant>
@@ -38,6 +37,7 @@
 #include "store/block_codec.h"
 #include "store/block_store.h"
 #include "store/disk_index.h"
+#include "store/disk_journal.h"
 
 namespace kvasir {
 
@@ -110,6 +110,7 @@ class DiskStore final : public BlockStore {
   void Do(StoreFind find);
   void Do(const BlockRead& job);
   void Do(const std::shared_ptr<Writing>& writing);
+  bool Holds(const DiskIndex::Entry& block, bool listed, std::vector<DiskChange>* changes);
   bool Read(const Reading& reading, StoreLoad::Block* block);
   int Write(const std::string& folder, const std::string& reused, const DiskIndex::Entry& entry,
             std::span<const std::byte> bytes);
@@ -117,17 +118,23 @@ class DiskStore final : public BlockStore {
   bool EndWriting(const std::shared_ptr<Writing>& writing);
   void SetProblem(const std::string& reason);
 
+  std::shared_ptr<DiskJournal> journal() const KV_EXCLUDES(mutex_);
+  void Apply(const DiskChange& change) KV_REQUIRES(mutex_);
+  void Tell(std::span<const DiskChange> changes) KV_EXCLUDES(mutex_);
+  void FollowOthers() KV_EXCLUDES(mutex_);
+  std::vector<DiskChange> Evict(uint64_t room_bytes) KV_REQUIRES(mutex_);
+
   void Keep();
-  bool OwnsDirectory();
-  bool TryToOwn();
+  bool OpenJournal();
   void RememberToday();
-  void ReadDirectory(bool remove_unfinished);
+  void ReadDirectory();
   void FitToSpace();
   void RemoveDropped();
   void RenameFolder(const BlockHash& stored_root, Drop* drop) KV_REQUIRES(mutex_);
   bool IsHidden(const BlockHash& stored_root) const KV_EXCLUDES(mutex_);
 
   std::string FolderOf(const BlockHash& stored_root) const;
+  std::string PathOf(const DiskIndex::Entry& block) const;
 
   const Options options_;
   const BlockCodec codec_;
@@ -136,9 +143,12 @@ class DiskStore final : public BlockStore {
   const TimeUs wall_minus_steady_us_;
   std::atomic<int> direct_flag_;  // O_DIRECT, or 0 where the file system refuses it.
   std::atomic<uint64_t> next_file_{1};
-  std::array<uint64_t, 2> remembered_{};  // What the lock file says. Only the keeper uses it.
-  std::string logged_drop_failure_;       // Only the keeper uses it.
-  int lock_file_ = -1;                    // Only the keeper uses it. Negative: not the owner.
+  // Only the keeper uses these three.
+  DiskJournal::Day remembered_;  // What the lock file says.
+  std::string logged_drop_failure_;
+  bool lacked_room_ = false;  // It has reported that as the problem.
+
+  Mutex follow_mutex_;  // Keeps the changes of other processes in order. Taken before mutex_.
 
   // Guards what callers and workers share. Held only briefly, because the engine thread must not
   // wait for a worker that was descheduled.
@@ -155,7 +165,10 @@ class DiskStore final : public BlockStore {
   StoreReplies replies_ KV_GUARDED_BY(queue_mutex_);
 
   mutable Mutex mutex_;
-  bool owner_ KV_GUARDED_BY(mutex_) = false;
+  std::shared_ptr<DiskJournal> journal_ KV_GUARDED_BY(mutex_);  // nullptr: nothing can be written.
+  bool must_list_ KV_GUARDED_BY(mutex_) = true;                 // The index may be wrong.
+  // While the directory is listed: the changes that the listing may miss.
+  std::optional<std::vector<DiskChange>> meanwhile_ KV_GUARDED_BY(mutex_);
   DiskIndex index_ KV_GUARDED_BY(mutex_);
   uint64_t limit_bytes_ KV_GUARDED_BY(mutex_) = 0;
   TimeUs day_began_ KV_GUARDED_BY(mutex_) = 0;  // On the wall clock.
@@ -164,6 +177,7 @@ class DiskStore final : public BlockStore {
   GrowingPause write_pause_ KV_GUARDED_BY(mutex_){1'000'000, 60'000'000};
   // By stored root. Folders that earlier processes have left are under the empty name.
   std::map<BlockHash, Drop> drops_ KV_GUARDED_BY(mutex_);
+  bool disk_was_full_ KV_GUARDED_BY(mutex_) = false;  // At the last write.
   std::string problem_ KV_GUARDED_BY(mutex_);
   StoreNumbers numbers_ KV_GUARDED_BY(mutex_);
 

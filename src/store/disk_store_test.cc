@@ -209,22 +209,59 @@ TEST_F(DiskStoreTest, TheEndOfAnOldPrefixIsEvictedFirst) {
   EXPECT_EQ(Load(*store, 3, 10), 9u);
 }
 
-TEST_F(DiskStoreTest, OneProcessWritesAndTheNextTakesOver) {
-  auto first = Open();
-  Offer(*first, 1, 0);
+TEST_F(DiskStoreTest, SeveralProcessesWriteWithinOneLimit) {
+  auto first = Open(20);
+  const auto second = Open(20);
+  for (uint32_t i = 0; i < 10; ++i) Offer(*first, 1, i, 0, 1'000'000);
+  for (uint32_t i = 0; i < 10; ++i) Offer(*second, 2, i, 0, 2'000'000);
   Settle();
-  const auto second = Open();
-  EXPECT_EQ(Load(*second, 1, 1), 1u);
-  Offer(*second, 1, 1);
+  EXPECT_EQ(Find(*first, 2, 10).size(), 10u);
+  EXPECT_EQ(Find(*second, 1, 10).size(), 10u);  // The first store must learn of this use.
+  for (uint32_t i = 0; i < 4; ++i) Offer(*first, 3, i, 0, SteadyClock().Now());
   Settle();
-  EXPECT_EQ(second->numbers().dropped_blocks, 1u);
-  EXPECT_EQ(Load(*second, 1, 2), 1u);
+  EXPECT_EQ(Files().size(), 20u);
+  EXPECT_EQ(Load(*second, 1, 10), 10u);
+  EXPECT_EQ(Load(*second, 2, 10), 6u);
+  EXPECT_EQ(first->numbers().dropped_blocks + second->numbers().dropped_blocks, 0u);
   first.reset();
-  for (int i = 0; i < 6000 && second->numbers().stored_blocks == 0; ++i) {
-    Offer(*second, 1, 1);
+  EXPECT_EQ(Find(*second, 3, 10).size(), 4u);
+}
+
+TEST_F(DiskStoreTest, ADamagedJournalHidesNothing) {
+  const auto first = Open();
+  const auto second = Open();
+  std::ofstream(folder_ + "/lock", std::ios::app) << "half a record";
+  for (uint32_t i = 0; i < 4; ++i) Offer(*first, 1, i);
+  Settle();
+  EXPECT_EQ(Find(*second, 1, 4).size(), 4u);
+}
+
+TEST_F(DiskStoreTest, AnswersForEveryNameAndOnlyForFilesThatAreThere) {
+  const auto store = Open();
+  for (uint32_t i = 48; i < 52; ++i) Offer(*store, 1, i);
+  Settle();
+  fs::remove(FileOf(1, 49));
+  std::vector<uint8_t> wanted(52);
+  wanted[48] = wanted[50] = wanted[51] = 1;
+  EXPECT_EQ(Find(*store, 1, 64), wanted);
+  Offer(*store, 1, 49);
+  Settle();
+  EXPECT_TRUE(fs::exists(FileOf(1, 49)));
+}
+
+TEST_F(DiskStoreTest, ALackOfRoomIsNotReportedAfterItsEnd) {
+  // The limit of the day is used up, and the day ends in two seconds.
+  const auto began = std::chrono::system_clock::now() - std::chrono::seconds(86'398);
+  const int64_t day[] = {
+      std::chrono::duration_cast<std::chrono::microseconds>(began.time_since_epoch()).count(),
+      int64_t{1} << 40};
+  std::ofstream(folder_ + "/lock").write(reinterpret_cast<const char*>(day), sizeof(day));
+  const auto store = Open(20);
+  EXPECT_NE(store->problem(), "");
+  for (int i = 0; i < 6000 && !store->problem().empty(); ++i) {
     std::this_thread::sleep_for(std::chrono::milliseconds(10));
   }
-  EXPECT_EQ(Load(*second, 1, 2), 2u);
+  EXPECT_EQ(store->problem(), "");
 }
 
 TEST_F(DiskStoreTest, GoesOnWhenTheDirectoryIsRemoved) {

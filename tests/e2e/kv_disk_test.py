@@ -1,6 +1,5 @@
 """KV on the disk: a server that ends, in whatever way, leaves its KV to the next one, and no answer changes."""
 
-import itertools
 import os
 import random
 import shutil
@@ -148,14 +147,11 @@ class KvDiskTest(unittest.TestCase):
                 again, cached = ask(two, story(5))
                 self.assertEqual(again, first)
                 self.assertGreater(cached["disk"], 700)
-                one.terminate()
-                one.process.wait(30)
-                # The second one writes when it has noticed that.
-                numbers = itertools.count(100)
-                wait_until(lambda: ask(two, story(next(numbers), 4))
-                           and two.metrics()['kvasir_store_stored_blocks_total{store="disk"}'], "a saved block")
-                ask(two, story(7))
+                second, _ = ask(two, story(7))
                 self.wait_saved(two, 50)
+                again, cached = ask(one, story(7))
+                self.assertEqual(again, second)
+                self.assertGreater(cached["disk"], 700)
 
     def test_clear_and_keys(self):
         key = os.path.join(os.path.dirname(self.folder), "key")
