@@ -26,13 +26,20 @@ extern const Architecture kMistral3;
 extern const Architecture kQwen3Vl;
 extern const Architecture kLfm2;
 extern const Architecture kQwen35;
+extern const Architecture kQwen35Moe;
+extern const Architecture kQwen3Next;
+extern const Architecture kLfm2Moe;
+extern const Architecture kGraniteHybrid;
+extern const Architecture kNemotronH;
+extern const Architecture kNemotronHMoe;
 
 namespace {
 
-constexpr std::array kArchitectures = {&kLlama,   &kQwen2,    &kQwen3,    &kGemma2,     &kGemma3,
-                                       &kPhi3,    &kGranite,  &kSmolLm3,  &kMistral3,   &kQwen3Vl,
-                                       &kLfm2,    &kQwen35,   &kQwen3Moe, &kGraniteMoe, &kGptOss,
-                                       &kGlm4Moe, &kMiniMaxM2};
+constexpr std::array kArchitectures = {
+    &kLlama,     &kQwen2,      &kQwen3,         &kGemma2,    &kGemma3,      &kPhi3,
+    &kGranite,   &kSmolLm3,    &kMistral3,      &kQwen3Vl,   &kLfm2,        &kQwen35,
+    &kQwen3Moe,  &kGraniteMoe, &kGptOss,        &kGlm4Moe,   &kMiniMaxM2,   &kQwen35Moe,
+    &kQwen3Next, &kLfm2Moe,    &kGraniteHybrid, &kNemotronH, &kNemotronHMoe};
 
 // [layer_count] The values of a key that is one width for all layers, or a list with one for each.
 // Those in a list are at least `least`.

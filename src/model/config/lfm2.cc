@@ -2,6 +2,7 @@
 // attention as Qwen3 has it. With experts, the first layers are dense, and the router's scores are
 // sigmoids with a bias for the choice. Source: LFM2 technical report, arXiv:2511.23404.
 #include "model/config/architecture.h"
+#include "model/config/expert_keys.h"
 #include "model/config/recurrent_keys.h"
 #include "model/config/rope_scaling.h"
 
@@ -27,9 +28,21 @@ StatusOr<ModelConfig> ReadLfm2(const GgufFile& file, uint32_t) {
   return ReadLfm2Layers(file, "lfm2");
 }
 
+StatusOr<ModelConfig> ReadLfm2Moe(const GgufFile& file, uint32_t) {
+  KV_RETURN_IF_ERROR(RefuseUnsupportedFeatures(file, "lfm2moe", {"expert_count"}));
+  KV_ASSIGN_OR_RETURN(ModelConfig config, ReadLfm2Layers(file, "lfm2moe"));
+  Experts defaults;
+  defaults.routing.scoring = ExpertScoring::kSigmoid;
+  KV_ASSIGN_OR_RETURN(const Experts experts, ReadExperts(file, "lfm2moe", defaults));
+  KV_RETURN_IF_ERROR(UseExperts(file, experts, config));
+  return config;
+}
+
 }  // namespace
 
 extern const Architecture kLfm2 = {
     .name = "lfm2", .read_config = ReadLfm2, .rope_tensors = kRopeDivisorsTensor};
+extern const Architecture kLfm2Moe = {
+    .name = "lfm2moe", .read_config = ReadLfm2Moe, .rope_tensors = kRopeDivisorsTensor};
 
 }  // namespace kvasir

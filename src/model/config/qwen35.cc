@@ -6,6 +6,7 @@
 
 #include "gguf/quoted_text.h"
 #include "model/config/architecture.h"
+#include "model/config/expert_keys.h"
 #include "model/config/recurrent_keys.h"
 #include "model/config/rope_scaling.h"
 
@@ -39,10 +40,10 @@ Status MarkDeltaLayers(const GgufFile& file, std::string_view name,
 
 StatusOr<ModelConfig> ReadDeltaQwen(const GgufFile& file, std::string_view name, bool has_experts,
                                     bool grouped) {
-  KV_RETURN_IF_ERROR(
-      RefuseUnsupportedFeatures(file, name,
-                                {"rope.dimension_sections", "n_deepstack_layers",
-                                 "full_attention_interval", has_experts ? "expert_count" : ""}));
+  KV_RETURN_IF_ERROR(RefuseUnsupportedFeatures(
+      file, name,
+      {"rope.dimension_sections", "n_deepstack_layers", "full_attention_interval",
+       "nextn_predict_layers", has_experts ? "expert_count" : ""}));
   KV_ASSIGN_OR_RETURN(CommonConfig common, ReadHybridConfig(file, name));
   common.attention.rope.pairing = RopePairing::kHalves;
   common.attention.qk_norm = true;
@@ -55,6 +56,9 @@ StatusOr<ModelConfig> ReadDeltaQwen(const GgufFile& file, std::string_view name,
   ModelConfig config = common.Stacked();
   UseWhereNoKvHeads(rule, config);
   for (Layer& layer : config.layers) layer.parts.back().norm = "post_attention_norm.weight";
+  if (!has_experts) return config;
+  KV_ASSIGN_OR_RETURN(const Experts experts, ReadExperts(file, name));
+  KV_RETURN_IF_ERROR(UseExperts(file, experts, config));
   return config;
 }
 
@@ -62,9 +66,21 @@ StatusOr<ModelConfig> ReadQwen35(const GgufFile& file, uint32_t) {
   return ReadDeltaQwen(file, "qwen35", /*has_experts=*/false, /*grouped=*/false);
 }
 
+StatusOr<ModelConfig> ReadQwen35Moe(const GgufFile& file, uint32_t) {
+  return ReadDeltaQwen(file, "qwen35moe", /*has_experts=*/true, /*grouped=*/false);
+}
+
+StatusOr<ModelConfig> ReadQwen3Next(const GgufFile& file, uint32_t) {
+  return ReadDeltaQwen(file, "qwen3next", /*has_experts=*/true, /*grouped=*/true);
+}
+
 }  // namespace
 
 extern const Architecture kQwen35 = {
     .name = "qwen35", .read_config = ReadQwen35, .rope_tensors = kRopeDivisorsTensor};
+extern const Architecture kQwen35Moe = {
+    .name = "qwen35moe", .read_config = ReadQwen35Moe, .rope_tensors = kRopeDivisorsTensor};
+extern const Architecture kQwen3Next = {
+    .name = "qwen3next", .read_config = ReadQwen3Next, .rope_tensors = kRopeDivisorsTensor};
 
 }  // namespace kvasir
