@@ -70,6 +70,8 @@ StatusOr<Ucx> LoadUcx() {
   setenv("UCX_MEM_EVENTS", "no", /*overwrite=*/0);
   // With the default of 4096, each stream would lock 50 MB for receiving.
   setenv("UCX_IB_RX_QUEUE_LEN", "512", /*overwrite=*/0);
+  // UCX connects with datagrams. With this check, it drops all that soft-RoCE delivers over IPv4.
+  setenv("UCX_UD_VERBS_ETH_DGID_CHECK", "n", /*overwrite=*/0);
   // It sets handlers for SIGSEGV, SIGHUP and others when it is loaded.
   std::array<struct sigaction, 32> actions{};
   for (int i = 1; i < 32; ++i) sigaction(i, nullptr, &actions[static_cast<size_t>(i)]);

@@ -40,7 +40,7 @@ fact wrong_device "$(kvasir store --rdma rxe7 2>&1; echo "exit $?")"
 UCX_TLS=rc,tcp UCX_NET_DEVICES=rxe0:1,eth0 kvasir store --listen $host:7400 --metrics-port 9400 \
   --memory 128M --store-password word >/tmp/node.log 2>&1 &
 node=$!
-until grep -q 'keeping KV' /tmp/node.log; do
+until grep -qs 'keeping KV' /tmp/node.log; do
   kill -0 $node || break
   sleep 0.1
 done
