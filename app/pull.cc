@@ -1,4 +1,4 @@
-// kvasir pull: downloads a model file into the models folder.
+// kvasir pull: downloads a model.
 #include <chrono>
 #include <memory>
 #include <string>
@@ -15,11 +15,13 @@ class PullCommand : public Command {
  public:
   std::vector<std::string> path() const override { return {"pull"}; }
   std::string description() const override {
-    return "Download a model file, continuing an earlier download";
+    return "Download a model, continuing an earlier download";
   }
 
   void Register(Options& options) override {
-    options.Add("URL,--url", &options_.url, "http://, https:// or hf:OWNER/REPO[@REVISION]/FILE")
+    options
+        .Add("URL,--url", &options_.url,
+             "OWNER/REPO[@REVISION][:TYPE], or http://, https:// or hf:OWNER/REPO[@REVISION]/FILE")
         .Type("URL")
         .Required()
         .CommandLineOnly();
@@ -46,8 +48,8 @@ class PullCommand : public Command {
     options_.folder = ModelsFolder(models_dir_);
     options_.retries = static_cast<int>(retries_);
     options_.idle_timeout = std::chrono::seconds(timeout_s_);
-    KV_ASSIGN_OR_RETURN(const FetchResult result, PullModel(options_, quiet_));
-    PrintOut("{}\n", result.path);
+    KV_ASSIGN_OR_RETURN(const std::string path, PullModel(options_, quiet_));
+    PrintOut("{}\n", path);
     return kExitOk;
   }
 

@@ -18,6 +18,7 @@
 #include "cli/terminal.h"
 #include "cli/text_input.h"
 #include "engine/perplexity.h"
+#include "hub/kept_models.h"
 #include "io/whole_file.h"
 
 namespace kvasir {
@@ -27,18 +28,9 @@ constexpr uint32_t kCheckWindow = 512;
 constexpr uint32_t kCheckRows = 256;
 constexpr uint32_t kCheckLogitsRows = 64;
 
-std::string TypeNames() {
-  std::string names;
-  for (const QuantizeType& type : QuantizeTypes()) {
-    names += names.empty() ? "" : ", ";
-    names += type.name;
-  }
-  return names;
-}
-
 std::string TypeProblem(const std::string& text) {
   if (FindQuantizeType(text) != nullptr) return {};
-  return "'" + text + "' is unknown; the types are " + TypeNames();
+  return "'" + text + "' is unknown; the types are " + QuantizeTypeNames();
 }
 
 bool IsSameFile(const std::string& a, const std::string& b) {
@@ -85,7 +77,7 @@ class QuantizeCommand : public Command {
         .Type("MODEL")
         .Required();
     options.Add("OUT", &out_, "File to write").Type("FILE").Required();
-    options.Add("TYPE", &type_, ("Format of the matrices: " + TypeNames()).c_str())
+    options.Add("TYPE", &type_, ("Format of the matrices: " + QuantizeTypeNames()).c_str())
         .Type("TYPE")
         .Check(TypeProblem)
         .Required();
@@ -109,7 +101,7 @@ class QuantizeCommand : public Command {
     if (!check_.empty()) {
       KV_ASSIGN_OR_RETURN(text, ReadModelText(check_));
     }
-    KV_RETURN_IF_ERROR(FetchModel(&in_, flags_.models_dir));
+    KV_RETURN_IF_ERROR(FetchModel(&in_, flags_.models_dir, WithoutType::kOriginal));
     // Even a second Ctrl-C must not end the process while a file is half written.
     CatchInterrupts(SecondInterrupt::kIsIgnored);
     const StatusOr<int> code = Convert(type, text);

@@ -7,7 +7,6 @@
 #include <atomic>
 #include <cstdio>
 #include <ctime>
-#include <filesystem>
 #include <memory>
 #include <optional>
 #include <random>
@@ -193,7 +192,9 @@ class ServeCommand : public Command {
   }
 
   StatusOr<int> Run() override {
+    const std::string typed = flags_.path;
     KV_RETURN_IF_ERROR(FetchModel(&flags_.path, flags_.models_dir));
+    if (served_names_.empty()) served_names_.push_back(NameOfModel(typed, flags_.path));
     KV_ASSIGN_OR_RETURN(ApiService::Options api, ApiOptions());
     KV_ASSIGN_OR_RETURN(HttpServer::Options http, HttpOptions());
     request_bytes_ = http.memory_bytes + kHandlerBytes;
@@ -300,9 +301,6 @@ class ServeCommand : public Command {
       if (name.empty()) return InvalidArgument("--served-model-name is empty");
     }
     options.served_names = served_names_;
-    if (options.served_names.empty()) {
-      options.served_names.push_back(std::filesystem::path(flags_.path).stem().string());
-    }
     options.strict_model = strict_model_;
     KV_ASSIGN_OR_RETURN(options.api_keys, keys_.Read());
     options.request_timeout_us = static_cast<TimeUs>(request_timeout_s_ * 1e6);

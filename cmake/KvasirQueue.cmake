@@ -74,3 +74,9 @@ kvasir_entry(current/store COMMAND tools/with_programs.sh valkey-server --
   PROPERTIES FIXTURES_REQUIRED build/release/store_test LABELS extra)
 kvasir_entry(current/etcd COMMAND tools/with_programs.sh etcd -- build/release/src/cluster/cluster_test
   PROPERTIES FIXTURES_REQUIRED build/release/cluster_test LABELS extra)
+
+foreach(store nodes valkey)
+  kvasir_entry(soak/${store} COMMAND env KVASIR_SOAK_S=1800 tools/with_programs.sh valkey-server etcd --
+    tools/python_with.sh tests/e2e/requirements.txt tests/e2e/soak_test.py -v -k test_${store}
+    PROPERTIES FIXTURES_REQUIRED "build/release/kvasir;fetch/models" TIMEOUT 2400 LABELS extra)
+endforeach()

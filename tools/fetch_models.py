@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Puts the models that the quick start and the tests need into the user's cache.
+"""Puts the models that the tests need into the user's cache.
 
     tools/fetch_models.py [smollm2] [gemma3]      default: both
 

@@ -45,6 +45,8 @@ std::unique_ptr<Command> MakeClusterStatusCommand();
 std::unique_ptr<Command> MakeClusterDrainCommand();
 std::unique_ptr<Command> MakeTraceCommand();
 std::unique_ptr<Command> MakePullCommand();
+std::unique_ptr<Command> MakeListCommand();
+std::unique_ptr<Command> MakeRemoveCommand();
 std::unique_ptr<Command> MakeBenchModelCommand();
 std::unique_ptr<Command> MakeBenchKernelsCommand();
 std::unique_ptr<Command> MakeBenchServeCommand();

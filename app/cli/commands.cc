@@ -14,6 +14,8 @@ std::vector<std::unique_ptr<Command>> MakeCommands() {
   commands.push_back(MakeClusterDrainCommand());
   commands.push_back(MakeTraceCommand());
   commands.push_back(MakePullCommand());
+  commands.push_back(MakeListCommand());
+  commands.push_back(MakeRemoveCommand());
   commands.push_back(MakeBenchModelCommand());
   commands.push_back(MakeBenchKernelsCommand());
   commands.push_back(MakeBenchServeCommand());

@@ -1,21 +1,38 @@
 #include "cli/model_path.h"
 
 #include <algorithm>
+#include <chrono>
 #include <cstdlib>
+#include <filesystem>
 #include <optional>
 #include <string_view>
 #include <utility>
 
+#include "base/worker_team.h"
+#include "cli/output.h"
 #include "cli/terminal.h"
+#include "hub/kept_models.h"
+#include "hub/quantize.h"
+#include "hub/repo_model.h"
+#include "io/home_path.h"
 #include "io/mapped_parts.h"
 #include "pull_progress.h"
 
 namespace kvasir {
 namespace {
 
-std::string Variable(const char* name) {
-  const char* value = std::getenv(name);
-  return value == nullptr ? std::string() : std::string(value);
+constexpr const char* kDefaultFolderType = "Q8_0";
+// How long the hub may be silent before a model that is in the cache is used without asking.
+constexpr std::chrono::milliseconds kHubPatience{10'000};
+
+bool PathExists(const std::string& path) {
+  std::error_code error;
+  return std::filesystem::exists(std::filesystem::symlink_status(path, error));
+}
+
+bool IsFolder(const std::string& path) {
+  std::error_code error;
+  return std::filesystem::is_directory(path, error);
 }
 
 StatusOr<FetchResult> PullFile(FetchOptions options, bool quiet) {
@@ -29,17 +46,129 @@ StatusOr<FetchResult> PullFile(FetchOptions options, bool quiet) {
   return result;
 }
 
+StatusOr<std::string> PullUrl(FetchOptions options, bool quiet) {
+  const size_t query = std::min(options.url.find_first_of("?#"), options.url.size());
+  const std::string rest = options.url.substr(query);
+  const std::optional<PartName> part = ReadPartName(std::string_view(options.url).substr(0, query));
+  // A checksum or a name can only be meant for one file.
+  const bool one =
+      !part || !options.sha256.empty() || !options.name.empty() || part->count > kMaxFileParts;
+  std::string named;
+  for (uint32_t number = 1; number <= (one ? 1 : part->count); ++number) {
+    if (!one) options.url = NameOfPart(*part, number) + rest;
+    KV_ASSIGN_OR_RETURN(const FetchResult result, PullFile(options, quiet));
+    if (one || number == part->number) named = result.path;
+  }
+  return named;
+}
+
+// The folder in this type. It is quantized only the first time.
+StatusOr<std::string> InType(const std::string& folder, const std::string& repo,
+                             const std::string& type, const std::string& models_folder,
+                             bool quiet) {
+  if (type == StoredType(folder)) return folder;
+  KV_RETURN_IF_ERROR(CheckFolderType(folder, type));
+  std::string path = QuantizedPath(models_folder, folder, repo, type);
+  if (PathExists(path)) return path;
+  std::error_code error;
+  std::filesystem::create_directories(std::filesystem::path(path).parent_path(), error);
+  if (error) {
+    return Internal("{}: cannot create a folder there: {}; --models-dir chooses another place",
+                    models_folder, error.message());
+  }
+  if (!quiet) PrintError("quantizing to {}\n", path);
+  ProgressBar bar("quantizing");
+  KV_RETURN_IF_ERROR(QuantizeModel(folder, *FindQuantizeType(type), path, WorkerTeam::UsableCores(),
+                                   [&](double share) {
+                                     if (!quiet) bar.Update(share);
+                                     return !Interrupted().load();
+                                   }));
+  return path;
+}
+
+StatusOr<std::string> PullFromHub(const RepoName& name, FetchOptions options, bool quiet) {
+  PullProgress waiting(quiet);
+  options.progress = [&waiting](const FetchProgress& now) {
+    if (!now.note.empty()) waiting.Update(now);
+    return !Interrupted().load();
+  };
+  const auto download = [&](const FetchOptions& file) {
+    const std::string_view path = std::string_view(file.url).substr(EndOfRepository(file.url) + 1);
+    if (!quiet) PrintError("downloading {} from {}\n", path, name.repo);
+    // Progress is worth showing only for the weights.
+    return PullFile(file, quiet || file.sha256.empty());
+  };
+  KV_ASSIGN_OR_RETURN(const RepoFiles repo, RepoFiles::AtHub(name, options, download));
+  KV_ASSIGN_OR_RETURN(std::string path, GetRepoModel(repo, name.type));
+  KV_RETURN_IF_ERROR(repo.Remember());
+  return path;
+}
+
+// The newest version of the repository's model, or the one in the cache if the hub cannot be asked.
+StatusOr<std::string> PullRepo(const RepoName& name, FetchOptions options, bool quiet) {
+  if (!options.force) {
+    if (std::optional<std::string> path = FindRepoDownload(name, options.folder)) return *path;
+  }
+  const StatusOr<RepoFiles> cache = RepoFiles::InCache(name, options.hub.cache);
+  StatusOr<std::string> cached = cache.ok() ? GetRepoModel(*cache, name.type) : cache.status();
+  if (options.hub.offline) {
+    if (cached.ok()) return cached;
+    return WithPrefix(cached.status(), "HF_HUB_OFFLINE forbids downloads");
+  }
+  if (!cached.ok() || options.force) return PullFromHub(name, options, quiet);
+  options.retries = 0;
+  options.idle_timeout = std::min(options.idle_timeout, kHubPatience);
+  StatusOr<std::string> newest = PullFromHub(name, options, quiet);
+  if (newest.ok() || newest.status().code() == StatusCode::kCancelled) return newest;
+  PrintError("kvasir: {}: using the version in the cache: {}\n", name.repo,
+             MessageOf(newest.status()));
+  return cached;
+}
+
+StatusOr<std::string> PullName(const RepoName& name, const FetchOptions& options, bool quiet,
+                               WithoutType without_type) {
+  if (!options.sha256.empty() || !options.name.empty()) {
+    return InvalidArgument("--sha256 and --name are for the URL of one file; leave them out");
+  }
+  KV_ASSIGN_OR_RETURN(const std::string path, PullRepo(name, options, quiet));
+  if (!IsFolder(path)) return path;
+  if (!name.type.empty()) return InType(path, name.repo, name.type, options.folder, quiet);
+  if (without_type == WithoutType::kOriginal) return path;
+  if (!quiet) {
+    PrintError("using {}, which reads prompts faster; {}:{} keeps the original weights\n",
+               kDefaultFolderType, options.url, StoredType(path));
+  }
+  return InType(path, name.repo, kDefaultFolderType, options.folder, quiet);
+}
+
+// The file of hf:OWNER/REPO[@REVISION]/FILE, if huggingface_hub has downloaded all of it.
+std::optional<std::string> FileInHubCache(std::string_view url) {
+  if (!url.starts_with("hf:")) return {};
+  url.remove_prefix(url.starts_with("hf://") ? 5 : 3);
+  const size_t end = EndOfRepository(url);
+  const std::optional<RepoName> name = ParseRepoName(fmt::format("hf:{}", url.substr(0, end)));
+  const StatusOr<HubAccess> hub = HubAccess::FromEnvironment();
+  if (!name || !hub.ok() || end == url.size()) return {};
+  const StatusOr<RepoFiles> cache = RepoFiles::InCache(*name, hub->cache);
+  if (!cache.ok()) return {};
+  const StatusOr<std::string> path = cache->Get(std::string(url.substr(end + 1)));
+  if (!path.ok() || !MappedParts::Open(*path).ok()) return {};
+  return *path;
+}
+
 }  // namespace
 
 void AddModelsDir(Options& options, std::string* models_dir) {
   options
       .Add("--models-dir", models_dir,
-           "Where models from URLs are kept (default: ~/.cache/kvasir/models)")
+           "Where quantized models and files from URLs are kept (default: ~/.cache/kvasir/models)")
       .Type("DIR");
 }
 
 void AddModelPath(Options& options, std::string* path, std::string* models_dir) {
-  options.Add("MODEL,--model", path, "Model file (GGUF), or its URL (http, https, hf:)")
+  options
+      .Add("MODEL,--model", path,
+           "OWNER/REPO[:TYPE] at Hugging Face, a GGUF file or its URL, or a hub folder[:TYPE]")
       .Type("FILE")
       .Required();
   AddModelsDir(options, models_dir);
@@ -47,37 +176,61 @@ void AddModelPath(Options& options, std::string* path, std::string* models_dir) 
 
 std::string ModelsFolder(const std::string& models_dir) {
   if (!models_dir.empty()) return models_dir;
-  const std::string home = Variable("HOME");
-  return (home.empty() ? "." : home) + "/.cache/kvasir/models";
+  const char* home = std::getenv("HOME");
+  std::string usual = fmt::format("{}/.cache/kvasir/models", home && *home ? home : ".");
+  // Releases that ignored XDG_CACHE_HOME have left their downloads in the usual folder.
+  const std::string cache = UserFolder("XDG_CACHE_HOME", ".cache");
+  const std::string chosen = cache + "/kvasir/models";
+  return cache.empty() || (IsFolder(usual) && !IsFolder(chosen)) ? usual : chosen;
 }
 
-Status FetchModel(std::string* path, const std::string& models_dir) {
-  if (!LooksLikeUrl(*path)) return OkStatus();
+Status FetchModel(std::string* path, const std::string& models_dir, WithoutType without_type) {
+  if (path->empty() || PathExists(*path)) return OkStatus();
+  const std::string typed = *path;
   FetchOptions options;
-  options.url = *path;
+  options.url = typed;
   options.folder = ModelsFolder(models_dir);
-  KV_ASSIGN_OR_RETURN(const FetchResult result, PullModel(options, /*quiet=*/false));
-  *path = result.path;
+  options.may_rename = true;
+  const size_t colon = typed.rfind(':');
+  const std::string pulled = options.folder + "/" + typed;
+  if (!LooksLikeUrl(typed) && colon != std::string::npos && IsFolder(typed.substr(0, colon))) {
+    CatchInterrupts();
+    KV_ASSIGN_OR_RETURN(*path,
+                        InType(typed.substr(0, colon), "", InCapitals(typed.substr(colon + 1)),
+                               options.folder, /*quiet=*/false));
+  } else if (const std::optional<std::string> cached = FileInHubCache(typed)) {
+    *path = *cached;
+  } else if (LooksLikeUrl(typed) || ParseRepoName(typed)) {
+    KV_ASSIGN_OR_RETURN(*path, PullModel(options, /*quiet=*/false, without_type));
+  } else if (typed.find('/') == std::string::npos && PathExists(pulled) && !IsFolder(pulled)) {
+    *path = pulled;
+  }
   return OkStatus();
 }
 
-StatusOr<FetchResult> PullModel(FetchOptions options, bool quiet) {
+StatusOr<std::string> PullModel(FetchOptions options, bool quiet, WithoutType without_type) {
   CatchInterrupts();
-  options.hugging_face_token = Variable("HF_TOKEN");
-  const size_t query = std::min(options.url.find_first_of("?#"), options.url.size());
-  const std::string rest = options.url.substr(query);
-  const std::optional<PartName> part = ReadPartName(std::string_view(options.url).substr(0, query));
-  // A checksum or a name can only be meant for one file.
-  const bool one = !options.sha256.empty() || !options.name.empty();
-  if (!part.has_value() || one || part->count > kMaxFileParts) return PullFile(options, quiet);
-  StatusOr<FetchResult> named = NotFound("{}: has no parts", options.url);
-  for (uint32_t number = 1; number <= part->count; ++number) {
-    options.url = NameOfPart(*part, number) + rest;
-    StatusOr<FetchResult> result = PullFile(options, quiet);
-    if (!result.ok()) return result;
-    if (number == part->number) named = std::move(result);
-  }
-  return named;
+  KV_ASSIGN_OR_RETURN(options.hub, HubAccess::FromEnvironment());
+  const std::optional<RepoName> name = ParseRepoName(options.url);
+  if (!name) return PullUrl(options, quiet);
+  StatusOr<std::string> path = PullName(*name, options, quiet, without_type);
+  if (path.ok() || path.status().code() == StatusCode::kCancelled) return path;
+  // In "models/llama", the user has more likely mistyped a path.
+  const bool may_be_path = IsFolder(name->repo.substr(0, name->repo.find('/')));
+  return WithPrefix(
+      path.status(),
+      may_be_path ? options.url + " is no file or folder, and as a name at the hub" : options.url);
+}
+
+std::string NameOfModel(const std::string& typed, const std::string& path) {
+  if (typed != path && ParseRepoName(typed) && !IsFolder(typed.substr(0, typed.rfind(':'))))
+    return typed;
+  const std::string folder = typed == path ? path : typed.substr(0, typed.rfind(':'));
+  if (!IsFolder(folder)) return std::filesystem::path(path).stem();
+  std::error_code error;
+  const std::filesystem::path whole =
+      (std::filesystem::absolute(folder, error) / "").lexically_normal();
+  return whole.parent_path().filename();
 }
 
 }  // namespace kvasir

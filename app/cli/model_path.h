@@ -1,8 +1,9 @@
-// The MODEL argument of most commands: a file, or the URL of a file, which is downloaded into the
-// models folder unless it is there already.
+// The MODEL argument of most commands: a file, a hub folder, the name of a repository, or a URL.
+// What is not on this machine yet is downloaded, and a folder is quantized if a type follows it.
 #ifndef KVASIR_APP_CLI_MODEL_PATH_H_
 #define KVASIR_APP_CLI_MODEL_PATH_H_
 
+#include <cstdint>
 #include <string>
 
 #include "base/status.h"
@@ -19,14 +20,22 @@ void AddModelsDir(Options& options, std::string* models_dir);
 // `models_dir`, or the default folder if it is empty.
 std::string ModelsFolder(const std::string& models_dir);
 
-// If `path` is a URL, downloads its file if necessary and replaces `path` by the file's. Shows
-// progress on standard error. kCancelled: the user pressed Ctrl-C, which is caught from here on.
-Status FetchModel(std::string* path, const std::string& models_dir);
+// What a repository of safetensors gives if its name has no type.
+enum class WithoutType : uint8_t { kQuantized, kOriginal };
 
-// Downloads with progress on standard error, HF_TOKEN from the environment, and Ctrl-C to stop. If
-// the URL names one part of a split model (NAME-00001-of-00003.gguf), all parts are downloaded,
-// unless `options` has a checksum or a name. Returns the result of the part that the URL names.
-StatusOr<FetchResult> PullModel(FetchOptions options, bool quiet);
+// Replaces `path` by that of a file or folder on this machine. Shows progress on standard error.
+// kCancelled: the user pressed Ctrl-C, which is caught from here on.
+Status FetchModel(std::string* path, const std::string& models_dir,
+                  WithoutType without_type = WithoutType::kQuantized);
+
+// The same for `kvasir pull`: `options.url` is a URL or the name of a repository. If a URL names one
+// part of a split model (NAME-00001-of-00003.gguf), all parts are downloaded, unless `options` has a
+// checksum or a name.
+StatusOr<std::string> PullModel(FetchOptions options, bool quiet,
+                                WithoutType without_type = WithoutType::kQuantized);
+
+// The name that clients know a model by. FetchModel has turned `typed` into `path`.
+std::string NameOfModel(const std::string& typed, const std::string& path);
 
 }  // namespace kvasir
 

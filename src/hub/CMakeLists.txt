@@ -1,2 +1,2 @@
 # The only threads are those of WorkerTeam.
-kvasir_module(hub DEPS base io kernels gguf text model)
+kvasir_module(hub DEPS base io kernels gguf text model LIBS PkgConfig::XXHASH)

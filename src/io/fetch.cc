@@ -36,6 +36,7 @@ using std::chrono::milliseconds;
 constexpr std::string_view kMagic = "GGUF";
 constexpr std::string_view kRecordTitle = "kvasir download 1";
 constexpr size_t kMaxFileName = 200;  // Leaves room for ".part.origin".
+constexpr size_t kMaxPageBytes = size_t{64} << 20;
 constexpr long kMaxRedirects = 10;
 constexpr int kMaxChanges = 3;  // A file that changes more often during one call is given up.
 constexpr milliseconds kPoll{100};
@@ -211,6 +212,7 @@ class Fetcher {
   Fetcher& operator=(const Fetcher&) = delete;
 
   StatusOr<FetchResult> Run();
+  StatusOr<HubPage> Page(const std::string& path);
 
  private:
   Status CheckOptions();
@@ -218,7 +220,12 @@ class Fetcher {
   std::optional<std::string> EarlierName() const;
   Status OpenPart();
   StatusOr<bool> IsThere() const;
-  StatusOr<std::string> Sha256Of(const std::string& path) const;
+  std::string FreeName(const std::string& name) const;
+  const std::string& wanted_sum() const {
+    return options_.sha256.empty() ? options_.git_sha1 : options_.sha256;
+  }
+  const char* sum_name() const { return options_.sha256.empty() ? "SHA-1" : "SHA-256"; }
+  StatusOr<std::string> SumOf(const std::string& path) const;
 
   void SetUpCurl();
   Status AskUntilDone();
@@ -245,7 +252,10 @@ class Fetcher {
   static Status Stopped() { return MakeStatus(StatusCode::kCancelled, "stopped"); }
 
   const FetchOptions& options_;
-  Url url_;
+  Url url_;             // Where the requests go.
+  std::string origin_;  // The URL in records. A mirror of the hub does not change it.
+  bool to_hub_ = false;
+  std::optional<std::string> page_;  // Set if the answer goes here, and not to a file.
   const std::unique_ptr<CURL, void (*)(CURL*)> curl_{curl_easy_init(), &curl_easy_cleanup};
   char curl_error_[CURL_ERROR_SIZE] = "";
 
@@ -288,24 +298,46 @@ StatusOr<FetchResult> Fetcher::Run() {
                    record_.length ? fmt::format(" of {}", *record_.length) : "");
     }
   }
-  if (!options_.sha256.empty()) {
-    KV_ASSIGN_OR_RETURN(const std::string sum, Sha256Of(part_->part()));
-    if (strcasecmp(sum.c_str(), options_.sha256.c_str()) != 0) {
+  if (!wanted_sum().empty()) {
+    KV_ASSIGN_OR_RETURN(const std::string sum, SumOf(part_->part()));
+    if (strcasecmp(sum.c_str(), wanted_sum().c_str()) != 0) {
       part_->Discard();
       return Error(StatusCode::kDataLoss,
-                   "{}: the SHA-256 of the downloaded file is {}, not {}; it is not kept",
-                   url_.WithoutQuery(), sum, options_.sha256);
+                   "{}: the {} of the downloaded file is {}, not {}; it is not kept",
+                   url_.WithoutQuery(), sum_name(), sum, wanted_sum());
     }
   }
   KV_RETURN_IF_ERROR(part_->Finish(record_));
   return FetchResult{part_->path(), received_, fetched_, false};
 }
 
+StatusOr<HubPage> Fetcher::Page(const std::string& path) {
+  const std::string& endpoint = options_.hub.endpoint;
+  KV_ASSIGN_OR_RETURN(url_, options_.hub.UrlOf(path));
+  to_hub_ = true;
+  page_.emplace();
+  SetUpCurl();
+  KV_RETURN_IF_ERROR(AskUntilDone());
+  // <URL>; rel="next". A mirror may leave the hub's own address in it.
+  const std::string link = Header("Link");
+  const size_t end = link.find(">; rel=\"next\"");
+  const size_t begin = link.rfind("/api/", end);
+  if (end == std::string::npos) return HubPage{*std::move(page_), ""};
+  if (begin == std::string::npos) return InvalidArgument("{}: names a strange next page", endpoint);
+  return HubPage{*std::move(page_), link.substr(begin, end - begin)};
+}
+
 Status Fetcher::CheckOptions() {
   if (!LooksLikeUrl(options_.url)) {
-    return InvalidArgument("{}: want a URL: http://, https:// or hf:OWNER/REPO/FILE", options_.url);
+    return InvalidArgument("{}: want OWNER/REPO, or a URL: http://, https:// or hf:OWNER/REPO/FILE",
+                           options_.url);
   }
   KV_ASSIGN_OR_RETURN(url_, ParseHttpUrl(options_.url));
+  origin_ = url_.text;
+  to_hub_ = options_.url.starts_with("hf:");
+  if (to_hub_) {
+    KV_ASSIGN_OR_RETURN(url_, options_.hub.UrlOf(url_.path));
+  }
   if (!options_.name.empty() && !IsGoodFileName(options_.name)) {
     return InvalidArgument(
         "the name '{}' cannot be used: want a file name without a path, of at most {} bytes, that "
@@ -326,31 +358,35 @@ StatusOr<std::string> Fetcher::ChooseName() {
   const auto name_in = [](const std::string& path) {
     return SafeFileName(PercentDecoded(path.substr(path.rfind('/') + 1)));
   };
-  if (EndsInGguf(url_.path)) return name_in(url_.path);
+  if (EndsInGguf(url_.path)) return FreeName(name_in(url_.path));
   // An address such as /download?id=7: the headers of the answer may name the file.
   only_name_ = true;
   KV_RETURN_IF_ERROR(AskUntilDone());
   only_name_ = false;
   std::string name = SafeFileName(DispositionFileName(Header("Content-Disposition")));
   if (name.empty()) name = name_in(Here());
-  return name.empty() ? "model.gguf" : name;
+  return FreeName(name.empty() ? "model.gguf" : name);
+}
+
+// `name`, or with may_rename another one if it is taken. All parts of a model get the same prefix.
+std::string Fetcher::FreeName(const std::string& name) const {
+  const std::string path = options_.folder + "/" + name;
+  const bool taken = access(path.c_str(), F_OK) == 0 || access((path + ".part").c_str(), F_OK) == 0;
+  if (!options_.may_rename || !taken) return name;
+  const size_t end = EndsInGguf(url_.path) ? origin_.rfind('/', origin_.find('?')) : origin_.size();
+  unsigned char sum[EVP_MAX_MD_SIZE];
+  KV_CHECK_EQ(EVP_Digest(origin_.data(), end, sum, nullptr, EVP_sha256(), nullptr), 1);
+  return SafeFileName(fmt::format("{:02x}{:02x}{:02x}-{}", sum[0], sum[1], sum[2], name));
 }
 
 // The name under which this URL was downloaded before, whole or in part.
 std::optional<std::string> Fetcher::EarlierName() const {
-  std::optional<std::string> found;
-  std::error_code error;
-  for (std::filesystem::directory_iterator it(options_.folder, error), end; !error && it != end;
-       it.increment(error)) {
-    std::string name = it->path().filename().string();
-    if (!name.ends_with(".origin")) continue;
-    const std::optional<Record> record = ReadRecord(it->path().string());
-    if (!record || record->url != url_.text) continue;
-    name.resize(name.rfind(name.ends_with(".part.origin") ? ".part.origin" : ".origin"));
-    // A folder has no order, but the first name in the alphabet is the same every time.
-    if (!found || name < *found) found = name;
+  for (const Download& download : ListDownloads(options_.folder)) {
+    const std::filesystem::path path = download.path;
+    if (download.url == origin_)
+      return (download.finished() ? path.filename() : path.stem()).string();
   }
-  return found;
+  return {};
 }
 
 // Waits for other processes, and finds out whether NAME.part can be continued.
@@ -368,7 +404,7 @@ Status Fetcher::OpenPart() {
   }
   const std::optional<Record> record = ReadRecord(part_->part() + ".origin");
   const uint64_t bytes = part_->bytes();
-  if (record && record->url == url_.text && !record->version.empty() &&
+  if (record && record->url == origin_ && !record->version.empty() &&
       bytes <= record->length.value_or(bytes)) {
     record_ = *record;
     received_ = best_ = bytes;
@@ -382,12 +418,11 @@ StatusOr<bool> Fetcher::IsThere() const {
   std::error_code error;
   const uint64_t bytes = std::filesystem::file_size(path, error);
   if (error) return false;
-  if (!options_.sha256.empty()) {
-    KV_ASSIGN_OR_RETURN(const std::string sum, Sha256Of(path));
-    if (strcasecmp(sum.c_str(), options_.sha256.c_str()) == 0) return true;
-    return InvalidArgument(
-        "{}: is there already, but its SHA-256 is {}, not {}; --force replaces it", path, sum,
-        options_.sha256);
+  if (!wanted_sum().empty()) {
+    KV_ASSIGN_OR_RETURN(const std::string sum, SumOf(path));
+    if (strcasecmp(sum.c_str(), wanted_sum().c_str()) == 0) return true;
+    return InvalidArgument("{}: is there already, but its {} is {}, not {}; --force replaces it",
+                           path, sum_name(), sum, wanted_sum());
   }
   std::optional<Record> record = ReadRecord(path + ".origin");
   if (!record && part_->bytes() == 0 && record_.length == bytes) {
@@ -395,20 +430,25 @@ StatusOr<bool> Fetcher::IsThere() const {
     record = record_;
     KV_RETURN_IF_ERROR(WriteRecord(path + ".origin", record_));
   }
-  if (record && record->url == url_.text && record->length == bytes) return true;
+  if (record && record->url == origin_ && record->length == bytes) return true;
   return InvalidArgument(
       "{}: is there already, and may be another file than {}; --name chooses another name, "
       "--force replaces it",
       path, url_.WithoutQuery());
 }
 
-StatusOr<std::string> Fetcher::Sha256Of(const std::string& path) const {
+StatusOr<std::string> Fetcher::SumOf(const std::string& path) const {
   constexpr size_t kPieceBytes = size_t{4} << 20;
   KV_ASSIGN_OR_RETURN(const MappedFile file, MappedFile::Open(path));
   const std::unique_ptr<EVP_MD_CTX, void (*)(EVP_MD_CTX*)> context(EVP_MD_CTX_new(),
                                                                    &EVP_MD_CTX_free);
-  KV_CHECK_EQ(EVP_DigestInit_ex(context.get(), EVP_sha256(), nullptr), 1);
+  const bool is_git = options_.sha256.empty();
+  KV_CHECK_EQ(EVP_DigestInit_ex(context.get(), is_git ? EVP_sha1() : EVP_sha256(), nullptr), 1);
   const size_t total = file.bytes().size();
+  if (is_git) {
+    const std::string start = fmt::format("blob {}", total);  // With its zero byte.
+    KV_CHECK_EQ(EVP_DigestUpdate(context.get(), start.c_str(), start.size() + 1), 1);
+  }
   for (size_t at = 0; at < total; at += kPieceBytes) {
     const size_t size = std::min(kPieceBytes, total - at);
     KV_CHECK_EQ(EVP_DigestUpdate(context.get(), file.bytes().data() + at, size), 1);
@@ -442,11 +482,11 @@ void Fetcher::SetUpCurl() {
   // libcurl sets its own trusted certificates, so that OpenSSL ignores these variables.
   if (const char* file = std::getenv("SSL_CERT_FILE")) set(CURLOPT_CAINFO, file);
   if (const char* folder = std::getenv("SSL_CERT_DIR")) set(CURLOPT_CAPATH, folder);
-  if (!options_.hugging_face_token.empty() && url_.tls &&
-      ("." + url_.server().host).ends_with(".huggingface.co")) {
+  to_hub_ = to_hub_ || (url_.tls && ("." + url_.server().host).ends_with(".huggingface.co"));
+  if (to_hub_ && !options_.hub.token.empty()) {
     // libcurl does not send it on to other hosts.
     set(CURLOPT_HTTPAUTH, CURLAUTH_BEARER);
-    set(CURLOPT_XOAUTH2_BEARER, options_.hugging_face_token.c_str());
+    set(CURLOPT_XOAUTH2_BEARER, options_.hub.token.c_str());
   }
   // libcurl stops reading where Content-Length says. The end of a file is ours to find, so that a
   // server which sends more than it announced is noticed.
@@ -475,6 +515,10 @@ void Fetcher::SetUpCurl() {
 
 // Repeats Ask until it succeeds, fails for good, or fails too often without progress.
 Status Fetcher::AskUntilDone() {
+  if (to_hub_ && options_.hub.offline) {
+    return NotFound("{}: is not on this machine, and HF_HUB_OFFLINE forbids downloads",
+                    url_.WithoutQuery());
+  }
   failures_ = 0;
   GrowingPause pause = kFetchPause;
   while (true) {
@@ -523,7 +567,8 @@ Status Fetcher::Ask() {
   const uint64_t arrived = writing_ ? received_ : start_.size();
   const bool whole = record_.length ? arrived == record_.length : code == CURLE_OK;
   if (!whole) return Explain(code);
-  return writing_ ? OkStatus() : NotGguf();
+  if (page_) page_ = std::move(start_);
+  return writing_ || page_ ? OkStatus() : NotGguf();
 }
 
 size_t Fetcher::OnBody(std::string_view bytes) {
@@ -539,7 +584,7 @@ int Fetcher::OnProgress() {
   const Clock::duration silence = Clock::now() - last_byte_;
   if (!Report()) {
     status_ = Stopped();
-  } else if (received_ == end_) {
+  } else if ((page_ ? start_.size() : received_) == end_) {
     return silence > kLinger ? 1 : 0;
   } else if (silence > options_.idle_timeout) {
     status_ = Error(StatusCode::kDeadlineExceeded, "{}: no progress for {} ms", Here(),
@@ -552,13 +597,14 @@ int Fetcher::OnProgress() {
 Status Fetcher::CheckHead() {
   long code = 0;
   curl_easy_getinfo(curl_.get(), CURLINFO_RESPONSE_CODE, &code);
-  Record now = {url_.text, Header("ETag"), ParseNumber(Header("Content-Length"))};
+  Record now = {origin_, Header("ETag"), ParseNumber(Header("Content-Length"))};
   if (!now.version.starts_with('"')) now.version = Header("Last-Modified");
   if (received_ > 0 && code == 206) return CheckRange(now);
   if (received_ > 0 && code == 416) return Changed();  // The file is shorter now.
   if (code != 200) return Refusal(code);
   if (only_name_) return OkStatus();
-  if (!now.length && options_.sha256.empty()) {
+  if (page_) record_ = Record();
+  if (!now.length && wanted_sum().empty() && !page_) {
     return Error(StatusCode::kDataLoss,
                  "{}: the server does not say how long the file is, so that a missing end would "
                  "not be noticed; with --sha256 it can be downloaded",
@@ -612,11 +658,22 @@ Status Fetcher::Refusal(long code) {
   if (code == 408 || code == 429 || code >= 500) {
     curl_off_t seconds = 0;
     curl_easy_getinfo(curl_.get(), CURLINFO_RETRY_AFTER, &seconds);
+    std::string advice;
+    if (code == 429 && to_hub_) {
+      seconds = std::max<curl_off_t>(seconds, SecondsOfRateLimit(Header("RateLimit")));
+      advice = options_.hub.token.empty() ? "; the hub's rate limit is higher with HF_TOKEN"
+                                          : "; the hub's rate limit is reached";
+    }
     if (seconds > kMaxRetryAfter.count()) {
-      return ResourceExhausted("{}: the server asks to wait for {} s", what, seconds);
+      return ResourceExhausted("{}: the server asks to wait for {} s{}", what, seconds, advice);
     }
     retry_after_ = std::chrono::seconds(seconds);
-    return MakeStatus(StatusCode::kUnavailable, what);
+    return MakeStatus(StatusCode::kUnavailable, what + advice);
+  }
+  if (to_hub_) {
+    const Status status =
+        options_.hub.Refusal(code, Header("X-Error-Code"), Header("X-Error-Message"));
+    if (!status.ok()) return WithPrefix(status, what);
   }
   if (code == 401 || code == 403) {
     return Error(StatusCode::kPermissionDenied,
@@ -628,6 +685,12 @@ Status Fetcher::Refusal(long code) {
 }
 
 Status Fetcher::Take(std::string_view bytes) {
+  if (page_) {
+    start_.append(bytes);
+    if (start_.size() <= kMaxPageBytes) return OkStatus();
+    return InvalidArgument("{}: the answer has more than {} bytes", Here(), kMaxPageBytes);
+  }
+  if (!writing_ && !options_.must_be_gguf) KV_RETURN_IF_ERROR(BeginPart());
   if (!writing_) {
     // A page that asks to log in must not replace a part that is worth keeping.
     start_.append(bytes);
@@ -729,6 +792,27 @@ Status Fetcher::Sleep(milliseconds time) const {
 }  // namespace
 
 StatusOr<FetchResult> Fetch(const FetchOptions& options) { return Fetcher(options).Run(); }
+
+StatusOr<HubPage> AskHub(const std::string& path, const FetchOptions& options) {
+  return Fetcher(options).Page(path);
+}
+
+std::vector<Download> ListDownloads(const std::string& folder) {
+  std::vector<Download> downloads;
+  std::error_code error;
+  for (std::filesystem::directory_iterator it(folder, error), end; !error && it != end;
+       it.increment(error)) {
+    if (it->path().extension() != ".origin") continue;
+    const std::optional<Record> record = ReadRecord(it->path());
+    const std::filesystem::path path = std::filesystem::path(it->path()).replace_extension();
+    std::error_code missing;
+    const uint64_t bytes = std::filesystem::file_size(path, missing);
+    if (record) downloads.push_back({path, record->url, missing ? 0 : bytes});
+  }
+  std::sort(downloads.begin(), downloads.end(),
+            [](const Download& a, const Download& b) { return a.path < b.path; });
+  return downloads;
+}
 
 std::string SafeFileName(std::string_view name) {
   name = name.substr(name.find_last_of("/\\") + 1);  // All of it if there is no slash.

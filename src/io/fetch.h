@@ -19,8 +19,10 @@
 #include <optional>
 #include <string>
 #include <string_view>
+#include <vector>
 
 #include "base/status.h"
+#include "io/hub_access.h"
 #include "io/url.h"
 
 namespace kvasir {
@@ -34,12 +36,15 @@ struct FetchProgress {
 
 struct FetchOptions {
   std::string url;
-  std::string folder;              // Created if it is missing.
-  std::string name;                // Empty: taken from the URL, or from the server's answer.
-  std::string sha256;              // 64 hexadecimal digits; empty: not checked.
-  bool force = false;              // Download again even if the file is there.
-  std::string hugging_face_token;  // Sent to huggingface.co over https and to no other host.
-  int retries = 5;                 // Attempts after one that brought no new byte.
+  std::string folder;    // Created if it is missing.
+  std::string name;      // Empty: taken from the URL, or from the server's answer.
+  std::string sha256;    // 64 hexadecimal digits; empty: not checked.
+  std::string git_sha1;  // The same for the name that Git gives to the content.
+  bool force = false;    // Download again even if the file is there.
+  bool must_be_gguf = true;
+  bool may_rename = false;  // If a file from another URL has the name, choose another name.
+  HubAccess hub;            // For hf: URLs. Its token also goes to https://huggingface.co.
+  int retries = 5;          // Attempts after one that brought no new byte.
   std::chrono::milliseconds idle_timeout{60'000};  // Longest silence of the server.
   // Called several times a second; the download stops when it returns false.
   std::function<bool(const FetchProgress&)> progress;
@@ -57,6 +62,28 @@ struct FetchResult {
 // not trusted), kDataLoss (wrong checksum, or a server that contradicts itself), kResourceExhausted
 // (the disk is full), kInvalidArgument.
 StatusOr<FetchResult> Fetch(const FetchOptions& options);
+
+struct HubPage {
+  std::string text;
+  std::string next;  // The path of the following page; empty for the last one.
+};
+
+// The answer of the hub to a question such as "/api/models/OWNER/REPO", of at most 64 MiB. Uses the
+// hub, retries, timeout and progress of `options`, and fails like Fetch.
+StatusOr<HubPage> AskHub(const std::string& path, const FetchOptions& options);
+
+// A file that Fetch has downloaded, or begun to download.
+struct Download {
+  std::string path;  // Ends in ".part" if it is not finished.
+  std::string url;   // For hf: URLs, their address at huggingface.co, whatever the endpoint was.
+  uint64_t bytes = 0;
+
+  bool finished() const { return !path.ends_with(".part"); }
+  std::string record_path() const { return path + ".origin"; }
+};
+
+// The downloads in a folder, sorted by path. Empty if the folder cannot be read.
+std::vector<Download> ListDownloads(const std::string& folder);
 
 // A harmless file name made from a name that a server chose: its part after the last slash, without
 // leading dots, unusual characters replaced by '_', ending in ".gguf". Empty if nothing is left.

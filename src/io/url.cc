@@ -23,17 +23,18 @@ std::string Censored(std::string_view text) {
 // hf:OWNER/REPO[@REVISION]/FILE as a web address.
 StatusOr<std::string> HuggingFaceUrl(std::string_view text) {
   const std::string_view rest = text.substr(text.starts_with("hf://") ? 5 : 3);
-  const size_t slash = std::min(rest.find('/', rest.find('/') + 1), rest.size());
+  const size_t slash = EndOfRepository(rest);
   const std::string_view repo = rest.substr(0, slash);
   const size_t at = repo.find('@');
   const std::string path =
       fmt::format("/{}/resolve/{}{}", repo.substr(0, at),
-                  at == std::string_view::npos ? "main" : repo.substr(at + 1), rest.substr(slash));
+                  at == std::string_view::npos ? "main" : WithEncodedSlashes(repo.substr(at + 1)),
+                  rest.substr(slash));
   if (slash == rest.size() || path.ends_with('/') || path.find("//") != std::string::npos ||
       path.find_first_of("?#") != std::string::npos) {
     return InvalidArgument("{}: want hf:OWNER/REPO[@REVISION]/FILE", Censored(text));
   }
-  return "https://huggingface.co" + path;
+  return fmt::format("{}{}", kHuggingFace, path);
 }
 
 }  // namespace
@@ -59,6 +60,21 @@ std::string WithoutLogin(std::string_view url) {
 
 bool LooksLikeUrl(std::string_view text) {
   return text.starts_with("hf:") || !SchemeOf(text).empty();
+}
+
+size_t EndOfRepository(std::string_view text) {
+  size_t end = text.find('/', text.find('/') + 1);
+  if (end != std::string_view::npos && text.substr(0, end).ends_with("@refs")) {
+    end = text.find('/', end + 1);
+    if (end != std::string_view::npos) end = text.find('/', end + 1);
+  }
+  return std::min(end, text.size());
+}
+
+std::string WithEncodedSlashes(std::string_view text) {
+  std::string encoded;
+  for (const char c : text) encoded += c == '/' ? "%2F" : std::string(1, c);
+  return encoded;
 }
 
 std::string PercentDecoded(std::string_view text) {

@@ -15,6 +15,8 @@
 
 namespace kvasir {
 
+inline constexpr std::string_view kHuggingFace = "https://huggingface.co";
+
 struct ServerAddress {
   std::string host;  // A name or an address; an IPv6 address without its brackets.
   uint16_t port = 0;
@@ -61,6 +63,13 @@ std::string WithoutLogin(std::string_view url);
 
 // Puts an IPv6 address in brackets, and returns any other host unchanged.
 std::string Bracketed(std::string_view host);
+
+// Where OWNER/REPO[@REVISION] ends in a text that may go on with /FILE. A revision has no slash,
+// unless it is like refs/pr/1.
+size_t EndOfRepository(std::string_view text);
+
+// Replaces "/" by "%2F".
+std::string WithEncodedSlashes(std::string_view text);
 
 // Replaces "%40" by "@", and so on.
 std::string PercentDecoded(std::string_view text);

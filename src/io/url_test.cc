@@ -43,6 +43,8 @@ TEST(ParseHttpUrl, ExpandsHuggingFaceNames) {
   EXPECT_EQ(ParseHttpUrl("hf:o/r/d/f.gguf")->text, want);
   EXPECT_EQ(ParseHttpUrl("hf://o/r/d/f.gguf")->text, want);
   EXPECT_EQ(ParseHttpUrl("hf:o/r@v1/f.gguf")->text, "https://huggingface.co/o/r/resolve/v1/f.gguf");
+  EXPECT_EQ(ParseHttpUrl("hf:o/r@refs/pr/1/d/f.gguf")->text,
+            "https://huggingface.co/o/r/resolve/refs%2Fpr%2F1/d/f.gguf");
   for (const char* bad : {"hf:", "hf:o", "hf:o/r", "hf:o/r/", "hf:/r/f", "hf:o//f", "hf:o/r@/f",
                           "hf:o/@v/f", "hf:o/r/f?x"}) {
     EXPECT_FALSE(ParseHttpUrl(bad).ok()) << bad;

@@ -20,12 +20,12 @@ START_TIMEOUT_S = 120
 class Server:
     """`kvasir serve` on a free port, ready when the constructor returns."""
 
-    def __init__(self, model, *args, wait=True):
+    def __init__(self, model, *args, wait=True, env=None):
         self.log = tempfile.TemporaryFile()
         self.out = tempfile.TemporaryFile()
         self.process = subprocess.Popen([BINARY, "serve", model, "--port", "0", *map(str, args)],
                                         stdin=subprocess.DEVNULL, stdout=self.out, stderr=self.log,
-                                        env=clean_environment())
+                                        env=env or clean_environment())
         self.port = int(self.wait_for_output(r"listening on http://127\.0\.0\.1:(\d+)").group(1))
         self.url = f"http://127.0.0.1:{self.port}"
         if wait:

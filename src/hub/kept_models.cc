@@ -1,0 +1,182 @@
+#include "hub/kept_models.h"
+
+#include <sys/stat.h>
+#include <xxhash.h>
+
+#include <algorithm>
+#include <filesystem>
+#include <map>
+#include <nlohmann/json.hpp>
+#include <utility>
+
+#include "base/json.h"
+#include "base/json_shape.h"
+#include "hub/repo_files.h"
+#include "hub/repo_model.h"
+#include "io/fetch.h"
+#include "io/mapped_parts.h"
+#include "io/text_file.h"
+#include "model/config/quantize_plan.h"
+
+namespace kvasir {
+namespace {
+
+using FilePath = std::filesystem::path;
+
+// Sorted. Empty if it is no folder.
+std::vector<FilePath> EntriesOf(const FilePath& folder) {
+  std::vector<FilePath> entries;
+  std::error_code error;
+  for (std::filesystem::directory_iterator it(folder, error), end; !error && it != end;
+       it.increment(error)) {
+    entries.push_back(it->path());
+  }
+  std::sort(entries.begin(), entries.end());
+  return entries;
+}
+
+void AddDownload(const Download& download, KeptModel* model) {
+  model->bytes += download.bytes;
+  model->finished = model->finished && download.finished();
+  model->files.push_back(download.path);
+  model->files.push_back(download.record_path());
+}
+
+// Removes links to nothing and empty folders, also `path` itself. Returns whether that is gone.
+bool Prune(const FilePath& path) {
+  std::error_code error;
+  if (std::filesystem::is_directory(std::filesystem::symlink_status(path, error))) {
+    for (const FilePath& entry : EntriesOf(path)) Prune(entry);
+  } else if (std::filesystem::exists(path, error) || error) {
+    return false;
+  }
+  return std::filesystem::remove(path, error) || !error;
+}
+
+// Removes the references to commits that have no snapshot.
+void PruneRefs(const FilePath& path, const FilePath& snapshots) {
+  for (const FilePath& entry : EntriesOf(path)) PruneRefs(entry, snapshots);
+  const std::string commit = ReadText(path).value_or("");
+  std::error_code error;
+  if (IsCommit(commit) && !std::filesystem::exists(snapshots / commit, error)) {
+    std::filesystem::remove(path, error);
+  }
+}
+
+}  // namespace
+
+std::vector<KeptModel> ListKeptModels(const std::string& models_folder,
+                                      const std::string& hub_cache) {
+  std::map<std::pair<std::string, std::string>, KeptModel> found;  // By name and place.
+  for (const Download& download : ListDownloads(models_folder)) {
+    FilePath path = download.path;
+    if (!download.finished()) path.replace_extension();
+    if (const std::optional<PartName> part = ReadPartName(path.native()))
+      path = NameOfPart(*part, 1);
+    AddDownload(download, &found[{path.filename(), path}]);
+  }
+  for (const FilePath& folder : EntriesOf(hub_cache)) {
+    const std::string repo = RepoOfCacheFolder(folder.filename());
+    for (const Download& download : ListDownloads(folder / "blobs")) {
+      const bool is_gguf = InCapitals(download.url).ends_with(".GGUF");
+      KeptModel& model =
+          found[{is_gguf ? repo + ":" + TypeInFileName(download.url) : repo, folder}];
+      model.repo_folder = folder;
+      AddDownload(download, &model);
+    }
+  }
+  for (const FilePath& folder : EntriesOf(models_folder + "/quantized")) {
+    std::string label = RepoOfCacheFolder(folder.filename());
+    if (label.empty()) label = folder.filename();
+    for (const FilePath& file : EntriesOf(folder)) {
+      const std::string name = file.filename();
+      std::error_code error;
+      const uint64_t bytes = std::filesystem::file_size(file, error);
+      if (error || file.extension() != ".gguf") continue;
+      KeptModel& model = found[{label + ":" + name.substr(0, name.rfind('-')), file}];
+      model.bytes = bytes;
+      model.files = {file};
+    }
+  }
+  std::vector<KeptModel> models;
+  for (auto& [key, model] : found) {
+    std::tie(model.name, model.place) = key;
+    if (model.bytes > 0) models.push_back(std::move(model));
+  }
+  return models;
+}
+
+Status RemoveKeptModel(const KeptModel& model) {
+  std::error_code error;
+  for (const std::string& file : model.files) {
+    std::filesystem::remove(file, error);
+    if (error) return Internal("{}: cannot remove it: {}", file, error.message());
+  }
+  const FilePath parent = FilePath(model.place).parent_path();
+  if (parent.parent_path().filename() == "quantized") std::filesystem::remove(parent, error);
+  if (model.repo_folder.empty()) return OkStatus();
+  const FilePath repo = model.repo_folder;
+  if (Prune(repo / "snapshots") && Prune(repo / "blobs")) {
+    std::filesystem::remove_all(repo, error);  // The rest only describes files that are gone.
+  }
+  PruneRefs(repo / "refs", repo / "snapshots");
+  return OkStatus();
+}
+
+std::string QuantizedPath(const std::string& models_folder, const std::string& folder,
+                          const std::string& repo, const std::string& type) {
+  std::string facts;
+  std::error_code error;
+  for (const FilePath& path : EntriesOf(folder)) {
+    const FilePath name = path.filename();
+    const bool is_read = name == "config.json" || name.extension() == ".safetensors" ||
+                         std::count(kFolderTextFiles.begin(), kFolderTextFiles.end(), name) > 0;
+    struct stat file = {};
+    if (!is_read || stat(path.c_str(), &file) != 0) continue;
+    const FilePath content = std::filesystem::canonical(path, error);
+    // In the hub's cache, a file's name is its checksum.
+    facts += repo.empty() || content.filename() == name
+                 ? fmt::format("{} {} {} {}.{}\n", name.string(), content.string(), file.st_size,
+                               file.st_ctim.tv_sec, file.st_ctim.tv_nsec)
+                 : fmt::format("{} {}\n", name.string(), content.filename().string());
+  }
+  const std::string label = repo.empty()
+                                ? std::filesystem::canonical(folder, error).filename().string()
+                                : CacheFolderOfRepo(repo);
+  return fmt::format("{}/quantized/{}/{}-{:016x}.gguf", models_folder, label, type,
+                     XXH3_64bits(facts.data(), facts.size()));
+}
+
+std::string StoredType(const std::string& folder) {
+  const std::string text = ReadText(folder + "/config.json").value_or("");
+  const Json config = HasSaneShape(text) ? ReadJson(text) : Json();
+  const auto inner = config.find("text_config");
+  for (const Json* object : {&config, inner == config.end() ? &config : &*inner}) {
+    for (const char* key : {"dtype", "torch_dtype"}) {
+      const auto type = object->find(key);
+      if (type == object->end()) continue;
+      if (*type == "bfloat16") return "BF16";
+      if (*type == "float16") return "F16";
+      if (*type == "float32") return "F32";
+    }
+  }
+  return "BF16";
+}
+
+std::string QuantizeTypeNames() {
+  std::string names;
+  for (const QuantizeType& known : QuantizeTypes()) {
+    names += fmt::format("{}{}", names.empty() ? "" : ", ", known.name);
+  }
+  return names;
+}
+
+Status CheckFolderType(const std::string& folder, const std::string& type) {
+  const std::string stored = StoredType(folder);
+  if (type == stored || FindQuantizeType(type) != nullptr) return OkStatus();
+  return InvalidArgument(
+      "cannot make the type {}; write {} after the colon for the original, or one of {}", type,
+      stored, QuantizeTypeNames());
+}
+
+}  // namespace kvasir

@@ -1,0 +1,48 @@
+// The models that Kvasir keeps on this machine: downloads, and folders that it has quantized.
+//
+// Files from URLs are in the models folder, repositories in the hub's cache (hub/repo_files.h), and
+// quantized folders in MODELS/quantized/LABEL/TYPE-FINGERPRINT.gguf. Thread: any.
+#ifndef KVASIR_HUB_KEPT_MODELS_H_
+#define KVASIR_HUB_KEPT_MODELS_H_
+
+#include <cstdint>
+#include <string>
+#include <vector>
+
+#include "base/status.h"
+
+namespace kvasir {
+
+struct KeptModel {
+  std::string name;  // As `kvasir list` shows it.
+  std::string place;
+  uint64_t bytes = 0;
+  bool finished = true;
+  std::vector<std::string> files;  // Without those that another program has downloaded.
+  std::string repo_folder;         // In the hub's cache; empty for other places.
+};
+
+// Sorted by name.
+std::vector<KeptModel> ListKeptModels(const std::string& models_folder,
+                                      const std::string& hub_cache);
+
+// Deletes its files, the links to them, and the folders that are empty afterwards.
+Status RemoveKeptModel(const KeptModel& model);
+
+// Where `folder` is kept in this type. The path changes whenever one of the folder's files does.
+// `repo` is OWNER/REPO, or empty for a folder of the user's.
+std::string QuantizedPath(const std::string& models_folder, const std::string& folder,
+                          const std::string& repo, const std::string& type);
+
+// BF16, F16 or F32, as the folder's config.json says. BF16 if it does not say.
+std::string StoredType(const std::string& folder);
+
+// "F32, F16, ...": the types that Kvasir can quantize to.
+std::string QuantizeTypeNames();
+
+// An error that lists the choices, unless the folder has this type or can be quantized to it.
+Status CheckFolderType(const std::string& folder, const std::string& type);
+
+}  // namespace kvasir
+
+#endif  // KVASIR_HUB_KEPT_MODELS_H_

@@ -1,0 +1,170 @@
+#include "hub/repo_files.h"
+
+#include <unistd.h>
+
+#include <filesystem>
+#include <nlohmann/json.hpp>
+#include <span>
+#include <utility>
+
+#include "base/json.h"
+#include "base/json_shape.h"
+#include "io/text_file.h"
+#include "io/whole_file.h"
+
+namespace kvasir {
+namespace {
+
+constexpr std::string_view kRepoFolderPrefix = "models--";
+constexpr int kMaxListPages = 100;  // The hub lists 1,000 files on each.
+constexpr size_t kSha1Digits = 40;
+constexpr size_t kSha256Digits = 64;
+
+bool IsHash(std::string_view text, size_t digits) {
+  return text.size() == digits && text.find_first_not_of("0123456789abcdef") == std::string::npos;
+}
+
+Json ReadHubAnswer(const std::string& text) { return HasSaneShape(text) ? ReadJson(text) : Json(); }
+
+std::string TextAt(const Json& object, const char* key) {
+  const auto found = object.find(key);
+  return found != object.end() && found->is_string() ? found->get<std::string>() : "";
+}
+
+Status MakeParentOf(const std::filesystem::path& path) {
+  std::error_code error;
+  std::filesystem::create_directories(path.parent_path(), error);
+  if (!error) return OkStatus();
+  return Internal("{}: cannot create the folder: {}; HF_HOME chooses another place",
+                  path.parent_path().string(), error.message());
+}
+
+// Creates or replaces the link in one step.
+Status LinkTo(const std::filesystem::path& target, const std::filesystem::path& link) {
+  KV_RETURN_IF_ERROR(MakeParentOf(link));
+  const std::filesystem::path fresh = link.parent_path() / fmt::format(".link-{}", getpid());
+  std::error_code error;
+  std::filesystem::remove(fresh, error);
+  std::filesystem::create_symlink(target.lexically_relative(link.parent_path()), fresh, error);
+  if (!error) std::filesystem::rename(fresh, link, error);
+  if (!error) return OkStatus();
+  return Internal("{}: cannot create the link: {}; HF_HOME chooses another place", link.string(),
+                  error.message());
+}
+
+}  // namespace
+
+RepoFiles::RepoFiles(const RepoName& name, const std::string& cache)
+    : name_(name), root_(cache + "/" + CacheFolderOfRepo(name.repo)) {}
+
+StatusOr<RepoFiles> RepoFiles::AtHub(const RepoName& name, const FetchOptions& options,
+                                     Downloader download) {
+  if (options.hub.cache.empty()) return InvalidArgument("there is no home folder; set HF_HOME");
+  RepoFiles repo(name, options.hub.cache);
+  repo.options_ = options;
+  repo.download_ = std::move(download);
+  const std::string api = "/api/models/" + name.repo;
+  KV_ASSIGN_OR_RETURN(HubPage page,
+                      AskHub(api + "/revision/" + WithEncodedSlashes(name.revision), options));
+  repo.commit_ = TextAt(ReadHubAnswer(page.text), "sha");
+  if (!IsCommit(repo.commit_)) {
+    return InvalidArgument("{} does not answer like a model hub; check HF_ENDPOINT and your proxy",
+                           options.hub.endpoint);
+  }
+  page.next = api + "/tree/" + repo.commit_ + "?recursive=true&expand=false";
+  for (int count = 0; !page.next.empty(); ++count) {
+    if (count == kMaxListPages) return InvalidArgument("the hub's list of its files has no end");
+    KV_ASSIGN_OR_RETURN(page, AskHub(page.next, options));
+    KV_RETURN_IF_ERROR(repo.AddPage(page.text));
+  }
+  return repo;
+}
+
+Status RepoFiles::AddPage(const std::string& text) {
+  const Json list = ReadHubAnswer(text);
+  if (!list.is_array()) return InvalidArgument("the hub's list of its files cannot be read");
+  for (const Json& entry : list) {
+    const std::string path = TextAt(entry, "path");
+    const auto size = entry.find("size");
+    if (TextAt(entry, "type") != "file" || !IsPlainRepoPath(path)) continue;
+    if (size == entry.end() || !size->is_number_unsigned()) continue;
+    const auto large = entry.find("lfs");
+    const bool is_large = large != entry.end() && large->is_object();
+    const std::string hash = TextAt(is_large ? *large : entry, "oid");
+    const bool is_shown = IsHash(hash, is_large ? kSha256Digits : kSha1Digits);
+    files_[path] = {is_shown ? hash : "", size->get<uint64_t>()};
+  }
+  return OkStatus();
+}
+
+StatusOr<RepoFiles> RepoFiles::InCache(const RepoName& name, const std::string& cache) {
+  RepoFiles repo(name, cache);
+  repo.commit_ = name.revision;
+  if (!IsCommit(repo.commit_)) {
+    const std::string text = ReadText(repo.root_ + "/refs/" + name.revision).value_or("");
+    repo.commit_ = text.substr(0, kSha1Digits);
+  }
+  std::error_code error;
+  for (std::filesystem::recursive_directory_iterator it(repo.folder(), error), end;
+       IsCommit(repo.commit_) && !error && it != end; it.increment(error)) {
+    std::error_code no_file;
+    const uint64_t bytes = it->file_size(no_file);
+    if (!no_file) repo.files_[it->path().lexically_relative(repo.folder())] = {"", bytes};
+  }
+  if (repo.files_.empty()) return NotFound("it is not in {}", cache);
+  return repo;
+}
+
+StatusOr<std::string> RepoFiles::Get(const std::string& path) const {
+  const auto found = files_.find(path);
+  if (found == files_.end()) {
+    return NotFound("{} has no file {}", download_ ? "the repository" : folder(), path);
+  }
+  const File& file = found->second;
+  const auto is_whole = [&](const std::string& place) {
+    std::error_code error;
+    return !options_.force && std::filesystem::file_size(place, error) == file.bytes && !error;
+  };
+  std::string link = folder() + "/" + path;
+  if (!download_ || is_whole(link)) return link;
+  // The hub shows the checksums of a gated model only to those who may download it.
+  if (file.hash.empty()) return options_.hub.Refusal(401, "GatedRepo", "");
+  const std::string blob = root_ + "/blobs/" + file.hash;
+  if (!is_whole(blob)) {
+    FetchOptions options = options_;
+    options.url = fmt::format("hf:{}@{}/{}", name_.repo, commit_, path);
+    options.folder = root_ + "/blobs";
+    options.name = file.hash;
+    (file.hash.size() == kSha256Digits ? options.sha256 : options.git_sha1) = file.hash;
+    options.force = options.force || access(blob.c_str(), F_OK) == 0;  // It has been cut short.
+    options.must_be_gguf = false;
+    KV_RETURN_IF_ERROR(download_(options).status());
+  }
+  KV_RETURN_IF_ERROR(LinkTo(blob, link));
+  return link;
+}
+
+Status RepoFiles::Remember() const {
+  const std::string path = root_ + "/refs/" + name_.revision;
+  if (name_.revision == commit_ || ReadText(path).value_or("") == commit_) return OkStatus();
+  KV_RETURN_IF_ERROR(MakeParentOf(path));
+  KV_ASSIGN_OR_RETURN(WholeFile file,
+                      WholeFile::Create(path, commit_.size(), WholeFile::Existing::kReplace));
+  KV_RETURN_IF_ERROR(file.WriteAt(0, std::as_bytes(std::span(commit_))));
+  return file.Commit();
+}
+
+std::string CacheFolderOfRepo(const std::string& repo) {
+  return std::string(kRepoFolderPrefix) + std::string(repo).replace(repo.find('/'), 1, "--");
+}
+
+std::string RepoOfCacheFolder(const std::string& folder) {
+  if (!folder.starts_with(kRepoFolderPrefix)) return "";
+  std::string repo = folder.substr(kRepoFolderPrefix.size());
+  const size_t at = repo.find("--");
+  return at == std::string::npos ? "" : repo.replace(at, 2, "/");
+}
+
+bool IsCommit(std::string_view revision) { return IsHash(revision, kSha1Digits); }
+
+}  // namespace kvasir

@@ -1,0 +1,68 @@
+// RepoFiles: the files of one revision of a repository, kept in the cache of huggingface_hub.
+//
+// Both programs use what the other has downloaded. The folder CACHE/models--OWNER--REPO has:
+//   blobs/HASH              a file's content; HASH.origin beside it says that Kvasir fetched it
+//   snapshots/COMMIT/PATH   a symbolic link to the content
+//   refs/REVISION           the commit of a branch or tag
+// Several processes may download at once, and may be killed at any time. Thread: one at a time.
+#ifndef KVASIR_HUB_REPO_FILES_H_
+#define KVASIR_HUB_REPO_FILES_H_
+
+#include <cstdint>
+#include <functional>
+#include <map>
+#include <string>
+
+#include "base/status.h"
+#include "hub/repo_name.h"
+#include "io/fetch.h"
+
+namespace kvasir {
+
+class RepoFiles {
+ public:
+  // Fetch, or a function that also shows its progress.
+  using Downloader = std::function<StatusOr<FetchResult>(const FetchOptions&)>;
+
+  struct File {
+    std::string hash;  // SHA-256, or Git's SHA-1. Empty if the hub was not asked, or hides it.
+    uint64_t bytes = 0;
+  };
+
+  // Asks the hub which files there are. `options` has the hub, and says how to download.
+  // Fails like AskHub. Files whose names could leave their folder are left out.
+  static StatusOr<RepoFiles> AtHub(const RepoName& name, const FetchOptions& options,
+                                   Downloader download);
+  // The files that are in the cache already, without using the network. kNotFound if there are none.
+  static StatusOr<RepoFiles> InCache(const RepoName& name, const std::string& cache);
+
+  const std::map<std::string, File>& files() const { return files_; }  // By path.
+  std::string folder() const { return root_ + "/snapshots/" + commit_; }
+
+  // Downloads the file unless it is there, and returns its path, which is in folder().
+  StatusOr<std::string> Get(const std::string& path) const;
+
+  // Lets InCache find this commit. Call it last, so that an unfinished download hides no earlier one.
+  Status Remember() const;
+
+ private:
+  RepoFiles(const RepoName& name, const std::string& cache);
+  Status AddPage(const std::string& text);
+
+  RepoName name_;
+  std::string root_;
+  std::string commit_;
+  std::map<std::string, File> files_;
+  FetchOptions options_;
+  Downloader download_;  // Empty for InCache.
+};
+
+// "models--OWNER--REPO" for "OWNER/REPO", and the other way round. Empty if there is no such name.
+std::string CacheFolderOfRepo(const std::string& repo);
+std::string RepoOfCacheFolder(const std::string& folder);
+
+bool IsCommit(std::string_view revision);
+
+}  // namespace kvasir
+
+#endif  // KVASIR_HUB_REPO_FILES_H_

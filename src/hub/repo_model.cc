@@ -1,0 +1,135 @@
+#include "hub/repo_model.h"
+
+#include <algorithm>
+#include <filesystem>
+#include <set>
+#include <vector>
+
+#include "base/byte_size.h"
+#include "hub/family.h"
+#include "hub/kept_models.h"
+#include "hub/safetensors.h"
+#include "io/mapped_parts.h"
+#include "io/text_file.h"
+#include "model/config/quantize_plan.h"
+
+namespace kvasir {
+namespace {
+
+// Repositories also have GGUF files for images, for drafts, and with statistics for quantizing.
+bool IsLanguageGguf(const std::string& path) {
+  const std::string name = InCapitals(std::filesystem::path(path).filename().string());
+  return name.ends_with(".GGUF") && name.find("MMPROJ") == std::string::npos &&
+         !name.starts_with("MTP-") && !name.starts_with("IMATRIX");
+}
+
+struct GgufChoice {
+  std::string path;  // Its first part, if it has several.
+  std::string type;
+  uint64_t bytes = 0;
+};
+
+std::vector<GgufChoice> GgufChoices(const RepoFiles& repo) {
+  std::vector<GgufChoice> choices;
+  for (const auto& [path, file] : repo.files()) {
+    if (!IsLanguageGguf(path)) continue;
+    const std::optional<PartName> part = ReadPartName(path);
+    const std::string first = part ? NameOfPart(*part, 1) : path;
+    if (choices.empty() || choices.back().path != first) {
+      choices.push_back({first, TypeInFileName(path)});
+    }
+    choices.back().bytes += file.bytes;
+  }
+  return choices;
+}
+
+std::vector<GgufChoice> ChoicesOfType(std::vector<GgufChoice> choices, const std::string& type) {
+  const bool is_exact = std::any_of(choices.begin(), choices.end(),
+                                    [&](const GgufChoice& choice) { return choice.type == type; });
+  std::erase_if(choices, [&](const GgufChoice& choice) {
+    return choice.type != (is_exact ? type : "UD-" + type);
+  });
+  return choices;
+}
+
+std::string ShowChoices(const std::vector<GgufChoice>& choices, std::string GgufChoice::*what) {
+  std::string text;
+  for (const GgufChoice& choice : choices) {
+    text +=
+        fmt::format("{}{} ({})", text.empty() ? "" : ", ", choice.*what, ShownBytes(choice.bytes));
+  }
+  return text;
+}
+
+StatusOr<std::string> GetGgufParts(const RepoFiles& repo, const std::string& first) {
+  const std::optional<PartName> part = ReadPartName(first);
+  for (uint32_t number = 2; part && number <= part->count; ++number) {
+    KV_RETURN_IF_ERROR(repo.Get(NameOfPart(*part, number)).status());
+  }
+  return repo.Get(first);
+}
+
+StatusOr<std::string> GetTextOf(const RepoFiles& repo, const std::string& name) {
+  KV_ASSIGN_OR_RETURN(const std::string path, repo.Get(name));
+  return ReadText(path);
+}
+
+StatusOr<std::string> GetSafetensors(const RepoFiles& repo, const std::string& type) {
+  KV_ASSIGN_OR_RETURN(const std::string config, GetTextOf(repo, "config.json"));
+  KV_RETURN_IF_ERROR(CheckHubConfig(config));
+  if (!type.empty()) KV_RETURN_IF_ERROR(CheckFolderType(repo.folder(), type));
+  KV_RETURN_IF_ERROR(repo.Get("tokenizer.json").status());
+  for (const char* name : kFolderTextFiles) {
+    if (repo.files().contains(name)) KV_RETURN_IF_ERROR(repo.Get(name).status());
+  }
+  std::set<std::string> weights = {"model.safetensors"};
+  if (!repo.files().contains("model.safetensors")) {
+    KV_ASSIGN_OR_RETURN(const std::string text, GetTextOf(repo, "model.safetensors.index.json"));
+    KV_ASSIGN_OR_RETURN(const auto index, ReadShardIndex(text));
+    weights.clear();
+    for (const auto& [tensor, file] : index) weights.insert(file);
+  }
+  for (const std::string& file : weights) KV_RETURN_IF_ERROR(repo.Get(file).status());
+  return repo.folder();
+}
+
+}  // namespace
+
+StatusOr<std::string> GetRepoModel(const RepoFiles& repo, const std::string& type) {
+  const std::string gguf_type = type.empty() ? std::string(kDefaultGgufType) : type;
+  const std::vector<GgufChoice> choices = GgufChoices(repo);
+  const std::vector<GgufChoice> found = ChoicesOfType(choices, gguf_type);
+  if (found.size() == 1) return GetGgufParts(repo, found[0].path);
+  if (found.size() > 1) {
+    return InvalidArgument("several files have the type {}; name one as hf:OWNER/REPO/FILE: {}",
+                           gguf_type, ShowChoices(found, &GgufChoice::path));
+  }
+  const bool has_safetensors = repo.files().contains("model.safetensors") ||
+                               repo.files().contains("model.safetensors.index.json");
+  if (has_safetensors &&
+      (choices.empty() || type.empty() || type == "BF16" || FindQuantizeType(type) != nullptr)) {
+    return GetSafetensors(repo, type);
+  }
+  if (!choices.empty()) {
+    return NotFound("no file has the type {}; write one of these after a colon: {}", gguf_type,
+                    ShowChoices(choices, &GgufChoice::type));
+  }
+  return Unimplemented(
+      "it has neither a GGUF file nor model.safetensors; choose another repository");
+}
+
+std::optional<std::string> FindRepoDownload(const RepoName& name,
+                                            const std::string& models_folder) {
+  const std::string start =
+      fmt::format("{}/{}/resolve/{}/", kHuggingFace, name.repo, WithEncodedSlashes(name.revision));
+  for (const Download& download : ListDownloads(models_folder)) {
+    if (download.finished() && download.url.starts_with(start) && IsLanguageGguf(download.url) &&
+        TypeInFileName(download.url) == (name.type.empty() ? kDefaultGgufType : name.type) &&
+        MappedParts::Open(download.path).ok()) {
+      return download.path;
+    }
+  }
+  return {};
+}
+
+}  // namespace kvasir

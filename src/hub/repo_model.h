@@ -1,0 +1,39 @@
+// Which files of a repository are the model that a name asks for.
+//
+// A GGUF file of the wanted type goes before safetensors, which must be quantized first.
+// Thread: any.
+#ifndef KVASIR_HUB_REPO_MODEL_H_
+#define KVASIR_HUB_REPO_MODEL_H_
+
+#include <array>
+#include <optional>
+#include <string>
+#include <string_view>
+
+#include "base/status.h"
+#include "hub/repo_files.h"
+#include "hub/repo_name.h"
+
+namespace kvasir {
+
+inline constexpr std::string_view kDefaultGgufType = "Q4_K_M";
+
+// The files that a folder may have beside config.json and its weights.
+inline constexpr std::array<const char*, 7> kFolderTextFiles = {"tokenizer.json",
+                                                                "tokenizer_config.json",
+                                                                "generation_config.json",
+                                                                "chat_template.jinja",
+                                                                "chat_template.json",
+                                                                "special_tokens_map.json",
+                                                                "model.safetensors.index.json"};
+
+// Gets the files that are missing, and returns the path of a GGUF file or of a folder. An unsupported
+// model is refused before its weights are downloaded. If no file has the type, the error lists the choices.
+StatusOr<std::string> GetRepoModel(const RepoFiles& repo, const std::string& type);
+
+// A GGUF file for this name that was downloaded into the models folder by its URL.
+std::optional<std::string> FindRepoDownload(const RepoName& name, const std::string& models_folder);
+
+}  // namespace kvasir
+
+#endif  // KVASIR_HUB_REPO_MODEL_H_

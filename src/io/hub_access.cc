@@ -1,0 +1,116 @@
+#include "io/hub_access.h"
+
+#include <strings.h>
+
+#include <algorithm>
+#include <charconv>
+#include <cstdlib>
+#include <initializer_list>
+
+#include "io/home_path.h"
+#include "io/text_file.h"
+
+namespace kvasir {
+namespace {
+
+constexpr size_t kMaxTokenFileBytes = 4096;
+
+// The first of these variables that is not empty, or else `otherwise`.
+std::string FirstVariable(std::initializer_list<const char*> names, std::string otherwise = "") {
+  for (const char* name : names) {
+    const char* value = std::getenv(name);
+    if (value != nullptr && *value != '\0') return value;
+  }
+  return otherwise;
+}
+
+bool MeansYes(const std::string& value) {
+  const auto words = {"1", "on", "yes", "true"};
+  return std::any_of(words.begin(), words.end(),
+                     [&](const char* word) { return strcasecmp(value.c_str(), word) == 0; });
+}
+
+std::string Below(const std::string& folder, std::string_view name) {
+  return folder.empty() ? "" : fmt::format("{}/{}", folder, name);
+}
+
+bool IsVisible(char c) { return c > ' ' && c < 0x7f; }
+
+StatusOr<std::string> FindHubToken(const std::string& home) {
+  if (MeansYes(FirstVariable({"HF_HUB_DISABLE_IMPLICIT_TOKEN"}))) return "";
+  std::string source = "HF_TOKEN";
+  std::string text = FirstVariable({"HF_TOKEN", "HUGGING_FACE_HUB_TOKEN"});
+  if (text.empty()) {
+    KV_ASSIGN_OR_RETURN(source, ExpandHome(FirstVariable({"HF_TOKEN_PATH"}, Below(home, "token"))));
+    text = ReadText(source, LineEnds::kUnify, kMaxTokenFileBytes).value_or("");
+  }
+  std::string token;
+  for (const std::string_view line : TrimmedLines(text)) token += line;
+  if (std::all_of(token.begin(), token.end(), IsVisible)) return token;
+  return InvalidArgument("{}: this is not a token, which is one word such as hf_abc", source);
+}
+
+}  // namespace
+
+StatusOr<HubAccess> HubAccess::FromEnvironment() {
+  HubAccess access;
+  access.endpoint = FirstVariable({"HF_ENDPOINT"}, access.endpoint);
+  access.endpoint.erase(access.endpoint.find_last_not_of('/') + 1);
+  const std::string usual = Below(UserFolder("XDG_CACHE_HOME", ".cache"), "huggingface");
+  KV_ASSIGN_OR_RETURN(const std::string home, ExpandHome(FirstVariable({"HF_HOME"}, usual)));
+  KV_ASSIGN_OR_RETURN(
+      access.cache,
+      ExpandHome(FirstVariable({"HF_HUB_CACHE", "HUGGINGFACE_HUB_CACHE"}, Below(home, "hub"))));
+  KV_ASSIGN_OR_RETURN(access.token, FindHubToken(home));
+  access.offline = MeansYes(FirstVariable({"HF_HUB_OFFLINE", "TRANSFORMERS_OFFLINE"}));
+  return access;
+}
+
+StatusOr<Url> HubAccess::UrlOf(std::string_view path) const {
+  if (SchemeOf(endpoint).empty()) {
+    return InvalidArgument("HF_ENDPOINT: want a URL that begins with https:// or http://");
+  }
+  StatusOr<Url> url = ParseHttpUrl(fmt::format("{}{}", endpoint, path));
+  if (!url.ok()) return WithPrefix(url.status(), "HF_ENDPOINT");
+  return url;
+}
+
+Status HubAccess::Refusal(int64_t status, std::string_view code, std::string_view message) const {
+  const auto denied = [](std::string_view text) {
+    return MakeStatus(StatusCode::kPermissionDenied, text);
+  };
+  if (code == "RevisionNotFound") return NotFound("the repository has no such revision");
+  if (code == "EntryNotFound") return NotFound("the repository has no such file");
+  if (code == "GatedRepo") {
+    return denied(token.empty() ? "the model is gated; accept its terms on its page at the hub, "
+                                  "then set HF_TOKEN or run `hf auth login`"
+                                : "the model is gated, and the owner of your token has no access; "
+                                  "accept its terms on its page at the hub");
+  }
+  if (status == 401 && message.starts_with("Invalid credentials")) {
+    return denied("the hub rejects your token; correct HF_TOKEN, or run `hf auth login` again");
+  }
+  // The hub does not tell a private repository from one that does not exist.
+  if (code == "RepoNotFound" || status == 401) {
+    return NotFound("the hub has no such repository; check its name{}",
+                    token.empty() ? ", and set HF_TOKEN if it is private"
+                                  : ", and whether your token may read it");
+  }
+  std::string shown(message.substr(0, 200));
+  std::replace_if(
+      shown.begin(), shown.end(), [](char c) { return !IsVisible(c); }, ' ');
+  if (status != 403) return OkStatus();
+  return denied(shown.empty() ? "access denied; the model may need HF_TOKEN, or a proxy forbids it"
+                              : "access denied: " + shown);
+}
+
+uint32_t SecondsOfRateLimit(std::string_view header) {
+  uint32_t seconds = 0;
+  const size_t at = header.rfind("t=");
+  if (at != std::string_view::npos) {
+    std::from_chars(header.data() + at + 2, header.data() + header.size(), seconds);
+  }
+  return seconds;
+}
+
+}  // namespace kvasir

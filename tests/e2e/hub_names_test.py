@@ -1,0 +1,285 @@
+"""Models by name: OWNER/REPO[:TYPE], `list` and `rm`, against an imitated hub. huggingface_hub judges the cache."""
+
+import glob
+import hashlib
+import json
+import os
+import random
+import struct
+import subprocess
+import sys
+import tempfile
+import unittest
+import urllib.parse
+
+from cli_harness import ProgramTest, clean_environment
+from pull_test import Server
+from server_harness import Server as ModelServer
+
+
+def gguf(seed):
+    return b"GGUF" + random.Random(seed).randbytes(50_000)
+
+
+def tiny_folder(seed=1, **settings):
+    """The files of a Llama with one layer, in two shards, whose tokens are bytes."""
+    shown = [*range(33, 127), *range(161, 173), *range(174, 256)]
+    tokens = [chr(code) for code in [*shown, *range(256, 512 - len(shown))]]
+    shapes = {"embed_tokens": [256, 64], "norm": [64], "layers.0.input_layernorm": [64],
+              "layers.0.post_attention_layernorm": [64]}
+    shapes |= {f"layers.0.self_attn.{name}_proj": [64, 64] for name in "qkvo"}
+    shapes |= {f"layers.0.mlp.{name}_proj": [64, 64] for name in ("gate", "up", "down")}
+    rng, files, places = random.Random(seed), {}, {}
+    for shard in (0, 1):
+        name, header, data = f"model-0000{shard + 1}-of-00002.safetensors", {}, b""
+        for tensor, shape in list(shapes.items())[shard::2]:
+            count = shape[0] * (shape[1] if len(shape) == 2 else 1)
+            values = b"".join(struct.pack("<f", rng.gauss(0, 0.3))[2:] for _ in range(count))
+            header[f"model.{tensor}.weight"] = {"dtype": "BF16", "shape": shape,
+                                                "data_offsets": [len(data), len(data) + len(values)]}
+            places[f"model.{tensor}.weight"] = name
+            data += values
+        text = json.dumps(header).encode()
+        text += b" " * (-len(text) % 8)
+        files[name] = struct.pack("<Q", len(text)) + text + data
+    texts = {
+        "model.safetensors.index.json": {"weight_map": places},
+        "config.json": {"model_type": "llama", "hidden_size": 64, "intermediate_size": 64, "num_hidden_layers": 1,
+                        "num_attention_heads": 2, "num_key_value_heads": 2, "vocab_size": 256, "rms_norm_eps": 1e-5,
+                        "max_position_embeddings": 512, "tie_word_embeddings": True, "torch_dtype": "bfloat16",
+                        "bos_token_id": 0, "eos_token_id": 0} | settings,
+        "tokenizer.json": {"added_tokens": [], "normalizer": None, "decoder": {"type": "ByteLevel"},
+                           "pre_tokenizer": {"type": "ByteLevel", "add_prefix_space": False, "use_regex": True},
+                           "model": {"type": "BPE", "vocab": {token: at for at, token in enumerate(tokens)},
+                                     "merges": []}}}
+    return files | {name: json.dumps(text).encode() for name, text in texts.items()} | {"other.bin": b"unused"}
+
+
+def entry(path, data):
+    git = hashlib.sha1(b"blob %d\0" % len(data) + data).hexdigest()
+    large = {"lfs": {"oid": hashlib.sha256(data).hexdigest(), "size": len(data), "pointerSize": 130}}
+    return {"type": "file", "path": path, "size": len(data), "oid": git} | ({} if path.endswith(".json") else large)
+
+
+class Hub(Server):
+    """Serves `repos`: {(OWNER/REPO, revision): {path: bytes}}. `meddle(handler, file)` may answer instead."""
+
+    PAGE = 3
+
+    def __init__(self):
+        super().__init__(self.answer)
+        self.http.RequestHandlerClass = type("Handler", (self.http.RequestHandlerClass,),
+                                             {"do_HEAD": self.http.RequestHandlerClass.do_GET})
+        self.repos, self.sent, self.meddle = {}, [], lambda handler, file: False
+
+    def answer(self, handler, _):
+        url = urllib.parse.urlsplit(handler.path)
+        owner, name, kind, revision, *rest = map(urllib.parse.unquote, url.path.removeprefix("/api/models")[1:].split("/"))
+        path, repo = "/".join(rest), f"{owner}/{name}"
+        if self.meddle(handler, path):
+            return
+        versions = {branch: files for (one, branch), files in self.repos.items() if one == repo}
+        found = [(commit, files) for branch, files in versions.items()
+                 if revision in (branch, commit := hashlib.sha1(repr(files).encode()).hexdigest())]
+        if not found:
+            handler.head(404 if versions else 401, Content_Length=0,
+                         X_Error_Code="RevisionNotFound" if versions else "RepoNotFound")
+            return
+        commit, files = found[0]
+        if kind == "revision":
+            handler.serve(json.dumps({"id": repo, "sha": commit}).encode())
+        elif kind == "tree":
+            start = int(urllib.parse.parse_qs(url.query).get("cursor", [0])[0])
+            entries = [entry(*file) for file in files.items()]
+            link = {"Link": f'<{self.url(url.path)}?cursor={start + self.PAGE}>; rel="next"'}
+            handler.serve(json.dumps(entries[start:start + self.PAGE]).encode(),
+                          **(link if start + self.PAGE < len(entries) else {}))
+        else:
+            about = entry(path, files[path])
+            self.sent += [path] if handler.command == "GET" else []
+            handler.serve(files[path], etag=f'"{about.get("lfs", about)["oid"]}"', X_Repo_Commit=commit,
+                          cut=0 if handler.command == "HEAD" else None)
+
+
+class NamesTest(ProgramTest):
+    def setUp(self):
+        self.home = self.enterContext(tempfile.TemporaryDirectory())
+        self.hub = Hub()
+        self.addCleanup(self.hub.close)
+        self.hub.repos = {("o/folder", "main"): tiny_folder(), ("o/gguf", "main"): {
+            "m-Q4_K_M.gguf": gguf(1), "m.q8_0.gguf": gguf(2), "mmproj-F16.gguf": gguf(3), "m-F16.gguf": gguf(4),
+            "XL/m-UD-Q4_K_XL-00001-of-00002.gguf": gguf(5), "XL/m-UD-Q4_K_XL-00002-of-00002.gguf": gguf(6)}}
+        self.env = {name: value for name, value in clean_environment().items()
+                    if not name.startswith(("HF_", "HUGGING", "XDG_CACHE"))}
+        self.env |= {"HOME": self.home, "HF_ENDPOINT": self.hub.url("/"), "no_proxy": "*",
+                     "HF_HUB_DISABLE_TELEMETRY": "1", "HF_HUB_DISABLE_XET": "1"}
+        self.cache = os.path.join(self.home, ".cache", "huggingface", "hub")
+
+    def pull(self, name, *options, **variables):
+        return self.works("pull", name, *options, env=self.env | variables).stdout.decode().strip()
+
+    def content(self, name, **variables):
+        with open(self.pull(name, **variables), "rb") as file:
+            return file.read()
+
+    def refused(self, name, says, code=2, **variables):
+        self.fails("pull", name, "--quiet", "--retries", "0", env=self.env | variables, says=says, code=code)
+
+    def listed(self):
+        return [model["name"] for model in json.loads(self.works("list", "--json", env=self.env).stdout)["models"]]
+
+    def python(self, expression, **variables):
+        return subprocess.run([sys.executable, "-c", f"from huggingface_hub import *; print({expression})"], text=True,
+                              env=self.env | variables, stdout=subprocess.PIPE, check=True).stdout.strip()
+
+    def logits(self, model):
+        return self.works("logits", model, "--tokens", "5,9,77", env=self.env)
+
+    def test_a_type_chooses_the_file(self):
+        self.assertEqual([self.content(name) for name in ("o/gguf", "hf:o/gguf:Q8_0", "o/gguf:f16", "o/gguf:Q4_K_XL")],
+                         [gguf(1), gguf(2), gguf(4), gguf(5)])
+        self.assertEqual(len(self.hub.sent), 5)
+        self.refused("o/gguf:Q5_K_M", ["Q5_K_M", "UD-Q4_K_XL (", "Q8_0 ("])
+        del self.hub.repos["o/gguf", "main"]["m-Q4_K_M.gguf"]
+        self.refused("o/gguf", ["Q4_K_M", "F16 ("], HF_HOME=os.path.join(self.home, "other"))
+
+    def test_safetensors_are_quantized_once_unless_the_original_is_named(self):
+        first = self.logits("o/folder")
+        self.assertIn(b"o/folder:BF16 keeps the original", first.stderr)
+        self.assertNotIn("other.bin", self.hub.sent)
+        self.hub.sent.clear()
+        second = self.logits("o/folder:q8_0")
+        self.assertEqual((second.stdout, second.stderr, self.hub.sent), (first.stdout, b"", []))
+        folder = self.pull("o/folder:BF16")
+        self.assertEqual(self.logits(folder).stdout, self.logits("o/folder:BF16").stdout)
+        self.assertNotEqual(self.logits(folder).stdout, first.stdout)
+        self.assertEqual(self.logits(folder + ":Q8_0").stdout, first.stdout)
+        out = os.path.join(self.home, "out.gguf")
+        self.works("quantize", "o/folder", out, "Q4_0", env=self.env)
+        with open(out, "rb") as file:
+            self.assertEqual(file.read(), self.content("o/folder:Q4_0"))
+        self.refused("o/folder:Q9", ["Q9", "Q4_K_M"])
+
+    def test_a_changed_folder_is_quantized_again(self):
+        folder, results = os.path.join(self.home, "my.model"), []
+        os.mkdir(folder)
+        for seed in (1, 2):
+            for name, data in tiny_folder(seed).items():
+                with open(os.path.join(folder, name), "wb") as file:
+                    file.write(data)
+            results.append(self.logits(folder + ":Q8_0").stdout)
+        self.assertNotEqual(*results)
+        self.assertEqual(self.hub.seen, [])
+        for typed, name in ((folder + "/", "my.model"), (folder + ":Q8_0", "my.model"), ("o/folder", "o/folder")):
+            with ModelServer(typed, env=self.env) as server:
+                self.assertEqual(server.request("GET", "/v1/models")[2]["data"][0]["id"], name)
+
+    def test_an_unsupported_model_is_refused_before_its_weights(self):
+        self.hub.repos["o/folder", "main"] = tiny_folder(model_type="bert")
+        self.refused("o/folder", ["o/folder", "bert"])
+        self.assertEqual(self.hub.sent, ["config.json"])
+
+    def test_paths_never_reach_the_network(self):
+        for path in ("o/gguf.gguf", "o/x.GGUF", "./o/gguf", "o/gguf/x", "o/", "o/model.safetensors"):
+            self.fails("inspect", path, env=self.env, says=path)
+        os.makedirs(os.path.join(self.home, "o", "gguf"))
+        self.addCleanup(os.chdir, os.getcwd())
+        os.chdir(self.home)
+        self.fails("inspect", "o/gguf", env=self.env, says="config.json")
+        self.assertEqual(self.hub.seen, [])
+
+    def test_the_cache_is_shared_in_both_directions(self):
+        ours = self.pull("o/gguf")
+        self.assertEqual(self.python("hf_hub_download('o/gguf', 'm-Q4_K_M.gguf')", HF_HUB_OFFLINE="1"), ours)
+        theirs = self.python("hf_hub_download('o/gguf', 'm.q8_0.gguf')")
+        self.assertEqual([self.pull("o/gguf:Q8_0"), self.pull("o/gguf:Q8_0", HF_HUB_OFFLINE="1")], [theirs] * 2)
+        self.assertEqual(self.hub.sent, ["m-Q4_K_M.gguf", "m.q8_0.gguf"])
+        self.assertEqual(self.listed(), ["o/gguf:Q4_K_M"])
+        self.works("rm", "o/gguf", env=self.env)
+        self.assertEqual((os.path.lexists(ours), os.path.exists(theirs)), (False, True))
+        self.assertEqual(self.python("[(r.nb_files, c.warnings) for c in [scan_cache_dir()] for r in c.repos]"),
+                         "[(1, [])]")
+        for variable, below in (("HF_HOME", "hub"), ("HF_HUB_CACHE", ""), ("XDG_CACHE_HOME", "huggingface/hub")):
+            place = os.path.join(self.home, variable)
+            self.assertTrue(self.pull("o/gguf", **{variable: place}).startswith(os.path.join(place, below, "models--")))
+
+    def test_revisions_and_a_hub_that_cannot_be_asked(self):
+        self.refused("o/gguf", "HF_HUB_OFFLINE", HF_HUB_OFFLINE="1")
+        self.assertEqual(self.hub.seen, [])
+        commit = self.pull("o/gguf").split("/")[-2]
+        self.hub.repos["o/gguf", "refs/pr/1"] = self.hub.repos["o/gguf", "main"]
+        self.hub.repos["o/gguf", "main"] = {"m-Q4_K_M.gguf": gguf(7)}
+        self.assertEqual(self.content("o/gguf", HF_HUB_OFFLINE="true"), gguf(1))
+        self.assertEqual([self.content(name) for name in ("o/gguf", "o/gguf@refs/pr/1", f"o/gguf@{commit}:Q4_K_M",
+                                                          "hf:o/gguf@refs/pr/1/m-F16.gguf")],
+                         [gguf(7), gguf(1), gguf(1), gguf(4)])
+        self.refused("o/gguf@nothing", "no such revision")
+        self.hub.meddle = lambda handler, _: handler.head(503, Content_Length=0) or True
+        self.assertIn(b"using the version in the cache", self.works("pull", "o/gguf", env=self.env).stderr)
+        self.assertEqual(self.content("o/gguf"), gguf(7))
+
+    def test_a_download_continues_and_is_checked(self):
+        self.hub.meddle = lambda handler, file: file and (handler.serve(gguf(9)) or True)
+        self.refused("o/gguf", "SHA-256", code=1)
+        self.refused("o/folder", "SHA-1", code=1)
+        self.assertEqual(glob.glob(f"{self.cache}/*/blobs/*"), [])
+        etag = f'"{hashlib.sha256(gguf(1)).hexdigest()}"'
+        self.hub.meddle = lambda handler, file: file and (handler.serve(gguf(1), etag, cut=9000) or True)
+        self.refused("o/gguf", "9000 of 50004 bytes are kept", code=1)
+        self.assertIn(b"(unfinished)", self.works("list", env=self.env).stdout)
+        self.hub.meddle = lambda handler, file: False
+        self.assertEqual(self.content("o/gguf"), gguf(1))
+        self.assertEqual(self.hub.seen[-1][1]["Range"], "bytes=9000-")
+
+    def test_refusals_are_explained(self):
+        self.refused("o/typo", ["o/typo", "no such repository", "check its name"])
+        for status, fields, says in ((401, {"X_Error_Code": "GatedRepo"}, ["gated", "HF_TOKEN"]),
+                                     (429, {"RateLimit": '"api";r=0;t=300'}, ["rate limit", "300 s"]),
+                                     (401, {"X_Error_Message": "Invalid credentials in header"}, "rejects your token")):
+            self.hub.meddle = lambda handler, _, s=status, f=fields: handler.head(s, Content_Length=0, **f) or True
+            self.refused("o/gguf", says, code=1 if status == 429 else 2)
+        self.hub.meddle = lambda handler, _: handler.serve(b"<html>Log in</html>") or True
+        self.refused("o/gguf", "HF_ENDPOINT")
+
+    def test_the_saved_token_is_sent_unless_a_variable_has_one(self):
+        os.makedirs(os.path.dirname(self.cache))
+        with open(os.path.join(os.path.dirname(self.cache), "token"), "w", encoding="utf-8") as file:
+            file.write("saved\r\n")
+        for variables, token in (({}, "saved"), ({"HF_TOKEN": "set"}, "set")):
+            self.hub.seen.clear()
+            self.pull("o/gguf", **variables)
+            self.assertEqual({fields["Authorization"] for _, fields in self.hub.seen}, {f"Bearer {token}"})
+
+    def test_names_from_the_hub_stay_in_its_folder(self):
+        self.hub.repos["o/gguf", "main"] = {name: gguf(1) for name in ("../../../m-Q4_K_M.gguf", "/m-Q4_K_M.gguf")}
+        self.refused("o/gguf", "neither")
+        self.hub.repos["o/folder", "main"]["model.safetensors.index.json"] = b'{"weight_map": {"a": "../x"}}'
+        self.refused("o/folder", "../x")
+
+    def test_earlier_downloads_are_found_listed_and_removed(self):
+        earlier = self.pull("hf:o/gguf/m-Q4_K_M.gguf")
+        self.assertEqual(earlier, os.path.join(self.home, ".cache/kvasir/models/m-Q4_K_M.gguf"))
+        self.assertEqual(self.pull("o/gguf", XDG_CACHE_HOME=os.path.join(self.home, "new")), earlier)
+        self.assertEqual(len(self.hub.sent), 1)
+        self.pull("o/folder")
+        self.assertEqual(self.listed(), ["m-Q4_K_M.gguf", "o/folder", "o/folder:Q8_0"])
+        self.works("rm", "o/folder:q8_0", env=self.env)
+        self.assertEqual(self.listed(), ["m-Q4_K_M.gguf", "o/folder"])
+        for name in self.listed():
+            self.works("rm", name, env=self.env)
+        self.assertEqual([name for _, _, names in os.walk(self.home) for name in names], [])
+        self.fails("rm", "o/folder", env=self.env, says="kvasir list")
+
+    def test_two_sources_may_have_the_same_file_name(self):
+        models = [self.content(f"o/folder:{kind}") for kind in ("Q8_0", "Q4_0")]
+        self.hub.repos |= {(f"o/{at}", "main"): {"model.gguf": data} for at, data in enumerate(models)}
+        self.hub.sent.clear()
+        for _ in range(2):
+            self.assertEqual([self.logits(f"hf:o/{at}/model.gguf").stdout for at in (0, 1)],
+                             [self.logits(f"o/folder:{kind}").stdout for kind in ("Q8_0", "Q4_0")])
+        self.assertEqual(len(self.hub.sent), 2)
+        self.assertEqual(self.logits("model.gguf").stdout, self.logits("o/folder").stdout)
+
+
+if __name__ == "__main__":
+    unittest.main()
