@@ -47,6 +47,7 @@ class RandomHybrid {
   }
 
   const ModelConfig& config() const { return config_; }
+  const std::string& bytes() const { return bytes_; }
   const GgufFile& file() const { return file_; }
 
   // With PlainMemory for so many sequences of kContext tokens.

@@ -115,6 +115,25 @@ void ExpectNoAllocation(const char* file_name) {
   EXPECT_GT(before, 0u) << "the counter does not count";
 }
 
+TEST(SteadyDecodeAllocation, EveryRecurrentKind) {
+  WorkerTeam team(2);
+  const std::vector<TokenId> text = RandomHybrid::Text(1, kSteps);
+  for (const Operation& kind : SmallRecurrentKinds()) {
+    const RandomHybrid model(kind);
+    const auto runner = model.Runner(team, 1);
+    const PlainKv kv(runner->kv_memory(), 0, RandomHybrid::kContext);
+    Batch batch;
+    batch.sequences.resize(1);
+    uint64_t before = 0;
+    for (uint32_t i = 0; i < kSteps; ++i) {
+      if (i == 1) before = allocation_count.load();
+      batch.sequences[0] = {{&text[i], 1}, i, 0, kv.view(i, i + 1)};
+      runner->Run(batch);
+    }
+    EXPECT_EQ(allocation_count.load() - before, 0u);
+  }
+}
+
 TEST(SteadyDecodeAllocation, SmolLm2) { ExpectNoAllocation(kSmolLm2); }
 TEST(SteadyDecodeAllocation, Gemma3) { ExpectNoAllocation(kGemma3); }
 

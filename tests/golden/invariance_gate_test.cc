@@ -16,6 +16,7 @@
 #include "base/rng.h"
 #include "kernels/simd/isa.h"
 #include "kv/kv_cache.h"
+#include "model/hybrid_for_test.h"
 #include "tests/golden/golden_model.h"
 #include "tests/golden/tiny_variants.h"
 
@@ -48,9 +49,10 @@ constexpr uint32_t kSingleSteps = 40;
 bool IsLarge(const GoldenModel& model) { return model.file.bytes().size() > 50'000'000; }
 
 std::unique_ptr<CpuModelRunner> MakeRunner(const GoldenModel& model, const Way& way,
-                                           WorkerTeam& team, uint32_t tokens) {
+                                           WorkerTeam& team, uint32_t tokens,
+                                           uint32_t sequences = 1 + kStrangers) {
   RunnerOptions options;
-  options.sequences = 1 + kStrangers;
+  options.sequences = sequences;
   options.tokens = tokens;
   options.block_tokens = way.block_tokens;
   options.types = way.types;
@@ -163,12 +165,14 @@ std::vector<float> Finish(KvCache& cache, ModelRunner& runner, SequenceId id,
 void ExpectSameThroughCache(const GoldenModel& model, const std::vector<TokenId>& tokens,
                             const Outcome& expected, const Way& way) {
   WorkerTeam team(2);
-  const auto runner = MakeRunner(model, way, team, 2048);
+  constexpr uint32_t kStateSlots = 16;
+  const auto runner = MakeRunner(model, way, team, 2048, kStateSlots);
   KvCache::Options options;
   options.layout = runner->kv_layout();
   options.block_counts.assign(options.layout.group_count(), 4 * options.layout.BlocksFor(2048));
   options.max_sequences = 4;
   options.max_sequence_tokens = 2048;
+  options.states = {.slots = kStateSlots, .computing = 4};
   auto cache = KvCache::Create(options);
   ASSERT_TRUE(cache.ok());
   const std::vector<float> last(expected.logits.end() - model.config.vocab_size,
@@ -187,8 +191,9 @@ void ExpectSameThroughCache(const GoldenModel& model, const std::vector<TokenId>
   EXPECT_EQ(reused, 0u);
   EXPECT_TRUE(SameBits(run(tokens, &reused), last)) << "full hit";
   const size_t all = tokens.size() - 1;
-  // Staged keys: whole blocks, the last one that was begun after not among them.
-  EXPECT_EQ(reused, (*cache)->layout().staged() ? all / 16 * 16 : all);
+  // Staged keys and states: whole blocks, the last one that was begun after not among them.
+  const KvLayout& layout = options.layout;
+  EXPECT_EQ(reused, layout.staged() || layout.has_states() ? all / 16 * 16 : all);
   // A prompt that leaves the cached one in the middle, and then the first one again.
   std::vector<TokenId> other = tokens;
   for (size_t i = other.size() / 2 + 3; i < other.size(); ++i) other[i] = TokenId{5};
@@ -196,7 +201,9 @@ void ExpectSameThroughCache(const GoldenModel& model, const std::vector<TokenId>
   EXPECT_TRUE(SameBits(run(other, &reused), {other_expected.logits.end() - model.config.vocab_size,
                                              other_expected.logits.end()}))
       << "partial hit";
-  EXPECT_GE(reused, tokens.size() / 2 / 16 * 16);
+  // With states, it goes back to the last checkpoint.
+  EXPECT_GE(reused + (layout.has_states() ? layout.checkpoint_distance() : 0),
+            tokens.size() / 2 / 16 * 16);
   EXPECT_TRUE(SameBits(run(tokens, &reused), last)) << "hit after a neighbour";
 
   // Two branches of a fork write behind the same partial block.
@@ -235,12 +242,12 @@ void ExpectSameInEveryWay(const GoldenModel& model, const std::vector<TokenId>& 
     Way way = usual;
     way.chunk = change.chunk;
     way.threads = change.threads;
-    way.block_tokens = change.block_tokens;
+    if (StateLayoutOf(model.config).bytes == 0) way.block_tokens = change.block_tokens;
     // The real models take long: single steps only for the last tokens.
     if (change.chunk == 1 && IsLarge(model)) way.first_chunk = count - kSingleSteps;
     expect_same(Compute(model, tokens, way),
                 "chunk " + std::to_string(change.chunk) + ", " + std::to_string(change.threads) +
-                    " threads, blocks of " + std::to_string(change.block_tokens));
+                    " threads, blocks of " + std::to_string(way.block_tokens));
   }
   expect_same(ComputeBesideStrangers(model, tokens, usual), "beside strangers");
   ExpectSameThroughCache(model, tokens, expected, usual);
@@ -319,6 +326,21 @@ TEST(InvarianceGate, Gemma3Int8) { RunGate(kGemma3, kInt8); }
 TEST(InvarianceGate, SmolLm2Int4) { RunGate(kSmolLm2, kInt4); }
 TEST(InvarianceGate, Gemma3Int4) { RunGate(kGemma3, kInt4); }
 TEST(InvarianceGate, SmolLm2KeysInt8ValuesInt4) { RunGate(kSmolLm2, kMixed); }
+
+TEST(InvarianceGate, EveryRecurrentKind) {
+  for (const Operation& kind : SmallRecurrentKinds()) {
+    const RandomHybrid hybrid(kind, WeightFormat::kQ8_0);
+    SCOPED_TRACE(hybrid.config().layers[0].parts[0].kind());
+    ModelConfig config = hybrid.config();
+    config.context_length = 2048;
+    WorkerTeam team(1);
+    const GoldenModel model = {MappedFile(), *GgufFile::Parse(BytesOf(hybrid.bytes())), config,
+                               *Weights::Load(hybrid.file(), config, team, {})};
+    for (const KvTypes types : {KvTypes{}, kInt4}) {
+      ExpectSameInEveryWay(model, RandomHybrid::Text(4, 150), types);
+    }
+  }
+}
 
 }  // namespace
 }  // namespace kvasir
