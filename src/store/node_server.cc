@@ -1,12 +1,14 @@
 #include "store/node_server.h"
 
 #include <arpa/inet.h>
+#include <netdb.h>
 #include <netinet/in.h>
 #include <pthread.h>
 #include <sys/eventfd.h>
 #include <sys/socket.h>
 
 #include <algorithm>
+#include <array>
 #include <cerrno>
 #include <csignal>
 #include <cstring>
@@ -24,6 +26,7 @@ constexpr int kAcceptsAtOnce = 16;
 constexpr TimeUs kAcceptPause = 100'000;  // While the process has no descriptor left.
 constexpr TimeUs kServerTurn = 1'000'000;
 constexpr TimeUs kDiskTurn = 200;
+constexpr int kLocalSendBytes = 200'000;  // Linux doubles it.
 
 // Listens on the host's first IPv4 address, or else its first address: "localhost" has both kinds.
 StatusOr<std::unique_ptr<Descriptor>> ListenAt(const ServerAddress& address) {
@@ -45,6 +48,23 @@ StatusOr<std::unique_ptr<Descriptor>> ListenAt(const ServerAddress& address) {
     return InvalidArgument("{}: {}", address.Text(), std::strerror(errno));
   }
   return listener;
+}
+
+// A client on this machine has no delay that a large send buffer would have to bridge. With a small
+// one, the bytes are still in the processor's cache when the client reads them.
+void FitSendBuffer(int socket) {
+  std::array<std::array<char, NI_MAXHOST>, 2> hosts{};
+  for (size_t end = 0; end < hosts.size(); ++end) {
+    SocketAddress address;
+    address.bytes = sizeof(address.storage);
+    if ((end == 0 ? getsockname : getpeername)(socket, address.any(), &address.bytes) != 0 ||
+        getnameinfo(address.any(), address.bytes, hosts[end].data(), NI_MAXHOST, nullptr, 0,
+                    NI_NUMERICHOST) != 0) {
+      return;
+    }
+  }
+  if (hosts[0] != hosts[1]) return;
+  setsockopt(socket, SOL_SOCKET, SO_SNDBUF, &kLocalSendBytes, sizeof(kLocalSendBytes));
 }
 
 }  // namespace
@@ -136,6 +156,7 @@ void NodeServer::Accept(TimeUs now) {
       accept_at_ = now + kAcceptPause;
     }
     if (socket < 0) return;
+    FitSendBuffer(socket);
     clients_.push_back({std::make_unique<NodeSession>(socket, door_, blocks_, now)});
   }
 }
