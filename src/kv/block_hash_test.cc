@@ -67,6 +67,7 @@ TEST(BlockHash, RootCoversEveryField) {
       [](KvFormat& f) { f.layout.groups[1].head_dim = 128; },
       [](KvFormat& f) { f.layout.groups[1].v_dim = 128; },
       [](KvFormat& f) { f.layout.groups[1].window = 513; },
+      [](KvFormat& f) { f.layout.groups[0].latent = true; },
       [](KvFormat& f) { f.rope[0].base = 1e6 + 1; },
       [](KvFormat& f) { f.rope[1].dimensions = 128; },
       [](KvFormat& f) { f.rope[1].neox = false; },

@@ -12,6 +12,7 @@
 #include "kv/kv_cache.h"
 #include "model/hybrid_for_test.h"
 #include "tests/golden/golden_model.h"
+#include "tests/golden/real_heads.h"
 
 namespace {
 std::atomic<uint64_t> allocation_count{0};
@@ -52,10 +53,7 @@ constexpr uint32_t kSequences = 8;
 constexpr uint32_t kPromptTokens = 40;
 constexpr uint32_t kSteps = 64;  // With 16-token blocks every sequence crosses four block borders.
 
-void ExpectNoAllocation(const char* file_name) {
-  const std::optional<std::string> path = GoldenModelPath(file_name);
-  if (!path.has_value()) return;
-  const GoldenModel& model = LoadGoldenModel(*path);
+void ExpectNoAllocation(const GoldenModel& model) {
   WorkerTeam team(2);
   RunnerOptions memory;
   memory.sequences = kSequences;
@@ -81,7 +79,7 @@ void ExpectNoAllocation(const char* file_name) {
   for (uint32_t s = 0; s < kSequences; ++s) {
     std::vector<TokenId> prompt;
     for (uint32_t i = 0; i < kPromptTokens; ++i) {
-      prompt.push_back(TokenId{static_cast<int32_t>(100 + s * 50 + i)});
+      prompt.push_back(TokenId{static_cast<int32_t>((100 + s * 50 + i) % model.config.vocab_size)});
     }
     names[s] = HashBlocks(BlockHash{}, prompt, options.layout.block_tokens);
     const std::optional<SequenceId> id = (*cache)->Open({BlockHash{}, prompt, names[s]});
@@ -134,6 +132,15 @@ TEST(SteadyDecodeAllocation, EveryRecurrentKind) {
   }
 }
 
+void ExpectNoAllocation(const char* file_name) {
+  const std::optional<std::string> path = GoldenModelPath(file_name);
+  if (path.has_value()) ExpectNoAllocation(LoadGoldenModel(*path));
+}
+
+TEST(SteadyDecodeAllocation, Gemma4) { ExpectNoAllocation(LoadRealHeads("gemma4", Gemma4Keys())); }
+TEST(SteadyDecodeAllocation, LatentAttention) {
+  ExpectNoAllocation(LoadRealHeads("latent_5", LatentKeys(5)));
+}
 TEST(SteadyDecodeAllocation, SmolLm2) { ExpectNoAllocation(kSmolLm2); }
 TEST(SteadyDecodeAllocation, Gemma3) { ExpectNoAllocation(kGemma3); }
 

@@ -123,6 +123,7 @@ std::vector<float> StoredKv(const KvMemory& memory, const PlainKv& kv, uint32_t 
           const KvType k_type = newest ? KvType::kF16 : layout.types.k;
           for (uint32_t d = 0; d < dim; ++d) {
             out.push_back(StoredK(k_type, dim, k, t % kUnitTokens, d));
+            if (group.latent) continue;
             out.push_back(StoredV(layout.types.v, dim, v, t % kUnitTokens, d));
           }
         }

@@ -18,6 +18,7 @@
 #include "kv/kv_cache.h"
 #include "model/hybrid_for_test.h"
 #include "tests/golden/golden_model.h"
+#include "tests/golden/real_heads.h"
 #include "tests/golden/tiny_variants.h"
 
 namespace kvasir {
@@ -319,6 +320,19 @@ bool IsPlain(const TinyVariant& variant) {
 TEST(InvarianceGate, EveryArchitecture) { RunGateOnVariants({}, IsDeep); }
 TEST(InvarianceGate, EveryArchitectureInt8) { RunGateOnVariants(kInt8, IsPlain); }
 TEST(InvarianceGate, EveryArchitectureInt4) { RunGateOnVariants(kInt4, IsPlain); }
+TEST(InvarianceGate, Gemma4WithRealHeads) {
+  for (const KvTypes types : {KvTypes{}, kInt8, kInt4}) {
+    SCOPED_TRACE(KvTypesName(types));
+    ExpectSameInEveryWay(LoadRealHeads("gemma4", Gemma4Keys()), RealHeadsTokens(280), types);
+  }
+}
+TEST(InvarianceGate, LatentAttentionWithRealHeads) {
+  ExpectSameInEveryWay(LoadRealHeads("latent_5", LatentKeys(5)), RealHeadsTokens(280), {});
+}
+TEST(InvarianceGate, LatentAttentionWithMoreHeadsThanATileHolds) {
+  ExpectSameInEveryWay(LoadRealHeads("latent_66", LatentKeys(66, 32, 128)), RealHeadsTokens(48),
+                       {});
+}
 TEST(InvarianceGate, SmolLm2) { RunGate(kSmolLm2, {}); }
 TEST(InvarianceGate, Gemma3) { RunGate(kGemma3, {}); }
 TEST(InvarianceGate, SmolLm2Int8) { RunGate(kSmolLm2, kInt8); }

@@ -17,6 +17,7 @@
 #include "gpu/device_for_test.h"
 #include "model/config/report.h"
 #include "model/gpu/runner.h"
+#include "model/gpu/support.h"
 #include "model/reference/forward.h"
 #include "tests/golden/golden_model.h"
 
@@ -73,6 +74,26 @@ std::vector<Layer> WithOnePostNorm(std::vector<Layer> layers) {
   layers[0].parts[1].post_norm = "post_ffw_norm.weight";
   layers[0].parts[1].scale = 0.75;
   layers.back().parts[0].scale = 0.5;
+  return layers;
+}
+
+// Gates, sinks, norms of all kinds, and KV that a layer with other query heads shares.
+std::vector<Layer> LayersWithRareSettings() {
+  std::vector<Layer> layers = {{{Attending(4, 2, 16), Feeding(32)}},
+                               {{Attending(4, 2, 32, /*window=*/40), Feeding(32)}},
+                               {{Attending(6, 2, 16)}},
+                               {{Attending(2, 2, 32, /*window=*/40)}},
+                               {{Attending(2, 2, 16), Feeding(32)}}};
+  Attention& first = *layers[0].Find<Attention>();
+  first.gate = AttentionGate::kInQueries;
+  first.sinks = first.output_bias = true;
+  Attention& second = *layers[1].Find<Attention>();
+  second.qk_norm = second.qk_norm_across_heads = true;
+  second.gate = AttentionGate::kOwnMatrix;
+  Attention& third = *layers[2].Find<Attention>();
+  third.v_from_k = third.v_norm = third.sinks = true;
+  layers[3].Find<Attention>()->kv_layer = 1;
+  layers[4].Find<Attention>()->kv_layer = 2;
   return layers;
 }
 
@@ -168,8 +189,8 @@ class UnevenModel {
 };
 
 TEST(LayerShapes, TheCpuAgreesWithTheReferenceAtEveryPosition) {
-  for (const auto& layers :
-       {LayersOfTwoGroups(), LayersOfFourGroups(), WithOnePostNorm(LayersOfFourGroups())}) {
+  for (const auto& layers : {LayersOfTwoGroups(), LayersOfFourGroups(), LayersWithRareSettings(),
+                             WithOnePostNorm(LayersOfFourGroups())}) {
     UnevenModel model(layers);
     const std::vector<std::vector<double>> expected = model.ReferenceLogits();
     const std::vector<float> logits = model.CpuLogits(100, 0);
@@ -183,7 +204,8 @@ TEST(LayerShapes, TheCpuAgreesWithTheReferenceAtEveryPosition) {
 
 // Steps of 100 rows drop the rows without logits; single rows are normalized by every worker.
 TEST(LayerShapes, NoBitDependsOnTheSizeOfSteps) {
-  for (const auto& layers : {LayersOfTwoGroups(), WithOnePostNorm(LayersOfFourGroups())}) {
+  for (const auto& layers :
+       {LayersOfTwoGroups(), WithOnePostNorm(LayersOfFourGroups()), LayersWithRareSettings()}) {
     UnevenModel model(layers);
     for (const KvType type : kAllKvTypes) {
       const std::vector<float> wide = model.CpuLogits(100, kUnevenTokens - 3, {type, type});
@@ -209,6 +231,37 @@ TEST(LayerShapes, TheGpuRefusesMoreShapesOfKvThanItHas) {
   EXPECT_EQ(status.code(), StatusCode::kUnimplemented);
   EXPECT_THAT(std::string(MessageOf(status)),
               testing::HasSubstr("4 different shapes, and a GPU supports 2; use --device cpu"));
+}
+
+TEST(LayerShapes, TheGpuRefusesEachRareSetting) {
+  using Change = void (*)(Part&, Attention&);
+  const Change changes[] = {
+      [](Part&, Attention& shape) { shape.sinks = true; },
+      [](Part&, Attention& shape) { shape.output_bias = true; },
+      [](Part&, Attention& shape) { shape.rope.yarn.rounds = false; },
+      [](Part&, Attention& shape) { shape.qk_norm_across_heads = true; },
+      [](Part&, Attention& shape) { shape.v_norm = true; },
+      [](Part&, Attention& shape) { shape.v_from_k = true; },
+      [](Part&, Attention& shape) { shape.gate = AttentionGate::kOwnMatrix; },
+      [](Part&, Attention& shape) { shape.gate = AttentionGate::kInQueries; },
+      [](Part&, Attention& shape) { shape.kv_layer = 0; },
+      [](Part& part, Attention&) { part.norm = {}; },
+      [](Part& part, Attention&) { part.sum_scale = "layer_output_scale.weight"; },
+      [](Part& part, Attention&) { part.post_norm_eps = 1e-8f; }};
+  for (const Change& change : changes) {
+    Part part = Attending(2, 2, 16);
+    change(part, std::get<Attention>(part.operation));
+    EXPECT_EQ(CheckGpuSupport(part.kind(), part.Settings()).code(), StatusCode::kUnimplemented)
+        << &change - changes;
+  }
+}
+
+TEST(LayerShapes, OnlyTheLastKvOfAShapeCanBeShared) {
+  const UnevenModel model(LayersWithRareSettings());
+  ModelConfig config = model.config();
+  config.layers[4].Find<Attention>()->kv_layer = 0;
+  EXPECT_THAT(std::string(MessageOf(CheckModelConfig(model.file(), config))),
+              testing::HasSubstr("layer 4 reads the KV of layer 0, which is not the last"));
 }
 
 TEST(LayerShapes, TheLayoutAndTheCostFollowFromTheParts) {

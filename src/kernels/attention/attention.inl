@@ -15,6 +15,9 @@
 constexpr int kPanelCols = 64;   // Panel: [kPanelDepth][kPanelCols] floats, 16 KiB: a third of the
 constexpr int kPanelDepth = 64;  // first-level cache, so that it stays while rows stream past it.
 
+constexpr int kMaxDepth = kMaxHeadDim;
+static_assert(kMaxDepth >= AttentionJob::kTokens);
+
 inline int Smaller(int a, int b) { return a < b ? a : b; }
 inline int Larger(int a, int b) { return a > b ? a : b; }
 
@@ -26,7 +29,7 @@ struct Panel {
   const float* first;  // At depth `base`.
   int base;
   static constexpr int kFetchStep = 2, kFetchCols = 8;
-  static int End(int) { return AttentionJob::kTokens; }
+  static int End(int) { return kMaxDepth; }
   struct Run {
     const float* first;
     V At(int i, int c) const { return Load(first + i * kPanelCols + c * 16); }
@@ -45,7 +48,7 @@ struct KUnits {
   const uint16_t* const* unit;
   const uint16_t* const* next;  // As many units to fetch meanwhile.
   static constexpr int kFetchStep = 2, kFetchCols = 1;
-  static int End(int) { return AttentionJob::kTokens; }
+  static int End(int) { return kMaxDepth; }
   template <int kCols>
   struct Run {
     const uint16_t* unit[kCols];

@@ -322,6 +322,55 @@ TEST_F(AttentionTest, RandomShapes) {
   }
 }
 
+TEST_F(AttentionTest, HeadsOf512) { CheckShape({512, 16, 8, 3, 254, 0}, 1, 1); }
+
+// The judge is the ordinary kernel on values that are a copy of the keys.
+TEST_F(AttentionTest, LatentValuesGiveTheBitsOfACopyOfTheKeys) {
+  for (const auto& [shape, latent_dim] : {std::pair(Shape{576, 16, 20, 3, 254, 0}, 512u),
+                                          {Shape{96, 64, 1, 37, 290, 50}, 80u},
+                                          {Shape{32, 16, 64, 1, 16, 0}, 16u}}) {
+    Rng rng(1);
+    Tokens tokens(rng, shape, 1);
+    tokens.v = tokens.k;
+    const Output whole = Whole(shape, tokens, kStaleNan, 1);
+    Output expected;
+    for (size_t i = 0; i < whole.size(); ++i) {
+      if (i % shape.head_dim < latent_dim) expected.push_back(whole[i]);
+    }
+    std::fill(tokens.v.begin(), tokens.v.end(), std::numeric_limits<float>::quiet_NaN());
+    const Pages pages(tokens, shape, shape.first_position, shape.last_position(), kStaleInf, 2);
+    OwnedTile owned = TileOf(shape, tokens, pages.kv());
+    owned.tile.latent_dim = latent_dim;
+    for (const Isa isa : SupportedIsas()) {
+      SetActiveIsa(isa);
+      Output out(expected.size());
+      AttendInto(owned.tile, out.data(), size_t{shape.group} * latent_dim);
+      EXPECT_TRUE(SameBytes(out, expected)) << shape << " " << IsaName(isa);
+    }
+  }
+}
+
+TEST_F(AttentionTest, ASinkTakesItsShareOfTheSoftmax) {
+  const Shape shape{64, 16, 4, 3, 254, 0};
+  Rng rng(1);
+  const Tokens tokens(rng, shape, 1);
+  const Pages pages(tokens, shape, shape.first_position, shape.last_position(), kStaleNan, 2);
+  OwnedTile owned = TileOf(shape, tokens, pages.kv());
+  const float sinks[] = {-200, 4, 7, 200};
+  owned.tile.sinks = sinks;
+  std::vector<double> expected(tokens.q.size());
+  AttentionReference(owned.tile, expected.data());
+  Output first;
+  for (const Isa isa : SupportedIsas()) {
+    SetActiveIsa(isa);
+    Output out(expected.size());
+    AttendInto(owned.tile, out.data(), size_t{shape.group} * shape.head_dim);
+    for (size_t i = 0; i < out.size(); ++i) ASSERT_NEAR(out[i], expected[i], 1e-6) << i;
+    if (first.empty()) first = out;
+    EXPECT_TRUE(SameBytes(out, first)) << IsaName(isa);
+  }
+}
+
 TEST_F(AttentionTest, ModelShapesAcrossChunkBorders) {
   // SmolLM2 and Gemma: decode, a prefill tile over a chunk border, a window that ends at one.
   CheckShape({64, 16, 3, 1, 511, 0}, 1, 1);

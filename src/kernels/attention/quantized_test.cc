@@ -219,6 +219,8 @@ TEST_F(QuantizedAttentionTest, ModelShapes) {
     CheckShape({type, type, 64, 16, 3, 21, 500, 0}, seed++, 2);
     CheckShape({type, type, 256, 16, 4, 16, 760, 512}, seed++, 1);
     CheckShape({type, type, 64, 32, 1, 64, 0, 0}, seed++, 1);
+    CheckShape({type, type, 512, 16, 8, 3, 254, 0}, seed + 50, 1);
+    CheckShape({type, type, 272, 16, 2, 2, 40, 0}, seed + 51, 1);
   }
 }
 

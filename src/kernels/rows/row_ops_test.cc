@@ -106,6 +106,39 @@ TEST_F(RowOpsTest, RmsNormFollowsItsTwin) {
   }
 }
 
+TEST_F(RowOpsTest, AnUnweightedNormHasWeightsOfOne) {
+  Rng rng(1);
+  for (const size_t size : kSizes) {
+    const std::vector<float> x = RandomRow(rng, size, 3);
+    std::vector<float> expected(size);
+    RmsNorm(x, std::vector<float>(size, 1.0f), 1e-5f, expected);
+    EXPECT_EQ(SameOnEveryIsa("RmsNormUnweighted",
+                             [&] {
+                               std::vector<float> row = x;
+                               RmsNormUnweighted(row, 1e-5f);
+                               return row;
+                             }),
+              expected);
+  }
+}
+
+TEST_F(RowOpsTest, ASigmoidGateFollowsItsFormula) {
+  Rng rng(1);
+  for (const size_t size : kSizes) {
+    const std::vector<float> x = RandomRow(rng, size);
+    const std::vector<float> gate = RandomRow(rng, size, size % 2 == 0 ? 2 : 60);
+    const auto got = SameOnEveryIsa("SigmoidGate", [&] {
+      ShiftedRow row(x, 3);
+      SigmoidGate(row.row(), gate);
+      EXPECT_TRUE(row.GuardsIntact());
+      return row.values();
+    });
+    for (size_t c = 0; c < size; ++c) {
+      ASSERT_NEAR(got[c], x[c] / (1.0 + std::exp(-double{gate[c]})), 1e-6 * std::abs(x[c]));
+    }
+  }
+}
+
 TEST_F(RowOpsTest, RmsNormOfZerosIsZeroAndEpsCounts) {
   for (const Isa isa : SupportedIsas()) {
     SetActiveIsa(isa);

@@ -20,6 +20,9 @@ extern const Architecture kMiniMaxM2;
 extern const Architecture kGemma2;
 extern const Architecture kGemma3;
 extern const Architecture kPhi3;
+extern const Architecture kGemma4;
+extern const Architecture kMuseGlimmer;
+extern const Architecture kDeepSeek2;
 extern const Architecture kGranite;
 extern const Architecture kSmolLm3;
 extern const Architecture kMistral3;
@@ -36,10 +39,11 @@ extern const Architecture kNemotronHMoe;
 namespace {
 
 constexpr std::array kArchitectures = {
-    &kLlama,     &kQwen2,      &kQwen3,         &kGemma2,    &kGemma3,      &kPhi3,
-    &kGranite,   &kSmolLm3,    &kMistral3,      &kQwen3Vl,   &kLfm2,        &kQwen35,
-    &kQwen3Moe,  &kGraniteMoe, &kGptOss,        &kGlm4Moe,   &kMiniMaxM2,   &kQwen35Moe,
-    &kQwen3Next, &kLfm2Moe,    &kGraniteHybrid, &kNemotronH, &kNemotronHMoe};
+    &kLlama,       &kQwen2,      &kQwen3,         &kGemma2,    &kGemma3,       &kPhi3,
+    &kGranite,     &kSmolLm3,    &kMistral3,      &kQwen3Vl,   &kLfm2,         &kQwen35,
+    &kQwen3Moe,    &kGraniteMoe, &kGptOss,        &kGlm4Moe,   &kMiniMaxM2,    &kQwen35Moe,
+    &kQwen3Next,   &kLfm2Moe,    &kGraniteHybrid, &kNemotronH, &kNemotronHMoe, &kGemma4,
+    &kMuseGlimmer, &kDeepSeek2};
 
 // [layer_count] The values of a key that is one width for all layers, or a list with one for each.
 // Those in a list are at least `least`.
@@ -122,6 +126,12 @@ StatusOr<uint32_t> ReadSizeOr(const GgufFile& file, const std::string& key, uint
   return ReadSize(file, key, limit);
 }
 
+StatusOr<uint32_t> ReadSizeOrZero(const GgufFile& file, const std::string& key, uint64_t limit) {
+  KV_ASSIGN_OR_RETURN(const uint64_t value, file.GetUintOr(key, 0));
+  if (value == 0) return 0u;
+  return ReadSize(file, key, limit);
+}
+
 std::span<const Architecture* const> Architectures() { return kArchitectures; }
 
 const Architecture* FindArchitecture(std::string_view name) {
@@ -181,7 +191,8 @@ StatusOr<CommonConfig> ReadCommonConfig(const GgufFile& file, std::string_view a
   const uint32_t head_dim = attention.head_dim;
   KV_ASSIGN_OR_RETURN(const uint32_t value_dim,
                       ReadSizeOr(file, key("attention.value_length"), kMaxWidth, head_dim));
-  if (value_dim != head_dim) {
+  const GgufEntry* rank = file.FindEntry(key("attention.kv_lora_rank"));  // Latent attention.
+  if (value_dim != head_dim && (rank == nullptr || rank->AsUint() != value_dim)) {
     return Unsupported(
         *file.FindEntry(key("attention.value_length")),
         fmt::format("a value length of {} beside a key length of {}", value_dim, head_dim));

@@ -88,6 +88,8 @@ StatusOr<std::vector<bool>> ReadWindowPattern(const GgufFile& file, const ModelC
 StatusOr<uint32_t> ReadSize(const GgufFile& file, const std::string& key, uint64_t limit);
 StatusOr<uint32_t> ReadSizeOr(const GgufFile& file, const std::string& key, uint64_t limit,
                               uint32_t fallback);
+// The same for a key whose absence or 0 means "none".
+StatusOr<uint32_t> ReadSizeOrZero(const GgufFile& file, const std::string& key, uint64_t limit);
 // A float key that must be positive and finite; `fallback` when absent.
 StatusOr<double> ReadPositiveOr(const GgufFile& file, const std::string& key, double fallback);
 

@@ -146,10 +146,28 @@ bool BelongsToDraftLayer(std::string_view tensor, const ModelConfig& config) {
   return false;
 }
 
+// Some released files hold tensors that their models do not use: those for K and V in layers that share
+// KV, and latent attention's matrix of expansion both whole and in halves.
+std::vector<std::string> SpareTensors(const ModelConfig& config) {
+  std::vector<std::string> names;
+  for (uint32_t i = 0; i < config.layer_count(); ++i) {
+    const Attention* shape = config.layers[i].Find<Attention>();
+    if (shape == nullptr) continue;
+    if (shape->is_latent()) names.push_back(LayerTensorName(i, "attn_kv_b.weight"));
+    if (!shape->kv_layer.has_value()) continue;
+    for (const Attention::Role role : {Attention::kK, Attention::kV, Attention::kKNorm}) {
+      names.push_back(LayerTensorName(i, Attention::kTensorNames[role].name));
+    }
+  }
+  return names;
+}
+
 // Refuses tensors that would have to be applied but are not expected: any tensor of a layer, and
 // biases or RoPE divisors anywhere.
 Status RefuseOtherTensors(const GgufFile& file, const ModelConfig& config) {
-  const std::vector<std::string> expected = UsedNames(config);
+  std::vector<std::string> expected = UsedNames(config);
+  for (std::string& name : SpareTensors(config)) expected.push_back(std::move(name));
+  std::sort(expected.begin(), expected.end());
   for (const GgufTensor& tensor : file.tensors()) {
     const std::string_view name = tensor.name;
     const bool is_bias = name.ends_with(".bias");

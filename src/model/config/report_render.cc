@@ -104,6 +104,10 @@ class Phrases {
   std::map<std::string_view, std::vector<Text>> texts_;
 };
 
+bool SupportsKvType(const ModelConfig& config, KvType type) {
+  return type == KvType::kF16 || !config.Largest<Attention>(&Attention::is_latent);
+}
+
 void AddConfig(const ModelConfig& config, Lines& lines) {
   Phrases phrases(config);
   if (config.logit_scale != 1.0)
@@ -148,6 +152,10 @@ void AddConfig(const ModelConfig& config, Lines& lines) {
     lines.Add("full layers", full_layers);
   }
   for (const KvType type : kAllKvTypes) {
+    if (!SupportsKvType(config, type)) {
+      lines.Add(fmt::format("KV {}", KvTypeName(type)), "not with latent attention");
+      continue;
+    }
     const uint64_t window_bytes = WindowKvBytesPerToken(config, type);
     std::string text = fmt::format("{} bytes a token", Grouped(KvBytesPerToken(config, type)));
     if (window_bytes > 0) {
@@ -295,7 +303,8 @@ Json ConfigJson(const ModelConfig& config) {
 Json KvJson(const ModelConfig& config, uint64_t (*bytes)(const ModelConfig&, KvType)) {
   Json json = Json::object();
   for (const KvType type : kAllKvTypes) {
-    json[std::string(KvTypeName(type))] = bytes(config, type);
+    json[std::string(KvTypeName(type))] =
+        SupportsKvType(config, type) ? Json(bytes(config, type)) : Json(nullptr);
   }
   return json;
 }

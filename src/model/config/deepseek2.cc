@@ -1,0 +1,88 @@
+// DeepSeek V3, GLM-4.7 Flash and Kimi K2: latent attention, and experts after the first layers. Files
+// describe the compressed form as one KV head, and the expanded heads in keys that end with "_mla".
+// Source: DeepSeek-V3 technical report, arXiv:2412.19437.
+#include <cmath>
+
+#include "model/config/architecture.h"
+#include "model/config/expert_keys.h"
+#include "model/config/rope_scaling.h"
+
+namespace kvasir {
+namespace {
+
+Status ReadLatentShape(const GgufFile& file, Attention& attention) {
+  LatentShape& latent = attention.latent;
+  KV_ASSIGN_OR_RETURN(latent.kv_rank,
+                      ReadSize(file, "deepseek2.attention.kv_lora_rank", kMaxWidth));
+  KV_ASSIGN_OR_RETURN(latent.q_rank,
+                      ReadSizeOrZero(file, "deepseek2.attention.q_lora_rank", kMaxWidth));
+  KV_ASSIGN_OR_RETURN(latent.value_dim,
+                      ReadSize(file, "deepseek2.attention.value_length_mla", kMaxWidth));
+  KV_ASSIGN_OR_RETURN(const uint32_t key_length,
+                      ReadSize(file, "deepseek2.attention.key_length_mla", kMaxWidth));
+  if (key_length <= attention.rope.dim) {
+    return InvalidArgument("latent attention with RoPE on {} of {} dimensions of a key",
+                           attention.rope.dim, key_length);
+  }
+  latent.key_dim = key_length - attention.rope.dim;
+  attention.scale = 1.0 / std::sqrt(static_cast<double>(key_length));
+  return OkStatus();
+}
+
+// With YaRN's multiplier, all of a score grows, not only the share of the channels that turn.
+Status ReadLatentRope(const GgufFile& file, Attention& attention) {
+  RopeConfig& rope = attention.rope;
+  rope.pairing = RopePairing::kInterleaved;
+  KV_RETURN_IF_ERROR(ReadRopeScaling(file, "deepseek2", rope, /*log_multiplier=*/true));
+  KV_ASSIGN_OR_RETURN(const double multiplier,
+                      file.GetFloatOr("deepseek2.rope.scaling.yarn_log_multiplier", 0.0));
+  if (multiplier == 0.0) return OkStatus();
+  // long double: x87 arithmetic, the same on every x86 CPU.
+  const long double growth = 1.0L + multiplier * std::log(static_cast<long double>(rope.factor));
+  attention.scale *= static_cast<double>(growth * growth);
+  KV_ASSIGN_OR_RETURN(rope.magnitude,
+                      ReadPositiveOr(file, "deepseek2.rope.scaling.yarn_attn_factor", 1.0));
+  KV_ASSIGN_OR_RETURN(const double factor,
+                      ReadPositiveOr(file, "deepseek2.rope.scaling.attn_factor", 1.0));
+  rope.magnitude *= factor;
+  return OkStatus();
+}
+
+StatusOr<ModelConfig> ReadDeepSeek2(const GgufFile& file, uint32_t) {
+  KV_RETURN_IF_ERROR(RefuseUnsupportedFeatures(
+      file, "deepseek2", {"expert_count", "attention.kv_lora_rank", "nextn_predict_layers"}));
+  if (file.FindEntry("deepseek2.attention.key_length_mla") == nullptr) {
+    return Unimplemented(
+        "metadata key 'deepseek2.attention.key_length_mla' is missing: this file has an older form "
+        "of "
+        "latent attention; use a newer conversion, or the model's folder");
+  }
+  KV_ASSIGN_OR_RETURN(CommonConfig common,
+                      ReadCommonConfig(file, "deepseek2", /*partial_rope=*/true));
+  KV_RETURN_IF_ERROR(ReadLatentShape(file, common.attention));
+  KV_RETURN_IF_ERROR(ReadLatentRope(file, common.attention));
+  KV_RETURN_IF_ERROR(RefuseWindow(file, common.model));
+  ModelConfig config = common.Stacked();
+  KV_ASSIGN_OR_RETURN(const uint64_t expert_count, file.GetUintOr("deepseek2.expert_count", 0));
+  if (expert_count == 0) return config;
+  Experts defaults;
+  defaults.routing.normalizes = false;
+  // The first files of GLM-4.7 Flash name no function. Only models with sigmoids have this bias.
+  const std::string_view bias = Experts::kTensorNames[Experts::kChoiceBias].name;
+  if (file.FindTensor(LayerTensorName(config.layer_count() - 1, bias)) != nullptr) {
+    defaults.routing.scoring = ExpertScoring::kSigmoid;
+  }
+  KV_ASSIGN_OR_RETURN(const Experts experts, ReadExperts(file, "deepseek2", defaults));
+  if (experts.routing.scoring == ExpertScoring::kSoftmax && experts.routing.group_count > 1) {
+    return Unimplemented(
+        "architecture 'deepseek2' with groups of experts and a softmax (DeepSeek V2)");
+  }
+  KV_RETURN_IF_ERROR(UseExperts(file, experts, config));
+  return config;
+}
+
+}  // namespace
+
+extern const Architecture kDeepSeek2 = {.name = "deepseek2", .read_config = ReadDeepSeek2};
+
+}  // namespace kvasir

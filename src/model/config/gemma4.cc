@@ -1,0 +1,119 @@
+// Gemma 4, text part, in all its forms. As Gemma 3, with these differences: layers with full attention
+// have wider heads, and may take v from the matrix of k; v is normalized; scores are not scaled; and
+// each layer scales its sum. In E2B and E4B the last layers read the KV of earlier ones, and every
+// layer has an embedding of its own. 26B-A4B has experts beside its feed-forward networks.
+//
+// Only a share of the pairs in a wide head turns. Files give the other pairs a divisor of 1e30.
+#include <cmath>
+
+#include "model/config/architecture.h"
+#include "model/config/expert_keys.h"
+#include "model/config/rope_scaling.h"
+
+namespace kvasir {
+namespace {
+
+constexpr uint32_t kGemma4Pattern = 6;  // Every sixth layer sees everything.
+
+Status ReadGemma4Windows(const GgufFile& file, ModelConfig& config) {
+  KV_ASSIGN_OR_RETURN(const uint32_t window, ReadLayerWindow(file, config, 0));
+  KV_ASSIGN_OR_RETURN(const std::vector<bool> windowed,
+                      ReadWindowPattern(file, config, kGemma4Pattern));
+  KV_ASSIGN_OR_RETURN(const uint32_t dim,
+                      ReadSize(file, "gemma4.attention.key_length_swa", kMaxWidth));
+  for (const char* key : {"gemma4.attention.value_length_swa", "gemma4.rope.dimension_count_swa"}) {
+    KV_ASSIGN_OR_RETURN(const uint32_t other, ReadSizeOr(file, key, kMaxWidth, dim));
+    if (other == dim) continue;
+    return Unimplemented(
+        "metadata key '{}': {} beside a key length of {} is not supported (at offset {})", key,
+        other, dim, file.FindEntry(key)->offset);
+  }
+  KV_ASSIGN_OR_RETURN(const double base,
+                      ReadPositiveOr(file, "gemma4.rope.freq_base_swa", 10000.0));
+  for (uint32_t i = 0; i < config.layer_count(); ++i) {
+    if (!windowed[i]) continue;
+    Attention& local = *config.layers[i].Find<Attention>();
+    local.window = window;
+    local.head_dim = dim;
+    local.rope = {};
+    local.rope.dim = dim;
+    local.rope.pairing = RopePairing::kHalves;
+    local.rope.base = base;
+  }
+  return OkStatus();
+}
+
+// Each of the last `shared_kv_layers` layers reads the KV of the last other layer of its kind.
+Status ReadGemma4KvSources(const GgufFile& file, ModelConfig& config) {
+  constexpr std::string_view kKey = "gemma4.attention.shared_kv_layers";
+  KV_ASSIGN_OR_RETURN(const uint64_t sharing, file.GetUintOr(kKey, 0));
+  std::optional<uint32_t> last_keeping[2];  // Without and with a window.
+  for (uint32_t i = 0; i < config.layer_count(); ++i) {
+    Attention& attention = *config.layers[i].Find<Attention>();
+    std::optional<uint32_t>& last = last_keeping[attention.window == 0 ? 0 : 1];
+    if (config.layer_count() - i > sharing) {
+      const std::string v = LayerTensorName(i, Attention::kTensorNames[Attention::kV].name);
+      attention.v_from_k = attention.window == 0 && file.FindTensor(v) == nullptr;
+      last = i;
+    } else if (last.has_value()) {
+      attention.kv_layer = last;
+    } else {
+      return Unimplemented(
+          "metadata key '{}': layer {} would read KV that no layer of this file keeps, as in a "
+          "model "
+          "for drafts (at offset {})",
+          kKey, i, file.FindEntry(kKey)->offset);
+    }
+  }
+  return OkStatus();
+}
+
+Status ReadGemma4Experts(const GgufFile& file, ModelConfig& config) {
+  KV_ASSIGN_OR_RETURN(const uint64_t count, file.GetUintOr("gemma4.expert_count", 0));
+  if (count == 0) return OkStatus();
+  KV_ASSIGN_OR_RETURN(Experts experts, ReadExperts(file, "gemma4"));
+  experts.activation = Activation::kGeluTanh;
+  experts.beside_dense = true;
+  for (Layer& layer : config.layers) {
+    experts.shared_width = layer.Find<FeedForward>()->width;
+    layer.parts.back().operation = experts;
+  }
+  return OkStatus();
+}
+
+StatusOr<ModelConfig> ReadGemma4(const GgufFile& file, uint32_t) {
+  KV_RETURN_IF_ERROR(RefuseUnsupportedFeatures(
+      file, "gemma4",
+      {"final_logit_softcapping", "expert_count", "attention.key_length_swa",
+       "attention.value_length_swa", "rope.dimension_count_swa", "attention.shared_kv_layers",
+       "embedding_length_per_layer_input"}));
+  KV_ASSIGN_OR_RETURN(CommonConfig common, ReadCommonConfig(file, "gemma4"));
+  common.attention.rope.pairing = RopePairing::kHalves;
+  common.attention.qk_norm = true;
+  common.attention.v_norm = true;
+  common.attention.scale = 1.0;
+  common.feed_forward.activation = Activation::kGeluTanh;
+  common.post_norms = true;
+  common.model.embedding_scale = std::sqrt(static_cast<double>(common.model.d_model));
+  KV_ASSIGN_OR_RETURN(common.model.logit_cap,
+                      file.GetFloatOr("gemma4.final_logit_softcapping", 0.0));
+  KV_RETURN_IF_ERROR(ReadRopeScaling(file, "gemma4", common.attention.rope));
+  ModelConfig config = common.Stacked();
+  KV_RETURN_IF_ERROR(ReadGemma4Windows(file, config));
+  KV_RETURN_IF_ERROR(ReadGemma4KvSources(file, config));
+  KV_RETURN_IF_ERROR(ReadGemma4Experts(file, config));
+  KV_ASSIGN_OR_RETURN(const uint32_t own_width,
+                      ReadSizeOrZero(file, "gemma4.embedding_length_per_layer_input", kMaxWidth));
+  for (Layer& layer : config.layers) {
+    if (own_width != 0) layer.parts.push_back({"", LayerEmbedding{own_width}, "post_norm.weight"});
+    layer.parts.back().sum_scale = "layer_output_scale.weight";
+  }
+  return config;
+}
+
+}  // namespace
+
+extern const Architecture kGemma4 = {
+    .name = "gemma4", .read_config = ReadGemma4, .rope_tensors = kRopeDivisorsTensor};
+
+}  // namespace kvasir
