@@ -51,10 +51,9 @@ class HybridRun {
   // Whether the logits from `row` on are those of the text's positions [start, end).
   bool Repeats(uint32_t row, uint32_t start, uint32_t end) const {
     for (uint32_t p = start; p < end; ++p) {
-      if (std::memcmp(runner_->logits(row + p - start).data(), &logits_[size_t{p} * kHybridVocab],
-                      kHybridVocab * sizeof(float)) != 0) {
+      const auto bits = std::as_bytes(runner_->logits(row + p - start));
+      if (std::memcmp(bits.data(), &logits_[size_t{p} * kHybridVocab], bits.size()) != 0)
         return false;
-      }
     }
     return true;
   }
