@@ -10,6 +10,7 @@
 #include "cli/option_values.h"
 #include "cli/output.h"
 #include "cli/text_input.h"
+#include "cluster/dns_members.h"
 #include "cluster/membership.h"
 #include "io/home_path.h"
 #include "store/memory_store.h"
@@ -147,7 +148,8 @@ void StoreFlags::Register(Options& options) {
       .Add("--kv-remote", &remote,
            "Share KV with other servers through storage nodes (kvasir store): node://HOST:PORT, or "
            "etcd://HOST for those of a cluster; or through Redis or Valkey: redis://HOST or "
-           "redis-cluster://HOST. Several addresses share the load")
+           "redis-cluster://HOST. Several addresses share the load, as do all stores behind "
+           "dns+node://NAME:PORT or dnssrv+node://NAME")
       .Type("URL[,URL...]")
       .Group(group);
   options
@@ -244,16 +246,28 @@ Status StoreFlags::OpenDisk(const BlockCodec& codec, bool evict_by_uses,
   return OkStatus();
 }
 
-// Finds the storage nodes through etcd, and follows them as they come and go.
-Status StoreFlags::OpenCluster(const BlockCodec& codec, OpenedStores* opened) const {
+StatusOr<std::unique_ptr<MapSource>> StoreFlags::OpenMapSource() const {
   Membership::Options options;
-  KV_ASSIGN_OR_RETURN(options.etcd, etcd.Access(*remote, "--kv-remote"));
   if (placement.has_value()) options.wishes.partitioner = PartitionerFromName(*placement);
   options.wishes.copies = copies;
+  if (WithoutDnsPrefix(*remote).has_value()) {
+    StatusOr<std::unique_ptr<MapSource>> members =
+        DnsMembers::Open(*remote, options.wishes, LogLine);
+    if (!members.ok()) return WithPrefix(members.status(), "--kv-remote");
+    return members;
+  }
+  KV_ASSIGN_OR_RETURN(options.etcd, etcd.Access(*remote, "--kv-remote"));
   options.log = LogLine;
   options.may_be_down = true;
   StatusOr<std::unique_ptr<Membership>> membership = Membership::Open(std::move(options));
   if (!membership.ok()) return WithPrefix(membership.status(), "--kv-remote");
+  return std::unique_ptr<MapSource>(*std::move(membership));
+}
+
+// Finds the stores through etcd or DNS, and follows them as they come and go.
+Status StoreFlags::OpenCluster(const BlockCodec& codec, OpenedStores* opened) const {
+  StatusOr<std::unique_ptr<MapSource>> membership = OpenMapSource();
+  if (!membership.ok()) return membership.status();
   auto spread =
       std::make_unique<SpreadStore>(SpreadStore::Options{replication == kMultiPrimary}, StoreMap(),
                                     std::vector<SpreadStore::Member>(), *opened->clock);
@@ -273,7 +287,9 @@ StatusOr<RemoteStoreOptions> StoreFlags::RemoteOptions(const OpenedStores& opene
 }
 
 Status StoreFlags::OpenRemote(const BlockCodec& codec, OpenedStores* opened) const {
-  if (remote->starts_with("etcd")) return OpenCluster(codec, opened);
+  if (remote->starts_with("etcd") || WithoutDnsPrefix(*remote).has_value()) {
+    return OpenCluster(codec, opened);
+  }
   std::vector<SpreadStore::Member> members;
   const std::vector<std::string> urls = SplitUrls(*remote);
   KV_ASSIGN_OR_RETURN(RemoteStoreOptions options, RemoteOptions(*opened));

@@ -67,6 +67,7 @@ struct StoreFlags {
   Status OpenDisk(const BlockCodec& codec, bool evict_by_uses, OpenedStores* opened) const;
   StatusOr<RemoteStoreOptions> RemoteOptions(const OpenedStores& opened) const;
   Status OpenRemote(const BlockCodec& codec, OpenedStores* opened) const;
+  StatusOr<std::unique_ptr<MapSource>> OpenMapSource() const;
   Status OpenCluster(const BlockCodec& codec, OpenedStores* opened) const;
 };
 

@@ -14,7 +14,7 @@ constexpr TimeUs kFirstMapLimit = 2'000'000;
 
 }  // namespace
 
-ClusterStores::ClusterStores(std::unique_ptr<Membership> membership, SpreadStore& spread,
+ClusterStores::ClusterStores(std::unique_ptr<MapSource> membership, SpreadStore& spread,
                              const BlockCodec& codec, RemoteStoreOptions common)
     : membership_(std::move(membership)),
       spread_(spread),
@@ -43,7 +43,8 @@ void ClusterStores::Adopt(StoreMap map) {
   const auto cannot_be_used = [&](const StoreMap::Node& node) {
     if (connected_.contains(node.address)) return false;
     RemoteStoreOptions options = common_;
-    options.url = WithoutLogin(node.address);  // A login never comes from etcd.
+    // A login never comes from the map.
+    options.url = membership_->UrlOf(WithoutLogin(node.address));
     options.discovered = true;
     StatusOr<std::unique_ptr<BlockStore>> store = OpenRemoteStore(options, codec_);
     if (!store.ok()) {

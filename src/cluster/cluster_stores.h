@@ -11,7 +11,7 @@
 #include <string>
 #include <thread>
 
-#include "cluster/membership.h"
+#include "cluster/map_source.h"
 #include "store/block_codec.h"
 #include "store/remote_store.h"
 #include "store/spread_store.h"
@@ -22,14 +22,14 @@ class ClusterStores {
  public:
   // `spread` has no stores yet, and must outlive this object. If there is a map, it is in force when
   // the constructor returns. Each node is opened with `common` and its own URL.
-  ClusterStores(std::unique_ptr<Membership> membership, SpreadStore& spread,
-                const BlockCodec& codec, RemoteStoreOptions common);
+  ClusterStores(std::unique_ptr<MapSource> membership, SpreadStore& spread, const BlockCodec& codec,
+                RemoteStoreOptions common);
   ~ClusterStores();
 
  private:
   void Adopt(StoreMap map);
 
-  const std::unique_ptr<Membership> membership_;
+  const std::unique_ptr<MapSource> membership_;
   SpreadStore& spread_;
   const BlockCodec codec_;
   const RemoteStoreOptions common_;

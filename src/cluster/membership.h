@@ -35,11 +35,12 @@
 #include "cluster/etcd_client.h"
 #include "cluster/etcd_mirror.h"
 #include "cluster/map_agreement.h"
+#include "cluster/map_source.h"
 #include "store/placement.h"
 
 namespace kvasir {
 
-class Membership {
+class Membership final : public MapSource {
  public:
   struct Options {
     EtcdAccess etcd;
@@ -55,13 +56,10 @@ class Membership {
   // refused the login.
   static StatusOr<std::unique_ptr<Membership>> Open(Options options);
   // A storage node leaves the map.
-  ~Membership();
+  ~Membership() override;
 
-  // Waits for a map that is newer than `known_epoch` (0: any), and returns it. Returns nothing when
-  // `deadline` has passed or after StopWaiting.
-  std::optional<StoreMap> WaitForMap(uint64_t known_epoch, TimeUs deadline);
-  // Ends WaitForMap, also when it is called later.
-  void StopWaiting();
+  std::optional<StoreMap> WaitForMap(uint64_t known_epoch, TimeUs deadline) override;
+  void StopWaiting() override;
 
   // The node leaves the map, but keeps running. REQUIRES: Options::node.
   void SetDraining();

@@ -1,2 +1,2 @@
 find_package(ZLIB REQUIRED)
-kvasir_module(io DEPS base LIBS CURL::libcurl OpenSSL::Crypto ZLIB::ZLIB)
+kvasir_module(io DEPS base LIBS CURL::libcurl OpenSSL::Crypto ZLIB::ZLIB resolv)
