@@ -1,12 +1,14 @@
 // kvasir route: passes requests on to several engines.
 //
-// Threads: the main thread waits for signals and reads the list of engines. The HTTP server has another one.
+// Threads: the main thread waits for signals and reads the list of engines. The HTTP server has another one,
+// and so has each DNS name.
 #include <sys/resource.h>
 
 #include <algorithm>
 #include <chrono>
 #include <cstdio>
 #include <filesystem>
+#include <map>
 #include <memory>
 #include <optional>
 #include <string>
@@ -24,6 +26,7 @@
 #include "cli/text_input.h"
 #include "cluster/engine_list.h"
 #include "http/server.h"
+#include "io/dns_watch.h"
 #include "route/door.h"
 
 namespace kvasir {
@@ -45,7 +48,10 @@ class RouteCommand : public Command {
   }
 
   void Register(Options& options) override {
-    options.Add("URL,--engine", &urls_, "Servers, such as http://127.0.0.1:8081")
+    options
+        .Add("URL,--engine", &urls_,
+             "Servers, such as http://127.0.0.1:8081, or all behind a DNS name: "
+             "dns+http://NAME:PORT or dnssrv+http://NAME")
         .Type("URL")
         .ManyValues();
     options
@@ -60,7 +66,8 @@ class RouteCommand : public Command {
         .ShowDefault();
     options
         .Add("--policy", &policy_,
-             "How a server is chosen: by estimated time to the first token, or, for comparison, "
+             "How a server is chosen: by the estimated time that the request costs, or, for "
+             "comparison, "
              "hash, longest-prefix, least-busy, two-choices, random or round-robin")
         .Type("NAME")
         .Check(PolicyProblem)
@@ -70,6 +77,12 @@ class RouteCommand : public Command {
              "Refuse a request (429) if its first token would take longer than this; 0: no limit")
         .Type("SECONDS")
         .Range(0, 86'400)
+        .ShowDefault();
+    options
+        .Add("--hang-timeout", &hang_timeout_s_,
+             "How long a server may be silent before its streams end with an error")
+        .Type("SECONDS")
+        .Range(1, 86'400)
         .ShowDefault();
     options
         .Add("--max-connections", &max_connections_,
@@ -97,7 +110,7 @@ class RouteCommand : public Command {
     }
     (void)FileChanged();  // Only later changes count.
     KV_ASSIGN_OR_RETURN(std::vector<EngineAddress> engines, ReadEngines());
-    if (engines.empty() && announced == nullptr) {
+    if (engines.empty() && announced == nullptr && names_.empty()) {
       return InvalidArgument(
           "no servers are given; add their URLs, a file with --engines, or --etcd");
     }
@@ -117,17 +130,24 @@ class RouteCommand : public Command {
     std::fflush(stdout);
     while (!SignalWithin(kRouteTurn)) {
       door.OnTime();
-      if (FileChanged() || ListChanged(announced.get())) RereadEngines(&door);
+      if (FileChanged() || ListChanged(announced.get()) || NamesChanged()) RereadEngines(&door);
     }
     Drain(*server, &door);
     return kExitOk;
   }
 
  private:
+  struct Name {
+    std::shared_ptr<DnsWatch> watch;
+    DnsWatch::Urls urls;  // As last seen.
+  };
+  using Names = std::map<std::string, Name>;  // By URL.
+
   RouteDoor::Options DoorOptions() const {
     RouteDoor::Options options;
     options.chooser.policy = *RoutePolicyFromName(policy_);
     options.first_token_limit_us = static_cast<TimeUs>(first_token_limit_s_ * 1e6);
+    options.hang_timeout = std::chrono::milliseconds(static_cast<int64_t>(hang_timeout_s_ * 1000));
     options.version = KVASIR_VERSION;
     options.log = [](std::string_view line) { LogLine(line); };
     return options;
@@ -162,11 +182,34 @@ class RouteCommand : public Command {
     return options;
   }
 
-  StatusOr<std::vector<EngineAddress>> ReadEngines() const {
-    std::vector<EngineAddress> engines;
-    for (const std::string& text : urls_) {
-      KV_ASSIGN_OR_RETURN(engines.emplace_back(), ParseEngineAddress(text));
+  // Adds the server of a line, or all that its DNS name stands for. `names` gets that name.
+  Status AddEngines(std::string_view line, Names* names,
+                    std::vector<EngineAddress>* engines) const {
+    const std::optional<std::string_view> plain = WithoutDnsPrefix(line);
+    KV_ASSIGN_OR_RETURN(const EngineAddress engine, ParseEngineAddress(plain.value_or(line)));
+    if (!plain.has_value()) {
+      engines->push_back(engine);
+      return OkStatus();
     }
+    const std::string url(line.substr(0, line.find_first_of(" \t")));
+    Name& name = (*names)[url];
+    if (const auto known = names_.find(url); known != names_.end()) name = known->second;
+    if (name.watch == nullptr) {
+      KV_ASSIGN_OR_RETURN(
+          name.watch, DnsWatch::Open(url, {.keeps_host_names = engine.url.tls, .log = LogLine}));
+    }
+    name.urls = name.watch->urls();
+    for (const std::string& found : name.urls) {
+      KV_ASSIGN_OR_RETURN(engines->emplace_back(), ParseEngineAddress(found));
+      engines->back().key = engine.key;
+    }
+    return OkStatus();
+  }
+
+  StatusOr<std::vector<EngineAddress>> ReadEngines() {
+    std::vector<EngineAddress> engines;
+    Names names;
+    for (const std::string& text : urls_) KV_RETURN_IF_ERROR(AddEngines(text, &names, &engines));
     for (const std::string& text : announced_) {
       StatusOr<EngineAddress> engine = ParseEngineAddress(text);
       if (engine.ok()) {
@@ -175,15 +218,15 @@ class RouteCommand : public Command {
         LogLine(fmt::format("etcd has a wrong server: {}", MessageOf(engine.status())));
       }
     }
-    if (!engines_file_.has_value()) return engines;
-    KV_ASSIGN_OR_RETURN(const std::vector<std::string> lines, ReadLines(*engines_file_));
-    for (size_t i = 0; i < lines.size(); ++i) {
-      StatusOr<EngineAddress> engine = ParseEngineAddress(lines[i]);
-      if (!engine.ok()) {
-        return WithPrefix(engine.status(), fmt::format("{}: server {}", *engines_file_, i + 1));
-      }
-      engines.push_back(*std::move(engine));
+    std::vector<std::string> lines;
+    if (engines_file_.has_value()) {
+      KV_ASSIGN_OR_RETURN(lines, ReadLines(*engines_file_));
     }
+    for (size_t i = 0; i < lines.size(); ++i) {
+      KV_RETURN_IF_ERROR(WithPrefix(AddEngines(lines[i], &names, &engines),
+                                    fmt::format("{}: server {}", *engines_file_, i + 1)));
+    }
+    names_ = std::move(names);
     return engines;
   }
 
@@ -201,8 +244,17 @@ class RouteCommand : public Command {
     return urls != std::exchange(announced_, urls);
   }
 
+  bool NamesChanged() {
+    bool changed = false;
+    for (auto& [url, name] : names_) {
+      const DnsWatch::Urls urls = name.watch->urls();
+      changed |= urls != std::exchange(name.urls, urls);
+    }
+    return changed;
+  }
+
   // A file that is wrong, missing or empty for a moment changes nothing.
-  void RereadEngines(RouteDoor* door) const {
+  void RereadEngines(RouteDoor* door) {
     StatusOr<std::vector<EngineAddress>> engines = ReadEngines();
     if (engines.ok() && engines->empty()) engines = InvalidArgument("it would be empty");
     if (!engines.ok()) {
@@ -238,10 +290,12 @@ class RouteCommand : public Command {
   KeyFlags keys_;
   EtcdFlags etcd_;
   std::vector<std::string> announced_;  // Addresses of the servers that etcd knows.
+  Names names_;
   std::string host_ = "127.0.0.1";
   uint32_t port_ = 8080;
   std::string policy_ = "time";
   float first_token_limit_s_ = 0.0f;
+  float hang_timeout_s_ = 30.0f;
   std::optional<uint32_t> max_connections_;
   float drain_timeout_s_ = 30.0f;
 };

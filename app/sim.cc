@@ -88,6 +88,25 @@ class SimCommand : public Command {
         .Type("LIST")
         .Check(CountsProblem)
         .ShowDefault();
+    options.Add("--slow-engine", &slowdown_, "The first engine takes X times as long as the others")
+        .Type("X")
+        .Range(1, 1000)
+        .ShowDefault();
+    options
+        .Add("--clients", &client_count_,
+             "Ignore the times of the trace: N clients each send their next request when they have "
+             "an answer; 0: use the times")
+        .Type("N")
+        .Range(0, 1'000'000)
+        .ShowDefault();
+    options
+        .Add("--home-tokens", &home_tokens_,
+             "A conversation is recognised by its first N tokens; 0: by the first block after a "
+             "system prompt")
+        .Type("N")
+        .Range(0, 1'000'000)
+        .ShowDefault();
+    options.AddFlag("--no-stream", &no_stream_, "Routers see only whole replies");
     options
         .Add("--router-count", &router_counts_, "Number of routers, which do not know each other")
         .Type("LIST")
@@ -177,6 +196,10 @@ class SimCommand : public Command {
     SimVariant common;
     SimOptions& options = common.options;
     options.costs = costs;
+    options.first_engine_slowdown = slowdown_;
+    options.client_count = client_count_;
+    options.home_tokens = home_tokens_;
+    options.stream = !no_stream_;
     options.block_tokens = block_tokens_;
     options.trace_block_tokens = trace_block_;
     options.scheduler.max_batch = max_batch_;
@@ -336,6 +359,10 @@ class SimCommand : public Command {
   std::string trace_;
   std::string engine_ = "8xa100:llama-70b";
   std::string engine_counts_ = "1";
+  float slowdown_ = 1;
+  uint32_t client_count_ = 0;
+  uint32_t home_tokens_ = 0;
+  bool no_stream_ = false;
   std::string router_counts_ = "1";
   std::string kv_tokens_ = "3000000";
   std::string disk_tokens_ = "0";

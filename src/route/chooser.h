@@ -1,9 +1,15 @@
 // EngineChooser: which engine gets a request.
 //
-// The default policy, kTime, takes the engine with the lowest estimated time to the first token:
-// the time that its pending prompts need, plus the time for the part of this prompt that it does not
-// have cached. Engines whose times are nearly equal count as equal. Among them, the policy prefers
-// the home of the conversation, then the engine with the fewest requests in flight.
+// The default policy, kTime, takes the engine where the request costs least time, for itself and for
+// the other requests. The cost is the sum of
+// - the time that the engine's pending prompts need,
+// - the time to read the part of the prompt that no engine has,
+// - the time by which this answer and the others there slow each other down,
+// - and the time to read again what only other engines have. This work is wasted, and delays the other
+//   requests, so it counts once more for each request that an engine has on average. It counts less if
+//   a shared store has the KV, and for a hot prefix, whose copy also serves later requests.
+// Engines whose costs are nearly equal count as equal. Among them, the policy prefers one that has the
+// prompt cached, then the home of the conversation, then the one with the fewest requests.
 //
 // Several routers need not talk to each other, because a hash gives each conversation a home: an engine
 // that is the same in every router. The home may also have text that other routers have sent. The replies
@@ -32,7 +38,7 @@
 namespace kvasir {
 
 enum class RoutePolicy : uint8_t {
-  kTime,            // The lowest estimated time to the first token.
+  kTime,            // The lowest estimated cost in time.
   kRoundRobin,      // One after the other.
   kLeastBusy,       // The fewest requests in flight.
   kConsistentHash,  // The home of the conversation.
@@ -64,12 +70,13 @@ class EngineChooser {
 
   struct Choice {
     uint32_t engine = 0;
-    uint64_t cached = 0;  // How much of the prompt it should have cached.
+    uint64_t cached = 0;     // How much of the prompt it should have cached.
+    uint64_t elsewhere = 0;  // How much more another engine should have.
     // The engine is the home of the conversation, and this router has sent at least as much of the
     // prompt to another engine.
     bool as_home = false;
     TimeUs first_token_us = 0;  // The lowest estimated time to the first token of all engines.
-    bool measured = false;      // That estimate rests on a measured speed.
+    bool measured = false;      // That estimate rests on measured first tokens.
   };
   // REQUIRES: `engines` is not empty, and all of them were added.
   Choice Choose(const RoutePrompt& prompt, std::span<const uint32_t> engines, TimeUs now);
@@ -78,13 +85,18 @@ class EngineChooser {
   struct Call {
     uint32_t engine = 0;
     uint64_t number = 0;
-    uint64_t size = 0;      // The size of the prompt.
-    uint64_t uncached = 0;  // The part that the engine probably has to compute.
+    uint64_t size = 0;       // The size of the prompt.
+    uint64_t uncached = 0;   // The part that the engine probably has to compute.
+    uint64_t cached = 0;     // As in Choice.
+    uint64_t elsewhere = 0;  // Likewise.
     uint32_t chunk_size = 1;
     bool as_home = false;  // Choice::as_home
     TimeUs sent_at = 0;
-    TimeUs busy_us = 0;          // How long the engine worked on this prompt; 0: not known.
-    uint64_t age = 0;            // How much the engine had read before this request.
+    TimeUs answered_at = 0;
+    double shared_us = 0;  // EngineEstimate::SharedUs when it was sent.
+    TimeUs busy_us = 0;    // How long the engine worked on this prompt; 0: not known.
+    uint64_t age = 0;      // How much the engine had read before this request.
+    std::vector<uint64_t> chunks;
     std::vector<uint64_t> ages;  // When it had read the chunks of this prompt.
   };
   // The caller sends a request to the engine of the choice. `stream`: OnAnswer will be called.
@@ -94,31 +106,52 @@ class EngineChooser {
   // The reply said how long the pending prompts of the engine need.
   void OnReport(const Call& call, TimeUs pending_us, TimeUs now);
   // The request has ended in any way. `usage` is what its reply said.
-  void OnEnd(const Call& call, const RouteUsage& usage);
+  void OnEnd(const Call& call, const RouteUsage& usage, TimeUs now);
+  // The engine's metrics were read. They may count `own` requests of this router.
+  void OnLoad(uint32_t engine, const EngineLoad& load, uint32_t own, TimeUs now);
 
   struct EngineNumbers {
     uint32_t in_flight = 0;
+    uint32_t foreign = 0;  // Requests that did not pass through this router.
+    uint64_t ended = 0;    // Requests so far.
     TimeUs pending_us = 0;
     double speed = 0;  // Prompt size per microsecond, measured or assumed.
   };
   EngineNumbers numbers(uint32_t engine, TimeUs now) const;
+  uint32_t in_flight(uint32_t engine) const { return engines_[engine].estimate.in_flight(); }
   size_t chunk_count() const { return index_.size(); }
 
  private:
   struct Engine {
     uint64_t key = 0;  // Hash of its name.
-    uint32_t in_flight = 0;
+    uint64_t ended = 0;
     EngineEstimate estimate;
+    bool has_timed_first_token = false;
+    bool shares_store = false;
+    // The share of the text of other engines that it loads from a store when it gets their requests.
+    double loaded_share = 0;
+
+    uint32_t requests() const { return estimate.in_flight() + estimate.foreign(); }
   };
+  // What a request would meet at one engine.
+  struct Prospect {
+    uint32_t engine = 0;
+    uint32_t depth = 0;  // Chunks of the prompt that it has cached.
+    bool is_home = false;
+    TimeUs first_token_us = 0;
+    TimeUs cost_us = 0;
+  };
+
   double SpeedOf(const Engine& engine) const;  // Above 0.
   // How long the engine needs to read that much text.
   TimeUs WorkUs(const Engine& engine, double uncached) const;
-  // These return an index into `engines`.
   uint32_t HomeOf(uint64_t conversation, std::span<const uint32_t> engines) const;
-  uint32_t Pick(const RoutePrompt& prompt, std::span<const uint32_t> engines,
-                std::span<const TimeUs> times, std::span<const uint32_t> depths, uint32_t home);
-  uint32_t PickByTime(std::span<const uint32_t> engines, std::span<const TimeUs> times,
-                      uint32_t home) const;
+  std::vector<Prospect> Prospects(const RoutePrompt& prompt, std::span<const uint32_t> engines,
+                                  TimeUs now) const;
+  const Prospect& Pick(const RoutePrompt& prompt, std::span<const Prospect> prospects);
+  const Prospect& PickByTime(const RoutePrompt& prompt, std::span<const Prospect> prospects) const;
+  void LearnFromCached(const Call& call, uint64_t cached);
+  void LearnSpeed(const Call& call, double uncached, double answer, TimeUs now);
 
   const Options options_;
   std::vector<Engine> engines_;
@@ -129,6 +162,12 @@ class EngineChooser {
   // How much of a conversation other routers have sent to its home, as a share of the text that this
   // router has not sent there.
   double sent_by_others_ = 0;
+  // Averages over recent requests, in the unit of RoutePrompt::size.
+  double mean_uncached_ = 0;
+  double mean_answer_ = 0;
+  // How many times longer writing a text takes than reading it, as streams have shown. The first value
+  // suits processors.
+  double writing_factor_ = 8;
 };
 
 }  // namespace kvasir

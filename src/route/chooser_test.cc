@@ -106,7 +106,7 @@ Result Simulate(RoutePolicy policy, const Load& load, uint64_t seed) {
       Event event = answers.top();
       answers.pop();
       event.chooser->OnAnswer(&event.call, event.at);
-      event.chooser->OnEnd(event.call, event.usage);
+      event.chooser->OnEnd(event.call, event.usage, event.at);
     }
     const uint64_t c = rng.Below(conversations.size());
     std::vector<uint64_t>& chunks = conversations[c];
@@ -196,14 +196,42 @@ TEST_F(ChooserTest, APromptGoesWhereItsPrefixIsUnlessThatTakesLonger) {
   EngineChooser::Call first = Send(prompt);
   now_ += kSecond;
   chooser_.OnAnswer(&first, now_);
-  chooser_.OnEnd(first, {});
+  chooser_.OnEnd(first, {}, now_);
   for (int i = 0; i < 3; ++i) {
     const EngineChooser::Call call = Send(prompt);
     EXPECT_EQ(call.engine, first.engine);
-    chooser_.OnEnd(call, {});
+    chooser_.OnEnd(call, {}, now_);
   }
   chooser_.OnReport(first, 10 * kSecond, now_);
   EXPECT_NE(Send(prompt).engine, first.engine);
+}
+
+TEST_F(ChooserTest, AChatMovesAwayFromAShortQueueOnlyIfAStoreHasItsKv) {
+  const RoutePrompt prompt = Prompt(1, 40);  // A second of work.
+  const EngineChooser::Call first = Send(prompt);
+  now_ += 2 * kSecond;
+  chooser_.OnEnd(first, {}, now_);
+  const auto stays = [&](bool shares_store) {
+    for (const uint32_t engine : all_) {
+      const TimeUs pending_us = engine == first.engine ? 2 * kSecond : 0;
+      chooser_.OnLoad(engine, {3, 0, pending_us, shares_store}, /*own=*/0, now_);
+    }
+    return chooser_.Choose(prompt, all_, now_).engine == first.engine;
+  };
+  EXPECT_TRUE(stays(/*shares_store=*/false));
+  EXPECT_FALSE(stays(/*shares_store=*/true));
+}
+
+TEST_F(ChooserTest, WholeRepliesShowTheSpeed) {
+  const std::vector<uint32_t> one = {0};
+  const auto send = [&](uint64_t tag) {
+    const RoutePrompt prompt = Prompt(tag, 400);
+    return chooser_.Send(prompt, chooser_.Choose(prompt, one, now_), /*stream=*/false, now_);
+  };
+  const std::vector<EngineChooser::Call> calls = {send(1), send(2)};
+  now_ += 100 * kSecond;
+  for (const auto& call : calls) chooser_.OnEnd(call, {25'600, 0, /*answer_tokens=*/10}, now_);
+  EXPECT_NEAR(chooser_.numbers(0, now_).speed * kSecond, 2 * 400 * 256 / 100.0, 20);
 }
 
 TEST_F(ChooserTest, ByLongestPrefixAPromptGoesToABusyEngineOnlyIfHalfOfItIsThere) {
@@ -230,7 +258,7 @@ TEST_F(ChooserTest, PromptsWithNothingInCommonAreSpreadEvenly) {
     ++requests[call.engine];
     now_ += kSecond / 4;
     chooser_.OnAnswer(&call, now_);
-    chooser_.OnEnd(call, {});
+    chooser_.OnEnd(call, {}, now_);
   }
   EXPECT_THAT(requests, ::testing::Each(::testing::Gt(70)));
 }
@@ -243,7 +271,7 @@ TEST_F(ChooserTest, AnEngineThatDoesNotAnswerGetsNoMoreRequests) {
     EXPECT_NE(call.engine, lost.engine);
     now_ += kSecond / 4;
     chooser_.OnAnswer(&call, now_);
-    chooser_.OnEnd(call, {});
+    chooser_.OnEnd(call, {}, now_);
   }
 }
 
@@ -253,7 +281,7 @@ TEST_F(ChooserTest, ARequestWhosePromptIsUnknownSaysNothingAboutTheSpeed) {
     EngineChooser::Call call = Send(RoutePrompt());
     now_ += kSecond;
     chooser_.OnAnswer(&call, now_);
-    chooser_.OnEnd(call, {/*prompt_tokens=*/500, std::nullopt, /*answer_tokens=*/1});
+    chooser_.OnEnd(call, {/*prompt_tokens=*/500, std::nullopt, /*answer_tokens=*/1}, now_);
     EXPECT_EQ(chooser_.numbers(call.engine, now_).speed, assumed);
     EXPECT_EQ(chooser_.Choose(RoutePrompt(), all_, now_).first_token_us, 0);
   }

@@ -32,7 +32,8 @@ RouteDoor::RouteDoor(const Options& options)
       lists_(fleet_),
       clears_(fleet_, lists_),
       relays_(fleet_, lists_, clears_, options.first_token_limit_us),
-      health_(fleet_, lists_, clears_, relays_) {}
+      health_(fleet_, lists_, clears_, relays_),
+      loads_(fleet_) {}
 
 std::vector<HttpRoute> RouteDoor::Routes() {
   constexpr bool kOpen = false;
@@ -42,8 +43,9 @@ std::vector<HttpRoute> RouteDoor::Routes() {
       {"POST", "/apply-template", nullptr, kNoPrompt},
       {"POST", "/v1/messages/count_tokens", nullptr, kNoPrompt},
       {"GET", "/v1/kv", nullptr, kSaltInQuery | kFirstEngine},
-      {"POST", "/v1/kv/pin", nullptr, kOnOneEngine},
-      {"POST", "/v1/kv/unpin", nullptr, kOnOneEngine},
+      {"POST", "/v1/kv/find", nullptr, kOnlyLooks},
+      {"POST", "/v1/kv/pin", nullptr, kOnOneEngine | kOnlyLooks},
+      {"POST", "/v1/kv/unpin", nullptr, kOnOneEngine | kOnlyLooks},
       {"POST", "/v1/kv/clear", &RouteDoor::HandleClear},
       {"GET", "/v1/models", &RouteDoor::HandleModels},
       {"GET", "/v1/models/{id}", &RouteDoor::HandleModel},
@@ -90,6 +92,7 @@ void RouteDoor::OnTime() {
   fleet_.upstream().Post([this] {
     fleet_.upstream().OnTime();
     health_.OnTime();
+    loads_.OnTime();
   });
 }
 
@@ -166,6 +169,9 @@ void RouteDoor::HandleMetrics(const Exchange& exchange) {
   });
   for_engines("kvasir_route_in_flight", kGauge, "Requests that the engine works on",
               [&](uint32_t i) { return numbers(i).in_flight; });
+  for_engines("kvasir_route_foreign_requests", kGauge,
+              "Requests at the engine that did not pass through this router",
+              [&](uint32_t i) { return numbers(i).foreign; });
   for_engines("kvasir_route_pending_seconds", kGauge,
               "Estimated time for the prompts that wait there",
               [&](uint32_t i) { return static_cast<double>(numbers(i).pending_us) * 1e-6; });
@@ -173,7 +179,8 @@ void RouteDoor::HandleMetrics(const Exchange& exchange) {
               [&](uint32_t i) { return numbers(i).speed * 1e6; });
   for_engines("kvasir_route_requests_total", kCounter, "Requests sent to the engine",
               [&](uint32_t i) { return counts(i).requests; });
-  for_engines("kvasir_route_failures_total", kCounter, "Requests that the engine did not answer",
+  for_engines("kvasir_route_failures_total", kCounter,
+              "Requests that the engine did not answer, or only with an error",
               [&](uint32_t i) { return counts(i).failures; });
   for_engines("kvasir_route_prompt_tokens_total", kCounter, "Prompt tokens, as reported in replies",
               [&](uint32_t i) { return counts(i).prompt_tokens; });

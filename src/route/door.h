@@ -19,6 +19,7 @@
 #include "route/engine_address.h"
 #include "route/fleet.h"
 #include "route/health.h"
+#include "route/load_watch.h"
 #include "route/model_lists.h"
 #include "route/relay.h"
 
@@ -69,6 +70,7 @@ class RouteDoor {
   Clears clears_;
   Relays relays_;
   HealthChecks health_;
+  LoadWatch loads_;
 };
 
 }  // namespace kvasir

@@ -15,7 +15,17 @@ constexpr double kCacheGrowth = 1.01;
 
 TimeUs EngineEstimate::PendingUs(TimeUs now) const {
   const TimeUs late = unanswered_.empty() ? 0 : now - unanswered_.begin()->second.due;
-  return std::max({TimeUs{0}, free_at_ - now, late});
+  return std::max({TimeUs{0}, free_at_ - now, free_of_all_at_ - now, late});
+}
+
+double EngineEstimate::SharedUs(TimeUs now) const {
+  if (in_flight_ == 0) return shared_us_;
+  return shared_us_ + static_cast<double>(now - shared_at_) / (in_flight_ + foreign_);
+}
+
+void EngineEstimate::AdvanceSharedClock(TimeUs now) {
+  shared_us_ = SharedUs(now);
+  shared_at_ = now;
 }
 
 uint64_t EngineEstimate::oldest_cached() const {
@@ -24,7 +34,10 @@ uint64_t EngineEstimate::oldest_cached() const {
 
 void EngineEstimate::OnSent(uint64_t number, uint64_t uncached, TimeUs work_us, bool stream,
                             TimeUs now) {
+  AdvanceSharedClock(now);
+  ++in_flight_;
   free_at_ = std::max(free_at_, now) + work_us;
+  if (free_of_all_at_ > now) free_of_all_at_ += work_us;
   const TimeUs work_before = std::exchange(work_sent_, work_sent_ + work_us);
   age_ += uncached;
   while (!recent_.empty() && recent_.front().at + kReportDelayUs < now) recent_.pop_front();
@@ -44,6 +57,12 @@ TimeUs EngineEstimate::OnAnswer(uint64_t number, TimeUs sent_at, TimeUs now) {
   return std::max<TimeUs>(1, now - begun);
 }
 
+void EngineEstimate::OnEnd(uint64_t number, TimeUs now) {
+  AdvanceSharedClock(now);
+  --in_flight_;
+  unanswered_.erase(number);
+}
+
 void EngineEstimate::OnReport(uint64_t number, TimeUs pending_us, TimeUs now) {
   reports_ = true;
   TimeUs uncounted = 0;
@@ -55,12 +74,28 @@ void EngineEstimate::OnReport(uint64_t number, TimeUs pending_us, TimeUs now) {
     uncounted = std::max(uncounted, work_sent_ - accepted->second.work_before);
   }
   free_at_ = now + pending_us + uncounted;
+  free_of_all_at_ = 0;
 }
 
-void EngineEstimate::OnSpeed(uint64_t uncached, TimeUs busy_us) {
-  if (uncached == 0) return;  // The router does not know the prompts of all requests.
-  read_ = kKeptShare * read_ + static_cast<double>(uncached);
-  busy_us_ = kKeptShare * busy_us_ + static_cast<double>(busy_us);
+// The metrics never lower the estimate, because an engine counts new requests only after its step.
+void EngineEstimate::OnLoad(const EngineLoad& load, uint32_t own, TimeUs prompt_us, TimeUs now) {
+  AdvanceSharedClock(now);
+  const uint32_t all = load.running + load.waiting;
+  foreign_ = all - std::min(all, own);
+  const uint32_t waiting = std::min(foreign_, load.waiting);
+  if (load.pending_us.has_value()) {
+    free_of_all_at_ = now + *load.pending_us;
+  } else {
+    // A queue that is there each time does not shrink in between.
+    const TimeUs queue_us = waiting * prompt_us + EngineLoad::kIntervalUs;
+    free_of_all_at_ = waiting == 0 ? 0 : std::max(free_at_, now) + queue_us;
+  }
+}
+
+void EngineEstimate::OnSpeed(double size, double busy_us) {
+  if (size <= 0 || busy_us <= 0) return;  // The router does not know the prompts of all requests.
+  read_ = kKeptShare * read_ + size;
+  busy_us_ = kKeptShare * busy_us_ + busy_us;
 }
 
 void EngineEstimate::OnCached(uint32_t cached, std::span<const uint64_t> ages, uint64_t age) {

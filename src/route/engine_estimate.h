@@ -2,7 +2,7 @@
 // fast it reads, and how much it keeps cached.
 //
 // The prompts that an engine has to read form a queue, and the estimate is the time at which that
-// queue is empty. A request adds the time that its prompt needs. Three observations correct it:
+// queue is empty. A request adds the time that its prompt needs. Four observations correct it:
 // - The engine reports its pending time (Kvasir does so with each reply). Requests that the engine had
 //   not counted are added: those of the last kReportDelayUs. Kvasir sends the head of a stream when it
 //   accepts the request. Such a report counts neither this request nor later ones, so these are added.
@@ -10,8 +10,10 @@
 //   If the engine reports, this is not assumed, because it may have prompts from other routers.
 // - An answer is late. The engine is expected to need as much more time as the answer is already
 //   late, so that an engine that hangs gets no more requests.
-// The speed is learned from streamed answers. Reading a prompt begins when it is sent, or when the answer
-// before it begins, if that is later. Sizes are those of RoutePrompt, in bytes of text.
+// - The engine's metrics show prompts that other clients have sent. They count until the next metrics.
+// Streamed answers show the speed directly: reading a prompt begins when it is sent, or when the answer
+// before it begins, if that is later. For whole replies, the engine's time is divided evenly among the
+// requests that it has at each moment. Sizes are those of RoutePrompt, in bytes of text.
 // Deterministic. Thread: one at a time.
 #ifndef KVASIR_ROUTE_ENGINE_ESTIMATE_H_
 #define KVASIR_ROUTE_ENGINE_ESTIMATE_H_
@@ -19,11 +21,22 @@
 #include <cstdint>
 #include <deque>
 #include <map>
+#include <optional>
 #include <span>
 
 #include "base/clock.h"
 
 namespace kvasir {
+
+// What an engine's metrics say, about the requests of all its clients.
+struct EngineLoad {
+  static constexpr TimeUs kIntervalUs = 500'000;  // How often a router reads them.
+
+  uint32_t running = 0;
+  uint32_t waiting = 0;
+  std::optional<TimeUs> pending_us;  // As in OnReport.
+  bool shares_store = false;         // It can load KV that other engines have computed.
+};
 
 class EngineEstimate {
  public:
@@ -34,6 +47,12 @@ class EngineEstimate {
   // Whether speed() was measured.
   bool knows_speed() const { return busy_us_ > 0; }
   double speed() const { return knows_speed() ? read_ / busy_us_ : 0; }  // Per microsecond.
+
+  uint32_t in_flight() const { return in_flight_; }
+  uint32_t foreign() const { return foreign_; }  // Requests that did not pass through this router.
+  // This clock runs at 1/n of real time while the engine has n requests. So it advances during a
+  // request by that request's share of the engine's time.
+  double SharedUs(TimeUs now) const;
 
   // The age is how much the engine has read so far. What it read at oldest_cached() or later should
   // still be cached.
@@ -46,11 +65,15 @@ class EngineEstimate {
   // The answer begins. Returns how long the engine worked on this prompt alone.
   TimeUs OnAnswer(uint64_t number, TimeUs sent_at, TimeUs now);
   // The request has ended in any way.
-  void OnEnd(uint64_t number) { unanswered_.erase(number); }
+  void OnEnd(uint64_t number, TimeUs now);
 
   // The reply to a request says how long the prompts that the engine has will take.
   void OnReport(uint64_t number, TimeUs pending_us, TimeUs now);
-  void OnSpeed(uint64_t uncached, TimeUs busy_us);
+  // `own` of the requests in `load` may be this router's. The prompt of each other one that waits is
+  // taken to need `prompt_us`.
+  void OnLoad(const EngineLoad& load, uint32_t own, TimeUs prompt_us, TimeUs now);
+  // The engine took `busy_us` for as much work as reading `size`.
+  void OnSpeed(double size, double busy_us);
   // The first `cached` chunks of a prompt were cached. `ages`: the engine's ages when it had read
   // the chunks before (PrefixIndex::AgesOf). `age`: the engine's age when it got the request.
   void OnCached(uint32_t cached, std::span<const uint64_t> ages, uint64_t age);
@@ -66,7 +89,14 @@ class EngineEstimate {
     TimeUs work_until = 0;   // and with it.
   };
 
+  void AdvanceSharedClock(TimeUs now);
+
+  uint32_t in_flight_ = 0;
+  uint32_t foreign_ = 0;
+  double shared_us_ = 0;
+  TimeUs shared_at_ = 0;  // When the shared clock showed shared_us_.
   TimeUs free_at_ = 0;
+  TimeUs free_of_all_at_ = 0;  // The same with the prompts that the last metrics showed.
   bool reports_ = false;
   TimeUs work_sent_ = 0;                       // Sum of all work_us.
   std::deque<Sent> recent_;                    // At most kReportDelayUs old when it was last used.

@@ -45,6 +45,7 @@ void Fleet::SetEngines(const std::vector<EngineAddress>& addresses) {
 void Fleet::Forget(uint32_t number) {
   roster_.SetModels(number, std::nullopt);
   engines_[number].traits = {};
+  if (engines_[number].load_due_at != kNever) engines_[number].load_due_at = 0;
 }
 
 KeyArrangement Fleet::KeysOf(uint32_t number) const {
@@ -106,6 +107,14 @@ void Fleet::Failed(uint32_t number, bool by_check, std::string_view reason) {
     options_.log(
         fmt::format("{} gets no requests until it answers again: {}", url(number), reason));
   }
+}
+
+void Fleet::Erred(uint32_t number) {
+  const TimeUs now = Now();
+  if (!roster_.OnError(number, now)) return;
+  options_.log(fmt::format(
+      "{} gets no requests for {} s: it has answered {} in a row with an error", url(number),
+      (state(number).rest.until() - now) / 1'000'000, state(number).errors));
 }
 
 // When thousands of requests come at once, a health check may wait behind them. An engine that sends

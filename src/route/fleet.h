@@ -33,6 +33,8 @@ class Fleet {
     EngineChooser::Options chooser;
     std::vector<std::string> api_keys;  // Clients must use one of these. Empty: they need none.
     std::chrono::milliseconds check_timeout{2'000};  // For each of the router's own questions.
+    // How long an engine may be silent before the requests that cannot go elsewhere are given up.
+    std::chrono::milliseconds hang_timeout{30'000};
     std::function<void(std::string_view line)> log;  // Changes of an engine's state.
   };
 
@@ -48,7 +50,7 @@ class Fleet {
   };
   struct Counts {
     uint64_t requests = 0;
-    uint64_t failures = 0;  // Requests that this engine did not answer.
+    uint64_t failures = 0;  // Requests that this engine did not answer, or only with an error.
     uint64_t prompt_tokens = 0;
     uint64_t cached_tokens = 0;
     uint64_t answer_tokens = 0;
@@ -57,7 +59,10 @@ class Fleet {
     EngineAddress address;
     Traits traits;
     Counts counts;
-    TimeUs heard_at = 0;  // When it last sent a part of an answer.
+    TimeUs heard_at = 0;           // When it last sent a part of an answer.
+    TimeUs silent_since = kNever;  // The start of the first health check in a row without a reply.
+    uint32_t silent_checks = 0;
+    TimeUs load_due_at = 0;  // When its metrics are read next; kNever while they are being read.
   };
 
   explicit Fleet(Options options);
@@ -85,6 +90,8 @@ class Fleet {
   bool HasSent(const HttpRequest& request) const;
   // The engine gets no requests until a health check succeeds.
   void Failed(uint32_t number, bool by_check, std::string_view reason);
+  // The engine has answered a prompt with an error that was not the request's fault.
+  void Erred(uint32_t number);
   // Whether a call that ended with `status` only waited behind others, on an engine that works.
   bool IsOnlyLate(uint32_t number, const Status& status) const;
 
@@ -92,6 +99,7 @@ class Fleet {
   Engine& engine(uint32_t number) { return engines_[number]; }
   const EngineRoster::Engine& state(uint32_t number) const { return roster_.engines()[number]; }
   const std::string& url(uint32_t number) const { return state(number).url; }
+  uint32_t in_flight(uint32_t number) const { return chooser_.in_flight(number); }
   EngineRoster& roster() { return roster_; }
   EngineChooser& chooser() { return chooser_; }
   HttpUpstream& upstream() { return *upstream_; }

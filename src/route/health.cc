@@ -1,14 +1,19 @@
 #include "route/health.h"
 
 #include <array>
+#include <cerrno>
+#include <chrono>
 #include <string>
+#include <system_error>
 
 namespace kvasir {
 namespace {
 
 constexpr std::array<const char*, 2> kHealthPaths = {"/ready", "/health"};  // Tried in this order.
-// After so many checks without a reply, an engine loses the requests that it still holds.
-constexpr uint32_t kHungAfter = 3;
+// After so many checks without a reply, an engine loses the requests that another one can answer.
+constexpr uint32_t kSilentChecks = 3;
+// SGLang answers /health only when its scheduler gives output, and waits up to 20 s for that.
+constexpr std::chrono::milliseconds kBusyHealthTimeout{25'000};
 // Between two health checks of an engine that works. Hosted ones count requests.
 constexpr TimeUs kCheckUs = 2'000'000;
 constexpr TimeUs kHostedCheckUs = 30'000'000;
@@ -16,14 +21,33 @@ constexpr TimeUs kHostedCheckUs = 30'000'000;
 }  // namespace
 
 void HealthChecks::OnTime() {
-  for (const uint32_t engine : fleet_.roster().TakeChecks(fleet_.Now())) Check(engine, 0);
+  const TimeUs now = fleet_.Now();
+  for (const uint32_t engine : fleet_.roster().TakeChecks(now)) Check(engine, 0);
+  for (uint32_t engine = 0; engine < fleet_.size(); ++engine) {
+    if (fleet_.in_flight(engine) == 0) continue;
+    // An engine that has left the list is checked until its last request ends.
+    if (fleet_.roster().TakeCheck(engine, now)) Check(engine, 0);
+    const Fleet::Engine& checked = fleet_.engine(engine);
+    if (checked.heard_at > checked.silent_since) EndSilence(engine);
+    if (checked.silent_checks == 0) continue;
+    // An engine whose machine is gone, or whose process hangs, does not close its connections.
+    const bool hangs = now - checked.silent_since >= fleet_.options().hang_timeout.count() * 1000;
+    if (hangs || checked.silent_checks >= kSilentChecks) relays_.TakeRequestsFrom(engine, hangs);
+  }
 }
 
 void HealthChecks::Check(uint32_t engine, size_t path_index) {
   const std::string key = fleet_.KeyFor(engine, fleet_.engine(engine).traits.accepted_key);
   const char* path = kHealthPaths[path_index];
-  fleet_.Get(engine, path, key, [=, this](const StatusOr<HttpResponse>& response) {
-    if (!response.ok()) return OnSilence(engine, response.status());
+  HttpClientRequest request;
+  request.target = path;
+  const bool lives = path_index > 0;
+  const std::chrono::milliseconds timeout =
+      lives ? kBusyHealthTimeout : fleet_.options().check_timeout;
+  const TimeUs asked_at = fleet_.Now();
+  fleet_.Ask(engine, request, key, timeout, [=, this](const StatusOr<HttpResponse>& response) {
+    if (!response.ok()) return OnSilence(engine, response.status(), lives ? kNever : asked_at);
+    EndSilence(engine);
     const int status = response->status;
     if (status == kLoopDetected) {
       return fleet_.Failed(
@@ -37,15 +61,25 @@ void HealthChecks::Check(uint32_t engine, size_t path_index) {
     if ((refused || status == 404) && path_index + 1 < kHealthPaths.size()) {
       return Check(engine, path_index + 1);
     }
+    if (!fleet_.state(engine).listed) return Passed(engine);
     ReadList(engine, refused);
   });
 }
 
-void HealthChecks::OnSilence(uint32_t engine, const Status& status) {
+// `since`: when the engine was asked; kNever if it has just replied to another question.
+void HealthChecks::OnSilence(uint32_t engine, const Status& status, TimeUs since) {
   if (fleet_.IsOnlyLate(engine, status)) return Passed(engine);
   fleet_.Failed(engine, /*by_check=*/true, MessageOf(status));
-  // An engine whose machine is gone, or whose process hangs, does not close its connections.
-  if (fleet_.state(engine).failures >= kHungAfter) relays_.TakeRequestsFrom(engine);
+  // An engine that is shutting down refuses connections, and still completes its answers.
+  const bool refuses = MessageOf(status).ends_with(std::generic_category().message(ECONNREFUSED));
+  if (since == kNever || refuses) return EndSilence(engine);
+  Fleet::Engine& checked = fleet_.engine(engine);
+  if (checked.silent_checks++ == 0) checked.silent_since = since;
+}
+
+void HealthChecks::EndSilence(uint32_t engine) {
+  fleet_.engine(engine).silent_since = kNever;
+  fleet_.engine(engine).silent_checks = 0;
 }
 
 void HealthChecks::ReadList(uint32_t engine, bool was_refused) {
@@ -66,7 +100,7 @@ void HealthChecks::Passed(uint32_t engine) {
   if (fleet_.roster().OnSuccess(engine, fleet_.Now(), pause_us)) {
     fleet_.options().log(fmt::format("{} answers again", fleet_.url(engine)));
   }
-  clears_.SendMissed(engine);
+  if (fleet_.state(engine).listed) clears_.SendMissed(engine);
 }
 
 }  // namespace kvasir

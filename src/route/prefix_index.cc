@@ -35,6 +35,16 @@ std::vector<uint64_t> PrefixIndex::AgesOf(std::span<const uint64_t> chunks, uint
   return ages;
 }
 
+std::vector<double> PrefixIndex::CopyShares(std::span<const uint64_t> chunks) const {
+  std::vector<double> shares = {0};
+  shares.reserve(chunks.size() + 1);
+  for (const uint64_t name : chunks) {
+    const Chunk& chunk = chunks_.at(name);
+    shares.push_back(shares.back() + 1 / (chunk.users > 0 ? 2.0 + chunk.sharers : 1.0));
+  }
+  return shares;
+}
+
 void PrefixIndex::Note(std::span<const uint64_t> chunks, uint32_t engine, uint64_t age) {
   // From the last to the first, so that a chunk is always newer than those that continue it.
   for (size_t i = std::min(chunks.size(), max_chunks_); i-- > 0;) {
@@ -46,6 +56,7 @@ void PrefixIndex::Note(std::span<const uint64_t> chunks, uint32_t engine, uint64
       Unlink(chunk);
     }
     MakeNewest(chunk);
+    chunk->sharers = chunk->users++ > 0 ? chunk->sharers + 1 : chunk->sharers / 2;
     const auto reader = std::find_if(chunk->readers.begin(), chunk->readers.end(),
                                      [engine](const Reader& r) { return r.engine == engine; });
     if (reader == chunk->readers.end()) {
@@ -58,6 +69,15 @@ void PrefixIndex::Note(std::span<const uint64_t> chunks, uint32_t engine, uint64
     Chunk* const forgotten = oldest_;
     Unlink(forgotten);
     chunks_.erase(forgotten->name);
+  }
+}
+
+void PrefixIndex::Release(std::span<const uint64_t> chunks) {
+  for (const uint64_t name : chunks) {
+    const auto found = chunks_.find(name);
+    if (found == chunks_.end()) return;
+    // The chunk may have been forgotten and noted again meanwhile.
+    if (found->second.users > 0) --found->second.users;
   }
 }
 

@@ -5,6 +5,8 @@
 // an engine is how much text it has computed so far. An engine whose cache is full has
 // evicted the text that it read at the lowest ages. The caller says up to which age (`oldest`).
 //
+// A chunk is hot if requests use it at the same time. The turns of one conversation never do.
+//
 // Memory is bounded: above max_chunks, the least recently used chunk is removed. A chunk is never removed
 // before those that continue it. A chunk takes about 130 bytes for each engine that has read it.
 // Deterministic. Thread: one at a time.
@@ -33,8 +35,14 @@ class PrefixIndex {
   // The ages at which one engine read these chunks, up to the first one that it never read.
   std::vector<uint64_t> AgesOf(std::span<const uint64_t> chunks, uint32_t engine) const;
 
-  // The engine reads all these chunks now, at that age.
+  // A copy of a hot chunk also serves the requests that follow, which are taken to be as many as have
+  // shared the chunk so far. Element i is this request's share of the copies of the first i chunks.
+  // REQUIRES: Find has found all these chunks.
+  std::vector<double> CopyShares(std::span<const uint64_t> chunks) const;
+
+  // The engine reads all these chunks now, at that age. The request uses them until Release.
   void Note(std::span<const uint64_t> chunks, uint32_t engine, uint64_t age);
+  void Release(std::span<const uint64_t> chunks);
 
   size_t size() const { return chunks_.size(); }
 
@@ -46,6 +54,8 @@ class PrefixIndex {
   struct Chunk {
     std::vector<Reader> readers;
     uint64_t name = 0;
+    uint32_t users = 0;      // Requests in flight.
+    uint32_t sharers = 0;    // Requests that found it in use. One that does not halves this.
     Chunk* newer = nullptr;  // The list of all chunks by last use.
     Chunk* older = nullptr;
   };

@@ -47,7 +47,7 @@ struct RouteUsage {
   uint64_t answer_tokens = 0;
 };
 
-// Finds the usage near the end of a reply of any API, whole or streamed. `tail` may begin anywhere.
+// Reads the last usage of any API in a part of a reply. `tail` may begin anywhere.
 RouteUsage ReadRouteUsage(std::string_view tail);
 
 }  // namespace kvasir

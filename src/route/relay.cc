@@ -14,6 +14,8 @@
 #include "io/url.h"
 #include "route/client_mark.h"
 #include "route/error_reply.h"
+#include "route/load_watch.h"
+#include "route/reply_reader.h"
 
 namespace kvasir {
 namespace {
@@ -23,9 +25,7 @@ constexpr size_t kMostAttempts = 3;  // So that a request that kills engines doe
 constexpr uint64_t kMostWholeBytes = 64 << 20;
 // Reading from an engine pauses while the client has more than this to read.
 constexpr size_t kMostQueuedBytes = 256 << 10;
-constexpr size_t kUsageBytes = 2048;  // The end of an answer, which has its usage.
-// A stream has about this many events besides those with a token each.
-constexpr uint64_t kOtherEvents = 4;
+constexpr size_t kIdBytes = 2048;  // The start of a stored response, which has its id.
 // How often a request starts again because an engine's setup has changed.
 constexpr uint32_t kMaxRestarts = 3;
 
@@ -48,13 +48,6 @@ bool IsComment(std::string_view piece) {
          piece.find("\nevent:") == std::string_view::npos;
 }
 
-uint64_t CountEvents(std::string_view piece) {
-  constexpr std::string_view kData = "\ndata:";
-  uint64_t count = piece.starts_with(kData.substr(1)) ? 1 : 0;
-  for (size_t at = 0; (at = piece.find(kData, at)) != std::string_view::npos; ++at) ++count;
-  return count;
-}
-
 std::optional<uint64_t> NumberIn(const HttpHeaders& headers, std::string_view name) {
   const std::string* text = headers.Find(name);
   uint64_t number = 0;
@@ -63,9 +56,14 @@ std::optional<uint64_t> NumberIn(const HttpHeaders& headers, std::string_view na
   return read.ec == std::errc() ? std::optional(number) : std::nullopt;
 }
 
+// The engine has not worked on the request. It says 408 if it was stopped while the request arrived.
 bool MayAnotherDoIt(int status) {
-  return status == 429 || status == 502 || status == 503 || status == kLoopDetected;
+  return status == 408 || status == 429 || status == 502 || status == 503 ||
+         status == kLoopDetected;
 }
+
+// 501 is how some engines say that they lack a feature.
+bool IsEngineError(int status) { return status >= 500 && status != 501; }
 
 // The value of the last parameter `name` in a query; empty if there is none.
 std::string QueryValue(std::string_view query, std::string_view name) {
@@ -129,14 +127,15 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
     if (model_.empty()) model_ = Has(kModelInPath) ? parameter : QueryValue(request.query, "model");
     if (Has(kResponseInPath)) response_id_ = parameter.substr(0, parameter.find('/'));
     exchange_->OnDisconnect([weak = weak_from_this()] {
-      if (const auto self = weak.lock()) self->Leave();
+      if (const auto self = weak.lock()) self->OnClientGone();
     });
     FindEngines();
   }
 
-  // The engine does not seem to work any more.
-  void LeaveEngine(uint32_t engine) {
+  // The engine is silent. It may go on, so a request waits for it unless another one can answer.
+  void LeaveEngine(uint32_t engine, bool hangs) {
     if (!call_.has_value() || call_->engine != engine) return;
+    if (!hangs && (answered_ || !HasAlternative())) return;
     const auto self = shared_from_this();
     Leave();
     ++fleet_.engine(engine).counts.failures;
@@ -147,9 +146,15 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
   bool Has(RelayRule rule) const { return (rule_ & rule) != 0; }
 
   // Many clients leave at [DONE], which may come before the end of the response.
+  void OnClientGone() {
+    const bool was_good = call_.has_value() && reader_.has_answer() && !reader_.has_failed();
+    if (was_good) NoteGoodAnswer(call_->engine);
+    Leave();
+  }
+
   void Leave() {
     fleet_.upstream().Cancel(call_id_);
-    EndCall(ReadRouteUsage(tail_));
+    EndCall(reader_.usage());
   }
 
   void EndCall(const RouteUsage& usage) {
@@ -158,7 +163,7 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
     counts.prompt_tokens += usage.prompt_tokens;
     counts.cached_tokens += usage.cached_tokens.value_or(0);
     CountAnswer(usage.answer_tokens);
-    fleet_.chooser().OnEnd(*call_, usage);
+    fleet_.chooser().OnEnd(*call_, usage, fleet_.Now());
     call_.reset();
   }
 
@@ -191,8 +196,20 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
     return engines;
   }
 
+  bool HasAlternative() const {
+    const std::vector<uint32_t> engines = Candidates();
+    return !engines.empty() && fleet_.state(engines[0]).working;
+  }
+
+  // Whether the request has a prompt that any engine of its model could compute.
+  bool IsInference() const {
+    return route_.prompt.size > 0 && !Has(kOnlyLooks) && response_id_.empty();
+  }
+
   void TryNext() {
     std::string().swap(whole_);  // Drops the reply of an engine that failed.
+    reader_ = ReplyReader();
+    answer_tokens_ = 0;
     const std::vector<uint32_t> engines = Candidates();
     if (engines.empty()) return GiveUp();
     const TimeUs now = fleet_.Now();
@@ -207,7 +224,8 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
     if (!tried_.empty()) ++all_->retries_;
     tried_.push_back(choice.engine);
     ++fleet_.engine(choice.engine).counts.requests;
-    call_ = fleet_.chooser().Send(route_.prompt, choice, route_.stream, now);
+    call_ = Has(kOnlyLooks) ? fleet_.chooser().Send({}, {.engine = choice.engine}, false, now)
+                            : fleet_.chooser().Send(route_.prompt, choice, route_.stream, now);
     Send();
   }
 
@@ -292,28 +310,39 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
     collects_ = length.has_value() && *length <= kMostWholeBytes &&
                 !exchange_->Hold(send_.body.size() + *length).has_value();
     if (collects_) whole_.reserve(*length);
-    const std::optional<uint64_t> pending_ms = NumberIn(head.headers, "X-Kvasir-Pending-Ms");
-    if (!pending_ms.has_value()) return;
-    const TimeUs pending_us = static_cast<TimeUs>(std::min<uint64_t>(*pending_ms, 1 << 30)) * 1000;
-    fleet_.chooser().OnReport(*call_, pending_us, fleet_.Now());
+    reader_ = ReplyReader(TypeOf(head).starts_with("text/event-stream"));
+    const std::optional<TimeUs> pending_us = ReportedPendingUs(head.headers);
+    if (pending_us.has_value()) fleet_.chooser().OnReport(*call_, *pending_us, fleet_.Now());
   }
 
   bool OnBody(const HttpResponse& head, std::string_view piece) {
     const TimeUs now = fleet_.Now();
     fleet_.engine(call_->engine).heard_at = now;
-    NoteTail(piece);
+    reader_.Read(piece);
     NoteResponseId(piece);
     if (collects_) {
       whole_.append(piece);
       return true;
     }
+    if (!answered_ && reader_.has_failed() && !reader_.has_answer() && HasAlternative()) {
+      const auto self = shared_from_this();
+      NoteError(call_->engine);
+      Leave();
+      TryNext();
+      return true;
+    }
     if (!answered_ && !IsComment(piece)) {
       answered_ = true;
       std::string().swap(send_.body);
-      if (route_.stream) fleet_.chooser().OnAnswer(&*call_, now);
     }
-    events_ += CountEvents(piece);
-    if (events_ > kOtherEvents) CountAnswer(events_ - kOtherEvents);
+    if (route_.stream && call_->busy_us == 0 && reader_.has_answer()) {
+      fleet_.chooser().OnAnswer(&*call_, now);
+    }
+    if (reader_.has_failed() && !std::exchange(stream_failed_, true)) {
+      ++fleet_.engine(call_->engine).counts.failures;
+      fleet_.Erred(call_->engine);
+    }
+    CountAnswer(reader_.usage().answer_tokens);
     if (!std::exchange(opened_, true)) {
       exchange_->StartStream(head.status, TypeOf(head), HeadersOf(head));
     }
@@ -334,25 +363,37 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
       return Send();
     }
     if (mark_refused_ && response->status == 200) StopMarking(engine);
-    if (response->status < 500) fleet_.roster().OnReply(engine, fleet_.Now());
+    const int status = response->status;
+    if (status / 100 == 2 && !reader_.has_failed()) NoteGoodAnswer(engine);
+    if (status < 500) fleet_.roster().OnReply(engine, fleet_.Now());
+    if (IsEngineError(status)) NoteError(engine);
     if (!whole_.empty()) response->body = std::exchange(whole_, {});
-    NoteTail(response->body);
-    const RouteUsage usage = ReadRouteUsage(tail_);
+    const RouteUsage usage = reader_.usage();
     // If there was nothing to write, such as for an embedding, all this time went into reading.
-    if (!route_.stream && usage.prompt_tokens > 0 && usage.answer_tokens <= 1) {
+    if (call_->busy_us == 0 && usage.prompt_tokens > 0 && usage.answer_tokens <= 1) {
       fleet_.chooser().OnAnswer(&*call_, fleet_.Now());
     }
     EndCall(usage);
     if (answered_) return exchange_->Finish();
-    if (response->status == kMisdirectedRequest && !setup_tag_.empty()) return StartAgain(engine);
-    const bool may_be_elsewhere =
-        response->status == 404 && (Has(kOnOneEngine) || !response_id_.empty());
-    if (may_be_elsewhere || MayAnotherDoIt(response->status)) {
+    if (status == kMisdirectedRequest && !setup_tag_.empty()) return StartAgain(engine);
+    const bool may_be_elsewhere = status == 404 && (Has(kOnOneEngine) || !response_id_.empty());
+    if (may_be_elsewhere || MayAnotherDoIt(status) || (IsEngineError(status) && IsInference())) {
       not_found_ += may_be_elsewhere ? 1 : 0;
       refusal_ = *std::move(response);
       return TryNext();
     }
     PassOn(*std::move(response));
+  }
+
+  void NoteError(uint32_t engine) {
+    ++fleet_.engine(engine).counts.failures;
+    erred_.push_back(engine);
+  }
+
+  void NoteGoodAnswer(uint32_t engine) {
+    if (!IsInference()) return;
+    fleet_.roster().OnGoodAnswer(engine);
+    for (const uint32_t other : std::exchange(erred_, {})) fleet_.Erred(other);
   }
 
   void OnFailure(const Status& status) {
@@ -394,17 +435,12 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
 
   // The id of a stored response is near the start of its reply, whole or streamed.
   void NoteResponseId(std::string_view piece) {
-    if (!Has(kStoresResponse) || head_.size() >= kUsageBytes) return;
-    head_.append(piece.substr(0, kUsageBytes - head_.size()));
+    if (!Has(kStoresResponse) || head_.size() >= kIdBytes) return;
+    head_.append(piece.substr(0, kIdBytes - head_.size()));
     const std::string_view id = FirstIdIn(head_);
     if (id.empty()) return;
     all_->homes_.Add(id, call_->engine);
-    head_.resize(kUsageBytes);
-  }
-
-  void NoteTail(std::string_view piece) {
-    tail_.append(piece.substr(piece.size() - std::min(piece.size(), kUsageBytes)));
-    if (tail_.size() > kUsageBytes) tail_.erase(0, tail_.size() - kUsageBytes);
+    head_.resize(kIdBytes);
   }
 
   // A whole response, or the end of a stream in which nothing but comments has come.
@@ -434,7 +470,7 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
   void Fail(const ApiError& error) {
     if (!opened_) return ReplyRouteError(*exchange_, error);
     // Dropping the exchange closes the connection, so that the client sees that a part is missing.
-    if (!tail_.ends_with("\n\n")) return;
+    if (answered_ && !reader_.is_between_events()) return;
     exchange_->Write(ProtocolOf(exchange_->request().path).error_events(error));
     exchange_->Finish();
   }
@@ -456,6 +492,7 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
   // The attempts.
   std::vector<uint32_t> tried_;  // Engines.
   size_t not_found_ = 0;         // Those of them that lacked what the request refers to.
+  std::vector<uint32_t> erred_;  // Those that answered with an error.
   uint32_t restarts_ = 0;
   std::optional<EngineChooser::Call> call_;
   HttpUpstream::CallId call_id_ = 0;
@@ -468,8 +505,8 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
   bool collects_ = false;  // It has a known length, and goes into whole_.
   std::string whole_;
   std::string head_;
-  std::string tail_;
-  uint64_t events_ = 0;
+  ReplyReader reader_;
+  bool stream_failed_ = false;  // Its error event has been counted.
   uint64_t answer_tokens_ = 0;
   bool opened_ = false;    // The client has the head of a stream, and perhaps comments.
   bool answered_ = false;  // It has more than that.
@@ -479,11 +516,11 @@ void Relays::Pass(std::shared_ptr<HttpExchange> exchange, RelayRule rule) {
   std::make_shared<Relay>(this, std::move(exchange), rule)->Begin();
 }
 
-void Relays::TakeRequestsFrom(uint32_t engine) {
+void Relays::TakeRequestsFrom(uint32_t engine, bool hangs) {
   std::vector<std::shared_ptr<Relay>> relays;  // Leaving changes open_.
   relays.reserve(open_->size());
   for (Relay* relay : *open_) relays.push_back(relay->shared_from_this());
-  for (const auto& relay : relays) relay->LeaveEngine(engine);
+  for (const auto& relay : relays) relay->LeaveEngine(engine, hangs);
 }
 
 }  // namespace kvasir

@@ -3,6 +3,8 @@
 // Answers are not changed, and requests only by a mark (route/client_mark.h). A request is tried on
 // another engine only while no byte of an answer has been sent to its client. An answer of known
 // length is sent when it is complete. If its engine fails before that, another one can still answer.
+// An error counts against its engine only if another engine then answers the same request, so that a
+// request that fails everywhere puts no engine to rest.
 // Thread: the HTTP server's only worker.
 #ifndef KVASIR_ROUTE_RELAY_H_
 #define KVASIR_ROUTE_RELAY_H_
@@ -30,6 +32,7 @@ inline constexpr RelayRule kResponseInPath = 8;   // It begins with the id of a 
 inline constexpr RelayRule kStoresResponse = 16;  // Later requests may name the id in the reply.
 inline constexpr RelayRule kOnOneEngine = 32;     // After 404 the other engines are tried.
 inline constexpr RelayRule kFirstEngine = 64;     // All pages of a list come from one engine.
+inline constexpr RelayRule kOnlyLooks = 128;      // The prompt is looked up, and not computed.
 
 class Relays {
  public:
@@ -43,8 +46,9 @@ class Relays {
   // Replies once, now or later.
   void Pass(std::shared_ptr<HttpExchange> exchange, RelayRule rule);
 
-  // Ends the calls to an engine that hangs. Requests without an answer go to other engines.
-  void TakeRequestsFrom(uint32_t engine);
+  // Moves requests without an answer from a silent engine to others that work. If the engine `hangs`,
+  // its other requests end too.
+  void TakeRequestsFrom(uint32_t engine, bool hangs);
 
   uint64_t retries() const { return retries_; }
   uint64_t refused() const { return refused_; }  // Because of the limit.

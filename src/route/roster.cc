@@ -7,6 +7,8 @@
 namespace kvasir {
 namespace {
 
+constexpr uint32_t kErrorsBeforeRest = 3;
+
 // Whether the lists of these engines are names of one model: one list has all the names, and one
 // name is in all lists. REQUIRES: there is an engine, and all have a list.
 bool HaveOneModel(const std::vector<const EngineRoster::Engine*>& engines) {
@@ -93,16 +95,18 @@ bool EngineRoster::OnFailure(uint32_t number, bool by_check, TimeUs now) {
   // All requests of an engine fail together, which is one failure.
   if (!change && !by_check) return false;
   engine.working = false;
-  ++engine.failures;
   engine.check_at = now + engine.pause.Next();
   return change;
 }
 
 bool EngineRoster::OnSuccess(uint32_t number, TimeUs now, TimeUs check_after) {
   Engine& engine = engines_[number];
+  if (engine.rest.Lasts(now)) {
+    engine.check_at = engine.rest.until();
+    return false;
+  }
   const bool change = !engine.working;
   engine.working = true;
-  engine.failures = 0;
   engine.pause.Reset();
   engine.check_at = now + check_after;
   return change;
@@ -111,17 +115,41 @@ bool EngineRoster::OnSuccess(uint32_t number, TimeUs now, TimeUs check_after) {
 void EngineRoster::OnReply(uint32_t number, TimeUs now) {
   Engine& engine = engines_[number];
   if (!engine.working && engine.check_at != kNever)
-    engine.check_at = std::min(engine.check_at, now);
+    engine.check_at = std::min(engine.check_at, std::max(now, engine.rest.until()));
+}
+
+bool EngineRoster::OnError(uint32_t number, TimeUs now) {
+  Engine& engine = engines_[number];
+  const auto stands_in = [&](const Engine& other) {
+    return &other != &engine && other.listed && other.working;
+  };
+  if (++engine.errors < kErrorsBeforeRest || !engine.working ||
+      std::none_of(engines_.begin(), engines_.end(), stands_in)) {
+    return false;
+  }
+  engine.working = false;
+  engine.rest.Begin(now);
+  if (engine.check_at != kNever) engine.check_at = engine.rest.until();
+  return true;
+}
+
+void EngineRoster::OnGoodAnswer(uint32_t number) {
+  engines_[number].errors = 0;
+  engines_[number].rest.Reset();
 }
 
 std::vector<uint32_t> EngineRoster::TakeChecks(TimeUs now) {
   std::vector<uint32_t> due;
   for (uint32_t i = 0; i < engines_.size(); ++i) {
-    if (!engines_[i].listed || engines_[i].check_at > now) continue;
-    engines_[i].check_at = kNever;
-    due.push_back(i);
+    if (engines_[i].listed && TakeCheck(i, now)) due.push_back(i);
   }
   return due;
+}
+
+bool EngineRoster::TakeCheck(uint32_t number, TimeUs now) {
+  if (engines_[number].check_at > now) return false;
+  engines_[number].check_at = kNever;
+  return true;
 }
 
 }  // namespace kvasir

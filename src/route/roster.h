@@ -3,6 +3,8 @@
 // An engine that fails gets no requests until a health check succeeds. The pauses between the checks
 // grow from half a second to half a minute. If no engine works, requests still try the one that is
 // checked next, because it may be back already.
+// An engine that answers three requests in a row with an error rests, whatever its health checks say:
+// for two seconds, and twice as long after each further error, up to a minute.
 // A request that names a model goes only to engines that list this name. Many clients send a fixed
 // name that no engine lists; such a request is accepted only if all engines are known to have one
 // and the same model.
@@ -31,9 +33,10 @@ class EngineRoster {
     std::string url;
     bool listed = true;
     bool working = true;
-    uint32_t failures = 0;  // Since it last worked.
-    TimeUs check_at = 0;    // Time of the next health check.
+    TimeUs check_at = 0;  // Time of the next health check.
     GrowingPause pause{500'000, 30'000'000};
+    uint32_t errors = 0;  // Requests in a row that it answered with an error.
+    GrowingPause rest{2'000'000, 60'000'000};
     // nullopt: not known yet. Empty: the engine has no list of its models.
     std::optional<std::vector<std::string>> models;
 
@@ -69,10 +72,17 @@ class EngineRoster {
   bool OnSuccess(uint32_t engine, TimeUs now, TimeUs check_after);
   // A request was answered. An engine that was thought not to work is checked at once.
   void OnReply(uint32_t engine, TimeUs now);
+  // The engine has answered a prompt with an error. True if it begins to rest. The last engine that
+  // works never does.
+  bool OnError(uint32_t engine, TimeUs now);
+  // It has answered one well.
+  void OnGoodAnswer(uint32_t engine);
   void SetModels(uint32_t engine, std::optional<std::vector<std::string>> models);
 
   // The engines to check now. Each is returned once; OnFailure or OnSuccess must follow.
   std::vector<uint32_t> TakeChecks(TimeUs now);
+  // The same for one engine, which need not be listed.
+  bool TakeCheck(uint32_t engine, TimeUs now);
 
   const std::vector<Engine>& engines() const { return engines_; }  // By number.
 

@@ -4,6 +4,7 @@
 #include <cmath>
 #include <deque>
 #include <memory>
+#include <optional>
 #include <set>
 #include <string>
 #include <unordered_map>
@@ -62,12 +63,13 @@ std::vector<TokenId> PromptOf(const TraceEntry& entry, uint32_t block_tokens) {
 // What a router sees of the requests, with tokens in place of bytes.
 class RoutePrompts {
  public:
-  RoutePrompts(std::span<const TraceEntry> trace, uint32_t block_tokens)
-      : block_tokens_(block_tokens), often_(trace.size() / kSystemPromptShare) {
+  RoutePrompts(std::span<const TraceEntry> trace, uint32_t block_tokens, uint32_t home_tokens)
+      : block_tokens_(block_tokens),
+        home_tokens_(home_tokens),
+        often_(trace.size() / kSystemPromptShare) {
     for (const TraceEntry& entry : trace) {
-      for (const uint64_t id : entry.blocks) {
-        if (++counts_[id] <= often_) break;  // Blocks behind a rare one are as rare.
-      }
+      if (!entry.has_ids) continue;
+      for (const uint64_t id : entry.blocks) ++counts_[id];
     }
   }
 
@@ -77,6 +79,11 @@ class RoutePrompts {
     prompt.chunk_size = block_tokens_;
     prompt.chunks.assign(entry.blocks.begin(),
                          entry.blocks.begin() + entry.input_tokens / block_tokens_);
+    if (home_tokens_ > 0) {
+      const size_t last = (std::min(home_tokens_, entry.input_tokens) - 1) / block_tokens_;
+      prompt.conversation = Mix64(entry.blocks[last]);
+      return prompt;
+    }
     for (const uint64_t id : entry.blocks) {
       prompt.conversation = Mix64(id);
       const auto found = counts_.find(id);
@@ -87,9 +94,57 @@ class RoutePrompts {
 
  private:
   const uint32_t block_tokens_;
+  const uint32_t home_tokens_;
   const uint32_t often_;
   std::unordered_map<uint64_t, uint32_t> counts_;
 };
+
+// The order in which clients that wait for their answers send the requests of a trace. A request
+// continues the latest one whose last whole block it has.
+class ClientOrder {
+ public:
+  ClientOrder(std::span<const TraceEntry> trace, uint32_t block_tokens)
+      : next_turns_(trace.size()) {
+    std::unordered_map<uint64_t, size_t> ending_with;
+    for (size_t i = 0; i < trace.size(); ++i) {
+      const std::vector<uint64_t>& blocks = trace[i].blocks;
+      const auto continued = std::find_if(blocks.rbegin(), blocks.rend(),
+                                          [&](uint64_t id) { return ending_with.contains(id); });
+      if (continued == blocks.rend()) {
+        ready_.push_back(i);
+      } else {
+        next_turns_[ending_with[*continued]].push_back(i);
+      }
+      const size_t whole = trace[i].input_tokens / block_tokens;
+      if (whole > 0) ending_with[blocks[whole - 1]] = i;
+    }
+  }
+
+  uint32_t in_flight() const { return in_flight_; }
+  bool has_ready() const { return !ready_.empty(); }
+  size_t Take() {
+    const size_t request = ready_.front();
+    ready_.pop_front();
+    ++in_flight_;
+    return request;
+  }
+  void OnEnd(size_t request) {
+    --in_flight_;
+    ready_.insert(ready_.begin(), next_turns_[request].begin(), next_turns_[request].end());
+  }
+
+ private:
+  std::vector<std::vector<size_t>> next_turns_;  // [request]
+  std::deque<size_t> ready_;
+  uint32_t in_flight_ = 0;
+};
+
+EngineCosts Slowed(EngineCosts costs, double factor) {
+  for (EngineCosts::Point& point : costs.steps) point.us *= factor;
+  costs.us_per_pair *= factor;
+  costs.us_per_read_token *= factor;
+  return costs;
+}
 
 // Any layout whose tokens take that many bytes, or a few more.
 KvLayout LayoutFor(uint32_t bytes_per_token, uint32_t block_tokens) {
@@ -166,12 +221,13 @@ class Simulator {
   Simulator(std::span<const TraceEntry> trace, const SimOptions& options)
       : trace_(trace),
         options_(options),
-        prompts_(trace, options.trace_block_tokens),
+        prompts_(trace, options.trace_block_tokens, options.home_tokens),
         rng_(options.router.seed),
         calls_(trace.size()) {
     options_.scheduler.max_queue = static_cast<uint32_t>(trace.size());
     options_.scheduler.max_logits_rows = options_.scheduler.max_batch;
     result_.first_token_ms.resize(trace.size());
+    if (options.client_count > 0) clients_.emplace(trace, options.trace_block_tokens);
   }
 
   StatusOr<SimResult> Run() {
@@ -190,12 +246,13 @@ class Simulator {
     for (uint32_t i = 0; i < options_.engine_count; ++i) KV_RETURN_IF_ERROR(AddEngine());
     size_t next = 0;
     while (next < trace_.size() || !turns_.empty()) {
-      const TimeUs arrival =
-          next < trace_.size() ? std::llround(trace_[next].start_s * 1e6) : kNever;
+      const TimeUs arrival = ArrivalOf(next);
       const TimeUs turn = turns_.empty() ? kNever : turns_.begin()->first;
       now_ = std::min(arrival, turn);
+      ReadMetrics();
       if (arrival <= turn) {
-        KV_RETURN_IF_ERROR(Arrive(next++));
+        KV_RETURN_IF_ERROR(Arrive(clients_.has_value() ? clients_->Take() : next));
+        ++next;
       } else {
         KV_RETURN_IF_ERROR(Turn(turns_.begin()->second));
       }
@@ -215,6 +272,27 @@ class Simulator {
  private:
   static uint32_t AnswerTokens(const TraceEntry& entry) {
     return std::max(1u, entry.output_tokens);
+  }
+
+  // When the next request comes, after `sent` others; kNever if that is not known yet.
+  TimeUs ArrivalOf(size_t sent) const {
+    if (sent == trace_.size()) return kNever;
+    if (!clients_.has_value()) return std::llround(trace_[sent].start_s * 1e6);
+    return clients_->has_ready() && clients_->in_flight() < options_.client_count ? now_ : kNever;
+  }
+
+  // If the routers were due to read the engines' metrics since the last event, they do so.
+  void ReadMetrics() {
+    const TimeUs due = now_ - now_ % EngineLoad::kIntervalUs;
+    if (due == std::exchange(metrics_read_at_, due)) return;
+    for (const uint32_t index : all_) {
+      const SchedulerCounters counters = engines_[index]->engine->snapshot().scheduler;
+      const EngineLoad load = {counters.running, counters.waiting, counters.pending_us,
+                               /*shares_store=*/!nodes_.empty()};
+      for (EngineChooser& router : routers_) {
+        router.OnLoad(index, load, router.in_flight(index), due);
+      }
+    }
   }
 
   Status AddEngine() {
@@ -247,8 +325,10 @@ class Simulator {
     const uint64_t number = (options_.router.seed - 1) * options_.engine_count + engines_.size();
     all_.push_back(static_cast<uint32_t>(engines_.size()));
     for (EngineChooser& router : routers_) router.AddEngine(fmt::format("engine {}", number));
-    engines_.push_back(std::make_unique<SimEngine>(options_, limits, std::move(kv), *tokenizer_,
-                                                   nodes_, std::move(buffers)));
+    SimOptions own = options_;
+    if (engines_.empty()) own.costs = Slowed(own.costs, options_.first_engine_slowdown);
+    engines_.push_back(std::make_unique<SimEngine>(own, limits, std::move(kv), *tokenizer_, nodes_,
+                                                   std::move(buffers)));
     return OkStatus();
   }
 
@@ -268,7 +348,7 @@ class Simulator {
     const EngineChooser::Choice choice = call.router->Choose(prompt, all_, now_);
     SimEngine& engine = *engines_[choice.engine];
     call.arrived = now_;
-    call.route = call.router->Send(prompt, choice, /*stream=*/true, now_);
+    call.route = call.router->Send(prompt, choice, options_.stream, now_);
     GenerateRequest request;
     request.prompt = PromptOf(entry, options_.trace_block_tokens);
     request.options.max_new_tokens = AnswerTokens(entry);
@@ -300,7 +380,7 @@ class Simulator {
         return InvalidArgument("the request in line {} of the trace does not fit --kv-tokens: {}",
                                trace_[request].line, MessageOf(*batch.rejected));
       }
-      if (batch.accepted) call.router->OnReport(call.route, pending_us, now_);
+      if (batch.accepted && options_.stream) call.router->OnReport(call.route, pending_us, now_);
       engine.answers.emplace_back(request, std::move(batch));
     }
     engine.noticed.clear();
@@ -316,7 +396,7 @@ class Simulator {
     for (size_t i = 0; i < batch.events.size(); ++i) {
       if (call.last_token_at < 0) {
         result_.first_token_ms[request_index] = static_cast<double>(now_ - call.arrived) * 1e-3;
-        call.router->OnAnswer(&call.route, now_);
+        if (options_.stream) call.router->OnAnswer(&call.route, now_);
       } else {
         result_.gap_ms.push_back(static_cast<double>(now_ - call.last_token_at) * 1e-3);
       }
@@ -324,7 +404,14 @@ class Simulator {
     }
     if (!batch.end.has_value()) return;
     const RequestSummary& summary = *batch.end;
-    call.router->OnEnd(call.route, {summary.prompt_tokens, summary.cached_tokens});
+    if (!options_.stream) {
+      const Engine& engine = *engines_[call.route.engine]->engine;
+      call.router->OnReport(call.route, engine.snapshot().scheduler.pending_us, now_);
+    }
+    const RouteUsage usage = {summary.prompt_tokens, summary.cached_tokens,
+                              summary.generated_tokens};
+    call.router->OnEnd(call.route, usage, now_);
+    if (clients_.has_value()) clients_->OnEnd(request_index);
     result_.prompt_tokens += summary.prompt_tokens;
     result_.cached_tokens += summary.cached_tokens;
     result_.disk_tokens += summary.stored_tokens.disk;
@@ -344,7 +431,9 @@ class Simulator {
   std::vector<uint32_t> all_;                    // The numbers of all engines, for the router.
   std::set<std::pair<TimeUs, uint32_t>> turns_;  // When each engine that has work goes on.
   std::vector<SimCall> calls_;                   // [request]
+  std::optional<ClientOrder> clients_;
   TimeUs now_ = 0;
+  TimeUs metrics_read_at_ = -1;
   SimResult result_;
 };
 

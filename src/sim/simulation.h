@@ -27,6 +27,7 @@ namespace kvasir {
 struct SimOptions {
   EngineCosts costs;
   uint32_t engine_count = 1;
+  double first_engine_slowdown = 1;   // Its steps take so many times as long as `costs` say.
   uint64_t kv_tokens = 0;             // How many fit into the KV memory of each engine.
   uint32_t block_tokens = 256;        // The size of a block in the engines' caches.
   uint32_t trace_block_tokens = 512;  // How many tokens each id of the trace stands for.
@@ -34,6 +35,12 @@ struct SimOptions {
   SchedulerOptions scheduler;  // max_queue has no effect: the engines refuse nothing.
   EngineChooser::Options router;
   uint32_t router_count = 1;  // Each request goes through any of them.
+  // 0: requests come at the times of the trace. Otherwise so many are in flight: when a request ends,
+  // the one that continues its prompt is sent, or else the next one that continues none.
+  uint32_t client_count = 0;
+  // So many tokens at the start of a prompt decide its home. 0: the first id that is not in a system prompt.
+  uint32_t home_tokens = 0;
+  bool stream = true;  // False: routers see only whole replies.
   // KV outside the engines, in tokens; 0: there is none.
   uint64_t disk_tokens = 0;  // The size of each engine's disk.
   double disk_gb_s = 3;

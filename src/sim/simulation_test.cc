@@ -143,6 +143,44 @@ TEST(Simulation, EnginesFindInTheStorageNodesWhatOthersHaveRead) {
   EXPECT_GT(again->disk_tokens, 6 * kBlock);  // Other blocks were still in memory.
 }
 
+// Chats of growing prompts, whose first `shared` blocks are the same in all of them.
+std::vector<TraceEntry> ChatTrace(uint64_t chats, uint64_t turns, uint64_t shared) {
+  std::vector<TraceEntry> trace;
+  for (uint64_t chat = 1; chat <= chats; ++chat) {
+    std::vector<uint64_t> blocks;
+    for (uint64_t i = 0; i < 20 + turns; ++i) {
+      blocks.push_back(i < shared ? i : 100 * chat + i);
+      if (i >= 20) trace.push_back({0, static_cast<uint32_t>(blocks.size()) * kBlock, 4, blocks});
+    }
+  }
+  return trace;
+}
+
+TEST(Simulation, TheDefaultPolicyKeepsChatsAndBeatsHashWithASlowEngineOrAHotPrefix) {
+  for (const bool stream : {false, true}) {
+    SimOptions options = Options(1000 * kBlock);
+    options.costs.steps = {{1, 10'000}, {101, 30'000}};
+    options.engine_count = 2;
+    options.client_count = 6;
+    options.home_tokens = kBlock;
+    options.stream = stream;
+    const auto run = [&](const std::vector<TraceEntry>& trace, RoutePolicy policy) {
+      options.router.policy = policy;
+      return *Simulate(trace, options);
+    };
+    const auto ratio = [&](const std::vector<TraceEntry>& trace) {
+      return run(trace, RoutePolicy::kTime).seconds /
+             run(trace, RoutePolicy::kConsistentHash).seconds;
+    };
+    const std::vector<TraceEntry> chats = ChatTrace(12, 4, 0);
+    EXPECT_GE(run(chats, RoutePolicy::kTime).cached_tokens, 0.95 * 12 * (21 + 22 + 23) * kBlock);
+    EXPECT_LT(ratio(chats), 1.03);
+    EXPECT_LT(ratio(ChatTrace(60, 1, 20)), 0.85);
+    options.first_engine_slowdown = 4;
+    EXPECT_LT(ratio(chats), 0.85);
+  }
+}
+
 TEST(Simulation, ARequestThatFitsNoEngineIsAnError) {
   const std::vector<TraceEntry> trace = {
       {0, 10 * kBlock, 2, {0, 1, 2, 3, 4, 5, 6, 7, 8, 9}, /*line=*/7}};

@@ -144,7 +144,7 @@ class RouteDrillsTest(unittest.TestCase):
 
     def test_an_engine_hangs(self):
         first, second = (self.start_engine("--max-batch", "4") for _ in range(2))
-        router = self.start_router(first.url, second.url)
+        router = self.start_router(first.url, second.url, "--hang-timeout", 10)
 
         def stop(replies):
             wait_until(lambda: sum(len(reply.events) > 9 for reply in replies) > 4)

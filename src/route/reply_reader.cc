@@ -1,0 +1,118 @@
+#include "route/reply_reader.h"
+
+#include <algorithm>
+#include <initializer_list>
+
+namespace kvasir {
+namespace {
+
+constexpr size_t kNowhere = std::string_view::npos;
+// The start of an event shows its kind. The rest may be long: log-probabilities, or the whole answer.
+constexpr size_t kMaxLineBytes = 2048;
+constexpr size_t kMaxUsageBytes = 2048;
+// Quotes within JSON strings are escaped, so that such a text is always the name of a member.
+constexpr std::string_view kUsageName = "\"usage\":";
+
+std::string_view WithoutBlanks(std::string_view text) {
+  return text.substr(std::min(text.find_first_not_of(" \t\r\n"), text.size()));
+}
+
+// The text from the value of the first member `name` on; empty if there is none.
+std::string_view ValueOf(std::string_view json, std::string_view name) {
+  const size_t found = json.find(name);
+  return found == kNowhere ? std::string_view() : WithoutBlanks(json.substr(found + name.size()));
+}
+
+// Whether one of these members is a string that is not empty.
+bool HasText(std::string_view json, std::initializer_list<std::string_view> names) {
+  return std::any_of(names.begin(), names.end(), [json](std::string_view name) {
+    const std::string_view value = ValueOf(json, name);
+    return value.starts_with('"') && !value.starts_with("\"\"");
+  });
+}
+
+// The length of the object at the start of `json`; 0 if it is not complete.
+size_t ObjectBytes(std::string_view json) {
+  int depth = 0;
+  for (size_t i = 0; i < json.size(); ++i) {
+    if (json[i] == '{') ++depth;
+    if (json[i] == '}' && --depth == 0) return i + 1;
+  }
+  return 0;
+}
+
+}  // namespace
+
+void ReplyReader::Read(std::string_view piece) {
+  has_bytes_ |= !piece.empty();
+  if (has_events_) ReadLines(piece);
+  FindUsage(piece);
+}
+
+RouteUsage ReplyReader::usage() const {
+  RouteUsage usage = usage_;
+  usage.answer_tokens = std::max(usage.answer_tokens, token_events_);
+  return usage;
+}
+
+void ReplyReader::ReadLines(std::string_view piece) {
+  while (true) {
+    const size_t end = piece.find('\n');
+    line_.append(piece.substr(0, std::min(end, kMaxLineBytes - line_.size())));
+    if (end == kNowhere) return;
+    piece.remove_prefix(end + 1);
+    last_line_was_empty_ = line_.empty() || line_ == "\r";
+    constexpr std::string_view kData = "data:";
+    const std::string_view line = line_;
+    if (line.starts_with(kData)) ReadEvent(WithoutBlanks(line.substr(kData.size())));
+    line_.clear();
+  }
+}
+
+void ReplyReader::ReadEvent(std::string_view data) {
+  const auto has = [data](std::string_view text) { return data.find(text) != kNowhere; };
+  bool is_token = false;
+  if (has("\"choices\":")) {
+    is_token = HasText(data, {"\"content\":", "\"text\":", "\"reasoning_content\":",
+                              "\"reasoning\":", "\"arguments\":", "\"name\":"});
+  } else if (has("\"delta\":")) {
+    is_token = HasText(data, {"\"delta\":", "\"text\":", "\"thinking\":", "\"partial_json\":"});
+  } else if (ValueOf(data, "{\"error\":").starts_with('{') || HasText(data, {"{\"error\":"}) ||
+             ValueOf(data, "\"type\":").starts_with("\"error\"") || has("\"response.failed\"")) {
+    has_failed_ |= !ValueOf(data, "\"code\":").starts_with('4') && !has("invalid_request");
+  } else {
+    // The events of other APIs are taken for tokens.
+    is_token = !data.empty() && !data.starts_with("[DONE]") && !has("\"type\":") &&
+               !has("\"response\":{") && !has("\"response\": {") && !has(kUsageName) &&
+               !has("\"output_index\":") && !has("\"content_index\":");
+  }
+  token_events_ += is_token ? 1 : 0;
+}
+
+void ReplyReader::FindUsage(std::string_view piece) {
+  // A whole reply is a single large piece, which is not copied.
+  const std::string joined = rest_.empty() ? std::string() : rest_ + std::string(piece);
+  std::string_view text = rest_.empty() ? piece : joined;
+  for (size_t found = 0; (found = text.find(kUsageName)) != kNowhere;) {
+    text.remove_prefix(found);
+    const std::string_view value = ValueOf(text, kUsageName).substr(0, kMaxUsageBytes);
+    const size_t bytes = value.starts_with('{') ? ObjectBytes(value) : 0;
+    if (bytes == 0 && text.size() < kMaxUsageBytes && (value.empty() || value.starts_with('{'))) {
+      rest_ = text;
+      return;
+    }
+    // Anthropic's streams tell the prompt tokens at their start, and the answer tokens at their end.
+    const RouteUsage found_usage = ReadRouteUsage(value.substr(0, bytes));
+    usage_.answer_tokens = std::max(usage_.answer_tokens, found_usage.answer_tokens);
+    if (found_usage.prompt_tokens > 0) {
+      usage_.prompt_tokens = found_usage.prompt_tokens;
+      usage_.cached_tokens = found_usage.cached_tokens;
+    }
+    text.remove_prefix(kUsageName.size());
+  }
+  size_t begun = std::min(text.size(), kUsageName.size());
+  while (!text.ends_with(kUsageName.substr(0, begun))) --begun;
+  rest_ = kUsageName.substr(0, begun);
+}
+
+}  // namespace kvasir

@@ -1,0 +1,52 @@
+// ReplyReader: follows the body of an engine's reply as it passes, and finds its tokens and its usage.
+//
+// It knows the streams of OpenAI's chats, completions and responses, and of Anthropic's messages. Some
+// of their events only frame the answer, and may come long before its first token. The usage may be
+// anywhere in a reply. The reader looks for the names of members and parses no JSON, because every
+// token of every stream passes through it. Pieces may end anywhere. It keeps at most a few kilobytes.
+// Thread: one at a time.
+#ifndef KVASIR_ROUTE_REPLY_READER_H_
+#define KVASIR_ROUTE_REPLY_READER_H_
+
+#include <cstdint>
+#include <string>
+#include <string_view>
+
+#include "route/prompt.h"
+
+namespace kvasir {
+
+class ReplyReader {
+ public:
+  // `has_events`: the body consists of server-sent events.
+  explicit ReplyReader(bool has_events = false) : has_events_(has_events) {}
+
+  void Read(std::string_view piece);
+
+  // Whether a part of the answer has come. In a body without events, any byte is one.
+  bool has_answer() const { return has_events_ ? token_events_ > 0 : has_bytes_; }
+  // Whether an event has reported an error that does not blame the request.
+  bool has_failed() const { return has_failed_; }
+  // Whether the last event is complete, so that another one may follow.
+  bool is_between_events() const { return line_.empty() && last_line_was_empty_; }
+  // If the reply has not told its answer tokens, each event with a part of the answer counts as one.
+  RouteUsage usage() const;
+
+ private:
+  void ReadLines(std::string_view piece);
+  void ReadEvent(std::string_view data);
+  void FindUsage(std::string_view piece);
+
+  bool has_events_;
+  bool has_bytes_ = false;
+  bool has_failed_ = false;
+  bool last_line_was_empty_ = false;
+  uint64_t token_events_ = 0;
+  std::string line_;  // The start of a line whose end has not come.
+  std::string rest_;  // The end of the last piece, in which a usage may have begun.
+  RouteUsage usage_;
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_ROUTE_REPLY_READER_H_

@@ -1,0 +1,104 @@
+"""The router finds servers, and servers find stores, through a DNS name that changes."""
+
+import socket
+import subprocess
+import unittest
+
+from cli_harness import BINARY, ProgramTest, clean_environment, wait_until
+from dns_harness import NameServer, in_private_network
+from route_harness import FleetTest, story
+
+
+def listens(host, port):
+    with socket.socket() as probe:
+        return probe.connect_ex((host, port)) == 0
+
+
+def working(router):
+    return sorted(name.split('"')[1] for name, value in router.metrics().items()
+                  if name.startswith("kvasir_route_engine_up") and value == 1)
+
+
+class DnsTest(FleetTest):
+    def start(self, host, port, *command):
+        process = subprocess.Popen(command, env=clean_environment(), stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        self.addCleanup(process.wait)
+        self.addCleanup(process.kill)
+        wait_until(lambda: listens(host, port), f"{command} to listen")
+        return process
+
+    def start_node(self, number, host):
+        return self.start(host, 7400, BINARY, "store", "--listen", f"{host}:7400", "--memory", "32M", "--disk",
+                          f"{self.folder}/node{number}")
+
+    def wait_until_shared(self, writer, reader, tags):
+        for tag in tags:
+            tokens = len(story(tag)) // 16 * 16 - 16
+            wait_until(lambda tag=tag, tokens=tokens: self.cached(writer, story(tag)) >= 0
+                       and self.found(reader, story(tag))["remote"] >= tokens, f"the KV of {tag}")
+
+    @in_private_network
+    def test_the_router_follows_a_name(self):
+        dns = NameServer()
+        for host in ("127.0.0.2", "127.0.0.3"):
+            self.start(host, 8080, BINARY, "serve", self.models["red"], "--host", host, "--port", "8080", "--threads", "1",
+                       "--kv-memory", "32M", "--api-key", "inner")
+        routers = [self.router("--engines", self.engines_file("dns+http://servers:8080/v1 inner")),
+                   self.router("dnssrv+http://_http._tcp.servers")]
+        self.assertEqual(routers[0].request("GET", "/ready")[0], 503)
+        dns.addresses = {"a": ["127.0.0.2"], "b": ["127.0.0.3"]}
+        for names in ("a", "ab", "b"):
+            dns.addresses["servers"] = [dns.addresses[name][0] for name in names]
+            dns.services["_http._tcp.servers"] = [(name, 8080) for name in names]
+            urls = [f"http://{host}:8080" for host in dns.addresses["servers"]]
+            wait_until(lambda urls=urls: all(working(router) == urls for router in routers), f"the list {urls}")
+        dns.down = True
+        for router in routers:
+            wait_until(lambda router=router: "the last list stays" in router.log_text(), "the warning")
+            self.assertEqual(working(router), urls)
+        routers[0].complete("a", max_tokens=1)
+        routers[1].post("/v1/completions", {"prompt": "a", "max_tokens": 1}, {"X-Api-Key": "inner"})
+        routers[0].terminate()
+        self.assertEqual(routers[0].process.wait(60), 0)
+
+    @in_private_network
+    def test_nodes_with_new_addresses_keep_their_blocks(self):
+        dns, url = NameServer(), "dnssrv+node://_resp._tcp.nodes"
+        writer, reader = self.server("--kv-remote", url), self.server("--kv-remote", url)  # There is no node yet.
+        nodes = [self.start_node(number, f"127.0.1.{number}") for number in (1, 2, 3)]
+        dns.addresses = {f"node-{number}.nodes": [f"127.0.1.{number}"] for number in (1, 2, 3)}
+        dns.services["_resp._tcp.nodes"] = [(name, 7400) for name in dns.addresses]
+        names = {f'kvasir_store_up{{store="remote",node="node://{name}.svc.test:7400"}}' for name in dns.addresses}
+        wait_until(lambda: all(names <= set(server.metrics()) for server in (writer, reader)), names)
+        self.wait_until_shared(writer, reader, "abcdef")
+        writer.kill()
+        for number, node in enumerate(nodes, 1):
+            node.terminate()
+            node.wait()
+            self.start_node(number, f"127.0.2.{9 - number}")
+            dns.addresses[f"node-{number}.nodes"] = [f"127.0.2.{9 - number}"]
+        for tag in "abcdef":
+            wait_until(lambda tag=tag: self.found(reader, story(tag))["remote"] >= len(story(tag)) - 32, f"the KV of {tag}")
+
+    @in_private_network
+    def test_redis_servers_behind_a_name_get_its_login(self):
+        dns = NameServer()
+        dns.addresses["cache"] = ["127.0.1.1", "127.0.1.2"]
+        for host in dns.addresses["cache"]:
+            self.start(host, 6379, "redis-server", "--bind", host, "--requirepass", "p@ss", "--save", "")
+        writer, reader = (self.server("--kv-remote", "dns+redis://:p%40ss@cache:6379") for _ in range(2))
+        self.wait_until_shared(writer, reader, "abc")
+        shown = writer.output() + writer.log_text() + str(writer.metrics())
+        self.assertIn("redis://127.0.1.2:6379", shown)
+        self.assertNotRegex(shown, "p(@|%40)ss")
+
+
+class DnsUsageTest(ProgramTest):
+    def test_wrong_urls_say_what_to_do(self):
+        self.fails("route", "dns+http://servers", says="add the port")
+        self.fails("route", "dnssrv+http://servers:80", says="remove the port")
+        self.fails("route", "dns+ftp://servers:80", says="http:// and https://")
+
+
+if __name__ == "__main__":
+    unittest.main()
