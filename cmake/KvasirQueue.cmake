@@ -63,6 +63,11 @@ add_scripts(clients clients clients/*_test.py)
 kvasir_entry(rdma/soft_roce COMMAND ${PYTHON} -m unittest discover -v -s tests/rdma -p soft_roce_test.py
   PROPERTIES FIXTURES_REQUIRED build/release/kvasir LABELS extra)
 
+kvasir_entry(kubernetes/manifests
+  COMMAND tools/with_programs.sh kubernetes-server kubernetes-client valkey-server etcd --
+    tools/python_with.sh tests/e2e/requirements.txt tests/kubernetes/manifests_test.py -v
+  PROPERTIES FIXTURES_REQUIRED build/release/kvasir LABELS extra)
+
 # The tests of stores once more, with a current Valkey in the place of Redis, and a current etcd.
 foreach(script kv_login kv_remote kv_clear cluster cluster_faults)
   kvasir_entry(current/${script} COMMAND tools/with_programs.sh valkey-server etcd --

@@ -1,0 +1,12 @@
+# Kvasir on Kubernetes: kubectl apply -k packaging/kubernetes. docs/KUBERNETES.md says what to prepare.
+apiVersion: kustomize.config.k8s.io/v1beta1
+kind: Kustomization
+resources:
+  - router.yaml
+  - servers.yaml
+  - nodes.yaml  # Or valkey.yaml.
+images:
+  # No image of Kvasir is published. Name your own, with the program `kvasir` in its PATH.
+  - name: your-kvasir-image
+    newName: your-kvasir-image
+    newTag: your-tag

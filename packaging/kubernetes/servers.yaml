@@ -1,0 +1,100 @@
+# The servers. The DNS name kvasir-servers has the addresses of those that are ready.
+apiVersion: v1
+kind: Service
+metadata:
+  name: kvasir-servers
+spec:
+  clusterIP: None
+  selector: {app: kvasir-server}
+  ports:
+    - {name: http, port: 8080}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: kvasir-server
+spec:
+  replicas: 3
+  selector:
+    matchLabels: {app: kvasir-server}
+  template:
+    metadata:
+      labels: {app: kvasir-server}
+    spec:
+      automountServiceAccountToken: false
+      # Kubernetes would set variables such as KVASIR_PORT, which Kvasir reads as options.
+      enableServiceLinks: false
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        fsGroup: 10001
+        seccompProfile: {type: RuntimeDefault}
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {app: kvasir-server}
+      terminationGracePeriodSeconds: 135
+      containers:
+        - name: server
+          image: your-kvasir-image
+          command: [kvasir, serve]
+          args:
+            - $(MODEL)
+            - --host=0.0.0.0
+            - --port=8080
+            - --threads=2
+            - --kv-memory=1G
+            - --kv-disk=off
+            - --kv-remote=$(STORES)
+            - --copies=2
+            - --drain-timeout=120
+          env:
+            # OWNER/REPO on Hugging Face, a URL, or the path of a model in a volume that you add.
+            - {name: MODEL, value: HuggingFaceTB/SmolLM2-135M-Instruct}
+            - {name: XDG_CACHE_HOME, value: /cache}
+            - name: STORES
+              valueFrom:
+                configMapKeyRef: {name: kvasir-stores, key: url}
+            - name: KVASIR_API_KEY
+              valueFrom:
+                secretKeyRef: {name: kvasir, key: api-key}
+            - name: KVASIR_STORE_PASSWORD
+              valueFrom:
+                secretKeyRef: {name: kvasir, key: store-password}
+          ports:
+            - {name: http, containerPort: 8080}
+          # Half an hour to download and load the model.
+          startupProbe:
+            httpGet: {path: /ready, port: http}
+            periodSeconds: 5
+            failureThreshold: 360
+          readinessProbe:
+            httpGet: {path: /ready, port: http}
+            periodSeconds: 2
+            timeoutSeconds: 5
+          livenessProbe:
+            httpGet: {path: /version, port: http}
+            timeoutSeconds: 5
+          resources:
+            requests: {cpu: "2", memory: 3Gi}
+          volumeMounts:
+            - {name: cache, mountPath: /cache}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+      volumes:
+        - name: cache
+          emptyDir: {}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: kvasir-server
+spec:
+  maxUnavailable: 1
+  unhealthyPodEvictionPolicy: AlwaysAllow
+  selector:
+    matchLabels: {app: kvasir-server}

@@ -1,0 +1,147 @@
+"""packaging/kubernetes: a real kube-apiserver accepts the manifests, and their command lines work as processes.
+
+Needs kube-apiserver, kubectl, etcd and valkey-server in PATH, as `./dev test kubernetes` provides them.
+Each pod gets a loopback address of its own in place of 0.0.0.0, and a folder in place of each volume.
+"""
+
+import json
+import os
+import re
+import shutil
+import socket
+import subprocess
+import sys
+import tempfile
+import unittest
+import urllib.request
+
+ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
+sys.path.insert(0, os.path.join(ROOT, "tests", "e2e"))
+
+from cli_harness import BINARY, clean_environment, wait_until  # noqa: E402  (needs the path)
+from dns_harness import GATEWAY, NameServer, in_private_network  # noqa: E402
+from route_harness import ANSWERS, FleetTest, story  # noqa: E402
+
+KEY = "the-key"
+
+
+def fetch(url, body=None):
+    request = urllib.request.Request(url, body and json.dumps(body).encode(),
+                                     {"Authorization": f"Bearer {KEY}", "Content-Type": "application/json"})
+    with urllib.request.urlopen(request, timeout=60) as reply:
+        return reply.read().decode()
+
+
+def passes(probe, host, container):
+    action = probe.get("httpGet") or probe["tcpSocket"]
+    port = next(port["containerPort"] for port in container["ports"] if port["name"] == action["port"])
+    try:
+        if "path" in action:
+            fetch(f"http://{host}:{port}{action['path']}")
+        else:
+            socket.create_connection((host, port)).close()
+    except OSError:
+        return False
+    return True
+
+
+class ManifestsTest(FleetTest):
+    def start(self, command, **environment):
+        log = self.enterContext(tempfile.TemporaryFile())
+        process = subprocess.Popen(command, env=clean_environment(**environment), stdout=log, stderr=log, cwd=self.folder)
+        self.addCleanup(process.wait)
+        self.addCleanup(process.kill)
+        return lambda: self.assertIsNone(process.poll(), os.pread(log.fileno(), 1 << 20, 0)[-3000:])
+
+    def kubectl(self, *args, check=True):
+        run = subprocess.run(["kubectl", "--kubeconfig=/dev/null", "--server=https://127.0.0.1:6443", "--token=admin",
+                              "--certificate-authority=apiserver.crt", "--cache-dir=cache", "--warnings-as-errors", *args],
+                             check=False, text=True, capture_output=True, cwd=self.folder)
+        self.assertFalse(check and run.returncode, run.stderr)
+        return run.stdout
+
+    def start_api_server(self):
+        subprocess.run(["openssl", "genrsa", "-out", f"{self.folder}/accounts.key"], check=True, capture_output=True)
+        with open(f"{self.folder}/tokens.csv", "w", encoding="utf-8") as file:
+            file.write("admin,admin,1,system:masters\n")
+        self.start(["etcd", "--data-dir=etcd"])
+        lives = self.start(["kube-apiserver", "--etcd-servers=http://127.0.0.1:2379", "--cert-dir=.",
+                            "--bind-address=127.0.0.1", f"--advertise-address={GATEWAY}", "--token-auth-file=tokens.csv",
+                            "--service-account-key-file=accounts.key", "--service-account-signing-key-file=accounts.key",
+                            "--service-account-issuer=test", "--service-cluster-ip-range=10.78.0.0/24"])
+        wait_until(lambda: lives() or self.kubectl("get", "--raw=/readyz", check=False) == "ok", "the API server")
+
+    def deploy(self, store):
+        """The objects as the API server has them, by kind and name."""
+        manifests = shutil.copytree(os.path.join(ROOT, "packaging", "kubernetes"), f"{self.folder}/{store}")
+        subprocess.run(["sed", "-i", f"s/- nodes.yaml/- {store}.yaml/", f"{manifests}/kustomization.yaml"], check=True)
+        self.kubectl("create", "namespace", store)
+        self.kubectl("label", "namespace", store, "pod-security.kubernetes.io/warn=restricted")
+        applied = self.kubectl("apply", "-n", store, "-k", manifests, "--validate=strict", "-o", "json")
+        return {(item["kind"], item["metadata"]["name"]): item for item in json.loads(applied)["items"]}
+
+    def start_pod(self, objects, template, host):
+        container, = template["spec"]["containers"]
+        values = {}
+        for variable in container["env"]:
+            source = variable.get("valueFrom", {})
+            if "secretKeyRef" in source:
+                values[variable["name"]] = {"api-key": KEY, "store-password": "secret"}[source["secretKeyRef"]["key"]]
+            elif "configMapKeyRef" in source:
+                entry = source["configMapKeyRef"]
+                values[variable["name"]] = objects["ConfigMap", entry["name"]]["data"][entry["key"]]
+            else:
+                values[variable["name"]] = self.models["red"] if variable["name"] == "MODEL" else variable["value"]
+
+        def local(text):
+            text = re.sub(r"\$\((\w+)\)", lambda match: values[match[1]], text).replace("0.0.0.0", host)
+            for mount in container.get("volumeMounts", []):
+                volume = f"{self.folder}/{host}{mount['mountPath']}"
+                os.makedirs(volume, exist_ok=True)
+                text = re.sub(f"(^|=){mount['mountPath']}", rf"\1{volume}", text)
+            return text
+
+        program, *args = map(local, container["command"] + container["args"])
+        command = [BINARY, *args] if program == "kvasir" else [program, *args, "--bind", host]
+        lives = self.start(command, **{name: local(value) for name, value in values.items()})
+        for probe in (container[name] for name in container if name.endswith("Probe")):
+            wait_until(lambda probe=probe: lives() or passes(probe, host, container), f"{probe} of {command}")
+
+    def run_pods(self, objects, dns, network):
+        """Starts stores, servers and routers. Returns the addresses of the pods behind each Service."""
+        workloads = [item for item in objects.values() if "template" in item.get("spec", {})]
+        order = {"kvasir-server": 1, "kvasir-router": 2}
+        for index, workload in enumerate(sorted(workloads, key=lambda item: order.get(item["metadata"]["name"], 0))):
+            name, template = workload["metadata"]["name"], workload["spec"]["template"]
+            labels = template["metadata"]["labels"]
+            self.assertEqual(objects["PodDisruptionBudget", name]["spec"]["selector"]["matchLabels"], labels)
+            service, = (item for item in objects.values() if item["kind"] == "Service" and item["spec"]["selector"] == labels)
+            domain, port = service["metadata"]["name"], service["spec"]["ports"][0]
+            hosts = {f"{name}-{n}.{workload['spec'].get('serviceName')}": f"127.{network}.{index}.{n + 1}"
+                     for n in range(workload["spec"]["replicas"])}
+            for host in hosts.values():
+                self.start_pod(objects, template, host)
+            dns.addresses.update({domain: list(hosts.values()), **{pod: [host] for pod, host in hosts.items()}})
+            if service["spec"]["clusterIP"] == "None":
+                dns.services[f"_{port['name']}._tcp.{domain}"] = [(pod, port["targetPort"]) for pod in hosts]
+        return dns.addresses
+
+    @in_private_network
+    def test_the_manifests_are_accepted_and_their_processes_share_kv(self):
+        dns = NameServer()
+        self.start_api_server()
+        for network, store in enumerate(("nodes", "valkey"), 1):
+            addresses = self.run_pods(self.deploy(store), dns, network)
+            body = {"messages": [{"role": "user", "content": story(store)}], "temperature": 0}
+            for router in addresses["kvasir"]:
+                wait_until(lambda router=router: json.loads(fetch(f"http://{router}:8080/health"))["engines"] == 3, "3 servers")
+            reply = json.loads(fetch(f"http://{addresses['kvasir'][0]}:8080/v1/chat/completions", body))
+            self.assertEqual(reply["choices"][0]["message"]["content"], ANSWERS["red"])
+            for server in addresses["kvasir-servers"]:
+                find, wanted = (f"http://{server}:8080/v1/kv/find", {"messages": body["messages"]}), len(story(store))
+                wait_until(lambda find=find, wanted=wanted: max(json.loads(fetch(*find))["cached_tokens"].values()) > wanted - 16,
+                           f"the KV at {server}")
+
+
+if __name__ == "__main__":
+    unittest.main()
