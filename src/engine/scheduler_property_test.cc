@@ -486,6 +486,7 @@ TEST_P(SchedulerProperty, RecurrentStatesInFewSlotsChangeNoText) {
   const std::unique_ptr<Tokenizer> tokenizer = MakeTokenizer();
   const uint32_t seeds = GetParam() == KvStrategy::kPaged ? 300 : 60;
   uint64_t preemptions = 0, waits = 0, cached = 0, stateless = 0, wrong_guesses = 0, skipped = 0;
+  uint64_t stored = 0;
   for (const uint64_t seed : TestSeeds(seeds)) {
     SCOPED_TRACE(fmt::format("KVASIR_TEST_SEED={}", seed));
     Harness harness(GetParam(), seed, *tokenizer, /*small_windows=*/seed % 3 == 0, /*states=*/true);
@@ -497,6 +498,7 @@ TEST_P(SchedulerProperty, RecurrentStatesInFewSlotsChangeNoText) {
       preemptions += one.preemptions;
       waits += one.dedupe_waits;
       cached += one.cached_tokens;
+      stored += one.stored_tokens.all();
       stateless += one.stateless_tokens;
       wrong_guesses += one.draft_tokens - one.accepted_draft_tokens;
       skipped += harness.checkpoints().skipped;
@@ -505,7 +507,7 @@ TEST_P(SchedulerProperty, RecurrentStatesInFewSlotsChangeNoText) {
   if (std::getenv("KVASIR_TEST_SEED") != nullptr) return;
   for (const uint64_t count : {preemptions, wrong_guesses, skipped}) EXPECT_GT(count, seeds);
   if (FindsBlocksOfOthers(GetParam())) {
-    for (const uint64_t count : {waits, cached, stateless}) EXPECT_GT(count, seeds / 2);
+    for (const uint64_t count : {waits, cached, stored, stateless}) EXPECT_GT(count, seeds / 2);
   } else {
     EXPECT_EQ(cached + stateless, 0u);
   }

@@ -267,6 +267,12 @@ class Transcript {
                          each.find.first, each.find.names.size());
     }
     for (const StoreCommands::Load& each : commands.loads) {
+      if (each.blocks.front().group == kv_.layout.state_group()) {
+        // The first piece of a state is no part of the question for the others (state_load.h).
+        EXPECT_TRUE(each.blocks.size() == 1 || tickets_.contains(each.load.ticket));
+        out += fmt::format(" load-pieces*{}", each.blocks.size());
+        continue;
+      }
       EXPECT_TRUE(tickets_.contains(each.load.ticket)) << "a load without the ticket of its find";
       const auto count = std::count_if(each.blocks.begin(), each.blocks.end(),
                                        [](const auto& block) { return block.group == 0; });

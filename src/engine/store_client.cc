@@ -173,7 +173,7 @@ std::shared_ptr<StoreSearch> StoreClient::Search(const KvPrompt& prompt, const S
     store->Find({search->ticket,
                  prompt.root,
                  {prompt.names.begin(), prompt.names.end()},
-                 layout_.group_count(),
+                 layout_.stored_group_count(),
                  /*first=*/0,
                  /*needed=*/search->blocks,
                  patience_us});

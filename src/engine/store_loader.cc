@@ -27,16 +27,17 @@ uint32_t FirstBlockFor(const KvLayout& layout, uint32_t group, uint32_t end) {
 }  // namespace
 
 uint32_t StoredPrefixEnd(const KvLayout& layout, std::span<const uint8_t> held, uint32_t cached,
-                         uint32_t most) {
+                         uint32_t most, uint32_t kv_blocks) {
   const auto holds = [&](uint32_t block, uint32_t group) {
     return block < held.size() && (held[block] >> group & 1) != 0;
   };
-  uint32_t end = cached;
+  const uint32_t begin = std::max(cached, std::min(kv_blocks, most));
+  uint32_t end = begin;
   while (end < most && holds(end, 0)) ++end;
   for (; end > cached; --end) {
-    bool complete = true;
+    bool complete = !layout.has_states() || holds(end - 1, layout.state_group());
     for (uint32_t group = 1; complete && group < layout.group_count(); ++group) {
-      const uint32_t first = std::max(cached, FirstBlockFor(layout, group, end));
+      const uint32_t first = std::max(begin, FirstBlockFor(layout, group, end));
       for (uint32_t block = end; complete && block > first; --block) {
         complete = holds(block - 1, group);
       }
@@ -88,7 +89,7 @@ double StoreLoader::ComputeUs(uint32_t begin, uint32_t end) const {
 // The bytes that loading the blocks [begin, end) of a prompt moves.
 uint64_t StoreLoader::BytesOf(uint32_t begin, uint32_t end) const {
   const KvLayout& layout = kv_.layout();
-  uint64_t bytes = 0;
+  uint64_t bytes = layout.state_slot_bytes();
   for (uint32_t group = 0; group < layout.group_count(); ++group) {
     const uint32_t first = std::max(begin, FirstBlockFor(layout, group, end));
     bytes += (end - first) * uint64_t{layout.block_bytes(group)};
@@ -131,7 +132,7 @@ void StoreLoader::Begin(Choice& choice, TimeUs now) {
                                {restore.ticket,
                                 prompt.root,
                                 {names.begin(), names.end()},
-                                kv_.layout().group_count(),
+                                kv_.layout().stored_group_count(),
                                 /*first=*/0,
                                 /*needed=*/restore.most - cached,
                                 static_cast<TimeUs>(compute_us)}});
@@ -179,13 +180,14 @@ bool StoreLoader::HasAnswers(Restore& restore, uint32_t cached, TimeUs now) {
 StoreLoader::Candidate StoreLoader::CandidateOf(const Restore& restore, size_t store,
                                                 uint32_t cached) const {
   const std::optional<std::vector<uint8_t>>& answer = restore.answers[store];
-  const uint32_t end =
-      answer.has_value() ? StoredPrefixEnd(kv_.layout(), *answer, cached, restore.most) : cached;
+  const uint32_t end = answer.has_value() ? StoredPrefixEnd(kv_.layout(), *answer, cached,
+                                                            restore.most, restore.kv_blocks)
+                                          : cached;
   if (end <= cached) return {store, cached};
   const StoreSpeed& speed = stores_[store].speed;
   const double compute_us = ComputeUs(cached, end);
-  const double load_us =
-      speed.latency_us + speed.us_per_byte * static_cast<double>(BytesOf(cached, end));
+  const uint64_t bytes = BytesOf(std::clamp(restore.kv_blocks, cached, end), end);
+  const double load_us = speed.latency_us + speed.us_per_byte * static_cast<double>(bytes);
   return {store, end, compute_us, compute_us - load_us};
 }
 
@@ -242,6 +244,8 @@ void StoreLoader::StopAsking(Restore& restore, uint32_t cached) {
 void StoreLoader::TryToLoad(Restore& restore, TimeUs now) {
   const KvPrompt prompt = restore.choice->prompt();
   const uint32_t cached = kv_.MatchTokens(prompt) / block_tokens_;
+  restore.hit_blocks = cached;
+  if (kv_.layout().has_states()) restore.kv_blocks = kv_.MatchKvTokens(prompt) / block_tokens_;
   if (restore.tries == 0 && !HasAnswers(restore, cached, now)) return;
   const Candidate best = BestCandidate(restore, cached);
   if (best.gain_us <= 0) return StopAsking(restore, cached);
@@ -250,9 +254,7 @@ void StoreLoader::TryToLoad(Restore& restore, TimeUs now) {
     if (static_cast<double>(now - restore.began) >= best.compute_us) StopAsking(restore, cached);
     return;
   }
-  if (restore.held.has_value()) kv_.Close(*restore.held);
-  restore.held = kv_.Hold(prompt);
-  if (!restore.held.has_value()) return StopAsking(restore, cached);
+  if (!Hold(restore, best)) return StopAsking(restore, cached);
   restore.state = State::kLoading;
   ++restore.tries;
   ++loading_;
@@ -263,10 +265,51 @@ void StoreLoader::TryToLoad(Restore& restore, TimeUs now) {
   restore.began = restore.arrived_at = now;
   restore.deadline = now + std::max(kMinLoadUs, static_cast<TimeUs>(best.compute_us));
   in_flight_.Add(*restore.choice, prompt.names, restore.next_block, restore.end);
-  RequestRuns(restore);
+  kv_.layout().has_states() ? RequestState(restore) : RequestRuns(restore);
+}
+
+// Opens the sequence that keeps what is loaded. False if there is none, or no slot for its state.
+bool StoreLoader::Hold(Restore& restore, const Candidate& best) {
+  KvPrompt prompt = restore.choice->prompt();
+  Checkpoints* checkpoints = kv_.checkpoints();
+  if (checkpoints != nullptr) {  // The state may lie within the cached KV.
+    prompt.tokens = prompt.tokens.first(size_t{best.end} * block_tokens_ + 1);
+    prompt.names = prompt.names.first(best.end);
+  }
+  if (restore.held.has_value()) kv_.Close(*restore.held);
+  restore.held = kv_.Hold(prompt);
+  return restore.held.has_value() &&
+         (checkpoints == nullptr || checkpoints->SlotForStored(*restore.held) != kNoBlock);
 }
 
 // Loading.
+
+void StoreLoader::RequestState(Restore& restore) {
+  const KvPrompt prompt = restore.choice->prompt();
+  const BlockId slot = kv_.checkpoints()->SlotForStored(*restore.held);
+  restore.state_load = std::make_unique<StateLoad>(
+      kv_.layout(), StoredState(prompt.root, prompt.names.first(restore.end)),
+      StateLoad::Options{restore.source, next_ticket_, slot, max_load_blocks_, restore.deadline},
+      commands_);
+  next_ticket_ += StateLoad::kTickets;
+}
+
+// Copies in the pieces that have arrived. After the last one, asks for the KV before the state.
+void StoreLoader::InsertState(Restore& restore, uint64_t* byte_budget, TimeUs now) {
+  if (restore.state_load == nullptr || restore.state_load->complete()) return;
+  const uint64_t bytes = restore.state_load->CopyIn(*byte_budget);
+  *byte_budget -= std::min(*byte_budget, bytes);
+  restore.bytes += bytes;
+  if (bytes > 0) restore.arrived_at = now;
+  if (restore.state_load->missing()) {
+    // This does not count as an attempt: each time, the answer has one state fewer.
+    restore.tries = std::max(restore.tries - 1, 1u);
+    EndLoad(restore, now < restore.deadline ? StoreSkip::kLoadFailed : StoreSkip::kLoadLate, now);
+  } else if (restore.state_load->complete()) {
+    restore.next_block < restore.end ? RequestRuns(restore)
+                                     : EndLoad(restore, StoreSkip::kNone, now);
+  }
+}
 
 void StoreLoader::RequestRuns(const Restore& restore) {
   const KvLayout& layout = kv_.layout();
@@ -294,6 +337,7 @@ void StoreLoader::Advance(std::span<StoreReplies> replies, bool requests_run, Ti
   for (size_t i = 0; i < replies.size(); ++i) TakeReplies(i, replies[i], now);
   uint64_t byte_budget = requests_run ? kInsertedBytesATurn : UINT64_MAX;
   for (const std::unique_ptr<Restore>& restore : restores_) {
+    InsertState(*restore, &byte_budget, now);
     InsertArrived(*restore, &byte_budget, now);
     // What has arrived and only waits for the next plan is not late.
     if (restore->state == State::kLoading && now >= restore->deadline && byte_budget > 0) {
@@ -325,6 +369,7 @@ void StoreLoader::TakeReplies(size_t store, StoreReplies& replies, TimeUs now) {
   for (StoreReplies::Found& found : replies.found) TakeAnswer(store, found, now);
   for (const std::unique_ptr<Restore>& restore : restores_) {
     if (restore->state != State::kLoading || restore->source != store) continue;
+    if (restore->state_load != nullptr) restore->state_load->Take(replies);
     for (StoreLoad& load : replies.loaded) {
       // A load of an earlier attempt has another deadline.
       if (load.ticket != restore->ticket || load.deadline != restore->deadline) continue;
@@ -366,6 +411,12 @@ void StoreLoader::InsertArrived(Restore& restore, uint64_t* byte_budget, TimeUs 
 // Ends a load that is whole, or else for the reason `why`. Then a store is chosen again, because
 // another one may have more.
 void StoreLoader::EndLoad(Restore& restore, StoreSkip why, TimeUs now) {
+  const bool lacks_state = restore.state_load != nullptr && !restore.state_load->complete();
+  if (restore.state_load != nullptr && why == StoreSkip::kNone) {
+    kv_.AppendStoredState(*restore.held);
+    restore.result.tokens.From(stores_[restore.source].kind) +=
+        uint64_t{restore.end - restore.hit_blocks} * block_tokens_;
+  }
   StopLoading(restore, now);
   // The store may have kept up, while long steps of other requests used up the time.
   const bool kept_up = static_cast<double>(restore.arrived_at - restore.began) <
@@ -375,7 +426,9 @@ void StoreLoader::EndLoad(Restore& restore, StoreSkip why, TimeUs now) {
   if (why == StoreSkip::kNoRoom || restore.tries >= kMaxLoads) return;
   if (std::optional<std::vector<uint8_t>>& held = restore.answers[restore.source]) {
     if (why == StoreSkip::kLoadLate && !goes_on) held->clear();
-    if (why == StoreSkip::kLoadFailed && restore.next_block < held->size()) {
+    if (why == StoreSkip::kLoadFailed && lacks_state) {
+      (*held)[restore.end - 1] &= static_cast<uint8_t>(~(1u << kv_.layout().state_group()));
+    } else if (why == StoreSkip::kLoadFailed && restore.next_block < held->size()) {
       (*held)[restore.next_block] = 0;  // A hole.
     }
   }
@@ -406,7 +459,9 @@ bool StoreLoader::InsertBlock(Restore& restore, StoreLoad& load, uint32_t* next)
     commands_.copies_in.push_back({block.group, to_fill[block.group], std::move(block.buffer)});
     filled = true;
   }
-  if (filled) restore.result.tokens.From(stores_[restore.source].kind) += block_tokens_;
+  // With states, blocks save nothing until the last of them is there.
+  if (filled && restore.state_load == nullptr)
+    restore.result.tokens.From(stores_[restore.source].kind) += block_tokens_;
   ++restore.next_block;
   return true;
 }
@@ -415,6 +470,8 @@ void StoreLoader::StopLoading(Restore& restore, TimeUs now) {
   restore.state = State::kDone;
   restore.arrived.clear();
   --loading_;
+  if (const std::unique_ptr<StateLoad> state_load = std::move(restore.state_load))
+    state_load->Stop();
   if (restore.next_block < restore.end) {
     in_flight_.Remove(*restore.choice, restore.choice->prompt().names, restore.next_block,
                       restore.end);

@@ -8,6 +8,9 @@
 // A hole is a stretch of blocks that no store has. If loading what follows it pays, the choice runs
 // only to the end of the hole (Result::pause_at), and returns to the queue to ask again.
 //
+// With recurrent layers, a prefix must end at a state. The deepest one is loaded first
+// (engine/state_load.h), and then the KV before it. If it is not complete, the one before it is tried.
+//
 // It does no I/O: it adds commands to the plan, and gets the replies and the time as arguments.
 // Invariant: a reply that comes too late is dropped, so it never lands in another request's block.
 // Thread:    engine thread.
@@ -25,6 +28,7 @@
 #include "base/growing_pause.h"
 #include "engine/active_request.h"
 #include "engine/blocks_in_flight.h"
+#include "engine/state_load.h"
 #include "engine/step_cost.h"
 #include "engine/store_commands.h"
 #include "engine/store_skips.h"
@@ -39,9 +43,10 @@ struct StoreSpeed {
 };
 
 // The end of the longest prefix of at most `most` blocks that a store can complete, given `cached`
-// blocks in the cache. `held` is the store's answer, as StoreReplies::Found::groups.
+// blocks in the cache. `held` is the store's answer, as StoreReplies::Found::groups. With states,
+// `cached` ends at a checkpoint, and the cache may have the KV of more: `kv_blocks`.
 uint32_t StoredPrefixEnd(const KvLayout& layout, std::span<const uint8_t> held, uint32_t cached,
-                         uint32_t most);
+                         uint32_t most, uint32_t kv_blocks = 0);
 
 class StoreLoader {
  public:
@@ -114,6 +119,10 @@ class StoreLoader {
     uint64_t bytes = 0;  // Loaded so far.
     std::vector<StoreLoad> arrived;
     std::optional<SequenceId> held;
+    // With states: the cache's hit and its KV when the store was chosen, and the state's load.
+    uint32_t hit_blocks = 0;
+    uint32_t kv_blocks = 0;
+    std::unique_ptr<StateLoad> state_load;
     Result result;
   };
   // What a store could load of a prompt.
@@ -136,6 +145,9 @@ class StoreLoader {
   void TakeAnswer(size_t store, StoreReplies::Found& found, TimeUs now);
   void EndLoad(Restore& restore, StoreSkip why, TimeUs now);
   void TryToLoad(Restore& restore, TimeUs now);
+  bool Hold(Restore& restore, const Candidate& best);
+  void RequestState(Restore& restore);
+  void InsertState(Restore& restore, uint64_t* byte_budget, TimeUs now);
   void RequestRuns(const Restore& restore);
   void TakeReplies(size_t store, StoreReplies& replies, TimeUs now);
   void InsertArrived(Restore& restore, uint64_t* byte_budget, TimeUs now);

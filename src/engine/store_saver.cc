@@ -3,6 +3,8 @@
 #include <algorithm>
 #include <utility>
 
+#include "engine/state_load.h"
+
 namespace kvasir {
 namespace {
 
@@ -34,6 +36,7 @@ void StoreSaver::Start(Choice& choice, TimeUs now) {
 void StoreSaver::Continue(Choice& choice) { List(choice, /*computed=*/true); }
 
 void StoreSaver::Stop(const Choice& choice) {
+  if (kv_.layout().has_states()) ListStates(choice);
   if (choice.listed_blocks <= choice.first_computed) return;
   // To a store, a question is a use of all its blocks. So it does not evict the first ones of a
   // prefix before those that it got later.
@@ -78,6 +81,57 @@ void StoreSaver::List(Choice& choice, bool computed) {
   }
 }
 
+// Lists the checkpoint from which the choice started, those that it took, and the one that closing its
+// sequence will leave. The last goes first, because the next turn needs it.
+void StoreSaver::ListStates(const Choice& choice) {
+  const GenerateRequest& want = choice.request->want;
+  if (stores_.empty() || want.no_store) return;
+  const KvLayout& layout = kv_.layout();
+  kv_.BlockNames(choice.kv, &names_);
+  const uint32_t last = kv_.passed_blocks(choice.kv);
+  std::vector<Listed> first_pieces;
+  std::vector<Listed> other_pieces;
+  for (uint32_t end = last; end >= std::max(choice.first_computed, 1u); --end) {
+    if (end < last && kv_.FindState(want.root, names_[end - 1]) == kNoBlock) continue;
+    const StoredState state(want.root, std::span(names_).first(end));
+    other_pieces.clear();
+    for (uint32_t number = 0; number < layout.state_pieces(); ++number) {
+      const StoredState::Piece piece = state.piece(number);
+      (number == 0 ? first_pieces : other_pieces)
+          .push_back({{0, want.root, piece.run, piece.name, piece.index, layout.state_group(),
+                       choice.started_at, /*repair=*/end == choice.first_computed},
+                      /*copied=*/false,
+                      state.block(),
+                      number});
+    }
+    Ask(state.Question(layout, /*ticket=*/0), /*begin=*/0, other_pieces);
+  }
+  if (first_pieces.empty()) return;
+  // A first piece says that its state is there, so these follow the others.
+  const uint32_t first = first_pieces.back().offer.index;
+  const uint32_t begin = first - first % kRunBlocks;
+  Ask({0,
+       want.root,
+       {names_.begin() + begin, names_.begin() + last},
+       layout.stored_group_count(),
+       first - begin},
+      begin, first_pieces);
+}
+
+// Asks each store which of the blocks it lacks. `begin` is the index of the first name of `find`.
+void StoreSaver::Ask(const StoreFind& find, uint32_t begin, std::span<const Listed> blocks) {
+  for (size_t store = 0; store < stores_.size() && !blocks.empty(); ++store) {
+    commands_.finds.push_back({store, find});
+    const uint64_t ticket = commands_.finds.back().find.ticket = next_ticket_++;
+    stores_[store].questions.push_back({ticket, begin, kNever, {}});
+    for (Listed block : blocks) {
+      if (!stores_[store].under_way.insert({block.offer.name, block.offer.group}).second) continue;
+      block.offer.store = store;
+      stores_[store].questions.back().blocks.push_back(block);
+    }
+  }
+}
+
 void StoreSaver::DropRoot(const BlockHash& root) {
   const auto forgets = [&](const Listed& block) {
     if (block.offer.root == root) Forget(block);
@@ -104,7 +158,7 @@ void StoreSaver::Advance(const StoreNews& news, TimeUs now) {
       if (question.deadline != kNever) continue;
       question.deadline = now + kMaxAnswerUs;
       for (Listed& block : question.blocks) {
-        const BlockId from = block.offer.repair ? kNoBlock : PlaceOf(block.offer);
+        const BlockId from = block.offer.repair ? kNoBlock : PlaceOf(block);
         if (from != kNoBlock && !Copy(block, from)) break;
       }
     }
@@ -160,7 +214,7 @@ void StoreSaver::OfferLacking(size_t store) {
   for (std::deque<Listed>& lacking = stores_[store].lacking; !lacking.empty();
        lacking.pop_front()) {
     Listed& block = lacking.front();
-    const BlockId from = PlaceOf(block.offer);
+    const BlockId from = PlaceOf(block);
     if (from == kNoBlock) {
       Lose(block);
     } else if (Copy(block, from)) {
@@ -172,7 +226,12 @@ void StoreSaver::OfferLacking(size_t store) {
 }
 
 // kNoBlock if it was evicted.
-BlockId StoreSaver::PlaceOf(const StoreCommands::Offer& offer) const {
+BlockId StoreSaver::PlaceOf(const Listed& block) const {
+  const StoreCommands::Offer& offer = block.offer;
+  if (offer.group == kv_.layout().state_group()) {
+    const BlockId slot = kv_.FindState(offer.root, block.state_of);
+    return slot == kNoBlock ? kNoBlock : kv_.layout().StatePiece(slot, block.piece);
+  }
   const std::optional<KvBlockPlace> place = kv_.FindBlock(offer.root, offer.name);
   return place.has_value() ? place->blocks[offer.group] : kNoBlock;
 }

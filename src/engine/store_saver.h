@@ -8,6 +8,8 @@
 // A store has room for a limited number of copies. Blocks beyond that wait in the cache, and are
 // counted as lost if they are evicted first. So nothing waits for a store.
 //
+// The checkpoints of recurrent layers are listed when a choice stops, in pieces (engine/state_load.h).
+//
 // It does no I/O: it adds commands to the plan.
 // Thread: engine thread.
 #ifndef KVASIR_ENGINE_STORE_SAVER_H_
@@ -17,6 +19,7 @@
 #include <cstdint>
 #include <deque>
 #include <optional>
+#include <span>
 #include <unordered_map>
 #include <unordered_set>
 #include <vector>
@@ -55,6 +58,8 @@ class StoreSaver {
   struct Listed {
     StoreCommands::Offer offer;
     bool copied = false;
+    BlockHash state_of = {};  // For a piece of a state: the block at whose end it lies,
+    uint32_t piece = 0;       // and its number.
   };
   struct Question {
     uint64_t ticket = 0;
@@ -72,10 +77,12 @@ class StoreSaver {
   };
 
   void List(Choice& choice, bool computed);
+  void ListStates(const Choice& choice);
+  void Ask(const StoreFind& find, uint32_t begin, std::span<const Listed> blocks);
   void TakeAnswer(size_t store, Question& question, const StoreReplies::Found& found);
   void TakeAnswers(size_t store, const StoreNews& news, TimeUs now);
   void OfferLacking(size_t store);
-  BlockId PlaceOf(const StoreCommands::Offer& offer) const;
+  BlockId PlaceOf(const Listed& block) const;
   bool Copy(Listed& block, BlockId from);
   void Forget(const Listed& block);
   void Lose(const Listed& block);

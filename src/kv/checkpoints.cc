@@ -249,12 +249,11 @@ void Checkpoints::RankPath(const Sequence& sequence, NodeId last) {
 
 // States from a store.
 
-std::optional<BlockId> Checkpoints::SlotForStored(SequenceId id) {
+BlockId Checkpoints::SlotForStored(SequenceId id) {
   Sequence& sequence = sequences_[Index(id)];
   KV_CHECK(!sequence.computes);
-  if (sequence.slot != kNoBlock) return sequence.slot;
-  if (CountUnneededSlots() == 0) return std::nullopt;
-  return sequence.slot = TakeSlot();
+  if (sequence.slot == kNoBlock && CountUnneededSlots() > 0) sequence.slot = TakeSlot();
+  return sequence.slot;
 }
 
 void Checkpoints::AddStored(SequenceId id, NodeId node) {

@@ -71,8 +71,8 @@ class Checkpoints {
   void Request(SequenceId id, uint32_t tokens);
 
   // Gives a sequence from KvCache::Hold a slot into which a store's state can be copied, or the slot
-  // that it has already. nullopt if running sequences need all slots.
-  std::optional<BlockId> SlotForStored(SequenceId id);
+  // that it has already. kNoBlock if running sequences need all slots.
+  BlockId SlotForStored(SequenceId id);
   // That slot has become the state at the end of `node`.
   void AddStored(SequenceId id, NodeId node);
 

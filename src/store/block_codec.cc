@@ -83,7 +83,9 @@ bool Crypt(bool encrypt, const BlockCodec::Key& key, std::span<std::byte> sealed
 }  // namespace
 
 BlockCodec::BlockCodec(const KvLayout& layout, const std::optional<Key>& key)
-    : types_(layout.types), block_tokens_(layout.block_tokens), group_count_(layout.group_count()) {
+    : types_(layout.types),
+      block_tokens_(layout.block_tokens),
+      group_count_(layout.stored_group_count()) {
   for (uint32_t group = 0; group < group_count_; ++group) {
     block_bytes_[group] = layout.block_bytes(group);
   }

@@ -10,7 +10,8 @@ from concurrent.futures import ThreadPoolExecutor
 HERE = os.path.dirname(os.path.abspath(__file__))
 sys.path[:0] = [HERE, os.path.join(HERE, "..", "..", "tools")]
 import hybrid_model
-from cli_harness import ProgramTest
+from cli_harness import ProgramTest, wait_until
+from kv_node_test import Node
 from server_harness import Server
 
 # As Qwen's does, it begins an answer with a thought, and drops the thoughts before the user's last message. Here the
@@ -39,6 +40,13 @@ def cached(reply):
 def answer(reply):
     choice = reply["choices"][0]
     return choice["text"] if "text" in choice else choice["message"]["content"]
+
+
+def group_of(path):
+    """The KV group in the header of a stored block; states are group 1. None for another file."""
+    with open(path, "rb") as file:
+        header = file.read(16)
+    return header[12] if header.startswith(b"KVBLOCK") else None
 
 
 class StatesTest(ProgramTest):
@@ -182,6 +190,42 @@ class StatesTest(ProgramTest):
             self.assertGreaterEqual(cached(self.ask(server, document + "?" * 50)), pin["tokens"])
             server.post("/v1/kv/unpin", {"hash": pin["hash"]})
             self.assertEqual(server.wait_for_metric('kvasir_kv_bytes{state="pinned"}', lambda value: value == 0), 0)
+
+    def test_a_restarted_server_loads_a_state_and_survives_the_loss_of_a_piece(self):
+        with tempfile.TemporaryDirectory() as folder:
+            disk, prompt = os.path.join(folder, "kv"), text(9, 6000)
+            with self.serve(disk=disk) as server:
+                prompt += answer(self.ask(server, prompt)) + "?"
+                server.terminate()
+                server.process.wait(60)
+            files = [os.path.join(root, name) for root, _, names in os.walk(disk) for name in names]
+            pieces = sorted(path for path in files if group_of(path) == 1)
+            with self.serve(disk=disk) as server:
+                self.assertGreaterEqual(self.ask(server, prompt)["kvasir"]["cached_tokens"]["disk"], len(prompt) - 32)
+            # Some states stay whole, and others have lost a piece or have a wrong byte in one.
+            for number, path in enumerate(random.Random(1).sample(pieces, len(pieces) // 8)):
+                if number % 2:
+                    os.remove(path)
+                    continue
+                with open(path, "r+b") as file:
+                    file.seek(4096 + 100)
+                    byte = file.read(1)[0]
+                    file.seek(4096 + 100)
+                    file.write(bytes([byte ^ 1]))
+            with self.serve(disk=disk) as server:
+                self.assertGreater(self.ask(server, prompt)["kvasir"]["cached_tokens"]["disk"], 3000)
+
+    def test_another_server_continues_a_chat_through_a_store(self):
+        with Node() as node:
+            remote = ("--kv-remote", f"node://127.0.0.1:{node.port}")
+            with self.serve(*remote) as one, self.serve(*remote) as two:
+                messages = [message("system", text(10, 6000)), message("user", text(11, 100))]
+                first = self.ask(one, messages)
+                known = first["usage"]["total_tokens"]
+                messages += [message("assistant", answer(first)), message("user", "And then?")]
+                wait_until(lambda: two.post("/v1/kv/find", {"messages": messages})["cached_tokens"]["remote"] >= known - 32,
+                           "the last state in the store")
+                self.assertGreaterEqual(self.ask(two, messages)["kvasir"]["cached_tokens"]["remote"], known - 32)
 
 
 if __name__ == "__main__":
