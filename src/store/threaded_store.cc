@@ -52,7 +52,9 @@ Status ThreadedStore::WaitUntilTried() {
     while (!condition_.tried && published_.WaitUntil(mutex_, end)) {
     }
     const bool may_fail = options_.discovered || (options_.may_be_down && !condition_.refused);
-    if (!condition_.usable && !may_fail) return Internal("--kv-remote: {}", condition_.problem);
+    // A connection that is being opened again is not usable, but has no problem either.
+    const bool failed = !condition_.usable && !condition_.problem.empty();
+    if (failed && !may_fail) return Internal("--kv-remote: {}", condition_.problem);
     opened_ = true;
   }
   LogChange();

@@ -135,6 +135,8 @@ class LoginTest(FleetTest, ProgramTest):
             with self.subTest(scheme=scheme):
                 server = self.server("--kv-remote", f"{scheme}://127.0.0.1:{free_port()}")
                 self.assertEqual(self.cached(server, PROMPT), 0)
+                self.assertEqual(server.metrics()[UP], 0)
+                self.assertNotEqual(self.health(server), "ok")
                 self.assertIn("Connection refused", server.log_text())
 
     def test_a_setting_that_would_leave_a_node_open_is_an_error(self):
@@ -152,6 +154,7 @@ class LoginTest(FleetTest, ProgramTest):
                                "--size", "4G", "-r", "1000"], stdout=subprocess.PIPE, stderr=subprocess.PIPE,
                               text=True, env=clean_environment()) as bench:
             self.assertIn("travel over TCP", bench.stderr.readline())
+            wait_until(lambda: int(redis_cli(port, "dbsize")) > 0, "the first block")
             node.kill()
             table, said = bench.communicate(timeout=120)
         self.assertEqual((bench.returncode, table), (1, ""))
