@@ -7,8 +7,8 @@ import tempfile
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-sys.path[:0] = [HERE, os.path.join(HERE, "..", "..", "tools")]
+sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
+sys.path.insert(0, os.path.join(sys.path[0], "..", "..", "tools"))
 import hybrid_model
 from cli_harness import ProgramTest, wait_until
 from kv_node_test import Node
