@@ -134,10 +134,13 @@ void StoreClient::DropRoot(const BlockHash& root) {
 
 // Starts the loads in their order, each when all its buffers can be had.
 void StoreClient::StartLoads() {
+  if (loads_.empty()) return;
+  // A long load must leave buffers for new blocks, which the next step may evict.
+  const uint32_t spare = SavingBuffersLeft(buffers_->count() / 4);
   for (; !loads_.empty(); loads_.pop_front()) {
     StoreCommands::Load& next = loads_.front();
     for (const StoreCommands::Load::Block& block : next.blocks) {
-      std::optional<BlockBuffer> buffer = buffers_->Take();
+      std::optional<BlockBuffer> buffer = buffers_->Take(spare);
       if (!buffer.has_value()) return next.load.blocks.clear();
       next.load.blocks.push_back({block.name, block.group, *std::move(buffer)});
     }

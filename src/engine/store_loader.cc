@@ -224,7 +224,10 @@ uint32_t StoreLoader::EndOfHole(const Restore& restore, uint32_t cached) const {
 // Nothing more is loaded before the choice starts.
 void StoreLoader::StopAsking(Restore& restore, uint32_t cached) {
   restore.state = State::kDone;
-  if (cached >= restore.most) return;
+  if (cached >= restore.most) {
+    restore.result.skips = {};  // Whatever failed, nothing is computed because of it.
+    return;
+  }
   restore.result.pause_at = EndOfHole(restore, cached);
   for (size_t i = 0; i < stores_.size(); ++i) {
     const Candidate candidate = CandidateOf(restore, i, cached);

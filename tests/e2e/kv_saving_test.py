@@ -1,0 +1,108 @@
+"""What was computed is in the stores: after a burst, a kill, a loss, and with a dead or distant store."""
+
+import concurrent.futures
+import contextlib
+import tempfile
+import unittest
+
+from cli_harness import GEMMA, need, small_model, wait_until
+from kv_disk_test import ask, story
+from kv_link_test import Link
+from kv_node_test import Node
+from kv_remote_test import Redis
+from server_harness import Server, Stream
+
+
+def whole(server, prompt, store):
+    """Whether the store has all full blocks of the prompt."""
+    found = server.post("/v1/kv/find", {"prompt": prompt})
+    return found["cached_tokens"][store] == found["prompt_tokens"] // 16 * 16
+
+
+class KvSavingTest(unittest.TestCase):
+    def setUp(self):
+        self.stack = contextlib.ExitStack()
+        self.addCleanup(self.stack.close)
+        self.folder = self.stack.enter_context(tempfile.TemporaryDirectory())
+
+    def serve(self, *args, model=None):
+        return self.stack.enter_context(Server(model or small_model(), "--threads", "1", *args))
+
+    def serve_from(self, urls, *args):
+        return self.serve("--kv-disk", "off", "--kv-remote", ",".join(urls), *args)
+
+    def check_burst(self, server, prompts):
+        with concurrent.futures.ThreadPoolExecutor(len(prompts)) as pool:
+            list(pool.map(lambda prompt: server.complete(prompt, max_tokens=1), prompts))
+        wait_until(lambda: all(whole(server, prompt, "disk") for prompt in prompts), "all prompts on the disk")
+        self.assertEqual(server.metrics()["kvasir_store_unsaved_blocks_total"], 0)
+
+    def test_a_burst_with_little_memory_is_saved(self):
+        self.check_burst(self.serve("--kv-disk", self.folder, "--kv-memory", "3M"), [story(i, 20) for i in range(8)])
+
+    def test_a_burst_with_windows_is_saved(self):
+        need(GEMMA)
+        server = self.serve("--kv-disk", self.folder, "--kv-memory", "16M", model=GEMMA)
+        self.check_burst(server, [story(i, 36) for i in range(3)])
+
+    def test_the_prompt_is_shared_before_its_answer_ends(self):
+        url = f"redis://127.0.0.1:{self.stack.enter_context(Redis()).port}"
+        one, two = self.serve_from([url]), self.serve_from([url])
+        body = {"prompt": story(1, 20), "max_tokens": 7000, "ignore_eos": True, "stream": True}
+        with Stream(one, "/v1/completions", body) as stream:
+            self.assertEqual(stream.open(), 200)
+            next(stream.events())
+            wait_until(lambda: whole(two, story(1, 20), "remote"), "the prompt in Redis")
+            self.assertEqual(one.metrics()["kvasir_engine_running_sequences"], 1)
+            one.process.kill()
+        self.assertGreater(ask(two, story(1, 20))[1]["remote"], 250)
+
+    def test_an_emptied_store_is_whole_after_one_use_and_gets_nothing_twice(self):
+        redis = self.stack.enter_context(Redis())
+        server = self.serve_from([f"redis://127.0.0.1:{redis.port}"])
+        ask(server, story(2, 20))
+        wait_until(lambda: whole(server, story(2, 20), "remote"), "the prompt in Redis")
+        redis.cli("flushall")
+        for question in ("Why?", "Who?", "When?"):
+            ask(server, story(2, 20) + " " + question)
+        wait_until(lambda: whole(server, story(2, 20), "remote"), "the prompt in Redis again")
+        ask(server, story(2, 20))
+        redis.cli("config", "resetstat")
+        ask(self.serve_from([f"redis://127.0.0.1:{redis.port}"]), story(2, 20) + " Why?")
+        self.assertNotIn("cmdstat_set:", redis.cli("info", "commandstats"))
+
+    def test_two_distant_stores_are_used(self):
+        links = [self.stack.enter_context(Link(self.stack.enter_context(Redis()).port, 1e10, 0.03)) for _ in range(2)]
+        server = self.serve_from([f"redis://127.0.0.1:{link.port}" for link in links])
+        for number in range(3):
+            ask(server, story(number, 40))
+        wait_until(lambda: all(whole(server, story(number, 40), "remote") for number in range(3)), "all prompts")
+
+    def test_two_copies_outlive_any_node(self):
+        nodes = [self.stack.enter_context(Node()) for _ in range(3)]
+        urls = [f"node://127.0.0.1:{node.port}" for node in nodes]
+        prompt = story(3, 140)
+        server = self.serve_from(urls, "--copies", "2")
+        first, _ = ask(server, prompt)
+        blocks = server.post("/v1/kv/find", {"prompt": prompt})["prompt_tokens"] // 16
+        wait_until(lambda: sum(len(node.block_files()) for node in nodes) >= 2 * blocks, "two copies")
+        self.assertEqual(server.metrics()["kvasir_store_missed_copies_total"], 0)
+        for node in nodes:
+            node.kill()
+            again, cached = ask(self.serve_from(urls, "--copies", "2"), prompt)
+            self.assertEqual(again, first)
+            self.assertGreaterEqual(cached["remote"], (blocks - 1) * 16)
+            node.start()
+
+    def test_the_reply_says_that_a_store_is_down(self):
+        redis = self.stack.enter_context(Redis())
+        server = self.serve_from([f"redis://127.0.0.1:{redis.port}"])
+        redis.process.kill()
+        wait_until(lambda: server.metrics()['kvasir_store_up{store="remote"}'] == 0, "the failure")
+        reply = server.complete(story(5, 40), max_tokens=1, kvasir=True)
+        self.assertEqual(reply["kvasir"]["not_loaded"], {"remote": "failed"})
+        self.assertEqual(server.metrics()['kvasir_store_skips_total{store="remote",reason="failed"}'], 1)
+
+
+if __name__ == "__main__":
+    unittest.main()
