@@ -428,7 +428,10 @@ void StoreLoader::EndLoad(Restore& restore, StoreSkip why, TimeUs now) {
   if (!goes_on) Skip(restore, restore.source, why);
   if (why == StoreSkip::kNoRoom || restore.tries >= kMaxLoads) return;
   if (std::optional<std::vector<uint8_t>>& held = restore.answers[restore.source]) {
-    if (why == StoreSkip::kLoadLate && !goes_on) held->clear();
+    if (why == StoreSkip::kLoadLate && !goes_on) {
+      // A short load is easily late. What follows a hole after it is worth its own attempt.
+      std::fill_n(held->begin(), std::min<size_t>(restore.end, held->size()), 0);
+    }
     if (why == StoreSkip::kLoadFailed && lacks_state) {
       (*held)[restore.end - 1] &= static_cast<uint8_t>(~(1u << kv_.layout().state_group()));
     } else if (why == StoreSkip::kLoadFailed && restore.next_block < held->size()) {
