@@ -152,7 +152,10 @@ void PrintStatus(const ClusterState& state, const std::vector<NodeStatus>& nodes
   }
   PrintTable(rows);
   PrintOut("\nThe shares beside blocks and size are those of the whole cluster.\n");
-  PrintOut("Copies that were not made: {}\n", MissedCopies(nodes));
+  const bool has_all = std::all_of(nodes.begin(), nodes.end(),
+                                   [](const NodeStatus& node) { return node.report.has_value(); });
+  PrintOut("Copies that were not made: {}{}\n", MissedCopies(nodes),
+           has_all ? "" : " or more, since not all nodes have answered");
   if (state.map.has_value() && state.map->nodes.size() < state.map->copies) {
     PrintOut("The map has fewer nodes than copies; start another node.\n");
   }

@@ -12,6 +12,7 @@
 #include "cli/output.h"
 #include "cli/terminal.h"
 #include "hub/kept_models.h"
+#include "hub/model_source.h"
 #include "hub/quantize.h"
 #include "hub/repo_model.h"
 #include "io/home_path.h"
@@ -69,7 +70,7 @@ StatusOr<std::string> InType(const std::string& folder, const std::string& repo,
   if (type == StoredType(folder)) return folder;
   KV_RETURN_IF_ERROR(CheckFolderType(folder, type));
   std::string path = QuantizedPath(models_folder, folder, repo, type);
-  if (PathExists(path)) return path;
+  if (ModelSource::Open(path).ok()) return path;  // A file that was cut short is made again.
   std::error_code error;
   std::filesystem::create_directories(std::filesystem::path(path).parent_path(), error);
   if (error) {
@@ -112,7 +113,7 @@ StatusOr<std::string> PullRepo(const RepoName& name, FetchOptions options, bool 
   const StatusOr<RepoFiles> cache = RepoFiles::InCache(name, options.hub.cache);
   StatusOr<std::string> cached = cache.ok() ? GetRepoModel(*cache, name.type) : cache.status();
   if (options.hub.offline) {
-    if (cached.ok()) return cached;
+    if (cached.status().code() != StatusCode::kNotFound) return cached;
     return WithPrefix(cached.status(), "HF_HUB_OFFLINE forbids downloads");
   }
   if (!cached.ok() || options.force) return PullFromHub(name, options, quiet);

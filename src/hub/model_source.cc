@@ -1,6 +1,7 @@
 #include "hub/model_source.h"
 
 #include <algorithm>
+#include <deque>
 #include <filesystem>
 #include <functional>
 #include <map>
@@ -11,6 +12,7 @@
 #include "hub/folder_view.h"
 #include "hub/safetensors.h"
 #include "hub/text_files.h"
+#include "io/text_file.h"
 #include "model/weights.h"
 
 namespace kvasir {
@@ -112,7 +114,17 @@ StatusOr<std::vector<Safetensor>> ModelSource::MapWeights() {
 }
 
 Status ModelSource::OpenFolder() {
-  KV_ASSIGN_OR_RETURN(const auto config_json, MapFile("config.json"));
+  std::deque<std::string> decoded;
+  const auto read_text = [&](const std::string& name) -> StatusOr<std::optional<std::string_view>> {
+    KV_ASSIGN_OR_RETURN(const auto bytes, MapFile(name));
+    if (!bytes.has_value()) return bytes;
+    // Transformers reads a template with unified line ends, too.
+    StatusOr<std::string> text = DecodeText(
+        std::string(*bytes), name.ends_with(".jinja") ? LineEnds::kUnify : LineEnds::kKeep);
+    if (!text.ok()) return WithPrefix(text.status(), name);
+    return std::optional<std::string_view>(decoded.emplace_back(*std::move(text)));
+  };
+  KV_ASSIGN_OR_RETURN(const auto config_json, read_text("config.json"));
   if (!config_json.has_value()) return MissingFile(path_, "config.json");
   KV_ASSIGN_OR_RETURN(const FolderModel model, ReadFolderModel(*config_json));
 
@@ -137,7 +149,7 @@ Status ModelSource::OpenFolder() {
 
   TextFiles text;
   for (const std::string_view name : kTextFileNames) {
-    KV_ASSIGN_OR_RETURN(const auto content, MapFile(std::string(name)));
+    KV_ASSIGN_OR_RETURN(const auto content, read_text(std::string(name)));
     if (content.has_value()) text[name] = *content;
   }
   if (text.count("tokenizer.json") == 0) return MissingFile(path_, "tokenizer.json");

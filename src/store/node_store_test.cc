@@ -1,5 +1,3 @@
-#include "store/node_server.h"
-
 #include <arpa/inet.h>
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
@@ -15,6 +13,7 @@
 #include <vector>
 
 #include "store/disk_store.h"
+#include "store/node_server.h"
 #include "store/rdma.h"
 #include "store/redis_store.h"
 #include "store/remote_store_for_test.h"

@@ -65,6 +65,16 @@ class Folder(ProgramTest):
         self.assertEqual(self.logits(snapshot), logits)
         self.assertEqual(self.quantized(snapshot, "Q4_K_M").read_bytes(), quantized)
 
+    def test_text_files_may_be_saved_as_on_windows(self) -> None:
+        folder = self.make()
+        (folder / "chat_template.jinja").write_text("{% for m in messages %}\n{{ m.content }}\n{% endfor %}")
+        wanted = self.quantized(folder).read_bytes()
+        texts = {path: path.read_text() for path in [*folder.glob("*.json"), folder / "chat_template.jinja"]}
+        for encoding in ("utf-8-sig", "utf-16"):
+            for path, text in texts.items():
+                path.write_text(text, encoding, newline="\r\n")
+            self.assertEqual(self.quantized(folder).read_bytes(), wanted, encoding)
+
     def test_a_header_without_padding_is_read(self) -> None:
         folder = self.make()
         logits, data = self.logits(folder), safetensors(self.tensors)

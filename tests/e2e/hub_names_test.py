@@ -150,6 +150,8 @@ class NamesTest(ProgramTest):
         self.hub.sent.clear()
         second = self.logits("o/folder:q8_0")
         self.assertEqual((second.stdout, second.stderr, self.hub.sent), (first.stdout, b"", []))
+        os.truncate(self.pull("o/folder"), 9000)
+        self.assertEqual(self.logits("o/folder").stdout, first.stdout)
         folder = self.pull("o/folder:BF16")
         self.assertEqual(self.logits(folder).stdout, self.logits("o/folder:BF16").stdout)
         self.assertNotEqual(self.logits(folder).stdout, first.stdout)
