@@ -12,6 +12,7 @@
 #include <cerrno>
 #include <chrono>
 #include <filesystem>
+#include <random>
 #include <system_error>
 #include <utility>
 
@@ -575,8 +576,9 @@ void DiskStore::Do(const std::shared_ptr<Writing>& writing) {
 // Writes a new file, over the file `reused` if there is one. Returns 0 or the error.
 int DiskStore::Write(const std::string& folder, const std::string& reused,
                      const DiskIndex::Entry& entry, std::span<const std::byte> bytes) {
-  const std::string unfinished = folder + "/" + kUnfinished + std::to_string(::getpid()) + "-" +
-                                 std::to_string(next_file_.fetch_add(1));
+  // Servers in different containers share a directory, and may have the same process id.
+  thread_local std::mt19937_64 random(std::random_device{}());
+  const std::string unfinished = fmt::format("{}/{}{:016x}", folder, kUnfinished, random());
   const std::string path = folder + "/" + ToHex(entry.name);
   const auto write = [&](int flags) {
     const Descriptor file(
