@@ -199,7 +199,7 @@ class Valkey(Group):
     def drain(self, seconds):
         if not self.extra:
             self.add(seconds)
-        self.move_slots(self.extra, self.master(), self.SLOTS)
+        self.move_slots(self.extra, self.master(), "16384")  # All: redis-cli may have rounded up what it got.
         self.settle()
         self.manage("del-node", self.members[0].address, self.cli(self.extra, "cluster", "myid").strip())
         self.extra.kill()
