@@ -13,6 +13,10 @@ SERVER = ["--ctx", "8192", "--threads", "1", "--kv-disk", "off"]
 FAULTS = ["kill", "stop", "empty", "slow", "add", "drain"]
 
 
+class NotManaged(Exception):
+    """redis-cli gave up changing the cluster, for example because a replica took over meanwhile."""
+
+
 class Group:
     """Processes of one kind. The first one never ends, so that a leak would show in it."""
 
@@ -159,18 +163,22 @@ class Valkey(Group):
         done = subprocess.run(["redis-cli", "--cluster", *words, "--cluster-yes"], capture_output=True, text=True,
                               check=False)
         if done.returncode:
-            raise AssertionError(f"redis-cli --cluster {words}: {done.stdout[-2000:]}{done.stderr}")
+            raise NotManaged(f"redis-cli --cluster {words}: {done.stdout[-2000:]}{done.stderr}")
 
     def settle(self):
         """Waits until all members know each other and agree about the slots."""
         everyone = self.members + [self.extra] * bool(self.extra)
 
         def agree():
-            with contextlib.suppress(AssertionError):
+            try:
                 self.manage("check", self.members[0].address)
-                return all("cluster_state:ok" in self.cli(one, "cluster", "info") and all(
-                    other.address + "@" in self.cli(one, "cluster", "nodes") for other in everyone) for one in everyone)
-            return False
+            except NotManaged as error:
+                if "slots are open" in str(error):
+                    with contextlib.suppress(NotManaged):
+                        self.manage("fix", self.members[0].address)
+                return False
+            return all("cluster_state:ok" in self.cli(one, "cluster", "info") and all(
+                other.address + "@" in self.cli(one, "cluster", "nodes") for other in everyone) for one in everyone)
 
         wait_until(agree, "a whole cluster")
 

@@ -19,7 +19,7 @@ import unittest
 
 from cli_harness import need, process_file, small_model, wait_until
 from server_harness import Router, Server, Stream
-from soak_fleet import FAULTS, SERVER, Nodes, Servers, Valkey
+from soak_fleet import FAULTS, SERVER, Nodes, NotManaged, Servers, Valkey
 
 SECONDS = int(os.environ.get("KVASIR_SOAK_S", "60"))
 SEED = int(os.environ.get("KVASIR_SOAK_SEED", "1"))
@@ -124,7 +124,10 @@ class SoakTest(unittest.TestCase):
             group, name = faults.pop()
             print(f"{time.monotonic() - began:5.0f} s: {sum(one.reusable - one.reused for one in clients):6} tokens "
                   f"missed so far; {type(group).__name__}: {name}", file=sys.stderr, flush=True)
-            getattr(group, name)(rng.uniform(0.1, 0.4) * FAULT_EVERY_S)
+            try:
+                getattr(group, name)(rng.uniform(0.1, 0.4) * FAULT_EVERY_S)
+            except NotManaged as error:  # A change that ends halfway is a fault, too.
+                print(error, file=sys.stderr)
         time.sleep(max(0.0, began + SECONDS - time.monotonic()))
         self.assertTrue(all(client.is_alive() for client in clients))
         ended.set()
