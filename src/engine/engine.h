@@ -49,7 +49,7 @@ struct EngineSnapshot {
   // For a model with recurrent layers; otherwise zeros.
   struct States {
     Group slots;
-    uint64_t bytes = 0;     // Of one slot.
+    uint64_t bytes = 0;     // The size of one slot.
     uint32_t distance = 0;  // As KvLayout::checkpoint_distance.
     uint64_t evictions = 0;
     CheckpointCounters checkpoints;

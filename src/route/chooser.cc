@@ -25,7 +25,7 @@ constexpr double kMoreShare = 0.2;
 constexpr double kLessShare = 0.005;
 
 constexpr double kNewestShare = 0.1;  // The weight of the newest request in other averages.
-constexpr double kLoadingCost = 0.1;  // Of loading KV from a store, relative to computing it.
+constexpr double kLoadingCost = 0.1;  // Loading KV from a store, relative to computing it.
 constexpr double kBytesPerToken = 4;  // For replies that do not count their prompt.
 
 void Average(double newest, double* average) {

@@ -67,7 +67,7 @@ class DiskJournal {
   const Descriptor file_;
   const Descriptor appending_;
   uint64_t generation_ = 0;
-  uint64_t offset_ = 0;  // Of the next record to read.
+  uint64_t offset_ = 0;  // Where the next record begins.
 };
 
 }  // namespace kvasir

@@ -66,7 +66,7 @@ class RedisConnection {
   struct Ended {
     RedisCommand command;
     RespReply reply;
-    std::string host;  // Of the server that has replied.
+    std::string host;  // The server that has replied.
   };
 
   // What becomes of a command that cannot be sent.

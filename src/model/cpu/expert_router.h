@@ -53,7 +53,7 @@ class CpuExpertRouter {
   CpuStream& stream_;
   const uint32_t d_model_;
   const uint32_t max_experts_;       // With the shared one.
-  const uint32_t max_choices_;       // Of one row.
+  const uint32_t max_choices_;       // For one row.
   float* logits_ = nullptr;          // [rows, max_experts_]
   ExpertChoice* choices_ = nullptr;  // [rows, choices of a row]
   std::vector<WorkerBuffers> own_;   // [workers]

@@ -159,7 +159,7 @@ void CpuExperts::GateUp(const Job& job, const Activations& routed_input,
   const uint32_t rows_of_expert = step_.rows() * experts.routing.used / experts.routing.count;
   const uint32_t grain = CpuGateUp::Grain(units, rows_of_expert, step_.worker_count());
   const Group* at = groups.data();
-  uint32_t first_unit = 0;  // Of that group.
+  uint32_t first_unit = 0;  // Where that group begins.
   step_.team().ClaimNear(job.worker, units, grain, [&](uint32_t begin, uint32_t end) {
     while (begin < end) {
       while (begin < first_unit) first_unit -= blocks_of(*--at);

@@ -92,7 +92,7 @@ struct Experts {
   };
 
   Routing routing = {};
-  uint32_t width = 0;  // Of each routed expert.
+  uint32_t width = 0;  // The width of each routed expert.
   Activation activation = Activation::kSilu;
   bool fused_gate_up = false;  // One tensor has the rows of gate, then of up, for each expert.
   bool choice_bias = false;
