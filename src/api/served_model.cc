@@ -124,7 +124,7 @@ std::optional<ApiError> PrepareAnswer(const ServedModel& model, const ChatPrompt
     for (const jinja::Value& tool : input.chat.tools.items()) {
       const jinja::Value& function = *FindMember(tool, "function");
       const std::string name(FindMember(function, "name")->view());
-      if (!choice.only.empty() && name != choice.only) continue;
+      if (choice.allowed.has_value() && std::ranges::count(*choice.allowed, name) == 0) continue;
       const jinja::Value* const strict = FindMember(function, "strict");
       const bool is_strict = strict != nullptr && IsTruthy(*strict);
       out->guaranteed = out->guaranteed || is_strict;

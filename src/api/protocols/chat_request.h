@@ -9,6 +9,7 @@
 #include <functional>
 #include <optional>
 #include <string>
+#include <vector>
 
 #include "base/stop_check.h"
 #include "engine/sampler.h"
@@ -65,10 +66,10 @@ struct GenerationParameters {
   std::string repeated_json;  // An object with the fields of the request that the reply repeats.
 };
 
-// Which of the tools an answer may call, and whether it must.
+// Which of the tools an answer may call, and whether it must. The prompt shows all tools regardless.
 struct ToolChoice {
   bool required = false;
-  std::string only;  // Empty: any tool.
+  std::optional<std::vector<std::string>> allowed;  // Names. nullopt: every tool. Empty: none.
   std::optional<bool> parallel;
 };
 

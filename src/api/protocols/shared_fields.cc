@@ -119,7 +119,7 @@ void RequireCallOf(RequestFields& fields, std::string_view name, ChatPromptInput
     return fields.Fail(BadField("tool_choice", "'tool_choice' must name a function of 'tools'"));
   }
   out->tool_choice.required = true;
-  out->tool_choice.only = name;
+  out->tool_choice.allowed.emplace().emplace_back(name);
 }
 
 void ReadToolChoice(RequestFields& fields, std::string_view name_field, ChatPromptInput* out) {
@@ -136,7 +136,7 @@ void ReadToolChoice(RequestFields& fields, std::string_view name_field, ChatProm
   }
   if (!fields.ReadString("tool_choice", kMaxNameBytes, &choice)) return;
   if (choice == "none") {
-    out->chat.tools = jinja::Value::None();
+    out->tool_choice.allowed.emplace();
   } else if (choice == "required") {
     RequireAnyCall(fields, out);
   } else if (choice != "auto") {

@@ -59,7 +59,8 @@ TEST(MessagesSchema, ToolsAndChoices) {
                                   "name": "f", "parameters": {"type": "object"}}}])");
   EXPECT_TRUE(any.tool_choice.required);
   EXPECT_EQ(any.tool_choice.parallel, false);
-  EXPECT_EQ(with(R"("tool_choice": {"type": "tool", "name": "f"})").tool_choice.only, "f");
+  EXPECT_EQ(with(R"("tool_choice": {"type": "tool", "name": "f"})").tool_choice.allowed,
+            std::vector<std::string>{"f"});
   ExpectJson(with(R"("thinking": {"type": "disabled"})").chat.variables,
              R"({"enable_thinking": false})");
 }

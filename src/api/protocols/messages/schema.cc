@@ -134,7 +134,7 @@ void ReadChoiceOfTool(RequestFields& fields, ChatPromptInput* out) {
   } else if (type == "any") {
     RequireAnyCall(fields, out);
   } else if (type == "none") {
-    out->chat.tools = Value::None();
+    out->tool_choice.allowed.emplace();
   } else if (type != "auto") {
     fields.Fail(BadField("tool_choice",
                          "'tool_choice' must be an object whose type is auto, any, tool or none"));

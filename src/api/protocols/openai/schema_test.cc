@@ -123,9 +123,11 @@ TEST(OpenAiSchema, FormsThatMeanTheSame) {
   // The last of a key that comes twice counts, and null is the same as nothing.
   EXPECT_EQ(Chat(R"("n": 2, "n": 4)").generation.choice_count, 4u);
   EXPECT_EQ(Chat(R"("n": null)").generation.choice_count, 1u);
-  EXPECT_TRUE(
+  const ChatPromptInput none =
       Chat(R"("tools": [{"type": "function", "function": {"name": "f"}}], "tool_choice": "none")")
-          .prompt.chat.tools.is(jinja::Kind::kNone));
+          .prompt;
+  EXPECT_EQ(none.chat.tools.items().size(), 1U);
+  EXPECT_EQ(none.tool_choice.allowed, std::vector<std::string>());
 }
 
 TEST(OpenAiSchema, PromptsOfAllForms) {
@@ -331,10 +333,11 @@ TEST(OpenAiSchema, ToolsCanBeRequired) {
   EXPECT_FALSE(Chat(tools + R"("auto")").prompt.tool_choice.required);
   const ToolChoice any =
       Chat(tools + R"("required", "parallel_tool_calls": false)").prompt.tool_choice;
-  EXPECT_TRUE(any.required && any.only.empty() && any.parallel == false);
+  EXPECT_TRUE(any.required && !any.allowed.has_value() && any.parallel == false);
   const ToolChoice one =
       Chat(tools + R"({"type": "function", "function": {"name": "f"}})").prompt.tool_choice;
-  EXPECT_TRUE(one.required && one.only == "f" && !one.parallel.has_value());
+  EXPECT_TRUE(one.required && !one.parallel.has_value());
+  EXPECT_EQ(one.allowed, std::vector<std::string>{"f"});
 }
 
 TEST(OpenAiSchema, BodiesThatAreNoJsonObjects) {

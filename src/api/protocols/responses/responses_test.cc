@@ -65,7 +65,7 @@ TEST(ResponsesSchema, ToolsAndFormat) {
       "text": {"format": {"type": "json_schema", "name": "n", "schema": {"type": "null"}}}})");
   ExpectJson(chat.prompt.chat.tools, R"([{"type": "function", "function": {
                 "name": "f", "parameters": {"type": "object"}, "strict": true}}])");
-  EXPECT_EQ(chat.prompt.tool_choice.only, "f");
+  EXPECT_EQ(chat.prompt.tool_choice.allowed, std::vector<std::string>{"f"});
   EXPECT_NE(chat.generation.sequence.grammar, nullptr);
   ExpectJson(chat.generation.answer_schema.value(), R"({"type": "null"})");
 }
