@@ -1,4 +1,10 @@
 cmake_minimum_required(VERSION 3.25)
+
+# Clang makes the GPU's kernels, and compiles everything for the linter and the fuzzer.
+find_program(CLANG_PROGRAM NAMES clang++-18 clang++-14 clang++)
+if((KVASIR_TIDY OR KVASIR_FUZZ) AND NOT CMAKE_CXX_COMPILER)
+  set(CMAKE_CXX_COMPILER ${CLANG_PROGRAM})
+endif()
 project(kvasir VERSION 0.2.0 LANGUAGES CXX)
 
 option(KVASIR_WERROR "Treat warnings as errors" OFF)

@@ -14,6 +14,7 @@ import json
 import os
 import re
 import shlex
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -21,7 +22,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 PYTHON = ["tools/python_with.sh", "tools/lint_requirements.txt", "-m"]
-CLANG_TIDY = "clang-tidy-14"
+CLANG_TIDY = "clang-tidy-18" if shutil.which("clang-tidy-18") else "clang-tidy-14"
 PASSED = Path.home() / ".cache/kvasir/tidy"  # An empty file for each text that has passed.
 Flags = tuple[str, ...]  # A compiler and its options.
 
