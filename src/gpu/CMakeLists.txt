@@ -2,10 +2,14 @@
 kvasir_module(gpu DEPS base kernels LIBS ${CMAKE_DL_LIBS}
   WITHOUT asan tsan)
 
-# The kernels' form for the simulated GPU uses AVX2. Like the CPU's kernels it is never instrumented.
+# The kernels' form for the simulated GPU is portable C++, which is never instrumented. It needs fused
+# multiply-adds, and these are not among the basic instructions of x86.
 set(simulated ${CMAKE_CURRENT_SOURCE_DIR}/simulated.cc)
-set_source_files_properties(${simulated} PROPERTIES COMPILE_OPTIONS
-  "-ftree-vectorize;-mavx2;-mfma;-mf16c;-Wno-psabi;-Wno-shadow")
+set(options -ftree-vectorize -Wno-psabi -Wno-shadow)
+if(CMAKE_SYSTEM_PROCESSOR STREQUAL "x86_64")
+  list(APPEND options -mavx2 -mfma)
+endif()
+set_source_files_properties(${simulated} PROPERTIES COMPILE_OPTIONS "${options}")
 kvasir_plain_objects(gpu ${simulated})
 
 # Debian's clang-14 makes the GPU's form of the kernels. It needs no CUDA toolkit.

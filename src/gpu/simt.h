@@ -148,7 +148,7 @@ struct PerWarp {
 };
 
 #else  // This machine's form.
-#include <immintrin.h>
+#include "kernels/rows/row_ops.h"
 #define GPU_INLINE static inline
 // For functions that g++ compiles lane by lane. Inlined everywhere, they take minutes to compile.
 #define GPU_CALLED static __attribute__((noinline, noclone, unused))
@@ -243,15 +243,6 @@ GPU_INLINE I32 TakeNumber(int32_t* counter, Mask where) {
 }
 GPU_INLINE int32_t First(I32 value) { return value[0]; }
 
-GPU_CALLED F32 GetHalf(const void* p, const I32& byte_offset) {
-  F32 value;
-  for (int i = 0; i < 32; ++i) {
-    uint16_t half;
-    __builtin_memcpy(&half, static_cast<const char*>(p) + byte_offset[i], 2);
-    value[i] = _cvtsh_ss(half);
-  }
-  return value;
-}
 GPU_CALLED I32 GetByte(const void* p, const I32& byte_offset) {
   I32 value;
   for (int i = 0; i < 32; ++i) value[i] = static_cast<const uint8_t*>(p)[byte_offset[i]];
@@ -264,7 +255,7 @@ GPU_CALLED I32 GetSignedByte(const void* p, const I32& byte_offset) {
 }
 GPU_CALLED I32 HalfOfFloat(const F32& value) {
   I32 half;
-  for (int i = 0; i < 32; ++i) half[i] = _cvtss_sh(value[i], 0);
+  for (int i = 0; i < 32; ++i) half[i] = kvasir::HalfFromFloat(value[i]);
   return half;
 }
 
@@ -297,32 +288,38 @@ GPU_CALLED I32 Dot4(const U32& a, const U32& b, I32 c) {
   c += AsSigned(a >> 16 & 255u) * (s << 8 >> 24);
   return c + AsSigned(a >> 24) * (s >> 24);
 }
-GPU_CALLED void Mma16(I32 (&d)[4], const U32& a0, const U32& a1, const U32& b, const I32 (&c)[2]) {
-  // The four lanes of a group hold the 16 bytes of one row or column.
-  const auto group = [](const U32& lanes, int g) {
-    return _mm_loadu_si128(reinterpret_cast<const __m128i*>(&lanes) + g);
-  };
+// The four lanes of a group hold 16 bytes of one row or column in each of kParts registers.
+template <int kParts>
+GPU_CALLED void Mma(I32 (&d)[4], const U32* a, const U32* b, const I32 (&c)[2]) {
+  int16_t rows[16][16 * kParts];
+  int16_t columns[8][16 * kParts];
+  for (int part = 0; part < kParts; ++part) {
+    const auto* const of_a = reinterpret_cast<const uint8_t*>(a + 2 * part);
+    const auto* const of_b = reinterpret_cast<const int8_t*>(b + part);
+    for (int i = 0; i < 16; ++i) {
+      for (int k = 0; k < 16; ++k) rows[i][16 * part + k] = of_a[16 * i + k];
+    }
+    for (int i = 0; i < 8; ++i) {
+      for (int k = 0; k < 16; ++k) columns[i][16 * part + k] = of_b[16 * i + k];
+    }
+  }
   for (int i = 0; i < 4; ++i) {
-    for (int g = 0; g < 8; ++g) {
-      const __m256i row = _mm256_cvtepu8_epi16(group(i < 2 ? a0 : a1, g));
-      const auto times = [&](int t) {
-        return _mm256_madd_epi16(row, _mm256_cvtepi8_epi16(group(b, 2 * t + i % 2)));
-      };
-      const __m256i sums = _mm256_hadd_epi32(_mm256_hadd_epi32(times(0), times(1)),
-                                             _mm256_hadd_epi32(times(2), times(3)));
-      _mm_storeu_si128(
-          reinterpret_cast<__m128i*>(&d[i]) + g,
-          _mm_add_epi32(_mm256_castsi256_si128(sums), _mm256_extracti128_si256(sums, 1)));
+    for (int lane = 0; lane < 32; ++lane) {
+      const int16_t* const row = rows[i / 2 * 8 + lane / 4];
+      const int16_t* const column = columns[lane % 4 * 2 + i % 2];
+      int32_t sum = 0;
+      for (int k = 0; k < 16 * kParts; ++k) sum += row[k] * column[k];
+      d[i][lane] = sum;
     }
     d[i] += c[i % 2];
   }
 }
-GPU_CALLED void Mma32(I32 (&d)[4], const U32 (&a)[4], const U32 (&b)[2], const I32 (&c)[2]) {
-  I32 first[4];
-  Mma16(first, a[0], a[1], b[0], c);
-  const I32 zero[2] = {};
-  Mma16(d, a[2], a[3], b[1], zero);
-  for (int i = 0; i < 4; ++i) d[i] += first[i];
+GPU_INLINE void Mma16(I32 (&d)[4], const U32& a0, const U32& a1, const U32& b, const I32 (&c)[2]) {
+  const U32 a[2] = {a0, a1};
+  Mma<1>(d, a, &b, c);
+}
+GPU_INLINE void Mma32(I32 (&d)[4], const U32 (&a)[4], const U32 (&b)[2], const I32 (&c)[2]) {
+  Mma<2>(d, a, b, c);
 }
 
 struct Pointers {
@@ -330,13 +327,19 @@ struct Pointers {
 };
 GPU_INLINE Pointers Halves(const void* low, const void* high) { return {{low, high}}; }
 GPU_CALLED F32 GetHalf(Pointers p, const I32& byte_offset) {
-  F32 value;
+  I32 bits;
   for (int i = 0; i < 32; ++i) {
     uint16_t half;
     __builtin_memcpy(&half, static_cast<const char*>(p.half[i / 16]) + byte_offset[i], 2);
-    value[i] = _cvtsh_ss(half);
+    bits[i] = half;
   }
-  return value;
+  // A multiplication corrects the exponent, of subnormal halves too. Infinities and NaNs get all its bits.
+  const I32 magnitude = bits & 0x7FFF;
+  const I32 not_finite = (0x7BFF - magnitude) >> 31 & 0x7F800000;
+  return AsFloat(AsInt(AsFloat(magnitude << 13) * 0x1p112f) | not_finite | (bits & 0x8000) << 16);
+}
+GPU_INLINE F32 GetHalf(const void* p, const I32& byte_offset) {
+  return GetHalf(Halves(p, p), byte_offset);
 }
 template <typename T>
 GPU_CALLED T Get(Pointers p, const I32& byte_offset) {

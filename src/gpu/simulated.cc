@@ -1,7 +1,7 @@
 // The GPU's kernels in their C++ form, which the simulated driver runs block by block.
 //
-// This file is compiled for AVX2, so it must not call inline functions of the standard library. The
-// linker could choose their AVX2 copies for the whole program.
+// On x86 this file is compiled for AVX2, so it must not call inline functions of the standard library.
+// The linker could choose their AVX2 copies for the whole program.
 #include "gpu/simulated.h"
 
 #include <stdlib.h>
