@@ -76,6 +76,11 @@ void HandleChat(const ApiCall& call) {
   }
   if (error.has_value()) return call.Fail(*error);
   parameters.answer_schema.reset();  // It is in the grammar, and takes many times its text.
+  if (!parameters.no_store) {
+    generation.comparison = call.service.recent_chats().Add(
+        model.root(call.service.SaltOf(call.tenant, parameters.cache_salt)),
+        ChatOutline(input.chat, generation.prompts.front().tokens));
+  }
   std::unique_ptr<ReplyWriter> writer = call.route.protocol->make_writer(generation);
   GenerationExchange::Start(call, std::move(generation), std::move(writer));
 }

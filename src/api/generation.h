@@ -8,6 +8,7 @@
 #include <vector>
 
 #include "api/protocols/chat_request.h"
+#include "api/reuse_loss.h"
 #include "base/ids.h"
 #include "text/chat/answer_parser.h"
 #include "text/tokenizer/tokenizer.h"
@@ -28,6 +29,7 @@ struct Generation {
   std::vector<GenerationPrompt> prompts;
   AnswerParser::Options answer;  // How to find thoughts and calls in the answer to a chat.
   std::string log_text;          // The prompts, if they are logged.
+  ChatComparison comparison;     // With the most similar earlier chat.
 
   // What replies say about their origin.
   std::string model_name;

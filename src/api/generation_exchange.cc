@@ -352,6 +352,11 @@ void GenerationExchange::Complete() {
   RecordEnd(call_.exchange->status(), total, "");
 }
 
+std::optional<ReuseLoss> GenerationExchange::LossOf(const RequestSummary& total) const {
+  if (total.end != RequestEnd::kFinished || total.prompt_tokens == 0) return std::nullopt;
+  return generation_.comparison.LossWith(total.cached_tokens + total.stateless_tokens);
+}
+
 Explanation GenerationExchange::Explain(const RequestSummary& total) const {
   Explanation explanation;
   explanation.prompt_tokens = total.prompt_tokens;
@@ -359,6 +364,7 @@ Explanation GenerationExchange::Explain(const RequestSummary& total) const {
   explanation.stored_tokens = total.stored_tokens;
   if (call_.model->engine->has_states()) explanation.stateless_tokens = total.stateless_tokens;
   explanation.store_skips = total.store_skips;
+  explanation.lost = LossOf(total);
   if (last_block_.has_value()) explanation.last_block = ToHex(*last_block_);
   explanation.draft_tokens = total.draft_tokens;
   explanation.accepted_draft_tokens = total.accepted_draft_tokens;
@@ -398,6 +404,8 @@ void GenerationExchange::RecordEnd(int status, const RequestSummary& total,
   generation.stream = parameters_.stream;
   generation.priority = parameters_.priority;
   generation.summary = total;
+  generation.lost = LossOf(total);
+  if (generation.lost.has_value()) call_.service.metrics().ObserveLoss(*generation.lost);
   for (const Part& part : parts_) {
     for (const Choice& choice : part.choices) {
       ++generation.choices;

@@ -80,6 +80,7 @@ class GenerationExchange : public std::enable_shared_from_this<GenerationExchang
   void RecordEnd(int status, const RequestSummary& total, const std::string& error);
   void LogTrace() const;
   RequestSummary Total() const;
+  std::optional<ReuseLoss> LossOf(const RequestSummary& total) const;
   Explanation Explain(const RequestSummary& total) const;
 
   const ApiCall call_;

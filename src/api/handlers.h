@@ -26,6 +26,7 @@ void HandleKvFind(const ApiCall& call);
 void HandleKvPin(const ApiCall& call);
 void HandleKvUnpin(const ApiCall& call);
 void HandleKvClear(const ApiCall& call);
+void HandleKvLosses(const ApiCall& call);
 void HandlePage(const ApiCall& call);
 
 }  // namespace kvasir

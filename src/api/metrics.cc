@@ -374,6 +374,18 @@ void ApiMetrics::ObserveFinish(FinishReason reason) {
   ++finished_[reason];
 }
 
+void ApiMetrics::ObserveLoss(const ReuseLoss& loss) {
+  MutexLock lock(mutex_);
+  LossTotal& total = losses_[static_cast<size_t>(loss.cause)];
+  ++total.requests;
+  total.tokens += loss.tokens;
+}
+
+LossTotals ApiMetrics::losses() const {
+  MutexLock lock(mutex_);
+  return losses_;
+}
+
 std::string ApiMetrics::Render(std::string_view model_name,
                                const std::optional<EngineSnapshot>& engine,
                                const std::optional<HttpServerCounters>& http,
@@ -393,6 +405,11 @@ std::string ApiMetrics::Render(std::string_view model_name,
   out.Begin("kvasir_api_replies_total", MetricType::kCounter, "Replies by route and status");
   for (const auto& [key, count] : replies_) {
     out.Sample(count, {{"route", key.first}, {"status", std::to_string(key.second)}});
+  }
+  out.Begin("kvasir_api_lost_tokens_total", MetricType::kCounter,
+            "Prompt tokens that were computed although an earlier chat had their text, estimated");
+  for (size_t cause = 0; cause < losses_.size(); ++cause) {
+    out.Sample(losses_[cause].tokens, {{"cause", std::string(kLossWords[cause].name)}});
   }
   first_token_.AppendTo("kvasir_api_first_token_seconds", "Time from a request to its first token",
                         {}, &out);

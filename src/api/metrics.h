@@ -16,6 +16,7 @@
 #include <utility>
 #include <vector>
 
+#include "api/reuse_loss.h"
 #include "base/mutex.h"
 #include "base/prometheus_text.h"
 #include "engine/engine.h"
@@ -65,6 +66,8 @@ class ApiMetrics {
   void ObserveEnd(double seconds, const RequestSummary& summary) KV_EXCLUDES(mutex_);
   // An answer is complete.
   void ObserveFinish(FinishReason reason) KV_EXCLUDES(mutex_);
+  void ObserveLoss(const ReuseLoss& loss) KV_EXCLUDES(mutex_);
+  LossTotals losses() const KV_EXCLUDES(mutex_);
 
   // `engine` is absent while the model loads, `http` if its source was not set.
   std::string Render(std::string_view model_name, const std::optional<EngineSnapshot>& engine,
@@ -84,6 +87,7 @@ class ApiMetrics {
   Histogram prompt_tokens_ KV_GUARDED_BY(mutex_){Histogram::Of::kTokens};
   Histogram generated_tokens_ KV_GUARDED_BY(mutex_){Histogram::Of::kTokens};
   std::map<FinishReason, uint64_t> finished_ KV_GUARDED_BY(mutex_);
+  LossTotals losses_ KV_GUARDED_BY(mutex_){};
 };
 
 }  // namespace kvasir

@@ -56,6 +56,10 @@ Json ToJson(const RequestRecord& record) {
     json["host_tokens"] = g.summary.stored_tokens.host;
     json["disk_tokens"] = g.summary.stored_tokens.disk;
     json["remote_tokens"] = g.summary.stored_tokens.remote;
+    if (g.lost.has_value()) {
+      json["lost_tokens"] = g.lost->tokens;
+      json["lost_cause"] = WordsOf(g.lost->cause).name;
+    }
     json["generated_tokens"] = g.summary.generated_tokens;
     json["draft_tokens"] = g.summary.draft_tokens;
     json["accepted_draft_tokens"] = g.summary.accepted_draft_tokens;

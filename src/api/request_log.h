@@ -10,6 +10,7 @@
 #include <string_view>
 #include <vector>
 
+#include "api/reuse_loss.h"
 #include "engine/request.h"
 #include "kv/block_hash.h"
 
@@ -24,8 +25,9 @@ struct GenerationRecord {
   uint32_t choices = 0;
   int32_t priority = 0;
   RequestSummary summary;  // Over all prompts: counts are sums, times are maxima.
-  std::string finish;      // The choices' reasons: "stop", "length,stop".
-  std::string prompt;      // Only when prompts are logged.
+  std::optional<ReuseLoss> lost;
+  std::string finish;  // The choices' reasons: "stop", "length,stop".
+  std::string prompt;  // Only when prompts are logged.
 };
 
 struct RequestRecord {

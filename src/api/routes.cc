@@ -31,6 +31,7 @@ constexpr ApiRoute kRoutes[] = {
     {"POST", "/apply-template", HandleApplyTemplate, &kOpenAiProtocol},
     {"GET", "/metrics", HandleMetrics, &kOpenAiProtocol, kWhileLoading | kNotLogged},
     {"GET", "/v1/kv", HandleKvList, &kOpenAiProtocol, kNotLogged},
+    {"GET", "/v1/kv/losses", HandleKvLosses, &kOpenAiProtocol, kNotLogged},
     {"POST", "/v1/kv/find", HandleKvFind, &kOpenAiProtocol, kNotLogged},
     {"POST", "/v1/kv/pin", HandleKvPin, &kOpenAiProtocol},
     {"POST", "/v1/kv/unpin", HandleKvUnpin, &kOpenAiProtocol},

@@ -21,6 +21,7 @@
 #include "api/api_keys.h"
 #include "api/error.h"
 #include "api/metrics.h"
+#include "api/recent_chats.h"
 #include "api/request_log.h"
 #include "api/served_model.h"
 #include "base/mutex.h"
@@ -63,6 +64,7 @@ class ApiService {
   const std::string& setup_tag() const { return setup_tag_; }
   const Options& options() const { return options_; }
   ApiMetrics& metrics() { return metrics_; }
+  RecentChats& recent_chats() { return recent_chats_; }
 
   // Whether the model is served under this name.
   bool HasName(const std::string& name) const;
@@ -98,6 +100,7 @@ class ApiService {
   std::atomic<uint64_t> random_counter_;
   std::atomic<TimeUs> engine_to_unix_us_{0};  // Wall clock minus engine's, as first compared.
   ApiMetrics metrics_;
+  RecentChats recent_chats_;
   mutable Mutex mutex_;
   std::shared_ptr<const ServedModel> model_ KV_GUARDED_BY(mutex_);
 };

@@ -56,9 +56,13 @@ std::string BlockReply::Finish(const UsageCounts& usage) {
   // Clients look for the text in the first block, so an empty answer has a block too.
   if (blocks_.empty()) Begin({});
   EndBlock();
-  if (stream_ == nullptr) return Whole();
-  OnFinish();
-  return {};
+  if (stream_ != nullptr) {
+    OnFinish();
+    return {};
+  }
+  std::string whole = Whole();
+  if (explanation_.has_value()) whole.insert(whole.size() - 1, ExplanationMember(*explanation_));
+  return whole;
 }
 
 bool BlockReply::has_calls() const {

@@ -29,6 +29,8 @@ class BlockReply : public ReplyWriter {
  public:
   void Open(EventStream& stream) override;
   void AddToken(size_t prompt, TokenEvent&& event) override;
+  // Only a whole reply has a place for it.
+  void Explain(const Explanation& explanation) override { explanation_ = explanation; }
   std::string Finish(const UsageCounts& usage) override;
   size_t bytes() const override { return bytes_; }
 
@@ -73,6 +75,7 @@ class BlockReply : public ReplyWriter {
   bool block_open_ = false;
   FinishReason finish_ = FinishReason::kNone;  // Enters end_ in Finish: it concerns the last block.
   AnswerEnd end_;
+  std::optional<Explanation> explanation_;
   size_t bytes_;
 };
 

@@ -1,0 +1,53 @@
+#include "api/protocols/explanation.h"
+
+#include <cmath>
+#include <nlohmann/json.hpp>
+#include <string_view>
+
+#include "base/json.h"
+
+namespace kvasir {
+namespace {
+
+double RoundToMicroseconds(double ms) { return std::round(ms * 1000.0) / 1000.0; }
+
+}  // namespace
+
+std::string ExplanationMember(const Explanation& explanation) {
+  Json json;
+  json["prompt_tokens"] = explanation.prompt_tokens;
+  json["cached_tokens"] = {{"memory", explanation.cached_tokens - explanation.stored_tokens.all()},
+                           {"host", explanation.stored_tokens.host},
+                           {"disk", explanation.stored_tokens.disk},
+                           {"remote", explanation.stored_tokens.remote}};
+  if (explanation.stateless_tokens.has_value())
+    json["tokens_without_state"] = *explanation.stateless_tokens;
+  for (size_t kind = 0; kind < explanation.store_skips.size(); ++kind) {
+    const std::string_view why =
+        kStoreSkipNames[static_cast<size_t>(explanation.store_skips[kind])];
+    if (!why.empty()) json["not_loaded"][std::string(kStoreKindNames[kind])] = why;
+  }
+  json["last_block"] = nullptr;
+  if (!explanation.last_block.empty()) json["last_block"] = explanation.last_block;
+  json["diverged_at"] = nullptr;
+  if (explanation.diverged_at.has_value()) {
+    const Divergence& divergence = *explanation.diverged_at;
+    json["diverged_at"] = {{"prompt", divergence.prompt},
+                           {"token", divergence.token},
+                           {"text_before", divergence.before},
+                           {"text_after", divergence.after},
+                           {"retokenized", divergence.retokenized}};
+  }
+  if (const std::optional<ReuseLoss>& lost = explanation.lost) {
+    json["lost"] = {
+        {"tokens", lost->tokens}, {"cause", WordsOf(lost->cause).name}, {"reason", lost->reason}};
+  }
+  json["draft_tokens"] = {{"proposed", explanation.draft_tokens},
+                          {"accepted", explanation.accepted_draft_tokens}};
+  json["queue_ms"] = RoundToMicroseconds(explanation.queue_ms);
+  json["prefill_ms"] = RoundToMicroseconds(explanation.prefill_ms);
+  json["decode_ms"] = RoundToMicroseconds(explanation.decode_ms);
+  return R"(,"kvasir":)" + DumpJson(json);
+}
+
+}  // namespace kvasir

@@ -1,0 +1,124 @@
+"""When a chat loses reuse, the reply, the log and the sums say what differed and what would help."""
+
+import os
+import sys
+import tempfile
+import unittest
+
+HERE = os.path.dirname(os.path.abspath(__file__))
+sys.path[:0] = [HERE, os.path.join(HERE, "..", "..", "tools")]
+import scripted_model  # noqa: E402
+from server_harness import Server  # noqa: E402
+
+
+def rules(topic, count=12):
+    return " ".join(f"{topic} {i}: keep the shelf number {i * 7} tidy." for i in range(count))
+
+
+def say(role, content):
+    return {"role": role, "content": content}
+
+
+def tools(*names, changed=None):
+    return [{"type": "function", "function": {
+        "name": name, "description": ("Now " if name == changed else "") + rules(name, 4),
+        "parameters": {"type": "object", "properties": {}}}} for name in names]
+
+
+SYSTEM = say("system", "It is 10:41. " + rules("Rule"))
+TURNS = [say("user" if i % 2 == 0 else "assistant", rules(f"Turn{i}", 6)) for i in range(5)]
+FIRST = {"tools": tools("read", "edit", "find"), "messages": [SYSTEM, *TURNS]}
+
+# What the second request changes, the cause, and words of the reason.
+LOSSES = [
+    ({"tools": tools("find", "read", "edit")}, "tool_order", "the tools came in another order; see --sort-tools"),
+    ({"tools": tools("grep", "read", "edit", "find")}, "tool_list", "the tool 'grep' was added"),
+    ({"tools": tools("read", "find")}, "tool_list", "the tool 'edit' was removed"),
+    ({"tools": tools("read", "edit", "find", changed="edit")}, "tool_changed", "the tool 'edit' has changed"),
+    ({"messages": [say("system", "It is 10:42. " + rules("Rule")), *TURNS]}, "system_changed", "message 1 (system)"),
+    ({"messages": [say("system", "It is 10:42. " + rules("Rule")), say("user", "Another question.")]},
+     "system_changed", "message 1 (system)"),
+    ({"messages": [SYSTEM, TURNS[0], say("assistant", "Cut."), *TURNS[2:]]}, "message_changed", "message 3 (assistant)"),
+    ({"messages": [SYSTEM, *TURNS[2:]]}, "message_list", "messages before message 2 (user) were removed"),
+    ({"messages": [SYSTEM, say("user", "Hi."), say("assistant", "Hello."), *TURNS]}, "message_list", "was inserted"),
+]
+HARMLESS = [
+    {},
+    {"messages": [SYSTEM, *TURNS, say("assistant", "Yes."), say("user", rules("More"))]},
+    {"messages": [SYSTEM, *TURNS[:3]]},
+    {"messages": [SYSTEM, say("user", rules("Other"))]},
+    {"tools": tools("sing"), "messages": [say("user", rules("Song"))]},
+]
+
+
+class LostReuseTest(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.folder = tempfile.TemporaryDirectory()
+        cls.model = os.path.join(cls.folder.name, "scripted.gguf")
+        scripted_model.write(cls.model, {"": "Good morning to you all."}, "<tool_call>")
+
+    @classmethod
+    def tearDownClass(cls):
+        cls.folder.cleanup()
+
+    def start(self, *options):
+        server = Server(self.model, "--kv-memory", "128M", "--kv-disk", "off", "--threads", 1, *options)
+        self.addCleanup(server.kill)
+        return server
+
+    def second(self, server, salt, changes, **fields):
+        server.chat(**FIRST, cache_salt=salt, max_tokens=1)
+        return server.chat(**{**FIRST, "cache_salt": salt, **changes}, **fields, max_tokens=1, kvasir=True)["kvasir"]
+
+    def test_each_difference_is_named_and_the_sums_begin_with_the_most_costly(self):
+        server, sums = self.start(), {}
+        for number, (changes, cause, words) in enumerate(LOSSES):
+            with self.subTest(words):
+                explanation = self.second(server, f"salt{number}", changes)
+                lost = explanation["lost"]
+                self.assertEqual(lost["cause"], cause)
+                self.assertIn(words, lost["reason"])
+                # Nearly all that was computed is text of the first request.
+                computed = explanation["prompt_tokens"] - explanation["cached_tokens"]["memory"]
+                self.assertTrue(0.75 * computed < lost["tokens"] <= computed, (lost, computed))
+                sums[cause] = sums.get(cause, 0) + lost["tokens"]
+        name = 'kvasir_api_lost_tokens_total{cause="message_list"}'
+        self.assertEqual(server.wait_for_metric(name, lambda n: n == sums["message_list"]), sums["message_list"])
+        listed = server.request("GET", "/v1/kv/losses")[2]["data"]
+        self.assertEqual({row["cause"]: row["tokens"] for row in listed}, sums)
+        self.assertEqual([row["tokens"] for row in listed], sorted(sums.values(), reverse=True))
+
+    def test_new_text_is_no_loss(self):
+        server = self.start()
+        for number, changes in enumerate(HARMLESS):
+            self.assertNotIn("lost", self.second(server, f"salt{number}", changes), changes)
+
+    def test_a_chat_is_not_compared_with_those_of_another_salt(self):
+        self.assertNotIn("lost", self.second(self.start(), "mine", {"cache_salt": "yours", "tools": tools("read")}))
+
+    def test_kv_that_is_gone_and_the_other_protocols(self):
+        server = self.start()
+        for path, body in (("/v1/messages", {"messages": TURNS, "max_tokens": 1}),
+                           ("/v1/responses", {"input": TURNS, "max_output_tokens": 16})):
+            server.post(path, body)
+            server.post("/v1/kv/clear", {})
+            reply = server.post(path, body, {"X-Kvasir-Explain": "1", "X-Request-Id": path[4:]})
+            self.assertEqual(reply["kvasir"]["lost"]["cause"], "not_kept")
+            self.assertEqual(server.log_of(path[4:])["lost_cause"], "not_kept")
+
+    def test_a_template_that_rewrites_the_past(self):
+        path = os.path.join(self.folder.name, "counting.jinja")
+        with open(path, "w", encoding="utf-8") as file:
+            file.write("{{ mood }}{{ messages | length }}{% for m in messages %}{{ m.role }}: {{ m.content }}{% endfor %}")
+        server = self.start("--chat-template", path)
+        for changes, cause in (({"tools": None, "messages": TURNS}, "template"),
+                               ({"tools": None, "messages": TURNS, "chat_template_kwargs": {"mood": "calm"}},
+                                "template_options")):
+            server.chat(TURNS[:3], max_tokens=1, cache_salt=cause)
+            reply = server.chat(**changes, max_tokens=1, cache_salt=cause, kvasir=True)
+            self.assertEqual(reply["kvasir"]["lost"]["cause"], cause)
+
+
+if __name__ == "__main__":
+    unittest.main()
