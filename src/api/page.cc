@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <iterator>
+#include <optional>
 #include <string>
 #include <utility>
 
@@ -33,13 +34,25 @@ std::string_view TypeOf(std::string_view name) {
   return "text/javascript; charset=utf-8";
 }
 
+std::optional<std::string> ContentOf(std::string_view name) {
+  const PageFile* const file = std::find_if(std::begin(kPageFiles), std::end(kPageFiles),
+                                            [&](const PageFile& f) { return f.name == name; });
+  if (file == std::end(kPageFiles)) return std::nullopt;
+  // The pages of a server and of a router have the same chat.
+  constexpr std::string_view kChatMark = "<!-- chat.html -->";
+  std::string content(file->content);
+  if (const size_t at = content.find(kChatMark); at != std::string::npos) {
+    content.replace(at, kChatMark.size(), *ContentOf("chat.html"));
+  }
+  return content;
+}
+
 }  // namespace
 
 bool ReplyPageFile(HttpExchange& exchange, std::string_view name) {
-  const PageFile* const file = std::find_if(std::begin(kPageFiles), std::end(kPageFiles),
-                                            [&](const PageFile& f) { return f.name == name; });
-  if (file == std::end(kPageFiles)) return false;
-  exchange.Reply(200, TypeOf(name), std::string(file->content),
+  std::optional<std::string> content = ContentOf(name);
+  if (!content.has_value()) return false;
+  exchange.Reply(200, TypeOf(name), *std::move(content),
                  {{"Content-Security-Policy", kPagePolicy},
                   {"Cache-Control", "no-cache"},
                   {"Referrer-Policy", "no-referrer"},

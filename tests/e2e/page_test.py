@@ -1,14 +1,16 @@
 """The page at GET / in a real browser: a chat that says what was reused, safe text, keys, and no other server."""
 
+import json
 import os
+import re
 import sys
 import tempfile
 import unittest
 
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
 from browser import Browser  # noqa: E402
-from cli_harness import SMOLLM2, need  # noqa: E402
-from server_harness import Server, words  # noqa: E402
+from cli_harness import SMOLLM2, need, wait_until  # noqa: E402
+from server_harness import Router, Server, words  # noqa: E402
 
 OPTIONS = ("--kv-memory", "64M", "--ctx", "2048", "--max-batch", "4")
 IDLE = "document.getElementById('send').textContent === 'Send'"
@@ -24,15 +26,23 @@ SHORT_ANSWERS = """
 # Markdown, and the elements that it becomes.
 SHOWN = [
     ("# One\ntwo\nthree", "<h3>One</h3><p>two<br>three</p>"),
-    ("a **b *c* d** `e*f*` ~~g~~ h_i_j", "<p>a <strong>b <em>c</em> d</strong> <code>e*f*</code> <s>g</s> h_i_j</p>"),
+    ("a **b *c* d** `e*f*` ~~g~~ h_i_j", "<p>a <strong>b <em>c</em> d</strong> <code>e*f*</code> <del>g</del> h_i_j</p>"),
     ("- a\n- b\n  1. c\n\nd", "<ul dir=\"auto\"><li>a</li><li>b<ol dir=\"auto\" start=\"1\"><li>c</li></ol></li></ul><p>d</p>"),
-    ("3. a\n\n4. b", "<ol dir=\"auto\" start=\"3\"><li>a</li><li>b</li></ol>"),
+    ("3. a\n\n4. b", "<ol dir=\"auto\" start=\"3\"><li><p>a</p></li><li><p>b</p></li></ol>"),
     ("> a\n> - b", "<blockquote><p>a</p><ul dir=\"auto\"><li>b</li></ul></blockquote>"),
     ("|a|b|\n|-|-|\n|c|*d*|", "<div class=\"wide\"><table><thead><tr><th>a</th><th>b</th></tr></thead>"
                               "<tbody><tr><td>c</td><td><em>d</em></td></tr></tbody></table></div>"),
     ("2 * 3 * 4\n\n---", "<p>2 * 3 * 4</p><hr>"),
-    ("<b>x</b> &amp;", "<p>&lt;b&gt;x&lt;/b&gt; &amp;amp;</p>"),
-    ("[x](javascript:alert(1))", "<p><span>x</span>)</p>"),
+    ("<b>x</b> &amp;", "<p>&lt;b&gt;x&lt;/b&gt; &amp;</p>"),
+    ("[x](javascript:alert(1))", "<p><span>x</span></p>"),
+    ("[x](JaVa&#x53;cript:alert(1)) ![y](data:text/html,z) [w](/v1/kv)", "<p><span>x</span> <span>y</span> <span>w</span></p>"),
+    ("## Learn C#", "<h4>Learn C#</h4>"),
+    ("***both*** *a*\n*b*", "<p><em><strong>both</strong></em> <em>a</em><br><em>b</em></p>"),
+    (r"\(x^2 <i>\) $a_1 * b_1 * \{c\}$ for $5 or *$6*", r"<p>\(x^2 &lt;i&gt;\) $a_1 * b_1 * \{c\}$ for $5 or <em>$6</em></p>"),
+    ("![C](https://example.org/C_(x))",
+     '<p><a href="https://example.org/C_(x)" target="_blank" rel="noopener noreferrer">C</a></p>'),
+    ("|a|\n|-|\n|x \\| y|", '<div class="wide"><table><thead><tr><th>a</th></tr></thead>'
+                            "<tbody><tr><td>x | y</td></tr></tbody></table></div>"),
 ]
 HOSTILE = """<script>window.bad = 1</script> <img src="x" onerror="window.bad = 1"> ![x](https://example.com/x.png)
 
@@ -95,6 +105,69 @@ class PageTest(unittest.TestCase):
         self.assertIsNone(browser.run("window.bad"))
         self.stays_here(browser, server)
 
+    def test_settings_and_saved_chats_on_a_phone_through_a_router_with_a_key(self):
+        server = Server(SMOLLM2, *OPTIONS, "--log-json", "--log-prompts")
+        self.addCleanup(server.kill)
+        router = Router(server.url, "--api-key", "sesame")
+        self.addCleanup(router.kill)
+        browser = Browser(360, 640, phone=True)
+        self.addCleanup(browser.close)
+        downloads = tempfile.TemporaryDirectory()
+        self.addCleanup(downloads.cleanup)
+        browser.call("Page.setDownloadBehavior", behavior="allow", downloadPath=downloads.name)
+
+        def click(selector):
+            browser.run(f"document.querySelector({selector!r}).click()")
+
+        def fill(selector, text):
+            browser.run(f"document.querySelector({selector!r}).focus()")
+            browser.type(text)
+
+        def load(query):
+            browser.open(router.url + query)
+            browser.wait("document.getElementById('key-dialog').open")
+            fill("#key", "sesame")
+            browser.press("Enter")
+            browser.wait("document.getElementById('model').textContent.startsWith('SmolLM2')")
+
+        load("/")
+        click("#show-settings")
+        for name, text in (("system", "Speak like <b>a pirate</b>."), ("temperature", "0"), ("max_tokens", "3")):
+            fill(f"[name={name}]", text)
+        click("#settings .primary")
+        fill("#text", HOSTILE)
+        click("#send")
+        browser.wait(f"{LINES}.length === 1 && {IDLE}")
+        wait_until(lambda: '"generated_tokens":3,' in server.log_text(), "the request in the server's log")
+        self.assertIn("Speak like <b>a pirate</b>.", server.log_text())
+        self.assertEqual(browser.run("[innerWidth, document.documentElement.scrollWidth]"), [360, 360])
+
+        browser.run("sessionStorage.clear()")  # As when the tab is closed.
+        load("/?again")
+        browser.wait(f"{LINES}.length === 1")
+        self.assertNotIn("sesame", browser.run("JSON.stringify([localStorage, sessionStorage, document.cookie])"))
+        click("#show-saved")
+        click("#saved .quiet")
+        path = os.path.join(downloads.name, "chat.json")
+        wait_until(lambda: os.path.exists(path), "the exported chat")
+        with open(path, encoding="utf-8") as file:
+            exported = json.load(file)
+        # The export is a request, and it gives the answer that the page got.
+        answer = exported["messages"].pop()
+        self.assertEqual(exported["messages"][1], {"role": "user", "content": HOSTILE})
+        self.assertEqual(server.post("/v1/chat/completions", exported)["choices"][0]["message"]["content"], answer["content"])
+        click("#saved li > :last-child")
+        self.assertEqual(browser.run(f"[localStorage.length, {LINES}.length, window.bad]"), [0, 0, None])
+        self.stays_here(browser, router)
+
+    def test_the_most_costly_cause_of_lost_reuse_is_shown(self):
+        server, browser = self.start()
+        for minute in (1, 2):
+            server.chat([{"role": "system", "content": f"It is 10:0{minute}. " + " ".join(
+                f"Keep the shelf number {i} tidy." for i in range(12))}, {"role": "user", "content": "Hi"}], max_tokens=1)
+        browser.wait("document.querySelector('#losses li')?.innerText.includes('the system message has changed')")
+        self.stays_here(browser, server)
+
     def test_stop(self):
         server, browser = self.start(limit=1500)
         ask(browser, "Count to a thousand.")
@@ -136,7 +209,7 @@ class PageTest(unittest.TestCase):
 
     def test_markdown(self):
         server, browser = self.start()
-        browser.run("""import('/page/markdown.js').then(({showMarkdown}) => {
+        browser.run("""import('/page/answer.js').then(({showMarkdown}) => {
             window.shown = (text) => {
               const root = document.createElement('div');
               document.body.append(root);
@@ -151,9 +224,14 @@ class PageTest(unittest.TestCase):
                            ".map((e) => e.tagName))].sort()")
         self.assertEqual(tags, ["A", "BUTTON", "CODE", "DIV", "P", "PRE", "SPAN"])
         self.assertEqual(browser.run("document.querySelectorAll('[onclick], [onerror]').length"), 0)
+        code = browser.run("shown('1. a\\n   ```py\\n   x = 1\\n\\n\\n   del x\\n   ```\\n2. b').querySelector('li pre').innerHTML")
+        self.assertEqual(re.sub("<.*?>", "", code), "x = 1\n\n\ndel x")
+        self.assertIn('<span class="token-keyword">del</span>', code)
+        for language in ("extend", "constructor", "x\"><img"):
+            self.assertEqual(browser.run(f"shown({'```' + language + chr(10) + 'a'!r}).querySelector('code').innerHTML"), "a")
         # Many openings without an end must not stop the page.
         for piece in ("**a ", "[a](", "`a ``b ", "> ", "- \n  ", "_a *b "):
-            browser.run(f"import('/page/markdown.js').then((m) => "
+            browser.run(f"import('/page/answer.js').then((m) => "
                         f"m.showMarkdown(document.createElement('div'), {piece!r}.repeat(20000)))")
         self.assertIsNone(browser.run("window.bad"))
         self.stays_here(browser, server)

@@ -1,10 +1,11 @@
-// The cache as a picture: what an answer reused, what the server does now, and which blocks it keeps.
+// A server's page: the chat, what the server does now, where reuse was lost, and which blocks it keeps.
 
-import { Traffic, barOf, counted, duration, number, showFacts } from './figures.js';
-import { make } from './markdown.js';
+import { view } from './chat.js';
+import { $, make } from './elements.js';
+import { Traffic, barOf, counted, number, showFacts } from './figures.js';
+import { chats, requestOf } from './saved.js';
 import { getJson, getMetrics, request } from './server.js';
 
-const $ = (id) => document.getElementById(id);
 const panel = $('cache');
 
 function size(bytes) {
@@ -15,72 +16,6 @@ function size(bytes) {
     ++unit;
   }
   return `${bytes.toFixed(bytes < 10 && unit > 1 ? 1 : 0)} ${units[unit]}`;
-}
-
-// On a phone, the picture takes the place of the chat.
-export function showCache(visible = !panel.classList.contains('open')) {
-  panel.classList.toggle('open', visible);
-  $('switch').ariaExpanded = String(visible);
-  $('switch').textContent = visible ? 'Close' : 'Cache';
-  if (visible) $('switch').focus();
-}
-
-// --- What an answer reused ---------------------------------------------------------------------------
-
-const introduction = [...$('reuse').children];
-
-function placesOf(reuse) {
-  const places = [];
-  if (reuse.host) places.push(`${number(reuse.host)} of them from host memory`);
-  if (reuse.disk) places.push(`${number(reuse.disk)} of them from the disk`);
-  if (reuse.remote) places.push(`${number(reuse.remote)} from another machine`);
-  return places.length ? ` (${places.join(', ')})` : '';
-}
-
-// A piece of a prompt without the marks that the chat template puts between messages.
-function readable(piece) {
-  return piece.replace(/\s*(<\|[^<>|]*\|>|<\/?\w+_of_turn>|\[\/?INST\]|<\/?s>)(user|assistant|system|model)?\s*/g, '\n')
-    .replace(/\n+/g, '\n');
-}
-
-// Shows the reuse of one answer; without one, what the cache is for. `total` is what all answers of this
-// tab saved.
-export function showReuse(reuse, totalMs) {
-  if (!reuse) return $('reuse').replaceChildren(...introduction);
-  const share = reuse.kept / reuse.prompt;
-  const fresh = reuse.prompt - reuse.kept;
-  const children = [
-    make('h2', '', 'Reading your message'),
-    make('p', 'big', !reuse.kept ? 'Read for the first time'
-      : reuse.savedMs >= 50 ? `${duration(reuse.savedMs)} saved` : `${Math.floor(100 * share)} % remembered`),
-    barOf([['kept', reuse.memory / reuse.prompt], ['host', reuse.host / reuse.prompt],
-           ['disk', reuse.disk / reuse.prompt], ['remote', reuse.remote / reuse.prompt],
-           ['fresh', fresh / reuse.prompt]]),
-  ];
-  if (reuse.kept) {
-    children.push(make('p', '', `The conversation had ${counted(reuse.prompt, 'token')} (pieces of ` +
-      `words). The model remembered ${number(reuse.kept)}${placesOf(reuse)} and read ${number(fresh)}.`));
-  } else {
-    children.push(make('p', '', `All ${counted(reuse.prompt, 'token')} (pieces of words) were new to the ` +
-      'model. It remembers them now: your next message will need less reading.'));
-  }
-  if (reuse.stateless) {
-    children.push(make('p', 'dim', `${counted(reuse.stateless, 'token')} matched too, but had to be read ` +
-      'again: this model can only continue where it has saved its state, and there was none.'));
-  }
-  if (reuse.left) {
-    const after = readable(reuse.left.text_after);
-    children.push(
-      make('p', 'dim', reuse.left.retokenized
-        ? 'Here the text was remembered too, but it was cut into other tokens:'
-        : 'Here the remembered text ends and the new text begins:'),
-      make('blockquote', 'left', make('span', '', `…${readable(reuse.left.text_before).trimStart()}`),
-           make('mark', '', after.trimEnd() + (after.endsWith('\n') ? '' : '…'))));
-  }
-  if (totalMs > 1.5 * reuse.savedMs) {
-    children.push(make('p', 'dim', `All answers in this tab: ${duration(totalMs)} saved.`));
-  }
-  $('reuse').replaceChildren(...children);
 }
 
 // --- What the server does now --------------------------------------------------------------------------
@@ -96,6 +31,23 @@ function showNow(metrics) {
     [get('running_sequences'), 'answering'], [get('waiting_sequences'), 'waiting'],
     [traffic.speed(), 'tokens/s'],
   ]);
+}
+
+// --- Where reuse was lost -------------------------------------------------------------------------------
+
+const MAX_CAUSES = 3;
+let lostTokens = 0;  // The sum that the list shows.
+
+async function showLosses(metrics) {
+  const lost = [...metrics].filter(([name]) => name.startsWith('kvasir_api_lost_tokens_total'))
+    .reduce((sum, [, tokens]) => sum + tokens, 0);
+  const list = lost !== lostTokens && await getJson('v1/kv/losses');
+  if (!list) return;
+  lostTokens = lost;
+  $('losses-card').hidden = !lost;
+  $('losses').replaceChildren(...list.data.slice(0, MAX_CAUSES).map(({ tokens, requests, what, advice }) =>
+    make('li', '', make('b', '', `${counted(tokens, 'token')} in ${counted(requests, 'request')}: `), what,
+         make('div', 'dim', advice))));
 }
 
 // --- What is kept, and where ------------------------------------------------------------------------------
@@ -167,11 +119,11 @@ function pathsOf(blocks) {
   return paths.sort((a, b) => a.at(-1).idle_s - b.at(-1).idle_s);
 }
 
-// How many tokens of each chat of this tab are held where, from its beginning on: {memory, host, disk, remote}.
+// How many tokens of each chat of this browser are held where, from its beginning on: {memory, host, disk, remote}.
 async function findChats() {
   const found = new Map();
-  for (const chat of view.chats.slice(-MAX_FOUND)) {
-    const reply = await request('v1/kv/find', { messages: view.messagesOf(chat) });
+  for (const chat of chats.slice(-MAX_FOUND)) {
+    const reply = await request('v1/kv/find', { messages: requestOf(chat).messages });
     if (reply.ok) found.set(chat, (await reply.json()).cached_tokens);
   }
   return found;
@@ -182,7 +134,7 @@ let homes = new Map();  // The chat of each block that the last picture showed.
 // Which chat each path belongs to: the one whose prompts reach furthest into it. Chats with the same
 // system prompt share blocks; of those that reach equally far, the newest gets the newest path. What is
 // left of a path after an eviction stays with its chat.
-function ownersOf(paths, chats) {
+function ownersOf(paths) {
   const owners = new Map();
   for (const path of paths) {
     const depths = new Map(path.map((block, index) => [block.hash, index + 1]));
@@ -247,7 +199,7 @@ function noteOf(tokens, stored) {
 }
 
 function rowOf(chat, note, squares) {
-  const name = make(chat ? 'button' : 'span', 'name', chat ? chat.title : 'Another tab or program');
+  const name = make(chat ? 'button' : 'span', 'name', chat ? chat.title : 'Another browser or program');
   if (chat) name.onclick = () => view.open(chat);
   if (chat && chat === view.current()) name.ariaCurrent = 'true';
   return make('div', 'row', name, make('span', 'dim', note), squares);
@@ -258,8 +210,8 @@ function showChats(blocks) {
   const first = seen === null;
   seen = new Map([...blocks.keys()].map((hash) => [hash, seen?.get(hash) ?? (first ? -FRESH_MS : now)]));
   const paths = pathsOf(blocks);
-  const owners = ownersOf(paths, view.chats);
-  const conversations = new Map();  // The paths of each chat of this tab, and each other path alone.
+  const owners = ownersOf(paths);
+  const conversations = new Map();  // The paths of each chat of this browser, and each other path alone.
   for (const path of paths) {
     const owner = owners.get(path) || path;
     conversations.set(owner, [...(conversations.get(owner) || []), path]);
@@ -281,7 +233,7 @@ function showChats(blocks) {
     if (stored) addStored(stored, tokensPerSquare, squares);
     rows.push(rowOf(owner, noteOf(depth + tokens, stored), squares));
   }
-  const forgotten = view.chats.filter((chat) => !conversations.has(chat)).reverse();
+  const forgotten = chats.slice(-MAX_FOUND).filter((chat) => !conversations.has(chat)).reverse();
   for (const chat of forgotten) {
     const squares = make('div', 'squares');
     squares.ariaHidden = 'true';
@@ -290,7 +242,7 @@ function showChats(blocks) {
     rows.push(rowOf(chat, chat === view.reading() ? 'being read' : noteOf(0, stored), squares));
   }
   if (others > MAX_OTHERS) {
-    rows.push(make('p', 'row dim', `and ${others - MAX_OTHERS} more from other tabs or programs`));
+    rows.push(make('p', 'row dim', `and ${others - MAX_OTHERS} more from other browsers or programs`));
   }
   const focused = document.activeElement.closest('#chats button')?.textContent;
   $('chats').replaceChildren(...rows);
@@ -310,18 +262,17 @@ function showChats(blocks) {
 let timer = 0;
 let found = new Map();  // What findChats returned last.
 let shown = '';  // The state of the cache that the squares show.
-// The chats of this tab, how to open one, which one is open, and which one the server reads now, if any.
-let view = { chats: [], open: null, current: null, reading: null };
 
 async function refresh() {
   const metrics = await getMetrics();
   panel.dataset.problem = metrics.has('kvasir_engine_steps_total') ? '' : 'The model is being loaded.';
   showNow(metrics);
   showPlaces(metrics);
+  await showLosses(metrics);
   const busy = view.reading() || metrics.get('kvasir_engine_running_sequences') > 0;
   const state = [...metrics].filter(([name]) => 
     /^kvasir_(kv_(blocks|checkpoints|state_evictions|evictions|published|hits)|store_(stored|evicted))/.test(name))
-    .concat(busy, view.chats.length, view.current().title, view.current().blocks.length).join();
+    .concat(busy, chats.length, view.current().title, view.current().blocks.length).join();
   if (state !== shown) {
     const blocks = await listBlocks();
     if (blocks) {
@@ -333,10 +284,8 @@ async function refresh() {
   return busy ? 1000 : 3000;
 }
 
-// Looks at the server now, and then every few seconds while the page is visible. The first call gives
-// the view of the chats.
-export async function watch(chats = view) {
-  view = chats;
+// Looks at the server now, and then every few seconds while the page is visible.
+async function watch() {
   clearTimeout(timer);
   let pause = 3000;
   try {
@@ -348,3 +297,5 @@ export async function watch(chats = view) {
   timer = setTimeout(() => watch(), pause);
 }
 document.addEventListener('visibilitychange', () => { if (!document.hidden) watch(); });
+view.onchange = watch;
+watch();

@@ -1,45 +1,26 @@
-// The chat: the conversations of this tab, and how the current one is shown and continued.
+// The chat: how the open conversation is shown and continued.
 
-import { showCache, showReuse, watch } from './cache.js';
+import { showMarkdown } from './answer.js';
+import { $, button, copyButton, make } from './elements.js';
 import { duration } from './figures.js';
-import { copyText, make, showMarkdown } from './markdown.js';
+import { showCache, showReuse } from './reuse.js';
+import { chats, newChat, requestOf, save, showSaved } from './saved.js';
 import { getJson, streamChat } from './server.js';
+import { editSettings, modelOf, offerModels } from './settings.js';
 
-const $ = (id) => document.getElementById(id);
 const [log, scroll, text, send, announce] = ['log', 'scroll', 'text', 'send', 'announce'].map($);
 const welcome = $('welcome');
 
-// A chat: {title, messages, blocks}. A message: {role, content, thinking, reuse, end, problem}. `blocks`
-// names the last cached block of each prompt, by which the picture of the cache recognises the chat.
-if (sessionStorage.getItem('forget-chats')) {
-  sessionStorage.removeItem('forget-chats');
-  sessionStorage.removeItem('chats');
-}
-const chats = JSON.parse(sessionStorage.getItem('chats') || '[]');
 let chat = chats.at(-1) || newChat();
 let running = null;  // The AbortController of the answer that is being written.
 
-function newChat() {
-  return { title: '', messages: [], blocks: [] };
-}
-
-function save() {
-  if (chat.messages.length && !chats.includes(chat)) chats.push(chat);
-  // The oldest conversations go first when the browser's limit is reached.
-  for (let from = 0; from <= chats.length; ++from) {
-    try {
-      sessionStorage.setItem('chats', JSON.stringify(chats.slice(from)));
-      return;
-    } catch { /* Too long. */ }
-  }
-}
-
-function button(label, action) {
-  const element = make('button', 'quiet', label);
-  element.type = 'button';
-  element.onclick = () => action(element);
-  return element;
-}
+// What the picture of the cache needs of the chat.
+export const view = {
+  open: openChat,
+  current: () => chat,
+  reading: () => (running && !chat.messages.at(-1)?.reuse ? chat : null),  // Its prompt is being read.
+  onchange: () => {},
+};
 
 // --- Reuse: what the server says about an answer -----------------------------------------------------
 
@@ -61,7 +42,7 @@ function reuseOf(kvasir) {
   savedMs += kept * readMs;
   sessionStorage.setItem('savedMs', savedMs);
   return { prompt, memory, host, disk, remote, kept, left: kvasir.diverged_at, savedMs: kept * readMs,
-           stateless: kvasir.tokens_without_state };
+           stateless: kvasir.tokens_without_state, lost: kvasir.lost };
 }
 
 function reuseLine({ reuse, end }) {
@@ -112,7 +93,7 @@ function fillAnswer(element, index) {
   if (running && index === chat.messages.length - 1) return;
   if (message.problem) body.append(make('p', 'problem', message.problem));
   if (message.reuse) actions.append(reuseLine(message));
-  if (message.content) actions.append(button('Copy', (self) => copyText(self, message.content)));
+  if (message.content) actions.append(copyButton(message.content));
   actions.append(button('Try again', () => answerFrom(index)));
 }
 
@@ -149,17 +130,6 @@ function edit(element, index) {
   field.focus();
 }
 
-// The messages as the server gets them. Many chat templates want questions and answers to alternate, so
-// questions without an answer become one.
-function messagesToSend({ messages }) {
-  const sent = [];
-  for (const { role, content } of messages) {
-    if (sent.at(-1)?.role === role) sent.at(-1).content += `\n\n${content}`;
-    else if (content) sent.push({ role, content });
-  }
-  return sent;
-}
-
 // Whether the end of the chat is visible, so that it should stay so.
 const isAtEnd = () => scroll.scrollHeight - scroll.scrollTop - scroll.clientHeight < 60;
 
@@ -168,16 +138,16 @@ async function answerFrom(index) {
   stop();
   const own = chat;
   own.messages.length = index;
-  const sent = messagesToSend(own);
+  const sent = requestOf(own);
   const message = { role: 'assistant', content: '', thinking: '' };
-  save();
+  save(own);
   own.messages.push(message);
   const control = new AbortController();
   setRunning(control);
   showChat();
   if (!onPhone()) text.focus();
   announce.textContent = 'The answer is being written.';
-  watch();
+  view.onchange();
   const element = log.lastChild;
   element.classList.add('writing');
   let waiting = 0;
@@ -189,10 +159,11 @@ async function answerFrom(index) {
     if (follow) scroll.scrollTop = scroll.scrollHeight;
   };
   try {
-    for await (const event of streamChat(sent, control.signal)) {
+    if (!modelOf(own.settings)) await findModels();
+    for await (const event of streamChat({ ...sent, model: modelOf(own.settings) }, control.signal)) {
       const { delta, finish_reason: end } = event.choices?.[0] || {};
       if (end === 'length') message.end = 'cut off';
-      message.thinking += delta?.reasoning_content || '';
+      message.thinking += delta?.reasoning_content || delta?.reasoning || '';
       message.content += delta?.content || '';
       waiting ||= setTimeout(show, 50);
       if (event.kvasir && !message.reuse) {  // It comes with the first token.
@@ -200,7 +171,7 @@ async function answerFrom(index) {
         if (event.kvasir.last_block) own.blocks.push(event.kvasir.last_block);
         element.lastChild.replaceChildren(reuseLine(message));
         showReuse(message.reuse, savedMs);
-        watch();
+        view.onchange();
       }
       if (event.usage && event.kvasir?.decode_ms) {
         message.reuse.perSecond = (event.usage.completion_tokens - 1) / event.kvasir.decode_ms * 1000;
@@ -212,8 +183,8 @@ async function answerFrom(index) {
   }
   clearTimeout(waiting);
   if (running === control) setRunning(null);
-  save();
-  watch();
+  save(own);
+  view.onchange();
   if (chat !== own || !element.isConnected) return;
   const follow = isAtEnd();
   element.classList.remove('writing');
@@ -248,11 +219,22 @@ function ask(question) {
   answerFrom(chat.messages.length);
 }
 
+function showModel() {
+  $('model').textContent = modelOf(chat.settings) || '';
+}
+
+async function findModels() {
+  offerModels((await getJson('v1/models'))?.data.map((model) => model.id) || []);
+  showModel();
+}
+
 function openChat(other) {
   stop();
   chat = other;
   showChat();
+  showModel();
   showCache(false);
+  view.onchange();
   if (!onPhone()) text.focus();
 }
 
@@ -277,17 +259,21 @@ $('ask').onsubmit = (event) => {
 document.onkeydown = (event) => {
   if (event.key === 'Escape' && running) stop();
 };
-$('new').onclick = () => openChat(newChat());
+$('new').onclick = () => openChat(newChat(chat.settings));
+$('show-saved').onclick = () => showSaved(openChat, (removed) => {
+  if (removed === chat) openChat(newChat(chat.settings));
+  view.onchange();
+});
+$('show-settings').onclick = () => editSettings(chat.settings, (settings) => {
+  chat.settings = settings;
+  save(chat);
+  showModel();
+});
 $('switch').onclick = () => showCache();
 for (const example of $('examples').children) example.onclick = () => ask(example.textContent);
 
-addEventListener('pagehide', save);  // With the answer that is being written.
+addEventListener('pagehide', () => running && save(chat));  // With the answer that is being written.
 
 showChat();
 if (!onPhone()) text.focus();
-watch({
-  chats, open: openChat, current: () => chat, messagesOf: messagesToSend,
-  reading: () => (running && !chat.messages.at(-1)?.reuse ? chat : null),
-});
-const models = await getJson('v1/models');
-if (models) $('model').textContent = models.data[0].id;
+findModels().catch(() => { /* The first question asks again. */ });

@@ -1,6 +1,6 @@
 // How the pages show numbers: durations, bars, and the tokens of the last two minutes.
 
-import { make } from './markdown.js';
+import { make } from './elements.js';
 
 export function duration(ms) {
   if (ms < 100) return `${Math.round(ms)} ms`;

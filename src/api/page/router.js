@@ -1,11 +1,12 @@
-// The router's page: what each server does, and how much of the prompts it remembered.
+// The router's page: the chat, what each server does, and how much of the prompts it remembered.
 
+import './chat.js';
+import { $, make } from './elements.js';
 import { Traffic, barOf, counted, duration, number, showFacts } from './figures.js';
-import { make } from './markdown.js';
 import { getMetrics } from './server.js';
 
 const PAUSE_MS = 2000;
-const $ = (id) => document.getElementById(id);
+const COLUMNS = ['Answering', 'Wait', 'Remembered', 'Tokens/s', 'Requests'];
 const all = new Traffic();
 const traffic = new Map();  // From the address of a server to its Traffic.
 
@@ -43,9 +44,7 @@ function rowOf(address, numbers) {
     remembered,
     make('td', '', history.speed()),
     make('td', '', number(numbers.requests_total), ...failures));
-  row.querySelectorAll('td').forEach((cell, i) => {  // For narrow screens, which have no heads.
-    cell.dataset.name = document.querySelectorAll('thead th')[i + 1].textContent;
-  });
+  row.querySelectorAll('td').forEach((cell, i) => { cell.dataset.name = COLUMNS[i]; });
   return row;
 }
 
@@ -55,12 +54,12 @@ async function refresh() {
   for (const numbers of engines.values()) {
     for (const [name, value] of Object.entries(numbers)) sum[name] = (sum[name] || 0) + value;
   }
-  document.querySelector('main').dataset.problem = engines.size ? '' : 'The router has no servers.';
+  $('cache').dataset.problem = engines.size ? '' : 'The router has no servers.';
   if (!engines.size) return;
   note(all, sum);
   all.draw($('chart'));
   showFacts($('now'), [[sum.in_flight, 'answering'], [all.speed(), 'tokens/s']]);
-  $('model').textContent = sum.engine_up === engines.size ? counted(engines.size, 'server')
+  $('engine-count').textContent = sum.engine_up === engines.size ? counted(engines.size, 'server')
     : `${sum.engine_up} of ${counted(engines.size, 'server')} answer`;
   $('engines').replaceChildren(...[...engines].map(([address, numbers]) => rowOf(address, numbers)));
 }
@@ -69,7 +68,7 @@ async function watch() {
   try {
     if (!document.hidden) await refresh();
   } catch {
-    document.querySelector('main').dataset.problem = 'The router does not answer.';
+    $('cache').dataset.problem = 'The router does not answer.';
   }
   setTimeout(watch, PAUSE_MS);
 }

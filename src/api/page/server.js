@@ -1,9 +1,9 @@
-// The server's API, as the page uses it. Asks for the key when the server wants one, and keeps it in
-// sessionStorage, so that it is gone when the tab is closed.
+// The server's API, as the page uses it. Asks for the key when the server wants one, and keeps it only in
+// memory: the browser writes even sessionStorage to the disk.
 
 const dialog = document.getElementById('key-dialog');
 const field = document.getElementById('key');
-let key = sessionStorage.getItem('key') || '';
+let key = '';
 let asking = null;
 
 function askForKey() {
@@ -13,16 +13,7 @@ function askForKey() {
     field.value = '';
     dialog.showModal();
     // "close" comes later, perhaps only after the next question was sent.
-    dialog.firstElementChild.onsubmit = () => {
-      const before = key;
-      key = field.value.trim();
-      sessionStorage.setItem('key', key);
-      // The conversations belong to the key that was used before.
-      if (before && before !== key && sessionStorage.getItem('chats')) {
-        sessionStorage.setItem('forget-chats', 'yes');
-        location.reload();
-      }
-    };
+    dialog.firstElementChild.onsubmit = () => { key = field.value.trim(); };
     dialog.onclose = () => {
       asking = null;
       resolve();
@@ -74,9 +65,9 @@ async function problemOf(reply) {
 
 // Sends a chat request and yields the JSON of each event of the answer. Throws an Error with a
 // message for people.
-export async function* streamChat(messages, signal) {
+export async function* streamChat(fields, signal) {
   const reply = await request('v1/chat/completions', {
-    messages, stream: true, stream_options: { include_usage: true }, kvasir: true,
+    ...fields, stream: true, stream_options: { include_usage: true }, kvasir: true,
   }, signal);
   if (!reply.ok) throw new Error(await problemOf(reply));
   const reader = reply.body.pipeThrough(new TextDecoderStream()).getReader();

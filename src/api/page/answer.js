@@ -1,0 +1,107 @@
+// Shows the Markdown of an answer. marked reads it and Prism colours its code (libraries.js).
+//
+// HTML in an answer stays text. The library's output never enters the page itself: it is parsed where
+// nothing runs or loads, and the page gets new elements of the kinds that are named here.
+
+import { copyButton, make } from './elements.js';
+
+// Both libraries can take time in the square of the length. Longer pieces are shown as plain text.
+const MAX_PARAGRAPH = 6000;
+const MAX_CODE = 30000;
+const FORMULA = /\\\([^]{1,500}?\\\)|\\\[[^]{1,2000}?\\\]|\$\$[^]{1,2000}?\$\$|\$[^\s$`][^\n$`]{0,200}(?<!\s)\$(?!\d)/;
+const FORMULA_HERE = new RegExp(`^(?:${FORMULA.source})`);
+const PLAIN_TAGS = new Set('p br hr em strong del code ul ol li blockquote thead tbody tr th td'.split(' '));
+
+const literal = (text) => ({ type: 'literal', raw: text });
+marked.use({
+  breaks: true,
+  headerIds: false,
+  mangle: false,
+  tokenizer: { html() {}, tag() {} },
+  extensions: [{
+    name: 'literal',  // Markdown would take the backslashes, stars and underscores out of a formula.
+    level: 'inline',
+    start: (text) => (text.search(FORMULA) + 1 || Infinity) - 1,
+    tokenizer(text) {
+      if (text.length > MAX_PARAGRAPH) return literal(text);
+      const formula = FORMULA_HERE.exec(text);
+      return formula ? literal(formula[0]) : undefined;
+    },
+    renderer: ({ raw }) => make('span', '', raw).innerHTML.replaceAll('\n', '<br>'),
+  }],
+});
+
+function link(address, children) {
+  if (!/^(https?:|mailto:)/i.test(address)) return make('span', '', ...children);
+  return Object.assign(make('a', '', ...children),
+                       { href: address, target: '_blank', rel: 'noopener noreferrer' });
+}
+
+// The nodes for what Prism.tokenize returns.
+function coloured(piece) {
+  if (typeof piece === 'string') return [piece];
+  if (Array.isArray(piece)) return piece.flatMap(coloured);
+  return [make('span', `token-${piece.type}`, ...coloured(piece.content))];
+}
+
+function codeBlock(code) {
+  const text = code.textContent.replace(/\n$/, '');
+  const language = code.className.replace('language-', '');
+  const name = language.toLowerCase().replace('c++', 'cpp').replace('c#', 'csharp');
+  const grammar = Object.hasOwn(Prism.languages, name) && Prism.languages[name];
+  const known = typeof grammar === 'object' && text.length <= MAX_CODE;
+  const body = make('pre', '', make('code', '', ...coloured(known ? Prism.tokenize(text, grammar) : text)));
+  body.tabIndex = 0;  // It can be scrolled with the keyboard.
+  return make('div', 'code', make('div', 'bar', make('span', '', language || 'code'), copyButton(text)), body);
+}
+
+// The page's own node for one of the library's.
+function rebuilt(node) {
+  if (node.nodeType !== Node.ELEMENT_NODE) return node.textContent;
+  const tag = node.localName;
+  if (tag === 'pre') return codeBlock(node.firstElementChild);
+  if (tag === 'img') return link(node.getAttribute('src'), [node.alt || node.getAttribute('src')]);
+  if (tag === 'input') return node.checked ? '☑' : '☐';
+  const children = [...node.childNodes].filter((child) => child.data !== '\n').map(rebuilt);
+  if (tag === 'a') return link(node.getAttribute('href'), children);
+  if (tag === 'table') return make('div', 'wide', make('table', '', ...children));
+  // The page itself has the first two levels.
+  if (/^h\d$/.test(tag)) return make(`h${Math.min(6, Number(tag[1]) + 2)}`, '', ...children);
+  const element = make(PLAIN_TAGS.has(tag) ? tag : 'span', '', ...children);
+  if (tag === 'ul' || tag === 'ol') element.dir = 'auto';
+  if (tag === 'ol') element.start = node.start;
+  if (node.align) element.style.textAlign = node.align;
+  return element;
+}
+
+// The HTML of each block of the text. Code that has not ended yet is only found if its last line has.
+function blocksOf(text) {
+  return marked.lexer(`${text}\n`).map((token) => marked.parser([token])).filter(Boolean);
+}
+
+function elementOf(html) {
+  const inert = document.createElement('template');
+  inert.innerHTML = html;
+  return rebuilt(inert.content.firstElementChild);
+}
+
+const shownBlocks = new WeakMap();
+
+// Shows `text` in `root`. Blocks that have not changed since the last call stay as they are, so an
+// answer can be shown while it grows.
+export function showMarkdown(root, text) {
+  const before = shownBlocks.get(root) || [];
+  try {
+    const blocks = blocksOf(text);
+    blocks.forEach((html, at) => {
+      if (before[at] === html) return;
+      if (root.children[at]) root.children[at].replaceWith(elementOf(html));
+      else root.append(elementOf(html));
+    });
+    while (root.children.length > blocks.length) root.lastChild.remove();
+    shownBlocks.set(root, blocks);
+  } catch {  // Thousands of nested quotes exhaust the stack.
+    root.replaceChildren(make('p', '', text));
+    shownBlocks.delete(root);
+  }
+}

@@ -1,0 +1,35 @@
+// Small parts that all files of the pages use.
+
+export const $ = (id) => document.getElementById(id);
+
+// Creates an element. A string child becomes text.
+export function make(tag, className, ...children) {
+  const element = document.createElement(tag);
+  if (className) element.className = className;
+  element.append(...children);
+  return element;
+}
+
+export function button(label, action) {
+  const element = make('button', 'quiet', label);
+  element.type = 'button';
+  element.onclick = () => action(element);
+  return element;
+}
+
+export function copyButton(text) {
+  return button('Copy', async (self) => {
+    try {
+      await navigator.clipboard.writeText(text);
+    } catch {  // Pages without TLS may only copy what is selected.
+      const area = document.body.appendChild(make('textarea', 'unseen'));
+      area.value = text;
+      area.select();
+      document.execCommand('copy');
+      area.remove();
+      self.focus();
+    }
+    self.textContent = 'Copied';
+    setTimeout(() => { self.textContent = 'Copy'; }, 1500);
+  });
+}

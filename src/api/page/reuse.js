@@ -1,0 +1,76 @@
+// The card beside the chat that says what one answer reused.
+
+import { $, make } from './elements.js';
+import { barOf, counted, duration, number } from './figures.js';
+
+// On a phone, the picture takes the place of the chat.
+export function showCache(visible = !$('cache').classList.contains('open')) {
+  $('cache').classList.toggle('open', visible);
+  $('switch').ariaExpanded = String(visible);
+  $('switch').textContent = visible ? 'Close' : 'Cache';
+  if (visible) $('switch').focus();
+}
+
+const introduction = [
+  make('h2', '', 'Reading only what is new'),
+  make('p', '', 'Before a model can answer, it has to read the whole conversation. Kvasir remembers what it ' +
+    'has read, as long as there is room, so that each answer begins sooner.'),
+];
+
+function placesOf(reuse) {
+  const places = [];
+  if (reuse.host) places.push(`${number(reuse.host)} of them from host memory`);
+  if (reuse.disk) places.push(`${number(reuse.disk)} of them from the disk`);
+  if (reuse.remote) places.push(`${number(reuse.remote)} from another machine`);
+  return places.length ? ` (${places.join(', ')})` : '';
+}
+
+// A piece of a prompt without the marks that the chat template puts between messages.
+function readable(piece) {
+  return piece.replace(/\s*(<\|[^<>|]*\|>|<\/?\w+_of_turn>|\[\/?INST\]|<\/?s>)(user|assistant|system|model)?\s*/g, '\n')
+    .replace(/\n+/g, '\n');
+}
+
+// Shows the reuse of one answer; without one, what the cache is for. `total` is what all answers of this
+// tab saved.
+export function showReuse(reuse, totalMs) {
+  if (!reuse) return $('reuse').replaceChildren(...introduction);
+  const share = reuse.kept / reuse.prompt;
+  const fresh = reuse.prompt - reuse.kept;
+  const children = [
+    make('h2', '', 'Reading your message'),
+    make('p', 'big', !reuse.kept ? 'Read for the first time'
+      : reuse.savedMs >= 50 ? `${duration(reuse.savedMs)} saved` : `${Math.floor(100 * share)} % remembered`),
+    barOf([['kept', reuse.memory / reuse.prompt], ['host', reuse.host / reuse.prompt],
+           ['disk', reuse.disk / reuse.prompt], ['remote', reuse.remote / reuse.prompt],
+           ['fresh', fresh / reuse.prompt]]),
+  ];
+  if (reuse.kept) {
+    children.push(make('p', '', `The conversation had ${counted(reuse.prompt, 'token')} (pieces of ` +
+      `words). The model remembered ${number(reuse.kept)}${placesOf(reuse)} and read ${number(fresh)}.`));
+  } else {
+    children.push(make('p', '', `All ${counted(reuse.prompt, 'token')} (pieces of words) were new to the ` +
+      'model. It remembers them now: your next message will need less reading.'));
+  }
+  if (reuse.stateless) {
+    children.push(make('p', 'dim', `${counted(reuse.stateless, 'token')} matched too, but had to be read ` +
+      'again: this model can only continue where it has saved its state, and there was none.'));
+  }
+  if (reuse.lost) {
+    children.push(make('p', 'dim', `About ${counted(reuse.lost.tokens, 'token')} had been read before, but ` +
+      `${reuse.lost.reason}.`));
+  }
+  if (reuse.left) {
+    const after = readable(reuse.left.text_after);
+    children.push(
+      make('p', 'dim', reuse.left.retokenized
+        ? 'Here the text was remembered too, but it was cut into other tokens:'
+        : 'Here the remembered text ends and the new text begins:'),
+      make('blockquote', 'left', make('span', '', `…${readable(reuse.left.text_before).trimStart()}`),
+           make('mark', '', after.trimEnd() + (after.endsWith('\n') ? '' : '…'))));
+  }
+  if (totalMs > 1.5 * reuse.savedMs) {
+    children.push(make('p', 'dim', `All answers in this tab: ${duration(totalMs)} saved.`));
+  }
+  $('reuse').replaceChildren(...children);
+}

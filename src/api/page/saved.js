@@ -1,0 +1,86 @@
+// The conversations that this browser keeps, and the dialog that opens, exports and deletes them.
+//
+// A chat: {id, title, settings, messages, blocks, changed}. A message: {role, content, thinking, reuse, end,
+// problem}. `blocks` names the last cached block of each prompt, by which the picture of the cache
+// recognises the chat. Each chat has an item of its own in localStorage, so that tabs do not overwrite
+// each other's. The API key is never among them (server.js).
+
+import { $, button, make } from './elements.js';
+
+const PREFIX = 'kvasir-chat-';
+
+function load() {
+  const found = [];
+  try {
+    for (const [name, text] of Object.entries(localStorage)) {
+      if (name.startsWith(PREFIX)) found.push(JSON.parse(text));
+    }
+  } catch { /* The browser allows no storage. */ }
+  return found.sort((a, b) => a.changed - b.changed);
+}
+
+export const chats = load();  // The oldest first.
+
+export function newChat(settings = {}) {
+  const id = crypto.getRandomValues(new Uint32Array(2)).join('-');
+  return { id, title: '', settings, messages: [], blocks: [] };
+}
+
+export function save(chat) {
+  if (!chat.messages.length || chat.deleted) return;
+  if (!chats.includes(chat)) chats.push(chat);
+  chat.changed = Date.now();
+  try {
+    localStorage.setItem(PREFIX + chat.id, JSON.stringify(chat));
+    $('unsaved').hidden = true;
+  } catch {
+    $('unsaved').hidden = false;
+  }
+}
+
+function remove(chat) {
+  chat.deleted = true;  // An answer that is still being written must not save it again.
+  chats.splice(chats.indexOf(chat), 1);
+  try {
+    localStorage.removeItem(PREFIX + chat.id);
+  } catch { /* The browser allows no storage. */ }
+}
+
+// The body of a request that continues the chat. Many chat templates want questions and answers to
+// alternate, so questions without an answer become one.
+export function requestOf({ settings: { system, ...fields }, messages }) {
+  const sent = system ? [{ role: 'system', content: system }] : [];
+  for (const { role, content } of messages) {
+    if (sent.at(-1)?.role === role) sent.at(-1).content += `\n\n${content}`;
+    else if (content) sent.push({ role, content });
+  }
+  return { ...fields, messages: sent };
+}
+
+function download(name, value) {
+  const href = URL.createObjectURL(new Blob([JSON.stringify(value, null, 2)], { type: 'application/json' }));
+  Object.assign(make('a'), { href, download: name }).click();
+  setTimeout(() => URL.revokeObjectURL(href), 60_000);
+}
+
+// Opens the dialog. `open` gets the chat that was chosen, `removed` each one that was deleted.
+export function showSaved(open, removed) {
+  const rows = chats.toReversed().map((chat) => {
+    const name = button(chat.title, () => {
+      $('saved-dialog').close();
+      open(chat);
+    });
+    name.className = 'name';
+    return make('li', '', name, button('Export', () => download('chat.json', requestOf(chat))),
+      button('Delete', () => {
+        remove(chat);
+        removed(chat);
+        showSaved(open, removed);
+      }));
+  });
+  $('saved').replaceChildren(...(rows.length ? rows : [make('li', 'dim', 'None yet.')]));
+  $('export-all').hidden = !rows.length;
+  if (!$('saved-dialog').open) $('saved-dialog').showModal();
+}
+
+$('export-all').onclick = () => download('chats.json', chats.map(requestOf));

@@ -1,0 +1,30 @@
+// The dialog with a chat's model, system message and sampling. The names of its fields are those of the
+// request, and an empty field leaves the choice to the server.
+
+import { $ } from './elements.js';
+
+const form = $('settings');
+const fields = [...form.elements].filter((field) => field.name);
+
+// `names` are the models that the server has; the first is the default.
+export function offerModels(names) {
+  form.elements.model.replaceChildren(...names.map((name) => new Option(name, name)));
+  form.elements.model.parentElement.hidden = names.length < 2;
+}
+
+// The model to ask: the chat's own, unless the server has it no longer.
+export function modelOf({ model }) {
+  const names = [...form.elements.model.options].map((option) => option.value);
+  return names.includes(model) ? model : names[0];
+}
+
+// Opens the dialog; `accept` gets the new settings.
+export function editSettings(settings, accept) {
+  for (const field of fields) field.value = settings[field.name] ?? '';
+  form.elements.model.value = modelOf(settings);
+  form.onsubmit = () => accept(Object.fromEntries(fields.filter((field) => field.value.trim()).map(
+    (field) => [field.name, field.type === 'number' ? field.valueAsNumber : field.value])));
+  form.parentElement.showModal();
+}
+
+$('settings-cancel').onclick = () => form.parentElement.close();
