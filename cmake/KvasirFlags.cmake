@@ -27,12 +27,18 @@ endif()
 add_library(kvasir_plain_flags INTERFACE)
 add_library(kvasir_flags INTERFACE)
 target_link_libraries(kvasir_flags INTERFACE kvasir_plain_flags)
+# The floor of each architecture; kernels add their own instruction sets and are chosen at start.
+if(CMAKE_SYSTEM_PROCESSOR STREQUAL "x86_64")
+  set(architecture_flags -march=x86-64-v2)
+else()
+  # `char` is signed as on x86. -Wpsabi only says that g++ 10 changed how some arguments are passed.
+  set(architecture_flags -fsigned-char -Wno-psabi)
+endif()
 # -ffp-contract=off: a result must not depend on which multiply-adds the compiler chooses to fuse.
-# x86-64-v2 is the floor; kernels add their own instruction sets and are chosen at start.
 target_compile_options(kvasir_plain_flags INTERFACE
   -Wall -Wextra -Wshadow -Wnon-virtual-dtor -Woverloaded-virtual -Wno-unused-parameter
   -Werror=unused-result -Werror=return-type
-  -march=x86-64-v2 -ffp-contract=off -fno-math-errno
+  ${architecture_flags} -ffp-contract=off -fno-math-errno
   -ffile-prefix-map=${CMAKE_SOURCE_DIR}=.)
 if(KVASIR_WERROR)
   target_compile_options(kvasir_plain_flags INTERFACE -Werror)

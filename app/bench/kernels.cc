@@ -258,7 +258,9 @@ class BenchKernelsCommand : public Command {
         .Type("N")
         .Range(1, 1024)
         .Group("Machine");
-    options.Add("--isa", &flags_.isa, "Instruction set: avx512, avx2 or scalar (default: the best)")
+    options
+        .Add("--isa", &flags_.isa,
+             ("Instruction set: " + IsaNames() + " (default: the best)").c_str())
         .Type("NAME")
         .Check(IsaProblem)
         .Group("Machine");

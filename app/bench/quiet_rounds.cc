@@ -1,7 +1,5 @@
 #include "bench/quiet_rounds.h"
 
-#include <emmintrin.h>
-
 #include <algorithm>
 #include <atomic>
 #include <vector>
@@ -21,20 +19,18 @@ std::atomic<int64_t> probe_sink{0};
 void LoadLoop() {
   alignas(64) unsigned char bytes[kProbeBytes];
   std::fill(std::begin(bytes), std::end(bytes), static_cast<unsigned char>(1));
-  __m128i sums[8] = {};
+  using Words = int64_t __attribute__((vector_size(16), may_alias));
+  Words sums[8] = {};
   for (int pass = 0; pass < kProbePasses; ++pass) {
     for (int at = 0; at < kProbeBytes; at += 128) {
 #pragma GCC unroll 8
-      for (int i = 0; i < 8; ++i) {
-        const __m128i* from = reinterpret_cast<const __m128i*>(bytes + at + 16 * i);
-        sums[i] = _mm_xor_si128(sums[i], _mm_load_si128(from));
-      }
+      for (int i = 0; i < 8; ++i) sums[i] ^= reinterpret_cast<const Words*>(bytes + at)[i];
     }
     asm volatile("" : : "r"(bytes) : "memory");  // Forces each pass to load again.
   }
 #pragma GCC unroll 8
-  for (int i = 1; i < 8; ++i) sums[0] = _mm_xor_si128(sums[0], sums[i]);
-  probe_sink.fetch_xor(_mm_cvtsi128_si64(sums[0]), std::memory_order_relaxed);
+  for (int i = 1; i < 8; ++i) sums[0] ^= sums[i];
+  probe_sink.fetch_xor(sums[0][0] ^ sums[0][1], std::memory_order_relaxed);
 }
 
 }  // namespace

@@ -129,7 +129,7 @@ class BenchStrategiesCommand : public Command {
         .Type("N")
         .Range(1, 1024)
         .Group("Machine");
-    options.Add("--isa", &flags_.isa, "Instruction set: avx512, avx2 or scalar")
+    options.Add("--isa", &flags_.isa, ("Instruction set: " + IsaNames()).c_str())
         .Type("NAME")
         .Check(IsaProblem)
         .Group("Machine");

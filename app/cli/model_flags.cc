@@ -142,7 +142,7 @@ void ModelFlags::Register(Options& options) {
       .Type("N")
       .Range(1, kMaxThreads)
       .Group("Machine");
-  options.Add("--isa", &isa, "Instruction set: avx512, avx2 or scalar (default: the best)")
+  options.Add("--isa", &isa, ("Instruction set: " + IsaNames() + " (default: the best)").c_str())
       .Type("NAME")
       .Check(IsaProblem)
       .Group("Machine");

@@ -121,7 +121,7 @@ std::string LogitBiasProblem(const std::string& text) { return Problem(ParseLogi
 
 std::string IsaProblem(const std::string& text) {
   const std::optional<Isa> isa = IsaFromName(text);
-  if (!isa.has_value()) return "'" + text + "' is unknown; use avx512, avx2 or scalar";
+  if (!isa.has_value()) return "'" + text + "' is unknown; use " + IsaNames();
   for (const Isa supported : SupportedIsas()) {
     if (supported == *isa) return {};
   }

@@ -37,7 +37,7 @@ std::string CountsProblem(const std::string& text);
 StatusOr<std::pair<TokenId, float>> ParseLogitBias(std::string_view text);
 std::string LogitBiasProblem(const std::string& text);
 
-// "avx512", "avx2", "scalar", and supported by this CPU.
+// The name of an instruction set that this CPU supports.
 std::string IsaProblem(const std::string& text);
 
 // kInvalidArgument naming position and value of the first id outside [0, vocab_size).

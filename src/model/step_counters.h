@@ -75,7 +75,7 @@ inline constexpr std::array<const char*, kStepPhaseCount> kStepPhaseNames = {
     "embed",   "norm",   "qkv",      "rope",  "attention", "convolve", "scan",
     "collect", "output", "ffn norm", "route", "gate up",   "down",     "head"};
 
-// Where worker 0 spent its time, in ticks of the time stamp counter. Phases follow one another
+// Where worker 0 spent its time, in ticks of the steady clock. Phases follow one another
 // without a gap, so their sum is the step.
 struct StepProfile {
   struct Ticks {

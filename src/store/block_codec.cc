@@ -4,8 +4,10 @@
 #include <openssl/hmac.h>
 #include <openssl/rand.h>
 #include <xxhash.h>
+#if defined(__x86_64__)
 // After xxhash.h: its functions then use the widest instructions that the processor has.
 #include <xxh_x86dispatch.h>
+#endif
 
 #include <algorithm>
 #include <cstring>

@@ -13,14 +13,19 @@ namespace {
 
 const AttentionTable& ActiveAttention() {
   switch (ActiveIsa()) {
+#if defined(__x86_64__)
     case Isa::kAvx512:
       return kAttentionAvx512;
     case Isa::kAvx2:
       return kAttentionAvx2;
-    case Isa::kScalar:
-      break;
+#elif defined(__aarch64__)
+    case Isa::kI8mm:
+    case Isa::kNeon:
+      return kAttentionNeon;
+#endif
+    default:
+      return kAttentionScalar;
   }
-  return kAttentionScalar;
 }
 
 uint32_t RowsOf(const AttentionTile& tile) { return tile.row_count * tile.group; }

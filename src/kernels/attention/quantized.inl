@@ -8,7 +8,8 @@
 // hence the same in any order and on any machine. Tokens that a row does not see are multiplied by
 // an integer 0.
 //
-// int8 bytes are value + 128: sums start at -128 times the sum of the coefficients.
+// int8 bytes are value + 128, and LoadBytes returns value + kByteZero: sums start at -kByteZero
+// times the sum of the coefficients.
 
 constexpr int kScaleChannels = 64;
 constexpr float kCoefMax = 32512.0f;  // 127 * 256: high bytes stay in int8.
@@ -200,7 +201,7 @@ void RoundQuery(Work& work, int row, int begin, int end) {
     }
     const float total = SumLanes(sum);  // Exact; NaN if the query holds one.
     const bool sound = total == total;
-    work.start[row][g] = sound ? static_cast<int32_t>(-128.0f * total) : 0;
+    work.start[row][g] = sound ? static_cast<int32_t>(-kByteZero * total) : 0;
     if (!sound) work.unit[row][g] = total;
   }
 }
@@ -341,7 +342,7 @@ __attribute__((noinline)) void DotUnits(Work& work, const AttentionJob::Segment&
       for (int i = 0; i < kRows; ++i) {
         const uint8_t* const a = coefs + i * 2 * kCoefSpan;
         Accumulate(sum[i][0], low, LoadCoef(a, 2 * k));
-        Accumulate(sum[i][1], high, LoadCoef(a, 2 * k + 1));
+        Accumulate(sum[i][kIntCols > 1 ? 1 : 0], high, LoadCoef(a, 2 * k + 1));
       }
     }
 #pragma GCC unroll 6

@@ -58,6 +58,7 @@ struct AttentionTable {
 extern const AttentionTable kAttentionScalar;
 extern const AttentionTable kAttentionAvx2;
 extern const AttentionTable kAttentionAvx512;
+extern const AttentionTable kAttentionNeon;
 
 }  // namespace kvasir
 

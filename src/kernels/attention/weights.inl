@@ -101,7 +101,7 @@ void MeasureWeights(Work& work, const AttentionJob::Segment& segment, int row, V
 }
 
 // Coefficients of one group of channels: weight times scale of each token, 0 where a row does not
-// see it. For int8, integer sums start at -128 times the sum of the coefficients.
+// see it. For int8, integer sums start at -kByteZero times the sum of the coefficients.
 template <bool kNibbles, bool kLast>
 void StoreWeights(Work& work, const AttentionJob::Segment& segment, int row) {
   const AttentionJob& job = work.job;
@@ -125,9 +125,9 @@ void StoreWeights(Work& work, const AttentionJob::Segment& segment, int row) {
     }
     StoreCoefGroup(shifted, count, CoefRow(work, row), (segment.first_unit + u) * 16);
   }
-  if constexpr (!kNibbles) {
+  if constexpr (!kNibbles && kByteZero != 0) {
     const int32_t total = SumCoefs(CoefRow(work, row), segment.first_unit * 16, segment.units * 16);
-    work.start[row][0] -= 128 * total;
+    work.start[row][0] -= kByteZero * total;
   }
 }
 

@@ -19,14 +19,20 @@ static_assert(kActivationBlock == kBlockValues);
 
 const matmul::Kernels& ActiveKernels() {
   switch (ActiveIsa()) {
+#if defined(__x86_64__)
     case Isa::kAvx512:
       return matmul::kAvx512Kernels;
     case Isa::kAvx2:
       return matmul::kAvx2Kernels;
-    case Isa::kScalar:
-      break;
+#elif defined(__aarch64__)
+    case Isa::kI8mm:
+      return matmul::kI8mmKernels;
+    case Isa::kNeon:
+      return matmul::kNeonKernels;
+#endif
+    default:
+      return matmul::kScalarKernels;
   }
-  return matmul::kScalarKernels;
 }
 
 matmul::TileSplit SplitOf(uint32_t rows) {

@@ -1,8 +1,6 @@
 // Repacking: file form to panels and back. layout.h says where every byte goes.
 #include "kernels/matmul/pack.h"
 
-#include <emmintrin.h>
-
 #include <algorithm>
 #include <cstring>
 
@@ -45,33 +43,34 @@ BlockPlace PlaceOf(const PanelLayout& layout, uint32_t block) {
   return place;
 }
 
+// A quarter of a line: four rows, with four codes in each word. Every architecture has such registers.
+using Quarter = uint32_t __attribute__((vector_size(16)));
+
 // Sets groups[g] to k-group first + g of four rows: a transposition of 4 x 4 words.
-void GroupsOf(const WeightBlock* rows, int first, __m128i* groups) {
-  const auto load = [&](int row) {
-    return _mm_loadu_si128(reinterpret_cast<const __m128i*>(rows[row].q + 4 * first));
-  };
-  const __m128i low[] = {_mm_unpacklo_epi32(load(0), load(1)),
-                         _mm_unpacklo_epi32(load(2), load(3))};
-  const __m128i high[] = {_mm_unpackhi_epi32(load(0), load(1)),
-                          _mm_unpackhi_epi32(load(2), load(3))};
-  groups[0] = _mm_unpacklo_epi64(low[0], low[1]);
-  groups[1] = _mm_unpackhi_epi64(low[0], low[1]);
-  groups[2] = _mm_unpacklo_epi64(high[0], high[1]);
-  groups[3] = _mm_unpackhi_epi64(high[0], high[1]);
+void GroupsOf(const WeightBlock* rows, int first, Quarter* groups) {
+  Quarter row[4];
+  for (int i = 0; i < 4; ++i) std::memcpy(&row[i], rows[i].q + 4 * first, sizeof(Quarter));
+  const Quarter low[] = {__builtin_shufflevector(row[0], row[1], 0, 4, 1, 5),
+                         __builtin_shufflevector(row[2], row[3], 0, 4, 1, 5)};
+  const Quarter high[] = {__builtin_shufflevector(row[0], row[1], 2, 6, 3, 7),
+                          __builtin_shufflevector(row[2], row[3], 2, 6, 3, 7)};
+  groups[0] = __builtin_shufflevector(low[0], low[1], 0, 1, 4, 5);
+  groups[1] = __builtin_shufflevector(low[0], low[1], 2, 3, 6, 7);
+  groups[2] = __builtin_shufflevector(high[0], high[1], 0, 1, 4, 5);
+  groups[3] = __builtin_shufflevector(high[0], high[1], 2, 3, 6, 7);
 }
 
 // Writes kBits bits of each code, from bit `from` on, to kBits lines. Each line takes 8 / kBits groups.
 template <int kBits>
-void WriteBits(const __m128i (&groups)[8], int from, uint8_t* lines) {
+void WriteBits(const Quarter (&groups)[8], int from, uint8_t* lines) {
   constexpr int kGroups = 8 / kBits;
-  const __m128i mask = _mm_set1_epi8(static_cast<char>((1 << kBits) - 1));
+  constexpr uint32_t kMask = 0x01010101u * ((1u << kBits) - 1);
   for (int line = 0; line < kBits; ++line) {
-    __m128i bytes = _mm_setzero_si128();
+    Quarter bytes = {};
     for (int g = 0; g < kGroups; ++g) {
-      const __m128i bits = _mm_and_si128(_mm_srli_epi16(groups[line * kGroups + g], from), mask);
-      bytes = _mm_or_si128(bytes, _mm_slli_epi16(bits, g * kBits));
+      bytes |= (groups[line * kGroups + g] >> from & kMask) << g * kBits;
     }
-    _mm_storeu_si128(reinterpret_cast<__m128i*>(lines + 64 * line), bytes);
+    std::memcpy(lines + 64 * line, &bytes, sizeof bytes);
   }
 }
 
@@ -80,7 +79,7 @@ void WriteBlocks(const PanelLayout layout, const WeightBlock (&rows)[kPanelRows]
                  const BlockPlace place, uint8_t* panel) {
   const int pair_bits = layout.plane_bits & 2;
   for (uint32_t row = 0; row < kPanelRows; row += 4) {
-    __m128i groups[8];
+    Quarter groups[8];
     GroupsOf(rows + row, 0, groups);
     GroupsOf(rows + row, 4, groups + 4);
     uint8_t* lines = panel + place.lines + row * 4;

@@ -9,14 +9,19 @@ namespace {
 
 const RecurrentTable& ActiveRecurrent() {
   switch (ActiveIsa()) {
+#if defined(__x86_64__)
     case Isa::kAvx512:
       return kRecurrentAvx512;
     case Isa::kAvx2:
       return kRecurrentAvx2;
-    case Isa::kScalar:
-      break;
+#elif defined(__aarch64__)
+    case Isa::kI8mm:
+    case Isa::kNeon:
+      return kRecurrentNeon;
+#endif
+    default:
+      return kRecurrentScalar;
   }
-  return kRecurrentScalar;
 }
 
 void CheckStrip(const StateStrip& strip) {

@@ -70,14 +70,19 @@ namespace {
 
 const RowOpsTable& ActiveRowOps() {
   switch (ActiveIsa()) {
+#if defined(__x86_64__)
     case Isa::kAvx512:
       return kRowOpsAvx512;
     case Isa::kAvx2:
       return kRowOpsAvx2;
-    case Isa::kScalar:
-      break;
+#elif defined(__aarch64__)
+    case Isa::kI8mm:
+    case Isa::kNeon:
+      return kRowOpsNeon;
+#endif
+    default:
+      return kRowOpsScalar;
   }
-  return kRowOpsScalar;
 }
 
 void RmsNorm(std::span<const float> x, std::span<const float> weight, float eps,

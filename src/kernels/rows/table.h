@@ -47,6 +47,7 @@ struct RowOpsTable {
 extern const RowOpsTable kRowOpsScalar;
 extern const RowOpsTable kRowOpsAvx2;
 extern const RowOpsTable kRowOpsAvx512;
+extern const RowOpsTable kRowOpsNeon;
 
 // The table of ActiveIsa().
 const RowOpsTable& ActiveRowOps();

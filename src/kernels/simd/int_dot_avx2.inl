@@ -3,7 +3,8 @@
 
 constexpr int kCoefSpan = 256;  // Coefficients in a row.
 constexpr int kCoefBytes = 2;   // From one to the next.
-constexpr int kIntRows = 2;     // 2 x 4 sums, 4 loads and 2 broadcasts of 16 registers.
+constexpr int kByteZero = 128;
+constexpr int kIntRows = 2;  // 2 x 4 sums, 4 loads and 2 broadcasts of 16 registers.
 constexpr int kIntCols = 1;
 constexpr int kLoneRows = 2;
 constexpr int kUnitUnroll = 8;  // Steps through a unit that are unrolled: all.

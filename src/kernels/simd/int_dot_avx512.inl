@@ -7,7 +7,8 @@
 
 constexpr int kCoefSpan = 256;  // Coefficients in a row.
 constexpr int kCoefBytes = 1;   // From one to the next.
-constexpr int kIntRows = 3;     // 3 x 2 x 2 sums: enough to be under way.
+constexpr int kByteZero = 128;
+constexpr int kIntRows = 3;  // 3 x 2 x 2 sums: enough to be under way.
 constexpr int kIntCols = 2;
 constexpr int kLoneRows = 6;    // With one column.
 constexpr int kUnitUnroll = 8;  // Steps through a unit that are unrolled: all.

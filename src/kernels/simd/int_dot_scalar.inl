@@ -4,6 +4,7 @@
 
 constexpr int kCoefSpan = 256;  // Coefficients in a row.
 constexpr int kCoefBytes = 2;   // From one to the next.
+constexpr int kByteZero = 128;  // What LoadBytes returns for the stored byte 128.
 constexpr int kIntRows = 1;
 constexpr int kIntCols = 1;
 constexpr int kLoneRows = 1;

@@ -1,6 +1,10 @@
 #include "kernels/simd/isa.h"
 
+#if defined(__x86_64__)
 #include <cpuid.h>
+#elif defined(__aarch64__)
+#include <sys/auxv.h>
+#endif
 
 #include <algorithm>
 #include <atomic>
@@ -12,25 +16,38 @@
 namespace kvasir {
 namespace {
 
-// __builtin_cpu_supports("f16c") does not compile with clang 14.
-bool HasF16c() {
+constexpr std::string_view kIsaNames[] = {"scalar", "avx2", "avx512", "neon", "i8mm"};  // By Isa.
+
+// A set that this build has kernels for, and whether the processor runs them.
+struct BuiltIsa {
+  Isa isa;
+  bool runs;
+};
+
+// Slowest first.
+std::vector<BuiltIsa> BuiltIsas() {
+#if defined(__x86_64__)
+  // __builtin_cpu_supports("f16c") does not compile with clang 14.
   unsigned eax = 0, ebx = 0, ecx = 0, edx = 0;
-  return __get_cpuid(1, &eax, &ebx, &ecx, &edx) != 0 && (ecx & bit_F16C) != 0;
+  const bool f16c = __get_cpuid(1, &eax, &ebx, &ecx, &edx) != 0 && (ecx & bit_F16C) != 0;
+  const bool avx2 = __builtin_cpu_supports("avx2") && __builtin_cpu_supports("fma") && f16c;
+  const bool avx512 = avx2 && __builtin_cpu_supports("avx512f") &&
+                      __builtin_cpu_supports("avx512bw") && __builtin_cpu_supports("avx512vl") &&
+                      __builtin_cpu_supports("avx512dq") && __builtin_cpu_supports("avx512vnni") &&
+                      __builtin_cpu_supports("avx512vbmi") && __builtin_cpu_supports("gfni");
+  return {{Isa::kScalar, true}, {Isa::kAvx2, avx2}, {Isa::kAvx512, avx512}};
+#elif defined(__aarch64__)
+  const bool sdot = (getauxval(AT_HWCAP) & HWCAP_ASIMDDP) != 0;
+  const bool smmla = sdot && (getauxval(AT_HWCAP2) & HWCAP2_I8MM) != 0;
+  return {{Isa::kScalar, true}, {Isa::kNeon, sdot}, {Isa::kI8mm, smmla}};
+#else
+  return {{Isa::kScalar, true}};
+#endif
 }
 
 bool CpuRuns(Isa isa) {
-  switch (isa) {
-    case Isa::kScalar:
-      return true;
-    case Isa::kAvx2:
-      return __builtin_cpu_supports("avx2") && __builtin_cpu_supports("fma") && HasF16c();
-    case Isa::kAvx512:
-      return CpuRuns(Isa::kAvx2) && __builtin_cpu_supports("avx512f") &&
-             __builtin_cpu_supports("avx512bw") && __builtin_cpu_supports("avx512vl") &&
-             __builtin_cpu_supports("avx512dq") && __builtin_cpu_supports("avx512vnni") &&
-             __builtin_cpu_supports("avx512vbmi") && __builtin_cpu_supports("gfni");
-  }
-  return false;
+  const std::vector<Isa> isas = SupportedIsas();
+  return std::find(isas.begin(), isas.end(), isa) != isas.end();
 }
 
 struct Choice {
@@ -43,7 +60,7 @@ struct Choice {
     if (wanted == nullptr || *wanted == '\0') return;
     const std::optional<Isa> parsed = IsaFromName(wanted);
     if (!parsed.has_value()) {
-      problem = std::string("KVASIR_ISA=") + wanted + " is unknown; use avx512, avx2 or scalar";
+      problem = std::string("KVASIR_ISA=") + wanted + " is unknown; use " + IsaNames();
     } else if (!CpuRuns(*parsed)) {
       problem = std::string("KVASIR_ISA=") + wanted + " is not supported by this CPU";
     } else {
@@ -59,29 +76,29 @@ Choice& TheChoice() {
 
 }  // namespace
 
-std::string_view IsaName(Isa isa) {
-  switch (isa) {
-    case Isa::kScalar:
-      return "scalar";
-    case Isa::kAvx2:
-      return "avx2";
-    case Isa::kAvx512:
-      return "avx512";
-  }
-  return "?";
-}
+std::string_view IsaName(Isa isa) { return kIsaNames[static_cast<size_t>(isa)]; }
 
 std::optional<Isa> IsaFromName(std::string_view name) {
-  for (const Isa isa : {Isa::kScalar, Isa::kAvx2, Isa::kAvx512}) {
-    if (IsaName(isa) == name) return isa;
+  for (size_t i = 0; i < std::size(kIsaNames); ++i) {
+    if (kIsaNames[i] == name) return static_cast<Isa>(i);
   }
   return std::nullopt;
 }
 
+std::string IsaNames() {
+  const std::vector<BuiltIsa> built = BuiltIsas();
+  std::string names;
+  for (size_t i = built.size(); i-- > 0;) {
+    names += IsaName(built[i].isa);
+    if (i > 0) names += i == 1 ? " or " : ", ";
+  }
+  return names;
+}
+
 std::vector<Isa> SupportedIsas() {
   std::vector<Isa> isas;
-  for (const Isa isa : {Isa::kScalar, Isa::kAvx2, Isa::kAvx512}) {
-    if (CpuRuns(isa)) isas.push_back(isa);
+  for (const BuiltIsa& built : BuiltIsas()) {
+    if (built.runs) isas.push_back(built.isa);
   }
   return isas;
 }
@@ -91,8 +108,7 @@ Isa ActiveIsa() { return TheChoice().isa.load(std::memory_order_relaxed); }
 std::string_view ActiveIsaProblem() { return TheChoice().problem; }
 
 void SetActiveIsa(Isa isa) {
-  const std::vector<Isa> isas = SupportedIsas();
-  KV_CHECK(std::find(isas.begin(), isas.end(), isa) != isas.end());
+  KV_CHECK(CpuRuns(isa));
   TheChoice().isa.store(isa, std::memory_order_relaxed);
 }
 

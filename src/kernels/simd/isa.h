@@ -1,22 +1,32 @@
 // Which instruction set the kernels run on, chosen once at start.
 //
-// Every kernel exists three times, compiled from one source: AVX-512 with VNNI, AVX2 with FMA and
-// F16C, and portable scalar code. All three give the same bits (docs/COMPUTE.md),
-// so the choice is speed only.
+// Every kernel exists for each instruction set of the processor's architecture, and as portable
+// scalar code. All give the same bits (docs/COMPUTE.md), so the choice is speed only.
 #ifndef KVASIR_KERNELS_SIMD_ISA_H_
 #define KVASIR_KERNELS_SIMD_ISA_H_
 
 #include <cstdint>
 #include <optional>
+#include <string>
 #include <string_view>
 #include <vector>
 
 namespace kvasir {
 
-enum class Isa : uint8_t { kScalar, kAvx2, kAvx512 };
+// The sets of all architectures, so that one from another machine's settings is named as such.
+enum class Isa : uint8_t {
+  kScalar,
+  kAvx2,    // With FMA and F16C.
+  kAvx512,  // With VNNI, VBMI and GFNI.
+  kNeon,    // With sdot.
+  kI8mm,    // NEON with smmla.
+};
 
-std::string_view IsaName(Isa isa);  // "scalar", "avx2", "avx512"
+std::string_view IsaName(Isa isa);  // "scalar", "avx2" and so on.
 std::optional<Isa> IsaFromName(std::string_view name);
+
+// The names of this architecture's sets for messages, fastest first: "avx512, avx2 or scalar".
+std::string IsaNames();
 
 // The sets this CPU can run, slowest first; kScalar is always there.
 std::vector<Isa> SupportedIsas();

@@ -1,9 +1,6 @@
 #include "model/cpu/step.h"
 
-#if defined(__x86_64__)
-#include <x86intrin.h>
-#endif
-
+#include <chrono>
 #include <cstring>
 #include <numeric>
 
@@ -12,13 +9,8 @@
 namespace kvasir {
 namespace {
 
-// Time stamps; 0 where there is no counter.
 uint64_t TimeStamp() {
-#if defined(__x86_64__)
-  return __rdtsc();
-#else
-  return 0;
-#endif
+  return static_cast<uint64_t>(std::chrono::steady_clock::now().time_since_epoch().count());
 }
 
 void AddBiasToPanels(const CpuStep::Product& product, const Activations& input, uint32_t row_block,
