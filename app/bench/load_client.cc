@@ -108,9 +108,17 @@ class AnswerReader {
       SetError("malformed event", text, &record_);
       return false;
     }
-    if (!Member(json, "error").is_null()) {
-      SetError("error in the stream", ErrorText(text), &record_);
+    const SortedJson& type = Member(json, "type");
+    if (!Member(json, "error").is_null() || type == "error" || type == "response.failed") {
+      const SortedJson& response = Member(json, "response");
+      SetError("error in the stream",
+               ErrorText(response.is_null() ? text : DumpSortedJson(response)), &record_);
       return false;
+    }
+    if (type.is_string()) {
+      if (ReadTypedEvent(type.get_ref<const std::string&>(), json))
+        record_.piece_s.push_back(now_s);
+      return true;
     }
     ReadUsage(json);
     const SortedJson& choices = Member(json, "choices");
@@ -134,6 +142,32 @@ class AnswerReader {
     }
     const SortedJson& calls = Member(delta, "tool_calls");
     return calls.is_array() && !calls.empty();
+  }
+
+  // An event of messages or responses; true if it has any text.
+  bool ReadTypedEvent(std::string_view type, const SortedJson& json) {
+    const SortedJson& delta = Member(json, "delta");
+    if (type == "response.output_text.delta") return AppendText(delta, &answer_);
+    if (type == "content_block_delta") AppendText(Member(delta, "text"), &answer_);
+    if (type == "content_block_delta" || type.ends_with(".delta")) return true;
+    finished_ |=
+        type == "message_stop" || type == "response.completed" || type == "response.incomplete";
+    const bool anthropic = type.starts_with("message_");
+    const SortedJson& usage = Member(
+        type == "message_delta" ? json : Member(json, anthropic ? "message" : "response"), "usage");
+    ReadCount(Member(usage, "output_tokens"), &record_.output_tokens);
+    if (!ReadCount(Member(usage, "input_tokens"), &record_.prompt_tokens)) return false;
+    record_.has_usage = true;
+    record_.has_cached =
+        ReadCount(anthropic ? Member(usage, "cache_read_input_tokens")
+                            : Member(Member(usage, "input_tokens_details"), "cached_tokens"),
+                  &record_.cached_tokens);
+    if (anthropic) {  // Its input_tokens are only those that were neither read nor written.
+      uint64_t written = 0;
+      ReadCount(Member(usage, "cache_creation_input_tokens"), &written);
+      record_.prompt_tokens += written + (record_.has_cached ? record_.cached_tokens : 0);
+    }
+    return false;
   }
 
   void ReadUsage(const SortedJson& json) {
@@ -208,35 +242,19 @@ LoadClient::LoadClient(const LoadTarget& target)
     : target_(target),
       http_(target.url.server().host, target.url.server().port, ClientOptions(target)) {}
 
-std::string LoadClient::Body(const std::vector<std::string>& messages,
-                             uint32_t output_tokens) const {
-  SortedJson json;
-  json["model"] = target_.model;
-  if (target_.chat) {
-    SortedJson& list = json["messages"] = SortedJson::array();
-    for (const std::string& message : messages) {
-      list.push_back({{"role", list.size() % 2 == 0 ? "user" : "assistant"}, {"content", message}});
-    }
-  } else {
-    json["prompt"] = fmt::format("{}", fmt::join(messages, "\n"));
-  }
-  json["max_tokens"] = output_tokens;
-  json["temperature"] = 0;
-  json["stream"] = true;
-  json["stream_options"] = {{"include_usage", true}};
-  if (target_.ignore_eos) json["ignore_eos"] = true;
-  return DumpSortedJson(json);
-}
-
-LoadRecord LoadClient::Ask(const std::vector<std::string>& messages, uint32_t output_tokens,
-                           double epoch_s, double intended_s, std::string* answer) {
+LoadRecord LoadClient::Ask(const LoadRequest& load, double epoch_s, double intended_s,
+                           std::string* answer) {
   LoadRecord record;
   record.intended_s = intended_s;
   answer->clear();
-  const char* path = target_.chat ? "/v1/chat/completions" : "/v1/completions";
-  HttpClientRequest request = Request(target_, "POST", path);
+  HttpClientRequest request = Request(target_, "POST", PathOf(target_.endpoint));
   request.headers.Add("Accept", "text/event-stream");
-  request.body = Body(messages, output_tokens);
+  if (target_.endpoint == LoadEndpoint::kMessages)
+    request.headers.Add("anthropic-version", "2023-06-01");
+  Json body = BodyOf(load, target_.endpoint);
+  body["model"] = target_.model;
+  if (target_.ignore_eos) body["ignore_eos"] = true;
+  request.body = DumpJson(body);
   const double sent_s = NowSeconds() - epoch_s;
   const Status connected = http_.Connect();
   if (!connected.ok()) {
@@ -315,6 +333,27 @@ std::optional<uint64_t> AskTokenCount(const LoadTarget& target, const std::strin
     if (reply.ok() && Member(*reply, "tokens").is_array()) return Member(*reply, "tokens").size();
   }
   return std::nullopt;
+}
+
+std::vector<uint64_t> AskPromptTokens(const LoadTarget& target, const LoadRequest& load) {
+  const auto post = [&](const char* path, const Json& body) {
+    HttpClientRequest request = Request(target, "POST", path);
+    request.body = DumpJson(body);
+    return Exchange(target, request).value_or(SortedJson());
+  };
+  Json chat = BodyOf(load, LoadEndpoint::kChat);
+  chat["model"] = target.model;
+  // vLLM and Kvasir tokenize a chat. llama-server only applies its template to one.
+  SortedJson reply = post("/tokenize", chat);
+  if (std::string prompt; Member(reply, "tokens").empty() &&
+                          AppendText(Member(post("/apply-template", chat), "prompt"), &prompt)) {
+    reply = post("/tokenize", {{"content", prompt}, {"add_special", true}});
+  }
+  std::vector<uint64_t> tokens;
+  for (const SortedJson& token : Member(reply, "tokens")) {
+    if (!ReadCount(token, &tokens.emplace_back())) return {};
+  }
+  return tokens;
 }
 
 }  // namespace kvasir

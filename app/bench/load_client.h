@@ -1,4 +1,4 @@
-// LoadClient: sends requests to one OpenAI-compatible server and records when each part of the
+// LoadClient: sends requests to one server, in OpenAI's or Anthropic's protocol, and records when each part of the
 // streamed answer arrived.
 //
 // Relies only on what every such server does. Token counts and cached tokens are taken from the
@@ -9,12 +9,14 @@
 #define KVASIR_APP_BENCH_LOAD_CLIENT_H_
 
 #include <cstdint>
+#include <memory>
 #include <optional>
 #include <string>
 #include <string_view>
 #include <vector>
 
 #include "base/status.h"
+#include "bench/load_request.h"
 #include "http/client.h"
 #include "io/url.h"
 
@@ -24,7 +26,7 @@ struct LoadTarget {
   Url url;  // Its path ends neither in "/" nor in "/v1".
   std::string model;
   std::string api_key;  // Empty: none is sent.
-  bool chat = true;     // /v1/chat/completions; else /v1/completions.
+  LoadEndpoint endpoint = LoadEndpoint::kChat;
   bool ignore_eos = false;
   float timeout_s = 300.0f;  // For one request, up to its last byte.
 };
@@ -39,8 +41,14 @@ struct LoadRecord {
   uint64_t output_tokens = 0;  // Without a report: the number of pieces.
   bool has_cached = false;
   uint64_t cached_tokens = 0;
-  std::string error;    // The kind of failure: "connect", "HTTP 503", ...; empty: answered.
-  std::string message;  // The server's or the system's message, shortened.
+  std::string error;     // The kind of failure: "connect", "HTTP 503", ...; empty: answered.
+  std::string message;   // The server's or the system's message, shortened.
+  uint32_t retries = 0;  // How often it was sent again, because the server was away.
+  std::shared_ptr<const LoadRequest> request;  // An agent's, until FindIdealReuse.
+  struct {
+    uint64_t tokens = 0;
+    uint64_t reused_tokens = 0;  // The part of cached_tokens that counts against `tokens`.
+  } ideal;
 
   bool ok() const { return error.empty(); }
 };
@@ -49,11 +57,9 @@ class LoadClient {
  public:
   explicit LoadClient(const LoadTarget& target);
 
-  // Continues a conversation, whose `messages` are the user's and the assistant's in turn, by at
-  // most `output_tokens`. Returns when the answer has ended or failed; `answer` gets its text.
+  // Returns when the answer has ended or failed; `answer` gets its text.
   // `epoch_s` is the start of the round on the clock of NowSeconds.
-  LoadRecord Ask(const std::vector<std::string>& messages, uint32_t output_tokens, double epoch_s,
-                 double intended_s, std::string* answer);
+  LoadRecord Ask(const LoadRequest& load, double epoch_s, double intended_s, std::string* answer);
 
   // Ends a running Ask with the error kCancelledError.
   void Cancel() { http_.Cancel(); }
@@ -61,8 +67,6 @@ class LoadClient {
   static constexpr std::string_view kCancelledError = "cancelled";
 
  private:
-  std::string Body(const std::vector<std::string>& messages, uint32_t output_tokens) const;
-
   const LoadTarget target_;
   HttpClient http_;
 };
@@ -77,6 +81,9 @@ StatusOr<std::string> AskModelName(const LoadTarget& target);
 
 // The number of tokens in `text`, if the server has POST /tokenize (llama-server, vLLM, Kvasir).
 std::optional<uint64_t> AskTokenCount(const LoadTarget& target, const std::string& text);
+
+// The prompt that the server makes of a chat, as its /tokenize says. Empty if it does not tell.
+std::vector<uint64_t> AskPromptTokens(const LoadTarget& target, const LoadRequest& load);
 
 }  // namespace kvasir
 

@@ -14,7 +14,8 @@ constexpr struct {
 } kScenarios[] = {{LoadScenario::kShared, "shared"},
                   {LoadScenario::kChat, "chat"},
                   {LoadScenario::kUnique, "unique"},
-                  {LoadScenario::kReplay, "replay"}};
+                  {LoadScenario::kReplay, "replay"},
+                  {LoadScenario::kAgent, "agent"}};
 
 // Frequent enough to be one token each, with the blank before them, in every English vocabulary.
 constexpr const char* kWords[] = {
@@ -41,6 +42,16 @@ constexpr const char* kWords[] = {
 // Streams of CommonWords: disjoint ranges, so that no two texts meant to differ begin alike.
 constexpr uint64_t kPrefixStream = uint64_t{1} << 62;
 constexpr uint64_t kTurnStream = uint64_t{1} << 61;  // Plus the turn's number; replay: plus the id.
+
+constexpr const char* kAgentTools[] = {"read_file", "write_file", "edit_file", "list_files",
+                                       "search",    "run_tests",  "show_diff", "add_task"};
+constexpr uint32_t kSideSystemTokens = 150;
+// An agent's requests repeat this order.
+constexpr LoadTurn::Kind kAgentTurns[] = {LoadTurn::Kind::kUser,   LoadTurn::Kind::kResult,
+                                          LoadTurn::Kind::kResult, LoadTurn::Kind::kSideTask,
+                                          LoadTurn::Kind::kResult, LoadTurn::Kind::kResult,
+                                          LoadTurn::Kind::kResult, LoadTurn::Kind::kSideTask,
+                                          LoadTurn::Kind::kResult, LoadTurn::Kind::kSummary};
 
 }  // namespace
 
@@ -70,10 +81,26 @@ std::string_view NameOf(LoadScenario scenario) {
 
 LoadPlan::LoadPlan(Options options)
     : options_(std::move(options)), arrivals_(Mix64(options_.seed ^ 0xA221)) {
+  if (options_.scenario == LoadScenario::kAgent) agent_ = MakeAgentSetup();
   const bool common =
       options_.scenario == LoadScenario::kShared || options_.scenario == LoadScenario::kChat;
   if (!common || options_.prefix_tokens == 0) return;
   prefix_ = CommonWords(options_.seed, kPrefixStream, Words(options_.prefix_tokens)) + "\n";
+}
+
+// Half of the common text is the system message, and half describes the tools.
+AgentSetup LoadPlan::MakeAgentSetup() const {
+  uint64_t stream = kPrefixStream;
+  const auto text = [&](double tokens) {
+    return CommonWords(options_.seed, stream++, Words(tokens));
+  };
+  const double half = options_.prefix_tokens / 2.0;
+  AgentSetup setup;
+  setup.system = text(half);
+  setup.side_system = text(kSideSystemTokens);
+  for (const char* name : kAgentTools)
+    setup.tools.push_back({name, text(half / std::size(kAgentTools))});
+  return setup;
 }
 
 uint64_t LoadPlan::Words(double tokens) const {
@@ -98,6 +125,10 @@ void LoadPlan::AddTurns(uint64_t count, Conversation* conversation) {
     if (i == 0) turn.text = prefix_;
     turn.text += CommonWords(options_.seed, kTurnStream + turn_count_, Words(options_.tail_tokens));
     turn.output_tokens = options_.output_tokens;
+    if (options_.scenario == LoadScenario::kAgent) {
+      turn.kind = kAgentTurns[i % std::size(kAgentTurns)];
+      turn.billing_number = turn_count_ + 1;
+    }
     conversation->turns.push_back(std::move(turn));
     ++turn_count_;
   }
@@ -109,14 +140,16 @@ std::optional<Conversation> LoadPlan::Next() {
   if (replay && index_ >= options_.trace->size()) return std::nullopt;
   const uint64_t most =
       options_.requests.has_value() ? *options_.requests - turn_count_ : options_.turns;
-  const uint64_t turns =
-      options_.scenario == LoadScenario::kChat ? std::min<uint64_t>(options_.turns, most) : 1;
+  const bool has_turns =
+      options_.scenario == LoadScenario::kChat || options_.scenario == LoadScenario::kAgent;
+  const uint64_t turns = has_turns ? std::min<uint64_t>(options_.turns, most) : 1;
   if (options_.rate > 0.0 && index_ > 0) {
     // Exponential intervals. 1 - u is never 0.
     clock_s_ -= std::log(1.0 - arrivals_.Uniform()) * static_cast<double>(turns) / options_.rate;
   }
   Conversation conversation;
   conversation.start_s = clock_s_;
+  conversation.agent = agent_;
   if (replay) {
     const TraceEntry& entry = (*options_.trace)[index_];
     if (options_.rate == 0.0 && options_.trace_times) {

@@ -15,6 +15,7 @@
 #include <vector>
 
 #include "base/rng.h"
+#include "bench/load_request.h"
 #include "bench/trace_file.h"
 
 namespace kvasir {
@@ -24,19 +25,35 @@ namespace kvasir {
 // differently.
 std::string CommonWords(uint64_t seed, uint64_t stream, uint64_t count);
 
-enum class LoadScenario : uint8_t { kShared, kChat, kUnique, kReplay };
+enum class LoadScenario : uint8_t { kShared, kChat, kUnique, kReplay, kAgent };
 
 std::optional<LoadScenario> LoadScenarioNamed(std::string_view name);  // nullopt: unknown.
 std::string_view NameOf(LoadScenario scenario);
 
 struct LoadTurn {
+  enum class Kind : uint8_t {
+    kUser,
+    kResult,    // The answer before it gets a call, and the text is the result.
+    kSideTask,  // A request beside the conversation, with another system message.
+    kSummary,   // Its answer replaces the history.
+  };
   std::string text;
   uint32_t output_tokens = 0;
+  Kind kind = Kind::kUser;
+  uint64_t billing_number = 0;  // As in LoadRequest.
+};
+
+// What all agents of a plan have in common. Empty in the other scenarios.
+struct AgentSetup {
+  std::string system;
+  std::vector<LoadTool> tools;
+  std::string side_system;
 };
 
 struct Conversation {
   double start_s = 0.0;  // After the start of the load; 0 in a closed loop.
   std::vector<LoadTurn> turns;
+  AgentSetup agent;
 };
 
 class LoadPlan {
@@ -45,10 +62,10 @@ class LoadPlan {
     LoadScenario scenario = LoadScenario::kShared;
     uint64_t seed = 1;
     std::optional<uint64_t> requests;  // Counting every turn. Without it only a trace ends.
-    uint32_t prefix_tokens = 1200;     // Common to all prompts of shared and chat.
+    uint32_t prefix_tokens = 1200;     // Common to all prompts of shared, chat and agent.
     uint32_t tail_tokens = 40;         // New in each turn.
     uint32_t output_tokens = 64;
-    uint32_t turns = 4;            // In a conversation; without effect in other scenarios.
+    uint32_t turns = 4;            // In a conversation of chat or agent.
     double words_per_token = 1.0;  // For CommonWords and the server's vocabulary.
     // Requests a second on average, at random intervals. 0: all at once, or at the trace's times.
     float rate = 0.0f;
@@ -67,11 +84,13 @@ class LoadPlan {
  private:
   uint64_t Words(double tokens) const;
   std::string ReplayText(const TraceEntry& entry) const;
+  AgentSetup MakeAgentSetup() const;
   void AddTurns(uint64_t count, Conversation* conversation);
 
   const Options options_;
   Rng arrivals_;
-  std::string prefix_;       // Ends with a line end, or is empty.
+  std::string prefix_;  // Ends with a line end, or is empty.
+  AgentSetup agent_;
   double clock_s_ = 0.0;     // The start of the last conversation.
   uint64_t index_ = 0;       // The number of conversations returned.
   uint64_t turn_count_ = 0;  // The number of turns returned.

@@ -10,6 +10,8 @@
 #include <utility>
 
 #include "base/check.h"
+#include "bench/ideal_reuse.h"
+#include "bench/load_dialogue.h"
 #include "cli/output.h"
 #include "cli/terminal.h"
 
@@ -48,6 +50,9 @@ LoadSummary Summarise(const std::vector<LoadResult>& rounds) {
       summary.prompt_tokens += record.prompt_tokens;
       summary.cached_tokens += record.cached_tokens;
       summary.output_tokens += record.output_tokens;
+      summary.ideal_tokens += record.ideal.tokens;
+      summary.ideal_reused_tokens += record.ideal.reused_tokens;
+      summary.retries += record.retries;
       const std::vector<double>& pieces = record.piece_s;
       if (!pieces.empty()) first_tokens.push_back(1e3 * (pieces[0] - record.intended_s));
       for (size_t i = 1; i < pieces.size(); ++i) gaps.push_back(1e3 * (pieces[i] - pieces[i - 1]));
@@ -67,6 +72,7 @@ ReportFields FieldsOf(const LoadRecord& record) {
           {"end_ms", 1e3 * record.end_s},
           {"prompt_tokens", ValueIf(record.has_usage, record.prompt_tokens)},
           {"cached_tokens", ValueIf(record.has_cached, record.cached_tokens)},
+          {"ideal_tokens", ValueIf(record.ideal.tokens > 0, record.ideal.tokens)},
           {"output_tokens", record.output_tokens},
           {"error", ValueIf(!record.ok(), record.error)}};
 }
@@ -101,6 +107,7 @@ LoadResult LoadRun::Run() {
   for (const LoadRecord& record : result_.records) {
     result_.wall_s = std::max(result_.wall_s, record.end_s);
   }
+  FindIdealReuse(target_, &result_.records);
   return std::move(result_);
 }
 
@@ -161,9 +168,24 @@ void LoadRun::Work() {
   finished_.NotifyAll();
 }
 
+LoadRecord LoadRun::AskPatiently(LoadClient& client, const LoadRequest& request, double intended_s,
+                                 std::string* answer) const {
+  for (uint32_t retries = 0;; ++retries) {
+    LoadRecord record = client.Ask(request, epoch_s_, intended_s, answer);
+    record.retries = retries;
+    const bool away = record.error == "connect" || record.error == "connection lost" ||
+                      record.error == "HTTP 503" || record.error == "answer cut short" ||
+                      (record.error == "error in the stream" && retries == 0);
+    if (!away || Interrupted().load() || record.end_s - intended_s > target_.timeout_s)
+      return record;
+    std::this_thread::sleep_for(kPauseAfterFailure);
+  }
+}
+
 bool LoadRun::Converse(LoadClient& client, const Conversation& conversation) {
   double intended_s = pace_.open ? conversation.start_s : Now();
-  std::vector<std::string> messages;  // The user's and the server's in turn.
+  LoadDialogue dialogue(conversation);
+  const bool agent = !conversation.agent.tools.empty();
   std::string answer;
   {
     MutexLock lock(mutex_);
@@ -172,9 +194,11 @@ bool LoadRun::Converse(LoadClient& client, const Conversation& conversation) {
   bool reached = true;
   for (size_t i = 0; i < conversation.turns.size(); ++i) {
     const LoadTurn& turn = conversation.turns[i];
-    messages.push_back(turn.text);
-    LoadRecord record = client.Ask(messages, turn.output_tokens, epoch_s_, intended_s, &answer);
-    messages.push_back(answer);
+    const auto request = std::make_shared<const LoadRequest>(dialogue.RequestFor(turn));
+    LoadRecord record = agent ? AskPatiently(client, *request, intended_s, &answer)
+                              : client.Ask(*request, epoch_s_, intended_s, &answer);
+    if (agent && record.ok()) record.request = request;
+    dialogue.AddAnswer(turn, answer);
     intended_s = record.end_s;
     const bool ok = record.ok();
     reached = record.error != "connect";

@@ -51,8 +51,11 @@ struct LoadSummary {
   uint64_t prompt_tokens = 0;  // Where the server reported them, as for cached tokens.
   uint64_t cached_tokens = 0;
   uint64_t output_tokens = 0;
-  uint64_t with_usage = 0;   // Requests with reported token counts.
-  uint64_t with_cached = 0;  // Requests with a reported number of cached tokens.
+  uint64_t with_usage = 0;    // Requests with reported token counts.
+  uint64_t with_cached = 0;   // Requests with a reported number of cached tokens.
+  uint64_t ideal_tokens = 0;  // These two as in LoadRecord.
+  uint64_t ideal_reused_tokens = 0;
+  uint64_t retries = 0;
   Distribution first_token;  // Milliseconds from the intended start.
   Distribution gap;          // Milliseconds between neighbouring pieces of text.
   Distribution latency;      // Milliseconds from the intended start to the last byte.
@@ -80,6 +83,9 @@ class LoadRun {
   std::optional<Conversation> Take() KV_EXCLUDES(mutex_);
   // False if the server could not be reached.
   bool Converse(LoadClient& client, const Conversation& conversation) KV_EXCLUDES(mutex_);
+  // Sends the request again while the server is away, as agents do.
+  LoadRecord AskPatiently(LoadClient& client, const LoadRequest& request, double intended_s,
+                          std::string* answer) const;
   void SpawnIfNeeded() KV_REQUIRES(mutex_);
   void DrawProgress() KV_REQUIRES(mutex_);
   double Now() const;

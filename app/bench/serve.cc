@@ -15,6 +15,7 @@ namespace kvasir {
 namespace {
 
 constexpr uint32_t kDefaultRequests = 32;
+constexpr uint32_t kDefaultAgentRequests = 48;  // Four agents.
 constexpr uint32_t kDefaultConcurrency = 8;
 constexpr uint32_t kMaxAtOnce = 4096;
 constexpr uint32_t kDefaultOpenLimit = 512;  // Threads that an open loop may use.
@@ -25,12 +26,12 @@ constexpr uint64_t kSampleWords = 400;
 
 std::string ScenarioProblem(const std::string& text) {
   if (LoadScenarioNamed(text).has_value()) return {};
-  return "must be shared, chat, unique or replay, is " + text;
+  return "must be shared, chat, unique, replay or agent, is " + text;
 }
 
 std::string EndpointProblem(const std::string& text) {
-  if (text == "chat" || text == "completions") return {};
-  return "must be chat or completions, is " + text;
+  if (LoadEndpointNamed(text).has_value()) return {};
+  return "must be chat, completions, messages or responses, is " + text;
 }
 
 std::string UrlProblem(const std::string& text) {
@@ -76,6 +77,10 @@ ReportFields SummaryFields(const LoadSummary& summary) {
   const double share = has_share ? static_cast<double>(summary.cached_tokens) /
                                        static_cast<double>(summary.prompt_tokens)
                                  : 0.0;
+  const bool has_ideal = summary.with_cached > 0 && summary.ideal_tokens > 0;
+  const double ideal_share = has_ideal ? static_cast<double>(summary.ideal_reused_tokens) /
+                                             static_cast<double>(summary.ideal_tokens)
+                                       : 0.0;
   ReportFields errors;
   for (const auto& [kind, error] : summary.errors) {
     errors.push_back({kind, ReportFields{{"count", error.count}, {"example", error.example}}});
@@ -91,13 +96,17 @@ ReportFields SummaryFields(const LoadSummary& summary) {
       {"latency_ms", summary.latency, "whole request, ms", "", 1},
       {"prompt_tokens", ValueIf(counted, summary.prompt_tokens), "tokens", "in prompts"},
       {"cached_percent", ValueIf(has_share, 100.0 * share), "tokens", "of those reused, %", 1},
+      {"ideal_percent", ValueIf(has_ideal, 100.0 * ideal_share), "tokens", "of the ideal reuse, %",
+       1},
       {"output_tokens", summary.output_tokens, "tokens", "in answers"},
       {"succeeded", summary.succeeded, "requests", "answered"},
       {"failed", summary.requests - summary.succeeded, "requests", "failed"},
       {"requests", summary.requests},
       {"not_asked", summary.not_asked},
       {"errors", std::move(errors)},
-      {"wall_s", summary.wall_s},
+      {"wall_s", summary.wall_s, "requests", "total time, s", 1},
+      {"retries", summary.retries},
+      {"ideal_tokens", ValueIf(has_ideal, summary.ideal_tokens)},
       {"cached_tokens", ValueIf(summary.with_cached > 0, summary.cached_tokens)},
       {"cached_share", ValueIf(has_share, share)},
       {"with_usage", summary.with_usage},
@@ -213,7 +222,7 @@ class BenchServeCommand : public Command {
     options.Add("--api-key", &target_.api_key, "API key to send").Type("KEY");
     options.Add("--vs-api-key", &vs_api_key_, "API key for the second server (default: the same)")
         .Type("KEY");
-    options.Add("--endpoint", &endpoint_, "chat or completions")
+    options.Add("--endpoint", &endpoint_, "chat, completions, messages or responses")
         .Type("NAME")
         .Check(EndpointProblem)
         .ShowDefault();
@@ -230,12 +239,13 @@ class BenchServeCommand : public Command {
   }
 
   void RegisterLoad(Options& options) {
-    options.Add("--scenario", &scenario_, "shared, chat, unique or replay")
+    options.Add("--scenario", &scenario_, "shared, chat, unique, replay or agent")
         .Type("NAME")
         .Check(ScenarioProblem)
         .ShowDefault();
     AddNumber(options, "-n,--requests", &plan_.requests, 1, 1e9,
-              "Requests in each round (default: 32; no limit with --duration; all of a trace)");
+              "Requests in each round (default: 32; agent: 48; no limit with --duration; all of a "
+              "trace)");
     AddNumber(
         options, "-c,--concurrency", &concurrency_, 1, kMaxAtOnce,
         "Requests under way at all times (8); with --rate or a trace's times: the limit (512)");
@@ -247,16 +257,15 @@ class BenchServeCommand : public Command {
     AddNumber(options, "--warmup", &warmup_, 0, 1000,
               "Short requests before each round, which are not counted")
         .ShowDefault();
-    AddNumber(options, "--prefix-tokens", &plan_.prefix_tokens, 0, kMaxTokens,
-              "Tokens that all prompts have in common")
-        .ShowDefault();
+    AddNumber(options, "--prefix-tokens", &prefix_tokens_, 0, kMaxTokens,
+              "Tokens that all prompts have in common (1200; agent: 3000)");
     AddNumber(options, "--tail-tokens", &tail_tokens_, 1, kMaxTokens,
-              "New tokens in each request or turn (40; unique: 1240)");
+              "New tokens in each request or turn (40; unique: 1240; agent: 200)");
     AddNumber(options, "--output-tokens", &plan_.output_tokens, 1, kMaxTokens,
               "Maximum length of an answer")
         .ShowDefault();
-    AddNumber(options, "--turns", &plan_.turns, 1, 1000, "Turns in each conversation of chat")
-        .ShowDefault();
+    AddNumber(options, "--turns", &turns_, 1, 1000,
+              "Turns in each conversation of chat (4) or agent (12)");
     options.AddFlag("--ignore-eos", &target_.ignore_eos,
                     "Make all answers as long as --output-tokens, if the server knows ignore_eos");
     options.Add("--seed", &seed_, "Seed for texts and times (1)").Type("N");
@@ -283,6 +292,12 @@ class BenchServeCommand : public Command {
   Status Prepare() {
     plan_.scenario = *LoadScenarioNamed(scenario_);
     const bool replay = plan_.scenario == LoadScenario::kReplay;
+    const bool agent = plan_.scenario == LoadScenario::kAgent;
+    target_.endpoint = *LoadEndpointNamed(endpoint_);
+    if (agent && target_.endpoint == LoadEndpoint::kCompletions) {
+      return InvalidArgument(
+          "--scenario agent needs tools; use --endpoint chat, messages or responses");
+    }
     if (replay != trace_.has_value()) {
       return InvalidArgument("--scenario replay and --trace FILE need each other");
     }
@@ -298,17 +313,17 @@ class BenchServeCommand : public Command {
                           ReadTraceFile(*trace_, plan_.trace_block_tokens, TraceNeeds::kAll));
       plan_.trace = std::make_shared<const std::vector<TraceEntry>>(std::move(trace));
     } else if (!plan_.requests.has_value() && pace_.duration_s <= 0.0f) {
-      plan_.requests = kDefaultRequests;
+      plan_.requests = agent ? kDefaultAgentRequests : kDefaultRequests;
     }
     plan_.seed = seed_.value_or(1);
     const bool unique = plan_.scenario == LoadScenario::kUnique;
-    if (unique) plan_.prefix_tokens = 0;
-    if (plan_.scenario != LoadScenario::kChat) plan_.turns = 1;
-    plan_.tail_tokens = tail_tokens_.value_or(unique ? 1240 : 40);
+    plan_.prefix_tokens = unique ? 0 : prefix_tokens_.value_or(agent ? 3000 : 1200);
+    plan_.turns =
+        agent || plan_.scenario == LoadScenario::kChat ? turns_.value_or(agent ? 12 : 4) : 1;
+    plan_.tail_tokens = tail_tokens_.value_or(unique ? 1240 : agent ? 200 : 40);
     plan_.trace_times = !concurrency_.has_value();
     pace_.open = plan_.rate > 0.0f || (replay && plan_.trace_times);
     pace_.concurrency = concurrency_.value_or(pace_.open ? kDefaultOpenLimit : kDefaultConcurrency);
-    target_.chat = endpoint_ == "chat";
     report_.started = UtcTime();
     return OkStatus();
   }
@@ -391,6 +406,11 @@ class BenchServeCommand : public Command {
           {fmt::format("{}: {} x {}: {}", row.name, error.count, kind, error.example),
            ReportNote::Tone::kBad});
     }
+    if (summary.retries > 0) {
+      report_.notes.push_back(
+          {fmt::format("{}: requests were sent again {} times, because the server was away",
+                       row.name, summary.retries)});
+    }
     if (summary.not_asked > 0) {
       report_.notes.push_back(
           {fmt::format("{}: {} later turns of failed conversations were not sent", row.name,
@@ -437,6 +457,8 @@ class BenchServeCommand : public Command {
   std::optional<uint32_t> concurrency_;
   uint32_t rounds_ = 1;
   uint32_t warmup_ = 1;
+  std::optional<uint32_t> prefix_tokens_;
+  std::optional<uint32_t> turns_;
   std::optional<uint32_t> tail_tokens_;
   std::optional<uint64_t> seed_;
   std::optional<std::string> trace_;

@@ -206,11 +206,11 @@ class UsageTest(ProgramTest):
         url = ["--url", "http://127.0.0.1:9"]
         self.fails("bench", "serve", says="--url")
         self.fails("bench", "serve", "--url", "https://x", says="only http://")
-        self.fails("bench", "serve", *url, "--scenario", "surprise", says="shared, chat, unique or replay")
+        self.fails("bench", "serve", *url, "--scenario", "surprise", says="shared, chat, unique, replay or agent")
         self.fails("bench", "serve", *url, "--scenario", "replay", says="--trace")
         self.fails("bench", "serve", *url, "--trace", "x", says="--scenario replay")
         self.fails("bench", "serve", *url, "--requests", "0")
-        self.fails("bench", "serve", *url, "--endpoint", "responses", says="chat or completions")
+        self.fails("bench", "serve", *url, "--endpoint", "embeddings", says="chat, completions, messages or responses")
         self.fails("bench", "serve", *url, "--vs-model", "m", says="--vs-url")
         self.fails("bench", "serve", *url, "--json", "-", "--html", "-", says="only one")
         with tempfile.TemporaryDirectory() as folder:

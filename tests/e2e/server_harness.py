@@ -20,10 +20,10 @@ START_TIMEOUT_S = 120
 class Server:
     """`kvasir serve` on a free port, ready when the constructor returns."""
 
-    def __init__(self, model, *args, wait=True, env=None):
+    def __init__(self, model, *args, wait=True, env=None, port=0):
         self.log = tempfile.TemporaryFile()
         self.out = tempfile.TemporaryFile()
-        self.process = subprocess.Popen([BINARY, "serve", model, "--port", "0", *map(str, args)],
+        self.process = subprocess.Popen([BINARY, "serve", model, "--port", str(port), *map(str, args)],
                                         stdin=subprocess.DEVNULL, stdout=self.out, stderr=self.log,
                                         env=env or clean_environment())
         self.port = int(self.wait_for_output(r"listening on http://127\.0\.0\.1:(\d+)").group(1))
