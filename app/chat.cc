@@ -2,8 +2,11 @@
 //
 // The KV cache outlives the turns, so each turn computes only what it adds; the line after an
 // answer says how much was reused.
+#include "chat.h"
+
 #include <unistd.h>
 
+#include <algorithm>
 #include <cerrno>
 #include <cstdio>
 #include <cstdlib>
@@ -12,6 +15,7 @@
 #include <nlohmann/json.hpp>
 #include <optional>
 #include <string>
+#include <utility>
 #include <vector>
 
 #include "answer.h"
@@ -33,11 +37,11 @@ namespace kvasir {
 namespace {
 
 constexpr const char* kHelp =
-    "/reset         forget the conversation\n"
+    "/reset         forget the conversation; so does /clear\n"
     "/system TEXT   set the system message and start over; without TEXT, remove it\n"
     "/save FILE     write the conversation as a JSON array of messages\n"
     "/help          this list\n"
-    "/quit          leave; so does Ctrl-D\n"
+    "/quit          leave; so do /bye and Ctrl-D\n"
     "A message that begins with / is written //. End a line with \\ to continue on the next.\n"
     "Ctrl-C stops an answer, or clears the line.\n";
 
@@ -123,8 +127,64 @@ class Conversation {
   std::vector<ChatMessage> messages_;
 };
 
+bool IsChatCommand(const std::string& line) {
+  const std::string name = line.substr(0, line.find(' '));
+  const auto names = {"/reset", "/clear", "/system", "/save", "/help",
+                      "/?",     "/quit",  "/exit",   "/bye"};
+  return std::find(names.begin(), names.end(), name) != names.end();
+}
+
+// Joins lines into messages: those that end in a backslash, and those that arrive together.
+class MessageReader {
+ public:
+  explicit MessageReader(LineReader& lines) : lines_(lines) {}
+
+  // nullopt: the input has ended.
+  std::optional<std::string> Read() {
+    // Here and nowhere later: a Ctrl-C right after Enter is meant for the answer.
+    Interrupted().store(false);
+    if (held_.has_value()) return std::exchange(held_, std::nullopt);
+    std::string message;
+    bool pasting = false;
+    while (!ended_) {
+      std::string line;
+      const LineReader::Event event = lines_.Read(&line);
+      ended_ = event == LineReader::Event::kEnd;
+      if (event == LineReader::Event::kCleared) {
+        message.clear();
+        pasting = false;
+        continue;
+      }
+      // A command or Ctrl-D that was typed ahead is no part of a paste.
+      if (pasting && IsChatCommand(line)) held_ = line;
+      if (pasting && (ended_ || held_.has_value())) return message;
+      if (ended_ && message.empty()) break;
+      message += pasting && !message.empty() ? "\n" + line : line;
+      const bool continued = line.ends_with('\\');
+      pasting = !continued && lines_.HasPendingInput() && !IsChatCommand(message);
+      if (!continued && !pasting) return message;
+      if (continued) message.back() = '\n';
+    }
+    return std::nullopt;
+  }
+
+ private:
+  LineReader& lines_;
+  std::optional<std::string> held_;  // A command that was read too early.
+  bool ended_ = false;
+};
+
 class ChatCommand : public Command {
  public:
+  ChatCommand() = default;
+  explicit ChatCommand(ChatFlags flags)
+      : flags_(std::move(flags.model)),
+        speculate_(std::move(flags.speculate)),
+        sampling_(std::move(flags.sampling)),
+        system_(std::move(flags.system)),
+        template_path_(std::move(flags.template_path)),
+        max_tokens_(flags.max_tokens) {}
+
   std::vector<std::string> path() const override { return {"chat"}; }
   std::string description() const override { return "Talk with a model in the terminal"; }
 
@@ -164,10 +224,14 @@ class ChatCommand : public Command {
                        model.config().name.empty() ? flags_.path : model.config().name,
                        Counted(model.context_tokens(), "token")));
     }
-    while (const std::optional<std::string> line = ReadMessage(reader)) {
+    MessageReader messages(reader);
+    while (const std::optional<std::string> line = messages.Read()) {
       if (line->empty()) continue;
-      const bool escaped = line->rfind("//", 0) == 0;  // A message that begins with a slash.
-      if (line->front() == '/' && !escaped) {
+      // Pasted code may begin with a slash.
+      const bool pasted =
+          reader.is_terminal() && line->find('\n') != std::string::npos && !IsChatCommand(*line);
+      const bool escaped = !pasted && line->starts_with("//");  // A message with a slash in front.
+      if (line->front() == '/' && !escaped && !pasted) {
         if (!Obey(*line, conversation)) break;
         continue;
       }
@@ -181,35 +245,16 @@ class ChatCommand : public Command {
   }
 
  private:
-  // One line, or several joined where they end in a backslash.
-  static std::optional<std::string> ReadMessage(LineReader& reader) {
-    // Here and nowhere later: a Ctrl-C right after Enter is meant for the answer.
-    Interrupted().store(false);
-    std::string message;
-    std::string line;
-    while (true) {
-      const LineReader::Event event = reader.Read(&line);
-      if (event == LineReader::Event::kEnd && message.empty()) return std::nullopt;
-      if (event == LineReader::Event::kCleared) {
-        message.clear();
-        continue;
-      }
-      message += line;
-      if (line.empty() || line.back() != '\\') return message;
-      message.back() = '\n';
-    }
-  }
-
   // A line that begins with '/'. False: leave.
   static bool Obey(const std::string& line, Conversation& conversation) {
     const size_t space = std::min(line.find(' '), line.size());
     const std::string name = line.substr(0, space);
     const size_t begin = line.find_first_not_of(' ', space);
     const std::string argument = begin == std::string::npos ? "" : line.substr(begin);
-    if (name == "/quit" || name == "/exit") return false;
-    if (name == "/help") {
+    if (name == "/quit" || name == "/exit" || name == "/bye") return false;
+    if (name == "/help" || name == "/?") {
       Note(std::string(kHelp, std::strlen(kHelp) - 1));
-    } else if (name == "/reset") {
+    } else if (name == "/reset" || name == "/clear") {
       conversation.Reset();
       Note("[conversation forgotten]");
     } else if (name == "/system") {
@@ -243,6 +288,8 @@ class ChatCommand : public Command {
 };
 
 }  // namespace
+
+StatusOr<int> RunChat(ChatFlags flags) { return ChatCommand(std::move(flags)).Run(); }
 
 std::unique_ptr<Command> MakeChatCommand() { return std::make_unique<ChatCommand>(); }
 

@@ -31,15 +31,36 @@ Status TemplateProblem(const Status& status, std::string_view prefix) {
   return MakeStatus(StatusCode::kInvalidArgument, MessageOf(prefixed));
 }
 
-StatusOr<ChatTemplate> LoadChatTemplate(const TextModel& text, const std::string& template_path) {
-  std::string source;
-  if (!template_path.empty()) {
-    KV_ASSIGN_OR_RETURN(source, ReadText(template_path));
-  } else if (text.chat_template().has_value()) {
-    source = *text.chat_template();
-  } else {
-    return InvalidArgument("has no chat template; give one as a Jinja file");
+StatusOr<std::string> ReadChatTemplate(const std::string& template_path) {
+  constexpr const char* kAdvice =
+      "give a Jinja file, or leave the option out to use the model's own";
+  StatusOr<std::string> source = ReadText(template_path);
+  if (!source.ok()) {
+    // Other servers also take the name of a template, or its text.
+    const bool is_path = template_path.find_first_of("./") != std::string::npos &&
+                         template_path.find('{') == std::string::npos;
+    return is_path ? source.status()
+                   : InvalidArgument("{}; {}", MessageOf(source.status()), kAdvice);
   }
+  if (source->find_first_not_of(" \t\r\n") == std::string::npos) {
+    return InvalidArgument("{}: the chat template is empty; {}", InputName(template_path), kAdvice);
+  }
+  const Status parsed = ChatTemplate::Parse(*source).status();
+  if (!parsed.ok()) return TemplateProblem(parsed, InputName(template_path));
+  return source;
+}
+
+StatusOr<ChatTemplate> LoadChatTemplate(const TextModel& text, const std::string& template_path) {
+  if (!template_path.empty()) {
+    KV_ASSIGN_OR_RETURN(std::string source, ReadChatTemplate(template_path));
+    return ParseChatTemplate(text, std::move(source), template_path);
+  }
+  if (text.chat_template().has_value()) return ParseChatTemplate(text, *text.chat_template(), "");
+  return InvalidArgument("has no chat template; give one as a Jinja file");
+}
+
+StatusOr<ChatTemplate> ParseChatTemplate(const TextModel& text, std::string source,
+                                         const std::string& template_path) {
   StatusOr<ChatTemplate> parsed =
       ChatTemplate::Parse(std::move(source), text.bos_text(), text.eos_text());
   if (parsed.ok()) return parsed;

@@ -17,7 +17,7 @@ class InspectCommand : public Command {
  public:
   std::vector<std::string> path() const override { return {"inspect"}; }
   std::string description() const override {
-    return "Show what is in a model file, and what of it this build can use";
+    return "Show what is in a model file, and what of it this build can use (also: show)";
   }
 
   void Register(Options& options) override {

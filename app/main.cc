@@ -1,7 +1,9 @@
 // The kvasir program: finds the command, runs it, prints its error on one line.
 #include <fcntl.h>
+#include <unistd.h>
 
 #include <cstdio>
+#include <cstdlib>
 #include <string>
 #include <utility>
 #include <vector>
@@ -52,7 +54,20 @@ void OccupyStandardStreams() {
 // Runs before the shared libraries set themselves up, because gRPC already opens a descriptor then.
 [[gnu::section(".preinit_array"), gnu::used]] void (*occupy_first)() = OccupyStandardStreams;
 
+// The OpenSSL and libcurl in Kvasir's packages know only where Debian keeps the trusted
+// certificates. REQUIRES: no other thread runs yet.
+void FindSystemCertificates() {
+  for (const char* file : {"/etc/ssl/certs/ca-certificates.crt",  // Debian, Ubuntu, Arch, NixOS
+                           "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",  // Fedora, Red Hat
+                           "/etc/pki/tls/certs/ca-bundle.crt",
+                           "/etc/ssl/ca-bundle.pem",  // SUSE
+                           "/etc/ssl/cert.pem"}) {
+    if (::access(file, R_OK) == 0) ::setenv("SSL_CERT_FILE", file, /*replace=*/0);
+  }
+}
+
 int Main(const std::vector<std::string>& args) {
+  FindSystemCertificates();
   StatusOr<ParsedCommandLine> parsed = ParseCommandLine(args);
   if (!parsed.ok()) return Fail(parsed.status());
   if (parsed->command == nullptr) Write(stdout, parsed->text);

@@ -1,4 +1,6 @@
 // kvasir run: one prompt, one answer.
+#include <unistd.h>
+
 #include <cstdio>
 #include <nlohmann/json.hpp>
 #include <optional>
@@ -7,6 +9,7 @@
 
 #include "answer.h"
 #include "base/json.h"
+#include "chat.h"
 #include "chat_prompt.h"
 #include "cli/command.h"
 #include "cli/model_flags.h"
@@ -25,7 +28,9 @@ namespace {
 class RunCommand : public Command {
  public:
   std::vector<std::string> path() const override { return {"run"}; }
-  std::string description() const override { return "Answer one prompt and exit"; }
+  std::string description() const override {
+    return "Answer one prompt; without one, start a chat";
+  }
 
   void Register(Options& options) override {
     flags_.Register(options);
@@ -34,8 +39,9 @@ class RunCommand : public Command {
       return options.Add(name, value, description)
           .Type(type)
           .CommandLineOnly()
-          .Group("Prompt (exactly one)");
+          .Group("Prompt (at most one)");
     };
+    options.Add("TEXT", &words_, "The prompt, in one or several words").Type("TEXT");
     prompt_option("-p,--prompt", &prompt_, "TEXT", "The prompt");
     prompt_option("-f,--file", &prompt_file_, "FILE", "Read the prompt from a file; - is stdin");
     prompt_option("--prompt-tokens", &prompt_tokens_, "IDS",
@@ -60,7 +66,15 @@ class RunCommand : public Command {
     sampling_.Register(options);
   }
 
+  Status TakeSurplus(const std::vector<std::string>& words) override {
+    for (const std::string& word : words) words_ = words_.value_or("") + " " + word;
+    return OkStatus();
+  }
+
   StatusOr<int> Run() override {
+    if (prompt_count() == 0 && IsTerminal(STDIN_FILENO) && !raw_ && !json_ && !ignore_eos_) {
+      return RunChat({flags_, speculate_, sampling_, system_, template_path_, max_tokens_});
+    }
     KV_RETURN_IF_ERROR(ReadPrompt());
     KV_RETURN_IF_ERROR(FetchModel(&flags_.path, flags_.models_dir));
     const double start = NowSeconds();
@@ -100,12 +114,20 @@ class RunCommand : public Command {
   }
 
  private:
+  int prompt_count() const {
+    return int{words_.has_value()} + int{prompt_.has_value()} + int{prompt_file_.has_value()} +
+           int{prompt_tokens_.has_value()};
+  }
+
   // Checks and loads what can be judged without the model, so that mistakes do not wait for it.
   Status ReadPrompt() {
-    const int given =
-        int{prompt_.has_value()} + int{prompt_file_.has_value()} + int{prompt_tokens_.has_value()};
-    if (given != 1) {
-      return InvalidArgument("run: give {} of -p TEXT, -f FILE and --prompt-tokens IDS",
+    const int given = prompt_count();
+    const bool piped = given == 0 && !IsTerminal(STDIN_FILENO);
+    if (piped) {
+      KV_ASSIGN_OR_RETURN(prompt_, ReadModelText("-"));
+    }
+    if (piped ? prompt_->empty() : given != 1) {
+      return InvalidArgument("run: give {} of TEXT, -p TEXT, -f FILE and --prompt-tokens IDS",
                              given == 0 ? "one" : "only one");
     }
     if (prompt_tokens_.has_value()) {
@@ -115,7 +137,8 @@ class RunCommand : public Command {
       }
       return OkStatus();
     }
-    std::string source = "-p";
+    std::string source = piped ? InputName("-") : words_.has_value() ? "TEXT" : "-p";
+    if (words_.has_value()) prompt_ = words_;
     if (prompt_file_.has_value()) {
       source = InputName(*prompt_file_);
       KV_ASSIGN_OR_RETURN(prompt_, ReadModelText(*prompt_file_));
@@ -168,6 +191,7 @@ class RunCommand : public Command {
   ModelFlags flags_;
   SpeculationFlag speculate_;
   SamplingFlags sampling_;
+  std::optional<std::string> words_;
   std::optional<std::string> prompt_;
   std::optional<std::string> prompt_file_;
   std::optional<std::string> prompt_tokens_;

@@ -8,6 +8,7 @@
 #include <cstdio>
 #include <ctime>
 #include <memory>
+#include <mutex>
 #include <optional>
 #include <random>
 #include <string>
@@ -191,7 +192,15 @@ class ServeCommand : public Command {
     options.AddFlag("--kv-show-text", &kv_show_text_, "Include the cached text in GET /v1/kv");
   }
 
+  Status TakeSurplus(const std::vector<std::string>& words) override {
+    return InvalidArgument(
+        "unexpected argument '{}'; a server has one model, and `kvasir route` puts several servers "
+        "behind one address",
+        words.front());
+  }
+
   StatusOr<int> Run() override {
+    KV_RETURN_IF_ERROR(CheckSettings());
     const std::string typed = flags_.path;
     KV_RETURN_IF_ERROR(FetchModel(&flags_.path, flags_.models_dir));
     if (served_names_.empty()) served_names_.push_back(NameOfModel(typed, flags_.path));
@@ -204,15 +213,6 @@ class ServeCommand : public Command {
       KV_ASSIGN_OR_RETURN(etcd, stores_.etcd.Access(*stores_.etcd.url, "--etcd"));
       KV_ASSIGN_OR_RETURN(own_host, stores_.etcd.AdvertisedHost(host_, "--host"));
     }
-    KV_RETURN_IF_ERROR(sampling_.Defaults({}).status());
-    KV_RETURN_IF_ERROR(stores_.Check(flags_.device));
-    if (scheduler_.max_batch_tokens < scheduler_.max_batch) {
-      return InvalidArgument(
-          "--max-batch-tokens {} is less than --max-batch {}; give --max-batch-tokens {} or "
-          "--max-batch {}",
-          scheduler_.max_batch_tokens, scheduler_.max_batch, scheduler_.max_batch,
-          scheduler_.max_batch_tokens);
-    }
     BlockSignals();
     ApiService service(std::move(api));
     http.on_rejection = [&service](const HttpRejection& rejection) {
@@ -223,10 +223,8 @@ class ServeCommand : public Command {
                         HttpServer::Create(std::move(http), HttpRoutesOf(service)));
     service.SetHttpServer(server.get());
     server->Start();
-    Say(fmt::format("kvasir {}: listening on http://{}, loading {}", kVersion, server->address(),
-                    flags_.path));
     Serving serving;
-    const Status loaded = LoadWhileServing(&serving);
+    const Status loaded = LoadWhileServing(*server, &serving);
     if (!loaded.ok()) {
       server->Stop();
       return loaded;
@@ -247,6 +245,22 @@ class ServeCommand : public Command {
   }
 
  private:
+  // Finds what is wrong without the model, so that a mistake does not wait for a download.
+  Status CheckSettings() {
+    KV_RETURN_IF_ERROR(sampling_.Defaults({}).status());
+    if (scheduler_.max_batch_tokens < scheduler_.max_batch) {
+      return InvalidArgument(
+          "--max-batch-tokens {} is less than --max-batch {}; give --max-batch-tokens {} or "
+          "--max-batch {}",
+          scheduler_.max_batch_tokens, scheduler_.max_batch, scheduler_.max_batch,
+          scheduler_.max_batch_tokens);
+    }
+    if (!template_path_.empty()) {
+      KV_ASSIGN_OR_RETURN(template_source_, ReadChatTemplate(template_path_));
+    }
+    return OkStatus();
+  }
+
   void RegisterNetwork(Options& options) {
     const char* group = "Network";
     options.Add("--host", &host_, "Address to listen on")
@@ -331,11 +345,11 @@ class ServeCommand : public Command {
   }
 
   // Loads on another thread, so that a signal ends the program at once meanwhile.
-  Status LoadWhileServing(Serving* serving) const {
+  Status LoadWhileServing(const HttpServer& server, Serving* serving) {
     std::atomic<bool> done{false};
     Status status;
     std::thread loader([&] {
-      status = Load(serving);
+      status = Load(server, serving);
       done.store(true);
     });
     while (!done.load()) {
@@ -347,20 +361,32 @@ class ServeCommand : public Command {
     return status;
   }
 
-  Status Load(Serving* serving) const {
+  Status Load(const HttpServer& server, Serving* serving) {
+    KV_RETURN_IF_ERROR(stores_.Prepare(flags_.device, *KvStrategyFromName(flags_.kv_strategy)));
     OpenNeeds needs;
     needs.max_sequences = scheduler_.max_batch;
     needs.held_prefixes = StoreLoader::kMaxLoading;
     needs.max_logits_rows = std::max(scheduler_.max_batch, 64u);
     needs.max_rows = scheduler_.max_batch_tokens;
     needs.request_bytes = request_bytes_;
+    // The line waits for the checks of the model, so that no mistake follows it.
+    std::once_flag said;
+    needs.on_loading = [&] {
+      std::call_once(said, Say,
+                     fmt::format("kvasir {}: listening on http://{}, loading {}", kVersion,
+                                 server.address(), flags_.path));
+    };
     KV_ASSIGN_OR_RETURN(serving->opened, OpenModel(flags_, needs));
+    needs.on_loading();  // Weights from --cache-weights are not read.
     LoadedModel& model = *serving->opened.model;
 
     auto served = std::make_shared<ServedModel>();
     served->text = &model.text();
     if (!template_path_.empty() || model.text().chat_template().has_value()) {
-      StatusOr<ChatTemplate> parsed = LoadChatTemplate(model.text(), template_path_);
+      StatusOr<ChatTemplate> parsed =
+          template_path_.empty()
+              ? LoadChatTemplate(model.text(), "")
+              : ParseChatTemplate(model.text(), template_source_, template_path_);
       if (parsed.ok()) {
         served->chat_template.emplace(*std::move(parsed));
       } else if (!template_path_.empty()) {
@@ -475,6 +501,7 @@ class ServeCommand : public Command {
   float request_timeout_s_ = 0.0f;
   float drain_timeout_s_ = 30.0f;
   std::string template_path_;
+  std::string template_source_;
   std::vector<std::string> served_names_;
   bool strict_model_ = false;
   bool log_json_ = false;

@@ -29,6 +29,11 @@ class Command {
   virtual std::string description() const = 0;
   virtual void Register(Options& options) = 0;
 
+  // Gets the arguments that are left after its options and positionals, if there are any.
+  virtual Status TakeSurplus(const std::vector<std::string>& words) {
+    return InvalidArgument("unexpected argument '{}'", words.front());
+  }
+
   // Prints the command's output and returns the exit code, or returns an error for the caller to
   // print on one line. kInvalidArgument, kNotFound and kUnimplemented become exit code 2, all other
   // errors exit code 1.
@@ -62,6 +67,8 @@ std::unique_ptr<Command> MakeTemplateCommand();
 std::unique_ptr<Command> MakeTokenizeCommand();
 std::unique_ptr<Command> MakeDetokenizeCommand();
 std::unique_ptr<Command> MakeGrammarCommand();
+std::unique_ptr<Command> MakeCompletionCommand();
+std::unique_ptr<Command> MakeManualCommand();
 
 // One of each, in the order in which help lists them.
 std::vector<std::unique_ptr<Command>> MakeCommands();

@@ -6,10 +6,12 @@
 #include <filesystem>
 #include <optional>
 #include <set>
+#include <span>
 #include <string_view>
 #include <utility>
 
 #include "api/retired.h"
+#include "cli/foreign_options.h"
 #include "cli/nearest_name.h"
 #include "cli/output.h"
 #include "cli/settings.h"
@@ -41,7 +43,7 @@ class CommandTree {
     root_.require_subcommand(0, 1);
     root_.footer(
         "Options also come from KVASIR_<OPTION> variables and a configuration file "
-        "(--config).\n`kvasir COMMAND --help` lists a command's options.");
+        "(--config).\n`kvasir help COMMAND` or `kvasir COMMAND --help` lists a command's options.");
     for (const std::unique_ptr<Command>& command : commands_) {
       apps_.push_back(AddCommand(*command));
     }
@@ -128,14 +130,38 @@ class CommandTree {
   std::vector<CLI::App*> apps_;
 };
 
-std::vector<std::string> OptionNames(const CLI::App& app) {
+std::vector<std::string> NamesOf(const CLI::Option& option) {
+  std::vector<std::string> names;
+  for (const std::string& name : option.get_snames()) names.push_back("-" + name);
+  for (const std::string& name : option.get_lnames()) names.push_back("--" + name);
+  return names;
+}
+
+// The hint for an unknown option. One letter is near every other, so short names are left out.
+std::string OptionHint(const std::string& typed, const CLI::App& app) {
   std::vector<std::string> names;
   for (const CLI::Option* option : app.get_options()) {
     if (option->get_group().empty()) continue;  // Retired.
     for (const std::string& name : option->get_lnames()) names.push_back("--" + name);
-    for (const std::string& name : option->get_snames()) names.push_back("-" + name);
   }
-  return names;
+  return DidYouMean(typed, names);
+}
+
+// Replaces a first word that other programs have by what it means here.
+Args WithOwnCommand(Args args) {
+  if (args.empty()) return args;
+  if (args[0] == "help") {
+    args.erase(args.begin());
+    args = WithOwnCommand(std::move(args));
+    args.emplace_back("--help");
+  } else if (args[0] == "version" || args[0] == "-v" || args[0] == "-V") {
+    args[0] = "--version";
+  } else if (args[0] == "show") {
+    args[0] = "inspect";
+  } else if (args[0] == "ls") {
+    args[0] = "list";
+  }
+  return args;
 }
 
 // Where the command's name lies in the arguments and which it is; words that come before are the
@@ -174,8 +200,10 @@ StatusOr<std::optional<Located>> Locate(CommandTree& tree, const Args& args) {
     }
     if (arg.rfind("--config=", 0) == 0) continue;
     if (arg.size() > 1 && arg[0] == '-') {
-      std::vector<std::string> known = OptionNames(tree.root());
-      return InvalidArgument("unknown option {} before a command{}", arg, DidYouMean(arg, known));
+      const std::string hint = OptionHint(arg, tree.root());
+      return InvalidArgument(
+          "unknown option {} before a command{}", arg,
+          hint.empty() ? "; the command comes first, as in `kvasir serve MODEL`" : hint);
     }
     const std::vector<std::string> next = NextWords(tree, words);
     words.push_back(arg);
@@ -407,16 +435,34 @@ Args SplitEmptyValues(CommandTree& tree, const Located& located, const Args& arg
   return split;
 }
 
-Status CheckExtras(CLI::App& app, const std::string& name) {
-  const std::vector<std::string> extras = app.remaining();
-  for (const std::string& extra : extras) {
-    if (extra.size() < 2 || extra[0] != '-') continue;
-    const std::string option = extra.substr(0, extra.find('='));
-    return InvalidArgument("{}: unknown option {}{}", name, option,
-                           DidYouMean(option, OptionNames(app)));
+// Puts Kvasir's options in the place of those of other programs. Returns the notes for the user.
+StatusOr<Args> Translate(CommandTree& tree, const Located& located, Args* args) {
+  OwnOptions own;
+  for (const CLI::Option* option : tree.app(located.command).get_options()) {
+    for (const std::string& name : NamesOf(*option)) own[name] = option->get_expected_min() > 0;
   }
-  if (!extras.empty()) return InvalidArgument("{}: unexpected argument '{}'", name, extras[0]);
-  return OkStatus();
+  const std::span<const std::string> options = std::span(*args).subspan(located.options_at);
+  StatusOr<TranslatedOptions> translated = TranslateForeignOptions(options, own);
+  if (!translated.ok()) {
+    if (std::any_of(options.begin(), options.end(), IsHelpOrVersion)) return Args();
+    return WithPrefix(translated.status(), Join(tree.path(located.command)));
+  }
+  args->resize(located.options_at);
+  args->insert(args->end(), translated->args.begin(), translated->args.end());
+  return std::move(translated->notes);
+}
+
+// The arguments that no option or positional has taken. kInvalidArgument: one is an unknown option.
+StatusOr<Args> SurplusWords(CLI::App& app, const std::string& name) {
+  Args words = app.remaining();
+  const auto mark = std::find(words.begin(), words.end(), "--");
+  for (auto word = words.begin(); word != mark; ++word) {
+    if (word->size() < 2 || word->front() != '-') continue;
+    const std::string option = word->substr(0, word->find('='));
+    return InvalidArgument("{}: unknown option {}{}", name, option, OptionHint(option, app));
+  }
+  if (mark != words.end()) words.erase(mark);
+  return words;
 }
 
 // What is missing, by the name that help gives it: CLI11 would say "--model" for MODEL.
@@ -434,8 +480,13 @@ Status CheckRequired(CLI::App& app, const std::string& name) {
 
 StatusOr<ParsedCommandLine> ParseCommandLine(const Args& given) {
   CommandTree tree;
-  KV_ASSIGN_OR_RETURN(const std::optional<Located> located, Locate(tree, given));
-  const Args args = located.has_value() ? SplitEmptyValues(tree, *located, given) : given;
+  Args args = WithOwnCommand(given);
+  KV_ASSIGN_OR_RETURN(const std::optional<Located> located, Locate(tree, args));
+  Args notes;
+  if (located.has_value()) {
+    KV_ASSIGN_OR_RETURN(notes, Translate(tree, *located, &args));
+    args = SplitEmptyValues(tree, *located, args);
+  }
   Args all = args;
   std::string name = "kvasir";
   if (located.has_value()) {
@@ -465,14 +516,45 @@ StatusOr<ParsedCommandLine> ParseCommandLine(const Args& given) {
     return InvalidArgument("{}: {} needs a value", name, args.back());
   } catch (const CLI::ParseError& error) {
     // An unknown option often causes the rest: its value is taken for something else.
-    if (located.has_value()) KV_RETURN_IF_ERROR(CheckExtras(tree.app(located->command), name));
-    if (located.has_value()) KV_RETURN_IF_ERROR(CheckRequired(tree.app(located->command), name));
+    if (located.has_value()) {
+      KV_RETURN_IF_ERROR(SurplusWords(tree.app(located->command), name).status());
+      KV_RETURN_IF_ERROR(CheckRequired(tree.app(located->command), name));
+    }
     return InvalidArgument("{}: {}", name, error.what());
   }
   if (!located.has_value()) return InvalidArgument("no command given");
-  KV_RETURN_IF_ERROR(CheckExtras(tree.app(located->command), name));
+  KV_ASSIGN_OR_RETURN(const Args surplus, SurplusWords(tree.app(located->command), name));
+  std::unique_ptr<Command> command = tree.Take(located->command);
+  if (!surplus.empty()) KV_RETURN_IF_ERROR(WithPrefix(command->TakeSurplus(surplus), name));
+  for (const std::string& note : notes) LogLine(note);
   for (const std::string& warning : tree.warnings()) LogLine(warning);
-  return ParsedCommandLine{tree.Take(located->command), ""};
+  return ParsedCommandLine{std::move(command), ""};
+}
+
+std::vector<CommandHelp> DescribeCommands() {
+  CommandTree tree;
+  std::vector<CommandHelp> commands;
+  for (size_t i = 0; i < tree.size(); ++i) {
+    CommandHelp& command = commands.emplace_back();
+    command.name = Join(tree.path(i));
+    command.description = tree.app(i).get_description();
+    for (const CLI::Option* option : tree.app(i).get_options()) {
+      if (option->get_group().empty()) continue;  // Retired.
+      OptionHelp& help = command.options.emplace_back();
+      help.names = NamesOf(*option);
+      if (option->get_expected_min() > 0) {
+        help.value = help.names.empty() ? option->get_name(true) : option->get_type_name();
+        help.default_value = option->get_default_str();
+      }
+      help.description = option->get_description();
+      help.is_common =
+          !help.names.empty() && tree.root().get_option_no_throw(help.names.back()) != nullptr;
+      if (!option->get_positional()) continue;
+      const std::string positional = option->get_name(true);
+      command.arguments += option->get_required() ? " " + positional : " [" + positional + "]";
+    }
+  }
+  return commands;
 }
 
 }  // namespace kvasir

@@ -31,6 +31,8 @@ std::vector<std::unique_ptr<Command>> MakeCommands() {
   commands.push_back(MakeTokenizeCommand());
   commands.push_back(MakeDetokenizeCommand());
   commands.push_back(MakeGrammarCommand());
+  commands.push_back(MakeCompletionCommand());
+  commands.push_back(MakeManualCommand());
   return commands;
 }
 

@@ -2,14 +2,17 @@
 
 #include <histedit.h>
 #include <langinfo.h>
+#include <sys/ioctl.h>
 #include <unistd.h>
 
 #include <clocale>
 #include <cstdio>
+#include <cstdlib>
 #include <cstring>
 #include <filesystem>
 #include <iostream>
 #include <iterator>
+#include <string_view>
 #include <utility>
 
 #include "cli/terminal.h"
@@ -19,6 +22,14 @@ namespace kvasir {
 namespace {
 
 constexpr int kHistoryLines = 1000;
+
+// Asks the terminal to put pasted text between two marks, or to stop that.
+void MarkPastes(bool on) {
+  const char* terminal = std::getenv("TERM");
+  if (terminal == nullptr || std::strcmp(terminal, "dumb") == 0) return;
+  std::fputs(on ? "\033[?2004h" : "\033[?2004l", stdout);
+  std::fflush(stdout);
+}
 
 // libedit decodes keys by the locale; in the C locale it would take UTF-8 apart.
 void UseUtf8Locale() {
@@ -48,6 +59,10 @@ class LineReader::Editor {
     ::el_set(edit_, EL_ADDFN, "kv-clear", "Clear the line", &Editor::ClearLine);
     ::el_set(edit_, EL_BIND, "^C", "kv-clear", nullptr);
     ::el_set(edit_, EL_BIND, "^R", "em-inc-search-prev", nullptr);
+    ::el_set(edit_, EL_ADDFN, "kv-paste", "Insert pasted text", &Editor::Paste);
+    ::el_set(edit_, EL_BIND, "\\e[200~", "kv-paste", nullptr);
+    ::el_set(edit_, EL_BIND, "^I", "ed-insert", nullptr);
+    MarkPastes(true);
     // While a line is edited Ctrl-C is a key, not a signal; ~/.editrc may not change that.
     ::el_set(edit_, EL_SETTY, "-d", "-isig", nullptr);
     // libedit would cook input between lines, whatever it found: see QuietInput.
@@ -55,6 +70,7 @@ class LineReader::Editor {
   }
 
   ~Editor() {
+    MarkPastes(false);
     ::el_end(edit_);
     ::history_end(history_);
   }
@@ -89,6 +105,24 @@ class LineReader::Editor {
     std::fputs("^C\n", stdout);
     std::fflush(stdout);
     return CC_NEWLINE;
+  }
+
+  // Inserts all up to the mark that ends a paste, so that no key in it is obeyed.
+  static unsigned char Paste(EditLine* edit, int) {
+    constexpr std::wstring_view kEndMark = L"\033[201~";
+    std::wstring text;
+    wchar_t line_end = 0;  // The character before, if it began a line end.
+    for (wchar_t c = 0; !text.ends_with(kEndMark);) {
+      if (::el_wgetc(edit, &c) != 1) return CC_EOF;
+      // A line may end in CR, LF or both, and libedit's modes of the terminal swap the two.
+      const bool ends_line = c == L'\r' || c == L'\n';
+      const bool is_second = ends_line && line_end != 0 && line_end != c;
+      line_end = ends_line && !is_second ? c : 0;
+      if (!is_second && c != 0) text.push_back(ends_line ? L'\n' : c);
+    }
+    text.resize(text.size() - kEndMark.size());
+    ::el_winsertstr(edit, text.c_str());
+    return CC_REFRESH;
   }
 
   void LoadHistory() {
@@ -130,6 +164,11 @@ LineReader::Event LineReader::Read(std::string* line) {
     return Event::kEnd;
   }
   return Event::kLine;
+}
+
+bool LineReader::HasPendingInput() const {
+  int bytes = 0;
+  return editor_ != nullptr && ::ioctl(STDIN_FILENO, FIONREAD, &bytes) == 0 && bytes > 0;
 }
 
 // One line if possible, because the writer may wait for its answer.

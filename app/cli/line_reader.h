@@ -3,8 +3,9 @@
 //
 // On a terminal libedit edits: arrows, history with up and down, Ctrl-A/E/K/U/R. Ctrl-C clears the
 // line, empty or not, and does not exit; Ctrl-D on an empty line is the end. The history file is
-// read at construction and appended to; errors in writing it are ignored. Thread: one.
-// Source: editline(3).
+// read at construction and appended to; errors in writing it are ignored. Text that the terminal marks
+// as pasted becomes part of the line, with its line ends. Thread: one.
+// Sources: editline(3); "Bracketed Paste Mode" in XTerm Control Sequences.
 #ifndef KVASIR_APP_CLI_LINE_READER_H_
 #define KVASIR_APP_CLI_LINE_READER_H_
 
@@ -33,6 +34,10 @@ class LineReader {
   // Waits for the next event. For kLine, `line` gets the text without its newline; otherwise it is
   // empty.
   Event Read(std::string* line);
+
+  // Whether a terminal has sent more than was read. After a line, that is the sign of a paste in a
+  // terminal that does not mark pastes.
+  bool HasPendingInput() const;
 
   bool is_terminal() const { return editor_ != nullptr; }
   // After kEnd: an error if the input was no text.

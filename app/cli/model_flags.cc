@@ -198,7 +198,11 @@ StatusOr<OpenedModel> OpenModel(const ModelFlags& flags, const OpenNeeds& needs)
   options.kv_bytes_cap = std::min(options.kv_bytes_cap, RoomUnderLimits(other_bytes));
   ProgressBar bar("loading");
   source.Connect(options.loading);
-  options.loading.progress = [&bar](double share) { bar.Update(share); };
+  std::function<void()> on_loading = needs.on_loading;
+  options.loading.progress = [&](double share) {
+    if (on_loading) std::exchange(on_loading, nullptr)();
+    bar.Update(share);
+  };
   StatusOr<WeightCache> cache;
   if (!flags.cache_weights.empty()) {
     cache = WeightCache::Open(flags.cache_weights, source.files(), options.thread_count);

@@ -3,6 +3,7 @@
 #define KVASIR_APP_CLI_MODEL_FLAGS_H_
 
 #include <cstdint>
+#include <functional>
 #include <memory>
 #include <optional>
 #include <string>
@@ -55,6 +56,8 @@ struct OpenNeeds {
   uint32_t context_tokens = 0;                // Minimum context; 0: the flags and the model decide.
   std::string context_advice;                 // Advice for the user if context_tokens do not fit.
   uint64_t request_bytes = 0;  // What the requests of clients may take beside the model.
+  // Called at most once, when the file and the flags have passed their checks and weights are read.
+  std::function<void()> on_loading;
 };
 
 // Bytes that can be had without swapping, as the system estimates them.

@@ -157,6 +157,42 @@ std::optional<std::string> FileInHubCache(std::string_view url) {
   return *path;
 }
 
+// Turns the address of a page at Hugging Face into the name of its repository or file. Other text,
+// and the address of a download, stay as they are.
+std::string WithoutHubPage(const std::string& typed) {
+  std::string_view rest = typed;
+  const bool has_scheme = rest.starts_with("https://");
+  if (has_scheme) rest.remove_prefix(8);
+  const std::string_view host = rest.substr(0, rest.find('/'));
+  if ((host != "huggingface.co" && host != "hf.co") || host == rest) return typed;
+  rest = rest.substr(host.size() + 1, rest.find_first_of("?#") - host.size() - 1);
+  if (rest.ends_with('/')) rest.remove_suffix(1);
+  const std::string_view repo = rest.substr(0, EndOfRepository(rest));
+  const std::string_view page = rest.substr(repo.size());
+  if (!ParseRepoName(repo)) return typed;
+  if (page.empty() || page == "/tree/main") return std::string(repo);
+  if (page.starts_with("/tree/")) return fmt::format("{}@{}", repo, page.substr(6));
+  if (page.starts_with("/blob/")) return fmt::format("hf:{}@{}", repo, page.substr(6));
+  return typed;
+}
+
+// For text that is no file, folder, name or URL: an error if its form shows what the user meant.
+Status AdviseOnModelName(const std::string& typed) {
+  const size_t colon = typed.rfind(':');
+  if (colon != std::string::npos && PathExists(typed.substr(0, colon))) {
+    return InvalidArgument(
+        "{}: a file has its type already; leave out {}, or write another file with `kvasir "
+        "quantize "
+        "IN OUT TYPE`",
+        typed, typed.substr(colon));
+  }
+  if (!ParseRepoName(typed.ends_with('/') ? typed + "x" : "x/" + typed)) return OkStatus();
+  return NotFound(
+      "{}: there is no such file or folder; a model at Hugging Face is called OWNER/REPO, such as "
+      "HuggingFaceTB/SmolLM2-135M-Instruct, and `kvasir list` shows those on this machine",
+      typed);
+}
+
 }  // namespace
 
 void AddModelsDir(Options& options, std::string* models_dir) {
@@ -187,7 +223,7 @@ std::string ModelsFolder(const std::string& models_dir) {
 
 Status FetchModel(std::string* path, const std::string& models_dir, WithoutType without_type) {
   if (path->empty() || PathExists(*path)) return OkStatus();
-  const std::string typed = *path;
+  const std::string typed = WithoutHubPage(*path);
   FetchOptions options;
   options.url = typed;
   options.folder = ModelsFolder(models_dir);
@@ -205,6 +241,8 @@ Status FetchModel(std::string* path, const std::string& models_dir, WithoutType 
     KV_ASSIGN_OR_RETURN(*path, PullModel(options, /*quiet=*/false, without_type));
   } else if (typed.find('/') == std::string::npos && PathExists(pulled) && !IsFolder(pulled)) {
     *path = pulled;
+  } else {
+    return AdviseOnModelName(typed);
   }
   return OkStatus();
 }
@@ -212,6 +250,7 @@ Status FetchModel(std::string* path, const std::string& models_dir, WithoutType 
 StatusOr<std::string> PullModel(FetchOptions options, bool quiet, WithoutType without_type) {
   CatchInterrupts();
   KV_ASSIGN_OR_RETURN(options.hub, HubAccess::FromEnvironment());
+  options.url = WithoutHubPage(options.url);
   const std::optional<RepoName> name = ParseRepoName(options.url);
   if (!name) return PullUrl(options, quiet);
   StatusOr<std::string> path = PullName(*name, options, quiet, without_type);
@@ -224,8 +263,9 @@ StatusOr<std::string> PullModel(FetchOptions options, bool quiet, WithoutType wi
 }
 
 std::string NameOfModel(const std::string& typed, const std::string& path) {
-  if (typed != path && ParseRepoName(typed) && !IsFolder(typed.substr(0, typed.rfind(':'))))
-    return typed;
+  std::string name = WithoutHubPage(typed);
+  if (typed != path && ParseRepoName(name) && !IsFolder(typed.substr(0, typed.rfind(':'))))
+    return name;
   const std::string folder = typed == path ? path : typed.substr(0, typed.rfind(':'));
   if (!IsFolder(folder)) return std::filesystem::path(path).stem();
   std::error_code error;

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <cstdlib>
 #include <future>
+#include <set>
 #include <utility>
 
 #include "base/byte_size.h"
@@ -14,6 +15,7 @@
 #include "cluster/membership.h"
 #include "io/home_path.h"
 #include "store/memory_store.h"
+#include "store/redis_connection.h"
 #include "store/remote_store.h"
 #include "store/spread_store.h"
 
@@ -183,7 +185,45 @@ void StoreFlags::Register(Options& options) {
       .Group(group);
 }
 
-Status StoreFlags::Check(const std::string& device) const {
+Status StoreFlags::Prepare(const std::string& device, KvStrategy strategy) {
+  KV_RETURN_IF_ERROR(CheckHostMemory(device));
+  KV_ASSIGN_OR_RETURN(key_, ReadStoreKey(key_file));
+  const auto given = [](const std::string& text) { return text != "auto" && text != "off"; };
+  const char* const wanted = remote.has_value()   ? "--kv-remote"
+                             : given(disk)        ? "--kv-disk"
+                             : given(host_memory) ? "--kv-host-memory"
+                                                  : nullptr;
+  if (!FindsBlocksOfOthers(strategy)) {
+    if (wanted == nullptr) return OkStatus();
+    return InvalidArgument(
+        "{} needs --kv-strategy shared or paged: with {} no request reuses the KV of another",
+        wanted, KvStrategyName(strategy));
+  }
+  if (given(disk)) {
+    KV_ASSIGN_OR_RETURN(const DiskStore::Options options, ParseDirectory("--kv-disk", disk));
+    KV_RETURN_IF_ERROR(WithPrefix(DiskStore::MakeDirectory(options), "--kv-disk"));
+  }
+  // Without stores on other machines, this still refuses a wrong --rdma.
+  KV_ASSIGN_OR_RETURN(access_, login.Access(remote.value_or("")));
+  if (!remote.has_value()) return OkStatus();
+  if (!remote->starts_with("etcd") && !WithoutDnsPrefix(*remote).has_value()) return CheckUrls();
+  KV_ASSIGN_OR_RETURN(map_source_, OpenMapSource());
+  return OkStatus();
+}
+
+Status StoreFlags::CheckUrls() const {
+  std::set<std::string> names;
+  for (const std::string& url : SplitUrls(*remote)) {
+    KV_RETURN_IF_ERROR(WithPrefix(ParseStoreUrl(url).status(), "--kv-remote"));
+    const std::string name = WithoutLogin(url);
+    if (!names.insert(name).second) return InvalidArgument("--kv-remote names {} twice", name);
+  }
+  if (copies.value_or(1) <= names.size()) return OkStatus();
+  return InvalidArgument("--copies {} needs as many servers, and --kv-remote names {}", *copies,
+                         names.size());
+}
+
+Status StoreFlags::CheckHostMemory(const std::string& device) const {
   if (host_memory == "auto" || host_memory == "off") return OkStatus();
   if (device == "cpu") {
     return InvalidArgument(
@@ -232,7 +272,12 @@ Status StoreFlags::OpenDisk(const BlockCodec& codec, bool evict_by_uses,
   }
   options.evict_by_uses = evict_by_uses;
   options.log = LogLine;
-  if (options.directory.empty()) return OkStatus();
+  if (options.directory.empty()) {
+    LogLine(
+        "KV is not saved on the disk: neither HOME nor XDG_CACHE_HOME is set; give --kv-disk DIR, "
+        "or --kv-disk off");
+    return OkStatus();
+  }
   const std::string directory = options.directory;
   StatusOr<std::unique_ptr<DiskStore>> store = DiskStore::Open(std::move(options), codec);
   if (store.ok()) {
@@ -265,34 +310,26 @@ StatusOr<std::unique_ptr<MapSource>> StoreFlags::OpenMapSource() const {
 }
 
 // Finds the stores through etcd or DNS, and follows them as they come and go.
-Status StoreFlags::OpenCluster(const BlockCodec& codec, OpenedStores* opened) const {
-  StatusOr<std::unique_ptr<MapSource>> membership = OpenMapSource();
-  if (!membership.ok()) return membership.status();
+void StoreFlags::OpenCluster(const BlockCodec& codec, OpenedStores* opened) {
   auto spread =
       std::make_unique<SpreadStore>(SpreadStore::Options{replication == kMultiPrimary}, StoreMap(),
                                     std::vector<SpreadStore::Member>(), *opened->clock);
-  KV_ASSIGN_OR_RETURN(RemoteStoreOptions common, RemoteOptions(*opened));
-  opened->cluster =
-      std::make_unique<ClusterStores>(*std::move(membership), *spread, codec, std::move(common));
+  opened->cluster = std::make_unique<ClusterStores>(std::move(map_source_), *spread, codec,
+                                                    RemoteOptions(*opened));
   opened->stores.push_back(std::move(spread));
   opened->places +=
       (opened->places.empty() ? "" : ", ") + ("the storage nodes of " + WithoutLogin(*remote));
-  return OkStatus();
 }
 
 // All but the URL.
-StatusOr<RemoteStoreOptions> StoreFlags::RemoteOptions(const OpenedStores& opened) const {
-  KV_ASSIGN_OR_RETURN(StoreAccess access, login.Access(*remote));
-  return RemoteStoreOptions{"", LogLine, /*may_be_down=*/true, opened.directory, std::move(access)};
+RemoteStoreOptions StoreFlags::RemoteOptions(const OpenedStores& opened) const {
+  return {"", LogLine, /*may_be_down=*/true, opened.directory, access_};
 }
 
 Status StoreFlags::OpenRemote(const BlockCodec& codec, OpenedStores* opened) const {
-  if (remote->starts_with("etcd") || WithoutDnsPrefix(*remote).has_value()) {
-    return OpenCluster(codec, opened);
-  }
   std::vector<SpreadStore::Member> members;
   const std::vector<std::string> urls = SplitUrls(*remote);
-  KV_ASSIGN_OR_RETURN(RemoteStoreOptions options, RemoteOptions(*opened));
+  RemoteStoreOptions options = RemoteOptions(*opened);
   // All at once, because each that is down may take seconds.
   std::vector<std::future<StatusOr<std::unique_ptr<BlockStore>>>> opening;
   for (const std::string& url : urls) {
@@ -302,18 +339,11 @@ Status StoreFlags::OpenRemote(const BlockCodec& codec, OpenedStores* opened) con
   for (size_t i = 0; i < urls.size(); ++i) {
     KV_ASSIGN_OR_RETURN(std::unique_ptr<BlockStore> store, opening[i].get());
     const std::string name = WithoutLogin(urls[i]);
-    for (const SpreadStore::Member& other : members) {
-      if (other.address == name) return InvalidArgument("--kv-remote names {} twice", name);
-    }
     opened->places += (opened->places.empty() ? "" : ", ") + name;
     members.push_back({name, std::move(store)});
   }
   StoreMap map;
   map.copies = copies.value_or(map.copies);
-  if (map.copies > members.size()) {
-    return InvalidArgument("--copies {} needs as many servers, and --kv-remote names {}",
-                           map.copies, members.size());
-  }
   if (members.size() == 1) {
     opened->stores.push_back(std::move(members[0].store));
     return OkStatus();
@@ -328,22 +358,10 @@ Status StoreFlags::OpenRemote(const BlockCodec& codec, OpenedStores* opened) con
   return OkStatus();
 }
 
-StatusOr<OpenedStores> StoreFlags::Open(const KvCache& kv, gpu::Device* gpu,
-                                        bool evict_by_uses) const {
+StatusOr<OpenedStores> StoreFlags::Open(const KvCache& kv, gpu::Device* gpu, bool evict_by_uses) {
   OpenedStores opened;
-  KV_ASSIGN_OR_RETURN(const std::optional<BlockCodec::Key> key, ReadStoreKey(key_file));
-  const auto given = [](const std::string& text) { return text != "auto" && text != "off"; };
-  const char* const wanted = remote.has_value()   ? "--kv-remote"
-                             : given(disk)        ? "--kv-disk"
-                             : given(host_memory) ? "--kv-host-memory"
-                                                  : nullptr;
-  if (!FindsBlocksOfOthers(kv.strategy())) {
-    if (wanted == nullptr) return opened;
-    return InvalidArgument(
-        "{} needs --kv-strategy shared or paged: with {} no request reuses the KV of another",
-        wanted, KvStrategyName(kv.strategy()));
-  }
-  const BlockCodec codec(kv.layout(), key);
+  if (!FindsBlocksOfOthers(kv.strategy())) return opened;
+  const BlockCodec codec(kv.layout(), key_);
   const AllocateMemory allocate = AllocatorFor(gpu);
   const size_t pieces = kBufferTokens / kv.layout().block_tokens * kv.layout().group_count();
   const size_t buffer_bytes =
@@ -354,8 +372,11 @@ StatusOr<OpenedStores> StoreFlags::Open(const KvCache& kv, gpu::Device* gpu,
     KV_RETURN_IF_ERROR(OpenHostMemory(kv.layout(), allocate, evict_by_uses, &opened));
   }
   if (disk != "off") KV_RETURN_IF_ERROR(OpenDisk(codec, evict_by_uses, &opened));
-  // Without stores on other machines, this still refuses a wrong --rdma.
-  KV_RETURN_IF_ERROR(remote.has_value() ? OpenRemote(codec, &opened) : login.Access("").status());
+  if (map_source_ != nullptr) {
+    OpenCluster(codec, &opened);
+  } else if (remote.has_value()) {
+    KV_RETURN_IF_ERROR(OpenRemote(codec, &opened));
+  }
   return opened;
 }
 

@@ -54,21 +54,29 @@ struct StoreFlags {
   std::optional<std::string> key_file;
 
   void Register(Options& options);
-  // Refuses options that make no sense on the device (--device), before the model is loaded.
-  Status Check(const std::string& device) const;
+  // Does all that needs no model, so that mistakes show before it loads: reads keys and passwords,
+  // checks directory and addresses, and asks etcd or DNS. `device` is the value of --device.
+  Status Prepare(const std::string& device, KvStrategy strategy);
   // Opens the stores for the KV of this cache. `gpu` is null if the CPU computes, and otherwise must
   // outlive them. With `evict_by_uses`, memory and disk evict the least used blocks first. Fails if a
   // directory, an address or a login is wrong, but not if a store on another machine is down.
-  StatusOr<OpenedStores> Open(const KvCache& kv, gpu::Device* gpu, bool evict_by_uses) const;
+  // REQUIRES: Prepare has succeeded. Called once.
+  StatusOr<OpenedStores> Open(const KvCache& kv, gpu::Device* gpu, bool evict_by_uses);
 
  private:
+  Status CheckHostMemory(const std::string& device) const;
+  Status CheckUrls() const;
   Status OpenHostMemory(const KvLayout& layout, const AllocateMemory& allocate, bool evict_by_uses,
                         OpenedStores* opened) const;
   Status OpenDisk(const BlockCodec& codec, bool evict_by_uses, OpenedStores* opened) const;
-  StatusOr<RemoteStoreOptions> RemoteOptions(const OpenedStores& opened) const;
+  RemoteStoreOptions RemoteOptions(const OpenedStores& opened) const;
   Status OpenRemote(const BlockCodec& codec, OpenedStores* opened) const;
   StatusOr<std::unique_ptr<MapSource>> OpenMapSource() const;
-  Status OpenCluster(const BlockCodec& codec, OpenedStores* opened) const;
+  void OpenCluster(const BlockCodec& codec, OpenedStores* opened);
+
+  std::optional<BlockCodec::Key> key_;
+  StoreAccess access_;
+  std::unique_ptr<MapSource> map_source_;  // From Prepare to Open, if etcd or DNS names the stores.
 };
 
 }  // namespace kvasir

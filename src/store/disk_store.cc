@@ -150,7 +150,7 @@ int WriteAll(int file, std::span<const std::byte> from) {
 
 }  // namespace
 
-StatusOr<std::unique_ptr<DiskStore>> DiskStore::Open(Options options, BlockCodec codec) {
+Status DiskStore::MakeDirectory(const Options& options) {
   std::error_code error;
   const bool created = std::filesystem::create_directories(options.directory, error);
   if (!error && ::access(options.directory.c_str(), R_OK | X_OK) != 0) {
@@ -158,11 +158,6 @@ StatusOr<std::unique_ptr<DiskStore>> DiskStore::Open(Options options, BlockCodec
   }
   if (error) {
     return InvalidArgument("{}: {}; choose another directory", options.directory, error.message());
-  }
-  if (options.max_bytes != 0 && options.max_bytes < codec.largest_sealed_bytes()) {
-    return InvalidArgument("{}: {} are less than one block of KV, which has {}; give more",
-                           options.directory, ShownBytes(options.max_bytes),
-                           ShownBytes(codec.largest_sealed_bytes()));
   }
   struct statvfs disk {};
   if (::statvfs(options.directory.c_str(), &disk) == 0 &&
@@ -172,6 +167,16 @@ StatusOr<std::unique_ptr<DiskStore>> DiskStore::Open(Options options, BlockCodec
                            ShownBytes(uint64_t{disk.f_blocks} * disk.f_frsize));
   }
   if (created) ::chmod(options.directory.c_str(), 0700);
+  return OkStatus();
+}
+
+StatusOr<std::unique_ptr<DiskStore>> DiskStore::Open(Options options, BlockCodec codec) {
+  KV_RETURN_IF_ERROR(MakeDirectory(options));
+  if (options.max_bytes != 0 && options.max_bytes < codec.largest_sealed_bytes()) {
+    return InvalidArgument("{}: {} are less than one block of KV, which has {}; give more",
+                           options.directory, ShownBytes(options.max_bytes),
+                           ShownBytes(codec.largest_sealed_bytes()));
+  }
   return std::unique_ptr<DiskStore>(new DiskStore(std::move(options), std::move(codec)));
 }
 

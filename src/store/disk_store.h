@@ -55,6 +55,8 @@ class DiskStore final : public BlockStore {
 
   // Creates the directory. An error says why it cannot be used.
   static StatusOr<std::unique_ptr<DiskStore>> Open(Options options, BlockCodec codec);
+  // The part of Open that needs no codec.
+  static Status MakeDirectory(const Options& options);
   // Writes what was offered before.
   ~DiskStore() override;
 

@@ -24,7 +24,8 @@ class HelpTest(ProgramTest):
         for command in COMMANDS:
             with self.subTest(command=command):
                 text = self.works(*command, "--help").stdout.decode()
-                self.assertIn("Usage: kvasir " + " ".join(command) + " [OPTIONS] MODEL\n", text)
+                self.assertIn("Usage: kvasir " + " ".join(command) + " [OPTIONS] MODEL"
+                              + (" [TEXT]\n" if command == ["run"] else "\n"), text)
                 self.assertIn("--help", text)
                 self.assertEqual(text, self.works(*command, "-h").stdout.decode())
                 self.assertIn(command[0], listing)

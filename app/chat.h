@@ -1,0 +1,30 @@
+// The conversation of `kvasir chat`, which `kvasir run` starts too if it has no prompt.
+#ifndef KVASIR_APP_CHAT_H_
+#define KVASIR_APP_CHAT_H_
+
+#include <cstdint>
+#include <optional>
+#include <string>
+
+#include "base/status.h"
+#include "cli/model_flags.h"
+#include "cli/sampling_flags.h"
+#include "cli/speculation_flag.h"
+
+namespace kvasir {
+
+struct ChatFlags {
+  ModelFlags model;
+  SpeculationFlag speculate;
+  SamplingFlags sampling;
+  std::string system;
+  std::string template_path;
+  std::optional<uint32_t> max_tokens;
+};
+
+// Returns when the user leaves, as Command::Run does.
+StatusOr<int> RunChat(ChatFlags flags);
+
+}  // namespace kvasir
+
+#endif  // KVASIR_APP_CHAT_H_

@@ -1,0 +1,300 @@
+#include "cli/foreign_options.h"
+
+#include <algorithm>
+#include <charconv>
+#include <cstdint>
+#include <optional>
+#include <string_view>
+#include <utility>
+
+namespace kvasir {
+namespace {
+
+// Kvasir's spelling of a value. nullopt: the value asks for the default.
+using OwnValue = std::optional<std::string>;
+
+OwnValue SameValue(const std::string& value) { return value; }
+
+// Both programs write "choose for me" as 0, -1 or auto. In vLLM, 8k is 8000 and 8K is 8192.
+OwnValue CountValue(const std::string& value) {
+  if (value == "0" || value == "-1" || value == "auto") return std::nullopt;
+  uint32_t number = 0;
+  const char* const end = value.data() + value.size();
+  const auto [stop, error] = std::from_chars(value.data(), end, number);
+  if (error != std::errc() || end - stop != 1 || (*stop != 'k' && *stop != 'K')) return value;
+  return std::to_string(uint64_t{number} * (*stop == 'k' ? 1000 : 1024));
+}
+
+OwnValue SeedValue(const std::string& value) { return value == "-1" ? OwnValue() : value; }
+
+// The type with as many bits. The check of --kv-type refuses what has none.
+OwnValue KvTypeValue(const std::string& value) {
+  if (value == "auto" || value == "bf16" || value == "bfloat16" || value == "float16") return "f16";
+  if (value == "q8_0" || value.starts_with("fp8")) return "int8";
+  if (value == "q4_0" || value == "q4_1" || value == "iq4_nl") return "int4";
+  return value;
+}
+
+// kSwitch: the next word belongs to the option only if it is on, off or auto.
+enum class Takes : uint8_t { kNothing, kValue, kSwitch };
+enum class Outcome : uint8_t { kSame, kNeedless, kLacking };
+
+struct ForeignOption {
+  std::string_view names;  // With a blank between them.
+  Outcome outcome;
+  Takes takes;
+  const char* text;  // For kSame, Kvasir's option; otherwise the reason or the advice.
+  OwnValue (*value)(const std::string&) = SameValue;
+  const char* harmless = nullptr;  // For kLacking: a value that asks for nothing.
+};
+
+constexpr ForeignOption Same(std::string_view names, const char* own,
+                             OwnValue (*value)(const std::string&) = SameValue) {
+  return {names, Outcome::kSame, Takes::kValue, own, value};
+}
+constexpr ForeignOption SameFlag(std::string_view names, const char* own) {
+  return {names, Outcome::kSame, Takes::kNothing, own};
+}
+constexpr ForeignOption Needless(std::string_view names, const char* why) {
+  return {names, Outcome::kNeedless, Takes::kValue, why};
+}
+constexpr ForeignOption NeedlessFlag(std::string_view names, const char* why) {
+  return {names, Outcome::kNeedless, Takes::kSwitch, why};
+}
+constexpr ForeignOption Lacking(std::string_view names, const char* advice,
+                                const char* harmless = nullptr) {
+  return {names,  Outcome::kLacking, harmless != nullptr ? Takes::kValue : Takes::kNothing,
+          advice, SameValue,         harmless};
+}
+
+// The first row that fits counts. A row of kSame fits only commands that have its option. What
+// follows that option after a blank is a part of its value, which JoinedValue puts together.
+constexpr ForeignOption kForeignOptions[] = {
+    Same("-m -mu --model-url", "--model"),
+    Same("-hf -hfr --hf-repo", "--model repo"),
+    Same("-hff --hf-file", "--model file"),
+    Same("--revision", "--model revision"),
+    Same("-hf -hfr --hf-repo", "--url"),
+    Same("-md --model-draft -hfd -hfrd --hf-repo-draft", "--draft"),
+    Same("-c --ctx-size --max-model-len", "--ctx", CountValue),
+    Same("-t", "--threads", CountValue),
+    Same("-np --parallel --max-num-seqs", "--max-batch", CountValue),
+    Same("-ub --ubatch-size --max-num-batched-tokens", "--max-batch-tokens", CountValue),
+    Same("--long-prefill-token-threshold", "--prefill-chunk", CountValue),
+    Same("-a --alias", "--served-model-name"),
+    Same("--kv-cache-dtype", "--kv-type", KvTypeValue),
+    Same("-ctk --cache-type-k", "--kv-type k", KvTypeValue),
+    Same("-ctv --cache-type-v", "--kv-type v", KvTypeValue),
+    Same("--kv-cache-memory-bytes --kv-cache-memory", "--kv-memory"),
+    Same("--chat-template-file", "--chat-template"),
+    Same("-sys --system-prompt", "--system"),
+    Same("--predict --n-predict", "--max-tokens", CountValue),
+    Same("-s", "--seed", SeedValue),
+    Same("--repetition-penalty", "--repeat-penalty"),
+    SameFlag("--no-webui", "--no-page"),
+    SameFlag("--no-enable-prefix-caching --no-cache-prompt", "--kv-strategy=dynamic"),
+
+    NeedlessFlag("--jinja", "the model's Jinja template is always used"),
+    NeedlessFlag("-fa --flash-attn", "attention always works on blocks of KV"),
+    NeedlessFlag("-cb --cont-batching", "requests always join the running batch"),
+    NeedlessFlag("--enable-prefix-caching --cache-prompt", "prefixes are reused by default"),
+    NeedlessFlag("--enable-chunked-prefill", "long prompts are always read in pieces"),
+    NeedlessFlag("-kvu --kv-unified", "all requests share one KV cache"),
+    NeedlessFlag("--swa-full", "models with windows reuse prefixes without it"),
+    NeedlessFlag("--no-context-shift", "the context is never shifted"),
+    NeedlessFlag("--metrics", "a server always has /metrics"),
+    NeedlessFlag("--slots --no-slots --props", "there are no slots; GET /v1/kv shows the cache"),
+    NeedlessFlag("--embedding --embeddings", "a server always has /v1/embeddings"),
+    NeedlessFlag("--webui", "a server has its page by default"),
+    NeedlessFlag("--enable-auto-tool-choice", "the model may always choose a tool"),
+    NeedlessFlag("--enable-prompt-tokens-details", "replies always count the cached tokens"),
+    NeedlessFlag("--trust-remote-code", "code from a repository is never run"),
+    NeedlessFlag("--enforce-eager --no-warmup", "nothing is compiled or captured at the start"),
+    NeedlessFlag("--mlock --mmap --no-mmap", "the weights are always read into memory"),
+    NeedlessFlag("--no-mmproj", "images are never read"),
+    NeedlessFlag(
+        "-v --verbose --disable-log-requests --enable-log-requests --disable-log-stats",
+        "a server logs one line for each request, without the prompt unless it is asked to"),
+    Needless("-ngl --gpu-layers --n-gpu-layers",
+             "--device gpu puts the whole model on an NVIDIA GPU; the default is the CPU"),
+    Needless("--gpu-memory-utilization -cram --cache-ram", "--kv-memory limits the KV cache"),
+    Needless("--swap-space", "with --device gpu, --kv-host-memory keeps KV beside the GPU"),
+    Needless("--slot-save-path", "a server saves KV by itself, where --kv-disk says"),
+    Needless("--cache-reuse -sps --slot-prompt-similarity", "the longest known prefix is reused"),
+    Needless("--block-size -dt --defrag-thold", "Kvasir chooses the layout of the KV cache"),
+    Needless("-b --batch-size", "a server's --max-batch-tokens limits the tokens of a step"),
+    Needless("-tb --threads-batch --threads-http", "--threads counts for prompts and answers"),
+    Needless("--numa", "start Kvasir under numactl to choose its nodes"),
+    Needless("-to --timeout", "a server's --request-timeout limits the time of a request"),
+    Needless("--dtype", "the model file has the type of the weights; MODEL:TYPE chooses another"),
+    Needless("--download-dir", "repositories are kept in HF_HOME, other files in --models-dir"),
+    Needless("--tool-call-parser --reasoning-parser --reasoning-format",
+             "the chat template shows how the model writes calls and thoughts"),
+    Needless("--draft-max --draft-min --draft-p-min --num-speculative-tokens",
+             "--speculate auto chooses how many tokens to guess"),
+    Needless("-s --seed", "each request brings its own seed"),
+
+    Lacking("-n --predict --n-predict", "each request sets its own max_tokens", "-1"),
+    Lacking("-tp --tensor-parallel-size -pp --pipeline-parallel-size",
+            "a model runs on one device; `kvasir route` spreads requests over several servers",
+            "1"),
+    Lacking("-dp --data-parallel-size", "start several servers behind `kvasir route`", "1"),
+    Lacking("-sm --split-mode -ts --tensor-split -mg --main-gpu -ot --override-tensor -cmoe "
+            "--cpu-moe -ncmoe --n-cpu-moe --cpu-offload-gb",
+            "the whole model runs on what --device names; CUDA_VISIBLE_DEVICES chooses a GPU"),
+    Lacking("-q --quantization", "name the type after the model, as in OWNER/REPO:Q4_K_M"),
+    Lacking("-hft --hf-token", "set HF_TOKEN"),
+    Lacking("--offline", "set HF_HUB_OFFLINE=1"),
+    Lacking("--tokenizer", "the tokenizer comes from the model's own file or folder"),
+    Lacking("--lora --lora-scaled --enable-lora --lora-modules",
+            "merge the adapter into the model first"),
+    Lacking("-mm --mmproj --mmproj-url --limit-mm-per-prompt", "Kvasir reads only text"),
+    Lacking("--rerank --reranking --pooling --task --runner",
+            "Kvasir generates text, and pools embeddings as the model file says"),
+    Lacking("--rope-scaling --rope-scale --rope-freq-base --rope-freq-scale --yarn-orig-ctx "
+            "--override-kv --hf-overrides",
+            "the model's own settings count; change config.json in a copy of its folder"),
+    Lacking("--context-shift --keep", "a full context ends the answer; --ctx sets its size"),
+    Lacking("--no-jinja", "--chat-template takes another Jinja template"),
+    Lacking("--chat-template-kwargs --default-chat-template-kwargs --reasoning-budget",
+            "each request sets its own chat_template_kwargs"),
+    Lacking("--grammar --grammar-file -j --json-schema",
+            "each request to a server sets its own grammar or response_format"),
+    Lacking("--generation-config --override-generation-config",
+            "--temp, --top-k, --top-p and --min-p replace what the model recommends", "auto"),
+    Lacking("--mirostat --typical --dry-multiplier --xtc-probability --samplers --repeat-last-n",
+            "Kvasir samples with --temp, --top-k, --top-p, --min-p and the three penalties"),
+    Lacking("--speculative-config --speculative-model",
+            "--speculate chooses how tokens are guessed"),
+    Lacking("--kv-transfer-config", "servers share KV through --kv-remote"),
+    Lacking("--allowed-origins", "give --cors-origin, with commas between the origins"),
+    Lacking("--ssl-key-file --ssl-cert-file --ssl-keyfile --ssl-certfile --api-prefix --root-path",
+            "put a reverse proxy in front of the server"),
+    Lacking("--log-file", "the log goes to standard error; redirect it with 2>FILE"),
+};
+
+std::string OwnName(const ForeignOption& option) {
+  const std::string_view text = option.text;
+  return std::string(text.substr(0, text.find_first_of(" =")));
+}
+
+// nullptr: the name is not meant as a foreign option.
+StatusOr<const ForeignOption*> FindForeign(const std::string& name, const OwnOptions& own) {
+  const bool has_model = own.contains("--model");
+  bool known = false;
+  for (const ForeignOption& option : kForeignOptions) {
+    if (fmt::format(" {} ", option.names).find(" " + name + " ") == std::string::npos) continue;
+    known = true;
+    if (option.outcome == Outcome::kSame ? own.contains(OwnName(option)) : has_model)
+      return &option;
+  }
+  // The parser would read -np as -n p.
+  if (!known || (!has_model && name.starts_with("--"))) return nullptr;
+  return InvalidArgument("{} has no counterpart in this command; leave it out", name);
+}
+
+// The value of an option that the other programs give in several parts, by the names of the parts.
+StatusOr<std::string> JoinedValue(const std::string& option,
+                                  std::map<std::string, std::string> parts) {
+  if (option == "--kv-type") {
+    parts.insert({{"k", "f16"}, {"v", "f16"}});
+    return fmt::format("k={},v={}", parts["k"], parts["v"]);
+  }
+  std::string name = parts["repo"];
+  if (name.empty()) {
+    return InvalidArgument(
+        "name a revision or a file in the model, as in OWNER/REPO@REVISION or hf:OWNER/REPO/FILE");
+  }
+  const size_t type_at = std::min(name.rfind(':'), name.size());
+  if (parts.contains("file")) name.resize(type_at);
+  if (parts.contains("revision")) name.insert(type_at, "@" + parts["revision"]);
+  return parts.contains("file") ? fmt::format("hf:{}/{}", name, parts["file"]) : name;
+}
+
+class OptionTranslator {
+ public:
+  OptionTranslator(std::span<const std::string> args, const OwnOptions& own)
+      : rest_(args), own_(own) {}
+
+  StatusOr<TranslatedOptions> Run() {
+    while (!rest_.empty() && rest_.front() != "--") KV_RETURN_IF_ERROR(TranslateNext());
+    result_.args.insert(result_.args.end(), rest_.begin(), rest_.end());
+    for (const auto& [option, parts] : parts_) {
+      KV_ASSIGN_OR_RETURN(const std::string value, JoinedValue(option, parts));
+      // In front, so that a word that is no option is not taken for MODEL.
+      result_.args.insert(result_.args.begin(), {option, value});
+    }
+    return std::move(result_);
+  }
+
+ private:
+  std::string Take() {
+    std::string word = rest_.front();
+    rest_ = rest_.subspan(1);
+    return word;
+  }
+
+  Status TranslateNext() {
+    const std::string arg = Take();
+    const size_t equals = std::min(arg.find('='), arg.size());
+    std::string name = arg.substr(0, equals);
+    // Both programs take _ for - in long names.
+    if (name.starts_with("--")) std::replace(name.begin(), name.end(), '_', '-');
+    if (const auto own = own_.find(name); own != own_.end()) {
+      result_.args.push_back(name + arg.substr(equals));
+      if (own->second && equals == arg.size() && !rest_.empty()) result_.args.push_back(Take());
+      return OkStatus();
+    }
+    KV_ASSIGN_OR_RETURN(const ForeignOption* const option, FindForeign(name, own_));
+    if (option == nullptr) {
+      result_.args.push_back(arg);
+      return OkStatus();
+    }
+    const std::string_view next = rest_.empty() ? std::string_view() : rest_.front();
+    std::string value;
+    if (equals < arg.size()) {
+      value = arg.substr(equals + 1);
+    } else if (option->takes == Takes::kValue) {
+      if (rest_.empty()) return InvalidArgument("{} needs a value", name);
+      value = Take();
+    } else if (option->takes == Takes::kSwitch &&
+               (next == "on" || next == "off" || next == "auto")) {
+      value = Take();
+    }
+    return Apply(*option, name, value);
+  }
+
+  Status Apply(const ForeignOption& option, const std::string& name, const std::string& value) {
+    if (option.outcome == Outcome::kLacking &&
+        (option.harmless == nullptr || value != option.harmless)) {
+      return InvalidArgument("{} is not supported: {}", name, option.text);
+    }
+    const std::string text = option.text;
+    if (option.outcome != Outcome::kSame) {
+      result_.notes.push_back(fmt::format("{} has no effect: {}", name, text));
+    } else if (option.takes == Takes::kNothing) {
+      result_.args.push_back(text);
+    } else if (const OwnValue own_value = option.value(value)) {
+      if (const size_t blank = text.find(' '); blank != std::string::npos) {
+        parts_[OwnName(option)][text.substr(blank + 1)] = *own_value;
+      } else {
+        result_.args.insert(result_.args.end(), {text, *own_value});
+      }
+    }
+    return OkStatus();
+  }
+
+  std::span<const std::string> rest_;
+  const OwnOptions& own_;
+  TranslatedOptions result_;
+  std::map<std::string, std::map<std::string, std::string>> parts_;  // By option, then by part.
+};
+
+}  // namespace
+
+StatusOr<TranslatedOptions> TranslateForeignOptions(std::span<const std::string> args,
+                                                    const OwnOptions& own) {
+  return OptionTranslator(args, own).Run();
+}
+
+}  // namespace kvasir
