@@ -1,5 +1,18 @@
 cmake_minimum_required(VERSION 3.25)
 
+# pip cannot install the system's packages, so all that are missing are named before anything fails.
+if(SKBUILD AND EXISTS /var/lib/dpkg/status AND NOT DEFINED ENV{KVASIR_NO_PACKAGES})
+  execute_process(COMMAND ${CMAKE_SOURCE_DIR}/tools/packages.sh missing build OUTPUT_VARIABLE missing)
+  string(REPLACE "\n" " " missing "${missing}")
+  if(missing)
+    message(FATAL_ERROR "Building Kvasir needs packages of the system. Install them as root:\n"
+      "  apt-get install --no-install-recommends ${missing}\n"
+      "If you have these libraries from elsewhere, set KVASIR_NO_PACKAGES=1.")
+  endif()
+elseif(SKBUILD)
+  message(STATUS "Kvasir needs what the groups `build` and `library` in tools/debian_packages.txt list")
+endif()
+
 # Clang makes the GPU's kernels, and compiles everything for the linter and the fuzzer.
 find_program(CLANG_PROGRAM NAMES clang++-18 clang++-14 clang++)
 if((KVASIR_TIDY OR KVASIR_FUZZ) AND NOT CMAKE_CXX_COMPILER)
@@ -40,4 +53,4 @@ elseif(KVASIR_TESTS)
   add_subdirectory(bench EXCLUDE_FROM_ALL)  # `./dev test` compiles it.
 endif()
 
-install(FILES README.md LICENSE DESTINATION ${CMAKE_INSTALL_DATADIR}/doc/kvasir)
+include(KvasirInstall)

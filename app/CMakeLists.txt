@@ -14,5 +14,4 @@ if(app_sources)
   set_source_files_properties(bench/machine_limits.cc bench/quiet_rounds.cc PROPERTIES COMPILE_OPTIONS -O2
     SKIP_PRECOMPILE_HEADERS ON)  # g++ 12 crashes at -O2 on headers that were precompiled at -Og.
   kvasir_compile_folders(kvasir)
-  install(TARGETS kvasir RUNTIME DESTINATION bin)
 endif()

@@ -63,6 +63,11 @@ add_scripts(clients clients clients/*_test.py)
 kvasir_entry(rdma/soft_roce COMMAND ${PYTHON} -m unittest discover -v -s tests/rdma -p soft_roce_test.py
   PROPERTIES FIXTURES_REQUIRED build/release/kvasir LABELS extra)
 
+kvasir_entry(build/packages COMMAND ./dev package PROPERTIES FIXTURES_SETUP build/packages
+  FIXTURES_REQUIRED build/release/kvasir RESOURCE_LOCK release_build TIMEOUT 3600 LABELS extra)
+kvasir_entry(install/packages COMMAND ${PYTHON} tests/install/install_test.py -v
+  PROPERTIES FIXTURES_REQUIRED build/packages TIMEOUT 3600 LABELS extra)
+
 kvasir_entry(kubernetes/manifests
   COMMAND tools/with_programs.sh kubernetes-server kubernetes-client valkey-server etcd --
     tools/python_with.sh tests/e2e/requirements.txt tests/kubernetes/manifests_test.py -v

@@ -1,7 +1,17 @@
 #!/usr/bin/env bash
 # packages.sh missing|installed GROUP...: prints the packages of these groups of tools/debian_packages.txt that are
-# missing, as "a|b" if there is a choice, or those that are installed. Needs dpkg.
+# missing, or those that are installed. Needs dpkg.
 set -euo pipefail
+
+# offered "a|b": prints the first package that apt offers, or else the last one.
+offered() {
+  local package
+  for package in ${1//|/ }; do
+    [[ $1 == *"$package" ]] && break
+    [[ $(LC_ALL=C apt-cache policy "^${package//./[.]}\$" 2>/dev/null) == *"Candidate: "[0-9]* ]] && break
+  done
+  echo "$package"
+}
 
 groups=" ${*:2} "
 [[ $groups == *" build "* ]] && groups+="library "
@@ -17,6 +27,6 @@ for choice in "${choices[@]}"; do
   for package in ${choice//|/ }; do
     [[ $states == *$'\n'"installed $package"$'\n'* ]] && found=${found:-$package}
   done
-  if [[ $1 == missing && -z $found ]]; then echo "$choice"; fi
+  if [[ $1 == missing && -z $found ]]; then offered "$choice"; fi
   if [[ $1 == installed && -n $found ]]; then echo "$found"; fi
 done

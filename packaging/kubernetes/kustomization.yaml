@@ -6,7 +6,7 @@ resources:
   - servers.yaml
   - nodes.yaml  # Or valkey.yaml.
 images:
-  # No image of Kvasir is published. Name your own, with the program `kvasir` in its PATH.
+  # No image of Kvasir is published. Build the Containerfile, and name your image here.
   - name: your-kvasir-image
     newName: your-kvasir-image
     newTag: your-tag

@@ -12,18 +12,18 @@ endif()
 set_source_files_properties(${simulated} PROPERTIES COMPILE_OPTIONS "${options}")
 kvasir_plain_objects(gpu ${simulated})
 
-# Debian's clang-14 makes the GPU's form of the kernels. It needs no CUDA toolkit.
-find_program(CLANG_PROGRAM clang++-14)
+# Clang makes the GPU's form of the kernels. It needs no CUDA toolkit.
 set(ptx ${CMAKE_CURRENT_BINARY_DIR}/kernels.ptx)
 if(CLANG_PROGRAM AND NOT KVASIR_SANITIZE)
   add_custom_command(OUTPUT ${ptx}
     COMMAND ${CLANG_PROGRAM} -x cuda --cuda-device-only --cuda-gpu-arch=sm_80
       --cuda-path=/nonexistent -nocudainc -nocudalib -Xclang -target-feature -Xclang +ptx74
+      -D__INTEL_LLVM_COMPILER -DSYCL_LANGUAGE_VERSION  # Else glibc 2.41 declares __float128, which GPUs lack.
       -std=c++20 -O3 -ffp-contract=off -fno-math-errno -I${CMAKE_SOURCE_DIR}/src
       -MD -MF ${ptx}.d -MT ${ptx} -S ${CMAKE_CURRENT_SOURCE_DIR}/kernels.cu -o ${ptx}
     DEPENDS kernels.cu DEPFILE ${ptx}.d VERBATIM)
 else()
-  message(STATUS "No GPU kernels in this build: it has sanitizers, or clang++-14 is missing")
+  message(STATUS "No GPU kernels in this build: it has sanitizers, or clang is missing")
   file(WRITE ${ptx} "")
 endif()
 set(ptx_output ${CMAKE_CURRENT_BINARY_DIR}/ptx.inc)

@@ -185,11 +185,11 @@ def gguf_header(version=3, tensors=0, entries=()):
 class Terminal:
     """The program on a pseudo terminal: type, and wait for what should appear."""
 
-    def __init__(self, *args, env=None):
+    def __init__(self, *args, env=None, program=BINARY):
         self.pid, self.descriptor = pty.fork()
         if self.pid == 0:
             try:
-                os.execve(BINARY, [BINARY, *args], env or clean_environment(TERM="xterm"))
+                os.execve(program, [program, *args], env or clean_environment(TERM="xterm"))
             finally:
                 os._exit(127)  # Not there: this child must not go on as a second test run.
         self.output = ""

@@ -1,0 +1,95 @@
+"""What the tests of packages share: a folder that serves as the root of a system, and a server inside it."""
+
+import os
+import re
+import shutil
+import subprocess
+import sys
+import tempfile
+import unittest
+
+from cli_harness import ROOT, wait_until
+from server_harness import Server
+
+sys.path.insert(0, os.path.join(ROOT, "tools"))
+import scripted_model  # noqa: E402
+
+ANSWER = "Good morning to you."
+SERVE = ["serve", "--port", "0", "--threads", "1", "--ctx", "4096"]
+ENVIRONMENT = {"PATH": "/usr/local/bin:/usr/bin:/usr/sbin:/bin:/sbin"}
+
+
+def output_of(*command, **options):
+    done = subprocess.run([*map(str, command)], capture_output=True, text=True, stdin=subprocess.DEVNULL, check=False,
+                          **options)
+    if done.returncode:
+        raise AssertionError(f"{command} ended with {done.returncode}:\n{done.stdout[-3000:]}{done.stderr[-3000:]}")
+    return done.stdout
+
+
+def inside(root, *chroot_options):
+    """The words that run a command in this root. Its mounts end with the command."""
+    for folder in ("proc", "dev"):
+        os.makedirs(os.path.join(root, folder), exist_ok=True)
+    script = 'mount --rbind /proc "$0/proc" && mount --rbind /dev "$0/dev" && exec chroot "$@"'
+    return ["unshare", "--mount", *(["--map-root-user"] if os.getuid() else []), "sh", "-c", script, root,
+            *chroot_options, root]
+
+
+class InstalledServer(Server):
+    def __init__(self, command, environment):
+        self.log = tempfile.TemporaryFile()
+        self.out = tempfile.TemporaryFile()
+        self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=self.out, stderr=self.log, cwd="/",
+                                        env=environment)
+        try:
+            self.port = int(self.wait_for_output(r"ready on http://[\d.]+:(\d+)").group(1))
+        except AssertionError:
+            self.kill()
+            raise
+
+
+class PackageTest(unittest.TestCase):
+    def new_folder(self):
+        folder = tempfile.mkdtemp()
+        self.addCleanup(shutil.rmtree, folder)
+        os.chmod(folder, 0o755)
+        return folder
+
+    def write_model(self, path):
+        scripted_model.write(path, {"": ANSWER})
+
+    def serves_and_remembers(self, command, **variables):
+        """The command starts a server of write_model's model, which still has a prompt's KV after a restart."""
+        def ask():
+            with InstalledServer(command, {**ENVIRONMENT, **variables}) as server:
+                try:
+                    reply = server.chat("Please remember this. " * 100)
+                finally:
+                    server.terminate()
+                    self.assertEqual(server.process.wait(60), 0, server.log_text())
+            self.assertEqual(reply["choices"][0]["message"]["content"], ANSWER)
+            return reply["usage"]["prompt_tokens_details"]["cached_tokens"]
+
+        self.assertEqual(ask(), 0)
+        # On a busy machine, a server may rightly prefer computing to waiting for the disk.
+        wait_until(lambda: ask() > 1000, "a restart that finds the KV on the disk")
+
+    def has_documents(self, prefix):
+        """The documents are there and their links lead somewhere, and so do those of the list of licences."""
+        top = os.path.join(prefix, "share", "doc", "kvasir")
+        for page in ("README.md", *(f"docs/{name}" for name in os.listdir(f"{ROOT}/docs") if name.endswith(".md"))):
+            with open(f"{top}/{page}", encoding="utf-8") as file:
+                for target in re.findall(r"\]\(([\w./-]+)[)#]", file.read()):
+                    self.assertTrue(os.path.exists(os.path.join(top, os.path.dirname(page), target)), (page, target))
+        for name in ("libcli11-dev.txt", "nlohmann-json3-dev.txt", "libcurl4-openssl-dev.txt", "common-licenses/Apache-2.0"):
+            self.assertGreater(os.path.getsize(f"{top}/licenses/{name}"), 500, name)
+
+    def has_licences_of(self, prefix, libraries):
+        """Each library has the licence of the package from which this machine has it."""
+        self.assertGreater(len(libraries), 20)
+        owners = output_of("dpkg-query", "-S", *(f"*/{name}" for name in libraries))
+        for package in set(re.findall(r"^([^:]+):\S+ /(?:usr/)?lib/[^/]+/[^/]+$", owners, re.M)):
+            with open(f"/usr/share/doc/{package}/copyright", "rb") as want, \
+                    open(f"{prefix}/share/doc/kvasir/licenses/{package}.txt", "rb") as got:
+                self.assertEqual(got.read(), want.read(), package)

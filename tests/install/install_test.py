@@ -1,0 +1,167 @@
+"""Installs what `./dev package` made into bare systems from debootstrap, and this commit with pip.
+
+Needs root and a mirror of Debian. `./dev test install` makes the packages first.
+"""
+
+import glob
+import os
+import re
+import shutil
+import subprocess
+import sys
+import tempfile
+import unittest
+
+sys.path.insert(0, os.path.join(os.path.dirname(os.path.dirname(os.path.abspath(__file__))), "e2e"))
+from cli_harness import ROOT, Terminal  # noqa: E402
+from kv_node_test import free_port  # noqa: E402
+from package_harness import ENVIRONMENT, SERVE, InstalledServer, PackageTest, inside, output_of  # noqa: E402
+
+USER = "--userspec=61234:61234"  # Like a dynamic user of systemd, it has no entry in /etc/passwd.
+
+
+def package(pattern):
+    path, = glob.glob(f"{ROOT}/build/packages/{pattern}")
+    return path
+
+
+def bare_system():
+    """The smallest Debian 12, which is made once."""
+    folder = os.path.expanduser("~/.cache/kvasir/bookworm")
+    if not os.path.exists(folder):
+        shutil.rmtree(folder + ".part", ignore_errors=True)
+        output_of("debootstrap", "--variant=minbase", "bookworm", folder + ".part")
+        os.rename(folder + ".part", folder)
+    return folder
+
+
+class BareSystemTest(PackageTest):
+    def setUp(self):
+        self.root = self.new_folder()
+        output_of("cp", "-a", f"{bare_system()}/.", self.root)
+        self.write_model(f"{self.root}/model.gguf")
+
+    def run_inside(self, *command):
+        return output_of(*inside(self.root), *command, env={**os.environ, **ENVIRONMENT, "TMPDIR": "/tmp"})
+
+    def copy_in(self, pattern):
+        return shutil.copy(package(pattern), self.root).removeprefix(self.root)
+
+    def serves(self, program):
+        self.serves_and_remembers([*inside(self.root, USER), program, *SERVE, "/model.gguf"], HOME="/tmp")
+
+    def test_the_tarball(self):
+        self.run_inside("tar", "-xf", self.copy_in("*.tar.gz"), "-C", "/usr/local", "--strip-components=1")
+        self.serves("kvasir")
+
+    def test_the_deb(self):
+        self.run_inside("dpkg", "-i", self.copy_in("*.deb"))
+        self.serves("kvasir")
+        self.has_documents(f"{self.root}/usr")
+        self.has_licences_of(f"{self.root}/usr", os.listdir(f"{self.root}/usr/lib/kvasir"))
+        page = subprocess.run(["man", "--warnings", "-M", f"{self.root}/usr/share/man", "kvasir"], capture_output=True,
+                              text=True, check=True)
+        self.assertEqual(page.stderr, "")
+        self.assertRegex(page.stdout, r"--max-batch N\s+Most sequences .*\(default: 32\)")
+        self.run_inside("dpkg", "--purge", "kvasir")
+        self.assertEqual(output_of("find", f"{self.root}/usr", "-name", "*kvasir*"), "")
+
+    def test_the_units(self):
+        """systemd accepts them. Their commands run with their variables and folders, but not under systemd."""
+        self.run_inside("dpkg", "-i", self.copy_in("*.deb"))
+
+        def start_of(unit):
+            path = f"{self.root}/usr/lib/systemd/system/{unit}.service"
+            with open(path, encoding="utf-8") as file:
+                text = file.read()
+            with tempfile.NamedTemporaryFile("w", suffix=".service") as copy:
+                copy.write(text.replace("ExecStart=", f"ExecStart={self.root}/usr/bin/"))
+                copy.flush()
+                said = output_of("sh", "-c", 'systemd-analyze verify --man=no "$0" 2>&1', copy.name)
+                self.assertNotIn(os.path.basename(copy.name), said)
+            for name in re.findall(r"^CacheDirectory=(.*)", text, re.M):
+                self.run_inside("install", "-d", "-o", "61234", f"/var/cache/{name}")
+            words = " ".join(re.findall(r"^Environment=(.*)", text, re.M)).replace("%C", "/var/cache").split()
+            return [*inside(self.root, USER), "env", *words, *re.search(r"^ExecStart=(.*)", text, re.M)[1].split()]
+
+        self.serves_and_remembers(start_of("kvasir"), KVASIR_MODEL="/model.gguf", KVASIR_PORT="0", KVASIR_THREADS="1")
+        self.assertTrue(os.listdir(f"{self.root}/var/cache/kvasir/kv"))
+        for unit, variables in (("kvasir-node", {"KVASIR_LISTEN": f"127.0.0.1:{free_port()}", "KVASIR_MEMORY": "16M"}),
+                                ("kvasir-router", {"KVASIR_PORT": "0", "KVASIR_ENGINE": "http://127.0.0.1:1"})):
+            with subprocess.Popen(start_of(unit), env={**ENVIRONMENT, **variables}, stdout=subprocess.PIPE) as process:
+                line = process.stdout.readline()
+                process.terminate()
+                self.assertIn(b"127.0.0.1:", line)
+                self.assertEqual(process.wait(60), 0)
+        self.assertTrue(os.path.isdir(f"{self.root}/var/cache/kvasir-node/kv"))
+
+    def test_the_wheel(self):
+        self.run_inside("apt-get", "install", "-qy", "--no-install-recommends", "python3-venv")
+        self.run_inside("python3", "-m", "venv", "/venv")
+        self.run_inside("/venv/bin/pip", "install", "--no-index", self.copy_in("*manylinux*.whl"))
+        self.serves("/venv/bin/kvasir")
+        prefix, = glob.glob(f"{self.root}/venv/lib/*/site-packages/kvasir")
+        # auditwheel puts a checksum into the name of each library.
+        self.has_licences_of(prefix, [re.sub(r"-[0-9a-f]{8}\.", ".", name) for name in os.listdir(f"{prefix}.libs")])
+        self.has_documents(prefix)
+
+    def test_the_image(self):
+        """A bare system stands in for the base image. The tarball stands in for the stage that compiles."""
+        work = self.new_folder()
+        buildah = ["buildah", "--root", f"{work}/store", "--runroot", f"{work}/run", "--storage-driver", "vfs"]
+        base = output_of(*buildah, "from", "scratch").strip()
+        output_of(*buildah, "add", base, self.root, "/")
+        output_of(*buildah, "commit", base, "bare")
+        os.makedirs(f"{work}/stage/image/usr/local")
+        output_of("tar", "-xf", package("*.tar.gz"), "-C", f"{work}/stage/image/usr/local", "--strip-components=1")
+        output_of(*buildah, "build", "--isolation", "chroot", "--pull=false", "--build-arg", "BASE=localhost/bare",
+                  "--build-context", f"build={work}/stage", "-t", "kvasir", ROOT)
+        container = output_of(*buildah, "from", "--pull=false", "kvasir").strip()
+        run = [*buildah, "run", "--isolation", "chroot", container]
+        self.assertEqual(output_of(*run, "id", "-u"), "10001\n")
+        with InstalledServer([*run, "kvasir", *SERVE, "--host", "127.0.0.1", "/model.gguf"], ENVIRONMENT) as server:
+            try:
+                self.assertTrue(server.chat("Hello")["choices"][0]["message"]["content"])
+                self.assertIn("KV is kept in /cache/kvasir/kv", server.output())
+            finally:
+                server.terminate()
+                server.process.wait(60)
+
+
+class SourceTest(PackageTest):
+    def setUp(self):
+        self.folder = self.new_folder()
+        output_of(sys.executable, "-m", "venv", self.folder)
+        self.install = [f"{self.folder}/bin/pip", "install", f"git+file://{ROOT}"]
+
+    def test_pip_builds_the_last_commit(self):
+        with open(f"{ROOT}/build/release/CMakeCache.txt", encoding="utf-8") as file:
+            warnings = re.search(r"^KVASIR_WERROR:\w+=(.*)", file.read(), re.M)[1]
+        output_of(*self.install, env={**os.environ, "KVASIR_WERROR": warnings})  # So that ccache has the objects.
+        self.write_model(f"{self.folder}/model.gguf")
+        self.serves_and_remembers([f"{self.folder}/bin/kvasir", *SERVE, f"{self.folder}/model.gguf"], HOME=self.folder)
+
+    def test_pip_names_all_packages_that_are_missing(self):
+        done = subprocess.run(self.install, capture_output=True, text=True, check=False,
+                              env={**os.environ, "DPKG_ADMINDIR": f"{bare_system()}/var/lib/dpkg"})
+        self.assertNotEqual(done.returncode, 0)
+        self.assertRegex(done.stderr, r"apt-get install --no-install-recommends g\+\+ .*libabsl-dev .*libboost1\.8\d-dev ")
+
+
+class ZshTest(PackageTest):
+    def test_it_completes_commands_options_and_values(self):
+        folder = self.new_folder()
+        output_of("tar", "-xf", package("*.tar.gz"), "-C", folder, "--strip-components=1")
+        with open(f"{folder}/.zshrc", "w", encoding="utf-8") as file:
+            file.write(f"fpath+={folder}/share/zsh/site-functions\nautoload compinit\ncompinit -u\nPS1='ready> '\n"
+                       'kvasir() { echo "got $*."; }\n')
+        terminal = Terminal("-d", env={**ENVIRONMENT, "HOME": folder, "TERM": "vt100"}, program=shutil.which("zsh"))
+        self.addCleanup(terminal.close)
+        for keys, words in (("ser\t--kv-di\tof\t", "serve --kv-disk off"), ("ben\tplac\t", "bench placement")):
+            terminal.read_until("ready> ")
+            terminal.type(f"kvasir {keys}\r")
+            self.assertIn(f"got {words}.", terminal.read_until(r"got .*\."))
+
+
+if __name__ == "__main__":
+    unittest.main()
