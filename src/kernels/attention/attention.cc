@@ -16,6 +16,7 @@ const AttentionTable& ActiveAttention() {
 #if defined(__x86_64__)
     case Isa::kAvx512:
       return kAttentionAvx512;
+    case Isa::kAvxVnni:
     case Isa::kAvx2:
       return kAttentionAvx2;
 #elif defined(__aarch64__)

@@ -182,6 +182,16 @@ __attribute__((noinline)) void Tile(const float* const* a, Source b, int begin, 
 template <typename MakeSource>
 inline void Tiles(int vectors, int rows, const float* const* a, MakeSource source, int begin,
                   int end, float* c, int c_stride, bool fresh) {
+  if constexpr (kTileCols == 1 && kTileRows >= 4) {
+    // One or two rows leave registers for more columns, and need their chains.
+    if (rows <= 2 && vectors % 4 == 0) {
+      for (int j = 0; j < vectors; j += 4 / rows) {
+        rows == 1 ? Tile<1, 4>(a, source(j), begin, end, c + j * 16, c_stride, fresh)
+                  : Tile<2, 2>(a, source(j), begin, end, c + j * 16, c_stride, fresh);
+      }
+      return;
+    }
+  }
   for (int j = 0, left = (vectors + kTileCols - 1) / kTileCols; left > 0; --left) {
     const int width = (vectors - j + left - 1) / left;
     WithConstant<kTileCols>(width, [&](auto cols) {

@@ -14,9 +14,11 @@ constexpr uint32_t kPanelsAtOnce = 2;
 // products hide their latency; 12 do not quite.
 constexpr uint32_t kManyRowsTile = 7;
 constexpr uint32_t kMaxExpandedBytes = 768;
-constexpr int kFloatRows = 12;
+constexpr int kFloatRows = 8;
 constexpr uint32_t kDirectRows = kFewRows;
 
+#include "kernels/simd/vec16_avx512.inl"
+// The loops over floats need V.
 #include "kernels/matmul/matmul.inl"
 #include "kernels/matmul/quantize_row.inl"
 
@@ -64,22 +66,13 @@ KV_INLINE __m512 LoadI8(const unsigned char* p) {
       _mm512_cvtepi8_epi32(_mm_loadu_si128(reinterpret_cast<const __m128i*>(p))));
 }
 
-// (a & mask) | b
-KV_INLINE __m512i MaskedOr(__m512i a, __m512i mask, __m512i b) {
-  return _mm512_ternarylogic_epi32(a, mask, b, 0xEA);
-}
-
-// Bits [from, from + count) of every byte to bits [to, to + count), the rest zero: a bit matrix, its
-// row for result bit i in byte 7 - i.
-constexpr long long BitMatrix(int from, int to, int count) {
-  uint64_t matrix = 0;
-  for (int i = 0; i < count; ++i) matrix |= uint64_t{1} << (8 * (7 - to - i) + from + i);
-  return static_cast<long long>(matrix);
-}
+// Bits [from, from + count) of every byte moved to bit `to`, joined with `rest`.
 template <int from, int to, int count>
-KV_INLINE __m512i MoveBits(__m512i v) {
-  constexpr long long kMatrix = BitMatrix(from, to, count);
-  return _mm512_gf2p8affine_epi64_epi8(v, _mm512_set1_epi64(kMatrix), 0);
+KV_INLINE __m512i MoveBits(__m512i v, __m512i rest = _mm512_setzero_si512()) {
+  if constexpr (from < to) v = _mm512_slli_epi32(v, to - from);
+  if constexpr (from > to) v = _mm512_srli_epi32(v, from - to);
+  constexpr unsigned kMask = ((1u << count) - 1) << to;
+  return (v & _mm512_set1_epi8(static_cast<char>(kMask))) | rest;
 }
 
 // Looks up the values of a table format's codes, and adds 128.
@@ -107,27 +100,21 @@ KV_INLINE void UnpackLines(const unsigned char* codes, const unsigned char* plan
     *high = MoveBits<(4 * j + 2) % 8, kTo, 2>(pairs);
     if constexpr (kPlaneBits == 3) {
       const __m512i plane = _mm512_loadu_si512(planes + 128);
-      *low = _mm512_or_si512(*low, MoveBits<2 * j, kTo + 2, 1>(plane));
-      *high = _mm512_or_si512(*high, MoveBits<2 * j + 1, kTo + 2, 1>(plane));
+      *low = MoveBits<2 * j, kTo + 2, 1>(plane, *low);
+      *high = MoveBits<2 * j + 1, kTo + 2, 1>(plane, *high);
     }
   } else {
-    const __m512i nibble = _mm512_set1_epi8(0x0F);
     const __m512i both = _mm512_loadu_si512(codes + 64 * j);
+    *low = MoveBits<0, 0, 4>(both);
     *high = MoveBits<4, 0, 4>(both);
-    if constexpr (kPlaneBits == 1) {
-      const __m512i plane = _mm512_loadu_si512(planes);
-      *low = MaskedOr(both, nibble, MoveBits<2 * j, 4, 1>(plane));
-      *high = _mm512_or_si512(*high, MoveBits<2 * j + 1, 4, 1>(plane));
-    } else if constexpr (kPlaneBits == 2) {
-      const __m512i plane = _mm512_loadu_si512(planes + 64 * (j / 2));
-      *low = MaskedOr(both, nibble, MoveBits<4 * j % 8, 4, 2>(plane));
-      *high = _mm512_or_si512(*high, MoveBits<(4 * j + 2) % 8, 4, 2>(plane));
-    } else {
-      *low = _mm512_and_si512(both, nibble);
-      if constexpr (kTraits<F>.code_values != nullptr) {
-        *low = LookUp<F>(*low);
-        *high = LookUp<F>(*high);
-      }
+    if constexpr (kPlaneBits != 0) {
+      constexpr int kFrom = 2 * j * kPlaneBits;
+      const __m512i plane = _mm512_loadu_si512(planes + 64 * (kFrom / 8));
+      *low = MoveBits<kFrom % 8, 4, kPlaneBits>(plane, *low);
+      *high = MoveBits<kFrom % 8 + kPlaneBits, 4, kPlaneBits>(plane, *high);
+    } else if constexpr (kTraits<F>.code_values != nullptr) {
+      *low = LookUp<F>(*low);
+      *high = LookUp<F>(*high);
     }
   }
 }
@@ -175,14 +162,6 @@ KV_INLINE __m512 BroadcastFloat(const unsigned char* p) {
   __builtin_memcpy(&value, p, 4);
   return _mm512_set1_ps(value);
 }
-
-// The slot of a record with the start value of integer sums, for formats with one scale per block.
-template <WeightFormat F>
-constexpr int kZeroSlot = kTraits<F>.code_values != nullptr ? kSlotZero128
-                          : kTraits<F>.zero_code() == 8     ? kSlotZero8
-                          : kTraits<F>.zero_code() == 16    ? kSlotZero16
-                          : kTraits<F>.zero_code() == 128   ? kSlotZero128
-                                                            : -1;
 
 // acc + the integer sum times the activation's and the weights' scale.
 KV_INLINE __m512 AddScaled(__m512i sum, const unsigned char* record, __m512 scale, __m512 acc) {
@@ -326,7 +305,6 @@ void TileExpanded(const unsigned char* chunk, const unsigned char* activations,
   }
   const unsigned char* next = ahead.bytes;
   const unsigned char* const next_end = next + ahead.bytes_per_tile;
-  const unsigned char* next_activations = ahead.activations;
   // Each block prefetches the output lines of one row. All at once would occupy every line buffer
   // until the last-level cache answers, and the activations would have to wait.
   const float* out = sums.out;
@@ -338,10 +316,14 @@ void TileExpanded(const unsigned char* chunk, const unsigned char* activations,
         _mm_prefetch(next + ahead.panel_stride, _MM_HINT_T1);
       }
     }
+    // A whole tile ahead, the activations would push the chunk out of a cache of 32 KiB.
+    constexpr uint32_t kBlocksAhead = 3;
+    const unsigned char* const soon =
+        b + kBlocksAhead < block_count
+            ? activations + kBlocksAhead * R * kRecordBytes
+            : ahead.activations + (b + kBlocksAhead - block_count) * R * kRecordBytes;
 #pragma GCC unroll 16
-    for (int r = 0; r < R; ++r, next_activations += kRecordBytes) {
-      _mm_prefetch(next_activations, _MM_HINT_T0);
-    }
+    for (int r = 0; r < R; ++r) _mm_prefetch(soon + r * kRecordBytes, _MM_HINT_T0);
     __builtin_prefetch(out, 1);
     __builtin_prefetch(out + 16, 1);
     out += b + 1 < stored_rows ? sums.out_stride : 0;  // The last row again: no branch.
@@ -404,10 +386,17 @@ KV_INLINE void StartSums(const unsigned char* records, int slot, Sums<R, B, C>* 
   }
 }
 
+// The bytes of the blocks that are being multiplied, and how far ahead of them to prefetch.
+struct Stream {
+  const unsigned char* lines;
+  size_t far;
+};
+
 // Adds lines 2j and 2j + 1 of B blocks of a pair, the first of which begins at `codes`.
 template <WeightFormat F, int j, int R, int B, int C>
 KV_INLINE void DotLines(const unsigned char* codes, const unsigned char* planes,
-                        const unsigned char* records, Sums<R, B, C>* sums) {
+                        const unsigned char* records, Stream ahead, Sums<R, B, C>* sums) {
+  constexpr int kLines = (kLayout<F>.pair_bytes * B / 2 + 63) / 64;
   __m512i lines[2][B];
 #pragma GCC unroll 16
   for (int b = 0; b < B; ++b) {
@@ -418,6 +407,11 @@ KV_INLINE void DotLines(const unsigned char* codes, const unsigned char* planes,
   for (int i = 0; i < 2; ++i) {
 #pragma GCC unroll 16
     for (int b = 0; b < B; ++b) {
+      const int step = (2 * j + i) * B + b;
+#pragma GCC unroll 2
+      for (int line = step * kLines / (8 * B); line < (step + 1) * kLines / (8 * B); ++line) {
+        PrefetchWeights(ahead.lines + 64 * line, ahead.far);
+      }
 #pragma GCC unroll 16
       for (int r = 0; r < R; ++r) {
         __m512i& sum = sums->at[r][b][i % C];
@@ -443,7 +437,8 @@ KV_INLINE void AddSums(const Sums<R, B, C>& sums, int b, __m512 scale, const uns
 // order. `records` are the first one's activations.
 template <WeightFormat F, int R, int B>
 KV_INLINE void AddBlocks(const unsigned char* pair, uint32_t half, const unsigned char* header,
-                         const unsigned char* records, __m512* acc) {
+                         const unsigned char* records, size_t far, __m512* acc) {
+  const Stream ahead = {pair + half * kLayout<F>.pair_bytes / 2, far};
   constexpr int kChains = R * B * kTraits<F>.scales < 8 ? 2 : 1;
   constexpr bool kShiftedHalves = kHasHalves<F> && kTraits<F>.minima == 0;
   const unsigned char* codes = pair + half * kLayout<F>.line_bytes;
@@ -453,11 +448,11 @@ KV_INLINE void AddBlocks(const unsigned char* pair, uint32_t half, const unsigne
   Sums<R, B, kChains> second;  // The upper half of each block, if halves have their own scales.
   Sums<R, B, kChains>* const upper = kHasHalves<F> ? &second : &sums;
   StartSums(records, kShiftedHalves ? kSlotZero32Low : kZeroSlot<F>, &sums);
-  DotLines<F, 0>(codes, planes, records, &sums);
-  DotLines<F, 1>(codes, planes, records, &sums);
+  DotLines<F, 0>(codes, planes, records, ahead, &sums);
+  DotLines<F, 1>(codes, planes, records, ahead, &sums);
   if constexpr (kHasHalves<F>) StartSums(records, kShiftedHalves ? kSlotZero32High : -1, &second);
-  DotLines<F, 2>(codes, planes, records, upper);
-  DotLines<F, 3>(codes, planes, records, upper);
+  DotLines<F, 2>(codes, planes, records, ahead, upper);
+  DotLines<F, 3>(codes, planes, records, ahead, upper);
   SuperScale super = {_mm512_setzero_ps(), _mm512_setzero_ps()};
   if constexpr (kIsSuper<F>) super = LoadSuper(header);
 #pragma GCC unroll 16
@@ -487,9 +482,6 @@ KV_INLINE void AddBlocks(const unsigned char* pair, uint32_t half, const unsigne
   }
 }
 
-// How far a panel is read ahead: about what arrives while memory answers.
-constexpr size_t kPrefetchBytes = 3072;
-
 // A DirectFn for R rows.
 template <WeightFormat F, int R>
 void TileDirect(const unsigned char* panel, const unsigned char* records, uint32_t block_count,
@@ -503,21 +495,17 @@ void TileDirect(const unsigned char* panel, const unsigned char* records, uint32
   const unsigned char* header = panel;
   const unsigned char* p = panel;
   for (uint32_t b = 0; b + 2 <= block_count; b += 2) {
+    const size_t far = p + kFarBytes < prefetch_end ? kFarBytes : 0;
     if (kIsSuper<F> && b % (2 * kPairsPerHeader) == 0) {
       header = p;
+      PrefetchWeights(header, far);
       p += kLayout<F>.header_bytes;
     }
-    if (p + kPrefetchBytes < prefetch_end) {
-#pragma GCC unroll 32
-      for (uint32_t i = 0; i < kLayout<F>.pair_bytes; i += 64) {
-        _mm_prefetch(p + kPrefetchBytes + i, _MM_HINT_T0);
-      }
-    }
     if constexpr (kBlocks == 2) {
-      AddBlocks<F, R, 2>(p, 0, header, records, acc);
+      AddBlocks<F, R, 2>(p, 0, header, records, far, acc);
     } else {
       for (uint32_t half = 0; half < 2; ++half) {
-        AddBlocks<F, R, 1>(p, half, header, records + half * kStep, acc);
+        AddBlocks<F, R, 1>(p, half, header, records + half * kStep, far, acc);
       }
     }
     records += 2 * kStep;
@@ -550,34 +538,6 @@ void AddLastBlock(const unsigned char* pair, const unsigned char* records, uint3
   }
 }
 
-// --- Float weights ---
-
-template <WeightFormat F, int R>
-void TileFloat(const unsigned char* panel, const float* x, size_t x_stride, uint32_t cols,
-               float* acc_out) {
-  __m512 acc[R];
-#pragma GCC unroll 16
-  for (int r = 0; r < R; ++r) acc[r] = _mm512_setzero_ps();
-  for (uint32_t k = 0; k < cols; k += 32) {
-    __m512 sum[R];
-#pragma GCC unroll 16
-    for (int r = 0; r < R; ++r) sum[r] = _mm512_setzero_ps();
-    for (uint32_t i = k; i < k + 32; ++i) {
-      const __m512 w = F == kF16    ? LoadHalves(panel + size_t{i} * 32)
-                       : F == kBF16 ? LoadBf16(panel + size_t{i} * 32)
-                                    : _mm512_loadu_ps(panel + size_t{i} * 64);
-#pragma GCC unroll 16
-      for (int r = 0; r < R; ++r) {
-        sum[r] = _mm512_fmadd_ps(w, _mm512_set1_ps(x[r * x_stride + i]), sum[r]);
-      }
-    }
-#pragma GCC unroll 16
-    for (int r = 0; r < R; ++r) acc[r] = _mm512_add_ps(acc[r], sum[r]);
-  }
-#pragma GCC unroll 16
-  for (int r = 0; r < R; ++r) _mm512_storeu_ps(acc_out + 16 * r, acc[r]);
-}
-
 template <WeightFormat F>
 constexpr QuantizedKernels KernelsOf() {
   constexpr int kScales = kTraits<F>.scales;
@@ -608,11 +568,6 @@ KV_INLINE int32_t LargestLane(__m512i v) {
 
 void QuantizeRow(const float* x, uint32_t blocks, size_t step, unsigned char* record) {
   const __m512i magnitude = _mm512_set1_epi32(0x7FFFFFFF);
-  // Byte 0 of each of the 16 lanes of two registers.
-  alignas(64) static constexpr unsigned char kLowBytes[64] = {
-      0,  4,  8,  12, 16, 20, 24, 28, 32, 36,  40,  44,  48,  52,  56,  60,
-      64, 68, 72, 76, 80, 84, 88, 92, 96, 100, 104, 108, 112, 116, 120, 124};
-  const __m512i low_bytes = _mm512_load_si512(kLowBytes);
   const __m256i bias = _mm256_set1_epi8(static_cast<char>(0x80));
   for (uint32_t b = 0; b < blocks; ++b, x += 32, record += step) {
     const __m512 x0 = _mm512_loadu_ps(x);
@@ -623,9 +578,9 @@ void QuantizeRow(const float* x, uint32_t blocks, size_t step, unsigned char* re
     __m256i codes = _mm256_setzero_si256();
     if (s.inverse != 0.0f) {
       const __m512 inverse = _mm512_set1_ps(s.inverse);
-      codes = _mm512_castsi512_si256(
-          _mm512_permutex2var_epi8(_mm512_cvtps_epi32(_mm512_mul_ps(x0, inverse)), low_bytes,
-                                   _mm512_cvtps_epi32(_mm512_mul_ps(x1, inverse))));
+      codes =
+          _mm256_set_m128i(_mm512_cvtepi32_epi8(_mm512_cvtps_epi32(_mm512_mul_ps(x1, inverse))),
+                           _mm512_cvtepi32_epi8(_mm512_cvtps_epi32(_mm512_mul_ps(x0, inverse))));
     }
     _mm256_storeu_si256(reinterpret_cast<__m256i*>(record), codes);
     // Differences from -128 in groups of 8, then of each 16.

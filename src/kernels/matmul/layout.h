@@ -106,6 +106,12 @@ constexpr uint32_t kMaxRowBlock = 518;  // 74 tiles of 7 (RowBlocks in matmul.cc
 // activations take 34 KiB. At least 8, so that every chunk can start at a header.
 constexpr uint32_t kChunkBlocks = 20;
 
+// Weights that are read once are prefetched in two stages, line by line between the multiplications.
+// The first-level cache has too few line buffers to cover the latency of memory, and a burst of
+// prefetches stalls the loads behind it. So the far stage only fills the second-level cache.
+constexpr size_t kFarBytes = 8192;
+constexpr size_t kNearBytes = 1024;
+
 // Tiles of nearly equally many rows, the longer ones first: 9 rows are 5 + 4, not 8 + 1.
 struct TileSplit {
   uint32_t count;
@@ -151,6 +157,7 @@ struct Kernels {
 };
 extern const Kernels kScalarKernels;
 extern const Kernels kAvx2Kernels;
+extern const Kernels kAvxVnniKernels;
 extern const Kernels kAvx512Kernels;
 extern const Kernels kNeonKernels;
 extern const Kernels kI8mmKernels;

@@ -22,6 +22,8 @@ const matmul::Kernels& ActiveKernels() {
 #if defined(__x86_64__)
     case Isa::kAvx512:
       return matmul::kAvx512Kernels;
+    case Isa::kAvxVnni:
+      return matmul::kAvxVnniKernels;
     case Isa::kAvx2:
       return matmul::kAvx2Kernels;
 #elif defined(__aarch64__)
@@ -109,6 +111,10 @@ size_t RowBlockBytes() {
   return bytes;
 }
 
+// Each row block reads and unpacks all weights again. For wide matrices, that costs more than taking
+// the activations from the third-level cache.
+constexpr uint32_t kMinRowBlock = 256;
+
 uint32_t FirstTile(const Activations& x, uint32_t row_block) {
   return SplitOf(x.rows).count * row_block / RowBlocks(x.rows, x.cols);
 }
@@ -124,6 +130,11 @@ PackedMatrix MatrixRows(const PackedMatrix& matrix, uint32_t first_row, uint32_t
   KV_CHECK_LE(first_row + rows, matrix.rows);
   const size_t offset = first_row / kPanelRows * PackedPanelBytes(matrix.format, matrix.cols);
   return {matrix.format, rows, matrix.cols, matrix.bytes + offset};
+}
+
+void PrefetchMatrix(const PackedMatrix& matrix) {
+  const size_t bytes = std::min(PackedBytes(matrix), matmul::kFarBytes);
+  for (size_t at = 0; at < bytes; at += 64) __builtin_prefetch(matrix.bytes + at, 0, 2);
 }
 
 size_t ActivationBytes(uint32_t rows, uint32_t cols) {
@@ -187,8 +198,8 @@ uint32_t RowBlocks(uint32_t rows, uint32_t cols) {
   const uint32_t tile_rows = ActiveKernels().tile_rows;
   const uint32_t tiles = (rows + tile_rows - 1) / tile_rows;
   const size_t fitting = RowBlockBytes() / std::max<size_t>(ActivationBytes(tile_rows, cols), 1);
-  const uint32_t most =
-      static_cast<uint32_t>(std::clamp<size_t>(fitting, 1, matmul::kMaxRowBlock / tile_rows));
+  const uint32_t most = static_cast<uint32_t>(std::clamp<size_t>(
+      fitting, (kMinRowBlock + tile_rows - 1) / tile_rows, matmul::kMaxRowBlock / tile_rows));
   return (tiles + most - 1) / most;
 }
 

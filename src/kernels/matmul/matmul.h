@@ -42,6 +42,9 @@ size_t PackedBytes(const PackedMatrix& matrix);
 // REQUIRES: they lie within the matrix, and first_row is a multiple of kPanelRows.
 PackedMatrix MatrixRows(const PackedMatrix& matrix, uint32_t first_row, uint32_t rows);
 
+// Prefetches the beginning of a small matrix that is multiplied next. A product prefetches the rest.
+void PrefetchMatrix(const PackedMatrix& matrix);
+
 // Repacks panels [panel_begin, panel_end) of a file-form matrix. `file` holds all rows, contiguous;
 // `packed` is the whole packed matrix. Disjoint ranges may run on several threads.
 // REQUIRES: file.size() == rows * FileRowBytes, packed.size() == panel_count * PackedPanelBytes.
@@ -96,8 +99,8 @@ enum class Store : uint8_t {
 void MatMulPanels(const PackedMatrix& w, const Activations& x, uint32_t panel_begin,
                   uint32_t panel_end, Store store, float* out, size_t out_stride);
 
-// The number of blocks that the rows are divided into, so that the activations of a block stay in a
-// core's second-level cache while it computes one panel after the other. Usually 1; 0 without rows.
+// The number of blocks that the rows are divided into, so that the activations of a block stay in the
+// caches while a core computes one panel after the other. Usually 1; 0 without rows.
 uint32_t RowBlocks(uint32_t rows, uint32_t cols);
 
 // The first row of a block, or x.rows for the block after the last. REQUIRES: x.rows > 0.

@@ -2,11 +2,11 @@
 // its anonymous namespace. The arithmetic is the including file's. It defines before this
 //   kPanelsAtOnce       panels that TilesFn takes side by side
 //   kMaxExpandedBytes   the largest QuantizedKernels::expanded_bytes
-//   kFloatRows          rows that TileFloat takes, at most
+//   V                   by including its simd/vec16_*.inl
+//   kFloatRows          rows of a tile of float weights, at most
 //   kDirectRows         DirectFn is used for at most this many rows; 0: there is none
 // and after it
 //   ExpandBlock<F>      one 32-block of a panel to what TilesFn reads
-//   TileFloat<F, R>     acc [R][16] = a panel of float weights times R rows, x_stride apart
 //   KernelsOf<F>()      the QuantizedKernels of a format
 //
 // Numerics: for every output, f32 acc = 0, then for each 32-block in order
@@ -23,6 +23,21 @@ template <WeightFormat F>
 constexpr WeightFormatTraits kTraits = kWeightFormats[static_cast<int>(F)];
 template <WeightFormat F>
 constexpr PanelLayout kLayout = kPanelLayouts.of[static_cast<int>(F)];
+
+// The slot of a record with the start value of integer sums, for formats with one scale per block whose
+// codes are multiplied as unsigned numbers; -1: kMagicBits.
+template <WeightFormat F>
+constexpr int kZeroSlot = kTraits<F>.code_values != nullptr ? kSlotZero128
+                          : kTraits<F>.zero_code() == 8     ? kSlotZero8
+                          : kTraits<F>.zero_code() == 16    ? kSlotZero16
+                          : kTraits<F>.zero_code() == 128   ? kSlotZero128
+                                                            : -1;
+
+// Both stages for the line of weights that is in use. `far` is kFarBytes, or 0 if the weights there are in the cache or will not be needed.
+inline __attribute__((always_inline)) void PrefetchWeights(const unsigned char* line, size_t far) {
+  __builtin_prefetch(line + far, 0, 2);
+  __builtin_prefetch(line + kNearBytes, 0, 3);
+}
 
 // Memory that tiles fetch ahead of its use, a few lines for each 32-block that they compute: the
 // packed bytes of the next chunk, and the activations of the next tile.
@@ -248,28 +263,7 @@ void MatMulQuantized(const QuantizedKernels& kernels, const MatMulArgs& args) {
   }
 }
 
-template <WeightFormat F, int R>
-__attribute__((noinline)) void TileFloat(const unsigned char* panel, const float* x,
-                                         size_t x_stride, uint32_t cols, float* acc);
-
-template <WeightFormat F>
-void MatMulFloat(const MatMulArgs& args) {
-  alignas(64) float acc[kFloatRows * 16];
-  const uint32_t first_row = TileStart(args.split, args.tile_begin);
-  const TileSplit split = SplitRows(TileStart(args.split, args.tile_end) - first_row, kFloatRows);
-  for (uint32_t panel = args.panel_begin; panel < args.panel_end; ++panel) {
-    const unsigned char* weights = args.weights + panel * args.panel_bytes;
-    for (uint32_t tile = 0; tile < split.count; ++tile) {
-      const uint32_t row = first_row + TileStart(split, tile);
-      const uint32_t rows = TileRows(split, tile);
-      const float* const x = args.values + size_t{row} * args.cols;
-      WithConstant<kFloatRows>(static_cast<int>(rows), [&](auto tile_rows) {
-        TileFloat<F, tile_rows.value>(weights, x, args.cols, args.cols, acc);
-      });
-      StorePanel(args, row, rows, panel, acc);
-    }
-  }
-}
+#include "kernels/matmul/floats.inl"
 
 template <WeightFormat F>
 constexpr QuantizedKernels KernelsOf();

@@ -340,6 +340,16 @@ TEST_P(MatMulFormatTest, ExtremeValues) {
   }
 }
 
+// Each row block reads all weights again.
+TEST(RowBlocks, APromptPassesTheWidestMatricesAtMostTwice) {
+  const IsaRestorer restorer;
+  for (const Isa isa : SupportedIsas()) {
+    SetActiveIsa(isa);
+    EXPECT_LE(RowBlocks(512, 14336), 2u) << IsaName(isa);
+    EXPECT_EQ(RowBlocks(256, 53248), 1u) << IsaName(isa);
+  }
+}
+
 // A row quantized in pieces, in any order, is the row quantized at once.
 // Units of all row blocks are shared out without a gap, whatever the claims.
 TEST(ForRowBlocks, EveryPanelOfEveryBlockOnce) {

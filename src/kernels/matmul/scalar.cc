@@ -12,10 +12,12 @@ constexpr uint32_t kMaxExpandedBytes = 1280;
 constexpr int kFloatRows = 1;
 constexpr uint32_t kDirectRows = 0;
 
+#include "kernels/simd/half.inl"
+#include "kernels/simd/vec16_scalar.inl"
+// The loops over floats need V.
 #include "kernels/matmul/matmul.inl"
 #include "kernels/matmul/quantize_row.inl"
 #include "kernels/matmul/tiles.inl"
-#include "kernels/simd/half.inl"
 
 inline float Half(const unsigned char* p) {
   return FloatOfHalf(static_cast<uint16_t>(p[0] | p[1] << 8));
@@ -175,25 +177,6 @@ void TileExpanded(const unsigned char* chunk, const unsigned char* records, uint
     }
     chunk += kExpandedBytes<kScales, kMinima>;
   }
-}
-
-template <WeightFormat F, int R>
-void TileFloat(const unsigned char* panel, const float* x, size_t, uint32_t cols, float* acc) {
-  static_assert(R == 1);
-  float total[16] = {};
-  for (uint32_t k = 0; k < cols; k += 32) {
-    float sum[16] = {};
-    for (uint32_t i = k; i < k + 32; ++i) {
-      for (int row = 0; row < 16; ++row) {
-        const float w = F == WeightFormat::kF16    ? Half(panel + size_t{i} * 32 + 2 * row)
-                        : F == WeightFormat::kBF16 ? Bf16(panel + size_t{i} * 32 + 2 * row)
-                                                   : LoadFloat(panel + size_t{i} * 64 + 4 * row);
-        sum[row] = __builtin_fmaf(w, x[i], sum[row]);
-      }
-    }
-    for (int row = 0; row < 16; ++row) total[row] += sum[row];
-  }
-  for (int row = 0; row < 16; ++row) acc[row] = total[row];
 }
 
 template <WeightFormat F>

@@ -36,6 +36,20 @@ uint64_t Int8Loop(int passes) {
   return static_cast<uint64_t>(_mm_cvtsi128_si64(_mm256_castsi256_si128(all)));
 }
 
+uint64_t VnniLoop(int passes) {
+  __m256i sums[kChains] = {};
+  const __m256i a = _mm256_set1_epi8(3);
+  const __m256i b = _mm256_set1_epi8(5);
+  for (int pass = 0; pass < passes; ++pass) {
+#pragma GCC unroll 16
+    for (__m256i& sum : sums)
+      asm volatile("%{vex%} vpdpbusd %2, %1, %0" : "+x"(sum) : "x"(a), "x"(b));
+  }
+#pragma GCC unroll 16
+  for (int i = 1; i < kChains; ++i) sums[0] = _mm256_add_epi32(sums[0], sums[i]);
+  return static_cast<uint32_t>(_mm256_cvtsi256_si32(sums[0]));
+}
+
 uint64_t FloatLoop(int passes) {
   __m256 sums[kChains];
 #pragma GCC unroll 16
@@ -55,10 +69,13 @@ uint64_t FloatLoop(int passes) {
 
 template <int kProducts>
 constexpr PeakLoop kInt8 = {Int8Loop<kProducts>, 32 * kProductsInPass};
+constexpr PeakLoop kVnni = {VnniLoop, 32 * kChains};
+constexpr PeakLoop kFloat = {FloatLoop, 8 * kChains};
 
 }  // namespace
 
 // 16 bits hold 8 products of pairs with codes of 4 bits, 4 with 5 bits and 2 with 6 bits.
-const PeakTable kPeakAvx2 = {{kInt8<8>, kInt8<4>, kInt8<2>, kInt8<1>}, {FloatLoop, 8 * kChains}};
+const PeakTable kPeakAvx2 = {{kInt8<8>, kInt8<4>, kInt8<2>, kInt8<1>}, kFloat};
+const PeakTable kPeakAvxVnni = {{kVnni, kVnni, kVnni, kVnni}, kFloat};
 
 }  // namespace kvasir

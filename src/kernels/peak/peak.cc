@@ -13,6 +13,8 @@ PeakTable ActivePeaks() {
 #if defined(__x86_64__)
     case Isa::kAvx512:
       return kPeakAvx512;
+    case Isa::kAvxVnni:
+      return kPeakAvxVnni;
     case Isa::kAvx2:
       return kPeakAvx2;
 #elif defined(__aarch64__)

@@ -12,6 +12,7 @@ const RecurrentTable& ActiveRecurrent() {
 #if defined(__x86_64__)
     case Isa::kAvx512:
       return kRecurrentAvx512;
+    case Isa::kAvxVnni:
     case Isa::kAvx2:
       return kRecurrentAvx2;
 #elif defined(__aarch64__)

@@ -73,6 +73,7 @@ const RowOpsTable& ActiveRowOps() {
 #if defined(__x86_64__)
     case Isa::kAvx512:
       return kRowOpsAvx512;
+    case Isa::kAvxVnni:
     case Isa::kAvx2:
       return kRowOpsAvx2;
 #elif defined(__aarch64__)

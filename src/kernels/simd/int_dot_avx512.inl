@@ -40,8 +40,8 @@ inline void StoreCoefs(V shifted, uint8_t* row, int at) {
                    _mm512_cvtepi32_epi8(_mm512_srli_epi32(y, 8)));
 }
 
-// The same for 64. Byte i of four vectors' elements is put side by side, four bytes an element; one
-// permutation puts them in order.
+// The same for 64. Byte i of four vectors' elements is put side by side, four bytes an element; two
+// transpositions of 4 by 4 put them in order.
 inline void StoreCoefGroup(const V* shifted, int vectors, uint8_t* row, int at) {
   if (vectors != 4) {
     for (int i = 0; i < vectors; ++i) StoreCoefs(shifted[i], row, at + i * 16);
@@ -61,14 +61,13 @@ inline void StoreCoefGroup(const V* shifted, int vectors, uint8_t* row, int at) 
                                                _mm512_castps_si512(shifted[3]), up);
   const __m512i low = _mm512_mask_shuffle_epi8(even, kOdd, odd, spread(0, 0, 2, 2));
   const __m512i high = _mm512_mask_shuffle_epi8(odd, ~kOdd, even, spread(1, 1, 3, 3));
-  alignas(64) static constexpr uint8_t kOrder[64] = {
-      0,  4,  8,  12, 16, 20, 24, 28, 32, 36, 40, 44, 48, 52, 56, 60, 1,  5,  9,  13, 17, 21,
-      25, 29, 33, 37, 41, 45, 49, 53, 57, 61, 2,  6,  10, 14, 18, 22, 26, 30, 34, 38, 42, 46,
-      50, 54, 58, 62, 3,  7,  11, 15, 19, 23, 27, 31, 35, 39, 43, 47, 51, 55, 59, 63};
-  const __m512i order = _mm512_load_si512(kOrder);
-  _mm512_storeu_si512(
-      row + at, _mm512_permutexvar_epi8(order, _mm512_xor_si512(low, _mm512_set1_epi8(-128))));
-  _mm512_storeu_si512(row + kCoefSpan + at, _mm512_permutexvar_epi8(order, high));
+  const auto in_order = [](__m512i bytes) {
+    const __m128i transpose = _mm_setr_epi8(0, 4, 8, 12, 1, 5, 9, 13, 2, 6, 10, 14, 3, 7, 11, 15);
+    return _mm512_permutexvar_epi32(_mm512_cvtepu8_epi32(transpose),
+                                    _mm512_shuffle_epi8(bytes, _mm512_broadcast_i32x4(transpose)));
+  };
+  _mm512_storeu_si512(row + at, in_order(_mm512_xor_si512(low, _mm512_set1_epi8(-128))));
+  _mm512_storeu_si512(row + kCoefSpan + at, in_order(high));
 }
 
 // Sum of the coefficients at .. at + count - 1, a multiple of 16.
@@ -116,9 +115,7 @@ inline Bytes LoadLowNibbles(const uint8_t* p) {
   return _mm512_and_si512(_mm512_loadu_si512(p), _mm512_set1_epi8(15));
 }
 inline Bytes LoadHighNibbles(const uint8_t* p) {
-  // Bits 4 to 7 of each byte to 0 to 3, by a product of bit matrices.
-  return _mm512_gf2p8affine_epi64_epi8(_mm512_loadu_si512(p),
-                                       _mm512_set1_epi64(0x1020408000000000ll), 0);
+  return _mm512_and_si512(_mm512_srli_epi32(_mm512_loadu_si512(p), 4), _mm512_set1_epi8(15));
 }
 
 inline Sums ZeroSums() { return {_mm512_setzero_si512(), _mm512_setzero_si512()}; }

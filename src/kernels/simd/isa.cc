@@ -16,7 +16,8 @@
 namespace kvasir {
 namespace {
 
-constexpr std::string_view kIsaNames[] = {"scalar", "avx2", "avx512", "neon", "i8mm"};  // By Isa.
+constexpr std::string_view kIsaNames[] = {"scalar", "avx2", "avx_vnni",
+                                          "avx512", "neon", "i8mm"};  // By Isa.
 
 // A set that this build has kernels for, and whether the processor runs them.
 struct BuiltIsa {
@@ -33,9 +34,10 @@ std::vector<BuiltIsa> BuiltIsas() {
   const bool avx2 = __builtin_cpu_supports("avx2") && __builtin_cpu_supports("fma") && f16c;
   const bool avx512 = avx2 && __builtin_cpu_supports("avx512f") &&
                       __builtin_cpu_supports("avx512bw") && __builtin_cpu_supports("avx512vl") &&
-                      __builtin_cpu_supports("avx512dq") && __builtin_cpu_supports("avx512vnni") &&
-                      __builtin_cpu_supports("avx512vbmi") && __builtin_cpu_supports("gfni");
-  return {{Isa::kScalar, true}, {Isa::kAvx2, avx2}, {Isa::kAvx512, avx512}};
+                      __builtin_cpu_supports("avx512dq") && __builtin_cpu_supports("avx512vnni");
+  const bool vnni =
+      avx2 && __get_cpuid_count(7, 1, &eax, &ebx, &ecx, &edx) != 0 && (eax & bit_AVXVNNI) != 0;
+  return {{Isa::kScalar, true}, {Isa::kAvx2, avx2}, {Isa::kAvxVnni, vnni}, {Isa::kAvx512, avx512}};
 #elif defined(__aarch64__)
   const bool sdot = (getauxval(AT_HWCAP) & HWCAP_ASIMDDP) != 0;
   const bool smmla = sdot && (getauxval(AT_HWCAP2) & HWCAP2_I8MM) != 0;

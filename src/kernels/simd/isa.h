@@ -16,16 +16,17 @@ namespace kvasir {
 // The sets of all architectures, so that one from another machine's settings is named as such.
 enum class Isa : uint8_t {
   kScalar,
-  kAvx2,    // With FMA and F16C.
-  kAvx512,  // With VNNI, VBMI and GFNI.
-  kNeon,    // With sdot.
-  kI8mm,    // NEON with smmla.
+  kAvx2,     // With FMA and F16C.
+  kAvxVnni,  // AVX2 with vpdpbusd in its products.
+  kAvx512,   // With VNNI.
+  kNeon,     // With sdot.
+  kI8mm,     // NEON with smmla.
 };
 
 std::string_view IsaName(Isa isa);  // "scalar", "avx2" and so on.
 std::optional<Isa> IsaFromName(std::string_view name);
 
-// The names of this architecture's sets for messages, fastest first: "avx512, avx2 or scalar".
+// The names of this architecture's sets for messages, fastest first: "i8mm, neon or scalar".
 std::string IsaNames();
 
 // The sets this CPU can run, slowest first; kScalar is always there.

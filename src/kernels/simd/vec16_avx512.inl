@@ -20,6 +20,15 @@ inline void StoreFirst(float* p, int count, V v) { _mm512_mask_storeu_ps(p, Lane
 inline V LoadHalf(const uint16_t* p) {
   return _mm512_cvtph_ps(_mm256_loadu_si256(reinterpret_cast<const __m256i*>(p)));
 }
+constexpr int BfloatLane(int i) { return i % 4 + i / 8 * 4 + i % 8 / 4 * 8; }
+inline V LoadBfloat(const uint16_t* p) {
+  const auto top = [](int half) { return 0x01008080 + half * 0x02020000; };  // Over two zero bytes.
+  const __m512i order =
+      _mm512_setr_epi32(top(0), top(1), top(2), top(3), top(0), top(1), top(2), top(3), top(4),
+                        top(5), top(6), top(7), top(4), top(5), top(6), top(7));
+  const __m256i halves = _mm256_loadu_si256(reinterpret_cast<const __m256i*>(p));
+  return _mm512_castsi512_ps(_mm512_shuffle_epi8(_mm512_broadcast_i64x4(halves), order));
+}
 inline void StoreHalf(uint16_t* p, V v) {
   _mm256_storeu_si256(reinterpret_cast<__m256i*>(p),
                       _mm512_cvtps_ph(v, _MM_FROUND_TO_NEAREST_INT | _MM_FROUND_NO_EXC));

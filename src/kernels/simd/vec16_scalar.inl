@@ -38,6 +38,13 @@ inline V LoadHalf(const uint16_t* p) {
   for (int i = 0; i < 16; ++i) v.lane[i] = FloatOfHalf(p[i]);
   return v;
 }
+// Value i of 16 bfloat16 goes to lane BfloatLane(i). Each instruction set has its cheapest order.
+constexpr int BfloatLane(int i) { return i; }
+inline V LoadBfloat(const uint16_t* p) {
+  V v;
+  for (int i = 0; i < 16; ++i) v.lane[i] = FloatOfBits(uint32_t{p[i]} << 16);
+  return v;
+}
 inline void StoreHalf(uint16_t* p, V v) {
   for (int i = 0; i < 16; ++i) p[i] = HalfOfFloat(v.lane[i]);
 }

@@ -1,0 +1,430 @@
+// Products in registers of 256 bits. avx2.cc and avx_vnni.cc include this inside their anonymous
+// namespace, after the constant kVnni. See matmul.inl for the loops and the numerics.
+//
+// Without VNNI, the product of u8 and s8 pairs saturates at 16 bits. So codes of up to 6 bits are summed
+// in int16 as long as they fit, and 8-bit ones go in by sign and magnitude (128 * 127 * 2 fits). The
+// integers are exact either way.
+
+#define KV_INLINE inline __attribute__((always_inline))
+
+constexpr uint32_t kPanelsAtOnce = 1;
+constexpr uint32_t kManyRowsTile = 12;  // A multiple of the 2 to 4 rows that 16 registers hold.
+constexpr uint32_t kMaxExpandedBytes = 768;
+constexpr int kFloatRows = 6;        // 12 sums, 2 halves of a column and an activation.
+constexpr uint32_t kDirectRows = 6;  // With more, unpacking a panel once for all rows is as fast.
+
+#include "kernels/simd/vec16_avx2.inl"
+// The loops over floats need V.
+#include "kernels/matmul/matmul.inl"
+#include "kernels/matmul/quantize_row.inl"
+#include "kernels/matmul/tiles.inl"
+
+using enum WeightFormat;
+KV_INLINE __m256i LoadInt(const unsigned char* p) {
+  return _mm256_loadu_si256(reinterpret_cast<const __m256i*>(p));
+}
+
+KV_INLINE void StoreInt(unsigned char* p, __m256i v) {
+  _mm256_storeu_si256(reinterpret_cast<__m256i*>(p), v);
+}
+
+KV_INLINE __m256 LoadHalves(const unsigned char* p) {
+  return _mm256_cvtph_ps(_mm_loadu_si128(reinterpret_cast<const __m128i*>(p)));
+}
+
+KV_INLINE __m256 LoadU8(const unsigned char* p) {
+  return _mm256_cvtepi32_ps(
+      _mm256_cvtepu8_epi32(_mm_loadl_epi64(reinterpret_cast<const __m128i*>(p))));
+}
+
+KV_INLINE __m256 LoadNibbles(const unsigned char* p, int shift) {
+  const __m256i bytes = _mm256_cvtepu8_epi32(_mm_loadl_epi64(reinterpret_cast<const __m128i*>(p)));
+  return _mm256_cvtepi32_ps(
+      _mm256_and_si256(_mm256_srli_epi32(bytes, shift), _mm256_set1_epi32(15)));
+}
+
+KV_INLINE __m256 LoadBf16(const unsigned char* p) {
+  const __m256i bits = _mm256_cvtepu16_epi32(_mm_loadu_si128(reinterpret_cast<const __m128i*>(p)));
+  return _mm256_castsi256_ps(_mm256_slli_epi32(bits, 16));
+}
+
+KV_INLINE __m256 LoadI8(const unsigned char* p) {
+  return _mm256_cvtepi32_ps(
+      _mm256_cvtepi8_epi32(_mm_loadl_epi64(reinterpret_cast<const __m128i*>(p))));
+}
+
+// Group g's bits of planes that hold 8 / bits groups each, moved to bit `to`; `at` is the byte
+// within lines.
+template <int bits, int to>
+KV_INLINE __m256i PlaneBits(const unsigned char* planes, int g, int at) {
+  constexpr int kGroups = 8 / bits;
+  const __m256i plane = LoadInt(planes + 64 * (g / kGroups) + at);
+  const int from = bits * (g % kGroups);
+  const __m256i moved =
+      from < to ? _mm256_slli_epi16(plane, to - from) : _mm256_srli_epi16(plane, from - to);
+  return _mm256_and_si256(moved, _mm256_set1_epi8(static_cast<char>(((1 << bits) - 1) << to)));
+}
+
+// Half a line of group g's codes, from byte `at` on, one in each byte. Without VNNI,
+// 8-bit codes and the values of tables are signed; with it they are 128 more. Q3_K's codes are
+// multiplied by 8, so that their zero code is 32 like Q6_K's; its scales are divided by 8.
+template <WeightFormat F>
+KV_INLINE __m256i Line(const unsigned char* codes, const unsigned char* planes, int g, int at) {
+  constexpr int kPlaneBits = kLayout<F>.plane_bits;
+  const __m256i signs = _mm256_set1_epi8(static_cast<char>(0x80));
+  if constexpr (kLayout<F>.line_bits == 8) {
+    const __m256i line = LoadInt(codes + 64 * g + at);
+    return kVnni ? line : _mm256_xor_si256(line, signs);
+  } else if constexpr (kLayout<F>.line_bits == 0) {
+    constexpr int kTo = F == kQ3_K ? 3 : 0;
+    const __m256i line = PlaneBits<2, kTo>(planes, g, at);
+    if constexpr (kPlaneBits == 2) return line;
+    return _mm256_or_si256(line, PlaneBits<1, kTo + 2>(planes + 128, g, at));
+  } else {
+    __m256i line = LoadInt(codes + 64 * (g / 2) + at);  // Two groups.
+    if (g % 2 != 0) line = _mm256_srli_epi16(line, 4);
+    line = _mm256_and_si256(line, _mm256_set1_epi8(0x0F));
+    if constexpr (kPlaneBits != 0) {
+      line = _mm256_or_si256(line, PlaneBits<kPlaneBits, 4>(planes, g, at));
+    }
+    if constexpr (kTraits<F>.code_values != nullptr) {
+      const __m256i table = _mm256_broadcastsi128_si256(
+          _mm_loadu_si128(reinterpret_cast<const __m128i*>(kTraits<F>.code_values)));
+      line = _mm256_shuffle_epi8(kVnni ? _mm256_xor_si256(table, signs) : table, line);
+    }
+    return line;
+  }
+}
+
+// Scales, then minima, of rows [row, row + 8), each [16]. Q2_K's minima are divided by -32: what they
+// are multiplied with is made of slots that hold -32 times sums of codes.
+template <WeightFormat F>
+KV_INLINE void ExpandScales(const unsigned char* scales, const unsigned char* header, int row,
+                            float* out) {
+  __m256 scale;
+  __m256 extra;
+  if constexpr (!kTraits<F>.has_super_blocks()) {
+    scale = F == kMXFP4 ? LoadBf16(scales + 2 * row) : LoadHalves(scales + 2 * row);
+    if constexpr (kTraits<F>.minima == 1) extra = LoadHalves(scales + 32 + 2 * row);
+  } else if constexpr (kTraits<F>.minima == 2) {
+    const __m256 d = LoadHalves(header + 2 * row);
+    const __m256 m = _mm256_mul_ps(LoadHalves(header + 32 + 2 * row), _mm256_set1_ps(1.0f / 32));
+    scale = _mm256_mul_ps(d, LoadNibbles(scales + row, 0));
+    extra = _mm256_mul_ps(d, LoadNibbles(scales + 16 + row, 0));
+    _mm256_storeu_ps(out + 32 + row, _mm256_mul_ps(m, LoadNibbles(scales + row, 4)));
+    _mm256_storeu_ps(out + 48 + row, _mm256_mul_ps(m, LoadNibbles(scales + 16 + row, 4)));
+  } else if constexpr (kTraits<F>.minima == 1) {
+    scale = _mm256_mul_ps(LoadHalves(header + 2 * row), LoadU8(scales + row));
+    extra = _mm256_mul_ps(LoadHalves(header + 32 + 2 * row), LoadU8(scales + 16 + row));
+    extra = _mm256_xor_ps(extra, _mm256_set1_ps(-0.0f));
+  } else {
+    __m256 d = LoadHalves(header + 2 * row);
+    constexpr float kFactor = F == kQ3_K ? 0.125f : kTraits<F>.scale_factor;
+    if constexpr (kFactor != 1) d = _mm256_mul_ps(d, _mm256_set1_ps(kFactor));
+    scale = _mm256_mul_ps(d, LoadI8(scales + row));
+    extra = _mm256_mul_ps(d, LoadI8(scales + 16 + row));
+  }
+  _mm256_storeu_ps(out + row, scale);
+  if constexpr (kTraits<F>.scales + kTraits<F>.minima > 1) _mm256_storeu_ps(out + 16 + row, extra);
+}
+
+// An unpacked 32-block of a panel: 8 lines of codes, f32 scale[16] for each scale, f32 min[16] for
+// each minimum.
+template <int kScales, int kMinima>
+constexpr uint32_t kExpandedBytes = 512 + 64 * (kScales + kMinima);
+
+template <WeightFormat F>
+void ExpandBlock(const unsigned char* codes, const unsigned char* planes,
+                 const unsigned char* scales, const unsigned char* header, unsigned char* block) {
+  for (int at = 0; at < 64; at += 32) {
+#pragma GCC unroll 4
+    for (int g = 0; g < 8; g += 2) {
+      const __m256i lines[2] = {Line<F>(codes, planes, g, at), Line<F>(codes, planes, g + 1, at)};
+      StoreInt(block + 64 * g + at, lines[0]);
+      StoreInt(block + 64 * (g + 1) + at, lines[1]);
+    }
+  }
+  ExpandScales<F>(scales, header, 0, reinterpret_cast<float*>(block + 512));
+  ExpandScales<F>(scales, header, 8, reinterpret_cast<float*>(block + 512));
+}
+
+KV_INLINE int32_t ReadInt(const unsigned char* p) {
+  int32_t value;
+  __builtin_memcpy(&value, p, 4);
+  return value;
+}
+
+KV_INLINE __m256 BroadcastFloat(const unsigned char* p) {
+  return _mm256_castsi256_ps(_mm256_set1_epi32(ReadInt(p)));
+}
+
+// Groups whose pair products fit in int16 together: 8 * 15, 4 * 31, 2 * 63 times 127 * 2. 1: codes are
+// signed. 0: no sums of 16 bits are needed.
+template <WeightFormat F>
+constexpr int kGroupsInInt16 = kVnni                                     ? 0
+                               : kTraits<F>.code_values != nullptr       ? 1
+                               : kTraits<F>.code_bits == 8               ? 1
+                               : kTraits<F>.code_bits == 6 || F == kQ3_K ? 2
+                               : kTraits<F>.code_bits == 5               ? 4
+                                                                         : 8;
+
+// Where integer sums of a format with one scale per block begin; signed codes have no zero code.
+template <WeightFormat F>
+constexpr int kStartSlot = kGroupsInInt16<F> == 1 ? -1 : kZeroSlot<F>;
+
+// Makes the compiler compute x here. Otherwise it adds in an order that needs more registers than there are.
+KV_INLINE __m256i InOrder(__m256i x) {
+  __asm__("" : "+x"(x));
+  return x;
+}
+
+// Sums over groups [begin, end) for N rows and both halves of a panel. line_at(g, half) returns the codes of
+// group g of 8 output rows.
+template <int kGroups, int N, typename LineAt>
+requires(kGroups == 0) KV_INLINE void Dot(const LineAt& line_at, const unsigned char* records,
+                                          int begin, int end, __m256i (&sum)[N][2]) {
+#pragma GCC unroll 8
+  for (int g = begin; g < end; ++g) {
+    const __m256i lines[2] = {line_at(g, 0), line_at(g, 1)};
+#pragma GCC unroll 12
+    for (int j = 0; j < 2 * N; ++j) {
+      const int r = j / 2, half = j % 2;
+      const __m256i code = _mm256_set1_epi32(ReadInt(records + r * kRecordBytes + 4 * g));
+      if (g == begin) sum[r][half] = _mm256_setzero_si256();
+      // In assembly, because avx_vnni_test.cc can emulate only the form with three registers.
+      __asm__("%{vex%} vpdpbusd %2, %1, %0" : "+x"(sum[r][half]) : "x"(lines[half]), "x"(code));
+    }
+  }
+}
+
+template <int kGroups, int N, typename LineAt>
+requires(kGroups != 0) KV_INLINE void Dot(const LineAt& line_at, const unsigned char* records,
+                                          int begin, int end, __m256i (&sum)[N][2]) {
+  const __m256i ones = _mm256_set1_epi16(1);
+  const int step = end - begin < kGroups ? end - begin : kGroups;
+#pragma GCC unroll 8
+  for (int g = begin; g < end; g += step) {
+    __m256i part[N][2];
+#pragma GCC unroll 8
+    for (int i = 0; i < step; ++i) {
+      const __m256i lines[2] = {line_at(g + i, 0), line_at(g + i, 1)};
+#pragma GCC unroll 8
+      for (int j = 0; j < 2 * N; ++j) {
+        const int r = j / 2, half = j % 2;
+        const __m256i line = lines[half];
+        const __m256i code = _mm256_set1_epi32(ReadInt(records + r * kRecordBytes + 4 * (g + i)));
+        __m256i product =
+            kGroups == 1 ? _mm256_maddubs_epi16(_mm256_abs_epi8(line), _mm256_sign_epi8(code, line))
+                         : _mm256_maddubs_epi16(line, code);
+        if (i > 0) product = InOrder(_mm256_add_epi16(part[r][half], product));
+        part[r][half] = product;
+        if (i + 1 < step) continue;
+        product = _mm256_madd_epi16(product, ones);
+        sum[r][half] = InOrder(g == begin ? product : _mm256_add_epi32(sum[r][half], product));
+      }
+    }
+  }
+}
+
+// acc += scales [16] * the rows' scales * (start + sum). The start is read from `slot` of each
+// record, or is kMagicBits if slot < 0. Adding it last keeps registers free until then.
+template <int N>
+KV_INLINE void AddScaled(const __m256i (&sum)[N][2], int slot, const float* scales,
+                         const unsigned char* records, __m256 (&acc)[N][2]) {
+#pragma GCC unroll 12
+  for (int j = 0; j < 2 * N; ++j) {
+    const int r = j / 2, half = j % 2;
+    const unsigned char* const record = records + r * kRecordBytes;
+    const __m256i start = _mm256_set1_epi32(slot < 0 ? kMagicBits : ReadInt(record + slot));
+    const __m256 product = _mm256_fmadd_ps(
+        _mm256_castsi256_ps(_mm256_add_epi32(sum[r][half], start)),
+        BroadcastFloat(record + kSlotScale), BroadcastFloat(record + kSlotMinusMagic));
+    acc[r][half] = _mm256_fmadd_ps(product, _mm256_loadu_ps(scales + 8 * half), acc[r][half]);
+  }
+}
+
+// acc += the products of N activation rows with a 32-block of a panel. Its scales and minima lie
+// 16 floats apart.
+template <int kScales, int kMinima, int kGroups, int kStart, int N, typename LineAt>
+KV_INLINE void AddBlock(const LineAt& line_at, const float* scales, const unsigned char* records,
+                        __m256 (&acc)[N][2]) {
+  __m256i sum[N][2];
+  if constexpr (kScales == 1) {
+    Dot<kGroups, N>(line_at, records, 0, 8, sum);
+#pragma GCC unroll 12
+    for (int j = 0; j < 2 * N * kMinima; ++j) {
+      const int r = j / 2, half = j % 2;
+      const __m256 s = BroadcastFloat(records + r * kRecordBytes + kSlotScaleSum);
+      acc[r][half] = _mm256_fmadd_ps(_mm256_loadu_ps(scales + 16 + 8 * half), s, acc[r][half]);
+    }
+    AddScaled(sum, kStart, scales, records, acc);
+  } else {
+    Dot<kGroups, N>(line_at, records, 0, 4, sum);
+    AddScaled(sum, kMinima == 0 ? kSlotZero32Low : -1, scales, records, acc);
+    Dot<kGroups, N>(line_at, records, 4, 8, sum);
+    AddScaled(sum, kMinima == 0 ? kSlotZero32High : -1, scales + 16, records, acc);
+  }
+  if constexpr (kMinima == 2) {
+    const __m256i zeros[N][2] = {};
+    AddScaled(zeros, kSlotZero32Low, scales + 32, records, acc);
+    AddScaled(zeros, kSlotZero32High, scales + 48, records, acc);
+  }
+}
+
+// N rows of a tile; records of the next 32-block lie `step` apart. Each block prefetches a few lines of `ahead`.
+template <int kScales, int kMinima, int kGroups, int kStart, int N>
+__attribute__((noinline)) void SubTile(const unsigned char* chunk, const unsigned char* records,
+                                       size_t step, uint32_t block_count,
+                                       const unsigned char* ahead, uint32_t ahead_lines,
+                                       float* acc_out) {
+  __m256 acc[N][2];
+#pragma GCC unroll 12
+  for (int j = 0; j < 2 * N; ++j) acc[j / 2][j % 2] = _mm256_loadu_ps(acc_out + 8 * j);
+  for (uint32_t b = 0; b < block_count; ++b) {
+    for (uint32_t i = 0; i < ahead_lines; ++i, ahead += 64) _mm_prefetch(ahead, _MM_HINT_T1);
+    AddBlock<kScales, kMinima, kGroups, kStart, N>(
+        [&](int g, int half) { return LoadInt(chunk + 64 * g + 32 * half); },
+        reinterpret_cast<const float*>(chunk + 512), records, acc);
+    chunk += kExpandedBytes<kScales, kMinima>;
+    records += step;
+  }
+#pragma GCC unroll 12
+  for (int j = 0; j < 2 * N; ++j) _mm256_storeu_ps(acc_out + 8 * j, acc[j / 2][j % 2]);
+}
+
+// A TileFn.
+template <int kScales, int kMinima, int kGroups, int kStart>
+void TileExpanded(const unsigned char* chunk, const unsigned char* records, uint32_t rows,
+                  uint32_t block_count, const Ahead& ahead, float* acc) {
+  // With 2 or 4 groups, int16 and int32 sums both need registers, so only two rows fit.
+  constexpr uint32_t kMost = kVnni ? 4 : kGroups == 8 || kGroups == 1 ? 3 : 2;
+  const uint32_t passes = (rows + kMost - 1) / kMost;
+  const uint32_t lines = (ahead.bytes_per_block / 64 + passes - 1) / passes;
+  uint32_t fetched = 0;
+  for (uint32_t r = 0; r < rows; r += kMost, fetched += 64 * lines * block_count) {
+    WithConstant<kMost>(static_cast<int>(rows - r < kMost ? rows - r : kMost), [&](auto tile_rows) {
+      SubTile<kScales, kMinima, kGroups, kStart, tile_rows.value>(
+          chunk, records + r * kRecordBytes, size_t{rows} * kRecordBytes, block_count,
+          ahead.bytes + fetched, fetched < ahead.bytes_per_tile ? lines : 0, acc + 16 * r);
+    });
+  }
+}
+
+// R rows of a tile, straight from the packed bytes. Records of the next 32-block lie `step` apart.
+template <WeightFormat F, int R>
+__attribute__((noinline)) void SubTileDirect(const unsigned char* panel,
+                                             const unsigned char* records, size_t step,
+                                             uint32_t block_count,
+                                             const unsigned char* prefetch_end, float* acc_out) {
+  constexpr PanelLayout kPanel = kLayout<F>;
+  __m256 acc[R][2] = {};
+  const unsigned char* header = panel;
+  const unsigned char* pair = panel;
+  for (uint32_t b = 0; b + 2 <= block_count; b += 2) {
+    const size_t far = pair + kFarBytes < prefetch_end ? kFarBytes : 0;
+    if (kPanel.header_bytes != 0 && b % (2 * kPairsPerHeader) == 0) {
+      header = pair;
+      PrefetchWeights(header, far);
+      pair += kPanel.header_bytes;
+    }
+#pragma GCC unroll 1
+    for (uint32_t block = 0; block < 2; ++block, records += step) {
+      const unsigned char* const codes = pair + block * kPanel.line_bytes;
+      const unsigned char* const planes = pair + kPanel.plane_offset + block * kPanel.plane_bytes;
+      const unsigned char* const scales = pair + kPanel.scale_offset + block * kPanel.scale_bytes;
+      // The prefetches are spread over the block's 16 loads.
+      const unsigned char* const lines = pair + block * kPanel.pair_bytes / 2;
+      const auto line_at = [&](int g, int half) {
+        constexpr int kLines = (kLayout<F>.pair_bytes / 2 + 63) / 64;
+        const int at = (2 * g + half) * kLines;
+        if (at % 16 < kLines) PrefetchWeights(lines + at / 16 * 64, far);  // kLines times of 16.
+        return Line<F>(codes, planes, g, 32 * half);
+      };
+      float expanded[64];
+      ExpandScales<F>(scales, header, 0, expanded);
+      ExpandScales<F>(scales, header, 8, expanded);
+      AddBlock<kTraits<F>.scales, kTraits<F>.minima, kGroupsInInt16<F>, kStartSlot<F>, R>(
+          line_at, expanded, records, acc);
+    }
+    pair += kPanel.pair_bytes;
+  }
+#pragma GCC unroll 12
+  for (int j = 0; j < 2 * R; ++j) _mm256_storeu_ps(acc_out + 8 * j, acc[j / 2][j % 2]);
+}
+
+// A DirectFn for R rows. More rows than the registers hold take two passes, and the second finds the panel in the cache.
+template <WeightFormat F, int R>
+void TileDirect(const unsigned char* panel, const unsigned char* records, uint32_t block_count,
+                const unsigned char* prefetch_end, float* acc) {
+  constexpr int kFirst = R <= (kVnni ? 4 : 3) ? R : (R + 1) / 2;
+  SubTileDirect<F, kFirst>(panel, records, R * kRecordBytes, block_count, prefetch_end, acc);
+  if constexpr (R > kFirst) {
+    SubTileDirect<F, R - kFirst>(panel, records + kFirst * kRecordBytes, R * kRecordBytes,
+                                 block_count, panel, acc + 16 * kFirst);
+  }
+}
+
+// A LastBlockFn. Formats with super-blocks have no odd last block.
+template <WeightFormat F>
+void AddLastBlock(const unsigned char* pair, const unsigned char* records, uint32_t rows,
+                  float* acc) {
+  constexpr int kScales = kTraits<F>.scales;
+  constexpr int kMinima = kTraits<F>.minima;
+  alignas(64) unsigned char block[kExpandedBytes<kScales, kMinima>];
+  ExpandBlock<F>(pair, pair + kLayout<F>.plane_offset, pair + kLayout<F>.scale_offset, pair, block);
+  TileExpanded<kScales, kMinima, kGroupsInInt16<F>, kStartSlot<F>>(block, records, rows, 1, Ahead{},
+                                                                   acc);
+}
+
+template <WeightFormat F>
+constexpr QuantizedKernels KernelsOf() {
+  constexpr int kScales = kTraits<F>.scales;
+  constexpr int kMinima = kTraits<F>.minima;
+  return {kLayout<F>,
+          kExpandedBytes<kScales, kMinima>,
+          -1,
+          ExpandChunk<F>,
+          TilesExpanded<TileExpanded<kScales, kMinima, kGroupsInInt16<F>, kStartSlot<F>>>,
+          {TileDirect<F, 1>, TileDirect<F, 2>, TileDirect<F, 3>, TileDirect<F, 4>, TileDirect<F, 5>,
+           TileDirect<F, 6>},
+          AddLastBlock<F>};
+}
+
+KV_INLINE int32_t MaxLane(__m256i v) {
+  __m128i m = _mm_max_epi32(_mm256_castsi256_si128(v), _mm256_extracti128_si256(v, 1));
+  m = _mm_max_epi32(m, _mm_shuffle_epi32(m, 0x4E));
+  m = _mm_max_epi32(m, _mm_shuffle_epi32(m, 0xB1));
+  return _mm_cvtsi128_si32(m);
+}
+
+KV_INLINE int32_t SumLanes(__m256i v) {
+  __m128i s = _mm_add_epi32(_mm256_castsi256_si128(v), _mm256_extracti128_si256(v, 1));
+  s = _mm_add_epi32(s, _mm_shuffle_epi32(s, 0x4E));
+  s = _mm_add_epi32(s, _mm_shuffle_epi32(s, 0xB1));
+  return _mm_cvtsi128_si32(s);
+}
+
+void QuantizeRow(const float* x, uint32_t blocks, size_t step, unsigned char* record) {
+  const __m256i magnitude = _mm256_set1_epi32(0x7FFFFFFF);
+  const __m256i order = _mm256_setr_epi32(0, 4, 1, 5, 2, 6, 3, 7);
+  for (uint32_t b = 0; b < blocks; ++b, x += 32, record += step) {
+    __m256 v[4];
+    __m256i max = _mm256_setzero_si256();
+    for (int i = 0; i < 4; ++i) {
+      v[i] = _mm256_loadu_ps(x + 8 * i);
+      max = _mm256_max_epi32(max, _mm256_and_si256(_mm256_castps_si256(v[i]), magnitude));
+    }
+    const BlockScale s = ScaleFromMax(MaxLane(max));
+    __m256i q[4];
+    for (int i = 0; i < 4; ++i) {
+      q[i] = s.inverse == 0.0f ? _mm256_setzero_si256()
+                               : _mm256_cvtps_epi32(_mm256_mul_ps(v[i], _mm256_set1_ps(s.inverse)));
+    }
+    const __m256i packed =
+        _mm256_packs_epi16(_mm256_packs_epi32(q[0], q[1]), _mm256_packs_epi32(q[2], q[3]));
+    // The packs interleave 128-bit lanes.
+    StoreInt(record, _mm256_permutevar8x32_epi32(packed, order));
+    WriteScales(record, s.scale, SumLanes(_mm256_add_epi32(q[0], q[1])),
+                SumLanes(_mm256_add_epi32(q[2], q[3])));
+  }
+}

@@ -1,0 +1,135 @@
+// The AVX-VNNI kernels on every processor with AVX2. Where vpdpbusd is an illegal instruction, a
+// signal handler computes it. Everything else runs as it does on a processor that has it.
+#if defined(__x86_64__)
+
+#include <gtest/gtest.h>
+#include <ucontext.h>
+
+#include <algorithm>
+#include <array>
+#include <csignal>
+#include <cstdlib>
+#include <cstring>
+#include <vector>
+
+#include "base/huge_buffer.h"
+#include "base/rng.h"
+#include "kernels/matmul/layout.h"
+#include "kernels/matmul/matmul.h"
+#include "kernels/peak/table.h"
+#include "kernels/simd/isa.h"
+#include "kernels/weights/random_file_for_test.h"
+
+namespace kvasir {
+namespace {
+
+// Half `half` of register ymm`index`, in the area that XSAVE wrote for a signal handler. Halves that
+// are all zero may not have been written.
+uint8_t* SavedHalf(uint8_t* area, size_t half, size_t index) {
+  constexpr std::array<size_t, 2> kOffsets = {160, 576};
+  uint8_t& written = area[512];
+  const auto bit = static_cast<uint8_t>(2 << half);
+  if ((written & bit) == 0) std::memset(area + kOffsets[half], 0, 256);
+  written |= bit;
+  return area + kOffsets[half] + 16 * index;
+}
+
+// VEX.256.66.0F38.W0 50 /r with three registers: each int32 of the first gains the products of four
+// unsigned bytes of the second and four signed bytes of the third.
+void EmulateDotProduct(int /*signal*/, siginfo_t* info, void* context) {
+  const auto* const code = static_cast<const uint8_t*>(info->si_addr);
+  if (code[0] != 0xC4 || (code[1] & 0x1F) != 2 || (code[2] & 0x87) != 5 || code[3] != 0x50 ||
+      code[4] < 0xC0) {
+    std::abort();
+  }
+  mcontext_t& machine = static_cast<ucontext_t*>(context)->uc_mcontext;
+  auto* const area = reinterpret_cast<uint8_t*>(machine.fpregs);
+  for (size_t half = 0; half < 2; ++half) {
+    uint8_t* const to = SavedHalf(area, half, (code[4] >> 3 & 7U) | (~code[1] >> 4 & 8));
+    const uint8_t* const a = SavedHalf(area, half, ~code[2] >> 3 & 15);
+    const uint8_t* const b = SavedHalf(area, half, (code[4] & 7U) | (~code[1] >> 2 & 8));
+    std::array<int32_t, 4> sums = {};
+    std::memcpy(sums.data(), to, 16);
+    for (size_t i = 0; i < 16; ++i) sums[i / 4] += a[i] * static_cast<int8_t>(b[i]);
+    std::memcpy(to, sums.data(), 16);
+  }
+  machine.gregs[REG_RIP] += 5;
+}
+
+class AvxVnniTest : public testing::Test {
+ protected:
+  void SetUp() override {
+    struct sigaction action = {};
+    action.sa_sigaction = EmulateDotProduct;
+    action.sa_flags = SA_SIGINFO;
+    ASSERT_EQ(sigaction(SIGILL, &action, &before_), 0);
+    if (std::ranges::count(SupportedIsas(), Isa::kAvx2) == 0) GTEST_SKIP() << "needs AVX2";
+    SetActiveIsa(Isa::kScalar);
+  }
+  void TearDown() override {
+    sigaction(SIGILL, &before_, nullptr);
+    SetActiveIsa(isa_);
+  }
+
+ private:
+  struct sigaction before_ = {};
+  Isa isa_ = ActiveIsa();
+};
+
+// MatMulPanels with the table of AVX-VNNI, which SetActiveIsa may refuse. Its tiles are those of the
+// portable code.
+std::vector<float> ProductWithVnni(const PackedMatrix& w, const Activations& x) {
+  std::vector<float> out(size_t{x.rows} * w.rows);
+  const matmul::TileSplit split = matmul::SplitRows(x.rows, matmul::kAvxVnniKernels.tile_rows);
+  matmul::kAvxVnniKernels.mat_mul(w.format,
+                                  {.weights = reinterpret_cast<const unsigned char*>(w.bytes),
+                                   .panel_bytes = PackedPanelBytes(w.format, w.cols),
+                                   .out_rows = w.rows,
+                                   .panel_begin = 0,
+                                   .panel_end = w.panel_count(),
+                                   .cols = w.cols,
+                                   .rows = x.rows,
+                                   .split = split,
+                                   .tile_begin = 0,
+                                   .tile_end = split.count,
+                                   .quantized = reinterpret_cast<const unsigned char*>(x.quantized),
+                                   .values = x.values,
+                                   .add = false,
+                                   .out = out.data(),
+                                   .out_stride = w.rows});
+  return out;
+}
+
+TEST_F(AvxVnniTest, EveryFormatAndTileGivesTheBitsOfThePortableCode) {
+  Rng rng(1);
+  for (int i = 0; i < kWeightFormatCount; ++i) {
+    const auto format = static_cast<WeightFormat>(i);
+    // Two chunks, with an odd last block if the format allows that.
+    PackedMatrix w = {format, 15, TraitsOf(format).has_super_blocks() ? 768U : 672U, nullptr};
+    const HugeBuffer packed = *HugeBuffer::Allocate(PackedBytes(w));
+    PackPanels(format, RandomFile(format, w.rows, w.cols, Scales::kOrdinary, rng), w.rows, w.cols,
+               0, 1, {packed.data(), PackedBytes(w)});
+    w.bytes = packed.data();
+    const HugeBuffer quantized = *HugeBuffer::Allocate(ActivationBytes(13, w.cols));
+    for (const uint32_t rows : {1U, 2U, 3U, 4U, 5U, 6U, 8U, 9U, 13U}) {
+      std::vector<float> values(size_t{rows} * w.cols);
+      for (float& value : values) value = rng.Normal();
+      const Activations x = {rows, w.cols, values.data(), quantized.data()};
+      QuantizeRows(values.data(), w.cols, w.cols, 0, rows, 0, x);
+      std::vector<float> expected(size_t{rows} * w.rows);
+      MatMulPanels(w, x, 0, 1, Store::kAssign, expected.data(), w.rows);
+      ASSERT_EQ(ProductWithVnni(w, x), expected) << TraitsOf(format).name << ", rows: " << rows;
+    }
+  }
+}
+
+// Each product is 3 * 5, and the result is one of 8 lanes.
+TEST_F(AvxVnniTest, ThePeakLoopMultipliesAsOftenAsItSays) {
+  const PeakLoop& loop = kPeakAvxVnni.int8[0];
+  EXPECT_EQ(loop.run(7), static_cast<uint64_t>(7 * loop.macs / 8 * 15));
+}
+
+}  // namespace
+}  // namespace kvasir
+
+#endif
