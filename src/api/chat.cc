@@ -72,7 +72,10 @@ void HandleChat(const ApiCall& call) {
   const ChatPromptInput& input = chat.request.prompt;
   std::optional<ApiError> error = CheckPrompt(model, generation, 0, input.field, "messages");
   if (!error.has_value()) {
-    error = PrepareAnswer(model, input, chat.text.view(), &parameters, &generation.answer);
+    size_t unenforced = 0;
+    error =
+        PrepareAnswer(model, input, chat.text.view(), &parameters, &generation.answer, &unenforced);
+    call.service.metrics().CountUnenforcedKeywords(unenforced);
   }
   if (error.has_value()) return call.Fail(*error);
   parameters.answer_schema.reset();  // It is in the grammar, and takes many times its text.

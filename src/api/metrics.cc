@@ -349,6 +349,11 @@ void ApiMetrics::ObserveFirstToken(double seconds) {
   first_token_.Observe(seconds);
 }
 
+void ApiMetrics::CountUnenforcedKeywords(uint64_t count) {
+  MutexLock lock(mutex_);
+  unenforced_keywords_ += count;
+}
+
 void ApiMetrics::ObserveGap(double seconds) {
   MutexLock lock(mutex_);
   gap_.Observe(seconds);
@@ -402,6 +407,9 @@ std::string ApiMetrics::Render(std::string_view model_name,
   }
   if (http.has_value()) AppendHttp(*http, &out);
   MutexLock lock(mutex_);
+  out.Begin("kvasir_api_unenforced_keywords_total", MetricType::kCounter,
+            "Keywords of tools without strict that a newly compiled grammar leaves unenforced");
+  out.Sample(unenforced_keywords_);
   out.Begin("kvasir_api_replies_total", MetricType::kCounter, "Replies by route and status");
   for (const auto& [key, count] : replies_) {
     out.Sample(count, {{"route", key.first}, {"status", std::to_string(key.second)}});

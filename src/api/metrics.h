@@ -62,6 +62,8 @@ class ApiMetrics {
   void CountReply(std::string_view route, int status) KV_EXCLUDES(mutex_);
   void ObserveFirstToken(double seconds) KV_EXCLUDES(mutex_);  // Since the request had come.
   void ObserveGap(double seconds) KV_EXCLUDES(mutex_);         // Between two tokens of a choice.
+  // A grammar was compiled that leaves this many keywords of tools unenforced.
+  void CountUnenforcedKeywords(uint64_t count) KV_EXCLUDES(mutex_);
   // A generation ended, `seconds` after its request had come.
   void ObserveEnd(double seconds, const RequestSummary& summary) KV_EXCLUDES(mutex_);
   // An answer is complete.
@@ -77,6 +79,7 @@ class ApiMetrics {
  private:
   mutable Mutex mutex_;
   std::map<std::pair<std::string, int>, uint64_t> replies_ KV_GUARDED_BY(mutex_);
+  uint64_t unenforced_keywords_ KV_GUARDED_BY(mutex_) = 0;
   Histogram first_token_ KV_GUARDED_BY(mutex_);
   Histogram gap_ KV_GUARDED_BY(mutex_);
   Histogram end_ KV_GUARDED_BY(mutex_);

@@ -7,7 +7,6 @@
 #include <utility>
 
 #include "api/request_fields.h"
-#include "text/chat/call_grammar.h"
 #include "text/jinja/strings.h"
 
 namespace kvasir {
@@ -34,18 +33,6 @@ bool CutAfterFinalMessage(std::string_view content, TracedText* prompt) {
   const bool tail_rendered = prompt->view().compare(at, content.size(), content) == 0;
   *prompt = prompt->Slice(0, at + (tail_rendered ? content.size() : trimmed.size()));
   return true;
-}
-
-// What the grammar requires of the arguments of `function`.
-jinja::Value ArgumentSchema(const jinja::Value& function, bool exact) {
-  const jinja::Value type = jinja::Value::String("object", /*trusted=*/false);
-  const jinja::Value* const parameters = FindMember(function, "parameters");
-  if (parameters == nullptr) {
-    return jinja::Value::Dict(
-        {{"type", type}, {"additionalProperties", jinja::Value::Bool(false)}});
-  }
-  if (!exact) return jinja::Value::Dict({{"type", type}});
-  return FindMember(*parameters, "type") != nullptr ? *parameters : parameters->With("type", type);
 }
 
 // Templates of Llama 3 ask for today's date in this variable, and otherwise claim a day of 2024.
@@ -95,56 +82,6 @@ std::optional<ApiError> RenderPrompt(const ServedModel& model, const ChatPromptI
                     "The chat template does not render the content of the final message as it is, "
                     "so that it cannot be continued");
   }
-  return std::nullopt;
-}
-
-std::optional<ApiError> PrepareAnswer(const ServedModel& model, const ChatPromptInput& input,
-                                      std::string_view prompt, GenerationParameters* parameters,
-                                      AnswerParser::Options* out) {
-  constexpr size_t kPromptEndBytes = 64;
-  const ToolChoice& choice = input.tool_choice;
-  SequenceOptions& sequence = parameters->sequence;
-  out->format = FindAnswerFormat(model.chat_template->source());
-  out->prompt_end = prompt.substr(prompt.size() - std::min(prompt.size(), kPromptEndBytes));
-  CallGrammarOptions rules;
-  rules.stop = input.chat.stop;
-  rules.must_call = choice.required;
-  rules.content = parameters->answer_schema;
-  // Where only another call may follow, small models would call for ever.
-  rules.parallel = choice.parallel.value_or(!choice.required && !rules.content.has_value());
-  const bool only_content = sequence.grammar != nullptr && !rules.content.has_value();
-  if (only_content && choice.required) {
-    return BadField("tool_choice", "'tool_choice' and a grammar for the answer exclude each other");
-  }
-  if (only_content) {
-    // The grammar knows neither thoughts nor calls.
-    out->format.thinking = nullptr;
-  } else if (!input.chat.tools.is(jinja::Kind::kNone)) {
-    out->guaranteed = choice.required || !rules.parallel || rules.content.has_value();
-    for (const jinja::Value& tool : input.chat.tools.items()) {
-      const jinja::Value& function = *FindMember(tool, "function");
-      const std::string name(FindMember(function, "name")->view());
-      if (choice.allowed.has_value() && std::ranges::count(*choice.allowed, name) == 0) continue;
-      const jinja::Value* const strict = FindMember(function, "strict");
-      const bool is_strict = strict != nullptr && IsTruthy(*strict);
-      out->guaranteed = out->guaranteed || is_strict;
-      out->tools.push_back(name);
-      rules.tools.emplace_back(name, ArgumentSchema(function, is_strict || choice.required));
-    }
-  }
-  if (out->guaranteed &&
-      model.chat_template->shown_by_template().tools == ShownByTemplate::Tools::kNo) {
-    out->format.calls = &FormatOfToolPrompt();
-  }
-  sequence.shown_control_tokens =
-      ControlTokensOf(out->format, !out->tools.empty(), model.text->tokenizer());
-  const bool thinks = rules.content.has_value() && out->format.thinking != nullptr;
-  if (!out->guaranteed && !thinks) return std::nullopt;
-  rules.format = out->format;
-  rules.prompt_end = out->prompt_end;
-  StatusOr<Grammar::Shared> grammar = MakeCallGrammar(rules, model.grammars.get());
-  if (!grammar.ok()) return RefusedField("tools", "'tools'", grammar.status());
-  sequence.grammar = *std::move(grammar);
   return std::nullopt;
 }
 

@@ -53,10 +53,10 @@ std::optional<ApiError> RenderPrompt(const ServedModel& model, const ChatPromptI
                                      const std::tm& now, TracedText* out);
 
 // Fills `out` with how to read the answer to such a prompt. If its tool calls must be valid, also
-// sets the grammar in `parameters`.
+// sets the grammar in `parameters`. `unenforced_count` is as for MakeCallGrammar.
 std::optional<ApiError> PrepareAnswer(const ServedModel& model, const ChatPromptInput& input,
                                       std::string_view prompt, GenerationParameters* parameters,
-                                      AnswerParser::Options* out);
+                                      AnswerParser::Options* out, size_t* unenforced_count);
 
 // 400 when a text is so long that it exceeds the context whatever its tokens are. Tokenizing a body
 // of 16 MiB takes seconds; this costs nothing for texts that may fit.

@@ -5,6 +5,7 @@ import os
 import sys
 import tempfile
 import unittest
+import urllib.request
 
 import openai
 
@@ -142,9 +143,14 @@ class HermesTest(ScriptedTest):
         self.assertIsNone(whole.message.tool_calls)
 
     def test_without_tools_the_answer_stays_text(self):
-        for fields in ({"tools": openai.omit}, {"tool_choice": "none"}):
-            whole, _ = self.both_ways("weather?", **fields)
-            self.assertEqual((whole.message.content, whole.finish_reason), (WEATHER, "stop"))
+        whole, _ = self.both_ways("weather?", tools=openai.omit)
+        self.assertEqual((whole.message.content, whole.finish_reason), (WEATHER, "stop"))
+
+    def test_with_tool_choice_none_a_call_cannot_begin(self):
+        whole, _ = self.both_ways("both?", tool_choice="none", max_tokens=40)
+        self.assertIsNone(whole.message.tool_calls)
+        self.assertTrue(whole.message.content.startswith("Let me look that up."))
+        self.assertNotIn("<tool_call>", whole.message.content)
 
     def test_thoughts_are_not_content(self):
         whole, _ = self.both_ways("think!", tools=openai.omit)
@@ -192,6 +198,30 @@ class MistralTest(ScriptedTest):
         self.assertEqual(streamed.called(), [("get_weather", {"city": "Bergen"})])
         without, _ = self.both_ways("weather?", tools=openai.omit)
         self.assertEqual(without.message.content, MISTRAL["weather"][1])
+
+
+class PythonCallsTest(ScriptedTest):
+    """The arguments are not JSON, and the markers are control tokens."""
+
+    ANSWERS = {"": [{"control": "<|tool_call_start|>"}, "[get_weather(city='Oslo', days='3')]", {"control": "<|tool_call_end|>"}]}
+    TEMPLATE_TEXT = "List of tools: "
+    CALLED = [("get_weather", {"city": "Oslo", "days": "3"})]
+
+    def test_the_call_is_read_and_enforced(self):
+        for choice in ("auto", "required"):
+            self.assertEqual(self.both_ways("Rain?", tool_choice=choice, max_tokens=60)[1].called(), self.CALLED)
+
+    def test_another_tool_is_named(self):
+        choice = {"type": "function", "function": {"name": "get_time"}}
+        whole, _ = self.both_ways("Rain?", tool_choice=choice, max_tokens=60)
+        self.assertEqual([call.function.name for call in whole.message.tool_calls], ["get_time"])
+
+    def test_keywords_that_stay_unenforced_are_counted(self):
+        lax = tool("get_weather", "city", "days")
+        lax["function"]["parameters"]["properties"]["city"]["not"] = {"const": "Rome"}
+        self.assertEqual(self.both_ways("Rain?", tools=[lax], tool_choice="required")[1].called(), self.CALLED)
+        with urllib.request.urlopen(self.server.url + "/metrics") as reply:
+            self.assertIn("\nkvasir_api_unenforced_keywords_total 1\n", reply.read().decode())
 
 
 def strict_tool(name, **properties):

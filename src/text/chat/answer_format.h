@@ -1,11 +1,14 @@
-// AnswerFormat: how a family of models writes tool calls and thoughts into the text of an answer.
+// AnswerFormat: how a model writes thoughts, text and tool calls into its answer. Values.
 //
-// Each family has one row in the table of answer_format.cc. The row is recognised from the model's
-// chat template, which shows past calls in the form that the model was trained on.
-// Thread: constants and pure functions.
+// A format is data: markers (text/marker.h) and a syntax of arguments. AnswerParser reads by it, and
+// MakeCallGrammar writes by it. Most of it is found by rendering a probe through the model's chat
+// template (answer_probe.h). A table in answer_format.cc has what templates do not show.
+// Thread: pure functions.
 #ifndef KVASIR_TEXT_CHAT_ANSWER_FORMAT_H_
 #define KVASIR_TEXT_CHAT_ANSWER_FORMAT_H_
 
+#include <cstdint>
+#include <optional>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -14,63 +17,86 @@
 
 namespace kvasir {
 
+class ChatTemplate;
 class Tokenizer;
 
 inline constexpr std::string_view kToolCallOpen = "<tool_call>";
 inline constexpr std::string_view kToolCallClose = "</tool_call>";
 
-// The one form in which a constrained answer writes its calls:
-//     marker open CALL (between CALL)* close
-// where CALL is: before_name NAME before_arguments {ARGUMENTS} after_arguments.
-struct CallSyntax {
-  std::string_view marker = {};  // Empty: calls stand at the beginning of the answer.
-  std::string_view open = {};
-  std::string_view between = {};  // Empty: there can be only one call.
-  std::string_view close = {};
-  std::string_view before_name =
-      "{\"name\": \"";  // With a quote at its end, NAME is a JSON string.
-  std::string_view before_arguments = "\", \"arguments\": ";
-  std::string_view after_arguments = "}";
+// Arguments that are written one by one, with `separator` between two of them:
+//     key pad VALUE pad close
+// This covers tags (<parameter=city>Oslo</parameter>), Python (city='Oslo') and Gemma 4
+// (city:<|"|>Oslo<|"|>). Values other than strings are literals of JSON, Python or Gemma 4.
+struct MemberSyntax {
+  std::string key = {};  // Has a slot for the key, and perhaps one for the name of the type.
+  std::string pad = {};  // White space that is no part of the value.
+  std::string close = {};
+  std::string separator = {};
+  // Stands around a string. If it is empty, only the tool's schema tells 3 from "3".
+  std::string quote = {};
+  std::string string_type = {};  // What the slot for the type says of a string.
+  std::string item = {};  // If not empty, objects and arrays are members too, items with this key.
+  bool escapes = false;   // Backslashes in a string are escapes.
+  bool cdata = false;     // A string may stand in <![CDATA[...]]>.
 };
 
-// A call is an opening marker and one of these two bodies:
-//   - a JSON object {"name": "f", "arguments": {...}}, or an array of such objects
-//   - the name, up to 64 bytes without '{', and then the JSON object with the arguments
-// Closing markers may follow. Unused places in the lists of markers are empty.
-//
-// Every row also accepts kToolCallOpen and kToolCallClose, because the server asks for them if a
-// template does not show the tools to the model.
-struct CallFormat {
-  std::string_view name = {};          // For messages and tests.
-  std::string_view template_has = {};  // Chat templates of the family contain this text.
-  std::string_view opens[4] = {};
-  std::string_view closes[4] = {};
-  std::string_view dropped[2] = {};  // Markers that are no part of a call, nor of the content.
-  // Whether a call may also begin without a marker, at the beginning of the answer or after another
-  // call. Its body is JSON.
-  bool bare = false;
-  CallSyntax written = {};
+inline constexpr std::string_view kCdataOpen = "<![CDATA[";
+inline constexpr std::string_view kCdataClose = "]]>";
+
+// The calls of an answer are:
+//     open head ARGUMENTS (between head ARGUMENTS)* close turn_end
+struct CallForm {
+  enum class Syntax : uint8_t {
+    kJson,       // The arguments are a JSON object.
+    kMembers,    // They are written as `members` says.
+    kWholeJson,  // `head` is empty, and one JSON value describes whole calls (call_json.h).
+  };
+  Syntax syntax = Syntax::kJson;
+  std::string open = {};
+  std::string head = {};                    // Begins with the slot for the name.
+  std::optional<std::string> between = {};  // nullopt: there is only one call.
+  std::string close = {};
+  std::string turn_end = {};  // Usually a token that ends the answer, and so is never seen.
+  MemberSyntax members = {};
+  // A grammar allows this form. Others are what models write by mistake, and are only read.
+  bool written = true;
+  bool has_whole_json = false;  // The next form reads the same calls as kWholeJson.
+  bool at_start = false;  // `open` is too common to count elsewhere than at the start of a part.
 };
 
-// The tags around the thoughts at the beginning of an answer.
-struct ThinkingTags {
-  std::string_view open;
-  std::string_view close;
+struct Enclosure {
+  std::string open = {}, close = {};  // Empty: there is no such marker.
 };
 
 struct AnswerFormat {
-  const CallFormat* calls = nullptr;       // Not null.
-  const ThinkingTags* thinking = nullptr;  // Null: the model does not mark its thoughts.
+  std::vector<CallForm> calls = {};  // The model's own form comes first.
+  Enclosure thoughts = {};
+  Enclosure text = {};
+  std::string preamble = {};  // Opens a text that announces calls, if text.open does not.
+  // Thoughts, text and calls are messages of their own, in any order. `thoughts.close` then stands
+  // between any two of them.
+  bool channels = false;
 };
 
-// The format of models with this chat template.
+// The format of the model with this chat template.
+AnswerFormat FindAnswerFormat(const ChatTemplate& parsed);
+// The same by the table alone.
 AnswerFormat FindAnswerFormat(std::string_view template_source);
 
-// How the server asks for calls if a template does not show the tools to the model.
-const CallFormat& FormatOfToolPrompt();
+// Where the answer to a prompt begins. Many templates write its first marker themselves.
+struct AnswerStart {
+  bool in_thoughts = false;
+  bool may_think = false;  // The answer may open thoughts.
+  std::string written;     // The beginning of a call's marker, if the prompt ends with it.
+};
+AnswerStart FindAnswerStart(const AnswerFormat& format, std::string_view prompt_end);
 
-// `name` as it stands in a call.
-std::string WrittenName(const CallSyntax& syntax, std::string_view name);
+// The beginning of `form.open` after which nothing but a call or another marker makes sense.
+std::string_view TriggerOf(const AnswerFormat& format, const CallForm& form);
+// Whether `form` begins with a tag, so that it cannot be mistaken for prose or code.
+bool BeginsWithTag(const CallForm& form);
+// Whether the name of a tool stands in a JSON string, and so has escapes.
+bool HasNameInJson(const CallForm& form);
 
 // The control tokens in the markers of `format`. Control tokens are usually left out of an answer's
 // text, but a parser needs these. `with_calls`: those of calls too, not only those of thoughts.

@@ -3,28 +3,17 @@
 #include <algorithm>
 #include <utility>
 
+#include "text/jinja/json.h"
+
 namespace kvasir {
 namespace {
 
-constexpr std::string_view kBlank = " \t\r\n";
-// How much may stand between the marker, the name and the arguments of a call.
-constexpr size_t kMaxGapBytes = 64;
-constexpr size_t kMaxToolNameBytes = 256;
 constexpr size_t kPieceBytes = 4096;
 
 // The length of `text` without up to kMaxGapBytes of white space at its end.
 size_t WithoutSpace(std::string_view text) {
-  size_t size = text.size();
-  while (size > 0 && text.size() - size < kMaxGapBytes &&
-         kBlank.find(text[size - 1]) != kBlank.npos) {
-    --size;
-  }
-  return size;
-}
-
-bool IsNameByte(char c) {
-  return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9') || c == '_' ||
-         c == '-' || c == '.';
+  const size_t kept = text.size() - std::min(text.size(), kMaxGapBytes);
+  return kept + TrimRight(text.substr(kept)).size();
 }
 
 // Nine letters and digits that follow from `seed` by splitmix64.
@@ -42,23 +31,19 @@ std::string CallId(uint64_t seed) {
 }  // namespace
 
 AnswerParser::AnswerParser(Options options) : options_(std::move(options)) {
-  const CallFormat& format = *options_.format.calls;
-  const CallSyntax& written = format.written;
-  open_.append(written.marker).append(written.open).append(written.before_name);
-  next_.append(written.after_arguments).append(written.between).append(written.before_name);
-  last_.append(written.after_arguments).append(written.close);
-  const std::string_view prompt = options_.prompt_end;
-  const ThinkingTags* const thinking = options_.format.thinking;
-  if (thinking != nullptr && prompt.substr(0, WithoutSpace(prompt)).ends_with(thinking->open)) {
-    state_ = State::kReasoning;
-    after_marker_ = true;
-    return;
-  }
-  for (const std::string_view open : format.opens) {
-    if (open.empty() || !prompt.ends_with(open)) continue;
-    pending_ = open;
-    hidden_ = open.size();
-    return;
+  const AnswerStart start = FindAnswerStart(options_.format, options_.prompt_end);
+  if (start.in_thoughts) state_ = State::kThoughts;
+  after_marker_ = start.in_thoughts;
+  may_think_ = !options_.format.thoughts.open.empty();
+  pending_ = start.written;
+  hidden_ = pending_.size();
+  // JSON around a name is read as a whole, unless its members are known to come in order.
+  std::erase_if(options_.format.calls, [this](const CallForm& form) {
+    return options_.tools.empty() || (options_.guaranteed ? !form.written : form.has_whole_json);
+  });
+  options_.parameters.resize(options_.tools.size());
+  for (const std::string& name : options_.tools) {
+    AppendJsonCharacters(name, &quoted_tools_.emplace_back());
   }
 }
 
@@ -67,7 +52,7 @@ std::vector<AnswerEvent> AnswerParser::Feed(std::string_view text) {
   do {
     pending_ += text.substr(0, kPieceBytes);
     text.remove_prefix(std::min(text.size(), kPieceBytes));
-    while (!pending_.empty() && Step()) {
+    while (Step()) {
     }
   } while (!text.empty());
   return std::exchange(events_, {});
@@ -80,143 +65,239 @@ std::vector<AnswerEvent> AnswerParser::Finish() {
 
 bool AnswerParser::Step() {
   switch (state_) {
-    case State::kStart:
-      return StepStart();
-    case State::kReasoning:
-      return StepReasoning();
-    case State::kContent:
-      return StepContent();
-    case State::kCall:
-      return StepCall();
+    case State::kText:
+      return StepText();
+    case State::kThoughts:
+      return StepThoughts();
+    case State::kArguments:
+      return StepArguments();
     case State::kAfterCall:
       return StepAfterCall();
+    case State::kClose:
+      return StepClose();
+    case State::kCutOff:  // What is left of a guaranteed call is no content.
+      Drop(pending_.size());
+      break;
   }
   return false;
 }
 
-bool AnswerParser::StepStart() {
-  const size_t at = std::min(pending_.size(), pending_.find_first_not_of(kBlank));
-  Match match = Match::kNone;
-  if (options_.format.thinking != nullptr && at <= kMaxGapBytes) {
-    match = Compare(at, options_.format.thinking->open);
-  }
-  if (match == Match::kPartial) return false;
-  state_ = State::kContent;
-  if (match == Match::kOpen) {
-    Drop(at + options_.format.thinking->open.size());
-    state_ = State::kReasoning;
-  }
-  return true;
-}
-
-bool AnswerParser::StepReasoning() {
+bool AnswerParser::StepText() {
   if (after_marker_) DropSpace();
-  const std::string_view close = options_.format.thinking->close;
+  const AnswerFormat& format = options_.format;
   for (; scanned_ < pending_.size(); ++scanned_) {
-    const Match match = Compare(scanned_, close);
-    if (match == Match::kNone) continue;
-    const size_t end = scanned_;
-    Emit(AnswerEvent::Kind::kReasoning, WithoutSpace({pending_.data(), end}));
-    if (match == Match::kPartial) return false;
-    Drop(scanned_ + close.size());
-    state_ = State::kContent;
+    if (IsBlank(pending_[scanned_])) continue;
+    Found found = FindCall(scanned_);
+    if (found.match.fit == Fit::kNo && failed_forms_ == 0) found = FindMarker(scanned_);
+    if (found.match.fit == Fit::kNo) {
+      at_start_ = false;
+      if (std::exchange(failed_forms_, 0) == 0) continue;
+      // Only what follows a failed call may contain another, so that no text is searched twice.
+      Emit(AnswerEvent::Kind::kContent, std::exchange(failed_end_, 0));
+      return true;
+    }
+    const size_t before = failed_forms_ > 0 ? 0 : WithoutSpace({pending_.data(), scanned_});
+    Emit(AnswerEvent::Kind::kContent, before);
+    if (found.match.fit == Fit::kUndecided) return false;
+    found.match.end -= before;
+    state_ = found.next;
+    if (state_ == State::kArguments) {
+      is_first_ = true;
+      BeginArguments(found);
+      return true;
+    }
+    Drop(found.match.end);
+    at_start_ = found.ends_part;
+    may_think_ = format.channels;
     return true;
   }
-  // White space is held back, because the closing tag may follow.
+  // White space is held back if a marker may follow it.
+  const bool has_markers = !format.calls.empty() || !format.text.open.empty() ||
+                           !format.text.close.empty() || (at_start_ && may_think_);
+  Emit(AnswerEvent::Kind::kContent,
+       has_markers && !ended_ ? WithoutSpace(pending_) : pending_.size());
+  return false;
+}
+
+bool AnswerParser::StepThoughts() {
+  if (after_marker_) DropSpace();
+  const MarkedText text = {pending_, ended_, options_.guaranteed};
+  for (; scanned_ < pending_.size(); ++scanned_) {
+    const MarkerMatch close = MatchMarker(text, scanned_, options_.format.thoughts.close);
+    if (close.fit == Fit::kYes) {
+      const size_t size = close.end - scanned_;
+      Emit(AnswerEvent::Kind::kReasoning, WithoutSpace({pending_.data(), scanned_}));
+      Drop(scanned_ + size);
+      held_ = false;
+      state_ = State::kText;
+      at_start_ = true;
+      may_think_ = options_.format.channels;
+      return true;
+    }
+    const Fit call = close.fit == Fit::kNo && !held_ ? FindCall(scanned_).match.fit : Fit::kNo;
+    if (close.fit == Fit::kNo && call == Fit::kNo) continue;
+    if (!held_) Emit(AnswerEvent::Kind::kReasoning, WithoutSpace({pending_.data(), scanned_}));
+    if (call != Fit::kYes) return false;
+    if (options_.guaranteed) {
+      EndOpenThoughts(scanned_);
+      return true;
+    }
+    held_ = true;
+  }
+  if (held_ && !ended_) return false;
+  if (held_) {
+    // Another parser finds out whether the answer ends with calls.
+    Options rest = options_;
+    rest.format.thoughts = {};
+    rest.prompt_end.clear();
+    AnswerParser parser(std::move(rest));
+    parser.Feed(pending_);
+    parser.Finish();
+    held_ = false;
+    if (parser.last_calls_.has_value()) {
+      EndOpenThoughts(*parser.last_calls_);
+      return true;
+    }
+  }
   Emit(AnswerEvent::Kind::kReasoning, ended_ ? pending_.size() : WithoutSpace(pending_));
   return false;
 }
 
-bool AnswerParser::StepContent() {
-  if (after_marker_) DropSpace();
-  for (; scanned_ < pending_.size(); ++scanned_) {
-    size_t length = 0;
-    const Match match = FindMarker(scanned_, &length);
-    if (match == Match::kNone) {
-      bare_allowed_ = bare_allowed_ && kBlank.find(pending_[scanned_]) != kBlank.npos;
+// Ends the thoughts at a call, although no marker closes them.
+void AnswerParser::EndOpenThoughts(size_t first_call) {
+  Emit(AnswerEvent::Kind::kReasoning, WithoutSpace({pending_.data(), first_call}));
+  Drop(0);
+  state_ = State::kText;
+  at_start_ = true;
+  may_think_ = false;
+}
+
+MarkedText AnswerParser::TextFor(const CallForm& form) const {
+  return {pending_, ended_, options_.guaranteed,
+          HasNameInJson(form) ? quoted_tools_ : options_.tools};
+}
+
+MarkerMatch AnswerParser::MatchHead(size_t at, std::string_view before,
+                                    const CallForm& form) const {
+  const MarkedText text = TextFor(form);
+  MarkerMatch match = MatchMarker(text, at, std::string(before) + form.head);
+  if (match.fit != Fit::kYes || form.syntax == CallForm::Syntax::kMembers) return match;
+  match.end = text.SkipSpace(match.end);
+  match.fit = MatchBytes(text, match.end, "{");
+  if (match.fit == Fit::kNo && form.syntax == CallForm::Syntax::kWholeJson) {
+    match.fit = MatchBytes(text, match.end, "[");
+  }
+  return match;
+}
+
+AnswerParser::Found AnswerParser::FindCall(size_t at) const {
+  const std::vector<CallForm>& forms = options_.format.calls;
+  for (size_t i = failed_forms_; i < forms.size(); ++i) {
+    const CallForm& form = forms[i];
+    if (!form.open.empty() && !IsSlot(form.open.front()) && form.open.front() != pending_[at])
+      continue;
+    if (state_ == State::kThoughts ? form.at_start || !BeginsWithTag(form)
+                                   : form.at_start && !at_start_) {
       continue;
     }
-    Emit(AnswerEvent::Kind::kContent, WithoutSpace({pending_.data(), scanned_}));
-    if (match == Match::kPartial) return false;
-    if (match == Match::kDropped) {
-      Drop(scanned_ + length);
-      return true;
+    const MarkerMatch match = MatchHead(at, form.open, form);
+    if (match.fit != Fit::kNo) return {match, State::kArguments, i};
+  }
+  return {};
+}
+
+// The marker of thoughts or of a text at `at`.
+AnswerParser::Found AnswerParser::FindMarker(size_t at) const {
+  const AnswerFormat& format = options_.format;
+  const bool before_thoughts = at_start_ && may_think_;
+  const struct {
+    std::string_view marker;
+    bool counts;
+    State next;
+    bool ends_part;
+  } candidates[] = {
+      {format.thoughts.open, before_thoughts, State::kThoughts, false},
+      // A model that does not want to think may only close its thoughts.
+      {format.thoughts.close, before_thoughts || format.channels, State::kText, true},
+      {format.text.open, at_start_ || !format.channels, State::kText, false},
+      {format.preamble, at_start_, State::kText, false},
+      {format.text.close, true, State::kText, false},
+  };
+  for (const auto& [marker, counts, next, ends_part] : candidates) {
+    if (!counts || !marker.starts_with(pending_[at])) continue;
+    const MarkerMatch match = MatchMarker({pending_, ended_, options_.guaranteed}, at, marker);
+    if (match.fit != Fit::kNo) return {match, next, 0, ends_part};
+  }
+  return {};
+}
+
+void AnswerParser::BeginArguments(const Found& found) {
+  form_ = found.form;
+  tool_ = found.match.name;
+  read_ = found.match.end;
+  reported_ = 0;
+  json_.reset();
+  members_.reset();
+  const CallForm& form = options_.format.calls[form_];
+  if (form.syntax == CallForm::Syntax::kMembers) {
+    members_.emplace(form, options_.parameters[tool_]);
+  } else {
+    json_.emplace(/*has_name=*/form.syntax == CallForm::Syntax::kWholeJson);
+  }
+  if (options_.guaranteed) BeginCall(options_.tools[tool_]);
+  state_ = State::kArguments;
+}
+
+Fit AnswerParser::ReadArguments() {
+  if (members_.has_value()) return members_->Read(TextFor(options_.format.calls[form_]), &read_);
+  if (json_->Read(pending_, &read_)) return Fit::kYes;
+  return ended_ ? Fit::kNo : Fit::kUndecided;
+}
+
+bool AnswerParser::StepArguments() {
+  const Fit fit = ReadArguments();
+  if (options_.guaranteed) {
+    const std::string& json = members_.has_value() ? members_->json() : json_->text();
+    if (json.size() > reported_) {
+      events_.push_back({AnswerEvent::Kind::kArguments, json.substr(reported_), call_count_ - 1});
+      reported_ = json.size();
     }
-    state_ = State::kCall;
-    body_ = scanned_ + length;
-    name_.clear();
-    json_.reset();
+    if (fit == Fit::kYes) events_.push_back({AnswerEvent::Kind::kCallEnd, {}, call_count_ - 1});
+  }
+  if (fit == Fit::kUndecided) return false;
+  if (options_.guaranteed || (fit == Fit::kYes && TakeCalls())) {
+    if (!last_calls_.has_value()) last_calls_ = decided_ + scanned_;
+    Drop(read_);
+    failed_forms_ = failed_end_ = 0;
+    state_ = fit == Fit::kYes ? State::kAfterCall : State::kCutOff;
     return true;
   }
-  const bool hold_space = !ended_ && !options_.tools.empty();
-  Emit(AnswerEvent::Kind::kContent, hold_space ? WithoutSpace(pending_) : pending_.size());
-  return false;
-}
-
-// Finds the first bracket of the JSON, and the name if it stands before it. Returns false if more
-// text is needed.
-bool AnswerParser::FindArguments(bool* is_call) {
-  *is_call = false;
-  const std::string_view text = pending_;
-  const size_t begin = std::min(text.size(), text.find_first_not_of(kBlank, body_));
-  if (begin - body_ > kMaxGapBytes) return true;
-  if (begin == text.size()) return ended_;
-  scanned_ = begin;
-  if (text[begin] != '{' && text[begin] != '[') {
-    const size_t end = static_cast<size_t>(
-        std::find_if_not(text.begin() + static_cast<ptrdiff_t>(begin), text.end(), IsNameByte) -
-        text.begin());
-    if (end - begin > kMaxToolNameBytes) return true;
-    if (end == text.size()) return ended_;
-    if (!IsTool(text.substr(begin, end - begin))) return true;
-    scanned_ = std::min(text.size(), text.find('{', end));
-    // The name may also be all that stands between two tags.
-    if (scanned_ - end > kMaxGapBytes || text.substr(end, scanned_ - end).find("</") != text.npos) {
-      return true;
-    }
-    if (scanned_ == text.size()) return ended_;
-    name_ = text.substr(begin, end - begin);
+  if (is_first_) {
+    failed_forms_ = form_ + 1;
+    failed_end_ = std::max({failed_end_, read_, scanned_ + 1});
   }
-  *is_call = true;
-  json_.emplace(/*has_name=*/name_.empty());
-  return true;
-}
-
-bool AnswerParser::StepCall() {
-  if (options_.guaranteed) return StepGuaranteedCall();
-  if (!json_.has_value()) {
-    bool is_call = false;
-    if (!FindArguments(&is_call)) return false;
-    if (!is_call) scanned_ = body_;
-  }
-  if (json_.has_value()) {
-    if (!json_->Read(pending_, &scanned_) && !ended_) return false;
-    if (TakeCalls()) {
-      Drop(scanned_);
-      state_ = State::kAfterCall;
-      return true;
-    }
-  }
-  // Not a call. Only what follows may contain one, so that no text is searched twice.
-  state_ = State::kContent;
-  bare_allowed_ = false;
-  Emit(AnswerEvent::Kind::kContent, scanned_);
+  state_ = is_first_ ? State::kText : State::kClose;
   return true;
 }
 
 bool AnswerParser::TakeCalls() {
+  const std::vector<std::string>& tools = options_.tools;
+  const std::string& json = members_.has_value() ? members_->json() : json_->text();
   std::optional<std::vector<ToolCall>> calls;
-  if (name_.empty()) {
-    calls = ReadToolCalls(json_->text());
-  } else if (std::optional<std::string> arguments = ReadToolArguments(json_->text())) {
-    calls.emplace().push_back({name_, *std::move(arguments)});
+  if (options_.format.calls[form_].syntax == CallForm::Syntax::kWholeJson) {
+    calls = ReadToolCalls(json);
+  } else if (std::optional<std::string> arguments = ReadToolArguments(json)) {
+    calls.emplace().push_back({tools[tool_], *std::move(arguments)});
   }
-  if (!calls.has_value() ||
-      !std::all_of(calls->begin(), calls->end(),
-                   [this](const ToolCall& call) { return IsTool(call.name); })) {
-    return false;
+  const auto is_tool = [&](const ToolCall& call) {
+    return std::find(tools.begin(), tools.end(), call.name) != tools.end();
+  };
+  if (!calls.has_value() || !std::all_of(calls->begin(), calls->end(), is_tool)) return false;
+  for (ToolCall& call : *calls) {
+    BeginCall(std::move(call.name));
+    events_.push_back({AnswerEvent::Kind::kArguments, std::move(call.arguments), call_count_ - 1});
+    events_.push_back({AnswerEvent::Kind::kCallEnd, {}, call_count_ - 1});
   }
-  for (ToolCall& call : *calls) AddCall(std::move(call));
   return true;
 }
 
@@ -226,145 +307,76 @@ void AnswerParser::BeginCall(std::string name) {
       {AnswerEvent::Kind::kCallBegin, std::move(name), call_count_ - 1, CallId(seed)});
 }
 
-void AnswerParser::AddCall(ToolCall call) {
-  BeginCall(std::move(call.name));
-  events_.push_back({AnswerEvent::Kind::kArguments, std::move(call.arguments), call_count_ - 1});
-  events_.push_back({AnswerEvent::Kind::kCallEnd, {}, call_count_ - 1});
-}
-
-// pending_ goes on behind the part of the call that was reported, or behind `before_name`.
-bool AnswerParser::StepGuaranteedCall() {
-  const CallSyntax& written = options_.format.calls->written;
-  if (!json_.has_value()) {
-    const size_t end = pending_.find(written.before_arguments, body_);
-    if (end == std::string::npos && !ended_) return false;
-    const auto tool =
-        std::find_if(options_.tools.begin(), options_.tools.end(), [&](const std::string& name) {
-          return end != std::string::npos &&
-                 pending_.compare(body_, end - body_, WrittenName(written, name)) == 0;
-        });
-    if (tool == options_.tools.end()) {  // The answer was cut off in the name.
-      state_ = State::kContent;
-      bare_allowed_ = false;
-      Emit(AnswerEvent::Kind::kContent, body_);
-      return true;
-    }
-    BeginCall(*tool);
-    Drop(end + written.before_arguments.size());
-    json_.emplace(/*has_name=*/false);
-  }
-  size_t size = 0;
-  const size_t known = json_->text().size();
-  const bool complete = json_->Read(pending_, &size);
-  if (json_->text().size() > known) {
-    events_.push_back(
-        {AnswerEvent::Kind::kArguments, json_->text().substr(known), call_count_ - 1});
-  }
-  Drop(size);
-  if (!complete) return false;
-  events_.push_back({AnswerEvent::Kind::kCallEnd, {}, call_count_ - 1});
-  state_ = State::kAfterCall;
-  return true;
-}
-
-bool AnswerParser::StepAfterGuaranteedCall() {
-  json_.reset();
-  body_ = 0;
-  const bool single = options_.format.calls->written.between.empty();
-  const Match match = single ? Match::kNone : Compare(0, next_);
-  if (match == Match::kPartial) return false;
-  if (match == Match::kOpen) {
-    Drop(next_.size());
-    state_ = State::kCall;
-    return true;
-  }
-  const Match end = Compare(0, last_);
-  if (end == Match::kPartial) return false;
-  // An answer that was cut off may have only a part of it.
-  const bool cut = end == Match::kNone && last_.starts_with(pending_);
-  if (end == Match::kOpen || cut) Drop(std::min(pending_.size(), last_.size()));
-  state_ = State::kContent;
-  return true;
-}
-
+// Forms that begin alike are variants of one form, and any of them may go on.
 bool AnswerParser::StepAfterCall() {
-  if (options_.guaranteed) return StepAfterGuaranteedCall();
   DropSpace();
   if (pending_.empty()) return false;
-  if (pending_[0] == '}') {  // Small models often write one bracket too many.
-    Drop(1);
+  const std::vector<CallForm>& forms = options_.format.calls;
+  if (forms[form_].syntax == CallForm::Syntax::kWholeJson && pending_.front() == '}') {
+    Drop(1);  // Small models often write one bracket too many.
     return true;
   }
-  const auto closes = [this](std::string_view marker) {
-    return marker.empty() ? Match::kNone : Compare(0, marker);
-  };
-  Match match = closes(kToolCallClose);
-  size_t length = kToolCallClose.size();
-  for (const std::string_view close : options_.format.calls->closes) {
-    if (match != Match::kNone) break;
-    match = closes(close);
-    length = close.size();
+  for (size_t i = 0; i < forms.size(); ++i) {
+    if (!forms[i].between.has_value() || forms[i].open != forms[form_].open) continue;
+    const MarkerMatch match = MatchHead(0, *forms[i].between, forms[i]);
+    if (match.fit == Fit::kUndecided) return false;
+    if (match.fit == Fit::kNo) continue;
+    is_first_ = false;
+    BeginArguments({match, State::kArguments, i});
+    return true;
   }
-  if (match == Match::kPartial) return false;
-  if (match == Match::kOpen) {
-    Drop(length);
-  } else {
-    state_ = State::kContent;
-    bare_allowed_ = true;
-  }
+  state_ = State::kClose;
   return true;
 }
 
-AnswerParser::Match AnswerParser::Compare(size_t at, std::string_view marker) const {
-  const std::string_view text = std::string_view(pending_).substr(at, marker.size());
-  if (text == marker) return Match::kOpen;
-  return !ended_ && at + marker.size() > pending_.size() && marker.starts_with(text)
-             ? Match::kPartial
-             : Match::kNone;
+bool AnswerParser::StepClose() {
+  size_t size = 0;
+  for (const CallForm& form : options_.format.calls) {
+    if (form.open != options_.format.calls[form_].open) continue;
+    const MarkerMatch match = MatchClose(form);
+    if (match.fit == Fit::kUndecided) return false;
+    size = std::max(size, match.end);
+  }
+  Drop(size);
+  state_ = State::kText;
+  at_start_ = true;
+  may_think_ = options_.format.channels;
+  return true;
 }
 
-AnswerParser::Match AnswerParser::FindMarker(size_t at, size_t* length) const {
-  const CallFormat& format = *options_.format.calls;
-  for (const std::string_view marker : format.dropped) {
-    *length = marker.size();
-    // The marker of guaranteed calls may be one of these, or the beginning of one.
-    const bool begins_call = options_.guaranteed && marker.size() <= format.written.marker.size();
-    const Match match = marker.empty() || begins_call ? Match::kNone : Compare(at, marker);
-    if (match != Match::kNone) return match == Match::kOpen ? Match::kDropped : match;
+MarkerMatch AnswerParser::MatchClose(const CallForm& form) const {
+  const MarkedText text = TextFor(form);
+  const std::string close = form.close + form.turn_end;
+  size_t end = 0;
+  for (const std::string_view unit : UnitsOf(close)) {
+    if (IsBlank(unit.front())) continue;
+    const size_t at = text.SkipSpace(end);
+    const MarkerMatch match = MatchMarker(text, at, unit);
+    if (match.fit == Fit::kUndecided) return match;
+    if (match.fit == Fit::kYes) {
+      end = match.end;
+      continue;
+    }
+    // An answer that was cut off may have only a part of a tag.
+    if (ended_ && IsTag(unit) && unit.starts_with(text.bytes.substr(at))) end = pending_.size();
+    break;
   }
-  if (options_.tools.empty()) return Match::kNone;
-  if (options_.guaranteed) {
-    *length = open_.size();
-    return format.written.marker.empty() && !bare_allowed_ ? Match::kNone : Compare(at, open_);
-  }
-  for (const std::string_view marker : format.opens) {
-    *length = marker.size();
-    const Match match = marker.empty() ? Match::kNone : Compare(at, marker);
-    if (match != Match::kNone) return match;
-  }
-  *length = kToolCallOpen.size();
-  const Match match = Compare(at, kToolCallOpen);
-  if (match != Match::kNone) return match;
-  *length = 0;
-  const bool is_bare = format.bare && bare_allowed_ && (pending_[at] == '{' || pending_[at] == '[');
-  return is_bare ? Match::kOpen : Match::kNone;
-}
-
-bool AnswerParser::IsTool(std::string_view name) const {
-  return std::find(options_.tools.begin(), options_.tools.end(), name) != options_.tools.end();
+  return {Fit::kYes, end};
 }
 
 // Takes a marker that was understood, and what stands before it, from the pending text.
 void AnswerParser::Drop(size_t bytes) {
   pending_.erase(0, bytes);
+  decided_ += bytes;
   scanned_ = 0;
   hidden_ = 0;
   after_marker_ = true;
 }
 
 void AnswerParser::DropSpace() {
-  const size_t space = std::min(pending_.size(), pending_.find_first_not_of(kBlank));
+  const size_t space = pending_.size() - TrimLeft(pending_).size();
   pending_.erase(0, space);
+  decided_ += space;
   scanned_ -= std::min(scanned_, space);
   if (!pending_.empty()) after_marker_ = false;
 }
@@ -373,9 +385,11 @@ void AnswerParser::Emit(AnswerEvent::Kind kind, size_t bytes) {
   if (bytes == 0) return;
   if (bytes > hidden_) {
     events_.push_back({kind, pending_.substr(hidden_, bytes - hidden_), 0, {}});
+    last_calls_.reset();
   }
   hidden_ -= std::min(hidden_, bytes);
   pending_.erase(0, bytes);
+  decided_ += bytes;
   scanned_ -= std::min(scanned_, bytes);
 }
 

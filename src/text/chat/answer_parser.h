@@ -9,6 +9,8 @@
 // fail the request nor lose a part of the answer. White space next to a marker that was understood
 // is dropped; all other text is returned unchanged.
 //
+// A call inside thoughts is a part of them, unless the answer ends with it and never closes them.
+//
 // Thread: one at a time. Cost: linear in the length of the text.
 #ifndef KVASIR_TEXT_CHAT_ANSWER_PARSER_H_
 #define KVASIR_TEXT_CHAT_ANSWER_PARSER_H_
@@ -22,13 +24,16 @@
 
 #include "text/chat/answer_format.h"
 #include "text/chat/call_json.h"
+#include "text/chat/call_members.h"
+#include "text/jinja/value.h"
+#include "text/marker.h"
 
 namespace kvasir {
 
 struct AnswerEvent {
   enum class Kind : uint8_t {
     kContent,    // `text` continues the content.
-    kReasoning,  // `text` continues the thoughts. They come before everything else.
+    kReasoning,  // `text` continues the thoughts. Only channels have them after other parts.
     kCallBegin,  // The call with the index `call` begins. `text` is the name of the tool.
     kArguments,  // `text` continues the arguments of this call. Together they are a JSON object.
     kCallEnd,    // The arguments of this call are complete. Missing if the answer was cut off.
@@ -48,9 +53,10 @@ class AnswerParser {
     // "<think>", at its end.
     std::string prompt_end;
     uint64_t id_seed = 0;  // Determines the ids of the calls.
-    // A grammar guarantees that calls have the form `format.calls->written`. So their arguments are
+    // A grammar guarantees that calls have one of the written forms. So their arguments are
     // reported as they come, and a call can end early only because the whole answer does.
     bool guaranteed = false;
+    std::vector<jinja::Value> parameters = {};  // The schemas of `tools`. May be empty.
   };
 
   explicit AnswerParser(Options options);
@@ -62,49 +68,65 @@ class AnswerParser {
   std::vector<AnswerEvent> Finish();
 
  private:
-  enum class State : uint8_t { kStart, kReasoning, kContent, kCall, kAfterCall };
-  enum class Match : uint8_t { kNone, kPartial, kDropped, kOpen };
+  enum class State : uint8_t { kText, kThoughts, kArguments, kAfterCall, kClose, kCutOff };
+  // A marker in the text, and the state that follows it.
+  struct Found {
+    MarkerMatch match;
+    State next = State::kText;
+    size_t form = 0;         // If a call begins.
+    bool ends_part = false;  // Another part may begin behind it.
+  };
 
   // Each step decides something about the beginning of pending_. False: more text is needed.
   bool Step();
-  bool StepStart();
-  bool StepReasoning();
-  bool StepContent();
-  bool StepCall();
+  bool StepText();
+  bool StepThoughts();
+  bool StepArguments();
   bool StepAfterCall();
-  bool StepGuaranteedCall();
-  bool StepAfterGuaranteedCall();
+  bool StepClose();
 
-  // Whether `marker` begins at `at`. kOpen stands for a complete match.
-  Match Compare(size_t at, std::string_view marker) const;
-  // The marker at `at` in the content, and its length.
-  Match FindMarker(size_t at, size_t* length) const;
-  bool FindArguments(bool* is_call);
-  bool IsTool(std::string_view name) const;
+  MarkedText TextFor(const CallForm& form) const;
+  // `before` and the head of a call of this form.
+  MarkerMatch MatchHead(size_t at, std::string_view before, const CallForm& form) const;
+  Found FindCall(size_t at) const;
+  Found FindMarker(size_t at) const;
+  // How much of the closing markers of `form` pending_ begins with.
+  MarkerMatch MatchClose(const CallForm& form) const;
+  void EndOpenThoughts(size_t first_call);
+
+  void BeginArguments(const Found& found);
+  Fit ReadArguments();
   bool TakeCalls();
-  void AddCall(ToolCall call);
   void BeginCall(std::string name);
   void Drop(size_t bytes);
   void DropSpace();
   void Emit(AnswerEvent::Kind kind, size_t bytes);
 
-  const Options options_;
-  State state_ = State::kStart;
+  Options options_;                        // With only those forms of calls that are read.
+  std::vector<std::string> quoted_tools_;  // The names of the tools as JSON strings have them.
+  State state_ = State::kText;
   bool ended_ = false;
   std::string pending_;  // Text that is not decided yet.
   size_t scanned_ = 0;   // No marker begins in this many bytes of it.
   size_t hidden_ = 0;    // This many bytes at its beginning belong to the prompt.
+  size_t decided_ = 0;   // The bytes that have left pending_.
   bool after_marker_ = false;
-  bool bare_allowed_ = true;  // No content since the beginning or the last call.
+  bool at_start_ = true;  // No content since the beginning of the answer or the end of a part.
+  bool may_think_ = false;
+  bool held_ = false;  // pending_ begins with a call inside the thoughts.
+  std::optional<size_t>
+      last_calls_;  // Where the calls that no content follows begin in the answer.
 
-  // The call that pending_ seems to contain.
-  size_t body_ = 0;               // Behind the opening marker.
-  std::string name_;              // Empty if the JSON has it.
-  std::optional<CallJson> json_;  // Set when its first bracket was found.
-
-  // The text around guaranteed calls: before the first name, between the arguments of one and the
-  // next name, and after the last arguments.
-  std::string open_, next_, last_;
+  // The call that seems to begin at scanned_.
+  size_t form_ = 0;
+  size_t tool_ = 0;
+  bool is_first_ = true;     // It follows `open`, not `between`.
+  size_t read_ = 0;          // The place in pending_ up to which its arguments were read.
+  size_t reported_ = 0;      // The bytes of its arguments that were reported.
+  size_t failed_forms_ = 0;  // This many forms have been tried there in vain,
+  size_t failed_end_ = 0;    // and have read this far.
+  std::optional<CallJson> json_;
+  std::optional<MemberReader> members_;
 
   uint32_t call_count_ = 0;
   std::vector<AnswerEvent> events_;

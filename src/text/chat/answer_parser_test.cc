@@ -19,8 +19,8 @@ namespace {
 const std::vector<std::string> kTools = {"weather", "get_time", "run-code"};
 
 AnswerFormat FormatOf(const std::string& family) {
-  return FindAnswerFormat(
-      ReadFile(std::string(KVASIR_TESTDATA_DIR) + "/templates/" + family + ".jinja"));
+  const std::string path = KVASIR_TESTDATA_DIR "/templates/" + family + ".jinja";
+  return ChatTemplate::Parse(ReadFile(path), "<s>", "</s>").value().answer_format();
 }
 
 // What a client puts together from the events: "think(...) text call name{...}".
@@ -121,6 +121,16 @@ constexpr Case kCases[] = {
      "[weather{}]"},
     {"plain_turns", "{\"function\": \"weather\", \"arguments\": \"{\\\"a\\\": 1}\"}",
      "[weather{\"a\": 1}]"},
+    // A call inside thoughts counts only if the answer ends with it.
+    {"tagged_thoughts", "<think>Hm.\n<tool_call>{\"name\": \"weather\"}</tool_call>\n",
+     "(Hm.)[weather{}]"},
+    {"tagged_thoughts", "<think><tool_call>{\"name\": \"weather\"}</tool_call></think>No.",
+     "(<tool_call>{\"name\": \"weather\"}</tool_call>)No."},
+    {"tagged_thoughts",
+     "<think><tool_call>{\"name\": \"weather\"} or <tool_call>{\"name\": \"get_time\"}",
+     "(<tool_call>{\"name\": \"weather\"} or)[get_time{}]"},
+    {"tagged_thoughts", "<think><tool_call>{\"name\": \"weather\"} or",
+     "(<tool_call>{\"name\": \"weather\"} or)"},
     // Mistakes whose meaning is clear.
     {"tagged_calls", "<tool_call>{\"name\": \"weather\", \"arguments\": {\"a\": 1}</tool_call>",
      "[weather{\"a\": 1}]"},
@@ -196,8 +206,9 @@ TEST(AnswerParser, ReadsTheCallsThatTemplatesShow) {
 TEST(AnswerParser, PiecesDoNotChangeTheResult) {
   std::mt19937 random(11);
   for (const Case& c : kCases) {
+    const AnswerFormat format = FormatOf(c.family);
     for (int i = 0; i < 50; ++i) {
-      EXPECT_EQ(Parse(FormatOf(c.family), CutAtRandom(c.text, random), c.prompt), c.want)
+      EXPECT_EQ(Parse(format, CutAtRandom(c.text, random), c.prompt), c.want)
           << c.family << ": " << c.text;
     }
   }
@@ -264,7 +275,7 @@ TEST(AnswerParser, PiecesDoNotChangeTheResultOfNonsense) {
 TEST(AnswerParser, TextWithoutToolsIsUnchanged) {
   for (const Case& c : kCases) {
     const std::string family = c.family;
-    if (FormatOf(family).thinking != nullptr || family == "addressed_calls" ||
+    if (!FormatOf(family).thoughts.open.empty() || family == "addressed_calls" ||
         family == "named_calls")
       continue;
     EXPECT_EQ(Parse(FormatOf(family), {c.text}, c.prompt, {}), c.text);
@@ -275,23 +286,6 @@ TEST(AnswerParser, TextIsShownAsSoonAsItCannotBeAMarker) {
   AnswerParser parser({FormatOf("tagged_calls"), kTools, "", 7});
   EXPECT_EQ(Joined(parser.Feed("Hello <tool")), "Hello");
   EXPECT_EQ(Joined(parser.Feed("box>")), " <toolbox>");
-}
-
-TEST(AnswerFormat, EachFamilyHasItsRow) {
-  const std::pair<const char*, const char*> wanted[] = {
-      {"tagged_calls", "hermes"},
-      {"tagged_thoughts", "hermes"},
-      {"bare_calls", "llama3"},
-      {"listed_calls", "mistral"},
-      {"named_calls", "mistral-args"},
-      {"two_speakers", "gemma"},
-      {"addressed_calls", "functionary"},
-      {"closed_list", "phi"},
-      {"fenced_calls", "deepseek"},
-      {"plain_turns", "generic"},
-      {"dossier", "generic"},
-  };
-  for (const auto& [family, row] : wanted) EXPECT_EQ(FormatOf(family).calls->name, row) << family;
 }
 
 }  // namespace

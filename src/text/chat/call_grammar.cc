@@ -2,152 +2,317 @@
 
 #include <fmt/core.h>
 
+#include <algorithm>
+#include <map>
+#include <memory>
 #include <utility>
 
-#include "text/utf8.h"
+#include "text/chat/call_json.h"
+#include "text/chat/call_members.h"
+#include "text/grammar/json_schema.h"
+#include "text/grammar/marked_text.h"
+#include "text/grammar/notation.h"
+#include "text/marker.h"
 
 namespace kvasir {
 namespace {
 
-std::vector<uint32_t> CharactersOf(std::string_view text) {
-  std::vector<uint32_t> characters;
-  for (size_t at = 0; at < text.size(); at += DecodeUtf8(text, at).length) {
-    characters.push_back(DecodeUtf8(text, at).code_point);
+// The notations of the arguments as a whole, of their values, and of what stands inside those. They
+// allow only texts that MemberReader reads back as the same values.
+std::vector<Notation> NotationsOf(const CallForm& form) {
+  if (form.syntax != CallForm::Syntax::kMembers) return {Notation()};
+  const MemberSyntax& members = form.members;
+  const std::string& quote = members.quote;
+  Notation inner = {.quotings = {{"'", "'", {"'", "\\"}, /*escapes=*/true}}, .python_words = true};
+  if (HasOwnLiterals(members)) {
+    inner = {.json_strings = false,
+             .quotings = {{quote, quote, {quote}}},
+             .python_words = true,
+             .bare_keys = true};
   }
-  return characters;
-}
-
-// A text ends with the first `matched` characters of `marker`, and `next` is added to it. Returns
-// how many characters of `marker` the text ends with now.
-size_t MatchedAfter(const std::vector<uint32_t>& marker, size_t matched, uint32_t next) {
-  std::vector<uint32_t> text(marker.begin(), marker.begin() + static_cast<ptrdiff_t>(matched));
-  text.push_back(next);
-  size_t size = text.size();
-  while (size > 0 &&
-         !std::equal(text.end() - static_cast<ptrdiff_t>(size), text.end(), marker.begin())) {
-    --size;
-  }
-  return size;
-}
-
-// Rules for a text, then `marker`, then `then`. The first rule is NAME-0. Rule NAME-n applies when
-// the text ends with n characters of the marker. `may_end`: the text may end without the marker.
-std::string TextUpTo(std::string_view name, std::string_view marker, std::string_view then,
-                     bool may_end) {
-  const std::vector<uint32_t> characters = CharactersOf(marker);
-  std::string rules;
-  for (size_t matched = 0; matched < characters.size(); ++matched) {
-    rules += fmt::format("{}-{} ::= {}", name, matched, may_end ? "\"\" | " : "");
-    std::string others;
-    for (size_t i = 0; i < characters.size(); ++i) {
-      const size_t next = MatchedAfter(characters, matched, characters[i]);
-      const std::string character = fmt::format("\\U{:08x}", characters[i]);
-      if (next == 0 || others.find(character) != std::string::npos) continue;
-      others += character;
-      rules += next == characters.size() ? fmt::format("[{}] ({}) | ", character, then)
-                                         : fmt::format("[{}] {}-{} | ", character, name, next);
+  Notation value = inner;
+  const std::string close = members.pad + std::string(BeforeFirstSlot(members.close));
+  if (quote.empty()) {
+    value.json_strings = false;
+    value.quotings = {{"", "", {members.cdata ? "<" : close}}};
+    if (members.cdata) {
+      const std::string end(kCdataClose);
+      value.quotings.push_back({std::string(kCdataOpen), end, {end}});
     }
-    rules += fmt::format("[^{}] {}-0\n", others, name);
+  } else if (!members.escapes && !HasOwnLiterals(members)) {
+    const std::string ends_call = quote + std::string(TrimLeft(form.close).substr(0, 1));
+    value.json_strings = quote != "\"";
+    value.quotings = {{quote, quote, {quote + close}}};
+    if (close.empty()) value.quotings.front().forbidden = {quote + members.separator, ends_call};
   }
-  return rules;
+  Notation outer = inner;
+  outer.members = {members.key + members.pad, members.pad + members.close, members.separator,
+                   members.item};
+  if (members.item.empty()) return {outer, value, inner};
+  value.members = outer.members;
+  value.quotings.front().forbidden.emplace_back(BeforeFirstSlot(members.key));
+  return {value};
 }
 
 class CallGrammar {
  public:
-  explicit CallGrammar(const CallGrammarOptions& options)
-      : options_(options), syntax_(options.format.calls->written) {}
+  using Piece = GrammarBuilder::Piece;
 
-  std::string Rules() const {
-    std::string rules = AnswerRules();
-    const ThinkingTags* const thinking = options_.format.thinking;
-    std::string_view prompt = options_.prompt_end;
-    while (prompt.ends_with('\n') || prompt.ends_with(' ')) prompt.remove_suffix(1);
-    if (thinking == nullptr || prompt.ends_with(thinking->close))
-      return rules + "root ::= answer\n";
-    rules += TextUpTo("thoughts", thinking->close, "[ \\t\\r\\n]{0,4} answer", /*may_end=*/false);
-    if (prompt.ends_with(thinking->open)) return rules + "root ::= thoughts-0\n";
-    return rules + fmt::format("root ::= answer | {} thoughts-0\n", GbnfLiteral(thinking->open));
-  }
+  CallGrammar(const CallGrammarOptions& options, size_t* unenforced_count)
+      : options_(options),
+        format_(options.format),
+        start_(FindAnswerStart(options.format, options.prompt_end)),
+        unenforced_count_(unenforced_count),
+        budget_("compiling the grammar", Grammar::kMaxSteps, options.stop),
+        builder_(&budget_),
+        gap_(AddGap(builder_)),
+        text_(builder_.NewRule("text")),
+        part_(builder_.NewRule("part")) {}
 
-  Grammar::Schemas Schemas() const {
-    Grammar::Schemas schemas;
-    for (size_t i = 0; i < options_.tools.size(); ++i) {
-      const auto& [name, schema] = options_.tools[i];
-      schemas.push_back(
-          {fmt::format("arguments-{}", i), schema, fmt::format("the parameters of '{}'", name)});
+  StatusOr<Grammar::Shared> Compile() {
+    for (const CallForm& form : format_.calls) {
+      Piece calls = builder_.Never();
+      if (form.written && !options_.tools.empty()) {
+        KV_ASSIGN_OR_RETURN(calls, AddCalls(form));
+      }
+      calls_.push_back(calls);
     }
-    if (options_.content.has_value()) schemas.push_back({"content", *options_.content});
-    return schemas;
+    if (options_.content.has_value() && !options_.must_call) {
+      KV_ASSIGN_OR_RETURN(const auto pieces, AddJsonSchemas({{*options_.content}}, builder_));
+      content_ = pieces.front();
+    }
+    const Piece thoughts = Thoughts();
+    if (has_free_text()) builder_.Define(text_, FreeText(/*at_start=*/false, builder_.Never()));
+    builder_.Define(part_, Part(format_.channels ? thoughts : builder_.Never()));
+    Piece root = start_.may_think ? Part(thoughts) : Part(builder_.Never());
+    if (start_.in_thoughts) root = thoughts;
+    if (!start_.written.empty()) root = Behind(start_.written);
+    KV_ASSIGN_OR_RETURN(GrammarProgram program, builder_.Build(root));
+    return std::make_shared<const Grammar>(std::move(program), budget_.spent());
   }
 
  private:
-  // What follows the marker.
-  std::string CallRules() const {
-    std::string rules = "call ::= ";
-    for (size_t i = 0; i < options_.tools.size(); ++i) {
-      const std::string name = WrittenName(syntax_, options_.tools[i].first);
-      const std::string head =
-          fmt::format("{}{}{}", syntax_.before_name, name, syntax_.before_arguments);
-      rules += fmt::format("{}{} arguments-{} {}", i == 0 ? "" : " | ", GbnfLiteral(head), i,
-                           GbnfLiteral(syntax_.after_arguments));
-    }
-    const bool several = options_.parallel && !syntax_.between.empty();
-    rules += fmt::format("\ncalls ::= {} call", GbnfLiteral(syntax_.open));
-    if (several) rules += fmt::format(" ({} call)*", GbnfLiteral(syntax_.between));
-    return rules + fmt::format(" {}\n", GbnfLiteral(syntax_.close));
+  bool has_free_text() const { return !options_.must_call && !options_.content.has_value(); }
+
+  Piece Rule(Piece body) {
+    const Piece rule = builder_.NewRule("call");
+    builder_.Define(rule, body);
+    return rule;
   }
 
-  std::string AnswerRules() const {
-    if (options_.tools.empty()) return "answer ::= content\n";
-    std::string rules = CallRules();
-    const std::string_view marker = syntax_.marker;
-    const std::string marked = fmt::format("{} calls", GbnfLiteral(marker));
-    const bool has_marker = !marker.empty() && options_.prompt_end.ends_with(marker);
-    if (options_.must_call) return rules + "answer ::= " + (has_marker ? "calls" : marked) + "\n";
-    const std::string content = options_.content.has_value() ? "content" : "text-0";
+  Piece Then(std::string_view marker, Piece rest) {
+    return builder_.Sequence({AddMarker(marker, builder_), rest});
+  }
+
+  static std::string NameIn(const CallForm& form, const std::string& name) {
+    std::string quoted;
+    AppendJsonCharacters(name, &quoted);
+    return HasNameInJson(form) ? quoted : name;
+  }
+
+  // The arguments of each tool. All forms with one syntax share them.
+  StatusOr<const std::vector<Piece>*> Arguments(const CallForm& form) {
+    std::vector<Piece>& pieces =
+        arguments_[form.syntax == CallForm::Syntax::kMembers ? form.members.key : ""];
+    if (!pieces.empty()) return &pieces;
+    std::vector<SchemaSource> schemas;
+    size_t count = 0;
+    for (const CallGrammarOptions::Tool& tool : options_.tools) {
+      schemas.push_back({tool.parameters, fmt::format("the parameters of '{}'", tool.name),
+                         tool.strict ? nullptr : &count});
+    }
+    KV_ASSIGN_OR_RETURN(pieces, AddJsonSchemas(schemas, builder_, NotationsOf(form)));
+    if (arguments_.size() == 1 && unenforced_count_ != nullptr) *unenforced_count_ += count;
+    for (Piece& piece : pieces) piece = Rule(piece);
+    return &pieces;
+  }
+
+  // What follows `form.open`, up to the end of the answer.
+  StatusOr<Piece> AddCalls(const CallForm& form) {
+    KV_ASSIGN_OR_RETURN(const std::vector<Piece>* const arguments, Arguments(form));
+    // Templates differ in the white space around members, most of all if there are none.
+    const bool has_gaps = !form.members.close.empty();
+    const Piece gap = has_gaps ? gap_ : builder_.Empty();
+    const auto joined = [&](std::string_view marker) {
+      return has_gaps ? TrimLeft(marker) : marker;
+    };
+    std::vector<Piece> choices;
+    for (size_t i = 0; i < options_.tools.size(); ++i) {
+      const Piece name = builder_.Text(NameIn(form, options_.tools[i].name));
+      choices.push_back(
+          builder_.Sequence({AddMarker(form.head, builder_, name), gap, (*arguments)[i]}));
+    }
+    const bool several = options_.parallel && form.between.has_value();
+    const Piece between = AddMarker(joined(form.between.value_or("")), builder_);
+    const Piece call = builder_.Sequence({Rule(builder_.Choice(std::move(choices))), gap});
+    const Piece calls = builder_.Repeat(call, 1, several ? GrammarBuilder::kUnlimited : 1, between);
+    // The end of the turn is not required: a token that ends the answer is never followed as text.
+    Piece end = builder_.Empty();
+    const std::vector<std::string_view> units = UnitsOf(form.turn_end);
+    for (size_t i = units.size(); i-- > 0;) end = builder_.Optional(Then(units[i], end));
     // Text may follow a call. Otherwise a model that wants to go on would have to call again.
-    const bool goes_on = options_.parallel && !marker.empty() && !options_.content.has_value();
-    std::string after_marker = goes_on ? "calls text-0" : "calls";
-    // Functionary marks text, too.
-    for (const std::string_view dropped : options_.format.calls->dropped) {
-      const bool begins_text = dropped.size() > marker.size() && dropped.starts_with(marker);
-      if (marker.empty() || !begins_text) continue;
-      after_marker += fmt::format(" | {} {}", GbnfLiteral(dropped.substr(marker.size())), content);
+    if (has_free_text() && options_.parallel && !form.at_start) end = builder_.Choice({end, part_});
+    const std::string_view close = joined(form.close);
+    const std::vector<std::string_view> closing = UnitsOf(close);
+    // The last tag may be that token too. Members need the first one to be known as complete.
+    const bool may_be_end = !closing.empty() && IsTag(closing.back()) &&
+                            (ThroughFirstTag(close) != close || (units.empty() && !has_gaps));
+    const std::string_view last = may_be_end ? closing.back() : "";
+    end = may_be_end ? builder_.Optional(Then(last, end)) : end;
+    return Rule(builder_.Sequence({calls, Then(close.substr(0, close.size() - last.size()), end)}));
+  }
+
+  // The calls of form i, where the first `size` bytes of its marker have been written.
+  Piece CallsBehind(size_t i, size_t size) {
+    return Then(std::string_view(format_.calls[i].open).substr(size), calls_[i]);
+  }
+
+  // What stands in a text, and behind it.
+  Piece Content() {
+    if (has_free_text()) return text_;
+    if (!content_.has_value()) return builder_.Never();
+    return builder_.Sequence({*content_, builder_.Optional(builder_.Text(format_.text.close))});
+  }
+
+  // The answer, if the prompt ends with the beginning of its first marker.
+  Piece Behind(std::string_view written) {
+    std::vector<Piece> choices;
+    for (size_t i = 0; i < calls_.size(); ++i) {
+      if (format_.calls[i].open.starts_with(written))
+        choices.push_back(CallsBehind(i, written.size()));
     }
-    if (options_.content.has_value()) {
-      return rules +
-             fmt::format("answer ::= {}\n", has_marker ? after_marker : "content | " + marked);
+    const std::string_view open = format_.text.open;
+    choices.push_back(
+        Then(open.starts_with(written) ? open.substr(written.size()) : "", Content()));
+    return builder_.Choice(std::move(choices));
+  }
+
+  // What follows the marker that opens thoughts. The whole marker of a call ends them too.
+  Piece Thoughts() {
+    if (format_.thoughts.open.empty()) return builder_.Never();
+    std::vector<TextExit> exits = {{format_.thoughts.close, part_}};
+    for (size_t i = 0; i < calls_.size() && restricts_calls(); ++i) {
+      const CallForm& form = format_.calls[i];
+      const std::string fixed(BeforeFirstSlot(form.open));
+      if (!form.written || form.at_start || !BeginsWithTag(form)) continue;
+      exits.push_back({fixed, CallsBehind(i, fixed.size())});
     }
-    if (marker.empty()) {
-      // Other text does not begin like JSON.
-      return rules +
-             "answer ::= calls | text-0\n"
-             "text-0 ::= \"\" | [ \\t\\r\\n] text-0 | [^ \\t\\r\\n\\[{] .*\n";
+    return AddFreeText(exits, /*may_end=*/false, builder_);
+  }
+
+  bool restricts_calls() const { return !options_.tools.empty() || !options_.withheld.empty(); }
+
+  // The answer from a place where a part of it begins. `thoughts` is Never if they cannot come.
+  Piece Part(Piece thoughts) {
+    if (has_free_text()) return FreeText(/*at_start=*/true, thoughts);
+    std::vector<Piece> choices;
+    for (size_t i = 0; i < calls_.size(); ++i) choices.push_back(CallsBehind(i, 0));
+    const auto optional = [&](std::string_view marker) {
+      return marker.empty() ? builder_.Empty() : builder_.Optional(Then(marker, gap_));
+    };
+    // Some models close thoughts and text that they have not opened, or that are empty.
+    const Piece no_thoughts =
+        format_.channels ? builder_.Empty() : optional(format_.thoughts.close);
+    const Piece no_text =
+        format_.channels || format_.text.open.empty()
+            ? builder_.Empty()
+            : builder_.Sequence({optional(format_.text.open), optional(format_.text.close)});
+    const Piece answer =
+        builder_.Choice({builder_.Sequence({no_text, builder_.Choice(std::move(choices))}),
+                         builder_.Sequence({optional(format_.text.open), Content()})});
+    const Piece any = builder_.Choice(
+        {Then(format_.thoughts.open, thoughts), builder_.Sequence({no_thoughts, answer})});
+    // White space before a bare JSON answer would be content.
+    return builder_.Sequence(
+        {content_.has_value() && format_.thoughts.open.empty() ? builder_.Empty() : gap_, any});
+  }
+
+  // Any text in which the beginning of a call leads to a valid call.
+  Piece FreeText(bool at_start, Piece thoughts) {
+    std::vector<TextExit> exits;
+    const auto add = [&](std::string_view marker, Piece then, bool only_at_start) {
+      if (marker.empty() || (only_at_start && !at_start)) return;
+      exits.push_back({std::string(marker), then, only_at_start});
+    };
+    if (thoughts != builder_.Never()) add(format_.thoughts.open, thoughts, true);
+    if (thoughts != builder_.Never() || format_.channels)
+      add(format_.thoughts.close, part_, !format_.channels);
+    add(format_.text.open, text_, format_.channels);
+    add(format_.preamble, text_, true);
+    for (size_t i = 0; i < calls_.size(); ++i) {
+      const CallForm& form = format_.calls[i];
+      const std::string_view trigger = TriggerOf(format_, form);
+      const bool is_bare = form.at_start && !format_.channels;
+      if (!form.written && !BeginsWithTag(form)) continue;
+      if (!trigger.empty() && !(is_bare && options_.tools.empty())) {
+        add(trigger, CallsBehind(i, trigger.size()), form.at_start);
+        continue;
+      }
+      // An answer may well be JSON, so only the name of a tool makes it a call.
+      for (const std::string& name : options_.withheld) {
+        add(form.open + NameIn(form, name) + form.head.substr(1, 1), builder_.Never(), true);
+      }
     }
-    return rules + TextUpTo("text", marker, after_marker, /*may_end=*/true) +
-           fmt::format("answer ::= {}\n", has_marker ? after_marker : "text-0");
+    return AddFreeText(exits, /*may_end=*/true, builder_);
   }
 
   const CallGrammarOptions& options_;
-  const CallSyntax& syntax_;
+  const AnswerFormat& format_;
+  const AnswerStart start_;
+  size_t* const unenforced_count_;
+  WorkBudget budget_;
+  GrammarBuilder builder_;
+  const Piece gap_;
+  const Piece text_;  // Free text that has begun.
+  const Piece part_;  // What follows thoughts, calls or a message.
+  std::map<std::string, std::vector<Piece>> arguments_;  // By the marker of a key; JSON has none.
+  std::vector<Piece> calls_;                             // By form, as AddCalls returns them.
+  std::optional<Piece> content_;
 };
+
+// A text that two options share only if they have the same grammar, for one model. nullopt if it
+// would be too long for the cache.
+std::optional<std::string> CacheKeyOf(const CallGrammarOptions& options) {
+  const AnswerStart start = FindAnswerStart(options.format, options.prompt_end);
+  std::string key = fmt::format("calls {} {} {} {} {}\n", start.in_thoughts, start.may_think,
+                                start.written, options.must_call, options.parallel);
+  const auto add = [&](std::string_view role, std::string_view name, const jinja::Value& schema) {
+    if (key.size() + static_cast<size_t>(schema.weight()) > GrammarCache::kMaxKeyBytes)
+      return false;
+    key += fmt::format("{} {} {} {}\n", role, name.size(), name, jinja::ToText(schema).view());
+    return true;
+  };
+  for (const CallGrammarOptions::Tool& tool : options.tools) {
+    if (!add(tool.strict ? "strict" : "lax", tool.name, tool.parameters)) return std::nullopt;
+  }
+  for (const std::string& name : options.withheld) {
+    if (!add("withheld", name, jinja::Value::None())) return std::nullopt;
+  }
+  if (options.content.has_value() && !add("content", "", *options.content)) return std::nullopt;
+  return key;
+}
 
 }  // namespace
 
-StatusOr<Grammar::Shared> MakeCallGrammar(const CallGrammarOptions& options, GrammarCache* cache) {
-  const CallGrammar grammar(options);
-  const std::string rules = grammar.Rules();
-  const Grammar::Schemas schemas = grammar.Schemas();
-  const auto compile = [&] { return Grammar::FromGbnf(rules, schemas, options.stop); };
-  if (cache == nullptr) return compile();
-  std::string key = rules;
-  for (const Grammar::NamedSchema& named : schemas) {
-    if (key.size() + static_cast<size_t>(named.schema.weight()) > GrammarCache::kMaxKeyBytes) {
-      return compile();
+StatusOr<Grammar::Shared> MakeCallGrammar(const CallGrammarOptions& options, GrammarCache* cache,
+                                          size_t* unenforced_count) {
+  const auto compile = [&]() -> StatusOr<Grammar::Shared> {
+    StatusOr<Grammar::Shared> grammar = CallGrammar(options, unenforced_count).Compile();
+    if (grammar.ok() || grammar.status().code() == StatusCode::kCancelled) return grammar;
+    // Schemas that are too large together, or that allow no value, cannot be enforced either.
+    CallGrammarOptions loose = options;
+    size_t count = 0;
+    for (CallGrammarOptions::Tool& tool : loose.tools) {
+      if (tool.strict) continue;
+      tool.parameters = jinja::Value::Dict({{"type", jinja::Value::String("object", false)}});
+      ++count;
     }
-    key += fmt::format("{} {}\n", named.name, jinja::ToText(named.schema).view());
-  }
-  return cache->Get(std::move(key), compile);
+    if (count == 0) return grammar;
+    if (unenforced_count != nullptr) *unenforced_count += count;
+    return CallGrammar(loose, nullptr).Compile();
+  };
+  std::optional<std::string> key = cache == nullptr ? std::nullopt : CacheKeyOf(options);
+  return key.has_value() ? cache->Get(*std::move(key), compile) : compile();
 }
 
 }  // namespace kvasir

@@ -1,9 +1,10 @@
 // The grammar of a whole chat answer whose tool calls must be valid: thoughts, if the model marks
-// them, then text, JSON or calls in the form of the model's family (answer_format.h).
+// them, then text, JSON or calls in the model's own form (answer_format.h).
 // Thread: pure function.
 #ifndef KVASIR_TEXT_CHAT_CALL_GRAMMAR_H_
 #define KVASIR_TEXT_CHAT_CALL_GRAMMAR_H_
 
+#include <cstddef>
 #include <optional>
 #include <string>
 #include <string_view>
@@ -17,18 +18,26 @@
 namespace kvasir {
 
 struct CallGrammarOptions {
+  struct Tool {
+    std::string name;
+    jinja::Value parameters;  // The schema of its arguments, which must allow nothing but objects.
+    bool strict = true;       // Otherwise keywords that cannot be guaranteed are left unenforced.
+  };
   AnswerFormat format;
   std::string_view prompt_end;  // As for AnswerParser.
-  // Names and the schemas of their arguments, which must allow nothing but objects. Empty: no calls.
-  std::vector<std::pair<std::string, jinja::Value>> tools;
+  std::vector<Tool> tools;      // Those that may be called. Empty: no calls.
+  // Tools that the model sees, but must not call. If there are any, no other call can begin.
+  std::vector<std::string> withheld;
   bool must_call = false;
-  bool parallel = true;                 // Several calls in one answer, if the family knows that.
+  bool parallel = true;                 // Several calls in one answer, if the form has that.
   std::optional<jinja::Value> content;  // The schema of an answer without calls; nullopt: any text.
   StopCheck stop = {};
 };
 
 // InvalidArgument as Grammar::FromSchema, beginning with the name of the tool. `cache` may be nullptr.
-StatusOr<Grammar::Shared> MakeCallGrammar(const CallGrammarOptions& options, GrammarCache* cache);
+// If the grammar is compiled, the keywords that it leaves unenforced are added to `unenforced_count`.
+StatusOr<Grammar::Shared> MakeCallGrammar(const CallGrammarOptions& options, GrammarCache* cache,
+                                          size_t* unenforced_count = nullptr);
 
 }  // namespace kvasir
 

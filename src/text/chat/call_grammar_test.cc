@@ -25,10 +25,7 @@ CallGrammarOptions OptionsOf(const std::string& family, std::string_view prompt_
       ReadFile(std::string(KVASIR_TESTDATA_DIR "/templates/") + family + ".jinja");
   const ChatTemplate parsed = ChatTemplate::Parse(source, "<s>", "</s>").value();
   CallGrammarOptions options;
-  options.format = FindAnswerFormat(source);
-  if (parsed.shown_by_template().tools == ShownByTemplate::Tools::kNo) {
-    options.format.calls = &FormatOfToolPrompt();
-  }
+  options.format = parsed.answer_format();
   options.prompt_end = prompt_end;
   options.tools = {
       {"weather", jinja::ParseJson(kWeather).value()},
@@ -45,7 +42,7 @@ struct Parsed {
 Parsed Parse(const CallGrammarOptions& options, std::string_view text, size_t piece) {
   AnswerParser::Options parser_options;
   parser_options.format = options.format;
-  for (const auto& [name, schema] : options.tools) parser_options.tools.push_back(name);
+  for (const auto& tool : options.tools) parser_options.tools.push_back(tool.name);
   parser_options.prompt_end = options.prompt_end;
   parser_options.guaranteed = true;
   AnswerParser parser(std::move(parser_options));
@@ -82,10 +79,11 @@ TEST(CallGrammar, RequiredAnswersAreCallsThatValidate) {
     const std::string family = entry.path().stem();
     CallGrammarOptions options = OptionsOf(family, family == "addressed_calls" ? "\n\n>>>" : "\n");
     options.must_call = true;
+    GrammarCache cache;
     for (uint64_t seed = 0; seed < 36; ++seed) {
       options.parallel = seed % 2 == 0;
       const std::string text =
-          RandomText(MakeCallGrammar(options, nullptr).value(), *tokenizer, seed, 600);
+          RandomText(MakeCallGrammar(options, &cache).value(), *tokenizer, seed, 600);
       if (Judge(options, text) != "yes") continue;  // Endless thoughts or calls.
       const Parsed parsed = Parse(options, text, text.size());
       EXPECT_EQ(parsed.content, "") << family << ": " << text;
@@ -118,7 +116,7 @@ TEST(CallGrammar, TextIsFreeUpToTheMarker) {
   EXPECT_EQ(Judge(options, call + "\nLet me see."), "yes");
   EXPECT_EQ(Parse(options, call + "\nLet me see." + call, 1),
             (Parsed{"Let me see.", "", Parse(options, call + "\n" + call, 9).calls}));
-  EXPECT_EQ(Judge(options, "I <tool_call>{"), "13");
+  EXPECT_EQ(Judge(options, "I <tool_call>["), "13");
   EXPECT_EQ(Judge(options, "<tool_call>\n{\"name\": \"sun"), "22");
   options.parallel = false;
   EXPECT_EQ(Judge(options, call + "\n"), std::to_string(call.size()));
@@ -142,7 +140,7 @@ TEST(CallGrammar, NothingButACallFollowsAMarker) {
   for (const char* family :
        {"tagged_calls", "listed_calls", "closed_list", "fenced_calls", "two_speakers"}) {
     const CallGrammarOptions options = OptionsOf(family);
-    const std::string marker(options.format.calls->written.marker);
+    const std::string marker(TriggerOf(options.format, options.format.calls.front()));
     EXPECT_EQ(Judge(options, marker), "more") << family;
     EXPECT_EQ(Judge(options, marker + "?"), std::to_string(marker.size())) << family;
   }
@@ -185,9 +183,9 @@ TEST(CallGrammar, ArgumentsComeInPiecesAndMayBeCutOff) {
 TEST(CallGrammar, WorkGrowsLinearlyWithTheTools) {
   const auto with_tools = [](int count) {
     CallGrammarOptions options = OptionsOf("tagged_calls");
-    const jinja::Value schema = options.tools[0].second;
+    const jinja::Value schema = options.tools[0].parameters;
     options.tools.clear();
-    for (int i = 0; i < count; ++i) options.tools.emplace_back(fmt::format("tool{}", i), schema);
+    for (int i = 0; i < count; ++i) options.tools.push_back({fmt::format("tool{}", i), schema});
     return options;
   };
   const uint64_t few = MakeCallGrammar(with_tools(100), nullptr).value()->step_count();
@@ -205,7 +203,7 @@ TEST(CallGrammar, WorkGrowsLinearlyWithTheTools) {
 
 TEST(CallGrammar, ErrorsNameTheTool) {
   CallGrammarOptions options = OptionsOf("tagged_calls");
-  options.tools[0].second = jinja::ParseJson(R"({"type": "object", "if": {}})").value();
+  options.tools[0].parameters = jinja::ParseJson(R"({"type": "object", "if": {}})").value();
   const Status status = MakeCallGrammar(options, nullptr).status();
   EXPECT_NE(MessageOf(status).find("'weather': #"), std::string_view::npos) << status;
 }

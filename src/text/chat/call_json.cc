@@ -66,7 +66,7 @@ std::optional<ToolCall> ReadToolCall(std::string_view json) {
   std::string_view arguments = "null";
   for (const auto& [key, value] : MembersOf(json)) {
     if (key == "function" && value[0] == '{') return ReadToolCall(value);
-    if (value[0] == '"' && (key == "name" || key == "function")) {
+    if (value[0] == '"' && (key == "name" || key == "tool_name" || key == "function")) {
       name = jinja::ParseJson(value)->view();
     }
     if (key == "arguments" || key == "parameters") arguments = value;
@@ -78,8 +78,8 @@ std::optional<ToolCall> ReadToolCall(std::string_view json) {
 
 // Whether calls have a member with this name. `json` ends with the name, without its closing quote.
 bool BeginsLikeCall(std::string_view json) {
-  constexpr std::string_view kKeys[] = {"name", "arguments", "parameters",
-                                        "type", "function",  "id"};
+  constexpr std::string_view kKeys[] = {"name",     "arguments", "parameters", "type",
+                                        "function", "id",        "tool_name",  "tool_call_id"};
   const std::string_view key = json.substr(json.find('"') + 1);
   return std::find(std::begin(kKeys), std::end(kKeys), key) != std::end(kKeys);
 }
@@ -119,6 +119,19 @@ bool CallJson::Read(std::string_view text, size_t* at) {
   if (*at == text.size()) return false;
   text_.append(missing_.rbegin(), missing_.rend());
   return true;
+}
+
+void AppendJsonCharacters(std::string_view text, std::string* json) {
+  constexpr std::string_view kSpecial = "\"\\\n\r\t", kLetters = "\"\\nrt";
+  for (const char c : text) {
+    if (const size_t i = kSpecial.find(c); i != std::string_view::npos) {
+      json->append({'\\', kLetters[i]});
+    } else if (static_cast<unsigned char>(c) < 0x20) {
+      *json += fmt::format("\\u{:04x}", c);
+    } else {
+      *json += c;
+    }
+  }
 }
 
 std::optional<std::string> ReadToolArguments(std::string_view json) {

@@ -37,6 +37,9 @@ class CallJson {
   bool escaped_ = false;
 };
 
+// Appends `text` as it stands between the quotes of a JSON string.
+void AppendJsonCharacters(std::string_view text, std::string* json);
+
 struct ToolCall {
   std::string name;
   std::string arguments;  // The text of a JSON object.
@@ -46,8 +49,8 @@ struct ToolCall {
 // it is anything else.
 std::optional<std::string> ReadToolArguments(std::string_view json);
 
-// The calls that `json` describes: {"name", "arguments"}, also with "parameters" for the arguments
-// or inside of "function", or an array of these. nullopt if it is anything else.
+// The calls that `json` describes: {"name", "arguments"}, also with "tool_name" or "parameters" or
+// inside of "function", or an array of these. nullopt if it is anything else.
 std::optional<std::vector<ToolCall>> ReadToolCalls(std::string_view json);
 
 }  // namespace kvasir

@@ -74,6 +74,7 @@ StatusOr<ChatTemplate> ChatTemplate::Parse(std::string source, std::string_view 
   parsed.eos_token_ = RepairUtf8(eos_token);
   parsed.tool_argument_form_ = FindToolArgumentForm(parsed);
   parsed.shown_by_template_ = FindShownByTemplate(parsed);
+  parsed.answer_format_ = FindAnswerFormat(parsed);
   return parsed;
 }
 

@@ -26,6 +26,7 @@
 #include <vector>
 
 #include "base/status.h"
+#include "text/chat/answer_format.h"
 #include "text/chat/tool_arguments.h"
 #include "text/chat/tool_prompt.h"
 #include "text/jinja/runtime.h"
@@ -75,6 +76,7 @@ class ChatTemplate {
   StatusOr<TracedText> Render(const ChatInput& input, const ChatTemplateLimits& limits = {}) const;
 
   const std::string& source() const { return source_; }
+  const AnswerFormat& answer_format() const { return answer_format_; }
   ToolArgumentForm tool_argument_form() const { return tool_argument_form_; }
   const ShownByTemplate& shown_by_template() const { return shown_by_template_; }
 
@@ -82,6 +84,7 @@ class ChatTemplate {
   ChatTemplate();
 
   std::string source_;
+  AnswerFormat answer_format_;
   std::string bos_token_;
   std::string eos_token_;
   std::unique_ptr<const jinja::Template> tree_;

@@ -45,7 +45,7 @@ size_t Grammar::bytes() const { return program_->code.capacity() * sizeof(Gramma
 StatusOr<Grammar::Shared> Grammar::FromSchema(const jinja::Value& schema, const StopCheck& stop) {
   WorkBudget budget = NewBudget(stop);
   GrammarBuilder builder(&budget);
-  KV_ASSIGN_OR_RETURN(const std::vector<Piece> pieces, AddJsonSchemas({{"", schema}}, builder));
+  KV_ASSIGN_OR_RETURN(const std::vector<Piece> pieces, AddJsonSchemas({{schema}}, builder));
   return Compile(builder, pieces.front());
 }
 
@@ -78,7 +78,9 @@ StatusOr<Grammar::Shared> Grammar::FromGbnf(std::string_view text, const Schemas
   WorkBudget budget = NewBudget(stop);
   GrammarBuilder builder(&budget);
   std::vector<std::pair<std::string, Piece>> named;
-  KV_ASSIGN_OR_RETURN(const std::vector<Piece> pieces, AddJsonSchemas(schemas, builder));
+  std::vector<SchemaSource> sources;
+  for (const NamedSchema& each : schemas) sources.push_back({each.schema, each.label});
+  KV_ASSIGN_OR_RETURN(const std::vector<Piece> pieces, AddJsonSchemas(sources, builder));
   for (size_t i = 0; i < pieces.size(); ++i) named.emplace_back(schemas[i].name, pieces[i]);
   KV_ASSIGN_OR_RETURN(const Piece root, AddGbnf(text, named, builder));
   return Compile(builder, root);

@@ -32,7 +32,7 @@ class Intersection {
     return grammar.builder.budget().Pay(automaton.states->effort());
   }
 
-  StatusOr<Piece> AddTo(GrammarBuilder& builder) {
+  StatusOr<Piece> AddTo(GrammarBuilder& builder, GrammarBuilder::Spelling spelling) {
     Combination start;
     for (const Automaton& automaton : automata_) start.push_back(automaton.states->start());
     std::vector<Piece> rules = {builder.NewRule("pattern")};
@@ -49,7 +49,7 @@ class Intersection {
       const std::map<size_t, CharacterSet> steps = StepsOf(found_[i], builder.budget());
       while (rules.size() < found_.size()) rules.push_back(builder.NewRule("pattern"));
       for (const auto& [to, characters] : steps) {
-        const Piece character = builder.Character(characters, GrammarBuilder::Spelling::kJson);
+        const Piece character = builder.Character(characters, spelling);
         choices.push_back(builder.Sequence({character, rules[to]}));
       }
       builder.Define(rules[i], builder.Choice(std::move(choices)));
@@ -110,13 +110,14 @@ class Intersection {
 
 }  // namespace
 
-StatusOr<Piece> AddIntersection(std::vector<CharacterGrammar>& grammars, GrammarBuilder& builder) {
+StatusOr<Piece> AddIntersection(std::vector<CharacterGrammar>& grammars,
+                                GrammarBuilder::Spelling spelling, GrammarBuilder& builder) {
   std::set<uint32_t> borders;
   for (const CharacterGrammar& grammar : grammars) grammar.builder.AddBorders(&borders);
   if (borders.size() > kMaxClasses) return ResourceExhausted("has too many kinds of characters");
   Intersection intersection({borders.begin(), borders.end()});
   for (CharacterGrammar& grammar : grammars) KV_RETURN_IF_ERROR(intersection.Add(grammar));
-  return intersection.AddTo(builder);
+  return intersection.AddTo(builder, spelling);
 }
 
 }  // namespace kvasir

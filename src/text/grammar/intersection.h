@@ -24,10 +24,11 @@ struct CharacterGrammar {
   bool forbidden = false;  // The texts that it allows are left out.
 };
 
-// The texts that every one of `grammars` allows, and none that is forbidden, with characters as JSON
-// strings have them. InvalidArgument as GrammarBuilder::Build; ResourceExhausted: too many states.
+// The texts that every one of `grammars` allows, and none that is forbidden.
+// InvalidArgument as GrammarBuilder::Build; ResourceExhausted: too many states.
 // REQUIRES: one is not forbidden.
 StatusOr<GrammarBuilder::Piece> AddIntersection(std::vector<CharacterGrammar>& grammars,
+                                                GrammarBuilder::Spelling spelling,
                                                 GrammarBuilder& builder);
 
 }  // namespace kvasir

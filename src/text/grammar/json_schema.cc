@@ -10,6 +10,7 @@
 #include <utility>
 #include <vector>
 
+#include "text/grammar/grammar.h"
 #include "text/grammar/intersection.h"
 #include "text/grammar/json_text.h"
 #include "text/grammar/number_range.h"
@@ -18,6 +19,7 @@
 #include "text/grammar/schema_reader.h"
 #include "text/grammar/string_formats.h"
 #include "text/jinja/unicode.h"
+#include "text/utf8.h"
 
 namespace kvasir {
 namespace json_schema {
@@ -32,18 +34,38 @@ constexpr size_t kMaxCompiled = 20'000;  // Schemas, each counted as often as it
 constexpr size_t kMaxProperties = 1000;  // The limit for one object.
 constexpr uint32_t kMaxStep = 200;       // For multipleOf.
 constexpr uint64_t kStepsPerPattern = 500;
+// Up to this maxLength, a string without escapes is counted while its end is watched for.
+constexpr uint32_t kMaxWatchedLength = 64;
+
+// The texts that contain `part`.
+Piece AddContaining(std::string_view part, GrammarBuilder& builder) {
+  const Piece any = builder.Repeat(builder.Character(CharacterSet::All()), 0, kUnlimited);
+  std::vector<Piece> parts = {any};
+  for (size_t at = 0; at < part.size(); at += DecodeUtf8(part, at).length) {
+    const uint32_t character = DecodeUtf8(part, at).code_point;
+    parts.push_back(builder.Character({{character, character}}));
+  }
+  parts.push_back(any);
+  return builder.Sequence(std::move(parts));
+}
 
 class SchemaCompiler {
  public:
-  SchemaCompiler(const Value& root, JsonText& json, GrammarBuilder& builder)
-      : root_(root), builder_(builder), json_(json), reader_(&root, &builder.budget()) {}
+  SchemaCompiler(const SchemaSource& source, JsonText& json, GrammarBuilder& builder)
+      : root_(source.schema),
+        unenforced_count_(source.unenforced_count),
+        builder_(builder),
+        json_(&json),
+        reader_(&root_, &builder.budget()) {}
 
   StatusOr<Piece> CompileRoot() {
     KV_ASSIGN_OR_RETURN(const Piece piece, Compile({{&root_, "#"}}));
     // Recursion goes through references. Each is a rule, which is compiled here.
     for (; !open_rules_.empty(); open_rules_.pop_front()) {
-      KV_ASSIGN_OR_RETURN(const Piece body, CompileFlat(open_rules_.front().second));
-      builder_.Define(open_rules_.front().first, body);
+      const OpenRule& open = open_rules_.front();
+      json_ = open.json;
+      KV_ASSIGN_OR_RETURN(const Piece body, OrAny(CompileFlat(open.flat), open.flat));
+      builder_.Define(open.rule, body);
     }
     KV_RETURN_IF_ERROR(builder_.status());
     return piece;
@@ -66,30 +88,75 @@ class SchemaCompiler {
   };
   // The schemas of a flat list that restrict the value, and the branches that were taken in them.
   using RuleKey = std::vector<std::tuple<const Value*, bool, bool>>;
+  struct OpenRule {
+    Piece rule;
+    Together flat;
+    JsonText* json;
+  };
 
+  // `refusal` says that a keyword cannot be guaranteed. OK if the keyword is left unenforced.
+  Status Tolerate(Status refusal);
+  // `compiled`, or, if its error is tolerated, any value of the types that `flat` names.
+  StatusOr<Piece> OrAny(StatusOr<Piece> compiled, const Together& flat);
+  // Compile for a member or an item.
+  StatusOr<Piece> CompileInner(const Together& schemas);
   // The values that satisfy `flat`, of which all references were followed, and `others`.
   StatusOr<Piece> Compile(const Together& others, Together flat = {});
   StatusOr<Piece> CompileFlat(const Together& flat);
   StatusOr<Piece> CompileBranches(const Together& flat, size_t which, std::string_view keyword);
   StatusOr<Piece> CompileLiterals(const Together& flat, const std::vector<const Value*>& literals);
   StatusOr<Piece> CompileString(const Together& flat);
-  StatusOr<Piece> CompilePatterns(const std::vector<Pattern>& patterns, const Limits& limits);
+  StatusOr<std::vector<Pattern>> PatternsOf(const Together& flat);
+  StatusOr<Piece> CompileQuotings(const std::vector<Pattern>& patterns, const Limits& limits);
+  StatusOr<Piece> CompileJsonString(const std::vector<Pattern>& patterns, const Limits& limits);
+  StatusOr<Piece> CompileRawString(const std::vector<Pattern>& patterns, Limits limits,
+                                   const Notation::Quoting& quoting);
+  StatusOr<Piece> CompilePatterns(const std::vector<Pattern>& patterns, const Limits& limits,
+                                  const std::vector<std::string>& forbidden);
   StatusOr<Piece> CompileNumber(const Together& flat, bool integer);
   StatusOr<Piece> CompileArray(const Together& flat);
   StatusOr<Piece> CompileObject(const Together& flat);
   StatusOr<Piece> CompileOtherProperty(const Together& flat, const Properties& properties);
-  StatusOr<Piece> Intersect(std::vector<CharacterGrammar>& grammars, std::string_view path);
+  StatusOr<Piece> Intersect(std::vector<CharacterGrammar>& grammars, std::string_view path,
+                            GrammarBuilder::Spelling spelling);
 
   const Value& root_;
+  size_t* const unenforced_count_;
   GrammarBuilder& builder_;
-  JsonText& json_;
+  JsonText* json_;  // Writes the value that is being compiled.
   SchemaReader reader_;
   std::vector<std::pair<Piece, std::string>> compiled_;  // With their paths, the inner ones first.
   std::deque<Value> own_schemas_;                        // Made here; others point to them.
-  std::map<RuleKey, Piece> rules_;
-  std::deque<std::pair<Piece, Together>> open_rules_;
+  std::map<std::pair<const JsonText*, RuleKey>, Piece> rules_;
+  std::deque<OpenRule> open_rules_;
   std::map<std::string, Piece> intersections_;  // By their patterns and lengths.
 };
+
+Status SchemaCompiler::Tolerate(Status refusal) {
+  if (refusal.ok() || unenforced_count_ == nullptr || !builder_.status().ok()) return refusal;
+  ++*unenforced_count_;
+  return OkStatus();
+}
+
+StatusOr<Piece> SchemaCompiler::OrAny(StatusOr<Piece> compiled, const Together& flat) {
+  if (compiled.ok()) return compiled;
+  KV_RETURN_IF_ERROR(Tolerate(compiled.status()));
+  for (const Located& located : flat) {
+    const Value* const type = Find(*located.schema, "type");
+    if (type == nullptr) continue;
+    const Value& bare = own_schemas_.emplace_back(Value::Dict({{"type", *type}}));
+    compiled = CompileFlat({{&bare, located.path}});
+    if (compiled.ok()) return compiled;
+  }
+  return json_->value();
+}
+
+StatusOr<Piece> SchemaCompiler::CompileInner(const Together& schemas) {
+  JsonText* const outer = std::exchange(json_, &json_->inner());
+  StatusOr<Piece> piece = Compile(schemas);
+  json_ = outer;
+  return piece;
+}
 
 StatusOr<Piece> SchemaCompiler::Compile(const Together& others, Together flat) {
   KV_RETURN_IF_ERROR(builder_.status());
@@ -97,9 +164,10 @@ StatusOr<Piece> SchemaCompiler::Compile(const Together& others, Together flat) {
     return ResourceExhausted("the schema is too large: it has more than {} schemas", kMaxCompiled);
   }
   const std::string path = others.empty() ? "" : others.front().path;
-  KV_ASSIGN_OR_RETURN(const bool refers, reader_.Flatten(others, &flat));
-  if (!refers) {
-    KV_ASSIGN_OR_RETURN(const Piece piece, CompileFlat(flat));
+  const StatusOr<bool> refers = reader_.Flatten(others, &flat);
+  if (!refers.ok()) return OrAny(refers.status(), flat);
+  if (!*refers) {
+    KV_ASSIGN_OR_RETURN(const Piece piece, OrAny(CompileFlat(flat), flat));
     compiled_.emplace_back(piece, path);
     return piece;
   }
@@ -109,10 +177,10 @@ StatusOr<Piece> SchemaCompiler::Compile(const Together& others, Together flat) {
     if (OnlyRefers(*located.schema)) continue;
     key.emplace_back(located.schema, located.any_of_done, located.one_of_done);
   }
-  const auto [found, is_new] = rules_.try_emplace(std::move(key));
+  const auto [found, is_new] = rules_.try_emplace({json_, std::move(key)});
   if (is_new) {
     found->second = builder_.NewRule(flat.front().path);
-    open_rules_.emplace_back(found->second, std::move(flat));
+    open_rules_.push_back({found->second, std::move(flat), json_});
   }
   compiled_.emplace_back(found->second, path);
   return found->second;
@@ -121,7 +189,7 @@ StatusOr<Piece> SchemaCompiler::Compile(const Together& others, Together flat) {
 StatusOr<Piece> SchemaCompiler::CompileFlat(const Together& flat) {
   for (const Located& located : flat) {
     if (IsFalse(*located.schema)) return builder_.Never();
-    KV_RETURN_IF_ERROR(SchemaReader::CheckKeywords(located));
+    KV_RETURN_IF_ERROR(Tolerate(SchemaReader::CheckKeywords(located)));
   }
   for (size_t i = 0; i < flat.size(); ++i) {
     if (!flat[i].any_of_done && Find(*flat[i].schema, "anyOf")) {
@@ -143,12 +211,12 @@ StatusOr<Piece> SchemaCompiler::CompileFlat(const Together& flat) {
       return TypesOfKeyword(entry.first.view()) != kNoType;
     });
   });
-  if (types == kAnyType && !constrained) return json_.value();
+  if (types == kAnyType && !constrained) return json_->value();
   std::vector<Piece> choices;
-  if (types & kNull) choices.push_back(builder_.Text("null"));
+  if (types & kNull) choices.push_back(json_->Literal(Value::None()));
   if (types & kBoolean) {
-    choices.push_back(builder_.Text("true"));
-    choices.push_back(builder_.Text("false"));
+    choices.push_back(json_->Literal(Value::Bool(true)));
+    choices.push_back(json_->Literal(Value::Bool(false)));
   }
   if (types & kNumber) {
     KV_ASSIGN_OR_RETURN(const Piece piece, CompileNumber(flat, !(types & kFraction)));
@@ -186,7 +254,7 @@ StatusOr<Piece> SchemaCompiler::CompileBranches(const Together& flat, size_t whi
     choices.push_back(piece);
     all.back().named_by = -1;
   }
-  if (only_one) KV_RETURN_IF_ERROR(CheckBranchesApart(reader_, all, rest, path));
+  if (only_one) KV_RETURN_IF_ERROR(Tolerate(CheckBranchesApart(reader_, all, rest, path)));
   return builder_.Choice(std::move(choices));
 }
 
@@ -204,7 +272,8 @@ StatusOr<Piece> SchemaCompiler::CompileLiterals(const Together& flat,
           keyword == "format" && given.is(Kind::kString) && PatternOfFormat(given.view()) == "";
       const bool checked = std::count(std::begin(kChecked), std::end(kChecked), keyword) > 0;
       if (is_hint || checked || !(TypesOfKeyword(keyword) & types)) continue;
-      return Unsupported(located.At(keyword), "enum or const says which values are allowed");
+      KV_RETURN_IF_ERROR(Tolerate(
+          Unsupported(located.At(keyword), "enum or const says which values are allowed")));
     }
   }
   KV_ASSIGN_OR_RETURN(const Limits lengths, SchemaReader::LimitsOf(flat, "minLength", "maxLength"));
@@ -217,13 +286,27 @@ StatusOr<Piece> SchemaCompiler::CompileLiterals(const Together& flat,
     } else if (TypeOf(*literal) & kNumber) {
       if (!range.Contains(Decimal::Parse(jinja::ToText(*literal).view()))) continue;
     }
-    choices.push_back(json_.Literal(*literal));
+    choices.push_back(json_->Literal(*literal));
   }
   return builder_.Choice(std::move(choices));
 }
 
 StatusOr<Piece> SchemaCompiler::CompileString(const Together& flat) {
   KV_ASSIGN_OR_RETURN(const Limits limits, SchemaReader::LimitsOf(flat, "minLength", "maxLength"));
+  KV_ASSIGN_OR_RETURN(std::vector<Pattern> patterns, PatternsOf(flat));
+  for (;;) {
+    StatusOr<Piece> piece = CompileQuotings(patterns, limits);
+    if (piece.ok() || patterns.empty()) return piece;
+    KV_RETURN_IF_ERROR(Tolerate(piece.status()));
+    // The error begins with the path of the keyword that is at fault.
+    const auto at_fault = [&](const Pattern& pattern) {
+      return MessageOf(piece.status()).starts_with(pattern.path);
+    };
+    if (std::erase_if(patterns, at_fault) == 0) patterns.clear();
+  }
+}
+
+StatusOr<std::vector<SchemaCompiler::Pattern>> SchemaCompiler::PatternsOf(const Together& flat) {
   std::vector<Pattern> patterns;
   for (const Located& located : flat) {
     for (const std::string_view keyword : {"pattern", "format"}) {
@@ -234,7 +317,10 @@ StatusOr<Piece> SchemaCompiler::CompileString(const Together& flat) {
       std::string_view pattern = given->view();
       if (keyword == "format") {
         const std::optional<std::string_view> of_format = PatternOfFormat(pattern);
-        if (!of_format.has_value()) return Unsupported(path, fmt::format("'{}'", pattern));
+        if (!of_format.has_value()) {
+          KV_RETURN_IF_ERROR(Tolerate(Unsupported(path, fmt::format("'{}'", pattern))));
+          continue;
+        }
         if (of_format->empty()) continue;  // Says nothing about the text.
         pattern = *of_format;
       }
@@ -251,27 +337,70 @@ StatusOr<Piece> SchemaCompiler::CompileString(const Together& flat) {
       for (std::string& each : split.forbidden) patterns.push_back({path, std::move(each), true});
     }
   }
+  return patterns;
+}
+
+StatusOr<Piece> SchemaCompiler::CompileQuotings(const std::vector<Pattern>& patterns,
+                                                const Limits& limits) {
+  if (patterns.empty() && limits.min == 0 && limits.max == kUnlimited) return json_->string();
+  std::vector<Piece> choices;
+  if (json_->notation().json_strings) {
+    KV_ASSIGN_OR_RETURN(const Piece piece, CompileJsonString(patterns, limits));
+    choices.push_back(piece);
+  }
+  for (const Notation::Quoting& quoting : json_->notation().quotings) {
+    const StatusOr<Piece> inside = CompileRawString(patterns, limits, quoting);
+    if (inside.ok()) choices.push_back(json_->Quoted(quoting, *inside));
+    if (choices.empty()) return inside.status();
+  }
+  return builder_.Choice(std::move(choices));
+}
+
+StatusOr<Piece> SchemaCompiler::CompileRawString(const std::vector<Pattern>& patterns,
+                                                 Limits limits, const Notation::Quoting& quoting) {
+  const bool is_long = limits.max > kMaxWatchedLength && limits.max != kUnlimited;
+  if (patterns.empty() && (is_long || quoting.escapes)) {
+    // Counting is cheap only if the string lacks the characters that could begin its end. That is
+    // too much to ask of a text such as source code, unless the schema is strict.
+    if (quoting.escapes || !Tolerate(Unsupported(limits.max_path)).ok()) {
+      CharacterSet characters = CharacterSet::All();
+      for (const std::string& text : quoting.forbidden) {
+        const uint32_t first = DecodeUtf8(text, text.starts_with("\n<") ? 1 : 0).code_point;
+        characters = characters.Without({{first, first}});
+      }
+      return builder_.Repeat(builder_.Character(characters), limits.min, limits.max);
+    }
+    limits.max = kUnlimited;
+  }
+  return CompilePatterns(patterns, limits, quoting.forbidden);
+}
+
+StatusOr<Piece> SchemaCompiler::CompileJsonString(const std::vector<Pattern>& patterns,
+                                                  const Limits& limits) {
   if (patterns.empty()) {
-    if (limits.min == 0 && limits.max == kUnlimited) return json_.string();
-    return json_.Quoted(builder_.Repeat(json_.character(), limits.min, limits.max));
+    return json_->Quoted(builder_.Repeat(json_->character(), limits.min, limits.max));
   }
   if (patterns.size() == 1) {
     const StatusOr<Piece> piece = AddRegex(patterns.front().text, RegexUse::kJsonString, builder_);
     if (!piece.ok()) return WithPrefix(piece.status(), patterns.front().path);
     const std::optional<Piece> limited = builder_.WithLength(*piece, limits.min, limits.max);
-    if (limited.has_value()) return json_.Quoted(*limited);
+    if (limited.has_value()) return json_->Quoted(*limited);
   }
-  return CompilePatterns(patterns, limits);
+  KV_ASSIGN_OR_RETURN(const Piece inside, CompilePatterns(patterns, limits, {}));
+  return json_->Quoted(inside);
 }
 
-// Strings that match several patterns, or one whose length is hard to limit.
+// The inside of strings that match several patterns, or one whose length is hard to limit. They are
+// strings of JSON, unless `forbidden` has the texts that would end them.
 StatusOr<Piece> SchemaCompiler::CompilePatterns(const std::vector<Pattern>& patterns,
-                                                const Limits& limits) {
+                                                const Limits& limits,
+                                                const std::vector<std::string>& forbidden) {
   // Generators repeat the same format and pattern for many properties.
   std::string key = fmt::format("{} {}", limits.min, limits.max);
   for (const Pattern& pattern : patterns) {
     key += fmt::format(" {} {} {}", pattern.forbidden, pattern.text.size(), pattern.text);
   }
+  for (const std::string& text : forbidden) key += fmt::format(" end {} {}", text.size(), text);
   if (const auto found = intersections_.find(key); found != intersections_.end()) {
     return found->second;
   }
@@ -283,18 +412,28 @@ StatusOr<Piece> SchemaCompiler::CompilePatterns(const std::vector<Pattern>& patt
     grammar.root = *root;
     grammar.forbidden = pattern.forbidden;
   }
-  if (limits.min > 0 || limits.max != kUnlimited) {
+  for (const std::string& text : forbidden) {
+    CharacterGrammar& grammar = grammars.emplace_back(&builder_.budget());
+    grammar.root = AddContaining(text, grammar.builder);
+    grammar.forbidden = true;
+  }
+  if (limits.min > 0 || limits.max != kUnlimited || patterns.empty()) {
     CharacterGrammar& grammar = grammars.emplace_back(&builder_.budget());
     const Piece any = grammar.builder.Character(CharacterSet::All());
     grammar.root = grammar.builder.Repeat(any, limits.min, limits.max);
   }
-  KV_ASSIGN_OR_RETURN(const Piece both, Intersect(grammars, patterns.front().path));
-  return intersections_[key] = json_.Quoted(both);
+  using Spelling = GrammarBuilder::Spelling;
+  KV_ASSIGN_OR_RETURN(
+      const Piece both,
+      Intersect(grammars, patterns.empty() ? limits.min_path : patterns.front().path,
+                forbidden.empty() ? Spelling::kJson : Spelling::kPlain));
+  return intersections_[key] = both;
 }
 
 StatusOr<Piece> SchemaCompiler::Intersect(std::vector<CharacterGrammar>& grammars,
-                                          std::string_view path) {
-  const StatusOr<Piece> both = AddIntersection(grammars, builder_);
+                                          std::string_view path,
+                                          GrammarBuilder::Spelling spelling) {
+  const StatusOr<Piece> both = AddIntersection(grammars, spelling, builder_);
   KV_RETURN_IF_ERROR(builder_.status());
   return both.ok() ? both : Unsupported(path, MessageOf(both.status()));
 }
@@ -308,8 +447,10 @@ StatusOr<Piece> SchemaCompiler::CompileNumber(const Together& flat, bool integer
     if (given == nullptr) continue;
     const uint32_t step = CountOf(*given).value_or(0);
     if (step == 0 || step > kMaxStep) {
-      return Unsupported(located.At("multipleOf"),
-                         fmt::format("it must be a whole number from 1 to {}", kMaxStep));
+      KV_RETURN_IF_ERROR(
+          Tolerate(Unsupported(located.At("multipleOf"),
+                               fmt::format("it must be a whole number from 1 to {}", kMaxStep))));
+      continue;
     }
     integer = true;
     if (step == 1) continue;
@@ -319,11 +460,11 @@ StatusOr<Piece> SchemaCompiler::CompileNumber(const Together& flat, bool integer
     multiples.root = AddMultiples(step, multiples.builder);
   }
   const bool unbounded = !range.low.has_value() && !range.high.has_value();
-  if (grammars.empty() && unbounded) return integer ? json_.integer() : json_.number();
+  if (grammars.empty() && unbounded) return integer ? json_->integer() : json_->number();
   if (grammars.empty()) return integer ? AddInteger(range, builder_) : AddNumber(range, builder_);
   CharacterGrammar& within = grammars.emplace_back(&builder_.budget());
   within.root = AddInteger(range, within.builder);
-  return Intersect(grammars, step_path);
+  return Intersect(grammars, step_path, GrammarBuilder::Spelling::kJson);
 }
 
 StatusOr<Piece> SchemaCompiler::CompileArray(const Together& flat) {
@@ -333,7 +474,7 @@ StatusOr<Piece> SchemaCompiler::CompileArray(const Together& flat) {
   for (const Located& located : flat) {
     const Value* const unique = Find(*located.schema, "uniqueItems");
     if (unique != nullptr && !IsFalse(*unique) && limits.max > 1) {
-      return Unsupported(located.At("uniqueItems"));
+      KV_RETURN_IF_ERROR(Tolerate(Unsupported(located.At("uniqueItems"))));
     }
     const ItemKeywords keywords = ItemKeywordsOf(*located.schema);
     const Value* const first = Find(*located.schema, keywords.first);
@@ -347,7 +488,7 @@ StatusOr<Piece> SchemaCompiler::CompileArray(const Together& flat) {
     closed = closed || !Find(*located.schema, keywords.later);
   }
   // What item i must satisfy; i == first_count stands for all later ones.
-  const auto item = [&](size_t i) {
+  const auto item = [&](size_t i) -> StatusOr<Piece> {
     builder_.budget().Spend(2 * flat.size());
     Together schemas;
     for (const Located& located : flat) {
@@ -361,8 +502,10 @@ StatusOr<Piece> SchemaCompiler::CompileArray(const Together& flat) {
         schemas.push_back({later, located.At(keywords.later)});
       }
     }
-    return Compile(schemas);
+    KV_ASSIGN_OR_RETURN(const Piece value, CompileInner(schemas));
+    return json_->Item(value);
   };
+  const Piece comma = json_->item_comma();
   const uint32_t count = static_cast<uint32_t>(first_count);
   const uint32_t max = closed && limits.min <= count ? std::min(limits.max, count) : limits.max;
   // All items with schemas of their own come, unless minItems asks for fewer.
@@ -373,16 +516,16 @@ StatusOr<Piece> SchemaCompiler::CompileArray(const Together& flat) {
     KV_ASSIGN_OR_RETURN(const Piece other, item(count));
     const uint32_t most = max == kUnlimited ? max : max - count;
     const uint32_t least = min > count ? min - count : 0;
-    rest = count == 0 ? builder_.Repeat(other, least, most, json_.comma())
-                      : builder_.Repeat(builder_.Sequence({json_.comma(), other}), least, most);
+    rest = count == 0 ? builder_.Repeat(other, least, most, comma)
+                      : builder_.Repeat(builder_.Sequence({comma, other}), least, most);
   }
   for (uint32_t i = std::min(count, max); i-- > 0;) {
     KV_ASSIGN_OR_RETURN(const Piece own, item(i));
     rest = builder_.Sequence({own, rest});
-    if (i > 0) rest = builder_.Sequence({json_.comma(), rest});
+    if (i > 0) rest = builder_.Sequence({comma, rest});
     if (i >= min) rest = builder_.Optional(rest);
   }
-  return json_.Array(rest);
+  return json_->Array(rest);
 }
 
 StatusOr<Piece> SchemaCompiler::CompileOtherProperty(const Together& flat,
@@ -407,20 +550,24 @@ StatusOr<Piece> SchemaCompiler::CompileOtherProperty(const Together& flat,
       schemas.push_back({others, located.At("additionalProperties")});
     }
   }
-  Piece name = json_.OtherName(properties.names);
+  Piece name = json_->OtherKey(properties.names);
   if (!name_schemas.empty()) {
+    const std::string path = name_schemas.front().path;
     if (!properties.names.empty()) {
-      return Unsupported(name_schemas.front().path, "together with named properties");
+      KV_RETURN_IF_ERROR(Tolerate(Unsupported(path, "together with named properties")));
+    } else if (json_->has_bare_keys()) {
+      KV_RETURN_IF_ERROR(Tolerate(Unsupported(path, "this model writes keys without quotes")));
+    } else {
+      name_schemas.push_back({kStringSchema, path});
+      KV_ASSIGN_OR_RETURN(name, CompileInner(name_schemas));
     }
-    name_schemas.push_back({kStringSchema, name_schemas.front().path});
-    KV_ASSIGN_OR_RETURN(name, Compile(name_schemas));
   }
-  KV_ASSIGN_OR_RETURN(const Piece value, Compile(schemas));
-  return json_.Member(name, value);
+  KV_ASSIGN_OR_RETURN(const Piece value, CompileInner(schemas));
+  return json_->Member(name, value);
 }
 
 StatusOr<Piece> SchemaCompiler::CompileObject(const Together& flat) {
-  KV_ASSIGN_OR_RETURN(const Limits limits,
+  KV_ASSIGN_OR_RETURN(Limits limits,
                       SchemaReader::LimitsOf(flat, "minProperties", "maxProperties"));
   KV_ASSIGN_OR_RETURN(const Properties properties, reader_.PropertiesOf(flat));
   const size_t count = properties.names.size();
@@ -431,45 +578,69 @@ StatusOr<Piece> SchemaCompiler::CompileObject(const Together& flat) {
   // Properties with free names may get the same name, so only one of them can be guaranteed.
   const bool only_others = count == 0 && properties.others;
   if (limits.min > std::max<size_t>(properties.required.size(), only_others ? 1 : 0)) {
-    return Unsupported(limits.min_path, "more properties than are required");
+    KV_RETURN_IF_ERROR(Tolerate(Unsupported(limits.min_path, "more properties than are required")));
+    limits.min = 0;
   }
   if (!only_others && (properties.others ? limits.max != kUnlimited : limits.max < count)) {
-    return Unsupported(limits.max_path, "together with named properties");
+    KV_RETURN_IF_ERROR(Tolerate(Unsupported(limits.max_path, "together with named properties")));
+    limits.max = kUnlimited;
   }
   // What follows if no property came yet, and if one did.
   Piece first = builder_.Empty(), later = builder_.Empty();
   if (properties.others) {
     KV_ASSIGN_OR_RETURN(const Piece other, CompileOtherProperty(flat, properties));
-    first = builder_.Repeat(other, only_others ? limits.min : 0, limits.max, json_.comma());
-    later = builder_.Repeat(builder_.Sequence({json_.comma(), other}), 0, kUnlimited);
+    first = builder_.Repeat(other, only_others ? limits.min : 0, limits.max, json_->comma());
+    later = builder_.Repeat(builder_.Sequence({json_->comma(), other}), 0, kUnlimited);
   }
+  std::vector<std::pair<std::string_view, Piece>> members;  // The last one first.
   for (size_t i = count; i-- > 0;) {
     const std::string_view name = properties.names[i];
     KV_ASSIGN_OR_RETURN(const Piece value,
-                        Compile(SchemaReader::SchemasOfProperty(flat, properties, name)));
-    const Piece with = builder_.Sequence({json_.Member(json_.Literal(name), value), later});
-    const Piece with_comma = builder_.Sequence({json_.comma(), with});
-    const bool required = properties.required.contains(name);
-    first = required ? with : builder_.Choice({with, first});
-    later = required ? with_comma : builder_.Choice({with_comma, later});
+                        CompileInner(SchemaReader::SchemasOfProperty(flat, properties, name)));
+    members.emplace_back(name, json_->Member(json_->Key(name), value));
   }
-  return json_.Object(first);
+  const auto in_order = [&](Piece begun, Piece continued) {
+    for (const auto& [name, member] : members) {
+      const Piece with = builder_.Sequence({member, continued});
+      const Piece with_comma = builder_.Sequence({json_->comma(), with});
+      const bool required = properties.required.contains(name);
+      begun = required ? with : builder_.Choice({with, begun});
+      continued = required ? with_comma : builder_.Choice({with_comma, continued});
+    }
+    return begun;
+  };
+  std::vector<Piece> orders = {in_order(first, later)};
+  if (json_->notation().bare_keys && !std::is_sorted(members.rbegin(), members.rend())) {
+    // A member that is used twice becomes a rule, or each level of objects would double the program.
+    for (auto& [name, member] : members) {
+      const Piece rule = builder_.NewRule("member");
+      builder_.Define(rule, std::exchange(member, rule));
+    }
+    orders = {in_order(first, later)};
+    std::sort(members.rbegin(), members.rend());
+    orders.push_back(in_order(first, later));
+  }
+  return json_->Object(builder_.Choice(std::move(orders)));
 }
 
 }  // namespace
 }  // namespace json_schema
 
-StatusOr<std::vector<GrammarBuilder::Piece>> AddJsonSchemas(const Grammar::Schemas& schemas,
-                                                            GrammarBuilder& builder) {
+StatusOr<std::vector<GrammarBuilder::Piece>> AddJsonSchemas(
+    const std::vector<SchemaSource>& schemas, GrammarBuilder& builder,
+    const std::vector<Notation>& notations) {
   std::vector<GrammarBuilder::Piece> pieces;
   if (schemas.empty()) return pieces;
   const auto labelled = [&](size_t i, const Status& status) {
     return schemas[i].label.empty() ? status : WithPrefix(status, schemas[i].label);
   };
-  JsonText json(builder);
+  std::deque<JsonText> texts;  // The innermost first.
+  for (size_t i = notations.size(); i-- > 0;) {
+    texts.emplace_back(builder, notations[i], texts.empty() ? nullptr : &texts.back());
+  }
   std::deque<json_schema::SchemaCompiler> compilers;
   for (size_t i = 0; i < schemas.size(); ++i) {
-    const auto piece = compilers.emplace_back(schemas[i].schema, json, builder).CompileRoot();
+    const auto piece = compilers.emplace_back(schemas[i], texts.back(), builder).CompileRoot();
     // The limits of the builder are those of all schemas together.
     KV_RETURN_IF_ERROR(builder.status());
     if (!piece.ok()) return labelled(i, piece.status());

@@ -11,18 +11,31 @@
 #ifndef KVASIR_TEXT_GRAMMAR_JSON_SCHEMA_H_
 #define KVASIR_TEXT_GRAMMAR_JSON_SCHEMA_H_
 
+#include <cstddef>
+#include <string>
 #include <vector>
 
 #include "base/status.h"
-#include "text/grammar/grammar.h"
+#include "text/grammar/notation.h"
 #include "text/grammar/program.h"
+#include "text/jinja/value.h"
 
 namespace kvasir {
 
-// A piece for each schema. InvalidArgument names the keyword that cannot be guaranteed, and the
-// path of its schema. ResourceExhausted names a limit.
-StatusOr<std::vector<GrammarBuilder::Piece>> AddJsonSchemas(const Grammar::Schemas& schemas,
-                                                            GrammarBuilder& builder);
+struct SchemaSource {
+  jinja::Value schema;
+  std::string label = {};  // Stands in front of its errors.
+  // A keyword that cannot be guaranteed is left unenforced, and not refused. Each one is counted
+  // here. nullptr: the schema is strict.
+  size_t* unenforced_count = nullptr;
+};
+
+// A piece for each schema. notations[n] writes the values that stand inside n objects and arrays,
+// and the last one all deeper values too. InvalidArgument names the keyword that cannot be
+// guaranteed, and the path of its schema. ResourceExhausted names a limit.
+StatusOr<std::vector<GrammarBuilder::Piece>> AddJsonSchemas(
+    const std::vector<SchemaSource>& schemas, GrammarBuilder& builder,
+    const std::vector<Notation>& notations = {Notation()});
 
 }  // namespace kvasir
 

@@ -4,7 +4,9 @@
 #include <string>
 #include <utility>
 
+#include "text/grammar/marked_text.h"
 #include "text/grammar/number_range.h"
+#include "text/marker.h"
 #include "text/utf8.h"
 
 namespace kvasir {
@@ -18,7 +20,8 @@ constexpr size_t kMaxSharedName = 256;  // No other name begins with more bytes 
 
 }  // namespace
 
-JsonText::JsonText(GrammarBuilder& builder) : builder_(builder) {
+JsonText::JsonText(GrammarBuilder& builder, Notation notation, JsonText* inner)
+    : builder_(builder), notation_(std::move(notation)), inner_(inner) {
   quote_ = builder_.Text("\"");
   const Piece blank = builder_.Text(" ");
   const Piece indentation =
@@ -27,37 +30,94 @@ JsonText::JsonText(GrammarBuilder& builder) : builder_(builder) {
   space_ = builder_.NewRule("space");
   builder_.Define(space_, builder_.Choice({builder_.Empty(), blank,
                                            builder_.Sequence({builder_.Text("\n"), indentation})}));
-  comma_ = builder_.Sequence({builder_.Text(","), space_});
+  comma_ = item_comma_ = builder_.Sequence({builder_.Text(","), space_});
+  if (notation_.members.has_value()) {
+    gap_ = AddGap(builder_);
+    comma_ = builder_.Sequence({builder_.Text(notation_.members->separator), gap_});
+    if (has_item_tags()) item_comma_ = comma_;
+  }
   colon_ = builder_.Sequence({builder_.Text(":"), builder_.Optional(blank)});
   character_ = builder_.Character(CharacterSet::All(), Spelling::kJson);
   string_ = builder_.NewRule("string");
-  builder_.Define(string_, Quoted(builder_.Repeat(character_, 0, GrammarBuilder::kUnlimited)));
+  builder_.Define(string_, AnyString());
   value_ = builder_.NewRule("value");
+  const Piece inside = this->inner().value_;
   const Piece members =
-      builder_.Repeat(Member(string_, value_), 0, GrammarBuilder::kUnlimited, comma_);
-  const Piece items = builder_.Repeat(value_, 0, GrammarBuilder::kUnlimited, comma_);
+      builder_.Repeat(Member(OtherKey({}), inside), 0, GrammarBuilder::kUnlimited, comma_);
+  const Piece items = builder_.Repeat(Item(inside), 0, GrammarBuilder::kUnlimited, item_comma_);
   number_ = builder_.NewRule("number");
   builder_.Define(number_, AddNumber({}, builder_));
   integer_ = builder_.NewRule("integer");
   builder_.Define(integer_, AddInteger({}, builder_));
-  builder_.Define(value_, builder_.Choice({Object(members), Array(items), string_, number_,
-                                           builder_.Text("true"), builder_.Text("false"),
-                                           builder_.Text("null")}));
+  builder_.Define(
+      value_, builder_.Choice({Object(members), Array(items), string_, number_,
+                               Literal(jinja::Value::Bool(true)),
+                               Literal(jinja::Value::Bool(false)), Literal(jinja::Value::None())}));
+}
+
+Piece JsonText::AnyString() {
+  std::vector<Piece> choices;
+  if (notation_.json_strings) {
+    choices.push_back(Quoted(builder_.Repeat(character_, 0, GrammarBuilder::kUnlimited)));
+  }
+  for (const Notation::Quoting& quoting : notation_.quotings) {
+    std::vector<TextExit> exits;
+    for (const std::string& text : quoting.forbidden) exits.push_back({text, builder_.Never()});
+    Piece inside = AddFreeText(exits, /*may_end=*/true, builder_);
+    if (quoting.escapes) {
+      const Piece escape =
+          builder_.Sequence({builder_.Text("\\"), builder_.Character({{' ', '~'}})});
+      inside = builder_.Repeat(inside, 1, GrammarBuilder::kUnlimited, escape);
+    }
+    choices.push_back(Quoted(quoting, inside));
+  }
+  return builder_.Choice(std::move(choices));
 }
 
 Piece JsonText::Quoted(Piece inside) { return builder_.Sequence({quote_, inside, quote_}); }
 
-Piece JsonText::Member(Piece name, Piece value) { return builder_.Sequence({name, colon_, value}); }
+Piece JsonText::Quoted(const Notation::Quoting& quoting, Piece inside) {
+  return builder_.Sequence({builder_.Text(quoting.open), inside, builder_.Text(quoting.close)});
+}
+
+Piece JsonText::Key(std::string_view name) {
+  return has_bare_keys() ? builder_.Text(name) : inner().Literal(name);
+}
+
+Piece JsonText::Member(Piece key, Piece value) {
+  if (!notation_.members.has_value()) return builder_.Sequence({key, colon_, value});
+  return builder_.Sequence({AddMarker(notation_.members->key, builder_, key), value,
+                            AddMarker(notation_.members->close, builder_, key)});
+}
+
+Piece JsonText::Item(Piece value) {
+  return has_item_tags() ? Member(Key(notation_.members->item), value) : value;
+}
 
 Piece JsonText::Object(Piece members) {
+  if (notation_.members.has_value()) return members;
   return builder_.Sequence({builder_.Text("{"), space_, members, space_, builder_.Text("}")});
 }
 
 Piece JsonText::Array(Piece items) {
+  if (has_item_tags()) return items;
   return builder_.Sequence({builder_.Text("["), space_, items, space_, builder_.Text("]")});
 }
 
 Piece JsonText::Literal(std::string_view text) {
+  std::vector<Piece> choices;
+  if (notation_.json_strings) choices.push_back(JsonLiteral(text));
+  for (const Notation::Quoting& quoting : notation_.quotings) {
+    const auto occurs = [&](const std::string& part) {
+      return text.find(part) != std::string_view::npos;
+    };
+    if (std::any_of(quoting.forbidden.begin(), quoting.forbidden.end(), occurs)) continue;
+    choices.push_back(Quoted(quoting, builder_.Text(text)));
+  }
+  return builder_.Choice(std::move(choices));
+}
+
+Piece JsonText::JsonLiteral(std::string_view text) {
   std::vector<Piece> parts;
   std::string plain;  // Not yet in `parts`.
   for (size_t i = 0; i < text.size() && builder_.status().ok();) {
@@ -78,35 +138,42 @@ Piece JsonText::Literal(std::string_view text) {
 Piece JsonText::Literal(const jinja::Value& value) {
   using jinja::Kind;
   if (value.is(Kind::kString)) return Literal(value.view());
-  if (value.is(Kind::kBool)) return builder_.Text(value.as_bool() ? "true" : "false");
-  if (value.is(Kind::kNone)) return builder_.Text("null");
+  if (value.is(Kind::kBool) || value.is(Kind::kNone)) {
+    const char* const truth = IsTruthy(value) ? "true" : "false";
+    const Piece word = builder_.Text(value.is(Kind::kNone) ? "null" : truth);
+    if (!notation_.python_words) return word;
+    return builder_.Choice({word, builder_.Text(jinja::ToText(value).view())});
+  }
   if (value.is_number()) return builder_.Text(jinja::ToText(value).view());
   std::vector<Piece> parts;
-  const auto add = [&](Piece part) {
-    if (!parts.empty()) parts.push_back(comma_);
+  const auto add = [&](Piece comma, Piece part) {
+    if (!parts.empty()) parts.push_back(comma);
     parts.push_back(part);
   };
   if (value.is(Kind::kDict)) {
     for (const auto& [name, member] : value.dict().entries) {
-      add(Member(Literal(name.view()), Literal(member)));
+      add(comma_, Member(Key(name.view()), inner().Literal(member)));
     }
     return Object(builder_.Sequence(std::move(parts)));
   }
-  for (const jinja::Value& item : value.items()) add(Literal(item));
+  for (const jinja::Value& item : value.items()) add(item_comma_, Item(inner().Literal(item)));
   return Array(builder_.Sequence(std::move(parts)));
 }
 
-Piece JsonText::OtherName(std::vector<std::string_view> names) {
-  if (names.empty()) return string_;
+Piece JsonText::OtherKey(std::vector<std::string_view> names) {
+  if (names.empty() && !has_bare_keys()) return inner().string_;
+  if (has_bare_keys()) names.emplace_back();  // A key without quotes cannot be empty.
   std::sort(names.begin(), names.end());
-  return Quoted(OtherThan(names, 0));
+  return has_bare_keys() ? OtherThan(names, 0) : Quoted(OtherThan(names, 0));
 }
 
 // The texts that are not the rest of any of `names` from `offset` on. `names` are sorted and equal up
 // to there. Characters are written as themselves: an escape could spell one of the names.
 Piece JsonText::OtherThan(const std::vector<std::string_view>& names, size_t offset) {
   if (offset > kMaxSharedName || !builder_.budget().Spend(names.size())) return builder_.Never();
-  const CharacterSet plain = CharacterSet::All().Without({{0, 0x1F}, {'"', '"'}, {'\\', '\\'}});
+  const CharacterSet plain =
+      has_bare_keys() ? CharacterSet{{'-', '.'}, {'0', '9'}, {'A', 'Z'}, {'_', '_'}, {'a', 'z'}}
+                      : CharacterSet::All().Without({{0, 0x1F}, {'"', '"'}, {'\\', '\\'}});
   CharacterSet others = plain;
   std::vector<Piece> choices;
   if (names.front().size() > offset) choices.push_back(builder_.Empty());
@@ -127,7 +194,8 @@ Piece JsonText::OtherThan(const std::vector<std::string_view>& names, size_t off
     choices.push_back(
         builder_.Sequence({builder_.Character(one), OtherThan(same, offset + character.length)}));
   }
-  const Piece any = builder_.Repeat(builder_.Character(plain), 0, GrammarBuilder::kUnlimited);
+  const uint32_t max = has_bare_keys() ? kMaxGapBytes : GrammarBuilder::kUnlimited;
+  const Piece any = builder_.Repeat(builder_.Character(plain), 0, max);
   choices.push_back(builder_.Sequence({builder_.Character(others), any}));
   return builder_.Choice(std::move(choices));
 }

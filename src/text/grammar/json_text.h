@@ -1,4 +1,5 @@
-// JsonText: the parts of JSON texts that do not depend on a schema, as pieces of a grammar.
+// JsonText: the parts of JSON texts that do not depend on a schema, as pieces of a grammar. With
+// another notation (notation.h), the parts that stand for them there.
 // Thread: one.
 #ifndef KVASIR_TEXT_GRAMMAR_JSON_TEXT_H_
 #define KVASIR_TEXT_GRAMMAR_JSON_TEXT_H_
@@ -7,6 +8,7 @@
 #include <vector>
 
 #include "base/status.h"
+#include "text/grammar/notation.h"
 #include "text/grammar/program.h"
 #include "text/jinja/value.h"
 
@@ -15,32 +17,46 @@ namespace kvasir {
 class JsonText {
  public:
   using Piece = GrammarBuilder::Piece;
-  explicit JsonText(GrammarBuilder& builder);
+  // `inner` writes what stands inside objects and arrays, and must outlive this object. If it is
+  // nullptr, this object does.
+  explicit JsonText(GrammarBuilder& builder, Notation notation = {}, JsonText* inner = nullptr);
 
-  Piece space() const { return space_; }      // After "{", "[" and ",", before "}" and "]".
-  Piece comma() const { return comma_; }      // With the space after it.
-  Piece string() const { return string_; }    // Any string.
-  Piece number() const { return number_; }    // Any number.
-  Piece integer() const { return integer_; }  // Any integer.
-  Piece value() const { return value_; }      // Any value.
-  Piece character() const { return character_; }
+  const Notation& notation() const { return notation_; }
+  JsonText& inner() { return inner_ == nullptr ? *this : *inner_; }
+  bool has_bare_keys() const { return notation_.bare_keys || notation_.members.has_value(); }
+
+  Piece comma() const { return comma_; }            // Between members, with the space after it.
+  Piece item_comma() const { return item_comma_; }  // Between items.
+  Piece string() const { return string_; }          // Any string.
+  Piece number() const { return number_; }          // Any number.
+  Piece integer() const { return integer_; }        // Any integer.
+  Piece value() const { return value_; }            // Any value.
+  Piece character() const { return character_; }    // Any character in a string of JSON.
 
   Piece Quoted(Piece inside);
+  Piece Quoted(const Notation::Quoting& quoting, Piece inside);
   // Exactly this string, or this value as ParseJson returns it.
   Piece Literal(std::string_view text);
   Piece Literal(const jinja::Value& value);
-  // `name` is a piece for the quoted key.
-  Piece Member(Piece name, Piece value);
+  Piece Key(std::string_view name);
+  // Any key that is none of `names`.
+  Piece OtherKey(std::vector<std::string_view> names);
+  Piece Member(Piece key, Piece value);
+  Piece Item(Piece value);
   Piece Object(Piece members);
   Piece Array(Piece items);
-  // Any string that is none of `names`.
-  Piece OtherName(std::vector<std::string_view> names);
 
  private:
+  bool has_item_tags() const { return notation_.members && !notation_.members->item.empty(); }
+  Piece AnyString();
+  Piece JsonLiteral(std::string_view text);
   Piece OtherThan(const std::vector<std::string_view>& names, size_t offset);
 
   GrammarBuilder& builder_;
-  Piece quote_, space_, comma_, colon_, character_, string_, number_, integer_, value_;
+  const Notation notation_;
+  JsonText* const inner_;
+  Piece quote_, space_, comma_, item_comma_, colon_, character_, string_, number_, integer_, value_;
+  Piece gap_{};  // Set if the notation has members.
 };
 
 }  // namespace kvasir

@@ -5,6 +5,8 @@
 #include <memory>
 #include <string>
 
+#include "text/jinja/filters.h"
+
 namespace kvasir::jinja {
 namespace {
 
@@ -271,7 +273,7 @@ class Interpreter {
     KV_RETURN_IF_ERROR(EvaluateAdded(*expr.children[0], added));
     for (size_t i = 1; i < expr.children.size(); ++i) {
       KV_ASSIGN_OR_RETURN(Value operand, Evaluate(*expr.children[i]));
-      if (expr.kind == ExprKind::kConcat && !operand.is(Kind::kString)) {
+      if ((expr.kind == ExprKind::kConcat && !operand.is(Kind::kString)) || IsMarkup(operand)) {
         KV_ASSIGN_OR_RETURN(TracedText text, runtime_.Text(operand));
         operand = Value::String(std::move(text));
       }

@@ -25,6 +25,9 @@ const std::vector<NativeEntry>& GeneratorFilters();
 const std::vector<NativeEntry>& ValueFilters();
 // Filters for HTML and URLs: escape, striptags, urlencode ...
 const std::vector<NativeEntry>& MarkupFilters();
+// jinja2's Markup: the results of `safe` and `escape`. Adding a string to one escapes that string.
+bool IsMarkup(const Value& value);
+StatusOr<Value> AddMarkup(Runtime& runtime, const Value& a, const Value& b);
 bool IsFilterName(std::string_view name);
 
 // Methods of strings: those that make a new text, that search and split, and isdigit with its kin.

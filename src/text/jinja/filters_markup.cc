@@ -10,7 +10,22 @@
 namespace kvasir::jinja {
 namespace {
 
-StatusOr<Value> Escape(Runtime& runtime, const Value& self, const Bound&) {
+// A string that is marked as fit for HTML. Only this file makes one.
+struct MarkupObject : StringObject {};
+
+StatusOr<Value> MarkupOf(Runtime& runtime, TracedText text) {
+  KV_ASSIGN_OR_RETURN(const Value counted, runtime.String(std::move(text)));
+  auto markup = std::make_shared<MarkupObject>();
+  markup->text = counted.text();
+  return Value::Wrap(Kind::kString, std::move(markup));
+}
+
+StatusOr<Value> MarkSafe(Runtime& runtime, const Value& self, const Bound&) {
+  KV_ASSIGN_OR_RETURN(TracedText text, runtime.Text(self));
+  return MarkupOf(runtime, std::move(text));
+}
+
+StatusOr<Value> Escaped(Runtime& runtime, const Value& self) {
   KV_ASSIGN_OR_RETURN(const TracedText text, runtime.Text(self));
   KV_RETURN_IF_ERROR(runtime.SpendOnChars(text.size()));
   TracedText out;
@@ -24,7 +39,15 @@ StatusOr<Value> Escape(Runtime& runtime, const Value& self, const Bound&) {
     if (c == '"') escaped = "&#34;";
     out.Append(escaped, text.TrustedAt(i));
   }
-  return runtime.String(std::move(out));
+  return MarkupOf(runtime, std::move(out));
+}
+
+StatusOr<Value> ForceEscape(Runtime& runtime, const Value& self, const Bound&) {
+  return Escaped(runtime, self);
+}
+
+StatusOr<Value> Escape(Runtime& runtime, const Value& self, const Bound&) {
+  return IsMarkup(self) ? self : Escaped(runtime, self);
 }
 
 // The character that &name; stands for, or 0. Of the named ones only these few are known.
@@ -172,11 +195,29 @@ StatusOr<Value> XmlAttr(Runtime& runtime, const Value& self, const Bound& bound)
 
 }  // namespace
 
+bool IsMarkup(const Value& value) {
+  return value.is(Kind::kString) && dynamic_cast<const MarkupObject*>(value.object()) != nullptr;
+}
+
+StatusOr<Value> AddMarkup(Runtime& runtime, const Value& a, const Value& b) {
+  TracedText sum;
+  for (const Value* const part : {&a, &b}) {
+    KV_ASSIGN_OR_RETURN(const Value escaped, IsMarkup(*part) ? *part : Escaped(runtime, *part));
+    sum.Append(escaped.text());
+  }
+  KV_RETURN_IF_ERROR(runtime.SpendOnBytes(sum.size()));
+  return MarkupOf(runtime, std::move(sum));
+}
+
 const std::vector<NativeEntry>& MarkupFilters() {
   static const std::vector<NativeEntry> kFilters = {
-      {"escape", Escape},       {"e", Escape},
-      {"forceescape", Escape},  {"striptags", StripTags},
-      {"urlencode", UrlEncode}, {"xmlattr", XmlAttr, {"autospace"}},
+      {"safe", MarkSafe},
+      {"escape", Escape},
+      {"e", Escape},
+      {"forceescape", ForceEscape},
+      {"striptags", StripTags},
+      {"urlencode", UrlEncode},
+      {"xmlattr", XmlAttr, {"autospace"}},
   };
   return kFilters;
 }

@@ -346,7 +346,6 @@ const std::vector<NativeEntry>& TextFilters() {
       {"capitalize", Cased<CaseChange::kCapitalize>},
       {"title", TitleFilter},
       {"string", ToString},
-      {"safe", ToString},
       {"center", Justify<Side::kCenter>, {"width"}},
       {"trim", Stripped<true, true>, {"chars"}},
       {"replace", Replaced<false>, {"old", "new", "count"}, 2},

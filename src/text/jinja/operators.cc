@@ -3,6 +3,7 @@
 #include <cmath>
 #include <limits>
 
+#include "text/jinja/filters.h"
 #include "text/jinja/runtime.h"
 #include "text/jinja/strings.h"
 
@@ -127,6 +128,7 @@ StatusOr<Value> BinaryOperation(Runtime& runtime, std::string_view op, const Val
     }
   }
   if (op == "+" && a.is(Kind::kString) && b.is(Kind::kString)) {
+    if (IsMarkup(a) || IsMarkup(b)) return AddMarkup(runtime, a, b);
     KV_RETURN_IF_ERROR(
         runtime.Spend(static_cast<int64_t>((a.text().size() + b.text().size()) / 256)));
     TracedText out = a.text();
@@ -154,7 +156,7 @@ StatusOr<Value> BinaryOperation(Runtime& runtime, std::string_view op, const Val
 
 Status AddInPlace(Runtime& runtime, Value* a, const Value& b) {
   const bool unshared = a->shared().use_count() == 1;
-  if (unshared && a->is(Kind::kString) && b.is(Kind::kString)) {
+  if (unshared && a->is(Kind::kString) && b.is(Kind::kString) && !IsMarkup(*a) && !IsMarkup(b)) {
     const TracedText& added = b.text();
     KV_RETURN_IF_ERROR(runtime.SpendOnBytes(added.size()));
     // Twice, because the capacity doubles.

@@ -96,7 +96,7 @@ constexpr Test kTests[] = {
        return v.is(Kind::kMacro) || v.is(Kind::kNative) || v.is(Kind::kLoop) ||
               v.is(Kind::kUndefined);
      }},
-    {"escaped", [](const Value&) { return false; }},
+    {"escaped", IsMarkup},
     {"lower", nullptr, HasCase<false>, 0},
     {"upper", nullptr, HasCase<true>, 0},
     {"filter", nullptr, IsNameOf<IsFilterName>, 0},

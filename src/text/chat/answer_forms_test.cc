@@ -1,0 +1,317 @@
+// Answers that jinja2 has rendered through a template are read back, and its grammar allows them.
+#include <gtest/gtest.h>
+
+#include <cstdlib>
+#include <filesystem>
+#include <map>
+#include <memory>
+#include <nlohmann/json.hpp>
+#include <string>
+#include <vector>
+
+#include "base/rng.h"
+#include "text/chat/answer_parser.h"
+#include "text/chat/call_grammar.h"
+#include "text/chat/chat_for_test.h"
+#include "text/grammar/walk_for_test.h"
+#include "text/marker.h"
+#include "text/tokenizer/small_vocabulary.h"
+
+namespace kvasir {
+namespace forms_test {
+namespace {
+
+using Json = nlohmann::json;  // Its objects are equal whatever the order of their members.
+using Tools = std::vector<CallGrammarOptions::Tool>;
+
+const std::filesystem::path& OwnFolder() {
+  static const auto* const kFolder = new std::filesystem::path(KVASIR_TESTDATA_DIR "/forms");
+  return *kFolder;
+}
+
+AnswerFormat FormatIn(const std::filesystem::path& folder, const std::string& name) {
+  const std::string source = ReadFile(folder / (name + ".jinja"));
+  return ChatTemplate::Parse(source, "<s>", "</s>").value().answer_format();
+}
+
+Tools SampleTools() {
+  const auto cases = nlohmann::ordered_json::parse(ReadFile(KVASIR_TESTDATA_DIR "/answers.json"));
+  Tools tools;
+  for (const auto& tool : cases["tools"]) {
+    tools.push_back({tool["function"]["name"], ValueOf(tool["function"]["parameters"]), false});
+  }
+  return tools;
+}
+
+Tools OneTool(std::string_view parameters, bool strict = true) {
+  return {{"f", jinja::ParseJson(parameters).value(), strict}};
+}
+
+CallGrammarOptions RulesFor(const AnswerFormat& format, Tools tools, bool must_call) {
+  CallGrammarOptions rules;
+  rules.format = format;
+  rules.tools = std::move(tools);
+  rules.must_call = must_call;
+  return rules;
+}
+
+// The parts of an answer that comes in pieces of this size, as answers.json has them.
+Json Read(const CallGrammarOptions& rules, std::string_view text, size_t piece, bool guaranteed) {
+  AnswerParser::Options options = {rules.format, {}, std::string(rules.prompt_end), 0, guaranteed};
+  for (const CallGrammarOptions::Tool& tool : rules.tools) {
+    options.tools.push_back(tool.name);
+    options.parameters.push_back(tool.parameters);
+  }
+  AnswerParser parser(std::move(options));
+  Json parts = Json::object();
+  std::string arguments;
+  const auto add = [&](const std::vector<AnswerEvent>& events) {
+    using Kind = AnswerEvent::Kind;
+    for (const AnswerEvent& event : events) {
+      const char* const part = event.kind == Kind::kContent ? "content" : "thoughts";
+      if (event.kind <= Kind::kReasoning) parts[part] = parts.value(part, "") + event.text;
+      if (event.kind == Kind::kCallBegin)
+        parts["calls"].push_back(Json::array({event.text, nullptr}));
+      if (event.kind == Kind::kArguments) arguments += event.text;
+      if (event.kind != Kind::kCallEnd) continue;
+      parts["calls"].back()[1] = Json::parse(std::exchange(arguments, ""), nullptr, false);
+    }
+  };
+  for (size_t at = 0; at < text.size(); at += piece) add(parser.Feed(text.substr(at, piece)));
+  add(parser.Finish());
+  return parts;
+}
+
+// The longest beginning of `text` that is a whole answer under `grammar`, or npos.
+size_t AllowedSize(const Grammar::Shared& grammar, std::string_view text) {
+  GrammarMatcher matcher(grammar, nullptr);
+  size_t size = std::string_view::npos;
+  for (size_t i = 0; i < text.size() && matcher.Accept(text.substr(i, 1)) == 1; ++i) {
+    if (matcher.can_end()) size = i + 1;
+  }
+  return size;
+}
+
+bool Allows(const CallGrammarOptions& rules, std::string_view text) {
+  return AllowedSize(MakeCallGrammar(rules, nullptr).value(), text) == text.size();
+}
+
+// Checks one entry of rendered.json.
+void CheckAnswer(const AnswerFormat& format, const Tools& tools, Json wanted, GrammarCache* cache) {
+  const std::string prompt = wanted["prompt"], text = wanted["text"], name = wanted["name"];
+  SCOPED_TRACE(fmt::format("{}, {}: {}", wanted["template"].get<std::string>(), name,
+                           wanted["text"].dump()));
+  for (const char* const key : {"template", "name", "prompt", "text"}) wanted.erase(key);
+  const auto trimmed = [](Json parts) {
+    if (parts.contains("content")) parts["content"] = Trim(parts["content"].get<std::string>());
+    return parts;
+  };
+  CallGrammarOptions rules = RulesFor(format, tools, !wanted.contains("content"));
+  rules.prompt_end = prompt;
+  const Json whole = Read(rules, text, text.size(), false);
+  ASSERT_EQ(trimmed(whole), wanted);
+  for (const size_t piece : {1, 2, 3, 7})
+    ASSERT_EQ(Read(rules, text, piece, false), whole) << piece;
+  if (name == "markers in a string") return;  // A grammar forbids those that end the string.
+  // The grammar ends before or inside the markers that end the turn.
+  const size_t size = AllowedSize(MakeCallGrammar(rules, cache).value(), text);
+  ASSERT_NE(size, std::string::npos) << "the grammar forbids it";
+  for (const size_t piece : {size, size_t{1}}) {
+    ASSERT_EQ(trimmed(Read(rules, text.substr(0, size), piece, true)), wanted) << size;
+  }
+  if (!wanted.contains("calls")) return;
+  // Where the tool that is called last is withheld, nothing makes that call.
+  const std::string called = wanted["calls"].back()[0];
+  rules.must_call = false;
+  rules.withheld = {called};
+  for (const bool none : {false, true}) {
+    CallGrammarOptions without = rules;
+    for (const auto& tool : none ? tools : Tools()) without.withheld.push_back(tool.name);
+    std::erase_if(without.tools, [&](const auto& tool) { return none || tool.name == called; });
+    GrammarMatcher matcher(MakeCallGrammar(without, cache).value(), nullptr);
+    EXPECT_LT(matcher.Accept(text), text.rfind(called) + called.size() + 1) << none;
+  }
+}
+
+// Returns the number of templates that render a call.
+size_t CheckFolder(const std::filesystem::path& folder) {
+  const Tools tools = SampleTools();
+  std::map<std::string, std::vector<Json>> answers;
+  for (const Json& answer : Json::parse(ReadFile(folder / "rendered.json"))) {
+    answers[answer["template"]].push_back(answer);
+  }
+  size_t count = 0;
+  for (const auto& [name, rendered] : answers) {
+    const AnswerFormat format = FormatIn(folder, name);
+    GrammarCache cache;
+    for (const Json& answer : rendered) CheckAnswer(format, tools, answer, &cache);
+    count += rendered.front().contains("calls") ? 1 : 0;
+  }
+  return count;
+}
+
+TEST(AnswerForms, WhatJinja2RendersIsReadBackAndAllowed) {
+  EXPECT_EQ(CheckFolder(OwnFolder()), 10U);
+}
+
+// The templates of published models are not ours to keep. docs/TEXT.md says how to try them.
+TEST(AnswerForms, TemplatesOfAnotherFolderAreReadBackAndAllowed) {
+  const char* const folder = std::getenv("KVASIR_TEST_TEMPLATES");  // NOLINT(concurrency-mt-unsafe)
+  if (folder == nullptr) GTEST_SKIP() << "KVASIR_TEST_TEMPLATES names no folder";
+  const size_t count = CheckFolder(folder);
+  fmt::print("{} templates render calls\n", count);
+  EXPECT_GT(count, 0U);
+}
+
+TEST(AnswerForms, WhateverAGrammarAllowsIsAValidCall) {
+  constexpr std::string_view kSchema = R"({"type": "object", "properties": {
+      "s": {"type": "string", "maxLength": 5}, "n": {"type": "integer", "minimum": 1, "maximum": 7},
+      "e": {"enum": ["1", "a b"]}, "p": {"type": "string", "pattern": "^[0-9<']{2}$"},
+      "l": {"type": "array", "maxItems": 2, "items": {"$ref": "#/$defs/o"}}}, "required": ["s", "l"],
+      "$defs": {"o": {"properties": {"b": {"type": "boolean"}, "a": {"type": "string", "maxLength": 2}},
+      "required": ["b"]}}})";
+  const std::unique_ptr<Tokenizer> tokenizer = SmallBpeVocabulary().Create();
+  for (const auto& entry : std::filesystem::directory_iterator(OwnFolder())) {
+    if (entry.path().extension() != ".jinja") continue;
+    CallGrammarOptions rules =
+        RulesFor(FormatIn(OwnFolder(), entry.path().stem()), OneTool(kSchema), true);
+    rules.parallel = false;
+    rules.format.thoughts = {};  // Random thoughts never end.
+    const Grammar::Shared grammar = MakeCallGrammar(rules, nullptr).value();
+    size_t complete = 0;
+    for (uint64_t seed = 0; seed < 12; ++seed) {
+      const std::string text = RandomText(grammar, *tokenizer, seed, 800);
+      if (AllowedSize(grammar, text) != text.size()) continue;
+      ++complete;
+      const Json parts = Read(rules, text, 3, true);
+      SCOPED_TRACE(fmt::format("{}: {} is {}", entry.path().stem().string(), text, parts.dump()));
+      ASSERT_TRUE(parts.size() == 1 && parts.at("calls").size() == 1);
+      const Json& made = parts["calls"][0][1];
+      EXPECT_LE(made.at("s").get<std::string>().size(), 5U * 4);
+      EXPECT_TRUE(made.value("n", 1) >= 1 && made.value("n", 1) <= 7);
+      EXPECT_TRUE(made.value("e", "1") == "1" || made["e"] == "a b");
+      EXPECT_EQ(made.value("p", "00").size(), 2U);
+      EXPECT_TRUE(made.at("l").is_array() && made["l"].size() <= 2);
+      for (const Json& item : made["l"])
+        EXPECT_TRUE(item.at("b").is_boolean() && item.value("a", Json("")).is_string());
+    }
+    EXPECT_GT(complete, 6U) << entry.path();
+  }
+}
+
+TEST(AnswerForms, TypesComeFromTheSchema) {
+  const AnswerFormat format = FormatIn(OwnFolder(), "tag_pairs");
+  const struct {
+    const char *schema, *written, *wanted;
+  } cases[] = {
+      {R"({"type": "string"})", "null", R"("null")"},
+      {R"({"type": ["string", "null"]})", "None", "null"},
+      {R"({"type": ["string", "null"]})", "12", R"("12")"},
+      {R"({"anyOf": [{"type": "integer"}, {"type": "null"}]})", " 12 ", "12"},
+      {R"({"$ref": "#/$defs/text"})", "[1]", R"("[1]")"},
+      {R"({"enum": ["1", 2]})", "2", "2"},
+      {R"({"type": "integer"})", "many", R"("many")"},
+      {R"({"type": "array"})", R"([('\x41\'', True,), "\q"])", R"([["A'", true], "\\q"])"},
+      {"{}", R"({"a": 1.5})", R"({"a": 1.5})"},
+      {"{}", "1 of 2", R"("1 of 2")"},
+      {R"({"$ref": "#/properties/x"})", "1", "1"},
+  };
+  for (const auto& [schema, written, wanted] : cases) {
+    const Tools tools = OneTool(fmt::format(
+        R"({{"properties": {{"x": {}}}, "$defs": {{"text": {{"type": "string"}}}}}})", schema));
+    const Json parts = Read(RulesFor(format, tools, false),
+                            fmt::format("<job>f<k>x</k><v>{}</v></job>", written), 1, false);
+    EXPECT_EQ(parts.at("calls")[0][1]["x"], Json::parse(wanted)) << schema << " " << written;
+  }
+}
+
+TEST(AnswerForms, ACallThatIsCutOffIsTextOrIncomplete) {
+  const Tools tools = SampleTools();
+  for (const Json& answer : Json::parse(ReadFile(OwnFolder() / "rendered.json"))) {
+    if (answer["name"] != "one call") continue;
+    const CallGrammarOptions rules =
+        RulesFor(FormatIn(OwnFolder(), answer["template"]), tools, false);
+    const std::string text = answer["text"];
+    for (size_t size = 1; size <= text.rfind('3') + 1; ++size) {
+      const std::string cut = text.substr(0, size);
+      EXPECT_FALSE(Read(rules, cut, 2, false).contains("calls")) << cut;
+      const Json begun = Read(rules, cut, 2, true);
+      EXPECT_TRUE(!begun.contains("calls") || begun["calls"][0][1].is_null()) << cut;
+    }
+  }
+}
+
+TEST(AnswerForms, PiecesDoNotChangeWhatADamagedAnswerMeans) {
+  const Tools tools = SampleTools();
+  std::map<std::string, AnswerFormat> formats;
+  Rng rng(5);
+  for (const Json& answer : Json::parse(ReadFile(OwnFolder() / "rendered.json"))) {
+    const std::string name = answer["template"], good = answer["text"];
+    if (!formats.contains(name)) formats[name] = FormatIn(OwnFolder(), name);
+    const CallGrammarOptions rules = RulesFor(formats[name], tools, false);
+    const std::vector<std::string_view> units = UnitsOf(good);
+    for (int round = 0; round < 20; ++round) {
+      std::string text;
+      for (const std::string_view unit : units) {
+        if (rng.Below(units.size()) > 1) text += unit;
+        if (rng.Below(units.size()) < 2) text += units[rng.Below(units.size())];
+      }
+      const bool guaranteed = round % 2 == 0;
+      // Arguments that are no JSON compare as unequal, so the texts are compared.
+      ASSERT_EQ(Read(rules, text, 1, guaranteed).dump(),
+                Read(rules, text, text.size() + 1, guaranteed).dump())
+          << text;
+    }
+  }
+}
+
+TEST(AnswerForms, WithheldToolsLeaveOtherTextFree) {
+  for (const char* const name : {"tag_lines", "channels", "python_bare"}) {
+    CallGrammarOptions rules = RulesFor(FormatIn(OwnFolder(), name), {}, false);
+    rules.withheld = {"f"};
+    EXPECT_TRUE(Allows(rules, R"([a](b) <jo for=f {"name": "f"})")) << name;
+    EXPECT_FALSE(Allows(rules, "Hm <tool_call>")) << name;
+  }
+}
+
+TEST(AnswerForms, OnlyStrictToolsAreRefusedForTheirKeywords) {
+  const AnswerFormat format = FormatIn(OwnFolder(), "json_keyed");
+  const struct {
+    const char *schema, *allowed, *forbidden;
+  } cases[] = {
+      {R"({"type": "array", "items": {"type": "integer"}, "uniqueItems": true})", "[1, 1]",
+       "[true]"},
+      {R"({"type": "string", "pattern": "(a)\\1", "maxLength": 2})", R"("xy")", R"("xyz")"},
+      {R"({"type": "string", "pattern": "\\p{L}", "format": "date"})", R"("2026-01-02")", R"("x")"},
+      {R"({"type": "number", "multipleOf": 0.01, "minimum": 0})", "0.125", "-1"},
+      {R"({"type": "integer", "not": {"const": 1}, "maximum": 5})", "1", "6"},
+      {R"({"oneOf": [{"type": "integer"}, {"type": "number"}]})", "1", "true"},
+      {R"({"type": "object", "minProperties": 2, "additionalProperties": {"type": "null"}})", "{}",
+       R"({"a": 1})"},
+      {R"({"type": "object", "patternProperties": {"a": {}, "b": {}}})", R"({"c": 1})", "[]"},
+      {R"({"enum": ["a", "b"], "pattern": "a"})", R"("b")", R"("c")"},
+      {R"({"type": "string", "$ref": "other.json"})", R"("b")", "1"},
+  };
+  for (const auto& [schema, allowed, forbidden] : cases) {
+    const std::string parameters =
+        fmt::format(R"({{"type": "object", "properties": {{"x": {}}}}})", schema);
+    CallGrammarOptions rules = RulesFor(format, OneTool(parameters), true);
+    EXPECT_FALSE(MakeCallGrammar(rules, nullptr).ok()) << schema;
+    rules.tools.front().strict = false;
+    size_t count = 0;
+    ASSERT_TRUE(MakeCallGrammar(rules, nullptr, &count).ok()) << schema;
+    EXPECT_EQ(count, 1U) << schema;
+    const auto call = [](const char* x) {
+      return fmt::format(R"(<|jobs|>[{{"f": {{"x": {}}}}}]<|/jobs|>)", x);
+    };
+    EXPECT_TRUE(Allows(rules, call(allowed))) << schema;
+    EXPECT_FALSE(Allows(rules, call(forbidden))) << schema;
+    rules.must_call = false;
+    rules.content = jinja::ParseJson(schema).value();
+    EXPECT_FALSE(MakeCallGrammar(rules, nullptr).ok()) << schema;
+  }
+}
+
+}  // namespace
+}  // namespace forms_test
+}  // namespace kvasir

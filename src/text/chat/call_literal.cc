@@ -1,0 +1,137 @@
+#include "text/chat/call_literal.h"
+
+#include <algorithm>
+#include <cstdint>
+#include <optional>
+
+#include "text/chat/call_json.h"
+#include "text/grammar/regex.h"
+#include "text/utf8.h"
+
+namespace kvasir {
+namespace {
+
+constexpr size_t kMaxEscapeBytes = 12;  // A pair of surrogates.
+
+// Appends the escape that `text` begins with, and returns its size. As in Python, the backslash of
+// an unknown escape stands for itself.
+size_t TakeEscape(std::string_view text, std::string* json) {
+  const char letter = text.size() < 2 ? '\0' : text[1];
+  if (letter == '\'') {
+    *json += letter;
+    return 2;
+  }
+  size_t size = 2;
+  const std::string_view digits = text.substr(std::min(size, text.size()), 4);
+  if (letter == 'u' && digits.size() == 4 &&
+      digits.find_first_not_of("0123456789abcdefABCDEF") == std::string_view::npos) {
+    size += digits.size();
+  } else if (letter == 'x' || letter == 'U') {
+    const std::optional<uint32_t> code_point = ReadHexCharacter(text, letter == 'x' ? 2 : 8, &size);
+    std::string character;
+    if (code_point.has_value()) AppendUtf8(*code_point, &character);
+    AppendJsonCharacters(code_point.has_value() ? character : "\\", json);
+    return code_point.has_value() ? size : 1;
+  } else if (std::string_view("\"\\/bfnrt").find(letter) == std::string_view::npos) {
+    AppendJsonCharacters("\\", json);
+    return 1;
+  }
+  *json += text.substr(0, size);
+  return size;
+}
+
+}  // namespace
+
+Fit LiteralReader::Read(const MarkedText& text, size_t* at, std::string* json) {
+  while (!begun_ || !quote_.empty() || !missing_.empty()) {
+    if (*at == text.bytes.size()) return text.ended ? Fit::kNo : Fit::kUndecided;
+    const Fit step =
+        quote_.empty() ? StepBetweenStrings(text, at, json) : StepInString(text, at, json);
+    if (step != Fit::kYes) return step;
+  }
+  return Fit::kYes;
+}
+
+Fit LiteralReader::StepInString(const MarkedText& text, size_t* at, std::string* json) {
+  const std::string_view rest = text.bytes.substr(*at);
+  const Fit ends = MatchBytes(text, *at, quote_);
+  if (ends == Fit::kUndecided) return ends;
+  if (ends == Fit::kYes) {
+    *json += '"';
+    *at += std::exchange(quote_, "").size();
+  } else if (rest.front() == '\\' && quote_ != raw_quote_) {
+    if (rest.size() < kMaxEscapeBytes && !text.ended) return Fit::kUndecided;
+    *at += TakeEscape(rest, json);
+  } else {
+    AppendJsonCharacters(rest.substr(0, 1), json);
+    ++*at;
+  }
+  return Fit::kYes;
+}
+
+Fit LiteralReader::StepBetweenStrings(const MarkedText& text, size_t* at, std::string* json) {
+  constexpr std::string_view kOpening = "{[(", kClosing = "}])";
+  const char c = text.bytes[*at];
+  if (IsBlank(c)) {
+    ++*at;
+    return Fit::kYes;
+  }
+  if (c == ',' || c == ':' || kClosing.find(c) != std::string_view::npos) {
+    if (missing_.empty()) return Fit::kNo;
+    comma_ = c == ',';
+    at_key_ = comma_ && missing_.back() == '}';
+    if (c == ':') *json += ": ";
+    if (c != ',' && c != ':') {
+      if (c != missing_.back()) return Fit::kNo;
+      *json += c == '}' ? '}' : ']';
+      missing_.pop_back();
+    }
+    ++*at;
+    return Fit::kYes;
+  }
+  if (std::exchange(comma_, false)) *json += ", ";
+  const Fit is_raw = raw_quote_.empty() ? Fit::kNo : MatchBytes(text, *at, raw_quote_);
+  if (is_raw == Fit::kUndecided) return is_raw;
+  if (is_raw == Fit::kYes || c == '"' || c == '\'') {
+    quote_ = is_raw == Fit::kYes ? raw_quote_ : std::string(1, c);
+    *json += '"';
+    *at += quote_.size();
+  } else if (const size_t bracket = kOpening.find(c); bracket != std::string_view::npos) {
+    missing_ += kClosing[bracket];
+    at_key_ = c == '{';
+    *json += at_key_ ? '{' : '[';
+    ++*at;
+  } else if (const Fit word = TakeWord(text, at, json); word != Fit::kYes) {
+    return word;
+  }
+  begun_ = true;
+  return Fit::kYes;
+}
+
+// Takes a number, a constant, or a key without quotes.
+Fit LiteralReader::TakeWord(const MarkedText& text, size_t* at, std::string* json) const {
+  constexpr std::pair<std::string_view, std::string_view> kConstants[] = {
+      {"True", "true"}, {"False", "false"}, {"None", "null"}};
+  const bool is_key = at_key_ && !raw_quote_.empty();
+  const std::string_view rest = text.bytes.substr(*at, kMaxKeyBytes);
+  const auto* const end = std::find_if_not(rest.begin(), rest.end(), [&](char c) {
+    return is_key ? c != ':' : IsWordByte(c) || c == '+' || c == '-' || c == '.';
+  });
+  if (end == rest.end() && rest.size() < kMaxKeyBytes && !text.ended) return Fit::kUndecided;
+  std::string_view word(rest.begin(), end);
+  if (word.empty() || word.size() == kMaxKeyBytes) return Fit::kNo;
+  *at += word.size();
+  if (is_key) {
+    *json += '"';
+    AppendJsonCharacters(TrimRight(word), json);
+    *json += '"';
+    return Fit::kYes;
+  }
+  for (const auto& [python, constant] : kConstants) {
+    if (word == python) word = constant;
+  }
+  *json += word;
+  return Fit::kYes;
+}
+
+}  // namespace kvasir

@@ -1,0 +1,199 @@
+#include "text/chat/call_members.h"
+
+#include <utility>
+
+#include "text/chat/call_json.h"
+#include "text/grammar/schema_reader.h"
+#include "text/jinja/json.h"
+
+namespace kvasir {
+
+bool HasOwnLiterals(const MemberSyntax& members) { return members.quote.size() > 1; }
+
+MemberReader::MemberReader(CallForm form, const jinja::Value& parameters)
+    : form_(std::move(form)), types_(parameters) {
+  // A key may begin with the same tag.
+  const std::string_view close = TrimLeft(form_.close);
+  while (call_end_.size() < close.size() && form_.members.key.starts_with(call_end_)) {
+    call_end_ += ThroughFirstTag(close.substr(call_end_.size()));
+  }
+  levels_.push_back({types_});
+}
+
+Fit MemberReader::Read(const MarkedText& text, size_t* at) {
+  while (state_ != State::kDone) {
+    const Fit step = Step(text, at);
+    if (step != Fit::kYes) return step;
+  }
+  return Fit::kYes;
+}
+
+Fit MemberReader::Step(const MarkedText& text, size_t* at) {
+  if (state_ == State::kKey) return StepKey(text, at);
+  if (state_ == State::kValue) return StepValue(text, at);
+  if (state_ == State::kRaw) return StepRaw(text, at);
+  if (state_ == State::kLiteral) {
+    const Fit fit = literal_.Read(text, at, &json_);
+    if (fit == Fit::kYes) state_ = form_.members.close.empty() ? State::kKey : State::kClose;
+    return fit;
+  }
+  const MarkerMatch close = MatchMarker(text, text.SkipSpace(*at), form_.members.close);
+  if (close.fit != Fit::kYes) return close.fit;
+  *at = close.end;
+  state_ = State::kKey;
+  return Fit::kYes;
+}
+
+Fit MemberReader::EndsCall(const MarkedText& text, size_t at) const {
+  // A string that ends with a quote may go on with white space and a bracket.
+  if (!text.exact || !form_.members.close.empty()) at = text.SkipSpace(at);
+  Fit fit = MatchMarker(text, at, call_end_).fit;
+  if (fit == Fit::kNo && form_.between.has_value()) {
+    fit = MatchMarker(text, at, *form_.between + form_.head).fit;
+  }
+  // The token that ends the answer may be a part of the closing marker.
+  const std::string_view rest = TrimRight(text.bytes.substr(at, call_end_.size() + kMaxGapBytes));
+  const bool is_cut = text.ended && form_.members.close.empty() && !rest.empty() &&
+                      call_end_.starts_with(rest) &&
+                      IsTag(std::string_view(call_end_).substr(rest.size()));
+  return fit == Fit::kNo && is_cut ? Fit::kYes : fit;
+}
+
+MarkerMatch MemberReader::MatchKey(const MarkedText& text, size_t at) const {
+  if (levels_.back().count > 0 && !form_.members.separator.empty()) {
+    const MarkerMatch separator =
+        MatchMarker(text, text.exact ? at : text.SkipSpace(at), form_.members.separator);
+    if (separator.fit != Fit::kYes) return separator;
+    at = separator.end;
+  }
+  return MatchMarker(text, text.SkipSpace(at), form_.members.key);
+}
+
+Fit MemberReader::StepKey(const MarkedText& text, size_t* at) {
+  Level& level = levels_.back();
+  const bool is_inner = levels_.size() > 1;
+  const Fit ends = is_inner ? MatchMarker(text, text.SkipSpace(*at), form_.members.close).fit
+                            : EndsCall(text, level.count == 0 ? text.SkipSpace(*at) : *at);
+  if (ends == Fit::kUndecided) return ends;
+  if (ends == Fit::kYes) {
+    json_ += level.is_array ? ']' : '}';
+    state_ = is_inner ? State::kClose : State::kDone;
+    levels_.pop_back();
+    return ends;
+  }
+  const MarkerMatch key = MatchKey(text, *at);
+  if (key.fit != Fit::kYes) return key.fit;
+  types_ = level.is_array ? level.types.OfItem(level.count) : level.types.OfMember(key.key);
+  if (level.count++ > 0) json_ += ", ";
+  if (!level.is_array) {
+    json_ += '"';
+    AppendJsonCharacters(key.key, &json_);
+    json_ += "\": ";
+  }
+  const bool says_string = !key.word.empty() && key.word == form_.members.string_type;
+  is_string_ = types_.types() == json_schema::kString ||
+               (says_string && (types_.types() & json_schema::kString) != 0);
+  *at = key.end;
+  state_ = State::kValue;
+  return Fit::kYes;
+}
+
+// Finds out how the value is written.
+Fit MemberReader::StepValue(const MarkedText& text, size_t* at) {
+  const MemberSyntax& members = form_.members;
+  const Fit pad = MatchBytes(text, *at, members.pad);
+  if (pad == Fit::kUndecided) return pad;
+  padded_ = pad == Fit::kYes;
+  size_t begin = *at + (padded_ ? members.pad.size() : 0);
+  if (!members.quote.empty()) begin = text.SkipSpace(begin);
+  const std::string_view open = members.cdata ? kCdataOpen : std::string_view(members.quote);
+  const Fit quoted = open.empty() || members.escapes ? Fit::kNo : MatchBytes(text, begin, open);
+  if (quoted == Fit::kUndecided) return quoted;
+  if (!members.item.empty() && !is_string_ && levels_.size() < jinja::kMaxJsonDepth) {
+    const MarkerMatch key = MatchMarker(text, text.SkipSpace(begin), members.key);
+    if (key.fit == Fit::kUndecided) return key.fit;
+    if (key.fit == Fit::kYes && !key.key.starts_with('/')) {
+      const bool is_array = key.key == members.item && (types_.types() & json_schema::kArray) != 0;
+      json_ += is_array ? '[' : '{';
+      levels_.push_back({types_, is_array});
+      *at = begin;
+      state_ = State::kKey;
+      return Fit::kYes;
+    }
+  }
+  quote_.clear();
+  raw_.clear();
+  if (quoted == Fit::kYes) {
+    begin += open.size();
+    quote_ = members.cdata ? kCdataClose : open;
+    is_string_ = true;
+  }
+  state_ = members.quote.empty() || quoted == Fit::kYes ? State::kRaw : State::kLiteral;
+  if (state_ == State::kRaw && is_string_) json_ += '"';
+  literal_ = LiteralReader(HasOwnLiterals(members) ? members.quote : "");
+  *at = begin;
+  return Fit::kYes;
+}
+
+MarkerMatch MemberReader::MatchRawEnd(const MarkedText& text, size_t at) const {
+  const MemberSyntax& members = form_.members;
+  if (const Fit quote = MatchBytes(text, at, quote_); quote != Fit::kYes) return {quote};
+  at += quote_.size();
+  const Fit pad = MatchBytes(text, at, members.pad);
+  if (pad == Fit::kUndecided || (pad == Fit::kNo && text.exact)) return {pad};
+  const MarkerMatch close =
+      MatchMarker(text, pad == Fit::kYes ? at + members.pad.size() : at, members.close);
+  if (close.fit != Fit::kYes) return close;
+  // A value on lines of its own ends with a marker that begins or ends a line.
+  Fit fit = padded_ && pad == Fit::kNo ? MatchBytes(text, close.end, members.pad) : Fit::kYes;
+  if (fit != Fit::kYes) return {fit};
+  fit = levels_.size() > 1 ? MatchMarker(text, text.SkipSpace(close.end), members.close).fit
+                           : EndsCall(text, close.end);
+  if (fit == Fit::kNo) fit = MatchKey(text, close.end).fit;
+  return {fit, close.end};
+}
+
+Fit MemberReader::StepRaw(const MarkedText& text, size_t* at) {
+  for (; *at < text.bytes.size(); ++*at) {
+    const MarkerMatch end = MatchRawEnd(text, *at);
+    if (end.fit == Fit::kUndecided) return end.fit;
+    if (end.fit == Fit::kYes) {
+      if (is_string_) json_ += '"';
+      if (!is_string_) AppendTyped(raw_);
+      *at = end.end;
+      state_ = State::kKey;
+      return end.fit;
+    }
+    if (is_string_) AppendJsonCharacters(text.bytes.substr(*at, 1), &json_);
+    if (!is_string_) raw_ += text.bytes[*at];
+  }
+  return text.ended ? Fit::kNo : Fit::kUndecided;
+}
+
+// A value without quotes is a string, unless it reads as another type that the schema prefers.
+void MemberReader::AppendTyped(std::string_view raw) {
+  const uint8_t types = types_.types();
+  const bool may_be_string = (types & json_schema::kString) != 0;
+  const MarkedText text = {.bytes = Trim(raw), .ended = true};
+  if (text.bytes.empty() && !may_be_string) {
+    const char* const empty = (types & json_schema::kObject) != 0 ? "{}" : "null";
+    json_ += (types & json_schema::kArray) != 0 ? "[]" : empty;
+    return;
+  }
+  std::string literal;
+  size_t size = 0;
+  if (LiteralReader().Read(text, &size, &literal) == Fit::kYes && size == text.bytes.size()) {
+    const StatusOr<jinja::Value> value = jinja::ParseJson(literal);
+    const bool fits = value.ok() && !value->is(jinja::Kind::kString) &&
+                      (types & json_schema::TypeOf(*value)) != 0;
+    if (fits || (value.ok() && !may_be_string)) {
+      json_ += literal;
+      return;
+    }
+  }
+  json_ += '"';
+  AppendJsonCharacters(raw, &json_);
+  json_ += '"';
+}
+
+}  // namespace kvasir
