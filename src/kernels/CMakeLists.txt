@@ -21,6 +21,10 @@ kvasir_instruction_set(avx_vnni x86_64 -mavx2 -mfma -mf16c)  # Its one further i
 # g++ 12 warns about the deliberately undefined registers inside its own avx512fintrin.h.
 kvasir_instruction_set(avx512 x86_64 -mavx512f -mavx512bw -mavx512vl -mavx512dq -mavx512vnni
   -mfma -mf16c -mprefer-vector-width=512 -Wno-uninitialized -Wno-maybe-uninitialized)
+# g++ would move loads far ahead before it allocates registers, and then have too few of them.
+set(in_order $<$<CXX_COMPILER_ID:GNU>:-fno-schedule-insns>)
+kvasir_instruction_set(neon aarch64 -march=armv8.2-a+dotprod ${in_order})
+kvasir_instruction_set(i8mm aarch64 -march=armv8.2-a+dotprod+i8mm ${in_order})
 
 file(GLOB_RECURSE scalar_sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/*scalar.cc)
 set_source_files_properties(${scalar_sources} PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)

@@ -5,6 +5,7 @@
 #include <limits>
 
 #include "base/check.h"
+#include "kernels/rows/extended.h"
 #include "kernels/rows/table.h"
 #include "kernels/simd/isa.h"
 
@@ -116,11 +117,9 @@ void Rope(std::span<float> head, std::span<const float> cosine, std::span<const 
 
 void RopeFrequencies(double base, std::span<double> out) {
   KV_CHECK_GT(base, 0.0);
-  const auto count = static_cast<long double>(out.size());
   for (size_t i = 0; i < out.size(); ++i) {
-    // long double: x87 arithmetic, the same on every x86 CPU; rounded once.
-    out[i] = static_cast<double>(
-        std::pow(static_cast<long double>(base), -static_cast<long double>(i) / count));
+    out[i] =
+        static_cast<double>(Extended(base).Pow(Extended(-static_cast<double>(i)) / out.size()));
   }
 }
 

@@ -22,6 +22,10 @@ void PutHalf(float value, uint8_t* out) {
 
 float Inverse(float d) { return d == 0.0f ? 0.0f : 1.0f / d; }
 
+// Rounds towards zero. The inverse of a tiny scale is infinite, and processors differ in what they
+// convert the products with it to.
+int Truncated(float x) { return std::isfinite(x) ? static_cast<int>(x) : 0; }
+
 uint16_t Bf16FromFloat(float value) {
   const uint32_t bits = std::bit_cast<uint32_t>(value);
   if ((bits & 0x7FFFFFFFu) > 0x7F800000u) return static_cast<uint16_t>(bits >> 16 | 0x40u);
@@ -50,7 +54,7 @@ void SymmetricCodes(const float* x, int zero, float* d, uint8_t* q) {
   const float inverse = Inverse(*d);
   const float offset = static_cast<float>(zero) + 0.5f;
   for (int i = 0; i < kValues; ++i) {
-    q[i] = static_cast<uint8_t>(std::min(static_cast<int>(x[i] * inverse + offset), 2 * zero - 1));
+    q[i] = static_cast<uint8_t>(std::min(Truncated(x[i] * inverse + offset), 2 * zero - 1));
   }
 }
 
@@ -79,7 +83,7 @@ void EncodeQ41(const float* x, uint8_t* out) {
   const float inverse = Inverse(d);
   uint8_t q[kValues];
   for (int i = 0; i < kValues; ++i) {
-    q[i] = static_cast<uint8_t>(std::min(static_cast<int>((x[i] - *low) * inverse + 0.5f), 15));
+    q[i] = static_cast<uint8_t>(std::min(Truncated((x[i] - *low) * inverse + 0.5f), 15));
   }
   PutHalf(d, out);
   PutHalf(*low, out + 2);
@@ -91,7 +95,7 @@ void EncodeQ80(const float* x, uint8_t* out) {
   const float inverse = Inverse(d);
   PutHalf(d, out);
   for (int i = 0; i < kValues; ++i) {
-    out[2 + i] = static_cast<uint8_t>(static_cast<int8_t>(std::round(x[i] * inverse)));
+    out[2 + i] = static_cast<uint8_t>(Truncated(std::round(x[i] * inverse)));
   }
 }
 

@@ -3,6 +3,7 @@
 // Source: DeepSeek-V3 technical report, arXiv:2412.19437.
 #include <cmath>
 
+#include "kernels/rows/extended.h"
 #include "model/config/architecture.h"
 #include "model/config/expert_keys.h"
 #include "model/config/rope_scaling.h"
@@ -37,8 +38,7 @@ Status ReadLatentRope(const GgufFile& file, Attention& attention) {
   KV_ASSIGN_OR_RETURN(const double multiplier,
                       file.GetFloatOr("deepseek2.rope.scaling.yarn_log_multiplier", 0.0));
   if (multiplier == 0.0) return OkStatus();
-  // long double: x87 arithmetic, the same on every x86 CPU.
-  const long double growth = 1.0L + multiplier * std::log(static_cast<long double>(rope.factor));
+  const Extended growth = 1.0L + multiplier * Extended(rope.factor).Log();
   attention.scale *= static_cast<double>(growth * growth);
   KV_ASSIGN_OR_RETURN(rope.magnitude,
                       ReadPositiveOr(file, "deepseek2.rope.scaling.yarn_attn_factor", 1.0));

@@ -6,6 +6,7 @@
 
 #include "base/grouped.h"
 #include "kernels/attention/attention.h"
+#include "kernels/rows/extended.h"
 
 namespace kvasir {
 namespace {
@@ -99,8 +100,7 @@ void ListLatentTensors(const Attention& shape, uint32_t d_model, TensorList& lis
 
 float QueryGrowth::At(uint32_t position) const {
   const uint32_t periods = position / period;
-  // long double: x87 arithmetic, the same on every x86 CPU.
-  return static_cast<float>(1.0L + rate * std::log(1.0L + periods));
+  return static_cast<float>(1.0L + rate * Extended(1.0L + periods).Log());
 }
 
 Status Attention::Check(uint32_t context_length) const {

@@ -4,18 +4,16 @@
 #include <cmath>
 
 #include "base/check.h"
+#include "kernels/rows/extended.h"
 #include "kernels/rows/row_ops.h"
 
 namespace kvasir {
 namespace {
 
-// The (fractional) pair that turns `turns` times within `context` tokens. long double: x87
-// arithmetic, the same on every x86 CPU.
+// The (fractional) pair that turns `turns` times within `context` tokens.
 double PairOf(double turns, uint32_t context, uint32_t rope_dim, double base) {
-  const long double wanted = static_cast<long double>(context) /
-                             (static_cast<long double>(turns) * 2.0L * 3.14159265358979323846L);
-  return static_cast<double>(static_cast<long double>(rope_dim) * std::log(wanted) /
-                             (2.0L * std::log(static_cast<long double>(base))));
+  const Extended wanted = context / (Extended(turns) * 2.0L * 3.14159265358979323846L);
+  return static_cast<double>(rope_dim * wanted.Log() / (2.0L * Extended(base).Log()));
 }
 
 // The share of pair i's angle that stays as it is.
@@ -75,7 +73,7 @@ Status RopeConfig::Check(uint32_t context_length) const {
 }
 
 double YarnMagnitude(double factor, double log_multiplier) {
-  const long double growth = 0.1L * std::log(static_cast<long double>(factor));
+  const Extended growth = 0.1L * Extended(factor).Log();
   return static_cast<double>((1.0L + growth) / (1.0L + log_multiplier * growth));
 }
 
