@@ -19,7 +19,7 @@ if(CCACHE_PROGRAM)
 endif()
 
 find_program(LLD_PROGRAM ld.lld)
-if(LLD_PROGRAM)
+if(LLD_PROGRAM AND NOT CMAKE_CROSSCOMPILING)
   add_link_options(-fuse-ld=lld)  # `./dev test` links some forty programs.
 endif()
 
@@ -40,7 +40,8 @@ target_compile_options(kvasir_plain_flags INTERFACE
   -Werror=unused-result -Werror=return-type
   ${architecture_flags} -ffp-contract=off -fno-math-errno
   -ffile-prefix-map=${CMAKE_SOURCE_DIR}=.)
-if(KVASIR_WERROR)
+# The tests compile for Arm at -O1 only. A false warning that needs -O2 must not stop the build on an Arm machine.
+if(KVASIR_WERROR AND (CMAKE_CROSSCOMPILING OR CMAKE_SYSTEM_PROCESSOR STREQUAL "x86_64"))
   target_compile_options(kvasir_plain_flags INTERFACE -Werror)
 endif()
 if(CMAKE_CXX_COMPILER_ID STREQUAL "Clang")

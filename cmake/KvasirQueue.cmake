@@ -73,6 +73,24 @@ kvasir_entry(kubernetes/manifests
     tools/python_with.sh tests/e2e/requirements.txt tests/kubernetes/manifests_test.py -v
   PROPERTIES FIXTURES_REQUIRED build/release/kvasir LABELS extra)
 
+# Arm, emulated. On an Arm machine the tests above do this work.
+cmake_host_system_information(RESULT architecture QUERY OS_PLATFORM)
+if(architecture STREQUAL "x86_64")
+  kvasir_entry(fetch/arm COMMAND ./dev configure arm PROPERTIES FIXTURES_SETUP fetch/arm TIMEOUT 3600 COST 500)
+  foreach(target kernels_test kvasir)
+    kvasir_build_entry(arm build/arm ${target})
+    set_tests_properties(build/arm/${target} PROPERTIES FIXTURES_REQUIRED fetch/arm)
+  endforeach()
+  set(selection SameBitsTest.* *.NonFinite* *.ExtremeValues/* *.UnpackRow* *.*AtTheEnds *.*DoNotLeak* *.*Half*
+    StoredKv.* HeadSpreadTest.* RecurrentKernels.* Routing.* QuantizeRow.* EncodeRow.Standard* WeightFormat.*)
+  string(REPLACE ";" ":" selection "${selection}")
+  kvasir_entry(arm/kernels COMMAND tools/on_arm.sh build/arm/src/kernels/kernels_test --gtest_filter=${selection}
+    PROPERTIES FIXTURES_REQUIRED build/arm/kernels_test COST 50)
+  kvasir_entry(arm/same_bits COMMAND ${PYTHON} tests/arm/same_bits_test.py -v
+    PROPERTIES FIXTURES_REQUIRED "build/arm/kvasir;build/release/kvasir;fetch/models" TIMEOUT 3600 LABELS extra)
+  kvasir_entry(arm/cycles COMMAND ${PYTHON} tests/arm/cycles_test.py -v PROPERTIES FIXTURES_REQUIRED fetch/arm LABELS extra)
+endif()
+
 # The tests of stores once more, with a current Valkey in the place of Redis, and a current etcd.
 foreach(script kv_login kv_remote kv_clear cluster cluster_faults)
   kvasir_entry(current/${script} COMMAND tools/with_programs.sh valkey-server etcd --

@@ -12,6 +12,7 @@ import concurrent.futures
 import hashlib
 import json
 import os
+import platform
 import re
 import shlex
 import shutil
@@ -52,6 +53,11 @@ def compile_flags() -> dict[str, Flags]:
         words = shlex.split(entry["command"])
         if not (path := os.path.relpath(entry["file"])).startswith("build/"):
             flags[path] = tuple(words[:words.index("-o")])
+    # On x86, the kernels for Arm are checked with the flags of the portable ones.
+    portable = [word for word in flags["src/kernels/rows/scalar.cc"] if not word.startswith("-march")]
+    for name, features in (("neon.cc", "dotprod"), ("i8mm.cc", "dotprod+i8mm")):
+        for kernel in sorted(Path("src/kernels").glob(f"*/{name}")):
+            flags.setdefault(str(kernel), (*portable, "--target=aarch64-linux-gnu", f"-march=armv8.2-a+{features}"))
     return flags
 
 
@@ -109,6 +115,8 @@ def tidy(paths: list[str], checked: list[str]) -> bool:
     groups: dict[tuple[str, Flags], list[str]] = {}
     for path in dict.fromkeys(includer_of(path) if path.endswith(".inl") else path for path in paths):
         source = source_for(path, list(flags)) if path.endswith(".h") else path
+        if source not in flags and "avx" in source and platform.machine() != "x86_64":
+            continue
         if source not in flags:
             sys.exit(f"{path}: no target compiles it")
         groups.setdefault((os.path.dirname(path), flags[source]), []).append(path)

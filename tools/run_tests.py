@@ -61,7 +61,7 @@ def count_unittest(output: str) -> Counts:
 
 def count(entry: str, succeeded: bool, output: str, filtered: bool) -> Counts:
     """The cases of one entry. With `filtered`, a GoogleTest program may have none."""
-    if group_of(entry) in PRESETS or (group_of(entry) == "current" and "[==========]" in output):
+    if group_of(entry) in PRESETS or (group_of(entry) in ("current", "arm") and "[==========]" in output):
         counts = count_gtest(output)
         succeeded &= filtered or any(counts)
     elif is_script(entry):

@@ -27,7 +27,7 @@ class RunTest(ProgramTest):
         self.assertTrue(want["text"].startswith(" Paris"), want["text"])
         self.assertEqual(want["cached_tokens"], 0)
         for threads in ("1", "2"):
-            for isa in ("avx512", "avx_vnni", "avx2", "scalar"):
+            for isa in ("avx512", "avx_vnni", "avx2", "i8mm", "neon", "scalar"):
                 env = clean_environment(KVASIR_ISA=isa)
                 if kvasir("logits", SMOLLM2, "--tokens", "1", env=env).returncode != 0:
                     continue  # Not on this CPU.
