@@ -1,0 +1,153 @@
+"""How each engine is started and asked. Servers listen on the loopback device and send no usage reports."""
+
+import concurrent.futures
+import contextlib
+import json
+import os
+import pathlib
+import signal
+import socket
+import subprocess
+import sys
+import tempfile
+import time
+import urllib.error
+import urllib.request
+from typing import Any, NoReturn
+
+Request = dict[str, Any]  # The body of a completion or of a chat.
+PRIVATE = {"DO_NOT_TRACK": "1", "VLLM_NO_USAGE_STATS": "1", "OPENVINO_TELEMETRY_OPTOUT": "1", "HF_HUB_OFFLINE": "1",
+           "VLLM_HOST_IP": "127.0.0.1", "VLLM_LOOPBACK_IP": "127.0.0.1", "GLOO_SOCKET_IFNAME": "lo"}
+PATIENCE_S = 1200  # vLLM compiles the model at its start.
+
+
+def output_of(*command: object) -> str:
+    done = subprocess.run(list(map(str, command)), capture_output=True, text=True, check=False)
+    if done.returncode != 0:
+        sys.exit(f"{command[0]} ended with {done.returncode}:\n{done.stderr[-2000:]}")
+    return done.stdout + done.stderr
+
+
+def bench_kvasir(program: str, model: str, threads: int) -> tuple[float, float, float]:
+    """Tokens a second of a prompt, of one answer and of eight."""
+    text = output_of(program, "bench", "model", model, "--threads", threads, "-p", 512, "-b", "1,8", "--context", 16,
+                     "-n", 24, "-r", 1, "--json")
+    result = json.JSONDecoder().raw_decode(text)[0]
+    one, eight = (row["decode_tok_s"] for row in result["decode"])
+    return result["prefill_tok_s"], one, eight
+
+
+def bench_llama(command: list[str], model: str, threads: int) -> tuple[float, float, float]:
+    """As bench_kvasir."""
+    def rows(prompt: int, answer: int, batches: str) -> list[list[str]]:
+        text = output_of(*command, "-m", model, "-t", threads, "-fa", "on", "-c", 1024, "-npp", prompt, "-ntg", answer,
+                         "-npl", batches)
+        cells = (line.replace(" ", "").split("|") for line in text.splitlines())
+        return [row for row in cells if row[:3] == ["", str(prompt), str(answer)]]
+
+    one, eight = (float(row[8]) for row in rows(16, 24, "1,8"))
+    return float(rows(512, 1, "1")[0][6]), one, eight
+
+
+class Engine:
+    """A group of processes that answers requests."""
+
+    def __init__(self, command: list[object], variables: dict[str, str] | None = None, piped: bool = False) -> None:
+        self.log = tempfile.TemporaryFile()
+        self.process = subprocess.Popen(list(map(str, command)), env={**os.environ, **PRIVATE, **(variables or {})},
+                                        stdin=subprocess.PIPE, stdout=subprocess.PIPE if piped else self.log,
+                                        stderr=self.log, text=True, start_new_session=True)
+
+    def wait(self) -> None:
+        """Returns when the engine is ready."""
+
+    def lengths(self, requests: list[Request], at_once: int) -> list[int]:
+        """Answers the requests, and returns the number of tokens of each answer."""
+        raise NotImplementedError
+
+    def speed(self, requests: list[Request], at_once: int) -> float:
+        begin = time.monotonic()
+        lengths = self.lengths(requests, at_once)
+        seconds = time.monotonic() - begin
+        if lengths != [request["max_tokens"] for request in requests]:
+            self.fail(f"gave answers of {lengths} tokens")
+        return sum(lengths) / seconds
+
+    def fail(self, problem: str) -> NoReturn:
+        self.log.seek(0)
+        sys.exit(f"{self.log.read()[-3000:].decode(errors='replace')}\n{self.process.args!r} {problem}")
+
+    def close(self) -> None:
+        for how in (signal.SIGTERM, signal.SIGKILL):
+            with contextlib.suppress(ProcessLookupError, subprocess.TimeoutExpired):
+                os.killpg(self.process.pid, how)
+                self.process.wait(15)
+        self.log.close()
+
+
+class Server(Engine):
+    def __init__(self, command: list[object], variables: dict[str, str] | None = None) -> None:
+        with socket.create_server(("127.0.0.1", 0)) as probe:
+            port = probe.getsockname()[1]
+        self.url = f"http://127.0.0.1:{port}"
+        self.http = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        super().__init__([*command, "--host", "127.0.0.1", "--port", port], variables)
+
+    def wait(self) -> None:
+        deadline = time.monotonic() + PATIENCE_S
+        while self.process.poll() is None and time.monotonic() < deadline:
+            with contextlib.suppress(OSError), self.http.open(self.url + "/health", timeout=10):
+                return
+            time.sleep(0.5)
+        self.fail("did not start")
+
+    def length(self, request: Request) -> int:
+        path = "/v1/chat/completions" if "messages" in request else "/v1/completions"
+        body = json.dumps({"model": "model", "ignore_eos": True, **request}).encode()
+        try:
+            with self.http.open(urllib.request.Request(self.url + path, body, {"Content-Type": "application/json"}),
+                                timeout=PATIENCE_S) as reply:
+                return int(json.load(reply)["usage"]["completion_tokens"])
+        except urllib.error.HTTPError as error:
+            self.fail(f"answered {error.code}: {error.read()[:500]!r}")
+
+    def lengths(self, requests: list[Request], at_once: int) -> list[int]:
+        with concurrent.futures.ThreadPoolExecutor(at_once) as pool:
+            return list(pool.map(self.length, requests))
+
+
+def kvasir(program: str, model: str, threads: int, draft: str | None) -> Server:
+    # Random prompts make a model repeat itself, which guesses from repeated text would exploit.
+    return Server([program, "serve", model, "--threads", threads, "--kv-disk", "off", "--kv-memory", "1G", "--ctx", 2048,
+                   *(["--draft", draft] if draft else ["--speculate", "off"])])
+
+
+def llama_server(program: str, model: str, threads: int, draft: str | None) -> Server:
+    return Server([program, "-m", model, "-t", threads, "-fa", "on", "-c", 8192, "-np", 8,
+                   *(["-md", draft, "--spec-type", "draft-simple"] if draft else [])])
+
+
+def vllm(python: str, folder: str, threads: int, more: list[str]) -> Server:
+    # Left to itself, vLLM keeps a core free, and runs the model in a second process that competes with the first.
+    variables = {"OMP_NUM_THREADS": str(threads), "VLLM_CPU_OMP_THREADS_BIND": "nobind", "KMP_BLOCKTIME": "5",
+                 "VLLM_ENABLE_V1_MULTIPROCESSING": "0",
+                 "LD_PRELOAD": f"libtcmalloc_minimal.so.4:{pathlib.Path(python).parent.parent}/lib/libiomp5.so"}
+    return Server([python, "-m", "vllm.entrypoints.openai.api_server", "--model", folder, "--served-model-name", "model",
+                   "--block-size", 32, "--max-num-batched-tokens", 2048, "--max-model-len", 2048, "--max-num-seqs", 8,
+                   "--kv-cache-memory-bytes", 1 << 30, "--gpu-memory-utilization", 0.1, "--enable-prefix-caching",
+                   "--disable-log-stats", *more], variables)
+
+
+class OpenVino(Engine):
+    """It is called directly and makes no text, which favours it a little."""
+
+    def __init__(self, python: str, folder: str, threads: int) -> None:
+        super().__init__([python, pathlib.Path(__file__).with_name("openvino_worker.py"), folder, threads], piped=True)
+
+    def lengths(self, requests: list[Request], at_once: int) -> list[int]:
+        with contextlib.suppress(BrokenPipeError):
+            print(json.dumps([requests, at_once]), file=self.process.stdin, flush=True)
+        for line in self.process.stdout or []:
+            if line.startswith("lengths "):
+                return list(map(int, line.split()[1:]))
+        self.fail("has ended")

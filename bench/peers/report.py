@@ -1,0 +1,57 @@
+"""The table and the chart of a comparison."""
+
+import html
+import math
+import statistics
+
+Results = dict[str, dict[str, list[float]]]  # Tokens a second in each round, by case and engine.
+
+
+def ratios(speeds: dict[str, list[float]], engine: str) -> list[float]:
+    return [ours / theirs for ours, theirs in zip(speeds["Kvasir"], speeds[engine])]
+
+
+def best_peer(speeds: dict[str, list[float]]) -> str | None:
+    peers = [engine for engine in speeds if not engine.startswith("Kvasir")]
+    return max(peers, key=lambda peer: statistics.median(speeds[peer]), default=None)
+
+
+def spread(values: list[float], digits: int) -> str:
+    return f"{statistics.median(values):.{digits}f} [{min(values):.{digits}f}, {max(values):.{digits}f}]"
+
+
+def table(results: Results) -> str:
+    """One table for each run of cases with the same engines."""
+    lines: list[str] = []
+    engines: list[str] = []
+    for case, speeds in results.items():
+        if list(speeds) != engines:
+            engines = list(speeds)
+            lines += ["", f"| tokens a second | {' | '.join(engines)} | Kvasir / best peer |", "|---" * (len(engines) + 2) + "|"]
+        peer = best_peer(speeds)
+        cells = [f"{statistics.median(speeds[engine]):.1f}" for engine in engines]
+        lines.append(f"| {case} | {' | '.join(cells)} | {spread(ratios(speeds, peer), 2) if peer else ''} |")
+    return "\n".join(lines[1:])
+
+
+def chart(results: Results) -> str:
+    """SVG: a bar for the median ratio to the best peer of each case, and a line from the lowest to the highest."""
+    rows = [(case, peer, ratios(speeds, peer)) for case, speeds in results.items() if (peer := best_peer(speeds))]
+    top = math.ceil(max((max(values) for _, _, values in rows), default=1))
+    left, unit, step = 230, 380 / top, 22
+    bottom = 36 + step * len(rows)
+    parts = [f'<svg xmlns="http://www.w3.org/2000/svg" width="800" height="{bottom + 26}" font-family="sans-serif" '
+             'font-size="13" fill="#1c2430"><rect width="100%" height="100%" fill="#fff"/>',
+             f'<text x="{left}" y="20" font-weight="600">Speed of Kvasir relative to the best peer</text>']
+    for tick in range(top + 1):
+        x = left + tick * unit
+        parts.append(f'<path d="M{x:.0f} 32V{bottom}" stroke="{"#66707e" if tick == 1 else "#e3e7ec"}"/>'
+                     f'<text x="{x:.0f}" y="{bottom + 16}" text-anchor="middle">{tick}</text>')
+    for number, (case, peer, values) in enumerate(rows):
+        y, median = 36 + step * number, statistics.median(values)
+        parts.append(f'<text x="{left - 8}" y="{y + 12}" text-anchor="end">{html.escape(case)}</text>'
+                     f'<rect x="{left}" y="{y}" width="{median * unit:.0f}" height="15" '
+                     f'fill="{"#0f8a5f" if median >= 1 else "#d9730d"}" fill-opacity="0.7"/>'
+                     f'<path d="M{left + min(values) * unit:.0f} {y + 7.5}H{left + max(values) * unit:.0f}" stroke="#1c2430"/>'
+                     f'<text x="{left + max(values) * unit + 6:.0f}" y="{y + 12}">{median:.2f} × {html.escape(peer)}</text>')
+    return "\n".join([*parts, "</svg>\n"])
