@@ -89,12 +89,18 @@ constexpr uint32_t kChunkUnits = kChunkTokens / kUnitTokens;
 
 // For each unit of a chunk, masks with bit i for row i. `seen`: the row sees some of its tokens.
 // `linked`: the row reads it together with row i - 1. `own`: the row has f16 keys of it outside the
-// block.
+// block. A range of units is first marked only at its two ends, so the arrays have one more element.
 struct UnitMasks {
-  uint64_t seen[kChunkUnits] = {};
-  uint64_t linked[kChunkUnits] = {};
+  uint64_t seen[kChunkUnits + 1] = {};
+  uint64_t linked[kChunkUnits + 1] = {};
   uint64_t own[kChunkUnits] = {};
 };
+
+void MarkRange(uint32_t begin, uint32_t end, uint64_t bit, uint64_t* masks) {
+  if (begin >= end) return;
+  masks[begin] ^= bit;
+  masks[end] ^= bit;
+}
 
 // Rows of one chunk: what they see of it.
 struct Visible {
@@ -112,9 +118,7 @@ void LinkRow(const AttentionRow& row, uint32_t base, uint64_t bit, UnitMasks& ma
   if (row.shared_end <= base) return;
   const uint32_t begin = row.shared_begin <= base ? 0 : row.shared_begin - base;
   const uint32_t end = std::min(row.shared_end - base, kChunkTokens) / kUnitTokens;
-  for (uint32_t unit = (begin + kUnitTokens - 1) / kUnitTokens; unit < end; ++unit) {
-    masks.linked[unit] |= bit;
-  }
+  MarkRange((begin + kUnitTokens - 1) / kUnitTokens, end, bit, masks.linked);
 }
 
 // If K has a staged type, a row reads its own unit separately from the rows that read it quantized.
@@ -204,10 +208,13 @@ uint32_t PlaceRows(const AttentionTile& tile, uint32_t base, AttentionJob& job) 
   for (uint32_t i = 0; i < tile.row_count; ++i) {
     const Visible visible = PlaceRow(tile, i, base, job);
     const uint64_t bit = uint64_t{1} << i;
-    for (uint32_t unit = visible.first / kUnitTokens; unit * kUnitTokens < visible.last; ++unit) {
-      masks.seen[unit] |= bit;
-    }
+    MarkRange(visible.first / kUnitTokens, (visible.last + kUnitTokens - 1) / kUnitTokens, bit,
+              masks.seen);
     if (i > 0) LinkRow(tile.rows[i], base, bit, masks);
+  }
+  for (uint32_t unit = 1; unit < kChunkUnits; ++unit) {
+    masks.seen[unit] ^= masks.seen[unit - 1];
+    masks.linked[unit] ^= masks.linked[unit - 1];
   }
   if (IsStaged(tile.k_type)) PartOwnUnits(tile, base, masks);
   return MakeSegments(tile, base, masks, job);
@@ -297,11 +304,8 @@ uint32_t AttendChunk(const AttentionTile& tile, uint32_t chunk, const AttentionS
 void MergeAttention(uint32_t rows, uint32_t value_dim, const AttentionState& next,
                     const AttentionState& state) {
   KV_CHECK_EQ(value_dim % 16, 0u);
-  const AttentionTable& table = ActiveAttention();
-  for (uint32_t r = 0; r < rows; ++r) {
-    table.merge(value_dim, next.o + size_t{r} * value_dim, next.max[r], next.sum[r],
-                state.o + size_t{r} * value_dim, state.max + r, state.sum + r);
-  }
+  ActiveAttention().merge(rows, value_dim, next.o, next.max, next.sum, state.o, state.max,
+                          state.sum);
 }
 
 void FinishAttention(const AttentionTile& tile, const AttentionState& state, float* const* out) {
@@ -313,7 +317,8 @@ void FinishAttention(const AttentionTile& tile, const AttentionState& state, flo
       const size_t row = size_t{i} * tile.group + g;
       float* const o = state.o + row * dim;
       if (tile.sinks != nullptr) {
-        table.merge(dim, kNoValue, tile.sinks[g], 1.0f, o, state.max + row, state.sum + row);
+        const float one = 1.0f;
+        table.merge(1, dim, kNoValue, tile.sinks + g, &one, o, state.max + row, state.sum + row);
       }
       table.divide(dim, o, state.sum[row], out[i] + g * dim);
     }

@@ -563,22 +563,38 @@ void Chunk(const AttentionJob& job) {
   for (int i = 0; i < job.segments; ++i) WeightedValues(work, job.segment[i]);
 }
 
-void Merge(size_t head_dim, const float* next_o, float next_max, float next_sum, float* o,
-           float* max, float* sum) {
+// Merge for up to 16 rows, whose exponentials share a vector.
+void MergeSome(int rows, size_t head_dim, const float* next_o, const float* next_max,
+               const float* next_sum, float* o, float* max, float* sum) {
   const float lowest = -__builtin_inff();
-  if (next_max == lowest && next_sum == 0.0f) return;
-  const bool take_next = *max == lowest && *sum == 0.0f;
-  const float top = take_next || next_max > *max ? next_max : *max;
-  const V keep = Exp(Set1(*max - top));
-  const V gain = Exp(Set1(next_max - top));
-  for (size_t i = 0; i < head_dim; i += 16) {
-    const V next = Load(next_o + i);
-    Store(o + i, take_next ? next : Fma(next, gain, Mul(Load(o + i), keep)));
+  const V left = LoadFirst(max, rows);
+  const V right = LoadFirst(next_max, rows);
+  const V top = Max(right, left);
+  const V keeps = Exp(Sub(left, top));
+  const V gains = Exp(Sub(right, top));
+  float keep[16], gain[16], joined_max[16], joined_sum[16];
+  Store(keep, keeps);
+  Store(gain, gains);
+  Store(joined_max, top);
+  Store(joined_sum, Fma(LoadFirst(next_sum, rows), gains, Mul(LoadFirst(sum, rows), keeps)));
+  for (int r = 0; r < rows; ++r, next_o += head_dim, o += head_dim) {
+    if (next_max[r] == lowest && next_sum[r] == 0.0f) continue;
+    const bool take_next = max[r] == lowest && sum[r] == 0.0f;
+    for (size_t i = 0; i < head_dim; i += 16) {
+      const V next = Load(next_o + i);
+      Store(o + i, take_next ? next : Fma(next, Set1(gain[r]), Mul(Load(o + i), Set1(keep[r]))));
+    }
+    sum[r] = take_next ? next_sum[r] : joined_sum[r];
+    max[r] = take_next ? next_max[r] : joined_max[r];
   }
-  float joined[16];
-  Store(joined, Fma(Set1(next_sum), gain, Mul(Set1(*sum), keep)));
-  *sum = take_next ? next_sum : joined[0];
-  *max = top;
+}
+
+void Merge(size_t rows, size_t head_dim, const float* next_o, const float* next_max,
+           const float* next_sum, float* o, float* max, float* sum) {
+  for (size_t r = 0; r < rows; r += 16) {
+    MergeSome(Smaller(16, static_cast<int>(rows - r)), head_dim, next_o + r * head_dim,
+              next_max + r, next_sum + r, o + r * head_dim, max + r, sum + r);
+  }
 }
 
 void Divide(size_t head_dim, const float* o, float sum, float* out) {

@@ -49,9 +49,9 @@ struct AttentionJob {
 
 struct AttentionTable {
   void (*chunk)(const AttentionJob& job);
-  // (o, max, sum) of one row, joined with those of the chunk to its right.
-  void (*merge)(size_t head_dim, const float* next_o, float next_max, float next_sum, float* o,
-                float* max, float* sum);
+  // (o, max, sum) of each row, joined with those of the chunk to its right.
+  void (*merge)(size_t rows, size_t head_dim, const float* next_o, const float* next_max,
+                const float* next_sum, float* o, float* max, float* sum);
   void (*divide)(size_t head_dim, const float* o, float sum, float* out);
 };
 

@@ -392,21 +392,27 @@ struct Stream {
   size_t far;
 };
 
-// Adds lines 2j and 2j + 1 of B blocks of a pair, the first of which begins at `codes`.
+// One row reads a format without planes from front to back, as fast as memory delivers it. The
+// processor's own prefetcher then keeps more lines under way than prefetch instructions can.
+template <WeightFormat F, int R>
+constexpr bool kReadsInOrder = R == 1 && kLayout<F>.plane_bits == 0;
+
+// Adds lines 2j and 2j + 1 of blocks [begin, end) of B. The first of the B begins at `codes`.
 template <WeightFormat F, int j, int R, int B, int C>
 KV_INLINE void DotLines(const unsigned char* codes, const unsigned char* planes,
-                        const unsigned char* records, Stream ahead, Sums<R, B, C>* sums) {
-  constexpr int kLines = (kLayout<F>.pair_bytes * B / 2 + 63) / 64;
+                        const unsigned char* records, int begin, int end, Stream ahead,
+                        Sums<R, B, C>* sums) {
+  constexpr int kLines = kReadsInOrder<F, R> ? 0 : (kLayout<F>.pair_bytes * B / 2 + 63) / 64;
   __m512i lines[2][B];
 #pragma GCC unroll 16
-  for (int b = 0; b < B; ++b) {
+  for (int b = begin; b < end; ++b) {
     UnpackLines<F, j>(codes + b * kLayout<F>.line_bytes, planes + b * kLayout<F>.plane_bytes,
                       &lines[0][b], &lines[1][b]);
   }
 #pragma GCC unroll 16
   for (int i = 0; i < 2; ++i) {
 #pragma GCC unroll 16
-    for (int b = 0; b < B; ++b) {
+    for (int b = begin; b < end; ++b) {
       const int step = (2 * j + i) * B + b;
 #pragma GCC unroll 2
       for (int line = step * kLines / (8 * B); line < (step + 1) * kLines / (8 * B); ++line) {
@@ -448,11 +454,17 @@ KV_INLINE void AddBlocks(const unsigned char* pair, uint32_t half, const unsigne
   Sums<R, B, kChains> second;  // The upper half of each block, if halves have their own scales.
   Sums<R, B, kChains>* const upper = kHasHalves<F> ? &second : &sums;
   StartSums(records, kShiftedHalves ? kSlotZero32Low : kZeroSlot<F>, &sums);
-  DotLines<F, 0>(codes, planes, records, ahead, &sums);
-  DotLines<F, 1>(codes, planes, records, ahead, &sums);
-  if constexpr (kHasHalves<F>) StartSums(records, kShiftedHalves ? kSlotZero32High : -1, &second);
-  DotLines<F, 2>(codes, planes, records, ahead, upper);
-  DotLines<F, 3>(codes, planes, records, ahead, upper);
+  static_assert(!kReadsInOrder<F, R> || !kHasHalves<F>);
+  constexpr int kSideBySide = kReadsInOrder<F, R> ? 1 : B;
+#pragma GCC unroll 2
+  for (int b = 0; b < B; b += kSideBySide) {
+    DotLines<F, 0>(codes, planes, records, b, b + kSideBySide, ahead, &sums);
+    DotLines<F, 1>(codes, planes, records, b, b + kSideBySide, ahead, &sums);
+    if constexpr (kHasHalves<F>) StartSums(records, kShiftedHalves ? kSlotZero32High : -1, &second);
+    DotLines<F, 2>(codes, planes, records, b, b + kSideBySide, ahead, upper);
+    DotLines<F, 3>(codes, planes, records, b, b + kSideBySide, ahead, upper);
+    if constexpr (kReadsInOrder<F, R>) asm volatile("" ::: "memory");  // Keeps that order.
+  }
   SuperScale super = {_mm512_setzero_ps(), _mm512_setzero_ps()};
   if constexpr (kIsSuper<F>) super = LoadSuper(header);
 #pragma GCC unroll 16
@@ -498,9 +510,11 @@ void TileDirect(const unsigned char* panel, const unsigned char* records, uint32
     const size_t far = p + kFarBytes < prefetch_end ? kFarBytes : 0;
     if (kIsSuper<F> && b % (2 * kPairsPerHeader) == 0) {
       header = p;
-      PrefetchWeights(header, far);
+      if constexpr (!kReadsInOrder<F, R>) PrefetchWeights(header, far);
       p += kLayout<F>.header_bytes;
     }
+    // Some prefetchers stop at the end of a page of 4 KiB, and begin again at the first miss.
+    if constexpr (kReadsInOrder<F, R>) __builtin_prefetch(p + far, 0, 2);
     if constexpr (kBlocks == 2) {
       AddBlocks<F, R, 2>(p, 0, header, records, far, acc);
     } else {

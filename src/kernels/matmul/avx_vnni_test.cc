@@ -100,27 +100,33 @@ std::vector<float> ProductWithVnni(const PackedMatrix& w, const Activations& x) 
   return out;
 }
 
+void ExpectThePortableBits(WeightFormat format, uint32_t rows, uint32_t cols, Rng& rng) {
+  PackedMatrix w = {format, 15, cols, nullptr};
+  const HugeBuffer packed = *HugeBuffer::Allocate(PackedBytes(w) + ActivationBytes(rows, cols));
+  PackPanels(format, RandomFile(format, w.rows, cols, Scales::kOrdinary, rng), w.rows, cols, 0, 1,
+             {packed.data(), PackedBytes(w)});
+  w.bytes = packed.data();
+  std::vector<float> values(size_t{rows} * cols);
+  for (float& value : values) value = rng.Normal();
+  const Activations x = {rows, cols, values.data(), packed.data() + PackedBytes(w)};
+  QuantizeRows(values.data(), cols, cols, 0, rows, 0, x);
+  std::vector<float> expected(size_t{rows} * w.rows);
+  MatMulPanels(w, x, 0, 1, Store::kAssign, expected.data(), w.rows);
+  EXPECT_EQ(ProductWithVnni(w, x), expected)
+      << TraitsOf(format).name << ", " << rows << " x " << cols;
+}
+
 TEST_F(AvxVnniTest, EveryFormatAndTileGivesTheBitsOfThePortableCode) {
   Rng rng(1);
   for (int i = 0; i < kWeightFormatCount; ++i) {
     const auto format = static_cast<WeightFormat>(i);
-    // Two chunks, with an odd last block if the format allows that.
-    PackedMatrix w = {format, 15, TraitsOf(format).has_super_blocks() ? 768U : 672U, nullptr};
-    const HugeBuffer packed = *HugeBuffer::Allocate(PackedBytes(w));
-    PackPanels(format, RandomFile(format, w.rows, w.cols, Scales::kOrdinary, rng), w.rows, w.cols,
-               0, 1, {packed.data(), PackedBytes(w)});
-    w.bytes = packed.data();
-    const HugeBuffer quantized = *HugeBuffer::Allocate(ActivationBytes(13, w.cols));
-    for (const uint32_t rows : {1U, 2U, 3U, 4U, 5U, 6U, 8U, 9U, 13U}) {
-      std::vector<float> values(size_t{rows} * w.cols);
-      for (float& value : values) value = rng.Normal();
-      const Activations x = {rows, w.cols, values.data(), quantized.data()};
-      QuantizeRows(values.data(), w.cols, w.cols, 0, rows, 0, x);
-      std::vector<float> expected(size_t{rows} * w.rows);
-      MatMulPanels(w, x, 0, 1, Store::kAssign, expected.data(), w.rows);
-      ASSERT_EQ(ProductWithVnni(w, x), expected) << TraitsOf(format).name << ", rows: " << rows;
+    const uint32_t cols = TraitsOf(format).has_super_blocks() ? 256 : 96;  // An odd last block.
+    for (const uint32_t rows : {1U, 2U, 3U, 4U, 5U, 6U, 7U, 13U}) {
+      ExpectThePortableBits(format, rows, cols, rng);
     }
+    ExpectThePortableBits(format, 1, 768, rng);
   }
+  ExpectThePortableBits(WeightFormat::kQ4_K, 9, 768, rng);  // Two chunks.
 }
 
 // Each product is 3 * 5, and the result is one of 8 lanes.

@@ -69,7 +69,8 @@ template <size_t kVectors>
 void Replay(const float* from, StripUpdates updates, uint32_t tokens, StateStrip strip) {
   constexpr size_t kRows = 8 / kRegistersOfV / kVectors;
   constexpr size_t kCount = kRows * kVectors;
-  constexpr size_t kFetchAheadBytes = 2048;  // The state comes from main memory.
+  // The state comes from main memory. The first-level cache cannot keep enough lines under way.
+  constexpr size_t kFetchAheadBytes = 8192;
   for (size_t row = 0; row < strip.rows; row += kRows) {
     const size_t first = row * kVectors * kLanes;
     V x[kCount];
@@ -77,8 +78,10 @@ void Replay(const float* from, StripUpdates updates, uint32_t tokens, StateStrip
       x[i] = Zero();
       if (from == nullptr) continue;
       x[i] = Load(from + first + i * kLanes);
-      __builtin_prefetch(reinterpret_cast<const void*>(
-          reinterpret_cast<uintptr_t>(from + first + i * kLanes) + kFetchAheadBytes));
+      __builtin_prefetch(
+          reinterpret_cast<const void*>(reinterpret_cast<uintptr_t>(from + first + i * kLanes) +
+                                        kFetchAheadBytes),
+          0, 2);
     }
     for (size_t t = 0; t < tokens; ++t) {
       const size_t at = t * updates.stride;

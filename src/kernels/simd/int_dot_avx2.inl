@@ -4,21 +4,21 @@
 constexpr int kCoefSpan = 256;  // Coefficients in a row.
 constexpr int kCoefBytes = 2;   // From one to the next.
 constexpr int kByteZero = 128;
-constexpr int kIntRows = 2;  // 2 x 4 sums, 4 loads and 2 broadcasts of 16 registers.
+constexpr int kIntRows = 4;  // 4 x 2 sums, 4 parts of bytes, 2 broadcasts and a product.
 constexpr int kIntCols = 1;
-constexpr int kLoneRows = 2;
+constexpr int kLoneRows = 4;
 constexpr int kUnitUnroll = 8;  // Steps through a unit that are unrolled: all.
 
 struct Ints {
   __m256i lo, hi;
 };
-struct Bytes {  // [16][4], widened: four columns a part.
+struct Bytes {  // [16][4], widened: even and odd bytes of eight columns, twice.
   __m256i part[4];
 };
-using Coef = __m256i;  // Four coefficients, four times.
-struct Sums {          // Two halves of four columns a part.
-  __m256i part[4];
+struct Coef {  // For bytes 0 and 2 of a column, and for bytes 1 and 3.
+  __m256i even, odd;
 };
+using Sums = Ints;
 
 inline Ints LoadInts(const int32_t* p) {
   return {_mm256_loadu_si256(reinterpret_cast<const __m256i*>(p)),
@@ -37,7 +37,9 @@ inline void StoreCoefs(V shifted, uint8_t* row, int at) {
   const __m256i shift = _mm256_castps_si256(_mm256_set1_ps(kCoefShift));
   const __m256i lo = _mm256_sub_epi32(_mm256_castps_si256(shifted.lo), shift);
   const __m256i hi = _mm256_sub_epi32(_mm256_castps_si256(shifted.hi), shift);
-  const __m256i packed = _mm256_permute4x64_epi64(_mm256_packs_epi32(lo, hi), 0xD8);
+  // Each four coefficients are stored in the order 0, 2, 1, 3.
+  const __m256i packed = _mm256_permute4x64_epi64(
+      _mm256_shufflehi_epi16(_mm256_shufflelo_epi16(_mm256_packs_epi32(lo, hi), 0xD8), 0xD8), 0xD8);
   _mm256_storeu_si256(reinterpret_cast<__m256i*>(row + 2 * at), packed);
 }
 inline void StoreCoefGroup(const V* shifted, int vectors, uint8_t* row, int at) {
@@ -57,9 +59,10 @@ inline int32_t SumCoefs(const uint8_t* row, int at, int count) {
   return total;
 }
 inline Coef LoadCoef(const uint8_t* row, int quad) {
-  long long four;
-  __builtin_memcpy(&four, row + 8 * quad, sizeof four);
-  return _mm256_set1_epi64x(four);
+  int32_t even, odd;
+  __builtin_memcpy(&even, row + 8 * quad, 4);
+  __builtin_memcpy(&odd, row + 8 * quad + 4, 4);
+  return {_mm256_set1_epi32(even), _mm256_set1_epi32(odd)};
 }
 
 // As in int_dot_scalar.inl.
@@ -70,38 +73,33 @@ inline void StoreTopHalves(const uint16_t* p, int vectors, float* lanes) {
 }
 inline V JoinTopHalves(const float* lanes) { return MaxLanes16(lanes); }
 
-inline Bytes Widen(__m128i a, __m128i b, __m128i c, __m128i d) {
-  return {{_mm256_cvtepu8_epi16(a), _mm256_cvtepu8_epi16(b), _mm256_cvtepu8_epi16(c),
-           _mm256_cvtepu8_epi16(d)}};
+// kBits bits from bit kFrom on of each 16-bit word.
+template <int kFrom, int kBits>
+inline __m256i Field(__m256i words) {
+  if (kFrom != 0) words = _mm256_srli_epi16(words, kFrom);
+  return kFrom + kBits == 16 ? words : _mm256_and_si256(words, _mm256_set1_epi16((1 << kBits) - 1));
 }
-inline __m128i Load16(const uint8_t* p) {
-  return _mm_loadu_si128(reinterpret_cast<const __m128i*>(p));
+template <int kFrom, int kBits>
+inline Bytes Fields(const uint8_t* p) {
+  const Ints v = LoadInts(reinterpret_cast<const int32_t*>(p));
+  return {{Field<kFrom, kBits>(v.lo), Field<kFrom + 8, kBits>(v.lo), Field<kFrom, kBits>(v.hi),
+           Field<kFrom + 8, kBits>(v.hi)}};
 }
-inline __m128i Low4(__m128i x) { return _mm_and_si128(x, _mm_set1_epi8(15)); }
-inline __m128i High4(__m128i x) { return Low4(_mm_srli_epi16(x, 4)); }
-inline Bytes LoadBytes(const uint8_t* p) {
-  return Widen(Load16(p), Load16(p + 16), Load16(p + 32), Load16(p + 48));
-}
-inline Bytes LoadLowNibbles(const uint8_t* p) {
-  return Widen(Low4(Load16(p)), Low4(Load16(p + 16)), Low4(Load16(p + 32)), Low4(Load16(p + 48)));
-}
-inline Bytes LoadHighNibbles(const uint8_t* p) {
-  return Widen(High4(Load16(p)), High4(Load16(p + 16)), High4(Load16(p + 32)),
-               High4(Load16(p + 48)));
-}
+inline Bytes LoadBytes(const uint8_t* p) { return Fields<0, 8>(p); }
+inline Bytes LoadLowNibbles(const uint8_t* p) { return Fields<0, 4>(p); }
+inline Bytes LoadHighNibbles(const uint8_t* p) { return Fields<4, 4>(p); }
 
-inline Sums ZeroSums() {
-  const __m256i zero = _mm256_setzero_si256();
-  return {{zero, zero, zero, zero}};
+inline Sums ZeroSums() { return ZeroInts(); }
+// In assembly, because g++ 12 would reorder the additions until the registers run out.
+inline void AddProducts(__m256i& sum, __m256i a, __m256i b) {
+  __asm__("vpaddd %1, %0, %0" : "+x"(sum) : "x"(_mm256_madd_epi16(a, b)));
 }
 inline void Accumulate(Sums& sums, const Bytes& b, Coef a) {
-#pragma GCC unroll 4
-  for (int i = 0; i < 4; ++i) {
-    sums.part[i] = _mm256_add_epi32(sums.part[i], _mm256_madd_epi16(b.part[i], a));
-  }
+  AddProducts(sums.lo, b.part[0], a.even);
+  AddProducts(sums.hi, b.part[2], a.even);
+  AddProducts(sums.lo, b.part[1], a.odd);
+  AddProducts(sums.hi, b.part[3], a.odd);
 }
 inline Ints Total(const Sums& sums, Ints start) {
-  const __m256i lo = _mm256_permute4x64_epi64(_mm256_hadd_epi32(sums.part[0], sums.part[1]), 0xD8);
-  const __m256i hi = _mm256_permute4x64_epi64(_mm256_hadd_epi32(sums.part[2], sums.part[3]), 0xD8);
-  return {_mm256_add_epi32(start.lo, lo), _mm256_add_epi32(start.hi, hi)};
+  return {_mm256_add_epi32(start.lo, sums.lo), _mm256_add_epi32(start.hi, sums.hi)};
 }
