@@ -23,7 +23,7 @@ void ExpertGroups::Sort(std::span<const ExpertChoice> choices, uint32_t per_row,
     uint32_t left = std::exchange(next_[expert], first);
     for (uint32_t pieces = (left + kMaxRows - 1) / kMaxRows; pieces > 0; --pieces) {
       const uint32_t count = left / pieces;
-      groups_[group_count_++] = {expert, first, count, first != next_[expert]};
+      groups_[group_count_++] = {expert, first, count};
       first += count;
       left -= count;
     }

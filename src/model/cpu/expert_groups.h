@@ -25,7 +25,6 @@ class ExpertGroups {
     uint32_t expert;
     uint32_t first;  // Its place among the sorted choices.
     uint32_t row_count;
-    bool repeats;  // The group before has the same expert.
   };
 
   // For up to `max_choices` choices of experts below `expert_count`.

@@ -1,6 +1,7 @@
 #include "model/cpu/experts.h"
 
 #include <algorithm>
+#include <bit>
 #include <span>
 #include <variant>
 
@@ -11,11 +12,13 @@ namespace {
 
 // The columns of a claim of down, at most. A worker's sums for all rows of a prompt must stay in its
 // second-level cache; with few rows, wider claims read the weights in longer runs.
-constexpr uint32_t kFewDownRows = 64;
-constexpr uint32_t MaxDownCols(uint32_t rows) { return rows <= kFewDownRows ? 256 : 128; }
+constexpr uint32_t kFewRowsDownFloats = 16384;
+constexpr uint32_t MaxDownCols(uint32_t rows) {
+  return std::clamp(std::bit_floor(kFewRowsDownFloats / rows), 128U, 1024U);
+}
 
 size_t MaxDownFloats(uint32_t rows) {
-  return std::max(size_t{rows} * MaxDownCols(rows), size_t{kFewDownRows} * MaxDownCols(1));
+  return std::max<size_t>(size_t{rows} * MaxDownCols(rows), kFewRowsDownFloats);
 }
 
 PackedMatrix MatrixOf(const BoundPart& part, const Experts::Slice& slice) {
@@ -151,9 +154,8 @@ void CpuExperts::GateUp(const Job& job, const Activations& routed_input,
     const CpuGateUp::Network network = NetworkOf(experts, job.part, group.expert, d_model_);
     const Buffer out = ActivatedOf(experts, group);
     for (uint32_t block = 0; block < RowBlocks(input.rows, input.cols); ++block) {
-      const size_t bytes = job.own.gate_up.Compute(
+      step_.moved(job.worker).weights += job.own.gate_up.Compute(
           network, input, {block, begin, end}, out.Shaped(input.rows, network.up.rows), out.values);
-      if (block == 0 && !group.repeats) step_.moved(job.worker).weights += bytes;
     }
   };
   const uint32_t rows_of_expert = step_.rows() * experts.routing.used / experts.routing.count;
@@ -187,12 +189,17 @@ void CpuExperts::Down(const Job& job) {
 void CpuExperts::DownColumns(const Job& job, uint32_t first_col, uint32_t cols) {
   const Experts& experts = job.experts;
   std::fill_n(job.own.sums, size_t{step_.rows()} * cols, 0.0f);
-  for (const Group& group : job.groups.groups()) {
+  const auto down_of = [&](const Group& group) {
     const Experts::Slice all = experts.MatricesOf(group.expert, d_model_).down;
-    const PackedMatrix down = MatrixOf(job.part, {all.role, all.first_row + first_col, cols});
+    return MatrixOf(job.part, {all.role, all.first_row + first_col, cols});
+  };
+  const std::span<const Group> groups = job.groups.groups();
+  for (const Group& group : groups) {
+    const PackedMatrix down = down_of(group);
+    if (&group != &groups.back()) PrefetchMatrix(down_of(*(&group + 1)));
     MatMulPanels(down, ActivatedOf(experts, group).Shaped(group.row_count, down.cols), 0,
                  down.panel_count(), Store::kAssign, job.own.product, cols);
-    if (!group.repeats) step_.moved(job.worker).weights += PackedBytes(down);
+    step_.moved(job.worker).weights += PackedBytes(down) * RowBlocks(group.row_count, down.cols);
     const std::span<const float> bias = BiasOf(experts, job.part, Experts::kDownBias, group.expert);
     const bool is_dense = experts.beside_dense && group.expert == experts.shared_expert();
     for (uint32_t i = 0; i < group.row_count; ++i) {

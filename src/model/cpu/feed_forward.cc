@@ -29,9 +29,8 @@ void CpuFeedForward::Run(int worker, const FeedForward& network, const BoundPart
   const uint32_t units = blocks * RowBlocks(input.rows, input.cols);
   step_.team().ClaimNear(worker, units, grain, [&](uint32_t begin, uint32_t end) {
     ForRowBlocks(blocks, begin, end, [&](uint32_t row_block, uint32_t from, uint32_t to) {
-      const size_t bytes = own_[static_cast<size_t>(worker)].Compute(
+      step_.moved(worker).weights += own_[static_cast<size_t>(worker)].Compute(
           matrices, input, {row_block, from, to}, Activated(network), activated_);
-      if (row_block == 0) step_.moved(worker).weights += bytes;
     });
   });
   step_.EndPhase(worker, StepPhase::kGateUp);

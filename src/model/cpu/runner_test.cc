@@ -126,6 +126,20 @@ uint64_t WeightBytes(const TinyRunner& tiny, uint32_t rows, bool logits) {
   return bytes + rows * PackedPanelBytes(table.format, table.cols) / kPanelRows;
 }
 
+// What further row blocks add to that. After its attention, the last layer has only a few rows.
+uint64_t RereadBytes(const TinyRunner& tiny, uint32_t rows) {
+  const std::vector<BoundPart> parts = tiny.weights().Bind(tiny.config());
+  const std::byte* const last_output = parts[parts.size() - 2].matrix(Attention::kOutput).bytes;
+  uint64_t bytes = 0;
+  for (size_t i = 0; i + 1 < parts.size(); ++i) {
+    for (const PackedMatrix& matrix : parts[i].weights.matrices) {
+      if (matrix.bytes == last_output) continue;
+      bytes += MatrixBytes(matrix) * (RowBlocks(rows, matrix.cols) - 1);
+    }
+  }
+  return bytes;
+}
+
 // K and V units that a single row at `position` sees, in all layers and KV heads.
 uint64_t KvBytesOfRow(const ModelConfig& config, uint32_t position) {
   uint64_t units = 0;
@@ -227,7 +241,8 @@ TEST(CpuModelRunner, AWideStepGivesTheLogitsOfSingleSteps) {
     ASSERT_EQ(expected.size(), 8 * shape.vocab);
     EXPECT_EQ(LogitsOf(tiny.runner(), wide).all, expected) << arch;
     ASSERT_GT(RowBlocks(wide.row_count(), shape.d_model), 1u);
-    EXPECT_EQ(tiny.runner().last_step().weight_bytes, WeightBytes(tiny, wide.row_count(), true));
+    EXPECT_EQ(tiny.runner().last_step().weight_bytes,
+              WeightBytes(tiny, wide.row_count(), true) + RereadBytes(tiny, wide.row_count()));
     for (size_t i = 0; i < streams.size(); i += 2)
       EXPECT_TRUE(streams[i].SameBlocks(streams[i + 1])) << arch << " " << i;
   }

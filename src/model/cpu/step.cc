@@ -100,10 +100,8 @@ void CpuStep::MultiplyPanels(int worker, const Activations& input,
                      product.out, product.out_stride);
       if (!product.bias.empty())
         AddBiasToPanels(product, input, row_block, from - first, to - first);
-      if (row_block == 0) {
-        moved(worker).weights +=
-            (to - from) * PackedPanelBytes(product.matrix->format, product.matrix->cols);
-      }
+      moved(worker).weights +=
+          (to - from) * PackedPanelBytes(product.matrix->format, product.matrix->cols);
     }
     first += count;
   }
