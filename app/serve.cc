@@ -399,6 +399,7 @@ class ServeCommand : public Command {
     Engine::Options options;
     options.scheduler = scheduler_.ToOptions(needs.max_logits_rows);
     options.cost = model.cost();
+    options.team = &model.team();
     KV_ASSIGN_OR_RETURN(serving->stores,
                         stores_.Open(model.kv(), model.gpu(), flags_.kv_evict == "lfu"));
     options.stores = serving->stores.pointers();

@@ -61,6 +61,17 @@ void AppendScheduler(const EngineSnapshot& engine, PrometheusText* out) {
                std::chrono::duration<double>(engine.lock_waits.time).count());
 }
 
+void AppendTimes(const StepTimes& times, PrometheusText* out) {
+  out->Begin("kvasir_engine_step_seconds_total", MetricType::kCounter,
+             "Time of all steps; the serial part and each grammar have only one thread");
+  for (const auto& [part, us] : {std::pair{"model", times.model_us},
+                                 {"grammar", times.grammar_us},
+                                 {"sampling", times.sampling_us},
+                                 {"serial", times.serial_us}}) {
+    out->Sample(static_cast<double>(us) * 1e-6, {{"part", part}});
+  }
+}
+
 void AppendKv(const EngineSnapshot& engine, PrometheusText* out) {
   const KvCounters& kv = engine.kv;
   out->Counter(
@@ -399,6 +410,7 @@ std::string ApiMetrics::Render(std::string_view model_name,
   const MetricLabels labels = {{"model_name", std::string(model_name)}};
   if (engine.has_value()) {
     AppendScheduler(*engine, &out);
+    AppendTimes(engine->times, &out);
     AppendKv(*engine, &out);
     AppendStates(*engine, &out);
     AppendStores(*engine, stores, &out);

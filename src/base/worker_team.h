@@ -35,6 +35,7 @@ class WorkerTeam {
   WorkerTeam& operator=(const WorkerTeam&) = delete;
 
   int worker_count() const { return worker_count_; }
+  int elastic_count() const { return policy_.count(); }  // The workers of the next RunElastic.
 
   // Runs program(int worker) on all workers. `program` must not throw, here and below.
   template <typename Program>

@@ -16,7 +16,6 @@ constexpr TimeUs kMaxSleepUs = 1'000'000;
 constexpr TimeUs kMaxSavingUs = 3'000'000;
 // While nothing runs, how often the engine looks whether copies have ended.
 constexpr TimeUs kCopyingTurnUs = 200;
-constexpr TokenId kNoChoice{-1};  // No guess is this token.
 
 }  // namespace
 
@@ -29,14 +28,14 @@ Engine::Engine(const Options& options, ModelRunner& runner, KvCache& kv, const T
       stores_(options.stores, options.buffers, runner),
       scheduler_(options.scheduler, options.cost, kv, tokenizer, runner.config().vocab_size,
                  stores_.setup()),
-      scratch_(runner.config().vocab_size) {
+      sampler_(runner, options.team,
+               options.scheduler.max_batch + options.scheduler.max_logits_rows) {
   KV_CHECK_LE(options.scheduler.max_batch_tokens, runner.limits().max_rows);
   KV_CHECK_LE(options.scheduler.max_batch, runner.limits().max_sequences);
   KV_CHECK_LE(options.scheduler.max_logits_rows, runner.limits().max_logits_rows);
   latest_.max_batch = options.scheduler.max_batch;
   if (has_states()) latest_.max_batch = std::min(latest_.max_batch, kv.max_computing());
   latest_.evict = kv.evict();
-  tokens_.reserve(options.scheduler.max_batch + options.scheduler.max_logits_rows);
   PublishSnapshot(0, 0);
 }
 
@@ -123,6 +122,7 @@ void Engine::DropStored(const BlockHash& root) {
 }
 
 bool Engine::RunOnce() {
+  const TimeUs turn = clock_.Now();
   TakeCommands(/*wait=*/scheduler_.idle());
   const TimeUs start = clock_.Now();
   kv_.AdvanceTo(start);
@@ -133,13 +133,14 @@ bool Engine::RunOnce() {
     return !questions_.empty();
   }
   const uint64_t rows = plan.batch.row_count();
-  Act(plan);
-  const TimeUs end = clock_.Now();
+  const TimeUs planned = clock_.Now();
+  const TimeUs end = Act(plan, planned);
   outcome_.Clear();
-  scheduler_.Commit(tokens_, scores_, end, end - start, &outcome_);
+  scheduler_.Commit(sampler_.tokens(), sampler_.scores(), end, end - start, &outcome_);
   // The snapshot comes first: a reader of a request's last event finds that request counted.
   PublishSnapshot(rows, end - start);
   Deliver();
+  latest_.times.serial_us += (planned - turn) + (clock_.Now() - end);
   return true;
 }
 
@@ -202,44 +203,20 @@ void Engine::AnswerQuestions(TimeUs now) {
   }
 }
 
-std::vector<float> Engine::HiddenState(uint32_t logits_row) const {
-  const std::span<const float> hidden = runner_.hidden(logits_row);
-  return {hidden.begin(), hidden.end()};
-}
-
-void Engine::Act(const StepPlan& plan) {
+// Runs the model and chooses the tokens. Returns the time at which that ended.
+TimeUs Engine::Act(const StepPlan& plan, TimeUs start) {
+  TimeUs now = start;
+  const auto lap = [&] {
+    const TimeUs before = std::exchange(now, clock_.Now());
+    return now - before;
+  };
   runner_.Run(plan.batch);
-  tokens_.clear();
-  for (const PlannedSample& sample : plan.samples) {
-    const LogitsRow logits = runner_.logits_row(sample.logits_row);
-    // What would follow a wrong guess is not needed.
-    const TokenId before = tokens_.empty() ? kNoChoice : tokens_.back().token;
-    SampledToken& sampled = tokens_.emplace_back();
-    if (!sample.ahead.empty() && sample.ahead.back() != before) {
-      sampled.token = kNoChoice;
-      continue;
-    }
-    const std::optional<TokenId> largest = sample.sequence->ChooseLargest(logits, sample.ahead);
-    if (largest.has_value()) {
-      sampled.token = *largest;
-    } else {
-      const bool all = sample.sequence->ReadsAll(sample.ahead);
-      sampled.token = sample.sequence->Choose(all ? runner_.AllLogits(sample.logits_row) : logits,
-                                              scratch_, sample.ahead);
-    }
-    if (sample.want_logprobs) {
-      sampled.logprobs = ReportLogProbs(logits, sampled.token, sample.top_logprobs, scratch_);
-    }
-    if (sample.want_hidden) sampled.hidden = HiddenState(sample.logits_row);
-  }
-  scores_.clear();
-  for (const PlannedScore& score : plan.scores) {
-    const LogitsRow logits = runner_.logits_row(score.logits_row);
-    scores_.push_back(
-        {score.next, ReportLogProbs(logits, score.next, score.top_logprobs, scratch_)});
-    scores_.back().logprobs.rank = RankOf(logits, score.next);
-    if (score.want_hidden) scores_.back().hidden = HiddenState(score.logits_row);
-  }
+  latest_.times.model_us += lap();
+  sampler_.FollowGrammars(plan);
+  latest_.times.grammar_us += lap();
+  sampler_.Sample(plan);
+  latest_.times.sampling_us += lap();
+  return now;
 }
 
 void Engine::Deliver() {

@@ -28,10 +28,19 @@
 #include "base/published.h"
 #include "engine/request.h"
 #include "engine/scheduler.h"
+#include "engine/step_sampler.h"
 #include "engine/store_client.h"
 #include "model/runner.h"
 
 namespace kvasir {
+
+// Where the time of all steps went.
+struct StepTimes {
+  TimeUs model_us = 0;
+  TimeUs grammar_us = 0;   // The first phase of StepSampler: one worker for each grammar.
+  TimeUs sampling_us = 0;  // Its second phase.
+  TimeUs serial_us = 0;    // The engine thread alone: commands, planning, committing, delivering.
+};
 
 // A consistent picture for metrics and pages, renewed after every step. Trivially copyable, as
 // Published needs it.
@@ -59,6 +68,7 @@ struct EngineSnapshot {
   KvEvict evict = KvEvict::kGdsf;
   uint64_t last_step_rows = 0;
   TimeUs last_step_us = 0;
+  StepTimes times;
   double macs_per_us = 0;  // From StepCost, like depth_cost.
   double depth_cost = 0;
   static constexpr size_t kMaxStores = 4;             // Others are not measured.
@@ -74,6 +84,7 @@ class Engine {
     StepCost::Options cost;
     std::vector<BlockStore*> stores;        // Where KV is kept outside the process.
     std::shared_ptr<BlockBuffers> buffers;  // For transfers to and from `stores`.
+    WorkerTeam* team = nullptr;             // Chooses the tokens; null: the engine thread does.
   };
   static constexpr size_t kMaxCommands = 4096;      // Waiting in the mailbox.
   static constexpr size_t kMaxQuestions = 256;      // Waiting for their turn.
@@ -146,8 +157,7 @@ class Engine {
   void Take(Question question);
   void AnswerQuestions(TimeUs now);
   const StepPlan& Plan(TimeUs now);
-  void Act(const StepPlan& plan);
-  std::vector<float> HiddenState(uint32_t logits_row) const;
+  TimeUs Act(const StepPlan& plan, TimeUs start);
   void Deliver();
   void PublishSnapshot(uint64_t rows, TimeUs elapsed_us);
   void FinishSaving();
@@ -161,10 +171,8 @@ class Engine {
   std::deque<Question> questions_;
   StoreClient stores_;
   Scheduler scheduler_;
-  SamplerScratch scratch_;
+  StepSampler sampler_;
   std::unordered_map<RequestId, std::shared_ptr<TokenStream>> streams_;
-  std::vector<SampledToken> tokens_;
-  std::vector<SampledToken> scores_;
   StepOutcome outcome_;
   std::atomic<bool> stop_now_{false};
   EngineSnapshot latest_;  // The engine thread's own copy.

@@ -103,27 +103,29 @@ constexpr uint32_t kWindowGrowth = 8;
 // far as they are read.
 class RankedWeights {
  public:
-  RankedWeights(const LogitsRow& logits, float max, float temperature, SamplerScratch& scratch)
+  RankedWeights(AdjustedRow& logits, float max, float temperature, SamplerScratch& scratch)
       : logits_(logits),
-        values_(logits.values),
         max_(max),
         inverse_temperature_(1.0 / static_cast<double>(temperature)),
         scratch_(scratch) {}
 
-  uint32_t size() const { return static_cast<uint32_t>(values_.size()); }
+  uint32_t size() const { return logits_.size(); }
 
   uint32_t IdAt(uint32_t rank) {
     if (rank >= window_) Widen(rank);
     return scratch_.ranking[rank];
   }
 
-  double WeightAt(uint32_t rank) { return WeightOf(values_[IdAt(rank)]); }
+  double WeightAt(uint32_t rank) { return WeightOf(logits_.value(IdAt(rank))); }
 
   // Sum of all weights, by the vector kernels; good to 1e-5.
   double Total() {
     const std::span<float> scaled(scratch_.scaled);
-    for (size_t i = 0; i < values_.size(); ++i) {
-      scaled[i] = static_cast<float>((double{values_[i]} - max_) * inverse_temperature_);
+    float* next = scaled.data();
+    for (size_t block = 0; block < logits_.block_count(); ++block) {
+      for (const float logit : logits_.block(block)) {
+        *next++ = static_cast<float>((double{logit} - max_) * inverse_temperature_);
+      }
     }
     // The maximum is 0, so this is log of at least 1 and at most log of the vocabulary.
     return 1.0 / ExpNonPositive(-static_cast<double>(LogSumExp(scaled)));
@@ -141,12 +143,11 @@ class RankedWeights {
   void Widen(uint32_t rank) {
     uint32_t want = window_ == 0 ? std::max(kFirstWindow, expected_) : window_ * kWindowGrowth;
     want = std::min(std::max(want, rank + 1), size());
-    window_ = TopK(logits_, want, scratch_.selection, scratch_.ranking);
+    window_ = logits_.TopK(want, scratch_.selection, scratch_.ranking);
     KV_CHECK_LT(rank, window_);
   }
 
-  LogitsRow logits_;
-  std::span<const float> values_;
+  AdjustedRow& logits_;
   double max_;
   double inverse_temperature_;
   SamplerScratch& scratch_;
@@ -248,8 +249,8 @@ void Sampler::NoteGenerated(TokenId token) {
   ++seen->generated;
 }
 
-void Sampler::Penalize(TokenId token, uint32_t times_generated, std::span<float> logits) const {
-  float& logit = logits[static_cast<size_t>(Index(token))];
+void Sampler::Penalize(TokenId token, uint32_t times_generated, AdjustedRow& logits) const {
+  float& logit = logits.Change(token);
   if (logit > 0.0f) {
     logit /= options_.repetition_penalty;
   } else {
@@ -260,8 +261,8 @@ void Sampler::Penalize(TokenId token, uint32_t times_generated, std::span<float>
   logit -= options_.frequency_penalty * static_cast<float>(times_generated);
 }
 
-void Sampler::Adjust(std::span<float> logits, std::span<const TokenId> ahead) const {
-  for (const auto& [id, bias] : options_.logit_bias) logits[static_cast<size_t>(Index(id))] += bias;
+void Sampler::Adjust(AdjustedRow& logits, std::span<const TokenId> ahead) const {
+  for (const auto& [id, bias] : options_.logit_bias) logits.Change(id) += bias;
   if (!options_.has_penalties()) return;
   const auto count_in = [](std::span<const TokenId> tokens, TokenId id) {
     return static_cast<uint32_t>(std::count(tokens.begin(), tokens.end(), id));
@@ -274,40 +275,17 @@ void Sampler::Adjust(std::span<float> logits, std::span<const TokenId> ahead) co
   }
 }
 
-namespace {
-
-// -infinity for each token without a bit in `allowed`.
-void Mask(std::span<const uint64_t> allowed, std::span<float> logits) {
-  for (size_t begin = 0; begin < logits.size(); begin += 64) {
-    const std::span<float> block =
-        logits.subspan(begin, std::min<size_t>(64, logits.size() - begin));
-    const uint64_t bits = begin / 64 < allowed.size() ? allowed[begin / 64] : 0;
-    if (bits == 0) {
-      std::fill(block.begin(), block.end(), -INFINITY);
-    } else if (bits != ~uint64_t{0}) {
-      for (size_t i = 0; i < block.size(); ++i) block[i] = (bits >> i) & 1 ? block[i] : -INFINITY;
-    }
-  }
-}
-
-}  // namespace
-
 TokenId Sampler::Sample(const LogitsRow& raw, uint64_t position, SamplerScratch& scratch,
                         std::span<const TokenId> banned, std::span<const TokenId> ahead,
                         std::span<const uint64_t> allowed) const {
-  LogitsRow logits = raw;
-  KV_CHECK_EQ(logits.values.size(), vocab_size_);
-  KV_CHECK_EQ(scratch.adjusted.size(), vocab_size_);
-  const bool penalized = !seen_.empty() || (options_.has_penalties() && !ahead.empty());
-  if (!options_.logit_bias.empty() || penalized || !banned.empty() || !allowed.empty()) {
-    std::copy(raw.values.begin(), raw.values.end(), scratch.adjusted.begin());
-    Adjust(scratch.adjusted, ahead);
-    for (const TokenId id : banned) scratch.adjusted[static_cast<size_t>(Index(id))] = -INFINITY;
-    if (!allowed.empty()) Mask(allowed, scratch.adjusted);
-    logits = LogitsRow(scratch.adjusted);
-  }
-  const uint32_t best = ArgMax(logits);
-  const float max = logits.values[best];
+  KV_CHECK_EQ(raw.values.size(), vocab_size_);
+  AdjustedRow& logits = scratch.adjusted;
+  logits.Reset(raw);
+  Adjust(logits, ahead);
+  for (const TokenId id : banned) logits.Change(id) = -INFINITY;
+  if (!allowed.empty()) logits.Mask(allowed);
+  const uint32_t best = logits.ArgMax();
+  const float max = logits.value(best);
   if (options_.greedy() || !std::isfinite(max)) return TokenId{static_cast<int32_t>(best)};
 
   RankedWeights weights(logits, max, options_.temperature, scratch);

@@ -18,7 +18,7 @@
 //
 // Cost: one scan of the block summaries (kernels/rows/logits_row.h) when greedy; otherwise the
 // ranking is read through TopK in windows of 64, 512, ... until the draw is decided, in practice in
-// the first window.
+// the first window. Bias and penalties add the cost of the blocks that they touch.
 // Thread: one at a time per object; SamplerScratch is shared by the samplers of one thread.
 #ifndef KVASIR_ENGINE_SAMPLER_H_
 #define KVASIR_ENGINE_SAMPLER_H_
@@ -31,6 +31,7 @@
 
 #include "base/ids.h"
 #include "base/status.h"
+#include "engine/adjusted_row.h"
 #include "kernels/rows/logits_row.h"
 
 namespace kvasir {
@@ -80,11 +81,11 @@ struct SamplerScratch {
   explicit SamplerScratch(uint32_t vocab_size)
       : adjusted(vocab_size), scaled(vocab_size), ranking(vocab_size), selection(vocab_size) {}
 
-  std::vector<float> adjusted;      // [vocab] logits after bias and penalties.
-  std::vector<float> scaled;        // [vocab] (logit - max) / temperature.
-  std::vector<uint32_t> ranking;    // [vocab] ids, best first.
-  std::vector<uint32_t> selection;  // [vocab] scratch for TopK.
-  std::vector<uint64_t> allowed;    // One bit a token, if a grammar says which may come.
+  AdjustedRow adjusted;           // The logits after bias, penalties and mask.
+  RowBuffer<float> scaled;        // [vocab] (logit - max) / temperature.
+  RowBuffer<uint32_t> ranking;    // [vocab] ids, best first.
+  RowBuffer<uint32_t> selection;  // [vocab] scratch for TopK.
+  std::vector<uint64_t> allowed;  // One bit a token, if a grammar says which may come.
 };
 
 class Sampler {
@@ -121,8 +122,8 @@ class Sampler {
     TokenId id{};
     uint32_t generated = 0;
   };
-  void Adjust(std::span<float> logits, std::span<const TokenId> ahead) const;
-  void Penalize(TokenId token, uint32_t times_generated, std::span<float> logits) const;
+  void Adjust(AdjustedRow& logits, std::span<const TokenId> ahead) const;
+  void Penalize(TokenId token, uint32_t times_generated, AdjustedRow& logits) const;
 
   SamplingOptions options_;
   uint32_t vocab_size_;

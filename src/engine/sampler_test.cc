@@ -337,7 +337,9 @@ TEST(SamplerProperty, AheadIsAsGoodAsNoted) {
       EXPECT_EQ(behind.Sample(logits, position, scratch_a, {}, ahead),
                 noted.Sample(logits, position, scratch_b));
       if (!options.has_penalties()) continue;
-      EXPECT_TRUE(scratch_a.adjusted == scratch_b.adjusted || (before.empty() && prompt.empty()));
+      for (uint32_t id = 0; id < kVocab; ++id) {
+        ASSERT_EQ(scratch_a.adjusted.value(id), scratch_b.adjusted.value(id)) << id;
+      }
     }
   }
 }

@@ -103,22 +103,31 @@ std::optional<TokenId> Sequence::ChooseLargest(const LogitsRow& logits,
 
 TokenId Sequence::Choose(const LogitsRow& logits, SamplerScratch& scratch,
                          std::span<const TokenId> ahead) const {
-  const size_t position = known_.size() + ahead.size();
-  const auto banned =
-      MayEndAfter(ahead) ? std::span<const TokenId>() : std::span<const TokenId>(ends_);
-  if (!matcher_.has_value()) return sampler_.Sample(logits, position, scratch, banned, ahead);
+  Allow(ahead, &scratch.allowed);
+  return ChooseAmong(scratch.allowed, logits, scratch, ahead);
+}
+
+void Sequence::Allow(std::span<const TokenId> ahead, std::vector<uint64_t>* mask) const {
+  mask->clear();
+  if (!matcher_.has_value()) return;
   GrammarMatcher matcher = *matcher_;
   for (const TokenId token : ahead) KV_CHECK(Follow(token, matcher));
-  scratch.allowed.resize(tokenizer_->trie().mask_words());
-  matcher.Allow(scratch.allowed);
+  mask->resize(tokenizer_->trie().mask_words());
+  matcher.Allow(*mask);
   const auto allow = [&](TokenId id) {
-    scratch.allowed[static_cast<size_t>(Index(id)) / 64] |= uint64_t{1} << (Index(id) % 64);
+    (*mask)[static_cast<size_t>(Index(id)) / 64] |= uint64_t{1} << (Index(id) % 64);
   };
   if (matcher.can_end() && !options_.ignore_eos) std::for_each(ends_.begin(), ends_.end(), allow);
   for (const TokenId id : options_.shown_control_tokens) {
     if (MayFollow(id, matcher)) allow(id);
   }
-  return sampler_.Sample(logits, position, scratch, banned, ahead, scratch.allowed);
+}
+
+TokenId Sequence::ChooseAmong(std::span<const uint64_t> mask, const LogitsRow& logits,
+                              SamplerScratch& scratch, std::span<const TokenId> ahead) const {
+  const auto banned =
+      MayEndAfter(ahead) ? std::span<const TokenId>() : std::span<const TokenId>(ends_);
+  return sampler_.Sample(logits, known_.size() + ahead.size(), scratch, banned, ahead, mask);
 }
 
 bool Sequence::Follow(TokenId token, GrammarMatcher& matcher) const {

@@ -9,7 +9,8 @@
 // Text: tokens pass the incremental detokenizer and the stop matcher. So the text has only whole
 // characters, and none that may still belong to a stop string. The token that ends generation and
 // those that complete a stop string are among generated(), not in the text.
-// Thread: one at a time. After Create nothing allocates, except for text longer than any before.
+// Thread: one at a time, also among sequences with the same grammar.
+// After Create nothing allocates, except for text longer than any before.
 #ifndef KVASIR_ENGINE_SEQUENCE_H_
 #define KVASIR_ENGINE_SEQUENCE_H_
 
@@ -78,6 +79,14 @@ class Sequence {
   // ends the sequence.
   TokenId Choose(const LogitsRow& logits, SamplerScratch& scratch,
                  std::span<const TokenId> ahead = {}) const;
+
+  // The two halves of Choose. Allow gives `mask` a bit for each token that the grammar allows after
+  // `ahead`; without a grammar it empties it. ChooseAmong does not touch the grammar, so it may run
+  // while another thread works on a sequence with the same grammar.
+  void Allow(std::span<const TokenId> ahead, std::vector<uint64_t>* mask) const;
+  TokenId ChooseAmong(std::span<const uint64_t> mask, const LogitsRow& logits,
+                      SamplerScratch& scratch, std::span<const TokenId> ahead) const;
+  const Grammar* grammar() const { return options_.grammar.get(); }  // Null: any text.
 
   // How many of the largest logits Choose reads, as long as ReadsAll is false; 0: all.
   uint32_t largest_read() const {

@@ -70,6 +70,7 @@ class ModelRunner {
   virtual LogitsRow logits_row(uint32_t row) const { return logits(row); }
 
   // The same row with all values exact. If the sequence has largest_only, they are computed now.
+  // From then on logits_row gives them too. The const methods may be called by many threads.
   virtual LogitsRow AllLogits(uint32_t row) { return logits_row(row); }
 
   // What that row of logits was computed from: the model's last hidden state after the final norm,
