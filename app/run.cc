@@ -77,6 +77,7 @@ class RunCommand : public Command {
     }
     KV_RETURN_IF_ERROR(ReadPrompt());
     KV_RETURN_IF_ERROR(FetchModel(&flags_.path, flags_.models_dir));
+    KV_RETURN_IF_ERROR(speculate_.FetchDraft(flags_.models_dir));
     const double start = NowSeconds();
     KV_ASSIGN_OR_RETURN(const OpenedModel opened, OpenModel(flags_, speculate_.Needs()));
     LoadedModel& model = *opened.model;

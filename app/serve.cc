@@ -203,6 +203,7 @@ class ServeCommand : public Command {
     KV_RETURN_IF_ERROR(CheckSettings());
     const std::string typed = flags_.path;
     KV_RETURN_IF_ERROR(FetchModel(&flags_.path, flags_.models_dir));
+    KV_RETURN_IF_ERROR(scheduler_.speculate.FetchDraft(flags_.models_dir));
     if (served_names_.empty()) served_names_.push_back(NameOfModel(typed, flags_.path));
     KV_ASSIGN_OR_RETURN(ApiService::Options api, ApiOptions());
     KV_ASSIGN_OR_RETURN(HttpServer::Options http, HttpOptions());
@@ -369,6 +370,7 @@ class ServeCommand : public Command {
     needs.max_logits_rows = std::max(scheduler_.max_batch, 64u);
     needs.max_rows = scheduler_.max_batch_tokens;
     needs.request_bytes = request_bytes_;
+    needs.draft_path = scheduler_.speculate.draft;
     // The line waits for the checks of the model, so that no mistake follows it.
     std::once_flag said;
     needs.on_loading = [&] {
@@ -400,6 +402,7 @@ class ServeCommand : public Command {
     options.scheduler = scheduler_.ToOptions(needs.max_logits_rows);
     options.cost = model.cost();
     options.team = &model.team();
+    options.draft = model.DraftForEngine();
     KV_ASSIGN_OR_RETURN(serving->stores,
                         stores_.Open(model.kv(), model.gpu(), flags_.kv_evict == "lfu"));
     options.stores = serving->stores.pointers();
@@ -445,6 +448,10 @@ class ServeCommand : public Command {
         flags_.kv_strategy,
         model.gpu() != nullptr ? model.gpu()->name()
                                : Counted(model.team().worker_count(), "thread")));
+    if (const LoadedModel* draft = model.draft()) {
+      Say(fmt::format("the draft {} guesses, with another {} of KV memory",
+                      scheduler_.speculate.draft, ShownBytes(draft->kv_bytes())));
+    }
     if (!serving.stores.places.empty()) {
       Say(fmt::format("KV is kept in {}", serving.stores.places));
     }

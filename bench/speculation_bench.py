@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
-"""What --speculate auto gains on texts that repeat their prompt, and costs on texts that do not.
+"""What --speculate auto gains on texts that repeat their prompt, and costs on texts that do not; or what a draft gains.
 
     bench/speculation_bench.py MODEL.gguf [--kvasir build/release/kvasir] [--streams 1,4,8] [--rounds 5]
-                               [--tokens 160] [--cases quote,edit,story]
+                               [--tokens 160] [--cases quote,edit,story] [--draft SMALL.gguf] [--threads N]
 
 Starts two servers, `--speculate off` and `--speculate auto`, and gives them the same requests in turn: each round
 --streams requests at once to one, then to the other (who is first alternates). Prompts differ between requests and
@@ -14,6 +14,10 @@ rounds and nothing is kept in the cache (`no_store`), so drafts come from the re
             it, and the model would leave the text.)
     story   the beginning of a story; temperature 1: nothing repeats
     answer  a question; greedy
+    chat    a task for an instruction model (code, an explanation, a story, advice, by turns); greedy
+    sampled the same tasks with the server's default sampling
+
+With --draft the second server gets that draft model, and the default cases are chat and sampled.
 
 Printed for each case and number of streams: output tokens a second of both (median round), the ratio (median of the
 rounds' ratios, [lowest, highest]), and how many of the guesses were right. Answers must be the same: it fails if not.
@@ -34,6 +38,10 @@ NAMES = ["Alvarez", "Okafor", "Lindqvist", "Moreau", "Tanaka", "Haddad", "Novak"
 PLACES = ["harbour", "library", "northern depot", "old mill", "observatory", "market hall", "river station", "archive"]
 THINGS = ["pumps", "ledgers", "lanterns", "barrels", "drawings", "engines", "crates of tea", "telescopes", "maps"]
 VERBS = ["inspected", "repaired", "counted", "moved", "painted", "sold", "measured", "catalogued"]
+TASKS = ["Write a Python class that keeps a list of {things}, with methods to add, remove and find them.",
+         "Explain step by step how {things} are made.",
+         "Tell a long story about {name}, who works at the {place}.",
+         "Give {name} ten pieces of advice for a first day of work at the {place}."]
 
 
 def report(rng):
@@ -81,6 +89,19 @@ def prompt_of(case, seed):
     return f"Question: what should one know about the {rng.choice(PLACES)} and {rng.choice(THINGS)}?\nAnswer:", 0.0
 
 
+def request_of(case, round_number, index):
+    """(path, body)"""
+    seed = 1000 * round_number + index
+    if case not in ("chat", "sampled"):
+        prompt, temperature = prompt_of(case, seed)
+        return "/v1/completions", {"prompt": prompt, "temperature": temperature, "seed": index, "ignore_eos": True}
+    rng = random.Random(seed)
+    task = TASKS[(round_number + index) % len(TASKS)].format(things=rng.choice(THINGS), name=rng.choice(NAMES),
+                                                             place=rng.choice(PLACES))
+    body = {"messages": [{"role": "user", "content": task}], "seed": seed}
+    return "/v1/chat/completions", {**body, "temperature": 0} if case == "chat" else body
+
+
 def ask(port, method, path, body=None):
     connection = http.client.HTTPConnection("127.0.0.1", port, timeout=600)
     connection.request(method, path, body and json.dumps(body), {"Content-Type": "application/json"})
@@ -89,9 +110,11 @@ def ask(port, method, path, body=None):
 
 
 class Server:
-    def __init__(self, options, speculate):
+    def __init__(self, options, *flags):
+        if options.threads:
+            flags += "--threads", options.threads
         self.process = subprocess.Popen(
-            [options.kvasir, "serve", options.model, "--port", "0", "--speculate", speculate, "--ctx", "2048"],
+            [options.kvasir, "serve", options.model, "--port", "0", "--ctx", "2048", "--kv-disk", "off", *flags],
             stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True)
         self.port = None
         for line in self.process.stdout:
@@ -110,12 +133,10 @@ def run_round(server, case, streams, tokens, round_number):
     replies = [None] * streams
 
     def one(index):
-        prompt, temperature = prompt_of(case, 1000 * round_number + index)
-        status, reply = ask(server.port, "POST", "/v1/completions",
-                            {"prompt": prompt, "temperature": temperature, "seed": index, "max_tokens": tokens,
-                             "ignore_eos": True, "no_store": True, "kvasir": True})
+        path, body = request_of(case, round_number, index)
+        status, reply = ask(server.port, "POST", path, {**body, "max_tokens": tokens, "no_store": True, "kvasir": True})
         if status != 200:
-            sys.exit(f"/v1/completions answered {status}: {reply[:300]}")
+            sys.exit(f"{path} answered {status}: {reply[:300]}")
         replies[index] = json.loads(reply)
 
     threads = [threading.Thread(target=one, args=(i,)) for i in range(streams)]
@@ -127,7 +148,7 @@ def run_round(server, case, streams, tokens, round_number):
     # From its first token on: reading the prompt is the same for both.
     rate = sum(reply["usage"]["completion_tokens"] / max(e["decode_ms"], 1e-3) * 1e3
                for reply, e in zip(replies, explained))
-    return ([reply["choices"][0]["text"] for reply in replies], rate,
+    return ([reply["choices"] for reply in replies], rate,
             sum(e["draft_tokens"]["proposed"] for e in explained),
             sum(e["draft_tokens"]["accepted"] for e in explained))
 
@@ -139,20 +160,25 @@ def main():
     parser.add_argument("--streams", default="1,4,8")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--tokens", type=int, default=160)
-    parser.add_argument("--cases", default="quote,edit,story,answer")
+    parser.add_argument("--cases")
+    parser.add_argument("--draft")
+    parser.add_argument("--threads")
     options = parser.parse_args()
-    servers = [Server(options, "off"), Server(options, "auto")]
+    cases = options.cases or ("chat,sampled" if options.draft else "quote,edit,story,answer")
+    draft = ["--draft", options.draft] if options.draft else []
+    servers = [Server(options, "--speculate", "off"), Server(options, "--speculate", "auto", *draft)]
     different = 0
     try:
         print(f"{os.path.basename(options.model)}, {options.tokens} tokens each, median of {options.rounds} rounds")
         print(f"{'case':<8}{'streams':>8}{'off tok/s':>11}{'auto tok/s':>11}  ratio                guesses right")
-        for case in options.cases.split(","):
+        for case in cases.split(","):
             for streams in map(int, options.streams.split(",")):
                 rates, ratios, proposed, accepted = ([], []), [], 0, 0
                 for round_number in range(options.rounds + 1):
                     results = [None, None]
+                    tokens = options.tokens if round_number > 0 else min(options.tokens, 32)
                     for i in (0, 1) if round_number % 2 == 0 else (1, 0):
-                        results[i] = run_round(servers[i], case, streams, options.tokens, round_number)
+                        results[i] = run_round(servers[i], case, streams, tokens, round_number)
                     different += results[0][0] != results[1][0]
                     if round_number == 0:
                         continue  # Warms up.

@@ -5,6 +5,7 @@
 
 #include <algorithm>
 #include <fstream>
+#include <functional>
 #include <string>
 #include <utility>
 
@@ -14,6 +15,7 @@
 #include "cli/output.h"
 #include "cli/terminal.h"
 #include "cli/weight_cache.h"
+#include "engine/draft_fit.h"
 #include "kernels/simd/isa.h"
 
 namespace kvasir {
@@ -92,6 +94,41 @@ StatusOr<LoadedModelOptions> LoadOptions(const ModelFlags& flags, const OpenNeed
   }
   options.kv_bytes_cap = HalfOfAvailable();
   return options;
+}
+
+// Calls `load` with options that read the weights from `source` or from --cache-weights, and that
+// show the progress. `on_loading` is as in OpenNeeds.
+Status LoadFrom(const ModelSource& source, const ModelFlags& flags, LoadedModelOptions options,
+                std::function<void()> on_loading,
+                const std::function<Status(const LoadedModelOptions&)>& load) {
+  ProgressBar bar("loading");
+  source.Connect(options.loading);
+  options.loading.progress = [&](double share) {
+    if (on_loading) std::exchange(on_loading, nullptr)();
+    bar.Update(share);
+  };
+  StatusOr<WeightCache> cache;
+  if (!flags.cache_weights.empty()) {
+    cache = WeightCache::Open(flags.cache_weights, source.files(), options.thread_count);
+    if (!cache.ok()) return WithPrefix(cache.status(), "--cache-weights");
+    options.loading.repacked = cache->Read();
+    options.loading.keep = [&cache](const Weights& weights) {
+      const Status status = cache->Write(weights);
+      if (!status.ok())
+        PrintError("kvasir: --cache-weights: {}; going on without it\n", MessageOf(status));
+    };
+  }
+  const Status status = load(options);
+  return status.ok() ? status : source.Explain(status);
+}
+
+// Reads what the model must know of its draft before it is loaded.
+Status OpenDraft(const std::string& path, OpenedModel* opened, LoadedModelOptions* options) {
+  KV_ASSIGN_OR_RETURN(opened->draft_source, ModelSource::Open(path));
+  StatusOr<DraftOutline> outline = DraftOutline::Read(opened->draft_source->gguf());
+  if (!outline.ok()) return opened->draft_source->Explain(outline.status());
+  options->draft = std::make_shared<const DraftOutline>(*std::move(outline));
+  return OkStatus();
 }
 
 }  // namespace
@@ -194,29 +231,23 @@ StatusOr<OpenedModel> OpenModel(const ModelFlags& flags, const OpenNeeds& needs)
   OpenedModel opened;
   KV_ASSIGN_OR_RETURN(opened.source, ModelSource::Open(flags.path));
   const ModelSource& source = *opened.source;
-  const uint64_t other_bytes = needs.request_bytes + source.gguf().file_bytes();
-  options.kv_bytes_cap = std::min(options.kv_bytes_cap, RoomUnderLimits(other_bytes));
-  ProgressBar bar("loading");
-  source.Connect(options.loading);
-  std::function<void()> on_loading = needs.on_loading;
-  options.loading.progress = [&](double share) {
-    if (on_loading) std::exchange(on_loading, nullptr)();
-    bar.Update(share);
-  };
-  StatusOr<WeightCache> cache;
-  if (!flags.cache_weights.empty()) {
-    cache = WeightCache::Open(flags.cache_weights, source.files(), options.thread_count);
-    if (!cache.ok()) return WithPrefix(cache.status(), "--cache-weights");
-    options.loading.repacked = cache->Read();
-    options.loading.keep = [&cache](const Weights& weights) {
-      const Status status = cache->Write(weights);
-      if (!status.ok())
-        PrintError("kvasir: --cache-weights: {}; going on without it\n", MessageOf(status));
-    };
+  uint64_t other_bytes = needs.request_bytes + source.gguf().file_bytes();
+  if (!needs.draft_path.empty()) {
+    KV_RETURN_IF_ERROR(WithPrefix(OpenDraft(needs.draft_path, &opened, &options), "--draft"));
+    other_bytes += opened.draft_source->gguf().file_bytes();
   }
-  StatusOr<std::unique_ptr<LoadedModel>> model = LoadedModel::Load(source.gguf(), options);
-  if (!model.ok()) return source.Explain(model.status());
-  opened.model = *std::move(model);
+  options.kv_bytes_cap = std::min(options.kv_bytes_cap, RoomUnderLimits(other_bytes));
+  const auto load_model = [&](const LoadedModelOptions& connected) -> Status {
+    KV_ASSIGN_OR_RETURN(opened.model, LoadedModel::Load(source.gguf(), connected));
+    return OkStatus();
+  };
+  KV_RETURN_IF_ERROR(LoadFrom(source, flags, options, needs.on_loading, load_model));
+  if (opened.draft_source == nullptr) return opened;
+  const auto load_draft = [&](const LoadedModelOptions& connected) {
+    return opened.model->LoadDraft(opened.draft_source->gguf(), connected);
+  };
+  KV_RETURN_IF_ERROR(
+      WithPrefix(LoadFrom(*opened.draft_source, flags, options, nullptr, load_draft), "--draft"));
   return opened;
 }
 

@@ -44,6 +44,7 @@ struct ModelFlags {
 // A model and the file it was read from.
 struct OpenedModel {
   std::unique_ptr<ModelSource> source;
+  std::unique_ptr<ModelSource> draft_source;  // Null without a draft model.
   std::unique_ptr<LoadedModel> model;
 };
 
@@ -56,6 +57,7 @@ struct OpenNeeds {
   uint32_t context_tokens = 0;                // Minimum context; 0: the flags and the model decide.
   std::string context_advice;                 // Advice for the user if context_tokens do not fit.
   uint64_t request_bytes = 0;  // What the requests of clients may take beside the model.
+  std::string draft_path;      // A draft model on this machine; empty: none.
   // Called at most once, when the file and the flags have passed their checks and weights are read.
   std::function<void()> on_loading;
 };

@@ -1,6 +1,7 @@
 #include "cli/speculation_flag.h"
 
 #include "base/check.h"
+#include "cli/model_path.h"
 
 namespace kvasir {
 namespace {
@@ -21,6 +22,20 @@ void SpeculationFlag::Register(Options& options) {
       .Check(SpeculationProblem)
       .ShowDefault()
       .Group("Speculation");
+  options
+      .Add("--draft", &draft,
+           "Also guess with this small model of the same vocabulary, given like MODEL; the answer "
+           "is the same")
+      .Type("MODEL")
+      .Group("Speculation");
+}
+
+Status SpeculationFlag::FetchDraft(const std::string& models_dir) {
+  if (draft.empty()) return OkStatus();
+  if (value() == Speculation::kOff) {
+    return InvalidArgument("--draft does not go with --speculate off; leave one of them out");
+  }
+  return WithPrefix(FetchModel(&draft, models_dir), "--draft");
 }
 
 Speculation SpeculationFlag::value() const {
@@ -33,6 +48,7 @@ Speculation SpeculationFlag::value() const {
 OpenNeeds SpeculationFlag::Needs() const {
   OpenNeeds needs;
   if (value() != Speculation::kOff) needs.max_logits_rows = 1 + kMaxDraftTokens;
+  needs.draft_path = draft;
   return needs;
 }
 

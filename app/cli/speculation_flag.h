@@ -1,9 +1,10 @@
-// SpeculationFlag: the option --speculate, for commands that generate text.
+// SpeculationFlag: the options --speculate and --draft, for commands that generate text.
 #ifndef KVASIR_APP_CLI_SPECULATION_FLAG_H_
 #define KVASIR_APP_CLI_SPECULATION_FLAG_H_
 
 #include <string>
 
+#include "base/status.h"
 #include "cli/model_flags.h"
 #include "cli/options.h"
 #include "engine/speculation.h"
@@ -12,10 +13,14 @@ namespace kvasir {
 
 struct SpeculationFlag {
   std::string name = "auto";
+  std::string draft;  // As ModelFlags::path; empty: no draft model.
 
   void Register(Options& options);
+  // Checks the options together, and does for the draft what FetchModel does for the model.
+  Status FetchDraft(const std::string& models_dir);
   Speculation value() const;
-  // The needs of one sequence. With speculation, they include logits for the guessed tokens.
+  // The needs of one sequence. With speculation, they include logits for the guessed tokens,
+  // and the draft.
   OpenNeeds Needs() const;
 };
 

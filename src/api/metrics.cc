@@ -64,12 +64,35 @@ void AppendScheduler(const EngineSnapshot& engine, PrometheusText* out) {
 void AppendTimes(const StepTimes& times, PrometheusText* out) {
   out->Begin("kvasir_engine_step_seconds_total", MetricType::kCounter,
              "Time of all steps; the serial part and each grammar have only one thread");
-  for (const auto& [part, us] : {std::pair{"model", times.model_us},
+  for (const auto& [part, us] : {std::pair{"draft", times.draft_us},
+                                 {"model", times.model_us},
                                  {"grammar", times.grammar_us},
                                  {"sampling", times.sampling_us},
                                  {"serial", times.serial_us}}) {
     out->Sample(static_cast<double>(us) * 1e-6, {{"part", part}});
   }
+}
+
+// Only with a draft model.
+void AppendDraft(const EngineSnapshot& engine, PrometheusText* out) {
+  const KvUsage& usage = engine.draft_kv_usage;
+  if (usage.total == 0) return;
+  const DraftCounters& draft = engine.draft;
+  out->Counter("kvasir_draft_computed_tokens_total", "Tokens that the draft model computed",
+               draft.computed_tokens);
+  out->Counter("kvasir_draft_guesses_total", "Tokens that the draft model guessed", draft.guesses);
+  out->Counter("kvasir_draft_right_guesses_total",
+               "Guesses of the draft model that were right, without those that ended an answer",
+               draft.right_guesses);
+  out->Counter("kvasir_draft_rests_total",
+               "Steps in which the draft model did not guess because it would not have paid",
+               draft.rests);
+  out->Counter("kvasir_draft_dropped_answers_total",
+               "Answers that the draft model left because it lacked KV memory or a token",
+               draft.dropped_answers);
+  out->Begin("kvasir_draft_kv_bytes", MetricType::kGauge, "KV memory of the draft model");
+  out->Sample(usage.total, {{"state", "total"}});
+  out->Sample(usage.reserved, {{"state", "reserved"}});
 }
 
 void AppendKv(const EngineSnapshot& engine, PrometheusText* out) {
@@ -411,6 +434,7 @@ std::string ApiMetrics::Render(std::string_view model_name,
   if (engine.has_value()) {
     AppendScheduler(*engine, &out);
     AppendTimes(engine->times, &out);
+    AppendDraft(*engine, &out);
     AppendKv(*engine, &out);
     AppendStates(*engine, &out);
     AppendStores(*engine, stores, &out);

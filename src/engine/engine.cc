@@ -33,6 +33,11 @@ Engine::Engine(const Options& options, ModelRunner& runner, KvCache& kv, const T
   KV_CHECK_LE(options.scheduler.max_batch_tokens, runner.limits().max_rows);
   KV_CHECK_LE(options.scheduler.max_batch, runner.limits().max_sequences);
   KV_CHECK_LE(options.scheduler.max_logits_rows, runner.limits().max_logits_rows);
+  if (options.draft.has_value()) {
+    const DraftModel::Target target{kv, scheduler_.cost(), options.cost,
+                                    runner.config().vocab_size};
+    draft_.emplace(*options.draft, target, options.scheduler, clock);
+  }
   latest_.max_batch = options.scheduler.max_batch;
   if (has_states()) latest_.max_batch = std::min(latest_.max_batch, kv.max_computing());
   latest_.evict = kv.evict();
@@ -115,6 +120,7 @@ void Engine::FinishSaving() {
 void Engine::StopTransfers(const BlockHash& root, TimeUs now) {
   scheduler_.DropRoot(root, now);
   stores_.DropRoot(root);
+  if (draft_.has_value()) draft_->Clear(root);
 }
 
 void Engine::DropStored(const BlockHash& root) {
@@ -123,7 +129,9 @@ void Engine::DropStored(const BlockHash& root) {
 
 bool Engine::RunOnce() {
   const TimeUs turn = clock_.Now();
+  const uint64_t submitted = scheduler_.counters().submitted;
   TakeCommands(/*wait=*/scheduler_.idle());
+  const TimeUs draft_us = Guess(/*prompts_came=*/scheduler_.counters().submitted != submitted);
   const TimeUs start = clock_.Now();
   kv_.AdvanceTo(start);
   AnswerQuestions(start);
@@ -140,8 +148,20 @@ bool Engine::RunOnce() {
   // The snapshot comes first: a reader of a request's last event finds that request counted.
   PublishSnapshot(rows, end - start);
   Deliver();
-  latest_.times.serial_us += (planned - turn) + (clock_.Now() - end);
+  latest_.times.serial_us += (planned - turn - draft_us) + (clock_.Now() - end);
   return true;
+}
+
+// Returns the time that the draft model took. New prompts probably join the next step, which then
+// verifies no guesses.
+TimeUs Engine::Guess(bool prompts_came) {
+  if (!draft_.has_value()) return 0;
+  const TimeUs start = clock_.Now();
+  draft_->Follow(scheduler_.running());
+  if (!prompts_came) draft_->Guess(scheduler_.running());
+  const TimeUs elapsed_us = clock_.Now() - start;
+  latest_.times.draft_us += elapsed_us;
+  return elapsed_us;
 }
 
 // Lets the scheduler plan, and carries out all of the plan that comes before its batch.
@@ -250,6 +270,10 @@ void Engine::PublishSnapshot(uint64_t rows, TimeUs elapsed_us) {
   if (rows > 0) {
     now.last_step_rows = rows;
     now.last_step_us = elapsed_us;
+  }
+  if (draft_.has_value()) {
+    now.draft = draft_->counters();
+    now.draft_kv_usage = draft_->kv_usage();
   }
   now.macs_per_us = scheduler_.cost().macs_per_us();
   now.depth_cost = scheduler_.cost().depth_cost();

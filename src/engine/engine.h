@@ -6,8 +6,9 @@
 // threads use Submit, Cancel and Ask, whose commands wait in a mailbox until the next turn, and
 // read snapshots. So a step never waits for a request handler.
 //
-// A turn: take commands, answer questions about the cache, collect the stores' replies, Plan, carry
-// out its store commands and copies, run the model, choose tokens, Commit, deliver.
+// A turn: take commands, let the draft model guess, answer questions about the cache, collect the
+// stores' replies, Plan, carry out its store commands and copies, run the model, choose tokens,
+// Commit, deliver.
 // Thread: Run and RunOnce by one thread; everything else by any.
 #ifndef KVASIR_ENGINE_ENGINE_H_
 #define KVASIR_ENGINE_ENGINE_H_
@@ -18,6 +19,7 @@
 #include <deque>
 #include <functional>
 #include <memory>
+#include <optional>
 #include <unordered_map>
 #include <variant>
 #include <vector>
@@ -26,6 +28,7 @@
 #include "base/mailbox.h"
 #include "base/mutex.h"
 #include "base/published.h"
+#include "engine/draft_model.h"
 #include "engine/request.h"
 #include "engine/scheduler.h"
 #include "engine/step_sampler.h"
@@ -36,6 +39,7 @@ namespace kvasir {
 
 // Where the time of all steps went.
 struct StepTimes {
+  TimeUs draft_us = 0;
   TimeUs model_us = 0;
   TimeUs grammar_us = 0;   // The first phase of StepSampler: one worker for each grammar.
   TimeUs sampling_us = 0;  // Its second phase.
@@ -69,6 +73,8 @@ struct EngineSnapshot {
   uint64_t last_step_rows = 0;
   TimeUs last_step_us = 0;
   StepTimes times;
+  DraftCounters draft;
+  KvUsage draft_kv_usage;  // Zeros without a draft model.
   double macs_per_us = 0;  // From StepCost, like depth_cost.
   double depth_cost = 0;
   static constexpr size_t kMaxStores = 4;             // Others are not measured.
@@ -85,6 +91,7 @@ class Engine {
     std::vector<BlockStore*> stores;        // Where KV is kept outside the process.
     std::shared_ptr<BlockBuffers> buffers;  // For transfers to and from `stores`.
     WorkerTeam* team = nullptr;             // Chooses the tokens; null: the engine thread does.
+    std::optional<DraftParts> draft;        // REQUIRES: speculation is not off.
   };
   static constexpr size_t kMaxCommands = 4096;      // Waiting in the mailbox.
   static constexpr size_t kMaxQuestions = 256;      // Waiting for their turn.
@@ -121,7 +128,7 @@ class Engine {
   const StepCost& cost() const { return scheduler_.cost(); }  // Likewise.
 
   // For use in questions, before a root is cleared: nothing under it is loaded or saved any more,
-  // until a request asks for it or computes it again.
+  // until a request asks for it or computes it again. The draft model forgets it too.
   void StopTransfers(const BlockHash& root, TimeUs now);
   // Asks the stores to drop all blocks under a root, and does not wait for them.
   void DropStored(const BlockHash& root);
@@ -155,6 +162,7 @@ class Engine {
   void TakeCommands(bool wait);
   void Take(NewRequest submitted);
   void Take(Question question);
+  TimeUs Guess(bool prompts_came);
   void AnswerQuestions(TimeUs now);
   const StepPlan& Plan(TimeUs now);
   TimeUs Act(const StepPlan& plan, TimeUs start);
@@ -172,6 +180,7 @@ class Engine {
   StoreClient stores_;
   Scheduler scheduler_;
   StepSampler sampler_;
+  std::optional<DraftModel> draft_;
   std::unordered_map<RequestId, std::shared_ptr<TokenStream>> streams_;
   StepOutcome outcome_;
   std::atomic<bool> stop_now_{false};

@@ -8,6 +8,7 @@
 #include <vector>
 
 #include "base/byte_size.h"
+#include "base/check.h"
 #include "base/counted.h"
 #include "kv/sizing.h"
 #include "model/config/model_settings.h"
@@ -29,6 +30,26 @@ uint64_t WantedKvBytes(const KvLayout& layout, uint64_t context_tokens, uint32_t
   return max_sequences *
          (layout.newest_keys_bytes() +
           (layout.has_states() ? 2 * (blocks + StateBytes(layout, kLeastStates)) : blocks));
+}
+
+// The draft stores its KV in the model's types if it can.
+KvLayout DraftLayout(const ModelConfig& draft, const LoadedModelOptions& options) {
+  KvLayout layout = KvLayoutFor(draft, options.block_tokens, options.kv_types);
+  return layout.Validate().ok() ? layout : KvLayoutFor(draft, options.block_tokens);
+}
+
+DraftKvShare ShareOfDraft(const LoadedModelOptions& options, const ModelConfig& config,
+                          const KvLayout& layout) {
+  if (options.draft == nullptr) return {};
+  const KvLayout draft = DraftLayout(options.draft->config, options);
+  if (!draft.Validate().ok()) return {};  // LoadDraft will say why.
+  const uint32_t context =
+      options.context_tokens == 0 ? config.context_length : options.context_tokens;
+  const uint32_t step_tokens = DraftModel::LimitsFor(options.max_sequences).max_rows;
+  return {static_cast<double>(WantedKvBytes(draft, context, 1)) /
+              static_cast<double>(WantedKvBytes(layout, context, 1)),
+          KvSequenceBytes(draft, 1, step_tokens) +
+              draft.newest_keys_bytes() * options.max_sequences + StateBytes(draft, kLeastStates)};
 }
 
 // For messages: the part of the memory that no block can have.
@@ -60,15 +81,19 @@ StatusOr<KvSize> SizeKv(const LoadedModelOptions& options, const ModelConfig& co
   const uint32_t step_tokens = options.limits.max_rows;
   const uint64_t wanted_bytes = WantedKvBytes(layout, wanted_context, options.max_sequences);
   const uint64_t newest_bytes = layout.newest_keys_bytes() * options.max_sequences;
-  const uint64_t bytes =
-      options.kv_bytes != 0 ? options.kv_bytes : std::min(wanted_bytes, options.kv_bytes_cap);
-  const std::string newest = FixedKvBytesText(layout, options.max_sequences);
+  const DraftKvShare share = ShareOfDraft(options, config, layout);
+  const uint64_t all_bytes = options.kv_bytes != 0
+                                 ? options.kv_bytes
+                                 : std::min(share.Total(wanted_bytes), options.kv_bytes_cap);
+  const uint64_t bytes = share.ModelBytes(all_bytes);
+  const std::string newest = FixedKvBytesText(layout, options.max_sequences) +
+                             (options.draft != nullptr ? " together with its draft" : "");
   const uint64_t least_states = StateBytes(layout, kLeastStates);
   const uint64_t block_bytes = bytes - std::min(bytes, newest_bytes + least_states);
   // Only a context that was asked for takes memory from the windows, and so from short requests.
   const uint64_t least_context = std::max(options.context_tokens, 1u);
   const uint64_t least = KvSequenceBytes(layout, least_context, step_tokens);
-  const uint64_t needed = least + newest_bytes + least_states;
+  const uint64_t needed = share.Total(least + newest_bytes + least_states);
   if (block_bytes < KvSequenceBytes(layout, 1, step_tokens)) {
     // Advise enough for the context that was asked for. Otherwise the next start would fail, too.
     const bool any_context = options.context_tokens == 0;
@@ -83,14 +108,14 @@ StatusOr<KvSize> SizeKv(const LoadedModelOptions& options, const ModelConfig& co
     }
     return InvalidArgument(
         "KV memory of {} is too small; this model needs at least {}{}{}: give --kv-memory {}{}",
-        Counted(bytes, "byte"), needed, newest, purpose, SizeForAtLeast(needed), fewer);
+        Counted(all_bytes, "byte"), needed, newest, purpose, SizeForAtLeast(needed), fewer);
   }
   if (block_bytes < least) {
     const uint64_t most_context = KvSequenceTokens(layout, block_bytes, step_tokens);
     return InvalidArgument(
         "a context of {} tokens needs {} bytes of KV memory{}, but there are only {}: give "
         "--kv-memory {} or {}",
-        options.context_tokens, needed, newest, bytes, SizeForAtLeast(needed),
+        options.context_tokens, needed, newest, all_bytes, SizeForAtLeast(needed),
         options.context_advice.empty() ? fmt::format("--ctx {}", most_context)
                                        : options.context_advice);
   }
@@ -127,14 +152,22 @@ StatusOr<std::unique_ptr<LoadedModel>> LoadedModel::Load(GgufFile gguf,
   // Check the options before loading the weights, which takes long.
   const KvLayout layout = KvLayoutFor(model->config_, options.block_tokens, options.kv_types);
   KV_RETURN_IF_ERROR(layout.Validate());
-  KV_ASSIGN_OR_RETURN(model->team_, WorkerTeam::Create(options.thread_count));
+  model->draft_share_ = ShareOfDraft(options, model->config_, layout);
+  model->team_ = options.team;
+  if (model->team_ == nullptr) {
+    KV_ASSIGN_OR_RETURN(model->team_, WorkerTeam::Create(options.thread_count));
+  }
   if (options.gpu.has_value()) {
     KV_RETURN_IF_ERROR(CheckGpuSupport(model->config_, layout));
     KV_ASSIGN_OR_RETURN(model->gpu_, gpu::Device::Open(*options.gpu));
     options.loading.head_sketch = WeightsLoadOptions::Sketch::kOmitted;
     KV_ASSIGN_OR_RETURN(options.kv_bytes_cap, model->GpuMemoryForKv(options, layout));
   }
-  KV_RETURN_IF_ERROR(SizeKv(options, model->config_, layout).status());
+  KV_ASSIGN_OR_RETURN(const KvSize size, SizeKv(options, model->config_, layout));
+  if (options.draft != nullptr) {
+    KV_RETURN_IF_ERROR(
+        options.draft->CheckFits(model->text_->tokenizer().vocabulary(), size.context_tokens));
+  }
 
   KV_ASSIGN_OR_RETURN(Weights weights,
                       Weights::Load(model->file_, model->config_, *model->team_, options.loading));
@@ -147,6 +180,27 @@ StatusOr<std::unique_ptr<LoadedModel>> LoadedModel::Load(GgufFile gguf,
   KV_RETURN_IF_ERROR(model->CreateRunner(options));
   KV_RETURN_IF_ERROR(model->RefuseWeightsOfNaN());
   return model;
+}
+
+Status LoadedModel::LoadDraft(GgufFile gguf, LoadedModelOptions options) {
+  KV_CHECK(options.draft != nullptr);
+  options.kv_types = DraftLayout(options.draft->config, options).types;
+  options.draft = nullptr;
+  options.team = team_;
+  options.gpu.reset();
+  options.kv_strategy = KvStrategy::kPaged;
+  options.kv_bytes = draft_share_.DraftBytes(kv_bytes_);
+  options.context_tokens = options.held_prefixes = 0;
+  options.limits = DraftModel::LimitsFor(options.max_sequences);
+  // A guess needs all logits, for its probability.
+  options.loading.head_sketch = WeightsLoadOptions::Sketch::kOmitted;
+  KV_ASSIGN_OR_RETURN(draft_, Load(std::move(gguf), options));
+  return OkStatus();
+}
+
+std::optional<DraftParts> LoadedModel::DraftForEngine() const {
+  if (draft_ == nullptr) return std::nullopt;
+  return DraftParts{&draft_->runner(), &draft_->kv(), draft_->Root(""), draft_->cost()};
 }
 
 Status LoadedModel::RefuseWeightsOfNaN() {
@@ -265,8 +319,9 @@ std::string LoadedModel::AdviceFor(uint64_t tokens) const {
   const std::string context = needs_context ? fmt::format("--ctx {} and ", tokens) : "";
   const bool least = layout.types == KvTypes{KvType::kInt4, KvType::kInt4};
   return fmt::format("give {}--kv-memory {}{} (it is {}; the model's context is {})", context,
-                     SizeForAtLeast(needed), least ? "" : ", or a smaller --kv-type",
-                     ShownBytes(kv_bytes_), longest);
+                     SizeForAtLeast(draft_share_.Total(needed)),
+                     least ? "" : ", or a smaller --kv-type",
+                     ShownBytes(kv_bytes_ + draft_share_.DraftBytes(kv_bytes_)), longest);
 }
 
 BlockHash LoadedModel::Root(const std::string& tenant_salt) const {

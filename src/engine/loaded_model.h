@@ -17,6 +17,8 @@
 
 #include "base/status.h"
 #include "base/worker_team.h"
+#include "engine/draft_fit.h"
+#include "engine/draft_model.h"
 #include "engine/step_cost.h"
 #include "engine/text_model.h"
 #include "gguf/file.h"
@@ -30,6 +32,7 @@ namespace kvasir {
 
 struct LoadedModelOptions {
   int thread_count = 1;
+  std::shared_ptr<WorkerTeam> team;    // Another model's workers; null: thread_count new ones.
   std::optional<gpu::DeviceKind> gpu;  // Compute there instead of on the CPU.
   uint32_t block_tokens = 16;
   KvStrategy kv_strategy = KvStrategy::kPaged;
@@ -48,6 +51,8 @@ struct LoadedModelOptions {
   uint32_t max_sequences = 1;
   uint32_t held_prefixes = 0;  // Upper limit of sequences that KvCache::Hold has open.
   StepLimits limits;
+  // A draft model that must fit to this one, and for which a part of the KV memory is left.
+  std::shared_ptr<const DraftOutline> draft;
 
   WeightsLoadOptions loading;
 };
@@ -65,6 +70,12 @@ class LoadedModel {
     KV_ASSIGN_OR_RETURN(GgufFile gguf, GgufFile::Parse(file));
     return Load(std::move(gguf), options);
   }
+
+  // Loads the draft model, which computes on this model's workers, on the CPU. Fails as Load does.
+  // REQUIRES: `options` are those of Load, with `draft`; only `loading` is the draft's own.
+  Status LoadDraft(GgufFile gguf, LoadedModelOptions options);
+  LoadedModel* draft() const { return draft_.get(); }  // Null: there is none.
+  std::optional<DraftParts> DraftForEngine() const;
 
   const ModelConfig& config() const { return config_; }
   const GgufFile& file() const { return file_; }
@@ -88,7 +99,8 @@ class LoadedModel {
   uint32_t context_tokens() const { return kv_->max_sequence_tokens(); }
   // True if only the KV memory keeps sequences from being as long as model and options allow.
   bool memory_limits_context() const { return memory_limits_context_; }
-  // All of the KV memory: blocks, states, and the newest keys and inputs of sequences.
+  // All of the KV memory: blocks, states, and the newest keys and inputs of sequences. The part
+  // of the draft model is not included.
   uint64_t kv_bytes() const { return kv_bytes_; }
   // Advice to a user whose sequence of `tokens` does not fit, as the end of a message:
   // "give --ctx 300 (the model's context is 8192)", or why nothing helps.
@@ -112,7 +124,7 @@ class LoadedModel {
   GgufFile file_;
   ModelConfig config_;
   std::unique_ptr<TextModel> text_;
-  std::unique_ptr<WorkerTeam> team_;
+  std::shared_ptr<WorkerTeam> team_;
   std::unique_ptr<Weights> weights_;
   std::unique_ptr<gpu::Device> gpu_;
   gpu::Device::Memory gpu_weights_;
@@ -121,6 +133,8 @@ class LoadedModel {
   bool memory_limits_context_ = false;
   uint64_t kv_bytes_ = 0;
   uint64_t newest_keys_bytes_ = 0;  // Part of kv_bytes_: not in blocks.
+  DraftKvShare draft_share_;
+  std::unique_ptr<LoadedModel> draft_;
 };
 
 }  // namespace kvasir

@@ -86,6 +86,7 @@ class Scheduler {
   // end of the wait for more requests, or soon if blocks are being loaded or saved.
   TimeUs NextWakeUp(TimeUs now) const;
 
+  std::span<Choice* const> running() const { return admission_.running(); }
   const SchedulerCounters& counters() const { return counters_; }
   const StepCost& cost() const { return cost_; }
   const StoreLoader& loader() const { return loader_; }

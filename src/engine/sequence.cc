@@ -172,7 +172,7 @@ std::string_view Sequence::Append(TokenId token) {
     Finish(FinishReason::kLength);
     return text_;
   }
-  if (!options_.ignore_eos && tokenizer_->IsEndOfGeneration(token)) {
+  if (EndsAnswer(token)) {
     Finish(FinishReason::kStop);
     return text_;
   }

@@ -111,6 +111,11 @@ class Sequence {
   // finished.
   std::optional<TokenId> ForcedToken();
 
+  bool greedy() const { return options_.sampling.greedy(); }
+  bool EndsAnswer(TokenId token) const {
+    return !options_.ignore_eos && tokenizer_->IsEndOfGeneration(token);
+  }
+
   // How many of the guesses for the next tokens the grammar allows, counted from the first.
   uint32_t CountAllowed(std::span<const TokenId> guesses) const;
 

@@ -67,6 +67,7 @@ void Drafter::Update(std::span<const TokenId> known) {
     IndexBefore(before);
     if (learns || i + 1 == known.size()) FindMatch(known.first(i + 1));
   }
+  if (known.size() > known_count_) modelled_.count = 0;
   known_count_ = static_cast<uint32_t>(known.size());
 }
 
@@ -126,8 +127,24 @@ void Drafter::OfferCached(std::span<const TokenId> tokens) {
 
 void Drafter::Propose(std::span<const TokenId> known, uint32_t most, Draft* draft) const {
   KV_CHECK_EQ(known.size(), known_count_);
+  ProposeRepeated(known, std::min(most, kMaxDraftTokens), draft);
+  const uint32_t count = std::min(modelled_.count, most);
+  if (count == 0) return;
+  // Repeated text that agrees with the draft model continues its guesses.
+  const bool continues =
+      draft->count > count && draft->chances[count - 1] > 0.0f &&
+      std::equal(modelled_.tokens.begin(), modelled_.tokens.begin() + count, draft->tokens.begin());
+  if (!continues) draft->count = count;
+  for (uint32_t i = count; i < draft->count; ++i) {
+    draft->chances[i] =
+        modelled_.chances[count - 1] * (draft->chances[i] / draft->chances[count - 1]);
+  }
+  std::copy_n(modelled_.tokens.begin(), count, draft->tokens.begin());
+  std::copy_n(modelled_.chances.begin(), count, draft->chances.begin());
+}
+
+void Drafter::ProposeRepeated(std::span<const TokenId> known, uint32_t most, Draft* draft) const {
   draft->count = 0;
-  most = std::min(most, kMaxDraftTokens);
   const float match_chance = source_ > 0 ? by_match_[ClassOf(match_length_, resumed_)].value : 0.0f;
   float chance = 1.0f;
   if (cached_next_ < cached_count_ && by_cache_.value >= match_chance) {
@@ -149,12 +166,16 @@ void Drafter::Propose(std::span<const TokenId> known, uint32_t most, Draft* draf
   draft->count = most;
 }
 
+uint32_t MaxGuesses(const Sequence& sequence, const KvCache& kv, SequenceId id) {
+  // A step adds one token even without guesses, so at most room() - 1 guesses are of use.
+  return std::min({sequence.room() - 1, kMaxDraftTokens, kv.max_guessed_rows(id)});
+}
+
 bool ProposeDraft(const Sequence& sequence, const KvCache& kv, SequenceId id,
                   std::unique_ptr<Drafter>* drafter, Draft* draft) {
   KV_CHECK(!sequence.finished());
   draft->count = 0;
-  // A step adds one token even without guesses, so at most room() - 1 guesses are of use.
-  const uint32_t most = std::min({sequence.room() - 1, kMaxDraftTokens, kv.max_guessed_rows(id)});
+  const uint32_t most = MaxGuesses(sequence, kv, id);
   if (most == 0) return false;
   if (*drafter == nullptr) *drafter = std::make_unique<Drafter>(sequence.max_tokens());
   const std::span<const TokenId> known = sequence.known();
@@ -172,8 +193,7 @@ bool ProposeDraft(const Sequence& sequence, const KvCache& kv, SequenceId id,
 namespace {
 
 constexpr double kLeastGain = 1.08;  // Chances and times are estimates: less than this is nothing.
-constexpr double kMaxStepStretch = 1.25;  // Guesses may slow other streams by this factor.
-constexpr double kLeastChance = 0.05;     // Worse guesses never pay.
+constexpr double kLeastChance = 0.05;  // Worse guesses never pay.
 constexpr uint32_t kMaxRows = StepCost::kMaxRows;
 
 }  // namespace
@@ -186,6 +206,7 @@ uint32_t GrantDrafts(std::span<Draft> drafts, uint32_t stream_count, uint32_t ma
   // then. It costs nothing compared with not guessing at all.
   max_rows = cost.KnowsDecode(stream_count) ? std::min(max_rows, kMaxRows) : 0;
   const double alone = cost.PredictDecode(stream_count);
+  max_us = std::max(max_us, kGuessingStretch * alone);
   double best_rate = kLeastGain * stream_count / alone;
   double tokens = stream_count;
   uint32_t best = 0;
@@ -207,7 +228,7 @@ uint32_t GrantDrafts(std::span<Draft> drafts, uint32_t stream_count, uint32_t ma
     tokens += chance;
     const double time = cost.PredictDecode(stream_count + picked);
     if (cost.decode_measured() && time > max_us) break;
-    if (with_guess < stream_count && time > kMaxStepStretch * alone) continue;
+    if (with_guess < stream_count && time > kBystanderStretch * alone) continue;
     if (tokens / time <= best_rate) continue;
     best_rate = tokens / time;
     best = picked;

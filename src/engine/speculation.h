@@ -1,10 +1,10 @@
 // Speculation: tokens that are guessed and verified by the model, several in one step.
 //
-// Guesses come from two sources. Prompt lookup: if the last tokens have occurred earlier in the
+// Guesses come from three sources. Prompt lookup: if the last tokens have occurred earlier in the
 // sequence, what followed them there may follow again. The cache: if it holds the same tokens from
-// another request, that request's next tokens are guessed (KvCache::Continuation). A wrong guess
-// costs time and never changes the answer: a guess is accepted only if it is what the sampler
-// chooses.
+// another request, that request's next tokens are guessed (KvCache::Continuation). A draft model
+// (draft_model.h). A wrong guess costs time and never changes the answer: a guess is accepted only
+// if it is what the sampler chooses.
 //
 // Each guess has its chance of being right, learned from the sequence itself: the match is compared
 // with every token that comes, whether or not it was verified. The chance depends on how long the
@@ -42,6 +42,10 @@ enum class Speculation : uint8_t {
 
 inline constexpr uint32_t kMaxDraftTokens = 15;
 inline constexpr uint32_t kForcedDraftTokens = 7;
+// Guesses may always stretch a step by this factor, even beyond the target time of a step.
+inline constexpr double kGuessingStretch = 2.0;
+// But by no more than this while a stream has no guess, and so only waits for the others.
+inline constexpr double kBystanderStretch = 1.25;
 
 // Guesses for the tokens after the known ones.
 struct Draft {
@@ -66,6 +70,9 @@ class Drafter {
   // Tokens that stand after the known ones in the cache.
   void OfferCached(std::span<const TokenId> tokens);
 
+  // The guesses of a draft model for what follows the tokens of the last Update. They go first.
+  void OfferModelled(const Draft& draft) { modelled_ = draft; }
+
   // At most `most` tokens. REQUIRES: `known` as in the last Update.
   void Propose(std::span<const TokenId> known, uint32_t most, Draft* draft) const;
 
@@ -83,6 +90,7 @@ class Drafter {
     void Observe(bool right);
   };
 
+  void ProposeRepeated(std::span<const TokenId> known, uint32_t most, Draft* draft) const;
   void LearnFrom(TokenId token, std::span<const TokenId> before);
   void IndexBefore(std::span<const TokenId> before);
   void FindMatch(std::span<const TokenId> known);
@@ -102,7 +110,11 @@ class Drafter {
   uint32_t cached_count_ = 0;
   std::array<Chance, kClasses> by_match_;
   Chance by_cache_;
+  Draft modelled_;
 };
+
+// How many guesses a step can verify for a sequence that is open in `kv` as `id`.
+uint32_t MaxGuesses(const Sequence& sequence, const KvCache& kv, SequenceId id);
 
 // Guesses what follows the known tokens of a sequence that is open in `kv` as `id`. False: there is
 // no guess, or it would be of no use because at most one more token may come. Creates the drafter
@@ -111,10 +123,10 @@ bool ProposeDraft(const Sequence& sequence, const KvCache& kv, SequenceId id,
                   std::unique_ptr<Drafter>* drafter, Draft* draft);
 
 // Reduces the count of each draft to what is granted; returns the sum. `stream_count` sequences
-// take a row each, and at most `max_rows` more are free. No step is planned beyond `max_us`, and
-// while a stream has no guess the step grows by at most a quarter. Nothing is granted while the
-// time of a step without guesses is not known well: one step in 128 runs without guesses to measure
-// it. REQUIRES: stream_count > 0, at least drafts.size().
+// take a row each, and at most `max_rows` more are free. The step takes at most `max_us`, or what
+// kGuessingStretch allows. Nothing is granted while the time of a step without guesses is not known
+// well: one step in 128 runs without guesses to measure it.
+// REQUIRES: stream_count > 0, at least drafts.size().
 uint32_t GrantDrafts(std::span<Draft> drafts, uint32_t stream_count, uint32_t max_rows,
                      double max_us, const StepCost& cost);
 // For Speculation::kNgram: grants all guesses, as far as there are rows.

@@ -95,6 +95,30 @@ TEST(Drafter, TheCacheComesBeforeAShortMatch) {
   EXPECT_TRUE(drafter.wants_cached());
 }
 
+TEST(Drafter, ADraftModelGoesFirstAndRepeatedTextContinuesIt) {
+  std::vector<TokenId> known;
+  for (const int32_t id : {1, 2, 3, 4, 5, 6, 1, 2}) known.push_back(TokenId{id});
+  Drafter drafter(/*max_tokens=*/64);
+  drafter.Update(known);
+  Draft draft;
+  drafter.OfferModelled({{TokenId{9}}, {0.5f}, 1});
+  drafter.Propose(known, 3, &draft);
+  EXPECT_EQ(draft.count, 1u);
+  EXPECT_EQ(draft.tokens[0], TokenId{9});
+
+  drafter.OfferModelled({{TokenId{3}}, {0.9f}, 1});
+  drafter.Propose(known, 3, &draft);
+  ASSERT_EQ(draft.count, 3u);
+  EXPECT_EQ(draft.tokens[2], TokenId{5});
+  EXPECT_EQ(draft.chances[0], 0.9f);
+  EXPECT_LT(draft.chances[1], 0.9f);
+
+  known.push_back(TokenId{7});
+  drafter.Update(known);
+  drafter.Propose(known, 3, &draft);
+  EXPECT_EQ(draft.count, 0u);
+}
+
 TEST(Drafter, ChancesFollowWhatCame) {
   // After "ab" something new each time.
   Drafter drafter(1000);
@@ -216,8 +240,9 @@ TEST(GrantDrafts, KeepsWithinRowsAndTime) {
   const StepCost times = Line(10'000, 1'000);
   EXPECT_EQ(Granted({Of(15, 1.0f)}, 1, times, 4), 4u);
   EXPECT_EQ(Granted({Of(15, 1.0f)}, 1, times, 0), 0u);
-  EXPECT_LE(Granted({Of(15, 1.0f)}, 1, times, 64, 14'500), 3u);
-  EXPECT_EQ(Granted({Of(15, 1.0f)}, 1, times, 64, 500), 0u);
+  EXPECT_EQ(Granted({Of(15, 1.0f)}, 1, times, 64, 24'500), 13u);
+  // A model whose step of 20.4 ms misses the target anyway may take twice as long.
+  EXPECT_EQ(Granted({Of(15, 1.0f)}, 1, Line(18'000, 2'400), 64, 500), 8u);
   EXPECT_EQ(Granted({}, 3, times), 0u);
 }
 

@@ -1,0 +1,117 @@
+"""--draft: the same answers and block names with a draft model, and clear errors where it does not fit."""
+
+import json
+import pathlib
+import re
+import sys
+import tempfile
+import unittest
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent))
+import family_folder
+from cli_harness import ProgramTest, small_model
+from server_harness import Server
+
+PROMPT = ",".join(str(3 + i * i % 59) for i in range(40))
+SAMPLING = ("--temperature", "0.9", "--seed", "5", "--repeat-penalty", "1.1")
+
+
+class DraftTest(ProgramTest):
+    def setUp(self):
+        work = tempfile.TemporaryDirectory()
+        self.addCleanup(work.cleanup)
+        self.work = pathlib.Path(work.name)
+
+    def folder(self, name, **config):
+        """A tiny random model of a family. All of them have one vocabulary."""
+        family = json.loads((family_folder.GOLDEN / f"{name}.json").read_text())
+        family["config"].update(config)
+        place = pathlib.Path(tempfile.mkdtemp(dir=self.work))
+        return str(family_folder.write_folder(family, place / name))
+
+    def answer(self, model, *options):
+        result = self.works("run", model, "--prompt-tokens", PROMPT, "-n", "70", "--ignore-eos", "--json",
+                            "--threads", "2", *SAMPLING, *options)
+        return json.loads(result.stdout)
+
+    def test_a_model_guesses_its_own_sampled_answer(self):
+        # Windows, recurrent layers and staged keys each limit what a guess may write.
+        for name, kv_type in ("llama", "f16"), ("llama", "int4"), ("gemma3", "int8"), ("qwen3_5", "f16"):
+            with self.subTest(name=name, kv_type=kv_type):
+                model = self.folder(name)
+                plain = self.answer(model, "--kv-type", kv_type, "--speculate", "off")
+                drafted = self.answer(model, "--kv-type", kv_type, "--speculate", "ngram", "--draft", model)
+                self.assertEqual(drafted["tokens"], plain["tokens"])
+                self.assertGreater(drafted["accepted_draft_tokens"], 50)
+                self.assertEqual(drafted["accepted_draft_tokens"], drafted["draft_tokens"])
+
+    def test_wrong_guesses_change_nothing(self):
+        for name, draft_name in ("llama", "qwen3_5"), ("qwen3_5", "gemma3"), ("gemma3", "deepseek_v3"):
+            with self.subTest(name=name, draft=draft_name):
+                model = self.folder(name)
+                plain = self.answer(model, "--kv-type", "int4", "--speculate", "off")
+                drafted = self.answer(model, "--kv-type", "int4", "--speculate", "ngram",
+                                      "--draft", self.folder(draft_name))
+                self.assertEqual(drafted["tokens"], plain["tokens"])
+                self.assertGreater(drafted["draft_tokens"], drafted["accepted_draft_tokens"] + 50)
+
+    def test_the_spellings_of_llama_server(self):
+        model = self.folder("llama")
+        for option in "-md", "--model-draft":
+            self.assertGreater(self.answer(model, "--speculate", "ngram", option, model)["accepted_draft_tokens"], 50)
+
+    def test_a_server_gives_the_same_replies_and_hits_within_its_memory(self):
+        model = small_model()
+        prompt = "The committee met on Tuesday to review the proposal for the new harbour bridge. " * 3
+        schema = {"type": "object", "properties": {"name": {"type": "string"}}, "required": ["name"]}
+        bodies = [{"logprobs": 2},
+                  {"logprobs": 1, "temperature": 0.8, "n": 2, "presence_penalty": 0.5},
+                  {"temperature": 0.8, "response_format": {"type": "json_schema",
+                                                           "json_schema": {"name": "x", "schema": schema}}}]
+
+        def ask(server):
+            replies = [server.complete(prompt, max_tokens=16, **body) for body in bodies]
+            blocks = server.request("GET", "/v1/kv")[2]["data"]
+            return ([(r["choices"], r["usage"], r["system_fingerprint"]) for r in replies],
+                    sorted(block["hash"] for block in blocks))
+
+        common = "--kv-memory", "16M", "--ctx", "1024", "--kv-disk", "off", "--threads", "2"
+        with Server(model, *common, "--speculate", "off") as server:
+            plain = ask(server)
+            self.assertNotIn("kvasir_draft_guesses_total", server.metrics())
+        with Server(model, *common, "--speculate", "ngram", "--draft", model) as server:
+            self.assertEqual(ask(server), plain)
+            metrics = server.metrics()
+            self.assertGreater(metrics["kvasir_draft_right_guesses_total"], 10)
+            for part in "draft", "model", "grammar", "sampling", "serial":
+                self.assertGreater(metrics[f'kvasir_engine_step_seconds_total{{part="{part}"}}'], 0)
+            both = metrics['kvasir_kv_bytes{state="total"}'] + metrics['kvasir_draft_kv_bytes{state="total"}']
+            self.assertTrue(15 << 20 < both <= 16 << 20, both)
+            reserved = 'kvasir_draft_kv_bytes{state="reserved"}'
+            self.assertGreater(metrics[reserved], 0)
+            server.post("/v1/kv/clear", {})
+            self.assertEqual(server.wait_for_metric(reserved, lambda size: size == 0), 0)
+
+    def test_a_draft_that_does_not_fit_is_refused_with_advice_that_works(self):
+        model = self.folder("llama")
+        run = "run", model, "--prompt-tokens", "3,4,5", "-n", "4"
+        self.fails(*run, "--draft", model, "--speculate", "off", says="--draft does not go with --speculate off")
+        self.fails(*run, "--draft", str(self.work / "absent.gguf"), says=("--draft", "absent.gguf"))
+
+        other = self.folder("llama")
+        tokenizer = family_folder.tokenizer()
+        vocab = tokenizer["model"]["vocab"]
+        vocab["x"], vocab["y"] = vocab["y"], vocab["x"]
+        pathlib.Path(other, "tokenizer.json").write_text(json.dumps(tokenizer))
+        self.fails(*run, "--draft", other, says=("--draft", "another vocabulary", f"token {vocab['y']} "))
+
+        short = self.folder("qwen3", max_position_embeddings=256)
+        self.fails(*run, "--draft", short, says=("--draft", "context of 256 tokens", "give --ctx 256"))
+        self.works(*run, "--draft", short, "--ctx", "256")
+
+        error = self.fails(*run, "--draft", model, "--ctx", "1000", "--kv-memory", "1K", says="with its draft")
+        self.works(*run, "--draft", model, "--ctx", "1000", "--kv-memory", re.search(r"--kv-memory (\w+)", error)[1])
+
+
+if __name__ == "__main__":
+    unittest.main()
