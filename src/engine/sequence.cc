@@ -72,9 +72,8 @@ Sequence::Sequence(const Tokenizer& tokenizer, uint32_t vocab_size, uint32_t con
   sampler_.NotePrompt(known_);
   if (options_.grammar != nullptr) matcher_.emplace(options_.grammar, &tokenizer.trie());
   if (options_.min_new_tokens == 0 && !matcher_.has_value()) return;
-  for (uint32_t i = 0; i < vocab_size; ++i) {
-    const TokenId id{static_cast<int32_t>(i)};
-    if (tokenizer.IsEndOfGeneration(id)) ends_.push_back(id);
+  for (const TokenId id : tokenizer.end_of_generation()) {
+    if (static_cast<uint32_t>(Index(id)) < vocab_size) ends_.push_back(id);
   }
 }
 

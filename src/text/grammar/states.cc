@@ -17,7 +17,7 @@ using Op = GrammarInstruction::Op;
 constexpr uint32_t kFar = TokenTrie::kMaxTokenBytes + 1;
 
 // With more exits than this, what lies behind them is remembered.
-constexpr size_t kManyExits = 1000;
+constexpr size_t kManyExits = 50;
 
 // The bytes of all GrammarStates. It decides when they forget, never what they allow.
 std::atomic<size_t> total_state_bytes = 0;

@@ -77,6 +77,7 @@ class Tokenizer {
   bool IsControl(TokenId id) const;
   // The model is done: EOS, EOT and the control tokens with well-known names (<|im_end|>, ...).
   bool IsEndOfGeneration(TokenId id) const;
+  std::span<const TokenId> end_of_generation() const { return end_of_generation_; }  // Sorted.
 
   // By the vocabulary's own spelling: "<|im_end|>", "\u0120the".
   std::optional<TokenId> Find(std::string_view text) const { return vocabulary_.Find(text); }
