@@ -81,6 +81,7 @@ void Engine::Stop(bool drain) {
 }
 
 void Engine::Run() {
+  waker_.emplace();
   while (true) {
     const bool worked = RunOnce();
     if (mailbox_.closed() && (stop_now_.load() || (scheduler_.idle() && mailbox_.finished()))) {
@@ -100,6 +101,7 @@ void Engine::Run() {
   scheduler_.CancelAll(RequestEnd::kShutDown);
   Plan(clock_.Now());
   PublishSnapshot(0, 0);
+  waker_.reset();
   FinishSaving();
 }
 
@@ -198,10 +200,10 @@ void Engine::Take(NewRequest submitted) {
   const RequestId id = submitted.request.id;
   Status status = scheduler_.Submit(std::move(submitted.request), clock_.Now());
   if (!status.ok()) {
-    submitted.stream->PushRejected(std::move(status));
+    if (submitted.stream->PushRejected(std::move(status))) submitted.stream->Wake();
     return;
   }
-  submitted.stream->PushAccepted();
+  if (submitted.stream->PushAccepted()) submitted.stream->Wake();
   streams_.emplace(id, std::move(submitted.stream));
 }
 
@@ -241,13 +243,21 @@ TimeUs Engine::Act(const StepPlan& plan, TimeUs start) {
 
 void Engine::Deliver() {
   for (RequestEvent& event : outcome_.events) {
-    streams_.at(event.request)->PushEvent(std::move(event.event));
+    const std::shared_ptr<TokenStream>& stream = streams_.at(event.request);
+    if (stream->PushEvent(std::move(event.event))) unwoken_.push_back(stream);
   }
   for (const RequestEnded& ended : outcome_.ended) {
     const auto stream = streams_.find(ended.request);
-    stream->second->PushEnd(ended.summary);
+    if (stream->second->PushEnd(ended.summary)) unwoken_.push_back(stream->second);
     streams_.erase(stream);
   }
+  // Another thread would only delay a single reader.
+  if (waker_.has_value() && unwoken_.size() > 1) {
+    waker_->Wake(unwoken_);
+  } else {
+    for (const std::shared_ptr<TokenStream>& stream : unwoken_) stream->Wake();
+  }
+  unwoken_.clear();
 }
 
 void Engine::PublishSnapshot(uint64_t rows, TimeUs elapsed_us) {

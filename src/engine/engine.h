@@ -33,6 +33,7 @@
 #include "engine/scheduler.h"
 #include "engine/step_sampler.h"
 #include "engine/store_client.h"
+#include "engine/stream_waker.h"
 #include "model/runner.h"
 
 namespace kvasir {
@@ -182,6 +183,8 @@ class Engine {
   StepSampler sampler_;
   std::optional<DraftModel> draft_;
   std::unordered_map<RequestId, std::shared_ptr<TokenStream>> streams_;
+  StreamWaker::Streams unwoken_;      // Streams with news that their readers do not know of.
+  std::optional<StreamWaker> waker_;  // During Run. Otherwise the engine thread wakes the readers.
   StepOutcome outcome_;
   std::atomic<bool> stop_now_{false};
   EngineSnapshot latest_;  // The engine thread's own copy.

@@ -267,6 +267,28 @@ TEST_F(EngineTest, GaugesAreRightWhenTheEndIsTold) {
 }
 
 // The waker is called when there is something new, and not once for each event of an unread stream.
+// Readers that look at their streams only when they are woken get their whole answers.
+TEST_F(EngineTest, NoWakeUpIsLostWhenSeveralAnswersShareAStep) {
+  constexpr size_t kCount = 8;
+  std::vector<std::shared_ptr<TokenStream>> streams(kCount);
+  Mutex mutex;
+  std::vector<std::string> texts(kCount);
+  size_t ended = 0;
+  for (size_t i = 0; i < kCount; ++i) {
+    const auto waker = [&, i] {
+      const MutexLock lock(mutex);
+      const TokenStream::Batch batch = streams[i]->Take();
+      for (const TokenEvent& event : batch.events) texts[i] += event.text;
+      ended += batch.end.has_value();
+    };
+    streams[i] = engine_->Submit(Request(i), waker)->stream;
+  }
+  engine_->Stop(/*drain=*/true);
+  engine_->Run();
+  EXPECT_EQ(ended, kCount);
+  for (size_t i = 0; i < kCount; ++i) EXPECT_EQ(texts[i], Alone(Request(i)));
+}
+
 TEST_F(EngineTest, WakerIsCalledWhenTheStreamWasEmpty) {
   int wakes = 0;
   GenerateRequest request = Request(3);

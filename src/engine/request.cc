@@ -5,30 +5,27 @@
 namespace kvasir {
 
 template <typename Change>
-void TokenStream::Push(Change&& change) {
-  bool was_empty;
-  {
-    MutexLock lock(mutex_);
-    was_empty = pending_.empty();
-    change(pending_);
-  }
-  if (was_empty && waker_) waker_();
+bool TokenStream::Push(Change&& change) {
+  MutexLock lock(mutex_);
+  const bool was_empty = pending_.empty();
+  change(pending_);
+  return was_empty;
 }
 
-void TokenStream::PushAccepted() {
-  Push([](Batch& batch) { batch.accepted = true; });
+bool TokenStream::PushAccepted() {
+  return Push([](Batch& batch) { batch.accepted = true; });
 }
 
-void TokenStream::PushRejected(Status status) {
-  Push([&](Batch& batch) { batch.rejected = std::move(status); });
+bool TokenStream::PushRejected(Status status) {
+  return Push([&](Batch& batch) { batch.rejected = std::move(status); });
 }
 
-void TokenStream::PushEvent(TokenEvent event) {
-  Push([&](Batch& batch) { batch.events.push_back(std::move(event)); });
+bool TokenStream::PushEvent(TokenEvent event) {
+  return Push([&](Batch& batch) { batch.events.push_back(std::move(event)); });
 }
 
-void TokenStream::PushEnd(const RequestSummary& summary) {
-  Push([&](Batch& batch) { batch.end = summary; });
+bool TokenStream::PushEnd(const RequestSummary& summary) {
+  return Push([&](Batch& batch) { batch.end = summary; });
 }
 
 TokenStream::Batch TokenStream::Take() {

@@ -119,16 +119,20 @@ struct TokenEvent {
 
 // The engine's messages about one request: a rejection, or an acceptance, events and one end. It
 // holds as many events as the request may generate, so a slow reader delays no other request.
-// Thread: Push* on the engine thread, Take on the reader's. The waker is called on the engine
-// thread after a push that found the stream empty, and must only hand over to the reader's thread.
+// Thread: Push* on the engine thread, Take on the reader's. The waker is called on a thread of the
+// engine, and must only hand over to the reader's thread.
 class TokenStream {
  public:
   explicit TokenStream(std::function<void()> waker) : waker_(std::move(waker)) {}
 
-  void PushAccepted() KV_EXCLUDES(mutex_);
-  void PushRejected(Status status) KV_EXCLUDES(mutex_);
-  void PushEvent(TokenEvent event) KV_EXCLUDES(mutex_);
-  void PushEnd(const RequestSummary& summary) KV_EXCLUDES(mutex_);
+  // Each returns true if it found the stream empty. The caller then sees to it that Wake is called.
+  [[nodiscard]] bool PushAccepted() KV_EXCLUDES(mutex_);
+  [[nodiscard]] bool PushRejected(Status status) KV_EXCLUDES(mutex_);
+  [[nodiscard]] bool PushEvent(TokenEvent event) KV_EXCLUDES(mutex_);
+  [[nodiscard]] bool PushEnd(const RequestSummary& summary) KV_EXCLUDES(mutex_);
+  void Wake() const {
+    if (waker_) waker_();
+  }
 
   // What has come since the last Take, in order.
   struct Batch {
@@ -143,7 +147,7 @@ class TokenStream {
 
  private:
   template <typename Change>
-  void Push(Change&& change) KV_EXCLUDES(mutex_);
+  bool Push(Change&& change) KV_EXCLUDES(mutex_);
 
   const std::function<void()> waker_;
   Mutex mutex_;

@@ -107,8 +107,7 @@ TokenId Sequence::Choose(const LogitsRow& logits, SamplerScratch& scratch,
 }
 
 void Sequence::Allow(std::span<const TokenId> ahead, std::vector<uint64_t>* mask) const {
-  mask->clear();
-  if (!matcher_.has_value()) return;
+  if (!matcher_.has_value()) return mask->clear();
   GrammarMatcher matcher = *matcher_;
   for (const TokenId token : ahead) KV_CHECK(Follow(token, matcher));
   mask->resize(tokenizer_->trie().mask_words());
