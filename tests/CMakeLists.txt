@@ -21,3 +21,16 @@ kvasir_compile_folders(golden_test)
 # A program of its own, since it replaces operator new.
 kvasir_test(allocation_test SOURCES golden/allocation_test.cc LIBS kvasir_golden_model
   MODELS WITHOUT asan tsan)
+
+# The GPU's kernels in an interpreter of PTX. Builds with sanitizers have no PTX.
+file(GLOB ptx_sources CONFIGURE_DEPENDS gpu/ptx/*.cc)
+set(ptx_tests ${ptx_sources})
+list(FILTER ptx_sources EXCLUDE REGEX "_test.cc$")
+list(FILTER ptx_tests INCLUDE REGEX "_test.cc$")
+add_library(kvasir_ptx STATIC ${ptx_sources})
+target_link_libraries(kvasir_ptx PUBLIC kvasir_flags kvasir_gpu)
+target_compile_options(kvasir_ptx PRIVATE -O2)
+target_include_directories(kvasir_ptx PUBLIC ${CMAKE_SOURCE_DIR})
+kvasir_test(ptx_test SOURCES ${ptx_tests} LIBS kvasir_ptx kvasir_golden_model
+  MODELS WITHOUT asan tsan)
+kvasir_compile_folders(ptx_test)

@@ -18,22 +18,24 @@ uint64_t AddressOf(const void* pointer) { return reinterpret_cast<uint64_t>(poin
 }  // namespace
 
 StatusOr<std::unique_ptr<Device>> Device::Open(DeviceKind kind) {
+  if (kind == DeviceKind::kSimulated) return Open(SimulatedDriver());
+  if (Ptx()[0] == '\0') {
+    return Unavailable(
+        "this kvasir was built without GPU kernels, because clang-14 was missing; "
+        "install clang-14 and build again, or use --device cpu");
+  }
+  KV_ASSIGN_OR_RETURN(const Driver* const driver, LoadDriver());
+  return Open(*driver);
+}
+
+StatusOr<std::unique_ptr<Device>> Device::Open(const Driver& driver) {
   std::unique_ptr<Device> device(new Device);
-  KV_RETURN_IF_ERROR(device->Start(kind));
+  device->driver_ = &driver;
+  KV_RETURN_IF_ERROR(device->Start());
   return device;
 }
 
-Status Device::Start(DeviceKind kind) {
-  if (kind == DeviceKind::kSimulated) {
-    driver_ = &SimulatedDriver();
-  } else {
-    if (Ptx()[0] == '\0') {
-      return Unavailable(
-          "this kvasir was built without GPU kernels, because clang-14 was missing; "
-          "install clang-14 and build again, or use --device cpu");
-    }
-    KV_ASSIGN_OR_RETURN(driver_, LoadDriver());
-  }
+Status Device::Start() {
   int count = 0;
   int error = driver_->cuInit(0);
   if (error == 0) error = driver_->cuDeviceGetCount(&count);
@@ -74,12 +76,14 @@ Status Device::Start(DeviceKind kind) {
 
 Status Device::LoadKernels() {
   void* module = nullptr;
-  const int error = driver().cuModuleLoadData(&module, Ptx());
+  char log[8192] = {};
+  int options[] = {kErrorLog, kErrorLogBytes};
+  void* values[] = {log, reinterpret_cast<void*>(sizeof(log) - 1)};
+  const int error = driver().cuModuleLoadDataEx(&module, Ptx(), 2, options, values);
   if (error != 0) {
-    return Unavailable(
-        fmt::format("{} does not accept Kvasir's kernels: {}; a newer NVIDIA driver "
-                    "may help",
-                    name_, ErrorText(error)));
+    return Unavailable(fmt::format(
+        "{} does not accept Kvasir's kernels: {}; a newer NVIDIA driver may help{}{}", name_,
+        ErrorText(error), log[0] == '\0' ? "" : ". The driver's compiler says:\n", log));
   }
   size_t i = 0;
   const auto add = [&](const char* name, uint32_t warps, size_t param_bytes) {

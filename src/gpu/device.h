@@ -32,6 +32,8 @@ class Device {
   // kUnavailable with the reason and the remedy if there is no driver, no GPU, or no GPU code in this
   // build.
   static StatusOr<std::unique_ptr<Device>> Open(DeviceKind kind);
+  // `driver` must outlive the device.
+  static StatusOr<std::unique_ptr<Device>> Open(const Driver& driver);
   ~Device();
   Device(const Device&) = delete;
   Device& operator=(const Device&) = delete;
@@ -73,7 +75,8 @@ class Device {
   void WaitForCopiesAside();
   bool copies_aside_ended() const;
 
-  // Runs a kernel with blocks_x * blocks_y blocks.
+  // Runs a kernel with blocks_x * blocks_y blocks. REQUIRES: blocks_y <= 65,535, which is less than the
+  // rows of the largest step.
   template <typename Params>
   void Launch(KernelId kernel, uint32_t blocks_x, uint32_t blocks_y, const Params& params) {
     LaunchBytes(kernel, blocks_x, blocks_y, &params, sizeof(params));
@@ -116,7 +119,7 @@ class Device {
   Device() = default;
   // The driver, which knows a context for each thread: the first call of a thread sets it.
   const Driver& driver() const;
-  Status Start(DeviceKind kind);
+  Status Start();
   Status LoadKernels();
   void LaunchBytes(KernelId kernel, uint32_t blocks_x, uint32_t blocks_y, const void* params,
                    size_t size);

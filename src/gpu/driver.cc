@@ -30,7 +30,7 @@ StatusOr<Driver> Load() {
   KVASIR_FIND(cuDevicePrimaryCtxRetain);
   KVASIR_FIND(cuCtxSetCurrent);
   KVASIR_FIND(cuMemGetInfo_v2);
-  KVASIR_FIND(cuModuleLoadData);
+  KVASIR_FIND(cuModuleLoadDataEx);
   KVASIR_FIND(cuModuleGetFunction);
   KVASIR_FIND(cuMemAlloc_v2);
   KVASIR_FIND(cuMemFree_v2);

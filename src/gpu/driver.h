@@ -10,6 +10,7 @@
 
 #include <cstddef>
 #include <cstdint>
+#include <functional>
 
 #include "base/status.h"
 
@@ -19,6 +20,15 @@ namespace kvasir::gpu {
 inline constexpr int kMultiprocessorCount = 16;
 inline constexpr int kMajorCapability = 75;
 inline constexpr int kMinorCapability = 76;
+
+// Options of cuModuleLoadDataEx: a buffer for the compiler's messages, and its size.
+inline constexpr int kErrorLog = 5;
+inline constexpr int kErrorLogBytes = 6;
+
+// Whether cuLaunchKernel accepts so many blocks.
+constexpr bool IsValidGrid(uint32_t x, uint32_t y) {
+  return x >= 1 && x <= 0x7FFFFFFF && y >= 1 && y <= 65535;
+}
 
 inline constexpr int kNotReady = 600;  // What cuStreamQuery returns while the stream has work.
 
@@ -33,7 +43,8 @@ struct Driver {
   int (*cuDevicePrimaryCtxRetain)(void** context, int device);
   int (*cuCtxSetCurrent)(void* context);
   int (*cuMemGetInfo_v2)(size_t* free, size_t* total);
-  int (*cuModuleLoadData)(void** module, const void* ptx);
+  int (*cuModuleLoadDataEx)(void** module, const void* ptx, unsigned option_count, int* options,
+                            void** values);
   int (*cuModuleGetFunction)(void** function, void* module, const char* name);
   int (*cuMemAlloc_v2)(uint64_t* address, size_t size);
   int (*cuMemFree_v2)(uint64_t address);
@@ -63,6 +74,8 @@ struct Driver {
 // kUnavailable if there is no driver, or one that lacks a function.
 StatusOr<const Driver*> LoadDriver();
 const Driver& SimulatedDriver();
+// For tests that give the simulated driver another cuLaunchKernel. Returns an error of the driver.
+int QueueOnSimulatedStream(void* stream, std::function<void()> work);
 
 }  // namespace kvasir::gpu
 

@@ -129,34 +129,49 @@ struct QuantizeKeysParams {
   uint32_t head_dim;
 };
 
-// Attention of one row and some heads that share a KV head, over a run of chunks.
+// A run of chunks for a tile: rows of one sequence that see the same chunks and end in the same unit.
+// Each chunk gives each row a state, which is a softmax that is not divided yet. States must be joined from
+// the first chunk to the last. So only the first piece of a tile joins its own.
+struct AttendPiece {
+  uint32_t row;
+  uint32_t rows;  // 0: there is no such piece in this step.
+  uint32_t chunk;
+  uint32_t chunks;
+  uint32_t state;  // The first one that it writes. They are in the order [chunks][rows].
+  uint32_t joins;  // 1: it leaves one state for each row.
+};
+
+// The states that the pieces leave for a row.
+struct RowStates {
+  uint32_t first;
+  uint32_t count;
+  uint32_t stride;
+};
+
+// A block for each piece, KV head and up to kQueries of its query heads.
 struct AttendParams {
   const char* rows;
   size_t row_stride;
+  const AttendPiece* pieces;
   const float* q;  // [rows][heads][head_dim]
-  float* states;   // [rows][heads][splits][StateFloats]: sums of p * v, the maximum, the sum of p.
+  float* states;   // [states][heads][StateFloats]
   LayerKv kv;
   uint32_t heads;
   uint32_t kv_heads;
   uint32_t head_dim;
-  uint32_t window;    // 0: all.
-  uint32_t splits;    // The most parts that the chunks of a row are divided into.
-  uint32_t blocks_y;  // Blocks of the launch that share those parts.
+  uint32_t window;  // 0: all.
   float scale;
   float cap;
 };
 
-// Joins the chunks of each head and writes records (and floats) of the attended values.
+// Joins the states of each head and writes records (and floats) of the attended values.
 struct JoinChunksParams {
-  const char* rows;
-  size_t row_stride;
+  const RowStates* rows;
   const float* states;
   unsigned char* records;
   float* values;  // [rows][heads][head_dim] or null.
   uint32_t heads;
   uint32_t head_dim;
-  uint32_t window;
-  uint32_t splits;
   KvType v_type;
 };
 
@@ -189,28 +204,35 @@ struct MeasureParams {
   uint32_t blocks;
 };
 
-constexpr uint32_t StateFloats(uint32_t head_dim) { return head_dim + 16; }
+// For each 16 channels, a head's state has their sums of p * v, the largest score and the sum of p.
+constexpr uint32_t StateFloats(uint32_t head_dim) { return head_dim / 16 * 18; }
+
+constexpr uint32_t FirstSeen(uint32_t position, uint32_t window) {
+  return window != 0 && position >= window ? position - window + 1 : 0;
+}
 
 constexpr uint32_t DivideUp(uint32_t count, uint32_t by) { return (count + by - 1) / by; }
 
 // Sizes that kernels and host agree on.
 constexpr uint32_t kRowWarps = 8;     // Warps in a block of the kernels for rows.
-constexpr uint32_t kQueries = 4;      // Heads that a block of `attend` computes.
+constexpr uint32_t kQueries = 16;     // Rows times heads that a block of `attend` computes.
 constexpr uint32_t kMostFound = 255;  // The most logits that `find_largest` lists.
 constexpr uint32_t kFoundNumbers = 2 * kMostFound + 2;
-constexpr uint32_t kFewRows = 8;      // Most rows of `few_rows_*`.
-constexpr uint32_t kFloatRows = 16;   // Rows of a block of `floats_*`.
+constexpr uint32_t kFewRows = 8;      // Rows of a block of `few_rows_*`.
+constexpr uint32_t kFewWarps = 8;     // Its warps that multiply. One more adds for each two rows.
 constexpr uint32_t kManyPanels = 16;  // Panels and rows of a block of `many_rows_*`.
 constexpr uint32_t kManyRows = 32;    // A block of `some_rows_*` has as many rows, and one panel.
 
+constexpr uint32_t FewRowsWarps(uint32_t rows) { return kFewWarps + DivideUp(rows, 2); }
+
 // KERNEL(name, parameters, warps of a block, the function that does it)
+#define KVASIR_GPU_FEW_KERNELS(KERNEL, F, ...)                                              \
+  KERNEL(one_row_##F, ProductParams, FewRowsWarps(1), (MultiplyFew<WeightFormat::k##F, 1>)) \
+  KERNEL(few_rows_##F, ProductParams, FewRowsWarps(8), (MultiplyFew<WeightFormat::k##F, 8>))
 #define KVASIR_GPU_QUANTIZED_KERNELS(KERNEL, F, ...)                                \
-  KERNEL(one_row_##F, ProductParams, 8, (MultiplyFew<WeightFormat::k##F, 1>))       \
-  KERNEL(few_rows_##F, ProductParams, 8, (MultiplyFew<WeightFormat::k##F, 8>))      \
+  KVASIR_GPU_FEW_KERNELS(KERNEL, F, )                                               \
   KERNEL(some_rows_##F, ProductParams, 4, (MultiplyMany<WeightFormat::k##F, 1, 1>)) \
   KERNEL(many_rows_##F, ProductParams, 4, (MultiplyMany<WeightFormat::k##F, 4, 4>))
-#define KVASIR_GPU_FLOAT_KERNELS(KERNEL, F, ...) \
-  KERNEL(floats_##F, ProductParams, 8, MultiplyFloats<WeightFormat::k##F>)
 #define KVASIR_GPU_KERNELS(KERNEL)                                  \
   KERNEL(normalize, NormalizeParams, 8, Normalize)                  \
   KERNEL(activate, ActivateParams, 8, Activate)                     \
@@ -230,7 +252,7 @@ constexpr uint32_t kManyRows = 32;    // A block of `some_rows_*` has as many ro
   KERNEL(find_largest, LargestParams, 8, FindLargest)               \
   KERNEL(measure_reads, MeasureParams, 8, MeasureReads)             \
   KERNEL(measure_products, MeasureParams, 8, MeasureProducts)       \
-  KVASIR_WEIGHT_FORMATS(KVASIR_GPU_FLOAT_KERNELS, KVASIR_GPU_QUANTIZED_KERNELS, KERNEL)
+  KVASIR_WEIGHT_FORMATS(KVASIR_GPU_FEW_KERNELS, KVASIR_GPU_QUANTIZED_KERNELS, KERNEL)
 
 #define KVASIR_GPU_KERNEL_ID(name, params, warps, function) name,
 enum class KernelId : uint32_t { KVASIR_GPU_KERNELS(KVASIR_GPU_KERNEL_ID) kCount };

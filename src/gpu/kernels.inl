@@ -8,5 +8,6 @@ using enum KvType;
 #include "kernels/simd/vec16_math.inl"
 #include "gpu/rows.inl"
 #include "gpu/matmul.inl"
+#include "gpu/store_kv.inl"
 #include "gpu/attention.inl"
 // clang-format on

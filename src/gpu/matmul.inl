@@ -74,28 +74,30 @@ struct Scales {
   F32 scale[2];
   F32 minimum[2];
 };
+// `offset` leads to the scales of the second 32-block of a pair, or is 0.
 template <WeightFormat F>
-GPU_INLINE Scales ScalesOf(const PanelBlock& block, I32 row) {
+GPU_INLINE Scales ScalesOf(const PanelBlock& block, I32 row, I32 offset) {
   constexpr WeightFormatTraits traits = kTraits<F>;
   Scales s = {};
   if constexpr (F == WeightFormat::kMXFP4) {
-    s.scale[0] =
-        AsFloat((GetByte(block.scales, row * 2) | GetByte(block.scales + 1, row * 2) << 8) << 16);
+    s.scale[0] = AsFloat(
+        (GetByte(block.scales, row * 2 + offset) | GetByte(block.scales + 1, row * 2 + offset) << 8)
+        << 16);
   } else if constexpr (!traits.has_super_blocks()) {
-    s.scale[0] = GetHalf(block.scales, row * 2);
-    if constexpr (traits.minima == 1) s.minimum[0] = GetHalf(block.scales + 32, row * 2);
+    s.scale[0] = GetHalf(block.scales, row * 2 + offset);
+    if constexpr (traits.minima == 1) s.minimum[0] = GetHalf(block.scales + 32, row * 2 + offset);
   } else if constexpr (traits.minima == 0) {
     F32 d = GetHalf(block.header, row * 2);
     if constexpr (traits.scale_factor != 1) d = d * traits.scale_factor;
-    s.scale[0] = d * ToFloat(GetSignedByte(block.scales, row));
+    s.scale[0] = d * ToFloat(GetSignedByte(block.scales, row + offset));
     if constexpr (traits.scales == 2) {
-      s.scale[1] = d * ToFloat(GetSignedByte(block.scales + 16, row));
+      s.scale[1] = d * ToFloat(GetSignedByte(block.scales + 16, row + offset));
     }
   } else {
     const F32 d = GetHalf(block.header, row * 2);
     const F32 m = GetHalf(block.header + 32, row * 2);
-    const I32 first = GetByte(block.scales, row);
-    const I32 second = GetByte(block.scales + 16, row);
+    const I32 first = GetByte(block.scales, row + offset);
+    const I32 second = GetByte(block.scales + 16, row + offset);
     if constexpr (traits.minima == 1) {
       s.scale[0] = d * ToFloat(first);
       s.minimum[0] = -(m * ToFloat(second));
@@ -127,25 +129,31 @@ GPU_INLINE I32 StartOf(const unsigned char* record, I32 offset, int half) {
   return Get<I32>(record + slot, offset);
 }
 
-// acc += one 32-block: `sums` are the bits of kMagic + integer sum, by half. In the CPU's order: the
-// minimum first, but the two minima of halves last.
+// What the weights' minima multiply: the sum of the activations, of each half where there are two.
 template <WeightFormat F>
-GPU_INLINE F32 AddBlock(const Scales& s, const F32 (&scaled)[2], const unsigned char* record,
-                        I32 offset, F32 acc) {
-  constexpr WeightFormatTraits traits = kTraits<F>;
-  if constexpr (traits.minima == 1) {
-    acc = Fma(s.minimum[0], Get<F32>(record + matmul::kSlotScaleSum, offset), acc);
-  }
-  acc = Fma(scaled[0], s.scale[0], acc);
-  if constexpr (traits.scales == 2) acc = Fma(scaled[1], s.scale[1], acc);
-  if constexpr (traits.minima == 2) {
+GPU_INLINE void ActivationSums(const unsigned char* record, I32 offset, F32 (&sums)[2]) {
+  if constexpr (kTraits<F>.minima == 1) {
+    sums[0] = Get<F32>(record + matmul::kSlotScaleSum, offset);
+  } else if constexpr (kTraits<F>.minima == 2) {
     const F32 d = Get<F32>(record + matmul::kSlotScale, offset);
     GPU_UNROLL
     for (int half = 0; half < 2; ++half) {
       const I32 start = Get<I32>(record + matmul::kSlotZero32Low + 4 * half, offset);
-      const I32 sum = (matmul::kMagicBits - start) >> 5;
-      acc = Fma(s.minimum[half], ToFloat(sum) * d, acc);
+      sums[half] = ToFloat((matmul::kMagicBits - start) >> 5) * d;
     }
+  }
+}
+
+// acc += one 32-block, from its ScaledSum and ActivationSums by half. In the CPU's order: the minimum
+// first, but the two minima of halves last.
+template <WeightFormat F>
+GPU_INLINE F32 AddBlock(const Scales& s, const F32 (&scaled)[2], const F32 (&sums)[2], F32 acc) {
+  constexpr WeightFormatTraits traits = kTraits<F>;
+  if constexpr (traits.minima == 1) acc = Fma(s.minimum[0], sums[0], acc);
+  acc = Fma(scaled[0], s.scale[0], acc);
+  if constexpr (traits.scales == 2) acc = Fma(scaled[1], s.scale[1], acc);
+  if constexpr (traits.minima == 2) {
+    acc = Fma(s.minimum[1], sums[1], Fma(s.minimum[0], sums[0], acc));
   }
   return acc;
 }
@@ -163,104 +171,191 @@ GPU_INLINE ProductParams::Matrix MatrixOf(const ProductParams& p, uint32_t* pane
   return p.matrix[i];
 }
 
-GPU_INLINE void Store(const ProductParams& p, const ProductParams::Matrix& matrix, I32 row,
-                      I32 output, F32 value) {
-  const Mask inside =
-      (row < static_cast<int32_t>(p.rows)) & (output < static_cast<int32_t>(matrix.out_rows));
-  const I32 at =
-      SelectInt(inside, row * static_cast<int32_t>(matrix.out_stride) + output, SetInt(0));
-  if (p.add != 0) value = Get<F32>(matrix.out, at * 4) + value;
-  Put(matrix.out, at, value, inside);
+// `row` counts from `first_row`, so that offsets fit into 31 bits.
+GPU_INLINE void Store(const ProductParams& p, const ProductParams::Matrix& matrix,
+                      uint32_t first_row, I32 row, I32 output, F32 value) {
+  const Mask inside = (row < static_cast<int32_t>(p.rows - first_row)) &
+                      (output < static_cast<int32_t>(matrix.out_rows));
+  float* const out = matrix.out + first_row * matrix.out_stride;
+  const I32 at = row * static_cast<int32_t>(matrix.out_stride) + output;
+  if (p.add != 0) value = Get<F32>(out, at * 4, inside) + value;
+  Put(out, at, value, inside);
 }
 
 // --- Up to kRows rows: limited by the bytes of the weights. ---
-// A block takes one panel. Its warps share out the pairs of 32-blocks of a chunk and leave the scaled
-// sums in shared memory. While they work on the next chunk, 16 lanes a row add those up in order.
-constexpr uint32_t kFewWarps = 8;
+// A block takes one panel. kFewWarps warps share out the 32-blocks of a chunk and leave the terms of the
+// sums in shared memory. While they work on the next chunk, further warps add those up in order, with
+// 16 lanes a row. These touch no global memory, because their path is the longest.
 template <WeightFormat F>
 constexpr uint32_t kChunk = kTraits<F>.scales == 2 ? 16 : 32;  // 32-blocks.
 
+// What one 32-block adds to 16 outputs, by half. Weights that are floats use `scaled` alone.
 template <WeightFormat F, int kRows>
-GPU_INLINE void MultiplyFew(const ProductParams& p) {
+struct Terms {
+  static constexpr int kScales = kTraits<F>.scales == 2 ? 2 : 1;
+  static constexpr int kMinima = kTraits<F>.minima == 2 ? 2 : 1;
+  float scaled[kScales][kRows][16];
+  float scale[kScales][16];
+  float minimum[kMinima][16];
+  float activation_sum[kMinima][kRows];
+};
+
+// The panel and the rows of a block.
+struct FewRows {
+  const unsigned char* panel;
+  uint32_t first_row;
+  uint32_t rows;
+};
+
+// The terms of 32-blocks b and b + 1, one in each half of the lanes. If there is no second one, the upper
+// half multiplies the panel's zeros by the first one's activations.
+template <WeightFormat F, int kRows>
+GPU_INLINE void QuantizedTerms(const ProductParams& p, const FewRows& place, uint32_t b,
+                               Terms<F, kRows>& to) {
   constexpr int kSums = kTraits<F>.scales;
-  struct Shared {
-    float scaled[2][kChunk<F>][kSums][kRows][16];
-  };
-  GPU_SHARED(Shared, shared);
-  uint32_t panel_index = BlockX();
-  const ProductParams::Matrix matrix = MatrixOf(p, &panel_index);
-  const unsigned char* const panel = matrix.weights + size_t{panel_index} * p.panel_bytes;
-  const uint32_t row_bytes = p.blocks * matmul::kRecordBytes;
+  constexpr int kMinima = kTraits<F>.minima;
   const I32 half = Lane() / 16;
   const I32 output = Lane() % 16;
-  PerWarp<F32, kFewWarps> acc;
-  ForWarps<kFewWarps>([&](uint32_t warp) { acc[warp] = Zero(); });
-  const uint32_t chunks = (p.blocks + kChunk<F> - 1) / kChunk<F>;
+  const I32 own = half * static_cast<int32_t>(sizeof(to) / sizeof(float));
+  const I32 next = half * static_cast<int32_t>(b + 1 < p.blocks ? matmul::kRecordBytes : 0);
+  const PanelBlock block = BlockOf<F>(place.panel, b);
+  U32 w[8];
+  GPU_UNROLL
+  for (int g = 0; g < 8; ++g) {
+    w[g] = Codes<F>(block, output, SetInt(g), half * static_cast<int32_t>(kLayout<F>.line_bytes),
+                    half * static_cast<int32_t>(kLayout<F>.plane_bytes));
+  }
+  const Scales s = ScalesOf<F>(block, output, half * static_cast<int32_t>(kLayout<F>.scale_bytes));
+  GPU_UNROLL
+  for (int i = 0; i < kSums; ++i) Put(to.scale[i], own + output, s.scale[i]);
+  GPU_UNROLL
+  for (int i = 0; i < kMinima; ++i) Put(to.minimum[i], own + output, s.minimum[i]);
+  for (uint32_t r = 0; r < place.rows; ++r) {
+    const unsigned char* const record =
+        p.records + (size_t{place.first_row + r} * p.blocks + b) * matmul::kRecordBytes;
+    I32 sum[kSums];
+    GPU_UNROLL
+    for (int i = 0; i < kSums; ++i) sum[i] = StartOf<F>(record, next, i);
+    GPU_UNROLL
+    for (int g = 0; g < 8; ++g) {
+      I32& part = sum[kSums == 2 ? g / 4 : 0];
+      part = Dot4(w[g], Get<U32>(record, next + g * 4), part);
+    }
+    GPU_UNROLL
+    for (int i = 0; i < kSums; ++i) {
+      Put(to.scaled[i][r], own + output, ScaledSum(sum[i], record, next));
+    }
+    F32 sums[2] = {};
+    ActivationSums<F>(record, next, sums);
+    GPU_UNROLL
+    for (int i = 0; i < kMinima; ++i) Put(to.activation_sum[i] + r, own, sums[i], output == 0);
+  }
+}
+
+// The terms of 32-blocks b to b + 3, or to the last one. Each has eight lanes, and a lane two outputs.
+template <WeightFormat F, int kRows>
+GPU_INLINE void FloatTerms(const ProductParams& p, const FewRows& place, uint32_t b,
+                           Terms<F, kRows>& to) {
+  constexpr int kBytes = F == WeightFormat::kF32 ? 4 : 2;
+  const I32 output = Lane() % 8 * 2;
+  const I32 block = AtMost(Lane() / 8, p.blocks - 1 - b);
+  const unsigned char* const lines = place.panel + size_t{b} * 32 * 16 * kBytes;
+  const I32 at = (block * (32 * 16) + output) * kBytes;
+  F32 w[32][2];
+  GPU_UNROLL
+  for (int k = 0; k < 32; ++k) {
+    const unsigned char* const line = lines + k * 16 * kBytes;
+    const I32 word = Get<I32>(line, at);
+    if constexpr (F == WeightFormat::kF32) {
+      w[k][0] = AsFloat(word);
+      w[k][1] = Get<F32>(line + 4, at);
+    } else if constexpr (F == WeightFormat::kF16) {
+      w[k][0] = FloatOfHalf(word);
+      w[k][1] = FloatOfHalf(word >> 16);
+    } else {
+      w[k][0] = AsFloat(word << 16);
+      w[k][1] = AsFloat(word & ~0xFFFF);
+    }
+  }
+  const I32 own = Lane() / 8 * static_cast<int32_t>(sizeof(to) / sizeof(float)) + output;
+  for (uint32_t r = 0; r < place.rows; ++r) {
+    const float* const x = p.values + (size_t{place.first_row + r} * p.blocks + b) * 32;
+    F32 sum[2] = {};
+    GPU_UNROLL
+    for (int k = 0; k < 32; ++k) {
+      const F32 value = Get<F32>(x + k, block * (32 * 4));
+      sum[0] = Fma(w[k][0], value, sum[0]);
+      sum[1] = Fma(w[k][1], value, sum[1]);
+    }
+    Put(to.scaled[0][r], own, sum[0]);
+    Put(to.scaled[0][r] + 1, own, sum[1]);
+  }
+}
+
+template <WeightFormat F, int kRows>
+GPU_INLINE F32 AddTerms(const Terms<F, kRows>& terms, I32 row, F32 acc) {
+  const I32 output = Lane() % 16 * 4;
+  if constexpr (!kTraits<F>.is_quantized()) {
+    return acc + Get<F32>(terms.scaled[0], row * 64 + output);
+  }
+  Scales s = {};
+  F32 scaled[2] = {};
+  F32 sums[2] = {};
+  GPU_UNROLL
+  for (int i = 0; i < kTraits<F>.scales; ++i) {
+    scaled[i] = Get<F32>(terms.scaled[i], row * 64 + output);
+    s.scale[i] = Get<F32>(terms.scale[i], output);
+  }
+  GPU_UNROLL
+  for (int i = 0; i < kTraits<F>.minima; ++i) {
+    sums[i] = Get<F32>(terms.activation_sum[i], row * 4);
+    s.minimum[i] = Get<F32>(terms.minimum[i], output);
+  }
+  return AddBlock<F>(s, scaled, sums, acc);
+}
+
+// BlockX counts panels and, in each, groups of kRows rows. So the groups find their panel in the cache.
+template <WeightFormat F, int kRows>
+GPU_INLINE void MultiplyFew(const ProductParams& p) {
+  constexpr int kWarps = FewRowsWarps(kRows);
+  struct Shared {
+    Terms<F, kRows> terms[2][kChunk<F>];
+  };
+  GPU_SHARED(Shared, shared);
+  const uint32_t groups = kRows == 1 ? 1 : DivideUp(p.rows, kRows);
+  uint32_t panel = BlockX() / groups;
+  const ProductParams::Matrix matrix = MatrixOf(p, &panel);
+  const uint32_t first_row = BlockX() % groups * kRows;
+  const FewRows place = {matrix.weights + size_t{panel} * p.panel_bytes, first_row,
+                         kRows == 1 ? 1 : Smaller(kRows, p.rows - first_row)};
+  PerWarp<F32, kWarps> acc = {};
+  const uint32_t chunks = DivideUp(p.blocks, kChunk<F>);
   for (uint32_t chunk = 0; chunk <= chunks; ++chunk) {
-    ForWarps<kFewWarps>([&](uint32_t warp) {
+    ForWarps<kWarps>([&](uint32_t warp) {
       const uint32_t begin = chunk * kChunk<F>;
-      const uint32_t end = begin + kChunk<F> < p.blocks ? begin + kChunk<F> : p.blocks;
-      for (uint32_t b = begin + 2 * warp; b < end; b += 2 * kFewWarps) {
-        // The upper half of the lanes has the pair's second 32-block. If there is none, it multiplies the
-        // panel's zeros by the first one's activations.
-        const PanelBlock block = BlockOf<F>(panel, b);
-        const unsigned char* const records = p.records + size_t{b} * matmul::kRecordBytes;
-        const I32 next = half * static_cast<int32_t>(b + 1 < end ? matmul::kRecordBytes : 0);
-        const I32 line_offset = half * static_cast<int32_t>(kLayout<F>.line_bytes);
-        const I32 plane_offset = half * static_cast<int32_t>(kLayout<F>.plane_bytes);
-        U32 w[8];
-        GPU_UNROLL
-        for (int g = 0; g < 8; ++g) {
-          w[g] = Codes<F>(block, output, SetInt(g), line_offset, plane_offset);
-        }
-        GPU_UNROLL
-        for (int r = 0; r < kRows; ++r) {
-          if (r >= static_cast<int>(p.rows)) break;
-          const unsigned char* const record =
-              records + size_t{static_cast<uint32_t>(r)} * row_bytes;
-          I32 sum[kSums];
-          GPU_UNROLL
-          for (int i = 0; i < kSums; ++i) sum[i] = StartOf<F>(record, next, i);
-          GPU_UNROLL
-          for (int g = 0; g < 8; ++g) {
-            I32& to = sum[kSums == 2 ? g / 4 : 0];
-            to = Dot4(w[g], Get<U32>(record, next + g * 4), to);
-          }
-          GPU_UNROLL
-          for (int i = 0; i < kSums; ++i) {
-            Put(&shared.scaled[chunk % 2][b % kChunk<F>][i][r][0],
-                half * (kSums * kRows * 16) + output, ScaledSum(sum[i], record, next));
+      if (warp < kFewWarps) {
+        constexpr uint32_t kStep = kTraits<F>.is_quantized() ? 2 : 4;
+        const uint32_t end = Smaller(begin + kChunk<F>, p.blocks);
+        for (uint32_t b = begin + kStep * warp; b < end; b += kStep * kFewWarps) {
+          if constexpr (kTraits<F>.is_quantized()) {
+            QuantizedTerms(p, place, b, shared.terms[chunk % 2][b - begin]);
+          } else {
+            FloatTerms(p, place, b, shared.terms[chunk % 2][b - begin]);
           }
         }
+        return;
       }
-      if (chunk == 0 || warp >= (kRows + 1) / 2) return;
-      // The chunk before: lanes are 16 outputs of rows 2 warp and 2 warp + 1.
-      const uint32_t first = begin - kChunk<F>;
-      const uint32_t count = p.blocks - first < kChunk<F> ? p.blocks - first : kChunk<F>;
-      const int32_t last_row = static_cast<int32_t>(p.rows) - 1;
-      const I32 wanted = half + static_cast<int32_t>(2 * warp);
-      const I32 row = SelectInt(wanted > last_row, SetInt(last_row), wanted);
-      const I32 place = SelectInt(wanted < kRows, wanted, SetInt(kRows - 1));
-      F32 total = acc[warp];
+      if (chunk == 0 || 2 * (warp - kFewWarps) >= place.rows) return;
+      const I32 row = Lane() / 16 + static_cast<int32_t>(2 * (warp - kFewWarps));
+      const I32 existing = AtMost(row, place.rows - 1);
+      const uint32_t count = Smaller(kChunk<F>, p.blocks + kChunk<F> - begin);
       for (uint32_t b = 0; b < count; ++b) {
-        const Scales scales = ScalesOf<F>(BlockOf<F>(panel, first + b), output);
-        F32 scaled[2];
-        GPU_UNROLL
-        for (int i = 0; i < kSums; ++i) {
-          scaled[i] =
-              Get<F32>(&shared.scaled[(chunk + 1) % 2][b][i][0][0], (place * 16 + output) * 4);
-        }
-        total = AddBlock<F>(scales, scaled, p.records + size_t{first + b} * matmul::kRecordBytes,
-                            row * static_cast<int32_t>(row_bytes), total);
+        acc[warp] = AddTerms(shared.terms[(chunk - 1) % 2][b], existing, acc[warp]);
       }
-      acc[warp] = total;
+      if (chunk < chunks) return;
+      Store(p, matrix, first_row, row, Lane() % 16 + static_cast<int32_t>(panel * 16), acc[warp]);
     });
   }
-  ForWarps<kFewWarps>([&](uint32_t warp) {
-    const I32 row = half + static_cast<int32_t>(2 * warp);
-    Store(p, matrix, SelectInt(row < kRows, row, SetInt(0x7FFFFFFF)),
-          output + static_cast<int32_t>(panel_index * 16), acc[warp]);
-  });
 }
 
 // --- Many rows: integer tensor cores. ---
@@ -319,7 +414,7 @@ GPU_INLINE void MultiplyMany(const ProductParams& p) {
           a[i][n] = Codes<F>(block, g + n % 2 * 8, t + n / 2 * 4, SetInt(0), SetInt(0));
         }
         GPU_UNROLL
-        for (int n = 0; n < 2; ++n) scales[i][n] = ScalesOf<F>(block, g + n * 8);
+        for (int n = 0; n < 2; ++n) scales[i][n] = ScalesOf<F>(block, g + n * 8, SetInt(0));
       }
       GPU_UNROLL
       for (uint32_t j = 0; j < kTiles; ++j) {
@@ -346,8 +441,9 @@ GPU_INLINE void MultiplyMany(const ProductParams& p) {
             for (int h = 0; h < kSums; ++h) {
               scaled[h] = ScaledSum(sum[h][n], records, scales_at[j][n % 2]);
             }
-            acc[i][j][n] =
-                AddBlock<F>(scales[i][n / 2], scaled, records, scales_at[j][n % 2], acc[i][j][n]);
+            F32 sums[2] = {};
+            ActivationSums<F>(records, scales_at[j][n % 2], sums);
+            acc[i][j][n] = AddBlock<F>(scales[i][n / 2], scaled, sums, acc[i][j][n]);
           }
         }
       }
@@ -355,50 +451,16 @@ GPU_INLINE void MultiplyMany(const ProductParams& p) {
     GPU_UNROLL
     for (uint32_t i = 0; i < kPanels; ++i) {
       // A panel beyond the last one is the last one again, and stored twice it would be added twice.
-      const int32_t beyond = first_panel + i < panels ? 0 : last_row + 1;
+      if (first_panel + i >= panels) continue;
       GPU_UNROLL
       for (uint32_t j = 0; j < kTiles; ++j) {
         GPU_UNROLL
         for (int n = 0; n < 4; ++n) {
-          Store(p, matrix[i], t * 2 + (first_row + static_cast<int32_t>(j) * 8 + n % 2 + beyond),
+          Store(p, matrix[i], static_cast<uint32_t>(first_row),
+                t * 2 + (static_cast<int32_t>(j) * 8 + n % 2),
                 g + static_cast<int32_t>(index[i] * 16) + n / 2 * 8, acc[i][j][n]);
         }
       }
     }
-  });
-}
-
-// --- Weights that are floats: a lane for each output, 16 rows a block. ---
-// BlockX counts panels, BlockY groups of 16 rows.
-template <WeightFormat F>
-GPU_INLINE void MultiplyFloats(const ProductParams& p) {
-  constexpr int kBytes = F == WeightFormat::kF32 ? 4 : 2;
-  uint32_t panel_index = BlockX();
-  const ProductParams::Matrix matrix = MatrixOf(p, &panel_index);
-  const unsigned char* const panel = matrix.weights + size_t{panel_index} * p.panel_bytes;
-  ForWarps<8>([&](uint32_t warp) {
-    const int32_t last_row = static_cast<int32_t>(p.rows) - 1;
-    const I32 wanted = Lane() / 16 + static_cast<int32_t>(BlockY() * 16 + warp * 2);
-    const I32 row = SelectInt(wanted > last_row, SetInt(last_row), wanted);
-    const I32 x_at = row * static_cast<int32_t>(p.blocks * 32 * 4);
-    const I32 output = Lane() % 16;
-    F32 total = Zero();
-    for (uint32_t b = 0; b < p.blocks; ++b) {
-      F32 sum = Zero();
-      for (uint32_t k = b * 32; k < b * 32 + 32; ++k) {
-        const unsigned char* const line = panel + size_t{k} * 16 * kBytes;
-        F32 w;
-        if constexpr (F == WeightFormat::kF32) {
-          w = Get<F32>(line, output * 4);
-        } else if constexpr (F == WeightFormat::kF16) {
-          w = GetHalf(line, output * 2);
-        } else {
-          w = AsFloat((GetByte(line, output * 2) | GetByte(line + 1, output * 2) << 8) << 16);
-        }
-        sum = Fma(w, Get<F32>(p.values + k, x_at), sum);
-      }
-      total = total + sum;
-    }
-    Store(p, matrix, wanted, output + static_cast<int32_t>(panel_index * 16), total);
   });
 }

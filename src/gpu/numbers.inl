@@ -16,6 +16,10 @@ GPU_CALLED Mask Less(V a, V b) { return a < b; }
 GPU_CALLED Mask NotLess(V a, V b) { return (a < b) == Mask{}; }
 GPU_CALLED V Select(Mask mask, V a, V b) { return mask ? a : b; }
 GPU_CALLED I32 SelectInt(Mask mask, I32 a, I32 b) { return mask ? a : b; }
+GPU_INLINE uint32_t Smaller(uint32_t a, uint32_t b) { return a < b ? a : b; }
+GPU_INLINE I32 AtMost(I32 a, uint32_t most) {
+  return SelectInt(a < static_cast<int32_t>(most), a, SetInt(static_cast<int32_t>(most)));
+}
 // p * 2^n, rounded once; shifted = n + kRoundShift. n in [-126, 128].
 GPU_INLINE V ScaleByPowerOf2(V p, V shifted, V) {
   const I32 exponent = AsInt(shifted) - 0x4B400000;

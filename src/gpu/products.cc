@@ -7,11 +7,16 @@ struct QuantizedKernels {
   KernelId one_row, few_rows, some_rows, many_rows;
 };
 
+void LaunchFew(Device& device, KernelId one_row, KernelId few_rows, uint32_t panels,
+               const ProductParams& params) {
+  device.Launch(params.rows == 1 ? one_row : few_rows, panels * DivideUp(params.rows, kFewRows), 1,
+                params);
+}
+
 void LaunchQuantized(Device& device, const QuantizedKernels& kernels, uint32_t panels,
                      const ProductParams& params) {
-  if (params.rows <= kFewRows) {
-    return device.Launch(params.rows == 1 ? kernels.one_row : kernels.few_rows, panels, 1, params);
-  }
+  if (params.rows <= kFewRows)
+    return LaunchFew(device, kernels.one_row, kernels.few_rows, panels, params);
   // 32 rows and 4,096 outputs are only 16 blocks of `many_rows`, and an H200 has 132 multiprocessors.
   const uint32_t panel_groups = DivideUp(panels, kManyPanels);
   const uint32_t row_groups = DivideUp(params.rows, kManyRows);
@@ -30,7 +35,7 @@ void LaunchProducts(Device& device, WeightFormat format, const ProductParams& pa
   switch (format) {
 #define KVASIR_FLOAT_CASE(unused, F, ...) \
   case WeightFormat::k##F:                \
-    return device.Launch(floats_##F, panels, DivideUp(params.rows, kFloatRows), params);
+    return LaunchFew(device, one_row_##F, few_rows_##F, panels, params);
 #define KVASIR_QUANTIZED_CASE(unused, F, ...)                                                 \
   case WeightFormat::k##F:                                                                    \
     return LaunchQuantized(device, {one_row_##F, few_rows_##F, some_rows_##F, many_rows_##F}, \

@@ -95,13 +95,13 @@ GPU_INLINE void Normalize(const NormalizeParams& p) {
   });
 }
 
-// A warp for each 32-block: BlockX counts groups of eight, BlockY rows.
+// A warp for each 32-block: BlockX counts rows, BlockY groups of eight.
 GPU_INLINE void Activate(const ActivateParams& p) {
   const uint32_t blocks = p.width / 32;
   ForWarps<kRowWarps>([&](uint32_t warp) {
-    const uint32_t b = BlockX() * kRowWarps + warp;
+    const uint32_t b = BlockY() * kRowWarps + warp;
     if (b >= blocks) return;
-    const size_t first = size_t{BlockY()} * p.width + b * 32;
+    const size_t first = size_t{BlockX()} * p.width + b * 32;
     const F32 g = Get<F32>(p.gate + first, Lane() * 4);
     F32 inner = g;
     if (p.is_gelu != 0) {
@@ -109,24 +109,24 @@ GPU_INLINE void Activate(const ActivateParams& p) {
     }
     const F32 out = g * Logistic(inner) * Get<F32>(p.up + first, Lane() * 4);
     if (p.values != nullptr) Put(p.values + first, Lane(), out);
-    WriteRecord(out, p.records + (size_t{BlockY()} * blocks + b) * matmul::kRecordBytes);
+    WriteRecord(out, p.records + (size_t{BlockX()} * blocks + b) * matmul::kRecordBytes);
   });
 }
 
-// A warp for each block of kLogitsBlock logits: BlockX counts groups of eight, BlockY rows.
+// A warp for each block of kLogitsBlock logits: BlockX counts rows, BlockY groups of eight.
 GPU_INLINE void FinishLogits(const LogitsParams& p) {
   const uint32_t blocks = (p.vocab + kLogitsBlock - 1) / kLogitsBlock;
   ForWarps<kRowWarps>([&](uint32_t warp) {
-    const uint32_t b = BlockX() * kRowWarps + warp;
+    const uint32_t b = BlockY() * kRowWarps + warp;
     if (b >= blocks) return;
-    float* const logits = p.logits + size_t{BlockY()} * p.vocab + b * kLogitsBlock;
+    float* const logits = p.logits + size_t{BlockX()} * p.vocab + b * kLogitsBlock;
     const uint32_t left = p.vocab - b * kLogitsBlock;
     const int count = static_cast<int>(left < kLogitsBlock ? left : kLogitsBlock);
     F32 largest = Set1(-__builtin_inff());
     for (int i = 0; i < count; i += 32) {
       const I32 index = Lane() + i;
       const Mask inside = index < count;
-      F32 v = Get<F32>(logits, SelectInt(inside, index, SetInt(0)) * 4);
+      F32 v = Get<F32>(logits, index * 4, inside);
       if (p.cap > 0.0f) {
         v = Set1(p.cap) * Tanh(v * Set1(1.0f / p.cap));
         Put(logits, index, v, inside);
@@ -134,7 +134,7 @@ GPU_INLINE void FinishLogits(const LogitsParams& p) {
       largest = Select(inside, Max(v, largest), largest);
     }
     largest = Max(largest, Xor(largest, 16));
-    Put(p.maxima + size_t{BlockY()} * blocks + b, Lane(), MaxHalf(largest), Lane() == 0);
+    Put(p.maxima + size_t{BlockX()} * blocks + b, Lane(), MaxHalf(largest), Lane() == 0);
   });
 }
 

@@ -6,11 +6,12 @@
 //
 // Rules for kernels:
 //   - All lanes of a warp take the same way through the program. Lanes that differ use Select, or a
-//     condition in Put.
+//     condition in Get and Put.
 //   - Warps of a block exchange data through shared or global memory, and only between two ForWarps:
 //     each ForWarps ends with a barrier. Lanes of one warp exchange data through Shuffle, or through
 //     memory with a SyncWarp between writing and reading.
 //   - Every rounding is explicit (compiled with -ffp-contract=off), so both forms give the same bits.
+// The C++ form cannot notice a missing barrier. The interpreter in tests/gpu/ptx does.
 #ifndef KVASIR_GPU_SIMT_H_
 #define KVASIR_GPU_SIMT_H_
 
@@ -52,6 +53,11 @@ template <typename T, typename P>
 GPU_INLINE T Get(const P* p, I32 byte_offset) {
   return *reinterpret_cast<const T*>(reinterpret_cast<const char*>(p) + byte_offset);
 }
+// Zero in the lanes where the condition does not hold. They do not touch the memory.
+template <typename T, typename P>
+GPU_INLINE T Get(const P* p, I32 byte_offset, bool where) {
+  return where ? Get<T>(p, byte_offset) : T{};
+}
 template <typename P, typename T>
 GPU_INLINE void Put(P* p, I32 index, T value, bool where = true) {
   if (where) p[index] = static_cast<P>(value);
@@ -71,9 +77,10 @@ GPU_INLINE I32 TakeNumber(int32_t* counter, bool where) {
   }
   return number;
 }
-GPU_INLINE F32 FloatOfHalf(uint16_t half) {
+// The half in the low 16 bits.
+GPU_INLINE F32 FloatOfHalf(I32 bits) {
   float value;
-  asm("cvt.f32.f16 %0, %1;" : "=f"(value) : "h"(half));
+  asm("cvt.f32.f16 %0, %1;" : "=f"(value) : "h"(static_cast<uint16_t>(bits)));
   return value;
 }
 GPU_INLINE F32 GetHalf(const void* p, I32 byte_offset) {
@@ -152,10 +159,7 @@ struct PerWarp {
 #define GPU_INLINE static inline
 // For functions that g++ compiles lane by lane. Inlined everywhere, they take minutes to compile.
 #define GPU_CALLED static __attribute__((noinline, noclone, unused))
-// Shared memory begins as NaNs, so that a kernel that reads what it has not written gives a wrong answer.
-#define GPU_SHARED(Type, name)   \
-  static thread_local Type name; \
-  __builtin_memset(&name, 0xFF, sizeof name)
+#define GPU_SHARED(Type, name) static thread_local Type name
 
 typedef float F32 __attribute__((vector_size(128)));
 typedef int32_t I32 __attribute__((vector_size(128)));
@@ -166,8 +170,6 @@ struct BlockIndex {
   uint32_t x, y;
 };
 static thread_local BlockIndex block_now;  // Set by RunSimulatedBlock.
-// Tests run kernels with warps in both orders: a missing barrier then changes a result.
-static thread_local bool descending_warps = false;
 
 GPU_INLINE uint32_t BlockX() { return block_now.x; }
 GPU_INLINE uint32_t BlockY() { return block_now.y; }
@@ -216,6 +218,17 @@ GPU_CALLED T Get(const P* p, const I32& byte_offset) {
   }
   return value;
 }
+template <typename T, typename P>
+GPU_CALLED T Get(const P* p, const I32& byte_offset, const Mask& where) {
+  T value = {};
+  for (int i = 0; i < 32; ++i) {
+    if (where[i] == 0) continue;
+    typename ElementOf<T>::Type element;
+    __builtin_memcpy(&element, reinterpret_cast<const char*>(p) + byte_offset[i], sizeof element);
+    value[i] = element;
+  }
+  return value;
+}
 template <typename P, typename T>
 GPU_CALLED void Put(P* p, const I32& index, const T& value) {
   for (int i = 0; i < 32; ++i) p[index[i]] = static_cast<P>(value[i]);
@@ -252,6 +265,12 @@ GPU_CALLED I32 GetSignedByte(const void* p, const I32& byte_offset) {
   I32 value;
   for (int i = 0; i < 32; ++i) value[i] = static_cast<const int8_t*>(p)[byte_offset[i]];
   return value;
+}
+GPU_CALLED F32 FloatOfHalf(const I32& bits) {
+  // A multiplication corrects the exponent, of subnormal halves too. Infinities and NaNs get all its bits.
+  const I32 magnitude = bits & 0x7FFF;
+  const I32 not_finite = (0x7BFF - magnitude) >> 31 & 0x7F800000;
+  return AsFloat(AsInt(AsFloat(magnitude << 13) * 0x1p112f) | not_finite | (bits & 0x8000) << 16);
 }
 GPU_CALLED I32 HalfOfFloat(const F32& value) {
   I32 half;
@@ -333,10 +352,7 @@ GPU_CALLED F32 GetHalf(Pointers p, const I32& byte_offset) {
     __builtin_memcpy(&half, static_cast<const char*>(p.half[i / 16]) + byte_offset[i], 2);
     bits[i] = half;
   }
-  // A multiplication corrects the exponent, of subnormal halves too. Infinities and NaNs get all its bits.
-  const I32 magnitude = bits & 0x7FFF;
-  const I32 not_finite = (0x7BFF - magnitude) >> 31 & 0x7F800000;
-  return AsFloat(AsInt(AsFloat(magnitude << 13) * 0x1p112f) | not_finite | (bits & 0x8000) << 16);
+  return FloatOfHalf(bits);
 }
 GPU_INLINE F32 GetHalf(const void* p, const I32& byte_offset) {
   return GetHalf(Halves(p, p), byte_offset);
@@ -356,7 +372,7 @@ GPU_CALLED T Get(Pointers p, const I32& byte_offset) {
 GPU_INLINE void SyncWarp() {}
 template <int kWarps, typename Body>
 GPU_INLINE void ForWarps(Body body) {
-  for (uint32_t i = 0; i < kWarps; ++i) body(descending_warps ? kWarps - 1 - i : i);
+  for (uint32_t i = 0; i < kWarps; ++i) body(i);
 }
 template <typename T, int kWarps>
 struct PerWarp {
@@ -364,6 +380,8 @@ struct PerWarp {
   T& operator[](uint32_t warp) { return value[warp]; }
 };
 #endif
+
+GPU_INLINE Mask AllLanes() { return Lane() >= 0; }
 
 // The value of lane `lane ^ mask`.
 template <typename T>

@@ -29,10 +29,8 @@ const SimulatedKernel* FindSimulatedKernel(const char* name) {
   return nullptr;
 }
 
-void RunSimulatedBlock(const SimulatedKernel& kernel, const void* params, uint32_t x, uint32_t y,
-                       bool descending) {
+void RunSimulatedBlock(const SimulatedKernel& kernel, const void* params, uint32_t x, uint32_t y) {
   block_now = {x, y};
-  descending_warps = descending;
   kernel.run(params);
 }
 

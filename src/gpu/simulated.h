@@ -16,10 +16,8 @@ struct SimulatedKernel {
 // Null if there is none of this name.
 const SimulatedKernel* FindSimulatedKernel(const char* name);
 
-// Runs block (x, y). Its warps run one after the other between two barriers, the last one first if
-// `descending`: a kernel that lacks a barrier then gives another result.
-void RunSimulatedBlock(const SimulatedKernel& kernel, const void* params, uint32_t x, uint32_t y,
-                       bool descending);
+// Runs block (x, y). Its warps run one after the other between two barriers.
+void RunSimulatedBlock(const SimulatedKernel& kernel, const void* params, uint32_t x, uint32_t y);
 
 }  // namespace kvasir::gpu
 

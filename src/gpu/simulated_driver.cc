@@ -77,7 +77,7 @@ int GetMemory(size_t* free, size_t* total) {
 
 int Launch(void* function, unsigned grid_x, unsigned grid_y, unsigned, unsigned, unsigned, unsigned,
            unsigned, void* stream, void** params, void**) {
-  if (grid_x == 0 || grid_y == 0 || grid_y > 65535) return kInvalidValue;
+  if (!IsValidGrid(grid_x, grid_y)) return kInvalidValue;
   // The real driver copies the parameters, too: the caller's may be gone when a graph runs.
   struct Params {
     alignas(16) std::byte bytes[512];
@@ -87,11 +87,8 @@ int Launch(void* function, unsigned grid_x, unsigned grid_y, unsigned, unsigned,
   KV_CHECK_LE(kernel->param_bytes, sizeof(copy));
   std::memcpy(copy.bytes, params[0], kernel->param_bytes);
   return Put(stream, [=] {
-    // Every other row of blocks runs its warps backwards.
     for (unsigned y = 0; y < grid_y; ++y) {
-      for (unsigned x = 0; x < grid_x; ++x) {
-        RunSimulatedBlock(*kernel, copy.bytes, x, y, (x + y) % 2 != 0);
-      }
+      for (unsigned x = 0; x < grid_x; ++x) RunSimulatedBlock(*kernel, copy.bytes, x, y);
     }
   });
 }
@@ -118,7 +115,8 @@ constexpr Driver kDriver = {
     .cuDevicePrimaryCtxRetain = [](void** context, int) { return *context = &the_context, 0; },
     .cuCtxSetCurrent = [](void* context) { return current_context = context, 0; },
     .cuMemGetInfo_v2 = GetMemory,
-    .cuModuleLoadData = [](void** module, const void*) { return *module = nullptr, 0; },
+    .cuModuleLoadDataEx = [](void** module, const void*, unsigned, int*,
+                             void**) { return *module = nullptr, 0; },
     .cuModuleGetFunction =
         [](void** function, void*, const char* name) {
           const SimulatedKernel* const kernel = FindSimulatedKernel(name);
@@ -199,5 +197,7 @@ constexpr Driver kDriver = {
 }  // namespace
 
 const Driver& SimulatedDriver() { return kDriver; }
+
+int QueueOnSimulatedStream(void* stream, Work work) { return Put(stream, std::move(work)); }
 
 }  // namespace kvasir::gpu

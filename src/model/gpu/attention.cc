@@ -1,6 +1,7 @@
 #include "model/gpu/attention.h"
 
 #include <algorithm>
+#include <variant>
 
 #include "kernels/attention/attention.h"
 
@@ -8,6 +9,51 @@ namespace kvasir {
 namespace {
 
 constexpr uint32_t kBlocksAMultiprocessor = 4;  // Enough blocks of attention to keep it busy.
+constexpr uint32_t kMaxShares = 1024;
+// There are enough states to share any step evenly among the blocks of so many multiprocessors. A larger GPU
+// gets longer pieces if many rows are near the end of the context.
+constexpr uint32_t kPlannedMultiprocessors = 132;
+
+uint32_t SlicesOf(const Attention& shape) { return gpu::DivideUp(shape.group(), gpu::kQueries); }
+uint32_t BlocksAPiece(const Attention& shape) { return shape.kv_head_count * SlicesOf(shape); }
+
+PieceLimits PieceLimitsOf(const Attention& shape, uint32_t context, uint32_t max_rows,
+                          uint32_t multiprocessors) {
+  const auto shares = [&](uint32_t count) {
+    return std::min(kMaxShares, gpu::DivideUp(kBlocksAMultiprocessor * count, BlocksAPiece(shape)));
+  };
+  // A window sees part of a chunk at each end.
+  const uint32_t max_chunks =
+      shape.window == 0 ? gpu::DivideUp(context, kChunkTokens)
+                        : gpu::DivideUp(std::min(shape.window, context), kChunkTokens) + 1;
+  // With s shares, n rows of c chunks leave n (c - n c / s) states beside their first ones: at most s c / 4.
+  const uint32_t cut_rows = std::min(max_rows, gpu::DivideUp(shares(kPlannedMultiprocessors), 4));
+  return {.window = shape.window,
+          .tile_rows = std::max(1u, gpu::kQueries / shape.group()),
+          .shares = shares(multiprocessors),
+          .max_states = max_rows + cut_rows * max_chunks};
+}
+
+bool HaveSamePieces(const Attention& a, const Attention& b) {
+  return a.window == b.window && a.head_count == b.head_count && a.kv_head_count == b.kv_head_count;
+}
+
+std::vector<const Attention*> ShapesWithOwnPieces(const ModelConfig& config) {
+  std::vector<const Attention*> shapes;
+  for (const Layer& layer : config.layers) {
+    for (const Part& part : layer.parts) {
+      const auto* const shape = std::get_if<Attention>(&part.operation);
+      const auto is_same = [&](const Attention* other) { return HaveSamePieces(*shape, *other); };
+      if (shape != nullptr && std::none_of(shapes.begin(), shapes.end(), is_same))
+        shapes.push_back(shape);
+    }
+  }
+  return shapes;
+}
+
+size_t PlanBytes(uint32_t rows, uint32_t shares) {
+  return rows * sizeof(gpu::RowStates) + (rows + shares) * sizeof(gpu::AttendPiece);
+}
 
 gpu::KernelId AttendKernel(KvTypes types) {
   using gpu::KernelId;
@@ -24,16 +70,47 @@ GpuAttention::Scratch GpuAttention::LayOut(const ModelConfig& config, const Step
                                            ScratchLayout& layout) {
   const size_t rows = limits.max_rows;
   const size_t kv_floats = rows * config.Largest<Attention>(&Attention::kv_width);
-  // Enough for any step whose chunks are not cut, and for one row of the longest context.
-  const uint32_t state_rows =
-      std::max(limits.max_rows, gpu::DivideUp(config.context_length, kChunkTokens));
-  const size_t state_floats = config.Largest<Attention>(
-      [](const Attention& shape) { return shape.head_count * gpu::StateFloats(shape.head_dim); });
+  const size_t state_floats = config.Largest<Attention>([&](const Attention& shape) {
+    const size_t states =
+        PieceLimitsOf(shape, config.context_length, limits.max_rows, kPlannedMultiprocessors)
+            .max_states;
+    return states * shape.head_count * gpu::StateFloats(shape.head_dim);
+  });
+  const size_t plan_bytes =
+      ShapesWithOwnPieces(config).size() * PlanBytes(limits.max_rows, kMaxShares);
   return {.q = layout.Take<float>(rows * config.Largest<Attention>(&Attention::q_width)),
           .k = layout.Take<float>(kv_floats),
           .v = layout.Take<float>(kv_floats),
-          .states = layout.Take<float>(state_rows * state_floats),
-          .state_rows = state_rows};
+          .states = layout.Take<float>(state_floats),
+          .plans = layout.Take<std::byte>(plan_bytes)};
+}
+
+Status GpuAttention::AllocateOnHost(const StepLimits& limits) {
+  size_t bytes = 0;
+  for (const Attention* shape : ShapesWithOwnPieces(config_)) {
+    const PieceLimits own = PieceLimitsOf(*shape, config_.context_length, limits.max_rows,
+                                          step_.device().multiprocessor_count());
+    plans_.push_back({shape, own, bytes});
+    bytes += PlanBytes(limits.max_rows, own.shares);
+  }
+  KV_ASSIGN_OR_RETURN(host_plans_, step_.device().AllocateOnHost(bytes));
+  return OkStatus();
+}
+
+const GpuAttention::Plan& GpuAttention::PlanOf(const Attention& shape) const {
+  return *std::find_if(plans_.begin(), plans_.end(),
+                       [&](const Plan& plan) { return HaveSamePieces(*plan.shape, shape); });
+}
+
+void GpuAttention::Send(const Batch& batch) {
+  const uint32_t rows = batch.row_count();
+  for (Plan& plan : plans_) {
+    auto* const states = reinterpret_cast<gpu::RowStates*>(host_plans_.data() + plan.offset);
+    auto* const pieces = reinterpret_cast<gpu::AttendPiece*>(states + rows);
+    plan.read_units =
+        CutIntoPieces(batch, plan.limits, {states, rows}, {pieces, rows + plan.limits.shares});
+    step_.device().Copy(scratch_.plans + plan.offset, states, PlanBytes(rows, plan.limits.shares));
+  }
 }
 
 void GpuAttention::Launch(uint32_t rows, const Attention& shape, const BoundPart& part) {
@@ -108,45 +185,36 @@ void GpuAttention::PrepareHeads(uint32_t rows, const Attention& shape, const Bou
 }
 
 void GpuAttention::Attend(uint32_t rows, const Attention& shape, const gpu::LayerKv& kv) {
-  const GpuStepInput& input = step_.input();
-  const uint32_t window = shape.window;
-  // Few rows with long contexts are cut by chunk, so that they occupy the whole device. A window sees
-  // part of a chunk at each end.
-  const uint32_t max_chunks = window == 0 ? gpu::DivideUp(config_.context_length, kChunkTokens)
-                                          : gpu::DivideUp(window, kChunkTokens) + 1;
-  const uint32_t blocks_x =
-      rows * shape.kv_head_count * gpu::DivideUp(shape.group(), gpu::kQueries);
-  const uint32_t blocks_y =
-      gpu::DivideUp(kBlocksAMultiprocessor * step_.device().multiprocessor_count(), blocks_x);
+  const Plan& plan = PlanOf(shape);
+  const auto* const row_states =
+      reinterpret_cast<const gpu::RowStates*>(scratch_.plans + plan.offset);
   gpu::AttendParams attend = {};
   attend.rows = step_.rows();
-  attend.row_stride = input.row_bytes;
+  attend.row_stride = step_.input().row_bytes;
+  attend.pieces = reinterpret_cast<const gpu::AttendPiece*>(row_states + rows);
   attend.q = scratch_.q;
   attend.states = scratch_.states;
   attend.kv = kv;
   attend.heads = shape.head_count;
   attend.kv_heads = shape.kv_head_count;
   attend.head_dim = shape.head_dim;
-  attend.window = window;
-  attend.splits = blocks_y == 1 ? 1 : std::min(max_chunks, scratch_.state_rows / rows);
-  attend.blocks_y = std::min(blocks_y, attend.splits);
+  attend.window = shape.window;
   attend.scale = static_cast<float>(shape.scale);
   attend.cap = static_cast<float>(shape.cap);
-  step_.device().Launch(AttendKernel(layout_.types), blocks_x, attend.blocks_y, attend);
+  // A graph is recorded for a number of rows, so the grid has room for the most pieces that they can have.
+  step_.device().Launch(AttendKernel(layout_.types),
+                        (rows + plan.limits.shares) * BlocksAPiece(shape), 1, attend);
 
   gpu::JoinChunksParams join = {};
-  join.rows = step_.rows();
-  join.row_stride = input.row_bytes;
+  join.rows = row_states;
   join.states = scratch_.states;
   join.records = step_.scratch().records;
   join.values = step_.scratch().floats;
   join.heads = shape.head_count;
   join.head_dim = shape.head_dim;
-  join.window = window;
-  join.splits = attend.splits;
   join.v_type = kv.v_type;
   const uint32_t heads_a_block = shape.head_dim % kActivationBlock == 0 ? 1 : 2;
-  step_.device().Launch(gpu::KernelId::join_chunks, shape.head_count / heads_a_block, rows, join);
+  step_.device().Launch(gpu::KernelId::join_chunks, rows, shape.head_count / heads_a_block, join);
 }
 
 void GpuAttention::Count(const Batch& batch, StepCounters& counters) const {
@@ -154,19 +222,11 @@ void GpuAttention::Count(const Batch& batch, StepCounters& counters) const {
     const KvGroup& group = layout_.groups[g];
     const uint64_t layer_bytes =
         group.kv_heads * (layout_.k_unit_bytes(g) + layout_.v_unit_bytes(g));
-    uint64_t readings = 0;  // A block of a kernel reads the KV for kQueries heads.
+    counters.kv_written_bytes +=
+        batch.row_count() * group.layers.size() * layer_bytes / kUnitTokens;
     for (const uint32_t layer : group.layers) {
-      readings += gpu::DivideUp(config_.layers[layer].Find<Attention>()->group(), gpu::kQueries);
-    }
-    for (const BatchSequence& sequence : batch.sequences) {
-      const uint32_t count = static_cast<uint32_t>(sequence.tokens.size());
-      counters.kv_written_bytes += count * group.layers.size() * layer_bytes / kUnitTokens;
-      for (uint32_t i = 0; i < count; ++i) {
-        const uint32_t seen = sequence.start + i + 1;
-        const uint32_t units =
-            gpu::DivideUp(group.window == 0 ? seen : std::min(seen, group.window), kUnitTokens);
-        counters.kv_read_bytes += units * readings * layer_bytes;
-      }
+      const Attention& shape = *config_.layers[layer].Find<Attention>();
+      counters.kv_read_bytes += PlanOf(shape).read_units * SlicesOf(shape) * layer_bytes;
     }
   }
 }

@@ -7,11 +7,13 @@
 #include <cstdint>
 #include <span>
 #include <string_view>
+#include <vector>
 
 #include "gpu/kernel_list.h"
 #include "kv/layout.h"
 #include "model/batch.h"
 #include "model/config/model_config.h"
+#include "model/gpu/attention_pieces.h"
 #include "model/gpu/step.h"
 #include "model/scratch_layout.h"
 #include "model/step_counters.h"
@@ -56,8 +58,8 @@ class GpuAttention {
     float* q = nullptr;  // [rows, q_width]
     float* k = nullptr;  // [rows, kv_width]
     float* v = nullptr;
-    float* states = nullptr;  // [state_rows][heads][StateFloats]
-    uint32_t state_rows = 0;
+    float* states = nullptr;     // [states][heads][StateFloats]
+    std::byte* plans = nullptr;  // For each Plan: gpu::RowStates, then gpu::AttendPiece.
   };
 
   // All references must outlive this object. `kv` has an entry for each group.
@@ -66,6 +68,10 @@ class GpuAttention {
       : config_(config), layout_(layout), kv_(kv), step_(step) {}
   static Scratch LayOut(const ModelConfig& config, const StepLimits& limits, ScratchLayout& layout);
   void set_scratch(const Scratch& scratch) { scratch_ = scratch; }
+  Status AllocateOnHost(const StepLimits& limits);
+
+  // Divides the step's attention into pieces, and queues their copies to the device.
+  void Send(const Batch& batch);
 
   // Stores the KV of the step's activations, and adds the part's result to the stream.
   void Launch(uint32_t rows, const Attention& shape, const BoundPart& part);
@@ -74,6 +80,15 @@ class GpuAttention {
   void Count(const Batch& batch, StepCounters& counters) const;
 
  private:
+  // The pieces of all layers that have the same window and heads.
+  struct Plan {
+    const Attention* shape;
+    PieceLimits limits;
+    size_t offset;            // In Scratch::plans and host_plans_.
+    uint64_t read_units = 0;  // In the last step.
+  };
+
+  const Plan& PlanOf(const Attention& shape) const;
   gpu::LayerKv KvOf(const Attention& shape, uint32_t layer) const;
   void PrepareHeads(uint32_t rows, const Attention& shape, const BoundPart& part,
                     const gpu::LayerKv& kv);
@@ -84,6 +99,8 @@ class GpuAttention {
   const std::span<const GpuKvGroup> kv_;
   GpuStep& step_;
   Scratch scratch_;
+  std::vector<Plan> plans_;
+  gpu::Device::Memory host_plans_;
 };
 
 }  // namespace kvasir

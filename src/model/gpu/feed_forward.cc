@@ -21,7 +21,7 @@ void GpuFeedForward::Launch(uint32_t rows, const FeedForward& network, const Bou
   activate.width = network.width;
   activate.is_gelu = network.activation == Activation::kGeluTanh ? 1 : 0;
   const uint32_t blocks = gpu::DivideUp(network.width / kActivationBlock, gpu::kRowWarps);
-  step_.device().Launch(gpu::KernelId::activate, blocks, rows, activate);
+  step_.device().Launch(gpu::KernelId::activate, rows, blocks, activate);
   step_.AddProduct(rows, part.matrix(FeedForward::kDown));
 }
 

@@ -77,7 +77,7 @@ void GpuHead::Launch(uint32_t rows, const BoundPart& last) {
   finish.vocab = config_.vocab_size;
   finish.cap = static_cast<float>(config_.logit_cap);
   const uint32_t blocks = static_cast<uint32_t>(LogitsBlocks(config_.vocab_size));
-  device_.Launch(gpu::KernelId::finish_logits, gpu::DivideUp(blocks, gpu::kRowWarps), rows, finish);
+  device_.Launch(gpu::KernelId::finish_logits, rows, gpu::DivideUp(blocks, gpu::kRowWarps), finish);
   device_.Launch(
       gpu::KernelId::find_largest, rows, 1,
       gpu::LargestParams{scratch_.logits, scratch_.maxima,

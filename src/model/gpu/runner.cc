@@ -131,6 +131,7 @@ Status GpuModelRunner::AllocateScratch() {
   feed_forward_.set_scratch(all.feed_forward);
   head_.set_scratch(all.head);
   KV_RETURN_IF_ERROR(step_.AllocateInput());
+  KV_RETURN_IF_ERROR(attention_.AllocateOnHost(limits_));
   return head_.AllocateOnHost(limits_.max_logits_rows);
 }
 
@@ -141,6 +142,7 @@ void GpuModelRunner::Run(const Batch& batch) {
   head_.Plan(batch);
   if (rows == 0) return;
   SendStep(batch);
+  attention_.Send(batch);
   if (needs_copies_) device_.WaitForCopiesAside();
   if (rows > layer_graphs_.size()) {
     LaunchLayers(rows);

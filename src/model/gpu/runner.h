@@ -1,6 +1,6 @@
 // GpuModelRunner: the forward pass on a GPU, with the same bits as CpuModelRunner.
 //
-// The host prepares a step: embeddings, RoPE angles and block numbers go to the device in two copies. Then
+// The host prepares a step: embeddings, RoPE angles, block numbers and attention's pieces go to the device. Then
 // the phases of the CPU's forward pass run as kernels, in the same order and with the same sums
 // (gpu/kernel_list.h), and logits come back. Weights and KV lie on the device, in the CPU's formats; so a
 // KV block can be computed on one and used on the other. Each kind of part has a unit that launches its

@@ -1,0 +1,257 @@
+// Runs the same steps on the CPU and on a GPU, and compares logits and KV byte by byte.
+#ifndef KVASIR_TESTS_GOLDEN_BOTH_RUNNERS_H_
+#define KVASIR_TESTS_GOLDEN_BOTH_RUNNERS_H_
+
+#include <gtest/gtest.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <bit>
+#include <filesystem>
+#include <fstream>
+#include <memory>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "base/rng.h"
+#include "gguf/tiny_model_for_test.h"
+#include "gpu/device_for_test.h"
+#include "model/cpu/runner.h"
+#include "model/gpu/runner.h"
+#include "tests/golden/golden_model.h"
+#include "tests/golden/tiny_variants.h"
+
+namespace kvasir::gpu_gate {
+
+// One model on the CPU and on the GPU, with the same block numbers.
+class BothRunners {
+ public:
+  static constexpr uint32_t kSequences = 3;
+
+  BothRunners(const GoldenModel& model, uint32_t tokens, KvTypes types,
+              std::unique_ptr<gpu::Device> device = gpu::DeviceForTest())
+      : device_(std::move(device)) {
+    StepLimits limits;
+    limits.max_rows = 64;
+    limits.max_sequences = kSequences;
+    limits.max_logits_rows = 8;
+    RunnerOptions options;
+    options.sequences = kSequences;
+    options.tokens = tokens;
+    options.types = types;
+    options.limits = limits;
+    cpu_ = MakeRunner(model.config, model.weights, team_, options);
+    const KvLayout& layout = cpu_->kv_layout();
+    block_count_ = kSequences * layout.BlocksFor(tokens);
+    const std::vector<uint32_t> counts(layout.group_count(), block_count_);
+    device_weights_ = *GpuModelRunner::SendWeights(model.weights, *device_);
+    auto gpu = GpuModelRunner::Create(model.config, model.weights, device_weights_, layout, counts,
+                                      kSequences, limits, *device_);
+    KV_CHECK(gpu.ok());
+    gpu_ = *std::move(gpu);
+    for (uint32_t i = 0; i < kSequences; ++i) kv_.emplace_back(cpu_->kv_memory(), i, tokens);
+    for (uint32_t g = 0; g < layout.group_count(); ++g) {
+      const std::vector<std::byte> stale(layout.block_bytes(g), std::byte{0xFF});
+      for (uint32_t b = 0; b < block_count_; ++b) gpu_->WriteKv(g, BlockId{b}, stale);
+      WaitForCopies();
+    }
+  }
+
+  const PlainKv& kv(uint32_t sequence) const { return kv_[sequence]; }
+
+  // Gives all positions of all sequences random KV, as if they had been computed. REQUIRES: f16 KV.
+  void FillKv() {
+    Rng rng(7);
+    for (uint32_t g = 0; g < cpu_->kv_layout().group_count(); ++g) {
+      std::vector<uint16_t> halves(cpu_->kv_layout().block_bytes(g) / sizeof(uint16_t));
+      for (uint32_t b = 0; b < block_count_; ++b) {
+        for (uint16_t& half : halves) half = rng.Below(0x10000) & 0xBFFF;  // Between -2 and 2.
+        cpu_->WriteKv(g, BlockId{b}, std::as_bytes(std::span(halves)));
+        gpu_->WriteKv(g, BlockId{b}, std::as_bytes(std::span(halves)));
+        WaitForCopies();
+      }
+    }
+  }
+
+  void RunOnGpu(const Batch& batch) { gpu_->Run(batch); }
+
+  void RunAndCompare(const Batch& batch, const std::string& what) {
+    cpu_->Run(batch);
+    const uint64_t waits = device_->wait_count();
+    const uint64_t allocations = device_->allocation_count();
+    const uint64_t graphs = device_->graph_launch_count();
+    gpu_->Run(batch);
+    uint32_t logits_row = 0;
+    for (const BatchSequence& sequence : batch.sequences) {
+      for (size_t i = sequence.logits_begin; i < sequence.tokens.size(); ++i, ++logits_row) {
+        if (sequence.largest_only > 0) CompareLargest(logits_row, sequence.largest_only);
+        if (sequence.may_read_all) gpu_->AllLogits(logits_row);
+      }
+    }
+    EXPECT_EQ(device_->wait_count(), waits + 1) << what;
+    EXPECT_EQ(device_->allocation_count(), allocations) << what;
+    EXPECT_EQ(device_->graph_launch_count(), graphs + 2) << what << ": the layers and the head";
+    for (uint32_t row = 0; row < batch.logits_row_count(); ++row) {
+      const std::span<const float> cpu = cpu_->AllLogits(row).values;
+      const std::span<const float> gpu = gpu_->AllLogits(row).values;
+      size_t differ = 0;
+      for (size_t i = 0; i < cpu.size(); ++i) {
+        differ += std::bit_cast<uint32_t>(cpu[i]) != std::bit_cast<uint32_t>(gpu[i]) ? 1 : 0;
+      }
+      ASSERT_EQ(differ, 0u) << what << ", logits row " << row << " of " << cpu.size();
+    }
+  }
+
+  // The largest logits, where only those are sent.
+  void CompareLargest(uint32_t row, uint32_t count) {
+    const LogitsRow rows[] = {cpu_->AllLogits(row), gpu_->logits_row(row)};
+    std::vector<uint32_t> scratch(rows[0].values.size());
+    std::vector<uint32_t> best[2];
+    for (int i = 0; i < 2; ++i) {
+      best[i].resize(rows[0].values.size());
+      best[i].resize(TopK(rows[i], count, scratch, best[i]));
+    }
+    EXPECT_EQ(best[0], best[1]);
+    for (const uint32_t index : best[0]) EXPECT_EQ(rows[0].values[index], rows[1].values[index]);
+  }
+
+  const StepCounters& totals() const { return gpu_->totals(); }
+  // Kernels that the GPU has launched since the last call.
+  uint64_t TakeLaunches() {
+    const uint64_t before = std::exchange(launches_, gpu_->totals().launches);
+    return launches_ - before;
+  }
+
+  void CompareKv(const std::string& what) {
+    const KvLayout& layout = cpu_->kv_layout();
+    for (uint32_t g = 0; g < layout.group_count(); ++g) {
+      std::vector<std::byte> cpu(layout.block_bytes(g));
+      std::vector<std::byte> gpu(layout.block_bytes(g));
+      for (uint32_t b = 0; b < block_count_; ++b) {
+        cpu_->ReadKv(g, BlockId{b}, cpu);
+        gpu_->ReadKv(g, BlockId{b}, gpu);
+        WaitForCopies();
+        ASSERT_TRUE(cpu == gpu) << what << ", block " << b << " of group " << g;
+      }
+    }
+  }
+
+  // Copies a block out, computes other tokens in it, and copies it in again, and waits as little as possible.
+  void CopyWhileStepsRun() {
+    const std::vector<TokenId> tokens(16, TokenId{3}), others(16, TokenId{5});
+    const BlockId block = kv_[0].blocks()[0];
+    const auto run = [&](std::span<const TokenId> what, uint32_t start) {
+      Batch batch;
+      BatchSequence& sequence = batch.sequences.emplace_back();
+      sequence.tokens = what;
+      sequence.start = start;
+      sequence.logits_begin = static_cast<uint32_t>(what.size()) - 1;
+      sequence.kv = kv_[0].view(start);
+      RunAndCompare(batch, "step");
+    };
+    run(tokens, 0);
+    std::vector<std::byte> wanted(cpu_->kv_layout().block_bytes(0)), out(wanted.size());
+    cpu_->ReadKv(0, block, wanted);
+    gpu_->ReadKv(0, block, out);
+    run(others, 0);
+    WaitForCopies();
+    ASSERT_TRUE(out == wanted);
+    cpu_->WriteKv(0, block, wanted);
+    gpu_->WriteKv(0, block, out);
+    run(std::span(others).first(1), 16);
+    CompareKv("at the end");
+  }
+
+  // Sequence 1 goes on from the tokens of sequence 0, whose last 16 keys are complete and not quantized yet.
+  void Fork() {
+    const std::vector<TokenId> tokens(33, TokenId{3});
+    const auto run = [&](uint32_t sequence, std::span<const TokenId> what, uint32_t start) {
+      Batch batch;
+      BatchSequence& part = batch.sequences.emplace_back();
+      part.tokens = what;
+      part.start = start;
+      part.logits_begin = static_cast<uint32_t>(what.size()) - 1;
+      part.kv = kv_[sequence].view(start);
+      RunAndCompare(batch, "sequence " + std::to_string(sequence));
+    };
+    run(0, std::span(tokens).first(32), 0);
+    std::vector<KvCopy> copies = {{KvCopy::What::kNewestKeys, 0, 0, 1}};
+    for (uint32_t i = 0; i < 2; ++i) {
+      copies.push_back(
+          {KvCopy::What::kBlock, 0, Index(kv_[0].blocks()[i]), Index(kv_[1].blocks()[i])});
+    }
+    cpu_->CopyKv(copies);
+    gpu_->CopyKv(copies);
+    run(1, std::span(tokens).subspan(32), 32);
+    CompareKv("after the fork");
+  }
+
+ private:
+  void WaitForCopies() {
+    while (!gpu_->KvIsCopied()) {
+    }
+  }
+
+  WorkerTeam team_{2};
+  std::unique_ptr<gpu::Device> device_;
+  gpu::Device::Memory device_weights_;
+  std::unique_ptr<CpuModelRunner> cpu_;
+  std::unique_ptr<GpuModelRunner> gpu_;
+  std::vector<PlainKv> kv_;
+  uint32_t block_count_ = 0;
+  uint64_t launches_ = 0;
+};
+
+// A prompt in pieces beside a sequence that decodes and one that begins late.
+inline void ExpectSameBits(const GoldenModel& model, uint32_t count, KvTypes types,
+                           std::unique_ptr<gpu::Device> device = gpu::DeviceForTest()) {
+  constexpr uint32_t kSequences = BothRunners::kSequences;
+  BothRunners runners(model, count, types, std::move(device));
+  Rng rng(5);
+  std::vector<TokenId> tokens(count);
+  for (TokenId& token : tokens) {
+    token = TokenId{static_cast<int32_t>(rng.Below(model.config.vocab_size))};
+  }
+  uint32_t done[kSequences] = {};
+  for (uint32_t step = 0; done[0] < count; ++step) {
+    Batch batch;
+    for (uint32_t s = 0; s < kSequences; ++s) {
+      const uint32_t want = s == 0 ? (step % 3 == 0 ? 40 : step % 3 == 1 ? 7 : 1) : s == 1 ? 1 : 5;
+      const uint32_t size = std::min(want, count - done[s]);
+      if (size == 0 || (s == 2 && step < 2)) continue;
+      BatchSequence sequence;
+      sequence.tokens = std::span<const TokenId>(tokens).subspan(done[s], size);
+      sequence.start = done[s];
+      sequence.logits_begin = size - 1;
+      sequence.largest_only = s == 1 ? step % 3 : s / 2;
+      sequence.may_read_all = s == 2;
+      sequence.kv = runners.kv(s).view(done[s]);
+      batch.sequences.push_back(sequence);
+      done[s] += size;
+    }
+    runners.RunAndCompare(batch, "step " + std::to_string(step));
+    if (testing::Test::HasFatalFailure()) return;
+  }
+  runners.CompareKv("at the end");
+}
+
+inline const GoldenModel& Load(const TinyVariant& variant) {
+  const std::string path =
+      fmt::format("{}/gpu_{}_{}.gguf", testing::TempDir(), getpid(), variant.name);
+  std::ofstream(path, std::ios::binary) << variant.file;
+  const GoldenModel& model = LoadGoldenModel(path);
+  std::filesystem::remove(path);  // It stays mapped.
+  return model;
+}
+
+inline const GoldenModel& LoadShape(const std::string& name, const TinyShape& shape) {
+  TinyVariant variant;
+  variant.name = name;
+  variant.file = TinyModel("llama", shape);
+  return Load(variant);
+}
+
+}  // namespace kvasir::gpu_gate
+
+#endif  // KVASIR_TESTS_GOLDEN_BOTH_RUNNERS_H_
