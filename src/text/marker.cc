@@ -117,21 +117,21 @@ class MarkerWalk {
 
 }  // namespace
 
-std::string ReplaceAll(std::string text, std::string_view from, std::string_view to) {
+std::string ReplaceAll(std::string_view text, std::string_view from, std::string_view to) {
   std::string changed;
   size_t done = 0;
-  for (size_t at = text.find(from); at != std::string::npos; at = text.find(from, done)) {
+  for (size_t at = text.find(from); at != std::string_view::npos; at = text.find(from, done)) {
     changed.append(text, done, at - done).append(to);
     done = at + from.size();
   }
-  return done == 0 ? text : changed.append(text, done);
+  return changed.append(text, done);
 }
 
 std::string MarkerOf(std::string_view text) {
   constexpr std::pair<std::string_view, char> kSlots[] = {
       {"$name", kNameSlot}, {"$key", kKeySlot}, {"$word", kWordSlot}, {"$number", kNumberSlot}};
   std::string marker(text);
-  for (const auto& [name, slot] : kSlots) marker = ReplaceAll(std::move(marker), name, {&slot, 1});
+  for (const auto& [name, slot] : kSlots) marker = ReplaceAll(marker, name, {&slot, 1});
   return marker;
 }
 

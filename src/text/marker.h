@@ -26,7 +26,7 @@ inline constexpr size_t kMaxKeyBytes = 256;
 
 // `text` with slots in place of $name, $key, $word and $number.
 std::string MarkerOf(std::string_view text);
-std::string ReplaceAll(std::string text, std::string_view from, std::string_view to);
+std::string ReplaceAll(std::string_view text, std::string_view from, std::string_view to);
 
 bool IsSlot(char c);
 bool IsBlank(char c);

@@ -160,9 +160,9 @@ std::string AnswerProbe::RenderCalls(const Manner& manner, int count,
   }
   std::string text = Render(fmt::format(
       R"({{"role": "assistant", "content": {}, "tool_calls": [{}]}})", manner.content, calls));
-  text = ReplaceAll(std::move(text), "kvfirst", MarkerOf("$name"));
+  text = ReplaceAll(text, "kvfirst", MarkerOf("$name"));
   for (const char* const id : {"kvid00000", "kvid00001"}) {
-    text = ReplaceAll(std::move(text), id, MarkerOf("$word"));
+    text = ReplaceAll(text, id, MarkerOf("$word"));
   }
   return text;
 }
@@ -239,7 +239,7 @@ std::optional<CallForm> AnswerProbe::FindCalls(const Manner& manner,
     return std::nullopt;
   }
   form.head = WithNumberSlots(form.head);
-  text = ReplaceAll(std::move(text), "kva", MarkerOf("$key"));
+  text = ReplaceAll(text, "kva", MarkerOf("$key"));
   // What follows each call's arguments.
   std::vector<std::string_view> rests = {Behind(text, "kvx")};
   if (several) rests = {Before(rests[0], kSecondName), Behind(rests[0], "kvx")};
@@ -261,7 +261,7 @@ std::optional<CallForm> AnswerProbe::FindCalls(const Manner& manner,
 void AnswerProbe::SplitEnd(std::string_view last, CallForm* form) const {
   const std::string_view shared = SharedEnd(last, Behind(with_text_, "kvtext"));
   const std::string_view close = shared.empty() ? last : Before(last, shared);
-  form->close = ReplaceAll(std::string(TrimRight(close)), kSecondName, MarkerOf("$name"));
+  form->close = ReplaceAll(TrimRight(close), kSecondName, MarkerOf("$name"));
   const std::vector<std::string_view> units =
       UnitsOf(TrimRight(last.substr(TrimRight(close).size())));
   for (size_t i = 0; i < std::min(units.size(), kMaxTurnEndUnits); ++i) form->turn_end += units[i];
@@ -270,8 +270,7 @@ void AnswerProbe::SplitEnd(std::string_view last, CallForm* form) const {
 bool AnswerProbe::FindMembers(const Manner& manner, CallForm* form) const {
   const std::string name = MarkerOf("$name"), key = MarkerOf("$key");
   std::string text = RenderCalls(manner, 1, R"({"kva": "kvx", "kvb": 4711, "kvc": 4712})");
-  for (const char* const each : {"kva", "kvb", "kvc"})
-    text = ReplaceAll(std::move(text), each, key);
+  for (const char* const each : {"kva", "kvb", "kvc"}) text = ReplaceAll(text, each, key);
   const std::string without = RenderCalls(manner, 1, "{}");
   const size_t begin = text.find(name);
   if (begin == kNowhere || Behind(Behind(text, "kvx"), "4711").find("4712") == kNowhere)
