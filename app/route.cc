@@ -16,6 +16,7 @@
 #include <utility>
 #include <vector>
 
+#include "api/routes.h"
 #include "base/counted.h"
 #include "cli/command.h"
 #include "cli/etcd_flags.h"
@@ -119,6 +120,7 @@ class RouteCommand : public Command {
     KV_ASSIGN_OR_RETURN(options.api_keys, keys_.Read());
     RouteDoor door(options);
     KV_ASSIGN_OR_RETURN(HttpServer::Options http, HttpOptions());
+    http.error_body = FormatRejection;
     KV_ASSIGN_OR_RETURN(const std::unique_ptr<HttpServer> server,
                         HttpServer::Create(std::move(http), door.Routes()));
     door.Attach(*server);

@@ -182,6 +182,8 @@ class ServeCommand : public Command {
         .Type("NAME");
     options.AddFlag("--strict-model", &strict_model_,
                     "Refuse requests that name another model, instead of ignoring the name");
+    options.AddFlag("--sort-tools", &sort_tools_,
+                    "Order the tools in a prompt by name, for clients that shuffle them");
     sampling_.RegisterDefaults(options);
     options.AddFlag("--log-json", &log_json_, "Write the log as JSON").Group("Log");
     options.AddFlag("--log-prompts", &log_prompts_, "Include prompts in the log").Group("Log");
@@ -216,6 +218,7 @@ class ServeCommand : public Command {
     }
     BlockSignals();
     ApiService service(std::move(api));
+    http.error_body = FormatRejection;
     http.on_rejection = [&service](const HttpRejection& rejection) {
       service.LogRejection(rejection);
     };
@@ -384,6 +387,7 @@ class ServeCommand : public Command {
 
     auto served = std::make_shared<ServedModel>();
     served->text = &model.text();
+    served->sort_tools = sort_tools_;
     if (!template_path_.empty() || model.text().chat_template().has_value()) {
       StatusOr<ChatTemplate> parsed =
           template_path_.empty()
@@ -512,6 +516,7 @@ class ServeCommand : public Command {
   std::string template_source_;
   std::vector<std::string> served_names_;
   bool strict_model_ = false;
+  bool sort_tools_ = false;
   bool log_json_ = false;
   bool log_prompts_ = false;
   bool log_trace_ = false;

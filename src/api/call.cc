@@ -54,7 +54,8 @@ void ApiCall::SendError(const ApiError& error) const {
   HttpHeaders headers;
   if (error.status == 429 || error.status == 503) headers.Add("Retry-After", "1");
   if (error.status == 401) headers.Add("WWW-Authenticate", "Bearer");
-  exchange->Reply(error.status, "application/json", route.protocol->error_body(error), headers);
+  exchange->Reply(error.status, "application/json", ProtocolOf(request()).error_body(error),
+                  headers);
 }
 
 RequestRecord ApiCall::RecordOf(int status) const {

@@ -28,7 +28,7 @@ std::optional<ApiError> ReadChat(const ApiCall& call, TokenizedChat* out) {
   if (error.has_value()) return error;
   const StopCheck& stop = request.prompt.chat.stop = call.stop_check(request.generation.timeout_s);
   const std::tm now = call.service.LocalTime();
-  error = RenderPrompt(model, request.prompt, now, &out->text);
+  error = RenderPrompt(model, request.prompt, now, &out->text, &request.prompt.adjustments);
   if (error.has_value()) return error;
   error = CheckTextLength(model, out->text.view(), std::nullopt, "messages");
   if (error.has_value()) {
@@ -53,6 +53,13 @@ std::optional<ApiError> ReadChat(const ApiCall& call, TokenizedChat* out) {
   return std::nullopt;
 }
 
+// Replies with an object that has the count after `members`.
+void ReplyTokenCount(const ApiCall& call, std::string_view members) {
+  TokenizedChat chat;
+  if (const std::optional<ApiError> error = ReadChat(call, &chat)) return call.Fail(*error);
+  call.Reply(fmt::format(R"({{{}"input_tokens":{}}})", members, chat.prompt.tokens.size()));
+}
+
 }  // namespace
 
 void HandleChat(const ApiCall& call) {
@@ -61,11 +68,14 @@ void HandleChat(const ApiCall& call) {
   if (const std::optional<ApiError> error = ReadChat(call, &chat)) return call.Fail(*error);
   Generation generation = BeginGeneration(call, std::move(chat.request.generation), 1);
   GenerationParameters& parameters = generation.parameters;
+  const size_t tokens = chat.prompt.tokens.size();
+  const size_t room = std::max<size_t>(model.context_tokens, tokens + 1) - tokens;
+  generation.fills_context = !parameters.max_tokens.has_value() || *parameters.max_tokens > room;
   if (parameters.fit_max_tokens && parameters.max_tokens.has_value()) {
-    const size_t tokens = chat.prompt.tokens.size();
-    const size_t room = std::max<size_t>(model.context_tokens, tokens + 1) - tokens;
     parameters.max_tokens = static_cast<uint32_t>(std::min<size_t>(*parameters.max_tokens, room));
   }
+  generation.aliases = std::move(chat.request.prompt.aliases);
+  call.service.metrics().CountAdjustments(chat.request.prompt.adjustments);
   generation.prompts.front() = std::move(chat.prompt);
   if (call.service.options().log_prompts) generation.log_text = chat.text.bytes();
   // The length comes first, so that no grammar is built for more tools than the context can hold.
@@ -88,10 +98,10 @@ void HandleChat(const ApiCall& call) {
   GenerationExchange::Start(call, std::move(generation), std::move(writer));
 }
 
-void HandleCountTokens(const ApiCall& call) {
-  TokenizedChat chat;
-  if (const std::optional<ApiError> error = ReadChat(call, &chat)) return call.Fail(*error);
-  call.Reply(fmt::format(R"({{"input_tokens":{}}})", chat.prompt.tokens.size()));
+void HandleCountTokens(const ApiCall& call) { ReplyTokenCount(call, ""); }
+
+void HandleInputTokens(const ApiCall& call) {
+  ReplyTokenCount(call, R"("object":"response.input_tokens",)");
 }
 
 }  // namespace kvasir

@@ -67,6 +67,8 @@ ApiError ContextLengthExceeded(uint32_t context_tokens, uint64_t prompt_tokens,
       context_tokens, bound, prompt_tokens + completion_tokens, bound, prompt_tokens, where,
       completion_tokens, where);
   error.code = "context_length_exceeded";
+  // A prompt that fills the context exactly leaves no room for an answer.
+  error.overflow = {prompt_tokens, context_tokens - (prompt_tokens == context_tokens ? 1U : 0U)};
   return error;
 }
 

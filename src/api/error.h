@@ -22,6 +22,12 @@ struct ApiError {
   std::string type = "invalid_request_error";
   std::optional<std::string> param;  // The field of the request, as a path: "messages[1].role".
   std::optional<std::string> code;
+  // Set if the prompt is too long. Each protocol has its own words for that.
+  struct Overflow {
+    uint64_t prompt_tokens;
+    uint64_t max_tokens;
+  };
+  std::optional<Overflow> overflow;
 };
 
 // 400 about one field (empty: about the request as a whole).

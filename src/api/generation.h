@@ -28,8 +28,10 @@ struct Generation {
   GenerationParameters parameters;
   std::vector<GenerationPrompt> prompts;
   AnswerParser::Options answer;  // How to find thoughts and calls in the answer to a chat.
-  std::string log_text;          // The prompts, if they are logged.
-  ChatComparison comparison;     // With the most similar earlier chat.
+  ToolAliases aliases;
+  bool fills_context = false;  // The context ends a long answer, and not "max_tokens".
+  std::string log_text;        // The prompts, if they are logged.
+  ChatComparison comparison;   // With the most similar earlier chat.
 
   // What replies say about their origin.
   std::string model_name;

@@ -17,6 +17,8 @@ namespace {
 constexpr size_t kDivergenceTokens = 12;
 // How long a later prompt waits when it has found the engine's queue full.
 constexpr std::chrono::milliseconds kFullQueuePause{50};
+// How often a stream is checked for silence. Agents give up on one without events, comments or not.
+constexpr std::chrono::seconds kKeepAlivePause{5};
 // A sequence's matcher of stop strings takes this much for each of their bytes.
 constexpr size_t kStopStateBytes = 30;
 // More than the tokens of a step take. Pieces that repeat a prompt or the request can be larger.
@@ -223,8 +225,23 @@ void GenerationExchange::OpenReply() {
     call_.exchange->StartStream(200, call_.route.protocol->framing.content_type,
                                 {{"Cache-Control", "no-cache"}, {"X-Accel-Buffering", "no"}});
     writer_->Open(events_);
+    KeepAlive(events_.sent());
   }
   for (size_t i = 0; i < parts_.size(); ++i) TakeEvents(i);
+}
+
+// OnRefused uses the same timer, but never for a stream.
+void GenerationExchange::KeepAlive(uint64_t sent) {
+  call_.exchange->OnDeadline(kKeepAlivePause, [weak = weak_from_this(), sent] {
+    const std::shared_ptr<GenerationExchange> self = weak.lock();
+    if (self == nullptr || self->over_) return;
+    if (self->events_.sent() == sent && self->call_.exchange->queued_bytes() == 0) {
+      self->writer_->KeepAlive();
+      self->outbox_ += self->events_.Take();
+      if (!self->outbox_.empty()) self->SendOutbox();
+    }
+    self->KeepAlive(self->events_.sent());
+  });
 }
 
 void GenerationExchange::TakeEvents(size_t index) {
@@ -300,7 +317,10 @@ void GenerationExchange::Fail(const ApiError& error) {
   for (Part& part : parts_) part.stream = nullptr;
   if (!open_) return call_.Fail(error);
   if (parameters_.stream) {
-    outbox_ += call_.route.protocol->error_events(error, events_.sent());
+    const Protocol& protocol = *call_.route.protocol;
+    events_.Send("error", protocol.error_event(error, events_.sent()));
+    writer_->Fail(error);
+    outbox_ += events_.Take().append(protocol.framing.end);
     SendOutbox();
   } else {
     call_.SendError(error);

@@ -68,6 +68,8 @@ class GenerationExchange : public std::enable_shared_from_this<GenerationExchang
   void OnRefused(size_t index, const Status& status);
   void OnDisconnect();
   void OpenReply();
+  // Lets the writer show life until the stream ends, whenever no event has followed the first `sent`.
+  void KeepAlive(uint64_t sent);
   void TakeEvents(size_t index);
   void TakeToken(size_t index, TokenEvent& event);
   // Sends the bytes of the stream, and ends it if the reply is over.

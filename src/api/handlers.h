@@ -10,6 +10,7 @@ namespace kvasir {
 void HandleChat(const ApiCall& call);
 void HandleEmbeddings(const ApiCall& call);
 void HandleCountTokens(const ApiCall& call);
+void HandleInputTokens(const ApiCall& call);
 void HandleCompletion(const ApiCall& call);
 void HandleModels(const ApiCall& call);
 void HandleModel(const ApiCall& call);

@@ -408,6 +408,13 @@ void ApiMetrics::ObserveEnd(double seconds, const RequestSummary& summary) {
   generated_tokens_.Observe(summary.generated_tokens);
 }
 
+void ApiMetrics::CountAdjustments(const Adjustments& adjustments) {
+  MutexLock lock(mutex_);
+  for (size_t kind = 0; kind < adjusted_.size(); ++kind) {
+    adjusted_[kind] += adjustments.made[kind] ? 1 : 0;
+  }
+}
+
 void ApiMetrics::ObserveFinish(FinishReason reason) {
   MutexLock lock(mutex_);
   ++finished_[reason];
@@ -454,6 +461,11 @@ std::string ApiMetrics::Render(std::string_view model_name,
             "Prompt tokens that were computed although an earlier chat had their text, estimated");
   for (size_t cause = 0; cause < losses_.size(); ++cause) {
     out.Sample(losses_[cause].tokens, {{"cause", std::string(kLossWords[cause].name)}});
+  }
+  out.Begin("kvasir_api_adjusted_requests_total", MetricType::kCounter,
+            "Chats of which a part was left out or simplified for the model");
+  for (size_t kind = 0; kind < adjusted_.size(); ++kind) {
+    out.Sample(adjusted_[kind], {{"kind", std::string(Adjustments::kNames[kind])}});
   }
   first_token_.AppendTo("kvasir_api_first_token_seconds", "Time from a request to its first token",
                         {}, &out);

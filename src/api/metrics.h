@@ -16,6 +16,7 @@
 #include <utility>
 #include <vector>
 
+#include "api/adjustments.h"
 #include "api/reuse_loss.h"
 #include "base/mutex.h"
 #include "base/prometheus_text.h"
@@ -66,6 +67,7 @@ class ApiMetrics {
   void CountUnenforcedKeywords(uint64_t count) KV_EXCLUDES(mutex_);
   // A generation ended, `seconds` after its request had come.
   void ObserveEnd(double seconds, const RequestSummary& summary) KV_EXCLUDES(mutex_);
+  void CountAdjustments(const Adjustments& adjustments) KV_EXCLUDES(mutex_);
   // An answer is complete.
   void ObserveFinish(FinishReason reason) KV_EXCLUDES(mutex_);
   void ObserveLoss(const ReuseLoss& loss) KV_EXCLUDES(mutex_);
@@ -80,6 +82,7 @@ class ApiMetrics {
   mutable Mutex mutex_;
   std::map<std::pair<std::string, int>, uint64_t> replies_ KV_GUARDED_BY(mutex_);
   uint64_t unenforced_keywords_ KV_GUARDED_BY(mutex_) = 0;
+  std::array<uint64_t, Adjustments::kNames.size()> adjusted_ KV_GUARDED_BY(mutex_){};
   Histogram first_token_ KV_GUARDED_BY(mutex_);
   Histogram gap_ KV_GUARDED_BY(mutex_);
   Histogram end_ KV_GUARDED_BY(mutex_);

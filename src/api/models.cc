@@ -2,6 +2,7 @@
 #include <nlohmann/json.hpp>
 
 #include "api/handlers.h"
+#include "api/model_list.h"
 #include "base/json.h"
 
 namespace kvasir {
@@ -20,13 +21,11 @@ Json ModelJson(const ApiCall& call, const std::string& id) {
 }  // namespace
 
 void HandleModels(const ApiCall& call) {
-  Json json;
-  json["object"] = "list";
-  json["data"] = Json::array();
+  Json entries = Json::array();
   for (const std::string& name : call.service.options().served_names) {
-    json["data"].push_back(ModelJson(call, name));
+    entries.push_back(ModelJson(call, name));
   }
-  call.Reply(DumpJson(json));
+  call.Reply(FormatModelList(call.request(), entries));
 }
 
 void HandleModel(const ApiCall& call) {
@@ -34,7 +33,7 @@ void HandleModel(const ApiCall& call) {
   if (!call.service.HasName(id)) {
     return call.Fail(ModelNotFound(id));
   }
-  call.Reply(DumpJson(ModelJson(call, id)));
+  call.Reply(FormatModel(call.request(), ModelJson(call, id)));
 }
 
 void HandleMetrics(const ApiCall& call) {

@@ -64,16 +64,6 @@ std::optional<ApiError> TokensOf(const std::string& path, const Value& array, ui
 
 }  // namespace
 
-const Value* FindMember(const Value& object, std::string_view name) {
-  const Value* const found = object.is(Kind::kDict) ? object.dict().Find(name) : nullptr;
-  return found == nullptr || found->is(Kind::kNone) ? nullptr : found;
-}
-
-std::string_view StringMember(const Value& object, std::string_view name) {
-  const Value* const member = FindMember(object, name);
-  return member != nullptr && member->is(Kind::kString) ? member->view() : std::string_view();
-}
-
 RequestFields::RequestFields(std::string_view body) {
   StatusOr<Value> parsed = jinja::ParseJson(body);
   if (!parsed.ok()) {

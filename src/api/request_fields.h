@@ -19,6 +19,7 @@
 
 #include "api/error.h"
 #include "base/ids.h"
+#include "text/chat/members.h"
 #include "text/jinja/value.h"
 
 namespace kvasir {
@@ -29,12 +30,6 @@ struct PromptInput {
   std::vector<TokenId> tokens;
   bool is_tokens = false;
 };
-
-// The member `name` of a JSON object; nullptr when it is absent or null, or `object` is none.
-const jinja::Value* FindMember(const jinja::Value& object, std::string_view name);
-
-// The member `name` if it is a string, otherwise "".
-std::string_view StringMember(const jinja::Value& object, std::string_view name);
 
 class RequestFields {
  public:

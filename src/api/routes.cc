@@ -6,6 +6,7 @@
 
 #include "api/call.h"
 #include "api/handlers.h"
+#include "api/model_list.h"
 #include "api/protocols/messages/messages.h"
 #include "api/protocols/openai/openai.h"
 #include "api/protocols/responses/responses.h"
@@ -19,12 +20,16 @@ using enum ApiRoute::Trait;
 constexpr ApiRoute kRoutes[] = {
     {"POST", "/v1/chat/completions", HandleChat, &kOpenAiProtocol},
     {"POST", "/v1/responses", HandleChat, &kResponsesProtocol},
+    {"POST", "/v1/responses/input_tokens", HandleInputTokens, &kResponsesProtocol},
     {"POST", "/v1/messages", HandleChat, &kMessagesProtocol},
     {"POST", "/v1/messages/count_tokens", HandleCountTokens, &kMessagesProtocol},
     {"POST", "/v1/completions", HandleCompletion, &kOpenAiProtocol},
     {"POST", "/v1/embeddings", HandleEmbeddings, &kOpenAiProtocol},
     {"GET", "/v1/models", HandleModels, &kOpenAiProtocol, kWhileLoading | kNotLogged},
     {"GET", "/v1/models/{id}", HandleModel, &kOpenAiProtocol, kWhileLoading},
+    // For clients whose base URL lacks "/v1".
+    {"POST", "/chat/completions", HandleChat, &kOpenAiProtocol},
+    {"GET", "/models", HandleModels, &kOpenAiProtocol, kWhileLoading | kNotLogged},
     {"POST", "/tokenize", HandleTokenize, &kOpenAiProtocol},
     {"GET", "/tokenizer_info", HandleTokenizerInfo, &kOpenAiProtocol},
     {"POST", "/detokenize", HandleDetokenize, &kOpenAiProtocol},
@@ -38,6 +43,7 @@ constexpr ApiRoute kRoutes[] = {
     {"POST", "/v1/kv/clear", HandleKvClear, &kOpenAiProtocol},
     // Probes send no key, and these replies say nothing about any request.
     {"GET", "/health", HandleHealth, &kOpenAiProtocol, kNoKey | kNotLogged},
+    {"GET", "/v1/health", HandleHealth, &kOpenAiProtocol, kNoKey | kNotLogged},
     {"GET", "/ready", HandleReady, &kOpenAiProtocol, kNoKey | kNotLogged},
     {"GET", "/version", HandleVersion, &kOpenAiProtocol, kNoKey | kWhileLoading},
     // It is the page that asks people for their key. Its files contain nothing but the page.
@@ -73,6 +79,19 @@ const Protocol& ProtocolOf(std::string_view path) {
     protocol = route.protocol;
   }
   return *protocol;
+}
+
+const Protocol& ProtocolOf(const HttpRequest& request) {
+  const bool shared = request.path.starts_with("/v1/models");
+  return shared && IsOfAnthropicClient(request) ? kMessagesProtocol : ProtocolOf(request.path);
+}
+
+std::optional<std::string> FormatRejection(std::string_view path, const HttpError& rejection) {
+  if (&ProtocolOf(path) != &kMessagesProtocol) return std::nullopt;
+  ApiError error;
+  error.status = rejection.status;
+  error.message = rejection.message;
+  return kMessagesProtocol.error_body(error);
 }
 
 std::vector<HttpRoute> HttpRoutesOf(ApiService& service) {

@@ -6,7 +6,9 @@
 #define KVASIR_API_ROUTES_H_
 
 #include <cstdint>
+#include <optional>
 #include <span>
+#include <string>
 #include <string_view>
 #include <vector>
 
@@ -41,6 +43,11 @@ std::span<const ApiRoute> ApiRoutes();
 // The protocol of the longest route with which `path` begins. So paths that only other servers have,
 // such as /v1/messages/batches, have a protocol too.
 const Protocol& ProtocolOf(std::string_view path);
+// The same, but for the list of models, which two protocols share, the client's headers decide.
+const Protocol& ProtocolOf(const HttpRequest& request);
+
+// For HttpServer::Options::error_body.
+std::optional<std::string> FormatRejection(std::string_view path, const HttpError& rejection);
 
 // The table for an HttpServer, which `service` must outlive. Each handler runs after the checks that
 // the traits of its route ask for.

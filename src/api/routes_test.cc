@@ -35,14 +35,15 @@ std::set<std::string> PathsWithoutStatus(int status, const std::string& key) {
 }
 
 TEST(ApiRoutes, OnlyProbesAndThePageNeedNoKey) {
-  EXPECT_EQ(PathsWithoutStatus(401, "wrong"),
-            (std::set<std::string>{"/health", "/ready", "/version", "/", "/page/{id}"}));
+  EXPECT_EQ(
+      PathsWithoutStatus(401, "wrong"),
+      (std::set<std::string>{"/health", "/v1/health", "/ready", "/version", "/", "/page/{id}"}));
 }
 
 TEST(ApiRoutes, RoutesThatNeedTheModelSay503WhileItLoads) {
   EXPECT_EQ(PathsWithoutStatus(503, "key"),
-            (std::set<std::string>{"/v1/models", "/v1/models/{id}", "/metrics", "/version", "/",
-                                   "/page/{id}"}));
+            (std::set<std::string>{"/models", "/v1/models", "/v1/models/{id}", "/metrics",
+                                   "/version", "/", "/page/{id}"}));
 }
 
 TEST(ApiRoutes, PathsOfOtherServersHaveTheProtocolOfTheRouteAboveThem) {

@@ -54,6 +54,7 @@ SchemaContext ServedModel::schema_context() const {
   context.vocab_size = vocab_size;
   context.embedding_size = embedding_size;
   context.sampling = sampling;
+  context.sort_tools = sort_tools;
   context.developer_is_system =
       !chat_template.has_value() || chat_template->source().find("developer") == std::string::npos;
   context.grammars = grammars.get();
@@ -61,7 +62,8 @@ SchemaContext ServedModel::schema_context() const {
 }
 
 std::optional<ApiError> RenderPrompt(const ServedModel& model, const ChatPromptInput& input,
-                                     const std::tm& now, TracedText* out) {
+                                     const std::tm& now, TracedText* out,
+                                     Adjustments* adjustments) {
   if (!model.chat_template.has_value()) {
     return BadField(
         input.field,
@@ -71,11 +73,16 @@ std::optional<ApiError> RenderPrompt(const ServedModel& model, const ChatPromptI
   ChatInput chat = input.chat;
   chat.now = now;
   AddDate(*model.chat_template, now, &chat.variables);
-  StatusOr<TracedText> rendered = model.chat_template->Render(chat);
+  RenderFallbacks fallbacks;
+  StatusOr<TracedText> rendered = model.chat_template->Render(chat, {}, &fallbacks);
   if (!rendered.ok()) {
     return RefusedField(input.field, "The chat template refuses these messages", rendered.status());
   }
   *out = *std::move(rendered);
+  if (adjustments != nullptr) {
+    adjustments->made[Adjustments::kSimplerSchemas] = fallbacks.schemas != SchemaForm::kShown;
+    adjustments->made[Adjustments::kTranscript] = fallbacks.transcript;
+  }
   if (input.continue_final_message &&
       !CutAfterFinalMessage(FindMember(chat.messages.items().back(), "content")->view(), out)) {
     return BadField("continue_final_message",

@@ -38,6 +38,7 @@ struct ServedModel {
   uint32_t unlimited_context_tokens = 0;
   uint32_t block_tokens = 0;
   SamplingDefaults sampling;  // For requests that do not say how to choose tokens.
+  bool sort_tools = false;    // Prompts list the tools by name.
   std::string fingerprint;    // Identifies build and model; changes whenever answers may change.
   std::shared_ptr<GrammarCache> grammars = std::make_shared<GrammarCache>();
 
@@ -50,7 +51,8 @@ struct ServedModel {
 // Renders a chat prompt; with continue_final_message it ends right after that message's content.
 // `now` is local time. 400 when the model has no template, or the template refuses the messages.
 std::optional<ApiError> RenderPrompt(const ServedModel& model, const ChatPromptInput& input,
-                                     const std::tm& now, TracedText* out);
+                                     const std::tm& now, TracedText* out,
+                                     Adjustments* adjustments = nullptr);
 
 // Fills `out` with how to read the answer to such a prompt. If its tool calls must be valid, also
 // sets the grammar in `parameters`. `unenforced_count` is as for MakeCallGrammar.

@@ -68,7 +68,7 @@ void Release(std::string* text) { std::string().swap(*text); }
 
 bool IsDecidedByServer(std::string_view name) {
   for (const std::string_view own : {"Content-Length", "Transfer-Encoding", "Connection", "Date",
-                                     "Content-Type", "X-Request-Id"}) {
+                                     "Content-Type", "X-Request-Id", "Request-Id"}) {
     if (EqualsIgnoreCase(name, own)) return true;
   }
   constexpr std::string_view kCors = "Access-Control-";
@@ -575,7 +575,9 @@ void HttpConnection::ReplyError(const HttpError& error, HttpHeaders headers, boo
   }
   if (close) keep_alive_ = false;
   if (error.status == 429 || error.status == 503) headers.Add("Retry-After", "1");
-  const std::string body = ErrorJson(error);
+  const auto& own_body = service_->options.error_body;
+  const std::string body =
+      (own_body ? own_body(path_, error) : std::nullopt).value_or(ErrorJson(error));
   Head(error.status, "application/json", body.size(), headers);
   if (!head_only_) Output(body);
   Complete();
@@ -597,7 +599,10 @@ void HttpConnection::Head(int status, std::string_view content_type, std::option
   } else if (version_ < 11) {
     AppendField("Connection", "keep-alive", &out);
   }
-  if (!request_id_.empty()) AppendField("X-Request-Id", request_id_, &out);
+  if (!request_id_.empty()) {
+    AppendField("X-Request-Id", request_id_, &out);
+    AppendField("Request-Id", request_id_, &out);  // Anthropic's clients read this one.
+  }
   for (const auto& [name, value] : headers) {
     KV_CHECK(IsHttpToken(name) && !IsDecidedByServer(name));
     AppendField(name, value, &out);

@@ -198,6 +198,8 @@ class HttpServer {
     bool has_keys = false;
     // Fields to add to every reply, also to the server's own. May be empty. On the strand.
     std::function<HttpHeaders()> common_headers;
+    // The body of the server's own error at this path; nullopt for the usual one. May be empty.
+    std::function<std::optional<std::string>(std::string_view path, const HttpError&)> error_body;
     // Called for each request that reaches no handler, for a log. May be empty. On the strand.
     std::function<void(const HttpRejection&)> on_rejection;
   };

@@ -3,6 +3,7 @@
 #include <nlohmann/json.hpp>
 #include <utility>
 
+#include "api/model_list.h"
 #include "api/page.h"
 #include "base/json.h"
 #include "base/prometheus_text.h"
@@ -42,16 +43,19 @@ std::vector<HttpRoute> RouteDoor::Routes() {
       {"POST", "/tokenize", nullptr, kNoPrompt},
       {"POST", "/apply-template", nullptr, kNoPrompt},
       {"POST", "/v1/messages/count_tokens", nullptr, kNoPrompt},
+      {"POST", "/v1/responses/input_tokens", nullptr, kNoPrompt},
       {"GET", "/v1/kv", nullptr, kSaltInQuery | kFirstEngine},
       {"POST", "/v1/kv/find", nullptr, kOnlyLooks},
       {"POST", "/v1/kv/pin", nullptr, kOnOneEngine | kOnlyLooks},
       {"POST", "/v1/kv/unpin", nullptr, kOnOneEngine | kOnlyLooks},
       {"POST", "/v1/kv/clear", &RouteDoor::HandleClear},
       {"GET", "/v1/models", &RouteDoor::HandleModels},
+      {"GET", "/models", &RouteDoor::HandleModels},
       {"GET", "/v1/models/{id}", &RouteDoor::HandleModel},
       {"DELETE", "/v1/models/{id}", nullptr, kModelInPath},
       {"GET", "/metrics", &RouteDoor::HandleMetrics},
       {"GET", "/health", &RouteDoor::HandleHealth, 0, kOpen},
+      {"GET", "/v1/health", &RouteDoor::HandleHealth, 0, kOpen},
       {"GET", "/ready", &RouteDoor::HandleReady, 0, kOpen},
       {"GET", "/version", &RouteDoor::HandleVersion, 0, kOpen},
       // It is the page that asks people for their key.
@@ -106,15 +110,16 @@ void RouteDoor::HandleClear(const Exchange& exchange) { clears_.Handle(exchange)
 void RouteDoor::HandleModels(const Exchange& exchange) {
   lists_.Collect(std::string(ShownKey(exchange->request())), [this, exchange](const Json& entries) {
     if (entries.empty()) return relays_.Pass(exchange, 0);
-    ReplyJson(*exchange, 200, {{"object", "list"}, {"data", entries}});
+    exchange->Reply(200, "application/json", FormatModelList(exchange->request(), entries));
   });
 }
 
 void RouteDoor::HandleModel(const Exchange& exchange) {
   lists_.Collect(std::string(ShownKey(exchange->request())), [this, exchange](const Json& entries) {
     for (const Json& entry : entries) {
-      if (entry["id"] == exchange->request().path_parameter)
-        return ReplyJson(*exchange, 200, entry);
+      if (entry["id"] == exchange->request().path_parameter) {
+        return exchange->Reply(200, "application/json", FormatModel(exchange->request(), entry));
+      }
     }
     relays_.Pass(exchange, kModelInPath);
   });

@@ -22,8 +22,8 @@ inline void ReplyRouteError(HttpExchange& exchange, const ApiError& error,
   if (error.status == 429 || error.status == 503) {
     headers.Add("Retry-After", std::to_string(retry_after_s));
   }
-  exchange.Reply(error.status, "application/json",
-                 ProtocolOf(exchange.request().path).error_body(error), headers);
+  exchange.Reply(error.status, "application/json", ProtocolOf(exchange.request()).error_body(error),
+                 headers);
 }
 
 }  // namespace kvasir

@@ -5,7 +5,9 @@
 #include <algorithm>
 #include <charconv>
 #include <nlohmann/json.hpp>
+#include <vector>
 
+#include "api/protocols/steady_prompt.h"
 #include "base/json.h"
 #include "base/json_shape.h"
 
@@ -22,7 +24,7 @@ constexpr size_t kRecognisedBytes = 1024;  // Applies to prompts without message
 // The strings and numbers in `json`, keys of objects in alphabetical order.
 void AppendText(const SortedJson& json, std::string* text) {
   if (json.is_string()) {
-    *text += json.get_ref<const std::string&>();
+    *text += WithoutBillingHeader(json.get_ref<const std::string&>());
   } else if (json.is_structured()) {
     for (const SortedJson& part : json) AppendText(part, text);
     return;
@@ -30,6 +32,14 @@ void AppendText(const SortedJson& json, std::string* text) {
     *text += DumpSortedJson(json);
   }
   *text += kEndOfString;
+}
+
+// Tools in another order belong to the same conversation, and a server may sort them.
+void AppendTools(const SortedJson& tools, std::string* text) {
+  std::vector<std::string> texts;
+  for (const SortedJson& tool : tools) AppendText(tool, &texts.emplace_back());
+  std::ranges::sort(texts);
+  for (const std::string& tool : texts) *text += tool;
 }
 
 std::string StringOf(const SortedJson& json, const char* key) {
@@ -88,7 +98,8 @@ RouteRequest ReadRouteRequest(std::string_view body, std::string_view client) {
   const auto stream = json.find("stream");
   request.stream = stream != json.end() && stream->is_boolean() && stream->get<bool>();
   std::string text;
-  for (const char* key : {"tools", "system", "instructions"}) {
+  if (const auto tools = json.find("tools"); tools != json.end()) AppendTools(*tools, &text);
+  for (const char* key : {"system", "instructions"}) {
     const auto found = json.find(key);
     if (found != json.end()) AppendText(*found, &text);
   }

@@ -40,6 +40,21 @@ TEST(RoutePrompt, TheNextTurnBeginsWithAllChunksOfTheTurnBefore) {
   EXPECT_EQ(SharedChunks(a, b), a.chunks.size());
 }
 
+TEST(RoutePrompt, NeitherABillingHeaderNorTheOrderOfToolsMatters) {
+  const auto prompt = [](const std::string& nonce, const std::string& tools) {
+    const std::string system = R"(, "system": [{"text": "x-anthropic-billing-header: cch=)" +
+                               nonce + R"(;"}, {"text": ")" + Words("rule", 200) + R"("}])";
+    return ReadRouteRequest(Chat(Message("user", "Hello"), system + R"(, "tools": )" + tools), "")
+        .prompt;
+  };
+  const RoutePrompt a = prompt("1f0aa", R"([{"name": "read"}, {"name": "edit"}])");
+  const RoutePrompt b = prompt("c93e7", R"([{"name": "edit"}, {"name": "read"}])");
+  ASSERT_GT(a.chunks.size(), 4u);
+  EXPECT_EQ(a.chunks, b.chunks);
+  EXPECT_EQ(a.conversation, b.conversation);
+  EXPECT_NE(a.conversation, prompt("1f0aa", R"([{"name": "read"}])").conversation);
+}
+
 TEST(RoutePrompt, PromptsShareTheChunksBeforeTheirFirstDifference) {
   const std::string text = Words("a", 1000);
   std::string other = text;

@@ -471,7 +471,12 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
     if (!opened_) return ReplyRouteError(*exchange_, error);
     // Dropping the exchange closes the connection, so that the client sees that a part is missing.
     if (answered_ && !reader_.is_between_events()) return;
-    exchange_->Write(ProtocolOf(exchange_->request().path).error_events(error));
+    const Protocol& protocol = ProtocolOf(exchange_->request().path);
+    std::string events = protocol.error_events(error, reader_.event_count());
+    if (protocol.lost_reply_events != nullptr) {
+      events += protocol.lost_reply_events(error, reader_.event_count() + 1, FirstIdIn(head_));
+    }
+    exchange_->Write(std::move(events));
     exchange_->Finish();
   }
 

@@ -86,6 +86,7 @@ void ReplyReader::ReadEvent(std::string_view data) {
                !has("\"response\":{") && !has("\"response\": {") && !has(kUsageName) &&
                !has("\"output_index\":") && !has("\"content_index\":");
   }
+  ++event_count_;
   token_events_ += is_token ? 1 : 0;
 }
 

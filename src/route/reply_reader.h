@@ -29,6 +29,7 @@ class ReplyReader {
   bool has_failed() const { return has_failed_; }
   // Whether the last event is complete, so that another one may follow.
   bool is_between_events() const { return line_.empty() && last_line_was_empty_; }
+  uint64_t event_count() const { return event_count_; }
   // If the reply has not told its answer tokens, each event with a part of the answer counts as one.
   RouteUsage usage() const;
 
@@ -41,6 +42,7 @@ class ReplyReader {
   bool has_bytes_ = false;
   bool has_failed_ = false;
   bool last_line_was_empty_ = false;
+  uint64_t event_count_ = 0;
   uint64_t token_events_ = 0;
   std::string line_;  // The start of a line whose end has not come.
   std::string rest_;  // The end of the last piece, in which a usage may have begun.

@@ -93,9 +93,9 @@ class SurroundingsTest(unittest.TestCase):
 
     def test_wrong_addresses_are_in_the_log(self):
         with Server(SMOLLM2, "--kv-memory", "64M") as server:
-            self.assertEqual(server.request("POST", "/chat/completions", {}, {"X-Request-Id": "lost"})[0], 404)
+            self.assertEqual(server.request("POST", "/v2/chat/completions", {}, {"X-Request-Id": "lost"})[0], 404)
             line = server.log_of("lost")
-            self.assertEqual((line["method"], line["path"], line["status"]), ("POST", "/chat/completions", "404"))
+            self.assertEqual((line["method"], line["path"], line["status"]), ("POST", "/v2/chat/completions", "404"))
             self.assertEqual(server.request("GET", "/%1b[31m%ff", None, {"X-Request-Id": "red"})[0], 400)
             self.assertEqual(server.request("GET", "/x%ff%22%c2%9b", None, {"X-Request-Id": "bytes"})[0], 404)
             self.assertIn('path="/x', server.log_text())

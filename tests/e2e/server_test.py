@@ -205,7 +205,7 @@ class FieldsTest(ServerTest):
                 ({"modalities": ["text", "audio"]}, "modalities"), ({"messages": []}, "messages"),
                 ({"messages": "hi"}, "messages"), ({"messages": [{"role": "king", "content": ""}]}, "messages[0].role"),
                 ({"messages": [{"role": "user"}]}, "messages[0].content"),
-                ({"messages": [{"role": "user", "content": [{"type": "image_url", "image_url": {"url": "x"}}]}]},
+                ({"messages": [{"role": "user", "content": [{"type": "smell"}]}]},
                  "messages[0].content[0].type"),
                 ({"continue_final_message": True}, "continue_final_message"),
                 ({"chat_template_kwargs": [1]}, "chat_template_kwargs"), ({"model": 5}, "model")]:

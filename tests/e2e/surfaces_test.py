@@ -92,7 +92,7 @@ class MessagesTest(SurfacesTest):
 
     def test_errors(self):
         with self.assertRaises(anthropic.BadRequestError) as caught:
-            self.create(messages=[{"role": "user", "content": [{"type": "image", "source": {}}]}])
+            self.create(messages=[{"role": "user", "content": [{"type": "smell"}]}])
         error = caught.exception.body
         self.assertEqual((error["type"], error["error"]["type"]), ("error", "invalid_request_error"))
         self.assertIn("messages[0].content[0].type", error["error"]["message"])

@@ -37,7 +37,9 @@ void Chat(std::string_view body) {
   if (error.has_value()) return CheckError(*error);
   CheckGeneration(request.generation);
   jinja::Value again;
-  KV_CHECK(!NormalizeMessages(request.prompt.chat.messages, true, &again).has_value());
+  Adjustments adjustments;
+  KV_CHECK(
+      !NormalizeMessages(request.prompt.chat.messages, true, &again, &adjustments).has_value());
   KV_CHECK(jinja::Equals(again, request.prompt.chat.messages));
 }
 

@@ -17,6 +17,7 @@ AnswerParser::Options ParserOptions(const Generation& generation) {
 BlockReply::BlockReply(const Generation& generation)
     : prompt_tokens_(generation.prompts.front().tokens.size()),
       stops_(generation.parameters.sequence.stops),
+      only_reads_(generation.parameters.max_tokens == 0U),
       parser_(ParserOptions(generation)),
       // A stream shows these fields twice when it opens.
       bytes_(generation.parameters.repeated_json.size() * 3) {}
@@ -28,9 +29,12 @@ void BlockReply::Open(EventStream& stream) {
 
 void BlockReply::AddToken(size_t /*prompt*/, TokenEvent&& event) {
   bytes_ += event.text.size();
-  for (AnswerEvent& found : parser_.Feed(event.text)) Add(std::move(found));
-  if (event.finish == FinishReason::kNone) return;
-  for (AnswerEvent& found : parser_.Finish()) Add(std::move(found));
+  std::vector<AnswerEvent> events = parser_.Feed(event.text);
+  if (event.finish != FinishReason::kNone) {
+    for (AnswerEvent& found : parser_.Finish()) events.push_back(std::move(found));
+  }
+  thoughts_.AddToken(events);
+  for (AnswerEvent& found : events) Add(std::move(found));
   finish_ = event.finish;
   if (event.matched_stop.has_value()) end_.stop = stops_[*event.matched_stop];
 }
@@ -53,8 +57,9 @@ void BlockReply::Add(AnswerEvent event) {
 std::string BlockReply::Finish(const UsageCounts& usage) {
   end_.finish = finish_;
   end_.usage = usage;
+  end_.usage.reasoning_tokens = thoughts_.tokens();
   // Clients look for the text in the first block, so an empty answer has a block too.
-  if (blocks_.empty()) Begin({});
+  if (blocks_.empty() && !only_reads_) Begin({});
   EndBlock();
   if (stream_ != nullptr) {
     OnFinish();

@@ -14,6 +14,7 @@
 
 #include "api/generation.h"
 #include "api/protocols/reply_writer.h"
+#include "api/protocols/thought_count.h"
 #include "text/chat/answer_parser.h"
 
 namespace kvasir {
@@ -59,7 +60,9 @@ class BlockReply : public ReplyWriter {
 
   EventStream& stream() { return *stream_; }
   const std::vector<Block>& blocks() const { return blocks_; }
-  const AnswerEnd& end() const { return end_; }  // Without a reason until Finish.
+  bool block_open() const { return block_open_; }
+  bool only_reads() const { return only_reads_; }  // The request asks for no answer.
+  const AnswerEnd& end() const { return end_; }    // Without a reason until Finish.
   bool has_calls() const;
 
  private:
@@ -69,7 +72,9 @@ class BlockReply : public ReplyWriter {
 
   const uint64_t prompt_tokens_;
   const std::vector<std::string> stops_;
+  const bool only_reads_;
   AnswerParser parser_;
+  ThoughtCount thoughts_;
   EventStream* stream_ = nullptr;
   std::vector<Block> blocks_;
   bool block_open_ = false;

@@ -11,6 +11,8 @@
 #include <string>
 #include <vector>
 
+#include "api/adjustments.h"
+#include "api/protocols/tool_forms.h"
 #include "base/stop_check.h"
 #include "engine/sampler.h"
 #include "engine/sequence.h"
@@ -25,6 +27,7 @@ struct SchemaContext {
   uint32_t embedding_size = 0;
   // Templates that do not know the role "developer" get "system" in its place.
   bool developer_is_system = true;
+  bool sort_tools = false;
   GrammarCache* grammars = nullptr;  // May be nullptr.
   SamplingDefaults sampling = {};    // For fields that the request omits.
   // Makes the check that ends long work for a request with this "timeout_s". May be empty.
@@ -76,6 +79,8 @@ struct ToolChoice {
 struct ChatPromptInput {
   ChatInput chat;  // Without a time. "content" is always a string.
   ToolChoice tool_choice;
+  ToolAliases aliases;
+  Adjustments adjustments;
   bool continue_final_message = false;
   const char* field = "messages";  // The request's field with the conversation, for errors.
 };

@@ -36,6 +36,10 @@ struct Protocol {
   std::string (*error_body)(const ApiError& error);
   std::string (*error_event)(const ApiError& error, uint64_t sent);
   StreamFraming framing;
+  // For a router, whose server has failed in the middle of the reply `id`: the bytes that the
+  // reply's writer would send after the error. nullptr: there are none.
+  std::string (*lost_reply_events)(const ApiError& error, uint64_t sent,
+                                   std::string_view id) = nullptr;
 
   // The bytes that end a stream with an error.
   std::string error_events(const ApiError& error, uint64_t sent = 0) const {

@@ -1,7 +1,7 @@
 // ReplyWriter: turns what the engine generates for one request into the reply of a protocol.
 //
 // The calls come in this order: Open if the reply is streamed; AddPosition, AddToken and Explain as
-// the engine goes on; Finish, unless the request fails. Thread: one at a time.
+// the engine goes on; Finish, or Fail. Thread: one at a time.
 #ifndef KVASIR_API_PROTOCOLS_REPLY_WRITER_H_
 #define KVASIR_API_PROTOCOLS_REPLY_WRITER_H_
 
@@ -22,6 +22,7 @@ struct UsageCounts {
   uint64_t prompt_tokens = 0;
   uint64_t cached_tokens = 0;
   uint64_t completion_tokens = 0;
+  uint64_t reasoning_tokens = 0;  // Part of completion_tokens. The writer counts them.
 };
 
 // The events of a streamed reply, framed, until they are taken to be sent.
@@ -57,6 +58,11 @@ class ReplyWriter {
   virtual void Explain(const Explanation& /*explanation*/) {}
   // Returns the whole reply as JSON. A stream gets its last events instead.
   virtual std::string Finish(const UsageCounts& usage) = 0;
+
+  // These two are only for streams. The first shows that a silent stream is alive, if the protocol
+  // has an event for that. The second sends what follows the event with the error.
+  virtual void KeepAlive() {}
+  virtual void Fail(const ApiError& /*error*/) {}
 
   // About how much memory the reply needs, as far as that is known. O(1).
   virtual size_t bytes() const = 0;

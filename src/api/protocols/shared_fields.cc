@@ -1,6 +1,9 @@
 #include "api/protocols/shared_fields.h"
 
+#include <fmt/format.h>
+
 #include <algorithm>
+#include <set>
 
 #include "text/jinja/json.h"
 
@@ -18,11 +21,85 @@ void ReadStops(RequestFields& fields, std::string_view name, std::vector<std::st
                        name, bytes, kMaxStopBytes));
 }
 
-bool HasTool(const jinja::Value& tools, std::string_view name) {
-  if (tools.is(jinja::Kind::kNone)) return false;
-  return std::any_of(tools.items().begin(), tools.items().end(), [&](const jinja::Value& tool) {
-    return StringMember(*FindMember(tool, "function"), "name") == name;
-  });
+std::set<std::string_view> ToolNamesOf(const ChatPromptInput& prompt) {
+  std::set<std::string_view> names;
+  if (prompt.chat.tools.is(jinja::Kind::kNone)) return names;
+  for (const jinja::Value& tool : prompt.chat.tools.items()) {
+    if (const jinja::Value* const function = FindMember(tool, "function")) {
+      names.insert(StringMember(*function, "name"));
+    }
+  }
+  return names;
+}
+
+// Responses have the fields of a choice beside its "type". Chats have them in a member of that name.
+const jinja::Value& FieldsOfChoice(const jinja::Value& choice) {
+  const jinja::Value* const inner = FindMember(choice, StringMember(choice, "type"));
+  return inner == nullptr ? choice : *inner;
+}
+
+std::string ChosenName(const jinja::Value& choice, const ChatPromptInput& prompt) {
+  const jinja::Value& named = FieldsOfChoice(choice);
+  return NameInPrompt(prompt.aliases, StringMember(named, "namespace"),
+                      StringMember(named, "name"));
+}
+
+std::optional<ApiError> ReadAllowedTools(const jinja::Value& choice, ChatPromptInput* out) {
+  const std::string_view mode = StringMember(choice, "mode");
+  const jinja::Value* const tools = FindMember(choice, "tools");
+  if ((mode != "auto" && mode != "required") || tools == nullptr ||
+      !tools->is(jinja::Kind::kSequence)) {
+    return BadField("tool_choice", R"('tool_choice': allowed tools need an array "tools", and the )"
+                                   R"("mode" "auto" or "required")");
+  }
+  const std::set<std::string_view> known = ToolNamesOf(*out);
+  std::set<std::string> names;
+  std::set<std::string_view> namespaces;
+  for (const jinja::Value& tool : tools->items()) {
+    const std::string_view type = StringMember(tool, "type");
+    if (type == "namespace") namespaces.insert(StringMember(tool, "name"));
+    // The other types are hosted tools, which the model does not see.
+    if (!type.empty() && type != "function" && type != "custom") continue;
+    const std::string& name = *names.insert(ChosenName(tool, *out)).first;
+    if (!known.contains(name)) {
+      return BadField("tool_choice", "'tool_choice' allows '{}', which is not in 'tools'", name);
+    }
+  }
+  for (const auto& [name, alias] : out->aliases) {
+    if (!alias.name_space.empty() && namespaces.contains(alias.name_space)) names.insert(name);
+  }
+  out->tool_choice.required = mode == "required";
+  out->tool_choice.allowed.emplace(names.begin(), names.end());
+  if (!out->tool_choice.required || !names.empty()) return std::nullopt;
+  return BadField("tool_choice", "'tool_choice' asks for a call, but allows none of 'tools'");
+}
+
+// Proxies pass these fields from one protocol to another, so each protocol reads all of them.
+void ReadEffort(RequestFields& fields, Effort* out) {
+  for (const char* name : {"output_config.effort", "reasoning.effort", "reasoning_effort"}) {
+    std::string word;
+    if (!fields.ReadString(name, kMaxNameBytes, &word)) continue;
+    if (word.empty() || word == "auto" || word == "default") continue;
+    const auto* const level = std::ranges::find(kEffortLevels, word);
+    if (level == kEffortLevels.end()) {
+      return fields.Fail(BadField(name, "'{}' is '{}', must be one of {}", name, word,
+                                  fmt::join(kEffortLevels, ", ")));
+    }
+    out->level = level - kEffortLevels.begin();
+    out->thinks = word != "none";
+  }
+  int64_t budget = 0;
+  if (fields.ReadInteger("thinking.budget_tokens", -1, kMaxTokenCount, &budget)) {
+    out->budget_tokens = budget;
+  }
+  // A switch wins over a level.
+  std::string type;
+  if (fields.ReadString("thinking.type", kMaxNameBytes, &type)) out->thinks = type != "disabled";
+  for (const char* name : {"reasoning.enabled", "enable_thinking"}) {
+    const jinja::Value* const on = fields.ReadValue(name);
+    if (on != nullptr && on->is(jinja::Kind::kBool)) out->thinks = on->as_bool();
+  }
+  if (out->level == 0U) out->level.reset();
 }
 
 }  // namespace
@@ -115,24 +192,26 @@ void RequireAnyCall(RequestFields& fields, ChatPromptInput* out) {
 }
 
 void RequireCallOf(RequestFields& fields, std::string_view name, ChatPromptInput* out) {
-  if (!HasTool(out->chat.tools, name)) {
+  if (!ToolNamesOf(*out).contains(name)) {
     return fields.Fail(BadField("tool_choice", "'tool_choice' must name a function of 'tools'"));
   }
   out->tool_choice.required = true;
   out->tool_choice.allowed.emplace().emplace_back(name);
 }
 
-void ReadToolChoice(RequestFields& fields, std::string_view name_field, ChatPromptInput* out) {
+void ReadToolChoice(RequestFields& fields, ChatPromptInput* out) {
   bool parallel = true;
   if (fields.ReadBool("parallel_tool_calls", &parallel)) out->tool_choice.parallel = parallel;
   std::string choice;
   if (!fields.IsString("tool_choice")) {
     if (!fields.ReadTypeOf("tool_choice", &choice)) return;
-    if (choice != "function") {
+    const jinja::Value& object = *fields.ReadValue("tool_choice");
+    if (choice == "allowed_tools")
+      return fields.Fail(ReadAllowedTools(FieldsOfChoice(object), out));
+    if (choice != "function" && choice != "custom") {
       return fields.Fail(UnsupportedField("tool_choice", fmt::format("the type '{}'", choice)));
     }
-    const bool named = fields.IsString(name_field);
-    return RequireCallOf(fields, named ? fields.ReadValue(name_field)->view() : "", out);
+    return RequireCallOf(fields, ChosenName(object, *out), out);
   }
   if (!fields.ReadString("tool_choice", kMaxNameBytes, &choice)) return;
   if (choice == "none") {
@@ -151,9 +230,15 @@ void ReadTemplateVariables(RequestFields& fields, ChatPromptInput* out) {
   if (const jinja::Value* const variables = fields.ReadObject("chat_template_kwargs")) {
     out->chat.variables = *variables;
   }
+  Effort& effort = out->chat.effort;
+  ReadEffort(fields, &effort);
+  // The variables decide, so those that follow from the other fields must agree with them.
+  const jinja::Value* const on = FindMember(out->chat.variables, "enable_thinking");
+  if (on != nullptr && effort.thinks.has_value()) effort.thinks = IsTruthy(*on);
 }
 
 void ContinueFinalMessage(RequestFields& fields, std::string_view asked_by, ChatPromptInput* out) {
+  if (!out->chat.messages.is(jinja::Kind::kSequence)) return;  // An error is pending.
   const jinja::Value& last = out->chat.messages.items().back();
   if (StringMember(last, "role") != "assistant" || StringMember(last, "content").empty()) {
     fields.Fail(BadField(asked_by,

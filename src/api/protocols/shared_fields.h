@@ -40,11 +40,10 @@ std::optional<ApiError> CheckFunction(const std::string& path, const jinja::Valu
 // tools.
 void RequireAnyCall(RequestFields& fields, ChatPromptInput* out);
 void RequireCallOf(RequestFields& fields, std::string_view name, ChatPromptInput* out);
-// "parallel_tool_calls" and "tool_choice" of OpenAI's protocols. `name_field` is the path of a chosen
-// function's name. REQUIRES: `out` has its tools.
-void ReadToolChoice(RequestFields& fields, std::string_view name_field, ChatPromptInput* out);
+// "parallel_tool_calls" and "tool_choice" of OpenAI's protocols. REQUIRES: `out` has its tools.
+void ReadToolChoice(RequestFields& fields, ChatPromptInput* out);
 
-// "chat_template_kwargs".
+// "chat_template_kwargs", and "reasoning_effort" with its counterparts in all protocols.
 void ReadTemplateVariables(RequestFields& fields, ChatPromptInput* out);
 // Makes the answer continue the last message, as the field `asked_by` asks. REQUIRES: `out` has its
 // messages.

@@ -133,6 +133,9 @@ std::string AnswerProbe::Render(std::string_view answer) const {
                                    answer.empty() ? "" : ", ", answer))
           .value();
   if (with_tools_) input.tools = jinja::ParseJson(kProbeTools).value();
+  if (parsed_.shown_by_template().functions_variable) {
+    input.variables = jinja::ParseJson(R"({"functions": "[]", "datetime": ""})").value();
+  }
   input.add_generation_prompt = answer.empty();
   input.now = ParseIsoTime("2026-01-02T03:04:05").value();
   input.adapt_tools = false;

@@ -3,7 +3,8 @@
 #include <algorithm>
 #include <cstdio>
 
-#include "text/chat/tool_arguments.h"
+#include "text/chat/history_fit.h"
+#include "text/chat/tool_prompt.h"
 #include "text/jinja/eval.h"
 #include "text/jinja/json.h"
 #include "text/jinja/parser.h"
@@ -20,16 +21,19 @@ bool IsKnownRole(std::string_view role) {
   return std::find(std::begin(kKnownRoles), std::end(kKnownRoles), role) != std::end(kKnownRoles);
 }
 
-// Checks the messages. Returns them with known roles trusted and arguments of calls converted.
-StatusOr<Value> CheckMessages(const Value& messages, ToolArgumentForm form) {
-  if (!messages.is_sequence(SequenceType::kList)) {
-    return InvalidArgument("messages: must be an array, not {}", JsonTypeName(messages));
+Status CheckInput(const ChatInput& input) {
+  if (!input.variables.is(Kind::kDict) && !input.variables.is(Kind::kUndefined)) {
+    return InvalidArgument("template variables: must be an object, not {}",
+                           JsonTypeName(input.variables));
   }
-  jinja::ValueList checked;
-  checked.reserve(messages.items().size());
-  size_t value_count = 0;
-  for (size_t i = 0; i < messages.items().size(); ++i) {
-    const Value& message = messages.items()[i];
+  if (!input.tools.is_sequence(SequenceType::kList) && !input.tools.is(Kind::kNone)) {
+    return InvalidArgument("tools: must be an array, not {}", JsonTypeName(input.tools));
+  }
+  if (!input.messages.is_sequence(SequenceType::kList)) {
+    return InvalidArgument("messages: must be an array, not {}", JsonTypeName(input.messages));
+  }
+  for (size_t i = 0; i < input.messages.items().size(); ++i) {
+    const Value& message = input.messages.items()[i];
     if (!message.is(Kind::kDict)) {
       return InvalidArgument("messages[{}]: must be an object, not {}", i, JsonTypeName(message));
     }
@@ -38,12 +42,24 @@ StatusOr<Value> CheckMessages(const Value& messages, ToolArgumentForm form) {
     if (!role->is(Kind::kString)) {
       return InvalidArgument("messages[{}].role: must be a string, not {}", i, JsonTypeName(*role));
     }
-    KV_ASSIGN_OR_RETURN(Value adapted, WithToolArguments(message, form, &value_count));
-    if (IsKnownRole(role->view()))
-      adapted = adapted.With("role", Value::String(role->view(), true));
-    checked.push_back(std::move(adapted));
   }
-  return Value::Sequence(std::move(checked));
+  return OkStatus();
+}
+
+Value WithTrustedRoles(const Value& messages) {
+  jinja::ValueList trusted;
+  trusted.reserve(messages.items().size());
+  for (const Value& message : messages.items()) {
+    const std::string_view role = message.dict().Find("role")->view();
+    trusted.push_back(IsKnownRole(role) ? message.With("role", Value::String(role, true))
+                                        : message);
+  }
+  return Value::Sequence(std::move(trusted));
+}
+
+// Limits and stop checks are no refusals: another attempt would only repeat the work.
+bool IsRefusal(const StatusOr<TracedText>& prompt) {
+  return prompt.status().code() == StatusCode::kInvalidArgument;
 }
 
 // A small request must not make a huge prompt, as deep nesting does under tojson(indent=4).
@@ -72,37 +88,69 @@ StatusOr<ChatTemplate> ChatTemplate::Parse(std::string source, std::string_view 
   // A vocabulary may spell them in any bytes; templates work on characters.
   parsed.bos_token_ = RepairUtf8(bos_token);
   parsed.eos_token_ = RepairUtf8(eos_token);
-  parsed.tool_argument_form_ = FindToolArgumentForm(parsed);
+  parsed.effort_words_ = FindEffortWords(parsed);
   parsed.shown_by_template_ = FindShownByTemplate(parsed);
   parsed.answer_format_ = FindAnswerFormat(parsed);
   return parsed;
 }
 
-StatusOr<TracedText> ChatTemplate::Render(const ChatInput& input,
-                                          const ChatTemplateLimits& limits) const {
+StatusOr<TracedText> ChatTemplate::Render(const ChatInput& input, const ChatTemplateLimits& limits,
+                                          RenderFallbacks* fallbacks) const {
+  KV_RETURN_IF_ERROR(CheckInput(input));
+  if (!input.adapt_tools) return RenderAsGiven(input, input.messages, input.tools, limits);
+  RenderFallbacks used;
+  StatusOr<TracedText> first = RenderFitted(input, input.messages, used.schemas, limits);
+  if (!IsRefusal(first) || input.messages.items().empty()) return first;
+  // The form of the schemas must not depend on the history, or the prompt's beginning would change.
+  const Value question = jinja::ParseJson(R"([{"role": "user", "content": "?"}])").value();
+  for (const SchemaForm form : {SchemaForm::kShown, SchemaForm::kCompleted, SchemaForm::kFlat}) {
+    used.schemas = form;
+    if (!IsRefusal(RenderFitted(input, question, form, limits))) break;
+  }
+  StatusOr<TracedText> prompt = first.status();
+  if (used.schemas != SchemaForm::kShown) {
+    prompt = RenderFitted(input, input.messages, used.schemas, limits);
+  }
+  if (IsRefusal(prompt)) {
+    used.transcript = true;
+    KV_ASSIGN_OR_RETURN(const Value transcript,
+                        AsTranscript(input.messages, /*keep_last=*/!input.add_generation_prompt));
+    prompt = RenderFitted(input, transcript, used.schemas, limits);
+  }
+  if (IsRefusal(prompt)) return first;
+  if (fallbacks != nullptr) *fallbacks = used;
+  return prompt;
+}
+
+StatusOr<TracedText> ChatTemplate::RenderFitted(const ChatInput& input, const Value& messages,
+                                                SchemaForm schemas,
+                                                const ChatTemplateLimits& limits) const {
+  KV_ASSIGN_OR_RETURN(const Value fitted, FitHistory(shown_by_template_, input.tools, messages));
+  return RenderAsGiven(input, fitted, FitTools(shown_by_template_, input.tools, schemas), limits);
+}
+
+StatusOr<TracedText> ChatTemplate::RenderAsGiven(const ChatInput& input, const Value& messages,
+                                                 const Value& tools,
+                                                 const ChatTemplateLimits& limits) const {
   jinja::Runtime runtime(LimitsFor(input, limits), input.now, input.stop);
   // Variables that Hugging Face always defines; a template may test them for none.
   std::vector<std::pair<std::string_view, Value>> variables = {{"documents", Value::None()}};
+  AddEffortVariables(input.effort, effort_words_, &variables);
+  if (input.adapt_tools && shown_by_template_.functions_variable) {
+    KV_ASSIGN_OR_RETURN(const std::string functions,
+                        tools.is(Kind::kNone) ? "[]" : ShownJson(tools));
+    char date[32] = "";  // Without the time of day, which would change with every request.
+    if (input.now.has_value()) std::strftime(date, sizeof date, "%b %d %Y", &*input.now);
+    variables.emplace_back("functions", Value::String(functions, false));
+    variables.emplace_back("datetime", Value::String(date, false));
+  }
   if (input.variables.is(Kind::kDict)) {
     for (const auto& [name, value] : input.variables.dict().entries) {
       variables.emplace_back(name.view(), value);
     }
-  } else if (!input.variables.is(Kind::kUndefined)) {
-    return InvalidArgument("template variables: must be an object, not {}",
-                           JsonTypeName(input.variables));
   }
-  if (!input.tools.is_sequence(SequenceType::kList) && !input.tools.is(Kind::kNone)) {
-    return InvalidArgument("tools: must be an array, not {}", JsonTypeName(input.tools));
-  }
-  KV_ASSIGN_OR_RETURN(
-      Value messages,
-      CheckMessages(input.messages,
-                    input.adapt_tools ? tool_argument_form_ : ToolArgumentForm::kAsGiven));
-  if (input.adapt_tools) {
-    KV_ASSIGN_OR_RETURN(messages, WithToolsAsText(shown_by_template_, input.tools, messages));
-  }
-  variables.emplace_back("messages", std::move(messages));
-  variables.emplace_back("tools", input.tools);
+  variables.emplace_back("messages", WithTrustedRoles(messages));
+  variables.emplace_back("tools", tools);
   variables.emplace_back("add_generation_prompt", Value::Bool(input.add_generation_prompt));
   variables.emplace_back("bos_token", Value::String(bos_token_, true));
   variables.emplace_back("eos_token", Value::String(eos_token_, true));

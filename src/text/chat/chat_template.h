@@ -27,8 +27,10 @@
 
 #include "base/status.h"
 #include "text/chat/answer_format.h"
+#include "text/chat/effort.h"
+#include "text/chat/schema_fit.h"
+#include "text/chat/shown_by_template.h"
 #include "text/chat/tool_arguments.h"
-#include "text/chat/tool_prompt.h"
 #include "text/jinja/runtime.h"
 #include "text/traced_text.h"
 
@@ -50,10 +52,17 @@ struct ChatInput {
   jinja::Value variables;                     // A dict of further variables, or undefined.
   bool add_generation_prompt = true;
   std::optional<std::tm> now;  // For strftime_now; see ParseIsoTime.
-  // Whether tools and their calls are brought into a form that this template shows to the model
-  // (tool_arguments.h, tool_prompt.h). apply_chat_template leaves them as they are.
+  // Whether messages and tools are brought into a form that this template shows to the model
+  // (history_fit.h, schema_fit.h). apply_chat_template leaves them as they are.
   bool adapt_tools = true;
+  Effort effort = {};   // `variables` take precedence.
   StopCheck stop = {};  // Render returns Cancelled once this returns true.
+};
+
+// What Render had to do because the template refused the fitted input.
+struct RenderFallbacks {
+  SchemaForm schemas = SchemaForm::kShown;
+  bool transcript = false;
 };
 
 // What one rendering may use; beyond it Render returns ResourceExhausted.
@@ -62,7 +71,7 @@ using ChatTemplateLimits = jinja::Limits;
 class ChatTemplate {
  public:
   // `bos_token` and `eos_token` are the strings of the vocabulary. Renders a few small
-  // conversations to learn which form of tool calls the template expects. Errors name the line and
+  // conversations to learn what the template shows to the model. Errors name the line and
   // the construct: "line 3: 'for' without 'endfor'".
   static StatusOr<ChatTemplate> Parse(std::string source, std::string_view bos_token = "",
                                       std::string_view eos_token = "");
@@ -73,22 +82,31 @@ class ChatTemplate {
 
   // The prompt. Errors: messages, tools or variables of the wrong form, a refusal by the template
   // (raise_exception), a fault in the template ("line 12: ..."), or a limit that was reached.
-  StatusOr<TracedText> Render(const ChatInput& input, const ChatTemplateLimits& limits = {}) const;
+  // After a refusal, it tries simpler schemas and then a transcript, each within `limits`.
+  StatusOr<TracedText> Render(const ChatInput& input, const ChatTemplateLimits& limits = {},
+                              RenderFallbacks* fallbacks = nullptr) const;
 
   const std::string& source() const { return source_; }
   const AnswerFormat& answer_format() const { return answer_format_; }
-  ToolArgumentForm tool_argument_form() const { return tool_argument_form_; }
+  ToolArgumentForm tool_argument_form() const { return shown_by_template_.arguments; }
   const ShownByTemplate& shown_by_template() const { return shown_by_template_; }
 
  private:
   ChatTemplate();
+
+  // Both render `messages` in place of those of `input`.
+  StatusOr<TracedText> RenderFitted(const ChatInput& input, const jinja::Value& messages,
+                                    SchemaForm schemas, const ChatTemplateLimits& limits) const;
+  StatusOr<TracedText> RenderAsGiven(const ChatInput& input, const jinja::Value& messages,
+                                     const jinja::Value& tools,
+                                     const ChatTemplateLimits& limits) const;
 
   std::string source_;
   AnswerFormat answer_format_;
   std::string bos_token_;
   std::string eos_token_;
   std::unique_ptr<const jinja::Template> tree_;
-  ToolArgumentForm tool_argument_form_ = ToolArgumentForm::kAsGiven;
+  EffortWords effort_words_ = kEffortLevels;
   ShownByTemplate shown_by_template_;
 };
 

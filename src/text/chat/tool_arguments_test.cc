@@ -74,7 +74,7 @@ TEST(ToolArguments, WhatIsNoObjectStays) {
   const ChatTemplate parsed = Family("tagged_calls");
   EXPECT_THAT(Rendered(parsed, R"("[1]")"), HasSubstr(R"("[1]")"));
   EXPECT_THAT(Rendered(parsed, R"("{broken")"), HasSubstr("{broken"));
-  EXPECT_THAT(Rendered(parsed, "null"), HasSubstr("null"));
+  EXPECT_THAT(Rendered(parsed, "null"), HasSubstr(R"("arguments": {})"));  // None at all.
 }
 
 TEST(ToolArguments, TheValuesOfAllCallsHaveOneLimit) {

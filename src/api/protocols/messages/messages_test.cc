@@ -61,8 +61,7 @@ TEST(MessagesSchema, ToolsAndChoices) {
   EXPECT_EQ(any.tool_choice.parallel, false);
   EXPECT_EQ(with(R"("tool_choice": {"type": "tool", "name": "f"})").tool_choice.allowed,
             std::vector<std::string>{"f"});
-  ExpectJson(with(R"("thinking": {"type": "disabled"})").chat.variables,
-             R"({"enable_thinking": false})");
+  EXPECT_EQ(with(R"("thinking": {"type": "disabled"})").chat.effort.thinks, false);
 }
 
 TEST(MessagesSchema, AnAssistantsMessageAtTheEndIsContinued) {
@@ -81,7 +80,7 @@ TEST(MessagesSchema, AnEmptyMessageOfTheAssistantAtTheEndIsLeftOut) {
 
 TEST(MessagesSchema, SharedChecksUseTheNamesOfThisProtocol) {
   constexpr ErrorCase kCases[] = {
-      {R"("max_tokens": 0)", "max_tokens", "'max_tokens' is 0"},
+      {R"("max_tokens": -1)", "max_tokens", "'max_tokens' is -1"},
       {R"("stop_sequences": [5])", "stop_sequences", "'stop_sequences'[0] must be a string"},
       {R"("metadata": {"user_id": 5})", "metadata.user_id", "'metadata.user_id' must be a string"},
       {R"("tools": [{"name": "f", "input_schema": 5}])", "tools[0].input_schema",
@@ -104,7 +103,7 @@ TEST(MessagesSchema, ErrorsNameTheFieldsOfTheRequest) {
   EXPECT_EQ(message(""), "messages");
   EXPECT_EQ(message(R"({"role": "king", "content": "x"})"), "messages[0].role");
   EXPECT_EQ(message(R"({"role": "user"})"), "messages[0].content");
-  EXPECT_EQ(message(R"({"role": "user", "content": [{"type": "image"}]})"),
+  EXPECT_EQ(message(R"({"role": "user", "content": [{"type": "smell"}]})"),
             "messages[0].content[0].type");
   EXPECT_EQ(MessagesParamOf(R"({"messages": [{"role": "user", "content": "x"}],
                         "tools": [{"type": "web_search_20250305", "name": "web_search"}]})"),

@@ -13,7 +13,8 @@ Json MessageUsage(const UsageCounts& usage) {
   return {{"input_tokens", usage.prompt_tokens - usage.cached_tokens},
           {"cache_creation_input_tokens", 0},
           {"cache_read_input_tokens", usage.cached_tokens},
-          {"output_tokens", usage.completion_tokens}};
+          {"output_tokens", usage.completion_tokens},
+          {"output_tokens_details", {{"thinking_tokens", usage.reasoning_tokens}}}};
 }
 
 Json MessageHead(const std::string& id, const std::string& model) {
@@ -30,10 +31,10 @@ const char* ErrorTypeOf(int status) {
   switch (status) {
     case 401:
       return "authentication_error";
+    case 403:
+      return "permission_error";
     case 404:
       return "not_found_error";
-    case 413:
-      return "request_too_large";
     case 429:
       return "rate_limit_error";
     case 503:
@@ -48,18 +49,29 @@ const char* ErrorTypeOf(int status) {
 }  // namespace
 
 std::string FormatMessagesError(const ApiError& error) {
+  std::string message = error.message;
+  if (error.overflow.has_value()) {
+    // Agents shorten their history when they find these words, by as much as the numbers say.
+    message = fmt::format("prompt is too long: {} tokens > {} maximum. {}",
+                          error.overflow->prompt_tokens, error.overflow->max_tokens, message);
+  }
   const Json json = {{"type", "error"},
-                     {"error", {{"type", ErrorTypeOf(error.status)}, {"message", error.message}}}};
+                     {"error", {{"type", ErrorTypeOf(error.status)}, {"message", message}}}};
   return DumpJson(json);
 }
 
 MessagesReply::MessagesReply(const Generation& generation)
     : BlockReply(generation),
       id_(fmt::format("msg_{:016x}", generation.random)),
-      model_(generation.model_name) {}
+      model_(generation.model_name),
+      fills_context_(generation.fills_context) {}
+
+void MessagesReply::KeepAlive() { stream().Send("ping", R"({"type":"ping"})"); }
 
 std::string MessagesReply::StopReason() const {
-  if (end().finish == FinishReason::kLength) return "max_tokens";
+  if (end().finish == FinishReason::kLength) {
+    return fills_context_ ? "model_context_window_exceeded" : "max_tokens";
+  }
   if (end().stop.has_value()) return "stop_sequence";
   return has_calls() ? "tool_use" : "end_turn";
 }

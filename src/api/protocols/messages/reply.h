@@ -17,6 +17,8 @@ class MessagesReply : public BlockReply {
  public:
   explicit MessagesReply(const Generation& generation);
 
+  void KeepAlive() override;
+
  private:
   std::string Whole() const override;
   void OnOpen(uint64_t prompt_tokens) override;
@@ -28,6 +30,7 @@ class MessagesReply : public BlockReply {
 
   const std::string id_;
   const std::string model_;
+  const bool fills_context_;
 };
 
 // An error, as the body of a reply and as an event.

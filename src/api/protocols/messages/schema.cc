@@ -1,11 +1,14 @@
 #include "api/protocols/messages/schema.h"
 
+#include <algorithm>
 #include <string>
 #include <utility>
 #include <vector>
 
 #include "api/answer_grammar.h"
+#include "api/protocols/content_parts.h"
 #include "api/protocols/shared_fields.h"
+#include "api/protocols/steady_prompt.h"
 #include "api/protocols/turns.h"
 #include "api/request_fields.h"
 
@@ -16,18 +19,26 @@ using jinja::Kind;
 using jinja::SequenceType;
 using jinja::Value;
 
+std::optional<ApiError> ReadResult(const std::string& path, const Value& block,
+                                   Adjustments* adjustments, std::vector<Turn>* turns) {
+  turns->push_back({.role = Turn::Role::kTool, .call_id = StringMember(block, "tool_use_id")});
+  std::vector<std::string>& texts = turns->back().texts;
+  std::optional<ApiError> error =
+      ReadContent(path + ".content", FindMember(block, "content"), adjustments, &texts);
+  const Value* const is_error = FindMember(block, "is_error");
+  if ((is_error != nullptr && IsTruthy(*is_error)) || StringMember(block, "status") == "failed") {
+    if (texts.empty()) texts.emplace_back();
+    texts.front().insert(0, kFailedCallPrefix);
+  }
+  return error;
+}
+
 // Adds a block to its message, or to `turns` if it is the result of a tool. Results answer the calls of
 // the message before, so they come before the user's words.
 std::optional<ApiError> ReadBlock(const std::string& path, const Value& block, Turn* message,
-                                  std::vector<Turn>* turns) {
+                                  Adjustments* adjustments, std::vector<Turn>* turns) {
   const std::string_view type = StringMember(block, "type");
-  if (type == "text") {
-    const Value* const text = FindMember(block, "text");
-    if (text == nullptr || !text->is(Kind::kString)) {
-      return BadField(path + ".text", "{}.text must be a string", path);
-    }
-    message->texts.push_back(text->view());
-  } else if (type == "thinking") {
+  if (type == "thinking") {
     message->thoughts += StringMember(block, "thinking");
   } else if (type == "redacted_thinking") {
     // Encrypted by the server that wrote it.
@@ -39,21 +50,18 @@ std::optional<ApiError> ReadBlock(const std::string& path, const Value& block, T
     if (StringMember(block, "name").empty()) {
       return BadField(path + ".name", "{}.name must be a string that is not empty", path);
     }
-    message->calls.push_back({StringMember(block, "id"), StringMember(block, "name"), *input});
+    message->calls.push_back(
+        {StringMember(block, "id"), std::string(StringMember(block, "name")), *input});
   } else if (type == "tool_result") {
-    turns->push_back({.role = Turn::Role::kTool, .call_id = StringMember(block, "tool_use_id")});
-    return ReadTexts(path + ".content", FindMember(block, "content"), {"text"},
-                     &turns->back().texts);
+    return ReadResult(path, block, adjustments, turns);
   } else {
-    return BadField(path + ".type",
-                    "{}.type is '{}'; this model reads text, thinking, tool_use and tool_result",
-                    path, type);
+    return ReadPart(path, block, adjustments, &message->texts);
   }
   return std::nullopt;
 }
 
 std::optional<ApiError> ReadMessage(const std::string& path, const Value& message,
-                                    std::vector<Turn>* turns) {
+                                    Adjustments* adjustments, std::vector<Turn>* turns) {
   Turn turn;
   const std::string_view role = StringMember(message, "role");
   if (role == "assistant") {
@@ -66,12 +74,12 @@ std::optional<ApiError> ReadMessage(const std::string& path, const Value& messag
   const Value* const content = FindMember(message, "content");
   if (content != nullptr && content->is(Kind::kString)) {
     // Empty words of the user still add a line to their neighbours.
-    if (role != "assistant" || !content->view().empty()) turn.texts.push_back(content->view());
+    if (role != "assistant" || !content->view().empty()) turn.texts.emplace_back(content->view());
   } else if (content != nullptr && content->is_sequence(SequenceType::kList)) {
     const size_t before = turns->size();
     for (size_t i = 0; i < content->items().size(); ++i) {
       const std::string at = fmt::format("{}.content[{}]", path, i);
-      if (auto error = ReadBlock(at, content->items()[i], &turn, turns)) return error;
+      if (auto error = ReadBlock(at, content->items()[i], &turn, adjustments, turns)) return error;
     }
     const bool only_results = turns->size() > before && turn.texts.empty() && turn.calls.empty();
     if (only_results) return std::nullopt;
@@ -82,8 +90,14 @@ std::optional<ApiError> ReadMessage(const std::string& path, const Value& messag
   return std::nullopt;
 }
 
+bool HasWords(const Turn& turn) {
+  return std::ranges::any_of(turn.texts, [](const std::string& text) {
+    return text.find_first_not_of(" \t\r\n") != std::string::npos;
+  });
+}
+
 bool IsEmptyAnswer(const Turn& turn) {
-  return turn.role == Turn::Role::kAssistant && turn.texts.empty() && turn.thoughts.empty() &&
+  return turn.role == Turn::Role::kAssistant && !HasWords(turn) && turn.thoughts.empty() &&
          turn.calls.empty();
 }
 
@@ -91,7 +105,7 @@ void ReadConversation(RequestFields& fields, ChatPromptInput* out) {
   std::vector<Turn> turns;
   if (const Value* const system = fields.ReadValue("system")) {
     turns.push_back({.role = Turn::Role::kSystem});
-    fields.Fail(ReadTexts("system", system, {"text"}, &turns.back().texts));
+    fields.Fail(ReadContent("system", system, &out->adjustments, &turns.back().texts));
   }
   const Value* const messages = fields.ReadValue("messages");
   if (messages == nullptr || !messages->is_sequence(SequenceType::kList) ||
@@ -99,29 +113,45 @@ void ReadConversation(RequestFields& fields, ChatPromptInput* out) {
     return fields.Fail(BadField("messages", "'messages' must be an array of at least one message"));
   }
   for (size_t i = 0; i < messages->items().size(); ++i) {
-    fields.Fail(ReadMessage(fmt::format("messages[{}]", i), messages->items()[i], &turns));
+    const std::string at = fmt::format("messages[{}]", i);
+    fields.Fail(ReadMessage(at, messages->items()[i], &out->adjustments, &turns));
     if (fields.error().has_value()) return;
   }
   // The answer continues an assistant's message at the end. Clients may send an empty one there.
   if (turns.size() > 1 && IsEmptyAnswer(turns.back())) turns.pop_back();
   out->chat.messages = MessagesOf(turns);
-  if (turns.back().role == Turn::Role::kAssistant && turns.back().calls.empty()) {
+  const Turn& last = turns.back();
+  if (last.role == Turn::Role::kAssistant && last.calls.empty() && HasWords(last)) {
     ContinueFinalMessage(fields, "messages", out);
   }
 }
 
-std::optional<ApiError> ReadClientTools(const Value& tools, ChatPromptInput* out) {
+bool RunsAtAnthropic(std::string_view tool_type) {
+  constexpr std::string_view kPrefixes[] = {"web_search", "web_fetch",   "code_execution",
+                                            "advisor",    "tool_search", "mcp_toolset"};
+  return std::ranges::any_of(kPrefixes, [&](auto prefix) { return tool_type.starts_with(prefix); });
+}
+
+// Hosted tools are left out. But a new conversation that has no others exists only for them: an
+// agent would take the model's invention for the result of a search.
+std::optional<ApiError> ReadClientTools(const Value& tools, bool is_new, ChatPromptInput* out) {
   if (!tools.is_sequence(SequenceType::kList)) return BadField("tools", "'tools' must be an array");
   jinja::ValueList functions;
-  for (const Value& tool : tools.items()) {
-    const std::string at = fmt::format("tools[{}]", functions.size());
+  std::optional<ApiError> hosted;
+  for (size_t i = 0; i < tools.items().size(); ++i) {
+    const Value& tool = tools.items()[i];
+    const std::string at = fmt::format("tools[{}]", i);
     const std::string_view type = StringMember(tool, "type");
-    if (!type.empty() && type != "custom") {
-      return UnsupportedField(at + ".type", fmt::format("the server tool '{}'", type));
+    if (type.empty() || type == "custom") {
+      if (auto error = ReadFunction(at, tool, "input_schema", &functions)) return error;
+      continue;
     }
-    if (auto error = ReadFunction(at, tool, "input_schema", &functions)) return error;
+    hosted = UnsupportedField(at + ".type", fmt::format("the server tool '{}'", type));
+    if (!RunsAtAnthropic(type)) return hosted;
+    out->adjustments.made.set(Adjustments::kHostedTool);
   }
-  if (!functions.empty()) out->chat.tools = Value::Sequence(std::move(functions));
+  if (functions.empty()) return is_new ? hosted : std::nullopt;
+  out->chat.tools = Value::Sequence(std::move(functions));
   return std::nullopt;
 }
 
@@ -143,15 +173,6 @@ void ReadChoiceOfTool(RequestFields& fields, ChatPromptInput* out) {
   if (serial != nullptr && serial->is(Kind::kBool)) out->tool_choice.parallel = !serial->as_bool();
 }
 
-// Templates of models that think ask for "enable_thinking".
-void ReadThinking(const RequestFields& fields, ChatPromptInput* out) {
-  const Value* const thinking = fields.ReadValue("thinking");
-  if (thinking == nullptr) return;
-  const std::string_view type = StringMember(*thinking, "type");
-  if (type != "enabled" && type != "disabled") return;
-  out->chat.variables = Value::Dict({{"enable_thinking", Value::Bool(type == "enabled")}});
-}
-
 void ReadOutputFormat(RequestFields& fields, const SchemaContext& context,
                       GenerationParameters* out) {
   const Value* const format = fields.ReadValue("output_config.format");
@@ -165,11 +186,13 @@ void ReadOutputFormat(RequestFields& fields, const SchemaContext& context,
 
 std::optional<ApiError> ParseMessagesRequest(std::string_view body, const SchemaContext& context,
                                              ChatRequest* out) {
-  constexpr FieldNames kNames = {.stop = "stop_sequences", .user = "metadata.user_id"};
+  constexpr FieldNames kNames = {
+      .stop = "stop_sequences", .user = "metadata.user_id", .least_max_tokens = 0};
   RequestFields fields(body);
   ReadConversation(fields, &out->prompt);
   if (const Value* const tools = fields.ReadValue("tools")) {
-    fields.Fail(ReadClientTools(*tools, &out->prompt));
+    const bool is_new = ArrayMember(fields.body(), "messages").size() == 1;
+    fields.Fail(ReadClientTools(*tools, is_new, &out->prompt));
   }
   ReadChoiceOfTool(fields, &out->prompt);
   ReadDelivery(fields, kNames, &out->generation);
@@ -178,8 +201,8 @@ std::optional<ApiError> ParseMessagesRequest(std::string_view body, const Schema
   out->generation.fit_max_tokens = true;
   ReadSampling(fields, context.sampling, &out->generation);
   ReadOutputFormat(fields, context, &out->generation);
-  ReadThinking(fields, &out->prompt);
-  ReadTemplateVariables(fields, &out->prompt);  // They replace those of "thinking".
+  ReadTemplateVariables(fields, &out->prompt);
+  if (!fields.error().has_value()) SteadyPrompt(context.sort_tools, &out->prompt);
   return fields.error();
 }
 

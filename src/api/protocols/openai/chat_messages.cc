@@ -1,8 +1,13 @@
 #include "api/protocols/openai/chat_messages.h"
 
-#include <algorithm>
-#include <string>
+#include <fmt/format.h>
 
+#include <algorithm>
+#include <memory>
+#include <string>
+#include <vector>
+
+#include "api/protocols/content_parts.h"
 #include "api/protocols/shared_fields.h"
 #include "api/request_fields.h"
 
@@ -13,7 +18,12 @@ using jinja::Kind;
 using jinja::SequenceType;
 using jinja::Value;
 
-constexpr std::string_view kRoles[] = {"system", "developer", "user", "assistant", "tool"};
+constexpr std::string_view kRoles[] = {"system",    "developer", "user",
+                                       "assistant", "tool",      "function"};
+// The members in which servers and proxies return thoughts. The first one with text counts.
+constexpr std::string_view kThoughtMembers[] = {"reasoning_content", "reasoning",
+                                                "reasoning_text",    "thinking",
+                                                "reasoning_details", "thinking_blocks"};
 
 bool IsString(const Value* value) { return value != nullptr && value->is(Kind::kString); }
 
@@ -25,52 +35,69 @@ std::optional<ApiError> CheckOptionalString(const std::string& path, const Value
   return BadField(fmt::format("{}.{}", path, name), "{}.{} must be a string", path, name);
 }
 
-// The text of an array of parts.
-std::optional<ApiError> JoinParts(const std::string& path, const Value& parts, std::string* out) {
-  for (size_t i = 0; i < parts.items().size(); ++i) {
-    const Value& part = parts.items()[i];
-    const std::string at = fmt::format("{}[{}]", path, i);
-    const Value* const type = FindMember(part, "type");
-    if (!IsString(type)) {
-      return BadField(at, "{} must be an object such as {{\"type\": \"text\", \"text\": ...}}", at);
+// Thoughts are a string, or are nested in blocks whose form differs from server to server.
+void AppendThoughts(const Value& value, std::string* out) {
+  if (value.is(Kind::kString)) {
+    out->append(value.view());
+  } else if (value.is(Kind::kSequence)) {
+    for (const Value& block : value.items()) AppendThoughts(block, out);
+  }
+  for (const char* name : {"text", "thinking", "reasoning", "summary"}) {
+    if (const Value* const member = FindMember(value, name)) return AppendThoughts(*member, out);
+  }
+}
+
+std::optional<ApiError> ReadWords(const std::string& path, const Value& message,
+                                  Adjustments* adjustments, std::string* words,
+                                  std::string* thoughts) {
+  const std::string at = path + ".content";
+  const Value* const content = FindMember(message, "content");
+  const std::string_view role = StringMember(message, "role");
+  if (content == nullptr && role != "assistant" && role != "function") {
+    return WrongMember(at, content, "a string");
+  }
+  std::vector<std::string> texts;
+  const std::span<const Value> parts = ArrayMember(message, "content");
+  if (parts.empty()) {
+    if (auto error = ReadContent(at, content, adjustments, &texts)) return error;
+  }
+  for (size_t i = 0; i < parts.size(); ++i) {
+    const std::string_view type = StringMember(parts[i], "type");
+    if (type == "thinking" || type == "reasoning" || type == "redacted_thinking") {
+      AppendThoughts(parts[i], thoughts);
+    } else if (auto error = ReadPart(fmt::format("{}[{}]", at, i), parts[i], adjustments, &texts)) {
+      return error;
     }
-    if (type->view() != "text" && type->view() != "refusal") {
-      return BadField(at + ".type", "{}.type is '{}'; this model reads only parts of type 'text'",
-                      at, type->view());
-    }
-    const Value* const text = FindMember(part, type->view());
-    if (!IsString(text))
-      return WrongMember(fmt::format("{}.{}", at, type->view()), text, "a string");
-    if (i > 0) out->push_back('\n');
-    out->append(text->view());
+  }
+  *words = fmt::format("{}", fmt::join(texts, "\n"));
+  if (words->empty()) *words = StringMember(message, "refusal");
+  const Value* const is_error = FindMember(message, "is_error");
+  if (is_error != nullptr && IsTruthy(*is_error)) words->insert(0, kFailedCallPrefix);
+  for (const std::string_view name : kThoughtMembers) {
+    const Value* const member = FindMember(message, name);
+    if (member != nullptr && thoughts->empty()) AppendThoughts(*member, thoughts);
   }
   return std::nullopt;
 }
 
-std::optional<ApiError> NormalizeContent(const std::string& path, bool may_be_null,
-                                         const Value& message, Value* out) {
-  const std::string at = path + ".content";
-  const Value* const content = FindMember(message, "content");
-  std::string text;
-  if (content == nullptr) {
-    if (!may_be_null) return WrongMember(at, content, "a string");
-  } else if (content->is(Kind::kString)) {
-    *out = *content;
-    return std::nullopt;
-  } else if (!content->is_sequence(SequenceType::kList)) {
-    return BadField(at, "{} must be a string or an array of parts", at);
-  } else if (std::optional<ApiError> error = JoinParts(at, *content, &text)) {
-    return error;
-  }
-  *out = Value::String(text, false);
-  return std::nullopt;
+// A call of a custom tool as a call of the function that the model sees. Other calls stay.
+Value AsFunctionCall(const Value& call) {
+  const Value* const custom = FindMember(call, "custom");
+  if (custom == nullptr || StringMember(*custom, "name").empty()) return call;
+  const Value function =
+      Value::Dict({{"name", *FindMember(*custom, "name")},
+                   {"arguments", ArgumentsOfInput(StringMember(*custom, "input"))}});
+  return Value::Dict({{"id", UntrustedString(StringMember(call, "id"))},
+                      {"type", UntrustedString("function")},
+                      {"function", function}});
 }
 
 std::optional<ApiError> CheckToolCall(const std::string& path, const Value& call) {
   if (std::optional<ApiError> error = CheckOptionalString(path, call, "id")) return error;
   const Value* const type = FindMember(call, "type");
   if (type != nullptr && (!IsString(type) || type->view() != "function")) {
-    return BadField(path + ".type", "{}.type must be \"function\"", path);
+    return BadField(path + ".type",
+                    "{}.type must be \"function\", or \"custom\" with a named \"custom\"", path);
   }
   const std::string at = path + ".function";
   const Value* const function = FindMember(call, "function");
@@ -88,21 +115,34 @@ std::optional<ApiError> CheckToolCall(const std::string& path, const Value& call
   return CheckArgumentText(at + ".arguments", arguments->view());
 }
 
-std::optional<ApiError> CheckToolCalls(const std::string& path, bool by_assistant,
-                                       const Value& calls) {
-  if (!calls.is_sequence(SequenceType::kList)) return BadField(path, "{} must be an array", path);
-  if (!calls.items().empty() && !by_assistant) {
-    return BadField(path, "{}: only a message of the assistant has tool calls", path);
+// Takes "tool_calls", or the older "function_call".
+std::optional<ApiError> ReadPastCalls(const std::string& path, const Value& message,
+                                      jinja::ValueList* out) {
+  const std::string at = path + ".tool_calls";
+  const Value* const calls = FindMember(message, "tool_calls");
+  if (calls != nullptr && !calls->is_sequence(SequenceType::kList)) {
+    return BadField(at, "{} must be an array", at);
   }
-  for (size_t i = 0; i < calls.items().size(); ++i) {
-    std::optional<ApiError> error = CheckToolCall(fmt::format("{}[{}]", path, i), calls.items()[i]);
-    if (error.has_value()) return error;
+  for (const Value& call : ArrayMember(message, "tool_calls")) out->push_back(AsFunctionCall(call));
+  const Value* const older = FindMember(message, "function_call");
+  if (older != nullptr && out->empty()) {
+    if (StringMember(*older, "name").empty()) {
+      return BadField(path + ".function_call", "{}.function_call must have a name", path);
+    }
+    out->push_back(Value::Dict({{"type", UntrustedString("function")}, {"function", *older}}));
+  }
+  if (!out->empty() && StringMember(message, "role") != "assistant") {
+    return BadField(at, "{}: only a message of the assistant has tool calls", at);
+  }
+  for (size_t i = 0; i < out->size(); ++i) {
+    if (auto error = CheckToolCall(fmt::format("{}[{}]", at, i), (*out)[i])) return error;
   }
   return std::nullopt;
 }
 
 std::optional<ApiError> NormalizeMessage(const std::string& path, bool developer_is_system,
-                                         const Value& message, Value* out) {
+                                         const Value& message, Value* out,
+                                         Adjustments* adjustments) {
   if (!message.is(Kind::kDict)) return BadField(path, "{} must be an object", path);
   const Value* const role = FindMember(message, "role");
   if (!IsString(role)) return WrongMember(path + ".role", role, "a string");
@@ -111,30 +151,33 @@ std::optional<ApiError> NormalizeMessage(const std::string& path, bool developer
                     "{}.role is '{}', must be system, developer, user, assistant or tool", path,
                     role->view());
   }
-  if (FindMember(message, "function_call") != nullptr) {
-    return UnsupportedField(path + ".function_call", "this older form of 'tool_calls'");
-  }
   for (const char* name : {"name", "tool_call_id"}) {
     if (std::optional<ApiError> error = CheckOptionalString(path, message, name)) return error;
   }
-  const bool by_assistant = role->view() == "assistant";
-  Value content;
-  std::optional<ApiError> error = NormalizeContent(path, by_assistant, message, &content);
-  const Value* const calls = FindMember(message, "tool_calls");
-  if (!error.has_value() && calls != nullptr) {
-    error = CheckToolCalls(path + ".tool_calls", by_assistant, *calls);
-  }
+  std::string words;
+  std::string thoughts;
+  jinja::ValueList calls;
+  std::optional<ApiError> error = ReadWords(path, message, adjustments, &words, &thoughts);
+  if (!error.has_value()) error = ReadPastCalls(path, message, &calls);
   if (error.has_value()) return error;
 
   auto normalized = std::make_shared<jinja::DictObject>();
   for (const auto& [key, value] : message.dict().entries) {
-    // Templates ask whether there is a "tool_calls".
-    if (key.view() != "tool_calls" || calls != nullptr) normalized->Set(key, value);
+    const std::string_view name = key.view();
+    const bool moved =
+        name == "function_call" || name == "is_error" ||
+        (name != "reasoning_content" && std::ranges::count(kThoughtMembers, name) > 0);
+    // Templates ask whether a member exists, and not whether it is null.
+    if (!moved && (name == "content" || !value.is(Kind::kNone))) normalized->Set(key, value);
   }
-  if (role->view() == "developer" && developer_is_system) {
-    normalized->Set(Value::String("role", false), Value::String("system", false));
-  }
-  normalized->Set(Value::String("content", false), std::move(content));
+  const auto set = [&](std::string_view name, Value value) {
+    normalized->Set(UntrustedString(name), std::move(value));
+  };
+  if (role->view() == "developer" && developer_is_system) set("role", UntrustedString("system"));
+  if (role->view() == "function") set("role", UntrustedString("tool"));
+  set("content", UntrustedString(words));
+  if (!thoughts.empty()) set("reasoning_content", UntrustedString(thoughts));
+  if (!calls.empty()) set("tool_calls", Value::Sequence(std::move(calls)));
   *out = Value::Dict(std::move(normalized));
   return std::nullopt;
 }
@@ -148,6 +191,8 @@ std::optional<ApiError> CheckTool(const std::string& path, const Value& tool) {
   }
   const Value* const type = FindMember(tool, "type");
   if (!IsString(type)) return WrongMember(path + ".type", type, "\"function\"");
+  if (type->view() == "custom")
+    return WrongMember(path + ".custom", nullptr, "an object with a name");
   if (type->view() != "function") {
     return UnsupportedField(path + ".type", fmt::format("a tool of the type '{}'", type->view()));
   }
@@ -166,25 +211,36 @@ std::optional<ApiError> CheckTool(const std::string& path, const Value& tool) {
 }  // namespace
 
 std::optional<ApiError> NormalizeMessages(const Value& messages, bool developer_is_system,
-                                          Value* out) {
+                                          Value* out, Adjustments* adjustments) {
   if (messages.items().empty()) {
     return BadField("messages", "'messages' must be an array of at least one message");
   }
   jinja::ValueList normalized(messages.items().size());
   for (size_t i = 0; i < normalized.size(); ++i) {
-    std::optional<ApiError> error = NormalizeMessage(
-        fmt::format("messages[{}]", i), developer_is_system, messages.items()[i], &normalized[i]);
+    std::optional<ApiError> error =
+        NormalizeMessage(fmt::format("messages[{}]", i), developer_is_system, messages.items()[i],
+                         &normalized[i], adjustments);
     if (error.has_value()) return error;
   }
   *out = Value::Sequence(std::move(normalized));
   return std::nullopt;
 }
 
-std::optional<ApiError> CheckTools(const Value& tools) {
-  for (size_t i = 0; i < tools.items().size(); ++i) {
-    std::optional<ApiError> error = CheckTool(fmt::format("tools[{}]", i), tools.items()[i]);
-    if (error.has_value()) return error;
+std::optional<ApiError> ReadChatTools(const Value& tools, ChatPromptInput* out) {
+  jinja::ValueList functions;
+  for (const Value& tool : tools.items()) {
+    const std::string at = fmt::format("tools[{}]", functions.size());
+    const Value* const custom = FindMember(tool, "custom");
+    if (custom != nullptr && StringMember(tool, "type") == "custom") {
+      if (auto error = ReadCustomTool(at + ".custom", *custom, &functions)) return error;
+      const std::string name(StringMember(*custom, "name"));
+      out->aliases[name] = {name, "", /*custom=*/true};
+    } else {
+      if (auto error = CheckTool(at, tool)) return error;
+      functions.push_back(tool);
+    }
   }
+  if (!functions.empty()) out->chat.tools = Value::Sequence(std::move(functions));
   return std::nullopt;
 }
 

@@ -11,20 +11,22 @@
 #include <optional>
 
 #include "api/error.h"
+#include "api/protocols/chat_request.h"
 #include "text/jinja/value.h"
 
 namespace kvasir {
 
-// Fills `out` with the messages of the array `messages`: every "content" is a string (text parts
-// are joined by newlines, a null content of the assistant becomes "") and the order of keys is
-// kept. Arguments of tool calls stay as they are, text or object: the template gets the form that
-// it expects (text/chat/chat_template.h).
+// Fills `out` with the messages of the array `messages`: every "content" is a string (parts are
+// joined by newlines, a null content of the assistant becomes ""), thoughts are in
+// "reasoning_content", all calls are of functions, and the order of keys is kept. Arguments of tool
+// calls stay as they are, text or object: the template gets the form that it expects
+// (text/chat/chat_template.h).
 std::optional<ApiError> NormalizeMessages(const jinja::Value& messages, bool developer_is_system,
-                                          jinja::Value* out);
+                                          jinja::Value* out, Adjustments* adjustments);
 
-// Whether each entry of the array `tools` is a function as the API describes it. Templates print
-// whatever they find, so a wrong entry would silently become part of the prompt.
-std::optional<ApiError> CheckTools(const jinja::Value& tools);
+// Takes the array `tools`. Templates print whatever they find, so an entry that is not as the API
+// describes it would silently become part of the prompt.
+std::optional<ApiError> ReadChatTools(const jinja::Value& tools, ChatPromptInput* out);
 
 }  // namespace kvasir
 

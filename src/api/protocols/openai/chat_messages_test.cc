@@ -16,7 +16,9 @@ using jinja::Value;
 // The normalized messages as compact JSON.
 std::string Normalized(const std::string& messages, bool developer_is_system = true) {
   Value out;
-  const auto error = NormalizeMessages(ParseJson(messages).value(), developer_is_system, &out);
+  Adjustments adjustments;
+  const auto error =
+      NormalizeMessages(ParseJson(messages).value(), developer_is_system, &out, &adjustments);
   EXPECT_FALSE(error.has_value()) << (error ? error->message : "");
   jinja::Runtime runtime({}, std::nullopt);
   jinja::JsonStyle style;
@@ -27,7 +29,8 @@ std::string Normalized(const std::string& messages, bool developer_is_system = t
 
 std::optional<ApiError> MessagesErrorOf(const std::string& messages) {
   Value out;
-  return NormalizeMessages(ParseJson(messages).value(), true, &out);
+  Adjustments adjustments;
+  return NormalizeMessages(ParseJson(messages).value(), true, &out, &adjustments);
 }
 
 std::string ParamOf(const std::string& messages) {
@@ -77,7 +80,7 @@ TEST(ChatMessages, ErrorsNameThePath) {
   EXPECT_EQ(ParamOf(R"([{"role":"user","content":5}])"), "messages[0].content");
   EXPECT_EQ(ParamOf(R"([{"role":"user","content":["x"]}])"), "messages[0].content[0]");
   EXPECT_EQ(ParamOf(R"([{"role":"user","content":[{"type":"text","text":"a"},
-                                                  {"type":"image_url"}]}])"),
+                                                  {"type":"smell"}]}])"),
             "messages[0].content[1].type");
   EXPECT_EQ(ParamOf(R"([{"role":"user","content":[{"type":"text"}]}])"),
             "messages[0].content[0].text");
@@ -104,7 +107,7 @@ TEST(ChatMessages, ErrorsNameThePath) {
   EXPECT_EQ(ParamOf(R"([{"role":"user","content":"x","tool_calls":[]}])"), "(ok)");
   EXPECT_EQ(ParamOf(R"([{"role":"user","content":"x","tool_calls":[{"function":{"name":"f"}}]}])"),
             "messages[0].tool_calls");
-  EXPECT_EQ(ParamOf(R"([{"role":"assistant","content":"","function_call":{"name":"f"}}])"),
+  EXPECT_EQ(ParamOf(R"([{"role":"assistant","content":"","function_call":{}}])"),
             "messages[0].function_call");
   const std::string deep = std::string(100, '[') + std::string(100, ']');
   EXPECT_EQ(ParamOf(R"([{"role":"assistant","tool_calls":[{"function":{"name":"f","arguments":")" +

@@ -31,7 +31,10 @@ size_t RepeatedBytes(const GenerationParameters& parameters, const GenerationPro
 }  // namespace
 
 ChoicesWriter::ChoicesWriter(const Generation& generation, bool chat)
-    : parameters_(generation.parameters), answer_(generation.answer), random_(generation.random) {
+    : parameters_(generation.parameters),
+      answer_(generation.answer),
+      aliases_(generation.aliases),
+      random_(generation.random) {
   style_.chat = chat;
   style_.id = fmt::format("{}-{:016x}", chat ? "chatcmpl" : "cmpl", generation.random);
   style_.created = generation.created;
@@ -76,9 +79,9 @@ void ChoicesWriter::AddToken(size_t prompt, TokenEvent&& event) {
       piece.token_ids.push_back(event.token);
       added_bytes += kIdBytes;
     }
-    // The token that ends an answer is no part of it.
+    // The token that ends an answer is no part of it, but each id in the reply has a log-probability.
     const bool ends_silently = event.finish == FinishReason::kStop &&
-                               !parameters_.sequence.ignore_eos &&
+                               !parameters_.return_token_ids && !parameters_.sequence.ignore_eos &&
                                style_.tokenizer->IsEndOfGeneration(event.token);
     if (style_.logprobs && !ends_silently) {
       piece.tokens.push_back(ScoreOf(event, parameters_.top_logprobs));
@@ -124,11 +127,35 @@ void ChoicesWriter::AddText(Choice& choice, const std::string& text, bool last) 
   if (last) {
     for (AnswerEvent& event : choice.parser->Finish()) events.push_back(std::move(event));
   }
-  for (AnswerEvent& event : events) {
-    const bool shown = event.kind != AnswerEvent::Kind::kCallEnd;
-    AddEvent(std::move(event), &choice.piece);
-    if (shown) Flush(choice);
+  const uint64_t counted = choice.thoughts.tokens();
+  choice.thoughts.AddToken(events);
+  so_far_.reasoning_tokens += choice.thoughts.tokens() - counted;
+  for (AnswerEvent& event : events) AddFound(choice, std::move(event));
+  if (last) EndCustomCall(choice);
+}
+
+void ChoicesWriter::AddFound(Choice& choice, AnswerEvent event) {
+  using enum AnswerEvent::Kind;
+  if (event.kind == kArguments && choice.custom_call.has_value()) {
+    choice.custom_call->arguments += event.text;
+    return;
   }
+  EndCustomCall(choice);
+  if (event.kind == kCallBegin && aliases_.contains(event.text)) {
+    choice.custom_call = {event.call, std::move(event.id), std::move(event.text), "", true};
+    choice.piece.calls_tools = false;
+    return;
+  }
+  const bool shown = event.kind != kCallEnd;
+  AddEvent(std::move(event), &choice.piece);
+  if (shown) Flush(choice);
+}
+
+void ChoicesWriter::EndCustomCall(Choice& choice) {
+  if (!choice.custom_call.has_value()) return;
+  choice.custom_call->arguments = InputOfArguments(choice.custom_call->arguments);
+  choice.piece.calls.push_back(*std::exchange(choice.custom_call, std::nullopt));
+  Flush(choice);
 }
 
 void ChoicesWriter::Flush(Choice& choice) {
@@ -140,7 +167,9 @@ void ChoicesWriter::Flush(Choice& choice) {
            .calls_tools = piece.calls_tools};
 }
 
-std::string ChoicesWriter::Finish(const UsageCounts& usage) {
+std::string ChoicesWriter::Finish(const UsageCounts& counts) {
+  UsageCounts usage = counts;
+  usage.reasoning_tokens = so_far_.reasoning_tokens;
   if (stream_ == nullptr) {
     std::vector<ChoicePiece> pieces;
     for (Choice& choice : choices_) pieces.push_back(std::move(choice.piece));

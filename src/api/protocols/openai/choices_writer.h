@@ -11,6 +11,7 @@
 #include "api/generation.h"
 #include "api/protocols/openai/reply.h"
 #include "api/protocols/reply_writer.h"
+#include "api/protocols/thought_count.h"
 
 namespace kvasir {
 
@@ -35,16 +36,21 @@ class ChoicesWriter : public ReplyWriter {
   struct Choice {
     ChoicePiece piece;  // All of the choice; in a stream, the part that no chunk has shown yet.
     std::optional<AnswerParser> parser;  // Chat only.
+    ThoughtCount thoughts;
+    std::optional<ToolCallPiece> custom_call;  // Held until its arguments are complete.
     bool begun = false;
   };
 
   void Begin(const Prompt& prompt, Choice& choice);
   void AddText(Choice& choice, const std::string& text, bool last);
+  void AddFound(Choice& choice, AnswerEvent event);
+  void EndCustomCall(Choice& choice);
   // Sends `choice.piece` as a chunk and empties it. Does nothing for a whole reply.
   void Flush(Choice& choice);
 
   const GenerationParameters parameters_;
   const AnswerParser::Options answer_;
+  const ToolAliases aliases_;
   const uint64_t random_;
   ReplyStyle style_;
   UsageCounts so_far_;

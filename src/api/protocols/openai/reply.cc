@@ -120,12 +120,14 @@ std::string Head(const ReplyStyle& style, const char* chat_object) {
          R"(,"choices":[)";
 }
 
-Json UsageJson(const UsageCounts& usage) {
+Json UsageJson(const ReplyStyle& style, const UsageCounts& usage) {
   Json json;
   json["prompt_tokens"] = usage.prompt_tokens;
   json["completion_tokens"] = usage.completion_tokens;
   json["total_tokens"] = usage.prompt_tokens + usage.completion_tokens;
   json["prompt_tokens_details"] = {{"cached_tokens", usage.cached_tokens}};
+  if (style.chat)
+    json["completion_tokens_details"] = {{"reasoning_tokens", usage.reasoning_tokens}};
   return json;
 }
 
@@ -134,7 +136,7 @@ void EndChoices(const ReplyStyle& style, const UsageCounts* usage, std::string* 
   *out += ']';
   if (usage == nullptr) usage = style.usage_so_far;
   if (usage == nullptr && !style.usage_in_stream) return;
-  *out += R"(,"usage":)" + DumpJson(usage == nullptr ? Json() : UsageJson(*usage));
+  *out += R"(,"usage":)" + DumpJson(usage == nullptr ? Json() : UsageJson(style, *usage));
 }
 
 // Appends the member `name`, unless there are no ids.
@@ -181,12 +183,18 @@ Json ToolCallsJson(const ChoicePiece& piece, bool with_index) {
   for (const ToolCallPiece& call : piece.calls) {
     Json json;
     if (with_index) json["index"] = call.index;
-    if (!call.id.empty()) {
-      json["id"] = call.id;
-      json["type"] = "function";
-      json["function"]["name"] = call.name;
+    if (!call.id.empty()) json["id"] = call.id;
+    if (call.custom) {
+      // OpenAI's type of a chunk allows no other "type" than "function".
+      if (!with_index) json["type"] = "custom";
+      json["custom"] = {{"name", call.name}, {"input", call.arguments}};
+    } else {
+      if (!call.id.empty()) {
+        json["type"] = "function";
+        json["function"]["name"] = call.name;
+      }
+      json["function"]["arguments"] = call.arguments;
     }
-    json["function"]["arguments"] = call.arguments;
     calls.push_back(std::move(json));
   }
   return calls;
@@ -271,7 +279,7 @@ std::string FormatReply(const ReplyStyle& style, const std::vector<ChoicePiece>&
     if (&piece != &choices.front()) text += ',';
     AppendChoice(style, piece, /*whole=*/true, &text);
   }
-  text += R"(],"usage":)" + DumpJson(UsageJson(usage));
+  text += R"(],"usage":)" + DumpJson(UsageJson(style, usage));
   if (style.chat && !choices.empty()) AppendPrompt(style, choices.front(), &text);
   return Closed(std::move(text), explanation);
 }

@@ -47,6 +47,7 @@ struct ToolCallPiece {
   std::string id;  // Like `name`, empty in chunks that only continue the arguments.
   std::string name;
   std::string arguments;
+  bool custom = false;  // `arguments` are the input of a custom tool.
 };
 
 // A choice, or what a chunk adds to it.

@@ -43,7 +43,8 @@ TEST_F(OpenAiReplyTest, WholeChat) {
             R"("system_fingerprint":"f","choices":[{"index":0,"message":{"role":"assistant",)"
             R"("content":"Hi \"you\"","refusal":null},"logprobs":null,"finish_reason":"stop"}],)"
             R"("usage":{"prompt_tokens":10,"completion_tokens":3,"total_tokens":13,)"
-            R"("prompt_tokens_details":{"cached_tokens":4}}})");
+            R"("prompt_tokens_details":{"cached_tokens":4},)"
+            R"("completion_tokens_details":{"reasoning_tokens":0}}})");
 }
 
 TEST_F(OpenAiReplyTest, ChatChunks) {
@@ -62,7 +63,8 @@ TEST_F(OpenAiReplyTest, ChatChunks) {
                    R"("usage":null})");
   EXPECT_EQ(FormatClosingChunk(style_, UsageCounts{1, 0, 2}, std::nullopt),
             head + R"(],"usage":{"prompt_tokens":1,"completion_tokens":2,"total_tokens":3,)"
-                   R"("prompt_tokens_details":{"cached_tokens":0}}})");
+                   R"("prompt_tokens_details":{"cached_tokens":0},)"
+                   R"("completion_tokens_details":{"reasoning_tokens":0}}})");
 }
 
 TEST_F(OpenAiReplyTest, IdsAndPromptLogProbsInVllmsForm) {

@@ -5,6 +5,7 @@
 #include "api/answer_grammar.h"
 #include "api/protocols/openai/chat_messages.h"
 #include "api/protocols/shared_fields.h"
+#include "api/protocols/steady_prompt.h"
 
 namespace kvasir {
 namespace {
@@ -110,13 +111,14 @@ void ReadChatPrompt(RequestFields& fields, const SchemaContext& context, ChatPro
   if (messages == nullptr) {
     return fields.Fail(BadField("messages", "'messages' is missing; an array is expected"));
   }
-  fields.Fail(NormalizeMessages(*messages, context.developer_is_system, &chat.messages));
+  fields.Fail(
+      NormalizeMessages(*messages, context.developer_is_system, &chat.messages, &out->adjustments));
   if (const jinja::Value* const tools = fields.ReadArray("tools")) {
-    fields.Fail(CheckTools(*tools));
-    if (!tools->items().empty()) chat.tools = *tools;
+    fields.Fail(ReadChatTools(*tools, out));
   }
-  ReadToolChoice(fields, "tool_choice.function.name", out);
+  ReadToolChoice(fields, out);
   ReadTemplateVariables(fields, out);
+  if (!fields.error().has_value()) SteadyPrompt(context.sort_tools, out);
   bool continues = false;
   fields.ReadBool("continue_final_message", &continues);
   const bool given = fields.ReadBool("add_generation_prompt", &chat.add_generation_prompt);

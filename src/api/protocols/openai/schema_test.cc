@@ -204,7 +204,7 @@ TEST(OpenAiSchema, OutOfRangeIsRefusedByName) {
       {R"("tools": [null])", "tools[0]"},
       {R"("tools": [{"function": {"name": "f"}}])", "tools[0].type"},
       {R"("tools": [{"type": 1, "function": {"name": "f"}}])", "tools[0].type"},
-      {R"("tools": [{"type": "custom", "custom": {"name": "f"}}])", "tools[0].type"},
+      {R"("tools": [{"type": "web_search"}])", "tools[0].type"},
       {R"("tools": [{"type": "function"}])", "tools[0].function"},
       {R"("tools": [{"type": "function", "function": "f"}])", "tools[0].function"},
       {R"("tools": [{"type": "function", "function": {}}])", "tools[0].function.name"},
@@ -242,7 +242,7 @@ TEST(OpenAiSchema, OutOfRangeIsRefusedByName) {
 
 TEST(OpenAiSchema, KnownButNotDoneIsRefusedUnlessOff) {
   const std::pair<const char*, const char*> cases[] = {
-      {R"("tool_choice": {"type": "allowed_tools"})", "tool_choice"},
+      {R"("tool_choice": {"type": "web_search"})", "tool_choice"},
       {R"("response_format": {"type": "xml"})", "response_format"},
       {R"("structured_outputs": {"structural_tag": {}})", "structured_outputs.structural_tag"},
       {R"("structured_outputs": {"jsn": {}})", "structured_outputs.jsn"},

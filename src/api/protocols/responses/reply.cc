@@ -2,20 +2,44 @@
 
 #include <nlohmann/json.hpp>
 
+#include "api/sse.h"
 #include "base/json.h"
 
 namespace kvasir {
+namespace {
+
+// A response has only a few codes for its error.
+Json ErrorOfResponse(const ApiError& error) {
+  const char* const code = error.status == 429  ? "rate_limit_exceeded"
+                           : error.status < 500 ? "invalid_prompt"
+                                                : "server_error";
+  return {{"code", code}, {"message", error.message}};
+}
+
+}  // namespace
 
 ResponsesReply::ResponsesReply(const Generation& generation)
     : BlockReply(generation),
       id_(fmt::format("{:016x}", generation.random)),
       model_(generation.model_name),
       created_(generation.created),
-      settings_(generation.parameters.repeated_json) {}
+      settings_(generation.parameters.repeated_json),
+      aliases_(generation.aliases) {}
+
+const ToolAlias* ResponsesReply::AliasOf(const Block& block) const {
+  const auto found = aliases_.find(block.name);
+  return found == aliases_.end() ? nullptr : &found->second;
+}
+
+bool ResponsesReply::IsCustomCall(const Block& block) const {
+  const ToolAlias* const alias = AliasOf(block);
+  return alias != nullptr && alias->custom;
+}
 
 std::string ResponsesReply::ItemId(size_t index) const {
   const Kind kind = blocks()[index].kind;
   const char* prefix = kind == Kind::kText ? "msg" : kind == Kind::kReasoning ? "rs" : "fc";
+  if (IsCustomCall(blocks()[index])) prefix = "ctc";
   return fmt::format("{}_{}_{}", prefix, id_, index);
 }
 
@@ -29,16 +53,22 @@ std::string ResponsesReply::Part(const Block& block, std::string_view text) cons
                    {"logprobs", Json::array()}});
 }
 
-std::string ResponsesReply::Item(size_t index, Status status) const {
-  constexpr const char* kNames[] = {"in_progress", "completed", "incomplete"};
+std::string ResponsesReply::Item(size_t index, Status status, bool with_text) const {
+  constexpr const char* kNames[] = {"in_progress", "completed", "incomplete", "incomplete"};
   const Block& block = blocks()[index];
   Json item;
   item["id"] = ItemId(index);
   if (block.kind == Kind::kCall) {
-    item["type"] = "function_call";
+    const ToolAlias* const alias = AliasOf(block);
+    item["type"] = IsCustomCall(block) ? "custom_tool_call" : "function_call";
     item["call_id"] = block.id;
-    item["name"] = block.name;
-    item["arguments"] = block.text;
+    item["name"] = alias == nullptr ? block.name : alias->name;
+    if (alias != nullptr && !alias->name_space.empty()) item["namespace"] = alias->name_space;
+    if (IsCustomCall(block)) {
+      item["input"] = status == Status::kInProgress ? "" : InputOfArguments(block.text);
+    } else {
+      item["arguments"] = block.text;
+    }
   } else if (block.kind == Kind::kReasoning) {
     item["type"] = "reasoning";
     item["summary"] = Json::array();
@@ -49,26 +79,24 @@ std::string ResponsesReply::Item(size_t index, Status status) const {
   item["status"] = kNames[static_cast<int>(status)];
   if (block.kind != Kind::kCall) {
     item["content"] = Json::array();
-    // An item begins empty; its text comes in events of its own.
-    if (status != Status::kInProgress) {
-      item["content"].push_back(ReadJson(Part(block, block.text)));
-    }
+    if (with_text) item["content"].push_back(ReadJson(Part(block, block.text)));
   }
   return DumpJson(item);
 }
 
 ResponsesReply::Status ResponsesReply::final_status() const {
-  return end().finish == FinishReason::kLength ? Status::kIncomplete : Status::kCompleted;
+  return end().finish == FinishReason::kLength && !only_reads() ? Status::kIncomplete
+                                                                : Status::kCompleted;
 }
 
-std::string ResponsesReply::Response(Status status) const {
-  constexpr const char* kNames[] = {"in_progress", "completed", "incomplete"};
+std::string ResponsesReply::Response(Status status, const ApiError* error) const {
+  constexpr const char* kNames[] = {"in_progress", "completed", "incomplete", "failed"};
   Json json;
   json["id"] = "resp_" + id_;
   json["object"] = "response";
   json["created_at"] = created_;
   json["status"] = kNames[static_cast<int>(status)];
-  json["error"] = nullptr;
+  json["error"] = error == nullptr ? Json() : ErrorOfResponse(*error);
   json["incomplete_details"] = nullptr;
   if (status == Status::kIncomplete) {
     json["incomplete_details"] = {{"reason", "max_output_tokens"}};
@@ -81,17 +109,19 @@ std::string ResponsesReply::Response(Status status) const {
   text.back() = ',';
   text.append(settings_, 1, settings_.size() - 2);
   text += R"(,"output":[)";
-  if (status == Status::kInProgress) return text + R"(],"usage":null})";
+  const bool ended = status == Status::kCompleted || status == Status::kIncomplete;
   for (size_t i = 0; i < blocks().size(); ++i) {
     if (i > 0) text += ',';
-    text += Item(i, i + 1 == blocks().size() ? status : Status::kCompleted);
+    text +=
+        Item(i, i + 1 == blocks().size() && (ended || block_open()) ? status : Status::kCompleted);
   }
+  if (!ended) return text + R"(],"usage":null})";
   const UsageCounts& usage = end().usage;
   const Json counts = {
       {"input_tokens", usage.prompt_tokens},
       {"input_tokens_details", {{"cached_tokens", usage.cached_tokens}, {"cache_write_tokens", 0}}},
       {"output_tokens", usage.completion_tokens},
-      {"output_tokens_details", {{"reasoning_tokens", 0}}},
+      {"output_tokens_details", {{"reasoning_tokens", usage.reasoning_tokens}}},
       {"total_tokens", usage.prompt_tokens + usage.completion_tokens}};
   return text + R"(],"usage":)" + DumpJson(counts) + '}';
 }
@@ -101,6 +131,29 @@ std::string ResponsesReply::Whole() const { return Response(final_status()); }
 void ResponsesReply::SendNumbered(std::string_view type, std::string_view members) {
   stream().Send(type, fmt::format(R"({{"type":"{}","sequence_number":{},{})", type, stream().sent(),
                                   members.substr(1)));
+}
+
+std::string FormatResponsesError(const ApiError& error) {
+  if (!error.overflow.has_value()) return FormatError(error);
+  ApiError worded = error;
+  worded.message = "Your input exceeds the context window of this model. " + error.message;
+  return FormatError(worded);
+}
+
+std::string FormatLostResponse(const ApiError& error, uint64_t sent, std::string_view id) {
+  const Json response = {{"id", id},
+                         {"object", "response"},
+                         {"created_at", 0},
+                         {"status", "failed"},
+                         {"error", ErrorOfResponse(error)},
+                         {"model", ""},
+                         {"output", Json::array()},
+                         {"parallel_tool_calls", true},
+                         {"tool_choice", "auto"},
+                         {"tools", Json::array()}};
+  return SseEvent(
+      "response.failed",
+      DumpJson({{"type", "response.failed"}, {"sequence_number", sent}, {"response", response}}));
 }
 
 std::string FormatResponsesErrorEvent(const ApiError& error, uint64_t sent) {
@@ -117,10 +170,21 @@ void ResponsesReply::OnOpen(uint64_t) {
   SendNumbered("response.in_progress", members);
 }
 
+// The protocol has no event for this purpose, but this one may come any number of times.
+void ResponsesReply::KeepAlive() {
+  SendNumbered("response.in_progress", "{\"response\":" + Response(Status::kInProgress) + "}");
+}
+
+void ResponsesReply::Fail(const ApiError& error) {
+  SendNumbered("response.failed", "{\"response\":" + Response(Status::kFailed, &error) + "}");
+}
+
 void ResponsesReply::OnBegin(const Block& block) {
   const size_t index = blocks().size() - 1;
-  SendNumbered("response.output_item.added", fmt::format("{{\"output_index\":{},\"item\":{}}}",
-                                                         index, Item(index, Status::kInProgress)));
+  // An item begins empty; its text comes in events of its own.
+  SendNumbered("response.output_item.added",
+               fmt::format("{{\"output_index\":{},\"item\":{}}}", index,
+                           Item(index, Status::kInProgress, /*with_text=*/false)));
   if (block.kind == Kind::kCall) return;
   SendNumbered(
       "response.content_part.added",
@@ -129,6 +193,7 @@ void ResponsesReply::OnBegin(const Block& block) {
 }
 
 void ResponsesReply::OnText(const Block& block, std::string_view text) {
+  if (IsCustomCall(block)) return;  // Its input is known when the arguments are complete.
   const size_t index = blocks().size() - 1;
   Json json = {{"item_id", ItemId(index)}, {"output_index", index}};
   if (block.kind != Kind::kCall) json["content_index"] = 0;
@@ -143,8 +208,13 @@ void ResponsesReply::OnText(const Block& block, std::string_view text) {
 void ResponsesReply::OnEnd(const Block& block) {
   const size_t index = blocks().size() - 1;
   Json json = {{"item_id", ItemId(index)}, {"output_index", index}};
-  if (block.kind == Kind::kCall) {
-    json["name"] = block.name;
+  if (IsCustomCall(block)) {
+    Json delta = json;
+    delta["delta"] = json["input"] = InputOfArguments(block.text);
+    SendNumbered("response.custom_tool_call_input.delta", DumpJson(delta));
+    SendNumbered("response.custom_tool_call_input.done", DumpJson(json));
+  } else if (block.kind == Kind::kCall) {
+    json["name"] = AliasOf(block) == nullptr ? block.name : AliasOf(block)->name;
     json["arguments"] = block.text;
     SendNumbered("response.function_call_arguments.done", DumpJson(json));
   } else {

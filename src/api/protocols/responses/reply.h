@@ -18,8 +18,11 @@ class ResponsesReply : public BlockReply {
  public:
   explicit ResponsesReply(const Generation& generation);
 
+  void KeepAlive() override;
+  void Fail(const ApiError& error) override;
+
  private:
-  enum class Status : uint8_t { kInProgress, kCompleted, kIncomplete };
+  enum class Status : uint8_t { kInProgress, kCompleted, kIncomplete, kFailed };
 
   std::string Whole() const override;
   void OnOpen(uint64_t prompt_tokens) override;
@@ -28,9 +31,12 @@ class ResponsesReply : public BlockReply {
   void OnEnd(const Block& block) override;
   void OnFinish() override;
 
+  const ToolAlias* AliasOf(const Block& block) const;  // nullptr unless a call has one.
+  bool IsCustomCall(const Block& block) const;
   std::string ItemId(size_t index) const;
-  std::string Item(size_t index, Status status) const;  // Item, Response and Part return JSON.
-  std::string Response(Status status) const;
+  // Item, Response and Part return JSON.
+  std::string Item(size_t index, Status status, bool with_text = true) const;
+  std::string Response(Status status, const ApiError* error = nullptr) const;
   std::string Part(const Block& block, std::string_view text) const;
   Status final_status() const;
   // Sends the event `type` with the members of the JSON object `members`, numbered.
@@ -40,10 +46,14 @@ class ResponsesReply : public BlockReply {
   const std::string model_;
   const int64_t created_;
   const std::string settings_;  // GenerationParameters::repeated_json.
+  const ToolAliases aliases_;
 };
 
+std::string FormatResponsesError(const ApiError& error);
 // The event with an error that follows `sent` other events.
 std::string FormatResponsesErrorEvent(const ApiError& error, uint64_t sent);
+// As Protocol::lost_reply_events.
+std::string FormatLostResponse(const ApiError& error, uint64_t sent, std::string_view id);
 
 }  // namespace kvasir
 

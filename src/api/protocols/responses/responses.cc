@@ -11,9 +11,10 @@ constinit const Protocol kResponsesProtocol = {
     .make_writer = [](const Generation& generation) -> std::unique_ptr<ReplyWriter> {
       return std::make_unique<ResponsesReply>(generation);
     },
-    .error_body = FormatError,
+    .error_body = FormatResponsesError,
     .error_event = FormatResponsesErrorEvent,
     .framing = kNamedEvents,
+    .lost_reply_events = FormatLostResponse,
 };
 
 }  // namespace kvasir

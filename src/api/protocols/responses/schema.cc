@@ -1,11 +1,16 @@
 #include "api/protocols/responses/schema.h"
 
+#include <algorithm>
+#include <memory>
 #include <string>
 #include <utility>
 #include <vector>
 
 #include "api/answer_grammar.h"
+#include "api/protocols/content_parts.h"
+#include "api/protocols/responses/tools.h"
 #include "api/protocols/shared_fields.h"
+#include "api/protocols/steady_prompt.h"
 #include "api/protocols/turns.h"
 #include "api/request_fields.h"
 #include "text/jinja/json.h"
@@ -19,38 +24,52 @@ using jinja::SequenceType;
 using jinja::Value;
 
 // Sorts the items of the input into turns. An assistant's thoughts, words and calls are items of
-// their own, and belong to one turn if they come in this order.
+// their own. They belong to one turn if they come in this order, or in any order after a call.
 class InputItems {
  public:
-  explicit InputItems(std::vector<Turn>* turns) : turns_(*turns) {}
+  InputItems(ChatPromptInput* prompt, std::vector<Turn>* turns)
+      : prompt_(*prompt), turns_(*turns) {}
 
   std::optional<ApiError> Add(const std::string& path, const Value& item) {
     std::string_view type = StringMember(item, "type");
     if (type.empty() && FindMember(item, "role") != nullptr) type = "message";
     if (type == "message") return AddMessage(path, item);
-    if (type == "function_call") return AddCall(path, item);
-    if (type == "function_call_output") return AddOutput(path, item);
-    if (type == "reasoning") return AddReasoning(item);
-    if (type == "item_reference") {
-      return UnsupportedField(path, "a reference to a stored item; this server stores none");
+    if (type == "function_call" || type == "custom_tool_call") return AddCall(path, item);
+    if (type == "function_call_output" || type == "custom_tool_call_output") {
+      return ReadContent(path + ".output", FindMember(item, "output"), &prompt_.adjustments,
+                         &BeginResult(item).texts);
     }
+    if (type == "reasoning") return AddReasoning(item);
+    if (type == "item_reference" || (type.empty() && FindMember(item, "id") != nullptr)) {
+      return UnsupportedField(path, R"(a reference to a stored item (this server stores none; )"
+                                    R"(with "store": false, clients send the item itself))");
+    }
+    if (AddOther(type, item)) return std::nullopt;
     return UnsupportedField(path + ".type", fmt::format("an item of the type '{}'", type));
   }
 
  private:
   // The last item of the assistant's turn at the end; kNone if the next item cannot continue one.
-  enum class Last : uint8_t { kNone, kThoughts, kWordsOrCall };
+  enum class Last : uint8_t { kNone, kThoughts, kWords, kCall };
 
-  Turn& Begin(Turn::Role role, Last last = Last::kNone) {
-    last_ = last;
+  Turn& Begin(Turn::Role role) {
+    last_ = Last::kNone;
     turns_.push_back({.role = role});
     return turns_.back();
   }
 
-  // The assistant's turn, for its words or a call.
-  Turn& Answer(bool continues) {
-    if (!continues) Begin(Turn::Role::kAssistant);
-    last_ = Last::kWordsOrCall;
+  Turn& BeginResult(const Value& item) {
+    Turn& turn = Begin(Turn::Role::kTool);
+    turn.call_id = StringMember(item, "call_id");
+    return turn;
+  }
+
+  // The assistant's turn for an item of this kind. Results must follow the turn with their calls.
+  Turn& Answer(Last kind) {
+    if (last_ == Last::kNone || (last_ >= kind && last_ != Last::kCall)) {
+      Begin(Turn::Role::kAssistant);
+    }
+    last_ = std::max(last_, kind);
     return turns_.back();
   }
 
@@ -61,44 +80,84 @@ class InputItems {
                       R"({}.role must be "user", "assistant", "system" or "developer")", path);
     }
     Turn& turn = role == "assistant"
-                     ? Answer(last_ == Last::kThoughts)
+                     ? Answer(Last::kWords)
                      : Begin(role == "user" ? Turn::Role::kUser : Turn::Role::kSystem);
-    return ReadTexts(path + ".content", FindMember(item, "content"),
-                     {"input_text", "output_text", "text", "refusal"}, &turn.texts);
+    return ReadContent(path + ".content", FindMember(item, "content"), &prompt_.adjustments,
+                       &turn.texts);
   }
 
   std::optional<ApiError> AddCall(const std::string& path, const Value& item) {
-    const Value* const given = FindMember(item, "arguments");
-    const Value arguments = given == nullptr ? Value::String("{}", false) : *given;
-    if (StringMember(item, "name").empty()) {
+    const bool custom = StringMember(item, "type") == "custom_tool_call";
+    const char* const member = custom ? "input" : "arguments";
+    const Value* const given = FindMember(item, member);
+    const std::string_view name = StringMember(item, "name");
+    if (name.empty()) {
       return BadField(path + ".name", "{}.name must be a string that is not empty", path);
     }
-    if (!arguments.is(Kind::kString)) {
-      return BadField(path + ".arguments", "{}.arguments must be a string of JSON", path);
+    if (given != nullptr && !given->is(Kind::kString)) {
+      return BadField(fmt::format("{}.{}", path, member), "{}.{} must be a string{}", path, member,
+                      custom ? "" : " of JSON");
     }
-    Answer(last_ != Last::kNone)
-        .calls.push_back({StringMember(item, "call_id"), StringMember(item, "name"), arguments});
-    return CheckArgumentText(path + ".arguments", arguments.view());
+    Value arguments = given == nullptr ? UntrustedString("{}") : *given;
+    if (custom) arguments = ArgumentsOfInput(StringMember(item, member));
+    Answer(Last::kCall)
+        .calls.push_back({StringMember(item, "call_id"),
+                          NameInPrompt(prompt_.aliases, StringMember(item, "namespace"), name),
+                          arguments});
+    return custom ? std::nullopt : CheckArgumentText(path + ".arguments", arguments.view());
   }
 
-  std::optional<ApiError> AddOutput(const std::string& path, const Value& item) {
-    Turn& turn = Begin(Turn::Role::kTool);
-    turn.call_id = StringMember(item, "call_id");
-    return ReadTexts(path + ".output", FindMember(item, "output"),
-                     {"input_text", "output_text", "text"}, &turn.texts);
-  }
-
+  // OpenAI's own models reveal only a summary of their thoughts.
   std::optional<ApiError> AddReasoning(const Value& item) {
-    const Value* const content = FindMember(item, "content");
-    if (content == nullptr || !content->is_sequence(SequenceType::kList)) return std::nullopt;
     std::string thoughts;
-    for (const Value& part : content->items()) thoughts += StringMember(part, "text");
-    last_ = Last::kNone;
-    if (!thoughts.empty())
-      Begin(Turn::Role::kAssistant, Last::kThoughts).thoughts = std::move(thoughts);
+    for (const char* member : {"content", "summary"}) {
+      if (!thoughts.empty()) break;
+      for (const Value& part : ArrayMember(item, member)) thoughts += StringMember(part, "text");
+    }
+    if (!thoughts.empty()) Answer(Last::kThoughts).thoughts += thoughts;
     return std::nullopt;
   }
 
+  // Items of OpenAI's built-in tools, and notes of its servers. False: the type is neither.
+  bool AddOther(std::string_view type, const Value& item) {
+    constexpr std::string_view kNotes[] = {"additional_tools", "configuration_update",
+                                           "current_time_reminder", "reasoning_deadline"};
+    const std::string_view call_id = StringMember(item, "call_id");
+    const bool is_call = type.ends_with("_call") || type == "program";
+    Turn* turn = nullptr;
+    if (is_call && !call_id.empty()) {
+      // Another item has the result, so this one is shown as a call.
+      const std::string_view name = type.substr(0, type.rfind("_call"));
+      Answer(Last::kCall).calls.push_back({call_id, std::string(name), ArgumentsOfItem(item)});
+      return true;
+    }
+    if (type.ends_with("_output")) {
+      turn = &BeginResult(item);
+      if (call_id.empty()) turn->call_id = StringMember(item, "id");
+    } else if (is_call || type == "mcp_list_tools" || type == "mcp_approval_request") {
+      turn = last_ == Last::kNone ? &Answer(Last::kThoughts) : &turns_.back();
+    } else if (type == "mcp_approval_response" || type.starts_with("compaction")) {
+      turn = &Begin(Turn::Role::kUser);
+    } else if (std::ranges::count(kNotes, type) > 0) {
+      turn = &Begin(Turn::Role::kSystem);
+    } else {
+      return false;
+    }
+    turn->texts.push_back(DescribeItem(item, &prompt_.adjustments));
+    return true;
+  }
+
+  static Value ArgumentsOfItem(const Value& item) {
+    constexpr std::string_view kFraming[] = {"type",   "id",     "call_id",
+                                             "status", "caller", "fingerprint"};
+    auto arguments = std::make_shared<jinja::DictObject>();
+    for (const auto& [name, value] : item.dict().entries) {
+      if (std::ranges::count(kFraming, name.view()) == 0) arguments->Set(name, value);
+    }
+    return Value::Dict(std::move(arguments));
+  }
+
+  ChatPromptInput& prompt_;
   std::vector<Turn>& turns_;
   Last last_ = Last::kNone;
 };
@@ -110,13 +169,13 @@ std::optional<ApiError> ReadInput(const RequestFields& fields, ChatPromptInput* 
       return BadField("instructions", "'instructions' must be a string");
     }
     if (!instructions->view().empty())
-      turns.push_back({Turn::Role::kSystem, {instructions->view()}});
+      turns.push_back({Turn::Role::kSystem, {std::string(instructions->view())}});
   }
   const Value* const input = fields.ReadValue("input");
   if (input != nullptr && input->is(Kind::kString)) {
-    turns.push_back({Turn::Role::kUser, {input->view()}});
+    turns.push_back({Turn::Role::kUser, {std::string(input->view())}});
   } else if (input != nullptr && input->is_sequence(SequenceType::kList)) {
-    InputItems items(&turns);
+    InputItems items(out, &turns);
     for (size_t i = 0; i < input->items().size(); ++i) {
       if (auto error = items.Add(fmt::format("input[{}]", i), input->items()[i])) return error;
     }
@@ -126,22 +185,6 @@ std::optional<ApiError> ReadInput(const RequestFields& fields, ChatPromptInput* 
   if (turns.empty()) return BadField("input", "'input' must be an array of at least one message");
   out->field = "input";
   out->chat.messages = MessagesOf(turns);
-  return std::nullopt;
-}
-
-std::optional<ApiError> ReadFunctionTools(const Value& tools, ChatPromptInput* out) {
-  if (!tools.is_sequence(SequenceType::kList)) return BadField("tools", "'tools' must be an array");
-  jinja::ValueList functions;
-  for (size_t i = 0; i < tools.items().size(); ++i) {
-    const Value& tool = tools.items()[i];
-    const std::string at = fmt::format("tools[{}]", i);
-    const std::string_view type = StringMember(tool, "type");
-    if (type.empty()) return BadField(at + ".type", "{}.type must be a string", at);
-    // An offer that the model does not see: agents always offer the tools of OpenAI's servers.
-    if (type != "function") continue;
-    if (auto error = ReadFunction(at, tool, "parameters", &functions)) return error;
-  }
-  if (!functions.empty()) out->chat.tools = Value::Sequence(std::move(functions));
   return std::nullopt;
 }
 
@@ -197,18 +240,20 @@ std::optional<ApiError> ParseResponsesRequest(std::string_view body, const Schem
   constexpr FieldNames kNames = {.max_tokens = "max_output_tokens", .stop = nullptr};
   RequestFields fields(body);
   RefuseState(fields);
+  fields.Fail(ReadResponsesTools(fields.body(), &out->prompt));
   fields.Fail(ReadInput(fields, &out->prompt));
-  if (const Value* const tools = fields.ReadValue("tools")) {
-    fields.Fail(ReadFunctionTools(*tools, &out->prompt));
-  }
   ReadDelivery(fields, kNames, &out->generation);
   ReadLength(fields, kNames, &out->generation);
   out->generation.fit_max_tokens = true;
+  bool prewarm = false;
+  fields.ReadBoolIn("prompt_cache_options", "prewarm", &prewarm);
+  if (prewarm) out->generation.max_tokens = 0;
   ReadSampling(fields, context.sampling, &out->generation);
   ReadTextFormat(fields, context, &out->generation);
-  ReadToolChoice(fields, "tool_choice.name", &out->prompt);
+  ReadToolChoice(fields, &out->prompt);
   ReadTemplateVariables(fields, &out->prompt);
   if (fields.error().has_value()) return fields.error();
+  SteadyPrompt(context.sort_tools, &out->prompt);
   const StatusOr<TracedText> repeated = RepeatedSettings(fields);
   if (!repeated.ok()) {
     return BadField("", "The response cannot repeat the request's fields: {}",

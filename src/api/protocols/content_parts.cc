@@ -1,0 +1,163 @@
+#include "api/protocols/content_parts.h"
+
+#include <absl/strings/escaping.h>
+
+#include <algorithm>
+#include <initializer_list>
+
+#include "api/protocols/shared_fields.h"
+#include "text/chat/members.h"
+#include "text/utf8.h"
+
+namespace kvasir {
+namespace {
+
+using jinja::Kind;
+using jinja::SequenceType;
+using jinja::Value;
+
+bool IsAmong(std::string_view word, std::initializer_list<std::string_view> words) {
+  return std::ranges::count(words, word) > 0;
+}
+
+// The text in base64 data, which may have the form of a data URL.
+std::optional<std::string> DecodedText(std::string_view data) {
+  if (data.starts_with("data:")) data.remove_prefix(data.find(',') + 1);
+  std::string text;
+  if (data.empty() || !absl::Base64Unescape({data.data(), data.size()}, &text)) return std::nullopt;
+  const bool binary = text.starts_with("%PDF") || text.find('\0') != std::string::npos ||
+                      FindInvalidUtf8(text).has_value();
+  return binary ? std::nullopt : std::optional(std::move(text));
+}
+
+class PartWriter {
+ public:
+  explicit PartWriter(Adjustments* adjustments) : adjustments_(*adjustments) {}
+
+  // The text of an image, a recording or a document; nullopt for other parts.
+  std::optional<std::string> Media(const Value& part) {
+    const std::string_view type = StringMember(part, "type");
+    if (IsAmong(type, {"image", "image_url", "input_image", "computer_screenshot"})) {
+      return Unreadable("An image");
+    }
+    if (IsAmong(type, {"audio", "audio_url", "input_audio"})) return Unreadable("A recording");
+    if (IsAmong(type, {"video", "video_url", "input_video"})) return Unreadable("A video");
+    if (IsAmong(type, {"document", "file", "input_file"})) return Document(part);
+    return std::nullopt;
+  }
+
+  std::string Describe(const Value& item) {
+    const std::string_view type = StringMember(item, "type");
+    std::string text = fmt::format("[{}]", type);
+    for (const auto& [name, value] : item.dict().entries) {
+      if (type == "image_generation_call" && name.view() == "result") {
+        text += '\n' + Unreadable("An image");
+      } else if (name.view() != "type") {
+        AddField(name.view(), value, &text);
+      }
+    }
+    return text;
+  }
+
+ private:
+  std::string Unreadable(std::string_view what) {
+    adjustments_.made.set(Adjustments::kUnreadablePart);
+    return fmt::format("[{} was here. You cannot see it, because you read only text.]", what);
+  }
+
+  std::string Document(const Value& part) {
+    const Value* const inner = FindMember(part, FindMember(part, "file") ? "file" : "source");
+    const Value& source = inner == nullptr ? part : *inner;
+    std::string text;
+    for (const std::string_view head :
+         {StringMember(part, "title"), StringMember(source, "filename"),
+          StringMember(part, "context")}) {
+      if (!head.empty()) text.append(head).append("\n");
+    }
+    if (StringMember(source, "type") == "text") return text.append(StringMember(source, "data"));
+    if (const Value* const content = FindMember(source, "content")) {
+      std::string lines;
+      AddField("", *content, &lines);
+      return text.append(lines, std::min<size_t>(1, lines.size()));
+    }
+    const std::optional<std::string> decoded =
+        DecodedText(StringMember(source, FindMember(source, "data") ? "data" : "file_data"));
+    return text + (decoded.has_value() ? *decoded : Unreadable("A file"));
+  }
+
+  void AddField(std::string_view name, const Value& value, std::string* text) {
+    constexpr size_t kMaxLabelBytes = 64;  // Each item of an array repeats the label.
+    if (value.is(Kind::kNone) || name.starts_with("encrypted_") ||
+        IsAmong(name, {"id", "call_id", "tool_use_id", "signature", "fingerprint", "caller",
+                       "cache_control"})) {
+      return;
+    }
+    if (const std::optional<std::string> media = Media(value)) {
+      *text += '\n' + *media;
+    } else if (StringMember(value, "type") == "text" && FindMember(value, "text") != nullptr) {
+      text->append("\n").append(StringMember(value, "text"));
+    } else if (value.is(Kind::kDict)) {
+      for (const auto& [key, member] : value.dict().entries) AddField(key.view(), member, text);
+    } else if (value.is(Kind::kSequence)) {
+      for (const Value& item : value.items()) {
+        AddField(name.size() > kMaxLabelBytes ? "" : name, item, text);
+      }
+    } else {
+      *text += fmt::format("\n{}{}{}", name, name.empty() ? "" : ": ", jinja::ToText(value).view());
+    }
+  }
+
+  Adjustments& adjustments_;
+};
+
+}  // namespace
+
+std::optional<ApiError> ReadPart(const std::string& path, const Value& part,
+                                 Adjustments* adjustments, std::vector<std::string>* out) {
+  const std::string_view type = StringMember(part, "type");
+  if (type.empty()) {
+    return BadField(path, R"({} must be an object such as {{"type": "text", "text": ...}})", path);
+  }
+  PartWriter writer(adjustments);
+  if (IsAmong(type, {"text", "input_text", "output_text", "refusal"})) {
+    const char* const member = type == "refusal" ? "refusal" : "text";
+    const Value* const text = FindMember(part, member);
+    if (text == nullptr || !text->is(Kind::kString)) {
+      return WrongMember(fmt::format("{}.{}", path, member), text, "a string");
+    }
+    out->emplace_back(text->view());
+  } else if (std::optional<std::string> media = writer.Media(part)) {
+    out->push_back(*std::move(media));
+  } else if (type.ends_with("_tool_use") || type.ends_with("_tool_result") ||
+             IsAmong(type, {"tool_reference", "tool_addition", "tool_removal", "search_result",
+                            "browser_state", "container_upload", "compaction", "fallback",
+                            "mcp_tool_listing"})) {
+    out->push_back(writer.Describe(part));
+  } else {
+    return BadField(path + ".type",
+                    "{}.type is '{}', which is no known type of content; use 'text'", path, type);
+  }
+  return std::nullopt;
+}
+
+std::optional<ApiError> ReadContent(const std::string& path, const Value* content,
+                                    Adjustments* adjustments, std::vector<std::string>* out) {
+  if (content == nullptr || content->is(Kind::kString)) {
+    out->emplace_back(content == nullptr ? std::string_view() : content->view());
+    return std::nullopt;
+  }
+  if (!content->is_sequence(SequenceType::kList)) {
+    return BadField(path, "{} must be a string or an array of parts", path);
+  }
+  for (size_t i = 0; i < content->items().size(); ++i) {
+    const std::string at = fmt::format("{}[{}]", path, i);
+    if (auto error = ReadPart(at, content->items()[i], adjustments, out)) return error;
+  }
+  return std::nullopt;
+}
+
+std::string DescribeItem(const Value& item, Adjustments* adjustments) {
+  return PartWriter(adjustments).Describe(item);
+}
+
+}  // namespace kvasir

@@ -1,0 +1,38 @@
+// The parts of a message in any protocol, as text for a model that reads only text.
+//
+// A history may hold whatever a vendor's API has accepted or returned. Documents of plain text are
+// written out. An image or another file becomes a short note that the model cannot see it. Items of
+// tools that ran on a vendor's servers become a list of their fields.
+//
+// Thread: pure functions. Cost: linear.
+#ifndef KVASIR_API_PROTOCOLS_CONTENT_PARTS_H_
+#define KVASIR_API_PROTOCOLS_CONTENT_PARTS_H_
+
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "api/adjustments.h"
+#include "api/error.h"
+#include "text/jinja/value.h"
+
+namespace kvasir {
+
+// Stands before the result of a call that has failed.
+inline constexpr std::string_view kFailedCallPrefix = "Error: ";
+
+// Appends the text of one part. 400 if no protocol has a part of its type.
+std::optional<ApiError> ReadPart(const std::string& path, const jinja::Value& part,
+                                 Adjustments* adjustments, std::vector<std::string>* out);
+
+// Appends `content`, which is absent, a string, or an array of parts.
+std::optional<ApiError> ReadContent(const std::string& path, const jinja::Value* content,
+                                    Adjustments* adjustments, std::vector<std::string>* out);
+
+// The type of `item` and a line for each of its fields, without ids and encrypted data.
+std::string DescribeItem(const jinja::Value& item, Adjustments* adjustments);
+
+}  // namespace kvasir
+
+#endif  // KVASIR_API_PROTOCOLS_CONTENT_PARTS_H_

@@ -1,0 +1,123 @@
+#include "api/protocols/responses/tools.h"
+
+#include <map>
+#include <set>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "text/chat/members.h"
+
+namespace kvasir {
+namespace {
+
+using jinja::Value;
+
+class OfferedTools {
+ public:
+  explicit OfferedTools(ChatPromptInput* out) : out_(*out) {}
+
+  // Adds the member "tools" of `owner`, which has the path `path` with a dot at its end.
+  std::optional<ApiError> Add(const std::string& path, const Value& owner) {
+    const Value* const tools = FindMember(owner, "tools");
+    if (tools != nullptr && !tools->is_sequence(jinja::SequenceType::kList)) {
+      return BadField(path + "tools", "'{}tools' must be an array", path);
+    }
+    const bool in_namespace = !path.empty() && StringMember(owner, "type") == "namespace";
+    const std::string_view name_space = in_namespace ? StringMember(owner, "name") : "";
+    if (name_space.size() > kMaxNamespaceBytes) {
+      return BadField(path + "name", "{}name has more than {} bytes", path, kMaxNamespaceBytes);
+    }
+    for (size_t i = 0; tools != nullptr && i < tools->items().size(); ++i) {
+      const Value& tool = tools->items()[i];
+      const std::string at = fmt::format("{}tools[{}]", path, i);
+      const std::string_view type = StringMember(tool, "type");
+      const std::string_view name = StringMember(tool, "name");
+      std::optional<ApiError> error;
+      if (type.empty()) {
+        error = BadField(at + ".type", "{}.type must be a string", at);
+      } else if (type == "namespace") {
+        error = Add(at + '.', tool);
+      } else if (type != "function" && type != "custom") {
+        out_.adjustments.made.set(Adjustments::kHostedTool);
+      } else if (namespaces_by_name_[name].insert(name_space).second || path.empty()) {
+        error = type == "custom" ? ReadCustomTool(at, tool, &functions_)
+                                 : ReadFunction(at, tool, "parameters", &functions_);
+        origins_.push_back({name, name_space, type == "custom",
+                            in_namespace ? StringMember(owner, "description") : ""});
+      }
+      if (error.has_value()) return error;
+    }
+    return std::nullopt;
+  }
+
+  // A tool keeps its name unless another has it too.
+  void Finish() {
+    // The description of a namespace is shown once, at the same tool in any order of the tools.
+    std::map<std::string_view, std::string_view> first_names;
+    for (const Origin& origin : origins_) {
+      std::string_view& first = first_names.emplace(origin.name_space, origin.name).first->second;
+      first = std::min(first, origin.name);
+    }
+    for (size_t i = 0; i < origins_.size(); ++i) {
+      const Origin& origin = origins_[i];
+      std::string name(origin.name);
+      if (!origin.name_space.empty()) {
+        if (namespaces_by_name_[origin.name].size() > 1) {
+          name = QualifiedName(origin.name_space, origin.name);
+        }
+        const bool first = first_names[origin.name_space] == origin.name;
+        PlaceInNamespace(name, origin.name_space, first ? origin.about : "", &functions_[i]);
+      }
+      if (!origin.custom && origin.name_space.empty()) continue;
+      out_.aliases[name] = {std::string(origin.name), std::string(origin.name_space),
+                            origin.custom};
+    }
+    if (!functions_.empty()) out_.chat.tools = Value::Sequence(std::move(functions_));
+  }
+
+ private:
+  static constexpr size_t kMaxNamespaceBytes = 128;  // Each of its tools repeats the name.
+
+  struct Origin {
+    std::string_view name;
+    std::string_view name_space;
+    bool custom;
+    std::string_view about;  // The description of the namespace.
+  };
+
+  static void PlaceInNamespace(std::string_view name, std::string_view name_space,
+                               std::string_view about, Value* tool) {
+    const Value* const function = FindMember(*tool, "function");
+    if (function == nullptr) return;
+    const std::string_view own = StringMember(*function, "description");
+    const std::string description = fmt::format("{}{}(Part of {}{}{})", own, own.empty() ? "" : " ",
+                                                name_space, about.empty() ? "" : ": ", about);
+    const Value named = function->With("name", UntrustedString(name));
+    if (!named.is(jinja::Kind::kDict)) return;
+    *tool = tool->With("function", named.With("description", UntrustedString(description)));
+  }
+
+  ChatPromptInput& out_;
+  jinja::ValueList functions_;
+  std::vector<Origin> origins_;  // One for each function.
+  std::map<std::string_view, std::set<std::string_view>> namespaces_by_name_;
+};
+
+}  // namespace
+
+std::optional<ApiError> ReadResponsesTools(const Value& body, ChatPromptInput* out) {
+  OfferedTools tools(out);
+  if (auto error = tools.Add("", body)) return error;
+  const std::span<const Value> items = ArrayMember(body, "input");
+  for (size_t i = 0; i < items.size(); ++i) {
+    const std::string_view type = StringMember(items[i], "type");
+    if (type != "additional_tools" && type != "tool_search_output") continue;
+    if (auto error = tools.Add(fmt::format("input[{}].", i), items[i])) return error;
+  }
+  tools.Finish();
+  return std::nullopt;
+}
+
+}  // namespace kvasir
