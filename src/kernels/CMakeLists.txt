@@ -17,7 +17,7 @@ kvasir_module(kernels DEPS base
   WITHOUT asan tsan)
 
 kvasir_instruction_set(avx2 x86_64 -mavx2 -mfma -mf16c)
-kvasir_instruction_set(avx_vnni x86_64 -mavx2 -mfma -mf16c)  # Its one further instruction is in assembly.
+kvasir_instruction_set(avx_vnni x86_64 -mavx2 -mfma -mf16c -mavxvnni)
 # g++ 12 warns about the deliberately undefined registers inside its own avx512fintrin.h.
 kvasir_instruction_set(avx512 x86_64 -mavx512f -mavx512bw -mavx512vl -mavx512dq -mavx512vnni
   -mfma -mf16c -mprefer-vector-width=512 -Wno-uninitialized -Wno-maybe-uninitialized)
