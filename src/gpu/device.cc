@@ -21,8 +21,8 @@ StatusOr<std::unique_ptr<Device>> Device::Open(DeviceKind kind) {
   if (kind == DeviceKind::kSimulated) return Open(SimulatedDriver());
   if (Ptx()[0] == '\0') {
     return Unavailable(
-        "this kvasir was built without GPU kernels, because clang-14 was missing; "
-        "install clang-14 and build again, or use --device cpu");
+        "this kvasir was built without GPU kernels, because clang was missing; "
+        "install clang and build again, or use --device cpu");
   }
   KV_ASSIGN_OR_RETURN(const Driver* const driver, LoadDriver());
   return Open(*driver);
