@@ -284,7 +284,11 @@ class BenchKernelsCommand : public Command {
     if (flags_.device != "cpu") return RunOnGpu(formats, shapes, row_counts, memory);
     KV_ASSIGN_OR_RETURN(const int threads, ApplyMachineFlags(flags_));
     KV_ASSIGN_OR_RETURN(const std::unique_ptr<WorkerTeam> team, WorkerTeam::Create(threads));
-    KV_ASSIGN_OR_RETURN(limits_, MeasureMachineLimits(*team, memory));
+    limits_ = MeasurePeaks(*team);
+    {
+      KV_ASSIGN_OR_RETURN(const MemoryProbe probe, MemoryProbe::Create(memory));
+      limits_.read_gb_s = probe.Measure(*team);
+    }
     QuietRounds rounds(*team, repeats_, undisturbed_);
     std::vector<KernelFigure> others;
     if (Wants("attention")) {

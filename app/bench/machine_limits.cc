@@ -57,39 +57,39 @@ double BestRound(WorkerTeam& team, const PeakLoop& loop) {
   return best;
 }
 
-StatusOr<double> ReadRate(WorkerTeam& team, size_t wanted_bytes) {
-  const uint32_t slices = static_cast<uint32_t>(wanted_bytes / kSliceBytes + 1);
-  const size_t bytes = size_t{slices} * kSliceBytes;
-  KV_ASSIGN_OR_RETURN(const HugeBuffer buffer, HugeBuffer::Allocate(bytes));
+}  // namespace
+
+StatusOr<MemoryProbe> MemoryProbe::Create(size_t bytes) {
+  KV_ASSIGN_OR_RETURN(HugeBuffer buffer,
+                      HugeBuffer::Allocate((bytes / kSliceBytes + 1) * kSliceBytes));
   // Pages that were never written would all be the same page of zeros.
   std::memset(buffer.data(), 1, buffer.size());
-  double best_seconds = 1e30;
-  for (int round = 0; round < kRounds; ++round) {
-    const double start = NowSeconds();
-    team.Run([&](int) {
-      team.For(slices, 4, [&](uint32_t begin, uint32_t end) {
-        uint64_t sum = 0;
-        for (uint32_t slice = begin; slice < end; ++slice) {
-          sum ^= ReadSlice(buffer.data() + size_t{slice} * kSliceBytes);
-        }
-        sink.fetch_xor(sum, std::memory_order_relaxed);
-      });
-    });
-    best_seconds = std::min(best_seconds, NowSeconds() - start);
-  }
-  return static_cast<double>(bytes) / best_seconds * 1e-9;
+  return MemoryProbe(std::move(buffer));
 }
 
-}  // namespace
+double MemoryProbe::Measure(WorkerTeam& team) const {
+  const auto slices = static_cast<uint32_t>(buffer_.size() / kSliceBytes);
+  const auto read = [&](uint32_t begin, uint32_t end) {
+    uint64_t sum = 0;
+    for (uint32_t slice = begin; slice < end; ++slice) {
+      sum ^= ReadSlice(buffer_.data() + size_t{slice} * kSliceBytes);
+    }
+    sink.fetch_xor(sum, std::memory_order_relaxed);
+  };
+  const double start = NowSeconds();
+  size_t bytes = 0;
+  for (; bytes == 0 || NowSeconds() - start < kMinSeconds; bytes += buffer_.size()) {
+    team.Run([&](int) { team.For(slices, 4, read); });
+  }
+  return static_cast<double>(bytes) / (NowSeconds() - start) * 1e-9;
+}
 
 double MeasurePeakRound(WorkerTeam& team, WeightFormat format) {
   return Round(team, PeakLoopFor(format));
 }
 
-StatusOr<MachineLimits> MeasureMachineLimits(WorkerTeam& team, size_t read_bytes,
-                                             const WeightMix& mix) {
+MachineLimits MeasurePeaks(WorkerTeam& team, const WeightMix& mix) {
   MachineLimits limits;
-  KV_ASSIGN_OR_RETURN(limits.read_gb_s, ReadRate(team, read_bytes));
   double weights = 0.0, seconds = 0.0;
   for (const auto& [format, count] : mix.empty() ? WeightMix{{WeightFormat::kQ8_0, 1}} : mix) {
     const double peak = BestRound(team, PeakLoopFor(format));

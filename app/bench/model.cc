@@ -1,6 +1,7 @@
 // kvasir bench model: prefill and decode speed of one model, beside what the machine could do.
 #include <algorithm>
 #include <nlohmann/json.hpp>
+#include <optional>
 #include <string>
 #include <vector>
 
@@ -37,6 +38,7 @@ struct DecodeResult {
   double tok_s = 0.0;
   StepCounters counters;  // Summed over the measured steps.
   double gb_s = 0.0;
+  double read_gb_s = 0.0;  // The memory's limit, measured in turns with these steps.
   double gmac_s = 0.0;
   StepProfile profile;
 };
@@ -116,9 +118,13 @@ class BenchModelCommand : public Command {
     }
     const WeightMix mix = MixOfLayers(model.file());
     const size_t step_bytes = model.weights().step_bytes();
-    KV_ASSIGN_OR_RETURN(limits_, model.gpu() != nullptr
-                                     ? MeasureGpuLimits(*model.gpu(), step_bytes)
-                                     : MeasureMachineLimits(model.team(), step_bytes, mix));
+    if (model.gpu() != nullptr) {
+      KV_ASSIGN_OR_RETURN(limits_, MeasureGpuLimits(*model.gpu(), step_bytes));
+    } else {
+      limits_ = MeasurePeaks(model.team(), mix);
+      KV_ASSIGN_OR_RETURN(probe_, MemoryProbe::Create(step_bytes));
+    }
+    multiplies_floats_ = mix.empty();
     KV_ASSIGN_OR_RETURN(const PrefillResult prefill, MeasurePrefill(model));
     std::vector<DecodeResult> decode;
     for (const uint32_t batch : batches) {
@@ -127,9 +133,8 @@ class BenchModelCommand : public Command {
     }
     if (model.gpu() == nullptr) {
       // Another program may have disturbed the first measurement, which would make the shares too high.
-      KV_ASSIGN_OR_RETURN(const MachineLimits again,
-                          MeasureMachineLimits(model.team(), step_bytes, mix));
-      limits_.read_gb_s = std::max(limits_.read_gb_s, again.read_gb_s);
+      const MachineLimits again = MeasurePeaks(model.team(), mix);
+      limits_.read_gb_s = decode.front().read_gb_s;
       limits_.int8_gmac_s = std::max(limits_.int8_gmac_s, again.int8_gmac_s);
       limits_.fp32_gmac_s = std::max(limits_.fp32_gmac_s, again.fp32_gmac_s);
     }
@@ -206,7 +211,9 @@ class BenchModelCommand : public Command {
     if (breakdown_) model.cpu_runner()->set_profile(&result.profile);
     const StepCounters before = model.runner().totals();
     std::vector<double> seconds;
+    std::vector<double> seconds_a_gb;
     for (int round = 0; round < repeats_; ++round) {
+      seconds_a_gb.push_back(1.0 / (probe_ ? probe_->Measure(model.team()) : limits_.read_gb_s));
       const double start = NowSeconds();
       for (uint32_t step = 0; step < decode_steps_; ++step) load.Step();
       seconds.push_back((NowSeconds() - start) / decode_steps_);
@@ -214,6 +221,7 @@ class BenchModelCommand : public Command {
     if (breakdown_) model.cpu_runner()->set_profile(nullptr);
     load.Stop();
     result.step = Summarise(seconds);
+    result.read_gb_s = 1.0 / Summarise(seconds_a_gb).median_s;
     result.tok_s = batch / result.step.median_s;
     result.counters = model.runner().totals() - before;
     const double bytes =
@@ -320,7 +328,7 @@ class BenchModelCommand : public Command {
                                 {"step_ms", row.step.median_s * 1e3},
                                 {"spread", row.step.spread},
                                 {"gb_s", row.gb_s},
-                                {"read_share", Share(row.gb_s, limits_.read_gb_s)},
+                                {"read_share", Share(row.gb_s, row.read_gb_s)},
                                 {"gmac_s", row.gmac_s},
                                 {"int8_share", Share(row.gmac_s, limits_.int8_gmac_s)},
                                 {"per_step", CountersJson(row.counters)}});
@@ -353,15 +361,15 @@ class BenchModelCommand : public Command {
              limits_.read_gb_s, limits_.int8_gmac_s, limits_.fp32_gmac_s);
     constexpr const char* kRow =
         "{:<10}{:>7}{:>11.1f} tok/s  +-{:3.0f} %{:>9.1f} GB/s {:4.0f} %{:>9.1f} GMAC/s {:4.0f} %\n";
+    const double peak = multiplies_floats_ ? limits_.fp32_gmac_s : limits_.int8_gmac_s;
     const double prefill_gb_s = static_cast<double>(model.weights().step_bytes(prefill_tokens_)) /
                                 prefill.timing.median_s * 1e-9;
     PrintOut(kRow, "prefill", prefill_tokens_, prefill.tok_s, 50.0 * prefill.timing.spread,
              prefill_gb_s, 100.0 * Share(prefill_gb_s, limits_.read_gb_s), prefill.gmac_s,
-             100.0 * Share(prefill.gmac_s, limits_.int8_gmac_s));
+             100.0 * Share(prefill.gmac_s, peak));
     for (const DecodeResult& row : decode) {
       PrintOut(kRow, "decode", row.batch, row.tok_s, 50.0 * row.step.spread, row.gb_s,
-               100.0 * Share(row.gb_s, limits_.read_gb_s), row.gmac_s,
-               100.0 * Share(row.gmac_s, limits_.int8_gmac_s));
+               100.0 * Share(row.gb_s, row.read_gb_s), row.gmac_s, 100.0 * Share(row.gmac_s, peak));
     }
     PrintOut("\nprefill: tokens in the prompt; decode: sequences a step, {} each before\n",
              Counted(context_, "token"));
@@ -380,6 +388,8 @@ class BenchModelCommand : public Command {
   bool breakdown_ = false;
   bool json_ = false;
   MachineLimits limits_;
+  std::optional<MemoryProbe> probe_;  // On the CPU.
+  bool multiplies_floats_ = false;
 };
 
 }  // namespace
