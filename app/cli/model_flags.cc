@@ -9,6 +9,7 @@
 #include <string>
 #include <utility>
 
+#include "base/machine_share.h"
 #include "base/worker_team.h"
 #include "cli/model_path.h"
 #include "cli/option_values.h"
@@ -31,12 +32,6 @@ uint64_t MemoryBytes() {
 
 // Weights and scratch want the other half.
 uint64_t HalfOfAvailable() { return AvailableMemoryBytes() / 2; }
-
-// The limit of a container (cgroup v2). It is "max" if there is none.
-uint64_t ContainerBytes() {
-  uint64_t limit = 0;
-  return std::ifstream("/sys/fs/cgroup/memory.max") >> limit ? limit : UINT64_MAX;
-}
 
 // What a container or `ulimit -v` leaves for KV, if the process must survive a need of `other_bytes`.
 // A limit that is too low for that still gets some KV.
@@ -69,6 +64,12 @@ std::string StrategyProblem(const std::string& text) {
     names += KvStrategyName(strategy);
   }
   return "'" + text + "' is unknown; the strategies are " + names;
+}
+
+uint64_t WeightCountOf(const GgufFile& file) {
+  uint64_t count = 0;
+  for (const GgufTensor& tensor : file.tensors()) count += tensor.rows() * tensor.cols();
+  return count;
 }
 
 StatusOr<LoadedModelOptions> LoadOptions(const ModelFlags& flags, const OpenNeeds& needs) {
@@ -175,7 +176,9 @@ std::optional<gpu::DeviceKind> DeviceFromName(std::string_view name) {
 void ModelFlags::Register(Options& options) {
   AddModelPath(options, &path, &models_dir);
   AddDevice(options, &device);
-  options.Add("--threads", &threads, "Worker threads (default: the cores this process may use)")
+  options
+      .Add("--threads", &threads,
+           "Worker threads (default: the physical cores, fewer for a small model)")
       .Type("N")
       .Range(1, kMaxThreads)
       .Group("Machine");
@@ -231,6 +234,9 @@ StatusOr<OpenedModel> OpenModel(const ModelFlags& flags, const OpenNeeds& needs)
   OpenedModel opened;
   KV_ASSIGN_OR_RETURN(opened.source, ModelSource::Open(flags.path));
   const ModelSource& source = *opened.source;
+  if (flags.threads == 0) {
+    options.thread_count = ThreadCountFor(WeightCountOf(source.gguf()), options.thread_count);
+  }
   uint64_t other_bytes = needs.request_bytes + source.gguf().file_bytes();
   if (!needs.draft_path.empty()) {
     KV_RETURN_IF_ERROR(WithPrefix(OpenDraft(needs.draft_path, &opened, &options), "--draft"));

@@ -27,7 +27,7 @@ struct ModelFlags {
   std::string path;  // A URL until FetchModel.
   std::string models_dir;
   std::string device = "cpu";
-  int threads = 0;  // 0: all usable cores.
+  int threads = 0;  // 0: by the cores and the model.
   std::string isa;  // Empty: the best this CPU has.
   uint32_t context_tokens = 0;
   uint32_t least_context = 1;

@@ -3,8 +3,9 @@
 // All workers wait for each other many times in a step. If the system gives one worker's core to
 // another process for some milliseconds, the whole team waits. On two cores of which one is busy,
 // two workers reach a fifth of their speed and a single worker half. So when a team loses much time
-// in this way, it continues with one worker less. Later it tries again, each time after a longer
-// pause. The number of workers never changes a result.
+// in this way, it gives up a quarter of its workers. Later it tries an eighth more, and goes on
+// growing until a trial fails. The pause doubles with each trial that fails. The number of workers
+// never changes a result.
 //
 // It reads no clock. Thread: one at a time.
 #ifndef KVASIR_BASE_WORKER_COUNT_POLICY_H_
@@ -34,7 +35,7 @@ class WorkerCountPolicy {
   std::chrono::nanoseconds elapsed_{0};  // Time measured in this window.
   std::chrono::nanoseconds stalled_{0};
   std::chrono::nanoseconds until_trial_{0};
-  bool on_trial_ = false;  // All workers are being tried again in the current window.
+  int before_trial_ = 0;  // The count to return to if this window is a trial, or else 0.
   std::chrono::nanoseconds pause_ = kFirstPause;
 };
 

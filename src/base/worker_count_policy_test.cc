@@ -68,6 +68,48 @@ TEST(WorkerCountPolicy, ShortCompanyIsForgotten) {
   EXPECT_LE(Work(policy, 2, milliseconds(1000), 0.0).with_fewer, milliseconds(63));
 }
 
+// Steps take 100 ms, or four times as long if there are more workers than free cores.
+struct Crowding {
+  double crowded_share = 0;  // The share of the time in steps with too many workers.
+  double used_cores = 0;     // The mean number of workers in the other steps.
+};
+Crowding WorkOn(WorkerCountPolicy& policy, int free_cores, milliseconds total) {
+  double crowded_ms = 0, quiet_ms = 0, workers_ms = 0;
+  while (crowded_ms + quiet_ms < static_cast<double>(total.count())) {
+    const int count = policy.count();
+    if (count > free_cores) {
+      policy.Observe(milliseconds(400), milliseconds(300) * (count - 1));
+      crowded_ms += 400;
+    } else {
+      policy.Observe(milliseconds(100), milliseconds(0));
+      quiet_ms += 100;
+      workers_ms += 100 * count;
+    }
+  }
+  return {crowded_ms / (crowded_ms + quiet_ms), workers_ms / quiet_ms};
+}
+
+TEST(WorkerCountPolicy, ATeamOfAnySizeFindsTheFreeCoresAndTakesBackTheOthers) {
+  for (const int workers : {2, 8, 32, 96, 1024}) {
+    for (const int free_cores : {1, workers / 2, workers - 1}) {
+      SCOPED_TRACE(testing::Message() << free_cores << " of " << workers);
+      WorkerCountPolicy policy(workers);
+      const Crowding crowding = WorkOn(policy, free_cores, milliseconds(300'000));
+      EXPECT_LT(crowding.crowded_share, 0.13);
+      EXPECT_GT(crowding.used_cores, 0.85 * free_cores);
+      WorkOn(policy, workers, milliseconds(11'000));
+      EXPECT_EQ(policy.count(), workers);
+    }
+  }
+}
+
+TEST(WorkerCountPolicy, ThreeStepsHalveALargeTeam) {
+  WorkerCountPolicy policy(96);
+  WorkOn(policy, 48, milliseconds(3 * 400));
+  EXPECT_LE(policy.count(), 48);
+  EXPECT_GT(policy.count(), 36);
+}
+
 TEST(WorkerCountPolicy, MoreStolenCoresCostMoreWorkers) {
   WorkerCountPolicy policy(4);
   EXPECT_EQ(Work(policy, 4, milliseconds(3000), 0.9).fewest, 1);

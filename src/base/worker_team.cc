@@ -3,36 +3,46 @@
 #include <sched.h>
 
 #include <chrono>
-#include <cmath>
-#include <cstdio>
-#include <fstream>
-#include <string>
 #include <system_error>
 
 #include "base/check.h"
+#include "base/machine_share.h"
 
 namespace kvasir {
 namespace {
 
-// About 30 us of pauses on current x86: longer than any imbalance inside a phase on quiet cores.
-constexpr int kSpinCount = 1000;
+// The spin is longer than any imbalance inside a phase on quiet cores. It goes by the clock, because
+// a pause takes between 1 and 140 cycles, depending on the processor.
+constexpr std::chrono::microseconds kSpinTime{30};
+constexpr int kPausesPerClockRead = 32;
 constexpr int kYieldCount = 200;
 
 inline void Pause() {
 #if defined(__x86_64__)
   __builtin_ia32_pause();
+#elif defined(__aarch64__)
+  asm volatile("isb");  // Most cores ignore `yield`.
 #endif
+}
+
+// Spins for a moment. Returns whether word != old.
+bool ChangesSoon(const std::atomic<uint32_t>& word, uint32_t old) {
+  for (int i = 0; i < kPausesPerClockRead; ++i) {
+    if (word.load(std::memory_order_acquire) != old) return true;
+    Pause();
+  }
+  return false;
 }
 
 // Waits until word != old: spin, yield, sleep. `sleepers` tells the waker whether a syscall is
 // needed. Returns how long it took after the spinning.
 std::chrono::nanoseconds WaitWhile(std::atomic<uint32_t>& word, uint32_t old,
                                    std::atomic<uint32_t>* sleepers) {
-  for (int i = 0; i < kSpinCount; ++i) {
-    if (word.load(std::memory_order_acquire) != old) return std::chrono::nanoseconds(0);
-    Pause();
+  if (ChangesSoon(word, old)) return std::chrono::nanoseconds(0);
+  const auto start = std::chrono::steady_clock::now() + kSpinTime;
+  while (std::chrono::steady_clock::now() < start) {
+    if (ChangesSoon(word, old)) return std::chrono::nanoseconds(0);
   }
-  const auto start = std::chrono::steady_clock::now();
   for (int i = 0; i < kYieldCount; ++i) {
     if (word.load(std::memory_order_acquire) != old) {
       return std::chrono::steady_clock::now() - start;
@@ -49,15 +59,6 @@ std::chrono::nanoseconds WaitWhile(std::atomic<uint32_t>& word, uint32_t old,
 
 constexpr uint32_t kCountBits = 10;  // The low bits of WorkerTeam::job_ count workers.
 constexpr uint32_t kMostWorkers = 1u << kCountBits;
-
-// "max 100000" or "150000 100000" (cgroup v2 cpu.max): the quota in cores, or 0 for none.
-double CgroupCores() {
-  std::ifstream file("/sys/fs/cgroup/cpu.max");
-  std::string quota;
-  double period = 0;
-  if (!(file >> quota >> period) || quota == "max" || period <= 0) return 0;
-  return std::strtod(quota.c_str(), nullptr) / period;
-}
 
 }  // namespace
 
@@ -156,15 +157,6 @@ void WorkerTeam::Barrier() {
   }
 }
 
-int WorkerTeam::UsableCores() {
-  cpu_set_t set;
-  CPU_ZERO(&set);
-  int cores = 0;
-  if (::sched_getaffinity(0, sizeof(set), &set) == 0) cores = CPU_COUNT(&set);
-  if (cores < 1) cores = static_cast<int>(std::thread::hardware_concurrency());
-  const double quota = CgroupCores();
-  if (quota > 0 && std::ceil(quota) < cores) cores = static_cast<int>(std::ceil(quota));
-  return cores < 1 ? 1 : cores;
-}
+int WorkerTeam::UsableCores() { return CoreCount(AllowedCpus()); }
 
 }  // namespace kvasir

@@ -72,14 +72,15 @@ class WorkerTeam {
     }
   }
 
-  // As Claim, but each worker starts with a range of its own and takes from the others' ranges when
-  // that is used up. So each reads neighbouring memory. REQUIRES: as Claim; worker is the caller's
+  // As Claim, but each worker starts with a range of its own and takes from the ranges of the next
+  // kNeighbours workers when that is used up. So each reads neighbouring memory, and the counters that
+  // it visits do not grow with the team. REQUIRES: as Claim; worker is the caller's
   // own number.
   template <typename Body>
   void ClaimNear(int worker, uint32_t unit_count, uint32_t grain, Body&& body) {
     const uint32_t phase = phase_.load(std::memory_order_relaxed);
     const uint64_t grains = (uint64_t{unit_count} + grain - 1) / grain;
-    for (uint32_t i = 0; i < active_; ++i) {
+    for (uint32_t i = 0; i < active_ && i <= kNeighbours; ++i) {
       const uint32_t owner = (static_cast<uint32_t>(worker) + i) % active_;
       const uint32_t first = static_cast<uint32_t>(grains * owner / active_);
       const uint32_t count = static_cast<uint32_t>(grains * (owner + 1) / active_) - first;
@@ -102,11 +103,12 @@ class WorkerTeam {
   // Barriers passed since construction, modulo 2^32. For the caller of Run, outside of it.
   uint32_t barrier_count() const { return phase_.load(std::memory_order_relaxed); }
 
-  // How many cores this process may use: affinity mask and cgroup CPU quota (rounded up), at
-  // least 1.
+  // How many physical cores this process may use (machine_share.h), at least 1.
   static int UsableCores();
 
  private:
+  static constexpr uint32_t kNeighbours = 3;
+
   struct NotStarted {};
   WorkerTeam(int worker_count, NotStarted);
   // Returns false if the system refuses a thread. The destructor ends those that did start.

@@ -2,6 +2,7 @@
 
 #include <gtest/gtest.h>
 
+#include <algorithm>
 #include <atomic>
 #include <chrono>
 #include <memory>
@@ -36,7 +37,7 @@ TEST(WorkerTeam, PhasesSeeAllWritesOfThePhaseBefore) {
 // Every unit once, whoever takes it, phase after phase; a worker that is late loses its range to
 // the others.
 TEST(WorkerTeam, NearClaimsCoverAllUnitsOnce) {
-  for (const int workers : {1, 2, 3, 5}) {
+  for (const int workers : {1, 2, 3, 5, 9}) {
     WorkerTeam team(workers);
     for (const uint32_t units : {0u, 1u, 2u, 7u, 97u}) {
       for (const uint32_t grain : {1u, 2u, 5u, 200u}) {
@@ -72,6 +73,25 @@ TEST(WorkerTeam, NearClaimsOfAWorkerAreNeighbours) {
     done = true;
   });
   EXPECT_EQ(begins, (std::vector<uint32_t>{9, 12, 15, 18, 0, 3, 6}));
+}
+
+// Each range has one unit. A worker that has the product to itself takes one from each counter
+// that it visits.
+TEST(WorkerTeam, AWorkerOfALargeTeamVisitsFourCounters) {
+  for (const uint32_t workers : {8u, 32u, 96u}) {
+    WorkerTeam team(static_cast<int>(workers));
+    std::vector<int> takers(workers, -1);
+    std::atomic<bool> done{false};
+    const int early = static_cast<int>(workers) - 2;
+    team.Run([&](int worker) {
+      if (worker != early) done.wait(false);
+      team.ClaimNear(worker, workers, 1, [&](uint32_t unit, uint32_t) { takers[unit] = worker; });
+      done = true;
+      done.notify_all();
+    });
+    EXPECT_EQ(std::count(takers.begin(), takers.end(), early), 4) << workers;
+    EXPECT_EQ(std::count(takers.begin(), takers.end(), -1), 0) << workers;
+  }
 }
 
 TEST(WorkerTeam, EveryWorkerRunsTheProgramOnce) {
