@@ -73,7 +73,7 @@ struct SchedulerFlags {
   uint32_t max_batch_tokens = 512;
   uint32_t batch_wait_ms = 0;
   std::string prefill_chunk = "auto";
-  uint32_t step_target_ms = 80;
+  uint32_t step_target_ms = 0;  // 0: not given.
   uint32_t max_queue = 512;
   SpeculationFlag speculate;
 
@@ -90,14 +90,18 @@ struct SchedulerFlags {
     add("--max-batch-tokens", &max_batch_tokens, 1, 65536, "Most tokens computed in one step");
     add("--batch-wait-ms", &batch_wait_ms, 0, 10'000,
         "When idle, wait this long for more requests before a step");
-    add("--step-target-ms", &step_target_ms, 1, 60'000,
-        "Target time of a step while answers are running; long prompts are cut to fit");
+    options
+        .Add("--step-target-ms", &step_target_ms,
+             "Target time of every step while answers are running (default: 80, and only beside a "
+             "long prompt)")
+        .Type("N")
+        .Range(1, 60'000)
+        .Group("Batching");
     add("--max-queue", &max_queue, 0, 1'000'000,
         "Most waiting sequences; further requests get 429");
     options
-        .Add(
-            "--prefill-chunk", &prefill_chunk,
-            "Most prompt tokens in a step while answers are running; auto follows --step-target-ms")
+        .Add("--prefill-chunk", &prefill_chunk,
+             "Most prompt tokens in a step while answers are running; auto follows measured costs")
         .Type("auto|N")
         .Check(PrefillChunkProblem)
         .ShowDefault()
@@ -113,7 +117,8 @@ struct SchedulerFlags {
     options.max_queue = max_queue;
     options.prefill_chunk =
         prefill_chunk == "auto" ? 0 : static_cast<uint32_t>(std::stoul(prefill_chunk));
-    options.step_target_us = TimeUs{step_target_ms} * 1000;
+    options.always_keep_pace = step_target_ms != 0;
+    if (options.always_keep_pace) options.step_target_us = TimeUs{step_target_ms} * 1000;
     options.speculate = speculate.value();
     options.batch_wait_us = TimeUs{batch_wait_ms} * 1000;
     return options;

@@ -52,8 +52,7 @@ void AppendScheduler(const EngineSnapshot& engine, PrometheusText* out) {
   out->Gauge("kvasir_engine_last_step_seconds", "Duration of the last step",
              static_cast<double>(engine.last_step_us) * 1e-6);
   out->Gauge("kvasir_engine_macs_per_second",
-             "Measured speed of reading prompts while answers are running, in multiplications",
-             engine.macs_per_us * 1e6);
+             "Measured speed of reading prompts, in multiplications", engine.macs_per_us * 1e6);
   out->Counter("kvasir_engine_lock_waits_total",
                "Times that the engine thread had to wait for a lock", engine.lock_waits.count);
   out->Counter("kvasir_engine_lock_wait_seconds_total",

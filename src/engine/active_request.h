@@ -55,7 +55,6 @@ struct Choice {
   uint32_t listed_blocks = 0;
 
   // Planning.
-  TimeUs last_rows_at = 0;           // When it was last part of a step, or admitted.
   bool planned = false;              // It has rows in the current plan, and cannot be preempted.
   std::unique_ptr<Drafter> drafter;  // While running, once it was asked for guesses.
   // The last known token and the guesses after it, if the current plan has any.

@@ -210,7 +210,7 @@ bool Admission::TryStart(Choice& choice, TimeUs now) {
                /*reuse=*/!want.prompt_logprobs);
   KV_CHECK(id.has_value());
   std::erase(queue_, &choice);
-  Run(choice, *id, rank, now);
+  Run(choice, *id, rank);
   while (!FitsNow()) {
     if (loader_.GiveUpMemory(now) || make_room()) continue;
     StopRunning(choice);
@@ -285,20 +285,19 @@ void Admission::CountStores(Choice& choice, uint32_t reused, const StoreLoader::
   }
 }
 
-bool Admission::Fork(const Choice& stem, Choice& sibling, TimeUs now, std::vector<KvCopy>* copies) {
+bool Admission::Fork(const Choice& stem, Choice& sibling, std::vector<KvCopy>* copies) {
   const std::optional<SequenceId> id = kv_.Fork(stem.kv, copies);
-  if (id.has_value()) Run(sibling, *id, stem.rank, now);
+  if (id.has_value()) Run(sibling, *id, stem.rank);
   sibling.started_at = stem.started_at;
   sibling.listed_blocks = stem.listed_blocks;
   return id.has_value();
 }
 
-void Admission::Run(Choice& choice, SequenceId id, int64_t rank, TimeUs now) {
+void Admission::Run(Choice& choice, SequenceId id, int64_t rank) {
   choice.state = Choice::State::kRunning;
   choice.kv = id;
   choice.rank = rank;
   choice.inherited_rank = INT64_MAX;
-  choice.last_rows_at = now;
   choice.first_computed = kv_.computed(id) / kv_.layout().block_tokens;
   running_.push_back(&choice);
   ++tenant_running_[choice.request->want.tenant];

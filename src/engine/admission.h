@@ -49,7 +49,7 @@ class Admission {
   void Admit(TimeUs now);
   // Starts `sibling` with the computed tokens of `stem`. False if the cache has no sequence for it.
   // REQUIRES: the batch has a place.
-  bool Fork(const Choice& stem, Choice& sibling, TimeUs now, std::vector<KvCopy>* copies);
+  bool Fork(const Choice& stem, Choice& sibling, std::vector<KvCopy>* copies);
   // Frees some memory for a running choice: that of a load, or of a choice that ranks after it and
   // has no rows in the plan. False if there is neither. Entries of running() before it stay.
   bool FreeMemoryFor(const Choice& choice, TimeUs now);
@@ -78,7 +78,7 @@ class Admission {
   bool TryStart(Choice& choice, TimeUs now);
   bool FitsNow();
   void CountStart(Choice& choice, TimeUs now);
-  void Run(Choice& choice, SequenceId id, int64_t rank, TimeUs now);
+  void Run(Choice& choice, SequenceId id, int64_t rank);
   void PauseAfterHoles();
   void CountStores(Choice& choice, uint32_t reused, const StoreLoader::Result& loaded);
   void StopRunning(Choice& choice);

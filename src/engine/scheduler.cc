@@ -233,7 +233,6 @@ void Scheduler::Commit(std::span<const SampledToken> tokens, std::span<const Sam
     ActiveRequest& request = *choice.request;
     const BatchSequence& sequence = plan_.batch.sequences[i];
     choice.planned = false;
-    choice.last_rows_at = now;
     const size_t samples = CountSamples(choice, next_sample);
     const size_t taken =
         samples == 0 ? 0 : TakeSamples(choice, tokens.subspan(next_sample, samples), now, outcome);
@@ -299,7 +298,7 @@ size_t Scheduler::StartSiblings(Choice& stem, std::span<const SampledToken> toke
   for (size_t i = 1; i < request.choices.size(); ++i) {
     Choice& sibling = *request.choices[i];
     const bool planned = CountSamples(sibling, *next_sample) > 0;
-    if (planned && forks == i - 1 && admission_.Fork(stem, sibling, now, &fork_copies_)) {
+    if (planned && forks == i - 1 && admission_.Fork(stem, sibling, &fork_copies_)) {
       Append(sibling, tokens[*next_sample], now, outcome);
       ++forks;
     } else {

@@ -17,11 +17,11 @@ struct SchedulerOptions {
   uint32_t max_batch_tokens = 512;  // Rows a step.
   uint32_t max_logits_rows = 64;    // As the runner's.
   uint32_t max_queue = 512;         // Waiting sequences; beyond that Submit refuses.
-  uint32_t prefill_chunk = 0;       // Prompt rows in a step with running streams; 0: by time.
-  TimeUs step_target_us = 80'000;   // For prefill_chunk 0.
+  uint32_t prefill_chunk = 0;       // Prompt rows in a step with running streams; 0: by cost.
+  TimeUs step_target_us = 80'000;   // For a step in which the streams keep their pace.
+  bool always_keep_pace = false;    // False: they keep it only beside a long prompt.
   TimeUs ageing_us = 5'000'000;     // Waiting this long is worth one level of priority.
-  TimeUs prefill_ageing_us = 1'000'000;
-  TimeUs batch_wait_us = 0;  // When nothing runs: wait this long for more requests.
+  TimeUs batch_wait_us = 0;         // When nothing runs: wait this long for more requests.
   Speculation speculate = Speculation::kOff;
 };
 

@@ -2,7 +2,7 @@
 //
 // A file in testdata/ is stanzas of commands, `----`, the expected output and an empty line. `./dev test
 // --rewrite` (KVASIR_REWRITE=1) writes what came out instead of comparing. Commands:
-//   setup  batch=4 rows=64 logits=16 blocks=32 chunk=0 target_ms=80 ageing_ms=5000 queue=16
+//   setup  batch=4 rows=64 logits=16 blocks=32 chunk=0 target_ms=- ageing_ms=5000 queue=16
 //          wait_ms=0 speculate=off took_ms=0 store=0  (comes first; took_ms is what the scheduler is
 //          told that each step took, 0: nothing that teaches it)
 //          states=0: slots for the states of a recurrent layer; checkpoints are then 64 tokens apart
@@ -106,8 +106,8 @@ class Transcript {
     options.max_queue = static_cast<uint32_t>(Number(arguments, "queue", 16));
     options.prefill_chunk = static_cast<uint32_t>(Number(arguments, "chunk", 0));
     options.step_target_us = Number(arguments, "target_ms", 80) * 1000;
+    options.always_keep_pace = arguments.contains("target_ms");
     options.ageing_us = Number(arguments, "ageing_ms", 5000) * 1000;
-    options.prefill_ageing_us = Number(arguments, "prefill_ageing_ms", 1000) * 1000;
     options.batch_wait_us = Number(arguments, "wait_ms", 0) * 1000;
     took_us_ = Number(arguments, "took_ms", 0) * 1000;
     const auto speculate = arguments.find("speculate");

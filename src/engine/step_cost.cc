@@ -21,8 +21,14 @@ constexpr double kMaxSurprise =
 
 // Reading a weight from memory takes about as long as so many multiply-accumulates.
 constexpr double kMacsPerRead = 8.0;
+// A step of few rows waits for memory while its arithmetic is idle. Prompt rows use that time, except
+// for this share: between 0.3 and 0.7 with the kernels for x86.
+constexpr double kLostShare = 0.5;
+// The overhead of a step until it is measured. It is that of a machine with much arithmetic, because
+// pieces that are too large cost less than pieces that are too small.
+constexpr double kAssumedOverheadRows = 24.0;
 
-// Weight of the newest step in the learned rate of prompt rows beside streams. A step that took longer
+// Weight of the newest step in the learned rate of prompt rows. A step that took longer
 // than predicted delayed running answers, so it counts at once; a faster one counts after about ten steps.
 constexpr double kSlower = 0.6;
 constexpr double kFaster = 0.2;
@@ -123,7 +129,17 @@ uint32_t StepCost::RowsWithin(double budget_us, uint32_t depth, uint32_t limit) 
   return low;
 }
 
-void StepCost::ObservePromptsBesideStreams(double work, TimeUs elapsed_us) {
+double StepCost::OverheadRows(uint32_t stream_count, double streams_work) const {
+  // A step with a piece of a prompt reads about all experts.
+  const double experts = kMacsPerRead * options_.expert_macs / options_.chosen_share;
+  const double experts_rows = kLostShare * experts / options_.linear_macs;
+  if (!decode_measured_ || !rate_measured_) return kAssumedOverheadRows + experts_rows;
+  const double alone = PredictDecode(std::max(stream_count, 1u)) * macs_per_us_;
+  const double busy = std::min(alone, streams_work);
+  return (busy + kLostShare * (alone - busy)) / options_.linear_macs + experts_rows;
+}
+
+void StepCost::LearnRate(double work, TimeUs elapsed_us) {
   if (elapsed_us <= 0) return;
   const double rate = work / static_cast<double>(elapsed_us);
   // One absurd measurement (a suspended machine) must not stall prefill for long.
@@ -131,7 +147,20 @@ void StepCost::ObservePromptsBesideStreams(double work, TimeUs elapsed_us) {
   macs_per_us_ += (bounded < macs_per_us_ ? kSlower : kFaster) * (bounded - macs_per_us_);
 }
 
+void StepCost::ObservePromptsBesideStreams(double work, TimeUs elapsed_us) {
+  LearnRate(work, elapsed_us);
+}
+
+void StepCost::ObserveLargeStep(double work, TimeUs elapsed_us) {
+  if (!rate_measured_ && elapsed_us > 0) {
+    macs_per_us_ = work / static_cast<double>(elapsed_us);
+    rate_measured_ = true;
+  }
+  LearnRate(work, elapsed_us);
+}
+
 void StepCost::ObservePrompts(double work, uint32_t rows, TimeUs elapsed_us) {
+  if (rows >= kRateRows) ObserveLargeStep(work, elapsed_us);
   if (rows < kPromptRows || elapsed_us <= 0 || options_.attention_macs <= 0.0) return;
   const double r = LinearWork(rows) / options_.linear_macs;
   const double p = std::max(0.0, (work - LinearWork(rows)) / options_.attention_macs);

@@ -11,8 +11,9 @@
 //
 //   linear_macs + attention_macs * d
 //
-// The work done per second is learned from steps in which streams ran beside prompts, because those
-// are the steps that the prediction is for. The share of attention in a row's time is learned from
+// The work done per second is learned from steps with prompts. The first large step replaces the
+// rate of the options. For a small piece beside streams only the time that it adds counts, so the
+// pieces grow until they use the arithmetic that the streams leave idle. The share of attention in a row's time is learned from
 // steps that had only prompts.
 //
 // With routed experts, more rows read more of them: 8 rows read 57 of 256 experts if each chooses 8
@@ -62,8 +63,15 @@ class StepCost {
   double MicrosecondsFor(double work) const { return work / macs_per_us_; }
   // The most rows from `depth` on, at most `limit`, that take no longer than `budget_us`; may be 0.
   uint32_t RowsWithin(double budget_us, uint32_t depth, uint32_t limit) const;
+  // The time that is lost if prompts are read in one more step, in prompt rows. The step also has
+  // the rows of `stream_count` streams, whose Work is `streams_work`. Above 0.
+  double OverheadRows(uint32_t stream_count, double streams_work) const;
   // A step beside streams had prompt rows of this `work`, and they made it `elapsed_us` longer.
   void ObservePromptsBesideStreams(double work, TimeUs elapsed_us);
+  // From so many prompt rows on, the time of a whole step tells the rate of the arithmetic.
+  static constexpr uint32_t kRateRows = 32;
+  // Such a step had this `work` in all its rows, and took that long.
+  void ObserveLargeStep(double work, TimeUs elapsed_us);
   // A step of nothing but prompt rows took that long.
   void ObservePrompts(double work, uint32_t rows, TimeUs elapsed_us);
   double macs_per_us() const { return macs_per_us_; }
@@ -78,6 +86,7 @@ class StepCost {
   double ShapeOf(uint32_t rows) const;
   // The work of prompt rows, without their attention.
   double LinearWork(uint32_t rows) const;
+  void LearnRate(double work, TimeUs elapsed_us);
 
   Options options_;
   std::array<double, kMaxRows + 1> average_us_{};     // By rows; 0: never measured.
@@ -85,6 +94,7 @@ class StepCost {
   std::array<uint64_t, kMaxRows + 1> measured_at_{};  // By rows: the last measured step.
   uint64_t step_count_ = 0;
   bool decode_measured_ = false;
+  bool rate_measured_ = false;
   double macs_per_us_;
   // Sums over the steps of prompts, older ones fading: rows r, pairs of a row and a token before it
   // p, microseconds t. time = a * r + b * p by least squares.

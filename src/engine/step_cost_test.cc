@@ -35,6 +35,31 @@ TEST(StepCostExperts, SmallStepsPayForTheExpertsThatTheyRead) {
   EXPECT_EQ(routed.Work(512, 0), dense.Work(512, 0));
 }
 
+TEST(StepCostRate, TheFirstLargeStepReplacesTheAssumedRate) {
+  for (const double assumed : {1e2, 1e8}) {
+    StepCost cost({kLinear, 0.0, assumed});
+    cost.ObservePrompts(cost.Work(4, 0), 4, 9'000);  // Such a step waits for memory.
+    EXPECT_EQ(cost.macs_per_us(), assumed);
+    cost.ObservePrompts(cost.Work(40, 0), 40, 40'000);
+    EXPECT_DOUBLE_EQ(cost.MicrosecondsFor(cost.Work(100, 0)), 100'000);
+    cost.ObserveLargeStep(cost.Work(40, 0), 3'600'000'000);  // The machine was suspended.
+    EXPECT_LT(cost.MicrosecondsFor(cost.Work(100, 0)), 200'000);
+  }
+}
+
+// A row takes 1 ms, and a step of up to eight streams 20 ms.
+TEST(StepCostRate, ArithmeticThatStreamsLeaveIdleLowersTheOverheadOfAStep) {
+  StepCost cost({kLinear, 0.0, 5e4});
+  cost.ObserveLargeStep(cost.Work(100, 0), 100'000);
+  for (int i = 0; i < 100; ++i) {
+    cost.ObserveDecode(1, 20'000);
+    cost.ObserveDecode(8, 20'000);
+  }
+  EXPECT_NEAR(cost.OverheadRows(1, cost.Work(1, 0)), 1 + 19 / 2.0, 0.01);
+  EXPECT_NEAR(cost.OverheadRows(8, cost.Work(8, 0)), 8 + 12 / 2.0, 0.01);
+  EXPECT_NEAR(cost.OverheadRows(8, cost.Work(50, 0)), 20, 0.01);
+}
+
 TEST(StepCostDepth, StartsWithTheOptionsAndLearnsWhatIsMeasured) {
   const double assumed = kAttention / kLinear;
   EXPECT_DOUBLE_EQ(Learned(100, 0, 0, 0), assumed);

@@ -1,18 +1,42 @@
 #include "engine/step_planner.h"
 
 #include <algorithm>
+#include <cmath>
 
 #include "base/check.h"
 
 namespace kvasir {
 namespace {
 
-// The prompts' part of a step is at least this share of the streams' part.
+// The bounds of a piece, in overheads of its step. With the lower one the overhead delays a first
+// token by an eighth. Beyond the upper one a larger piece gains little, and streams wait for it.
+// sim/default_plan_test.cc judges them.
+constexpr double kLeastOverheads = 8.0;
+constexpr double kMostOverheads = 14.0;
+// The oldest prompt goes first after so many steps in a row that gave it no rows.
+constexpr uint32_t kMaxPassedSteps = 7;
+// A long prompt has more rows than this, and so many times those of the streams' own prompts.
+constexpr uint32_t kLeastLongRows = 256;
+constexpr uint32_t kLongFactor = 4;
+
+// While the streams keep their pace, the prompts' part of a step is at least this share of the streams' part.
 constexpr double kLeastPromptShare = 0.5;
 // A step beside streams reads at least this many prompt tokens, even if they are predicted to take too long.
 constexpr uint32_t kMinPrefillRows = 2;
 // The time of fewer prompt tokens than this is lost in the variation between steps.
 constexpr uint32_t kInformativeRows = 16;
+
+// The rows of a choice's prompt that were not cached.
+uint32_t OwnPromptRows(const Choice& choice) {
+  const RequestSummary& summary = choice.request->summary;
+  return summary.prompt_tokens - summary.cached_tokens;
+}
+
+// All rows that a choice has to read before its next token, with those that it has read of them.
+uint32_t RowsToRead(const Choice& choice, const KvCache& kv) {
+  const bool answers = !choice.sequence->generated().empty();
+  return std::max(choice.remaining(kv), answers ? 0 : OwnPromptRows(choice));
+}
 
 }  // namespace
 
@@ -36,10 +60,11 @@ void StepPlanner::Plan(TimeUs now) {
   planned_.clear();
   planned_forks_ = 0;
   ChooseStreams(now);
-  OrderPrompts(now);
+  OrderPrompts();
   ProposeDrafts();
   AddStreams();
   PlanPrefill(now);
+  oldest_passed_steps_ = oldest_ == nullptr || oldest_->planned ? 0 : oldest_passed_steps_ + 1;
   // Last, because a later reservation may move a sequence to other blocks.
   for (size_t i = 0; i < planned_.size(); ++i) {
     plan_.batch.sequences[i].kv = kv_.view(planned_[i]->kv);
@@ -52,6 +77,8 @@ void StepPlanner::Learn(TimeUs elapsed_us) {
   } else if (plan_.decode_rows == 0) {
     cost_.ObservePrompts(plan_.prefill_work, plan_.prefill_rows, elapsed_us);
     kv_.SetDepthCost(cost_.depth_cost());
+  } else if (plan_.prefill_rows >= StepCost::kRateRows && !plan_.time_cuts_prompts) {
+    cost_.ObserveLargeStep(BatchWork(), elapsed_us);
   } else if (plan_.prefill_rows >= kInformativeRows || plan_.time_cuts_prompts ||
              options_.prefill_chunk != 0) {
     // Pieces that were cut always count. Otherwise a rate that is too low would never rise.
@@ -132,46 +159,115 @@ void StepPlanner::AddStreams() {
   }
 }
 
-// Predicted time of the rows that are in the batch already, those of running streams.
-double StepPlanner::PredictStreams() const {
-  if (cost_.decode_measured()) return cost_.PredictDecode(plan_.batch.row_count());
+// The work of the rows that are in the batch so far.
+double StepPlanner::BatchWork() const {
   double work = 0;
   for (const BatchSequence& sequence : plan_.batch.sequences) {
     work += cost_.Work(static_cast<uint32_t>(sequence.tokens.size()), sequence.start);
   }
-  return cost_.MicrosecondsFor(work);
+  return work;
+}
+
+// Predicted time of the rows that are in the batch already, those of running streams.
+double StepPlanner::PredictStreams() const {
+  if (cost_.decode_measured()) return cost_.PredictDecode(plan_.batch.row_count());
+  return cost_.MicrosecondsFor(BatchWork());
 }
 
 // Prompts.
 
-// The shortest remaining prompt goes first, so that it does not wait for a long one. But prompts
-// that have waited too long go before all others, the longest wait first.
-void StepPlanner::OrderPrompts(TimeUs now) {
+// The shortest remaining prompt goes first, so that it does not wait for a long one. But the oldest
+// prompt goes before all others when it has been passed often. Turns for all that have waited long
+// would make all of them end late.
+void StepPlanner::OrderPrompts() {
   prefill_.clear();
+  oldest_ = nullptr;
   for (Choice* choice : admission_.running()) {
-    if (choice->remaining(kv_) > 1) prefill_.push_back(choice);
+    if (choice->remaining(kv_) <= 1) continue;
+    prefill_.push_back(choice);
+    // The few tokens that a grammar has forced are no prompt that could be passed.
+    if (!choice->sequence->generated().empty() && choice->request->summary.preemptions == 0)
+      continue;
+    if (oldest_ == nullptr || choice->request->arrival < oldest_->request->arrival)
+      oldest_ = choice;
   }
+  const Choice* first = oldest_passed_steps_ >= kMaxPassedSteps ? oldest_ : nullptr;
   std::sort(prefill_.begin(), prefill_.end(), [&](const Choice* a, const Choice* b) {
-    const bool a_aged = now - a->last_rows_at >= options_.prefill_ageing_us;
-    const bool b_aged = now - b->last_rows_at >= options_.prefill_ageing_us;
-    if (a_aged != b_aged) return a_aged;
-    if (a_aged && a->last_rows_at != b->last_rows_at) return a->last_rows_at < b->last_rows_at;
+    if ((a == first) != (b == first)) return a == first;
     const uint32_t a_rows = a->remaining(kv_), b_rows = b->remaining(kv_);
     return a_rows != b_rows ? a_rows < b_rows : RanksBefore(*a, *b);
   });
 }
 
-// Rows of prompts. In a step with running streams they are bounded by time or by prefill_chunk.
-void StepPlanner::PlanPrefill(TimeUs now) {
-  const bool streams_run = plan_.decode_rows > 0;
-  const bool by_time = streams_run && options_.prefill_chunk == 0;
-  uint32_t rows_left = options_.max_batch_tokens - plan_.decode_rows;
-  if (streams_run && !by_time) rows_left = std::min(rows_left, options_.prefill_chunk);
-  if (streams_run) plan_.decode_us = PredictStreams();
+// A prompt with more rows is long. The streams have made others wait for their own prompts, so they
+// wait for prompts of about that length, too. REQUIRES: there are streams.
+uint32_t StepPlanner::LongPromptRows() const {
+  uint64_t rows = 0;
+  for (const Choice* stream : decode_) rows += OwnPromptRows(*stream);
+  return std::max(kLeastLongRows, static_cast<uint32_t>(kLongFactor * rows / decode_.size()));
+}
+
+// Keeping the pace makes a prompt up to three times as slow. The streams keep it only beside a long
+// prompt, and only if it serves at least as many clients as it delays.
+bool StepPlanner::KeepsPaceBeside(const Choice& prompt, uint32_t long_rows) const {
+  if (options_.always_keep_pace) return true;
+  if (RowsToRead(prompt, kv_) <= long_rows) return false;
+  // Streams that came in one burst with the prompt count for it: the burst ends with its answer.
+  int64_t votes = 0;
+  for (const Choice* stream : decode_) {
+    votes += stream->request->admitted_at == prompt.request->admitted_at ? -1 : 1;
+  }
+  for (const Choice* other : prefill_) {
+    votes -= other->state == Choice::State::kRunning && RowsToRead(*other, kv_) > long_rows;
+  }
+  for (const Choice* queued : admission_.queued()) votes -= !queued->waits_for_stores;
+  return votes >= 0;
+}
+
+// The time for prompts in a step in which the streams keep their pace.
+double StepPlanner::PaceBudgetUs() const {
   double target_us = static_cast<double>(options_.step_target_us);
   // If streams alone are fast, a step that takes many times as long looks like a stop.
   if (cost_.decode_measured()) target_us = std::min(target_us, kMaxStretch * plan_.decode_us);
-  double budget_us = std::max(target_us - plan_.decode_us, kLeastPromptShare * plan_.decode_us);
+  return std::max(target_us - plan_.decode_us, kLeastPromptShare * plan_.decode_us);
+}
+
+// With W waiting rows and pieces of r rows, the overhead o of the steps delays a client by o * W / r.
+// A client also waits for half a piece, because it cannot join a step that has begun. The sum is
+// least at r = sqrt(2 * o * W).
+double StepPlanner::PieceRows() const {
+  double waiting = 0;
+  for (const Choice* choice : prefill_) waiting += RowsToRead(*choice, kv_);
+  for (const Choice* choice : admission_.queued()) {
+    if (!choice->waits()) waiting += choice->known_tokens();
+  }
+  const double overhead = cost_.OverheadRows(plan_.decode_rows, BatchWork());
+  const double best = std::max(kLeastOverheads * overhead, std::sqrt(2 * overhead * waiting));
+  return std::max(1.0, decode_.empty() ? best : std::min(best, kMostOverheads * overhead));
+}
+
+// How many of the next `rows` rows of a prompt join the step. A piece stretches or shrinks to the
+// end of a prompt, so that a first token waits neither for a small rest nor for another prompt.
+uint32_t StepPlanner::RowsInPiece(uint32_t rows, uint32_t remaining, double piece_rows) const {
+  const double taken = plan_.prefill_rows;
+  if (taken == 0 && decode_.empty()) return rows;
+  if (taken > 0 && taken + rows / 2.0 <= piece_rows) return rows;
+  if (taken > piece_rows / 2) return 0;
+  const double pieces = std::max(1.0, std::round((taken + remaining) / piece_rows));
+  const double even = std::ceil((taken + remaining) / pieces);
+  return std::min(rows, static_cast<uint32_t>(std::max(0.0, even - taken)));
+}
+
+void StepPlanner::PlanPrefill(TimeUs now) {
+  const bool streams_run = plan_.decode_rows > 0;
+  if (streams_run) plan_.decode_us = PredictStreams();
+  if (prefill_.empty()) return;
+  const bool by_cost = options_.prefill_chunk == 0;
+  uint32_t rows_left = options_.max_batch_tokens - plan_.decode_rows;
+  if (streams_run && !by_cost) rows_left = std::min(rows_left, options_.prefill_chunk);
+  const double piece_rows = PieceRows();
+  const uint32_t long_rows = streams_run ? LongPromptRows() : 0;
+  double budget_us = PaceBudgetUs();
   for (Choice* choice : prefill_) {
     if (rows_left == 0) break;
     // An earlier one of this loop may have needed its blocks.
@@ -180,11 +276,13 @@ void StepPlanner::PlanPrefill(TimeUs now) {
     uint32_t rows = std::min(choice->remaining(kv_), rows_left);
     if (choice->pause_at != 0) rows = std::min(rows, choice->pause_at - depth);
     uint32_t cut_to = 0;  // Rows that the time allows, if there are more.
-    if (by_time) {
+    if (by_cost && streams_run && KeepsPaceBeside(*choice, long_rows)) {
       const uint32_t least = plan_.prefill_rows == 0 ? std::min(rows, kMinPrefillRows) : 0;
       const uint32_t within = std::max(least, cost_.RowsWithin(budget_us, depth, rows));
       cut_to = within < rows ? within : 0;
       rows = within;
+    } else if (by_cost) {
+      rows = RowsInPiece(rows, choice->remaining(kv_), piece_rows);
     }
     if (choice->request->want.prompt_logprobs) rows = std::min(rows, LogitsRowsLeft());
     if (rows == 0) continue;

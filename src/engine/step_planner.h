@@ -3,10 +3,13 @@
 // The rules (docs/SCHEDULING.md has the reasons):
 //
 // - Streams, which are choices that need only their next token, go first with one row each. The
-//   other rows go to the shortest remaining prompt first, but a prompt that has waited longer than
-//   prefill_ageing_us goes before the others.
-// - While streams run, step_target_us and the time of a step without prompts limit the time for
-//   prompts. If prefill_chunk is set, it limits their rows instead.
+//   other rows go to the shortest remaining prompt first, but the oldest prompt gets rows in at least
+//   every eighth step.
+// - A step reads one piece of the waiting prompts. Its size weighs the overhead of more steps
+//   against the waiting that a long step causes.
+// - Beside a long prompt, the streams keep their pace: step_target_us and the time of a step
+//   without prompts limit the time for it.
+// - If prefill_chunk is set, it limits the prompt rows beside streams instead of both.
 // - A step without prompts may verify guessed tokens (engine/speculation.h). A stream then gets
 //   several tokens in one step, with the same text. Guesses never preempt a choice.
 //
@@ -49,8 +52,14 @@ class StepPlanner {
   void ChooseStreams(TimeUs now);
   void ProposeDrafts();
   void AddStreams();
+  double BatchWork() const;
   double PredictStreams() const;
-  void OrderPrompts(TimeUs now);
+  void OrderPrompts();
+  uint32_t LongPromptRows() const;
+  bool KeepsPaceBeside(const Choice& prompt, uint32_t long_rows) const;
+  double PaceBudgetUs() const;
+  double PieceRows() const;
+  uint32_t RowsInPiece(uint32_t rows, uint32_t remaining, double piece_rows) const;
   void PlanPrefill(TimeUs now);
   uint32_t LogitsRowsLeft() const;
   void AddToBatch(Choice& choice, uint32_t rows, uint32_t draft_rows);
@@ -66,7 +75,9 @@ class StepPlanner {
   std::vector<Choice*> drafting_;  // By entry of drafts_.
   std::vector<Draft> drafts_;
   std::vector<Choice*> planned_;
-  uint32_t planned_forks_ = 0;  // Siblings that Commit will start.
+  uint32_t planned_forks_ = 0;        // Siblings that Commit will start.
+  const Choice* oldest_ = nullptr;    // The prompt of prefill_ that came first.
+  uint32_t oldest_passed_steps_ = 0;  // Steps in a row that gave the oldest prompt no rows.
 };
 
 }  // namespace kvasir

@@ -176,7 +176,7 @@ struct SimEngine {
     const uint64_t block_bytes = kv->layout().block_bytes();
     Engine::Options engine_options;
     engine_options.scheduler = options.scheduler;
-    engine_options.cost = options.costs.ForScheduler();
+    engine_options.cost = options.assumed_costs.value_or(options.costs.ForScheduler());
     if (options.disk_tokens > 0) {
       disk.max_bytes = options.disk_tokens / options.block_tokens * block_bytes;
       disk.bytes_per_us = options.disk_gb_s * 1e3;

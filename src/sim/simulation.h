@@ -12,6 +12,7 @@
 #define KVASIR_SIM_SIMULATION_H_
 
 #include <cstdint>
+#include <optional>
 #include <span>
 #include <vector>
 
@@ -26,6 +27,8 @@ namespace kvasir {
 
 struct SimOptions {
   EngineCosts costs;
+  // What the schedulers assume until they have measured steps. By default they are told the truth.
+  std::optional<StepCost::Options> assumed_costs;
   uint32_t engine_count = 1;
   double first_engine_slowdown = 1;   // Its steps take so many times as long as `costs` say.
   uint64_t kv_tokens = 0;             // How many fit into the KV memory of each engine.

@@ -87,7 +87,8 @@ class KvLinkTest(unittest.TestCase):
                 wanted = [ask(near, story(number, 40))[0] for number in numbers]
                 self.assertGreaterEqual(near.wait_for_metric(
                     'kvasir_store_stored_blocks_total{store="remote"}', lambda blocks: blocks >= 160), 160)
-            for bits_per_second, delay_s, loads in ((20e6, 0.040, False), (1e9, 0.0005, True)):
+            # The slow link needs 23 ms for a token, which is more than computing takes even on a busy machine.
+            for bits_per_second, delay_s, loads in ((8e6, 0.040, False), (1e9, 0.0005, True)):
                 with self.subTest(bits_per_second=bits_per_second), Link(redis.port, bits_per_second, delay_s) as link, \
                         Server(SMOLLM2, "--kv-disk", "off", "--kv-remote", f"redis://127.0.0.1:{link.port}") as far:
                     answers = [ask(far, story(number, 40)) for number in numbers]
