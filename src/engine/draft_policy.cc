@@ -18,8 +18,8 @@ constexpr double kMaxAssumedShare = 0.2;
 constexpr uint32_t kLongestRest = 512;
 // While the draft reads, the streams wait for at most so many times the length of their step.
 constexpr double kReadingStretch = 2.0;
-constexpr uint32_t kLeastPiece = 32;   // In smaller pieces, reading the weights takes most time.
-constexpr uint32_t kLeastAnswer = 32;  // Any answer is expected to go on for so many tokens.
+constexpr uint32_t kLeastReadRows = 32;  // In smaller pieces, reading the weights takes most time.
+constexpr uint32_t kLeastAnswer = 32;    // Any answer is expected to go on for so many tokens.
 
 }  // namespace
 
@@ -98,9 +98,9 @@ bool DraftPolicy::PaysToRead(const Unread& text, uint32_t stream_count, double r
 }
 
 uint32_t DraftPolicy::RowsToRead(const Unread& text, uint32_t stream_count) const {
-  if (learned_.us_per_work.value() == 0) return 2 * kLeastPiece;
+  if (learned_.us_per_work.value() == 0) return 2 * kLeastReadRows;
   const double share = kReadingStretch * model_.PredictDecode(stream_count) / ReadingUs(text);
-  return std::max(kLeastPiece, static_cast<uint32_t>(std::min(share, 1.0) * text.rows));
+  return std::max(kLeastReadRows, static_cast<uint32_t>(std::min(share, 1.0) * text.rows));
 }
 
 uint32_t DraftPolicy::ClassOf(float confidence) {
@@ -136,7 +136,7 @@ void DraftPolicy::ObserveRound(uint32_t stream_count, TimeUs elapsed_us) {
 }
 
 void DraftPolicy::ObserveReading(uint32_t rows, uint32_t depth, TimeUs elapsed_us) {
-  if (rows < kLeastPiece) return;
+  if (rows < kLeastReadRows) return;
   learned_.us_per_work.Observe(static_cast<double>(elapsed_us) / learned_.rounds.Work(rows, depth));
 }
 
