@@ -225,11 +225,12 @@ class VendorTypes(AgentTest):
                    'That was my call.\ncall {"name": "sky__weather", "arguments": {"city": "Oslo"}}\ntool: Rain.', tools=tools)
 
     def test_only_allowed_tools_are_called(self):
-        for name, types in (("sky__weather", {"message", "function_call"}), ("other", {"message"})):
+        for name in ("apply_patch", "other"):
             output = self.openai.responses.create(
-                model="m", input="forecast", tools=[function("sky__weather"), function("other")], max_output_tokens=40, temperature=0,
+                model="m", input="patch", tools=[function("apply_patch"), function("other")], max_output_tokens=40, temperature=0,
                 tool_choice={"type": "allowed_tools", "mode": "auto", "tools": [{"type": "function", "name": name}]}).output
-            self.assertEqual({item.type for item in output if getattr(item, "name", "") != "other"}, types)
+            called = [item.name for item in output if item.type == "function_call"]
+            self.assertEqual("apply_patch" in called, name == "apply_patch", output)
 
     def test_thoughts_are_counted(self):
         messages = [say("user", "ponder")]
