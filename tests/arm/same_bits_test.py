@@ -19,7 +19,7 @@ from harness import block_files  # noqa: E402
 
 WORK = pathlib.Path(cli_harness.HOME.name)
 X86, ARM = cli_harness.BINARY, str(WORK / "arm")
-TRIES = 8  # A server computes what does not arrive by a deadline, which a busy machine can miss.
+TRIES = 40  # A server computes what does not arrive by a deadline, which an emulated one often misses.
 
 
 def setUpModule():
@@ -127,6 +127,9 @@ class ExchangeTest(unittest.TestCase):
     def check_loads(self, command, prompt, stored, expected):
         for _ in range(TRIES):
             with self.serve(*command) as server:
+                # The deadline follows from the steps that the server has measured.
+                for text in range(3):
+                    server.complete(tiny_models.tokens(f"other {text}", 15), max_tokens=1)
                 self.wait_for_disk(server, prompt, stored)
                 answer, loaded = self.ask(server, prompt)
             self.assertEqual(answer, expected)
