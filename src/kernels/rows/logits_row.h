@@ -28,7 +28,7 @@ constexpr size_t LogitsBlocks(size_t vocab_size) {
 // A view that owns nothing. Any span of floats is a row without summaries.
 struct LogitsRow {
   LogitsRow() = default;
-  template <typename Row>
+  template <typename Row>  // NOLINTNEXTLINE(google-explicit-constructor): it is only a view.
   requires std::convertible_to<const Row&, std::span<const float>> LogitsRow(const Row& row)
       : values(row) {}
   LogitsRow(std::span<const float> row, std::span<const float> block_maxima,
