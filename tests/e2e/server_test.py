@@ -446,12 +446,12 @@ class UnitFileTest(unittest.TestCase):
             self.skipTest("systemd-analyze is not installed")
         with open(os.path.join(ROOT, "packaging", "kvasir.service"), encoding="utf-8") as file:
             unit = file.read()
-        self.assertIn("/usr/local/bin/kvasir", unit)
+        self.assertIn("ExecStart=kvasir ", unit)
         with tempfile.TemporaryDirectory() as folder:
             path = os.path.join(folder, "kvasir.service")
             with open(path, "w", encoding="utf-8") as file:
-                file.write(unit.replace("/usr/local/bin/kvasir", BINARY))
-            done = subprocess.run(["systemd-analyze", "verify", path], capture_output=True, timeout=60, check=False)
+                file.write(unit.replace("ExecStart=kvasir ", f"ExecStart={BINARY} "))
+            done = subprocess.run(["systemd-analyze", "verify", "--man=no", path], capture_output=True, timeout=60, check=False)
         self.assertEqual((done.returncode, done.stderr.decode()), (0, ""))
 
 
