@@ -54,9 +54,9 @@ def compile_flags() -> dict[str, Flags]:
         if not (path := os.path.relpath(entry["file"])).startswith("build/"):
             flags[path] = tuple(words[:words.index("-o")])
     # On x86, the kernels for Arm are checked with the flags of the portable ones.
-    portable = [word for word in flags["src/kernels/rows/scalar.cc"] if not word.startswith("-march")]
     for name, features in (("neon.cc", "dotprod"), ("i8mm.cc", "dotprod+i8mm")):
         for kernel in sorted(Path("src/kernels").glob(f"*/{name}")):
+            portable = [word for word in flags["src/kernels/rows/scalar.cc"] if not word.startswith("-march")]
             flags.setdefault(str(kernel), (*portable, "--target=aarch64-linux-gnu", f"-march=armv8.2-a+{features}"))
     return flags
 
