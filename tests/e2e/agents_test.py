@@ -139,7 +139,7 @@ class History(AgentTest):
                          {"type": "document", "source": {"type": "content", "content": [{"type": "text", "text": "Fog."}, image]}},
                          {"type": "search_result", "source": "s", "title": "Hail", "content": [{"type": "text", "text": "Ice."}]}]),
             say("assistant", [
-                {"type": "server_tool_use", "id": "s1", "name": "web_search", "input": {"query": "drizzle"}},
+                {"type": "server_tool_use", "id": "s1", "name": "web_search", "input": {"id": "drizzle"}},
                 {"type": "web_search_tool_result", "tool_use_id": "s1",
                  "content": [{"type": "web_search_result", "title": "Sleet", "url": "u", "encrypted_content": PNG}]},
                 {"type": "tool_use", "id": "t1", "name": "f", "input": {}}]),

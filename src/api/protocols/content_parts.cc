@@ -52,6 +52,11 @@ class PartWriter {
     for (const auto& [name, value] : item.dict().entries) {
       if (type == "image_generation_call" && name.view() == "result") {
         text += '\n' + Unreadable("An image");
+      } else if (name.view() == "input" && value.is(Kind::kDict)) {
+        // The model's own arguments, in which no name has a meaning for the protocol.
+        for (const auto& [key, argument] : value.dict().entries) {
+          text += fmt::format("\n{}: {}", key.view(), jinja::ToText(argument).view());
+        }
       } else if (name.view() != "type") {
         AddField(name.view(), value, &text);
       }

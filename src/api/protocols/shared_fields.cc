@@ -193,7 +193,9 @@ void RequireAnyCall(RequestFields& fields, ChatPromptInput* out) {
 
 void RequireCallOf(RequestFields& fields, std::string_view name, ChatPromptInput* out) {
   if (!ToolNamesOf(*out).contains(name)) {
-    return fields.Fail(BadField("tool_choice", "'tool_choice' must name a function of 'tools'"));
+    return fields.Fail(BadField("tool_choice",
+                                "'tool_choice' must name a function of 'tools', and its "
+                                "'namespace' if several have the name"));
   }
   out->tool_choice.required = true;
   out->tool_choice.allowed.emplace().emplace_back(name);
@@ -258,8 +260,13 @@ std::optional<ApiError> CheckArgumentText(const std::string& path, std::string_v
 
 ApiError WrongMember(const std::string& path, const jinja::Value* member,
                      std::string_view expected) {
+  const bool empty =
+      member != nullptr && member->is(jinja::Kind::kString) && member->view().empty();
   return BadField(path, "{} {}; {} is expected", path,
-                  member == nullptr ? "is missing" : "has the wrong type", expected);
+                  member == nullptr ? "is missing"
+                  : empty           ? "is empty"
+                                    : "has the wrong type",
+                  expected);
 }
 
 }  // namespace kvasir

@@ -225,6 +225,17 @@ TEST(AnswerForms, TypesComeFromTheSchema) {
   }
 }
 
+TEST(AnswerForms, AKeyWithoutQuotesMayHaveColons) {
+  const Tools tools = OneTool(R"({"properties": {"x": {"type": "object"}}})");
+  const CallGrammarOptions rules = RulesFor(FormatIn(OwnFolder(), "own_quotes"), tools, false);
+  for (const size_t piece : {1, 1000}) {
+    const Json parts =
+        Read(rules, "<|job>do:f{x:{xml:lang:<|q|>a:1<|q|>,http://b:true,c:2}}<job|>", piece, false);
+    EXPECT_EQ(parts.at("calls")[0][1]["x"],
+              Json::parse(R"({"xml:lang": "a:1", "http://b": true, "c": 2})"));
+  }
+}
+
 TEST(AnswerForms, ACallThatIsCutOffIsTextOrIncomplete) {
   const Tools tools = SampleTools();
   for (const Json& answer : Json::parse(ReadFile(OwnFolder() / "rendered.json"))) {

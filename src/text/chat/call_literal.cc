@@ -40,6 +40,23 @@ size_t TakeEscape(std::string_view text, std::string* json) {
   return size;
 }
 
+// The size of the key without quotes that `text` begins with; that of `text` if its end is not in
+// sight. A key such as xml:lang can have colons, so it ends at the first one before a value.
+size_t BareKeyBytes(std::string_view text, std::string_view raw_quote) {
+  const size_t first = text.find(':');
+  for (size_t at = first; at != std::string_view::npos; at = text.find_first_of(":,}", at + 1)) {
+    if (text[at] != ':') return first;
+    const std::string_view value = Trim(text.substr(at + 1));
+    const std::string_view starts[] = {raw_quote, "true", "false", "null", "True", "False", "None"};
+    if (value.find_first_of("\"'[{(-0123456789") == 0 ||
+        std::any_of(std::begin(starts), std::end(starts),
+                    [&](std::string_view start) { return value.starts_with(start); })) {
+      return at;
+    }
+  }
+  return text.size();
+}
+
 }  // namespace
 
 Fit LiteralReader::Read(const MarkedText& text, size_t* at, std::string* json) {
@@ -114,9 +131,9 @@ Fit LiteralReader::TakeWord(const MarkedText& text, size_t* at, std::string* jso
       {"True", "true"}, {"False", "false"}, {"None", "null"}};
   const bool is_key = at_key_ && !raw_quote_.empty();
   const std::string_view rest = text.bytes.substr(*at, kMaxKeyBytes);
-  const auto* const end = std::find_if_not(rest.begin(), rest.end(), [&](char c) {
-    return is_key ? c != ':' : IsWordByte(c) || c == '+' || c == '-' || c == '.';
-  });
+  const auto in_word = [](char c) { return IsWordByte(c) || c == '+' || c == '-' || c == '.'; };
+  const auto* const end = is_key ? rest.begin() + BareKeyBytes(rest, raw_quote_)
+                                 : std::find_if_not(rest.begin(), rest.end(), in_word);
   if (end == rest.end() && rest.size() < kMaxKeyBytes && !text.ended) return Fit::kUndecided;
   std::string_view word(rest.begin(), end);
   if (word.empty() || word.size() == kMaxKeyBytes) return Fit::kNo;
