@@ -75,7 +75,7 @@ constexpr ForeignOption kForeignOptions[] = {
     Same("-hff --hf-file", "--model file"),
     Same("--revision", "--model revision"),
     Same("-hf -hfr --hf-repo", "--url"),
-    Same("-md --model-draft -hfd -hfrd --hf-repo-draft", "--draft"),
+    Same("-md --model-draft -hfd -hfrd --hf-repo-draft --speculative-model", "--draft"),
     Same("-c --ctx-size --max-model-len", "--ctx", CountValue),
     Same("-t", "--threads", CountValue),
     Same("-np --parallel --max-num-seqs", "--max-batch", CountValue),
@@ -111,6 +111,8 @@ constexpr ForeignOption kForeignOptions[] = {
     NeedlessFlag("--trust-remote-code", "code from a repository is never run"),
     NeedlessFlag("--enforce-eager --no-warmup", "nothing is compiled or captured at the start"),
     NeedlessFlag("--mlock --mmap --no-mmap", "the weights are always read into memory"),
+    NeedlessFlag("-cnv --conversation -no-cnv --no-conversation -st --single-turn",
+                 "`kvasir run` answers once if it has a text, and chats otherwise"),
     NeedlessFlag("--no-mmproj", "images are never read"),
     NeedlessFlag(
         "-v --verbose --disable-log-requests --enable-log-requests --disable-log-stats",
@@ -130,8 +132,10 @@ constexpr ForeignOption kForeignOptions[] = {
     Needless("--download-dir", "repositories are kept in HF_HOME, other files in --models-dir"),
     Needless("--tool-call-parser --reasoning-parser --reasoning-format",
              "the chat template shows how the model writes calls and thoughts"),
-    Needless("--draft-max --draft-min --draft-p-min --num-speculative-tokens",
+    Needless("--draft-max --spec-draft-n-max --draft-min --draft-p-min --num-speculative-tokens",
              "--speculate auto chooses how many tokens to guess"),
+    Needless("-ngld --gpu-layers-draft -cd --ctx-size-draft -td --threads-draft",
+             "the draft runs on the CPU, with the model's threads and context"),
     Needless("-s --seed", "each request brings its own seed"),
 
     Lacking("-n --predict --n-predict", "each request sets its own max_tokens", "-1"),
@@ -164,8 +168,9 @@ constexpr ForeignOption kForeignOptions[] = {
             "--temp, --top-k, --top-p and --min-p replace what the model recommends", "auto"),
     Lacking("--mirostat --typical --dry-multiplier --xtc-probability --samplers --repeat-last-n",
             "Kvasir samples with --temp, --top-k, --top-p, --min-p and the three penalties"),
-    Lacking("--speculative-config --speculative-model",
-            "--speculate chooses how tokens are guessed"),
+    Lacking("--speculative-config",
+            "--draft names a draft model, and --speculate chooses how tokens are guessed"),
+    Lacking("-nkvo --no-kv-offload", "KV lies where the model runs; see --kv-host-memory"),
     Lacking("--kv-transfer-config", "servers share KV through --kv-remote"),
     Lacking("--allowed-origins", "give --cors-origin, with commas between the origins"),
     Lacking("--ssl-key-file --ssl-cert-file --ssl-keyfile --ssl-certfile --api-prefix --root-path",
@@ -241,6 +246,10 @@ class OptionTranslator {
     // Both programs take _ for - in long names.
     if (name.starts_with("--")) std::replace(name.begin(), name.end(), '_', '-');
     if (const auto own = own_.find(name); own != own_.end()) {
+      if (name == "-n" && !rest_.empty() && rest_.front() == "-1") {  // No limit, the default.
+        Take();
+        return OkStatus();
+      }
       result_.args.push_back(name + arg.substr(equals));
       if (own->second && equals == arg.size() && !rest_.empty()) result_.args.push_back(Take());
       return OkStatus();

@@ -112,7 +112,7 @@ def read_options() -> argparse.Namespace:
 
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("models", nargs="+", metavar="MODEL.gguf")
-    parser.add_argument("--kvasir", default="build/release/kvasir", metavar="PROGRAM")
+    parser.add_argument("--kvasir", default="build/release/kvasir", metavar="PROGRAM", help="the program to measure")
     parser.add_argument("--draft", metavar="MODEL.gguf", help="a small model with the vocabulary of the first one")
     parser.add_argument("--llama", action="append", default=[], metavar="NAME=FOLDER[ OPTION...]",
                         help="the programs of llama.cpp or of a fork; may be repeated (default: those in PATH)")
@@ -123,8 +123,8 @@ def read_options() -> argparse.Namespace:
     parser.add_argument("--vllm-model", metavar="FOLDER", help="the first model, as the hub has it")
     parser.add_argument("--vllm-options", default="", metavar="TEXT", help="for example '--dtype float32' without AVX-512")
     parser.add_argument("--parts", nargs="+", choices=["model", "serve", "draft"], default=["model", "serve", "draft"])
-    parser.add_argument("--threads", type=int, default=len(os.sched_getaffinity(0)))
-    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--threads", type=int, default=len(os.sched_getaffinity(0)), help="for every engine")
+    parser.add_argument("--rounds", type=int, default=3, help="how often each engine runs each case (3)")
     parser.add_argument("--json", type=pathlib.Path, metavar="FILE",
                         help="every round's figures. Cases that the file has and this run does not measure are kept")
     parser.add_argument("--chart", type=pathlib.Path, metavar="FILE.svg", help="the ratios to the best peer")
@@ -132,6 +132,21 @@ def read_options() -> argparse.Namespace:
     for path in (*options.models, options.draft, options.openvino_model, options.vllm_model):
         if path and not os.path.exists(path):
             parser.error(f"{path} does not exist")
+    for program in (options.kvasir, options.openvino, options.vllm):
+        if program and not shutil.which(program):
+            parser.error(f"{program} is no program")
+    if min(options.rounds, options.threads) < 1:
+        parser.error("--rounds and --threads must be at least 1")
+    if options.parts == ["draft"] and not options.draft:
+        parser.error("the part `draft` needs --draft")
+    for peer, python, folder in (("openvino", options.openvino, options.openvino_model),
+                                 ("vllm", options.vllm, options.vllm_model)):
+        if not python or not folder:
+            print(f"left out: {peer}, which needs --{peer} and --{peer}-model", file=sys.stderr)
+    try:
+        options.earlier = json.loads(options.json.read_text()) if options.json and options.json.exists() else {}
+    except ValueError as error:
+        parser.error(f"{options.json} is not from an earlier run ({error}); name another file")
     builds = {name: shlex.split(rest) for name, _, rest in (text.partition("=") for text in options.llama)}
     for name, words in builds.items():
         if not words or not os.path.isdir(words[0]):
@@ -143,7 +158,7 @@ def read_options() -> argparse.Namespace:
 def main() -> None:
     options = read_options()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # So that the servers are stopped.
-    results: report.Results = json.loads(options.json.read_text()) if options.json and options.json.exists() else {}
+    results: report.Results = options.earlier
     for part in options.parts:
         found: report.Results = {}
         if part == "model":

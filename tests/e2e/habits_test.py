@@ -53,6 +53,7 @@ class OptionsTest(ProgramTest):
 
     def test_zero_and_minus_one_ask_for_the_default(self):
         self.works("run", "-m", MODEL, "-c", "0", "-t", "-1", "-s", "-1", "--n-predict", "-1", "--kv-memory", "8M", "Hi")
+        self.works("run", MODEL, "-n", "-1", "-no-cnv", "--kv-memory", "8M", "Hi")
 
     def test_the_value_of_an_own_option_is_not_translated(self):
         result = self.works("run", MODEL, *SMALL, "--system", "--jinja", "-p", "--lora")
