@@ -20,7 +20,10 @@ constexpr struct {
 
 // Both are those of the call in message `index`.
 std::string CallIdAt(size_t index) { return fmt::format("call{:05}", index); }
-Json ArgumentsAt(size_t index) { return {{"path", fmt::format("src/file{}.py", index)}}; }
+std::string ArgumentsAt(size_t index) {
+  // With the blank that templates write, so that all protocols lead to the same prompt.
+  return fmt::format(R"({{"path": "src/file{}.py"}})", index);
+}
 
 Json Said(const LoadMessage& message) {
   return {{"role", message.role == LoadRole::kAssistant ? "assistant" : "user"},
@@ -60,7 +63,7 @@ Json ChatBody(const LoadRequest& request) {
     }
     list.push_back(Said(message));
     if (message.called_tool.empty()) continue;
-    const Json function = {{"name", message.called_tool}, {"arguments", DumpJson(ArgumentsAt(i))}};
+    const Json function = {{"name", message.called_tool}, {"arguments", ArgumentsAt(i)}};
     list.back()["tool_calls"].push_back(
         {{"id", CallIdAt(i)}, {"type", "function"}, {"function", function}});
   }
@@ -94,7 +97,7 @@ Json MessagesBody(const LoadRequest& request) {
       content.push_back({{"type", "tool_use"},
                          {"id", CallIdAt(i)},
                          {"name", message.called_tool},
-                         {"input", ArgumentsAt(i)}});
+                         {"input", ReadJson(ArgumentsAt(i))}});
     }
     body["messages"].push_back(said);
   }
@@ -122,7 +125,7 @@ Json ResponsesBody(const LoadRequest& request) {
     list.push_back({{"type", "function_call"},
                     {"call_id", CallIdAt(i)},
                     {"name", message.called_tool},
-                    {"arguments", DumpJson(ArgumentsAt(i))}});
+                    {"arguments", ArgumentsAt(i)}});
   }
   return body;
 }
