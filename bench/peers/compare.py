@@ -151,7 +151,7 @@ def read_options() -> argparse.Namespace:
     for name, words in builds.items():
         if not words or not os.path.isdir(words[0]):
             parser.error(f"--llama {name}: write NAME=FOLDER, with the folder that has llama-batched-bench")
-    options.llama = builds or {"llama.cpp": [None]}
+    options.llama = builds or {"llama.cpp": [os.environ.get("PATH", "")]}
     return options
 
 
