@@ -473,6 +473,7 @@ bool StoreLoader::InsertBlock(Restore& restore, StoreLoad& load, uint32_t* next)
 }
 
 void StoreLoader::StopLoading(Restore& restore, TimeUs now) {
+  const bool state_missing = restore.state_load != nullptr && restore.state_load->missing();
   restore.state = State::kDone;
   restore.arrived.clear();
   --loading_;
@@ -486,7 +487,8 @@ void StoreLoader::StopLoading(Restore& restore, TimeUs now) {
     commands_.stopped.push_back(restore.ticket);
   }
   StoreSpeed& speed = stores_[restore.source].speed;
-  if (restore.bytes == 0) {
+  // The few pieces before a missing one say nothing of the speed, and would rule out the next state.
+  if (restore.bytes == 0 || state_missing) {
     if (now >= restore.deadline) speed.us_per_byte *= 2;
     return;
   }

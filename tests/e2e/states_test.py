@@ -2,6 +2,7 @@
 
 import os
 import random
+import shutil
 import sys
 import tempfile
 import unittest
@@ -191,6 +192,16 @@ class StatesTest(ProgramTest):
             server.post("/v1/kv/unpin", {"hash": pin["hash"]})
             self.assertEqual(server.wait_for_metric('kvasir_kv_bytes{state="pinned"}', lambda value: value == 0), 0)
 
+    def loaded_after_a_start(self, disk, prompt):
+        """The tokens that a new server loads from a copy of `disk`. On a busy machine, this tiny model can be computed
+        sooner than it is loaded. A start whose reply says so does not count."""
+        for _ in range(10):
+            with tempfile.TemporaryDirectory() as folder, self.serve(disk=shutil.copytree(disk, folder + "/kv")) as server:
+                reuse = self.ask(server, prompt)["kvasir"]
+            if reuse.get("not_loaded", {}).get("disk") not in ("no_answer", "load_late", "computing_is_faster"):
+                break
+        return reuse["cached_tokens"]["disk"]
+
     def test_a_restarted_server_loads_a_state_and_survives_the_loss_of_a_piece(self):
         with tempfile.TemporaryDirectory() as folder:
             disk, prompt = os.path.join(folder, "kv"), text(9, 6000)
@@ -200,8 +211,7 @@ class StatesTest(ProgramTest):
                 server.process.wait(60)
             files = [os.path.join(root, name) for root, _, names in os.walk(disk) for name in names]
             pieces = sorted(path for path in files if group_of(path) == 1)
-            with self.serve(disk=disk) as server:
-                self.assertGreaterEqual(self.ask(server, prompt)["kvasir"]["cached_tokens"]["disk"], len(prompt) - 32)
+            self.assertGreaterEqual(self.loaded_after_a_start(disk, prompt), len(prompt) - 32)
             # Some states stay whole, and others have lost a piece or have a wrong byte in one.
             for number, path in enumerate(random.Random(1).sample(pieces, len(pieces) // 8)):
                 if number % 2:
@@ -212,8 +222,7 @@ class StatesTest(ProgramTest):
                     byte = file.read(1)[0]
                     file.seek(4096 + 100)
                     file.write(bytes([byte ^ 1]))
-            with self.serve(disk=disk) as server:
-                self.assertGreater(self.ask(server, prompt)["kvasir"]["cached_tokens"]["disk"], 3000)
+            self.assertGreater(self.loaded_after_a_start(disk, prompt), 3000)
 
     def test_another_server_continues_a_chat_through_a_store(self):
         with Node() as node:
