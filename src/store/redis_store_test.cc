@@ -464,10 +464,17 @@ TEST_F(RedisStoreTest, AMovingSlotAndAFailoverCostNoBlock) {
   expect_all("moved");
 
   ASSERT_TRUE(says(replica, "INFO replication", "master_link_status:up"));
-  ASSERT_TRUE(Await([&] { return replica.Cli("DBSIZE") == "8"; }));
+  // A count of keys is not enough: the replica's first snapshot may hold only the run that has moved.
+  const std::string keys = "KEYS '*' | sort";
+  ASSERT_TRUE(Await([&] { return replica.Cli(keys) == from.Cli(keys); }));
+  ASSERT_EQ(replica.Cli("DBSIZE"), "8");
   ASSERT_TRUE(says(replica, "CLUSTER INFO", "cluster_size:2"));
+  // A master that has not met the new one would find slots without a server, and refuse all keys.
+  ASSERT_TRUE(says(to, "CLUSTER NODES", "slave " + from_id));
   ASSERT_EQ(replica.Cli("CLUSTER FAILOVER TAKEOVER"), "OK");
   ASSERT_TRUE(says(from, "INFO replication", "role:slave"));
+  ASSERT_TRUE(says(to, "CLUSTER NODES", "slave " + replica.Cli("CLUSTER MYID")));
+  ASSERT_TRUE(says(to, "CLUSTER INFO", "cluster_state:ok"));
   expect_all("after the failover");
   OfferAll(20, 22);
   EXPECT_EQ(store_->numbers().dropped_blocks, 0u);
