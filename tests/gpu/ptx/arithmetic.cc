@@ -116,6 +116,7 @@ void AddFloats(Table& table) {
   table["mul.rn.f32"] = Each<float>(std::multiplies());
   table["div.rn.f32"] = Each<float>(std::divides());
   table["neg.f32"] = Each<float>(std::negate());
+  table["abs.f32"] = Each<float>([](float a) { return std::fabs(a); });
   table["fma.rn.f32"] = Each<float>([](float a, float b, float c) { return std::fma(a, b, c); });
   table["rcp.rn.f32"] = Each<float>([](float a) { return 1.0f / a; });
   table["sqrt.rn.f32"] = Each<float>([](float a) { return std::sqrt(a); });
@@ -145,6 +146,13 @@ uint64_t BitField(uint64_t value, uint8_t first, uint8_t count) {
   return first > 63 ? 0 : value >> first & (count > 63 ? ~uint64_t{0} : (uint64_t{1} << count) - 1);
 }
 
+// The field's top bit is its sign. A field that reaches beyond the word ends with the word.
+int64_t SignedBitField(int32_t value, uint8_t first, uint8_t count) {
+  if (count == 0) return 0;
+  const int above = 64 - std::min<int>(count, 32);
+  return int64_t{value} >> std::min<int>(first, 31) << above >> above;
+}
+
 Table MakeTable() {
   Table table;
   for (const char* type :
@@ -163,6 +171,7 @@ Table MakeTable() {
   // A generic address of global memory is its global address.
   table["cvta.global.u64"] = table["cvta.to.global.u64"] = table["mov.u64"];
   table["bfe.u32"] = Each<Word>([](Word a, Word b, Word c) { return BitField(a, b, c); });
+  table["bfe.s32"] = Each<int32_t>([](int a, int b, int c) { return SignedBitField(a, b, c); });
   table["prmt.b32"] = Each<Word>([](Word a, Word b, Word c) { return PermuteBytes(a, b, c); });
   table["dp4a.u32.s32"] = Each<Word>([](Word a, Word b, Word c) { return DotOfBytes(a, b) + c; });
   return table;

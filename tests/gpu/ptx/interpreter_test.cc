@@ -125,6 +125,24 @@ TEST(PtxInterpreter, FindsBarriersAndShufflesThatSomeThreadsMiss) {
               ElementsAre("test, line 13: some lanes miss the instruction"));
 }
 
+TEST(PtxInterpreter, KnowsTheInstructionsThatOnlyClang18Writes) {
+  const auto result = [](const std::string& instruction) {
+    return RunBody(instruction + "\n st.global.u32 [%rd1], %r2;").memory[0];
+  };
+  EXPECT_EQ(result("abs.f32 %r2, 0fBF800000;"), 0x3F800000u);
+  EXPECT_EQ(result("bfe.s32 %r2, 16, 4, 1;"), 0xFFFFFFFFu);
+  EXPECT_EQ(result("bfe.s32 %r2, 88, 3, 3;"), 3u);
+  EXPECT_EQ(result("bfe.s32 %r2, -2147483648, 30, 8;"), 0xFFFFFFFEu);
+  EXPECT_EQ(result("bfe.s32 %r2, -1, 4, 0;"), 0u);
+  EXPECT_EQ(result("{ .reg .b16 tmp; mov.b32 {tmp, %rs1}, 458753; }\n cvt.u32.u16 %r2, %rs1;"), 7u);
+}
+
+TEST(PtxInterpreter, RefusesOtherMovesOfHalves) {
+  for (const std::string move : {"mov.b32 %r2, {%rs1, %rs2};", "mov.b64 {%r2, %r3}, %rd1;"}) {
+    EXPECT_EQ(MessageOf(Parse(kPrologue + move).status()), "line 11: unknown form of mov");
+  }
+}
+
 TEST(PtxInterpreter, CountsInstructionsAndSectors) {
   const Outcome outcome = RunBody(FromThread(40, "ld.global.u32 %r2, [%rd4];"), 3);
   // A warp has five instructions of the prologue, the comparison, the branch and the return.

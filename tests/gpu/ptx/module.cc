@@ -96,10 +96,22 @@ class Parser {
  private:
   Status ReadLine(std::string_view line) {
     if (line == "}") return EndKernel();
-    const Words words = Split(line, " \t,;{}()=");
+    for (const std::string_view statement : Split(line, ";")) {
+      KV_RETURN_IF_ERROR(ReadStatement(statement));
+    }
+    return OkStatus();
+  }
+
+  Status ReadStatement(std::string_view statement) {
+    const Words words = Split(statement, " \t,{}()=");
     if (words.empty()) return OkStatus();
-    if (words[0].starts_with('.')) return ReadDirective(Split(line, " \t,;{}()=[]"));
+    if (words[0].starts_with('.')) return ReadDirective(Split(statement, " \t,{}()=[]"));
     if (kernel_ == nullptr) return InvalidArgument("'{}' is outside a kernel", words[0]);
+    if (words[0].starts_with("mov.") && words.size() > 3) {
+      // clang takes the upper half of a word with "mov.b32 {tmp, HALF}, WORD".
+      if (words[0] != "mov.b32" || words[1] != "tmp") return InvalidArgument("unknown form of mov");
+      return ReadInstruction(Words{"shr.u32", words[2], words[3], "16"});
+    }
     if (!words[0].ends_with(':')) return ReadInstruction(words);
     labels_[words[0].substr(0, words[0].size() - 1)] = kernel_->code.size();
     return OkStatus();
