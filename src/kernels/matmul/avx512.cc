@@ -580,9 +580,28 @@ KV_INLINE int32_t LargestLane(__m512i v) {
   return _mm_cvtsi128_si32(_mm_max_epi32(quarter, _mm_shuffle_epi32(quarter, 0xB1)));
 }
 
+// What WriteScales writes, in a register. Records seldom are in the cache, and nine stores for each
+// would fill the processor's queue of stores.
+KV_INLINE __m256i Slots(__m256i codes, float scale) {
+  // Differences from -128 in groups of 8, then the sums of each 16 in lanes 0 and 4.
+  const __m256i bias = _mm256_set1_epi8(static_cast<char>(0x80));
+  __m256i halves = _mm256_sad_epu8(_mm256_xor_si256(codes, bias), _mm256_setzero_si256());
+  halves = _mm256_add_epi32(halves, _mm256_shuffle_epi32(halves, 0x4E));
+  halves = _mm256_sub_epi32(halves, _mm256_set1_epi32(16 * 128));
+  const __m256i low = _mm256_permutexvar_epi32(_mm256_setr_epi32(0, 0, 0, 0, 0, 0, 0, 4), halves);
+  const __m256i high = _mm256_permutexvar_epi32(_mm256_set1_epi32(4), halves);
+  const __m256i sums = _mm256_mask_add_epi32(low, 0x3F, low, high);
+  const __m256i starts =
+      _mm256_sub_epi32(_mm256_set1_epi32(kMagicBits),
+                       _mm256_sllv_epi32(sums, _mm256_setr_epi32(0, 0, 0, 3, 4, 7, 5, 5)));
+  const __m256 factors =
+      _mm256_mask_cvtepi32_ps(_mm256_setr_ps(1, -kMagic, 0, 0, 0, 0, 0, 0), 0x04, sums);
+  return _mm256_castps_si256(
+      _mm256_mask_mul_ps(_mm256_castsi256_ps(starts), 0x07, _mm256_set1_ps(scale), factors));
+}
+
 void QuantizeRow(const float* x, uint32_t blocks, size_t step, unsigned char* record) {
   const __m512i magnitude = _mm512_set1_epi32(0x7FFFFFFF);
-  const __m256i bias = _mm256_set1_epi8(static_cast<char>(0x80));
   for (uint32_t b = 0; b < blocks; ++b, x += 32, record += step) {
     const __m512 x0 = _mm512_loadu_ps(x);
     const __m512 x1 = _mm512_loadu_ps(x + 16);
@@ -596,12 +615,9 @@ void QuantizeRow(const float* x, uint32_t blocks, size_t step, unsigned char* re
           _mm256_set_m128i(_mm512_cvtepi32_epi8(_mm512_cvtps_epi32(_mm512_mul_ps(x1, inverse))),
                            _mm512_cvtepi32_epi8(_mm512_cvtps_epi32(_mm512_mul_ps(x0, inverse))));
     }
-    _mm256_storeu_si256(reinterpret_cast<__m256i*>(record), codes);
-    // Differences from -128 in groups of 8, then of each 16.
-    __m256i sums = _mm256_sad_epu8(_mm256_xor_si256(codes, bias), _mm256_setzero_si256());
-    sums = _mm256_add_epi32(sums, _mm256_shuffle_epi32(sums, 0x4E));
-    WriteScales(record, s.scale, _mm_cvtsi128_si32(_mm256_castsi256_si128(sums)) - 16 * 128,
-                _mm_cvtsi128_si32(_mm256_extracti128_si256(sums, 1)) - 16 * 128);
+    const __m512i whole =
+        _mm512_inserti64x4(_mm512_castsi256_si512(codes), Slots(codes, s.scale), 1);
+    _mm512_storeu_si512(record, whole);
   }
 }
 

@@ -37,7 +37,7 @@ const matmul::Kernels& ActiveKernels() {
   }
 }
 
-matmul::TileSplit SplitOf(uint32_t rows) {
+inline matmul::TileSplit SplitOf(uint32_t rows) {
   return matmul::SplitRows(
       rows, rows <= matmul::kFewRows ? matmul::kFewRowsTile : ActiveKernels().tile_rows);
 }
@@ -159,11 +159,18 @@ void QuantizeRows(const float* x, size_t x_stride, uint32_t cols, uint32_t row_b
   KV_CHECK_EQ(activations.cols % kBlockValues, 0u);
   KV_CHECK_LE(row_end, activations.rows);
   const matmul::TileSplit split = SplitOf(activations.rows);
-  for (uint32_t row = row_begin; row < row_end; ++row, x += x_stride) {
+  const auto quantize = ActiveKernels().quantize_row;
+  for (uint32_t row = row_begin, rows = 1; row < row_end; row += rows, x += rows * x_stride) {
     const RecordPlace place = RecordsOf(split, row, activations.cols);
-    std::byte* const record = activations.quantized + place.offset + first_block * place.step;
-    ActiveKernels().quantize_row(x, cols / kBlockValues, place.step,
-                                 reinterpret_cast<unsigned char*>(record));
+    auto* const record = reinterpret_cast<unsigned char*>(activations.quantized) + place.offset +
+                         first_block * place.step;
+    if (x_stride == kBlockValues) {
+      // The rows of a tile follow each other in `x` and in the records, as if they were blocks.
+      rows = std::min(TileStart(split, TileOf(split, row) + 1), row_end) - row;
+      quantize(x, rows, matmul::kRecordBytes, record);
+    } else {
+      quantize(x, cols / kBlockValues, place.step, record);
+    }
   }
 }
 

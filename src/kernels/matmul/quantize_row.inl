@@ -2,7 +2,7 @@
 // file, inside its anonymous namespace.
 
 // Everything of a record but the codes; `low` and `high` are the sums of its first and last 16.
-void WriteScales(unsigned char* record, float scale, int32_t low, int32_t high) {
+inline void WriteScales(unsigned char* record, float scale, int32_t low, int32_t high) {
   const int32_t sum = low + high;
   const float floats[3] = {scale, -kMagic * scale, scale * static_cast<float>(sum)};
   const int32_t starts[5] = {kMagicBits - 8 * sum, kMagicBits - 16 * sum, kMagicBits - 128 * sum,

@@ -10,6 +10,9 @@
 namespace kvasir {
 namespace {
 
+// So many keys and values of each row are stored by one piece.
+constexpr uint32_t kStoredFloats = 512;
+
 uint32_t WholeCacheLines(uint32_t floats) { return (floats + 15) / 16 * 16; }
 
 // The part of `bias` that belongs to `head`; empty where the model has none.
@@ -27,6 +30,11 @@ uint32_t BandHeads(const Attention& shape) {
   uint32_t heads = std::min(shape.group(), kMaxAttentionRows);
   while (shape.group() % heads != 0) --heads;
   return heads;
+}
+
+// A head's share of a row is too short for the processor's prefetcher, and the next row is far away.
+void Fetch(const float* values, uint32_t count) {
+  for (uint32_t i = 0; i < count; i += 16) __builtin_prefetch(values + i, 0, 2);
 }
 
 uint32_t GatesWidth(const Attention& shape) {
@@ -189,10 +197,10 @@ void CpuAttention::Run(int worker, const Attention& shape, const BoundPart& part
                      .query_floats = tiling.band_heads * shape.head_dim,
                      .result_floats = tiling.band_heads * shape.value_dim(),
                      .drops_rows = step_.drops_rows() && part.keeps_last,
-                     .pieces_prepare = reads_only_own_kv || shape.kv_layer.has_value()};
+                     .pieces_store = reads_only_own_kv && !shape.kv_layer.has_value()};
   Project(site, input);
   if (shape.qk_norm_across_heads) NormalizeAcrossHeads(site);
-  if (!site.pieces_prepare) RotateAndStore(site);
+  if (!site.pieces_store && !shape.kv_layer.has_value()) StoreAll(site);
   AttendAll(site);
   if (site.drops_rows) {
     if (step_.logits_rows() == 0) return;
@@ -265,8 +273,7 @@ void CpuAttention::PrepareHead(const Site& site, std::span<float> head, std::spa
   }
 }
 
-// Writes the query heads of one band to `queries`, which may be their place in q_. They are spread if
-// keys of the stored type are.
+// Writes the query heads of one band to `queries`. They are spread if keys of the stored type are.
 void CpuAttention::PrepareQueries(const Site& site, float* queries, uint32_t row,
                                   uint32_t band) const {
   const Attention& shape = site.shape;
@@ -277,7 +284,7 @@ void CpuAttention::PrepareQueries(const Site& site, float* queries, uint32_t row
                                      ? RowOf(gates_, row * shape.head_count + index, 2 * dim)
                                      : RowOf(q_, row * shape.head_count + index, dim);
     const std::span<float> head(RowOf(queries, g, dim), dim);
-    if (head.data() != product) std::memcpy(head.data(), product, head.size_bytes());
+    std::memcpy(head.data(), product, head.size_bytes());
     PrepareHead(site, head, HeadBias(site.part.vector(Attention::kQBias), index, dim),
                 HeadNorm(shape, site.part, Attention::kQNorm), row);
     if (shape.query_growth.rate != 0.0) {
@@ -341,34 +348,38 @@ void CpuAttention::StoreSequence(const Site& site, uint32_t sequence, uint32_t k
 }
 
 // A phase of its own, for batches in which pieces of attention read what other pieces would write.
-// Units are a band of 16 rows, so that workers seldom write into the same cache lines of a
-// block. Two nibbles share a byte, and a K unit can only be quantized as a whole. For such types KV
-// is stored in units of a KV head and a sequence, which come first.
-void CpuAttention::RotateAndStore(const Site& site) {
+// A piece is 16 rows of a few KV heads, so that workers seldom write into the same cache lines of a
+// block. Two nibbles share a byte, and a K unit can only be quantized as a whole. For such types a
+// piece is a KV head of a sequence.
+void CpuAttention::StoreAll(const Site& site) {
   const uint32_t heads = site.shape.kv_head_count;
-  const uint32_t bands = site.tiling.band_count;
+  if (staging_.staged() || layout_.types.v == KvType::kInt4) {
+    const auto count = static_cast<uint32_t>(step_.batch().sequences.size()) * heads;
+    return step_.Share(site.worker, StepPhase::kRope, count, 1, [&](uint32_t begin, uint32_t end) {
+      for (uint32_t i = begin; i < end; ++i) StoreSequence(site, i / heads, i % heads);
+    });
+  }
   const uint32_t rows = step_.rows();
-  const uint32_t row_groups = (rows + kUnitTokens - 1) / kUnitTokens;
-  const bool by_sequence = staging_.staged() || layout_.types.v == KvType::kInt4;
-  const uint32_t store_units =
-      by_sequence ? static_cast<uint32_t>(step_.batch().sequences.size()) * heads : 0;
-  const auto body = [&](uint32_t begin, uint32_t end) {
-    for (uint32_t unit = begin; unit < end; ++unit) {
-      if (unit < store_units) {
-        StoreSequence(site, unit / heads, unit % heads);
-        continue;
+  const uint32_t dim = site.shape.head_dim;
+  const uint32_t side_by_side = std::min(std::max(kStoredFloats / dim, 1u), heads);
+  const uint32_t columns = (heads + side_by_side - 1) / side_by_side;
+  const uint32_t count = (rows + kUnitTokens - 1) / kUnitTokens * columns;
+  step_.Share(site.worker, StepPhase::kRope, count, 1, [&](uint32_t begin, uint32_t end) {
+    for (uint32_t i = begin; i < end; ++i) {
+      const uint32_t first_row = i / columns * kUnitTokens;
+      const uint32_t end_row = std::min(first_row + kUnitTokens, rows);
+      const uint32_t first_head = i % columns * side_by_side;
+      const uint32_t end_head = std::min(first_head + side_by_side, heads);
+      for (uint32_t row = first_row; row < end_row; ++row) {
+        const size_t at = size_t{row} * site.shape.kv_width() + first_head * dim;
+        Fetch(k_ + at, (end_head - first_head) * dim);
+        Fetch(v_ + at, (end_head - first_head) * dim);
       }
-      const uint32_t band = (unit - store_units) % bands;
-      const uint32_t first = (unit - store_units) / bands * kUnitTokens;
-      const bool stores = !by_sequence && band % (bands / heads) == 0;
-      for (uint32_t row = first; row < std::min(first + kUnitTokens, rows); ++row) {
-        float* const queries = RowOf(q_, row, site.shape.q_width()) + band * site.query_floats;
-        PrepareQueries(site, queries, row, band);
-        if (stores) StoreKv(site, row, site.KvHeadOf(band));
+      for (uint32_t head = first_head; head < end_head; ++head) {
+        for (uint32_t row = first_row; row < end_row; ++row) StoreKv(site, row, head);
       }
     }
-  };
-  step_.Share(site.worker, StepPhase::kRope, store_units + row_groups * bands, 1, body);
+  });
 }
 
 void CpuAttention::AttendAll(const Site& site) {
@@ -393,7 +404,7 @@ void CpuAttention::AttendAll(const Site& site) {
 
 // A piece is needed if it stores KV, or if a later phase reads one of its rows.
 bool CpuAttention::IsNeeded(const Site& site, const AttentionPiece& piece) const {
-  if (!site.drops_rows || site.pieces_prepare) return true;
+  if (!site.drops_rows || site.pieces_store) return true;
   const AttentionPlan& plan = site.tiling.plan;
   const PlannedTile& tile = plan.tiles()[piece.tile];
   const auto first = plan.batch_rows().begin() + tile.first_row;
@@ -437,19 +448,24 @@ void CpuAttention::AttendPiece(const Site& site, const AttentionPiece& piece,
   float* out[kMaxAttentionRows];
   const std::byte* own_k[kMaxAttentionRows];
   for (uint32_t i = 0; i < planned.row_count; ++i) {
+    Fetch(RowOf(q_, rows[i], site.shape.q_width()) + band * site.query_floats, site.query_floats);
+  }
+  for (uint32_t i = 0; i < planned.row_count; ++i) {
     const CpuStep::RowPlace& at = step_.place(rows[i]);
-    q[i] = RowOf(q_, rows[i], site.shape.q_width()) + band * site.query_floats;
-    out[i] = RowOf(attended_, rows[i], site.shape.attended_width()) + band * site.result_floats;
     if (staging_.staged()) {
       own_k[i] = staging_.OwnUnit({site.kv.group, site.kv.slot, kv_head}, at.sequence, at.position);
     }
-    if (!site.pieces_prepare) continue;
-    // Several pieces may need these queries, so each turns a copy.
+    // Several pieces may need these queries, so each turns a copy. In q_ the rows would also share a
+    // few sets of the first-level cache.
     float* const copy = RowOf(own.q, i, site.query_floats);
     PrepareQueries(site, copy, rows[i], band);
     q[i] = copy;
+    // Results that are only quantized take the place of the queries, which is in the cache.
+    out[i] = site.keeps_floats() ? RowOf(attended_, rows[i], site.shape.attended_width()) +
+                                       band * site.result_floats
+                                 : copy;
     // The new tokens are read by the piece that has their chunk, and by no other.
-    if (site.stores() && piece.computes(at.position / kChunkTokens)) {
+    if (site.pieces_store && piece.computes(at.position / kChunkTokens)) {
       StoreKv(site, rows[i], kv_head);
     }
   }

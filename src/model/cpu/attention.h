@@ -3,7 +3,7 @@
 //
 // Three phases: the products for q, k and v; the pieces of an AttentionPlan, which also apply RoPE
 // and store the new KV; the output product. Where a sequence has so many rows that it is cut into
-// several tiles, RoPE and storing become a phase of their own. The scratch memory suits the widest
+// several tiles, storing becomes a phase of their own. The scratch memory suits the widest
 // layer. The "KV heads" of a plan are bands: the query heads of one KV head, or an equal share of them
 // if a tile cannot hold them all. Thread: as CpuStep.
 #ifndef KVASIR_MODEL_CPU_ATTENTION_H_
@@ -74,19 +74,23 @@ class CpuAttention {
     uint32_t query_floats;   // The size of one band's queries,
     uint32_t result_floats;  // and of its results.
     bool drops_rows;
-    // Each piece prepares its queries and stores the new KV that it reads, because no other piece reads
-    // it. Otherwise that is a phase of its own.
-    bool pieces_prepare;
+    // Each piece stores the new KV that it reads, because no other piece reads it. Otherwise that is a
+    // phase of its own.
+    bool pieces_store;
 
     uint32_t KvHeadOf(uint32_t band) const {
       return tiling.band_count == shape.kv_head_count
                  ? band
                  : band * tiling.band_heads / tiling.query_group;
     }
-    bool stores() const { return !shape.kv_layer.has_value(); }
     // A band's results are whole blocks of the output product's input.
     bool pieces_quantize() const {
       return !shape.is_latent() && result_floats % kActivationBlock == 0;
+    }
+    // A later phase reads the results as floats.
+    bool keeps_floats() const {
+      return drops_rows || !pieces_quantize() ||
+             !IsQuantized(part.matrix(Attention::kOutput).format);
     }
   };
   struct WorkerBuffers {
@@ -109,7 +113,7 @@ class CpuAttention {
   void StoreValue(const Site& site, std::span<float> v, uint32_t kv_head, std::byte* unit,
                   uint32_t token) const;
   void StoreSequence(const Site& site, uint32_t sequence, uint32_t kv_head);
-  void RotateAndStore(const Site& site);
+  void StoreAll(const Site& site);
 
   void AttendAll(const Site& site);
   bool IsNeeded(const Site& site, const AttentionPiece& piece) const;
