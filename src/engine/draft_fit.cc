@@ -21,7 +21,7 @@ StatusOr<DraftOutline> DraftOutline::Read(const GgufFile& file) {
   KV_ASSIGN_OR_RETURN(ModelConfig draft_config, ReadModelConfig(file, /*context_tokens=*/0));
   KV_ASSIGN_OR_RETURN(const TokenizerFields fields, ReadTokenizerFields(file));
   KV_ASSIGN_OR_RETURN(Vocabulary tokens, Vocabulary::Create(fields));
-  return DraftOutline{std::move(draft_config), std::move(tokens)};
+  return DraftOutline{std::move(draft_config), std::move(tokens), ""};
 }
 
 Status DraftOutline::CheckFits(const Vocabulary& model, uint32_t context_tokens) const {
@@ -31,14 +31,15 @@ Status DraftOutline::CheckFits(const Vocabulary& model, uint32_t context_tokens)
     if (!IsOrdinaryText(model, id) && !IsOrdinaryText(draft, id)) continue;
     if (model.IsValid(id) && draft.IsValid(id) && model.bytes(id) == draft.bytes(id)) continue;
     return InvalidArgument(
-        "the draft has another vocabulary than this model ({} and {} tokens; token {} is the first "
-        "that differs); give --draft a small model of the same family",
-        draft.size(), model.size(), i);
+        "the draft {} has another vocabulary than this model ({} and {} tokens; token {} is the "
+        "first that differs); give --draft a small model of the same family",
+        path, draft.size(), model.size(), i);
   }
   if (config.context_length >= context_tokens) return OkStatus();
   return InvalidArgument(
-      "the draft's context of {} is shorter than this model's {}; give --ctx {} or another --draft",
-      Counted(config.context_length, "token"), context_tokens, config.context_length);
+      "the draft {} has a context of {}, shorter than this model's {}; give --ctx {} or another "
+      "--draft",
+      path, Counted(config.context_length, "token"), context_tokens, config.context_length);
 }
 
 uint64_t DraftKvShare::DraftBytes(uint64_t model_bytes) const {

@@ -4,6 +4,7 @@
 #define KVASIR_ENGINE_DRAFT_FIT_H_
 
 #include <cstdint>
+#include <string>
 
 #include "base/status.h"
 #include "gguf/file.h"
@@ -16,6 +17,7 @@ namespace kvasir {
 struct DraftOutline {
   ModelConfig config;
   Vocabulary vocabulary;
+  std::string path;  // For messages. Read leaves it empty.
 
   static StatusOr<DraftOutline> Read(const GgufFile& file);
   // kInvalidArgument unless the draft has the context, and all tokens of ordinary text have the same
