@@ -160,6 +160,24 @@ class PageTest(unittest.TestCase):
         self.assertEqual(browser.run(f"[localStorage.length, {LINES}.length, window.bad]"), [0, 0, None])
         self.stays_here(browser, router)
 
+    def test_two_tabs_that_continue_one_chat_keep_both_versions(self):
+        server, browser = self.start(limit=1)
+        ask(browser, "First")
+        browser.wait(f"{LINES}.length === 1 && {IDLE}")
+        # A module with another address has its own state, as in another tab.
+        browser.run("""import('/page/saved.js?tab').then(({chats: [chat], save}) => {
+            chat.messages.push({role: 'user', content: 'There'});
+            save(chat);
+          })""")
+        ask(browser, "Here")
+        browser.wait(f"{LINES}.length === 2 && {IDLE}")
+        self.assertEqual(browser.run("Object.values(localStorage).map((chat) => JSON.parse(chat).messages[2].content).sort()"),
+                         ["Here", "There"])
+
+    def test_a_server_that_saves_no_kv_says_so(self):
+        _, browser = self.start("--kv-disk", "off")
+        browser.wait("document.getElementById('places').textContent.includes('a restart forgets all')")
+
     def test_the_most_costly_cause_of_lost_reuse_is_shown(self):
         server, browser = self.start()
         for minute in (1, 2):
@@ -206,6 +224,7 @@ class PageTest(unittest.TestCase):
         browser.wait("!document.querySelector('#chats span.name')")
         # What memory lost is still on the disk.
         browser.wait("!!document.querySelector('#chats .squares .disk')")
+        self.assertNotIn("a restart forgets all", browser.run("document.getElementById('places').textContent"))
 
     def test_markdown(self):
         server, browser = self.start()

@@ -79,6 +79,9 @@ function showPlaces(metrics) {
     show(name, barOf([[place, bytes / limit]]),
          store('up', place) ? `${size(bytes)} of ${size(limit)}` : 'does not work');
   }
+  if (total && store('up', 'disk') === null && store('up', 'remote') === null) {
+    show('Disk', make('span', 'dim', 'not used'), 'a restart forgets all');
+  }
   if (store('up', 'remote') !== null) {  // How full they are, only they know.
     show('Other machines', '',
          store('up', 'remote') ? `${size(store('written_bytes_total', 'remote'))} sent` : 'do not answer');

@@ -21,17 +21,22 @@ function load() {
 
 export const chats = load();  // The oldest first.
 
+const newId = () => crypto.getRandomValues(new Uint32Array(2)).join('-');
+
 export function newChat(settings = {}) {
-  const id = crypto.getRandomValues(new Uint32Array(2)).join('-');
-  return { id, title: '', settings, messages: [], blocks: [] };
+  return { id: newId(), title: '', settings, messages: [], blocks: [] };
 }
 
 export function save(chat) {
   if (!chat.messages.length || chat.deleted) return;
   if (!chats.includes(chat)) chats.push(chat);
-  chat.changed = Date.now();
   try {
-    localStorage.setItem(PREFIX + chat.id, JSON.stringify(chat));
+    // If another tab has continued this chat, both versions are kept.
+    const stored = JSON.parse(localStorage.getItem(PREFIX + chat.id));
+    if (stored && stored.changed !== chat.changed) chat.id = newId();
+    const changed = Date.now();
+    localStorage.setItem(PREFIX + chat.id, JSON.stringify({ ...chat, changed }));
+    chat.changed = changed;
     $('unsaved').hidden = true;
   } catch {
     $('unsaved').hidden = false;
