@@ -200,6 +200,18 @@ class ServeCommand : public Command {
   }
 
   Status TakeSurplus(const std::vector<std::string>& words) override {
+    if (!keys_.keys.empty()) {  // The word may be a key, so the message does not show it.
+      return InvalidArgument(
+          "there is an argument too many; a server has one model, and each key needs its own "
+          "--api-key");
+    }
+    if (!served_names_.empty()) {
+      return InvalidArgument(
+          "unexpected argument '{}'; a server has one model, and several names for it follow "
+          "MODEL, "
+          "as in `kvasir serve MODEL --served-model-name a b`",
+          words.front());
+    }
     return InvalidArgument(
         "unexpected argument '{}'; a server has one model, and `kvasir route` puts several servers "
         "behind one address",
@@ -379,6 +391,7 @@ class ServeCommand : public Command {
     needs.max_rows = scheduler_.max_batch_tokens;
     needs.request_bytes = request_bytes_;
     needs.draft_path = scheduler_.speculate.draft;
+    needs.check_layout = [this](const KvLayout& layout) { return stores_.CheckSizes(layout); };
     // The line waits for the checks of the model, so that no mistake follows it.
     std::once_flag said;
     needs.on_loading = [&] {

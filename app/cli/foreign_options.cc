@@ -3,53 +3,70 @@
 #include <algorithm>
 #include <charconv>
 #include <cstdint>
-#include <optional>
 #include <string_view>
 #include <utility>
+
+#include "cli/option_values.h"
 
 namespace kvasir {
 namespace {
 
-// Kvasir's spelling of a value. nullopt: the value asks for the default.
-using OwnValue = std::optional<std::string>;
+// Kvasir's spelling of a value. None: the value asks for the default. An error has advice.
+using OwnValues = StatusOr<std::vector<std::string>>;
 
-OwnValue SameValue(const std::string& value) { return value; }
+OwnValues SameValue(const std::string& value) { return std::vector{value}; }
+OwnValues DefaultValue() { return std::vector<std::string>(); }
+
+OwnValues ListValue(const std::string& value) {
+  const std::vector<std::string_view> parts = SplitList(value);
+  return std::vector<std::string>(parts.begin(), parts.end());
+}
 
 // Both programs write "choose for me" as 0, -1 or auto. In vLLM, 8k is 8000 and 8K is 8192.
-OwnValue CountValue(const std::string& value) {
-  if (value == "0" || value == "-1" || value == "auto") return std::nullopt;
+OwnValues CountValue(const std::string& value) {
+  if (value == "0" || value == "-1" || value == "auto") return DefaultValue();
   uint32_t number = 0;
   const char* const end = value.data() + value.size();
   const auto [stop, error] = std::from_chars(value.data(), end, number);
-  if (error != std::errc() || end - stop != 1 || (*stop != 'k' && *stop != 'K')) return value;
-  return std::to_string(uint64_t{number} * (*stop == 'k' ? 1000 : 1024));
+  if (error != std::errc() || end - stop != 1 || (*stop != 'k' && *stop != 'K')) {
+    return SameValue(value);
+  }
+  return SameValue(std::to_string(uint64_t{number} * (*stop == 'k' ? 1000 : 1024)));
 }
 
-OwnValue SeedValue(const std::string& value) { return value == "-1" ? OwnValue() : value; }
-
-// The type with as many bits. The check of --kv-type refuses what has none.
-OwnValue KvTypeValue(const std::string& value) {
-  if (value == "auto" || value == "bf16" || value == "bfloat16" || value == "float16") return "f16";
-  if (value == "q8_0" || value.starts_with("fp8")) return "int8";
-  if (value == "q4_0" || value == "q4_1" || value == "iq4_nl") return "int4";
-  return value;
+OwnValues SeedValue(const std::string& value) {
+  return value == "-1" ? DefaultValue() : SameValue(value);
 }
 
-// kSwitch: the next word belongs to the option only if it is on, off or auto.
+bool IsAmong(std::string_view word, std::string_view words) {
+  return word.find(' ') == word.npos &&
+         fmt::format(" {} ", words).find(fmt::format(" {} ", word)) != std::string::npos;
+}
+
+// The type with as many bits.
+OwnValues KvTypeValue(const std::string& value) {
+  if (IsAmong(value, "f16 auto bf16 bfloat16 float16")) return SameValue("f16");
+  if (IsAmong(value, "int8 q8_0") || value.starts_with("fp8")) return SameValue("int8");
+  if (IsAmong(value, "int4 q4_0 q4_1 iq4_nl")) return SameValue("int4");
+  return InvalidArgument("KV has 16, 8 or 4 bits; give f16, q8_0 (int8) or q4_0 (int4)");
+}
+
+// kSwitch: the next word belongs to the option only if it is one of kSwitchWords.
 enum class Takes : uint8_t { kNothing, kValue, kSwitch };
+constexpr std::string_view kSwitchWords = "on off auto 1 0 true false";
 enum class Outcome : uint8_t { kSame, kNeedless, kLacking };
 
 struct ForeignOption {
-  std::string_view names;  // With a blank between them.
+  std::string_view names;  // With a blank between them. --dry-* stands for all that begin so.
   Outcome outcome;
   Takes takes;
   const char* text;  // For kSame, Kvasir's option; otherwise the reason or the advice.
-  OwnValue (*value)(const std::string&) = SameValue;
+  OwnValues (*value)(const std::string&) = SameValue;
   const char* harmless = nullptr;  // For kLacking: a value that asks for nothing.
 };
 
 constexpr ForeignOption Same(std::string_view names, const char* own,
-                             OwnValue (*value)(const std::string&) = SameValue) {
+                             OwnValues (*value)(const std::string&) = SameValue) {
   return {names, Outcome::kSame, Takes::kValue, own, value};
 }
 constexpr ForeignOption SameFlag(std::string_view names, const char* own) {
@@ -59,6 +76,9 @@ constexpr ForeignOption Needless(std::string_view names, const char* why) {
   return {names, Outcome::kNeedless, Takes::kValue, why};
 }
 constexpr ForeignOption NeedlessFlag(std::string_view names, const char* why) {
+  return {names, Outcome::kNeedless, Takes::kNothing, why};
+}
+constexpr ForeignOption NeedlessSwitch(std::string_view names, const char* why) {
   return {names, Outcome::kNeedless, Takes::kSwitch, why};
 }
 constexpr ForeignOption Lacking(std::string_view names, const char* advice,
@@ -66,6 +86,10 @@ constexpr ForeignOption Lacking(std::string_view names, const char* advice,
   return {names,  Outcome::kLacking, harmless != nullptr ? Takes::kValue : Takes::kNothing,
           advice, SameValue,         harmless};
 }
+
+constexpr const char* kAboutThinking = "each request sets its own chat_template_kwargs";
+constexpr const char* kAboutTheLog =
+    "a server logs one line for each request, without the prompt unless it is asked to";
 
 // The first row that fits counts. A row of kSame fits only commands that have its option. What
 // follows that option after a blank is a part of its value, which JoinedValue puts together.
@@ -75,13 +99,15 @@ constexpr ForeignOption kForeignOptions[] = {
     Same("-hff --hf-file", "--model file"),
     Same("--revision", "--model revision"),
     Same("-hf -hfr --hf-repo", "--url"),
-    Same("-md --model-draft -hfd -hfrd --hf-repo-draft --speculative-model", "--draft"),
+    Same("-md --model-draft --spec-draft-model --speculative-model", "--draft"),
+    Same("-hfd -hfrd --hf-repo-draft --spec-draft-hf", "--draft"),
     Same("-c --ctx-size --max-model-len", "--ctx", CountValue),
     Same("-t", "--threads", CountValue),
     Same("-np --parallel --max-num-seqs", "--max-batch", CountValue),
     Same("-ub --ubatch-size --max-num-batched-tokens", "--max-batch-tokens", CountValue),
     Same("--long-prefill-token-threshold", "--prefill-chunk", CountValue),
-    Same("-a --alias", "--served-model-name"),
+    Same("-a --alias", "--served-model-name", ListValue),
+    Same("--cors-origins", "--cors-origin"),
     Same("--kv-cache-dtype", "--kv-type", KvTypeValue),
     Same("-ctk --cache-type-k", "--kv-type k", KvTypeValue),
     Same("-ctv --cache-type-v", "--kv-type v", KvTypeValue),
@@ -91,12 +117,15 @@ constexpr ForeignOption kForeignOptions[] = {
     Same("--predict --n-predict", "--max-tokens", CountValue),
     Same("-s", "--seed", SeedValue),
     Same("--repetition-penalty", "--repeat-penalty"),
-    SameFlag("--no-webui", "--no-page"),
+    SameFlag("--no-webui --no-ui", "--no-page"),
     SameFlag("--no-enable-prefix-caching --no-cache-prompt", "--kv-strategy=dynamic"),
 
     NeedlessFlag("--jinja", "the model's Jinja template is always used"),
-    NeedlessFlag("-fa --flash-attn", "attention always works on blocks of KV"),
-    NeedlessFlag("-cb --cont-batching", "requests always join the running batch"),
+    NeedlessSwitch("-fa --flash-attn", "attention always works on blocks of KV"),
+    NeedlessSwitch("-fit --fit", "the KV cache is sized by the free memory, or by --kv-memory"),
+    NeedlessSwitch("-co --color --log-colors", "the output has no colours to choose"),
+    NeedlessFlag("-cb --cont-batching --async-scheduling",
+                 "requests always join the running batch"),
     NeedlessFlag("--enable-prefix-caching --cache-prompt", "prefixes are reused by default"),
     NeedlessFlag("--enable-chunked-prefill", "long prompts are always read in pieces"),
     NeedlessFlag("-kvu --kv-unified", "all requests share one KV cache"),
@@ -105,36 +134,50 @@ constexpr ForeignOption kForeignOptions[] = {
     NeedlessFlag("--metrics", "a server always has /metrics"),
     NeedlessFlag("--slots --no-slots --props", "there are no slots; GET /v1/kv shows the cache"),
     NeedlessFlag("--embedding --embeddings", "a server always has /v1/embeddings"),
-    NeedlessFlag("--webui", "a server has its page by default"),
+    NeedlessFlag("--webui --ui", "a server has its page by default"),
     NeedlessFlag("--enable-auto-tool-choice", "the model may always choose a tool"),
     NeedlessFlag("--enable-prompt-tokens-details", "replies always count the cached tokens"),
     NeedlessFlag("--trust-remote-code", "code from a repository is never run"),
-    NeedlessFlag("--enforce-eager --no-warmup", "nothing is compiled or captured at the start"),
+    NeedlessFlag("--enforce-eager --warmup --no-warmup",
+                 "nothing is compiled or captured at the start"),
     NeedlessFlag("--mlock --mmap --no-mmap", "the weights are always read into memory"),
     NeedlessFlag("-cnv --conversation -no-cnv --no-conversation -st --single-turn",
                  "`kvasir run` answers once if it has a text, and chats otherwise"),
-    NeedlessFlag("--no-mmproj", "images are never read"),
-    NeedlessFlag(
-        "-v --verbose --disable-log-requests --enable-log-requests --disable-log-stats",
-        "a server logs one line for each request, without the prompt unless it is asked to"),
+    NeedlessFlag("--no-display-prompt", "the prompt is never printed"),
+    NeedlessFlag("--no-mmproj --language-model-only", "images are never read"),
+    NeedlessFlag("--enable-expert-parallel --disable-custom-all-reduce",
+                 "a model runs on one device"),
+    NeedlessFlag("-v --verbose --log-disable --log-prefix --log-timestamps --disable-log-* "
+                 "--enable-log-requests --disable-uvicorn-access-log",
+                 kAboutTheLog),
+    Needless("-lv --verbosity --log-verbosity --uvicorn-log-level --max-log-len", kAboutTheLog),
     Needless("-ngl --gpu-layers --n-gpu-layers",
              "--device gpu puts the whole model on an NVIDIA GPU; the default is the CPU"),
     Needless("--gpu-memory-utilization -cram --cache-ram", "--kv-memory limits the KV cache"),
     Needless("--swap-space", "with --device gpu, --kv-host-memory keeps KV beside the GPU"),
     Needless("--slot-save-path", "a server saves KV by itself, where --kv-disk says"),
     Needless("--cache-reuse -sps --slot-prompt-similarity", "the longest known prefix is reused"),
+    Needless("-ctxcp --ctx-checkpoints --swa-checkpoints", "Kvasir chooses where to keep states"),
     Needless("--block-size -dt --defrag-thold", "Kvasir chooses the layout of the KV cache"),
     Needless("-b --batch-size", "a server's --max-batch-tokens limits the tokens of a step"),
     Needless("-tb --threads-batch --threads-http", "--threads counts for prompts and answers"),
-    Needless("--numa", "start Kvasir under numactl to choose its nodes"),
+    Needless("--numa -C --cpu-mask -Cr --cpu-range --prio --poll",
+             "start Kvasir under numactl, taskset or nice"),
+    Needless("--load-format --config-format --tokenizer-mode -lm --load-mode",
+             "Kvasir recognizes GGUF files and hub folders by itself"),
+    Needless("--guided-decoding-backend --attention-backend --distributed-executor-backend",
+             "Kvasir has one implementation of each"),
     Needless("-to --timeout", "a server's --request-timeout limits the time of a request"),
     Needless("--dtype", "the model file has the type of the weights; MODEL:TYPE chooses another"),
     Needless("--download-dir", "repositories are kept in HF_HOME, other files in --models-dir"),
-    Needless("--tool-call-parser --reasoning-parser --reasoning-format",
-             "the chat template shows how the model writes calls and thoughts"),
-    Needless("--draft-max --spec-draft-n-max --draft-min --draft-p-min --num-speculative-tokens",
+    Needless("--tool-call-parser --reasoning-parser --reasoning-format "
+             "--chat-template-content-format",
+             "the chat template shows how the model writes messages, calls and thoughts"),
+    Needless("--draft-max --draft-min --draft-n --draft-n-min --draft-p-min --spec-draft-n-max "
+             "--spec-draft-n-min --spec-draft-p-min --num-speculative-tokens",
              "--speculate auto chooses how many tokens to guess"),
-    Needless("-ngld --gpu-layers-draft -cd --ctx-size-draft -td --threads-draft",
+    Needless("-ngld --gpu-layers-draft --n-gpu-layers-draft --spec-draft-ngl -devd --device-draft "
+             "-cd --ctx-size-draft -td --threads-draft",
              "the draft runs on the CPU, with the model's threads and context"),
     Needless("-s --seed", "each request brings its own seed"),
 
@@ -144,37 +187,41 @@ constexpr ForeignOption kForeignOptions[] = {
             "1"),
     Lacking("-dp --data-parallel-size", "start several servers behind `kvasir route`", "1"),
     Lacking("-sm --split-mode -ts --tensor-split -mg --main-gpu -ot --override-tensor -cmoe "
-            "--cpu-moe -ncmoe --n-cpu-moe --cpu-offload-gb",
+            "--cpu-moe -ncmoe --n-cpu-moe --cpu-offload-gb -dev --rpc",
             "the whole model runs on what --device names; CUDA_VISIBLE_DEVICES chooses a GPU"),
     Lacking("-q --quantization", "name the type after the model, as in OWNER/REPO:Q4_K_M"),
     Lacking("-hft --hf-token", "set HF_TOKEN"),
     Lacking("--offline", "set HF_HUB_OFFLINE=1"),
     Lacking("--tokenizer", "the tokenizer comes from the model's own file or folder"),
-    Lacking("--lora --lora-scaled --enable-lora --lora-modules",
+    Lacking("--lora --lora-* --enable-lora --max-lora-rank --control-vector",
             "merge the adapter into the model first"),
-    Lacking("-mm --mmproj --mmproj-url --limit-mm-per-prompt", "Kvasir reads only text"),
+    Lacking("-mm --mmproj --mmproj-* --mm-* --limit-mm-per-prompt", "Kvasir reads only text"),
     Lacking("--rerank --reranking --pooling --task --runner",
             "Kvasir generates text, and pools embeddings as the model file says"),
-    Lacking("--rope-scaling --rope-scale --rope-freq-base --rope-freq-scale --yarn-orig-ctx "
-            "--override-kv --hf-overrides",
+    Lacking("--override-kv --hf-overrides --rope-* --yarn-*",
             "the model's own settings count; change config.json in a copy of its folder"),
     Lacking("--context-shift --keep", "a full context ends the answer; --ctx sets its size"),
     Lacking("--no-jinja", "--chat-template takes another Jinja template"),
-    Lacking("--chat-template-kwargs --default-chat-template-kwargs --reasoning-budget",
-            "each request sets its own chat_template_kwargs"),
+    Lacking("--chat-template-kwargs --default-chat-template-kwargs --reasoning-effort",
+            kAboutThinking),
+    Lacking("--reasoning-budget", kAboutThinking, "-1"),
+    Lacking("-rea --reasoning", kAboutThinking, "auto"),
     Lacking("--grammar --grammar-file -j --json-schema",
             "each request to a server sets its own grammar or response_format"),
     Lacking("--generation-config --override-generation-config",
             "--temp, --top-k, --top-p and --min-p replace what the model recommends", "auto"),
-    Lacking("--mirostat --typical --dry-multiplier --xtc-probability --samplers --repeat-last-n",
+    Lacking("--mirostat --mirostat-* --typical --typical-p --dry-* --xtc-* --dynatemp-* "
+            "--top-nsigma --samplers --repeat-last-n",
             "Kvasir samples with --temp, --top-k, --top-p, --min-p and the three penalties"),
-    Lacking("--speculative-config",
+    Lacking("--speculative-config --speculative-* --spec-*",
             "--draft names a draft model, and --speculate chooses how tokens are guessed"),
     Lacking("-nkvo --no-kv-offload", "KV lies where the model runs; see --kv-host-memory"),
     Lacking("--kv-transfer-config", "servers share KV through --kv-remote"),
     Lacking("--allowed-origins", "give --cors-origin, with commas between the origins"),
     Lacking("--ssl-key-file --ssl-cert-file --ssl-keyfile --ssl-certfile --api-prefix --root-path",
             "put a reverse proxy in front of the server"),
+    Lacking("--models-max --models-preset",
+            "a server has one model; `kvasir route` puts several servers behind one address"),
     Lacking("--log-file", "the log goes to standard error; redirect it with 2>FILE"),
 };
 
@@ -183,12 +230,20 @@ std::string OwnName(const ForeignOption& option) {
   return std::string(text.substr(0, text.find_first_of(" =")));
 }
 
+bool HasName(const ForeignOption& option, const std::string& name) {
+  if (IsAmong(name, option.names)) return true;
+  for (size_t end = 2; end < name.size(); ++end) {
+    if (name[end] == '-' && IsAmong(name.substr(0, end + 1) + "*", option.names)) return true;
+  }
+  return false;
+}
+
 // nullptr: the name is not meant as a foreign option.
 StatusOr<const ForeignOption*> FindForeign(const std::string& name, const OwnOptions& own) {
   const bool has_model = own.contains("--model");
   bool known = false;
   for (const ForeignOption& option : kForeignOptions) {
-    if (fmt::format(" {} ", option.names).find(" " + name + " ") == std::string::npos) continue;
+    if (!HasName(option, name)) continue;
     known = true;
     if (option.outcome == Outcome::kSame ? own.contains(OwnName(option)) : has_model)
       return &option;
@@ -233,6 +288,8 @@ class OptionTranslator {
   }
 
  private:
+  std::string_view next() const { return rest_.empty() ? std::string_view() : rest_.front(); }
+
   std::string Take() {
     std::string word = rest_.front();
     rest_ = rest_.subspan(1);
@@ -245,13 +302,9 @@ class OptionTranslator {
     std::string name = arg.substr(0, equals);
     // Both programs take _ for - in long names.
     if (name.starts_with("--")) std::replace(name.begin(), name.end(), '_', '-');
-    if (const auto own = own_.find(name); own != own_.end()) {
-      if (name == "-n" && !rest_.empty() && rest_.front() == "-1") {  // No limit, the default.
-        Take();
-        return OkStatus();
-      }
-      result_.args.push_back(name + arg.substr(equals));
-      if (own->second && equals == arg.size() && !rest_.empty()) result_.args.push_back(Take());
+    has_model_ = has_model_ || name == "--model" || !name.starts_with('-');
+    if (own_.contains(name)) {
+      TranslateOwn(name, arg.substr(equals));
       return OkStatus();
     }
     KV_ASSIGN_OR_RETURN(const ForeignOption* const option, FindForeign(name, own_));
@@ -259,18 +312,38 @@ class OptionTranslator {
       result_.args.push_back(arg);
       return OkStatus();
     }
-    const std::string_view next = rest_.empty() ? std::string_view() : rest_.front();
     std::string value;
     if (equals < arg.size()) {
       value = arg.substr(equals + 1);
     } else if (option->takes == Takes::kValue) {
       if (rest_.empty()) return InvalidArgument("{} needs a value", name);
       value = Take();
-    } else if (option->takes == Takes::kSwitch &&
-               (next == "on" || next == "off" || next == "auto")) {
+    } else if (option->takes == Takes::kSwitch && IsAmong(next(), kSwitchWords)) {
       value = Take();
     }
     return Apply(*option, name, value);
+  }
+
+  // Three of Kvasir's own options have further meanings in the other programs. `attached` is empty
+  // or "=VALUE".
+  void TranslateOwn(const std::string& name, const std::string& attached) {
+    const bool takes_next = own_.at(name) && attached.empty() && !rest_.empty();
+    const std::string value = takes_next ? Take() : attached.substr(attached.empty() ? 0 : 1);
+    if (name == "-n" && (value == "-1" || value == "-2")) return;  // No limit, the default.
+    if (name == "--draft" && !value.empty() &&
+        value.find_first_not_of("0123456789") == value.npos) {
+      result_.notes.push_back(fmt::format(
+          "--draft {} has no effect: --draft names a model, and --speculate auto chooses how many "
+          "tokens to guess",
+          value));
+      return;
+    }
+    result_.args.push_back(name + attached);
+    if (takes_next) result_.args.push_back(value);
+    // vLLM takes several names at once. Before the model, the next word is MODEL.
+    while (name == "--served-model-name" && has_model_ && !next().empty() && next()[0] != '-') {
+      result_.args.insert(result_.args.end(), {name, Take()});
+    }
   }
 
   Status Apply(const ForeignOption& option, const std::string& name, const std::string& value) {
@@ -281,13 +354,21 @@ class OptionTranslator {
     const std::string text = option.text;
     if (option.outcome != Outcome::kSame) {
       result_.notes.push_back(fmt::format("{} has no effect: {}", name, text));
-    } else if (option.takes == Takes::kNothing) {
+      return OkStatus();
+    }
+    if (option.takes == Takes::kNothing) {
       result_.args.push_back(text);
-    } else if (const OwnValue own_value = option.value(value)) {
+      return OkStatus();
+    }
+    const OwnValues own_values = option.value(value);
+    KV_RETURN_IF_ERROR(
+        WithPrefix(own_values.status(), fmt::format("{} {} is not supported", name, value)));
+    has_model_ = has_model_ || OwnName(option) == "--model";
+    for (const std::string& own_value : *own_values) {
       if (const size_t blank = text.find(' '); blank != std::string::npos) {
-        parts_[OwnName(option)][text.substr(blank + 1)] = *own_value;
+        parts_[OwnName(option)][text.substr(blank + 1)] = own_value;
       } else {
-        result_.args.insert(result_.args.end(), {text, *own_value});
+        result_.args.insert(result_.args.end(), {text, own_value});
       }
     }
     return OkStatus();
@@ -295,6 +376,7 @@ class OptionTranslator {
 
   std::span<const std::string> rest_;
   const OwnOptions& own_;
+  bool has_model_ = false;  // The arguments so far have named the model.
   TranslatedOptions result_;
   std::map<std::string, std::map<std::string, std::string>> parts_;  // By option, then by part.
 };

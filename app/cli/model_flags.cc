@@ -9,6 +9,7 @@
 #include <string>
 #include <utility>
 
+#include "base/byte_size.h"
 #include "base/machine_share.h"
 #include "base/worker_team.h"
 #include "cli/model_path.h"
@@ -18,6 +19,7 @@
 #include "cli/weight_cache.h"
 #include "engine/draft_fit.h"
 #include "kernels/simd/isa.h"
+#include "model/kv_memory.h"
 
 namespace kvasir {
 namespace {
@@ -33,16 +35,21 @@ uint64_t MemoryBytes() {
 // Weights and scratch want the other half.
 uint64_t HalfOfAvailable() { return AvailableMemoryBytes() / 2; }
 
+// What `ulimit -v` allows beside the present mappings.
+uint64_t FreeAddressBytes() {
+  rlimit space = {};
+  uint64_t pages = 0;
+  if (::getrlimit(RLIMIT_AS, &space) != 0 || !(std::ifstream("/proc/self/statm") >> pages)) {
+    return UINT64_MAX;
+  }
+  const uint64_t mapped = pages * static_cast<uint64_t>(::sysconf(_SC_PAGE_SIZE));
+  return space.rlim_cur - std::min<uint64_t>(space.rlim_cur, mapped);
+}
+
 // What a container or `ulimit -v` leaves for KV, if the process must survive a need of `other_bytes`.
 // A limit that is too low for that still gets some KV.
 uint64_t RoomUnderLimits(uint64_t other_bytes) {
-  uint64_t room = ContainerBytes();
-  rlimit space = {};
-  if (uint64_t pages = 0;
-      ::getrlimit(RLIMIT_AS, &space) == 0 && std::ifstream("/proc/self/statm") >> pages) {
-    const uint64_t mapped = pages * static_cast<uint64_t>(::sysconf(_SC_PAGE_SIZE));
-    room = std::min<uint64_t>(room, space.rlim_cur - std::min<uint64_t>(space.rlim_cur, mapped));
-  }
+  const uint64_t room = std::min(ContainerBytes(), FreeAddressBytes());
   return std::max(room - std::min(room, other_bytes), std::min(room / 2, kLeastKvBytes));
 }
 
@@ -128,8 +135,19 @@ Status OpenDraft(const std::string& path, OpenedModel* opened, LoadedModelOption
   KV_ASSIGN_OR_RETURN(opened->draft_source, ModelSource::Open(path));
   StatusOr<DraftOutline> outline = DraftOutline::Read(opened->draft_source->gguf());
   if (!outline.ok()) return opened->draft_source->Explain(outline.status());
+  outline->path = path;
   options->draft = std::make_shared<const DraftOutline>(*std::move(outline));
   return OkStatus();
+}
+
+// A model that has no valid layout passes here. Loading it says what is wrong.
+Status CheckLayout(const GgufFile& file, const LoadedModelOptions& options,
+                   const OpenNeeds& needs) {
+  if (!needs.check_layout) return OkStatus();
+  const StatusOr<ModelConfig> config = ReadModelConfig(file, options.context_tokens);
+  if (!config.ok()) return OkStatus();
+  const KvLayout layout = KvLayoutFor(*config, options.block_tokens, options.kv_types);
+  return layout.Validate().ok() ? needs.check_layout(layout) : OkStatus();
 }
 
 }  // namespace
@@ -152,6 +170,10 @@ uint64_t AvailableMemoryBytes() {
 }
 
 Status CheckMachineHolds(const char* flag, const std::string& text, uint64_t bytes) {
+  if (const uint64_t room = FreeAddressBytes(); bytes > room) {
+    return InvalidArgument("{} {} is more than the {} that `ulimit -v` leaves; give less", flag,
+                           text, ShownBytes(room));
+  }
   if (bytes <= MemoryBytes()) return OkStatus();
   return InvalidArgument(
       "{} {} is more than the {} MiB of memory in this machine; try {}M, half of what is free",
@@ -234,6 +256,7 @@ StatusOr<OpenedModel> OpenModel(const ModelFlags& flags, const OpenNeeds& needs)
   OpenedModel opened;
   KV_ASSIGN_OR_RETURN(opened.source, ModelSource::Open(flags.path));
   const ModelSource& source = *opened.source;
+  KV_RETURN_IF_ERROR(CheckLayout(source.gguf(), options, needs));
   if (flags.threads == 0) {
     options.thread_count = ThreadCountFor(WeightCountOf(source.gguf()), options.thread_count);
   }

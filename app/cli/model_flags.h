@@ -58,6 +58,8 @@ struct OpenNeeds {
   std::string context_advice;                 // Advice for the user if context_tokens do not fit.
   uint64_t request_bytes = 0;  // What the requests of clients may take beside the model.
   std::string draft_path;      // A draft model on this machine; empty: none.
+  // Judges the layout of the KV before the weights are read. Its error ends the opening.
+  std::function<Status(const KvLayout&)> check_layout;
   // Called at most once, when the file and the flags have passed their checks and weights are read.
   std::function<void()> on_loading;
 };
@@ -66,7 +68,8 @@ struct OpenNeeds {
 uint64_t AvailableMemoryBytes();
 
 // Refuses `flag` with the value `text` when that much memory is more than this machine has: the
-// system would grant it now, and kill the program when it is used.
+// system would grant it now, and kill the program when it is used. Also refuses more than
+// `ulimit -v` allows.
 Status CheckMachineHolds(const char* flag, const std::string& text, uint64_t bytes);
 
 // Maps and loads the model, with a progress bar on a terminal's standard error when that takes over

@@ -211,6 +211,25 @@ Status StoreFlags::Prepare(const std::string& device, KvStrategy strategy) {
   return OkStatus();
 }
 
+Status StoreFlags::CheckSizes(const KvLayout& layout) const {
+  const auto too_small = [](const char* option, const std::string& text, uint64_t block_bytes) {
+    return InvalidArgument("{} {} is less than one block of KV, which has {}; give more", option,
+                           text, ShownBytes(block_bytes));
+  };
+  // The values auto and off are no sizes.
+  const StatusOr<uint64_t> host_bytes = ParseByteSize(host_memory);
+  const size_t plain_bytes = BlockCodec(layout, std::nullopt).largest_sealed_bytes();
+  if (host_bytes.ok() && *host_bytes < plain_bytes) {
+    return too_small("--kv-host-memory", host_memory, plain_bytes);
+  }
+  const StatusOr<DiskStore::Options> folder = ParseDirectory("--kv-disk", disk);
+  const size_t sealed_bytes = BlockCodec(layout, key_).largest_sealed_bytes();
+  if (folder.ok() && folder->max_bytes != 0 && folder->max_bytes < sealed_bytes) {
+    return too_small("--kv-disk", disk, sealed_bytes);
+  }
+  return OkStatus();
+}
+
 Status StoreFlags::CheckUrls() const {
   std::set<std::string> names;
   for (const std::string& url : SplitUrls(*remote)) {
@@ -242,12 +261,6 @@ Status StoreFlags::OpenHostMemory(const KvLayout& layout, const AllocateMemory& 
   uint64_t bytes = std::min(AvailableMemoryBytes() / 4, kMaxAutoHostBytes);
   if (wanted) {
     KV_ASSIGN_OR_RETURN(bytes, ParseByteSize(host_memory));
-  }
-  const size_t block_bytes = BlockCodec(layout, std::nullopt).largest_sealed_bytes();
-  if (wanted && bytes < block_bytes) {
-    return InvalidArgument(
-        "--kv-host-memory {} is less than one block of KV, which has {}; give more", host_memory,
-        ShownBytes(block_bytes));
   }
   StatusOr<BlockMemory> memory = BlockMemory::Create(bytes, allocate);
   if (memory.ok()) {

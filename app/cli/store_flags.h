@@ -57,10 +57,12 @@ struct StoreFlags {
   // Does all that needs no model, so that mistakes show before it loads: reads keys and passwords,
   // checks directory and addresses, and asks etcd or DNS. `device` is the value of --device.
   Status Prepare(const std::string& device, KvStrategy strategy);
+  // Refuses a size of memory or disk that holds no block. REQUIRES: Prepare has succeeded.
+  Status CheckSizes(const KvLayout& layout) const;
   // Opens the stores for the KV of this cache. `gpu` is null if the CPU computes, and otherwise must
   // outlive them. With `evict_by_uses`, memory and disk evict the least used blocks first. Fails if a
   // directory, an address or a login is wrong, but not if a store on another machine is down.
-  // REQUIRES: Prepare has succeeded. Called once.
+  // REQUIRES: Prepare and CheckSizes have succeeded. Called once.
   StatusOr<OpenedStores> Open(const KvCache& kv, gpu::Device* gpu, bool evict_by_uses);
 
  private:

@@ -3,13 +3,14 @@
 import json
 import os
 import re
+import resource
 import subprocess
 import sys
 import tempfile
 import unittest
 
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
-from cli_harness import BINARY, HOME, ROOT, ProgramTest, Terminal, clean_environment  # noqa: E402
+from cli_harness import BINARY, HOME, ROOT, ProgramTest, Terminal, clean_environment, kvasir  # noqa: E402
 from server_harness import Server  # noqa: E402
 
 sys.path.insert(0, os.path.join(ROOT, "tools"))
@@ -48,6 +49,26 @@ class OptionsTest(ProgramTest):
             self.assertEqual(server.request("GET", "/v1/models")[2]["data"][0]["id"], "mine")
             self.assertEqual(server.metrics()["kvasir_adapt_running_limit"], 5)
 
+    def test_several_names_of_the_model(self):
+        for words in ((MODEL, "--served-model-name", "a", "b"), (f"-m={MODEL}", "--alias", "a,b"),
+                      ("--served-model-name=a", MODEL, "--served-model-name", "b")):
+            with self.subTest(words), Server(*words, *SMALL) as server:
+                self.assertEqual([model["id"] for model in server.request("GET", "/v1/models")[2]["data"]], ["a", "b"])
+        self.fails("serve", "--served-model-name", "a", "b", MODEL, says="MODEL --served-model-name a b")
+        self.assertNotIn("second", self.fails("serve", MODEL, "--api-key", "first", "second", says="its own --api-key"))
+
+    def test_a_number_after_draft_does_not_replace_the_draft(self):
+        result = self.works("run", MODEL, *SMALL, "--draft", "16", "Hi")
+        self.assertIn(b"--draft 16 has no effect: ", result.stderr)
+        error = kvasir("run", MODEL, "-md", "/nonexistent.gguf", "--draft=16", "Hi").stderr
+        self.assertIn(b"--draft: /nonexistent.gguf", error)
+
+    def test_only_a_switch_takes_the_next_word(self):
+        def count(*words):
+            return json.loads(self.works("run", MODEL, *SMALL, "--json", *words).stdout)["prompt_tokens"]
+
+        self.assertEqual([count("--jinja", "on", "and"), count("-fa", "1", "on", "and")], [count("on", "and")] * 2)
+
     def test_they_outrank_variables_as_own_options_do(self):
         self.fails("run", MODEL, "-c", "4", "word " * 9, env=clean_environment(KVASIR_CTX="999"), says="room for only 4")
 
@@ -71,7 +92,9 @@ class OptionsTest(ProgramTest):
 
     def test_what_kvasir_lacks_is_refused_with_advice(self):
         for options, advice in (("-tp 2", "kvasir route"), ("--lora a.gguf", "merge"), ("-n 100", "max_tokens"),
-                                ("--ssl-keyfile k", "reverse proxy"), ("-ctk q5_1", "int8"), ("-np", "needs a value"),
+                                ("--ssl-keyfile k", "reverse proxy"), ("-np", "needs a value"),
+                                ("-ctk q5_1", ("-ctk q5_1", "q8_0")), ("--yarn-beta-fast 1", "config.json"),
+                                ("--spec-type ngram-simple", "--speculate"), ("--reasoning off", "each request"),
                                 ("-c many", "--ctx"), ("--revision v2", "OWNER/REPO@REVISION"), (MODEL, "kvasir route")):
             with self.subTest(options):
                 self.fails("serve", MODEL, *options.split(), says=advice, timeout=20)
@@ -80,7 +103,7 @@ class OptionsTest(ProgramTest):
 
     def test_advice_names_only_options_that_exist(self):
         with open(os.path.join(ROOT, "app", "cli", "foreign_options.cc"), encoding="utf-8") as file:
-            names = re.findall(r'^    (?:Needless|NeedlessFlag|Lacking)\(\s*"(\S+?)[ "]', file.read(), re.M)
+            names = re.findall(r'^    (?:Needless\w*|Lacking)\(\s*"(\S+?)[ "]', file.read(), re.M)
         self.assertGreater(len(names), 40)
         for name in names:
             result = subprocess.run([BINARY, "serve", "--model", MODEL, "--max-batch", "999", f"{name}=7"],
@@ -124,9 +147,16 @@ class CommandsTest(ProgramTest):
                 (["--kv-disk", f"{MODEL}/kv"], "another directory"), (["--store-key", "/nonexistent"], "--store-key"),
                 (["--kv-remote", "ftp://127.0.0.1"], "--kv-remote"), (["--kv-remote", "dns+node://localhost"], "port"),
                 (["--kv-remote", "node://127.0.0.1:1", "--copies", "2"], "--copies"),
+                (["--kv-disk", f"{HOME.name}/kv,1K"], "less than one block"),
+                (["--device", "simulated", "--kv-host-memory", "1K"], "less than one block"),
                 (["--store-password-file", "/nonexistent"], "--store-password-file")):
             with self.subTest(options):
                 self.fails("serve", MODEL, "--port", "0", *options, says=says, timeout=20)
+        result = subprocess.run([BINARY, "serve", MODEL, "--port", "0", "--kv-memory", "3G"], capture_output=True,
+                                env=clean_environment(), check=False, timeout=20,
+                                preexec_fn=lambda: resource.setrlimit(resource.RLIMIT_AS, (2 << 30, 2 << 30)))
+        self.assertEqual(result.stdout, b"")
+        self.assertRegex(result.stderr, rb"--kv-memory 3G is more than .* `ulimit -v`")
 
     def test_a_server_without_a_place_for_kv_says_so(self):
         with Server(MODEL, *SMALL, env=clean_environment(HOME="", XDG_CACHE_HOME="", KVASIR_KV_DISK="auto")) as server:
