@@ -128,22 +128,6 @@ std::string NineCharacterId(std::string_view id) {
   return fmt::format("{:09x}", (hash ^ hash >> 32) & 0xf'ffff'ffff);
 }
 
-// Agents put notes for the model into messages of the user, between these tags.
-bool IsOnlyReminders(std::string_view text) {
-  constexpr std::string_view kBlanks = " \t\r\n";
-  constexpr std::string_view kClose = "</system-reminder>";
-  size_t at = text.find_first_not_of(kBlanks);
-  do {
-    if (at == std::string_view::npos || !text.substr(at).starts_with("<system-reminder>")) {
-      return false;
-    }
-    at = text.find(kClose, at);
-    if (at == std::string_view::npos) return false;
-    at = text.find_first_not_of(kBlanks, at + kClose.size());
-  } while (at != std::string_view::npos);
-  return true;
-}
-
 // Each step reads all messages and writes them anew. A step may leave an order of speakers that the
 // template refuses, because the last step repairs that.
 class HistoryFitter {
@@ -235,7 +219,6 @@ class HistoryFitter {
           by_id.emplace(id, i);
           all_ids.insert(id);
         }
-
         place = 0;
       }
       adjacent = !message.calls.empty() || (adjacent && message.role == "tool");
@@ -302,6 +285,10 @@ class HistoryFitter {
       if (caller != nullptr && message.answers.has_value() && !id.empty()) {
         const std::string_view of_call = StringMember(caller->calls[*message.answers], "id");
         if (!of_call.empty()) id = of_call;
+      }
+      // A call that runs for long has further results, which some templates take for copies.
+      if (!shown_.repeated_ids && !answered_ids_.insert(id).second) {
+        id = FittedId(id, /*of_call=*/true);
       }
       set_id(&message.given, "tool_call_id", id);
     }
@@ -441,10 +428,26 @@ class HistoryFitter {
   const ShownByTemplate& shown_;
   Utterances messages_;
   std::unordered_set<std::string> used_ids_;
+  std::unordered_set<std::string> answered_ids_;
   size_t made_id_count_ = 0;
 };
 
 }  // namespace
+
+bool IsOnlyReminders(std::string_view text) {
+  constexpr std::string_view kBlanks = " \t\r\n";
+  constexpr std::string_view kClose = "</system-reminder>";
+  size_t at = text.find_first_not_of(kBlanks);
+  do {
+    if (at == std::string_view::npos || !text.substr(at).starts_with("<system-reminder>")) {
+      return false;
+    }
+    at = text.find(kClose, at);
+    if (at == std::string_view::npos) return false;
+    at = text.find_first_not_of(kBlanks, at + kClose.size());
+  } while (at != std::string_view::npos);
+  return true;
+}
 
 StatusOr<Value> FitHistory(const ShownByTemplate& shown, const Value& tools,
                            const Value& messages) {

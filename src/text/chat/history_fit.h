@@ -9,11 +9,16 @@
 #ifndef KVASIR_TEXT_CHAT_HISTORY_FIT_H_
 #define KVASIR_TEXT_CHAT_HISTORY_FIT_H_
 
+#include <string_view>
+
 #include "base/status.h"
 #include "text/chat/shown_by_template.h"
 #include "text/jinja/value.h"
 
 namespace kvasir {
+
+// Agents put notes for the model into messages of the user, between <system-reminder> tags.
+bool IsOnlyReminders(std::string_view text);
 
 // `tools` is a list, or none. Thoughts are read from "reasoning_content".
 // kResourceExhausted: the conversation is too large for a template.

@@ -51,11 +51,25 @@ constexpr const char* kOneCallThinker = R"(
 {%- if 'tool_calls' in m %}{% for k, v in m.tool_calls[0].function.arguments.items() %} {{ k }}={{ v }}{% endfor %}
 {%- else %} {{ m.content }}{% endif %}>{% endfor %})";
 
+// Shows one result for each id. Takes a type that it does not know for a list of types, without end.
+constexpr const char* kOneResultReader = R"(
+{%- macro type(t) %}{% if t in ['string', 'integer', 'number', 'boolean', 'array', 'object'] %}{{ t }}
+  {%- else %}{% for part in t %}{{ type(part) }}{% endfor %}{% endif %}{% endmacro %}
+{%- for t in tools or [] %}{{ t.function.name }} {{ t.function.description }}
+  {%- for k, v in t.function.parameters.properties.items() %} {{ k }}: {{ type(v.type) }} {{ v.description }} {{ v.enum }}{% endfor %}
+{%- endfor %}
+{%- set ns = namespace(seen=[]) %}
+{%- for m in messages %}{% if m.role != 'tool' or m.tool_call_id not in ns.seen %}<{{ m.role }} {{ m.content }}
+  {%- for c in m.tool_calls or [] %} {{ c.function.arguments | tojson }}{% endfor %}>{% endif %}
+  {%- if m.role == 'tool' %}{% set ns.seen = ns.seen + [m.tool_call_id] %}{% endif %}
+{%- endfor %})";
+
 const std::map<std::string, ChatTemplate>& TemplatesToFit() {
   static const auto all = [] {
     std::map<std::string, ChatTemplate> parsed;
     parsed.emplace("turn taker", ChatTemplate::Parse(kTurnTaker).value());
     parsed.emplace("one call", ChatTemplate::Parse(kOneCallThinker).value());
+    parsed.emplace("one result", ChatTemplate::Parse(kOneResultReader).value());
     std::vector<std::string> folders = {KVASIR_TESTDATA_DIR "/templates"};
     if (const char* const more = std::getenv("KVASIR_TEST_TEMPLATES")) folders.emplace_back(more);
     for (const std::string& folder : folders) {
@@ -119,7 +133,7 @@ class SpelledHistory {
     const auto calls = [](const std::string& list) { return R"(, "tool_calls": [)" + list + "]"; };
     if (letter != 'r') result_count_ = call_count_;
     const std::string text =
-        std::string_view("sdunalwr").find(letter) != std::string::npos ? Text() : "";
+        std::string_view("sdunalwrR").find(letter) != std::string::npos ? Text() : "";
     switch (letter) {
       case 's':
         return say("system", text);
@@ -149,6 +163,8 @@ class SpelledHistory {
         return say("assistant", text, calls(Call("")));
       case 'i':  // Without an id.
         return say("assistant", text, calls(R"({"function": {"name": "f"}})"));
+      case 'R':  // A further result of the last call.
+        return say("tool", text, fmt::format(R"(, "tool_call_id": "toolu_{}")", call_count_));
       default:
         return say("tool", text, fmt::format(R"(, "tool_call_id": "toolu_{}")", ++result_count_));
     }
@@ -175,9 +191,9 @@ std::string SpelledPrompt(const std::string& name, std::string_view letters) {
 
 TEST(HistoryFit, EveryTemplateShowsEveryTextOfEveryHistory) {
   std::vector<std::string> histories = {
-      "ssu",   "sdu",    "suasu", "uaau",  "ulu",    "ueu",  "ucru",    "sucrs",
-      "sucrn", "suwrau", "suprr", "uccrr", "ubr",    "uzr",  "uir",     "ucu",
-      "ucur",  "uacrau", "utrtr", "ucsr",  "uprrau", "upru", "uwrwrau", "uprrOprr"};
+      "ssu",    "sdu",   "suasu",  "uaau", "ulu",     "ueu",      "ucru", "sucrs", "sucrn",
+      "suwrau", "suprr", "uccrr",  "ubr",  "uzr",     "uir",      "ucu",  "ucur",  "uacrau",
+      "utrtr",  "ucsr",  "uprrau", "upru", "uwrwrau", "uprrOprr", "ucrR", "ucraR", "ucraRaR"};
   for (const char first : SpelledHistory::kLetters) histories.push_back({first});
   std::mt19937 random(1);
   constexpr std::string_view kUsual[] = {"u", "u", "a", "cr", "wr", "prr"};
@@ -258,6 +274,7 @@ TEST(SchemaFit, EveryTemplateShowsWhatLibrariesWrite) {
   constexpr const char* kParameters[] = {
       R"({"description": "wanted"})",
       R"({"type": ["string", "null"], "description": "wanted"})",
+      R"({"type": "null", "description": "wanted"})",
       R"({"type": "array", "description": "wanted"})",
       R"({"type": "object", "description": "wanted"})",
       R"({"type": "object", "description": "wanted", "additionalProperties": true})",
@@ -272,7 +289,10 @@ TEST(SchemaFit, EveryTemplateShowsWhatLibrariesWrite) {
       R"({"oneOf": [{"type": "integer"}, {"$ref": "#/$defs/Node"}]})",
       R"(true, "wanted": {"$ref": "#"})",
   };
-  std::vector<std::string> tools = {R"([{"type": "function", "function": {"name": "wanted"}}])"};
+  std::vector<std::string> tools = {
+      R"([{"type": "function", "function": {"name": "wanted"}}])",
+      ToolWith(
+          R"({"anyOf": [{"properties": {"other": {}}}, {"properties": {"wanted": {"type": "string"}}}]})")};
   for (const std::string_view parameter : kParameters) {
     const char* const definitions = R"(, "$defs": {"Node": {"type": "object", "properties": {
         "wanted": {"type": "string"}, "next": {"$ref": "#/$defs/Node"}}}})";

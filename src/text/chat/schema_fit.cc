@@ -59,11 +59,18 @@ class SchemaDraft {
   std::shared_ptr<jinja::DictObject> members_ = std::make_shared<jinja::DictObject>();
 };
 
+// Templates that translate types know these, but not always "null".
+bool IsPlainType(std::string_view type) {
+  constexpr std::string_view kTypes[] = {"string",  "integer", "number",
+                                         "boolean", "array",   "object"};
+  return std::ranges::count(kTypes, type) > 0;
+}
+
 // The one type that says most about the values of `schema`.
 std::string_view MainTypeOf(const Value& schema) {
-  if (!StringMember(schema, "type").empty()) return StringMember(schema, "type");
+  if (IsPlainType(StringMember(schema, "type"))) return StringMember(schema, "type");
   for (const Value& type : ArrayMember(schema, "type")) {
-    if (type.is(Kind::kString) && type.view() != "null") return type.view();
+    if (type.is(Kind::kString) && IsPlainType(type.view())) return type.view();
   }
   if (FindMember(schema, "properties") != nullptr) return "object";
   if (FindMember(schema, "items") != nullptr) return "array";
@@ -89,6 +96,13 @@ class SchemaFitter {
     if (const Value* const parameters = fitted.Find("parameters")) {
       root_ = *parameters;
       Value schema = Resolved(root_, 0);
+      // Templates skip the description of the parameters as a whole, where a union is quoted.
+      const std::string_view about = StringMember(root_, "description");
+      const Value* const resolved = FindMember(schema, "description");
+      if (resolved != nullptr && StringMember(schema, "description") != about) {
+        fitted.Quote("Parameters", *resolved);
+        schema = schema.With("description", UntrustedString(about));
+      }
       if (form_ == SchemaForm::kFlat || !shown_.nested_schemas || !shown_.item_schemas) {
         schema = WithQuotedParts(schema);
       }
@@ -129,11 +143,13 @@ class SchemaFitter {
   }
 
   bool Skips(std::string_view keyword) const {
+    // Templates that translate schemas take parameters without "properties" for none.
+    const bool all = completes() || FindMember(root_, "properties") == nullptr;
     if (keyword == "$ref" || keyword == "$defs" || keyword == "definitions") {
-      return completes() || !shown_.references;
+      return all || !shown_.references;
     }
-    if (keyword == "anyOf" || keyword == "allOf") return completes() || !shown_.any_of;
-    return keyword == "oneOf" && (completes() || !shown_.one_of);
+    if (keyword == "anyOf" || keyword == "allOf") return all || !shown_.any_of;
+    return keyword == "oneOf" && (all || !shown_.one_of);
   }
 
   Value ResolvedMember(std::string_view keyword, const Value& value, int depth) {
@@ -142,7 +158,9 @@ class SchemaFitter {
     if (keyword == "items" || keyword == "additionalProperties") return resolved(value);
     if (!keyword.ends_with("Of") || !value.is(Kind::kSequence)) return value;
     jinja::ValueList branches;
-    for (const Value& branch : value.items()) branches.push_back(resolved(branch));
+    for (const Value& branch : value.items()) {
+      branches.push_back(StringMember(branch, "type") == "null" ? branch : resolved(branch));
+    }
     return Value::Sequence(std::move(branches));
   }
 
@@ -153,9 +171,11 @@ class SchemaFitter {
     for (const auto& [name, value] : schema.dict().entries) {
       if (!Skips(name.view())) draft.Set(name.view(), ResolvedMember(name.view(), value, depth));
     }
-    if ((completes() || !shown_.type_lists) && !ArrayMember(schema, "type").empty()) {
+    const Value* const type = FindMember(schema, "type");
+    if ((completes() || !shown_.type_lists) && type != nullptr &&
+        !IsPlainType(StringMember(schema, "type"))) {
       draft.Set("type", UntrustedString(MainTypeOf(schema)));
-      draft.Quote("Types", *FindMember(schema, "type"));
+      draft.Quote("Types", *type);
     }
     if (const Value* const pointer = Skips("$ref") ? FindMember(schema, "$ref") : nullptr) {
       if (const Value* const target = Target(StringMember(schema, "$ref"), depth)) {
