@@ -11,9 +11,17 @@
 namespace kvasir {
 
 struct Adjustments {
-  enum Kind : size_t { kBillingHeader, kUnreadablePart, kHostedTool, kSimplerSchemas, kTranscript };
-  static constexpr std::array<std::string_view, 5> kNames = {
-      "billing_header", "unreadable_part", "hosted_tool", "simpler_schemas", "transcript"};
+  enum Kind : size_t {
+    kBillingHeader,
+    kUnreadablePart,
+    kHostedTool,
+    kSimplerSchemas,
+    kTranscript,
+    kStoredItem
+  };
+  static constexpr std::array<std::string_view, 6> kNames = {"billing_header", "unreadable_part",
+                                                             "hosted_tool",    "simpler_schemas",
+                                                             "transcript",     "stored_item"};
 
   std::bitset<kNames.size()> made;
 };

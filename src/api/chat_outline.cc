@@ -46,7 +46,11 @@ ChatOutline::ChatOutline(const ChatInput& chat, std::span<const TokenId> tokens)
     : token_count_(static_cast<uint32_t>(tokens.size())) {
   Part variables;
   Digest(chat.variables, &variables);
-  variables_hash_ = variables.hash;
+  const Effort& effort = chat.effort;
+  variables_hash_ = variables.hash +
+                    HashOfBytes(fmt::format("{} {} {} {}", effort.thinks.has_value(),
+                                            effort.thinks.value_or(false), effort.level.value_or(0),
+                                            effort.budget_tokens.value_or(0)));
   const auto add = [&](const jinja::Value& list, std::string_view key, std::vector<Part>* parts) {
     for (const jinja::Value& item : ItemsOrNone(list)) {
       Part& part = parts->emplace_back();

@@ -119,6 +119,28 @@ class Prefix(AgentTest):
             for choice in choices:
                 self.assertEqual(self.prompt(path, [ASK], tools=[function(name, path) for name in "cab"], tool_choice=choice), first)
 
+    def test_reminders_and_instructions_after_a_result_keep_the_thoughts_of_the_turn(self):
+        # Like many templates, this one shows only the thoughts after the user's last message.
+        template = ("{% set ns = namespace(last=0) %}{% for m in messages %}{% if m.role == 'user' %}{% set ns.last = loop.index %}"
+                    "{% endif %}{% endfor %}{% for m in messages %}{{ m.role }}: {% if loop.index > ns.last %}{{ m.reasoning_content }}"
+                    "{% endif %}{{ m.content }}{{ m.tool_calls | default([]) | tojson }}{% endfor %}")
+        path = os.path.join(os.path.dirname(self.model), "forgetful.jinja")
+        with open(path, "w", encoding="ascii") as file:
+            file.write(template)
+        self.server = self.enterContext(
+            Server(self.model, "--kv-memory", "16M", "--threads", 1, "--log-json", "--log-prompts", "--chat-template", path))
+        reminder, late = say("user", "<system-reminder>Hurry.</system-reminder>"), say("system", "9 tokens left")
+        turns = {MESSAGES: [say("assistant", [{"type": "thinking", "thinking": "Look it up."},
+                                              {"type": "tool_use", "id": "c", "name": "f", "input": {}}]),
+                            say("user", [{"type": "tool_result", "tool_use_id": "c", "content": "Fog."}])],
+                 RESPONSES: [{"type": "reasoning", "summary": [{"text": "Look it up."}]},
+                             {"type": "function_call", "call_id": "c", "name": "f", "arguments": "{}"},
+                             {"type": "function_call_output", "call_id": "c", "output": "Fog."}]}
+        for path, turn in turns.items():
+            for after in ([reminder, late], [late, reminder], [reminder, late, reminder]):
+                self.shows(path, [ASK, *turn, *after], "Look it up.", "Fog.", "Hurry.", "9 tokens left")
+            self.assertNotIn("Look it up.", self.prompt(path, [ASK, *turn, late, ASK]))
+
     def test_a_request_can_fill_the_cache_and_generate_nothing(self):
         rules = "Keep the shelves tidy. " * 30
         message = self.anthropic.messages.create(model="m", system=rules, messages=[ASK], max_tokens=0)
@@ -129,6 +151,9 @@ class Prefix(AgentTest):
         last = list(self.openai.responses.create(**fields, prompt_cache_options={"prewarm": True}, stream=True))[-1].response
         self.assertEqual((last.output, last.status, last.usage.output_tokens), ([], "completed", 0))
         self.assertGreater(self.openai.responses.create(**fields).usage.input_tokens_details.cached_tokens, len(rules))
+        self.openai.responses.create(model="m", instructions=rules.lower(), prompt_cache_options={"prewarm": True})
+        usage = self.openai.responses.create(model="m", instructions=rules.lower(), input=[ASK]).usage
+        self.assertGreater(usage.input_tokens_details.cached_tokens, len(rules) - 16)
 
 
 class History(AgentTest):
@@ -171,6 +196,28 @@ class History(AgentTest):
             say("assistant", None, function_call={"name": "radar", "arguments": ""}), say("function", "Sleet", name="radar"),
             say("assistant", None, refusal="I will not."), ASK],
             UNSEEN, "Fog.", '"name": "radar", "arguments": {}', "tool: Sleet", "I will not.")
+
+    def test_a_reference_to_a_stored_item_becomes_a_note(self):
+        output = self.openai.responses.create(model="m", input="ponder").output
+        prompt = self.prompt(RESPONSES, [ASK, *({"type": "item_reference", "id": item.id} for item in output), {"id": "fc_1"},
+                                         {"type": "function_call_output", "call_id": "c", "output": "Sleet"}])
+        self.assertEqual((len(output), prompt.count("Its text is not available"), prompt.count("Sleet")), (2, 2, 1))
+        self.assertEqual(self.server.metrics()['kvasir_api_adjusted_requests_total{kind="stored_item"}'], 1)
+
+    def test_tools_that_the_history_defines_can_be_called(self):
+        addition = {"type": "tool_addition", "tool": {"type": "tool_definition", "definition": function("apply_patch", MESSAGES)}}
+        for first in (say("system", [addition, addition]), say("assistant", [{"type": "compaction", "tool_changes": [addition]}])):
+            reply = self.server.post(MESSAGES, {"messages": [first, say("user", "patch")], "tools": [{"type": "wait_20261101"}]})
+            self.assertEqual([block["name"] for block in reply["content"]], ["apply_patch"])
+        update = {"type": "configuration_update", "tools": {"add": [{"definition": function("apply_patch")}]}}
+        reply = self.server.post(RESPONSES, {"input": [update, say("user", "patch")]})
+        self.assertEqual([item["name"] for item in reply["output"]], ["apply_patch"])
+
+    def test_data_and_secrets_of_hosted_tools_do_not_reach_the_prompt(self):
+        frames = {"frames": [{"image_url": "data:image/png;base64," + PNG}]}
+        server = {"type": "mcp", "server_label": "radar", "authorization": PNG, "headers": {"X-Key": PNG}}
+        self.shows(RESPONSES, [ASK, {"type": "video_read_call_output", "call_id": "c", "output": frames},
+                               {"type": "additional_tools", "tools": [server]}], UNSEEN, "radar")
 
     def test_thoughts_come_back_under_each_usual_name(self):
         block = {"type": "thinking", "thinking": "Hmm"}
@@ -223,6 +270,20 @@ class VendorTypes(AgentTest):
         result = {"type": "function_call_output", "call_id": output[1].call_id, "output": "Rain."}
         self.shows(RESPONSES, [ASK, *(item.model_dump() for item in output), result], "All about the sea.",
                    'That was my call.\ncall {"name": "sky__weather", "arguments": {"city": "Oslo"}}\ntool: Rain.', tools=tools)
+
+    def test_arguments_of_any_depth_are_taken_back(self):
+        for depth in (58, 59, 62, 300):
+            text = '{"a":' + "[" * depth + '"core \\" ]"' + "]" * depth + "}"
+            use = {"type": "tool_use", "id": "c", "name": "f", "input": json.loads(text)}
+            for path, turns in (
+                    (MESSAGES, [say("assistant", [use, use]), say("user", [{"type": "tool_result", "tool_use_id": "c"}])]),
+                    (CHAT, [say("assistant", None, tool_calls=[{"id": "c", "function": {"name": "f", "arguments": text}}])]),
+                    (RESPONSES, [{"type": "function_call", "call_id": "c", "name": "f", "arguments": text}])):
+                self.door.post(path, request(path, [ASK, *turns]))
+                self.shows(path, [ASK, *turns], "[" * depth, "core", "]" * depth)
+        tool = {"name": "f", "input_schema": {"properties": {"input": json.loads(text)}}}
+        status, _, reply = self.door.request("POST", MESSAGES, {"messages": [ASK], "tools": [tool]})
+        self.assertEqual((status, "nested deeper than 64" in reply["error"]["message"]), (400, True))
 
     def test_only_allowed_tools_are_called(self):
         for name in ("apply_patch", "other"):

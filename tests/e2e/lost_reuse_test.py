@@ -97,6 +97,22 @@ class LostReuseTest(unittest.TestCase):
     def test_a_chat_is_not_compared_with_those_of_another_salt(self):
         self.assertNotIn("lost", self.second(self.start(), "mine", {"cache_salt": "yours", "tools": tools("read")}))
 
+    def test_a_chat_is_not_compared_with_those_of_another_key(self):
+        keys = os.path.join(self.folder.name, "keys")
+        with open(keys, "w", encoding="ascii") as file:
+            file.write("mine\nyours\n")
+        server = self.start("--api-key-file", keys)
+
+        def explanation(key, **changes):
+            body = {**FIRST, **changes, "max_tokens": 1, "kvasir": True}
+            return server.post("/v1/chat/completions", body, {"X-Api-Key": key})["kvasir"]
+
+        explanation("mine")
+        other = explanation("yours", tools=tools("read", "find"))
+        self.assertEqual((other.get("lost"), other["diverged_at"], other["cached_tokens"]["memory"]), (None, None, 0))
+        self.assertIn("'edit' was removed", explanation("mine", tools=tools("read", "find"))["lost"]["reason"])
+        self.assertNotIn("edit", str(server.request("GET", "/v1/kv/losses", None, {"X-Api-Key": "yours"})[2]))
+
     def test_kv_that_is_gone_and_the_other_protocols(self):
         server = self.start()
         for path, body in (("/v1/messages", {"messages": TURNS, "max_tokens": 1}),
@@ -110,13 +126,15 @@ class LostReuseTest(unittest.TestCase):
     def test_a_template_that_rewrites_the_past(self):
         path = os.path.join(self.folder.name, "counting.jinja")
         with open(path, "w", encoding="utf-8") as file:
-            file.write("{{ mood }}{{ messages | length }}{% for m in messages %}{{ m.role }}: {{ m.content }}{% endfor %}")
+            file.write("{{ mood }}{{ reasoning_effort }}{{ messages | length }}{% for m in messages %}{{ m.role }}: {{ m.content }}{% endfor %}")
         server = self.start("--chat-template", path)
         for changes, cause in (({"tools": None, "messages": TURNS}, "template"),
                                ({"tools": None, "messages": TURNS, "chat_template_kwargs": {"mood": "calm"}},
-                                "template_options")):
-            server.chat(TURNS[:3], max_tokens=1, cache_salt=cause)
-            reply = server.chat(**changes, max_tokens=1, cache_salt=cause, kvasir=True)
+                                "template_options"),
+                               ({"tools": None, "messages": TURNS, "reasoning_effort": "high"}, "template_options")):
+            salt = " ".join(changes)
+            server.chat(TURNS[:3], max_tokens=1, cache_salt=salt)
+            reply = server.chat(**changes, max_tokens=1, cache_salt=salt, kvasir=True)
             self.assertEqual(reply["kvasir"]["lost"]["cause"], cause)
 
 

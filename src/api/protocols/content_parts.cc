@@ -41,7 +41,8 @@ class PartWriter {
       return Unreadable("An image");
     }
     if (IsAmong(type, {"audio", "audio_url", "input_audio"})) return Unreadable("A recording");
-    if (IsAmong(type, {"video", "video_url", "input_video"})) return Unreadable("A video");
+    if (IsAmong(type, {"video", "video_url", "input_video", "input_video_reference"}))
+      return Unreadable("A video");
     if (IsAmong(type, {"document", "file", "input_file"})) return Document(part);
     return std::nullopt;
   }
@@ -52,12 +53,12 @@ class PartWriter {
     for (const auto& [name, value] : item.dict().entries) {
       if (type == "image_generation_call" && name.view() == "result") {
         text += '\n' + Unreadable("An image");
-      } else if (name.view() == "input" && value.is(Kind::kDict)) {
+      } else if ((name.view() == "input" || name.view() == "arguments") && value.is(Kind::kDict)) {
         // The model's own arguments, in which no name has a meaning for the protocol.
         for (const auto& [key, argument] : value.dict().entries) {
           text += fmt::format("\n{}: {}", key.view(), jinja::ToText(argument).view());
         }
-      } else if (name.view() != "type") {
+      } else if (name.view() != "type" && !Hides(name.view(), value)) {
         AddField(name.view(), value, &text);
       }
     }
@@ -65,9 +66,16 @@ class PartWriter {
   }
 
  private:
-  std::string Unreadable(std::string_view what) {
-    adjustments_.made.set(Adjustments::kUnreadablePart);
-    return fmt::format("[{} was here. You cannot see it, because you read only text.]", what);
+  std::string Unreadable(std::string_view what) { return UnreadableNote(what, &adjustments_); }
+
+  // Whether this member of one of the protocol's objects is not meant for the model.
+  bool Hides(std::string_view name, const Value& value) {
+    if (name.starts_with("encrypted_")) {
+      if (IsTruthy(value)) adjustments_.made.set(Adjustments::kUnreadablePart);
+      return true;
+    }
+    return IsAmong(name, {"id", "call_id", "tool_use_id", "signature", "fingerprint", "caller",
+                          "cache_control", "authorization", "headers", "domain_secrets"});
   }
 
   std::string Document(const Value& part) {
@@ -92,17 +100,20 @@ class PartWriter {
 
   void AddField(std::string_view name, const Value& value, std::string* text) {
     constexpr size_t kMaxLabelBytes = 64;  // Each item of an array repeats the label.
-    if (value.is(Kind::kNone) || name.starts_with("encrypted_") ||
-        IsAmong(name, {"id", "call_id", "tool_use_id", "signature", "fingerprint", "caller",
-                       "cache_control"})) {
-      return;
-    }
+    if (value.is(Kind::kNone)) return;
     if (const std::optional<std::string> media = Media(value)) {
       *text += '\n' + *media;
+    } else if (value.is(Kind::kString) && name.ends_with("url") &&
+               value.view().starts_with("data:")) {
+      *text += '\n' + Unreadable(value.view().starts_with("data:image") ? "An image" : "A file");
     } else if (StringMember(value, "type") == "text" && FindMember(value, "text") != nullptr) {
       text->append("\n").append(StringMember(value, "text"));
     } else if (value.is(Kind::kDict)) {
-      for (const auto& [key, member] : value.dict().entries) AddField(key.view(), member, text);
+      // An object without a type has names that a user chose, such as the properties of a schema.
+      const bool of_protocol = !StringMember(value, "type").empty();
+      for (const auto& [key, member] : value.dict().entries) {
+        if (!of_protocol || !Hides(key.view(), member)) AddField(key.view(), member, text);
+      }
     } else if (value.is(Kind::kSequence)) {
       for (const Value& item : value.items()) {
         AddField(name.size() > kMaxLabelBytes ? "" : name, item, text);
@@ -159,6 +170,11 @@ std::optional<ApiError> ReadContent(const std::string& path, const Value* conten
     if (auto error = ReadPart(at, content->items()[i], adjustments, out)) return error;
   }
   return std::nullopt;
+}
+
+std::string UnreadableNote(std::string_view what, Adjustments* adjustments) {
+  adjustments->made.set(Adjustments::kUnreadablePart);
+  return fmt::format("[{} was here. You cannot see it, because you read only text.]", what);
 }
 
 std::string DescribeItem(const Value& item, Adjustments* adjustments) {

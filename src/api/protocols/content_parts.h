@@ -30,7 +30,10 @@ std::optional<ApiError> ReadPart(const std::string& path, const jinja::Value& pa
 std::optional<ApiError> ReadContent(const std::string& path, const jinja::Value* content,
                                     Adjustments* adjustments, std::vector<std::string>* out);
 
-// The type of `item` and a line for each of its fields, without ids and encrypted data.
+// Stands for a part that the model cannot read. `what` begins a sentence: "An image".
+std::string UnreadableNote(std::string_view what, Adjustments* adjustments);
+
+// The type of `item` and a line for each of its fields, without ids, secrets and encrypted data.
 std::string DescribeItem(const jinja::Value& item, Adjustments* adjustments);
 
 }  // namespace kvasir

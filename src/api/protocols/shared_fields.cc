@@ -5,6 +5,7 @@
 #include <algorithm>
 #include <set>
 
+#include "base/json_shape.h"
 #include "text/jinja/json.h"
 
 namespace kvasir {
@@ -252,7 +253,9 @@ void ContinueFinalMessage(RequestFields& fields, std::string_view asked_by, Chat
 }
 
 std::optional<ApiError> CheckArgumentText(const std::string& path, std::string_view arguments) {
-  // A template may want the object that the text spells; text that is no JSON stays text.
+  // A template may want the object that the text spells; text that is no JSON stays text. So does
+  // JSON that is too deep, because a model can write it in a few tokens.
+  if (ShapeOfJson(arguments).depth > size_t{jinja::kMaxJsonDepth}) return std::nullopt;
   const Status parsed = jinja::ParseJson(arguments, jinja::kMaxInnerJsonValues).status();
   if (parsed.code() != StatusCode::kResourceExhausted) return std::nullopt;
   return BadField(path, "The JSON of {} {}", path, MessageOf(parsed));

@@ -49,7 +49,7 @@ void ReadTemplateVariables(RequestFields& fields, ChatPromptInput* out);
 // messages.
 void ContinueFinalMessage(RequestFields& fields, std::string_view asked_by, ChatPromptInput* out);
 
-// 400 if the arguments of an earlier call are JSON that is too large or deep for a template.
+// 400 if the arguments of an earlier call are JSON that is too large for a template.
 std::optional<ApiError> CheckArgumentText(const std::string& path, std::string_view arguments);
 
 // 400: `member`, which FindMember found at `path`, is missing or is not what is `expected`.

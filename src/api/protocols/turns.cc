@@ -2,9 +2,9 @@
 
 #include <fmt/format.h>
 
-#include <algorithm>
 #include <utility>
 
+#include "text/chat/history_fit.h"
 #include "text/chat/members.h"
 
 namespace kvasir {
@@ -34,26 +34,35 @@ Value AssistantMessage(const Turn& turn) {
   return message.With("tool_calls", Value::Sequence(std::move(calls)));
 }
 
+// Whether only instructions and reminders come before the next answer or result.
+bool OnlyRemind(std::span<const Turn> turns) {
+  for (const Turn& turn : turns) {
+    if (turn.role == Turn::Role::kAssistant || turn.role == Turn::Role::kTool) break;
+    if (turn.role == Turn::Role::kUser && !IsOnlyReminders(Joined(turn.texts).view())) return false;
+  }
+  return true;
+}
+
 }  // namespace
 
 Value MessagesOf(std::span<const Turn> turns) {
   using enum Turn::Role;
   jinja::ValueList messages;
+  bool within_turn = false;
   for (auto turn = turns.begin(); turn != turns.end();) {
     if (turn->role == kAssistant) {
       messages.push_back(AssistantMessage(*turn++));
+      within_turn = false;
     } else if (turn->role == kTool) {
       messages.push_back(Value::Dict({{"role", UntrustedString("tool")},
                                       {"tool_call_id", UntrustedString(turn->call_id)},
                                       {"content", Joined(turn->texts)}}));
-      ++turn;
+      within_turn = OnlyRemind({++turn, turns.end()});
     } else {
-      const auto next = std::find_if(turn, turns.end(), [](auto& t) { return t.role != kSystem; });
-      const bool within_turn = !messages.empty() && (turn - 1)->role == kTool &&
-                               (next == turns.end() || next->role != kUser);
       const Turn::Role role = messages.empty() || within_turn ? turn->role : kUser;
       std::vector<std::string> texts;
-      for (; turn != turns.end() && (turn->role == role || turn->role == kSystem); ++turn) {
+      for (; turn != turns.end() && (turn->role == role || (turn->role == kSystem && !within_turn));
+           ++turn) {
         texts.insert(texts.end(), turn->texts.begin(), turn->texts.end());
       }
       messages.push_back(Value::Dict({{"role", UntrustedString(role == kUser ? "user" : "system")},

@@ -34,9 +34,9 @@ struct Turn {
 //
 // Agents send several messages of the user in a row, and instructions anywhere. Many chat templates
 // refuse that. So neighbouring messages of the user become one, as do instructions at the beginning,
-// and later instructions become words of the user. Those after the result of a tool stay, because
-// they begin no new turn (text/chat/history_fit.h). The beginning of a conversation stays the same
-// when it goes on, so that its KV is found again.
+// and later instructions become words of the user. Instructions and reminders after the result of a
+// tool stay apart, because they begin no new turn (text/chat/history_fit.h). The beginning of a
+// conversation stays the same when it goes on, so that its KV is found again.
 jinja::Value MessagesOf(std::span<const Turn> turns);
 
 }  // namespace kvasir

@@ -86,8 +86,8 @@ std::string MessagesReply::Whole() const {
       content = {{"type", "thinking"}, {"thinking", block.text}, {"signature", ""}};
     } else {
       // Arguments that a length limit has cut are no JSON any more; the call stays visible.
-      Json input = Json::object();
-      if (HasSaneShape(block.text)) input = ReadJson(block.text);
+      Json input =
+          HasSaneShape(block.text) ? ReadJson(block.text) : Json({{"arguments", block.text}});
       if (!input.is_object()) input = Json::object();
       content = {{"type", "tool_use"}, {"id", block.id}, {"name", block.name}, {"input", input}};
     }

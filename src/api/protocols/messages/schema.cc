@@ -1,12 +1,16 @@
 #include "api/protocols/messages/schema.h"
 
 #include <algorithm>
+#include <optional>
+#include <set>
+#include <span>
 #include <string>
 #include <utility>
 #include <vector>
 
 #include "api/answer_grammar.h"
 #include "api/protocols/content_parts.h"
+#include "api/protocols/messages/deep_inputs.h"
 #include "api/protocols/shared_fields.h"
 #include "api/protocols/steady_prompt.h"
 #include "api/protocols/turns.h"
@@ -38,10 +42,12 @@ std::optional<ApiError> ReadResult(const std::string& path, const Value& block,
 std::optional<ApiError> ReadBlock(const std::string& path, const Value& block, Turn* message,
                                   Adjustments* adjustments, std::vector<Turn>* turns) {
   const std::string_view type = StringMember(block, "type");
-  if (type == "thinking") {
+  if ((type == "thinking" || type == "tool_use") && message->role != Turn::Role::kAssistant) {
+    message->texts.push_back(DescribeItem(block, adjustments));
+  } else if (type == "thinking") {
     message->thoughts += StringMember(block, "thinking");
   } else if (type == "redacted_thinking") {
-    // Encrypted by the server that wrote it.
+    adjustments->made.set(Adjustments::kUnreadablePart);
   } else if (type == "tool_use") {
     const Value* const input = FindMember(block, "input");
     if (input == nullptr || !input->is(Kind::kDict)) {
@@ -72,6 +78,11 @@ std::optional<ApiError> ReadMessage(const std::string& path, const Value& messag
     return BadField(path + ".role", R"({}.role must be "user" or "assistant")", path);
   }
   const Value* const content = FindMember(message, "content");
+  // A system message may carry only settings.
+  if (role == "system" && FindMember(message, "output_config") != nullptr &&
+      (content == nullptr || !IsTruthy(*content))) {
+    return std::nullopt;
+  }
   if (content != nullptr && content->is(Kind::kString)) {
     // Empty words of the user still add a line to their neighbours.
     if (role != "assistant" || !content->view().empty()) turn.texts.emplace_back(content->view());
@@ -117,6 +128,8 @@ void ReadConversation(RequestFields& fields, ChatPromptInput* out) {
     fields.Fail(ReadMessage(at, messages->items()[i], &out->adjustments, &turns));
     if (fields.error().has_value()) return;
   }
+  if (turns.empty())
+    return fields.Fail(BadField("messages", "'messages' has no message with content"));
   // The answer continues an assistant's message at the end. Clients may send an empty one there.
   if (turns.size() > 1 && IsEmptyAnswer(turns.back())) turns.pop_back();
   out->chat.messages = MessagesOf(turns);
@@ -128,7 +141,8 @@ void ReadConversation(RequestFields& fields, ChatPromptInput* out) {
 
 bool RunsAtAnthropic(std::string_view tool_type) {
   constexpr std::string_view kPrefixes[] = {"web_search", "web_fetch",   "code_execution",
-                                            "advisor",    "tool_search", "mcp_toolset"};
+                                            "advisor",    "tool_search", "mcp_toolset",
+                                            "wait_"};
   return std::ranges::any_of(kPrefixes, [&](auto prefix) { return tool_type.starts_with(prefix); });
 }
 
@@ -153,6 +167,43 @@ std::optional<ApiError> ReadClientTools(const Value& tools, bool is_new, ChatPro
   if (functions.empty()) return is_new ? hosted : std::nullopt;
   out->chat.tools = Value::Sequence(std::move(functions));
   return std::nullopt;
+}
+
+// Adds the function that a "tool_addition" block defines, unless `names` has its name.
+std::optional<ApiError> ReadAddedTool(const std::string& path, const Value& block,
+                                      std::set<std::string_view>* names, jinja::ValueList* out) {
+  const Value* const change = FindMember(block, "tool");
+  const Value* const tool = change == nullptr ? nullptr : FindMember(*change, "definition");
+  if (tool == nullptr || FindMember(*tool, "input_schema") == nullptr ||
+      !names->insert(StringMember(*tool, "name")).second) {
+    return std::nullopt;
+  }
+  return ReadFunction(path + ".tool.definition", *tool, "input_schema", out);
+}
+
+// Functions that the history defines join those of the request, so that their calls are read.
+void ReadAddedTools(RequestFields& fields, ChatPromptInput* out) {
+  std::set<std::string_view> names;
+  for (const Value& tool : ArrayMember(fields.body(), "tools"))
+    names.insert(StringMember(tool, "name"));
+  jinja::ValueList functions;
+  if (out->chat.tools.is(Kind::kSequence)) functions = out->chat.tools.items();
+  const std::span<const Value> messages = ArrayMember(fields.body(), "messages");
+  for (size_t i = 0; i < messages.size(); ++i) {
+    const std::span<const Value> blocks = ArrayMember(messages[i], "content");
+    for (size_t j = 0; j < blocks.size(); ++j) {
+      const std::string_view type = StringMember(blocks[j], "type");
+      if (type != "tool_addition" && type != "compaction") continue;
+      const std::string at = fmt::format("messages[{}].content[{}]", i, j);
+      fields.Fail(ReadAddedTool(at, blocks[j], &names, &functions));
+      const std::span<const Value> changes = ArrayMember(blocks[j], "tool_changes");
+      for (size_t k = 0; k < changes.size(); ++k) {
+        fields.Fail(ReadAddedTool(fmt::format("{}.tool_changes[{}]", at, k), changes[k], &names,
+                                  &functions));
+      }
+    }
+  }
+  if (!functions.empty()) out->chat.tools = Value::Sequence(std::move(functions));
 }
 
 void ReadChoiceOfTool(RequestFields& fields, ChatPromptInput* out) {
@@ -188,12 +239,14 @@ std::optional<ApiError> ParseMessagesRequest(std::string_view body, const Schema
                                              ChatRequest* out) {
   constexpr FieldNames kNames = {
       .stop = "stop_sequences", .user = "metadata.user_id", .least_max_tokens = 0};
-  RequestFields fields(body);
+  const std::optional<std::string> shallow = WithDeepInputsAsText(body);
+  RequestFields fields(shallow.has_value() ? *shallow : body);
   ReadConversation(fields, &out->prompt);
   if (const Value* const tools = fields.ReadValue("tools")) {
     const bool is_new = ArrayMember(fields.body(), "messages").size() == 1;
     fields.Fail(ReadClientTools(*tools, is_new, &out->prompt));
   }
+  ReadAddedTools(fields, &out->prompt);
   ReadChoiceOfTool(fields, &out->prompt);
   ReadDelivery(fields, kNames, &out->generation);
   ReadLength(fields, kNames, &out->generation);

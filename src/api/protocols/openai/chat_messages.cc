@@ -70,7 +70,13 @@ std::optional<ApiError> ReadWords(const std::string& path, const Value& message,
     }
   }
   *words = fmt::format("{}", fmt::join(texts, "\n"));
-  if (words->empty()) *words = StringMember(message, "refusal");
+  if (const std::string_view refusal = StringMember(message, "refusal");
+      !words->ends_with(refusal)) {
+    words->append(words->empty() ? "" : "\n").append(refusal);
+  }
+  if (words->empty() && FindMember(message, "audio") != nullptr) {
+    *words = UnreadableNote("A recording", adjustments);
+  }
   const Value* const is_error = FindMember(message, "is_error");
   if (is_error != nullptr && IsTruthy(*is_error)) words->insert(0, kFailedCallPrefix);
   for (const std::string_view name : kThoughtMembers) {
@@ -115,7 +121,7 @@ std::optional<ApiError> CheckToolCall(const std::string& path, const Value& call
   return CheckArgumentText(at + ".arguments", arguments->view());
 }
 
-// Takes "tool_calls", or the older "function_call".
+// Takes "tool_calls" and the older "function_call", in which some proxies repeat the first call.
 std::optional<ApiError> ReadPastCalls(const std::string& path, const Value& message,
                                       jinja::ValueList* out) {
   const std::string at = path + ".tool_calls";
@@ -125,7 +131,12 @@ std::optional<ApiError> ReadPastCalls(const std::string& path, const Value& mess
   }
   for (const Value& call : ArrayMember(message, "tool_calls")) out->push_back(AsFunctionCall(call));
   const Value* const older = FindMember(message, "function_call");
-  if (older != nullptr && out->empty()) {
+  const auto repeats = [&](const Value& call) {
+    const Value* const function = FindMember(call, "function");
+    return function != nullptr && StringMember(*function, "name") == StringMember(*older, "name");
+  };
+  if (older != nullptr && (out->empty() || (!StringMember(*older, "name").empty() &&
+                                            std::ranges::none_of(*out, repeats)))) {
     if (StringMember(*older, "name").empty()) {
       return BadField(path + ".function_call", "{}.function_call must have a name", path);
     }

@@ -90,7 +90,8 @@ TEST(ResponsesSchema, NothingIsStored) {
   EXPECT_EQ(ResponsesParamOf(R"({"input": "hi", "previous_response_id": "resp_1"})"),
             "previous_response_id");
   EXPECT_EQ(ResponsesParamOf(R"({"input": "hi", "background": true})"), "background");
-  EXPECT_EQ(ResponsesParamOf(R"({"input": [{"type": "item_reference", "id": "x"}]})"), "input[0]");
+  EXPECT_EQ(ResponsesParamOf(R"({"input": [{"type": "item_reference", "id": "x"}]})"), "(ok)");
+  EXPECT_EQ(ResponsesParamOf(R"({"input": [{"type": "item_reference"}]})"), "input[0].id");
   EXPECT_EQ(ResponsesParamOf(R"({"input": "hi", "store": true, "background": false})"), "(ok)");
   EXPECT_EQ(ResponsesParamOf(R"({"input": 5})"), "input");
   EXPECT_EQ(ResponsesParamOf(R"({"input": "hi", "tools": [{"name": "f"}]})"), "tools[0].type");

@@ -41,8 +41,7 @@ class InputItems {
     }
     if (type == "reasoning") return AddReasoning(item);
     if (type == "item_reference" || (type.empty() && FindMember(item, "id") != nullptr)) {
-      return UnsupportedField(path, R"(a reference to a stored item (this server stores none; )"
-                                    R"(with "store": false, clients send the item itself))");
+      return AddReference(path, StringMember(item, "id"));
     }
     if (AddOther(type, item)) return std::nullopt;
     return UnsupportedField(path + ".type", fmt::format("an item of the type '{}'", type));
@@ -107,6 +106,18 @@ class InputItems {
     return custom ? std::nullopt : CheckArgumentText(path + ".arguments", arguments.view());
   }
 
+  // The server stores no items, so the model learns only that one is missing. Clients refer to the
+  // items of earlier responses, and the ids of thoughts begin with "rs_".
+  std::optional<ApiError> AddReference(const std::string& path, std::string_view id) {
+    if (id.empty()) return BadField(path + ".id", "{}.id must be a string that is not empty", path);
+    prompt_.adjustments.made.set(Adjustments::kStoredItem);
+    if (!id.starts_with("rs_")) {
+      Answer(Last::kWords)
+          .texts.emplace_back("[An earlier item was here. Its text is not available.]");
+    }
+    return std::nullopt;
+  }
+
   // OpenAI's own models reveal only a summary of their thoughts.
   std::optional<ApiError> AddReasoning(const Value& item) {
     std::string thoughts;
@@ -114,7 +125,11 @@ class InputItems {
       if (!thoughts.empty()) break;
       for (const Value& part : ArrayMember(item, member)) thoughts += StringMember(part, "text");
     }
-    if (!thoughts.empty()) Answer(Last::kThoughts).thoughts += thoughts;
+    if (!thoughts.empty()) {
+      Answer(Last::kThoughts).thoughts += thoughts;
+    } else if (!StringMember(item, "encrypted_content").empty()) {
+      prompt_.adjustments.made.set(Adjustments::kUnreadablePart);
+    }
     return std::nullopt;
   }
 
@@ -179,7 +194,7 @@ std::optional<ApiError> ReadInput(const RequestFields& fields, ChatPromptInput* 
     for (size_t i = 0; i < input->items().size(); ++i) {
       if (auto error = items.Add(fmt::format("input[{}]", i), input->items()[i])) return error;
     }
-  } else {
+  } else if (input != nullptr || turns.empty()) {
     return BadField("input", "'input' must be a string or an array of items");
   }
   if (turns.empty()) return BadField("input", "'input' must be an array of at least one message");

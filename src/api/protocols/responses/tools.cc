@@ -1,7 +1,9 @@
 #include "api/protocols/responses/tools.h"
 
+#include <algorithm>
 #include <map>
 #include <set>
+#include <span>
 #include <string>
 #include <string_view>
 #include <utility>
@@ -25,29 +27,31 @@ class OfferedTools {
       return BadField(path + "tools", "'{}tools' must be an array", path);
     }
     const bool in_namespace = !path.empty() && StringMember(owner, "type") == "namespace";
-    const std::string_view name_space = in_namespace ? StringMember(owner, "name") : "";
-    if (name_space.size() > kMaxNamespaceBytes) {
+    Origin origin = {.may_repeat = path.empty()};
+    if (in_namespace) {
+      origin.name_space = StringMember(owner, "name");
+      origin.about = StringMember(owner, "description");
+    }
+    if (origin.name_space.size() > kMaxNamespaceBytes) {
       return BadField(path + "name", "{}name has more than {} bytes", path, kMaxNamespaceBytes);
     }
     for (size_t i = 0; tools != nullptr && i < tools->items().size(); ++i) {
-      const Value& tool = tools->items()[i];
       const std::string at = fmt::format("{}tools[{}]", path, i);
-      const std::string_view type = StringMember(tool, "type");
-      const std::string_view name = StringMember(tool, "name");
-      std::optional<ApiError> error;
-      if (type.empty()) {
-        error = BadField(at + ".type", "{}.type must be a string", at);
-      } else if (type == "namespace") {
-        error = Add(at + '.', tool);
-      } else if (type != "function" && type != "custom") {
-        out_.adjustments.made.set(Adjustments::kHostedTool);
-      } else if (namespaces_by_name_[name].insert(name_space).second || path.empty()) {
-        error = type == "custom" ? ReadCustomTool(at, tool, &functions_)
-                                 : ReadFunction(at, tool, "parameters", &functions_);
-        origins_.push_back({name, name_space, type == "custom",
-                            in_namespace ? StringMember(owner, "description") : ""});
+      if (auto error = AddTool(at, tools->items()[i], origin)) return error;
+    }
+    return std::nullopt;
+  }
+
+  // Adds the tools that the member "tools" of a "configuration_update" defines.
+  std::optional<ApiError> AddDefined(const std::string& path, const Value& changes) {
+    for (const char* list : {"replace", "add"}) {
+      const std::span<const Value> entries = ArrayMember(changes, list);
+      for (size_t i = 0; i < entries.size(); ++i) {
+        const Value* const tool = FindMember(entries[i], "definition");
+        if (tool == nullptr) continue;
+        const std::string at = fmt::format("{}tools.{}[{}].definition", path, list, i);
+        if (auto error = AddTool(at, *tool, {})) return error;
       }
-      if (error.has_value()) return error;
     }
     return std::nullopt;
   }
@@ -81,11 +85,29 @@ class OfferedTools {
   static constexpr size_t kMaxNamespaceBytes = 128;  // Each of its tools repeats the name.
 
   struct Origin {
-    std::string_view name;
-    std::string_view name_space;
-    bool custom;
-    std::string_view about;  // The description of the namespace.
+    std::string_view name = {};
+    std::string_view name_space = {};
+    std::string_view about = {};  // The description of the namespace.
+    bool custom = false;
+    bool may_repeat = false;  // The request's own list is shown as it is.
   };
+
+  std::optional<ApiError> AddTool(const std::string& path, const Value& tool, Origin origin) {
+    const std::string_view type = StringMember(tool, "type");
+    if (type.empty()) return BadField(path + ".type", "{}.type must be a string", path);
+    if (type == "namespace") return Add(path + '.', tool);
+    if (type != "function" && type != "custom") {
+      out_.adjustments.made.set(Adjustments::kHostedTool);
+      return std::nullopt;
+    }
+    origin.name = StringMember(tool, "name");
+    origin.custom = type == "custom";
+    const bool is_new = namespaces_by_name_[origin.name].insert(origin.name_space).second;
+    if (!is_new && !origin.may_repeat) return std::nullopt;
+    origins_.push_back(origin);
+    return origin.custom ? ReadCustomTool(path, tool, &functions_)
+                         : ReadFunction(path, tool, "parameters", &functions_);
+  }
 
   static void PlaceInNamespace(std::string_view name, std::string_view name_space,
                                std::string_view about, Value* tool) {
@@ -113,8 +135,14 @@ std::optional<ApiError> ReadResponsesTools(const Value& body, ChatPromptInput* o
   const std::span<const Value> items = ArrayMember(body, "input");
   for (size_t i = 0; i < items.size(); ++i) {
     const std::string_view type = StringMember(items[i], "type");
-    if (type != "additional_tools" && type != "tool_search_output") continue;
-    if (auto error = tools.Add(fmt::format("input[{}].", i), items[i])) return error;
+    const Value* const listed = FindMember(items[i], "tools");
+    if (listed == nullptr) continue;
+    const std::string path = fmt::format("input[{}].", i);
+    std::optional<ApiError> error;
+    if (type == "additional_tools" || type == "tool_search_output")
+      error = tools.Add(path, items[i]);
+    if (type == "configuration_update") error = tools.AddDefined(path, *listed);
+    if (error.has_value()) return error;
   }
   tools.Finish();
   return std::nullopt;
