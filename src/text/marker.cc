@@ -47,7 +47,7 @@ class MarkerWalk {
       if (!text_.exact && i > 0 && MayHaveSpace(marker[i - 1], c)) {
         match_.end = text_.SkipSpace(match_.end);
       }
-      if (text_.exact || !IsBlank(c)) match_.fit = Take(c, marker.substr(i + 1));
+      if (text_.exact || !IsBlank(c)) match_.fit = Take(marker, i);
     }
     // White space behind a word ends it: ">>>all\n" is not the beginning of ">>>allocate".
     if (match_.fit == Fit::kYes && !marker.empty() && IsBlank(given.back()) &&
@@ -63,16 +63,18 @@ class MarkerWalk {
     return IsBlank(before) || next == '<' || ((before == '>' || before == ']') && next != '>');
   }
 
-  Fit Take(char c, std::string_view rest) {
+  Fit Take(std::string_view marker, size_t i) {
+    const char c = marker[i];
     if (c == kNameSlot) return TakeName();
     if (c == kWordSlot) return TakeRun(IsIdByte, kMaxGapBytes, &match_.word);
     std::string_view number;
     if (c == kNumberSlot) return TakeRun(IsDigitByte, kMaxGapBytes, &number);
     if (c != kKeySlot) return MatchBytes(text_, match_.end++, {&c, 1});
-    const char next = rest.empty() ? '\n' : rest.front();
+    const char next = i + 1 == marker.size() ? '\n' : marker[i + 1];
+    // A key that no tag announces could be any text, such as the rest of a string.
+    const std::string_view punctuation = i == 0 ? "\n<>\"'(){}," : "\n<>";
     const auto in_key = [&](char byte) {
-      constexpr std::string_view kPunctuation = "\n<>\"'(){},";
-      return byte != next && (text_.exact || kPunctuation.find(byte) == std::string_view::npos);
+      return byte != next && (text_.exact || punctuation.find(byte) == std::string_view::npos);
     };
     const Fit fit = TakeRun(in_key, kMaxKeyBytes, &match_.key);
     if (!text_.exact) match_.key = Trim(match_.key);

@@ -22,7 +22,7 @@ inline constexpr char kNumberSlot = '\4';  // Any digits: the position of a call
 
 // The limits for a word or a run of white space in a marker, and for a key.
 inline constexpr size_t kMaxGapBytes = 64;
-inline constexpr size_t kMaxKeyBytes = 256;
+inline constexpr size_t kMaxKeyBytes = 1024;
 
 // `text` with slots in place of $name, $key, $word and $number.
 std::string MarkerOf(std::string_view text);

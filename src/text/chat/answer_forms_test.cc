@@ -1,6 +1,7 @@
 // Answers that jinja2 has rendered through a template are read back, and its grammar allows them.
 #include <gtest/gtest.h>
 
+#include <algorithm>
 #include <cstdlib>
 #include <filesystem>
 #include <map>
@@ -214,6 +215,11 @@ TEST(AnswerForms, TypesComeFromTheSchema) {
       {R"({"type": "array"})", R"([('\x41\'', True,), "\q"])", R"([["A'", true], "\\q"])"},
       {"{}", R"({"a": 1.5})", R"({"a": 1.5})"},
       {"{}", "1 of 2", R"("1 of 2")"},
+      {"{}", "[1 2]", R"("[1 2]")"},
+      {"{}", "(1)", R"~("(1)")~"},
+      {"{}", "['tis", R"("['tis")"},
+      {R"({"type": "array"})", R"(["</v></job>"])", R"(["</v></job>"])"},
+      {R"({"$dynamicRef": "#/$defs/text"})", "1", R"("1")"},
       {R"({"$ref": "#/properties/x"})", "1", "1"},
   };
   for (const auto& [schema, written, wanted] : cases) {
@@ -222,6 +228,122 @@ TEST(AnswerForms, TypesComeFromTheSchema) {
     const Json parts = Read(RulesFor(format, tools, false),
                             fmt::format("<job>f<k>x</k><v>{}</v></job>", written), 1, false);
     EXPECT_EQ(parts.at("calls")[0][1]["x"], Json::parse(wanted)) << schema << " " << written;
+  }
+}
+
+// A call of f in `form` with these members, each given by its key and the text of its value.
+std::string CallWith(const CallForm& form, const std::map<std::string, std::string>& values,
+                     std::string_view type = "json") {
+  const MemberSyntax& members = form.members;
+  std::string text = form.open + ReplaceAll(form.head, {&kNameSlot, 1}, "f");
+  for (const auto& [key, value] : values) {
+    if (key != values.begin()->first) text += members.separator;
+    const std::string member =
+        fmt::format("{0}{1}{2}{1}{3}", members.key, members.pad, value, members.close);
+    text += ReplaceAll(ReplaceAll(member, {&kKeySlot, 1}, key), {&kWordSlot, 1}, type);
+  }
+  return text + form.close;
+}
+
+// The judge is the grammar of the same schema for JSON, in which each value shows its type.
+TEST(AnswerForms, ValuesWithoutQuotesAreValidForAStrictTool) {
+  std::string many = R"({"const": "12"})";
+  for (int i = 100; i < 700; ++i) many.insert(0, fmt::format(R"({{"const": {}}}, )", i));
+  const auto of_x = [](std::string_view schema) {
+    return fmt::format(R"("properties": {{"x": {}, "y": {{"const": "s"}}}})", schema);
+  };
+  const struct {
+    std::string schema;
+    std::vector<std::string> wanted;  // These values of x must stay possible.
+  } cases[] = {
+      {of_x(R"({"type": ["string", "integer"], "maximum": 7})"), {"1", "12 a", "007", "true"}},
+      {of_x(R"({"type": ["string", "null"], "maxLength": 3000})"), {"12", "None", "[1]", ""}},
+      {of_x(R"({"anyOf": [{"enum": ["a"]}, {"type": "integer"}]})"), {"a", "12"}},
+      {of_x(R"({"enum": ["1", 12, "true", false, "a"]})"), {"12", "a"}},
+      {of_x(R"({"type": ["string", "array"], "minItems": 2})"), {"[a]", "12", "{}"}},
+      {of_x(R"({"type": ["string", "object"], "required": ["a"]})"), {"a", "[1]"}},
+      {of_x(R"({"allOf": [{"type": ["string", "null"]}, {"type": "string"}]})"), {"a", "12"}},
+      {of_x(R"({"$ref": "#/$defs/small"})"), {"1", "a"}},
+      {of_x(fmt::format(R"({{"anyOf": [{}]}})", many)), {}},
+      {R"("anyOf": [{"properties": {"x": {"type": "integer"}, "y": {"const": "n"}}},
+          {"properties": {"x": {"type": "string"}, "y": {"const": "s"}}}])",
+       {"a"}},
+  };
+  for (const char* const name : {"tag_lines", "tag_pairs", "tag_types", "tag_tree"}) {
+    const AnswerFormat format = FormatIn(OwnFolder(), name);
+    for (const auto& [schema, wanted] : cases) {
+      const Tools tools = OneTool(fmt::format(
+          R"({{"type": "object", {}, "required": ["x", "y"],
+              "$defs": {{"small": {{"type": ["string", "integer"], "maximum": 7}}}}}})",
+          schema));
+      const CallGrammarOptions rules = RulesFor(format, tools, true);
+      const Grammar::Shared grammar = MakeCallGrammar(rules, nullptr).value();
+      const Grammar::Shared judge = Grammar::FromSchema(tools.front().parameters).value();
+      for (const std::string x : {"1", "12", " 12 ", "1.2e1", "12 a", "007", "true", "None", "[1]",
+                                  "[a]", "[\"", "{}", "a", ""}) {
+        SCOPED_TRACE(fmt::format("{}: '{}' for {}", name, x, schema.substr(0, 100)));
+        bool allowed = false;
+        for (const char* const type : {"text", "json"}) {
+          const std::string text = CallWith(format.calls.front(), {{"x", x}, {"y", "s"}}, type);
+          if (AllowedSize(grammar, text) != text.size()) continue;
+          allowed = true;
+          const std::string made = Read(rules, text, 1, true).at("calls")[0][1].dump();
+          EXPECT_EQ(AllowedSize(judge, made), made.size()) << made;
+        }
+        EXPECT_TRUE(allowed || std::count(wanted.begin(), wanted.end(), x) == 0);
+      }
+    }
+  }
+}
+
+TEST(AnswerForms, AStrictToolIsRefusedIfItsArgumentsCannotBeReadBack) {
+  const struct {
+    const char *form, *properties, *wanted;
+  } cases[] = {
+      {"tag_lines", R"({"a>b": {}})", "#/properties/a>b is not supported: this model writes keys"},
+      {"own_quotes", R"({"x": {"properties": {"a:1": {}}}})", "#/properties/x/properties/a:1 is"},
+      {"tag_tree", R"({"x": {"const": ["1"]}})", "enum and const must not have arrays"},
+      {"tag_tree", R"({"x": {"type": ["string", "array"], "minLength": 1}})", "writes empty"},
+      {"tag_tree", R"({"x": {"type": ["object", "array"], "minItems": 1}})", "writes empty"},
+  };
+  for (const auto& [form, properties, wanted] : cases) {
+    const std::string schema = fmt::format(R"({{"type": "object", "properties": {}}})", properties);
+    CallGrammarOptions rules = RulesFor(FormatIn(OwnFolder(), form), OneTool(schema), true);
+    const Status refusal = MakeCallGrammar(rules, nullptr).status();
+    EXPECT_NE(MessageOf(refusal).find(wanted), std::string::npos) << MessageOf(refusal);
+    rules.tools.front().strict = false;
+    EXPECT_TRUE(MakeCallGrammar(rules, nullptr).ok()) << properties;
+  }
+}
+
+TEST(AnswerForms, KeysMayHaveAnyCharacters) {
+  for (const char* const name : {"tag_lines", "tag_tree", "own_quotes", "python_bare"}) {
+    const AnswerFormat format = FormatIn(OwnFolder(), name);
+    const auto check = [&](const std::string& key, const std::string& schema) {
+      const CallGrammarOptions rules = RulesFor(format, OneTool(schema, false), true);
+      const std::string text = CallWith(format.calls.front(), {{"#", "1"}, {key, "2"}});
+      EXPECT_TRUE(Allows(rules, text)) << text;
+      for (const bool guaranteed : {false, true}) {
+        EXPECT_EQ(Read(rules, text, 1, guaranteed).at("calls")[0][1], Json({{"#", 1}, {key, 2}}));
+      }
+    };
+    for (const char* const key : {"größe", "$filter", "src/a b.py"}) {
+      check(key, R"({"type": "object"})");
+    }
+    for (const char* const key : {"price (USD)", "xml:lang", "a=b", "it's"}) {
+      check(key, fmt::format(R"({{"properties": {{"#": {{}}, "{}": {{}}}}}})", key));
+    }
+  }
+}
+
+TEST(AnswerForms, AClosingMarkerThatIsCutOffIsNoText) {
+  AnswerFormat format = FormatIn(OwnFolder(), "tag_pairs");
+  format.calls.front().close += "<|close|>calls";
+  const std::string text = CallWith(format.calls.front(), {});
+  for (size_t cut = 1; cut <= std::string_view("<|close|>calls").size(); ++cut) {
+    EXPECT_EQ(
+        Read(RulesFor(format, OneTool("{}"), false), text.substr(0, text.size() - cut), 1, false),
+        Json::parse(R"({"calls": [["f", {}]]})"));
   }
 }
 

@@ -357,8 +357,10 @@ MarkerMatch AnswerParser::MatchClose(const CallForm& form) const {
       end = match.end;
       continue;
     }
-    // An answer that was cut off may have only a part of a tag.
-    if (ended_ && IsTag(unit) && unit.starts_with(text.bytes.substr(at))) end = pending_.size();
+    // An answer that was cut off may have only a part of a unit.
+    if (ended_ && (end > 0 || IsTag(unit)) && unit.starts_with(text.bytes.substr(at))) {
+      end = pending_.size();
+    }
     break;
   }
   return {Fit::kYes, end};

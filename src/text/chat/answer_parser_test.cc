@@ -150,6 +150,8 @@ constexpr Case kCases[] = {
      "<tool_call>{\"name\": \"weather\", \"arguments\": {\"a\": \"cu"},
     {"tagged_calls", "<tool_call>weather</tool_call> <tool_call>{\"name\": \"weather\"}",
      "<tool_call>weather</tool_call>[weather{}]"},
+    {"tagged_calls", R"(<tool_call>{"name": "weather", "city": "Oslo"}</tool_call>)",
+     R"(<tool_call>{"name": "weather", "city": "Oslo"}</tool_call>)"},
     {"tagged_calls", "<tool_call>", "<tool_call>"},
     {"tagged_calls", "a < b <tool_cal", "a < b <tool_cal"},
     {"tagged_calls", " two  spaces \n", " two  spaces \n"},

@@ -47,7 +47,7 @@ std::vector<Notation> NotationsOf(const CallForm& form) {
   }
   Notation outer = inner;
   outer.members = {members.key + members.pad, members.pad + members.close, members.separator,
-                   members.item};
+                   members.item, members.string_type};
   if (members.item.empty()) return {outer, value, inner};
   value.members = outer.members;
   value.quotings.front().forbidden.emplace_back(BeforeFirstSlot(members.key));
@@ -249,6 +249,7 @@ class CallGrammar {
         continue;
       }
       // An answer may well be JSON, so only the name of a tool makes it a call.
+      if (form.head.empty()) continue;
       for (const std::string& name : options_.withheld) {
         add(form.open + NameIn(form, name) + form.head.substr(1, 1), builder_.Never(), true);
       }

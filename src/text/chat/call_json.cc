@@ -60,29 +60,35 @@ std::vector<JsonMember> MembersOf(std::string_view json) {
   return members;
 }
 
+// Whether the description of a call may have a member with this key.
+bool IsKeyOfCall(std::string_view key) {
+  constexpr std::string_view kKeys[] = {"name",     "arguments", "parameters", "type",
+                                        "function", "id",        "tool_name",  "tool_call_id"};
+  return std::find(std::begin(kKeys), std::end(kKeys), key) != std::end(kKeys);
+}
+
 // REQUIRES: `json` is a valid object.
 std::optional<ToolCall> ReadToolCall(std::string_view json) {
   std::string name;
-  std::string_view arguments = "null";
+  std::string_view arguments;
+  bool has_others = false;
   for (const auto& [key, value] : MembersOf(json)) {
     if (key == "function" && value[0] == '{') return ReadToolCall(value);
     if (value[0] == '"' && (key == "name" || key == "tool_name" || key == "function")) {
       name = jinja::ParseJson(value)->view();
     }
     if (key == "arguments" || key == "parameters") arguments = value;
+    has_others = has_others || !IsKeyOfCall(key);
   }
-  std::optional<std::string> object = ReadToolArguments(arguments);
+  // A call without arguments would lose those that stand beside the name or under another key.
+  if (arguments.empty() && has_others) return std::nullopt;
+  std::optional<std::string> object = ReadToolArguments(arguments.empty() ? "{}" : arguments);
   if (!object.has_value()) return std::nullopt;
   return ToolCall{std::move(name), *std::move(object)};
 }
 
-// Whether calls have a member with this name. `json` ends with the name, without its closing quote.
-bool BeginsLikeCall(std::string_view json) {
-  constexpr std::string_view kKeys[] = {"name",     "arguments", "parameters", "type",
-                                        "function", "id",        "tool_name",  "tool_call_id"};
-  const std::string_view key = json.substr(json.find('"') + 1);
-  return std::find(std::begin(kKeys), std::end(kKeys), key) != std::end(kKeys);
-}
+// `json` ends with its first key, without the closing quote.
+bool BeginsLikeCall(std::string_view json) { return IsKeyOfCall(json.substr(json.find('"') + 1)); }
 
 }  // namespace
 
@@ -104,7 +110,7 @@ bool CallJson::Read(std::string_view text, size_t* at) {
     } else if (c == '{' || c == '[') {
       missing_ += c == '{' ? '}' : ']';
     } else if (c == '}' || c == ']') {
-      if (missing_.find(c) == std::string::npos) break;
+      if (missing_.rfind(c) == std::string::npos) break;
       for (; missing_.back() != c; missing_.pop_back()) text_ += missing_.back();
       missing_.pop_back();
     } else if (kOutsideOfStrings.find(c) == std::string_view::npos) {

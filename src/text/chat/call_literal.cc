@@ -140,13 +140,17 @@ Fit LiteralReader::TakeWord(const MarkedText& text, size_t* at, std::string* jso
   *at += word.size();
   if (is_key) {
     *json += '"';
-    AppendJsonCharacters(TrimRight(word), json);
+    AppendJsonCharacters(text.exact ? word : TrimRight(word), json);
     *json += '"';
     return Fit::kYes;
   }
+  bool is_value = word.find_first_of("-0123456789") == 0;
   for (const auto& [python, constant] : kConstants) {
     if (word == python) word = constant;
+    is_value = is_value || word == constant;
   }
+  // White space is dropped, so [1 2] would become [12].
+  if (!is_value || (!json->empty() && in_word(json->back()))) return Fit::kNo;
   *json += word;
   return Fit::kYes;
 }

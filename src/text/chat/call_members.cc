@@ -1,5 +1,7 @@
 #include "text/chat/call_members.h"
 
+#include <algorithm>
+#include <functional>
 #include <utility>
 
 #include "text/chat/call_json.h"
@@ -17,7 +19,19 @@ MemberReader::MemberReader(CallForm form, const jinja::Value& parameters)
   while (call_end_.size() < close.size() && form_.members.key.starts_with(call_end_)) {
     call_end_ += ThroughFirstTag(close.substr(call_end_.size()));
   }
-  levels_.push_back({types_});
+  BeginLevel(/*is_array=*/false);
+}
+
+void MemberReader::BeginLevel(bool is_array) {
+  std::vector<std::string_view> keys = types_.Keys();
+  std::erase_if(keys, [](std::string_view key) {
+    return key.find_first_of("<>\"'(){},:=") == std::string_view::npos ||
+           std::any_of(key.begin(), key.end(), IsSlot);
+  });
+  std::sort(keys.begin(), keys.end(), std::greater<>());
+  levels_.push_back({types_, is_array, std::move(keys)});
+  json_ += is_array ? '[' : '{';
+  state_ = State::kKey;
 }
 
 Fit MemberReader::Read(const MarkedText& text, size_t* at) {
@@ -31,6 +45,7 @@ Fit MemberReader::Read(const MarkedText& text, size_t* at) {
 Fit MemberReader::Step(const MarkedText& text, size_t* at) {
   if (state_ == State::kKey) return StepKey(text, at);
   if (state_ == State::kValue) return StepValue(text, at);
+  if (state_ == State::kBrackets) return StepBrackets(text, at);
   if (state_ == State::kRaw) return StepRaw(text, at);
   if (state_ == State::kLiteral) {
     const Fit fit = literal_.Read(text, at, &json_);
@@ -66,7 +81,14 @@ MarkerMatch MemberReader::MatchKey(const MarkedText& text, size_t at) const {
     if (separator.fit != Fit::kYes) return separator;
     at = separator.end;
   }
-  return MatchMarker(text, text.SkipSpace(at), form_.members.key);
+  at = text.SkipSpace(at);
+  // Only the schema tells where a key such as xml:lang ends.
+  for (const std::string_view key : levels_.back().odd_keys) {
+    MarkerMatch match = MatchMarker(text, at, ReplaceAll(form_.members.key, {&kKeySlot, 1}, key));
+    match.key = key;
+    if (match.fit != Fit::kNo) return match;
+  }
+  return MatchMarker(text, at, form_.members.key);
 }
 
 Fit MemberReader::StepKey(const MarkedText& text, size_t* at) {
@@ -113,11 +135,8 @@ Fit MemberReader::StepValue(const MarkedText& text, size_t* at) {
     const MarkerMatch key = MatchMarker(text, text.SkipSpace(begin), members.key);
     if (key.fit == Fit::kUndecided) return key.fit;
     if (key.fit == Fit::kYes && !key.key.starts_with('/')) {
-      const bool is_array = key.key == members.item && (types_.types() & json_schema::kArray) != 0;
-      json_ += is_array ? '[' : '{';
-      levels_.push_back({types_, is_array});
+      BeginLevel(key.key == members.item && (types_.types() & json_schema::kArray) != 0);
       *at = begin;
-      state_ = State::kKey;
       return Fit::kYes;
     }
   }
@@ -130,8 +149,30 @@ Fit MemberReader::StepValue(const MarkedText& text, size_t* at) {
   }
   state_ = members.quote.empty() || quoted == Fit::kYes ? State::kRaw : State::kLiteral;
   if (state_ == State::kRaw && is_string_) json_ += '"';
+  // No text is read ahead twice, so that the cost stays linear.
+  if (state_ == State::kRaw && !is_string_ && members.item.empty() && begin >= ahead_) {
+    state_ = State::kBrackets;
+    ahead_ = begin;
+  }
   literal_ = LiteralReader(HasOwnLiterals(members) ? members.quote : "");
   *at = begin;
+  return Fit::kYes;
+}
+
+// The strings in an array or an object have quotes, so a closing marker inside them ends nothing.
+// If the value turns out to be no such literal, it is read again as plain text.
+Fit MemberReader::StepBrackets(const MarkedText& text, size_t* at) {
+  const size_t first = text.SkipSpace(*at);
+  Fit fit = Fit::kNo;
+  if ((types_.types() & json_schema::kArray) != 0) fit = MatchBytes(text, first, "[");
+  if ((types_.types() & json_schema::kObject) != 0 && fit == Fit::kNo) {
+    fit = MatchBytes(text, first, "{");
+  }
+  if (fit == Fit::kYes) fit = literal_.Read(text, &ahead_, &raw_);
+  if (fit == Fit::kUndecided) return fit;
+  raw_ = text.bytes.substr(*at, fit == Fit::kYes ? ahead_ - *at : 0);
+  *at += raw_.size();
+  state_ = State::kRaw;
   return Fit::kYes;
 }
 
@@ -182,7 +223,9 @@ void MemberReader::AppendTyped(std::string_view raw) {
   }
   std::string literal;
   size_t size = 0;
-  if (LiteralReader().Read(text, &size, &literal) == Fit::kYes && size == text.bytes.size()) {
+  const bool is_prose = may_be_string && text.bytes.starts_with('(');  // More likely than a tuple.
+  if (!is_prose && LiteralReader().Read(text, &size, &literal) == Fit::kYes &&
+      size == text.bytes.size()) {
     const StatusOr<jinja::Value> value = jinja::ParseJson(literal);
     const bool fits = value.ok() && !value->is(jinja::Kind::kString) &&
                       (types & json_schema::TypeOf(*value)) != 0;

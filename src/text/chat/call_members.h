@@ -15,7 +15,7 @@
 
 #include "text/chat/answer_format.h"
 #include "text/chat/call_literal.h"
-#include "text/chat/call_types.h"
+#include "text/grammar/argument_types.h"
 #include "text/marker.h"
 
 namespace kvasir {
@@ -33,11 +33,12 @@ class MemberReader {
   const std::string& json() const { return json_; }
 
  private:
-  enum class State : uint8_t { kKey, kValue, kRaw, kLiteral, kClose, kDone };
+  enum class State : uint8_t { kKey, kValue, kBrackets, kRaw, kLiteral, kClose, kDone };
   // An object or an array whose members are being read.
   struct Level {
     ArgumentTypes types;
     bool is_array = false;
+    std::vector<std::string_view> odd_keys;  // Those with punctuation, each before its prefixes.
     size_t count = 0;
   };
 
@@ -45,8 +46,11 @@ class MemberReader {
   Fit Step(const MarkedText& text, size_t* at);
   Fit StepKey(const MarkedText& text, size_t* at);
   Fit StepValue(const MarkedText& text, size_t* at);
+  Fit StepBrackets(const MarkedText& text, size_t* at);
   Fit StepRaw(const MarkedText& text, size_t* at);
 
+  // The value that is being read has members of its own.
+  void BeginLevel(bool is_array);
   Fit EndsCall(const MarkedText& text, size_t at) const;
   // The separator and the key of the next member.
   MarkerMatch MatchKey(const MarkedText& text, size_t at) const;
@@ -58,7 +62,7 @@ class MemberReader {
   std::string call_end_;  // As much of the call's closing marker as identifies it.
   State state_ = State::kKey;
   std::vector<Level> levels_;
-  std::string json_ = "{";
+  std::string json_;
 
   // The value that is being read.
   ArgumentTypes types_;
@@ -67,6 +71,7 @@ class MemberReader {
   std::string quote_;  // Stands between the value and the closing marker.
   std::string raw_;
   LiteralReader literal_;
+  size_t ahead_ = 0;  // StepBrackets has read up to this place.
 };
 
 // Whether strings inside arrays and objects have the quotes of `members` too, and keys have none.

@@ -10,6 +10,8 @@
 #include <utility>
 #include <vector>
 
+#include "text/grammar/argument_types.h"
+#include "text/grammar/bare_values.h"
 #include "text/grammar/grammar.h"
 #include "text/grammar/intersection.h"
 #include "text/grammar/json_text.h"
@@ -55,15 +57,19 @@ class SchemaCompiler {
       : root_(source.schema),
         unenforced_count_(source.unenforced_count),
         builder_(builder),
-        json_(&json),
-        reader_(&root_, &builder.budget()) {}
+        place_{&json},
+        reader_(&root_, &builder.budget()) {
+    if (unenforced_count_ == nullptr && json.inner().has_bare_strings()) {
+      place_.read_as.emplace(root_);
+    }
+  }
 
   StatusOr<Piece> CompileRoot() {
     KV_ASSIGN_OR_RETURN(const Piece piece, Compile({{&root_, "#"}}));
     // Recursion goes through references. Each is a rule, which is compiled here.
     for (; !open_rules_.empty(); open_rules_.pop_front()) {
       const OpenRule& open = open_rules_.front();
-      json_ = open.json;
+      place_ = open.place;
       KV_ASSIGN_OR_RETURN(const Piece body, OrAny(CompileFlat(open.flat), open.flat));
       builder_.Define(open.rule, body);
     }
@@ -88,26 +94,48 @@ class SchemaCompiler {
   };
   // The schemas of a flat list that restrict the value, and the branches that were taken in them.
   using RuleKey = std::vector<std::tuple<const Value*, bool, bool>>;
+  using PlaceKey = std::tuple<const JsonText*, uint8_t, uint8_t, std::vector<const Value*>>;
+  // Where a value stands. Only `json` matters, except for the bare values (bare_values.h) of a
+  // strict schema.
+  struct Place {
+    JsonText* json;                             // Writes the value.
+    uint8_t types = kAnyType;                   // Its reader knows no others.
+    uint8_t mistakable = kNoType;               // No string may look like one of these types.
+    std::optional<ArgumentTypes> read_as = {};  // Set if its members and items are bare values.
+
+    PlaceKey key() const {
+      return {json, types, mistakable,
+              read_as.has_value() ? read_as->schemas() : std::vector<const Value*>()};
+    }
+  };
   struct OpenRule {
     Piece rule;
     Together flat;
-    JsonText* json;
+    Place place;
   };
+
+  JsonText& json() const { return *place_.json; }
 
   // `refusal` says that a keyword cannot be guaranteed. OK if the keyword is left unenforced.
   Status Tolerate(Status refusal);
   // `compiled`, or, if its error is tolerated, any value of the types that `flat` names.
   StatusOr<Piece> OrAny(StatusOr<Piece> compiled, const Together& flat);
-  // Compile for a member or an item.
-  StatusOr<Piece> CompileInner(const Together& schemas);
+  // The place of a member or an item. `of_inner` finds its ArgumentTypes from those of this value.
+  template <typename OfInner>
+  StatusOr<Place> InnerPlace(const Together& schemas, OfInner of_inner);
+  StatusOr<Piece> CompileAt(Place place, const Together& schemas);
+  StatusOr<Piece> CompileMember(Piece key, const StatusOr<Place>& place, const Together& schemas);
   // The values that satisfy `flat`, of which all references were followed, and `others`.
   StatusOr<Piece> Compile(const Together& others, Together flat = {});
   StatusOr<Piece> CompileFlat(const Together& flat);
   StatusOr<Piece> CompileBranches(const Together& flat, size_t which, std::string_view keyword);
   StatusOr<Piece> CompileLiterals(const Together& flat, const std::vector<const Value*>& literals);
+  // Leaves out the literals that would be read as other values.
+  Status EraseMistakable(const Together& flat, std::vector<const Value*>* literals);
   StatusOr<Piece> CompileString(const Together& flat);
   StatusOr<std::vector<Pattern>> PatternsOf(const Together& flat);
-  StatusOr<Piece> CompileQuotings(const std::vector<Pattern>& patterns, const Limits& limits);
+  StatusOr<Piece> CompileQuotings(const std::vector<Pattern>& patterns, const Limits& limits,
+                                  const std::string& path);
   StatusOr<Piece> CompileJsonString(const std::vector<Pattern>& patterns, const Limits& limits);
   StatusOr<Piece> CompileRawString(const std::vector<Pattern>& patterns, Limits limits,
                                    const Notation::Quoting& quoting);
@@ -116,6 +144,8 @@ class SchemaCompiler {
   StatusOr<Piece> CompileNumber(const Together& flat, bool integer);
   StatusOr<Piece> CompileArray(const Together& flat);
   StatusOr<Piece> CompileObject(const Together& flat);
+  StatusOr<Piece> CompileProperty(const Together& flat, const Properties& properties,
+                                  std::string_view name);
   StatusOr<Piece> CompileOtherProperty(const Together& flat, const Properties& properties);
   StatusOr<Piece> Intersect(std::vector<CharacterGrammar>& grammars, std::string_view path,
                             GrammarBuilder::Spelling spelling);
@@ -123,13 +153,14 @@ class SchemaCompiler {
   const Value& root_;
   size_t* const unenforced_count_;
   GrammarBuilder& builder_;
-  JsonText* json_;  // Writes the value that is being compiled.
+  Place place_;  // The value that is being compiled stands here.
   SchemaReader reader_;
   std::vector<std::pair<Piece, std::string>> compiled_;  // With their paths, the inner ones first.
   std::deque<Value> own_schemas_;                        // Made here; others point to them.
-  std::map<std::pair<const JsonText*, RuleKey>, Piece> rules_;
+  std::map<std::pair<PlaceKey, RuleKey>, Piece> rules_;
   std::deque<OpenRule> open_rules_;
-  std::map<std::string, Piece> intersections_;  // By their patterns and lengths.
+  std::map<std::string, Piece> intersections_;     // By their patterns and lengths.
+  std::map<uint8_t, Grammar::Shared> lookalikes_;  // By Place::mistakable.
 };
 
 Status SchemaCompiler::Tolerate(Status refusal) {
@@ -148,14 +179,42 @@ StatusOr<Piece> SchemaCompiler::OrAny(StatusOr<Piece> compiled, const Together& 
     compiled = CompileFlat({{&bare, located.path}});
     if (compiled.ok()) return compiled;
   }
-  return json_->value();
+  return json().value();
 }
 
-StatusOr<Piece> SchemaCompiler::CompileInner(const Together& schemas) {
-  JsonText* const outer = std::exchange(json_, &json_->inner());
+template <typename OfInner>
+StatusOr<SchemaCompiler::Place> SchemaCompiler::InnerPlace(const Together& schemas,
+                                                           OfInner of_inner) {
+  Place inner = {&json().inner()};
+  if (!place_.read_as.has_value()) return inner;
+  ArgumentTypes read_as = of_inner(*place_.read_as);
+  KV_RETURN_IF_ERROR(builder_.budget().Pay(read_as.step_count()));
+  const bool is_tree = inner.json->has_item_tags();
+  inner.types = read_as.types();
+  KV_ASSIGN_OR_RETURN(inner.mistakable,
+                      FindMistakableTypes(reader_, schemas, inner.types, is_tree));
+  if (is_tree) inner.read_as = std::move(read_as);
+  return inner;
+}
+
+StatusOr<Piece> SchemaCompiler::CompileAt(Place place, const Together& schemas) {
+  std::swap(place_, place);
   StatusOr<Piece> piece = Compile(schemas);
-  json_ = outer;
+  place_ = std::move(place);
   return piece;
+}
+
+StatusOr<Piece> SchemaCompiler::CompileMember(Piece key, const StatusOr<Place>& place,
+                                              const Together& schemas) {
+  KV_RETURN_IF_ERROR(place.status());
+  KV_ASSIGN_OR_RETURN(const Piece value, CompileAt(*place, schemas));
+  // The reader believes a key that announces a string, if the types leave it a choice.
+  if (!place_.read_as.has_value() || !json().has_type_words() || place->types == kString ||
+      (place->types & kString) == 0) {
+    return json().Member(key, value);
+  }
+  KV_ASSIGN_OR_RETURN(const Piece string, CompileAt({place->json, kString}, schemas));
+  return json().TypedMember(key, string, value);
 }
 
 StatusOr<Piece> SchemaCompiler::Compile(const Together& others, Together flat) {
@@ -177,10 +236,10 @@ StatusOr<Piece> SchemaCompiler::Compile(const Together& others, Together flat) {
     if (OnlyRefers(*located.schema)) continue;
     key.emplace_back(located.schema, located.any_of_done, located.one_of_done);
   }
-  const auto [found, is_new] = rules_.try_emplace({json_, std::move(key)});
+  const auto [found, is_new] = rules_.try_emplace({place_.key(), std::move(key)});
   if (is_new) {
     found->second = builder_.NewRule(flat.front().path);
-    open_rules_.push_back({found->second, std::move(flat), json_});
+    open_rules_.push_back({found->second, std::move(flat), place_});
   }
   compiled_.emplace_back(found->second, path);
   return found->second;
@@ -200,9 +259,11 @@ StatusOr<Piece> SchemaCompiler::CompileFlat(const Together& flat) {
     }
   }
   KV_ASSIGN_OR_RETURN(Literals literals, reader_.LiteralsOf(flat));
-  KV_ASSIGN_OR_RETURN(const uint8_t types, reader_.TypesOf(flat, !literals.has_value()));
+  KV_ASSIGN_OR_RETURN(const uint8_t named, reader_.TypesOf(flat, !literals.has_value()));
+  uint8_t types = named & place_.types;
   if (literals.has_value()) {
     std::erase_if(*literals, [&](const Value* literal) { return !(types & TypeOf(*literal)); });
+    KV_RETURN_IF_ERROR(EraseMistakable(flat, &*literals));
     return CompileLiterals(flat, *literals);
   }
   const bool constrained = std::any_of(flat.begin(), flat.end(), [](const Located& located) {
@@ -211,12 +272,16 @@ StatusOr<Piece> SchemaCompiler::CompileFlat(const Together& flat) {
       return TypesOfKeyword(entry.first.view()) != kNoType;
     });
   });
-  if (types == kAnyType && !constrained) return json_->value();
+  if (named == kAnyType && !constrained) {
+    if (types == kAnyType && place_.mistakable == kNoType) return json().value();
+    // The reader follows the schemas of other branches here, which may be recursive.
+    if (place_.read_as.has_value()) types &= static_cast<uint8_t>(~(kArray | kObject));
+  }
   std::vector<Piece> choices;
-  if (types & kNull) choices.push_back(json_->Literal(Value::None()));
+  if (types & kNull) choices.push_back(json().Literal(Value::None()));
   if (types & kBoolean) {
-    choices.push_back(json_->Literal(Value::Bool(true)));
-    choices.push_back(json_->Literal(Value::Bool(false)));
+    choices.push_back(json().Literal(Value::Bool(true)));
+    choices.push_back(json().Literal(Value::Bool(false)));
   }
   if (types & kNumber) {
     KV_ASSIGN_OR_RETURN(const Piece piece, CompileNumber(flat, !(types & kFraction)));
@@ -258,6 +323,27 @@ StatusOr<Piece> SchemaCompiler::CompileBranches(const Together& flat, size_t whi
   return builder_.Choice(std::move(choices));
 }
 
+Status SchemaCompiler::EraseMistakable(const Together& flat, std::vector<const Value*>* literals) {
+  const auto has_parts = [](const Value* literal) { return TypeOf(*literal) & (kArray | kObject); };
+  if (place_.read_as.has_value() && std::any_of(literals->begin(), literals->end(), has_parts)) {
+    return Unsupported(flat.front().path,
+                       "this model writes no quotes, so enum and const must not have arrays or "
+                       "objects here");
+  }
+  if (place_.mistakable == kNoType) return OkStatus();
+  Grammar::Shared& lookalikes = lookalikes_[place_.mistakable];
+  if (lookalikes == nullptr) {
+    KV_ASSIGN_OR_RETURN(lookalikes, Grammar::FromRegex(PatternOfLookalikes(place_.mistakable)));
+    KV_RETURN_IF_ERROR(builder_.budget().Pay(lookalikes->step_count()));
+  }
+  std::erase_if(*literals, [&](const Value* literal) {
+    GrammarMatcher matcher(lookalikes, nullptr);
+    return literal->is(Kind::kString) &&
+           matcher.Accept(literal->view()) == literal->view().size() && matcher.can_end();
+  });
+  return OkStatus();
+}
+
 // The values of enum or const that satisfy the bounds and lengths beside them.
 StatusOr<Piece> SchemaCompiler::CompileLiterals(const Together& flat,
                                                 const std::vector<const Value*>& literals) {
@@ -286,7 +372,7 @@ StatusOr<Piece> SchemaCompiler::CompileLiterals(const Together& flat,
     } else if (TypeOf(*literal) & kNumber) {
       if (!range.Contains(Decimal::Parse(jinja::ToText(*literal).view()))) continue;
     }
-    choices.push_back(json_->Literal(*literal));
+    choices.push_back(json().Literal(*literal));
   }
   return builder_.Choice(std::move(choices));
 }
@@ -295,7 +381,8 @@ StatusOr<Piece> SchemaCompiler::CompileString(const Together& flat) {
   KV_ASSIGN_OR_RETURN(const Limits limits, SchemaReader::LimitsOf(flat, "minLength", "maxLength"));
   KV_ASSIGN_OR_RETURN(std::vector<Pattern> patterns, PatternsOf(flat));
   for (;;) {
-    StatusOr<Piece> piece = CompileQuotings(patterns, limits);
+    StatusOr<Piece> piece =
+        CompileQuotings(patterns, limits, flat.empty() ? "#" : flat.front().path);
     if (piece.ok() || patterns.empty()) return piece;
     KV_RETURN_IF_ERROR(Tolerate(piece.status()));
     // The error begins with the path of the keyword that is at fault.
@@ -341,16 +428,21 @@ StatusOr<std::vector<SchemaCompiler::Pattern>> SchemaCompiler::PatternsOf(const 
 }
 
 StatusOr<Piece> SchemaCompiler::CompileQuotings(const std::vector<Pattern>& patterns,
-                                                const Limits& limits) {
-  if (patterns.empty() && limits.min == 0 && limits.max == kUnlimited) return json_->string();
+                                                const Limits& limits, const std::string& path) {
+  const bool is_any = patterns.empty() && limits.min == 0 && limits.max == kUnlimited;
+  if (is_any && place_.mistakable == kNoType) return json().string();
   std::vector<Piece> choices;
-  if (json_->notation().json_strings) {
+  if (json().notation().json_strings) {
     KV_ASSIGN_OR_RETURN(const Piece piece, CompileJsonString(patterns, limits));
     choices.push_back(piece);
   }
-  for (const Notation::Quoting& quoting : json_->notation().quotings) {
-    const StatusOr<Piece> inside = CompileRawString(patterns, limits, quoting);
-    if (inside.ok()) choices.push_back(json_->Quoted(quoting, *inside));
+  for (const Notation::Quoting& quoting : json().notation().quotings) {
+    std::vector<Pattern> all = patterns;
+    if (quoting.open.empty() && place_.mistakable != kNoType) {
+      all.push_back({path, PatternOfLookalikes(place_.mistakable), /*forbidden=*/true});
+    }
+    const StatusOr<Piece> inside = CompileRawString(all, limits, quoting);
+    if (inside.ok()) choices.push_back(json().Quoted(quoting, *inside));
     if (choices.empty()) return inside.status();
   }
   return builder_.Choice(std::move(choices));
@@ -378,16 +470,16 @@ StatusOr<Piece> SchemaCompiler::CompileRawString(const std::vector<Pattern>& pat
 StatusOr<Piece> SchemaCompiler::CompileJsonString(const std::vector<Pattern>& patterns,
                                                   const Limits& limits) {
   if (patterns.empty()) {
-    return json_->Quoted(builder_.Repeat(json_->character(), limits.min, limits.max));
+    return json().Quoted(builder_.Repeat(json().character(), limits.min, limits.max));
   }
   if (patterns.size() == 1) {
     const StatusOr<Piece> piece = AddRegex(patterns.front().text, RegexUse::kJsonString, builder_);
     if (!piece.ok()) return WithPrefix(piece.status(), patterns.front().path);
     const std::optional<Piece> limited = builder_.WithLength(*piece, limits.min, limits.max);
-    if (limited.has_value()) return json_->Quoted(*limited);
+    if (limited.has_value()) return json().Quoted(*limited);
   }
   KV_ASSIGN_OR_RETURN(const Piece inside, CompilePatterns(patterns, limits, {}));
-  return json_->Quoted(inside);
+  return json().Quoted(inside);
 }
 
 // The inside of strings that match several patterns, or one whose length is hard to limit. They are
@@ -417,7 +509,7 @@ StatusOr<Piece> SchemaCompiler::CompilePatterns(const std::vector<Pattern>& patt
     grammar.root = AddContaining(text, grammar.builder);
     grammar.forbidden = true;
   }
-  if (limits.min > 0 || limits.max != kUnlimited || patterns.empty()) {
+  if (limits.min > 0 || limits.max != kUnlimited || grammars.front().forbidden) {
     CharacterGrammar& grammar = grammars.emplace_back(&builder_.budget());
     const Piece any = grammar.builder.Character(CharacterSet::All());
     grammar.root = grammar.builder.Repeat(any, limits.min, limits.max);
@@ -460,7 +552,7 @@ StatusOr<Piece> SchemaCompiler::CompileNumber(const Together& flat, bool integer
     multiples.root = AddMultiples(step, multiples.builder);
   }
   const bool unbounded = !range.low.has_value() && !range.high.has_value();
-  if (grammars.empty() && unbounded) return integer ? json_->integer() : json_->number();
+  if (grammars.empty() && unbounded) return integer ? json().integer() : json().number();
   if (grammars.empty()) return integer ? AddInteger(range, builder_) : AddNumber(range, builder_);
   CharacterGrammar& within = grammars.emplace_back(&builder_.budget());
   within.root = AddInteger(range, within.builder);
@@ -502,10 +594,12 @@ StatusOr<Piece> SchemaCompiler::CompileArray(const Together& flat) {
         schemas.push_back({later, located.At(keywords.later)});
       }
     }
-    KV_ASSIGN_OR_RETURN(const Piece value, CompileInner(schemas));
-    return json_->Item(value);
+    const auto of_item = [&](const ArgumentTypes& all) { return all.OfItem(i, i == first_count); };
+    KV_ASSIGN_OR_RETURN(Place place, InnerPlace(schemas, of_item));
+    KV_ASSIGN_OR_RETURN(const Piece value, CompileAt(std::move(place), schemas));
+    return json().Item(value);
   };
-  const Piece comma = json_->item_comma();
+  const Piece comma = json().item_comma();
   const uint32_t count = static_cast<uint32_t>(first_count);
   const uint32_t max = closed && limits.min <= count ? std::min(limits.max, count) : limits.max;
   // All items with schemas of their own come, unless minItems asks for fewer.
@@ -525,7 +619,7 @@ StatusOr<Piece> SchemaCompiler::CompileArray(const Together& flat) {
     if (i > 0) rest = builder_.Sequence({comma, rest});
     if (i >= min) rest = builder_.Optional(rest);
   }
-  return json_->Array(rest);
+  return json().Array(rest);
 }
 
 StatusOr<Piece> SchemaCompiler::CompileOtherProperty(const Together& flat,
@@ -550,20 +644,34 @@ StatusOr<Piece> SchemaCompiler::CompileOtherProperty(const Together& flat,
       schemas.push_back({others, located.At("additionalProperties")});
     }
   }
-  Piece name = json_->OtherKey(properties.names);
+  Piece name = json().OtherKey(properties.names);
   if (!name_schemas.empty()) {
     const std::string path = name_schemas.front().path;
     if (!properties.names.empty()) {
       KV_RETURN_IF_ERROR(Tolerate(Unsupported(path, "together with named properties")));
-    } else if (json_->has_bare_keys()) {
+    } else if (json().has_bare_keys()) {
       KV_RETURN_IF_ERROR(Tolerate(Unsupported(path, "this model writes keys without quotes")));
     } else {
       name_schemas.push_back({kStringSchema, path});
-      KV_ASSIGN_OR_RETURN(name, CompileInner(name_schemas));
+      KV_ASSIGN_OR_RETURN(name, CompileAt({&json().inner()}, name_schemas));
     }
   }
-  KV_ASSIGN_OR_RETURN(const Piece value, CompileInner(schemas));
-  return json_->Member(name, value);
+  const auto of_others = [&](const ArgumentTypes& all) {
+    return all.OfOtherMembers(properties.names);
+  };
+  return CompileMember(name, InnerPlace(schemas, of_others), schemas);
+}
+
+StatusOr<Piece> SchemaCompiler::CompileProperty(const Together& flat, const Properties& properties,
+                                                std::string_view name) {
+  if (!json().IsPlainKey(name)) {
+    KV_RETURN_IF_ERROR(Tolerate(
+        Unsupported(fmt::format("{}/{}", flat.front().At("properties"), name),
+                    "this model writes keys without quotes; use letters, digits, '_' and '-'")));
+  }
+  const Together schemas = SchemaReader::SchemasOfProperty(flat, properties, name);
+  const auto of_member = [&](const ArgumentTypes& all) { return all.OfMember(name); };
+  return CompileMember(json().Key(name), InnerPlace(schemas, of_member), schemas);
 }
 
 StatusOr<Piece> SchemaCompiler::CompileObject(const Together& flat) {
@@ -589,20 +697,18 @@ StatusOr<Piece> SchemaCompiler::CompileObject(const Together& flat) {
   Piece first = builder_.Empty(), later = builder_.Empty();
   if (properties.others) {
     KV_ASSIGN_OR_RETURN(const Piece other, CompileOtherProperty(flat, properties));
-    first = builder_.Repeat(other, only_others ? limits.min : 0, limits.max, json_->comma());
-    later = builder_.Repeat(builder_.Sequence({json_->comma(), other}), 0, kUnlimited);
+    first = builder_.Repeat(other, only_others ? limits.min : 0, limits.max, json().comma());
+    later = builder_.Repeat(builder_.Sequence({json().comma(), other}), 0, kUnlimited);
   }
   std::vector<std::pair<std::string_view, Piece>> members;  // The last one first.
   for (size_t i = count; i-- > 0;) {
-    const std::string_view name = properties.names[i];
-    KV_ASSIGN_OR_RETURN(const Piece value,
-                        CompileInner(SchemaReader::SchemasOfProperty(flat, properties, name)));
-    members.emplace_back(name, json_->Member(json_->Key(name), value));
+    KV_ASSIGN_OR_RETURN(const Piece member, CompileProperty(flat, properties, properties.names[i]));
+    members.emplace_back(properties.names[i], member);
   }
   const auto in_order = [&](Piece begun, Piece continued) {
     for (const auto& [name, member] : members) {
       const Piece with = builder_.Sequence({member, continued});
-      const Piece with_comma = builder_.Sequence({json_->comma(), with});
+      const Piece with_comma = builder_.Sequence({json().comma(), with});
       const bool required = properties.required.contains(name);
       begun = required ? with : builder_.Choice({with, begun});
       continued = required ? with_comma : builder_.Choice({with_comma, continued});
@@ -610,7 +716,7 @@ StatusOr<Piece> SchemaCompiler::CompileObject(const Together& flat) {
     return begun;
   };
   std::vector<Piece> orders = {in_order(first, later)};
-  if (json_->notation().bare_keys && !std::is_sorted(members.rbegin(), members.rend())) {
+  if (json().notation().bare_keys && !std::is_sorted(members.rbegin(), members.rend())) {
     // A member that is used twice becomes a rule, or each level of objects would double the program.
     for (auto& [name, member] : members) {
       const Piece rule = builder_.NewRule("member");
@@ -620,7 +726,7 @@ StatusOr<Piece> SchemaCompiler::CompileObject(const Together& flat) {
     std::sort(members.rbegin(), members.rend());
     orders.push_back(in_order(first, later));
   }
-  return json_->Object(builder_.Choice(std::move(orders)));
+  return json().Object(builder_.Choice(std::move(orders)));
 }
 
 }  // namespace

@@ -90,6 +90,25 @@ Piece JsonText::Member(Piece key, Piece value) {
                             AddMarker(notation_.members->close, builder_, key)});
 }
 
+Piece JsonText::TypedMember(Piece key, Piece string, Piece other) {
+  constexpr uint32_t kMaxTypeLetters = 16;
+  const Notation::Members members = notation_.members.value_or(Notation::Members());
+  const std::string_view marker = members.key;
+  const size_t slot = marker.find(kWordSlot);
+  const auto typed = [&](Piece type, Piece value) {
+    return builder_.Sequence({type, AddMarker(marker.substr(slot + 1), builder_, key), value});
+  };
+  const CharacterSet letters = {{'A', 'Z'}, {'a', 'z'}};
+  const uint32_t first = static_cast<uint8_t>(members.string_type.front());
+  const Piece other_type =
+      builder_.Sequence({builder_.Character(letters.Without({{first, first}})),
+                         builder_.Repeat(builder_.Character(letters), 0, kMaxTypeLetters)});
+  return builder_.Sequence({AddMarker(marker.substr(0, slot), builder_, key),
+                            builder_.Choice({typed(builder_.Text(members.string_type), string),
+                                             typed(other_type, other)}),
+                            AddMarker(members.close, builder_, key)});
+}
+
 Piece JsonText::Item(Piece value) {
   return has_item_tags() ? Member(Key(notation_.members->item), value) : value;
 }
@@ -152,12 +171,39 @@ Piece JsonText::Literal(const jinja::Value& value) {
   };
   if (value.is(Kind::kDict)) {
     for (const auto& [name, member] : value.dict().entries) {
+      if (!IsPlainKey(name.view())) return builder_.Never();
       add(comma_, Member(Key(name.view()), inner().Literal(member)));
     }
     return Object(builder_.Sequence(std::move(parts)));
   }
   for (const jinja::Value& item : value.items()) add(item_comma_, Item(inner().Literal(item)));
   return Array(builder_.Sequence(std::move(parts)));
+}
+
+CharacterSet JsonText::KeyCharacters(bool first) const {
+  std::string ends = "\"\\";
+  if (has_bare_keys()) {
+    const std::string_view marker =
+        notation_.members ? std::string_view(notation_.members->key) : "";
+    const size_t slot = marker.find(kKeySlot);
+    const bool in_tag = slot != 0 && slot != std::string_view::npos;
+    ends = first ? "<> /[]" : "<>";
+    ends += in_tag ? marker.substr(slot + 1, 1) : "\"'(){},:=";
+  }
+  std::vector<CharacterSet::Range> ranges = {{0, 0x1F}};
+  for (const char c : ends) ranges.push_back({static_cast<uint8_t>(c), static_cast<uint8_t>(c)});
+  return CharacterSet::All().Without(CharacterSet::Of(std::move(ranges)));
+}
+
+bool JsonText::IsPlainKey(std::string_view name) const {
+  if (!has_bare_keys()) return true;
+  if (name.empty() || name.size() > kMaxSharedName) return false;
+  const auto has_only = [](std::string_view text, const CharacterSet& allowed) {
+    std::vector<CharacterSet::Range> bytes;
+    for (const char c : text) bytes.push_back({static_cast<uint8_t>(c), static_cast<uint8_t>(c)});
+    return CharacterSet::Of(std::move(bytes)).Without(allowed).ranges().empty();
+  };
+  return has_only(name.substr(0, 1), KeyCharacters(true)) && has_only(name, KeyCharacters(false));
 }
 
 Piece JsonText::OtherKey(std::vector<std::string_view> names) {
@@ -171,9 +217,7 @@ Piece JsonText::OtherKey(std::vector<std::string_view> names) {
 // to there. Characters are written as themselves: an escape could spell one of the names.
 Piece JsonText::OtherThan(const std::vector<std::string_view>& names, size_t offset) {
   if (offset > kMaxSharedName || !builder_.budget().Spend(names.size())) return builder_.Never();
-  const CharacterSet plain =
-      has_bare_keys() ? CharacterSet{{'-', '.'}, {'0', '9'}, {'A', 'Z'}, {'_', '_'}, {'a', 'z'}}
-                      : CharacterSet::All().Without({{0, 0x1F}, {'"', '"'}, {'\\', '\\'}});
+  const CharacterSet plain = KeyCharacters(/*first=*/offset == 0);
   CharacterSet others = plain;
   std::vector<Piece> choices;
   if (names.front().size() > offset) choices.push_back(builder_.Empty());
@@ -195,7 +239,7 @@ Piece JsonText::OtherThan(const std::vector<std::string_view>& names, size_t off
         builder_.Sequence({builder_.Character(one), OtherThan(same, offset + character.length)}));
   }
   const uint32_t max = has_bare_keys() ? kMaxGapBytes : GrammarBuilder::kUnlimited;
-  const Piece any = builder_.Repeat(builder_.Character(plain), 0, max);
+  const Piece any = builder_.Repeat(builder_.Character(KeyCharacters(false)), 0, max);
   choices.push_back(builder_.Sequence({builder_.Character(others), any}));
   return builder_.Choice(std::move(choices));
 }

@@ -24,6 +24,15 @@ class JsonText {
   const Notation& notation() const { return notation_; }
   JsonText& inner() { return inner_ == nullptr ? *this : *inner_; }
   bool has_bare_keys() const { return notation_.bare_keys || notation_.members.has_value(); }
+  bool has_bare_strings() const {
+    return !notation_.quotings.empty() && notation_.quotings.front().open.empty();
+  }
+  bool has_item_tags() const { return notation_.members && !notation_.members->item.empty(); }
+  bool has_type_words() const {
+    return notation_.members && !notation_.members->string_type.empty();
+  }
+  // Whether a reader finds the end of this key without knowing it.
+  bool IsPlainKey(std::string_view name) const;
 
   Piece comma() const { return comma_; }            // Between members, with the space after it.
   Piece item_comma() const { return item_comma_; }  // Between items.
@@ -42,12 +51,16 @@ class JsonText {
   // Any key that is none of `names`.
   Piece OtherKey(std::vector<std::string_view> names);
   Piece Member(Piece key, Piece value);
+  // A member that has `string` if its key names that type, and otherwise `other`.
+  // REQUIRES: has_type_words().
+  Piece TypedMember(Piece key, Piece string, Piece other);
   Piece Item(Piece value);
   Piece Object(Piece members);
   Piece Array(Piece items);
 
  private:
-  bool has_item_tags() const { return notation_.members && !notation_.members->item.empty(); }
+  // The characters that may stand in a key as themselves.
+  CharacterSet KeyCharacters(bool first) const;
   Piece AnyString();
   Piece JsonLiteral(std::string_view text);
   Piece OtherThan(const std::vector<std::string_view>& names, size_t offset);

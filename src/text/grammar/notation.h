@@ -22,6 +22,8 @@ struct Notation {
     std::string close;  // Behind a value.
     std::string separator;
     std::string item;  // If not empty, an array is a row of members that all have this key.
+    std::string
+        string_type;  // If not empty, `key` has a slot for a type, and this is the string's.
   };
 
   bool json_strings = true;  // Strings may be written as in JSON, beside `quotings`.

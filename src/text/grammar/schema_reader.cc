@@ -59,9 +59,6 @@ constexpr Keyword kKeywords[] = {
     {"oneOf", kNoType},
 };
 
-// Within one document the dynamic references of drafts 2019 and 2020 are plain ones.
-constexpr std::string_view kReferences[] = {"$ref", "$recursiveRef", "$dynamicRef"};
-
 // These say nothing about which values are valid. Names that begin with "x-" are notes too.
 constexpr std::string_view kNotes[] = {
     // JSON Schema.

@@ -25,6 +25,8 @@
 namespace kvasir::json_schema {
 
 inline constexpr int kMaxReferences = 64;  // That lead to one another without any text between.
+// Within one document the dynamic references of drafts 2019 and 2020 are plain ones.
+inline constexpr std::string_view kReferences[] = {"$ref", "$recursiveRef", "$dynamicRef"};
 
 enum Type : uint8_t {
   kNull = 1,
