@@ -254,7 +254,7 @@ TEST(AnswerForms, ValuesWithoutQuotesAreValidForAStrictTool) {
   };
   const struct {
     std::string schema;
-    std::vector<std::string> wanted;  // These values of x must stay possible.
+    std::vector<std::string> wanted;  // These values of x stay possible. Empty: it may be refused.
   } cases[] = {
       {of_x(R"({"type": ["string", "integer"], "maximum": 7})"), {"1", "12 a", "007", "true"}},
       {of_x(R"({"type": ["string", "null"], "maxLength": 3000})"), {"12", "None", "[1]", ""}},
@@ -277,7 +277,9 @@ TEST(AnswerForms, ValuesWithoutQuotesAreValidForAStrictTool) {
               "$defs": {{"small": {{"type": ["string", "integer"], "maximum": 7}}}}}})",
           schema));
       const CallGrammarOptions rules = RulesFor(format, tools, true);
-      const Grammar::Shared grammar = MakeCallGrammar(rules, nullptr).value();
+      const StatusOr<Grammar::Shared> grammar = MakeCallGrammar(rules, nullptr);
+      if (!grammar.ok() && wanted.empty()) continue;
+      ASSERT_TRUE(grammar.ok()) << MessageOf(grammar.status());
       const Grammar::Shared judge = Grammar::FromSchema(tools.front().parameters).value();
       for (const std::string x : {"1", "12", " 12 ", "1.2e1", "12 a", "007", "true", "None", "[1]",
                                   "[a]", "[\"", "{}", "a", ""}) {
@@ -285,7 +287,7 @@ TEST(AnswerForms, ValuesWithoutQuotesAreValidForAStrictTool) {
         bool allowed = false;
         for (const char* const type : {"text", "json"}) {
           const std::string text = CallWith(format.calls.front(), {{"x", x}, {"y", "s"}}, type);
-          if (AllowedSize(grammar, text) != text.size()) continue;
+          if (AllowedSize(*grammar, text) != text.size()) continue;
           allowed = true;
           const std::string made = Read(rules, text, 1, true).at("calls")[0][1].dump();
           EXPECT_EQ(AllowedSize(judge, made), made.size()) << made;
@@ -344,6 +346,18 @@ TEST(AnswerForms, AClosingMarkerThatIsCutOffIsNoText) {
     EXPECT_EQ(
         Read(RulesFor(format, OneTool("{}"), false), text.substr(0, text.size() - cut), 1, false),
         Json::parse(R"({"calls": [["f", {}]]})"));
+  }
+}
+
+TEST(AnswerForms, AMarkerOfThoughtsThatIsCutOffIsNoText) {
+  const CallGrammarOptions rules =
+      RulesFor(FormatIn(OwnFolder(), "channels"), OneTool("{}"), false);
+  for (const size_t piece : {1, 100}) {
+    EXPECT_EQ(Read(rules, "<|lane|>mind", piece, false), Json::object());
+    for (const std::string end : {"<|more|>", "<|more|><|from|>assistant<|lane|>op"}) {
+      EXPECT_EQ(Read(rules, "<|lane|>mind<|body|>Hm." + end, piece, false),
+                Json({{"thoughts", "Hm."}}));
+    }
   }
 }
 

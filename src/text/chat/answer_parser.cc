@@ -16,6 +16,16 @@ size_t WithoutSpace(std::string_view text) {
   return kept + TrimRight(text.substr(kept)).size();
 }
 
+// MatchMarker for thoughts and texts. The answer may also be cut off behind the marker's first tag,
+// which is usually a control token and so no text.
+MarkerMatch MatchPartMarker(const MarkedText& text, size_t at, std::string_view marker) {
+  const std::string_view rest = text.bytes.substr(at);
+  if (text.ended && marker.starts_with(rest) && rest.size() >= ThroughFirstTag(marker).size()) {
+    return {Fit::kYes, text.bytes.size()};
+  }
+  return MatchMarker(text, at, marker);
+}
+
 // Nine letters and digits that follow from `seed` by splitmix64.
 std::string CallId(uint64_t seed) {
   constexpr std::string_view kDigits =
@@ -123,7 +133,7 @@ bool AnswerParser::StepThoughts() {
   if (after_marker_) DropSpace();
   const MarkedText text = {pending_, ended_, options_.guaranteed};
   for (; scanned_ < pending_.size(); ++scanned_) {
-    const MarkerMatch close = MatchMarker(text, scanned_, options_.format.thoughts.close);
+    const MarkerMatch close = MatchPartMarker(text, scanned_, options_.format.thoughts.close);
     if (close.fit == Fit::kYes) {
       const size_t size = close.end - scanned_;
       Emit(AnswerEvent::Kind::kReasoning, WithoutSpace({pending_.data(), scanned_}));
@@ -225,7 +235,7 @@ AnswerParser::Found AnswerParser::FindMarker(size_t at) const {
   };
   for (const auto& [marker, counts, next, ends_part] : candidates) {
     if (!counts || !marker.starts_with(pending_[at])) continue;
-    const MarkerMatch match = MatchMarker({pending_, ended_, options_.guaranteed}, at, marker);
+    const MarkerMatch match = MatchPartMarker({pending_, ended_, options_.guaranteed}, at, marker);
     if (match.fit != Fit::kNo) return {match, next, 0, ends_part};
   }
   return {};
