@@ -121,7 +121,7 @@ StatusOr<Grammar::Shared> Compile(Notation notation, const Value& source, const 
   }
   if (!source.is(Kind::kString)) return InvalidArgument("must be a string");
   return notation == Notation::kRegex ? Grammar::FromRegex(source.view(), stop)
-                                      : Grammar::FromGbnf(source.view(), {}, stop);
+                                      : Grammar::FromGbnf(source.view(), stop);
 }
 
 void Constrain(RequestFields& fields, const std::vector<Constraint>& constraints,

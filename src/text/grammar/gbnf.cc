@@ -2,8 +2,10 @@
 
 #include <algorithm>
 #include <map>
+#include <string>
+#include <utility>
+#include <vector>
 
-#include "text/grammar/grammar.h"
 #include "text/grammar/regex.h"
 #include "text/utf8.h"
 
@@ -24,12 +26,7 @@ class GbnfParser {
  public:
   GbnfParser(std::string_view text, GrammarBuilder& builder) : text_(text), builder_(builder) {}
 
-  StatusOr<Piece> Parse(const std::vector<std::pair<std::string, Piece>>& named) {
-    for (const auto& [name, piece] : named) {
-      const Piece rule = RuleNamed(name);
-      builder_.Define(rule, piece);
-      rules_[name].defined = true;
-    }
+  StatusOr<Piece> Parse() {
     for (SkipSpace(true); at_ < text_.size(); SkipSpace(true)) KV_RETURN_IF_ERROR(ParseRule());
     for (const auto& [name, rule] : rules_) {
       if (!rule.defined) return InvalidArgument("the rule '{}' is used, but not defined", name);
@@ -205,26 +202,10 @@ class GbnfParser {
 
 }  // namespace
 
-StatusOr<Piece> AddGbnf(std::string_view text,
-                        const std::vector<std::pair<std::string, Piece>>& named,
-                        GrammarBuilder& builder) {
+StatusOr<Piece> AddGbnf(std::string_view text, GrammarBuilder& builder) {
   KV_RETURN_IF_ERROR(builder.budget().Pay(text.size()));
   KV_RETURN_IF_ERROR(ValidateUtf8(text));
-  return GbnfParser(text, builder).Parse(named);
-}
-
-std::string GbnfLiteral(std::string_view text) {
-  std::string literal = "\"";
-  for (const char c : text) {
-    if (c == '"' || c == '\\') {
-      literal += {'\\', c};
-    } else if (static_cast<uint8_t>(c) < 0x20) {
-      literal += fmt::format("\\x{:02x}", c);
-    } else {
-      literal += c;
-    }
-  }
-  return literal + '"';
+  return GbnfParser(text, builder).Parse();
 }
 
 }  // namespace kvasir

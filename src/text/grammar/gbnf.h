@@ -7,21 +7,15 @@
 #ifndef KVASIR_TEXT_GRAMMAR_GBNF_H_
 #define KVASIR_TEXT_GRAMMAR_GBNF_H_
 
-#include <string>
 #include <string_view>
-#include <utility>
-#include <vector>
 
 #include "base/status.h"
 #include "text/grammar/program.h"
 
 namespace kvasir {
 
-// The rule "root" of `text`. `named` are pieces that rules may use by name. InvalidArgument names
-// the line that is wrong.
-StatusOr<GrammarBuilder::Piece> AddGbnf(
-    std::string_view text, const std::vector<std::pair<std::string, GrammarBuilder::Piece>>& named,
-    GrammarBuilder& builder);
+// The rule "root" of `text`. InvalidArgument names the line that is wrong.
+StatusOr<GrammarBuilder::Piece> AddGbnf(std::string_view text, GrammarBuilder& builder);
 
 }  // namespace kvasir
 

@@ -72,17 +72,11 @@ StatusOr<Grammar::Shared> Grammar::FromChoices(const std::vector<std::string>& c
   return Compile(builder, builder.Choice(std::move(pieces)));
 }
 
-StatusOr<Grammar::Shared> Grammar::FromGbnf(std::string_view text, const Schemas& schemas,
-                                            const StopCheck& stop) {
+StatusOr<Grammar::Shared> Grammar::FromGbnf(std::string_view text, const StopCheck& stop) {
   KV_RETURN_IF_ERROR(CheckSource(text));
   WorkBudget budget = NewBudget(stop);
   GrammarBuilder builder(&budget);
-  std::vector<std::pair<std::string, Piece>> named;
-  std::vector<SchemaSource> sources;
-  for (const NamedSchema& each : schemas) sources.push_back({each.schema, each.label});
-  KV_ASSIGN_OR_RETURN(const std::vector<Piece> pieces, AddJsonSchemas(sources, builder));
-  for (size_t i = 0; i < pieces.size(); ++i) named.emplace_back(schemas[i].name, pieces[i]);
-  KV_ASSIGN_OR_RETURN(const Piece root, AddGbnf(text, named, builder));
+  KV_ASSIGN_OR_RETURN(const Piece root, AddGbnf(text, builder));
   return Compile(builder, root);
 }
 

@@ -49,17 +49,8 @@ class Grammar {
   static StatusOr<Shared> FromRegex(std::string_view pattern, const StopCheck& stop = {});
   static StatusOr<Shared> FromChoices(const std::vector<std::string>& choices,
                                       const StopCheck& stop = {});
-  // llama.cpp's notation, beginning at the rule "root". Rules may use the names in `schemas` like
-  // rules: they stand for the JSON texts that the schema allows. So a schema can be put into other
-  // text:  root ::= "<tool_call>" arguments "</tool_call>"
-  struct NamedSchema {
-    std::string name;
-    jinja::Value schema;
-    std::string label = {};  // Stands in front of its errors.
-  };
-  using Schemas = std::vector<NamedSchema>;
-  static StatusOr<Shared> FromGbnf(std::string_view text, const Schemas& schemas = {},
-                                   const StopCheck& stop = {});
+  // llama.cpp's notation, beginning at the rule "root".
+  static StatusOr<Shared> FromGbnf(std::string_view text, const StopCheck& stop = {});
 
   Grammar(GrammarProgram program, uint64_t step_count);
   ~Grammar();
@@ -75,9 +66,6 @@ class Grammar {
   const uint64_t step_count_;
   mutable std::shared_ptr<GrammarStates> states_;  // What the matchers have learned.
 };
-
-// `text` as a GBNF literal, with quotes.
-std::string GbnfLiteral(std::string_view text);
 
 // Copies are cheap and independent.
 class GrammarMatcher {

@@ -183,7 +183,7 @@ TEST(GrammarLimits, WorkEndsWhenItsResultIsNotWanted) {
   expect_stopped(
       Grammar::FromSchema(jinja::ParseJson(R"({"format": "uri", "maxLength": 99})").value(), stop));
   expect_stopped(Grammar::FromRegex(Numbered("w@", 5000, "|"), stop));
-  expect_stopped(Grammar::FromGbnf("root ::= " + Numbered("\"w@\"", 5000, " | "), {}, stop));
+  expect_stopped(Grammar::FromGbnf("root ::= " + Numbered("\"w@\"", 5000, " | "), stop));
   expect_stopped(Grammar::FromChoices(std::vector<std::string>(5000, "word"), stop));
 }
 

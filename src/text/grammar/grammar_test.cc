@@ -77,14 +77,6 @@ TEST(Gbnf, SaysWhatIsWrongAndWhere) {
   EXPECT_EQ(ErrorOf(Grammar::FromGbnf("root ::= \"a\" root")), "no text is allowed");
 }
 
-TEST(Gbnf, RulesMayUseSchemas) {
-  const jinja::Value number =
-      jinja::Value::Dict({{"type", jinja::Value::String("integer", false)}});
-  const std::string text = "root ::= " + GbnfLiteral("<\"call\">\n") + " arguments \"</call>\"";
-  Expect(Grammar::FromGbnf(text, {{"arguments", number}}),
-         {{"<\"call\">\n-12</call>", "yes"}, {"<\"call\">\nx", "9"}});
-}
-
 TEST(Regex, MatchesTheWholeText) {
   Expect(Grammar::FromRegex(R"(^(?:\d{1,3}\.){3}\d{1,3}$|[^\W\d]+?-\x41*)"),
          {{"10.0.0.255", "yes"}, {"10.0.0.2555", "10"}, {"ab-AA", "yes"}, {"a1", "1"}, {"é", "0"}});
