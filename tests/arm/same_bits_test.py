@@ -19,7 +19,7 @@ from harness import block_files  # noqa: E402
 
 WORK = pathlib.Path(cli_harness.HOME.name)
 X86, ARM = cli_harness.BINARY, str(WORK / "arm")
-TRIES = 40  # A server computes what does not arrive by a deadline, which an emulated one often misses.
+RATE_TOKENS = 40  # A prompt from which a server learns its speed: StepCost::kRateRows or more.
 
 
 def setUpModule():
@@ -96,11 +96,11 @@ class ExchangeTest(unittest.TestCase):
             yield server
 
     def ask(self, server, prompt):
-        """Drawn tokens with their log-probabilities, and how many tokens came from the disk."""
+        """Drawn tokens with their log-probabilities, and the server's report on its cache."""
         reply = server.complete(prompt, max_tokens=6, ignore_eos=True, logprobs=0, return_token_ids=True, kvasir=True,
                                 temperature=1)
         choice = reply["choices"][0]
-        return (choice["token_ids"], choice["logprobs"]["token_logprobs"]), reply["kvasir"]["cached_tokens"]["disk"]
+        return (choice["token_ids"], choice["logprobs"]["token_logprobs"]), reply["kvasir"]
 
     def check(self, model, *options, stored=320):
         prompt = tiny_models.tokens("exchange", stored + 3)
@@ -125,17 +125,14 @@ class ExchangeTest(unittest.TestCase):
                                "the saved KV", limit_s=30)
 
     def check_loads(self, command, prompt, stored, expected):
-        for _ in range(TRIES):
-            with self.serve(*command) as server:
-                # The deadline follows from the steps that the server has measured.
-                for text in range(3):
-                    server.complete(tiny_models.tokens(f"other {text}", 15), max_tokens=1)
-                self.wait_for_disk(server, prompt, stored)
-                answer, loaded = self.ask(server, prompt)
-            self.assertEqual(answer, expected)
-            if loaded == stored:
-                break
-        self.assertEqual(loaded, stored)
+        with self.serve(*command) as server:
+            # A server waits for its disk as long as it expects computing to take. Before it has measured a prompt, it
+            # assumes a fast processor, and would give a tiny model only some milliseconds.
+            server.complete(tiny_models.tokens("other", RATE_TOKENS), max_tokens=1)
+            self.wait_for_disk(server, prompt, stored)
+            answer, report = self.ask(server, prompt)
+        self.assertEqual(report["cached_tokens"]["disk"], stored, report)
+        self.assertEqual(answer, expected)
 
     def test_a_real_model(self):
         self.check(cli_harness.small_model(), stored=64)
