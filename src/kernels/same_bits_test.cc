@@ -280,19 +280,41 @@ TEST_F(SameBitsTest, QuantizedWeightsOfAllMagnitudes) {
   }
 }
 
+// One frequency that depends on the processor's x87 unit. It computes 2^x - 1 with an error of 0.52 of
+// the last place on an AMD EPYC, and so gets the higher value. Correct rounding gives the lower one.
+constexpr double kOpenBase = 8e5;
+constexpr uint32_t kOpenDim = 464;
+constexpr uint32_t kOpenPair = 169;
+constexpr double kOpenFrequencies[] = {0x1.a4556b3999dedp-15, 0x1.a4556b3999deep-15};
+
 TEST_F(SameBitsTest, RopeFrequenciesOfCommonBasesAndAllHeadSizes) {
   for (const double base :
-       {100.0, 1e3,  5e3,      1e4,        25e3, 5e4,  75e3, 1e5, 13e4, 15e4,
-        16e4,  25e4, 273768.0, 5e5,        64e4, 1e6,  15e5, 2e6, 3e6,  4e6,
-        5e6,   8e6,  1e7,      11158840.0, 12e6, 25e6, 5e7,  1e8, 1e9,  3580165449.0}) {
+       {100.0, 1e3, 5e3,  1e4,      25e3, 5e4,  75e3, 1e5,         13e4,       15e4,
+        16e4,  2e5, 25e4, 273768.0, 3e5,  5e5,  6e5,  64e4,        8e5,        1e6,
+        15e5,  2e6, 3e6,  4e6,      5e6,  6e6,  8e6,  1e7,         11158840.0, 12e6,
+        16e6,  2e7, 25e6, 32e6,     5e7,  75e6, 1e8,  283461213.0, 1e9,        3580165449.0}) {
     Digest digest;
     // A head is a multiple of 16 wide. In narrow ones, a quarter or so of the channels may turn.
     for (uint32_t dim = 2; dim <= kMaxHeadDim; dim += dim < 128 ? 2 : 16) {
       std::vector<double> frequencies(dim / 2);
       RopeFrequencies(base, frequencies);
+      if (base == kOpenBase && dim == kOpenDim && frequencies[kOpenPair] == kOpenFrequencies[0]) {
+        frequencies[kOpenPair] = kOpenFrequencies[1];
+      }
       for (const double frequency : frequencies) digest.AddWord(std::bit_cast<uint64_t>(frequency));
     }
     ExpectRecorded(fmt::format("rope/{:.0f}", base), digest);
+  }
+}
+
+// KV depends on a frequency only through these floats.
+TEST(OpenFrequency, BothValuesGiveTheSameTableForAMillionTokens) {
+  for (uint32_t position = 0; position < 1'000'000; ++position) {
+    float cosine[2];
+    float sine[2];
+    RopeTable(position, kOpenFrequencies, cosine, sine);
+    ASSERT_EQ(cosine[0], cosine[1]) << position;
+    ASSERT_EQ(sine[0], sine[1]) << position;
   }
 }
 
