@@ -42,6 +42,7 @@ struct Choice {
   std::vector<BlockHash> own_names;
   std::optional<BlockHash> awaited;  // While queued: a block that is in flight for another choice.
   bool waits_for_stores = false;     // While queued: they are asked, or load its KV.
+  bool short_of_memory = false;      // While queued: it asks the stores only once it fits.
   uint32_t computed_before = 0;      // While queued: its computed tokens when it was preempted.
   SequenceId kv{};                   // While running, like the next three.
   uint32_t first_computed = 0;       // Its own blocks begin here.

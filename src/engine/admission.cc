@@ -133,6 +133,7 @@ Choice* Admission::NextInLine(TimeUs now) {
     if (WaitsForAnother(*first)) continue;
     first->waits_for_stores = WaitsForStores(*first, now);
     if (!first->waits_for_stores) return first;
+    if (first->short_of_memory) return nullptr;  // The others would take the memory that it needs.
   }
 }
 
@@ -166,20 +167,39 @@ uint32_t Admission::AwaitableBlock(const Choice& choice) const {
   return count;
 }
 
-bool Admission::WaitsForStores(Choice& choice, TimeUs now) {
+bool Admission::MayLoad(const Choice& choice) const {
   const GenerateRequest& want = choice.request->want;
-  if (!loader_.has_stores() || want.no_store || want.prompt_logprobs) return false;
-  if (!loader_.Began(choice)) {
-    // A choice without a place or without memory could not start, and what was loaded for it would
-    // be evicted again.
+  return loader_.has_stores() && !want.no_store && !want.prompt_logprobs;
+}
+
+bool Admission::WaitsForStores(Choice& choice, TimeUs now) {
+  if (!MayLoad(choice)) return false;
+  if (!loader_.Began(choice) && !choice.short_of_memory) {
+    // A choice without a place could not start, and what was loaded for it would be evicted again.
     const size_t places = options_.max_batch - running_.size();
     if (places == 0 && VictimFor(choice) == nullptr) return false;
-    if (!kv_.HasRoomFor(choice.known_tokens())) return false;
-    // As many loads as there are places, so that they do not take the memory from each other.
-    if (places > 0 && loader_.CountNotAwaiting() >= places) return true;
-    loader_.Begin(choice, now);
+    choice.short_of_memory = !kv_.HasRoomFor(choice.prompt());
+    if (!choice.short_of_memory) {
+      // As many loads as there are places, so that they do not take the memory from each other.
+      if (places > 0 && loader_.CountNotAwaiting() >= places) return true;
+      loader_.Begin(choice, now);
+    }
   }
-  return loader_.Waits(choice, now);
+  if (loader_.Began(choice)) {
+    if (loader_.Waits(choice, now)) return true;
+    // A choice that fits and still has no room for its load starts without it.
+    if (choice.short_of_memory || !loader_.LackedMemory(choice)) return false;
+    PostponeLoading(choice, now);
+  }
+  // TryStart would take the memory of the loads before it in line.
+  return std::any_of(queue_.begin(), queue_.end(), [this](const Choice* other) {
+    return other->waits_for_stores && loader_.Began(*other);
+  });
+}
+
+void Admission::PostponeLoading(Choice& choice, TimeUs now) {
+  loader_.End(choice, now);
+  choice.short_of_memory = true;
 }
 
 void Admission::InheritPriorities(TimeUs now) {
@@ -215,8 +235,22 @@ bool Admission::TryStart(Choice& choice, TimeUs now) {
     if (loader_.GiveUpMemory(now) || make_room()) continue;
     StopRunning(choice);
     Enqueue(choice);
+    // Until there is room, the cache may evict blocks that the stores were not asked for.
+    for (Choice* queued : queue_) {
+      if (!queued->waits_for_stores && loader_.Began(*queued)) PostponeLoading(*queued, now);
+    }
     return false;
   }
+  if (MayLoad(choice) && !loader_.Began(choice)) {
+    loader_.Begin(choice, now);
+    choice.waits_for_stores = loader_.Waits(choice, now);
+    if (choice.waits_for_stores) {
+      StopRunning(choice);
+      Enqueue(choice);
+      return false;
+    }
+  }
+  choice.short_of_memory = false;
   CountStart(choice, now);
   saver_.Start(choice, now);
   in_flight_.Add(choice, want.names, choice.first_computed, SIZE_MAX);

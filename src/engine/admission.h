@@ -11,7 +11,8 @@
 //   checkpoint after the last block that both have, and waits for that.
 // - A choice whose KV a store has waits while it is loaded, if that is expected to be faster than
 //   computing it (engine/store_loader.h). After a hole in that KV, it returns to the queue.
-// - A choice that does not fit the KV memory holds up those behind it.
+// - A choice that does not fit the KV memory holds up those behind it. It asks the stores when it
+//   fits, because blocks that it loaded earlier would be evicted again. The others wait for that too.
 // - If a place or memory is missing, the running choice that ranks last is preempted. A new request
 //   preempts only choices of worse priority. What a preempted choice computed stays cached, and it
 //   returns to its old place in the queue.
@@ -71,7 +72,9 @@ class Admission {
   Choice* NextInLine(TimeUs now);
   bool WaitsForAnother(Choice& choice);
   uint32_t AwaitableBlock(const Choice& choice) const;
+  bool MayLoad(const Choice& choice) const;
   bool WaitsForStores(Choice& choice, TimeUs now);
+  void PostponeLoading(Choice& choice, TimeUs now);
   void InheritPriorities(TimeUs now);
   Choice* WorstRunning() const;
   Choice* VictimFor(const Choice& choice) const;

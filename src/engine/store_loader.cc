@@ -13,7 +13,6 @@ namespace {
 constexpr double kWorthAskingUs = 2'000;
 // The shortest deadline for loading.
 constexpr TimeUs kMinLoadUs = 20'000;
-constexpr uint32_t kMaxTries = 3;  // To load one prompt, if its memory is needed for others.
 constexpr uint32_t kMaxLoads = 8;  // For one question.
 constexpr double kForget = 0.9;    // Factor for a bad measurement each time it rules out a store.
 // While requests run: the bytes that one plan inserts before it stops.
@@ -257,7 +256,8 @@ void StoreLoader::TryToLoad(Restore& restore, TimeUs now) {
     if (static_cast<double>(now - restore.began) >= best.compute_us) StopAsking(restore, cached);
     return;
   }
-  if (!Hold(restore, best)) return StopAsking(restore, cached);
+  restore.lacked_memory = !Hold(restore, best);
+  if (restore.lacked_memory) return StopAsking(restore, cached);
   restore.state = State::kLoading;
   ++restore.tries;
   ++loading_;
@@ -426,7 +426,8 @@ void StoreLoader::EndLoad(Restore& restore, StoreSkip why, TimeUs now) {
                        ComputeUs(restore.first_block, restore.next_block);
   const bool goes_on = why == StoreSkip::kLoadLate && kept_up;
   if (!goes_on) Skip(restore, restore.source, why);
-  if (why == StoreSkip::kNoRoom || restore.tries >= kMaxLoads) return;
+  restore.lacked_memory = why == StoreSkip::kNoRoom;
+  if (restore.lacked_memory || restore.tries >= kMaxLoads) return;
   if (std::optional<std::vector<uint8_t>>& held = restore.answers[restore.source]) {
     if (why == StoreSkip::kLoadLate && !goes_on) {
       // A short load is easily late. What follows a hole after it is worth its own attempt.
@@ -524,13 +525,8 @@ bool StoreLoader::GiveUpMemory(TimeUs now) {
   if (newest == restores_.rend()) return false;
   Restore& restore = **newest;
   Release(restore, now);
-  // What is evicted now can be loaded again when there is room.
-  if (++restore.evictions < kMaxTries) {
-    restore.state = State::kAsking;
-    restore.began = now;
-  } else {
-    Skip(restore, restore.source, StoreSkip::kNoRoom);
-  }
+  Skip(restore, restore.source, StoreSkip::kNoRoom);
+  restore.lacked_memory = true;
   return true;
 }
 

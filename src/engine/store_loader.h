@@ -75,7 +75,10 @@ class StoreLoader {
   bool Waits(const Choice& choice, TimeUs now);
   // The choice has started, or never will.
   Result End(const Choice& choice, TimeUs now);
-  // Lets the cache evict what is kept for one waiting choice. False if nothing is kept.
+  // Whether its load ended for lack of KV memory. REQUIRES: Began.
+  bool LackedMemory(const Choice& choice) const { return Find(choice)->lacked_memory; }
+  // Ends the load of one waiting choice, and lets the cache evict what is kept for it. False if
+  // nothing is kept.
   bool GiveUpMemory(TimeUs now);
   // Ends the searches and loads under a root as misses, and lets the cache evict what they loaded.
   void DropRoot(const BlockHash& root, TimeUs now);
@@ -111,7 +114,7 @@ class StoreLoader {
     uint32_t most = 0;         // The blocks that may be loaded.
     uint32_t first_block = 0;  // Where the present load began.
     uint32_t tries = 0;        // Attempts to load.
-    uint32_t evictions = 0;    // How often it had to give up its memory.
+    bool lacked_memory = false;
     std::vector<std::optional<std::vector<uint8_t>>> answers;  // [store] as StoreReplies::Found.
     size_t source = 0;                                         // The store that loads.
     uint32_t next_block = 0;  // The blocks [next_block, end) are still wanted.

@@ -453,9 +453,15 @@ bool KvCache::FitsTogether(std::span<const KvDemand> demands, uint32_t step_toke
   return true;
 }
 
-bool KvCache::HasRoomFor(uint32_t tokens) const {
+bool KvCache::HasRoomFor(const KvPrompt& prompt) const {
+  const auto tokens = static_cast<uint32_t>(prompt.tokens.size());
+  const uint32_t cached = MatchKvTokens(prompt) / layout_.block_tokens;
   for (uint32_t group = 0; group < group_count(); ++group) {
-    const uint32_t needed = BlocksFor(tokens) - layout_.FirstNeeded(group, tokens);
+    const uint32_t first = layout_.FirstNeeded(group, tokens);
+    uint32_t needed = BlocksFor(tokens) - first;
+    for (uint32_t i = first; i < cached; ++i) {
+      needed -= tree_.block(path_[i], group) != kNoBlock && !tree_.unreferenced(path_[i], group);
+    }
     if (needed > blocks_.available_count(group)) return false;
   }
   return true;

@@ -201,8 +201,9 @@ class KvCache {
   // `step_tokens`, if everything that no sequence uses is evicted. Other open sequences keep what
   // they have. This is an estimate: Reserve may still fail.
   bool FitsTogether(std::span<const KvDemand> demands, uint32_t step_tokens) const;
-  // Whether each group has the free or evictable blocks that a hit of `tokens` tokens needs.
-  bool HasRoomFor(uint32_t tokens) const;
+  // Whether each group has the free or evictable blocks that a hit of the whole prompt needs, beside
+  // those of its blocks that are in use already.
+  bool HasRoomFor(const KvPrompt& prompt) const;
   // Length of the longest sequence that fits if it is open alone and may be computed a block at a
   // time; at most max_sequence_tokens.
   uint32_t max_tokens_alone() const;

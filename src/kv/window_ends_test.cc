@@ -203,7 +203,7 @@ std::vector<uint32_t> DecisionsOf(const KvCache::Options& options, uint64_t seed
       texts[Index(id)] = text;
       decisions.push_back(cache->computed(id));
       decisions.push_back(cache->FitsTogether(open, kStepTokens) ? 1001 : 1000);
-      decisions.push_back(cache->HasRoomFor(tokens) ? 1 : 0);
+      decisions.push_back(cache->HasRoomFor(cache.Named(text)) ? 1 : 0);
     }
     const auto one = open.begin() + below(open.size());
     std::vector<TokenId> part = texts[Index(one->id)];

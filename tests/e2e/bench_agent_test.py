@@ -8,7 +8,7 @@ import tempfile
 import unittest
 
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
-from cli_harness import SMOLLM2, ProgramTest, kvasir, need  # noqa: E402
+from cli_harness import SMOLLM2, ProgramTest, kvasir, need, wait_until  # noqa: E402
 from server_harness import Server  # noqa: E402
 
 SIZES = ("--prefix-tokens", 200, "--tail-tokens", 60, "--output-tokens", 4, "--ignore-eos", "--warmup", 0)
@@ -36,7 +36,7 @@ class AgentTest(ProgramTest):
                     self.assertEqual((report["succeeded"], report["output_tokens"]), (12, 48))
                     self.assertGreaterEqual(report["ideal_percent"], 97)
                     # The prompts in the server's log give the same ideal.
-                    server.wait_for_metric("kvasir_engine_running_sequences", lambda n: n == 0)
+                    wait_until(lambda count=12 * (seed + 1): server.log_text().count('"prompt":') >= count, "the log")
                     lines = [json.loads(line) for line in server.log_text().splitlines() if '"prompt":' in line]
                     prompts = [server.post("/tokenize", {"content": line["prompt"]})["tokens"] for line in lines[-12:]]
                     self.assertEqual([sample["prompt_tokens"] for sample in report["samples"]], list(map(len, prompts)))
