@@ -71,6 +71,7 @@ struct DraftSetup {
   uint32_t blocks = 400;
   uint32_t draft_blocks = 400;
   uint32_t draft_vocab = kLettersVocab;
+  uint32_t draft_context = 1024;
   size_t state_bytes = 0;
   int workers = 1;
 };
@@ -92,8 +93,8 @@ class DraftedEngine {
         model_(RunnerOptions(setup, kLettersVocab, {256, kBatch, 64}), clock_, {60'000, 12'000}, 0),
         draft_(RunnerOptions(setup, setup.draft_vocab, DraftModel::LimitsFor(kBatch)), clock_,
                {5'000, 1'000}, setup.wrong_percent),
-        kv_(CacheOf(model_, setup.blocks)),
-        draft_kv_(CacheOf(draft_, setup.draft_blocks)) {
+        kv_(CacheOf(model_, setup.blocks, /*context=*/1024)),
+        draft_kv_(CacheOf(draft_, setup.draft_blocks, setup.draft_context)) {
     Engine::Options options;
     options.scheduler.max_batch = kBatch;
     options.scheduler.max_batch_tokens = 256;
@@ -104,12 +105,19 @@ class DraftedEngine {
     engine_ = std::make_unique<Engine>(options, model_, *kv_, *tokenizer_, clock_);
   }
 
-  // Submits all requests at once, and runs until they have ended.
-  std::vector<DraftedAnswer> Answer(const std::vector<GenerateRequest>& requests) {
+  // Submits all requests at once, and runs until they have ended. With `disturbing`, steps and
+  // cancellations come between the requests.
+  std::vector<DraftedAnswer> Answer(const std::vector<GenerateRequest>& requests,
+                                    Rng* disturbing = nullptr) {
     std::vector<std::shared_ptr<TokenStream>> streams;
     streams.reserve(requests.size());
     for (const GenerateRequest& request : requests) {
-      streams.push_back(engine_->Submit(request, nullptr)->stream);
+      const Engine::Submitted submitted = engine_->Submit(request, nullptr).value();
+      streams.push_back(submitted.stream);
+      if (disturbing == nullptr) continue;
+      for (uint64_t steps = disturbing->Below(8); steps > 0; --steps) engine_->RunOnce();
+      if (disturbing->Below(4) == 0) engine_->Cancel(submitted.id);
+      if (disturbing->Below(4) == 0) engine_->StopTransfers(request.root, clock_.Now());
     }
     while (engine_->RunOnce()) draft_kv_->CheckInvariants();
     EXPECT_EQ(draft_kv_->open_sequences(), 0u);
@@ -144,12 +152,13 @@ class DraftedEngine {
     options.state_count = 4 * kBatch;
     return options;
   }
-  static std::unique_ptr<KvCache> CacheOf(const ModelRunner& runner, uint32_t blocks) {
+  static std::unique_ptr<KvCache> CacheOf(const ModelRunner& runner, uint32_t blocks,
+                                          uint32_t context) {
     KvCache::Options options;
     options.layout = runner.kv_layout();
     options.block_counts = {blocks, blocks};
     options.max_sequences = kBatch;
-    options.max_sequence_tokens = 1024;
+    options.max_sequence_tokens = context;
     options.states = {4 * kBatch, kBatch};
     return KvCache::Create(options).value();
   }
@@ -229,6 +238,47 @@ TEST(DraftModel, NeitherADraftNorWorkersChangeAnAnswer) {
   if (TestSeeds(/*count=*/30).size() == 1) return;  // One seed is replayed.
   EXPECT_GT(right, 1000u);
   EXPECT_GT(dropped, 0u);
+}
+
+// Texts also outgrow the draft's context, and its cache is cleared while they run.
+TEST(DraftModel, ArrivalsCancellationsAndPreemptionsChangeNoToken) {
+  uint64_t right = 0;
+  uint64_t preemptions = 0;
+  uint64_t cancelled = 0;
+  for (const uint64_t seed : TestSeeds(/*count=*/40)) {
+    SCOPED_TRACE(fmt::format("KVASIR_TEST_SEED={}", seed));
+    Rng rng(seed);
+    const size_t state_bytes = rng.Below(3) == 0 ? 64 : 0;
+    DraftedEngine plain(
+        {.with_draft = false, .speculate = Speculation::kOff, .state_bytes = state_bytes});
+    DraftedEngine drafted({.speculate = Speculation::kNgram,
+                           .blocks = 12,
+                           .draft_context = static_cast<uint32_t>(rng.Between(20, 120)),
+                           .state_bytes = state_bytes});
+    std::vector<GenerateRequest> requests = MixedRequests(rng);
+    int32_t priority = 0;
+    for (GenerateRequest& request : requests) request.priority = --priority;
+    const std::vector<DraftedAnswer> whole = plain.Answer(requests);
+    const std::vector<DraftedAnswer> answers = drafted.Answer(requests, &rng);
+    uint64_t cut = 0;
+    for (size_t i = 0; i < requests.size(); ++i) {
+      cut += answers[i].tokens != whole[i].tokens;
+      for (size_t choice = 0; choice < requests[i].choice_count; ++choice) {
+        std::vector<TokenId> expected = whole[i].tokens[choice];
+        expected.resize(std::min(expected.size(), answers[i].tokens[choice].size()));
+        ASSERT_EQ(answers[i].tokens[choice], expected);
+      }
+    }
+    const SchedulerCounters counters = drafted.engine().snapshot().scheduler;
+    ASSERT_EQ(cut, counters.cancelled);
+    right += drafted.counters().right_guesses;
+    preemptions += counters.preemptions;
+    cancelled += counters.cancelled;
+  }
+  if (TestSeeds(/*count=*/40).size() == 1) return;  // One seed is replayed.
+  EXPECT_GT(right, 200u);
+  EXPECT_GT(preemptions, 10u);
+  EXPECT_GT(cancelled, 10u);
 }
 
 // A stale block, another random number or a forgotten penalty would make a guess wrong.

@@ -139,6 +139,8 @@ bool Engine::RunOnce() {
   AnswerQuestions(start);
   const StepPlan& plan = Plan(start);
   if (plan.batch.sequences.empty()) {
+    // The engine may sleep, so the draft releases the answers that this plan has ended.
+    if (draft_.has_value()) draft_->Follow(scheduler_.running());
     PublishSnapshot(0, 0);
     return !questions_.empty();
   }

@@ -266,7 +266,6 @@ TEST_F(EngineTest, GaugesAreRightWhenTheEndIsTold) {
   }
 }
 
-// The waker is called when there is something new, and not once for each event of an unread stream.
 // Readers that look at their streams only when they are woken get their whole answers.
 TEST_F(EngineTest, NoWakeUpIsLostWhenSeveralAnswersShareAStep) {
   constexpr size_t kCount = 8;
@@ -289,6 +288,7 @@ TEST_F(EngineTest, NoWakeUpIsLostWhenSeveralAnswersShareAStep) {
   for (size_t i = 0; i < kCount; ++i) EXPECT_EQ(texts[i], Alone(Request(i)));
 }
 
+// The waker is called when there is something new, and not once for each event of an unread stream.
 TEST_F(EngineTest, WakerIsCalledWhenTheStreamWasEmpty) {
   int wakes = 0;
   GenerateRequest request = Request(3);
