@@ -26,7 +26,7 @@ constexpr double kMacsPerRead = 8.0;
 constexpr double kLostShare = 0.5;
 // The overhead of a step until it is measured. It is that of a machine with much arithmetic, because
 // pieces that are too large cost less than pieces that are too small.
-constexpr double kAssumedOverheadRows = 24.0;
+constexpr double kAssumedOverheadRows = 20.0;
 
 // Weight of the newest step in the learned rate of prompt rows. A step that took longer
 // than predicted delayed running answers, so it counts at once; a faster one counts after about ten steps.

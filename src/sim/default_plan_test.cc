@@ -165,6 +165,13 @@ TEST_P(DefaultPlan, BurstsAreNearTheBestChunk) {
   ExpectNearTheBestChunk(BurstOf({30, 80, 1000, 20, 60, 150, 40, 50}));
 }
 
+// This chunk is within 3 % of the best throughput, so on a real machine it is often the best one.
+TEST_P(DefaultPlan, TheFirstBurstBeginsNoLaterThanWithAChunkOf64) {
+  const Load load = BurstOf(std::vector<uint32_t>(8, 40));
+  EXPECT_LE(MedianOf(Serve(load).first_token_ms),
+            MedianOf(Serve(load, {.prefill_chunk = 64}).first_token_ms));
+}
+
 TEST_P(DefaultPlan, ClientsThatWaitForTheirAnswersAreNearTheBestChunk) {
   for (const uint32_t count : {2, 4, 8, 16}) {
     for (const uint32_t tokens : {40, 200, 600}) {
