@@ -280,6 +280,15 @@ TEST_F(SameBitsTest, QuantizedWeightsOfAllMagnitudes) {
   }
 }
 
+// x86 does not define the last bit of powers and logarithms. Arm imitates the recorded ones.
+bool HasRecordedX87() {
+#if defined(__x86_64__)
+  return __builtin_cpu_is("amd") != 0;
+#else
+  return true;
+#endif
+}
+
 // One frequency that depends on the processor's x87 unit. It computes 2^x - 1 with an error of 0.52 of
 // the last place on an AMD EPYC, and so gets the higher value. Correct rounding gives the lower one.
 constexpr double kOpenBase = 8e5;
@@ -288,6 +297,7 @@ constexpr uint32_t kOpenPair = 169;
 constexpr double kOpenFrequencies[] = {0x1.a4556b3999dedp-15, 0x1.a4556b3999deep-15};
 
 TEST_F(SameBitsTest, RopeFrequenciesOfCommonBasesAndAllHeadSizes) {
+  if (!HasRecordedX87()) GTEST_SKIP() << "the last bits of x87 were recorded on an AMD processor";
   for (const double base :
        {100.0, 1e3, 5e3,  1e4,      25e3, 5e4,  75e3, 1e5,         13e4,       15e4,
         16e4,  2e5, 25e4, 273768.0, 3e5,  5e5,  6e5,  64e4,        8e5,        1e6,
@@ -320,6 +330,7 @@ TEST(OpenFrequency, BothValuesGiveTheSameTableForAMillionTokens) {
 
 // The formulas of YaRN, with the factors and contexts that models have.
 TEST_F(SameBitsTest, LogarithmsOfExtendedNumbers) {
+  if (!HasRecordedX87()) GTEST_SKIP() << "the last bits of x87 were recorded on an AMD processor";
   Digest digest;
   const auto add = [&](Extended x) { digest.AddWord(std::bit_cast<uint64_t>(double{x})); };
   for (int factor = 1; factor <= 256; ++factor) add(1.0L + 0.1L * Extended(factor).Log());
