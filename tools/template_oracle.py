@@ -3,7 +3,7 @@
 
 The environment is the one of Hugging Face tokenizers' apply_chat_template: immutable sandbox,
 trim_blocks, lstrip_blocks, loop controls, tojson as json.dumps, raise_exception, strftime_now and
-generation blocks. Needs the package jinja2 (3.1). Run it after adding a template, a conversation
+generation blocks. As in Kvasir, a namespace's lists may change. Needs the package jinja2 (3.1). Run it after adding a template, a conversation
 or an expression under src/text/testdata:
 
     python3 tools/template_oracle.py            # rewrites the expected outputs
@@ -37,6 +37,7 @@ import jinja2
 import jinja2.ext
 import jinja2.nodes
 import jinja2.sandbox
+import jinja2.utils
 
 TESTDATA = pathlib.Path(__file__).resolve().parent.parent / "src" / "text" / "testdata"
 NOW = datetime.datetime(2026, 1, 2, 3, 4, 5)
@@ -62,8 +63,21 @@ class Generation(jinja2.ext.Extension):
         return caller()
 
 
+class Sandbox(jinja2.sandbox.ImmutableSandboxedEnvironment):
+    """Also allows ns.member.append() and ns.member.pop() of a list in a namespace."""
+
+    member = None
+
+    def getattr(self, obj, attribute):
+        if obj is self.member and isinstance(obj, list) and attribute in ("append", "pop"):
+            return getattr(obj, attribute)
+        value = super().getattr(obj, attribute)
+        self.member = value if isinstance(obj, jinja2.utils.Namespace) else None
+        return value
+
+
 def environment():
-    env = jinja2.sandbox.ImmutableSandboxedEnvironment(
+    env = Sandbox(
         trim_blocks=True, lstrip_blocks=True, extensions=[Generation, jinja2.ext.loopcontrols])
 
     def tojson(value, ensure_ascii=False, indent=None, separators=None, sort_keys=False):
@@ -125,6 +139,7 @@ def rendered_turn(source, tools, answer):
     """The prompt of a question, and the conversation with `answer` behind it. None if no call can be rendered."""
     question = {"role": "user", "content": "Will it rain?"}
     calls = answer.get("calls", [])
+    more = {"functions": "[]", "datetime": ""} if "+ functions" in source else {}  # FireFunction's way to get the tools.
     for given, content, dump in itertools.product((tools, None), ("", None), (copy.deepcopy, json.dumps)):
         message = {"role": "assistant", "content": answer.get("content", content)}
         if "thoughts" in answer:
@@ -133,7 +148,7 @@ def rendered_turn(source, tools, answer):
             message["tool_calls"] = [{"id": f"abcdefgh{i}", "type": "function", "function": {"name": name, "arguments": dump(arguments)}}
                                      for i, (name, arguments) in enumerate(calls)]
         prompt, whole = (render(source, dict(messages=messages, tools=given, add_generation_prompt=len(messages) == 1,
-                                             bos_token=BOS, eos_token=EOS)) for messages in ([question], [question, message]))
+                                             bos_token=BOS, eos_token=EOS, **more)) for messages in ([question], [question, message]))
         if isinstance(prompt, str) and isinstance(whole, str):
             prompt, whole = (text.partition(question["content"])[2] for text in (prompt, whole))
             if all(name in whole for name, _ in calls):

@@ -55,12 +55,6 @@ constexpr CallRow kCallRows[] = {
             "}]<|/tool_call|>"),
     {"List of tools: ", CallRow::Use::kFamily, "<|tool_call_start|>[", "$name(", "), ",
      ")]<|tool_call_end|>", true},
-    // The templates of FireFunction and Kimi K2 need more than a conversation to render a call.
-    ListRow("functools[", CallRow::Use::kFamily, R"(functools[{"name": ")", "}]"),
-    {"<|tool_calls_section_begin|>", CallRow::Use::kFamily,
-     "<|tool_calls_section_begin|><|tool_call_begin|>functions.",
-     "$name:$number<|tool_call_argument_begin|>", "<|tool_call_end|><|tool_call_begin|>functions.",
-     "<|tool_call_end|><|tool_calls_section_end|>"},
     // Mistral's templates show ids that its models need not write.
     {"[ARGS]", CallRow::Use::kVariant, "[TOOL_CALLS]", "$name[ARGS]", "[TOOL_CALLS]"},
     {"[ARGS]", CallRow::Use::kMistake, "[TOOL_CALLS]", "$name[CALL_ID]$word[ARGS]", "[TOOL_CALLS]"},

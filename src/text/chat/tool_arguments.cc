@@ -46,6 +46,10 @@ std::optional<std::string> Probe(const ChatTemplate& parsed, std::string_view ar
   limits.value_bytes = 16 << 20;
   limits.output_bytes = 1 << 20;
   StatusOr<TracedText> prompt = parsed.Render(input, limits);
+  if (!prompt.ok()) {  // See ShownByTemplate::functions_variable.
+    input.variables = jinja::ParseJson(R"({"functions": "[]", "datetime": ""})").value();
+    prompt = parsed.Render(input, limits);
+  }
   if (!prompt.ok()) return std::nullopt;
   return prompt->bytes();
 }

@@ -653,7 +653,57 @@ class Interpreter {
     return OkStatus();
   }
 
+  // The member of a namespace, if `call` is `ns.member.append(item)` or `ns.member.pop([index])` and
+  // the member is a list.
+  std::optional<Target> ChangedList(const Expr& call) const {
+    const Expr& method = *call.children[0];
+    if (method.kind != ExprKind::kAttribute || (method.text != "append" && method.text != "pop")) {
+      return std::nullopt;
+    }
+    const Expr& list = *method.children[0];
+    if (list.kind != ExprKind::kAttribute || list.children[0]->kind != ExprKind::kName) return {};
+    Target target;
+    target.line = call.line;
+    target.name_id = list.children[0]->name_id;
+    target.attribute = list.text;
+    const NamespaceObject* const space = NamespaceOf(target);
+    const Value* const member = space == nullptr ? nullptr : space->members.Find(list.text);
+    if (member == nullptr || !member->is_sequence(SequenceType::kList)) return std::nullopt;
+    return target;
+  }
+
+  // Lists never change, so the namespace gets a new one.
+  StatusOr<Value> ChangeList(const Expr& call, const Target& target) {
+    Arguments arguments;
+    KV_RETURN_IF_ERROR(EvaluateArguments(*call.arguments, &arguments));
+    if (!ChangedList(call).has_value()) return InvalidArgument("the arguments replace the list");
+    Value list = *NamespaceOf(target)->members.Find(target.attribute);
+    const ValueList& given = arguments.positional;
+    const std::string& method = call.children[0]->text;
+    if (!arguments.named.empty() || given.size() > 1 || (method == "append" && given.empty())) {
+      return InvalidArgument("{}() takes one argument, without a name", method);
+    }
+    Value result = Value::None();
+    if (method == "append") {
+      KV_RETURN_IF_ERROR(Assign(target, Value()));  // Then `list` can grow in place.
+      KV_RETURN_IF_ERROR(AddInPlace(runtime_, &list, Value::Sequence(given)));
+    } else {
+      if (!given.empty() && !given[0].is_integral()) return InvalidArgument("pop() takes an index");
+      ValueList items = list.items();
+      int64_t index = given.empty() ? -1 : given[0].as_int();
+      if (index < 0) index += std::ssize(items);
+      if (index < 0 || index >= std::ssize(items))
+        return InvalidArgument("pop() finds no such item");
+      result = items[static_cast<size_t>(index)];
+      items.erase(items.begin() + index);
+      KV_ASSIGN_OR_RETURN(list, runtime_.Sequence(std::move(items)));
+    }
+    KV_RETURN_IF_ERROR(Assign(target, list));
+    return result;
+  }
+
   StatusOr<Value> EvaluateCall(const Expr& expr, const Value* caller) {
+    if (const std::optional<Target> target = ChangedList(expr)) return ChangeList(expr, *target);
     KV_ASSIGN_OR_RETURN(const Value callee, Evaluate(*expr.children[0]));
     Arguments arguments;
     KV_RETURN_IF_ERROR(EvaluateArguments(*expr.arguments, &arguments));
