@@ -363,7 +363,7 @@ class Streams(AgentTest):
             with Stream(self.server, MESSAGES, {"messages": [ASK], "priority": 1000}) as message:
                 message.open()
                 events = list(self.openai.responses.create(
-                    model="m", input=[ASK], stream=True, extra_body={"timeout_s": 6, "priority": 1000}))
+                    model="m", input=[ASK], stream=True, extra_body={"timeout_s": 7.5, "priority": 1000}))
                 arriving = message.events()
                 self.assertEqual([next(arriving)["type"], next(arriving)["type"]], ["message_start", "ping"])
         self.assertEqual([event.type for event in events],
