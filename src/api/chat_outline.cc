@@ -193,7 +193,16 @@ ChatComparison ChatOutline::CompareWith(const ChatOutline& earlier) const {
   ChatComparison comparison = {SameTokens(earlier), SimilarTokens(earlier),
                                ToolDifference(earlier)};
   std::optional<ChatDifference>& difference = comparison.difference;
-  if (!difference.has_value()) difference = MessageDifference(earlier);
+  const std::optional<ChatDifference> message = MessageDifference(earlier);
+  if (!difference.has_value()) {
+    difference = message;
+  } else if (message.has_value() && message->cause == LossCause::kSystemChanged &&
+             EqualParts(messages_, earlier.messages_) == 0) {
+    // Most templates write the system message before the tools.
+    const std::string_view tools =
+        difference->what.empty() ? WordsOf(difference->cause).what : difference->what;
+    difference = ChatDifference{message->cause, fmt::format("{}, and {}", message->what, tools)};
+  }
   if (!difference.has_value() && variables_hash_ != earlier.variables_hash_) {
     difference = {LossCause::kTemplateOptions, ""};
   }

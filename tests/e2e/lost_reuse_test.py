@@ -38,6 +38,8 @@ LOSSES = [
     ({"messages": [say("system", "It is 10:42. " + rules("Rule")), *TURNS]}, "system_changed", "message 1 (system)"),
     ({"messages": [say("system", "It is 10:42. " + rules("Rule")), say("user", "Another question.")]},
      "system_changed", "message 1 (system)"),
+    ({"messages": [say("system", "It is 10:42. " + rules("Rule")), *TURNS], "tools": tools("find", "read", "edit")},
+     "system_changed", "message 1 (system) has changed, and the tools came in another order"),
     ({"messages": [SYSTEM, TURNS[0], say("assistant", "Cut."), *TURNS[2:]]}, "message_changed", "message 3 (assistant)"),
     ({"messages": [SYSTEM, *TURNS[2:]]}, "message_list", "messages before message 2 (user) were removed"),
     ({"messages": [SYSTEM, say("user", "Hi."), say("assistant", "Hello."), *TURNS]}, "message_list", "was inserted"),
