@@ -97,7 +97,7 @@ class Browser:
 
     def open(self, url):
         self.call("Page.navigate", url=url)
-        self.wait("document.readyState === 'complete' && location.href !== 'about:blank'")
+        self.wait(f"document.readyState === 'complete' && location.href === new URL({url!r}).href")
 
     def run(self, script):
         """The value of an expression in the page."""

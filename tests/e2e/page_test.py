@@ -59,6 +59,12 @@ def ask(browser, text):
     browser.press("Enter")
 
 
+def wait_for_picture(browser, title):
+    """Waits for a picture of the cache that has the finished answer of the open chat, whose title begins so."""
+    browser.wait(f"document.querySelector('#chats [aria-current]')?.textContent.startsWith({title!r})"
+                 " && !!document.querySelector('#chats :has([aria-current]) .squares i:not(.disk, .used)')")
+
+
 class PageTest(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
@@ -90,7 +96,7 @@ class PageTest(unittest.TestCase):
         kept, prompt = browser.run(f"{LINES}.at(-1).textContent.match(/(\\d+) of (\\d+) tokens/).slice(1).map(Number)")
         self.assertGreater(kept, prompt / 2)
         # The chat is in the picture of the cache, under its first message.
-        browser.wait("document.querySelector('#chats button.name')?.textContent.startsWith('What colour is grass')")
+        wait_for_picture(browser, "What colour is grass")
         self.assertGreater(browser.run("document.querySelectorAll('#chats .squares i').length"), 2)
         # It survives a reload. An edited first message replaces everything after it.
         browser.open(server.url + "/?again")
@@ -149,7 +155,8 @@ class PageTest(unittest.TestCase):
         click("#show-saved")
         click("#saved .quiet")
         path = os.path.join(downloads.name, "chat.json")
-        wait_until(lambda: os.path.exists(path), "the exported chat")
+        # Chromium creates an empty file, and then moves the download over it.
+        wait_until(lambda: os.path.exists(path) and os.path.getsize(path), "the exported chat")
         with open(path, encoding="utf-8") as file:
             exported = json.load(file)
         # The export is a request, and it gives the answer that the page got.
@@ -218,13 +225,31 @@ class PageTest(unittest.TestCase):
             browser.run("document.getElementById('new').click()")
             ask(browser, words(word, 50))
             browser.wait(f"{LINES}.length === 1 && {IDLE}")
-            browser.wait("!!document.querySelector('#chats :has([aria-current]) .squares i:not(.disk)')")
+            wait_for_picture(browser, word)
         self.assertGreater(server.metrics()['kvasir_kv_evictions_total{group="0"}'], 0)
         self.assertEqual(browser.run("document.querySelectorAll('#chats button.name').length"), 3)
         browser.wait("!document.querySelector('#chats span.name')")
         # What memory lost is still on the disk.
         browser.wait("!!document.querySelector('#chats .squares .disk')")
         self.assertNotIn("a restart forgets all", browser.run("document.getElementById('places').textContent"))
+
+    def test_a_slow_refresh_of_the_picture_is_not_overtaken(self):
+        _, browser = self.start(limit=1)
+        browser.run("""const ask = fetch, held = new Promise((resolve) => { window.release = resolve; });
+          window.refreshes = 0;
+          window.fetch = async (path, options) => {
+            if (path === 'metrics') {
+              ++refreshes;
+              await held;
+            }
+            return ask(path, options);
+          };""")
+        browser.wait("refreshes > 0")
+        ask(browser, "Hello!")
+        browser.wait(f"{LINES}.length === 1 && {IDLE}")
+        self.assertEqual(browser.run("refreshes"), 1)
+        browser.run("release()")
+        wait_for_picture(browser, "Hello!")
 
     def test_markdown(self):
         server, browser = self.start()
@@ -268,7 +293,8 @@ class PageTest(unittest.TestCase):
         ask(browser, "Hello!")
         browser.wait(f"{LINES}.length === 1 && {IDLE}")
         # Only its own conversation is in the picture.
-        browser.wait("document.querySelectorAll('#chats .row').length === 1")
+        wait_for_picture(browser, "Hello!")
+        self.assertEqual(browser.run("document.querySelectorAll('#chats .row').length"), 1)
         self.assertEqual(browser.run("document.querySelectorAll('#chats span.name').length"), 0)
 
     def test_headers_and_the_way_to_turn_it_off(self):

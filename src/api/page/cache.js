@@ -263,6 +263,8 @@ function showChats(blocks) {
 // --- Asking again and again ---------------------------------------------------------------------------------
 
 let timer = 0;
+let refreshing = false;
+let again = false;  // Something changed during the refresh.
 let found = new Map();  // What findChats returned last.
 let shown = '';  // The state of the cache that the squares show.
 
@@ -287,8 +289,12 @@ async function refresh() {
   return busy ? 1000 : 3000;
 }
 
-// Looks at the server now, and then every few seconds while the page is visible.
+// Looks at the server now, and then every few seconds while the page is visible. Refreshes never
+// overlap: a slow one would draw its old picture over a newer one, and lose the homes of the new blocks.
 async function watch() {
+  again = refreshing;
+  if (refreshing) return;
+  refreshing = true;
   clearTimeout(timer);
   let pause = 3000;
   try {
@@ -296,8 +302,8 @@ async function watch() {
   } catch {
     panel.dataset.problem = 'The server does not answer.';
   }
-  clearTimeout(timer);
-  timer = setTimeout(() => watch(), pause);
+  refreshing = false;
+  timer = setTimeout(watch, again ? 0 : pause);
 }
 document.addEventListener('visibilitychange', () => { if (!document.hidden) watch(); });
 view.onchange = watch;
