@@ -8,7 +8,7 @@
 #define KV_INLINE inline __attribute__((always_inline))
 
 constexpr uint32_t kPanelsAtOnce = 1;
-constexpr uint32_t kManyRowsTile = 12;  // A multiple of the 2 to 4 rows that 16 registers hold.
+constexpr uint32_t kManyRowsTile = 12;  // A multiple of the 3 or 4 rows that are taken at once.
 constexpr uint32_t kMaxExpandedBytes = 768;
 constexpr int kFloatRows = 6;        // 12 sums, 2 halves of a column and an activation.
 constexpr uint32_t kDirectRows = 6;  // With more, unpacking a panel once for all rows is as fast.
@@ -65,16 +65,19 @@ KV_INLINE __m256i PlaneBits(const unsigned char* planes, int g, int at) {
   return _mm256_and_si256(moved, _mm256_set1_epi8(static_cast<char>(((1 << bits) - 1) << to)));
 }
 
-// Half a line of group g's codes, from byte `at` on, one in each byte. Without VNNI,
-// 8-bit codes and the values of tables are signed; with it they are 128 more. Q3_K's codes are
-// multiplied by 8, so that their zero code is 32 like Q6_K's; its scales are divided by 8.
+// The format's codes stand for values from -16 to 15.
+template <WeightFormat F>
+constexpr bool kHasSmallTable = (kTraits<F>.value_bits() == 5) && (kTraits<F>.code_bits == 4);
+
+// Half a line of group g's codes, from byte `at` on, one in each byte. Without VNNI, values of
+// 8 bits are signed; with it they are 128 more. The values of tables that fit in 5 bits are 16 more.
+// Q3_K's codes are multiplied by 8, so that their zero code is 32 like Q6_K's; its scales are divided by 8.
 template <WeightFormat F>
 KV_INLINE __m256i Line(const unsigned char* codes, const unsigned char* planes, int g, int at) {
   constexpr int kPlaneBits = kLayout<F>.plane_bits;
-  const __m256i signs = _mm256_set1_epi8(static_cast<char>(0x80));
   if constexpr (kLayout<F>.line_bits == 8) {
     const __m256i line = LoadInt(codes + 64 * g + at);
-    return kVnni ? line : _mm256_xor_si256(line, signs);
+    return kVnni ? line : _mm256_xor_si256(line, _mm256_set1_epi8(-128));
   } else if constexpr (kLayout<F>.line_bits == 0) {
     constexpr int kTo = F == kQ3_K ? 3 : 0;
     const __m256i line = PlaneBits<2, kTo>(planes, g, at);
@@ -90,7 +93,8 @@ KV_INLINE __m256i Line(const unsigned char* codes, const unsigned char* planes, 
     if constexpr (kTraits<F>.code_values != nullptr) {
       const __m256i table = _mm256_broadcastsi128_si256(
           _mm_loadu_si128(reinterpret_cast<const __m128i*>(kTraits<F>.code_values)));
-      line = _mm256_shuffle_epi8(kVnni ? _mm256_xor_si256(table, signs) : table, line);
+      constexpr char kZero = kHasSmallTable<F> ? 16 : kVnni ? -128 : 0;
+      line = _mm256_shuffle_epi8(_mm256_add_epi8(table, _mm256_set1_epi8(kZero)), line);
     }
     return line;
   }
@@ -161,16 +165,17 @@ KV_INLINE __m256 BroadcastFloat(const unsigned char* p) {
 // Groups whose pair products fit in int16 together: 8 * 15, 4 * 31, 2 * 63 times 127 * 2. 1: codes are
 // signed. 0: no sums of 16 bits are needed.
 template <WeightFormat F>
-constexpr int kGroupsInInt16 = kVnni                                     ? 0
-                               : kTraits<F>.code_values != nullptr       ? 1
-                               : kTraits<F>.code_bits == 8               ? 1
-                               : kTraits<F>.code_bits == 6 || F == kQ3_K ? 2
-                               : kTraits<F>.code_bits == 5               ? 4
-                                                                         : 8;
+constexpr int kGroupsInInt16 = kVnni                                        ? 0
+                               : kTraits<F>.value_bits() == 8               ? 1
+                               : kTraits<F>.value_bits() == 6 || F == kQ3_K ? 2
+                               : kTraits<F>.value_bits() == 5               ? 4
+                                                                            : 8;
 
 // Where integer sums of a format with one scale per block begin; signed codes have no zero code.
 template <WeightFormat F>
-constexpr int kStartSlot = kGroupsInInt16<F> == 1 ? -1 : kZeroSlot<F>;
+constexpr int kStartSlot = kGroupsInInt16<F> == 1 ? -1
+                           : kHasSmallTable<F>    ? kSlotZero16
+                                                  : kZeroSlot<F>;
 
 // Makes the compiler compute x here. Otherwise it adds in an order that needs more registers than there are.
 KV_INLINE __m256i InOrder(__m256i x) {
@@ -296,8 +301,8 @@ __attribute__((noinline)) void SubTile(const unsigned char* chunk, const unsigne
 template <int kScales, int kMinima, int kGroups, int kStart>
 void TileExpanded(const unsigned char* chunk, const unsigned char* records, uint32_t rows,
                   uint32_t block_count, const Ahead& ahead, float* acc) {
-  // With 2 or 4 groups, int16 and int32 sums both need registers, so only two rows fit.
-  constexpr uint32_t kMost = kVnni ? 4 : kGroups == 8 || kGroups == 1 ? 3 : 2;
+  // Some sums of four rows live in memory. Except for Q2_K, that costs less than loading the weights more often.
+  constexpr uint32_t kMost = !kVnni && kMinima == 2 ? 3 : 4;
   const uint32_t passes = (rows + kMost - 1) / kMost;
   const uint32_t lines = (ahead.bytes_per_block / 64 + passes - 1) / passes;
   uint32_t fetched = 0;
@@ -353,10 +358,11 @@ __attribute__((noinline)) void SubTileDirect(const unsigned char* panel,
 }
 
 // A DirectFn for R rows. More rows than the registers hold take two passes, and the second finds the panel in the cache.
+// Codes of up to 4 bits are so cheap to unpack that four rows take two passes as well.
 template <WeightFormat F, int R>
 void TileDirect(const unsigned char* panel, const unsigned char* records, uint32_t block_count,
                 const unsigned char* prefetch_end, float* acc) {
-  constexpr int kFirst = R <= (kVnni ? 4 : 3) ? R : (R + 1) / 2;
+  constexpr int kFirst = R <= (kGroupsInInt16<F> == 8 ? 3 : 4) ? R : (R + 1) / 2;
   SubTileDirect<F, kFirst>(panel, records, R * kRecordBytes, block_count, prefetch_end, acc);
   if constexpr (R > kFirst) {
     SubTileDirect<F, R - kFirst>(panel, records + kFirst * kRecordBytes, R * kRecordBytes,

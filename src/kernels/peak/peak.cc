@@ -33,8 +33,7 @@ PeakTable ActivePeaks() {
 PeakLoop PeakLoopFor(WeightFormat format) {
   const WeightFormatTraits& traits = TraitsOf(format);
   if (!traits.is_quantized()) return ActivePeaks().fp32;
-  const int bits = traits.code_values != nullptr ? 8 : traits.code_bits;
-  return ActivePeaks().int8[std::clamp(bits - 4, 0, 3)];
+  return ActivePeaks().int8[std::clamp(traits.value_bits() - 4, 0, 3)];
 }
 
 }  // namespace kvasir

@@ -61,6 +61,14 @@ struct WeightFormatTraits {
   constexpr int zero_code() const {
     return minima != 0 || code_values != nullptr ? 0 : (1 << code_bits) / 2;
   }
+  // The bits of the integers that are multiplied: those of a code, or 5 or 8 for code_values.
+  constexpr int value_bits() const {
+    if (code_values == nullptr) return code_bits;
+    for (int code = 0; code < 16; ++code) {
+      if (code_values[code] < -16 || code_values[code] > 15) return 8;
+    }
+    return 5;
+  }
 };
 
 // IQ4_NL, IQ4_XS: a cubic. MXFP4: the values of FP4 (E2M1) doubled.
