@@ -4,11 +4,13 @@ import asyncio
 import json
 import os
 import signal
+import socket
 import sys
 import tempfile
 import threading
 import time
 import unittest
+from unittest import mock
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "..", "tools"))
 import scripted_model  # noqa: E402
@@ -18,6 +20,14 @@ ANSWER = " ".join(f"The {number}th ship is called number {number * 7919}." for n
 GREETING = "Good morning to you all."
 CLIENTS = int(os.environ.get("CLIENTS") or 300)  # How many connect at once.
 TIMEOUT_S = 100 + CLIENTS / 10
+
+
+class EndlessScript(scripted_model.Script):
+    """Repeats the last token of an answer instead of ending it."""
+
+    def __init__(self, answers):
+        super().__init__(answers)
+        self.next = {token: token if following == self.end else following for token, following in self.next.items()}
 
 
 class Reply:
@@ -93,19 +103,28 @@ def wait_until(condition):
         time.sleep(0.002)
 
 
+def is_listening(port):
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
+
+
 class RouteDrillsTest(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
         cls.folder = tempfile.TemporaryDirectory()
         cls.model = os.path.join(cls.folder.name, "scripted.gguf")
         scripted_model.write(cls.model, {"ship": ANSWER, "": GREETING})
+        # After half of the answer it writes only tokens without text, so that no fault can come too late.
+        cls.endless_model = os.path.join(cls.folder.name, "endless.gguf")
+        with mock.patch.object(scripted_model, "Script", EndlessScript):
+            scripted_model.write(cls.endless_model, {"ship": [ANSWER[:len(ANSWER) // 2], {"control": "<|pause|>"}]})
 
     @classmethod
     def tearDownClass(cls):
         cls.folder.cleanup()
 
-    def start_engine(self, *args):
-        engine = Server(self.model, "--kv-memory", "64M", "--threads", "1", *args)
+    def start_engine(self, *args, model=None):
+        engine = Server(model or self.model, "--kv-memory", "64M", "--threads", "1", *args)
         self.addCleanup(engine.kill)
         return engine
 
@@ -129,28 +148,31 @@ class RouteDrillsTest(unittest.TestCase):
                 self.assertEqual(reply.text, ANSWER)
         return broken
 
+    def signal_amid_streams(self, number, stream_count, max_batch, *router_args):
+        """Signals one of two engines while it answers some streams and others wait for it.
+
+        Returns that engine, the router, and how many answers are not complete.
+        """
+        first, second = (self.start_engine("--max-batch", max_batch, model=model)
+                         for model in (self.endless_model, self.model))
+        router = self.start_router(first.url, second.url, "--policy", "round-robin", *router_args)
+
+        def send(_):
+            wait_until(lambda: router.requests_of(first) >= stream_count // 2)
+            wait_until(lambda: router.metrics()[f'kvasir_route_answer_tokens_total{{engine="{first.url}"}}'] > 0)
+            first.process.send_signal(number)
+
+        replies = ask_all(router.port, [f"{n}. ship?" for n in range(stream_count)], send)
+        return first, router, self.whole_or_one_error(replies)
+
     def test_an_engine_is_killed_in_the_middle_of_100_streams(self):
-        first, second = (self.start_engine("--max-batch", "16") for _ in range(2))
-        router = self.start_router(first.url, second.url)
-
-        def kill(replies):
-            wait_until(lambda: sum(len(reply.events) > 9 for reply in replies) > 16)
-            first.process.kill()
-
-        broken = self.whole_or_one_error(ask_all(router.port, [f"{n}. ship?" for n in range(100)], kill))
+        first, router, broken = self.signal_amid_streams(signal.SIGKILL, 100, 16)
         self.assertTrue(0 < broken <= 16, broken)  # Only those that it was answering.
         self.assertGreater(router.metrics()["kvasir_route_retries_total"], 0)
         self.assertIn(f"{first.url} gets no requests until it answers again", router.log_text())
 
     def test_an_engine_hangs(self):
-        first, second = (self.start_engine("--max-batch", "4") for _ in range(2))
-        router = self.start_router(first.url, second.url, "--hang-timeout", 10)
-
-        def stop(replies):
-            wait_until(lambda: sum(len(reply.events) > 9 for reply in replies) > 4)
-            first.process.send_signal(signal.SIGSTOP)
-
-        broken = self.whole_or_one_error(ask_all(router.port, [f"{n}. ship?" for n in range(20)], stop))
+        first, router, broken = self.signal_amid_streams(signal.SIGSTOP, 20, 4, "--hang-timeout", 10)
         self.assertTrue(0 < broken <= 4, broken)
         # When it goes on, it gets requests again.
         first.process.send_signal(signal.SIGCONT)
@@ -186,6 +208,7 @@ class RouteDrillsTest(unittest.TestCase):
         self.assertEqual(self.whole_or_one_error(ask_all(router.port, ["ship?"] * 4)), 0)
         for engine in engines:
             engine.process.kill()
+            engine.process.wait()
         for reply in ask_all(router.port, ["ship?"] * 20):
             self.assertEqual((reply.status, reply.headers["Retry-After"]), (503, "1"), reply.events)
         for engine in engines:
@@ -199,16 +222,17 @@ class RouteDrillsTest(unittest.TestCase):
 
     def test_the_router_is_restarted(self):
         engines = [self.start_engine() for _ in range(2)]
-        urls = [engine.url for engine in engines]
-        router = self.start_router(*urls)
+        # The default policy leaves a conversation's home whenever another engine seems faster at that moment.
+        args = [*(engine.url for engine in engines), "--policy", "hash"]
+        router = self.start_router(*args)
         questions = [f"{n}. {'A long story. ' * 60} ship?" for n in range(12)]
         fresh = []
 
         def restart(replies):
             wait_until(lambda: all(reply.events for reply in replies))
             router.terminate()
-            wait_until(lambda: "draining" in router.log_text())
-            fresh.append(self.start_router(*urls, "--port", router.port))
+            wait_until(lambda: "draining" in router.log_text() and not is_listening(router.port))
+            fresh.append(self.start_router(*args, "--port", router.port))
 
         # The old one completes its answers while the new one listens on the same port.
         self.assertEqual(self.whole_or_one_error(ask_all(router.port, questions, restart)), 0)
@@ -217,7 +241,7 @@ class RouteDrillsTest(unittest.TestCase):
         self.assertEqual(self.whole_or_one_error(replies), 0)
         usages = [reply.events[-1]["usage"] for reply in replies]
         cached = sum(usage["prompt_tokens_details"]["cached_tokens"] for usage in usages)
-        self.assertGreater(cached, 0.5 * sum(usage["prompt_tokens"] for usage in usages))
+        self.assertGreater(cached, 0.9 * sum(usage["prompt_tokens"] for usage in usages))
 
     def test_many_clients_connect_at_once_and_some_read_slowly(self):
         engines = [self.start_engine("--max-queue", CLIENTS // 3, "--max-connections", CLIENTS) for _ in range(2)]
