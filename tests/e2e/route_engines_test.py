@@ -141,7 +141,9 @@ class ImitationsTest(FleetTest):
                      "# TYPE llamacpp:requests_processing gauge\nllamacpp:requests_processing 4\n"
                      "llamacpp:requests_deferred 5\n",
                      'sglang:num_running_reqs{model_name="a} b"} 9.0\nsglang:num_queue_reqs{model_name="m"} NaN\n'):
-            busy, idle = self.engine(metrics=page), self.engine()
+            # From replies without usage the router learns no speed, so a late one does not make this engine look busy.
+            idle = self.engine(lambda handler: handler.reply(200, {}))
+            busy = self.engine(metrics=page)
             router = self.router(busy.url, idle.url)
             wait_until(lambda router=router, busy=busy: number(router, "foreign_requests", busy) == 9, page)
             for tag in range(10):
@@ -152,12 +154,13 @@ class ImitationsTest(FleetTest):
 
 
 class RealEnginesTest(FleetTest):
-    ENDLESS = {"prompt": "a", "max_tokens": 8000, "ignore_eos": True}
+    ENDLESS = {"prompt": "a", "max_tokens": 65000, "ignore_eos": True}
 
     def test_requests_that_go_directly_to_a_server_are_seen(self):
-        server = self.server()
+        server = self.server("--ctx", "65536", "--kv-memory", "64M")
         router = self.router(server.url)
-        streams = [self.enterContext(Stream(server, "/v1/completions", self.ENDLESS)) for _ in range(3)]
+        streams = [self.enterContext(Stream(server, "/v1/completions", {**self.ENDLESS, "stream": False}))
+                   for _ in range(3)]
         wait_until(lambda: number(router, "foreign_requests", server) > 0, "the direct requests")
         for stream in streams:
             stream.close()
