@@ -6,8 +6,8 @@ import tempfile
 import threading
 import unittest
 
-from cli_harness import SMOLLM2, kvasir, need
-from server_harness import Server
+from cli_harness import SMOLLM2, kvasir, need, wait_until
+from server_harness import Server, words
 
 PROMPT = "The crew of the ship counted birds every day. On Monday they saw 12 birds, on Tuesday 30, and on "
 
@@ -39,7 +39,13 @@ class GpuTest(unittest.TestCase):
                     self.assertEqual(cached["disk"], 0)
                     server.terminate()
                     server.process.wait(30)
-                with Server(SMOLLM2, "--kv-disk", folder, "--device", other) as server:
+                # A server waits for its disk only as long as it expects computing to take: some milliseconds,
+                # unless it is slow and has measured that on another prompt.
+                slow = ("--isa", "scalar", "--threads", "1") if other == "cpu" else ()
+                with Server(SMOLLM2, "--kv-disk", folder, "--device", other, *slow) as server:
+                    server.complete(words(other, 16), max_tokens=1)
+                    wait_until(lambda: server.post("/v1/kv/find", {"prompt": prompt})["cached_tokens"]["disk"] >= 16,
+                               "the saved KV")
                     again, cached = ask(server, prompt)
                     self.assertEqual(again, first[device])
                     self.assertGreaterEqual(cached["disk"], 16)
