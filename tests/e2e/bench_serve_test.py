@@ -382,7 +382,7 @@ class StubTest(ProgramTest):
                 self.assertEqual((report["succeeded"], report["failed"]), (2, 0))
                 self.assertEqual(stub.asked, ["/good" + path for path in paths])
         with StubServer([503] * 1000) as stub:
-            self.fails("bench", "serve", "--url", stub.url + "/good", "--timeout", "0.3", code=1, says="not ready after 0.3 s")
+            self.fails("bench", "serve", "--url", stub.url + "/good", "--timeout", "3", code=1, says="not ready after 3 s")
             self.assertEqual(stub.bodies, [])
 
     def test_progress_is_for_terminals(self):
@@ -393,13 +393,16 @@ class StubTest(ProgramTest):
             try:
                 subprocess.run([BINARY, *command], stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=screen,
                                env=clean_environment(), timeout=60, check=True)
-                shown = os.read(keyboard, 1 << 16).decode()
+                os.write(screen, b"$")  # A terminal passes text on in pieces, and later than it was written.
+                shown = ""
+                while not shown.endswith("$"):
+                    shown += os.read(keyboard, 1 << 16).decode()
             finally:
                 os.close(keyboard)
                 os.close(screen)
         self.assertIn("warming up", shown)
         self.assertRegex(shown, r"\rload: \d done, 2 under way")
-        self.assertTrue(shown.endswith("\r\x1b[K"), repr(shown[-80:]))  # Gone at the end.
+        self.assertTrue(shown.endswith("\r\x1b[K$"), repr(shown[-80:]))  # Gone at the end.
 
     def test_failures_are_counted_by_kind(self):
         kinds = {"status500": "HTTP 500", "plain": "no event stream", "hangup": "answer cut short",
@@ -408,7 +411,8 @@ class StubTest(ProgramTest):
         for mode, kind in kinds.items():
             with self.subTest(mode), StubServer() as stub:
                 timeout = 0.5 if kind == "timeout" else 60
-                report = bench(f"{stub.url}/{mode}", "-n", 4, "--timeout", timeout, code=1)["servers"][0]
+                # With --model, no question before the load must be answered within the timeout.
+                report = bench(f"{stub.url}/{mode}", "--model", "m", "-n", 4, "--timeout", timeout, code=1)["servers"][0]
                 self.assertEqual((report["requests"], report["succeeded"], report["failed"]), (4, 0, 4))
                 self.assertEqual({k: v["count"] for k, v in report["errors"].items()}, {kind: 4})
                 self.assertEqual({s["error"] for s in report["samples"]}, {kind})
@@ -453,7 +457,7 @@ class StubTest(ProgramTest):
             self.assertIn(len(early), range(2, 60))
             self.assertEqual(sorted(s["start_ms"] for s in cut["samples"]), early)
             # Without one, nothing but the duration ends this load.
-            closed = bench(stub.url + "/good", "--duration", 0.5, "-c", 2)["servers"][0]
+            closed = bench(stub.url + "/good", "--duration", 2, "-c", 2)["servers"][0]
             self.assertEqual((cut["failed"], closed["failed"]), (0, 0))
             self.assertGreater(closed["succeeded"], 0)
 

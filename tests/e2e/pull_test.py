@@ -430,25 +430,22 @@ class PullTest(ProgramTest):
 
         def trickle(handler, n):  # Slow is not silent.
             handler.head(200, Content_Length=len(BODY))
-            for at in range(0, 6):
+            for at in range(0, 16):
                 handler.wfile.write(BODY[at:at + 1])
                 handler.wfile.flush()
                 time.sleep(0.25)
-            handler.wfile.write(BODY[6:])
+            handler.wfile.write(BODY[16:])
 
-        self.pulls(self.server(trickle).url(), "--timeout", "1", "--retries", "0", "--force")
+        self.pulls(self.server(trickle).url(), "--timeout", "3", "--retries", "0", "--force")
 
     def test_ctrl_c_keeps_the_part(self):
         stop = threading.Event()
         self.addCleanup(stop.set)
-        server = self.server(lambda h, n: (h.serve(cut=5000 if n == 0 else None), n or stop.wait(10)))
+        server = self.server(lambda h, n: (h.serve(cut=5000 if n == 0 else None), n or stop.wait()))
         process = subprocess.Popen([BINARY, "pull", server.url()], env=self.env, stdout=subprocess.PIPE,
                                    stderr=subprocess.PIPE)
-        deadline = time.monotonic() + 10
-        while time.monotonic() < deadline:
-            if os.path.exists(self.path("model.gguf.part")) and len(self.content("model.gguf.part")) == 5000:
-                break
-            time.sleep(0.02)
+        wait_until(lambda: os.path.exists(self.path("model.gguf.part")) and len(self.content("model.gguf.part")) == 5000,
+                   "the first bytes")
         process.send_signal(signal.SIGINT)
         out, error = process.communicate(timeout=10)
         self.assertEqual(process.returncode, 130, error)
