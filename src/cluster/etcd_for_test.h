@@ -15,6 +15,7 @@
 #include <chrono>
 #include <cstdio>
 #include <filesystem>
+#include <fstream>
 #include <string>
 #include <thread>
 #include <utility>
@@ -64,6 +65,25 @@ inline void KillForTest(pid_t* process) {
   *process = 0;
 }
 
+// Keeps a free port from other programs. A server can listen on it with SO_REUSEADDR, as etcd does.
+class ReservedPort {
+ public:
+  ReservedPort() {
+    const int on = 1;
+    setsockopt(socket_.get(), SOL_SOCKET, SO_REUSEADDR, &on, sizeof(on));
+    address_.sin_family = AF_INET;
+    address_.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
+    socklen_t size = sizeof(address_);
+    EXPECT_EQ(bind(socket_.get(), reinterpret_cast<const sockaddr*>(&address_), size), 0);
+    getsockname(socket_.get(), reinterpret_cast<sockaddr*>(&address_), &size);
+  }
+  std::string address() const { return fmt::format("127.0.0.1:{}", ntohs(address_.sin_port)); }
+
+ private:
+  const Descriptor socket_{socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0)};
+  sockaddr_in address_ = {};
+};
+
 class EtcdForTest {
  public:
   // `tls` are options of etcd for its clients; they need https.
@@ -78,9 +98,9 @@ class EtcdForTest {
   }
 
   void Start() {
-    const std::string client =
-        fmt::format("{}://127.0.0.1:{}", tls_.empty() ? "http" : "https", port_);
-    const std::string peer = fmt::format("http://127.0.0.1:{}", peer_port_);
+    const std::string client = (tls_.empty() ? "http://" : "https://") + server();
+    const std::string peer = "http://" + peer_port_.address();
+    const std::string log = folder_ + "/log";
     std::vector<std::string> words = {"etcd",
                                       "--data-dir=" + folder_ + "/data",
                                       "--listen-client-urls=" + client,
@@ -90,16 +110,20 @@ class EtcdForTest {
                                       "--initial-cluster=default=" + peer,
                                       "--heartbeat-interval=20",
                                       "--election-timeout=200",
+                                      "--unsafe-no-fsync",  // A busy disk makes calls time out.
+                                      "--bcrypt-cost=4",
                                       "--logger=zap",
-                                      "--log-outputs=" + folder_ + "/log"};
+                                      "--log-outputs=" + log};
     words.insert(words.end(), tls_.begin(), tls_.end());
+    std::filesystem::remove(log);
     process_ = StartForTest(std::move(words));
-    const bool listens = AwaitCluster([&] {
-      const Descriptor probe(socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0));
-      const sockaddr_in to = Loopback(port_);
-      return connect(probe.get(), reinterpret_cast<const sockaddr*>(&to), sizeof(to)) == 0;
+    // etcd accepts connections before it has elected itself, and lets their calls wait.
+    const bool serves = AwaitCluster([&] {
+      std::string text;
+      std::getline(std::ifstream(log), text, '\0');
+      return text.find("serving client traffic") != std::string::npos;
     });
-    EXPECT_TRUE(listens) << ClusterShell("tail " + folder_ + "/log");
+    EXPECT_TRUE(serves) << ClusterShell("tail " + log);
   }
 
   void Kill() { KillForTest(&process_); }
@@ -107,35 +131,17 @@ class EtcdForTest {
   void Clear() { std::filesystem::remove_all(folder_ + "/data"); }
 
   std::string Ctl(const std::string& command) const {
-    return ClusterShell(
-        fmt::format("ETCDCTL_API=3 etcdctl --endpoints=127.0.0.1:{} {}", port_, command));
+    return ClusterShell(fmt::format("ETCDCTL_API=3 etcdctl --endpoints={} {}", server(), command));
   }
 
-  std::string server() const { return fmt::format("127.0.0.1:{}", port_); }
+  std::string server() const { return port_.address(); }
   std::string url() const { return "etcd://" + server(); }
   const std::string& folder() const { return folder_; }
 
-  static int FreePort() {
-    const Descriptor probe(socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0));
-    sockaddr_in address = Loopback(0);
-    socklen_t size = sizeof(address);
-    EXPECT_EQ(bind(probe.get(), reinterpret_cast<const sockaddr*>(&address), size), 0);
-    getsockname(probe.get(), reinterpret_cast<sockaddr*>(&address), &size);
-    return ntohs(address.sin_port);
-  }
-
  private:
-  static sockaddr_in Loopback(int port) {
-    sockaddr_in address = {};
-    address.sin_family = AF_INET;
-    address.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
-    address.sin_port = htons(static_cast<uint16_t>(port));
-    return address;
-  }
-
   const std::vector<std::string> tls_;
-  const int port_ = FreePort();
-  const int peer_port_ = FreePort();
+  const ReservedPort port_;
+  const ReservedPort peer_port_;
   std::string folder_;
   pid_t process_ = 0;
 };

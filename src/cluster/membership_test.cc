@@ -82,7 +82,8 @@ TEST_F(MembershipTest, EveryProcessHasTheMapOfTheNodesThatLive) {
   const auto engine = Engine(etcd, {Partitioner::kHash, 2});
   EXPECT_FALSE(engine->WaitForMap(0, 0).has_value()) << "there is no node";
   const auto a = Node(etcd, kNodeA);
-  AwaitNodes(engine.get(), {kNodeA});
+  // The node may write the first map. Then the engine adds its wishes in another one.
+  ASSERT_TRUE(AwaitCluster([&] { return AwaitNodes(engine.get(), {kNodeA}).copies == 2; }));
   auto b = Node(etcd, kNodeB);
   const StoreMap both = AwaitNodes(engine.get(), {kNodeA, kNodeB});
   EXPECT_EQ(AwaitNodes(a.get(), {kNodeA, kNodeB}), both);
@@ -105,10 +106,13 @@ TEST_F(MembershipTest, ANodeThatIsSilentLeavesTheMap) {
   const EtcdForTest etcd;
   const auto engine = Engine(etcd);
   const auto a = Node(etcd, kNodeA);
-  const std::string granted = etcd.Ctl("lease grant 2");  // "lease 694d... granted with TTL(2s)"
-  const std::string lease = granted.substr(6, granted.find(' ', 6) - 6);
-  etcd.Ctl(fmt::format("put --lease={} kvasir/nodes/{} '{{\"weight\":1}}'", lease, kNodeB));
+  EtcdClient client(*ParseEtcdUrl(etcd.url()));
+  const auto announce = [&](int64_t seconds) {
+    return client.Write("kvasir/nodes/" + kNodeB, R"({"weight":1})", *client.GrantLease(seconds));
+  };
+  ASSERT_TRUE(announce(600).ok());  // A short lease could end before the node is in a map.
   AwaitNodes(engine.get(), {kNodeA, kNodeB});
+  ASSERT_TRUE(announce(2).ok());
   AwaitNodes(engine.get(), {kNodeA});
 }
 
@@ -163,7 +167,9 @@ TEST_F(MembershipTest, ADrainedNodeLeavesTheMapAndGoesOnAnswering) {
 
   const std::string entry = etcd.Ctl("get --print-value-only kvasir/nodes/" + kNodeA);
   const std::string control = NodeFromJson(kNodeA, entry).value().control;
-  EXPECT_EQ(FetchNodeReport(control).value(), report);
+  const NodeReport fetched = FetchNodeReport(control).value();
+  report.uptime_seconds = fetched.uptime_seconds;  // The seat sets it.
+  EXPECT_EQ(fetched, report);
   ASSERT_TRUE(RequestDrain(control).ok());
   a->Update(report);
   AwaitNodes(engine.get(), {kNodeB});
