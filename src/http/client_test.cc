@@ -111,11 +111,11 @@ TEST_F(HttpClientTest, StreamsABody) {
 TEST_F(HttpClientTest, TroubleIsNamed) {
   HttpClient::Options options;
   options.idle_timeout = milliseconds(50);
-  HttpClient client("127.0.0.1", server->port(), options);
-  const auto late = client.Send({"GET", "/never", {}, ""});
+  const auto late =
+      HttpClient("127.0.0.1", server->port(), options).Send({"GET", "/never", {}, ""});
   EXPECT_EQ(late.status().code(), StatusCode::kDeadlineExceeded);
   EXPECT_THAT(std::string(MessageOf(late.status())), HasSubstr("no progress for 50 ms"));
-  const auto cut = client.Send({"GET", "/cut", {}, ""});
+  const auto cut = HttpClient("127.0.0.1", server->port(), {}).Send({"GET", "/cut", {}, ""});
   EXPECT_EQ(cut.status().code(), StatusCode::kUnavailable);
   EXPECT_THAT(std::string(MessageOf(cut.status())), HasSubstr("closed amid the response"));
   const uint16_t port = server->port();

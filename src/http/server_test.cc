@@ -174,8 +174,11 @@ TEST_F(HttpServerTest, StreamsAsItIsWritten) {
   On(exchange, [&] { exchange->StartStream(200, "text/event-stream"); });
   EXPECT_THAT(client.ReadUntil("\r\n\r\n"), HasSubstr("\r\nTransfer-Encoding: chunked\r\n"));
   On(exchange, [&] { exchange->Write("data: 1\n\n"); });
-  EXPECT_EQ(client.ReadUntil("\n\n\r\n"), "9\r\ndata: 1\n\n\r\n");
-  EXPECT_EQ(client.ReadUntil("alive\n\r\n"), "d\r\n: keep-alive\n\r\n");
+  const std::string comment = "d\r\n: keep-alive\n\r\n";
+  std::string event = client.ReadUntil("\n\n\r\n");
+  while (event.starts_with(comment)) event.erase(0, comment.size());  // If the write came late.
+  EXPECT_EQ(event, "9\r\ndata: 1\n\n\r\n");
+  EXPECT_EQ(client.ReadUntil("alive\n\r\n"), comment);
   On(exchange, [&] { exchange->Finish(); });
   EXPECT_THAT(client.ReadUntil("0\r\n\r\n"), EndsWith("0\r\n\r\n"));
   client.Send(kGet);
@@ -272,15 +275,18 @@ TEST_F(HttpServerTest, SlowHeadersAndSilence) {
   HttpServer::Options options;
   options.header_timeout = milliseconds(100);
   options.body_timeout = milliseconds(100);
-  options.idle_timeout = milliseconds(100);
   Start(options);
-  RawClientForTest slow = Connect(), slow_body = Connect(), silent = Connect();
+  RawClientForTest slow = Connect(), slow_body = Connect();
   slow.Send("GET /hello HTTP/1.1\r\nHo");
   slow_body.Send("POST /echo HTTP/1.1\r\nHost: h\r\nContent-Length: 9\r\n\r\nabc");
   EXPECT_THAT(slow.ReadToEnd(), StartsWith("HTTP/1.1 408 "));
   EXPECT_THAT(slow_body.ReadToEnd(), StartsWith("HTTP/1.1 408 "));
-  EXPECT_EQ(silent.ReadToEnd(), "");
   EXPECT_EQ(server->counters().request_timeouts, 2u);
+  // On the first server, this limit could close the connections before their first bytes.
+  options.idle_timeout = milliseconds(100);
+  Start(options);
+  EXPECT_EQ(Connect().ReadToEnd(), "");
+  EXPECT_EQ(server->counters().request_timeouts, 0u);
 }
 
 TEST_F(HttpServerTest, TooLargeBodyGetsItsAnswerBeforeTheConnectionCloses) {
