@@ -316,10 +316,10 @@ TEST_F(DiskStoreTest, ForgetsARootAndUnfinishedFiles) {
   EXPECT_EQ(Load(*store, 1, 1), 1u);
   store->DropRoot(Root());
   EXPECT_TRUE(Find(*store, 1, 1).empty());
-  for (int i = 0; i < 6000 && !Files().empty(); ++i) {
+  for (int i = 0; !Files().empty(); ++i) {
+    ASSERT_LT(i, 6000) << "the files stay";
     std::this_thread::sleep_for(std::chrono::milliseconds(10));
   }
-  EXPECT_TRUE(Files().empty());
 }
 
 TEST_F(DiskStoreTest, WhatIsBeingWrittenIsDroppedToo) {

@@ -60,11 +60,12 @@ int ListenOn(uint16_t port) {
   return -1;
 }
 
-// A free port whose port + 10000 is free too: servers of a cluster use both.
+// A free port whose port + 10000 is free too: servers of a cluster use both. Both are below the
+// ports that the system gives to clients, so that no connection takes one before the server starts.
 uint16_t FreeRedisPort() {
   std::random_device random;
   while (true) {
-    const auto port = static_cast<uint16_t>(20000 + random() % 10000);
+    const auto port = static_cast<uint16_t>(12000 + random() % 8000);
     const Descriptor first(ListenOn(port));
     const Descriptor second(ListenOn(static_cast<uint16_t>(port + 10000)));
     if (first.get() >= 0 && second.get() >= 0) return port;
@@ -116,7 +117,12 @@ class RedisForTest {
     for (int i = 0; i < 6000; ++i) {
       const Descriptor probe(socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0));
       const sockaddr_in to = LoopbackAddress(port_);
-      if (connect(probe.get(), reinterpret_cast<const sockaddr*>(&to), sizeof(to)) == 0) return;
+      char reply = 0;  // The server answers only when its other ports are open too.
+      if (connect(probe.get(), reinterpret_cast<const sockaddr*>(&to), sizeof(to)) == 0 &&
+          send(probe.get(), "PING\r\n", 6, MSG_NOSIGNAL) == 6 &&
+          recv(probe.get(), &reply, 1, 0) == 1) {
+        return;
+      }
       std::this_thread::sleep_for(milliseconds(10));
     }
     ADD_FAILURE() << "redis-server does not start; see " << folder_ << "/log";
@@ -360,7 +366,8 @@ TEST_F(RedisStoreTest, OpensOnlyWhatItCanUseAndSaysWhy) {
   const std::string closed = "127.0.0.1:" + std::to_string(FreeRedisPort());
   EXPECT_THAT(WhyNot("redis://" + closed),
               HasSubstr(closed + " cannot be used: Connection refused"));
-  EXPECT_THAT(WhyNot("redis://no-such-host.invalid"), HasSubstr("name is unknown"));
+  // A name with an empty label is unknown without a question to a name server, which may be slow.
+  EXPECT_THAT(WhyNot("redis://no-such-host..invalid"), HasSubstr("name is unknown"));
   EXPECT_THAT(WhyNot("http://" + server), HasSubstr("must begin with redis://"));
   EXPECT_THAT(WhyNot("redis://" + server + "/x"), HasSubstr("number of a database"));
 }
@@ -427,6 +434,10 @@ TEST_F(RedisStoreTest, AMovingSlotAndAFailoverCostNoBlock) {
   };
   const std::string from_id = from.Cli("CLUSTER MYID"), to_id = to.Cli("CLUSTER MYID");
   from.Cli("CLUSTER ADDSLOTSRANGE 0 16383");
+  // A master raises its epoch when it meets an equal one, and could so win a moved slot back.
+  ASSERT_EQ(from.Cli("CLUSTER SET-CONFIG-EPOCH 1"), "OK");
+  ASSERT_EQ(replica.Cli("CLUSTER SET-CONFIG-EPOCH 2"), "OK");
+  ASSERT_EQ(to.Cli("CLUSTER SET-CONFIG-EPOCH 3"), "OK");
   for (const RedisForTest* other : {&to, &replica}) {
     from.Cli("CLUSTER MEET 127.0.0.1 " + std::to_string(other->port()));
   }
@@ -599,12 +610,8 @@ TEST_F(RedisStoreTest, ADropIsRepeatedUntilEveryMasterOfAClusterHasObeyed) {
 }
 
 TEST_F(RedisStoreTest, AKilledMasterOfAClusterMeansMissesOnly) {
-  const std::vector<std::string> options = {"--cluster-enabled",
-                                            "yes",
-                                            "--cluster-node-timeout",
-                                            "1000",
-                                            "--cluster-require-full-coverage",
-                                            "no"};
+  const std::vector<std::string> options = {"--cluster-enabled", "yes",
+                                            "--cluster-require-full-coverage", "no"};
   std::vector<std::unique_ptr<RedisForTest>> masters;
   std::string addresses;
   for (int i = 0; i < 3; ++i) {
