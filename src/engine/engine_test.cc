@@ -6,6 +6,7 @@
 
 #include <atomic>
 #include <chrono>
+#include <latch>
 #include <thread>
 #include <vector>
 
@@ -156,7 +157,8 @@ TEST_F(EngineTest, EightReadersDuringLoad) {
       }
     });
   }
-  for (uint64_t i = 0; i < 40; ++i) {
+  const auto readers_had_time = [&] { return reads > 100 && answers > 10; };
+  for (uint64_t i = 0; i < 40 || (i < 40'000 && !readers_had_time()); ++i) {
     const GenerateRequest request = Request(i);
     auto submitted = engine_->Submit(request, [] {});
     ASSERT_TRUE(submitted.ok());
@@ -242,8 +244,16 @@ TEST_F(EngineTest, StopNowEndsEverythingOnce) {
     ASSERT_TRUE(one.ok());
     submitted.push_back(*one);
   }
+  // The engine waits in its first turn, so that no answer is complete before the stop.
+  std::latch stopped(1);
+  const auto wait = [&](const StatusOr<KvCache*>&, TimeUs) {
+    stopped.wait();
+    return true;
+  };
+  ASSERT_TRUE(engine_->Ask(wait).ok());
   std::thread thread([&] { engine_->Run(); });
   engine_->Stop(/*drain=*/false);
+  stopped.count_down();
   thread.join();
   for (const Engine::Submitted& one : submitted) {
     const Answer answer = Await(*one.stream);
