@@ -15,6 +15,7 @@ import urllib.request
 from cli_harness import BINARY, clean_environment, wait_until
 
 START_TIMEOUT_S = 120
+WAIT_LIMIT_S = 120  # It only ends a test that would hang.
 
 
 class Server:
@@ -54,11 +55,15 @@ class Server:
     def log_text(self):
         return os.pread(self.log.fileno(), 64 << 20, 0).decode()
 
-    def log_of(self, request_id, timeout=20):
+    def log_lines(self):
+        """The lines of the log, without one that is still being written."""
+        return self.log_text().split("\n")[:-1]
+
+    def log_of(self, request_id, timeout=WAIT_LIMIT_S):
         """The fields of the log line of one request."""
         deadline = time.monotonic() + timeout
         while time.monotonic() < deadline:
-            for line in self.log_text().splitlines():
+            for line in self.log_lines():
                 if f" id={request_id} " in line:
                     return dict(re.findall(r'(\w+)=("(?:[^"\\]|\\.)*"|\S*)', line))
             time.sleep(0.02)
@@ -99,7 +104,7 @@ class Server:
         return {line.rsplit(" ", 1)[0]: float(line.rsplit(" ", 1)[1])
                 for line in text.splitlines() if line and not line.startswith("#")}
 
-    def wait_for_metric(self, name, wanted, timeout=20):
+    def wait_for_metric(self, name, wanted, timeout=WAIT_LIMIT_S):
         deadline = time.monotonic() + timeout
         while True:
             value = self.metrics()[name]
