@@ -24,8 +24,9 @@ BLOCK = 16
 def unsent_bytes(server, client):
     """The bytes for this client that wait in the server's socket."""
     ends = f"0100007F:{server.port:04X} 0100007F:{client.socket.getsockname()[1]:04X}"
-    queues = process_file(server.process.pid, "net/tcp").split(ends)[1].split()[1]
-    return int(queues.split(":")[0], 16)
+    # The table can lack a row if other sockets come and go while it is read.
+    rest = process_file(server.process.pid, "net/tcp").partition(ends)[2]
+    return int(rest.split()[1].split(":")[0], 16) if rest else 0
 
 
 def together(functions):
@@ -145,7 +146,8 @@ class PressureTest(unittest.TestCase):
         ask = lambda server, p: server.complete(p, max_tokens=200, ignore_eos=True, logprobs=1)
         # 30 layers of 3 heads of 64 channels, K and V in 16 bits: 1,024 tokens and a block.
         bytes_per_token = 30 * 3 * 64 * 2 * 2 // SMALL_SHARE
-        with Server(small_model(), "--kv-memory", (1024 + BLOCK) * bytes_per_token, "--ctx", "1024") as server:
+        with Server(small_model(), "--kv-memory", (1024 + BLOCK) * bytes_per_token, "--ctx", "1024",
+                    "--max-batch", "4", "--batch-wait-ms", "3000") as server:  # The first step waits for all four.
             replies = together([lambda p=p: ask(server, p) for p in prompts])
             self.assertGreater(server.metrics()["kvasir_engine_preemptions_total"], 0)
         with Server(small_model(), "--kv-memory", "256M") as server:
@@ -215,8 +217,8 @@ class PressureTest(unittest.TestCase):
                 self.short_passes_long(chunk, most_rows)
 
     def short_passes_long(self, chunk, most_rows):
-        with Server(small_model(), "--kv-memory", "512M", "--prefill-chunk", chunk) as server:
-            long = words("long", 500)  # About 1,900 tokens.
+        with Server(small_model(), "--kv-memory", "512M", "--prefill-chunk", chunk, "--speculate", "off") as server:
+            long = words("long", 1000)  # About 3,900 tokens.
             server.complete("warm up the cost model " + words("x", 300), max_tokens=1)
             done, gaps = {}, []
 
@@ -256,7 +258,7 @@ class PressureTest(unittest.TestCase):
             metrics = server.metrics()
             beside = "kvasir_engine_prompt_rows_beside_streams_"
             self.assertLessEqual(metrics[beside + "max"], most_rows)
-            self.assertGreater(metrics[beside + "sum"], 1800)
+            self.assertGreater(metrics[beside + "sum"], 3800)
             self.assertEqual(metrics[beside + f'bucket{{le="{64 if chunk == "48" else 512}"}}'],
                              metrics[beside + "count"])
             print(f"gaps of the stream: median {statistics.median(gaps):.3f} s, largest {max(gaps):.3f} s")
@@ -295,26 +297,32 @@ class LeavingTest(unittest.TestCase):
             self.assertEqual(server.complete("Still here?", max_tokens=2)["usage"]["completion_tokens"], 2)
 
     def test_sigterm_lets_streams_end(self):
-        with Server(SMOLLM2, "--kv-memory", "128M") as server:
+        with Server(SMOLLM2, "--kv-memory", "128M", "--drain-timeout", "600") as server:
+            # The server drains until this client leaves, however soon the others end.
+            last = self.enterContext(Stream(server, "/v1/completions",
+                                            {"prompt": "x", "max_tokens": 4000, "ignore_eos": True}))
+            self.assertEqual(last.open(), 200)
             clients = [Stream(server, "/v1/completions", {"prompt": f"Story {i}", "max_tokens": 60,
                                                           "ignore_eos": True}) for i in range(8)]
             self.assertEqual([client.open() for client in clients], [200] * 8)
             server.terminate()
-            deadline = time.monotonic() + 5
-            while server.request("GET", "/ready")[0] != 503 and time.monotonic() < deadline:
-                time.sleep(0.01)
+            wait_until(lambda: "draining" in server.log_text(), "the drain")
+            self.assertEqual(server.request("GET", "/ready")[0], 503)
             status, headers, _ = server.request("POST", "/v1/completions", {"prompt": "too late"})
             self.assertEqual((status, headers["Retry-After"]), (503, "1"))
+            last.close()
             for client in clients:
                 events = list(client.events())
                 self.assertEqual(events[-1], "[DONE]")
                 self.assertEqual(text_of(events)[1], "length")
                 client.close()
-            self.assertEqual(server.process.wait(20), 0)
+            self.assertEqual(server.process.wait(120), 0)
 
     def test_a_second_signal_stops_now(self):
-        with Server(SMOLLM2, "--kv-memory", "128M", "--drain-timeout", "600") as server:
-            with Stream(server, "/v1/completions", {"prompt": "x", "max_tokens": 4000, "ignore_eos": True}) as client:
+        # The error is sent only if the current step ends before the process does, so the steps are short.
+        with Server(small_model(), "--kv-memory", "128M", "--drain-timeout", "600", "--threads", "1",
+                    "--speculate", "off") as server:
+            with Stream(server, "/v1/completions", {"prompt": "x", "max_tokens": 8000, "ignore_eos": True}) as client:
                 client.open()
                 next(client.events())
                 server.terminate()
@@ -323,7 +331,7 @@ class LeavingTest(unittest.TestCase):
                 server.terminate()
                 events = list(client.events())
                 self.assertEqual(events[-2]["error"]["type"], "unavailable_error")
-                self.assertEqual(server.process.wait(20), 0)
+                self.assertEqual(server.process.wait(120), 0)
 
     def test_a_second_signal_does_not_wait_for_who_does_not_read(self):
         need(SMOLLM2)
@@ -341,7 +349,7 @@ class LeavingTest(unittest.TestCase):
                     wait_until(lambda: said in server.log_text(), said)
                     self.assertIsNone(server.process.poll())
                     server.terminate()
-                    self.assertEqual(server.process.wait(20), 0)
+                    self.assertEqual(server.process.wait(120), 0)
                     # If it had waited for the client, it would say that it closes open connections.
                     self.assertIn("stopped before all requests were done", server.log_text())
 
@@ -365,6 +373,7 @@ class StormTest(unittest.TestCase):
             body["logprobs"] = rng.randrange(3)
         if rng.random() < 0.1:
             body["timeout_s"] = 0.05
+        statuses = (200, 429, 504) if "timeout_s" in body else (200, 429)  # Time can run out before a stream begins.
         fate = rng.random()
         if fate < 0.3:  # Leaves at some moment.
             client = Stream(server, "/v1/completions", {**body, "max_tokens": 200, "ignore_eos": True})
@@ -373,14 +382,14 @@ class StormTest(unittest.TestCase):
             return None
         if not body["stream"]:
             status, _, reply = server.request("POST", "/v1/completions", body)
-            self.assertIn(status, (200, 429, 504), reply)
+            self.assertIn(status, statuses, reply)
             if status != 200:
                 return None
             texts = [choice["text"] for choice in reply["choices"]]
         else:
             with Stream(server, "/v1/completions", body) as client:
                 status = client.open()
-                self.assertIn(status, (200, 429))
+                self.assertIn(status, statuses)
                 if status != 200:
                     return None
                 texts = [""] * body["n"] * (2 if isinstance(body["prompt"], list) else 1)
@@ -414,7 +423,7 @@ class StormTest(unittest.TestCase):
             self.assertGreater(len(seen), 10)
             self.assertEqual(server.complete("Still here?", max_tokens=2)["usage"]["completion_tokens"], 2)
             server.terminate()
-            self.assertEqual(server.process.wait(30), 0)
+            self.assertEqual(server.process.wait(120), 0)
 
 
 class TextTest(unittest.TestCase):

@@ -38,8 +38,8 @@ class CostTest(unittest.TestCase):
             self.assertEqual(server.complete("1, 2,", max_tokens=2)["usage"]["completion_tokens"], 2)
 
     def test_choices_count_as_waiting(self):
-        with Server(SMOLLM2, "--kv-memory", "64M", "--ctx", "256", "--max-batch", "2", "--max-queue", "8") as server:
-            endless = {"max_tokens": 200, "ignore_eos": True, "temperature": 0}
+        with Server(SMOLLM2, "--kv-memory", "64M", "--ctx", "2048", "--max-batch", "2", "--max-queue", "8") as server:
+            endless = {"max_tokens": 2000, "ignore_eos": True, "temperature": 0}
             # Nobody else waits: asking again would not help.
             self.refused(server, "/v1/completions", {"prompt": ["a", "b"], "n": 100, **endless}, 400, None,
                          "n = 100 for 2 prompts makes 200 sequences, more than the 10 that this server takes at a time "

@@ -66,7 +66,8 @@ class SpeculationTest(unittest.TestCase):
         # same_answers_golden_test.cc compares the answers of both models bit by bit.
         got = {}
         for mode in "off", "ngram", "auto":
-            with Server(small_model(), "--speculate", mode, "--kv-memory", "256M") as server:
+            # Requests that start one after another need more steps, so the first step waits for all of them.
+            with Server(small_model(), "--speculate", mode, "--kv-memory", "256M", "--batch-wait-ms", "1000") as server:
                 # The second time the cache holds what was answered.
                 got[mode] = [answers(server, requests(), stream) for stream in (False, True)]
                 metrics = server.metrics()

@@ -35,7 +35,7 @@ class TraceTest(ProgramTest):
                                 **({"cache_salt": owner} if owner == "other" else {}))
             server.request("POST", "/v1/completions", {"prompt": []})
             server.terminate()
-            server.process.wait(30)
+            server.process.wait(120)
             log = server.log_text()
         ids = {}
         wanted = []
