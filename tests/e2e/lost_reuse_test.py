@@ -85,8 +85,9 @@ class LostReuseTest(unittest.TestCase):
                 computed = explanation["prompt_tokens"] - explanation["cached_tokens"]["memory"]
                 self.assertTrue(0.75 * computed < lost["tokens"] <= computed, (lost, computed))
                 sums[cause] = sums.get(cause, 0) + lost["tokens"]
-        name = 'kvasir_api_lost_tokens_total{cause="message_list"}'
-        self.assertEqual(server.wait_for_metric(name, lambda n: n == sums["message_list"]), sums["message_list"])
+        for cause, tokens in sums.items():  # A loss is counted after its reply.
+            name = f'kvasir_api_lost_tokens_total{{cause="{cause}"}}'
+            self.assertEqual(server.wait_for_metric(name, lambda n, tokens=tokens: n >= tokens), tokens)
         listed = server.request("GET", "/v1/kv/losses")[2]["data"]
         self.assertEqual({row["cause"]: row["tokens"] for row in listed}, sums)
         self.assertEqual([row["tokens"] for row in listed], sorted(sums.values(), reverse=True))

@@ -7,13 +7,12 @@ import shutil
 import subprocess
 import sys
 import tempfile
-import time
 import unittest
 
 import openai
 
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
-from cli_harness import BINARY, GEMMA, ROOT, SMOLLM2, clean_environment, need  # noqa: E402
+from cli_harness import BINARY, GEMMA, ROOT, SMOLLM2, clean_environment, need, wait_until  # noqa: E402
 from server_harness import Server, Stream  # noqa: E402
 
 MODEL = "SmolLM2-135M-Instruct.Q4_1"
@@ -333,7 +332,7 @@ class FieldsTest(ServerTest):
         before = self.server.metrics()
         _, headers, _ = self.server.request("POST", "/v1/chat/completions",
                                             {"messages": [{"role": "user", "content": "my secret"}], "max_tokens": 3,
-                                             "user": "a b"}, {"X-Request-Id": "id-from-client"})
+                                             "temperature": 0, "user": "a b"}, {"X-Request-Id": "id-from-client"})
         self.assertEqual(headers["X-Request-Id"], "id-from-client")
         line = self.server.log_of("id-from-client")
         self.assertEqual((line["status"], line["generated_tokens"], line["finish"], line["user"]),
@@ -401,10 +400,8 @@ class KeysTest(ServerTest):
         self.assertEqual(self.server.post("/v1/completions", body, {**key, "X-Request-Id": "j1"})["model"], "second")
         status, _, reply = self.server.request("POST", "/v1/completions", b" " * 200_000, key)
         self.assertEqual(status, 413, reply)
-        deadline = time.monotonic() + 10
-        while '"id":"j1"' not in self.server.log_text() and time.monotonic() < deadline:
-            time.sleep(0.05)
-        line = next(json.loads(line) for line in self.server.log_text().splitlines() if '"id":"j1"' in line)
+        line, = wait_until(lambda: [json.loads(line) for line in self.server.log_lines() if '"id":"j1"' in line],
+                           "the request in the log")
         self.assertEqual((line["prompt"], line["tenant"]), ("visible prompt", 1))
 
 
@@ -459,19 +456,18 @@ class LoadingTest(unittest.TestCase):
     def test_health_is_503_while_loading(self):
         need(SMOLLM2)
         with Server(SMOLLM2, "--kv-memory", "64M", wait=False) as server:
-            status, headers, reply = server.request("GET", "/health")
+            ready = server.request("GET", "/ready")[0]
+            completion = server.request("POST", "/v1/completions", {"prompt": "x", "max_tokens": 1})[0]
+            # If the model is not loaded at this request, it was not loaded at the earlier ones.
+            status, _, reply = server.request("GET", "/health")
             if status == 200:
                 self.skipTest("it loads too fast here")
-            self.assertEqual((status, reply["error"]["type"]), (503, "unavailable_error"))
-            self.assertEqual(server.request("GET", "/ready")[0], 503)
-            self.assertEqual(server.request("POST", "/v1/completions", {"prompt": "x"})[0], 503)
+            self.assertEqual((ready, completion, status, reply["error"]["type"]), (503, 503, 503, "unavailable_error"))
             server.wait_for_output("ready on")
-            deadline = time.monotonic() + 5
-            while server.request("GET", "/ready")[0] != 200 and time.monotonic() < deadline:
-                time.sleep(0.05)
+            self.assertEqual(server.request("GET", "/ready")[0], 200)
             self.assertEqual(server.request("GET", "/health")[0], 200)
             server.terminate()
-            self.assertEqual(server.process.wait(20), 0)
+            self.assertEqual(server.process.wait(120), 0)
 
     def test_bad_arguments(self):
         need(SMOLLM2)

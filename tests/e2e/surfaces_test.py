@@ -240,7 +240,7 @@ class VllmTest(SurfacesTest):
 
     def test_usage_in_every_event(self):
         events = list(self.openai.chat.completions.create(
-            model=MODEL, messages=SKY, max_tokens=5, stream=True,
+            model=MODEL, messages=SKY, temperature=0, max_tokens=5, stream=True,
             stream_options={"include_usage": True, "continuous_usage_stats": True}))
         counts = [event.usage.completion_tokens for event in events]
         self.assertEqual((counts, counts[0], counts[-1]), (sorted(counts), 0, 5))
@@ -249,8 +249,8 @@ class VllmTest(SurfacesTest):
 
     def test_prompt_logprobs(self):
         prompt = "The sky is blue because"
-        echo = self.openai.completions.create(model=MODEL, prompt=prompt, max_tokens=1, logprobs=1, echo=True)
-        reply = self.openai.completions.create(model=MODEL, prompt=prompt, max_tokens=1, logprobs=1,
+        echo = self.openai.completions.create(model=MODEL, prompt=prompt, max_tokens=1, logprobs=1, seed=1, echo=True)
+        reply = self.openai.completions.create(model=MODEL, prompt=prompt, max_tokens=1, logprobs=1, seed=1,
                                                extra_body={"prompt_logprobs": 2})
         first, *others = reply.choices[0].prompt_logprobs
         self.assertIsNone(first)
