@@ -4,6 +4,7 @@ import asyncio
 import shutil
 import socket
 import ssl
+import string
 import tempfile
 import threading
 import time
@@ -42,8 +43,9 @@ class RouteTest(unittest.TestCase):
             temperature=0, max_tokens=fields.pop("max_tokens", 4), **fields)
 
     def test_equal_prefixes_land_on_the_same_engine(self):
-        for tag in ("ant", "bee", "cat", "dog"):
-            prefix = words(tag, 250)
+        # The engines' ports decide where a new prefix goes, so the first few may all go to the same one.
+        for number, tag in enumerate(string.ascii_lowercase, 1):
+            prefix = words(f"{tag}ant", 250)
             before = [self.router.requests_of(engine) for engine in self.engines]
             cached = []
             for question in ("first", "second", "third"):
@@ -52,6 +54,8 @@ class RouteTest(unittest.TestCase):
             after = [self.router.requests_of(engine) for engine in self.engines]
             self.assertEqual(sorted(b - a for a, b in zip(before, after)), [0, 3])
             self.assertGreater(min(cached[1:]), 0.9)
+            if number >= 4 and min(after) > 0:
+                break
         self.assertGreater(min(after), 0, "one engine got everything")
 
     def test_answers_are_unchanged(self):
@@ -72,7 +76,7 @@ class RouteTest(unittest.TestCase):
     def test_streams_pass_token_by_token(self):
         chunks = list(self.ask("Count to ten.", max_tokens=30, stream=True))
         self.assertGreater(len(chunks), 20)
-        with Stream(self.router, "/v1/completions", {"prompt": "One two three", "max_tokens": 400,
+        with Stream(self.router, "/v1/completions", {"prompt": "One two three", "max_tokens": 4000,
                                                      "ignore_eos": True}) as stream:
             self.assertEqual(stream.open(), 200)
             next(stream.events())  # The engine has most of its work before it.
@@ -126,9 +130,9 @@ class RouteListTest(unittest.TestCase):
             time.sleep(0.1)
 
     def test_a_file_is_read_again(self):
-        with socket.socket() as free:
-            free.bind(("127.0.0.1", 0))
-            port = free.getsockname()[1]
+        taken = self.enterContext(socket.socket())  # Bound, not listening.
+        taken.bind(("127.0.0.1", 0))
+        port = taken.getsockname()[1]
         with tempfile.NamedTemporaryFile("w", suffix=".txt") as file, start_engine() as engine:
             file.write(f"http://127.0.0.1:{port}  # not there\n")
             file.flush()
@@ -167,7 +171,7 @@ class RouteListTest(unittest.TestCase):
                     self.assertEqual(router.request("GET", path, headers=headers)[0], 401)
                 client = openai.OpenAI(base_url=f"{router.url}/v1", api_key="of-the-client", max_retries=0)
                 chunks = list(client.completions.create(model="any", prompt="One two", max_tokens=20, stream=True,
-                                                        extra_body={"ignore_eos": True}))
+                                                        temperature=0, extra_body={"ignore_eos": True}))
                 self.assertGreater(len(chunks), 15)
                 status, _, reply = router.request("POST", "/v1/messages", {
                     "messages": [{"role": "user", "content": "Hi"}], "max_tokens": 2}, {"X-Api-Key": "of-the-client"})
@@ -194,8 +198,9 @@ class RoutePageTest(unittest.TestCase):
             browser.wait("document.querySelectorAll('#engines tr').length === 2")
             for _ in range(2):
                 router.chat(words("story", 200), max_tokens=2)
-            browser.wait("[...document.querySelectorAll('#engines td:nth-of-type(5)')].map(e => e.textContent).sort()"
-                         ".join() === '0,2'")
+            # A request is counted when it begins, and its tokens when it ends: so none may be shown as running.
+            browser.wait("[...document.querySelectorAll('#engines td:is(:nth-of-type(1), :nth-of-type(5))')]"
+                         ".map(e => e.textContent).sort().join() === '0,0,0,2'")
             shares = browser.run("[...document.querySelectorAll('#engines td:nth-of-type(3)')].map(e => e.textContent)")
             self.assertEqual(sorted(shares)[1], "–")
             self.assertTrue(40 < int(sorted(shares)[0].split()[0]) <= 50, shares)  # The whole second prompt was cached.
