@@ -73,7 +73,7 @@ class RouteDoorTest : public ::testing::Test {
     over_ = false;
     ticker_ = std::thread([this] {
       while (!over_) {
-        door_->OnTime();
+        if (ticks_) door_->OnTime();
         std::this_thread::sleep_for(std::chrono::milliseconds(10));
       }
     });
@@ -103,6 +103,7 @@ class RouteDoorTest : public ::testing::Test {
   std::unique_ptr<RouteDoor> door_;
   std::unique_ptr<HttpServer> server_;
   std::thread ticker_;
+  std::atomic<bool> ticks_{true};  // Without ticks, no health check begins and no call times out.
   std::atomic<bool> over_{false};
 };
 
@@ -152,11 +153,19 @@ TEST_F(RouteDoorTest, AStreamThatBreaksEndsWithOneErrorAndIsNotRepeated) {
 
 TEST_F(RouteDoorTest, AnEngineThatHangsLosesTheRequestsThatItHasNotAnswered) {
   std::vector<Exchange> held;
-  EngineForTest bad([&held](Exchange x) { held.push_back(std::move(x)); });
-  EngineForTest good(AnswerWell);
+  // Time passes only while the bad engine has a request, so that no check decides where one begins.
+  ticks_ = false;
+  EngineForTest bad([&](Exchange x) {
+    held.push_back(std::move(x));
+    ticks_ = true;
+  });
+  EngineForTest good([this](const Exchange& x) {
+    ticks_ = false;
+    AnswerWell(x);
+  });
   bad.hangs = true;
   RouteDoor::Options options;
-  options.check_timeout = std::chrono::milliseconds(50);
+  options.check_timeout = std::chrono::milliseconds(500);  // The good engine must meet it.
   Open({&bad, &good}, std::move(options));
   EXPECT_EQ(Ask().body, "data: good\n\n");
   EXPECT_EQ(bad.requests, 1);
