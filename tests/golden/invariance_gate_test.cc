@@ -4,7 +4,9 @@
 // Ways: single steps; chunks of 7, 64 and 512; beside strangers in the batch; 1, 2 and 3 threads;
 // block sizes 16 to 256; AVX-512, AVX2 and scalar kernels; through the KvCache as miss, hit and
 // fork.
+#include <fmt/format.h>
 #include <gtest/gtest.h>
+#include <unistd.h>
 
 #include <algorithm>
 #include <cstring>
@@ -287,7 +289,8 @@ void RunGateOnVariants(KvTypes types, const std::function<bool(const TinyVariant
   for (const TinyVariant& variant : LoadTinyVariants()) {
     if (skips(variant)) continue;
     SCOPED_TRACE(variant.name);
-    const std::string path = testing::TempDir() + "/gate_" + variant.name + ".gguf";
+    const std::string path =
+        fmt::format("{}/gate_{}_{}.gguf", testing::TempDir(), getpid(), variant.name);
     std::ofstream(path, std::ios::binary) << variant.file;
     const GoldenModel& model = LoadGoldenModel(path);
     std::filesystem::remove(path);  // It stays mapped.
