@@ -72,6 +72,7 @@ struct SchedulerFlags {
   uint32_t max_batch = 32;
   uint32_t max_batch_tokens = 512;
   uint32_t batch_wait_ms = 0;
+  uint32_t store_wait_ms = 0;
   std::string prefill_chunk = "auto";
   uint32_t step_target_ms = 0;  // 0: not given.
   uint32_t max_queue = 512;
@@ -90,6 +91,8 @@ struct SchedulerFlags {
     add("--max-batch-tokens", &max_batch_tokens, 1, 65536, "Most tokens computed in one step");
     add("--batch-wait-ms", &batch_wait_ms, 0, 10'000,
         "When idle, wait this long for more requests before a step");
+    add("--store-wait-ms", &store_wait_ms, 0, 60'000,
+        "Wait for saved KV up to this much longer than computing it would take");
     options
         .Add("--step-target-ms", &step_target_ms,
              "Target time of every step while answers are running (default: 80, and only beside a "
@@ -121,6 +124,7 @@ struct SchedulerFlags {
     if (options.always_keep_pace) options.step_target_us = TimeUs{step_target_ms} * 1000;
     options.speculate = speculate.value();
     options.batch_wait_us = TimeUs{batch_wait_ms} * 1000;
+    options.store_wait_us = TimeUs{store_wait_ms} * 1000;
     return options;
   }
 };

@@ -29,7 +29,7 @@ Scheduler::Scheduler(const SchedulerOptions& options, const StepCost::Options& c
       tokenizer_(tokenizer),
       vocab_size_(vocab_size),
       cost_(cost),
-      loader_(stores, kv, cost_, in_flight_, store_commands_),
+      loader_(stores, options.store_wait_us, kv, cost_, in_flight_, store_commands_),
       saver_(stores, kv, store_commands_),
       admission_(WithinMemory(options, kv), kv, in_flight_, loader_, saver_, counters_),
       planner_(WithinMemory(options, kv), kv, cost_, admission_, plan_) {}

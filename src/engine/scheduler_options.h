@@ -22,6 +22,7 @@ struct SchedulerOptions {
   bool always_keep_pace = false;    // False: they keep it only beside a long prompt.
   TimeUs ageing_us = 5'000'000;     // Waiting this long is worth one level of priority.
   TimeUs batch_wait_us = 0;         // When nothing runs: wait this long for more requests.
+  TimeUs store_wait_us = 0;         // Stores may take this much longer than computing.
   Speculation speculate = Speculation::kOff;
 };
 

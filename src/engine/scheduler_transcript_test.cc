@@ -5,6 +5,7 @@
 //   setup  batch=4 rows=64 logits=16 blocks=32 chunk=0 target_ms=- ageing_ms=5000 queue=16
 //          wait_ms=0 speculate=off took_ms=0 store=0  (comes first; took_ms is what the scheduler is
 //          told that each step took, 0: nothing that teaches it)
+//          store_wait_ms=0: as --store-wait-ms
 //          states=0: slots for the states of a recurrent layer; checkpoints are then 64 tokens apart
 //   submit NAME prompt=a*40,bcd new=2 priority=0 tenant=0 n=1 deadline_ms=- says=abc stop=x eos=0
 //          Prompts are runs of letters and words. The model says what `says` says, then something
@@ -109,6 +110,7 @@ class Transcript {
     options.always_keep_pace = arguments.contains("target_ms");
     options.ageing_us = Number(arguments, "ageing_ms", 5000) * 1000;
     options.batch_wait_us = Number(arguments, "wait_ms", 0) * 1000;
+    options.store_wait_us = Number(arguments, "store_wait_ms", 0) * 1000;
     took_us_ = Number(arguments, "took_ms", 0) * 1000;
     const auto speculate = arguments.find("speculate");
     if (speculate != arguments.end()) {

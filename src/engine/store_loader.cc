@@ -46,12 +46,13 @@ uint32_t StoredPrefixEnd(const KvLayout& layout, std::span<const uint8_t> held, 
   return end;
 }
 
-StoreLoader::StoreLoader(const StoreSetup& setup, KvCache& kv, const StepCost& cost,
-                         BlocksInFlight& in_flight, StoreCommands& commands)
+StoreLoader::StoreLoader(const StoreSetup& setup, TimeUs extra_wait_us, KvCache& kv,
+                         const StepCost& cost, BlocksInFlight& in_flight, StoreCommands& commands)
     : kv_(kv),
       cost_(cost),
       in_flight_(in_flight),
       commands_(commands),
+      extra_wait_us_(static_cast<double>(extra_wait_us)),
       block_tokens_(kv.layout().block_tokens),
       max_load_blocks_(setup.max_load_blocks) {
   for (const BlockStore::Kind kind : setup.kinds) stores_.emplace_back().kind = kind;
@@ -107,7 +108,7 @@ void StoreLoader::Begin(Choice& choice, TimeUs now) {
       std::min(prompt.names.size(), (prompt.tokens.size() - 1) / block_tokens_));
   const uint32_t cached = kv_.MatchTokens(prompt) / block_tokens_;
   if (cached >= restore.most) return;
-  const double compute_us = ComputeUs(cached, restore.most);
+  const double compute_us = ComputeUs(cached, restore.most) + extra_wait_us_;
   restore.answers.resize(stores_.size());
   if (compute_us < kWorthAskingUs) {
     for (size_t i = 0; i < stores_.size(); ++i) Skip(restore, i, StoreSkip::kComputingFaster);
@@ -184,7 +185,7 @@ StoreLoader::Candidate StoreLoader::CandidateOf(const Restore& restore, size_t s
                                           : cached;
   if (end <= cached) return {store, cached};
   const StoreSpeed& speed = stores_[store].speed;
-  const double compute_us = ComputeUs(cached, end);
+  const double compute_us = ComputeUs(cached, end) + extra_wait_us_;
   const uint64_t bytes = BytesOf(std::clamp(restore.kv_blocks, cached, end), end);
   const double load_us = speed.latency_us + speed.us_per_byte * static_cast<double>(bytes);
   return {store, end, compute_us, compute_us - load_us};

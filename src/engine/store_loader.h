@@ -59,9 +59,10 @@ class StoreLoader {
     uint32_t pause_at = 0;  // The block at which a hole ends; 0: there is none.
   };
 
-  // All references must outlive it. Its commands are appended to `commands`.
-  StoreLoader(const StoreSetup& setup, KvCache& kv, const StepCost& cost, BlocksInFlight& in_flight,
-              StoreCommands& commands);
+  // All references must outlive it. Its commands are appended to `commands`. Asking and loading
+  // may each take `extra_wait_us` longer than computing would.
+  StoreLoader(const StoreSetup& setup, TimeUs extra_wait_us, KvCache& kv, const StepCost& cost,
+              BlocksInFlight& in_flight, StoreCommands& commands);
 
   // Takes the stores' replies ([store]), adds the blocks that arrived to the cache, and gives up
   // loads that are late. While requests run it adds only so many that a step is not held up.
@@ -132,7 +133,7 @@ class StoreLoader {
   struct Candidate {
     size_t source = 0;
     uint32_t end = 0;
-    double compute_us = 0;
+    double compute_us = 0;  // With the extra wait.
     double gain_us = 0;
   };
 
@@ -162,6 +163,7 @@ class StoreLoader {
   const StepCost& cost_;
   BlocksInFlight& in_flight_;
   StoreCommands& commands_;
+  const double extra_wait_us_;
   const uint32_t block_tokens_;
   const uint32_t max_load_blocks_;
   std::vector<Store> stores_;
