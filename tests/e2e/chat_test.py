@@ -52,7 +52,7 @@ class ChatTest(ProgramTest):
         self.assertEqual(terminal.wait(), 0)
 
     def test_interrupt_stops_the_answer_and_clears_the_line(self):
-        terminal = self.open()
+        terminal = self.open("--logit-bias", "2:-inf")  # Without its end token, the answer waits for Ctrl-C.
         terminal.type("Write a very long story about a fox.\r")
         terminal.read_until(r"fox\.\r\n.*\w{3}")  # The echo, then the answer.
         terminal.type("\x03")
@@ -94,7 +94,8 @@ class ChatTest(ProgramTest):
         self.assertEqual(terminal.wait(), 0)
 
     def test_impatience_does_not_end_the_conversation(self):
-        terminal = self.open("--system", "word " * 3000)  # Is read for much longer than three Ctrl-C take.
+        # The answer stops after the present step, so that step must last much longer than three Ctrl-C take.
+        terminal = self.open("--system", "word " * 30, "--isa", "scalar", "--threads", "1", "--logit-bias", "2:-inf")
         terminal.type("Hello\r")
         terminal.read_until("Hello\r\n")
 
