@@ -3,19 +3,20 @@
 import json
 import pathlib
 import sys
-import time
 
 HERE = pathlib.Path(__file__).resolve().parent
 sys.path += [str(HERE.parent / "e2e"), str(HERE.parent.parent / "tools")]
 
 import cli_harness as cli  # noqa: E402
 import scripted_model as gguf  # noqa: E402
+from cli_harness import wait_until  # noqa: E402
 from cluster_test import Etcd  # noqa: E402
-from kv_node_test import Node, free_port  # noqa: E402
+from kv_node_test import Node  # noqa: E402
 from kv_remote_test import Redis  # noqa: E402
+from ports import free_port  # noqa: E402
 from server_harness import Router, Server  # noqa: E402
 
-__all__ = ["Etcd", "Node", "Redis", "Router", "Server", "cli", "free_port", "gguf"]
+__all__ = ["Etcd", "Node", "Redis", "Router", "Server", "cli", "free_port", "gguf", "wait_until"]
 
 
 def records(part):
@@ -23,15 +24,6 @@ def records(part):
     found = {path.parent.name: json.loads(path.read_text()) for path in sorted(HERE.glob(f"releases/*/{part}.json"))}
     assert found, f"no release has a record of {part}"
     return found
-
-
-def wait_until(condition, what):
-    """Returns the first true result of `condition`."""
-    deadline = time.monotonic() + 30
-    while not (result := condition()):
-        assert time.monotonic() < deadline, f"waited in vain for {what}"
-        time.sleep(0.02)
-    return result
 
 
 def block_files(folder):

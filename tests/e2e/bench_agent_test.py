@@ -9,6 +9,7 @@ import unittest
 
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
 from cli_harness import SMOLLM2, ProgramTest, kvasir, need, wait_until  # noqa: E402
+from ports import free_port  # noqa: E402
 from server_harness import Server  # noqa: E402
 
 SIZES = ("--prefix-tokens", 200, "--tail-tokens", 60, "--output-tokens", 4, "--ignore-eos", "--warmup", 0)
@@ -47,7 +48,7 @@ class AgentTest(ProgramTest):
     def test_agents_outlast_a_restart(self):
         with tempfile.TemporaryDirectory() as folder, concurrent.futures.ThreadPoolExecutor() as pool:
             options = ("--kv-memory", "40M", "--kv-disk", folder)
-            with Server(SMOLLM2, *options) as first:
+            with Server(SMOLLM2, *options, port=free_port()) as first:
                 playing = pool.submit(play, first, "-n", 14, "--turns", 7)
                 first.wait_for_metric("kvasir_api_request_seconds_count", lambda n: n >= 4, timeout=300)
                 first.terminate()

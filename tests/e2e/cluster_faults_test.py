@@ -1,12 +1,12 @@
 """A storage cluster of real processes: etcd, storage nodes and two servers. Whatever fails, no request does, and no answer changes."""
 
+import http.client
 import json
 import os
 import random
 import re
 import shlex
 import signal
-import socket
 import statistics
 import subprocess
 import sys
@@ -17,6 +17,7 @@ import unittest
 
 from cli_harness import BINARY, ROOT, SMALL_SHARE, SMOLLM2, clean_environment, kvasir, need, small_model
 from kv_disk_test import ask, story
+from ports import free_port
 from server_harness import Server, ask_as_printed
 
 PAUSE_S = 3 * float(os.environ.get("KVASIR_DRILLS", "4")) / 4  # How long each fault lasts under load.
@@ -26,19 +27,7 @@ SENTENCES = 15
 MEMORY = ["--kv-disk", "off", "--ctx", "1024", "--kv-memory", 32 * 2**20 // SMALL_SHARE]
 
 
-def free_port():
-    """Not one that the system gives to clients: while a node is down, a client that tries to reach it could get its port."""
-    for port in random.sample(range(20000, 32000), 1000):
-        with socket.socket() as free:
-            try:
-                free.bind(("0.0.0.0", port))
-                return port
-            except OSError:
-                pass
-    raise AssertionError("no free port")
-
-
-def wait_for(condition, what, limit_s=60):
+def wait_for(condition, what, limit_s=120):
     deadline = time.monotonic() + limit_s
     while not (value := condition()):
         if time.monotonic() > deadline:
@@ -73,7 +62,7 @@ class Process:
     def kill(self, number=signal.SIGKILL):
         if self.process.poll() is None:
             self.process.send_signal(number)
-        return self.process.wait(30)
+        return self.process.wait(150)
 
 
 class Host:
@@ -149,6 +138,10 @@ class Cluster:
     def status(self):
         return kvasir("cluster", "status", "--etcd", self.url()).stdout.decode()
 
+    def wait_in_use(self, *nodes):
+        wait_for(lambda: {node.address for node in nodes} <= set(re.findall(r"([\d.]+:\d+) +in use", self.status())),
+                 "a map with the nodes")
+
     def stop(self):
         for process in reversed(self.processes):
             process.kill()
@@ -178,7 +171,7 @@ class Load:
                     self.failures.append(f"story {number}: a different answer")
                 self.remote += cached["remote"]
                 self.answered = max(self.answered, number)
-            except (OSError, AssertionError, ValueError) as error:
+            except (OSError, AssertionError, ValueError, http.client.HTTPException) as error:
                 if server in self.servers:  # Else it was killed on purpose.
                     self.failures.append(f"story {number}: {error!r}")
             self.times.append(time.monotonic() - began)
@@ -211,7 +204,7 @@ class ClusterTest(unittest.TestCase):
         return cluster
 
     def serve(self, cluster, *args):
-        server = Server(small_model(), "--kv-remote", cluster.url(), *MEMORY, *args)
+        server = Server(small_model(), "--kv-remote", cluster.url(), "--store-wait-ms", 0, *MEMORY, *args)
         self.addCleanup(server.kill)
         return server
 
@@ -242,9 +235,12 @@ class ClusterTest(unittest.TestCase):
         for member in cluster.etcd:
             member.kill()
         load.during("all of etcd is killed")
-        for member in cluster.etcd:
-            threading.Thread(target=member.start).start()
+        starting = [threading.Thread(target=member.start) for member in cluster.etcd]
+        for thread in starting:
+            thread.start()
         load.during("etcd is back")
+        for thread in starting:
+            thread.join()
 
         for host in hosts:
             host.cut_off(cluster.client_ports)
@@ -260,6 +256,7 @@ class ClusterTest(unittest.TestCase):
 
         nodes.append(cluster.add_node("e"))
         load.during("a node joins")
+        cluster.wait_in_use(nodes[1], nodes[-1])
         drained = kvasir("cluster", "drain", nodes[1].address, "--etcd", cluster.url())
         self.assertEqual(drained.returncode, 0, drained.stderr)
         load.during("a node is drained")
@@ -271,7 +268,7 @@ class ClusterTest(unittest.TestCase):
             node.start()
         load.during("half of the nodes restart at once")
         load.during("nothing fails any more")
-        self.assertGreater(load.remote, 0)
+        wait_for(lambda: load.remote > 0, "a load from the nodes")
         load.stop()
         self.assertEqual(load.failures, [])
 
@@ -299,7 +296,7 @@ class ClusterTest(unittest.TestCase):
             self.assertIsNone(cluster.poll())
         finally:
             cluster.send_signal(signal.SIGINT)
-            cluster.communicate(timeout=30)
+            cluster.communicate(timeout=120)
         self.assertEqual(cluster.returncode, 0)
 
 

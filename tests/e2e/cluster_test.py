@@ -3,13 +3,13 @@
 import json
 import os
 import shutil
-import socket
 import subprocess
 import tempfile
-import time
 import unittest
+import urllib.request
 
-from cli_harness import ProgramTest, need
+from cli_harness import ProgramTest, need, wait_until
+from ports import free_port
 
 
 class Etcd:
@@ -17,25 +17,23 @@ class Etcd:
 
     def __init__(self):
         self.folder = tempfile.TemporaryDirectory()
-        ports = []
-        for _ in range(2):
-            with socket.socket() as free:
-                free.bind(("127.0.0.1", 0))
-                ports.append(free.getsockname()[1])
-        self.server = f"127.0.0.1:{ports[0]}"
-        peer = f"http://127.0.0.1:{ports[1]}"
+        self.server = f"127.0.0.1:{free_port()}"
+        peer = f"http://127.0.0.1:{free_port()}"
         self.process = subprocess.Popen(
             ["etcd", "--data-dir", self.folder.name, "--listen-client-urls", f"http://{self.server}",
              "--advertise-client-urls", f"http://{self.server}", "--listen-peer-urls", peer,
              "--initial-advertise-peer-urls", peer, "--initial-cluster", f"default={peer}", "--log-level", "error",
              "--heartbeat-interval", "20", "--election-timeout", "200"],
             stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-        for _ in range(1000):
-            with socket.socket() as probe:
-                if probe.connect_ex(("127.0.0.1", ports[0])) == 0:
-                    return
-            time.sleep(0.01)
-        raise AssertionError("etcd does not start")
+        wait_until(self.answers, "the start of etcd")
+
+    def answers(self):
+        """Its port is open before it has written its files and elected itself."""
+        try:
+            with urllib.request.urlopen(f"http://{self.server}/health", timeout=60):
+                return True
+        except OSError:
+            return False
 
     def __enter__(self):
         return self

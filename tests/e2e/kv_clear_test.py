@@ -7,9 +7,9 @@ import subprocess
 import unittest
 
 from cli_harness import BINARY, clean_environment, freeze, need, wait_until
-from cluster_faults_test import free_port
 from cluster_test import Etcd
 from kv_remote_test import Redis
+from ports import free_port
 from route_harness import FleetTest, key, story
 
 PROMPT = story("private")
@@ -63,7 +63,8 @@ class ClearTest(FleetTest):
         wait_until(lambda: all(len(block_files(folder)) >= WHOLE // 16 for folder in folders), "the saved blocks")
 
     def test_the_router_clears_all_servers_and_keeps_the_order_for_one_that_is_down(self):
-        servers = [self.server("--api-key", "ann", "--api-key", "ben", disk=name) for name in "abc"]
+        servers = [self.server("--api-key", "ann", "--api-key", "ben", "--port", free_port(), disk=name)
+                   for name in "abc"]
         router = self.router(*(server.url for server in servers))
         for server in servers:
             for who in ("ann", "ben"):
@@ -86,7 +87,7 @@ class ClearTest(FleetTest):
             return status == 200 and found["cached_tokens"]
 
         self.assertEqual(wait_until(find_through_router, "the server's return"), NOWHERE)
-        self.assertEqual(self.found(back, PROMPT, "ben")["disk"], WHOLE)
+        wait_until(lambda: self.found(back, PROMPT, "ben")["disk"] == WHOLE, "the KV of the other key")
 
     def test_a_node_that_was_down_neither_serves_nor_spreads_cleared_kv(self):
         nodes = [self.node(), self.node()]

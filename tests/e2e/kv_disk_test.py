@@ -26,6 +26,17 @@ def ask(server, prompt, **fields):
     return reply["choices"][0], reply["kvasir"]["cached_tokens"]
 
 
+def whole(server, prompt, store):
+    """Whether the store has all full blocks of the prompt."""
+    found = server.post("/v1/kv/find", {"prompt": prompt})
+    return found["cached_tokens"][store] == found["prompt_tokens"] // 16 * 16
+
+
+def wait_saved(server, store, *prompts):
+    """A reply comes before its KV is saved, and a search omits a store that answers late."""
+    wait_until(lambda: all(whole(server, prompt, store) for prompt in prompts), f"the prompts in the {store} store")
+
+
 class KvDiskTest(unittest.TestCase):
     def setUp(self):
         need(SMOLLM2)
@@ -39,7 +50,7 @@ class KvDiskTest(unittest.TestCase):
     def files(self):
         return [os.path.join(root, name) for root, _, names in os.walk(self.folder) for name in names if name != "lock"]
 
-    def wait_saved(self, server, blocks):
+    def wait_stored(self, server, blocks):
         name = 'kvasir_store_stored_blocks_total{store="disk"}'
         self.assertGreaterEqual(server.wait_for_metric(name, lambda value: value >= blocks), blocks)
 
@@ -53,9 +64,9 @@ class KvDiskTest(unittest.TestCase):
                     server.terminate()
                     server.process.wait(30)
                 with self.serve(*args) as server:
+                    wait_saved(server, "disk", story(1))
                     found = server.post("/v1/kv/find", {"prompt": story(1)})["cached_tokens"]
                     self.assertEqual((found["memory"], found["remote"]), (0, 0))
-                    self.assertGreater(found["disk"], 700)
                     again, cached = ask(server, story(1))
                     self.assertEqual(again, first)
                     self.assertGreater(cached["disk"], 700)
@@ -85,7 +96,7 @@ class KvDiskTest(unittest.TestCase):
             saved = ask(plain, story(9))[0]
         with self.serve() as server:
             ask(server, story(9))
-            self.wait_saved(server, 20)
+            wait_saved(server, "disk", story(9))
             server.process.kill()
         for _ in range(int(os.environ.get("KVASIR_DRILLS", "4"))):
             with self.serve() as server:
@@ -119,7 +130,7 @@ class KvDiskTest(unittest.TestCase):
         rng = random.Random(6)
         with self.serve() as server:
             first, _ = ask(server, story(3))
-            self.wait_saved(server, 50)
+            self.wait_stored(server, 50)
             server.terminate()
             server.process.wait(30)
         paths = sorted(self.files())
@@ -142,13 +153,13 @@ class KvDiskTest(unittest.TestCase):
     def test_two_servers_share_a_directory(self):
         with self.serve() as one:
             first, _ = ask(one, story(5))
-            self.wait_saved(one, 50)
+            wait_saved(one, "disk", story(5))
             with self.serve() as two:
                 again, cached = ask(two, story(5))
                 self.assertEqual(again, first)
                 self.assertGreater(cached["disk"], 700)
                 second, _ = ask(two, story(7))
-                self.wait_saved(two, 50)
+                wait_saved(two, "disk", story(7))
                 again, cached = ask(one, story(7))
                 self.assertEqual(again, second)
                 self.assertGreater(cached["disk"], 700)
@@ -159,7 +170,7 @@ class KvDiskTest(unittest.TestCase):
             file.write("0123456789abcdef" * 4 + "\n")
         with self.serve("--store-key", key) as server:
             first, _ = ask(server, story(8))
-            self.wait_saved(server, 50)
+            self.wait_stored(server, 50)
             server.terminate()
             server.process.wait(30)
         with self.serve() as server:
@@ -177,6 +188,7 @@ class KvDiskTest(unittest.TestCase):
         os.makedirs(os.path.join(self.folder, "lock"))  # A file of that name cannot be made.
         with self.serve() as server:
             ask(server, story(10))
+            wait_until(lambda: "KV is not saved in" in server.log_text(), "the warning")
             self.assertIn("KV is not saved in", server.request("GET", "/health")[2]["stores"]["disk"])
             self.assertEqual(server.log_text().count("KV is not saved in"), 1)
 

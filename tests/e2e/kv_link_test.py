@@ -8,7 +8,7 @@ import time
 import unittest
 
 from cli_harness import SMOLLM2, need
-from kv_disk_test import ask, story
+from kv_disk_test import ask, story, wait_saved
 from kv_remote_test import Redis
 from server_harness import Server
 
@@ -85,12 +85,12 @@ class KvLinkTest(unittest.TestCase):
         with Redis() as redis:
             with Server(SMOLLM2, "--kv-disk", "off", "--kv-remote", f"redis://127.0.0.1:{redis.port}") as near:
                 wanted = [ask(near, story(number, 40))[0] for number in numbers]
-                self.assertGreaterEqual(near.wait_for_metric(
-                    'kvasir_store_stored_blocks_total{store="remote"}', lambda blocks: blocks >= 160), 160)
-            # The slow link needs 23 ms for a token, which is more than computing takes even on a busy machine.
-            for bits_per_second, delay_s, loads in ((8e6, 0.040, False), (1e9, 0.0005, True)):
+                wait_saved(near, "remote", *(story(number, 40) for number in numbers))
+            # The slow link needs 92 ms for a token, which is more than computing takes even on a busy machine.
+            for bits_per_second, delay_s, loads in ((2e6, 0.040, False), (1e9, 0.0005, True)):
                 with self.subTest(bits_per_second=bits_per_second), Link(redis.port, bits_per_second, delay_s) as link, \
-                        Server(SMOLLM2, "--kv-disk", "off", "--kv-remote", f"redis://127.0.0.1:{link.port}") as far:
+                        Server(SMOLLM2, "--kv-disk", "off", "--kv-remote", f"redis://127.0.0.1:{link.port}",
+                               "--store-wait-ms", 0) as far:
                     answers = [ask(far, story(number, 40)) for number in numbers]
                     self.assertEqual([answer for answer, _ in answers], wanted)
                     # The first prompts show how fast the link is.

@@ -8,10 +8,10 @@ import subprocess
 import unittest
 
 from cli_harness import BINARY, ProgramTest, clean_environment, kvasir, make_certificate, need, wait_until
-from cluster_faults_test import free_port
 from cluster_test import Etcd
 from kv_clear_test import PROMPT, WHOLE, block_files
 from kv_remote_test import Redis
+from ports import free_port
 from route_harness import FleetTest, story
 
 PASSWORD = "s3cret #word"
@@ -67,7 +67,7 @@ class LoginTest(FleetTest, ProgramTest):
             return redis_cli(port, "-a", PASSWORD, *words)
 
         self.assertEqual(ask("ping"), "PONG")
-        self.assertIn("connected_clients:2", ask("info"))
+        wait_until(lambda: "connected_clients:2" in ask("info"), "the end of the earlier connections")
         keys = ask("--scan").split()
         self.assertEqual((len(keys), int(ask("dbsize"))), (WHOLE // 16, WHOLE // 16))
         wait_until(lambda: len(block_files(disk)) == len(keys), "the files")
@@ -97,8 +97,8 @@ class LoginTest(FleetTest, ProgramTest):
 
         wait_until(lambda: [node["state"] for node in status(*trust, *self.login)] == ["in use"] * 2, "the map")
         self.save(self.server("--kv-remote", etcd.url, *trust, *self.login))
-        wait_until(lambda: all(node["numbers"]["connections"]["tls"] == 1 for node in status(*trust, *self.login)),
-                   "the transport")
+        wait_until(lambda: all(node["numbers"] and node["numbers"]["connections"]["tls"] == 1
+                               for node in status(*trust, *self.login)), "the transport")
         self.assertEqual(redis_cli(ports[0], "--tls", "--cacert", certificate, "-a", PASSWORD, "ping"), "PONG")
         self.assertEqual([node["numbers"] for node in status(*trust)], [None, None])
         drain = ["cluster", "drain", f"localhost:{ports[0]}", "--etcd", etcd.url, *trust]

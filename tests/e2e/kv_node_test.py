@@ -7,19 +7,13 @@ import signal
 import socket
 import subprocess
 import tempfile
-import time
 import unittest
 import urllib.request
 
-from cli_harness import BINARY, clean_environment, small_model
+from cli_harness import BINARY, clean_environment, freeze, small_model, wait_until
 from kv_disk_test import ask, story
+from ports import free_port
 from server_harness import Server
-
-
-def free_port():
-    with socket.socket() as free:
-        free.bind(("127.0.0.1", 0))
-        return free.getsockname()[1]
 
 
 class Node:
@@ -64,11 +58,7 @@ class Node:
         return int(self.get("/metrics").split(f"\n{name} ")[1].split()[0])
 
     def wait_for(self, name, at_least):
-        for _ in range(600):
-            if self.metric(name) >= at_least:
-                return
-            time.sleep(0.05)
-        raise AssertionError(f"{name} stays below {at_least}:\n{self.get('/metrics')}")
+        wait_until(lambda: self.metric(name) >= at_least, f"{name} to reach {at_least}")
 
 
 class KvNodeTest(unittest.TestCase):
@@ -95,16 +85,18 @@ class KvNodeTest(unittest.TestCase):
                     node.start()
                     self.wait_up(one, 1)
                     self.assertEqual(ask(one, story(2))[0], second)
-            with self.serve(node) as three:
-                again, cached = ask(three, story(1))
+            with self.serve(node) as reader:
+                again, cached = ask(reader, story(1))
                 self.assertEqual(again, first)
                 self.assertGreater(cached["remote"], 700)
+            with self.serve(node, "--store-wait-ms", 0) as three:
                 with self.subTest("it answers nothing for a while"):
-                    node.process.send_signal(signal.SIGSTOP)
+                    freeze(node.process)
                     self.assertEqual(ask(three, story(2))[0], second)
                     self.wait_up(three, 0)
                     node.process.send_signal(signal.SIGCONT)
                     self.wait_up(three, 1)
+                wait_until(lambda: "the store works again" in three.log_text(), "the log line")
                 said = [line for line in three.log_text().splitlines() if "--kv-remote" in line]
                 self.assertEqual(len(said), 2, said)
 

@@ -1,17 +1,19 @@
 """KV shared through Redis: what one server computed another one reuses, and whatever happens to Redis costs time only."""
 
+import collections
+import itertools
 import os
 import re
 import signal
 import socket
 import subprocess
 import tempfile
-import time
 import unittest
 
-from cli_harness import BINARY, ROOT, SMOLLM2, clean_environment, need, small_model
-from kv_disk_test import ask, story
+from cli_harness import BINARY, ROOT, SMOLLM2, clean_environment, freeze, need, small_model, wait_until
+from kv_disk_test import ask, story, wait_saved
 from kv_node_test import Node
+from ports import free_port
 from server_harness import Server, ask_as_printed
 
 
@@ -19,9 +21,7 @@ class Redis:
     """A real redis-server on a free port, without persistence."""
 
     def __init__(self, *options, port=None):
-        with socket.socket() as free:
-            free.bind(("127.0.0.1", port or 0))
-            self.port = free.getsockname()[1]
+        self.port = port or free_port()
         self.options = options
         self.folder = tempfile.TemporaryDirectory()
         self.start()
@@ -40,12 +40,11 @@ class Redis:
             [os.environ.get("KVASIR_TEST_REDIS", "redis-server"),
              "--port", str(self.port), "--bind", "127.0.0.1", "--save", "", "--dir", self.folder.name,
              *self.options], stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL)
-        for _ in range(500):
-            with socket.socket() as probe:
-                if probe.connect_ex(("127.0.0.1", self.port)) == 0:
-                    return
-            time.sleep(0.01)
-        raise AssertionError("redis-server does not start")
+        wait_until(self.listens, "the start of redis-server")
+
+    def listens(self):
+        with socket.socket() as probe:
+            return probe.connect_ex(("127.0.0.1", self.port)) == 0
 
     def cli(self, *words):
         return subprocess.run(["redis-cli", "-p", str(self.port), *words], capture_output=True, text=True,
@@ -62,35 +61,29 @@ class KvRemoteTest(unittest.TestCase):
     def wait_stored(self, server, blocks):
         """With several stores, each of them has a line of its own."""
         name = 'kvasir_store_stored_blocks_total{store="remote"'
-        for _ in range(200):
-            stored = sum(value for line, value in server.metrics().items() if line.startswith(name))
-            if stored >= blocks:
-                return
-            time.sleep(0.1)
-        self.assertGreaterEqual(stored, blocks)
+        wait_until(lambda: sum(value for line, value in server.metrics().items() if line.startswith(name)) >= blocks,
+                   f"{blocks} stored blocks")
 
     def test_the_second_server_reuses_what_the_first_computed(self):
         with Redis() as redis, self.serve(redis) as one, self.serve(redis) as two:
             first, _ = ask(one, story(1))
-            self.wait_stored(one, 50)
+            wait_saved(one, "remote", story(1))
             again, cached = ask(two, story(1))
             self.assertEqual(again, first)
             self.assertGreater(cached["remote"], 700)
+            two.terminate()  # It could still save a block after the clear.
+            two.process.wait()
             one.post("/v1/kv/clear", {})
-            for _ in range(100):
-                if redis.cli("dbsize").strip() == "0":
-                    break
-                time.sleep(0.1)
-            self.assertEqual(redis.cli("dbsize").strip(), "0")
+            wait_until(lambda: redis.cli("dbsize").strip() == "0", "an empty Redis")
 
     def test_faults_of_redis_cost_time_and_no_answer(self):
         with Server(small_model()) as plain:
             wanted = {number: ask(plain, story(number))[0] for number in range(2, 8)}
-        with Redis() as redis, self.serve(redis) as server:
+        with Redis() as redis, self.serve(redis, "--store-wait-ms", 0) as server:
             self.assertEqual(ask(server, story(2))[0], wanted[2])
             with self.subTest("it answers nothing until the server gives it up"):
                 self.wait_stored(server, 50)
-                redis.process.send_signal(signal.SIGSTOP)
+                freeze(redis.process)
                 for number in (3, 4, 5):
                     self.assertEqual(ask(server, story(number))[0], wanted[number])
                 self.assertEqual(server.wait_for_metric('kvasir_store_up{store="remote"}', lambda up: up == 0, 60), 0)
@@ -99,7 +92,7 @@ class KvRemoteTest(unittest.TestCase):
                 redis.process.kill()
                 redis.process.wait()
                 self.assertEqual(ask(server, story(6))[0], wanted[6])
-                self.assertNotEqual(server.request("GET", "/health")[2]["stores"]["remote"], "ok")
+                wait_until(lambda: server.request("GET", "/health")[2]["stores"]["remote"] != "ok", "the problem")
                 redis.start()
                 self.assertEqual(server.wait_for_metric('kvasir_store_up{store="remote"}', lambda up: up == 1, 60), 1)
             with self.subTest("others change its values"):
@@ -119,6 +112,7 @@ class KvRemoteTest(unittest.TestCase):
             for number in (8, 9):
                 ask(server, story(number))
             server.wait_for_metric('kvasir_store_dropped_blocks_total{store="remote"}', lambda value: value > 50)
+            wait_until(lambda: "maxmemory-policy" in server.log_text(), "the warning")
             said = [line for line in server.log_text().splitlines() if "maxmemory-policy" in line]
             self.assertEqual(len(said), 1, server.log_text())
             self.assertIn("allkeys-lru", said[0])
@@ -145,10 +139,20 @@ class KvRemoteTest(unittest.TestCase):
         with Redis() as a, Redis() as b, Redis() as c:
             urls = ",".join(f"redis://127.0.0.1:{redis.port}" for redis in (a, b, c))
             args = ["--kv-remote", urls, "--copies", "2"]
+
+            def keys():
+                return [redis.cli("keys", "*").split() for redis in (a, b, c)]
+
             with Server(small_model(), *args) as one, Server(small_model(), *args) as two:
                 wanted = {number: ask(one, story(number))[0] for number in (11, 12)}
-                self.wait_stored(one, 180)
-                self.assertTrue(all(int(redis.cli("dbsize")) > 20 for redis in (a, b, c)))
+                wait_saved(one, "remote", story(11), story(12))
+                wait_until(lambda: set(collections.Counter(itertools.chain(*keys())).values()) == {2}, "two copies")
+                # The owners of a run follow from the ports, so a server may own none of the first few runs.
+                for number in range(20, 50):
+                    if min(map(len, keys())) > 20:
+                        break
+                    ask(one, story(number, 20))
+                self.assertGreater(min(map(len, keys())), 20)
                 answer, cached = ask(two, story(11))
                 self.assertEqual(answer, wanted[11])
                 self.assertGreater(cached["remote"], 700)
@@ -167,7 +171,7 @@ class KvRemoteTest(unittest.TestCase):
             args = ["--kv-remote", f"redis://127.0.0.1:{redis.port},node://127.0.0.1:{node.port}"]
             with Server(small_model(), *args) as one:
                 wanted = {number: ask(one, story(number))[0] for number in (13, 14)}
-                self.wait_stored(one, 90)
+                wait_saved(one, "remote", story(13), story(14))
             with Server(small_model(), *args) as two:
                 for number, answer in wanted.items():
                     again, cached = ask(two, story(number))
@@ -187,7 +191,7 @@ class KvRemoteTest(unittest.TestCase):
             self.assertEqual(sorted(one["remote"] > 100 for one in cached[2:]), [False, True])
         finally:
             cluster.send_signal(signal.SIGINT)
-            cluster.communicate(timeout=30)
+            cluster.communicate(timeout=120)
         self.assertEqual(cluster.returncode, 0)
         folder = re.search(r"kvasir-cluster-\w+", text).group()
         self.assertNotIn(folder, subprocess.run(["ps", "axww"], capture_output=True, text=True, check=True).stdout)

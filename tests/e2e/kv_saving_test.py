@@ -6,17 +6,11 @@ import tempfile
 import unittest
 
 from cli_harness import GEMMA, need, small_model, wait_until
-from kv_disk_test import ask, story
+from kv_disk_test import ask, story, wait_saved, whole
 from kv_link_test import Link
 from kv_node_test import Node
 from kv_remote_test import Redis
 from server_harness import Server, Stream
-
-
-def whole(server, prompt, store):
-    """Whether the store has all full blocks of the prompt."""
-    found = server.post("/v1/kv/find", {"prompt": prompt})
-    return found["cached_tokens"][store] == found["prompt_tokens"] // 16 * 16
 
 
 class KvSavingTest(unittest.TestCase):
@@ -34,7 +28,7 @@ class KvSavingTest(unittest.TestCase):
     def check_burst(self, server, prompts):
         with concurrent.futures.ThreadPoolExecutor(len(prompts)) as pool:
             list(pool.map(lambda prompt: server.complete(prompt, max_tokens=1), prompts))
-        wait_until(lambda: all(whole(server, prompt, "disk") for prompt in prompts), "all prompts on the disk")
+        wait_saved(server, "disk", *prompts)
         self.assertEqual(server.metrics()["kvasir_store_unsaved_blocks_total"], 0)
 
     def test_a_burst_with_little_memory_is_saved(self):
@@ -67,6 +61,8 @@ class KvSavingTest(unittest.TestCase):
             ask(server, story(2, 20) + " " + question)
         wait_until(lambda: whole(server, story(2, 20), "remote"), "the prompt in Redis again")
         ask(server, story(2, 20))
+        server.terminate()  # It may still be saving the block that its answer has filled.
+        server.process.wait()
         redis.cli("config", "resetstat")
         ask(self.serve_from([f"redis://127.0.0.1:{redis.port}"]), story(2, 20) + " Why?")
         self.assertNotIn("cmdstat_set:", redis.cli("info", "commandstats"))

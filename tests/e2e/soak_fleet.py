@@ -7,9 +7,10 @@ import subprocess
 import time
 
 from cli_harness import BINARY, freeze, kvasir, small_model, wait_until
-from cluster_faults_test import Cluster, Process, free_port
+from cluster_faults_test import Cluster, Process
+from ports import free_port
 
-SERVER = ["--ctx", "8192", "--threads", "1", "--kv-disk", "off"]
+SERVER = ["--ctx", "8192", "--threads", "1", "--kv-disk", "off", "--store-wait-ms", "0"]
 FAULTS = ["kill", "stop", "empty", "slow", "add", "drain"]
 
 
@@ -69,7 +70,8 @@ class Servers(Group):
         if len(self.members) > 3:
             self.drain(seconds)
         self.count += 1
-        command = [BINARY, "serve", small_model(), "--port", str(free_port()), *SERVER, "--kv-memory", "48M"]
+        command = [BINARY, "serve", small_model(), "--port", str(free_port()), *SERVER, "--kv-memory", "48M",
+                   "--drain-timeout", "120"]
         self.members.append(Process(self.folder, f"server-{self.count}", command + self.options, "ready on "))
         self.write_list()
 
@@ -120,6 +122,7 @@ class Nodes(Group):
         if len(self.members) < 4:
             self.start_one()
         member = self.mortal()
+        self.cluster.wait_in_use(member)
         kvasir("cluster", "drain", member.address, "--etcd", self.cluster.url()).check_returncode()
         time.sleep(seconds)
         member.kill(signal.SIGTERM)

@@ -6,7 +6,7 @@ import tempfile
 import unittest
 
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
-from cli_harness import GEMMA, ProgramTest, need
+from cli_harness import GEMMA, ProgramTest, need, wait_until
 from server_harness import Server
 
 # Like Gemma's own template, it has no turn for the system prompt, which begins the first message of the user.
@@ -20,10 +20,13 @@ def log_book(ship, days):
     return " ".join(f"On day {i} the crew of the {ship} saw {i * 7 % 50} birds." for i in range(days))
 
 
+def messages(system, question):
+    return [{"role": "system", "content": system}, {"role": "user", "content": question}]
+
+
 def ask(server, system, question):
     """(what must never change, cached tokens by origin)"""
-    reply = server.chat([{"role": "system", "content": system}, {"role": "user", "content": question}],
-                        max_tokens=4, logprobs=True, kvasir=True)
+    reply = server.chat(messages(system, question), max_tokens=4, logprobs=True, kvasir=True)
     return reply["choices"][0], reply["kvasir"]["cached_tokens"]
 
 
@@ -51,6 +54,9 @@ class WindowsTest(ProgramTest):
             self.assertGreaterEqual(cached["memory"], tokens)
             self.assertEqual(cached["disk"], 0)
             self.assertGreater(server.metrics()['kvasir_kv_evictions_total{group="1"}'], 500)
+            # A server that ends gives a slow disk only a few seconds.
+            search = {"messages": messages(system, "How many birds did they see on day 480?")}
+            wait_until(lambda: server.post("/v1/kv/find", search)["cached_tokens"]["disk"] > tokens - 16, "the saved KV")
             server.terminate()
             server.process.wait(120)
         with self.serve("--kv-memory", "128M", "--kv-disk", self.disk) as server:
