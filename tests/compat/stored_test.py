@@ -17,7 +17,6 @@ PROMPT = tiny_models.tokens("stored", 49)
 STORED_TOKENS = 48
 STORE_KEY = "0123456789abcdef" * 4
 FORMS = ("plain", "encrypted")
-TRIES = 8  # A server computes what does not arrive by a deadline, which a busy machine can miss.
 
 
 def packed(blocks):
@@ -123,14 +122,9 @@ def observe():
 
 class StoredTest(unittest.TestCase):
     def check_loads(self, record, form, *options):
-        for _ in range(TRIES):
-            with serve(form, *options) as server:
-                wait_until(lambda: tokens_in_stores(server) == STORED_TOKENS, "the recorded KV")
-                answer, loaded = ask(server)
-            self.assertEqual(answer, record["answer"])
-            if loaded == STORED_TOKENS:
-                break
-        self.assertEqual(loaded, STORED_TOKENS)
+        with serve(form, *options) as server:
+            wait_until(lambda: tokens_in_stores(server) == STORED_TOKENS, "the recorded KV")
+            self.assertEqual(ask(server), (record["answer"], STORED_TOKENS))
 
     def check(self, kind):
         for release, record in records("stored").items():

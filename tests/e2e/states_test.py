@@ -193,14 +193,9 @@ class StatesTest(ProgramTest):
             self.assertEqual(server.wait_for_metric('kvasir_kv_bytes{state="pinned"}', lambda value: value == 0), 0)
 
     def loaded_after_a_start(self, disk, prompt):
-        """The tokens that a new server loads from a copy of `disk`. On a busy machine, this tiny model can be computed
-        sooner than it is loaded. A start whose reply says so does not count."""
-        for _ in range(10):
-            with tempfile.TemporaryDirectory() as folder, self.serve(disk=shutil.copytree(disk, folder + "/kv")) as server:
-                reuse = self.ask(server, prompt)["kvasir"]
-            if reuse.get("not_loaded", {}).get("disk") not in ("no_answer", "load_late", "computing_is_faster"):
-                break
-        return reuse["cached_tokens"]["disk"]
+        """The tokens that a new server loads from a copy of `disk`."""
+        with tempfile.TemporaryDirectory() as folder, self.serve(disk=shutil.copytree(disk, folder + "/kv")) as server:
+            return self.ask(server, prompt)["kvasir"]["cached_tokens"]["disk"]
 
     def test_a_restarted_server_loads_a_state_and_survives_the_loss_of_a_piece(self):
         with tempfile.TemporaryDirectory() as folder:
