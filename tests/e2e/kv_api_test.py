@@ -147,8 +147,8 @@ class PressureTest(KvApiTest):
     ARGS = (*SMALL_MEMORY, "--ctx", "512", "--max-batch", "2")
 
     def fill(self, tag):
-        """More than the cache holds."""
-        for i in range(6):
+        """Several times what the cache holds, so that a block with several uses is evicted too."""
+        for i in range(10):
             self.ask(words(f"{tag}{i}", 60))
 
     def test_a_pin_survives_pressure_until_its_time_is_over(self):
