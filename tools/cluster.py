@@ -30,10 +30,13 @@ QUESTIONS = ("Which ship was in danger?", "Who brought bread?")
 
 
 def free_ports(count):
-    """Ports that are free, and whose port + 10000, where Redis talks to its cluster, is free as well."""
+    """Ports that are free, and whose port + 10000, where Redis talks to its cluster, is free as well.
+
+    All are below 32768, because Linux may give any higher port to a client before its server has started.
+    """
     sockets, ports = [], []
     try:
-        for port in range(21000 + os.getpid() % 20000, 45000):
+        for port in range(11000 + os.getpid() % 10000, 22768):
             pair = [socket.socket(), socket.socket()]
             sockets += pair
             try:
@@ -84,6 +87,7 @@ class Processes:
                 child.wait(10)
             except subprocess.TimeoutExpired:
                 child.kill()
+                child.wait()
 
 
 def start_nodes(processes, kvasir):
