@@ -202,6 +202,9 @@ class StatesTest(ProgramTest):
             disk, prompt = os.path.join(folder, "kv"), text(9, 6000)
             with self.serve(disk=disk) as server:
                 prompt += answer(self.ask(server, prompt)) + "?"
+                # A server that ends gives its saving only a few seconds.
+                wait_until(lambda: server.post("/v1/kv/find", {"prompt": prompt})["cached_tokens"]["disk"] >= len(prompt) - 32,
+                           "the last state on the disk")
                 server.terminate()
                 server.process.wait(60)
             files = [os.path.join(root, name) for root, _, names in os.walk(disk) for name in names]
