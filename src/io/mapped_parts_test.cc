@@ -2,6 +2,7 @@
 
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
+#include <unistd.h>
 
 #include <filesystem>
 #include <fstream>
@@ -15,8 +16,7 @@ using testing::HasSubstr;
 class MappedPartsTest : public testing::Test {
  protected:
   void SetUp() override {
-    folder_ = std::string(testing::TempDir()) + "/parts_" +
-              testing::UnitTest::GetInstance()->current_test_info()->name();
+    folder_ = std::string(testing::TempDir()) + "/parts_" + std::to_string(getpid());
     std::filesystem::create_directories(folder_);
   }
   void TearDown() override { std::filesystem::remove_all(folder_); }

@@ -2,6 +2,7 @@
 
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
+#include <unistd.h>
 
 #include <filesystem>
 #include <fstream>
@@ -17,8 +18,7 @@ std::span<const std::byte> Bytes(std::string_view text) {
 class WholeFileTest : public testing::Test {
  protected:
   void SetUp() override {
-    folder_ = std::string(testing::TempDir()) + "/whole_" +
-              testing::UnitTest::GetInstance()->current_test_info()->name();
+    folder_ = std::string(testing::TempDir()) + "/whole_" + std::to_string(getpid());
     std::filesystem::remove_all(folder_);
     std::filesystem::create_directories(folder_);
     path_ = folder_ + "/f";
