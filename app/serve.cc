@@ -46,7 +46,7 @@ constexpr std::chrono::milliseconds kPoll{50};
 // The time for replies that are already written to reach their clients.
 constexpr std::chrono::milliseconds kFlush{2'000};
 // The same after a second signal.
-constexpr std::chrono::milliseconds kFlushAtOnce{80};
+constexpr std::chrono::milliseconds kFlushAtOnce{500};
 // The time for the stores to save the last KV.
 constexpr std::chrono::seconds kCloseStores{10};
 // What all handlers together may make of their bodies at one time; bench/limits.py measures it.
