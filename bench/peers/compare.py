@@ -49,12 +49,12 @@ def take_turns(measures: dict[str, Measure], rounds: int, results: report.Result
 def compare_models(options: argparse.Namespace, results: report.Results) -> None:
     def measure(run: Callable[[str, int], tuple[float, float, float]], model: str, _turn: int) -> dict[str, float]:
         cases = [f"{pathlib.Path(model).stem}: {case}" for case in ("prompt of 512", "1 answer", "8 answers")]
-        return dict(zip(cases, run(model, options.threads)))
+        return dict(zip(cases, run(os.path.abspath(model), options.threads)))
 
-    runs = {"Kvasir": functools.partial(engines.bench_kvasir, options.kvasir)}
+    runs = {"Kvasir": functools.partial(engines.bench_kvasir, os.path.abspath(shutil.which(options.kvasir) or ""))}
     for name, (folder, *flags) in options.llama.items():
         if program := shutil.which("llama-batched-bench", path=folder):
-            runs[name] = functools.partial(engines.bench_llama, [program, *flags])
+            runs[name] = functools.partial(engines.bench_llama, [os.path.abspath(program), *flags])
     for model in options.models:
         take_turns({name: functools.partial(measure, run, model) for name, run in runs.items()}, options.rounds, results)
 

@@ -22,7 +22,9 @@ PATIENCE_S = 1200  # vLLM compiles the model at its start.
 
 
 def output_of(*command: object) -> str:
-    done = subprocess.run(list(map(str, command)), capture_output=True, text=True, check=False)
+    """Paths must be absolute: the program runs in a temporary folder, because some write a log where they run."""
+    with tempfile.TemporaryDirectory() as folder:
+        done = subprocess.run(list(map(str, command)), cwd=folder, capture_output=True, text=True, check=False)
     if done.returncode != 0:
         sys.exit(f"{command[0]} ended with {done.returncode}:\n{done.stderr[-2000:]}")
     return done.stdout + done.stderr
