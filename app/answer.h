@@ -12,7 +12,7 @@
 #include "base/status.h"
 #include "engine/engine.h"
 #include "engine/loaded_model.h"
-#include "engine/sequence.h"
+#include "engine/scheduler/sequence.h"
 
 namespace kvasir {
 

@@ -22,8 +22,8 @@
 #include "cli/store_flags.h"
 #include "cli/store_login_flags.h"
 #include "http/server.h"
-#include "store/disk_store.h"
-#include "store/node_server.h"
+#include "store/disk/disk_store.h"
+#include "store/node/node_server.h"
 
 namespace kvasir {
 namespace {

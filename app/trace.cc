@@ -5,7 +5,7 @@
 #include <string>
 #include <unordered_map>
 
-#include "api/request_log.h"
+#include "api/status/request_log.h"
 #include "base/json.h"
 #include "bench/trace_file.h"
 #include "cli/command.h"

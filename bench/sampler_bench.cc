@@ -7,7 +7,7 @@
 #include <vector>
 
 #include "base/rng.h"
-#include "engine/sampler.h"
+#include "engine/sampling/sampler.h"
 #include "kernels/rows/logits_row.h"
 #include "kernels/simd/isa.h"
 

@@ -1,15 +1,16 @@
-# kvasir_module(NAME [DEPS module...] [LIBS library...] [WITHOUT asan|tsan...] [RELEASE_ONLY pattern...])
+# kvasir_module(NAME [DEPS module...] [LIBS library...] [TEST_LIBS library...] [option of kvasir_test...])
 #
 # One folder of src/ is one static library kvasir_NAME of all *.cc files in it and below, and, if there are
 # *_test.cc files, one test program NAME_test. DEPS are the modules that the table in docs/ARCHITECTURE.md
 # allows; LIBS are third-party targets, private since their headers appear only in .cc files.
+# A subfolder `testing` is no part of the product. TEST_LIBS are libraries that only the tests need.
 # The tests run under both sanitizers; kvasir_test() explains the two options that restrict this.
 # Files are globbed with CONFIGURE_DEPENDS: adding a file needs no edit here.
 function(kvasir_module name)
-  cmake_parse_arguments(ARG "" "" "DEPS;LIBS;WITHOUT;RELEASE_ONLY" ${ARGN})
+  cmake_parse_arguments(ARG "" "" "DEPS;LIBS;TEST_LIBS;WITHOUT;RELEASE_ONLY" ${ARGN})
   file(GLOB_RECURSE sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/*.cc)
   set(tests ${sources})
-  list(FILTER sources EXCLUDE REGEX "_(test|bench|fuzz)\\.cc$")
+  list(FILTER sources EXCLUDE REGEX "(_(test|bench|fuzz)|/testing/[^/]*)\\.cc$")
   list(FILTER tests INCLUDE REGEX "_test\\.cc$")
   if(NOT sources)
     return()
@@ -27,7 +28,7 @@ function(kvasir_module name)
   endif()
   kvasir_compile_folders(kvasir_${name})
   if(KVASIR_TESTS AND tests)
-    kvasir_test(${name}_test SOURCES ${tests} LIBS kvasir_${name} ${ARG_LIBS}
+    kvasir_test(${name}_test SOURCES ${tests} LIBS kvasir_${name} ${ARG_LIBS} ${ARG_TEST_LIBS}
       WITHOUT ${ARG_WITHOUT} RELEASE_ONLY ${ARG_RELEASE_ONLY})
     kvasir_compile_folders(${name}_test)
   endif()

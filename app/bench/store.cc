@@ -27,7 +27,7 @@
 #include "cli/store_login_flags.h"
 #include "cli/terminal.h"
 #include "io/descriptor.h"
-#include "store/disk_store.h"
+#include "store/disk/disk_store.h"
 #include "store/remote_store.h"
 
 namespace kvasir {

@@ -18,7 +18,7 @@
 #include "bench/load_run.h"
 #include "bench/strategies_load.h"
 #include "engine/loaded_model.h"
-#include "engine/scheduler.h"
+#include "engine/scheduler/scheduler.h"
 
 namespace kvasir {
 

@@ -17,7 +17,7 @@
 #include "cli/output.h"
 #include "cli/terminal.h"
 #include "cli/weight_cache.h"
-#include "engine/draft_fit.h"
+#include "engine/draft/draft_fit.h"
 #include "kernels/simd/isa.h"
 #include "model/kv_memory.h"
 

@@ -9,7 +9,7 @@
 
 #include "base/status.h"
 #include "cli/options.h"
-#include "engine/sampler.h"
+#include "engine/sampling/sampler.h"
 
 namespace kvasir {
 

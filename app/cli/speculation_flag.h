@@ -7,7 +7,7 @@
 #include "base/status.h"
 #include "cli/model_flags.h"
 #include "cli/options.h"
-#include "engine/speculation.h"
+#include "engine/draft/speculation.h"
 
 namespace kvasir {
 

@@ -15,7 +15,7 @@
 #include "cluster/membership.h"
 #include "io/home_path.h"
 #include "store/memory_store.h"
-#include "store/redis_connection.h"
+#include "store/redis/redis_connection.h"
 #include "store/remote_store.h"
 #include "store/spread_store.h"
 

@@ -19,7 +19,7 @@
 #include "kv/kv_cache.h"
 #include "store/block_codec.h"
 #include "store/block_store.h"
-#include "store/disk_store.h"
+#include "store/disk/disk_store.h"
 
 namespace kvasir {
 

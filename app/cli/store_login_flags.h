@@ -10,7 +10,7 @@
 #include "base/status.h"
 #include "cli/options.h"
 #include "cluster/control.h"
-#include "store/node_session.h"
+#include "store/node/node_session.h"
 #include "store/remote_store.h"
 
 namespace kvasir {

@@ -12,10 +12,10 @@
 #include <string_view>
 
 #include "api/error.h"
-#include "api/request_log.h"
 #include "api/routes.h"
 #include "api/served_model.h"
 #include "api/service.h"
+#include "api/status/request_log.h"
 #include "base/clock.h"
 #include "base/stop_check.h"
 #include "http/server.h"

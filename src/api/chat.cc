@@ -4,10 +4,10 @@
 #include <optional>
 #include <utility>
 
-#include "api/answer_headers.h"
 #include "api/generation_exchange.h"
 #include "api/handlers.h"
-#include "api/system_prompt.h"
+#include "api/prompt/answer_headers.h"
+#include "api/prompt/system_prompt.h"
 
 namespace kvasir {
 namespace {

@@ -7,8 +7,8 @@
 #include <string>
 #include <vector>
 
+#include "api/cache/reuse_loss.h"
 #include "api/protocols/chat_request.h"
-#include "api/reuse_loss.h"
 #include "base/ids.h"
 #include "text/chat/answer_parser.h"
 #include "text/tokenizer/tokenizer.h"

@@ -6,11 +6,11 @@
 
 #include "api/call.h"
 #include "api/handlers.h"
-#include "api/model_list.h"
 #include "api/protocols/messages/messages.h"
 #include "api/protocols/openai/openai.h"
 #include "api/protocols/responses/responses.h"
-#include "api/setup_tag.h"
+#include "api/status/model_list.h"
+#include "api/status/setup_tag.h"
 
 namespace kvasir {
 namespace {

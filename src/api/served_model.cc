@@ -6,7 +6,7 @@
 #include <string_view>
 #include <utility>
 
-#include "api/request_fields.h"
+#include "api/protocols/request_fields.h"
 #include "text/jinja/strings.h"
 
 namespace kvasir {

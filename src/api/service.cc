@@ -3,7 +3,7 @@
 #include <algorithm>
 #include <utility>
 
-#include "api/setup_tag.h"
+#include "api/status/setup_tag.h"
 #include "base/check.h"
 #include "base/rng.h"
 

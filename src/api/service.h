@@ -19,11 +19,11 @@
 #include <vector>
 
 #include "api/api_keys.h"
+#include "api/cache/recent_chats.h"
 #include "api/error.h"
-#include "api/metrics.h"
-#include "api/recent_chats.h"
-#include "api/request_log.h"
 #include "api/served_model.h"
+#include "api/status/metrics.h"
+#include "api/status/request_log.h"
 #include "base/mutex.h"
 #include "http/server.h"
 #include "kv/block_hash.h"
@@ -59,7 +59,7 @@ class ApiService {
   bool draining() const { return draining_.load(); }
   std::optional<HttpServerCounters> http_counters() const;
   // The headers that tell routers in every reply how long the pending prompts will take, and the
-  // tag of the server's setup (api/setup_tag.h).
+  // tag of the server's setup (api/status/setup_tag.h).
   HttpHeaders LoadHeaders() const;
   const std::string& setup_tag() const { return setup_tag_; }
   const Options& options() const { return options_; }

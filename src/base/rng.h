@@ -1,5 +1,5 @@
 // Rng: a small random number generator for tests, simulations and tools. The same seed gives the
-// same numbers on every machine. Not for cryptography; the sampler has its own (engine/sampler.h).
+// same numbers on every machine. Not for cryptography; the sampler has its own (engine/sampling/sampler.h).
 // Source: SplitMix64 (Steele, Lea, Flood 2014), xoshiro256** (Blackman, Vigna 2018).
 #ifndef KVASIR_BASE_RNG_H_
 #define KVASIR_BASE_RNG_H_

@@ -7,7 +7,7 @@
 #include <utility>
 
 #include "base/mutex.h"
-#include "store/node_protocol.h"
+#include "store/node/node_protocol.h"
 
 namespace kvasir {
 namespace {

@@ -11,7 +11,7 @@
 #include "base/rng.h"
 #include "engine/engine.h"
 #include "engine/letters_for_test.h"
-#include "model/fake_runner.h"
+#include "model/testing/fake_runner.h"
 #include "store/block_codec.h"
 #include "store/store_for_test.h"
 

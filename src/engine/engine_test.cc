@@ -12,7 +12,7 @@
 
 #include "base/rng.h"
 #include "engine/letters_for_test.h"
-#include "model/fake_runner.h"
+#include "model/testing/fake_runner.h"
 
 namespace kvasir {
 namespace {

@@ -17,9 +17,9 @@
 
 #include "base/status.h"
 #include "base/worker_team.h"
-#include "engine/draft_fit.h"
-#include "engine/draft_model.h"
-#include "engine/step_cost.h"
+#include "engine/draft/draft_fit.h"
+#include "engine/draft/draft_model.h"
+#include "engine/scheduler/step_cost.h"
 #include "engine/text_model.h"
 #include "gguf/file.h"
 #include "gpu/device.h"

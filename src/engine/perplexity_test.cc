@@ -7,7 +7,7 @@
 #include <vector>
 
 #include "base/rng.h"
-#include "model/fake_runner.h"
+#include "model/testing/fake_runner.h"
 
 namespace kvasir {
 namespace {

@@ -14,9 +14,9 @@
 #include "base/ids.h"
 #include "base/mutex.h"
 #include "base/status.h"
-#include "engine/sampler.h"
-#include "engine/sequence.h"
-#include "engine/store_skips.h"
+#include "engine/sampling/sampler.h"
+#include "engine/scheduler/sequence.h"
+#include "engine/stores/store_skips.h"
 #include "kv/block_hash.h"
 #include "store/block_store.h"
 

@@ -9,7 +9,7 @@
 #include <string>
 
 #include "base/status.h"
-#include "engine/sampler.h"
+#include "engine/sampling/sampler.h"
 #include "gguf/file.h"
 #include "text/tokenizer/tokenizer.h"
 

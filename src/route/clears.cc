@@ -7,8 +7,8 @@
 #include <vector>
 
 #include "api/api_keys.h"
-#include "api/kv_schema.h"
-#include "api/setup_tag.h"
+#include "api/cache/kv_schema.h"
+#include "api/status/setup_tag.h"
 #include "base/json.h"
 #include "base/json_shape.h"
 #include "route/error_reply.h"

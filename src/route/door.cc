@@ -3,8 +3,8 @@
 #include <nlohmann/json.hpp>
 #include <utility>
 
-#include "api/model_list.h"
 #include "api/page.h"
+#include "api/status/model_list.h"
 #include "base/json.h"
 #include "base/prometheus_text.h"
 #include "route/error_reply.h"

@@ -6,7 +6,7 @@
 #include <random>
 #include <utility>
 
-#include "api/setup_tag.h"
+#include "api/status/setup_tag.h"
 #include "base/check.h"
 
 namespace kvasir {

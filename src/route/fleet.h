@@ -42,7 +42,7 @@ class Fleet {
   struct Traits {
     enum class Salt : uint8_t { kUnknown, kHonoured, kRefused };
 
-    std::string setup_tag;  // See api/setup_tag.h. Empty: it sends none.
+    std::string setup_tag;  // See api/status/setup_tag.h. Empty: it sends none.
     bool checks_keys = false;
     bool is_kvasir = false;
     Salt cache_salt = Salt::kUnknown;

@@ -6,7 +6,7 @@
 #include <set>
 #include <string_view>
 
-#include "api/setup_tag.h"
+#include "api/status/setup_tag.h"
 #include "base/json_shape.h"
 
 namespace kvasir {

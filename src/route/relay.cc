@@ -9,8 +9,8 @@
 #include <vector>
 
 #include "api/api_keys.h"
-#include "api/kv_schema.h"
-#include "api/setup_tag.h"
+#include "api/cache/kv_schema.h"
+#include "api/status/setup_tag.h"
 #include "io/url.h"
 #include "route/client_mark.h"
 #include "route/error_reply.h"

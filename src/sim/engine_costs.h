@@ -13,7 +13,7 @@
 #include <vector>
 
 #include "base/status.h"
-#include "engine/step_cost.h"
+#include "engine/scheduler/step_cost.h"
 #include "model/batch.h"
 
 namespace kvasir {

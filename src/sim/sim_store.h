@@ -13,7 +13,7 @@
 
 #include "base/clock.h"
 #include "store/block_store.h"
-#include "store/disk_index.h"
+#include "store/disk/disk_index.h"
 
 namespace kvasir {
 

@@ -17,7 +17,7 @@
 #include <vector>
 
 #include "base/status.h"
-#include "engine/scheduler.h"
+#include "engine/scheduler/scheduler.h"
 #include "kv/eviction.h"
 #include "route/chooser.h"
 #include "sim/engine_costs.h"

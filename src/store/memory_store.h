@@ -21,7 +21,7 @@
 #include "store/block_codec.h"
 #include "store/block_memory.h"
 #include "store/block_store.h"
-#include "store/node_table.h"
+#include "store/node/node_table.h"
 
 namespace kvasir {
 

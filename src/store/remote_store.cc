@@ -1,6 +1,6 @@
 #include "store/remote_store.h"
 
-#include "store/redis_store.h"
+#include "store/redis/redis_store.h"
 
 namespace kvasir {
 

@@ -24,7 +24,7 @@
 #include "io/descriptor.h"
 #include "store/block_codec.h"
 #include "store/block_store.h"
-#include "store/pending_drops.h"
+#include "store/redis/pending_drops.h"
 #include "store/remote_store.h"
 
 namespace kvasir {

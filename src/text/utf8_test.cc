@@ -5,7 +5,7 @@
 #include <vector>
 
 #include "base/rng.h"
-#include "text/random_text.h"
+#include "text/testing/random_text.h"
 
 namespace kvasir {
 namespace {

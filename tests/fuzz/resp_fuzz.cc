@@ -16,7 +16,7 @@
 #include <vector>
 
 #include "base/check.h"
-#include "store/resp.h"
+#include "store/redis/resp.h"
 #include "tests/fuzz/fuzz_target.h"
 
 namespace kvasir {

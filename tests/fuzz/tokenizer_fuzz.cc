@@ -12,8 +12,8 @@
 #include "base/check.h"
 #include "tests/fuzz/fuzz_target.h"
 #include "text/stop_matcher.h"
+#include "text/testing/small_vocabulary.h"
 #include "text/tokenizer/detokenizer.h"
-#include "text/tokenizer/small_vocabulary.h"
 #include "text/tokenizer/tokenizer.h"
 #include "text/utf8.h"
 

@@ -13,7 +13,7 @@
 #include "gguf/tokenizer_fields.h"
 #include "io/mapped_file.h"
 #include "tests/golden/golden_model.h"
-#include "text/random_text.h"
+#include "text/testing/random_text.h"
 #include "text/tokenizer/tokenizer.h"
 
 namespace kvasir {

@@ -12,7 +12,7 @@
 #include <vector>
 
 #include "base/rng.h"
-#include "text/random_text.h"
+#include "text/testing/random_text.h"
 #include "text/tokenizer/bpe_bytes.h"
 #include "text/tokenizer/tokenizer.h"
 

@@ -11,11 +11,11 @@
 #include <string>
 #include <vector>
 
-#include "api/adjustments.h"
+#include "api/prompt/adjustments.h"
 #include "api/protocols/tool_forms.h"
 #include "base/stop_check.h"
-#include "engine/sampler.h"
-#include "engine/sequence.h"
+#include "engine/sampling/sampler.h"
+#include "engine/scheduler/sequence.h"
 #include "text/chat/chat_template.h"
 #include "text/grammar/grammar_cache.h"
 

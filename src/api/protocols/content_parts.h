@@ -13,8 +13,8 @@
 #include <string_view>
 #include <vector>
 
-#include "api/adjustments.h"
 #include "api/error.h"
+#include "api/prompt/adjustments.h"
 #include "text/jinja/value.h"
 
 namespace kvasir {

@@ -6,7 +6,7 @@
 #include <optional>
 #include <string>
 
-#include "api/reuse_loss.h"
+#include "api/cache/reuse_loss.h"
 #include "engine/request.h"
 
 namespace kvasir {

@@ -9,7 +9,7 @@
 #include <string_view>
 
 #include "api/protocols/chat_request.h"
-#include "api/request_fields.h"
+#include "api/protocols/request_fields.h"
 #include "text/jinja/value.h"
 
 namespace kvasir {

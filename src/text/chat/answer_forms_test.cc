@@ -16,7 +16,7 @@
 #include "text/chat/chat_for_test.h"
 #include "text/grammar/walk_for_test.h"
 #include "text/marker.h"
-#include "text/tokenizer/small_vocabulary.h"
+#include "text/testing/small_vocabulary.h"
 
 namespace kvasir {
 namespace forms_test {

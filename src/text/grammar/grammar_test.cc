@@ -9,7 +9,7 @@
 #include "base/rng.h"
 #include "text/grammar/grammar_cache.h"
 #include "text/grammar/walk_for_test.h"
-#include "text/tokenizer/small_vocabulary.h"
+#include "text/testing/small_vocabulary.h"
 
 namespace kvasir {
 namespace {

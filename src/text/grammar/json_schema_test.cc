@@ -10,7 +10,7 @@
 #include "text/grammar/grammar.h"
 #include "text/grammar/walk_for_test.h"
 #include "text/jinja/json.h"
-#include "text/tokenizer/small_vocabulary.h"
+#include "text/testing/small_vocabulary.h"
 #include "text/utf8.h"
 
 namespace kvasir {

@@ -6,8 +6,8 @@
 #include <vector>
 
 #include "base/rng.h"
-#include "text/random_text.h"
-#include "text/tokenizer/small_vocabulary.h"
+#include "text/testing/random_text.h"
+#include "text/testing/small_vocabulary.h"
 #include "text/utf8.h"
 
 namespace kvasir {

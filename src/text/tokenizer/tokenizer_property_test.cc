@@ -6,9 +6,9 @@
 #include <vector>
 
 #include "base/rng.h"
-#include "text/random_text.h"
+#include "text/testing/random_text.h"
+#include "text/testing/small_vocabulary.h"
 #include "text/tokenizer/bpe_pretokenizer.h"
-#include "text/tokenizer/small_vocabulary.h"
 #include "text/tokenizer/tokenizer.h"
 
 namespace kvasir {

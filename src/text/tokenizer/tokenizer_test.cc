@@ -7,8 +7,8 @@
 #include <string>
 #include <vector>
 
+#include "text/testing/small_vocabulary.h"
 #include "text/tokenizer/bpe_encoder.h"
-#include "text/tokenizer/small_vocabulary.h"
 #include "text/tokenizer/spm_encoder.h"
 
 namespace kvasir {

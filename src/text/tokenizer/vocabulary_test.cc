@@ -7,7 +7,7 @@
 #include <functional>
 #include <limits>
 
-#include "text/tokenizer/small_vocabulary.h"
+#include "text/testing/small_vocabulary.h"
 
 namespace kvasir {
 namespace {

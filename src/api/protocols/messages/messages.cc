@@ -2,7 +2,7 @@
 
 #include "api/protocols/messages/reply.h"
 #include "api/protocols/messages/schema.h"
-#include "api/sse.h"
+#include "api/protocols/sse.h"
 
 namespace kvasir {
 

@@ -8,8 +8,8 @@
 #include <vector>
 
 #include "api/protocols/content_parts.h"
+#include "api/protocols/request_fields.h"
 #include "api/protocols/shared_fields.h"
-#include "api/request_fields.h"
 
 namespace kvasir {
 namespace {

@@ -2,7 +2,7 @@
 
 #include "api/protocols/openai/choices_writer.h"
 #include "api/protocols/openai/schema.h"
-#include "api/sse.h"
+#include "api/protocols/sse.h"
 
 namespace kvasir {
 

@@ -9,8 +9,8 @@
 #include <string>
 
 #include "api/error.h"
-#include "api/sse.h"
-#include "text/tokenizer/small_vocabulary.h"
+#include "api/protocols/sse.h"
+#include "text/testing/small_vocabulary.h"
 
 namespace kvasir {
 namespace {

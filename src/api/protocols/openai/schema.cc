@@ -2,7 +2,7 @@
 
 #include <utility>
 
-#include "api/answer_grammar.h"
+#include "api/prompt/answer_grammar.h"
 #include "api/protocols/openai/chat_messages.h"
 #include "api/protocols/shared_fields.h"
 #include "api/protocols/steady_prompt.h"

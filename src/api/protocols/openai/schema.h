@@ -17,7 +17,7 @@
 #include "api/error.h"
 #include "api/protocols/chat_request.h"
 #include "api/protocols/openai/embedding_reply.h"
-#include "api/request_fields.h"
+#include "api/protocols/request_fields.h"
 
 namespace kvasir {
 

@@ -2,7 +2,7 @@
 
 #include <nlohmann/json.hpp>
 
-#include "api/sse.h"
+#include "api/protocols/sse.h"
 #include "base/json.h"
 
 namespace kvasir {

@@ -2,7 +2,7 @@
 
 #include "api/protocols/responses/reply.h"
 #include "api/protocols/responses/schema.h"
-#include "api/sse.h"
+#include "api/protocols/sse.h"
 
 namespace kvasir {
 

@@ -6,13 +6,13 @@
 #include <utility>
 #include <vector>
 
-#include "api/answer_grammar.h"
+#include "api/prompt/answer_grammar.h"
 #include "api/protocols/content_parts.h"
+#include "api/protocols/request_fields.h"
 #include "api/protocols/responses/tools.h"
 #include "api/protocols/shared_fields.h"
 #include "api/protocols/steady_prompt.h"
 #include "api/protocols/turns.h"
-#include "api/request_fields.h"
 #include "text/jinja/json.h"
 #include "text/jinja/runtime.h"
 

@@ -1,0 +1,490 @@
+// GET /v1/kv; POST /v1/kv/find, /v1/kv/pin, /v1/kv/unpin, /v1/kv/clear: show what is cached for an
+// API key and where, and keep or drop it.
+#include <algorithm>
+#include <chrono>
+#include <functional>
+#include <memory>
+#include <nlohmann/json.hpp>
+#include <span>
+#include <utility>
+#include <vector>
+
+#include "api/cache/kv_clear_reply.h"
+#include "api/cache/kv_schema.h"
+#include "api/handlers.h"
+#include "api/retired.h"
+#include "base/counted.h"
+#include "base/json.h"
+#include "engine/engine.h"
+#include "text/utf8.h"
+
+namespace kvasir {
+namespace {
+
+// An answer comes between two steps; a step of seconds is not normal.
+constexpr std::chrono::milliseconds kAnswerTime{10'000};
+// For the tokens between two checkpoints, and the wait in the queue.
+constexpr std::chrono::milliseconds kPinComputeTime{600'000};
+// Limits for one turn on the engine thread, so that a step never waits long for it.
+constexpr uint32_t kPageEntries = 64;
+constexpr uint32_t kClearBlocks = 64;
+constexpr uint32_t kMaxShownTokens = 4096;  // In one entry.
+
+// One request on its way to the engine and back. Used on the exchange's strand only.
+struct Pending : ApiCall {
+  explicit Pending(const ApiCall& call) : ApiCall(call) {}
+
+  bool over = false;  // The question that was asked last has got its answer, or an error.
+  std::shared_ptr<TokenStream> stream;  // While a prompt is computed for a pin.
+
+  void Fail(const ApiError& error) {
+    if (std::exchange(over, true)) return;
+    ApiCall::Fail(error);
+  }
+};
+
+// Works on the cache, on the engine thread; false: there is more to do in a later turn.
+using Work = std::function<bool(KvCache& cache, TimeUs now)>;
+// Makes the reply from what Work found, on the exchange's strand, or says why there is none.
+using Formatter = std::function<std::optional<ApiError>(Json* reply)>;
+
+// Runs `work`, and then `then` on the exchange's strand, unless the client has got an error.
+void AskThen(const std::shared_ptr<Pending>& pending, Work work, std::function<void()> then) {
+  pending->exchange->OnDeadline(kAnswerTime, [weak = std::weak_ptr<Pending>(pending)] {
+    if (const auto alive = weak.lock()) alive->Fail(TimedOut());
+  });
+  const TimeUs deadline =
+      pending->model->clock->Now() + std::chrono::microseconds(kAnswerTime).count();
+  const Status asked = pending->model->engine->Ask(
+      [pending, deadline, work = std::move(work), then = std::move(then)](
+          const StatusOr<KvCache*>& cache, TimeUs now) {
+        if (now >= deadline) return true;  // The client has been told.
+        if (cache.ok() && !work(**cache, now)) return false;
+        pending->exchange->Post([pending, then, status = cache.status()] {
+          if (!status.ok()) pending->Fail(ErrorFromStatus(status));
+          if (!std::exchange(pending->over, true)) then();
+        });
+        return true;
+      });
+  if (!asked.ok()) pending->Fail(ErrorFromStatus(asked));
+}
+
+void Ask(const std::shared_ptr<Pending>& pending, Work work, Formatter format) {
+  AskThen(pending, std::move(work), [pending, format = std::move(format)] {
+    Json json;
+    const std::optional<ApiError> error = format(&json);
+    error.has_value() ? pending->ApiCall::Fail(*error) : pending->Reply(DumpJson(json));
+  });
+}
+
+// The name of the empty prefix, under which all blocks are cached that the request's key may see.
+BlockHash RootFor(const Pending& pending, const std::string& cache_salt) {
+  return pending.model->root(pending.service.SaltOf(pending.tenant, cache_salt));
+}
+
+// The tokens that a prompt in a request stands for, cut to the longest context.
+std::optional<ApiError> TokensOf(const Pending& pending, KvPrefixRequest& request,
+                                 std::vector<TokenId>* out) {
+  const ServedModel& model = *pending.model;
+  const StopCheck stop = pending.stop_check();
+  StatusOr<std::vector<TokenId>> tokens = std::vector<TokenId>();
+  if (request.chat.has_value()) {
+    request.chat->chat.stop = stop;
+    TracedText rendered;
+    std::optional<ApiError> error =
+        RenderPrompt(model, *request.chat, pending.service.LocalTime(), &rendered);
+    if (!error.has_value()) error = CheckTextLength(model, rendered.view(), 1, "messages");
+    if (error.has_value()) return error;
+    tokens = model.text->tokenizer().EncodePrompt(rendered, /*add_bos=*/true, stop);
+  } else if (request.prompt.has_value() && !request.prompt->is_tokens) {
+    const std::optional<ApiError> error = CheckTextLength(model, request.prompt->text, 1, "prompt");
+    if (error.has_value()) return error;
+    EncodeOptions options;
+    options.parse_special = request.parse_special;
+    tokens = model.text->tokenizer().Encode(request.prompt->text, options, stop);
+  } else if (request.prompt.has_value()) {
+    tokens = std::move(request.prompt->tokens);
+  }
+  if (!tokens.ok()) return ErrorFromStatus(tokens.status());
+  *out = *std::move(tokens);
+  out->resize(std::min<size_t>(out->size(), model.context_tokens));
+  out->shrink_to_fit();  // The tokens wait for the engine.
+  if (out->empty() && !request.hash.has_value()) return BadField("prompt", "The prompt is empty");
+  return std::nullopt;
+}
+
+ApiError Refused(int status, const char* code, std::string message) {
+  ApiError error;
+  error.status = status;
+  error.code = code;
+  error.message = std::move(message);
+  return error;
+}
+
+Json UsageJson(const KvUsage& usage) {
+  Json json;
+  json["total_bytes"] = usage.total;
+  json["reserved_bytes"] = usage.reserved;
+  json["used_bytes"] = usage.used;
+  json["wasted_bytes"] = usage.wasted();
+  json["idle_bytes"] = usage.evictable;
+  json["pinned_bytes"] = usage.pinned;
+  json["largest_free_bytes"] = LargestFreeBytes(usage);
+  return json;
+}
+
+// A list as far as it has come.
+struct Listing {
+  std::vector<KvCachedEntry> entries;
+  std::vector<std::vector<TokenId>> tokens;  // By entry, if they are to be shown.
+  std::optional<KvCursor> next;
+  TimeUs now = 0;
+};
+
+// Adds a page; true if the list is complete.
+bool ListPage(const KvCache& cache, const BlockHash& root, uint32_t limit, bool with_tokens,
+              Listing* list) {
+  const size_t before = list->entries.size();
+  list->entries.resize(before + std::min<size_t>(limit - before, kPageEntries));
+  const KvPage page =
+      cache.listing().List(root, *list->next, std::span(list->entries).subspan(before));
+  list->entries.resize(before + page.count);
+  list->next = page.next;
+  for (size_t i = before; with_tokens && i < list->entries.size(); ++i) {
+    std::vector<TokenId>& tokens = list->tokens.emplace_back();
+    tokens.resize(std::min(list->entries[i].tokens, kMaxShownTokens));
+    tokens.resize(cache.listing().Tokens(root, list->entries[i].hash, tokens));
+  }
+  return !page.next.has_value() || list->entries.size() >= limit;
+}
+
+Json EntryJson(const Pending& pending, const Listing& list, size_t index) {
+  const KvCachedEntry& entry = list.entries[index];
+  Json json;
+  json["hash"] = ToHex(entry.hash);
+  json["parent"] = ToHex(entry.parent);
+  json["depth"] = entry.depth;
+  json["tokens"] = entry.tokens;
+  json["bytes"] = entry.bytes;
+  if (pending.model->engine->has_states()) json["state"] = entry.has_state;
+  json["uses"] = entry.uses;
+  json["last_used_at"] = pending.service.UnixTimeOf(entry.last_use, list.now);
+  json["idle_s"] = static_cast<double>(std::max<TimeUs>(0, list.now - entry.last_use)) / 1e6;
+  json["in_use"] = entry.in_use;
+  json["pinned"] = entry.pinned;
+  if (entry.pinned_until != 0) {
+    json["pin_expires_at"] = pending.service.UnixTimeOf(entry.pinned_until, list.now);
+  }
+  if (index < list.tokens.size()) {
+    json["text"] =
+        RepairUtf8(pending.model->text->tokenizer().Decode(list.tokens[index], {.special = true}));
+  }
+  return json;
+}
+
+Json ListJson(const Pending& pending, const Listing& list) {
+  Json json;
+  json["object"] = "list";
+  json["data"] = Json::array();
+  for (size_t i = 0; i < list.entries.size(); ++i)
+    json["data"].push_back(EntryJson(pending, list, i));
+  json["next_cursor"] = nullptr;
+  if (list.next.has_value()) json["next_cursor"] = FormatKvCursor(*list.next);
+  json["usage"] = UsageJson(pending.model->engine->snapshot().kv_usage);
+  return json;
+}
+
+// Why a pin was refused.
+std::optional<ApiError> PinError(const KvPin& pin) {
+  switch (pin.outcome) {
+    case KvPinOutcome::kPinned:
+      return std::nullopt;
+    case KvPinOutcome::kNotCached:
+      return Refused(404, "not_cached",
+                     "This prompt is not cached; send a request with it first, then pin it");
+    case KvPinOutcome::kOverLimit:
+      if (pin.of_states) {
+        return Refused(409, "pin_limit",
+                       fmt::format("All pins of a key can keep at most {} of the recurrent layers; "
+                                   "{}give the server more --kv-memory",
+                                   Counted(pin.limit, "state"),
+                                   pin.limit == 0 ? "" : "unpin another one first, or "));
+      }
+      if (pin.of_window) {
+        return Refused(
+            409, "pin_limit",
+            fmt::format("This prompt needs {} of the layers with a sliding window, and "
+                        "all pins of a key can keep at most {} of those together; {}give "
+                        "the server more --kv-memory",
+                        Counted(pin.blocks, "block"), pin.limit,
+                        pin.blocks > pin.limit ? "" : "unpin another one first, or "));
+      }
+      if (pin.blocks > pin.limit) {
+        return Refused(409, "pin_limit",
+                       fmt::format("This prompt has {}, and all pins of a key can keep at most {} "
+                                   "together; pin a shorter one, or give the server more "
+                                   "--kv-memory",
+                                   Counted(pin.blocks, "block"), pin.limit));
+      }
+      return Refused(409, "pin_limit",
+                     fmt::format("All pins of a key can keep at most {} together, and this prompt "
+                                 "has {}; unpin another one first",
+                                 Counted(pin.limit, "block"), pin.blocks));
+    case KvPinOutcome::kTooMany:
+      break;
+  }
+  return Refused(409, "too_many_pins", "You have too many pins already; unpin one first");
+}
+
+// What pin and unpin ask for: a block by its name, or a prompt.
+struct Wanted {
+  BlockHash root{};
+  std::optional<BlockHash> hash;
+  std::vector<TokenId> tokens;
+  std::vector<BlockHash> names;
+
+  KvPrompt prompt() const { return {root, tokens, names}; }
+};
+
+// nullptr, having replied, if the request is wrong.
+std::shared_ptr<Wanted> ReadWanted(Pending& pending, KvPrefixRequest* request) {
+  auto wanted = std::make_shared<Wanted>();
+  std::optional<ApiError> error =
+      ParseKvPrefixRequest(pending.exchange->TakeBody(), pending.model->schema_context(), request);
+  if (!error.has_value()) error = pending.service.CheckModelName(request->model);
+  if (!error.has_value()) error = TokensOf(pending, *request, &wanted->tokens);
+  if (error.has_value()) {
+    pending.Fail(*error);
+    return nullptr;
+  }
+  wanted->root = RootFor(pending, request->cache_salt);
+  wanted->hash = request->hash;
+  wanted->names = HashBlocks(wanted->root, wanted->tokens, pending.model->block_tokens);
+  return wanted;
+}
+
+// A prompt that leaves a checkpoint at the end of what a pin will keep. Empty if one is near enough.
+std::vector<TokenId> TokensForMissingState(const KvCache& cache, const Wanted& wanted) {
+  std::vector<TokenId> tokens =
+      wanted.hash.has_value() ? cache.listing().Prefix(wanted.root, *wanted.hash) : wanted.tokens;
+  const uint32_t block_tokens = cache.layout().block_tokens;
+  const std::vector<BlockHash> names =
+      wanted.hash.has_value() ? HashBlocks(wanted.root, tokens, block_tokens) : wanted.names;
+  const KvPrompt prompt{wanted.root, tokens, names};
+  const uint32_t cached = cache.MatchKvTokens(prompt);
+  const uint32_t hit = cache.MatchTokens(prompt);
+  if (cached < hit + (hit == 0 ? 1 : 2) * block_tokens) return {};
+  tokens.resize(cached + 1);
+  return tokens;
+}
+
+// Has the engine read a prompt, and then runs `then` on the exchange's strand.
+void ComputeThen(const std::shared_ptr<Pending>& pending, const BlockHash& root,
+                 std::vector<TokenId> tokens, std::function<void()> then) {
+  GenerateRequest request;
+  request.prompt = std::move(tokens);
+  request.root = root;
+  request.tenant = pending->tenant;
+  request.options.max_new_tokens = 1;
+  request.deadline =
+      pending->model->clock->Now() + std::chrono::microseconds(kPinComputeTime).count();
+  pending->exchange->OnDeadline(kPinComputeTime, [weak = std::weak_ptr<Pending>(pending)] {
+    if (const auto alive = weak.lock()) alive->Fail(TimedOut());
+  });
+  const auto listen = [pending, then = std::move(then)] {
+    if (pending->stream == nullptr) return;
+    const TokenStream::Batch news = pending->stream->Take();
+    if (!news.rejected.has_value() && !news.end.has_value()) return;
+    pending->stream.reset();  // Its waker refers to `pending`.
+    if (news.rejected.has_value()) return pending->Fail(ErrorFromStatus(*news.rejected));
+    if (!pending->over) then();
+  };
+  pending->over = false;
+  const StatusOr<Engine::Submitted> submitted = pending->model->engine->Submit(
+      std::move(request), [pending, listen] { pending->exchange->Post(listen); });
+  if (!submitted.ok()) return pending->Fail(ErrorFromStatus(submitted.status()));
+  pending->stream = submitted->stream;
+}
+
+void MakePin(const std::shared_ptr<Pending>& pending, const std::shared_ptr<Wanted>& wanted,
+             TimeUs ttl) {
+  pending->over = false;
+  struct Made {
+    KvPin pin;
+    TimeUs now = 0;
+    KvStrategy strategy{};
+  };
+  auto made = std::make_shared<Made>();
+  const uint32_t owners =
+      static_cast<uint32_t>(std::max<size_t>(1, pending->service.options().api_keys.size()));
+  Ask(
+      pending,
+      [wanted, made, owners, owner = pending->tenant, ttl](KvCache& cache, TimeUs now) {
+        const KvPinTerms terms{now + ttl, owner, owners};
+        made->now = now;
+        made->strategy = cache.strategy();
+        made->pin = wanted->hash.has_value() ? cache.pins().Pin(wanted->root, *wanted->hash, terms)
+                                             : cache.pins().Pin(wanted->prompt(), terms);
+        return true;
+      },
+      [pending, made, ttl](Json* reply) {
+        const KvPin& pin = made->pin;
+        if (!FindsBlocksOfOthers(made->strategy)) {
+          return std::optional<ApiError>(Refused(
+              400, "unsupported",
+              fmt::format("With --kv-strategy {} no request reuses the KV of another, so there is "
+                          "nothing to pin; use shared or paged",
+                          KvStrategyName(made->strategy))));
+        }
+        if (std::optional<ApiError> error = PinError(pin)) return error;
+        *reply = {{"object", "kv.pin"},
+                  {"hash", ToHex(pin.hash)},
+                  {"tokens", pin.tokens},
+                  {"blocks", pin.blocks}};
+        (*reply)["expires_at"] = pending->service.UnixTimeOf(made->now + ttl, made->now);
+        (*reply)["ttl_s"] = static_cast<double>(ttl) / 1e6;
+        return std::optional<ApiError>();
+      });
+}
+
+}  // namespace
+
+void HandleKvList(const ApiCall& call) {
+  const auto pending = std::make_shared<Pending>(call);
+  KvListRequest request;
+  const std::optional<ApiError> error =
+      ParseKvListRequest(pending->exchange->request().query, &request);
+  if (error.has_value()) return pending->Fail(*error);
+  auto list = std::make_shared<Listing>();
+  list->next = request.from;
+  const bool withheld = call.service.options().kv_show_text && call.request().foreign_host;
+  const bool with_tokens = call.service.options().kv_show_text && !withheld;
+  Ask(
+      pending,
+      [list, root = RootFor(*pending, request.cache_salt), limit = request.limit, with_tokens](
+          const KvCache& cache, TimeUs now) {
+        list->now = now;
+        return ListPage(cache, root, limit, with_tokens, list.get());
+      },
+      [pending, list, withheld](Json* reply) {
+        *reply = ListJson(*pending, *list);
+        if (withheld) {
+          (*reply)["text_withheld"] =
+              "The request's Host is not a name of this machine; list it in --cors-origin";
+        }
+        return std::nullopt;
+      });
+}
+
+void HandleKvFind(const ApiCall& call) {
+  const auto pending = std::make_shared<Pending>(call);
+  KvPrefixRequest request;
+  const std::shared_ptr<Wanted> wanted = ReadWanted(*pending, &request);
+  if (wanted == nullptr) return;
+  if (wanted->hash.has_value()) {
+    return pending->Fail(BadField("hash", "A 'hash' cannot be searched for; give the prompt"));
+  }
+  struct Found {
+    std::shared_ptr<StoreSearch> search;
+    uint32_t memory = 0;
+    uint32_t kv_tokens = 0;
+    StoredTokens stored;
+  };
+  auto found = std::make_shared<Found>();
+  Ask(
+      pending,
+      [wanted, found, stores = pending->model->engine->store_client(),
+       cost = &pending->model->engine->cost()](const KvCache& cache, TimeUs now) {
+        if (stores != nullptr) {
+          if (found->search == nullptr)
+            found->search = stores->Search(wanted->prompt(), *cost, now);
+          const std::optional<StoredTokens> stored = stores->ResultOf(*found->search, now);
+          if (!stored.has_value()) return false;
+          found->stored = *stored;
+        }
+        found->memory = cache.MatchTokens(wanted->prompt());
+        if (cache.layout().has_states()) found->kv_tokens = cache.MatchKvTokens(wanted->prompt());
+        return true;
+      },
+      [pending, wanted, found](Json* reply) {
+        *reply = {{"object", "kv.find"},
+                  {"prompt_tokens", wanted->tokens.size()},
+                  {"cached_tokens",
+                   {{"memory", found->memory},
+                    {"host", found->stored.host},
+                    {"disk", found->stored.disk},
+                    {"remote", found->stored.remote}}}};
+        if (pending->model->engine->has_states()) {
+          (*reply)["tokens_without_state"] = found->kv_tokens - found->memory;
+        }
+        return std::nullopt;
+      });
+}
+
+void HandleKvPin(const ApiCall& call) {
+  const auto pending = std::make_shared<Pending>(call);
+  KvPrefixRequest request;
+  const std::shared_ptr<Wanted> wanted = ReadWanted(*pending, &request);
+  if (wanted == nullptr) return;
+  const auto pin = [pending, wanted, ttl = request.ttl_us] { MakePin(pending, wanted, ttl); };
+  if (!call.model->engine->has_states()) return pin();
+  auto tokens = std::make_shared<std::vector<TokenId>>();
+  AskThen(
+      pending,
+      [wanted, tokens](const KvCache& cache, TimeUs) {
+        *tokens = TokensForMissingState(cache, *wanted);
+        return true;
+      },
+      [pending, wanted, tokens, pin] {
+        tokens->empty() ? pin() : ComputeThen(pending, wanted->root, std::move(*tokens), pin);
+      });
+}
+
+void HandleKvUnpin(const ApiCall& call) {
+  const auto pending = std::make_shared<Pending>(call);
+  KvPrefixRequest request;
+  const std::shared_ptr<Wanted> wanted = ReadWanted(*pending, &request);
+  if (wanted == nullptr) return;
+  auto unpinned = std::make_shared<std::optional<BlockHash>>();
+  Ask(
+      pending,
+      [wanted, unpinned](KvCache& cache, TimeUs) {
+        if (!wanted->hash.has_value()) {
+          *unpinned = cache.pins().Unpin(wanted->prompt());
+        } else if (cache.pins().Unpin(wanted->root, *wanted->hash)) {
+          *unpinned = wanted->hash;
+        }
+        return true;
+      },
+      [unpinned](Json* reply) -> std::optional<ApiError> {
+        if (!unpinned->has_value()) return Refused(404, "not_pinned", "There is no such pin");
+        *reply = {{"object", "kv.unpin"}, {"hash", ToHex(**unpinned)}};
+        return std::nullopt;
+      });
+}
+
+void HandleKvClear(const ApiCall& call) {
+  const auto pending = std::make_shared<Pending>(call);
+  std::string model, cache_salt;
+  std::optional<ApiError> error =
+      ParseKvClearRequest(pending->exchange->request().body, &model, &cache_salt);
+  if (!error.has_value()) error = call.service.CheckModelName(model);
+  if (error.has_value()) return pending->Fail(*error);
+  auto cleared = std::make_shared<KvCleared>();  // All blocks so far, and where to continue.
+  cleared->next = KvCursor();
+  const BlockHash root = RootFor(*pending, cache_salt);
+  AskThen(
+      pending,
+      [cleared, root, engine = call.model->engine](KvCache& cache, TimeUs now) {
+        engine->StopTransfers(root, now);
+        const KvCleared page = cache.listing().Clear(root, *cleared->next, kClearBlocks);
+        *cleared = {cleared->blocks + page.blocks, page.next};
+        return !page.next.has_value();
+      },
+      [cleared, pending, root] {
+        pending->model->engine->DropStored(root);
+        ReplyWhenDropped(*pending, root, cleared->blocks);
+      });
+}
+
+}  // namespace kvasir

@@ -1,0 +1,45 @@
+#include "api/cache/recent_chats.h"
+
+#include <utility>
+#include <vector>
+
+namespace kvasir {
+
+ChatComparison RecentChats::Add(const BlockHash& root, ChatOutline outline) {
+  // The comparison takes time in proportion to the request, so it runs without the lock.
+  std::vector<std::shared_ptr<const ChatOutline>> earlier;
+  {
+    const MutexLock lock(mutex_);
+    for (const Chat& chat : chats_) {
+      if (chat.root == root) earlier.push_back(chat.outline);
+    }
+  }
+  const ChatOutline* nearest = nullptr;
+  uint32_t most_tokens = 0;
+  for (const std::shared_ptr<const ChatOutline>& other : earlier) {
+    const uint32_t tokens = outline.SimilarTokens(*other);
+    if (tokens <= most_tokens) continue;
+    most_tokens = tokens;
+    nearest = other.get();
+  }
+  ChatComparison comparison = nearest != nullptr ? outline.CompareWith(*nearest) : ChatComparison{};
+  if (outline.bytes() > kMaxBytes) return comparison;
+  // A turn takes the place of the one before, so that a busy conversation leaves room for others.
+  const ChatOutline* replaced =
+      nearest != nullptr && outline.Continues(*nearest) ? nearest : nullptr;
+
+  const MutexLock lock(mutex_);
+  std::erase_if(chats_, [&](const Chat& chat) { return chat.outline.get() == replaced; });
+  chats_.push_front({root, std::make_shared<const ChatOutline>(std::move(outline))});
+  size_t bytes = 0;
+  size_t kept = 0;
+  for (const Chat& chat : chats_) {
+    bytes += chat.outline->bytes();
+    if (bytes > kMaxBytes || kept == kMaxChats) break;
+    ++kept;
+  }
+  chats_.resize(kept);
+  return comparison;
+}
+
+}  // namespace kvasir

@@ -1,0 +1,40 @@
+// RecentChats: the outlines of the latest conversations, which explain why reuse was lost.
+//
+// Invariant: a request is compared only with requests of the same root, so a client learns nothing
+//            about chats whose KV it could not reuse.
+// Thread:    any.
+#ifndef KVASIR_API_CACHE_RECENT_CHATS_H_
+#define KVASIR_API_CACHE_RECENT_CHATS_H_
+
+#include <cstddef>
+#include <deque>
+#include <memory>
+
+#include "api/cache/chat_outline.h"
+#include "api/cache/reuse_loss.h"
+#include "base/mutex.h"
+#include "kv/block_hash.h"
+
+namespace kvasir {
+
+class RecentChats {
+ public:
+  static constexpr size_t kMaxChats = 64;
+  static constexpr size_t kMaxBytes = 8 << 20;
+
+  // Compares a request with the most similar earlier one, and keeps it for later ones.
+  ChatComparison Add(const BlockHash& root, ChatOutline outline) KV_EXCLUDES(mutex_);
+
+ private:
+  struct Chat {
+    BlockHash root;
+    std::shared_ptr<const ChatOutline> outline;
+  };
+
+  Mutex mutex_;
+  std::deque<Chat> chats_ KV_GUARDED_BY(mutex_);  // The newest is the first.
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_API_CACHE_RECENT_CHATS_H_

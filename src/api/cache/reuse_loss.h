@@ -1,0 +1,86 @@
+// ReuseLoss: why a prompt was computed although an earlier request had nearly the same. Values.
+#ifndef KVASIR_API_CACHE_REUSE_LOSS_H_
+#define KVASIR_API_CACHE_REUSE_LOSS_H_
+
+#include <array>
+#include <cstddef>
+#include <cstdint>
+#include <optional>
+#include <string>
+#include <string_view>
+
+namespace kvasir {
+
+enum class LossCause : uint8_t {
+  kToolOrder,
+  kToolList,
+  kToolChanged,
+  kSystemChanged,
+  kMessageChanged,
+  kMessageList,
+  kTemplateOptions,
+  kTemplate,
+  kNotKept,
+};
+
+struct LossWords {
+  std::string_view name;  // In replies, metrics and the log.
+  std::string_view what;
+  std::string_view advice;
+};
+
+// In the order of LossCause.
+inline constexpr std::array<LossWords, 9> kLossWords = {{
+    {"tool_order", "the tools came in another order", "see --sort-tools"},
+    {"tool_list", "tools were added or removed",
+     "send all tools every time, and restrict them with tool_choice"},
+    {"tool_changed", "a tool has changed",
+     "keep text that changes out of the descriptions and schemas of tools"},
+    {"system_changed", "the system message has changed",
+     "move text that changes, such as the time, into the last message"},
+    {"message_changed", "an earlier message has changed",
+     "send earlier messages back as they were, and only append"},
+    {"message_list", "earlier messages were inserted or removed",
+     "only append, and shorten a history seldom and by much"},
+    {"template_options", "reasoning_effort or chat_template_kwargs have changed",
+     "keep them the same within a conversation"},
+    {"template", "the chat template wrote the same messages differently",
+     "some templates print the date or drop earlier thoughts; see --chat-template"},
+    {"not_kept", "the same text was computed before, but its KV was not at hand",
+     "see --kv-memory and --kv-disk"},
+}};
+
+constexpr const LossWords& WordsOf(LossCause cause) {
+  return kLossWords[static_cast<size_t>(cause)];
+}
+
+struct ReuseLoss {
+  LossCause cause{};
+  uint32_t tokens = 0;  // An estimate.
+  std::string reason;   // What differed and what would help, in words.
+};
+
+struct LossTotal {
+  uint64_t requests = 0;
+  uint64_t tokens = 0;
+};
+using LossTotals = std::array<LossTotal, kLossWords.size()>;  // In the order of LossCause.
+
+struct ChatDifference {
+  LossCause cause{};
+  std::string what;  // Names the message or tool. Empty: the words of the cause say all.
+};
+
+// A chat request beside the earlier one that is most like it.
+struct ChatComparison {
+  uint32_t same_tokens = 0;     // Both prompts begin with these.
+  uint32_t similar_tokens = 0;  // About this many would be the same without `difference`.
+  std::optional<ChatDifference> difference;
+
+  // The larger loss of a request that found this many tokens in the cache; nullopt if both are small.
+  std::optional<ReuseLoss> LossWith(uint64_t found_tokens) const;
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_API_CACHE_REUSE_LOSS_H_

@@ -1,0 +1,30 @@
+// Server-sent events with one "data:" line of JSON each, as framings of streams.
+// Source: the WHATWG HTML standard, 9.2.
+#ifndef KVASIR_API_PROTOCOLS_SSE_H_
+#define KVASIR_API_PROTOCOLS_SSE_H_
+
+#include <string>
+#include <string_view>
+
+#include "api/protocols/protocol.h"
+
+namespace kvasir {
+
+inline constexpr std::string_view kSseContentType = "text/event-stream";
+inline constexpr std::string_view kSseDone = "data: [DONE]\n\n";
+
+// `json` holds no line break: JSON text from a serializer without indentation never does.
+std::string SseEvent(std::string_view json);
+// The same with a name, which some clients decide by.
+std::string SseEvent(std::string_view event, std::string_view json);
+
+// Events without names, and [DONE] at the end.
+inline constexpr StreamFraming kDataEvents = {
+    kSseContentType,
+    [](std::string_view /*name*/, std::string_view json) { return SseEvent(json); }, kSseDone};
+// Events with names. The name tells which is the last.
+inline constexpr StreamFraming kNamedEvents = {kSseContentType, SseEvent, ""};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_API_PROTOCOLS_SSE_H_

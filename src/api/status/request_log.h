@@ -1,0 +1,71 @@
+// RequestRecord: everything about one finished request on one log line, as key=value pairs or as a
+// JSON object. No text of prompts unless the operator asked for it.
+#ifndef KVASIR_API_STATUS_REQUEST_LOG_H_
+#define KVASIR_API_STATUS_REQUEST_LOG_H_
+
+#include <cstdint>
+#include <optional>
+#include <span>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "api/cache/reuse_loss.h"
+#include "engine/request.h"
+#include "kv/block_hash.h"
+
+namespace kvasir {
+
+// What the log has only for requests that generate.
+struct GenerationRecord {
+  std::string model;
+  std::string user;
+  uint32_t tenant = 0;
+  bool stream = false;
+  uint32_t choices = 0;
+  int32_t priority = 0;
+  RequestSummary summary;  // Over all prompts: counts are sums, times are maxima.
+  std::optional<ReuseLoss> lost;
+  std::string finish;  // The choices' reasons: "stop", "length,stop".
+  std::string prompt;  // Only when prompts are logged.
+};
+
+struct RequestRecord {
+  std::string request_id;
+  std::string peer;
+  std::string method;
+  std::string path;
+  int status = 0;  // 499: the client left before its reply was complete.
+  double total_ms = 0;
+  std::optional<GenerationRecord> generation;
+  std::string error;  // Its message; empty: none.
+};
+
+// One line without its line break. Values that need it are quoted, line breaks escaped.
+std::string FormatRecord(const RequestRecord& record, bool json);
+
+// A prompt and one answer to it without their texts, for `kvasir trace`.
+struct TracedRequest {
+  int64_t received_ms = 0;  // Unix time.
+  uint32_t input_tokens = 0;
+  uint32_t output_tokens = 0;
+  std::vector<uint64_t> blocks;  // TraceBlocks of the prompt.
+};
+
+// The tokens of a block in a trace.
+inline constexpr uint32_t kTraceBlockTokens = 512;
+
+// A number for each block of the prompt, which may end with a partial one. Equal numbers mean equal
+// prompts up to the end of the block. They have 48 bits, so that the log stays short.
+std::vector<uint64_t> TraceBlocks(const BlockHash& root, std::span<const TokenId> prompt);
+
+// The beginning of every line that FormatTraced returns. No other line contains it, because quotes
+// from clients are escaped.
+inline constexpr std::string_view kTracedBegin = R"({"event":"trace",)";
+
+// A line of a trace, without a line break (sim/trace.h describes the format).
+std::string FormatTraced(const TracedRequest& request);
+
+}  // namespace kvasir
+
+#endif  // KVASIR_API_STATUS_REQUEST_LOG_H_

@@ -1,0 +1,260 @@
+#include "engine/draft/draft_model.h"
+
+#include <algorithm>
+#include <cmath>
+
+#include "base/check.h"
+
+namespace kvasir {
+namespace {
+
+// The first round of guesses also reads up to so many known tokens of each stream.
+constexpr uint32_t kFirstRoundRows = 4;
+// A guess from repeated text costs nothing. From this chance on, the draft is not asked.
+constexpr float kSureRepetition = 0.8f;
+// A stream leaves the rounds when its next guess would have less than this chance.
+constexpr double kLeastDraftChance = 0.1;
+
+}  // namespace
+
+DraftModel::DraftModel(const DraftParts& parts, const Target& target,
+                       const SchedulerOptions& options, const Clock& clock)
+    : runner_(*parts.runner),
+      cache_(*parts.kv),
+      target_(target),
+      clock_(clock),
+      always_(options.speculate == Speculation::kNgram),
+      max_rows_(std::min(options.max_batch_tokens, options.max_logits_rows)),
+      kv_(*parts.runner, *parts.kv, parts.root),
+      policy_(target.cost, max_rows_, target.size, parts.cost),
+      scratch_(target.vocab_size) {
+  KV_CHECK(options.speculate != Speculation::kOff);
+  KV_CHECK_GE(runner_.limits().max_rows, kFirstRoundRows * options.max_batch);
+  KV_CHECK_GE(runner_.limits().max_logits_rows, options.max_batch);
+  guessing_.reserve(options.max_batch);
+  outlooks_.reserve(options.max_batch);
+  if (runner_.config().vocab_size < target.vocab_size) padded_.assign(target.vocab_size, -INFINITY);
+}
+
+StepLimits DraftModel::LimitsFor(uint32_t max_batch) {
+  return {std::max(256u, kFirstRoundRows * max_batch), max_batch, max_batch};
+}
+
+// The life of a stream.
+
+void DraftModel::Follow(std::span<Choice* const> running) {
+  ++turn_;
+  cache_.AdvanceTo(clock_.Now());
+  for (Choice* choice : running) {
+    if (Index(choice->kv) >= streams_.size()) streams_.resize(Index(choice->kv) + size_t{1});
+    Stream& stream = streams_[Index(choice->kv)];
+    if (stream.request != choice->request->want.id || stream.index != choice->index) End(stream);
+    if (stream.choice == nullptr) Begin(stream, *choice);
+    stream.turn = turn_;
+    stream.generated = static_cast<uint32_t>(choice->sequence->generated().size());
+    Judge(stream);
+  }
+  for (Stream& stream : streams_) {
+    if (stream.turn != turn_) End(stream);
+  }
+}
+
+void DraftModel::Begin(Stream& stream, Choice& choice) {
+  const GenerateRequest& want = choice.request->want;
+  stream = {};
+  stream.choice = &choice;
+  stream.request = want.id;
+  stream.index = choice.index;
+  stream.no_store = want.no_store;
+  stream.sampled = !choice.sequence->greedy();
+  stream.text.request_root = want.root;
+  stream.acceptance = {policy_.acceptance(stream.sampled), /*prior_weight=*/12, /*window=*/32};
+}
+
+// The stream's choice may have been destroyed.
+void DraftModel::End(Stream& stream) {
+  if (stream.choice == nullptr) return;
+  stream.choice = nullptr;
+  if (stream.generated > 0) policy_.ObserveAnswer(stream.generated);
+  kv_.Close(stream.text);
+  if (!stream.no_store) return;
+  const bool has_sibling = std::any_of(streams_.begin(), streams_.end(), [&](const Stream& other) {
+    return other.choice != nullptr && other.request == stream.request;
+  });
+  if (!has_sibling) kv_.DropRoot(stream.text.request_root);
+}
+
+void DraftModel::Drop(Stream& stream) {
+  kv_.Close(stream.text);
+  stream.dropped = true;
+  ++counters_.dropped_answers;
+}
+
+// Compares the last guesses with the tokens that have come, whether or not they were verified.
+void DraftModel::Judge(Stream& stream) {
+  if (stream.guesses.count == 0) return;
+  const std::span<const TokenId> came = stream.sequence().known().subspan(stream.guessed_after);
+  if (came.empty()) return;
+  size_t right = 0;
+  for (; right < std::min<size_t>(came.size(), stream.guesses.count); ++right) {
+    const bool is_right = came[right] == stream.guesses.tokens[right];
+    policy_.ObserveGuess(stream.sampled, stream.confidences[right], is_right);
+    stream.acceptance.Observe(is_right ? 1 : 0);
+    if (!is_right) break;
+  }
+  counters_.right_guesses += right;
+  // The last known token is computed again, for its logits.
+  kv_.Accept(stream.text, came.first(std::min(right, came.size() - 1)));
+  stream.guesses.count = 0;
+}
+
+// Guessing.
+
+void DraftModel::Guess(std::span<Choice* const> running) {
+  const auto stream_count = static_cast<uint32_t>(
+      std::count_if(running.begin(), running.end(),
+                    [this](const Choice* choice) { return choice->remaining(target_.kv) == 1; }));
+  if (stream_count == 0) return;
+  policy_.ObserveStep(/*with_prompts=*/stream_count < running.size());
+  // A step with prompts verifies no guesses, nor does one that measures the time without them.
+  const bool timed = target_.cost.decode_measured() && target_.cost.KnowsDecode(stream_count);
+  if (stream_count < running.size() || stream_count >= max_rows_ || !(timed || always_)) return;
+  ChooseStreams(running);
+  if (guessing_.empty()) return;
+  double rate = Rate(stream_count);
+  const bool has_read = rate > 0 && Read(stream_count, rate);
+  if (rate > 0) rate = Rate(stream_count);  // Without the streams that are still unread.
+  if (rate == 0 && !has_read) {
+    ++counters_.rests;
+    policy_.ObserveRest();
+    // A stream's own guesses have not been judged for a while, and its text may have changed.
+    for (Stream* stream : guessing_) {
+      if (turn_ % 4 == 0) stream->acceptance.Observe(policy_.acceptance(stream->sampled));
+    }
+  }
+  if (rate == 0) return;
+  uint32_t rows = stream_count;
+  do {
+    rows += GuessRound();
+  } while (!guessing_.empty() && rows < max_rows_ &&
+           (always_ || policy_.PaysToGuessMore(Outlooks(), stream_count, rows, rate)));
+}
+
+// Lists the streams that guesses of the draft could help.
+void DraftModel::ChooseStreams(std::span<Choice* const> running) {
+  guessing_.clear();
+  for (Choice* choice : running) {
+    Stream& stream = streams_[Index(choice->kv)];
+    // The first token of an answer never waits for the draft.
+    if (stream.dropped || stream.generated == 0 || stream.guesses.count > 0) continue;
+    stream.max_guesses = std::min({MaxGuesses(*choice->sequence, target_.kv, choice->kv),
+                                   kv_.MaxGuesses(choice->known_tokens()),
+                                   always_ ? kForcedDraftTokens : kMaxDraftTokens});
+    if (choice->known_tokens() > cache_.max_sequence_tokens()) Drop(stream);
+    if (stream.max_guesses == 0) continue;
+    Draft repeated;
+    const bool repeats =
+        ProposeDraft(*choice->sequence, target_.kv, choice->kv, &choice->drafter, &repeated);
+    if (!repeats || repeated.chances[0] < kSureRepetition) guessing_.push_back(&stream);
+  }
+}
+
+std::span<const DraftPolicy::Outlook> DraftModel::Outlooks() {
+  outlooks_.clear();
+  for (const Stream* stream : guessing_) {
+    const uint32_t count = stream->guesses.count;
+    outlooks_.push_back({stream->acceptance.value(), stream->max_guesses - count,
+                         count == 0 ? 1.0 : double{stream->guesses.chances[count - 1]}});
+  }
+  return outlooks_;
+}
+
+// As DraftPolicy::Rate. If the draft always guesses, only its sign matters.
+double DraftModel::Rate(uint32_t stream_count) {
+  return always_ ? static_cast<double>(guessing_.size()) : policy_.Rate(Outlooks(), stream_count);
+}
+
+// Reads a piece of the first text that is worth it, and takes the streams that are still unread
+// out of guessing_. One text at a time, so that the next finds a prefix that they share in the cache.
+// Returns whether it has read.
+bool DraftModel::Read(uint32_t stream_count, double rate) {
+  bool has_read = false;
+  std::erase_if(guessing_, [&](Stream* stream) {
+    const std::span<const TokenId> known = stream->sequence().known();
+    const auto end = static_cast<uint32_t>(known.size()) - 1;
+    const uint32_t computed = kv_.Computed(stream->text, known);
+    if (end - computed < kFirstRoundRows) {
+      // Once it is open, reading other texts cannot evict what it has found.
+      kv_.Open(stream->text, known);
+      return false;
+    }
+    const DraftPolicy::Unread text{computed, end - computed, stream->generated,
+                                   stream->sequence().room()};
+    if (has_read || !(always_ || policy_.PaysToRead(text, stream_count, rate))) return true;
+    const uint32_t rows = std::min({text.rows, runner_.limits().max_rows,
+                                    always_ ? UINT32_MAX : policy_.RowsToRead(text, stream_count)});
+    if (!kv_.AddKnown(stream->text, known, rows)) {
+      Drop(*stream);
+      return true;
+    }
+    const TimeUs start = clock_.Now();
+    counters_.computed_tokens += kv_.Run();
+    policy_.ObserveReading(rows, computed, clock_.Now() - start);
+    has_read = true;
+    return rows < text.rows;
+  });
+  return has_read;
+}
+
+// One step of the draft: one more guess for each stream of guessing_. Takes out the streams that
+// need no further guess. Returns the number of guesses.
+uint32_t DraftModel::GuessRound() {
+  const TimeUs start = clock_.Now();
+  std::erase_if(guessing_, [this](Stream* stream) {
+    const bool added = stream->guesses.count == 0
+                           ? kv_.AddKnown(stream->text, stream->sequence().known(), kFirstRoundRows)
+                           : kv_.AddGuess(stream->text, stream->guessed());
+    if (!added) Drop(*stream);
+    return !added;
+  });
+  counters_.computed_tokens += kv_.Run();
+  const auto count = static_cast<uint32_t>(guessing_.size());
+  for (uint32_t row = 0; row < count; ++row) TakeGuess(*guessing_[row], LogitsOf(row));
+  std::erase_if(guessing_,
+                [](const Stream* stream) { return stream->guesses.count >= stream->max_guesses; });
+  counters_.guesses += count;
+  policy_.ObserveRound(count, clock_.Now() - start);
+  return count;
+}
+
+void DraftModel::TakeGuess(Stream& stream, const LogitsRow& logits) {
+  const Sequence& sequence = stream.sequence();
+  Draft& guesses = stream.guesses;
+  const TokenId token = sequence.Choose(logits, scratch_, stream.guessed());
+  const float confidence =
+      std::exp(logits.values[static_cast<size_t>(Index(token))] - LogSumExp(logits));
+  const uint32_t at = guesses.count++;
+  const double chance = (at == 0 ? 1.0 : double{guesses.chances[at - 1]}) *
+                        policy_.ChanceOf(stream.sampled, confidence);
+  guesses.tokens[at] = token;
+  guesses.chances[at] = static_cast<float>(chance);
+  stream.confidences[at] = confidence;
+  stream.guessed_after = static_cast<uint32_t>(sequence.known().size());
+  stream.choice->drafter->OfferModelled(guesses);
+  // If the grammar allows no token at all, Choose has returned a forbidden one.
+  const bool ends = sequence.EndsAnswer(token) || sequence.CountAllowed(stream.guessed()) <= at;
+  if (ends || (!always_ && chance * stream.acceptance.value() < kLeastDraftChance)) {
+    stream.max_guesses = guesses.count;
+  }
+}
+
+// A row of the draft's logits in the length of the model's. Embeddings differ in their padding.
+LogitsRow DraftModel::LogitsOf(uint32_t row) {
+  const LogitsRow logits = runner_.logits_row(row);
+  if (logits.values.size() == target_.vocab_size) return logits;
+  if (padded_.empty()) return logits.values.first(target_.vocab_size);
+  std::copy(logits.values.begin(), logits.values.end(), padded_.begin());
+  return padded_;
+}
+
+}  // namespace kvasir

@@ -1,0 +1,129 @@
+// DraftModel: guesses the next tokens of running answers with a small model of the same vocabulary.
+//
+// The engine calls Guess before it plans a step. The guesses go to each answer's Drafter, so the
+// planner verifies them like guesses from repeated text (speculation.h), and no answer can change.
+// A guess is what the answer's own Sequence chooses from the draft's logits: with the same grammar,
+// penalties and random number as it will use for the model's logits.
+//
+// DraftPolicy decides whether and how far the draft guesses, and DraftKv runs it. The draft has a
+// cache of its own, so the model's blocks, their names and their reuse do not depend on it.
+//
+// Thread: engine thread. A steady step allocates nothing.
+// Source: Leviathan et al. 2023, arXiv:2211.17192, here without its rejection sampling.
+#ifndef KVASIR_ENGINE_DRAFT_DRAFT_MODEL_H_
+#define KVASIR_ENGINE_DRAFT_DRAFT_MODEL_H_
+
+#include <array>
+#include <cstdint>
+#include <span>
+#include <vector>
+
+#include "base/clock.h"
+#include "engine/draft/draft_kv.h"
+#include "engine/draft/draft_policy.h"
+#include "engine/draft/speculation.h"
+#include "engine/scheduler/active_request.h"
+#include "engine/scheduler/scheduler_options.h"
+#include "engine/scheduler/step_cost.h"
+#include "kv/kv_cache.h"
+#include "model/runner.h"
+
+namespace kvasir {
+
+// The parts of a loaded draft. The runner and the cache must outlive the engine.
+struct DraftParts {
+  ModelRunner* runner = nullptr;  // With limits from DraftModel::LimitsFor.
+  KvCache* kv = nullptr;
+  BlockHash root;
+  StepCost::Options cost;
+};
+
+// Totals since construction.
+struct DraftCounters {
+  uint64_t computed_tokens = 0;  // Rows of the draft: prompts, answers and guesses.
+  uint64_t guesses = 0;
+  uint64_t right_guesses = 0;
+  uint64_t rests = 0;            // Steps of streams alone in which guessing would not have paid.
+  uint64_t dropped_answers = 0;  // Answers that the draft left, for lack of memory or of a token.
+};
+
+class DraftModel {
+ public:
+  // The model for which the draft guesses. The references must outlive the draft.
+  struct Target {
+    const KvCache& kv;
+    const StepCost& cost;
+    StepCost::Options size;
+    uint32_t vocab_size = 0;
+  };
+  // REQUIRES: options.speculate is not kOff. With kNgram the draft guesses whatever it costs.
+  DraftModel(const DraftParts& parts, const Target& target, const SchedulerOptions& options,
+             const Clock& clock);
+
+  static StepLimits LimitsFor(uint32_t max_batch);
+
+  // Learns from the tokens that have come, and releases the KV of answers that no longer run.
+  // Call it before each step.
+  void Follow(std::span<Choice* const> running);
+  // Reads and guesses for the next step, if that pays. REQUIRES: Follow has just got `running`.
+  void Guess(std::span<Choice* const> running);
+  // Forgets the texts under a request's root that are not running.
+  void Clear(const BlockHash& root) { kv_.Clear(root); }
+
+  const DraftCounters& counters() const { return counters_; }
+  KvUsage kv_usage() const { return cache_.usage(); }
+
+ private:
+  struct Stream {
+    Choice* choice = nullptr;  // Null: the entry is free. Only Follow renews it.
+    RequestId request{};
+    uint32_t index = 0;
+    uint64_t turn = 0;  // The last call of Follow in which it ran.
+    bool no_store = false;
+    bool sampled = false;
+    bool dropped = false;
+    uint32_t generated = 0;
+    DraftKv::Text text;
+    FadingMean acceptance{0, 0, 1};
+    // The last guesses, until they are judged. They follow `guessed_after` known tokens.
+    Draft guesses;
+    std::array<float, kMaxDraftTokens> confidences{};
+    uint32_t guessed_after = 0;
+    uint32_t max_guesses = 0;  // In this step.
+
+    const Sequence& sequence() const { return *choice->sequence; }
+    std::span<const TokenId> guessed() const { return {guesses.tokens.data(), guesses.count}; }
+  };
+
+  void Begin(Stream& stream, Choice& choice);
+  void End(Stream& stream);
+  void Drop(Stream& stream);
+  void Judge(Stream& stream);
+  void ChooseStreams(std::span<Choice* const> running);
+  std::span<const DraftPolicy::Outlook> Outlooks();
+  double Rate(uint32_t stream_count);
+  bool Read(uint32_t stream_count, double rate);
+  uint32_t GuessRound();
+  void TakeGuess(Stream& stream, const LogitsRow& logits);
+  LogitsRow LogitsOf(uint32_t row);
+
+  ModelRunner& runner_;
+  KvCache& cache_;
+  const Target target_;
+  const Clock& clock_;
+  const bool always_;
+  const uint32_t max_rows_;  // In a step of the model.
+  DraftKv kv_;
+  DraftPolicy policy_;
+  std::vector<Stream> streams_;    // By the id of the sequence in the model's cache.
+  std::vector<Stream*> guessing_;  // Those for which the next round guesses.
+  std::vector<DraftPolicy::Outlook> outlooks_;
+  uint64_t turn_ = 0;
+  SamplerScratch scratch_;
+  std::vector<float> padded_;  // A row of logits, if the draft's are shorter than the model's.
+  DraftCounters counters_;
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_ENGINE_DRAFT_DRAFT_MODEL_H_

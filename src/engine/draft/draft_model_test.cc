@@ -1,0 +1,385 @@
+// The engine with a draft model and with workers. Both models are scripted, and the clock advances
+// by what their steps are said to cost, so all counts and times repeat exactly.
+#include "engine/draft/draft_model.h"
+
+#include <fmt/core.h>
+#include <gtest/gtest.h>
+
+#include <algorithm>
+#include <bit>
+#include <memory>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "base/rng.h"
+#include "base/worker_team.h"
+#include "engine/draft/draft_fit.h"
+#include "engine/engine.h"
+#include "engine/letters_for_test.h"
+#include "model/testing/fake_runner.h"
+
+namespace kvasir {
+namespace {
+
+class StepClock : public Clock {
+ public:
+  TimeUs Now() const override { return now_; }
+  void Advance(TimeUs us) { now_ += us; }
+
+ private:
+  TimeUs now_ = 0;
+};
+
+// A step takes the time of reading the weights or that of its rows, whichever is longer.
+struct StepPrice {
+  TimeUs weights_us = 0;
+  TimeUs row_us = 0;
+};
+
+// A FakeModelRunner that takes time, and turns a share of its rows of logits around.
+class PricedRunner : public FakeModelRunner {
+ public:
+  PricedRunner(const Options& options, StepClock& clock, StepPrice price, uint32_t wrong_percent)
+      : FakeModelRunner(options), clock_(clock), price_(price), wrong_percent_(wrong_percent) {}
+
+  void Run(const Batch& batch) override {
+    FakeModelRunner::Run(batch);
+    const TimeUs rows_us = price_.row_us * batch.row_count();
+    clock_.Advance(std::max(price_.weights_us, rows_us) + rows_us / 8);
+    rows_.resize(batch.logits_row_count());
+    for (uint32_t i = 0; i < rows_.size(); ++i) {
+      const std::span<const float> row = FakeModelRunner::logits(i);
+      rows_[i].assign(row.begin(), row.end());
+      if (Mix64(std::bit_cast<uint32_t>(row[0])) % 100 >= wrong_percent_) continue;
+      std::rotate(rows_[i].begin(), rows_[i].begin() + 1, rows_[i].end());
+    }
+  }
+  std::span<const float> logits(uint32_t row) const override { return rows_[row]; }
+
+ private:
+  StepClock& clock_;
+  const StepPrice price_;
+  const uint32_t wrong_percent_;
+  std::vector<std::vector<float>> rows_;
+};
+
+struct DraftSetup {
+  bool with_draft = true;
+  Speculation speculate = Speculation::kAuto;
+  uint32_t wrong_percent = 25;
+  uint32_t blocks = 400;
+  uint32_t draft_blocks = 400;
+  uint32_t draft_vocab = kLettersVocab;
+  uint32_t draft_context = 1024;
+  size_t state_bytes = 0;
+  int workers = 1;
+};
+
+struct DraftedAnswer {
+  std::vector<std::vector<TokenId>> tokens;  // By choice.
+  std::vector<std::vector<float>> log_probs;
+  uint32_t cached_tokens = 0;
+
+  friend bool operator==(const DraftedAnswer&, const DraftedAnswer&) = default;
+};
+
+class DraftedEngine {
+ public:
+  static constexpr uint32_t kBatch = 16;
+
+  explicit DraftedEngine(const DraftSetup& setup)
+      : team_(setup.workers),
+        model_(RunnerOptions(setup, kLettersVocab, {256, kBatch, 64}), clock_, {60'000, 12'000}, 0),
+        draft_(RunnerOptions(setup, setup.draft_vocab, DraftModel::LimitsFor(kBatch)), clock_,
+               {5'000, 1'000}, setup.wrong_percent),
+        kv_(CacheOf(model_, setup.blocks, /*context=*/1024)),
+        draft_kv_(CacheOf(draft_, setup.draft_blocks, setup.draft_context)) {
+    Engine::Options options;
+    options.scheduler.max_batch = kBatch;
+    options.scheduler.max_batch_tokens = 256;
+    options.scheduler.prefill_chunk = 128;
+    options.scheduler.speculate = setup.speculate;
+    options.team = &team_;
+    if (setup.with_draft) options.draft = {&draft_, draft_kv_.get(), {}, {1e7, 3.5e3}};
+    engine_ = std::make_unique<Engine>(options, model_, *kv_, *tokenizer_, clock_);
+  }
+
+  // Submits all requests at once, and runs until they have ended. With `disturbing`, steps and
+  // cancellations come between the requests.
+  std::vector<DraftedAnswer> Answer(const std::vector<GenerateRequest>& requests,
+                                    Rng* disturbing = nullptr) {
+    std::vector<std::shared_ptr<TokenStream>> streams;
+    streams.reserve(requests.size());
+    for (const GenerateRequest& request : requests) {
+      const Engine::Submitted submitted = engine_->Submit(request, nullptr).value();
+      streams.push_back(submitted.stream);
+      if (disturbing == nullptr) continue;
+      for (uint64_t steps = disturbing->Below(8); steps > 0; --steps) engine_->RunOnce();
+      if (disturbing->Below(4) == 0) engine_->Cancel(submitted.id);
+      if (disturbing->Below(4) == 0) engine_->StopTransfers(request.root, clock_.Now());
+    }
+    while (engine_->RunOnce()) draft_kv_->CheckInvariants();
+    EXPECT_EQ(draft_kv_->open_sequences(), 0u);
+    std::vector<DraftedAnswer> answers(requests.size());
+    for (size_t i = 0; i < requests.size(); ++i) {
+      const TokenStream::Batch batch = streams[i]->Take();
+      answers[i].tokens.resize(requests[i].choice_count);
+      answers[i].log_probs.resize(requests[i].choice_count);
+      for (const TokenEvent& event : batch.events) {
+        answers[i].tokens[event.choice].push_back(event.token);
+        answers[i].log_probs[event.choice].push_back(event.logprobs.log_prob);
+      }
+      EXPECT_TRUE(batch.end.has_value());
+      if (requests.size() == 1 && batch.end) answers[i].cached_tokens = batch.end->cached_tokens;
+    }
+    return answers;
+  }
+
+  Engine& engine() { return *engine_; }
+  DraftCounters counters() const { return engine_->snapshot().draft; }
+  uint64_t draft_bytes() const { return draft_kv_->usage().reserved; }
+  double seconds() const { return static_cast<double>(clock_.Now()) * 1e-6; }
+
+ private:
+  static FakeModelRunner::Options RunnerOptions(const DraftSetup& setup, uint32_t vocab_size,
+                                                const StepLimits& limits) {
+    FakeModelRunner::Options options;
+    options.vocab_size = vocab_size;
+    options.limits = limits;
+    options.block_count = 400;
+    options.state_bytes = setup.state_bytes;
+    options.state_count = 4 * kBatch;
+    return options;
+  }
+  static std::unique_ptr<KvCache> CacheOf(const ModelRunner& runner, uint32_t blocks,
+                                          uint32_t context) {
+    KvCache::Options options;
+    options.layout = runner.kv_layout();
+    options.block_counts = {blocks, blocks};
+    options.max_sequences = kBatch;
+    options.max_sequence_tokens = context;
+    options.states = {4 * kBatch, kBatch};
+    return KvCache::Create(options).value();
+  }
+
+  const std::unique_ptr<Tokenizer> tokenizer_ = Letters();
+  StepClock clock_;
+  WorkerTeam team_;
+  PricedRunner model_;
+  PricedRunner draft_;
+  std::unique_ptr<KvCache> kv_;
+  std::unique_ptr<KvCache> draft_kv_;
+  std::unique_ptr<Engine> engine_;
+};
+
+GenerateRequest LettersRequest(uint64_t seed, uint32_t prompt_tokens, uint32_t new_tokens) {
+  Rng rng(seed);
+  GenerateRequest request;
+  for (uint32_t i = 0; i < prompt_tokens; ++i) {
+    request.prompt.push_back(TokenId{static_cast<int32_t>(rng.Below(26))});
+  }
+  request.options.max_new_tokens = new_tokens;
+  request.options.ignore_eos = true;
+  request.options.sampling.seed = seed;
+  return request;
+}
+
+// Requests with all kinds of options. They share two grammars and the beginnings of their prompts.
+std::vector<GenerateRequest> MixedRequests(Rng& rng) {
+  const std::vector<Grammar::Shared> grammars = {*Grammar::FromRegex("([a-m][n-z]+)*"),
+                                                 *Grammar::FromRegex("[a-f]{9}xy[g-z]{0,30}")};
+  std::vector<GenerateRequest> requests;
+  for (int64_t count = rng.Between(1, 8); count > 0; --count) {
+    GenerateRequest request =
+        LettersRequest(rng.Below(2), static_cast<uint32_t>(rng.Between(1, 70)),
+                       static_cast<uint32_t>(rng.Between(1, 50)));
+    SamplingOptions& sampling = request.options.sampling;
+    sampling.seed = rng.Next();
+    if (rng.Below(2) == 0) sampling.temperature = 0.8f;
+    if (rng.Below(3) == 0) sampling.top_p = 0.9f;
+    if (rng.Below(3) == 0) sampling.frequency_penalty = 0.3f;
+    if (rng.Below(3) == 0) sampling.repetition_penalty = 1.2f;
+    if (rng.Below(2) == 0) request.options.grammar = grammars[rng.Below(2)];
+    request.options.ignore_eos = rng.Below(2) == 0;
+    request.options.min_new_tokens = static_cast<uint32_t>(rng.Below(2) * 10);
+    request.choice_count = rng.Below(4) == 0 ? 2 : 1;
+    request.want_logprobs = rng.Below(2) == 0;
+    request.no_store = rng.Below(4) == 0;
+    requests.push_back(std::move(request));
+  }
+  return requests;
+}
+
+TEST(DraftModel, NeitherADraftNorWorkersChangeAnAnswer) {
+  uint64_t right = 0;
+  uint64_t dropped = 0;
+  for (const uint64_t seed : TestSeeds(/*count=*/30)) {
+    SCOPED_TRACE(fmt::format("KVASIR_TEST_SEED={}", seed));
+    Rng rng(seed);
+    DraftSetup setup;
+    setup.state_bytes = rng.Below(3) == 0 ? 64 : 0;
+    DraftedEngine plain(
+        {.with_draft = false, .speculate = Speculation::kOff, .state_bytes = setup.state_bytes});
+    setup.speculate = rng.Below(3) == 0 ? Speculation::kAuto : Speculation::kNgram;
+    setup.blocks = rng.Below(3) == 0 ? 16 : 400;  // Then answers are preempted.
+    setup.draft_blocks = rng.Below(3) == 0 ? 6 : 400;
+    setup.draft_vocab = kLettersVocab + static_cast<uint32_t>(rng.Below(3)) - 1;
+    setup.workers = static_cast<int>(rng.Between(1, 3));
+    DraftedEngine drafted(setup);
+    for (int round = 0; round < 2; ++round) {
+      std::vector<GenerateRequest> requests = MixedRequests(rng);
+      requests.push_back(LettersRequest(seed, 20, 20));
+      ASSERT_TRUE(drafted.Answer(requests) == plain.Answer(requests));
+    }
+    right += drafted.counters().right_guesses;
+    dropped += drafted.counters().dropped_answers;
+  }
+  if (TestSeeds(/*count=*/30).size() == 1) return;  // One seed is replayed.
+  EXPECT_GT(right, 1000u);
+  EXPECT_GT(dropped, 0u);
+}
+
+// Texts also outgrow the draft's context, and its cache is cleared while they run.
+TEST(DraftModel, ArrivalsCancellationsAndPreemptionsChangeNoToken) {
+  uint64_t right = 0;
+  uint64_t preemptions = 0;
+  uint64_t cancelled = 0;
+  for (const uint64_t seed : TestSeeds(/*count=*/40)) {
+    SCOPED_TRACE(fmt::format("KVASIR_TEST_SEED={}", seed));
+    Rng rng(seed);
+    const size_t state_bytes = rng.Below(3) == 0 ? 64 : 0;
+    DraftedEngine plain(
+        {.with_draft = false, .speculate = Speculation::kOff, .state_bytes = state_bytes});
+    DraftedEngine drafted({.speculate = Speculation::kNgram,
+                           .blocks = 12,
+                           .draft_context = static_cast<uint32_t>(rng.Between(20, 120)),
+                           .state_bytes = state_bytes});
+    std::vector<GenerateRequest> requests = MixedRequests(rng);
+    int32_t priority = 0;
+    for (GenerateRequest& request : requests) request.priority = --priority;
+    const std::vector<DraftedAnswer> whole = plain.Answer(requests);
+    const std::vector<DraftedAnswer> answers = drafted.Answer(requests, &rng);
+    uint64_t cut = 0;
+    for (size_t i = 0; i < requests.size(); ++i) {
+      cut += answers[i].tokens != whole[i].tokens;
+      for (size_t choice = 0; choice < requests[i].choice_count; ++choice) {
+        std::vector<TokenId> expected = whole[i].tokens[choice];
+        expected.resize(std::min(expected.size(), answers[i].tokens[choice].size()));
+        ASSERT_EQ(answers[i].tokens[choice], expected);
+      }
+    }
+    const SchedulerCounters counters = drafted.engine().snapshot().scheduler;
+    ASSERT_EQ(cut, counters.cancelled);
+    right += drafted.counters().right_guesses;
+    preemptions += counters.preemptions;
+    cancelled += counters.cancelled;
+  }
+  if (TestSeeds(/*count=*/40).size() == 1) return;  // One seed is replayed.
+  EXPECT_GT(right, 200u);
+  EXPECT_GT(preemptions, 10u);
+  EXPECT_GT(cancelled, 10u);
+}
+
+// A stale block, another random number or a forgotten penalty would make a guess wrong.
+TEST(DraftModel, TheModelAsItsOwnDraftIsAlwaysRight) {
+  for (const size_t state_bytes : {size_t{0}, size_t{64}}) {
+    DraftedEngine drafted(
+        {.speculate = Speculation::kNgram, .wrong_percent = 0, .state_bytes = state_bytes});
+    for (uint64_t seed = 0; seed < 4; ++seed) {
+      GenerateRequest request = LettersRequest(seed, 40, 100);
+      request.options.sampling.temperature = seed == 0 ? 0.0f : 1.0f;
+      if (seed >= 2) request.options.sampling.frequency_penalty = 0.5f;
+      if (seed == 3) request.options.grammar = *Grammar::FromRegex("([a-m][n-z])*");
+      drafted.Answer({request});
+    }
+    const SchedulerCounters counters = drafted.engine().snapshot().scheduler;
+    EXPECT_GT(counters.draft_tokens, 300u);
+    EXPECT_EQ(counters.accepted_draft_tokens, counters.draft_tokens);
+  }
+}
+
+// Simulated seconds without a draft, divided by those with it.
+double SpeedUpOfDraft(uint32_t wrong_percent, uint32_t stream_count, uint32_t rounds) {
+  DraftedEngine plain({.with_draft = false});
+  DraftedEngine drafted({.wrong_percent = wrong_percent});
+  for (uint64_t round = 0; round < rounds; ++round) {
+    std::vector<GenerateRequest> requests;
+    for (uint64_t i = 0; i < stream_count; ++i) {
+      requests.push_back(LettersRequest(100 * round + i, 60, 160));
+    }
+    EXPECT_TRUE(drafted.Answer(requests) == plain.Answer(requests));
+  }
+  return plain.seconds() / drafted.seconds();
+}
+
+TEST(DraftModel, AGoodDraftSpeedsOneAnswerUp) { EXPECT_GT(SpeedUpOfDraft(25, 1, 3), 1.7); }
+
+TEST(DraftModel, AUselessDraftStepsBack) { EXPECT_GT(SpeedUpOfDraft(100, 1, 10), 0.97); }
+
+TEST(DraftModel, UnderLoadTheDraftStepsBack) {
+  for (const uint32_t stream_count : {4u, 8u, 16u}) {
+    EXPECT_GT(SpeedUpOfDraft(25, stream_count, 2), 0.97) << stream_count;
+  }
+}
+
+TEST(DraftModel, APromptIsReadOnlyIfGuessesWillRepayIt) {
+  DraftedEngine drafted({});
+  drafted.Answer({LettersRequest(1, 600, 1)});
+  drafted.Answer({LettersRequest(2, 600, 2)});
+  EXPECT_EQ(drafted.counters().computed_tokens, 0u);
+  drafted.Answer({LettersRequest(3, 600, 200)});
+  const DraftCounters before = drafted.counters();
+  EXPECT_GT(before.computed_tokens, 600u);
+  EXPECT_GT(before.right_guesses, 50u);
+  drafted.Answer({LettersRequest(4, 900, 8)});
+  EXPECT_EQ(drafted.counters().computed_tokens, before.computed_tokens);
+  EXPECT_GT(drafted.counters().rests, before.rests);
+}
+
+TEST(DraftModel, BothModelsReuseAPrefixWithinOneRootOnly) {
+  DraftedEngine plain({.with_draft = false});
+  DraftedEngine drafted({.speculate = Speculation::kNgram});
+  const auto rows_of_draft = [&](uint32_t prompt_tokens, uint8_t root) {
+    GenerateRequest request = LettersRequest(1, prompt_tokens, 12);
+    request.root.bytes[0] = root;
+    const uint64_t before = drafted.counters().computed_tokens;
+    EXPECT_TRUE(drafted.Answer({request}) == plain.Answer({request}));  // With cached_tokens.
+    return drafted.counters().computed_tokens - before;
+  };
+  EXPECT_GT(rows_of_draft(400, 1), 400u);
+  EXPECT_LT(rows_of_draft(410, 1), 100u);
+  EXPECT_GT(rows_of_draft(410, 2), 410u);
+}
+
+TEST(DraftModel, TextsThatAreClearedOrNotToBeStoredLeaveNothing) {
+  DraftedEngine drafted({.speculate = Speculation::kNgram});
+  GenerateRequest request = LettersRequest(1, 100, 30);
+  request.choice_count = 3;
+  drafted.Answer({request});
+  EXPECT_GT(drafted.draft_bytes(), 0u);
+  drafted.engine().StopTransfers(request.root, /*now=*/0);
+  EXPECT_EQ(drafted.draft_bytes(), 0u);
+
+  const uint64_t guesses = drafted.counters().guesses;
+  request.no_store = true;
+  drafted.Answer({request});
+  EXPECT_GT(drafted.counters().guesses, guesses);
+  EXPECT_EQ(drafted.draft_bytes(), 0u);
+}
+
+TEST(DraftKvShare, BothPartsFitAndAdviceIsEnough) {
+  Rng rng(1);
+  for (int i = 0; i < 2000; ++i) {
+    const DraftKvShare share{i == 0 ? 0.0 : 3 * rng.Uniform(), rng.Below(1 << 20)};
+    const uint64_t bytes = rng.Below(uint64_t{1} << rng.Between(10, 40));
+    const uint64_t model = share.ModelBytes(bytes);
+    ASSERT_TRUE(model == 0 || model + share.DraftBytes(model) <= bytes);
+    ASSERT_GE(share.ModelBytes(share.Total(bytes)), bytes);
+  }
+  EXPECT_EQ(DraftKvShare().Total(12345), 12345u);
+  EXPECT_EQ(DraftKvShare().ModelBytes(12345), 12345u);
+}
+
+}  // namespace
+}  // namespace kvasir

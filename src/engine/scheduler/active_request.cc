@@ -1,0 +1,43 @@
+#include "engine/scheduler/active_request.h"
+
+#include <span>
+#include <string>
+
+namespace kvasir {
+namespace {
+
+// Whether the prompt and the cached branch go on with the same bytes, at least to the end of the
+// first token of each.
+bool ContinuesWithSameText(const Tokenizer& tokenizer, std::span<const TokenId> prompt,
+                           const KvDivergence& divergence) {
+  std::string cached, own;
+  for (uint32_t i = 0; i < divergence.cached_count; ++i) {
+    cached += tokenizer.TokenBytes(divergence.cached[i]);
+  }
+  for (size_t i = divergence.at; i < prompt.size() && own.size() < cached.size(); ++i) {
+    own += tokenizer.TokenBytes(prompt[i]);
+  }
+  const size_t common = std::min(cached.size(), own.size());
+  const size_t first_own = tokenizer.TokenBytes(prompt[divergence.at]).size();
+  const size_t first_cached = tokenizer.TokenBytes(divergence.cached[0]).size();
+  return common > 0 && common >= std::max(first_own, first_cached) &&
+         cached.compare(0, common, own, 0, common) == 0;
+}
+
+}  // namespace
+
+const RequestSummary& ActiveRequest::Summarize(const Tokenizer& tokenizer, TimeUs now) {
+  const TimeUs admitted = admitted_at < 0 ? now : admitted_at;
+  const TimeUs first_token = first_token_at < 0 ? now : first_token_at;
+  summary.queue_us = admitted - submitted_at;
+  summary.prefill_us = std::max<TimeUs>(0, first_token - admitted);
+  summary.decode_us = std::max<TimeUs>(0, now - first_token);
+  if (divergence.has_value()) {
+    summary.diverged_at = divergence->at;
+    summary.diverged_by_retokenization = ContinuesWithSameText(
+        tokenizer, choices[0]->sequence->known().first(summary.prompt_tokens), *divergence);
+  }
+  return summary;
+}
+
+}  // namespace kvasir

@@ -1,0 +1,97 @@
+// ActiveRequest and Choice: the scheduler's records of an accepted request and of each of its answers.
+//
+// Scheduler owns them. Admission, StepPlanner and StoreLoader keep pointers to choices, and each
+// group of fields below is written by one of them.
+// Thread: engine thread.
+#ifndef KVASIR_ENGINE_SCHEDULER_ACTIVE_REQUEST_H_
+#define KVASIR_ENGINE_SCHEDULER_ACTIVE_REQUEST_H_
+
+#include <algorithm>
+#include <array>
+#include <cstddef>
+#include <cstdint>
+#include <memory>
+#include <optional>
+#include <vector>
+
+#include "base/clock.h"
+#include "engine/draft/speculation.h"
+#include "engine/request.h"
+#include "engine/scheduler/sequence.h"
+#include "kv/kv_cache.h"
+
+namespace kvasir {
+
+struct ActiveRequest;
+
+struct Choice {
+  enum class State : uint8_t {
+    kBehindStem,  // Choice 1.. of a prompt that choice 0, the stem, has not finished reading.
+    kQueued,      // It holds no KV.
+    kRunning,     // It has an open KvCache sequence.
+    kDone,
+  };
+
+  ActiveRequest* request = nullptr;
+  uint32_t index = 0;
+  std::unique_ptr<Sequence> sequence;
+
+  // Admission.
+  State state = State::kBehindStem;
+  // Names of the full blocks of the known tokens, if it was preempted after it had generated some.
+  std::vector<BlockHash> own_names;
+  std::optional<BlockHash> awaited;  // While queued: a block that is in flight for another choice.
+  bool waits_for_stores = false;     // While queued: they are asked, or load its KV.
+  bool short_of_memory = false;      // While queued: it asks the stores only once it fits.
+  uint32_t computed_before = 0;      // While queued: its computed tokens when it was preempted.
+  SequenceId kv{};                   // While running, like the next three.
+  uint32_t first_computed = 0;       // Its own blocks begin here.
+  int64_t rank = 0;                  // Its priority at admission, with ageing.
+  int64_t inherited_rank = INT64_MAX;  // The best of those that wait for its blocks.
+  uint32_t pause_at = 0;   // While running: with so many tokens computed, it asks the stores again.
+  uint32_t paused_at = 0;  // The block at which it last did so.
+
+  // Saving.
+  TimeUs started_at = 0;
+  uint32_t listed_blocks = 0;
+
+  // Planning.
+  bool planned = false;              // It has rows in the current plan, and cannot be preempted.
+  std::unique_ptr<Drafter> drafter;  // While running, once it was asked for guesses.
+  // The last known token and the guesses after it, if the current plan has any.
+  std::array<TokenId, kMaxDraftTokens + 1> draft_rows{};
+
+  bool waits() const { return awaited.has_value() || waits_for_stores; }
+  int64_t effective_rank() const { return std::min(rank, inherited_rank); }
+  uint32_t known_tokens() const { return static_cast<uint32_t>(sequence->known().size()); }
+  uint32_t remaining(const KvCache& cache) const { return known_tokens() - cache.computed(kv); }
+  KvPrompt prompt() const;  // The known tokens and the names of their blocks.
+};
+
+struct ActiveRequest {
+  GenerateRequest want;  // Without its prompt, which the sequences have.
+  std::vector<std::unique_ptr<Choice>> choices;
+  uint64_t arrival = 0;  // Order of submission.
+  TimeUs submitted_at = 0;
+  TimeUs admitted_at = -1;  // When choice 0 was admitted; -1: not yet.
+  TimeUs first_token_at = -1;
+  std::optional<KvDivergence> divergence;  // Where the prompt left the cached text at admission.
+  uint32_t done = 0;                       // Choices with a finish reason.
+  bool siblings_started = false;
+  size_t scored = 0;  // Prompt positions before this one have got their log-probabilities.
+  std::optional<RequestEnd> ending;  // Cancelled or shut down: ends at the next Plan.
+  RequestSummary summary;
+
+  // Fills in the times and the divergence of `summary`, and returns it.
+  const RequestSummary& Summarize(const Tokenizer& tokenizer, TimeUs now);
+};
+
+inline KvPrompt Choice::prompt() const {
+  const GenerateRequest& want = request->want;
+  return {want.root,          sequence->known(), own_names.empty() ? want.names : own_names,
+          want.system_tokens, want.turn_tokens,  want.header_tokens};
+}
+
+}  // namespace kvasir
+
+#endif  // KVASIR_ENGINE_SCHEDULER_ACTIVE_REQUEST_H_

@@ -1,0 +1,377 @@
+#include "engine/scheduler/scheduler.h"
+
+#include <algorithm>
+#include <optional>
+#include <utility>
+
+#include "base/check.h"
+#include "base/counted.h"
+
+namespace kvasir {
+namespace {
+
+// While nothing runs, the time between two plans that expect replies of stores, and between two
+// that offer blocks.
+constexpr TimeUs kLoadingTurnUs = 200, kSavingTurnUs = 1'000;
+
+// The memory for states may allow fewer sequences than the options do.
+SchedulerOptions WithinMemory(SchedulerOptions options, const KvCache& kv) {
+  if (kv.layout().has_states()) options.max_batch = std::min(options.max_batch, kv.max_computing());
+  return options;
+}
+
+}  // namespace
+
+Scheduler::Scheduler(const SchedulerOptions& options, const StepCost::Options& cost, KvCache& kv,
+                     const Tokenizer& tokenizer, uint32_t vocab_size, const StoreSetup& stores)
+    : options_(options),
+      kv_(kv),
+      tokenizer_(tokenizer),
+      vocab_size_(vocab_size),
+      cost_(cost),
+      loader_(stores, options.store_wait_us, kv, cost_, in_flight_, store_commands_),
+      saver_(stores, kv, store_commands_),
+      admission_(WithinMemory(options, kv), kv, in_flight_, loader_, saver_, counters_),
+      planner_(WithinMemory(options, kv), kv, cost_, admission_, plan_) {}
+
+// Requests come and go.
+
+Status Scheduler::Submit(GenerateRequest request, TimeUs now) {
+  KV_CHECK_GT(request.choice_count, 0u);
+  KV_CHECK(!requests_.contains(request.id));
+  KV_RETURN_IF_ERROR(CheckPlaces(request));
+  const uint64_t tokens = std::min<uint64_t>(
+      uint64_t{request.prompt.size()} + request.options.max_new_tokens, kv_.max_sequence_tokens());
+  if (tokens > kv_.max_tokens_alone()) {
+    return InvalidArgument(
+        "prompt and max_tokens together are {} tokens, more than the {} that the KV memory holds",
+        tokens, kv_.max_tokens_alone());
+  }
+  // The last token is chosen and never computed: a prompt that asks for no more than one may fill
+  // the context (to be scored, say).
+  const uint32_t context_tokens =
+      kv_.max_sequence_tokens() + (request.options.max_new_tokens == 1 ? 1 : 0);
+  auto record = std::make_unique<ActiveRequest>();
+  record->summary.prompt_tokens = static_cast<uint32_t>(request.prompt.size());
+  for (uint32_t i = 0; i < request.choice_count; ++i) {
+    const bool last = i + 1 == request.choice_count;
+    std::vector<TokenId> prompt = last ? std::move(request.prompt) : request.prompt;
+    SequenceOptions options = request.options;
+    options.sampling.choice = i;
+    auto choice = std::make_unique<Choice>();
+    KV_ASSIGN_OR_RETURN(choice->sequence, Sequence::Create(tokenizer_, vocab_size_, context_tokens,
+                                                           std::move(prompt), std::move(options)));
+    choice->request = record.get();
+    choice->index = i;
+    record->choices.push_back(std::move(choice));
+  }
+  record->arrival = next_arrival_++;
+  record->submitted_at = now;
+  record->want = std::move(request);
+  earliest_deadline_ = std::min(earliest_deadline_, record->want.deadline);
+  admission_.Enqueue(*record->choices[0]);
+  requests_.emplace(record->want.id, std::move(record));
+  ++counters_.submitted;
+  return OkStatus();
+}
+
+Status Scheduler::CheckPlaces(const GenerateRequest& request) {
+  const uint32_t own = std::max(request.group_sequences, request.choice_count);
+  const size_t all_places = size_t{options_.max_queue} + options_.max_batch;
+  if (own > all_places) {
+    return InvalidArgument(
+        "n = {} for {} makes {} sequences, more than the {} that this server takes at a "
+        "time (--max-batch {} and --max-queue {}); ask for fewer in one request",
+        request.choice_count, Counted(own / request.choice_count, "prompt"), own, all_places,
+        options_.max_batch, options_.max_queue);
+  }
+  const RequestId group = request.group.value_or(request.id);
+  size_t waiting = 0, running = 0;  // Requests of other groups.
+  for (const auto& [id, other] : requests_) {
+    if (other->want.group.value_or(id) == group) continue;
+    for (const std::unique_ptr<Choice>& choice : other->choices) {
+      running += choice->state == Choice::State::kRunning;
+      // Choices that wait for their prompt to be read will wait in the queue, too; those of a
+      // request that is ending have left it.
+      if (other->ending.has_value()) continue;
+      waiting +=
+          choice->state == Choice::State::kQueued || choice->state == Choice::State::kBehindStem;
+    }
+  }
+  if (running + waiting + own <= all_places) return OkStatus();
+  ++counters_.refused;
+  return ResourceExhausted(
+      "the queue is full (sequences waiting: {}, running: {}, in this request: {}); try again "
+      "later",
+      waiting, running, own);
+}
+
+void Scheduler::Cancel(RequestId id) {
+  const auto found = requests_.find(id);
+  if (found == requests_.end() || found->second->ending.has_value()) return;
+  found->second->ending = RequestEnd::kCancelled;
+  ending_.push_back(id);
+}
+
+void Scheduler::CancelAll(RequestEnd end) {
+  for (auto& [id, request] : requests_) {
+    if (!request->ending.has_value()) ending_.push_back(id);
+    request->ending = end;
+  }
+}
+
+void Scheduler::DropRoot(const BlockHash& root, TimeUs now) {
+  loader_.DropRoot(root, now);
+  saver_.DropRoot(root);
+}
+
+void Scheduler::ExpireRequests(TimeUs now, StepOutcome* outcome) {
+  for (const RequestId id : ending_) {
+    const auto found = requests_.find(id);
+    if (found != requests_.end()) EndRequest(*found->second, *found->second->ending, now, outcome);
+  }
+  ending_.clear();
+  if (now < earliest_deadline_) return;
+  earliest_deadline_ = kNever;
+  std::vector<ActiveRequest*> late;
+  for (const auto& [id, request] : requests_) {
+    if (request->want.deadline <= now) {
+      late.push_back(request.get());
+    } else {
+      earliest_deadline_ = std::min(earliest_deadline_, request->want.deadline);
+    }
+  }
+  // The order of a hash map must not show.
+  std::sort(late.begin(), late.end(),
+            [](const ActiveRequest* a, const ActiveRequest* b) { return a->arrival < b->arrival; });
+  for (ActiveRequest* request : late) EndRequest(*request, RequestEnd::kTimedOut, now, outcome);
+}
+
+void Scheduler::EndRequest(ActiveRequest& request, RequestEnd end, TimeUs now,
+                           StepOutcome* outcome) {
+  for (const std::unique_ptr<Choice>& choice : request.choices) admission_.Finish(*choice, now);
+  if (request.want.no_store) kv_.DropRoot(request.want.root);
+  request.summary.end = end;
+  outcome->ended.push_back({request.want.id, request.Summarize(tokenizer_, now)});
+  switch (end) {
+    case RequestEnd::kFinished:
+      ++counters_.finished;
+      break;
+    case RequestEnd::kTimedOut:
+      ++counters_.timed_out;
+      break;
+    case RequestEnd::kCancelled:
+    case RequestEnd::kShutDown:
+      ++counters_.cancelled;
+      break;
+  }
+  requests_.erase(request.want.id);  // The last use: `request` dies here.
+}
+
+// Planning.
+
+StepPlan& Scheduler::Plan(TimeUs now, StoreNews& news, StepOutcome* outcome) {
+  plan_.Clear();
+  plan_.copies.swap(fork_copies_);
+  // Blocks are copied out, then in, before the step. So these two come before any reservation,
+  // which may give a block that is copied to another sequence.
+  saver_.Advance(news, now);
+  loader_.Advance(news.replies, !admission_.running().empty(), now);
+  ExpireRequests(now, outcome);
+  admission_.Admit(now);
+  planner_.Plan(now);
+  std::swap(plan_.stores, store_commands_);
+  CountPlaces();
+  return plan_;
+}
+
+TimeUs Scheduler::NextWakeUp(TimeUs now) const {
+  const TimeUs stores = loader_.busy()    ? now + kLoadingTurnUs
+                        : saver_.saving() ? now + kSavingTurnUs
+                                          : kNever;
+  return std::min({earliest_deadline_, admission_.wait_until(), stores});
+}
+
+void Scheduler::CountPlaces() {
+  counters_.running = static_cast<uint32_t>(admission_.running().size());
+  counters_.waiting = static_cast<uint32_t>(admission_.queued().size());
+  // The prompts to read, without those that wait for blocks in flight or for the stores.
+  double work = 0;
+  for (const Choice* choice : admission_.running()) {
+    const uint32_t rows = choice->remaining(kv_);
+    if (rows > 1) work += cost_.Work(rows, kv_.computed(choice->kv));
+  }
+  for (const Choice* choice : admission_.queued()) {
+    if (!choice->waits()) work += cost_.Work(choice->known_tokens(), 0);
+  }
+  counters_.pending_us = static_cast<TimeUs>(cost_.MicrosecondsFor(work));
+}
+
+// Committing.
+
+void Scheduler::Commit(std::span<const SampledToken> tokens, std::span<const SampledToken> scores,
+                       TimeUs now, TimeUs elapsed_us, StepOutcome* outcome) {
+  KV_CHECK_EQ(tokens.size(), plan_.samples.size());
+  KV_CHECK_EQ(scores.size(), plan_.scores.size());
+  planner_.Learn(elapsed_us);
+  const uint32_t rows = plan_.batch.row_count();
+  counters_.computed_tokens += rows;
+  ++counters_.steps;
+  counters_.step_rows.Add(rows);
+  if (plan_.decode_rows > 0) counters_.prompt_rows_beside.Add(plan_.prefill_rows);
+  for (size_t i = 0; i < scores.size(); ++i) {
+    TokenEvent event;
+    event.of_prompt = true;
+    event.token = plan_.scores[i].next;
+    event.logprobs = scores[i].logprobs;
+    event.hidden = scores[i].hidden;
+    outcome->events.push_back({plan_.scores[i].request, std::move(event)});
+  }
+  size_t next_sample = 0;
+  for (size_t i = 0; i < plan_.batch.sequences.size(); ++i) {
+    Choice& choice = *planner_.planned()[i];
+    ActiveRequest& request = *choice.request;
+    const BatchSequence& sequence = plan_.batch.sequences[i];
+    choice.planned = false;
+    const size_t samples = CountSamples(choice, next_sample);
+    const size_t taken =
+        samples == 0 ? 0 : TakeSamples(choice, tokens.subspan(next_sample, samples), now, outcome);
+    const uint32_t passed_blocks = kv_.passed_blocks(choice.kv);
+    // Only the KV before the newest token may ever be seen: that of wrong guesses is written over.
+    kv_.Commit(choice.kv, sequence.tokens.first(sequence.tokens.size() - samples + taken));
+    saver_.Continue(choice);
+    in_flight_.Remove(choice, request.want.names, passed_blocks, kv_.passed_blocks(choice.kv));
+    if (samples == 0) continue;
+    next_sample += samples;
+    const bool first = choice.index == 0 && !request.siblings_started;
+    const size_t forks = first ? StartSiblings(choice, tokens, &next_sample, now, outcome) : 0;
+    // The last EndIfFinished may destroy `request`, which must not be used after that.
+    for (size_t k = 0; k <= forks; ++k) {
+      Choice& one = k == 0 ? choice : *request.choices[k];
+      AppendForced(one, now, outcome);
+      EndIfFinished(one, now, outcome);
+    }
+  }
+  CountPlaces();
+}
+
+// How many samples of the plan, from `first` on, are of this choice.
+size_t Scheduler::CountSamples(const Choice& choice, size_t first) const {
+  size_t count = 0;
+  while (first + count < plan_.samples.size() &&
+         plan_.samples[first + count].sequence == choice.sequence.get()) {
+    ++count;
+  }
+  return count;
+}
+
+// Appends the token that was chosen after the known ones. As long as the next draft equals the
+// token just appended, also appends the one that was chosen after that draft. Returns how many it
+// appended. `tokens` are all samples of this choice.
+uint32_t Scheduler::TakeSamples(Choice& choice, std::span<const SampledToken> tokens, TimeUs now,
+                                StepOutcome* outcome) {
+  const uint32_t drafts = static_cast<uint32_t>(tokens.size()) - 1;
+  uint32_t taken = 0, accepted = 0;
+  while (true) {
+    const TokenId token = tokens[taken].token;
+    Append(choice, tokens[taken++], now, outcome);
+    if (taken > drafts || token != choice.draft_rows[taken]) break;
+    ++accepted;
+    // Drafts after a token that ended the text are no part of it.
+    if (choice.sequence->finished()) break;
+  }
+  RequestSummary& summary = choice.request->summary;
+  summary.draft_tokens += drafts;
+  summary.accepted_draft_tokens += accepted;
+  counters_.draft_tokens += drafts;
+  counters_.accepted_draft_tokens += accepted;
+  return taken;
+}
+
+// Forks the choices that the plan has samples for, as far as there is place, and gives them their
+// first tokens; returns how many: choices 1 to that number.
+size_t Scheduler::StartSiblings(Choice& stem, std::span<const SampledToken> tokens,
+                                size_t* next_sample, TimeUs now, StepOutcome* outcome) {
+  ActiveRequest& request = *stem.request;
+  request.siblings_started = true;
+  size_t forks = 0;
+  for (size_t i = 1; i < request.choices.size(); ++i) {
+    Choice& sibling = *request.choices[i];
+    const bool planned = CountSamples(sibling, *next_sample) > 0;
+    if (planned && forks == i - 1 && admission_.Fork(stem, sibling, &fork_copies_)) {
+      Append(sibling, tokens[*next_sample], now, outcome);
+      ++forks;
+    } else {
+      // No place now: it will start from the prompt, and choose the same first token.
+      admission_.Enqueue(sibling);
+    }
+    if (planned) ++*next_sample;
+  }
+  return forks;
+}
+
+void Scheduler::Append(Choice& choice, const SampledToken& sampled, TimeUs now,
+                       StepOutcome* outcome) {
+  ActiveRequest& request = *choice.request;
+  ++request.summary.generated_tokens;
+  ++counters_.generated_tokens;
+  RequestEvent& event = outcome->events.emplace_back();
+  event.request = request.want.id;
+  if (request.first_token_at < 0) {
+    request.first_token_at = now;
+    event.event.start = request.Summarize(tokenizer_, now);
+  }
+  event.event.choice = choice.index;
+  event.event.token = sampled.token;
+  event.event.logprobs = sampled.logprobs;
+  event.event.hidden = sampled.hidden;
+  event.event.text = choice.sequence->Append(sampled.token);
+  event.event.finish = choice.sequence->finish_reason();
+  event.event.matched_stop = choice.sequence->matched_stop();
+}
+
+// Appends the tokens that the grammar leaves no choice about, unless log-probabilities are wanted:
+// those need the logits.
+void Scheduler::AppendForced(Choice& choice, TimeUs now, StepOutcome* outcome) {
+  if (choice.request->want.want_logprobs) return;
+  while (!choice.sequence->finished()) {
+    const std::optional<TokenId> token = choice.sequence->ForcedToken();
+    if (!token.has_value()) return;
+    Append(choice, {*token, {}}, now, outcome);
+    ++counters_.forced_tokens;
+  }
+}
+
+void Scheduler::EndIfFinished(Choice& choice, TimeUs now, StepOutcome* outcome) {
+  if (!choice.sequence->finished()) return;
+  ActiveRequest& request = *choice.request;
+  admission_.Finish(choice, now);
+  if (++request.done == request.choices.size()) {
+    EndRequest(request, RequestEnd::kFinished, now, outcome);
+  }
+}
+
+void Scheduler::CheckInvariants() const {
+  admission_.CheckInvariants();
+  const std::span<Choice*const> queued = admission_.queued(), running = admission_.running();
+  size_t admitted = 0;
+  for (const auto& [id, request] : requests_) {
+    KV_CHECK(id == request->want.id);
+    uint32_t done = 0;
+    for (const std::unique_ptr<Choice>& choice : request->choices) {
+      const bool in_queue = std::count(queued.begin(), queued.end(), choice.get()) == 1;
+      const bool in_batch = std::count(running.begin(), running.end(), choice.get()) == 1;
+      KV_CHECK_EQ(in_queue, choice->state == Choice::State::kQueued);
+      KV_CHECK_EQ(in_batch, choice->state == Choice::State::kRunning);
+      KV_CHECK_EQ(choice->sequence->finished(), choice->state == Choice::State::kDone);
+      if (choice->state == Choice::State::kBehindStem) KV_CHECK(!request->siblings_started);
+      admitted += in_queue || in_batch;
+      done += choice->state == Choice::State::kDone;
+    }
+    KV_CHECK_EQ(done, request->done);
+    KV_CHECK_LT(done, request->choices.size());
+  }
+  KV_CHECK_EQ(admitted, queued.size() + running.size());
+}
+
+}  // namespace kvasir

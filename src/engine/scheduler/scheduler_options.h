@@ -1,0 +1,31 @@
+// SchedulerOptions: the limits and targets that admission and the planning of steps follow.
+#ifndef KVASIR_ENGINE_SCHEDULER_SCHEDULER_OPTIONS_H_
+#define KVASIR_ENGINE_SCHEDULER_SCHEDULER_OPTIONS_H_
+
+#include <cstdint>
+
+#include "base/clock.h"
+#include "engine/draft/speculation.h"
+
+namespace kvasir {
+
+// A step with prompts takes at most so many times as long as one of the streams alone.
+inline constexpr double kMaxStretch = 3.0;
+
+struct SchedulerOptions {
+  uint32_t max_batch = 32;          // Running sequences.
+  uint32_t max_batch_tokens = 512;  // Rows a step.
+  uint32_t max_logits_rows = 64;    // As the runner's.
+  uint32_t max_queue = 512;         // Waiting sequences; beyond that Submit refuses.
+  uint32_t prefill_chunk = 0;       // Prompt rows in a step with running streams; 0: by cost.
+  TimeUs step_target_us = 80'000;   // For a step in which the streams keep their pace.
+  bool always_keep_pace = false;    // False: they keep it only beside a long prompt.
+  TimeUs ageing_us = 5'000'000;     // Waiting this long is worth one level of priority.
+  TimeUs batch_wait_us = 0;         // When nothing runs: wait this long for more requests.
+  TimeUs store_wait_us = 0;         // Stores may take this much longer than computing.
+  Speculation speculate = Speculation::kOff;
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_ENGINE_SCHEDULER_SCHEDULER_OPTIONS_H_

@@ -1,0 +1,207 @@
+#include "engine/scheduler/sequence.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "base/check.h"
+#include "base/counted.h"
+
+namespace kvasir {
+namespace {
+
+Status CheckPrompt(std::span<const TokenId> prompt, uint32_t vocab_size, uint32_t context_tokens) {
+  if (prompt.empty()) return InvalidArgument("the prompt is empty");
+  for (size_t i = 0; i < prompt.size(); ++i) {
+    if (Index(prompt[i]) < 0 || static_cast<uint32_t>(Index(prompt[i])) >= vocab_size) {
+      return InvalidArgument("token id {} at position {} is outside the vocabulary (0 to {})",
+                             Index(prompt[i]), i, vocab_size - 1);
+    }
+  }
+  if (prompt.size() >= context_tokens) {
+    return InvalidArgument("the prompt has {}, the context of {} has room for at most {}",
+                           Counted(prompt.size(), "token"), Counted(context_tokens, "token"),
+                           context_tokens - 1);
+  }
+  return OkStatus();
+}
+
+}  // namespace
+
+std::string_view NameOf(FinishReason reason) {
+  switch (reason) {
+    case FinishReason::kNone:
+      return "";
+    case FinishReason::kStop:
+      return "stop";
+    case FinishReason::kLength:
+      return "length";
+    case FinishReason::kCancelled:
+      return "cancelled";
+  }
+  return "?";
+}
+
+StatusOr<std::unique_ptr<Sequence>> Sequence::Create(const Tokenizer& tokenizer,
+                                                     uint32_t vocab_size, uint32_t context_tokens,
+                                                     std::vector<TokenId> prompt,
+                                                     SequenceOptions options) {
+  KV_CHECK_GT(context_tokens, 0u);
+  KV_RETURN_IF_ERROR(CheckPrompt(prompt, vocab_size, context_tokens));
+  if (options.max_new_tokens == 0) {
+    return InvalidArgument("the number of tokens to generate must be at least 1");
+  }
+  KV_RETURN_IF_ERROR(options.sampling.Validate(vocab_size));
+  KV_ASSIGN_OR_RETURN(StopMatcher stop_matcher, StopMatcher::Create(options.stops));
+  return std::unique_ptr<Sequence>(new Sequence(tokenizer, vocab_size, context_tokens,
+                                                std::move(prompt), std::move(options),
+                                                std::move(stop_matcher)));
+}
+
+Sequence::Sequence(const Tokenizer& tokenizer, uint32_t vocab_size, uint32_t context_tokens,
+                   std::vector<TokenId> prompt, SequenceOptions options, StopMatcher stop_matcher)
+    : tokenizer_(&tokenizer),
+      options_(std::move(options)),
+      known_(std::move(prompt)),
+      prompt_tokens_(static_cast<uint32_t>(known_.size())),
+      sampler_(options_.sampling, vocab_size, context_tokens),
+      detokenizer_(&tokenizer, {.shown = options_.shown_control_tokens}),
+      stop_matcher_(std::move(stop_matcher)) {
+  const uint32_t room = context_tokens - prompt_tokens_;
+  options_.max_new_tokens = std::min(options_.max_new_tokens, room);
+  known_.reserve(known_.size() + options_.max_new_tokens);
+  sampler_.NotePrompt(known_);
+  if (options_.grammar != nullptr) matcher_.emplace(options_.grammar, &tokenizer.trie());
+  if (options_.min_new_tokens == 0 && !matcher_.has_value()) return;
+  for (const TokenId id : tokenizer.end_of_generation()) {
+    if (static_cast<uint32_t>(Index(id)) < vocab_size) ends_.push_back(id);
+  }
+}
+
+Sequence::Chunk Sequence::NextChunk(uint32_t computed, uint32_t max_tokens) const {
+  KV_CHECK(!finished());
+  KV_CHECK_LT(computed, known_.size());
+  KV_CHECK_GT(max_tokens, 0u);
+  const size_t count = std::min<size_t>(known_.size() - computed, max_tokens);
+  Chunk chunk;
+  chunk.tokens = std::span<const TokenId>(known_).subspan(computed, count);
+  chunk.start = computed;
+  chunk.ends_known = computed + count == known_.size();
+  return chunk;
+}
+
+std::optional<TokenId> Sequence::ChooseLargest(const LogitsRow& logits,
+                                               std::span<const TokenId> ahead) const {
+  if (!chooses_largest()) return std::nullopt;
+  const TokenId largest{static_cast<int32_t>(ArgMax(logits))};
+  if (!MayEndAfter(ahead) && tokenizer_->IsEndOfGeneration(largest)) return std::nullopt;
+  if (!matcher_.has_value()) return largest;
+  GrammarMatcher matcher = *matcher_;
+  for (const TokenId token : ahead) KV_CHECK(Follow(token, matcher));
+  return Follow(largest, matcher) ? std::optional(largest) : std::nullopt;
+}
+
+TokenId Sequence::Choose(const LogitsRow& logits, SamplerScratch& scratch,
+                         std::span<const TokenId> ahead) const {
+  Allow(ahead, &scratch.allowed);
+  return ChooseAmong(scratch.allowed, logits, scratch, ahead);
+}
+
+void Sequence::Allow(std::span<const TokenId> ahead, std::vector<uint64_t>* mask) const {
+  if (!matcher_.has_value()) return mask->clear();
+  GrammarMatcher matcher = *matcher_;
+  for (const TokenId token : ahead) KV_CHECK(Follow(token, matcher));
+  mask->resize(tokenizer_->trie().mask_words());
+  matcher.Allow(*mask);
+  const auto allow = [&](TokenId id) {
+    (*mask)[static_cast<size_t>(Index(id)) / 64] |= uint64_t{1} << (Index(id) % 64);
+  };
+  if (matcher.can_end() && !options_.ignore_eos) std::for_each(ends_.begin(), ends_.end(), allow);
+  for (const TokenId id : options_.shown_control_tokens) {
+    if (MayFollow(id, matcher)) allow(id);
+  }
+}
+
+TokenId Sequence::ChooseAmong(std::span<const uint64_t> mask, const LogitsRow& logits,
+                              SamplerScratch& scratch, std::span<const TokenId> ahead) const {
+  const auto banned =
+      MayEndAfter(ahead) ? std::span<const TokenId>() : std::span<const TokenId>(ends_);
+  return sampler_.Sample(logits, known_.size() + ahead.size(), scratch, banned, ahead, mask);
+}
+
+bool Sequence::Follow(TokenId token, GrammarMatcher& matcher) const {
+  if (tokenizer_->IsEndOfGeneration(token)) return matcher.can_end() && !options_.ignore_eos;
+  const std::string_view bytes = tokenizer_->TokenBytes(token);
+  const std::vector<TokenId>& shown = options_.shown_control_tokens;
+  const bool is_text =
+      !tokenizer_->IsControl(token) || std::find(shown.begin(), shown.end(), token) != shown.end();
+  return is_text && !bytes.empty() && matcher.Accept(bytes) == bytes.size();
+}
+
+bool Sequence::MayFollow(TokenId token, GrammarMatcher matcher) const {
+  return Follow(token, matcher);
+}
+
+std::optional<TokenId> Sequence::ForcedToken() {
+  KV_CHECK(!finished());
+  const std::optional<uint32_t> only = matcher_.has_value() ? matcher_->OnlyToken() : std::nullopt;
+  const std::vector<TokenId>& shown = options_.shown_control_tokens;
+  if (!only.has_value() || std::any_of(shown.begin(), shown.end(),
+                                       [&](TokenId id) { return MayFollow(id, *matcher_); })) {
+    return std::nullopt;
+  }
+  return TokenId{static_cast<int32_t>(*only)};
+}
+
+uint32_t Sequence::CountAllowed(std::span<const TokenId> guesses) const {
+  if (!matcher_.has_value()) return static_cast<uint32_t>(guesses.size());
+  GrammarMatcher matcher = *matcher_;
+  uint32_t count = 0;
+  while (count < guesses.size() && Follow(guesses[count], matcher)) ++count;
+  return count;
+}
+
+std::string_view Sequence::Append(TokenId token) {
+  KV_CHECK(!finished());
+  known_.push_back(token);
+  sampler_.NoteGenerated(token);
+  text_.clear();
+  if (matcher_.has_value() && !Follow(token, *matcher_)) {
+    // No token continues the text, so Choose had nothing to choose from.
+    Finish(FinishReason::kLength);
+    return text_;
+  }
+  if (EndsAnswer(token)) {
+    Finish(FinishReason::kStop);
+    return text_;
+  }
+  const StopMatcher::Result result = stop_matcher_.Feed(detokenizer_.Append(token));
+  text_.append(result.emit);
+  if (result.matched.has_value()) {
+    finish_ = FinishReason::kStop;  // Nothing is held back that would still be shown.
+    matched_stop_ = static_cast<uint32_t>(*result.matched);
+  } else if (matcher_.has_value() && !matcher_->can_continue()) {
+    Finish(FinishReason::kStop);
+  } else if (known_.size() - prompt_tokens_ >= options_.max_new_tokens) {
+    Finish(FinishReason::kLength);
+  }
+  return text_;
+}
+
+std::string_view Sequence::Cancel() {
+  text_.clear();
+  if (!finished()) Finish(FinishReason::kCancelled);
+  return text_;
+}
+
+void Sequence::Finish(FinishReason reason) {
+  finish_ = reason;
+  // If the model itself stops inside a character, U+FFFD stands for the incomplete character. If a
+  // limit or a client stopped it there, the incomplete character is left out.
+  if (reason == FinishReason::kStop) {
+    const StopMatcher::Result result = stop_matcher_.Feed(detokenizer_.Finish());
+    text_.append(result.emit);
+  }
+  text_.append(stop_matcher_.Flush());
+}
+
+}  // namespace kvasir

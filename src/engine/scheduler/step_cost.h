@@ -1,0 +1,106 @@
+// StepCost: predicts how long a step takes, learned from steps that were measured.
+//
+// Steps without prompts are small: neither bytes nor arithmetic alone decide, and kernels change
+// their shape. So each number of rows has a time of its own, an average of measured steps. Numbers
+// that were never measured are estimated from their neighbours, and averages that were not renewed
+// for long drift back to that estimate, so that a machine or a context that has changed is tried
+// again.
+//
+// With many prompt rows, arithmetic decides how long they take. With few, this is only an estimate. The work of a row with d
+// tokens before it, in int8 multiply-accumulates or what takes as long as one, is
+//
+//   linear_macs + attention_macs * d
+//
+// The work done per second is learned from steps with prompts. The first large step replaces the
+// rate of the options. For a small piece beside streams only the time that it adds counts, so the
+// pieces grow until they use the arithmetic that the streams leave idle. The share of attention in a row's time is learned from
+// steps that had only prompts.
+//
+// With routed experts, more rows read more of them: 8 rows read 57 of 256 experts if each chooses 8
+// evenly. So another row of a small step is expensive, and a small piece of a prompt costs at least
+// the reading of its experts.
+//
+// Deterministic: a function of what it was told. Thread: one at a time.
+#ifndef KVASIR_ENGINE_SCHEDULER_STEP_COST_H_
+#define KVASIR_ENGINE_SCHEDULER_STEP_COST_H_
+
+#include <array>
+#include <cstdint>
+
+#include "base/clock.h"
+
+namespace kvasir {
+
+class StepCost {
+ public:
+  struct Options {
+    double linear_macs = 1e8;       // Per row, all layers.
+    double attention_macs = 3.5e4;  // Per row and token before it.
+    double initial_macs_per_us = 5e4;
+    double expert_macs = 0.0;   // The share of linear_macs in routed experts.
+    double chosen_share = 1.0;  // The share of those experts that one row uses.
+  };
+  explicit StepCost(const Options& options);
+
+  // Steps without prompts.
+
+  static constexpr uint32_t kMaxRows = 64;  // Larger steps are not told apart.
+  // Ignored: 0 rows or time, and more than kMaxRows.
+  void ObserveDecode(uint32_t rows, TimeUs elapsed_us);
+  // In microseconds once any such step was measured; before that in some unit. Above 0.
+  // REQUIRES: rows > 0.
+  double PredictDecode(uint32_t rows) const;
+  bool decode_measured() const { return decode_measured_; }
+  // Whether PredictDecode(rows) rests on several measurements, one of them recent. Also true where
+  // waiting for a measurement is pointless: above kMaxRows, and while there is no measurement at
+  // all.
+  bool KnowsDecode(uint32_t rows) const;
+
+  // Prompt rows.
+
+  // The work of `rows` consecutive rows that begin at `depth`.
+  double Work(uint32_t rows, uint32_t depth) const;
+  double MicrosecondsFor(double work) const { return work / macs_per_us_; }
+  // The most rows from `depth` on, at most `limit`, that take no longer than `budget_us`; may be 0.
+  uint32_t RowsWithin(double budget_us, uint32_t depth, uint32_t limit) const;
+  // The time that is lost if prompts are read in one more step, in prompt rows. The step also has
+  // the rows of `stream_count` streams, whose Work is `streams_work`. Above 0.
+  double OverheadRows(uint32_t stream_count, double streams_work) const;
+  // A step beside streams had prompt rows of this `work`, and they made it `elapsed_us` longer.
+  void ObservePromptsBesideStreams(double work, TimeUs elapsed_us);
+  // From so many prompt rows on, the time of a whole step tells the rate of the arithmetic.
+  static constexpr uint32_t kRateRows = 32;
+  // Such a step had this `work` in all its rows, and took that long.
+  void ObserveLargeStep(double work, TimeUs elapsed_us);
+  // A step of nothing but prompt rows took that long.
+  void ObservePrompts(double work, uint32_t rows, TimeUs elapsed_us);
+  double macs_per_us() const { return macs_per_us_; }
+  // The extra cost of a row per preceding token, relative to a row at depth 0. It comes from the
+  // options until it is measured, and stays within a factor of 8 of that value.
+  double depth_cost() const;
+
+ private:
+  // The experts that `rows` rows read, in units of those of one row.
+  double ExpertsRead(uint32_t rows) const;
+  // The time that is assumed for a step without prompts, relative to a step of one row.
+  double ShapeOf(uint32_t rows) const;
+  // The work of prompt rows, without their attention.
+  double LinearWork(uint32_t rows) const;
+  void LearnRate(double work, TimeUs elapsed_us);
+
+  Options options_;
+  std::array<double, kMaxRows + 1> average_us_{};     // By rows; 0: never measured.
+  std::array<uint32_t, kMaxRows + 1> count_{};        // By rows: measurements, up to kEnough.
+  std::array<uint64_t, kMaxRows + 1> measured_at_{};  // By rows: the last measured step.
+  uint64_t step_count_ = 0;
+  bool decode_measured_ = false;
+  bool rate_measured_ = false;
+  double macs_per_us_;
+  // Sums over the steps of prompts, older ones fading: rows r, pairs of a row and a token before it
+  // p, microseconds t. time = a * r + b * p by least squares.
+  double rr_ = 0, rp_ = 0, pp_ = 0, rt_ = 0, pt_ = 0;
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_ENGINE_SCHEDULER_STEP_COST_H_

@@ -1,0 +1,108 @@
+// The values that pass between the scheduler and the engine in each step: the plan, the tokens
+// that running it gave, and the events for the clients.
+#ifndef KVASIR_ENGINE_SCHEDULER_STEP_PLAN_H_
+#define KVASIR_ENGINE_SCHEDULER_STEP_PLAN_H_
+
+#include <cstdint>
+#include <span>
+#include <vector>
+
+#include "base/ids.h"
+#include "engine/request.h"
+#include "engine/scheduler/sequence.h"
+#include "engine/stores/store_commands.h"
+#include "kv/kv_view.h"
+#include "model/batch.h"
+
+namespace kvasir {
+
+// A row of logits to choose a token from, for one choice of one request. Each guessed token adds a
+// sample after that of the known tokens. Its result counts only if the samples before it chose
+// exactly the tokens of `ahead`. If they did not, the caller may skip it (its SampledToken is not
+// read).
+struct PlannedSample {
+  RequestId request{};
+  uint32_t choice = 0;
+  uint32_t logits_row = 0;
+  const Sequence* sequence = nullptr;  // Chooses the token; valid until Commit.
+  std::span<const TokenId> ahead;      // Guesses between the known tokens and this one.
+  bool want_logprobs = false;
+  uint32_t top_logprobs = 0;
+  bool want_hidden = false;
+};
+
+// A row of logits from which the log-probability of a prompt token was asked for.
+struct PlannedScore {
+  RequestId request{};
+  uint32_t logits_row = 0;
+  TokenId next{};  // The prompt token that follows that row.
+  uint32_t top_logprobs = 0;
+  bool want_hidden = false;
+};
+
+// The request and choice that a sequence of the batch belongs to.
+struct PlannedMember {
+  RequestId request{};
+  uint32_t choice = 0;
+};
+
+struct StepPlan {
+  // Carry these two out first and in this order, also if the batch is empty.
+  StoreCommands stores;
+  std::vector<KvCopy> copies;
+
+  Batch batch;
+  std::vector<PlannedMember> members;  // By batch sequence.
+  std::vector<PlannedSample> samples;  // In batch order.
+  std::vector<PlannedScore> scores;    // In batch order.
+  uint32_t decode_rows = 0;            // Rows of sequences that were one token behind.
+  uint32_t draft_rows = 0;             // Rows of guesses, which follow those.
+  uint32_t prefill_rows = 0;           // All others.
+  double decode_us = 0;                // Predicted time of the decode and draft rows alone.
+  double prefill_work = 0;             // Predicted work of the prefill rows (StepCost).
+  bool time_cuts_prompts = false;      // There were more prompt tokens, but no time for them.
+
+  // Keeps the memory of the lists, so that a steady step allocates nothing.
+  void Clear() {
+    stores.Clear();
+    copies.clear();
+    batch.sequences.clear();
+    members.clear();
+    samples.clear();
+    scores.clear();
+    decode_rows = draft_rows = prefill_rows = 0;
+    decode_us = prefill_work = 0;
+    time_cuts_prompts = false;
+  }
+};
+
+// A result of running the plan: one for each entry of plan.samples and plan.scores.
+struct SampledToken {
+  TokenId token{};
+  LogProbReport logprobs;
+  std::vector<float> hidden = {};  // If wanted.
+};
+
+struct RequestEvent {
+  RequestId request{};
+  TokenEvent event;
+};
+struct RequestEnded {
+  RequestId request{};
+  RequestSummary summary;
+};
+
+// What Plan or Commit reports: first all events, then the requests that ended.
+struct StepOutcome {
+  std::vector<RequestEvent> events;
+  std::vector<RequestEnded> ended;
+
+  void Clear() {
+    events.clear();
+    ended.clear();
+  }
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_ENGINE_SCHEDULER_STEP_PLAN_H_

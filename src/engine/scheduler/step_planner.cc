@@ -1,0 +1,367 @@
+#include "engine/scheduler/step_planner.h"
+
+#include <algorithm>
+#include <cmath>
+
+#include "base/check.h"
+
+namespace kvasir {
+namespace {
+
+// The bounds of a piece, in overheads of its step. With the lower one the overhead delays a first
+// token by an eighth. Beyond the upper one a larger piece gains little, and streams wait for it.
+// sim/default_plan_test.cc judges them.
+constexpr double kLeastOverheads = 8.0;
+constexpr double kMostOverheads = 14.0;
+// The oldest prompt goes first after so many steps in a row that gave it no rows.
+constexpr uint32_t kMaxPassedSteps = 7;
+// A long prompt has more rows than this, and so many times those of the streams' own prompts.
+constexpr uint32_t kLeastLongRows = 256;
+constexpr uint32_t kLongFactor = 4;
+
+// While the streams keep their pace, the prompts' part of a step is at least this share of the streams' part.
+constexpr double kLeastPromptShare = 0.5;
+// A step beside streams reads at least this many prompt tokens, even if they are predicted to take too long.
+constexpr uint32_t kMinPrefillRows = 2;
+// The time of fewer prompt tokens than this is lost in the variation between steps.
+constexpr uint32_t kInformativeRows = 16;
+
+// The rows of a choice's prompt that were not cached.
+uint32_t OwnPromptRows(const Choice& choice) {
+  const RequestSummary& summary = choice.request->summary;
+  return summary.prompt_tokens - summary.cached_tokens;
+}
+
+// All rows that a choice has to read before its next token, with those that it has read of them.
+uint32_t RowsToRead(const Choice& choice, const KvCache& kv) {
+  const bool answers = !choice.sequence->generated().empty();
+  return std::max(choice.remaining(kv), answers ? 0 : OwnPromptRows(choice));
+}
+
+}  // namespace
+
+StepPlanner::StepPlanner(const SchedulerOptions& options, KvCache& kv, StepCost& cost,
+                         Admission& admission, StepPlan& plan)
+    : options_(options), kv_(kv), cost_(cost), admission_(admission), plan_(plan) {
+  KV_CHECK_GE(options.max_batch_tokens, options.max_batch);
+  KV_CHECK_GE(options.max_logits_rows, options.max_batch);
+  // A steady step must not make them grow.
+  for (std::vector<Choice*>* list : {&decode_, &prefill_, &drafting_, &planned_}) {
+    list->reserve(options.max_batch);
+  }
+  drafts_.reserve(options.max_batch);
+  plan_.batch.sequences.reserve(options.max_batch);
+  plan_.members.reserve(options.max_batch);
+  plan_.samples.reserve(options.max_batch + options.max_logits_rows);
+  kv_.SetDepthCost(cost_.depth_cost());
+}
+
+void StepPlanner::Plan(TimeUs now) {
+  planned_.clear();
+  planned_forks_ = 0;
+  ChooseStreams(now);
+  OrderPrompts();
+  ProposeDrafts();
+  AddStreams();
+  PlanPrefill(now);
+  oldest_passed_steps_ = oldest_ == nullptr || oldest_->planned ? 0 : oldest_passed_steps_ + 1;
+  // Last, because a later reservation may move a sequence to other blocks.
+  for (size_t i = 0; i < planned_.size(); ++i) {
+    plan_.batch.sequences[i].kv = kv_.view(planned_[i]->kv);
+  }
+}
+
+void StepPlanner::Learn(TimeUs elapsed_us) {
+  if (plan_.prefill_rows == 0) {
+    cost_.ObserveDecode(plan_.batch.row_count(), elapsed_us);
+  } else if (plan_.decode_rows == 0) {
+    cost_.ObservePrompts(plan_.prefill_work, plan_.prefill_rows, elapsed_us);
+    kv_.SetDepthCost(cost_.depth_cost());
+  } else if (plan_.prefill_rows >= StepCost::kRateRows && !plan_.time_cuts_prompts) {
+    cost_.ObserveLargeStep(BatchWork(), elapsed_us);
+  } else if (plan_.prefill_rows >= kInformativeRows || plan_.time_cuts_prompts ||
+             options_.prefill_chunk != 0) {
+    // Pieces that were cut always count. Otherwise a rate that is too low would never rise.
+    cost_.ObservePromptsBesideStreams(plan_.prefill_work,
+                                      elapsed_us - static_cast<TimeUs>(plan_.decode_us));
+  }
+}
+
+bool StepPlanner::ReserveFor(const Choice& choice, uint32_t rows, TimeUs now) {
+  while (!kv_.Reserve(choice.kv, rows, &plan_.copies)) {
+    if (!admission_.FreeMemoryFor(choice, now)) return false;
+  }
+  return true;
+}
+
+// Streams.
+
+// Reserves a row for each choice that is one token behind.
+void StepPlanner::ChooseStreams(TimeUs now) {
+  decode_.clear();
+  // By index, because ReserveFor may preempt later entries.
+  for (size_t i = 0; i < admission_.running().size(); ++i) {
+    Choice& choice = *admission_.running()[i];
+    if (choice.remaining(kv_) > 1 || !ReserveFor(choice, 1, now)) continue;
+    choice.planned = true;
+    decode_.push_back(&choice);
+  }
+  plan_.decode_rows = static_cast<uint32_t>(decode_.size());
+}
+
+// Finds the guesses that the streams are granted. Prompts go first: a step that reads any verifies
+// nothing.
+void StepPlanner::ProposeDrafts() {
+  drafting_.clear();
+  drafts_.clear();
+  if (options_.speculate == Speculation::kOff || !prefill_.empty() || decode_.empty()) return;
+  for (Choice* choice : decode_) {
+    // The row that chooses the first token also starts other choices or has scores to tell.
+    const ActiveRequest& request = *choice->request;
+    const bool plain = request.choices.size() == 1 && !request.want.prompt_logprobs;
+    if (choice->sequence->generated().empty() && !plain) continue;
+    Draft& draft = drafts_.emplace_back();
+    if (ProposeDraft(*choice->sequence, kv_, choice->kv, &choice->drafter, &draft)) {
+      drafting_.push_back(choice);
+    } else {
+      drafts_.pop_back();
+    }
+  }
+  const uint32_t streams = plan_.decode_rows;
+  const uint32_t max_rows = std::min(options_.max_batch_tokens, options_.max_logits_rows) - streams;
+  if (options_.speculate == Speculation::kNgram) {
+    GrantAllDrafts(drafts_, max_rows);
+  } else {
+    GrantDrafts(drafts_, streams, max_rows, static_cast<double>(options_.step_target_us), cost_);
+  }
+}
+
+// Adds the row of each stream to the batch, followed by its guesses.
+void StepPlanner::AddStreams() {
+  size_t next_draft = 0;
+  for (Choice* choice : decode_) {
+    uint32_t draft_rows = 0;
+    if (next_draft < drafting_.size() && drafting_[next_draft] == choice) {
+      const Draft& draft = drafts_[next_draft++];
+      draft_rows = draft.count;
+      if (draft_rows > 0 && !kv_.Reserve(choice->kv, 1 + draft_rows, &plan_.copies)) {
+        // No sequence is preempted for a guess. The block of the row itself is there already.
+        const uint32_t block_tokens = kv_.layout().block_tokens;
+        draft_rows =
+            std::min(draft_rows, block_tokens - 1 - kv_.computed(choice->kv) % block_tokens);
+        KV_CHECK(kv_.Reserve(choice->kv, 1 + draft_rows, &plan_.copies));
+      }
+      choice->draft_rows[0] = choice->sequence->known().back();
+      std::copy_n(draft.tokens.begin(), draft_rows, choice->draft_rows.begin() + 1);
+    }
+    plan_.draft_rows += draft_rows;
+    AddToBatch(*choice, 1, draft_rows);
+  }
+}
+
+// The work of the rows that are in the batch so far.
+double StepPlanner::BatchWork() const {
+  double work = 0;
+  for (const BatchSequence& sequence : plan_.batch.sequences) {
+    work += cost_.Work(static_cast<uint32_t>(sequence.tokens.size()), sequence.start);
+  }
+  return work;
+}
+
+// Predicted time of the rows that are in the batch already, those of running streams.
+double StepPlanner::PredictStreams() const {
+  if (cost_.decode_measured()) return cost_.PredictDecode(plan_.batch.row_count());
+  return cost_.MicrosecondsFor(BatchWork());
+}
+
+// Prompts.
+
+// The shortest remaining prompt goes first, so that it does not wait for a long one. But the oldest
+// prompt goes before all others when it has been passed often. Turns for all that have waited long
+// would make all of them end late.
+void StepPlanner::OrderPrompts() {
+  prefill_.clear();
+  oldest_ = nullptr;
+  for (Choice* choice : admission_.running()) {
+    if (choice->remaining(kv_) <= 1) continue;
+    prefill_.push_back(choice);
+    // The few tokens that a grammar has forced are no prompt that could be passed.
+    if (!choice->sequence->generated().empty() && choice->request->summary.preemptions == 0)
+      continue;
+    if (oldest_ == nullptr || choice->request->arrival < oldest_->request->arrival)
+      oldest_ = choice;
+  }
+  const Choice* first = oldest_passed_steps_ >= kMaxPassedSteps ? oldest_ : nullptr;
+  std::sort(prefill_.begin(), prefill_.end(), [&](const Choice* a, const Choice* b) {
+    if ((a == first) != (b == first)) return a == first;
+    const uint32_t a_rows = a->remaining(kv_), b_rows = b->remaining(kv_);
+    return a_rows != b_rows ? a_rows < b_rows : RanksBefore(*a, *b);
+  });
+}
+
+// A prompt with more rows is long. The streams have made others wait for their own prompts, so they
+// wait for prompts of about that length, too. REQUIRES: there are streams.
+uint32_t StepPlanner::LongPromptRows() const {
+  uint64_t rows = 0;
+  for (const Choice* stream : decode_) rows += OwnPromptRows(*stream);
+  return std::max(kLeastLongRows, static_cast<uint32_t>(kLongFactor * rows / decode_.size()));
+}
+
+// Keeping the pace makes a prompt up to three times as slow. The streams keep it only beside a long
+// prompt, and only if it serves at least as many clients as it delays.
+bool StepPlanner::KeepsPaceBeside(const Choice& prompt, uint32_t long_rows) const {
+  if (options_.always_keep_pace) return true;
+  if (RowsToRead(prompt, kv_) <= long_rows) return false;
+  // Streams that came in one burst with the prompt count for it: the burst ends with its answer.
+  int64_t votes = 0;
+  for (const Choice* stream : decode_) {
+    votes += stream->request->admitted_at == prompt.request->admitted_at ? -1 : 1;
+  }
+  for (const Choice* other : prefill_) {
+    votes -= other->state == Choice::State::kRunning && RowsToRead(*other, kv_) > long_rows;
+  }
+  for (const Choice* queued : admission_.queued()) votes -= !queued->waits_for_stores;
+  return votes >= 0;
+}
+
+// The time for prompts in a step in which the streams keep their pace.
+double StepPlanner::PaceBudgetUs() const {
+  double target_us = static_cast<double>(options_.step_target_us);
+  // If streams alone are fast, a step that takes many times as long looks like a stop.
+  if (cost_.decode_measured()) target_us = std::min(target_us, kMaxStretch * plan_.decode_us);
+  return std::max(target_us - plan_.decode_us, kLeastPromptShare * plan_.decode_us);
+}
+
+// With W waiting rows and pieces of r rows, the overhead o of the steps delays a client by o * W / r.
+// A client also waits for half a piece, because it cannot join a step that has begun. The sum is
+// least at r = sqrt(2 * o * W).
+double StepPlanner::PieceRows() const {
+  double waiting = 0;
+  for (const Choice* choice : prefill_) waiting += RowsToRead(*choice, kv_);
+  for (const Choice* choice : admission_.queued()) {
+    if (!choice->waits()) waiting += choice->known_tokens();
+  }
+  const double overhead = cost_.OverheadRows(plan_.decode_rows, BatchWork());
+  const double best = std::max(kLeastOverheads * overhead, std::sqrt(2 * overhead * waiting));
+  return std::max(1.0, decode_.empty() ? best : std::min(best, kMostOverheads * overhead));
+}
+
+// How many of the next `rows` rows of a prompt join the step. A piece stretches or shrinks to the
+// end of a prompt, so that a first token waits neither for a small rest nor for another prompt.
+uint32_t StepPlanner::RowsInPiece(uint32_t rows, uint32_t remaining, double piece_rows) const {
+  const double taken = plan_.prefill_rows;
+  if (taken == 0 && decode_.empty()) return rows;
+  if (taken > 0 && taken + rows / 2.0 <= piece_rows) return rows;
+  if (taken > piece_rows / 2) return 0;
+  const double pieces = std::max(1.0, std::round((taken + remaining) / piece_rows));
+  const double even = std::ceil((taken + remaining) / pieces);
+  return std::min(rows, static_cast<uint32_t>(std::max(0.0, even - taken)));
+}
+
+void StepPlanner::PlanPrefill(TimeUs now) {
+  const bool streams_run = plan_.decode_rows > 0;
+  if (streams_run) plan_.decode_us = PredictStreams();
+  if (prefill_.empty()) return;
+  const bool by_cost = options_.prefill_chunk == 0;
+  uint32_t rows_left = options_.max_batch_tokens - plan_.decode_rows;
+  if (streams_run && !by_cost) rows_left = std::min(rows_left, options_.prefill_chunk);
+  const double piece_rows = PieceRows();
+  const uint32_t long_rows = streams_run ? LongPromptRows() : 0;
+  double budget_us = PaceBudgetUs();
+  for (Choice* choice : prefill_) {
+    if (rows_left == 0) break;
+    // An earlier one of this loop may have needed its blocks.
+    if (choice->state != Choice::State::kRunning) continue;
+    const uint32_t depth = kv_.computed(choice->kv);
+    uint32_t rows = std::min(choice->remaining(kv_), rows_left);
+    if (choice->pause_at != 0) rows = std::min(rows, choice->pause_at - depth);
+    uint32_t cut_to = 0;  // Rows that the time allows, if there are more.
+    if (by_cost && streams_run && KeepsPaceBeside(*choice, long_rows)) {
+      const uint32_t least = plan_.prefill_rows == 0 ? std::min(rows, kMinPrefillRows) : 0;
+      const uint32_t within = std::max(least, cost_.RowsWithin(budget_us, depth, rows));
+      cut_to = within < rows ? within : 0;
+      rows = within;
+    } else if (by_cost) {
+      rows = RowsInPiece(rows, choice->remaining(kv_), piece_rows);
+    }
+    if (choice->request->want.prompt_logprobs) rows = std::min(rows, LogitsRowsLeft());
+    if (rows == 0) continue;
+    if (!ReserveFor(*choice, rows, now)) {
+      // Try a smaller chunk: with one block's worth of rows it can continue while others finish.
+      rows = std::min(rows, kv_.layout().block_tokens);
+      if (!ReserveFor(*choice, rows, now)) continue;
+    }
+    plan_.time_cuts_prompts |= rows == cut_to;
+    const double work = cost_.Work(rows, depth);
+    budget_us -= cost_.MicrosecondsFor(work);
+    plan_.prefill_work += work;
+    rows_left -= rows;
+    plan_.prefill_rows += rows;
+    AddToBatch(*choice, rows, 0);
+  }
+}
+
+uint32_t StepPlanner::LogitsRowsLeft() const {
+  // Every running sequence may still ask for the row that chooses its next token.
+  const uint32_t spoken_for =
+      plan_.batch.logits_row_count() + options_.max_batch - static_cast<uint32_t>(planned_.size());
+  return options_.max_logits_rows > spoken_for ? options_.max_logits_rows - spoken_for + 1 : 1;
+}
+
+// The batch.
+
+void StepPlanner::AddToBatch(Choice& choice, uint32_t rows, uint32_t draft_rows) {
+  const Sequence::Chunk chunk = choice.sequence->NextChunk(kv_.computed(choice.kv), rows);
+  KV_CHECK(draft_rows == 0 || (rows == 1 && chunk.ends_known));
+  BatchSequence& sequence = plan_.batch.sequences.emplace_back();
+  sequence.tokens = draft_rows == 0
+                        ? chunk.tokens
+                        : std::span<const TokenId>(choice.draft_rows).first(1 + draft_rows);
+  sequence.start = chunk.start;
+  sequence.logits_begin = chunk.ends_known ? rows - 1 : rows;
+  sequence.wants_log_sums =
+      choice.request->want.want_logprobs || choice.request->want.prompt_logprobs;
+  sequence.largest_only = sequence.wants_log_sums ? 0 : choice.sequence->largest_read();
+  sequence.may_read_all = choice.sequence->MayForbidTokens();
+  sequence.wants_hidden = choice.request->want.want_hidden;
+  choice.planned = true;
+  planned_.push_back(&choice);
+  ActiveRequest& request = *choice.request;
+  plan_.members.push_back({request.want.id, choice.index});
+  const std::span<const TokenId> prompt =
+      choice.sequence->known().first(choice.sequence->prompt_tokens());
+  uint32_t logits_row = plan_.batch.logits_row_count() - (chunk.ends_known ? 1 + draft_rows : 0);
+  if (request.want.prompt_logprobs && choice.index == 0 && chunk.start < prompt.size()) {
+    // Rows of the prompt whose next token is of the prompt, too.
+    sequence.logits_begin = 0;
+    for (uint32_t i = 0; i < rows; ++i) {
+      const size_t next = size_t{chunk.start} + i + 1;
+      // A preempted prompt is read again, but each position is told once.
+      if (next >= prompt.size() || next <= request.scored) continue;
+      request.scored = next;
+      plan_.scores.push_back({request.want.id, logits_row + i, prompt[next],
+                              request.want.top_logprobs, request.want.want_hidden});
+    }
+    logits_row += rows - 1;
+  }
+  if (!chunk.ends_known) return;
+  for (uint32_t ahead = 0; ahead <= draft_rows; ++ahead) {
+    AddSample(choice, logits_row + ahead, ahead);
+  }
+  if (choice.index != 0 || request.siblings_started) return;
+  // The end of the prompt: siblings that find a place draw their first token from the same row.
+  for (size_t i = 1; i < request.choices.size(); ++i) {
+    if (admission_.running().size() + planned_forks_ == options_.max_batch) break;
+    ++planned_forks_;
+    AddSample(*request.choices[i], logits_row, 0);
+  }
+}
+
+void StepPlanner::AddSample(const Choice& choice, uint32_t logits_row, uint32_t ahead) {
+  const GenerateRequest& want = choice.request->want;
+  plan_.samples.push_back({want.id, choice.index, logits_row, choice.sequence.get(),
+                           std::span<const TokenId>(choice.draft_rows).subspan(1, ahead),
+                           want.want_logprobs, want.top_logprobs, want.want_hidden});
+}
+
+}  // namespace kvasir

@@ -1,0 +1,85 @@
+// StepPlanner: which rows of the running choices the next step computes.
+//
+// The rules (docs/SCHEDULING.md has the reasons):
+//
+// - Streams, which are choices that need only their next token, go first with one row each. The
+//   other rows go to the shortest remaining prompt first, but the oldest prompt gets rows in at least
+//   every eighth step.
+// - A step reads one piece of the waiting prompts. Its size weighs the overhead of more steps
+//   against the waiting that a long step causes.
+// - Beside a long prompt, the streams keep their pace: step_target_us and the time of a step
+//   without prompts limit the time for it.
+// - If prefill_chunk is set, it limits the prompt rows beside streams instead of both.
+// - A step without prompts may verify guessed tokens (engine/draft/speculation.h). A stream then gets
+//   several tokens in one step, with the same text. Guesses never preempt a choice.
+//
+// Thread: engine thread. A step of streams alone allocates nothing.
+// Source: Agrawal et al. 2024 (Sarathi-Serve).
+#ifndef KVASIR_ENGINE_SCHEDULER_STEP_PLANNER_H_
+#define KVASIR_ENGINE_SCHEDULER_STEP_PLANNER_H_
+
+#include <cstdint>
+#include <span>
+#include <vector>
+
+#include "base/clock.h"
+#include "engine/draft/speculation.h"
+#include "engine/scheduler/active_request.h"
+#include "engine/scheduler/admission.h"
+#include "engine/scheduler/scheduler_options.h"
+#include "engine/scheduler/step_cost.h"
+#include "engine/scheduler/step_plan.h"
+#include "kv/kv_cache.h"
+
+namespace kvasir {
+
+class StepPlanner {
+ public:
+  // All references must outlive it.
+  StepPlanner(const SchedulerOptions& options, KvCache& kv, StepCost& cost, Admission& admission,
+              StepPlan& plan);
+
+  // Fills the batch of the plan, and reserves its blocks. If memory is short, Admission frees some.
+  // REQUIRES: the batch is empty, and Admit has just been called.
+  void Plan(TimeUs now);
+  // Improves the predictions by the time that the planned step took.
+  void Learn(TimeUs elapsed_us);
+
+  std::span<Choice* const> planned() const { return planned_; }  // By batch sequence.
+
+ private:
+  bool ReserveFor(const Choice& choice, uint32_t rows, TimeUs now);
+  void ChooseStreams(TimeUs now);
+  void ProposeDrafts();
+  void AddStreams();
+  double BatchWork() const;
+  double PredictStreams() const;
+  void OrderPrompts();
+  uint32_t LongPromptRows() const;
+  bool KeepsPaceBeside(const Choice& prompt, uint32_t long_rows) const;
+  double PaceBudgetUs() const;
+  double PieceRows() const;
+  uint32_t RowsInPiece(uint32_t rows, uint32_t remaining, double piece_rows) const;
+  void PlanPrefill(TimeUs now);
+  uint32_t LogitsRowsLeft() const;
+  void AddToBatch(Choice& choice, uint32_t rows, uint32_t draft_rows);
+  void AddSample(const Choice& choice, uint32_t logits_row, uint32_t ahead);
+
+  const SchedulerOptions options_;
+  KvCache& kv_;
+  StepCost& cost_;
+  Admission& admission_;
+  StepPlan& plan_;
+  std::vector<Choice*> decode_;    // The streams of this step.
+  std::vector<Choice*> prefill_;   // Running prompts, in the order in which they get rows.
+  std::vector<Choice*> drafting_;  // By entry of drafts_.
+  std::vector<Draft> drafts_;
+  std::vector<Choice*> planned_;
+  uint32_t planned_forks_ = 0;        // Siblings that Commit will start.
+  const Choice* oldest_ = nullptr;    // The prompt of prefill_ that came first.
+  uint32_t oldest_passed_steps_ = 0;  // Steps in a row that gave the oldest prompt no rows.
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_ENGINE_SCHEDULER_STEP_PLANNER_H_

@@ -1,0 +1,211 @@
+#include "engine/stores/store_client.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "base/check.h"
+#include "engine/stores/store_loader.h"
+#include "store/block_codec.h"
+
+namespace kvasir {
+namespace {
+
+constexpr TimeUs kMinSearchUs = 250'000;
+
+}  // namespace
+
+StoreClient::StoreClient(std::vector<BlockStore*> stores, std::shared_ptr<BlockBuffers> buffers,
+                         ModelRunner& runner)
+    : stores_(std::move(stores)),
+      buffers_(std::move(buffers)),
+      runner_(runner),
+      layout_(runner.kv_layout()),
+      copies_(stores_.size()) {
+  news_.saving.resize(stores_.size());
+  news_.replies.resize(stores_.size());
+}
+
+StoreClient::~StoreClient() {
+  while (!EndCopies()) {  // Unfinished copies still use the buffers.
+  }
+}
+
+StoreSetup StoreClient::setup() const {
+  StoreSetup setup;
+  if (stores_.empty()) return setup;
+  for (const BlockStore* store : stores_) setup.kinds.push_back(store->kind());
+  setup.max_load_blocks = std::max(1u, buffers_->count() / 2 / layout_.group_count());
+  return setup;
+}
+
+std::span<std::byte> StoreClient::KvBytes(const BlockBuffer& buffer, uint32_t group) const {
+  return buffer.bytes().subspan(BlockCodec::kHeaderBytes, layout_.block_bytes(group));
+}
+
+StoreNews& StoreClient::Collect() {
+  if (stores_.empty()) return news_;
+  EndCopies();
+  // Half of the buffers are for loading, for which requests wait. Of the other half, a slow store
+  // leaves a quarter to the others.
+  const uint32_t for_loading = buffers_->count() / 2;
+  const size_t for_saving = buffers_->count() - for_loading;
+  const size_t max_copies = stores_.size() == 1 ? for_saving : for_saving - for_saving / 4;
+  for (size_t i = 0; i < stores_.size(); ++i) {
+    stores_[i]->Poll(&news_.replies[i]);
+    AnswerSearches(i, news_.replies[i].found);
+    StoreNews::Saving& saving = news_.saving[i];
+    saving.ended.clear();
+    std::erase_if(copies_[i].offered, [&](const auto& each) {
+      const bool ended = each.second.expired();
+      if (ended) saving.ended.push_back(each.first);
+      return ended;
+    });
+    const size_t copies = copies_[i].kept.size() + copies_[i].offered.size();
+    saving.room = static_cast<uint32_t>(max_copies - std::min(max_copies, copies));
+  }
+  StartLoads();
+  news_.free_buffers = std::min(buffers_->free_count(), SavingBuffersLeft(for_saving));
+  return news_;
+}
+
+// How many of `for_saving` buffers no copy uses.
+uint32_t StoreClient::SavingBuffersLeft(size_t for_saving) {
+  std::erase_if(copied_, [](const auto& each) { return each.expired(); });
+  return static_cast<uint32_t>(for_saving - std::min(for_saving, copied_.size()));
+}
+
+void StoreClient::CarryOut(StoreCommands& commands) {
+  for (const StoreCommands::Discard& discard : commands.discards) {
+    copies_[discard.store].kept.erase(discard.key);
+  }
+  for (const StoreCommands::CopyOut& copy : commands.copies_out) CopyOut(copy);
+  for (StoreCommands::CopyIn& copy : commands.copies_in) {
+    runner_.WriteKv(copy.group, copy.to, KvBytes(copy.from, copy.group));
+    in_transfer_.push_back(std::move(copy.from));
+  }
+  for (const StoreCommands::Offer& offer : commands.offers) Offer(offer);
+  for (const size_t store : commands.lost) stores_[store]->NoteMissedCopies(1);
+  for (StoreCommands::Find& find : commands.finds) stores_[find.store]->Find(std::move(find.find));
+  EndCopies();
+  for (const uint64_t ticket : commands.stopped) {
+    std::erase_if(loads_, [ticket](const auto& each) { return each.load.ticket == ticket; });
+  }
+  for (StoreCommands::Load& load : commands.loads) loads_.push_back(std::move(load));
+  StartLoads();
+}
+
+void StoreClient::CopyOut(const StoreCommands::CopyOut& copy) {
+  std::optional<BlockBuffer> taken = buffers_->Take();
+  KV_CHECK(taken.has_value());  // Only this thread takes buffers.
+  const auto owner = std::make_shared<const BlockBuffer>(*std::move(taken));
+  copied_.push_back(owner);
+  BlockBuffer buffer(owner->bytes(), owner);
+  runner_.ReadKv(copy.key.group, copy.from, KvBytes(buffer, copy.key.group));
+  const auto sealing = std::make_shared<std::once_flag>();
+  for (size_t i = 0; i < stores_.size(); ++i) {
+    if ((copy.stores >> i & 1) != 0)
+      copies_[i].kept.emplace(copy.key, Copy{buffer.Share(), sealing});
+  }
+  in_transfer_.push_back(std::move(buffer));
+}
+
+void StoreClient::Offer(const StoreCommands::Offer& offer) {
+  Copies& copies = copies_[offer.store];
+  auto copy = copies.kept.extract({offer.name, offer.group});
+  KV_CHECK(!copy.empty());
+  const auto owner = std::make_shared<const BlockBuffer>(std::move(copy.mapped().buffer));
+  copies.offered.emplace_back(copy.key(), owner);
+  offers_.emplace_back(stores_[offer.store],
+                       StoreOffer{.root = offer.root,
+                                  .run = offer.run,
+                                  .name = offer.name,
+                                  .index = offer.index,
+                                  .group = offer.group,
+                                  .used_at = offer.used_at,
+                                  .buffer = BlockBuffer(owner->bytes(), owner),
+                                  .repair = offer.repair,
+                                  .holders = offer.holders,
+                                  .sealing = std::move(copy.mapped().sealing)});
+}
+
+void StoreClient::DropRoot(const BlockHash& root) {
+  std::erase_if(offers_, [&](const auto& each) { return each.second.root == root; });
+}
+
+// Starts the loads in their order, each when all its buffers can be had.
+void StoreClient::StartLoads() {
+  if (loads_.empty()) return;
+  // A long load must leave buffers for new blocks, which the next step may evict.
+  const uint32_t spare = SavingBuffersLeft(buffers_->count() / 4);
+  for (; !loads_.empty(); loads_.pop_front()) {
+    StoreCommands::Load& next = loads_.front();
+    for (const StoreCommands::Load::Block& block : next.blocks) {
+      std::optional<BlockBuffer> buffer = buffers_->Take(spare);
+      if (!buffer.has_value()) return next.load.blocks.clear();
+      next.load.blocks.push_back({block.name, block.group, *std::move(buffer)});
+    }
+    stores_[next.store]->Load(std::move(next.load));
+  }
+}
+
+// Gives the stores what the runner has copied out, and frees the buffers of what it has copied in.
+// False if it still copies.
+bool StoreClient::EndCopies() {
+  if (!copying()) return true;
+  if (!runner_.KvIsCopied()) return false;
+  for (auto& [store, offer] : offers_) store->Offer(std::move(offer));
+  offers_.clear();
+  in_transfer_.clear();
+  return true;
+}
+
+std::shared_ptr<StoreSearch> StoreClient::Search(const KvPrompt& prompt, const StepCost& cost,
+                                                 TimeUs now) {
+  std::erase_if(searches_, [](const auto& each) { return each.expired(); });
+  auto search = std::make_shared<StoreSearch>();
+  search->ticket = next_ticket_++;
+  search->blocks = static_cast<uint32_t>(prompt.names.size());
+  const double compute_us =
+      cost.MicrosecondsFor(cost.Work(search->blocks * layout_.block_tokens, 0));
+  const TimeUs patience_us = std::max(kMinSearchUs, static_cast<TimeUs>(compute_us));
+  // A store of several parts answers with what it has when the patience ends.
+  search->deadline = now + patience_us + kMinSearchUs;
+  search->answers.resize(stores_.size());
+  searches_.push_back(search);
+  for (BlockStore* store : stores_) {
+    store->Find({search->ticket,
+                 prompt.root,
+                 {prompt.names.begin(), prompt.names.end()},
+                 layout_.stored_group_count(),
+                 /*first=*/0,
+                 /*needed=*/search->blocks,
+                 patience_us});
+  }
+  return search;
+}
+
+void StoreClient::AnswerSearches(size_t store, std::span<const StoreReplies::Found> replies) {
+  for (const StoreReplies::Found& found : replies) {
+    for (const std::weak_ptr<StoreSearch>& each : searches_) {
+      const std::shared_ptr<StoreSearch> search = each.lock();
+      if (search != nullptr && search->ticket == found.ticket)
+        search->answers[store] = found.groups;
+    }
+  }
+}
+
+std::optional<StoredTokens> StoreClient::ResultOf(const StoreSearch& search, TimeUs now) const {
+  StoredTokens result;
+  for (size_t i = 0; i < stores_.size(); ++i) {
+    if (!search.answers[i].has_value()) {
+      if (now < search.deadline) return std::nullopt;
+      continue;
+    }
+    const uint32_t blocks = StoredPrefixEnd(layout_, *search.answers[i], 0, search.blocks);
+    uint64_t& most = result.From(stores_[i]->kind());
+    most = std::max<uint64_t>(most, blocks * layout_.block_tokens);
+  }
+  return result;
+}
+
+}  // namespace kvasir

@@ -1,0 +1,272 @@
+#include "engine/stores/store_saver.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "engine/stores/state_load.h"
+
+namespace kvasir {
+namespace {
+
+constexpr size_t kMaxLacking = 32'768;  // Blocks that wait for one store.
+// Then a question counts as failed. No request waits for it, only its copies do.
+constexpr TimeUs kMaxAnswerUs = 2'500'000;
+
+}  // namespace
+
+StoreSaver::StoreSaver(const StoreSetup& setup, const KvCache& kv, StoreCommands& commands)
+    : kv_(kv), commands_(commands), stores_(setup.kinds.size()) {
+  for (size_t i = 0; i < stores_.size(); ++i) stores_[i].kind = setup.kinds[i];
+}
+
+bool StoreSaver::saving() const {
+  return std::any_of(stores_.begin(), stores_.end(), [](const Store& store) {
+    return !store.questions.empty() || !store.lacking.empty();
+  });
+}
+
+// Listing.
+
+void StoreSaver::Start(Choice& choice, TimeUs now) {
+  choice.listed_blocks = 0;
+  choice.started_at = now;
+  List(choice, /*computed=*/false);
+}
+
+void StoreSaver::Continue(Choice& choice) { List(choice, /*computed=*/true); }
+
+void StoreSaver::Stop(const Choice& choice) {
+  if (kv_.layout().has_states()) ListStates(choice);
+  if (choice.listed_blocks <= choice.first_computed) return;
+  // To a store, a question is a use of all its blocks. So it does not evict the first ones of a
+  // prefix before those that it got later.
+  kv_.BlockNames(choice.kv, &names_);
+  for (size_t store = 0; store < stores_.size(); ++store) {
+    commands_.finds.push_back(
+        {store, {/*ticket=*/0, choice.request->want.root, names_, kv_.layout().group_count()}});
+  }
+}
+
+void StoreSaver::List(Choice& choice, bool computed) {
+  const GenerateRequest& want = choice.request->want;
+  const KvLayout& layout = kv_.layout();
+  const uint32_t first = choice.listed_blocks;
+  if (stores_.empty() || want.no_store || kv_.computed(choice.kv) / layout.block_tokens <= first) {
+    return;
+  }
+  kv_.BlockNames(choice.kv, &names_);
+  if (names_.size() <= first) return;  // A staged block gets its name one token later.
+  choice.listed_blocks = static_cast<uint32_t>(names_.size());
+  const uint32_t begin = first / kRunBlocks * kRunBlocks;
+  for (size_t store = 0; store < stores_.size(); ++store) {
+    StoreFind find = {next_ticket_++,
+                      want.root,
+                      {names_.begin() + begin, names_.end()},
+                      layout.group_count(),
+                      first - begin};
+    stores_[store].questions.push_back({find.ticket, begin, kNever, {}});
+    commands_.finds.push_back({store, std::move(find)});
+  }
+  for (uint32_t i = first; i < names_.size(); ++i) {
+    const std::optional<KvBlockPlace> place = kv_.FindBlock(want.root, names_[i]);
+    const BlockHash& run = names_[size_t{i / kRunBlocks} * kRunBlocks];
+    for (uint32_t group = 0; place.has_value() && group < layout.group_count(); ++group) {
+      if (place->blocks[group] == kNoBlock) continue;
+      for (size_t store = 0; store < stores_.size(); ++store) {
+        if (!stores_[store].under_way.insert({names_[i], group}).second) continue;
+        stores_[store].questions.back().blocks.push_back(
+            {{store, want.root, run, names_[i], i, group, choice.started_at, !computed}});
+      }
+    }
+  }
+}
+
+// Lists the checkpoint from which the choice started, those that it took, and the one that closing its
+// sequence will leave. The last goes first, because the next turn needs it.
+void StoreSaver::ListStates(const Choice& choice) {
+  const GenerateRequest& want = choice.request->want;
+  if (stores_.empty() || want.no_store) return;
+  const KvLayout& layout = kv_.layout();
+  kv_.BlockNames(choice.kv, &names_);
+  const uint32_t last = kv_.passed_blocks(choice.kv);
+  std::vector<Listed> first_pieces;
+  std::vector<Listed> other_pieces;
+  for (uint32_t end = last; end >= std::max(choice.first_computed, 1u); --end) {
+    if (end < last && kv_.FindState(want.root, names_[end - 1]) == kNoBlock) continue;
+    const StoredState state(want.root, std::span(names_).first(end));
+    other_pieces.clear();
+    for (uint32_t number = 0; number < layout.state_pieces(); ++number) {
+      const StoredState::Piece piece = state.piece(number);
+      (number == 0 ? first_pieces : other_pieces)
+          .push_back({{0, want.root, piece.run, piece.name, piece.index, layout.state_group(),
+                       choice.started_at, /*repair=*/end == choice.first_computed},
+                      /*copied=*/false,
+                      state.block(),
+                      number});
+    }
+    Ask(state.Question(layout, /*ticket=*/0), /*begin=*/0, other_pieces);
+  }
+  if (first_pieces.empty()) return;
+  // A first piece says that its state is there, so these follow the others.
+  const uint32_t first = first_pieces.back().offer.index;
+  const uint32_t begin = first - first % kRunBlocks;
+  Ask({0,
+       want.root,
+       {names_.begin() + begin, names_.begin() + last},
+       layout.stored_group_count(),
+       first - begin},
+      begin, first_pieces);
+}
+
+// Asks each store which of the blocks it lacks. `begin` is the index of the first name of `find`.
+void StoreSaver::Ask(const StoreFind& find, uint32_t begin, std::span<const Listed> blocks) {
+  for (size_t store = 0; store < stores_.size() && !blocks.empty(); ++store) {
+    commands_.finds.push_back({store, find});
+    const uint64_t ticket = commands_.finds.back().find.ticket = next_ticket_++;
+    stores_[store].questions.push_back({ticket, begin, kNever, {}});
+    for (Listed block : blocks) {
+      if (!stores_[store].under_way.insert({block.offer.name, block.offer.group}).second) continue;
+      block.offer.store = store;
+      stores_[store].questions.back().blocks.push_back(block);
+    }
+  }
+}
+
+void StoreSaver::DropRoot(const BlockHash& root) {
+  const auto forgets = [&](const Listed& block) {
+    if (block.offer.root == root) Forget(block);
+    return block.offer.root == root;
+  };
+  for (Store& store : stores_) {
+    std::erase_if(store.lacking, forgets);
+    for (Question& question : store.questions) std::erase_if(question.blocks, forgets);
+  }
+}
+
+// Copying and offering.
+
+void StoreSaver::Advance(const StoreNews& news, TimeUs now) {
+  free_buffers_ = news.free_buffers;
+  if (!copies_.empty()) copies_.clear();
+  for (size_t i = 0; i < std::min(stores_.size(), news.saving.size()); ++i) {
+    stores_[i].room = news.saving[i].room;
+    for (const CopyKey key : news.saving[i].ended) stores_[i].under_way.erase(key);
+    TakeAnswers(i, news, now);
+  }
+  for (Store& store : stores_) {
+    for (Question& question : store.questions) {
+      if (question.deadline != kNever) continue;
+      question.deadline = now + kMaxAnswerUs;
+      for (Listed& block : question.blocks) {
+        const BlockId from = block.offer.repair ? kNoBlock : PlaceOf(block);
+        if (from != kNoBlock && !Copy(block, from)) break;
+      }
+    }
+  }
+  for (size_t i = 0; i < stores_.size(); ++i) OfferLacking(i);
+}
+
+void StoreSaver::TakeAnswers(size_t store, const StoreNews& news, TimeUs now) {
+  std::deque<Question>& questions = stores_[store].questions;
+  for (const StoreReplies::Found& found : news.replies[store].found) {
+    const auto question = std::find_if(questions.begin(), questions.end(), [&](const auto& each) {
+      return each.ticket == found.ticket;
+    });
+    if (question == questions.end()) continue;
+    TakeAnswer(store, *question, found);
+    questions.erase(question);
+  }
+  for (; !questions.empty() && now >= questions.front().deadline; questions.pop_front()) {
+    TakeAnswer(store, questions.front(), {0, {}, /*failed=*/true});
+  }
+}
+
+void StoreSaver::TakeAnswer(size_t store, Question& question, const StoreReplies::Found& found) {
+  const auto place = [](uint32_t block, uint32_t group) { return block * 8 + group; };
+  std::unordered_map<uint32_t, uint32_t> holders;
+  for (const StoreReplies::TooFewCopies& each : found.too_few_copies) {
+    holders[place(each.block, each.group)] = each.holders;
+  }
+  for (Listed& block : question.blocks) {
+    StoreCommands::Offer& offer = block.offer;
+    const uint32_t at = offer.index - question.begin;
+    const bool held = at < found.groups.size() && (found.groups[at] >> offer.group & 1) != 0;
+    const auto too_few = holders.find(place(at, offer.group));
+    if (too_few != holders.end()) {
+      offer.holders = too_few->second;
+      offer.repair = true;
+    } else if (held || (found.failed && offer.repair)) {
+      // After a failure only new blocks are offered: a part of the store may still work.
+      Forget(block);
+      continue;
+    }
+    if (block.copied) {
+      commands_.offers.push_back(offer);
+    } else if (stores_[store].lacking.size() < kMaxLacking) {
+      stores_[store].lacking.push_back(block);
+    } else {
+      Lose(block);
+    }
+  }
+}
+
+void StoreSaver::OfferLacking(size_t store) {
+  for (std::deque<Listed>& lacking = stores_[store].lacking; !lacking.empty();
+       lacking.pop_front()) {
+    Listed& block = lacking.front();
+    const BlockId from = PlaceOf(block);
+    if (from == kNoBlock) {
+      Lose(block);
+    } else if (Copy(block, from)) {
+      commands_.offers.push_back(block.offer);
+    } else {
+      return;
+    }
+  }
+}
+
+// kNoBlock if it was evicted.
+BlockId StoreSaver::PlaceOf(const Listed& block) const {
+  const StoreCommands::Offer& offer = block.offer;
+  if (offer.group == kv_.layout().state_group()) {
+    const BlockId slot = kv_.FindState(offer.root, block.state_of);
+    return slot == kNoBlock ? kNoBlock : kv_.layout().StatePiece(slot, block.piece);
+  }
+  const std::optional<KvBlockPlace> place = kv_.FindBlock(offer.root, offer.name);
+  return place.has_value() ? place->blocks[offer.group] : kNoBlock;
+}
+
+// False if the plan or the block's store has no room for the copy.
+bool StoreSaver::Copy(Listed& block, BlockId from) {
+  const StoreCommands::Offer& offer = block.offer;
+  Store& store = stores_[offer.store];
+  if (store.room == 0) return false;
+  const CopyKey key = {offer.name, offer.group};
+  // Sealing may encrypt a buffer, and the host's memory keeps blocks as they are.
+  const bool shares = store.kind != BlockStore::Kind::kHost;
+  if (const auto copy = copies_.find(key); shares && copy != copies_.end()) {
+    commands_.copies_out[copy->second].stores |= 1u << offer.store;
+  } else {
+    if (free_buffers_ == 0) return false;
+    --free_buffers_;
+    if (shares) copies_.emplace(key, commands_.copies_out.size());
+    commands_.copies_out.push_back({key, from, 1u << offer.store});
+  }
+  --store.room;
+  block.copied = true;
+  return true;
+}
+
+void StoreSaver::Forget(const Listed& block) {
+  const CopyKey key = {block.offer.name, block.offer.group};
+  stores_[block.offer.store].under_way.erase(key);
+  if (block.copied) commands_.discards.push_back({block.offer.store, key});
+}
+
+void StoreSaver::Lose(const Listed& block) {
+  Forget(block);
+  ++lost_blocks_;
+  commands_.lost.push_back(block.offer.store);
+}
+
+}  // namespace kvasir

@@ -1,0 +1,102 @@
+// StoreSaver: decides which blocks are offered to the stores.
+//
+// Blocks are listed when a choice starts with them, and when it has computed them. Each store is
+// asked which of them it lacks, and gets exactly those. The answer takes a step or more, in which a
+// block may be evicted. So the next plan copies a new block out, once for all stores, and the copy
+// waits for the answer. Other blocks are copied when a store has said that it lacks them.
+//
+// A store has room for a limited number of copies. Blocks beyond that wait in the cache, and are
+// counted as lost if they are evicted first. So nothing waits for a store.
+//
+// The checkpoints of recurrent layers are listed when a choice stops, in pieces (engine/stores/state_load.h).
+//
+// It does no I/O: it adds commands to the plan.
+// Thread: engine thread.
+#ifndef KVASIR_ENGINE_STORES_STORE_SAVER_H_
+#define KVASIR_ENGINE_STORES_STORE_SAVER_H_
+
+#include <cstddef>
+#include <cstdint>
+#include <deque>
+#include <optional>
+#include <span>
+#include <unordered_map>
+#include <unordered_set>
+#include <vector>
+
+#include "base/clock.h"
+#include "engine/scheduler/active_request.h"
+#include "engine/stores/store_commands.h"
+#include "kv/kv_cache.h"
+
+namespace kvasir {
+
+class StoreSaver {
+ public:
+  // The references must outlive it. Its commands are appended to `commands`.
+  StoreSaver(const StoreSetup& setup, const KvCache& kv, StoreCommands& commands);
+
+  // A choice has started to run: lists the cached blocks that it uses.
+  void Start(Choice& choice, TimeUs now);
+  // A step of the choice was committed: lists the blocks that it has filled.
+  void Continue(Choice& choice);
+  // The choice is about to stop running.
+  void Stop(const Choice& choice);
+
+  // Takes the stores' answers, and copies and offers what `news` has room for. Call it before
+  // anything that may evict.
+  void Advance(const StoreNews& news, TimeUs now);
+  // Takes the blocks under a root off the lists.
+  void DropRoot(const BlockHash& root);
+
+  bool saving() const;  // Blocks are listed.
+  // Blocks that a store lacked and never got, once for each store.
+  uint64_t lost_blocks() const { return lost_blocks_; }
+
+ private:
+  // One group of a block, for one store.
+  struct Listed {
+    StoreCommands::Offer offer;
+    bool copied = false;
+    BlockHash state_of = {};  // For a piece of a state: the block at whose end it lies,
+    uint32_t piece = 0;       // and its number.
+  };
+  struct Question {
+    uint64_t ticket = 0;
+    uint32_t begin = 0;        // Index in the prefix of the first name that was sent.
+    TimeUs deadline = kNever;  // Set by the plan that sends it.
+    std::vector<Listed> blocks;
+  };
+  struct Store {
+    BlockStore::Kind kind{};
+    std::deque<Question> questions;
+    std::deque<Listed> lacking;  // They wait for room.
+    // The blocks above, and those that the store is still writing. An answer does not know them.
+    std::unordered_set<CopyKey, HashOfCopyKey> under_way;
+    uint32_t room = 0;  // For further copies in this plan.
+  };
+
+  void List(Choice& choice, bool computed);
+  void ListStates(const Choice& choice);
+  void Ask(const StoreFind& find, uint32_t begin, std::span<const Listed> blocks);
+  void TakeAnswer(size_t store, Question& question, const StoreReplies::Found& found);
+  void TakeAnswers(size_t store, const StoreNews& news, TimeUs now);
+  void OfferLacking(size_t store);
+  BlockId PlaceOf(const Listed& block) const;
+  bool Copy(Listed& block, BlockId from);
+  void Forget(const Listed& block);
+  void Lose(const Listed& block);
+
+  const KvCache& kv_;
+  StoreCommands& commands_;
+  std::vector<Store> stores_;
+  std::vector<BlockHash> names_;                               // Scratch.
+  std::unordered_map<CopyKey, size_t, HashOfCopyKey> copies_;  // Indices in commands_.copies_out.
+  uint32_t free_buffers_ = 0;                                  // For this plan.
+  uint64_t next_ticket_ = uint64_t{1} << 61;                   // Far from the loader's tickets.
+  uint64_t lost_blocks_ = 0;
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_ENGINE_STORES_STORE_SAVER_H_

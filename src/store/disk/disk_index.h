@@ -1,0 +1,71 @@
+// DiskIndex: which blocks a DiskStore has on the disk, and which of them is evicted first.
+//
+// A block is known by the name that the codec gives it. Its stamp is the time when its prefix was
+// last used, less one microsecond for each block before it. So the last block of an old prefix is
+// evicted first, and what is left of the prefix can still be used.
+// Thread: one at a time.
+#ifndef KVASIR_STORE_DISK_DISK_INDEX_H_
+#define KVASIR_STORE_DISK_DISK_INDEX_H_
+
+#include <cstddef>
+#include <cstdint>
+#include <cstring>
+#include <optional>
+#include <set>
+#include <tuple>
+#include <unordered_map>
+
+#include "base/clock.h"
+#include "kv/block_hash.h"
+
+namespace kvasir {
+
+class DiskIndex {
+ public:
+  struct Entry {
+    BlockHash name;
+    BlockHash root;
+    uint64_t bytes = 0;
+    TimeUs stamp = 0;
+    uint64_t uses = 1;
+  };
+
+  // Evicts the block with the oldest stamp first, or if `by_uses` is set that with the fewest uses.
+  explicit DiskIndex(bool by_uses) : by_uses_(by_uses) {}
+
+  uint64_t bytes() const { return bytes_; }
+  uint64_t blocks() const { return entries_.size(); }
+  bool Contains(const BlockHash& name) const { return entries_.contains(name); }
+
+  // Replaces an entry of that name.
+  void Insert(const Entry& entry);
+  // False if there is none.
+  bool Erase(const BlockHash& name);
+  // Counts a use, and returns the stamp from before. nullopt if there is no such block.
+  std::optional<TimeUs> Use(const BlockHash& name, TimeUs stamp);
+  // Removes the entry that is evicted next and returns it.
+  std::optional<Entry> TakeVictim();
+  void EraseRoot(const BlockHash& root);
+
+ private:
+  struct HashOfName {
+    size_t operator()(const BlockHash& name) const {
+      size_t word;  // Any eight bytes of a SHA-256 are a hash.
+      std::memcpy(&word, name.bytes.data(), sizeof(word));
+      return word;
+    }
+  };
+  using Rank = std::tuple<uint64_t, TimeUs, BlockHash>;
+  Rank RankOf(const Entry& entry) const {
+    return {by_uses_ ? entry.uses : 0, entry.stamp, entry.name};
+  }
+
+  bool by_uses_;
+  uint64_t bytes_ = 0;
+  std::unordered_map<BlockHash, Entry, HashOfName> entries_;
+  std::set<Rank> order_;
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_STORE_DISK_DISK_INDEX_H_

@@ -1,0 +1,100 @@
+// NodeSession: one connection of a storage node. It reads the commands of store/node/node_protocol.h, and
+// sends their replies in the same order.
+//
+// Invariant: before the login, no command is carried out, and a command has at most 4 KiB. After it,
+//            the session reads no further while the client leaves too many replies unread.
+// Thread:    the node's.
+#ifndef KVASIR_STORE_NODE_NODE_SESSION_H_
+#define KVASIR_STORE_NODE_NODE_SESSION_H_
+
+#include <poll.h>
+
+#include <cstddef>
+#include <deque>
+#include <functional>
+#include <memory>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/clock.h"
+#include "base/status.h"
+#include "store/node/node_blocks.h"
+#include "store/redis/rdma.h"
+#include "store/redis/resp_link.h"
+#include "store/redis/tls_context.h"
+
+namespace kvasir {
+
+// What a node demands of its clients, and offers them.
+struct NodeDoor {
+  std::string password;  // Empty: every client is let in.
+  std::optional<TlsContext> tls;
+  std::shared_ptr<Rdma> rdma;
+  size_t max_connections = 1024;
+};
+
+class NodeSession {
+ public:
+  // Takes over the socket. `door` and `blocks` must outlive the session.
+  NodeSession(int socket, const NodeDoor& door, NodeBlocks& blocks, TimeUs now);
+  ~NodeSession();
+  NodeSession(const NodeSession&) = delete;
+  NodeSession& operator=(const NodeSession&) = delete;
+
+  // Does what can be done without waiting. False: the session is over.
+  bool Work(TimeUs now);
+  // Adds what poll must wait for, and returns when Work is due if none of that happens.
+  TimeUs AddEvents(std::vector<pollfd>* events);
+
+  bool logged_in() const { return logged_in_; }
+  bool awaits_disk() const;
+
+ private:
+  using Words = std::vector<std::string>;
+  // A text, or an answer for which the disk may still be working.
+  struct Reply {
+    std::string text = {};
+    std::shared_ptr<const NodeBlocks::Finding> finding = nullptr;
+    std::shared_ptr<const NodeBlocks::Transfer> block = nullptr;
+    TimeUs send_by = kNever;  // A later block is of no use.
+    size_t bytes = 0;         // The memory that it holds.
+
+    TimeUs wait_to() const;
+  };
+
+  Status Serve();
+  StatusOr<bool> TakeCommands();
+  Status TakeCommand(const RespCommand& command);
+  Status LogIn(std::string_view name, const Words& words);
+  std::optional<Reply> AnswerServer(std::string_view name, const Words& words);
+  std::optional<Reply> AnswerPerson(std::string_view name, const Words& words);
+  void BeginValue(std::string_view name, const RespCommand& command);
+  Reply Find(const Words& words);
+  Reply AnswerForKeys(std::string_view name, const Words& words);
+  void StartRdma(const std::string& address);
+  void Queue(Reply reply);
+  Status Send();
+  bool is_backed_up() const;
+
+  const NodeDoor& door_;
+  NodeBlocks& blocks_;
+  std::deque<Reply> replies_;
+  size_t reply_bytes_ = 0;
+  // Set while a value arrives. It makes the reply, and holds the memory of `value_place_`.
+  std::function<Reply()> after_value_;
+  std::span<std::byte> value_place_;
+  RespLink link_;
+
+  TimeUs now_;
+  TimeUs give_up_at_;  // If the client has not logged in, or a transfer does not move.
+  bool logged_in_ = false;
+  int refusals_ = 0;  // Before the login.
+  bool quitting_ = false;
+  bool more_to_do_ = false;
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_STORE_NODE_NODE_SESSION_H_

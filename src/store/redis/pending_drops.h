@@ -1,0 +1,57 @@
+// PendingDrops: the roots that a store on another machine must drop, until it has confirmed them.
+//
+// With a directory the orders survive a restart of this process. Each is an empty file there:
+//
+//   DIRECTORY/clear-<store>-<root>
+//
+// <store> is 16 digits of the SHA-256 of the store's address, and <root> is as the store sees it.
+// Thread: any.
+#ifndef KVASIR_STORE_REDIS_PENDING_DROPS_H_
+#define KVASIR_STORE_REDIS_PENDING_DROPS_H_
+
+#include <cstddef>
+#include <cstdint>
+#include <map>
+#include <optional>
+#include <string>
+#include <string_view>
+
+#include "base/mutex.h"
+#include "base/status.h"
+#include "kv/block_hash.h"
+
+namespace kvasir {
+
+class PendingDrops {
+ public:
+  static constexpr size_t kMaxCount = 65536;
+
+  struct Order {
+    BlockHash root;
+    uint64_t number = 0;  // Tells it from a later order for the same root.
+  };
+
+  // Reads the orders that earlier processes have left. `directory` may be empty.
+  PendingDrops(const std::string& directory, std::string_view address);
+
+  // kResourceExhausted: there are kMaxCount orders, and this one is not kept. Other errors: it is
+  // kept, but not in a file.
+  Status Add(const BlockHash& root);
+  std::optional<Order> First() const;
+  // Removes the order, unless its root was added again since.
+  void Confirm(const Order& order);
+
+  bool Contains(const BlockHash& root) const;
+  size_t count() const;
+
+ private:
+  std::string path_start_;  // A file's path without the root; empty: there are no files.
+
+  mutable Mutex mutex_;
+  std::map<BlockHash, uint64_t> numbers_ KV_GUARDED_BY(mutex_);  // By root.
+  uint64_t last_number_ KV_GUARDED_BY(mutex_) = 0;
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_STORE_REDIS_PENDING_DROPS_H_

@@ -1,0 +1,87 @@
+// Rdma and RdmaStream: an ordered stream of bytes between two processes, over RDMA, through UCX.
+//
+// Nothing listens. Each side creates a stream, and gives its address to the other over a connection
+// that has a login. UCX only sends and receives: no key to this process's memory leaves it, and a
+// late transfer cannot write into memory that has been reused. Each stream has a UCX worker of its
+// own, so destroying it ends all its transfers and no others.
+//
+// UCX is loaded by the first Rdma::Open, because loading it would cost every command several
+// milliseconds. The signal handlers that it installs are removed.
+#ifndef KVASIR_STORE_REDIS_RDMA_H_
+#define KVASIR_STORE_REDIS_RDMA_H_
+
+#include <cstddef>
+#include <memory>
+#include <optional>
+#include <span>
+#include <string>
+#include <string_view>
+
+#include "base/status.h"
+
+namespace kvasir {
+
+struct RdmaSettings {
+  std::string transports;  // As UCX_TLS. Empty: RDMA is not wanted.
+  std::string devices;     // As UCX_NET_DEVICES.
+  std::string ignored;     // What the variables name that is not RDMA, for a warning.
+};
+
+// Combines --rdma with the values of UCX_TLS and UCX_NET_DEVICES. Each may be empty. The result has
+// only transports of RDMA, so UCX opens no TCP port.
+RdmaSettings ChooseRdma(std::string_view option, std::string_view ucx_tls,
+                        std::string_view ucx_net_devices);
+
+// Fails if one of the devices is not in this machine, or its port is not active.
+Status CheckRdmaDevices(std::string_view devices);
+
+// Thread: Open before other threads read the environment; the rest any.
+class Rdma {
+ public:
+  // Fails if no stream can be created with these settings.
+  static StatusOr<std::shared_ptr<Rdma>> Open(const RdmaSettings& settings);
+  ~Rdma();
+
+  const std::string& devices() const;
+
+ private:
+  friend class RdmaStream;
+  struct State;
+  Rdma();
+
+  const std::unique_ptr<State> state_;
+};
+
+// Thread: one.
+class RdmaStream {
+ public:
+  // The stream fails if the peer sends more than `max_unread_bytes` ahead of Receive.
+  static StatusOr<std::unique_ptr<RdmaStream>> Create(std::shared_ptr<Rdma> rdma,
+                                                      size_t max_unread_bytes);
+  ~RdmaStream();
+
+  const std::string& address() const;
+  // Both sides call this once, before the methods below. UCX trusts the bytes of `peer_address`.
+  Status Connect(const std::string& peer_address);
+
+  // `owner` keeps the bytes alive, and is released when they are sent.
+  void Send(std::span<const std::byte> bytes, std::shared_ptr<const void> owner);
+  size_t unsent_bytes() const;
+  // Takes at most `bytes` of what has arrived. If `to` is null, they are thrown away.
+  size_t Receive(void* to, size_t bytes);
+
+  // Does what can be done without waiting. After an error the stream is of no use.
+  Status Work();
+  // The descriptor that becomes readable when there is work again; nullopt: there is work now.
+  std::optional<int> Rest();
+
+ private:
+  struct State;
+  RdmaStream();
+
+  const std::unique_ptr<State> state_;
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_STORE_REDIS_RDMA_H_

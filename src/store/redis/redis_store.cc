@@ -1,0 +1,487 @@
+#include "store/redis/redis_store.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "store/node/node_protocol.h"
+#include "store/redis/rdma.h"
+
+namespace kvasir {
+namespace {
+
+constexpr TimeUs kOfferLimit = 1'000'000;  // What cannot be sent so soon is dropped.
+// A full server still stores a block now and then. It counts as working after this many in a row.
+constexpr uint32_t kStoredWhenWell = 32;
+constexpr size_t kMaxRedisNodes = 1000;
+constexpr int kMaxRedirections = 3;
+constexpr size_t kRedisSlots = 16384;
+constexpr TimeUs kMaxNodeLoadMs = 60'000;
+constexpr TimeUs kMapPause = 500'000;
+
+constexpr std::string_view kKeyPrefix = "kvasir:{";
+constexpr size_t kShortNameDigits = 16;
+
+// The slot of a key whose hash tag is `tag`: CRC-16/XMODEM.
+size_t RedisSlot(std::string_view tag) {
+  uint32_t crc = 0;
+  for (const char c : tag) {
+    crc ^= static_cast<uint32_t>(static_cast<uint8_t>(c)) << 8;
+    for (int bit = 0; bit < 8; ++bit) crc = (crc & 0x8000) != 0 ? crc << 1 ^ 0x1021 : crc << 1;
+  }
+  return crc % kRedisSlots;
+}
+
+RedisCommand PlainCommand(const std::vector<std::string>& arguments) {
+  RedisCommand command;
+  command.text = EncodeRespCommand(arguments);
+  command.done = [](const RespReply& reply) {};
+  return command;
+}
+
+}  // namespace
+
+StatusOr<std::unique_ptr<RedisStore>> RedisStore::Open(const RemoteStoreOptions& options,
+                                                       const BlockCodec& codec) {
+  StatusOr<Url> url = ParseStoreUrl(options.url);
+  if (!url.ok()) return WithPrefix(url.status(), "--kv-remote");
+  std::unique_ptr<RedisStore> store(new RedisStore(options, codec, *url));
+  KV_RETURN_IF_ERROR(store->WaitUntilTried());
+  return store;
+}
+
+RedisStore::RedisStore(const RemoteStoreOptions& options, const BlockCodec& codec, const Url& url)
+    : ThreadedStore(options, codec),
+      url_(url),
+      access_(options.access),
+      is_node_(IsStorageNode(url)),
+      owners_(kRedisSlots),
+      is_cluster_(IsRedisCluster(url)),
+      map_known_(!IsRedisCluster(url)),
+      map_old_(IsRedisCluster(url)) {
+  for (const ServerAddress& server : url.servers) {
+    Node* node = NodeAt(server);
+    if (IsRedisCluster(url)) continue;
+    node->is_master = true;
+    std::fill(owners_.begin(), owners_.end(), node);
+  }
+  Start();
+}
+
+RedisStore::Condition RedisStore::Turn(TimeUs now) {
+  for (size_t i = loadings_.size(); i-- > 0;) {
+    const std::shared_ptr<Loading> loading = loadings_[i];
+    if (now >= loading->load.deadline) ReturnLoad(loading);
+  }
+  for (auto& [address, node] : nodes_) node.connection.Work(now, &ended_);
+  // RedisCommand::done may send another command, which may fail at once.
+  while (!ended_.empty()) {
+    for (RedisConnection::Ended& ended : std::exchange(ended_, {})) EndCommand(std::move(ended));
+  }
+  ReadMap(now);
+  for (auto& [address, node] : nodes_) {
+    if (!node.connection.ready()) continue;
+    if (is_node_) TendNode(&node);
+    totals_.transport = node.connection.transport();
+  }
+  return condition();
+}
+
+// Logs how blocks travel to a storage node, and tells it of the copies that were not made.
+void RedisStore::TendNode(Node* node) {
+  const RedisConnection& connection = node->connection;
+  if (connection.transport() != totals_.transport) {
+    std::string how = connection.transport() == "tls" ? "TCP with TLS" : "TCP";
+    if (connection.transport() == "rdma") how = "RDMA (" + access_.rdma->devices() + ")";
+    if (!connection.rdma_problem().empty()) how += ", not over RDMA: " + connection.rdma_problem();
+    Log(fmt::format("blocks of {} travel over {}", url_.text, how));
+  }
+  if (const uint64_t count = missed_copies_.exchange(0); count > 0) {
+    Send(node, PlainCommand({"KV.MISSED", std::to_string(count)}), /*urgent=*/false);
+  }
+}
+
+TimeUs RedisStore::AddEvents(TimeUs now, std::vector<pollfd>* events) {
+  TimeUs until = ended_.empty() ? kNever : now;
+  for (auto& [address, node] : nodes_) {
+    until = std::min(until, node.connection.AddEvents(now, events));
+  }
+  for (const auto& loading : loadings_) until = std::min(until, loading->load.deadline);
+  if (map_old_ && map_next_at_ > now) until = std::min(until, map_next_at_);
+  return until;
+}
+
+RedisStore::Condition RedisStore::condition() const {
+  std::string problem = map_problem_;
+  bool ready = false, trying = false, refused = !map_known_ && !map_problem_.empty();
+  for (const auto& [address, node] : nodes_) {
+    if (map_known_ && !node.is_master) continue;
+    ready |= node.connection.ready();
+    trying |= !node.connection.ready() && node.connection.problem().empty();
+    if (problem.empty()) problem = node.connection.problem();
+    refused |= node.connection.refused();
+    for (const std::string* refusal : {&node.refusal, &node.find_refusal, &node.load_refusal}) {
+      if (problem.empty()) problem = *refusal;
+    }
+  }
+  if (problem.empty() && !map_known_) problem = url_.text + " has not said where its slots are";
+  const auto is_idle = [](const auto& each) { return each.second.connection.idle(); };
+  return {.problem = std::move(problem),
+          .usable = map_known_ && ready,
+          .tried = !trying && (map_known_ || !ready || !map_problem_.empty()),
+          .refused = refused,
+          .idle = ended_.empty() && std::all_of(nodes_.begin(), nodes_.end(), is_idle)};
+}
+
+// --- requests ---------------------------------------------------------------------------------------
+
+// There is no time limit: the caller has its own, and a late answer still shows it that the server
+// works.
+void RedisStore::Take(const StoreFind& find, TimeUs now) {
+  const auto finding = std::make_shared<Finding>();
+  finding->found = {find.ticket, std::vector<uint8_t>(find.names.size())};
+  finding->group_count = find.group_count;
+  if (is_node_) {
+    FindInNode(find, finding);
+  } else {
+    FindInRedis(find, finding);
+  }
+  EndQuestion(finding.get());
+}
+
+// TOUCH says whether a key exists, and marks it as used. A script would need fewer commands, but many
+// users may not run scripts.
+void RedisStore::FindInRedis(const StoreFind& find, const std::shared_ptr<Finding>& finding) {
+  for (size_t run = 0; run < find.names.size(); run += kRunBlocks) {
+    const std::string key_start = KeyStart(find.root, find.names[run]);
+    const size_t end = std::min(find.names.size(), run + kRunBlocks) * find.group_count;
+    for (size_t i = std::max<size_t>(run, find.first) * find.group_count; i < end; ++i) {
+      const auto group = static_cast<uint32_t>(i % find.group_count);
+      const std::string key =
+          key_start + ToHex(codec_.StoredName(find.names[i / find.group_count], group));
+      RedisCommand command = PlainCommand({"TOUCH", key});
+      command.done = [this, finding, i, key](const RespReply& reply) {
+        NoteRead(&Node::find_refusal, OwnerOf(key), reply);
+        finding->found.failed |= reply.type != RespReply::Type::kNumber;
+        if (reply.number == 1) finding->NoteHeld(i);
+        EndQuestion(finding.get());
+      };
+      ++finding->awaited;
+      Send(OwnerOf(key), std::move(command), /*urgent=*/find.ticket != 0);
+    }
+  }
+}
+
+void RedisStore::FindInNode(const StoreFind& find, const std::shared_ptr<Finding>& finding) {
+  const size_t all = find.names.size() * find.group_count;
+  for (size_t first = size_t{find.first} * find.group_count; first < all;
+       first += kMaxNodeFindNames) {
+    const size_t count = std::min(all - first, kMaxNodeFindNames);
+    std::vector<std::string> words = {"KV.FIND", ToHex(codec_.StoredRoot(find.root)), ""};
+    for (size_t i = first; i < first + count; ++i) {
+      const BlockHash name = codec_.StoredName(find.names[i / find.group_count],
+                                               static_cast<uint32_t>(i % find.group_count));
+      if (words.back().size() == RespReader::kMaxWordBytes) words.emplace_back();
+      words.back().append(name.bytes.begin(), name.bytes.end());
+    }
+    RedisCommand command = PlainCommand(words);
+    command.done = [this, finding, first, count](const RespReply& reply) {
+      const bool good = reply.type == RespReply::Type::kText && reply.text.size() == count;
+      finding->found.failed |= !good;
+      for (size_t i = 0; good && i < count; ++i) {
+        if (reply.text[i] == '1') finding->NoteHeld(first + i);
+      }
+      EndQuestion(finding.get());
+    };
+    ++finding->awaited;
+    Send(owners_[0], std::move(command), /*urgent=*/find.ticket != 0);
+  }
+}
+
+void RedisStore::EndQuestion(Finding* finding) {
+  if (--finding->awaited > 0) return;
+  std::vector<uint8_t>& groups = finding->found.groups;
+  while (!groups.empty() && groups.back() == 0) groups.pop_back();
+  if (finding->found.ticket != 0) new_replies_.found.push_back(std::move(finding->found));
+}
+
+// An error stays the store's problem until the same kind of command succeeds on that server.
+void RedisStore::NoteRead(std::string Node::*refusal, Node* node, const RespReply& reply) {
+  if (node == nullptr) return;
+  if (reply.type != RespReply::Type::kError) {
+    (node->*refusal).clear();
+  } else if (reply.text.starts_with("NOPERM") || reply.text.starts_with("ERR")) {
+    node->*refusal = "a Redis server does not let blocks be read: " + reply.text;
+  }
+}
+
+void RedisStore::Take(StoreLoad load, TimeUs now) {
+  const auto loading = std::make_shared<Loading>();
+  loading->load = std::move(load);
+  loadings_.push_back(loading);
+  const std::vector<StoreLoad::Block>& blocks = loading->load.blocks;
+  if (blocks.empty() || now >= loading->load.deadline) return ReturnLoad(loading);
+  for (const StoreLoad::Block& block : blocks) {
+    loading->places.push_back(block.buffer.bytes().first(codec_.sealed_bytes(block.group)));
+  }
+  loading->here.resize(blocks.size());
+  loading->awaited = blocks.size();
+  const std::string key_start = KeyStart(loading->load.root, loading->load.run);
+  for (uint32_t i = 0; i < blocks.size(); ++i) {
+    const std::string key = key_start + ToHex(codec_.StoredName(blocks[i].name, blocks[i].group));
+    const TimeUs ms = std::min((loading->load.deadline - now) / 1000 + 1, kMaxNodeLoadMs);
+    RedisCommand command =
+        is_node_ ? PlainCommand({"KV.GET", key, std::to_string(loading->places[i].size()),
+                                 std::to_string(ms)})
+                 : PlainCommand({"GET", key});
+    command.place = {loading, &loading->places[i]};
+    command.done = [this, loading, i, key](const RespReply& reply) {
+      EndGet(loading, i, key, reply);
+    };
+    Send(OwnerOf(key), std::move(command), /*urgent=*/true);
+  }
+}
+
+// Replies come in any order while a cluster is moving the slot. Blocks after a missing one are checked
+// too, so that one load removes all damaged blocks of its run.
+void RedisStore::EndGet(const std::shared_ptr<Loading>& loading, uint32_t index,
+                        const std::string& key, const RespReply& reply) {
+  NoteRead(&Node::load_refusal, OwnerOf(key), reply);
+  if (loading->returned) return;
+  StoreLoad& load = loading->load;
+  const StoreLoad::Block& block = load.blocks[index];
+  loading->here[index] =
+      reply.type == RespReply::Type::kPlaced &&
+      codec_.Open(codec_.StoredName(block.name, block.group), block.group, loading->places[index]);
+  const bool is_there = reply.type == RespReply::Type::kError
+                            ? reply.text.starts_with("WRONGTYPE")
+                            : reply.type != RespReply::Type::kNothing;
+  if (is_there && !loading->here[index]) {
+    ++totals_.damaged_blocks;
+    Send(OwnerOf(key), PlainCommand({"UNLINK", key}), /*urgent=*/true);
+  }
+  for (; load.loaded < load.blocks.size() && loading->here[load.loaded]; ++load.loaded) {
+    ++totals_.loaded_blocks;
+    totals_.loaded_bytes += loading->places[load.loaded].size();
+  }
+  if (--loading->awaited == 0) ReturnLoad(loading);
+}
+
+void RedisStore::ReturnLoad(const std::shared_ptr<Loading>& loading) {
+  loading->returned = true;
+  std::erase(loadings_, loading);
+  // The rest of what was asked for may still arrive, and must not change the buffers any more.
+  std::fill(loading->places.begin(), loading->places.end(), std::span<std::byte>());
+  totals_.missing_blocks += loading->load.blocks.size() - loading->load.loaded;
+  new_replies_.loaded.push_back(std::move(loading->load));
+}
+
+void RedisStore::Take(StoreOffer offer, TimeUs now) {
+  const BlockHash stored = codec_.StoredName(offer.name, offer.group);
+  const std::string key = KeyStart(offer.root, offer.run) + ToHex(stored);
+  Node* node = OwnerOf(key);
+  if (node == nullptr || !node->connection.takes_commands()) {
+    ++totals_.dropped_blocks;
+    return;
+  }
+  const auto kept = std::make_shared<StoreOffer>(std::move(offer));
+  const std::span<const std::byte> sealed = kept->Sealed(codec_);
+  RedisCommand command;
+  std::vector<std::string> words = {"SET", key};
+  if (is_node_) {
+    // Later blocks of a prefix count as used a little earlier, so that they are evicted first.
+    const TimeUs age_ms = std::max<TimeUs>(0, now - kept->used_at) / 1000 + kept->index;
+    words = {"KV.SET", key, std::to_string(std::min<TimeUs>(age_ms, UINT32_MAX)),
+             kept->repair ? "REPAIR" : "NEW"};
+  }
+  command.text = EncodeRespCommand(words, /*value_follows=*/true);
+  command.value_owner = kept;
+  command.value = sealed;
+  command.send_by = now + kOfferLimit;
+  command.done = [this, key, bytes = sealed.size()](const RespReply& reply) {
+    EndSet(key, bytes, reply);
+  };
+  Send(node, std::move(command), /*urgent=*/false);
+}
+
+void RedisStore::EndSet(const std::string& key, size_t bytes, const RespReply& reply) {
+  Node* node = OwnerOf(key);
+  if (reply.type == RespReply::Type::kText) {
+    ++totals_.stored_blocks;
+    totals_.written_bytes += bytes;
+    if (node != nullptr && ++node->stored_since_refusal >= kStoredWhenWell) node->refusal.clear();
+    return;
+  }
+  ++totals_.dropped_blocks;
+  if (node == nullptr || reply.text.empty()) return;  // Also a node without free memory.
+  // A full server must store many blocks before it counts as working. After other errors one is enough.
+  const bool full = reply.text.starts_with("OOM");
+  node->stored_since_refusal = full ? 0 : kStoredWhenWell - 1;
+  node->refusal =
+      fmt::format("a {} stores no blocks: {}{}", is_node_ ? "storage node" : "Redis server",
+                  reply.text, full ? " Set its maxmemory-policy to allkeys-lru" : "");
+}
+
+// --- servers ----------------------------------------------------------------------------------------
+
+// What the keys of a run have in common: all but the block's own name.
+std::string RedisStore::KeyStart(const BlockHash& root, const BlockHash& run) const {
+  if (is_node_) return ToHex(codec_.StoredRoot(root)) + ":";
+  return fmt::format("{}{}}}:{}:", kKeyPrefix,
+                     ToHex(codec_.StoredName(run, 0)).substr(0, kShortNameDigits),
+                     ToHex(codec_.StoredRoot(root)).substr(0, kShortNameDigits));
+}
+
+RedisStore::Node* RedisStore::OwnerOf(std::string_view key) const {
+  return owners_[RedisSlot(key.substr(kKeyPrefix.size(), kShortNameDigits))];
+}
+
+// The node at an address, which is new if the address is. nullptr: there are too many.
+RedisStore::Node* RedisStore::NodeAt(const ServerAddress& address) {
+  if (nodes_.size() >= kMaxRedisNodes && nodes_.count(address) == 0) return nullptr;
+  return &nodes_.try_emplace(address, url_, address, access_).first->second;
+}
+
+void RedisStore::Send(Node* node, RedisCommand command, bool urgent) {
+  if (node != nullptr && node->connection.takes_commands()) {
+    return node->connection.Send(std::move(command), urgent);
+  }
+  ended_.push_back(RedisConnection::WithoutReply(std::move(command)));
+}
+
+// Hands over a reply, or sends the command to the server that the reply names:
+// "MOVED SLOT HOST:PORT" for good, "ASK SLOT HOST:PORT" for this time. Without a host, or with
+// "?", it is that of the server that has replied.
+void RedisStore::EndCommand(RedisConnection::Ended ended) {
+  const std::string_view text = ended.reply.text;
+  const bool moved = text.starts_with("MOVED "), ask = text.starts_with("ASK ");
+  if (ended.reply.type == RespReply::Type::kError && (moved || ask) && !is_node_) {
+    is_cluster_ = true;
+    map_old_ |= moved;
+    std::string_view target = text.substr(text.rfind(' ') + 1);
+    if (target.starts_with("?:")) target.remove_prefix(1);
+    const std::string host = target.starts_with(':') && target.rfind(':') == 0 ? ended.host : "";
+    const auto address = ParseServerAddress(host + std::string(target), kRedisPort);
+    Node* node = address.has_value() ? NodeAt(*address) : nullptr;
+    if (node != nullptr && node->connection.takes_commands() &&
+        ended.command.redirections < kMaxRedirections) {
+      ++ended.command.redirections;
+      if (ask) Send(node, PlainCommand({"ASKING"}), /*urgent=*/true);
+      return Send(node, std::move(ended.command), /*urgent=*/true);
+    }
+    ended.reply.text.clear();  // The server is not to blame.
+  }
+  map_old_ |= is_cluster_ && ended.reply.text.starts_with("CLUSTERDOWN");
+  ended.command.done(ended.reply);
+}
+
+// Asks the next server for the map of the cluster if it may have changed.
+void RedisStore::ReadMap(TimeUs now) {
+  for (const auto& [address, node] : nodes_) {
+    map_old_ |= is_cluster_ && node.is_master && !node.connection.ready();
+  }
+  if (!map_old_ || map_asked_ || now < map_next_at_) return;
+  auto next = nodes_.upper_bound(map_source_);
+  for (size_t i = 0; i < nodes_.size(); ++i, ++next) {
+    if (next == nodes_.end()) next = nodes_.begin();
+    if (!next->second.connection.ready()) continue;
+    map_source_ = next->first;
+    map_asked_ = true;
+    map_next_at_ = now + kMapPause;
+    RedisCommand command = PlainCommand({"CLUSTER", "SLOTS"});
+    command.done = [this, from = map_source_](const RespReply& reply) { AdoptMap(from, reply); };
+    return Send(&next->second, std::move(command), /*urgent=*/true);
+  }
+}
+
+// The map is a list of [first slot, last slot, [host, port, ...] of the master, replicas...].
+void RedisStore::AdoptMap(const ServerAddress& from, const RespReply& reply) {
+  map_asked_ = false;
+  if (reply.type != RespReply::Type::kArray) {
+    if (map_known_ || reply.text.empty() || reply.text.starts_with("LOADING")) return;
+    map_problem_ = fmt::format("{} is not in a cluster ({}); write redis://HOST:PORT", from.Text(),
+                               reply.text);
+    return;
+  }
+  std::fill(owners_.begin(), owners_.end(), nullptr);
+  for (auto& [address, node] : nodes_) node.is_master = false;
+  for (const RespReply& range : reply.elements) {
+    if (range.elements.size() < 3 || range.elements[2].elements.size() < 2) continue;
+    const int64_t first = range.elements[0].number, last = range.elements[1].number;
+    if (first < 0 || first > last || last >= static_cast<int64_t>(kRedisSlots)) continue;
+    const std::vector<RespReply>& master = range.elements[2].elements;
+    const bool has_host = !master[0].text.empty() && master[0].text != "?";
+    Node* node =
+        NodeAt({has_host ? master[0].text : from.host, static_cast<uint16_t>(master[1].number)});
+    if (node == nullptr) continue;
+    node->is_master = true;
+    std::fill(owners_.begin() + first, owners_.begin() + last + 1, node);
+  }
+  std::erase_if(nodes_, [this](const auto& each) {
+    const auto& [address, node] = each;
+    const auto& seeds = url_.servers;
+    return !node.is_master && node.connection.idle() &&
+           std::find(seeds.begin(), seeds.end(), address) == seeds.end();
+  });
+  map_known_ = true;
+  map_old_ = std::find(owners_.begin(), owners_.end(), nullptr) != owners_.end();
+  map_problem_.clear();
+  if (map_old_) {
+    map_problem_ = fmt::format(
+        "the Redis cluster has slots without a server; see redis-cli --cluster check {}",
+        from.Text());
+  }
+}
+
+// --- dropping a root ------------------------------------------------------------------------------
+
+void RedisStore::BeginDrop(const BlockHash& stored_root) {
+  if (!map_known_) return EndDrop(/*confirmed=*/false);
+  sweep_ = {};
+  if (is_node_) {
+    return SendForSweep(url_.server(), {"KV.DROP", ToHex(stored_root)}, [](const RespReply& reply) {
+      return reply.type == RespReply::Type::kText;
+    });
+  }
+  sweep_.pattern =
+      fmt::format("{}*}}:{}:*", kKeyPrefix, ToHex(stored_root).substr(0, kShortNameDigits));
+  for (const auto& [address, node] : nodes_) {
+    if (node.is_master) Scan(address, "0");
+  }
+  if (sweep_.awaited == 0) EndDrop(/*confirmed=*/false);
+}
+
+void RedisStore::Scan(const ServerAddress& address, const std::string& cursor) {
+  const auto take = [this, address](const RespReply& reply) {
+    if (reply.elements.size() != 2) return false;
+    for (const RespReply& key : reply.elements[1].elements) {
+      SendForSweep(address, {"UNLINK", key.text}, [](const RespReply& unlinked) {
+        return unlinked.type == RespReply::Type::kNumber;
+      });
+    }
+    if (reply.elements[0].text != "0") Scan(address, reply.elements[0].text);
+    return true;
+  };
+  SendForSweep(address, {"SCAN", cursor, "MATCH", sweep_.pattern, "COUNT", "1000"}, take);
+}
+
+// `take` returns whether the reply is good. The last reply of a sweep ends the drop.
+void RedisStore::SendForSweep(const ServerAddress& address,
+                              const std::vector<std::string>& arguments,
+                              const std::function<bool(const RespReply& reply)>& take) {
+  RedisCommand command = PlainCommand(arguments);
+  command.done = [this, address, take](const RespReply& reply) {
+    sweep_.failed |= !take(reply);
+    if (reply.type == RespReply::Type::kError && !reply.text.empty()) {
+      sweep_.refusal =
+          fmt::format("the {} {} does not delete cleared KV: {}",
+                      is_node_ ? "storage node" : "Redis server", address.Text(), reply.text);
+    }
+    // With an old map, keys may be on a server that was not searched.
+    if (--sweep_.awaited == 0) EndDrop(!sweep_.failed && !map_old_, sweep_.refusal);
+  };
+  ++sweep_.awaited;
+  const auto node = nodes_.find(address);
+  Send(node == nodes_.end() ? nullptr : &node->second, std::move(command), /*urgent=*/false);
+}
+
+}  // namespace kvasir

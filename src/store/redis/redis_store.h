@@ -1,0 +1,137 @@
+// RedisStore: KV blocks in a Redis or Valkey server, in a cluster of them, or in a storage node.
+//
+// In Redis, each block is one value, sealed by the codec, under
+//
+//   kvasir:{RUN}:ROOT:NAME
+//
+// All three are names from the codec, in hexadecimal. NAME is the block's. RUN is the name of the
+// run's first block, and ROOT the root's, both cut to 16 digits. Redis hashes only the part in
+// braces, so a run is on one server of a cluster. Every command has one key, so it also works while
+// the key's slot is moving. The servers evict by themselves (maxmemory-policy allkeys-lru or
+// allkeys-lfu). A storage node has keys and commands of its own (store/node/node_protocol.h).
+//
+// The store always answers, even if servers fail. A block that does not arrive in time is missing,
+// and a block that cannot be sent soon is dropped.
+// Thread: as store/block_store.h says.
+#ifndef KVASIR_STORE_REDIS_REDIS_STORE_H_
+#define KVASIR_STORE_REDIS_REDIS_STORE_H_
+
+#include <atomic>
+#include <cstddef>
+#include <cstdint>
+#include <functional>
+#include <map>
+#include <memory>
+#include <span>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/status.h"
+#include "store/block_codec.h"
+#include "store/redis/redis_connection.h"
+#include "store/threaded_store.h"
+
+namespace kvasir {
+
+class RedisStore final : public ThreadedStore {
+ public:
+  // Connects, which takes a few seconds if a server does not answer. The options say when it fails.
+  static StatusOr<std::unique_ptr<RedisStore>> Open(const RemoteStoreOptions& options,
+                                                    const BlockCodec& codec);
+  ~RedisStore() override { Stop(); }
+
+  void NoteMissedCopies(uint64_t count) override { missed_copies_ += count; }
+
+ private:
+  struct Node {
+    Node(const Url& url, const ServerAddress& address, const StoreAccess& access)
+        : connection(url, address, access) {}
+    RedisConnection connection;
+    bool is_master = false;  // Has slots, or is the only server.
+    std::string refusal;     // Why the server does not store blocks; empty if it does.
+    uint32_t stored_since_refusal = 0;
+    std::string find_refusal;  // Likewise for these two.
+    std::string load_refusal;
+  };
+  struct Finding {
+    StoreReplies::Found found;
+    uint32_t group_count = 1;
+    size_t awaited = 1;  // Replies, and one more until all questions are sent.
+
+    // Keys are counted through the groups of each block.
+    void NoteHeld(size_t key) {
+      found.groups[key / group_count] |= static_cast<uint8_t>(1 << key % group_count);
+    }
+  };
+  struct Loading {
+    StoreLoad load;
+    std::vector<std::span<std::byte>> places;  // One a block; all are empty after the return.
+    std::vector<bool> here;                    // [block]
+    size_t awaited = 0;                        // Replies.
+    bool returned = false;
+  };
+  // The search for the keys of a dropped root on all masters.
+  struct Sweep {
+    std::string pattern;
+    size_t awaited = 0;  // Replies.
+    bool failed = false;
+    std::string refusal;
+  };
+
+  RedisStore(const RemoteStoreOptions& options, const BlockCodec& codec, const Url& url);
+
+  // Everything below runs on the store's thread.
+  Condition Turn(TimeUs now) override;
+  TimeUs AddEvents(TimeUs now, std::vector<pollfd>* events) override;
+  Condition condition() const;
+  void TendNode(Node* node);
+
+  void Take(const StoreFind& find, TimeUs now) override;
+  void Take(StoreLoad load, TimeUs now) override;
+  void Take(StoreOffer offer, TimeUs now) override;
+  void FindInRedis(const StoreFind& find, const std::shared_ptr<Finding>& finding);
+  void FindInNode(const StoreFind& find, const std::shared_ptr<Finding>& finding);
+  void EndQuestion(Finding* finding);
+  void NoteRead(std::string Node::*refusal, Node* node, const RespReply& reply);
+  void EndGet(const std::shared_ptr<Loading>& loading, uint32_t index, const std::string& key,
+              const RespReply& reply);
+  void ReturnLoad(const std::shared_ptr<Loading>& loading);
+  void EndSet(const std::string& key, size_t bytes, const RespReply& reply);
+
+  std::string KeyStart(const BlockHash& root, const BlockHash& run) const;
+  Node* NodeAt(const ServerAddress& address);
+  Node* OwnerOf(std::string_view key) const;
+  void Send(Node* node, RedisCommand command, bool urgent);
+  void EndCommand(RedisConnection::Ended ended);
+  void ReadMap(TimeUs now);
+  void AdoptMap(const ServerAddress& from, const RespReply& reply);
+  void BeginDrop(const BlockHash& stored_root) override;
+  void Scan(const ServerAddress& address, const std::string& cursor);
+  void SendForSweep(const ServerAddress& address, const std::vector<std::string>& arguments,
+                    const std::function<bool(const RespReply& reply)>& take);
+
+  const Url url_;
+  const StoreAccess access_;
+  const bool is_node_;
+  std::atomic<uint64_t> missed_copies_{0};  // That the node has not been told.
+
+  std::map<ServerAddress, Node> nodes_;
+  std::vector<Node*> owners_;  // One for each slot of a cluster; nullptr: unknown.
+  std::vector<RedisConnection::Ended> ended_;
+  std::vector<std::shared_ptr<Loading>> loadings_;
+  Sweep sweep_;
+
+  // The map of the cluster. A single server is a master that has all slots.
+  bool is_cluster_;
+  bool map_known_;
+  bool map_old_;
+  bool map_asked_ = false;
+  TimeUs map_next_at_ = 0;
+  ServerAddress map_source_;
+  std::string map_problem_;
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_STORE_REDIS_REDIS_STORE_H_

@@ -1,0 +1,83 @@
+// RespLink: moves the bytes of one RESP connection, for clients and for storage nodes alike.
+//
+// It is a socket, perhaps with TLS, and perhaps with an RDMA stream beside it for the large values.
+// Nothing here blocks. After an error the link is of no use.
+// Thread: one, which must have SIGPIPE blocked.
+#ifndef KVASIR_STORE_REDIS_RESP_LINK_H_
+#define KVASIR_STORE_REDIS_RESP_LINK_H_
+
+#include <poll.h>
+
+#include <cstddef>
+#include <deque>
+#include <memory>
+#include <span>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/status.h"
+#include "io/descriptor.h"
+#include "store/redis/rdma.h"
+#include "store/redis/resp.h"
+#include "store/redis/tls_context.h"
+
+namespace kvasir {
+
+class RespLink {
+ public:
+  // Takes over a TCP socket that does not block. It may still be connecting.
+  explicit RespLink(int socket);
+
+  int socket() const { return socket_.get(); }
+  void UseTls(TlsSession session) { tls_ = std::move(session); }
+  // From here on, values are sent through `stream`, and may arrive through it.
+  void UseRdma(std::unique_ptr<RdmaStream> stream);
+  // How values travel: "tcp", "tls" or "rdma".
+  std::string_view transport() const;
+
+  void Put(std::string_view text);
+  // Puts a string of RESP without copying it. `owner` keeps it alive until it is sent.
+  void PutValue(std::span<const std::byte> value, std::shared_ptr<const void> owner);
+  size_t unsent_bytes() const;
+  // Sends as much as the network takes now, and returns how many bytes that were.
+  StatusOr<size_t> Flush();
+
+  RespReader& reader() { return reader_; }
+  // Gives the reader some of the bytes that have arrived, and returns their number.
+  // REQUIRES: the reader has just said that it needs more.
+  StatusOr<size_t> Receive();
+
+  // Adds what poll must wait for. `reading`: the owner wants to Receive. Returns false if there is
+  // work already.
+  bool AddEvents(bool reading, std::vector<pollfd>* events);
+
+ private:
+  // Either a text or a value.
+  struct Piece {
+    std::string text;
+    std::span<const std::byte> value;
+    std::shared_ptr<const void> owner;
+
+    std::span<const std::byte> bytes() const {
+      return value.empty() ? std::as_bytes(std::span(text)) : value;
+    }
+  };
+
+  StatusOr<size_t> WriteSome();
+  StatusOr<size_t> ReceiveBeside();
+  StatusOr<size_t> TlsResult(int result);
+
+  const Descriptor socket_;
+  TlsSession tls_;
+  std::unique_ptr<RdmaStream> rdma_;
+  RespReader reader_;
+  std::deque<Piece> output_;
+  size_t front_sent_ = 0;    // Bytes of the first piece.
+  size_t output_bytes_ = 0;  // Not sent yet.
+  bool awaits_room_ = false;
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_STORE_REDIS_RESP_LINK_H_

@@ -1,0 +1,41 @@
+// TlsContext: the certificates of one side of TLS connections, between servers and their stores.
+// Thread: immutable; any.
+#ifndef KVASIR_STORE_REDIS_TLS_CONTEXT_H_
+#define KVASIR_STORE_REDIS_TLS_CONTEXT_H_
+
+#include <memory>
+#include <string>
+
+#include "base/status.h"
+
+struct ssl_st;  // OpenSSL's SSL and SSL_CTX.
+struct ssl_ctx_st;
+
+namespace kvasir {
+
+struct FreeTlsSession {
+  void operator()(ssl_st* session) const;
+};
+using TlsSession = std::unique_ptr<ssl_st, FreeTlsSession>;
+
+class TlsContext {
+ public:
+  // Trusts only the authorities in a PEM file; if `ca_file` is empty, those of the system.
+  static StatusOr<TlsContext> ForClient(const std::string& ca_file);
+  static StatusOr<TlsContext> ForServer(const std::string& certificate_file,
+                                        const std::string& key_file);
+
+  // The handshake happens with the first read or write. The certificate must name `host`.
+  TlsSession Connect(int socket, const std::string& host) const;
+  TlsSession Accept(int socket) const;
+
+ private:
+  TlsContext();
+  TlsSession NewSession(int socket) const;
+
+  std::shared_ptr<ssl_ctx_st> context_;
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_STORE_REDIS_TLS_CONTEXT_H_
