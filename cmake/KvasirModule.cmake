@@ -1,7 +1,7 @@
 # kvasir_module(NAME [DEPS module...] [LIBS library...] [TEST_LIBS library...] [option of kvasir_test...])
 #
 # One folder of src/ is one static library kvasir_NAME of all *.cc files in it and below, and, if there are
-# *_test.cc files, one test program NAME_test. DEPS are the modules that the table in docs/ARCHITECTURE.md
+# *_test.cc files, one test program NAME_test. DEPS are the modules that the table in docs/dev/ARCHITECTURE.md
 # allows; LIBS are third-party targets, private since their headers appear only in .cc files.
 # A subfolder `testing` is no part of the product. TEST_LIBS are libraries that only the tests need.
 # The tests run under both sanitizers; kvasir_test() explains the two options that restrict this.

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Checks every #include against the table of layers in docs/ARCHITECTURE.md.
+"""Checks every #include against the table of layers in docs/dev/ARCHITECTURE.md.
 
 Fails on: an include of ours that the table does not allow (tests too), a table with a cycle or an
 unknown folder, a third-party header in a .h file (exceptions: Abseil status, fmt and JSON's declarations in base,
@@ -12,7 +12,7 @@ import re
 import sys
 
 ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
-TABLE = "docs/ARCHITECTURE.md"
+TABLE = "docs/dev/ARCHITECTURE.md"
 BEAST_LIMIT = 4
 INCLUDE = re.compile(r'^\s*#\s*include\s*(<([^>]+)>|"([^"]+)")')
 # What a third-party header may be in a .h of base/.

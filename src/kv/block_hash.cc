@@ -14,7 +14,7 @@
 namespace kvasir {
 namespace {
 
-// Field tags (docs/KV.md). A new kind of content takes a new tag; tags are never reused, and a
+// Field tags (docs/dev/KV_DESIGN.md). A new kind of content takes a new tag; tags are never reused, and a
 // hash's first tag tells its kind, so that a root, a block and a group's name can never be equal.
 enum class Tag : uint8_t {
   kFormatVersion = 0x01,

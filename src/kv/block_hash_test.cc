@@ -31,7 +31,7 @@ std::vector<TokenId> FirstTokens(uint32_t count) {
   return tokens;
 }
 
-// Computed by Python's hashlib from the field list in docs/KV.md. A change here means that no
+// Computed by Python's hashlib from the field list in docs/dev/KV_DESIGN.md. A change here means that no
 // process understands another version's names any more.
 TEST(BlockHash, AgreesWithAnIndependentImplementation) {
   const BlockHash root = RootHash(Format());

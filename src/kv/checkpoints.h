@@ -5,7 +5,7 @@
 // sequence refers to the state at its last border. It writes the next one in place, unless the tree or a
 // fork has the same slot. So a hit, a fork and the end of a sequence copy no state.
 //
-// Checkpoints are taken at the last border before these places (docs/KV.md has the reasons):
+// Checkpoints are taken at the last border before these places (docs/dev/KV_DESIGN.md has the reasons):
 //
 //   shared   the end of the system prompt, where the prompt leaves a cached branch, and where a
 //            waiting request leaves it

@@ -53,7 +53,7 @@ struct alignas(64) MovedBytes {
   uint64_t kv_written = 0;
 };
 
-// The phases of a step, in order; docs/COMPUTE.md says what each does.
+// The phases of a step, in order; docs/dev/COMPUTE.md says what each does.
 enum class StepPhase : uint8_t {
   kEmbed,
   kNorm,

@@ -75,7 +75,7 @@ struct WeightsLoadOptions {
   std::function<void(const GgufTensor&)> finish;
   // Called on the loading thread with the share of bytes done, in [0, 1]. May be empty.
   std::function<void(double)> progress;
-  // When to build the head's sketch (docs/HEAD.md): if greedy decoding reads much less with it; for
+  // When to build the head's sketch (docs/dev/HEAD.md): if greedy decoding reads much less with it; for
   // tests, whenever the head's format allows it; for GPUs, never.
   enum class Sketch : uint8_t { kIfUseful, kIfPossible, kOmitted };
   Sketch head_sketch = Sketch::kIfUseful;

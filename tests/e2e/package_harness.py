@@ -1,5 +1,6 @@
 """What the tests of packages share: a folder that serves as the root of a system, and a server inside it."""
 
+import glob
 import os
 import re
 import shutil
@@ -78,7 +79,7 @@ class PackageTest(unittest.TestCase):
     def has_documents(self, prefix):
         """The documents are there and their links lead somewhere, and so do those of the list of licences."""
         top = os.path.join(prefix, "share", "doc", "kvasir")
-        for page in ("README.md", *(f"docs/{name}" for name in os.listdir(f"{ROOT}/docs") if name.endswith(".md"))):
+        for page in ("README.md", *glob.glob("docs/**/*.md", root_dir=ROOT, recursive=True)):
             with open(f"{top}/{page}", encoding="utf-8") as file:
                 for target in re.findall(r"\]\(([\w./-]+)[)#]", file.read()):
                     self.assertTrue(os.path.exists(os.path.join(top, os.path.dirname(page), target)), (page, target))

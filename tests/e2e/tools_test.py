@@ -39,7 +39,7 @@ class Tree(unittest.TestCase):
         os.mkdir(os.path.join(self.root, "tools"))
         for name in ("check_layers.py", "check_limits.py", "check_docs.py"):
             shutil.copy(os.path.join(ROOT, "tools", name), os.path.join(self.root, "tools"))
-        self.write("docs/ARCHITECTURE.md", TABLE)
+        self.write("docs/dev/ARCHITECTURE.md", TABLE)
         self.header("src/base/ids.h", "")
         self.header("src/kv/pool.h", '#include "base/ids.h"\n#include <vector>\n')
 
@@ -68,7 +68,7 @@ class Tree(unittest.TestCase):
         self.header("src/kv/bad.h", '#include "model/runner.h"\n')
         self.header("src/model/runner.h", '#include "kv/pool.h"\n')
         self.assertEqual(self.check("layers"),
-                         "src/kv/bad.h:3: kv may not include model/runner.h (docs/ARCHITECTURE.md)\n")
+                         "src/kv/bad.h:3: kv may not include model/runner.h (docs/dev/ARCHITECTURE.md)\n")
 
     def test_layers_bind_tests_too(self):
         self.header("src/model/runner.h", "")
@@ -83,7 +83,7 @@ class Tree(unittest.TestCase):
         self.assertEqual(self.check("layers").count("third-party"), 2)
 
     def test_a_cycle_in_the_table(self):
-        self.write("docs/ARCHITECTURE.md", TABLE.replace("| – |", "| model |"))
+        self.write("docs/dev/ARCHITECTURE.md", TABLE.replace("| – |", "| model |"))
         self.assertIn("cycle base -> model -> base", self.check("layers"))
 
     def test_limits(self):
@@ -117,7 +117,7 @@ class Tree(unittest.TestCase):
                          [("ok", 1, 1), ("Go", 5, 5), ("operator==", 10, 1), ("TEST(Suite, Name)", 11, 2)])
 
     def test_docs(self):
-        self.write("README.md", "`src/kv/pool.h` `kv/pool.h` `src/MODULE/NAME.h` [a](docs/ARCHITECTURE.md)\n")
+        self.write("README.md", "`src/kv/pool.h` `kv/pool.h` `src/MODULE/NAME.h` [a](docs/dev/ARCHITECTURE.md)\n")
         self.assertEqual(self.check("docs"), "")
         self.write("README.md", "`src/kv/gone.h`, `kv/gone.h`\n[a](docs/" + "GONE.md)\n")
         self.assertEqual(self.check("docs").count("README.md"), 3)

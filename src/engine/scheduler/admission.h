@@ -1,7 +1,7 @@
 // Admission: which choices run and which wait. It has the queue and the places in the batch, and
 // opens and closes their sequences in the cache.
 //
-// The rules (docs/SCHEDULING.md has the reasons):
+// The rules (docs/dev/SCHEDULING.md has the reasons):
 //
 // - Choices are admitted by priority (lower first), then by the fewest running sequences of their
 //   tenant, then by arrival. Waiting improves the priority by one per ageing_us, up to the best

@@ -1,6 +1,6 @@
 // StepPlanner: which rows of the running choices the next step computes.
 //
-// The rules (docs/SCHEDULING.md has the reasons):
+// The rules (docs/dev/SCHEDULING.md has the reasons):
 //
 // - Streams, which are choices that need only their next token, go first with one row each. The
 //   other rows go to the shortest remaining prompt first, but the oldest prompt gets rows in at least

@@ -14,7 +14,7 @@
 // large there, so the first 64 columns are kept at 8 bits (Q8_0), the others at 4 (Q4_0). The norms
 // are a third matrix (Q4_1, rounded up) that is multiplied by the norms of a': three products of
 // kernels/matmul/matmul.h add up to the bound, on every instruction set with the same bits.
-// docs/HEAD.md has the reasons. Thread: immutable once built.
+// docs/dev/HEAD.md has the reasons. Thread: immutable once built.
 #ifndef KVASIR_KERNELS_MATMUL_HEAD_SKETCH_H_
 #define KVASIR_KERNELS_MATMUL_HEAD_SKETCH_H_
 

@@ -9,7 +9,7 @@
 // integer part exact. A result depends on the weights' row and the activation row only: not on the
 // other rows, the tile, the range of panels asked for, the thread or the instruction set. Bit for
 // bit. Accuracy: against double arithmetic on the same int8 activations, max |error| / max |out| <=
-// 1e-6. Thread: pure functions; several threads can compute different panels. More: docs/COMPUTE.md.
+// 1e-6. Thread: pure functions; several threads can compute different panels. More: docs/dev/COMPUTE.md.
 #ifndef KVASIR_KERNELS_MATMUL_MATMUL_H_
 #define KVASIR_KERNELS_MATMUL_MATMUL_H_
 

@@ -2,7 +2,7 @@
 // model, such as the frequencies of RoPE. Saved KV depends on their last bits.
 //
 // On x86 this is `long double`. On aarch64 that type has 113 bits, so each operation is rounded to 64,
-// and Log and Pow take the steps that the C library takes on x86. docs/ARM.md says how exactly
+// and Log and Pow take the steps that the C library takes on x86. docs/dev/ARM.md says how exactly
 // the results agree.
 #ifndef KVASIR_KERNELS_ROWS_EXTENDED_H_
 #define KVASIR_KERNELS_ROWS_EXTENDED_H_

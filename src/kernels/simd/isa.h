@@ -1,7 +1,7 @@
 // Which instruction set the kernels run on, chosen once at start.
 //
 // Every kernel exists for each instruction set of the processor's architecture, and as portable
-// scalar code. All give the same bits (docs/COMPUTE.md), so the choice is speed only.
+// scalar code. All give the same bits (docs/dev/COMPUTE.md), so the choice is speed only.
 #ifndef KVASIR_KERNELS_SIMD_ISA_H_
 #define KVASIR_KERNELS_SIMD_ISA_H_
 

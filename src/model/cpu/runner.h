@@ -4,7 +4,7 @@
 // its norm, then the head. Each kind of part has a unit with its own scratch memory, which computes
 // it in a few phases. Workers share out the work of a phase, whose results do not depend on which
 // worker computes them, and meet at a barrier where the next phase reads what others wrote.
-// docs/COMPUTE.md explains the phases and the rules that keep results the same bit for bit.
+// docs/dev/COMPUTE.md explains the phases and the rules that keep results the same bit for bit.
 #ifndef KVASIR_MODEL_CPU_RUNNER_H_
 #define KVASIR_MODEL_CPU_RUNNER_H_
 

@@ -155,7 +155,7 @@ TEST(AnswerForms, WhatJinja2RendersIsReadBackAndAllowed) {
   EXPECT_EQ(CheckFolder(OwnFolder()), 10U);
 }
 
-// The templates of published models are not ours to keep. docs/TEXT.md says how to try them.
+// The templates of published models are not ours to keep. docs/dev/TESTING.md says how to try them.
 TEST(AnswerForms, TemplatesOfAnotherFolderAreReadBackAndAllowed) {
   const char* const folder = std::getenv("KVASIR_TEST_TEMPLATES");  // NOLINT(concurrency-mt-unsafe)
   if (folder == nullptr) GTEST_SKIP() << "KVASIR_TEST_TEMPLATES names no folder";
