@@ -704,7 +704,6 @@ void HttpExchange::Reply(int status, std::string_view content_type, std::string 
                          const HttpHeaders& headers) {
   KV_CHECK(state_ == State::kWaiting);
   state_ = State::kDone;
-  body_bytes_ = body.size();
   // Keeps this exchange, if the callback that Reply destroys is its last owner.
   const auto self = shared_from_this();
   status_ = connection_->Reply(status, content_type, std::move(body), headers);
@@ -727,7 +726,6 @@ void HttpExchange::StartStream(int status, std::string_view content_type,
 
 void HttpExchange::Write(std::string bytes) {
   KV_CHECK(state_ == State::kStreaming);
-  body_bytes_ += bytes.size();
   connection_->Write(bytes);
 }
 

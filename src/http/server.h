@@ -125,7 +125,6 @@ class HttpExchange : public std::enable_shared_from_this<HttpExchange> {
   HttpDisconnect disconnect() const;
   bool connected() const { return disconnect() == HttpDisconnect::kNone; }
   int status() const { return status_; }  // The reply's status code; 0 before the reply.
-  uint64_t body_bytes_sent() const { return body_bytes_; }  // Queued for sending, without framing.
 
  private:
   enum class State : uint8_t { kWaiting, kStreaming, kDone };
@@ -134,7 +133,6 @@ class HttpExchange : public std::enable_shared_from_this<HttpExchange> {
   const std::shared_ptr<HttpConnection> connection_;
   State state_ = State::kWaiting;
   int status_ = 0;
-  uint64_t body_bytes_ = 0;
 };
 
 using HttpHandler = std::function<void(std::shared_ptr<HttpExchange>)>;

@@ -14,6 +14,7 @@
 #include <array>
 #include <compare>
 #include <cstdint>
+#include <cstring>
 #include <optional>
 #include <span>
 #include <string>
@@ -30,6 +31,15 @@ struct BlockHash {
 
   friend bool operator==(const BlockHash&, const BlockHash&) = default;
   friend auto operator<=>(const BlockHash&, const BlockHash&) = default;
+};
+
+// The hash function of tables whose keys are names. Any eight bytes of a SHA-256 are a hash.
+struct HashOfName {
+  uint64_t operator()(const BlockHash& name) const {
+    uint64_t word = 0;
+    std::memcpy(&word, name.bytes.data(), sizeof(word));
+    return word;
+  }
 };
 
 // 64 lower-case hexadecimal digits.

@@ -54,9 +54,7 @@ const PrefixTree::Node& PrefixTree::At(NodeId node) const {
 // ever rehashed. SHA-256 bits need no further mixing.
 
 uint32_t PrefixTree::Home(const BlockHash& hash) const {
-  uint64_t bits;
-  std::memcpy(&bits, hash.bytes.data(), sizeof(bits));
-  return static_cast<uint32_t>(bits & (table_.size() - 1));
+  return static_cast<uint32_t>(HashOfName()(hash) & (table_.size() - 1));
 }
 
 std::optional<NodeId> PrefixTree::Lookup(const BlockHash& hash) const {

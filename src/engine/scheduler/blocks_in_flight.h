@@ -8,7 +8,6 @@
 
 #include <algorithm>
 #include <cstddef>
-#include <cstring>
 #include <span>
 #include <unordered_map>
 
@@ -46,13 +45,6 @@ class BlocksInFlight {
   size_t size() const { return owners_.size(); }
 
  private:
-  struct HashOfName {
-    size_t operator()(const BlockHash& name) const {
-      size_t word = 0;  // Any eight bytes of a SHA-256 are a hash.
-      std::memcpy(&word, name.bytes.data(), sizeof(word));
-      return word;
-    }
-  };
   std::unordered_map<BlockHash, Choice*, HashOfName> owners_;
 };
 

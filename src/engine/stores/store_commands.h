@@ -8,7 +8,6 @@
 
 #include <cstddef>
 #include <cstdint>
-#include <cstring>
 #include <vector>
 
 #include "base/clock.h"
@@ -25,11 +24,7 @@ struct CopyKey {
   friend bool operator==(const CopyKey&, const CopyKey&) = default;
 };
 struct HashOfCopyKey {
-  size_t operator()(const CopyKey& key) const {
-    size_t word = 0;  // Any eight bytes of a SHA-256 are a hash.
-    std::memcpy(&word, key.name.bytes.data(), sizeof(word));
-    return word + key.group;
-  }
+  size_t operator()(const CopyKey& key) const { return HashOfName()(key.name) + key.group; }
 };
 
 // Takes a new measurement of a store or a copy into its moving average.

@@ -9,7 +9,6 @@
 
 #include <cstddef>
 #include <cstdint>
-#include <cstring>
 #include <optional>
 #include <set>
 #include <tuple>
@@ -48,13 +47,6 @@ class DiskIndex {
   void EraseRoot(const BlockHash& root);
 
  private:
-  struct HashOfName {
-    size_t operator()(const BlockHash& name) const {
-      size_t word;  // Any eight bytes of a SHA-256 are a hash.
-      std::memcpy(&word, name.bytes.data(), sizeof(word));
-      return word;
-    }
-  };
   using Rank = std::tuple<uint64_t, TimeUs, BlockHash>;
   Rank RankOf(const Entry& entry) const {
     return {by_uses_ ? entry.uses : 0, entry.stamp, entry.name};
