@@ -90,8 +90,8 @@ Status CheckSameModel(const GgufFile& first, const GgufFile& part) {
 
 }  // namespace
 
-StatusOr<GgufFile> GgufFile::Parse(std::span<const std::byte> file) {
-  KV_ASSIGN_OR_RETURN(GgufFile parsed, GgufParser(file).Run());
+StatusOr<GgufFile> GgufFile::Parse(std::span<const std::byte> file, NarrowTensors narrow) {
+  KV_ASSIGN_OR_RETURN(GgufFile parsed, GgufParser(file, narrow).Run());
   KV_ASSIGN_OR_RETURN(const uint64_t count, parsed.GetUintOr(kCountKey, 1));
   if (count <= 1) return parsed;
   const uint64_t number = parsed.FindUint("split.no").value_or(0) + 1;
@@ -101,13 +101,14 @@ StatusOr<GgufFile> GgufFile::Parse(std::span<const std::byte> file) {
       kCountKey, number, count, number, count, parsed.FindEntry(kCountKey)->offset);
 }
 
-StatusOr<GgufFile> GgufFile::ParseParts(std::span<const std::span<const std::byte>> parts) {
+StatusOr<GgufFile> GgufFile::ParseParts(std::span<const std::span<const std::byte>> parts,
+                                        NarrowTensors narrow) {
   KV_CHECK(!parts.empty());
-  if (parts.size() == 1) return Parse(parts[0]);
+  if (parts.size() == 1) return Parse(parts[0], narrow);
   GgufFile whole;
   for (size_t i = 0; i < parts.size(); ++i) {
     const std::string which = fmt::format("part {} of {}", i + 1, parts.size());
-    StatusOr<GgufFile> part = GgufParser(parts[i]).Run();
+    StatusOr<GgufFile> part = GgufParser(parts[i], narrow).Run();
     if (!part.ok()) return WithPrefix(part.status(), which);
     Status status = CheckPart(*part, i, parts.size());
     if (status.ok() && i > 0) status = CheckSameModel(whole, *part);
@@ -133,6 +134,14 @@ StatusOr<GgufFile> GgufFile::Assemble(std::span<const std::byte> header,
   for (const GgufTensor& tensor : whole.tensors_) whole.tensor_bytes_ += tensor.bytes.size();
   KV_RETURN_IF_ERROR(whole.IndexParts());
   return whole;
+}
+
+void GgufFile::SetWidenedBytes(size_t index, std::span<const std::byte> bytes) {
+  GgufTensor& tensor = tensors_[index];
+  KV_CHECK_EQ(bytes.size(),
+              tensor.rows() * FileRowBytes(tensor.format, static_cast<uint32_t>(tensor.cols())));
+  tensor_bytes_ += bytes.size() - tensor.bytes.size();
+  tensor.bytes = bytes;
 }
 
 // Tensors of all parts: as many as the first one says, each once.

@@ -29,14 +29,21 @@ namespace kvasir {
 
 inline constexpr uint32_t kMaxTensorDims = 4;
 
+struct NarrowFormat;
+
+// What parsing does with tensors in IQ1 or IQ2 (kernels/weights/narrow_formats.h). If they are
+// accepted, their `bytes` are the file's, and the caller must replace them with SetWidenedBytes.
+enum class NarrowTensors : uint8_t { kRefuse, kAccept };
+
 struct GgufTensor {
   std::string_view name;
   WeightFormat format = WeightFormat::kF32;
-  uint32_t dim_count = 0;              // 1..4.
-  uint64_t dims[kMaxTensorDims] = {};  // dims[0] is contiguous; 1 beyond dim_count; none is 0.
-  uint64_t entry_offset = 0;           // Where the tensor's entry in the header is, for messages.
-  uint64_t data_offset = 0;            // Where its data begins, from the start of its file.
-  std::span<const std::byte> bytes;    // rows() rows of FileRowBytes(format, cols()).
+  uint32_t dim_count = 0;                // 1..4.
+  uint64_t dims[kMaxTensorDims] = {};    // dims[0] is contiguous; 1 beyond dim_count; none is 0.
+  uint64_t entry_offset = 0;             // Where the tensor's entry in the header is, for messages.
+  uint64_t data_offset = 0;              // Where its data begins, from the start of its file.
+  std::span<const std::byte> bytes;      // rows() rows of FileRowBytes(format, cols()).
+  const NarrowFormat* narrow = nullptr;  // The format in the file, if `format` is a wider one.
 
   uint64_t cols() const { return dims[0]; }
   uint64_t rows() const { return dims[1] * dims[2] * dims[3]; }
@@ -47,17 +54,22 @@ class GgufFile {
   // O(header). kInvalidArgument if the file is malformed or only a part of a split file;
   // kUnimplemented if it is valid but not supported (big endian, version 1, a tensor type without
   // kernels).
-  static StatusOr<GgufFile> Parse(std::span<const std::byte> file);
+  static StatusOr<GgufFile> Parse(std::span<const std::byte> file,
+                                  NarrowTensors narrow = NarrowTensors::kRefuse);
 
   // All parts of a split file, in order. The metadata come from the first part, the tensors from all.
   // kInvalidArgument, with the number of the part, if they do not belong together. A single part is
   // parsed as by Parse. REQUIRES: at least one part.
-  static StatusOr<GgufFile> ParseParts(std::span<const std::span<const std::byte>> parts);
+  static StatusOr<GgufFile> ParseParts(std::span<const std::span<const std::byte>> parts,
+                                       NarrowTensors narrow = NarrowTensors::kRefuse);
 
   // The metadata of `header`, a file without tensors, together with tensors that lie anywhere. This is
   // how a hub folder is presented; version() is 0. REQUIRES: the tensors are as Parse would give them.
   static StatusOr<GgufFile> Assemble(std::span<const std::byte> header,
                                      std::vector<GgufTensor> tensors, uint64_t file_bytes);
+
+  // Gives tensors()[index] other bytes. REQUIRES: they have the size of its `format`.
+  void SetWidenedBytes(size_t index, std::span<const std::byte> bytes);
 
   uint32_t version() const { return version_; }
   uint64_t alignment() const { return alignment_; }

@@ -9,6 +9,7 @@
 #include "base/check.h"
 #include "gguf/foreign_file.h"
 #include "gguf/quoted_text.h"
+#include "kernels/weights/narrow_formats.h"
 
 namespace kvasir {
 namespace {
@@ -360,6 +361,8 @@ Status GgufParser::ReadTensorFormat(GgufTensor& tensor) {
   const uint64_t type_at = at_;
   uint32_t type = 0;
   if (!Read(type)) return EndsInside(fmt::format("tensor {}: type", Quoted(tensor.name)));
+  if (narrow_ == NarrowTensors::kAccept) tensor.narrow = FindNarrowFormat(type);
+  if (tensor.narrow != nullptr) type = TraitsOf(tensor.narrow->wide).gguf_type;
   const auto format =
       std::find_if(std::begin(kWeightFormats), std::end(kWeightFormats),
                    [&](const WeightFormatTraits& traits) { return traits.gguf_type == type; });
@@ -379,11 +382,13 @@ Status GgufParser::ReadTensorFormat(GgufTensor& tensor) {
     return OkStatus();
   }
   tensor.format = static_cast<WeightFormat>(format - std::begin(kWeightFormats));
-  const uint32_t block_values = TraitsOf(tensor.format).block_values;
+  const uint32_t block_values =
+      tensor.narrow != nullptr ? kNarrowBlockValues : format->block_values;
   if (tensor.cols() % block_values != 0) {
     return InvalidArgument(
         "tensor {}: rows of {} values are not a whole number of {} blocks of {} (at offset {})",
-        Quoted(tensor.name), tensor.cols(), TraitsOf(tensor.format).name, block_values,
+        Quoted(tensor.name), tensor.cols(),
+        tensor.narrow != nullptr ? tensor.narrow->name : format->name, block_values,
         tensor.entry_offset);
   }
   return OkStatus();
@@ -412,6 +417,8 @@ Status GgufParser::PlaceTensor(GgufTensor& tensor) {
   }
   // Dimensions are below 2^32: only the products beyond the second can overflow.
   std::optional<uint64_t> size = FileRowBytes(tensor.format, static_cast<uint32_t>(tensor.cols()));
+  if (tensor.narrow != nullptr)
+    size = tensor.cols() / kNarrowBlockValues * tensor.narrow->block_bytes;
   for (uint32_t d = 1; d < kMaxTensorDims && size.has_value(); ++d) {
     size = Product(*size, tensor.dims[d]);
   }

@@ -30,7 +30,8 @@ inline constexpr uint64_t kDefaultAlignment = 32;
 
 class GgufParser {
  public:
-  explicit GgufParser(std::span<const std::byte> file) : file_(file) {}
+  GgufParser(std::span<const std::byte> file, NarrowTensors narrow)
+      : file_(file), narrow_(narrow) {}
 
   StatusOr<GgufFile> Run();
 
@@ -63,6 +64,7 @@ class GgufParser {
   Status EndsInside(std::string_view field) const;
 
   std::span<const std::byte> file_;
+  NarrowTensors narrow_;
   uint64_t at_ = 0;
   uint64_t entry_count_ = 0;
   uint64_t tensor_count_ = 0;
