@@ -85,8 +85,8 @@ class RunCommand : public Command {
 
     SequenceOptions options;
     // A single answer can be repeated: without options it has the most probable tokens.
-    const SamplingDefaults most_probable{
-        .temperature = 0.0f, .top_k = 0, .top_p = 1.0f, .min_p = 0.0f};
+    SamplingOptions most_probable;
+    most_probable.suppressed = model.text().sampling().suppressed;
     KV_ASSIGN_OR_RETURN(options.sampling,
                         sampling_.ToSamplingOptions(most_probable, model.config().vocab_size));
     if (max_tokens_.has_value()) options.max_new_tokens = *max_tokens_;

@@ -136,6 +136,10 @@ OptionHandle Options::Add(const char* names, std::optional<std::string>* value,
   return OptionHandle(app_->add_option(names, *value, description));
 }
 
+OptionHandle Options::Add(const char* names, std::optional<int>* value, const char* description) {
+  return OptionHandle(app_->add_option(names, *value, description)->transform(WithoutZeroDecimals));
+}
+
 OptionHandle Options::Add(const char* names, std::optional<uint32_t>* value,
                           const char* description) {
   return AsUnsigned<uint32_t>(app_->add_option(names, *value, description));

@@ -49,6 +49,7 @@ class Options {
   OptionHandle Add(const char* names, uint32_t* value, const char* description);
   OptionHandle Add(const char* names, float* value, const char* description);
   OptionHandle Add(const char* names, std::optional<std::string>* value, const char* description);
+  OptionHandle Add(const char* names, std::optional<int>* value, const char* description);
   OptionHandle Add(const char* names, std::optional<uint32_t>* value, const char* description);
   OptionHandle Add(const char* names, std::optional<float>* value, const char* description);
   OptionHandle Add(const char* names, std::optional<uint64_t>* value, const char* description);

@@ -18,25 +18,60 @@ Status AboutOption(const Status& status) {
   std::string name = message.substr(0, end);
   if (name == "temperature") name = "temp";
   if (name == "repetition_penalty") name = "repeat-penalty";
+  if (name == "dry_sequence_breakers") name = "dry-sequence-breaker";
   std::replace(name.begin(), name.end(), '_', '-');
   return MakeStatus(status.code(), "--" + name + message.substr(end));
+}
+
+// A shell passes '\n' on as two characters.
+std::string WithControlCharacters(std::string_view text) {
+  constexpr std::string_view kEscaped = "nrt\\";
+  constexpr std::string_view kMeant = "\n\r\t\\";
+  std::string result;
+  for (size_t i = 0; i < text.size(); ++i) {
+    const bool escape = text[i] == '\\' && i + 1 < text.size();
+    const size_t kind = escape ? kEscaped.find(text[i + 1]) : kEscaped.npos;
+    result += kind == kEscaped.npos ? text[i] : kMeant[kind];
+    if (kind != kEscaped.npos) ++i;
+  }
+  return result;
 }
 
 }  // namespace
 
 void SamplingFlags::RegisterDefaults(Options& options) {
   const auto number = [&options](const char* name, auto* value, const char* description) {
-    options.Add(name, value, description).Group("Sampling");
+    return options.Add(name, value, description).Group("Sampling");
   };
   number("--temp,--temperature", &temperature, "Temperature; 0 takes the most probable token");
   number("--top-k", &top_k, "Keep the K most probable tokens; 0 keeps all");
   number("--top-p", &top_p, "Keep the smallest set with this share of the probability");
   number("--min-p", &min_p, "Keep tokens with this share of the best one's probability");
+  number("--top-n-sigma,--top-nsigma", &top_n_sigma,
+         "Keep logits within N standard deviations of the best; 0 keeps all");
+  number("--typical-p,--typical", &typical_p,
+         "Keep the most typical tokens with this share of the probability");
+  number("--xtc-probability", &xtc_probability, "How often XTC drops the most probable tokens");
+  number("--xtc-threshold", &xtc_threshold,
+         "XTC keeps only the last token with this probability (default: 0.1)");
   number("--repeat-penalty", &repeat_penalty,
          "Make tokens of the prompt and answer less likely; 1 is off");
   number("--presence-penalty", &presence_penalty, "Subtract from the logits of generated tokens");
   number("--frequency-penalty", &frequency_penalty,
          "Subtract from the logits of generated tokens, for each occurrence");
+  number("--repeat-last-n", &repeat_last_n,
+         "These three penalties see the last N tokens (default: -1, all)")
+      .Range(-1, INT32_MAX);
+  number("--dry-multiplier", &dry_multiplier, "DRY's penalty for repeating a passage; 0 is off");
+  number("--dry-base", &dry_base, "Its factor for each further token (default: 1.75)");
+  number("--dry-allowed-length", &dry_allowed_length,
+         "So many tokens may repeat without it (default: 2)");
+  number("--dry-penalty-last-n", &dry_penalty_last_n,
+         "DRY searches the last N tokens (default: -1, all)")
+      .Range(-1, INT32_MAX);
+  number("--dry-sequence-breaker", &dry_breakers,
+         R"(Ends a passage; repeatable, or none (default: \n : " *))")
+      .Type("TEXT");
 }
 
 void SamplingFlags::Register(Options& options) {
@@ -53,25 +88,38 @@ void SamplingFlags::Register(Options& options) {
       .Group("Sampling");
 }
 
-StatusOr<SamplingDefaults> SamplingFlags::Defaults(SamplingDefaults defaults) const {
-  defaults.temperature = temperature.value_or(defaults.temperature);
-  defaults.top_k = top_k.value_or(defaults.top_k);
-  defaults.top_p = top_p.value_or(defaults.top_p);
-  defaults.min_p = min_p.value_or(defaults.min_p);
-  defaults.repetition_penalty = repeat_penalty.value_or(defaults.repetition_penalty);
-  defaults.presence_penalty = presence_penalty.value_or(defaults.presence_penalty);
-  defaults.frequency_penalty = frequency_penalty.value_or(defaults.frequency_penalty);
-  SamplingOptions options;
-  defaults.ApplyTo(&options);
-  KV_RETURN_IF_ERROR(AboutOption(options.Validate(/*vocab_size=*/1)));
+StatusOr<SamplingOptions> SamplingFlags::Defaults(SamplingOptions defaults) const {
+  // The -1 of a count of recent tokens becomes kAllTokensSoFar.
+  const auto take = []<typename Number>(const auto& given, Number* out) {
+    if (given.has_value()) *out = static_cast<Number>(*given);
+  };
+  take(temperature, &defaults.temperature);
+  take(top_k, &defaults.top_k);
+  take(top_p, &defaults.top_p);
+  take(min_p, &defaults.min_p);
+  take(top_n_sigma, &defaults.top_n_sigma);
+  take(typical_p, &defaults.typical_p);
+  take(xtc_probability, &defaults.xtc_probability);
+  take(xtc_threshold, &defaults.xtc_threshold);
+  take(repeat_penalty, &defaults.repetition_penalty);
+  take(presence_penalty, &defaults.presence_penalty);
+  take(frequency_penalty, &defaults.frequency_penalty);
+  take(repeat_last_n, &defaults.repeat_last_n);
+  take(dry_multiplier, &defaults.dry.multiplier);
+  take(dry_base, &defaults.dry.base);
+  take(dry_allowed_length, &defaults.dry.allowed_length);
+  take(dry_penalty_last_n, &defaults.dry.last_n);
+  if (!dry_breakers.empty()) defaults.dry.breakers.clear();
+  for (const std::string& breaker : dry_breakers) {
+    if (breaker != "none") defaults.dry.breakers.push_back(WithControlCharacters(breaker));
+  }
+  KV_RETURN_IF_ERROR(AboutOption(defaults.Validate(/*vocab_size=*/1)));
   return defaults;
 }
 
-StatusOr<SamplingOptions> SamplingFlags::ToSamplingOptions(const SamplingDefaults& defaults,
+StatusOr<SamplingOptions> SamplingFlags::ToSamplingOptions(const SamplingOptions& defaults,
                                                            uint32_t vocab_size) const {
-  KV_ASSIGN_OR_RETURN(const SamplingDefaults chosen, Defaults(defaults));
-  SamplingOptions options;
-  chosen.ApplyTo(&options);
+  KV_ASSIGN_OR_RETURN(SamplingOptions options, Defaults(defaults));
   for (const std::string& text : logit_bias) {
     KV_ASSIGN_OR_RETURN(const auto bias, ParseLogitBias(text));
     options.logit_bias.push_back(bias);

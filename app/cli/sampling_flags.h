@@ -9,7 +9,7 @@
 
 #include "base/status.h"
 #include "cli/options.h"
-#include "engine/sampling/sampler.h"
+#include "engine/sampling/sampling_options.h"
 
 namespace kvasir {
 
@@ -19,9 +19,19 @@ struct SamplingFlags {
   std::optional<uint32_t> top_k;
   std::optional<float> top_p;
   std::optional<float> min_p;
+  std::optional<float> top_n_sigma;
+  std::optional<float> typical_p;
+  std::optional<float> xtc_probability;
+  std::optional<float> xtc_threshold;
   std::optional<float> repeat_penalty;
   std::optional<float> presence_penalty;
   std::optional<float> frequency_penalty;
+  std::optional<int> repeat_last_n;
+  std::optional<float> dry_multiplier;
+  std::optional<float> dry_base;
+  std::optional<uint32_t> dry_allowed_length;
+  std::optional<int> dry_penalty_last_n;
+  std::vector<std::string> dry_breakers;
   std::vector<std::string> logit_bias;
   std::optional<uint64_t> seed;  // Absent: a random one.
   std::vector<std::string> stops;
@@ -32,9 +42,9 @@ struct SamplingFlags {
   void RegisterDefaults(Options& options);
 
   // `defaults` with the options that were given, validated.
-  StatusOr<SamplingDefaults> Defaults(SamplingDefaults defaults) const;
+  StatusOr<SamplingOptions> Defaults(SamplingOptions defaults) const;
   // All options, validated; draws a seed when none was given.
-  StatusOr<SamplingOptions> ToSamplingOptions(const SamplingDefaults& defaults,
+  StatusOr<SamplingOptions> ToSamplingOptions(const SamplingOptions& defaults,
                                               uint32_t vocab_size) const;
 };
 

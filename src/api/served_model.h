@@ -37,9 +37,10 @@ struct ServedModel {
   // The model's own context, if the KV memory is too small for a sequence of that length; else 0.
   uint32_t unlimited_context_tokens = 0;
   uint32_t block_tokens = 0;
-  SamplingDefaults sampling;  // For requests that do not say how to choose tokens.
-  bool sort_tools = false;    // Prompts list the tools by name.
-  std::string fingerprint;    // Identifies build and model; changes whenever answers may change.
+  SamplingOptions sampling = UsualSampling();  // For what a request does not say.
+  std::optional<uint32_t> max_tokens;          // For requests that set no limit.
+  bool sort_tools = false;                     // Prompts list the tools by name.
+  std::string fingerprint;  // Identifies build and model; changes whenever answers may change.
   std::shared_ptr<GrammarCache> grammars = std::make_shared<GrammarCache>();
 
   SchemaContext schema_context() const;

@@ -9,8 +9,9 @@
 #include <string>
 
 #include "base/status.h"
-#include "engine/sampling/sampler.h"
+#include "engine/sampling/sampling_options.h"
 #include "gguf/file.h"
+#include "text/infill.h"
 #include "text/tokenizer/tokenizer.h"
 
 namespace kvasir {
@@ -30,8 +31,12 @@ class TextModel {
   const std::string& bos_text() const { return bos_text_; }
   const std::string& eos_text() const { return eos_text_; }
 
-  // What the file recommends ("general.sampling.*"). Values that it lacks are the usual ones.
-  const SamplingDefaults& sampling() const { return sampling_; }
+  // What the file recommends ("general.sampling.*"). Values that it lacks are the usual ones, but
+  // min_p is 0 beside any recommendation.
+  const SamplingOptions& sampling() const { return sampling_; }
+
+  // nullopt: the model cannot fill in the middle of a text.
+  const std::optional<InfillMarks>& infill() const { return infill_; }
 
   // Whether the embedding of a text is the mean of its hidden states, and not the last of them.
   bool mean_pooling() const { return mean_pooling_; }
@@ -43,7 +48,8 @@ class TextModel {
   std::optional<std::string> chat_template_;
   std::string bos_text_;
   std::string eos_text_;
-  SamplingDefaults sampling_;
+  SamplingOptions sampling_;
+  std::optional<InfillMarks> infill_;
   bool mean_pooling_ = false;
 };
 

@@ -28,8 +28,8 @@ struct SchemaContext {
   // Templates that do not know the role "developer" get "system" in its place.
   bool developer_is_system = true;
   bool sort_tools = false;
-  GrammarCache* grammars = nullptr;  // May be nullptr.
-  SamplingDefaults sampling = {};    // For fields that the request omits.
+  GrammarCache* grammars = nullptr;            // May be nullptr.
+  SamplingOptions sampling = UsualSampling();  // For fields that the request omits.
   // Makes the check that ends long work for a request with this "timeout_s". May be empty.
   std::function<StopCheck(std::optional<double> timeout_s)> stop_check = {};
 };

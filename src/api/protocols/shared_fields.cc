@@ -138,10 +138,10 @@ void ReadLength(RequestFields& fields, const FieldNames& names, GenerationParame
   fields.ReadBool("ignore_eos", &out->sequence.ignore_eos);
 }
 
-void ReadSampling(RequestFields& fields, const SamplingDefaults& defaults,
+void ReadSampling(RequestFields& fields, const SamplingOptions& defaults,
                   GenerationParameters* out) {
   SamplingOptions& sampling = out->sequence.sampling;
-  defaults.ApplyTo(&sampling);
+  sampling = defaults;
   double number = 0.0;
   int64_t integer = 0;
   if (fields.ReadNumber("temperature", 0.0, 2.0, &number)) {

@@ -28,7 +28,7 @@ void ReadDelivery(RequestFields& fields, const FieldNames& names, GenerationPara
 // Where an answer ends.
 void ReadLength(RequestFields& fields, const FieldNames& names, GenerationParameters* out);
 // How its tokens are chosen.
-void ReadSampling(RequestFields& fields, const SamplingDefaults& defaults,
+void ReadSampling(RequestFields& fields, const SamplingOptions& defaults,
                   GenerationParameters* out);
 
 // Whether a function that the model may call has a sound description, and a sound schema in its member

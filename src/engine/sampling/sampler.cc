@@ -6,62 +6,10 @@
 #include <utility>
 
 #include "base/check.h"
+#include "engine/sampling/draw.h"
 #include "kernels/rows/logits_row.h"
-#include "kernels/rows/row_ops.h"
 
 namespace kvasir {
-namespace {
-
-// `low_open` excludes the lower end. NaN fails every comparison and so is refused too.
-Status CheckRange(const char* name, float value, float low, bool low_open, float high) {
-  const bool above = low_open ? value > low : value >= low;
-  if (above && value <= high) return OkStatus();
-  return InvalidArgument("{} is {}, must be in {}{}, {}]", name, value, low_open ? '(' : '[', low,
-                         high);
-}
-
-Status CheckBias(const std::vector<std::pair<TokenId, float>>& bias, uint32_t vocab_size) {
-  std::vector<TokenId> ids;
-  ids.reserve(bias.size());
-  for (const auto& [id, value] : bias) {
-    if (Index(id) < 0 || static_cast<uint32_t>(Index(id)) >= vocab_size) {
-      return InvalidArgument("logit_bias names token {}, the vocabulary has 0 to {}", Index(id),
-                             vocab_size - 1);
-    }
-    if (std::isnan(value) || value == INFINITY) {
-      return InvalidArgument("logit_bias of token {} is {}, must be a number or -inf", Index(id),
-                             value);
-    }
-    ids.push_back(id);
-  }
-  std::sort(ids.begin(), ids.end());
-  const auto twice = std::adjacent_find(ids.begin(), ids.end());
-  if (twice != ids.end()) return InvalidArgument("logit_bias names token {} twice", Index(*twice));
-  return OkStatus();
-}
-
-}  // namespace
-
-void SamplingDefaults::ApplyTo(SamplingOptions* options) const {
-  options->temperature = temperature;
-  options->top_k = top_k;
-  options->top_p = top_p;
-  options->min_p = min_p;
-  options->repetition_penalty = repetition_penalty;
-  options->presence_penalty = presence_penalty;
-  options->frequency_penalty = frequency_penalty;
-}
-
-Status SamplingOptions::Validate(uint32_t vocab_size) const {
-  KV_RETURN_IF_ERROR(CheckRange("temperature", temperature, 0.0f, false, 100.0f));
-  KV_RETURN_IF_ERROR(CheckRange("top_p", top_p, 0.0f, true, 1.0f));
-  KV_RETURN_IF_ERROR(CheckRange("min_p", min_p, 0.0f, false, 1.0f));
-  KV_RETURN_IF_ERROR(CheckRange("repetition_penalty", repetition_penalty, 0.0f, true, 100.0f));
-  KV_RETURN_IF_ERROR(CheckRange("presence_penalty", presence_penalty, -2.0f, false, 2.0f));
-  KV_RETURN_IF_ERROR(CheckRange("frequency_penalty", frequency_penalty, -2.0f, false, 2.0f));
-  return CheckBias(logit_bias, vocab_size);
-}
-
 namespace {
 
 constexpr uint32_t kMultiplier0 = 0xD2511F53u;
@@ -94,117 +42,6 @@ double UniformAt(uint64_t seed, uint64_t position) {
   return static_cast<double>(bits >> 11) * 0x1.0p-53;
 }
 
-namespace {
-
-constexpr uint32_t kFirstWindow = 64;
-constexpr uint32_t kWindowGrowth = 8;
-
-// The tokens of a row, best first, with their weights relative to the best one. Ranks them only as
-// far as they are read.
-class RankedWeights {
- public:
-  RankedWeights(AdjustedRow& logits, float max, float temperature, SamplerScratch& scratch)
-      : logits_(logits),
-        max_(max),
-        inverse_temperature_(1.0 / static_cast<double>(temperature)),
-        scratch_(scratch) {}
-
-  uint32_t size() const { return logits_.size(); }
-
-  uint32_t IdAt(uint32_t rank) {
-    if (rank >= window_) Widen(rank);
-    return scratch_.ranking[rank];
-  }
-
-  double WeightAt(uint32_t rank) { return WeightOf(logits_.value(IdAt(rank))); }
-
-  // Sum of all weights, by the vector kernels; good to 1e-5.
-  double Total() {
-    const std::span<float> scaled(scratch_.scaled);
-    float* next = scaled.data();
-    for (size_t block = 0; block < logits_.block_count(); ++block) {
-      for (const float logit : logits_.block(block)) {
-        *next++ = static_cast<float>((double{logit} - max_) * inverse_temperature_);
-      }
-    }
-    // The maximum is 0, so this is log of at least 1 and at most log of the vocabulary.
-    return 1.0 / ExpNonPositive(-static_cast<double>(LogSumExp(scaled)));
-  }
-
-  // Promises to read at most `rank_count` ranks, so that top_k needs one selection of that size.
-  void Expect(uint32_t rank_count) { expected_ = std::min(rank_count, size()); }
-
- private:
-  double WeightOf(float logit) const {
-    if (std::isnan(logit)) return 0.0;
-    return ExpNonPositive((double{logit} - max_) * inverse_temperature_);
-  }
-
-  void Widen(uint32_t rank) {
-    uint32_t want = window_ == 0 ? std::max(kFirstWindow, expected_) : window_ * kWindowGrowth;
-    want = std::min(std::max(want, rank + 1), size());
-    window_ = logits_.TopK(want, scratch_.selection, scratch_.ranking);
-    KV_CHECK_LT(rank, window_);
-  }
-
-  AdjustedRow& logits_;
-  double max_;
-  double inverse_temperature_;
-  SamplerScratch& scratch_;
-  uint32_t window_ = 0;  // Ranks known so far.
-  uint32_t expected_ = 0;
-};
-
-// How many ranks min_p and top_k leave, and their mass.
-struct Kept {
-  uint32_t count;
-  double mass;
-};
-
-Kept KeepByMinPAndTopK(const SamplingOptions& options, RankedWeights& weights) {
-  const uint32_t limit =
-      options.top_k == 0 ? weights.size() : std::min(options.top_k, weights.size());
-  if (limit == weights.size() && options.min_p <= 0.0f) return {limit, weights.Total()};
-  if (limit < weights.size()) weights.Expect(limit);
-  Kept kept{0, 0.0};
-  while (kept.count < limit) {
-    const double weight = weights.WeightAt(kept.count);
-    // The best token has weight 1, so this never leaves the set empty.
-    if (weight < static_cast<double>(options.min_p)) break;
-    kept.mass += weight;
-    ++kept.count;
-  }
-  return kept;
-}
-
-Kept KeepByTopP(float top_p, Kept kept, RankedWeights& weights) {
-  if (top_p >= 1.0f) return kept;
-  const double target = static_cast<double>(top_p) * kept.mass;
-  Kept nucleus{0, 0.0};
-  while (nucleus.count < kept.count && nucleus.mass < target) {
-    nucleus.mass += weights.WeightAt(nucleus.count);
-    ++nucleus.count;
-  }
-  return nucleus;
-}
-
-uint32_t Draw(double uniform, Kept kept, RankedWeights& weights) {
-  const double target = uniform * kept.mass;
-  double sum = 0.0;
-  uint32_t last_possible = 0;
-  for (uint32_t rank = 0; rank < kept.count; ++rank) {
-    const double weight = weights.WeightAt(rank);
-    if (weight <= 0.0) break;  // Ranked by weight: nothing possible follows.
-    last_possible = rank;
-    sum += weight;
-    if (sum > target) break;
-  }
-  // Total() is rounded: a target within 1e-5 of the mass can lie beyond the sum.
-  return weights.IdAt(last_possible);
-}
-
-}  // namespace
-
 double ExpNonPositive(double x) {
   if (!(x >= -708.0)) return 0.0;  // NaN too.
   if (x >= 0.0) return 1.0;
@@ -220,16 +57,39 @@ double ExpNonPositive(double x) {
   return sum * std::bit_cast<double>(exponent << 52);
 }
 
-Sampler::Sampler(SamplingOptions options, uint32_t vocab_size, uint32_t max_tokens)
-    : options_(std::move(options)), vocab_size_(vocab_size) {
+Sampler::Sampler(SamplingOptions options, uint32_t vocab_size, uint32_t max_tokens,
+                 const Tokenizer* tokenizer)
+    : options_(std::move(options)),
+      vocab_size_(vocab_size),
+      tokenizer_(tokenizer),
+      penalizes_all_(options_.has_penalties() && options_.repeat_last_n >= max_tokens),
+      keeps_history_(options_.dry.on() || (options_.has_penalties() && !penalizes_all_)) {
   KV_CHECK_GT(vocab_size, 0u);
   KV_CHECK(options_.Validate(vocab_size).ok());
-  if (options_.has_penalties()) seen_.reserve(std::min(vocab_size, max_tokens));
+  KV_CHECK(tokenizer != nullptr || !options_.dry.on());
+  // A tokenizer may have more tokens than its model has logits.
+  std::erase_if(options_.suppressed, [vocab_size](TokenId id) {
+    return static_cast<uint32_t>(Index(id)) >= vocab_size;
+  });
+  if (penalizes_all_) seen_.reserve(std::min(vocab_size, max_tokens));
+  if (keeps_history_) history_.reserve(max_tokens);
+}
+
+uint32_t Sampler::largest_read() const {
+  if (!options_.logit_bias.empty() || options_.has_penalties() || options_.dry.on()) return 0;
+  if (options_.greedy()) return 1;
+  if (options_.top_k == 0 || options_.top_n_sigma > 0.0f) return 0;
+  return std::min(options_.top_k, vocab_size_) + static_cast<uint32_t>(options_.suppressed.size());
+}
+
+bool Sampler::Suppresses(TokenId token) const {
+  return std::ranges::binary_search(options_.suppressed, token);
 }
 
 void Sampler::NotePrompt(std::span<const TokenId> tokens) {
+  if (keeps_history_) history_.insert(history_.end(), tokens.begin(), tokens.end());
   // Presence and frequency look at generated tokens only; the prompt matters to repetition alone.
-  if (options_.repetition_penalty == 1.0f) return;
+  if (!penalizes_all_ || options_.repetition_penalty == 1.0f) return;
   std::vector<bool> listed(vocab_size_);
   for (const Seen& seen : seen_) listed[static_cast<size_t>(Index(seen.id))] = true;
   for (const TokenId token : tokens) {
@@ -242,7 +102,9 @@ void Sampler::NotePrompt(std::span<const TokenId> tokens) {
 }
 
 void Sampler::NoteGenerated(TokenId token) {
-  if (!options_.has_penalties()) return;
+  ++generated_count_;
+  if (keeps_history_) history_.push_back(token);
+  if (!penalizes_all_) return;
   KV_CHECK_LT(static_cast<uint32_t>(Index(token)), vocab_size_);
   auto seen = std::ranges::lower_bound(seen_, token, {}, &Seen::id);
   if (seen == seen_.end() || seen->id != token) seen = seen_.insert(seen, {token});
@@ -261,9 +123,7 @@ void Sampler::Penalize(TokenId token, uint32_t times_generated, AdjustedRow& log
   logit -= options_.frequency_penalty * static_cast<float>(times_generated);
 }
 
-void Sampler::Adjust(AdjustedRow& logits, std::span<const TokenId> ahead) const {
-  for (const auto& [id, bias] : options_.logit_bias) logits.Change(id) += bias;
-  if (!options_.has_penalties()) return;
+void Sampler::PenalizeAll(std::span<const TokenId> ahead, AdjustedRow& logits) const {
   const auto count_in = [](std::span<const TokenId> tokens, TokenId id) {
     return static_cast<uint32_t>(std::count(tokens.begin(), tokens.end(), id));
   };
@@ -275,24 +135,58 @@ void Sampler::Adjust(AdjustedRow& logits, std::span<const TokenId> ahead) const 
   }
 }
 
+std::span<const TokenId> Sampler::Recent(size_t count, std::span<const TokenId> ahead,
+                                         SamplerScratch& scratch) const {
+  ahead = ahead.last(std::min(count, ahead.size()));
+  const auto noted = std::span(history_).last(std::min(count - ahead.size(), history_.size()));
+  if (ahead.empty()) return noted;
+  scratch.recent.assign(noted.begin(), noted.end());
+  scratch.recent.insert(scratch.recent.end(), ahead.begin(), ahead.end());
+  return scratch.recent;
+}
+
+void Sampler::PenalizeRecent(std::span<const TokenId> ahead, SamplerScratch& scratch) const {
+  const std::span<const TokenId> recent = Recent(options_.repeat_last_n, ahead, scratch);
+  // By token: 1 + the times that it was generated, and 0 once it is penalized.
+  const std::span<uint32_t> counts(scratch.selection);
+  for (const TokenId id : recent) counts[Index(id)] = 1;
+  for (const TokenId id : recent.last(std::min(recent.size(), generated_count_ + ahead.size()))) {
+    ++counts[Index(id)];
+  }
+  for (const TokenId id : recent) {
+    const uint32_t count = std::exchange(counts[Index(id)], 0);
+    if (count > 0) Penalize(id, count - 1, scratch.adjusted);
+  }
+}
+
+void Sampler::Adjust(std::span<const TokenId> ahead, SamplerScratch& scratch) const {
+  AdjustedRow& logits = scratch.adjusted;
+  for (const auto& [id, bias] : options_.logit_bias) logits.Change(id) += bias;
+  if (penalizes_all_) {
+    PenalizeAll(ahead, logits);
+  } else if (options_.has_penalties()) {
+    PenalizeRecent(ahead, scratch);
+  }
+  if (options_.dry.on()) {
+    ApplyDry(options_.dry, *tokenizer_, Recent(options_.dry.last_n, ahead, scratch),
+             scratch.selection, scratch.dry, logits);
+  }
+  for (const TokenId id : options_.suppressed) logits.Change(id) = -INFINITY;
+}
+
 TokenId Sampler::Sample(const LogitsRow& raw, uint64_t position, SamplerScratch& scratch,
                         std::span<const TokenId> banned, std::span<const TokenId> ahead,
                         std::span<const uint64_t> allowed) const {
   KV_CHECK_EQ(raw.values.size(), vocab_size_);
   AdjustedRow& logits = scratch.adjusted;
   logits.Reset(raw);
-  Adjust(logits, ahead);
+  Adjust(ahead, scratch);
   for (const TokenId id : banned) logits.Change(id) = -INFINITY;
   if (!allowed.empty()) logits.Mask(allowed);
   const uint32_t best = logits.ArgMax();
   const float max = logits.value(best);
   if (options_.greedy() || !std::isfinite(max)) return TokenId{static_cast<int32_t>(best)};
-
-  RankedWeights weights(logits, max, options_.temperature, scratch);
-  Kept kept = KeepByMinPAndTopK(options_, weights);
-  kept = KeepByTopP(options_.top_p, kept, weights);
-  const double uniform = UniformAt(options_.seed + options_.choice, position);
-  return TokenId{static_cast<int32_t>(Draw(uniform, kept, weights))};
+  return DrawToken(options_, max, position, scratch);
 }
 
 LogProbReport ReportLogProbs(const LogitsRow& logits, TokenId token, uint32_t top_count,

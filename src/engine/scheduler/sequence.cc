@@ -63,7 +63,7 @@ Sequence::Sequence(const Tokenizer& tokenizer, uint32_t vocab_size, uint32_t con
       options_(std::move(options)),
       known_(std::move(prompt)),
       prompt_tokens_(static_cast<uint32_t>(known_.size())),
-      sampler_(options_.sampling, vocab_size, context_tokens),
+      sampler_(options_.sampling, vocab_size, context_tokens, &tokenizer),
       detokenizer_(&tokenizer, {.shown = options_.shown_control_tokens}),
       stop_matcher_(std::move(stop_matcher)) {
   const uint32_t room = context_tokens - prompt_tokens_;
@@ -75,6 +75,16 @@ Sequence::Sequence(const Tokenizer& tokenizer, uint32_t vocab_size, uint32_t con
   for (const TokenId id : tokenizer.end_of_generation()) {
     if (static_cast<uint32_t>(Index(id)) < vocab_size) ends_.push_back(id);
   }
+  ends_.insert(ends_.end(), options_.stop_tokens.begin(), options_.stop_tokens.end());
+}
+
+bool Sequence::EndsAnswer(TokenId token) const {
+  return (!options_.ignore_eos && tokenizer_->IsEndOfGeneration(token)) ||
+         std::ranges::count(options_.stop_tokens, token) > 0;
+}
+
+bool Sequence::EndsTooEarly(TokenId token, std::span<const TokenId> ahead) const {
+  return !MayEndAfter(ahead) && std::ranges::count(ends_, token) > 0;
 }
 
 Sequence::Chunk Sequence::NextChunk(uint32_t computed, uint32_t max_tokens) const {
@@ -93,7 +103,7 @@ std::optional<TokenId> Sequence::ChooseLargest(const LogitsRow& logits,
                                                std::span<const TokenId> ahead) const {
   if (!chooses_largest()) return std::nullopt;
   const TokenId largest{static_cast<int32_t>(ArgMax(logits))};
-  if (!MayEndAfter(ahead) && tokenizer_->IsEndOfGeneration(largest)) return std::nullopt;
+  if (EndsTooEarly(largest, ahead) || sampler_.Suppresses(largest)) return std::nullopt;
   if (!matcher_.has_value()) return largest;
   GrammarMatcher matcher = *matcher_;
   for (const TokenId token : ahead) KV_CHECK(Follow(token, matcher));
@@ -115,7 +125,10 @@ void Sequence::Allow(std::span<const TokenId> ahead, std::vector<uint64_t>* mask
   const auto allow = [&](TokenId id) {
     (*mask)[static_cast<size_t>(Index(id)) / 64] |= uint64_t{1} << (Index(id) % 64);
   };
-  if (matcher.can_end() && !options_.ignore_eos) std::for_each(ends_.begin(), ends_.end(), allow);
+  for (const TokenId id : ends_) {
+    // To a grammar, a stop token is a token like any other.
+    if (matcher.can_end() && !options_.ignore_eos && tokenizer_->IsEndOfGeneration(id)) allow(id);
+  }
   for (const TokenId id : options_.shown_control_tokens) {
     if (MayFollow(id, matcher)) allow(id);
   }
@@ -149,7 +162,9 @@ std::optional<TokenId> Sequence::ForcedToken() {
                                        [&](TokenId id) { return MayFollow(id, *matcher_); })) {
     return std::nullopt;
   }
-  return TokenId{static_cast<int32_t>(*only)};
+  const TokenId token{static_cast<int32_t>(*only)};
+  if (EndsTooEarly(token, {}) || sampler_.Suppresses(token)) return std::nullopt;
+  return token;
 }
 
 uint32_t Sequence::CountAllowed(std::span<const TokenId> guesses) const {

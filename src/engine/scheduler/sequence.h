@@ -44,9 +44,11 @@ struct SequenceOptions {
   SamplingOptions sampling;
   uint32_t max_new_tokens = UINT32_MAX;  // The context ends a sequence too.
   std::vector<std::string> stops;
-  bool ignore_eos = false;  // Tokens that end generation are tokens like any other.
-  // Before so many are generated, tokens that end generation are never chosen. Stop strings still
-  // end the sequence.
+  // They end the answer too, and are not in its text. Each is below the size of the vocabulary.
+  std::vector<TokenId> stop_tokens;
+  bool ignore_eos = false;  // The model's own end tokens are tokens like any other.
+  // Before so many are generated, end tokens and stop tokens are never chosen. Stop strings still end
+  // the sequence.
   uint32_t min_new_tokens = 0;
   // Constrains the answer; nullptr allows any text. The answer ends when it is complete; if it is
   // cut before that, its finish reason is kLength.
@@ -92,8 +94,11 @@ class Sequence {
   uint32_t largest_read() const {
     return matcher_.has_value() && !chooses_largest() ? 0 : sampler_.largest_read();
   }
-  // Whether a grammar or min_new_tokens may forbid the most probable of the next tokens.
-  bool MayForbidTokens() const { return matcher_.has_value() || !MayEndAfter({}); }
+  // Whether the most probable of the next tokens may be forbidden, so that Choose needs all logits.
+  bool MayForbidTokens() const {
+    return matcher_.has_value() || !MayEndAfter({}) ||
+           (!options_.sampling.suppressed.empty() && chooses_largest());
+  }
   // Whether Choose needs all logits for this token, because some of the largest may not be allowed.
   bool ReadsAll(std::span<const TokenId> ahead) const {
     return chooses_largest() || matcher_.has_value() || !MayEndAfter(ahead);
@@ -112,9 +117,7 @@ class Sequence {
   std::optional<TokenId> ForcedToken();
 
   bool greedy() const { return options_.sampling.greedy(); }
-  bool EndsAnswer(TokenId token) const {
-    return !options_.ignore_eos && tokenizer_->IsEndOfGeneration(token);
-  }
+  bool EndsAnswer(TokenId token) const;
 
   // How many of the guesses for the next tokens the grammar allows, counted from the first.
   uint32_t CountAllowed(std::span<const TokenId> guesses) const;
@@ -146,6 +149,8 @@ class Sequence {
   bool MayEndAfter(std::span<const TokenId> ahead) const {
     return known_.size() + ahead.size() - prompt_tokens_ >= options_.min_new_tokens;
   }
+  // Whether min_new_tokens forbids `token` after `ahead`.
+  bool EndsTooEarly(TokenId token, std::span<const TokenId> ahead) const;
   // Advances `matcher` by `token`. Returns whether the grammar allows the token there.
   bool Follow(TokenId token, GrammarMatcher& matcher) const;
   bool MayFollow(TokenId token, GrammarMatcher matcher) const;
@@ -154,7 +159,7 @@ class Sequence {
   SequenceOptions options_;
   std::vector<TokenId> known_;  // Prompt, then generated.
   uint32_t prompt_tokens_;
-  // Tokens that end generation; only with min_new_tokens or a grammar.
+  // End tokens and stop tokens; only with min_new_tokens or a grammar.
   std::vector<TokenId> ends_;
   Sampler sampler_;
   Detokenizer detokenizer_;
