@@ -54,20 +54,13 @@ bool CpuRuns(Isa isa) {
 
 struct Choice {
   std::atomic<Isa> isa{Isa::kScalar};
-  std::string problem;
 
   Choice() {
     isa = SupportedIsas().back();
     const char* wanted = std::getenv("KVASIR_ISA");
     if (wanted == nullptr || *wanted == '\0') return;
     const std::optional<Isa> parsed = IsaFromName(wanted);
-    if (!parsed.has_value()) {
-      problem = std::string("KVASIR_ISA=") + wanted + " is unknown; use " + IsaNames();
-    } else if (!CpuRuns(*parsed)) {
-      problem = std::string("KVASIR_ISA=") + wanted + " is not supported by this CPU";
-    } else {
-      isa = *parsed;
-    }
+    if (parsed.has_value() && CpuRuns(*parsed)) isa = *parsed;
   }
 };
 
@@ -106,8 +99,6 @@ std::vector<Isa> SupportedIsas() {
 }
 
 Isa ActiveIsa() { return TheChoice().isa.load(std::memory_order_relaxed); }
-
-std::string_view ActiveIsaProblem() { return TheChoice().problem; }
 
 void SetActiveIsa(Isa isa) {
   KV_CHECK(CpuRuns(isa));

@@ -33,13 +33,8 @@ std::string IsaNames();
 std::vector<Isa> SupportedIsas();
 
 // The set in use: the best supported one, or the one named by the environment variable KVASIR_ISA
-// if it is known and supported (an unknown or unsupported name is ignored here; ActiveIsaProblem()
-// tells).
+// if it is known and supported.
 Isa ActiveIsa();
-
-// Why KVASIR_ISA could not be honoured, one line; empty when it was or is unset. For start-up
-// checks.
-std::string_view ActiveIsaProblem();
 
 // Switches all kernels of the process. For tests and benchmarks, while no kernel runs.
 // REQUIRES: isa is in SupportedIsas().
