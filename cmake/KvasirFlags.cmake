@@ -44,6 +44,10 @@ target_compile_options(kvasir_plain_flags INTERFACE
 if(KVASIR_WERROR AND (CMAKE_CROSSCOMPILING OR CMAKE_SYSTEM_PROCESSOR STREQUAL "x86_64"))
   target_compile_options(kvasir_plain_flags INTERFACE -Werror)
 endif()
+if(CMAKE_CXX_COMPILER_ID STREQUAL "GNU")
+  # g++ collects its garbage from 256 MiB on, which takes a sixth of its time. Most of our files fit into 800 MiB.
+  target_compile_options(kvasir_plain_flags INTERFACE --param=ggc-min-heapsize=409600)
+endif()
 if(CMAKE_CXX_COMPILER_ID STREQUAL "GNU" AND CMAKE_CXX_COMPILER_VERSION VERSION_GREATER_EQUAL 13)
   # It suspects each function that takes a temporary and returns a reference, such as a look-up by name.
   target_compile_options(kvasir_plain_flags INTERFACE -Wno-dangling-reference)

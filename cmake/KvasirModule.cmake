@@ -106,6 +106,19 @@ function(kvasir_compile_folders target)
   set_target_properties(${target} PROPERTIES UNITY_BUILD ON UNITY_BUILD_MODE GROUP)
 endfunction()
 
+# kvasir_optimize_folders(LEVEL FOLDER...): compiles the product's files in these folders of the calling module with
+# -O1 or -Og. That takes a tenth or a third less time than -O2, and suits code that runs once for a request or a start.
+function(kvasir_optimize_folders level)
+  cmake_path(GET CMAKE_CURRENT_SOURCE_DIR FILENAME module)
+  foreach(folder ${ARGN})
+    string(MAKE_C_IDENTIFIER src/${module}/${folder} group)
+    set(unit ${CMAKE_CURRENT_BINARY_DIR}/CMakeFiles/kvasir_${module}.dir/Unity/unity_${group}_cxx.cxx)
+    if(NOT KVASIR_SANITIZE)
+      set_source_files_properties(${unit} PROPERTIES COMPILE_OPTIONS "${level};-Wno-maybe-uninitialized")
+    endif()
+  endforeach()
+endfunction()
+
 # kvasir_plain_objects(MODULE SOURCE...): compiles these sources of a module without sanitizers. They take minutes
 # to compile. Their flags are the same in every build, so the builds with sanitizers find them in ccache.
 function(kvasir_plain_objects module)

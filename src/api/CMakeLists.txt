@@ -1,4 +1,6 @@
 kvasir_module(api DEPS base http text kv store engine)
+target_compile_options(kvasir_api PRIVATE -O1)
+kvasir_optimize_folders(-Og cache status)
 
 # The page that people see at GET /.
 file(GLOB page_files CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/page/*)

@@ -5,3 +5,4 @@ kvasir_module(model DEPS base kernels gpu gguf kv LIBS OpenSSL::Crypto
 add_library(kvasir_fake_runner STATIC EXCLUDE_FROM_ALL testing/fake_runner.cc)
 target_link_libraries(kvasir_fake_runner PUBLIC kvasir_model)
 kvasir_use_headers(kvasir_fake_runner product)
+kvasir_optimize_folders(-Og config)

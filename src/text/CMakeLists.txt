@@ -4,3 +4,4 @@ kvasir_module(text DEPS base gguf LIBS PkgConfig::PCRE2 PkgConfig::UTF8PROC
   RELEASE_ONLY ChatTemplateLimits.* *.LongRunsTakeLinearTime *.AgreesWithPcre2OnEveryCharacter
     *.SizeIsBoundedBeforeAnythingIsBuilt *.LongTextsTakeBoundedMemory Cost.* *.WorkGrowsLinearly*
     GrammarLimits.WorkThatMultiplies* GrammarLimits.ThousandsOfAlternatives*)
+kvasir_optimize_folders(-O1 chat)
