@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Checks the documentation and the text of the repository against the tree.
 
-Fails on: a path named in README.md or docs/*.md, or a docs/*.md named in a source file, that does not
-exist; a relative link that leads nowhere; a note to do something later that names no owner in
+Fails on: a path named in README.md or in a page under docs/, or such a page named in any other file, that does
+not exist; a relative link that leads to no file or to no heading; a note to do something later that names no owner in
 parentheses; an absolute path of somebody's machine in any text file.
 
 A path is recognised between backticks, by its first folder. `NAME`, `*` and `<...>` stand for anything.
@@ -42,16 +42,34 @@ def exists(path):
     return any(glob.glob(os.path.join(ROOT, base, pattern)) for base in ("", "src"))
 
 
+def anchors(page: str) -> set[str]:
+    """The anchors that GitHub gives to the headings of a page."""
+    with open(page, encoding="utf-8") as file:
+        text = re.sub(r"(?ms)^ *```.*?^ *```", "", file.read())
+    found: set[str] = set()
+    for heading in re.findall(r"(?m)^#+ +(.*\S)", text):
+        name = re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-")
+        found.add(next(a for a in (name, *(f"{name}-{n}" for n in range(1, len(found) + 1))) if a not in found))
+    return found
+
+
+def leads_somewhere(path: str, anchor: str) -> bool:
+    """Whether the file exists and, if it is a page and `anchor` is not empty, has that heading."""
+    full = os.path.join(ROOT, path)
+    return os.path.exists(full) and (not anchor or not path.endswith(".md") or anchor in anchors(full))
+
+
 def check_page(path, text, modules, problems):
     for number, line in enumerate(text.splitlines(), 1):
         for word in re.findall(r"`([^`\s]+)`", line) + re.findall(r"`\./([^`\s]+)[^`]*`", line):
             word = re.sub(r":\d+$", "", word).removeprefix("./")
             if "/" in word and word.split("/")[0] in TOPS + tuple(modules) and not exists(word):
                 problems.append(f"{path}:{number}: {word} does not exist")
-        for target in re.findall(r"\]\(([^)#\s]+)[^)]*\)", line):
+        for target in re.findall(r"\]\(([^)\s]+)[^)]*\)", line):
             if "://" in target or target.startswith("mailto:"):
                 continue
-            if not os.path.exists(os.path.join(ROOT, os.path.dirname(path), target)):
+            file, _, anchor = target.partition("#")
+            if not leads_somewhere(os.path.join(os.path.dirname(path), file) if file else path, anchor):
                 problems.append(f"{path}:{number}: the link to {target} leads nowhere")
 
 
@@ -61,11 +79,11 @@ def check_text(path, text, problems):
             problems.append(f"{path}:{number}: {match.group(0)} without an owner")
         if MACHINE_PATH.search(line):
             problems.append(f"{path}:{number}: absolute path of one machine")
-        if path.startswith(("src/", "app/", "tests/", "bench/")):
-            # "repository, docs/x.md" names a page of another project, as a source.
-            for page in re.findall(r"(?<!repository, )\bdocs/[\w-]+\.md\b", line):
-                if not os.path.exists(os.path.join(ROOT, page)):
-                    problems.append(f"{path}:{number}: {page} does not exist")
+        if not path.endswith(".md"):
+            # "repository, docs/x.md" names a page of another project, as a source. So does a URL.
+            for named in re.finditer(r"(?<!repository, )(?<!\w/)\b(docs/[\w/-]+\.md)\b(?:#([\w-]+))?", line):
+                if not leads_somewhere(named[1], named[2] or ""):
+                    problems.append(f"{path}:{number}: {named[0]} does not exist")
 
 
 def main():
@@ -73,7 +91,7 @@ def main():
     modules = [m for m in sorted(os.listdir(os.path.join(ROOT, "src")))
                if os.path.isdir(os.path.join(ROOT, "src", m))]
     for path in tracked_files():
-        if path.endswith(SKIPPED) or path == "LICENSE" or "/golden/" in path or "/corpus/" in path:
+        if path.endswith(SKIPPED) or path == "LICENSE" or "/corpus/" in path or re.search(r"/golden/.*\.json$", path):
             continue
         with open(os.path.join(ROOT, path), "rb") as file:
             try:

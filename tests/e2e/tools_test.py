@@ -126,6 +126,16 @@ class Tree(unittest.TestCase):
         self.assertEqual([line.split(": ")[0] for line in self.check("docs").splitlines()],
                          ["src/kv/c.cc:1", "src/kv/c.cc:2"])
 
+    def test_docs_in_subfolders_and_anchors(self):
+        page = "docs/" + "dev/A.md"
+        self.write(page, "# `kvasir sim --trace FILE`\n## Keys\n## Keys\n```sh\n# A comment\n```\n[a](#keys) [b](#keys-1)\n")
+        self.write("README.md", f"[a]({page}#kvasir-sim---trace-file)\n")
+        self.write("cmake/a.cmake", f"# {page}#keys, https://example.com/{page.lower()}\n")
+        self.assertEqual(self.check("docs"), "")
+        self.write("docs/" + "dev/B.md", "[a](A.md#a-comment)\n[b](#keys)\n[c](A.md#keys-2)\n[d](../A.md)\n")
+        self.write("cmake/a.cmake", f"# {page}#gone\n# {page.lower()}\n")
+        self.assertEqual(len(self.check("docs").splitlines()), 6)
+
 
 class Dev(unittest.TestCase):
     def dev(self, *arguments):

@@ -99,7 +99,7 @@ TEST(GpuGate, TooManyLargeLogitsCostNoSecondWait) {
                  {});
 }
 
-// docs/GPU.md lists them.
+// docs/dev/GPU_KERNELS.md lists them.
 TEST(GpuGate, ALayerIsTenLaunches) {
   const GoldenModel& model = LoadTinyLlama();
   BothRunners runners(model, 32, {});
