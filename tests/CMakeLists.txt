@@ -13,10 +13,16 @@ kvasir_compile_folders(kvasir_golden_model)
 # Models, tokenizers and answers against oracles, on the real models and on small random ones. Under a
 # sanitizer they would take hours.
 file(GLOB golden_tests CONFIGURE_DEPENDS golden/*_test.cc)
-list(FILTER golden_tests EXCLUDE REGEX "allocation_test.cc$")
+list(FILTER golden_tests EXCLUDE REGEX "(allocation|_gate)_test.cc$")
 kvasir_test(golden_test SOURCES ${golden_tests} LIBS kvasir_golden_model kvasir_engine
-  MODELS SHARDS 6 WITHOUT asan tsan)
+  MODELS SHARDS 2 WITHOUT asan tsan)
 kvasir_compile_folders(golden_test)
+
+# The gates compare the bits of one model under all ways to cut and batch its work, and on the GPU. They take minutes.
+file(GLOB gate_tests CONFIGURE_DEPENDS golden/*_gate_test.cc)
+kvasir_test(gate_test SOURCES ${gate_tests} LIBS kvasir_golden_model kvasir_engine
+  MODELS SHARDS 4 WITHOUT asan tsan)
+kvasir_compile_folders(gate_test)
 
 # A program of its own, since it replaces operator new.
 kvasir_test(allocation_test SOURCES golden/allocation_test.cc LIBS kvasir_golden_model

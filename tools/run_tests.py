@@ -1,32 +1,49 @@
 #!/usr/bin/env python3
 """Chooses entries of the CTest queue, lets CTest run them, and counts their cases. `./dev test` calls it.
 
-    tools/run_tests.py [--quick] [--rewrite] [--list] [NAME...] [--gtest_...]
+    tools/run_tests.py [--rewrite] [--list] [deep | NAME...] [--gtest_...]
 
-cmake/KvasirQueue.cmake defines the queue. Each GoogleTest case and each Python test method counts as one, and so
-does each check and linter. A build that breaks, and a program that crashes, runs out of time or runs no test, is
-one failure more. The last line is "N passed, N failed". The exit code is 0 exactly when nothing failed, and 2 for
-a wrong argument.
+cmake/KvasirQueue.cmake defines the queue. Without a name, the short run has all entries that are neither `extra` nor
+in DEEP below. Each GoogleTest case and each Python test method counts as one, and so does each check and linter.
+A build that breaks, and a program that crashes, runs out of time or runs no test, is one failure more. The last line
+is "N passed, N failed". The exit code is 0 exactly when nothing failed, and 2 for a wrong argument.
 """
 
 import json
 import os
+import platform
 import re
 import resource
 import subprocess
 import sys
+import time
+from collections import Counter
 from pathlib import Path
 from typing import NamedTuple
 from xml.etree import ElementTree
 
 ROOT = Path(__file__).resolve().parent.parent
 BUILD = ROOT / "build"
-OPTIONS = ("--quick", "--rewrite", "--list")
+OPTIONS = ("--rewrite", "--list", "--quick")  # --quick is the default.
 # An entry is called GROUP/NAME. These are the kinds of groups; the others hold Python scripts.
 PRESETS = ("release", "asan", "tsan")
 FIXTURES = ("build", "fetch")
 COMMANDS = ("check", "lint", "compile")
-QUICK = ("check", "release", "e2e", "compat")
+# `./dev test deep`: other builds and tools, drills, benchmarks, and the long gates on real models.
+DEEP = re.compile(r"(asan|tsan|lint|compile|arm|gpu)/.*|release/(gate/.*|ptx)"
+                  r"|e2e/(.*_(drills|faults|link)|bench_.*|soak|page|route|runner|tarball|gpu|perplexity)")
+# The groups of tools/debian_packages.txt that entries need, besides those of their build.
+PACKAGES = {
+    r"(e2e|compat|clients|current|soak|kubernetes)/.*": "models redis etcd network",
+    r"release/(golden/.*|gate/.*|ptx|allocation)|gpu/.*|arm/same_bits": "models",
+    r"\w+/store|rdma/.*": "redis",
+    r"\w+/cluster": "etcd",
+    r"e2e/(page|route)": "browser",
+    r"lint/.*|e2e/runner": "lint clang" + " arm" * (platform.machine() == "x86_64"),
+    r"arm/cycles": "cycles",
+    r"rdma/.*": "rdma",
+    r"install/.*": "models network package install",
+}
 
 
 class Counts(NamedTuple):
@@ -111,9 +128,12 @@ def run_queue(folder: Path, entries: list[str], environment: dict[str, str]) -> 
         env=environment, stdin=subprocess.DEVNULL, check=False)
     filtered = "GTEST_FILTER" in environment
     results = dict.fromkeys(entries, Counts(failed=1))  # What the report lacks has failed.
+    seconds: Counter[str] = Counter()
     for case in ElementTree.parse(report).iter("testcase"):
         entry = case.attrib["name"]
+        seconds[group_of(entry)] += round(float(case.get("time", "0")))
         results[entry] = count(entry, case.get("status") == "run", case.findtext("system-out", ""), filtered)
+    print("seconds by group, which run side by side:", ", ".join(f"{g} {s}" for g, s in seconds.most_common()))
     if not any(map(any, results.values())) and filtered:
         print(f"no test matches --gtest_filter={environment['GTEST_FILTER']}")
         return dict.fromkeys(entries, Counts(failed=1))
@@ -135,30 +155,34 @@ def test_environment(options: list[str]) -> dict[str, str]:
     return environment
 
 
-def presets_for(names: list[str], quick: bool) -> list[str]:
-    if not names:
-        return ["release"] if quick else list(PRESETS)
+def presets_for(names: list[str]) -> list[str]:
+    if not names or "deep" in names:
+        return list(PRESETS) if names else ["release"]
     parts = {part for name in names for part in name.split("/")[:2]}
     needs_none = all(group_of(name) in ("check", "lint") for name in names)
     return [] if needs_none else [preset for preset in PRESETS if preset == "release" or preset in parts]
 
 
+def packages_for(entries: list[str]) -> list[str]:
+    return sorted({group for pattern, groups in PACKAGES.items() for group in groups.split()
+                   if any(re.fullmatch(pattern, entry) for entry in entries)})
+
+
 def run(names: list[str], options: list[str]) -> dict[str, Counts]:
-    quick = "--quick" in options
-    results = {preset: Counts(failed=1) for preset in configure(presets_for(names, quick))}
-    if names:
-        entries, chosen = list_entries(), []
-        for name in names:
-            chosen += (found := entries_called(name, entries))
-            if not found:
-                print(f"no tests are called {name!r}; ./dev test --list shows the names")
-                results[name] = Counts(failed=1)
-    else:
-        chosen = [e for e in list_entries("-LE", "extra")
-                  if group_of(e) not in FIXTURES and (group_of(e) in QUICK or not quick)]
+    results = {preset: Counts(failed=1) for preset in configure(presets_for(names))}
+    entries = list_entries()
+    regular = [entry for entry in list_entries("-LE", "extra") if group_of(entry) not in FIXTURES]
+    chosen = [] if names else [entry for entry in regular if not DEEP.fullmatch(entry)]
+    for name in names:
+        chosen += (found := list(filter(DEEP.fullmatch, regular)) if name == "deep" else entries_called(name, entries))
+        if not found:
+            print(f"no tests are called {name!r}; ./dev test --list and ./dev test deep --list show the names")
+            results[name] = Counts(failed=1)
     if "--list" in options:
         print("\n".join(sorted(chosen)), flush=True)
     elif chosen:
+        if groups := packages_for(chosen):
+            subprocess.run([ROOT / "dev", "install", *groups], check=True)
         results |= run_queue(BUILD, chosen, test_environment(options))
     return results
 
@@ -169,6 +193,7 @@ def main(arguments: list[str]) -> int:
         if option not in OPTIONS and (not option.startswith("--gtest_") or option == "--gtest_list_tests"):
             print(f"run_tests: unknown option {option}; known: {' '.join(OPTIONS)} --gtest_...", file=sys.stderr)
             return 2
+    start = time.monotonic()
     try:
         results = run([argument for argument in arguments if argument not in options], options)
     except Exception as error:  # A fault here must not hide the last line.
@@ -183,7 +208,7 @@ def main(arguments: list[str]) -> int:
     if total.skipped:
         print(f"skipped: {total.skipped}")
     usage = resource.getrusage(resource.RUSAGE_CHILDREN)
-    print(f"processor time: {usage.ru_utime + usage.ru_stime:.0f} s")
+    print(f"time: {time.monotonic() - start:.0f} s; processor time: {usage.ru_utime + usage.ru_stime:.0f} s")
     print(f"{total.passed} passed, {total.failed} failed")
     return 1 if total.failed else 0
 

@@ -117,6 +117,16 @@ class NameTest(unittest.TestCase):
             for name in names:
                 self.assertEqual(run_tests.entries_called(name, entries), wanted, name)
 
+    def test_only_what_the_chosen_tests_need_is_installed(self):
+        self.assertEqual(run_tests.packages_for(["release/kv", "check/docs"]), [])
+        self.assertEqual(run_tests.packages_for(["tsan/store", "release/cluster"]), ["etcd", "redis"])
+        self.assertNotIn("browser", run_tests.packages_for(["e2e/route_keys", "e2e/web_pages"]))
+        for script in Path(ROOT, "tests/e2e").glob("*_test.py"):
+            if any(line.startswith(("import browser", "from browser")) for line in script.read_text().splitlines()):
+                entry = "e2e/" + script.name.removesuffix("_test.py")
+                self.assertIn("browser", run_tests.packages_for([entry]))
+                self.assertTrue(run_tests.DEEP.fullmatch(entry), entry)
+
 
 class LintTest(unittest.TestCase):
     """A planted fault fails each linter, in a tree without git."""
