@@ -1,20 +1,15 @@
 """Logits, names of blocks and bytes of KV are exactly those of earlier releases, for every architecture and KV type."""
 
-import hashlib
 import json
 import os
 import tempfile
 import unittest
 
 import tiny_models
-from harness import Server, block_files, cli, records, wait_until
+from harness import Server, block_files, cli, digest, entries, records, wait_until
 
 KV_TYPES = ("f16", "int8", "int4", "k=int8,v=int4")
 REAL_MODELS = {"real_smollm2": cli.SMOLLM2, "real_gemma3": cli.GEMMA}
-
-
-def digest(data):
-    return hashlib.sha256(data).hexdigest()[:16]
 
 
 def model_of(name, kv_type="f16"):
@@ -30,7 +25,7 @@ def model_of(name, kv_type="f16"):
 
 
 def logits_of(model, options, count):
-    """A digest of the 48 largest logits at every position, which are all that a tiny model has."""
+    """A digest of the 48 largest logits at every position. Most tiny models have no more."""
     ids = ",".join(map(str, tiny_models.tokens("logits", count)))
     done = cli.kvasir("logits", model, *options, "--tokens", ids, "--positions", "all", "--top", "48")
     assert done.returncode == 0, done.stderr.decode()
@@ -53,12 +48,16 @@ def answer_of(server, headers=None, **fields):
 
 
 def observe_model(name, kv_type, block_count=None):
-    """`block_count`: the files to wait for. Without it, the server saves what it has when it stops."""
     model, options = model_of(name, kv_type)
     count = 20 if name in REAL_MODELS else min(int(options[1]), 100)
-    options += ["--threads", "1", "--kv-type", kv_type]
+    return observe_file(model, [*options, "--kv-type", kv_type], count, block_count)
+
+
+def observe_file(model, options, count, block_count):
+    """`block_count`: the files to wait for. Without it, the server saves what it has when it stops."""
+    options = [*options, "--threads", "1"]
     seen = {"logits": logits_of(model, options, count)}
-    with tempfile.TemporaryDirectory() as disk, Server(model, *options, "--kv-memory", "64M", "--kv-disk", disk) as server:
+    with tempfile.TemporaryDirectory() as disk, Server(model, *options, "--kv-memory", "16M", "--kv-disk", disk) as server:
         seen.update(answer=answer_of(server), root=root_of(server))
         wait_until(lambda: len(block_files(disk)) >= (block_count or 1), "saved blocks")
         if block_count is None:
@@ -92,13 +91,13 @@ class ArithmeticTest(unittest.TestCase):
 
     def check(self, *prefixes):
         """KVASIR_COMPAT_ONLY=TEXT selects the cases that have the text in their names, such as "window" or "int4"."""
-        for release, record in records("arithmetic").items():
-            cases = [case for case in record if case.startswith(prefixes)]
-            self.assertTrue(cases)
-            for case in cases:
-                if os.environ.get("KVASIR_COMPAT_ONLY", "") in case:
-                    with self.subTest(release=release, case=case):
-                        self.assertEqual(observe_model(*case.split(), len(record[case]["blocks"])), record[case])
+        cases = [(release, case, seen) for release, record in records("arithmetic").items()
+                 for case, seen in record.items() if case.startswith(prefixes)]
+        self.assertTrue(cases)
+        for release, case, seen in cases:
+            if os.environ.get("KVASIR_COMPAT_ONLY", "") in case:
+                with self.subTest(release=release, case=case):
+                    self.assertEqual(observe_model(*case.split(), len(seen["blocks"])), seen)
 
     def test_llama_and_mistral(self):
         self.check("llama", "mistral")
@@ -124,8 +123,8 @@ class ArithmeticTest(unittest.TestCase):
                 self.assertRegex(case, "^(llama|mistral|qwen|gemma|phi|weights_|real_)")
 
     def test_keys_and_salts_give_the_same_roots(self):
-        for record in records("arithmetic").values():
-            self.assertEqual(observe_tenants(), record["tenants"])
+        for roots in entries("arithmetic", "tenants"):
+            self.assertEqual(observe_tenants(), roots)
 
 
 if __name__ == "__main__":

@@ -1,13 +1,19 @@
 """What the tests of earlier releases share: their records, and the harness of the end-to-end tests."""
 
+import base64
+import hashlib
 import json
 import pathlib
 import sys
+import zlib
 
 HERE = pathlib.Path(__file__).resolve().parent
 sys.path += [str(HERE.parent / "e2e"), str(HERE.parent.parent / "tools")]
 
 import cli_harness as cli  # noqa: E402
+import family_folder  # noqa: E402
+import gguf_file  # noqa: E402
+import hybrid_model  # noqa: E402
 import scripted_model as gguf  # noqa: E402
 from cli_harness import wait_until  # noqa: E402
 from cluster_test import Etcd  # noqa: E402
@@ -16,14 +22,34 @@ from kv_remote_test import Redis  # noqa: E402
 from ports import free_port  # noqa: E402
 from server_harness import Router, Server  # noqa: E402
 
-__all__ = ["Etcd", "Node", "Redis", "Router", "Server", "cli", "free_port", "gguf", "wait_until"]
+__all__ = ["Etcd", "Node", "Redis", "Router", "Server", "cli", "family_folder", "free_port", "gguf", "gguf_file",
+           "hybrid_model", "wait_until"]
 
 
 def records(part):
-    """{release: its record of `part`}. record.py writes them."""
+    """{release: its record of `part`}. record.py writes them, without the entries that another release has alike."""
     found = {path.parent.name: json.loads(path.read_text()) for path in sorted(HERE.glob(f"releases/*/{part}.json"))}
     assert found, f"no release has a record of {part}"
     return found
+
+
+def entries(part, key):
+    """Each value that some release has recorded under the key."""
+    found = [record[key] for record in records(part).values() if key in record]
+    assert found, f"no record of {part} has {key}"
+    return found
+
+
+def digest(data):
+    return hashlib.sha256(data).hexdigest()[:16]
+
+
+def packed(files):
+    return {name: base64.b64encode(zlib.compress(data)).decode() for name, data in sorted(files.items())}
+
+
+def unpacked(files):
+    return {name: zlib.decompress(base64.b64decode(text)) for name, text in files.items()}
 
 
 def block_files(folder):

@@ -1,6 +1,6 @@
 """Every command, option, route, field and metric of earlier releases is still there. Additions are free.
 
-The record of f6c7ba9 was written from its source, and lists only what b3edb19 lacked.
+The record of b3edb19 is complete, and the others list only what it lacks. That of f6c7ba9 was written from its source.
 """
 
 import functools
@@ -11,6 +11,7 @@ import re
 import tempfile
 import unittest
 
+import tiny_models
 from harness import Node, Router, Server, cli, gguf, records, wait_until
 
 TALK = [{"role": "user", "content": "Hello"}]
@@ -27,16 +28,19 @@ PROTOCOLS = {  # Path: a plain request, and one that is answered by a call.
 }
 OTHER_REQUESTS = [  # In this order. No body: GET.
     ("/v1/messages/count_tokens", {"messages": TALK}), ("/v1/embeddings", {"input": "a"}),
+    ("/v1/responses/input_tokens", {"input": TALK}), ("/chat/completions", {"messages": TALK}), ("/v1/kv/losses", None),
     ("/tokenize", {"content": "a b", "with_pieces": True}), ("/tokenize", {"prompt": "a b"}),
     ("/detokenize", {"tokens": [100]}), ("/apply-template", {"messages": TALK}), ("/v1/kv/find", {"messages": TALK}),
     ("/v1/kv/pin", {"messages": TALK}), ("/v1/kv", None), ("/v1/kv/unpin", {"messages": TALK}), ("/v1/kv/clear", {}),
-    *[(path, None) for path in ("/v1/models", "/v1/models/m", "/tokenizer_info", "/health", "/ready", "/version", "/")]]
+    *[(path, None) for path in ("/v1/models", "/v1/models/m", "/tokenizer_info", "/health", "/ready", "/version", "/",
+                                "/models", "/v1/health")]]
 REQUEST_FIELDS = """model messages prompt input instructions system max_tokens max_completion_tokens max_output_tokens
     min_tokens temperature top_p top_k min_p presence_penalty frequency_penalty repetition_penalty repeat_penalty logit_bias
     seed n best_of stop stop_sequences stop_token_ids ignore_eos stream stream_options priority timeout_s cache_salt no_store
     user kvasir return_token_ids return_tokens_as_token_ids logprobs top_logprobs prompt_logprobs tools tool_choice
     parallel_tool_calls chat_template_kwargs add_generation_prompt continue_final_message parse_special echo response_format
-    structured_outputs guided_json guided_regex guided_choice guided_grammar grammar json_schema text thinking""".split()
+    structured_outputs guided_json guided_regex guided_choice guided_grammar grammar json_schema text thinking reasoning
+    reasoning_effort output_config include_stop_str_in_output add_special_tokens prompt_cache_options truncation""".split()
 VALUES = {
     "serve --kv-type": "f16 int8 int4 k=int8,v=int4", "serve --kv-evict": "lru lfu gdsf s3fifo adaptive",
     "serve --kv-strategy": "static dynamic shared paged", "serve --speculate": "off ngram auto",
@@ -167,9 +171,27 @@ def observe_servers():
     return surface
 
 
+def observe_states():
+    """A model with recurrent layers has more metrics and fields. It is also its own draft model."""
+    model = tiny_models.hybrid_path("lfm2")
+    with Server(model, "--threads", 1, "--ctx", 256, "--draft", model) as server:
+        replies = [server.request("POST", "/v1/completions", {"prompt": prompt, "max_tokens": 2, "kvasir": True})
+                   for prompt in ("abcd" * 20, "abcd" * 6 + "e" * 20)]
+        return {"states: POST /v1/completions": surface_of_reply(*replies[1]),
+                "states: GET /v1/kv": surface_of_reply(*server.request("GET", "/v1/kv")),
+                "states: metrics": surface_of_metrics(server.request("GET", "/metrics")[2])}
+
+
+def observe_list():
+    with tempfile.TemporaryDirectory() as models:
+        run(f"inspect {tiny_models.family_path('llama')}:Q8_0 --models-dir {models}")
+        return paths_in(json.loads(run(f"list --json --models-dir {models}", {"HF_HOME": models}).stdout))
+
+
 @functools.cache
 def observe():
-    surface = {"version": {run("--version").stdout.decode().strip()}, **observe_commands(), **observe_servers()}
+    surface = {"version": {run("--version").stdout.decode().strip()}, **observe_commands(), **observe_servers(),
+               **observe_states(), "output of list": observe_list()}
     for name, values in VALUES.items():
         surface[f"values of {name}"] = {value for value in values.split() if accepts(*name.rsplit(" ", 1), value)}
     return {group: sorted(items) for group, items in surface.items()}

@@ -1,6 +1,7 @@
 """Tiny models with random weights that are the same on every machine. Needs no packages.
 
-The shapes of the architectures are those of tests/golden/architectures.json.
+The shapes of the architectures are those of tests/golden/architectures.json, and the families those of
+tests/golden/families.
 """
 
 import functools
@@ -8,13 +9,13 @@ import hashlib
 import json
 import math
 import os
+import pathlib
 import struct
 
-from harness import HERE, cli, gguf
+from harness import HERE, cli, family_folder, gguf_file, hybrid_model
 
 VOCABULARY = 48
 F32, F16, BF16, Q8_0, MXFP4 = 0, 1, 30, 8, 39
-BOOL = 7
 # By GGUF type: name, values and bytes of a block, offsets of its f16 scales, and the typical size of a value in scales.
 BLOCKS = {2: ("q4_0", 32, 18, [0], 5), 3: ("q4_1", 32, 20, [0, 2], 9), 6: ("q5_0", 32, 22, [0], 9),
           7: ("q5_1", 32, 24, [0, 2], 18), Q8_0: ("q8_0", 32, 34, [0], 74), 10: ("q2_k", 256, 84, [80, 82], 14),
@@ -61,27 +62,23 @@ def tensor_bytes(seed, dims, kind, first, middle=0.0):
 
 
 def field(key, value):
-    if isinstance(value, list):
-        return gguf.string(key) + struct.pack("<IIQ", gguf.ARRAY, BOOL, len(value)) + bytes(value)
-    return gguf.field(key, {int: gguf.U32, float: gguf.F32, str: gguf.STRING}[type(value)], value)
+    kinds = {int: gguf_file.U32, float: gguf_file.F32, str: gguf_file.STRING, list: gguf_file.BOOL}
+    return gguf_file.field(key, kinds[type(value)], value)
 
 
 def file_bytes(shape):
     fields = [field(*pair) for pair in [("general.architecture", shape["arch"]), *shape["keys"],
                                         ("tokenizer.ggml.model", "llama"), ("tokenizer.ggml.unknown_token_id", 0),
                                         ("tokenizer.ggml.bos_token_id", 1), ("tokenizer.ggml.eos_token_id", 2)]]
-    fields += [gguf.field("tokenizer.ggml.tokens", gguf.STRING, [f"t{i}" for i in range(VOCABULARY)]),
-               gguf.field("tokenizer.ggml.scores", gguf.F32, [-i for i in range(VOCABULARY)]),
-               gguf.field("tokenizer.ggml.token_type", gguf.I32, [2, 3, 3] + [1] * (VOCABULARY - 3))]
-    infos, weights = [], bytearray()
+    fields += [gguf_file.field("tokenizer.ggml.tokens", gguf_file.STRING, [f"t{i}" for i in range(VOCABULARY)]),
+               gguf_file.field("tokenizer.ggml.scores", gguf_file.F32, [-i for i in range(VOCABULARY)]),
+               gguf_file.field("tokenizer.ggml.token_type", gguf_file.I32, [2, 3, 3] + [1] * (VOCABULARY - 3))]
+    tensors = {}
     for pattern, dims, kind, *values in shape["tensors"]:
         for layer in range(shape["layers"] if "*" in pattern else 1):
             name = pattern.replace("*", str(layer))
-            infos.append(gguf.string(name) + struct.pack(f"<I{len(dims)}QIQ", len(dims), *dims, kind, len(weights)))
-            weights += tensor_bytes(f"{shape['name']}/{name}", dims, kind, *values)
-            weights += bytes(-len(weights) % 32)
-    head = b"GGUF" + struct.pack("<IQQ", 3, len(infos), len(fields)) + b"".join(fields + infos)
-    return head + bytes(-len(head) % 32) + weights
+            tensors[name] = dims, kind, tensor_bytes(f"{shape['name']}/{name}", dims, kind, *values)
+    return gguf_file.file_bytes(fields, tensors)
 
 
 def reshaped(shape, name, kind, sizes, keys):
@@ -122,4 +119,22 @@ def write(shape):
     if not os.path.exists(path):
         with open(path, "wb") as file:
             file.write(file_bytes(shape))
+    return path
+
+
+def family(name):
+    return json.loads((family_folder.GOLDEN / f"{name}.json").read_text())
+
+
+@functools.cache
+def family_path(name):
+    """Returns the path of the family's hub folder."""
+    return str(family_folder.write_folder(family(name), pathlib.Path(cli.HOME.name, name)))
+
+
+@functools.cache
+def hybrid_path(architecture):
+    """Returns the path of a model whose recurrent states are smaller than those of the families."""
+    path = os.path.join(cli.HOME.name, f"hybrid_{architecture}.gguf")
+    hybrid_model.write(path, architecture)
     return path
