@@ -57,14 +57,14 @@ Answerer::Answerer(LoadedModel& model, Speculation speculate)
       engine_(OptionsFor(model, speculate), model.runner(), model.kv(), model.text().tokenizer(),
               clock_) {}
 
-StatusOr<Answer> Answerer::Generate(std::vector<TokenId> prompt, SequenceOptions options,
+StatusOr<Answer> Answerer::Generate(Prompt prompt, SequenceOptions options,
                                     const std::function<void(std::string_view)>& show) {
-  if (prompt.size() >= model_.context_tokens()) {
+  if (prompt.tokens.size() >= model_.context_tokens()) {
     return InvalidArgument(
         "the prompt has {}, but {} for only {} including the answer: {}",
-        Counted(prompt.size(), "token"),
+        Counted(prompt.tokens.size(), "token"),
         model_.memory_limits_context() ? "the KV memory has room" : "the context has room",
-        model_.context_tokens(), model_.AdviceFor(prompt.size() + 1));
+        model_.context_tokens(), model_.AdviceFor(prompt.tokens.size() + 1));
   }
   GenerateRequest request;
   request.prompt = std::move(prompt);

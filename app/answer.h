@@ -52,8 +52,10 @@ class Answerer {
 
   // `show` is called with each piece of text as it comes. Ends early, with kCancelled, when Interrupted()
   // is set (terminal.h); the flag is not cleared.
-  StatusOr<Answer> Generate(std::vector<TokenId> prompt, SequenceOptions options,
+  StatusOr<Answer> Generate(Prompt prompt, SequenceOptions options,
                             const std::function<void(std::string_view)>& show);
+
+  WantedPlaces wanted_places() const { return engine_.wanted_places(); }
 
  private:
   LoadedModel& model_;

@@ -77,16 +77,17 @@ class Conversation {
     KV_RETURN_IF_ERROR(ValidateUtf8(text));
     std::vector<ChatMessage> messages = messages_;
     messages.push_back({"user", text});
-    KV_ASSIGN_OR_RETURN(std::vector<TokenId> tokens, prompt_.Encode(messages));
+    KV_ASSIGN_OR_RETURN(Prompt prompt, prompt_.Encode(messages, answerer_.wanted_places()));
+    const size_t tokens = prompt.tokens.size();
     const uint32_t context = model_.context_tokens();
-    if (tokens.size() >= context) {
+    if (tokens >= context) {
       return InvalidArgument(
           "the conversation has {} tokens, but there is room for only {}; start a new one with "
           "/reset, or {}",
-          tokens.size(), context, model_.AdviceFor(tokens.size() + 1));
+          tokens, context, model_.AdviceFor(tokens + 1));
     }
     KV_ASSIGN_OR_RETURN(const Answer answer,
-                        answerer_.Generate(std::move(tokens), options_, [](auto piece) {
+                        answerer_.Generate(std::move(prompt), options_, [](auto piece) {
                           Write(stdout, piece);
                           std::fflush(stdout);
                         }));

@@ -4,6 +4,7 @@
 #include <optional>
 #include <utility>
 
+#include "engine/prompt_of_chat.h"
 #include "gguf/file.h"
 #include "hub/model_source.h"
 #include "io/text_file.h"
@@ -73,7 +74,8 @@ StatusOr<ChatPrompt> ChatPrompt::Create(const TextModel& text, const std::string
   return ChatPrompt(text, std::move(parsed));
 }
 
-StatusOr<std::vector<TokenId>> ChatPrompt::Encode(std::span<const ChatMessage> messages) const {
+StatusOr<Prompt> ChatPrompt::Encode(std::span<const ChatMessage> messages,
+                                    WantedPlaces places) const {
   using jinja::Value;
   jinja::ValueList list;
   for (const ChatMessage& message : messages) {
@@ -83,9 +85,10 @@ StatusOr<std::vector<TokenId>> ChatPrompt::Encode(std::span<const ChatMessage> m
   ChatInput input;
   input.messages = Value::Sequence(std::move(list));
   input.now = LocalTimeNow();
-  StatusOr<TracedText> prompt = template_.Render(input);
-  if (!prompt.ok()) return TemplateProblem(prompt.status(), "chat template");
-  return text_->tokenizer().EncodePrompt(*prompt);
+  StatusOr<RenderedChat> chat =
+      PromptOfChat(template_, text_->tokenizer(), input, {.places = places});
+  if (!chat.ok()) return TemplateProblem(chat.status(), "chat template");
+  return std::move(chat->prompt);
 }
 
 }  // namespace kvasir

@@ -1,4 +1,4 @@
-// ChatPrompt: turns chat messages into token ids, with a model's chat template.
+// ChatPrompt: turns chat messages into a Prompt, with a model's chat template.
 //
 // Only what the template wrote can become a control token (text/chat/chat_template.h).
 #ifndef KVASIR_APP_CHAT_PROMPT_H_
@@ -10,10 +10,9 @@
 #include <string>
 #include <string_view>
 #include <utility>
-#include <vector>
 
-#include "base/ids.h"
 #include "base/status.h"
+#include "engine/prompt.h"
 #include "engine/text_model.h"
 #include "text/chat/chat_template.h"
 
@@ -49,7 +48,7 @@ class ChatPrompt {
   static StatusOr<ChatPrompt> Create(const TextModel& text, const std::string& template_path);
 
   // The prompt that asks for the next assistant message.
-  StatusOr<std::vector<TokenId>> Encode(std::span<const ChatMessage> messages) const;
+  StatusOr<Prompt> Encode(std::span<const ChatMessage> messages, WantedPlaces places) const;
 
  private:
   ChatPrompt(const TextModel& text, ChatTemplate chat_template)

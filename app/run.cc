@@ -92,7 +92,7 @@ class RunCommand : public Command {
     if (max_tokens_.has_value()) options.max_new_tokens = *max_tokens_;
     options.stops = sampling_.stops;
     options.ignore_eos = ignore_eos_;
-    KV_ASSIGN_OR_RETURN(std::vector<TokenId> prompt, EncodePrompt(model.text()));
+    KV_ASSIGN_OR_RETURN(Prompt prompt, EncodePrompt(model.text()));
 
     CatchInterrupts();
     Answerer answerer(model, speculate_.value());
@@ -153,21 +153,24 @@ class RunCommand : public Command {
     return WithPrefix(ValidateUtf8(system_), "--system");
   }
 
-  StatusOr<std::vector<TokenId>> EncodePrompt(const TextModel& text) const {
-    if (prompt_tokens_.has_value()) return ParseTokenIds(*prompt_tokens_);
+  StatusOr<Prompt> EncodePrompt(const TextModel& text) const {
+    if (prompt_tokens_.has_value()) {
+      KV_ASSIGN_OR_RETURN(std::vector<TokenId> tokens, ParseTokenIds(*prompt_tokens_));
+      return Prompt{std::move(tokens)};
+    }
     const bool has_template = text.chat_template().has_value() || !template_path_.empty();
     if (raw_ || !has_template) {
       if (!system_.empty()) {
         return InvalidArgument("{}: --system needs a chat template, and this model has none",
                                flags_.path);
       }
-      return text.tokenizer().Encode(*prompt_);
+      return Prompt{text.tokenizer().Encode(*prompt_)};
     }
     KV_ASSIGN_OR_RETURN(const ChatPrompt chat, ChatPrompt::Create(text, template_path_));
     std::vector<ChatMessage> messages;
     if (!system_.empty()) messages.push_back({"system", system_});
     messages.push_back({"user", *prompt_});
-    return chat.Encode(messages);
+    return chat.Encode(messages, WantedPlaces::kNone);  // No prompt follows.
   }
 
   void PrintJson(const Answer& answer, uint64_t seed) const {

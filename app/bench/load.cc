@@ -36,7 +36,7 @@ void BenchLoad::AppendRandom(uint32_t count, std::vector<TokenId>* tokens) {
 
 Status BenchLoad::Submit(const std::vector<TokenId>& prompt, uint32_t max_tokens) {
   GenerateRequest request;
-  request.prompt = prompt;
+  request.prompt.tokens = prompt;
   request.root = root_;
   request.options.max_new_tokens = max_tokens;
   request.options.ignore_eos = true;

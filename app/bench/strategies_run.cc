@@ -125,7 +125,7 @@ Status StrategyRun::Ask(Client& client) {
   const ScriptedTurn& turn = client.conversation->turns[client.turn];
   client.history.insert(client.history.end(), turn.tokens.begin(), turn.tokens.end());
   GenerateRequest request;
-  request.prompt = client.history;
+  request.prompt.tokens = client.history;
   request.root = root_;
   request.options.max_new_tokens = turn.output_tokens;
   request.options.ignore_eos = true;

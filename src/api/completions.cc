@@ -1,7 +1,4 @@
 // POST /v1/completions and /v1/embeddings: requests whose prompts are plain texts or tokens.
-//
-// An embedding comes from the hidden states of an ordinary request that generates one token. So it
-// shares the engine's batches, limits and cache with all other requests.
 #include <memory>
 #include <optional>
 #include <utility>
@@ -28,16 +25,16 @@ struct PromptForm {
 };
 
 Status EncodeInput(const Tokenizer& tokenizer, const PromptForm& form, bool echo,
-                   const StopCheck& stop, PromptInput input, GenerationPrompt* out) {
+                   const StopCheck& stop, PromptInput input, Prompt* out, Echo* shown) {
   if (input.is_tokens) {
     out->tokens = std::move(input.tokens);
     return OkStatus();
   }
   KV_ASSIGN_OR_RETURN(out->tokens, tokenizer.Encode(input.text, form.options, stop));
-  out->bos_added =
+  shown->bos_added =
       tokenizer.adds_bos() && !out->tokens.empty() && tokenizer.bos() == out->tokens.front();
   if (form.end.has_value()) out->tokens.push_back(*form.end);
-  if (echo) out->echo = std::move(input.text);
+  if (echo) shown->text = std::move(input.text);
   return OkStatus();
 }
 
@@ -58,13 +55,14 @@ std::optional<ApiError> ReadPrompts(const ApiCall& call, const PromptForm& form,
       if (!out->log_text.empty()) out->log_text += '\n';
       out->log_text += inputs[i].text;
     }
-    GenerationPrompt& prompt = out->prompts[i];
+    Prompt& prompt = out->prompts[i];
+    Echo& echo = out->echoes.emplace_back();
     const bool decodes = parameters.echo && inputs[i].is_tokens;
-    const Status status =
-        EncodeInput(*out->tokenizer, form, parameters.echo, stop, std::move(inputs[i]), &prompt);
+    const Status status = EncodeInput(*out->tokenizer, form, parameters.echo, stop,
+                                      std::move(inputs[i]), &prompt, &echo);
     if (!status.ok()) return ErrorFromStatus(status);
     if (auto error = CheckPrompt(model, *out, i, form.field, form.field)) return error;
-    if (decodes) prompt.echo = RepairUtf8(out->tokenizer->Decode(prompt.tokens, {.special = true}));
+    if (decodes) echo.text = RepairUtf8(out->tokenizer->Decode(prompt.tokens, {.special = true}));
   }
   return std::nullopt;
 }
@@ -92,10 +90,8 @@ void HandleEmbeddings(const ApiCall& call) {
   std::optional<ApiError> error =
       ParseEmbeddingRequest(call.exchange->TakeBody(), call.schema_context(), &request);
   if (error.has_value()) return call.Fail(*error);
-  request.generation.max_tokens = 1;
-  request.generation.want_hidden = true;
-  // For a mean every position of the prompt must be computed, not only the last one.
-  request.generation.scores_prompt = call.model->text->mean_pooling();
+  request.generation.max_tokens = 0;
+  request.generation.pooling = call.model->text->mean_pooling() ? Pooling::kMean : Pooling::kLast;
   Generation generation =
       BeginGeneration(call, std::move(request.generation), request.inputs.size());
   PromptForm form = {.field = "input"};

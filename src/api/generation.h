@@ -9,24 +9,22 @@
 
 #include "api/cache/reuse_loss.h"
 #include "api/protocols/chat_request.h"
-#include "base/ids.h"
+#include "engine/prompt.h"
 #include "text/chat/answer_parser.h"
 #include "text/tokenizer/tokenizer.h"
 
 namespace kvasir {
 
-struct GenerationPrompt {
-  std::vector<TokenId> tokens;
-  uint32_t system_tokens = 0;  // These three as in GenerateRequest.
-  uint32_t turn_tokens = 0;
-  uint32_t header_tokens = 0;
-  std::string echo;  // Put in front of each choice's text.
+// What a reply needs to repeat a prompt.
+struct Echo {
+  std::string text;  // Put in front of each choice's text.
   bool bos_added = false;
 };
 
 struct Generation {
   GenerationParameters parameters;
-  std::vector<GenerationPrompt> prompts;
+  std::vector<Prompt> prompts;
+  std::vector<Echo> echoes;      // By prompt; may be empty.
   AnswerParser::Options answer;  // How to find thoughts and calls in the answer to a chat.
   ToolAliases aliases;
   bool fills_context = false;  // The context ends a long answer, and not "max_tokens".

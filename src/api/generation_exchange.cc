@@ -34,6 +34,13 @@ bool AsksForExplanation(const HttpRequest& request) {
   return value != nullptr && *value == "1";
 }
 
+Output OutputOf(const GenerationParameters& parameters) {
+  if (parameters.pooling.has_value()) return Output::kVector;
+  if (parameters.max_tokens == 0u)
+    return parameters.scores_prompt ? Output::kScores : Output::kCache;
+  return parameters.scores_prompt ? Output::kScoresAndTokens : Output::kTokens;
+}
+
 // About what the prompts, and the sequences that are in the engine at a time, keep in memory.
 size_t RequestBytes(const Generation& generation) {
   const GenerationParameters& parameters = generation.parameters;
@@ -128,14 +135,13 @@ GenerationExchange::GenerationExchange(const ApiCall& call, Generation generatio
 }
 
 GenerateRequest GenerationExchange::RequestFor(size_t index) {
-  GenerationPrompt& prompt = generation_.prompts[index];
+  Prompt& prompt = generation_.prompts[index];
   GenerateRequest request;
   const uint32_t room = call_.model->context_tokens - static_cast<uint32_t>(prompt.tokens.size());
   const bool later = index >= kMaxEnginePrompts;  // It may have to be submitted again.
-  request.prompt = explain_ || later ? prompt.tokens : std::move(prompt.tokens);
-  request.system_tokens = prompt.system_tokens;
-  request.turn_tokens = prompt.turn_tokens;
-  request.header_tokens = prompt.header_tokens;
+  request.prompt = explain_ || later ? prompt : std::move(prompt);
+  request.output = OutputOf(parameters_);
+  request.pooling = parameters_.pooling.value_or(Pooling::kLast);
   request.root = root_;
   request.no_store = parameters_.no_store;
   request.tenant = call_.tenant;
@@ -144,7 +150,7 @@ GenerateRequest GenerationExchange::RequestFor(size_t index) {
   // Built here if this is its first use, and not by the engine thread.
   if (request.options.grammar != nullptr) generation_.tokenizer->trie();
   request.options.sampling.seed = seed_;
-  request.options.max_new_tokens = std::max(1u, parameters_.max_tokens.value_or(room));
+  request.options.max_new_tokens = parameters_.max_tokens.value_or(room);
   request.length_given = parameters_.max_tokens.has_value();
   request.choice_count = parameters_.choice_count;
   if (index > 0) request.group = parts_.front().id;
@@ -154,8 +160,6 @@ GenerateRequest GenerationExchange::RequestFor(size_t index) {
   request.want_logprobs = parameters_.want_logprobs;
   request.top_logprobs =
       std::max(parameters_.top_logprobs, parameters_.prompt_logprobs.value_or(0));
-  request.prompt_logprobs = parameters_.scores_prompt;
-  request.want_hidden = parameters_.want_hidden;
   return request;
 }
 
@@ -246,8 +250,10 @@ void GenerationExchange::KeepAlive(uint64_t sent) {
 
 void GenerationExchange::TakeEvents(size_t index) {
   for (TokenEvent& event : std::exchange(parts_[index].held, {})) {
-    if (event.of_prompt || !event.hidden.empty()) {
+    if (event.of_prompt) {
       writer_->AddPosition(index, std::move(event));
+    } else if (parameters_.pooling.has_value()) {
+      writer_->AddVector(index, std::move(event.vector));
     } else {
       TakeToken(index, event);
     }
@@ -267,12 +273,6 @@ void GenerationExchange::TakeToken(size_t index, TokenEvent& event) {
     // The reader of a stream need not wait for its end to see what was reused.
     part.start = event.start;
     writer_->Explain(Explain(*part.start));
-  }
-  if (parameters_.max_tokens == 0u) {
-    // The engine cannot read a prompt without choosing a token, which is dropped.
-    event.text.clear();
-    event.matched_stop.reset();
-    event.finish = FinishReason::kLength;
   }
   choice.finish = event.finish;
   writer_->AddToken(index, std::move(event));
@@ -349,7 +349,6 @@ RequestSummary GenerationExchange::Total() const {
     total.prefill_us = std::max(total.prefill_us, end.prefill_us);
     total.decode_us = std::max(total.decode_us, end.decode_us);
   }
-  if (parameters_.max_tokens == 0u) total.generated_tokens = 0;
   return total;
 }
 
@@ -440,16 +439,19 @@ void GenerationExchange::RecordEnd(int status, const RequestSummary& total,
   if (call_.service.options().log_trace) LogTrace();
 }
 
-// A line for each answer, except those that were cancelled before they began.
+// A line for each answer, except those that were cancelled before they began. A trace has no
+// empty answers, so a prompt that was only read counts as answered with one token.
 void GenerationExchange::LogTrace() const {
   using std::chrono::duration_cast, std::chrono::milliseconds, std::chrono::system_clock;
   const auto now = duration_cast<milliseconds>(system_clock::now().time_since_epoch());
   const TimeUs age = SteadyClock().Now() - call_.request().received_us;
   for (const Part& part : parts_) {
-    if (!part.end.has_value() || part.end->generated_tokens == 0) continue;
+    if (!part.end.has_value()) continue;
+    if (part.end->generated_tokens == 0 && part.end->end != RequestEnd::kFinished) continue;
     const auto choices = static_cast<uint32_t>(part.choices.size());
     const TracedRequest traced = {now.count() - age / 1000, part.end->prompt_tokens,
-                                  part.end->generated_tokens / choices, part.trace_blocks};
+                                  std::max(1u, part.end->generated_tokens / choices),
+                                  part.trace_blocks};
     for (uint32_t i = 0; i < choices; ++i) call_.service.options().log(FormatTraced(traced));
   }
 }

@@ -17,6 +17,7 @@
 #include "api/protocols/chat_request.h"
 #include "base/clock.h"
 #include "engine/engine.h"
+#include "engine/prompt_of_chat.h"
 #include "engine/text_model.h"
 #include "kv/block_hash.h"
 #include "text/chat/answer_parser.h"
@@ -49,11 +50,18 @@ struct ServedModel {
                    bool at_least = false) const;
 };
 
-// Renders a chat prompt; with continue_final_message it ends right after that message's content.
-// `now` is local time. 400 when the model has no template, or the template refuses the messages.
-std::optional<ApiError> RenderPrompt(const ServedModel& model, const ChatPromptInput& input,
-                                     const std::tm& now, TracedText* out,
-                                     Adjustments* adjustments = nullptr);
+// What the engine is to do with a chat's prompt, which decides how much of it is made.
+enum class PromptUse : uint8_t {
+  kText,     // Nothing: only the text is wanted.
+  kTokens,   // Nothing: the tokens are wanted, however many they are.
+  kLookUp,   // It is counted or searched for, so it must be able to fit the context.
+  kCompute,  // It is computed, so it also has the places that the cache wants.
+};
+
+// PromptOfChat for a request. `now` is local time. 400 when the model has no template, the template
+// refuses the messages, or their text is far too long.
+std::optional<ApiError> MakePrompt(const ServedModel& model, const ChatPromptInput& input,
+                                   const std::tm& now, PromptUse use, RenderedChat* out);
 
 // Fills `out` with how to read the answer to such a prompt. If its tool calls must be valid, also
 // sets the grammar in `parameters`. `unenforced_count` is as for MakeCallGrammar.
@@ -61,8 +69,7 @@ std::optional<ApiError> PrepareAnswer(const ServedModel& model, const ChatPrompt
                                       std::string_view prompt, GenerationParameters* parameters,
                                       AnswerParser::Options* out, size_t* unenforced_count);
 
-// 400 when a text is so long that it exceeds the context whatever its tokens are. Tokenizing a body
-// of 16 MiB takes seconds; this costs nothing for texts that may fit.
+// 400 when a text is so long that it exceeds the context whatever its tokens are.
 std::optional<ApiError> CheckTextLength(const ServedModel& model, std::string_view text,
                                         std::optional<uint32_t> max_tokens, std::string_view where);
 

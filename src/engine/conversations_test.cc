@@ -114,7 +114,7 @@ class Conversations {
     --client.rounds_left;
     AddTokens(1 + rng_.Below(kMaxTurnTokens), &client.prompt);
     GenerateRequest request;
-    request.prompt = client.prompt;
+    request.prompt.tokens = client.prompt;
     request.options.max_new_tokens = static_cast<uint32_t>(rng_.Between(1, 16));
     request.options.ignore_eos = true;
     client.stream = engine.Submit(std::move(request), nullptr)->stream;

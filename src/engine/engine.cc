@@ -51,7 +51,7 @@ StatusOr<Engine::Submitted> Engine::Submit(GenerateRequest request, std::functio
   submitted.stream = std::make_shared<TokenStream>(std::move(waker));
   if (!FindsBlocksOfOthers(kv_.strategy())) request.no_store = true;
   if (request.no_store) request.root = PrivateRoot(request.root, number);
-  request.names = HashBlocks(request.root, request.prompt, kv_.layout().block_tokens);
+  request.names = HashBlocks(request.root, request.prompt.tokens, kv_.layout().block_tokens);
   if (!request.no_store && !request.names.empty()) submitted.last_block = request.names.back();
   if (!mailbox_.Push(NewRequest{std::move(request), submitted.stream})) return Refusal();
   return submitted;

@@ -135,9 +135,12 @@ class Engine {
   void DropStored(const BlockHash& root);
   // The stores, in the order of Options::stores.
   const std::vector<BlockStore*>& stores() const { return stores_.stores(); }
-  // As KvCache::evicts_windows, which never changes.
-  bool evicts_windows() const { return kv_.evicts_windows(); }
+  // These two never change.
   bool has_states() const { return kv_.layout().has_states(); }
+  WantedPlaces wanted_places() const {
+    if (has_states()) return WantedPlaces::kAll;
+    return kv_.evicts_windows() ? WantedPlaces::kSystem : WantedPlaces::kNone;
+  }
 
   // As of the end of the last step. Neither waits for the engine nor makes it wait.
   EngineSnapshot snapshot() const { return snapshot_.Read(); }

@@ -43,7 +43,7 @@ class EngineTest : public ::testing::Test {
     GenerateRequest request;
     const int64_t length = rng.Between(1, 100);
     for (int64_t i = 0; i < length; ++i) {
-      request.prompt.push_back(TokenId{static_cast<int32_t>(i < 40 ? 3 : rng.Below(26))});
+      request.prompt.tokens.push_back(TokenId{static_cast<int32_t>(i < 40 ? 3 : rng.Below(26))});
     }
     request.options.max_new_tokens = static_cast<uint32_t>(rng.Between(1, 20));
     request.options.ignore_eos = true;
@@ -51,8 +51,8 @@ class EngineTest : public ::testing::Test {
   }
 
   std::string Alone(const GenerateRequest& request) const {
-    auto sequence = std::move(Sequence::Create(*tokenizer_, kLettersVocab, 512, request.prompt,
-                                               request.options))
+    auto sequence = std::move(Sequence::Create(*tokenizer_, kLettersVocab, 512,
+                                               request.prompt.tokens, request.options))
                         .value();
     SamplerScratch scratch(kLettersVocab);
     std::string text;
@@ -87,6 +87,26 @@ class EngineTest : public ::testing::Test {
   std::unique_ptr<KvCache> cache_;
   std::unique_ptr<Engine> engine_;
 };
+
+TEST_F(EngineTest, ARequestThatGeneratesNothingMayFillTheContext) {
+  const auto run = [&](Output output, uint32_t max_new_tokens) {
+    GenerateRequest request;
+    request.prompt.tokens.assign(512, TokenId{3});
+    request.output = output;
+    request.options.max_new_tokens = max_new_tokens;
+    const std::shared_ptr<TokenStream> stream = engine_->Submit(request, nullptr).value().stream;
+    while (engine_->RunOnce()) continue;
+    return stream->Take();
+  };
+  EXPECT_TRUE(run(Output::kTokens, 2).rejected.has_value());
+  EXPECT_TRUE(run(Output::kTokens, 0).rejected.has_value());
+  EXPECT_EQ(run(Output::kCache, 2).events.size(), 1u);
+  const TokenStream::Batch vector = run(Output::kVector, 2);
+  EXPECT_EQ(vector.events.at(0).vector.size(), kLettersVocab);
+  EXPECT_EQ(vector.end.value().cached_tokens, 511u);
+  EXPECT_EQ(run(Output::kScores, 2).events.size(), 511u + 1);
+  EXPECT_EQ(engine_->snapshot().scheduler.generated_tokens, 0u);
+}
 
 TEST_F(EngineTest, ManyClientsEachGetTheirOwnAnswer) {
   std::thread thread([&] { engine_->Run(); });

@@ -14,9 +14,11 @@
 #include "base/ids.h"
 #include "base/mutex.h"
 #include "base/status.h"
+#include "engine/prompt.h"
 #include "engine/sampling/sampler.h"
 #include "engine/scheduler/sequence.h"
 #include "engine/stores/store_skips.h"
+#include "engine/vector_pool.h"
 #include "kv/block_hash.h"
 #include "store/block_store.h"
 
@@ -25,13 +27,22 @@ namespace kvasir {
 // Unique while the process lives; Engine::Submit gives it out.
 enum class RequestId : uint64_t {};
 
-// One prompt and how to continue it. Validated and tokenized before it comes here.
+// What a request wants. Each leaves the prompt's KV in the cache. Those that generate nothing need
+// no room for an answer, and the last two compute no logits.
+enum class Output : uint8_t {
+  kTokens,           // An answer.
+  kScoresAndTokens,  // The log-probabilities of the prompt's tokens, and an answer.
+  kScores,           // Only those log-probabilities.
+  kVector,           // One vector, made of the prompt's hidden states.
+  kCache,            // Nothing more.
+};
+
+// One prompt and what to do with it. Validated and tokenized before it comes here.
 struct GenerateRequest {
   RequestId id{};
-  std::vector<TokenId> prompt;
-  uint32_t system_tokens = 0;  // Where the prompt's system messages and tools end; 0: not known.
-  uint32_t turn_tokens = 0;    // These two as in KvPrompt.
-  uint32_t header_tokens = 0;
+  Prompt prompt;
+  Output output = Output::kTokens;
+  Pooling pooling = Pooling::kLast;  // For Output::kVector.
   BlockHash root{};              // Names model, KV format and tenant. Only equal roots share KV.
   bool no_store = false;         // Neither finds cached KV nor leaves any for others.
   std::vector<BlockHash> names;  // HashBlocks(root, prompt); Engine::Submit fills them in.
@@ -46,12 +57,16 @@ struct GenerateRequest {
   // `group_sequences` is the number of their choices (0: this request is alone).
   std::optional<RequestId> group;
   uint32_t group_sequences = 0;
-  TimeUs deadline = kNever;      // On the engine's clock.
-  bool want_logprobs = false;    // For each generated token,
-  uint32_t top_logprobs = 0;     // and for this many alternatives.
-  bool prompt_logprobs = false;  // For the prompt too: then nothing of it is reused.
-  // Events come with the hidden states from which their tokens were predicted, for embeddings.
-  bool want_hidden = false;
+  TimeUs deadline = kNever;    // On the engine's clock.
+  bool want_logprobs = false;  // For each generated token,
+  uint32_t top_logprobs = 0;   // and for this many alternatives.
+
+  bool scores() const { return output == Output::kScores || output == Output::kScoresAndTokens; }
+  bool generates() const { return output == Output::kTokens || output == Output::kScoresAndTokens; }
+  // Whether every token of the prompt has a result. Then nothing of it is reused.
+  bool needs_every_row() const {
+    return scores() || (output == Output::kVector && pooling != Pooling::kLast);
+  }
 };
 
 // How a request ended. Each accepted request ends exactly once, after all of its tokens.
@@ -104,14 +119,14 @@ struct RequestSummary {
 };
 
 // A generated token of one choice, or a position of the prompt if its log-probabilities were asked
-// for.
+// for. If nothing is generated, each choice ends with one event that has no token.
 struct TokenEvent {
   uint32_t choice = 0;
   bool of_prompt = false;
   TokenId token{};
-  std::string text;           // What may be shown now; often the text of one token.
-  LogProbReport logprobs;     // If it was asked for.
-  std::vector<float> hidden;  // The hidden state that predicted the token, if asked for.
+  std::string text;                           // What may be shown now; often the text of one token.
+  LogProbReport logprobs;                     // If it was asked for.
+  std::vector<double> vector;                 // For Output::kVector.
   FinishReason finish = FinishReason::kNone;  // Set on a choice's last event.
   std::optional<uint32_t> matched_stop;       // Which stop string ended the text, if one did.
   std::optional<RequestSummary> start;  // With the request's first token: what is known by then.

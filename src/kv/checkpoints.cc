@@ -66,15 +66,15 @@ void Checkpoints::Open(SequenceId id, const KvPrompt& prompt, NodeId tail) {
     blocks_.AddReference(group_, sequence.slot);
   }
   const auto tokens = static_cast<uint32_t>(prompt.tokens.size());
-  sequence.system_tokens = prompt.system_tokens;
+  sequence.system_tokens = prompt.places.system_tokens;
   sequence.places.assign(tokens / kUnitTokens + 1, Place::kNone);
-  Mark(sequence, prompt.system_tokens, Place::kShared);
-  Mark(sequence, prompt.turn_tokens, Place::kTurn);
-  Mark(sequence, prompt.header_tokens, Place::kTurn);
+  Mark(sequence, prompt.places.system_tokens, Place::kShared);
+  Mark(sequence, prompt.places.turn_tokens, Place::kTurn);
+  Mark(sequence, prompt.places.header_tokens, Place::kTurn);
   // A client may render the template itself, or begin the answer. So the last 16 tokens count as a
   // header, unless the header is known to be among them.
   const uint32_t before_end = tokens - std::min(tokens, kUnitTokens);
-  if (before_end > prompt.header_tokens) Mark(sequence, before_end, Place::kTurn);
+  if (before_end > prompt.places.header_tokens) Mark(sequence, before_end, Place::kTurn);
   // If only one block lies between the hit and the fork, the hit serves the next request too.
   if (const std::optional<KvDivergence> fork = FindDivergence(tree_, prompt)) {
     const bool near = fork->at < sequence.at + 2 * kUnitTokens;

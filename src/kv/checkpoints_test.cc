@@ -26,7 +26,7 @@ KvCache::Options HybridOptions(StateCounts states) {
 
 void ServeChat(CheckedCache& cache, const std::vector<TokenId>& tokens, uint32_t system_tokens) {
   KvPrompt prompt = cache.Named(tokens);
-  prompt.system_tokens = system_tokens;
+  prompt.places.system_tokens = system_tokens;
   const SequenceId id = cache->Open(prompt).value_or(SequenceId{});
   EXPECT_TRUE(cache.Compute(id, tokens));
   cache->Close(id);

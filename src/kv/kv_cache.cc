@@ -211,7 +211,7 @@ void KvCache::Start(Sequence& sequence, const KvPrompt& prompt, uint32_t token_c
     }
   }
   if (!evicts_windows_) return;
-  sequence.ends = {.system = prompt.system_tokens,
+  sequence.ends = {.system = prompt.places.system_tokens,
                    .fork = DivergedAt(prompt).value_or(KvDivergence{}).at,
                    .prompt = static_cast<uint32_t>(prompt.tokens.size())};
   // This also renews the window of the system prompt if the hit goes far beyond it.

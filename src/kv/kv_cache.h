@@ -225,7 +225,7 @@ class KvCache {
   const KvLayout& layout() const { return layout_; }
   KvStrategy strategy() const { return strategy_; }
   KvEvict evict() const { return evict_; }
-  // Whether a group has fewer blocks than group 0. Only then does KvPrompt::system_tokens matter.
+  // Whether a group has fewer blocks than group 0. Only then do windows need PromptPlaces.
   bool evicts_windows() const { return evicts_windows_; }
   uint32_t max_sequence_tokens() const { return max_sequence_tokens_; }
   // How many sequences can compute at once.

@@ -11,18 +11,16 @@
 
 #include "kv/layout.h"
 #include "kv/prefix_tree.h"
+#include "kv/prompt_places.h"
 
 namespace kvasir {
 
-// A prompt with the names of its full blocks: HashBlocks(root, tokens, block_tokens).
+// A view of a prompt, with the names of its full blocks: HashBlocks(root, tokens, block_tokens).
 struct KvPrompt {
   BlockHash root;  // Names model, KV format and tenant (RootHash).
   std::span<const TokenId> tokens;
   std::span<const BlockHash> names;
-  // Places at which windows and states are kept (window_ends.h, checkpoints.h); 0: not known.
-  uint32_t system_tokens = 0;  // Its system prompt ends here.
-  uint32_t turn_tokens = 0;    // The header of the first answer to the user's last message begins.
-  uint32_t header_tokens = 0;  // The header of the answer begins.
+  PromptPlaces places = {};
 };
 
 // Where a prompt leaves a cached branch.

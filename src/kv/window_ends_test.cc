@@ -30,7 +30,7 @@ KvCache::Options FewWindowBlocks(uint32_t windows, KvType k = KvType::kF16) {
 uint32_t Converse(CheckedCache& cache, const std::vector<TokenId>& prompt, uint32_t system_tokens,
                   const std::vector<TokenId>& answer = {}) {
   KvPrompt named = cache.Named(prompt);
-  named.system_tokens = system_tokens;
+  named.places.system_tokens = system_tokens;
   const auto length = static_cast<uint32_t>(prompt.size() + answer.size());
   const SequenceId id = cache->Open(named, length).value_or(SequenceId{});
   const uint32_t reused = cache->computed(id);

@@ -31,7 +31,7 @@ struct BatchSequence {
   // Set this if AllLogits may be called. A GPU then sends the whole row with the step.
   bool may_read_all = false;
   bool wants_log_sums = false;  // Log-probabilities will be computed from its logits.
-  bool wants_hidden = false;    // ModelRunner::hidden will be read for its rows.
+  bool hidden_only = false;     // Its rows of logits get no logits, but ModelRunner::hidden.
 };
 
 struct Batch {

@@ -73,8 +73,8 @@ class ModelRunner {
   // From then on logits_row gives them too. The const methods may be called by many threads.
   virtual LogitsRow AllLogits(uint32_t row) { return logits_row(row); }
 
-  // What that row of logits was computed from: the model's last hidden state after the final norm,
-  // [d_model]. Embeddings are made of it. REQUIRES: a row of a sequence with wants_hidden.
+  // What that row's logits would be computed from: the model's last hidden state after the final norm,
+  // [d_model]. Embeddings are made of it. REQUIRES: a row of a sequence with hidden_only.
   virtual std::span<const float> hidden(uint32_t row) const = 0;
 
   // The counters summed over all steps so far. The same batches give the same counts.

@@ -350,7 +350,7 @@ class Simulator {
     call.arrived = now_;
     call.route = call.router->Send(prompt, choice, options_.stream, now_);
     GenerateRequest request;
-    request.prompt = PromptOf(entry, options_.trace_block_tokens);
+    request.prompt.tokens = PromptOf(entry, options_.trace_block_tokens);
     request.options.max_new_tokens = AnswerTokens(entry);
     request.options.ignore_eos = true;
     KV_ASSIGN_OR_RETURN(Engine::Submitted submitted,

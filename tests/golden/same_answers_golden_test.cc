@@ -138,7 +138,7 @@ Answers Run(LoadedModel& model, KvCache& kv, bool together, Speculation speculat
   for (const Question& question : Questions()) {
     for (uint32_t i = 0; together && i < question.after_steps; ++i) engine.RunOnce();
     GenerateRequest request;
-    request.prompt = model.text().tokenizer().Encode(question.prompt);
+    request.prompt.tokens = model.text().tokenizer().Encode(question.prompt);
     request.root = model.Root("");
     request.options = question.options;
     request.length_given = question.length_given;

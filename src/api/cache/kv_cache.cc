@@ -90,12 +90,10 @@ std::optional<ApiError> TokensOf(const Pending& pending, KvPrefixRequest& reques
   StatusOr<std::vector<TokenId>> tokens = std::vector<TokenId>();
   if (request.chat.has_value()) {
     request.chat->chat.stop = stop;
-    TracedText rendered;
-    std::optional<ApiError> error =
-        RenderPrompt(model, *request.chat, pending.service.LocalTime(), &rendered);
-    if (!error.has_value()) error = CheckTextLength(model, rendered.view(), 1, "messages");
-    if (error.has_value()) return error;
-    tokens = model.text->tokenizer().EncodePrompt(rendered, /*add_bos=*/true, stop);
+    RenderedChat chat;
+    const std::tm now = pending.service.LocalTime();
+    if (auto error = MakePrompt(model, *request.chat, now, PromptUse::kLookUp, &chat)) return error;
+    tokens = std::move(chat.prompt.tokens);
   } else if (request.prompt.has_value() && !request.prompt->is_tokens) {
     const std::optional<ApiError> error = CheckTextLength(model, request.prompt->text, 1, "prompt");
     if (error.has_value()) return error;
@@ -282,10 +280,10 @@ std::vector<TokenId> TokensForMissingState(const KvCache& cache, const Wanted& w
 void ComputeThen(const std::shared_ptr<Pending>& pending, const BlockHash& root,
                  std::vector<TokenId> tokens, std::function<void()> then) {
   GenerateRequest request;
-  request.prompt = std::move(tokens);
+  request.prompt.tokens = std::move(tokens);
+  request.output = Output::kCache;
   request.root = root;
   request.tenant = pending->tenant;
-  request.options.max_new_tokens = 1;
   request.deadline =
       pending->model->clock->Now() + std::chrono::microseconds(kPinComputeTime).count();
   pending->exchange->OnDeadline(kPinComputeTime, [weak = std::weak_ptr<Pending>(pending)] {

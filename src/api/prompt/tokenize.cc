@@ -67,20 +67,20 @@ std::optional<ApiError> ReadAndEncode(const ApiCall& call, std::vector<TokenId>*
   std::optional<ApiError> error =
       ParseTokenizeRequest(call.exchange->TakeBody(), call.schema_context(), &request);
   if (!error.has_value()) error = call.service.CheckModelName(request.model);
-  TracedText prompt;
-  if (!error.has_value() && request.chat.has_value()) {
-    request.chat->chat.stop = call.stop_check();
-    error = RenderPrompt(*call.model, *request.chat, call.service.LocalTime(), &prompt);
-  }
   if (error.has_value()) return error;
-  const Tokenizer& tokenizer = call.model->text->tokenizer();
-  const EncodeOptions options = {request.parse_special, request.add_special};
-  StatusOr<std::vector<TokenId>> encoded =
-      request.chat.has_value() ? tokenizer.EncodePrompt(prompt, /*add_bos=*/true, call.stop_check())
-                               : tokenizer.Encode(request.text, options, call.stop_check());
+  *with_pieces = request.with_pieces;
+  if (request.chat.has_value()) {
+    request.chat->chat.stop = call.stop_check();
+    RenderedChat chat;
+    error =
+        MakePrompt(*call.model, *request.chat, call.service.LocalTime(), PromptUse::kTokens, &chat);
+    *tokens = std::move(chat.prompt.tokens);
+    return error;
+  }
+  StatusOr<std::vector<TokenId>> encoded = call.model->text->tokenizer().Encode(
+      request.text, {request.parse_special, request.add_special}, call.stop_check());
   if (!encoded.ok()) return ErrorFromStatus(encoded.status());
   *tokens = *std::move(encoded);
-  *with_pieces = request.with_pieces;
   return std::nullopt;
 }
 
@@ -147,16 +147,16 @@ void HandleDetokenize(const ApiCall& call) {
 void HandleApplyTemplate(const ApiCall& call) {
   std::string name;
   ChatPromptInput input;
-  TracedText prompt;
+  RenderedChat chat;
   std::optional<ApiError> error =
       ParseApplyTemplateRequest(call.exchange->TakeBody(), call.schema_context(), &name, &input);
   if (!error.has_value()) error = call.service.CheckModelName(name);
   input.chat.stop = call.stop_check();
   if (!error.has_value())
-    error = RenderPrompt(*call.model, input, call.service.LocalTime(), &prompt);
+    error = MakePrompt(*call.model, input, call.service.LocalTime(), PromptUse::kText, &chat);
   if (error.has_value()) return call.Fail(*error);
   std::string reply = R"({"prompt":)";
-  AppendJsonString(prompt.view(), &reply);
+  AppendJsonString(chat.text.view(), &reply);
   reply += '}';
   call.Reply(std::move(reply));
 }

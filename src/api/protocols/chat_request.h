@@ -16,6 +16,7 @@
 #include "base/stop_check.h"
 #include "engine/sampling/sampler.h"
 #include "engine/scheduler/sequence.h"
+#include "engine/vector_pool.h"
 #include "text/chat/chat_template.h"
 #include "text/grammar/grammar_cache.h"
 
@@ -53,8 +54,8 @@ struct GenerationParameters {
   uint32_t top_logprobs = 0;
   std::optional<uint32_t> prompt_logprobs;  // The same for each token of the prompt.
   bool scores_prompt = false;               // The engine reports every position of the prompt.
-  bool want_hidden = false;                 // It reports hidden states, for embeddings.
-  bool echo = false;                        // Answers begin with their prompt.
+  std::optional<Pooling> pooling;  // Each prompt gives a vector. REQUIRES: max_tokens is 0.
+  bool echo = false;               // Answers begin with their prompt.
   bool return_tokens_as_token_ids = false;
   bool return_token_ids = false;
   bool stream = false;

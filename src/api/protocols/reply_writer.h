@@ -1,6 +1,6 @@
 // ReplyWriter: turns what the engine generates for one request into the reply of a protocol.
 //
-// The calls come in this order: Open if the reply is streamed; AddPosition, AddToken and Explain as
+// The calls come in this order: Open if the reply is streamed; the Add functions and Explain as
 // the engine goes on; Finish, or Fail. Thread: one at a time.
 #ifndef KVASIR_API_PROTOCOLS_REPLY_WRITER_H_
 #define KVASIR_API_PROTOCOLS_REPLY_WRITER_H_
@@ -11,6 +11,7 @@
 #include <string>
 #include <string_view>
 #include <utility>
+#include <vector>
 
 #include "api/protocols/explanation.h"
 #include "api/protocols/protocol.h"
@@ -50,10 +51,12 @@ class ReplyWriter {
 
   // Sends the first events to `stream`, which gets all later ones too and must outlive the writer.
   virtual void Open(EventStream& /*stream*/) {}
-  // A position of a prompt with its log-probabilities or hidden state, if the request wants them.
+  // A position of a prompt with its log-probabilities, if the request wants them.
   virtual void AddPosition(size_t /*prompt*/, TokenEvent&& /*event*/) {}
   // The next token of an answer to this prompt.
   virtual void AddToken(size_t /*prompt*/, TokenEvent&& /*event*/) {}
+  // In place of an answer, if the request wants vectors.
+  virtual void AddVector(size_t /*prompt*/, std::vector<double>&& /*vector*/) {}
   // To be shown before the next token or at the end, if the protocol has a place for it.
   virtual void Explain(const Explanation& /*explanation*/) {}
   // Returns the whole reply as JSON. A stream gets its last events instead.

@@ -177,7 +177,7 @@ GenerateRequest LettersRequest(uint64_t seed, uint32_t prompt_tokens, uint32_t n
   Rng rng(seed);
   GenerateRequest request;
   for (uint32_t i = 0; i < prompt_tokens; ++i) {
-    request.prompt.push_back(TokenId{static_cast<int32_t>(rng.Below(26))});
+    request.prompt.tokens.push_back(TokenId{static_cast<int32_t>(rng.Below(26))});
   }
   request.options.max_new_tokens = new_tokens;
   request.options.ignore_eos = true;

@@ -107,22 +107,20 @@ void StepSampler::SampleAnswer(const StepPlan& plan, const Answer& answer,
     if (sample.want_logprobs) {
       sampled.logprobs = ReportLogProbs(logits, sampled.token, sample.top_logprobs, scratch);
     }
-    if (sample.want_hidden) sampled.hidden = HiddenState(sample.logits_row);
   }
 }
 
 void StepSampler::Score(const PlannedScore& score, SampledToken& result,
                         SamplerScratch& scratch) const {
+  if (score.want_hidden) {
+    const std::span<const float> hidden = runner_.hidden(score.logits_row);
+    result.hidden.assign(hidden.begin(), hidden.end());
+    return;
+  }
   const LogitsRow logits = runner_.logits_row(score.logits_row);
   result.token = score.next;
   result.logprobs = ReportLogProbs(logits, score.next, score.top_logprobs, scratch);
   result.logprobs.rank = RankOf(logits, score.next);
-  if (score.want_hidden) result.hidden = HiddenState(score.logits_row);
-}
-
-std::vector<float> StepSampler::HiddenState(uint32_t logits_row) const {
-  const std::span<const float> hidden = runner_.hidden(logits_row);
-  return {hidden.begin(), hidden.end()};
 }
 
 }  // namespace kvasir

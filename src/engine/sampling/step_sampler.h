@@ -51,7 +51,6 @@ class StepSampler {
   void Prepare(const StepPlan& plan, const Answer& answer);
   void SampleAnswer(const StepPlan& plan, const Answer& answer, SamplerScratch& scratch);
   void Score(const PlannedScore& score, SampledToken& result, SamplerScratch& scratch) const;
-  std::vector<float> HiddenState(uint32_t logits_row) const;
 
   ModelRunner& runner_;
   WorkerTeam* const team_;

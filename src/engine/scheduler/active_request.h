@@ -69,7 +69,7 @@ struct Choice {
 };
 
 struct ActiveRequest {
-  GenerateRequest want;  // Without its prompt, which the sequences have.
+  GenerateRequest want;  // Without its prompt's tokens, which the sequences have.
   std::vector<std::unique_ptr<Choice>> choices;
   uint64_t arrival = 0;  // Order of submission.
   TimeUs submitted_at = 0;
@@ -78,7 +78,8 @@ struct ActiveRequest {
   std::optional<KvDivergence> divergence;  // Where the prompt left the cached text at admission.
   uint32_t done = 0;                       // Choices with a finish reason.
   bool siblings_started = false;
-  size_t scored = 0;  // Prompt positions before this one have got their log-probabilities.
+  size_t scored = 0;  // Prompt positions before this one have given their results.
+  VectorPool pool;
   std::optional<RequestEnd> ending;  // Cancelled or shut down: ends at the next Plan.
   RequestSummary summary;
 
@@ -88,8 +89,8 @@ struct ActiveRequest {
 
 inline KvPrompt Choice::prompt() const {
   const GenerateRequest& want = request->want;
-  return {want.root,          sequence->known(), own_names.empty() ? want.names : own_names,
-          want.system_tokens, want.turn_tokens,  want.header_tokens};
+  return {want.root, sequence->known(), own_names.empty() ? want.names : own_names,
+          want.prompt.places};
 }
 
 }  // namespace kvasir

@@ -139,7 +139,7 @@ Choice* Admission::NextInLine(TimeUs now) {
 
 bool Admission::WaitsForAnother(Choice& choice) {
   const GenerateRequest& want = choice.request->want;
-  if (in_flight_.empty() || want.prompt_logprobs) return false;
+  if (in_flight_.empty() || want.needs_every_row()) return false;
   const uint32_t block = AwaitableBlock(choice);
   const Choice* owner = block < want.names.size() ? in_flight_.OwnerOf(want.names[block]) : nullptr;
   if (owner == nullptr || owner == &choice) return false;
@@ -169,7 +169,7 @@ uint32_t Admission::AwaitableBlock(const Choice& choice) const {
 
 bool Admission::MayLoad(const Choice& choice) const {
   const GenerateRequest& want = choice.request->want;
-  return loader_.has_stores() && !want.no_store && !want.prompt_logprobs;
+  return loader_.has_stores() && !want.no_store && !want.needs_every_row();
 }
 
 bool Admission::WaitsForStores(Choice& choice, TimeUs now) {
@@ -224,10 +224,9 @@ bool Admission::TryStart(Choice& choice, TimeUs now) {
   };
   if (running_.size() >= options_.max_batch && !make_room()) return false;
   // The cache has sequences for the whole batch beside those that the loader holds.
-  // Log-probabilities of the prompt need its rows: reuse nothing then.
   const std::optional<SequenceId> id =
       kv_.Open(choice.prompt(), want.length_given ? choice.sequence->max_tokens() : 0,
-               /*reuse=*/!want.prompt_logprobs);
+               /*reuse=*/!want.needs_every_row());
   KV_CHECK(id.has_value());
   std::erase(queue_, &choice);
   Run(choice, *id, rank);
@@ -261,8 +260,10 @@ bool Admission::FitsNow() {
   // A choice that runs alone fits: Submit has checked that, and all other blocks can be evicted.
   if (running_.size() <= 1) return true;
   demands_.clear();
-  for (const Choice* choice : running_)
-    demands_.push_back({choice->kv, choice->known_tokens() + 1});
+  for (const Choice* choice : running_) {
+    demands_.push_back(
+        {choice->kv, choice->known_tokens() + std::min(choice->sequence->room(), 1u)});
+  }
   return kv_.FitsTogether(demands_, options_.max_batch_tokens);
 }
 
@@ -287,7 +288,7 @@ void Admission::CountStart(Choice& choice, TimeUs now) {
   if (first) {
     request.admitted_at = now;
     counters_.prompt_tokens += request.summary.prompt_tokens;
-    if (layout.has_states() && !request.want.prompt_logprobs) {
+    if (layout.has_states() && !request.want.needs_every_row()) {
       request.summary.stateless_tokens =
           std::max(kv_.MatchKvTokens(choice.prompt()), computed) - computed;
     }

@@ -40,22 +40,29 @@ Status Scheduler::Submit(GenerateRequest request, TimeUs now) {
   KV_CHECK_GT(request.choice_count, 0u);
   KV_CHECK(!requests_.contains(request.id));
   KV_RETURN_IF_ERROR(CheckPlaces(request));
-  const uint64_t tokens = std::min<uint64_t>(
-      uint64_t{request.prompt.size()} + request.options.max_new_tokens, kv_.max_sequence_tokens());
+  if (!request.generates()) {
+    request.options.max_new_tokens = 0;
+  } else if (request.options.max_new_tokens == 0) {
+    return InvalidArgument("the number of tokens to generate must be at least 1");
+  }
+  const uint64_t tokens =
+      std::min<uint64_t>(uint64_t{request.prompt.tokens.size()} + request.options.max_new_tokens,
+                         kv_.max_sequence_tokens());
   if (tokens > kv_.max_tokens_alone()) {
     return InvalidArgument(
         "prompt and max_tokens together are {} tokens, more than the {} that the KV memory holds",
         tokens, kv_.max_tokens_alone());
   }
   // The last token is chosen and never computed: a prompt that asks for no more than one may fill
-  // the context (to be scored, say).
+  // the context.
   const uint32_t context_tokens =
       kv_.max_sequence_tokens() + (request.options.max_new_tokens == 1 ? 1 : 0);
   auto record = std::make_unique<ActiveRequest>();
-  record->summary.prompt_tokens = static_cast<uint32_t>(request.prompt.size());
-  for (uint32_t i = 0; i < request.choice_count; ++i) {
-    const bool last = i + 1 == request.choice_count;
-    std::vector<TokenId> prompt = last ? std::move(request.prompt) : request.prompt;
+  record->summary.prompt_tokens = static_cast<uint32_t>(request.prompt.tokens.size());
+  const uint32_t sequence_count = request.generates() ? request.choice_count : 1;
+  for (uint32_t i = 0; i < sequence_count; ++i) {
+    const bool last = i + 1 == sequence_count;
+    std::vector<TokenId> prompt = last ? std::move(request.prompt.tokens) : request.prompt.tokens;
     SequenceOptions options = request.options;
     options.sampling.choice = i;
     auto choice = std::make_unique<Choice>();
@@ -220,11 +227,15 @@ void Scheduler::Commit(std::span<const SampledToken> tokens, std::span<const Sam
   counters_.step_rows.Add(rows);
   if (plan_.decode_rows > 0) counters_.prompt_rows_beside.Add(plan_.prefill_rows);
   for (size_t i = 0; i < scores.size(); ++i) {
+    if (plan_.scores[i].want_hidden) {
+      ActiveRequest& request = *requests_.at(plan_.scores[i].request);
+      request.pool.Add(request.want.pooling, scores[i].hidden);
+      continue;
+    }
     TokenEvent event;
     event.of_prompt = true;
     event.token = plan_.scores[i].next;
     event.logprobs = scores[i].logprobs;
-    event.hidden = scores[i].hidden;
     outcome->events.push_back({plan_.scores[i].request, std::move(event)});
   }
   size_t next_sample = 0;
@@ -241,6 +252,7 @@ void Scheduler::Commit(std::span<const SampledToken> tokens, std::span<const Sam
     kv_.Commit(choice.kv, sequence.tokens.first(sequence.tokens.size() - samples + taken));
     saver_.Continue(choice);
     in_flight_.Remove(choice, request.want.names, passed_blocks, kv_.passed_blocks(choice.kv));
+    if (choice.remaining(kv_) == 0) EndUnanswered(choice, now, outcome);
     if (samples == 0) continue;
     next_sample += samples;
     const bool first = choice.index == 0 && !request.siblings_started;
@@ -324,7 +336,6 @@ void Scheduler::Append(Choice& choice, const SampledToken& sampled, TimeUs now,
   event.event.choice = choice.index;
   event.event.token = sampled.token;
   event.event.logprobs = sampled.logprobs;
-  event.event.hidden = sampled.hidden;
   event.event.text = choice.sequence->Append(sampled.token);
   event.event.finish = choice.sequence->finish_reason();
   event.event.matched_stop = choice.sequence->matched_stop();
@@ -340,6 +351,23 @@ void Scheduler::AppendForced(Choice& choice, TimeUs now, StepOutcome* outcome) {
     Append(choice, {*token, {}}, now, outcome);
     ++counters_.forced_tokens;
   }
+}
+
+// Ends a request that generates nothing, once its prompt has been read.
+void Scheduler::EndUnanswered(Choice& choice, TimeUs now, StepOutcome* outcome) {
+  ActiveRequest& request = *choice.request;
+  KV_CHECK(!request.want.generates());
+  choice.sequence->EndUnanswered();
+  request.first_token_at = now;
+  for (uint32_t i = 0; i < request.want.choice_count; ++i) {
+    TokenEvent event;
+    event.choice = i;
+    event.finish = choice.sequence->finish_reason();
+    event.vector = request.pool.Take();
+    if (i == 0) event.start = request.Summarize(tokenizer_, now);
+    outcome->events.push_back({request.want.id, std::move(event)});
+  }
+  EndIfFinished(choice, now, outcome);
 }
 
 void Scheduler::EndIfFinished(Choice& choice, TimeUs now, StepOutcome* outcome) {

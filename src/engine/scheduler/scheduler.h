@@ -107,6 +107,7 @@ class Scheduler {
                        TimeUs now, StepOutcome* outcome);
   void Append(Choice& choice, const SampledToken& sampled, TimeUs now, StepOutcome* outcome);
   void AppendForced(Choice& choice, TimeUs now, StepOutcome* outcome);
+  void EndUnanswered(Choice& choice, TimeUs now, StepOutcome* outcome);
   void EndIfFinished(Choice& choice, TimeUs now, StepOutcome* outcome);
 
   const SchedulerOptions options_;

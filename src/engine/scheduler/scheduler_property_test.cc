@@ -53,6 +53,7 @@ struct Result {
   std::map<uint32_t, FinishReason> finish;
   std::map<uint32_t, std::vector<TokenId>> tokens;
   std::vector<TokenId> scored;  // Prompt tokens whose log-probabilities came.
+  std::vector<double> vector;
   std::optional<RequestSummary> summary;
 };
 
@@ -169,7 +170,7 @@ class Harness {
     const int64_t shared = rng_.Between(0, length);
     for (int64_t i = 0; i < length; ++i) {
       const uint64_t token = i < shared ? family.Below(4) : rng_.Below(36);
-      request.prompt.push_back(TokenId{static_cast<int32_t>(token)});
+      request.prompt.tokens.push_back(TokenId{static_cast<int32_t>(token)});
     }
     request.root.bytes[0] = static_cast<uint8_t>(rng_.Below(2));
     // As Engine::Submit does it.
@@ -177,8 +178,8 @@ class Harness {
       request.no_store = true;
       request.root = PrivateRoot(request.root, static_cast<uint64_t>(request.id));
     }
-    request.system_tokens = static_cast<uint32_t>(shared);
-    request.names = HashBlocks(request.root, request.prompt, cache_->layout().block_tokens);
+    request.prompt.places.system_tokens = static_cast<uint32_t>(shared);
+    request.names = HashBlocks(request.root, request.prompt.tokens, cache_->layout().block_tokens);
     request.tenant = static_cast<uint32_t>(rng_.Below(3));
     request.priority = static_cast<int32_t>(rng_.Between(-2, 2));
     request.length_given = rng_.Below(3) != 0;
@@ -196,7 +197,8 @@ class Harness {
     if (rng_.Below(4) == 0) request.options.min_new_tokens = request.options.max_new_tokens / 2;
     if (rng_.Below(3) == 0) request.options.grammar = grammars_[rng_.Below(grammars_.size())];
     if (rng_.Below(6) == 0) request.deadline = now_ + rng_.Between(1'000, 200'000);
-    request.prompt_logprobs = rng_.Below(8) == 0;
+    if (rng_.Below(4) == 0) request.output = static_cast<Output>(rng_.Between(1, 4));
+    request.pooling = rng_.Below(2) == 0 ? Pooling::kLast : Pooling::kMean;
     request.want_logprobs = rng_.Below(8) == 0;
     const RequestId id = request.id;
     const GenerateRequest copy = request;
@@ -263,8 +265,11 @@ class Harness {
       tokens.push_back({*token, {}});
     }
     for (size_t i = 0; i < scores.size(); ++i) {
-      ASSERT_EQ(owners[plan.scores[i].logits_row]->largest_only, 0u);
-      scores[i].token = plan.scores[i].next;
+      const PlannedScore& score = plan.scores[i];
+      ASSERT_EQ(owners[score.logits_row]->hidden_only, score.want_hidden);
+      ASSERT_TRUE(score.want_hidden || owners[score.logits_row]->largest_only == 0);
+      const std::span<const float> hidden = runner_->hidden(score.logits_row);
+      scores[i] = {score.next, {}, {hidden.begin(), hidden.end()}};
     }
     const TimeUs elapsed = rng_.Between(100, 5'000);
     now_ += elapsed;
@@ -282,6 +287,7 @@ class Harness {
         result.scored.push_back(event.event.token);
         continue;
       }
+      if (event.event.choice == 0) result.vector = event.event.vector;
       result.text[event.event.choice] += event.event.text;
       result.tokens[event.event.choice].push_back(event.event.token);
       if (event.event.finish != FinishReason::kNone) {
@@ -304,14 +310,15 @@ class Harness {
       if (result.summary->end != RequestEnd::kFinished) continue;
       ASSERT_EQ(result.finish.size(), request.choice_count);
       size_t generated = 0;
-      if (request.prompt_logprobs) {
+      if (request.scores()) {
         // Every prompt token but the first, each once and in order, preempted or not.
-        EXPECT_EQ(result.scored,
-                  std::vector<TokenId>(request.prompt.begin() + 1, request.prompt.end()));
+        EXPECT_EQ(result.scored, std::vector<TokenId>(request.prompt.tokens.begin() + 1,
+                                                      request.prompt.tokens.end()));
       } else {
         EXPECT_TRUE(result.scored.empty());
       }
-      for (uint32_t choice = 0; choice < request.choice_count; ++choice) {
+      EXPECT_EQ(result.vector, VectorOf(request));
+      for (uint32_t choice = 0; request.generates() && choice < request.choice_count; ++choice) {
         const Result alone = Alone(request, choice);
         EXPECT_EQ(result.text.at(choice), alone.text.at(0)) << "choice " << choice;
         EXPECT_EQ(result.tokens.at(choice), alone.tokens.at(0)) << "choice " << choice;
@@ -332,6 +339,19 @@ class Harness {
         EXPECT_EQ(cache_->evictable_blocks(group), 0u) << "blocks that no request can find";
       }
     }
+  }
+
+  // The fake runner's hidden states are its logits.
+  std::vector<double> VectorOf(const GenerateRequest& request) const {
+    if (request.output != Output::kVector) return {};
+    const std::span<const TokenId> tokens = request.prompt.tokens;
+    std::vector<double> sum(kPropertyVocab);
+    const size_t first = request.pooling == Pooling::kLast ? tokens.size() : 1;
+    for (size_t count = first; count <= tokens.size(); ++count) {
+      const std::vector<float> row = runner_->Logits(tokens.first(count));
+      for (size_t i = 0; i < sum.size(); ++i) sum[i] += double{row[i]};
+    }
+    return sum;
   }
 
   // Logits of a text that goes in circles, more or less: after each token one other is likely.
@@ -364,7 +384,8 @@ class Harness {
     Result result;
     SequenceOptions options = request.options;
     options.sampling.choice = choice;
-    auto sequence = Sequence::Create(tokenizer_, kPropertyVocab, 256, request.prompt, options);
+    auto sequence =
+        Sequence::Create(tokenizer_, kPropertyVocab, 256, request.prompt.tokens, options);
     EXPECT_TRUE(sequence.ok());
     SamplerScratch scratch(kPropertyVocab);
     while (!(*sequence)->finished()) {

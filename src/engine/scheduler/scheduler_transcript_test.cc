@@ -159,19 +159,19 @@ class Transcript {
   std::string Submit(const std::string& name, const Arguments& arguments) {
     GenerateRequest request;
     request.id = RequestId{next_id_++};
-    request.prompt = Tokens(arguments.at("prompt"));
+    request.prompt.tokens = Tokens(arguments.at("prompt"));
     if (arguments.contains("says")) says_[request.id] = Tokens(arguments.at("says"));
     request.root.bytes[0] = static_cast<uint8_t>(Number(arguments, "salt", 0));
-    request.names = HashBlocks(request.root, request.prompt, cache_->layout().block_tokens);
+    request.names = HashBlocks(request.root, request.prompt.tokens, cache_->layout().block_tokens);
     request.options.max_new_tokens = static_cast<uint32_t>(Number(arguments, "new", 2));
     request.options.ignore_eos = Number(arguments, "eos", 0) == 0;
     if (arguments.contains("stop")) request.options.stops = {arguments.at("stop")};
-    request.system_tokens = static_cast<uint32_t>(Number(arguments, "system", 0));
-    request.header_tokens = static_cast<uint32_t>(Number(arguments, "header", 0));
+    request.prompt.places.system_tokens = static_cast<uint32_t>(Number(arguments, "system", 0));
+    request.prompt.places.header_tokens = static_cast<uint32_t>(Number(arguments, "header", 0));
     request.priority = static_cast<int32_t>(Number(arguments, "priority", 0));
     request.tenant = static_cast<uint32_t>(Number(arguments, "tenant", 0));
     request.choice_count = static_cast<uint32_t>(Number(arguments, "n", 1));
-    request.prompt_logprobs = Number(arguments, "echo", 0) != 0;
+    if (Number(arguments, "echo", 0) != 0) request.output = Output::kScoresAndTokens;
     if (arguments.contains("with")) request.group = ids_.at(arguments.at("with"));
     request.group_sequences = static_cast<uint32_t>(Number(arguments, "together", 0));
     const int64_t deadline_ms = Number(arguments, "deadline_ms", -1);

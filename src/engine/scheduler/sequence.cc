@@ -9,7 +9,8 @@
 namespace kvasir {
 namespace {
 
-Status CheckPrompt(std::span<const TokenId> prompt, uint32_t vocab_size, uint32_t context_tokens) {
+Status CheckPrompt(std::span<const TokenId> prompt, uint32_t vocab_size, uint32_t context_tokens,
+                   uint32_t max_tokens) {
   if (prompt.empty()) return InvalidArgument("the prompt is empty");
   for (size_t i = 0; i < prompt.size(); ++i) {
     if (Index(prompt[i]) < 0 || static_cast<uint32_t>(Index(prompt[i])) >= vocab_size) {
@@ -17,10 +18,10 @@ Status CheckPrompt(std::span<const TokenId> prompt, uint32_t vocab_size, uint32_
                              Index(prompt[i]), i, vocab_size - 1);
     }
   }
-  if (prompt.size() >= context_tokens) {
+  if (prompt.size() > max_tokens) {
     return InvalidArgument("the prompt has {}, the context of {} has room for at most {}",
                            Counted(prompt.size(), "token"), Counted(context_tokens, "token"),
-                           context_tokens - 1);
+                           max_tokens);
   }
   return OkStatus();
 }
@@ -46,10 +47,8 @@ StatusOr<std::unique_ptr<Sequence>> Sequence::Create(const Tokenizer& tokenizer,
                                                      std::vector<TokenId> prompt,
                                                      SequenceOptions options) {
   KV_CHECK_GT(context_tokens, 0u);
-  KV_RETURN_IF_ERROR(CheckPrompt(prompt, vocab_size, context_tokens));
-  if (options.max_new_tokens == 0) {
-    return InvalidArgument("the number of tokens to generate must be at least 1");
-  }
+  const uint32_t max_prompt_tokens = context_tokens - std::min(options.max_new_tokens, 1u);
+  KV_RETURN_IF_ERROR(CheckPrompt(prompt, vocab_size, context_tokens, max_prompt_tokens));
   KV_RETURN_IF_ERROR(options.sampling.Validate(vocab_size));
   KV_ASSIGN_OR_RETURN(StopMatcher stop_matcher, StopMatcher::Create(options.stops));
   return std::unique_ptr<Sequence>(new Sequence(tokenizer, vocab_size, context_tokens,

@@ -59,8 +59,8 @@ struct SequenceOptions {
 
 class Sequence {
  public:
-  // kInvalidArgument: an empty prompt, one that leaves no room in `context_tokens`, an id outside
-  // the vocabulary, max_new_tokens 0, bad sampling options or stop strings.
+  // kInvalidArgument: an empty prompt, one that leaves no room in `context_tokens` for a token that
+  // is wanted, an id outside the vocabulary, bad sampling options or stop strings.
   // `tokenizer` must outlive it; `vocab_size` is the length of a row of logits.
   static StatusOr<std::unique_ptr<Sequence>> Create(const Tokenizer& tokenizer, uint32_t vocab_size,
                                                     uint32_t context_tokens,
@@ -125,6 +125,9 @@ class Sequence {
   // Appends a token; returns the text that may be shown now, valid until the next call. May finish
   // the sequence. REQUIRES: not finished.
   std::string_view Append(TokenId token);
+
+  // Ends a sequence whose prompt has been read. REQUIRES: max_new_tokens is 0.
+  void EndUnanswered() { Finish(FinishReason::kLength); }
 
   // Ends it early; returns the text that was held back.
   std::string_view Cancel();

@@ -307,7 +307,8 @@ TEST_F(SequenceTest, BadRequestsAreRefused) {
             std::string::npos);
   SequenceOptions none;
   none.max_new_tokens = 0;
-  EXPECT_NE(problem(ByteIds("1"), none).find("at least 1"), std::string::npos);
+  EXPECT_EQ(problem(ByteIds("12345678"), none), "") << "it needs no room for an answer";
+  EXPECT_NE(problem(ByteIds("123456789"), none).find("at most 8"), std::string::npos);
   SequenceOptions hot;
   hot.sampling.temperature = -2.0f;
   EXPECT_NE(problem(ByteIds("1"), hot).find("temperature"), std::string::npos);

@@ -28,10 +28,9 @@ struct PlannedSample {
   std::span<const TokenId> ahead;      // Guesses between the known tokens and this one.
   bool want_logprobs = false;
   uint32_t top_logprobs = 0;
-  bool want_hidden = false;
 };
 
-// A row of logits from which the log-probability of a prompt token was asked for.
+// A row of the prompt that has a result: the log-probability of the next token, or its hidden state.
 struct PlannedScore {
   RequestId request{};
   uint32_t logits_row = 0;
@@ -80,7 +79,7 @@ struct StepPlan {
 struct SampledToken {
   TokenId token{};
   LogProbReport logprobs;
-  std::vector<float> hidden = {};  // If wanted.
+  std::vector<float> hidden = {};  // In place of both, for a score with want_hidden.
 };
 
 struct RequestEvent {

@@ -38,6 +38,23 @@ uint32_t RowsToRead(const Choice& choice, const KvCache& kv) {
   return std::max(choice.remaining(kv), answers ? 0 : OwnPromptRows(choice));
 }
 
+// Lists the rows of `sequence` that are results of the prompt. Its logits begin at `logits_row`.
+void AddScores(const Choice& choice, const BatchSequence& sequence, uint32_t logits_row,
+               std::vector<PlannedScore>* scores) {
+  ActiveRequest& request = *choice.request;
+  const std::span<const TokenId> prompt =
+      choice.sequence->known().first(choice.sequence->prompt_tokens());
+  for (size_t i = sequence.logits_begin; i < sequence.tokens.size(); ++i, ++logits_row) {
+    const size_t next = sequence.start + i + 1;
+    // A preempted prompt is read again, but each position is told once.
+    if (next <= request.scored) continue;
+    if (!sequence.hidden_only && next >= prompt.size()) return;
+    request.scored = next;
+    scores->push_back({request.want.id, logits_row, sequence.hidden_only ? TokenId{} : prompt[next],
+                       request.want.top_logprobs, sequence.hidden_only});
+  }
+}
+
 }  // namespace
 
 StepPlanner::StepPlanner(const SchedulerOptions& options, KvCache& kv, StepCost& cost,
@@ -118,7 +135,7 @@ void StepPlanner::ProposeDrafts() {
   for (Choice* choice : decode_) {
     // The row that chooses the first token also starts other choices or has scores to tell.
     const ActiveRequest& request = *choice->request;
-    const bool plain = request.choices.size() == 1 && !request.want.prompt_logprobs;
+    const bool plain = request.choices.size() == 1 && request.want.output == Output::kTokens;
     if (choice->sequence->generated().empty() && !plain) continue;
     Draft& draft = drafts_.emplace_back();
     if (ProposeDraft(*choice->sequence, kv_, choice->kv, &choice->drafter, &draft)) {
@@ -284,7 +301,7 @@ void StepPlanner::PlanPrefill(TimeUs now) {
     } else if (by_cost) {
       rows = RowsInPiece(rows, choice->remaining(kv_), piece_rows);
     }
-    if (choice->request->want.prompt_logprobs) rows = std::min(rows, LogitsRowsLeft());
+    if (choice->request->want.needs_every_row()) rows = std::min(rows, LogitsRowsLeft());
     if (rows == 0) continue;
     if (!ReserveFor(*choice, rows, now)) {
       // Try a smaller chunk: with one block's worth of rows it can continue while others finish.
@@ -313,38 +330,29 @@ uint32_t StepPlanner::LogitsRowsLeft() const {
 void StepPlanner::AddToBatch(Choice& choice, uint32_t rows, uint32_t draft_rows) {
   const Sequence::Chunk chunk = choice.sequence->NextChunk(kv_.computed(choice.kv), rows);
   KV_CHECK(draft_rows == 0 || (rows == 1 && chunk.ends_known));
+  ActiveRequest& request = *choice.request;
+  const GenerateRequest& want = request.want;
+  const uint32_t first_row = plan_.batch.logits_row_count();
   BatchSequence& sequence = plan_.batch.sequences.emplace_back();
   sequence.tokens = draft_rows == 0
                         ? chunk.tokens
                         : std::span<const TokenId>(choice.draft_rows).first(1 + draft_rows);
   sequence.start = chunk.start;
-  sequence.logits_begin = chunk.ends_known ? rows - 1 : rows;
-  sequence.wants_log_sums =
-      choice.request->want.want_logprobs || choice.request->want.prompt_logprobs;
+  sequence.logits_begin = chunk.ends_known && want.output != Output::kCache ? rows - 1 : rows;
+  sequence.wants_log_sums = want.want_logprobs || want.scores();
   sequence.largest_only = sequence.wants_log_sums ? 0 : choice.sequence->largest_read();
   sequence.may_read_all = choice.sequence->MayForbidTokens();
-  sequence.wants_hidden = choice.request->want.want_hidden;
+  sequence.hidden_only = want.output == Output::kVector;
   choice.planned = true;
   planned_.push_back(&choice);
-  ActiveRequest& request = *choice.request;
-  plan_.members.push_back({request.want.id, choice.index});
-  const std::span<const TokenId> prompt =
-      choice.sequence->known().first(choice.sequence->prompt_tokens());
-  uint32_t logits_row = plan_.batch.logits_row_count() - (chunk.ends_known ? 1 + draft_rows : 0);
-  if (request.want.prompt_logprobs && choice.index == 0 && chunk.start < prompt.size()) {
-    // Rows of the prompt whose next token is of the prompt, too.
-    sequence.logits_begin = 0;
-    for (uint32_t i = 0; i < rows; ++i) {
-      const size_t next = size_t{chunk.start} + i + 1;
-      // A preempted prompt is read again, but each position is told once.
-      if (next >= prompt.size() || next <= request.scored) continue;
-      request.scored = next;
-      plan_.scores.push_back({request.want.id, logits_row + i, prompt[next],
-                              request.want.top_logprobs, request.want.want_hidden});
-    }
-    logits_row += rows - 1;
+  plan_.members.push_back({want.id, choice.index});
+  if (choice.index == 0 && chunk.start < choice.sequence->prompt_tokens()) {
+    if (want.needs_every_row()) sequence.logits_begin = 0;
+    if (want.scores() || sequence.hidden_only)
+      AddScores(choice, sequence, first_row, &plan_.scores);
   }
-  if (!chunk.ends_known) return;
+  if (!chunk.ends_known || !want.generates()) return;
+  const uint32_t logits_row = first_row + rows - 1 - sequence.logits_begin;
   for (uint32_t ahead = 0; ahead <= draft_rows; ++ahead) {
     AddSample(choice, logits_row + ahead, ahead);
   }
@@ -361,7 +369,7 @@ void StepPlanner::AddSample(const Choice& choice, uint32_t logits_row, uint32_t 
   const GenerateRequest& want = choice.request->want;
   plan_.samples.push_back({want.id, choice.index, logits_row, choice.sequence.get(),
                            std::span<const TokenId>(choice.draft_rows).subspan(1, ahead),
-                           want.want_logprobs, want.top_logprobs, want.want_hidden});
+                           want.want_logprobs, want.top_logprobs});
 }
 
 }  // namespace kvasir

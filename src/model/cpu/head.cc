@@ -12,6 +12,7 @@ namespace kvasir {
 CpuHead::CpuHead(const ModelConfig& config, const Weights& weights, CpuStep& step,
                  CpuStream& stream)
     : config_(config), weights_(weights), step_(step), stream_(stream) {
+  slots_.reserve(step.limits().max_logits_rows);
   sums_wanted_.reserve(step.limits().max_logits_rows);
 }
 
@@ -33,15 +34,18 @@ Status CpuHead::PrepareScans() {
 }
 
 void CpuHead::Plan() {
-  scans_ = scan_.has_value() && step_.logits_rows() <= HeadScan::kMaxRows;
-  hidden_wanted_ = false;
+  scans_ = scan_.has_value();
+  slots_.clear();
   sums_wanted_.clear();
   for (const BatchSequence& sequence : step_.batch().sequences) {
-    const size_t rows = sequence.tokens.size() - sequence.logits_begin;
-    if (rows > 0 && sequence.largest_only != 1) scans_ = false;
-    hidden_wanted_ = hidden_wanted_ || sequence.wants_hidden;
-    sums_wanted_.insert(sums_wanted_.end(), rows, sequence.wants_log_sums ? 1 : 0);
+    for (size_t i = sequence.logits_begin; i < sequence.tokens.size(); ++i) {
+      slots_.push_back(sequence.hidden_only ? kHiddenOnly : projected_rows());
+      if (sequence.hidden_only) continue;
+      if (sequence.largest_only != 1) scans_ = false;
+      sums_wanted_.push_back(sequence.wants_log_sums ? 1 : 0);
+    }
   }
+  if (projected_rows() > HeadScan::kMaxRows) scans_ = false;
 }
 
 void CpuHead::Run(int worker, const BoundPart& last) {
@@ -50,13 +54,15 @@ void CpuHead::Run(int worker, const BoundPart& last) {
     for (uint32_t i = begin; i < end; ++i) {
       const std::span<float> normed =
           stream_.NormalizeRow(worker, step_.logits_sources()[i], &last, weights_.output_norm());
-      // With few rows, every worker computes all of them.
-      if (hidden_wanted_ && (!step_.redundant() || worker == 0)) {
+      if (slots_[i] == kHiddenOnly) {
+        // With few rows, every worker computes all of them.
+        if (step_.redundant() && worker != 0) continue;
         std::memcpy(RowOf(hidden_, i, config_.d_model), normed.data(), normed.size_bytes());
+        continue;
       }
       // Scaling the input instead of the logits leaves the bounds of a scan valid.
       if (config_.logit_scale != 1.0) Scale(normed, static_cast<float>(config_.logit_scale));
-      stream_.SetNormed(worker, i, rows, normed, /*with_floats=*/scans_);
+      stream_.SetNormed(worker, slots_[i], projected_rows(), normed, /*with_floats=*/scans_);
     }
   };
   if (step_.redundant()) {
@@ -64,7 +70,8 @@ void CpuHead::Run(int worker, const BoundPart& last) {
   } else {
     step_.ShareRows(worker, StepPhase::kHead, rows, body);
   }
-  const Activations input = stream_.Normed(worker, rows);
+  if (projected_rows() == 0) return step_.EndWork(worker, StepPhase::kHead);
+  const Activations input = stream_.Normed(worker, projected_rows());
   if (scans_) {
     step_.moved(worker).weights += scan_->ArgMaxLogits(input, logits_, config_.vocab_size, worker);
     step_.EndWork(worker, StepPhase::kHead);
@@ -105,25 +112,31 @@ void CpuHead::ProjectBlocks(int worker, const Activations& input, uint32_t begin
   }
 }
 
-std::span<const float> CpuHead::logits(uint32_t row) const {
+uint32_t CpuHead::SlotOf(uint32_t row) const {
   KV_CHECK_LT(row, step_.logits_rows());
-  return {RowOf(logits_, row, config_.vocab_size), config_.vocab_size};
+  KV_CHECK(slots_[row] != kHiddenOnly);
+  return slots_[row];
+}
+
+std::span<const float> CpuHead::logits(uint32_t row) const {
+  return {RowOf(logits_, SlotOf(row), config_.vocab_size), config_.vocab_size};
 }
 
 LogitsRow CpuHead::logits_row(uint32_t row) const {
   const std::span<const float> values = logits(row);
   if (scans_) return values;
   const size_t blocks = LogitsBlocks(config_.vocab_size);
-  const std::span<const float> sums(sums_ + row * blocks, blocks);
+  const uint32_t slot = SlotOf(row);
+  const std::span<const float> sums(sums_ + slot * blocks, blocks);
   return {values,
-          {maxima_ + row * blocks, blocks},
-          sums_wanted_[row] != 0 ? sums : std::span<const float>()};
+          {maxima_ + slot * blocks, blocks},
+          sums_wanted_[slot] != 0 ? sums : std::span<const float>()};
 }
 
 LogitsRow CpuHead::AllLogits(uint32_t row) {
   if (std::exchange(scans_, false)) {
     // Worker 0 takes part in every step, so its copy of the normalized rows is complete.
-    const Activations input = stream_.Normed(0, step_.logits_rows());
+    const Activations input = stream_.Normed(0, projected_rows());
     step_.team().RunElastic([&](int worker) { ProjectAll(worker, input); });
   }
   return logits_row(row);
@@ -131,7 +144,7 @@ LogitsRow CpuHead::AllLogits(uint32_t row) {
 
 std::span<const float> CpuHead::hidden(uint32_t row) const {
   KV_CHECK_LT(row, step_.logits_rows());
-  KV_CHECK(hidden_wanted_);
+  KV_CHECK(slots_[row] == kHiddenOnly);
   return {RowOf(hidden_, row, config_.d_model), config_.d_model};
 }
 

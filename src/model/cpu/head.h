@@ -40,6 +40,10 @@ class CpuHead {
   std::span<const float> hidden(uint32_t row) const;
 
  private:
+  static constexpr uint32_t kHiddenOnly = UINT32_MAX;
+
+  uint32_t projected_rows() const { return static_cast<uint32_t>(sums_wanted_.size()); }
+  uint32_t SlotOf(uint32_t row) const;
   void ProjectAll(int worker, const Activations& input);
   void ProjectBlocks(int worker, const Activations& input, uint32_t begin, uint32_t end);
 
@@ -48,13 +52,14 @@ class CpuHead {
   CpuStep& step_;
   CpuStream& stream_;
   std::optional<HeadScan> scan_;
-  bool scans_ = false;                // This step uses scan_.
-  bool hidden_wanted_ = false;        // By some sequence of the step.
-  std::vector<uint8_t> sums_wanted_;  // [logits rows] The sequence's wants_log_sums.
-  float* logits_ = nullptr;           // [logits rows, vocab]
-  float* maxima_ = nullptr;           // [logits rows, LogitsBlocks(vocab)]
+  bool scans_ = false;  // This step uses scan_.
+  std::vector<uint32_t>
+      slots_;  // [logits rows] The place among the projected rows, or kHiddenOnly.
+  std::vector<uint8_t> sums_wanted_;  // [projected rows] The sequence's wants_log_sums.
+  float* logits_ = nullptr;           // [projected rows, vocab]
+  float* maxima_ = nullptr;           // [projected rows, LogitsBlocks(vocab)]
   float* sums_ = nullptr;             // likewise; only of rows with sums_wanted_
-  float* hidden_ = nullptr;           // [logits rows, d_model], if hidden_wanted_
+  float* hidden_ = nullptr;           // [logits rows, d_model], only of rows with kHiddenOnly
 };
 
 }  // namespace kvasir

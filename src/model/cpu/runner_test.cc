@@ -310,7 +310,6 @@ TEST(CpuModelRunner, AScaleOfTheLogitsHoldsInAScanAndSparesTheHiddenState) {
   const Stream b(halved.runner(), 0, RandomTokens(3, 1, shape.vocab));
   Batch batch;
   batch.sequences = {a.Rows(0, 3, 2)};
-  batch.sequences[0].wants_hidden = true;
   std::vector<float> expected = LogitsOf(plain.runner(), batch).all;
   for (float& logit : expected) logit /= 2;
   batch.sequences[0].kv = b.Rows(0, 3, 2).kv;
@@ -320,8 +319,34 @@ TEST(CpuModelRunner, AScaleOfTheLogitsHoldsInAScanAndSparesTheHiddenState) {
   const LogitsOf scanned(halved.runner(), batch);
   EXPECT_NE(scanned.all, whole.all);
   EXPECT_TRUE(scanned.SameLargest(whole));
+  batch.sequences[0].hidden_only = true;
+  halved.runner().Run(batch);
+  batch.sequences[0].kv = a.Rows(0, 3, 2).kv;
+  plain.runner().Run(batch);
   const std::span<const float> hidden = plain.runner().hidden(0);
   EXPECT_EQ(std::memcmp(halved.runner().hidden(0).data(), hidden.data(), hidden.size_bytes()), 0);
+}
+
+TEST(CpuModelRunner, HiddenStatesCostNoLogitsAndChangeNoneOfOthers) {
+  TinyRunner tiny("llama", {.d_model = 128, .vocab = 1000}, 2);
+  CpuModelRunner& runner = tiny.runner();
+  const auto copy = [](std::span<const float> row) { return std::vector(row.begin(), row.end()); };
+  for (const uint32_t rows : {1u, 7u}) {
+    const Stream a(runner, 0, RandomTokens(rows, 1, 1000));
+    const Stream b(runner, 1, RandomTokens(rows, 2, 1000));
+    BatchSequence embedded = a.Rows(0, rows, 0);
+    runner.Run({{embedded}});
+    const uint64_t with_logits = runner.last_step().weight_bytes;
+    embedded.hidden_only = true;
+    runner.Run({{embedded}});
+    EXPECT_EQ(runner.last_step().weight_bytes, with_logits - MatrixBytes(tiny.weights().head()));
+    const std::vector<float> hidden = copy(runner.hidden(rows - 1));
+    runner.Run({{b.Rows(0, rows, rows - 1)}});
+    const std::vector<float> logits = copy(runner.logits(0));
+    runner.Run({{embedded, b.Rows(0, rows, rows - 1)}});
+    EXPECT_EQ(copy(runner.hidden(rows - 1)), hidden);
+    EXPECT_EQ(copy(runner.logits(rows)), logits);
+  }
 }
 
 TEST(CpuModelRunner, OneSequenceThatWantsItsLogitsGetsThemWholeBesideOthers) {

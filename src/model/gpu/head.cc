@@ -45,6 +45,7 @@ Status GpuHead::AllocateOnHost(size_t max_rows) {
                       device_.AllocateOnHost(max_rows * gpu::kFoundNumbers * sizeof(int32_t)));
   KV_ASSIGN_OR_RETURN(host_hidden_,
                       device_.AllocateOnHost(max_rows * config_.d_model * sizeof(float)));
+  slots_.reserve(max_rows);
   contents_.resize(max_rows);
   for (RowContent& content : contents_) content.largest.reserve(gpu::kMostFound);
   return OkStatus();
@@ -52,22 +53,36 @@ Status GpuHead::AllocateOnHost(size_t max_rows) {
 
 void GpuHead::Plan(const Batch& batch) {
   uint32_t* const sources = step_.HostNumbers<uint32_t>(0);
-  uint32_t row = 0;
-  rows_ = 0;
+  slots_.resize(batch.logits_row_count());
+  rows_ = hidden_rows_ = 0;
+  for (const BatchSequence& sequence : batch.sequences) {
+    if (sequence.hidden_only) hidden_rows_ += sequence.tokens.size() - sequence.logits_begin;
+  }
+  uint32_t next_hidden = static_cast<uint32_t>(slots_.size()) - hidden_rows_;
+  uint32_t row = 0, logits_row = 0;
   for (const BatchSequence& sequence : batch.sequences) {
     for (uint32_t i = 0; i < sequence.tokens.size(); ++i, ++row) {
       if (i < sequence.logits_begin) continue;
-      sources[rows_] = row;
-      Wanted()[rows_++] = LargestOnly(sequence, config_.vocab_size);
+      const uint32_t slot = sequence.hidden_only ? next_hidden++ : rows_++;
+      slots_[logits_row++] = slot;
+      sources[slot] = row;
+      Wanted()[slot] = LargestOnly(sequence, config_.vocab_size);
     }
   }
+}
+
+void GpuHead::LaunchHidden(const BoundPart& last) {
+  if (hidden_rows_ == 0) return;
+  gpu::NormalizeParams normalize = step_.Normalizing(&last, weights_.output_norm());
+  normalize.sources = step_.Numbers<uint32_t>(0) + rows_;
+  normalize.hidden = scratch_.hidden;
+  device_.Launch(gpu::KernelId::normalize, hidden_rows_, 1, normalize);
 }
 
 void GpuHead::Launch(uint32_t rows, const BoundPart& last) {
   gpu::NormalizeParams normalize = step_.Normalizing(&last, weights_.output_norm());
   normalize.sources = step_.Numbers<uint32_t>(0);
   normalize.scale = static_cast<float>(config_.logit_scale);
-  normalize.hidden = scratch_.hidden;
   device_.Launch(gpu::KernelId::normalize, rows, 1, normalize);
   const GpuStep::Product product{&weights_.head(), scratch_.logits, config_.vocab_size};
   step_.Multiply(rows, /*add=*/false, {&product, 1});
@@ -86,16 +101,14 @@ void GpuHead::Launch(uint32_t rows, const BoundPart& last) {
 }
 
 // Queues copies of the logits that the caller may read: whole rows, or only the largest.
-void GpuHead::Receive(const Batch& batch) {
+void GpuHead::Receive() {
   for (uint32_t row = 0; row < rows_; ++row) {
     if (Wanted()[row] == 0) ReceiveRow(row);
   }
   device_.Copy(host_found_.data(), scratch_.found, rows_ * gpu::kFoundNumbers * sizeof(int32_t));
-  if (std::any_of(batch.sequences.begin(), batch.sequences.end(),
-                  [](const BatchSequence& sequence) { return sequence.wants_hidden; })) {
-    device_.Copy(host_hidden_.data(), scratch_.hidden,
-                 size_t{rows_} * config_.d_model * sizeof(float));
-  }
+  if (hidden_rows_ == 0) return;
+  device_.Copy(host_hidden_.data(), scratch_.hidden,
+               size_t{hidden_rows_} * config_.d_model * sizeof(float));
 }
 
 void GpuHead::ReceiveRow(uint32_t row) {
@@ -143,29 +156,32 @@ void GpuHead::SetLargest(uint32_t row) {
   }
 }
 
+uint32_t GpuHead::SlotOf(uint32_t row) const {
+  KV_CHECK_LT(slots_.at(row), rows_);
+  return slots_[row];
+}
+
 std::span<const float> GpuHead::logits(uint32_t row) const {
-  KV_CHECK_LT(row, rows_);
-  return {FloatsOf(host_logits_) + size_t{row} * config_.vocab_size, config_.vocab_size};
+  return {FloatsOf(host_logits_) + size_t{SlotOf(row)} * config_.vocab_size, config_.vocab_size};
 }
 
 LogitsRow GpuHead::logits_row(uint32_t row) const {
   const size_t blocks = LogitsBlocks(config_.vocab_size);
-  const float* const maxima = FloatsOf(host_maxima_) + row * blocks;
+  const float* const maxima = FloatsOf(host_maxima_) + SlotOf(row) * blocks;
   return {logits(row), {maxima, blocks}, {}};
 }
 
 LogitsRow GpuHead::AllLogits(uint32_t row) {
-  KV_CHECK_LT(row, rows_);
-  if (!contents_[row].is_whole) {
-    ReceiveRow(row);
+  if (!contents_[SlotOf(row)].is_whole) {
+    ReceiveRow(SlotOf(row));
     device_.Synchronize();
   }
   return logits_row(row);
 }
 
 std::span<const float> GpuHead::hidden(uint32_t row) const {
-  KV_CHECK_LT(row, rows_);
-  return {FloatsOf(host_hidden_) + size_t{row} * config_.d_model, config_.d_model};
+  KV_CHECK_GE(slots_.at(row), rows_);
+  return {FloatsOf(host_hidden_) + size_t{slots_[row] - rows_} * config_.d_model, config_.d_model};
 }
 
 }  // namespace kvasir

@@ -35,11 +35,13 @@ class GpuHead {
   void set_scratch(const Scratch& scratch) { scratch_ = scratch; }
   Status AllocateOnHost(size_t max_rows);
 
-  // The order in a step: Plan writes to the step's input. Launch, or a graph of it, computes. Receive
-  // queues the copies to the host, and Finish follows once the device has ended them.
+  // The order in a step: Plan writes to the step's input. LaunchHidden and then Launch, or a graph
+  // of it, compute. Receive queues the copies to the host, and Finish follows once they have ended.
   void Plan(const Batch& batch);
+  uint32_t projected_rows() const { return rows_; }
+  void LaunchHidden(const BoundPart& last);
   void Launch(uint32_t rows, const BoundPart& last);
-  void Receive(const Batch& batch);
+  void Receive();
   void Finish();
 
   // As in ModelRunner.
@@ -57,6 +59,7 @@ class GpuHead {
 
   // [max_logits_rows] How many of the largest logits the device lists; 0: it sends the whole row.
   uint32_t* Wanted() const { return step_.HostNumbers<uint32_t>(step_.input().wanted); }
+  uint32_t SlotOf(uint32_t row) const;
   void ReceiveRow(uint32_t row);
   void SetLargest(uint32_t row);
 
@@ -67,7 +70,9 @@ class GpuHead {
   Scratch scratch_;
   gpu::Device::Memory host_logits_, host_maxima_, host_found_, host_hidden_;
   std::vector<RowContent> contents_;  // [max_logits_rows]
-  uint32_t rows_ = 0;                 // Rows of logits in the last step.
+  uint32_t rows_ = 0;                 // Rows that got logits in the last step. They come first.
+  uint32_t hidden_rows_ = 0;          // Rows with hidden_only.
+  std::vector<uint32_t> slots_;       // [logits rows] The place in that order.
 };
 
 }  // namespace kvasir

@@ -138,8 +138,8 @@ Status GpuModelRunner::AllocateScratch() {
 void GpuModelRunner::Run(const Batch& batch) {
   CheckBatch(batch, config_, layout_, limits_);
   const uint32_t rows = batch.row_count();
-  const uint32_t logits_rows = batch.logits_row_count();
   head_.Plan(batch);
+  const uint32_t logits_rows = head_.projected_rows();
   if (rows == 0) return;
   SendStep(batch);
   attention_.Send(batch);
@@ -149,12 +149,13 @@ void GpuModelRunner::Run(const Batch& batch) {
   } else {
     device_.Launch(layer_graphs_[rows - 1]);
   }
+  head_.LaunchHidden(parts_.back());
   if (logits_rows > head_graphs_.size()) {
     head_.Launch(logits_rows, parts_.back());
   } else if (logits_rows > 0) {
     device_.Launch(head_graphs_[logits_rows - 1]);
   }
-  head_.Receive(batch);
+  head_.Receive();
   device_.Synchronize();
   if (needs_copies_) ForgetCopies();
   CountStep(batch);
@@ -196,7 +197,7 @@ void GpuModelRunner::CountStep(const Batch& batch) {
   totals_.launches = device_.launch_count();
   const PackedMatrix& head = weights_.head();
   const size_t head_bytes = head.panel_count() * PackedPanelBytes(head.format, head.cols);
-  totals_.weight_bytes += weights_.step_bytes() - (batch.logits_row_count() > 0 ? 0 : head_bytes);
+  totals_.weight_bytes += weights_.step_bytes() - (head_.projected_rows() > 0 ? 0 : head_bytes);
   attention_.Count(batch, totals_);
 }
 

@@ -73,6 +73,27 @@ ChatTemplateLimits LimitsFor(const ChatInput& input, ChatTemplateLimits limits) 
   return limits;
 }
 
+// Whether `add_generation_prompt` only decides if the last statement writes anything, as in most
+// templates: {% if add_generation_prompt and ... %}, or {{ ... if add_generation_prompt }}.
+bool EndsWithHeader(std::string_view source, const jinja::Template& tree) {
+  using jinja::ExprKind, jinja::StmtKind;
+  constexpr std::string_view kName = "add_generation_prompt";
+  if (tree.body.empty() || source.find(kName) != source.rfind(kName)) return false;
+  const jinja::Stmt& last = *tree.body.back();
+  const jinja::Expr* condition = nullptr;
+  if (last.kind == StmtKind::kIf && last.bodies.size() == 1) {
+    condition = last.exprs[0].get();
+  } else if (last.kind == StmtKind::kOutput && last.exprs[0]->kind == ExprKind::kConditional &&
+             last.exprs[0]->children[2] == nullptr) {
+    condition = last.exprs[0]->children[0].get();
+  } else {
+    return false;
+  }
+  while (condition->kind == ExprKind::kAnd) condition = condition->children[0].get();
+  return condition->kind == ExprKind::kName &&
+         tree.names[static_cast<size_t>(condition->name_id)] == kName;
+}
+
 }  // namespace
 
 ChatTemplate::ChatTemplate() = default;
@@ -84,6 +105,7 @@ StatusOr<ChatTemplate> ChatTemplate::Parse(std::string source, std::string_view 
                                            std::string_view eos_token) {
   ChatTemplate parsed;
   KV_ASSIGN_OR_RETURN(parsed.tree_, jinja::ParseTemplate(source));
+  parsed.ends_with_header_ = EndsWithHeader(source, *parsed.tree_);
   parsed.source_ = std::move(source);
   // A vocabulary may spell them in any bytes; templates work on characters.
   parsed.bos_token_ = RepairUtf8(bos_token);
@@ -95,11 +117,15 @@ StatusOr<ChatTemplate> ChatTemplate::Parse(std::string source, std::string_view 
 }
 
 StatusOr<TracedText> ChatTemplate::Render(const ChatInput& input, const ChatTemplateLimits& limits,
-                                          RenderFallbacks* fallbacks) const {
+                                          RenderFallbacks* fallbacks,
+                                          std::optional<size_t>* header_at) const {
   KV_RETURN_IF_ERROR(CheckInput(input));
   if (!input.adapt_tools) return RenderAsGiven(input, input.messages, input.tools, limits);
   RenderFallbacks used;
-  StatusOr<TracedText> first = RenderFitted(input, input.messages, used.schemas, limits);
+  size_t last_statement_at = 0;
+  StatusOr<TracedText> first =
+      RenderFitted(input, input.messages, used.schemas, limits, &last_statement_at);
+  if (first.ok() && ends_with_header_ && header_at != nullptr) *header_at = last_statement_at;
   if (!IsRefusal(first) || input.messages.items().empty()) return first;
   // The form of the schemas must not depend on the history, or the prompt's beginning would change.
   const Value question = jinja::ParseJson(R"([{"role": "user", "content": "?"}])").value();
@@ -124,14 +150,17 @@ StatusOr<TracedText> ChatTemplate::Render(const ChatInput& input, const ChatTemp
 
 StatusOr<TracedText> ChatTemplate::RenderFitted(const ChatInput& input, const Value& messages,
                                                 SchemaForm schemas,
-                                                const ChatTemplateLimits& limits) const {
+                                                const ChatTemplateLimits& limits,
+                                                size_t* last_statement_at) const {
   KV_ASSIGN_OR_RETURN(const Value fitted, FitHistory(shown_by_template_, input.tools, messages));
-  return RenderAsGiven(input, fitted, FitTools(shown_by_template_, input.tools, schemas), limits);
+  return RenderAsGiven(input, fitted, FitTools(shown_by_template_, input.tools, schemas), limits,
+                       last_statement_at);
 }
 
 StatusOr<TracedText> ChatTemplate::RenderAsGiven(const ChatInput& input, const Value& messages,
                                                  const Value& tools,
-                                                 const ChatTemplateLimits& limits) const {
+                                                 const ChatTemplateLimits& limits,
+                                                 size_t* last_statement_at) const {
   jinja::Runtime runtime(LimitsFor(input, limits), input.now, input.stop);
   // Variables that Hugging Face always defines; a template may test them for none.
   std::vector<std::pair<std::string_view, Value>> variables = {{"documents", Value::None()}};
@@ -154,7 +183,7 @@ StatusOr<TracedText> ChatTemplate::RenderAsGiven(const ChatInput& input, const V
   variables.emplace_back("add_generation_prompt", Value::Bool(input.add_generation_prompt));
   variables.emplace_back("bos_token", Value::String(bos_token_, true));
   variables.emplace_back("eos_token", Value::String(eos_token_, true));
-  return jinja::RenderTemplate(*tree_, runtime, variables);
+  return jinja::RenderTemplate(*tree_, runtime, variables, last_statement_at);
 }
 
 StatusOr<std::tm> ParseIsoTime(std::string_view text) {

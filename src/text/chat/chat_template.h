@@ -83,8 +83,11 @@ class ChatTemplate {
   // The prompt. Errors: messages, tools or variables of the wrong form, a refusal by the template
   // (raise_exception), a fault in the template ("line 12: ..."), or a limit that was reached.
   // After a refusal, it tries simpler schemas and then a transcript, each within `limits`.
+  // If it is certain without a second rendering, `header_at` gets the size that the text would have
+  // without the header of the answer (add_generation_prompt).
   StatusOr<TracedText> Render(const ChatInput& input, const ChatTemplateLimits& limits = {},
-                              RenderFallbacks* fallbacks = nullptr) const;
+                              RenderFallbacks* fallbacks = nullptr,
+                              std::optional<size_t>* header_at = nullptr) const;
 
   const std::string& source() const { return source_; }
   const AnswerFormat& answer_format() const { return answer_format_; }
@@ -96,10 +99,11 @@ class ChatTemplate {
 
   // Both render `messages` in place of those of `input`.
   StatusOr<TracedText> RenderFitted(const ChatInput& input, const jinja::Value& messages,
-                                    SchemaForm schemas, const ChatTemplateLimits& limits) const;
+                                    SchemaForm schemas, const ChatTemplateLimits& limits,
+                                    size_t* last_statement_at = nullptr) const;
   StatusOr<TracedText> RenderAsGiven(const ChatInput& input, const jinja::Value& messages,
-                                     const jinja::Value& tools,
-                                     const ChatTemplateLimits& limits) const;
+                                     const jinja::Value& tools, const ChatTemplateLimits& limits,
+                                     size_t* last_statement_at = nullptr) const;
 
   std::string source_;
   AnswerFormat answer_format_;
@@ -108,6 +112,7 @@ class ChatTemplate {
   std::unique_ptr<const jinja::Template> tree_;
   EffortWords effort_words_ = kEffortLevels;
   ShownByTemplate shown_by_template_;
+  bool ends_with_header_ = false;  // Its last statement writes the answer's header, and no more.
 };
 
 // Reads "2026-01-02T03:04:05", "2026-01-02 03:04:05" or "2026-01-02", and fills in the day of the

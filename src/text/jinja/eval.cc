@@ -122,6 +122,7 @@ class Interpreter {
 
   // What the caller defined stays apart from what the template sets.
   StatusOr<TracedText> Run() { return Capture(template_.body, NewScope(scope_)); }
+  size_t last_statement_at() const { return last_statement_at_; }
 
  private:
   enum class Flow : uint8_t { kNormal, kBreak, kContinue };
@@ -161,6 +162,7 @@ class Interpreter {
 
   Status ExecuteBody(const Body& body, Flow* flow) {
     for (const auto& stmt : body) {
+      if (&body == &template_.body) last_statement_at_ = output_->size();
       KV_RETURN_IF_ERROR(EnterNode(stmt->line));
       KV_RETURN_IF_ERROR(At(stmt->line, Execute(*stmt, flow)));
       --depth_;
@@ -852,6 +854,7 @@ class Interpreter {
   const Template& template_;
   Runtime& runtime_;
   ScopePtr scope_;
+  size_t last_statement_at_ = 0;
   TracedText* output_ = nullptr;
   int call_depth_ = 0;
   int depth_ = 0;                   // Nested Evaluate and ExecuteBody.
@@ -862,10 +865,12 @@ class Interpreter {
 
 StatusOr<TracedText> RenderTemplate(
     const Template& source, Runtime& runtime,
-    const std::vector<std::pair<std::string_view, Value>>& variables) {
+    const std::vector<std::pair<std::string_view, Value>>& variables, size_t* last_statement_at) {
   Interpreter interpreter(&source, &runtime);
   for (const auto& [name, value] : variables) interpreter.Define(name, value);
-  return interpreter.Run();
+  StatusOr<TracedText> text = interpreter.Run();
+  if (last_statement_at != nullptr) *last_statement_at = interpreter.last_statement_at();
+  return text;
 }
 
 }  // namespace kvasir::jinja

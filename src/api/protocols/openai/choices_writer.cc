@@ -18,13 +18,13 @@ ScoredToken ScoreOf(TokenEvent& event, uint32_t top_count) {
 }
 
 // How much of the reply repeats this prompt. Each choice of a plain completion repeats it.
-size_t RepeatedBytes(const GenerationParameters& parameters, const GenerationPrompt& prompt,
+size_t RepeatedBytes(const GenerationParameters& parameters, const Prompt& prompt, const Echo& echo,
                      bool chat) {
   const size_t scores = 1 + parameters.prompt_logprobs.value_or(parameters.top_logprobs);
   size_t token_bytes = parameters.return_token_ids ? kIdBytes : 0;
   if (parameters.prompt_logprobs.has_value()) token_bytes += scores * kObjectLogProbBytes;
   if (parameters.echo && parameters.want_logprobs) token_bytes += scores * kPlainLogProbBytes;
-  return (prompt.echo.size() + prompt.tokens.size() * token_bytes) *
+  return (echo.text.size() + prompt.tokens.size() * token_bytes) *
          (chat ? 1 : parameters.choice_count);
 }
 
@@ -45,15 +45,16 @@ ChoicesWriter::ChoicesWriter(const Generation& generation, bool chat)
   style_.tokens_as_ids = parameters_.return_tokens_as_token_ids;
   style_.usage_in_stream = parameters_.include_usage;
   if (parameters_.include_usage && parameters_.continuous_usage) style_.usage_so_far = &so_far_;
-  for (const GenerationPrompt& given : generation.prompts) {
-    Prompt& prompt = prompts_.emplace_back();
-    prompt.echo = given.echo;
+  for (const Prompt& given : generation.prompts) {
+    const Echo echo = generation.echoes.empty() ? Echo() : generation.echoes[prompts_.size()];
+    ShownPrompt& prompt = prompts_.emplace_back();
+    prompt.echo = echo.text;
     if (parameters_.return_token_ids) prompt.ids = given.tokens;
     if (parameters_.scores_prompt) {
-      prompt.scores.push_back({given.tokens.front(), std::nullopt, given.bos_added});
+      prompt.scores.push_back({given.tokens.front(), std::nullopt, echo.bos_added});
     }
     so_far_.prompt_tokens += given.tokens.size();
-    bytes_ += RepeatedBytes(parameters_, given, chat);
+    bytes_ += RepeatedBytes(parameters_, given, echo, chat);
   }
   choices_.resize(prompts_.size() * parameters_.choice_count);
   for (uint32_t i = 0; i < choices_.size(); ++i) choices_[i].piece.index = i;
@@ -98,7 +99,7 @@ void ChoicesWriter::AddToken(size_t prompt, TokenEvent&& event) {
   Flush(choice);
 }
 
-void ChoicesWriter::Begin(const Prompt& prompt, Choice& choice) {
+void ChoicesWriter::Begin(const ShownPrompt& prompt, Choice& choice) {
   ChoicePiece& piece = choice.piece;
   if (style_.chat) {
     AnswerParser::Options options = answer_;

@@ -28,7 +28,7 @@ class ChoicesWriter : public ReplyWriter {
 
  private:
   // What the reply shows of a prompt. Each member is empty unless the request asks for it.
-  struct Prompt {
+  struct ShownPrompt {
     std::string echo;
     std::vector<TokenId> ids;
     std::vector<ScoredToken> scores;
@@ -41,7 +41,7 @@ class ChoicesWriter : public ReplyWriter {
     bool begun = false;
   };
 
-  void Begin(const Prompt& prompt, Choice& choice);
+  void Begin(const ShownPrompt& prompt, Choice& choice);
   void AddText(Choice& choice, const std::string& text, bool last);
   void AddFound(Choice& choice, AnswerEvent event);
   void EndCustomCall(Choice& choice);
@@ -55,7 +55,7 @@ class ChoicesWriter : public ReplyWriter {
   ReplyStyle style_;
   UsageCounts so_far_;
   EventStream* stream_ = nullptr;
-  std::vector<Prompt> prompts_;
+  std::vector<ShownPrompt> prompts_;
   std::vector<Choice> choices_;
   std::optional<Explanation> explanation_;  // Not shown yet.
   size_t bytes_ = 0;

@@ -11,7 +11,7 @@
 namespace kvasir {
 namespace {
 
-// About what a number takes in the text of a reply. Its sum in memory takes less.
+// About what a number takes in the text of a reply. In memory it takes less.
 constexpr size_t kNumberBytes = 13;
 
 std::string Base64Of(std::span<const float> numbers) {
@@ -34,11 +34,6 @@ std::string Base64Of(std::span<const float> numbers) {
 }
 
 }  // namespace
-
-void AddHiddenState(std::span<const float> hidden, std::vector<double>* sum) {
-  sum->resize(hidden.size());
-  for (size_t i = 0; i < hidden.size(); ++i) (*sum)[i] += double{hidden[i]};
-}
 
 std::vector<float> NormalizedEmbedding(std::span<const double> pooled, uint32_t dimensions) {
   if (dimensions > 0) pooled = pooled.first(std::min<size_t>(dimensions, pooled.size()));
@@ -78,14 +73,14 @@ EmbeddingsWriter::EmbeddingsWriter(std::string model, const EmbeddingForm& form,
     : model_(std::move(model)),
       form_(form),
       bytes_(input_count * width * kNumberBytes),
-      sums_(input_count) {}
+      vectors_(input_count) {}
 
-void EmbeddingsWriter::AddPosition(size_t prompt, TokenEvent&& event) {
-  AddHiddenState(event.hidden, &sums_[prompt]);
+void EmbeddingsWriter::AddVector(size_t prompt, std::vector<double>&& vector) {
+  vectors_[prompt] = std::move(vector);
 }
 
 std::string EmbeddingsWriter::Finish(const UsageCounts& usage) {
-  return FormatEmbeddings(model_, form_, sums_, usage);
+  return FormatEmbeddings(model_, form_, vectors_, usage);
 }
 
 }  // namespace kvasir

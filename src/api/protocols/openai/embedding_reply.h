@@ -19,9 +19,6 @@ struct EmbeddingForm {
   bool base64 = false;      // The bytes of float32 numbers, least significant first.
 };
 
-// Adds a hidden state to the sum for a mean. `sum` may be empty.
-void AddHiddenState(std::span<const float> hidden, std::vector<double>* sum);
-
 // The vector in the direction of `pooled` with `dimensions` numbers (0: all) and the length 1.
 std::vector<float> NormalizedEmbedding(std::span<const double> pooled, uint32_t dimensions);
 
@@ -35,7 +32,7 @@ class EmbeddingsWriter : public ReplyWriter {
   // `width` is the number of values in a hidden state.
   EmbeddingsWriter(std::string model, const EmbeddingForm& form, size_t input_count, size_t width);
 
-  void AddPosition(size_t prompt, TokenEvent&& event) override;
+  void AddVector(size_t prompt, std::vector<double>&& vector) override;
   std::string Finish(const UsageCounts& usage) override;
   size_t bytes() const override { return bytes_; }
 
@@ -43,7 +40,7 @@ class EmbeddingsWriter : public ReplyWriter {
   const std::string model_;
   const EmbeddingForm form_;
   const size_t bytes_;
-  std::vector<std::vector<double>> sums_;  // For each input, the hidden states that count.
+  std::vector<std::vector<double>> vectors_;  // By input.
 };
 
 }  // namespace kvasir

@@ -8,9 +8,7 @@ namespace kvasir {
 namespace {
 
 TEST(EmbeddingReply, VectorsHaveLengthOne) {
-  std::vector<double> sum;
-  AddHiddenState(std::vector<float>{1.0f, 2.0f, 5.0f}, &sum);
-  AddHiddenState(std::vector<float>{2.0f, 2.0f, -5.0f}, &sum);
+  const std::vector<double> sum = {3.0, 4.0, 0.0};
   EXPECT_EQ(NormalizedEmbedding(sum, 0), (std::vector<float>{0.6f, 0.8f, 0.0f}));
   EXPECT_EQ(NormalizedEmbedding(sum, 1), std::vector<float>{1.0f});
   EXPECT_EQ(NormalizedEmbedding(std::vector<double>{0.0, 0.0}, 0),

@@ -1,0 +1,190 @@
+#include "engine/prompt_of_chat.h"
+
+#include <algorithm>
+#include <array>
+#include <ctime>
+#include <span>
+#include <utility>
+#include <vector>
+
+#include "text/chat/members.h"
+#include "text/jinja/strings.h"
+
+namespace kvasir {
+namespace {
+
+// Texts up to this many bytes for each token of the context are tokenized, and counted exactly.
+constexpr size_t kCountedBytesPerToken = 64;
+
+std::string_view Trimmed(std::string_view text) {
+  constexpr std::string_view kBlanks = " \t\r\n";
+  const size_t begin = text.find_first_not_of(kBlanks);
+  if (begin == std::string_view::npos) return {};
+  return text.substr(begin, text.find_last_not_of(kBlanks) + 1 - begin);
+}
+
+// Cuts the prompt after the last place where `content`, the final message's, stands. Templates
+// often trim contents, so the trimmed text is searched; blanks at its end are kept if they were
+// rendered.
+bool CutAfterFinalMessage(std::string_view content, TracedText* prompt) {
+  const std::string_view trimmed = Trimmed(content);
+  const size_t at = jinja::FindTextFromRight(prompt->view(), trimmed);
+  if (trimmed.empty() || at == std::string::npos) return false;
+  content.remove_prefix(static_cast<size_t>(trimmed.data() - content.data()));
+  const bool tail_rendered = prompt->view().compare(at, content.size(), content) == 0;
+  *prompt = prompt->Slice(0, at + (tail_rendered ? content.size() : trimmed.size()));
+  return true;
+}
+
+// Templates of Llama 3 ask for today's date in this variable, and otherwise claim a day of 2024.
+void AddDate(const ChatTemplate& chat_template, ChatInput* chat) {
+  constexpr const char* kName = "date_string";
+  if (!chat->now.has_value() || chat_template.source().find(kName) == std::string::npos) return;
+  jinja::Value& variables = chat->variables;
+  if (FindMember(variables, kName) != nullptr) return;
+  char text[32];
+  const size_t size = std::strftime(text, sizeof text, "%d %b %Y", &*chat->now);
+  const jinja::Value date = jinja::Value::String(std::string_view(text, size), false);
+  variables = variables.is(jinja::Kind::kDict) ? variables.With(kName, date)
+                                               : jinja::Value::Dict({{kName, date}});
+}
+
+std::string_view RoleOf(const jinja::Value& message) { return FindMember(message, "role")->view(); }
+
+// Finds the places in a prompt. Only the template knows them, so it renders other chats, and a place
+// is where their text leaves the prompt's. It is 0 if the template refuses the other chat.
+class PlaceFinder {
+ public:
+  // `rendered` was made of `chat`, and has its tokens.
+  PlaceFinder(const ChatTemplate& chat_template, const Tokenizer& tokenizer, const ChatInput& chat,
+              const RenderedChat& rendered)
+      : template_(chat_template), tokenizer_(tokenizer), chat_(chat), rendered_(rendered) {}
+
+  // The template may put the system messages and tools into a turn of their own, into the first
+  // message of the user, or near the end. So it renders them with another question.
+  uint32_t SystemTokens() const {
+    using jinja::Value;
+    jinja::ValueList messages;
+    for (const Value& message : chat_.messages.items()) {
+      if (RoleOf(message) != "system" && RoleOf(message) != "developer") break;
+      messages.push_back(message);
+    }
+    if (messages.empty() && chat_.tools.is(jinja::Kind::kNone)) return 0;
+    // Hardly any real question begins like this one, and no template trims it away.
+    messages.push_back(Value::Dict({{"role", Value::String("user", /*trusted=*/false)},
+                                    {"content", Value::String("~", /*trusted=*/false)}}));
+    const StatusOr<RenderedChat> other = Render(std::move(messages), chat_.add_generation_prompt);
+    if (!other.ok()) return 0;
+    const StatusOr<std::vector<TokenId>> tokens =
+        tokenizer_.EncodePrompt(other->text, /*add_bos=*/true, chat_.stop);
+    if (!tokens.ok()) return 0;
+    const std::vector<TokenId>& own = rendered_.prompt.tokens;
+    const auto end = std::mismatch(own.begin(), own.end(), tokens->begin(), tokens->end());
+    return static_cast<uint32_t>(end.first - own.begin());
+  }
+
+  // Where the first `count` messages end, if no answer is asked for.
+  uint32_t TokensOfFirst(size_t count) const {
+    if (count == 0) return 0;
+    const std::span<const jinja::Value> all = chat_.messages.items();
+    if (count == all.size() && rendered_.header_at.has_value()) {
+      return TokensBefore(*rendered_.header_at);
+    }
+    const std::span<const jinja::Value> first = all.first(count);
+    const StatusOr<RenderedChat> shorter =
+        Render({first.begin(), first.end()}, /*add_generation_prompt=*/false);
+    if (!shorter.ok()) return 0;
+    const std::string_view own = rendered_.text.view(), other = shorter->text.view();
+    const auto end = std::mismatch(own.begin(), own.end(), other.begin(), other.end());
+    return TokensBefore(static_cast<size_t>(end.first - own.begin()));
+  }
+
+ private:
+  StatusOr<RenderedChat> Render(jinja::ValueList messages, bool add_generation_prompt) const {
+    ChatInput other = chat_;
+    other.messages = jinja::Value::Sequence(std::move(messages));
+    other.add_generation_prompt = add_generation_prompt;
+    return RenderChat(template_, std::move(other), /*continue_final_message=*/false);
+  }
+
+  // Counting bytes from the end saves tokenizing the whole prompt again.
+  uint32_t TokensBefore(size_t offset) const {
+    const std::vector<TokenId>& tokens = rendered_.prompt.tokens;
+    size_t kept = tokens.size();
+    for (auto rest = static_cast<ptrdiff_t>(rendered_.text.size() - offset);
+         rest > 0 && kept > 0;) {
+      rest -= std::ssize(tokenizer_.TokenBytes(tokens[--kept]));
+    }
+    return static_cast<uint32_t>(kept);
+  }
+
+  const ChatTemplate& template_;
+  const Tokenizer& tokenizer_;
+  const ChatInput& chat_;
+  const RenderedChat& rendered_;
+};
+
+PromptPlaces FindPlaces(const PlaceFinder& finder, std::span<const jinja::Value> messages,
+                        const PromptOptions& options) {
+  PromptPlaces places = {.system_tokens = finder.SystemTokens()};
+  if (options.places != WantedPlaces::kAll || messages.empty()) return places;
+  const size_t before_answer = messages.size() - (options.continue_final_message ? 1 : 0);
+  size_t before_turn = before_answer;
+  while (before_turn > 0 && RoleOf(messages[before_turn - 1]) != "user") --before_turn;
+  places.header_tokens = finder.TokensOfFirst(before_answer);
+  places.turn_tokens =
+      before_turn == before_answer ? places.header_tokens : finder.TokensOfFirst(before_turn);
+  return places;
+}
+
+}  // namespace
+
+StatusOr<RenderedChat> RenderChat(const ChatTemplate& chat_template, ChatInput chat,
+                                  bool continue_final_message) {
+  AddDate(chat_template, &chat);
+  RenderedChat rendered;
+  KV_ASSIGN_OR_RETURN(rendered.text,
+                      chat_template.Render(chat, {}, &rendered.fallbacks, &rendered.header_at));
+  if (!continue_final_message) return rendered;
+  rendered.header_at.reset();
+  const std::string_view content = FindMember(chat.messages.items().back(), "content")->view();
+  if (CutAfterFinalMessage(content, &rendered.text)) return rendered;
+  return MakeStatus(StatusCode::kFailedPrecondition,
+                    "The chat template does not render the content of the final message as it is, "
+                    "so that it cannot be continued");
+}
+
+StatusOr<RenderedChat> PromptOfChat(const ChatTemplate& chat_template, const Tokenizer& tokenizer,
+                                    const ChatInput& chat, const PromptOptions& options) {
+  KV_ASSIGN_OR_RETURN(RenderedChat rendered,
+                      RenderChat(chat_template, chat, options.continue_final_message));
+  const uint64_t least = LeastTokens(tokenizer, rendered.text.view(), options.context_tokens);
+  if (least >= options.context_tokens) {
+    rendered.too_many_tokens = least;
+    return rendered;
+  }
+  Prompt& prompt = rendered.prompt;
+  // Only what the template wrote can become a control token, whatever the messages spell.
+  KV_ASSIGN_OR_RETURN(prompt.tokens,
+                      tokenizer.EncodePrompt(rendered.text, /*add_bos=*/true, chat.stop));
+  if (options.places != WantedPlaces::kNone && prompt.tokens.size() <= options.context_tokens) {
+    prompt.places =
+        FindPlaces({chat_template, tokenizer, chat, rendered}, chat.messages.items(), options);
+  }
+  return rendered;
+}
+
+uint64_t LeastTokens(const Tokenizer& tokenizer, std::string_view text, uint32_t context_tokens) {
+  if (text.size() <= kCountedBytesPerToken * context_tokens) return 0;
+  size_t longest = 1;
+  std::array<bool, 256> is_token{};  // Other bytes may vanish, or share an unknown token.
+  for (size_t id = 0; id < tokenizer.vocab_size(); ++id) {
+    const std::string_view bytes = tokenizer.TokenBytes(TokenId{static_cast<int32_t>(id)});
+    longest = std::max(longest, bytes.size());
+    if (bytes.size() == 1) is_token[static_cast<uint8_t>(bytes[0])] = true;
+  }
+  const auto counts = [&](char c) { return is_token[static_cast<uint8_t>(c)]; };
+  return static_cast<uint64_t>(std::count_if(text.begin(), text.end(), counts)) / longest;
+}
+
+}  // namespace kvasir

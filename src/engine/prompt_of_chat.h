@@ -1,0 +1,51 @@
+// PromptOfChat: the one way from a chat to a Prompt, for the server and for the terminal.
+// Thread: any.
+#ifndef KVASIR_ENGINE_PROMPT_OF_CHAT_H_
+#define KVASIR_ENGINE_PROMPT_OF_CHAT_H_
+
+#include <cstddef>
+#include <cstdint>
+#include <optional>
+#include <string_view>
+
+#include "base/status.h"
+#include "engine/prompt.h"
+#include "text/chat/chat_template.h"
+#include "text/tokenizer/tokenizer.h"
+
+namespace kvasir {
+
+struct PromptOptions {
+  bool continue_final_message = false;  // The prompt ends right after that message's content.
+  WantedPlaces places = WantedPlaces::kNone;
+  uint32_t context_tokens = UINT32_MAX;  // Little work is spent on a prompt that has more.
+};
+
+struct RenderedChat {
+  TracedText text;
+  RenderFallbacks fallbacks;
+  std::optional<size_t> header_at;  // As in ChatTemplate::Render.
+  Prompt prompt;
+  // Set if the text was not tokenized, because it has at least so many tokens and fills the context.
+  std::optional<uint64_t> too_many_tokens;
+};
+
+// Renders the chat once, and tokenizes it once. Wanted places cost a rendering of the system prompt,
+// and in a round of tool calls one of the messages before that round. Only if the template does not
+// tell where the answer's header begins, all messages are rendered a second time.
+// Errors are those of ChatTemplate::Render, and kFailedPrecondition if the final message cannot be
+// continued.
+StatusOr<RenderedChat> PromptOfChat(const ChatTemplate& chat_template, const Tokenizer& tokenizer,
+                                    const ChatInput& chat, const PromptOptions& options);
+
+// Its first half: the result has no prompt.
+StatusOr<RenderedChat> RenderChat(const ChatTemplate& chat_template, ChatInput chat,
+                                  bool continue_final_message);
+
+// A lower bound for the tokens of a text that is far too long for the context; 0 for other texts.
+// Tokenizing a body of 16 MiB takes seconds, and this costs nothing for texts that may fit.
+uint64_t LeastTokens(const Tokenizer& tokenizer, std::string_view text, uint32_t context_tokens);
+
+}  // namespace kvasir
+
+#endif  // KVASIR_ENGINE_PROMPT_OF_CHAT_H_
