@@ -5,6 +5,7 @@
 #include <numbers>
 
 #include "model/config/model_config.h"
+#include "model/config/rope_scaling.h"
 
 namespace kvasir {
 namespace {
@@ -33,7 +34,10 @@ void WriteYarn(const HubConfig& rope, uint32_t context, const YarnForm& form, Fa
   const double mscale = rope.Number("mscale", 0);
   const double all_dim = rope.Number("mscale_all_dim", 0);
   if (rope.Has("attention_factor")) {
-    keys.Float("rope.scaling.yarn_attn_factor", rope.Number("attention_factor"));
+    const double magnitude = rope.Number("attention_factor");
+    const bool is_ambiguous = factor > 1 && IsInverseOfYarnMagnitude(magnitude, factor);
+    keys.Float("rope.scaling.yarn_attn_factor", is_ambiguous ? 1 : magnitude);
+    if (is_ambiguous) keys.Float("rope.scaling.attn_factor", magnitude);
   } else if (mscale > 0 && all_dim > 0 && factor > 1 && !form.reads_mscale) {
     const double growth = 0.1 * std::log(factor);
     keys.Float("rope.scaling.yarn_attn_factor", (1 + growth * mscale) / (1 + growth * all_dim));

@@ -127,9 +127,9 @@ Status ReadRopeScaling(const GgufFile& file, std::string_view architecture, Rope
   if (type == "yarn") {
     KV_RETURN_IF_ERROR(ReadYarn(file, keys, rope));
     KV_ASSIGN_OR_RETURN(const double multiplier, ReadLogMultiplier(keys, log_multiplier));
-    KV_ASSIGN_OR_RETURN(const double magnitude, keys.PositiveOr("scaling.yarn_attn_factor",
-                                                                YarnMagnitude(factor, multiplier)));
-    rope.magnitude *= magnitude;
+    const double usual = YarnMagnitude(factor, multiplier);
+    KV_ASSIGN_OR_RETURN(const double own, keys.PositiveOr("scaling.yarn_attn_factor", usual));
+    rope.magnitude *= IsInverseOfYarnMagnitude(own, factor) ? usual : own;
   } else {
     KV_RETURN_IF_ERROR(RefuseYarnKeys(keys, type));
   }
@@ -139,6 +139,10 @@ Status ReadRopeScaling(const GgufFile& file, std::string_view architecture, Rope
     KV_ASSIGN_OR_RETURN(rope.divisors, ReadRopeDivisors(*divisors, rope));
   }
   return OkStatus();
+}
+
+bool IsInverseOfYarnMagnitude(double value, double factor) {
+  return value < 0.999 && std::abs(value * YarnMagnitude(factor, 0.0) - 1.0) < 1e-3;
 }
 
 StatusOr<std::vector<float>> ReadRopeDivisors(const GgufTensor& tensor, const RopeConfig& rope) {

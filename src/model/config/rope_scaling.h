@@ -27,6 +27,11 @@ inline constexpr std::string_view kRopeDivisorsTensor[] = {"rope_freqs.weight"};
 Status ReadRopeScaling(const GgufFile& file, std::string_view architecture, RopeConfig& rope,
                        bool log_multiplier = false);
 
+// Whether `value` is the inverse of YaRN's magnitude. Converters write two settings as
+// yarn_attn_factor: attention_factor, which replaces the magnitude, and attn_factor, which Transformers
+// ignores. Releases give the latter this value, so such a yarn_attn_factor counts as absent.
+bool IsInverseOfYarnMagnitude(double value, double factor);
+
 // The values of a tensor of RoPE divisors: [rope.dim / 2] float32, each positive and finite.
 StatusOr<std::vector<float>> ReadRopeDivisors(const GgufTensor& tensor, const RopeConfig& rope);
 
