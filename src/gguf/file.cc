@@ -169,8 +169,29 @@ Status GgufFile::IndexParts() {
   return OkStatus();
 }
 
+GgufFile GgufFile::WithMetadataOf(const GgufFile& other) const {
+  GgufFile both = *this;
+  both.entries_ = other.entries_;
+  both.entries_by_key_ = other.entries_by_key_;
+  return both;
+}
+
+std::vector<std::string_view> GgufFile::KeysUnreadBy(void (*read)(const GgufFile&)) const {
+  std::vector<bool> is_read(entries_.size());
+  GgufFile watched = *this;
+  watched.is_read_ = &is_read;
+  read(watched);
+  std::vector<std::string_view> keys;
+  for (size_t i = 0; i < entries_.size(); ++i) {
+    if (!is_read[i]) keys.push_back(entries_[i].key);
+  }
+  return keys;
+}
+
 const GgufEntry* GgufFile::FindEntry(std::string_view key) const {
-  return FindByName(entries_, entries_by_key_, &GgufEntry::key, key);
+  const GgufEntry* entry = FindByName(entries_, entries_by_key_, &GgufEntry::key, key);
+  if (entry != nullptr && is_read_ != nullptr) (*is_read_)[entry - entries_.data()] = true;
+  return entry;
 }
 
 const GgufTensor* GgufFile::FindTensor(std::string_view name) const {

@@ -71,6 +71,12 @@ class GgufFile {
   // Gives tensors()[index] other bytes. REQUIRES: they have the size of its `format`.
   void SetWidenedBytes(size_t index, std::span<const std::byte> bytes);
 
+  // These tensors with the metadata of `other`, whose bytes must outlive the result as well.
+  GgufFile WithMetadataOf(const GgufFile& other) const;
+
+  // Calls `read` with a copy of this file, and returns the keys that it did not ask for.
+  std::vector<std::string_view> KeysUnreadBy(void (*read)(const GgufFile&)) const;
+
   uint32_t version() const { return version_; }
   uint64_t alignment() const { return alignment_; }
   uint64_t data_begin() const { return data_begin_; }      // Where tensor data starts (first part).
@@ -118,6 +124,7 @@ class GgufFile {
   std::vector<GgufTensor> tensors_;
   std::vector<uint32_t> entries_by_key_;   // Indices into entries_, sorted by key.
   std::vector<uint32_t> tensors_by_name_;  // Indices into tensors_, sorted by name.
+  std::vector<bool>* is_read_ = nullptr;   // By entry; only in the copy of KeysUnreadBy.
 };
 
 }  // namespace kvasir

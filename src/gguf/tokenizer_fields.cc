@@ -3,6 +3,7 @@
 #include <string>
 
 #include "gguf/quoted_text.h"
+#include "gguf/tokenizer_repairs.h"
 
 namespace kvasir {
 namespace {
@@ -39,10 +40,10 @@ StatusOr<GgufNumbers> ReadPerToken(const GgufFile& file, std::string_view name, 
   KV_ASSIGN_OR_RETURN(const GgufNumbers numbers, file.GetNumbers(key));
   if (numbers.empty()) return numbers;
   const uint64_t offset = file.FindEntry(key)->offset;
-  if (numbers.is_integer() != integers || numbers.type() == GgufType::kBool) {
+  if ((integers && !numbers.is_integer()) || numbers.type() == GgufType::kBool) {
     return InvalidArgument("metadata key {}: expected {}, found type {} (at offset {})",
-                           Quoted(key), integers ? "integers" : "floating-point numbers",
-                           NameOf(numbers.type()), offset);
+                           Quoted(key), integers ? "integers" : "numbers", NameOf(numbers.type()),
+                           offset);
   }
   if (numbers.size() != token_count) {
     return InvalidArgument("metadata key {}: {} values for {} tokens (at offset {})", Quoted(key),
@@ -106,6 +107,9 @@ Status ReadOwnKeys(const GgufFile& file, TokenizerFields& fields) {
   KV_ASSIGN_OR_RETURN(fields.by_merges, file.GetBoolOr("tokenizer.kvasir.by_merges", false));
   KV_ASSIGN_OR_RETURN(fields.space_prefix, file.GetStringOr("tokenizer.kvasir.space_prefix", ""));
   fields.whole_words_first = file.FindBool("tokenizer.kvasir.whole_words_first");
+  KV_ASSIGN_OR_RETURN(const GgufStrings expressions,
+                      file.GetStrings("tokenizer.kvasir.expressions"));
+  fields.expressions = expressions.ToVector();
   const uint64_t count = fields.tokens.size();
   KV_ASSIGN_OR_RETURN(fields.end_ids, ReadIds(file, "end", count));
   KV_ASSIGN_OR_RETURN(fields.whole_ids, ReadIds(file, "whole", count));
@@ -137,6 +141,7 @@ StatusOr<TokenizerFields> ReadTokenizerFields(const GgufFile& file) {
     KV_ASSIGN_OR_RETURN(fields.chat_template, file.GetString("tokenizer.chat_template"));
   }
   KV_RETURN_IF_ERROR(ReadOwnKeys(file, fields));
+  RepairTokenizerFields(file, fields);
   return fields;
 }
 

@@ -29,6 +29,9 @@ enum class TokenKind : uint8_t {
   kByte = 6,  // "<0x0A>": one byte of a character that has no token. SentencePiece only.
 };
 
+// The value of tokenizer.ggml.pre for expressions that have no name.
+inline constexpr std::string_view kOwnPretokenizer = "kvasir-expressions";
+
 struct TokenizerFields {
   std::string model;  // "gpt2" (byte-level BPE), "llama" (SentencePiece with scores), ...
   std::string pre;    // The pre-tokenizer: "smollm", "default", ...; empty: the file names none.
@@ -46,6 +49,7 @@ struct TokenizerFields {
   std::optional<std::string_view> chat_template;  // Jinja source.
 
   // tokenizer.kvasir.*: what a tokenizer.json can say and GGUF has no key for (docs/TEXT.md).
+  std::vector<std::string_view> expressions;  // They cut the text, if `pre` is kOwnPretokenizer.
   bool nfc = false;
   bool by_merges = false;                 // The model "llama" follows its merges, not its scores.
   std::optional<bool> whole_words_first;  // Replaces the pre-tokenizer's own setting.
@@ -56,6 +60,7 @@ struct TokenizerFields {
   std::vector<uint32_t> lstrip_ids, rstrip_ids;
 };
 
+// What converters lose or get wrong is put right (tokenizer_repairs.h).
 // kInvalidArgument when the file has no tokenizer, or one whose parts do not fit together (counts
 // differ, an id is outside the vocabulary, a field is of the wrong type): names key and offset.
 StatusOr<TokenizerFields> ReadTokenizerFields(const GgufFile& file);

@@ -12,7 +12,6 @@
 #include "base/json.h"
 #include "base/json_shape.h"
 #include "hub/repo_files.h"
-#include "hub/repo_model.h"
 #include "io/fetch.h"
 #include "io/mapped_parts.h"
 #include "io/text_file.h"
@@ -22,6 +21,15 @@ namespace kvasir {
 namespace {
 
 using FilePath = std::filesystem::path;
+
+// With the weights, these files decide the name of a quantized folder. Never change the list, or kept
+// files are not found again. Newer kinds of files need no place here: settings are read at each start.
+// clang-format off
+constexpr std::string_view kFingerprintedFiles[] = {
+    "config.json", "tokenizer.json", "tokenizer_config.json", "generation_config.json",
+    "chat_template.jinja", "chat_template.json", "special_tokens_map.json",
+    "model.safetensors.index.json"};
+// clang-format on
 
 // Sorted. Empty if it is no folder.
 std::vector<FilePath> EntriesOf(const FilePath& folder) {
@@ -129,8 +137,8 @@ std::string QuantizedPath(const std::string& models_folder, const std::string& f
   std::error_code error;
   for (const FilePath& path : EntriesOf(folder)) {
     const FilePath name = path.filename();
-    const bool is_read = name == "config.json" || name.extension() == ".safetensors" ||
-                         std::count(kFolderTextFiles.begin(), kFolderTextFiles.end(), name) > 0;
+    const bool is_read = name.extension() == ".safetensors" ||
+                         std::ranges::count(kFingerprintedFiles, name.native()) > 0;
     struct stat file = {};
     if (!is_read || stat(path.c_str(), &file) != 0) continue;
     const FilePath content = std::filesystem::canonical(path, error);

@@ -29,7 +29,7 @@ std::vector<KeptModel> ListKeptModels(const std::string& models_folder,
 // Deletes its files, the links to them, and the folders that are empty afterwards.
 Status RemoveKeptModel(const KeptModel& model);
 
-// Where `folder` is kept in this type. The path changes whenever one of the folder's files does.
+// Where `folder` is kept in this type. The path changes whenever the folder's weights or config do.
 // `repo` is OWNER/REPO, or empty for a folder of the user's.
 std::string QuantizedPath(const std::string& models_folder, const std::string& folder,
                           const std::string& repo, const std::string& type);

@@ -70,6 +70,14 @@ StatusOr<std::unique_ptr<ModelSource>> ModelSource::Open(const std::string& path
   return source;
 }
 
+StatusOr<std::unique_ptr<ModelSource>> ModelSource::Open(const ModelPath& model) {
+  KV_ASSIGN_OR_RETURN(std::unique_ptr<ModelSource> source, Open(model.path));
+  if (model.quantized_from.empty()) return source;
+  KV_ASSIGN_OR_RETURN(source->original_, Open(model.quantized_from));
+  source->gguf_ = source->gguf_->WithMetadataOf(source->original_->gguf());
+  return source;
+}
+
 StatusOr<std::optional<std::string_view>> ModelSource::MapFile(const std::string& name) {
   const std::filesystem::path path = std::filesystem::path(path_) / name;
   std::error_code error;
@@ -148,11 +156,16 @@ Status ModelSource::OpenFolder() {
   }
 
   TextFiles text;
+  for (const std::string_view name : kTokenizerFileNames) {
+    if (!text.empty()) break;
+    KV_ASSIGN_OR_RETURN(const auto content, read_text(std::string(name)));
+    if (content.has_value()) text[name] = *content;
+  }
+  if (text.empty()) return MissingFile(path_, "tokenizer.json");
   for (const std::string_view name : kTextFileNames) {
     KV_ASSIGN_OR_RETURN(const auto content, read_text(std::string(name)));
     if (content.has_value()) text[name] = *content;
   }
-  if (text.count("tokenizer.json") == 0) return MissingFile(path_, "tokenizer.json");
   GgufMetadata metadata = model.Metadata();
   KV_RETURN_IF_ERROR(WriteTextKeys(text, model, embedding->second.shape().front(), metadata));
 

@@ -26,10 +26,20 @@ class FolderView;
 struct Safetensor;
 struct WeightsLoadOptions;
 
+// Where a model is on this machine.
+struct ModelPath {
+  std::string path;
+  // The folder, if `path` is the file that Kvasir keeps of it (kept_models.h). Then only the tensors
+  // come from the file. All settings come from the folder, so that a file of an earlier release gets
+  // those that the release did not know or read wrongly.
+  std::string quantized_from;
+};
+
 class ModelSource {
  public:
   // Errors begin with `path`.
   static StatusOr<std::unique_ptr<ModelSource>> Open(const std::string& path);
+  static StatusOr<std::unique_ptr<ModelSource>> Open(const ModelPath& model);
   ~ModelSource();
 
   const GgufFile& gguf() const { return *gguf_; }
@@ -64,6 +74,7 @@ class ModelSource {
   MappedParts parts_;
   std::vector<MappedFile> files_;
   std::unique_ptr<FolderView> folder_;
+  std::unique_ptr<ModelSource> original_;  // ModelPath::quantized_from, or null.
   std::optional<GgufFile> gguf_;
   uint32_t skipped_tensor_count_ = 0;
 };

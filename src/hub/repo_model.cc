@@ -9,6 +9,7 @@
 #include "hub/family.h"
 #include "hub/kept_models.h"
 #include "hub/safetensors.h"
+#include "hub/text_files.h"
 #include "io/mapped_parts.h"
 #include "io/text_file.h"
 #include "model/config/quantize_plan.h"
@@ -78,13 +79,20 @@ StatusOr<std::string> GetSafetensors(const RepoFiles& repo, const std::string& t
   KV_ASSIGN_OR_RETURN(const std::string config, GetTextOf(repo, "config.json"));
   KV_RETURN_IF_ERROR(CheckHubConfig(config));
   if (!type.empty()) KV_RETURN_IF_ERROR(CheckFolderType(repo.folder(), type));
-  KV_RETURN_IF_ERROR(repo.Get("tokenizer.json").status());
-  for (const char* name : kFolderTextFiles) {
-    if (repo.files().contains(name)) KV_RETURN_IF_ERROR(repo.Get(name).status());
+  const auto is_there = [&](std::string_view name) {
+    return repo.files().contains(std::string(name));
+  };
+  const auto* tokenizer = std::ranges::find_if(kTokenizerFileNames, is_there);
+  if (tokenizer == std::end(kTokenizerFileNames)) tokenizer = kTokenizerFileNames;
+  KV_RETURN_IF_ERROR(repo.Get(std::string(*tokenizer)).status());
+  for (const std::string_view name : kTextFileNames) {
+    if (is_there(name)) KV_RETURN_IF_ERROR(repo.Get(std::string(name)).status());
   }
+  constexpr const char* kIndex = "model.safetensors.index.json";
+  if (is_there(kIndex)) KV_RETURN_IF_ERROR(repo.Get(kIndex).status());
   std::set<std::string> weights = {"model.safetensors"};
   if (!repo.files().contains("model.safetensors")) {
-    KV_ASSIGN_OR_RETURN(const std::string text, GetTextOf(repo, "model.safetensors.index.json"));
+    KV_ASSIGN_OR_RETURN(const std::string text, GetTextOf(repo, kIndex));
     KV_ASSIGN_OR_RETURN(const auto index, ReadShardIndex(text));
     weights.clear();
     for (const auto& [tensor, file] : index) weights.insert(file);

@@ -5,7 +5,6 @@
 #ifndef KVASIR_HUB_REPO_MODEL_H_
 #define KVASIR_HUB_REPO_MODEL_H_
 
-#include <array>
 #include <optional>
 #include <string>
 #include <string_view>
@@ -17,15 +16,6 @@
 namespace kvasir {
 
 inline constexpr std::string_view kDefaultGgufType = "Q4_K_M";
-
-// The files that a folder may have beside config.json and its weights.
-inline constexpr std::array<const char*, 7> kFolderTextFiles = {"tokenizer.json",
-                                                                "tokenizer_config.json",
-                                                                "generation_config.json",
-                                                                "chat_template.jinja",
-                                                                "chat_template.json",
-                                                                "special_tokens_map.json",
-                                                                "model.safetensors.index.json"};
 
 // Gets the files that are missing, and returns the path of a GGUF file or of a folder. An unsupported
 // model is refused before its weights are downloaded. If no file has the type, the error lists the choices.

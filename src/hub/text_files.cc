@@ -7,6 +7,7 @@
 #include <utility>
 #include <vector>
 
+#include "hub/ranked_tokens.h"
 #include "hub/tokenizer_json.h"
 
 namespace kvasir {
@@ -16,6 +17,26 @@ namespace {
 StatusOr<HubConfig> ParseOptional(const TextFiles& files, std::string_view name) {
   const auto found = files.find(name);
   return HubConfig::Parse(name, found == files.end() ? "{}" : found->second);
+}
+
+StatusOr<FolderVocabulary> WriteVocabulary(const TextFiles& files, const HubConfig& settings,
+                                           const FolderModel& model, uint64_t token_count,
+                                           GgufMetadata& keys) {
+  const std::string& architecture = model.keys.architecture;
+  if (const auto own = files.find("tokenizer.json"); own != files.end()) {
+    return WriteTokenizerKeys(own->second, token_count, architecture, keys, &settings);
+  }
+  const bool is_tekken = files.contains("tekken.json");
+  const std::string_view name = is_tekken ? "tekken.json" : "tiktoken.model";
+  if (!is_tekken && architecture != "deepseek2") {
+    return Unimplemented("{}: can be read only for Kimi; add the model's tokenizer.json", name);
+  }
+  KV_ASSIGN_OR_RETURN(const RewrittenTokenizer tokenizer,
+                      (is_tekken ? RewriteTekken : RewriteKimiTiktoken)(files.at(name)));
+  // A template in the folder replaces it later.
+  if (!tokenizer.chat_template.empty())
+    keys.String("tokenizer.chat_template", tokenizer.chat_template);
+  return WriteTokenizerKeys(tokenizer.json, token_count, architecture, keys, &settings, name);
 }
 
 // The token that `key` names, by its text or by an object with its content.
@@ -94,10 +115,9 @@ void WriteSampling(const HubConfig& generation, GgufMetadata& keys) {
 
 Status WriteTextKeys(const TextFiles& files, const FolderModel& model, uint64_t token_count,
                      GgufMetadata& keys) {
-  KV_ASSIGN_OR_RETURN(
-      const FolderVocabulary vocabulary,
-      WriteTokenizerKeys(files.at("tokenizer.json"), token_count, model.keys.architecture, keys));
   KV_ASSIGN_OR_RETURN(const HubConfig settings, ParseOptional(files, "tokenizer_config.json"));
+  KV_ASSIGN_OR_RETURN(const FolderVocabulary vocabulary,
+                      WriteVocabulary(files, settings, model, token_count, keys));
   KV_ASSIGN_OR_RETURN(const HubConfig special, ParseOptional(files, "special_tokens_map.json"));
   KV_ASSIGN_OR_RETURN(const HubConfig generation, ParseOptional(files, "generation_config.json"));
   KV_ASSIGN_OR_RETURN(const HubConfig for_images, ParseOptional(files, "chat_template.json"));

@@ -13,13 +13,17 @@
 
 namespace kvasir {
 
+// A folder needs one of these, and the first that it has counts.
+inline constexpr std::string_view kTokenizerFileNames[] = {"tokenizer.json", "tekken.json",
+                                                           "tiktoken.model"};
+// It may have any of these.
 inline constexpr std::string_view kTextFileNames[] = {
-    "tokenizer.json",         "tokenizer_config.json", "special_tokens_map.json",
-    "generation_config.json", "chat_template.jinja",   "chat_template.json"};
+    "tokenizer_config.json", "special_tokens_map.json", "generation_config.json",
+    "chat_template.jinja", "chat_template.json"};
 
 using TextFiles = std::map<std::string_view, std::string_view>;  // Contents by name.
 
-// `token_count`: the rows of the model's embedding. REQUIRES: `files` has tokenizer.json.
+// `token_count`: the rows of the model's embedding. REQUIRES: `files` has one tokenizer.
 Status WriteTextKeys(const TextFiles& files, const FolderModel& model, uint64_t token_count,
                      GgufMetadata& keys);
 

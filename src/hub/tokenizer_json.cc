@@ -1,13 +1,14 @@
 #include "hub/tokenizer_json.h"
 
 #include <algorithm>
+#include <cstdlib>
 #include <nlohmann/json.hpp>
 #include <unordered_map>
+#include <unordered_set>
 #include <utility>
 
 #include "gguf/quoted_text.h"
 #include "gguf/tokenizer_fields.h"
-#include "hub/config.h"
 #include "hub/tokenizer_steps.h"
 #include "model/config/model_config.h"
 
@@ -42,17 +43,15 @@ class TokenizerWriter {
     vocabulary_.tokens.resize(token_count);
   }
 
-  FolderVocabulary Write(std::string_view architecture) {
+  FolderVocabulary Write(std::string_view architecture, const HubConfig* settings) {
     CheckModel();
     steps_ = ReadTokenizerSteps(tokenizer_);
     ReadVocabulary();
-    ReadAddedTokens();
+    ReadAddedTokens(settings);
     ReadTemplate();
     if (!tokenizer_.status().ok()) return {};
     if (is_byte_level()) {
-      keys_.String("tokenizer.ggml.model", "gpt2");
-      keys_.String("tokenizer.ggml.pre", steps_.pretokenizer);
-      keys_.Bool("tokenizer.kvasir.whole_words_first", model_.Flag("ignore_merges", false));
+      WritePretokenizer(steps_.expressions, model_.Flag("ignore_merges", false), tokenizer_, keys_);
     } else {
       WriteCharacterModel(architecture);
     }
@@ -63,7 +62,7 @@ class TokenizerWriter {
   }
 
  private:
-  bool is_byte_level() const { return !steps_.pretokenizer.empty(); }
+  bool is_byte_level() const { return steps_.is_byte_level; }
 
   void CheckModel() const {
     if (!tokenizer_.Has("model")) tokenizer_.Fail("model", "is missing");
@@ -91,8 +90,7 @@ class TokenizerWriter {
     }
   }
 
-  void ReadAddedTokens() {
-    std::vector<int32_t> whole, left, right;
+  void ReadAddedTokens(const HubConfig* settings) {
     for (const HubConfig& added : tokenizer_.Children("added_tokens")) {
       const std::string text = added.Text("content");
       const uint32_t id = Find(text).value_or(added.Count("id"));
@@ -100,24 +98,44 @@ class TokenizerWriter {
       if (kinds_[id] != TokenKind::kUnused && vocabulary_.tokens[id] != text) {
         added.Fail("id", fmt::format("is that of two tokens, one of them {}", Quoted(text, 40)));
       }
-      if (added.Flag("single_word", false)) added.Refuse("single_word");
-      vocabulary_.tokens[id] = text;
-      if (added.Flag("special", false) || LooksLikeControl(text)) {
-        kinds_[id] = TokenKind::kControl;
-      } else if (is_byte_level() || added.Flag("normalized", false) ||
-                 text.find(kVisibleSpace) == std::string::npos) {
-        kinds_[id] = TokenKind::kUserDefined;
-      } else {
-        // Gemma's runs of U+2581 match that character only. Spaces reach them through merges.
-        kinds_[id] = TokenKind::kNormal;
-        whole.push_back(static_cast<int32_t>(id));
-      }
-      if (added.Flag("lstrip", false)) left.push_back(static_cast<int32_t>(id));
-      if (added.Flag("rstrip", false)) right.push_back(static_cast<int32_t>(id));
+      AddToken(added, id, text);
     }
-    if (!whole.empty()) keys_.Ints("tokenizer.kvasir.whole_token_ids", whole);
-    if (!left.empty()) keys_.Ints("tokenizer.kvasir.lstrip_token_ids", left);
-    if (!right.empty()) keys_.Ints("tokenizer.kvasir.rstrip_token_ids", right);
+    if (settings != nullptr) AddMissingTokens(settings->Child("added_tokens_decoder"));
+    if (!whole_.empty()) keys_.Ints("tokenizer.kvasir.whole_token_ids", whole_);
+    if (!lstrip_.empty()) keys_.Ints("tokenizer.kvasir.lstrip_token_ids", lstrip_);
+    if (!rstrip_.empty()) keys_.Ints("tokenizer.kvasir.rstrip_token_ids", rstrip_);
+  }
+
+  // Transformers also adds the tokens that only tokenizer_config.json lists.
+  void AddMissingTokens(const HubConfig& by_id) {
+    for (const auto& item : by_id.json().items()) {
+      const uint64_t id = std::strtoull(item.key().c_str(), nullptr, 10);
+      if (id >= kinds_.size() || kinds_[id] != TokenKind::kUnused || !item.value().is_object())
+        continue;
+      const HubConfig added = by_id.Child(item.key());
+      const std::string text = added.Text("content", "");
+      if (!text.empty() && !Find(text).has_value() && !added_.contains(text)) {
+        AddToken(added, static_cast<uint32_t>(id), text);
+      }
+    }
+  }
+
+  void AddToken(const HubConfig& added, uint32_t id, const std::string& text) {
+    if (added.Flag("single_word", false)) added.Refuse("single_word");
+    added_.insert(text);
+    vocabulary_.tokens[id] = text;
+    if (added.Flag("special", false) || LooksLikeControl(text)) {
+      kinds_[id] = TokenKind::kControl;
+    } else if (is_byte_level() || added.Flag("normalized", false) ||
+               text.find(kVisibleSpace) == std::string::npos) {
+      kinds_[id] = TokenKind::kUserDefined;
+    } else {
+      // Gemma's runs of U+2581 match that character only. Spaces reach them through merges.
+      kinds_[id] = TokenKind::kNormal;
+      whole_.push_back(static_cast<int32_t>(id));
+    }
+    if (added.Flag("lstrip", false)) lstrip_.push_back(static_cast<int32_t>(id));
+    if (added.Flag("rstrip", false)) rstrip_.push_back(static_cast<int32_t>(id));
   }
 
   // The tokens before a text. Those after it do not matter, because a model continues its prompt.
@@ -206,18 +224,22 @@ class TokenizerWriter {
   FolderVocabulary vocabulary_;
   std::vector<TokenKind> kinds_;
   std::unordered_map<std::string_view, uint32_t> ids_;  // model.vocab; views into the JSON.
+  std::unordered_set<std::string> added_;
+  std::vector<int32_t> whole_, lstrip_, rstrip_;
 };
 
 }  // namespace
 
 StatusOr<FolderVocabulary> WriteTokenizerKeys(std::string_view json, uint64_t token_count,
-                                              std::string_view architecture, GgufMetadata& keys) {
+                                              std::string_view architecture, GgufMetadata& keys,
+                                              const HubConfig* settings, std::string_view name) {
   if (token_count > kMaxVocab) {
-    return InvalidArgument("tokenizer.json: a vocabulary of {} is larger than {}", token_count,
+    return InvalidArgument("{}: a vocabulary of {} is larger than {}", name, token_count,
                            kMaxVocab);
   }
-  KV_ASSIGN_OR_RETURN(const HubConfig tokenizer, HubConfig::Parse("tokenizer.json", json));
-  FolderVocabulary vocabulary = TokenizerWriter(tokenizer, token_count, keys).Write(architecture);
+  KV_ASSIGN_OR_RETURN(const HubConfig tokenizer, HubConfig::Parse(name, json));
+  FolderVocabulary vocabulary =
+      TokenizerWriter(tokenizer, token_count, keys).Write(architecture, settings);
   KV_RETURN_IF_ERROR(tokenizer.status());
   return vocabulary;
 }

@@ -1,6 +1,6 @@
 // Translates a tokenizer.json into the tokenizer keys of a GGUF file (gguf/tokenizer_fields.h).
 //
-// Two kinds are known: byte-level BPE with a pre-tokenizer of bpe_pretokenizer.h, and BPE over
+// Two kinds are known: byte-level BPE with expressions that word_pattern.h compiles, and BPE over
 // characters with U+2581 for spaces, as converted from SentencePiece. Any step that Kvasir would
 // apply differently than the `tokenizers` package is refused. Thread: pure function.
 #ifndef KVASIR_HUB_TOKENIZER_JSON_H_
@@ -14,6 +14,7 @@
 
 #include "base/status.h"
 #include "gguf/metadata.h"
+#include "hub/config.h"
 
 namespace kvasir {
 
@@ -25,9 +26,12 @@ struct FolderVocabulary {
 };
 
 // Writes exactly `token_count` tokens, the rows of the embedding: unused ones fill the gaps, and
-// added tokens without a row are left out. Messages begin with "tokenizer.json".
+// added tokens without a row are left out. `settings`, the tokenizer_config.json, may add more.
+// Messages begin with `name`.
 StatusOr<FolderVocabulary> WriteTokenizerKeys(std::string_view json, uint64_t token_count,
-                                              std::string_view architecture, GgufMetadata& keys);
+                                              std::string_view architecture, GgufMetadata& keys,
+                                              const HubConfig* settings = nullptr,
+                                              std::string_view name = "tokenizer.json");
 
 }  // namespace kvasir
 

@@ -3,10 +3,25 @@
 #include <fmt/format.h>
 
 #include "gguf/quoted_text.h"
+#include "gguf/tokenizer_fields.h"
 #include "text/tokenizer/bpe_pretokenizer.h"
+#include "text/utf8.h"
 
 namespace kvasir {
 namespace {
+
+// Judges by the characters below U+3400, among which all kinds occur.
+bool MatchesAll(const std::string& expression) {
+  const StatusOr<PretokenizerRule> rule = CompilePretokenizerRule({expression});
+  if (!rule.ok()) return true;  // WritePretokenizer has the better message.
+  for (uint32_t c = 0; c < 0x3400; ++c) {
+    std::string text;
+    AppendUtf8(c, &text);
+    WordPattern::Hopeless hopeless;
+    if (rule->passes[0].MatchAt(text + "a", 0, &hopeless) == 0) return false;
+  }
+  return true;
+}
 
 // Follows the text through the steps.
 class StepReader {
@@ -27,14 +42,15 @@ class StepReader {
 
   void Pretokenizer(const HubConfig& step) {
     const std::string type = step.Text("type");
-    if (is_byte_level_) {
+    if (steps_.is_byte_level) {
       step.Refuse("type", "is not supported after ByteLevel");
     } else if (type == "ByteLevel") {
-      is_byte_level_ = true;
+      steps_.is_byte_level = true;
       if (step.Flag("add_prefix_space", true)) step.Refuse("add_prefix_space");
-      if (step.Flag("use_regex", true)) expressions_.emplace_back(kGpt2Expression);
+      if (step.Flag("use_regex", true)) steps_.expressions.emplace_back(kGpt2Expression);
     } else if (type == "Digits") {
-      expressions_.emplace_back(step.Flag("individual_digits", false) ? R"(\p{N})" : R"(\p{N}+)");
+      steps_.expressions.emplace_back(step.Flag("individual_digits", false) ? R"(\p{N})"
+                                                                            : R"(\p{N}+)");
     } else if (type == "Split") {
       Split(step);
     } else if (type == "Metaspace") {
@@ -45,16 +61,11 @@ class StepReader {
   }
 
   TokenizerSteps Finish(const HubConfig& tokenizer) {
-    if (is_byte_level_ && !shows_spaces_ && steps_.space_prefix.empty()) {
-      const bool whole_words = tokenizer.Child("model").Flag("ignore_merges", false);
-      steps_.pretokenizer = NameOfPretokenizer(expressions_, whole_words);
-      if (!steps_.pretokenizer.empty()) return steps_;
-    } else if (!is_byte_level_ && shows_spaces_ && expressions_.empty()) {
-      return steps_;
+    const bool is_known = steps_.is_byte_level ? !shows_spaces_ && steps_.space_prefix.empty()
+                                               : shows_spaces_ && steps_.expressions.empty();
+    if (!is_known) {
+      tokenizer.Refuse("pre_tokenizer", "is neither byte-level BPE nor SentencePiece's form");
     }
-    tokenizer.Refuse("pre_tokenizer",
-                     fmt::format("is not one of the known pre-tokenizers; it cuts text with {}",
-                                 Quoted(fmt::format("{}", fmt::join(expressions_, " and ")), 300)));
     return steps_;
   }
 
@@ -68,12 +79,12 @@ class StepReader {
     if (shows_spaces_ && IsSpace(step) && !inverts) return;  // Gemma's: there are no spaces left.
     const std::string expression = step.Child("pattern").Text("Regex", "");
     if (expression.empty()) step.Refuse("pattern");
-    // Keeping only the matches loses nothing if the expression matches all text. The known ones
-    // that end like this do.
-    const bool keeps_all = inverts && expression.ends_with(R"(|\s+)");
+    // Keeping only the matches loses nothing if the expression matches all text.
     const std::string behavior = step.Text("behavior");
-    if (behavior != "Isolated" && !(behavior == "Removed" && keeps_all)) step.Refuse("behavior");
-    expressions_.push_back(expression);
+    if (behavior != "Isolated" && !(behavior == "Removed" && inverts && MatchesAll(expression))) {
+      step.Refuse("behavior");
+    }
+    steps_.expressions.push_back(expression);
   }
 
   void Metaspace(const HubConfig& step) {
@@ -87,8 +98,6 @@ class StepReader {
   }
 
   TokenizerSteps steps_;
-  std::vector<std::string> expressions_;
-  bool is_byte_level_ = false;
   bool shows_spaces_ = false;
 };
 
@@ -99,6 +108,23 @@ std::vector<HubConfig> StepsOf(const HubConfig& tokenizer, std::string_view key,
   if (!tokenizer.Has(key)) return {};
   const HubConfig step = tokenizer.Child(key);
   return step.Text("type") == "Sequence" ? step.Children(list) : std::vector{step};
+}
+
+void WritePretokenizer(const std::vector<std::string>& expressions, bool whole_words_first,
+                       const HubConfig& tokenizer, GgufMetadata& keys) {
+  StatusOr<PretokenizerRule> rule = CompilePretokenizerRule(expressions);
+  if (!rule.ok()) {
+    return tokenizer.Refuse(
+        "pre_tokenizer",
+        fmt::format("is not supported ({}); it cuts text with {}", MessageOf(rule.status()),
+                    Quoted(fmt::format("{}", fmt::join(expressions, " and ")), 300)));
+  }
+  rule->whole_words_first = whole_words_first;
+  const std::string_view name = NameOfPretokenizer(*rule);
+  keys.String("tokenizer.ggml.model", "gpt2");
+  keys.String("tokenizer.ggml.pre", name.empty() ? kOwnPretokenizer : name);
+  keys.Bool("tokenizer.kvasir.whole_words_first", whole_words_first);
+  if (name.empty()) keys.Strings("tokenizer.kvasir.expressions", expressions);
 }
 
 TokenizerSteps ReadTokenizerSteps(const HubConfig& tokenizer) {

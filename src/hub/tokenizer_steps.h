@@ -6,6 +6,7 @@
 #include <string_view>
 #include <vector>
 
+#include "gguf/metadata.h"
 #include "hub/config.h"
 
 namespace kvasir {
@@ -14,14 +15,19 @@ inline constexpr std::string_view kVisibleSpace = "\xE2\x96\x81";  // U+2581.
 
 struct TokenizerSteps {
   bool nfc = false;
-  // Byte-level BPE: the value of tokenizer.ggml.pre. Empty: BPE over characters, with visible spaces.
-  std::string pretokenizer;
+  bool is_byte_level = false;            // Otherwise BPE over characters, with visible spaces.
+  std::vector<std::string> expressions;  // They cut the text into words.
   // The value of tokenizer.kvasir.space_prefix, or empty if no space is put in front.
   std::string space_prefix;
 };
 
 // Errors go into tokenizer.status().
 TokenizerSteps ReadTokenizerSteps(const HubConfig& tokenizer);
+
+// The keys of byte-level BPE that cuts text with `expressions`. If they cannot be compiled, that is an
+// error in tokenizer.status().
+void WritePretokenizer(const std::vector<std::string>& expressions, bool whole_words_first,
+                       const HubConfig& tokenizer, GgufMetadata& keys);
 
 // The steps under `key`: none, one, or those that a "Sequence" lists under `list`.
 std::vector<HubConfig> StepsOf(const HubConfig& tokenizer, std::string_view key,

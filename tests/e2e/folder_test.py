@@ -235,11 +235,11 @@ class Folder(ProgramTest):
         self.refuses(self.work, "without config.json", "'a.gguf'")
 
     def test_an_unknown_tokenizer_is_refused(self) -> None:
-        split = {"type": "Split", "pattern": {"Regex": "[a-z]+"}, "behavior": "Isolated"}
+        split = {"type": "Split", "pattern": {"Regex": "(?<=a)b"}, "behavior": "Isolated"}
         steps = {"type": "Sequence", "pretokenizers": [split, family_folder.tokenizer()["pre_tokenizer"]]}
         wrong: list[tuple[Settings, str]] = [
             ({"model": {"type": "Unigram"}}, "only BPE"), ({"normalizer": {"type": "NFKC"}}, "'NFKC'"),
-            ({"pre_tokenizer": steps}, "not one of the known pre-tokenizers"),
+            ({"pre_tokenizer": steps}, "byte 0: a group other than"),
             ({"model": {"vocab": {"a": 64}, "merges": []}}, "the 64 rows"),
             ({"model": {"vocab": {"a": 5}, "merges": ["a a"]}}, "at index 0")]
         for values, says in wrong:

@@ -7,24 +7,31 @@
 #include "text/utf8.h"
 
 namespace kvasir {
+namespace {
 
-StatusOr<std::unique_ptr<BpeEncoder>> BpeEncoder::Create(const Vocabulary& vocabulary,
-                                                         const TokenizerFields& fields) {
-  const PretokenizerRule* const rule = FindPretokenizerRule(fields.pre);
+StatusOr<PretokenizerRule> RuleOfFields(const TokenizerFields& fields) {
+  if (fields.pre == kOwnPretokenizer) {
+    return CompilePretokenizerRule({fields.expressions.begin(), fields.expressions.end()});
+  }
+  if (const PretokenizerRule* const rule = FindPretokenizerRule(fields.pre)) return *rule;
   if (fields.pre.empty()) {
     return InvalidArgument("tokenizer.ggml.pre is missing; known: {}", KnownPretokenizerRules());
   }
-  if (rule == nullptr) {
-    return InvalidArgument("tokenizer.ggml.pre is \"{}\", which is not supported; known: {}",
-                           RepairUtf8(std::string_view(fields.pre).substr(0, 60)),
-                           KnownPretokenizerRules());
-  }
+  return InvalidArgument("tokenizer.ggml.pre is \"{}\", which is not supported; known: {}",
+                         RepairUtf8(std::string_view(fields.pre).substr(0, 60)),
+                         KnownPretokenizerRules());
+}
+
+}  // namespace
+
+StatusOr<std::unique_ptr<BpeEncoder>> BpeEncoder::Create(const Vocabulary& vocabulary,
+                                                         const TokenizerFields& fields) {
   std::unique_ptr<BpeEncoder> encoder(new BpeEncoder());
-  encoder->rule_ = rule;
+  KV_ASSIGN_OR_RETURN(encoder->rule_, RuleOfFields(fields));
   encoder->vocabulary_ = &vocabulary;
   KV_RETURN_IF_ERROR(encoder->ReadBytes(vocabulary));
   KV_ASSIGN_OR_RETURN(encoder->merges_, MergeTable::Read(vocabulary, fields.merges));
-  encoder->whole_words_first_ = fields.whole_words_first.value_or(rule->whole_words_first);
+  encoder->whole_words_first_ = fields.whole_words_first.value_or(encoder->rule_.whole_words_first);
   if (encoder->whole_words_first_) encoder->IndexWords(vocabulary);
   return encoder;
 }
@@ -57,7 +64,7 @@ bool BpeEncoder::covers_all_bytes() const {
 }
 
 void BpeEncoder::Encode(std::string_view run, BpeMerge* scratch, std::vector<TokenId>* out) const {
-  WordCutter cutter(rule_, run);
+  WordCutter cutter(&rule_, run);
   for (std::string_view word; !scratch->stopped() && cutter.Next(&word);) {
     if (whole_words_first_) {
       const int32_t id =

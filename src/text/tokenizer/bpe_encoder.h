@@ -26,7 +26,7 @@ namespace kvasir {
 class BpeEncoder final : public RunEncoder {
  public:
   // InvalidArgument: an unknown pre-tokenizer, a merge that is malformed or names a token that does
-  // not exist or is not ordinary text, no byte tokens at all.
+  // not exist, no byte tokens at all.
   // `vocabulary` must outlive the encoder.
   static StatusOr<std::unique_ptr<BpeEncoder>> Create(const Vocabulary& vocabulary,
                                                       const TokenizerFields& fields);
@@ -42,7 +42,7 @@ class BpeEncoder final : public RunEncoder {
   void IndexWords(const Vocabulary& vocabulary);
   void EncodeWord(std::string_view word, BpeMerge* scratch, std::vector<TokenId>* out) const;
 
-  const PretokenizerRule* rule_ = nullptr;
+  PretokenizerRule rule_;
   bool whole_words_first_ = false;
   // Tokens by their bytes, for rules that look words up; else empty.
   TextIndex words_;

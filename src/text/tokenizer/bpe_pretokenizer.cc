@@ -23,6 +23,11 @@ using Expressions = std::vector<std::string_view>;
 constexpr std::string_view kLlama3 =
     KVASIR_CONTRACTIONS "|" KVASIR_WORD R"(|\p{N}{1,3})" KVASIR_TAIL;
 constexpr std::string_view kQwen2 = KVASIR_CONTRACTIONS "|" KVASIR_WORD R"(|\p{N})" KVASIR_TAIL;
+constexpr std::string_view kMiniCpm5 = KVASIR_CONTRACTIONS "|" KVASIR_WORD R"(|\p{N}+)" KVASIR_TAIL;
+constexpr std::string_view kSeedCoder =
+    KVASIR_CONTRACTIONS "|" KVASIR_WORD R"(|\p{N}| ?[^\s\p{L}\p{N}\r\n]+|\s*[\r\n]+|\s+(?!\S)|\s+)";
+constexpr std::string_view kBailing = KVASIR_CONTRACTIONS
+    "|" KVASIR_WORD R"(|\p{N}| ?[^\s\p{L}\p{N}]+[\r\n]*|\s*[\r\n]|\s+(?!\S)|\s+)";
 // Qwen 2's, with combining marks as letters.
 constexpr std::string_view kQwen35 = KVASIR_CONTRACTIONS
     "|" KVASIR_HEAD
@@ -37,6 +42,12 @@ constexpr std::string_view kKimiK2 =
 constexpr std::string_view kO200k = KVASIR_HEAD KVASIR_UPPER
     "*" KVASIR_LOWER "+" KVASIR_CONTRACTIONS "?|" KVASIR_HEAD KVASIR_UPPER "+" KVASIR_LOWER
     "*" KVASIR_CONTRACTIONS R"(?|\p{N}{1,3})" KVASIR_SLASH_TAIL;
+constexpr std::string_view kYoutuScripts =
+    "[가-힣ㄱ-ㆎ]+|[！…“”‘’—：；，、-〿︰-﹏]+|[ㄅ-ㄯ]+|[一-龥぀-ゟ゠-ヿ]"
+    "+";
+constexpr std::string_view kYoutu = KVASIR_HEAD KVASIR_UPPER
+    "*" KVASIR_LOWER "+" KVASIR_CONTRACTIONS "?|" KVASIR_HEAD KVASIR_UPPER "+" KVASIR_LOWER
+    "*" KVASIR_CONTRACTIONS R"(?|\p{N})" KVASIR_SLASH_TAIL;
 constexpr std::string_view kTekken = KVASIR_HEAD KVASIR_UPPER
     "*" KVASIR_LOWER "+|" KVASIR_HEAD KVASIR_UPPER "+" KVASIR_LOWER R"(*|\p{N})" KVASIR_SLASH_TAIL;
 
@@ -81,18 +92,29 @@ const std::vector<Family>& Families() {
       {{"default"}, {R"([\p{P}$+<=>\^~|]+)", kGpt2Expression, R"(\p{N}+)", "[0-9][0-9][0-9]"}},
       {{"gpt-2", "phi-2", "mpt", "olmo", "jais", "roberta-bpe", "jina-es", "jina-de", "jina-v1-en",
         "jina-v2-es", "jina-v2-de", "jina-v2-code", "gigachat", "a.x-4.0", "mellum", "trillion",
-        "granite-docling", "exaone4"},
+        "granite-docling", "exaone4", "modern-bert"},
        {kGpt2Expression}},
-      {{"smollm", "starcoder", "refact", "command-r", "codeshell", "exaone", "minerva-7b"},
+      {{"smollm", "starcoder", "refact", "command-r", "codeshell", "exaone", "minerva-7b",
+        "mellum2"},
        {R"(\p{N})", kGpt2Expression}},
-      {{"llama-bpe", "llama3", "llama-v3", "falcon3", "falcon-h1", "pixtral", "midm-2.0", "lfm2"},
+      {{"llama-bpe", "llama3", "llama-v3", "falcon3", "falcon-h1", "pixtral", "midm-2.0", "lfm2",
+        "jina-v5-nano"},
        {kLlama3},
        false,
        true,
        true},
-      {{"dbrx", "smaug-bpe", "chatglm-bpe", "glm4"}, {kLlama3}},
-      {{"qwen2", "deepseek-r1-qwen", "stablelm2", "hunyuan", "megrez", "kormo"}, {kQwen2}},
-      {{"gpt-4o", "llama4", "kanana2", "minimax-m2"}, {kO200k}},
+      {{"dbrx", "smaug-bpe", "chatglm-bpe"}, {kLlama3}},
+      {{"glm4", "glm5"}, {kLlama3}, false, true},
+      {{"minicpm5"}, {R"(\p{N}{1,3})", kMiniCpm5}, false, true},
+      {{"qwen2", "deepseek-r1-qwen", "stablelm2", "hunyuan", "megrez", "kormo", "f2llmv2",
+        "solar-open", "grok-2"},
+       {kQwen2}},
+      {{"laguna"}, {R"([^\n]+|[\n]+)", kQwen2}},
+      {{"ufakzeka"}, {KVASIR_WORD R"(|\p{N})" KVASIR_TAIL}},
+      {{"seed-coder"}, {kSeedCoder}},
+      {{"bailingmoe", "bailingmoe2", "llada-moe"}, {kBailing}},
+      {{"youtu"}, {kYoutuScripts, kYoutu}, false, true},
+      {{"gpt-4o", "llama4", "kanana2", "minimax-m2", "talkie"}, {kO200k}},
       {{"qwen35"}, {kQwen35}},
       {{"kimi-k2"}, {kKimiK2}},
       {{"tekken"}, {kTekken}, false, true, true},
@@ -100,7 +122,8 @@ const std::vector<Family>& Families() {
        {R"([\r\n])", kDeepseekLetters, R"(\s?[!-/:-~！-／：-～‘-‟　-。]+)", R"(\s+$)", kDeepseekHan,
         R"(\p{N})"}},
       {{"deepseek-coder"}, {R"([\r\n])", R"(\s?\p{L}+)", R"(\s?\p{P}+)", kDeepseekHan, R"(\p{N})"}},
-      {{"deepseek-v3", "hunyuan-dense"}, {R"(\p{N}{1,3})", "[一-龥぀-ゟ゠-ヿ]+", kDeepseek3}},
+      {{"deepseek-v3", "hunyuan-dense", "joyai-llm", "hy_v4"},
+       {R"(\p{N}{1,3})", "[一-龥぀-ゟ゠-ヿ]+", kDeepseek3}},
       {{"falcon"}, {R"([\p{P}$+<=>\^~|`]+)", kGpt2Expression}, true},
       {{"bloom", "poro-chat", "gpt3-finnish"}, {kBloom}},
       {{"viking"}, {kBloom, R"(\p{N})"}},
@@ -143,26 +166,36 @@ const std::map<std::string_view, const PretokenizerRule*>& RulesByName() {
 
 }  // namespace
 
+std::string_view KimiExpression() { return kKimiK2; }
+
 const PretokenizerRule* FindPretokenizerRule(std::string_view name) {
   const auto found = RulesByName().find(name);
   return found == RulesByName().end() ? nullptr : found->second;
 }
 
-std::string_view NameOfPretokenizer(const std::vector<std::string>& expressions,
-                                    bool whole_words_first) {
+StatusOr<PretokenizerRule> CompilePretokenizerRule(const std::vector<std::string>& expressions) {
   constexpr size_t kMaxPasses = 8;
   constexpr size_t kMaxExpressionBytes = 2048;
-  std::vector<WordPattern> passes;
-  for (const std::string& expression : expressions) {
-    if (passes.size() == kMaxPasses || expression.size() > kMaxExpressionBytes) return {};
-    StatusOr<WordPattern> pattern = WordPattern::Compile(expression);
-    if (!pattern.ok()) return {};
-    passes.push_back(*std::move(pattern));
+  if (expressions.empty() || expressions.size() > kMaxPasses) {
+    return InvalidArgument("a pre-tokenizer needs 1 to {} expressions", kMaxPasses);
   }
+  PretokenizerRule rule;
+  for (const std::string& expression : expressions) {
+    if (expression.size() > kMaxExpressionBytes) {
+      return InvalidArgument("pre-tokenizer expression: more than {} bytes", kMaxExpressionBytes);
+    }
+    KV_ASSIGN_OR_RETURN(WordPattern pattern, WordPattern::Compile(expression));
+    rule.passes.push_back(std::move(pattern));
+  }
+  return rule;
+}
+
+std::string_view NameOfPretokenizer(const PretokenizerRule& rule) {
   std::string_view name;
   for (const Family& family : Families()) {
-    if (FindPretokenizerRule(family.names[0])->passes != passes) continue;
-    if (name.empty() || family.whole_words_first == whole_words_first) name = family.names[0];
+    if (FindPretokenizerRule(family.names[0])->passes != rule.passes) continue;
+    if (family.whole_words_first == rule.whole_words_first) return family.names[0];
+    if (name.empty()) name = family.names[0];
   }
   return name;
 }

@@ -25,6 +25,9 @@ namespace kvasir {
 inline constexpr std::string_view kGpt2Expression =
     R"('s|'t|'re|'ve|'m|'ll|'d| ?\p{L}+| ?\p{N}+| ?[^\s\p{L}\p{N}]+|\s+(?!\S)|\s+)";
 
+// Kimi's folders have theirs only in a Python file.
+std::string_view KimiExpression();
+
 struct PretokenizerRule {
   std::vector<WordPattern> passes;  // Not empty.
   // A word that is a token as it stands becomes that token, whatever the merges say.
@@ -35,9 +38,10 @@ struct PretokenizerRule {
 
 // The rule that tokenizer.ggml.pre names, or nullptr. Lives as long as the program.
 const PretokenizerRule* FindPretokenizerRule(std::string_view name);
-// The name of a rule with these expressions, if possible with this setting too; empty if there is none.
-std::string_view NameOfPretokenizer(const std::vector<std::string>& expressions,
-                                    bool whole_words_first);
+// A rule from a model's own expressions. InvalidArgument says what in them is not supported.
+StatusOr<PretokenizerRule> CompilePretokenizerRule(const std::vector<std::string>& expressions);
+// The name of a rule with the same passes, if possible with the same whole_words_first; empty if there is none.
+std::string_view NameOfPretokenizer(const PretokenizerRule& rule);
 // "default, gpt-2, ...": for messages.
 std::string KnownPretokenizerRules();
 

@@ -31,12 +31,12 @@ StatusOr<MergeTable> MergeTable::Read(const Vocabulary& vocabulary,
     bool applies = true;
     for (size_t i = 0; i < 3; ++i) {
       const std::optional<TokenId> id = vocabulary.Find(texts[i]);
-      applies = applies && id && vocabulary.kind(*id) == TokenKind::kNormal;
-      if (!id || (!applies && vocabulary.model() == TokenizerModel::kByteLevelBpe)) {
-        return InvalidArgument(
-            "tokenizer.ggml.merges[{}] names \"{}\", which is not an ordinary token", rank,
-            RepairUtf8(texts[i].substr(0, 60)));
+      if (!id) {
+        return InvalidArgument("tokenizer.ggml.merges[{}] names \"{}\", which is not a token", rank,
+                               RepairUtf8(texts[i].substr(0, 60)));
       }
+      // Added tokens are gone from a text before it is merged, and must not arise from it.
+      applies = applies && vocabulary.kind(*id) == TokenKind::kNormal;
       ids[i] = Index(*id);
     }
     const uint64_t pair = Pair(ids[0], ids[1]);

@@ -1,12 +1,12 @@
 #include "text/tokenizer/tokenizer.h"
 
 #include <algorithm>
-#include <array>
 #include <mutex>
 #include <optional>
 #include <utility>
 
 #include "base/check.h"
+#include "gguf/tokenizer_repairs.h"
 #include "text/tokenizer/bpe_encoder.h"
 #include "text/tokenizer/nfc.h"
 #include "text/tokenizer/special_tokens.h"
@@ -16,14 +16,6 @@
 
 namespace kvasir {
 namespace {
-
-// Names under which models mark the end of a turn or a text. They count only as control tokens:
-// Gemma has "</s>", the HTML tag, among its ordinary tokens.
-constexpr std::array<std::string_view, 16> kEndNames = {
-    "</s>",          "<eos>",           "<end_of_turn>", "<|end_of_text|>",
-    "<|endoftext|>", "<|im_end|>",      "<|eot_id|>",    "<|eom_id|>",
-    "<|end|>",       "<|end_of_turn|>", "<|eot|>",       "<|endofturn|>",
-    "<EOT>",         "<turn|>",         "<|return|>",    "<|call|>"};
 
 // Sends stretches of plain text to the run encoder, with the model's space in front where it
 // belongs and without the spaces that the model does not want.
@@ -155,13 +147,15 @@ void Tokenizer::FindEndOfGeneration(const TokenizerFields& fields) {
   if (eot()) ends.push_back(*eot());
   if (vocabulary_.eom()) ends.push_back(*vocabulary_.eom());
   for (const uint32_t id : fields.end_ids) ends.push_back(TokenId{static_cast<int32_t>(id)});
-  // For gpt-oss, "<|end|>" ends one message, and the answer follows the thoughts in another.
-  const bool has_channels = Find("<|channel|>").has_value() && Find("<|return|>").has_value();
+  // For gpt-oss and Solar, "<|end|>" ends one message, and the answer follows the thoughts in another.
+  const bool has_channels = (Find("<|channel|>").has_value() && Find("<|return|>").has_value()) ||
+                            (Find("<|calls|>").has_value() && Find("<|flush|>").has_value());
   for (const std::string_view name : kEndNames) {
     if (has_channels && name == "<|end|>") continue;
     const std::optional<TokenId> id = Find(name);
-    if (id && IsControl(*id)) ends.push_back(*id);
+    if (id && vocabulary_.kind(*id) != TokenKind::kNormal) ends.push_back(*id);
   }
+  if (const std::optional<TokenId> id = Find("</s>"); id && IsControl(*id)) ends.push_back(*id);
   std::sort(ends.begin(), ends.end());
   ends.erase(std::unique(ends.begin(), ends.end()), ends.end());
 }

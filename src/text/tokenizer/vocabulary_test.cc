@@ -122,13 +122,18 @@ TEST(VocabularyErrors, Merges) {
   EXPECT_THAT(BpeError([](auto* s) { s->merges[1] = "xyz a"; }), HasSubstr("names \"xyz\""));
   EXPECT_THAT(BpeError([](auto* s) { s->merges[1] = "a xyz"; }), HasSubstr("names \"xyz\""));
   EXPECT_THAT(BpeError([](auto* s) { s->merges[1] = "a z"; }), HasSubstr("names \"az\""));
-  // Merges must not be a back door to control tokens.
-  EXPECT_THAT(BpeError([](auto* s) {
-                s->tokens.push_back("ahe");
-                s->kinds.push_back(TokenKind::kControl);
-                s->merges.push_back("a he");
-              }),
-              HasSubstr("names \"ahe\", which is not an ordinary token"));
+}
+
+TEST(Vocabulary, MergesAreNoBackDoorToControlTokens) {
+  SmallVocabulary small = SmallBpeVocabulary();
+  const std::vector<TokenId> before = small.Create()->Encode("ahe", {});
+  TokenizerFields fields = small.fields();
+  fields.tokens.push_back("ahe");
+  fields.kinds.push_back(TokenKind::kControl);
+  fields.merges.insert(fields.merges.begin(), "a he");
+  const auto tokenizer = Tokenizer::Create(fields);
+  ASSERT_TRUE(tokenizer.ok()) << MessageOf(tokenizer.status());
+  EXPECT_EQ((*tokenizer)->Encode("ahe", {}), before);
 }
 
 TEST(VocabularyErrors, SpmWithoutByteTokensNeedsAnUnknownToken) {

@@ -46,7 +46,8 @@ bool IsWordCharacter(std::string_view text, size_t offset) {
   return !character.valid || !IsWhiteSpace(character.code_point);
 }
 
-constexpr size_t kMaxBranches = 32;  // The bits of firsts_.
+constexpr size_t kMaxBranches = 32;       // The bits of firsts_.
+constexpr ptrdiff_t kMaxRepetitions = 6;  // In one alternative; each multiplies the backtracking.
 
 constexpr std::string_view kCategoryNames[] = {
     "Cn", "Lu", "Ll", "Lt", "Lm", "Lo", "Mn", "Mc", "Me", "Nd", "Nl", "No", "Pc", "Pd", "Ps",
@@ -96,11 +97,15 @@ class WordPattern::Parser {
       const bool empty = std::all_of(branch.items.begin(), branch.items.end(),
                                      [](const Item& item) { return item.min == 0; });
       if (empty) return Unsupported("an alternative may match nothing");
+      if (std::count_if(branch.items.begin(), branch.items.end(), Varies) > kMaxRepetitions) {
+        return Unsupported("more than 6 repetitions in one alternative");
+      }
     }
     return OkStatus();
   }
 
  private:
+  static bool Varies(const Item& item) { return item.min != item.max; }
   bool AtEnd() const { return offset_ >= expression_.size(); }
 
   Status Unsupported(std::string_view what) const {
@@ -164,11 +169,12 @@ class WordPattern::Parser {
         continue;
       }
       if (expression_[offset_] == '(') {
-        KV_RETURN_IF_ERROR(ParseGroup(branches));
+        KV_RETURN_IF_ERROR(ParseGroup(ignore_case, branches));
         continue;
       }
       CharSet set;
-      KV_RETURN_IF_ERROR(ParseSet(ignore_case, &set));
+      KV_RETURN_IF_ERROR(ParseSet(&set));
+      if (ignore_case) KV_RETURN_IF_ERROR(AddOtherCase(&set));
       Item item{Intern(std::move(set)), 1, 1};
       KV_RETURN_IF_ERROR(ParseQuantifier(&item.min, &item.max));
       for (Branch& branch : *branches) branch.items.push_back(item);
@@ -177,7 +183,7 @@ class WordPattern::Parser {
   }
 
   Status ParseEnding(std::vector<Branch>* branches) {
-    Ending ending = Ending::kTextEnd;
+    Ending ending = Ending::kLineEnd;
     if (Accept("(?!\\S)")) {
       ending = Ending::kNoWordFollows;
     } else if (!Accept("$")) {
@@ -187,13 +193,36 @@ class WordPattern::Parser {
     return OkStatus();
   }
 
+  // Whether `head` can end at only one place before `tail`. Otherwise other engines try all
+  // alternatives of a group at each place, which is not the order of the copies made here.
+  bool EndsClearly(const Branch& head, const Branch& tail) const {
+    const auto varying = std::find_if(head.items.begin(), head.items.end(), Varies);
+    if (varying == head.items.end()) return true;
+    if (varying + 1 != head.items.end() || tail.items.empty() || tail.items[0].min == 0)
+      return false;
+    const CharSet& a = out_.sets_[varying->set];
+    const CharSet& b = out_.sets_[tail.items[0].set];
+    if ((a.ascii[0] & b.ascii[0]) != 0 || (a.ascii[1] & b.ascii[1]) != 0) return false;
+    for (uint32_t c = 0x80; c < 0x20000; ++c) {
+      if (a.Has(c) && b.Has(c)) return false;
+    }
+    return true;
+  }
+
   // A group behind what `branches` hold: each is continued by each alternative.
-  Status ParseGroup(std::vector<Branch>* branches) {
-    const bool ignore_case = Accept("(?i:");
-    if (!ignore_case && !Accept("(?:"))
+  Status ParseGroup(bool ignore_case, std::vector<Branch>* branches) {
+    if (Accept("(?i:")) {
+      ignore_case = true;
+    } else if (!Accept("(?:")) {
       return Unsupported("a group other than (?:...) or (?i:...)");
+    }
     std::vector<Branch> inside;
     KV_RETURN_IF_ERROR(ParseAlternatives(true, ignore_case, &inside));
+    for (const Branch& tail : inside) {
+      if (tail.ending != Ending::kAny || !tail.tails.empty()) {
+        return Unsupported("$, a look-ahead or (...)? inside a group");
+      }
+    }
     if (Accept("?")) {
       // If the group does not fit, the match ends before it. So this never needs backtracking.
       for (Branch& head : *branches) {
@@ -207,21 +236,25 @@ class WordPattern::Parser {
       }
       return OkStatus();
     }
+    if (branches->size() * inside.size() > kMaxBranches) {
+      return Unsupported("more than 32 alternatives");
+    }
     std::vector<Branch> product;
     for (const Branch& head : *branches) {
       for (const Branch& tail : inside) {
-        if (tail.ending != Ending::kAny) return Unsupported("$ inside a group");
+        if (inside.size() > 1 && !EndsClearly(head, tail)) {
+          return Unsupported("alternatives in a group that overlap a repetition before it");
+        }
         product.push_back(head);
         product.back().items.insert(product.back().items.end(), tail.items.begin(),
                                     tail.items.end());
       }
     }
-    if (product.size() > kMaxBranches) return Unsupported("more than 32 alternatives");
     *branches = std::move(product);
     return OkStatus();
   }
 
-  Status ParseSet(bool ignore_case, CharSet* set) {
+  Status ParseSet(CharSet* set) {
     if (Accept("[")) return ParseClass(set);
     std::optional<uint32_t> character;
     if (expression_[offset_] == '\\') {
@@ -231,27 +264,39 @@ class WordPattern::Parser {
     } else {
       character = TakeCharacter();
     }
-    if (!character) return OkStatus();
-    set->ranges.emplace_back(*character, *character);
-    if (!ignore_case) return OkStatus();
-    const auto c = static_cast<utf8proc_int32_t>(*character);
-    for (const utf8proc_int32_t other : {utf8proc_tolower(c), utf8proc_toupper(c)}) {
-      if (other == c) continue;
-      set->ranges.emplace_back(static_cast<uint32_t>(other), static_cast<uint32_t>(other));
+    if (character) set->ranges.emplace_back(*character, *character);
+    return OkStatus();
+  }
+
+  Status AddOtherCase(CharSet* set) const {
+    constexpr uint32_t kCasedLetters = 0b1110;  // Lu, Ll and Lt in kCategoryNames.
+    const uint32_t cased = set->categories & kCasedLetters;
+    if (cased != 0 && cased != kCasedLetters) return Unsupported("a letter case inside (?i:...)");
+    std::vector<uint32_t> others;
+    for (const auto& [first, last] : set->ranges) {
+      for (uint32_t c = first; c <= last; ++c) {
+        if (others.size() > 4096) return Unsupported("a large class inside (?i:...)");
+        others.push_back(utf8proc_tolower(static_cast<utf8proc_int32_t>(c)));
+        others.push_back(utf8proc_toupper(static_cast<utf8proc_int32_t>(c)));
+        // The two other characters that fold to an ASCII letter.
+        if (c == 's' || c == 'S') others.push_back(0x17F);
+        if (c == 'k' || c == 'K') others.push_back(0x212A);
+      }
     }
-    // The one other character that folds to an ASCII letter of the expressions.
-    if (*character == 's' || *character == 'S') set->ranges.emplace_back(0x17F, 0x17F);
+    for (const uint32_t c : others) set->ranges.emplace_back(c, c);
     return OkStatus();
   }
 
   Status ParseClass(CharSet* set) {
     set->negated = Accept("^");
+    if (Accept("]")) return Unsupported("an empty class");
     while (!Accept("]")) {
       if (AtEnd()) return Unsupported("a class without ']'");
       if (Accept(R"(&&[^\p{Han}]])")) {
         set->without_han = true;
         return OkStatus();
       }
+      if (Accept("[") || Accept("&&")) return Unsupported("a class inside a class");
       std::optional<uint32_t> first;
       if (expression_[offset_] == '\\') {
         KV_RETURN_IF_ERROR(ParseEscape(set, &first));
@@ -393,7 +438,7 @@ size_t WordPattern::Step(const CharSet& set, std::string_view text, size_t offse
 
 bool WordPattern::Ends(const Branch& branch, std::string_view text, size_t offset) const {
   if (branch.ending == Ending::kAny || offset == text.size()) return true;
-  return branch.ending == Ending::kNoWordFollows && !IsWordCharacter(text, offset);
+  return branch.ending == Ending::kLineEnd ? text[offset] == '\n' : !IsWordCharacter(text, offset);
 }
 
 size_t WordPattern::MatchItems(const Branch& branch, size_t index, std::string_view text,

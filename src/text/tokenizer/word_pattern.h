@@ -7,8 +7,8 @@
 // matches wins, and repetition is greedy with backtracking, as in PCRE, Oniguruma and Python.
 //
 // This is not a general engine. Only classes can repeat, a group is copied once per alternative,
-// and an optional group (...)? must stand at the end. In return, a match needs no memory and a text
-// is cut in linear time. General engines need limits for words of a megabyte.
+// and an optional group (...)? must stand at the end. In return, a match needs no memory and
+// published expressions cut a text in linear time. General engines need limits for words of a megabyte.
 //
 // \s is White_Space, and \p{..} are Unicode's general categories. A byte that is not part of a
 // valid character counts as a character outside all categories and ranges, so only negated classes
@@ -67,7 +67,7 @@ class WordPattern {
   // Bytes of the match that begins at `offset`, 0 if none does. REQUIRES: offset < text.size().
   size_t MatchAt(std::string_view text, size_t offset, Hopeless* hopeless) const;
 
-  // The first match that begins at or after `offset`. The text's end is where $ matches.
+  // The first match that begins at or after `offset`. $ matches at the end of the text or of a line.
   Match Find(std::string_view text, size_t offset, Hopeless* hopeless) const;
 
   // True for two spellings of one expression, such as with "\n" and with a line feed.
@@ -78,7 +78,7 @@ class WordPattern {
  private:
   class Parser;
 
-  enum class Ending : uint8_t { kAny, kTextEnd, kNoWordFollows };  // "", "$", "(?!\S)"
+  enum class Ending : uint8_t { kAny, kLineEnd, kNoWordFollows };  // "", "$", "(?!\S)"
   struct Item {
     uint16_t set;
     uint16_t min;

@@ -47,6 +47,15 @@ TEST(WordPattern, EndsLookAhead) {
   EXPECT_EQ(Matches(R"(\s+$)", "  a"), Words{});
 }
 
+// The expected words are those of the `tokenizers` package.
+TEST(WordPattern, AModelsOwnExpressionMeansWhatItMeansThere) {
+  EXPECT_EQ(Matches("'(?i:[sdmt]|ll)", "'S 'd 'ſ 'x 'LL"), (Words{"'S", "'d", "'ſ", "'LL"}));
+  EXPECT_EQ(Matches("(?i:a(?:b|c))", "AB aC"), (Words{"AB", "aC"}));
+  EXPECT_EQ(Matches("(?i:[^a])", "aAb"), (Words{"b"}));
+  EXPECT_EQ(Matches(R"( +$)", "a  \nb c"), (Words{"  "}));
+  EXPECT_EQ(Matches(R"( ?(?:\p{L}+|\p{N}))", "ab 12"), (Words{"ab", " 1", "2"}));
+}
+
 TEST(WordPattern, BytesOutsideCharactersMatchNegatedClassesOnly) {
   EXPECT_EQ(Matches("[^a]+", "a\xFF\xE2\x96z"), (Words{"\xFF\xE2\x96z"}));
   EXPECT_EQ(Matches(R"(\p{L}+)", "\xFF\xC3\xA9\xC3"), (Words{"\xC3\xA9"}));
@@ -75,6 +84,12 @@ TEST(WordPattern, RefusesWhatItDoesNotKnow) {
   EXPECT_THAT(Problem("[z-a]"), HasSubstr("ends before it begins"));
   EXPECT_THAT(Problem(R"(\p{Greek})"), HasSubstr("unknown category"));
   EXPECT_THAT(Problem(R"(\d)"), HasSubstr("unsupported escape"));
+  EXPECT_THAT(Problem("[[:alpha:]]"), HasSubstr("a class inside a class"));
+  EXPECT_THAT(Problem("[a-z&&b]"), HasSubstr("a class inside a class"));
+  EXPECT_THAT(Problem("[ab]*(?:b|c)"), HasSubstr("overlap a repetition"));
+  EXPECT_THAT(Problem("(?:a(?:b)?)"), HasSubstr("inside a group"));
+  EXPECT_THAT(Problem(R"((?i:\p{Lu}))"), HasSubstr("a letter case"));
+  EXPECT_THAT(Problem("a?a?a?a?a?a?a?b"), HasSubstr("more than 6 repetitions"));
   EXPECT_THAT(Problem("a{3,2}"), HasSubstr("cannot be"));
   EXPECT_THAT(Problem("\xFF"), HasSubstr("not UTF-8"));
 }

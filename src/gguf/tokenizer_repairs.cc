@@ -1,0 +1,65 @@
+#include "gguf/tokenizer_repairs.h"
+
+#include <algorithm>
+
+namespace kvasir {
+namespace {
+
+std::optional<uint32_t> IdOfSpelling(const TokenizerFields& fields, std::string_view text) {
+  const auto found = std::find(fields.tokens.begin(), fields.tokens.end(), text);
+  if (found == fields.tokens.end()) return std::nullopt;
+  return static_cast<uint32_t>(found - fields.tokens.begin());
+}
+
+void RepairEndTokens(const GgufFile& file, TokenizerFields& fields) {
+  // As an ordinary token, the end of a turn would also be cut into pieces in every prompt.
+  for (size_t id = 0; id < fields.kinds.size(); ++id) {
+    const std::string_view text = fields.tokens[id];
+    if (fields.kinds[id] == TokenKind::kNormal &&
+        (text.starts_with('<') || text.starts_with('[')) &&
+        std::count(std::begin(kEndNames), std::end(kEndNames), text) > 0) {
+      fields.kinds[id] = TokenKind::kControl;
+    }
+  }
+  // Ollama's files have the whole list.
+  const GgufNumbers listed =
+      file.GetNumbers("tokenizer.ggml.eos_token_ids").value_or(GgufNumbers());
+  for (uint64_t i = 0; i < listed.size(); ++i) {
+    const auto id = static_cast<uint64_t>(listed.Int(i));
+    if (id < fields.tokens.size()) fields.end_ids.push_back(static_cast<uint32_t>(id));
+  }
+  // GLM ends its turn by beginning that of the user or of a tool.
+  if (fields.pre != "glm4") return;
+  for (const std::string_view text : {"<|user|>", "<|observation|>"}) {
+    if (const auto id = IdOfSpelling(fields, text)) fields.end_ids.push_back(*id);
+  }
+}
+
+// Phi-3's markers swallow the white space after them. Some of its files have the architecture
+// "llama", and keep its placeholders.
+void RepairPhi3Markers(const GgufFile& file, TokenizerFields& fields) {
+  if (fields.model != "llama") return;
+  if (file.FindString("general.architecture") != "phi3" &&
+      !IdOfSpelling(fields, "<|placeholder6|>").has_value()) {
+    return;
+  }
+  for (uint32_t id = 0; id < fields.kinds.size(); ++id) {
+    const std::string_view text = fields.tokens[id];
+    const bool is_marker = text == "</s>" || (text.starts_with("<|") && text != "<|endoftext|>");
+    if (is_marker && fields.kinds[id] != TokenKind::kNormal) fields.rstrip_ids.push_back(id);
+  }
+}
+
+}  // namespace
+
+void RepairTokenizerFields(const GgufFile& file, TokenizerFields& fields) {
+  // Kvasir sets one of these when it reads a folder, and then loses nothing.
+  if (fields.by_merges || fields.whole_words_first.has_value()) return;
+  RepairEndTokens(file, fields);
+  RepairPhi3Markers(file, fields);
+  // The first files of Gemma 4 say false, because its template writes the token. Other text needs
+  // it too.
+  if (fields.model == "gemma4" && fields.bos.has_value()) fields.add_bos = true;
+}
+
+}  // namespace kvasir
