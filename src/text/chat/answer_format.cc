@@ -205,6 +205,8 @@ void AddKnownThoughts(std::string_view source, std::string_view shown, AnswerFor
     if (shown.empty() ? !HasPart(source, row.template_has) : !HasPart(shown, row.close)) continue;
     format->thoughts = {std::string(row.open), std::string(row.close)};
     format->text = {std::string(row.text_open), std::string(row.text_close)};
+    format->spacing.after_open = row.open.substr(TrimRight(row.open).size());
+    if (row.open == "<think>") format->spacing = {"", "\n", "\n", "\n\n"};  // As DeepSeek-R1.
     return;
   }
 }
@@ -265,6 +267,10 @@ bool BeginsWithTag(const CallForm& form) {
   const std::vector<std::string_view> units = UnitsOf(marker);
   return !marker.empty() && !IsWordByte(marker.front()) &&
          std::any_of(units.begin(), units.end(), IsTag);
+}
+
+bool EndsThoughts(const CallForm& form) {
+  return form.written && !form.at_start && BeginsWithTag(form);
 }
 
 bool HasNameInJson(const CallForm& form) {

@@ -68,9 +68,15 @@ struct Enclosure {
   std::string open = {}, close = {};  // Empty: there is no such marker.
 };
 
+// The white space that a model writes around the markers of its thoughts.
+struct ThoughtSpacing {
+  std::string before_open = {}, after_open = {}, before_close = {}, after_close = {};
+};
+
 struct AnswerFormat {
   std::vector<CallForm> calls = {};  // The model's own form comes first.
   Enclosure thoughts = {};
+  ThoughtSpacing spacing = {};
   Enclosure text = {};
   std::string preamble = {};  // Opens a text that announces calls, if text.open does not.
   // Thoughts, text and calls are messages of their own, in any order. `thoughts.close` then stands
@@ -95,6 +101,8 @@ AnswerStart FindAnswerStart(const AnswerFormat& format, std::string_view prompt_
 std::string_view TriggerOf(const AnswerFormat& format, const CallForm& form);
 // Whether `form` begins with a tag, so that it cannot be mistaken for prose or code.
 bool BeginsWithTag(const CallForm& form);
+// Whether a call of this form ends open thoughts, if a grammar guarantees calls.
+bool EndsThoughts(const CallForm& form);
 // Whether the name of a tool stands in a JSON string, and so has escapes.
 bool HasNameInJson(const CallForm& form);
 

@@ -55,6 +55,20 @@ AnswerParser::AnswerParser(Options options) : options_(std::move(options)) {
   for (const std::string& name : options_.tools) {
     AppendJsonCharacters(name, &quoted_tools_.emplace_back());
   }
+  if (!options_.begun.empty()) SkipBegun(std::exchange(options_.begun, {}));
+}
+
+void AnswerParser::SkipBegun(std::string_view begun) {
+  std::vector<AnswerEvent> events = Feed(begun);
+  hidden_ = pending_.size();
+  const bool in_call = options_.guaranteed && state_ == State::kArguments;
+  call_count_ = in_call ? 1 : 0;
+  if (!in_call) return;
+  for (AnswerEvent& event : events) {
+    if (event.kind == AnswerEvent::Kind::kCallBegin) events_.clear();
+    event.call = 0;
+    events_.push_back(std::move(event));
+  }
 }
 
 std::vector<AnswerEvent> AnswerParser::Feed(std::string_view text) {
@@ -381,14 +395,19 @@ void AnswerParser::Drop(size_t bytes) {
   pending_.erase(0, bytes);
   decided_ += bytes;
   scanned_ = 0;
-  hidden_ = 0;
+  hidden_ -= std::min(hidden_, bytes);
   after_marker_ = true;
 }
 
 void AnswerParser::DropSpace() {
-  const size_t space = pending_.size() - TrimLeft(pending_).size();
+  size_t space = pending_.size() - TrimLeft(pending_).size();
+  if (state_ == State::kText) {
+    space = std::min(
+        space, std::string_view(pending_).substr(0, space).find_first_of(options_.kept_blanks));
+  }
   pending_.erase(0, space);
   decided_ += space;
+  hidden_ -= std::min(hidden_, space);
   scanned_ -= std::min(scanned_, space);
   if (!pending_.empty()) after_marker_ = false;
 }

@@ -57,6 +57,11 @@ class AnswerParser {
     // reported as they come, and a call can end early only because the whole answer does.
     bool guaranteed = false;
     std::vector<jinja::Value> parameters = {};  // The schemas of `tools`. May be empty.
+    // The beginning of the answer, which the client has written. It follows `prompt_end`. Its text
+    // is not reported, but a call that it leaves unfinished is reported whole.
+    std::string begun = {};
+    // White space that stays content behind a marker, because the content's grammar has counted it.
+    std::string kept_blanks = {};
   };
 
   explicit AnswerParser(Options options);
@@ -93,6 +98,7 @@ class AnswerParser {
   // How much of the closing markers of `form` pending_ begins with.
   MarkerMatch MatchClose(const CallForm& form) const;
   void EndOpenThoughts(size_t first_call);
+  void SkipBegun(std::string_view begun);
 
   void BeginArguments(const Found& found);
   Fit ReadArguments();

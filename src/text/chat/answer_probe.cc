@@ -177,6 +177,9 @@ void AnswerProbe::Complete(AnswerFormat* format) const {
   before_text.remove_prefix(
       HeaderSize(before_text, prompt_, RenderCalls(manners[0], 1, kOneArgument)));
   if (format->thoughts.open.empty() && !with_thoughts_.empty()) FindThoughts(before_text, format);
+  if (!format->thoughts.open.empty() && !with_thoughts_.empty()) {
+    format->spacing = FindSpacing(format->thoughts);
+  }
   const std::string_view text_open = BehindParts(before_text, *format);
   const std::string_view text_close = ThroughFirstTag(TrimLeft(Behind(with_text_, "kvtext")));
   const std::vector<std::string_view> units = UnitsOf(text_open);
@@ -217,6 +220,19 @@ void AnswerProbe::FindThoughts(std::string_view before_text, AnswerFormat* forma
   // Channels end the thoughts by beginning the assistant's next message.
   format->channels =
       !IsTag(close) && SharedEnd(close, prompt_).size() > UnitsOf(close).back().size();
+}
+
+ThoughtSpacing AnswerProbe::FindSpacing(const Enclosure& thoughts) const {
+  const auto first = [](std::string_view text) {
+    return std::string(text.substr(0, text.size() - TrimLeft(text).size()));
+  };
+  const auto last = [](std::string_view text) {
+    return std::string(text.substr(TrimRight(text).size()));
+  };
+  const std::string_view before = Before(with_thoughts_, "kvthought");
+  const std::string_view behind = Behind(with_thoughts_, "kvthought");
+  return {last(WithoutEnd(before, thoughts.open).value_or("")), last(before), first(behind),
+          first(Behind(behind, thoughts.close))};
 }
 
 std::optional<CallForm> AnswerProbe::FindCalls(const Manner& manner,

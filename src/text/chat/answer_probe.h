@@ -38,6 +38,7 @@ class AnswerProbe {
   // The same for `count` calls with these arguments, and with slots for their names and ids.
   std::string RenderCalls(const Manner& manner, int count, std::string_view arguments) const;
   void FindThoughts(std::string_view before_text, AnswerFormat* format) const;
+  ThoughtSpacing FindSpacing(const Enclosure& thoughts) const;
   std::optional<CallForm> FindCalls(const Manner& manner, const AnswerFormat& format) const;
   bool FindMembers(const Manner& manner, CallForm* form) const;
   void FindValues(const Manner& manner, MemberSyntax* members) const;

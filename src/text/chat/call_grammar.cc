@@ -81,10 +81,15 @@ class CallGrammar {
       KV_ASSIGN_OR_RETURN(const auto pieces, AddJsonSchemas({{*options_.content}}, builder_));
       content_ = pieces.front();
     }
+    if (options_.fixed != nullptr) {
+      KV_ASSIGN_OR_RETURN(content_, options_.fixed->source()->AddTo(builder_));
+    }
     const Piece thoughts = Thoughts();
     if (has_free_text()) builder_.Define(text_, FreeText(/*at_start=*/false, builder_.Never()));
     builder_.Define(part_, Part(format_.channels ? thoughts : builder_.Never()));
-    Piece root = start_.may_think ? Part(thoughts) : Part(builder_.Never());
+    const Piece first_thoughts = start_.may_think ? thoughts : builder_.Never();
+    Piece root = options_.fixed != nullptr ? FixedPart(first_thoughts, /*after_marker=*/false)
+                                           : Part(first_thoughts);
     if (start_.in_thoughts) root = thoughts;
     if (!start_.written.empty()) root = Behind(start_.written);
     KV_ASSIGN_OR_RETURN(GrammarProgram program, builder_.Build(root));
@@ -92,7 +97,7 @@ class CallGrammar {
   }
 
  private:
-  bool has_free_text() const { return !options_.must_call && !options_.content.has_value(); }
+  bool has_free_text() const { return !options_.must_call && !content_.has_value(); }
 
   Piece Rule(Piece body) {
     const Piece rule = builder_.NewRule("call");
@@ -194,7 +199,7 @@ class CallGrammar {
     for (size_t i = 0; i < calls_.size() && restricts_calls(); ++i) {
       const CallForm& form = format_.calls[i];
       const std::string fixed(BeforeFirstSlot(form.open));
-      if (!form.written || form.at_start || !BeginsWithTag(form)) continue;
+      if (!EndsThoughts(form)) continue;
       exits.push_back({fixed, CallsBehind(i, fixed.size())});
     }
     return AddFreeText(exits, /*may_end=*/false, builder_);
@@ -205,6 +210,7 @@ class CallGrammar {
   // The answer from a place where a part of it begins. `thoughts` is Never if they cannot come.
   Piece Part(Piece thoughts) {
     if (has_free_text()) return FreeText(/*at_start=*/true, thoughts);
+    if (options_.fixed != nullptr) return FixedPart(thoughts, /*after_marker=*/true);
     std::vector<Piece> choices;
     for (size_t i = 0; i < calls_.size(); ++i) choices.push_back(CallsBehind(i, 0));
     const auto optional = [&](std::string_view marker) {
@@ -225,6 +231,18 @@ class CallGrammar {
     // White space before a bare JSON answer would be content.
     return builder_.Sequence(
         {content_.has_value() && format_.thoughts.open.empty() ? builder_.Empty() : gap_, any});
+  }
+
+  // Unlike JSON, such a text would be changed by white space before it. So line breaks may precede
+  // it only where the parser drops them: behind a marker, unless the text may begin with one.
+  Piece FixedPart(Piece thoughts, bool after_marker) {
+    const bool has_own = options_.fixed->source()->first_blanks.find('\n') != std::string::npos;
+    const Piece gap = has_own ? builder_.Empty() : builder_.Repeat(builder_.Text("\n"), 0, 3);
+    const Piece behind = builder_.Sequence({gap, Content()});
+    const Piece text =
+        format_.text.open.empty() ? builder_.Never() : Then(format_.text.open, behind);
+    const Piece marked = builder_.Choice({Then(format_.thoughts.open, thoughts), text});
+    return builder_.Choice({builder_.Sequence({gap_, marked}), after_marker ? behind : Content()});
   }
 
   // Any text in which the beginning of a call leads to a valid call.
@@ -275,10 +293,12 @@ class CallGrammar {
 // would be too long for the cache.
 std::optional<std::string> CacheKeyOf(const CallGrammarOptions& options) {
   const AnswerStart start = FindAnswerStart(options.format, options.prompt_end);
-  std::string key = fmt::format("calls {} {} {} {} {}\n", start.in_thoughts, start.may_think,
-                                start.written, options.must_call, options.parallel);
+  std::string key =
+      fmt::format("calls {} {} {} {} {} {}\n", options.format.thoughts.close, start.in_thoughts,
+                  start.may_think, start.written, options.must_call, options.parallel);
   const auto add = [&](std::string_view role, std::string_view name, const jinja::Value& schema) {
-    if (key.size() + static_cast<size_t>(schema.weight()) > GrammarCache::kMaxKeyBytes)
+    if (key.size() + name.size() + static_cast<size_t>(schema.weight()) >
+        GrammarCache::kMaxKeyBytes)
       return false;
     key += fmt::format("{} {} {} {}\n", role, name.size(), name, jinja::ToText(schema).view());
     return true;
@@ -290,6 +310,12 @@ std::optional<std::string> CacheKeyOf(const CallGrammarOptions& options) {
     if (!add("withheld", name, jinja::Value::None())) return std::nullopt;
   }
   if (options.content.has_value() && !add("content", "", *options.content)) return std::nullopt;
+  if (options.fixed == nullptr) return key;
+  const GrammarSource& source = *options.fixed->source();
+  key += fmt::format("fixed {}\n", static_cast<int>(source.kind));
+  for (const std::string& text : source.texts) {
+    if (!add("text", text, jinja::Value::None())) return std::nullopt;
+  }
   return key;
 }
 

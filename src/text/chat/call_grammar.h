@@ -31,6 +31,8 @@ struct CallGrammarOptions {
   bool must_call = false;
   bool parallel = true;                 // Several calls in one answer, if the form has that.
   std::optional<jinja::Value> content;  // The schema of an answer without calls; nullopt: any text.
+  // In place of `content` and calls: the answer's text, as a grammar that has a source.
+  Grammar::Shared fixed = nullptr;
   StopCheck stop = {};
 };
 

@@ -17,9 +17,9 @@ WorkBudget NewBudget(const StopCheck& stop) {
   return {"compiling the grammar", Grammar::kMaxSteps, stop};
 }
 
-StatusOr<Grammar::Shared> Compile(GrammarBuilder& builder, Piece root) {
+StatusOr<std::shared_ptr<Grammar>> Compile(GrammarBuilder& builder, Piece root) {
   KV_ASSIGN_OR_RETURN(GrammarProgram program, builder.Build(root));
-  auto grammar = std::make_shared<const Grammar>(std::move(program), builder.budget().spent());
+  auto grammar = std::make_shared<Grammar>(std::move(program), builder.budget().spent());
   const GrammarMatcher matcher(grammar, nullptr);
   if (matcher.can_end() || matcher.can_continue()) return grammar;
   return ResourceExhausted(
@@ -35,9 +35,18 @@ Status CheckSource(std::string_view text) {
 
 }  // namespace
 
+StatusOr<GrammarBuilder::Piece> GrammarSource::AddTo(GrammarBuilder& builder) const {
+  if (kind == Kind::kRegex) return AddRegex(texts.front(), RegexUse::kWholeText, builder);
+  if (kind == Kind::kGbnf) return AddGbnf(texts.front(), builder);
+  std::vector<Piece> pieces;
+  for (const std::string& choice : texts) pieces.push_back(builder.Text(choice));
+  return builder.Choice(std::move(pieces));
+}
+
 Grammar::Grammar(GrammarProgram program, uint64_t step_count)
-    : program_(std::make_unique<const GrammarProgram>(std::move(program))),
-      step_count_(step_count) {}
+    : Grammar(std::make_shared<const GrammarProgram>(std::move(program)), step_count) {}
+Grammar::Grammar(std::shared_ptr<const GrammarProgram> program, uint64_t step_count)
+    : program_(std::move(program)), step_count_(step_count) {}
 Grammar::~Grammar() = default;
 
 size_t Grammar::bytes() const { return program_->code.capacity() * sizeof(GrammarInstruction); }
@@ -46,7 +55,8 @@ StatusOr<Grammar::Shared> Grammar::FromSchema(const jinja::Value& schema, const 
   WorkBudget budget = NewBudget(stop);
   GrammarBuilder builder(&budget);
   KV_ASSIGN_OR_RETURN(const std::vector<Piece> pieces, AddJsonSchemas({{schema}}, builder));
-  return Compile(builder, pieces.front());
+  KV_ASSIGN_OR_RETURN(Shared grammar, Compile(builder, pieces.front()));
+  return grammar;
 }
 
 Grammar::Shared Grammar::AnyObject() {
@@ -57,27 +67,44 @@ Grammar::Shared Grammar::AnyObject() {
 
 StatusOr<Grammar::Shared> Grammar::FromRegex(std::string_view pattern, const StopCheck& stop) {
   KV_RETURN_IF_ERROR(CheckSource(pattern));
-  WorkBudget budget = NewBudget(stop);
-  GrammarBuilder builder(&budget);
-  KV_ASSIGN_OR_RETURN(const Piece root, AddRegex(pattern, RegexUse::kWholeText, builder));
-  return Compile(builder, root);
+  return FromSource({GrammarSource::Kind::kRegex, {std::string(pattern)}}, stop);
 }
 
 StatusOr<Grammar::Shared> Grammar::FromChoices(const std::vector<std::string>& choices,
                                                const StopCheck& stop) {
-  WorkBudget budget = NewBudget(stop);
-  GrammarBuilder builder(&budget);
-  std::vector<Piece> pieces;
-  for (const std::string& choice : choices) pieces.push_back(builder.Text(choice));
-  return Compile(builder, builder.Choice(std::move(pieces)));
+  return FromSource({GrammarSource::Kind::kChoices, choices}, stop);
 }
 
 StatusOr<Grammar::Shared> Grammar::FromGbnf(std::string_view text, const StopCheck& stop) {
   KV_RETURN_IF_ERROR(CheckSource(text));
+  return FromSource({GrammarSource::Kind::kGbnf, {std::string(text)}}, stop);
+}
+
+StatusOr<Grammar::Shared> Grammar::FromSource(GrammarSource source, const StopCheck& stop) {
   WorkBudget budget = NewBudget(stop);
   GrammarBuilder builder(&budget);
-  KV_ASSIGN_OR_RETURN(const Piece root, AddGbnf(text, builder));
-  return Compile(builder, root);
+  KV_ASSIGN_OR_RETURN(const Piece root, source.AddTo(builder));
+  KV_ASSIGN_OR_RETURN(std::shared_ptr<Grammar> grammar, Compile(builder, root));
+  for (const char blank : {' ', '\t', '\r', '\n'}) {
+    if (GrammarMatcher(grammar, nullptr).Accept({&blank, 1}) == 1) source.first_blanks += blank;
+  }
+  grammar->source_ = std::move(source);
+  return Shared(std::move(grammar));
+}
+
+// The engine's thread may be using the states of this grammar, so the result has its own.
+Grammar::Shared Grammar::After(std::string_view begun, const StopCheck& stop) const {
+  constexpr size_t kPieceBytes = 64;
+  auto rest = std::make_shared<Grammar>(program_, step_count_);
+  GrammarMatcher matcher(rest, nullptr);
+  for (size_t at = 0; at < begun.size(); at += kPieceBytes) {
+    const std::string_view piece = begun.substr(at, kPieceBytes);
+    if ((stop && stop()) || matcher.Accept(piece) < piece.size()) return nullptr;
+  }
+  rest->begun_ = std::make_unique<GrammarStates>(*program_, nullptr);
+  rest->begun_state_ = rest->begun_->Import(*matcher.states_, matcher.state_);
+  rest->states_ = nullptr;
+  return rest;
 }
 
 // The states that new matchers use; those that had them before keep the old ones.
@@ -92,7 +119,9 @@ GrammarMatcher::GrammarMatcher(Grammar::Shared grammar, const TokenTrie* trie)
     : grammar_(std::move(grammar)),
       states_(grammar_->StatesFor(trie)),
       trie_(trie),
-      state_(states_->start()) {}
+      state_(grammar_->begun_ == nullptr
+                 ? states_->start()
+                 : states_->Import(*grammar_->begun_, grammar_->begun_state_)) {}
 
 // Moves to new states when these have taken too much memory.
 void GrammarMatcher::Refresh() {

@@ -24,13 +24,24 @@
 
 #include "base/status.h"
 #include "base/stop_check.h"
+#include "text/grammar/program.h"
 #include "text/jinja/value.h"
 #include "text/tokenizer/token_trie.h"
 
 namespace kvasir {
 
 class GrammarStates;
-struct GrammarProgram;
+
+// What a grammar other than that of a JSON Schema was made from, so that it can become a part of
+// a larger one.
+struct GrammarSource {
+  enum class Kind : uint8_t { kRegex, kChoices, kGbnf };
+  Kind kind;
+  std::vector<std::string> texts;  // Only choices have several.
+  std::string first_blanks = {};   // The white space that an allowed text may begin with.
+
+  StatusOr<GrammarBuilder::Piece> AddTo(GrammarBuilder& builder) const;
+};
 
 class Grammar {
  public:
@@ -53,17 +64,29 @@ class Grammar {
   static StatusOr<Shared> FromGbnf(std::string_view text, const StopCheck& stop = {});
 
   Grammar(GrammarProgram program, uint64_t step_count);
+  Grammar(std::shared_ptr<const GrammarProgram> program, uint64_t step_count);
   ~Grammar();
+
+  // The texts that may follow `begun`. nullptr if no allowed text begins with it, or once `stop`
+  // returns true. May be called on any thread. REQUIRES: this is no result of After.
+  Shared After(std::string_view begun, const StopCheck& stop = {}) const;
+
+  // nullptr unless FromRegex, FromChoices or FromGbnf made it.
+  const GrammarSource* source() const { return source_.has_value() ? &*source_ : nullptr; }
 
   uint64_t step_count() const { return step_count_; }  // The work that compiling it took.
   size_t bytes() const;  // The program, without what matchers have learned.
 
  private:
   friend class GrammarMatcher;
+  static StatusOr<Shared> FromSource(GrammarSource source, const StopCheck& stop);
   std::shared_ptr<GrammarStates> StatesFor(const TokenTrie* trie) const;
 
-  const std::unique_ptr<const GrammarProgram> program_;
+  const std::shared_ptr<const GrammarProgram> program_;
   const uint64_t step_count_;
+  std::optional<GrammarSource> source_;
+  std::unique_ptr<GrammarStates> begun_;  // Set by After: matchers start in one of these states.
+  uint32_t begun_state_ = 0;
   mutable std::shared_ptr<GrammarStates> states_;  // What the matchers have learned.
 };
 
@@ -89,6 +112,7 @@ class GrammarMatcher {
   std::optional<uint32_t> OnlyToken();
 
  private:
+  friend class Grammar;
   void Refresh();
 
   Grammar::Shared grammar_;
