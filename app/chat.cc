@@ -205,7 +205,7 @@ class ChatCommand : public Command {
 
   StatusOr<int> Run() override {
     KV_RETURN_IF_ERROR(WithPrefix(ValidateUtf8(system_), "--system"));
-    KV_RETURN_IF_ERROR(FetchModel(&flags_.path, flags_.models_dir));
+    KV_RETURN_IF_ERROR(FetchModel(&flags_, flags_.models_dir));
     KV_RETURN_IF_ERROR(speculate_.FetchDraft(flags_.models_dir));
     KV_ASSIGN_OR_RETURN(const OpenedModel opened, OpenModel(flags_, speculate_.Needs()));
     LoadedModel& model = *opened.model;

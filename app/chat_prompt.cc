@@ -6,14 +6,13 @@
 
 #include "engine/prompt_of_chat.h"
 #include "gguf/file.h"
-#include "hub/model_source.h"
 #include "io/text_file.h"
 #include "text/utf8.h"
 
 namespace kvasir {
 
-StatusOr<std::unique_ptr<TextModel>> LoadTextModel(const std::string& path) {
-  KV_ASSIGN_OR_RETURN(const std::unique_ptr<ModelSource> source, ModelSource::Open(path));
+StatusOr<std::unique_ptr<TextModel>> LoadTextModel(const ModelPath& model) {
+  KV_ASSIGN_OR_RETURN(const std::unique_ptr<ModelSource> source, ModelSource::Open(model));
   StatusOr<std::unique_ptr<TextModel>> text = TextModel::Load(source->gguf());
   if (!text.ok()) return source->Explain(text.status());
   return text;

@@ -14,6 +14,7 @@
 #include "base/status.h"
 #include "engine/prompt.h"
 #include "engine/text_model.h"
+#include "hub/model_source.h"
 #include "text/chat/chat_template.h"
 
 namespace kvasir {
@@ -23,8 +24,8 @@ struct ChatMessage {
   std::string content;
 };
 
-// The tokenizer and the chat template of the model file `path`. Errors name it.
-StatusOr<std::unique_ptr<TextModel>> LoadTextModel(const std::string& path);
+// The tokenizer and the chat template of a model. Errors name it.
+StatusOr<std::unique_ptr<TextModel>> LoadTextModel(const ModelPath& model);
 
 // This moment in the local time zone, for templates that ask for the date.
 std::tm LocalTimeNow();

@@ -43,7 +43,7 @@ class GrammarCommand : public Command {
     options.Add("--gbnf", &gbnf_path_, "Grammar in llama.cpp's notation")
         .Type("FILE")
         .CommandLineOnly();
-    options.Add("--tokens", &model_path_, "Read the text as tokens of this model (file or URL)")
+    options.Add("--tokens", &model_.path, "Read the text as tokens of this model (file or URL)")
         .Type("MODEL")
         .CommandLineOnly();
     AddModelsDir(options, &models_dir_);
@@ -64,9 +64,9 @@ class GrammarCommand : public Command {
       GrammarMatcher matcher(grammar, nullptr);
       if (matcher.Accept(line) == line.size() && matcher.can_end()) text.resize(line.size());
     }
-    if (model_path_.empty()) return Report(GrammarMatcher(grammar, nullptr), {text});
-    KV_RETURN_IF_ERROR(FetchModel(&model_path_, models_dir_));
-    KV_ASSIGN_OR_RETURN(const std::unique_ptr<TextModel> model, LoadTextModel(model_path_));
+    if (model_.path.empty()) return Report(GrammarMatcher(grammar, nullptr), {text});
+    KV_RETURN_IF_ERROR(FetchModel(&model_, models_dir_));
+    KV_ASSIGN_OR_RETURN(const std::unique_ptr<TextModel> model, LoadTextModel(model_));
     return ReportTokens(grammar, model->tokenizer(), text);
   }
 
@@ -99,7 +99,7 @@ class GrammarCommand : public Command {
       const bool added = size == 0 && tokenizer.adds_space_prefix() && piece.starts_with(' ');
       if (added) piece.remove_prefix(1);
       if (text.substr(size, piece.size()) != piece || tokenizer.IsControl(id)) {
-        return Unimplemented("{}: this model has no tokens for byte {} of the text", model_path_,
+        return Unimplemented("{}: this model has no tokens for byte {} of the text", model_.path,
                              size);
       }
       size += piece.size();
@@ -117,7 +117,8 @@ class GrammarCommand : public Command {
     return Report(GrammarMatcher(grammar, nullptr), pieces);
   }
 
-  std::string schema_path_, gbnf_path_, model_path_, models_dir_;
+  std::string schema_path_, gbnf_path_, models_dir_;
+  ModelPath model_;
 };
 
 }  // namespace

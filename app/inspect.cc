@@ -21,13 +21,13 @@ class InspectCommand : public Command {
   }
 
   void Register(Options& options) override {
-    AddModelPath(options, &path_, &models_dir_);
+    AddModelPath(options, &model_.path, &models_dir_);
     options.AddFlag("--json", &json_, "Print one JSON object");
   }
 
   StatusOr<int> Run() override {
-    KV_RETURN_IF_ERROR(FetchModel(&path_, models_dir_));
-    KV_ASSIGN_OR_RETURN(const std::unique_ptr<ModelSource> source, ModelSource::Open(path_));
+    KV_RETURN_IF_ERROR(FetchModel(&model_, models_dir_));
+    KV_ASSIGN_OR_RETURN(const std::unique_ptr<ModelSource> source, ModelSource::Open(model_));
     const StatusOr<ModelReport> report = Report(*source);
     if (!report.ok()) return source->Explain(report.status());
     PrintOut("{}", json_ ? RenderJson(*report) + "\n" : RenderText(*report));
@@ -59,7 +59,7 @@ class InspectCommand : public Command {
     return report;
   }
 
-  std::string path_;
+  ModelPath model_;
   std::string models_dir_;
   bool json_ = false;
 };

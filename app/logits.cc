@@ -55,7 +55,7 @@ class LogitsCommand : public Command {
   StatusOr<int> Run() override {
     KV_ASSIGN_OR_RETURN(const std::vector<TokenId> tokens, ParseTokenIds(tokens_));
     KV_ASSIGN_OR_RETURN(const std::vector<uint32_t> positions, Positions(tokens.size()));
-    KV_RETURN_IF_ERROR(FetchModel(&flags_.path, flags_.models_dir));
+    KV_RETURN_IF_ERROR(FetchModel(&flags_, flags_.models_dir));
     return reference_ ? RunReference(tokens, positions) : RunFast(tokens, positions);
   }
 
@@ -160,7 +160,7 @@ class LogitsCommand : public Command {
   StatusOr<int> RunReference(const std::vector<TokenId>& tokens,
                              const std::vector<uint32_t>& positions) {
     KV_ASSIGN_OR_RETURN(const int threads, ApplyMachineFlags(flags_));
-    KV_ASSIGN_OR_RETURN(const std::unique_ptr<ModelSource> source, ModelSource::Open(flags_.path));
+    KV_ASSIGN_OR_RETURN(const std::unique_ptr<ModelSource> source, ModelSource::Open(flags_));
     source->PrepareAll();
     KV_RETURN_IF_ERROR(source->Explain(PrintReference(source->gguf(), threads, tokens, positions)));
     return kExitOk;

@@ -73,7 +73,7 @@ class QuantizeCommand : public Command {
   }
 
   void Register(Options& options) override {
-    options.Add("IN", &in_, "Model in F32, F16 or BF16: a GGUF file or a hub folder")
+    options.Add("IN", &in_.path, "Model in F32, F16 or BF16: a GGUF file or a hub folder")
         .Type("MODEL")
         .Required();
     options.Add("OUT", &out_, "File to write").Type("FILE").Required();
@@ -140,7 +140,7 @@ class QuantizeCommand : public Command {
     const double seconds = NowSeconds() - start;
     PerplexityScores after;
     if (!check_.empty()) {
-      KV_ASSIGN_OR_RETURN(after, Score(out_, text, "after"));
+      KV_ASSIGN_OR_RETURN(after, Score({out_, ""}, text, "after"));
     }
     json_ ? PrintJson(type, gguf, layout, seconds, before, after)
           : PrintText(type, gguf, layout, seconds, before, after);
@@ -158,10 +158,10 @@ class QuantizeCommand : public Command {
     });
   }
 
-  StatusOr<PerplexityScores> Score(const std::string& path, const std::string& text,
+  StatusOr<PerplexityScores> Score(const ModelPath& path, const std::string& text,
                                    const char* when) const {
     ModelFlags flags = flags_;
-    flags.path = path;
+    static_cast<ModelPath&>(flags) = path;
     flags.context_tokens = kCheckWindow;
     OpenNeeds needs;
     needs.max_rows = kCheckRows;
@@ -254,7 +254,7 @@ class QuantizeCommand : public Command {
   }
 
   ModelFlags flags_;
-  std::string in_;
+  ModelPath in_;
   std::string out_;
   std::string type_;
   std::string check_;

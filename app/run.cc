@@ -76,7 +76,7 @@ class RunCommand : public Command {
       return RunChat({flags_, speculate_, sampling_, system_, template_path_, max_tokens_});
     }
     KV_RETURN_IF_ERROR(ReadPrompt());
-    KV_RETURN_IF_ERROR(FetchModel(&flags_.path, flags_.models_dir));
+    KV_RETURN_IF_ERROR(FetchModel(&flags_, flags_.models_dir));
     KV_RETURN_IF_ERROR(speculate_.FetchDraft(flags_.models_dir));
     const double start = NowSeconds();
     KV_ASSIGN_OR_RETURN(const OpenedModel opened, OpenModel(flags_, speculate_.Needs()));

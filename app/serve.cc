@@ -225,7 +225,7 @@ class ServeCommand : public Command {
   StatusOr<int> Run() override {
     KV_RETURN_IF_ERROR(CheckSettings());
     const std::string typed = flags_.path;
-    KV_RETURN_IF_ERROR(FetchModel(&flags_.path, flags_.models_dir));
+    KV_RETURN_IF_ERROR(FetchModel(&flags_, flags_.models_dir));
     KV_RETURN_IF_ERROR(scheduler_.speculate.FetchDraft(flags_.models_dir));
     if (served_names_.empty()) served_names_.push_back(NameOfModel(typed, flags_.path));
     KV_ASSIGN_OR_RETURN(ApiService::Options api, ApiOptions());

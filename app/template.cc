@@ -27,7 +27,7 @@ class TemplateCommand : public Command {
   }
 
   void Register(Options& options) override {
-    AddModelPath(options, &path_, &models_dir_);
+    AddModelPath(options, &model_.path, &models_dir_);
     options.Add("--messages", &messages_path_, "JSON array of messages; - is stdin")
         .Type("FILE")
         .Required();
@@ -50,11 +50,11 @@ class TemplateCommand : public Command {
     if (!tools_path_.empty()) {
       KV_ASSIGN_OR_RETURN(input.tools, ReadJsonFile(tools_path_));
     }
-    KV_RETURN_IF_ERROR(FetchModel(&path_, models_dir_));
-    KV_ASSIGN_OR_RETURN(const std::unique_ptr<TextModel> text, LoadTextModel(path_));
+    KV_RETURN_IF_ERROR(FetchModel(&model_, models_dir_));
+    KV_ASSIGN_OR_RETURN(const std::unique_ptr<TextModel> text, LoadTextModel(model_));
     StatusOr<ChatTemplate> parsed = LoadChatTemplate(*text, template_path_);
     if (!parsed.ok()) {
-      return template_path_.empty() ? WithPrefix(parsed.status(), path_) : parsed.status();
+      return template_path_.empty() ? WithPrefix(parsed.status(), model_.path) : parsed.status();
     }
     input.add_generation_prompt = !no_generation_prompt_;
     input.now = LocalTimeNow();
@@ -80,10 +80,10 @@ class TemplateCommand : public Command {
     const std::string_view message = MessageOf(status);
     if (message.rfind("messages", 0) == 0) return InputName(messages_path_);
     if (message.rfind("tools", 0) == 0) return InputName(tools_path_);
-    return template_path_.empty() ? path_ : InputName(template_path_);
+    return template_path_.empty() ? model_.path : InputName(template_path_);
   }
 
-  std::string path_;
+  ModelPath model_;
   std::string models_dir_;
   std::string messages_path_;
   std::string tools_path_;

@@ -24,15 +24,15 @@ class TokenizeCommand : public Command {
   }
 
   void Register(Options& options) override {
-    AddModelPath(options, &path_, &models_dir_);
+    AddModelPath(options, &model_.path, &models_dir_);
     options.AddFlag("--special", &special_,
                     "Treat control tokens written in the text as control tokens");
     options.AddFlag("--no-bos", &no_bos_, "Do not put the model's BOS token in front");
   }
 
   StatusOr<int> Run() override {
-    KV_RETURN_IF_ERROR(FetchModel(&path_, models_dir_));
-    KV_ASSIGN_OR_RETURN(const std::unique_ptr<TextModel> model, LoadTextModel(path_));
+    KV_RETURN_IF_ERROR(FetchModel(&model_, models_dir_));
+    KV_ASSIGN_OR_RETURN(const std::unique_ptr<TextModel> model, LoadTextModel(model_));
     KV_ASSIGN_OR_RETURN(const std::string text, ReadModelText("-"));
     EncodeOptions options;
     options.parse_special = special_;
@@ -47,7 +47,7 @@ class TokenizeCommand : public Command {
   }
 
  private:
-  std::string path_;
+  ModelPath model_;
   std::string models_dir_;
   bool special_ = false;
   bool no_bos_ = false;
@@ -61,14 +61,14 @@ class DetokenizeCommand : public Command {
   }
 
   void Register(Options& options) override {
-    AddModelPath(options, &path_, &models_dir_);
+    AddModelPath(options, &model_.path, &models_dir_);
     options.AddFlag("--no-bos", &no_bos_,
                     "The ids come from tokenize --no-bos: a leading BOS is part of the text");
   }
 
   StatusOr<int> Run() override {
-    KV_RETURN_IF_ERROR(FetchModel(&path_, models_dir_));
-    KV_ASSIGN_OR_RETURN(const std::unique_ptr<TextModel> model, LoadTextModel(path_));
+    KV_RETURN_IF_ERROR(FetchModel(&model_, models_dir_));
+    KV_ASSIGN_OR_RETURN(const std::unique_ptr<TextModel> model, LoadTextModel(model_));
     const Tokenizer& tokenizer = model->tokenizer();
     KV_ASSIGN_OR_RETURN(const std::string input, ReadText("-"));
     const StatusOr<std::vector<TokenId>> parsed = ParseIds(input);
@@ -103,7 +103,7 @@ class DetokenizeCommand : public Command {
     return ids;
   }
 
-  std::string path_;
+  ModelPath model_;
   std::string models_dir_;
   bool no_bos_ = false;
 };

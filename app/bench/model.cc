@@ -103,7 +103,7 @@ class BenchModelCommand : public Command {
   }
 
   StatusOr<int> Run() override {
-    KV_RETURN_IF_ERROR(FetchModel(&flags_.path, flags_.models_dir));
+    KV_RETURN_IF_ERROR(FetchModel(&flags_, flags_.models_dir));
     if (!compared_types_.empty()) return RunKvTypes();
     KV_ASSIGN_OR_RETURN(const std::vector<uint32_t> batches, ParseCounts(batches_));
     const uint32_t largest = *std::max_element(batches.begin(), batches.end());

@@ -145,7 +145,7 @@ class BenchStrategiesCommand : public Command {
     run_.evict = evict_.has_value() ? *KvEvictFromName(*evict_) : KvCache::Options().evict;
     OpenNeeds needs;
     needs.max_rows = 16;  // The model's own runner is not used.
-    KV_RETURN_IF_ERROR(FetchModel(&flags_.path, flags_.models_dir));
+    KV_RETURN_IF_ERROR(FetchModel(&flags_, flags_.models_dir));
     KV_ASSIGN_OR_RETURN(const OpenedModel opened, OpenModel(flags_, needs));
     LoadedModel& model = *opened.model;
     KV_RETURN_IF_ERROR(MakeLoad(model));

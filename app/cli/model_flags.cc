@@ -254,7 +254,7 @@ StatusOr<int> ApplyMachineFlags(const ModelFlags& flags) {
 StatusOr<OpenedModel> OpenModel(const ModelFlags& flags, const OpenNeeds& needs) {
   KV_ASSIGN_OR_RETURN(LoadedModelOptions options, LoadOptions(flags, needs));
   OpenedModel opened;
-  KV_ASSIGN_OR_RETURN(opened.source, ModelSource::Open(flags.path));
+  KV_ASSIGN_OR_RETURN(opened.source, ModelSource::Open(flags));
   const ModelSource& source = *opened.source;
   KV_RETURN_IF_ERROR(CheckLayout(source.gguf(), options, needs));
   if (flags.threads == 0) {

@@ -23,8 +23,8 @@ std::optional<gpu::DeviceKind> DeviceFromName(std::string_view name);
 // What is wrong with the value of --kv-evict; empty: nothing.
 std::string KvEvictProblem(const std::string& text);
 
-struct ModelFlags {
-  std::string path;  // A URL until FetchModel.
+// `path` is what the user typed, until FetchModel.
+struct ModelFlags : ModelPath {
   std::string models_dir;
   std::string device = "cpu";
   int threads = 0;  // 0: by the cores and the model.

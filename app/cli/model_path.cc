@@ -12,7 +12,6 @@
 #include "cli/output.h"
 #include "cli/terminal.h"
 #include "hub/kept_models.h"
-#include "hub/model_source.h"
 #include "hub/quantize.h"
 #include "hub/repo_model.h"
 #include "io/home_path.h"
@@ -64,13 +63,13 @@ StatusOr<std::string> PullUrl(FetchOptions options, bool quiet) {
 }
 
 // The folder in this type. It is quantized only the first time.
-StatusOr<std::string> InType(const std::string& folder, const std::string& repo,
-                             const std::string& type, const std::string& models_folder,
-                             bool quiet) {
-  if (type == StoredType(folder)) return folder;
+StatusOr<ModelPath> InType(const std::string& folder, const std::string& repo,
+                           const std::string& type, const std::string& models_folder, bool quiet) {
+  if (type == StoredType(folder)) return ModelPath{folder, ""};
   KV_RETURN_IF_ERROR(CheckFolderType(folder, type));
-  std::string path = QuantizedPath(models_folder, folder, repo, type);
-  if (ModelSource::Open(path).ok()) return path;  // A file that was cut short is made again.
+  const std::string path = QuantizedPath(models_folder, folder, repo, type);
+  // A file that was cut short is made again.
+  if (ModelSource::Open(path).ok()) return ModelPath{path, folder};
   std::error_code error;
   std::filesystem::create_directories(std::filesystem::path(path).parent_path(), error);
   if (error) {
@@ -84,7 +83,7 @@ StatusOr<std::string> InType(const std::string& folder, const std::string& repo,
                                      if (!quiet) bar.Update(share);
                                      return !Interrupted().load();
                                    }));
-  return path;
+  return ModelPath{path, folder};
 }
 
 StatusOr<std::string> PullFromHub(const RepoName& name, FetchOptions options, bool quiet) {
@@ -126,15 +125,15 @@ StatusOr<std::string> PullRepo(const RepoName& name, FetchOptions options, bool 
   return cached;
 }
 
-StatusOr<std::string> PullName(const RepoName& name, const FetchOptions& options, bool quiet,
-                               WithoutType without_type) {
+StatusOr<ModelPath> PullName(const RepoName& name, const FetchOptions& options, bool quiet,
+                             WithoutType without_type) {
   if (!options.sha256.empty() || !options.name.empty()) {
     return InvalidArgument("--sha256 and --name are for the URL of one file; leave them out");
   }
   KV_ASSIGN_OR_RETURN(const std::string path, PullRepo(name, options, quiet));
-  if (!IsFolder(path)) return path;
+  if (!IsFolder(path)) return ModelPath{path, ""};
   if (!name.type.empty()) return InType(path, name.repo, name.type, options.folder, quiet);
-  if (without_type == WithoutType::kOriginal) return path;
+  if (without_type == WithoutType::kOriginal) return ModelPath{path, ""};
   if (!quiet) {
     PrintError("using {}, which reads prompts faster; {}:{} keeps the original weights\n",
                kDefaultFolderType, options.url, StoredType(path));
@@ -221,7 +220,8 @@ std::string ModelsFolder(const std::string& models_dir) {
   return cache.empty() || (IsFolder(usual) && !IsFolder(chosen)) ? usual : chosen;
 }
 
-Status FetchModel(std::string* path, const std::string& models_dir, WithoutType without_type) {
+Status FetchModel(ModelPath* model, const std::string& models_dir, WithoutType without_type) {
+  std::string* const path = &model->path;
   if (path->empty() || PathExists(*path)) return OkStatus();
   const std::string typed = WithoutHubPage(*path);
   FetchOptions options;
@@ -232,13 +232,13 @@ Status FetchModel(std::string* path, const std::string& models_dir, WithoutType 
   const std::string pulled = options.folder + "/" + typed;
   if (!LooksLikeUrl(typed) && colon != std::string::npos && IsFolder(typed.substr(0, colon))) {
     CatchInterrupts();
-    KV_ASSIGN_OR_RETURN(*path,
+    KV_ASSIGN_OR_RETURN(*model,
                         InType(typed.substr(0, colon), "", InCapitals(typed.substr(colon + 1)),
                                options.folder, /*quiet=*/false));
   } else if (const std::optional<std::string> cached = FileInHubCache(typed)) {
     *path = *cached;
   } else if (LooksLikeUrl(typed) || ParseRepoName(typed)) {
-    KV_ASSIGN_OR_RETURN(*path, PullModel(options, /*quiet=*/false, without_type));
+    KV_ASSIGN_OR_RETURN(*model, PullModel(options, /*quiet=*/false, without_type));
   } else if (typed.find('/') == std::string::npos && PathExists(pulled) && !IsFolder(pulled)) {
     *path = pulled;
   } else {
@@ -247,13 +247,16 @@ Status FetchModel(std::string* path, const std::string& models_dir, WithoutType 
   return OkStatus();
 }
 
-StatusOr<std::string> PullModel(FetchOptions options, bool quiet, WithoutType without_type) {
+StatusOr<ModelPath> PullModel(FetchOptions options, bool quiet, WithoutType without_type) {
   CatchInterrupts();
   KV_ASSIGN_OR_RETURN(options.hub, HubAccess::FromEnvironment());
   options.url = WithoutHubPage(options.url);
   const std::optional<RepoName> name = ParseRepoName(options.url);
-  if (!name) return PullUrl(options, quiet);
-  StatusOr<std::string> path = PullName(*name, options, quiet, without_type);
+  if (!name) {
+    KV_ASSIGN_OR_RETURN(std::string file, PullUrl(options, quiet));
+    return ModelPath{std::move(file), ""};
+  }
+  StatusOr<ModelPath> path = PullName(*name, options, quiet, without_type);
   if (path.ok() || path.status().code() == StatusCode::kCancelled) return path;
   // In "models/llama", the user has more likely mistyped a path.
   const bool may_be_path = IsFolder(name->repo.substr(0, name->repo.find('/')));

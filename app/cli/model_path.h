@@ -8,6 +8,7 @@
 
 #include "base/status.h"
 #include "cli/options.h"
+#include "hub/model_source.h"
 #include "io/fetch.h"
 
 namespace kvasir {
@@ -23,16 +24,16 @@ std::string ModelsFolder(const std::string& models_dir);
 // What a repository of safetensors gives if its name has no type.
 enum class WithoutType : uint8_t { kQuantized, kOriginal };
 
-// Replaces `path` by that of a file or folder on this machine. Shows progress on standard error.
+// Replaces model->path by that of a file or folder on this machine. Shows progress on standard error.
 // kCancelled: the user pressed Ctrl-C, which is caught from here on.
-Status FetchModel(std::string* path, const std::string& models_dir,
+Status FetchModel(ModelPath* model, const std::string& models_dir,
                   WithoutType without_type = WithoutType::kQuantized);
 
 // The same for `kvasir pull`: `options.url` is a URL or the name of a repository. If a URL names one
 // part of a split model (NAME-00001-of-00003.gguf), all parts are downloaded, unless `options` has a
 // checksum or a name.
-StatusOr<std::string> PullModel(FetchOptions options, bool quiet,
-                                WithoutType without_type = WithoutType::kQuantized);
+StatusOr<ModelPath> PullModel(FetchOptions options, bool quiet,
+                              WithoutType without_type = WithoutType::kQuantized);
 
 // The name that clients know a model by. FetchModel has turned `typed` into `path`.
 std::string NameOfModel(const std::string& typed, const std::string& path);

@@ -35,7 +35,10 @@ Status SpeculationFlag::FetchDraft(const std::string& models_dir) {
   if (value() == Speculation::kOff) {
     return InvalidArgument("--draft does not go with --speculate off; leave one of them out");
   }
-  return WithPrefix(FetchModel(&draft, models_dir), "--draft");
+  ModelPath model = {draft, ""};
+  KV_RETURN_IF_ERROR(WithPrefix(FetchModel(&model, models_dir), "--draft"));
+  draft = model.path;  // A draft only guesses, so the settings in its file will do.
+  return OkStatus();
 }
 
 Speculation SpeculationFlag::value() const {
