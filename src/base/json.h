@@ -5,7 +5,9 @@
 #ifndef KVASIR_BASE_JSON_H_
 #define KVASIR_BASE_JSON_H_
 
+#include <cstddef>
 #include <nlohmann/json_fwd.hpp>
+#include <optional>
 #include <string>
 #include <string_view>
 
@@ -18,6 +20,9 @@ using SortedJson = nlohmann::json;    // Keys are in alphabetical order.
 // HasSaneShape first (base/json_shape.h).
 Json ReadJson(std::string_view text);
 SortedJson ReadSortedJson(std::string_view text);
+
+// The offset of the byte at which `text` stops being JSON; text.size() if it ends too early.
+std::optional<size_t> FindJsonError(std::string_view text);
 
 // Prints one line, or several if `indent` is given. Bytes that are not UTF-8 become U+FFFD.
 std::string DumpJson(const Json& json, int indent = -1);

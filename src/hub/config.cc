@@ -13,11 +13,13 @@ namespace kvasir {
 namespace {
 
 constexpr size_t kMaxHubJsonDepth = 64;
+constexpr size_t kMaxTaggedBytes = size_t{1} << 20;  // Tags multiply the values.
 constexpr const char* kFloatTag = "__float__";
 
 // Python writes Infinity and NaN as bare words, which are not JSON. Transformers 5 writes
-// {"__float__": "Infinity"} instead, and this gives older files the same form.
-std::string WithTaggedFloats(std::string_view text) {
+// {"__float__": "Infinity"} instead, and this gives older files the same form. With `keep_places` they
+// become an empty list of the same length.
+std::string WithoutBareFloats(std::string_view text, bool keep_places) {
   std::string out;
   bool in_string = false;
   for (size_t i = 0; i < text.size(); ++i) {
@@ -26,7 +28,8 @@ std::string WithTaggedFloats(std::string_view text) {
       if (!in_string && text.substr(i).starts_with(bare)) word = bare;
     }
     if (!word.empty()) {
-      out += fmt::format(R"({{"{}":"{}"}})", kFloatTag, word);
+      out += keep_places ? fmt::format("{:{}}", "[]", word.size())
+                         : fmt::format(R"({{"{}":"{}"}})", kFloatTag, word);
       i += word.size() - 1;
       continue;
     }
@@ -35,6 +38,30 @@ std::string WithTaggedFloats(std::string_view text) {
     if (text[i] == '\\' && i + 1 < text.size()) out += text[++i];
   }
   return out;
+}
+
+// Says where and why `text`, which the parser has refused, is not JSON.
+std::string SyntaxProblem(std::string_view text) {
+  const bool may_have_floats = text.size() <= kMaxTaggedBytes;
+  const size_t at = FindJsonError(may_have_floats ? WithoutBareFloats(text, /*keep_places=*/true)
+                                                  : std::string(text))
+                        .value_or(0);
+  const std::string_view before = text.substr(0, at);
+  const std::string_view line = before.substr(before.rfind('\n') + 1);
+  const auto begins_character = [](char c) { return (c & 0xC0) != 0x80; };
+  const std::string place =
+      fmt::format("line {}, column {}", 1 + std::count(before.begin(), before.end(), '\n'),
+                  1 + std::count_if(line.begin(), line.end(), begins_character));
+  if (at == text.size()) return place + ": the JSON ends too early; is the download complete?";
+  const size_t last = before.find_last_not_of(" \t\r\n");
+  if (last != std::string_view::npos && text[last] == ',' && (text[at] == '}' || text[at] == ']')) {
+    return fmt::format("{}: JSON allows no comma before '{}'; remove it", place, text[at]);
+  }
+  constexpr size_t kShownBytes = 24;  // On each side.
+  const size_t from = at - std::min(line.size(), kShownBytes);
+  const size_t end = std::min(text.find_first_of("\r\n", at), at + kShownBytes);
+  return fmt::format("{}: is not valid JSON near {}; correct the file or download it again", place,
+                     Quoted(text.substr(from, end - from)));
 }
 
 std::optional<double> NumberIn(const SortedJson& value) {
@@ -85,13 +112,12 @@ StatusOr<HubConfig> HubConfig::Parse(std::string_view name, std::string_view tex
     return InvalidArgument("{}: is a git-lfs pointer; fetch the file with 'git lfs pull'", name);
   }
   SortedJson json = ReadSortedJson(text);
-  constexpr size_t kMaxTaggedBytes = size_t{1} << 20;  // Tags multiply the values.
   if (json.is_discarded() && text.size() <= kMaxTaggedBytes) {
-    json = ReadSortedJson(WithTaggedFloats(text));
+    json = ReadSortedJson(WithoutBareFloats(text, /*keep_places=*/false));
   }
+  if (json.is_discarded()) return InvalidArgument("{}: {}", name, SyntaxProblem(text));
   if (!json.is_object()) {
-    return InvalidArgument("{}: is not a JSON object; is the download complete? It begins {}", name,
-                           Quoted(text, 24));
+    return InvalidArgument("{}: is not a JSON object; it begins {}", name, Quoted(text, 24));
   }
   HubConfig config;
   config.name_ = name;

@@ -66,12 +66,7 @@ const HubFamily* HubFamilyOf(const HubConfig& config) {
   return nullptr;
 }
 
-void RefuseOtherWeights(const HubConfig& config) {
-  if (config.Has("quantization_config|quantization")) {
-    config.Refuse("quantization_config|quantization",
-                  "says that the weights are quantized, and only BF16, F16 and F32 can be read "
-                  "from a folder; use the original model or a GGUF file of it");
-  }
+void RefuseOtherTasks(const HubConfig& config) {
   for (const std::string& name : config.Texts("architectures")) {
     if (name.ends_with("Classification") || name.ends_with("QuestionAnswering")) {
       config.Refuse("architectures", "is not a model that generates text");
@@ -104,17 +99,18 @@ StatusOr<FolderModel> ReadFolderModel(std::string_view config_json) {
   }
   KV_ASSIGN_OR_RETURN(const HubConfig outer, HubConfig::Parse("config.json", config_json));
   const HubFamily* family = HubFamilyOf(outer);
-  RefuseOtherWeights(outer);
+  RefuseOtherTasks(outer);
+  const FolderWeights weights = ReadFolderWeights(outer);
   HubConfig text = outer;
   if (outer.Has("text_config")) {
     text = outer.Child("text_config").WithDefaults(outer, {"model_type", "tie_word_embeddings"});
     family = HubFamilyOf(text);
-    RefuseOtherWeights(text);
+    RefuseOtherTasks(text);
   }
   KV_RETURN_IF_ERROR(outer.status());
   KV_ASSIGN_OR_RETURN(const HubConfig defaults, HubConfig::Parse("defaults", family->defaults));
   FolderModel model = {
-      family, text.WithDefaults(defaults).WithDefaults(outer, {"eos_token_id"}), {}};
+      family, text.WithDefaults(defaults).WithDefaults(outer, {"eos_token_id"}), {}, weights};
   family->write_keys(model.config, model.keys);
   KV_RETURN_IF_ERROR(outer.status());
   KV_RETURN_IF_ERROR(CheckArchitecture(model));

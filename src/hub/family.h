@@ -12,6 +12,7 @@
 #include "base/status.h"
 #include "hub/config.h"
 #include "hub/family_keys.h"
+#include "hub/folder_weights.h"
 #include "hub/tensor_table.h"
 
 namespace kvasir {
@@ -32,6 +33,7 @@ struct FolderModel {
   const HubFamily* family;
   HubConfig config;  // The text model's, with the family's defaults.
   FamilyKeys keys;
+  FolderWeights weights;
 
   GgufMetadata Metadata() const;
 };

@@ -1,9 +1,7 @@
 // FolderView: a GgufFile that no file holds. Its metadata are in memory, and its tensors are views.
 //
-// A tensor that lies in a safetensors file in GGUF's order is used in place. Vectors and the tensors
-// outside the layers are converted at once, if they must be. The other matrices, such as stacked
-// experts, only get addresses: reading them stops the program unless Prepare was called. So a model
-// can pass through memory one tensor at a time.
+// A tensor that lies in a safetensors file in GGUF's order is used in place. The others, such as stacked
+// experts, are in converted(), which says when they can be read.
 // Thread: any.
 #ifndef KVASIR_HUB_FOLDER_VIEW_H_
 #define KVASIR_HUB_FOLDER_VIEW_H_
@@ -20,6 +18,7 @@
 #include "base/status.h"
 #include "gguf/file.h"
 #include "gguf/metadata.h"
+#include "hub/converted_tensors.h"
 #include "hub/tensor_view.h"
 
 namespace kvasir {
@@ -35,22 +34,15 @@ class FolderView {
   ~FolderView();
 
   const GgufFile& gguf() const { return *gguf_; }
-
-  // Makes the bytes of the tensor readable until Drop. Does nothing if they are.
-  void Prepare(std::string_view name) const;
-  void Drop(std::string_view name) const;
-  // The view behind a tensor that needs Prepare, for reading it in slices; otherwise nullptr.
-  const TensorView* FindUnprepared(std::string_view name) const;
+  const ConvertedTensors& converted() const { return converted_; }
 
  private:
-  class Converted;
   FolderView();
 
   std::string header_;
   std::map<std::string, std::vector<float>> vectors_;
   std::map<std::string, TensorView> views_;
-  std::map<std::string_view, std::unique_ptr<Converted>> lazy_;
-  std::vector<std::unique_ptr<Converted>> eager_;
+  ConvertedTensors converted_;
   std::optional<GgufFile> gguf_;
 };
 

@@ -6,11 +6,9 @@
 #include <algorithm>
 #include <filesystem>
 #include <map>
-#include <nlohmann/json.hpp>
 #include <utility>
 
-#include "base/json.h"
-#include "base/json_shape.h"
+#include "hub/folder_weights.h"
 #include "hub/repo_files.h"
 #include "io/fetch.h"
 #include "io/mapped_parts.h"
@@ -69,6 +67,12 @@ void PruneRefs(const FilePath& path, const FilePath& snapshots) {
   if (IsCommit(commit) && !std::filesystem::exists(snapshots / commit, error)) {
     std::filesystem::remove(path, error);
   }
+}
+
+// The errors of a config.json are reported when its folder is opened.
+FolderWeights WeightsOfFolder(const std::string& folder) {
+  const auto config = HubConfig::Parse("", ReadText(folder + "/config.json").value_or(""));
+  return config.ok() ? ReadFolderWeights(*config) : FolderWeights();
 }
 
 }  // namespace
@@ -156,19 +160,13 @@ std::string QuantizedPath(const std::string& models_folder, const std::string& f
 }
 
 std::string StoredType(const std::string& folder) {
-  const std::string text = ReadText(folder + "/config.json").value_or("");
-  const Json config = HasSaneShape(text) ? ReadJson(text) : Json();
-  const auto inner = config.find("text_config");
-  for (const Json* object : {&config, inner == config.end() ? &config : &*inner}) {
-    for (const char* key : {"dtype", "torch_dtype"}) {
-      const auto type = object->find(key);
-      if (type == object->end()) continue;
-      if (*type == "bfloat16") return "BF16";
-      if (*type == "float16") return "F16";
-      if (*type == "float32") return "F32";
-    }
-  }
-  return "BF16";
+  const FolderWeights weights = WeightsOfFolder(folder);
+  return std::string(weights.quantized_type.empty() ? TraitsOf(weights.fp8.format).name
+                                                    : weights.quantized_type);
+}
+
+bool IsStoredType(const std::string& folder, const std::string& type) {
+  return type == StoredType(folder) || type == TraitsOf(WeightsOfFolder(folder).fp8.format).name;
 }
 
 std::string QuantizeTypeNames() {
@@ -180,11 +178,10 @@ std::string QuantizeTypeNames() {
 }
 
 Status CheckFolderType(const std::string& folder, const std::string& type) {
-  const std::string stored = StoredType(folder);
-  if (type == stored || FindQuantizeType(type) != nullptr) return OkStatus();
+  if (IsStoredType(folder, type) || FindQuantizeType(type) != nullptr) return OkStatus();
   return InvalidArgument(
       "cannot make the type {}; write {} after the colon for the original, or one of {}", type,
-      stored, QuantizeTypeNames());
+      StoredType(folder), QuantizeTypeNames());
 }
 
 }  // namespace kvasir

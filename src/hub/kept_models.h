@@ -34,8 +34,10 @@ Status RemoveKeptModel(const KeptModel& model);
 std::string QuantizedPath(const std::string& models_folder, const std::string& folder,
                           const std::string& repo, const std::string& type);
 
-// BF16, F16 or F32, as the folder's config.json says. BF16 if it does not say.
+// BF16, F16, F32, FP8 or MXFP4, as the folder's config.json says. BF16 if it does not say.
 std::string StoredType(const std::string& folder);
+// Whether `type` means the folder as it is: its StoredType, or the type of its unquantized tensors.
+bool IsStoredType(const std::string& folder, const std::string& type);
 
 // "F32, F16, ...": the types that Kvasir can quantize to.
 std::string QuantizeTypeNames();

@@ -5,12 +5,17 @@
 #include <filesystem>
 #include <functional>
 #include <map>
+#include <nlohmann/json.hpp>
 #include <utility>
 
+#include "base/byte_size.h"
+#include "base/counted.h"
 #include "gguf/quoted_text.h"
+#include "hub/converted_tensors.h"
 #include "hub/family.h"
 #include "hub/folder_view.h"
 #include "hub/safetensors.h"
+#include "hub/tensor_decoders.h"
 #include "hub/text_files.h"
 #include "io/text_file.h"
 #include "model/weights.h"
@@ -50,6 +55,19 @@ bool IsCopyOf(const TensorView& head, const TensorView& embedding) {
   return of_head == of_embedding;
 }
 
+void WarnOfUnusedLayers(const HubConfig& config, const TensorTable& table,
+                        std::vector<std::string>& warnings) {
+  const SortedJson* drafts =
+      config.Find("num_nextn_predict_layers|mtp_num_hidden_layers|num_mtp_modules");
+  const uint64_t stored = table.StoredLayerCount(
+      drafts != nullptr && drafts->is_number_unsigned() ? drafts->get<uint32_t>() : 0);
+  if (stored <= table.layer_count()) return;
+  warnings.push_back(
+      fmt::format("config.json names {}, but the weights have {}; without the others the answers "
+                  "may be nonsense, so check num_hidden_layers",
+                  Counted(table.layer_count(), "layer"), stored));
+}
+
 }  // namespace
 
 ModelSource::ModelSource() = default;
@@ -64,10 +82,36 @@ StatusOr<std::unique_ptr<ModelSource>> ModelSource::Open(const std::string& path
     return source;
   }
   KV_ASSIGN_OR_RETURN(source->parts_, MappedParts::Open(path));
-  StatusOr<GgufFile> gguf = GgufFile::ParseParts(source->parts_.parts());
+  StatusOr<GgufFile> gguf = GgufFile::ParseParts(source->parts_.parts(), NarrowTensors::kAccept);
   if (!gguf.ok()) return WithPrefix(gguf.status(), path);
   source->gguf_ = *std::move(gguf);
+  KV_RETURN_IF_ERROR(WithPrefix(source->WidenTensors(), path));
   return source;
+}
+
+Status ModelSource::WidenTensors() {
+  widened_ = std::make_unique<ConvertedTensors>();
+  const uint64_t stored_bytes = gguf_->tensor_bytes();
+  size_t count = 0;
+  for (size_t i = 0; i < gguf_->tensors().size(); ++i) {
+    const GgufTensor& tensor = gguf_->tensors()[i];
+    if (tensor.narrow == nullptr) continue;
+    KV_ASSIGN_OR_RETURN(
+        const std::span<const std::byte> bytes,
+        widened_->Add(tensor, WidenedView(tensor), [this](auto range) { ReleasePages(range); }));
+    gguf_->SetWidenedBytes(i, bytes);
+    ++count;
+  }
+  if (count == 0) return OkStatus();
+  warnings_.push_back(fmt::format(
+      "IQ1 and IQ2 are widened ({}), so the weights take {} of memory instead of {}; Q2_K, Q3_K "
+      "and IQ3 are not",
+      Counted(count, "tensor"), ShownBytes(gguf_->tensor_bytes()), ShownBytes(stored_bytes)));
+  return OkStatus();
+}
+
+const ConvertedTensors& ModelSource::converted() const {
+  return is_folder() ? folder_->converted() : *widened_;
 }
 
 StatusOr<std::unique_ptr<ModelSource>> ModelSource::Open(const ModelPath& model) {
@@ -75,6 +119,7 @@ StatusOr<std::unique_ptr<ModelSource>> ModelSource::Open(const ModelPath& model)
   if (model.quantized_from.empty()) return source;
   KV_ASSIGN_OR_RETURN(source->original_, Open(model.quantized_from));
   source->gguf_ = source->gguf_->WithMetadataOf(source->original_->gguf());
+  source->warnings_ = source->original_->warnings_;
   return source;
 }
 
@@ -138,7 +183,8 @@ Status ModelSource::OpenFolder() {
 
   KV_ASSIGN_OR_RETURN(const std::vector<Safetensor> tensors, MapWeights());
   std::swap(files_.front(), files_.back());
-  TensorTable table(tensors, LayerCountOf(model.config));
+  TensorTable table(tensors, LayerCountOf(model.config), model.weights.fp8);
+  WarnOfUnusedLayers(model.config, table, warnings_);
   if (model.family->map_tensors != nullptr) model.family->map_tensors(model.config, table);
   const bool is_tied = model.config.Flag("tie_word_embeddings", true);
   KV_RETURN_IF_ERROR(model.config.status());
@@ -186,14 +232,13 @@ Status ModelSource::Explain(const Status& status) const {
 
 void ModelSource::Connect(WeightsLoadOptions& options) const {
   options.release = [this](std::span<const std::byte> range) { ReleasePages(range); };
-  if (!is_folder()) return;
-  options.prepare = [this](const GgufTensor& tensor) { folder_->Prepare(tensor.name); };
-  options.finish = [this](const GgufTensor& tensor) { folder_->Drop(tensor.name); };
+  options.prepare = [this](const GgufTensor& tensor) { converted().Prepare(tensor.name); };
+  options.finish = [this](const GgufTensor& tensor) { converted().Drop(tensor.name); };
 }
 
 std::span<const std::byte> ModelSource::Read(const GgufTensor& tensor, uint64_t offset,
                                              uint64_t size, std::vector<std::byte>& scratch) const {
-  const TensorView* view = is_folder() ? folder_->FindUnprepared(tensor.name) : nullptr;
+  const TensorView* view = converted().FindUnprepared(tensor.name);
   if (view == nullptr) return tensor.bytes.subspan(offset, size);
   scratch.resize(size);
   view->Read(offset, scratch, [this](auto range) { ReleasePages(range); });
@@ -201,8 +246,7 @@ std::span<const std::byte> ModelSource::Read(const GgufTensor& tensor, uint64_t 
 }
 
 void ModelSource::PrepareAll() const {
-  if (!is_folder()) return;
-  for (const GgufTensor& tensor : gguf_->tensors()) folder_->Prepare(tensor.name);
+  for (const GgufTensor& tensor : gguf_->tensors()) converted().Prepare(tensor.name);
 }
 
 void ModelSource::ReleasePages(std::span<const std::byte> range) const {

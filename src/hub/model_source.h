@@ -1,7 +1,7 @@
 // ModelSource: a model on the disk, mapped read-only and presented as a GgufFile. It is a GGUF file,
 // the parts of a split one, or a hub folder (docs/MODEL_FILES.md).
 //
-// Some matrices of a folder must be converted before their bytes can be read (folder_view.h). Code that
+// Some matrices must be converted before their bytes can be read (converted_tensors.h). Code that
 // reads the bytes of tensors therefore uses Connect, Read or PrepareAll. Thread: any.
 #ifndef KVASIR_HUB_MODEL_SOURCE_H_
 #define KVASIR_HUB_MODEL_SOURCE_H_
@@ -22,6 +22,7 @@
 
 namespace kvasir {
 
+class ConvertedTensors;
 class FolderView;
 struct Safetensor;
 struct WeightsLoadOptions;
@@ -48,6 +49,8 @@ class ModelSource {
   bool is_folder() const { return !files_.empty(); }
   // A folder's tensors that text does not need: those for images, sound and drafts, and copies.
   uint32_t skipped_tensor_count() const { return skipped_tensor_count_; }
+  // What the user should know although the model works, one line each.
+  const std::vector<std::string>& warnings() const { return warnings_; }
 
   // An error about the content of gguf(), with the path in front.
   Status Explain(const Status& status) const;
@@ -66,6 +69,8 @@ class ModelSource {
  private:
   ModelSource();
   Status OpenFolder();
+  Status WidenTensors();
+  const ConvertedTensors& converted() const;
   // nullopt if the folder has no such file.
   StatusOr<std::optional<std::string_view>> MapFile(const std::string& name);
   StatusOr<std::vector<Safetensor>> MapWeights();
@@ -74,8 +79,10 @@ class ModelSource {
   MappedParts parts_;
   std::vector<MappedFile> files_;
   std::unique_ptr<FolderView> folder_;
-  std::unique_ptr<ModelSource> original_;  // ModelPath::quantized_from, or null.
+  std::unique_ptr<ModelSource> original_;      // ModelPath::quantized_from, or null.
+  std::unique_ptr<ConvertedTensors> widened_;  // If it is no folder.
   std::optional<GgufFile> gguf_;
+  std::vector<std::string> warnings_;
   uint32_t skipped_tensor_count_ = 0;
 };
 

@@ -121,8 +121,12 @@ StatusOr<std::vector<PlannedTensor>> PlanQuantization(const ModelSource& source,
                                                       bool allow_requantize) {
   if (source.is_folder()) KV_RETURN_IF_ERROR(source.Explain(CheckUsable(source.gguf())));
   StatusOr<std::vector<PlannedTensor>> plan =
-      PlanQuantization(source.gguf(), type, allow_requantize);
+      PlanQuantization(source.gguf(), type, allow_requantize || source.is_folder());
   if (!plan.ok()) return source.Explain(plan.status());
+  for (PlannedTensor& planned : *plan) {
+    const WeightFormat format = planned.tensor->format;
+    if (IsQuantized(format) && !allow_requantize) planned = {planned.tensor, format};
+  }
   return plan;
 }
 

@@ -37,6 +37,7 @@ struct QuantizeTally {
 using QuantizeTallies = std::array<QuantizeTally, kWeightFormatCount>;
 
 // PlanQuantization. A folder must also be a model that Kvasir can run: otherwise the file could be wrong.
+// Its tensors in MXFP4 stay so, unless `allow_requantize` is set.
 StatusOr<std::vector<PlannedTensor>> PlanQuantization(const ModelSource& source,
                                                       const QuantizeType& type,
                                                       bool allow_requantize);

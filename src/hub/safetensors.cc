@@ -46,13 +46,14 @@ Safetensor ReadSafetensor(const HubConfig& entry, std::span<const std::byte> dat
   } else {
     tensor.bytes = data.subspan(range->first, range->second - range->first);
   }
-  if (!tensor.format.has_value()) return tensor;
-  uint64_t bytes = TraitsOf(*tensor.format).block_bytes;
+  const bool has_bytes = tensor.type == "U8" || tensor.type.starts_with("F8_");
+  if (!tensor.format.has_value() && !has_bytes) return tensor;
+  uint64_t bytes = has_bytes ? 1 : TraitsOf(*tensor.format).block_bytes;
   bool overflows = false;
   for (const uint64_t size : tensor.shape) overflows |= __builtin_mul_overflow(bytes, size, &bytes);
   if (overflows || bytes != tensor.bytes.size()) {
-    entry.Fail("shape",
-               fmt::format("does not fit {} bytes of {}", tensor.bytes.size(), tensor.type));
+    entry.Fail("shape", fmt::format("does not fit {} bytes of {}", tensor.bytes.size(),
+                                    Quoted(tensor.type)));
   }
   return tensor;
 }

@@ -1,5 +1,6 @@
 #include "hub/tensor_table.h"
 
+#include <algorithm>
 #include <charconv>
 #include <utility>
 
@@ -52,12 +53,23 @@ std::string_view WithoutWrappers(std::string_view name) {
   return name;
 }
 
-bool IsInLayerFrom(std::string_view name, uint32_t first) {
+std::optional<uint32_t> LayerOfSource(std::string_view name) {
   constexpr std::string_view kLayers = "layers.";
-  if (!name.starts_with(kLayers)) return false;
+  if (!name.starts_with(kLayers)) return std::nullopt;
   uint32_t layer = 0;
   std::from_chars(name.data() + kLayers.size(), name.data() + name.size(), layer);
-  return layer >= first;
+  return layer;
+}
+
+// Old folders store the frequencies of RoPE, which follow from config.json. Those in FP8 have scales
+// for engines that round activations and KV to FP8 too.
+bool IsNeverNeeded(std::string_view name) {
+  constexpr std::string_view kEndings[] = {
+      "rotary_emb.inv_freq", "activation_scale", ".input_scale", ".input_scale_ub", ".output_scale",
+      ".qscale_act",         ".q_scale",         ".k_scale",     ".v_scale",        ".kv_scale",
+      ".prob_scale"};
+  return std::any_of(std::begin(kEndings), std::end(kEndings),
+                     [name](std::string_view ending) { return name.ends_with(ending); });
 }
 
 }  // namespace
@@ -81,18 +93,32 @@ TensorView PlusOne(const TensorView& norm) {
   return norm.Map([](float weight) { return weight + 1.0f; });
 }
 
-TensorTable::TensorTable(std::span<const Safetensor> tensors, uint32_t layer_count)
-    : layer_count_(layer_count) {
+TensorTable::TensorTable(std::span<const Safetensor> tensors, uint32_t layer_count,
+                         const Fp8Settings& fp8)
+    : layer_count_(layer_count), fp8_(fp8) {
   for (const Safetensor& tensor : tensors) {
     const std::string_view name = WithoutWrappers(tensor.name);
-    // Old folders store the frequencies of RoPE, which follow from config.json.
-    const bool is_skipped =
-        IsInLayerFrom(name, layer_count) || name.ends_with("rotary_emb.inv_freq");
+    const bool is_skipped = LayerOfSource(name) >= layer_count || IsNeverNeeded(name);
     if (!sources_.emplace(name, Source{&tensor, false, is_skipped}).second) {
       status_.Update(InvalidArgument("tensor {} occurs twice", Quoted(tensor.name)));
     }
   }
   for (const std::string_view prefix : kPrefixesBesideText) Skip(prefix);
+}
+
+uint64_t TensorTable::StoredLayerCount(uint32_t draft_count) const {
+  uint64_t count = 0;
+  std::optional<uint32_t> first_draft;
+  for (const auto& [name, source] : sources_) {
+    const std::optional<uint32_t> layer = LayerOfSource(name);
+    if (!layer.has_value()) continue;
+    count = std::max(count, uint64_t{*layer} + 1);
+    // This matrix joins a token's embedding with the state before it.
+    if (name.find(".eh_proj.") != std::string::npos) {
+      first_draft = std::min(*layer, first_draft.value_or(*layer));
+    }
+  }
+  return first_draft.has_value() ? *first_draft : count - std::min<uint64_t>(count, draft_count);
 }
 
 void TensorTable::Require(uint32_t layer, std::string_view name) {
@@ -121,7 +147,25 @@ std::optional<TensorView> TensorTable::Take(const std::string& name) {
   Source& source = found->second;
   if (takes_unused_only_ && (source.is_used || source.is_skipped)) return std::nullopt;
   source.is_used = true;
-  return TensorView(*source.tensor);
+  return ViewOf(name, *source.tensor);
+}
+
+// Marks the tensor's scales as used, if it needs some.
+TensorView TensorTable::ViewOf(const std::string& name, const Safetensor& tensor) {
+  const bool is_mxfp4 = name.ends_with("_blocks");
+  if (!is_mxfp4 && !IsFp8(tensor)) return TensorView(tensor);
+  const std::string module = name.substr(0, name.rfind(is_mxfp4 ? '_' : '.'));
+  std::vector<std::string> spellings = {name + "_scale_inv", name + "_scale", module + ".scale",
+                                        module + ".qscale_weight"};
+  if (is_mxfp4) spellings = {module + "_scales"};
+  for (const std::string& spelling : spellings) {
+    const auto found = sources_.find(spelling);
+    if (found == sources_.end()) continue;
+    found->second.is_used = true;
+    const Safetensor& scales = *found->second.tensor;
+    return is_mxfp4 ? Mxfp4View(tensor, scales) : Fp8View(tensor, scales, fp8_);
+  }
+  return TensorView::Refused(fmt::format("its scales, {}, are missing", Quoted(spellings[0])));
 }
 
 void TensorTable::Apply(const std::string& from, const std::string& to,
@@ -131,16 +175,18 @@ void TensorTable::Apply(const std::string& from, const std::string& to,
     if (!view.has_value()) continue;
     if (change && view->problem().empty()) view = change(*view);
     const std::string name = to + ending;
+    if (view->problem().empty() && !IsMatrix(name, view->value_count() / view->shape().back())) {
+      view = view->Float32();
+    }
     std::string problem = view->problem();
-    const TensorView::Shape& shape = view->shape();
-    if (problem.empty() && shape.size() > kMaxTensorDims) problem = "it has too many dimensions";
+    if (problem.empty() && view->shape().size() > kMaxTensorDims)
+      problem = "it has too many dimensions";
     if (problem.empty() && views_.count(name) > 0) problem = "another tensor has the same role";
     if (!problem.empty()) {
       status_.Update(InvalidArgument("tensor {}: {}", Quoted(from + ending), problem));
       continue;
     }
-    const bool is_matrix = IsMatrix(name, view->value_count() / shape.back());
-    views_.emplace(name, is_matrix ? *view : view->Float32());
+    views_.emplace(name, *std::move(view));
   }
 }
 

@@ -4,6 +4,8 @@
 // "a.b" also covers "a.b.weight" and "a.b.bias", and keeps that ending. A rule whose tensor is absent
 // does nothing. After a family's rules, Finish applies the usual names to the tensors that no rule
 // has used. Tensors that are no matrices (IsMatrix in quantize_plan.h) become float32.
+//
+// A tensor in FP8 comes with its scales applied. "a_blocks" together with "a_scales" is MXFP4.
 // Thread: one.
 #ifndef KVASIR_HUB_TENSOR_TABLE_H_
 #define KVASIR_HUB_TENSOR_TABLE_H_
@@ -19,6 +21,7 @@
 
 #include "base/status.h"
 #include "hub/safetensors.h"
+#include "hub/tensor_decoders.h"
 #include "hub/tensor_view.h"
 
 namespace kvasir {
@@ -34,8 +37,9 @@ TensorView PlusOne(const TensorView& norm);  // For norms that multiply by 1 + w
 class TensorTable {
  public:
   // `tensors` must outlive the table and its views. Tensors for images and sound are skipped, and so
-  // are the layers for drafts, which follow the `layer_count` others.
-  TensorTable(std::span<const Safetensor> tensors, uint32_t layer_count);
+  // are the layers that follow the `layer_count` others, and the scales of activations.
+  TensorTable(std::span<const Safetensor> tensors, uint32_t layer_count,
+              const Fp8Settings& fp8 = {});
 
   // A tensor outside the layers.
   void Model(std::string_view from, std::string_view to, const TensorChange& change = {});
@@ -50,6 +54,9 @@ class TensorTable {
   void Skip(std::string_view prefix);
 
   uint32_t layer_count() const { return layer_count_; }
+  // The layers that the tensors have, without those for drafts. Their tensors show which these are;
+  // if none do, the last `draft_count` layers are taken for them.
+  uint64_t StoredLayerCount(uint32_t draft_count) const;
 
   // The views by their GGUF names. Fails if a rule did not fit, or if a tensor was neither used nor
   // skipped: the model would run without it and answer wrongly.
@@ -65,11 +72,13 @@ class TensorTable {
 
   // Marks what `name` stands for as used. nullopt if it is absent.
   std::optional<TensorView> Take(const std::string& name);
+  TensorView ViewOf(const std::string& name, const Safetensor& tensor);
   void Apply(const std::string& from, const std::string& to, const TensorChange& change);
 
   std::map<std::string, Source> sources_;
   std::map<std::string, TensorView> views_;
   uint32_t layer_count_;
+  Fp8Settings fp8_;
   uint32_t skipped_count_ = 0;
   bool takes_unused_only_ = false;
   Status status_;  // The first error.

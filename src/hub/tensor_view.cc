@@ -15,20 +15,35 @@ TensorView::TensorView(const Safetensor& tensor) : shape_(tensor.shape) {
   if (shape_.empty()) shape_ = {1};
   if (!tensor.format.has_value()) {
     problem_ =
-        fmt::format("its type {} is not supported, only BF16, F16 and F32", Quoted(tensor.type));
+        fmt::format("its type {} is not supported; {}", Quoted(tensor.type), kReadableFolderAdvice);
   } else if (tensor.bytes.empty()) {
     problem_ = "it has no values";
   } else {
     stored_ = *tensor.format;
-    SetContiguous(tensor.bytes.data());
+    pieces_.emplace_back().tensor = tensor.bytes.data();
+    SetContiguous();
   }
 }
 
-void TensorView::SetContiguous(const std::byte* begin) {
+TensorView::TensorView(std::shared_ptr<const Decoder> decoder, WeightFormat format, Shape shape)
+    : stored_(format), shape_(std::move(shape)) {
+  if (shape_.empty()) shape_ = {1};
+  pieces_.emplace_back().decoder = std::move(decoder);
+  SetContiguous();
+}
+
+TensorView TensorView::Refused(std::string problem) {
+  TensorView view;
+  view.shape_ = {1};
+  view.problem_ = std::move(problem);
+  return view;
+}
+
+void TensorView::SetContiguous() {
   std::vector<Axis> axes(shape_.size());
   uint64_t stride = TraitsOf(stored_).block_bytes;
   for (size_t i = axes.size(); i-- > 0; stride *= shape_[i]) axes[i] = {shape_[i], stride};
-  pieces_ = {{begin, std::move(axes)}};
+  pieces_[0].axes = std::move(axes);
 }
 
 bool TensorView::IsContiguous() const {
@@ -102,7 +117,7 @@ TensorView TensorView::Reshape(Shape shape) const {
   if (open != shape.end()) *open = rest;
   TensorView view = *this;
   view.shape_ = std::move(shape);
-  if (IsContiguous()) view.SetContiguous(pieces_[0].begin);
+  if (IsContiguous()) view.SetContiguous();
   return view;
 }
 
@@ -130,6 +145,7 @@ TensorView TensorView::Swap(size_t axis, size_t other) const {
 
 TensorView TensorView::Map(std::function<float(float)> function) const {
   KV_CHECK(!map_);
+  if (IsQuantized(stored_)) return Failed("is not that of a matrix, but it is quantized");
   TensorView view = *this;
   view.map_ = std::move(function);
   return view;
@@ -141,9 +157,9 @@ TensorView TensorView::Float32() const {
 }
 
 std::span<const std::byte> TensorView::InPlace() const {
-  if (map_ || !IsContiguous()) return {};
+  if (map_ || !IsContiguous() || pieces_[0].decoder) return {};
   // Old files do not pad their header.
-  const std::byte* begin = pieces_[0].begin;
+  const std::byte* begin = pieces_[0].tensor + pieces_[0].begin;
   if (reinterpret_cast<uintptr_t>(begin) % TraitsOf(stored_).block_bytes != 0) return {};
   return {begin, byte_count()};
 }
@@ -158,13 +174,15 @@ void TensorView::ReadPiece(const Piece& piece, uint64_t first, uint64_t count, s
   uint64_t low = UINT64_MAX;
   uint64_t high = 0;
   for (const uint64_t end = first + count; first < end;) {
-    uint64_t offset = 0;
+    uint64_t offset = piece.begin;
     for (uint64_t i = inner + 1, rest = first; i-- > 0; rest /= piece.axes[i].size) {
       offset += rest % piece.axes[i].size * piece.axes[i].stride;
     }
     const uint64_t length = std::min(end - first, run.size - first % run.size);
-    const std::byte* from = piece.begin + offset;
-    if (run.stride == bytes) {
+    const std::byte* from = piece.decoder ? nullptr : piece.tensor + offset;
+    if (piece.decoder) {
+      piece.decoder->Decode(offset / bytes, run.stride / bytes, length, out);
+    } else if (run.stride == bytes) {
       std::memcpy(out, from, length * bytes);
     } else if (bytes == 2) {  // With a constant size, memcpy is one instruction.
       for (uint64_t i = 0; i < length; ++i) std::memcpy(out + i * 2, from + i * run.stride, 2);
@@ -176,7 +194,9 @@ void TensorView::ReadPiece(const Piece& piece, uint64_t first, uint64_t count, s
     out += length * bytes;
     first += length;
   }
-  if (release) release({piece.begin + low, high - low});
+  if (!release) return;
+  if (piece.decoder) return piece.decoder->ReleaseSources(low / bytes, high / bytes, release);
+  release({piece.tensor + low, high - low});
 }
 
 void TensorView::Read(uint64_t offset, std::span<std::byte> out, const Release& release) const {

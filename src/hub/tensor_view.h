@@ -3,13 +3,14 @@
 // The operations are those of NumPy: shapes have the contiguous dimension last, and one size may be
 // kRest. An operation that does not fit the shape gives a view whose problem() says so, and further
 // operations pass that on. Invariant: a view without a problem reads only inside its tensors.
-// Thread: immutable.
+// In a quantized format, a whole block counts as one value. Thread: immutable.
 #ifndef KVASIR_HUB_TENSOR_VIEW_H_
 #define KVASIR_HUB_TENSOR_VIEW_H_
 
 #include <cstddef>
 #include <cstdint>
 #include <functional>
+#include <memory>
 #include <span>
 #include <string>
 #include <vector>
@@ -26,7 +27,20 @@ class TensorView {
   using Shape = std::vector<uint64_t>;
   using Release = std::function<void(std::span<const std::byte>)>;
 
+  // Computes the values of a tensor that is stored in another type (tensor_decoders.h).
+  class Decoder {
+   public:
+    virtual ~Decoder() = default;
+    // Writes the `count` values with the indices first, first + step and so on.
+    virtual void Decode(uint64_t first, uint64_t step, uint64_t count, std::byte* out) const = 0;
+    // Calls `release` with the parts of files behind the values [first, end).
+    virtual void ReleaseSources(uint64_t first, uint64_t end, const Release& release) const = 0;
+  };
+
   explicit TensorView(const Safetensor& tensor);  // Its bytes must outlive all views.
+  // REQUIRES: no size is 0.
+  TensorView(std::shared_ptr<const Decoder> decoder, WeightFormat format, Shape shape);
+  static TensorView Refused(std::string problem);
 
   // The views one after the other along their first dimension, or along a new first one.
   static TensorView Concat(const std::vector<TensorView>& views);
@@ -58,13 +72,15 @@ class TensorView {
     uint64_t stride;  // Bytes.
   };
   struct Piece {
-    const std::byte* begin;
+    const std::byte* tensor = nullptr;  // Null if there is a decoder.
+    std::shared_ptr<const Decoder> decoder;
+    uint64_t begin = 0;      // Bytes from the tensor's first value.
     std::vector<Axis> axes;  // Not empty.
   };
 
   TensorView() = default;
   TensorView Failed(const std::string& why) const;
-  void SetContiguous(const std::byte* begin);
+  void SetContiguous();
   bool IsContiguous() const;
   bool HasOwnAxes() const;
   void ReadPiece(const Piece& piece, uint64_t first, uint64_t count, std::byte* out,

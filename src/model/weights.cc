@@ -137,6 +137,7 @@ class WeightsLoader {
     const GgufTensor& norm = Tensor(config_.output_norm);
     std::vector<float> channels(norm.cols());
     std::memcpy(channels.data(), norm.bytes.data(), channels.size() * sizeof(float));
+    if (options_.prepare) options_.prepare(HeadTensor());
     StatusOr<HeadSketch> sketch =
         HeadSketch::Create(HeadTensor().bytes, head.rows, head.cols, channels);
     if (!sketch.ok()) return;
@@ -159,6 +160,7 @@ class WeightsLoader {
                 [&](uint32_t begin, uint32_t end) { SketchPanels(begin, end); });
     });
     if (options_.release) options_.release(HeadTensor().bytes);
+    if (options_.finish) options_.finish(HeadTensor());
   }
 
   const GgufTensor& HeadTensor() const { return Tensor(config_.head_tensor()); }

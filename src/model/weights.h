@@ -69,8 +69,8 @@ struct WeightsLoadOptions {
   std::function<void(const Weights&)> keep;
   // Called on any worker with parts of the file that it has read. They must stay readable. May be empty.
   std::function<void(std::span<const std::byte>)> release;
-  // Called on any worker before it reads a part of a layer's matrix, and once when all parts are read.
-  // A hub folder converts the matrix in between. May be empty.
+  // Called on any worker before it reads a part of a matrix, and once when all parts are read.
+  // The matrix may be converted in between. May be empty.
   std::function<void(const GgufTensor&)> prepare;
   std::function<void(const GgufTensor&)> finish;
   // Called on the loading thread with the share of bytes done, in [0, 1]. May be empty.

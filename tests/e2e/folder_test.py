@@ -198,7 +198,7 @@ class Folder(ProgramTest):
     def test_a_wrong_config_is_told_its_key(self) -> None:
         wrong: list[tuple[Settings, str]] = [
             ({"model_type": "bert"}, "'model_type': 'bert' is not supported, only "),
-            ({"quantization_config": {"quant_method": "fp8"}}, "use the original model or a GGUF file"),
+            ({"quantization_config": {"quant_method": "awq"}}, "with 'awq', which cannot be read; use a GGUF file"),
             ({"hidden_size": None}, "'hidden_size' is missing"),
             ({"num_attention_heads": 0}, "must be at least 1"),
             ({"num_hidden_layers": "3"}, "is not a whole number"),
@@ -211,7 +211,7 @@ class Folder(ProgramTest):
             (folder / "model.safetensors").unlink()  # The config alone decides.
             self.change(folder / "config.json", **values)
             self.refuses(folder, "config.json", says)
-        for text, says in (("{", "is not a JSON object"), ("[" * 100000, "nested deeper")):
+        for text, says in (("[]", "is not a JSON object"), ('{\n"a": 1,\n}', "line 3, column 1"), ("[" * 100000, "nested deeper")):
             (folder / "config.json").write_text(text)
             self.refuses(folder, "config.json", says)
 

@@ -1,4 +1,5 @@
-// gpt-oss, in BF16. Its experts are stored transposed, with gate and up in alternating columns.
+// gpt-oss. Gate and up of an expert alternate: in MXFP4 as rows, and in BF16 as columns, because there
+// the experts are stored transposed.
 #include "hub/families/shared.h"
 
 namespace kvasir {
@@ -31,12 +32,19 @@ void GptOssTensors(const HubConfig& config, TensorTable& table) {
           .Swap(1, 2)
           .Reshape({experts, kRest, d_model});
     });
+    table.Layers("mlp.experts.gate_up_proj_blocks", name + ".weight", [=](const TensorView& both) {
+      const uint64_t blocks = both.shape().back();
+      return both.Reshape({experts, kRest, 2, blocks})
+          .Slice(2, half, 1)
+          .Reshape({experts, kRest, blocks});
+    });
     table.Layers("mlp.experts.gate_up_proj_bias", name + ".bias", [=](const TensorView& both) {
       return both.Reshape({experts, kRest, 2}).Slice(2, half, 1).Reshape({experts, kRest});
     });
   }
   table.Layers("mlp.experts.down_proj", "ffn_down_exps.weight",
                [](const TensorView& down) { return down.Swap(1, 2); });
+  table.Layers("mlp.experts.down_proj_blocks", "ffn_down_exps.weight");
   table.Layers("mlp.experts.down_proj_bias", "ffn_down_exps.bias");
   table.Layers("mlp.router", "ffn_gate_inp");
   table.Layers("self_attn.sinks", "attn_sinks.weight");

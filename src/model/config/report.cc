@@ -5,6 +5,7 @@
 
 #include "base/check.h"
 #include "gguf/tokenizer_fields.h"
+#include "kernels/weights/narrow_formats.h"
 #include "model/config/architecture.h"
 
 namespace kvasir {
@@ -30,6 +31,7 @@ std::vector<FormatTotal> TotalByFormat(const GgufFile& file) {
     total.tensor_count += 1;
     total.bytes += tensor.bytes.size();
     total.values += tensor.rows() * tensor.cols();
+    if (tensor.narrow != nullptr) ++total.widened[tensor.narrow->name];
   }
   std::vector<FormatTotal> present;
   for (const FormatTotal& total : totals) {

@@ -6,8 +6,10 @@
 #define KVASIR_MODEL_CONFIG_REPORT_H_
 
 #include <cstdint>
+#include <map>
 #include <optional>
 #include <string>
+#include <string_view>
 #include <vector>
 
 #include "base/status.h"
@@ -32,6 +34,7 @@ struct FormatTotal {
   uint64_t tensor_count = 0;
   uint64_t bytes = 0;
   uint64_t values = 0;
+  std::map<std::string_view, uint64_t> widened;  // Its tensors that the file has in IQ1 or IQ2.
 };
 
 struct TokenizerReport {

@@ -349,6 +349,9 @@ std::string RenderText(const ModelReport& report) {
     lines.Add(
         fmt::format("  {}", TraitsOf(total.format).name),
         fmt::format("{}, {} bytes", Counted(total.tensor_count, "tensor"), Grouped(total.bytes)));
+    for (const auto& [name, count] : total.widened) {
+      lines.Add("    widened", fmt::format("{} from {}", Counted(count, "tensor"), name));
+    }
   }
   if (report.config.has_value()) AddConfig(*report.config, lines);
   if (report.tokenizer.has_value()) AddTokenizer(*report.tokenizer, lines);
@@ -365,6 +368,9 @@ std::string RenderJson(const ModelReport& report) {
   for (const FormatTotal& total : report.formats) {
     formats[std::string(TraitsOf(total.format).name)] = {
         {"tensor_count", total.tensor_count}, {"bytes", total.bytes}, {"values", total.values}};
+    for (const auto& [name, count] : total.widened) {
+      formats[std::string(TraitsOf(total.format).name)]["widened_from"][std::string(name)] = count;
+    }
   }
   Json config = nullptr;
   Json kv_bytes = nullptr;

@@ -1,0 +1,252 @@
+#include "hub/tensor_decoders.h"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <array>
+#include <cmath>
+#include <cstring>
+#include <memory>
+#include <optional>
+#include <vector>
+
+#include "gguf/quoted_text.h"
+#include "kernels/rows/row_ops.h"
+#include "kernels/weights/encoder.h"
+#include "kernels/weights/narrow_formats.h"
+
+namespace kvasir {
+namespace {
+
+using ByteSpan = std::span<const std::byte>;
+
+uint64_t PartsOf(uint64_t size, uint64_t part) { return (size + part - 1) / part; }
+
+// E4M3 has no infinity, and one NaN of each sign. E5M2 is the upper byte of an F16.
+float FloatFromFp8(uint32_t code, bool is_e4m3) {
+  if (!is_e4m3) return FloatFromHalf(static_cast<uint16_t>(code << 8));
+  if ((code & 127) == 127) return NAN;
+  return FloatFromHalf(static_cast<uint16_t>((code & 128) << 8 | (code & 127) << 7)) * 256;
+}
+
+// How scales cover a stack of matrices.
+struct ScaleGrid {
+  uint64_t rows, cols;
+  uint64_t block_rows, block_cols;
+
+  uint64_t IndexAt(uint64_t value) const {
+    const uint64_t row = value / cols;
+    const uint64_t grid_row = row / rows * PartsOf(rows, block_rows) + row % rows / block_rows;
+    return grid_row * PartsOf(cols, block_cols) + value % cols / block_cols;
+  }
+
+  // How many of the values `value`, `value + step` and so on share the scale of the first, at least.
+  uint64_t RunAt(uint64_t value, uint64_t step) const {
+    const auto left = [](uint64_t at, uint64_t size, uint64_t block) {
+      return std::min(block - at % block, size - at);
+    };
+    if (step % cols != 0) return PartsOf(left(value % cols, cols, block_cols), step);
+    return PartsOf(left(value / cols % rows, rows, block_rows), step / cols);
+  }
+};
+
+// REQUIRES: both tensors have values.
+std::optional<ScaleGrid> GridOf(const Safetensor& values, std::vector<uint64_t> grid,
+                                const Fp8Settings& settings) {
+  const std::vector<uint64_t>& shape = values.shape;
+  if (std::all_of(grid.begin(), grid.end(), [](uint64_t size) { return size == 1; })) {
+    return ScaleGrid{1, values.bytes.size(), 1, values.bytes.size()};
+  }
+  if (shape.size() < 2 || grid.size() > shape.size()) return std::nullopt;
+  // A plain list has one scale for each row, or for each expert.
+  if (grid.size() < shape.size() && !std::equal(grid.begin(), grid.end(), shape.begin())) {
+    return std::nullopt;
+  }
+  grid.resize(shape.size(), 1);
+  if (!std::equal(shape.begin(), shape.end() - 2, grid.begin())) return std::nullopt;
+  const uint64_t rows = shape.end()[-2];
+  const uint64_t cols = shape.back();
+  const uint64_t grid_rows = grid.end()[-2];
+  if (PartsOf(rows, settings.block_rows) == grid_rows &&
+      PartsOf(cols, settings.block_cols) == grid.back()) {
+    return ScaleGrid{rows, cols, settings.block_rows, settings.block_cols};
+  }
+  if (rows % grid_rows != 0 || cols % grid.back() != 0) return std::nullopt;
+  return ScaleGrid{rows, cols, rows / grid_rows, cols / grid.back()};
+}
+
+class Fp8Decoder final : public TensorView::Decoder {
+ public:
+  Fp8Decoder(const Safetensor& values, const Safetensor& scales, const ScaleGrid& grid,
+             WeightFormat format)
+      : values_(values.bytes),
+        scales_(scales.bytes),
+        scale_format_(scales.format),
+        grid_(grid),
+        format_(format),
+        is_e4m3_(values.type == "F8_E4M3") {}
+
+  void Decode(uint64_t first, uint64_t step, uint64_t count, std::byte* out) const override {
+    static const std::array kFloats = {Floats(false), Floats(true)};
+    const float* const float_of = kFloats[is_e4m3_ ? 1 : 0].data();
+    std::array<float, 512> products;
+    while (count > 0) {
+      const uint64_t run = std::min<uint64_t>({count, products.size(), grid_.RunAt(first, step)});
+      const float scale = Scale(grid_.IndexAt(first));
+      const auto* codes = reinterpret_cast<const uint8_t*>(&values_[first]);
+      float* const to = products.data();
+      for (uint64_t i = 0; i < run; ++i) to[i] = float_of[codes[i * step]] * scale;
+      const size_t bytes = run * TraitsOf(format_).block_bytes;
+      EncodeRow(format_, {to, run}, {out, bytes});
+      out += bytes;
+      first += run * step;
+      count -= run;
+    }
+  }
+
+  void ReleaseSources(uint64_t first, uint64_t end,
+                      const TensorView::Release& release) const override {
+    release(values_.subspan(first, end - first));
+    // Within one row of blocks, a later value can have an earlier scale.
+    const auto [low, high] = std::minmax({grid_.IndexAt(first), grid_.IndexAt(end - 1)});
+    release(scales_.subspan(low * scale_bytes(), (high + 1 - low) * scale_bytes()));
+  }
+
+ private:
+  static std::array<float, 256> Floats(bool is_e4m3) {
+    std::array<float, 256> floats;
+    for (uint32_t code = 0; code < floats.size(); ++code)
+      floats[code] = FloatFromFp8(code, is_e4m3);
+    return floats;
+  }
+
+  size_t scale_bytes() const { return scale_format_ ? TraitsOf(*scale_format_).block_bytes : 1; }
+
+  float Scale(uint64_t index) const {
+    if (!scale_format_) return std::ldexp(1.0f, std::to_integer<int>(scales_[index]) - 127);
+    float scale = 0;
+    DequantizeRow(*scale_format_, scales_.subspan(index * scale_bytes(), scale_bytes()),
+                  {&scale, 1});
+    return scale;
+  }
+
+  const ByteSpan values_;
+  const ByteSpan scales_;
+  const std::optional<WeightFormat> scale_format_;  // nullopt: exponents of one byte (UE8M0).
+  const ScaleGrid grid_;
+  const WeightFormat format_;
+  const bool is_e4m3_;
+};
+
+// A folder has neighbours in one byte. GGUF has value i with value i + 16, behind the exponent.
+class Mxfp4Decoder final : public TensorView::Decoder {
+ public:
+  static constexpr uint64_t kCodeBytes = 16;
+
+  Mxfp4Decoder(ByteSpan codes, ByteSpan exponents) : codes_(codes), exponents_(exponents) {}
+
+  void Decode(uint64_t first, uint64_t step, uint64_t count, std::byte* out) const override {
+    for (; count > 0; --count, first += step) {
+      const std::byte* pairs = &codes_[first * kCodeBytes];
+      *out++ = exponents_[first];
+      for (uint64_t i = 0; i < kCodeBytes / 2; ++i) {
+        const std::byte low = pairs[i];
+        const std::byte high = pairs[i + kCodeBytes / 2];
+        *out++ = (low & std::byte{0x0F}) | high << 4;
+        *out++ = low >> 4 | (high & std::byte{0xF0});
+      }
+    }
+  }
+
+  void ReleaseSources(uint64_t first, uint64_t end,
+                      const TensorView::Release& release) const override {
+    release(codes_.subspan(first * kCodeBytes, (end - first) * kCodeBytes));
+    release(exponents_.subspan(first, end - first));
+  }
+
+ private:
+  const ByteSpan codes_;
+  const ByteSpan exponents_;
+};
+
+class NarrowDecoder final : public TensorView::Decoder {
+ public:
+  NarrowDecoder(const NarrowFormat& format, ByteSpan blocks)
+      : format_(format),
+        blocks_(blocks),
+        parts_(kNarrowBlockValues / TraitsOf(format.wide).block_values) {}
+
+  void Decode(uint64_t first, uint64_t step, uint64_t count, std::byte* out) const override {
+    const size_t part_bytes = TraitsOf(format_.wide).block_bytes;
+    std::vector<std::byte> wide(parts_ * part_bytes);
+    for (uint64_t widened = UINT64_MAX; count > 0; --count, first += step, out += part_bytes) {
+      if (first / parts_ != widened) {
+        widened = first / parts_;
+        WidenBlocks(format_, Blocks(widened, widened + 1), wide);
+      }
+      std::memcpy(out, &wide[first % parts_ * part_bytes], part_bytes);
+    }
+  }
+
+  void ReleaseSources(uint64_t first, uint64_t end,
+                      const TensorView::Release& release) const override {
+    release(Blocks(first / parts_, PartsOf(end, parts_)));
+  }
+
+ private:
+  ByteSpan Blocks(uint64_t first, uint64_t end) const {
+    return blocks_.subspan(first * format_.block_bytes, (end - first) * format_.block_bytes);
+  }
+
+  const NarrowFormat& format_;
+  const ByteSpan blocks_;
+  const uint64_t parts_;  // Wide blocks that one narrow block becomes.
+};
+
+}  // namespace
+
+bool IsFp8(const Safetensor& tensor) {
+  return tensor.type == "F8_E4M3" || tensor.type == "F8_E5M2";
+}
+
+TensorView Fp8View(const Safetensor& values, const Safetensor& scales,
+                   const Fp8Settings& settings) {
+  if (values.bytes.empty() || scales.bytes.empty()) {
+    return TensorView::Refused("it has no values, or no scales");
+  }
+  if (!scales.format.has_value() && scales.type != "F8_E8M0" && scales.type != "U8") {
+    return TensorView::Refused(
+        fmt::format("the type {} of its scales is not supported", Quoted(scales.type)));
+  }
+  const std::optional<ScaleGrid> grid = GridOf(values, scales.shape, settings);
+  if (!grid.has_value()) {
+    return TensorView::Refused(fmt::format(
+        "its shape [{}] does not fit that of its scales, [{}], with blocks of {} by {}; does "
+        "config.json belong to these weights?",
+        fmt::join(values.shape, ", "), fmt::join(scales.shape, ", "), settings.block_rows,
+        settings.block_cols));
+  }
+  return TensorView(std::make_shared<Fp8Decoder>(values, scales, *grid, settings.format),
+                    settings.format, values.shape);
+}
+
+TensorView Mxfp4View(const Safetensor& codes, const Safetensor& exponents) {
+  std::vector<uint64_t> expected = exponents.shape;
+  expected.push_back(Mxfp4Decoder::kCodeBytes);
+  if (codes.type != "U8" || (exponents.type != "U8" && exponents.type != "F8_E8M0") ||
+      codes.shape != expected || codes.bytes.empty()) {
+    return TensorView::Refused(fmt::format(
+        "it is {} [{}] with scales in {} [{}], but MXFP4 has 16 bytes of U8 for each scale in U8",
+        Quoted(codes.type), fmt::join(codes.shape, ", "), Quoted(exponents.type),
+        fmt::join(exponents.shape, ", ")));
+  }
+  return TensorView(std::make_shared<Mxfp4Decoder>(codes.bytes, exponents.bytes),
+                    WeightFormat::kMXFP4, exponents.shape);
+}
+
+TensorView WidenedView(const GgufTensor& tensor) {
+  return TensorView(std::make_shared<NarrowDecoder>(*tensor.narrow, tensor.bytes), tensor.format,
+                    {tensor.rows(), tensor.cols() / TraitsOf(tensor.format).block_values});
+}
+
+}  // namespace kvasir

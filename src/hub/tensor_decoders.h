@@ -1,0 +1,39 @@
+// Views of tensors whose type is no WeightFormat: FP8 and MXFP4 in folders, IQ1 and IQ2 in GGUF files.
+// They decode only the part that is read. The tensors' bytes must outlive them. Thread: pure functions.
+//
+// Sources: the OCP specifications of FP8 and of Microscaling formats.
+#ifndef KVASIR_HUB_TENSOR_DECODERS_H_
+#define KVASIR_HUB_TENSOR_DECODERS_H_
+
+#include <cstdint>
+
+#include "gguf/file.h"
+#include "hub/safetensors.h"
+#include "hub/tensor_view.h"
+
+namespace kvasir {
+
+// What config.json says about tensors in FP8.
+struct Fp8Settings {
+  WeightFormat format = WeightFormat::kBF16;  // The model's dtype.
+  // The values that share a scale. The last blocks of a matrix may be smaller.
+  uint32_t block_rows = 128;
+  uint32_t block_cols = 128;
+};
+
+bool IsFp8(const Safetensor& tensor);
+
+// Each value times its scale, rounded to settings.format as Transformers does. There may be one scale,
+// one for each row or expert, or one for each block. Blocks have the size in `settings` if the number
+// of scales fits it; otherwise the scales must divide the matrix evenly. REQUIRES: IsFp8(values).
+TensorView Fp8View(const Safetensor& values, const Safetensor& scales, const Fp8Settings& settings);
+
+// Blocks of MXFP4 as GGUF has them, from codes [..., 16] and exponents [...]. No value changes.
+TensorView Mxfp4View(const Safetensor& codes, const Safetensor& exponents);
+
+// Blocks of tensor.format. REQUIRES: tensor.narrow is set, and its bytes are still the file's.
+TensorView WidenedView(const GgufTensor& tensor);
+
+}  // namespace kvasir
+
+#endif  // KVASIR_HUB_TENSOR_DECODERS_H_
