@@ -39,10 +39,10 @@ def tensors_of(family: dict[str, Any]) -> Tensors:
     return tensors
 
 
-def safetensors(tensors: Tensors) -> bytes:
+def safetensors(tensors: Tensors, types: dict[str, str] | None = None) -> bytes:
     header, end = {}, 0
     for name, (shape, data) in tensors.items():
-        header[name] = {"dtype": "BF16", "shape": shape, "data_offsets": [end, end + len(data)]}
+        header[name] = {"dtype": types[name] if types else "BF16", "shape": shape, "data_offsets": [end, end + len(data)]}
         end += len(data)
     text = json.dumps(header).encode()
     text += b" " * (-len(text) % 8)
