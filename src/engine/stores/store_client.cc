@@ -4,7 +4,7 @@
 #include <utility>
 
 #include "base/check.h"
-#include "engine/stores/store_loader.h"
+#include "engine/stores/store_answers.h"
 #include "store/block_codec.h"
 
 namespace kvasir {

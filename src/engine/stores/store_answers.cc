@@ -1,0 +1,82 @@
+#include "engine/stores/store_answers.h"
+
+#include <algorithm>
+
+namespace kvasir {
+
+uint32_t StoredPrefixEnd(const KvLayout& layout, std::span<const uint8_t> held, uint32_t cached,
+                         uint32_t most, uint32_t kv_blocks) {
+  const auto holds = [&](uint32_t block, uint32_t group) {
+    return block < held.size() && (held[block] >> group & 1) != 0;
+  };
+  const uint32_t begin = std::max(cached, std::min(kv_blocks, most));
+  uint32_t end = begin;
+  while (end < most && holds(end, 0)) ++end;
+  for (; end > cached; --end) {
+    bool complete = !layout.has_states() || holds(end - 1, layout.state_group());
+    for (uint32_t group = 1; complete && group < layout.group_count(); ++group) {
+      const uint32_t first = std::max(begin, FirstBlockFor(layout, group, end));
+      for (uint32_t block = end; complete && block > first; --block) {
+        complete = holds(block - 1, group);
+      }
+    }
+    if (complete) break;
+  }
+  return end;
+}
+
+StoreAnswers::Candidate StoreAnswers::CandidateOf(size_t store, uint32_t cached) const {
+  const std::optional<std::vector<uint8_t>>& held = held_[store];
+  if (!held.has_value()) return {store, cached};
+  const uint32_t end = StoredPrefixEnd(prices_.layout(), *held, cached, max_blocks_, kv_blocks_);
+  if (end <= cached) return {store, cached};
+  const double patience_us = prices_.PatienceUs(cached, end);
+  const double load_us = prices_.LoadUs(store, std::clamp(kv_blocks_, cached, end), end);
+  return {store, end, patience_us, patience_us - load_us};
+}
+
+StoreAnswers::Candidate StoreAnswers::Best(uint32_t cached) const {
+  Candidate best;
+  for (size_t store = 0; store < held_.size(); ++store) {
+    const Candidate candidate = CandidateOf(store, cached);
+    if (candidate.gain_us > best.gain_us) best = candidate;
+  }
+  return best;
+}
+
+uint32_t StoreAnswers::EndOfHole(uint32_t cached) const {
+  const KvLayout& layout = prices_.layout();
+  if (layout.has_states()) return 0;  // The state after the hole needs all tokens before it.
+  const uint32_t all_groups = (1u << layout.group_count()) - 1;
+  uint32_t first = 0;
+  for (size_t store = 0; store < held_.size(); ++store) {
+    const std::optional<std::vector<uint8_t>>& answer = held_[store];
+    if (!answer.has_value()) continue;
+    const std::vector<uint8_t>& held = *answer;
+    const double asking_us = prices_.speed(store).latency_us + StorePrices::kWorthAskingUs;
+    for (uint32_t at = cached + 1; at < held.size() && (first == 0 || at < first); ++at) {
+      // Within a stretch of group 0, only a block with all its windows can begin something new.
+      const bool begins = (held[at] & 1) != 0 && ((held[at - 1] & 1) == 0 || at == cached + 1);
+      if (!begins && (held[at] & all_groups) != all_groups) continue;
+      const Candidate candidate = CandidateOf(store, at);
+      if (candidate.gain_us > asking_us) first = at;
+      at = std::max(at + 1, candidate.end) - 1;
+    }
+  }
+  return first;
+}
+
+void StoreAnswers::Strike(size_t store, uint32_t begin, uint32_t end, uint8_t groups) {
+  std::optional<std::vector<uint8_t>>& held = held_[store];
+  if (!held.has_value()) return;
+  for (size_t block = begin; block < std::min<size_t>(end, held->size()); ++block) {
+    (*held)[block] &= static_cast<uint8_t>(~groups);
+  }
+}
+
+void StoreAnswers::Skip(size_t store, StoreSkip why) {
+  StoreSkip& skip = skips_[static_cast<size_t>(prices_.kind(store))];
+  if (skip == StoreSkip::kNone) skip = why;
+}
+
+}  // namespace kvasir

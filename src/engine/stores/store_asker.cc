@@ -1,0 +1,78 @@
+#include "engine/stores/store_asker.h"
+
+#include <algorithm>
+#include <utility>
+
+namespace kvasir {
+
+void StoreAsker::Ask(StoreQuestion& question, const BlockHash& root,
+                     std::span<const BlockHash> names, uint32_t cached, TimeUs now) {
+  const auto blocks = static_cast<uint32_t>(names.size());
+  const double patience_us = prices_.PatienceUs(cached, blocks);
+  question.asked_at = now;
+  question.deadline = now + static_cast<TimeUs>(patience_us);
+  for (size_t store = 0; store < silences_.size(); ++store) {
+    const bool too_far = prices_.speed(store).latency_us >= patience_us;
+    if (too_far) prices_.FadeLatency(store);
+    if (too_far || silences_[store].pause.Lasts(now)) {
+      question.answers.Set(store, {});  // As if it had nothing.
+      question.answers.Skip(store, too_far ? StoreSkip::kComputingFaster : StoreSkip::kNoAnswer);
+      continue;
+    }
+    commands_.finds.push_back({store,
+                               {question.ticket,
+                                root,
+                                {names.begin(), names.end()},
+                                prices_.layout().stored_group_count(),
+                                /*first=*/0,
+                                /*needed=*/blocks - cached,
+                                static_cast<TimeUs>(patience_us)}});
+  }
+}
+
+void StoreAsker::Hear(size_t store, const StoreReplies::Found& found, TimeUs now) {
+  Silence& silence = silences_[store];
+  silence.pause.Reset();
+  if (found.ticket == silence.ticket) Measure(store, found, silence.asked_at, now);
+}
+
+void StoreAsker::Take(StoreQuestion& question, size_t store, StoreReplies::Found& found,
+                      TimeUs now) {
+  if (found.ticket != question.ticket || question.answers.HasAnswered(store)) return;
+  question.answers.Set(store, std::exchange(found.groups, {}));
+  if (found.failed) question.answers.Skip(store, StoreSkip::kFailed);
+  if (found.late) question.answers.Skip(store, StoreSkip::kNoAnswer);
+  Measure(store, found, question.asked_at, now);
+}
+
+void StoreAsker::Measure(size_t store, const StoreReplies::Found& found, TimeUs asked_at,
+                         TimeUs now) {
+  if (found.failed) return;
+  prices_.MeasureAnswer(store, (found.ended_at != 0 ? found.ended_at : now) - asked_at);
+}
+
+bool StoreAsker::HasWaitedEnough(StoreQuestion& question, uint32_t cached, TimeUs now) {
+  StoreAnswers& answers = question.answers;
+  double gain_us = 0;
+  for (size_t store = 0; store < silences_.size(); ++store) {
+    if (answers.HasAnswered(store)) {
+      const StoreAnswers::Candidate candidate = answers.CandidateOf(store, cached);
+      // No other store is faster than this machine's memory.
+      const bool is_host = prices_.kind(store) == BlockStore::Kind::kHost;
+      if (is_host && candidate.end == answers.max_blocks()) break;
+      gain_us = std::max(gain_us, candidate.gain_us);
+    } else if (now >= question.deadline) {
+      Silence& silence = silences_[store];
+      silence.pause.Begin(now);
+      silence.ticket = question.ticket;
+      silence.asked_at = question.asked_at;
+      answers.Set(store, {});
+      answers.Skip(store, StoreSkip::kNoAnswer);
+    } else if (now < question.deadline - static_cast<TimeUs>(gain_us)) {
+      return false;
+    }
+  }
+  return true;
+}
+
+}  // namespace kvasir

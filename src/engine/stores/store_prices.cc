@@ -1,0 +1,49 @@
+#include "engine/stores/store_prices.h"
+
+#include <algorithm>
+
+#include "engine/stores/store_commands.h"
+
+namespace kvasir {
+
+uint32_t FirstBlockFor(const KvLayout& layout, uint32_t group, uint32_t end) {
+  return std::min(end, layout.FirstNeeded(group, end * layout.block_tokens));
+}
+
+StorePrices::StorePrices(std::span<const BlockStore::Kind> kinds, TimeUs extra_wait_us,
+                         const KvLayout& layout, const StepCost& cost)
+    : kinds_(kinds.begin(), kinds.end()),
+      extra_wait_us_(static_cast<double>(extra_wait_us)),
+      layout_(layout),
+      cost_(cost),
+      speeds_(kinds.size()) {}
+
+double StorePrices::ComputeUs(uint32_t begin, uint32_t end) const {
+  const uint32_t block_tokens = layout_.block_tokens;
+  return cost_.MicrosecondsFor(cost_.Work((end - begin) * block_tokens, begin * block_tokens));
+}
+
+double StorePrices::LoadUs(size_t store, uint32_t begin, uint32_t end) const {
+  uint64_t bytes = layout_.state_slot_bytes();
+  for (uint32_t group = 0; group < layout_.group_count(); ++group) {
+    const uint32_t first = std::max(begin, FirstBlockFor(layout_, group, end));
+    bytes += (end - first) * uint64_t{layout_.block_bytes(group)};
+  }
+  return speeds_[store].latency_us + speeds_[store].us_per_byte * static_cast<double>(bytes);
+}
+
+double StorePrices::PatienceUs(uint32_t begin, uint32_t end) const {
+  return ComputeUs(begin, end) + extra_wait_us_;
+}
+
+void StorePrices::MeasureAnswer(size_t store, TimeUs elapsed_us) {
+  Average(&speeds_[store].latency_us, static_cast<double>(elapsed_us));
+}
+
+void StorePrices::MeasureLoad(size_t store, uint64_t bytes, TimeUs elapsed_us) {
+  StoreSpeed& speed = speeds_[store];
+  const double moving_us = static_cast<double>(elapsed_us) - speed.latency_us;
+  Average(&speed.us_per_byte, std::max(1e-5, moving_us / static_cast<double>(bytes)));
+}
+
+}  // namespace kvasir

@@ -1,0 +1,71 @@
+// StorePrices: predicts how long blocks of a prompt take to compute, and to load from each store.
+//
+// A store's speed is a moving average of what was measured. A store that a bad measurement rules out
+// is not measured again, so that measurement fades each time, until the store gets another try.
+// Thread: engine thread.
+#ifndef KVASIR_ENGINE_STORES_STORE_PRICES_H_
+#define KVASIR_ENGINE_STORES_STORE_PRICES_H_
+
+#include <cstddef>
+#include <cstdint>
+#include <span>
+#include <vector>
+
+#include "base/clock.h"
+#include "engine/scheduler/step_cost.h"
+#include "kv/layout.h"
+#include "store/block_store.h"
+
+namespace kvasir {
+
+// How fast a store is, as measured.
+struct StoreSpeed {
+  double latency_us = 500;     // Until it answers a question.
+  double us_per_byte = 0.001;  // While it loads.
+};
+
+// The first block of `group` that a sequence needs in order to continue after `end` blocks.
+uint32_t FirstBlockFor(const KvLayout& layout, uint32_t group, uint32_t end);
+
+class StorePrices {
+ public:
+  // If computing takes no longer than this, asking is not worth the wait.
+  static constexpr double kWorthAskingUs = 2'000;
+
+  // `layout` and `cost` must outlive it.
+  StorePrices(std::span<const BlockStore::Kind> kinds, TimeUs extra_wait_us, const KvLayout& layout,
+              const StepCost& cost);
+
+  const KvLayout& layout() const { return layout_; }
+  size_t store_count() const { return kinds_.size(); }
+  BlockStore::Kind kind(size_t store) const { return kinds_[store]; }
+  const StoreSpeed& speed(size_t store) const { return speeds_[store]; }
+
+  // These three are for the blocks [begin, end) of a prompt.
+  double ComputeUs(uint32_t begin, uint32_t end) const;
+  double LoadUs(size_t store, uint32_t begin, uint32_t end) const;
+  // How long a store may take for them: the time to compute them, and the extra wait.
+  double PatienceUs(uint32_t begin, uint32_t end) const;
+
+  void MeasureAnswer(size_t store, TimeUs elapsed_us);
+  // REQUIRES: bytes > 0.
+  void MeasureLoad(size_t store, uint64_t bytes, TimeUs elapsed_us);
+  // A load has brought nothing to measure before its deadline.
+  void HalveSpeed(size_t store) { speeds_[store].us_per_byte *= 2; }
+  // The store was ruled out by its latency, or by its speed of loading.
+  void FadeLatency(size_t store) { speeds_[store].latency_us *= kFade; }
+  void FadeSlowness(size_t store) { speeds_[store].us_per_byte *= kFade; }
+
+ private:
+  static constexpr double kFade = 0.9;
+
+  const std::vector<BlockStore::Kind> kinds_;
+  const double extra_wait_us_;
+  const KvLayout& layout_;
+  const StepCost& cost_;
+  std::vector<StoreSpeed> speeds_;
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_ENGINE_STORES_STORE_PRICES_H_
