@@ -47,7 +47,6 @@ void HandleChat(const ApiCall& call) {
   Adjustments& adjustments = request.prompt.adjustments;
   adjustments.made[Adjustments::kSimplerSchemas] = chat.fallbacks.schemas != SchemaForm::kShown;
   adjustments.made[Adjustments::kTranscript] = chat.fallbacks.transcript;
-  call.service.metrics().CountAdjustments(adjustments);
   generation.prompts.front() = std::move(chat.prompt);
   if (call.service.options().log_prompts) generation.log_text = chat.text.bytes();
   // The length comes first, so that no grammar is built for more tools than the context can hold.
@@ -55,10 +54,11 @@ void HandleChat(const ApiCall& call) {
   std::optional<ApiError> error = CheckPrompt(model, generation, 0, input.field, "messages");
   if (!error.has_value()) {
     size_t unenforced = 0;
-    error =
-        PrepareAnswer(model, input, chat.text.view(), &parameters, &generation.answer, &unenforced);
+    error = PrepareAnswer(model, input, chat, &parameters, &generation.answer, &adjustments,
+                          &unenforced);
     call.service.metrics().CountUnenforcedKeywords(unenforced);
   }
+  call.service.metrics().CountAdjustments(adjustments);
   if (error.has_value()) return call.Fail(*error);
   parameters.answer_schema.reset();  // It is in the grammar, and takes many times its text.
   if (!parameters.no_store) {

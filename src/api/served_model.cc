@@ -37,9 +37,6 @@ std::optional<ApiError> MakePrompt(const ServedModel& model, const ChatPromptInp
       use == PromptUse::kText
           ? RenderChat(*model.chat_template, chat, input.continue_final_message)
           : PromptOfChat(*model.chat_template, model.text->tokenizer(), chat, options);
-  if (rendered.status().code() == StatusCode::kFailedPrecondition) {
-    return BadField("continue_final_message", "{}", MessageOf(rendered.status()));
-  }
   if (!rendered.ok()) {
     return RefusedField(input.field, "The chat template refuses these messages", rendered.status());
   }

@@ -63,11 +63,12 @@ enum class PromptUse : uint8_t {
 std::optional<ApiError> MakePrompt(const ServedModel& model, const ChatPromptInput& input,
                                    const std::tm& now, PromptUse use, RenderedChat* out);
 
-// Fills `out` with how to read the answer to such a prompt. If its tool calls must be valid, also
-// sets the grammar in `parameters`. `unenforced_count` is as for MakeCallGrammar.
+// Fills `out` with how to read the answer to such a prompt. Sets the grammar of the whole answer
+// and the tracker of its thoughts in `parameters`. `unenforced_count` is as for MakeCallGrammar.
 std::optional<ApiError> PrepareAnswer(const ServedModel& model, const ChatPromptInput& input,
-                                      std::string_view prompt, GenerationParameters* parameters,
-                                      AnswerParser::Options* out, size_t* unenforced_count);
+                                      const RenderedChat& chat, GenerationParameters* parameters,
+                                      AnswerParser::Options* out, Adjustments* adjustments,
+                                      size_t* unenforced_count);
 
 // 400 when a text is so long that it exceeds the context whatever its tokens are.
 std::optional<ApiError> CheckTextLength(const ServedModel& model, std::string_view text,

@@ -7,8 +7,8 @@
 #include <utility>
 #include <vector>
 
+#include "text/chat/begun_answer.h"
 #include "text/chat/members.h"
-#include "text/jinja/strings.h"
 
 namespace kvasir {
 namespace {
@@ -16,32 +16,13 @@ namespace {
 // Texts up to this many bytes for each token of the context are tokenized, and counted exactly.
 constexpr size_t kCountedBytesPerToken = 64;
 
-std::string_view Trimmed(std::string_view text) {
-  constexpr std::string_view kBlanks = " \t\r\n";
-  const size_t begin = text.find_first_not_of(kBlanks);
-  if (begin == std::string_view::npos) return {};
-  return text.substr(begin, text.find_last_not_of(kBlanks) + 1 - begin);
-}
-
-// Cuts the prompt after the last place where `content`, the final message's, stands. Templates
-// often trim contents, so the trimmed text is searched; blanks at its end are kept if they were
-// rendered.
-bool CutAfterFinalMessage(std::string_view content, TracedText* prompt) {
-  const std::string_view trimmed = Trimmed(content);
-  const size_t at = jinja::FindTextFromRight(prompt->view(), trimmed);
-  if (trimmed.empty() || at == std::string::npos) return false;
-  content.remove_prefix(static_cast<size_t>(trimmed.data() - content.data()));
-  const bool tail_rendered = prompt->view().compare(at, content.size(), content) == 0;
-  *prompt = prompt->Slice(0, at + (tail_rendered ? content.size() : trimmed.size()));
-  return true;
-}
-
 // Templates of Llama 3 ask for today's date in this variable, and otherwise claim a day of 2024.
 void AddDate(const ChatTemplate& chat_template, ChatInput* chat) {
   constexpr const char* kName = "date_string";
   if (!chat->now.has_value() || chat_template.source().find(kName) == std::string::npos) return;
   jinja::Value& variables = chat->variables;
   if (FindMember(variables, kName) != nullptr) return;
+  if (FindMember(chat_template.defaults().variables, kName) != nullptr) return;
   char text[32];
   const size_t size = std::strftime(text, sizeof text, "%d %b %Y", &*chat->now);
   const jinja::Value date = jinja::Value::String(std::string_view(text, size), false);
@@ -143,15 +124,15 @@ StatusOr<RenderedChat> RenderChat(const ChatTemplate& chat_template, ChatInput c
                                   bool continue_final_message) {
   AddDate(chat_template, &chat);
   RenderedChat rendered;
+  if (continue_final_message) {
+    KV_ASSIGN_OR_RETURN(BegunPrompt begun, RenderBegun(chat_template, chat, &rendered.fallbacks));
+    rendered.text = std::move(begun.text);
+    rendered.begun_bytes = begun.begun_bytes;
+    return rendered;
+  }
   KV_ASSIGN_OR_RETURN(rendered.text,
                       chat_template.Render(chat, {}, &rendered.fallbacks, &rendered.header_at));
-  if (!continue_final_message) return rendered;
-  rendered.header_at.reset();
-  const std::string_view content = FindMember(chat.messages.items().back(), "content")->view();
-  if (CutAfterFinalMessage(content, &rendered.text)) return rendered;
-  return MakeStatus(StatusCode::kFailedPrecondition,
-                    "The chat template does not render the content of the final message as it is, "
-                    "so that it cannot be continued");
+  return rendered;
 }
 
 StatusOr<RenderedChat> PromptOfChat(const ChatTemplate& chat_template, const Tokenizer& tokenizer,

@@ -25,6 +25,7 @@ struct RenderedChat {
   TracedText text;
   RenderFallbacks fallbacks;
   std::optional<size_t> header_at;  // As in ChatTemplate::Render.
+  size_t begun_bytes = 0;           // As in BegunPrompt.
   Prompt prompt;
   // Set if the text was not tokenized, because it has at least so many tokens and fills the context.
   std::optional<uint64_t> too_many_tokens;
@@ -33,8 +34,7 @@ struct RenderedChat {
 // Renders the chat once, and tokenizes it once. Wanted places cost a rendering of the system prompt,
 // and in a round of tool calls one of the messages before that round. Only if the template does not
 // tell where the answer's header begins, all messages are rendered a second time.
-// Errors are those of ChatTemplate::Render, and kFailedPrecondition if the final message cannot be
-// continued.
+// Errors are those of ChatTemplate::Render.
 StatusOr<RenderedChat> PromptOfChat(const ChatTemplate& chat_template, const Tokenizer& tokenizer,
                                     const ChatInput& chat, const PromptOptions& options);
 

@@ -17,11 +17,12 @@ struct Adjustments {
     kHostedTool,
     kSimplerSchemas,
     kTranscript,
-    kStoredItem
+    kStoredItem,
+    kBegunOutsideFormat,
   };
-  static constexpr std::array<std::string_view, 6> kNames = {"billing_header", "unreadable_part",
-                                                             "hosted_tool",    "simpler_schemas",
-                                                             "transcript",     "stored_item"};
+  static constexpr std::array<std::string_view, 7> kNames = {
+      "billing_header", "unreadable_part", "hosted_tool",         "simpler_schemas",
+      "transcript",     "stored_item",     "begun_outside_format"};
 
   std::bitset<kNames.size()> made;
 };

@@ -6,7 +6,9 @@
 
 #include "api/protocols/request_fields.h"
 #include "api/served_model.h"
+#include "text/chat/begun_answer.h"
 #include "text/chat/call_grammar.h"
+#include "text/marker.h"
 
 namespace kvasir {
 namespace {
@@ -45,38 +47,114 @@ void AddTools(const ChatPromptInput& input, CallGrammarOptions* rules, AnswerPar
   }
 }
 
+// Whether markers may stand before the text of the answer.
+bool MayHaveMarkers(const AnswerFormat& format, std::string_view prompt_end) {
+  const AnswerStart start = FindAnswerStart(format, prompt_end);
+  return start.in_thoughts || start.may_think || !format.text.open.empty();
+}
+
+// A client's grammar that spells the end of the thoughts describes them too.
+bool DescribesThoughts(const GrammarSource& source, const AnswerFormat& format) {
+  const std::string& close = format.thoughts.close;
+  return !close.empty() && std::ranges::any_of(source.texts, [&](const std::string& text) {
+    return ReplaceAll(text, "\\", "").find(close) != std::string::npos;
+  });
+}
+
+// Replaces the client's `grammar` by that of the rest of the begun answer. If no allowed answer
+// begins like this, the answer is read and constrained as if it began behind that text.
+bool ContinueGrammar(const CallGrammarOptions& rules, GrammarCache* cache, Grammar::Shared* grammar,
+                     AnswerParser::Options* answer, Adjustments* adjustments) {
+  const BegunGrammar rest = GrammarAfter(answer->begun, rules, cache);
+  adjustments->made[Adjustments::kBegunOutsideFormat] = !rest.exact;
+  if (rest.grammar != nullptr) {
+    *grammar = rest.grammar;
+    return true;
+  }
+  answer->begun.clear();
+  answer->prompt_end = rules.format.thoughts.close;
+  return false;
+}
+
+// For an answer with a schema, or with calls that must be valid. Nothing else is constrained.
+Status ConstrainCallsAndJson(CallGrammarOptions rules, GrammarCache* cache,
+                             Grammar::Shared* grammar, AnswerParser::Options* answer,
+                             Adjustments* adjustments, size_t* unenforced_count) {
+  if (!answer->guaranteed && !rules.content.has_value()) return OkStatus();
+  if (!answer->begun.empty() && ContinueGrammar(rules, cache, grammar, answer, adjustments)) {
+    return OkStatus();
+  }
+  const bool has_markers = !rules.format.thoughts.open.empty() || !rules.format.text.open.empty();
+  if (!answer->guaranteed && !has_markers) return OkStatus();
+  rules.prompt_end = answer->prompt_end;
+  KV_ASSIGN_OR_RETURN(*grammar, MakeCallGrammar(rules, cache, unenforced_count));
+  return OkStatus();
+}
+
+// For an answer whose text is one of several choices, or has a regular expression or a GBNF grammar.
+// Where no thoughts can be put before it, `grammar` stays, and all of the answer is content.
+void ConstrainText(CallGrammarOptions rules, GrammarCache* cache, Grammar::Shared* grammar,
+                   AnswerParser::Options* answer, Adjustments* adjustments) {
+  rules.fixed = *grammar;
+  const GrammarSource& source = *rules.fixed->source();
+  answer->kept_blanks = source.first_blanks;
+  if (DescribesThoughts(source, rules.format)) rules.format = answer->format = {};
+  if (!answer->begun.empty() && ContinueGrammar(rules, cache, grammar, answer, adjustments)) return;
+  rules.prompt_end = answer->prompt_end;
+  if (MayHaveMarkers(rules.format, rules.prompt_end)) {
+    // It fails if the client's grammar is just within a limit.
+    if (StatusOr<Grammar::Shared> whole = MakeCallGrammar(rules, cache); whole.ok()) {
+      *grammar = *std::move(whole);
+      return;
+    }
+  }
+  answer->format = {};
+}
+
 }  // namespace
 
 std::optional<ApiError> PrepareAnswer(const ServedModel& model, const ChatPromptInput& input,
-                                      std::string_view prompt, GenerationParameters* parameters,
-                                      AnswerParser::Options* out, size_t* unenforced_count) {
+                                      const RenderedChat& chat, GenerationParameters* parameters,
+                                      AnswerParser::Options* out, Adjustments* adjustments,
+                                      size_t* unenforced_count) {
   constexpr size_t kPromptEndBytes = 128;
   const ToolChoice& choice = input.tool_choice;
   SequenceOptions& sequence = parameters->sequence;
-  out->prompt_end = prompt.substr(prompt.size() - std::min(prompt.size(), kPromptEndBytes));
+  const std::string_view head = chat.text.view().substr(0, chat.text.size() - chat.begun_bytes);
+  out->prompt_end = head.substr(head.size() - std::min(head.size(), kPromptEndBytes));
+  out->begun = chat.text.view().substr(head.size());
+  out->format = model.chat_template->answer_format();
   CallGrammarOptions rules;
+  rules.format = out->format;
+  rules.prompt_end = head;
   rules.stop = input.chat.stop;
   rules.must_call = choice.required;
   rules.content = parameters->answer_schema;
   // Where only another call may follow, small models would call for ever.
   rules.parallel = choice.parallel.value_or(!choice.required && !rules.content.has_value());
+  GrammarCache* const cache = model.grammars.get();
   if (sequence.grammar != nullptr && !rules.content.has_value()) {
-    // The client's grammar knows neither thoughts nor calls, so the whole answer is content.
-    if (!choice.required) return std::nullopt;
-    return BadField("tool_choice", "'tool_choice' and a grammar for the answer exclude each other");
+    if (choice.required) {
+      return BadField("tool_choice",
+                      "'tool_choice' and a grammar for the answer exclude each other");
+    }
+    ConstrainText(std::move(rules), cache, &sequence.grammar, out, adjustments);
+  } else {
+    if (!input.chat.tools.is(jinja::Kind::kNone)) AddTools(input, &rules, out);
+    const Status status = ConstrainCallsAndJson(std::move(rules), cache, &sequence.grammar, out,
+                                                adjustments, unenforced_count);
+    if (!status.ok()) return RefusedField("tools", "'tools'", status);
   }
-  out->format = model.chat_template->answer_format();
-  if (!input.chat.tools.is(jinja::Kind::kNone)) AddTools(input, &rules, out);
-  sequence.shown_control_tokens =
-      ControlTokensOf(out->format, !out->tools.empty(), model.text->tokenizer());
-  const bool has_markers = !out->format.thoughts.open.empty() || !out->format.text.open.empty();
-  if (!out->guaranteed && !(rules.content.has_value() && has_markers)) return std::nullopt;
-  rules.format = out->format;
-  rules.prompt_end = out->prompt_end;
-  StatusOr<Grammar::Shared> grammar =
-      MakeCallGrammar(rules, model.grammars.get(), unenforced_count);
-  if (!grammar.ok()) return RefusedField("tools", "'tools'", grammar.status());
-  sequence.grammar = *std::move(grammar);
+  const Tokenizer& tokenizer = model.text->tokenizer();
+  sequence.shown_control_tokens = ControlTokensOf(out->format, !out->tools.empty(), tokenizer);
+  if (out->format.thoughts.open.empty()) return std::nullopt;
+  sequence.thoughts = ThoughtTracker(out->format, tokenizer,
+                                     {.prompt_end = out->prompt_end,
+                                      .begun = out->begun,
+                                      .guaranteed = out->guaranteed,
+                                      .may_call = !out->tools.empty(),
+                                      .must_call = choice.required,
+                                      .budget_tokens = model.chat_template->BudgetFor(input.chat)});
   return std::nullopt;
 }
 

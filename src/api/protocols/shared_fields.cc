@@ -93,6 +93,15 @@ void ReadEffort(RequestFields& fields, Effort* out) {
   if (fields.ReadInteger("thinking.budget_tokens", -1, kMaxTokenCount, &budget)) {
     out->budget_tokens = budget;
   }
+  // As llama-server, vLLM, Qwen's API and OpenRouter call it. Earlier releases took any value here.
+  for (const char* name : {"reasoning_budget_tokens", "thinking_budget_tokens", "reasoning_budget",
+                           "thinking_token_budget", "thinking_budget", "reasoning.max_tokens"}) {
+    const jinja::Value* const tokens = fields.ReadValue(name);
+    if (tokens != nullptr && tokens->is(jinja::Kind::kInt)) out->budget_tokens = tokens->as_int();
+  }
+  // To OpenRouter's clients, a budget switches thoughts on.
+  if (fields.Has("reasoning.max_tokens") && out->budget_tokens > 0)
+    out->thinks = out->thinks.value_or(true);
   // A switch wins over a level.
   std::string type;
   if (fields.ReadString("thinking.type", kMaxNameBytes, &type)) out->thinks = type != "disabled";
@@ -243,10 +252,9 @@ void ReadTemplateVariables(RequestFields& fields, ChatPromptInput* out) {
 void ContinueFinalMessage(RequestFields& fields, std::string_view asked_by, ChatPromptInput* out) {
   if (!out->chat.messages.is(jinja::Kind::kSequence)) return;  // An error is pending.
   const jinja::Value& last = out->chat.messages.items().back();
-  if (StringMember(last, "role") != "assistant" || StringMember(last, "content").empty()) {
-    fields.Fail(BadField(asked_by,
-                         "'{}' needs an assistant message with content at the end of '{}'",
-                         asked_by, out->field));
+  if (StringMember(last, "role") != "assistant") {
+    fields.Fail(BadField(asked_by, "'{}' needs an assistant message at the end of '{}'", asked_by,
+                         out->field));
   }
   out->continue_final_message = true;
   out->chat.add_generation_prompt = false;

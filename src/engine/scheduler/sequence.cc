@@ -69,6 +69,10 @@ Sequence::Sequence(const Tokenizer& tokenizer, uint32_t vocab_size, uint32_t con
   options_.max_new_tokens = std::min(options_.max_new_tokens, room);
   known_.reserve(known_.size() + options_.max_new_tokens);
   sampler_.NotePrompt(known_);
+  if (options_.thoughts.has_value() &&
+      (options_.thoughts->has_budget() || !options_.stops.empty())) {
+    thoughts_ = options_.thoughts;
+  }
   if (options_.grammar != nullptr) matcher_.emplace(options_.grammar, &tokenizer.trie());
   if (options_.min_new_tokens == 0 && !matcher_.has_value()) return;
   for (const TokenId id : tokenizer.end_of_generation()) {
@@ -100,6 +104,7 @@ Sequence::Chunk Sequence::NextChunk(uint32_t computed, uint32_t max_tokens) cons
 
 std::optional<TokenId> Sequence::ChooseLargest(const LogitsRow& logits,
                                                std::span<const TokenId> ahead) const {
+  if (const std::optional<TokenId> dictated = Dictated(ahead)) return dictated;
   if (!chooses_largest()) return std::nullopt;
   const TokenId largest{static_cast<int32_t>(ArgMax(logits))};
   if (EndsTooEarly(largest, ahead) || sampler_.Suppresses(largest)) return std::nullopt;
@@ -111,6 +116,7 @@ std::optional<TokenId> Sequence::ChooseLargest(const LogitsRow& logits,
 
 TokenId Sequence::Choose(const LogitsRow& logits, SamplerScratch& scratch,
                          std::span<const TokenId> ahead) const {
+  if (const std::optional<TokenId> dictated = Dictated(ahead)) return *dictated;
   Allow(ahead, &scratch.allowed);
   return ChooseAmong(scratch.allowed, logits, scratch, ahead);
 }
@@ -153,8 +159,20 @@ bool Sequence::MayFollow(TokenId token, GrammarMatcher matcher) const {
   return Follow(token, matcher);
 }
 
+std::optional<TokenId> Sequence::Dictated(std::span<const TokenId> ahead) const {
+  if (!thoughts_.has_value() || !thoughts_->has_budget()) return std::nullopt;
+  ThoughtTracker thoughts = *thoughts_;
+  for (const TokenId token : ahead) thoughts.Add(token);
+  const std::optional<TokenId> dictated = thoughts.dictated();
+  if (!dictated.has_value() || !matcher_.has_value()) return dictated;
+  GrammarMatcher matcher = *matcher_;
+  for (const TokenId token : ahead) KV_CHECK(Follow(token, matcher));
+  return Follow(*dictated, matcher) ? dictated : std::nullopt;
+}
+
 std::optional<TokenId> Sequence::ForcedToken() {
   KV_CHECK(!finished());
+  if (const std::optional<TokenId> dictated = Dictated({})) return dictated;
   const std::optional<uint32_t> only = matcher_.has_value() ? matcher_->OnlyToken() : std::nullopt;
   const std::vector<TokenId>& shown = options_.shown_control_tokens;
   if (!only.has_value() || std::any_of(shown.begin(), shown.end(),
@@ -188,17 +206,39 @@ std::string_view Sequence::Append(TokenId token) {
     Finish(FinishReason::kStop);
     return text_;
   }
-  const StopMatcher::Result result = stop_matcher_.Feed(detokenizer_.Append(token));
-  text_.append(result.emit);
-  if (result.matched.has_value()) {
+  if (const std::optional<size_t> stop = AddText(token)) {
     finish_ = FinishReason::kStop;  // Nothing is held back that would still be shown.
-    matched_stop_ = static_cast<uint32_t>(*result.matched);
+    matched_stop_ = static_cast<uint32_t>(*stop);
   } else if (matcher_.has_value() && !matcher_->can_continue()) {
     Finish(FinishReason::kStop);
   } else if (known_.size() - prompt_tokens_ >= options_.max_new_tokens) {
     Finish(FinishReason::kLength);
   }
   return text_;
+}
+
+std::optional<size_t> Sequence::AddText(TokenId token) {
+  std::string_view text = detokenizer_.Append(token);
+  if (thoughts_.has_value()) {
+    const bool was_thinking = thoughts_->in_thoughts();
+    if (const size_t passed = thoughts_->Add(token); passed > 0) {
+      // Counted from the end, because the text may begin with a character of an earlier token.
+      const size_t rest = std::min(text.size(), tokenizer_->TokenBytes(token).size() - passed);
+      text_.append(stop_matcher_.Flush()).append(undecided_).append(text, 0, text.size() - rest);
+      undecided_.clear();
+      text.remove_prefix(text.size() - rest);
+    }
+    for (size_t i = 0; was_thinking && !thoughts_->in_thoughts() && i < options_.stops.size();
+         ++i) {
+      if (thoughts_->IsClosingMarker(options_.stops[i])) return i;
+    }
+    text = undecided_.append(text);
+    if (thoughts_->undecided()) return std::nullopt;
+  }
+  const StopMatcher::Result result = stop_matcher_.Feed(text);
+  text_.append(result.emit);
+  undecided_.clear();
+  return result.matched;
 }
 
 std::string_view Sequence::Cancel() {
@@ -209,6 +249,7 @@ std::string_view Sequence::Cancel() {
 
 void Sequence::Finish(FinishReason reason) {
   finish_ = reason;
+  text_.append(stop_matcher_.Feed(undecided_).emit);
   // If the model itself stops inside a character, U+FFFD stands for the incomplete character. If a
   // limit or a client stopped it there, the incomplete character is left out.
   if (reason == FinishReason::kStop) {

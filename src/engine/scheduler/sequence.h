@@ -25,6 +25,7 @@
 #include "base/ids.h"
 #include "base/status.h"
 #include "engine/sampling/sampler.h"
+#include "text/chat/thought_tracker.h"
 #include "text/grammar/grammar.h"
 #include "text/stop_matcher.h"
 #include "text/tokenizer/detokenizer.h"
@@ -55,6 +56,9 @@ struct SequenceOptions {
   Grammar::Shared grammar;
   // Control tokens that appear in the text, also to the grammar; the others do not.
   std::vector<TokenId> shown_control_tokens;
+  // Set if the answer may have thoughts. Stop strings do not apply to them, except for their closing
+  // marker itself. The tokens that it dictates are chosen whatever the logits are.
+  std::optional<ThoughtTracker> thoughts;
 };
 
 class Sequence {
@@ -82,7 +86,7 @@ class Sequence {
   TokenId Choose(const LogitsRow& logits, SamplerScratch& scratch,
                  std::span<const TokenId> ahead = {}) const;
 
-  // The two halves of Choose. Allow gives `mask` a bit for each token that the grammar allows after
+  // The two halves of Choose, where ChooseLargest has no answer. Allow gives `mask` a bit for each token that the grammar allows after
   // `ahead`; without a grammar it empties it. ChooseAmong does not touch the grammar, so it may run
   // while another thread works on a sequence with the same grammar.
   void Allow(std::span<const TokenId> ahead, std::vector<uint64_t>* mask) const;
@@ -106,14 +110,14 @@ class Sequence {
 
   // Whether ChooseLargest may know the token.
   bool chooses_largest() const { return sampler_.takes_largest(); }
-  // Returns the same token as Choose if the largest logit alone decides the choice and its token is
-  // allowed; otherwise nullopt.
+  // Returns the same token as Choose if the budget of thoughts dictates it, or if the largest logit
+  // alone decides the choice and its token is allowed; otherwise nullopt.
   // Reads no other logit, and needs no mask of the grammar.
   std::optional<TokenId> ChooseLargest(const LogitsRow& logits,
                                        std::span<const TokenId> ahead = {}) const;
 
-  // The next token if the grammar leaves only one: Choose returns it for any logits. REQUIRES: not
-  // finished.
+  // The next token if the grammar or the budget of thoughts leaves only one: Choose returns it for
+  // any logits. REQUIRES: not finished.
   std::optional<TokenId> ForcedToken();
 
   bool greedy() const { return options_.sampling.greedy(); }
@@ -157,6 +161,10 @@ class Sequence {
   // Advances `matcher` by `token`. Returns whether the grammar allows the token there.
   bool Follow(TokenId token, GrammarMatcher& matcher) const;
   bool MayFollow(TokenId token, GrammarMatcher matcher) const;
+  // The token that closes the thoughts after `ahead`, if their budget is spent and it is allowed.
+  std::optional<TokenId> Dictated(std::span<const TokenId> ahead) const;
+  // Adds what may be shown of `token` to text_. Returns the stop string that it completes.
+  std::optional<size_t> AddText(TokenId token);
 
   const Tokenizer* tokenizer_;
   SequenceOptions options_;
@@ -170,7 +178,9 @@ class Sequence {
   std::optional<GrammarMatcher> matcher_;  // Behind the last generated token.
   FinishReason finish_ = FinishReason::kNone;
   std::optional<uint32_t> matched_stop_;
-  std::string text_;  // What the last Append or Cancel returned.
+  std::optional<ThoughtTracker> thoughts_;  // Behind the last generated token.
+  std::string undecided_;                   // Text that may be a marker, or a part of the answer.
+  std::string text_;                        // What the last Append or Cancel returned.
 };
 
 }  // namespace kvasir

@@ -164,7 +164,16 @@ StatusOr<TracedText> ChatTemplate::RenderAsGiven(const ChatInput& input, const V
   jinja::Runtime runtime(LimitsFor(input, limits), input.now, input.stop);
   // Variables that Hugging Face always defines; a template may test them for none.
   std::vector<std::pair<std::string_view, Value>> variables = {{"documents", Value::None()}};
-  AddEffortVariables(input.effort, effort_words_, &variables);
+  const auto add = [&](const Value& given) {  // A later value replaces an earlier one.
+    if (!given.is(Kind::kDict)) return;
+    for (const auto& [name, value] : given.dict().entries)
+      variables.emplace_back(name.view(), value);
+  };
+  add(defaults_.variables);
+  Effort effort = input.effort;
+  // A model that is told not to think answers better than one whose thoughts are closed at once.
+  if (BudgetFor(input) == 0 && !effort.thinks.has_value()) effort.thinks = false;
+  AddEffortVariables(effort, effort_words_, &variables);
   if (input.adapt_tools && shown_by_template_.functions_variable) {
     KV_ASSIGN_OR_RETURN(const std::string functions,
                         tools.is(Kind::kNone) ? "[]" : ShownJson(tools));
@@ -173,11 +182,7 @@ StatusOr<TracedText> ChatTemplate::RenderAsGiven(const ChatInput& input, const V
     variables.emplace_back("functions", Value::String(functions, false));
     variables.emplace_back("datetime", Value::String(date, false));
   }
-  if (input.variables.is(Kind::kDict)) {
-    for (const auto& [name, value] : input.variables.dict().entries) {
-      variables.emplace_back(name.view(), value);
-    }
-  }
+  add(input.variables);
   variables.emplace_back("messages", WithTrustedRoles(messages));
   variables.emplace_back("tools", tools);
   variables.emplace_back("add_generation_prompt", Value::Bool(input.add_generation_prompt));

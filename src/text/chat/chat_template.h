@@ -59,6 +59,12 @@ struct ChatInput {
   StopCheck stop = {};  // Render returns Cancelled once this returns true.
 };
 
+// What a command's options set for every conversation. All that a ChatInput says takes precedence.
+struct ChatDefaults {
+  jinja::Value variables;      // A dict, or undefined.
+  int64_t budget_tokens = -1;  // As in Effort.
+};
+
 // What Render had to do because the template refused the fitted input.
 struct RenderFallbacks {
   SchemaForm schemas = SchemaForm::kShown;
@@ -89,6 +95,14 @@ class ChatTemplate {
                               RenderFallbacks* fallbacks = nullptr,
                               std::optional<size_t>* header_at = nullptr) const;
 
+  // REQUIRES: no other thread uses the template yet.
+  void set_defaults(ChatDefaults defaults) { defaults_ = std::move(defaults); }
+  const ChatDefaults& defaults() const { return defaults_; }
+  // How many tokens of thoughts the answer to `input` may have. Negative: no limit.
+  int64_t BudgetFor(const ChatInput& input) const {
+    return input.effort.budget_tokens.value_or(defaults_.budget_tokens);
+  }
+
   const std::string& source() const { return source_; }
   const AnswerFormat& answer_format() const { return answer_format_; }
   ToolArgumentForm tool_argument_form() const { return shown_by_template_.arguments; }
@@ -112,6 +126,7 @@ class ChatTemplate {
   std::unique_ptr<const jinja::Template> tree_;
   EffortWords effort_words_ = kEffortLevels;
   ShownByTemplate shown_by_template_;
+  ChatDefaults defaults_;
   bool ends_with_header_ = false;  // Its last statement writes the answer's header, and no more.
 };
 

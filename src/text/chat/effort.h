@@ -27,7 +27,7 @@ inline constexpr std::array<std::string_view, 7> kEffortLevels = {
 struct Effort {
   std::optional<bool> thinks;
   std::optional<size_t> level;  // An index into kEffortLevels. Counts only if `thinks` is true.
-  std::optional<int64_t> budget_tokens;
+  std::optional<int64_t> budget_tokens;  // For the thoughts. Negative: no limit.
 };
 
 // A template's own word for each of kEffortLevels.

@@ -129,16 +129,18 @@ bool ThoughtTracker::undecided() const {
 }
 
 bool ThoughtTracker::IsClosingMarker(std::string_view text) const {
-  return Trim(text) == rules_->close || Trim(text) == ThroughFirstTag(rules_->close);
+  return Trim(text) == rules_->close;
 }
 
 const std::vector<TokenId>& ThoughtTracker::closing() const {
   return was_closed_ ? rules_->later_closing : rules_->first_closing;
 }
 
+bool ThoughtTracker::has_budget() const { return !closing().empty(); }
+
 std::optional<TokenId> ThoughtTracker::dictated() const {
   if (dictated_tokens_ > 0) return closing()[dictated_tokens_];
-  if (closing().empty() || !in_thoughts()) return std::nullopt;
+  if (!has_budget() || !in_thoughts()) return std::nullopt;
   const int64_t grace = held_bytes_ > 0 || missing_bytes_ > 0 ? kGraceTokens : 0;
   if (thought_tokens_ - grace < rules_->budget_tokens) return std::nullopt;
   return closing().front();

@@ -49,6 +49,7 @@ class ThoughtTracker {
   // Whether `text` is the marker that closes thoughts, apart from white space.
   bool IsClosingMarker(std::string_view text) const;
 
+  bool has_budget() const;
   // The next token of the closing marker, once the budget is spent.
   std::optional<TokenId> dictated() const;
 

@@ -134,7 +134,7 @@ void ReadConversation(RequestFields& fields, ChatPromptInput* out) {
   if (turns.size() > 1 && IsEmptyAnswer(turns.back())) turns.pop_back();
   out->chat.messages = MessagesOf(turns);
   const Turn& last = turns.back();
-  if (last.role == Turn::Role::kAssistant && last.calls.empty() && HasWords(last)) {
+  if (last.role == Turn::Role::kAssistant && last.calls.empty() && !IsEmptyAnswer(last)) {
     ContinueFinalMessage(fields, "messages", out);
   }
 }

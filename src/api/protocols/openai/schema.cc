@@ -103,6 +103,18 @@ void ReadGeneration(RequestFields& fields, const FieldNames& names, const Schema
   if (!status.ok()) fields.Fail(BadField("logit_bias", "{}", MessageOf(status)));
 }
 
+// The APIs of DeepSeek and Mistral call the mark "prefix", those of Kimi and Qwen "partial".
+bool IsMarkedAsBegun(const jinja::Value& messages) {
+  if (!messages.is(jinja::Kind::kSequence)) return false;  // An error is pending.
+  const jinja::Value& last = messages.items().back();
+  const auto says = [&](std::string_view name) {
+    const jinja::Value* const mark = FindMember(last, name);
+    return mark != nullptr && mark->is(jinja::Kind::kBool) && mark->as_bool();
+  };
+  return StringMember(last, "role") == "assistant" && ArrayMember(last, "tool_calls").empty() &&
+         (says("prefix") || says("partial"));
+}
+
 }  // namespace
 
 void ReadChatPrompt(RequestFields& fields, const SchemaContext& context, ChatPromptInput* out) {
@@ -122,6 +134,9 @@ void ReadChatPrompt(RequestFields& fields, const SchemaContext& context, ChatPro
   bool continues = false;
   fields.ReadBool("continue_final_message", &continues);
   const bool given = fields.ReadBool("add_generation_prompt", &chat.add_generation_prompt);
+  if (!continues && IsMarkedAsBegun(chat.messages)) {
+    return ContinueFinalMessage(fields, "messages", out);
+  }
   if (!continues) return;
   if (given && chat.add_generation_prompt) {
     fields.Fail(

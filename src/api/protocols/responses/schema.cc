@@ -269,6 +269,12 @@ std::optional<ApiError> ParseResponsesRequest(std::string_view body, const Schem
   ReadTemplateVariables(fields, &out->prompt);
   if (fields.error().has_value()) return fields.error();
   SteadyPrompt(context.sort_tools, &out->prompt);
+  const jinja::ValueList& messages = out->prompt.chat.messages.items();
+  if (!messages.empty() && StringMember(messages.back(), "role") == "assistant" &&
+      ArrayMember(messages.back(), "tool_calls").empty() &&
+      !fields.IsOff("continue_final_message")) {
+    ContinueFinalMessage(fields, "continue_final_message", &out->prompt);
+  }
   const StatusOr<TracedText> repeated = RepeatedSettings(fields);
   if (!repeated.ok()) {
     return BadField("", "The response cannot repeat the request's fields: {}",
