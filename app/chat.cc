@@ -77,7 +77,8 @@ class Conversation {
     KV_RETURN_IF_ERROR(ValidateUtf8(text));
     std::vector<ChatMessage> messages = messages_;
     messages.push_back({"user", text});
-    KV_ASSIGN_OR_RETURN(Prompt prompt, prompt_.Encode(messages, answerer_.wanted_places()));
+    KV_ASSIGN_OR_RETURN(Prompt prompt,
+                        prompt_.Encode(messages, answerer_.wanted_places(), &options_));
     const size_t tokens = prompt.tokens.size();
     const uint32_t context = model_.context_tokens();
     if (tokens >= context) {
@@ -182,6 +183,7 @@ class ChatCommand : public Command {
       : flags_(std::move(flags.model)),
         speculate_(std::move(flags.speculate)),
         sampling_(std::move(flags.sampling)),
+        thinking_(std::move(flags.thinking)),
         system_(std::move(flags.system)),
         template_path_(std::move(flags.template_path)),
         max_tokens_(flags.max_tokens) {}
@@ -200,6 +202,7 @@ class ChatCommand : public Command {
         .Type("N")
         .Range(1u, kMaxContext);
     speculate_.Register(options);
+    thinking_.Register(options);
     sampling_.Register(options);
   }
 
@@ -214,7 +217,8 @@ class ChatCommand : public Command {
                                                                       model.config().vocab_size));
     if (max_tokens_.has_value()) options.max_new_tokens = *max_tokens_;
     options.stops = sampling_.stops;
-    const StatusOr<ChatPrompt> prompt = ChatPrompt::Create(model.text(), template_path_);
+    const StatusOr<ChatPrompt> prompt =
+        ChatPrompt::Create(model.text(), template_path_, thinking_.Defaults());
     if (!prompt.ok()) return WithPrefix(prompt.status(), flags_.path);
 
     Conversation conversation(model, *prompt, std::move(options), speculate_.value());
@@ -283,6 +287,7 @@ class ChatCommand : public Command {
   ModelFlags flags_;
   SpeculationFlag speculate_;
   SamplingFlags sampling_;
+  ThinkingFlags thinking_;
   std::string system_;
   std::string template_path_;
   std::optional<uint32_t> max_tokens_;

@@ -10,6 +10,7 @@
 #include "cli/model_flags.h"
 #include "cli/sampling_flags.h"
 #include "cli/speculation_flag.h"
+#include "cli/thinking_flags.h"
 
 namespace kvasir {
 
@@ -17,6 +18,7 @@ struct ChatFlags {
   ModelFlags model;
   SpeculationFlag speculate;
   SamplingFlags sampling;
+  ThinkingFlags thinking;
   std::string system;
   std::string template_path;
   std::optional<uint32_t> max_tokens;

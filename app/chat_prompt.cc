@@ -68,13 +68,15 @@ StatusOr<ChatTemplate> ParseChatTemplate(const TextModel& text, std::string sour
                          template_path.empty() ? "its chat template" : InputName(template_path));
 }
 
-StatusOr<ChatPrompt> ChatPrompt::Create(const TextModel& text, const std::string& template_path) {
+StatusOr<ChatPrompt> ChatPrompt::Create(const TextModel& text, const std::string& template_path,
+                                        ChatDefaults defaults) {
   KV_ASSIGN_OR_RETURN(ChatTemplate parsed, LoadChatTemplate(text, template_path));
+  parsed.set_defaults(std::move(defaults));
   return ChatPrompt(text, std::move(parsed));
 }
 
-StatusOr<Prompt> ChatPrompt::Encode(std::span<const ChatMessage> messages,
-                                    WantedPlaces places) const {
+StatusOr<Prompt> ChatPrompt::Encode(std::span<const ChatMessage> messages, WantedPlaces places,
+                                    SequenceOptions* answer) const {
   using jinja::Value;
   jinja::ValueList list;
   for (const ChatMessage& message : messages) {
@@ -87,6 +89,11 @@ StatusOr<Prompt> ChatPrompt::Encode(std::span<const ChatMessage> messages,
   StatusOr<RenderedChat> chat =
       PromptOfChat(template_, text_->tokenizer(), input, {.places = places});
   if (!chat.ok()) return TemplateProblem(chat.status(), "chat template");
+  if (const AnswerFormat& format = template_.answer_format(); !format.thoughts.open.empty()) {
+    answer->thoughts = ThoughtTracker(
+        format, text_->tokenizer(),
+        {.prompt_end = chat->text.view(), .budget_tokens = template_.BudgetFor(input)});
+  }
   return std::move(chat->prompt);
 }
 

@@ -13,6 +13,7 @@
 
 #include "base/status.h"
 #include "engine/prompt.h"
+#include "engine/scheduler/sequence.h"
 #include "engine/text_model.h"
 #include "hub/model_source.h"
 #include "text/chat/chat_template.h"
@@ -46,10 +47,12 @@ StatusOr<ChatTemplate> ParseChatTemplate(const TextModel& text, std::string sour
 class ChatPrompt {
  public:
   // As LoadChatTemplate. `text` must outlive it.
-  static StatusOr<ChatPrompt> Create(const TextModel& text, const std::string& template_path);
+  static StatusOr<ChatPrompt> Create(const TextModel& text, const std::string& template_path,
+                                     ChatDefaults defaults);
 
-  // The prompt that asks for the next assistant message.
-  StatusOr<Prompt> Encode(std::span<const ChatMessage> messages, WantedPlaces places) const;
+  // The prompt that asks for the next assistant message. Sets the tracker of that answer's thoughts.
+  StatusOr<Prompt> Encode(std::span<const ChatMessage> messages, WantedPlaces places,
+                          SequenceOptions* answer) const;
 
  private:
   ChatPrompt(const TextModel& text, ChatTemplate chat_template)

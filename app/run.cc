@@ -20,6 +20,7 @@
 #include "cli/speculation_flag.h"
 #include "cli/terminal.h"
 #include "cli/text_input.h"
+#include "cli/thinking_flags.h"
 #include "text/utf8.h"
 
 namespace kvasir {
@@ -63,6 +64,7 @@ class RunCommand : public Command {
     options.AddFlag("--ignore-eos", &ignore_eos_, "Go on after tokens that end the answer");
     options.AddFlag("--json", &json_, "Print one JSON object at the end instead of streaming");
     speculate_.Register(options);
+    thinking_.Register(options);
     sampling_.Register(options);
   }
 
@@ -73,7 +75,8 @@ class RunCommand : public Command {
 
   StatusOr<int> Run() override {
     if (prompt_count() == 0 && IsTerminal(STDIN_FILENO) && !raw_ && !json_ && !ignore_eos_) {
-      return RunChat({flags_, speculate_, sampling_, system_, template_path_, max_tokens_});
+      return RunChat(
+          {flags_, speculate_, sampling_, thinking_, system_, template_path_, max_tokens_});
     }
     KV_RETURN_IF_ERROR(ReadPrompt());
     KV_RETURN_IF_ERROR(FetchModel(&flags_, flags_.models_dir));
@@ -92,7 +95,7 @@ class RunCommand : public Command {
     if (max_tokens_.has_value()) options.max_new_tokens = *max_tokens_;
     options.stops = sampling_.stops;
     options.ignore_eos = ignore_eos_;
-    KV_ASSIGN_OR_RETURN(Prompt prompt, EncodePrompt(model.text()));
+    KV_ASSIGN_OR_RETURN(Prompt prompt, EncodePrompt(model.text(), &options));
 
     CatchInterrupts();
     Answerer answerer(model, speculate_.value());
@@ -153,7 +156,7 @@ class RunCommand : public Command {
     return WithPrefix(ValidateUtf8(system_), "--system");
   }
 
-  StatusOr<Prompt> EncodePrompt(const TextModel& text) const {
+  StatusOr<Prompt> EncodePrompt(const TextModel& text, SequenceOptions* answer) const {
     if (prompt_tokens_.has_value()) {
       KV_ASSIGN_OR_RETURN(std::vector<TokenId> tokens, ParseTokenIds(*prompt_tokens_));
       return Prompt{std::move(tokens)};
@@ -166,11 +169,12 @@ class RunCommand : public Command {
       }
       return Prompt{text.tokenizer().Encode(*prompt_)};
     }
-    KV_ASSIGN_OR_RETURN(const ChatPrompt chat, ChatPrompt::Create(text, template_path_));
+    KV_ASSIGN_OR_RETURN(const ChatPrompt chat,
+                        ChatPrompt::Create(text, template_path_, thinking_.Defaults()));
     std::vector<ChatMessage> messages;
     if (!system_.empty()) messages.push_back({"system", system_});
     messages.push_back({"user", *prompt_});
-    return chat.Encode(messages, WantedPlaces::kNone);  // No prompt follows.
+    return chat.Encode(messages, WantedPlaces::kNone, answer);  // No prompt follows.
   }
 
   void PrintJson(const Answer& answer, uint64_t seed) const {
@@ -195,6 +199,7 @@ class RunCommand : public Command {
   ModelFlags flags_;
   SpeculationFlag speculate_;
   SamplingFlags sampling_;
+  ThinkingFlags thinking_;
   std::optional<std::string> words_;
   std::optional<std::string> prompt_;
   std::optional<std::string> prompt_file_;

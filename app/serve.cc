@@ -33,6 +33,7 @@
 #include "cli/signals.h"
 #include "cli/speculation_flag.h"
 #include "cli/store_flags.h"
+#include "cli/thinking_flags.h"
 #include "cluster/announcement.h"
 #include "cluster/engine_list.h"
 #include "engine/engine.h"
@@ -193,6 +194,7 @@ class ServeCommand : public Command {
                     "Refuse requests that name another model, instead of ignoring the name");
     options.AddFlag("--sort-tools", &sort_tools_,
                     "Order the tools in a prompt by name, for clients that shuffle them");
+    thinking_.Register(options);
     sampling_.RegisterDefaults(options);
     options.AddFlag("--log-json", &log_json_, "Write the log as JSON").Group("Log");
     options.AddFlag("--log-prompts", &log_prompts_, "Include prompts in the log").Group("Log");
@@ -416,6 +418,7 @@ class ServeCommand : public Command {
               ? LoadChatTemplate(model.text(), "")
               : ParseChatTemplate(model.text(), template_source_, template_path_);
       if (parsed.ok()) {
+        parsed->set_defaults(thinking_.Defaults());
         served->chat_template.emplace(*std::move(parsed));
       } else if (!template_path_.empty()) {
         return parsed.status();
@@ -524,6 +527,7 @@ class ServeCommand : public Command {
   SchedulerFlags scheduler_;
   StoreFlags stores_;
   SamplingFlags sampling_;
+  ThinkingFlags thinking_;
   std::string host_ = "127.0.0.1";
   uint32_t port_ = 8080;
   KeyFlags keys_;

@@ -1,5 +1,7 @@
 #include "cli/foreign_options.h"
 
+#include <fmt/format.h>
+
 #include <algorithm>
 #include <charconv>
 #include <cstdint>
@@ -7,6 +9,7 @@
 #include <utility>
 
 #include "cli/option_values.h"
+#include "text/chat/effort.h"
 
 namespace kvasir {
 namespace {
@@ -51,6 +54,20 @@ OwnValues KvTypeValue(const std::string& value) {
   return InvalidArgument("KV has 16, 8 or 4 bits; give f16, q8_0 (int8) or q4_0 (int4)");
 }
 
+OwnValues ThinkingValue(const std::string& value) {
+  if (value == "auto") return DefaultValue();
+  if (!IsAmong(value, "on 1 true off 0 false")) return InvalidArgument("give on, off or auto");
+  return SameValue(fmt::format(R"({{"enable_thinking": {}}})", IsAmong(value, "on 1 true")));
+}
+
+OwnValues EffortValue(const std::string& value) {
+  if (value == "default") return DefaultValue();
+  if (std::ranges::count(kEffortLevels, value) == 0) {
+    return InvalidArgument("give one of {}", fmt::join(kEffortLevels, ", "));
+  }
+  return SameValue(fmt::format(R"({{"reasoning_effort": "{}"}})", value));
+}
+
 // kSwitch: the next word belongs to the option only if it is one of kSwitchWords.
 enum class Takes : uint8_t { kNothing, kValue, kSwitch };
 constexpr std::string_view kSwitchWords = "on off auto 1 0 true false";
@@ -87,7 +104,7 @@ constexpr ForeignOption Lacking(std::string_view names, const char* advice,
           advice, SameValue,         harmless};
 }
 
-constexpr const char* kAboutThinking = "each request sets its own chat_template_kwargs";
+constexpr const char* kAboutThinking = "only run, chat and serve answer a chat";
 constexpr const char* kAboutTheLog =
     "a server logs one line for each request, without the prompt unless it is asked to";
 
@@ -108,6 +125,9 @@ constexpr ForeignOption kForeignOptions[] = {
     Same("--long-prefill-token-threshold", "--prefill-chunk", CountValue),
     Same("-a --alias", "--served-model-name", ListValue),
     Same("--cors-origins", "--cors-origin"),
+    Same("--default-chat-template-kwargs", "--chat-template-kwargs"),
+    Same("-rea --reasoning", "--chat-template-kwargs", ThinkingValue),
+    Same("--reasoning-effort", "--chat-template-kwargs", EffortValue),
     Same("--kv-cache-dtype", "--kv-type", KvTypeValue),
     Same("-ctk --cache-type-k", "--kv-type k", KvTypeValue),
     Same("-ctv --cache-type-v", "--kv-type v", KvTypeValue),
