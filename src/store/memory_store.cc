@@ -21,43 +21,15 @@ MemoryStore::MemoryStore(const KvLayout& layout, BlockMemory memory, bool evict_
 }
 
 MemoryStore::~MemoryStore() {
-  {
-    MutexLock lock(mutex_);
-    stopping_ = true;
-  }
-  work_came_.NotifyOne();
+  mailbox_.Close();
   thread_.join();
 }
 
-void MemoryStore::Post(Job job) {
-  {
-    MutexLock lock(mutex_);
-    jobs_.push_back(std::move(job));
-  }
-  work_came_.NotifyOne();
-}
-
-void MemoryStore::Offer(StoreOffer offer) {
-  {
-    MutexLock lock(mutex_);
-    offers_.push_back(std::move(offer));
-  }
-  work_came_.NotifyOne();
-}
-
-void MemoryStore::Poll(StoreReplies* replies) {
-  // The store's thread may be descheduled while it holds the lock. The caller does not wait for it.
-  if (!mutex_.TryLock()) return;
-  replies_.MoveTo(replies);
-  mutex_.Unlock();
-}
-
 void MemoryStore::DropRoot(const BlockHash& root) {
-  {
-    MutexLock lock(mutex_);
-    std::erase_if(offers_, [&](const StoreOffer& offer) { return offer.root == root; });
-  }
-  Post(Drop{root});  // An offer that is being copied now is in the table by then.
+  mailbox_.With([&](Queue& queue) {
+    std::erase_if(queue.offers, [&](const StoreOffer& offer) { return offer.root == root; });
+  });
+  mailbox_.Post(Drop{root});  // An offer that is being copied now is in the table by then.
 }
 
 StoreNumbers MemoryStore::numbers() const {
@@ -67,29 +39,28 @@ StoreNumbers MemoryStore::numbers() const {
 
 void MemoryStore::Work() {
   ::setpriority(PRIO_PROCESS, 0, kMemoryStoreNice);  // On Linux, of this thread.
-  while (std::optional<Job> job = TakeJob()) {
+  while (std::optional<Job> job = mailbox_.Take()) {
     std::visit([this](auto& each) { Do(std::move(each)); }, *job);
     counted_.blocks = table_.blocks();
     counted_.bytes = table_.bytes();
     counted_.limit_bytes = table_.limit_bytes();
     counted_.evicted_blocks = table_.evicted_blocks();
-    MutexLock lock(mutex_);
-    numbers_ = counted_;
+    {
+      MutexLock lock(mutex_);
+      numbers_ = counted_;
+    }
+    mailbox_.Reply(&new_replies_);
   }
 }
 
-// nullopt: the store ends.
-std::optional<MemoryStore::Job> MemoryStore::TakeJob() {
-  MutexLock lock(mutex_);
-  while (!stopping_ && jobs_.empty() && offers_.empty()) work_came_.Wait(mutex_);
-  if (stopping_) return std::nullopt;
-  Job job;
-  if (!jobs_.empty()) {
-    job = std::move(jobs_.front());
-    jobs_.pop_front();
-  } else {
-    job = std::move(offers_.front());
-    offers_.pop_front();
+std::optional<MemoryStore::Job> MemoryStore::Queue::Next() {
+  std::optional<Job> job;
+  if (!jobs.empty()) {
+    job = std::move(jobs.front());
+    jobs.pop_front();
+  } else if (!offers.empty()) {
+    job = std::move(offers.front());
+    offers.pop_front();
   }
   return job;
 }
@@ -106,9 +77,7 @@ void MemoryStore::Do(const StoreFind& find) {
       found.groups[i] |= static_cast<uint8_t>(1 << group);
     }
   }
-  if (find.ticket == 0) return;
-  MutexLock lock(mutex_);
-  replies_.found.push_back(std::move(found));
+  if (find.ticket != 0) new_replies_.found.push_back(std::move(found));
 }
 
 void MemoryStore::Do(StoreLoad load) {
@@ -122,8 +91,7 @@ void MemoryStore::Do(StoreLoad load) {
     counted_.loaded_bytes += bytes;
   }
   counted_.missing_blocks += load.blocks.size() - load.loaded;
-  MutexLock lock(mutex_);
-  replies_.loaded.push_back(std::move(load));
+  new_replies_.loaded.push_back(std::move(load));
 }
 
 void MemoryStore::Do(const StoreOffer& offer) {

@@ -13,6 +13,7 @@
 #include <optional>
 #include <string>
 #include <thread>
+#include <utility>
 #include <variant>
 
 #include "base/clock.h"
@@ -22,6 +23,7 @@
 #include "store/block_memory.h"
 #include "store/block_store.h"
 #include "store/node/node_table.h"
+#include "store/store_mailbox.h"
 
 namespace kvasir {
 
@@ -33,10 +35,10 @@ class MemoryStore final : public BlockStore {
   ~MemoryStore() override;
 
   Kind kind() const override { return Kind::kHost; }
-  void Find(StoreFind find) override { Post(std::move(find)); }
-  void Load(StoreLoad load) override { Post(std::move(load)); }
-  void Offer(StoreOffer offer) override;
-  void Poll(StoreReplies* replies) override;
+  void Find(StoreFind find) override { mailbox_.Post(std::move(find)); }
+  void Load(StoreLoad load) override { mailbox_.Post(std::move(load)); }
+  void Offer(StoreOffer offer) override { mailbox_.Post(std::move(offer)); }
+  void Poll(StoreReplies* replies) override { mailbox_.Poll(replies); }
   void DropRoot(const BlockHash& root) override;
   StoreNumbers numbers() const override;
   std::string problem() const override { return {}; }
@@ -46,10 +48,17 @@ class MemoryStore final : public BlockStore {
     BlockHash root;
   };
   using Job = std::variant<Drop, StoreFind, StoreLoad, StoreOffer>;
+  struct Queue {
+    std::deque<Job> jobs;           // Requests wait for these.
+    std::deque<StoreOffer> offers;  // No request waits for these.
 
-  void Post(Job job);
+    void Add(Job job) { jobs.push_back(std::move(job)); }
+    void Add(StoreOffer offer) { offers.push_back(std::move(offer)); }
+    std::optional<Job> Next();
+    bool MustFinish() const { return false; }
+  };
+
   void Work();
-  std::optional<Job> TakeJob();
   void Do(const Drop& drop) { table_.EraseRoot(drop.root); }
   void Do(const StoreFind& find);
   void Do(StoreLoad load);
@@ -57,16 +66,13 @@ class MemoryStore final : public BlockStore {
 
   const BlockCodec codec_;  // Only for names and sizes: the blocks do not leave the process.
   const Clock& clock_;
-  // Only thread_ uses these two.
+  // Only thread_ uses these three.
   NodeTable table_;
   StoreNumbers counted_;
+  StoreReplies new_replies_;
 
+  StoreMailbox<Queue> mailbox_;
   mutable Mutex mutex_;
-  CondVar work_came_;
-  bool stopping_ KV_GUARDED_BY(mutex_) = false;
-  std::deque<Job> jobs_ KV_GUARDED_BY(mutex_);           // Requests wait for these.
-  std::deque<StoreOffer> offers_ KV_GUARDED_BY(mutex_);  // No request waits for these.
-  StoreReplies replies_ KV_GUARDED_BY(mutex_);
   StoreNumbers numbers_ KV_GUARDED_BY(mutex_);
 
   std::thread thread_;  // The last member: it uses all others.

@@ -35,10 +35,7 @@ void ThreadedStore::Start() {
 }
 
 void ThreadedStore::Stop() {
-  {
-    MutexLock lock(mutex_);
-    closing_ = true;
-  }
+  mailbox_.Close();
   eventfd_write(wake_.get(), 1);
   thread_.join();
 }
@@ -62,23 +59,13 @@ Status ThreadedStore::WaitUntilTried() {
 }
 
 void ThreadedStore::Post(Message message) {
-  {
-    MutexLock lock(mutex_);
-    inbox_.push_back(std::move(message));
-  }
+  mailbox_.Post(std::move(message));
   eventfd_write(wake_.get(), 1);
 }
 
 void ThreadedStore::Find(StoreFind find) { Post(std::move(find)); }
 void ThreadedStore::Load(StoreLoad load) { Post(std::move(load)); }
 void ThreadedStore::Offer(StoreOffer offer) { Post(std::move(offer)); }
-
-void ThreadedStore::Poll(StoreReplies* replies) {
-  // The store's thread may be descheduled while it holds the lock. The caller does not wait for it.
-  if (!mutex_.TryLock()) return;
-  replies_.MoveTo(replies);
-  mutex_.Unlock();
-}
 
 void ThreadedStore::DropRoot(const BlockHash& root) {
   const Status kept = drops_.Add(codec_.StoredRoot(root));
@@ -111,12 +98,9 @@ void ThreadedStore::Run() {
   TimeUs close_at = kNever;
   while (true) {
     const TimeUs now = clock.Now();
+    if (mailbox_.closed()) close_at = std::min(close_at, now + kMaxClosingUs);
     std::vector<Message> messages;
-    {
-      MutexLock lock(mutex_);
-      messages.swap(inbox_);
-      if (closing_) close_at = std::min(close_at, now + kMaxClosingUs);
-    }
+    mailbox_.With([&](Inbox& inbox) { messages.swap(inbox.messages); });
     for (Message& message : messages) Deliver(std::move(message), now);
     if (!running_drop_.has_value() && !drop_pause_.Lasts(now)) {
       running_drop_ = drops_.First();
@@ -169,8 +153,8 @@ void ThreadedStore::Publish(Condition condition) {
     condition.tried |= condition_.tried;
     condition_ = condition;
     numbers_ = totals_;
-    new_replies_.MoveTo(&replies_);
   }
+  mailbox_.Reply(&new_replies_);
   if (condition.tried) published_.NotifyAll();
   LogChange();
 }

@@ -1,4 +1,4 @@
-// ThreadedStore: the thread and the mailbox of a store on another machine.
+// ThreadedStore: the thread of a store on another machine.
 //
 // Callers leave their requests in the mailbox. One thread of low priority passes them to the subclass,
 // which speaks the protocol, and publishes its replies, totals and problem after each turn.
@@ -15,6 +15,7 @@
 #include <optional>
 #include <string>
 #include <thread>
+#include <utility>
 #include <variant>
 #include <vector>
 
@@ -26,6 +27,7 @@
 #include "store/block_store.h"
 #include "store/redis/pending_drops.h"
 #include "store/remote_store.h"
+#include "store/store_mailbox.h"
 
 namespace kvasir {
 
@@ -35,7 +37,7 @@ class ThreadedStore : public BlockStore {
   void Find(StoreFind find) final;
   void Load(StoreLoad load) final;
   void Offer(StoreOffer offer) final;
-  void Poll(StoreReplies* replies) final;
+  void Poll(StoreReplies* replies) final { mailbox_.Poll(replies); }
   void DropRoot(const BlockHash& root) final;
   std::vector<UnconfirmedDrop> UnconfirmedDrops(const BlockHash& root) const final;
   StoreNumbers numbers() const final;
@@ -83,6 +85,11 @@ class ThreadedStore : public BlockStore {
 
  private:
   using Message = std::variant<StoreFind, StoreLoad, StoreOffer>;
+  // Needs no limit: loads and offers hold buffers, of which there are few.
+  struct Inbox {
+    std::vector<Message> messages;
+    void Add(Message message) { messages.push_back(std::move(message)); }
+  };
 
   void Post(Message message);
   void Run();
@@ -92,7 +99,8 @@ class ThreadedStore : public BlockStore {
   void WaitForEvents(TimeUs now);
 
   const RemoteStoreOptions options_;
-  const Descriptor wake_;  // An eventfd.
+  StoreMailbox<Inbox> mailbox_;
+  const Descriptor wake_;  // An eventfd, because the thread also waits for sockets.
   PendingDrops drops_;
 
   // Only the store's thread uses these.
@@ -101,15 +109,11 @@ class ThreadedStore : public BlockStore {
   std::string drop_refusal_;
 
   mutable Mutex mutex_;
-  // Needs no limit: loads and offers hold buffers, of which there are few.
-  std::vector<Message> inbox_ KV_GUARDED_BY(mutex_);
-  bool closing_ KV_GUARDED_BY(mutex_) = false;
   CondVar published_;
   Condition condition_ KV_GUARDED_BY(mutex_);
   bool opened_ KV_GUARDED_BY(mutex_) = false;
   bool problem_logged_ KV_GUARDED_BY(mutex_) = false;
   bool refusal_logged_ KV_GUARDED_BY(mutex_) = false;
-  StoreReplies replies_ KV_GUARDED_BY(mutex_);
   StoreNumbers numbers_ KV_GUARDED_BY(mutex_);
 
   std::thread thread_;

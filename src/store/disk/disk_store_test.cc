@@ -250,14 +250,20 @@ TEST_F(DiskStoreTest, AnswersForEveryNameAndOnlyForFilesThatAreThere) {
 }
 
 TEST_F(DiskStoreTest, ALackOfRoomIsNotReportedAfterItsEnd) {
-  // The limit of the day is used up, and the day ends in two seconds.
-  const auto began = std::chrono::system_clock::now() - std::chrono::seconds(86'398);
-  const int64_t day[] = {
-      std::chrono::duration_cast<std::chrono::microseconds>(began.time_since_epoch()).count(),
-      int64_t{1} << 40};
-  std::ofstream(folder_ + "/lock").write(reinterpret_cast<const char*>(day), sizeof(day));
-  const auto store = Open(20);
-  EXPECT_NE(store->problem(), "");
+  using std::chrono::system_clock;
+  std::unique_ptr<DiskStore> store;
+  // The limit of the day is used up, and the day ends soon. A slow machine needs a later end.
+  for (std::chrono::seconds left(1);; left *= 2) {
+    store.reset();
+    const auto ends = system_clock::now() + left;
+    const auto began = (ends - std::chrono::hours(24)).time_since_epoch();
+    const int64_t day[] = {std::chrono::duration_cast<std::chrono::microseconds>(began).count(),
+                           int64_t{1} << 40};
+    std::ofstream(folder_ + "/lock").write(reinterpret_cast<const char*>(day), sizeof(day));
+    store = Open(20);
+    if (!store->problem().empty()) break;
+    ASSERT_GT(system_clock::now(), ends) << "the limit is not reported";
+  }
   for (int i = 0; i < 6000 && !store->problem().empty(); ++i) {
     std::this_thread::sleep_for(std::chrono::milliseconds(10));
   }

@@ -1,0 +1,92 @@
+#include "store/disk/disk_drops.h"
+
+#include <unistd.h>
+
+#include <cerrno>
+#include <cstdio>
+#include <filesystem>
+#include <system_error>
+#include <utility>
+
+#include "base/status.h"
+
+namespace kvasir {
+
+void DiskDrops::Add(const BlockHash& root) {
+  {
+    MutexLock lock(mutex_);
+    Rename(root, &drops_[root]);
+  }
+  const DiskChange change = {DiskChange::Kind::kRootErased, {{}, root}};
+  index_.Tell({&change, 1});
+}
+
+void DiskDrops::Adopt(std::string folder) {
+  MutexLock lock(mutex_);
+  Drop& left_over = drops_[BlockHash{}];
+  left_over.renamed = true;
+  left_over.folders.push_back(std::move(folder));
+}
+
+void DiskDrops::Rename(const BlockHash& root, Drop* drop) {
+  const std::string from = files_.FolderOf(root);
+  const std::string to = files_.NewDroppedFolder();
+  const int error = ::rename(from.c_str(), to.c_str()) == 0 ? 0 : errno;
+  if (error == 0) drop->folders.push_back(to);
+  // A read-only file system refuses even if there is no such folder.
+  drop->renamed =
+      error == 0 || error == ENOENT || (::access(from.c_str(), F_OK) != 0 && errno == ENOENT);
+  drop->error = drop->renamed ? "" : std::generic_category().message(error);
+  index_.Apply({DiskChange::Kind::kRootErased, {{}, root}});
+}
+
+void DiskDrops::DeleteFolders() {
+  std::vector<std::pair<BlockHash, std::string>> folders;
+  {
+    MutexLock lock(mutex_);
+    for (auto& [root, drop] : drops_) {
+      if (!drop.renamed) Rename(root, &drop);
+      for (const std::string& folder : drop.folders) folders.emplace_back(root, folder);
+    }
+  }
+  for (const auto& [root, folder] : folders) {
+    std::error_code error;
+    std::filesystem::remove_all(folder, error);
+    MutexLock lock(mutex_);
+    Drop& drop = drops_[root];
+    if (error) drop.error = error.message();
+    if (!error) std::erase(drop.folders, folder);
+  }
+  MutexLock lock(mutex_);
+  std::erase_if(
+      drops_, [](const auto& each) { return each.second.renamed && each.second.folders.empty(); });
+}
+
+bool DiskDrops::IsHidden(const BlockHash& root) const {
+  MutexLock lock(mutex_);
+  const auto drop = drops_.find(root);
+  return drop != drops_.end() && !drop->second.renamed;
+}
+
+std::vector<UnconfirmedDrop> DiskDrops::Unconfirmed(const BlockHash& root) const {
+  MutexLock lock(mutex_);
+  const auto drop = drops_.find(root);
+  if (drop == drops_.end()) return {};
+  return {{files_.directory(), drop->second.error}};
+}
+
+size_t DiskDrops::count() const {
+  MutexLock lock(mutex_);
+  return drops_.size();
+}
+
+std::string DiskDrops::problem() const {
+  MutexLock lock(mutex_);
+  for (const auto& [root, drop] : drops_) {
+    if (drop.error.empty()) continue;
+    return fmt::format("cleared KV is not deleted in {}: {}", files_.directory(), drop.error);
+  }
+  return {};
+}
+
+}  // namespace kvasir

@@ -1,0 +1,58 @@
+// DiskDrops: deletes the blocks of dropped roots from the directory of a DiskStore.
+//
+// A root's folder is renamed at once, after which no process finds its blocks. The files are deleted
+// later, because that takes long. What fails is tried again.
+// Invariant: until its folder is renamed, a root is hidden.
+// Thread:    any, but only one may call DeleteFolders. Roots are named as the codec gives them.
+#ifndef KVASIR_STORE_DISK_DISK_DROPS_H_
+#define KVASIR_STORE_DISK_DISK_DROPS_H_
+
+#include <cstddef>
+#include <map>
+#include <string>
+#include <vector>
+
+#include "base/mutex.h"
+#include "store/block_store.h"
+#include "store/disk/disk_files.h"
+#include "store/disk/shared_index.h"
+
+namespace kvasir {
+
+class DiskDrops {
+ public:
+  // The references must outlive it.
+  DiskDrops(DiskFiles& files, SharedIndex& index) : files_(files), index_(index) {}
+
+  void Add(const BlockHash& root);
+  // Takes over a dropped folder that another process has left.
+  void Adopt(std::string folder);
+  void DeleteFolders();
+
+  // Nothing under a hidden root may be found or loaded.
+  bool IsHidden(const BlockHash& root) const;
+  std::vector<UnconfirmedDrop> Unconfirmed(const BlockHash& root) const;
+  size_t count() const;
+  // Why a drop has failed; empty if none has.
+  std::string problem() const;
+
+ private:
+  // A dropped root whose files are not all deleted yet.
+  struct Drop {
+    bool renamed = false;
+    std::vector<std::string> folders;  // The new names of its folder.
+    std::string error;                 // Why the last attempt has failed.
+  };
+
+  void Rename(const BlockHash& root, Drop* drop) KV_REQUIRES(mutex_);
+
+  DiskFiles& files_;
+  SharedIndex& index_;
+  mutable Mutex mutex_;  // Taken before the index's.
+  // By root. Adopted folders are under the empty name.
+  std::map<BlockHash, Drop> drops_ KV_GUARDED_BY(mutex_);
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_STORE_DISK_DISK_DROPS_H_

@@ -1,0 +1,64 @@
+// DiskFiles: the files in the directory of a DiskStore. It names, reads, writes and lists them.
+//
+//   DIRECTORY/lock                  what was written today, and what other processes must know
+//   DIRECTORY/<root>/<block>        names in hexadecimal, as BlockCodec gives them
+//   DIRECTORY/<root>/writing-<...>  a file that is not complete yet
+//   DIRECTORY/dropped-<...>         a folder that is being deleted
+//
+// A file gets its final name when it is complete, so complete files survive a crash of the process.
+// Its modification time is the block's stamp (disk_index.h).
+// Thread: any. Every call but the first three waits for the file system.
+#ifndef KVASIR_STORE_DISK_DISK_FILES_H_
+#define KVASIR_STORE_DISK_DISK_FILES_H_
+
+#include <atomic>
+#include <cstddef>
+#include <cstdint>
+#include <optional>
+#include <span>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "store/disk/disk_index.h"
+
+namespace kvasir {
+
+class DiskFiles {
+ public:
+  using Entry = DiskIndex::Entry;
+
+  explicit DiskFiles(std::string directory) : directory_(std::move(directory)) {}
+
+  const std::string& directory() const { return directory_; }
+  std::string FolderOf(const BlockHash& stored_root) const;
+  // A new name for the folder of a dropped root.
+  std::string NewDroppedFolder();
+
+  bool Exists(const Entry& block) const;
+  void Remove(const Entry& block) const;
+  void SetStamp(const Entry& block) const;
+  // The length that the block's header states; nullopt if there is no such block.
+  std::optional<uint64_t> SealedBytes(const Entry& block) const;
+  // Reads until `pages` is full or the file ends. Returns the number of bytes; nullopt: an error.
+  std::optional<size_t> Read(const Entry& block, std::span<std::byte> pages);
+  // Writes a block, over the file of `evicted` if that is given. That is twice as fast as deleting
+  // and creating files, and the file system need not find new space. Returns 0 or the errno.
+  int Write(const Entry& block, std::span<const std::byte> pages,
+            const std::optional<Entry>& evicted);
+
+  // Adds all blocks to `index`, and deletes abandoned unfinished files. Returns the abandoned
+  // dropped folders. With `alone` set, no process is at work here, so all of these are abandoned.
+  std::vector<std::string> List(bool alone, DiskIndex* index) const;
+
+ private:
+  std::string PathOf(const Entry& block) const;
+
+  const std::string directory_;
+  std::atomic<bool> direct_{true};  // Until the file system refuses O_DIRECT.
+  std::atomic<uint64_t> next_dropped_{1};
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_STORE_DISK_DISK_FILES_H_

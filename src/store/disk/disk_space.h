@@ -1,0 +1,53 @@
+// DiskSpace: keeps the directory of a DiskStore within its size limit, by evicting blocks.
+//
+// The limit follows the disk's free space. Files that are being written count towards it.
+// Thread: any.
+#ifndef KVASIR_STORE_DISK_DISK_SPACE_H_
+#define KVASIR_STORE_DISK_DISK_SPACE_H_
+
+#include <cstdint>
+#include <optional>
+#include <span>
+#include <vector>
+
+#include "base/mutex.h"
+#include "store/disk/disk_files.h"
+#include "store/disk/shared_index.h"
+
+namespace kvasir {
+
+class DiskSpace {
+ public:
+  // `max_bytes` is as in DiskStore::Options. The references must outlive it.
+  DiskSpace(uint64_t max_bytes, const DiskFiles& files, SharedIndex& index)
+      : max_bytes_(max_bytes), files_(files), index_(index) {}
+
+  uint64_t limit_bytes() const;  // 0 until the first Measure.
+  uint64_t evicted_blocks() const;
+
+  // Sets the limit from the free space. Returns whether the disk has room for more files.
+  bool Measure();
+  void EvictToLimit();
+
+  // Makes room for a block. Returns an evicted block whose file the caller must reuse or remove.
+  std::optional<DiskIndex::Entry> Reserve(const DiskIndex::Entry& block);
+  // Ends the block's reservation. If it was `written`, it enters the index.
+  void Release(const DiskIndex::Entry& block, bool written);
+
+ private:
+  std::vector<DiskChange> Evict(uint64_t room_bytes) KV_REQUIRES(mutex_);
+  void RemoveFiles(std::span<const DiskChange> evicted) const;
+
+  const uint64_t max_bytes_;
+  const DiskFiles& files_;
+  SharedIndex& index_;
+
+  mutable Mutex mutex_;  // Taken before the index's.
+  uint64_t limit_bytes_ KV_GUARDED_BY(mutex_) = 0;
+  uint64_t reserved_bytes_ KV_GUARDED_BY(mutex_) = 0;
+  uint64_t evicted_blocks_ KV_GUARDED_BY(mutex_) = 0;
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_STORE_DISK_DISK_SPACE_H_

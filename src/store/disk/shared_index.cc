@@ -1,0 +1,117 @@
+#include "store/disk/shared_index.h"
+
+#include <utility>
+
+namespace kvasir {
+namespace {
+
+void ApplyTo(DiskIndex* index, const DiskChange& change) {
+  switch (change.kind) {
+    case DiskChange::Kind::kWritten:
+      index->Insert(change.entry);
+      break;
+    case DiskChange::Kind::kUsed:
+      index->Use(change.entry.name, change.entry.stamp);
+      break;
+    case DiskChange::Kind::kErased:
+      index->Erase(change.entry.name);
+      break;
+    case DiskChange::Kind::kRootErased:
+      index->EraseRoot(change.entry.root);
+      break;
+  }
+}
+
+}  // namespace
+
+uint64_t SharedIndex::bytes() const {
+  MutexLock lock(mutex_);
+  return index_.bytes();
+}
+
+uint64_t SharedIndex::blocks() const {
+  MutexLock lock(mutex_);
+  return index_.blocks();
+}
+
+bool SharedIndex::Contains(const BlockHash& name) const {
+  MutexLock lock(mutex_);
+  return index_.Contains(name);
+}
+
+SharedIndex::Use SharedIndex::NoteUse(const BlockHash& name, TimeUs stamp) {
+  MutexLock lock(mutex_);
+  return {index_.Use(name, stamp), !must_list_ && !listing_};
+}
+
+void SharedIndex::Apply(const DiskChange& change) {
+  MutexLock lock(mutex_);
+  ApplyLocked(change);
+}
+
+void SharedIndex::ApplyLocked(const DiskChange& change) {
+  ApplyTo(&index_, change);
+  if (listing_) meanwhile_.push_back(change);
+}
+
+std::vector<DiskChange> SharedIndex::Evict(uint64_t room_bytes, uint64_t limit_bytes) {
+  std::vector<DiskChange> evicted;
+  MutexLock lock(mutex_);
+  while (index_.bytes() + room_bytes > limit_bytes) {
+    const std::optional<DiskIndex::Entry> victim = index_.TakeVictim();
+    if (!victim.has_value()) break;
+    ApplyLocked(evicted.emplace_back(DiskChange{DiskChange::Kind::kErased, *victim}));
+  }
+  return evicted;
+}
+
+std::shared_ptr<DiskJournal> SharedIndex::journal() const {
+  MutexLock lock(mutex_);
+  return journal_;
+}
+
+void SharedIndex::SetJournal(std::shared_ptr<DiskJournal> opened) {
+  MutexLock lock(mutex_);
+  must_list_ |= opened != nullptr;
+  journal_ = std::move(opened);
+}
+
+void SharedIndex::Tell(std::span<const DiskChange> changes) const {
+  if (const std::shared_ptr<DiskJournal> others = journal()) others->Append(changes);
+}
+
+uint64_t SharedIndex::FollowOthers() {
+  MutexLock following(follow_mutex_);
+  const std::shared_ptr<DiskJournal> others = journal();
+  if (others == nullptr) return 0;
+  std::vector<DiskChange> changes;
+  const bool whole = others->Read(&changes);
+  uint64_t written_bytes = 0;
+  MutexLock lock(mutex_);
+  for (const DiskChange& change : changes) {
+    ApplyLocked(change);
+    if (change.kind == DiskChange::Kind::kWritten) written_bytes += change.entry.bytes;
+  }
+  must_list_ |= !whole;
+  return written_bytes;
+}
+
+bool SharedIndex::must_list() const {
+  MutexLock lock(mutex_);
+  return must_list_;
+}
+
+void SharedIndex::BeginListing() {
+  MutexLock lock(mutex_);
+  must_list_ = false;
+  listing_ = true;
+}
+
+void SharedIndex::EndListing(DiskIndex listed) {
+  MutexLock lock(mutex_);
+  for (const DiskChange& change : std::exchange(meanwhile_, {})) ApplyTo(&listed, change);
+  listing_ = false;
+  std::swap(index_, listed);  // The old index is freed after the lock.
+}
+
+}  // namespace kvasir

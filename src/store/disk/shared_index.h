@@ -1,0 +1,68 @@
+// SharedIndex: the DiskIndex of a directory that other processes change too.
+//
+// Each process applies its own changes and tells them to the others through the journal
+// (disk_journal.h). If changes were lost, the directory must be listed again. Changes go on while it
+// is listed, and are applied to the listing before that replaces the index.
+// Thread: any. Only Tell and FollowOthers wait for the file system.
+#ifndef KVASIR_STORE_DISK_SHARED_INDEX_H_
+#define KVASIR_STORE_DISK_SHARED_INDEX_H_
+
+#include <cstdint>
+#include <memory>
+#include <optional>
+#include <span>
+#include <vector>
+
+#include "base/clock.h"
+#include "base/mutex.h"
+#include "store/disk/disk_index.h"
+#include "store/disk/disk_journal.h"
+
+namespace kvasir {
+
+class SharedIndex {
+ public:
+  explicit SharedIndex(bool evict_by_uses) : index_(evict_by_uses) {}
+
+  uint64_t bytes() const;
+  uint64_t blocks() const;
+  bool Contains(const BlockHash& name) const;
+
+  struct Use {
+    std::optional<TimeUs> before;  // The block's stamp; nullopt if the index lacks it.
+    bool listed = false;           // The index is believed to have every block.
+  };
+  // Counts a use in this process.
+  Use NoteUse(const BlockHash& name, TimeUs stamp);
+  // Changes the index of this process. Tell does so for the others.
+  void Apply(const DiskChange& change);
+  // Takes out the least valuable blocks until `room_bytes` more fit, and returns these changes.
+  std::vector<DiskChange> Evict(uint64_t room_bytes, uint64_t limit_bytes);
+
+  // nullptr: the directory cannot be written.
+  std::shared_ptr<DiskJournal> journal() const;
+  void SetJournal(std::shared_ptr<DiskJournal> opened);
+  void Tell(std::span<const DiskChange> changes) const;
+  // Applies the new changes of other processes, and returns how many bytes these have written.
+  uint64_t FollowOthers();
+
+  bool must_list() const;
+  // One thread calls these two around a listing of the directory.
+  void BeginListing();
+  void EndListing(DiskIndex listed);
+
+ private:
+  void ApplyLocked(const DiskChange& change) KV_REQUIRES(mutex_);
+
+  Mutex follow_mutex_;  // Keeps the changes of other processes in order. Taken before mutex_.
+  mutable Mutex mutex_;
+  DiskIndex index_ KV_GUARDED_BY(mutex_);
+  std::shared_ptr<DiskJournal> journal_ KV_GUARDED_BY(mutex_);
+  bool must_list_ KV_GUARDED_BY(mutex_) = true;
+  bool listing_ KV_GUARDED_BY(mutex_) = false;
+  std::vector<DiskChange> meanwhile_ KV_GUARDED_BY(mutex_);  // The listing may miss these.
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_STORE_DISK_SHARED_INDEX_H_

@@ -1,0 +1,46 @@
+#include "store/disk/write_budget.h"
+
+#include <cerrno>
+#include <utility>
+
+namespace kvasir {
+namespace {
+
+constexpr TimeUs kDayUs = 86'400'000'000;
+constexpr uint64_t kWritesADay = 10;  // Multiples of the directory's limit.
+
+}  // namespace
+
+std::string_view WriteBudget::WhyNoRoom(uint64_t bytes, uint64_t limit_bytes) const {
+  if (bytes > limit_bytes) return "the disk has too little free space";
+  if (today_.written_bytes + bytes > kWritesADay * limit_bytes) {
+    return "the limit for today is reached, ten times the directory's size limit";
+  }
+  return {};
+}
+
+void WriteBudget::NoteWrite(uint64_t bytes, int error, TimeUs now) {
+  disk_was_full_ = error == ENOSPC;
+  if (error == 0) {
+    today_.written_bytes += bytes;
+    pause_.Reset();
+  } else if (!pause_.Lasts(now)) {  // Writes that fail together count once.
+    pause_.Begin(now);
+  }
+}
+
+bool WriteBudget::NoteFreeSpace() {
+  if (disk_was_full_) pause_.Reset();
+  return std::exchange(disk_was_full_, false);
+}
+
+void WriteBudget::Resume(const DiskJournal::Day& day) {
+  if (day.began != 0) today_ = day;
+}
+
+DiskJournal::Day WriteBudget::Today(TimeUs wall_now) {
+  if (wall_now < today_.began || wall_now - today_.began > kDayUs) today_ = {wall_now, 0};
+  return today_;
+}
+
+}  // namespace kvasir

@@ -1,0 +1,45 @@
+// WriteBudget: decides whether a DiskStore may write a block now.
+//
+// To spare the drive, all processes together write at most ten times the directory's size limit in a
+// day. After a write has failed, none is tried for a growing pause.
+// Thread: a value; it reads no clock.
+#ifndef KVASIR_STORE_DISK_WRITE_BUDGET_H_
+#define KVASIR_STORE_DISK_WRITE_BUDGET_H_
+
+#include <cstdint>
+#include <string_view>
+
+#include "base/clock.h"
+#include "base/growing_pause.h"
+#include "store/disk/disk_journal.h"
+
+namespace kvasir {
+
+class WriteBudget {
+ public:
+  // Why a block of `bytes` has no room in a directory of `limit_bytes`; empty if it has.
+  std::string_view WhyNoRoom(uint64_t bytes, uint64_t limit_bytes) const;
+  bool Allows(uint64_t bytes, uint64_t limit_bytes, TimeUs now) const {
+    return !pause_.Lasts(now) && WhyNoRoom(bytes, limit_bytes).empty();
+  }
+
+  // A write of this process has ended with the errno `error`, or 0.
+  void NoteWrite(uint64_t bytes, int error, TimeUs now);
+  void NoteWritesOfOthers(uint64_t bytes) { today_.written_bytes += bytes; }
+  // The disk has free space. Returns whether that ends a pause that a full disk has caused.
+  bool NoteFreeSpace();
+
+  // Continues the day that the journal has recorded, if it has one.
+  void Resume(const DiskJournal::Day& day);
+  // Begins a new day if the last one is over.
+  DiskJournal::Day Today(TimeUs wall_now);
+
+ private:
+  DiskJournal::Day today_;
+  GrowingPause pause_{1'000'000, 60'000'000};
+  bool disk_was_full_ = false;  // At the last write.
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_STORE_DISK_WRITE_BUDGET_H_
