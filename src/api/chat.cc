@@ -17,7 +17,34 @@ std::optional<ApiError> ReadChat(const ApiCall& call, PromptUse use, ChatRequest
   if (!error.has_value()) error = call.service.CheckModelName(request->generation.model);
   if (error.has_value()) return error;
   request->prompt.chat.stop = call.stop_check(request->generation.timeout_s);
-  return MakePrompt(*call.model, request->prompt, call.service.LocalTime(), use, chat);
+  const ServedModel& model = *call.model;
+  const std::tm now = call.service.LocalTime();
+  error = MakePrompt(model, request->prompt, now, use, chat);
+  const bool too_long = error.has_value() && error->overflow.has_value();
+  if (too_long && request->generation.truncate_prompt_tokens != 0) {
+    error = MakePrompt(model, request->prompt, now, PromptUse::kTokens, chat);
+  }
+  if (!error.has_value()) TruncatePrompt(model, request->generation, &chat->prompt);
+  return error;
+}
+
+// PrepareAnswer. A format from another protocol's field is dropped if the request fails with it.
+std::optional<ApiError> PrepareChatAnswer(const ApiCall& call, ChatPromptInput& input,
+                                          const RenderedChat& chat, Generation* out) {
+  GenerationParameters& parameters = out->parameters;
+  size_t unenforced = 0;
+  std::optional<ApiError> error = PrepareAnswer(*call.model, input, chat, &parameters, &out->answer,
+                                                &input.adjustments, &unenforced);
+  if (error.has_value() && error->status == ApiError().status &&
+      !parameters.foreign_format.empty()) {
+    parameters.ignored.push_back({std::exchange(parameters.foreign_format, {}), error->message});
+    parameters.sequence.grammar = nullptr;
+    parameters.answer_schema.reset();
+    out->answer = {};
+    return PrepareChatAnswer(call, input, chat, out);
+  }
+  call.service.metrics().CountUnenforcedKeywords(unenforced);
+  return error;
 }
 
 // Replies with an object that has the count after `members`.
@@ -40,9 +67,6 @@ void HandleChat(const ApiCall& call) {
   const size_t tokens = chat.prompt.tokens.size();
   const size_t room = std::max<size_t>(model.context_tokens, tokens + 1) - tokens;
   generation.fills_context = !parameters.max_tokens.has_value() || *parameters.max_tokens > room;
-  if (parameters.fit_max_tokens && parameters.max_tokens.has_value()) {
-    parameters.max_tokens = static_cast<uint32_t>(std::min<size_t>(*parameters.max_tokens, room));
-  }
   generation.aliases = std::move(request.prompt.aliases);
   Adjustments& adjustments = request.prompt.adjustments;
   adjustments.made[Adjustments::kSimplerSchemas] = chat.fallbacks.schemas != SchemaForm::kShown;
@@ -52,16 +76,12 @@ void HandleChat(const ApiCall& call) {
   // The length comes first, so that no grammar is built for more tools than the context can hold.
   const ChatPromptInput& input = request.prompt;
   std::optional<ApiError> error = CheckPrompt(model, generation, 0, input.field, "messages");
-  if (!error.has_value()) {
-    size_t unenforced = 0;
-    error = PrepareAnswer(model, input, chat, &parameters, &generation.answer, &adjustments,
-                          &unenforced);
-    call.service.metrics().CountUnenforcedKeywords(unenforced);
-  }
+  if (!error.has_value()) error = PrepareChatAnswer(call, request.prompt, chat, &generation);
   call.service.metrics().CountAdjustments(adjustments);
   if (error.has_value()) return call.Fail(*error);
   parameters.answer_schema.reset();  // It is in the grammar, and takes many times its text.
-  if (!parameters.no_store) {
+  // The outline would describe messages that a truncated prompt lacks.
+  if (!parameters.no_store && parameters.truncate_prompt_tokens == 0) {
     generation.comparison = call.service.recent_chats().Add(
         model.root(call.service.SaltOf(call.tenant, parameters.cache_salt)),
         ChatOutline(input.chat, generation.prompts.front().tokens));

@@ -22,6 +22,8 @@ struct PromptForm {
   const char* field;  // Where the request has them.
   EncodeOptions options = {};
   std::optional<TokenId> end = {};  // Follows each text.
+  std::optional<std::vector<TokenId>> suffix =
+      {};  // Set: each prompt asks for what comes before it.
 };
 
 Status EncodeInput(const Tokenizer& tokenizer, const PromptForm& form, bool echo,
@@ -38,6 +40,19 @@ Status EncodeInput(const Tokenizer& tokenizer, const PromptForm& form, bool echo
   return OkStatus();
 }
 
+std::optional<ApiError> ReadSuffix(const ApiCall& call, std::string_view text,
+                                   GenerationParameters* parameters, PromptForm* form) {
+  if (auto error = PrepareInfill(*call.model, "suffix", parameters)) return error;
+  if (auto error = CheckTextLength(*call.model, text, parameters->max_tokens, "prompt"))
+    return error;
+  form->options.add_bos = false;
+  StatusOr<std::vector<TokenId>> tokens = call.model->text->tokenizer().Encode(
+      text, form->options, call.stop_check(parameters->timeout_s));
+  if (!tokens.ok()) return ErrorFromStatus(tokens.status());
+  form->suffix = *std::move(tokens);
+  return std::nullopt;
+}
+
 // Fills the prompts of `out`. Stops at the first that does not fit, so that a refusal is quick.
 std::optional<ApiError> ReadPrompts(const ApiCall& call, const PromptForm& form,
                                     std::vector<PromptInput> inputs, Generation* out) {
@@ -49,18 +64,29 @@ std::optional<ApiError> ReadPrompts(const ApiCall& call, const PromptForm& form,
   for (size_t i = 0; i < inputs.size(); ++i) {
     text_bytes += inputs[i].text.size();
     if (text_bytes > kQuickTextBytes && stop()) return TimedOut();
-    if (auto error = CheckTextLength(model, inputs[i].text, parameters.max_tokens, form.field))
-      return error;
+    if (parameters.truncate_prompt_tokens == 0) {
+      if (auto error = CheckTextLength(model, inputs[i].text, parameters.max_tokens, form.field))
+        return error;
+    }
     if (call.service.options().log_prompts) {
       if (!out->log_text.empty()) out->log_text += '\n';
       out->log_text += inputs[i].text;
     }
     Prompt& prompt = out->prompts[i];
     Echo& echo = out->echoes.emplace_back();
-    const bool decodes = parameters.echo && inputs[i].is_tokens;
+    bool decodes = parameters.echo && inputs[i].is_tokens;
     const Status status = EncodeInput(*out->tokenizer, form, parameters.echo, stop,
                                       std::move(inputs[i]), &prompt, &echo);
     if (!status.ok()) return ErrorFromStatus(status);
+    if (form.suffix.has_value()) {
+      const std::vector<TokenId> prefix = std::exchange(prompt.tokens, {});
+      if (out->tokenizer->adds_bos()) prompt.tokens.push_back(*out->tokenizer->bos());
+      model.text->infill()->Append(prefix, *form.suffix, &prompt.tokens);
+    }
+    if (TruncatePrompt(model, parameters, &prompt)) {
+      decodes = parameters.echo;
+      echo.bos_added = false;
+    }
     if (auto error = CheckPrompt(model, *out, i, form.field, form.field)) return error;
     if (decodes) echo.text = RepairUtf8(out->tokenizer->Decode(prompt.tokens, {.special = true}));
   }
@@ -79,7 +105,9 @@ void HandleCompletion(const ApiCall& call) {
       BeginGeneration(call, std::move(request.generation), request.prompts.size());
   PromptForm form = {.field = "prompt"};
   form.options.parse_special = request.parse_special;
-  error = ReadPrompts(call, form, std::move(request.prompts), &generation);
+  if (!request.suffix.empty())
+    error = ReadSuffix(call, request.suffix, &generation.parameters, &form);
+  if (!error.has_value()) error = ReadPrompts(call, form, std::move(request.prompts), &generation);
   if (error.has_value()) return call.Fail(*error);
   auto writer = std::make_unique<ChoicesWriter>(generation, /*chat=*/false);
   GenerationExchange::Start(call, std::move(generation), std::move(writer));

@@ -84,7 +84,8 @@ std::optional<ApiError> CheckPrompt(const ServedModel& model, const Generation& 
   }
   if (tokens == 0) return BadField(field, "The prompt is empty");
   // Without max_tokens there must be room for one token.
-  const uint64_t completion = parameters.max_tokens.value_or(1);
+  const uint64_t asked = parameters.max_tokens.value_or(1);
+  const uint64_t completion = parameters.fit_max_tokens ? std::min<uint64_t>(asked, 1) : asked;
   if (tokens + completion > model.context_tokens) {
     ApiError error = model.TooLong(tokens, completion, noun);
     error.param = field;
@@ -150,7 +151,7 @@ GenerateRequest GenerationExchange::RequestFor(size_t index) {
   // Built here if this is its first use, and not by the engine thread.
   if (request.options.grammar != nullptr) generation_.tokenizer->trie();
   request.options.sampling.seed = seed_;
-  request.options.max_new_tokens = parameters_.max_tokens.value_or(room);
+  request.options.max_new_tokens = std::min(parameters_.max_tokens.value_or(room), room);
   request.length_given = parameters_.max_tokens.has_value();
   request.choice_count = parameters_.choice_count;
   if (index > 0) request.group = parts_.front().id;
@@ -385,6 +386,7 @@ Explanation GenerationExchange::Explain(const RequestSummary& total) const {
   explanation.store_skips = total.store_skips;
   explanation.lost = LossOf(total);
   if (last_block_.has_value()) explanation.last_block = ToHex(*last_block_);
+  explanation.ignored = parameters_.ignored;
   explanation.draft_tokens = total.draft_tokens;
   explanation.accepted_draft_tokens = total.accepted_draft_tokens;
   explanation.queue_ms = static_cast<double>(total.queue_us) / 1000.0;
@@ -423,6 +425,7 @@ void GenerationExchange::RecordEnd(int status, const RequestSummary& total,
   generation.stream = parameters_.stream;
   generation.priority = parameters_.priority;
   generation.summary = total;
+  generation.ignored_fields = call_.service.ignored_field_log().NewAmong(parameters_.ignored);
   generation.lost = LossOf(total);
   if (generation.lost.has_value()) call_.service.metrics().ObserveLoss(*generation.lost);
   for (const Part& part : parts_) {

@@ -12,6 +12,7 @@ void HandleEmbeddings(const ApiCall& call);
 void HandleCountTokens(const ApiCall& call);
 void HandleInputTokens(const ApiCall& call);
 void HandleCompletion(const ApiCall& call);
+void HandleInfill(const ApiCall& call);
 void HandleModels(const ApiCall& call);
 void HandleModel(const ApiCall& call);
 void HandleTokenize(const ApiCall& call);

@@ -6,6 +6,7 @@
 
 #include "api/call.h"
 #include "api/handlers.h"
+#include "api/protocols/infill/infill.h"
 #include "api/protocols/messages/messages.h"
 #include "api/protocols/openai/openai.h"
 #include "api/protocols/responses/responses.h"
@@ -24,6 +25,7 @@ constexpr ApiRoute kRoutes[] = {
     {"POST", "/v1/messages", HandleChat, &kMessagesProtocol},
     {"POST", "/v1/messages/count_tokens", HandleCountTokens, &kMessagesProtocol},
     {"POST", "/v1/completions", HandleCompletion, &kOpenAiProtocol},
+    {"POST", "/infill", HandleInfill, &kInfillProtocol},
     {"POST", "/v1/embeddings", HandleEmbeddings, &kOpenAiProtocol},
     {"GET", "/v1/models", HandleModels, &kOpenAiProtocol, kWhileLoading | kNotLogged},
     {"GET", "/v1/models/{id}", HandleModel, &kOpenAiProtocol, kWhileLoading},

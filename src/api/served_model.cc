@@ -1,5 +1,6 @@
 #include "api/served_model.h"
 
+#include <algorithm>
 #include <ctime>
 #include <string_view>
 #include <utility>
@@ -13,6 +14,8 @@ SchemaContext ServedModel::schema_context() const {
   context.vocab_size = vocab_size;
   context.embedding_size = embedding_size;
   context.sampling = sampling;
+  context.max_tokens = max_tokens;
+  context.tokenizer = &text->tokenizer();
   context.sort_tools = sort_tools;
   context.developer_is_system =
       !chat_template.has_value() || chat_template->source().find("developer") == std::string::npos;
@@ -60,6 +63,45 @@ ApiError ServedModel::TooLong(uint64_t prompt_tokens, uint64_t completion_tokens
         unlimited_context_tokens);
   }
   return error;
+}
+
+std::optional<ApiError> PrepareInfill(const ServedModel& model, std::string_view field,
+                                      GenerationParameters* parameters) {
+  const std::optional<InfillMarks>& marks = model.text->infill();
+  if (!marks.has_value()) {
+    ApiError error =
+        BadField(field,
+                 "This model has no marks for filling in the middle of a text: use a model "
+                 "for code, or POST /v1/completions without a suffix");
+    error.code = "unsupported_parameter";
+    return error;
+  }
+  SequenceOptions& sequence = parameters->sequence;
+  for (const TokenId end : marks->ends) {
+    const bool has_logit = static_cast<uint32_t>(Index(end)) < model.vocab_size;
+    if (has_logit && !sequence.ignore_eos) sequence.stop_tokens.push_back(end);
+  }
+  return std::nullopt;
+}
+
+bool TruncatePrompt(const ServedModel& model, const GenerationParameters& parameters,
+                    Prompt* prompt) {
+  int64_t kept = parameters.truncate_prompt_tokens;
+  if (kept < 0) {
+    const uint32_t least = std::max(1u, parameters.sequence.min_new_tokens);
+    const uint32_t wanted = parameters.max_tokens.value_or(least);
+    kept = int64_t{model.context_tokens} - (wanted < model.context_tokens ? wanted : least);
+  }
+  std::vector<TokenId>& tokens = prompt->tokens;
+  const int64_t dropped = std::ssize(tokens) - kept;
+  if (kept <= 0 || dropped <= 0) return false;
+  const Tokenizer& tokenizer = model.text->tokenizer();
+  const bool keeps_first = kept > 1 && tokenizer.adds_bos() && tokens.front() == tokenizer.bos();
+  const auto begin = tokens.begin() + (keeps_first ? 1 : 0);
+  tokens.erase(begin, begin + dropped);
+  tokens.shrink_to_fit();
+  prompt->places = {};
+  return true;
 }
 
 std::optional<ApiError> CheckTextLength(const ServedModel& model, std::string_view text,

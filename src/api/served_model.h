@@ -70,6 +70,16 @@ std::optional<ApiError> PrepareAnswer(const ServedModel& model, const ChatPrompt
                                       AnswerParser::Options* out, Adjustments* adjustments,
                                       size_t* unenforced_count);
 
+// Lets the answer end where the middle of a text does. 400 about `field` if the model cannot fill in
+// the middle.
+std::optional<ApiError> PrepareInfill(const ServedModel& model, std::string_view field,
+                                      GenerationParameters* parameters);
+
+// Applies "truncate_prompt_tokens", and returns whether that drops tokens. The first token stays if the
+// model needs it before every text.
+bool TruncatePrompt(const ServedModel& model, const GenerationParameters& parameters,
+                    Prompt* prompt);
+
 // 400 when a text is so long that it exceeds the context whatever its tokens are.
 std::optional<ApiError> CheckTextLength(const ServedModel& model, std::string_view text,
                                         std::optional<uint32_t> max_tokens, std::string_view where);

@@ -65,6 +65,7 @@ class ApiService {
   const Options& options() const { return options_; }
   ApiMetrics& metrics() { return metrics_; }
   RecentChats& recent_chats() { return recent_chats_; }
+  IgnoredFieldLog& ignored_field_log() { return ignored_field_log_; }
 
   // Whether the model is served under this name.
   bool HasName(const std::string& name) const;
@@ -101,6 +102,7 @@ class ApiService {
   std::atomic<TimeUs> engine_to_unix_us_{0};  // Wall clock minus engine's, as first compared.
   ApiMetrics metrics_;
   RecentChats recent_chats_;
+  IgnoredFieldLog ignored_field_log_;
   mutable Mutex mutex_;
   std::shared_ptr<const ServedModel> model_ KV_GUARDED_BY(mutex_);
 };

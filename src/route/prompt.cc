@@ -99,7 +99,8 @@ RouteRequest ReadRouteRequest(std::string_view body, std::string_view client) {
   request.stream = stream != json.end() && stream->is_boolean() && stream->get<bool>();
   std::string text;
   if (const auto tools = json.find("tools"); tools != json.end()) AppendTools(*tools, &text);
-  for (const char* key : {"system", "instructions"}) {
+  for (const char* key :
+       {"system", "instructions", "input_extra", "input_prefix", "input_suffix"}) {
     const auto found = json.find(key);
     if (found != json.end()) AppendText(*found, &text);
   }
@@ -108,6 +109,8 @@ RouteRequest ReadRouteRequest(std::string_view body, std::string_view client) {
     const auto found = json.find(key);
     if (found != json.end()) recognised = AppendPrompt(*found, &text);
   }
+  // An editor's requests differ in all that follows the other files.
+  if (json.contains("input_prefix")) recognised = std::min(text.size(), kRecognisedBytes);
   std::string root(client);
   root += kEndOfString + StringOf(json, "model") + kEndOfString + StringOf(json, "cache_salt");
   const uint64_t seed = XXH3_64bits(root.data(), root.size());

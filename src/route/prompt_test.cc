@@ -55,6 +55,20 @@ TEST(RoutePrompt, NeitherABillingHeaderNorTheOrderOfToolsMatters) {
   EXPECT_NE(a.conversation, prompt("1f0aa", R"([{"name": "read"}])").conversation);
 }
 
+TEST(RoutePrompt, RequestsOfAnEditorShareTheChunksOfTheOtherFiles) {
+  const auto prompt = [](const std::string& file, const std::string& typed) {
+    return ReadRouteRequest(R"({"prompt": "", "input_prefix": ")" + typed +
+                                R"(", "input_extra": [{"text": ")" + Words(file, 400) + R"("}]})",
+                            "")
+        .prompt;
+  };
+  const RoutePrompt a = prompt("f", "x = ");
+  ASSERT_GT(a.chunks.size(), 4u);
+  EXPECT_EQ(SharedChunks(a, prompt("f", "y = 1")), a.chunks.size());
+  EXPECT_EQ(a.conversation, prompt("f", "y = 1").conversation);
+  EXPECT_EQ(SharedChunks(a, prompt("g", "x = ")), 0u);
+}
+
 TEST(RoutePrompt, PromptsShareTheChunksBeforeTheirFirstDifference) {
   const std::string text = Words("a", 1000);
   std::string other = text;

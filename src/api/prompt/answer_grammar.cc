@@ -93,6 +93,37 @@ void AddStructuredOutputs(RequestFields& fields, std::vector<Constraint>* constr
   }
 }
 
+std::vector<Constraint> ConstraintsOf(RequestFields& fields, FormatField place) {
+  std::vector<Constraint> constraints;
+  if (place == FormatField::kResponseFormat) {
+    AddResponseFormat(fields, &constraints);
+    for (const ConstraintField& field : kFields) {
+      const Value* const source = fields.ReadValue(field.name);
+      if (AsksForNothing(source)) continue;
+      constraints.push_back({std::string(field.name), field.notation, *source});
+    }
+    AddStructuredOutputs(fields, &constraints);
+  } else if (place == FormatField::kText) {
+    const Value* const text = FindMember(fields.body(), "text");
+    if (text != nullptr && !text->is(Kind::kDict)) {
+      fields.Fail(BadField("text", "'text' must be an object"));
+    }
+    std::string type;
+    if (!fields.ReadTypeOf("text.format", &type)) return constraints;
+    const char* const path = "text.format.schema";
+    AddFormat(fields, "text.format", type, path, fields.ReadValue(path), &constraints);
+  } else {
+    const std::string name =
+        place == FormatField::kOutputConfig ? "output_config.format" : "output_format";
+    const Value* const format = fields.ReadValue(name);
+    if (format == nullptr) return constraints;
+    const std::string_view type = StringMember(*format, "type");
+    const Value* const schema = type == "json_schema" ? FindMember(*format, "schema") : nullptr;
+    AddFormat(fields, name, type, name + ".schema", schema, &constraints);
+  }
+  return constraints;
+}
+
 // The schema that the constraint stands for, if it is one. REQUIRES: it was compiled.
 std::optional<Value> SchemaOf(const Constraint& constraint) {
   if (constraint.notation == Notation::kAnyObject) {
@@ -151,24 +182,22 @@ void Constrain(RequestFields& fields, const std::vector<Constraint>& constraints
 
 }  // namespace
 
-void ReadAnswerGrammar(RequestFields& fields, const SchemaContext& context,
+void ReadAnswerGrammar(RequestFields& fields, FormatField own, const SchemaContext& context,
                        GenerationParameters* out) {
-  std::vector<Constraint> constraints;
-  AddResponseFormat(fields, &constraints);
-  for (const ConstraintField& field : kFields) {
-    const Value* const source = fields.ReadValue(field.name);
-    if (AsksForNothing(source)) continue;
-    constraints.push_back({std::string(field.name), field.notation, *source});
+  using enum FormatField;
+  Constrain(fields, ConstraintsOf(fields, own), context, out);
+  for (const FormatField other : {kResponseFormat, kText, kOutputConfig, kOutputFormat}) {
+    if (other == own) continue;
+    fields.Try([&] {
+      const std::vector<Constraint> constraints = ConstraintsOf(fields, other);
+      if (constraints.empty()) return;
+      if (out->sequence.grammar != nullptr) {
+        return fields.Fail(BadField("", "another field gives the answer its format"));
+      }
+      Constrain(fields, constraints, context, out);
+      if (!fields.error().has_value()) out->foreign_format = constraints.front().path;
+    });
   }
-  AddStructuredOutputs(fields, &constraints);
-  Constrain(fields, constraints, context, out);
-}
-
-void SetAnswerFormat(RequestFields& fields, const std::string& name, std::string_view type,
-                     const Value* schema, const SchemaContext& context, GenerationParameters* out) {
-  std::vector<Constraint> constraints;
-  AddFormat(fields, name, type, name + ".schema", schema, &constraints);
-  Constrain(fields, constraints, context, out);
 }
 
 }  // namespace kvasir

@@ -65,9 +65,12 @@ std::string BlockReply::Finish(const UsageCounts& usage) {
     OnFinish();
     return {};
   }
-  std::string whole = Whole();
-  if (explanation_.has_value()) whole.insert(whole.size() - 1, ExplanationMember(*explanation_));
-  return whole;
+  return Explained(Whole());
+}
+
+std::string BlockReply::Explained(std::string object) const {
+  if (explanation_.has_value()) object.insert(object.size() - 1, ExplanationMember(*explanation_));
+  return object;
 }
 
 bool BlockReply::has_calls() const {

@@ -30,7 +30,6 @@ class BlockReply : public ReplyWriter {
  public:
   void Open(EventStream& stream) override;
   void AddToken(size_t prompt, TokenEvent&& event) override;
-  // Only a whole reply has a place for it.
   void Explain(const Explanation& explanation) override { explanation_ = explanation; }
   std::string Finish(const UsageCounts& usage) override;
   size_t bytes() const override { return bytes_; }
@@ -64,6 +63,8 @@ class BlockReply : public ReplyWriter {
   bool only_reads() const { return only_reads_; }  // The request asks for no answer.
   const AnswerEnd& end() const { return end_; }    // Without a reason until Finish.
   bool has_calls() const;
+  // The JSON text of an object, with the explanation if there is one.
+  std::string Explained(std::string object) const;
 
  private:
   void Begin(Block block);

@@ -12,6 +12,7 @@
 #include <vector>
 
 #include "api/prompt/adjustments.h"
+#include "api/protocols/ignored_field.h"
 #include "api/protocols/tool_forms.h"
 #include "base/stop_check.h"
 #include "engine/sampling/sampler.h"
@@ -31,6 +32,8 @@ struct SchemaContext {
   bool sort_tools = false;
   GrammarCache* grammars = nullptr;            // May be nullptr.
   SamplingOptions sampling = UsualSampling();  // For fields that the request omits.
+  std::optional<uint32_t> max_tokens = {};     // For requests that set no limit.
+  const Tokenizer* tokenizer = nullptr;        // nullptr: fields cannot name tokens by their text.
   // Makes the check that ends long work for a request with this "timeout_s". May be empty.
   std::function<StopCheck(std::optional<double> timeout_s)> stop_check = {};
 };
@@ -45,9 +48,14 @@ struct GenerationParameters {
   std::string model;                   // Empty: not named.
   std::optional<uint32_t> max_tokens;  // nullopt: the room left. 0: only read the prompt.
   bool fit_max_tokens = false;         // A max_tokens beyond the context is lowered, not refused.
-  SequenceOptions sequence;            // Without max_new_tokens, which needs the prompt's length.
+  // Only so many of a prompt's last tokens are read. 0: all. -1: as many as leave room for the answer.
+  int64_t truncate_prompt_tokens = 0;
+  SequenceOptions sequence;  // Without max_new_tokens, which needs the prompt's length.
   // Set if sequence.grammar is that of a JSON Schema.
   std::optional<jinja::Value> answer_schema;
+  // Not empty: the grammar comes from this field of another protocol. It is ignored if it does not go
+  // with the rest of the request.
+  std::string foreign_format;
   bool seed_given = false;  // Otherwise the handler draws one.
   uint32_t choice_count = 1;
   bool want_logprobs = false;
@@ -68,6 +76,7 @@ struct GenerationParameters {
   int32_t priority = 0;
   std::optional<double> timeout_s;
   std::string repeated_json;  // An object with the fields of the request that the reply repeats.
+  std::vector<IgnoredField> ignored;
 };
 
 // Which of the tools an answer may call, and whether it must. The prompt shows all tools regardless.

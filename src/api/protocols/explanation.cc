@@ -47,6 +47,9 @@ std::string ExplanationMember(const Explanation& explanation) {
   json["queue_ms"] = RoundToMicroseconds(explanation.queue_ms);
   json["prefill_ms"] = RoundToMicroseconds(explanation.prefill_ms);
   json["decode_ms"] = RoundToMicroseconds(explanation.decode_ms);
+  for (const IgnoredField& field : explanation.ignored) {
+    json["ignored_fields"].push_back(Json{{"field", field.name}, {"reason", field.reason}});
+  }
   return R"(,"kvasir":)" + DumpJson(json);
 }
 

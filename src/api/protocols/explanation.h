@@ -5,8 +5,10 @@
 #include <cstdint>
 #include <optional>
 #include <string>
+#include <vector>
 
 #include "api/cache/reuse_loss.h"
+#include "api/protocols/ignored_field.h"
 #include "engine/request.h"
 
 namespace kvasir {
@@ -38,6 +40,7 @@ struct Explanation {
   double queue_ms = 0;
   double prefill_ms = 0;
   double decode_ms = 0;
+  std::vector<IgnoredField> ignored;
 };
 
 // The explanation as a further member of a JSON object, with the comma before it.

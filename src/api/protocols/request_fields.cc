@@ -12,7 +12,9 @@ using jinja::Kind;
 using jinja::SequenceType;
 using jinja::Value;
 
-constexpr size_t kMaxLogitBiases = 1024;
+constexpr size_t kMaxIgnoredFields = 256;
+constexpr size_t kMaxIgnoredNameBytes = 64;
+constexpr size_t kMaxIgnoredReasonBytes = 300;  // A reason may quote the request.
 // Doubles count every whole number up to here.
 constexpr double kMaxWholeDouble = 9007199254740992.0;
 
@@ -79,35 +81,86 @@ void RequestFields::Fail(std::optional<ApiError> error) {
   if (!error_.has_value()) error_ = std::move(error);
 }
 
+void RequestFields::Try(const std::function<void()>& read) {
+  if (error_.has_value()) return;
+  const size_t first = marks_.size();
+  read();
+  // A request that has run out of time still ends.
+  if (!error_.has_value() || error_->status != ApiError().status) return;
+  for (size_t i = first; i < marks_.size(); ++i) {
+    if (marks_[i].whole) marks_[i].reason = error_->message.substr(0, kMaxIgnoredReasonBytes);
+  }
+  error_.reset();
+}
+
+void RequestFields::Ignore(std::string_view name, std::string reason) {
+  if (Find(name) != nullptr) marks_.back().reason = std::move(reason);
+}
+
+std::vector<IgnoredField> RequestFields::Ignored() const {
+  std::vector<IgnoredField> ignored;
+  if (body_.is(Kind::kDict)) AddIgnored(body_, "", &ignored);
+  return ignored;
+}
+
+void RequestFields::AddIgnored(const Value& object, const std::string& path,
+                               std::vector<IgnoredField>* out) const {
+  for (const auto& [key, value] : object.dict().entries) {
+    if (out->size() == kMaxIgnoredFields) return;
+    if (value.is(Kind::kNone)) continue;
+    bool whole = false;
+    bool entered = false;
+    std::string_view reason;
+    for (const Mark& mark : marks_) {
+      if (mark.value != &value) continue;
+      (mark.whole ? whole : entered) = true;
+      if (reason.empty()) reason = mark.reason;
+    }
+    if (whole && reason.empty()) continue;
+    const std::string name = path + std::string(key.view().substr(0, kMaxIgnoredNameBytes));
+    if (!whole && entered && value.is(Kind::kDict)) {
+      AddIgnored(value, name + ".", out);
+    } else {
+      out->push_back({name, std::string(whole ? reason : "this endpoint does not know the field")});
+    }
+  }
+}
+
+const Value* RequestFields::Peek(std::string_view name) const {
+  const size_t count = marks_.size();
+  const Value* const value = Find(name);
+  marks_.resize(count);
+  return value;
+}
+
 const Value* RequestFields::Find(std::string_view name) const {
-  const Value* object = &body_;
-  for (size_t dot = name.find('.'); dot != std::string_view::npos; dot = name.find('.')) {
-    object = FindMember(*object, name.substr(0, dot));
-    if (object == nullptr) return nullptr;
+  const Value* value = &body_;
+  while (true) {
+    const size_t dot = name.find('.');
+    value = FindMember(*value, name.substr(0, dot));
+    if (value == nullptr) return nullptr;
+    marks_.push_back({value, dot == name.npos});
+    if (dot == name.npos) return value;
     name.remove_prefix(dot + 1);
   }
-  return FindMember(*object, name);
 }
 
 const Value* RequestFields::FindUnlessFailed(std::string_view name) const {
   return error_.has_value() ? nullptr : Find(name);
 }
 
-bool RequestFields::Has(std::string_view name) const { return Find(name) != nullptr; }
+bool RequestFields::Has(std::string_view name) const { return Peek(name) != nullptr; }
 
 bool RequestFields::IsString(std::string_view name) const {
-  const Value* value = Find(name);
+  const Value* value = Peek(name);
   return value != nullptr && value->is(Kind::kString);
 }
 
-bool RequestFields::IsNumber(std::string_view name, double number) const {
-  const Value* value = Find(name);
-  return value != nullptr && AsNumber(*value) == number;
-}
-
 bool RequestFields::IsOff(std::string_view name) const {
-  const Value* value = Find(name);
-  return value == nullptr || !IsTruthy(*value);
+  const Value* value = Peek(name);
+  if (value != nullptr && IsTruthy(*value)) return false;
+  Accept(name);
+  return true;
 }
 
 bool RequestFields::ReadBool(std::string_view name, bool* out) {
@@ -190,44 +243,6 @@ bool RequestFields::ReadStrings(std::string_view name, size_t max_count,
   return true;
 }
 
-bool RequestFields::ReadLogitBias(std::string_view name,
-                                  std::vector<std::pair<TokenId, float>>* out) {
-  const Value* value = FindUnlessFailed(name);
-  if (value == nullptr) return false;
-  if (!value->is(Kind::kDict)) {
-    Fail(BadField(name, "'{}' must be an object of token ids and biases, not {}", name,
-                  JsonTypeName(*value)));
-    return false;
-  }
-  const auto& entries = value->dict().entries;
-  if (entries.size() > kMaxLogitBiases) {
-    Fail(BadField(name, "'{}' has {} entries, at most {} are allowed", name, entries.size(),
-                  kMaxLogitBiases));
-    return false;
-  }
-  std::vector<std::pair<TokenId, float>> biases;
-  for (const auto& [id, bias] : entries) {
-    const std::string key(id.view());
-    const bool digits =
-        !key.empty() && key.size() <= 9 && key.find_first_not_of("0123456789") == std::string::npos;
-    if (!digits) {
-      Fail(BadField(name, "'{}' has the key '{}', which is not a token id", name, key));
-      return false;
-    }
-    const double number = AsNumber(bias);
-    if (!(number >= -100.0 && number <= 100.0)) {
-      Fail(BadField(name, "'{}' of token {} is {}, must be a number from -100 to 100", name, key,
-                    Shown(bias)));
-      return false;
-    }
-    // -100 is a ban, as OpenAI documents it.
-    const float effect = number == -100.0 ? -INFINITY : static_cast<float>(number);
-    biases.emplace_back(TokenId{std::stoi(key)}, effect);
-  }
-  *out = std::move(biases);
-  return true;
-}
-
 bool RequestFields::ReadTokens(std::string_view name, uint32_t vocab_size,
                                std::vector<TokenId>* out) {
   const Value* value = FindUnlessFailed(name);
@@ -282,21 +297,12 @@ bool RequestFields::ReadPrompts(std::string_view name, uint32_t vocab_size, size
 }
 
 bool RequestFields::ReadBoolIn(std::string_view object, std::string_view name, bool* out) {
-  const Value* value = FindUnlessFailed(object);
+  const Value* value = Peek(object);
   if (value == nullptr) return false;
   if (!value->is(Kind::kDict)) {
     Fail(BadField(object, "'{}' must be an object, not {}", object, JsonTypeName(*value)));
-    return false;
   }
-  const Value* found = FindMember(*value, name);
-  if (found == nullptr) return false;
-  if (!found->is(Kind::kBool)) {
-    const std::string path = fmt::format("{}.{}", object, name);
-    Fail(BadField(path, "'{}' must be true or false, not {}", path, JsonTypeName(*found)));
-    return false;
-  }
-  *out = found->as_bool();
-  return true;
+  return ReadBool(fmt::format("{}.{}", object, name), out);
 }
 
 bool RequestFields::ReadTypeOf(std::string_view object, std::string* out) {

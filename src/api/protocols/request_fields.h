@@ -5,12 +5,14 @@
 // from here as they are. The first thing that is wrong becomes error(), naming the field; reads
 // after it do nothing. A field that is absent or null leaves its output as it was. If a key comes
 // twice, the last one counts. A name may be a path into objects, such as "metadata.user_id".
+// The reads leave marks, so that Ignored() can name the fields that nothing has read.
 // The HTTP server limits the size of a body. Thread: one.
 #ifndef KVASIR_API_PROTOCOLS_REQUEST_FIELDS_H_
 #define KVASIR_API_PROTOCOLS_REQUEST_FIELDS_H_
 
 #include <cstddef>
 #include <cstdint>
+#include <functional>
 #include <optional>
 #include <string>
 #include <string_view>
@@ -18,6 +20,7 @@
 #include <vector>
 
 #include "api/error.h"
+#include "api/protocols/ignored_field.h"
 #include "base/ids.h"
 #include "text/chat/members.h"
 #include "text/jinja/value.h"
@@ -41,10 +44,21 @@ class RequestFields {
   const std::optional<ApiError>& error() const { return error_; }
   void Fail(std::optional<ApiError> error);  // Kept if it is the first.
 
+  // Calls `read`. If that finds a wrong value, the request goes on, and the fields that `read` has
+  // looked at are ignored. It must then leave its outputs as they were.
+  void Try(const std::function<void()>& read);
+  void Ignore(std::string_view name, std::string reason);  // If the field is present.
+  // The field has had its effect, though by way of body().
+  void Accept(std::string_view name) const { Find(name); }
+  // The fields that are not null and were ignored or never read, in the order of the body, and cut
+  // to a few hundred short names. Members of an object count if it was read by paths only.
+  std::vector<IgnoredField> Ignored() const;
+
+  // These two do not count as reads.
   bool Has(std::string_view name) const;  // Present and not null.
   bool IsString(std::string_view name) const;
-  bool IsNumber(std::string_view name, double number) const;
-  // Absent, null, false, 0, "", [] or {}: the ways to say that a feature is not wanted.
+  // Absent, null, false, 0, "", [] or {}: the ways to say that a feature is not wanted. A field that is
+  // off counts as read.
   bool IsOff(std::string_view name) const;
 
   bool ReadBool(std::string_view name, bool* out);
@@ -54,8 +68,6 @@ class RequestFields {
   bool ReadNumber(std::string_view name, double low, double high, double* out);
   // A string or an array of at most `max_count` strings, none of them empty.
   bool ReadStrings(std::string_view name, size_t max_count, std::vector<std::string>* out);
-  // {"id": bias, ...} with biases in [-100, 100] and at most 1024 entries.
-  bool ReadLogitBias(std::string_view name, std::vector<std::pair<TokenId, float>>* out);
   // An array of token ids in [0, vocab_size).
   bool ReadTokens(std::string_view name, uint32_t vocab_size, std::vector<TokenId>* out);
   // A string, an array of strings, of token ids, or of arrays of token ids; at most `max_count`.
@@ -73,12 +85,22 @@ class RequestFields {
   const jinja::Value* ReadObject(std::string_view name);
 
  private:
+  struct Mark {
+    const jinja::Value* value;
+    bool whole;               // Otherwise a path has led through it.
+    std::string reason = {};  // Not empty: why it is ignored.
+  };
+
+  const jinja::Value* Peek(std::string_view name) const;  // Leaves no mark.
   const jinja::Value* Find(std::string_view name) const;
+  void AddIgnored(const jinja::Value& object, const std::string& path,
+                  std::vector<IgnoredField>* out) const;
   // The field as FindMember finds it, or nullptr after an error.
   const jinja::Value* FindUnlessFailed(std::string_view name) const;
 
   jinja::Value body_;
   std::optional<ApiError> error_;
+  mutable std::vector<Mark> marks_;
 };
 
 }  // namespace kvasir

@@ -13,15 +13,6 @@ namespace {
 
 constexpr int64_t kMaxTokenCount = INT32_MAX;
 
-void ReadStops(RequestFields& fields, std::string_view name, std::vector<std::string>* out) {
-  fields.ReadStrings(name, kMaxStops, out);
-  size_t bytes = 0;
-  for (const std::string& stop : *out) bytes += stop.size();
-  if (bytes <= kMaxStopBytes) return;
-  fields.Fail(BadField(name, "The strings of '{}' have {} bytes together, at most {} are allowed",
-                       name, bytes, kMaxStopBytes));
-}
-
 std::set<std::string_view> ToolNamesOf(const ChatPromptInput& prompt) {
   std::set<std::string_view> names;
   if (prompt.chat.tools.is(jinja::Kind::kNone)) return names;
@@ -96,8 +87,9 @@ void ReadEffort(RequestFields& fields, Effort* out) {
   // As llama-server, vLLM, Qwen's API and OpenRouter call it. Earlier releases took any value here.
   for (const char* name : {"reasoning_budget_tokens", "thinking_budget_tokens", "reasoning_budget",
                            "thinking_token_budget", "thinking_budget", "reasoning.max_tokens"}) {
-    const jinja::Value* const tokens = fields.ReadValue(name);
-    if (tokens != nullptr && tokens->is(jinja::Kind::kInt)) out->budget_tokens = tokens->as_int();
+    fields.Try([&] {
+      if (fields.ReadInteger(name, INT64_MIN, INT64_MAX, &budget)) out->budget_tokens = budget;
+    });
   }
   // To OpenRouter's clients, a budget switches thoughts on.
   if (fields.Has("reasoning.max_tokens") && out->budget_tokens > 0)
@@ -106,8 +98,10 @@ void ReadEffort(RequestFields& fields, Effort* out) {
   std::string type;
   if (fields.ReadString("thinking.type", kMaxNameBytes, &type)) out->thinks = type != "disabled";
   for (const char* name : {"reasoning.enabled", "enable_thinking"}) {
-    const jinja::Value* const on = fields.ReadValue(name);
-    if (on != nullptr && on->is(jinja::Kind::kBool)) out->thinks = on->as_bool();
+    fields.Try([&] {
+      bool on = false;
+      if (fields.ReadBool(name, &on)) out->thinks = on;
+    });
   }
   if (out->level == 0U) out->level.reset();
 }
@@ -126,57 +120,6 @@ void ReadDelivery(RequestFields& fields, const FieldNames& names, GenerationPara
   }
   double seconds = 0.0;
   if (fields.ReadNumber("timeout_s", 0.001, kMaxTimeoutSeconds, &seconds)) out->timeout_s = seconds;
-}
-
-void ReadLength(RequestFields& fields, const FieldNames& names, GenerationParameters* out) {
-  int64_t integer = 0;
-  for (const char* name : {names.max_tokens, names.newer_max_tokens}) {
-    if (name != nullptr &&
-        fields.ReadInteger(name, names.least_max_tokens, kMaxTokenCount, &integer)) {
-      out->max_tokens = static_cast<uint32_t>(integer);
-    }
-  }
-  if (fields.ReadInteger("min_tokens", 0, kMaxTokenCount, &integer)) {
-    out->sequence.min_new_tokens = static_cast<uint32_t>(integer);
-    if (out->max_tokens.has_value() && out->sequence.min_new_tokens > *out->max_tokens) {
-      fields.Fail(BadField("min_tokens", "'min_tokens' is {}, more than the {} of '{}'", integer,
-                           *out->max_tokens, names.max_tokens));
-    }
-  }
-  if (names.stop != nullptr) ReadStops(fields, names.stop, &out->sequence.stops);
-  fields.ReadBool("ignore_eos", &out->sequence.ignore_eos);
-}
-
-void ReadSampling(RequestFields& fields, const SamplingOptions& defaults,
-                  GenerationParameters* out) {
-  SamplingOptions& sampling = out->sequence.sampling;
-  sampling = defaults;
-  double number = 0.0;
-  int64_t integer = 0;
-  if (fields.ReadNumber("temperature", 0.0, 2.0, &number)) {
-    sampling.temperature = static_cast<float>(number);
-  }
-  // 0 is in OpenAI's range and means the best token alone.
-  if (fields.ReadNumber("top_p", 0.0, 1.0, &number)) {
-    sampling.top_p = number > 1e-9 ? static_cast<float>(number) : 1e-9f;
-  }
-  if (fields.ReadInteger("top_k", -1, kMaxTokenCount, &integer)) {
-    sampling.top_k = integer < 0 ? 0 : static_cast<uint32_t>(integer);
-  }
-  if (fields.ReadNumber("min_p", 0.0, 1.0, &number)) sampling.min_p = static_cast<float>(number);
-  if (fields.ReadNumber("presence_penalty", -2.0, 2.0, &number)) {
-    sampling.presence_penalty = static_cast<float>(number);
-  }
-  if (fields.ReadNumber("frequency_penalty", -2.0, 2.0, &number)) {
-    sampling.frequency_penalty = static_cast<float>(number);
-  }
-  if (fields.ReadNumber("repetition_penalty", 0.01, 100.0, &number)) {
-    sampling.repetition_penalty = static_cast<float>(number);
-  }
-  if (fields.ReadInteger("seed", INT64_MIN, INT64_MAX, &integer)) {
-    sampling.seed = static_cast<uint64_t>(integer);
-    out->seed_given = true;
-  }
 }
 
 std::optional<ApiError> CheckFunction(const std::string& path, const jinja::Value& function,

@@ -8,6 +8,7 @@
 #include <string>
 #include <string_view>
 
+#include "api/prompt/answer_grammar.h"
 #include "api/protocols/chat_request.h"
 #include "api/protocols/request_fields.h"
 #include "text/jinja/value.h"
@@ -18,18 +19,16 @@ namespace kvasir {
 struct FieldNames {
   const char* max_tokens = "max_tokens";
   const char* newer_max_tokens = nullptr;  // A second name, which wins. nullptr: there is none.
-  const char* stop = "stop";               // nullptr: there are no stop strings.
+  const char* stop = "stop";               // nullptr: the protocol has no name of its own.
   const char* user = "user";
   int64_t least_max_tokens = 1;
+  FormatField format = FormatField::kResponseFormat;
+  // Whether a wrong value of such fields as "typical_p" and "logit_bias" is an error.
+  bool checks_extensions = true;
 };
 
 // The model, streaming, the user, the cache, priority and timeout.
 void ReadDelivery(RequestFields& fields, const FieldNames& names, GenerationParameters* out);
-// Where an answer ends.
-void ReadLength(RequestFields& fields, const FieldNames& names, GenerationParameters* out);
-// How its tokens are chosen.
-void ReadSampling(RequestFields& fields, const SamplingOptions& defaults,
-                  GenerationParameters* out);
 
 // Whether a function that the model may call has a sound description, and a sound schema in its member
 // `schema`. Templates print whatever they find, so a mistake would silently enter the prompt.

@@ -67,6 +67,7 @@ Json ToJson(const RequestRecord& record) {
     json["queue_ms"] = Milliseconds(g.summary.queue_us);
     json["prefill_ms"] = Milliseconds(g.summary.prefill_us);
     json["decode_ms"] = Milliseconds(g.summary.decode_us);
+    if (!g.ignored_fields.empty()) json["ignored_fields"] = g.ignored_fields;
     if (!g.prompt.empty()) json["prompt"] = g.prompt;
   }
   if (!record.error.empty()) json["error"] = record.error.substr(0, kMaxErrorBytes);
@@ -100,6 +101,18 @@ std::string FormatRecord(const RequestRecord& record, bool json) {
     }
   }
   return line;
+}
+
+std::string IgnoredFieldLog::NewAmong(std::span<const IgnoredField> fields) {
+  std::string text;
+  if (fields.empty()) return text;
+  MutexLock lock(mutex_);
+  for (const IgnoredField& field : fields) {
+    if (names_.size() == kMaxNames || !names_.insert(field.name).second) continue;
+    if (!text.empty()) text += ',';
+    text += field.name;
+  }
+  return text;
 }
 
 std::vector<uint64_t> TraceBlocks(const BlockHash& root, std::span<const TokenId> prompt) {

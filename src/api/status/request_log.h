@@ -5,12 +5,15 @@
 
 #include <cstdint>
 #include <optional>
+#include <set>
 #include <span>
 #include <string>
 #include <string_view>
 #include <vector>
 
 #include "api/cache/reuse_loss.h"
+#include "api/protocols/ignored_field.h"
+#include "base/mutex.h"
 #include "engine/request.h"
 #include "kv/block_hash.h"
 
@@ -26,8 +29,9 @@ struct GenerationRecord {
   int32_t priority = 0;
   RequestSummary summary;  // Over all prompts: counts are sums, times are maxima.
   std::optional<ReuseLoss> lost;
-  std::string finish;  // The choices' reasons: "stop", "length,stop".
-  std::string prompt;  // Only when prompts are logged.
+  std::string finish;          // The choices' reasons: "stop", "length,stop".
+  std::string prompt;          // Only when prompts are logged.
+  std::string ignored_fields;  // As IgnoredFieldLog::NewAmong returns them.
 };
 
 struct RequestRecord {
@@ -43,6 +47,19 @@ struct RequestRecord {
 
 // One line without its line break. Values that need it are quoted, line breaks escaped.
 std::string FormatRecord(const RequestRecord& record, bool json);
+
+// Remembers which ignored fields the log has named, so that it names each once. Thread: any.
+class IgnoredFieldLog {
+ public:
+  static constexpr size_t kMaxNames = 4096;  // Clients choose the names. Later ones are not logged.
+
+  // The names that no earlier call had, with commas between them.
+  std::string NewAmong(std::span<const IgnoredField> fields) KV_EXCLUDES(mutex_);
+
+ private:
+  Mutex mutex_;
+  std::set<std::string> names_ KV_GUARDED_BY(mutex_);
+};
 
 // A prompt and one answer to it without their texts, for `kvasir trace`.
 struct TracedRequest {

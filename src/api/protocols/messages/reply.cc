@@ -143,9 +143,9 @@ void MessagesReply::OnEnd(const Block&) {
 void MessagesReply::OnFinish() {
   Json delta = {{"stop_reason", StopReason()}, {"stop_sequence", nullptr}};
   if (end().stop.has_value()) delta["stop_sequence"] = *end().stop;
-  stream().Send("message_delta", DumpJson({{"type", "message_delta"},
-                                           {"delta", delta},
-                                           {"usage", MessageUsage(end().usage)}}));
+  stream().Send("message_delta", Explained(DumpJson({{"type", "message_delta"},
+                                                     {"delta", delta},
+                                                     {"usage", MessageUsage(end().usage)}})));
   stream().Send("message_stop", R"({"type":"message_stop"})");
 }
 

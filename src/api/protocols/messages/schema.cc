@@ -8,8 +8,8 @@
 #include <utility>
 #include <vector>
 
-#include "api/prompt/answer_grammar.h"
 #include "api/protocols/content_parts.h"
+#include "api/protocols/generation_fields.h"
 #include "api/protocols/messages/deep_inputs.h"
 #include "api/protocols/request_fields.h"
 #include "api/protocols/shared_fields.h"
@@ -224,21 +224,15 @@ void ReadChoiceOfTool(RequestFields& fields, ChatPromptInput* out) {
   if (serial != nullptr && serial->is(Kind::kBool)) out->tool_choice.parallel = !serial->as_bool();
 }
 
-void ReadOutputFormat(RequestFields& fields, const SchemaContext& context,
-                      GenerationParameters* out) {
-  const Value* const format = fields.ReadValue("output_config.format");
-  if (format == nullptr) return;
-  const std::string_view type = StringMember(*format, "type");
-  const Value* const schema = type == "json_schema" ? FindMember(*format, "schema") : nullptr;
-  SetAnswerFormat(fields, "output_config.format", type, schema, context, out);
-}
-
 }  // namespace
 
 std::optional<ApiError> ParseMessagesRequest(std::string_view body, const SchemaContext& context,
                                              ChatRequest* out) {
-  constexpr FieldNames kNames = {
-      .stop = "stop_sequences", .user = "metadata.user_id", .least_max_tokens = 0};
+  constexpr FieldNames kNames = {.stop = "stop_sequences",
+                                 .user = "metadata.user_id",
+                                 .least_max_tokens = 0,
+                                 .format = FormatField::kOutputConfig,
+                                 .checks_extensions = false};
   const std::optional<std::string> shallow = WithDeepInputsAsText(body);
   RequestFields fields(shallow.has_value() ? *shallow : body);
   ReadConversation(fields, &out->prompt);
@@ -248,14 +242,12 @@ std::optional<ApiError> ParseMessagesRequest(std::string_view body, const Schema
   }
   ReadAddedTools(fields, &out->prompt);
   ReadChoiceOfTool(fields, &out->prompt);
-  ReadDelivery(fields, kNames, &out->generation);
-  ReadLength(fields, kNames, &out->generation);
+  ReadGenerationFields(fields, kNames, context, &out->generation);
   // Clients must give a limit, and many give the highest of Anthropic's models.
   out->generation.fit_max_tokens = true;
-  ReadSampling(fields, context.sampling, &out->generation);
-  ReadOutputFormat(fields, context, &out->generation);
   ReadTemplateVariables(fields, &out->prompt);
   if (!fields.error().has_value()) SteadyPrompt(context.sort_tools, &out->prompt);
+  out->generation.ignored = fields.Ignored();
   return fields.error();
 }
 

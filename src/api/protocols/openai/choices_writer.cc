@@ -1,5 +1,6 @@
 #include "api/protocols/openai/choices_writer.h"
 
+#include <algorithm>
 #include <utility>
 
 #include "base/rng.h"
@@ -81,9 +82,11 @@ void ChoicesWriter::AddToken(size_t prompt, TokenEvent&& event) {
       added_bytes += kIdBytes;
     }
     // The token that ends an answer is no part of it, but each id in the reply has a log-probability.
-    const bool ends_silently = event.finish == FinishReason::kStop &&
-                               !parameters_.return_token_ids && !parameters_.sequence.ignore_eos &&
-                               style_.tokenizer->IsEndOfGeneration(event.token);
+    const SequenceOptions& sequence = parameters_.sequence;
+    const bool ends_silently =
+        event.finish == FinishReason::kStop && !parameters_.return_token_ids &&
+        ((!sequence.ignore_eos && style_.tokenizer->IsEndOfGeneration(event.token)) ||
+         std::ranges::count(sequence.stop_tokens, event.token) > 0);
     if (style_.logprobs && !ends_silently) {
       piece.tokens.push_back(ScoreOf(event, parameters_.top_logprobs));
       added_bytes +=

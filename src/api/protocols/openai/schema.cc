@@ -2,7 +2,7 @@
 
 #include <utility>
 
-#include "api/prompt/answer_grammar.h"
+#include "api/protocols/generation_fields.h"
 #include "api/protocols/openai/chat_messages.h"
 #include "api/protocols/shared_fields.h"
 #include "api/protocols/steady_prompt.h"
@@ -12,12 +12,10 @@ namespace {
 
 constexpr size_t kMaxTextBytes = size_t{1} << 30;
 
-// Unsupported fields that would change the answer. They are accepted if they are off: null, false,
-// [], ..., or the number that means off for this field.
+// Unsupported fields that would change the answer. They are accepted if they are off.
 struct Unsupported {
   const char* name;
   const char* what;
-  double off = 0.0;
 };
 constexpr Unsupported kUnsupported[] = {
     {"audio", "audio output"},
@@ -25,27 +23,18 @@ constexpr Unsupported kUnsupported[] = {
     {"functions", "this older form of 'tools'"},
     {"function_call", "this older form of 'tool_choice'"},
     {"use_beam_search", "beam search"},
-    {"stop_token_ids", "a list of stop tokens"},
     {"bad_words", "a list of banned words"},
-    {"truncate_prompt_tokens", "truncation of the prompt"},
     {"allowed_token_ids", "a list of allowed tokens"},
     {"logits_processors", "code in a request"},
     {"include_stop_str_in_output", "keeping the stop string in the answer"},
-    {"n_predict", "this name of 'max_tokens'", -1.0},
-    {"repeat_penalty", "this name of 'repetition_penalty'", 1.0},
-    {"typical_p", "typical sampling", 1.0},
     {"mirostat", "Mirostat sampling"},
     {"dynatemp_range", "a dynamic temperature"},
-    {"dry_multiplier", "DRY sampling"},
-    {"xtc_probability", "XTC sampling"},
-    {"suffix", "inserting text before a suffix"},
     {"lora", "adapters"},
 };
 
 void RefuseUnsupported(RequestFields& fields) {
   for (const Unsupported& field : kUnsupported) {
-    if (fields.IsOff(field.name) || fields.IsNumber(field.name, field.off)) continue;
-    fields.Fail(UnsupportedField(field.name, field.what));
+    if (!fields.IsOff(field.name)) fields.Fail(UnsupportedField(field.name, field.what));
   }
   if (!fields.IsOff("modalities")) {
     std::vector<std::string> modalities;
@@ -90,17 +79,9 @@ void ReadChoiceCount(RequestFields& fields, GenerationParameters* out) {
 void ReadGeneration(RequestFields& fields, const FieldNames& names, const SchemaContext& context,
                     GenerationParameters* out) {
   RefuseUnsupported(fields);
-  ReadDelivery(fields, names, out);
+  ReadGenerationFields(fields, names, context, out);
   ReadReplyOptions(fields, out);
-  ReadLength(fields, names, out);
   ReadChoiceCount(fields, out);
-  ReadSampling(fields, context.sampling, out);
-  fields.ReadLogitBias("logit_bias", &out->sequence.sampling.logit_bias);
-  ReadAnswerGrammar(fields, context, out);
-  if (fields.error().has_value()) return;
-  const Status status = out->sequence.sampling.Validate(context.vocab_size);
-  // Every range was checked above but that of the ids.
-  if (!status.ok()) fields.Fail(BadField("logit_bias", "{}", MessageOf(status)));
 }
 
 // The APIs of DeepSeek and Mistral call the mark "prefix", those of Kimi and Qwen "partial".
@@ -153,6 +134,9 @@ std::optional<ApiError> ParseChatRequest(std::string_view body, const SchemaCont
   if (!fields.IsOff("echo")) {
     fields.Fail(UnsupportedField("echo", "repeating messages (POST /v1/completions repeats)"));
   }
+  if (!fields.IsOff("suffix")) {
+    fields.Fail(UnsupportedField("suffix", "text before a suffix in a chat (use /v1/completions)"));
+  }
   ReadChatPrompt(fields, context, &out->prompt);
   fields.ReadBool("logprobs", &out->generation.want_logprobs);
   int64_t top = 0;
@@ -162,6 +146,7 @@ std::optional<ApiError> ParseChatRequest(std::string_view body, const SchemaCont
       fields.Fail(BadField("top_logprobs", "'top_logprobs' needs \"logprobs\": true"));
     }
   }
+  out->generation.ignored = fields.Ignored();
   return fields.error();
 }
 
@@ -179,7 +164,13 @@ std::optional<ApiError> ParseCompletionRequest(std::string_view body, const Sche
   }
   fields.ReadBool("echo", &out->generation.echo);
   if (out->generation.echo && out->generation.want_logprobs) out->generation.scores_prompt = true;
+  if (!fields.IsOff("suffix") && fields.ReadString("suffix", kMaxTextBytes, &out->suffix)) {
+    out->parse_special = false;  // The code that is edited may spell the marks.
+    if (out->generation.echo)
+      fields.Fail(BadField("echo", "'echo' and 'suffix' exclude each other"));
+  }
   fields.ReadBool("parse_special", &out->parse_special);
+  out->generation.ignored = fields.Ignored();
   return fields.error();
 }
 

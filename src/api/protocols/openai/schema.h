@@ -1,7 +1,7 @@
 // Request bodies of the OpenAI API, with the extensions that vLLM's and llama-server's users know,
 // as typed values. Every 400 that does not need the tokenized prompt is decided here.
 //
-// docs/HTTP_API.md lists the fields, their ranges and defaults. Unknown fields are ignored; fields
+// docs/HTTP_API.md lists the fields, their ranges and defaults. Unknown fields are named; fields
 // that are known elsewhere and would change the answer but are not supported are refused by name.
 // Thread: pure functions.
 // Source: OpenAI API reference, "Create chat completion" and "Create completion".
@@ -30,6 +30,7 @@ struct CompletionRequest {
   GenerationParameters generation;
   std::vector<PromptInput> prompts;  // At least one.
   bool parse_special = true;         // Control tokens written in string prompts are control tokens.
+  std::string suffix;  // Not empty: each answer is the text between its prompt and this.
 };
 
 struct EmbeddingRequest {

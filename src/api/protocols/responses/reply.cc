@@ -235,7 +235,7 @@ void ResponsesReply::OnEnd(const Block& block) {
 void ResponsesReply::OnFinish() {
   const bool complete = final_status() == Status::kCompleted;
   SendNumbered(complete ? "response.completed" : "response.incomplete",
-               "{\"response\":" + Whole() + "}");
+               "{\"response\":" + Explained(Whole()) + "}");
 }
 
 }  // namespace kvasir

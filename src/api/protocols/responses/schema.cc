@@ -6,8 +6,8 @@
 #include <utility>
 #include <vector>
 
-#include "api/prompt/answer_grammar.h"
 #include "api/protocols/content_parts.h"
+#include "api/protocols/generation_fields.h"
 #include "api/protocols/request_fields.h"
 #include "api/protocols/responses/tools.h"
 #include "api/protocols/shared_fields.h"
@@ -203,18 +203,6 @@ std::optional<ApiError> ReadInput(const RequestFields& fields, ChatPromptInput* 
   return std::nullopt;
 }
 
-void ReadTextFormat(RequestFields& fields, const SchemaContext& context,
-                    GenerationParameters* out) {
-  const Value* const text = fields.ReadValue("text");
-  if (text != nullptr && !text->is(Kind::kDict)) {
-    return fields.Fail(BadField("text", "'text' must be an object"));
-  }
-  std::string type;
-  if (!fields.ReadTypeOf("text.format", &type)) return;
-  SetAnswerFormat(fields, "text.format", type, fields.ReadValue("text.format.schema"), context,
-                  out);
-}
-
 void RefuseState(RequestFields& fields) {
   constexpr std::pair<const char*, const char*> kRefused[] = {
       {"previous_response_id",
@@ -239,7 +227,8 @@ StatusOr<TracedText> RepeatedSettings(const RequestFields& fields) {
   for (const char* name :
        {"instructions", "metadata", "parallel_tool_calls", "tool_choice", "tools", "text",
         "temperature", "top_p", "max_output_tokens", "reasoning", "user"}) {
-    if (const Value* const value = fields.ReadValue(name)) settings = settings.With(name, *value);
+    const Value* const value = FindMember(fields.body(), name);
+    if (value != nullptr) settings = settings.With(name, *value);
   }
   jinja::Runtime runtime({}, std::nullopt);
   jinja::JsonStyle compact;
@@ -252,19 +241,20 @@ StatusOr<TracedText> RepeatedSettings(const RequestFields& fields) {
 
 std::optional<ApiError> ParseResponsesRequest(std::string_view body, const SchemaContext& context,
                                               ChatRequest* out) {
-  constexpr FieldNames kNames = {.max_tokens = "max_output_tokens", .stop = nullptr};
+  constexpr FieldNames kNames = {.max_tokens = "max_output_tokens",
+                                 .stop = nullptr,
+                                 .format = FormatField::kText,
+                                 .checks_extensions = false};
   RequestFields fields(body);
   RefuseState(fields);
   fields.Fail(ReadResponsesTools(fields.body(), &out->prompt));
+  fields.Accept("tools");
   fields.Fail(ReadInput(fields, &out->prompt));
-  ReadDelivery(fields, kNames, &out->generation);
-  ReadLength(fields, kNames, &out->generation);
+  ReadGenerationFields(fields, kNames, context, &out->generation);
   out->generation.fit_max_tokens = true;
   bool prewarm = false;
   fields.ReadBoolIn("prompt_cache_options", "prewarm", &prewarm);
   if (prewarm) out->generation.max_tokens = 0;
-  ReadSampling(fields, context.sampling, &out->generation);
-  ReadTextFormat(fields, context, &out->generation);
   ReadToolChoice(fields, &out->prompt);
   ReadTemplateVariables(fields, &out->prompt);
   if (fields.error().has_value()) return fields.error();
@@ -273,6 +263,7 @@ std::optional<ApiError> ParseResponsesRequest(std::string_view body, const Schem
   if (!messages.empty() && StringMember(messages.back(), "role") == "assistant" &&
       ArrayMember(messages.back(), "tool_calls").empty() &&
       !fields.IsOff("continue_final_message")) {
+    fields.Accept("continue_final_message");
     ContinueFinalMessage(fields, "continue_final_message", &out->prompt);
   }
   const StatusOr<TracedText> repeated = RepeatedSettings(fields);
@@ -281,6 +272,8 @@ std::optional<ApiError> ParseResponsesRequest(std::string_view body, const Schem
                     MessageOf(repeated.status()));
   }
   out->generation.repeated_json = repeated->bytes();
+  fields.Accept("metadata");  // It is only meant to be repeated.
+  out->generation.ignored = fields.Ignored();
   return std::nullopt;
 }
 

@@ -1,0 +1,22 @@
+// The one reader of the fields that say how an answer is generated: its length, how its tokens are
+// chosen, and its format. All protocols use it, so each such field works in each of them.
+//
+// A request that an earlier release has answered is never refused. So a wrong value is an error only
+// where it has always been one. Elsewhere the field is ignored, and named (RequestFields::Try).
+// Thread: pure function.
+#ifndef KVASIR_API_PROTOCOLS_GENERATION_FIELDS_H_
+#define KVASIR_API_PROTOCOLS_GENERATION_FIELDS_H_
+
+#include "api/protocols/chat_request.h"
+#include "api/protocols/request_fields.h"
+#include "api/protocols/shared_fields.h"
+
+namespace kvasir {
+
+// Includes ReadDelivery. An error is left in `fields`.
+void ReadGenerationFields(RequestFields& fields, const FieldNames& names,
+                          const SchemaContext& context, GenerationParameters* out);
+
+}  // namespace kvasir
+
+#endif  // KVASIR_API_PROTOCOLS_GENERATION_FIELDS_H_

@@ -1,0 +1,17 @@
+// IgnoredField: a field of a request that has no effect on its answer. The reply's explanation and the
+// log name such fields. A value.
+#ifndef KVASIR_API_PROTOCOLS_IGNORED_FIELD_H_
+#define KVASIR_API_PROTOCOLS_IGNORED_FIELD_H_
+
+#include <string>
+
+namespace kvasir {
+
+struct IgnoredField {
+  std::string name;  // A path such as "text.verbosity". It is the client's text.
+  std::string reason;
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_API_PROTOCOLS_IGNORED_FIELD_H_
