@@ -280,24 +280,14 @@ TEST_F(SameBitsTest, QuantizedWeightsOfAllMagnitudes) {
   }
 }
 
-// x86 does not define the last bit of powers and logarithms. Arm imitates the recorded ones.
-bool HasRecordedX87() {
-#if defined(__x86_64__)
-  return __builtin_cpu_is("amd") != 0;
-#else
-  return true;
-#endif
-}
-
-// One frequency that depends on the processor's x87 unit. It computes 2^x - 1 with an error of 0.52 of
-// the last place on an AMD EPYC, and so gets the higher value. Correct rounding gives the lower one.
+// The digests below are those of the x87 unit of an AMD EPYC, with which earlier releases computed.
+// It got the higher value for this one frequency, of a head that no model has. The lower one is right.
 constexpr double kOpenBase = 8e5;
 constexpr uint32_t kOpenDim = 464;
 constexpr uint32_t kOpenPair = 169;
 constexpr double kOpenFrequencies[] = {0x1.a4556b3999dedp-15, 0x1.a4556b3999deep-15};
 
 TEST_F(SameBitsTest, RopeFrequenciesOfCommonBasesAndAllHeadSizes) {
-  if (!HasRecordedX87()) GTEST_SKIP() << "the last bits of x87 were recorded on an AMD processor";
   for (const double base :
        {100.0, 1e3, 5e3,  1e4,      25e3, 5e4,  75e3, 1e5,         13e4,       15e4,
         16e4,  2e5, 25e4, 273768.0, 3e5,  5e5,  6e5,  64e4,        8e5,        1e6,
@@ -308,7 +298,8 @@ TEST_F(SameBitsTest, RopeFrequenciesOfCommonBasesAndAllHeadSizes) {
     for (uint32_t dim = 2; dim <= kMaxHeadDim; dim += dim < 128 ? 2 : 16) {
       std::vector<double> frequencies(dim / 2);
       RopeFrequencies(base, frequencies);
-      if (base == kOpenBase && dim == kOpenDim && frequencies[kOpenPair] == kOpenFrequencies[0]) {
+      if (base == kOpenBase && dim == kOpenDim) {
+        EXPECT_EQ(frequencies[kOpenPair], kOpenFrequencies[0]);
         frequencies[kOpenPair] = kOpenFrequencies[1];
       }
       for (const double frequency : frequencies) digest.AddWord(std::bit_cast<uint64_t>(frequency));
@@ -330,7 +321,6 @@ TEST(OpenFrequency, BothValuesGiveTheSameTableForAMillionTokens) {
 
 // The formulas of YaRN, with the factors and contexts that models have.
 TEST_F(SameBitsTest, LogarithmsOfExtendedNumbers) {
-  if (!HasRecordedX87()) GTEST_SKIP() << "the last bits of x87 were recorded on an AMD processor";
   Digest digest;
   const auto add = [&](Extended x) { digest.AddWord(std::bit_cast<uint64_t>(double{x})); };
   for (int factor = 1; factor <= 256; ++factor) add(1.0L + 0.1L * Extended(factor).Log());
