@@ -26,12 +26,17 @@ namespace kvasir {
   X(GraniteHybrid) \
   X(GraniteMoe) \
   X(Lfm2) \
+  X(Lfm3) \
   X(Llama) \
   X(MiniMaxM2) \
   X(Ministral3) \
   X(Mistral) \
+  X(Mistral4) \
+  X(Mixtral) \
   X(MuseGlimmer) \
   X(Nemotron) \
+  X(Olmo2) \
+  X(Olmo3) \
   X(Phi3) \
   X(Qwen2) \
   X(Qwen3) \
@@ -39,6 +44,7 @@ namespace kvasir {
   X(Qwen3Moe) \
   X(Qwen3Next) \
   X(Qwen3Vl) \
+  X(Qwen3VlMoe) \
   X(SmolLm3)
 // clang-format on
 

@@ -1,15 +1,13 @@
-// DeepSeek V3, Kimi K2 and GLM-4.7 Flash: latent attention and experts. GGUF splits the matrix that
-// expands the latent KV into one for keys, which it transposes, and one for values.
+// DeepSeek V3, Kimi K2, GLM-4.7 Flash and Mistral Small 4: latent attention and experts. GGUF splits the
+// matrix that expands the latent KV into one for keys, which it transposes, and one for values.
 #include "hub/families/shared.h"
 
 namespace kvasir {
 namespace {
 
-void DeepSeekKeys(const HubConfig& config, FamilyKeys& keys) {
-  keys.architecture = "deepseek2";
+void WriteLatentAttention(const HubConfig& config, FamilyKeys& keys) {
   WriteSizes(config, keys);
   WriteRope(config, keys, {.reads_mscale = true});
-  WriteSigmoidExperts(config, keys);
   const uint32_t rank = config.Size("kv_lora_rank");
   const uint32_t rope_dim = config.Size("qk_rope_head_dim");
   if (config.Has("q_lora_rank")) keys.Uint("attention.q_lora_rank", config.Size("q_lora_rank"));
@@ -29,6 +27,21 @@ void DeepSeekKeys(const HubConfig& config, FamilyKeys& keys) {
   }
 }
 
+void DeepSeekKeys(const HubConfig& config, FamilyKeys& keys) {
+  keys.architecture = "deepseek2";
+  WriteLatentAttention(config, keys);
+  WriteSigmoidExperts(config, keys);
+}
+
+void Mistral4Keys(const HubConfig& config, FamilyKeys& keys) {
+  keys.architecture = "mistral4";
+  WriteLatentAttention(config, keys);
+  WriteSoftmaxExperts(config, keys);
+  const HubConfig rope = RopeOf(config);
+  keys.Float("attention.temperature_scale", rope.Number("llama_4_scaling_beta"));
+  keys.Uint("attention.temperature_length", rope.Size("original_max_position_embeddings"));
+}
+
 void DeepSeekTensors(const HubConfig& config, TensorTable& table) {
   const TensorView::Shape by_head = {config.Size("num_attention_heads"), kRest,
                                      config.Size("kv_lora_rank")};
@@ -45,11 +58,21 @@ void DeepSeekTensors(const HubConfig& config, TensorTable& table) {
   table.Layers("self_attn.q_b_proj", "attn_q_b");
 }
 
+void Mistral4Tensors(const HubConfig& config, TensorTable& table) {
+  DeepSeekTensors(config, table);
+  table.Layers("mlp.experts.gate_up_proj", "ffn_gate_up_exps.weight");
+  table.Layers("mlp.experts.down_proj", "ffn_down_exps.weight");
+}
+
 }  // namespace
 
 extern const HubFamily kDeepSeekFolder = {{"deepseek_v3", "kimi_k2", "kimi_k25", "glm4_moe_lite"},
                                           R"({"rms_norm_eps": 1e-6, "n_shared_experts": 1})",
                                           DeepSeekKeys,
                                           DeepSeekTensors};
+extern const HubFamily kMistral4Folder = {{"mistral4"},
+                                          R"({"rms_norm_eps": 1e-6, "n_shared_experts": 1})",
+                                          Mistral4Keys,
+                                          Mistral4Tensors};
 
 }  // namespace kvasir

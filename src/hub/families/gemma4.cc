@@ -51,11 +51,7 @@ void WriteGemma4Heads(const HubConfig& config, const std::vector<bool>& windowed
   if (local.Text("rope_type", "default") != "default") local.Refuse("rope_type");
   keys.Float("rope.freq_base", full.Number("rope_theta", 1e6));
   keys.Float("rope.freq_base_swa", local.Number("rope_theta", 1e4));
-  constexpr float kStandsStill = 1e30f;
-  const double share = std::clamp(full.Number("partial_rotary_factor", 0.25), 0.0, 1.0);
-  std::vector<float>& divisors = keys.vectors["rope_freqs.weight"];
-  divisors.assign(static_cast<size_t>(share * full_dim / 2), 1.0f);
-  divisors.resize(full_dim / 2, kStandsStill);
+  WriteProportionalRope(full.Number("partial_rotary_factor", 0.25), full_dim, keys);
 }
 
 void Gemma4Keys(const HubConfig& config, FamilyKeys& keys) {

@@ -1,4 +1,4 @@
-// LFM2 and LFM2.5, dense or with experts: short convolutions between layers with attention.
+// LFM2 and LFM2.5, dense or with experts, and LFM3: short convolutions between layers with attention.
 #include <algorithm>
 
 #include "hub/families/shared.h"
@@ -18,6 +18,13 @@ uint32_t Lfm2Width(const HubConfig& config) {
       std::min<uint64_t>((width + multiple - 1) / multiple * multiple, INT32_MAX));
 }
 
+void WriteShortConvolutions(const HubConfig& config, const std::vector<bool>& attends,
+                            FamilyKeys& keys) {
+  WriteKvHeads(config, attends, keys);
+  keys.Uint("shortconv.l_cache", config.Size("conv_L_cache", 3));
+  if (config.Flag("conv_bias", false)) config.Refuse("conv_bias");
+}
+
 void Lfm2Keys(const HubConfig& config, FamilyKeys& keys) {
   const bool has_experts = config.Has(kExpertCountKey);
   keys.architecture = has_experts ? "lfm2moe" : "lfm2";
@@ -30,15 +37,31 @@ void Lfm2Keys(const HubConfig& config, FamilyKeys& keys) {
       if (layer < attends.size()) attends[layer] = true;
     }
   }
-  WriteKvHeads(config, attends, keys);
-  keys.Uint("shortconv.l_cache", config.Size("conv_L_cache", 3));
-  if (config.Flag("conv_bias", false)) config.Refuse("conv_bias");
+  WriteShortConvolutions(config, attends, keys);
   if (has_experts) return WriteSigmoidExperts(config, keys);
   keys.Uint("feed_forward_length", Lfm2Width(config));
 }
 
-void Lfm2Tensors(const HubConfig&, TensorTable& table) {
-  table.Model("embedding_norm", "token_embd_norm");
+void Lfm3Keys(const HubConfig& config, FamilyKeys& keys) {
+  keys.architecture = "lfm3";
+  WriteSizes(config, keys);
+  WriteShortConvolutions(
+      config, LayersOfType(config, {"full_attention", "sliding_attention"}, {"conv"}), keys);
+  WriteUnscaledWindows(
+      config, LayersOfType(config, {"sliding_attention"}, {"full_attention", "conv"}), keys);
+  // Folders that bring their own code call the proportional RoPE "default".
+  const HubConfig full = RopeOf(config);
+  const std::string type = full.Text("rope_type", "default");
+  if (type != "default" && type != "proportional") full.Refuse("rope_type");
+  if (full.Number("factor", 1) != 1) full.Refuse("factor");
+  keys.Float("rope.freq_base", full.Number("rope_theta"));
+  keys.Uint("rope.dimension_count", HeadDimOf(config));
+  WriteProportionalRope(full.Number("partial_rotary_factor", 1), HeadDimOf(config), keys);
+  if (!config.Flag("use_attention_gate", true)) config.Refuse("use_attention_gate", "must be true");
+  if (config.Flag("attention_bias", false)) config.Refuse("attention_bias");
+}
+
+void MapLfmLayers(TensorTable& table) {
   table.Layers("operator_norm", "attn_norm");
   table.Layers("ffn_norm", "ffn_norm");
   table.Layers("self_attn.q_layernorm", "attn_q_norm");
@@ -57,6 +80,22 @@ void Lfm2Tensors(const HubConfig&, TensorTable& table) {
   table.Layers("feed_forward.experts.#.w3", "ffn_up_exps");
 }
 
+void Lfm2Tensors(const HubConfig&, TensorTable& table) {
+  table.Model("embedding_norm", "token_embd_norm");
+  MapLfmLayers(table);
+}
+
+void Lfm3Tensors(const HubConfig& config, TensorTable& table) {
+  table.Model("embedding_norm", "output_norm");
+  MapLfmLayers(table);
+  table.Layers("self_attn.gate_proj", "attn_gate");
+  table.Layers("self_attn.g_proj", "attn_gate");
+  if (!config.Flag("use_sandwich_norm", true)) return;
+  table.Require(0, "post_operator_norm.weight");
+  table.Layers("post_operator_norm", "post_attention_norm");
+  table.Layers("post_ffn_norm", "post_ffw_norm");
+}
+
 }  // namespace
 
 extern const HubFamily kLfm2Folder = {
@@ -64,5 +103,11 @@ extern const HubFamily kLfm2Folder = {
     R"({"norm_eps": 1e-5, "rope_theta": 1e6, "intermediate_size": 12288, "num_dense_layers": 2})",
     Lfm2Keys,
     Lfm2Tensors};
+extern const HubFamily kLfm3Folder = {
+    {"lfm3", "lfm3_vl"},
+    R"({"norm_eps": 1e-5, "head_dim": 128, "conv_L_cache": 7, "sliding_window": 256,
+        "rope_parameters": {"full_attention": {"rope_theta": 1e6, "partial_rotary_factor": 0.5}}})",
+    Lfm3Keys,
+    Lfm3Tensors};
 
 }  // namespace kvasir

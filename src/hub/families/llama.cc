@@ -1,6 +1,6 @@
 // Llama, and the families that differ from it in a few settings only. GGUF files of all these
 // have the rows of q and k reordered.
-#include "hub/family.h"
+#include "hub/families/shared.h"
 
 namespace kvasir {
 namespace {
@@ -21,6 +21,11 @@ void WriteWindowOfAllLayers(const HubConfig& config, FamilyKeys& keys) {
 void MistralKeys(const HubConfig& config, FamilyKeys& keys) {
   LlamaKeys(config, keys);
   WriteWindowOfAllLayers(config, keys);
+}
+
+void MixtralKeys(const HubConfig& config, FamilyKeys& keys) {
+  MistralKeys(config, keys);
+  WriteExperts(config, keys);
 }
 
 void Ministral3Keys(const HubConfig& config, FamilyKeys& keys) {
@@ -61,6 +66,11 @@ void LlamaTensors(const HubConfig& config, TensorTable& table) {
   table.Layers("self_attn.k_proj", "attn_k", InterleavedPairs(HeadDimOf(config)));
 }
 
+void MixtralTensors(const HubConfig& config, TensorTable& table) {
+  LlamaTensors(config, table);
+  MapSparseBlocks(table);
+}
+
 constexpr std::string_view kLlamaDefaults =
     R"({"rms_norm_eps": 1e-6, "max_position_embeddings": 2048})";
 
@@ -74,6 +84,12 @@ extern const HubFamily kMistralFolder = {
         "sliding_window": 4096})",
     MistralKeys,
     LlamaTensors};
+extern const HubFamily kMixtralFolder = {
+    {"mixtral"},
+    R"({"rms_norm_eps": 1e-5, "max_position_embeddings": 131072, "num_key_value_heads": 8,
+        "rope_theta": 1e6, "num_local_experts": 8, "num_experts_per_tok": 2})",
+    MixtralKeys,
+    MixtralTensors};
 extern const HubFamily kMinistral3Folder = {
     {"ministral3", "mistral3"},
     R"({"rms_norm_eps": 1e-5, "num_key_value_heads": 8, "head_dim": 128})",

@@ -15,11 +15,8 @@ void MiniMaxM2Keys(const HubConfig& config, FamilyKeys& keys) {
 }
 
 void MiniMaxM2Tensors(const HubConfig&, TensorTable& table) {
-  table.Layers("block_sparse_moe.gate", "ffn_gate_inp");
+  MapSparseBlocks(table);
   table.Layers("block_sparse_moe.e_score_correction_bias", "exp_probs_b.bias");
-  table.Layers("block_sparse_moe.experts.#.w1", "ffn_gate_exps");
-  table.Layers("block_sparse_moe.experts.#.w2", "ffn_down_exps");
-  table.Layers("block_sparse_moe.experts.#.w3", "ffn_up_exps");
 }
 
 }  // namespace

@@ -17,8 +17,17 @@ inline constexpr std::string_view kExpertCountKey =
 void WriteExperts(const HubConfig& config, FamilyKeys& keys);
 // The same for Qwen's, which must be in every layer.
 void WriteQwenExperts(const HubConfig& config, FamilyKeys& keys);
-// The same for DeepSeek's, with a sigmoid router, groups, shared experts and dense first layers.
+// The same for DeepSeek's, with groups, shared experts and dense first layers.
 void WriteSigmoidExperts(const HubConfig& config, FamilyKeys& keys);
+void WriteSoftmaxExperts(const HubConfig& config, FamilyKeys& keys);
+// The names that Mixtral has introduced.
+void MapSparseBlocks(TensorTable& table);
+
+// The window of the layers in `windowed`, and the base of their RoPE, which must not be scaled.
+void WriteUnscaledWindows(const HubConfig& config, const std::vector<bool>& windowed,
+                          FamilyKeys& keys);
+// RoPE in which only the first `share` of a head's pairs turn, as fast as if all did.
+void WriteProportionalRope(double share, uint32_t head_dim, FamilyKeys& keys);
 
 // Files say which layers have no attention by giving them no KV heads.
 void WriteKvHeads(const HubConfig& config, const std::vector<bool>& has_attention,

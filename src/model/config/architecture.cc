@@ -35,6 +35,10 @@ extern const Architecture kLfm2Moe;
 extern const Architecture kGraniteHybrid;
 extern const Architecture kNemotronH;
 extern const Architecture kNemotronHMoe;
+extern const Architecture kQwen3VlMoe;
+extern const Architecture kMistral4;
+extern const Architecture kOlmo2;
+extern const Architecture kLfm3;
 
 namespace {
 
@@ -43,7 +47,7 @@ constexpr std::array kArchitectures = {
     &kGranite,     &kSmolLm3,    &kMistral3,      &kQwen3Vl,   &kLfm2,         &kQwen35,
     &kQwen3Moe,    &kGraniteMoe, &kGptOss,        &kGlm4Moe,   &kMiniMaxM2,    &kQwen35Moe,
     &kQwen3Next,   &kLfm2Moe,    &kGraniteHybrid, &kNemotronH, &kNemotronHMoe, &kGemma4,
-    &kMuseGlimmer, &kDeepSeek2};
+    &kMuseGlimmer, &kDeepSeek2,  &kQwen3VlMoe,    &kMistral4,  &kOlmo2,        &kLfm3};
 
 // [layer_count] The values of a key that is one width for all layers, or a list with one for each.
 // Those in a list are at least `least`.

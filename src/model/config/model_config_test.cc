@@ -155,8 +155,9 @@ TEST(ModelConfig, RefusesWhatItWouldComputeWrongly) {
   EXPECT_THAT(with([](GgufWriter& w) { w.String("llama.rope.scaling.type", "longrope"); }),
               HasSubstr("RoPE scaling 'longrope' is not supported"));
   EXPECT_EQ(with([](GgufWriter& w) { w.String("llama.rope.scaling.type", "none"); }), "read");
-  EXPECT_THAT(with([](GgufWriter& w) { w.Uint("llama.expert_count", 8); }),
-              HasSubstr("a mixture of experts"));
+  EXPECT_THAT(
+      ReadError(Model("qwen2", shape, [](GgufWriter& w) { w.Uint("qwen2.expert_count", 8); })),
+      HasSubstr("a mixture of experts"));
   EXPECT_THAT(with([](GgufWriter& w) { w.Float("llama.final_logit_softcapping", 30.0f); }),
               HasSubstr("'llama.final_logit_softcapping'"));
   EXPECT_THAT(with([](GgufWriter& w) { w.Float("llama.attention.scale", 0.1f); }),

@@ -145,6 +145,25 @@ bool IsInverseOfYarnMagnitude(double value, double factor) {
   return value < 0.999 && std::abs(value * YarnMagnitude(factor, 0.0) - 1.0) < 1e-3;
 }
 
+Status UseUnscaledWindows(const GgufFile& file, uint32_t period, ModelConfig& config) {
+  KV_ASSIGN_OR_RETURN(
+      const uint32_t window,
+      ReadSizeOrZero(file, config.architecture + ".attention.sliding_window", kMaxContext));
+  KV_ASSIGN_OR_RETURN(const std::vector<bool> windowed, ReadWindowPattern(file, config, period));
+  const ScalingKeys keys(file, config.architecture);
+  for (uint32_t i = 0; i < config.layer_count(); ++i) {
+    if (window == 0 || !windowed[i]) continue;
+    Attention& local = *config.layers[i].Find<Attention>();
+    RopeConfig plain;
+    plain.dim = local.rope.dim;
+    plain.pairing = local.rope.pairing;
+    KV_ASSIGN_OR_RETURN(plain.base, keys.PositiveOr("freq_base_swa", local.rope.base));
+    local.rope = plain;
+    local.window = window;
+  }
+  return OkStatus();
+}
+
 StatusOr<std::vector<float>> ReadRopeDivisors(const GgufTensor& tensor, const RopeConfig& rope) {
   const uint32_t count = rope.dim / 2;
   if (tensor.format != WeightFormat::kF32 || tensor.cols() != count || tensor.rows() != 1) {

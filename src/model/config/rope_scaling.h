@@ -8,6 +8,7 @@
 
 #include "base/status.h"
 #include "gguf/file.h"
+#include "model/config/model_config.h"
 #include "model/layers/rope.h"
 
 namespace kvasir {
@@ -31,6 +32,11 @@ Status ReadRopeScaling(const GgufFile& file, std::string_view architecture, Rope
 // yarn_attn_factor: attention_factor, which replaces the magnitude, and attn_factor, which Transformers
 // ignores. Releases give the latter this value, so such a yarn_attn_factor counts as absent.
 bool IsInverseOfYarnMagnitude(double value, double factor);
+
+// If the file has a sliding window, gives it to the layers of its pattern (ReadWindowPattern, with
+// `period`). Their RoPE loses its scaling and divisors, and gets the base `rope.freq_base_swa`.
+// REQUIRES: every layer has attention.
+Status UseUnscaledWindows(const GgufFile& file, uint32_t period, ModelConfig& config);
 
 // The values of a tensor of RoPE divisors: [rope.dim / 2] float32, each positive and finite.
 StatusOr<std::vector<float>> ReadRopeDivisors(const GgufTensor& tensor, const RopeConfig& rope);

@@ -497,7 +497,14 @@ void CpuAttention::FinishResults(const Site& site, float* results, uint32_t row,
     // Sums of spread values become sums of the values.
     if (SpreadsV(layout_.types.v)) SpreadHead(head);
     if (shape.gate == AttentionGate::kNone) continue;
-    const uint32_t index = row * shape.head_count + band * site.tiling.band_heads + g;
+    const uint32_t in_row = band * site.tiling.band_heads + g;
+    if (shape.gate == AttentionGate::kOneForEachHead) {
+      float factor = 1.0f;
+      SigmoidGate({&factor, 1}, {RowOf(gates_, row, shape.q_width()) + in_row, 1});
+      Scale(head, factor);
+      continue;
+    }
+    const uint32_t index = row * shape.head_count + in_row;
     const bool follows_query = shape.gate == AttentionGate::kInQueries;
     SigmoidGate(head, {RowOf(gates_, follows_query ? 2 * index + 1 : index, dim), dim});
   }

@@ -47,6 +47,7 @@ void AddRareSettings(const Attention& shape, std::vector<ModelSetting>& settings
       {"output_bias", shape.output_bias},
       {"sinks", shape.sinks},
       {"gate_matrix", shape.gate == AttentionGate::kOwnMatrix},
+      {"gate_of_heads", shape.gate == AttentionGate::kOneForEachHead},
       {"gate_in_queries", shape.gate == AttentionGate::kInQueries}};
   for (const auto& [name, is_set] : flags) {
     if (is_set) settings.push_back({name, true});
@@ -150,6 +151,7 @@ void Attention::ListTensors(uint32_t d_model, TensorList& list) const {
     if (keeps && !v_from_k) list.Matrix(kV, kv_width(), d_model);
   }
   if (gate == AttentionGate::kOwnMatrix) list.Matrix(kGate, q_width(), d_model);
+  if (gate == AttentionGate::kOneForEachHead) list.Matrix(kGate, head_count, d_model);
   if (qkv_bias) {
     list.Vector(kQBias, q_width());
     list.Vector(kKBias, kv_width());

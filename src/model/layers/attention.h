@@ -53,7 +53,8 @@ struct LatentShape {
 };
 
 // Where the gate comes from: h Wgate, or Wq, which then has the gate of each head after its query.
-enum class AttentionGate : uint8_t { kNone, kOwnMatrix, kInQueries };
+// With kOneForEachHead, Wgate has one row for all channels of a head.
+enum class AttentionGate : uint8_t { kNone, kOwnMatrix, kInQueries, kOneForEachHead };
 
 struct Attention {
   static constexpr std::string_view kKind = "attention";

@@ -258,17 +258,20 @@ class ReferenceModel::Pass {
     const size_t dim = shape.head_dim;
     Rows q = Times(h, Attention::kQ);
     Rows gate;
-    if (shape.gate == AttentionGate::kOwnMatrix) gate = Times(h, Attention::kGate);
     if (shape.gate == AttentionGate::kInQueries) {
       gate = Columns(q, 2 * dim, dim, dim);
       q = Columns(q, 2 * dim, 0, dim);
+    } else if (shape.gate != AttentionGate::kNone) {
+      gate = Times(h, Attention::kGate);
     }
+    const size_t gated = shape.gate == AttentionGate::kOneForEachHead ? dim : 1;
     if (shape.qkv_bias) AddBias(q, Attention::kQBias);
     if (shape.qk_norm) NormalizeBy(q, Attention::kQNorm, config_.norm_eps);
     const auto [k, v] = KeysAndValues(shape, h);
     Rows mixed = Mix(shape, std::move(q), k, v);
     for (size_t r = 0; r < gate.size(); ++r) {
-      for (size_t c = 0; c < gate[r].size(); ++c) mixed[r][c] /= 1.0 + std::exp(-gate[r][c]);
+      for (size_t c = 0; c < mixed[r].size(); ++c)
+        mixed[r][c] /= 1.0 + std::exp(-gate[r][c / gated]);
     }
     Rows result = Times(Tiled(mixed), Attention::kOutput);
     if (shape.output_bias) AddBias(result, Attention::kOutputBias);
