@@ -94,7 +94,7 @@ class OptionsTest(ProgramTest):
         for options, advice in (("-tp 2", "kvasir route"), ("--lora a.gguf", "merge"), ("-n 100", "max_tokens"),
                                 ("--ssl-keyfile k", "reverse proxy"), ("-np", "needs a value"),
                                 ("-ctk q5_1", ("-ctk q5_1", "q8_0")), ("--yarn-beta-fast 1", "config.json"),
-                                ("--spec-type ngram-simple", "--speculate"), ("--reasoning off", "each request"),
+                                ("--spec-type ngram-simple", "--speculate"), ("--reasoning much", "on, off or auto"),
                                 ("-c many", "--ctx"), ("--revision v2", "OWNER/REPO@REVISION"), (MODEL, "kvasir route")):
             with self.subTest(options):
                 self.fails("serve", MODEL, *options.split(), says=advice, timeout=20)
