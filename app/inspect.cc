@@ -28,6 +28,7 @@ class InspectCommand : public Command {
   StatusOr<int> Run() override {
     KV_RETURN_IF_ERROR(FetchModel(&model_, models_dir_));
     KV_ASSIGN_OR_RETURN(const std::unique_ptr<ModelSource> source, ModelSource::Open(model_));
+    PrintWarnings(*source);
     const StatusOr<ModelReport> report = Report(*source);
     if (!report.ok()) return source->Explain(report.status());
     PrintOut("{}", json_ ? RenderJson(*report) + "\n" : RenderText(*report));

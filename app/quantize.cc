@@ -112,6 +112,7 @@ class QuantizeCommand : public Command {
  private:
   StatusOr<int> Convert(const QuantizeType& type, const std::string& text) {
     KV_ASSIGN_OR_RETURN(const std::unique_ptr<ModelSource> source, ModelSource::Open(in_));
+    PrintWarnings(*source);
     for (const MappedFile& file : source->files()) {
       if (IsSameFile(file.path(), out_)) {
         return InvalidArgument("{}: input and output are the same file; choose another output",

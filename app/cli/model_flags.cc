@@ -130,9 +130,15 @@ Status LoadFrom(const ModelSource& source, const ModelFlags& flags, LoadedModelO
   return status.ok() ? status : source.Explain(status);
 }
 
+// Weights in FP8, IQ1 and IQ2 take more in memory than in their files.
+uint64_t WeightBytesOf(const GgufFile& file) {
+  return std::max(file.file_bytes(), file.tensor_bytes());
+}
+
 // Reads what the model must know of its draft before it is loaded.
 Status OpenDraft(const std::string& path, OpenedModel* opened, LoadedModelOptions* options) {
   KV_ASSIGN_OR_RETURN(opened->draft_source, ModelSource::Open(path));
+  PrintWarnings(*opened->draft_source);
   StatusOr<DraftOutline> outline = DraftOutline::Read(opened->draft_source->gguf());
   if (!outline.ok()) return opened->draft_source->Explain(outline.status());
   outline->path = path;
@@ -256,14 +262,15 @@ StatusOr<OpenedModel> OpenModel(const ModelFlags& flags, const OpenNeeds& needs)
   OpenedModel opened;
   KV_ASSIGN_OR_RETURN(opened.source, ModelSource::Open(flags));
   const ModelSource& source = *opened.source;
+  PrintWarnings(source);
   KV_RETURN_IF_ERROR(CheckLayout(source.gguf(), options, needs));
   if (flags.threads == 0) {
     options.thread_count = ThreadCountFor(WeightCountOf(source.gguf()), options.thread_count);
   }
-  uint64_t other_bytes = needs.request_bytes + source.gguf().file_bytes();
+  uint64_t other_bytes = needs.request_bytes + WeightBytesOf(source.gguf());
   if (!needs.draft_path.empty()) {
     KV_RETURN_IF_ERROR(WithPrefix(OpenDraft(needs.draft_path, &opened, &options), "--draft"));
-    other_bytes += opened.draft_source->gguf().file_bytes();
+    other_bytes += WeightBytesOf(opened.draft_source->gguf());
   }
   options.kv_bytes_cap = std::min(options.kv_bytes_cap, RoomUnderLimits(other_bytes));
   const auto load_model = [&](const LoadedModelOptions& connected) -> Status {

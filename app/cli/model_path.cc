@@ -65,7 +65,7 @@ StatusOr<std::string> PullUrl(FetchOptions options, bool quiet) {
 // The folder in this type. It is quantized only the first time.
 StatusOr<ModelPath> InType(const std::string& folder, const std::string& repo,
                            const std::string& type, const std::string& models_folder, bool quiet) {
-  if (type == StoredType(folder)) return ModelPath{folder, ""};
+  if (IsStoredType(folder, type)) return ModelPath{folder, ""};
   KV_RETURN_IF_ERROR(CheckFolderType(folder, type));
   const std::string path = QuantizedPath(models_folder, folder, repo, type);
   // A file that was cut short is made again.
@@ -263,6 +263,10 @@ StatusOr<ModelPath> PullModel(FetchOptions options, bool quiet, WithoutType with
   return WithPrefix(
       path.status(),
       may_be_path ? options.url + " is no file or folder, and as a name at the hub" : options.url);
+}
+
+void PrintWarnings(const ModelSource& source) {
+  for (const std::string& warning : source.warnings()) LogLine("warning: " + warning);
 }
 
 std::string NameOfModel(const std::string& typed, const std::string& path) {

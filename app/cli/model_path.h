@@ -35,6 +35,9 @@ Status FetchModel(ModelPath* model, const std::string& models_dir,
 StatusOr<ModelPath> PullModel(FetchOptions options, bool quiet,
                               WithoutType without_type = WithoutType::kQuantized);
 
+// Writes source.warnings() on standard error.
+void PrintWarnings(const ModelSource& source);
+
 // The name that clients know a model by. FetchModel has turned `typed` into `path`.
 std::string NameOfModel(const std::string& typed, const std::string& path);
 
