@@ -46,6 +46,7 @@ Engine::Options OptionsFor(LoadedModel& model, Speculation speculate) {
   options.scheduler.max_logits_rows = limits.max_logits_rows;
   options.scheduler.speculate = speculate;
   options.cost = model.cost();
+  options.has_head = model.text().vectors().has_head;
   options.draft = model.DraftForEngine();
   return options;
 }

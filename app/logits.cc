@@ -128,6 +128,7 @@ class LogitsCommand : public Command {
     needs.context_advice = "give fewer --tokens";
     KV_ASSIGN_OR_RETURN(const OpenedModel opened, OpenModel(flags_, needs));
     LoadedModel& model = *opened.model;
+    if (!model.text().vectors().has_head) return InvalidArgument("{}", kNoHeadRefusal);
     KV_RETURN_IF_ERROR(CheckFits(tokens, model.config()));
 
     TokenRun run(model.runner(), model.kv());

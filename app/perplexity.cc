@@ -70,6 +70,7 @@ class PerplexityCommand : public Command {
     KV_RETURN_IF_ERROR(FetchModel(&flags_, flags_.models_dir));
     KV_ASSIGN_OR_RETURN(const OpenedModel opened, OpenModel(flags_, needs));
     LoadedModel& model = *opened.model;
+    if (!model.text().vectors().has_head) return InvalidArgument("{}", kNoHeadRefusal);
     KV_ASSIGN_OR_RETURN(const std::vector<Text> texts, Tokenize(model.text(), contents));
 
     // The first subject is what the others are compared with.

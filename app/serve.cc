@@ -411,6 +411,7 @@ class ServeCommand : public Command {
 
     auto served = std::make_shared<ServedModel>();
     served->text = &model.text();
+    served->relevance = model.relevance();
     served->sort_tools = sort_tools_;
     if (!template_path_.empty() || model.text().chat_template().has_value()) {
       StatusOr<ChatTemplate> parsed =
@@ -430,6 +431,7 @@ class ServeCommand : public Command {
     Engine::Options options;
     options.scheduler = scheduler_.ToOptions(needs.max_logits_rows);
     options.cost = model.cost();
+    options.has_head = model.text().vectors().has_head;
     options.team = &model.team();
     options.draft = model.DraftForEngine();
     KV_ASSIGN_OR_RETURN(serving->stores,

@@ -1,4 +1,4 @@
-// POST /v1/completions and /v1/embeddings: requests whose prompts are plain texts or tokens.
+// POST /v1/completions: requests whose prompts are plain texts or tokens.
 #include <memory>
 #include <optional>
 #include <utility>
@@ -7,7 +7,6 @@
 #include "api/generation_exchange.h"
 #include "api/handlers.h"
 #include "api/protocols/openai/choices_writer.h"
-#include "api/protocols/openai/embedding_reply.h"
 #include "api/protocols/openai/schema.h"
 #include "text/utf8.h"
 
@@ -19,11 +18,8 @@ constexpr size_t kQuickTextBytes = 64 << 10;
 
 // How texts become prompts.
 struct PromptForm {
-  const char* field;  // Where the request has them.
   EncodeOptions options = {};
-  std::optional<TokenId> end = {};  // Follows each text.
-  std::optional<std::vector<TokenId>> suffix =
-      {};  // Set: each prompt asks for what comes before it.
+  std::optional<std::vector<TokenId>> suffix;  // Set: each prompt asks for what comes before it.
 };
 
 Status EncodeInput(const Tokenizer& tokenizer, const PromptForm& form, bool echo,
@@ -35,7 +31,6 @@ Status EncodeInput(const Tokenizer& tokenizer, const PromptForm& form, bool echo
   KV_ASSIGN_OR_RETURN(out->tokens, tokenizer.Encode(input.text, form.options, stop));
   shown->bos_added =
       tokenizer.adds_bos() && !out->tokens.empty() && tokenizer.bos() == out->tokens.front();
-  if (form.end.has_value()) out->tokens.push_back(*form.end);
   if (echo) shown->text = std::move(input.text);
   return OkStatus();
 }
@@ -65,7 +60,7 @@ std::optional<ApiError> ReadPrompts(const ApiCall& call, const PromptForm& form,
     text_bytes += inputs[i].text.size();
     if (text_bytes > kQuickTextBytes && stop()) return TimedOut();
     if (parameters.truncate_prompt_tokens == 0) {
-      if (auto error = CheckTextLength(model, inputs[i].text, parameters.max_tokens, form.field))
+      if (auto error = CheckTextLength(model, inputs[i].text, parameters.max_tokens, "prompt"))
         return error;
     }
     if (call.service.options().log_prompts) {
@@ -87,7 +82,7 @@ std::optional<ApiError> ReadPrompts(const ApiCall& call, const PromptForm& form,
       decodes = parameters.echo;
       echo.bos_added = false;
     }
-    if (auto error = CheckPrompt(model, *out, i, form.field, form.field)) return error;
+    if (auto error = CheckPrompt(model, *out, i, "prompt", "prompt")) return error;
     if (decodes) echo.text = RepairUtf8(out->tokenizer->Decode(prompt.tokens, {.special = true}));
   }
   return std::nullopt;
@@ -103,32 +98,13 @@ void HandleCompletion(const ApiCall& call) {
   request.generation.answer_schema.reset();  // It is in the grammar, and takes many times its text.
   Generation generation =
       BeginGeneration(call, std::move(request.generation), request.prompts.size());
-  PromptForm form = {.field = "prompt"};
+  PromptForm form;
   form.options.parse_special = request.parse_special;
   if (!request.suffix.empty())
     error = ReadSuffix(call, request.suffix, &generation.parameters, &form);
   if (!error.has_value()) error = ReadPrompts(call, form, std::move(request.prompts), &generation);
   if (error.has_value()) return call.Fail(*error);
   auto writer = std::make_unique<ChoicesWriter>(generation, /*chat=*/false);
-  GenerationExchange::Start(call, std::move(generation), std::move(writer));
-}
-
-void HandleEmbeddings(const ApiCall& call) {
-  EmbeddingRequest request;
-  std::optional<ApiError> error =
-      ParseEmbeddingRequest(call.exchange->TakeBody(), call.schema_context(), &request);
-  if (error.has_value()) return call.Fail(*error);
-  request.generation.max_tokens = 0;
-  request.generation.pooling = call.model->text->mean_pooling() ? Pooling::kMean : Pooling::kLast;
-  Generation generation =
-      BeginGeneration(call, std::move(request.generation), request.inputs.size());
-  PromptForm form = {.field = "input"};
-  // Models whose last hidden state is the embedding were trained with this token there.
-  if (generation.tokenizer->adds_eos()) form.end = generation.tokenizer->eos();
-  error = ReadPrompts(call, form, std::move(request.inputs), &generation);
-  if (error.has_value()) return call.Fail(*error);
-  auto writer = std::make_unique<EmbeddingsWriter>(
-      generation.model_name, request.form, generation.prompts.size(), call.model->embedding_size);
   GenerationExchange::Start(call, std::move(generation), std::move(writer));
 }
 

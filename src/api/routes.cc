@@ -27,6 +27,11 @@ constexpr ApiRoute kRoutes[] = {
     {"POST", "/v1/completions", HandleCompletion, &kOpenAiProtocol},
     {"POST", "/infill", HandleInfill, &kInfillProtocol},
     {"POST", "/v1/embeddings", HandleEmbeddings, &kOpenAiProtocol},
+    {"POST", "/v1/rerank", HandleRerank, &kOpenAiProtocol},
+    {"POST", "/v2/rerank", HandleRerank, &kOpenAiProtocol},
+    {"POST", "/rerank", HandleRerank, &kOpenAiProtocol},
+    {"POST", "/v1/reranking", HandleRerank, &kOpenAiProtocol},
+    {"POST", "/reranking", HandleRerank, &kOpenAiProtocol},
     {"GET", "/v1/models", HandleModels, &kOpenAiProtocol, kWhileLoading | kNotLogged},
     {"GET", "/v1/models/{id}", HandleModel, &kOpenAiProtocol, kWhileLoading},
     // For clients whose base URL lacks "/v1".

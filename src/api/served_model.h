@@ -5,6 +5,7 @@
 #ifndef KVASIR_API_SERVED_MODEL_H_
 #define KVASIR_API_SERVED_MODEL_H_
 
+#include <algorithm>
 #include <cstdint>
 #include <functional>
 #include <memory>
@@ -18,6 +19,7 @@
 #include "base/clock.h"
 #include "engine/engine.h"
 #include "engine/prompt_of_chat.h"
+#include "engine/relevance_head.h"
 #include "engine/text_model.h"
 #include "kv/block_hash.h"
 #include "text/chat/answer_parser.h"
@@ -28,6 +30,7 @@ namespace kvasir {
 struct ServedModel {
   const TextModel* text = nullptr;
   std::optional<ChatTemplate> chat_template;  // nullopt: chat is refused.
+  StatusOr<RelevanceHead> relevance = InvalidArgument("it is no reranker");
   Engine* engine = nullptr;
   const Clock* clock = nullptr;  // The engine's; deadlines are on it.
   // The name of the empty prefix for a salt. Requests share KV only if this name is the same.
@@ -45,6 +48,12 @@ struct ServedModel {
   std::shared_ptr<GrammarCache> grammars = std::make_shared<GrammarCache>();
 
   SchemaContext schema_context() const;
+  // To how many tokens a prompt without an answer is cut; nullopt if the request cuts none.
+  std::optional<uint32_t> TruncatedLength(const GenerationParameters& parameters) const {
+    const int64_t count = parameters.truncate_prompt_tokens;
+    if (count == 0) return std::nullopt;
+    return count < 0 ? context_tokens : std::min(static_cast<uint32_t>(count), context_tokens);
+  }
   // ContextLengthExceeded for this model. The message says so if the KV memory sets the limit.
   ApiError TooLong(uint64_t prompt_tokens, uint64_t completion_tokens, std::string_view where,
                    bool at_least = false) const;

@@ -6,6 +6,7 @@
 #include <utility>
 
 #include "base/check.h"
+#include "engine/vector_settings.h"
 
 namespace kvasir {
 namespace {
@@ -24,6 +25,7 @@ Engine::Engine(const Options& options, ModelRunner& runner, KvCache& kv, const T
     : runner_(runner),
       kv_(kv),
       clock_(clock),
+      has_head_(options.has_head),
       mailbox_(kMaxCommands),
       stores_(options.stores, options.buffers, runner),
       scheduler_(options.scheduler, options.cost, kv, tokenizer, runner.config().vocab_size,
@@ -45,6 +47,9 @@ Engine::Engine(const Options& options, ModelRunner& runner, KvCache& kv, const T
 }
 
 StatusOr<Engine::Submitted> Engine::Submit(GenerateRequest request, std::function<void()> waker) {
+  if (!has_head_ && (request.generates() || request.scores())) {
+    return InvalidArgument("{}", kNoHeadRefusal);
+  }
   Submitted submitted;
   const uint64_t number = next_id_.fetch_add(1, std::memory_order_relaxed);
   submitted.id = request.id = RequestId{number};

@@ -89,6 +89,7 @@ class Engine {
   struct Options {
     SchedulerOptions scheduler;
     StepCost::Options cost;
+    bool has_head = true;                   // Otherwise requests that need logits are refused.
     std::vector<BlockStore*> stores;        // Where KV is kept outside the process.
     std::shared_ptr<BlockBuffers> buffers;  // For transfers to and from `stores`.
     WorkerTeam* team = nullptr;             // Chooses the tokens; null: the engine thread does.
@@ -177,6 +178,7 @@ class Engine {
   ModelRunner& runner_;
   KvCache& kv_;
   const Clock& clock_;
+  const bool has_head_;
   std::atomic<uint64_t> next_id_{1};
   Mailbox<Command> mailbox_;
   std::vector<Command> commands_;  // Scratch of TakeCommands.

@@ -172,6 +172,8 @@ StatusOr<std::unique_ptr<LoadedModel>> LoadedModel::Load(GgufFile gguf,
   KV_ASSIGN_OR_RETURN(Weights weights,
                       Weights::Load(model->file_, model->config_, *model->team_, options.loading));
   model->weights_ = std::make_unique<Weights>(std::move(weights));
+  model->relevance_ = RelevanceHead::Load(model->file_, model->config_, *model->weights_,
+                                          options.loading, model->text_->vectors());
   if (model->gpu_ != nullptr) {
     KV_ASSIGN_OR_RETURN(model->gpu_weights_,
                         GpuModelRunner::SendWeights(*model->weights_, *model->gpu_));

@@ -19,6 +19,7 @@
 #include "base/worker_team.h"
 #include "engine/draft/draft_fit.h"
 #include "engine/draft/draft_model.h"
+#include "engine/relevance_head.h"
 #include "engine/scheduler/step_cost.h"
 #include "engine/text_model.h"
 #include "gguf/file.h"
@@ -81,6 +82,8 @@ class LoadedModel {
   const GgufFile& file() const { return file_; }
   const TextModel& text() const { return *text_; }
   const Weights& weights() const { return *weights_; }
+  // The error says why the model cannot rank documents.
+  const StatusOr<RelevanceHead>& relevance() const { return relevance_; }
   WorkerTeam& team() { return *team_; }
   ModelRunner& runner() { return *runner_; }
   // The same runner, if it computes on the CPU; otherwise null.
@@ -126,6 +129,7 @@ class LoadedModel {
   std::unique_ptr<TextModel> text_;
   std::shared_ptr<WorkerTeam> team_;
   std::unique_ptr<Weights> weights_;
+  StatusOr<RelevanceHead> relevance_;
   std::unique_ptr<gpu::Device> gpu_;
   gpu::Device::Memory gpu_weights_;
   std::unique_ptr<ModelRunner> runner_;  // Refers to weights_, team_ and gpu_.

@@ -19,9 +19,7 @@ StatusOr<std::unique_ptr<TextModel>> TextModel::Load(const GgufFile& file) {
   if (fields.chat_template.has_value()) text->chat_template_ = std::string(*fields.chat_template);
   text->sampling_ = RecommendedSampling(file);
   text->infill_ = FindInfillMarks(file, *text->tokenizer_);
-  const std::string architecture(file.FindString("general.architecture").value_or(""));
-  constexpr uint64_t kMean = 1;
-  text->mean_pooling_ = file.FindUint(architecture + ".pooling_type") == kMean;
+  text->vectors_ = ReadVectorSettings(file, *text->tokenizer_);
   text->bos_text_ = TextOf(*text->tokenizer_, text->tokenizer_->bos());
   text->eos_text_ = TextOf(*text->tokenizer_, text->tokenizer_->eos());
   return text;

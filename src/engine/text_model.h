@@ -10,6 +10,7 @@
 
 #include "base/status.h"
 #include "engine/sampling/sampling_options.h"
+#include "engine/vector_settings.h"
 #include "gguf/file.h"
 #include "text/infill.h"
 #include "text/tokenizer/tokenizer.h"
@@ -38,8 +39,7 @@ class TextModel {
   // nullopt: the model cannot fill in the middle of a text.
   const std::optional<InfillMarks>& infill() const { return infill_; }
 
-  // Whether the embedding of a text is the mean of its hidden states, and not the last of them.
-  bool mean_pooling() const { return mean_pooling_; }
+  const VectorSettings& vectors() const { return vectors_; }
 
  private:
   TextModel() = default;
@@ -50,7 +50,7 @@ class TextModel {
   std::string eos_text_;
   SamplingOptions sampling_;
   std::optional<InfillMarks> infill_;
-  bool mean_pooling_ = false;
+  VectorSettings vectors_;
 };
 
 }  // namespace kvasir

@@ -3,12 +3,14 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <nlohmann/json.hpp>
 #include <set>
 #include <utility>
 #include <vector>
 
 #include "gguf/file.h"
 #include "hub/folder_view.h"
+#include "model/config/encoders.h"
 #include "model/config/model_config.h"
 
 namespace kvasir {
@@ -68,16 +70,23 @@ const HubFamily* HubFamilyOf(const HubConfig& config) {
       known.insert(name);
     }
   }
+  if (IsEncoder(type)) config.Refuse("model_type", kEncoderRefusal);
   config.Refuse("model_type", fmt::format("is not supported, only {}", fmt::join(known, ", ")));
   return nullptr;
 }
 
-void RefuseOtherTasks(const HubConfig& config) {
+// Returns whether the model has a classifier for a whole text. Refuses the other kinds of heads.
+bool ReadTask(const HubConfig& config) {
+  bool classifies = false;
   for (const std::string& name : config.Texts("architectures")) {
-    if (name.ends_with("Classification") || name.ends_with("QuestionAnswering")) {
-      config.Refuse("architectures", "is not a model that generates text");
+    const SortedJson* labels = config.Find("id2label");
+    if (name.ends_with("SequenceClassification") && (labels == nullptr || labels->size() <= 2)) {
+      classifies = true;
+    } else if (name.ends_with("Classification") || name.ends_with("QuestionAnswering")) {
+      config.Refuse("architectures", "is not a model that generates text, embeds it or ranks it");
     }
   }
+  return classifies;
 }
 
 // The architecture's own limits, as far as they show without the weights.
@@ -105,18 +114,21 @@ StatusOr<FolderModel> ReadFolderModel(std::string_view config_json) {
   }
   KV_ASSIGN_OR_RETURN(const HubConfig outer, HubConfig::Parse("config.json", config_json));
   const HubFamily* family = HubFamilyOf(outer);
-  RefuseOtherTasks(outer);
+  const bool classifies = ReadTask(outer);
   const FolderWeights weights = ReadFolderWeights(outer);
   HubConfig text = outer;
   if (outer.Has("text_config")) {
     text = outer.Child("text_config").WithDefaults(outer, {"model_type", "tie_word_embeddings"});
     family = HubFamilyOf(text);
-    RefuseOtherTasks(text);
+    ReadTask(text);
   }
   KV_RETURN_IF_ERROR(outer.status());
   KV_ASSIGN_OR_RETURN(const HubConfig defaults, HubConfig::Parse("defaults", family->defaults));
-  FolderModel model = {
-      family, text.WithDefaults(defaults).WithDefaults(outer, {"eos_token_id"}), {}, weights};
+  FolderModel model = {family,
+                       text.WithDefaults(defaults).WithDefaults(outer, {"eos_token_id"}),
+                       {},
+                       weights,
+                       classifies};
   family->write_keys(model.config, model.keys);
   KV_RETURN_IF_ERROR(outer.status());
   KV_RETURN_IF_ERROR(CheckArchitecture(model));

@@ -34,6 +34,7 @@ struct FolderModel {
   HubConfig config;  // The text model's, with the family's defaults.
   FamilyKeys keys;
   FolderWeights weights;
+  bool classifies = false;  // It has a classifier in place of an output matrix, as rerankers may.
 
   GgufMetadata Metadata() const;
 };

@@ -11,12 +11,14 @@
 #include "base/byte_size.h"
 #include "base/counted.h"
 #include "gguf/quoted_text.h"
+#include "gguf/vector_keys.h"
 #include "hub/converted_tensors.h"
 #include "hub/family.h"
 #include "hub/folder_view.h"
 #include "hub/safetensors.h"
 #include "hub/tensor_decoders.h"
 #include "hub/text_files.h"
+#include "hub/vector_files.h"
 #include "io/text_file.h"
 #include "model/weights.h"
 
@@ -53,6 +55,13 @@ bool IsCopyOf(const TensorView& head, const TensorView& embedding) {
   head.Read(0, of_head, {});
   embedding.Read(0, of_embedding, {});
   return of_head == of_embedding;
+}
+
+// Whether Transformers has saved the bare model, such as Qwen3Model, whose tensors have no prefix.
+bool IsSavedWithoutHead(const HubConfig& config, const std::vector<Safetensor>& tensors) {
+  const auto is_bare = [](const std::string& name) { return name.ends_with("Model"); };
+  return std::ranges::any_of(config.Texts("architectures"), is_bare) ||
+         std::ranges::count(tensors, "embed_tokens.weight", &Safetensor::name) > 0;
 }
 
 void WarnOfUnusedLayers(const HubConfig& config, const TensorTable& table,
@@ -186,6 +195,7 @@ Status ModelSource::OpenFolder() {
   TensorTable table(tensors, LayerCountOf(model.config), model.weights.fp8);
   WarnOfUnusedLayers(model.config, table, warnings_);
   if (model.family->map_tensors != nullptr) model.family->map_tensors(model.config, table);
+  if (model.classifies) table.Model("score.weight", kClassifierTensor);
   const bool is_tied = model.config.Flag("tie_word_embeddings", true);
   KV_RETURN_IF_ERROR(model.config.status());
   KV_ASSIGN_OR_RETURN(auto views, table.Finish());
@@ -193,8 +203,17 @@ Status ModelSource::OpenFolder() {
   const auto embedding = views.find(std::string(kEmbeddingTensor));
   const auto head = views.find(std::string(kOwnHeadTensor));
   if (embedding == views.end()) return InvalidArgument("tensor 'embed_tokens.weight' is missing");
+  if (model.classifies && !views.contains(std::string(kClassifierTensor))) {
+    return InvalidArgument("tensor 'score.weight' is missing, which a model that classifies has");
+  }
+  GgufMetadata metadata = model.Metadata();
+  const bool pools = WriteVectorKeys(read_text, model, metadata);
   if (head == views.end() && !is_tied) {
-    return InvalidArgument("tensor 'lm_head.weight' is missing, and tie_word_embeddings is false");
+    if (!pools && !model.classifies && !IsSavedWithoutHead(model.config, tensors)) {
+      return InvalidArgument(
+          "tensor 'lm_head.weight' is missing, and tie_word_embeddings is false");
+    }
+    metadata.Bool(kHeadlessKey, true);
   }
   if (head != views.end() && is_tied && IsCopyOf(head->second, embedding->second)) {
     views.erase(head);
@@ -212,7 +231,6 @@ Status ModelSource::OpenFolder() {
     KV_ASSIGN_OR_RETURN(const auto content, read_text(std::string(name)));
     if (content.has_value()) text[name] = *content;
   }
-  GgufMetadata metadata = model.Metadata();
   KV_RETURN_IF_ERROR(WriteTextKeys(text, model, embedding->second.shape().front(), metadata));
 
   uint64_t file_bytes = 0;

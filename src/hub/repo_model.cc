@@ -10,6 +10,7 @@
 #include "hub/kept_models.h"
 #include "hub/safetensors.h"
 #include "hub/text_files.h"
+#include "hub/vector_files.h"
 #include "io/mapped_parts.h"
 #include "io/text_file.h"
 #include "model/config/quantize_plan.h"
@@ -87,6 +88,9 @@ StatusOr<std::string> GetSafetensors(const RepoFiles& repo, const std::string& t
   KV_RETURN_IF_ERROR(repo.Get(std::string(*tokenizer)).status());
   for (const std::string_view name : kTextFileNames) {
     if (is_there(name)) KV_RETURN_IF_ERROR(repo.Get(std::string(name)).status());
+  }
+  for (const auto& [path, file] : repo.files()) {
+    if (is_there("modules.json") && IsVectorFile(path)) KV_RETURN_IF_ERROR(repo.Get(path).status());
   }
   constexpr const char* kIndex = "model.safetensors.index.json";
   if (is_there(kIndex)) KV_RETURN_IF_ERROR(repo.Get(kIndex).status());

@@ -7,6 +7,7 @@
 #include <utility>
 #include <vector>
 
+#include "gguf/vector_keys.h"
 #include "hub/ranked_tokens.h"
 #include "hub/tokenizer_json.h"
 
@@ -63,6 +64,20 @@ void WriteBeginToken(const HubConfig& names, const HubConfig& config,
   const bool adds = vocabulary.has_template ? vocabulary.bos.has_value()
                                             : bos.has_value() && names.Flag("add_bos_token", false);
   keys.Bool("tokenizer.ggml.add_bos_token", adds);
+}
+
+// Only a text that is embedded gets them, because a model continues a prompt.
+void WriteAppendedTokens(const HubConfig& names, const FolderVocabulary& vocabulary,
+                         GgufMetadata& keys) {
+  const std::optional<uint32_t> eos = NamedToken(names, "eos_token", vocabulary);
+  const std::vector<int32_t>& appended = vocabulary.appended;
+  const SortedJson* flag = vocabulary.has_template ? nullptr : names.Find("add_eos_token");
+  if (eos.has_value() &&
+      ((flag != nullptr && *flag == true) || appended == std::vector{static_cast<int32_t>(*eos)})) {
+    keys.Bool("tokenizer.ggml.add_eos_token", true);
+  } else if (!appended.empty()) {
+    keys.Ints(kAppendedTokensKey, appended);
+  }
 }
 
 // The tokenizer's own end token comes first, because templates print it. GGUF has keys for three.
@@ -123,6 +138,7 @@ Status WriteTextKeys(const TextFiles& files, const FolderModel& model, uint64_t 
   KV_ASSIGN_OR_RETURN(const HubConfig for_images, ParseOptional(files, "chat_template.json"));
   const HubConfig names = settings.WithDefaults(special);
   WriteBeginToken(names, model.config, vocabulary, keys);
+  WriteAppendedTokens(names, vocabulary, keys);
   WriteEndTokens(names, generation, model.config, vocabulary, keys);
   if (const auto id = NamedToken(names, "pad_token", vocabulary)) {
     keys.Uint("tokenizer.ggml.padding_token_id", *id);

@@ -138,18 +138,27 @@ class TokenizerWriter {
     if (added.Flag("rstrip", false)) rstrip_.push_back(static_cast<int32_t>(id));
   }
 
-  // The tokens before a text. Those after it do not matter, because a model continues its prompt.
+  // The tokens before and after a text.
   void ReadTemplate() {
     for (const HubConfig& step : StepsOf(tokenizer_, "post_processor", "processors")) {
       const std::string type = step.Text("type");
       if (type == "ByteLevel") continue;  // It only changes offsets.
       if (type != "TemplateProcessing") step.Refuse("type");
       vocabulary_.has_template = true;
+      bool after_text = false;
       for (const HubConfig& piece : step.Children("single")) {
-        if (!piece.Has("SpecialToken")) break;
+        if (!piece.Has("SpecialToken")) {
+          after_text = true;
+          continue;
+        }
         const std::string text = piece.Child("SpecialToken").Text("id");
         const auto& tokens = vocabulary_.tokens;
         const auto found = std::find(tokens.begin(), tokens.end(), text);
+        if (after_text) {
+          vocabulary_.appended.push_back(
+              found == tokens.end() ? -1 : static_cast<int32_t>(found - tokens.begin()));
+          continue;
+        }
         if (found == tokens.end()) return step.Fail("single", "names an unknown token");
         if (vocabulary_.bos.has_value())
           return step.Refuse("single", "has several tokens before the text");

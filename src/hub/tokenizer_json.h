@@ -23,6 +23,7 @@ struct FolderVocabulary {
   std::vector<std::string> tokens;  // By id.
   bool has_template = false;        // The post-processor says which tokens surround a text.
   std::optional<uint32_t> bos;      // The token that it puts in front.
+  std::vector<int32_t> appended;    // Those that it puts after the text; -1 for an unknown one.
 };
 
 // Writes exactly `token_count` tokens, the rows of the embedding: unused ones fill the gaps, and

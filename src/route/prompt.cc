@@ -105,9 +105,12 @@ RouteRequest ReadRouteRequest(std::string_view body, std::string_view client) {
     if (found != json.end()) AppendText(*found, &text);
   }
   size_t recognised = 0;
-  for (const char* key : {"messages", "prompt", "input"}) {
+  for (const char* key : {"messages", "prompt", "input", "query"}) {
     const auto found = json.find(key);
     if (found != json.end()) recognised = AppendPrompt(*found, &text);
+  }
+  for (const char* key : {"documents", "texts"}) {  // To be ranked, each after the query.
+    if (json.contains("query") && json.contains(key)) AppendText(json[key], &text);
   }
   // An editor's requests differ in all that follows the other files.
   if (json.contains("input_prefix")) recognised = std::min(text.size(), kRecognisedBytes);

@@ -69,6 +69,20 @@ TEST(RoutePrompt, RequestsOfAnEditorShareTheChunksOfTheOtherFiles) {
   EXPECT_EQ(SharedChunks(a, prompt("g", "x = ")), 0u);
 }
 
+TEST(RoutePrompt, RankingsBelongTogetherByTheirQuery) {
+  const auto prompt = [](const std::string& query, const std::string& document) {
+    return ReadRouteRequest(R"({"documents": [")" + Words(document, 400) + R"("], "query": ")" +
+                                Words(query, 200) + R"("})",
+                            "")
+        .prompt;
+  };
+  const RoutePrompt a = prompt("q", "a");
+  EXPECT_GT(SharedChunks(a, prompt("q", "b")), 0u);
+  EXPECT_LT(SharedChunks(a, prompt("q", "b")), a.chunks.size());
+  EXPECT_EQ(a.conversation, prompt("q", "b").conversation);
+  EXPECT_EQ(SharedChunks(a, prompt("r", "a")), 0u);
+}
+
 TEST(RoutePrompt, PromptsShareTheChunksBeforeTheirFirstDifference) {
   const std::string text = Words("a", 1000);
   std::string other = text;

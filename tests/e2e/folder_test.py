@@ -205,7 +205,7 @@ class Folder(ProgramTest):
             ({"num_hidden_layers": 2**30}, "is more than 1024"),
             ({"hidden_act": "relu"}, "'hidden_act': 'relu' is not supported"),
             ({"rope_parameters": {"rope_type": "other"}}, "'rope_parameters.rope_type': 'other'"),
-            ({"architectures": ["LlamaForSequenceClassification"]}, "not a model that generates text")]
+            ({"architectures": ["LlamaForTokenClassification"]}, "not a model that generates text")]
         for values, says in wrong:
             folder = self.make()
             (folder / "model.safetensors").unlink()  # The config alone decides.

@@ -45,12 +45,7 @@ class GenerationReader {
   }
 
   void ReadTruncation() {
-    Extension("truncate_prompt_tokens", [this](const char* name) {
-      int64_t& count = out_.truncate_prompt_tokens;
-      if (fields_.ReadInteger(name, -1, INT32_MAX, &count) && count == 0) {
-        fields_.Ignore(name, "a prompt needs at least one token");
-      }
-    });
+    Extension("truncate_prompt_tokens", [this](const char*) { ReadPromptLimit(fields_, &out_); });
   }
 
   void ReadEnds() {
@@ -206,6 +201,14 @@ void ReadGenerationFields(RequestFields& fields, const FieldNames& names,
   reader.ReadCuts();
   reader.ReadPenalties();
   ReadAnswerGrammar(fields, names.format, context, out);
+}
+
+void ReadPromptLimit(RequestFields& fields, GenerationParameters* out) {
+  constexpr const char* kName = "truncate_prompt_tokens";
+  int64_t& count = out->truncate_prompt_tokens;
+  if (fields.ReadInteger(kName, -1, INT32_MAX, &count) && count == 0) {
+    fields.Ignore(kName, "a prompt needs at least one token");
+  }
 }
 
 }  // namespace kvasir

@@ -17,6 +17,9 @@ namespace kvasir {
 void ReadGenerationFields(RequestFields& fields, const FieldNames& names,
                           const SchemaContext& context, GenerationParameters* out);
 
+// Only "truncate_prompt_tokens", for requests without an answer.
+void ReadPromptLimit(RequestFields& fields, GenerationParameters* out);
+
 }  // namespace kvasir
 
 #endif  // KVASIR_API_PROTOCOLS_GENERATION_FIELDS_H_

@@ -5,6 +5,7 @@
 
 #include "gguf/quoted_text.h"
 #include "model/config/architecture.h"
+#include "model/config/encoders.h"
 
 namespace kvasir {
 namespace {
@@ -21,6 +22,10 @@ std::string KnownArchitectures() {
 StatusOr<const Architecture*> ArchitectureOf(const GgufFile& file) {
   KV_ASSIGN_OR_RETURN(const std::string_view name, file.GetString("general.architecture"));
   const Architecture* architecture = FindArchitecture(name);
+  if (architecture == nullptr && IsEncoder(name)) {
+    return Unimplemented("metadata key 'general.architecture': {} {}", Quoted(name),
+                         kEncoderRefusal);
+  }
   if (architecture == nullptr) {
     return Unimplemented(
         "metadata key 'general.architecture': {} is not supported, only {} (at offset {})",

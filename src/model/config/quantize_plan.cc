@@ -68,7 +68,9 @@ WeightFormat FittingFormat(WeightFormat wanted, uint64_t cols) {
 
 bool IsMatrix(std::string_view name, uint64_t rows) {
   // A router's rounding would change the choice of experts. Convolutions have rows of 3 or 4 values.
-  constexpr std::string_view kFloatNames[] = {"norm", "rope_", "ffn_gate_inp", "conv1d.", ".conv."};
+  // A classifier has only two rows.
+  constexpr std::string_view kFloatNames[] = {"norm",    "rope_",  "ffn_gate_inp",
+                                              "conv1d.", ".conv.", "cls."};
   return name.ends_with(".weight") && rows > 1 &&
          std::none_of(std::begin(kFloatNames), std::end(kFloatNames), [&](std::string_view part) {
            return name.find(part) != std::string_view::npos;

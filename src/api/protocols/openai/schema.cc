@@ -238,6 +238,8 @@ std::optional<ApiError> ParseEmbeddingRequest(std::string_view body, const Schem
   if (fields.ReadInteger("dimensions", 1, context.embedding_size, &dimensions)) {
     out->form.dimensions = static_cast<uint32_t>(dimensions);
   }
+  fields.Try([&] { ReadPromptLimit(fields, &out->generation); });
+  out->generation.ignored = fields.Ignored();
   return fields.error();
 }
 

@@ -1,0 +1,128 @@
+#include "api/protocols/rerank/rerank.h"
+
+#include <algorithm>
+#include <cmath>
+#include <nlohmann/json.hpp>
+#include <numeric>
+#include <utility>
+
+#include "api/protocols/generation_fields.h"
+#include "api/protocols/openai/schema.h"
+#include "api/protocols/request_fields.h"
+#include "api/protocols/shared_fields.h"
+#include "base/json.h"
+
+namespace kvasir {
+namespace {
+
+// The query is tokenized with each document, so a small request could take minutes.
+constexpr size_t kMaxRepeatedBytes = size_t{64} << 20;
+// About what a result takes in the reply, without its document.
+constexpr size_t kResultBytes = 80;
+
+// Each is a string, or an object with a "text".
+void ReadDocuments(RequestFields& fields, const char* name, std::vector<std::string>* out) {
+  const jinja::Value* list = fields.ReadArray(name);
+  if (list == nullptr) return fields.Fail(BadField(name, "'{}' is missing", name));
+  if (list->items().empty() || list->items().size() > kMaxEmbeddingInputs) {
+    return fields.Fail(BadField(name, "'{}' has {} entries, must have 1 to {}", name,
+                                list->items().size(), kMaxEmbeddingInputs));
+  }
+  for (const jinja::Value& item : list->items()) {
+    const jinja::Value* text = item.is(jinja::Kind::kDict) ? FindMember(item, "text") : &item;
+    if (text == nullptr || !text->is(jinja::Kind::kString)) {
+      const std::string path = fmt::format("{}[{}]", name, out->size());
+      return fields.Fail(
+          BadField(path, "'{}' must be a string, or an object whose \"text\" is one", path));
+    }
+    out->emplace_back(text->view());
+  }
+}
+
+void ReadRerankForm(RequestFields& fields, RerankForm* out) {
+  out->of_texts = fields.Has("texts") && !fields.Has("documents");
+  out->with_documents = !out->of_texts;
+  fields.ReadBool(out->of_texts ? "return_text" : "return_documents", &out->with_documents);
+  fields.ReadBool("use_activation", &out->probabilities);
+  if (bool raw = false; fields.ReadBool("raw_scores", &raw)) out->probabilities = !raw;
+  int64_t count = 0;
+  if (fields.ReadInteger("top_n", 0, INT32_MAX, &count))
+    out->top_count = static_cast<size_t>(count);
+}
+
+}  // namespace
+
+std::optional<ApiError> ParseRerankRequest(std::string_view body, RerankRequest* out) {
+  RequestFields fields(body);
+  ReadDelivery(fields, {}, &out->generation);
+  if (out->generation.stream) fields.Fail(BadField("stream", "A ranking cannot be streamed"));
+  if (!fields.ReadString("query", SIZE_MAX, &out->query)) {
+    fields.Fail(BadField("query", "'query' is missing"));
+  }
+  ReadRerankForm(fields, &out->form);
+  ReadDocuments(fields, out->form.field(), &out->documents);
+  for (const char* name : {"chat_template_kwargs.instruction", "instruction"}) {
+    if (std::string text; fields.ReadString(name, SIZE_MAX, &text))
+      out->instruction = std::move(text);
+  }
+  if (bool cuts = false; fields.ReadBool("truncate", &cuts) && cuts) {
+    out->generation.truncate_prompt_tokens = -1;
+  }
+  ReadPromptLimit(fields, &out->generation);
+  out->generation.ignored = fields.Ignored();
+  const size_t repeated = out->query.size() + out->instruction.value_or("").size();
+  if (repeated * out->documents.size() > kMaxRepeatedBytes) {
+    fields.Fail(BadField("query",
+                         "A query of {} bytes can have at most {} documents in one request",
+                         repeated, kMaxRepeatedBytes / repeated));
+  }
+  return fields.error();
+}
+
+RerankWriter::RerankWriter(const Generation& generation, const RelevanceHead& head,
+                           const RerankForm& form, std::vector<std::string> documents)
+    : model_(generation.model_name),
+      random_(generation.random),
+      head_(head),
+      form_(form),
+      log_odds_(documents.size()),
+      bytes_(documents.size() * kResultBytes) {
+  if (!form.with_documents) return;
+  documents_ = std::move(documents);
+  for (const std::string& document : documents_) bytes_ += 2 * document.size();
+}
+
+void RerankWriter::AddVector(size_t prompt, std::vector<double>&& vector) {
+  const double log_odds = head_.LogOdds(vector);
+  // A damaged file may give NaN, which has no place in an order.
+  log_odds_[prompt] = std::isnan(log_odds) ? -HUGE_VAL : log_odds;
+}
+
+std::string RerankWriter::Finish(const UsageCounts& usage) {
+  std::vector<size_t> order(log_odds_.size());
+  std::iota(order.begin(), order.end(), size_t{0});
+  std::stable_sort(order.begin(), order.end(),
+                   [this](size_t a, size_t b) { return log_odds_[a] > log_odds_[b]; });
+  if (form_.top_count > 0) order.resize(std::min(order.size(), form_.top_count));
+  Json results = Json::array();
+  for (const size_t index : order) {
+    Json& result = results.emplace_back();
+    result["index"] = index;
+    result[form_.of_texts ? "score" : "relevance_score"] =
+        form_.probabilities ? 1.0 / (1.0 + std::exp(-log_odds_[index])) : log_odds_[index];
+    if (!form_.with_documents) continue;
+    (form_.of_texts ? result : result["document"])["text"] = std::move(documents_[index]);
+  }
+  if (form_.of_texts) return DumpJson(results);
+  Json reply;
+  reply["id"] = fmt::format("rerank-{:016x}", random_);
+  reply["object"] = "list";
+  reply["model"] = model_;
+  reply["results"] = std::move(results);
+  reply["usage"] = {{"prompt_tokens", usage.prompt_tokens},
+                    {"total_tokens", usage.prompt_tokens},
+                    {"prompt_tokens_details", {{"cached_tokens", usage.cached_tokens}}}};
+  return DumpJson(reply);
+}
+
+}  // namespace kvasir

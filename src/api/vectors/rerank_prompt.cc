@@ -1,0 +1,128 @@
+#include "api/vectors/rerank_prompt.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "text/chat/members.h"
+
+namespace kvasir {
+namespace {
+
+constexpr std::string_view kQueryMark = "{query}";
+constexpr std::string_view kDocumentMark = "{document}";
+// In a template for reranking, the rest of this line is the instruction.
+constexpr std::string_view kInstructionMark = "<Instruct>: ";
+// Stands in for a document, to show where the template puts it.
+constexpr std::string_view kProbeDocument = "~document~of~the~probe~";
+
+bool NamesRole(std::string_view source, std::string_view role) {
+  return source.find(fmt::format("\"{}\"", role)) != std::string_view::npos ||
+         source.find(fmt::format("'{}'", role)) != std::string_view::npos;
+}
+
+}  // namespace
+
+RerankPrompts::RerankPrompts(const ServedModel& model, std::string_view query, StopCheck stop)
+    : model_(&model), query_(query), stop_(std::move(stop)) {}
+
+StatusOr<RerankPrompts> RerankPrompts::Create(const ServedModel& model, std::string_view query,
+                                              const std::optional<std::string>& instruction,
+                                              StopCheck stop) {
+  const VectorSettings& settings = model.text->vectors();
+  RerankPrompts prompts(model, query, std::move(stop));
+  prompts.instruction_ = instruction.value_or(settings.prompt);
+  prompts.by_messages_ = model.chat_template.has_value() &&
+                         NamesRole(model.chat_template->source(), "query") &&
+                         NamesRole(model.chat_template->source(), "document");
+  const std::string_view plain = settings.rerank_template;
+  const size_t instruction_at = plain.find(kInstructionMark);
+  if (!prompts.by_messages_ && plain.empty()) {
+    return InvalidArgument(
+        "it has no template for a query and a document; if it is a reranker, give one with "
+        "--chat-template FILE that writes the messages with the roles \"query\" and \"document\"");
+  }
+  if (!prompts.by_messages_ && instruction.has_value() &&
+      instruction_at == std::string_view::npos) {
+    return InvalidArgument("its template has no place for an 'instruction'; leave that out");
+  }
+  KV_ASSIGN_OR_RETURN(const TracedText probe, prompts.Render(kProbeDocument));
+  const size_t at = probe.view().rfind(kProbeDocument);
+  if (at == std::string_view::npos)
+    return InvalidArgument("its template does not show the document");
+  KV_ASSIGN_OR_RETURN(prompts.shared_, prompts.Encode(probe.Slice(0, at), /*add_bos=*/true));
+  KV_ASSIGN_OR_RETURN(
+      const std::vector<TokenId> closing,
+      prompts.Encode(probe.Slice(at + kProbeDocument.size(), probe.size()), /*add_bos=*/false));
+  prompts.closing_tokens_ = closing.size();
+  // Clients of servers without templates write the whole prompt, and cut it into query and document.
+  prompts.is_formatted_ = instruction_at != std::string_view::npos && instruction_at > 0 &&
+                          query.starts_with(plain.substr(0, instruction_at));
+  return prompts;
+}
+
+StatusOr<Prompt> RerankPrompts::For(std::string_view document, uint32_t max_tokens) const {
+  KV_ASSIGN_OR_RETURN(const TracedText text, Render(document));
+  Prompt prompt;
+  std::vector<TokenId>& tokens = prompt.tokens;
+  KV_ASSIGN_OR_RETURN(tokens, Encode(text, /*add_bos=*/true));
+  if (tokens.size() > max_tokens) {
+    if (max_tokens <= closing_tokens_) {
+      return InvalidArgument("'truncate_prompt_tokens' is {}, but the template alone ends with {}",
+                             max_tokens, closing_tokens_);
+    }
+    const auto closing = static_cast<ptrdiff_t>(closing_tokens_);
+    tokens.erase(tokens.begin() + max_tokens - closing, tokens.end() - closing);
+    tokens.shrink_to_fit();
+  }
+  const auto end = std::mismatch(tokens.begin(), tokens.end(), shared_.begin(), shared_.end());
+  prompt.places.system_tokens = static_cast<uint32_t>(end.first - tokens.begin());
+  return prompt;
+}
+
+StatusOr<TracedText> RerankPrompts::Render(std::string_view document) const {
+  if (is_formatted_) return TracedText{{query_, true}, {document, true}};
+  if (by_messages_) return RenderMessages(document);
+  TracedText text;
+  for (std::string_view rest = model_->text->vectors().rerank_template; !rest.empty();) {
+    const size_t at = std::min({rest.find(kQueryMark), rest.find(kDocumentMark), rest.size(),
+                                instruction_.empty() ? rest.size() : rest.find(kInstructionMark)});
+    text.Append(rest.substr(0, at), /*trusted=*/true);
+    rest.remove_prefix(at);
+    if (rest.starts_with(kQueryMark)) {
+      text.Append(query_, /*trusted=*/false);
+      rest.remove_prefix(kQueryMark.size());
+    } else if (rest.starts_with(kDocumentMark)) {
+      text.Append(document, /*trusted=*/false);
+      rest.remove_prefix(kDocumentMark.size());
+    } else if (!rest.empty()) {
+      text.Append(kInstructionMark, /*trusted=*/true);
+      text.Append(instruction_, /*trusted=*/false);
+      rest.remove_prefix(std::min(rest.find('\n'), rest.size()));
+    }
+  }
+  return text;
+}
+
+// sentence-transformers gives the instruction as a system message, and vLLM as a variable.
+StatusOr<TracedText> RerankPrompts::RenderMessages(std::string_view document) const {
+  using jinja::Value;
+  const auto message = [](std::string_view role, std::string_view content) {
+    return Value::Dict({{"role", UntrustedString(role)}, {"content", UntrustedString(content)}});
+  };
+  ChatInput chat;
+  jinja::ValueList messages = {message("query", query_), message("document", document)};
+  if (!instruction_.empty()) {
+    messages.insert(messages.begin(), message("system", instruction_));
+    chat.variables = Value::Dict({{"instruction", UntrustedString(instruction_)}});
+  }
+  chat.messages = Value::Sequence(std::move(messages));
+  chat.adapt_tools = false;
+  chat.stop = stop_;
+  return model_->chat_template->Render(chat);
+}
+
+StatusOr<std::vector<TokenId>> RerankPrompts::Encode(const TracedText& text, bool add_bos) const {
+  return model_->text->tokenizer().EncodePrompt(text, add_bos, stop_);
+}
+
+}  // namespace kvasir

@@ -1,0 +1,35 @@
+// The keys and the tensor with which a GGUF file says how hidden states become an embedding or a
+// score of relevance. Keys with "kvasir" hold what a folder can say and GGUF has no key for.
+#ifndef KVASIR_GGUF_VECTOR_KEYS_H_
+#define KVASIR_GGUF_VECTOR_KEYS_H_
+
+#include <cstdint>
+#include <string_view>
+
+namespace kvasir {
+
+// These two follow the name of the architecture.
+inline constexpr std::string_view kPoolingTypeKey = ".pooling_type";
+inline constexpr std::string_view kLabelsKey = ".classifier.output_labels";
+enum class PoolingType : uint8_t { kNone, kMean, kFirst, kLast, kRank };
+
+inline constexpr std::string_view kClassifierTensor = "cls.output.weight";  // A row for each label.
+// A text with "{query}" and "{document}" in it.
+inline constexpr std::string_view kRerankTemplateKey = "tokenizer.chat_template.rerank";
+
+// They follow each text that is embedded, in place of the token of add_eos_token.
+inline constexpr std::string_view kAppendedTokensKey = "tokenizer.kvasir.appended_token_ids";
+// "weightedmean" or "max". It replaces the pooling type.
+inline constexpr std::string_view kOwnPoolingKey = "kvasir.vectors.pooling";
+// It precedes each text that is embedded, or is a reranker's instruction.
+inline constexpr std::string_view kDefaultPromptKey = "kvasir.vectors.prompt";
+// The token that means "relevant", and perhaps the one that means the opposite.
+inline constexpr std::string_view kScoreTokensKey = "kvasir.vectors.score_token_ids";
+// Why Kvasir cannot compute the model's vectors.
+inline constexpr std::string_view kVectorProblemKey = "kvasir.vectors.problem";
+// True if the model has no output matrix, not even a tied one.
+inline constexpr std::string_view kHeadlessKey = "kvasir.vectors.only";
+
+}  // namespace kvasir
+
+#endif  // KVASIR_GGUF_VECTOR_KEYS_H_
