@@ -195,6 +195,11 @@ class ServeCommand : public Command {
     options.AddFlag("--sort-tools", &sort_tools_,
                     "Order the tools in a prompt by name, for clients that shuffle them");
     thinking_.Register(options);
+    options
+        .Add("-n,--n-predict,--predict", &n_predict_,
+             "End answers after N tokens, unless their request has a limit (default: -1, never)")
+        .Type("N")
+        .Range(-2, INT32_MAX);
     sampling_.RegisterDefaults(options);
     options.AddFlag("--log-json", &log_json_, "Write the log as JSON").Group("Log");
     options.AddFlag("--log-prompts", &log_prompts_, "Include prompts in the log").Group("Log");
@@ -413,6 +418,7 @@ class ServeCommand : public Command {
     served->text = &model.text();
     served->relevance = model.relevance();
     served->sort_tools = sort_tools_;
+    if (n_predict_ > 0) served->max_tokens = static_cast<uint32_t>(n_predict_);
     if (!template_path_.empty() || model.text().chat_template().has_value()) {
       StatusOr<ChatTemplate> parsed =
           template_path_.empty()
@@ -545,6 +551,7 @@ class ServeCommand : public Command {
   std::vector<std::string> served_names_;
   bool strict_model_ = false;
   bool sort_tools_ = false;
+  int n_predict_ = -1;
   bool log_json_ = false;
   bool log_prompts_ = false;
   bool log_trace_ = false;

@@ -74,7 +74,7 @@ constexpr std::string_view kSwitchWords = "on off auto 1 0 true false";
 enum class Outcome : uint8_t { kSame, kNeedless, kLacking };
 
 struct ForeignOption {
-  std::string_view names;  // With a blank between them. --dry-* stands for all that begin so.
+  std::string_view names;  // With a blank between them. --yarn-* stands for all that begin so.
   Outcome outcome;
   Takes takes;
   const char* text;  // For kSame, Kvasir's option; otherwise the reason or the advice.
@@ -105,6 +105,7 @@ constexpr ForeignOption Lacking(std::string_view names, const char* advice,
 }
 
 constexpr const char* kAboutThinking = "only run, chat and serve answer a chat";
+constexpr const char* kAboutSamplers = "--help lists Kvasir's samplers, whose order is fixed";
 constexpr const char* kAboutTheLog =
     "a server logs one line for each request, without the prompt unless it is asked to";
 
@@ -203,7 +204,7 @@ constexpr ForeignOption kForeignOptions[] = {
              "the draft runs on the CPU, with the model's threads and context"),
     Needless("-s --seed", "each request brings its own seed"),
 
-    Lacking("-n --predict --n-predict", "each request sets its own max_tokens", "-1"),
+    Lacking("-n --predict --n-predict", "this command writes no answers", "-1"),
     Lacking("-tp --tensor-parallel-size -pp --pipeline-parallel-size",
             "a model runs on one device; `kvasir route` spreads requests over several servers",
             "1"),
@@ -231,9 +232,9 @@ constexpr ForeignOption kForeignOptions[] = {
             "each request to a server sets its own grammar or response_format"),
     Lacking("--generation-config --override-generation-config",
             "--temp, --top-k, --top-p and --min-p replace what the model recommends", "auto"),
-    Lacking("--mirostat --mirostat-* --typical --typical-p --dry-* --xtc-* --dynatemp-* "
-            "--top-nsigma --samplers --repeat-last-n",
-            "Kvasir samples with --temp, --top-k, --top-p, --min-p and the three penalties"),
+    Lacking("--mirostat", kAboutSamplers, "0"),
+    Lacking("--samplers --mirostat-* --dynatemp-* --adaptive-* --sampler-seq --sampling-seq",
+            kAboutSamplers),
     Lacking("--speculative-config --speculative-* --spec-*",
             "--draft names a draft model, and --speculate chooses how tokens are guessed"),
     Lacking("-nkvo --no-kv-offload", "KV lies where the model runs; see --kv-host-memory"),

@@ -8,6 +8,7 @@
 #include <vector>
 
 #include "gguf/vector_keys.h"
+#include "hub/generation_settings.h"
 #include "hub/ranked_tokens.h"
 #include "hub/tokenizer_json.h"
 
@@ -110,20 +111,6 @@ std::optional<std::string> TemplateIn(const HubConfig& file) {
     if (named.Text("name") == "default") return named.Text("template");
   }
   return std::nullopt;
-}
-
-void WriteSampling(const HubConfig& generation, GgufMetadata& keys) {
-  constexpr std::pair<std::string_view, std::string_view> kNumbers[] = {
-      {"temperature", "general.sampling.temp"},
-      {"top_p", "general.sampling.top_p"},
-      {"min_p", "general.sampling.min_p"},
-      {"repetition_penalty", "general.sampling.penalty_repeat"}};
-  for (const auto& [from, to] : kNumbers) {
-    if (generation.Has(from)) keys.Float(to, generation.Number(from));
-  }
-  // Some folders turn it off with -1.
-  if (generation.Number("top_k", -1) >= 0)
-    keys.Uint("general.sampling.top_k", generation.Count("top_k"));
 }
 
 }  // namespace

@@ -91,7 +91,7 @@ class OptionsTest(ProgramTest):
                 self.fails(*words.split(), env=offline, says=(f"{name}: ", "HF_HUB_OFFLINE"))
 
     def test_what_kvasir_lacks_is_refused_with_advice(self):
-        for options, advice in (("-tp 2", "kvasir route"), ("--lora a.gguf", "merge"), ("-n 100", "max_tokens"),
+        for options, advice in (("-tp 2", "kvasir route"), ("--lora a.gguf", "merge"), ("--mirostat 2", "samplers"),
                                 ("--ssl-keyfile k", "reverse proxy"), ("-np", "needs a value"),
                                 ("-ctk q5_1", ("-ctk q5_1", "q8_0")), ("--yarn-beta-fast 1", "config.json"),
                                 ("--spec-type ngram-simple", "--speculate"), ("--reasoning much", "on, off or auto"),
@@ -105,7 +105,7 @@ class OptionsTest(ProgramTest):
         with open(os.path.join(ROOT, "app", "cli", "foreign_options.cc"), encoding="utf-8") as file:
             names = re.findall(r'^    (?:Needless\w*|Lacking)\(\s*"(\S+?)[ "]', file.read(), re.M)
         self.assertGreater(len(names), 40)
-        for name in names:
+        for name in (name for name in names if name != "-n"):  # A server has this one.
             result = subprocess.run([BINARY, "serve", "--model", MODEL, "--max-batch", "999", f"{name}=7"],
                                     capture_output=True, text=True, env=clean_environment(), check=False, timeout=20)
             self.assertRegex(result.stderr, f"{name} (has no effect|is not supported): ")

@@ -72,6 +72,26 @@ TEST_F(SequenceTest, ChunksCoverWhatIsKnownAndOnlyTheLastAsksForLogits) {
   EXPECT_TRUE(next.ends_known);
 }
 
+TEST_F(SequenceTest, AStopTokenEndsTheAnswerButNotBeforeTheLeastLength) {
+  SequenceOptions options;
+  options.stop_tokens = ByteIds("c");
+  options.min_new_tokens = 2;
+  options.ignore_eos = true;
+  const auto sequence = Create(Ids("hello"), options);
+  ASSERT_TRUE(sequence.ok());
+  std::vector<float> logits(vocab());
+  logits[Index(ByteIds("c")[0])] = 2.0f;
+  logits[Index(ByteIds("a")[0])] = 1.0f;
+  EXPECT_FALSE((*sequence)->ChooseLargest(logits).has_value());
+  EXPECT_EQ((*sequence)->ChooseLargest(logits, ByteIds("aa")), ByteIds("c")[0]);
+  SamplerScratch scratch(vocab());
+  std::string text;
+  while (!(*sequence)->finished())
+    text += (*sequence)->Append((*sequence)->Choose(logits, scratch));
+  EXPECT_EQ(text, "aa");
+  EXPECT_EQ((*sequence)->finish_reason(), FinishReason::kStop);
+}
+
 TEST_F(SequenceTest, EndsAtTheNumberOfTokensAskedFor) {
   SequenceOptions options;
   options.max_new_tokens = 3;
