@@ -92,6 +92,11 @@ TEST(Architecture, YarnFactorsOfTheMagnitude) {
   // Takes the place of the formula.
   EXPECT_EQ(magnitude([](GgufWriter& w) { w.Float("llama.rope.scaling.yarn_attn_factor", 0.75f); }),
             0.75);
+  // The values in published files of DeepSeek-R1-0528-Qwen3-8B and of Devstral 2 123B.
+  for (const auto& [key, value] : {std::pair("llama.rope.scaling.yarn_attn_factor", 0.87824886f),
+                                   std::pair("llama.rope.scaling.yarn_log_multiplier", 1.0f)}) {
+    EXPECT_NEAR(magnitude([k = key, v = value](GgufWriter& w) { w.Float(k, v); }), plain, 1e-15);
+  }
 }
 
 TEST(Architecture, DivisorsAreOfPairs) {

@@ -101,6 +101,8 @@ StatusOr<double> ReadLogMultiplier(const ScalingKeys& keys, bool is_allowed) {
   constexpr std::string_view kKey = "scaling.yarn_log_multiplier";
   const GgufEntry* entry = keys.Find(kKey);
   if (entry == nullptr || entry->AsFloat() == 0.0) return 0.0;
+  // The first files of Devstral 2 123B say 1 by mistake; its config.json has no multiplier.
+  if (entry->key.starts_with("llama.") && entry->AsFloat() == 1.0) return 0.0;
   if (!is_allowed) return keys.Unsupported(kKey, "a multiplier of the logarithm");
   return keys.PositiveOr(kKey, 0.0);
 }
