@@ -41,13 +41,29 @@ class InspectCommand : public Command {
   }
 
  private:
+  static void AddDefaults(const TextModel& text, TokenizerReport& report) {
+    const Tokenizer& tokenizer = text.tokenizer();
+    if (tokenizer.adds_bos()) report.first_id = Index(*tokenizer.bos());
+    for (const TokenId id : tokenizer.end_of_generation()) report.end_ids.push_back(Index(id));
+    const SamplingOptions& sampling = text.sampling();
+    report.sampling = {{"temperature", sampling.temperature},
+                       {"top_k", static_cast<float>(sampling.top_k)},
+                       {"top_p", sampling.top_p},
+                       {"min_p", sampling.min_p},
+                       {"repetition_penalty", sampling.repetition_penalty}};
+  }
+
   static StatusOr<ModelReport> Report(const ModelSource& source) {
     const GgufFile& gguf = source.gguf();
     KV_ASSIGN_OR_RETURN(ModelReport report, BuildModelReport(gguf));
     report.skipped_tensor_count = source.skipped_tensor_count();
     if (report.tokenizer.has_value()) {
       const auto text = TextModel::Load(gguf);
-      if (!text.ok()) report.tokenizer_problem = MessageOf(text.status());
+      if (text.ok()) {
+        AddDefaults(**text, *report.tokenizer);
+      } else {
+        report.tokenizer_problem = MessageOf(text.status());
+      }
     }
     if (report.chat_template.has_value()) {
       const auto parsed = ChatTemplate::Parse(*report.chat_template);

@@ -123,10 +123,16 @@ StatusOr<HubConfig> HubConfig::Parse(std::string_view name, std::string_view tex
   config.name_ = name;
   config.json_ = std::make_shared<const SortedJson>(std::move(json));
   config.status_ = std::make_shared<Status>();
+  config.asked_ = std::make_shared<Names>();
   return config;
 }
 
 const SortedJson* HubConfig::Find(std::string_view key) const {
+  for (std::string_view rest = key; !rest.empty();) {
+    const std::string_view spelling = rest.substr(0, rest.find('|'));
+    if (!WasAsked(spelling)) asked_->emplace(spelling);
+    rest.remove_prefix(std::min(spelling.size() + 1, rest.size()));
+  }
   const auto found = json_->find(std::string(SpellingIn(*json_, key)));
   return found == json_->end() || found->is_null() ? nullptr : &*found;
 }

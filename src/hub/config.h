@@ -13,6 +13,7 @@
 #include <cstdint>
 #include <memory>
 #include <optional>
+#include <set>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -59,11 +60,16 @@ class HubConfig {
   // The value makes no sense (kInvalidArgument).
   void Fail(std::string_view key, std::string_view why) const;
 
+  // Whether any object of the file was asked for a key of this name.
+  bool WasAsked(std::string_view name) const { return asked_->contains(name); }
+
   // For large or irregular values. nullptr if the key is absent.
   const SortedJson* Find(std::string_view key) const;
   const SortedJson& json() const { return *json_; }
 
  private:
+  using Names = std::set<std::string, std::less<>>;
+
   HubConfig() = default;
   HubConfig At(std::string_view key, const SortedJson& object) const;
   void Report(StatusCode code, std::string_view key, std::string_view why) const;
@@ -77,6 +83,7 @@ class HubConfig {
   std::string path_;  // The keys that lead to this object, each followed by a dot.
   std::shared_ptr<const SortedJson> json_;
   std::shared_ptr<Status> status_;
+  std::shared_ptr<Names> asked_;
 };
 
 }  // namespace kvasir

@@ -15,6 +15,7 @@
 #include "hub/converted_tensors.h"
 #include "hub/family.h"
 #include "hub/folder_view.h"
+#include "hub/ignored_settings.h"
 #include "hub/safetensors.h"
 #include "hub/tensor_decoders.h"
 #include "hub/text_files.h"
@@ -95,6 +96,7 @@ StatusOr<std::unique_ptr<ModelSource>> ModelSource::Open(const std::string& path
   if (!gguf.ok()) return WithPrefix(gguf.status(), path);
   source->gguf_ = *std::move(gguf);
   KV_RETURN_IF_ERROR(WithPrefix(source->WidenTensors(), path));
+  WarnOfIgnoredKeys(*source->gguf_, source->warnings_);
   return source;
 }
 
@@ -241,6 +243,7 @@ Status ModelSource::OpenFolder() {
   KV_ASSIGN_OR_RETURN(folder_, FolderView::Create(metadata, model.keys.vectors, views, file_bytes,
                                                   [this](auto range) { ReleasePages(range); }));
   gguf_ = folder_->gguf();
+  WarnOfIgnoredSettings(model.config, text, *gguf_, warnings_);
   return OkStatus();
 }
 

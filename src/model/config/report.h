@@ -52,6 +52,10 @@ struct TokenizerReport {
   std::optional<uint32_t> padding_id;
   std::optional<bool> add_bos;
   std::optional<bool> add_eos;
+  // What follows from all settings together. The caller fills these in.
+  std::optional<uint32_t> first_id;       // The token that is put before a text.
+  std::vector<uint32_t> end_ids;          // The tokens that end an answer.
+  std::map<std::string, float> sampling;  // The defaults of requests.
 };
 
 struct ModelReport {

@@ -196,6 +196,13 @@ void AddTokenizer(const TokenizerReport& tokenizer, Lines& lines) {
                         IdText(tokenizer.unknown_id), IdText(tokenizer.padding_id)));
   lines.Add("added", fmt::format("bos {}, eos {}", FlagText(tokenizer.add_bos),
                                  FlagText(tokenizer.add_eos)));
+  if (tokenizer.sampling.empty()) return;
+  lines.Add("end tokens", fmt::format("{}", fmt::join(tokenizer.end_ids, ", ")));
+  std::string sampling;
+  for (const auto& [name, value] : tokenizer.sampling) {
+    sampling += fmt::format("{}{} {}", sampling.empty() ? "" : ", ", name, value);
+  }
+  lines.Add("sampling", sampling);
 }
 
 void AddTemplate(const std::optional<std::string>& chat_template, const std::string& tool_arguments,
@@ -323,7 +330,10 @@ Json TokenizerJson(const TokenizerReport& tokenizer) {
           {"unknown_id", OrNull(tokenizer.unknown_id)},
           {"padding_id", OrNull(tokenizer.padding_id)},
           {"add_bos", OrNull(tokenizer.add_bos)},
-          {"add_eos", OrNull(tokenizer.add_eos)}};
+          {"add_eos", OrNull(tokenizer.add_eos)},
+          {"first_id", OrNull(tokenizer.first_id)},
+          {"end_ids", tokenizer.end_ids},
+          {"sampling", tokenizer.sampling}};
 }
 
 }  // namespace

@@ -1,0 +1,28 @@
+// Warnings about settings of a model that Kvasir does not apply, although they could change answers.
+//
+// A setting that Kvasir knows to be wrong for it is refused where it is read. These functions catch
+// the rest: whatever nothing has read, is switched on, and is not known to be harmless.
+// Thread: pure functions.
+#ifndef KVASIR_HUB_IGNORED_SETTINGS_H_
+#define KVASIR_HUB_IGNORED_SETTINGS_H_
+
+#include <string>
+#include <vector>
+
+#include "gguf/file.h"
+#include "hub/config.h"
+#include "hub/text_files.h"
+
+namespace kvasir {
+
+// For config.json and tokenizer_config.json. `view` presents the folder.
+// REQUIRES: everything that Kvasir uses of `config` has been read.
+void WarnOfIgnoredSettings(const HubConfig& config, const TextFiles& files, const GgufFile& view,
+                           std::vector<std::string>& warnings);
+
+// For the keys of a GGUF file's architecture and tokenizer.
+void WarnOfIgnoredKeys(const GgufFile& file, std::vector<std::string>& warnings);
+
+}  // namespace kvasir
+
+#endif  // KVASIR_HUB_IGNORED_SETTINGS_H_
