@@ -1,4 +1,5 @@
 """Writes and reads GGUF files for tests and tools. Needs no packages."""
+import math
 import pathlib
 import struct
 from collections.abc import Iterable, Sequence
@@ -57,7 +58,7 @@ def file_bytes(fields: Keys | Sequence[bytes], tensors: Tensors) -> bytes:
 
 
 def read(path: str | pathlib.Path) -> tuple[Keys, Tensors]:
-    """The bytes of a tensor include the padding after it."""
+    """The bytes of a tensor in another format than F32 or F16 include the padding after it."""
     with open(path, "rb") as file:
         def take(kind: int) -> Any:
             if kind == STRING:
@@ -78,4 +79,5 @@ def read(path: str | pathlib.Path) -> tuple[Keys, Tensors]:
         data = file.read()
     offsets = sorted(offset for *_, offset in listed)
     ends = dict(zip(offsets, [*offsets[1:], len(data)]))
+    ends |= {offset: offset + math.prod(dims) * (4, 2)[kind] for _, dims, kind, offset in listed if kind < 2}
     return keys, {name: (dims, kind, data[offset:ends[offset]]) for name, dims, kind, offset in listed}

@@ -11,7 +11,8 @@ import random
 import sys
 from typing import Any
 
-from scripted_model import ALPHABET, CONTROL, F32, I32, NORMAL, STRING, U32, field, write_file
+from gguf_file import F32, I32, STRING, U32, field
+from scripted_model import ALPHABET, CONTROL, NORMAL, write_file
 
 ARCHITECTURES = ("qwen35", "lfm2", "granitehybrid")  # The delta rule, short convolutions, Mamba-2.
 WIDTH, HEADS, HEAD_DIM, KEY_DIM, TAPS = 64, 2, 32, 32, 4

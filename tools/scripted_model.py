@@ -14,13 +14,13 @@ recognises the family of the model from it, for example by "<tool_call>". Needs 
 import array
 import json
 import random
-import struct
 import sys
+
+from gguf_file import F32, I32, STRING, U32, field, file_bytes
 
 WIDTH = 256
 CONTEXT = 65536
 NORMAL, CONTROL = 1, 3
-U32, F32, STRING, ARRAY, I32 = 4, 6, 8, 9, 5
 TEMPLATE = """{#- FAMILY -#}
 {%- for tool in tools or [] %}{{ 'tool ' ~ (tool | tojson) ~ '\\n' }}{% endfor -%}
 {%- for m in messages %}{{ m.role ~ ': ' ~ m.content ~ '\\n' }}
@@ -107,24 +107,6 @@ class Script:
         return embeddings, head
 
 
-def string(text):
-    data = text.encode()
-    return struct.pack("<Q", len(data)) + data
-
-
-def value(kind, content):
-    if kind == STRING:
-        return string(content)
-    return struct.pack({U32: "<I", I32: "<i", F32: "<f"}[kind], content)
-
-
-def field(key, kind, content):
-    if not isinstance(content, list):
-        return string(key) + struct.pack("<I", kind) + value(kind, content)
-    return (string(key) + struct.pack("<IIQ", ARRAY, kind, len(content)) +
-            b"".join(value(kind, item) for item in content))
-
-
 def write(path, answers, template_text="", more_fields=()):
     """Writes the model. `answers` and `template_text` are described above, `more_fields` are results of field()."""
     script = Script(answers)
@@ -153,15 +135,9 @@ def write(path, answers, template_text="", more_fields=()):
 
 def write_file(path, fields, tensors):
     """Writes a GGUF file. A tensor is its name, its shape with the rows first, and rows of floats."""
-    infos, data = b"", b""
-    for name, shape, rows in tensors:
-        infos += string(name) + struct.pack("<I", len(shape))
-        infos += b"".join(struct.pack("<Q", size) for size in reversed(shape)) + struct.pack("<IQ", 0, len(data))
-        data += b"".join(array.array("f", row).tobytes() for row in rows)
-        data += bytes(-len(data) % 32)
-    head_bytes = b"GGUF" + struct.pack("<IQQ", 3, len(tensors), len(fields)) + b"".join(fields) + infos
     with open(path, "wb") as file:
-        file.write(head_bytes + bytes(-len(head_bytes) % 32) + data)
+        file.write(file_bytes(fields, {name: (shape[::-1], 0, b"".join(array.array("f", row).tobytes() for row in rows))
+                                       for name, shape, rows in tensors}))
 
 
 def main():

@@ -53,7 +53,7 @@ class Forms:
         return gguf_file.read(path)
 
     def weights(self):
-        return b"".join(data for _, _, data in self.quantized("Q8_0")[1].values())
+        return b"".join(gguf_file.padded(data) for _, _, data in self.quantized("Q8_0")[1].values())
 
     def kept_files(self):
         return {str(path.relative_to(self.work)): path.read_bytes() for path in self.work.glob("models/**/*.gguf")}

@@ -6,13 +6,16 @@ import pty
 import re
 import select
 import signal
-import struct
 import subprocess
+import sys
 import tempfile
 import time
 import unittest
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
+sys.path.append(os.path.join(ROOT, "tools"))
+import gguf_file  # noqa: E402
+
 BINARY = (os.environ.get("KVASIR_BINARY") or os.environ.get("KVASIR_BIN")
           or os.path.join(ROOT, "build", "release", "kvasir"))
 MODELS = os.environ.get("KVASIR_MODELS_DIR") or os.path.expanduser("~/.cache/kvasir/models")
@@ -140,47 +143,23 @@ def small_model():
     compare log-probabilities too.
     """
     need(SMOLLM2)
-    with open(SMOLLM2, "rb") as file:
-        data = file.read()
-    tensor_count, = struct.unpack_from("<Q", data, 8)
-    layers_at = data.index(b"llama.block_count") + len(b"llama.block_count") + 4
-    layers = struct.unpack_from("<I", data, layers_at)[0] // SMALL_SHARE
-    # Tensors are described behind the last entry: name, dimensions, type, place of the weights.
-    begin = at = min(data.index(gguf_string(name)) for name in ("token_embd.weight", "output_norm.weight",
-                                                                "blk.0.attn_norm.weight"))
-    tensors = []
-    for _ in range(tensor_count):
-        name_end = at + 8 + struct.unpack_from("<Q", data, at)[0]
-        place_at = name_end + 4 + 8 * struct.unpack_from("<I", data, name_end)[0] + 4
-        tensors.append((struct.unpack_from("<Q", data, place_at)[0], data[at + 8:name_end], data[at:place_at]))
-        at = place_at + 8
-    weights_at = -(-at // 32) * 32
-    tensors.sort()
-    ends = [place for place, _, _ in tensors[1:]] + [len(data) - weights_at]
-    infos, weights = [], bytearray()
-    for (place, name, info), end in zip(tensors, ends):
-        if not name.startswith(b"blk.") or int(name.split(b".")[1]) < layers:
-            infos.append(info + struct.pack("<Q", len(weights)))
-            weights += data[weights_at + place:weights_at + end]
-    start = b"".join([data[:8], struct.pack("<Q", len(infos)), data[16:layers_at], struct.pack("<I", layers),
-                      data[layers_at + 4:begin], *infos])
+    keys, tensors = gguf_file.read(SMOLLM2)
+    keys["llama.block_count"][1] //= SMALL_SHARE
+    tensors = {name: tensor for name, tensor in tensors.items()
+               if not name.startswith("blk.") or int(name.split(".")[1]) < keys["llama.block_count"][1]}
     path = os.path.join(HOME.name, "small.gguf")
     with open(path, "wb") as file:
-        file.write(start + bytes(-len(start) % 32) + weights)
+        file.write(gguf_file.file_bytes(keys, tensors))
     return path
 
 
-def gguf_string(text):
-    data = text.encode()
-    return struct.pack("<Q", len(data)) + data
+gguf_string = gguf_file.string
 
 
 def gguf_header(version=3, tensors=0, entries=()):
     """A GGUF file that holds (key, type, value bytes) entries and announces `tensors` tensors."""
-    data = b"GGUF" + struct.pack("<IQQ", version, tensors, len(entries))
-    for key, kind, value in entries:
-        data += gguf_string(key) + struct.pack("<I", kind) + value
-    return data
+    return gguf_file.start([gguf_string(key) + gguf_file.value(gguf_file.U32, kind) + value
+                            for key, kind, value in entries], tensors, version)
 
 
 class Terminal:

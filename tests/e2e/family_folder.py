@@ -9,13 +9,16 @@ import math
 import pathlib
 import string
 import struct
+import sys
 from collections.abc import Iterator
 from typing import Any
 
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[2] / "tools"))
+import gguf_file  # noqa: E402
+
+read_gguf, gguf, STRING, ARRAY = gguf_file.read, gguf_file.file_bytes, gguf_file.STRING, gguf_file.ARRAY
 GOLDEN = pathlib.Path(__file__).resolve().parents[1] / "golden" / "families"
 VOCAB = 64
-FORMATS = "BbHhIif?..Qqd"  # By GGUF's number of the type.
-STRING, ARRAY = 8, 9
 Tensors = dict[str, tuple[list[int], bytes]]
 
 
@@ -65,47 +68,7 @@ def write_folder(family: dict[str, Any], folder: pathlib.Path) -> pathlib.Path:
     return folder
 
 
-def read_gguf(path: pathlib.Path) -> tuple[dict[str, list[Any]], dict[str, tuple[list[int], int, bytes]]]:
-    """Keys as [type, value], where an array's value is [type, elements]. Tensors in F32 or F16 as (dims, type, data)."""
-    with path.open("rb") as file:
-        def value(kind: int) -> Any:
-            if kind == STRING:
-                return file.read(value(10)).decode()
-            if kind == ARRAY:
-                inner = value(4)
-                return [inner, [value(inner) for _ in range(value(10))]]
-            return struct.unpack("<" + FORMATS[kind], file.read(struct.calcsize("<" + FORMATS[kind])))[0]
-
-        file.seek(8)
-        tensor_count, key_count = value(10), value(10)
-        keys = {}
-        for _ in range(key_count):
-            key, kind = value(STRING), value(4)
-            keys[key] = [kind, value(kind)]
-        places = [(value(STRING), [value(10) for _ in range(value(4))], value(4), value(10)) for _ in range(tensor_count)]
-        file.read(-file.tell() % 32)
-        data = file.read()
-    return keys, {name: (dims, kind, data[at:at + math.prod(dims) * (2 if kind else 4)]) for name, dims, kind, at in places}
-
-
-def gguf(keys: dict[str, list[Any]], tensors: dict[str, tuple[list[int], int, bytes]]) -> bytes:
-    def packed(kind: int, value: Any) -> bytes:
-        if kind == STRING:
-            return packed(10, len(value.encode())) + value.encode()
-        if kind == ARRAY:
-            return packed(4, value[0]) + packed(10, len(value[1])) + b"".join(packed(value[0], v) for v in value[1])
-        return struct.pack("<" + FORMATS[kind], value)
-
-    header, body = b"GGUF" + struct.pack("<IQQ", 3, len(tensors), len(keys)), bytearray()
-    for key, (kind, value) in keys.items():
-        header += packed(STRING, key) + packed(4, kind) + packed(kind, value)
-    for name, (dims, kind, data) in tensors.items():
-        header += packed(STRING, name) + struct.pack(f"<I{len(dims)}QIQ", len(dims), *dims, kind, len(body))
-        body += data + bytes(-len(data) % 32)
-    return header + bytes(-len(header) % 32) + body
-
-
-def fingerprints(tensors: dict[str, tuple[list[int], int, bytes]]) -> Iterator[tuple[str, Any]]:
+def fingerprints(tensors: gguf_file.Tensors) -> Iterator[tuple[str, Any]]:
     """A hash for each kind of tensor, over all layers. Values that need exp or pow are listed, since they may be rounded otherwise."""
     kinds: dict[str, list[str]] = {}
     for name in sorted(tensors):

@@ -17,20 +17,12 @@ import tempfile
 import unittest
 
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
-from cli_harness import BINARY, ProgramTest, clean_environment, gguf_string, process_file, wait_until  # noqa: E402
+from cli_harness import BINARY, ProgramTest, clean_environment, process_file, wait_until  # noqa: E402
+from gguf_file import F32 as FLOAT32, I32, STRING, U16, U32, field, file_bytes, header  # noqa: E402
 
 LAYERS, D_MODEL, D_FFN, HEAD_DIM, VOCAB = 8, 256, 288, 64, 288
-UINT16, UINT32, INT32, FLOAT32, STRING, ARRAY = 2, 4, 5, 6, 8, 9
 F32 = 0
 TEXT = "It was a bright cold day in April, and the clocks were striking thirteen. " * 12
-
-
-def entry(key, kind, value):
-    return gguf_string(key) + struct.pack("<I", kind) + value
-
-
-def array_of(kind, items):
-    return struct.pack("<IQ", kind, len(items)) + b"".join(items)
 
 
 def metadata():
@@ -38,23 +30,15 @@ def metadata():
     tokens = ["<unk>", "<s>", "</s>"] + [f"<0x{i:02X}>" for i in range(256)]
     tokens += [f"w{i}" for i in range(VOCAB - len(tokens))]
     types = [2, 3, 3] + [6] * 256 + [1] * (VOCAB - 259)
-    uint = lambda value: struct.pack("<I", value)  # noqa: E731
-    real = lambda value: struct.pack("<f", value)  # noqa: E731
     numbers = {"block_count": LAYERS, "context_length": 1024, "embedding_length": D_MODEL,
                "feed_forward_length": D_FFN, "attention.head_count": 4, "attention.head_count_kv": 2,
                "attention.key_length": HEAD_DIM, "attention.value_length": HEAD_DIM, "rope.dimension_count": HEAD_DIM}
-    entries = [entry("general.architecture", STRING, gguf_string("llama")),
-               entry("general.name", STRING, gguf_string("tiny")),
-               entry("general.file_type", UINT32, uint(0))]
-    entries += [entry("llama." + key, UINT32, uint(value)) for key, value in numbers.items()]
-    entries += [entry("llama.attention.layer_norm_rms_epsilon", FLOAT32, real(1e-5)),
-                entry("tokenizer.ggml.model", STRING, gguf_string("llama")),
-                entry("tokenizer.ggml.tokens", ARRAY, array_of(STRING, [gguf_string(t) for t in tokens])),
-                entry("tokenizer.ggml.scores", ARRAY, array_of(FLOAT32, [real(-i) for i in range(VOCAB)])),
-                entry("tokenizer.ggml.token_type", ARRAY, array_of(INT32, [struct.pack("<i", t) for t in types])),
-                entry("tokenizer.ggml.bos_token_id", UINT32, uint(1)),
-                entry("tokenizer.ggml.eos_token_id", UINT32, uint(2))]
-    return entries
+    return [field("general.architecture", STRING, "llama"), field("general.name", STRING, "tiny"),
+            field("general.file_type", U32, 0), *(field("llama." + key, U32, value) for key, value in numbers.items()),
+            field("llama.attention.layer_norm_rms_epsilon", FLOAT32, 1e-5), field("tokenizer.ggml.model", STRING, "llama"),
+            field("tokenizer.ggml.tokens", STRING, tokens),
+            field("tokenizer.ggml.scores", FLOAT32, [-i for i in range(VOCAB)]), field("tokenizer.ggml.token_type", I32, types),
+            field("tokenizer.ggml.bos_token_id", U32, 1), field("tokenizer.ggml.eos_token_id", U32, 2)]
 
 
 def tensors():
@@ -84,14 +68,7 @@ def tensors():
 
 
 def gguf(entries, parts):
-    """A file's bytes. Sizes of tensors are multiples of the alignment."""
-    index, data = b"", b""
-    for name, dims, values in parts:
-        index += gguf_string(name) + struct.pack("<I", len(dims)) + struct.pack(f"<{len(dims)}Q", *dims)
-        index += struct.pack("<IQ", F32, len(data))
-        data += values
-    head = b"GGUF" + struct.pack("<IQQ", 3, len(parts), len(entries)) + b"".join(entries) + index
-    return head + b"\0" * (-len(head) % 32) + data
+    return file_bytes(entries, {name: (dims, F32, values) for name, dims, values in parts})
 
 
 class TinyModelTest(ProgramTest):
@@ -175,7 +152,7 @@ class QuantizeTest(TinyModelTest):
         for each in metadata():
             if b"general.file_type" not in each:
                 self.assertIn(each, out)
-        self.assertIn(entry("general.file_type", UINT32, struct.pack("<I", 7)), out)
+        self.assertIn(field("general.file_type", U32, 7), out)
         self.assertEqual(out.count(b"general.file_type"), 1)
 
     def test_same_bytes_for_any_number_of_threads(self):
@@ -239,10 +216,7 @@ class QuantizeTest(TinyModelTest):
         # A gigabyte of zeros that the disk need not hold.
         side = 16384
         big = self.at("big.gguf")
-        head = gguf(metadata(), [])[:24]
-        index = gguf_string("a.weight") + struct.pack("<IQQIQ", 2, side, side, F32, 0)
-        data = head[:8] + struct.pack("<QQ", 1, len(metadata())) + b"".join(metadata()) + index
-        data += b"\0" * (-len(data) % 32)
+        data = header(metadata(), [("a.weight", (side, side), F32, side * side * 4)])
         self.write("big.gguf", data)
         os.truncate(big, len(data) + side * side * 4)
         program = subprocess.Popen([BINARY, "quantize", big, self.at("out.gguf"), "Q8_0", "--threads", "1"],
@@ -264,9 +238,9 @@ class SplitTest(TinyModelTest):
         for i in range(count):
             number = i if numbers is None else numbers[i]
             entries = (metadata() if i == 0 else []) + [
-                entry("split.no", UINT16, struct.pack("<H", number)),
-                entry("split.count", UINT16, struct.pack("<H", count)),
-                entry("split.tensors.count", INT32, struct.pack("<i", tensors or whole))]
+                field("split.no", U16, number),
+                field("split.count", U16, count),
+                field("split.tensors.count", I32, tensors or whole)]
             part = self.made[whole * i // count:whole * (i + 1) // count]
             paths.append(self.write(f"m-{i + 1:05}-of-{count:05}.gguf", gguf(entries, part)))
         return paths
