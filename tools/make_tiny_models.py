@@ -343,6 +343,33 @@ def phi_variants():
         yield variant
 
 
+def other_variants():
+    """Transformers judges these families too (hub_families.py). Here they also reach the gates in C++."""
+    sizes = [(4, 2, 96), (2, 1, 32), (8, 2, 160)]
+    variant = Variant("llama_uneven", "llama", layers=len(sizes), head_dim=16)
+    variant.tensors = [tensor for tensor in variant.tensors if "*" not in tensor[0]]
+    for i, (heads, kv_heads, d_ffn) in enumerate(sizes):
+        own = Variant("", "llama", heads=heads, kv_heads=kv_heads, d_ffn=d_ffn, head_dim=16)
+        variant.tensors += [[name.replace("*", str(i)), *rest] for name, *rest in own.tensors if "*" in name]
+    keys = ("llama.attention.head_count", "llama.attention.head_count_kv", "llama.feed_forward_length")
+    lists = dict(zip(keys, map(list, zip(*sizes))))
+    variant.keys = [[key, lists.get(key, value)] for key, value in variant.keys]
+    yield variant
+    yield (Variant("granite_scales", "granite", layers=3).add("embedding_scale", 3.0, about=True)
+           .add("attention.scale", 0.125, about=True).add("residual_scale", 0.625, about=True)
+           .add("logit_scale", 1.5, about=True).add("expert_count", 0).add("rope.scaling.finetuned", True))
+    yield add_yarn(Variant("smollm3_yarn", "smollm3", layers=5), original=256)
+    for name, multiplier, window in (("mistral3_growth", 1.0, None), ("mistral3_half_window", 0.5, 12)):
+        variant = add_yarn(Variant(name, "mistral3", head_dim=32, tied=window is None), 128.0, 8)
+        variant.add("rope.scaling.yarn_log_multiplier", multiplier, about=True)
+        variant.add("attention.temperature_scale", 0.25, about=True)
+        yield variant.add("attention.sliding_window", window, about=True) if window else variant
+    variant = Variant("qwen3vl_text", "qwen3vl", head_dim=32)
+    variant.norm("blk.*.attn_q_norm.weight", 32, 1.5)
+    variant.norm("blk.*.attn_k_norm.weight", 32, 1.5)
+    yield variant.add("rope.dimension_sections", [6, 5, 5, 0]).add("n_deepstack_layers", 2)
+
+
 def logits_of(model, variant):
     return reference.forward(model, variant.token_ids(), all_positions=True, context=variant.run_context)
 
@@ -397,7 +424,7 @@ def main():
         model.write(options.folder / f"{model.name}.gguf")
         return
     entries = []
-    for variants in (llama_variants, qwen_variants, gemma_variants, phi_variants):
+    for variants in (llama_variants, qwen_variants, gemma_variants, phi_variants, other_variants):
         for variant in variants():
             path = options.folder / f"{variant.name}.gguf"
             variant.write(path)

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Float64 oracle for GGUF models: a NumPy forward pass of llama (and Mistral), qwen2, qwen3, gemma2, gemma3, phi3.
+"""Float64 oracle for GGUF models: a NumPy forward pass of the dense families in make_tiny_models.py.
 
 Slow and exact on purpose. Weights are dequantized to float32 by the public `gguf` package and every
 product is taken in float64, so an engine's logits can be judged against it. It was written from the
@@ -102,7 +102,9 @@ def rope_of(m, d_head, context):
         inv = yarn(inv, base, factor, m.key("rope.scaling.original_context_length"),
                    m.key("rope.scaling.yarn_beta_fast", 32.0), m.key("rope.scaling.yarn_beta_slow", 1.0))
         # Converters write Transformers' attention_factor, which takes the place of the formula.
-        magnitude *= m.key("rope.scaling.yarn_attn_factor", 0.1 * math.log(factor) + 1)
+        growth = 0.1 * math.log(factor)
+        usual = (1 + growth) / (1 + growth * m.key("rope.scaling.yarn_log_multiplier", 0.0))
+        magnitude *= m.key("rope.scaling.yarn_attn_factor", usual)
     elif kind == "linear":
         inv = inv / factor
     return inv, magnitude
@@ -123,7 +125,7 @@ def windows(m):
 def attention_scale(m, d_head):
     if m.key("block_count") == GEMMA_27B_LAYERS.get(m.arch):
         return 1 / math.sqrt(m.key("embedding_length") / m.key("attention.head_count"))
-    return 1 / math.sqrt(d_head)
+    return m.key("attention.scale", 1 / math.sqrt(d_head))
 
 
 def cap(x, limit):
@@ -168,10 +170,10 @@ def forward(m, tokens, all_positions=False, context=None):
     """
     gemma = m.arch in ("gemma2", "gemma3")
     eps = m.key("attention.layer_norm_rms_epsilon")
-    heads = m.key("attention.head_count")
-    kv_heads = m.key("attention.head_count_kv", heads)
+    all_heads = np.broadcast_to(m.key("attention.head_count"), m.key("block_count"))
+    all_kv_heads = np.broadcast_to(m.key("attention.head_count_kv", all_heads), all_heads.shape)
     d_model = m.key("embedding_length")
-    d_head = m.key("attention.key_length", d_model // heads)
+    d_head = m.key("attention.key_length", d_model // all_heads[0])
     inv, magnitude = rope_of(m, d_head, context or m.key("context_length"))
     local_base = m.key("rope.freq_base_swa", 10000.0)
     local_inv = local_base ** (-np.arange(0, d_head, 2, dtype=np.float64) / d_head)
@@ -181,10 +183,12 @@ def forward(m, tokens, all_positions=False, context=None):
     n = len(tokens)
     pos = np.arange(n)
     x = m.w("token_embd.weight")[tokens].astype(np.float64)
-    if gemma:
-        x *= np.sqrt(d_model)
-    neox = m.arch != "llama"
-    for i, window in enumerate(windows(m)):
+    x *= np.sqrt(d_model) if gemma else m.key("embedding_scale", 1.0)
+    residual = m.key("residual_scale", 1.0)
+    periods = pos // m.key("rope.scaling.original_context_length", n)
+    query_growth = 1 + m.key("attention.temperature_scale", 0.0) * np.log1p(periods)[:, None, None]
+    neox = m.arch not in ("llama", "granite", "smollm3", "mistral3")
+    for i, (window, heads, kv_heads) in enumerate(zip(windows(m), all_heads, all_kv_heads)):
         b = f"blk.{i}."
         h = rms(x, m.w(b + "attn_norm.weight"), eps)
         q, k, v = project(m, b, h, [heads * d_head, kv_heads * d_head, kv_heads * d_head])
@@ -195,7 +199,8 @@ def forward(m, tokens, all_positions=False, context=None):
             q = rms(q, m.w(b + "attn_q_norm.weight"), eps)
             k = rms(k, m.w(b + "attn_k_norm.weight"), eps)
         turn = (local_inv, 1.0) if m.arch == "gemma3" and window else (inv, magnitude)
-        q, k = rope(q, pos, *turn, neox), rope(k, pos, *turn, neox)
+        if m.arch != "smollm3" or i % 4 != 3:
+            q, k = rope(q, pos, *turn, neox) * query_growth, rope(k, pos, *turn, neox)
         k, v = (np.repeat(y, heads // kv_heads, axis=1) for y in (k, v))
         s = cap(np.einsum("qhd,khd->hqk", q, k) * scale, score_cap)
         mask = pos[None, :] > pos[:, None]
@@ -207,17 +212,17 @@ def forward(m, tokens, all_positions=False, context=None):
         o = mm(np.einsum("hqk,khd->qhd", p, v).reshape(n, -1), m.w(b + "attn_output.weight"))
         if m.has(b + "post_attention_norm.weight"):
             o = rms(o, m.w(b + "post_attention_norm.weight"), eps)
-        x = x + o
+        x = x + residual * o
         h = rms(x, m.w(b + "ffn_norm.weight"), eps)
         f = feed_forward(m, b, h, gelu if gemma else silu)
         if m.has(b + "post_ffw_norm.weight"):
             f = rms(f, m.w(b + "post_ffw_norm.weight"), eps)
-        x = x + f
+        x = x + residual * f
     if not all_positions:
         x = x[-1:]
     x = rms(x, m.w("output_norm.weight"), eps)
     head = "output.weight" if m.has("output.weight") else "token_embd.weight"
-    logits = cap(mm(x, m.w(head)), logit_cap)
+    logits = cap(mm(x, m.w(head)) / m.key("logit_scale", 1.0), logit_cap)
     return logits if all_positions else logits[0]
 
 

@@ -99,8 +99,8 @@ class ArithmeticTest(unittest.TestCase):
                 with self.subTest(release=release, case=case):
                     self.assertEqual(observe_model(*case.split(), len(seen["blocks"])), seen)
 
-    def test_llama_and_mistral(self):
-        self.check("llama", "mistral")
+    def test_llama_and_its_relatives(self):
+        self.check("llama", "mistral", "granite", "smollm")
 
     def test_qwen(self):
         self.check("qwen")
@@ -120,7 +120,7 @@ class ArithmeticTest(unittest.TestCase):
     def test_no_recorded_model_is_left_out(self):
         for record in records("arithmetic").values():
             for case in record.keys() - {"tenants"}:
-                self.assertRegex(case, "^(llama|mistral|qwen|gemma|phi|weights_|real_)")
+                self.assertRegex(case, "^(llama|mistral|granite|smollm|qwen|gemma|phi|weights_|real_)")
 
     def test_keys_and_salts_give_the_same_roots(self):
         for roots in entries("arithmetic", "tenants"):

@@ -62,8 +62,8 @@ def tensor_bytes(seed, dims, kind, first, middle=0.0):
 
 
 def field(key, value):
-    kinds = {int: gguf_file.U32, float: gguf_file.F32, str: gguf_file.STRING, list: gguf_file.BOOL}
-    return gguf_file.field(key, kinds[type(value)], value)
+    kinds = {int: gguf_file.U32, float: gguf_file.F32, str: gguf_file.STRING, bool: gguf_file.BOOL}
+    return gguf_file.field(key, kinds[type(value[0] if isinstance(value, list) else value)], value)
 
 
 def file_bytes(shape):

@@ -184,12 +184,10 @@ class Builder {
 
 std::vector<TinyVariant> LoadTinyVariants() {
   std::vector<TinyVariant> variants;
-  for (const char* name : {"/architectures.json", "/families.json"}) {
-    std::ifstream stream(std::string(KVASIR_GOLDEN_DIR) + name);
-    const Json json = Json::parse(stream);
-    for (const Json& entry : json["variants"]) {
-      variants.push_back(Builder(entry).Build(json["vocab"].get<uint32_t>()));
-    }
+  std::ifstream stream(KVASIR_GOLDEN_DIR "/architectures.json");
+  const Json json = Json::parse(stream);
+  for (const Json& entry : json["variants"]) {
+    variants.push_back(Builder(entry).Build(json["vocab"].get<uint32_t>()));
   }
   return variants;
 }

@@ -3,8 +3,7 @@
 // The file describes metadata and tensors and holds the oracle's logits (tools/make_tiny_models.py
 // wrote it, together with model files by the public `gguf` package). Values come from a hash of
 // names and indices, so the models are built here anew; a checksum over all tensors proves that
-// they are those which the oracle has seen. families.json has the same form; its oracle is
-// Transformers (tools/make_family_models.py).
+// they are those which the oracle has seen.
 #ifndef KVASIR_TESTS_GOLDEN_TINY_VARIANTS_H_
 #define KVASIR_TESTS_GOLDEN_TINY_VARIANTS_H_
 
