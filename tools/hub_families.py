@@ -12,9 +12,14 @@ COMMON: Settings = dict(hidden_size=128, intermediate_size=192, num_hidden_layer
 FAMILIES: dict[str, Settings] = {}
 
 
-def family(name: str, model_type: str, mistakes: Any = (), outer: Any = None, **settings: Any) -> None:
-    """`outer`: (model type, settings) of the image model in which this text model is published."""
-    FAMILIES[name] = dict(type=model_type, settings=COMMON | settings, mistakes=dict(mistakes), outer=outer)
+def family(name: str, model_type: str, mistakes: Any = (), outer: Any = None, published: Any = (),
+           **settings: Any) -> None:
+    """`outer`: (model type, settings) of the image model in which this text model is published.
+
+    `published`: entries of config.json as the released folders spell them. None removes an entry.
+    """
+    FAMILIES[name] = dict(type=model_type, settings=COMMON | settings, mistakes=dict(mistakes), outer=outer,
+                          published=dict(published))
 
 
 def rope(kind: str = "default", theta: float = 5000.0, **more: Any) -> Settings:
@@ -68,10 +73,22 @@ family("phi4_mini", "phi3", dict(rope_parameters=rope(partial_rotary_factor=0.75
 family("qwen3_vl", "qwen3_vl_text", outer=("qwen3_vl", QWEN_IMAGES), head_dim=64,
        rope_parameters=rope(mrope_section=[12, 10, 10], mrope_interleaved=True))
 family("smollm3", "smollm3", dict(no_rope_layers=[1] * 4), num_hidden_layers=4, **PLAIN_ROPE)
+family("smollm3_yarn", "smollm3", PLAIN_ROPE | dict(no_rope_layers=[1] * 5), num_hidden_layers=5, rope_parameters=yarn())
 family("granite", "granite", dict.fromkeys(GRANITE, 1.0), **GRANITE, **PLAIN_ROPE)
 MINISTRAL: Settings = dict(mscale=1.0, mscale_all_dim=1.0, beta_fast=32.0, beta_slow=1.0)
 family("ministral3", "ministral3", dict(rope_parameters=yarn(32, llama_4_scaling_beta=0.0, **MINISTRAL)), head_dim=64,
        rope_parameters=yarn(32, llama_4_scaling_beta=0.3, **MINISTRAL))
+HALF: Settings = dict(mscale=1.0, mscale_all_dim=0.5, llama_4_scaling_beta=0.25)
+family("ministral3_half", "ministral3", dict(rope_parameters=yarn(8, **HALF | dict(mscale_all_dim=0.75))),
+       **UNTIED, head_dim=32, rope_parameters=yarn(8, **HALF))
+OLMO: Settings = UNTIED | dict(num_hidden_layers=5, rms_norm_eps=1e-6)
+family("olmo2", "olmo2", OTHER_BASE, **OLMO, **PLAIN_ROPE)
+OLMO_YARN: Settings = dict(rope_type="yarn", factor=8.0, original_max_position_embeddings=128, beta_fast=32, beta_slow=1,
+                           attention_factor=1.2079441541679836)
+OLMO_ROPE: Settings = OLMO_YARN | dict(rope_theta=5e5)
+family("olmo3", "olmo3", WIDER | dict(rope_parameters={SWA: OLMO_ROPE, FULL: OLMO_ROPE}), **OLMO, **WINDOW,
+       published=dict(rope_parameters=None, rope_theta=500000, rope_scaling=OLMO_YARN),
+       rope_parameters={SWA: rope(theta=5e5), FULL: OLMO_ROPE})
 family("muse_glimmer", "muse_glimmer_text", WIDER | dict(qk_scale_factor=1.0, output_multiplier=1.0), **WINDOW, **UNTIED,
        outer=("muse_glimmer", dict(out_hidden_size=128, projector_hidden_size=32, vision_config=dict(
            hidden_size=32, intermediate_size=32, num_hidden_layers=1, num_attention_heads=2))),
@@ -85,6 +102,11 @@ family("granite_moe", "granitemoe", FEWER, **GRANITE, **PLAIN_ROPE, intermediate
        num_experts_per_tok=3)
 family("qwen3_moe", "qwen3_moe", FEWER | dict(norm_topk_prob=False), **EXPERTS, **PLAIN_ROPE, head_dim=64,
        num_experts=8, norm_topk_prob=True)
+family("qwen3_vl_moe", "qwen3_vl_moe_text", FEWER, outer=("qwen3_vl_moe", QWEN_IMAGES), **UNTIED, head_dim=64,
+       num_experts=8, num_experts_per_tok=3, moe_intermediate_size=96,
+       rope_parameters=rope(mrope_section=[12, 10, 10], mrope_interleaved=True))
+family("mixtral", "mixtral", FEWER | OTHER_BASE, **UNTIED, **PLAIN_ROPE, intermediate_size=64, num_local_experts=8,
+       num_experts_per_tok=3)
 # llama.cpp b11434 computes this one as if `truncate` were true. The GGUF file has no key for it.
 family("gpt_oss", "gpt_oss", FEWER | WIDER | dict(swiglu_limit=1e3, rope_parameters=yarn(truncate=True)), **WINDOW,
        **UNTIED, head_dim=64, intermediate_size=128, num_local_experts=8, num_experts_per_tok=3,
@@ -96,16 +118,26 @@ family("minimax_m2", "minimax_m2", FEWER, **UNTIED, head_dim=64, rotary_dim=32, 
 family("glm4_moe_lite", "glm4_moe_lite", SIGMOID_MISTAKES, **SIGMOID, **LATENT, **PLAIN_ROPE, scoring_func="sigmoid")
 family("deepseek_v3", "deepseek_v3", SIGMOID_MISTAKES | dict(topk_group=2), **SIGMOID, **LATENT, n_group=2,
        topk_group=1, scoring_func="sigmoid", rope_parameters=yarn(mscale=1.0, mscale_all_dim=1.0))
+family("mistral4", "mistral4", SIGMOID_MISTAKES | dict(rope_parameters=yarn(16, llama_4_scaling_beta=0.0, **MINISTRAL)),
+       outer=("mistral3", dict(vision_config=dict(model_type="pixtral", hidden_size=32, intermediate_size=32, head_dim=16,
+                                                  num_hidden_layers=1, num_attention_heads=2, patch_size=2))),
+       **SIGMOID, **LATENT | dict(first_k_dense_replace=0),
+       rope_parameters=yarn(16, llama_4_scaling_beta=0.1, **MINISTRAL))
 family("qwen3_5", "qwen3_5_text", outer=("qwen3_5", QWEN_IMAGES), **DELTA, **MROPE)
 family("qwen3_5_moe", "qwen3_5_moe_text", FEWER, outer=("qwen3_5_moe", QWEN_IMAGES), **DELTA_EXPERTS, **MROPE)
 family("qwen3_next", "qwen3_next", FEWER, **DELTA_EXPERTS, rope_parameters=rope(partial_rotary_factor=0.25))
 family("lfm2", "lfm2", OTHER_BASE, layer_types=["conv", FULL, "conv"], block_auto_adjust_ff_dim=False, **PLAIN_ROPE)
 family("lfm2_moe", "lfm2_moe", FEWER, layer_types=["conv", FULL, "conv"], **EXPERTS, num_experts=8, num_dense_layers=1,
        **PLAIN_ROPE)
+# llama.cpp b11434 lacks this one; its converter is conversion/lfm3.py of commit 1899da6.
+family("lfm3", "lfm3", WIDER | dict(rope_parameters={SWA: rope(), FULL: rope(theta=1e4)}), **WINDOW, head_dim=64,
+       num_hidden_layers=5, layer_types=["conv", FULL, "conv", SWA, "conv"],
+       rope_parameters={SWA: rope(), FULL: rope("proportional", 1e4, partial_rotary_factor=0.25)})
+MAMBA_LAYERS = ["mamba", "attention", "mamba"]
 family("granite_hybrid", "granitemoehybrid", FEWER | dict(position_embedding_type="rope"), **GRANITE,
-       layer_types=["mamba", "attention", "mamba"], position_embedding_type="nope", intermediate_size=64,
-       shared_intermediate_size=96, num_local_experts=8, num_experts_per_tok=3, mamba_n_heads=8, mamba_d_head=32,
-       mamba_d_state=32, mamba_chunk_size=16)
+       layer_types=MAMBA_LAYERS, published=dict(layer_types=MAMBA_LAYERS), position_embedding_type="nope",
+       intermediate_size=64, shared_intermediate_size=96, num_local_experts=8, num_experts_per_tok=3, mamba_n_heads=8,
+       mamba_d_head=32, mamba_d_state=32, mamba_chunk_size=16)
 family("nemotron_h", "nemotron_h", SIGMOID_MISTAKES, **SIGMOID, **UNTIED, num_hidden_layers=5,
        hybrid_override_pattern="MEM*E", head_dim=64, mamba_num_heads=8, mamba_head_dim=32, ssm_state_size=32,
        n_groups=2, chunk_size=16, moe_shared_expert_intermediate_size=96, use_mamba_kernels=False)

@@ -22,6 +22,7 @@ import tempfile
 from typing import Any
 from unittest import mock
 
+import gguf_file
 import safetensors.torch
 import torch
 import transformers
@@ -74,6 +75,8 @@ def describe_tensors(path: pathlib.Path, spec: Settings) -> list[list[Any]]:
     groups: dict[tuple[Any, ...], list[str]] = {}
     for name, initial in safetensors.torch.load_file(path).items():
         mean, deviation = mean_and_deviation(name, initial, spec)
+        if spec["type"] == "qwen3_vl_moe_text" and "experts" in name:  # As in the released folders.
+            initial = initial.transpose(1, 2)
         ends = [mean + sign * math.sqrt(3) * deviation for sign in (-1, 1)]
         exponent = math.ceil(math.log2(max(map(abs, ends)) / 255))
         key = (re.sub(r"\.\d+\.", ".*.", name), tuple(initial.shape), *(int(end / 2**exponent) for end in ends), exponent)
@@ -117,11 +120,13 @@ def convert(converter: Settings, folder: pathlib.Path, architecture: str) -> Set
     model_class, out = converter["get_model_class"](architecture), folder / "converted.gguf"
     arguments = ["convert", str(folder), "--outfile", str(out), "--outtype", "f16"]
     arguments += ["--no-mtp"] * model_class.supports_mtp_export  # Transformers creates no layers for drafts.
-    llama = converter["get_model_class"]("LlamaForCausalLM")  # Mistral's class hands its work to this one.
+    # Mistral's class hands its work to one of these two.
+    llama, deepseek = map(converter["get_model_class"], ("LlamaForCausalLM", "DeepseekV2ForCausalLM"))
     with mock.patch.object(model_class, "set_vocab"), mock.patch.object(llama, "set_vocab"), \
-            mock.patch.object(sys, "argv", arguments), contextlib.redirect_stderr(io.StringIO()):
+            mock.patch.object(deepseek, "set_vocab"), mock.patch.object(sys, "argv", arguments), \
+            contextlib.redirect_stderr(io.StringIO()):
         converter["main"]()
-    keys, tensors = family_folder.read_gguf(out)
+    keys, tensors = gguf_file.read(out)
     own = {key: value for key, value in keys.items() if key == "general.architecture" or not key.startswith("general.")}
     return {"gguf_keys": own, "gguf_tensors": dict(family_folder.fingerprints(tensors))}
 
@@ -130,8 +135,8 @@ def describe(name: str, converter: Settings, work: pathlib.Path) -> Settings:
     spec, empty = FAMILIES[name], build(FAMILIES[name], {})
     empty.save_pretrained(work / "empty")
     config = json.loads((work / "empty" / "config.json").read_text())
-    if spec["type"] == "granitemoehybrid":  # Released folders and the converter use the older names of layers.
-        config["layer_types"] = spec["settings"]["layer_types"]
+    config = {key: value for key, value in (config | spec["published"]).items()
+              if value is not None or key not in spec["published"]}
     family = {"config": config, "tensors": describe_tensors(work / "empty" / "model.safetensors", spec)}
     folder = family_folder.write_folder(family, work / "model")
     model = type(empty).from_pretrained(folder, dtype=torch.float32, attn_implementation="eager",

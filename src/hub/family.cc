@@ -82,7 +82,9 @@ bool ReadTask(const HubConfig& config) {
     const SortedJson* labels = config.Find("id2label");
     if (name.ends_with("SequenceClassification") && (labels == nullptr || labels->size() <= 2)) {
       classifies = true;
-    } else if (name.ends_with("Classification") || name.ends_with("QuestionAnswering")) {
+    } else if (name.ends_with("Classification") || name.ends_with("QuestionAnswering") ||
+               name == "D1Model") {
+      // D1Model has the tensors of LFM3, but reads its prompt in both directions.
       config.Refuse("architectures", "is not a model that generates text, embeds it or ranks it");
     }
   }

@@ -2,6 +2,7 @@
 
 tools/make_hub_families.py has computed the expected results. To add a family, see tools/hub_families.py.
 """
+import copy
 import json
 import math
 import pathlib
@@ -12,7 +13,9 @@ from typing import Any
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent))
 import family_folder
-from cli_harness import ProgramTest
+import gguf_file
+from cli_harness import ProgramTest, wait_until
+from server_harness import Server
 
 REFERENCE_ERROR = 1e-3  # Of a logit. Transformers computes in float32.
 FAST_KL = 1e-4  # The fast path keeps KV in F16.
@@ -29,7 +32,14 @@ def divergence(expected: list[list[float]], found: list[list[float]]) -> float:
     return sum(math.exp(p) * (p - q) for p, q in pairs) / len(expected)
 
 
-class Families(ProgramTest):
+def golden_family(name: str) -> dict[str, Any]:
+    return json.loads((family_folder.GOLDEN / f"{name}.json").read_text())
+
+
+class FamilyTest(ProgramTest):
+    def setUp(self) -> None:
+        self.work = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
+
     def logits(self, model: pathlib.Path, family: dict[str, Any], *options: str) -> list[list[float]]:
         result = self.works("logits", str(model), "--tokens", ",".join(map(str, family["tokens"])),
                             "--positions", ",".join(map(str, family["positions"])), *options)
@@ -40,7 +50,7 @@ class Families(ProgramTest):
         """The converter's file: its keys, and Kvasir's tensors once their hashes have shown that they are the same."""
         path = folder.with_suffix(".gguf")
         self.works("quantize", str(folder), str(path), "F16", "--threads", "1")
-        keys, tensors = family_folder.read_gguf(path)
+        keys, tensors = gguf_file.read(path)
         found = dict(family_folder.fingerprints(tensors))
         self.assertEqual(set(found), set(family["gguf_tensors"]))
         for kind, expected in family["gguf_tensors"].items():
@@ -50,38 +60,139 @@ class Families(ProgramTest):
             for ours, theirs in zip(found[kind], expected, strict=True):
                 self.assertAlmostEqual(ours / theirs, 1, delta=1e-5, msg=kind)
         vocabulary = {key: value for key, value in keys.items() if key.startswith("tokenizer.")}
-        path.write_bytes(family_folder.gguf(vocabulary | family["gguf_keys"], tensors))
+        path.write_bytes(gguf_file.file_bytes(vocabulary | family["gguf_keys"], tensors))
         return path
 
-    def check(self, family: dict[str, Any], work: pathlib.Path) -> None:
-        folder = family_folder.write_folder(family, work / "model")
+    def agrees(self, model: pathlib.Path, family: dict[str, Any]) -> None:
+        found = self.logits(model, family, "--reference", "--threads", "1")
+        errors = [abs(a - b) for p, q in zip(family["logits"], found, strict=True) for a, b in zip(p, q, strict=True)]
+        self.assertLess(max(errors), REFERENCE_ERROR, model.name)
+
+
+class Families(FamilyTest):
+    def check(self, family: dict[str, Any]) -> None:
+        folder = family_folder.write_folder(family, self.work / "model")
         gguf = self.converted(folder, family)
         for model in (folder, gguf):
-            found = self.logits(model, family, "--reference", "--threads", "1")
-            errors = [abs(a - b) for p, q in zip(family["logits"], found, strict=True) for a, b in zip(p, q, strict=True)]
-            self.assertLess(max(errors), REFERENCE_ERROR, model.name)
+            self.agrees(model, family)
             fast = self.logits(model, family, "--threads", "1")
             self.assertLess(divergence(family["logits"], fast), FAST_KL, model.name)
         self.assertEqual(self.logits(gguf, family, "--threads", "2", "--isa", "scalar"), fast)
 
         # Quantized weights run, and their bytes do not depend on threads.
-        small = [work / "one.gguf", work / "three.gguf"]
+        small = [self.work / "one.gguf", self.work / "three.gguf"]
         self.works("quantize", str(folder), str(small[0]), "Q8_0", "--threads", "1")
         self.works("quantize", str(folder), str(small[1]), "Q8_0", "--threads", "3")
         self.assertEqual(small[0].read_bytes(), small[1].read_bytes())
         self.assertLess(divergence(family["logits"], self.logits(small[0], family, "--threads", "1")), 0.5)
 
 
-def add_test(path: pathlib.Path) -> None:
-    def test(self: Families) -> None:
-        with tempfile.TemporaryDirectory() as work:
-            self.check(json.loads(path.read_text()), pathlib.Path(work))
-
-    setattr(Families, f"test_{path.stem}_agrees_with_transformers", test)
+def add_test(name: str) -> None:
+    setattr(Families, f"test_{name}_agrees_with_transformers", lambda self: self.check(golden_family(name)))
 
 
 for golden in sorted(family_folder.GOLDEN.glob("*.json")):
-    add_test(golden)
+    add_test(golden.stem)
+
+
+def transposed(shape: list[int], data: bytes) -> tuple[list[int], bytes]:
+    """Each expert's matrix."""
+    count, rows, cols = shape
+    values = memoryview(data).cast("H")
+    return [count, cols, rows], b"".join(values[e * rows * cols + c:(e + 1) * rows * cols:cols].tobytes()
+                                         for e in range(count) for c in range(cols))
+
+
+class OtherForms(FamilyTest):
+    """The same models as other programs have published them."""
+
+    def folder(self, family: dict[str, Any], tensors: family_folder.Tensors) -> pathlib.Path:
+        folder = family_folder.write_folder(family, self.work / "model")
+        (folder / "model.safetensors").write_bytes(family_folder.safetensors(tensors))
+        return folder
+
+    def test_experts_of_qwen3_vl_in_either_order(self) -> None:
+        family = golden_family("qwen3_vl_moe")
+        tensors = {name: transposed(*tensor) if ".experts." in name else tensor
+                   for name, tensor in family_folder.tensors_of(family).items()}
+        self.agrees(self.folder(family, tensors), family)
+
+    def test_experts_of_mixtral_in_two_tensors(self) -> None:
+        family = golden_family("mixtral")
+        tensors = family_folder.tensors_of(family)
+        for layer in range(3):
+            old, new = f"model.layers.{layer}.block_sparse_moe.", f"model.layers.{layer}.mlp."
+            tensors[new + "gate.weight"] = tensors.pop(old + "gate.weight")
+            for name, parts, shape in (("gate_up_proj", "13", [8, 128, 128]), ("down_proj", "2", [8, 128, 64])):
+                tensors[f"{new}experts.{name}"] = shape, b"".join(
+                    tensors.pop(f"{old}experts.{expert}.w{part}.weight")[1] for expert in range(8) for part in parts)
+        self.agrees(self.folder(family, tensors), family)
+
+    def test_mixtral_with_tensors_for_each_expert_is_told_what_to_use(self) -> None:
+        family = golden_family("mixtral")
+        path = self.converted(family_folder.write_folder(family, self.work / "model"), family)
+        keys, tensors = gguf_file.read(path)
+        tensors["blk.0.ffn_gate.0.weight"] = tensors.pop("blk.0.ffn_gate_exps.weight")
+        path.write_bytes(gguf_file.file_bytes(keys, tensors))
+        self.fails("logits", str(path), "--tokens", "1", says=["older form", "use a newer conversion"])
+
+    def test_olmo3_with_the_magnitude_of_yarn_as_attn_factor(self) -> None:
+        family = golden_family("olmo3")
+        keys = family["gguf_keys"]
+        keys["olmo2.rope.scaling.attn_factor"] = keys.pop("olmo2.rope.scaling.yarn_attn_factor")
+        keys.pop("olmo2.rope.freq_base_swa", None)
+        self.agrees(self.converted(family_folder.write_folder(family, self.work / "model"), family), family)
+
+    def test_lfm3_as_its_own_code_and_as_transformers_name_things(self) -> None:
+        family = golden_family("lfm3")
+        family["config"]["rope_parameters"]["full_attention"]["rope_type"] = "default"
+        tensors = family_folder.tensors_of(family)
+        renamed = {name.replace("gate_proj", "g_proj"): tensor for name, tensor in tensors.items()}
+        self.assertNotEqual(set(renamed), set(tensors))
+        self.agrees(self.folder(family, renamed), family)
+
+    def test_settings_that_would_change_the_answer_are_refused(self) -> None:
+        olmo, lfm = golden_family("olmo3"), golden_family("lfm3")
+        scaled = {"sliding_attention": {"rope_type": "linear", "factor": 2.0, "rope_theta": 1e4}}
+        for number, (family, change, says) in enumerate([
+                (olmo, {"rope_parameters": scaled}, "sliding_attention.rope_type"),
+                (lfm, {"rope_parameters": {"full_attention": {"rope_type": "yarn"}}}, "full_attention.rope_type"),
+                (lfm, {"use_attention_gate": False}, "use_attention_gate"),
+                (lfm, {"use_sandwich_norm": False}, "post_ffn_norm"),
+                (lfm, {"architectures": ["D1Model"]}, "not a model that generates text")]):
+            changed = copy.deepcopy(family)
+            changed["config"] |= change
+            self.fails("logits", str(family_folder.write_folder(changed, self.work / str(number))), "--tokens", "1", says=says)
+
+
+class WindowsBesideStates(FamilyTest):
+    def test_reuse_from_memory_and_from_the_disk_changes_no_answer(self) -> None:
+        """Only LFM3 has both. A hit needs a state, and the window's blocks before that state."""
+        family = golden_family("lfm3")
+        model = str(family_folder.write_folder(family, self.work / "model"))
+        options = ("--threads", 1, "--ctx", 1024, "--kv-memory", "16M")
+        disk = ("--kv-disk", self.work / "kv")
+
+        def ask(server: Server, prompt: list[int]) -> tuple[list[int], int]:
+            reply, wanted = (each.complete(prompt, max_tokens=20, ignore_eos=True, logprobs=0, return_token_ids=True)
+                             for each in (server, cold))
+            self.assertEqual(reply["choices"], wanted["choices"])
+            return prompt + reply["choices"][0]["token_ids"], reply["usage"]["prompt_tokens_details"]["cached_tokens"]
+
+        with Server(model, *options, "--kv-strategy", "dynamic") as cold:
+            with Server(model, *options, *disk) as server:
+                known: list[int] = []
+                for turn in range(3):
+                    before = len(known)
+                    known, cached = ask(server, known + family["tokens"][turn:])
+                    self.assertGreaterEqual(cached, before - 32)
+                # The client drops the answer, which is a prompt that ends at an earlier state.
+                self.assertGreaterEqual(ask(server, known[:-20] + [5] * 9)[1], len(known) - 20 - 32)
+                wait_until(lambda: server.post("/v1/kv/find", {"prompt": known + [5]})["cached_tokens"]["disk"]
+                           >= len(known) - 32, "the last state on the disk")
+            with Server(model, *options, *disk) as server:
+                self.assertGreaterEqual(ask(server, known + [5])[1], len(known) - 32)
+
 
 if __name__ == "__main__":
     unittest.main()
