@@ -176,6 +176,12 @@ class NamesTest(ProgramTest):
             with ModelServer(typed, env=self.env) as server:
                 self.assertEqual(server.request("GET", "/v1/models")[2]["data"][0]["id"], name)
 
+    def test_the_files_that_say_how_to_pool_are_downloaded(self):
+        pooling = {"modules.json": b"[]", "1_Pooling/config.json": b"{}", "config_sentence_transformers.json": b"{}"}
+        self.hub.repos["o/folder", "main"] |= pooling
+        self.pull("o/folder:BF16")
+        self.assertLessEqual(set(pooling), set(self.hub.sent))
+
     def test_an_unsupported_model_is_refused_before_its_weights(self):
         self.hub.repos["o/folder", "main"] = tiny_folder(model_type="bert")
         self.refused("o/folder", ["o/folder", "bert"])

@@ -103,6 +103,24 @@ class BothRunners {
     }
   }
 
+  // Hidden states of one sequence, with and without the logits of another after them.
+  void CompareHiddenStates() {
+    const std::vector<TokenId> tokens = {TokenId{3}, TokenId{5}, TokenId{7}};
+    const auto same = [](std::span<const float> a, std::span<const float> b) {
+      return std::equal(a.begin(), a.end(), b.begin(), b.end());
+    };
+    Batch batch;
+    batch.sequences.push_back(
+        {.tokens = tokens, .logits_begin = 1, .kv = kv_[0].view(0), .hidden_only = true});
+    for (const bool with_logits : {false, true}) {
+      if (with_logits) batch.sequences.push_back({std::span(tokens).last(2), 0, 1, kv_[1].view(0)});
+      cpu_->Run(batch);
+      gpu_->Run(batch);
+      for (const uint32_t row : {0u, 1u}) EXPECT_TRUE(same(cpu_->hidden(row), gpu_->hidden(row)));
+      EXPECT_TRUE(!with_logits || same(cpu_->logits(2), gpu_->logits(2)));
+    }
+  }
+
   // The largest logits, where only those are sent.
   void CompareLargest(uint32_t row, uint32_t count) {
     const LogitsRow rows[] = {cpu_->AllLogits(row), gpu_->logits_row(row)};

@@ -139,6 +139,10 @@ TEST(GpuGate, AStepOfSmolLm2MovesTheDocumentedBytes) {
   EXPECT_EQ(runners.totals().kv_read_bytes, kLayers * 768 * kUnitTokens);
 }
 
+TEST(GpuGate, HiddenStatesAreThoseOfTheCpu) {
+  BothRunners(LoadTinyLlama(), 32, {}).CompareHiddenStates();
+}
+
 TEST(GpuGate, AForkHasTheNewestKeys) {
   BothRunners(LoadTinyLlama(), 48, {KvType::kInt4, KvType::kInt4}).Fork();
 }
