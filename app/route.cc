@@ -118,7 +118,8 @@ class RouteCommand : public Command {
     BlockSignals();
     RouteDoor::Options options = DoorOptions();
     KV_ASSIGN_OR_RETURN(options.api_keys, keys_.Read());
-    RouteDoor door(options);
+    const SteadyClock clock;
+    RouteDoor door(options, clock);
     KV_ASSIGN_OR_RETURN(HttpServer::Options http, HttpOptions());
     http.error_body = FormatRejection;
     KV_ASSIGN_OR_RETURN(const std::unique_ptr<HttpServer> server,

@@ -32,7 +32,7 @@ std::unique_ptr<HttpServer> StartServer(std::vector<HttpRoute> routes) {
 
 class RouteForBench {
  public:
-  RouteForBench() : door_(Quiet()) {
+  RouteForBench() : door_(Quiet(), clock_) {
     engine_ = StartServer({{"POST", "/v1/completions", [](const std::shared_ptr<HttpExchange>& x) {
                               x->Reply(200, "application/json", R"({"choices": [{"text": "a"}]})");
                             }}});
@@ -70,6 +70,7 @@ class RouteForBench {
     return options;
   }
 
+  const SteadyClock clock_;
   RouteDoor door_;
   std::unique_ptr<HttpServer> router_;
 };

@@ -108,7 +108,7 @@ class HttpUpstream::Connection : public std::enable_shared_from_this<HttpUpstrea
 
  private:
   void Resolve() {
-    connect_deadline_ = SteadyClock().Now() + kConnectUs;
+    connect_deadline_ = owner_->clock_.Now() + kConnectUs;
     resolver_.emplace(owner_->loop_);
     resolver_->async_resolve(
         url_.server().host, fmt::format("{}", url_.server().port), Tcp::resolver::numeric_service,
@@ -222,7 +222,7 @@ class HttpUpstream::Connection : public std::enable_shared_from_this<HttpUpstrea
     events_ = {};
     HttpUpstream* owner = owner_;
     owner->calls_.erase(id_);
-    used_at_ = SteadyClock().Now();
+    used_at_ = owner->clock_.Now();
     if (keep) {
       owner->Keep(self);
     } else {
@@ -252,7 +252,8 @@ class HttpUpstream::Connection : public std::enable_shared_from_this<HttpUpstrea
   bool reading_ = false;
 };
 
-HttpUpstream::HttpUpstream(HttpServer& server) : loop_(server.loop()), read_(kUpstreamReadBytes) {}
+HttpUpstream::HttpUpstream(HttpServer& server, const Clock& clock)
+    : loop_(server.loop()), clock_(clock), read_(kUpstreamReadBytes) {}
 
 HttpUpstream::~HttpUpstream() { Close(); }
 
@@ -262,8 +263,7 @@ HttpUpstream::CallId HttpUpstream::Send(const Url& url, const HttpClientRequest&
   std::shared_ptr<Connection> connection = KeptConnection(url);
   if (connection == nullptr) connection = std::make_shared<Connection>(this, url);
   calls_.emplace(id, connection);
-  const TimeUs deadline =
-      timeout.count() == 0 ? kNever : SteadyClock().Now() + timeout.count() * 1000;
+  const TimeUs deadline = timeout.count() == 0 ? kNever : clock_.Now() + timeout.count() * 1000;
   // The header Host leaves out the port that belongs to the scheme.
   const uint16_t port = url.tls && url.server().port == 443 ? 80 : url.server().port;
   connection->Begin(id, RequestBytes(request, url.server().host, port), request.method == "HEAD",
@@ -305,7 +305,7 @@ void HttpUpstream::Resume(CallId id) {
 }
 
 void HttpUpstream::OnTime() {
-  const TimeUs now = SteadyClock().Now();
+  const TimeUs now = clock_.Now();
   std::vector<std::shared_ptr<Connection>> late;
   for (const auto& [id, connection] : calls_) {
     if (connection->deadline() <= now) late.push_back(connection);

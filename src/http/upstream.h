@@ -44,7 +44,8 @@ class HttpUpstream {
  public:
   using CallId = uint64_t;
 
-  explicit HttpUpstream(HttpServer& server);
+  // Timeouts are on `clock`, which must outlive it.
+  HttpUpstream(HttpServer& server, const Clock& clock);
   ~HttpUpstream();  // REQUIRES: Close was called, or the server has stopped.
 
   // Sends the request to the server of `url`.
@@ -72,6 +73,7 @@ class HttpUpstream {
   void Keep(std::shared_ptr<Connection> connection);
 
   boost::asio::io_context& loop_;
+  const Clock& clock_;
   std::unique_ptr<Tls> tls_;  // Made for the first connection that needs it.
   std::vector<char> read_;    // All connections read into it, one after the other.
   std::unordered_map<CallId, std::shared_ptr<Connection>> calls_;

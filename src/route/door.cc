@@ -26,10 +26,10 @@ struct RouteDoor::Route {
   bool needs_key = true;
 };
 
-RouteDoor::RouteDoor(const Options& options)
+RouteDoor::RouteDoor(const Options& options, const Clock& clock)
     : keys_(options.api_keys),
       version_(options.version),
-      fleet_(options),
+      fleet_(options, clock),
       lists_(fleet_),
       clears_(fleet_, lists_),
       relays_(fleet_, lists_, clears_, options.first_token_limit_us),

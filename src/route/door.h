@@ -31,7 +31,8 @@ class RouteDoor {
     TimeUs first_token_limit_us = 0;  // 429 if every engine would need longer; 0: no limit.
     std::string version;
   };
-  explicit RouteDoor(const Options& options);
+  // `clock` must outlive it.
+  RouteDoor(const Options& options, const Clock& clock);
 
   // The table for the HTTP server; handlers refer to this object.
   std::vector<HttpRoute> Routes();

@@ -1,4 +1,5 @@
-// The door before servers that fail in every way in which engines do.
+// The door before servers that fail in every way in which engines do. Its clock stands still, so
+// nothing is late; timing_test.cc has the failures that take time.
 #include "route/door.h"
 
 #include <gmock/gmock.h>
@@ -8,6 +9,7 @@
 #include <thread>
 
 #include "base/check.h"
+#include "base/manual_clock_for_test.h"
 #include "http/client.h"
 
 namespace kvasir {
@@ -33,11 +35,7 @@ class EngineForTest {
                    }},
                   {"GET", "/v1/models",
                    [models](const Exchange& x) { x->Reply(200, "application/json", models); }},
-                  {"GET", "/ready", [this](Exchange x) {
-                     if (!hangs) return x->Reply(200, "text/plain", "");
-                     kept.push_back(std::move(x));
-                     ++unanswered_checks;
-                   }}});
+                  {"GET", "/ready", [](const Exchange& x) { x->Reply(200, "text/plain", ""); }}});
     KV_CHECK(created.ok());
     server = *std::move(created);
     server->Start();
@@ -46,9 +44,6 @@ class EngineForTest {
   std::string url() const { return "http://" + server->address(); }
 
   std::atomic<int> requests{0};
-  std::atomic<bool> hangs{false};
-  std::atomic<int> unanswered_checks{0};
-  std::vector<Exchange> kept;
   std::unique_ptr<HttpServer> server;
 };
 
@@ -58,7 +53,7 @@ class RouteDoorTest : public ::testing::Test {
     // Requests go to the first engine first.
     options.chooser.policy = RoutePolicy::kRoundRobin;
     options.log = [](std::string_view) {};
-    door_ = std::make_unique<RouteDoor>(options);
+    door_ = std::make_unique<RouteDoor>(options, clock_);
     HttpServer::Options http;
     http.threads = 1;
     http.keep_alive_comment_interval = {};
@@ -70,20 +65,12 @@ class RouteDoorTest : public ::testing::Test {
     for (const EngineForTest* engine : engines) urls.push_back(*ParseEngineAddress(engine->url()));
     door_->SetEngines(std::move(urls));
     server_->Start();
-    over_ = false;
-    ticker_ = std::thread([this] {
-      while (!over_) {
-        if (ticks_) door_->OnTime();
-        std::this_thread::sleep_for(std::chrono::milliseconds(10));
-      }
-    });
+    door_->OnTime();
   }
 
   void TearDown() override { Close(); }
   void Close() {
     if (server_ == nullptr) return;
-    over_ = true;
-    ticker_.join();
     door_->Close();
     server_.reset();
   }
@@ -100,11 +87,9 @@ class RouteDoorTest : public ::testing::Test {
     return *std::move(response);
   }
 
+  ManualClock clock_;
   std::unique_ptr<RouteDoor> door_;
   std::unique_ptr<HttpServer> server_;
-  std::thread ticker_;
-  std::atomic<bool> ticks_{true};  // Without ticks, no health check begins and no call times out.
-  std::atomic<bool> over_{false};
 };
 
 void AnswerWell(const Exchange& x) {
@@ -151,30 +136,6 @@ TEST_F(RouteDoorTest, AStreamThatBreaksEndsWithOneErrorAndIsNotRepeated) {
   EXPECT_EQ(good.requests, 0);
 }
 
-TEST_F(RouteDoorTest, AnEngineThatHangsLosesTheRequestsThatItHasNotAnswered) {
-  std::vector<Exchange> held;
-  // Time passes only while the bad engine has a request, so that no check decides where one begins.
-  ticks_ = false;
-  EngineForTest bad([&](Exchange x) {
-    held.push_back(std::move(x));
-    ticks_ = true;
-  });
-  EngineForTest good([this](const Exchange& x) {
-    ticks_ = false;
-    AnswerWell(x);
-  });
-  bad.hangs = true;
-  RouteDoor::Options options;
-  options.check_timeout = std::chrono::milliseconds(500);  // The good engine must meet it.
-  Open({&bad, &good}, std::move(options));
-  EXPECT_EQ(Ask().body, "data: good\n\n");
-  EXPECT_EQ(bad.requests, 1);
-  EXPECT_EQ(Ask().body, "data: good\n\n");
-  EXPECT_EQ(bad.requests, 1);
-  bad.server->Stop();  // Its thread wrote to `held`.
-  held.clear();
-}
-
 TEST_F(RouteDoorTest, TheUsageCountsAlsoIfTheClientDoesNotWaitForTheEnd) {
   Exchange held;
   EngineForTest engine([&held](Exchange x) {
@@ -192,28 +153,6 @@ TEST_F(RouteDoorTest, TheUsageCountsAlsoIfTheClientDoesNotWaitForTheEnd) {
          std::string::npos) {
     text = client.Send(metrics)->body;
   }
-}
-
-TEST_F(RouteDoorTest, AnEngineThatIsTooBusyForHealthChecksKeepsItsRequests) {
-  std::thread writer;
-  std::atomic<size_t> events{0};
-  EngineForTest busy([&](const Exchange& x) {
-    x->StartStream(200, kEvents);
-    writer = std::thread([&, x] {
-      for (; events == 0 || busy.unanswered_checks < 2; ++events) {
-        x->Post([x] { x->Write("data: more\n\n"); });
-        std::this_thread::sleep_for(std::chrono::milliseconds(10));
-      }
-      x->Post([x] { x->Finish(); });
-    });
-  });
-  busy.hangs = true;
-  RouteDoor::Options options;
-  options.check_timeout = std::chrono::milliseconds(50);
-  Open({&busy}, std::move(options));
-  const size_t bytes = Ask().body.size();
-  writer.join();
-  EXPECT_EQ(bytes, events * std::string_view("data: more\n\n").size());
 }
 
 TEST_F(RouteDoorTest, IfNoEngineTakesARequestItsClientHearsWhy) {

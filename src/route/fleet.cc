@@ -17,8 +17,9 @@ constexpr size_t kMaxAskedBytes = 4 << 20;
 
 }  // namespace
 
-Fleet::Fleet(Options options)
+Fleet::Fleet(Options options, const Clock& clock)
     : options_(std::move(options)),
+      clock_(clock),
       via_(fmt::format("1.1 kvasir-{:08x}", std::random_device()())),
       chooser_(options_.chooser) {}
 

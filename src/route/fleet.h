@@ -65,10 +65,11 @@ class Fleet {
     TimeUs load_due_at = 0;  // When its metrics are read next; kNever while they are being read.
   };
 
-  explicit Fleet(Options options);
+  // `clock` must outlive it.
+  Fleet(Options options, const Clock& clock);
 
   // Must be called between HttpServer::Create and HttpServer::Start.
-  void Attach(HttpServer& server) { upstream_ = std::make_unique<HttpUpstream>(server); }
+  void Attach(HttpServer& server) { upstream_ = std::make_unique<HttpUpstream>(server, clock_); }
 
   // Replaces the list of engines. Engines that are no longer in it complete their requests.
   void SetEngines(const std::vector<EngineAddress>& addresses);
@@ -105,10 +106,11 @@ class Fleet {
   HttpUpstream& upstream() { return *upstream_; }
   const Options& options() const { return options_; }
   const std::string& via() const { return via_; }  // The header Via of requests to engines.
-  TimeUs Now() const { return SteadyClock().Now(); }
+  TimeUs Now() const { return clock_.Now(); }
 
  private:
   const Options options_;
+  const Clock& clock_;
   const std::string via_;
   EngineChooser chooser_;
   EngineRoster roster_;

@@ -83,5 +83,24 @@ TEST_F(EngineRosterTest, AnEngineThatFailsIsCheckedInGrowingPauses) {
   EXPECT_THAT(For(""), ElementsAre(0, 1, 2));
 }
 
+TEST_F(EngineRosterTest, AnEngineThatAnswersThreeRequestsWithErrorsRestsEverLonger) {
+  for (const uint32_t engine : roster_.TakeChecks(0)) roster_.OnSuccess(engine, 0, kNever / 2);
+  EXPECT_FALSE(roster_.OnError(0, 0));
+  EXPECT_FALSE(roster_.OnError(0, 0));
+  TimeUs now = 0;
+  for (const TimeUs seconds : {2, 4, 8, 16, 32, 60, 60}) {
+    EXPECT_TRUE(roster_.OnError(0, now));
+    now += seconds * 1'000'000;
+    EXPECT_FALSE(roster_.OnSuccess(0, now - 1, 2'000'000));  // Its health checks do not count.
+    EXPECT_THAT(For(""), ElementsAre(1, 2));
+    EXPECT_THAT(roster_.TakeChecks(now), ElementsAre(0));
+    EXPECT_TRUE(roster_.OnSuccess(0, now, 2'000'000));
+  }
+  roster_.OnGoodAnswer(0);
+  EXPECT_FALSE(roster_.OnError(0, now));
+  SetUrls({"a"});
+  for (int i = 0; i < 5; ++i) EXPECT_FALSE(roster_.OnError(0, now)) << "no other engine works";
+}
+
 }  // namespace
 }  // namespace kvasir
