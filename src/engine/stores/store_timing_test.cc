@@ -1,0 +1,216 @@
+// Loading or computing: an engine with the default settings before stores of all speeds. Only the
+// steps and the test move the clock, so the times below are the same on every machine.
+#include <gtest/gtest.h>
+
+#include <algorithm>
+#include <list>
+#include <optional>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "engine/fake_engine_for_test.h"
+#include "store/store_for_test.h"
+
+namespace kvasir {
+namespace {
+
+// A store at the end of a cable, which carries one block at a time.
+class DistantStore final : public BlockStore {
+ public:
+  DistantStore(Kind kind, const Clock& clock)
+      : store_(FakeEngine::Layout(), /*seed=*/1, kind), clock_(clock) {
+    store_.set_faults(false);
+  }
+
+  Kind kind() const override { return store_.kind(); }
+  void Find(StoreFind find) override {
+    if (silent) return;
+    store_.Find(std::move(find));
+    Send(clock_.Now() + latency_us);
+  }
+  void Load(StoreLoad load) override {
+    const TimeUs begins = std::max(clock_.Now() + latency_us, free_at_);
+    const TimeUs ends = begins + block_us * std::ssize(load.blocks);
+    const TimeUs deadline = load.deadline;
+    free_at_ = std::min(ends, deadline);
+    store_.Load(std::move(load));
+    uint32_t& loaded = Send(free_at_).loaded.at(0).loaded;
+    while (loaded > 0 && begins + block_us * loaded > deadline) --loaded;
+  }
+  void Offer(StoreOffer offer) override { store_.Offer(std::move(offer)); }
+  void Poll(StoreReplies* replies) override {
+    for (auto& [at, each] : under_way_) {
+      if (at <= clock_.Now()) each.MoveTo(replies);
+    }
+    under_way_.remove_if([this](const auto& each) { return each.first <= clock_.Now(); });
+  }
+  void DropRoot(const BlockHash&) override {}
+  StoreNumbers numbers() const override { return {}; }
+  std::string problem() const override { return {}; }
+
+  TimeUs latency_us = 0;
+  TimeUs block_us = 0;
+  bool silent = false;
+
+ private:
+  StoreReplies& Send(TimeUs arrives_at) {
+    StoreReplies& replies = under_way_.emplace_back(arrives_at, StoreReplies()).second;
+    store_.Poll(&replies);
+    replies.Stamp(arrives_at);
+    return replies;
+  }
+
+  FaultyStore store_;
+  const Clock& clock_;
+  TimeUs free_at_ = 0;
+  std::list<std::pair<TimeUs, StoreReplies>> under_way_;
+};
+
+class StoreTiming : public ::testing::Test {
+ protected:
+  static constexpr TimeUs kMs = 1000;
+  // Each prompt has 10 blocks and one more token. With the 2 blocks of its window, 12 are loaded.
+  static constexpr uint32_t kStoredTokens = 160;
+  static constexpr TimeUs kRowUs = 2 * kMs;
+  static constexpr TimeUs kComputeUs = kStoredTokens * kRowUs;
+  static constexpr TimeUs kSlackUs = kComputeUs / 10;  // Predictions are not exact.
+
+  // Another server has computed all prompts, and both stores have them.
+  StoreTiming() {
+    Start({&disk_, &remote_});
+    for (int i = 0; i < 26; ++i) Ask();
+    Pass(100 * kMs);
+  }
+
+  void Start(std::vector<BlockStore*> stores, TimeUs row_us = kRowUs) {
+    server_ = std::make_unique<FakeEngine>(
+        FakeEngine::Options{.stores = std::move(stores), .row_us = row_us}, clock_);
+    next_letter_ = 'a';
+  }
+
+  void Turn() {
+    if (!server_->engine().RunOnce()) clock_.Advance(kMs);
+  }
+  void Pass(TimeUs us) {
+    for (const TimeUs end = clock_.Now() + us; clock_.Now() < end;) Turn();
+  }
+
+  // Runs a prompt that this server has not seen, and checks its answer.
+  RequestSummary Ask(uint32_t tokens = kStoredTokens + 1) {
+    const std::string prompt(tokens, next_letter_++);
+    GenerateRequest request;
+    request.prompt.tokens = FakeEngine::Tokens(prompt);
+    request.options.max_new_tokens = 1;
+    const auto stream = server_->engine().Submit(std::move(request), nullptr).value().stream;
+    std::string text;
+    for (int turn = 0; turn < 100'000; ++turn) {
+      Turn();
+      const TokenStream::Batch batch = stream->Take();
+      for (const TokenEvent& event : batch.events) text += event.text;
+      if (!batch.end.has_value()) continue;
+      EXPECT_EQ(text, server_->Continuation(prompt, 1));
+      return *batch.end;
+    }
+    ADD_FAILURE() << "the request does not end";
+    return {};
+  }
+
+  // Why the remote store was not used for all of the prompt.
+  static std::string_view Why(const RequestSummary& summary) {
+    const StoreSkip skip = summary.store_skips[static_cast<size_t>(BlockStore::Kind::kRemote)];
+    return kStoreSkipNames[static_cast<size_t>(skip)];
+  }
+
+  ManualClock clock_;
+  DistantStore disk_{BlockStore::Kind::kDisk, clock_};
+  DistantStore remote_{BlockStore::Kind::kRemote, clock_};
+  std::unique_ptr<FakeEngine> server_;
+  char next_letter_ = 'a';
+};
+
+TEST_F(StoreTiming, WhatArrivesFasterThanItIsComputedIsLoaded) {
+  remote_.latency_us = 20 * kMs;
+  remote_.block_us = 15 * kMs;
+  Start({&remote_});
+  for (int i = 0; i < 10; ++i) {
+    const RequestSummary summary = Ask();
+    EXPECT_EQ(summary.stored_tokens.remote, kStoredTokens) << i << Why(summary);
+    EXPECT_LT(summary.queue_us + summary.prefill_us, kComputeUs);
+  }
+}
+
+TEST_F(StoreTiming, AFasterMachineBehindTheSameCableComputes) {
+  remote_.block_us = 15 * kMs;
+  Start({&remote_}, kRowUs / 20);
+  next_letter_ = 'z';
+  Ask(kStoredTokens + 100);  // The store lacks its end, so the machine learns its own speed.
+  next_letter_ = 'a';
+  Ask();
+  const RequestSummary summary = Ask();
+  EXPECT_EQ(summary.stored_tokens.remote, 0u);
+  EXPECT_EQ(Why(summary), "computing_is_faster");
+}
+
+TEST_F(StoreTiming, ASlowCableIsLeftAloneAndLaterTriedAgain) {
+  remote_.block_us = 200 * kMs;
+  Start({&remote_});
+  const RequestSummary first = Ask();
+  EXPECT_EQ(Why(first), "load_late");
+  EXPECT_LT(first.queue_us, kComputeUs + kSlackUs);
+  for (int i = 0; i < 3; ++i) {
+    const RequestSummary summary = Ask();
+    EXPECT_EQ(summary.stored_tokens.remote, 0u);
+    EXPECT_EQ(Why(summary), "computing_is_faster");
+    EXPECT_LT(summary.queue_us, kSlackUs);
+  }
+  remote_.block_us = kMs;
+  for (int i = 0; i < 20; ++i) Ask();
+  EXPECT_EQ(Ask().stored_tokens.remote, kStoredTokens);
+}
+
+TEST_F(StoreTiming, ASilentStoreIsAwaitedAsLongAsComputingTakesAndThenInGrowingPauses) {
+  remote_.silent = true;
+  Start({&remote_});
+  for (const TimeUs pause_us : {1000 * kMs, 2000 * kMs, 4000 * kMs}) {
+    const RequestSummary asked = Ask();
+    EXPECT_EQ(Why(asked), "no_answer");
+    EXPECT_GT(asked.queue_us, kComputeUs - kSlackUs);
+    EXPECT_LT(asked.queue_us, kComputeUs + kSlackUs);
+    Pass(pause_us - asked.prefill_us - kSlackUs);
+    const RequestSummary spared = Ask();  // The pause ends while this prompt is computed.
+    EXPECT_EQ(Why(spared), "no_answer");
+    EXPECT_EQ(spared.queue_us, 0);
+  }
+  remote_.silent = false;
+  EXPECT_EQ(Ask().stored_tokens.remote, kStoredTokens);
+}
+
+TEST_F(StoreTiming, AStoreThatAnswersLaterThanComputingEndsIsNotAwaitedAgain) {
+  remote_.latency_us = 10 * kComputeUs;
+  Start({&remote_});
+  EXPECT_EQ(Why(Ask()), "no_answer");
+  Pass(remote_.latency_us);
+  const RequestSummary summary = Ask();
+  EXPECT_EQ(Why(summary), "computing_is_faster");
+  EXPECT_EQ(summary.queue_us, 0);
+}
+
+TEST_F(StoreTiming, ASilentStoreDoesNotHoldUpOneThatHasThePrompt) {
+  remote_.silent = true;
+  Start({&disk_, &remote_});
+  const RequestSummary summary = Ask();
+  EXPECT_EQ(summary.stored_tokens.disk, kStoredTokens);
+  EXPECT_LT(summary.queue_us, kSlackUs);
+}
+
+TEST_F(StoreTiming, TheFasterOfTwoStoresIsFoundOut) {
+  disk_.block_us = 20 * kMs;
+  remote_.block_us = kMs;
+  Start({&disk_, &remote_});
+  EXPECT_EQ(Ask().stored_tokens.disk, kStoredTokens);
+  for (int i = 0; i < 5; ++i) EXPECT_EQ(Ask().stored_tokens.remote, kStoredTokens) << i;
+}
+
+}  // namespace
+}  // namespace kvasir
