@@ -1,4 +1,4 @@
-kvasir_module(api DEPS base http text kv store engine)
+kvasir_module(api DEPS base http text kv store engine TEST_LIBS kvasir_fake_runner)
 target_compile_options(kvasir_api PRIVATE -O1)
 kvasir_optimize_folders(-Og cache status)
 
