@@ -106,13 +106,10 @@ size_t CompareConversations(const std::filesystem::path& folder) {
 
 TEST(ChatTemplateOracle, ConversationsEqualJinja2) {
   EXPECT_GE(CompareConversations(TestData("templates")), 13u * 32u);
-}
-
-// The templates of published models are not ours to keep. docs/dev/TESTING.md says how to try them.
-TEST(ChatTemplateOracle, TemplatesOfAnotherFolderEqualJinja2) {
-  const char* const folder = std::getenv("KVASIR_TEST_TEMPLATES");
-  if (folder == nullptr) GTEST_SKIP() << "KVASIR_TEST_TEMPLATES names no folder";
-  EXPECT_GT(CompareConversations(folder), 0u);
+  // The templates of published models are not ours to keep. docs/dev/TESTING.md says how to try them.
+  if (const char* const folder = std::getenv("KVASIR_TEST_TEMPLATES")) {
+    EXPECT_GT(CompareConversations(folder), 0u);
+  }
 }
 
 TEST(ChatTemplateErrors, NameLineAndConstruct) {
