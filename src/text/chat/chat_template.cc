@@ -120,13 +120,14 @@ StatusOr<TracedText> ChatTemplate::Render(const ChatInput& input, const ChatTemp
                                           RenderFallbacks* fallbacks,
                                           std::optional<size_t>* header_at) const {
   KV_RETURN_IF_ERROR(CheckInput(input));
-  if (!input.adapt_tools) return RenderAsGiven(input, input.messages, input.tools, limits);
   RenderFallbacks used;
   size_t last_statement_at = 0;
   StatusOr<TracedText> first =
-      RenderFitted(input, input.messages, used.schemas, limits, &last_statement_at);
+      input.adapt_tools
+          ? RenderFitted(input, input.messages, used.schemas, limits, &last_statement_at)
+          : RenderAsGiven(input, input.messages, input.tools, limits, &last_statement_at);
   if (first.ok() && ends_with_header_ && header_at != nullptr) *header_at = last_statement_at;
-  if (!IsRefusal(first) || input.messages.items().empty()) return first;
+  if (!IsRefusal(first) || !input.adapt_tools || input.messages.items().empty()) return first;
   // The form of the schemas must not depend on the history, or the prompt's beginning would change.
   const Value question = jinja::ParseJson(R"([{"role": "user", "content": "?"}])").value();
   for (const SchemaForm form : {SchemaForm::kShown, SchemaForm::kCompleted, SchemaForm::kFlat}) {
