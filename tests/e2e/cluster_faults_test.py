@@ -16,7 +16,7 @@ import time
 import unittest
 
 from cli_harness import BINARY, ROOT, SMALL_SHARE, SMOLLM2, clean_environment, kvasir, need, small_model
-from kv_disk_test import ask, story
+from kv_disk_test import ask, story, whole
 from ports import free_port
 from server_harness import Server, ask_as_printed
 
@@ -268,9 +268,18 @@ class ClusterTest(unittest.TestCase):
             node.start()
         load.during("half of the nodes restart at once")
         load.during("nothing fails any more")
-        wait_for(lambda: load.remote > 0, "a load from the nodes")
+        prompts = [story(number, SENTENCES) for number in range(load.stories)]
+        for server in servers:
+            wait_for(lambda server=server: any(whole(server, prompt, "remote") for prompt in prompts), "a find on the nodes")
         load.stop()
         self.assertEqual(load.failures, [])
+        # Whether those servers load or compute depends on the machine's speed. This one waits for the nodes.
+        with Server(small_model(), "--kv-remote", cluster.url(), "--copies", "2", *MEMORY) as patient:
+            number, = wait_for(lambda: [i for i, prompt in enumerate(prompts) if whole(patient, prompt, "remote")][:1],
+                               "a story on the nodes")
+            answer, cached = ask(patient, prompts[number])
+            self.assertEqual(answer, wanted[number])
+            self.assertGreater(cached["remote"], 0)
 
     def test_the_cluster_of_the_readme(self):
         cluster = subprocess.Popen([os.path.join(ROOT, "tools", "cluster.py"), BINARY, SMOLLM2], stdout=subprocess.PIPE,

@@ -1,4 +1,7 @@
-"""KV is loaded from another machine only if that is faster than computing it. The links here are real sockets."""
+"""A link of any speed to a store changes no answer. The links here are real sockets.
+
+When to load and when to compute depends on the clock, so src/engine/stores/store_timing_test.cc tests that.
+"""
 
 import heapq
 import itertools
@@ -7,7 +10,7 @@ import threading
 import time
 import unittest
 
-from cli_harness import SMOLLM2, need
+from cli_harness import small_model
 from kv_disk_test import ask, story, wait_saved
 from kv_remote_test import Redis
 from server_harness import Server
@@ -79,23 +82,23 @@ class Link:
 
 
 class KvLinkTest(unittest.TestCase):
-    def test_it_loads_only_what_arrives_faster_than_it_computes(self):
-        need(SMOLLM2)
-        numbers = range(1, 5)
+    def test_answers_are_the_same_whether_kv_is_loaded_or_given_up(self):
+        prompts = [story(number, 40) for number in range(1, 5)]
         with Redis() as redis:
-            with Server(SMOLLM2, "--kv-disk", "off", "--kv-remote", f"redis://127.0.0.1:{redis.port}") as near:
-                wanted = [ask(near, story(number, 40))[0] for number in numbers]
-                wait_saved(near, "remote", *(story(number, 40) for number in numbers))
-            # The slow link needs 92 ms for a token, which is more than computing takes even on a busy machine.
-            for bits_per_second, delay_s, loads in ((2e6, 0.040, False), (1e9, 0.0005, True)):
-                with self.subTest(bits_per_second=bits_per_second), Link(redis.port, bits_per_second, delay_s) as link, \
-                        Server(SMOLLM2, "--kv-disk", "off", "--kv-remote", f"redis://127.0.0.1:{link.port}",
-                               "--store-wait-ms", 0) as far:
-                    answers = [ask(far, story(number, 40)) for number in numbers]
-                    self.assertEqual([answer for answer, _ in answers], wanted)
-                    # The first prompts show how fast the link is.
-                    tokens = [cached["remote"] for _, cached in answers[2:]]
-                    self.assertTrue(all((count > 600) == loads and (count > 0) == loads for count in tokens), tokens)
+            with Server(small_model(), "--kv-remote", f"redis://127.0.0.1:{redis.port}") as near:
+                wanted = [ask(near, prompt)[0] for prompt in prompts]
+                wait_saved(near, "remote", *prompts)
+            for bits_per_second, delay_s, wait_ms in ((2e6, 0.040, 0), (1e9, 0.0005, 0), (1e9, 0.0005, 60000)):
+                with self.subTest(bits_per_second=bits_per_second, wait_ms=wait_ms), \
+                        Link(redis.port, bits_per_second, delay_s) as link, \
+                        Server(small_model(), "--kv-remote", f"redis://127.0.0.1:{link.port}",
+                               "--store-wait-ms", wait_ms) as far:
+                    for prompt, answer in zip(prompts, wanted):
+                        reply = far.complete(prompt, max_tokens=8, logprobs=2, kvasir=True)
+                        self.assertEqual(reply["choices"][0], answer)
+                        if reply["kvasir"]["cached_tokens"]["remote"] <= 600:
+                            self.assertEqual(wait_ms, 0, reply["kvasir"])
+                            self.assertIn("remote", reply["kvasir"]["not_loaded"])
 
 
 if __name__ == "__main__":

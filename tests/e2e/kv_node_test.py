@@ -61,6 +61,13 @@ class Node:
         wait_until(lambda: self.metric(name) >= at_least, f"{name} to reach {at_least}")
 
 
+def check_outages_are_logged_once(test, server):
+    """Each has one line at its beginning and one at its end. A slow machine may add outages of its own."""
+    said = [line for line in server.log_lines() if "--kv-remote" in line]
+    test.assertGreaterEqual(len(said), 2, said)
+    test.assertEqual(["the store works again" in line for line in said], [i % 2 == 1 for i in range(len(said))], said)
+
+
 class KvNodeTest(unittest.TestCase):
     def serve(self, node, *args):
         return Server(small_model(), "--kv-remote", f"node://127.0.0.1:{node.port}", *args)
@@ -97,8 +104,7 @@ class KvNodeTest(unittest.TestCase):
                     node.process.send_signal(signal.SIGCONT)
                     self.wait_up(three, 1)
                 wait_until(lambda: "the store works again" in three.log_text(), "the log line")
-                said = [line for line in three.log_text().splitlines() if "--kv-remote" in line]
-                self.assertEqual(len(said), 2, said)
+                check_outages_are_logged_once(self, three)
 
     def test_wrong_bytes_from_its_disk_change_no_answer(self):
         prompt, blocks = story(1, 20), 15

@@ -12,7 +12,7 @@ import unittest
 
 from cli_harness import BINARY, ROOT, SMOLLM2, clean_environment, freeze, need, small_model, wait_until
 from kv_disk_test import ask, story, wait_saved
-from kv_node_test import Node
+from kv_node_test import Node, check_outages_are_logged_once
 from ports import free_port
 from server_harness import Server, ask_as_printed
 
@@ -104,8 +104,7 @@ class KvRemoteTest(unittest.TestCase):
                     redis.cli("setrange", key, "9000", "rubbish")
                 with self.serve(redis) as other:
                     self.assertEqual(ask(other, story(7))[0], wanted[7])
-            said = [line for line in server.log_text().splitlines() if "--kv-remote" in line]
-            self.assertLessEqual(len(said), 6, said)
+            check_outages_are_logged_once(self, server)
 
     def test_a_full_redis_is_named_once(self):
         with Redis("--maxmemory", "3mb", "--maxmemory-policy", "noeviction") as redis, self.serve(redis) as server:

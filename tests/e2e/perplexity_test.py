@@ -80,8 +80,6 @@ class PerplexityTest(ProgramTest):
 
     def test_another_kv_type_beside_f16(self):
         need(SMOLLM2)
-        if b"--kv-type" not in self.works("perplexity", "--help").stdout:
-            self.skipTest("this build stores f16 only")
         text = golden_rows("smollm2-135m-instruct-q4_1")[0]["text"][:1500]
         plain = self.measure(SMOLLM2, "-f", "-", "--ctx", "128", stdin=text)
         got = self.measure(SMOLLM2, "-f", "-", "--ctx", "128", "--kv-type", "int8", stdin=text)

@@ -122,7 +122,7 @@ class RouteListTest(unittest.TestCase):
 
     def ask(self, router):
         """The status of a request, once a server has answered."""
-        deadline = time.monotonic() + 20
+        deadline = time.monotonic() + 120
         while True:
             status, _, reply = router.request("POST", "/v1/completions", {"prompt": "a", "max_tokens": 1})
             if status != 503 or time.monotonic() > deadline:

@@ -1,4 +1,4 @@
-"""kvasir sim: the same bytes for the same seed, its reports, errors, and the known figures of public traces."""
+"""kvasir sim: the same bytes for the same seed, its reports, errors, and hit rates against a model of the cache."""
 
 import json
 import os
@@ -7,6 +7,7 @@ import tempfile
 import unittest
 
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
+from bench_evict_test import lru, small_trace  # noqa: E402
 from cli_harness import SMOLLM2, ProgramTest, need  # noqa: E402
 
 FAST = ["--engine", "1000xh200:llama-8b"]  # Computing takes next to no time: only the cache matters.
@@ -35,6 +36,16 @@ class SimTest(ProgramTest):
         self.assertEqual(len({variant["name"] for variant in variants}), 8)
         for variant in variants:
             self.assertEqual(variant["ttft_ms"]["count"], 60)
+
+    def test_hit_rates_are_those_of_a_model_of_the_cache(self):
+        requests = small_trace()
+        self.write("".join(json.dumps({"timestamp": 1000 * i, "input_length": 512 * len(ids), "output_length": 1,
+                                       "hash_ids": ids}) + "\n" for i, ids in enumerate(requests)))
+        capacities = (50, 300, 5000)
+        result = json.loads(self.works("sim", "--trace", self.trace, *FAST, "--kv-evict", "lru", "--kv-tokens",
+                                       ",".join(str(512 * blocks) for blocks in capacities), "--json", "-").stdout)
+        for variant, blocks in zip(result["variants"], capacities, strict=True):
+            self.assertAlmostEqual(variant["hit_percent"] / 100, lru(requests, blocks)[0], delta=0.002, msg=blocks)
 
     def test_the_table_and_the_page_say_that_speeds_are_estimates(self):
         table = self.works("sim", "--trace", self.trace, "--html", self.page).stdout.decode()
@@ -75,21 +86,6 @@ class SimTest(ProgramTest):
                                     ("--engine-count", "0", "--engine-count"), ("--block-tokens", "100", "100")]:
             with self.subTest(option=option, value=value):
                 self.fails("sim", "--trace", self.trace, f"{option}={value}", says=says)
-
-
-@unittest.skipUnless(os.environ.get("KVASIR_TRACES_DIR"), "KVASIR_TRACES_DIR names no directory of public traces")
-class PublishedFiguresTest(ProgramTest):
-    """Mooncake's traces on one engine, against figures that other programs computed for the cache alone."""
-
-    def test_hit_rates(self):
-        # By token, not by block. LRU with 3 million tokens: by block 0.136 and 0.309, other requests in between.
-        for name, endless, lru in [("conversation", 0.3736, 0.136), ("synthetic", 0.6512, 0.309)]:
-            trace = os.path.join(os.environ["KVASIR_TRACES_DIR"], name + "_trace.jsonl")
-            result = json.loads(self.works("sim", "--trace", trace, *FAST, "--kv-evict", "lru", "--kv-tokens",
-                                           "3000000,100000000", "--json", "-").stdout)
-            small, large = [variant["hit_percent"] / 100 for variant in result["variants"]]
-            self.assertAlmostEqual(large, endless, delta=0.0005, msg=name)
-            self.assertAlmostEqual(small, lru, delta=0.01, msg=name)
 
 
 if __name__ == "__main__":

@@ -129,6 +129,7 @@ class SoakTest(unittest.TestCase):
             except NotManaged as error:  # A change that ends halfway is a fault, too.
                 print(error, file=sys.stderr)
         time.sleep(max(0.0, began + SECONDS - time.monotonic()))
+        wait_until(lambda: any(client.reusable for client in clients), "a turn that could reuse KV")
         self.assertTrue(all(client.is_alive() for client in clients))
         ended.set()
         for client in clients:
