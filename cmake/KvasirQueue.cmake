@@ -27,8 +27,8 @@ kvasir_entry(fetch/models COMMAND ${PYTHON} tools/fetch_models.py
 kvasir_build_entry(release build/release kvasir)
 set_tests_properties(build/release/kvasir PROPERTIES COST 1000)
 
-# These scripts stop, slow down or cut off processes, and the outcome depends on how fast the others are.
-set(serial_scripts "_(drills|faults|link)$")
+# These scripts stop, slow down or cut off processes, and keep all cores busy meanwhile.
+set(serial_scripts "_(drills|faults)$")
 
 # add_scripts(GROUP PACKAGES PATTERN...): an entry GROUP/NAME for each file NAME_test.py. It runs with the
 # packages of tests/PACKAGES/requirements.txt.
