@@ -76,6 +76,8 @@ VectorSettings ReadVectorSettings(const GgufFile& file, const Tokenizer& tokeniz
   settings.prompt = file.FindString(kDefaultPromptKey).value_or("");
   settings.problem = file.FindString(kVectorProblemKey).value_or("");
   settings.has_head = !file.FindBool(kHeadlessKey).value_or(false);
+  settings.as_messages = file.FindBool(kMessagesKey).has_value();
+  settings.with_header = file.FindBool(kMessagesKey).value_or(false);
   const bool is_qwen3 = architecture == "qwen3" && tokenizer.Find("<|im_start|>").has_value();
   settings.rerank_template =
       file.FindString(kRerankTemplateKey).value_or(is_qwen3 ? kQwen3RerankTemplate : "");

@@ -26,6 +26,8 @@ struct VectorSettings {
   std::string prompt;              // It precedes each such text, or is a reranker's instruction.
   std::string problem;             // Not empty: the reason why the vectors would be wrong.
   bool has_head = true;            // Otherwise the model cannot generate.
+  bool as_messages = false;        // Texts go through the chat template and get no appended tokens,
+  bool with_header = false;        // but perhaps the header of an answer.
 
   // The tokens whose logits mean "relevant" and "not relevant". The second or both may be missing.
   std::vector<TokenId> score_tokens;

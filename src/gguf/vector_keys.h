@@ -23,6 +23,8 @@ inline constexpr std::string_view kAppendedTokensKey = "tokenizer.kvasir.appende
 inline constexpr std::string_view kOwnPoolingKey = "kvasir.vectors.pooling";
 // It precedes each text that is embedded, or is a reranker's instruction.
 inline constexpr std::string_view kDefaultPromptKey = "kvasir.vectors.prompt";
+// Present if texts go through the chat template. Its value is add_generation_prompt.
+inline constexpr std::string_view kMessagesKey = "kvasir.vectors.messages_with_header";
 // The token that means "relevant", and perhaps the one that means the opposite.
 inline constexpr std::string_view kScoreTokensKey = "kvasir.vectors.score_token_ids";
 // Why Kvasir cannot compute the model's vectors.

@@ -14,6 +14,7 @@ namespace {
 
 constexpr const char* kModulesFile = "modules.json";
 constexpr const char* kPromptsFile = "config_sentence_transformers.json";
+constexpr const char* kInputFile = "sentence_bert_config.json";
 constexpr const char* kUsualPoolingFile = "1_Pooling/config.json";
 
 struct PoolingMode {
@@ -38,6 +39,7 @@ class VectorFiles {
 
   Status Write() {
     KV_RETURN_IF_ERROR(WritePrompt());
+    KV_RETURN_IF_ERROR(WriteInputForm());
     KV_ASSIGN_OR_RETURN(const auto modules, read_(kModulesFile));
     if (modules.has_value()) return WriteModules(*modules);
     KV_ASSIGN_OR_RETURN(const auto pooling, read_(kUsualPoolingFile));
@@ -63,6 +65,17 @@ class VectorFiles {
     const std::string prompt = file.Child("prompts").Text(file.Text("default_prompt_name"), "");
     has_prompt_ = !prompt.empty();
     if (has_prompt_) keys_.String(kDefaultPromptKey, prompt);
+    return file.status();
+  }
+
+  Status WriteInputForm() {
+    KV_ASSIGN_OR_RETURN(const auto text, read_(kInputFile));
+    KV_ASSIGN_OR_RETURN(const HubConfig file, HubConfig::Parse(kInputFile, text.value_or("{}")));
+    if (file.Flag("do_lower_case", false)) file.Refuse("do_lower_case");
+    if (file.Child("modality_config").Has("message")) {
+      const HubConfig options = file.Child("processing_kwargs").Child("chat_template");
+      keys_.Bool(kMessagesKey, options.Flag("add_generation_prompt", false));
+    }
     return file.status();
   }
 
@@ -141,7 +154,7 @@ void WriteLabels(const FolderModel& model, GgufMetadata& keys) {
 }  // namespace
 
 bool IsVectorFile(std::string_view path) {
-  if (path == kModulesFile || path == kPromptsFile) return true;
+  if (path == kModulesFile || path == kPromptsFile || path == kInputFile) return true;
   const size_t slash = path.find('/');
   return slash != std::string_view::npos && slash > 0 && path.front() != '.' &&
          path.substr(slash) == "/config.json";

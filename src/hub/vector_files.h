@@ -1,6 +1,6 @@
 // The files with which sentence-transformers describes a model for embeddings or reranking, as GGUF
-// keys (gguf/vector_keys.h): modules.json, the config.json of each module, and
-// config_sentence_transformers.json. Thread: pure functions.
+// keys (gguf/vector_keys.h): modules.json, the config.json of each module, sentence_bert_config.json
+// and config_sentence_transformers.json. Thread: pure functions.
 #ifndef KVASIR_HUB_VECTOR_FILES_H_
 #define KVASIR_HUB_VECTOR_FILES_H_
 

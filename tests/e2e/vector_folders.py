@@ -26,7 +26,7 @@ PAIR = "<Instruct>: {instruction}\n<Query>: {query}\n<Document>: {document}"
 SUFFIX = "<|im_end|>\n<|im_start|>assistant\n<think>\n\n</think>\n\n"
 INSTRUCTION, OTHER_INSTRUCTION = "Given a web search query, retrieve relevant passages that answer the query", "Find cities"
 
-CHAT_TEMPLATE = "{% for m in messages if m.role == 'user' %}<|im_start|>{{ m.content }}<|im_end|>{% endfor %}"
+CHAT_TEMPLATE = "{% for m in messages %}<|im_start|>{{ m.role ~ m.content }}<|im_end|>{% endfor %}{{ 'A:' if add_generation_prompt }}"
 PAIR_TEMPLATE = "".join(f'<|im_start|>{{{{ messages | selectattr("role", "eq", "{role}") | map(attribute="content") | first }}}}'
                         for role in ("system", "query", "document")) + "<|im_end|>"
 
@@ -63,7 +63,7 @@ def modules(*names: str) -> list[dict[str, Any]]:
             for i, name in enumerate(("Transformer", *names))]
 
 
-def model(tensors: Tensors, architecture: str = "ForCausalLM", *, appended: list[str] | None = None, template: str | None = CHAT_TEMPLATE,
+def model(tensors: Tensors, architecture: str = "ForCausalLM", *, appended: list[str] | None = None, template: str = CHAT_TEMPLATE,
           files: dict[str, Any] | None = None, **config: Any) -> dict[str, Any]:
     """The files of a folder, by name."""
     sizes = {"hidden_size": WIDTH, "intermediate_size": WIDTH, "head_dim": 32, "num_attention_heads": 2, "num_key_value_heads": 2,
@@ -72,17 +72,23 @@ def model(tensors: Tensors, architecture: str = "ForCausalLM", *, appended: list
     return {"config.json": {"model_type": "qwen3", "architectures": ["Qwen3" + architecture], "tie_word_embeddings": False,
                             "pad_token_id": TOKENS.index("<|endoftext|>"), **sizes, **config},
             "tokenizer.json": tokenizer(appended or []), "model.safetensors": safetensors(tensors),
-            "tokenizer_config.json": names | ({"chat_template": template} if template else {}), **(files or {})}
+            "tokenizer_config.json": names | {"chat_template": template}, **(files or {})}
 
 
 def embedder(pooling: dict[str, Any], appended: list[str], **files: Any) -> dict[str, Any]:
     return model(weights(""), appended=appended, files={
-        "modules.json": modules("Pooling", "Normalize"), "1_Pooling/config.json": {"word_embedding_dimension": WIDTH, **pooling}, **files},
-        template=None)
+        "modules.json": modules("Pooling", "Normalize"), "1_Pooling/config.json": {"word_embedding_dimension": WIDTH, **pooling}, **files})
 
 
 def prompts(kind: str, text: str) -> dict[str, Any]:
     return {"config_sentence_transformers.json": {"model_type": kind, "prompts": {"query": text}, "default_prompt_name": "query"}}
+
+
+def messages(task: str, output: str, name: str, **options: bool) -> dict[str, Any]:
+    """sentence-transformers 6 writes this for each model that has a chat template."""
+    method = {"method": "forward", "method_output_name": output}
+    return {"sentence_bert_config.json": {"transformer_task": task, "module_output_name": name, "processing_kwargs": {"chat_template": options},
+                                          "modality_config": {"text": method, "message": method | {"format": "flat"}}}}
 
 
 EMBEDDERS = {
@@ -91,6 +97,8 @@ EMBEDDERS = {
     "first": embedder({"pooling_mode": "cls"}, []),
     "weighted": embedder({"pooling_mode_weightedmean_tokens": True}, ["<|im_end|>", "<|endoftext|>"]),
     "max": embedder({"pooling_mode": ["max"]}, []),
+    "message": embedder({"pooling_mode": "lasttoken"}, ["<|endoftext|>"], **prompts("SentenceTransformer", "Do"),
+                        **messages("feature-extraction", "last_hidden_state", "token_embeddings", add_generation_prompt=True)),
 }
 RERANKERS = {
     "causal": model(weights("model.", lm_head=len(TOKENS))),
@@ -99,7 +107,9 @@ RERANKERS = {
     "two_labels": model(weights("model.", score=2), "ForSequenceClassification"),
     "cross_encoder": model(weights("model.", lm_head=len(TOKENS)), template=PAIR_TEMPLATE, files={
         "modules.json": modules("LogitScore"), "1_LogitScore/config.json": {"true_token_id": ord("1"), "false_token_id": ord("0")},
-        "sentence_bert_config.json": {"transformer_task": "text-generation"}, **prompts("CrossEncoder", "Rank it")}),
+        **messages("text-generation", "logits", "causal_logits"), **prompts("CrossEncoder", "Rank it")}),
+    "any_role": model(weights("model.", score=1), "ForSequenceClassification", id2label={"0": "LABEL_0"}, files={
+        "modules.json": modules(), **messages("sequence-classification", "logits", "scores"), **prompts("CrossEncoder", "")}),
 }
 
 

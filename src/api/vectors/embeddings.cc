@@ -9,14 +9,17 @@
 #include "api/handlers.h"
 #include "api/protocols/openai/embedding_reply.h"
 #include "api/protocols/openai/schema.h"
+#include "api/vectors/framed_prompts.h"
 
 namespace kvasir {
 namespace {
 
+constexpr const char* kCannotEmbed = "This model's vectors cannot be computed";
+
 // Token ids are taken as they are. A text gets what the model was trained with: its prompt in front,
 // and the appended tokens, which stay even if the text is cut.
-StatusOr<std::vector<TokenId>> TokensToEmbed(const TextModel& model, PromptInput input,
-                                             size_t max_tokens, const StopCheck& stop) {
+StatusOr<Prompt> PromptToEmbed(const TextModel& model, PromptInput input, size_t max_tokens,
+                               const StopCheck& stop) {
   const VectorSettings& settings = model.vectors();
   std::vector<TokenId> tokens = std::move(input.tokens);
   if (!input.is_tokens) {
@@ -28,7 +31,7 @@ StatusOr<std::vector<TokenId>> TokensToEmbed(const TextModel& model, PromptInput
   }
   tokens.resize(std::min(tokens.size(), max_tokens));
   tokens.shrink_to_fit();
-  return tokens;
+  return Prompt{std::move(tokens)};
 }
 
 // Stops at the first text that does not fit, so that a refusal is quick.
@@ -37,16 +40,25 @@ std::optional<ApiError> FillEmbeddingPrompts(const ApiCall& call, std::vector<Pr
   const ServedModel& model = *call.model;
   const StopCheck stop = call.stop_check(out->parameters.timeout_s);
   const std::optional<uint32_t> cut = model.TruncatedLength(out->parameters);
+  const uint32_t max_tokens = cut.value_or(UINT32_MAX);
+  std::optional<FramedPrompts> frame;
+  if (model.text->vectors().as_messages) {
+    StatusOr<FramedPrompts> made = FramedPrompts::ForEmbedding(model, stop);
+    if (!made.ok()) return RefusedField("model", kCannotEmbed, made.status());
+    frame = *std::move(made);
+  }
   for (size_t i = 0; i < inputs.size(); ++i) {
     if (i > 0 && stop()) return TimedOut();
     if (!cut.has_value()) {
       if (auto error = CheckTextLength(model, inputs[i].text, 0, "input")) return error;
     }
     if (call.service.options().log_prompts) out->log_text += (i > 0 ? "\n" : "") + inputs[i].text;
-    StatusOr<std::vector<TokenId>> tokens =
-        TokensToEmbed(*model.text, std::move(inputs[i]), cut.value_or(UINT32_MAX), stop);
-    if (!tokens.ok()) return ErrorFromStatus(tokens.status());
-    out->prompts[i].tokens = *std::move(tokens);
+    StatusOr<Prompt> prompt =
+        frame.has_value() && !inputs[i].is_tokens
+            ? frame->For(inputs[i].text, max_tokens)
+            : PromptToEmbed(*model.text, std::move(inputs[i]), max_tokens, stop);
+    if (!prompt.ok()) return RefusedField("input", "'input'", prompt.status());
+    out->prompts[i] = *std::move(prompt);
     if (auto error = CheckPrompt(model, *out, i, "input", "input")) return error;
   }
   return std::nullopt;
@@ -62,8 +74,7 @@ void HandleEmbeddings(const ApiCall& call) {
   if (error.has_value()) return call.Fail(*error);
   const VectorSettings& settings = call.model->text->vectors();
   if (!settings.problem.empty()) {
-    return call.Fail(
-        BadField("model", "This model's vectors cannot be computed: {}", settings.problem));
+    return call.Fail(BadField("model", "{}: {}", kCannotEmbed, settings.problem));
   }
   request.generation.max_tokens = 0;
   request.generation.pooling = settings.pooling.value_or(Pooling::kLast);

@@ -11,7 +11,7 @@
 
 #include "api/generation_exchange.h"
 #include "api/handlers.h"
-#include "api/vectors/rerank_prompt.h"
+#include "api/vectors/framed_prompts.h"
 
 namespace kvasir {
 namespace {
@@ -27,8 +27,8 @@ std::optional<ApiError> FillRerankPrompts(const ApiCall& call, const RerankReque
     return cut.has_value() ? std::nullopt : CheckTextLength(model, text, 0, field);
   };
   if (auto error = check_length(request.query, "query")) return error;
-  const StatusOr<RerankPrompts> prompts =
-      RerankPrompts::Create(model, request.query, request.instruction, stop);
+  const StatusOr<FramedPrompts> prompts =
+      FramedPrompts::ForRanking(model, request.query, request.instruction, stop);
   if (!prompts.ok()) return RefusedField("model", kCannotRank, prompts.status());
   if (call.service.options().log_prompts) out->log_text = request.query;
   for (size_t i = 0; i < request.documents.size(); ++i) {

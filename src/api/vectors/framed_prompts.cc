@@ -1,4 +1,4 @@
-#include "api/vectors/rerank_prompt.h"
+#include "api/vectors/framed_prompts.h"
 
 #include <algorithm>
 #include <utility>
@@ -22,20 +22,30 @@ bool NamesRole(std::string_view source, std::string_view role) {
 
 }  // namespace
 
-RerankPrompts::RerankPrompts(const ServedModel& model, std::string_view query, StopCheck stop)
-    : model_(&model), query_(query), stop_(std::move(stop)) {}
+FramedPrompts::FramedPrompts(const ServedModel& model, std::optional<std::string_view> query,
+                             StopCheck stop)
+    : model_(&model),
+      settings_(&model.text->vectors()),
+      query_(query),
+      stop_(std::move(stop)),
+      instruction_(settings_->prompt) {}
 
-StatusOr<RerankPrompts> RerankPrompts::Create(const ServedModel& model, std::string_view query,
-                                              const std::optional<std::string>& instruction,
-                                              StopCheck stop) {
-  const VectorSettings& settings = model.text->vectors();
-  RerankPrompts prompts(model, query, std::move(stop));
-  prompts.instruction_ = instruction.value_or(settings.prompt);
-  prompts.by_messages_ = model.chat_template.has_value() &&
-                         NamesRole(model.chat_template->source(), "query") &&
-                         NamesRole(model.chat_template->source(), "document");
-  const std::string_view plain = settings.rerank_template;
+StatusOr<FramedPrompts> FramedPrompts::ForRanking(const ServedModel& model, std::string_view query,
+                                                  const std::optional<std::string>& instruction,
+                                                  StopCheck stop) {
+  FramedPrompts prompts(model, query, std::move(stop));
+  if (instruction.has_value()) prompts.instruction_ = *instruction;
+  const std::string_view source =
+      model.chat_template ? model.chat_template->source() : std::string_view();
+  const std::string_view plain = prompts.settings_->rerank_template;
   const size_t instruction_at = plain.find(kInstructionMark);
+  prompts.by_messages_ = NamesRole(source, "query") && NamesRole(source, "document");
+  if (!prompts.by_messages_ && !source.empty() && prompts.settings_->as_messages) {
+    // Some templates write messages of any role.
+    const StatusOr<TracedText> probe = prompts.RenderMessages(kProbeDocument);
+    prompts.by_messages_ =
+        probe.ok() && probe->view().find(kProbeDocument) != std::string_view::npos;
+  }
   if (!prompts.by_messages_ && plain.empty()) {
     return InvalidArgument(
         "it has no template for a query and a document; if it is a reranker, give one with "
@@ -45,26 +55,41 @@ StatusOr<RerankPrompts> RerankPrompts::Create(const ServedModel& model, std::str
       instruction_at == std::string_view::npos) {
     return InvalidArgument("its template has no place for an 'instruction'; leave that out");
   }
-  KV_ASSIGN_OR_RETURN(const TracedText probe, prompts.Render(kProbeDocument));
-  const size_t at = probe.view().rfind(kProbeDocument);
-  if (at == std::string_view::npos)
-    return InvalidArgument("its template does not show the document");
-  KV_ASSIGN_OR_RETURN(prompts.shared_, prompts.Encode(probe.Slice(0, at), /*add_bos=*/true));
-  KV_ASSIGN_OR_RETURN(
-      const std::vector<TokenId> closing,
-      prompts.Encode(probe.Slice(at + kProbeDocument.size(), probe.size()), /*add_bos=*/false));
-  prompts.closing_tokens_ = closing.size();
+  KV_RETURN_IF_ERROR(prompts.Measure());
   // Clients of servers without templates write the whole prompt, and cut it into query and document.
   prompts.is_formatted_ = instruction_at != std::string_view::npos && instruction_at > 0 &&
                           query.starts_with(plain.substr(0, instruction_at));
   return prompts;
 }
 
-StatusOr<Prompt> RerankPrompts::For(std::string_view document, uint32_t max_tokens) const {
+StatusOr<FramedPrompts> FramedPrompts::ForEmbedding(const ServedModel& model, StopCheck stop) {
+  if (!model.chat_template.has_value()) {
+    return InvalidArgument(
+        "it embeds messages, but has no chat template; give --chat-template FILE");
+  }
+  FramedPrompts prompts(model, std::nullopt, std::move(stop));
+  KV_RETURN_IF_ERROR(prompts.Measure());
+  return prompts;
+}
+
+// Finds the tokens around a document.
+Status FramedPrompts::Measure() {
+  KV_ASSIGN_OR_RETURN(const TracedText probe, Render(kProbeDocument));
+  const size_t at = probe.view().rfind(kProbeDocument);
+  if (at == std::string_view::npos) return InvalidArgument("its template does not show the text");
+  KV_ASSIGN_OR_RETURN(shared_, Encode(probe.Slice(0, at), /*is_beginning=*/true));
+  KV_ASSIGN_OR_RETURN(
+      const std::vector<TokenId> closing,
+      Encode(probe.Slice(at + kProbeDocument.size(), probe.size()), /*is_beginning=*/false));
+  closing_tokens_ = closing.size();
+  return OkStatus();
+}
+
+StatusOr<Prompt> FramedPrompts::For(std::string_view document, uint32_t max_tokens) const {
   KV_ASSIGN_OR_RETURN(const TracedText text, Render(document));
   Prompt prompt;
   std::vector<TokenId>& tokens = prompt.tokens;
-  KV_ASSIGN_OR_RETURN(tokens, Encode(text, /*add_bos=*/true));
+  KV_ASSIGN_OR_RETURN(tokens, Encode(text, /*is_beginning=*/true));
   if (tokens.size() > max_tokens) {
     if (max_tokens <= closing_tokens_) {
       return InvalidArgument("'truncate_prompt_tokens' is {}, but the template alone ends with {}",
@@ -79,17 +104,17 @@ StatusOr<Prompt> RerankPrompts::For(std::string_view document, uint32_t max_toke
   return prompt;
 }
 
-StatusOr<TracedText> RerankPrompts::Render(std::string_view document) const {
-  if (is_formatted_) return TracedText{{query_, true}, {document, true}};
+StatusOr<TracedText> FramedPrompts::Render(std::string_view document) const {
+  if (is_formatted_) return TracedText{{*query_, true}, {document, true}};
   if (by_messages_) return RenderMessages(document);
   TracedText text;
-  for (std::string_view rest = model_->text->vectors().rerank_template; !rest.empty();) {
+  for (std::string_view rest = settings_->rerank_template; !rest.empty();) {
     const size_t at = std::min({rest.find(kQueryMark), rest.find(kDocumentMark), rest.size(),
                                 instruction_.empty() ? rest.size() : rest.find(kInstructionMark)});
     text.Append(rest.substr(0, at), /*trusted=*/true);
     rest.remove_prefix(at);
     if (rest.starts_with(kQueryMark)) {
-      text.Append(query_, /*trusted=*/false);
+      text.Append(*query_, /*trusted=*/false);
       rest.remove_prefix(kQueryMark.size());
     } else if (rest.starts_with(kDocumentMark)) {
       text.Append(document, /*trusted=*/false);
@@ -104,24 +129,30 @@ StatusOr<TracedText> RerankPrompts::Render(std::string_view document) const {
 }
 
 // sentence-transformers gives the instruction as a system message, and vLLM as a variable.
-StatusOr<TracedText> RerankPrompts::RenderMessages(std::string_view document) const {
+StatusOr<TracedText> FramedPrompts::RenderMessages(std::string_view document) const {
   using jinja::Value;
   const auto message = [](std::string_view role, std::string_view content) {
     return Value::Dict({{"role", UntrustedString(role)}, {"content", UntrustedString(content)}});
   };
   ChatInput chat;
-  jinja::ValueList messages = {message("query", query_), message("document", document)};
+  jinja::ValueList messages;
   if (!instruction_.empty()) {
-    messages.insert(messages.begin(), message("system", instruction_));
+    messages.push_back(message("system", instruction_));
     chat.variables = Value::Dict({{"instruction", UntrustedString(instruction_)}});
   }
+  if (query_.has_value()) messages.push_back(message("query", *query_));
+  messages.push_back(message(query_.has_value() ? "document" : "user", document));
+  chat.add_generation_prompt = !settings_->as_messages || settings_->with_header;
   chat.messages = Value::Sequence(std::move(messages));
   chat.adapt_tools = false;
   chat.stop = stop_;
   return model_->chat_template->Render(chat);
 }
 
-StatusOr<std::vector<TokenId>> RerankPrompts::Encode(const TracedText& text, bool add_bos) const {
+StatusOr<std::vector<TokenId>> FramedPrompts::Encode(const TracedText& text,
+                                                     bool is_beginning) const {
+  // sentence-transformers leaves even the first token to the template.
+  const bool add_bos = is_beginning && !(by_messages_ && settings_->as_messages);
   return model_->text->tokenizer().EncodePrompt(text, add_bos, stop_);
 }
 

@@ -1,0 +1,54 @@
+// FramedPrompts: puts each of many texts into the same template, to be ranked or embedded.
+//
+// For ranking that is the chat template, if it is written for messages with the roles "query" and
+// "document", and otherwise the model's template for reranking. Thread: one.
+#ifndef KVASIR_API_VECTORS_FRAMED_PROMPTS_H_
+#define KVASIR_API_VECTORS_FRAMED_PROMPTS_H_
+
+#include <cstdint>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "api/served_model.h"
+#include "base/stop_check.h"
+#include "engine/prompt.h"
+
+namespace kvasir {
+
+class FramedPrompts {
+ public:
+  // `model` and `query` must outlive the result. `instruction` replaces the model's own. An error
+  // says why the model has no such prompts.
+  static StatusOr<FramedPrompts> ForRanking(const ServedModel& model, std::string_view query,
+                                            const std::optional<std::string>& instruction,
+                                            StopCheck stop);
+  // For a model that embeds a text as a user's message.
+  static StatusOr<FramedPrompts> ForEmbedding(const ServedModel& model, StopCheck stop);
+
+  // A prompt with more than `max_tokens` loses the end of the document, and then of what precedes
+  // that. The template's text after the document always stays.
+  StatusOr<Prompt> For(std::string_view document, uint32_t max_tokens) const;
+
+ private:
+  FramedPrompts(const ServedModel& model, std::optional<std::string_view> query, StopCheck stop);
+  Status Measure();
+  StatusOr<TracedText> Render(std::string_view document) const;
+  StatusOr<TracedText> RenderMessages(std::string_view document) const;
+  StatusOr<std::vector<TokenId>> Encode(const TracedText& text, bool is_beginning) const;
+
+  const ServedModel* model_;
+  const VectorSettings* settings_;
+  std::optional<std::string_view> query_;  // nullopt: for embeddings.
+  StopCheck stop_;
+  std::string instruction_;  // Empty: the template's own.
+  bool by_messages_ = true;
+  bool is_formatted_ = false;  // The client has put the template's text around query and document.
+  std::vector<TokenId> shared_;  // All before the document,
+  size_t closing_tokens_ = 0;    // and how many tokens follow it.
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_API_VECTORS_FRAMED_PROMPTS_H_
