@@ -1,0 +1,136 @@
+"""Weights that are converted while they are loaded: folders in FP8 and MXFP4, and GGUF files with IQ1 and IQ2."""
+import json
+import math
+import pathlib
+import struct
+import subprocess
+import sys
+import tempfile
+import unittest
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent))
+import family_folder
+import quantized_folders
+from cli_harness import BINARY, ProgramTest, clean_environment
+from families_test import REFERENCE_ERROR, divergence
+
+NARROW = {"IQ2_XXS": (16, 66), "IQ2_XS": (17, 74), "IQ2_S": (22, 82), "IQ1_S": (19, 50), "IQ1_M": (29, 56)}
+
+
+def narrow_blocks(name, kind, count):
+    """Random blocks with the scale 2^-9 or 2^-6."""
+    size = NARROW[kind][1]
+    data = bytearray(quantized_folders.random_bytes(name, [count, size]))
+    for at in range(0, len(data), size):
+        if kind == "IQ1_M":  # The top nibbles of its last four words.
+            for i, nibble in enumerate((0, 0, 4, 2)):
+                data[at + 49 + 2 * i] = data[at + 49 + 2 * i] & 15 | nibble << 4
+        else:
+            data[at:at + 2] = struct.pack("<e", 2**-6 if kind == "IQ1_S" else 2**-9)
+    return bytes(data)
+
+
+class WeightFormats(ProgramTest):
+    def setUp(self):
+        work = tempfile.TemporaryDirectory()
+        self.addCleanup(work.cleanup)
+        self.work = pathlib.Path(work.name)
+
+    def make(self, name):
+        self.family = quantized_folders.write_folder(name, self.work / name)
+        return self.work / name
+
+    def logits(self, model, *options):
+        result = self.works("logits", str(model), "--tokens", ",".join(map(str, self.family["tokens"])), "--threads", "2",
+                            "--positions", ",".join(map(str, self.family["positions"][-2:])), *options)
+        rows = json.loads(result.stdout)["positions"]
+        return [[logit for _, logit in sorted(zip(row["ids"], row["logits"], strict=True))] for row in rows]
+
+    def types(self, model):
+        return json.loads(self.works("inspect", str(model), "--json").stdout)["tensor_types"]
+
+    def test_folders_have_the_logits_of_transformers(self):
+        golden = json.loads(quantized_folders.LOGITS.read_text())
+        for name in quantized_folders.FORMS:
+            with self.subTest(name):
+                folder = self.make(name)
+                pairs = zip(sum(golden[name], []), sum(self.logits(folder, "--reference"), []), strict=True)
+                self.assertLess(max(abs(a - b) for a, b in pairs), REFERENCE_ERROR)
+                # Quantizing reads slices, and loading whole matrices.
+                self.works("quantize", str(folder), str(self.work / "out.gguf"), "F16", "--force")
+                for model in (folder, self.work / "out.gguf"):
+                    self.assertLess(divergence(golden[name], self.logits(model)), 0.02, model.name)
+
+    def test_experts_stay_in_mxfp4_unless_the_user_asks_otherwise(self):
+        folder, out = self.make("gpt_oss"), self.work / "out.gguf"
+        self.works("quantize", str(folder), str(out), "Q8_0")
+        self.assertEqual(self.types(out)["MXFP4"], self.types(folder)["MXFP4"])
+        self.assertIn("Q8_0", self.types(out))
+        self.works("quantize", str(folder), str(out), "Q8_0", "--force", "--allow-requantize")
+        self.assertNotIn("MXFP4", self.types(out))
+        for original in ("MXFP4", "bf16"):
+            self.assertEqual(self.types(f"{folder}:{original}"), self.types(folder))
+
+    def test_quantizing_fp8_does_not_hold_the_model_in_memory(self):
+        folder, width = self.make("ministral3"), 2048
+        config = self.family["config"]
+        text = config.get("text_config", config)
+        text |= {"hidden_size": width, "intermediate_size": 4 * width, "head_dim": 128, "num_attention_heads": 16,
+                 "num_key_value_heads": 16}
+        (folder / "config.json").write_text(json.dumps(config))
+        stored = {}
+        for name, (kind, shape, data) in quantized_folders.tensors_of(self.family, quantized_folders.FORMS["ministral3"]).items():
+            if shape:
+                rows = 4 * width if "up_" in name or "gate_" in name else width if "layers" in name else family_folder.VOCAB
+                shape = [rows, 4 * width if "down_" in name else width] if len(shape) == 2 else [width]
+                data = bytes(math.prod(shape) * (2 if kind == "BF16" else 1))
+            stored[name] = kind, shape, data
+        size = (folder / "model.safetensors").write_bytes(quantized_folders.safetensors(stored))
+        # A child's peak includes the memory of the process that started it, so a small one starts it.
+        peak = ("import resource as r, subprocess as s, sys; s.run(sys.argv[1:], check=True, stdout=s.DEVNULL); "
+                "print(r.getrusage(r.RUSAGE_CHILDREN).ru_maxrss)")
+        command = [sys.executable, "-c", peak, BINARY, "quantize", str(folder), str(self.work / "out.gguf"), "Q8_0"]
+        kib = int(subprocess.run(command, capture_output=True, check=True, env=clean_environment()).stdout)
+        self.assertLess(kib << 10, size / 2)
+
+    def test_a_file_with_iq1_and_iq2_runs_and_tells_its_memory(self):
+        """The unit tests of the kernels hold the values of these types against the gguf package."""
+        folder, path, width = self.make("llama"), self.work / "narrow.gguf", 256
+        self.works("quantize", str(folder), str(path), "F16")
+        keys, tensors = family_folder.read_gguf(path)
+        sizes = {"embedding_length": width, "feed_forward_length": width, "attention.head_count": 8,
+                 "attention.head_count_kv": 8}
+        keys |= {f"llama.{key}": [4, value] for key, value in sizes.items()}
+        wide_bytes = 0
+        for i, (name, (dims, _, _)) in enumerate(sorted(tensors.items())):
+            if len(dims) == 2:
+                rows, kind = width if name.startswith("blk.") else family_folder.VOCAB, list(NARROW)[i % len(NARROW)]
+                tensors[name] = [width, rows], NARROW[kind][0], narrow_blocks(name, kind, rows)
+                wide_bytes += rows * (210 if kind.startswith("IQ1") else 272)
+            elif "norm" in name:
+                tensors[name] = [width], 0, struct.pack("<f", 0.5) * width
+        path.write_bytes(family_folder.gguf(keys, tensors))
+        types = self.types(path)
+        self.assertEqual(types["Q6_K"]["bytes"] + types["Q8_0"]["bytes"], wide_bytes)
+        self.assertEqual({*types["Q6_K"]["widened_from"], *types["Q8_0"]["widened_from"]}, set(NARROW))
+        self.assertIn(b"IQ1 and IQ2 are widened", self.works("run", str(path), "a", "-n", "1").stderr)
+        logits = self.logits(path)
+        self.assertLess(divergence(self.logits(path, "--reference"), logits), 0.01)
+        for _ in ("writes", "reads"):
+            self.assertEqual(self.logits(path, "--cache-weights", str(self.work / "cache")), logits)
+        self.works("quantize", str(path), str(self.work / "wide.gguf"), "F16", "--allow-requantize")
+        self.assertLess(divergence(self.logits(self.work / "wide.gguf"), logits), 0.01)
+
+    def test_a_config_with_fewer_layers_than_the_weights_gets_a_warning(self):
+        folder = self.make("llama")
+        commands = [("run", str(folder), "a", "-n", "1"), ("inspect", str(folder)),
+                    ("quantize", str(folder), str(self.work / "out.gguf"), "F16", "--force"),
+                    ("run", f"{folder}:Q8_0", "a", "-n", "1", "--models-dir", str(self.work / "models"))]
+        self.assertNotIn(b"warning", self.works(*commands[0]).stderr)
+        (folder / "config.json").write_text(json.dumps(self.family["config"] | {"num_hidden_layers": 1}))
+        for command in commands:
+            self.assertEqual(self.works(*command).stderr.count(b"config.json names 1 layer, but the weights have 3"), 1)
+
+
+if __name__ == "__main__":
+    unittest.main()
