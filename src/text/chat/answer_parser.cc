@@ -241,8 +241,9 @@ AnswerParser::Found AnswerParser::FindMarker(size_t at) const {
     bool ends_part;
   } candidates[] = {
       {format.thoughts.open, before_thoughts, State::kThoughts, false},
-      // A model that does not want to think may only close its thoughts.
-      {format.thoughts.close, before_thoughts || format.channels, State::kText, true},
+      // A model that does not want to think may only close its thoughts. One whose thoughts were
+      // closed for it often closes them again.
+      {format.thoughts.close, at_start_ || format.channels, State::kText, true},
       {format.text.open, at_start_ || !format.channels, State::kText, false},
       {format.preamble, at_start_, State::kText, false},
       {format.text.close, true, State::kText, false},

@@ -83,7 +83,11 @@ class BegunRenderer {
     KV_ASSIGN_OR_RETURN(const TracedText text, template_.Render(input, {}, fallbacks_));
     const size_t at = text.view().rfind(kPlaceholder);
     if (at == std::string_view::npos) return InvalidArgument("the last message is not rendered");
-    return text.Slice(0, at);
+    TracedText head = text.Slice(0, at);
+    // Nemotron Nano 2 opens thoughts before it, but content is the text of the answer.
+    if (FindAnswerStart(format_, head.view()).in_thoughts)
+      head.Append(format_.thoughts.close, true);
+    return head;
   }
 
   // `head` without the markers at its end with which the template begins the answer.

@@ -46,7 +46,7 @@ struct ThoughtTracker::Rules {
     for (const Phase from : {kStart, kThoughts, kBeforeText, kText}) {
       if (format.channels) {
         add(from, close, kStart);
-      } else if (from == kStart || from == kThoughts) {
+      } else if (from != kText) {
         add(from, close, kBeforeText);
       }
     }
