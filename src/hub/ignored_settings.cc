@@ -11,6 +11,7 @@
 #include "gguf/quoted_text.h"
 #include "gguf/tokenizer_fields.h"
 #include "hub/family_keys.h"
+#include "hub/generation_settings.h"
 #include "model/config/model_config.h"
 
 namespace kvasir {
@@ -119,6 +120,10 @@ void WarnOfIgnoredSettings(const HubConfig& config, const TextFiles& files, cons
                            std::vector<std::string>& warnings) {
   AddIgnored("config.json", IgnoredInConfig(config), warnings);
   AddIgnored("tokenizer_config.json", IgnoredForTokenizer(files, view), warnings);
+  const auto file = files.find("generation_config.json");
+  if (file == files.end()) return;
+  const StatusOr<HubConfig> generation = HubConfig::Parse(file->first, file->second);
+  if (generation.ok()) AddIgnored(file->first, IgnoredGenerationSettings(*generation), warnings);
 }
 
 void WarnOfIgnoredKeys(const GgufFile& file, std::vector<std::string>& warnings) {
@@ -132,7 +137,9 @@ void WarnOfIgnoredKeys(const GgufFile& file, std::vector<std::string>& warnings)
        })) {
     const GgufEntry& entry = *file.FindEntry(key);
     const bool is_off = entry.AsBool() == false || entry.AsUint() == 0u || entry.AsFloat() == 0.0;
-    if (!is_off && (key.starts_with(prefix) || key.starts_with("tokenizer.")) &&
+    const bool is_sampler =
+        key == "general.sampling.mirostat" || key == "general.sampling.sequence";
+    if (!is_off && (key.starts_with(prefix) || key.starts_with("tokenizer.") || is_sampler) &&
         !MatchesAny(kHarmlessKeys, std::string(key))) {
       names.emplace(key);
     }

@@ -15,12 +15,12 @@
 
 namespace kvasir {
 
-// For config.json and tokenizer_config.json. `view` presents the folder.
+// For config.json, tokenizer_config.json and generation_config.json. `view` presents the folder.
 // REQUIRES: everything that Kvasir uses of `config` has been read.
 void WarnOfIgnoredSettings(const HubConfig& config, const TextFiles& files, const GgufFile& view,
                            std::vector<std::string>& warnings);
 
-// For the keys of a GGUF file's architecture and tokenizer.
+// For the keys of a GGUF file's architecture, tokenizer and samplers.
 void WarnOfIgnoredKeys(const GgufFile& file, std::vector<std::string>& warnings);
 
 }  // namespace kvasir
