@@ -12,11 +12,10 @@ std::optional<uint32_t> IdOfSpelling(const TokenizerFields& fields, std::string_
 }
 
 void RepairEndTokens(const GgufFile& file, TokenizerFields& fields) {
-  // As an ordinary token, the end of a turn would also be cut into pieces in every prompt.
+  // Only a control token ends an answer, and is neither cut into pieces in a prompt nor written by users.
   for (size_t id = 0; id < fields.kinds.size(); ++id) {
     const std::string_view text = fields.tokens[id];
-    if (fields.kinds[id] == TokenKind::kNormal &&
-        (text.starts_with('<') || text.starts_with('[')) &&
+    if ((text.starts_with('<') || text.starts_with('[')) &&
         std::count(std::begin(kEndNames), std::end(kEndNames), text) > 0) {
       fields.kinds[id] = TokenKind::kControl;
     }

@@ -153,7 +153,7 @@ void Tokenizer::FindEndOfGeneration(const TokenizerFields& fields) {
   for (const std::string_view name : kEndNames) {
     if (has_channels && name == "<|end|>") continue;
     const std::optional<TokenId> id = Find(name);
-    if (id && vocabulary_.kind(*id) != TokenKind::kNormal) ends.push_back(*id);
+    if (id && IsControl(*id)) ends.push_back(*id);
   }
   if (const std::optional<TokenId> id = Find("</s>"); id && IsControl(*id)) ends.push_back(*id);
   std::sort(ends.begin(), ends.end());
