@@ -21,6 +21,7 @@
 #include "answer.h"
 #include "base/counted.h"
 #include "base/json.h"
+#include "base/json_shape.h"
 #include "chat_prompt.h"
 #include "cli/command.h"
 #include "cli/line_reader.h"
@@ -30,7 +31,9 @@
 #include "cli/sampling_flags.h"
 #include "cli/speculation_flag.h"
 #include "cli/terminal.h"
+#include "cli/word_wrap.h"
 #include "io/home_path.h"
+#include "io/text_file.h"
 #include "text/utf8.h"
 
 namespace kvasir {
@@ -40,6 +43,7 @@ constexpr const char* kHelp =
     "/reset         forget the conversation; so does /clear\n"
     "/system TEXT   set the system message and start over; without TEXT, remove it\n"
     "/save FILE     write the conversation as a JSON array of messages\n"
+    "/load FILE     continue the conversation of such a file\n"
     "/help          this list\n"
     "/quit          leave; so do /bye and Ctrl-D\n"
     "A message that begins with / is written //. End a line with \\ to continue on the next.\n"
@@ -87,12 +91,13 @@ class Conversation {
           "/reset, or {}",
           tokens, context, model_.AdviceFor(tokens + 1));
     }
+    WordWrap lines(STDOUT_FILENO);
     KV_ASSIGN_OR_RETURN(const Answer answer,
-                        answerer_.Generate(std::move(prompt), options_, [](auto piece) {
-                          Write(stdout, piece);
+                        answerer_.Generate(std::move(prompt), options_, [&lines](auto piece) {
+                          Write(stdout, lines.Add(piece));
                           std::fflush(stdout);
                         }));
-    PrintOut("\n");
+    PrintOut("{}\n", lines.Flush());
     std::string note = answer.Summary();
     if (answer.finish == FinishReason::kCancelled) note += ", stopped";
     if (answer.finish == FinishReason::kLength) {
@@ -118,6 +123,31 @@ class Conversation {
     return OkStatus();
   }
 
+  // Reads what Save or the page's export has written. On an error the conversation is as before.
+  Status Load(const std::string& name) {
+    KV_ASSIGN_OR_RETURN(const std::string path, ExpandHome(name));
+    KV_ASSIGN_OR_RETURN(const std::string text, ReadText(path == "-" ? "./-" : path));
+    const Json file = HasSaneShape(text) ? ReadJson(text) : Json();
+    const Json list = file.is_object() ? file.value("messages", Json()) : file;
+    if (!list.is_array()) {
+      return InvalidArgument("{}: want a JSON array of messages, as /save writes it", name);
+    }
+    std::vector<ChatMessage> messages;
+    for (const Json& message : list) {
+      const Json role = message.is_object() ? message.value("role", Json()) : Json();
+      const Json content = message.is_object() ? message.value("content", Json()) : Json();
+      if ((role != "system" && role != "user" && role != "assistant") || !content.is_string()) {
+        return InvalidArgument(
+            "{}: message {} needs the role system, user or assistant, and a text as its content",
+            name, messages.size() + 1);
+      }
+      messages.push_back({role.get<std::string>(), content.get<std::string>()});
+    }
+    system_ = !messages.empty() && messages[0].role == "system" ? messages[0].content : "";
+    messages_ = std::move(messages);
+    return OkStatus();
+  }
+
   size_t message_count() const { return messages_.size(); }
 
  private:
@@ -131,8 +161,8 @@ class Conversation {
 
 bool IsChatCommand(const std::string& line) {
   const std::string name = line.substr(0, line.find(' '));
-  const auto names = {"/reset", "/clear", "/system", "/save", "/help",
-                      "/?",     "/quit",  "/exit",   "/bye"};
+  const auto names = {"/reset", "/clear", "/system", "/save", "/load",
+                      "/help",  "/?",     "/quit",   "/exit", "/bye"};
   return std::find(names.begin(), names.end(), name) != names.end();
 }
 
@@ -208,7 +238,7 @@ class ChatCommand : public Command {
 
   StatusOr<int> Run() override {
     KV_RETURN_IF_ERROR(WithPrefix(ValidateUtf8(system_), "--system"));
-    KV_RETURN_IF_ERROR(FetchModel(&flags_, flags_.models_dir));
+    KV_RETURN_IF_ERROR(FetchModelToLoad(&flags_, flags_.models_dir));
     KV_RETURN_IF_ERROR(speculate_.FetchDraft(flags_.models_dir));
     KV_ASSIGN_OR_RETURN(const OpenedModel opened, OpenModel(flags_, speculate_.Needs()));
     LoadedModel& model = *opened.model;
@@ -219,7 +249,7 @@ class ChatCommand : public Command {
     options.stops = sampling_.stops;
     const StatusOr<ChatPrompt> prompt =
         ChatPrompt::Create(model.text(), template_path_, thinking_.Defaults());
-    if (!prompt.ok()) return WithPrefix(prompt.status(), flags_.path);
+    if (!prompt.ok()) return WithPrefix(prompt.status(), flags_.shown());
 
     Conversation conversation(model, *prompt, std::move(options), speculate_.value());
     conversation.SetSystem(system_);
@@ -227,7 +257,7 @@ class ChatCommand : public Command {
     LineReader reader("> ", HistoryPath());
     if (reader.is_terminal()) {
       Note(fmt::format("{}, {} of context. /help lists the commands.",
-                       model.config().name.empty() ? flags_.path : model.config().name,
+                       model.config().name.empty() ? flags_.shown() : model.config().name,
                        Counted(model.context_tokens(), "token")));
     }
     MessageReader messages(reader);
@@ -269,15 +299,16 @@ class ChatCommand : public Command {
       Note(valid.ok() ? fmt::format("[system message {}, conversation forgotten]",
                                     argument.empty() ? "removed" : "set")
                       : fmt::format("kvasir: {}", MessageOf(valid)));
-    } else if (name == "/save") {
+    } else if (name == "/save" || name == "/load") {
       if (argument.empty()) {
-        Note("kvasir: /save needs a file name");
+        Note(fmt::format("kvasir: {} needs a file name", name));
         return true;
       }
-      const Status saved = conversation.Save(argument);
-      Note(saved.ok() ? fmt::format("[{} saved to {}]",
-                                    Counted(conversation.message_count(), "message"), argument)
-                      : fmt::format("kvasir: {}", MessageOf(saved)));
+      const bool saves = name == "/save";
+      const Status done = saves ? conversation.Save(argument) : conversation.Load(argument);
+      Note(done.ok() ? fmt::format("[{} {} {}]", Counted(conversation.message_count(), "message"),
+                                   saves ? "saved to" : "loaded from", argument)
+                     : fmt::format("kvasir: {}", MessageOf(done)));
     } else {
       Note(fmt::format("kvasir: {} is no command; /help lists them", name));
     }

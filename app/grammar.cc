@@ -99,7 +99,7 @@ class GrammarCommand : public Command {
       const bool added = size == 0 && tokenizer.adds_space_prefix() && piece.starts_with(' ');
       if (added) piece.remove_prefix(1);
       if (text.substr(size, piece.size()) != piece || tokenizer.IsControl(id)) {
-        return Unimplemented("{}: this model has no tokens for byte {} of the text", model_.path,
+        return Unimplemented("{}: this model has no tokens for byte {} of the text", model_.shown(),
                              size);
       }
       size += piece.size();

@@ -3,6 +3,7 @@
 
 #include "cli/command.h"
 #include "cli/model_path.h"
+#include "cli/model_room.h"
 #include "cli/output.h"
 #include "engine/text_model.h"
 #include "gguf/file.h"
@@ -26,7 +27,12 @@ class InspectCommand : public Command {
   }
 
   StatusOr<int> Run() override {
-    KV_RETURN_IF_ERROR(FetchModel(&model_, models_dir_));
+    KV_ASSIGN_OR_RETURN(const OutlinedModel outlined, OutlineModel(model_.path, models_dir_));
+    if (outlined.outline != nullptr) {
+      model_ = outlined.model;
+    } else {
+      KV_RETURN_IF_ERROR(FetchModel(&model_, models_dir_));
+    }
     KV_ASSIGN_OR_RETURN(const std::unique_ptr<ModelSource> source, ModelSource::Open(model_));
     PrintWarnings(*source);
     const StatusOr<ModelReport> report = Report(*source);
@@ -35,8 +41,9 @@ class InspectCommand : public Command {
     const std::string& problem =
         report->model_problem.empty() ? report->tokenizer_problem : report->model_problem;
     if (problem.empty()) return kExitOk;
-    PrintError("kvasir: {}\n",
-               MessageOf(source->Explain(Unimplemented("this build cannot use it: {}", problem))));
+    const bool is_too_large = report->config.has_value() && !report->model_problem.empty();
+    const char* reason = is_too_large ? "" : "this build cannot use it: ";
+    PrintError("kvasir: {}\n", MessageOf(source->Explain(Unimplemented("{}{}", reason, problem))));
     return kExitFailure;
   }
 
@@ -57,6 +64,7 @@ class InspectCommand : public Command {
     const GgufFile& gguf = source.gguf();
     KV_ASSIGN_OR_RETURN(ModelReport report, BuildModelReport(gguf));
     report.skipped_tensor_count = source.skipped_tensor_count();
+    if (report.config.has_value()) report.model_problem = MessageOf(CheckRoomFor(source));
     if (report.tokenizer.has_value()) {
       const auto text = TextModel::Load(gguf);
       if (text.ok()) {

@@ -1,6 +1,8 @@
 // kvasir run: one prompt, one answer.
+#include <sys/ioctl.h>
 #include <unistd.h>
 
+#include <algorithm>
 #include <cstdio>
 #include <nlohmann/json.hpp>
 #include <optional>
@@ -37,14 +39,12 @@ class RunCommand : public Command {
     flags_.Register(options);
     const auto prompt_option = [&options](const char* name, std::optional<std::string>* value,
                                           const char* type, const char* description) {
-      return options.Add(name, value, description)
-          .Type(type)
-          .CommandLineOnly()
-          .Group("Prompt (at most one)");
+      return options.Add(name, value, description).Type(type).CommandLineOnly().Group("Prompt");
     };
     options.Add("TEXT", &words_, "The prompt, in one or several words").Type("TEXT");
     prompt_option("-p,--prompt", &prompt_, "TEXT", "The prompt");
-    prompt_option("-f,--file", &prompt_file_, "FILE", "Read the prompt from a file; - is stdin");
+    prompt_option("-f,--file", &prompt_file_, "FILE",
+                  "Read the prompt from a file, which a TEXT then follows; - is stdin");
     prompt_option("--prompt-tokens", &prompt_tokens_, "IDS",
                   "The prompt as token ids, such as 1,2,3; used as they are")
         .Check(TokenIdsProblem);
@@ -79,12 +79,13 @@ class RunCommand : public Command {
           {flags_, speculate_, sampling_, thinking_, system_, template_path_, max_tokens_});
     }
     KV_RETURN_IF_ERROR(ReadPrompt());
-    KV_RETURN_IF_ERROR(FetchModel(&flags_, flags_.models_dir));
+    KV_RETURN_IF_ERROR(FetchModelToLoad(&flags_, flags_.models_dir));
     KV_RETURN_IF_ERROR(speculate_.FetchDraft(flags_.models_dir));
     const double start = NowSeconds();
     KV_ASSIGN_OR_RETURN(const OpenedModel opened, OpenModel(flags_, speculate_.Needs()));
     LoadedModel& model = *opened.model;
     load_s_ = NowSeconds() - start;
+    NoteUnreadInput();  // By now, the writer of a pipe has had time.
 
     SequenceOptions options;
     // A single answer can be repeated: without options it has the most probable tokens.
@@ -119,8 +120,18 @@ class RunCommand : public Command {
 
  private:
   int prompt_count() const {
-    return int{words_.has_value()} + int{prompt_.has_value()} + int{prompt_file_.has_value()} +
-           int{prompt_tokens_.has_value()};
+    const int texts = int{words_.has_value()} + int{prompt_.has_value()};
+    return std::max(texts, int{prompt_file_.has_value()}) + int{prompt_tokens_.has_value()};
+  }
+
+  // A loop in a shell may still need the standard input, so a TEXT alone never reads it.
+  void NoteUnreadInput() const {
+    int waiting = 0;
+    if (prompt_file_.has_value() || prompt_tokens_.has_value() || IsTerminal(STDIN_FILENO) ||
+        ::ioctl(STDIN_FILENO, FIONREAD, &waiting) != 0 || waiting == 0) {
+      return;
+    }
+    LogLine("the standard input was not read; -f - puts it before the prompt");
   }
 
   // Checks and loads what can be judged without the model, so that mistakes do not wait for it.
@@ -131,8 +142,9 @@ class RunCommand : public Command {
       KV_ASSIGN_OR_RETURN(prompt_, ReadModelText("-"));
     }
     if (piped ? prompt_->empty() : given != 1) {
-      return InvalidArgument("run: give {} of TEXT, -p TEXT, -f FILE and --prompt-tokens IDS",
-                             given == 0 ? "one" : "only one");
+      return InvalidArgument("run: give {} of TEXT, -p TEXT, -f FILE and --prompt-tokens IDS{}",
+                             given == 0 ? "one" : "only one",
+                             given == 0 ? "" : ", or a file and a text");
     }
     if (prompt_tokens_.has_value()) {
       if (!system_.empty()) return InvalidArgument("run: --system does not go with token ids");
@@ -144,8 +156,14 @@ class RunCommand : public Command {
     std::string source = piped ? InputName("-") : words_.has_value() ? "TEXT" : "-p";
     if (words_.has_value()) prompt_ = words_;
     if (prompt_file_.has_value()) {
-      source = InputName(*prompt_file_);
-      KV_ASSIGN_OR_RETURN(prompt_, ReadModelText(*prompt_file_));
+      KV_ASSIGN_OR_RETURN(std::string text, ReadModelText(*prompt_file_));
+      if (text.empty()) return InvalidArgument("{}: the prompt is empty", InputName(*prompt_file_));
+      // The file comes first, so that several questions about it begin alike.
+      if (!prompt_.value_or("").empty()) {
+        KV_RETURN_IF_ERROR(WithPrefix(ValidateUtf8(*prompt_), source));
+        text += (text.ends_with('\n') ? "\n" : "\n\n") + *prompt_;
+      }
+      prompt_ = std::move(text);
     }
     if (prompt_->empty()) return InvalidArgument("{}: the prompt is empty", source);
     if (raw_ && !system_.empty()) return InvalidArgument("run: --system does not go with --raw");
@@ -165,7 +183,7 @@ class RunCommand : public Command {
     if (raw_ || !has_template) {
       if (!system_.empty()) {
         return InvalidArgument("{}: --system needs a chat template, and this model has none",
-                               flags_.path);
+                               flags_.shown());
       }
       return Prompt{text.tokenizer().Encode(*prompt_)};
     }

@@ -232,7 +232,7 @@ class ServeCommand : public Command {
   StatusOr<int> Run() override {
     KV_RETURN_IF_ERROR(CheckSettings());
     const std::string typed = flags_.path;
-    KV_RETURN_IF_ERROR(FetchModel(&flags_, flags_.models_dir));
+    KV_RETURN_IF_ERROR(FetchModelToLoad(&flags_, flags_.models_dir));
     KV_RETURN_IF_ERROR(scheduler_.speculate.FetchDraft(flags_.models_dir));
     if (served_names_.empty()) served_names_.push_back(NameOfModel(typed, flags_.path));
     KV_ASSIGN_OR_RETURN(ApiService::Options api, ApiOptions());
@@ -401,14 +401,14 @@ class ServeCommand : public Command {
     needs.max_logits_rows = std::max(scheduler_.max_batch, 64u);
     needs.max_rows = scheduler_.max_batch_tokens;
     needs.request_bytes = request_bytes_;
-    needs.draft_path = scheduler_.speculate.draft;
+    needs.draft = scheduler_.speculate.draft;
     needs.check_layout = [this](const KvLayout& layout) { return stores_.CheckSizes(layout); };
     // The line waits for the checks of the model, so that no mistake follows it.
     std::once_flag said;
     needs.on_loading = [&] {
       std::call_once(said, Say,
                      fmt::format("kvasir {}: listening on http://{}, loading {}", kVersion,
-                                 server.address(), flags_.path));
+                                 server.address(), flags_.shown()));
     };
     KV_ASSIGN_OR_RETURN(serving->opened, OpenModel(flags_, needs));
     needs.on_loading();  // Weights from --cache-weights are not read.
@@ -430,7 +430,7 @@ class ServeCommand : public Command {
       } else if (!template_path_.empty()) {
         return parsed.status();
       } else {
-        PrintError("kvasir: {}: {}; chat requests will be refused\n", flags_.path,
+        PrintError("kvasir: {}: {}; chat requests will be refused\n", flags_.shown(),
                    MessageOf(parsed.status()));
       }
     }
@@ -487,7 +487,7 @@ class ServeCommand : public Command {
                                : Counted(model.team().worker_count(), "thread")));
     if (const LoadedModel* draft = model.draft()) {
       Say(fmt::format("the draft {} guesses, with another {} of KV memory",
-                      scheduler_.speculate.draft, ShownBytes(draft->kv_bytes())));
+                      scheduler_.speculate.draft.shown(), ShownBytes(draft->kv_bytes())));
     }
     if (!serving.stores.places.empty()) {
       Say(fmt::format("KV is kept in {}", serving.stores.places));

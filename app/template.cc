@@ -54,7 +54,7 @@ class TemplateCommand : public Command {
     KV_ASSIGN_OR_RETURN(const std::unique_ptr<TextModel> text, LoadTextModel(model_));
     StatusOr<ChatTemplate> parsed = LoadChatTemplate(*text, template_path_);
     if (!parsed.ok()) {
-      return template_path_.empty() ? WithPrefix(parsed.status(), model_.path) : parsed.status();
+      return template_path_.empty() ? WithPrefix(parsed.status(), model_.shown()) : parsed.status();
     }
     input.add_generation_prompt = !no_generation_prompt_;
     input.now = LocalTimeNow();
@@ -80,7 +80,7 @@ class TemplateCommand : public Command {
     const std::string_view message = MessageOf(status);
     if (message.rfind("messages", 0) == 0) return InputName(messages_path_);
     if (message.rfind("tools", 0) == 0) return InputName(tools_path_);
-    return template_path_.empty() ? model_.path : InputName(template_path_);
+    return template_path_.empty() ? model_.shown() : InputName(template_path_);
   }
 
   ModelPath model_;

@@ -103,7 +103,7 @@ class BenchModelCommand : public Command {
   }
 
   StatusOr<int> Run() override {
-    KV_RETURN_IF_ERROR(FetchModel(&flags_, flags_.models_dir));
+    KV_RETURN_IF_ERROR(FetchModelToLoad(&flags_, flags_.models_dir));
     if (!compared_types_.empty()) return RunKvTypes();
     KV_ASSIGN_OR_RETURN(const std::vector<uint32_t> batches, ParseCounts(batches_));
     const uint32_t largest = *std::max_element(batches.begin(), batches.end());
@@ -356,7 +356,7 @@ class BenchModelCommand : public Command {
             ? model.gpu()->name()
             : fmt::format("{}, {}", Counted(model.team().worker_count(), "thread"),
                           IsaName(ActiveIsa()));
-    PrintOut("{}  {}, medians of {}\n", flags_.path, machine, repeats_);
+    PrintOut("{}  {}, medians of {}\n", flags_.shown(), machine, repeats_);
     PrintOut("limits   memory {:.1f} GB/s, int8 {:.0f} GMAC/s, fp32 {:.0f} GMAC/s\n\n",
              limits_.read_gb_s, limits_.int8_gmac_s, limits_.fp32_gmac_s);
     constexpr const char* kRow =

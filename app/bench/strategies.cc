@@ -145,7 +145,7 @@ class BenchStrategiesCommand : public Command {
     run_.evict = evict_.has_value() ? *KvEvictFromName(*evict_) : KvCache::Options().evict;
     OpenNeeds needs;
     needs.max_rows = 16;  // The model's own runner is not used.
-    KV_RETURN_IF_ERROR(FetchModel(&flags_, flags_.models_dir));
+    KV_RETURN_IF_ERROR(FetchModelToLoad(&flags_, flags_.models_dir));
     KV_ASSIGN_OR_RETURN(const OpenedModel opened, OpenModel(flags_, needs));
     LoadedModel& model = *opened.model;
     KV_RETURN_IF_ERROR(MakeLoad(model));
@@ -321,7 +321,7 @@ class BenchStrategiesCommand : public Command {
                     budget_mib, run_.context_tokens, block_tokens,
                     Counted(run_.prefill_rows, "prompt row"), KvEvictName(run_.evict),
                     rounds_ == 1 ? "" : fmt::format("; the median of {} rounds in turn", rounds_)),
-        fmt::format("{}, {}", flags_.path, machine),
+        fmt::format("{}, {}", flags_.shown(), machine),
         "Means and peaks are taken at the ends of all steps. Times depend on this machine; all "
         "other "
         "numbers repeat exactly."};

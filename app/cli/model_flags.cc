@@ -1,6 +1,5 @@
 #include "cli/model_flags.h"
 
-#include <sys/resource.h>
 #include <unistd.h>
 
 #include <algorithm>
@@ -13,6 +12,7 @@
 #include "base/machine_share.h"
 #include "base/worker_team.h"
 #include "cli/model_path.h"
+#include "cli/model_room.h"
 #include "cli/option_values.h"
 #include "cli/output.h"
 #include "cli/terminal.h"
@@ -34,17 +34,6 @@ uint64_t MemoryBytes() {
 
 // Weights and scratch want the other half.
 uint64_t HalfOfAvailable() { return AvailableMemoryBytes() / 2; }
-
-// What `ulimit -v` allows beside the present mappings.
-uint64_t FreeAddressBytes() {
-  rlimit space = {};
-  uint64_t pages = 0;
-  if (::getrlimit(RLIMIT_AS, &space) != 0 || !(std::ifstream("/proc/self/statm") >> pages)) {
-    return UINT64_MAX;
-  }
-  const uint64_t mapped = pages * static_cast<uint64_t>(::sysconf(_SC_PAGE_SIZE));
-  return space.rlim_cur - std::min<uint64_t>(space.rlim_cur, mapped);
-}
 
 // What a container or `ulimit -v` leaves for KV, if the process must survive a need of `other_bytes`.
 // A limit that is too low for that still gets some KV.
@@ -126,8 +115,11 @@ Status LoadFrom(const ModelSource& source, const ModelFlags& flags, LoadedModelO
         PrintError("kvasir: --cache-weights: {}; going on without it\n", MessageOf(status));
     };
   }
-  const Status status = load(options);
-  return status.ok() ? status : source.Explain(status);
+  // Weights that run from the file of --cache-weights need no memory of their own.
+  if (!options.loading.repacked.has_value()) {
+    KV_RETURN_IF_ERROR(source.Explain(CheckRoomFor(source, FreeAddressBytes())));
+  }
+  return source.Explain(WithAddressLimit(load(options)));
 }
 
 // Weights in FP8, IQ1 and IQ2 take more in memory than in their files.
@@ -136,12 +128,12 @@ uint64_t WeightBytesOf(const GgufFile& file) {
 }
 
 // Reads what the model must know of its draft before it is loaded.
-Status OpenDraft(const std::string& path, OpenedModel* opened, LoadedModelOptions* options) {
+Status OpenDraft(const ModelPath& path, OpenedModel* opened, LoadedModelOptions* options) {
   KV_ASSIGN_OR_RETURN(opened->draft_source, ModelSource::Open(path));
   PrintWarnings(*opened->draft_source);
   StatusOr<DraftOutline> outline = DraftOutline::Read(opened->draft_source->gguf());
   if (!outline.ok()) return opened->draft_source->Explain(outline.status());
-  outline->path = path;
+  outline->path = path.shown();
   options->draft = std::make_shared<const DraftOutline>(*std::move(outline));
   return OkStatus();
 }
@@ -268,8 +260,8 @@ StatusOr<OpenedModel> OpenModel(const ModelFlags& flags, const OpenNeeds& needs)
     options.thread_count = ThreadCountFor(WeightCountOf(source.gguf()), options.thread_count);
   }
   uint64_t other_bytes = needs.request_bytes + WeightBytesOf(source.gguf());
-  if (!needs.draft_path.empty()) {
-    KV_RETURN_IF_ERROR(WithPrefix(OpenDraft(needs.draft_path, &opened, &options), "--draft"));
+  if (!needs.draft.path.empty()) {
+    KV_RETURN_IF_ERROR(WithPrefix(OpenDraft(needs.draft, &opened, &options), "--draft"));
     other_bytes += WeightBytesOf(opened.draft_source->gguf());
   }
   options.kv_bytes_cap = std::min(options.kv_bytes_cap, RoomUnderLimits(other_bytes));

@@ -57,7 +57,7 @@ struct OpenNeeds {
   uint32_t context_tokens = 0;                // Minimum context; 0: the flags and the model decide.
   std::string context_advice;                 // Advice for the user if context_tokens do not fit.
   uint64_t request_bytes = 0;  // What the requests of clients may take beside the model.
-  std::string draft_path;      // A draft model on this machine; empty: none.
+  ModelPath draft;             // A draft model on this machine; without a path: none.
   // Judges the layout of the KV before the weights are read. Its error ends the opening.
   std::function<Status(const KvLayout&)> check_layout;
   // Called at most once, when the file and the flags have passed their checks and weights are read.

@@ -9,13 +9,16 @@
 #include <utility>
 
 #include "base/worker_team.h"
+#include "cli/model_room.h"
 #include "cli/output.h"
 #include "cli/terminal.h"
+#include "engine/text_model.h"
 #include "hub/kept_models.h"
 #include "hub/quantize.h"
 #include "hub/repo_model.h"
 #include "io/home_path.h"
 #include "io/mapped_parts.h"
+#include "model/config/model_config.h"
 #include "pull_progress.h"
 
 namespace kvasir {
@@ -86,19 +89,22 @@ StatusOr<ModelPath> InType(const std::string& folder, const std::string& repo,
   return ModelPath{path, folder};
 }
 
-StatusOr<std::string> PullFromHub(const RepoName& name, FetchOptions options, bool quiet) {
-  PullProgress waiting(quiet);
-  options.progress = [&waiting](const FetchProgress& now) {
-    if (!now.note.empty()) waiting.Update(now);
+StatusOr<RepoFiles> AskForFiles(const RepoName& name, FetchOptions options, bool quiet) {
+  options.progress = [waiting = std::make_shared<PullProgress>(quiet)](const FetchProgress& now) {
+    if (!now.note.empty()) waiting->Update(now);
     return !Interrupted().load();
   };
-  const auto download = [&](const FetchOptions& file) {
+  const auto download = [repo = name.repo, quiet](const FetchOptions& file) {
     const std::string_view path = std::string_view(file.url).substr(EndOfRepository(file.url) + 1);
-    if (!quiet) PrintError("downloading {} from {}\n", path, name.repo);
+    if (!quiet) PrintError("downloading {} from {}\n", path, repo);
     // Progress is worth showing only for the weights.
     return PullFile(file, quiet || file.sha256.empty());
   };
-  KV_ASSIGN_OR_RETURN(const RepoFiles repo, RepoFiles::AtHub(name, options, download));
+  return RepoFiles::AtHub(name, options, download);
+}
+
+StatusOr<std::string> PullFromHub(const RepoName& name, const FetchOptions& options, bool quiet) {
+  KV_ASSIGN_OR_RETURN(const RepoFiles repo, AskForFiles(name, options, quiet));
   KV_ASSIGN_OR_RETURN(std::string path, GetRepoModel(repo, name.type));
   KV_RETURN_IF_ERROR(repo.Remember());
   return path;
@@ -192,6 +198,88 @@ Status AdviseOnModelName(const std::string& typed) {
       typed);
 }
 
+// Each of these returns the path of the model in `outline`, or an empty one if it needs no outline.
+
+StatusOr<ModelPath> OutlineInType(const std::string& folder, const std::string& kept_folder,
+                                  const std::string& repo, const std::string& type,
+                                  const std::string& models_folder, ModelOutline& outline) {
+  const bool is_whole = folder == kept_folder;
+  if (IsStoredType(folder, type)) return ModelPath{is_whole ? "" : folder, ""};
+  KV_RETURN_IF_ERROR(CheckFolderType(folder, type));
+  if (is_whole && PathExists(QuantizedPath(models_folder, folder, repo, type))) return ModelPath();
+  const StatusOr<std::string> path = outline.AddQuantized(folder, *FindQuantizeType(type));
+  // A folder that cannot be quantized says why when it is opened.
+  return path.ok() ? ModelPath{*path, folder} : ModelPath{folder, ""};
+}
+
+StatusOr<ModelPath> OutlineRepo(const RepoName& name, const FetchOptions& options,
+                                ModelOutline& outline) {
+  if (FindRepoDownload(name, options.folder)) return ModelPath();
+  const std::string type = name.type.empty() ? kDefaultFolderType : name.type;
+  const StatusOr<RepoFiles> cache = RepoFiles::InCache(name, options.hub.cache);
+  const StatusOr<std::string> cached =
+      cache.ok() ? GetRepoModel(*cache, name.type) : cache.status();
+  if (cached.ok() && IsFolder(*cached)) {
+    return OutlineInType(*cached, *cached, name.repo, type, options.folder, outline);
+  }
+  // Without a type, the hub may have a better choice than the cache.
+  if (cached.ok() && (!name.type.empty() || TypeInFileName(*cached) == kDefaultGgufType)) {
+    return ModelPath();
+  }
+  KV_ASSIGN_OR_RETURN(const RepoFiles repo, AskForFiles(name, options, /*quiet=*/true));
+  KV_ASSIGN_OR_RETURN(const RepoModel model, ChooseRepoModel(repo, name.type));
+  KV_RETURN_IF_ERROR(repo.Outline(model.weights, outline));
+  if (!model.file.empty()) return ModelPath{outline.folder() + "/" + model.file, ""};
+  return OutlineInType(outline.folder(), "", name.repo, type, options.folder, outline);
+}
+
+StatusOr<ModelPath> OutlineUrl(FetchOptions options, ModelOutline& outline) {
+  KV_ASSIGN_OR_RETURN(const Url url, ParseHttpUrl(options.url));
+  const auto is_it = [&](const Download& file) { return file.finished() && file.url == url.text; };
+  // A link with a query may be valid only once.
+  if (!options.url.ends_with(".gguf") || options.url.find('?') != std::string::npos ||
+      FileInHubCache(options.url) || std::ranges::any_of(ListDownloads(options.folder), is_it)) {
+    return ModelPath();
+  }
+  const std::optional<PartName> part = ReadPartName(options.url);
+  std::string name = "model.gguf";
+  for (uint32_t number = part ? std::min(part->count, kMaxFileParts) : 1; number > 0; --number) {
+    if (part) options.url = NameOfPart(*part, number);
+    if (part) name = NameOfPart({"model", number, part->count}, number);
+    KV_RETURN_IF_ERROR(outline.AddRemote(name, options));
+  }
+  return ModelPath{outline.folder() + "/" + name, ""};
+}
+
+StatusOr<ModelPath> OutlineTyped(const std::string& typed, const std::string& models_dir,
+                                 ModelOutline& outline) {
+  FetchOptions options;
+  options.url = typed;
+  options.folder = ModelsFolder(models_dir);
+  options.retries = 1;  // FetchModel is more patient.
+  options.idle_timeout = kHubPatience;
+  options.progress = [](const FetchProgress&) { return !Interrupted().load(); };
+  KV_ASSIGN_OR_RETURN(options.hub, HubAccess::FromEnvironment());
+  const size_t colon = typed.rfind(':');
+  const std::string folder = typed.substr(0, colon);
+  if (!LooksLikeUrl(typed) && colon != std::string::npos && IsFolder(folder)) {
+    return OutlineInType(folder, folder, "", InCapitals(typed.substr(colon + 1)), options.folder,
+                         outline);
+  }
+  if (const auto name = ParseRepoName(typed)) return OutlineRepo(*name, options, outline);
+  return LooksLikeUrl(typed) ? OutlineUrl(options, outline) : ModelPath();
+}
+
+// What loading would find before it reads the weights.
+Status CheckLoadable(const ModelSource& source) {
+  KV_RETURN_IF_ERROR(ReadModelConfig(source.gguf()).status());
+  KV_RETURN_IF_ERROR(TextModel::Load(source.gguf()).status());
+  return CheckRoomFor(source);
+}
+
+// A URL may have a secret in its query.
+std::string ShownName(const std::string& typed) { return typed.substr(0, typed.find('?')); }
+
 }  // namespace
 
 void AddModelsDir(Options& options, std::string* models_dir) {
@@ -223,6 +311,7 @@ std::string ModelsFolder(const std::string& models_dir) {
 Status FetchModel(ModelPath* model, const std::string& models_dir, WithoutType without_type) {
   std::string* const path = &model->path;
   if (path->empty() || PathExists(*path)) return OkStatus();
+  const std::string shown = ShownName(*path);
   const std::string typed = WithoutHubPage(*path);
   FetchOptions options;
   options.url = typed;
@@ -244,7 +333,31 @@ Status FetchModel(ModelPath* model, const std::string& models_dir, WithoutType w
   } else {
     return AdviseOnModelName(typed);
   }
+  model->typed = shown;
   return OkStatus();
+}
+
+StatusOr<OutlinedModel> OutlineModel(const std::string& typed, const std::string& models_dir) {
+  if (typed.empty() || PathExists(typed)) return OutlinedModel();
+  StatusOr<std::unique_ptr<ModelOutline>> outline = ModelOutline::Create();
+  if (!outline.ok()) return OutlinedModel();
+  CatchInterrupts();
+  StatusOr<ModelPath> model = OutlineTyped(WithoutHubPage(typed), models_dir, **outline);
+  if (model.status().code() == StatusCode::kCancelled) return model.status();
+  if (!model.ok() || model->path.empty()) return OutlinedModel();
+  model->typed = ShownName(typed);
+  return OutlinedModel{*std::move(outline), *std::move(model)};
+}
+
+Status FetchModelToLoad(ModelPath* model, const std::string& models_dir) {
+  KV_ASSIGN_OR_RETURN(OutlinedModel outlined, OutlineModel(model->path, models_dir));
+  if (outlined.outline != nullptr) {
+    KV_ASSIGN_OR_RETURN(const std::unique_ptr<ModelSource> source,
+                        ModelSource::Open(outlined.model));
+    KV_RETURN_IF_ERROR(source->Explain(CheckLoadable(*source)));
+    outlined.outline.reset();
+  }
+  return FetchModel(model, models_dir);
 }
 
 StatusOr<ModelPath> PullModel(FetchOptions options, bool quiet, WithoutType without_type) {

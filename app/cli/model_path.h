@@ -4,10 +4,12 @@
 #define KVASIR_APP_CLI_MODEL_PATH_H_
 
 #include <cstdint>
+#include <memory>
 #include <string>
 
 #include "base/status.h"
 #include "cli/options.h"
+#include "hub/model_outline.h"
 #include "hub/model_source.h"
 #include "io/fetch.h"
 
@@ -29,7 +31,20 @@ enum class WithoutType : uint8_t { kQuantized, kOriginal };
 Status FetchModel(ModelPath* model, const std::string& models_dir,
                   WithoutType without_type = WithoutType::kQuantized);
 
-// The same for `kvasir pull`: `options.url` is a URL or the name of a repository. If a URL names one
+// The model as FetchModel will give it, but without its weights.
+struct OutlinedModel {
+  std::unique_ptr<ModelOutline>
+      outline;  // Null: FetchModel has no long work to do, or says what fails.
+  ModelPath model;
+};
+// Downloads only settings and headers, and quantizes nothing. Fails only with kCancelled.
+StatusOr<OutlinedModel> OutlineModel(const std::string& typed, const std::string& models_dir);
+
+// FetchModel for a model that is to be loaded. One that Kvasir cannot run, or that is too large for
+// this machine, is refused before it is downloaded or quantized.
+Status FetchModelToLoad(ModelPath* model, const std::string& models_dir);
+
+// The same as FetchModel for `kvasir pull`: `options.url` is a URL or the name of a repository. If a URL names one
 // part of a split model (NAME-00001-of-00003.gguf), all parts are downloaded, unless `options` has a
 // checksum or a name.
 StatusOr<ModelPath> PullModel(FetchOptions options, bool quiet,

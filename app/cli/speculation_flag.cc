@@ -23,7 +23,7 @@ void SpeculationFlag::Register(Options& options) {
       .ShowDefault()
       .Group("Speculation");
   options
-      .Add("--draft", &draft,
+      .Add("--draft", &draft.path,
            "Also guess with this small model of the same vocabulary, given like MODEL; the answer "
            "is the same")
       .Type("MODEL")
@@ -31,14 +31,11 @@ void SpeculationFlag::Register(Options& options) {
 }
 
 Status SpeculationFlag::FetchDraft(const std::string& models_dir) {
-  if (draft.empty()) return OkStatus();
+  if (draft.path.empty()) return OkStatus();
   if (value() == Speculation::kOff) {
     return InvalidArgument("--draft does not go with --speculate off; leave one of them out");
   }
-  ModelPath model = {draft, ""};
-  KV_RETURN_IF_ERROR(WithPrefix(FetchModel(&model, models_dir), "--draft"));
-  draft = model.path;  // A draft only guesses, so the settings in its file will do.
-  return OkStatus();
+  return WithPrefix(FetchModelToLoad(&draft, models_dir), "--draft");
 }
 
 Speculation SpeculationFlag::value() const {
@@ -51,7 +48,7 @@ Speculation SpeculationFlag::value() const {
 OpenNeeds SpeculationFlag::Needs() const {
   OpenNeeds needs;
   if (value() != Speculation::kOff) needs.max_logits_rows = 1 + kMaxDraftTokens;
-  needs.draft_path = draft;
+  needs.draft = draft;
   return needs;
 }
 

@@ -13,7 +13,7 @@ namespace kvasir {
 
 struct SpeculationFlag {
   std::string name = "auto";
-  std::string draft;  // As ModelFlags::path; empty: no draft model.
+  ModelPath draft;  // Without a path: no draft model.
 
   void Register(Options& options);
   // Checks the options together, and does for the draft what FetchModel does for the model.

@@ -84,18 +84,24 @@ ModelSource::ModelSource() = default;
 ModelSource::~ModelSource() = default;
 
 StatusOr<std::unique_ptr<ModelSource>> ModelSource::Open(const std::string& path) {
+  return Open(path, path);
+}
+
+StatusOr<std::unique_ptr<ModelSource>> ModelSource::Open(const std::string& path,
+                                                         const std::string& shown) {
   std::unique_ptr<ModelSource> source(new ModelSource());
   source->path_ = path;
+  source->shown_ = shown;
   std::error_code error;
   if (path.find('\0') == std::string::npos && std::filesystem::is_directory(path, error)) {
-    KV_RETURN_IF_ERROR(WithPrefix(source->OpenFolder(), path));
+    KV_RETURN_IF_ERROR(WithPrefix(source->OpenFolder(), shown));
     return source;
   }
   KV_ASSIGN_OR_RETURN(source->parts_, MappedParts::Open(path));
   StatusOr<GgufFile> gguf = GgufFile::ParseParts(source->parts_.parts(), NarrowTensors::kAccept);
-  if (!gguf.ok()) return WithPrefix(gguf.status(), path);
+  if (!gguf.ok()) return WithPrefix(gguf.status(), shown);
   source->gguf_ = *std::move(gguf);
-  KV_RETURN_IF_ERROR(WithPrefix(source->WidenTensors(), path));
+  KV_RETURN_IF_ERROR(WithPrefix(source->WidenTensors(), shown));
   WarnOfIgnoredKeys(*source->gguf_, source->warnings_);
   return source;
 }
@@ -126,9 +132,10 @@ const ConvertedTensors& ModelSource::converted() const {
 }
 
 StatusOr<std::unique_ptr<ModelSource>> ModelSource::Open(const ModelPath& model) {
-  KV_ASSIGN_OR_RETURN(std::unique_ptr<ModelSource> source, Open(model.path));
+  KV_ASSIGN_OR_RETURN(std::unique_ptr<ModelSource> source, Open(model.path, model.shown()));
   if (model.quantized_from.empty()) return source;
-  KV_ASSIGN_OR_RETURN(source->original_, Open(model.quantized_from));
+  KV_ASSIGN_OR_RETURN(source->original_, Open(model.quantized_from, model.shown()));
+  source->original_->files_.clear();  // Its weights would count against `ulimit -v`.
   source->gguf_ = source->gguf_->WithMetadataOf(source->original_->gguf());
   source->warnings_ = source->original_->warnings_;
   return source;
@@ -248,7 +255,7 @@ Status ModelSource::OpenFolder() {
 }
 
 Status ModelSource::Explain(const Status& status) const {
-  return WithPrefix(is_folder() ? WithoutOffset(status) : status, path_);
+  return WithPrefix(is_folder() ? WithoutOffset(status) : status, shown_);
 }
 
 void ModelSource::Connect(WeightsLoadOptions& options) const {

@@ -34,11 +34,14 @@ struct ModelPath {
   // come from the file. All settings come from the folder, so that a file of an earlier release gets
   // those that the release did not know or read wrongly.
   std::string quantized_from;
+  std::string typed = {};  // What the user wrote, if that is not `path`.
+
+  const std::string& shown() const { return typed.empty() ? path : typed; }
 };
 
 class ModelSource {
  public:
-  // Errors begin with `path`.
+  // Errors begin with the path, or with ModelPath::shown.
   static StatusOr<std::unique_ptr<ModelSource>> Open(const std::string& path);
   static StatusOr<std::unique_ptr<ModelSource>> Open(const ModelPath& model);
   ~ModelSource();
@@ -52,7 +55,7 @@ class ModelSource {
   // What the user should know although the model works, one line each.
   const std::vector<std::string>& warnings() const { return warnings_; }
 
-  // An error about the content of gguf(), with the path in front.
+  // An error about the content of gguf(), with the name of the model in front.
   Status Explain(const Status& status) const;
 
   // Sets the functions with which Weights::Load converts tensors and gives back the memory of those
@@ -68,6 +71,8 @@ class ModelSource {
 
  private:
   ModelSource();
+  static StatusOr<std::unique_ptr<ModelSource>> Open(const std::string& path,
+                                                     const std::string& shown);
   Status OpenFolder();
   Status WidenTensors();
   const ConvertedTensors& converted() const;
@@ -76,6 +81,7 @@ class ModelSource {
   StatusOr<std::vector<Safetensor>> MapWeights();
 
   std::string path_;
+  std::string shown_;
   MappedParts parts_;
   std::vector<MappedFile> files_;
   std::unique_ptr<FolderView> folder_;

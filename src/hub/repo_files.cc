@@ -2,6 +2,7 @@
 
 #include <unistd.h>
 
+#include <algorithm>
 #include <filesystem>
 #include <nlohmann/json.hpp>
 #include <span>
@@ -9,6 +10,7 @@
 
 #include "base/json.h"
 #include "base/json_shape.h"
+#include "hub/model_outline.h"
 #include "io/text_file.h"
 #include "io/whole_file.h"
 
@@ -132,7 +134,7 @@ StatusOr<std::string> RepoFiles::Get(const std::string& path) const {
   const std::string blob = root_ + "/blobs/" + file.hash;
   if (!is_whole(blob)) {
     FetchOptions options = options_;
-    options.url = fmt::format("hf:{}@{}/{}", name_.repo, commit_, path);
+    options.url = UrlOf(path);
     options.folder = root_ + "/blobs";
     options.name = file.hash;
     (file.hash.size() == kSha256Digits ? options.sha256 : options.git_sha1) = file.hash;
@@ -142,6 +144,25 @@ StatusOr<std::string> RepoFiles::Get(const std::string& path) const {
   }
   KV_RETURN_IF_ERROR(LinkTo(blob, link));
   return link;
+}
+
+std::string RepoFiles::UrlOf(const std::string& path) const {
+  return fmt::format("hf:{}@{}/{}", name_.repo, commit_, path);
+}
+
+Status RepoFiles::Outline(const std::vector<std::string>& weights, ModelOutline& outline) const {
+  for (const auto& [path, file] : files_) {
+    const std::string place = folder() + "/" + path;
+    std::error_code error;
+    if (std::filesystem::file_size(place, error) == file.bytes && !error) {
+      KV_RETURN_IF_ERROR(outline.AddLink(path, place));
+    } else if (std::ranges::count(weights, path) > 0) {
+      FetchOptions options = options_;
+      options.url = UrlOf(path);
+      KV_RETURN_IF_ERROR(outline.AddRemote(path, options));
+    }
+  }
+  return OkStatus();
 }
 
 Status RepoFiles::Remember() const {

@@ -12,12 +12,15 @@
 #include <functional>
 #include <map>
 #include <string>
+#include <vector>
 
 #include "base/status.h"
 #include "hub/repo_name.h"
 #include "io/fetch.h"
 
 namespace kvasir {
+
+class ModelOutline;
 
 class RepoFiles {
  public:
@@ -42,12 +45,16 @@ class RepoFiles {
   // Downloads the file unless it is there, and returns its path, which is in folder().
   StatusOr<std::string> Get(const std::string& path) const;
 
+  // Adds to `outline` the files that are in folder(), and the headers of those `weights` that are not.
+  Status Outline(const std::vector<std::string>& weights, ModelOutline& outline) const;
+
   // Lets InCache find this commit. Call it last, so that an unfinished download hides no earlier one.
   Status Remember() const;
 
  private:
   RepoFiles(const RepoName& name, const std::string& cache);
   Status AddPage(const std::string& text);
+  std::string UrlOf(const std::string& path) const;
 
   RepoName name_;
   std::string root_;

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <filesystem>
 #include <set>
+#include <tuple>
 #include <vector>
 
 #include "base/byte_size.h"
@@ -21,8 +22,18 @@ namespace {
 // Repositories also have GGUF files for images, for drafts, and with statistics for quantizing.
 bool IsLanguageGguf(const std::string& path) {
   const std::string name = InCapitals(std::filesystem::path(path).filename().string());
+  const auto beginnings = {"MTP-", "DFLASH-", "DSPARK-", "EAGLE3-", "IMATRIX"};
   return name.ends_with(".GGUF") && name.find("MMPROJ") == std::string::npos &&
-         !name.starts_with("MTP-") && !name.starts_with("IMATRIX");
+         std::ranges::none_of(beginnings, [&](const char* text) { return name.starts_with(text); });
+}
+
+// Such a word may also be in the name of a whole model, such as one that has its MTP layers.
+bool MayBeAccessory(const std::string& path) {
+  const auto words = {"MTP",       "DFLASH", "DSPARK",  "EAGLE",     "DRAFT",  "SPECULATOR",
+                      "ASSISTANT", "VISION", "ENCODER", "PROJECTOR", "IMATRIX"};
+  const std::string name = InCapitals(path);
+  return std::ranges::any_of(
+      words, [&](const char* word) { return name.find(word) != std::string::npos; });
 }
 
 struct GgufChoice {
@@ -42,7 +53,29 @@ std::vector<GgufChoice> GgufChoices(const RepoFiles& repo) {
     }
     choices.back().bytes += file.bytes;
   }
+  // An accessory stands beside a model of its type, or is far smaller than each model.
+  std::set<std::string> types;
+  uint64_t least_bytes = UINT64_MAX;
+  for (const GgufChoice& choice : choices) {
+    if (MayBeAccessory(choice.path)) continue;
+    types.insert(choice.type);
+    least_bytes = std::min(least_bytes, choice.bytes);
+  }
+  std::erase_if(choices, [&](const GgufChoice& choice) {
+    return !types.empty() && MayBeAccessory(choice.path) &&
+           (types.contains(choice.type) || choice.bytes < least_bytes / 2);
+  });
   return choices;
+}
+
+// For a repository without Q4_K_M. REQUIRES: there is a choice.
+std::string NextBestType(const std::vector<GgufChoice>& choices) {
+  const auto rank = [](const GgufChoice& choice) {
+    const size_t bits = choice.type.find('Q') + 1;
+    const bool is_coarse = bits > 0 && choice.type[bits] >= '1' && choice.type[bits] <= '3';
+    return std::tuple(choice.type != "Q8_0", is_coarse, is_coarse ? ~choice.bytes : choice.bytes);
+  };
+  return std::ranges::min(choices, {}, rank).type;
 }
 
 std::vector<GgufChoice> ChoicesOfType(std::vector<GgufChoice> choices, const std::string& type) {
@@ -63,12 +96,14 @@ std::string ShowChoices(const std::vector<GgufChoice>& choices, std::string Gguf
   return text;
 }
 
-StatusOr<std::string> GetGgufParts(const RepoFiles& repo, const std::string& first) {
+RepoModel GgufParts(const std::string& first) {
+  RepoModel model = {first, {}};
   const std::optional<PartName> part = ReadPartName(first);
-  for (uint32_t number = 2; part && number <= part->count; ++number) {
-    KV_RETURN_IF_ERROR(repo.Get(NameOfPart(*part, number)).status());
+  for (uint32_t number = 2; part && number <= std::min(part->count, kMaxFileParts); ++number) {
+    model.weights.push_back(NameOfPart(*part, number));
   }
-  return repo.Get(first);
+  model.weights.push_back(first);
+  return model;
 }
 
 StatusOr<std::string> GetTextOf(const RepoFiles& repo, const std::string& name) {
@@ -76,7 +111,7 @@ StatusOr<std::string> GetTextOf(const RepoFiles& repo, const std::string& name) 
   return ReadText(path);
 }
 
-StatusOr<std::string> GetSafetensors(const RepoFiles& repo, const std::string& type) {
+StatusOr<RepoModel> ChooseSafetensors(const RepoFiles& repo, const std::string& type) {
   KV_ASSIGN_OR_RETURN(const std::string config, GetTextOf(repo, "config.json"));
   KV_RETURN_IF_ERROR(CheckHubConfig(config));
   if (!type.empty()) KV_RETURN_IF_ERROR(CheckFolderType(repo.folder(), type));
@@ -101,17 +136,16 @@ StatusOr<std::string> GetSafetensors(const RepoFiles& repo, const std::string& t
     weights.clear();
     for (const auto& [tensor, file] : index) weights.insert(file);
   }
-  for (const std::string& file : weights) KV_RETURN_IF_ERROR(repo.Get(file).status());
-  return repo.folder();
+  return RepoModel{"", {weights.begin(), weights.end()}};
 }
 
 }  // namespace
 
-StatusOr<std::string> GetRepoModel(const RepoFiles& repo, const std::string& type) {
+StatusOr<RepoModel> ChooseRepoModel(const RepoFiles& repo, const std::string& type) {
   const std::string gguf_type = type.empty() ? std::string(kDefaultGgufType) : type;
   const std::vector<GgufChoice> choices = GgufChoices(repo);
   const std::vector<GgufChoice> found = ChoicesOfType(choices, gguf_type);
-  if (found.size() == 1) return GetGgufParts(repo, found[0].path);
+  if (found.size() == 1) return GgufParts(found[0].path);
   if (found.size() > 1) {
     return InvalidArgument("several files have the type {}; name one as hf:OWNER/REPO/FILE: {}",
                            gguf_type, ShowChoices(found, &GgufChoice::path));
@@ -120,7 +154,11 @@ StatusOr<std::string> GetRepoModel(const RepoFiles& repo, const std::string& typ
                                repo.files().contains("model.safetensors.index.json");
   if (has_safetensors &&
       (choices.empty() || type.empty() || type == "BF16" || FindQuantizeType(type) != nullptr)) {
-    return GetSafetensors(repo, type);
+    return ChooseSafetensors(repo, type);
+  }
+  if (!choices.empty() && type.empty()) {
+    const std::string next_best = NextBestType(choices);
+    if (!next_best.empty()) return ChooseRepoModel(repo, next_best);
   }
   if (!choices.empty()) {
     return NotFound("no file has the type {}; write one of these after a colon: {}", gguf_type,
@@ -128,6 +166,12 @@ StatusOr<std::string> GetRepoModel(const RepoFiles& repo, const std::string& typ
   }
   return Unimplemented(
       "it has neither a GGUF file nor model.safetensors; choose another repository");
+}
+
+StatusOr<std::string> GetRepoModel(const RepoFiles& repo, const std::string& type) {
+  KV_ASSIGN_OR_RETURN(const RepoModel model, ChooseRepoModel(repo, type));
+  for (const std::string& file : model.weights) KV_RETURN_IF_ERROR(repo.Get(file).status());
+  return model.file.empty() ? repo.folder() : repo.folder() + "/" + model.file;
 }
 
 std::optional<std::string> FindRepoDownload(const RepoName& name,

@@ -8,6 +8,7 @@
 #include <optional>
 #include <string>
 #include <string_view>
+#include <vector>
 
 #include "base/status.h"
 #include "hub/repo_files.h"
@@ -17,8 +18,17 @@ namespace kvasir {
 
 inline constexpr std::string_view kDefaultGgufType = "Q4_K_M";
 
-// Gets the files that are missing, and returns the path of a GGUF file or of a folder. An unsupported
-// model is refused before its weights are downloaded. If no file has the type, the error lists the choices.
+struct RepoModel {
+  std::string file;  // The GGUF file, or its first part; empty if the model is the folder.
+  std::vector<std::string> weights;
+};
+
+// Gets all files of the model but its weights. Without a type it chooses Q4_K_M, then safetensors, then
+// Q8_0, then the smallest file with at least four bits a weight, then the largest. If no file has the
+// type, the error lists the choices.
+StatusOr<RepoModel> ChooseRepoModel(const RepoFiles& repo, const std::string& type);
+
+// Also gets the weights, and returns the path of a GGUF file or of a folder.
 StatusOr<std::string> GetRepoModel(const RepoFiles& repo, const std::string& type);
 
 // A GGUF file for this name that was downloaded into the models folder by its URL.

@@ -213,6 +213,7 @@ class Fetcher {
 
   StatusOr<FetchResult> Run();
   StatusOr<HubPage> Page(const std::string& path);
+  StatusOr<FilePiece> Piece(uint64_t offset, uint64_t count);
 
  private:
   Status CheckOptions();
@@ -229,11 +230,13 @@ class Fetcher {
 
   void SetUpCurl();
   Status AskUntilDone();
+  Status AskWithOrWithoutToken();
   Status Ask();
   size_t OnBody(std::string_view bytes);
   int OnProgress();
   Status CheckHead();
   Status CheckRange(const Record& now);
+  Status CheckPiece(long code, const Record& now);
   Status Refusal(long code);
   Status ForgetVersion();
   Status Changed();
@@ -256,6 +259,12 @@ class Fetcher {
   std::string origin_;  // The URL in records. A mirror of the hub does not change it.
   bool to_hub_ = false;
   std::optional<std::string> page_;  // Set if the answer goes here, and not to a file.
+  struct {
+    uint64_t offset = 0;
+    uint64_t count = 0;  // 0: the whole file is wanted.
+    uint64_t file_bytes = 0;
+    uint64_t skipped = 0;  // Bytes of the answer before the piece.
+  } piece_;
   const std::unique_ptr<CURL, void (*)(CURL*)> curl_{curl_easy_init(), &curl_easy_cleanup};
   char curl_error_[CURL_ERROR_SIZE] = "";
 
@@ -325,6 +334,16 @@ StatusOr<HubPage> Fetcher::Page(const std::string& path) {
   if (end == std::string::npos) return HubPage{*std::move(page_), ""};
   if (begin == std::string::npos) return InvalidArgument("{}: names a strange next page", endpoint);
   return HubPage{*std::move(page_), link.substr(begin, end - begin)};
+}
+
+StatusOr<FilePiece> Fetcher::Piece(uint64_t offset, uint64_t count) {
+  KV_RETURN_IF_ERROR(CheckOptions());
+  page_.emplace();
+  piece_.offset = offset;
+  piece_.count = count;
+  SetUpCurl();
+  KV_RETURN_IF_ERROR(AskUntilDone());
+  return FilePiece{page_->substr(piece_.skipped), piece_.file_bytes};
 }
 
 Status Fetcher::CheckOptions() {
@@ -523,7 +542,7 @@ Status Fetcher::AskUntilDone() {
   GrowingPause pause = kFetchPause;
   while (true) {
     retry_after_ = milliseconds(0);
-    const Status status = Ask();
+    const Status status = AskWithOrWithoutToken();
     if (status.code() != StatusCode::kUnavailable &&
         status.code() != StatusCode::kDeadlineExceeded) {
       return status;
@@ -544,6 +563,18 @@ Status Fetcher::AskUntilDone() {
   }
 }
 
+// The hub refuses a token that has expired even for files that need none.
+Status Fetcher::AskWithOrWithoutToken() {
+  const Status status = Ask();
+  long code = 0;
+  curl_easy_getinfo(curl_.get(), CURLINFO_RESPONSE_CODE, &code);
+  if (code != 401 || !to_hub_ || options_.hub.token.empty()) return status;
+  curl_easy_setopt(curl_.get(), CURLOPT_XOAUTH2_BEARER, nullptr);
+  const Status without = Ask();
+  curl_easy_getinfo(curl_.get(), CURLINFO_RESPONSE_CODE, &code);
+  return code == 401 ? status : without;
+}
+
 // One request, redirects included, for the bytes that are missing. OK if the file is whole then.
 Status Fetcher::Ask() {
   status_ = OkStatus();
@@ -558,6 +589,8 @@ Status Fetcher::Ask() {
     range = fmt::format("{}-", received_);
     headers = curl_slist_append(headers, fmt::format("If-Range: {}", record_.version).c_str());
   }
+  if (piece_.count > 0)
+    range = fmt::format("{}-{}", piece_.offset, piece_.offset + piece_.count - 1);
   curl_easy_setopt(curl_.get(), CURLOPT_HTTPHEADER, headers);
   curl_easy_setopt(curl_.get(), CURLOPT_RANGE, range.empty() ? nullptr : range.c_str());
   const CURLcode code = curl_easy_perform(curl_.get());
@@ -576,6 +609,7 @@ size_t Fetcher::OnBody(std::string_view bytes) {
   if (!std::exchange(head_seen_, true)) status_ = CheckHead();
   if (only_name_) return CURL_WRITEFUNC_ERROR;
   if (status_.ok()) status_ = Take(bytes);
+  if (piece_.count > 0 && start_.size() == end_) return CURL_WRITEFUNC_ERROR;  // It is complete.
   return status_.ok() ? bytes.size() : CURL_WRITEFUNC_ERROR;
 }
 
@@ -599,6 +633,7 @@ Status Fetcher::CheckHead() {
   curl_easy_getinfo(curl_.get(), CURLINFO_RESPONSE_CODE, &code);
   Record now = {origin_, Header("ETag"), ParseNumber(Header("Content-Length"))};
   if (!now.version.starts_with('"')) now.version = Header("Last-Modified");
+  if (piece_.count > 0 && (code == 200 || code == 206)) return CheckPiece(code, now);
   if (received_ > 0 && code == 206) return CheckRange(now);
   if (received_ > 0 && code == 416) return Changed();  // The file is shorter now.
   if (code != 200) return Refusal(code);
@@ -636,6 +671,23 @@ Status Fetcher::CheckRange(const Record& now) {
   if (!record_.length) record_.length = file.length;
   end_ = last + 1;
   return BeginPart();
+}
+
+// A server that ignores ranges sends the file from its start.
+Status Fetcher::CheckPiece(long code, const Record& now) {
+  unsigned long long first = 0, last = 0, total = now.length.value_or(0);
+  const bool is_known =
+      code == 200 || std::sscanf(Header("Content-Range").c_str(), "bytes %llu-%llu/%llu", &first,
+                                 &last, &total) == 3;
+  const uint64_t end = std::min<uint64_t>(piece_.offset + piece_.count, total);
+  if (!is_known || first > piece_.offset || end <= piece_.offset || end - first > kMaxPageBytes) {
+    return Unimplemented("{}: the server does not send the bytes from {} on", Here(),
+                         piece_.offset);
+  }
+  piece_.file_bytes = total;
+  piece_.skipped = piece_.offset - first;
+  record_.length = end_ = end - first;
+  return OkStatus();
 }
 
 // The server has another version of the file than the one that has arrived in part.
@@ -686,7 +738,7 @@ Status Fetcher::Refusal(long code) {
 
 Status Fetcher::Take(std::string_view bytes) {
   if (page_) {
-    start_.append(bytes);
+    start_.append(piece_.count > 0 ? bytes.substr(0, *end_ - start_.size()) : bytes);
     if (start_.size() <= kMaxPageBytes) return OkStatus();
     return InvalidArgument("{}: the answer has more than {} bytes", Here(), kMaxPageBytes);
   }
@@ -795,6 +847,10 @@ StatusOr<FetchResult> Fetch(const FetchOptions& options) { return Fetcher(option
 
 StatusOr<HubPage> AskHub(const std::string& path, const FetchOptions& options) {
   return Fetcher(options).Page(path);
+}
+
+StatusOr<FilePiece> FetchBytes(const FetchOptions& options, uint64_t offset, uint64_t count) {
+  return Fetcher(options).Piece(offset, count);
 }
 
 std::vector<Download> ListDownloads(const std::string& folder) {

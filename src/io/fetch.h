@@ -72,6 +72,16 @@ struct HubPage {
 // hub, retries, timeout and progress of `options`, and fails like Fetch.
 StatusOr<HubPage> AskHub(const std::string& path, const FetchOptions& options);
 
+struct FilePiece {
+  std::string bytes;
+  uint64_t file_bytes = 0;  // The length of the whole file.
+};
+
+// `count` bytes of the file at `options.url` from `offset` on, or fewer at its end. Nothing is written
+// to the disk. Fails like Fetch; kUnimplemented: the server cannot send this piece alone.
+// REQUIRES: count > 0.
+StatusOr<FilePiece> FetchBytes(const FetchOptions& options, uint64_t offset, uint64_t count);
+
 // A file that Fetch has downloaded, or begun to download.
 struct Download {
   std::string path;  // Ends in ".part" if it is not finished.

@@ -82,10 +82,11 @@ Status HubAccess::Refusal(int64_t status, std::string_view code, std::string_vie
   if (code == "RevisionNotFound") return NotFound("the repository has no such revision");
   if (code == "EntryNotFound") return NotFound("the repository has no such file");
   if (code == "GatedRepo") {
-    return denied(token.empty() ? "the model is gated; accept its terms on its page at the hub, "
-                                  "then set HF_TOKEN or run `hf auth login`"
-                                : "the model is gated, and the owner of your token has no access; "
-                                  "accept its terms on its page at the hub");
+    return denied(token.empty()
+                      ? "the model is gated; accept its terms on its page at the hub, "
+                        "then set HF_TOKEN or run `hf auth login`"
+                      : "the model is gated, and the owner of your token has no access; "
+                        "accept its terms on its page at the hub, or renew an expired token");
   }
   if (status == 401 && message.starts_with("Invalid credentials")) {
     return denied("the hub rejects your token; correct HF_TOKEN, or run `hf auth login` again");

@@ -1,11 +1,14 @@
 """kvasir chat on a pseudo terminal and on a pipe."""
 
+import fcntl
 import json
 import os
 import re
 import signal
+import struct
 import sys
 import tempfile
+import termios
 import unittest
 
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
@@ -50,6 +53,26 @@ class ChatTest(ProgramTest):
         self.assertEqual(third_prompt, first_prompt)
         terminal.type("/quit\r")
         self.assertEqual(terminal.wait(), 0)
+
+    def test_lines_are_broken_at_blanks(self):
+        whole = self.works("chat", SMOLLM2, "--temp", "0", "-n", "30", stdin="Describe the sea.\n").stdout.decode()
+        terminal = self.open("-n", "30")
+        fcntl.ioctl(terminal.descriptor, termios.TIOCSWINSZ, struct.pack("4H", 24, 30, 0, 0))
+        shown = self.turn(terminal, "Describe the sea.")[1].rpartition("the sea.\r\n")[2].partition("\033[2m")[0]
+        self.assertEqual(shown.split(), whole.split())
+        self.assertGreater(max(map(len, whole.splitlines())), 30)
+        self.assertLessEqual(max(map(len, shown.splitlines())), 30)
+
+    def test_a_saved_conversation_is_continued(self):
+        first, second, bad = (os.path.join(self.folder.name, name) for name in "abc")
+        chat = ("chat", SMOLLM2, "--temp", "0", "-n", "4")
+        self.works(*chat, "--system", "Be brief.", stdin=f"Hi\n/save {first}\nMore\n/save {second}\n")
+        with open(bad, "w", encoding="utf-8") as file:
+            file.write('[{"role": "user", "content": "a"}, {"role": "user"}]')
+        result = self.works(*chat, stdin=f"/load {first}\n/load {bad}\n/load {bad}x\nMore\n/save {first}\n")
+        self.assertRegex(result.stderr.decode(), r"3 messages loaded.*\n.*message 2 needs.*\nkvasir: .*cx")
+        with open(first, encoding="utf-8") as continued, open(second, encoding="utf-8") as unbroken:
+            self.assertEqual(continued.read(), unbroken.read())
 
     def test_interrupt_stops_the_answer_and_clears_the_line(self):
         terminal = self.open("--logit-bias", "2:-inf")  # Without its end token, the answer waits for Ctrl-C.

@@ -3,8 +3,10 @@
 import glob
 import hashlib
 import json
+import math
 import os
 import random
+import resource
 import struct
 import subprocess
 import sys
@@ -12,7 +14,7 @@ import tempfile
 import unittest
 import urllib.parse
 
-from cli_harness import ProgramTest, clean_environment
+from cli_harness import BINARY, ProgramTest, clean_environment, kvasir
 from pull_test import Server
 from server_harness import Server as ModelServer
 
@@ -53,6 +55,30 @@ def tiny_folder(seed=1, **settings):
                            "model": {"type": "BPE", "vocab": {token: at for at, token in enumerate(tokens)},
                                      "merges": []}}}
     return files | {name: json.dumps(text).encode() for name, text in texts.items()} | {"other.bin": b"unused"}
+
+
+def write_sparse_folder(folder, size):
+    """A Llama with about `size` bytes of zeros as its weights, which take no room on the disk."""
+    width, inner = 4096, 65536
+    layer = {"input_layernorm": [width], "post_attention_layernorm": [width], "mlp.down_proj": [width, inner],
+             "mlp.gate_proj": [inner, width], "mlp.up_proj": [inner, width],
+             **{f"self_attn.{name}_proj": [width, width] for name in "qkvo"}}
+    count = max(1, round(size / (6 * width * inner)))
+    shapes = {"embed_tokens": [256, width], "norm": [width],
+              **{f"layers.{at}.{name}": shape for at in range(count) for name, shape in layer.items()}}
+    header, end = {}, 0
+    for name, shape in shapes.items():
+        start, end = end, end + 2 * math.prod(shape)
+        header[f"model.{name}.weight"] = {"dtype": "BF16", "shape": shape, "data_offsets": [start, end]}
+    text = json.dumps(header).encode()
+    text += b" " * (-len(text) % 8)
+    files = tiny_folder(hidden_size=width, intermediate_size=inner, num_hidden_layers=count, num_attention_heads=32,
+                        num_key_value_heads=32) | {"model.safetensors": struct.pack("<Q", len(text)) + text}
+    os.makedirs(folder, exist_ok=True)
+    for name in ("config.json", "tokenizer.json", "model.safetensors"):
+        with open(os.path.join(folder, name), "wb") as file:
+            file.write(files[name])
+    os.truncate(os.path.join(folder, "model.safetensors"), 8 + len(text) + end)
 
 
 def entry(path, data):
@@ -96,7 +122,7 @@ class Hub(Server):
                           **(link if start + self.PAGE < len(entries) else {}))
         else:
             about = entry(path, files[path])
-            self.sent += [path] if handler.command == "GET" else []
+            self.sent += [path] if handler.command == "GET" and not handler.piece else []
             handler.serve(files[path], etag=f'"{about.get("lfs", about)["oid"]}"', X_Repo_Commit=commit,
                           cut=0 if handler.command == "HEAD" else None)
 
@@ -140,8 +166,60 @@ class NamesTest(ProgramTest):
                          [gguf(1), gguf(2), gguf(4), gguf(5)])
         self.assertEqual(len(self.hub.sent), 5)
         self.refused("o/gguf:Q5_K_M", ["Q5_K_M", "UD-Q4_K_XL (", "Q8_0 ("])
-        del self.hub.repos["o/gguf", "main"]["m-Q4_K_M.gguf"]
-        self.refused("o/gguf", ["Q4_K_M", "F16 ("], HF_HOME=os.path.join(self.home, "other"))
+
+    def test_the_best_file_is_chosen_and_never_a_draft_or_an_encoder(self):
+        # The first file of each repository is the right one. The numbers are sizes.
+        for at, (kind, files) in enumerate([
+                ("", {"m-Q8_0": 8, "m-Q5_K_M": 5, "m-F16": 16}),
+                ("", {"gemma-3-4b-it-q4_0": 4, "mmproj-model-f16-4B": 1}),
+                ("", {"m-IQ4_XS": 4, "m-Q6_K": 6, "m-BF16": 16, "m-UD-IQ2_M": 2}),
+                ("", {"m-Q3_K_M": 3, "m-TQ1_0": 1, "m-Q2_K": 2}),
+                ("", {"gpt-oss-20b-mxfp4": 9, "eagle3-gpt-oss-20b-Q8_0": 1}),
+                ("", {"m-Q6_K": 6, "MTP/m-MTP-Q8_0": 1, "m-assistant-Q4_K_M": 1, "m-vision-f16": 2}),
+                ("", {"m-MTP-Q4_K_M": 5, "m-Q8_0": 8}),
+                ("", {"m-DRAFT-0.5B-Q4_K_M": 1}),
+                ("", {"model": 1}),
+                (":Q8_0", {"m-Q8_0": 8, "dflash-m-Q8_0": 8, "mtp-m-Q8_0": 8, "m-draft-Q8_0": 8})]):
+            self.hub.repos[f"o/r{at}", "main"] = {f"{name}.gguf": gguf(name) * size for name, size in files.items()}
+            self.assertEqual(os.path.basename(self.pull(f"o/r{at}{kind}")), f"{next(iter(files))}.gguf")
+        self.hub.repos["o/r", "main"] = {"m-Q4_K_M.gguf": gguf(1), "dflash-m-Q8_0.gguf": gguf(2)}
+        self.refused("o/r:Q8_0", "no file has the type Q8_0")
+
+    def test_inspect_needs_no_weights_and_shows_what_a_download_gives(self):
+        names = ("o/folder", "o/folder:BF16", "o/folder:Q4_0")
+        before = [self.works("inspect", name, "--json", env=self.env).stdout for name in names]
+        self.assertEqual([name for name in self.hub.sent if not name.endswith(".json")], [])
+        self.assertEqual(glob.glob(f"{self.home}/.cache/kvasir/**/*.gguf", recursive=True), [])
+        self.assertEqual(before, [self.works("inspect", self.pull(name), "--json").stdout for name in names])
+
+    def test_messages_name_the_model_as_it_was_typed(self):
+        for _ in range(2):  # The second time, the model is in the cache.
+            result = kvasir("run", "o/folder", "Hi", "--ctx", "9000", env=self.env)
+            self.assertRegex(result.stderr.decode(), r"kvasir: o/folder: a context of 9000")
+
+    def test_a_model_that_cannot_fit_is_refused_with_a_type_that_would(self):
+        with open("/proc/meminfo", encoding="ascii") as file:
+            memory = sum(int(line.split()[1]) << 10 for line in file if line.startswith(("MemTotal", "SwapTotal")))
+        folder = os.path.join(self.home, "huge")
+        write_sparse_folder(folder, memory * 3 // 2)
+        for command in (["run", folder, "Hi"], ["serve", folder, "--port", "0"], ["chat", folder],
+                        ["run", folder + ":F32", "Hi"]):
+            self.fails(*command, env=self.env, code=1, says=[command[1] + ": its weights need", "has only", "would take"])
+        self.assertEqual(glob.glob(f"{self.home}/.cache/kvasir/**/*.gguf", recursive=True), [])
+        result = kvasir("inspect", folder, env=self.env)
+        self.assertEqual(result.returncode, 1)
+        self.assertRegex(result.stdout.decode(), r"usable: model +no: its weights need")
+        write_sparse_folder(folder, 2 << 30)
+        result = subprocess.run([BINARY, "serve", folder, "--port", "0"], capture_output=True, env=self.env, check=False,
+                                preexec_fn=lambda: resource.setrlimit(resource.RLIMIT_AS, (7 << 29, 7 << 29)))
+        self.assertEqual((result.returncode, result.stdout), (1, b""))
+        self.assertRegex(result.stderr.decode(), r"`ulimit -v` leaves only .* would take")
+
+    def test_an_expired_token_does_not_stop_a_public_download(self):
+        self.hub.meddle = lambda handler, _: "Authorization" in handler.headers and (
+            handler.head(401, Content_Length=0, X_Error_Message="Invalid credentials in Authorization header") or True)
+        self.assertEqual(self.content("o/gguf", HF_TOKEN="expired"), gguf(1))
+        self.refused("o/private", "rejects your token", HF_TOKEN="expired")
 
     def test_safetensors_are_quantized_once_unless_the_original_is_named(self):
         first = self.logits("o/folder")

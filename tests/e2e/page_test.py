@@ -202,6 +202,16 @@ class PageTest(unittest.TestCase):
         self.assertEqual(server.wait_for_metric("kvasir_engine_running_sequences", lambda n: n == 0), 0)
         self.stays_here(browser, server)
 
+    def test_a_reload_stops_the_answer(self):
+        server, browser = self.start(limit=1500)
+        browser.run("""const ask = fetch; window.fetch = (path, options) => ask(path, {...options,
+            body: options.body && JSON.stringify({...JSON.parse(options.body), ignore_eos: true})});""")
+        ask(browser, "Count to a thousand.")
+        browser.wait("document.querySelector('.assistant .text').textContent.length > 20")
+        browser.open(server.url + "/?again")
+        browser.wait(f"{LINES}.at(-1)?.textContent.endsWith('stopped')")
+        self.assertEqual(browser.run("document.querySelectorAll('.assistant .problem').length"), 0)
+
     def test_thinking_is_folded(self):
         server, browser = self.start()
         browser.run("""const ask = fetch; window.fetch = (path, options) => {
@@ -296,6 +306,15 @@ class PageTest(unittest.TestCase):
         wait_for_picture(browser, "Hello!")
         self.assertEqual(browser.run("document.querySelectorAll('#chats .row').length"), 1)
         self.assertEqual(browser.run("document.querySelectorAll('#chats span.name').length"), 0)
+        for key, count in (("beta", 0), ("alpha", 2)):  # Each key sees only its own chats.
+            browser.open(f"{server.url}/?{key}")
+            browser.wait("document.getElementById('key-dialog').open")
+            self.assertEqual(browser.run("document.querySelectorAll('article').length"), 0)
+            browser.run("document.getElementById('key').focus()")
+            browser.type(key)
+            browser.press("Enter")
+            browser.wait("document.getElementById('model').textContent.startsWith('SmolLM2')")
+            self.assertEqual(browser.run("document.querySelectorAll('article').length"), count)
 
     def test_headers_and_the_way_to_turn_it_off(self):
         with Server(SMOLLM2, *OPTIONS) as server:

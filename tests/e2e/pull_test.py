@@ -7,6 +7,7 @@ import os
 import random
 import resource
 import shutil
+import re
 import signal
 import socket
 import ssl
@@ -27,14 +28,19 @@ NO_PROXY = {"no_proxy": "*"}
 
 
 class Handler(http.server.BaseHTTPRequestHandler):
-    """Calls server.behaviour(handler, n) for the n-th request (from 0), and keeps what was asked."""
+    """Calls server.behaviour(handler, n) for the n-th request (from 0), and keeps what was asked.
+
+    Requests for a piece with both ends are no downloads. They have n = -1, and `peeks` keeps their sizes.
+    """
 
     protocol_version = "HTTP/1.1"
 
     def do_GET(self):
+        self.piece = re.fullmatch(r"bytes=(\d+)-(\d+)", self.headers.get("Range", ""))
         with self.server.lock:
-            n = len(self.server.seen)
-            self.server.seen.append((self.path, dict(self.headers.items())))
+            n = -1 if self.piece else len(self.server.seen)
+            if not self.piece:
+                self.server.seen.append((self.path, dict(self.headers.items())))
         self.close_connection = True
         try:
             self.server.behaviour(self, n)
@@ -56,6 +62,12 @@ class Handler(http.server.BaseHTTPRequestHandler):
 
     def serve(self, body=BODY, etag='"one"', cut=None, ranges=True, **fields):
         """The file as an honest server gives it, or only its bytes up to `cut`."""
+        if self.piece and ranges:
+            first, last = int(self.piece[1]), min(int(self.piece[2]), len(body) - 1)
+            self.server.peeks.append(last + 1 - first)
+            self.head(206, Content_Length=last + 1 - first, Content_Range=f"bytes {first}-{last}/{len(body)}")
+            self.wfile.write(body[first:last + 1])
+            return None
         start = self.from_byte() if ranges else 0
         if start and self.headers.get("If-Range") not in (None, etag):
             start = 0
@@ -77,7 +89,7 @@ class Server:
         self.http = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler)
         self.http.daemon_threads = True
         self.http.behaviour = behaviour
-        self.http.seen = []
+        self.http.seen, self.http.peeks = [], []
         self.http.lock = threading.Lock()
         self.http.handle_error = lambda *args: None  # Handshakes that the client refuses.
         if certificate:
@@ -599,6 +611,19 @@ class PullTest(ProgramTest):
         self.assertEqual(first.stdout, self.works("run", SMOLLM2, *command[2:]).stdout)
         self.assertIn(b"smol", self.works("inspect", server.url("/smol.gguf"), env=self.env).stdout.lower())
         self.assertEqual(len(server.seen), 2)
+
+    def test_inspect_and_a_refusal_download_nothing(self):
+        need(SMOLLM2)
+        with open(SMOLLM2, "rb") as file:
+            model = file.read()
+        wanted = self.works("inspect", SMOLLM2, "--json").stdout
+        for ranges in (True, False):
+            server = self.server(lambda h, n, ranges=ranges: h.serve(body=model, ranges=ranges))
+            self.assertEqual(self.works("inspect", server.url("/smol.gguf"), "--json", env=self.env).stdout, wanted)
+            self.assertLess(sum(server.http.peeks), len(model) / 20)
+        server = self.server(lambda h, n: h.serve(body=model.replace(b"llama", b"lemur", 1)))
+        self.fails("run", server.url("/smol.gguf"), "Hi", env=self.env, says=[server.url("/smol.gguf"), "lemur"])
+        self.assertEqual((server.seen, os.listdir(self.folder)), ([], []))
 
     def test_parts_of_a_model(self):
         server = self.server(lambda h, n: h.serve())

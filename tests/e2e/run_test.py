@@ -21,6 +21,33 @@ class RunTest(ProgramTest):
     def answer(self, *args, model=SMOLLM2, env=None):
         return json.loads(self.works("run", model, *args, "--json", env=env).stdout)
 
+    def test_a_file_and_a_text_are_one_prompt(self):
+        model, options = small_model(), ("-n", "3", "--json")
+
+        def tokens(*args, **kwargs):
+            result = self.works("run", model, *args, *options, **kwargs)
+            answer = json.loads(result.stdout)
+            return answer["prompt_tokens"], answer["tokens"], result.stderr
+
+        wanted = tokens("Roses are red.\n\nSummarize this")
+        self.assertEqual(tokens("-f", "-", "Summarize", "this", stdin="Roses are red.\n"), wanted)
+        with tempfile.NamedTemporaryFile("w+") as file:
+            file.write("Roses are red.")
+            file.seek(0)
+            self.assertEqual(tokens("-f", file.name, "-p", "Summarize this"), wanted)
+            result = subprocess.run([BINARY, "run", model, "Hi", *options], stdin=file, capture_output=True, check=True,
+                                    env=clean_environment())
+            self.assertRegex(result.stderr, rb"\Akvasir: the standard input was not read; -f - .*\n\Z")
+            self.assertEqual(file.read(), "Roses are red.")
+        for waiting in (b"", b"Roses"):  # The pipe stays open.
+            read, write = os.pipe()
+            os.write(write, waiting)
+            result = subprocess.run([BINARY, "run", model, "Hi", *options], stdin=read, capture_output=True, check=True,
+                                    env=clean_environment())
+            os.close(write)
+            self.assertEqual((b"not read" in result.stderr, os.read(read, 9)), (bool(waiting), waiting))
+            os.close(read)
+
     def test_greedy_is_the_same_on_any_threads_and_instruction_set(self):
         prompt = ["-p", "The capital of France is", "--raw", "-n", "12", "--temp", "0"]
         want = self.answer(*prompt)

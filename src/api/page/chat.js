@@ -4,8 +4,8 @@ import { showMarkdown } from './answer.js';
 import { $, button, copyButton, make } from './elements.js';
 import { duration } from './figures.js';
 import { showCache, showReuse } from './reuse.js';
-import { chats, newChat, requestOf, save, showSaved } from './saved.js';
-import { getJson, streamChat } from './server.js';
+import { chats, newChat, reload, requestOf, save, showSaved } from './saved.js';
+import { getJson, owner, streamChat } from './server.js';
 import { editSettings, modelOf, offerModels } from './settings.js';
 
 const [log, scroll, text, send, announce] = ['log', 'scroll', 'text', 'send', 'announce'].map($);
@@ -13,6 +13,7 @@ const welcome = $('welcome');
 
 let chat = chats.at(-1) || newChat();
 let running = null;  // The AbortController of the answer that is being written.
+let leaving = false;  // The browser cuts off requests before it leaves the page.
 
 // What the picture of the cache needs of the chat.
 export const view = {
@@ -178,7 +179,7 @@ async function answerFrom(index) {
       }
     }
   } catch (error) {
-    if (control.signal.aborted) message.end = 'stopped';
+    if (control.signal.aborted || leaving) message.end = 'stopped';
     else message.problem = error instanceof TypeError ? 'The server does not answer.' : error.message;
   }
   clearTimeout(waiting);
@@ -195,6 +196,7 @@ async function answerFrom(index) {
 
 function setRunning(control) {
   running = control;
+  leaving = false;
   send.textContent = running ? 'Stop' : 'Send';
   send.classList.toggle('primary', !running);
 }
@@ -272,7 +274,17 @@ $('show-settings').onclick = () => editSettings(chat.settings, (settings) => {
 $('switch').onclick = () => showCache();
 for (const example of $('examples').children) example.onclick = () => ask(example.textContent);
 
-addEventListener('pagehide', () => running && save(chat));  // With the answer that is being written.
+addEventListener('beforeunload', () => { leaving = running !== null; });
+addEventListener('pagehide', () => {
+  if (!running) return;
+  chat.messages.at(-1).end = 'stopped';
+  save(chat);
+});
+owner.onchange = () => {
+  reload(chat);
+  const isForeign = chat.owner && chat.owner !== owner.mark;
+  if (isForeign || (!running && chats.length)) openChat(chats.at(-1) || newChat());
+};
 
 showChat();
 if (!onPhone()) text.focus();

@@ -1,11 +1,12 @@
 // The conversations that this browser keeps, and the dialog that opens, exports and deletes them.
 //
-// A chat: {id, title, settings, messages, blocks, changed}. A message: {role, content, thinking, reuse, end,
+// A chat: {id, title, settings, messages, blocks, changed, owner}. A message: {role, content, thinking, reuse, end,
 // problem}. `blocks` names the last cached block of each prompt, by which the picture of the cache
 // recognises the chat. Each chat has an item of its own in localStorage, so that tabs do not overwrite
-// each other's. The API key is never among them (server.js).
+// each other's. The API key is never among them, only its mark as `owner` (server.js).
 
 import { $, button, make } from './elements.js';
+import { owner } from './server.js';
 
 const PREFIX = 'kvasir-chat-';
 
@@ -16,10 +17,15 @@ function load() {
       if (name.startsWith(PREFIX)) found.push(JSON.parse(text));
     }
   } catch { /* The browser allows no storage. */ }
-  return found.sort((a, b) => a.changed - b.changed);
+  return found.filter((chat) => !chat.owner || chat.owner === owner.mark).sort((a, b) => a.changed - b.changed);
 }
 
 export const chats = load();  // The oldest first.
+
+// Shows the chats of the present key. `open` stays the same object if it is among them.
+export function reload(open) {
+  chats.splice(0, chats.length, ...load().map((chat) => (chat.id === open.id ? open : chat)));
+}
 
 const newId = () => crypto.getRandomValues(new Uint32Array(2)).join('-');
 
@@ -29,7 +35,8 @@ export function newChat(settings = {}) {
 
 export function save(chat) {
   if (!chat.messages.length || chat.deleted) return;
-  if (!chats.includes(chat)) chats.push(chat);
+  chat.owner ||= owner.mark;
+  if (!chats.includes(chat) && chat.owner === owner.mark) chats.push(chat);
   try {
     // If another tab has continued this chat, both versions are kept.
     const stored = JSON.parse(localStorage.getItem(PREFIX + chat.id));

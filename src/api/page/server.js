@@ -6,6 +6,18 @@ const field = document.getElementById('key');
 let key = '';
 let asking = null;
 
+// `mark` tells the keys that the server has accepted apart, and is too short to give one away.
+export const owner = { mark: '', onchange: () => {} };
+
+function accept(used) {
+  let hash = 0x811c9dc5;  // FNV-1a.
+  for (const letter of used) hash = Math.imul(hash ^ letter.codePointAt(0), 0x01000193);
+  const mark = (hash >>> 8).toString(16);
+  if (!used || used !== key || mark === owner.mark) return;
+  owner.mark = mark;
+  owner.onchange();
+}
+
 function askForKey() {
   asking ??= new Promise((resolve) => {
     document.getElementById('key-problem').textContent =
@@ -34,6 +46,7 @@ export async function request(path, body, signal) {
       method: body ? 'POST' : 'GET', headers, body: body && JSON.stringify(body), signal,
       cache: 'no-store',
     });
+    if (reply.ok) accept(used);
     if (reply.status !== 401) return reply;
     if (used === key) await askForKey();
   }

@@ -1,0 +1,126 @@
+#include "hub/model_outline.h"
+
+#include <algorithm>
+#include <cstdlib>
+#include <cstring>
+#include <filesystem>
+#include <fstream>
+#include <optional>
+#include <span>
+#include <string_view>
+#include <vector>
+
+#include "gguf/output.h"
+#include "gguf/parser.h"
+#include "hub/model_source.h"
+#include "hub/quantize.h"
+#include "io/mapped_file.h"
+
+namespace kvasir {
+namespace {
+
+constexpr uint64_t kFirstPieceBytes = uint64_t{256} << 10;
+constexpr uint64_t kMaxOutlineBytes = uint64_t{32} << 20;  // Gemma 4's header has half of this.
+
+bool IsRopeFactors(const GgufTensor& tensor) { return tensor.name.starts_with("rope_"); }
+
+// Writes into a sparse file of `file_bytes`, which is created if it is missing.
+Status WriteSparse(const std::string& path, uint64_t file_bytes, uint64_t offset,
+                   std::string_view bytes) {
+  std::ofstream(path, std::ios::app).close();
+  std::error_code error;
+  std::filesystem::resize_file(path, file_bytes, error);
+  std::fstream file(path, std::ios::in | std::ios::out | std::ios::binary);
+  file.seekp(static_cast<std::streamoff>(offset));
+  file.write(bytes.data(), static_cast<std::streamsize>(bytes.size()));
+  file.close();
+  return !error && file ? OkStatus() : Internal("{}: cannot be written", path);
+}
+
+// The ranges of a file that must be fetched besides its first `known` bytes; nullopt if its header
+// may be longer. Zeros follow those bytes, so a header that is cut off looks like a damaged one.
+using ByteRanges = std::vector<std::pair<uint64_t, uint64_t>>;
+std::optional<ByteRanges> RangesAfterHeader(const MappedFile& file, uint64_t known) {
+  const std::span<const std::byte> bytes = file.bytes();
+  if (file.path().ends_with(".safetensors")) {
+    uint64_t header_bytes = 0;
+    std::memcpy(&header_bytes, bytes.data(), sizeof(header_bytes));
+    return header_bytes <= known - sizeof(header_bytes) ? std::optional(ByteRanges())
+                                                        : std::nullopt;
+  }
+  const StatusOr<GgufFile> gguf = GgufParser(bytes, NarrowTensors::kAccept).Run();
+  if (gguf.status().code() == StatusCode::kUnimplemented) return ByteRanges();
+  if (!gguf.ok() || gguf->data_begin() > known) return std::nullopt;
+  ByteRanges ranges;
+  for (const GgufTensor& tensor : gguf->tensors()) {
+    if (IsRopeFactors(tensor)) ranges.emplace_back(tensor.data_offset, tensor.bytes.size());
+  }
+  return ranges;
+}
+
+}  // namespace
+
+StatusOr<std::unique_ptr<ModelOutline>> ModelOutline::Create() {
+  std::error_code error;
+  std::string folder = std::filesystem::temp_directory_path(error) / "kvasir-outline-XXXXXX";
+  if (error || mkdtemp(folder.data()) == nullptr) return Internal("there is no temporary folder");
+  return std::unique_ptr<ModelOutline>(new ModelOutline(std::move(folder)));
+}
+
+ModelOutline::~ModelOutline() {
+  std::error_code error;
+  std::filesystem::remove_all(folder_, error);
+}
+
+std::string ModelOutline::PlaceFor(const std::string& name) const {
+  const std::filesystem::path path = folder_ + "/" + name;
+  std::error_code error;  // Writing the file reports it.
+  std::filesystem::create_directories(path.parent_path(), error);
+  return path;
+}
+
+Status ModelOutline::AddRemote(const std::string& name, const FetchOptions& file) {
+  const std::string path = PlaceFor(name);
+  for (uint64_t known = 0; known < kMaxOutlineBytes;) {
+    KV_ASSIGN_OR_RETURN(const FilePiece piece,
+                        FetchBytes(file, known, std::max(known, kFirstPieceBytes)));
+    KV_RETURN_IF_ERROR(WriteSparse(path, piece.file_bytes, known, piece.bytes));
+    known += piece.bytes.size();
+    if (known == piece.file_bytes) return OkStatus();
+    KV_ASSIGN_OR_RETURN(const MappedFile mapped, MappedFile::Open(path));
+    const std::optional<ByteRanges> ranges = RangesAfterHeader(mapped, known);
+    if (!ranges.has_value()) continue;
+    for (const auto& [offset, count] : *ranges) {
+      if (offset + count <= known) continue;
+      KV_ASSIGN_OR_RETURN(const FilePiece factors, FetchBytes(file, offset, count));
+      KV_RETURN_IF_ERROR(WriteSparse(path, piece.file_bytes, offset, factors.bytes));
+    }
+    return OkStatus();
+  }
+  return InvalidArgument("{}: its header has no end", name);
+}
+
+Status ModelOutline::AddLink(const std::string& name, const std::string& target) {
+  std::error_code error;
+  std::filesystem::create_symlink(std::filesystem::absolute(target, error), PlaceFor(name), error);
+  return error ? Internal("{}: cannot create a link: {}", folder_, error.message()) : OkStatus();
+}
+
+StatusOr<std::string> ModelOutline::AddQuantized(const std::string& source,
+                                                 const QuantizeType& type) {
+  KV_ASSIGN_OR_RETURN(const std::unique_ptr<ModelSource> model, ModelSource::Open(source));
+  KV_ASSIGN_OR_RETURN(const std::vector<PlannedTensor> plan,
+                      PlanQuantization(*model, type, /*allow_requantize=*/false));
+  const GgufOutput layout = LayOutGguf(model->gguf(), plan, type.file_type);
+  std::string path = PlaceFor(".quantized");
+  KV_RETURN_IF_ERROR(WriteSparse(path, layout.file_bytes, 0, layout.header));
+  for (size_t i = 0; i < plan.size(); ++i) {
+    if (!IsRopeFactors(*plan[i].tensor)) continue;
+    const std::span<const std::byte> bytes = plan[i].tensor->bytes;
+    KV_RETURN_IF_ERROR(WriteSparse(path, layout.file_bytes, layout.offsets[i],
+                                   {reinterpret_cast<const char*>(bytes.data()), bytes.size()}));
+  }
+  return path;
+}
+
+}  // namespace kvasir
