@@ -197,7 +197,7 @@ class Folder(ProgramTest):
 
     def test_a_wrong_config_is_told_its_key(self) -> None:
         wrong: list[tuple[Settings, str]] = [
-            ({"model_type": "bert"}, "'model_type': 'bert' is not supported, only "),
+            ({"model_type": "gpt2"}, "'model_type': 'gpt2' is not supported, only "),
             ({"quantization_config": {"quant_method": "awq"}}, "with 'awq', which cannot be read; use a GGUF file"),
             ({"hidden_size": None}, "'hidden_size' is missing"),
             ({"num_attention_heads": 0}, "must be at least 1"),

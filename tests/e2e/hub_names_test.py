@@ -255,7 +255,7 @@ class NamesTest(ProgramTest):
                 self.assertEqual(server.request("GET", "/v1/models")[2]["data"][0]["id"], name)
 
     def test_the_files_that_say_how_to_pool_are_downloaded(self):
-        pooling = {"modules.json": b"[]", "1_Pooling/config.json": b"{}", "config_sentence_transformers.json": b"{}"}
+        pooling = {"modules.json": b"[]", "1_Pooling/config.json": b"{}", "config_sentence_transformers.json": b'{"prompts": {}}'}
         self.hub.repos["o/folder", "main"] |= pooling
         self.pull("o/folder:BF16")
         self.assertLessEqual(set(pooling), set(self.hub.sent))

@@ -4,6 +4,7 @@
 #include <string_view>
 
 #include "gguf/quoted_text.h"
+#include "gguf/vector_keys.h"
 #include "model/config/architecture.h"
 #include "model/config/encoders.h"
 
@@ -105,9 +106,9 @@ std::vector<TensorUse> TensorsOfModel(const ModelConfig& config) {
   return tensors;
 }
 
-// Sorted; with the tensors that the family reads into the configuration.
+// Sorted; with a reranker's classifier, and the tensors that the family reads into the configuration.
 std::vector<std::string> UsedNames(const ModelConfig& config) {
-  std::vector<std::string> names;
+  std::vector<std::string> names = {std::string(kClassifierTensor)};
   for (TensorUse& use : TensorsOfModel(config)) names.push_back(std::move(use.name));
   if (const Architecture* architecture = FindArchitecture(config.architecture)) {
     names.insert(names.end(), architecture->rope_tensors.begin(), architecture->rope_tensors.end());
