@@ -112,7 +112,12 @@ bool AnswerParser::StepText() {
   for (; scanned_ < pending_.size(); ++scanned_) {
     if (IsBlank(pending_[scanned_])) continue;
     Found found = FindCall(scanned_);
-    if (found.match.fit == Fit::kNo && failed_forms_ == 0) found = FindMarker(scanned_);
+    // A bare list of calls begins as the marker [THINK] does.
+    const bool may_be_marker = found.match.fit == Fit::kNo ||
+                               (pending_[scanned_] == '[' && format.calls[found.form].open.empty());
+    if (may_be_marker && failed_forms_ == 0) {
+      if (const Found marker = FindMarker(scanned_); marker.match.fit != Fit::kNo) found = marker;
+    }
     if (found.match.fit == Fit::kNo) {
       at_start_ = false;
       if (std::exchange(failed_forms_, 0) == 0) continue;
