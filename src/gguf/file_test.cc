@@ -379,6 +379,25 @@ TEST(GgufFile, SaysHowManyTensorsOfWhichTypeCannotBeRead) {
               HasSubstr("of 4 tensors 3 cannot be read: 2 of IQ2_XXS, 1 of IQ1_S"));
 }
 
+TEST(GgufFile, NarrowTensorsAreCheckedByTheirOwnBlocks) {
+  const auto file_with = [](uint64_t cols, size_t data_bytes) {
+    GgufWriter writer;
+    writer.Tensor("t", {cols, 2}, 22, std::string(data_bytes, 0));
+    return writer.Finish();
+  };
+  const auto parse = [](const std::string& bytes) {
+    return GgufFile::Parse(BytesOf(bytes), NarrowTensors::kAccept);
+  };
+  EXPECT_THAT(MessageOf(parse(file_with(256, 163)).status()), HasSubstr("beyond the end"));
+  EXPECT_THAT(MessageOf(parse(file_with(32, 164)).status()), HasSubstr("IQ2_S blocks of 256"));
+  const std::string bytes = file_with(256, 164);
+  GgufFile file = parse(bytes).value();
+  EXPECT_EQ(file.tensor_bytes(), 164u);
+  const std::string wide(2 * FileRowBytes(WeightFormat::kQ8_0, 256), 0);
+  file.SetWidenedBytes(0, BytesOf(wide));
+  EXPECT_EQ(file.tensor_bytes(), wide.size());
+}
+
 TEST(GgufFile, NamesEveryDefectOfTheHeader) {
   for (const BrokenCase& broken : BrokenHeaders()) {
     EXPECT_THAT(ParseError(broken.make()), HasSubstr(broken.message)) << broken.what;
