@@ -69,8 +69,7 @@ std::string BlockReply::Finish(const UsageCounts& usage) {
 }
 
 std::string BlockReply::Explained(std::string object) const {
-  if (explanation_.has_value()) object.insert(object.size() - 1, ExplanationMember(*explanation_));
-  return object;
+  return WithExplanation(std::move(object), explanation_);
 }
 
 bool BlockReply::has_calls() const {

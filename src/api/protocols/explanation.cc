@@ -53,4 +53,9 @@ std::string ExplanationMember(const Explanation& explanation) {
   return R"(,"kvasir":)" + DumpJson(json);
 }
 
+std::string WithExplanation(std::string object, const std::optional<Explanation>& explanation) {
+  if (explanation.has_value()) object.insert(object.size() - 1, ExplanationMember(*explanation));
+  return object;
+}
+
 }  // namespace kvasir

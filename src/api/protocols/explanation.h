@@ -45,6 +45,8 @@ struct Explanation {
 
 // The explanation as a further member of a JSON object, with the comma before it.
 std::string ExplanationMember(const Explanation& explanation);
+// The JSON text of an object that has members, with the explanation if there is one.
+std::string WithExplanation(std::string object, const std::optional<Explanation>& explanation);
 
 }  // namespace kvasir
 

@@ -69,7 +69,7 @@ class InfillWriter : public ReplyWriter {
                    {{"prompt_tokens", usage.prompt_tokens},
                     {"completion_tokens", usage.completion_tokens},
                     {"prompt_tokens_details", {{"cached_tokens", usage.cached_tokens}}}}}});
-    reply.insert(reply.size() - 1, ExplanationMember(explanation_));
+    reply = WithExplanation(std::move(reply), explanation_);
     if (stream_ == nullptr) return reply;
     stream_->Send({}, reply);
     return {};

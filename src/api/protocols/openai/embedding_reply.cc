@@ -80,7 +80,7 @@ void EmbeddingsWriter::AddVector(size_t prompt, std::vector<double>&& vector) {
 }
 
 std::string EmbeddingsWriter::Finish(const UsageCounts& usage) {
-  return FormatEmbeddings(model_, form_, vectors_, usage);
+  return WithExplanation(FormatEmbeddings(model_, form_, vectors_, usage), explanation_);
 }
 
 }  // namespace kvasir

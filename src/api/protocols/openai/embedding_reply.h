@@ -33,6 +33,7 @@ class EmbeddingsWriter : public ReplyWriter {
   EmbeddingsWriter(std::string model, const EmbeddingForm& form, size_t input_count, size_t width);
 
   void AddVector(size_t prompt, std::vector<double>&& vector) override;
+  void Explain(const Explanation& explanation) override { explanation_ = explanation; }
   std::string Finish(const UsageCounts& usage) override;
   size_t bytes() const override { return bytes_; }
 
@@ -41,6 +42,7 @@ class EmbeddingsWriter : public ReplyWriter {
   const EmbeddingForm form_;
   const size_t bytes_;
   std::vector<std::vector<double>> vectors_;  // By input.
+  std::optional<Explanation> explanation_;
 };
 
 }  // namespace kvasir

@@ -68,6 +68,7 @@ std::optional<ApiError> ParseRerankRequest(std::string_view body, RerankRequest*
   if (bool cuts = false; fields.ReadBool("truncate", &cuts) && cuts) {
     out->generation.truncate_prompt_tokens = -1;
   }
+  fields.ReadBool("kvasir", &out->generation.explain);
   ReadPromptLimit(fields, &out->generation);
   out->generation.ignored = fields.Ignored();
   const size_t repeated = out->query.size() + out->instruction.value_or("").size();
@@ -122,7 +123,7 @@ std::string RerankWriter::Finish(const UsageCounts& usage) {
   reply["usage"] = {{"prompt_tokens", usage.prompt_tokens},
                     {"total_tokens", usage.prompt_tokens},
                     {"prompt_tokens_details", {{"cached_tokens", usage.cached_tokens}}}};
-  return DumpJson(reply);
+  return WithExplanation(DumpJson(reply), explanation_);
 }
 
 }  // namespace kvasir

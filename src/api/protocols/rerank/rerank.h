@@ -46,6 +46,7 @@ class RerankWriter : public ReplyWriter {
                std::vector<std::string> documents);
 
   void AddVector(size_t prompt, std::vector<double>&& vector) override;
+  void Explain(const Explanation& explanation) override { explanation_ = explanation; }
   std::string Finish(const UsageCounts& usage) override;
   size_t bytes() const override { return bytes_; }
 
@@ -57,6 +58,7 @@ class RerankWriter : public ReplyWriter {
   std::vector<std::string> documents_;  // Empty unless the reply shows them.
   std::vector<double> log_odds_;        // By document.
   size_t bytes_ = 0;
+  std::optional<Explanation> explanation_;
 };
 
 }  // namespace kvasir
