@@ -203,7 +203,7 @@ class NamesTest(ProgramTest):
         folder = os.path.join(self.home, "huge")
         write_sparse_folder(folder, memory * 3 // 2)
         for command in (["run", folder, "Hi"], ["serve", folder, "--port", "0"], ["chat", folder],
-                        ["run", folder + ":F32", "Hi"]):
+                        ["run", folder + ":F16", "Hi"]):
             self.fails(*command, env=self.env, code=1, says=[command[1] + ": its weights need", "has only", "would take"])
         self.assertEqual(glob.glob(f"{self.home}/.cache/kvasir/**/*.gguf", recursive=True), [])
         result = kvasir("inspect", folder, env=self.env)

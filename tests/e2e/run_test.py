@@ -150,7 +150,7 @@ class RunTest(ProgramTest):
     def test_bad_prompts(self):
         self.fails("run", SMOLLM2, says="-p")
         self.fails("run", SMOLLM2, "-p", "", says="empty")
-        self.fails("run", SMOLLM2, "-p", "a", "-f", "b", says="one of")
+        self.fails("run", SMOLLM2, "--prompt-tokens", "1", "-f", "b", says="one of")
         self.fails("run", SMOLLM2, "-p", b"ab\xffcd".decode("utf-8", "surrogateescape"), says=("UTF-8", "2"))
         self.fails("run", SMOLLM2, "-f", "-", stdin=b"\xe6\x97", says=("standard input", "UTF-8", "0"))
         self.fails("run", SMOLLM2, "-f", "/nonexistent.txt", says="/nonexistent.txt")
