@@ -126,11 +126,7 @@ StatusOr<FolderModel> ReadFolderModel(std::string_view config_json) {
   }
   KV_RETURN_IF_ERROR(outer.status());
   KV_ASSIGN_OR_RETURN(const HubConfig defaults, HubConfig::Parse("defaults", family->defaults));
-  FolderModel model = {family,
-                       text.WithDefaults(defaults).WithDefaults(outer, {"eos_token_id"}),
-                       {},
-                       weights,
-                       classifies};
+  FolderModel model = {family, outer, text.WithDefaults(defaults), {}, weights, classifies};
   family->write_keys(model.config, model.keys);
   KV_RETURN_IF_ERROR(outer.status());
   KV_RETURN_IF_ERROR(CheckArchitecture(model));

@@ -31,6 +31,7 @@ struct HubFamily {
 // What a config.json says.
 struct FolderModel {
   const HubFamily* family;
+  HubConfig whole;   // All of config.json.
   HubConfig config;  // The text model's, with the family's defaults.
   FamilyKeys keys;
   FolderWeights weights;

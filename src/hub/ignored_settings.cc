@@ -25,6 +25,7 @@ constexpr const char* kHarmlessSettings[] = {
     "cache_*", "return_dict*", "output_attentions", "output_hidden_states", "*chunk_size*",
     "*_kernels", "*_tp", "ep_size", "*_overlap", "num_logits_to_keep", "max_length",
     "max_sequence_length", "*_token_id", "*_token_index", "tie_word_embeddings", "is_decoder",
+    "is_llama_config",
     // Training.
     "*dropout*", "*_pdrop", "*init_*", "*_init", "initializer_*", "*aux*", "output_router_logits",
     "router_jitter_noise", "rescale_prenorm_residual", "time_step_floor", "time_step_m??",
@@ -33,11 +34,12 @@ constexpr const char* kHarmlessSettings[] = {
     // The tensors or other settings say the same.
     "vocab_size*", "attention_bias", "*conv_bias", "use_expert_bias", "use_routing_bias",
     "use_qk_norm", "num_heads", "num_routed_experts", "num_shared_experts", "attention_head_dim",
-    "qk_head_dim", "block_dim", "block_norm_eps", "norm_eps*", "conv_dim*", "expand", "mamba_d_head",
+    "qk_head_dim", "block_dim", "block_norm_eps", "norm_eps*", "conv_dim*", "expand",
     "time_step_rank", "initial_context_length", "original_max_position_embeddings",
     "sliding_window_size", "max_window_layers",
-    // Only families without RoPE leave them unread.
-    "rope_theta", "partial_rotary_factor"};
+    // These are unread only if the model lacks the part that they describe, or has a newer setting.
+    "rope_theta", "partial_rotary_factor", "rotary_dim", "num_dense_layers", "n_shared_experts",
+    "mamba_d_*", "mamba_n_*", "mamba_expand", "block_ffn_dim_multiplier", "block_multiple_of"};
 
 constexpr const char* kHarmlessKeys[] = {
     "*.vocab_size", "*feed_forward_length", "*.expert_shared_count", "*.leading_dense_block_count",
@@ -55,6 +57,7 @@ constexpr std::string_view kAssumedSettings = R"({
     "attn_output_gate": true, "block_use_swiglu": true, "use_pos_enc": true, "moe_layer_freq": 1,
     "topk_method": "noaux_tc", "qk_norm_type": "per_layer", "mamba_hidden_act": "silu",
     "normalization_function": "rmsnorm", "output_gate_type": "swish", "interpolate_factor": 1,
+    "full_attn_mod": 1,
     "length_penalty": 1, "num_beams": 1, "num_beam_groups": 1, "num_return_sequences": 1,
     "temperature": 1, "top_k": 50, "top_p": 1, "typical_p": 1, "repetition_penalty": 1})";
 

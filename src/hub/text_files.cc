@@ -82,15 +82,16 @@ void WriteAppendedTokens(const HubConfig& names, const FolderVocabulary& vocabul
 }
 
 // The tokenizer's own end token comes first, because templates print it. GGUF has keys for three.
-void WriteEndTokens(const HubConfig& names, const HubConfig& generation, const HubConfig& config,
+void WriteEndTokens(const HubConfig& names, const HubConfig& generation, const FolderModel& model,
                     const FolderVocabulary& vocabulary, GgufMetadata& keys) {
   std::vector<int32_t> ends;
   if (const auto eos = NamedToken(names, "eos_token", vocabulary))
     ends = {static_cast<int32_t>(*eos)};
   std::vector<bool> is_end(vocabulary.tokens.size());
   for (const int32_t id : ends) is_end[id] = true;
-  for (const int32_t id :
-       (generation.Has("eos_token_id") ? generation : config).Counts("eos_token_id")) {
+  constexpr std::string_view kKey = "eos_token_id";
+  const HubConfig& config = model.whole.Has(kKey) ? model.whole : model.config;
+  for (const int32_t id : (generation.Has(kKey) ? generation : config).Counts(kKey)) {
     if (static_cast<size_t>(id) >= is_end.size() || is_end[id]) continue;
     is_end[id] = true;
     ends.push_back(id);
@@ -126,7 +127,7 @@ Status WriteTextKeys(const TextFiles& files, const FolderModel& model, uint64_t 
   const HubConfig names = settings.WithDefaults(special);
   WriteBeginToken(names, model.config, vocabulary, keys);
   WriteAppendedTokens(names, vocabulary, keys);
-  WriteEndTokens(names, generation, model.config, vocabulary, keys);
+  WriteEndTokens(names, generation, model, vocabulary, keys);
   if (const auto id = NamedToken(names, "pad_token", vocabulary)) {
     keys.Uint("tokenizer.ggml.padding_token_id", *id);
   }
