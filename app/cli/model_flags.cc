@@ -35,11 +35,14 @@ uint64_t MemoryBytes() {
 // Weights and scratch want the other half.
 uint64_t HalfOfAvailable() { return AvailableMemoryBytes() / 2; }
 
-// What a container or `ulimit -v` leaves for KV, if the process must survive a need of `other_bytes`.
-// A limit that is too low for that still gets some KV.
-uint64_t RoomUnderLimits(uint64_t other_bytes) {
-  const uint64_t room = std::min(ContainerBytes(), FreeAddressBytes());
-  return std::max(room - std::min(room, other_bytes), std::min(room / 2, kLeastKvBytes));
+// What a container or `ulimit -v` leaves for KV beside the weights, if the process must survive a need
+// of `request_bytes`. A limit that is too low for that still gets some KV.
+uint64_t RoomUnderLimits(uint64_t weight_bytes, uint64_t request_bytes) {
+  const uint64_t addresses = FreeAddressBytes();
+  const uint64_t room = std::min(ContainerBytes(), addresses);
+  const uint64_t spare_addresses = addresses - std::min(addresses, weight_bytes);
+  return std::max(room - std::min(room, weight_bytes + request_bytes),
+                  std::min({room / 2, spare_addresses / 2, kLeastKvBytes}));
 }
 
 std::string DeviceProblem(const std::string& text) {
@@ -259,12 +262,13 @@ StatusOr<OpenedModel> OpenModel(const ModelFlags& flags, const OpenNeeds& needs)
   if (flags.threads == 0) {
     options.thread_count = ThreadCountFor(WeightCountOf(source.gguf()), options.thread_count);
   }
-  uint64_t other_bytes = needs.request_bytes + WeightBytesOf(source.gguf());
+  uint64_t weight_bytes = WeightBytesOf(source.gguf());
   if (!needs.draft.path.empty()) {
     KV_RETURN_IF_ERROR(WithPrefix(OpenDraft(needs.draft, &opened, &options), "--draft"));
-    other_bytes += WeightBytesOf(opened.draft_source->gguf());
+    weight_bytes += WeightBytesOf(opened.draft_source->gguf());
   }
-  options.kv_bytes_cap = std::min(options.kv_bytes_cap, RoomUnderLimits(other_bytes));
+  options.kv_bytes_cap =
+      std::min(options.kv_bytes_cap, RoomUnderLimits(weight_bytes, needs.request_bytes));
   const auto load_model = [&](const LoadedModelOptions& connected) -> Status {
     KV_ASSIGN_OR_RETURN(opened.model, LoadedModel::Load(source.gguf(), connected));
     return OkStatus();

@@ -211,7 +211,7 @@ class NamesTest(ProgramTest):
         self.assertRegex(result.stdout.decode(), r"usable: model +no: its weights need")
         write_sparse_folder(folder, 2 << 30)
         result = subprocess.run([BINARY, "serve", folder, "--port", "0"], capture_output=True, env=self.env, check=False,
-                                preexec_fn=lambda: resource.setrlimit(resource.RLIMIT_AS, (7 << 29, 7 << 29)))
+                                preexec_fn=lambda: resource.setrlimit(resource.RLIMIT_AS, (3 << 30, 3 << 30)))
         self.assertEqual((result.returncode, result.stdout), (1, b""))
         self.assertRegex(result.stderr.decode(), r"`ulimit -v` leaves only .* would take")
 
