@@ -90,7 +90,13 @@ StatusOr<ModelConfig> ReadLatentModel(const GgufFile& file, const std::string& n
   if (file.FindTensor(LayerTensorName(config.layer_count() - 1, bias)) != nullptr) {
     defaults.routing.scoring = ExpertScoring::kSigmoid;
   }
-  KV_ASSIGN_OR_RETURN(const Experts experts, ReadExperts(file, name, defaults));
+  KV_ASSIGN_OR_RETURN(Experts experts, ReadExperts(file, name, defaults));
+  // Files of DeepSeek V3, V3.1 and R1 that are older than the keys for groups are known by their sizes.
+  if (expert_count == 256 && config.d_model == 7168 && experts.routing.used == 8 &&
+      file.FindEntry(fmt::format("{}.expert_group_count", name)) == nullptr) {
+    experts.routing.group_count = 8;
+    experts.routing.used_groups = 4;
+  }
   if (experts.routing.scoring == ExpertScoring::kSoftmax && experts.routing.group_count > 1) {
     return Unimplemented("architecture '{}' with groups of experts and a softmax (DeepSeek V2)",
                          name);
