@@ -52,8 +52,11 @@ void RepairPhi3Markers(const GgufFile& file, TokenizerFields& fields) {
 }  // namespace
 
 void RepairTokenizerFields(const GgufFile& file, TokenizerFields& fields) {
-  // Kvasir sets one of these when it reads a folder, and then loses nothing.
-  if (fields.by_merges || fields.whole_words_first.has_value()) return;
+  // Kvasir writes such keys when it reads a folder, and then loses nothing.
+  const auto is_own = [](const GgufEntry& entry) {
+    return entry.key.starts_with("tokenizer.kvasir.");
+  };
+  if (std::ranges::any_of(file.entries(), is_own)) return;
   RepairEndTokens(file, fields);
   RepairPhi3Markers(file, fields);
   // The first files of Gemma 4 say false, because its template writes the token. Other text needs
