@@ -72,8 +72,9 @@ TEST(FolderView, ThreadsShareTheSlicesOfAMatrixAndEachSeesAllOfIt) {
     EXPECT_EQ(decoder->blocks, 3u << 20);
     EXPECT_TRUE(tensor.bytes.front() == std::byte{1} && tensor.bytes.back() == std::byte{1});
   };
-  const std::jthread others[] = {std::jthread(prepare), std::jthread(prepare)};
+  std::thread others[] = {std::thread(prepare), std::thread(prepare)};
   prepare();
+  for (std::thread& other : others) other.join();
 }
 
 TEST(FolderView, RefusesTensorsThatGgufCannotHave) {
