@@ -48,6 +48,7 @@ constexpr const char* kHarmlessKeys[] = {
     "*.rope.dimension_sections", "*.n_deepstack_layers", "*.nextn_predict_layers",
     "*.pooling_type", "*.classifier.*", "*.vision.*", "*.audio.*", "*.mm.*",
     "nemotron_h*.rope.*", "nemotron_h*.attention.layer_norm_epsilon", "granite*.rope.*",
+    "granite*.ssm.*",
     "tokenizer.*_token_id", "tokenizer.*_token_ids", "tokenizer.chat_template*",
     "tokenizer.ggml.suppress_tokens", "tokenizer.huggingface.json", "tokenizer.kvasir.*"};
 // clang-format on
