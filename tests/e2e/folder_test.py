@@ -145,6 +145,32 @@ class Folder(ProgramTest):
         (folder / "chat_template.jinja").write_text("J")
         self.assertEqual(family_folder.read_gguf(self.quantized(folder))[0]["tokenizer.chat_template"][1], "J")
 
+    def test_a_kept_file_gives_the_tensors_and_its_folder_the_settings(self) -> None:
+        folder = self.make()
+        self.change(folder / "tokenizer_config.json", bos_token="<s>", add_bos_token=True)
+        command = "tokenize", f"{folder}:F16", "--models-dir", str(self.work / "models")
+        self.works(*command)
+        # As a release that did not know this setting would have written it.
+        [kept] = (self.work / "models").rglob("*.gguf")
+        older = kept.read_bytes().replace(b"add_bos_token", b"add_xyz_token")
+        kept.write_bytes(older)
+        self.assertEqual(json.loads(self.works("tokenize", str(kept), stdin=b"a").stdout), [3])
+        (folder / "tekken.json").write_text("{}")  # Such a release did not look at this file either.
+        self.assertEqual(json.loads(self.works(*command, stdin=b"a").stdout), [1, 3])
+        self.assertEqual([file.read_bytes() for file in (self.work / "models").rglob("*.gguf")], [older])
+
+    def test_a_setting_that_is_not_applied_is_named(self) -> None:
+        folder = self.make()
+        self.assertEqual(self.works("inspect", str(folder)).stderr, b"")
+        self.change(folder / "config.json", final_logit_softcapping=30, clip_qkv=None, initializer_range=1)
+        self.change(folder / "tokenizer_config.json", do_lower_case=True)
+        warnings = self.works("run", str(folder), "--prompt-tokens", "3", "-n", "1").stderr.decode()
+        self.assertIn("config.json has 'final_logit_softcapping', which Kvasir ignores", warnings)
+        self.assertIn("tokenizer_config.json has 'do_lower_case', which", warnings)
+        keys, tensors = family_folder.read_gguf(self.quantized(folder))
+        (self.work / "new.gguf").write_bytes(family_folder.gguf(keys | {"llama.attention.new_scale": [6, 0.5]}, tensors))
+        self.assertIn(b"has 'llama.attention.new_scale', which", self.works("inspect", str(self.work / "new.gguf")).stderr)
+
     def test_the_post_processor_decides_about_the_first_token(self) -> None:
         folder = self.make()
         self.assertEqual(json.loads(self.works("tokenize", str(folder), stdin=b"a").stdout), [3])
