@@ -69,9 +69,12 @@ def write(path: str, architecture: str, template: str = TEMPLATE) -> None:
     tokens = ALPHABET + MARKS
     sizes: dict[str, Any] = {
         "context_length": 65536, "embedding_length": WIDTH, "feed_forward_length": WIDTH, "block_count": len(ATTENDS),
-        "attention.head_count": HEADS, "attention.head_count_kv": [HEADS * attends for attends in ATTENDS],
-        "shortconv.l_cache": TAPS, "ssm.conv_kernel": TAPS, "ssm.state_size": KEY_DIM, "ssm.group_count": 1,
-        "ssm.inner_size": WIDTH, "ssm.time_step_rank": HEADS}
+        "attention.head_count": HEADS, "attention.head_count_kv": [HEADS * attends for attends in ATTENDS]}
+    if architecture == "lfm2":
+        sizes["shortconv.l_cache"] = TAPS
+    else:
+        sizes |= {"ssm.conv_kernel": TAPS, "ssm.state_size": KEY_DIM, "ssm.group_count": 1, "ssm.inner_size": WIDTH,
+                  "ssm.time_step_rank": HEADS}
     if architecture == "qwen35":
         sizes |= {"attention.head_count_kv": HEADS, "full_attention_interval": 2}
     fields = [field(f"{architecture}.{key}", U32, size) for key, size in sizes.items()] + [
