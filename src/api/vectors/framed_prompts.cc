@@ -49,7 +49,8 @@ StatusOr<FramedPrompts> FramedPrompts::ForRanking(const ServedModel& model, std:
   if (!prompts.by_messages_ && plain.empty()) {
     return InvalidArgument(
         "it has no template for a query and a document; if it is a reranker, give one with "
-        "--chat-template FILE that writes the messages with the roles \"query\" and \"document\"");
+        "--chat-template FILE that names the roles \"query\" and \"document\" and writes their "
+        "messages");
   }
   if (!prompts.by_messages_ && instruction.has_value() &&
       instruction_at == std::string_view::npos) {
