@@ -2,14 +2,20 @@
 #include <fcntl.h>
 #include <unistd.h>
 
+#include <cerrno>
 #include <cstdio>
 #include <cstdlib>
+#include <cstring>
+#include <exception>
+#include <new>
 #include <string>
+#include <system_error>
 #include <utility>
 #include <vector>
 
 #include "base/status.h"
 #include "cli/command_line.h"
+#include "cli/model_room.h"
 #include "cli/output.h"
 
 namespace kvasir {
@@ -32,12 +38,34 @@ int ExitCodeOf(const Status& status) {
 
 int Fail(const Status& status) {
   std::string message(MessageOf(status));
+  if (message.ends_with(std::strerror(ENOMEM))) message = MessageOf(WithAddressLimit(status));
   // An error is printed on one line, even if a library's message has several.
   for (char& c : message) {
     if (c == '\n' || c == '\r') c = ' ';
   }
   PrintError("kvasir: {}\n", message);
   return ExitCodeOf(status);
+}
+
+// The standard library throws if the system refuses a thread or memory. That is no fault of the
+// program, so it ends with a message. Any other exception aborts it.
+void ReportRefusalsOfTheSystem() {
+  static const std::terminate_handler kAbort = std::set_terminate([] {
+    const auto leave = [](const char* problem) {
+      std::_Exit(Fail(WithAddressLimit(ResourceExhausted("{}", problem))));
+    };
+    try {
+      if (std::current_exception()) throw;
+    } catch (const std::bad_alloc&) {
+      leave("out of memory");
+    } catch (const std::system_error& error) {
+      if (error.code().value() == EAGAIN) leave("the system refuses another thread");
+      kAbort();
+    } catch (...) {
+      kAbort();
+    }
+    kAbort();
+  });
 }
 
 // If a standard stream is closed, the next file or socket gets its number, and we would print into
@@ -67,6 +95,7 @@ void FindSystemCertificates() {
 }
 
 int Main(const std::vector<std::string>& args) {
+  ReportRefusalsOfTheSystem();
   FindSystemCertificates();
   StatusOr<ParsedCommandLine> parsed = ParseCommandLine(args);
   if (!parsed.ok()) return Fail(parsed.status());

@@ -3,6 +3,8 @@
 #include <sys/mman.h>
 
 #include <algorithm>
+#include <cerrno>
+#include <cstring>
 #include <utility>
 
 #include "base/check.h"
@@ -82,8 +84,8 @@ StatusOr<std::span<const std::byte>> ConvertedTensors::Add(const GgufTensor& ten
   std::unique_ptr<Tensor>& added = (is_matrix ? matrices_ : vectors_)[std::string(tensor.name)];
   added = std::make_unique<Tensor>(view, release);
   if (!added->ok()) {
-    return ResourceExhausted("tensor {}: there is no address space for its {} bytes",
-                             Quoted(tensor.name), view.byte_count());
+    return ResourceExhausted("tensor {}: cannot map its {} bytes: {}", Quoted(tensor.name),
+                             view.byte_count(), std::strerror(ENOMEM));
   }
   if (!is_matrix) added->Prepare();
   return std::span<const std::byte>(added->bytes());

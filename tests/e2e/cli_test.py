@@ -1,5 +1,6 @@
 """The command line: help, hints, settings from file and environment, and what bad input is told."""
 
+import functools
 import json
 import os
 import resource
@@ -141,6 +142,23 @@ class ThreadsTest(ProgramTest):
                                     check=False)
             self.assertEqual(result.returncode, 1, result.stderr)
             self.assertRegex(result.stderr.decode(), r"\Akvasir: [^\n]*1000 threads[^\n]*\n\Z")
+
+    def test_a_server_starts_under_a_low_limit_or_names_it(self):
+        need(SMOLLM2)
+        for mib in range(500, 1000, 60):
+            limit = functools.partial(resource.setrlimit, resource.RLIMIT_AS, (mib << 20, mib << 20))
+            with self.subTest(mib), subprocess.Popen(
+                    [BINARY, "serve", SMOLLM2, "--port", "0", "--threads", "2"], stdout=subprocess.PIPE,
+                    stderr=subprocess.STDOUT, text=True, env=clean_environment(), preexec_fn=limit) as server:
+                said = ""
+                for line in server.stdout:
+                    said += line
+                    if "ready on" in line:
+                        server.kill()
+                        break
+                else:
+                    self.assertEqual(server.wait(), 1, said)
+                    self.assertIn("`ulimit -v`", said)
 
 
 class SettingsTest(ProgramTest):
