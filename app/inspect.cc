@@ -1,4 +1,5 @@
 // kvasir inspect: what is in a model file.
+#include <filesystem>
 #include <string>
 
 #include "cli/command.h"
@@ -27,7 +28,12 @@ class InspectCommand : public Command {
   }
 
   StatusOr<int> Run() override {
-    KV_ASSIGN_OR_RETURN(const OutlinedModel outlined, OutlineModel(model_.path, models_dir_));
+    OutlinedModel outlined;
+    std::error_code error;
+    // FOLDER:TYPE needs no download, and scripts use it to quantize a folder in advance.
+    if (!std::filesystem::is_directory(model_.path.substr(0, model_.path.rfind(':')), error)) {
+      KV_ASSIGN_OR_RETURN(outlined, OutlineModel(model_.path, models_dir_));
+    }
     if (outlined.outline != nullptr) {
       model_ = outlined.model;
     } else {
