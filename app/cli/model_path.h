@@ -33,8 +33,8 @@ Status FetchModel(ModelPath* model, const std::string& models_dir,
 
 // The model as FetchModel will give it, but without its weights.
 struct OutlinedModel {
-  std::unique_ptr<ModelOutline>
-      outline;  // Null: FetchModel has no long work to do, or says what fails.
+  // Null if the model is ready on this machine, or after an error, which FetchModel will report.
+  std::unique_ptr<ModelOutline> outline;
   ModelPath model;
 };
 // Downloads only settings and headers, and quantizes nothing. Fails only with kCancelled.
@@ -44,9 +44,9 @@ StatusOr<OutlinedModel> OutlineModel(const std::string& typed, const std::string
 // this machine, is refused before it is downloaded or quantized.
 Status FetchModelToLoad(ModelPath* model, const std::string& models_dir);
 
-// The same as FetchModel for `kvasir pull`: `options.url` is a URL or the name of a repository. If a URL names one
-// part of a split model (NAME-00001-of-00003.gguf), all parts are downloaded, unless `options` has a
-// checksum or a name.
+// FetchModel for `kvasir pull`: `options.url` is a URL or the name of a repository. If a URL names
+// one part of a split model (NAME-00001-of-00003.gguf), all parts are downloaded, unless `options`
+// has a checksum or a name.
 StatusOr<ModelPath> PullModel(FetchOptions options, bool quiet,
                               WithoutType without_type = WithoutType::kQuantized);
 
