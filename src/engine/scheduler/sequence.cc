@@ -1,6 +1,7 @@
 #include "engine/scheduler/sequence.h"
 
 #include <algorithm>
+#include <bit>
 #include <utility>
 
 #include "base/check.h"
@@ -24,6 +25,17 @@ Status CheckPrompt(std::span<const TokenId> prompt, uint32_t vocab_size, uint32_
                            max_tokens);
   }
   return OkStatus();
+}
+
+// The token of a mask that has exactly one bit.
+std::optional<TokenId> OnlyTokenOf(std::span<const uint64_t> mask) {
+  std::optional<TokenId> only;
+  for (size_t word = 0; word < mask.size(); ++word) {
+    if (mask[word] == 0) continue;
+    if (only.has_value() || !std::has_single_bit(mask[word])) return std::nullopt;
+    only = TokenId{static_cast<int32_t>(word * 64) + std::countr_zero(mask[word])};
+  }
+  return only;
 }
 
 }  // namespace
@@ -86,8 +98,9 @@ bool Sequence::EndsAnswer(TokenId token) const {
          std::ranges::count(options_.stop_tokens, token) > 0;
 }
 
-bool Sequence::EndsTooEarly(TokenId token, std::span<const TokenId> ahead) const {
-  return !MayEndAfter(ahead) && std::ranges::count(ends_, token) > 0;
+bool Sequence::IsBarred(TokenId token, std::span<const TokenId> ahead) const {
+  return sampler_.Suppresses(token) ||
+         (!MayEndAfter(ahead) && std::ranges::count(ends_, token) > 0);
 }
 
 Sequence::Chunk Sequence::NextChunk(uint32_t computed, uint32_t max_tokens) const {
@@ -107,7 +120,7 @@ std::optional<TokenId> Sequence::ChooseLargest(const LogitsRow& logits,
   if (const std::optional<TokenId> dictated = Dictated(ahead)) return dictated;
   if (!chooses_largest()) return std::nullopt;
   const TokenId largest{static_cast<int32_t>(ArgMax(logits))};
-  if (EndsTooEarly(largest, ahead) || sampler_.Suppresses(largest)) return std::nullopt;
+  if (IsBarred(largest, ahead)) return std::nullopt;
   if (!matcher_.has_value()) return largest;
   GrammarMatcher matcher = *matcher_;
   for (const TokenId token : ahead) KV_CHECK(Follow(token, matcher));
@@ -141,6 +154,11 @@ void Sequence::Allow(std::span<const TokenId> ahead, std::vector<uint64_t>* mask
 
 TokenId Sequence::ChooseAmong(std::span<const uint64_t> mask, const LogitsRow& logits,
                               SamplerScratch& scratch, std::span<const TokenId> ahead) const {
+  // As in ForcedToken, no bias forbids the only token that the grammar allows.
+  if (!options_.sampling.logit_bias.empty()) {
+    const std::optional<TokenId> only = OnlyTokenOf(mask);
+    if (only.has_value() && !IsBarred(*only, ahead)) return *only;
+  }
   const auto banned =
       MayEndAfter(ahead) ? std::span<const TokenId>() : std::span<const TokenId>(ends_);
   return sampler_.Sample(logits, known_.size() + ahead.size(), scratch, banned, ahead, mask);
@@ -180,7 +198,7 @@ std::optional<TokenId> Sequence::ForcedToken() {
     return std::nullopt;
   }
   const TokenId token{static_cast<int32_t>(*only)};
-  if (EndsTooEarly(token, {}) || sampler_.Suppresses(token)) return std::nullopt;
+  if (IsBarred(token, {})) return std::nullopt;
   return token;
 }
 

@@ -86,9 +86,9 @@ class Sequence {
   TokenId Choose(const LogitsRow& logits, SamplerScratch& scratch,
                  std::span<const TokenId> ahead = {}) const;
 
-  // The two halves of Choose, where ChooseLargest has no answer. Allow gives `mask` a bit for each token that the grammar allows after
-  // `ahead`; without a grammar it empties it. ChooseAmong does not touch the grammar, so it may run
-  // while another thread works on a sequence with the same grammar.
+  // The two halves of Choose, where ChooseLargest has no answer. Allow gives `mask` a bit for each
+  // token that the grammar allows after `ahead`; without a grammar it empties it. ChooseAmong does
+  // not touch the grammar, so it may run while another thread works on a sequence with the same one.
   void Allow(std::span<const TokenId> ahead, std::vector<uint64_t>* mask) const;
   TokenId ChooseAmong(std::span<const uint64_t> mask, const LogitsRow& logits,
                       SamplerScratch& scratch, std::span<const TokenId> ahead) const;
@@ -156,8 +156,8 @@ class Sequence {
   bool MayEndAfter(std::span<const TokenId> ahead) const {
     return known_.size() + ahead.size() - prompt_tokens_ >= options_.min_new_tokens;
   }
-  // Whether min_new_tokens forbids `token` after `ahead`.
-  bool EndsTooEarly(TokenId token, std::span<const TokenId> ahead) const;
+  // Whether the model's makers or min_new_tokens forbid `token` after `ahead`.
+  bool IsBarred(TokenId token, std::span<const TokenId> ahead) const;
   // Advances `matcher` by `token`. Returns whether the grammar allows the token there.
   bool Follow(TokenId token, GrammarMatcher& matcher) const;
   bool MayFollow(TokenId token, GrammarMatcher matcher) const;

@@ -2,6 +2,7 @@
 
 #include <gtest/gtest.h>
 
+#include <cmath>
 #include <memory>
 #include <regex>
 #include <string>
@@ -229,6 +230,20 @@ TEST_F(SequenceTest, OneAllowedTokenIsForced) {
   EXPECT_EQ((*sequence)->ForcedToken(), std::nullopt);
   (*sequence)->Append(ByteIds("Z")[0]);
   EXPECT_EQ((*sequence)->ForcedToken(), ByteIds("Q")[0]);
+}
+
+TEST_F(SequenceTest, AForcedTokenIsAlsoChosenBehindAGuessWhateverItsBias) {
+  const TokenId forced = ByteIds("Q")[0];
+  SequenceOptions options;
+  options.grammar = *Grammar::FromRegex("[ab]Q");
+  options.sampling.logit_bias = {{forced, -INFINITY}};
+  const auto sequence = Create(Ids("x"), options);
+  ASSERT_TRUE(sequence.ok());
+  const std::vector<float> logits(tokenizer_->vocab_size());
+  SamplerScratch scratch(static_cast<uint32_t>(logits.size()));
+  EXPECT_EQ((*sequence)->Choose(logits, scratch, ByteIds("a")), forced);
+  (*sequence)->Append(ByteIds("a")[0]);
+  EXPECT_EQ((*sequence)->ForcedToken(), forced);
 }
 
 TEST_F(SequenceTest, GuessesThatTheGrammarForbidsAreNotCounted) {
