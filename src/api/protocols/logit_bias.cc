@@ -18,6 +18,7 @@ using LogitBiases = std::vector<std::pair<TokenId, float>>;
 
 constexpr size_t kMaxLogitBiases = 1024;
 constexpr size_t kMaxBiasedTextBytes = 256;
+constexpr size_t kMaxBiasedTokens = 4096;  // Each answer in the queue has a copy of the biases.
 constexpr double kMaxListedBias = 1e9;
 
 // NaN if `bias` is no number. -100 is a ban, as OpenAI documents it.
@@ -77,6 +78,10 @@ std::optional<ApiError> ReadBiasList(std::string_view name, const Value& list,
                       name, i, kMaxBiasedTextBytes);
     }
     for (const TokenId token : *tokens) sums[token] += effect;
+  }
+  if (sums.size() > kMaxBiasedTokens) {
+    return BadField(name, "The texts of '{}' have {} different tokens, at most {} are allowed",
+                    name, sums.size(), kMaxBiasedTokens);
   }
   out->assign(sums.begin(), sums.end());
   return std::nullopt;
