@@ -204,12 +204,16 @@ BegunGrammar GrammarAfter(std::string_view begun, CallGrammarOptions options, Gr
   Grammar::Shared grammar = attempt();
   if (grammar != nullptr || !options.content.has_value()) return {grammar, grammar != nullptr};
   // A grammar has the properties in the order of the schema, but JSON Schema allows any. Each key
-  // is searched for, so only the end of a long text counts.
+  // is searched for, so only the end of a long text counts, and a huge schema keeps its order.
   constexpr size_t kSearchedBytes = 4096;
-  options.content = InOrderOf(begun.substr(begun.size() - std::min(begun.size(), kSearchedBytes)),
-                              *options.content, false);
-  grammar = attempt();
-  if (grammar != nullptr) return {grammar, true};
+  constexpr int64_t kMaxReorderedWeight = 128 << 10;
+  if (options.content->weight() <= kMaxReorderedWeight) {
+    const std::string_view end =
+        begun.substr(begun.size() - std::min(begun.size(), kSearchedBytes));
+    options.content = InOrderOf(end, *options.content, /*is_properties=*/false);
+    grammar = attempt();
+    if (grammar != nullptr) return {grammar, true};
+  }
   options.content = jinja::Value::Dict({{"type", UntrustedString("object")}});
   return {attempt(), false};
 }
