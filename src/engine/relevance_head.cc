@@ -36,8 +36,9 @@ StatusOr<RelevanceHead> RelevanceHead::Load(const GgufFile& file, const ModelCon
     return InvalidArgument("it has neither a classifier nor the tokens 'yes' and 'no'");
   }
   for (const TokenId token : settings.score_tokens) {
-    UnpackRow(weights.head(), static_cast<uint32_t>(Index(token)),
-              head.rows_.emplace_back(config.d_model));
+    const auto row = static_cast<uint32_t>(Index(token));
+    if (row >= config.vocab_size) return InvalidArgument("its token {} has no logit", row);
+    UnpackRow(weights.head(), row, head.rows_.emplace_back(config.d_model));
     if (head.rows_.size() == 2) break;
   }
   head.scale_ = config.logit_scale;
