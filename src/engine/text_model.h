@@ -32,8 +32,7 @@ class TextModel {
   const std::string& bos_text() const { return bos_text_; }
   const std::string& eos_text() const { return eos_text_; }
 
-  // What the file recommends ("general.sampling.*"). Values that it lacks are the usual ones, but
-  // min_p is 0 beside any recommendation.
+  // As RecommendedSampling returns it.
   const SamplingOptions& sampling() const { return sampling_; }
 
   // nullopt: the model cannot fill in the middle of a text.

@@ -16,9 +16,8 @@
 namespace kvasir {
 
 inline constexpr std::string_view kNoHeadRefusal =
-    "this model has no output matrix (lm_head), so it cannot predict text; `kvasir serve` offers "
-    "it "
-    "at /v1/embeddings or /v1/rerank";
+    "this model has no output matrix (lm_head), so it cannot predict text; "
+    "`kvasir serve` offers it at /v1/embeddings or /v1/rerank";
 
 struct VectorSettings {
   std::optional<Pooling> pooling;  // Set if the model is made for embeddings. Others use kLast.

@@ -23,8 +23,8 @@ struct InfillMarks {
   bool suffix_first = false;
   std::optional<TokenId> repository;  // Before the name of a project,
   std::optional<TokenId> file;        // and before the name and the text of each of its files.
-  std::vector<TokenId>
-      ends;  // They end the middle, though they do not end the model's other answers.
+  // They end the middle, though they do not end the model's other answers.
+  std::vector<TokenId> ends;
 
   // Appends the marks and both texts. The middle follows them.
   void Append(std::span<const TokenId> before, std::span<const TokenId> after,

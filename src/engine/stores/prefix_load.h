@@ -31,8 +31,8 @@ class PrefixLoad {
  public:
   struct Options {
     size_t store = 0;
-    uint64_t ticket =
-        0;  // That of the question, so that a store knows which of its parts answered.
+    // That of the question, so that a store knows which of its parts answered.
+    uint64_t ticket = 0;
     uint64_t state_ticket = 0;  // As StateLoad::Options::ticket.
     SequenceId held{};          // From KvCache::Hold. The load begins at its end.
     uint32_t cached = 0;        // The blocks that would be reused without this load.

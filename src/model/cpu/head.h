@@ -53,8 +53,8 @@ class CpuHead {
   CpuStream& stream_;
   std::optional<HeadScan> scan_;
   bool scans_ = false;  // This step uses scan_.
-  std::vector<uint32_t>
-      slots_;  // [logits rows] The place among the projected rows, or kHiddenOnly.
+  // [logits rows] The place among the projected rows, or kHiddenOnly.
+  std::vector<uint32_t> slots_;
   std::vector<uint8_t> sums_wanted_;  // [projected rows] The sequence's wants_log_sums.
   float* logits_ = nullptr;           // [projected rows, vocab]
   float* maxima_ = nullptr;           // [projected rows, LogitsBlocks(vocab)]
