@@ -98,6 +98,7 @@ class TokenizerWriter {
       if (kinds_[id] != TokenKind::kUnused && vocabulary_.tokens[id] != text) {
         added.Fail("id", fmt::format("is that of two tokens, one of them {}", Quoted(text, 40)));
       }
+      if (added.Flag("single_word", false)) added.Refuse("single_word");
       AddToken(added, id, text);
     }
     if (settings != nullptr) AddMissingTokens(settings->Child("added_tokens_decoder"));
@@ -121,7 +122,6 @@ class TokenizerWriter {
   }
 
   void AddToken(const HubConfig& added, uint32_t id, const std::string& text) {
-    if (added.Flag("single_word", false)) added.Refuse("single_word");
     added_.insert(text);
     vocabulary_.tokens[id] = text;
     if (added.Flag("special", false) || LooksLikeControl(text)) {
