@@ -244,6 +244,12 @@ class FieldsTest(ServerTest):
         started = [*SKY, {"role": "assistant", "content": "The sky is blue because"}]
         self.assertTrue(prompt(started, continue_final_message=True).endswith("The sky is blue because"))
 
+    def test_biased_texts_cannot_name_the_whole_vocabulary(self):
+        text = self.server.post("/detokenize", {"tokens": list(range(1000, 9000))})["content"]
+        biases = [[text[at:at + 60], 1] for at in range(0, len(text), 60)]
+        self.refused("/v1/chat/completions", {"messages": SKY, "max_tokens": 1, "logit_bias": biases},
+                     says="at most 4096")
+
     def test_lengths(self):
         long = self.server.chat(SKY, max_tokens=3, min_tokens=3, ignore_eos=True)
         self.assertEqual(long["usage"]["completion_tokens"], 3)
