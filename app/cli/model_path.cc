@@ -72,7 +72,8 @@ StatusOr<ModelPath> InType(const std::string& folder, const std::string& repo,
   KV_RETURN_IF_ERROR(CheckFolderType(folder, type));
   const std::string path = QuantizedPath(models_folder, folder, repo, type);
   // A file that was cut short is made again.
-  if (ModelSource::Open(path).ok()) return ModelPath{path, folder};
+  const Status kept = ModelSource::Open(path).status();
+  if (kept.ok() || kept.code() == StatusCode::kResourceExhausted) return ModelPath{path, folder};
   std::error_code error;
   std::filesystem::create_directories(std::filesystem::path(path).parent_path(), error);
   if (error) {

@@ -67,8 +67,9 @@ Status WithAddressLimit(const Status& status) {
       space.rlim_cur == RLIM_INFINITY) {
     return status;
   }
-  return ResourceExhausted("{}; `ulimit -v` allows only {}: raise it, or give fewer --threads",
-                           MessageOf(status), ShownBytes(space.rlim_cur));
+  return ResourceExhausted(
+      "{}; `ulimit -v` allows only {}: raise it, or lower --kv-memory or --threads",
+      MessageOf(status), ShownBytes(space.rlim_cur));
 }
 
 }  // namespace kvasir

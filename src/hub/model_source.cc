@@ -132,10 +132,18 @@ const ConvertedTensors& ModelSource::converted() const {
 }
 
 StatusOr<std::unique_ptr<ModelSource>> ModelSource::Open(const ModelPath& model) {
+  if (model.quantized_from.empty()) return Open(model.path, model.shown());
+  // The folder's weights count against `ulimit -v`, so they are mapped first, and only for a moment.
+  StatusOr<std::unique_ptr<ModelSource>> original = Open(model.quantized_from, model.shown());
+  if (original.ok()) (*original)->files_.clear();
   KV_ASSIGN_OR_RETURN(std::unique_ptr<ModelSource> source, Open(model.path, model.shown()));
-  if (model.quantized_from.empty()) return source;
-  KV_ASSIGN_OR_RETURN(source->original_, Open(model.quantized_from, model.shown()));
-  source->original_->files_.clear();  // Its weights would count against `ulimit -v`.
+  if (original.status().code() == StatusCode::kResourceExhausted) {
+    source->warnings_.push_back(
+        fmt::format("{}; using the settings in the quantized file, which may be older",
+                    MessageOf(original.status())));
+    return source;
+  }
+  KV_ASSIGN_OR_RETURN(source->original_, std::move(original));
   source->gguf_ = source->gguf_->WithMetadataOf(source->original_->gguf());
   source->warnings_ = source->original_->warnings_;
   return source;
