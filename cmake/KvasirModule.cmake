@@ -1,13 +1,14 @@
-# kvasir_module(NAME [DEPS module...] [LIBS library...] [TEST_LIBS library...] [option of kvasir_test...])
+# kvasir_module(NAME [ONE_UNIT] [DEPS module...] [LIBS library...] [TEST_LIBS library...] [option of kvasir_test...])
 #
 # One folder of src/ is one static library kvasir_NAME of all *.cc files in it and below, and, if there are
 # *_test.cc files, one test program NAME_test. DEPS are the modules that the table in docs/dev/ARCHITECTURE.md
 # allows; LIBS are third-party targets, private since their headers appear only in .cc files.
 # A subfolder `testing` is no part of the product. TEST_LIBS are libraries that only the tests need.
+# ONE_UNIT compiles the subfolders together with the top one, for modules whose parts share most of their headers.
 # The tests run under both sanitizers; kvasir_test() explains the two options that restrict this.
 # Files are globbed with CONFIGURE_DEPENDS: adding a file needs no edit here.
 function(kvasir_module name)
-  cmake_parse_arguments(ARG "" "" "DEPS;LIBS;TEST_LIBS;WITHOUT;RELEASE_ONLY" ${ARGN})
+  cmake_parse_arguments(ARG "ONE_UNIT" "" "DEPS;LIBS;TEST_LIBS;WITHOUT;RELEASE_ONLY" ${ARGN})
   file(GLOB_RECURSE sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/*.cc)
   set(tests ${sources})
   list(FILTER sources EXCLUDE REGEX "(_(test|bench|fuzz)|/testing/[^/]*)\\.cc$")
@@ -26,7 +27,11 @@ function(kvasir_module name)
   if(NOT name STREQUAL "kernels")
     kvasir_use_headers(kvasir_${name} product)
   endif()
-  kvasir_compile_folders(kvasir_${name})
+  set(unit "")
+  if(ARG_ONE_UNIT)
+    set(unit src_${name})
+  endif()
+  kvasir_compile_folders(kvasir_${name} ${unit})
   if(KVASIR_TESTS AND tests)
     kvasir_test(${name}_test SOURCES ${tests} LIBS kvasir_${name} ${ARG_LIBS} ${ARG_TEST_LIBS}
       WITHOUT ${ARG_WITHOUT} RELEASE_ONLY ${ARG_RELEASE_ONLY})
@@ -86,11 +91,11 @@ function(kvasir_test name)
   endforeach()
 endfunction()
 
-# kvasir_compile_folders(TARGET)
+# kvasir_compile_folders(TARGET [UNIT])
 #
 # Compiles all files of a folder as one, which takes a third of the time: headers are read and templates
 # are instantiated once. File-local names must therefore be unique within a folder. The `clang` preset
-# compiles each file by itself, so that a missing #include is found.
+# compiles each file by itself, so that a missing #include is found. With UNIT, all folders are one.
 function(kvasir_compile_folders target)
   if(KVASIR_TIDY)
     return()
@@ -101,6 +106,9 @@ function(kvasir_compile_folders target)
     get_filename_component(folder ${folder} DIRECTORY)
     file(RELATIVE_PATH folder ${CMAKE_SOURCE_DIR} ${folder})
     string(MAKE_C_IDENTIFIER ${folder} group)
+    if(ARGC GREATER 1)
+      set(group ${ARGV1})
+    endif()
     set_property(SOURCE ${source} PROPERTY UNITY_GROUP ${group})
   endforeach()
   set_target_properties(${target} PROPERTIES UNITY_BUILD ON UNITY_BUILD_MODE GROUP)
