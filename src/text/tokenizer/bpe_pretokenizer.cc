@@ -43,8 +43,8 @@ constexpr std::string_view kO200k = KVASIR_HEAD KVASIR_UPPER
     "*" KVASIR_LOWER "+" KVASIR_CONTRACTIONS "?|" KVASIR_HEAD KVASIR_UPPER "+" KVASIR_LOWER
     "*" KVASIR_CONTRACTIONS R"(?|\p{N}{1,3})" KVASIR_SLASH_TAIL;
 constexpr std::string_view kYoutuScripts =
-    "[가-힣ㄱ-ㆎ]+|[！…“”‘’—：；，、-〿︰-﹏]+|[ㄅ-ㄯ]+|[一-龥぀-ゟ゠-ヿ]"
-    "+";
+    "[가-힣ㄱ-ㆎ]+|[！…“”‘’—：；，、-〿︰-﹏]+"
+    "|[ㄅ-ㄯ]+|[一-龥぀-ゟ゠-ヿ]+";
 constexpr std::string_view kYoutu = KVASIR_HEAD KVASIR_UPPER
     "*" KVASIR_LOWER "+" KVASIR_CONTRACTIONS "?|" KVASIR_HEAD KVASIR_UPPER "+" KVASIR_LOWER
     "*" KVASIR_CONTRACTIONS R"(?|\p{N})" KVASIR_SLASH_TAIL;
