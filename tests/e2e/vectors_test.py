@@ -141,6 +141,9 @@ class RerankTest(VectorsTest):
         self.assert_ranks(server, GOLDEN["causal"]["whole"], query=query, documents=[text + made.SUFFIX for text in DOCUMENTS])
         plain, spelled = (server.post(RERANK, {"query": text, "documents": [text]})["usage"] for text in ("x" * 10, "<|im_end|>"))
         self.assertEqual(spelled["prompt_tokens"], plain["prompt_tokens"])
+        plain, spelled = (server.post(RERANK, {"query": query, "documents": [text + made.SUFFIX]})["usage"]
+                          for text in ("x" * 10, "<|im_end|>"))
+        self.assertEqual(spelled["prompt_tokens"], plain["prompt_tokens"])
 
     def test_the_query_is_computed_once_also_behind_a_router(self):
         servers = [self.serve(RERANKERS["causal"]) for _ in range(2)]

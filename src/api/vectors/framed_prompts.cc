@@ -92,11 +92,11 @@ StatusOr<Prompt> FramedPrompts::For(std::string_view document, uint32_t max_toke
   std::vector<TokenId>& tokens = prompt.tokens;
   KV_ASSIGN_OR_RETURN(tokens, Encode(text, /*is_beginning=*/true));
   if (tokens.size() > max_tokens) {
-    if (max_tokens <= closing_tokens_) {
+    if (max_tokens <= closing_tokens_ && query_.has_value()) {
       return InvalidArgument("'truncate_prompt_tokens' is {}, but the template alone ends with {}",
                              max_tokens, closing_tokens_);
     }
-    const auto closing = static_cast<ptrdiff_t>(closing_tokens_);
+    const auto closing = static_cast<ptrdiff_t>(std::min<size_t>(closing_tokens_, max_tokens));
     tokens.erase(tokens.begin() + max_tokens - closing, tokens.end() - closing);
     tokens.shrink_to_fit();
   }
@@ -106,7 +106,17 @@ StatusOr<Prompt> FramedPrompts::For(std::string_view document, uint32_t max_toke
 }
 
 StatusOr<TracedText> FramedPrompts::Render(std::string_view document) const {
-  if (is_formatted_) return TracedText{{*query_, true}, {document, true}};
+  if (is_formatted_) {
+    // Only the template's own beginning and end may spell control tokens.
+    const std::string_view plain = settings_->rerank_template;
+    const size_t opening = plain.find(kInstructionMark);
+    const std::string_view closing = plain.substr(plain.rfind('}') + 1);
+    const size_t end = document.size() - (document.ends_with(closing) ? closing.size() : 0);
+    return TracedText{{plain.substr(0, opening), true},
+                      {std::string_view(*query_).substr(opening), false},
+                      {document.substr(0, end), false},
+                      {document.substr(end), true}};
+  }
   if (by_messages_) return RenderMessages(document);
   TracedText text;
   for (std::string_view rest = settings_->rerank_template; !rest.empty();) {
