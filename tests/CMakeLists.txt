@@ -13,15 +13,17 @@ kvasir_compile_folders(kvasir_golden_model)
 # Models, tokenizers and answers against oracles, on the real models and on small random ones. Under a
 # sanitizer they would take hours.
 file(GLOB golden_tests CONFIGURE_DEPENDS golden/*_test.cc)
-list(FILTER golden_tests EXCLUDE REGEX "(allocation|_gate)_test.cc$")
+set(gate_tests ${golden_tests})
+set(gates "(_gate|head_scan_golden|reference_golden|same_answers_golden)_test.cc$")
+list(FILTER gate_tests INCLUDE REGEX ${gates})
+list(FILTER golden_tests EXCLUDE REGEX "${gates}|allocation_test.cc$")
 kvasir_test(golden_test SOURCES ${golden_tests} LIBS kvasir_golden_model kvasir_engine
   MODELS SHARDS 2 WITHOUT asan tsan)
 kvasir_compile_folders(golden_test)
 
-# The gates compare the bits of one model under all ways to cut and batch its work, and on the GPU. They take minutes.
-file(GLOB gate_tests CONFIGURE_DEPENDS golden/*_gate_test.cc)
+# The gates compute each model in many ways, and compare the results. They take minutes.
 kvasir_test(gate_test SOURCES ${gate_tests} LIBS kvasir_golden_model kvasir_engine
-  MODELS SHARDS 4 WITHOUT asan tsan)
+  MODELS SHARDS 5 WITHOUT asan tsan)
 kvasir_compile_folders(gate_test)
 
 # A program of its own, since it replaces operator new.
