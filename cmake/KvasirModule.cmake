@@ -35,7 +35,7 @@ function(kvasir_module name)
   if(KVASIR_TESTS AND tests)
     kvasir_test(${name}_test SOURCES ${tests} LIBS kvasir_${name} ${ARG_LIBS} ${ARG_TEST_LIBS}
       WITHOUT ${ARG_WITHOUT} RELEASE_ONLY ${ARG_RELEASE_ONLY})
-    kvasir_compile_folders(${name}_test)
+    kvasir_compile_folders(${name}_test ${unit})
   endif()
 endfunction()
 

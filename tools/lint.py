@@ -109,6 +109,13 @@ def tidy_together(paths: list[str], flags: Flags, checked: list[str]) -> str:
     return found.replace(f"{ROOT}/", "") or f"{' '.join(paths)}: {CLANG_TIDY} failed\n{done.stderr}"
 
 
+def unit_of(path: str) -> str:
+    """The folder whose files the build compiles as one with this file."""
+    module = Path(*Path(path).parts[:2])
+    rules = module / "CMakeLists.txt"
+    return str(module) if rules.is_file() and "ONE_UNIT" in rules.read_text() else os.path.dirname(path)
+
+
 def tidy(paths: list[str], checked: list[str]) -> bool:
     """Runs clang-tidy on `paths`. It also reports what it finds in other files of `checked`."""
     flags = compile_flags()
@@ -119,7 +126,7 @@ def tidy(paths: list[str], checked: list[str]) -> bool:
             continue
         if source not in flags:
             sys.exit(f"{path}: no target compiles it")
-        groups.setdefault((os.path.dirname(path), flags[source]), []).append(path)
+        groups.setdefault((unit_of(path), flags[source]), []).append(path)
     with concurrent.futures.ThreadPoolExecutor(len(os.sched_getaffinity(0))) as pool:
         findings = "".join(pool.map(lambda group: tidy_together(groups[group], group[1], checked), groups))
     print(findings, end="")
