@@ -94,8 +94,8 @@ TEST_F(PromptOfChatTest, TheLastStatementIsNotAlwaysTheHeader) {
            "{{ 'head' if add_generation_prompt else 'hex' }}",
            "{% if add_generation_prompt or true %}he{% endif %}",
            "{% if add_generation_prompt %}head{% endif %}he",
-           "{% if add_generation_prompt %}hea{% else %}he{% endif %}{{ 'd' if "
-           "add_generation_prompt }}",
+           ("{% if add_generation_prompt %}hea{% else %}he{% endif %}"
+            "{{ 'd' if add_generation_prompt }}"),
        }) {
     EXPECT_EQ(Places(EndingWith(header), ChatOf("u")), std::tuple(0, 7, 7)) << header;
   }
