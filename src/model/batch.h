@@ -16,6 +16,19 @@
 
 namespace kvasir {
 
+// Consecutive rows of an image, which take the place of their tokens' embeddings. An image whose
+// lines are parted by tokens is one BatchImage for each line.
+struct BatchImage {
+  uint32_t begin = 0;    // The position of its first row.
+  uint32_t rows = 0;     // At least 1.
+  uint32_t columns = 1;  // Rows in one line of its grid; divides `rows`. Only M-RoPE uses it.
+  // [rows, n, d_model] The first vector of a row is its embedding. Further ones are added to the row
+  // after the first layers, one after each (DeepStack). May be empty if the step has none of its rows.
+  std::span<const float> values = {};
+
+  uint32_t end() const { return begin + rows; }
+};
+
 struct BatchSequence {
   std::span<const TokenId> tokens;  // To compute now, at positions start, start + 1, ...
   uint32_t start = 0;
@@ -32,6 +45,14 @@ struct BatchSequence {
   bool may_read_all = false;
   bool wants_log_sums = false;  // Log-probabilities will be computed from its logits.
   bool hidden_only = false;     // Its rows of logits get no logits, but ModelRunner::hidden.
+  // All images that begin before the end of `tokens`, in order; later ones may follow. Cached ones
+  // count too, because M-RoPE's angles depend on them. `tokens` may begin inside an image. They may
+  // end inside one unless ImageInput::whole_images(). REQUIRES: empty, or CheckImages succeeds.
+  std::span<const BatchImage> images = {};
+  // For draft heads, on the CPU: [tokens, width] each. A model writes the hidden state of every token
+  // to `hidden_out`, unless that is empty. A head reads one with each token from `hidden_in`.
+  std::span<float> hidden_out = {};
+  std::span<const float> hidden_in = {};
 };
 
 struct Batch {

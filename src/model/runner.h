@@ -16,6 +16,7 @@
 #include <span>
 
 #include "base/ids.h"
+#include "base/status.h"
 #include "kernels/rows/logits_row.h"
 #include "kv/layout.h"
 #include "model/batch.h"
@@ -48,6 +49,9 @@ class ModelRunner {
   // config().context_length; every sequence has at least one token and blocks for all its
   // positions. Allocates nothing.
   virtual void Run(const Batch& batch) = 0;
+
+  // Whether batches may have images. If not, the status says why, for the log.
+  virtual Status CheckImages() const { return Unimplemented("this device cannot read images"); }
 
   // Copies KV within the KV memory, in the order of `copies`.
   virtual void CopyKv(std::span<const KvCopy> copies) = 0;

@@ -33,6 +33,23 @@ inline constexpr std::string_view kEmbeddingTensor = "token_embd.weight";
 inline constexpr std::string_view kOutputNormTensor = "output_norm.weight";
 inline constexpr std::string_view kOwnHeadTensor = "output.weight";
 
+// How a model treats the rows of images (BatchImage). Text without images is computed as without it.
+struct ImageInput {
+  // The layers in which a row sees to the end of its image.
+  enum class Bidirectional : uint8_t { kNone, kWindowLayers, kAllLayers };
+
+  Bidirectional bidirectional = Bidirectional::kNone;
+  // M-RoPE: pairs of channels take the angles of time, line and column in turn, until so many have
+  // those of the line and of the column. The others take the time's. 0: positions are indexes.
+  uint32_t line_pairs = 0;
+  uint32_t column_pairs = 0;
+  uint32_t padding_token = 0;  // What embeddings by layer look up for an image's row.
+
+  // A step must not end inside an image.
+  bool whole_images() const { return bidirectional != Bidirectional::kNone; }
+  bool has_grid() const { return line_pairs != 0 || column_pairs != 0; }
+};
+
 struct ModelConfig {
   std::string architecture;     // "llama", "gemma3", ...
   std::string name;             // general.name, for people; may be empty.
@@ -48,6 +65,7 @@ struct ModelConfig {
   std::vector<Layer> layers;
   uint32_t draft_layer_count = 0;  // The file has so many more layers, which are skipped.
   std::string_view output_norm = kOutputNormTensor;  // A constant: the last norm's tensor.
+  ImageInput images;
 
   uint32_t layer_count() const { return static_cast<uint32_t>(layers.size()); }
   std::string_view head_tensor() const { return tied_head ? kEmbeddingTensor : kOwnHeadTensor; }
