@@ -27,9 +27,12 @@
 #include "kv/kv_cache.h"
 #include "model/config/model_config.h"
 #include "model/cpu/runner.h"
+#include "model/vision/image_encoder.h"
 #include "model/weights.h"
 
 namespace kvasir {
+
+struct EncoderOptions;
 
 struct LoadedModelOptions {
   int thread_count = 1;
@@ -77,6 +80,11 @@ class LoadedModel {
   Status LoadDraft(GgufFile gguf, LoadedModelOptions options);
   LoadedModel* draft() const { return draft_.get(); }  // Null: there is none.
   std::optional<DraftParts> DraftForEngine() const;
+
+  // Gives the model an encoder, and text() its settings. After an error the model works as before,
+  // without images. REQUIRES: no other thread uses the model yet.
+  Status LoadEncoder(const GgufFile& mmproj, const EncoderOptions& options);
+  ImageEncoder* image_encoder() const { return image_encoder_.get(); }  // Null: it cannot see.
 
   const ModelConfig& config() const { return config_; }
   const GgufFile& file() const { return file_; }
@@ -139,6 +147,7 @@ class LoadedModel {
   uint64_t newest_keys_bytes_ = 0;  // Part of kv_bytes_: not in blocks.
   DraftKvShare draft_share_;
   std::unique_ptr<LoadedModel> draft_;
+  std::unique_ptr<ImageEncoder> image_encoder_;  // Refers to team_.
 };
 
 }  // namespace kvasir

@@ -12,6 +12,7 @@
 #include "engine/sampling/sampling_options.h"
 #include "engine/vector_settings.h"
 #include "gguf/file.h"
+#include "model/vision/image_layout.h"
 #include "text/infill.h"
 #include "text/tokenizer/tokenizer.h"
 
@@ -40,6 +41,10 @@ class TextModel {
 
   const VectorSettings& vectors() const { return vectors_; }
 
+  // Null: the model cannot see. The setter is for the time before other threads use this object.
+  const ImageSettings* images() const { return images_.has_value() ? &*images_ : nullptr; }
+  void set_images(const ImageSettings& images) { images_ = images; }
+
  private:
   TextModel() = default;
 
@@ -50,6 +55,7 @@ class TextModel {
   SamplingOptions sampling_;
   std::optional<InfillMarks> infill_;
   VectorSettings vectors_;
+  std::optional<ImageSettings> images_;
 };
 
 }  // namespace kvasir

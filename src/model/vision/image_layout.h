@@ -53,10 +53,10 @@ struct ImageLayout {
   std::vector<std::string> texts;  // One more than units.
 };
 
-// Every size has a layout. REQUIRES: width and height are positive.
-ImageLayout LayOutImage(const ImageSettings& settings, uint32_t width, uint32_t height);
+// Every size has a layout. REQUIRES: it is not empty.
+ImageLayout LayOutImage(const ImageSettings& settings, ImageSize size);
 
-// The pixels of each unit of LayOutImage(settings, picture.width, picture.height).
+// The pixels of each unit of LayOutImage(settings, picture.size).
 std::vector<Image> CutIntoUnits(const ImageSettings& settings, const Image& picture);
 
 // The most rows that LayOutImage gives one unit.
