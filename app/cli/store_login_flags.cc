@@ -50,6 +50,16 @@ void StoreLoginFlags::RegisterClient(Options& options, const char* group) {
       .Type("FILE")
       .NotEmpty()
       .Group(group);
+  options
+      .Add("--store-client-cert", &client_certificate_file_,
+           "As --store-tls, and show this certificate to Redis or Valkey")
+      .Type("FILE")
+      .NotEmpty()
+      .Group(group);
+  options.Add("--store-client-key", &client_key_file_, "Private key of --store-client-cert")
+      .Type("FILE")
+      .NotEmpty()
+      .Group(group);
 }
 
 void StoreLoginFlags::RegisterNode(Options& options, const char* group) {
@@ -127,8 +137,18 @@ StatusOr<std::shared_ptr<Rdma>> StoreLoginFlags::OpenRdma() const {
 StatusOr<StoreAccess> StoreLoginFlags::Access(std::string_view urls) const {
   StoreAccess access;
   KV_ASSIGN_OR_RETURN(access.password, ReadPassword());
-  access.tls = tls_ || !ca_file_.empty();
+  access.tls = tls_ || !ca_file_.empty() || !client_certificate_file_.empty();
   access.ca_file = ca_file_;
+  access.certificate_file = client_certificate_file_;
+  access.key_file = client_key_file_;
+  if (client_certificate_file_.empty() != client_key_file_.empty()) {
+    return InvalidArgument("--store-client-cert and --store-client-key must be given together");
+  }
+  if (!client_certificate_file_.empty()) {
+    const Status status =
+        TlsContext::ForClient("", client_certificate_file_, client_key_file_).status();
+    if (!status.ok()) return WithPrefix(status, "--store-client-cert and --store-client-key");
+  }
   if (!access.tls) KV_RETURN_IF_ERROR(CheckNotEmptyVariable("KVASIR_STORE_CA"));
   if (!ca_file_.empty()) {
     const Status status = TlsContext::ForClient(ca_file_).status();

@@ -38,6 +38,8 @@ class StoreLoginFlags {
   std::string ca_file_;
   std::string certificate_file_;
   std::string key_file_;
+  std::string client_certificate_file_;
+  std::string client_key_file_;
   std::string rdma_;
 };
 

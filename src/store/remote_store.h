@@ -18,7 +18,9 @@ class Rdma;
 struct StoreAccess {
   std::string password;  // For URLs that have none.
   bool tls = false;
-  std::string ca_file;         // Empty: the system's authorities are trusted.
+  std::string ca_file;           // Empty: the system's authorities are trusted.
+  std::string certificate_file;  // With its key; empty: the client shows none.
+  std::string key_file;
   std::shared_ptr<Rdma> rdma;  // For storage nodes that have it too.
 };
 

@@ -342,7 +342,7 @@ TEST_F(NodeStoreTest, NothingIsDoneBeforeTheLogin) {
     EXPECT_THAT(client.Ask(words), HasSubstr("-NOAUTH"));
   }
   const RawClient eager(port_);
-  eager.Send(EncodeRespCommand({"SET", key}, /*value_follows=*/true) + "$5000\r\n");
+  eager.Send(EncodeRespCommand({"SET", key}, /*following=*/1) + "$5000\r\n");
   EXPECT_THAT(eager.Read(), HasSubstr("too long"));
   EXPECT_EQ(LoadAll(0, 4).loaded, 8u);
 

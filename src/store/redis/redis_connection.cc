@@ -151,7 +151,9 @@ Status RedisConnection::Connect(TimeUs now) {
 
 Status RedisConnection::Greet(TimeUs now) {
   if (url_.tls || access_.tls) {
-    KV_ASSIGN_OR_RETURN(const TlsContext tls, TlsContext::ForClient(access_.ca_file));
+    KV_ASSIGN_OR_RETURN(
+        const TlsContext tls,
+        TlsContext::ForClient(access_.ca_file, access_.certificate_file, access_.key_file));
     link_->UseTls(tls.Connect(link_->socket(), address_.host));
   }
   std::vector<std::vector<std::string>> commands;
@@ -166,6 +168,7 @@ Status RedisConnection::Greet(TimeUs now) {
     commands.push_back({"KV.HELLO", std::string(kNodeProtocolVersion)});
   } else {
     commands.push_back({"EXISTS", "kvasir:hello"});  // A Sentinel knows PING, but no keys.
+    commands.push_back({"EXPIRE", "kvasir:hello", "1"});
     commands.push_back({"PING"});
   }
   for (const std::vector<std::string>& command : commands) {
@@ -210,6 +213,10 @@ Status RedisConnection::CheckGreeting(std::string_view command, const RespReply&
 Status RedisConnection::TakeGreeting(const RespReply& reply) {
   const std::string command = std::move(greetings_.front());
   greetings_.pop_front();
+  if (command == "EXPIRE") {  // Another command follows. A cluster checks rights before slots.
+    may_expire_ = !reply.text.starts_with("NOPERM") && !reply.text.starts_with("ERR");
+    return OkStatus();
+  }
   if (state_ == State::kGreet) {
     KV_RETURN_IF_ERROR(CheckGreeting(command, reply));
     if (!greetings_.empty()) return OkStatus();
@@ -225,7 +232,7 @@ Status RedisConnection::TakeGreeting(const RespReply& reply) {
     state_ = State::kTryRdma;
     KV_RETURN_IF_ERROR(offered_rdma_->Connect(reply.text));
     link_->UseRdma(std::move(offered_rdma_));
-    link_->Put(EncodeRespCommand({greetings_.emplace_back("PING")}, /*value_follows=*/true));
+    link_->Put(EncodeRespCommand({greetings_.emplace_back("PING")}, /*following=*/1));
     link_->PutValue(kRdmaProbe, nullptr);
   } else {
     state_ = State::kReady;
@@ -254,6 +261,7 @@ Status RedisConnection::Write(TimeUs now) {
       link_->Put(command.text);
       if (command.value.empty()) continue;
       link_->PutValue(command.value, command.value_owner);
+      link_->Put(command.after_value);
       sent_value_bytes_ += command.value.size();
       break;
     }
@@ -306,16 +314,22 @@ Status RedisConnection::TakeReplies(TimeUs now, std::vector<Ended>* ended) {
 }
 
 std::string RedisConnection::Explain(const Status& reason) const {
-  // A node that ends the greeting without a word has not understood it.
-  const bool is_mute = IsStorageNode(url_) && state_ == State::kGreet &&
-                       reason.code() == StatusCode::kInternal &&
-                       MessageOf(reason).find("certificate") == std::string_view::npos;
+  // A server that ends the greeting without a word has not understood it, or wants a certificate.
+  const bool is_mute = state_ == State::kGreet && reason.code() == StatusCode::kInternal &&
+                       MessageOf(reason).find("its certificate") == std::string_view::npos;
+  std::string_view advice;
+  if (is_mute && IsStorageNode(url_)) {
+    advice =
+        "; check that both sides use TLS (--store-tls) or neither, and that the node is of this "
+        "release";
+  } else if (is_mute && (url_.tls || access_.tls)) {
+    advice =
+        "; by default Redis wants a certificate that it trusts from its clients: give "
+        "--store-client-cert and --store-client-key";
+  }
   return fmt::format("the {} {} cannot be used: {}{}",
                      IsStorageNode(url_) ? "storage node" : "Redis server", address_.Text(),
-                     MessageOf(reason),
-                     is_mute ? "; check that both sides use TLS (--store-tls) or neither, and that "
-                               "the node is of this release"
-                             : "");
+                     MessageOf(reason), advice);
 }
 
 void RedisConnection::Lose(const Status& reason, TimeUs now, std::vector<Ended>* ended) {

@@ -48,8 +48,9 @@ inline bool IsStorageNode(const Url& url) { return url.scheme == "node"; }
 
 struct RedisCommand {
   std::string text;  // From EncodeRespCommand.
-  // The last argument, if `text` lacks it. It is sent without a copy.
+  // The next argument, if `text` lacks it. It is sent without a copy.
   std::span<const std::byte> value;
+  std::string after_value;  // The remaining arguments, encoded.
   std::shared_ptr<const void> value_owner;
   // Where the value in the reply belongs. The owner empties the span when it gives the memory away.
   std::shared_ptr<const std::span<std::byte>> place;
@@ -85,6 +86,8 @@ class RedisConnection {
   bool refused() const { return refused_; }
   // Whether it is ready, or is being opened and has not failed.
   bool takes_commands() const { return problem_.empty(); }
+  // False if the server refused EXPIRE when the connection was last opened.
+  bool may_expire() const { return may_expire_; }
   // How blocks travel, or did last: "tcp", "tls" or "rdma". Empty if it was never ready.
   std::string_view transport() const { return transport_; }
   // Why that is not RDMA, if RDMA was asked for.
@@ -123,6 +126,7 @@ class RedisConnection {
   TimeUs may_reopen_at_ = 0;  // Before that, a connection that is closed counts as failed.
   std::string problem_;
   bool refused_ = false;
+  bool may_expire_ = true;
   std::string_view transport_;
   std::string rdma_problem_;  // While it is not empty, RDMA is not tried.
 

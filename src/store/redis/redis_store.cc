@@ -18,6 +18,8 @@ constexpr size_t kRedisSlots = 16384;
 constexpr TimeUs kMaxNodeLoadMs = 60'000;
 constexpr TimeUs kMapPause = 500'000;
 
+// Managed servers evict only keys that expire (volatile-lru).
+constexpr const char* kExpirySeconds = "2592000";
 constexpr std::string_view kKeyPrefix = "kvasir:{";
 constexpr size_t kShortNameDigits = 16;
 
@@ -82,6 +84,12 @@ RedisStore::Condition RedisStore::Turn(TimeUs now) {
     if (!node.connection.ready()) continue;
     if (is_node_) TendNode(&node);
     totals_.transport = node.connection.transport();
+    if (!node.connection.may_expire() && !std::exchange(told_of_no_expiry_, true)) {
+      Log(
+          fmt::format("the user of {} may not run EXPIRE, so blocks get no expiry, and only the "
+                      "policies allkeys-lru and allkeys-lfu evict them",
+                      url_.text));
+    }
   }
   return condition();
 }
@@ -148,8 +156,7 @@ void RedisStore::Take(const StoreFind& find, TimeUs now) {
   EndQuestion(finding.get());
 }
 
-// TOUCH says whether a key exists, and marks it as used. A script would need fewer commands, but many
-// users may not run scripts.
+// All questions go out together, so a script would save no round trip.
 void RedisStore::FindInRedis(const StoreFind& find, const std::shared_ptr<Finding>& finding) {
   for (size_t run = 0; run < find.names.size(); run += kRunBlocks) {
     const std::string key_start = KeyStart(find.root, find.names[run]);
@@ -158,17 +165,30 @@ void RedisStore::FindInRedis(const StoreFind& find, const std::shared_ptr<Findin
       const auto group = static_cast<uint32_t>(i % find.group_count);
       const std::string key =
           key_start + ToHex(codec_.StoredName(find.names[i / find.group_count], group));
-      RedisCommand command = PlainCommand({"TOUCH", key});
-      command.done = [this, finding, i, key](const RespReply& reply) {
-        NoteRead(&Node::find_refusal, OwnerOf(key), reply);
-        finding->found.failed |= reply.type != RespReply::Type::kNumber;
-        if (reply.number == 1) finding->NoteHeld(i);
-        EndQuestion(finding.get());
-      };
-      ++finding->awaited;
-      Send(OwnerOf(key), std::move(command), /*urgent=*/find.ticket != 0);
+      const Node* const node = OwnerOf(key);
+      AskForKey(key, i, /*renew=*/node != nullptr && node->connection.may_expire(), finding);
     }
   }
+}
+
+// EXPIRE and TOUCH both say whether a key exists, and mark it as used. A server that takes no writes
+// now, such as a replica, still answers TOUCH.
+void RedisStore::AskForKey(const std::string& key, size_t index, bool renew,
+                           const std::shared_ptr<Finding>& finding) {
+  RedisCommand command =
+      renew ? PlainCommand({"EXPIRE", key, kExpirySeconds}) : PlainCommand({"TOUCH", key});
+  command.done = [this, key, index, renew, finding](const RespReply& reply) {
+    if (renew && reply.type == RespReply::Type::kError && !reply.text.empty()) {
+      AskForKey(key, index, /*renew=*/false, finding);
+    } else {
+      NoteRead(&Node::find_refusal, OwnerOf(key), reply);
+      finding->found.failed |= reply.type != RespReply::Type::kNumber;
+      if (reply.number == 1) finding->NoteHeld(index);
+    }
+    EndQuestion(finding.get());
+  };
+  ++finding->awaited;
+  Send(OwnerOf(key), std::move(command), /*urgent=*/finding->found.ticket != 0);
 }
 
 void RedisStore::FindInNode(const StoreFind& find, const std::shared_ptr<Finding>& finding) {
@@ -293,7 +313,9 @@ void RedisStore::Take(StoreOffer offer, TimeUs now) {
     words = {"KV.SET", key, std::to_string(std::min<TimeUs>(age_ms, UINT32_MAX)),
              kept->repair ? "REPAIR" : "NEW"};
   }
-  command.text = EncodeRespCommand(words, /*value_follows=*/true);
+  const bool expires = !is_node_ && node->connection.may_expire();
+  command.text = EncodeRespCommand(words, /*following=*/expires ? 3 : 1);
+  if (expires) command.after_value = EncodeRespString("EX") + EncodeRespString(kExpirySeconds);
   command.value_owner = kept;
   command.value = sealed;
   command.send_by = now + kOfferLimit;

@@ -7,8 +7,8 @@
 // All three are names from the codec, in hexadecimal. NAME is the block's. RUN is the name of the
 // run's first block, and ROOT the root's, both cut to 16 digits. Redis hashes only the part in
 // braces, so a run is on one server of a cluster. Every command has one key, so it also works while
-// the key's slot is moving. The servers evict by themselves (maxmemory-policy allkeys-lru or
-// allkeys-lfu). A storage node has keys and commands of its own (store/node/node_protocol.h).
+// the key's slot is moving. The servers evict by themselves by any policy but noeviction:
+// a key expires 30 days after its last use. A storage node has keys and commands of its own (store/node/node_protocol.h).
 //
 // The store always answers, even if servers fail. A block that does not arrive in time is missing,
 // and a block that cannot be sent soon is dropped.
@@ -91,6 +91,8 @@ class RedisStore final : public ThreadedStore {
   void Take(StoreLoad load, TimeUs now) override;
   void Take(StoreOffer offer, TimeUs now) override;
   void FindInRedis(const StoreFind& find, const std::shared_ptr<Finding>& finding);
+  void AskForKey(const std::string& key, size_t index, bool renew,
+                 const std::shared_ptr<Finding>& finding);
   void FindInNode(const StoreFind& find, const std::shared_ptr<Finding>& finding);
   void EndQuestion(Finding* finding);
   void NoteRead(std::string Node::*refusal, Node* node, const RespReply& reply);
@@ -121,6 +123,7 @@ class RedisStore final : public ThreadedStore {
   std::vector<RedisConnection::Ended> ended_;
   std::vector<std::shared_ptr<Loading>> loadings_;
   Sweep sweep_;
+  bool told_of_no_expiry_ = false;
 
   // The map of the cluster. A single server is a master that has all slots.
   bool is_cluster_;

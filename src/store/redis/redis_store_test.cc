@@ -173,7 +173,7 @@ class FakeRedis {
       if (poll(&waiting, 1, 10) != 1) continue;
       const Descriptor client(accept4(listener_.get(), nullptr, nullptr, SOCK_CLOEXEC));
       if (!Await(client.get(), "PING")) continue;
-      send(client.get(), ":0\r\n+PONG\r\n", 11, MSG_NOSIGNAL);
+      send(client.get(), ":0\r\n:0\r\n+PONG\r\n", 15, MSG_NOSIGNAL);
       if (!Await(client.get(), "GET")) continue;
       while (!may_answer_ && !stop_) std::this_thread::sleep_for(milliseconds(1));
       send(client.get(), answer_.data(), answer_.size(), MSG_NOSIGNAL);
@@ -351,6 +351,29 @@ TEST_F(RedisStoreTest, AFullServerIsReportedOnceWithTheRemedy) {
   EXPECT_EQ(store_->problem(), "");
 }
 
+TEST_F(RedisStoreTest, AServerThatEvictsOnlyExpiringKeysGoesOnStoring) {
+  const RedisForTest redis({"--maxmemory", "5mb", "--maxmemory-policy", "volatile-lru"});
+  redis.Cli("ACL SETUSER kv on '>word' '~kvasir:*' +get +set +touch +expire");
+  Open("redis://kv:word@127.0.0.1:" + std::to_string(redis.port()));
+  OfferAll(0, 48);
+  EXPECT_EQ(store_->numbers().dropped_blocks, 0u);
+  EXPECT_LT(std::stoi(redis.Cli("DBSIZE")), 96);
+  EXPECT_THAT(log(), ::testing::IsEmpty());
+}
+
+TEST_F(RedisStoreTest, UseRenewsTheExpiryAndAServerWithoutWritesStillFinds) {
+  const RedisForTest redis;
+  Open(redis.url());
+  OfferAll(0, 1);
+  const std::string old = KeyInRedis(redis, 0, 0), ending = KeyInRedis(redis, 0, 1);
+  redis.Cli("PERSIST " + old);  // As release 5c41170 stores it.
+  redis.Cli("EXPIRE " + ending + " 86400");
+  EXPECT_EQ(FindFront(2), std::vector<uint8_t>{3});
+  for (const std::string& key : {old, ending}) EXPECT_GT(std::stoi(redis.Cli("TTL " + key)), 86400);
+  redis.Cli("CONFIG SET min-replicas-to-write 1");
+  EXPECT_EQ(FindFront(2), std::vector<uint8_t>{3});
+}
+
 TEST_F(RedisStoreTest, OpensOnlyWhatItCanUseAndSaysWhy) {
   const RedisForTest redis({"--requirepass", "p@ss:word"});
   const std::string server = "127.0.0.1:" + std::to_string(redis.port());
@@ -379,6 +402,8 @@ TEST_F(RedisStoreTest, AUserNeedsNoScriptsAndLearnsWhatItLacks) {
   OfferAll(0, 4);
   EXPECT_EQ(FindFront(8), std::vector<uint8_t>(4, 3));
   EXPECT_EQ(store_->problem(), "");
+  EXPECT_EQ(redis.Cli("TTL " + KeyInRedis(redis, 0, 0)), "-1");
+  EXPECT_THAT(log(), ::testing::ElementsAre(HasSubstr("may not run EXPIRE")));
   for (const std::string command : {"touch", "get"}) {
     for (const char* sign : {"-", "+"}) {
       redis.Cli("ACL SETUSER kv " + (sign + command));
@@ -678,6 +703,13 @@ TEST_F(RedisStoreTest, SpeaksTlsWithServersWhoseCertificateIsTrusted) {
     EXPECT_THAT(WhyNot("rediss://localhost:" + tls_port), HasSubstr("certificate is not accepted"));
     Open(url);
     OfferAll(0, 16);
+    EXPECT_EQ(LoadAll(0, 16).loaded, 32u);
+    redis.Cli("CONFIG SET tls-ca-cert-file " + file + ".crt tls-auth-clients yes");
+    EXPECT_THAT(WhyNot(url), HasSubstr("give --store-client-cert"));
+    RemoteStoreOptions options = {url, [](const std::string&) {}};
+    options.access.certificate_file = file + ".crt";
+    options.access.key_file = file;
+    store_ = RedisStore::Open(options, *codec_).value();
     EXPECT_EQ(LoadAll(0, 16).loaded, 32u);
     unsetenv("SSL_CERT_FILE");
   }

@@ -240,8 +240,8 @@ void RespReader::Received(size_t bytes) {
   KV_CHECK_LE(end_, buffer_.size());
 }
 
-std::string EncodeRespCommand(const std::vector<std::string>& arguments, bool value_follows) {
-  std::string text = fmt::format("*{}\r\n", arguments.size() + (value_follows ? 1 : 0));
+std::string EncodeRespCommand(const std::vector<std::string>& arguments, size_t following) {
+  std::string text = fmt::format("*{}\r\n", arguments.size() + following);
   for (const std::string& argument : arguments) text += EncodeRespString(argument);
   return text;
 }

@@ -115,9 +115,8 @@ class RespReader {
   bool beside_allowed_ = false;
 };
 
-// Encodes a command for a server. With `value_follows`, the caller must send one more argument.
-std::string EncodeRespCommand(const std::vector<std::string>& arguments,
-                              bool value_follows = false);
+// Encodes a command for a server. The caller must send `following` more arguments.
+std::string EncodeRespCommand(const std::vector<std::string>& arguments, size_t following = 0);
 std::string EncodeRespString(std::string_view text);
 
 }  // namespace kvasir

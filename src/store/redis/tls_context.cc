@@ -33,8 +33,12 @@ TlsContext::TlsContext() : context_(SSL_CTX_new(TLS_method()), SSL_CTX_free) {
   SSL_CTX_set_options(context_.get(), SSL_OP_IGNORE_UNEXPECTED_EOF | SSL_OP_NO_RENEGOTIATION);
 }
 
-StatusOr<TlsContext> TlsContext::ForClient(const std::string& ca_file) {
-  TlsContext tls;
+StatusOr<TlsContext> TlsContext::ForClient(const std::string& ca_file,
+                                           const std::string& certificate_file,
+                                           const std::string& key_file) {
+  KV_ASSIGN_OR_RETURN(TlsContext tls, certificate_file.empty()
+                                          ? TlsContext()
+                                          : ForServer(certificate_file, key_file));
   SSL_CTX_set_verify(tls.context_.get(), SSL_VERIFY_PEER, nullptr);
   if (ca_file.empty()) {
     if (SSL_CTX_set_default_verify_paths(tls.context_.get()) == 1) return tls;

@@ -21,7 +21,10 @@ using TlsSession = std::unique_ptr<ssl_st, FreeTlsSession>;
 class TlsContext {
  public:
   // Trusts only the authorities in a PEM file; if `ca_file` is empty, those of the system.
-  static StatusOr<TlsContext> ForClient(const std::string& ca_file);
+  // Shows the certificate, if there is one, to servers that ask for it.
+  static StatusOr<TlsContext> ForClient(const std::string& ca_file,
+                                        const std::string& certificate_file = "",
+                                        const std::string& key_file = "");
   static StatusOr<TlsContext> ForServer(const std::string& certificate_file,
                                         const std::string& key_file);
 
