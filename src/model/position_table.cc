@@ -3,10 +3,12 @@
 #include <utility>
 
 #include "kernels/rows/row_ops.h"
+#include "model/image_rows.h"
 
 namespace kvasir {
 
-PositionTable::PositionTable(const ModelConfig& config) : places_(config.layer_count()) {
+PositionTable::PositionTable(const ModelConfig& config)
+    : images_(config.images), places_(config.layer_count()) {
   for (uint32_t i = 0; i < config.layer_count(); ++i) {
     const Attention* attention = config.layers[i].Find<Attention>();
     if (attention == nullptr) continue;
@@ -36,11 +38,22 @@ uint32_t PositionTable::PlaceFactor(const QueryGrowth& growth) {
   return factors_.back().offset;
 }
 
-void PositionTable::Fill(uint32_t position, float* record) const {
+void PositionTable::Fill(uint32_t position, float* record,
+                         std::span<const BatchImage> images) const {
+  const GridPosition grid = GridPositionAt(images_.has_grid() ? images : images.first(0), position);
   for (const Turn& turn : turns_) {
     const size_t half = turn.frequencies.size();
     float* const cosine = record + turn.offset;
-    RopeTable(position, turn.frequencies, {cosine, half}, {cosine + half, half}, turn.magnitude);
+    const auto fill = [&](uint32_t at, size_t pair, size_t count) {
+      RopeTable(at, std::span(turn.frequencies).subspan(pair, count), {cosine + pair, count},
+                {cosine + half + pair, count}, turn.magnitude);
+    };
+    fill(grid.time, 0, half);
+    if (grid.line == grid.time && grid.column == grid.time) continue;
+    for (size_t i = 0; i < half; ++i) {
+      if (i % 3 == 1 && i / 3 < images_.line_pairs) fill(grid.line, i, 1);
+      if (i % 3 == 2 && i / 3 < images_.column_pairs) fill(grid.column, i, 1);
+    }
   }
   for (const Factor& factor : factors_) record[factor.offset] = factor.growth.At(position);
 }

@@ -6,8 +6,10 @@
 #define KVASIR_MODEL_POSITION_TABLE_H_
 
 #include <cstdint>
+#include <span>
 #include <vector>
 
+#include "model/batch.h"
 #include "model/config/model_config.h"
 
 namespace kvasir {
@@ -24,7 +26,8 @@ class PositionTable {
 
   uint32_t record_floats() const { return record_floats_; }
   Place place(uint32_t layer) const { return places_[layer]; }
-  void Fill(uint32_t position, float* record) const;
+  // `images` are those of the row's sequence.
+  void Fill(uint32_t position, float* record, std::span<const BatchImage> images = {}) const;
 
  private:
   struct Turn {
@@ -40,6 +43,7 @@ class PositionTable {
   uint32_t PlaceAngles(const RopeConfig& rope);
   uint32_t PlaceFactor(const QueryGrowth& growth);
 
+  ImageInput images_;
   std::vector<Turn> turns_;
   std::vector<Factor> factors_;
   std::vector<Place> places_;  // [layers]

@@ -4,6 +4,20 @@
 
 namespace kvasir {
 
+void CheckImageRows(const BatchSequence& sequence, const ModelConfig& config) {
+  const size_t end = sequence.start + sequence.tokens.size();
+  uint32_t free_from = 0;
+  for (const BatchImage& image : sequence.images) {
+    KV_CHECK_GE(image.begin, free_from);
+    KV_CHECK(image.rows > 0 && image.columns > 0 && image.rows % image.columns == 0);
+    free_from = image.end();
+    if (image.end() <= sequence.start || image.begin >= end) continue;
+    KV_CHECK(!image.values.empty());
+    KV_CHECK_EQ(image.values.size() % (size_t{image.rows} * config.d_model), 0u);
+    KV_CHECK(!config.images.whole_images() || image.end() <= end);
+  }
+}
+
 void CheckBatch(const Batch& batch, const ModelConfig& config, const KvLayout& layout,
                 const StepLimits& limits) {
   KV_CHECK_LE(batch.sequences.size(), limits.max_sequences);
@@ -24,6 +38,7 @@ void CheckBatch(const Batch& batch, const ModelConfig& config, const KvLayout& l
       KV_CHECK_EQ(state.to.size(), (end - 1 - state.at) / kUnitTokens);
       KV_CHECK(state.to.empty() || state.to.back() != kNoBlock);
     }
+    CheckImageRows(sequence, config);
     for (const TokenId token : sequence.tokens) {
       KV_CHECK_GE(Index(token), 0);
       KV_CHECK_LT(static_cast<uint32_t>(Index(token)), config.vocab_size);

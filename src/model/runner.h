@@ -35,6 +35,8 @@ struct StepLimits {
 // Stops the process if a batch breaks what ModelRunner::Run REQUIRES.
 void CheckBatch(const Batch& batch, const ModelConfig& config, const KvLayout& layout,
                 const StepLimits& limits);
+// The part of CheckBatch that concerns a sequence's images.
+void CheckImageRows(const BatchSequence& sequence, const ModelConfig& config);
 
 class ModelRunner {
  public:

@@ -110,7 +110,8 @@ struct Visible {
 
 Visible VisibleIn(const AttentionTile& tile, const AttentionRow& row, uint32_t base) {
   const uint32_t first = std::max(FirstSeen(tile, row.position), base) - base;
-  const uint32_t last = row.position < base ? 0 : std::min(row.position - base + 1, kChunkTokens);
+  const uint32_t end = row.position + row.ahead + 1;
+  const uint32_t last = end <= base ? 0 : std::min(end - base, kChunkTokens);
   return first < last ? Visible{first, last} : Visible{0, 0};
 }
 
@@ -272,7 +273,7 @@ ChunkRange ChunksOf(const AttentionTile& tile) {
   for (uint32_t i = 0; i < tile.row_count; ++i) {
     const uint32_t position = tile.rows[i].position;
     range.begin = std::min(range.begin, FirstSeen(tile, position) / kChunkTokens);
-    range.end = std::max(range.end, position / kChunkTokens + 1);
+    range.end = std::max(range.end, (position + tile.rows[i].ahead) / kChunkTokens + 1);
   }
   return range;
 }

@@ -47,11 +47,12 @@ struct AttentionRow {
   // Block base addresses by position / block_tokens. Entries wholly outside the row's window are
   // never read, but those of rows of one sequence must agree.
   const std::byte* const* blocks = nullptr;
+  uint32_t ahead = 0;  // It also sees so many tokens after its own. 0 if keys are staged.
 };
 inline constexpr uint32_t kWholeSequence = 0xFFFFFFFFu;  // As shared_end, with shared_begin 0.
 
 // Query rows of any sequences, `group` heads each, and one KV head. A row at position p sees
-// positions [max(0, p - window + 1), p]; window 0 means no limit.
+// positions [max(0, p - window + 1), p + ahead]; window 0 means no limit.
 struct AttentionTile {
   const AttentionRow* rows = nullptr;  // [row_count]; a sequence's rows stand together.
   const float* const* q = nullptr;     // [row_count], each [group][head_dim], after RoPE.

@@ -41,7 +41,7 @@ void AttendRow(const AttentionTile& tile, uint32_t row_index, uint32_t head, dou
   const uint32_t first =
       tile.window == 0 || position < tile.window ? 0 : position - tile.window + 1;
   std::vector<double> weight;
-  for (uint32_t t = first; t <= position; ++t) {
+  for (uint32_t t = first; t <= position + row.ahead; ++t) {
     double score = 0;
     for (uint32_t d = 0; d < tile.head_dim; ++d) {
       score += q[d] * KeyAt(tile, row_index, t, d);
@@ -55,7 +55,7 @@ void AttendRow(const AttentionTile& tile, uint32_t row_index, uint32_t head, dou
   for (double& w : weight) sum += w = std::exp(w - max);
   for (uint32_t d = 0; d < tile.value_dim(); ++d) {
     double value = 0;
-    for (uint32_t t = first; t <= position; ++t) {
+    for (uint32_t t = first; t <= position + row.ahead; ++t) {
       value += weight[t - first] *
                (tile.latent_dim == 0 ? ValueAt(tile, row, t, d) : KeyAt(tile, row_index, t, d));
     }

@@ -25,6 +25,7 @@ StatusOr<ModelConfig> ReadGemma3(const GgufFile& file, uint32_t) {
   common.attention.qk_norm = true;
   common.feed_forward.activation = Activation::kGeluTanh;
   common.post_norms = true;
+  common.model.images.bidirectional = ImageInput::Bidirectional::kAllLayers;
   const auto d_model = static_cast<double>(common.model.d_model);
   common.model.embedding_scale = std::sqrt(d_model);
   KV_ASSIGN_OR_RETURN(common.attention.cap, file.GetFloatOr("gemma3.attn_logit_softcapping", 0.0));

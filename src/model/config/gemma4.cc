@@ -104,6 +104,13 @@ StatusOr<ModelConfig> ReadGemma4(const GgufFile& file, uint32_t) {
   KV_RETURN_IF_ERROR(ReadGemma4Experts(file, config));
   KV_ASSIGN_OR_RETURN(const uint32_t own_width,
                       ReadSizeOrZero(file, "gemma4.embedding_length_per_layer_input", kMaxWidth));
+  // Files do not say how images are masked. The releases with embeddings by layer are causal.
+  if (own_width == 0) config.images.bidirectional = ImageInput::Bidirectional::kWindowLayers;
+  const uint64_t padding = file.GetUint("tokenizer.ggml.padding_token_id").value_or(0);
+  const GgufTensor* table = file.FindTensor(LayerEmbedding::kTableTensor);
+  if (table != nullptr && padding < table->rows()) {
+    config.images.padding_token = static_cast<uint32_t>(padding);
+  }
   for (Layer& layer : config.layers) {
     if (own_width != 0) layer.parts.push_back({"", LayerEmbedding{own_width}, "post_norm.weight"});
     layer.parts.back().sum_scale = "layer_output_scale.weight";

@@ -47,6 +47,9 @@ struct ImageInput {
 
   // A step must not end inside an image.
   bool whole_images() const { return bidirectional != Bidirectional::kNone; }
+  bool SeesWhole(uint32_t layer_window) const {
+    return bidirectional == Bidirectional::kAllLayers || (whole_images() && layer_window != 0);
+  }
   bool has_grid() const { return line_pairs != 0 || column_pairs != 0; }
 };
 

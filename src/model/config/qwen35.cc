@@ -53,6 +53,7 @@ StatusOr<ModelConfig> ReadDeltaQwen(const GgufFile& file, std::string_view name,
   KV_RETURN_IF_ERROR(MarkDeltaLayers(file, name, common.sizes));
   KV_ASSIGN_OR_RETURN(DeltaRule rule, ReadDeltaRule(file, name));
   rule.grouped = grouped;
+  common.model.images = ReadRopeSections(file, name, 11, 10);
   ModelConfig config = common.Stacked();
   UseWhereNoKvHeads(rule, config);
   for (Layer& layer : config.layers) layer.parts.back().norm = "post_attention_norm.weight";

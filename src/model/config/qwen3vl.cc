@@ -1,6 +1,6 @@
 // Qwen3-VL, text part: as Qwen3, dense or with experts. Its RoPE gives sections of the pairs to time, height and
-// width, but a token of text has one position for all three, so the sections change nothing. The
-// "deepstack" layers add features of images only.
+// width, but a token of text has one position for all three, so the sections concern images only.
+// The encoder's file says after how many layers images add further rows (DeepStack).
 #include "model/config/architecture.h"
 #include "model/config/expert_keys.h"
 #include "model/config/rope_scaling.h"
@@ -14,6 +14,7 @@ StatusOr<ModelConfig> ReadQwen3VlLayers(const GgufFile& file, std::string_view n
   common.attention.qk_norm = true;
   KV_RETURN_IF_ERROR(ReadRopeScaling(file, name, common.attention.rope));
   KV_RETURN_IF_ERROR(RefuseWindow(file, common.model));
+  common.model.images = ReadRopeSections(file, name, 20, 20);
   return common.Stacked();
 }
 

@@ -166,6 +166,18 @@ Status UseUnscaledWindows(const GgufFile& file, uint32_t period, ModelConfig& co
   return OkStatus();
 }
 
+ImageInput ReadRopeSections(const GgufFile& file, std::string_view architecture,
+                            uint32_t line_pairs, uint32_t column_pairs) {
+  const StatusOr<GgufNumbers> sections =
+      file.GetNumbers(fmt::format("{}.rope.dimension_sections", architecture));
+  if (sections.ok() && sections->size() >= 3 &&
+      (sections->type() == GgufType::kInt32 || sections->type() == GgufType::kUint32)) {
+    line_pairs = static_cast<uint32_t>(sections->Int(1));
+    column_pairs = static_cast<uint32_t>(sections->Int(2));
+  }
+  return {.line_pairs = line_pairs, .column_pairs = column_pairs};
+}
+
 StatusOr<std::vector<float>> ReadRopeDivisors(const GgufTensor& tensor, const RopeConfig& rope) {
   const uint32_t count = rope.dim / 2;
   if (tensor.format != WeightFormat::kF32 || tensor.cols() != count || tensor.rows() != 1) {

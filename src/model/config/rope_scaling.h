@@ -38,6 +38,11 @@ bool IsInverseOfYarnMagnitude(double value, double factor);
 // REQUIRES: every layer has attention.
 Status UseUnscaledWindows(const GgufFile& file, uint32_t period, ModelConfig& config);
 
+// M-RoPE's sections, from `rope.dimension_sections`. If the key is absent or damaged, they are those of
+// the family's releases, which the caller gives: text does not need them, so that is no error.
+ImageInput ReadRopeSections(const GgufFile& file, std::string_view architecture,
+                            uint32_t line_pairs, uint32_t column_pairs);
+
 // The values of a tensor of RoPE divisors: [rope.dim / 2] float32, each positive and finite.
 StatusOr<std::vector<float>> ReadRopeDivisors(const GgufTensor& tensor, const RopeConfig& rope);
 

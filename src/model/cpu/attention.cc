@@ -82,7 +82,8 @@ uint32_t CpuAttention::FindOrAddTiling(const Attention& shape, uint32_t kv_group
                       .max_rows = step_.limits().max_rows,
                       .context_length = config_.context_length,
                       .block_tokens = layout_.block_tokens,
-                      .kv_group = kv_group});
+                      .kv_group = kv_group,
+                      .sees_whole_images = config_.images.SeesWhole(shape.window)});
   std::vector<std::atomic<uint32_t>> chunks_left(plan.max_states());
   tilings_.push_back({kv_group, shape.group(), band_heads, band_count,
                       WholeCacheLines(band_heads * (shape.value_dim() + 2)), std::move(plan),
@@ -179,7 +180,8 @@ void CpuAttention::BuildPlans(const Batch& batch) {
 }
 
 void CpuAttention::PrepareRow(uint32_t row) {
-  positions_.Fill(step_.place(row).position, RowOf(records_, row, record_stride_));
+  positions_.Fill(step_.place(row).position, RowOf(records_, row, record_stride_),
+                  step_.sequence(row).images);
 }
 
 void CpuAttention::Run(int worker, const Attention& shape, const BoundPart& part,

@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/check.h"
+#include "model/image_rows.h"
 
 namespace kvasir {
 namespace {
@@ -97,6 +98,10 @@ void AttentionPlan::AddSequence(const Batch& batch, uint32_t index, uint32_t fir
     }
     AttentionRow row = first;
     row.position += i;
+    if (options_.sees_whole_images) {
+      const BatchImage* image = ImageAt(sequence.images, row.position);
+      if (image != nullptr) row.ahead = image->end() - 1 - row.position;
+    }
     if (i > 0) {
       row.shared_begin = 0;
       row.shared_end = kWholeSequence;
@@ -117,8 +122,8 @@ void AttentionPlan::MeasureTile(PlannedTile& tile, uint64_t* cost) const {
   for (uint32_t i = tile.first_row; i < tile.first_row + tile.row_count; ++i) {
     const uint32_t position = rows_[i].position;
     first = std::min(first, FirstSeen(position));
-    last = std::max(last, position);
-    *cost += uint64_t{position + 1 - FirstSeen(position)} * options_.group;
+    last = std::max(last, position + rows_[i].ahead);
+    *cost += uint64_t{position + rows_[i].ahead + 1 - FirstSeen(position)} * options_.group;
   }
   *cost += uint64_t{last + 1 - first} * 4;
   tile.first_chunk = first / kChunkTokens;

@@ -47,7 +47,8 @@ void CpuLayerEmbedding::MixRow(int worker, uint32_t row) {
     RmsNorm(all.subspan(at, width_), weights_.norm, config_.norm_eps, all.subspan(at, width_));
   }
   const std::span<float> looked_up(looked_up_[static_cast<size_t>(worker)], table.cols);
-  UnpackRow(table, static_cast<uint32_t>(Index(step_.token(row))), looked_up);
+  const auto token = static_cast<uint32_t>(Index(step_.token(row)));
+  UnpackRow(table, step_.image_row(row).empty() ? token : config_.images.padding_token, looked_up);
   step_.moved(worker).weights += PackedPanelBytes(table.format, table.cols) / kPanelRows;
   Scale(looked_up, std::sqrt(static_cast<float>(width_)));
   Add(all, looked_up);

@@ -59,6 +59,11 @@ size_t CpuModelRunner::LayOut(std::byte* base) {
   return scratch.used();
 }
 
+Status CpuModelRunner::CheckImages() const {
+  if (!config_.images.whole_images() || !kv_layout().staged()) return OkStatus();
+  return Unimplemented("this model cannot read images with int4 keys");
+}
+
 void CpuModelRunner::Run(const Batch& batch) {
   CheckBatch(batch, config_, kv_layout(), limits());
   step_.Begin(batch);
@@ -83,6 +88,9 @@ void CpuModelRunner::Program(int worker) {
     };
     std::visit(run, part.part.operation);
     if (part.keeps_last && step_.drops_rows() && step_.logits_rows() == 0) return;
+    if (&part == &parts_.back() || (&part + 1)->layer != part.layer) {
+      stream_.AddImageRows(worker, part.layer);
+    }
     before = &part;
   }
   if (step_.logits_rows() > 0) head_.Run(worker, parts_.back());

@@ -45,6 +45,7 @@ class CpuModelRunner : public ModelRunner {
   const KvLayout& kv_layout() const override { return kv_.layout(); }
   const StepLimits& limits() const override { return step_.limits(); }
   void Run(const Batch& batch) override;
+  Status CheckImages() const override;
   void CopyKv(std::span<const KvCopy> copies) override { kv_.Copy(copies); }
   void ReadKv(uint32_t group, BlockId block, std::span<std::byte> to) override {
     kv_.Read(group, block, to);

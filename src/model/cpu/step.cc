@@ -38,11 +38,13 @@ void CpuStep::Begin(const Batch& batch) {
   batch_ = &batch;
   rows_ = 0;
   logits_rows_ = 0;
+  image_row_floats_ = 0;
   for (uint32_t s = 0; s < batch.sequences.size(); ++s) {
     const BatchSequence& sequence = batch.sequences[s];
     for (uint32_t i = 0; i < sequence.tokens.size(); ++i) {
       if (i >= sequence.logits_begin) sources_[logits_rows_++] = rows_;
       places_[rows_] = {s, sequence.start + i, i >= sequence.logits_begin, rows_};
+      image_row_floats_ = std::max(image_row_floats_, image_row(rows_).size());
       ++rows_;
     }
   }

@@ -15,6 +15,7 @@
 #include "base/worker_team.h"
 #include "kernels/matmul/matmul.h"
 #include "model/batch.h"
+#include "model/image_rows.h"
 #include "model/runner.h"
 #include "model/step_counters.h"
 
@@ -58,10 +59,18 @@ class CpuStep {
   const Batch& batch() const { return *batch_; }
   uint32_t rows() const { return rows_; }
   const RowPlace& place(uint32_t row) const { return places_[row]; }
-  TokenId token(uint32_t row) const {
-    const BatchSequence& sequence = batch_->sequences[places_[row].sequence];
-    return sequence.tokens[places_[row].position - sequence.start];
+  const BatchSequence& sequence(uint32_t row) const {
+    return batch_->sequences[places_[row].sequence];
   }
+  TokenId token(uint32_t row) const {
+    return sequence(row).tokens[places_[row].position - sequence(row).start];
+  }
+  // The vectors that an image has for this row; empty for text.
+  std::span<const float> image_row(uint32_t row) const {
+    return ImageRowAt(sequence(row).images, places_[row].position);
+  }
+  // The most floats that image_row has for any row.
+  size_t image_row_floats() const { return image_row_floats_; }
   // The rows that need logits, in order.
   std::span<const uint32_t> logits_sources() const { return {sources_.data(), logits_rows_}; }
   uint32_t logits_rows() const { return logits_rows_; }
@@ -113,6 +122,7 @@ class CpuStep {
   const Batch* batch_ = nullptr;
   uint32_t rows_ = 0;
   uint32_t logits_rows_ = 0;
+  size_t image_row_floats_ = 0;
   bool redundant_ = false;
   bool drops_rows_ = false;
   std::vector<RowPlace> places_;   // [max_rows]

@@ -37,6 +37,10 @@ void CpuStream::LayOutWorker(int worker, ScratchLayout& scratch) {
 
 void CpuStream::LookUp(uint32_t row, float* x) const {
   const std::span<float> values(RowOf(x, row, width_), width_);
+  if (const std::span<const float> image = step_.image_row(row); !image.empty()) {
+    std::copy_n(image.begin(), width_, values.begin());
+    return;
+  }
   UnpackRow(embedding_, static_cast<uint32_t>(Index(step_.token(row))), values);
   if (config_.embedding_norm) RmsNormUnweighted(values, config_.norm_eps);
   if (config_.embedding_scale != 1.0) Scale(values, static_cast<float>(config_.embedding_scale));
@@ -50,6 +54,20 @@ void CpuStream::EmbedOwnRows(int worker) {
 void CpuStream::EmbedRow(int worker, uint32_t row) {
   if (!has_own_x()) LookUp(row, x_);
   step_.moved(worker).weights += PackedPanelBytes(embedding_.format, embedding_.cols) / kPanelRows;
+}
+
+void CpuStream::AddImageRows(int worker, uint32_t layer) {
+  const size_t first = size_t{layer + 1} * width_;
+  if (first >= step_.image_row_floats()) return;
+  float* const x = has_own_x() ? OwnOf(worker).x : x_;
+  const auto body = [&](uint32_t begin, uint32_t end) {
+    for (uint32_t row = begin; row < end; ++row) {
+      const std::span<const float> image = step_.image_row(row);
+      if (first < image.size()) Add({RowOf(x, row, width_), width_}, image.subspan(first, width_));
+    }
+  };
+  if (has_own_x()) return body(0, step_.rows());
+  step_.ShareRows(worker, StepPhase::kEmbed, step_.rows(), body);
 }
 
 std::span<float> CpuStream::NormalizeRow(int worker, uint32_t row, const BoundPart* before,

@@ -29,6 +29,8 @@ class CpuStream {
   // x begins as the embeddings. Every worker calls EmbedOwnRows, and one worker EmbedRow for each row.
   void EmbedOwnRows(int worker);
   void EmbedRow(int worker, uint32_t row);
+  // The phase after a layer, if images have a further vector for it (DeepStack).
+  void AddImageRows(int worker, uint32_t layer);
 
   // The phase before a part: norm(x) of all rows. `before` is the part before, or null. An
   // empty `norm` leaves x as it is.

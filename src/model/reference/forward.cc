@@ -1,6 +1,7 @@
 #include "model/reference/forward.h"
 
 #include <algorithm>
+#include <array>
 #include <cmath>
 #include <limits>
 #include <map>
@@ -33,14 +34,13 @@ void RmsNormInPlace(std::span<double> x, std::span<const float> weight, double e
   for (size_t c = 0; c < x.size(); ++c) x[c] = x[c] / root * (weight.empty() ? 1.0 : weight[c]);
 }
 
-// Rotates the first dimensions of `head`, two for each of `frequencies`.
-void RopeInPlace(std::span<double> head, size_t position, std::span<const double> frequencies,
-                 double magnitude, RopePairing pairing) {
-  const size_t half = frequencies.size();
+// Rotates the first dimensions of `head`, two for each of `angles`.
+void RopeInPlace(std::span<double> head, std::span<const double> angles, double magnitude,
+                 RopePairing pairing) {
+  const size_t half = angles.size();
   for (size_t i = 0; i < half; ++i) {
-    const double angle = static_cast<double>(position) * frequencies[i];
-    const double cosine = std::cos(angle) * magnitude;
-    const double sine = std::sin(angle) * magnitude;
+    const double cosine = std::cos(angles[i]) * magnitude;
+    const double sine = std::sin(angles[i]) * magnitude;
     const bool interleaved = pairing == RopePairing::kInterleaved;
     double& a = head[interleaved ? 2 * i : i];
     double& b = head[interleaved ? 2 * i + 1 : i + half];
@@ -96,12 +96,38 @@ void AddTo(Rows& x, double scale, const Rows& y) {
 // One computation of a token list: x after each layer, for all positions at once.
 class ReferenceModel::Pass {
  public:
-  Pass(const ReferenceModel& model, std::span<const TokenId> tokens)
-      : file_(*model.file_), config_(model.config_), threads_(model.thread_count_) {
+  Pass(const ReferenceModel& model, std::span<const TokenId> tokens,
+       std::span<const BatchImage> images)
+      : file_(*model.file_),
+        config_(model.config_),
+        threads_(model.thread_count_),
+        images_(images) {
     x_ = LookUp(kEmbeddingTensor, tokens);
     if (config_.embedding_norm) NormalizeRuns(x_, config_.d_model, {}, config_.norm_eps);
     ScaleRows(x_, config_.embedding_scale);
-    EmbedLayers(tokens);
+    std::vector<TokenId> padded(tokens.begin(), tokens.end());
+    for (const BatchImage& image : images) {
+      for (uint32_t p = image.begin; p < image.end(); ++p) {
+        x_[p].assign(config_.d_model, 0.0);
+        padded[p] = TokenId{static_cast<int32_t>(config_.images.padding_token)};
+      }
+    }
+    AddImageRows(0);
+    PlaceRows();
+    EmbedLayers(padded);
+  }
+
+  // Adds the vector of this number to every row of an image that has one.
+  void AddImageRows(size_t number) {
+    const size_t width = config_.d_model;
+    for (const BatchImage& image : images_) {
+      const size_t count = image.values.size() / image.rows / width;
+      for (size_t r = 0; r < image.rows && number < count; ++r) {
+        for (size_t c = 0; c < width; ++c) {
+          x_[image.begin + r][c] += image.values[(r * count + number) * width + c];
+        }
+      }
+    }
   }
 
   void RunPart(uint32_t layer, const Part& part) {
@@ -133,6 +159,43 @@ class ReferenceModel::Pass {
   }
 
  private:
+  struct Place {
+    std::array<size_t, 3> grid;  // The positions of time, line and column.
+    size_t last_of_image;        // The row's own index for text.
+  };
+
+  void PlaceRows() {
+    size_t next = 0;
+    auto image = images_.begin();
+    while (places_.size() < x_.size()) {
+      if (image == images_.end() || image->begin != places_.size()) {
+        places_.push_back({{next, next, next}, places_.size()});
+        ++next;
+        continue;
+      }
+      const size_t lines = image->rows / image->columns;
+      for (size_t line = 0; line < lines; ++line) {
+        for (size_t column = 0; column < image->columns; ++column) {
+          places_.push_back({{next, next + line, next + column}, image->end() - size_t{1}});
+        }
+      }
+      next += std::max<size_t>(lines, image->columns);
+      ++image;
+    }
+  }
+
+  size_t TurningPosition(size_t row, size_t pair) const {
+    const ImageInput& input = config_.images;
+    if (!input.has_grid()) return row;
+    const size_t axis = pair % 3;
+    const size_t pairs = axis == 1 ? input.line_pairs : input.column_pairs;
+    return places_[row].grid[pair < 3 * pairs ? axis : 0];
+  }
+
+  size_t LastSeen(const Attention& shape, size_t row) const {
+    return config_.images.SeesWhole(shape.window) ? places_[row].last_of_image : row;
+  }
+
   const GgufTensor& Tensor(std::string_view name) const {
     const GgufTensor* tensor = file_.FindTensor(name);
     KV_CHECK(tensor != nullptr);  // ReadModelConfig has seen it.
@@ -227,9 +290,13 @@ class ReferenceModel::Pass {
   void Rotate(const Attention& shape, Rows& rows) const {
     const std::vector<double> frequencies = shape.rope.Frequencies();
     ForEachOnThreads(rows.size(), threads_, [&](size_t position) {
+      std::vector<double> angles = frequencies;
+      for (size_t i = 0; i < angles.size(); ++i) {
+        angles[i] *= static_cast<double>(TurningPosition(position, i));
+      }
       for (size_t at = 0; at < rows[position].size(); at += shape.head_dim) {
-        RopeInPlace(std::span(rows[position]).subspan(at + shape.rope_begin()), position,
-                    frequencies, shape.rope.magnitude, shape.rope.pairing);
+        RopeInPlace(std::span(rows[position]).subspan(at + shape.rope_begin()), angles,
+                    shape.rope.magnitude, shape.rope.pairing);
       }
     });
   }
@@ -368,7 +435,7 @@ class ReferenceModel::Pass {
     const size_t lanes = std::min(kReferenceLanes, count - first);
     const uint32_t window = shape.window;
     const size_t begin = window == 0 || first + 1 < window ? 0 : first + 1 - window;
-    const size_t seen = first + lanes - begin;
+    const size_t seen = LastSeen(shape, first + lanes - 1) + 1 - begin;
     TiledRows queries(lanes, dim);
     for (size_t r = 0; r < lanes; ++r) {
       queries.Set(r, std::span(q[first + r]).subspan(head * dim, dim));
@@ -396,8 +463,8 @@ class ReferenceModel::Pass {
     for (size_t i = 0; i < seen; ++i) {
       double& score = scores[i * kReferenceLanes + lane];
       const size_t other = begin + i;
-      const bool visible =
-          other <= position && (shape.window == 0 || position - other < shape.window);
+      const bool visible = other <= LastSeen(shape, position) &&
+                           (shape.window == 0 || position < other + shape.window);
       score = visible ? Capped(score * shape.scale, shape.cap)
                       : -std::numeric_limits<double>::infinity();
       max = std::max(max, score);
@@ -511,6 +578,8 @@ class ReferenceModel::Pass {
   const GgufFile& file_;
   const ModelConfig& config_;
   const int threads_;
+  const std::span<const BatchImage> images_;
+  std::vector<Place> places_;       // [tokens]
   Rows x_;                          // [tokens][d_model], the residual stream.
   std::vector<TensorUse> tensors_;  // Those of the part that is being computed.
   uint32_t layer_ = 0;              // Its layer.
@@ -524,7 +593,8 @@ ReferenceModel::ReferenceModel(const GgufFile& file, ModelConfig config, int thr
 }
 
 StatusOr<std::vector<std::vector<double>>> ReferenceModel::Logits(
-    std::span<const TokenId> tokens, std::span<const uint32_t> positions) const {
+    std::span<const TokenId> tokens, std::span<const uint32_t> positions,
+    std::span<const BatchImage> images) const {
   if (tokens.empty()) return InvalidArgument("no tokens to compute");
   if (tokens.size() > config_.context_length) {
     return InvalidArgument("{} tokens are more than the context of {}", tokens.size(),
@@ -542,10 +612,12 @@ StatusOr<std::vector<std::vector<double>>> ReferenceModel::Logits(
     }
   }
   if (positions.empty()) return std::vector<std::vector<double>>();
-  // No position sees what comes after it.
-  Pass pass(*this, tokens.first(*std::max_element(positions.begin(), positions.end()) + 1));
+  // Only a row of an image can see what comes after it.
+  const uint32_t end = *std::max_element(positions.begin(), positions.end()) + 1;
+  Pass pass(*this, tokens.first(images.empty() ? end : std::max(end, images.back().end())), images);
   for (uint32_t layer = 0; layer < config_.layer_count(); ++layer) {
     for (const Part& part : config_.layers[layer].parts) pass.RunPart(layer, part);
+    pass.AddImageRows(layer + 1);
   }
   return pass.Logits(positions);
 }

@@ -18,6 +18,7 @@
 #include "base/ids.h"
 #include "base/status.h"
 #include "gguf/file.h"
+#include "model/batch.h"
 #include "model/config/model_config.h"
 
 namespace kvasir {
@@ -31,8 +32,10 @@ class ReferenceModel {
   // Logits that predict the token after each of `positions` (any order, repeats allowed), as
   // [positions.size()][vocab_size] doubles. kInvalidArgument when tokens is empty, longer than the
   // context or holds an id outside the vocabulary, or a position is outside tokens.
+  // REQUIRES: `images` are in order, lie within the tokens and have their values.
   StatusOr<std::vector<std::vector<double>>> Logits(std::span<const TokenId> tokens,
-                                                    std::span<const uint32_t> positions) const;
+                                                    std::span<const uint32_t> positions,
+                                                    std::span<const BatchImage> images = {}) const;
 
   const ModelConfig& config() const { return config_; }
 

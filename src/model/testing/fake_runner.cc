@@ -1,12 +1,14 @@
 #include "model/testing/fake_runner.h"
 
 #include <algorithm>
+#include <bit>
 #include <cstring>
 #include <utility>
 
 #include "base/check.h"
 #include "base/rng.h"
 #include "kernels/attention/attention.h"
+#include "model/image_rows.h"
 
 namespace kvasir {
 namespace {
@@ -84,6 +86,7 @@ FakeModelRunner::FakeModelRunner(const Options& options)
   config_.d_model = 32;
   config_.context_length = options.context_length;
   config_.vocab_size = options.vocab_size;
+  config_.images = options.images;
   KvLayout layout;
   layout.block_tokens = options.block_tokens;
   layout.groups.push_back({{0}, 1, kHeadDim, 0});
@@ -129,6 +132,19 @@ bool FakeModelRunner::KvIsCopied() {
   return late_copies_.empty();
 }
 
+// What a row adds to the digest: its token, if no image concerns it.
+TokenId FakeModelRunner::InputAt(std::span<const BatchImage> images, uint32_t position,
+                                 TokenId token) const {
+  const ImageInput& input = config_.images;
+  uint64_t digest = input.has_grid() ? position - GridPositionAt(images, position).time : 0;
+  if (const BatchImage* image = ImageAt(images, position)) {
+    for (const float value : input.whole_images() ? image->values : ImageRowAt(images, position)) {
+      digest = Fold(digest, std::bit_cast<uint32_t>(value));
+    }
+  }
+  return digest == 0 ? token : TokenId{static_cast<int32_t>(NextDigest(digest, token) >> 33)};
+}
+
 // The state before the sequence's first row; 0 without states.
 uint64_t FakeModelRunner::BeginState(const BatchSequence& sequence) const {
   if (!kv_layout().has_states()) return 0;
@@ -141,7 +157,7 @@ uint64_t FakeModelRunner::BeginState(const BatchSequence& sequence) const {
 }
 
 // The state after a row, from that before it.
-uint64_t FakeModelRunner::AdvanceState(const BatchSequence& sequence, uint32_t row,
+uint64_t FakeModelRunner::AdvanceState(const BatchSequence& sequence, uint32_t row, TokenId input,
                                        uint64_t state) const {
   if (!kv_layout().has_states()) return 0;
   const StateView& view = sequence.kv.state;
@@ -150,8 +166,8 @@ uint64_t FakeModelRunner::AdvanceState(const BatchSequence& sequence, uint32_t r
     const BlockId slot = view.to[(position - view.at) / kUnitTokens - 1];
     if (slot != kNoBlock) WriteState(StateWords(kv_, slot), state);
   }
-  NewestInput(kv_, view, position) = sequence.tokens[row];
-  return NextDigest(state, sequence.tokens[row]);
+  NewestInput(kv_, view, position) = input;
+  return NextDigest(state, input);
 }
 
 void FakeModelRunner::Run(const Batch& batch) {
@@ -163,17 +179,19 @@ void FakeModelRunner::Run(const Batch& batch) {
   uint32_t logits_row = 0;
   for (const BatchSequence& sequence : batch.sequences) {
     KV_CHECK(!sequence.tokens.empty());
+    CheckImageRows(sequence, config_);
     const auto slot_at = [&](uint32_t group, uint32_t position) {
       const BlockId block = sequence.kv.blocks[group][position / kv_layout().block_tokens];
       return SlotOf(kv_layout(), group, kv_.block(group, block), position);
     };
     uint64_t state = BeginState(sequence);
     for (uint32_t i = 0; i < sequence.tokens.size(); ++i) {
-      state = AdvanceState(sequence, i, state);
       const uint32_t position = sequence.start + i;
+      const TokenId input = InputAt(sequence.images, position, sequence.tokens[i]);
+      state = AdvanceState(sequence, i, input, state);
       KV_CHECK_LT(position, config_.context_length);
       const uint64_t before = position == 0 ? kBeforeFirst : Read(slot_at(0, position - 1));
-      const uint64_t digest = NextDigest(before, sequence.tokens[i]);
+      const uint64_t digest = NextDigest(before, input);
       for (uint32_t group = 0; group < kv_layout().group_count(); ++group)
         Write(slot_at(group, position), digest);
       ++rows_computed_;
@@ -195,15 +213,15 @@ std::span<const float> FakeModelRunner::logits(uint32_t row) const {
   return std::span(logits_).subspan(size_t{row} * config_.vocab_size, config_.vocab_size);
 }
 
-std::vector<float> FakeModelRunner::Logits(std::span<const TokenId> tokens) const {
+std::vector<float> FakeModelRunner::Logits(std::span<const TokenId> tokens,
+                                           std::span<const BatchImage> images) const {
   KV_CHECK(!tokens.empty());
   std::vector<uint64_t> digests;
-  for (const TokenId token : tokens) {
-    digests.push_back(NextDigest(digests.empty() ? kBeforeFirst : digests.back(), token));
-  }
   uint64_t seen = 0;
-  if (kv_layout().has_states()) {
-    for (const TokenId token : tokens) seen = NextDigest(seen, token);
+  for (uint32_t position = 0; position < tokens.size(); ++position) {
+    const TokenId input = InputAt(images, position, tokens[position]);
+    digests.push_back(NextDigest(digests.empty() ? kBeforeFirst : digests.back(), input));
+    if (kv_layout().has_states()) seen = NextDigest(seen, input);
   }
   const auto last = static_cast<uint32_t>(tokens.size() - 1);
   for (const KvGroup& group : kv_layout().groups) {

@@ -9,6 +9,8 @@
 //
 // At least two KV groups (full attention, and a window), each one layer with one head of 16 channels.
 // With `state_bytes`, a running digest of the tokens is its state, and the logits depend on that too.
+// The values of an image's row enter the digest in place of its token. With whole images those of all
+// its rows do, and with M-RoPE the position does.
 // Thread: as ModelRunner.
 #ifndef KVASIR_MODEL_TESTING_FAKE_RUNNER_H_
 #define KVASIR_MODEL_TESTING_FAKE_RUNNER_H_
@@ -37,6 +39,7 @@ class FakeModelRunner : public ModelRunner {
     bool copies_late = false;
     size_t state_bytes = 0;    // A multiple of 64; 0: no recurrent layer.
     uint32_t state_count = 0;  // As in KvMemory::Allocate.
+    ImageInput images = {};    // A vector of an image's row has 32 floats.
   };
   explicit FakeModelRunner(const Options& options);
 
@@ -44,6 +47,7 @@ class FakeModelRunner : public ModelRunner {
   const KvLayout& kv_layout() const override { return kv_.layout(); }
   const StepLimits& limits() const override { return limits_; }
   void Run(const Batch& batch) override;
+  Status CheckImages() const override { return OkStatus(); }
   void CopyKv(std::span<const KvCopy> copies) override;
   void ReadKv(uint32_t group, BlockId block, std::span<std::byte> to) override;
   void WriteKv(uint32_t group, BlockId block, std::span<const std::byte> from) override;
@@ -52,15 +56,18 @@ class FakeModelRunner : public ModelRunner {
   std::span<const float> hidden(uint32_t row) const override { return logits(row); }
 
   // The logits after `tokens`, from the definition, without any KV.
-  std::vector<float> Logits(std::span<const TokenId> tokens) const;
+  std::vector<float> Logits(std::span<const TokenId> tokens,
+                            std::span<const BatchImage> images = {}) const;
 
   uint64_t rows_computed() const { return rows_computed_; }
 
  private:
   void Copy(std::function<void()> copy);
   void EndCopies();
+  TokenId InputAt(std::span<const BatchImage> images, uint32_t position, TokenId token) const;
   uint64_t BeginState(const BatchSequence& sequence) const;
-  uint64_t AdvanceState(const BatchSequence& sequence, uint32_t row, uint64_t state) const;
+  uint64_t AdvanceState(const BatchSequence& sequence, uint32_t row, TokenId input,
+                        uint64_t state) const;
   void FillLogits(uint64_t digest, std::span<float> row) const;
 
   ModelConfig config_;
