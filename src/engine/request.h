@@ -46,9 +46,10 @@ struct GenerateRequest {
   BlockHash root{};              // Names model, KV format and tenant. Only equal roots share KV.
   bool no_store = false;         // Neither finds cached KV nor leaves any for others.
   std::vector<BlockHash> names;  // HashBlocks(root, prompt); Engine::Submit fills them in.
-  uint32_t tenant = 0;           // Index of the API key, for fair shares.
-  int32_t priority = 0;          // Lower goes first.
-  SequenceOptions options;       // Choice i draws with seed + i.
+  std::vector<ImageStart> image_starts;  // Likewise.
+  uint32_t tenant = 0;                   // Index of the API key, for fair shares.
+  int32_t priority = 0;                  // Lower goes first.
+  SequenceOptions options;               // Choice i draws with seed + i.
   // Whether max_new_tokens was set by the client: only then may memory be reserved for all of it.
   bool length_given = true;
   uint32_t choice_count = 1;
@@ -75,6 +76,7 @@ enum class RequestEnd : uint8_t {
   kCancelled,  // By its client.
   kTimedOut,   // Its deadline passed, in the queue or while it ran.
   kShutDown,   // The engine stopped before it was done.
+  kNoMemory,   // The system refused the memory to decode or encode one of its images.
 };
 
 // Tokens whose KV came from a store, by its kind.
@@ -95,6 +97,21 @@ struct StoredTokens {
   }
 };
 
+// The tokens of a prompt that stand for an encoder's rows. Those that were neither encoded nor loaded
+// had their KV cached, or their rows in memory.
+struct ImageTokens {
+  uint32_t all = 0;
+  uint32_t encoded = 0;  // The encoder produced their rows for this request.
+  uint32_t loaded = 0;   // Their rows came from a store for this request.
+
+  ImageTokens& operator+=(const ImageTokens& other) {
+    all += other.all;
+    encoded += other.encoded;
+    loaded += other.loaded;
+    return *this;
+  }
+};
+
 // What became of a request, for its response, its log line and the metrics.
 struct RequestSummary {
   RequestEnd end = RequestEnd::kFinished;
@@ -104,6 +121,7 @@ struct RequestSummary {
   // Tokens after those whose KV was cached too, but not the state of the recurrent layers.
   uint32_t stateless_tokens = 0;
   StoreSkips store_skips{};
+  ImageTokens image_tokens;
   // Where the prompt left the cached branch that it followed longest, and whether both continue
   // with the same text there, but cut into different tokens. That happens when a client sends
   // generated text back and it is tokenized again.

@@ -5,6 +5,7 @@
 #define OPENSSL_SUPPRESS_DEPRECATED
 #include <openssl/sha.h>
 
+#include <algorithm>
 #include <bit>
 #include <charconv>
 #include <cstring>
@@ -36,11 +37,16 @@ enum class Tag : uint8_t {
   kGroupLatent = 0x11,  // u32 1; only if the values lie in the keys.
   kParent = 0x20,
   kTokens = 0x21,
+  kImageOffset = 0x22,
+  kImageName = 0x23,
   kBlock = 0x30,
   kBlockGroup = 0x31,
   kStatePiece = 0x32,
   kPrivateRoot = 0x40,
   kPrivateNumber = 0x41,
+  kValueRoot = 0x50,
+  kValueName = 0x51,
+  kValuePiece = 0x52,
 };
 
 constexpr uint32_t kFormatVersion = 1;
@@ -145,12 +151,29 @@ BlockHash PrivateRoot(const BlockHash& root, uint64_t number) {
   return digest.Finish();
 }
 
-BlockHash ChildHash(const BlockHash& parent, std::span<const TokenId> tokens) {
+std::span<const ImageStart> StartsWithin(std::span<const ImageStart> images, size_t begin,
+                                         size_t count) {
+  const auto before = [](const ImageStart& image, size_t at) { return image.offset < at; };
+  const auto first = std::lower_bound(images.begin(), images.end(), begin, before);
+  return {first, std::lower_bound(first, images.end(), begin + count, before)};
+}
+
+size_t TokensBeforeImage(std::span<const ImageStart> images, size_t begin, size_t count) {
+  images = StartsWithin(images, begin, count);
+  return images.empty() ? count : images.front().offset - begin;
+}
+
+BlockHash ChildHash(const BlockHash& parent, std::span<const TokenId> tokens,
+                    std::span<const ImageStart> images) {
   KV_CHECK(!tokens.empty());
   static_assert(sizeof(TokenId) == 4);
   Digest digest;
   digest.Field(Tag::kParent, parent.bytes.data(), parent.bytes.size());
   digest.Field(Tag::kTokens, tokens.data(), tokens.size_bytes());
+  for (const ImageStart& image : images) {
+    digest.Number(Tag::kImageOffset, image.offset);
+    digest.Field(Tag::kImageName, image.name.bytes.data(), image.name.bytes.size());
+  }
   return digest.Finish();
 }
 
@@ -170,14 +193,23 @@ BlockHash StatePieceHash(const BlockHash& block, uint32_t piece) {
   return digest.Finish();
 }
 
+BlockHash ValuePieceHash(const BlockHash& root, const BlockHash& name, uint32_t piece) {
+  Digest digest;
+  digest.Field(Tag::kValueRoot, root.bytes.data(), root.bytes.size());
+  digest.Field(Tag::kValueName, name.bytes.data(), name.bytes.size());
+  digest.Number(Tag::kValuePiece, piece);
+  return digest.Finish();
+}
+
 std::vector<BlockHash> HashBlocks(const BlockHash& root, std::span<const TokenId> tokens,
-                                  uint32_t block_tokens) {
+                                  uint32_t block_tokens, std::span<const ImageStart> images) {
   KV_CHECK_GT(block_tokens, 0u);
   std::vector<BlockHash> hashes;
   hashes.reserve(tokens.size() / block_tokens);
   BlockHash parent = root;
   for (size_t begin = 0; begin + block_tokens <= tokens.size(); begin += block_tokens) {
-    parent = ChildHash(parent, tokens.subspan(begin, block_tokens));
+    parent = ChildHash(parent, tokens.subspan(begin, block_tokens),
+                       StartsWithin(images, begin, block_tokens));
     hashes.push_back(parent);
   }
   return hashes;

@@ -72,8 +72,23 @@ BlockHash RootHash(const KvFormat& format);
 // in the process; blocks under such a root never leave it.
 BlockHash PrivateRoot(const BlockHash& root, uint64_t number);
 
-// The name of `tokens` after `parent`. A partial block has a name of its own. REQUIRES: not empty.
-BlockHash ChildHash(const BlockHash& parent, std::span<const TokenId> tokens);
+// Where an image or tile begins in a prompt. Its tokens are placeholders, which are equal for all
+// images. So the block in which it begins has its name in the hash, and later blocks inherit it.
+struct ImageStart {
+  uint32_t offset = 0;  // In tokens.
+  BlockHash name;
+};
+
+// The images that begin in the tokens [begin, begin + count). REQUIRES: `images` are in order.
+std::span<const ImageStart> StartsWithin(std::span<const ImageStart> images, size_t begin,
+                                         size_t count);
+// How many of these tokens come before the first of those images.
+size_t TokensBeforeImage(std::span<const ImageStart> images, size_t begin, size_t count);
+
+// The name of `tokens` after `parent`; `images` begin within them. A partial block has a name of its
+// own. REQUIRES: tokens is not empty.
+BlockHash ChildHash(const BlockHash& parent, std::span<const TokenId> tokens,
+                    std::span<const ImageStart> images = {});
 
 // The name of one group's block.
 BlockHash GroupHash(const BlockHash& block, uint32_t group);
@@ -81,9 +96,12 @@ BlockHash GroupHash(const BlockHash& block, uint32_t group);
 // The name of a piece of the state at the end of a block. Piece 0 has the block's own name.
 BlockHash StatePieceHash(const BlockHash& block, uint32_t piece);
 
+// The name of a piece of a value that is kept under `root` (engine/stores/stored_values.h).
+BlockHash ValuePieceHash(const BlockHash& root, const BlockHash& name, uint32_t piece);
+
 // The names of all full blocks of `tokens`, in order: tokens.size() / block_tokens of them.
 std::vector<BlockHash> HashBlocks(const BlockHash& root, std::span<const TokenId> tokens,
-                                  uint32_t block_tokens);
+                                  uint32_t block_tokens, std::span<const ImageStart> images = {});
 
 // SHA-256 of raw bytes, for model_digest.
 BlockHash DigestOf(std::span<const std::byte> bytes);

@@ -193,6 +193,7 @@ void KvCache::Start(Sequence& sequence, const KvPrompt& prompt, uint32_t token_c
   sequence.computed = token_count;
   sequence.quantized = token_count;
   sequence.names = prompt.names;
+  sequence.images = prompt.images;
   sequence.min_tokens = sequence.max_tokens = 0;
   sequence.computes = true;
   const std::span<const TokenId> tail =
@@ -252,6 +253,7 @@ std::optional<SequenceId> KvCache::Fork(SequenceId id, std::vector<KvCopy>* copi
   sequence.min_tokens = source.min_tokens;
   sequence.max_tokens = source.max_tokens;
   sequence.names = source.names;
+  sequence.images = source.images;
   sequence.ends = source.ends;
   sequence.tail_tokens.assign(source.tail_tokens.begin(), source.tail_tokens.end());
   for (uint32_t group = 0; group < group_count(); ++group) {
@@ -274,6 +276,10 @@ std::optional<SequenceId> KvCache::Fork(SequenceId id, std::vector<KvCopy>* copi
 
 void KvCache::Close(SequenceId id) {
   Sequence& sequence = At(id);
+  // No prompt could match a partial block from where an image begins in it.
+  const size_t tail = sequence.tail_tokens.size();
+  sequence.tail_tokens.resize(TokensBeforeImage(sequence.images, sequence.computed - tail, tail));
+  sequence.computed -= static_cast<uint32_t>(tail - sequence.tail_tokens.size());
   const bool partial = !sequence.tail_tokens.empty() && !layout_.staged();
   KeepLastWindows(sequence, partial ? NamePartialBlock(sequence) : sequence.tail);
   if (checkpoints_) checkpoints_->Close(id, sequence.tail);
@@ -288,6 +294,7 @@ void KvCache::Close(SequenceId id) {
   tree_.ReleaseRoot(sequence.root);
   sequence.tail_tokens.clear();
   sequence.names = {};
+  sequence.images = {};
   sequence.reserved = 0;
   sequence.open = false;
   free_sequences_.push_back(Index(id));
@@ -513,14 +520,18 @@ void KvCache::DropOutsideWindows(Sequence& sequence) {
   }
 }
 
+// The name of the full block with these tokens that follows the sequence's named ones.
+BlockHash KvCache::NextName(const Sequence& sequence, std::span<const TokenId> tokens) const {
+  const uint32_t index = FullBlocks(sequence);
+  if (index < sequence.names.size()) return sequence.names[index];
+  return ChildHash(tree_.hash(sequence.tail), tokens,
+                   StartsWithin(sequence.images, tree_.end(sequence.tail), tokens.size()));
+}
+
 // The block of the tail tokens is full: others can find it from now on.
 void KvCache::NameFullBlock(Sequence& sequence) {
-  const uint32_t index = FullBlocks(sequence);
-  const NodeId parent = sequence.tail;
-  const BlockHash name = index < sequence.names.size()
-                             ? sequence.names[index]
-                             : ChildHash(tree_.hash(parent), sequence.tail_tokens);
-  if (const auto twin = tree_.FindChild(parent, name, sequence.tail_tokens)) {
+  const BlockHash name = NextName(sequence, sequence.tail_tokens);
+  if (const auto twin = tree_.FindChild(sequence.tail, name, sequence.tail_tokens)) {
     UseTwin(sequence, *twin);
   } else {
     sequence.tail = InsertTail(sequence, name);
@@ -557,14 +568,19 @@ NodeId KvCache::InsertTail(const Sequence& sequence, const BlockHash& name) {
     blocks[group] = sequence.tables[group].id(FullBlocks(sequence));
     KV_CHECK_NE(blocks[group], kNoBlock);
   }
-  return InsertNode(sequence.tail, name, sequence.tail_tokens, blocks);
+  return InsertNode(sequence, name, sequence.tail_tokens, blocks);
 }
 
-// Adds a node with these blocks of KV, and without a state.
-NodeId KvCache::InsertNode(NodeId parent, const BlockHash& name, std::span<const TokenId> tokens,
+// Adds a node after the sequence's last one, with these blocks of KV and without a state.
+NodeId KvCache::InsertNode(const Sequence& sequence, const BlockHash& name,
+                           std::span<const TokenId> tokens,
                            std::array<BlockId, kMaxKvGroups> blocks) {
   std::fill(blocks.begin() + group_count(), blocks.end(), kNoBlock);
-  return blocks_.Insert(parent, name, tokens, std::span(blocks).first(blocks_.group_count()));
+  const NodeId node =
+      blocks_.Insert(sequence.tail, name, tokens, std::span(blocks).first(blocks_.group_count()));
+  const size_t text = TokensBeforeImage(sequence.images, tree_.depth(node), tokens.size());
+  tree_.SetComparableTokens(node, static_cast<uint32_t>(text));
+  return node;
 }
 
 // When a sequence ends, caches its partial block as a leaf, unless a cached block begins with it.
@@ -601,10 +617,7 @@ bool KvCache::AppendStored(SequenceId id, std::span<const TokenId> tokens, uint3
   KV_CHECK_EQ(tokens.size(), layout_.block_tokens);
   KV_CHECK((groups & 1) != 0);
   KV_CHECK_EQ(to_fill.size(), group_count());
-  const uint32_t index = FullBlocks(sequence);
-  const BlockHash name = index < sequence.names.size()
-                             ? sequence.names[index]
-                             : ChildHash(tree_.hash(sequence.tail), tokens);
+  const BlockHash name = NextName(sequence, tokens);
   std::optional<NodeId> node = tree_.FindChild(sequence.tail, name, tokens);
   const auto cached = [&](uint32_t group) {
     return node.has_value() ? tree_.block(*node, group) : kNoBlock;
@@ -627,7 +640,7 @@ bool KvCache::AppendStored(SequenceId id, std::span<const TokenId> tokens, uint3
     blocks[group] = to_fill[group] = blocks_.Allocate(group);
     if (node.has_value()) blocks_.Attach(*node, group, blocks[group]);
   }
-  if (!node.has_value()) node = InsertNode(sequence.tail, name, tokens, blocks);
+  if (!node.has_value()) node = InsertNode(sequence, name, tokens, blocks);
   for (uint32_t group = 0; group < group_count(); ++group) {
     BlockTable& table = sequence.tables[group];
     if (blocks[group] != kNoBlock) {

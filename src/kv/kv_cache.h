@@ -124,8 +124,8 @@ class KvCache {
   // Starts a sequence with the longest cached prefix of the prompt, but at most all tokens but one:
   // the last one must be computed to know what follows. computed() says how many were reused; with
   // `reuse` false, none. `max_tokens` is how long prompt and answer can get, 0 if that is unknown.
-  // nullopt if max_sequences are open. REQUIRES: at most max_sequence_tokens; prompt.names stays
-  // valid until Close, and what is committed first is the rest of the prompt. O(blocks reused).
+  // nullopt if max_sequences are open. REQUIRES: at most max_sequence_tokens; names and images
+  // stay valid until Close, and what is committed first is the rest of the prompt. O(blocks reused).
   std::optional<SequenceId> Open(const KvPrompt& prompt, uint32_t max_tokens = 0,
                                  bool reuse = true);
   // How many tokens Open would reuse now.
@@ -254,6 +254,7 @@ class KvCache {
     uint32_t min_tokens = 0;  // The strategy reserves blocks for at least so many.
     uint32_t max_tokens = 0;  // It is not expected to get longer.
     std::span<const BlockHash> names;  // The names of the prompt's full blocks.
+    std::span<const ImageStart> images;
     std::vector<BlockTable> tables;    // [group]
     std::vector<TokenId> tail_tokens;  // Computed after `tail`.
     WindowEnds ends;
@@ -277,11 +278,12 @@ class KvCache {
   void KeepWindows(const Sequence& sequence, NodeId node);
   void KeepLastWindows(Sequence& sequence, NodeId last);
   void DropOutsideWindows(Sequence& sequence);
+  BlockHash NextName(const Sequence& sequence, std::span<const TokenId> tokens) const;
   void NameFullBlock(Sequence& sequence);
   NodeId NamePartialBlock(const Sequence& sequence);
   NodeId InsertTail(const Sequence& sequence, const BlockHash& name);
-  NodeId InsertNode(NodeId parent, const BlockHash& name, std::span<const TokenId> tokens,
-                    std::array<BlockId, kMaxKvGroups> blocks);
+  NodeId InsertNode(const Sequence& sequence, const BlockHash& name,
+                    std::span<const TokenId> tokens, std::array<BlockId, kMaxKvGroups> blocks);
   void UseTwin(Sequence& sequence, NodeId twin);
 
   bool NeedsCopy(const Sequence& sequence, uint32_t group) const;

@@ -18,6 +18,14 @@ std::optional<NodeId> ChildOf(const PrefixTree& tree, const KvPrompt& prompt, No
                         prompt.tokens.subspan(index * block_tokens, block_tokens));
 }
 
+// The tokens of the prompt's block at `begin` that may match a part of another block. Equal
+// placeholders do not mean equal images.
+std::span<const TokenId> ComparableTokens(const PrefixTree& tree, const KvPrompt& prompt,
+                                          size_t begin) {
+  const size_t count = std::min<size_t>(prompt.tokens.size() - begin, tree.block_tokens());
+  return prompt.tokens.subspan(begin, TokensBeforeImage(prompt.images, begin, count));
+}
+
 }  // namespace
 
 void FollowBlocks(const PrefixTree& tree, const KvPrompt& prompt, std::vector<NodeId>* path) {
@@ -70,10 +78,8 @@ uint32_t FindCachedTokens(const PrefixTree& tree, const KvLayout& layout, const 
   // prompt that begins like it; but staged keys are quantized a unit at a time.
   const std::optional<NodeId> root = tree.FindRoot(prompt.root);
   if (root.has_value() && !layout.staged()) {
-    const std::span<const TokenId> rest = prompt.tokens.subspan(token_count);
-    const auto partial =
-        tree.LongestPartialMatch(path->empty() ? *root : path->back(),
-                                 rest.first(std::min<size_t>(rest.size(), layout.block_tokens)));
+    const auto partial = tree.LongestPartialMatch(path->empty() ? *root : path->back(),
+                                                  ComparableTokens(tree, prompt, token_count));
     if (partial.has_value()) {
       path->push_back(partial->node);
       token_count += partial->token_count;
@@ -103,8 +109,8 @@ std::optional<KvDivergence> FindDivergence(const PrefixTree& tree, const KvPromp
   const std::span<const TokenId> rest = prompt.tokens.subspan(followed);
   uint32_t shared = 0;
   NodeId next = tree.newest_child(node);
-  if (const auto partial = tree.LongestPartialMatch(
-          node, rest.first(std::min<size_t>(rest.size(), tree.block_tokens())))) {
+  if (const auto partial =
+          tree.LongestPartialMatch(node, ComparableTokens(tree, prompt, followed))) {
     next = partial->node;
     shared = partial->token_count;
   }

@@ -15,12 +15,13 @@
 
 namespace kvasir {
 
-// A view of a prompt, with the names of its full blocks: HashBlocks(root, tokens, block_tokens).
+// A view of a prompt, with the names of its full blocks: HashBlocks(root, tokens, ..., images).
 struct KvPrompt {
   BlockHash root;  // Names model, KV format and tenant (RootHash).
   std::span<const TokenId> tokens;
   std::span<const BlockHash> names;
   PromptPlaces places = {};
+  std::span<const ImageStart> images = {};
 };
 
 // Where a prompt leaves a cached branch.

@@ -179,7 +179,8 @@ std::optional<PrefixTree::PartialMatch> PrefixTree::LongestPartialMatch(
   uint32_t scanned = 0;
   for (NodeId child = At(parent_node).first_child;
        child != kNoNode && scanned < kMaxScannedChildren; child = At(child).next, ++scanned) {
-    const uint32_t common = CommonPrefix(this->tokens(child), tokens);
+    const uint32_t common =
+        CommonPrefix(this->tokens(child).first(At(child).comparable_tokens), tokens);
     if (common > best.token_count) best = PartialMatch{child, common};
   }
   if (best.node == kNoNode) return std::nullopt;
@@ -216,7 +217,7 @@ NodeId PrefixTree::Insert(NodeId parent_node, const BlockHash& hash,
   node.next = above.first_child;
   if (above.first_child != kNoNode) At(above.first_child).previous = id;
   above.first_child = id;
-  node.token_count = static_cast<uint32_t>(tokens.size());
+  node.token_count = node.comparable_tokens = static_cast<uint32_t>(tokens.size());
   node.root = above.root;
   node.depth = above.depth + above.token_count;
   node.uses = 1;
@@ -351,7 +352,9 @@ void PrefixTree::CheckNode(NodeId id) const {
   }
   KV_CHECK(node.token_count > 0 && node.token_count <= block_tokens_);
   KV_CHECK(is_full(id) || !has_children(id));
-  KV_CHECK(node.hash == ChildHash(hash(node.parent), tokens(id)));
+  const bool begins_image = node.comparable_tokens < node.token_count;
+  KV_CHECK(is_full(id) || !begins_image);
+  KV_CHECK(begins_image != (node.hash == ChildHash(hash(node.parent), tokens(id))));
   KV_CHECK_EQ(node.root, root(node.parent));
   KV_CHECK_EQ(node.depth, depth(node.parent) + At(node.parent).token_count);
   for (uint32_t group = 0; group < group_count_; ++group) {

@@ -62,7 +62,8 @@ class PrefixTree {
   std::optional<NodeId> FindNode(const BlockHash& root, const BlockHash& hash) const;
 
   // The child that shares the most first tokens with `tokens`, if any shares one; ties go to the
-  // newest. Looks at the newest kMaxScannedChildren children only.
+  // newest. Looks at the newest kMaxScannedChildren children only, and only at their tokens before
+  // an image begins.
   struct PartialMatch {
     NodeId node = kNoNode;
     uint32_t token_count = 0;
@@ -81,6 +82,8 @@ class PrefixTree {
   // 0 < tokens.size() <= block_tokens.
   NodeId Insert(NodeId parent, const BlockHash& hash, std::span<const TokenId> tokens,
                 std::span<const BlockId> blocks);
+  // An image begins in the node after so many of its tokens, unless those are all.
+  void SetComparableTokens(NodeId node, uint32_t count) { At(node).comparable_tokens = count; }
   // Removes a node without children, and its root if nothing uses that any more.
   void Erase(NodeId node);
   // Call before Erase if the node is erased because memory is needed. REQUIRES: it is Victim(0).
@@ -150,6 +153,7 @@ class PrefixTree {
     std::array<bool, kMaxKvGroups> unreferenced{};
     bool used = false;
     uint32_t token_count = 0;  // 0: a root.
+    uint32_t comparable_tokens = 0;
     uint32_t root_users = 0;
     uint32_t depth = 0;
     uint32_t uses = 0;

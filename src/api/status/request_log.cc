@@ -28,6 +28,8 @@ const char* NameOf(RequestEnd end) {
       return "timed_out";
     case RequestEnd::kShutDown:
       return "shut_down";
+    case RequestEnd::kNoMemory:
+      return "no_memory";
   }
   return "?";
 }

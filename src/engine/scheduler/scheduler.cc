@@ -169,6 +169,7 @@ void Scheduler::EndRequest(ActiveRequest& request, RequestEnd end, TimeUs now,
       break;
     case RequestEnd::kCancelled:
     case RequestEnd::kShutDown:
+    case RequestEnd::kNoMemory:
       ++counters_.cancelled;
       break;
   }
