@@ -13,8 +13,9 @@ namespace {
 
 // Longest sleep without work; a lost wake-up would cost no more.
 constexpr TimeUs kMaxSleepUs = 1'000'000;
-// How long the engine, when it ends, waits for the last blocks to reach the stores.
-constexpr TimeUs kMaxSavingUs = 3'000'000;
+// How long the engine, when it ends, waits for the last blocks to reach the stores: in all, and while
+// none of them does.
+constexpr TimeUs kMaxSavingUs = 20'000'000, kMaxSavingStallUs = 3'000'000;
 // While nothing runs, how often the engine looks whether copies have ended.
 constexpr TimeUs kCopyingTurnUs = 200;
 
@@ -51,19 +52,44 @@ StatusOr<Engine::Submitted> Engine::Submit(GenerateRequest request, std::functio
     return InvalidArgument("{}", kNoHeadRefusal);
   }
   Submitted submitted;
-  const uint64_t number = next_id_.fetch_add(1, std::memory_order_relaxed);
-  submitted.id = request.id = RequestId{number};
+  Identify(request);
+  submitted.id = request.id;
   submitted.stream = std::make_shared<TokenStream>(std::move(waker));
-  if (!FindsBlocksOfOthers(kv_.strategy())) request.no_store = true;
-  if (request.no_store) request.root = PrivateRoot(request.root, number);
-  request.names = HashBlocks(request.root, request.prompt.tokens, kv_.layout().block_tokens);
   if (!request.no_store && !request.names.empty()) submitted.last_block = request.names.back();
   if (!mailbox_.Push(NewRequest{std::move(request), submitted.stream})) return Refusal();
   return submitted;
 }
 
-void Engine::Cancel(RequestId id) {
-  while (!mailbox_.Push(id) && !mailbox_.closed()) {
+// Gives a request its id, and names the blocks of its prompt.
+void Engine::Identify(GenerateRequest& request) {
+  const uint64_t number = next_id_.fetch_add(1, std::memory_order_relaxed);
+  request.id = RequestId{number};
+  if (!FindsBlocksOfOthers(kv_.strategy())) request.no_store = true;
+  if (request.no_store) request.root = PrivateRoot(request.root, number);
+  request.names = HashBlocks(request.root, request.prompt.tokens, kv_.layout().block_tokens);
+}
+
+bool Engine::Predict(Prediction prediction) {
+  GenerateRequest& request = prediction.request;
+  request.output = Output::kCache;
+  request.background = true;
+  Identify(request);
+  if (request.no_store) return true;  // No later request could find it.
+  auto offer = [this, prediction = std::move(prediction)](const StatusOr<KvCache*>& cache,
+                                                          TimeUs now) mutable {
+    if (cache.ok()) scheduler_.Predict(std::move(prediction), now);
+    return true;
+  };
+  return Ask(std::move(offer)).ok();
+}
+
+void Engine::Send(Cancellation cancellation) {
+  while (!mailbox_.Push(cancellation)) {
+    if (mailbox_.closed()) {
+      // If this one is full too, the request ends with the drain.
+      static_cast<void>(late_cancellations_.Push(cancellation));
+      return;
+    }
     std::this_thread::sleep_for(std::chrono::milliseconds(1));
   }
 }
@@ -117,8 +143,12 @@ TimeUs Engine::NextWakeUp() const {
 
 void Engine::FinishSaving() {
   const TimeUs deadline = clock_.Now() + kMaxSavingUs;
-  while ((scheduler_.saver().saving() || stores_.copying()) && clock_.Now() < deadline &&
-         !stop_now_.load()) {
+  size_t left = SIZE_MAX;
+  TimeUs stalled_at = kNever;
+  while (!stop_now_.load() && clock_.Now() < std::min(deadline, stalled_at)) {
+    const size_t before = std::exchange(left, scheduler_.saver().under_way_count());
+    if (left == 0 && !stores_.copying()) return;
+    if (left != before) stalled_at = clock_.Now() + kMaxSavingStallUs;
     Plan(clock_.Now());
     std::this_thread::sleep_for(std::chrono::microseconds(kCopyingTurnUs));
   }
@@ -187,14 +217,17 @@ const StepPlan& Engine::Plan(TimeUs now) {
 // If another thread holds the mailbox lock while requests run, its commands wait for the next turn.
 void Engine::TakeCommands(bool wait) {
   commands_.clear();
+  const bool closed = mailbox_.closed();
   if (wait) {
     mailbox_.Drain(&commands_);
   } else if (!mailbox_.TryDrain(&commands_)) {
     return;
   }
+  // A request that came before Stop is taken before its cancellation.
+  if (closed) late_cancellations_.Drain(&commands_);
   for (Command& command : commands_) {
-    if (const RequestId* cancelled = std::get_if<RequestId>(&command)) {
-      scheduler_.Cancel(*cancelled);
+    if (const Cancellation* cancellation = std::get_if<Cancellation>(&command)) {
+      scheduler_.Cancel(cancellation->id, cancellation->when_saved);
     } else if (NewRequest* submitted = std::get_if<NewRequest>(&command)) {
       Take(std::move(*submitted));
     } else {
@@ -249,6 +282,10 @@ TimeUs Engine::Act(const StepPlan& plan, TimeUs start) {
 }
 
 void Engine::Deliver() {
+  for (const RequestProgress& each : outcome_.progress) {
+    const std::shared_ptr<TokenStream>& stream = streams_.at(each.request);
+    if (stream->PushProgress(each.progress)) unwoken_.push_back(stream);
+  }
   for (RequestEvent& event : outcome_.events) {
     const std::shared_ptr<TokenStream>& stream = streams_.at(event.request);
     if (stream->PushEvent(std::move(event.event))) unwoken_.push_back(stream);

@@ -116,7 +116,13 @@ class Engine {
 
   // Ends a request within one step; its stream still gets its end. Ids that have ended are ignored.
   // Waits while too many commands wait: a cancel must not be lost.
-  void Cancel(RequestId id);
+  void Cancel(RequestId id) { Send({id, /*when_saved=*/false}); }
+  // The same, but its end waits for the stores as with GenerateRequest::ends_when_saved.
+  void CancelWhenSaved(RequestId id) { Send({id, /*when_saved=*/true}); }
+
+  // Offers a prompt to be computed while there is no request. False if too many commands wait, or
+  // the engine stops.
+  bool Predict(Prediction prediction);
 
   // Runs `question` on the cache, on the engine thread, between two steps. It must do little and
   // wait for nothing; if it returns false it is called again in a later turn. If the engine stops
@@ -161,8 +167,14 @@ class Engine {
     GenerateRequest request;
     std::shared_ptr<TokenStream> stream;
   };
-  using Command = std::variant<NewRequest, RequestId, Question>;  // A RequestId is to be cancelled.
+  struct Cancellation {
+    RequestId id{};
+    bool when_saved = false;
+  };
+  using Command = std::variant<NewRequest, Cancellation, Question>;
 
+  void Identify(GenerateRequest& request);
+  void Send(Cancellation cancellation);
   Status Refusal() const;
   void TakeCommands(bool wait);
   void Take(NewRequest submitted);
@@ -181,7 +193,8 @@ class Engine {
   const bool has_head_;
   std::atomic<uint64_t> next_id_{1};
   Mailbox<Command> mailbox_;
-  std::vector<Command> commands_;  // Scratch of TakeCommands.
+  Mailbox<Command> late_cancellations_{kMaxCommands};  // Those that came after Stop.
+  std::vector<Command> commands_;                      // Scratch of TakeCommands.
   std::deque<Question> questions_;
   StoreClient stores_;
   Scheduler scheduler_;

@@ -20,6 +20,10 @@ bool TokenStream::PushRejected(Status status) {
   return Push([&](Batch& batch) { batch.rejected = std::move(status); });
 }
 
+bool TokenStream::PushProgress(const PromptProgress& progress) {
+  return Push([&](Batch& batch) { batch.progress = progress; });
+}
+
 bool TokenStream::PushEvent(TokenEvent event) {
   return Push([&](Batch& batch) { batch.events.push_back(std::move(event)); });
 }

@@ -61,6 +61,11 @@ struct GenerateRequest {
   TimeUs deadline = kNever;    // On the engine's clock.
   bool want_logprobs = false;  // For each generated token,
   uint32_t top_logprobs = 0;   // and for this many alternatives.
+  bool want_progress = false;  // The stream tells how much of the prompt has been read.
+  // Its end comes only when the stores have its blocks and states, or after SaveWaits::kMaxWaitUs.
+  // So another server that is asked at once finds them.
+  bool ends_when_saved = false;
+  bool background = false;  // It has no client and no stream; Engine::Predict sets it.
 
   bool scores() const { return output == Output::kScores || output == Output::kScoresAndTokens; }
   bool generates() const { return output == Output::kTokens || output == Output::kScoresAndTokens; }
@@ -150,6 +155,15 @@ struct TokenEvent {
   std::optional<RequestSummary> start;  // With the request's first token: what is known by then.
 };
 
+// How far the reading of a prompt has come.
+struct PromptProgress {
+  uint32_t prompt_tokens = 0;
+  uint32_t cached_tokens = 0;
+  uint32_t read_tokens = 0;  // With the cached ones.
+  TimeUs elapsed_us = 0;     // Since the request was admitted.
+  TimeUs left_us = 0;        // A prediction.
+};
+
 // The engine's messages about one request: a rejection, or an acceptance, events and one end. It
 // holds as many events as the request may generate, so a slow reader delays no other request.
 // Thread: Push* on the engine thread, Take on the reader's. The waker is called on a thread of the
@@ -161,6 +175,7 @@ class TokenStream {
   // Each returns true if it found the stream empty. The caller then sees to it that Wake is called.
   [[nodiscard]] bool PushAccepted() KV_EXCLUDES(mutex_);
   [[nodiscard]] bool PushRejected(Status status) KV_EXCLUDES(mutex_);
+  [[nodiscard]] bool PushProgress(const PromptProgress& progress) KV_EXCLUDES(mutex_);
   [[nodiscard]] bool PushEvent(TokenEvent event) KV_EXCLUDES(mutex_);
   [[nodiscard]] bool PushEnd(const RequestSummary& summary) KV_EXCLUDES(mutex_);
   void Wake() const {
@@ -171,10 +186,11 @@ class TokenStream {
   struct Batch {
     bool accepted = false;
     std::optional<Status> rejected;
+    std::optional<PromptProgress> progress;  // Only the newest. It precedes all generated tokens.
     std::vector<TokenEvent> events;
     std::optional<RequestSummary> end;  // After all events.
 
-    bool empty() const { return !accepted && !rejected && events.empty() && !end; }
+    bool empty() const { return !accepted && !rejected && !progress && events.empty() && !end; }
   };
   Batch Take() KV_EXCLUDES(mutex_);
 

@@ -178,6 +178,7 @@ std::optional<SequenceId> KvCache::Open(const KvPrompt& prompt, uint32_t max_tok
   if (strategy_ == KvStrategy::kPaged) max_tokens = 0;
   At(*id).min_tokens = std::min(max_tokens, max_tokens_alone());
   for (const NodeId node : path_) tree_.NoteUse(node);
+  if (!prompt.counted) return id;
   ++counters_.queries;
   counters_.query_tokens += prompt.tokens.size();
   if (token_count > 0) ++counters_.hits;

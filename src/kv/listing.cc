@@ -66,6 +66,32 @@ std::vector<TokenId> KvListing::Prefix(const BlockHash& root, const BlockHash& h
   return tokens;
 }
 
+std::vector<BlockHash> KvListing::Names(const BlockHash& root, const BlockHash& hash) const {
+  const std::optional<NodeId> last = tree_.FindNode(root, hash);
+  if (!last.has_value()) return {};
+  std::vector<BlockHash> names(layout_.BlocksFor(tree_.end(*last)));
+  for (NodeId node = *last; !tree_.is_root(node); node = tree_.parent(node)) {
+    names[tree_.depth(node) / layout_.block_tokens] = tree_.hash(node);
+  }
+  return names;
+}
+
+void KvListing::EvictBranch(const BlockHash& root, const BlockHash& hash,
+                            std::span<const BlockHash> kept) {
+  const std::optional<NodeId> found = tree_.FindNode(root, hash);
+  if (!found.has_value()) return;
+  NodeId node = *found;
+  while (tree_.has_children(node)) node = tree_.newest_child(node);
+  while (tree_.unreferenced(node, 0) && !tree_.has_children(node)) {
+    const uint32_t index = tree_.depth(node) / layout_.block_tokens;
+    if (index < kept.size() && kept[index] == tree_.hash(node)) return;
+    const NodeId parent = tree_.parent(node);
+    blocks_.Forget(node);
+    if (index == 0) return;  // The root may have gone with it.
+    node = parent;
+  }
+}
+
 KvCleared KvListing::Clear(const BlockHash& root, KvCursor from, uint32_t max_looked_at) {
   KvCleared cleared;
   const uint32_t places = tree_.place_count();

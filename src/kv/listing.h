@@ -60,6 +60,11 @@ class KvListing {
   uint32_t Tokens(const BlockHash& root, const BlockHash& hash, std::span<TokenId> out) const;
   // All tokens up to the end of a cached block; empty if it is not cached. This one allocates.
   std::vector<TokenId> Prefix(const BlockHash& root, const BlockHash& hash) const;
+  // The names of the blocks up to a cached one; empty if it is not cached. This one allocates too.
+  std::vector<BlockHash> Names(const BlockHash& root, const BlockHash& hash) const;
+  // Evicts the newest branch through a cached block, from its end back to where a sequence, a pin,
+  // another branch or the prefix with the names `kept` needs it.
+  void EvictBranch(const BlockHash& root, const BlockHash& hash, std::span<const BlockHash> kept);
   // Evicts what no sequence or pin uses, in pages that look at `max_looked_at` blocks each.
   KvCleared Clear(const BlockHash& root, KvCursor from, uint32_t max_looked_at);
 

@@ -22,6 +22,7 @@ struct KvPrompt {
   std::span<const BlockHash> names;
   PromptPlaces places = {};
   std::span<const ImageStart> images = {};
+  bool counted = true;  // In the cache's look-ups and hits.
 };
 
 // Where a prompt leaves a cached branch.

@@ -89,8 +89,8 @@ struct ActiveRequest {
 
 inline KvPrompt Choice::prompt() const {
   const GenerateRequest& want = request->want;
-  return {want.root, sequence->known(), own_names.empty() ? want.names : own_names,
-          want.prompt.places};
+  return {want.root,          sequence->known(), own_names.empty() ? want.names : own_names,
+          want.prompt.places, want.image_starts, /*counted=*/!want.background};
 }
 
 }  // namespace kvasir

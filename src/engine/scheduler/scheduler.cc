@@ -31,6 +31,7 @@ Scheduler::Scheduler(const SchedulerOptions& options, const StepCost::Options& c
       cost_(cost),
       loader_(stores, options.store_wait_us, kv, cost_, in_flight_, store_commands_),
       saver_(stores, kv, store_commands_),
+      ahead_(kv, !stores.kinds.empty(), counters_.ahead),
       admission_(WithinMemory(options, kv), kv, in_flight_, loader_, saver_, counters_),
       planner_(WithinMemory(options, kv), kv, cost_, admission_, plan_) {}
 
@@ -39,7 +40,15 @@ Scheduler::Scheduler(const SchedulerOptions& options, const StepCost::Options& c
 Status Scheduler::Submit(GenerateRequest request, TimeUs now) {
   KV_CHECK_GT(request.choice_count, 0u);
   KV_CHECK(!requests_.contains(request.id));
+  StopReadingAhead(/*interrupted=*/true, now);
   KV_RETURN_IF_ERROR(CheckPlaces(request));
+  ahead_.NoteRequest(request);
+  KV_RETURN_IF_ERROR(Accept(std::move(request), now));
+  ++counters_.submitted;
+  return OkStatus();
+}
+
+Status Scheduler::Accept(GenerateRequest request, TimeUs now) {
   if (!request.generates()) {
     request.options.max_new_tokens = 0;
   } else if (request.options.max_new_tokens == 0) {
@@ -78,7 +87,6 @@ Status Scheduler::Submit(GenerateRequest request, TimeUs now) {
   earliest_deadline_ = std::min(earliest_deadline_, record->want.deadline);
   admission_.Enqueue(*record->choices[0]);
   requests_.emplace(record->want.id, std::move(record));
-  ++counters_.submitted;
   return OkStatus();
 }
 
@@ -113,14 +121,17 @@ Status Scheduler::CheckPlaces(const GenerateRequest& request) {
       waiting, running, own);
 }
 
-void Scheduler::Cancel(RequestId id) {
+void Scheduler::Cancel(RequestId id, bool when_saved) {
   const auto found = requests_.find(id);
   if (found == requests_.end() || found->second->ending.has_value()) return;
   found->second->ending = RequestEnd::kCancelled;
+  found->second->want.ends_when_saved = when_saved;
   ending_.push_back(id);
 }
 
 void Scheduler::CancelAll(RequestEnd end) {
+  save_waits_.GiveUp();
+  ahead_.Close();
   for (auto& [id, request] : requests_) {
     if (!request->ending.has_value()) ending_.push_back(id);
     request->ending = end;
@@ -128,6 +139,8 @@ void Scheduler::CancelAll(RequestEnd end) {
 }
 
 void Scheduler::DropRoot(const BlockHash& root, TimeUs now) {
+  StopReadingAhead(/*interrupted=*/true, now);
+  ahead_.DropRoot(root, now);
   loader_.DropRoot(root, now);
   saver_.DropRoot(root);
 }
@@ -156,10 +169,18 @@ void Scheduler::ExpireRequests(TimeUs now, StepOutcome* outcome) {
 
 void Scheduler::EndRequest(ActiveRequest& request, RequestEnd end, TimeUs now,
                            StepOutcome* outcome) {
+  if (request.want.background) return StopReadingAhead(/*interrupted=*/false, now);
+  ahead_.Rest(now);
   for (const std::unique_ptr<Choice>& choice : request.choices) admission_.Finish(*choice, now);
   if (request.want.no_store) kv_.DropRoot(request.want.root);
   request.summary.end = end;
-  outcome->ended.push_back({request.want.id, request.Summarize(tokenizer_, now)});
+  const RequestEnded ended = {request.want.id, request.Summarize(tokenizer_, now)};
+  if (request.want.ends_when_saved && end != RequestEnd::kShutDown &&
+      saver_.under_way_count() > 0) {
+    save_waits_.Add(ended, std::min(request.want.deadline, now + SaveWaits::kMaxWaitUs));
+  } else {
+    outcome->ended.push_back(ended);
+  }
   switch (end) {
     case RequestEnd::kFinished:
       ++counters_.finished;
@@ -176,6 +197,34 @@ void Scheduler::EndRequest(ActiveRequest& request, RequestEnd end, TimeUs now,
   requests_.erase(request.want.id);  // The last use: `request` dies here.
 }
 
+// Reading ahead.
+
+// Takes the place of Admission::Admit while no client has a request.
+void Scheduler::PlanAhead(TimeUs now) {
+  if (!ahead_.running().has_value()) {
+    std::optional<GenerateRequest> request = ahead_.Start(now);
+    if (request.has_value() && !Accept(*std::move(request), now).ok()) {
+      ahead_.Stop(/*interrupted=*/false);
+      ++counters_.ahead.no_room;
+    }
+  }
+  const SchedulerCounters of_clients = counters_;
+  admission_.Admit(now);
+  counters_ = of_clients;
+  if (running().empty() || ahead_.HasRoomFor(planner_.BackgroundRows(*running()[0]))) return;
+  StopReadingAhead(/*interrupted=*/false, now);
+  ++counters_.ahead.no_room;
+}
+
+// What it has computed stays cached.
+void Scheduler::StopReadingAhead(bool interrupted, TimeUs now) {
+  const std::optional<RequestId> id = ahead_.running();
+  if (!id.has_value()) return;
+  admission_.Finish(*requests_.at(*id)->choices[0], now);
+  requests_.erase(*id);
+  ahead_.Stop(interrupted);
+}
+
 // Planning.
 
 StepPlan& Scheduler::Plan(TimeUs now, StoreNews& news, StepOutcome* outcome) {
@@ -186,21 +235,32 @@ StepPlan& Scheduler::Plan(TimeUs now, StoreNews& news, StepOutcome* outcome) {
   saver_.Advance(news, now);
   loader_.Advance(news.replies, !admission_.running().empty(), now);
   ExpireRequests(now, outcome);
-  admission_.Admit(now);
+  counters_.late_saves += save_waits_.Release(now, outcome);
+  idle() ? PlanAhead(now) : admission_.Admit(now);
   planner_.Plan(now);
+  for (const Choice* choice : planner_.planned()) {
+    if (choice->request->admitted_at == now) ReportProgress(*choice, now, outcome);
+  }
   std::swap(plan_.stores, store_commands_);
   CountPlaces();
   return plan_;
 }
 
 TimeUs Scheduler::NextWakeUp(TimeUs now) const {
-  const TimeUs stores = loader_.busy()    ? now + kLoadingTurnUs
-                        : saver_.saving() ? now + kSavingTurnUs
-                                          : kNever;
-  return std::min({earliest_deadline_, admission_.wait_until(), stores});
+  const bool saving = saver_.saving() || !save_waits_.empty();
+  const TimeUs stores = loader_.busy() ? now + kLoadingTurnUs
+                        : saving       ? now + kSavingTurnUs
+                                       : kNever;
+  const TimeUs ahead = idle() && requests_.empty() ? ahead_.NextWakeUp() : kNever;
+  return std::min({earliest_deadline_, admission_.wait_until(), stores, ahead});
 }
 
 void Scheduler::CountPlaces() {
+  if (ahead_.running().has_value()) {
+    counters_.running = counters_.waiting = 0;
+    counters_.pending_us = 0;
+    return;
+  }
   counters_.running = static_cast<uint32_t>(admission_.running().size());
   counters_.waiting = static_cast<uint32_t>(admission_.queued().size());
   // The prompts to read, without those that wait for blocks in flight or for the stores.
@@ -253,6 +313,8 @@ void Scheduler::Commit(std::span<const SampledToken> tokens, std::span<const Sam
     kv_.Commit(choice.kv, sequence.tokens.first(sequence.tokens.size() - samples + taken));
     saver_.Continue(choice);
     in_flight_.Remove(choice, request.want.names, passed_blocks, kv_.passed_blocks(choice.kv));
+    if (request.want.background) ahead_.Count(sequence.start, kv_.computed(choice.kv));
+    if (sequence.start < request.summary.prompt_tokens) ReportProgress(choice, now, outcome);
     if (choice.remaining(kv_) == 0) EndUnanswered(choice, now, outcome);
     if (samples == 0) continue;
     next_sample += samples;
@@ -266,6 +328,27 @@ void Scheduler::Commit(std::span<const SampledToken> tokens, std::span<const Sam
     }
   }
   CountPlaces();
+}
+
+void Scheduler::ReportProgress(const Choice& choice, TimeUs now, StepOutcome* outcome) const {
+  const ActiveRequest& request = *choice.request;
+  // After the first token, a prompt may be read again for a sibling or after a preemption.
+  if (!request.want.want_progress || request.siblings_started) return;
+  PromptProgress progress;
+  progress.prompt_tokens = request.summary.prompt_tokens;
+  progress.read_tokens = std::min(kv_.computed(choice.kv), progress.prompt_tokens);
+  progress.cached_tokens = std::min(request.summary.cached_tokens, progress.read_tokens);
+  progress.elapsed_us = now - request.admitted_at;
+  const auto work = [&](uint32_t begin, uint32_t end) {
+    return begin < end ? cost_.Work(end - begin, begin) : 0.0;
+  };
+  const double done = work(progress.cached_tokens, progress.read_tokens);
+  const double left = work(progress.read_tokens, progress.prompt_tokens);
+  // Its own pace includes the time that other requests take.
+  progress.left_us =
+      static_cast<TimeUs>(done > 0 ? static_cast<double>(progress.elapsed_us) * left / done
+                                   : cost_.MicrosecondsFor(left));
+  outcome->progress.push_back({request.want.id, progress});
 }
 
 // How many samples of the plan, from `first` on, are of this choice.
@@ -358,6 +441,7 @@ void Scheduler::AppendForced(Choice& choice, TimeUs now, StepOutcome* outcome) {
 void Scheduler::EndUnanswered(Choice& choice, TimeUs now, StepOutcome* outcome) {
   ActiveRequest& request = *choice.request;
   KV_CHECK(!request.want.generates());
+  if (request.want.background) return StopReadingAhead(/*interrupted=*/false, now);
   choice.sequence->EndUnanswered();
   request.first_token_at = now;
   for (uint32_t i = 0; i < request.want.choice_count; ++i) {

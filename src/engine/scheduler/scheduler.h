@@ -13,6 +13,10 @@
 //   StoreLoader   what is loaded for waiting choices
 //   StoreSaver    what is offered to the stores
 //
+// While there is no request, it computes the prompt that ReadAhead chooses, as a background request.
+// That one is always alone, and stops before any other is submitted. It is no load: the counters and
+// gauges of requests leave it out.
+//
 // Commit has two rules of its own:
 //
 // - Choice 0 reads the prompt, and the other choices are forked from it. Those that find no place
@@ -31,9 +35,11 @@
 #include <memory>
 #include <span>
 #include <unordered_map>
+#include <utility>
 #include <vector>
 
 #include "base/clock.h"
+#include "engine/ahead/read_ahead.h"
 #include "engine/request.h"
 #include "engine/scheduler/active_request.h"
 #include "engine/scheduler/admission.h"
@@ -43,6 +49,7 @@
 #include "engine/scheduler/step_cost.h"
 #include "engine/scheduler/step_plan.h"
 #include "engine/scheduler/step_planner.h"
+#include "engine/stores/save_waits.h"
 #include "engine/stores/store_loader.h"
 #include "engine/stores/store_saver.h"
 #include "kv/kv_cache.h"
@@ -64,11 +71,15 @@ class Scheduler {
   // Then nothing has changed. REQUIRES: a new id; request.names are those of its prompt.
   Status Submit(GenerateRequest request, TimeUs now);
 
-  // Ends a request at the next Plan; unknown and ended ids are ignored.
-  void Cancel(RequestId id);
+  // REQUIRES: its request is a background request, with a new id and its names.
+  void Predict(Prediction prediction, TimeUs now) { ahead_.Add(std::move(prediction), now); }
+
+  // Stops a request at the next Plan; unknown and ended ids are ignored. `when_saved` sets its
+  // ends_when_saved.
+  void Cancel(RequestId id, bool when_saved = false);
   // Ends all requests.
   void CancelAll(RequestEnd end);
-  // Stops loading and saving blocks under a root, because a client clears them.
+  // Stops loading, saving and reading ahead under a root, because a client clears them.
   void DropRoot(const BlockHash& root, TimeUs now);
 
   // Decides the next step. The batch is empty if there is nothing to do, or if all requests wait.
@@ -81,7 +92,8 @@ class Scheduler {
   void Commit(std::span<const SampledToken> tokens, std::span<const SampledToken> scores,
               TimeUs now, TimeUs elapsed_us, StepOutcome* outcome);
 
-  bool idle() const { return requests_.empty(); }
+  // No client's request is waiting for its end.
+  bool idle() const { return (requests_.empty() || ahead_.running()) && save_waits_.empty(); }
   // When a caller that got an empty batch must call Plan again at the latest: at a deadline, at the
   // end of the wait for more requests, or soon if blocks are being loaded or saved.
   TimeUs NextWakeUp(TimeUs now) const;
@@ -97,6 +109,10 @@ class Scheduler {
 
  private:
   Status CheckPlaces(const GenerateRequest& request);
+  Status Accept(GenerateRequest request, TimeUs now);
+  void PlanAhead(TimeUs now);
+  void StopReadingAhead(bool interrupted, TimeUs now);
+  void ReportProgress(const Choice& choice, TimeUs now, StepOutcome* outcome) const;
   void ExpireRequests(TimeUs now, StepOutcome* outcome);
   void EndRequest(ActiveRequest& request, RequestEnd end, TimeUs now, StepOutcome* outcome);
   void CountPlaces();
@@ -128,6 +144,8 @@ class Scheduler {
   BlocksInFlight in_flight_;
   StoreLoader loader_;
   StoreSaver saver_;
+  SaveWaits save_waits_{saver_};
+  ReadAhead ahead_;
   Admission admission_;
   StepPlanner planner_;
 };

@@ -32,6 +32,16 @@ struct RowHistogram {
   }
 };
 
+// Totals of reading ahead (engine/ahead/read_ahead.h).
+struct ReadAheadCounters {
+  uint64_t tokens = 0;       // Computed.
+  uint64_t used_tokens = 0;  // Part of `tokens`: a later request found them.
+  // Predictions that were dropped, by the reason:
+  uint64_t busy = 0;           // the engine was not idle in time,
+  uint64_t no_room = 0;        // others need the KV memory,
+  uint64_t client_misses = 0;  // the client's earlier ones have missed.
+};
+
 // Totals since construction, and gauges of the moment.
 struct SchedulerCounters {
   uint64_t submitted = 0;
@@ -54,6 +64,8 @@ struct SchedulerCounters {
   uint64_t accepted_draft_tokens = 0;  // and how many of them were right.
   uint64_t generated_tokens = 0;
   uint64_t forced_tokens = 0;  // Part of generated_tokens: nothing else was allowed.
+  uint64_t late_saves = 0;     // Requests that waited in vain until the stores had their KV.
+  ReadAheadCounters ahead;     // Such work also counts in computed_tokens and in the steps.
   uint64_t steps = 0;
   RowHistogram step_rows;           // The number of rows in each step.
   RowHistogram prompt_rows_beside;  // Prompt rows in steps that also decode.

@@ -86,17 +86,23 @@ struct RequestEvent {
   RequestId request{};
   TokenEvent event;
 };
+struct RequestProgress {
+  RequestId request{};
+  PromptProgress progress;
+};
 struct RequestEnded {
   RequestId request{};
   RequestSummary summary;
 };
 
-// What Plan or Commit reports: first all events, then the requests that ended.
+// What Plan or Commit reports: first progress, then all events, then the requests that ended.
 struct StepOutcome {
+  std::vector<RequestProgress> progress;
   std::vector<RequestEvent> events;
   std::vector<RequestEnded> ended;
 
   void Clear() {
+    progress.clear();
     events.clear();
     ended.clear();
   }

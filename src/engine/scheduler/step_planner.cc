@@ -25,6 +25,7 @@ constexpr double kLeastPromptShare = 0.5;
 constexpr uint32_t kMinPrefillRows = 2;
 // The time of fewer prompt tokens than this is lost in the variation between steps.
 constexpr uint32_t kInformativeRows = 16;
+constexpr double kBackgroundStepUs = 50'000;
 
 // The rows of a choice's prompt that were not cached.
 uint32_t OwnPromptRows(const Choice& choice) {
@@ -275,6 +276,13 @@ uint32_t StepPlanner::RowsInPiece(uint32_t rows, uint32_t remaining, double piec
   return std::min(rows, static_cast<uint32_t>(std::max(0.0, even - taken)));
 }
 
+uint32_t StepPlanner::BackgroundRows(const Choice& choice) const {
+  const uint32_t most = std::min(choice.remaining(kv_), options_.max_batch_tokens);
+  // Fewer rows than a block has would take hardly less time than those.
+  return std::max(std::min(most, kUnitTokens),
+                  cost_.RowsWithin(kBackgroundStepUs, kv_.computed(choice.kv), most));
+}
+
 void StepPlanner::PlanPrefill(TimeUs now) {
   const bool streams_run = plan_.decode_rows > 0;
   if (streams_run) plan_.decode_us = PredictStreams();
@@ -291,6 +299,7 @@ void StepPlanner::PlanPrefill(TimeUs now) {
     if (choice->state != Choice::State::kRunning) continue;
     const uint32_t depth = kv_.computed(choice->kv);
     uint32_t rows = std::min(choice->remaining(kv_), rows_left);
+    if (choice->request->want.background) rows = BackgroundRows(*choice);
     if (choice->pause_at != 0) rows = std::min(rows, choice->pause_at - depth);
     uint32_t cut_to = 0;  // Rows that the time allows, if there are more.
     if (by_cost && streams_run && KeepsPaceBeside(*choice, long_rows)) {

@@ -12,6 +12,7 @@
 // - If prefill_chunk is set, it limits the prompt rows beside streams instead of both.
 // - A step without prompts may verify guessed tokens (engine/draft/speculation.h). A stream then gets
 //   several tokens in one step, with the same text. Guesses never preempt a choice.
+// - A background request gets short steps, because a client's request may have to wait for one.
 //
 // Thread: engine thread. A step of streams alone allocates nothing.
 // Source: Agrawal et al. 2024 (Sarathi-Serve).
@@ -44,6 +45,9 @@ class StepPlanner {
   void Plan(TimeUs now);
   // Improves the predictions by the time that the planned step took.
   void Learn(TimeUs elapsed_us);
+
+  // The most rows that a step computes of a running background request.
+  uint32_t BackgroundRows(const Choice& choice) const;
 
   std::span<Choice* const> planned() const { return planned_; }  // By batch sequence.
 

@@ -25,6 +25,25 @@ bool StoreSaver::saving() const {
   });
 }
 
+std::vector<CopyKey> StoreSaver::KeysUnderWay() const {
+  std::vector<CopyKey> keys;
+  for (const Store& store : stores_) {
+    keys.insert(keys.end(), store.under_way.begin(), store.under_way.end());
+  }
+  return keys;
+}
+
+bool StoreSaver::IsUnderWay(const CopyKey& key) const {
+  return std::any_of(stores_.begin(), stores_.end(),
+                     [&](const Store& store) { return store.under_way.contains(key); });
+}
+
+size_t StoreSaver::under_way_count() const {
+  size_t count = 0;
+  for (const Store& store : stores_) count += store.under_way.size();
+  return count;
+}
+
 // Listing.
 
 void StoreSaver::Start(Choice& choice, TimeUs now) {

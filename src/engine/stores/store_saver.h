@@ -50,6 +50,10 @@ class StoreSaver {
   void DropRoot(const BlockHash& root);
 
   bool saving() const;  // Blocks are listed.
+  // The blocks and pieces of states that a store is being asked for, lacks, or is still writing.
+  std::vector<CopyKey> KeysUnderWay() const;
+  bool IsUnderWay(const CopyKey& key) const;
+  size_t under_way_count() const;
   // Blocks that a store lacked and never got, once for each store.
   uint64_t lost_blocks() const { return lost_blocks_; }
 
