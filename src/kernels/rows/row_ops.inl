@@ -93,11 +93,13 @@ void SiluGateRow(const float* gate, const float* up, float* out, size_t count) {
 
 // 0.5 g (1 + tanh(t)) = g / (1 + e^-2t): no tanh, so nothing cancels for small or negative g.
 // 2t = g (a + b g^2) with a = 2 sqrt(2/pi), b = 0.044715 a.
+inline V GeluTanh(V g) {
+  const V inner = Fma(Mul(g, g), Set1(0.0713548162726f), Set1(1.59576912161f));
+  return Mul(g, Logistic(Mul(g, inner)));
+}
+
 void GeluGateRow(const float* gate, const float* up, float* out, size_t count) {
-  Map2(gate, up, out, count, [](V g, V u) {
-    const V inner = Fma(Mul(g, g), Set1(0.0713548162726f), Set1(1.59576912161f));
-    return Mul(Mul(g, Logistic(Mul(g, inner))), u);
-  });
+  Map2(gate, up, out, count, [](V g, V u) { return Mul(GeluTanh(g), u); });
 }
 
 // Min and Max return their second argument if that is NaN.
@@ -155,6 +157,47 @@ void FloatFromHalfRow(const uint16_t* x, float* out, size_t count) {
         for (int j = 0; j < n; ++j) half[j] = x[i + static_cast<size_t>(j)];
         StoreFirst(out + i, n, LoadHalf(half));
       });
+}
+
+void CenterRow(const float* x, float* out, size_t count) {
+  V sum = Zero();
+  ForEachVector(
+      count, [&](size_t i) { sum = Add(sum, Load(x + i)); },
+      [&](size_t i, int n) { sum = Add(sum, LoadFirst(x + i, n)); });
+  const V mean = Set1(SumLanes(sum) / static_cast<float>(count));
+  Map2(x, x, out, count, [mean](V v, V) { return Sub(v, mean); });
+}
+
+void GeluTanhRow(float* x, size_t count) {
+  Map2(x, x, x, count, [](V v, V) { return GeluTanh(v); });
+}
+
+// v times the normal distribution's share below v. `tail` is its share beyond |v|, within 1e-7.
+// Source: Abramowitz and Stegun, Handbook of Mathematical Functions, 26.2.17.
+void GeluRow(float* x, size_t count) {
+  Map2(x, x, x, count, [](V v, V) {
+    const V one = Set1(1.0f);
+    const V t = Div(one, Fma(NegAbs(v), Set1(-0.2316419f), one));
+    V p = Fma(Set1(1.330274429f), t, Set1(-1.821255978f));
+    p = Fma(p, t, Set1(1.781477937f));
+    p = Fma(p, t, Set1(-0.356563782f));
+    p = Fma(p, t, Set1(0.319381530f));
+    const V density = Mul(Exp(Mul(Mul(v, v), Set1(-0.5f))), Set1(0.3989422804f));
+    const V tail = Mul(Mul(p, t), density);
+    return Mul(v, Select(Less(v, Zero()), tail, Sub(one, tail)));
+  });
+}
+
+void SiluRow(float* x, size_t count) {
+  Map2(x, x, x, count, [](V v, V) { return Mul(v, Logistic(v)); });
+}
+
+void MultiplyRow(float* x, const float* y, size_t count) {
+  Map2(x, y, x, count, [](V a, V b) { return Mul(a, b); });
+}
+
+void ClampRow(const float* x, float low, float high, float* out, size_t count) {
+  Map2(x, x, out, count, [low, high](V v, V) { return Min(Set1(high), Max(Set1(low), v)); });
 }
 
 constexpr float kMinusInfinity = -__builtin_inff();
@@ -271,6 +314,12 @@ constexpr RowOpsTable kTable = {
     .exp = ExpRow,
     .half_from_float = HalfFromFloatRow,
     .float_from_half = FloatFromHalfRow,
+    .center = CenterRow,
+    .gelu_tanh = GeluTanhRow,
+    .gelu = GeluRow,
+    .silu = SiluRow,
+    .multiply = MultiplyRow,
+    .clamp = ClampRow,
     .arg_max = ArgMaxOf,
     .maximum = MaximumOf,
     .sum_exp = SumExpOf,

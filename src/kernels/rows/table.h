@@ -29,6 +29,14 @@ struct RowOpsTable {
   void (*half_from_float)(const float* x, uint16_t* out, size_t count);
   void (*float_from_half)(const uint16_t* x, float* out, size_t count);
 
+  // For encoder_ops.h. `center` subtracts the mean.
+  void (*center)(const float* x, float* out, size_t count);
+  void (*gelu_tanh)(float* x, size_t count);
+  void (*gelu)(float* x, size_t count);
+  void (*silu)(float* x, size_t count);
+  void (*multiply)(float* x, const float* y, size_t count);
+  void (*clamp)(const float* x, float low, float high, float* out, size_t count);
+
   size_t (*arg_max)(const float* x, size_t count);
   float (*maximum)(const float* x, size_t count);  // NaN counts as -infinity.
   // Sum of e^(x - shift).

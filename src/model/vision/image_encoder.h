@@ -21,7 +21,7 @@ class ImageJob {
   virtual ~ImageJob() = default;
 
   // Computes pieces until the job has cost at least `macs` since its start. A piece is one phase of
-  // one layer for about 64 patches; longer runs are computed together, which is faster.
+  // one layer for 48 patches; longer runs are computed together, which is faster.
   // The job is complete when `macs` has reached ImageEncoder::Macs.
   virtual void AdvanceTo(uint64_t macs) = 0;
 };
@@ -36,7 +36,7 @@ class ImageEncoder {
   virtual uint64_t Macs(const UnitShape& shape) const = 0;
 
   // `pixels` are [height][width][3], and `rows` gets [shape.rows()][row_floats()]. Both must outlive
-  // the job, which holds working memory of up to 20 KiB a patch: run one job at a time.
+  // the job, which holds working memory of about 10 KiB a patch: run one job at a time.
   // kResourceExhausted if the system refuses that memory. REQUIRES: the shape is from LayOutImage.
   virtual StatusOr<std::unique_ptr<ImageJob>> Start(const UnitShape& shape,
                                                     std::span<const uint8_t> pixels,

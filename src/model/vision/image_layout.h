@@ -31,9 +31,10 @@ struct ImageSettings {
   ResizeFilter filter = ResizeFilter::kBicubic;
   uint32_t row_pixels = 0;  // A square of so many pixels each way becomes one row.
   uint32_t side = 0;
-  uint32_t max_side = 0;
+  uint32_t max_side = UINT32_MAX;
   uint32_t min_rows = 1;
-  uint32_t max_rows = 0;  // No unit has more lines * columns.
+  uint32_t max_rows =
+      0;  // Of a whole picture, without line breaks. One tile or square may have more.
 
   // The spellings of special tokens.
   std::string marker;       // The chat template writes it for an image.

@@ -1,0 +1,65 @@
+// The arithmetic of CpuImageEncoder: one phase for a run of patches, computed by a team.
+//
+// Every step is a loop over rows or over panels of a matrix that the workers share, followed by a
+// barrier. Attention is that of the text model, with every query at the last position.
+#ifndef KVASIR_MODEL_VISION_ENCODER_PIECE_H_
+#define KVASIR_MODEL_VISION_ENCODER_PIECE_H_
+
+#include <array>
+#include <cstddef>
+#include <cstdint>
+#include <span>
+#include <vector>
+
+#include "base/huge_buffer.h"
+#include "base/status.h"
+#include "base/worker_team.h"
+#include "model/vision/encoder_config.h"
+#include "model/vision/encoder_weights.h"
+#include "model/vision/unit_shape.h"
+
+namespace kvasir {
+
+inline constexpr uint32_t kMaxRunItems = 240;
+
+// The items of kRows are rows of the text model, and those of the other phases are patches.
+struct EncoderPhase {
+  enum class Kind : uint8_t { kStem, kKeys, kRest, kRows };
+
+  Kind kind = Kind::kStem;
+  const EncoderLayer* layer = nullptr;  // With kRows, for DeepStack; null for the projector.
+  uint32_t vector = 0;                  // Which of a row's vectors kRows writes.
+};
+
+// The input, the output and the working memory of one job.
+struct EncoderWork {
+  static StatusOr<EncoderWork> Create(const EncoderConfig& config, const EncoderWeights& weights,
+                                      const UnitShape& shape, std::span<const uint8_t> pixels,
+                                      std::span<float> rows);
+  static size_t BytesFor(const EncoderConfig& config, uint32_t encoded_rows);
+
+  const EncoderConfig* config = nullptr;
+  const EncoderWeights* weights = nullptr;
+  UnitShape shape;
+  std::span<const uint8_t> pixels;
+  std::span<float> rows;
+
+  HugeBuffer memory;
+  float* x = nullptr;                  // [patches][width]
+  std::vector<std::byte*> kv_blocks;   // Of kChunkTokens patches: [head][keys, values]
+  std::array<float*, 4> buffers = {};  // Each holds a run at its widest.
+  std::byte* quantized = nullptr;
+
+  std::array<std::array<float, 256>, 3> pixel_values = {};  // By channel and byte.
+  // For RoPE's first and second axis: [place on the axis][cosines, sines][head_dim / 4]
+  std::array<std::vector<float>, 2> turns;
+};
+
+// Every worker of a running program must call it. REQUIRES: 1 <= count <= kMaxRunItems; all earlier
+// phases are complete.
+void ComputePiece(const EncoderWork& work, const EncoderPhase& phase, uint32_t first,
+                  uint32_t count, WorkerTeam& team);
+
+}  // namespace kvasir
+
+#endif  // KVASIR_MODEL_VISION_ENCODER_PIECE_H_

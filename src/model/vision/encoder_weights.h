@@ -1,0 +1,63 @@
+// EncoderWeights: the tensors of an encoder's steps, in the forms that the kernels read.
+//
+// Rows of matrices are filled up with zeros to a multiple of 32. Nothing refers to the file afterwards.
+// Thread: immutable after Load.
+#ifndef KVASIR_MODEL_VISION_ENCODER_WEIGHTS_H_
+#define KVASIR_MODEL_VISION_ENCODER_WEIGHTS_H_
+
+#include <cstddef>
+#include <cstdint>
+#include <span>
+#include <vector>
+
+#include "base/huge_buffer.h"
+#include "base/status.h"
+#include "base/worker_team.h"
+#include "gguf/file.h"
+#include "kernels/matmul/matmul.h"
+#include "model/vision/encoder_config.h"
+#include "model/weights.h"
+
+namespace kvasir {
+
+struct EncoderOptions {
+  uint32_t max_rows = 0;       // As in ReadEncoderConfig.
+  bool quantize = false;       // The unquantized matrices of the layers become Q8_0.
+  WeightsLoadOptions loading;  // Only `prepare`, `finish` and `release` are used.
+};
+
+constexpr uint32_t PaddedWidth(uint32_t width) {
+  return (width + kActivationBlock - 1) / kActivationBlock * kActivationBlock;
+}
+
+class EncoderWeights {
+ public:
+  struct Step {
+    PackedMatrix matrix;      // Of a linear step.
+    std::span<float> weight;  // Of any other.
+    std::span<float> bias;
+  };
+
+  // kResourceExhausted if the memory cannot be had. REQUIRES: `config` was read from `file`.
+  static StatusOr<EncoderWeights> Load(const GgufFile& file, const EncoderConfig& config,
+                                       const EncoderOptions& options, WorkerTeam& team);
+
+  // Bytes of the buffer that Load would allocate.
+  static size_t PackedBytes(const GgufFile& file, const EncoderConfig& config, bool quantize);
+
+  const Step& step(uint32_t index) const { return steps_[index]; }  // As EncoderConfig::steps.
+
+  // Covers the values that are computed with, and what each step does with them.
+  const Digest& digest() const { return digest_; }
+
+ private:
+  EncoderWeights() = default;
+
+  HugeBuffer buffer_;
+  std::vector<Step> steps_;
+  Digest digest_{};
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_MODEL_VISION_ENCODER_WEIGHTS_H_
