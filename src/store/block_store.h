@@ -7,7 +7,7 @@
 //
 // Every call returns at once. A store works on threads of its own, and the caller fetches its
 // replies with Poll.
-// Thread: one thread calls Find, Load, Offer, NoteMissedCopies and Poll; any thread may call the others.
+// Thread: one thread calls Find, Load, Offer, Erase, NoteMissedCopies and Poll; any may call the others.
 #ifndef KVASIR_STORE_BLOCK_STORE_H_
 #define KVASIR_STORE_BLOCK_STORE_H_
 
@@ -84,6 +84,13 @@ struct StoreOffer {
   // Header and block, followed in the buffer by zeros up to the end of the page. The first call for
   // a buffer seals it, so the engine thread does not. Thread: any.
   std::span<const std::byte> Sealed(const BlockCodec& codec) const;
+};
+
+// Deletes blocks of one run that are stored already. A place that is down keeps them.
+struct StoreErase {
+  BlockHash root;
+  BlockHash run;
+  std::vector<BlockHash> names;  // In group 0.
 };
 
 struct StoreReplies {
@@ -165,6 +172,8 @@ class BlockStore {
   virtual void Find(StoreFind find) = 0;
   virtual void Load(StoreLoad load) = 0;
   virtual void Offer(StoreOffer offer) = 0;
+  // For values that clients delete. The host's memory has none of those.
+  virtual void Erase(StoreErase erase) {}
   // So many copies of blocks were not made. A storage node is told, for `kvasir cluster status`.
   virtual void NoteMissedCopies(uint64_t count) {}
   // Adds the replies that came since the last call.

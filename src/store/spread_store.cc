@@ -497,6 +497,11 @@ void SpreadStore::Offer(StoreOffer offer) {
   }
 }
 
+// Any node may have stood in for an owner.
+void SpreadStore::Erase(StoreErase erase) {
+  for (auto& [id, node] : nodes_) node.store->Erase(erase);
+}
+
 // Counts what the nodes have dropped, and tells one that works of all copies that were not made.
 void SpreadStore::ReportMissedCopies() {
   const TimeUs now = clock_.Now();

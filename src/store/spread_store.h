@@ -70,6 +70,7 @@ class SpreadStore final : public BlockStore {
   void Find(StoreFind find) override;
   void Load(StoreLoad load) override;
   void Offer(StoreOffer offer) override;
+  void Erase(StoreErase erase) override;
   void NoteMissedCopies(uint64_t count) override { missed_copies_ += count * copies_; }
   void Poll(StoreReplies* replies) override;
   void DropRoot(const BlockHash& root) override KV_EXCLUDES(mutex_);

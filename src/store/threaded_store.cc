@@ -127,7 +127,7 @@ void ThreadedStore::Deliver(Message message, TimeUs now) {
     totals_.missing_blocks += load->blocks.size();
     load->loaded = 0;
     new_replies_.loaded.push_back(std::move(*load));
-  } else {
+  } else if (std::holds_alternative<StoreOffer>(message)) {
     ++totals_.dropped_blocks;
   }
 }

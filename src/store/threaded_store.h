@@ -37,6 +37,7 @@ class ThreadedStore : public BlockStore {
   void Find(StoreFind find) final;
   void Load(StoreLoad load) final;
   void Offer(StoreOffer offer) final;
+  void Erase(StoreErase erase) final { Post(std::move(erase)); }
   void Poll(StoreReplies* replies) final { mailbox_.Poll(replies); }
   void DropRoot(const BlockHash& root) final;
   std::vector<UnconfirmedDrop> UnconfirmedDrops(const BlockHash& root) const final;
@@ -66,6 +67,7 @@ class ThreadedStore : public BlockStore {
   virtual void Take(const StoreFind& find, TimeUs now) = 0;
   virtual void Take(StoreLoad load, TimeUs now) = 0;
   virtual void Take(StoreOffer offer, TimeUs now) = 0;
+  virtual void Take(const StoreErase& erase, TimeUs now) = 0;
   // Removes the blocks under a root as the codec names it, and calls EndDrop once, now or later.
   // One drop runs at a time.
   virtual void BeginDrop(const BlockHash& stored_root) = 0;
@@ -84,7 +86,7 @@ class ThreadedStore : public BlockStore {
   StoreNumbers totals_;
 
  private:
-  using Message = std::variant<StoreFind, StoreLoad, StoreOffer>;
+  using Message = std::variant<StoreFind, StoreLoad, StoreOffer, StoreErase>;
   // Needs no limit: loads and offers hold buffers, of which there are few.
   struct Inbox {
     std::vector<Message> messages;

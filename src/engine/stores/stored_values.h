@@ -13,7 +13,7 @@
 //
 // Invariant: a root and a name always stand for the same bytes; the caller sees to that.
 // Thread:    engine thread. It never waits, and has buffers of its own. Each `done` is called once,
-//            by a later Advance or by Stop.
+//            by a later Advance, DropRoot or Stop.
 #ifndef KVASIR_ENGINE_STORES_STORED_VALUES_H_
 #define KVASIR_ENGINE_STORES_STORED_VALUES_H_
 
@@ -62,6 +62,7 @@ class StoredValues {
   // Tells the stores that a value of this length was used, so that they keep it.
   void Touch(const ValueKey& key, size_t bytes);
   // Deletes a value of this length. A store that is down keeps it until it is evicted or cleared.
+  // REQUIRES: its Put has ended.
   void Remove(const ValueKey& key, size_t bytes);
   // Gives up all work under a root, because a client clears it.
   void DropRoot(const BlockHash& root);
@@ -72,7 +73,7 @@ class StoredValues {
   // Ends all work as failed.
   void Stop();
 
-  uint64_t unsaved_count() const { return unsaved_count_; }  // Values that no store has taken.
+  uint64_t unsaved_count() const { return unsaved_count_; }  // Values whose saving was given up.
 
  private:
   struct Putting;
@@ -81,6 +82,11 @@ class StoredValues {
   uint32_t StoresFor(const ValueKey& key) const;
   uint32_t PieceCount(size_t bytes) const;
   void Ask(const ValueKey& key, uint32_t pieces, uint32_t stores, uint64_t ticket);
+  bool OfferNext(Putting& put);
+  void LoadNext(Getting& get);
+  bool Append(Getting& get, std::span<const std::byte> piece) const;
+  template <typename Ends>
+  void End(const Ends& ends);
   bool Continue(Putting& put, TimeUs now);
   bool Continue(Getting& get, TimeUs now);
   void Take(size_t store, const StoreReplies::Found& found, TimeUs now);

@@ -27,7 +27,10 @@ void DiskQueue::Add(StoreOffer offer) { offers_.push_back(std::move(offer)); }
 
 std::optional<DiskQueue::Job> DiskQueue::Next() {
   std::optional<Job> job;
-  if (!finds_.empty()) {
+  if (!erases_.empty()) {
+    job = std::move(erases_.front());
+    erases_.pop_front();
+  } else if (!finds_.empty()) {
     job = std::move(finds_.front());
     finds_.pop_front();
   } else if (!readings_.empty()) {

@@ -1,7 +1,7 @@
 // DiskQueue: the work that waits for the threads of a DiskStore, and the order in which it starts.
 //
-// Questions go first, then loads, and then writes, for which no request waits. The blocks of a load
-// are separate jobs, so that several threads read them at once.
+// Deletions go first, then questions, loads, and writes, for which no request waits. The blocks of a
+// load are separate jobs, so that several threads read them at once.
 // Thread: one at a time; it is the queue of a StoreMailbox.
 #ifndef KVASIR_STORE_DISK_DISK_QUEUE_H_
 #define KVASIR_STORE_DISK_DISK_QUEUE_H_
@@ -10,6 +10,7 @@
 #include <deque>
 #include <memory>
 #include <optional>
+#include <utility>
 #include <variant>
 #include <vector>
 
@@ -34,13 +35,14 @@ class DiskQueue {
     StoreOffer offer;
     bool dropped = false;  // Only the queue uses it.
   };
-  using Job = std::variant<StoreFind, BlockRead, std::shared_ptr<Writing>>;
+  using Job = std::variant<StoreErase, StoreFind, BlockRead, std::shared_ptr<Writing>>;
 
+  void Add(StoreErase erase) { erases_.push_back(std::move(erase)); }
   void Add(StoreFind find);
   void Add(StoreLoad load);
   void Add(StoreOffer offer);
   std::optional<Job> Next();
-  bool MustFinish() const { return !offers_.empty(); }
+  bool MustFinish() const { return !offers_.empty() || !erases_.empty(); }
 
   // No write starts before this call.
   void AllowWrites() { writes_allowed_ = true; }
@@ -53,6 +55,7 @@ class DiskQueue {
 
  private:
   bool writes_allowed_ = false;
+  std::deque<StoreErase> erases_;
   std::deque<StoreFind> finds_;
   std::deque<std::shared_ptr<Reading>> readings_;
   std::deque<StoreOffer> offers_;

@@ -162,6 +162,12 @@ void DiskStore::Work() {
   }
 }
 
+void DiskStore::Do(const StoreErase& erase) {
+  FollowOthers();
+  const BlockHash stored_root = codec_.StoredRoot(erase.root);
+  for (const BlockHash& name : erase.names) Erase(stored_root, codec_.StoredName(name, 0));
+}
+
 void DiskStore::Do(const StoreFind& find) {
   FollowOthers();
   const TimeUs now = wall_minus_steady_us_ + SteadyNow();

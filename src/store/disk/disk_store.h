@@ -61,6 +61,7 @@ class DiskStore final : public BlockStore {
   void Find(StoreFind find) override { mailbox_.Post(std::move(find)); }
   void Load(StoreLoad load) override;
   void Offer(StoreOffer offer) override { mailbox_.Post(std::move(offer)); }
+  void Erase(StoreErase erase) override { mailbox_.Post(std::move(erase)); }
   void Poll(StoreReplies* replies) override { mailbox_.Poll(replies); }
   void DropRoot(const BlockHash& root) override;
   std::vector<UnconfirmedDrop> UnconfirmedDrops(const BlockHash& root) const override;
@@ -83,6 +84,7 @@ class DiskStore final : public BlockStore {
   void SetProblem(const std::string& reason);
 
   void Work();
+  void Do(const StoreErase& erase);
   void Do(const StoreFind& find);
   void Do(const DiskQueue::BlockRead& job);
   void Do(const std::shared_ptr<DiskQueue::Writing>& writing);

@@ -343,6 +343,13 @@ void RedisStore::EndSet(const std::string& key, size_t bytes, const RespReply& r
                   reply.text, full ? " Set its maxmemory-policy to allkeys-lru" : "");
 }
 
+void RedisStore::Take(const StoreErase& erase, TimeUs now) {
+  for (const BlockHash& name : erase.names) {
+    const std::string key = KeyStart(erase.root, erase.run) + ToHex(codec_.StoredName(name, 0));
+    Send(OwnerOf(key), PlainCommand({"UNLINK", key}), /*urgent=*/true);
+  }
+}
+
 // --- servers ----------------------------------------------------------------------------------------
 
 // What the keys of a run have in common: all but the block's own name.

@@ -90,6 +90,7 @@ class RedisStore final : public ThreadedStore {
   void Take(const StoreFind& find, TimeUs now) override;
   void Take(StoreLoad load, TimeUs now) override;
   void Take(StoreOffer offer, TimeUs now) override;
+  void Take(const StoreErase& erase, TimeUs now) override;
   void FindInRedis(const StoreFind& find, const std::shared_ptr<Finding>& finding);
   void AskForKey(const std::string& key, size_t index, bool renew,
                  const std::shared_ptr<Finding>& finding);
