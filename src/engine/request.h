@@ -37,6 +37,13 @@ enum class Output : uint8_t {
   kCache,            // Nothing more.
 };
 
+// The part of a choice's answer that another server has generated.
+struct BegunChoice {
+  std::vector<TokenId> tokens;
+  std::string text;  // The texts of their events.
+  bool finished = false;
+};
+
 // One prompt and what to do with it. Validated and tokenized before it comes here.
 struct GenerateRequest {
   RequestId id{};
@@ -53,6 +60,9 @@ struct GenerateRequest {
   // Whether max_new_tokens was set by the client: only then may memory be reserved for all of it.
   bool length_given = true;
   uint32_t choice_count = 1;
+  // Empty, or one for each choice. Events and summary are then only about what follows. The request
+  // is refused if its own sequences cannot have generated these tokens and texts.
+  std::vector<BegunChoice> begun;
   // A client's request with several prompts becomes several of these. `group` is the id of the
   // first (nullopt in the first itself). The queue must have room for all of them together:
   // `group_sequences` is the number of their choices (0: this request is alone).

@@ -2,6 +2,9 @@
 
 #include <span>
 #include <string>
+#include <utility>
+
+#include "base/check.h"
 
 namespace kvasir {
 namespace {
@@ -25,6 +28,39 @@ bool ContinuesWithSameText(const Tokenizer& tokenizer, std::span<const TokenId> 
 }
 
 }  // namespace
+
+Status ActiveRequest::TakeBegun(uint32_t vocab_size, TimeUs now) {
+  const std::vector<BegunChoice> all = std::exchange(want.begun, {});
+  KV_CHECK_EQ(all.size(), choices.size());
+  for (const std::unique_ptr<Choice>& choice : choices) {
+    const BegunChoice& begun = all[choice->index];
+    Sequence& sequence = *choice->sequence;
+    if (begun.finished) {
+      sequence.Cancel();
+      choice->state = Choice::State::kDone;
+      ++done;
+      continue;
+    }
+    std::string text;
+    for (const TokenId token : begun.tokens) {
+      const bool exists = static_cast<uint32_t>(Index(token)) < vocab_size;
+      if (exists) text += sequence.Append(token);
+      // A token that the grammar forbids finishes a sequence too.
+      if (!exists || sequence.finished()) {
+        return InvalidArgument("choice {} cannot go on after the token {}", choice->index,
+                               Index(token));
+      }
+    }
+    if (text != begun.text) {
+      return InvalidArgument("the tokens of choice {} spell another text here", choice->index);
+    }
+    if (!begun.tokens.empty()) choice->computed_before = choice->known_tokens() - 1;
+  }
+  if (done == choices.size()) return InvalidArgument("all choices are finished");
+  siblings_started = true;
+  admitted_at = first_token_at = now;
+  return OkStatus();
+}
 
 const RequestSummary& ActiveRequest::Summarize(const Tokenizer& tokenizer, TimeUs now) {
   const TimeUs admitted = admitted_at < 0 ? now : admitted_at;

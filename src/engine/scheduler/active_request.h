@@ -83,6 +83,9 @@ struct ActiveRequest {
   std::optional<RequestEnd> ending;  // Cancelled or shut down: ends at the next Plan.
   RequestSummary summary;
 
+  // Appends the tokens of want.begun, which leaves the choices as a preemption does.
+  // kInvalidArgument if they do not fit the request.
+  Status TakeBegun(uint32_t vocab_size, TimeUs now);
   // Fills in the times and the divergence of `summary`, and returns it.
   const RequestSummary& Summarize(const Tokenizer& tokenizer, TimeUs now);
 };

@@ -54,6 +54,7 @@ Admission::Admission(const SchedulerOptions& options, KvCache& kv, BlocksInFligh
 void Admission::Enqueue(Choice& choice) {
   const uint32_t tenant = choice.request->want.tenant;
   if (tenant >= tenant_running_.size()) tenant_running_.resize(tenant + 1);
+  NameKnownBlocks(choice, kv_.layout().block_tokens);
   choice.state = Choice::State::kQueued;
   queue_.push_back(&choice);
 }
@@ -368,7 +369,6 @@ void Admission::Preempt(Choice& choice) {
   if (choice.pause_at != 0) choice.paused_at = 0;  // It may plan the same pause again.
   saver_.Stop(choice);
   StopRunning(choice);
-  NameKnownBlocks(choice, kv_.layout().block_tokens);
   Enqueue(choice);
   ++choice.request->summary.preemptions;
   ++counters_.preemptions;

@@ -84,8 +84,12 @@ Status Scheduler::Accept(GenerateRequest request, TimeUs now) {
   record->arrival = next_arrival_++;
   record->submitted_at = now;
   record->want = std::move(request);
+  if (!record->want.begun.empty()) KV_RETURN_IF_ERROR(record->TakeBegun(vocab_size_, now));
   earliest_deadline_ = std::min(earliest_deadline_, record->want.deadline);
-  admission_.Enqueue(*record->choices[0]);
+  for (const std::unique_ptr<Choice>& choice : record->choices) {
+    if (choice->state != Choice::State::kDone) admission_.Enqueue(*choice);
+    if (!record->siblings_started) break;
+  }
   requests_.emplace(record->want.id, std::move(record));
   return OkStatus();
 }
