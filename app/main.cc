@@ -43,7 +43,9 @@ int Fail(const Status& status) {
   for (char& c : message) {
     if (c == '\n' || c == '\r') c = ' ';
   }
-  PrintError("kvasir: {}\n", message);
+  // Scripts look for this line, so it has the same form in a service, whose log has times.
+  std::fflush(stdout);
+  Write(stderr, fmt::format("kvasir: {}\n", message));
   return ExitCodeOf(status);
 }
 

@@ -6,7 +6,6 @@
 
 #include <algorithm>
 #include <chrono>
-#include <cstdio>
 #include <filesystem>
 #include <map>
 #include <memory>
@@ -20,8 +19,10 @@
 #include "base/counted.h"
 #include "cli/command.h"
 #include "cli/etcd_flags.h"
+#include "cli/file_watch.h"
 #include "cli/http_flags.h"
 #include "cli/key_flags.h"
+#include "cli/metrics_port.h"
 #include "cli/output.h"
 #include "cli/signals.h"
 #include "cli/text_input.h"
@@ -98,11 +99,14 @@ class RouteCommand : public Command {
         .Range(0, 86'400)
         .ShowDefault();
     http_.Register(options, "");
+    metrics_port_.Register(options);
+    options.AddFlag("--log-json", &log_json_, "Write the log as JSON");
     keys_.Register(options, "Keys");
     etcd_.Register(options, "Servers found through etcd");
   }
 
   StatusOr<int> Run() override {
+    FileWatch files;
     std::unique_ptr<EngineList> announced;
     if (etcd_.url.has_value()) {
       KV_ASSIGN_OR_RETURN(const EtcdAccess access, etcd_.Access(*etcd_.url, "--etcd"));
@@ -122,18 +126,27 @@ class RouteCommand : public Command {
     RouteDoor door(options, clock);
     KV_ASSIGN_OR_RETURN(HttpServer::Options http, HttpOptions());
     http.error_body = FormatRejection;
+    http.on_rejection = [&door](const HttpRejection& rejection) { door.NoteRejection(rejection); };
     KV_ASSIGN_OR_RETURN(const std::unique_ptr<HttpServer> server,
                         HttpServer::Create(std::move(http), door.Routes()));
     door.Attach(*server);
+    KV_ASSIGN_OR_RETURN(
+        const std::unique_ptr<HttpServer> metrics,
+        metrics_port_.Serve(host_, files, [&door](const auto& done) { door.ReadMetrics(done); }));
+    keys_.Watch(files, [&door](const auto& keys) { door.SetKeys(keys); });
     const size_t count = engines.size();
     door.SetEngines(std::move(engines));
     server->Start();
-    PrintOut("kvasir {}: routing on http://{} to {} (policy {})\n", KVASIR_VERSION,
-             server->address(), Counted(count, "server"), policy_);
-    std::fflush(stdout);
+    Announce(fmt::format("kvasir {}: routing on http://{} to {} (policy {})", KVASIR_VERSION,
+                         server->address(), Counted(count, "server"), policy_));
+    std::error_code ignored;
     while (!SignalWithin(kRouteTurn)) {
       door.OnTime();
-      if (FileChanged() || ListChanged(announced.get()) || NamesChanged()) RereadEngines(&door);
+      const bool asked = files.Poll() && engines_file_.has_value() &&
+                         std::filesystem::is_regular_file(*engines_file_, ignored);
+      if (FileChanged() || ListChanged(announced.get()) || NamesChanged() || asked) {
+        RereadEngines(&door);
+      }
     }
     Drain(*server, &door);
     return kExitOk;
@@ -153,6 +166,9 @@ class RouteCommand : public Command {
     options.hang_timeout = std::chrono::milliseconds(static_cast<int64_t>(hang_timeout_s_ * 1000));
     options.version = KVASIR_VERSION;
     options.log = [](std::string_view line) { LogLine(line); };
+    options.log_request = LogRecord;
+    options.log_json = log_json_;
+    options.hides_other_keys = keys_.given() && metrics_port_.given();
     return options;
   }
 
@@ -290,6 +306,8 @@ class RouteCommand : public Command {
   std::optional<std::string> engines_file_;
   std::filesystem::file_time_type engines_changed_;
   HttpFlags http_;
+  MetricsPort metrics_port_;
+  bool log_json_ = false;
   KeyFlags keys_;
   EtcdFlags etcd_;
   std::vector<std::string> announced_;  // Addresses of the servers that etcd knows.

@@ -23,8 +23,10 @@
 #include "base/counted.h"
 #include "chat_prompt.h"
 #include "cli/command.h"
+#include "cli/file_watch.h"
 #include "cli/http_flags.h"
 #include "cli/key_flags.h"
+#include "cli/metrics_port.h"
 #include "cli/model_flags.h"
 #include "cli/model_path.h"
 #include "cli/option_values.h"
@@ -169,11 +171,6 @@ void CloseStores(Serving& serving) {
   closer.join();
 }
 
-void Say(const std::string& line) {
-  PrintOut("{}\n", line);
-  std::fflush(stdout);
-}
-
 class ServeCommand : public Command {
  public:
   std::vector<std::string> path() const override { return {"serve"}; }
@@ -230,6 +227,7 @@ class ServeCommand : public Command {
   }
 
   StatusOr<int> Run() override {
+    FileWatch files;
     KV_RETURN_IF_ERROR(CheckSettings());
     const std::string typed = flags_.path;
     KV_RETURN_IF_ERROR(FetchModelToLoad(&flags_, flags_.models_dir));
@@ -254,8 +252,13 @@ class ServeCommand : public Command {
     KV_ASSIGN_OR_RETURN(const std::unique_ptr<HttpServer> server,
                         HttpServer::Create(std::move(http), HttpRoutesOf(service)));
     service.SetHttpServer(server.get());
-    server->Start();
     Serving serving;
+    KV_ASSIGN_OR_RETURN(std::unique_ptr<HttpServer> metrics,
+                        metrics_port_.Serve(host_, files, [&service](const auto& done) {
+                          done(service.MetricsText({}));
+                        }));
+    keys_.Watch(files, [&service](const auto& keys) { service.keys().Replace(keys); });
+    server->Start();
     const Status loaded = LoadWhileServing(*server, &serving);
     if (!loaded.ok()) {
       server->Stop();
@@ -267,11 +270,12 @@ class ServeCommand : public Command {
     if (!own_host.empty()) {
       const std::string url = fmt::format("http://{}:{}", own_host, server->port());
       announcement = std::make_unique<Announcement>(etcd, EngineKey(url), "");
-      Say(fmt::format("routers that use the same etcd find this server as {}", url));
+      Announce(fmt::format("routers that use the same etcd find this server as {}", url));
     }
-    ServeUntilSignal(serving, service, *server, std::move(announcement));
+    ServeUntilSignal(serving, service, *server, files, std::move(announcement));
     Flush(*server);
     server->Stop();
+    metrics.reset();
     CloseStores(serving);
     return kExitOk;
   }
@@ -306,6 +310,7 @@ class ServeCommand : public Command {
         .Group(group);
     keys_.Register(options, group);
     http_.Register(options, group);
+    metrics_port_.Register(options).Group(group);
     options
         .Add("--etcd", &stores_.etcd.url,
              "Announce this server to the routers that use this etcd (kvasir route --etcd)")
@@ -349,6 +354,7 @@ class ServeCommand : public Command {
     options.served_names = served_names_;
     options.strict_model = strict_model_;
     KV_ASSIGN_OR_RETURN(options.api_keys, keys_.Read());
+    options.hides_other_keys = keys_.given() && metrics_port_.given();
     options.request_timeout_us = static_cast<TimeUs>(request_timeout_s_ * 1e6);
     options.version = kVersion;
     options.page = !no_page_;
@@ -356,10 +362,7 @@ class ServeCommand : public Command {
     options.log_prompts = log_prompts_;
     options.log_trace = log_trace_;
     options.kv_show_text = kv_show_text_;
-    options.log = [](const std::string& line) {
-      const std::string whole = line + "\n";  // One write a line, so that lines stay whole.
-      Write(stderr, whole);
-    };
+    options.log = LogRecord;
     options.wall_clock = [] { return std::time(nullptr); };
     std::random_device random;
     options.random_seed = (uint64_t{random()} << 32) | random();
@@ -406,7 +409,7 @@ class ServeCommand : public Command {
     // The line waits for the checks of the model, so that no mistake follows it.
     std::once_flag said;
     needs.on_loading = [&] {
-      std::call_once(said, Say,
+      std::call_once(said, Announce,
                      fmt::format("kvasir {}: listening on http://{}, loading {}", kVersion,
                                  server.address(), flags_.shown()));
     };
@@ -478,7 +481,7 @@ class ServeCommand : public Command {
   void SayReady(const Serving& serving, const HttpServer& server) const {
     LoadedModel& model = *serving.opened.model;
     WarnOfShortContext(model);
-    Say(fmt::format(
+    Announce(fmt::format(
         "kvasir: ready on http://{} (context {}, KV memory {} of {}, {} bytes a token, {}; {})",
         server.address(), Counted(model.context_tokens(), "token"), ShownBytes(model.kv_bytes()),
         KvTypesName(model.kv().layout().types), model.kv().layout().bytes_per_token(),
@@ -486,31 +489,34 @@ class ServeCommand : public Command {
         model.gpu() != nullptr ? model.gpu()->name()
                                : Counted(model.team().worker_count(), "thread")));
     if (const LoadedModel* draft = model.draft()) {
-      Say(fmt::format("the draft {} guesses, with another {} of KV memory",
-                      scheduler_.speculate.draft.shown(), ShownBytes(draft->kv_bytes())));
+      Announce(fmt::format("the draft {} guesses, with another {} of KV memory",
+                           scheduler_.speculate.draft.shown(), ShownBytes(draft->kv_bytes())));
     }
     if (!serving.stores.places.empty()) {
-      Say(fmt::format("KV is kept in {}", serving.stores.places));
+      Announce(fmt::format("KV is kept in {}", serving.stores.places));
     }
     const bool chat = serving.served->chat_template.has_value();
-    Say(fmt::format("try it:\n  curl http://{}/v1/{} -H 'Content-Type: application/json'{} -d '{}'",
-                    server.address(), chat ? "chat/completions" : "completions",
-                    keys_.given() ? " -H \"Authorization: Bearer $KEY\"" : "",
-                    chat ? R"({"messages": [{"role": "user", "content": "Why is the sky blue?"}]})"
-                         : R"({"prompt": "Once upon a time", "max_tokens": 50})"));
-    if (!no_page_) Say(fmt::format("or open http://{} in a browser", server.address()));
+    if (IsLogJson()) return;
+    Write(stdout,
+          fmt::format(
+              "try it:\n  curl http://{}/v1/{} -H 'Content-Type: application/json'{} -d '{}'\n",
+              server.address(), chat ? "chat/completions" : "completions",
+              keys_.given() ? " -H \"Authorization: Bearer $KEY\"" : "",
+              chat ? R"({"messages": [{"role": "user", "content": "Why is the sky blue?"}]})"
+                   : R"({"prompt": "Once upon a time", "max_tokens": 50})"));
+    if (!no_page_) PrintOut("or open http://{} in a browser\n", server.address());
+    std::fflush(stdout);
   }
 
   // Runs the engine until a signal; then lets running requests end. A second one ends the process.
-  void ServeUntilSignal(Serving& serving, ApiService& service, HttpServer& server,
+  void ServeUntilSignal(Serving& serving, ApiService& service, HttpServer& server, FileWatch& files,
                         std::unique_ptr<Announcement> announcement) const {
     std::atomic<bool> ended{false};
     std::thread engine([&] {
       serving.engine->Run();
       ended.store(true);
     });
-    while (!SignalWithin(std::chrono::hours(1))) {
-    }
+    while (!SignalWithin(FileWatch::kTurn)) files.Poll();
     service.BeginDrain();
     serving.engine->Stop(/*drain=*/true);
     announcement.reset();
@@ -540,6 +546,7 @@ class ServeCommand : public Command {
   uint32_t port_ = 8080;
   KeyFlags keys_;
   HttpFlags http_;
+  MetricsPort metrics_port_;
   uint64_t request_bytes_ = 0;  // The most that requests take, in the budget and in handlers.
   bool no_page_ = false;
   std::string max_body_ = "16M";

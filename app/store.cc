@@ -3,7 +3,6 @@
 // Threads: this one waits for signals; the node, its disk and the metrics have their own.
 #include <unistd.h>
 
-#include <cstdio>
 #include <memory>
 #include <nlohmann/json.hpp>
 #include <optional>
@@ -16,6 +15,8 @@
 #include "base/prometheus_text.h"
 #include "cli/command.h"
 #include "cli/etcd_flags.h"
+#include "cli/file_watch.h"
+#include "cli/metrics_port.h"
 #include "cli/option_values.h"
 #include "cli/output.h"
 #include "cli/signals.h"
@@ -148,11 +149,8 @@ class StoreCommand : public Command {
         .Type("lru|lfu")
         .Check(EvictionProblem)
         .ShowDefault();
-    options
-        .Add("--metrics-port", &metrics_port_,
-             "Answer GET /metrics (Prometheus) and /health on this port of the same host")
-        .Type("N")
-        .Range(1, 65535);
+    metrics_port_.Register(options);
+    options.AddFlag("--log-json", &log_json_, "Write the log as JSON");
     options.Add("--max-connections", &max_connections_, "Most servers connected at a time")
         .Type("N")
         .Range(1, 100'000)
@@ -169,6 +167,7 @@ class StoreCommand : public Command {
   }
 
   StatusOr<int> Run() override {
+    FileWatch files;
     BlockSignals();
     KV_ASSIGN_OR_RETURN(const NodeServer::Options node, NodeOptions());
     KV_ASSIGN_OR_RETURN(const ControlLogin login, login_.Control());
@@ -179,7 +178,7 @@ class StoreCommand : public Command {
     KV_ASSIGN_OR_RETURN(const std::unique_ptr<NodeServer> server,
                         NodeServer::Open(node, std::move(disk)));
     KV_ASSIGN_OR_RETURN(const std::unique_ptr<HttpServer> metrics,
-                        ServeMetrics(node.listen.host, *server));
+                        ServeMetrics(node.listen.host, files, *server));
     if (!server->is_loopback() && node.door.password.empty()) {
       PrintError(
           "kvasir: warning: every machine that reaches {} can read, replace and delete the KV. "
@@ -187,13 +186,14 @@ class StoreCommand : public Command {
           "this node and its servers --store-password-file\n",
           listen_);
     }
-    PrintOut("kvasir {}: keeping KV at node://{} ({} of memory, {}{}), over {}\n", KVASIR_VERSION,
-             node.listen.Text(), ShownBytes(node.memory_bytes), eviction_,
-             disk_.has_value() ? ", disk " + *disk_ : "", TransportsOf(node.door));
-    std::fflush(stdout);
+    Announce(fmt::format("kvasir {}: keeping KV at node://{} ({} of memory, {}{}), over {}",
+                         KVASIR_VERSION, node.listen.Text(), ShownBytes(node.memory_bytes),
+                         eviction_, disk_.has_value() ? ", disk " + *disk_ : "",
+                         TransportsOf(node.door)));
     KV_ASSIGN_OR_RETURN(const std::unique_ptr<ClusterSeat> seat,
                         etcd_.TakeSeat(node.listen.host, server->port(), weight_, login));
     while (!SignalWithin(kStoreTurn)) {
+      files.Poll();
       if (seat != nullptr) seat->Update(ReportOf(server->numbers()));
     }
     if (metrics != nullptr) metrics->Stop();
@@ -234,17 +234,9 @@ class StoreCommand : public Command {
 
   // nullptr: there is no --metrics-port.
   StatusOr<std::unique_ptr<HttpServer>> ServeMetrics(const std::string& host,
+                                                     const FileWatch& files,
                                                      const NodeServer& node) const {
-    if (!metrics_port_.has_value()) return nullptr;
-    HttpServer::Options options;
-    options.host = host;
-    options.port = static_cast<uint16_t>(*metrics_port_);
-    options.threads = 1;
     std::vector<HttpRoute> routes;
-    routes.push_back({"GET", "/metrics", [&node, this](std::shared_ptr<HttpExchange> exchange) {
-                        exchange->Reply(200, PrometheusText::kContentType,
-                                        NodeMetrics(node, disk_.has_value()));
-                      }});
     routes.push_back(
         {"GET", "/health", [&node](std::shared_ptr<HttpExchange> exchange) {
            // With a disk that fails, the node still keeps KV in memory.
@@ -252,18 +244,18 @@ class StoreCommand : public Command {
            const Json json = {{"status", "ok"}, {"disk", problem.empty() ? "ok" : problem}};
            exchange->Reply(200, "application/json", DumpJson(json));
          }});
-    StatusOr<std::unique_ptr<HttpServer>> server =
-        HttpServer::Create(std::move(options), std::move(routes));
-    if (!server.ok()) return WithPrefix(server.status(), "--metrics-port");
-    (*server)->Start();
-    return server;
+    const auto source = [&node, this](const auto& done) {
+      done(NodeMetrics(node, disk_.has_value()));
+    };
+    return metrics_port_.Serve(host, files, source, std::move(routes));
   }
 
   std::string listen_ = fmt::format("127.0.0.1:{}", kNodePort);
   std::string memory_ = "1G";
   std::optional<std::string> disk_;
   std::string eviction_ = "lru";
-  std::optional<uint32_t> metrics_port_;
+  MetricsPort metrics_port_;
+  bool log_json_ = false;
   uint32_t max_connections_ = 1024;
   StoreLoginFlags login_;
   EtcdFlags etcd_;

@@ -391,6 +391,10 @@ StatusOr<Args> SettingsAsArguments(CommandTree& tree, const Located& located, co
     settings.push_back(std::move(setting));
   }
   for (Setting& setting : EnvironmentSettings(app)) settings.push_back(std::move(setting));
+  // Processes cannot share a port, and this shared setting has always been the node's.
+  std::erase_if(settings, [&path](const Setting& setting) {
+    return setting.name == "metrics-port" && setting.section.empty() && path.front() != "store";
+  });
 
   const std::vector<std::string> given = GivenOptions(located.command, args);
   Args result;
@@ -526,6 +530,9 @@ StatusOr<ParsedCommandLine> ParseCommandLine(const Args& given) {
   KV_ASSIGN_OR_RETURN(const Args surplus, SurplusWords(tree.app(located->command), name));
   std::unique_ptr<Command> command = tree.Take(located->command);
   if (!surplus.empty()) KV_RETURN_IF_ERROR(WithPrefix(command->TakeSurplus(surplus), name));
+  if (const CLI::Option* json = tree.app(located->command).get_option_no_throw("--log-json")) {
+    StartLog(json->count() > 0 && json->as<bool>());
+  }
   for (const std::string& note : notes) LogLine(note);
   for (const std::string& warning : tree.warnings()) LogLine(warning);
   return ParsedCommandLine{std::move(command), ""};

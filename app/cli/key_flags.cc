@@ -4,7 +4,9 @@
 
 #include <algorithm>
 #include <cctype>
+#include <charconv>
 #include <string_view>
+#include <utility>
 
 #include "cli/output.h"
 #include "cli/text_input.h"
@@ -63,7 +65,8 @@ bool IsCapitalizedWord(std::string_view line) {
 // Titles, comments in other styles and the like must not become keys, because anyone can guess them.
 const char* KeyLineProblem(std::string_view line, bool may_be_title, bool is_heading) {
   if (line.find_first_of(" \t") != line.npos || line.find("\xC2\xA0") != line.npos) {
-    return "has several words; write one key in each line, and # before a title or a note";
+    return "has several words; write one key in each line, and # before a title or a note. Only "
+           "name=, max-requests= and tokens-per-minute= may follow a key";
   }
   if (line.front() == ';' || (line.starts_with("//") && line.size() < 24)) {
     return "looks like a comment; begin comments with #";
@@ -91,8 +94,38 @@ bool IsQuoted(std::string_view line) {
          line.find(line.front(), 1) == line.size() - 1;
 }
 
+// Moves the settings at the end of a line, such as "name=bob", into `entry`.
+Status TakeKeySettings(std::string_view* line, KeyEntry* entry) {
+  for (bool took = false; !IsQuoted(*line); took = true) {
+    const size_t start = line->find_last_of(" \t") + 1;
+    const std::string_view word = line->substr(start);
+    const std::string_view name = word.substr(0, word.find('=') + 1);
+    const std::string_view value = word.substr(name.size());
+    uint64_t* const limit = name == "max-requests="        ? &entry->limits.max_requests
+                            : name == "tokens-per-minute=" ? &entry->limits.tokens_per_minute
+                                                           : nullptr;
+    // A single word is a key, whatever it looks like.
+    if ((limit == nullptr && name != "name=") || (start == 0 && !took)) break;
+    if (start == 0) return InvalidArgument("the line has settings, but no key before them");
+    if (limit == nullptr ? !entry->name.empty() : *limit != 0) {
+      return InvalidArgument("the line has {} twice", name);
+    }
+    if (limit == nullptr) {
+      entry->name = value;
+      if (!IsKeyName(value)) {
+        return InvalidArgument("name= needs 1 to 64 letters (a to z), digits or . _ - @");
+      }
+    } else if (std::from_chars(value.begin(), value.end(), *limit).ptr != value.end() ||
+               *limit == 0) {
+      return InvalidArgument("{} needs a whole number above 0; for no limit, leave it out", name);
+    }
+    *line = WithoutBlanks(line->substr(0, start));
+  }
+  return OkStatus();
+}
+
 // Messages name the line but never show it, because logs are less secret than keys.
-Status ReadKeyFile(const std::string& path, std::vector<std::string>* keys) {
+Status ReadKeyFile(const std::string& path, std::vector<KeyEntry>* keys) {
   KV_ASSIGN_OR_RETURN(const std::string text, ReadText(path));
   std::vector<std::string_view> lines = TrimmedLines(text);
   std::transform(lines.begin(), lines.end(), lines.begin(), WithoutComment);
@@ -105,6 +138,8 @@ Status ReadKeyFile(const std::string& path, std::vector<std::string>* keys) {
     if (lines[i].empty()) continue;
     const bool is_heading = one_word && keys->size() == keys_before && IsCapitalizedWord(lines[i]);
     const std::string where = fmt::format("{}:{}", InputName(path), i + 1);
+    KeyEntry entry;
+    KV_RETURN_IF_ERROR(WithPrefix(TakeKeySettings(&lines[i], &entry), where));
     const bool quoted = IsQuoted(lines[i]);
     const std::string_view key = quoted ? lines[i].substr(1, lines[i].size() - 2) : lines[i];
     const bool literal = quoted && !IsNameForKeys(key);
@@ -117,7 +152,8 @@ Status ReadKeyFile(const std::string& path, std::vector<std::string>* keys) {
     if (!quoted && key.find_first_of(",;") != key.npos) {
       LogLine(where + ": the whole line is one key, with its comma or semicolon");
     }
-    keys->emplace_back(key);
+    entry.key = key;
+    keys->push_back(std::move(entry));
   }
   return OkStatus();
 }
@@ -152,20 +188,33 @@ void KeyFlags::Register(Options& options, const char* group) {
       .Type("KEY")
       .NotEmpty()
       .Group(group);
-  options.Add("--api-key-file", &file, "File with a key in each line; # begins a comment")
+  options
+      .Add("--api-key-file", &file,
+           "File with a key in each line, and behind it name=NAME, max-requests=N and "
+           "tokens-per-minute=N if wanted; # begins a comment. It is read again when it changes")
       .Type("FILE")
       .NotEmpty()
       .Group(group);
 }
 
-StatusOr<std::vector<std::string>> KeyFlags::Read() const {
+StatusOr<std::vector<KeyEntry>> KeyFlags::Read() const {
+  std::vector<KeyEntry> all;
   for (const std::string& key : keys) {
     if (const char* problem = KeyProblem(key)) return InvalidArgument("--api-key {}", problem);
+    all.push_back({key});
   }
-  std::vector<std::string> all = keys;
   if (!file.empty()) KV_RETURN_IF_ERROR(ReadKeyFile(file, &all));
   if (all.empty()) KV_RETURN_IF_ERROR(CheckNoKeyVariable());
   return all;
+}
+
+void KeyFlags::Watch(FileWatch& files,
+                     const std::function<void(std::vector<KeyEntry>)>& take) const {
+  files.Add("the keys", {file}, [this, take]() -> Status {
+    KV_ASSIGN_OR_RETURN(std::vector<KeyEntry> all, Read());
+    take(std::move(all));
+    return OkStatus();
+  });
 }
 
 }  // namespace kvasir

@@ -2,10 +2,13 @@
 #ifndef KVASIR_APP_CLI_KEY_FLAGS_H_
 #define KVASIR_APP_CLI_KEY_FLAGS_H_
 
+#include <functional>
 #include <string>
 #include <vector>
 
+#include "api/api_keys.h"
 #include "base/status.h"
+#include "cli/file_watch.h"
 #include "cli/options.h"
 
 namespace kvasir {
@@ -18,7 +21,9 @@ struct KeyFlags {
   // Whether clients need a key.
   bool given() const { return !keys.empty() || !file.empty(); }
   // All keys. Whatever was meant to give keys and gives none is an error, not an open server.
-  StatusOr<std::vector<std::string>> Read() const;
+  StatusOr<std::vector<KeyEntry>> Read() const;
+  // Passes all keys to `take` whenever the file has changed. This object must outlive `files`.
+  void Watch(FileWatch& files, const std::function<void(std::vector<KeyEntry>)>& take) const;
 };
 
 }  // namespace kvasir

@@ -8,6 +8,7 @@
 #define KVASIR_APP_CLI_OUTPUT_H_
 
 #include <cstdio>
+#include <string>
 #include <string_view>
 #include <utility>
 
@@ -26,15 +27,26 @@ void PrintOut(fmt::format_string<Args...> format, Args&&... args) {
   Write(stdout, fmt::format(format, std::forward<Args>(args)...));
 }
 
-// Flushes standard output first, so that earlier text stays in front.
+// Flushes standard output first, so that earlier text stays in front. After StartLog, a whole line
+// becomes a line of the log.
+void WriteError(std::string_view text);
+
 template <typename... Args>
 void PrintError(fmt::format_string<Args...> format, Args&&... args) {
-  std::fflush(stdout);
-  Write(stderr, fmt::format(format, std::forward<Args>(args)...));
+  WriteError(fmt::format(format, std::forward<Args>(args)...));
 }
+
+// From now on this process is a service: its messages have the time, and with `json` each is an object
+// with "event", "message" and "time". REQUIRES: no other thread runs yet.
+void StartLog(bool json);
+bool IsLogJson();
 
 // Writes a message of a server on standard error, as a line of its own.
 void LogLine(std::string_view line);
+// Writes a line of the log on standard output, where scripts wait for it.
+void Announce(std::string_view line);
+// Adds the time to a JSON object or to key=value pairs, and writes them on standard error.
+void LogRecord(const std::string& record);
 
 }  // namespace kvasir
 

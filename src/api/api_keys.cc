@@ -1,8 +1,12 @@
 #include "api/api_keys.h"
 
+#include <algorithm>
+#include <cctype>
+#include <map>
 #include <span>
 #include <string_view>
 
+#include "base/check.h"
 #include "base/status.h"
 
 namespace kvasir {
@@ -42,8 +46,59 @@ std::string ClientMark(std::string_view key, std::string_view cache_salt) {
       fmt::format("kvasir client {} {} {}{}", key.size(), cache_salt.size(), key, cache_salt)));
 }
 
-ApiKeys::ApiKeys(const std::vector<std::string>& keys) {
-  for (const std::string& key : keys) digests_.push_back(DigestOfText(key));
+std::string FormatRouterClient(std::string_view key, std::string_view name) {
+  return fmt::format("{}{}{}", ClientMark(key, ""), name.empty() ? "" : " ", name);
+}
+
+RouterClient RouterClientOf(const HttpRequest& request) {
+  const std::string* value = request.headers.Find(kClientField);
+  if (value == nullptr) return {};
+  RouterClient client = {value->substr(0, value->find(' ')), ""};
+  if (!BlockHashFromHex(client.id).has_value()) return {};
+  const std::string name = value->substr(std::min(client.id.size() + 1, value->size()));
+  if (IsKeyName(name)) client.name = name;
+  return client;
+}
+
+bool IsKeyName(std::string_view name) {
+  return !name.empty() && name.size() <= 64 &&
+         std::all_of(name.begin(), name.end(), [](unsigned char c) {
+           return std::isalnum(c) != 0 || c == '.' || c == '_' || c == '-' || c == '@';
+         });
+}
+
+ApiKeys::ApiKeys(const std::vector<KeyEntry>& entries) : empty_(entries.empty()) {
+  for (const KeyEntry& entry : entries) accounts_.push_back({DigestOfText(entry.key), "", nullptr});
+  if (!empty_) Replace(entries);
+}
+
+void ApiKeys::Replace(const std::vector<KeyEntry>& entries) {
+  KV_CHECK(!empty_ && !entries.empty());
+  MutexLock lock(mutex_);
+  std::map<BlockHash, uint32_t> numbers;
+  for (uint32_t number = 0; number < accounts_.size(); ++number) {
+    numbers[accounts_[number].digest] = number;
+  }
+  listed_.clear();
+  for (const KeyEntry& entry : entries) {
+    const BlockHash digest = DigestOfText(entry.key);
+    const auto [known, is_new] = numbers.emplace(digest, static_cast<uint32_t>(accounts_.size()));
+    if (is_new) accounts_.push_back({digest, "", nullptr});
+    Account& account = accounts_[listed_.emplace_back(known->second)];
+    account.name = entry.name.empty() ? fmt::format("key-{}", known->second) : entry.name;
+    if (account.meter == nullptr) account.meter = std::make_shared<KeyMeter>();
+    account.meter->SetLimits(entry.limits);
+  }
+}
+
+size_t ApiKeys::size() const {
+  MutexLock lock(mutex_);
+  return listed_.size();
+}
+
+ApiKeys::Account ApiKeys::account(uint32_t number) const {
+  MutexLock lock(mutex_);
+  return empty_ ? Account() : accounts_[number];
 }
 
 std::optional<uint32_t> ApiKeys::Find(const HttpRequest& request) const {
@@ -52,8 +107,9 @@ std::optional<uint32_t> ApiKeys::Find(const HttpRequest& request) const {
   // Digests have one length, and no match ends the loop early.
   const BlockHash digest = DigestOfText(shown);
   std::optional<uint32_t> found;
-  for (uint32_t i = 0; i < digests_.size(); ++i) {
-    if (EqualInConstantTime(digest, digests_[i])) found = i;
+  MutexLock lock(mutex_);
+  for (const uint32_t number : listed_) {
+    if (EqualInConstantTime(digest, accounts_[number].digest)) found = number;
   }
   return found;
 }

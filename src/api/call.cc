@@ -59,19 +59,18 @@ void ApiCall::SendError(const ApiError& error) const {
 }
 
 RequestRecord ApiCall::RecordOf(int status) const {
-  RequestRecord record;
-  record.request_id = request().request_id;
-  record.peer = request().peer;
-  record.method = request().method;
-  record.path = request().path;
-  record.status = status;
-  record.total_ms = static_cast<double>(SteadyClock().Now() - request().received_us) / 1000.0;
+  RequestRecord record = BeginRecord(request(), status);
+  record.key = key_name;
   return record;
 }
 
 void ApiCall::Record(const RequestRecord& record) const {
   service.metrics().CountReply(route.path, record.status);
   if (route.has(ApiRoute::kNotLogged)) return;
+  const RequestSummary summary = record.generation ? record.generation->summary : RequestSummary();
+  service.metrics().keys().Add(
+      key_name, record.status,
+      {summary.prompt_tokens, summary.cached_tokens, summary.generated_tokens});
   service.options().log(FormatRecord(record, service.options().log_json));
 }
 

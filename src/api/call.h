@@ -32,6 +32,7 @@ struct ApiCall {
   std::shared_ptr<HttpExchange> exchange;
   std::shared_ptr<const ServedModel> model;  // nullptr only on routes with kWhileLoading.
   uint32_t tenant = 0;                       // The number of the request's key; 0 if it has none.
+  std::string key_name = {};  // From ApiService::KeyNameOf; empty if its key is wrong.
 
   const HttpRequest& request() const { return exchange->request(); }
 

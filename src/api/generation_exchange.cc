@@ -103,6 +103,16 @@ void GenerationExchange::Start(const ApiCall& call, Generation generation,
                                std::unique_ptr<ReplyWriter> writer) {
   const std::shared_ptr<GenerationExchange> self(
       new GenerationExchange(call, std::move(generation), std::move(writer)));
+  HttpHeaders& headers = call.exchange->reply_headers();
+  if (auto refusal =
+          self->key_use_.Begin(call.service.keys().account(call.tenant).meter, &headers)) {
+    return call.Fail(*refusal);
+  }
+  if (self->parameters_.stream) {
+    size_t tokens = 0;
+    for (const Prompt& prompt : self->generation_.prompts) tokens += prompt.tokens.size();
+    headers.Add(kPromptTokensField, std::to_string(tokens));
+  }
   if (!self->HoldMemory()) return;
   call.exchange->OnDisconnect([weak = std::weak_ptr<GenerationExchange>(self)] {
     if (const auto alive = weak.lock()) alive->OnDisconnect();
@@ -313,6 +323,7 @@ void GenerationExchange::CancelAll() {
 
 void GenerationExchange::Fail(const ApiError& error) {
   over_ = true;
+  key_use_.End(0);
   CancelAll();
   // The streams are not needed any more, and their wakers would keep this object alive.
   for (Part& part : parts_) part.stream = nullptr;
@@ -356,6 +367,7 @@ RequestSummary GenerationExchange::Total() const {
 void GenerationExchange::Complete() {
   over_ = true;
   const RequestSummary total = Total();
+  key_use_.End(uint64_t{total.prompt_tokens} + total.generated_tokens);
   call_.service.metrics().ObserveEnd(SecondsSince(call_.request().received_us), total);
   if (!call_.exchange->connected()) return RecordEnd(kClientLeftStatus, total, kClientLeftMessage);
   if (total.end == RequestEnd::kTimedOut) return Fail(TimedOut());

@@ -93,6 +93,7 @@ class GenerationExchange : public std::enable_shared_from_this<GenerationExchang
   const BlockHash root_;  // The name of the empty prefix, from which those of the blocks follow.
   const uint64_t seed_;
   const bool explain_;
+  KeyUse key_use_;  // Ends before the reply does, so that the next request finds its place free.
   TimeUs deadline_ = kNever;  // On the engine's clock.
   size_t request_bytes_ = 0;  // The memory of prompts and sequences.
   std::vector<Part> parts_;

@@ -61,7 +61,8 @@ constexpr ApiRoute kRoutes[] = {
 
 void Dispatch(ApiService& service, const ApiRoute& route, std::shared_ptr<HttpExchange> exchange) {
   const std::optional<uint32_t> tenant = service.TenantOf(exchange->request());
-  const ApiCall call = {service, route, std::move(exchange), service.model(), tenant.value_or(0)};
+  ApiCall call = {service, route, std::move(exchange), service.model(), tenant.value_or(0)};
+  if (tenant.has_value()) call.key_name = service.KeyNameOf(*tenant, call.request());
   if (const std::optional<ApiError> error = CheckSetup(call.request(), service.setup_tag())) {
     return call.Fail(*error);
   }

@@ -16,7 +16,7 @@ namespace {
 std::set<std::string> PathsWithoutStatus(int status, const std::string& key) {
   ApiService::Options options;
   options.served_names = {"model"};
-  options.api_keys = {"key"};
+  options.api_keys = {KeyEntry{"key"}};
   options.log = [](const std::string&) {};
   options.wall_clock = [] { return std::time_t{0}; };
   ApiService service(std::move(options));

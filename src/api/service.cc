@@ -76,10 +76,28 @@ std::optional<uint32_t> ApiService::TenantOf(const HttpRequest& request) const {
 
 std::string ApiService::SaltOf(uint32_t tenant, const std::string& cache_salt) const {
   // The tenant's part has a fixed length, so that different pairs never give the same salt.
-  std::string salt = keys_.empty() ? std::string() : ToHex(keys_.digest(tenant));
+  std::string salt = keys_.empty() ? std::string() : ToHex(keys_.account(tenant).digest);
   if (salt.empty() && cache_salt.empty()) return salt;
   salt += "/" + cache_salt;
   return salt;
+}
+
+std::string ApiService::KeyNameOf(uint32_t tenant, const HttpRequest& request) const {
+  const std::string own = keys_.account(tenant).name, client = RouterClientOf(request).name;
+  return own.empty() || client.empty() ? own + client : own + "/" + client;
+}
+
+std::string ApiService::MetricsText(const std::optional<std::string>& only_key) const {
+  std::optional<EngineSnapshot> engine;
+  std::vector<StoreState> stores;
+  if (const std::shared_ptr<const ServedModel> served = model()) {
+    engine = served->engine->snapshot();
+    stores = StatesOf(*served->engine);
+  }
+  PrometheusText by_key;
+  metrics_.keys().AppendTo("kvasir_api_key", only_key, &by_key);
+  return metrics_.Render(options_.served_names.front(), engine, http_counters(), stores) +
+         by_key.Take();
 }
 
 uint64_t ApiService::NextRandom() {
@@ -94,14 +112,7 @@ std::tm ApiService::LocalTime() const {
 }
 
 void ApiService::LogRejection(const HttpRejection& rejection) {
-  RequestRecord record;
-  record.request_id = rejection.request_id;
-  record.peer = rejection.peer;
-  record.method = rejection.method;
-  record.path = rejection.path;
-  record.status = rejection.status;
-  record.error = rejection.message;
-  options_.log(FormatRecord(record, options_.log_json));
+  options_.log(FormatRecord(RecordOfRejection(rejection), options_.log_json));
 }
 
 }  // namespace kvasir

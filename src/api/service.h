@@ -34,9 +34,10 @@ class ApiService {
  public:
   struct Options {
     std::vector<std::string> served_names;  // At least one; the first stands in replies.
-    bool strict_model = false;  // Accept no other model names; many clients send a fixed one.
-    std::vector<std::string> api_keys;  // Empty: no key is asked for.
-    TimeUs request_timeout_us = 0;      // Longest a request may take; 0: no limit.
+    bool strict_model = false;       // Accept no other model names; many clients send a fixed one.
+    std::vector<KeyEntry> api_keys;  // Those of the start. Empty: no key is asked for.
+    bool hides_other_keys = false;   // GET /metrics has only the counts of the request's key.
+    TimeUs request_timeout_us = 0;   // Longest a request may take; 0: no limit.
     std::string version;
     bool log_prompts = false;
     bool kv_show_text = false;  // GET /v1/kv says what the cached tokens spell.
@@ -64,6 +65,7 @@ class ApiService {
   const std::string& setup_tag() const { return setup_tag_; }
   const Options& options() const { return options_; }
   ApiMetrics& metrics() { return metrics_; }
+  ApiKeys& keys() { return keys_; }
   RecentChats& recent_chats() { return recent_chats_; }
   IgnoredFieldLog& ignored_field_log() { return ignored_field_log_; }
 
@@ -74,11 +76,16 @@ class ApiService {
   // The model name for the reply to a request that asked for `name`.
   std::string ReplyName(const std::string& name) const;
 
-  // The tenant of a request: the index of its key, or 0 when no keys are asked for. nullopt: a
+  // The tenant of a request: the number of its key, or 0 when no keys are asked for. nullopt: a
   // wrong key or none. Compares with every key in constant time.
   std::optional<uint32_t> TenantOf(const HttpRequest& request) const;
   // The salt of a tenant's KV names, divided further by the request's own salt.
   std::string SaltOf(uint32_t tenant, const std::string& cache_salt) const;
+  // The tenant's name in log and metrics, followed by that of a router's client: "router/bob".
+  std::string KeyNameOf(uint32_t tenant, const HttpRequest& request) const;
+
+  // All metrics. `only_key` is as for KeyCounts::AppendTo.
+  std::string MetricsText(const std::optional<std::string>& only_key) const;
 
   uint64_t NextRandom();
   std::tm LocalTime() const;
@@ -94,7 +101,7 @@ class ApiService {
  private:
   const Options options_;
   const int64_t started_at_;
-  const ApiKeys keys_;
+  ApiKeys keys_;
   const std::string setup_tag_;
   std::atomic<bool> draining_{false};
   std::atomic<const HttpServer*> http_server_{nullptr};

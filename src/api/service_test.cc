@@ -11,10 +11,10 @@
 namespace kvasir {
 namespace {
 
-ApiService::Options TestOptions(std::vector<std::string> keys = {}) {
+ApiService::Options TestOptions(const std::vector<std::string>& keys = {}) {
   ApiService::Options options;
   options.served_names = {"one", "two"};
-  options.api_keys = std::move(keys);
+  for (const std::string& key : keys) options.api_keys.push_back({key});
   options.log = [](const std::string&) {};
   options.wall_clock = [] { return std::time_t{0}; };
   return options;
@@ -51,6 +51,59 @@ TEST(ApiService, SaltsOfDifferentPartsNeverMeet) {
   EXPECT_NE(service.SaltOf(0, "x"), service.SaltOf(1, "x"));
   // A key is not found in its salt: salts go into names that others may see.
   EXPECT_EQ(service.SaltOf(0, "").find("alpha"), std::string::npos);
+}
+
+TEST(ApiService, AKeyKeepsItsNumberAndSaltWhenTheListChanges) {
+  ApiService service(TestOptions({"alpha", "beta"}));
+  const HttpRequest alpha = WithHeader("X-Api-Key", "alpha"),
+                    beta = WithHeader("X-Api-Key", "beta");
+  const std::string alpha_salt = service.SaltOf(0, "x"), beta_salt = service.SaltOf(1, "x");
+  service.keys().Replace({{"gamma"}, {"beta", "bob"}});
+  EXPECT_EQ(service.TenantOf(alpha), std::nullopt);
+  EXPECT_EQ(service.TenantOf(beta), 1u);
+  EXPECT_EQ(service.TenantOf(WithHeader("X-Api-Key", "gamma")), 2u);
+  EXPECT_EQ(service.SaltOf(1, "x"), beta_salt);
+  EXPECT_EQ(service.SaltOf(0, "x"), alpha_salt);  // Its requests may still run.
+  EXPECT_EQ(service.KeyNameOf(1, beta), "bob");
+  EXPECT_EQ(service.KeyNameOf(2, WithHeader(kClientField, FormatRouterClient("k", "eve"))),
+            "key-2/eve");
+  EXPECT_EQ(service.KeyNameOf(2, WithHeader(kClientField, FormatRouterClient("k", "a\"b"))),
+            "key-2");
+  service.keys().Replace({KeyEntry{"alpha"}});
+  EXPECT_EQ(service.TenantOf(alpha), 0u);
+}
+
+TEST(KeyMeter, AKeyWaitsForTheTokensThatItHasOverdrawn) {
+  KeyMeter meter;
+  meter.SetLimits({.max_requests = 1, .tokens_per_minute = 600});
+  HttpHeaders headers;
+  const auto admits = [&](TimeUs second) {
+    headers = {};
+    return !meter.Begin(second * 1'000'000, &headers).has_value();
+  };
+  ASSERT_TRUE(admits(100));
+  EXPECT_EQ(*headers.Find("x-ratelimit-remaining-tokens"), "600");
+  EXPECT_FALSE(admits(100));
+  EXPECT_EQ(*headers.Find("x-ratelimit-remaining-requests"), "0");
+  meter.End(905, 110'000'000);
+  ASSERT_FALSE(admits(110));
+  EXPECT_EQ(*headers.Find("retry-after"), "31");
+  EXPECT_EQ(*headers.Find("x-ratelimit-reset-tokens"), "91s");
+  EXPECT_FALSE(admits(140));
+  ASSERT_TRUE(admits(141));
+  meter.End(0, 141'000'000);
+  ASSERT_TRUE(admits(10'000));  // Idle time is not saved up.
+  EXPECT_EQ(*headers.Find("x-ratelimit-remaining-tokens"), "600");
+}
+
+TEST(KeyCounts, NamesBeyondTheLimitShareOneLabel) {
+  KeyCounts counts;
+  for (size_t i = 0; i < KeyCounts::kMaxNames + 50; ++i) counts.Add(std::to_string(i), 200, {3});
+  PrometheusText out;
+  counts.AppendTo("p", std::nullopt, &out);
+  const std::string text = out.Take();
+  EXPECT_NE(text.find("p_prompt_tokens_total{key=\"(others)\"} 150\n"), std::string::npos);
+  EXPECT_EQ(text.find("key=\"200\""), std::string::npos);
 }
 
 TEST(ApiService, ModelNames) {

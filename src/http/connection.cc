@@ -697,7 +697,20 @@ HttpExchange::HttpExchange(HttpRequest request, std::shared_ptr<HttpConnection> 
 
 HttpExchange::~HttpExchange() {
   if (state_ == State::kDone) return;
+  End();
   connection_->Post([connection = connection_] { connection->Abandon(); });
+}
+
+void HttpExchange::End() {
+  if (on_end_) std::exchange(on_end_, nullptr)(*this);
+}
+
+HttpHeaders HttpExchange::WithReplyHeaders(const HttpHeaders& headers) const {
+  HttpHeaders all = reply_headers_;
+  for (const auto& [name, value] : headers) {
+    if (reply_headers_.Find(name) == nullptr) all.Add(name, value);
+  }
+  return all;
 }
 
 void HttpExchange::Reply(int status, std::string_view content_type, std::string body,
@@ -706,7 +719,9 @@ void HttpExchange::Reply(int status, std::string_view content_type, std::string 
   state_ = State::kDone;
   // Keeps this exchange, if the callback that Reply destroys is its last owner.
   const auto self = shared_from_this();
-  status_ = connection_->Reply(status, content_type, std::move(body), headers);
+  complete_ = connected();
+  status_ = connection_->Reply(status, content_type, std::move(body), WithReplyHeaders(headers));
+  End();
 }
 
 std::optional<HttpError> HttpExchange::Hold(size_t bytes) {
@@ -721,7 +736,7 @@ void HttpExchange::StartStream(int status, std::string_view content_type,
   KV_CHECK(status != 204 && status != 304);  // These have no body.
   state_ = State::kStreaming;
   status_ = status;
-  connection_->StartStream(status, content_type, headers);
+  connection_->StartStream(status, content_type, WithReplyHeaders(headers));
 }
 
 void HttpExchange::Write(std::string bytes) {
@@ -732,6 +747,8 @@ void HttpExchange::Write(std::string bytes) {
 void HttpExchange::Finish() {
   KV_CHECK(state_ == State::kStreaming);
   state_ = State::kDone;
+  complete_ = connected();
+  End();
   const auto connection = connection_;
   connection->Finish();
 }

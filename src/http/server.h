@@ -25,6 +25,7 @@
 #include <optional>
 #include <string>
 #include <string_view>
+#include <utility>
 #include <vector>
 
 #include "base/status.h"
@@ -122,6 +123,13 @@ class HttpExchange : public std::enable_shared_from_this<HttpExchange> {
   // before that. For a writer that produces faster than its client reads.
   void OnFlushed(std::function<void()> callback);
 
+  // Fields that the reply gets whoever sends it. They replace the sender's fields of the same names.
+  HttpHeaders& reply_headers() { return reply_headers_; }
+  // Calls `callback` once: after Reply or Finish, or else in the destructor, on that one's thread.
+  void OnEnd(std::function<void(const HttpExchange&)> callback) { on_end_ = std::move(callback); }
+  // Whether Reply or Finish was called while the client was connected.
+  bool complete() const { return complete_; }
+
   HttpDisconnect disconnect() const;
   bool connected() const { return disconnect() == HttpDisconnect::kNone; }
   int status() const { return status_; }  // The reply's status code; 0 before the reply.
@@ -129,10 +137,16 @@ class HttpExchange : public std::enable_shared_from_this<HttpExchange> {
  private:
   enum class State : uint8_t { kWaiting, kStreaming, kDone };
 
+  HttpHeaders WithReplyHeaders(const HttpHeaders& headers) const;
+  void End();
+
   HttpRequest request_;
   const std::shared_ptr<HttpConnection> connection_;
   State state_ = State::kWaiting;
   int status_ = 0;
+  bool complete_ = false;
+  HttpHeaders reply_headers_;
+  std::function<void(const HttpExchange&)> on_end_;
 };
 
 using HttpHandler = std::function<void(std::shared_ptr<HttpExchange>)>;

@@ -24,10 +24,18 @@ struct RouteDoor::Route {
   void (RouteDoor::*handler)(const Exchange& exchange) = nullptr;  // nullptr: an engine answers.
   RelayRule rule = 0;
   bool needs_key = true;
+
+  // Whether its requests count towards the limits of their keys.
+  bool computes() const {
+    return handler == nullptr && std::string_view(method) == "POST" &&
+           (rule & (kNoPrompt | kOnlyLooks | kResponseInPath)) == 0;
+  }
 };
 
 RouteDoor::RouteDoor(const Options& options, const Clock& clock)
     : keys_(options.api_keys),
+      hides_other_keys_(options.hides_other_keys),
+      book_(options),
       version_(options.version),
       fleet_(options, clock),
       lists_(fleet_),
@@ -76,20 +84,34 @@ std::vector<HttpRoute> RouteDoor::Routes() {
 }
 
 void RouteDoor::Dispatch(const Route& route, const Exchange& exchange) {
+  const std::optional<uint32_t> key = keys_.Find(exchange->request());
+  const ApiKeys::Account account = key.has_value() ? keys_.account(*key) : ApiKeys::Account();
+  const std::shared_ptr<RoutedRequest> routed =
+      book_.Open(*exchange, route.path, account.name, route.computes() ? account.meter : nullptr);
+  if (routed->error.has_value()) return ReplyRouteError(*exchange, *routed->error);
   if (fleet_.HasSent(exchange->request())) {
     ApiError error = NotAvailable("The router has itself in its list of servers");
     error.status = kLoopDetected;
     return ReplyRouteError(*exchange, error);
   }
-  if (route.needs_key && !keys_.empty() && !keys_.Find(exchange->request()).has_value()) {
+  if (route.needs_key && !keys_.empty() && !key.has_value()) {
     return ReplyRouteError(*exchange, InvalidApiKey());
   }
-  if (route.handler == nullptr) return relays_.Pass(exchange, route.rule);
+  if (route.handler == nullptr) return relays_.Pass(exchange, route.rule, routed);
   (this->*route.handler)(exchange);
 }
 
 void RouteDoor::SetEngines(std::vector<EngineAddress> engines) {
   fleet_.upstream().Post([this, engines = std::move(engines)] { fleet_.SetEngines(engines); });
+}
+
+void RouteDoor::SetKeys(std::vector<KeyEntry> keys) {
+  keys_.Replace(keys);
+  fleet_.upstream().Post([this, keys = std::move(keys)] { fleet_.SetKeys(keys); });
+}
+
+void RouteDoor::ReadMetrics(std::function<void(std::string text)> done) {
+  fleet_.upstream().Post([this, done = std::move(done)] { done(MetricsText(std::nullopt)); });
 }
 
 void RouteDoor::OnTime() {
@@ -156,6 +178,15 @@ void RouteDoor::HandlePage(const Exchange& exchange) {
 }
 
 void RouteDoor::HandleMetrics(const Exchange& exchange) {
+  std::optional<std::string> only_key;
+  if (hides_other_keys_) {
+    const std::optional<uint32_t> key = keys_.Find(exchange->request());
+    only_key = key.has_value() ? keys_.account(*key).name : "";
+  }
+  exchange->Reply(200, PrometheusText::kContentType, MetricsText(only_key));
+}
+
+std::string RouteDoor::MetricsText(const std::optional<std::string>& only_key) {
   const TimeUs now = fleet_.Now();
   const auto numbers = [&](uint32_t i) { return fleet_.chooser().numbers(i, now); };
   const auto counts = [&](uint32_t i) { return fleet_.engine(i).counts; };
@@ -200,7 +231,8 @@ void RouteDoor::HandleMetrics(const Exchange& exchange) {
   text.Counter("kvasir_route_refused_total", "Requests refused by --ttft-limit", relays_.refused());
   text.Gauge("kvasir_route_known_chunks", "Chunks of text in the prefix tree",
              fleet_.chooser().chunk_count());
-  exchange->Reply(200, PrometheusText::kContentType, text.Take());
+  book_.AppendMetrics(only_key, &text);
+  return text.Take();
 }
 
 }  // namespace kvasir

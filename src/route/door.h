@@ -8,7 +8,9 @@
 #define KVASIR_ROUTE_DOOR_H_
 
 #include <cstdint>
+#include <functional>
 #include <memory>
+#include <optional>
 #include <string>
 #include <vector>
 
@@ -22,14 +24,16 @@
 #include "route/load_watch.h"
 #include "route/model_lists.h"
 #include "route/relay.h"
+#include "route/request_book.h"
 
 namespace kvasir {
 
 class RouteDoor {
  public:
-  struct Options : Fleet::Options {
+  struct Options : Fleet::Options, RequestBook::Options {
     TimeUs first_token_limit_us = 0;  // 429 if every engine would need longer; 0: no limit.
     std::string version;
+    bool hides_other_keys = false;  // GET /metrics has only the counts of the request's key.
   };
   // `clock` must outlive it.
   RouteDoor(const Options& options, const Clock& clock);
@@ -39,11 +43,17 @@ class RouteDoor {
 
   // Must be called between HttpServer::Create and HttpServer::Start.
   void Attach(HttpServer& server) { fleet_.Attach(server); }
+  // For HttpServer::Options::on_rejection.
+  void NoteRejection(const HttpRejection& rejection) { book_.AddRejection(rejection); }
 
   // The rest may be called on any thread, until the server is stopped.
 
   // Replaces the list of engines. Engines that are no longer in it complete their requests.
   void SetEngines(std::vector<EngineAddress> engines);
+  // As ApiKeys::Replace.
+  void SetKeys(std::vector<KeyEntry> keys);
+  // Calls `done` on the server's worker with all metrics.
+  void ReadMetrics(std::function<void(std::string text)> done);
   // Checks engines and times. To be called several times a second.
   void OnTime();
   // Ends all calls to engines, so that the server can stop.
@@ -62,9 +72,12 @@ class RouteDoor {
   void HandleVersion(const Exchange& exchange);
   void HandleMetrics(const Exchange& exchange);
   void HandlePage(const Exchange& exchange);
+  std::string MetricsText(const std::optional<std::string>& only_key);
   uint32_t WorkingEngineCount() const;
 
-  const ApiKeys keys_;
+  ApiKeys keys_;
+  const bool hides_other_keys_;
+  RequestBook book_;
   const std::string version_;
   Fleet fleet_;
   ModelLists lists_;

@@ -12,8 +12,10 @@
 #include <memory>
 #include <string>
 #include <string_view>
+#include <utility>
 #include <vector>
 
+#include "api/api_keys.h"
 #include "base/clock.h"
 #include "base/status.h"
 #include "http/server.h"
@@ -31,7 +33,7 @@ class Fleet {
  public:
   struct Options {
     EngineChooser::Options chooser;
-    std::vector<std::string> api_keys;  // Clients must use one of these. Empty: they need none.
+    std::vector<KeyEntry> api_keys;  // Clients must use one of these. Empty: they need none.
     std::chrono::milliseconds check_timeout{2'000};  // For each of the router's own questions.
     // How long an engine may be silent before the requests that cannot go elsewhere are given up.
     std::chrono::milliseconds hang_timeout{30'000};
@@ -73,6 +75,7 @@ class Fleet {
 
   // Replaces the list of engines. Engines that are no longer in it complete their requests.
   void SetEngines(const std::vector<EngineAddress>& addresses);
+  void SetKeys(std::vector<KeyEntry> keys) { options_.api_keys = std::move(keys); }
   // Drops the models and traits of an engine, because it may be another program now.
   void Forget(uint32_t number);
 
@@ -109,7 +112,7 @@ class Fleet {
   TimeUs Now() const { return clock_.Now(); }
 
  private:
-  const Options options_;
+  Options options_;
   const Clock& clock_;
   const std::string via_;
   EngineChooser chooser_;

@@ -55,9 +55,9 @@ void ModelLists::Ask(uint32_t engine, const std::string& client_key, OnOutcome d
 
 void ModelLists::Refresh(uint32_t engine, OnOutcome done) {
   std::string key = fleet_.engine(engine).traits.accepted_key;
-  const std::vector<std::string>& router_keys = fleet_.options().api_keys;
+  const std::vector<KeyEntry>& router_keys = fleet_.options().api_keys;
   if (key.empty() && !router_keys.empty()) {
-    key = router_keys[lists_[engine].next_router_key++ % router_keys.size()];
+    key = router_keys[lists_[engine].next_router_key++ % router_keys.size()].key;
   }
   Ask(engine, key, std::move(done));
 }

@@ -36,7 +36,7 @@ bool IsOfConnection(std::string_view name) {
   for (const std::string_view own :
        {"Host", "Content-Length", "Transfer-Encoding", "Connection", "Keep-Alive", "Expect", "TE",
         "Trailer", "Upgrade", "Proxy-Connection", "X-Request-Id", "Accept-Encoding", "Origin",
-        kSetupField}) {
+        kSetupField, kClientField}) {
     if (EqualsIgnoreCase(name, own)) return true;
   }
   return false;
@@ -95,11 +95,13 @@ HttpHeaders HeadersOf(const HttpResponse& head) {
 // One request on its way through the router. Kept alive by the events of its call.
 class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
  public:
-  Relay(Relays* all, std::shared_ptr<HttpExchange> exchange, RelayRule rule)
+  Relay(Relays* all, std::shared_ptr<HttpExchange> exchange, RelayRule rule,
+        std::shared_ptr<RoutedRequest> routed)
       : all_(all),
         open_(all->open_),
         fleet_(all->fleet_),
         exchange_(std::move(exchange)),
+        routed_(std::move(routed)),
         rule_(rule),
         client_key_(ShownKey(exchange_->request())) {
     open_->insert(this);
@@ -123,6 +125,7 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
       response_id_ = std::move(fields_->previous_response_id);
       if (!Has(kNoPrompt)) route_ = ReadRouteRequest(send_.body, client_key_);
     }
+    if (!Has(kOnlyLooks)) routed_->prompt_bytes = route_.prompt.size;
     const std::string& parameter = request.path_parameter;
     if (model_.empty()) model_ = Has(kModelInPath) ? parameter : QueryValue(request.query, "model");
     if (Has(kResponseInPath)) response_id_ = parameter.substr(0, parameter.find('/'));
@@ -163,6 +166,7 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
     counts.prompt_tokens += usage.prompt_tokens;
     counts.cached_tokens += usage.cached_tokens.value_or(0);
     CountAnswer(usage.answer_tokens);
+    if (routed_->prompt_bytes > 0) routed_->Note(usage);
     fleet_.chooser().OnEnd(*call_, usage, fleet_.Now());
     call_.reset();
   }
@@ -214,7 +218,7 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
     if (engines.empty()) return GiveUp();
     const TimeUs now = fleet_.Now();
     const EngineChooser::Choice choice = fleet_.chooser().Choose(route_.prompt, engines, now);
-    const TimeUs limit = all_->first_token_limit_us_;
+    const TimeUs limit = routed_->is_below_share ? 0 : all_->first_token_limit_us_;
     if (limit > 0 && tried_.empty() && choice.measured && choice.first_token_us > limit) {
       ++all_->refused_;
       return ReplyRouteError(*exchange_, Overloaded("All servers are busy; try again later"),
@@ -223,6 +227,8 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
     if (const std::optional<ApiError> error = PrepareMark(choice.engine)) return Fail(*error);
     if (!tried_.empty()) ++all_->retries_;
     tried_.push_back(choice.engine);
+    routed_->server = fleet_.url(choice.engine);
+    ++routed_->attempts;
     ++fleet_.engine(choice.engine).counts.requests;
     call_ = Has(kOnlyLooks) ? fleet_.chooser().Send({}, {.engine = choice.engine}, false, now)
                             : fleet_.chooser().Send(route_.prompt, choice, route_.stream, now);
@@ -295,6 +301,9 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
     headers.Add("X-Request-Id", request.request_id);
     headers.Add("Via", fleet_.via());
     if (!setup_tag_.empty()) headers.Add(kSetupField, setup_tag_);
+    if (!mark_.empty() && fleet_.engine(call_->engine).traits.is_kvasir) {
+      headers.Add(kClientField, FormatRouterClient(client_key_, routed_->key_name));
+    }
     if (request.foreign_host) headers.Add(kForeignHostField, "1");
     // Clients of Anthropic's API use a field of their own.
     const bool own_field = request.headers.Find("X-Api-Key") != nullptr;
@@ -311,6 +320,7 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
                 !exchange_->Hold(send_.body.size() + *length).has_value();
     if (collects_) whole_.reserve(*length);
     reader_ = ReplyReader(TypeOf(head).starts_with("text/event-stream"));
+    routed_->Note({NumberIn(head.headers, kPromptTokensField).value_or(0), std::nullopt, 0});
     const std::optional<TimeUs> pending_us = ReportedPendingUs(head.headers);
     if (pending_us.has_value()) fleet_.chooser().OnReport(*call_, *pending_us, fleet_.Now());
   }
@@ -319,6 +329,7 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
     const TimeUs now = fleet_.Now();
     fleet_.engine(call_->engine).heard_at = now;
     reader_.Read(piece);
+    if (reader_.has_answer()) routed_->NoteToken();
     NoteResponseId(piece);
     if (collects_) {
       whole_.append(piece);
@@ -468,6 +479,7 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
   }
 
   void Fail(const ApiError& error) {
+    routed_->error = error;
     if (!opened_) return ReplyRouteError(*exchange_, error);
     // Dropping the exchange closes the connection, so that the client sees that a part is missing.
     if (answered_ && !reader_.is_between_events()) return;
@@ -484,6 +496,7 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
   const std::shared_ptr<Open> open_;
   Fleet& fleet_;
   const std::shared_ptr<HttpExchange> exchange_;
+  const std::shared_ptr<RoutedRequest> routed_;
 
   // The request.
   const RelayRule rule_;
@@ -517,8 +530,9 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
   bool answered_ = false;  // It has more than that.
 };
 
-void Relays::Pass(std::shared_ptr<HttpExchange> exchange, RelayRule rule) {
-  std::make_shared<Relay>(this, std::move(exchange), rule)->Begin();
+void Relays::Pass(std::shared_ptr<HttpExchange> exchange, RelayRule rule,
+                  std::shared_ptr<RoutedRequest> routed) {
+  std::make_shared<Relay>(this, std::move(exchange), rule, std::move(routed))->Begin();
 }
 
 void Relays::TakeRequestsFrom(uint32_t engine, bool hangs) {

@@ -18,6 +18,7 @@
 #include "route/clears.h"
 #include "route/fleet.h"
 #include "route/model_lists.h"
+#include "route/request_book.h"
 #include "route/response_homes.h"
 
 namespace kvasir {
@@ -43,8 +44,9 @@ class Relays {
         clears_(clears),
         first_token_limit_us_(first_token_limit_us) {}
 
-  // Replies once, now or later.
-  void Pass(std::shared_ptr<HttpExchange> exchange, RelayRule rule);
+  // Replies once, now or later, and notes in `routed` what happens.
+  void Pass(std::shared_ptr<HttpExchange> exchange, RelayRule rule,
+            std::shared_ptr<RoutedRequest> routed = std::make_shared<RoutedRequest>());
 
   // Moves requests without an answer from a silent engine to others that work. If the engine `hangs`,
   // its other requests end too.

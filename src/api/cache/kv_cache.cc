@@ -314,7 +314,7 @@ void MakePin(const std::shared_ptr<Pending>& pending, const std::shared_ptr<Want
   };
   auto made = std::make_shared<Made>();
   const uint32_t owners =
-      static_cast<uint32_t>(std::max<size_t>(1, pending->service.options().api_keys.size()));
+      static_cast<uint32_t>(std::max<size_t>(1, pending->service.keys().size()));
   Ask(
       pending,
       [wanted, made, owners, owner = pending->tenant, ttl](KvCache& cache, TimeUs now) {

@@ -17,6 +17,7 @@
 #include <vector>
 
 #include "api/cache/reuse_loss.h"
+#include "api/keys/key_counts.h"
 #include "api/prompt/adjustments.h"
 #include "base/mutex.h"
 #include "base/prometheus_text.h"
@@ -72,6 +73,9 @@ class ApiMetrics {
   void ObserveFinish(FinishReason reason) KV_EXCLUDES(mutex_);
   void ObserveLoss(const ReuseLoss& loss) KV_EXCLUDES(mutex_);
   LossTotals losses() const KV_EXCLUDES(mutex_);
+  // Render leaves these out, because not every client may see them.
+  KeyCounts& keys() { return keys_; }
+  const KeyCounts& keys() const { return keys_; }
 
   // `engine` is absent while the model loads, `http` if its source was not set.
   std::string Render(std::string_view model_name, const std::optional<EngineSnapshot>& engine,
@@ -79,6 +83,7 @@ class ApiMetrics {
                      const std::vector<StoreState>& stores = {}) const KV_EXCLUDES(mutex_);
 
  private:
+  KeyCounts keys_;
   mutable Mutex mutex_;
   std::map<std::pair<std::string, int>, uint64_t> replies_ KV_GUARDED_BY(mutex_);
   uint64_t unenforced_keywords_ KV_GUARDED_BY(mutex_) = 0;

@@ -37,15 +37,9 @@ void HandleModel(const ApiCall& call) {
 }
 
 void HandleMetrics(const ApiCall& call) {
-  std::optional<EngineSnapshot> engine;
-  std::vector<StoreState> stores;
-  if (call.model != nullptr) {
-    engine = call.model->engine->snapshot();
-    stores = StatesOf(*call.model->engine);
-  }
-  std::string text = call.service.metrics().Render(call.service.options().served_names.front(),
-                                                   engine, call.service.http_counters(), stores);
-  call.Reply(std::move(text), PrometheusText::kContentType);
+  std::optional<std::string> only_key;
+  if (call.service.options().hides_other_keys) only_key = call.key_name;
+  call.Reply(call.service.MetricsText(only_key), PrometheusText::kContentType);
 }
 
 }  // namespace kvasir

@@ -43,6 +43,14 @@ Json ToJson(const RequestRecord& record) {
   json["path"] = record.path.substr(0, kMaxPathBytes);
   json["status"] = record.status;
   json["total_ms"] = Rounded(record.total_ms);
+  if (!record.key.empty()) json["key"] = record.key;
+  if (record.relay.has_value()) {
+    json["server"] = record.relay->server;
+    json["attempts"] = record.relay->attempts;
+    json["prompt_tokens"] = record.relay->tokens.prompt;
+    json["cached_tokens"] = record.relay->tokens.cached;
+    json["generated_tokens"] = record.relay->tokens.generated;
+  }
   if (record.generation.has_value()) {
     const GenerationRecord& g = *record.generation;
     json["model"] = g.model;
@@ -87,6 +95,24 @@ bool NeedsQuotes(const std::string& value) {
 }
 
 }  // namespace
+
+RequestRecord BeginRecord(const HttpRequest& request, int status) {
+  RequestRecord record = RecordOfRejection(
+      {request.peer, request.request_id, request.method, request.path, status, ""});
+  record.total_ms = static_cast<double>(SteadyClock().Now() - request.received_us) / 1000.0;
+  return record;
+}
+
+RequestRecord RecordOfRejection(const HttpRejection& rejection) {
+  RequestRecord record;
+  record.request_id = rejection.request_id;
+  record.peer = rejection.peer;
+  record.method = rejection.method;
+  record.path = rejection.path;
+  record.status = rejection.status;
+  record.error = rejection.message;
+  return record;
+}
 
 std::string FormatRecord(const RequestRecord& record, bool json) {
   const Json fields = ToJson(record);

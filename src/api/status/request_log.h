@@ -12,9 +12,11 @@
 #include <vector>
 
 #include "api/cache/reuse_loss.h"
+#include "api/keys/key_counts.h"
 #include "api/protocols/ignored_field.h"
 #include "base/mutex.h"
 #include "engine/request.h"
+#include "http/server.h"
 #include "kv/block_hash.h"
 
 namespace kvasir {
@@ -34,6 +36,13 @@ struct GenerationRecord {
   std::string ignored_fields;  // As IgnoredFieldLog::NewAmong returns them.
 };
 
+// What a router's log has for requests that it has passed on.
+struct RelayRecord {
+  std::string server;  // The one that was tried last.
+  uint32_t attempts = 0;
+  TokenCounts tokens;
+};
+
 struct RequestRecord {
   std::string request_id;
   std::string peer;
@@ -41,9 +50,15 @@ struct RequestRecord {
   std::string path;
   int status = 0;  // 499: the client left before its reply was complete.
   double total_ms = 0;
+  std::string key;  // The name of the request's key; empty: it has none.
   std::optional<GenerationRecord> generation;
+  std::optional<RelayRecord> relay;
   std::string error;  // Its message; empty: none.
 };
+
+// The record of a request that ends now.
+RequestRecord BeginRecord(const HttpRequest& request, int status);
+RequestRecord RecordOfRejection(const HttpRejection& rejection);
 
 // One line without its line break. Values that need it are quoted, line breaks escaped.
 std::string FormatRecord(const RequestRecord& record, bool json);

@@ -1,0 +1,39 @@
+// MetricsPort: the option --metrics-port, and the HTTP server behind it, which asks for no key.
+#ifndef KVASIR_APP_CLI_METRICS_PORT_H_
+#define KVASIR_APP_CLI_METRICS_PORT_H_
+
+#include <cstdint>
+#include <functional>
+#include <memory>
+#include <optional>
+#include <string>
+#include <vector>
+
+#include "base/status.h"
+#include "cli/file_watch.h"
+#include "cli/options.h"
+#include "http/server.h"
+
+namespace kvasir {
+
+class MetricsPort {
+ public:
+  // Passes the text of the metrics to `done`, now or later, on any thread.
+  using Source = std::function<void(std::function<void(std::string text)> done)>;
+
+  OptionHandle Register(Options& options);
+  bool given() const { return port_.has_value(); }
+
+  // Starts a server for GET /metrics and `routes`, which `files` must outlive. nullptr: the option is
+  // not given.
+  StatusOr<std::unique_ptr<HttpServer>> Serve(const std::string& host, const FileWatch& files,
+                                              Source source,
+                                              std::vector<HttpRoute> routes = {}) const;
+
+ private:
+  std::optional<uint32_t> port_;
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_APP_CLI_METRICS_PORT_H_

@@ -1,0 +1,42 @@
+#include "api/keys/key_counts.h"
+
+#include "base/status.h"
+
+namespace kvasir {
+
+void KeyCounts::Add(const std::string& name, int status, const TokenCounts& tokens) {
+  if (name.empty()) return;
+  MutexLock lock(mutex_);
+  const bool has_room = totals_.size() < kMaxNames || totals_.contains(name);
+  Totals& totals = totals_[has_room ? name : kOthers];
+  ++totals.requests;
+  totals.refused += status == 429 ? 1 : 0;
+  totals.prompt_tokens += tokens.prompt;
+  totals.cached_tokens += tokens.cached;
+  totals.generated_tokens += tokens.generated;
+}
+
+void KeyCounts::AppendTo(std::string_view prefix, const std::optional<std::string>& only,
+                         PrometheusText* out) const {
+  struct Row {
+    const char* name;
+    const char* help;
+    uint64_t Totals::*number;
+  };
+  MutexLock lock(mutex_);
+  for (const Row& row : {
+           Row{"requests", "Requests with the key", &Totals::requests},
+           Row{"refused", "Requests with the key that got 429", &Totals::refused},
+           Row{"prompt_tokens", "Prompt tokens of the key's requests", &Totals::prompt_tokens},
+           Row{"cached_tokens", "Prompt tokens of the key's requests that were reused",
+               &Totals::cached_tokens},
+           Row{"generated_tokens", "Tokens generated for the key", &Totals::generated_tokens},
+       }) {
+    out->Begin(fmt::format("{}_{}_total", prefix, row.name), MetricType::kCounter, row.help);
+    for (const auto& [name, totals] : totals_) {
+      if (!only.has_value() || *only == name) out->Sample(totals.*row.number, {{"key", name}});
+    }
+  }
+}
+
+}  // namespace kvasir

@@ -1,0 +1,114 @@
+#include "route/request_book.h"
+
+#include <map>
+#include <utility>
+
+#include "api/call.h"
+#include "api/routes.h"
+#include "api/status/metrics.h"
+#include "api/status/request_log.h"
+
+namespace kvasir {
+namespace {
+
+constexpr uint64_t kUsualTokenBytes = 4;
+
+// The route that a server has for this request; nullptr if it has none.
+const ApiRoute* ServerRouteOf(const HttpRequest& request) {
+  for (const ApiRoute& route : ApiRoutes()) {
+    if (request.path == route.path) return &route;
+  }
+  return nullptr;
+}
+
+}  // namespace
+
+struct RequestBook::Totals {
+  Options options;
+  std::map<std::pair<std::string_view, int>, uint64_t> replies;  // By route and status.
+  Histogram first_token;
+  Histogram duration;
+  KeyCounts keys;
+  std::map<std::string, uint64_t> running;  // By the key's name; never 0.
+  uint64_t running_count = 0;
+
+  void Log(const RequestRecord& record) const {
+    if (options.log_request) options.log_request(FormatRecord(record, options.log_json));
+  }
+
+  void End(const HttpExchange& exchange, std::string_view route, const RoutedRequest& routed) {
+    const HttpRequest& request = exchange.request();
+    RequestRecord record = BeginRecord(request, exchange.status());
+    if (routed.error.has_value()) {
+      record.status = routed.error->status;
+      record.error = routed.error->message;
+    } else if (!exchange.complete()) {
+      record.status = kClientLeftStatus;
+      record.error = kClientLeftMessage;
+    }
+    record.key = routed.key_name;
+    if (routed.attempts > 0) record.relay = {routed.server, routed.attempts, routed.tokens};
+    if (routed.prompt_bytes > 0 && routed.first_token_at != kNever && exchange.status() == 200) {
+      first_token.Observe(static_cast<double>(routed.first_token_at - request.received_us) * 1e-6);
+      duration.Observe(record.total_ms * 1e-3);
+    }
+    const ApiRoute* known = ServerRouteOf(request);
+    ++replies[{known != nullptr ? known->path : route, record.status}];
+    if (known != nullptr ? known->has(ApiRoute::kNotLogged) : route == "/page/{id}") return;
+    keys.Add(routed.key_name, record.status, routed.tokens);
+    Log(record);
+  }
+};
+
+RequestBook::RequestBook(Options options) : totals_(std::make_shared<Totals>()) {
+  totals_->options = std::move(options);
+}
+
+std::shared_ptr<RoutedRequest> RequestBook::Open(HttpExchange& exchange, std::string_view route,
+                                                 std::string key_name,
+                                                 std::shared_ptr<KeyMeter> meter) {
+  auto routed = std::make_shared<RoutedRequest>();
+  routed->key_name = std::move(key_name);
+  const bool metered = meter != nullptr;
+  if (metered) {
+    const uint64_t own_count = totals_->running[routed->key_name]++;
+    routed->is_below_share = own_count * totals_->running.size() < totals_->running_count++;
+  }
+  const auto use = std::make_shared<KeyUse>();
+  routed->error = use->Begin(std::move(meter), &exchange.reply_headers());
+  exchange.OnEnd([totals = totals_, route, routed, use, metered](const HttpExchange& ended) {
+    // A client that leaves before the reply has used the server too.
+    const bool worked = ended.status() == 200 || (ended.status() == 0 && routed->attempts > 0);
+    if (worked && routed->tokens.prompt == 0) {
+      routed->tokens.prompt = routed->prompt_bytes / kUsualTokenBytes;
+    }
+    use->End(routed->tokens.prompt + routed->tokens.generated);
+    if (metered) {
+      --totals->running_count;
+      if (--totals->running[routed->key_name] == 0) totals->running.erase(routed->key_name);
+    }
+    totals->End(ended, route, *routed);
+  });
+  return routed;
+}
+
+void RequestBook::AddRejection(const HttpRejection& rejection) {
+  ++totals_->replies[{"none", rejection.status}];
+  totals_->Log(RecordOfRejection(rejection));
+}
+
+void RequestBook::AppendMetrics(const std::optional<std::string>& only_key,
+                                PrometheusText* out) const {
+  out->Begin("kvasir_route_replies_total", MetricType::kCounter, "Replies by route and status");
+  for (const auto& [key, count] : totals_->replies) {
+    out->Sample(count, {{"route", std::string(key.first)}, {"status", std::to_string(key.second)}});
+  }
+  totals_->first_token.AppendTo("kvasir_route_first_token_seconds",
+                                "Time from a request to its first token, or to its whole reply", {},
+                                out);
+  totals_->duration.AppendTo("kvasir_route_request_seconds",
+                             "Time from a request to the end of its reply", {}, out);
+  totals_->keys.AppendTo("kvasir_route_key", only_key, out);
+}
+
+}  // namespace kvasir

@@ -1,0 +1,69 @@
+// RequestBook: logs and counts each request to the router when it ends, and keeps keys within their limits.
+// Thread: the HTTP server's only worker. Requests may outlive the book.
+#ifndef KVASIR_ROUTE_REQUEST_BOOK_H_
+#define KVASIR_ROUTE_REQUEST_BOOK_H_
+
+#include <algorithm>
+#include <cstdint>
+#include <functional>
+#include <memory>
+#include <optional>
+#include <string>
+#include <string_view>
+
+#include "api/error.h"
+#include "api/keys/key_counts.h"
+#include "api/keys/key_meter.h"
+#include "base/clock.h"
+#include "base/prometheus_text.h"
+#include "http/server.h"
+#include "route/prompt.h"
+
+namespace kvasir {
+
+// What becomes of one request. The relay adds to it as the request goes on.
+struct RoutedRequest {
+  std::string key_name;         // Empty: the router checks no keys, or this one is wrong.
+  bool is_below_share = false;  // Other keys have more requests running.
+  std::string server;           // The one that was tried last.
+  uint32_t attempts = 0;
+  uint64_t prompt_bytes = 0;  // For an estimate, if the server does not tell the tokens.
+  TokenCounts tokens;
+  TimeUs first_token_at = kNever;  // On the steady clock.
+  std::optional<ApiError> error;   // The router's own, also if a stream has begun with 200.
+
+  // Reports may be partial, and each is about the whole request.
+  void Note(const RouteUsage& usage) {
+    tokens.prompt = std::max<uint64_t>(tokens.prompt, usage.prompt_tokens);
+    tokens.cached = std::max<uint64_t>(tokens.cached, usage.cached_tokens.value_or(0));
+    tokens.generated = std::max<uint64_t>(tokens.generated, usage.answer_tokens);
+  }
+  void NoteToken() { first_token_at = std::min(first_token_at, SteadyClock().Now()); }
+};
+
+class RequestBook {
+ public:
+  struct Options {
+    std::function<void(const std::string& line)> log_request;  // May be empty.
+    bool log_json = false;
+  };
+  explicit RequestBook(Options options);
+
+  // Follows a request to its end. `route` is its path in the router's table, and outlives it. With a
+  // `meter`, the request counts towards its key's limits, and has an error if these refuse it.
+  std::shared_ptr<RoutedRequest> Open(HttpExchange& exchange, std::string_view route,
+                                      std::string key_name, std::shared_ptr<KeyMeter> meter);
+  // For a request that the HTTP server has answered itself.
+  void AddRejection(const HttpRejection& rejection);
+
+  // `only_key` is as for KeyCounts::AppendTo.
+  void AppendMetrics(const std::optional<std::string>& only_key, PrometheusText* out) const;
+
+ private:
+  struct Totals;
+  const std::shared_ptr<Totals> totals_;
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_ROUTE_REQUEST_BOOK_H_
