@@ -3,6 +3,7 @@
 #include <string>
 
 #include "cli/command.h"
+#include "cli/encoder_flags.h"
 #include "cli/model_path.h"
 #include "cli/model_room.h"
 #include "cli/output.h"
@@ -24,6 +25,7 @@ class InspectCommand : public Command {
 
   void Register(Options& options) override {
     AddModelPath(options, &model_.path, &models_dir_);
+    encoder_.Register(options);
     options.AddFlag("--json", &json_, "Print one JSON object");
   }
 
@@ -66,11 +68,16 @@ class InspectCommand : public Command {
                        {"repetition_penalty", sampling.repetition_penalty}};
   }
 
-  static StatusOr<ModelReport> Report(const ModelSource& source) {
+  StatusOr<ModelReport> Report(const ModelSource& source) const {
     const GgufFile& gguf = source.gguf();
     KV_ASSIGN_OR_RETURN(ModelReport report, BuildModelReport(gguf));
     report.skipped_tensor_count = source.skipped_tensor_count();
     if (report.config.has_value()) report.model_problem = MessageOf(CheckRoomFor(source));
+    const StatusOr<std::optional<EncoderPlan>> planned = PlanEncoder(encoder_, model_, source);
+    report.encoder_problem = MessageOf(planned.status());
+    if (const std::optional<EncoderPlan> plan = planned.value_or(std::nullopt)) {
+      report.encoder = {plan->family, plan->layer_count, plan->max_rows, plan->bytes};
+    }
     if (report.tokenizer.has_value()) {
       const auto text = TextModel::Load(gguf);
       if (text.ok()) {
@@ -91,6 +98,7 @@ class InspectCommand : public Command {
   }
 
   ModelPath model_;
+  EncoderFlags encoder_;
   std::string models_dir_;
   bool json_ = false;
 };

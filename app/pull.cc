@@ -33,6 +33,7 @@ class PullCommand : public Command {
         .CommandLineOnly();
     AddModelsDir(options, &models_dir_);
     options.AddFlag("--force", &options_.force, "Download again and replace a file that is there");
+    options.AddFlag("--no-mmproj", &no_encoder_, "Leave out the repository's encoder of images");
     options.AddFlag("--quiet", &quiet_, "No progress, only errors");
     options.Add("--retries", &retries_, "How often to try again without receiving anything new")
         .Type("N")
@@ -48,7 +49,8 @@ class PullCommand : public Command {
     options_.folder = ModelsFolder(models_dir_);
     options_.retries = static_cast<int>(retries_);
     options_.idle_timeout = std::chrono::seconds(timeout_s_);
-    KV_ASSIGN_OR_RETURN(const ModelPath model, PullModel(options_, quiet_));
+    KV_ASSIGN_OR_RETURN(const ModelPath model,
+                        PullModel(options_, quiet_, WithoutType::kQuantized, !no_encoder_));
     PrintOut("{}\n", model.path);
     return kExitOk;
   }
@@ -57,6 +59,7 @@ class PullCommand : public Command {
   FetchOptions options_;
   std::string models_dir_;
   bool quiet_ = false;
+  bool no_encoder_ = false;
   uint32_t retries_ = 5;
   uint32_t timeout_s_ = 60;
 };

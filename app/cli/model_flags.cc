@@ -151,6 +151,61 @@ Status CheckLayout(const GgufFile& file, const LoadedModelOptions& options,
   return layout.Validate().ok() ? needs.check_layout(layout) : OkStatus();
 }
 
+// Fails if the encoder would take the memory that the model needs.
+Status CheckRoomBeside(const EncoderPlan& plan, uint64_t weight_bytes, uint64_t kv_bytes) {
+  const uint64_t room = std::min({ContainerBytes(), FreeAddressBytes(), MemoryBytes()});
+  const uint64_t left = room - std::min(room, weight_bytes + kv_bytes);
+  if (plan.bytes <= left) return OkStatus();
+  return ResourceExhausted(
+      "its encoder needs {} of memory, but the weights and the KV cache leave only {}; give a "
+      "smaller --kv-memory",
+      ShownBytes(plan.bytes), ShownBytes(left));
+}
+
+// Loads the model with room for its encoder, or else without it. Only an encoder that the user has
+// named and that is wrong ends the start.
+Status LoadWithEncoder(const ModelFlags& flags, const OpenNeeds& needs, uint64_t weight_bytes,
+                       const LoadedModelOptions& options, OpenedModel& opened) {
+  const ModelSource& source = *opened.source;
+  std::function<void()> on_loading = needs.on_loading;
+  const auto load = [&](const LoadedModelOptions& sized) {
+    const auto once = [&on_loading] {
+      if (on_loading) std::exchange(on_loading, nullptr)();
+    };
+    return LoadFrom(source, flags, sized, once, [&](const LoadedModelOptions& connected) -> Status {
+      KV_ASSIGN_OR_RETURN(opened.model, LoadedModel::Load(source.gguf(), connected));
+      return OkStatus();
+    });
+  };
+  const auto is_fatal = [&](const Status& status) {
+    return !status.ok() && !flags.encoder_flags.path.empty() &&
+           status.code() != StatusCode::kResourceExhausted;
+  };
+  const StatusOr<std::optional<EncoderPlan>> planned =
+      PlanEncoder(flags.encoder_flags, flags, source);
+  Status why = planned.status();
+  if (is_fatal(why)) return WithPrefix(why, "--mmproj");
+  if (const std::optional<EncoderPlan> plan = planned.value_or(std::nullopt)) {
+    LoadedModelOptions beside = options;
+    beside.kv_bytes_cap = std::min(
+        options.kv_bytes_cap, RoomUnderLimits(weight_bytes + plan->bytes, needs.request_bytes));
+    beside.limits.max_rows = std::max(
+        options.limits.max_rows, plan->whole_rows + (plan->whole_rows > 0) * needs.max_sequences);
+    why = CheckRoomBeside(
+        *plan, source.gguf().tensor_bytes(),
+        options.kv_bytes != 0 ? options.kv_bytes : std::min(beside.kv_bytes_cap, kLeastKvBytes));
+    if (why.ok()) why = WithPrefix(load(beside), "with room for its encoder");
+    if (why.ok()) why = opened.model->runner().CheckImages();
+    if (why.ok()) {
+      why = LoadEncoder(*plan, *opened.model);
+      if (is_fatal(why)) return WithPrefix(why, "--mmproj");
+    }
+  }
+  if (opened.model == nullptr) KV_RETURN_IF_ERROR(load(options));
+  WarnOfNoImages(why);
+  return OkStatus();
+}
+
 }  // namespace
 
 std::string KvEvictProblem(const std::string& text) {
@@ -244,6 +299,17 @@ void ModelFlags::Register(Options& options) {
       .Group("Machine");
 }
 
+Status ModelFlags::Fetch() {
+  const bool is_named = !encoder_flags.path.empty();
+  KV_RETURN_IF_ERROR(FetchModelToLoad(this, models_dir, !encoder_flags.off && !is_named));
+  if (encoder_flags.off || !is_named) return OkStatus();
+  ModelPath named = {encoder_flags.path, ""};
+  KV_RETURN_IF_ERROR(
+      WithPrefix(FetchModel(&named, models_dir, WithoutType::kOriginal), "--mmproj"));
+  encoder_flags.path = named.quantized_from.empty() ? named.path : named.quantized_from;
+  return OkStatus();
+}
+
 StatusOr<int> ApplyMachineFlags(const ModelFlags& flags) {
   if (!flags.isa.empty()) {
     const std::optional<Isa> isa = IsaFromName(flags.isa);
@@ -269,11 +335,7 @@ StatusOr<OpenedModel> OpenModel(const ModelFlags& flags, const OpenNeeds& needs)
   }
   options.kv_bytes_cap =
       std::min(options.kv_bytes_cap, RoomUnderLimits(weight_bytes, needs.request_bytes));
-  const auto load_model = [&](const LoadedModelOptions& connected) -> Status {
-    KV_ASSIGN_OR_RETURN(opened.model, LoadedModel::Load(source.gguf(), connected));
-    return OkStatus();
-  };
-  KV_RETURN_IF_ERROR(LoadFrom(source, flags, options, needs.on_loading, load_model));
+  KV_RETURN_IF_ERROR(LoadWithEncoder(flags, needs, weight_bytes, options, opened));
   if (opened.draft_source == nullptr) return opened;
   const auto load_draft = [&](const LoadedModelOptions& connected) {
     return opened.model->LoadDraft(opened.draft_source->gguf(), connected);

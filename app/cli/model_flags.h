@@ -10,6 +10,7 @@
 #include <string_view>
 
 #include "base/status.h"
+#include "cli/encoder_flags.h"
 #include "cli/options.h"
 #include "engine/loaded_model.h"
 #include "hub/model_source.h"
@@ -37,8 +38,11 @@ struct ModelFlags : ModelPath {
   std::string kv_type = "f16";
   std::string kv_evict = "gdsf";
   std::string kv_strategy = "paged";
+  EncoderFlags encoder_flags;  // Commands that read images register these too.
 
   void Register(Options& options);
+  // FetchModelToLoad, together with the encoder.
+  Status Fetch();
 };
 
 // A model and the file it was read from.

@@ -9,6 +9,7 @@
 #include <utility>
 
 #include "base/worker_team.h"
+#include "cli/encoder_flags.h"
 #include "cli/model_room.h"
 #include "cli/output.h"
 #include "cli/terminal.h"
@@ -104,28 +105,45 @@ StatusOr<RepoFiles> AskForFiles(const RepoName& name, FetchOptions options, bool
   return RepoFiles::AtHub(name, options, download);
 }
 
-StatusOr<std::string> PullFromHub(const RepoName& name, const FetchOptions& options, bool quiet) {
+StatusOr<ModelPath> GetWithEncoder(const RepoFiles& repo, const std::string& type,
+                                   bool with_encoder) {
+  ModelPath model;
+  KV_ASSIGN_OR_RETURN(model.path, GetRepoModel(repo, type));
+  if (!with_encoder) return model;
+  const StatusOr<std::string> encoder = GetRepoEncoder(repo, model.path);
+  if (encoder.status().code() == StatusCode::kCancelled) return encoder.status();
+  WarnOfNoImages(WithPrefix(encoder.status(), "its encoder cannot be fetched"));
+  model.encoder = encoder.value_or("");
+  return model;
+}
+
+StatusOr<ModelPath> PullFromHub(const RepoName& name, const FetchOptions& options, bool quiet,
+                                bool with_encoder) {
   KV_ASSIGN_OR_RETURN(const RepoFiles repo, AskForFiles(name, options, quiet));
-  KV_ASSIGN_OR_RETURN(std::string path, GetRepoModel(repo, name.type));
+  KV_ASSIGN_OR_RETURN(ModelPath model, GetWithEncoder(repo, name.type, with_encoder));
   KV_RETURN_IF_ERROR(repo.Remember());
-  return path;
+  return model;
 }
 
 // The newest version of the repository's model, or the one in the cache if the hub cannot be asked.
-StatusOr<std::string> PullRepo(const RepoName& name, FetchOptions options, bool quiet) {
+StatusOr<ModelPath> PullRepo(const RepoName& name, FetchOptions options, bool quiet,
+                             bool with_encoder) {
   if (!options.force) {
-    if (std::optional<std::string> path = FindRepoDownload(name, options.folder)) return *path;
+    if (std::optional<std::string> path = FindRepoDownload(name, options.folder)) {
+      return ModelPath{*path, ""};
+    }
   }
   const StatusOr<RepoFiles> cache = RepoFiles::InCache(name, options.hub.cache);
-  StatusOr<std::string> cached = cache.ok() ? GetRepoModel(*cache, name.type) : cache.status();
+  StatusOr<ModelPath> cached =
+      cache.ok() ? GetWithEncoder(*cache, name.type, with_encoder) : cache.status();
   if (options.hub.offline) {
     if (cached.status().code() != StatusCode::kNotFound) return cached;
     return WithPrefix(cached.status(), "HF_HUB_OFFLINE forbids downloads");
   }
-  if (!cached.ok() || options.force) return PullFromHub(name, options, quiet);
+  if (!cached.ok() || options.force) return PullFromHub(name, options, quiet, with_encoder);
   options.retries = 0;
   options.idle_timeout = std::min(options.idle_timeout, kHubPatience);
-  StatusOr<std::string> newest = PullFromHub(name, options, quiet);
+  StatusOr<ModelPath> newest = PullFromHub(name, options, quiet, with_encoder);
   if (newest.ok() || newest.status().code() == StatusCode::kCancelled) return newest;
   PrintError("kvasir: {}: using the version in the cache: {}\n", name.repo,
              MessageOf(newest.status()));
@@ -133,12 +151,13 @@ StatusOr<std::string> PullRepo(const RepoName& name, FetchOptions options, bool 
 }
 
 StatusOr<ModelPath> PullName(const RepoName& name, const FetchOptions& options, bool quiet,
-                             WithoutType without_type) {
+                             WithoutType without_type, bool with_encoder) {
   if (!options.sha256.empty() || !options.name.empty()) {
     return InvalidArgument("--sha256 and --name are for the URL of one file; leave them out");
   }
-  KV_ASSIGN_OR_RETURN(const std::string path, PullRepo(name, options, quiet));
-  if (!IsFolder(path)) return ModelPath{path, ""};
+  KV_ASSIGN_OR_RETURN(const ModelPath model, PullRepo(name, options, quiet, with_encoder));
+  const std::string& path = model.path;
+  if (!IsFolder(path)) return model;
   if (!name.type.empty()) return InType(path, name.repo, name.type, options.folder, quiet);
   if (without_type == WithoutType::kOriginal) return ModelPath{path, ""};
   if (!quiet) {
@@ -309,7 +328,8 @@ std::string ModelsFolder(const std::string& models_dir) {
   return cache.empty() || (IsFolder(usual) && !IsFolder(chosen)) ? usual : chosen;
 }
 
-Status FetchModel(ModelPath* model, const std::string& models_dir, WithoutType without_type) {
+Status FetchModel(ModelPath* model, const std::string& models_dir, WithoutType without_type,
+                  bool with_encoder) {
   std::string* const path = &model->path;
   if (path->empty() || PathExists(*path)) return OkStatus();
   const std::string shown = ShownName(*path);
@@ -328,7 +348,7 @@ Status FetchModel(ModelPath* model, const std::string& models_dir, WithoutType w
   } else if (const std::optional<std::string> cached = FileInHubCache(typed)) {
     *path = *cached;
   } else if (LooksLikeUrl(typed) || ParseRepoName(typed)) {
-    KV_ASSIGN_OR_RETURN(*model, PullModel(options, /*quiet=*/false, without_type));
+    KV_ASSIGN_OR_RETURN(*model, PullModel(options, /*quiet=*/false, without_type, with_encoder));
   } else if (typed.find('/') == std::string::npos && PathExists(pulled) && !IsFolder(pulled)) {
     *path = pulled;
   } else {
@@ -350,7 +370,7 @@ StatusOr<OutlinedModel> OutlineModel(const std::string& typed, const std::string
   return OutlinedModel{*std::move(outline), *std::move(model)};
 }
 
-Status FetchModelToLoad(ModelPath* model, const std::string& models_dir) {
+Status FetchModelToLoad(ModelPath* model, const std::string& models_dir, bool with_encoder) {
   KV_ASSIGN_OR_RETURN(OutlinedModel outlined, OutlineModel(model->path, models_dir));
   if (outlined.outline != nullptr) {
     KV_ASSIGN_OR_RETURN(const std::unique_ptr<ModelSource> source,
@@ -358,10 +378,11 @@ Status FetchModelToLoad(ModelPath* model, const std::string& models_dir) {
     KV_RETURN_IF_ERROR(source->Explain(CheckLoadable(*source)));
     outlined.outline.reset();
   }
-  return FetchModel(model, models_dir);
+  return FetchModel(model, models_dir, WithoutType::kQuantized, with_encoder);
 }
 
-StatusOr<ModelPath> PullModel(FetchOptions options, bool quiet, WithoutType without_type) {
+StatusOr<ModelPath> PullModel(FetchOptions options, bool quiet, WithoutType without_type,
+                              bool with_encoder) {
   CatchInterrupts();
   KV_ASSIGN_OR_RETURN(options.hub, HubAccess::FromEnvironment());
   options.url = WithoutHubPage(options.url);
@@ -370,7 +391,7 @@ StatusOr<ModelPath> PullModel(FetchOptions options, bool quiet, WithoutType with
     KV_ASSIGN_OR_RETURN(std::string file, PullUrl(options, quiet));
     return ModelPath{std::move(file), ""};
   }
-  StatusOr<ModelPath> path = PullName(*name, options, quiet, without_type);
+  StatusOr<ModelPath> path = PullName(*name, options, quiet, without_type, with_encoder);
   if (path.ok() || path.status().code() == StatusCode::kCancelled) return path;
   // In "models/llama", the user has more likely mistyped a path.
   const bool may_be_path = IsFolder(name->repo.substr(0, name->repo.find('/')));

@@ -14,6 +14,7 @@
 #include "model/config/model_settings.h"
 #include "model/gpu/runner.h"
 #include "model/gpu/support.h"
+#include "model/vision/cpu_encoder.h"
 
 namespace kvasir {
 namespace {
@@ -137,6 +138,13 @@ KvRope RopeOf(const ModelConfig& config, const KvGroup& group) {
   return rope;
 }
 
+StatusOr<TokenId> ImageTokenOf(const Tokenizer& tokenizer, const std::string& text) {
+  const std::vector<TokenId> tokens =
+      tokenizer.Encode(text, {.parse_special = true, .add_bos = false});
+  if (tokens.size() == 1) return tokens[0];
+  return InvalidArgument("this encoder needs the special token {}, which the model lacks", text);
+}
+
 }  // namespace
 
 StatusOr<std::unique_ptr<LoadedModel>> LoadedModel::Load(GgufFile gguf,
@@ -197,6 +205,31 @@ Status LoadedModel::LoadDraft(GgufFile gguf, LoadedModelOptions options) {
   // A guess needs all logits, for its probability.
   options.loading.head_sketch = WeightsLoadOptions::Sketch::kOmitted;
   KV_ASSIGN_OR_RETURN(draft_, Load(std::move(gguf), options));
+  return OkStatus();
+}
+
+Status LoadedModel::LoadEncoder(const GgufFile& mmproj, const EncoderOptions& options) {
+  KV_RETURN_IF_ERROR(runner_->CheckImages());
+  KV_ASSIGN_OR_RETURN(EncoderConfig config, ReadEncoderConfig(mmproj, config_, options.max_rows));
+  ImageSettings& images = config.images;
+  KV_CHECK(!config_.images.whole_images() || MaxUnitRows(images) <= runner_->limits().max_rows);
+  const Tokenizer& tokenizer = text_->tokenizer();
+  KV_RETURN_IF_ERROR(ImageTokenOf(tokenizer, images.marker).status());
+  // Some files of Gemma 3 end before this token. Any other will do, since no embedding is read for it.
+  if (!ImageTokenOf(tokenizer, images.placeholder).ok()) images.placeholder = "<pad>";
+  KV_RETURN_IF_ERROR(ImageTokenOf(tokenizer, images.placeholder).status());
+  std::vector<float> line_break;
+  if (!images.line_break.empty()) {
+    KV_ASSIGN_OR_RETURN(const TokenId token, ImageTokenOf(tokenizer, images.line_break));
+    line_break.resize(config_.d_model);
+    UnpackRow(weights_->token_embedding(), static_cast<uint32_t>(Index(token)), line_break);
+  }
+  KV_ASSIGN_OR_RETURN(EncoderWeights weights,
+                      EncoderWeights::Load(mmproj, config, options, *team_));
+  KV_ASSIGN_OR_RETURN(auto encoder, CpuImageEncoder::Create(std::move(config), std::move(weights),
+                                                            std::move(line_break), *team_));
+  text_->set_images(encoder->SettingsFor(config_.images));
+  image_encoder_ = std::move(encoder);
   return OkStatus();
 }
 

@@ -30,7 +30,8 @@ constexpr const char* kHarmlessSettings[] = {
     "*dropout*", "*_pdrop", "*init_*", "*_init", "initializer_*", "*aux*", "output_router_logits",
     "router_jitter_noise", "rescale_prenorm_residual", "time_step_floor", "time_step_m??",
     // Images, sound and drafts, whose layers are skipped.
-    "*vision*", "*audio*", "*image*", "*video*", "mrope_*", "*mtp*", "*nextn*",
+    "*vision*", "*audio*", "perceiver_config", "pixel_shuffle_factor",
+    "*image*", "*video*", "mrope_*", "*mtp*", "*nextn*",
     // The tensors or other settings say the same.
     "vocab_size*", "attention_bias", "*conv_bias", "use_expert_bias", "use_routing_bias",
     "use_qk_norm", "num_heads", "num_routed_experts", "num_shared_experts", "attention_head_dim",

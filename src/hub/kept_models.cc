@@ -10,6 +10,7 @@
 
 #include "hub/folder_weights.h"
 #include "hub/repo_files.h"
+#include "hub/repo_model.h"
 #include "io/fetch.h"
 #include "io/mapped_parts.h"
 #include "io/text_file.h"
@@ -91,8 +92,9 @@ std::vector<KeptModel> ListKeptModels(const std::string& models_folder,
     const std::string repo = RepoOfCacheFolder(folder.filename());
     for (const Download& download : ListDownloads(folder / "blobs")) {
       const bool is_gguf = InCapitals(download.url).ends_with(".GGUF");
-      KeptModel& model =
-          found[{is_gguf ? repo + ":" + TypeInFileName(download.url) : repo, folder}];
+      const std::string type =
+          IsEncoderGguf(download.url) ? "MMPROJ" : TypeInFileName(download.url);
+      KeptModel& model = found[{is_gguf ? fmt::format("{}:{}", repo, type) : repo, folder}];
       model.repo_folder = folder;
       AddDownload(download, &model);
     }

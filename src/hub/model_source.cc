@@ -13,6 +13,7 @@
 #include "gguf/quoted_text.h"
 #include "gguf/vector_keys.h"
 #include "hub/converted_tensors.h"
+#include "hub/encoder_folder.h"
 #include "hub/family.h"
 #include "hub/folder_view.h"
 #include "hub/ignored_settings.h"
@@ -259,6 +260,45 @@ Status ModelSource::OpenFolder() {
                                                   [this](auto range) { ReleasePages(range); }));
   gguf_ = folder_->gguf();
   WarnOfIgnoredSettings(model.config, text, *gguf_, warnings_);
+  return OkStatus();
+}
+
+StatusOr<std::unique_ptr<ModelSource>> ModelSource::OpenEncoder(const std::string& path) {
+  std::error_code error;
+  if (!std::filesystem::is_directory(path, error)) return Open(path);
+  std::unique_ptr<ModelSource> source(new ModelSource());
+  source->path_ = source->shown_ = path;
+  KV_RETURN_IF_ERROR(WithPrefix(source->OpenEncoderFolder(), path));
+  if (!source->gguf_.has_value()) source.reset();
+  return source;
+}
+
+StatusOr<HubConfig> ModelSource::ReadSettings(std::string_view name) {
+  KV_ASSIGN_OR_RETURN(const auto bytes, MapFile(std::string(name)));
+  const StatusOr<std::string> text = DecodeText(std::string(bytes.value_or("{}")), LineEnds::kKeep);
+  return text.ok() ? HubConfig::Parse(name, *text) : WithPrefix(text.status(), name);
+}
+
+Status ModelSource::OpenEncoderFolder() {
+  KV_ASSIGN_OR_RETURN(const HubConfig config, ReadSettings("config.json"));
+  if (!config.Has("vision_config")) return OkStatus();
+  KV_ASSIGN_OR_RETURN(const HubConfig processor, ReadSettings(kImageFileNames[0]));
+  KV_ASSIGN_OR_RETURN(const HubConfig own, ReadSettings(kImageFileNames[1]));
+  const HubConfig images =
+      processor.Has("image_processor") ? processor.Child("image_processor") : own;
+  if (images.json().empty()) {
+    return NotFound("has no {}; download it from the model's repository", kImageFileNames[1]);
+  }
+  KV_ASSIGN_OR_RETURN(const std::vector<Safetensor> tensors, MapWeights());
+  TensorTable table(tensors, 0, ReadFolderWeights(config).fp8);
+  GgufMetadata metadata;
+  MapEncoder(config, images, metadata, table);
+  KV_RETURN_IF_ERROR(config.status());
+  KV_RETURN_IF_ERROR(images.status());
+  KV_ASSIGN_OR_RETURN(const auto views, table.Finish());
+  KV_ASSIGN_OR_RETURN(folder_, FolderView::Create(metadata, {}, views, 0,
+                                                  [this](auto range) { ReleasePages(range); }));
+  gguf_ = folder_->gguf();
   return OkStatus();
 }
 

@@ -24,6 +24,7 @@ namespace kvasir {
 
 class ConvertedTensors;
 class FolderView;
+class HubConfig;
 struct Safetensor;
 struct WeightsLoadOptions;
 
@@ -34,7 +35,8 @@ struct ModelPath {
   // come from the file. All settings come from the folder, so that a file of an earlier release gets
   // those that the release did not know or read wrongly.
   std::string quantized_from;
-  std::string typed = {};  // What the user wrote, if that is not `path`.
+  std::string typed = {};    // What the user wrote, if that is not `path`.
+  std::string encoder = {};  // The mmproj file of the model's repository, if it was fetched.
 
   const std::string& shown() const { return typed.empty() ? path : typed; }
 };
@@ -44,6 +46,8 @@ class ModelSource {
   // Errors begin with the path, or with ModelPath::shown.
   static StatusOr<std::unique_ptr<ModelSource>> Open(const std::string& path);
   static StatusOr<std::unique_ptr<ModelSource>> Open(const ModelPath& model);
+  // An mmproj file, or the encoder of a hub folder presented as one. Null if the folder has none.
+  static StatusOr<std::unique_ptr<ModelSource>> OpenEncoder(const std::string& path);
   ~ModelSource();
 
   const GgufFile& gguf() const { return *gguf_; }
@@ -74,10 +78,13 @@ class ModelSource {
   static StatusOr<std::unique_ptr<ModelSource>> Open(const std::string& path,
                                                      const std::string& shown);
   Status OpenFolder();
+  Status OpenEncoderFolder();
   Status WidenTensors();
   const ConvertedTensors& converted() const;
   // nullopt if the folder has no such file.
   StatusOr<std::optional<std::string_view>> MapFile(const std::string& name);
+  // An absent file is like an empty object.
+  StatusOr<HubConfig> ReadSettings(std::string_view name);
   StatusOr<std::vector<Safetensor>> MapWeights();
 
   std::string path_;

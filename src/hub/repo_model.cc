@@ -7,6 +7,7 @@
 #include <vector>
 
 #include "base/byte_size.h"
+#include "hub/encoder_folder.h"
 #include "hub/family.h"
 #include "hub/kept_models.h"
 #include "hub/safetensors.h"
@@ -23,7 +24,7 @@ namespace {
 bool IsLanguageGguf(const std::string& path) {
   const std::string name = InCapitals(std::filesystem::path(path).filename().string());
   const auto beginnings = {"MTP-", "DFLASH-", "DSPARK-", "EAGLE3-", "IMATRIX"};
-  return name.ends_with(".GGUF") && name.find("MMPROJ") == std::string::npos &&
+  return name.ends_with(".GGUF") && !IsEncoderGguf(path) &&
          std::ranges::none_of(beginnings, [&](const char* text) { return name.starts_with(text); });
 }
 
@@ -172,6 +173,31 @@ StatusOr<std::string> GetRepoModel(const RepoFiles& repo, const std::string& typ
   KV_ASSIGN_OR_RETURN(const RepoModel model, ChooseRepoModel(repo, type));
   for (const std::string& file : model.weights) KV_RETURN_IF_ERROR(repo.Get(file).status());
   return model.file.empty() ? repo.folder() : repo.folder() + "/" + model.file;
+}
+
+bool IsEncoderGguf(const std::string& path) {
+  const std::string name = InCapitals(std::filesystem::path(path).filename().string());
+  return name.ends_with(".GGUF") && name.find("MMPROJ") != std::string::npos;
+}
+
+StatusOr<std::string> GetRepoEncoder(const RepoFiles& repo, const std::string& path) {
+  if (path == repo.folder()) {
+    for (const std::string_view name : kImageFileNames) {
+      if (!repo.files().contains(std::string(name))) continue;
+      KV_RETURN_IF_ERROR(repo.Get(std::string(name)).status());
+    }
+    return std::string();
+  }
+  std::vector<std::string> choices;
+  for (const auto& [name, file] : repo.files()) {
+    if (IsEncoderGguf(name)) choices.push_back(name);
+  }
+  if (choices.empty()) return std::string();
+  const auto rank = [](const std::string& name) {
+    constexpr std::string_view kBestFirst[] = {"F16", "BF16", "Q8_0", "F32"};
+    return std::ranges::find(kBestFirst, TypeInFileName(name)) - kBestFirst;
+  };
+  return repo.Get(std::ranges::min(choices, {}, rank));
 }
 
 std::optional<std::string> FindRepoDownload(const RepoName& name,

@@ -31,6 +31,12 @@ StatusOr<RepoModel> ChooseRepoModel(const RepoFiles& repo, const std::string& ty
 // Also gets the weights, and returns the path of a GGUF file or of a folder.
 StatusOr<std::string> GetRepoModel(const RepoFiles& repo, const std::string& type);
 
+// Gets what the model at `path`, from GetRepoModel, needs to see images: the settings of a folder, or
+// an mmproj file. Returns the path of that file, or an empty one.
+StatusOr<std::string> GetRepoEncoder(const RepoFiles& repo, const std::string& path);
+
+bool IsEncoderGguf(const std::string& path);
+
 // A GGUF file for this name that was downloaded into the models folder by its URL.
 std::optional<std::string> FindRepoDownload(const RepoName& name, const std::string& models_folder);
 

@@ -43,11 +43,12 @@ constexpr Renaming kUsualLayerNames[] = {
 };
 
 constexpr std::string_view kPrefixesBesideText[] = {
-    "visual.",       "vision_", "embed_vision.", "multi_modal_projector.",
-    "mm_projector.", "audio_",  "embed_audio.",  "mtp."};
+    "visual.",      "vision_", "embed_vision.", "multi_modal_projector.", "mm_projector.", "audio_",
+    "embed_audio.", "mtp.",    "connector."};
 
 std::string_view WithoutWrappers(std::string_view name) {
-  for (const std::string_view wrapper : {"model.", "language_model.", "model.", "backbone."}) {
+  for (const std::string_view wrapper :
+       {"model.", "language_model.", "text_model.", "model.", "backbone."}) {
     if (name.starts_with(wrapper)) name.remove_prefix(wrapper.size());
   }
   return name;

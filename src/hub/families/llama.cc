@@ -76,7 +76,8 @@ constexpr std::string_view kLlamaDefaults =
 
 }  // namespace
 
-extern const HubFamily kLlamaFolder = {{"llama"}, kLlamaDefaults, LlamaKeys, LlamaTensors};
+extern const HubFamily kLlamaFolder = {
+    {"llama", "idefics3", "smolvlm"}, kLlamaDefaults, LlamaKeys, LlamaTensors};
 extern const HubFamily kGraniteFolder = {{"granite"}, kLlamaDefaults, GraniteKeys, LlamaTensors};
 extern const HubFamily kMistralFolder = {
     {"mistral"},

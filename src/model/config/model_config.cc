@@ -27,6 +27,9 @@ StatusOr<const Architecture*> ArchitectureOf(const GgufFile& file) {
     return Unimplemented("metadata key 'general.architecture': {} {}", Quoted(name),
                          kEncoderRefusal);
   }
+  if (name == "clip") {
+    return Unimplemented("this is an encoder of images; give it as --mmproj beside its model");
+  }
   if (architecture == nullptr) {
     return Unimplemented(
         "metadata key 'general.architecture': {} is not supported, only {} (at offset {})",

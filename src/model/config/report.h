@@ -58,6 +58,13 @@ struct TokenizerReport {
   std::map<std::string, float> sampling;  // The defaults of requests.
 };
 
+struct EncoderReport {
+  std::string family;
+  uint32_t layer_count = 0;
+  uint32_t max_image_tokens = 0;
+  uint64_t memory_bytes = 0;
+};
+
 struct ModelReport {
   std::string architecture;
   std::string name;
@@ -76,6 +83,9 @@ struct ModelReport {
   // fills it in.
   std::string tool_arguments;
   std::vector<std::string> unused_tensors;
+  // The encoder of images, or why the one that the model has cannot be used. The caller fills these in.
+  std::optional<EncoderReport> encoder;
+  std::string encoder_problem;
 
   // Why this build cannot compute the model, read the tokenizer or render the chat template; empty if
   // it can, or if the file has none. The caller fills in the last two, because this module cannot use

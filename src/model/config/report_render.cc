@@ -365,6 +365,13 @@ std::string RenderText(const ModelReport& report) {
   }
   if (report.config.has_value()) AddConfig(*report.config, lines);
   if (report.tokenizer.has_value()) AddTokenizer(*report.tokenizer, lines);
+  if (const std::optional<EncoderReport>& encoder = report.encoder) {
+    lines.Add("images", fmt::format("{} encoder, {}, {} bytes of memory, at most {} tokens each",
+                                    encoder->family, Counted(encoder->layer_count, "layer"),
+                                    Grouped(encoder->memory_bytes), encoder->max_image_tokens));
+  } else if (!report.encoder_problem.empty()) {
+    lines.Add("images", "not seen: " + Printable(report.encoder_problem));
+  }
   AddVerdicts(report, lines);
   AddTemplate(report.chat_template, report.tool_arguments, lines);
   for (const std::string& name : report.unused_tensors) {
@@ -392,6 +399,15 @@ std::string RenderJson(const ModelReport& report) {
     window_kv_bytes = KvJson(*report.config, WindowKvBytesPerToken);
     state_bytes = StateLayoutOf(*report.config).bytes;
   }
+  Json images = nullptr;
+  if (const std::optional<EncoderReport>& encoder = report.encoder) {
+    images = {{"encoder", encoder->family},
+              {"layer_count", encoder->layer_count},
+              {"memory_bytes", encoder->memory_bytes},
+              {"max_tokens", encoder->max_image_tokens}};
+  } else if (!report.encoder_problem.empty()) {
+    images = {{"problem", report.encoder_problem}};
+  }
   Json support = {
       {"runnable", report.is_runnable()},
       {"model", VerdictJson(report.config.has_value(), report.model_problem)},
@@ -415,6 +431,7 @@ std::string RenderJson(const ModelReport& report) {
                      {"chat_template", OrNull(report.chat_template)},
                      {"tool_arguments",
                       report.tool_arguments.empty() ? Json(nullptr) : Json(report.tool_arguments)},
+                     {"images", std::move(images)},
                      {"unused_tensors", report.unused_tensors},
                      {"skipped_tensors", report.skipped_tensor_count},
                      {"support", std::move(support)}};

@@ -1,0 +1,71 @@
+#include "cli/encoder_flags.h"
+
+#include "cli/model_room.h"
+#include "cli/output.h"
+#include "engine/loaded_model.h"
+#include "model/vision/cpu_encoder.h"
+
+namespace kvasir {
+
+void EncoderFlags::Register(Options& options) {
+  off = false;
+  options
+      .Add("--mmproj", &path,
+           "The encoder of images: an mmproj file, its URL, or a hub folder (default: that of the "
+           "model's repository or folder)")
+      .Type("FILE")
+      .Group("Images");
+  options.AddFlag("--no-mmproj", &off, "Do not fetch or load an encoder; the model sees no images")
+      .Group("Images");
+  options
+      .Add("--image-max-tokens", &max_rows,
+           "Reduce images to so many tokens (default: the model's limit, at most 2048)")
+      .Type("N")
+      .Range(1, kMaxImageRows)
+      .Group("Images");
+}
+
+StatusOr<std::optional<EncoderPlan>> PlanEncoder(const EncoderFlags& flags, const ModelPath& model,
+                                                 const ModelSource& text) {
+  EncoderPlan plan;
+  plan.path = !flags.path.empty()             ? flags.path
+              : text.is_folder()              ? model.path
+              : !model.quantized_from.empty() ? model.quantized_from
+                                              : model.encoder;
+  if (flags.off || plan.path.empty()) return std::optional<EncoderPlan>();
+  // A model that cannot be read says so when it is loaded.
+  const StatusOr<ModelConfig> text_config = ReadModelConfig(text.gguf());
+  if (!text_config.ok()) return std::optional<EncoderPlan>();
+  KV_ASSIGN_OR_RETURN(const std::unique_ptr<ModelSource> source,
+                      ModelSource::OpenEncoder(plan.path));
+  if (source == nullptr && flags.path.empty()) return std::optional<EncoderPlan>();
+  if (source == nullptr) return InvalidArgument("{}: config.json has no vision_config", plan.path);
+  const StatusOr<EncoderConfig> config =
+      ReadEncoderConfig(source->gguf(), *text_config, flags.max_rows);
+  if (!config.ok()) return source->Explain(config.status());
+  plan.quantize = flags.path.empty() && !model.quantized_from.empty();
+  plan.max_rows = config->images.max_rows;
+  plan.bytes = EncoderWeights::PackedBytes(source->gguf(), *config, plan.quantize) +
+               CpuImageEncoder::MaxJobBytes(*config);
+  if (text_config->images.whole_images()) plan.whole_rows = MaxUnitRows(config->images);
+  plan.family = config->family;
+  plan.layer_count = static_cast<uint32_t>(config->layers.size());
+  return std::optional(std::move(plan));
+}
+
+Status LoadEncoder(const EncoderPlan& plan, LoadedModel& model) {
+  KV_ASSIGN_OR_RETURN(const std::unique_ptr<ModelSource> source,
+                      ModelSource::OpenEncoder(plan.path));
+  if (source == nullptr) return InvalidArgument("{}: has changed while it was read", plan.path);
+  EncoderOptions options;
+  options.max_rows = plan.max_rows;
+  options.quantize = plan.quantize;
+  source->Connect(options.loading);
+  return source->Explain(WithAddressLimit(model.LoadEncoder(source->gguf(), options)));
+}
+
+void WarnOfNoImages(const Status& why) {
+  if (!why.ok()) LogLine(fmt::format("warning: the model will not see images: {}", MessageOf(why)));
+}
+
+}  // namespace kvasir
