@@ -223,6 +223,7 @@ class ChatCommand : public Command {
 
   void Register(Options& options) override {
     flags_.Register(options);
+    flags_.encoder_flags.Register(options);
     options.Add("--system", &system_, "System message").Type("TEXT");
     options.Add("--chat-template", &template_path_, "Use this Jinja template, not the model's")
         .Type("FILE");
@@ -238,7 +239,7 @@ class ChatCommand : public Command {
 
   StatusOr<int> Run() override {
     KV_RETURN_IF_ERROR(WithPrefix(ValidateUtf8(system_), "--system"));
-    KV_RETURN_IF_ERROR(FetchModelToLoad(&flags_, flags_.models_dir));
+    KV_RETURN_IF_ERROR(flags_.Fetch());
     KV_RETURN_IF_ERROR(speculate_.FetchDraft(flags_.models_dir));
     KV_ASSIGN_OR_RETURN(const OpenedModel opened, OpenModel(flags_, speculate_.Needs()));
     LoadedModel& model = *opened.model;

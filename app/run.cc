@@ -37,6 +37,7 @@ class RunCommand : public Command {
 
   void Register(Options& options) override {
     flags_.Register(options);
+    flags_.encoder_flags.Register(options);
     const auto prompt_option = [&options](const char* name, std::optional<std::string>* value,
                                           const char* type, const char* description) {
       return options.Add(name, value, description).Type(type).CommandLineOnly().Group("Prompt");
@@ -79,7 +80,7 @@ class RunCommand : public Command {
           {flags_, speculate_, sampling_, thinking_, system_, template_path_, max_tokens_});
     }
     KV_RETURN_IF_ERROR(ReadPrompt());
-    KV_RETURN_IF_ERROR(FetchModelToLoad(&flags_, flags_.models_dir));
+    KV_RETURN_IF_ERROR(flags_.Fetch());
     KV_RETURN_IF_ERROR(speculate_.FetchDraft(flags_.models_dir));
     const double start = NowSeconds();
     KV_ASSIGN_OR_RETURN(const OpenedModel opened, OpenModel(flags_, speculate_.Needs()));

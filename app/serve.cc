@@ -178,6 +178,7 @@ class ServeCommand : public Command {
 
   void Register(Options& options) override {
     flags_.Register(options);
+    flags_.encoder_flags.Register(options);
     scheduler_.Register(options);
     stores_.Register(options);
     RegisterNetwork(options);
@@ -230,7 +231,7 @@ class ServeCommand : public Command {
     FileWatch files;
     KV_RETURN_IF_ERROR(CheckSettings());
     const std::string typed = flags_.path;
-    KV_RETURN_IF_ERROR(FetchModelToLoad(&flags_, flags_.models_dir));
+    KV_RETURN_IF_ERROR(flags_.Fetch());
     KV_RETURN_IF_ERROR(scheduler_.speculate.FetchDraft(flags_.models_dir));
     if (served_names_.empty()) served_names_.push_back(NameOfModel(typed, flags_.path));
     KV_ASSIGN_OR_RETURN(ApiService::Options api, ApiOptions());
