@@ -1,3 +1,3 @@
 # The property tests are long, and have one thread.
-kvasir_module(engine ONE_UNIT DEPS base kernels gpu gguf text kv store model TEST_LIBS kvasir_fake_runner
+kvasir_module(engine ONE_UNIT DEPS base kernels gpu gguf text image kv store model TEST_LIBS kvasir_fake_runner
   RELEASE_ONLY *SchedulerProperty.*)

@@ -8,6 +8,7 @@
 #include <vector>
 
 #include "text/chat/begun_answer.h"
+#include "text/chat/image_marks.h"
 #include "text/chat/members.h"
 
 namespace kvasir {
@@ -38,8 +39,12 @@ class PlaceFinder {
  public:
   // `rendered` was made of `chat`, and has its tokens.
   PlaceFinder(const ChatTemplate& chat_template, const Tokenizer& tokenizer, const ChatInput& chat,
-              const RenderedChat& rendered)
-      : template_(chat_template), tokenizer_(tokenizer), chat_(chat), rendered_(rendered) {}
+              const RenderedChat& rendered, ImageReader* images)
+      : template_(chat_template),
+        tokenizer_(tokenizer),
+        chat_(chat),
+        rendered_(rendered),
+        images_(images) {}
 
   // The template may put the system messages and tools into a turn of their own, into the first
   // message of the user, or near the end. So it renders them with another question.
@@ -85,7 +90,7 @@ class PlaceFinder {
     ChatInput other = chat_;
     other.messages = jinja::Value::Sequence(std::move(messages));
     other.add_generation_prompt = add_generation_prompt;
-    return RenderChat(template_, std::move(other), /*continue_final_message=*/false);
+    return RenderChat(template_, std::move(other), /*continue_final_message=*/false, images_);
   }
 
   // Counting bytes from the end saves tokenizing the whole prompt again.
@@ -103,6 +108,7 @@ class PlaceFinder {
   const Tokenizer& tokenizer_;
   const ChatInput& chat_;
   const RenderedChat& rendered_;
+  ImageReader* const images_;
 };
 
 PromptPlaces FindPlaces(const PlaceFinder& finder, std::span<const jinja::Value> messages,
@@ -118,39 +124,88 @@ PromptPlaces FindPlaces(const PlaceFinder& finder, std::span<const jinja::Value>
   return places;
 }
 
+Status ExpandImages(ImageReader* images, RenderedChat* chat) {
+  const size_t size = chat->text.size();
+  // The answer continues only the text after its last image.
+  for (auto mark = FindImageMark(chat->text.view(), size - chat->begun_bytes); mark.has_value();
+       mark = FindImageMark(chat->text.view(), mark->end)) {
+    chat->begun_bytes = size - mark->end;
+  }
+  KV_ASSIGN_OR_RETURN(chat->units, images->Expand(&chat->text));
+  if (chat->header_at.has_value()) *chat->header_at += chat->text.size() - size;
+  return OkStatus();
+}
+
+// Only what the template wrote can become a control token, whatever the messages spell. Some
+// vocabularies recognize their placeholder in any text, so units are not searched for among the tokens:
+// the text between them is tokenized by itself.
+Status EncodeChat(const Tokenizer& tokenizer, const ImageReader* images, const StopCheck& stop,
+                  RenderedChat* chat) {
+  Prompt& prompt = chat->prompt;
+  if (chat->units.empty()) {
+    KV_ASSIGN_OR_RETURN(prompt.tokens, tokenizer.EncodePrompt(chat->text, /*add_bos=*/true, stop));
+    return OkStatus();
+  }
+  const std::string& spelling = images->settings().placeholder;
+  const std::optional<TokenId> placeholder = tokenizer.Find(spelling);
+  if (!placeholder.has_value()) return InvalidArgument("the model has no token {}", spelling);
+  size_t begin = 0;
+  const auto encode_until = [&](size_t end) -> Status {
+    KV_ASSIGN_OR_RETURN(const std::vector<TokenId> tokens,
+                        tokenizer.EncodePrompt(chat->text.Slice(begin, end), begin == 0, stop));
+    prompt.tokens.insert(prompt.tokens.end(), tokens.begin(), tokens.end());
+    return OkStatus();
+  };
+  for (const ImageReader::PlacedUnit& unit : chat->units) {
+    KV_RETURN_IF_ERROR(encode_until(unit.at));
+    PromptImage& image = prompt.images.emplace_back();
+    image.offset = static_cast<uint32_t>(prompt.tokens.size());
+    image.shape = unit.shape;
+    prompt.tokens.resize(image.end(), *placeholder);
+    begin = unit.at + unit.shape.rows() * spelling.size();
+  }
+  return encode_until(chat->text.size());
+}
+
 }  // namespace
 
 StatusOr<RenderedChat> RenderChat(const ChatTemplate& chat_template, ChatInput chat,
-                                  bool continue_final_message) {
+                                  bool continue_final_message, ImageReader* images) {
   AddDate(chat_template, &chat);
+  if (images != nullptr) chat.image_marker = images->settings().marker;
   RenderedChat rendered;
   if (continue_final_message) {
     KV_ASSIGN_OR_RETURN(BegunPrompt begun, RenderBegun(chat_template, chat, &rendered.fallbacks));
     rendered.text = std::move(begun.text);
     rendered.begun_bytes = begun.begun_bytes;
-    return rendered;
+  } else {
+    KV_ASSIGN_OR_RETURN(rendered.text,
+                        chat_template.Render(chat, {}, &rendered.fallbacks, &rendered.header_at));
   }
-  KV_ASSIGN_OR_RETURN(rendered.text,
-                      chat_template.Render(chat, {}, &rendered.fallbacks, &rendered.header_at));
+  if (images != nullptr) KV_RETURN_IF_ERROR(ExpandImages(images, &rendered));
   return rendered;
 }
 
 StatusOr<RenderedChat> PromptOfChat(const ChatTemplate& chat_template, const Tokenizer& tokenizer,
                                     const ChatInput& chat, const PromptOptions& options) {
-  KV_ASSIGN_OR_RETURN(RenderedChat rendered,
-                      RenderChat(chat_template, chat, options.continue_final_message));
+  KV_ASSIGN_OR_RETURN(
+      RenderedChat rendered,
+      RenderChat(chat_template, chat, options.continue_final_message, options.images));
   const uint64_t least = LeastTokens(tokenizer, rendered.text.view(), options.context_tokens);
   if (least >= options.context_tokens) {
     rendered.too_many_tokens = least;
     return rendered;
   }
   Prompt& prompt = rendered.prompt;
-  // Only what the template wrote can become a control token, whatever the messages spell.
-  KV_ASSIGN_OR_RETURN(prompt.tokens,
-                      tokenizer.EncodePrompt(rendered.text, /*add_bos=*/true, chat.stop));
+  KV_RETURN_IF_ERROR(EncodeChat(tokenizer, options.images, chat.stop, &rendered));
+  if (!prompt.images.empty() && prompt.tokens.size() > options.context_tokens) {
+    rendered.too_many_tokens = prompt.tokens.size();
+  } else if (!prompt.images.empty()) {
+    KV_RETURN_IF_ERROR(options.images->Name(rendered.units, chat.stop, &prompt.images));
+  }
   if (options.places != WantedPlaces::kNone && prompt.tokens.size() <= options.context_tokens) {
-    prompt.places =
-        FindPlaces({chat_template, tokenizer, chat, rendered}, chat.messages.items(), options);
+    prompt.places = FindPlaces({chat_template, tokenizer, chat, rendered, options.images},
+                               chat.messages.items(), options);
   }
   return rendered;
 }

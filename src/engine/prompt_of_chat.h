@@ -7,8 +7,10 @@
 #include <cstdint>
 #include <optional>
 #include <string_view>
+#include <vector>
 
 #include "base/status.h"
+#include "engine/images/image_reader.h"
 #include "engine/prompt.h"
 #include "text/chat/chat_template.h"
 #include "text/tokenizer/tokenizer.h"
@@ -19,6 +21,7 @@ struct PromptOptions {
   bool continue_final_message = false;  // The prompt ends right after that message's content.
   WantedPlaces places = WantedPlaces::kNone;
   uint32_t context_tokens = UINT32_MAX;  // Little work is spent on a prompt that has more.
+  ImageReader* images = nullptr;  // Needed if the messages have marks. REQUIRES: ShowsImages.
 };
 
 struct RenderedChat {
@@ -26,21 +29,23 @@ struct RenderedChat {
   RenderFallbacks fallbacks;
   std::optional<size_t> header_at;  // As in ChatTemplate::Render.
   size_t begun_bytes = 0;           // As in BegunPrompt.
+  std::vector<ImageReader::PlacedUnit> units;
   Prompt prompt;
-  // Set if the text was not tokenized, because it has at least so many tokens and fills the context.
+  // Set if the prompt has at least so many tokens and fills the context, and is therefore unfinished:
+  // its images were not decoded, or its text was not even tokenized.
   std::optional<uint64_t> too_many_tokens;
 };
 
 // Renders the chat once, and tokenizes it once. Wanted places cost a rendering of the system prompt,
 // and in a round of tool calls one of the messages before that round. Only if the template does not
 // tell where the answer's header begins, all messages are rendered a second time.
-// Errors are those of ChatTemplate::Render.
+// Errors are those of ChatTemplate::Render and of the ImageReader.
 StatusOr<RenderedChat> PromptOfChat(const ChatTemplate& chat_template, const Tokenizer& tokenizer,
                                     const ChatInput& chat, const PromptOptions& options);
 
 // Its first half: the result has no prompt.
 StatusOr<RenderedChat> RenderChat(const ChatTemplate& chat_template, ChatInput chat,
-                                  bool continue_final_message);
+                                  bool continue_final_message, ImageReader* images = nullptr);
 
 // A lower bound for the tokens of a text that is far too long for the context; 0 for other texts.
 // Tokenizing a body of 16 MiB takes seconds, and this costs nothing for texts that may fit.

@@ -36,11 +36,9 @@ void Chat(std::string_view body) {
   const auto error = ParseChatRequest(body, kContext, &request);
   if (error.has_value()) return CheckError(*error);
   CheckGeneration(request.generation);
-  jinja::Value again;
-  Adjustments adjustments;
-  KV_CHECK(
-      !NormalizeMessages(request.prompt.chat.messages, true, &again, &adjustments).has_value());
-  KV_CHECK(jinja::Equals(again, request.prompt.chat.messages));
+  ChatPromptInput again;
+  KV_CHECK(!NormalizeMessages(request.prompt.chat.messages, true, &again).has_value());
+  KV_CHECK(jinja::Equals(again.chat.messages, request.prompt.chat.messages));
 }
 
 void Completion(std::string_view body) {

@@ -15,6 +15,7 @@
 #include "api/protocols/ignored_field.h"
 #include "api/protocols/tool_forms.h"
 #include "base/stop_check.h"
+#include "engine/images/chat_images.h"
 #include "engine/sampling/sampler.h"
 #include "engine/scheduler/sequence.h"
 #include "engine/vector_pool.h"
@@ -36,6 +37,7 @@ struct SchemaContext {
   const Tokenizer* tokenizer = nullptr;        // nullptr: fields cannot name tokens by their text.
   // Makes the check that ends long work for a request with this "timeout_s". May be empty.
   std::function<StopCheck(std::optional<double> timeout_s)> stop_check = {};
+  bool sees_images = false;
 };
 
 inline constexpr size_t kMaxNameBytes = 1024;
@@ -87,7 +89,10 @@ struct ToolChoice {
 };
 
 struct ChatPromptInput {
-  ChatInput chat;  // Without a time. "content" is always a string.
+  ChatInput chat;  // Without a time. "content" is always a string, which may have marks of images.
+  bool sees_images = false;  // Otherwise each image has become a note.
+  ChatImages images;
+  size_t image_bytes = 0;  // How much of the request's body is images, seen or not.
   ToolChoice tool_choice;
   ToolAliases aliases;
   Adjustments adjustments;

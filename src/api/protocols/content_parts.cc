@@ -16,6 +16,9 @@ using jinja::Kind;
 using jinja::SequenceType;
 using jinja::Value;
 
+constexpr std::string_view kImageUrls[] = {"data:image/png", "data:image/jpeg", "data:image/webp",
+                                           "data:image/gif"};
+
 bool IsAmong(std::string_view word, std::initializer_list<std::string_view> words) {
   return std::ranges::count(words, word) > 0;
 }
@@ -32,13 +35,13 @@ std::optional<std::string> DecodedText(std::string_view data) {
 
 class PartWriter {
  public:
-  explicit PartWriter(Adjustments* adjustments) : adjustments_(*adjustments) {}
+  PartWriter(const std::string& path, ChatPromptInput* prompt) : path_(path), prompt_(*prompt) {}
 
   // The text of an image, a recording or a document; nullopt for other parts.
   std::optional<std::string> Media(const Value& part) {
     const std::string_view type = StringMember(part, "type");
     if (IsAmong(type, {"image", "image_url", "input_image", "computer_screenshot"})) {
-      return Unreadable("An image");
+      return Picture(part);
     }
     if (IsAmong(type, {"audio", "audio_url", "input_audio"})) return Unreadable("A recording");
     if (IsAmong(type, {"video", "video_url", "input_video", "input_video_reference"}))
@@ -66,12 +69,32 @@ class PartWriter {
   }
 
  private:
-  std::string Unreadable(std::string_view what) { return UnreadableNote(what, &adjustments_); }
+  std::string Unreadable(std::string_view what) {
+    return UnreadableNote(what, &prompt_.adjustments);
+  }
+
+  // `holder` is a part, or the object inside it that has the file: as a data URL or as plain "data".
+  std::string Picture(const Value& holder) {
+    constexpr std::string_view kBase64 = ";base64";
+    for (const std::string_view name : {"image_url", "source", "url", "file_data", "data"}) {
+      const Value* const member = FindMember(holder, name);
+      if (member != nullptr && member->is(Kind::kDict)) return Picture(*member);
+      if (member == nullptr || !member->is(Kind::kString)) continue;
+      const std::string_view text = member->view();
+      const std::string_view head = text.substr(0, text.find(','));
+      const bool is_url = head.starts_with("data:") && head.ends_with(kBase64) && head != text;
+      if (!is_url && (name != "data" || head.find(':') != std::string_view::npos)) continue;
+      prompt_.image_bytes += text.size();
+      if (!prompt_.sees_images) break;
+      return prompt_.images.Add({path_, *member, is_url ? head.size() + 1 : 0});
+    }
+    return Unreadable("An image");
+  }
 
   // Whether this member of one of the protocol's objects is not meant for the model.
   bool Hides(std::string_view name, const Value& value) {
     if (name.starts_with("encrypted_")) {
-      if (IsTruthy(value)) adjustments_.made.set(Adjustments::kUnreadablePart);
+      if (IsTruthy(value)) prompt_.adjustments.made.set(Adjustments::kUnreadablePart);
       return true;
     }
     return IsAmong(name, {"id", "call_id", "tool_use_id", "signature", "fingerprint", "caller",
@@ -93,6 +116,10 @@ class PartWriter {
       AddField("", *content, &lines);
       return text.append(lines, std::min<size_t>(1, lines.size()));
     }
+    const std::string_view file = StringMember(source, "file_data");
+    const bool is_photo =
+        std::ranges::any_of(kImageUrls, [&](auto s) { return file.starts_with(s); });
+    if (is_photo && prompt_.sees_images) return text + Picture(source);
     const std::optional<std::string> decoded =
         DecodedText(StringMember(source, FindMember(source, "data") ? "data" : "file_data"));
     return text + (decoded.has_value() ? *decoded : Unreadable("A file"));
@@ -123,18 +150,19 @@ class PartWriter {
     }
   }
 
-  Adjustments& adjustments_;
+  const std::string& path_;
+  ChatPromptInput& prompt_;
 };
 
 }  // namespace
 
 std::optional<ApiError> ReadPart(const std::string& path, const Value& part,
-                                 Adjustments* adjustments, std::vector<std::string>* out) {
+                                 ChatPromptInput* prompt, std::vector<std::string>* out) {
   const std::string_view type = StringMember(part, "type");
   if (type.empty()) {
     return BadField(path, R"({} must be an object such as {{"type": "text", "text": ...}})", path);
   }
-  PartWriter writer(adjustments);
+  PartWriter writer(path, prompt);
   if (IsAmong(type, {"text", "input_text", "output_text", "refusal"})) {
     const char* const member = type == "refusal" ? "refusal" : "text";
     const Value* const text = FindMember(part, member);
@@ -157,7 +185,7 @@ std::optional<ApiError> ReadPart(const std::string& path, const Value& part,
 }
 
 std::optional<ApiError> ReadContent(const std::string& path, const Value* content,
-                                    Adjustments* adjustments, std::vector<std::string>* out) {
+                                    ChatPromptInput* prompt, std::vector<std::string>* out) {
   if (content == nullptr || content->is(Kind::kString)) {
     out->emplace_back(content == nullptr ? std::string_view() : content->view());
     return std::nullopt;
@@ -167,7 +195,7 @@ std::optional<ApiError> ReadContent(const std::string& path, const Value* conten
   }
   for (size_t i = 0; i < content->items().size(); ++i) {
     const std::string at = fmt::format("{}[{}]", path, i);
-    if (auto error = ReadPart(at, content->items()[i], adjustments, out)) return error;
+    if (auto error = ReadPart(at, content->items()[i], prompt, out)) return error;
   }
   return std::nullopt;
 }
@@ -177,8 +205,8 @@ std::string UnreadableNote(std::string_view what, Adjustments* adjustments) {
   return fmt::format("[{} was here. You cannot see it, because you read only text.]", what);
 }
 
-std::string DescribeItem(const Value& item, Adjustments* adjustments) {
-  return PartWriter(adjustments).Describe(item);
+std::string DescribeItem(const std::string& path, const Value& item, ChatPromptInput* prompt) {
+  return PartWriter(path, prompt).Describe(item);
 }
 
 }  // namespace kvasir

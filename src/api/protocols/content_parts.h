@@ -1,8 +1,9 @@
-// The parts of a message in any protocol, as text for a model that reads only text.
+// The parts of a message in any protocol, as text.
 //
 // A history may hold whatever a vendor's API has accepted or returned. Documents of plain text are
-// written out. An image or another file becomes a short note that the model cannot see it. Items of
-// tools that ran on a vendor's servers become a list of their fields.
+// written out. An image in base64 becomes a mark (text/chat/image_marks.h) if the model can see. Other
+// images and files become a short note that it cannot see them; URLs are never fetched. Items of tools
+// that ran on a vendor's servers become a list of their fields.
 //
 // Thread: pure functions. Cost: linear.
 #ifndef KVASIR_API_PROTOCOLS_CONTENT_PARTS_H_
@@ -14,7 +15,7 @@
 #include <vector>
 
 #include "api/error.h"
-#include "api/prompt/adjustments.h"
+#include "api/protocols/chat_request.h"
 #include "text/jinja/value.h"
 
 namespace kvasir {
@@ -24,17 +25,18 @@ inline constexpr std::string_view kFailedCallPrefix = "Error: ";
 
 // Appends the text of one part. 400 if no protocol has a part of its type.
 std::optional<ApiError> ReadPart(const std::string& path, const jinja::Value& part,
-                                 Adjustments* adjustments, std::vector<std::string>* out);
+                                 ChatPromptInput* prompt, std::vector<std::string>* out);
 
 // Appends `content`, which is absent, a string, or an array of parts.
 std::optional<ApiError> ReadContent(const std::string& path, const jinja::Value* content,
-                                    Adjustments* adjustments, std::vector<std::string>* out);
+                                    ChatPromptInput* prompt, std::vector<std::string>* out);
 
 // Stands for a part that the model cannot read. `what` begins a sentence: "An image".
 std::string UnreadableNote(std::string_view what, Adjustments* adjustments);
 
 // The type of `item` and a line for each of its fields, without ids, secrets and encrypted data.
-std::string DescribeItem(const jinja::Value& item, Adjustments* adjustments);
+std::string DescribeItem(const std::string& path, const jinja::Value& item,
+                         ChatPromptInput* prompt);
 
 }  // namespace kvasir
 

@@ -4,6 +4,7 @@
 #include <cstdio>
 
 #include "text/chat/history_fit.h"
+#include "text/chat/image_marks.h"
 #include "text/chat/tool_prompt.h"
 #include "text/jinja/eval.h"
 #include "text/jinja/json.h"
@@ -153,9 +154,16 @@ StatusOr<TracedText> ChatTemplate::RenderFitted(const ChatInput& input, const Va
                                                 SchemaForm schemas,
                                                 const ChatTemplateLimits& limits,
                                                 size_t* last_statement_at) const {
-  KV_ASSIGN_OR_RETURN(const Value fitted, FitHistory(shown_by_template_, input.tools, messages));
-  return RenderAsGiven(input, fitted, FitTools(shown_by_template_, input.tools, schemas), limits,
-                       last_statement_at);
+  KV_ASSIGN_OR_RETURN(Value fitted, FitHistory(shown_by_template_, input.tools, messages));
+  std::vector<std::string> ids;
+  fitted = WithImageParts(fitted, !shown_by_template_.string_content, &ids);
+  if (fitted.is(Kind::kNone)) return ResourceExhausted("the messages are too large");
+  StatusOr<TracedText> prompt = RenderAsGiven(
+      input, fitted, FitTools(shown_by_template_, input.tools, schemas), limits, last_statement_at);
+  if (!prompt.ok() || input.image_marker.empty()) return prompt;
+  KV_ASSIGN_OR_RETURN(TracedText marked, WithImageMarks(*prompt, input.image_marker, ids));
+  if (last_statement_at != nullptr) *last_statement_at += marked.size() - prompt->size();
+  return marked;
 }
 
 StatusOr<TracedText> ChatTemplate::RenderAsGiven(const ChatInput& input, const Value& messages,

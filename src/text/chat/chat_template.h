@@ -57,6 +57,9 @@ struct ChatInput {
   bool adapt_tools = true;
   Effort effort = {};   // `variables` take precedence.
   StopCheck stop = {};  // Render returns Cancelled once this returns true.
+  // Needed if the messages have marks of images (image_marks.h): what the template writes for one.
+  // The prompt has the marks in its place. REQUIRES: adapt_tools.
+  std::string_view image_marker = {};
 };
 
 // What a command's options set for every conversation. All that a ChatInput says takes precedence.

@@ -14,6 +14,7 @@
 #include <utility>
 #include <vector>
 
+#include "text/chat/image_marks.h"
 #include "text/chat/members.h"
 #include "text/chat/tool_prompt.h"
 #include "text/jinja/json.h"
@@ -119,6 +120,20 @@ Status WriteCallsIntoText(Utterance* message) {
   return OkStatus();
 }
 
+// Returns the marks in `text`, and leaves a note in the place of each.
+std::string TakeImageMarks(std::string* text) {
+  std::string marks;
+  std::string rest;
+  size_t copied = 0;
+  while (const std::optional<FoundMark> mark = FindImageMark(*text, copied)) {
+    rest.append(*text, copied, mark->begin - copied).append("[The image follows below.]");
+    marks += ImageMark(mark->id);
+    copied = mark->end;
+  }
+  text->replace(0, copied, rest);
+  return marks;
+}
+
 // Mistral's templates accept only ids of nine letters and digits. The hash is FNV-1a.
 std::string NineCharacterId(std::string_view id) {
   const auto is_plain = [](unsigned char c) { return std::isalnum(c) != 0; };
@@ -143,6 +158,7 @@ class HistoryFitter {
     if (!shown_.parallel_calls) SplitCalls();
     if (shown_.calls) SeparateWordsFromCalls();
     KV_RETURN_IF_ERROR(WriteUnshownAsText());
+    MoveUnshownImages();
     KV_RETURN_IF_ERROR(AddTools(tools));
     FoldSystemMessage();
     Alternate();
@@ -358,6 +374,25 @@ class HistoryFitter {
     }
     if (messages_.empty() || shown_.calls_at_the_end) return OkStatus();
     return WriteCallsIntoText(&messages_.back());
+  }
+
+  // Images that the template would drop or refuse go into the user's next message, or into a new one
+  // before the next answer.
+  void MoveUnshownImages() {
+    std::string marks;
+    for (Utterance& message : std::exchange(messages_, {})) {
+      if (message.role == "user") {
+        message.text.insert(0, std::exchange(marks, {}));
+      } else if (message.role == "assistant" && !marks.empty()) {
+        messages_.push_back({"user", std::exchange(marks, {})});
+      }
+      const bool is_shown = message.role == "user" ||
+                            (message.role == "tool" && shown_.result_images) ||
+                            (message.role == "system" && shown_.system_images);
+      if (!is_shown) marks += TakeImageMarks(&message.text);
+      messages_.push_back(std::move(message));
+    }
+    if (!marks.empty()) messages_.push_back({"user", std::move(marks)});
   }
 
   Status AddTools(const Value& tools) {

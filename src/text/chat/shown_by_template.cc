@@ -9,6 +9,7 @@
 #include <vector>
 
 #include "text/chat/chat_template.h"
+#include "text/chat/image_marks.h"
 #include "text/chat/members.h"
 #include "text/chat/tool_prompt.h"
 #include "text/jinja/json.h"
@@ -51,11 +52,25 @@ class ConversationProbe {
            });
   }
 
+  // What the prompt gains if an image is added to the message with this number.
+  std::string TextOfImage(std::string_view letters, size_t message) {
+    const std::string two = Prompt(letters, {message, 2}).value_or("");
+    const std::string one = Prompt(letters, {message, 1}).value_or(two);
+    if (two.size() <= one.size()) return "";
+    const auto end = std::mismatch(one.begin(), one.end(), two.begin()).second;
+    return two.substr(end - two.begin(), two.size() - one.size());
+  }
+
   int id_count = 10;                             // After so many calls, their ids repeat.
   std::string_view id_prefix = "call0000";       // Empty: calls have neither id nor type.
   std::string_view parameter = kPlainParameter;  // The schema of the tool's one. Empty: no tools.
 
  private:
+  struct Images {
+    size_t message;
+    int count;
+  };
+
   std::string Marker() { return markers_.emplace_back(fmt::format("7{:03}7", markers_.size())); }
 
   std::string Call(bool broken) {
@@ -105,7 +120,7 @@ class ConversationProbe {
                        letter == 'U' || letter == 'A' ? "" : Marker());
   }
 
-  std::optional<std::string> Prompt(std::string_view letters) {
+  std::optional<std::string> Prompt(std::string_view letters, Images images = {}) {
     markers_.clear();
     call_count_ = result_count_ = 0;
     jinja::ValueList messages;
@@ -114,8 +129,16 @@ class ConversationProbe {
       const jinja::Value message = jinja::ParseJson(Message(letter)).value();
       messages.push_back(WithToolArguments(message, shown_.arguments, &value_count).value());
     }
+    if (images.count > 0) {
+      jinja::Value& message = messages[images.message];
+      std::string text(StringMember(message, "content"));
+      for (int i = 0; i < images.count; ++i) text += ImageMark("");
+      message = message.With("content", UntrustedString(text + Marker()));
+    }
     ChatInput input;
-    input.messages = jinja::Value::Sequence(std::move(messages));
+    std::vector<std::string> ids;
+    input.messages =
+        WithImageParts(jinja::Value::Sequence(std::move(messages)), !shown_.string_content, &ids);
     if (!parameter.empty() && shown_.with_tools) {
       constexpr std::string_view kTools =
           R"([{{"type": "function", "function": {{"name": "kvtool", "description": "d", )"
@@ -226,6 +249,13 @@ void ProbeSpeakers(ConversationProbe& probe, ShownByTemplate* shown) {
   shown->empty_messages = probe.Shows("uAu") && probe.Shows("uaU");
 }
 
+void ProbeImages(ConversationProbe& probe, ShownByTemplate* shown) {
+  shown->image_text = probe.TextOfImage("u", 0);
+  if (shown->image_text.empty()) return;
+  shown->system_images = shown->WritesForImage(probe.TextOfImage("su", 0));
+  shown->result_images = shown->WritesForImage(probe.TextOfImage("ucr", 2));
+}
+
 }  // namespace
 
 ShownByTemplate FindShownByTemplate(const ChatTemplate& parsed) {
@@ -233,9 +263,14 @@ ShownByTemplate FindShownByTemplate(const ChatTemplate& parsed) {
   shown.arguments = FindToolArgumentForm(parsed);
   ConversationProbe probe(parsed, shown);
   ProbeTools(probe, &shown);
+  if (!probe.Shows("u") && !probe.Shows("su")) {
+    shown.string_content = false;
+    shown.string_content = !probe.Shows("u");
+  }
   ProbeCalls(probe, &shown);
   // If not even the simplest conversation is shown, no other order of its messages would help.
   if (probe.Shows("uau")) ProbeSpeakers(probe, &shown);
+  ProbeImages(probe, &shown);
   return shown;
 }
 

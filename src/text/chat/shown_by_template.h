@@ -10,6 +10,7 @@
 #define KVASIR_TEXT_CHAT_SHOWN_BY_TEMPLATE_H_
 
 #include <cstdint>
+#include <string>
 #include <string_view>
 
 #include "text/chat/tool_arguments.h"
@@ -69,6 +70,17 @@ struct ShownByTemplate {
   // The member of a message that has its thoughts. "content": they are the first of its parts.
   std::string_view thoughts = "reasoning_content";
   bool thoughts_with_words = true;  // Both in a message with calls.
+
+  // Content in parts.
+  bool string_content = true;  // Otherwise all content must be a list of parts.
+  std::string image_text;      // What it writes for an image of the user; may be empty.
+  bool system_images = false;
+  bool result_images = false;
+
+  // `image_text` is a difference between two prompts, and so it may be rotated.
+  bool WritesForImage(std::string_view text) const {
+    return !text.empty() && (image_text + image_text).find(text) != std::string::npos;
+  }
 };
 
 // Renders about forty small conversations, with small limits.

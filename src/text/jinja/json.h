@@ -16,7 +16,7 @@ namespace kvasir::jinja {
 class Runtime;
 
 inline constexpr int kMaxJsonDepth = 64;
-inline constexpr size_t kMaxJsonBytes = size_t{32} << 20;
+inline constexpr size_t kMaxJsonBytes = size_t{64} << 20;
 // A value takes 32 bytes or more, although two bytes of JSON are enough for it.
 inline constexpr size_t kMaxJsonValues = 2'000'000;
 // For JSON inside the strings of a request, which is in memory beside the request's own values.

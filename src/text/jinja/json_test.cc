@@ -70,7 +70,7 @@ TEST(ParseJson, ObjectsWithTooManyMembersAreRefused) {
 TEST(ParseJson, SizeIsBoundedBeforeAnythingIsBuilt) {
   const std::string blanks(kMaxJsonBytes - 2, ' ');
   EXPECT_EQ(Read("[" + blanks + "]"), "[]");
-  EXPECT_EQ(Read("[ " + blanks + "]"), "has 33554433 bytes of JSON; at most 32 MiB are supported");
+  EXPECT_EQ(Read("[ " + blanks + "]"), "has 67108865 bytes of JSON; at most 64 MiB are supported");
   std::string many = "[";
   for (int i = 0; i < 500'000; ++i) many += R"({"role":"user"},)";
   EXPECT_EQ(Read(many + "{}]"), "has more than 1000000 strings, arrays and objects");

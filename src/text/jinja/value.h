@@ -27,7 +27,7 @@ namespace kvasir::jinja {
 
 inline constexpr int kMaxContainerDepth = 100;
 // A list may hold the same list many times, so a small value can print as exponentially many items.
-inline constexpr int64_t kMaxWeight = 32ll << 20;
+inline constexpr int64_t kMaxWeight = 64ll << 20;
 
 enum class Kind : uint8_t {
   kUndefined,

@@ -24,11 +24,11 @@ using jinja::SequenceType;
 using jinja::Value;
 
 std::optional<ApiError> ReadResult(const std::string& path, const Value& block,
-                                   Adjustments* adjustments, std::vector<Turn>* turns) {
+                                   ChatPromptInput* prompt, std::vector<Turn>* turns) {
   turns->push_back({.role = Turn::Role::kTool, .call_id = StringMember(block, "tool_use_id")});
   std::vector<std::string>& texts = turns->back().texts;
   std::optional<ApiError> error =
-      ReadContent(path + ".content", FindMember(block, "content"), adjustments, &texts);
+      ReadContent(path + ".content", FindMember(block, "content"), prompt, &texts);
   const Value* const is_error = FindMember(block, "is_error");
   if ((is_error != nullptr && IsTruthy(*is_error)) || StringMember(block, "status") == "failed") {
     if (texts.empty()) texts.emplace_back();
@@ -40,14 +40,14 @@ std::optional<ApiError> ReadResult(const std::string& path, const Value& block,
 // Adds a block to its message, or to `turns` if it is the result of a tool. Results answer the calls of
 // the message before, so they come before the user's words.
 std::optional<ApiError> ReadBlock(const std::string& path, const Value& block, Turn* message,
-                                  Adjustments* adjustments, std::vector<Turn>* turns) {
+                                  ChatPromptInput* prompt, std::vector<Turn>* turns) {
   const std::string_view type = StringMember(block, "type");
   if ((type == "thinking" || type == "tool_use") && message->role != Turn::Role::kAssistant) {
-    message->texts.push_back(DescribeItem(block, adjustments));
+    message->texts.push_back(DescribeItem(path, block, prompt));
   } else if (type == "thinking") {
     message->thoughts += StringMember(block, "thinking");
   } else if (type == "redacted_thinking") {
-    adjustments->made.set(Adjustments::kUnreadablePart);
+    prompt->adjustments.made.set(Adjustments::kUnreadablePart);
   } else if (type == "tool_use") {
     const Value* const input = FindMember(block, "input");
     if (input == nullptr || !input->is(Kind::kDict)) {
@@ -59,15 +59,15 @@ std::optional<ApiError> ReadBlock(const std::string& path, const Value& block, T
     message->calls.push_back(
         {StringMember(block, "id"), std::string(StringMember(block, "name")), *input});
   } else if (type == "tool_result") {
-    return ReadResult(path, block, adjustments, turns);
+    return ReadResult(path, block, prompt, turns);
   } else {
-    return ReadPart(path, block, adjustments, &message->texts);
+    return ReadPart(path, block, prompt, &message->texts);
   }
   return std::nullopt;
 }
 
 std::optional<ApiError> ReadMessage(const std::string& path, const Value& message,
-                                    Adjustments* adjustments, std::vector<Turn>* turns) {
+                                    ChatPromptInput* prompt, std::vector<Turn>* turns) {
   Turn turn;
   const std::string_view role = StringMember(message, "role");
   if (role == "assistant") {
@@ -90,7 +90,7 @@ std::optional<ApiError> ReadMessage(const std::string& path, const Value& messag
     const size_t before = turns->size();
     for (size_t i = 0; i < content->items().size(); ++i) {
       const std::string at = fmt::format("{}.content[{}]", path, i);
-      if (auto error = ReadBlock(at, content->items()[i], &turn, adjustments, turns)) return error;
+      if (auto error = ReadBlock(at, content->items()[i], &turn, prompt, turns)) return error;
     }
     const bool only_results = turns->size() > before && turn.texts.empty() && turn.calls.empty();
     if (only_results) return std::nullopt;
@@ -116,7 +116,7 @@ void ReadConversation(RequestFields& fields, ChatPromptInput* out) {
   std::vector<Turn> turns;
   if (const Value* const system = fields.ReadValue("system")) {
     turns.push_back({.role = Turn::Role::kSystem});
-    fields.Fail(ReadContent("system", system, &out->adjustments, &turns.back().texts));
+    fields.Fail(ReadContent("system", system, out, &turns.back().texts));
   }
   const Value* const messages = fields.ReadValue("messages");
   if (messages == nullptr || !messages->is_sequence(SequenceType::kList) ||
@@ -125,7 +125,7 @@ void ReadConversation(RequestFields& fields, ChatPromptInput* out) {
   }
   for (size_t i = 0; i < messages->items().size(); ++i) {
     const std::string at = fmt::format("messages[{}]", i);
-    fields.Fail(ReadMessage(at, messages->items()[i], &out->adjustments, &turns));
+    fields.Fail(ReadMessage(at, messages->items()[i], out, &turns));
     if (fields.error().has_value()) return;
   }
   if (turns.empty())
@@ -235,6 +235,7 @@ std::optional<ApiError> ParseMessagesRequest(std::string_view body, const Schema
                                  .checks_extensions = false};
   const std::optional<std::string> shallow = WithDeepInputsAsText(body);
   RequestFields fields(shallow.has_value() ? *shallow : body);
+  out->prompt.sees_images = context.sees_images;
   ReadConversation(fields, &out->prompt);
   if (const Value* const tools = fields.ReadValue("tools")) {
     const bool is_new = ArrayMember(fields.body(), "messages").size() == 1;

@@ -48,7 +48,7 @@ void AppendThoughts(const Value& value, std::string* out) {
 }
 
 std::optional<ApiError> ReadWords(const std::string& path, const Value& message,
-                                  Adjustments* adjustments, std::string* words,
+                                  ChatPromptInput* prompt, std::string* words,
                                   std::string* thoughts) {
   const std::string at = path + ".content";
   const Value* const content = FindMember(message, "content");
@@ -59,13 +59,13 @@ std::optional<ApiError> ReadWords(const std::string& path, const Value& message,
   std::vector<std::string> texts;
   const std::span<const Value> parts = ArrayMember(message, "content");
   if (parts.empty()) {
-    if (auto error = ReadContent(at, content, adjustments, &texts)) return error;
+    if (auto error = ReadContent(at, content, prompt, &texts)) return error;
   }
   for (size_t i = 0; i < parts.size(); ++i) {
     const std::string_view type = StringMember(parts[i], "type");
     if (type == "thinking" || type == "reasoning" || type == "redacted_thinking") {
       AppendThoughts(parts[i], thoughts);
-    } else if (auto error = ReadPart(fmt::format("{}[{}]", at, i), parts[i], adjustments, &texts)) {
+    } else if (auto error = ReadPart(fmt::format("{}[{}]", at, i), parts[i], prompt, &texts)) {
       return error;
     }
   }
@@ -75,7 +75,7 @@ std::optional<ApiError> ReadWords(const std::string& path, const Value& message,
     words->append(words->empty() ? "" : "\n").append(refusal);
   }
   if (words->empty() && FindMember(message, "audio") != nullptr) {
-    *words = UnreadableNote("A recording", adjustments);
+    *words = UnreadableNote("A recording", &prompt->adjustments);
   }
   const Value* const is_error = FindMember(message, "is_error");
   if (is_error != nullptr && IsTruthy(*is_error)) words->insert(0, kFailedCallPrefix);
@@ -153,7 +153,7 @@ std::optional<ApiError> ReadPastCalls(const std::string& path, const Value& mess
 
 std::optional<ApiError> NormalizeMessage(const std::string& path, bool developer_is_system,
                                          const Value& message, Value* out,
-                                         Adjustments* adjustments) {
+                                         ChatPromptInput* prompt) {
   if (!message.is(Kind::kDict)) return BadField(path, "{} must be an object", path);
   const Value* const role = FindMember(message, "role");
   if (!IsString(role)) return WrongMember(path + ".role", role, "a string");
@@ -168,7 +168,7 @@ std::optional<ApiError> NormalizeMessage(const std::string& path, bool developer
   std::string words;
   std::string thoughts;
   jinja::ValueList calls;
-  std::optional<ApiError> error = ReadWords(path, message, adjustments, &words, &thoughts);
+  std::optional<ApiError> error = ReadWords(path, message, prompt, &words, &thoughts);
   if (!error.has_value()) error = ReadPastCalls(path, message, &calls);
   if (error.has_value()) return error;
 
@@ -222,7 +222,7 @@ std::optional<ApiError> CheckTool(const std::string& path, const Value& tool) {
 }  // namespace
 
 std::optional<ApiError> NormalizeMessages(const Value& messages, bool developer_is_system,
-                                          Value* out, Adjustments* adjustments) {
+                                          ChatPromptInput* out) {
   if (messages.items().empty()) {
     return BadField("messages", "'messages' must be an array of at least one message");
   }
@@ -230,10 +230,10 @@ std::optional<ApiError> NormalizeMessages(const Value& messages, bool developer_
   for (size_t i = 0; i < normalized.size(); ++i) {
     std::optional<ApiError> error =
         NormalizeMessage(fmt::format("messages[{}]", i), developer_is_system, messages.items()[i],
-                         &normalized[i], adjustments);
+                         &normalized[i], out);
     if (error.has_value()) return error;
   }
-  *out = Value::Sequence(std::move(normalized));
+  out->chat.messages = Value::Sequence(std::move(normalized));
   return std::nullopt;
 }
 

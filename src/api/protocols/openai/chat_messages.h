@@ -16,13 +16,13 @@
 
 namespace kvasir {
 
-// Fills `out` with the messages of the array `messages`: every "content" is a string (parts are
+// Gives `out` the messages of the array `messages`: every "content" is a string (parts are
 // joined by newlines, a null content of the assistant becomes ""), thoughts are in
 // "reasoning_content", all calls are of functions, and the order of keys is kept. Arguments of tool
 // calls stay as they are, text or object: the template gets the form that it expects
 // (text/chat/chat_template.h).
 std::optional<ApiError> NormalizeMessages(const jinja::Value& messages, bool developer_is_system,
-                                          jinja::Value* out, Adjustments* adjustments);
+                                          ChatPromptInput* out);
 
 // Takes the array `tools`. Templates print whatever they find, so an entry that is not as the API
 // describes it would silently become part of the prompt.

@@ -15,22 +15,19 @@ using jinja::Value;
 
 // The normalized messages as compact JSON.
 std::string Normalized(const std::string& messages, bool developer_is_system = true) {
-  Value out;
-  Adjustments adjustments;
-  const auto error =
-      NormalizeMessages(ParseJson(messages).value(), developer_is_system, &out, &adjustments);
+  ChatPromptInput out;
+  const auto error = NormalizeMessages(ParseJson(messages).value(), developer_is_system, &out);
   EXPECT_FALSE(error.has_value()) << (error ? error->message : "");
   jinja::Runtime runtime({}, std::nullopt);
   jinja::JsonStyle style;
   style.item_separator = TracedText(",", false);
   style.key_separator = TracedText(":", false);
-  return jinja::DumpJson(runtime, out, style)->bytes();
+  return jinja::DumpJson(runtime, out.chat.messages, style)->bytes();
 }
 
 std::optional<ApiError> MessagesErrorOf(const std::string& messages) {
-  Value out;
-  Adjustments adjustments;
-  return NormalizeMessages(ParseJson(messages).value(), true, &out, &adjustments);
+  ChatPromptInput out;
+  return NormalizeMessages(ParseJson(messages).value(), true, &out);
 }
 
 std::string ParamOf(const std::string& messages) {

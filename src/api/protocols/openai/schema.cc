@@ -100,12 +100,12 @@ bool IsMarkedAsBegun(const jinja::Value& messages) {
 
 void ReadChatPrompt(RequestFields& fields, const SchemaContext& context, ChatPromptInput* out) {
   ChatInput& chat = out->chat;
+  out->sees_images = context.sees_images;
   const jinja::Value* const messages = fields.ReadArray("messages");
   if (messages == nullptr) {
     return fields.Fail(BadField("messages", "'messages' is missing; an array is expected"));
   }
-  fields.Fail(
-      NormalizeMessages(*messages, context.developer_is_system, &chat.messages, &out->adjustments));
+  fields.Fail(NormalizeMessages(*messages, context.developer_is_system, out));
   if (const jinja::Value* const tools = fields.ReadArray("tools")) {
     fields.Fail(ReadChatTools(*tools, out));
   }

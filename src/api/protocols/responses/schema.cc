@@ -36,14 +36,14 @@ class InputItems {
     if (type == "message") return AddMessage(path, item);
     if (type == "function_call" || type == "custom_tool_call") return AddCall(path, item);
     if (type == "function_call_output" || type == "custom_tool_call_output") {
-      return ReadContent(path + ".output", FindMember(item, "output"), &prompt_.adjustments,
+      return ReadContent(path + ".output", FindMember(item, "output"), &prompt_,
                          &BeginResult(item).texts);
     }
     if (type == "reasoning") return AddReasoning(item);
     if (type == "item_reference" || (type.empty() && FindMember(item, "id") != nullptr)) {
       return AddReference(path, StringMember(item, "id"));
     }
-    if (AddOther(type, item)) return std::nullopt;
+    if (AddOther(path, type, item)) return std::nullopt;
     return UnsupportedField(path + ".type", fmt::format("an item of the type '{}'", type));
   }
 
@@ -81,8 +81,7 @@ class InputItems {
     Turn& turn = role == "assistant"
                      ? Answer(Last::kWords)
                      : Begin(role == "user" ? Turn::Role::kUser : Turn::Role::kSystem);
-    return ReadContent(path + ".content", FindMember(item, "content"), &prompt_.adjustments,
-                       &turn.texts);
+    return ReadContent(path + ".content", FindMember(item, "content"), &prompt_, &turn.texts);
   }
 
   std::optional<ApiError> AddCall(const std::string& path, const Value& item) {
@@ -134,7 +133,7 @@ class InputItems {
   }
 
   // Items of OpenAI's built-in tools, and notes of its servers. False: the type is neither.
-  bool AddOther(std::string_view type, const Value& item) {
+  bool AddOther(const std::string& path, std::string_view type, const Value& item) {
     constexpr std::string_view kNotes[] = {"additional_tools", "configuration_update",
                                            "current_time_reminder", "reasoning_deadline"};
     const std::string_view call_id = StringMember(item, "call_id");
@@ -158,7 +157,7 @@ class InputItems {
     } else {
       return false;
     }
-    turn->texts.push_back(DescribeItem(item, &prompt_.adjustments));
+    turn->texts.push_back(DescribeItem(path, item, &prompt_));
     return true;
   }
 
@@ -249,6 +248,7 @@ std::optional<ApiError> ParseResponsesRequest(std::string_view body, const Schem
   RefuseState(fields);
   fields.Fail(ReadResponsesTools(fields.body(), &out->prompt));
   fields.Accept("tools");
+  out->prompt.sees_images = context.sees_images;
   fields.Fail(ReadInput(fields, &out->prompt));
   ReadGenerationFields(fields, kNames, context, &out->generation);
   out->generation.fit_max_tokens = true;

@@ -1,0 +1,163 @@
+#include "engine/images/image_reader.h"
+
+#include <algorithm>
+#include <memory>
+#include <optional>
+#include <span>
+
+#include "base/check.h"
+#include "base/mutex.h"
+#include "image/decode.h"
+#include "text/chat/image_marks.h"
+
+namespace kvasir {
+namespace {
+
+size_t BytesOfUnits(const ImageLayout& layout) {
+  size_t bytes = 0;
+  for (const UnitShape& unit : layout.units) {
+    bytes += size_t{unit.width} * unit.height * Image::kChannels;
+  }
+  return bytes;
+}
+
+}  // namespace
+
+// The units of the file that was decoded last. Thread: any.
+class ImageReader::Pixels {
+ public:
+  using Units = std::shared_ptr<const std::vector<Image>>;
+
+  explicit Pixels(ImageSettings settings) : settings_(std::move(settings)) {}
+
+  // REQUIRES: the file is base64.
+  StatusOr<Units> Of(const ImageFile& file) KV_EXCLUDES(mutex_) {
+    const MutexLock lock(mutex_);
+    if (units_ != nullptr && text_.object() == file.text.object()) return units_;
+    units_ = nullptr;
+    KV_ASSIGN_OR_RETURN(const Image picture, DecodeImage(file.Bytes().value_or("")));
+    text_ = file.text;
+    return units_ = std::make_shared<const std::vector<Image>>(CutIntoUnits(settings_, picture));
+  }
+
+ private:
+  const ImageSettings settings_;
+  Mutex mutex_;
+  jinja::Value text_ KV_GUARDED_BY(mutex_);
+  Units units_ KV_GUARDED_BY(mutex_);
+};
+
+bool ShowsImages(const ChatTemplate& chat_template, const ImageSettings* settings) {
+  return settings != nullptr && chat_template.shown_by_template().WritesForImage(settings->marker);
+}
+
+Status ImageReader::Refuse(const ImageFile& file, std::string_view problem) {
+  failed_path_ = file.path;
+  return InvalidArgument("{}: the image {}", file.path, problem);
+}
+
+StatusOr<const ImageReader::Picture*> ImageReader::Open(std::string_view id) {
+  if (const auto found = pictures_.find(id); found != pictures_.end()) return &found->second;
+  Picture picture;
+  picture.file = files_.Find(id);
+  if (picture.file == nullptr) return InvalidArgument("it writes bytes that are not UTF-8");
+  const ImageFile& file = *picture.file;
+  if (auto known = options_.known ? options_.known->Find(options_.root, id) : std::nullopt) {
+    picture.known = *std::move(known);
+  } else {
+    const std::optional<std::string> bytes = file.Bytes();
+    if (!bytes.has_value()) return Refuse(file, "is not valid base64");
+    const StatusOr<ImageHeader> header = ReadImageHeader(*bytes);
+    if (!header.ok()) return Refuse(file, MessageOf(header.status()));
+    picture.known.size = header->size;
+    picture.decoding_bytes = bytes->size() + header->decoding_bytes;
+  }
+  const ImageSize size = picture.known.size;
+  pixel_count_ += size.pixel_count();
+  if (pixel_count_ > kMaxChatPixels) {
+    return Refuse(file, fmt::format("exceeds the limit of {} million pixels in a request; send "
+                                    "fewer or smaller ones",
+                                    kMaxChatPixels / 1'000'000));
+  }
+  picture.layout = LayOutImage(settings_, size);
+  return &pictures_.emplace(id, std::move(picture)).first->second;
+}
+
+StatusOr<std::vector<ImageReader::PlacedUnit>> ImageReader::Expand(TracedText* text) {
+  std::vector<PlacedUnit> units;
+  TracedText expanded;
+  size_t copied = 0;
+  size_t count = 0;
+  while (const std::optional<FoundMark> mark = FindImageMark(text->view(), copied)) {
+    KV_ASSIGN_OR_RETURN(const Picture* const picture, Open(mark->id));
+    if (++count > kMaxChatImages) {
+      return Refuse(*picture->file, fmt::format("exceeds the limit of {} in a request; leave out "
+                                                "the oldest ones",
+                                                kMaxChatImages));
+    }
+    expanded.AppendSlice(*text, copied, mark->begin);
+    const ImageLayout& layout = picture->layout;
+    for (size_t i = 0; i < layout.units.size(); ++i) {
+      expanded.Append(layout.texts[i], /*trusted=*/true);
+      units.push_back({expanded.size(), std::string(mark->id), i, layout.units[i]});
+      for (uint32_t row = 0; row < layout.units[i].rows(); ++row) {
+        expanded.Append(settings_.placeholder, /*trusted=*/true);
+      }
+    }
+    expanded.Append(layout.texts.back(), /*trusted=*/true);
+    copied = mark->end;
+  }
+  expanded.AppendSlice(*text, copied, text->size());
+  *text = std::move(expanded);
+  return units;
+}
+
+Status ImageReader::Decode(std::string_view id, Picture* picture, Pixels* pixels) {
+  // Resizing narrows all lines first, and tiles are cut from a picture that was resized twice.
+  const ImageSize size = picture->known.size;
+  const size_t narrowed_width = std::max(picture->layout.units.front().width,
+                                         std::min<uint32_t>(settings_.max_side, size.width));
+  const size_t resizing_bytes =
+      narrowed_width * size.height * Image::kChannels + 2 * BytesOfUnits(picture->layout);
+  if (options_.hold) {
+    const Status held = options_.hold(picture->decoding_bytes + resizing_bytes);
+    if (!held.ok()) {
+      return Refuse(*picture->file, fmt::format("of {} x {} pixels cannot be decoded. {}",
+                                                size.width, size.height, MessageOf(held)));
+    }
+  }
+  const StatusOr<Pixels::Units> units = pixels->Of(*picture->file);
+  if (!units.ok()) return Refuse(*picture->file, MessageOf(units.status()));
+  for (size_t i = 0; i < (*units)->size(); ++i) {
+    picture->known.unit_names.push_back(NameOfUnit(std::as_bytes(std::span(settings_.digest)),
+                                                   picture->layout.units[i], (**units)[i].rgb));
+  }
+  if (options_.known != nullptr) options_.known->Add(options_.root, id, picture->known);
+  return OkStatus();
+}
+
+Status ImageReader::Name(const std::vector<PlacedUnit>& units, const StopCheck& stop,
+                         std::vector<PromptImage>* images) {
+  KV_CHECK_EQ(units.size(), images->size());
+  const auto pixels = std::make_shared<Pixels>(settings_);
+  // Backwards, so that the pixels which stay are those that the encoder will ask for first.
+  for (size_t i = units.size(); i-- > 0;) {
+    Picture& picture = pictures_.at(units[i].id);
+    if (picture.known.unit_names.empty()) {
+      if (stop && stop()) return MakeStatus(StatusCode::kCancelled, "decoding was stopped");
+      KV_RETURN_IF_ERROR(Decode(units[i].id, &picture, pixels.get()));
+    }
+    kept_bytes_ = std::max(kept_bytes_, BytesOfUnits(picture.layout));
+    (*images)[i].name = picture.known.unit_names[units[i].index];
+    (*images)[i].pixels = [pixels, file = *picture.file,
+                           index = units[i].index]() -> std::shared_ptr<const Image> {
+      // The file has been decoded before, so only a lack of memory in a library fails here.
+      const StatusOr<Pixels::Units> all = pixels->Of(file);
+      if (!all.ok()) return nullptr;
+      return {*all, &(**all)[index]};
+    };
+  }
+  return OkStatus();
+}
+
+}  // namespace kvasir
