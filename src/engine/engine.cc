@@ -16,8 +16,13 @@ constexpr TimeUs kMaxSleepUs = 1'000'000;
 // How long the engine, when it ends, waits for the last blocks to reach the stores: in all, and while
 // none of them does.
 constexpr TimeUs kMaxSavingUs = 20'000'000, kMaxSavingStallUs = 3'000'000;
-// While nothing runs, how often the engine looks whether copies have ended.
+// While nothing runs, how often the engine looks whether copies have ended, or values or pixels come.
 constexpr TimeUs kCopyingTurnUs = 200;
+
+SchedulerOptions ForModel(SchedulerOptions options, const ModelConfig& config) {
+  options.whole_images = config.images.whole_images();
+  return options;
+}
 
 }  // namespace
 
@@ -29,8 +34,9 @@ Engine::Engine(const Options& options, ModelRunner& runner, KvCache& kv, const T
       has_head_(options.has_head),
       mailbox_(kMaxCommands),
       stores_(options.stores, options.buffers, runner),
-      scheduler_(options.scheduler, options.cost, kv, tokenizer, runner.config().vocab_size,
-                 stores_.setup()),
+      values_(options.stores, kv.layout()),
+      scheduler_(ForModel(options.scheduler, runner.config()), options.cost, kv, tokenizer,
+                 runner.config().vocab_size, stores_.setup()),
       sampler_(runner, options.team,
                options.scheduler.max_batch + options.scheduler.max_logits_rows) {
   KV_CHECK_LE(options.scheduler.max_batch_tokens, runner.limits().max_rows);
@@ -40,6 +46,9 @@ Engine::Engine(const Options& options, ModelRunner& runner, KvCache& kv, const T
     const DraftModel::Target target{kv, scheduler_.cost(), options.cost,
                                     runner.config().vocab_size};
     draft_.emplace(*options.draft, target, options.scheduler, clock);
+  }
+  if (options.encoder != nullptr) {
+    images_.emplace(*options.encoder, runner, values_, kv, options.scheduler, clock);
   }
   latest_.max_batch = options.scheduler.max_batch;
   if (has_states()) latest_.max_batch = std::min(latest_.max_batch, kv.max_computing());
@@ -52,7 +61,7 @@ StatusOr<Engine::Submitted> Engine::Submit(GenerateRequest request, std::functio
     return InvalidArgument("{}", kNoHeadRefusal);
   }
   Submitted submitted;
-  Identify(request);
+  KV_RETURN_IF_ERROR(Identify(request));
   submitted.id = request.id;
   submitted.stream = std::make_shared<TokenStream>(std::move(waker));
   if (!request.no_store && !request.names.empty()) submitted.last_block = request.names.back();
@@ -61,20 +70,30 @@ StatusOr<Engine::Submitted> Engine::Submit(GenerateRequest request, std::functio
 }
 
 // Gives a request its id, and names the blocks of its prompt.
-void Engine::Identify(GenerateRequest& request) {
+Status Engine::Identify(GenerateRequest& request) {
+  Prompt& prompt = request.prompt;
+  if (!prompt.images.empty()) {
+    if (!images_.has_value()) return InvalidArgument("this model cannot read images");
+    KV_RETURN_IF_ERROR(images_->Check(request));
+  }
+  // Another question about an image leaves the prompt where the image ends.
+  for (const PromptImage& image : prompt.images) prompt.places.AddMark(image.end());
   const uint64_t number = next_id_.fetch_add(1, std::memory_order_relaxed);
   request.id = RequestId{number};
   if (!FindsBlocksOfOthers(kv_.strategy())) request.no_store = true;
   if (request.no_store) request.root = PrivateRoot(request.root, number);
-  request.names = HashBlocks(request.root, request.prompt.tokens, kv_.layout().block_tokens);
+  request.image_starts = ImageStartsOf(prompt);
+  request.names =
+      HashBlocks(request.root, prompt.tokens, kv_.layout().block_tokens, request.image_starts);
+  return OkStatus();
 }
 
 bool Engine::Predict(Prediction prediction) {
   GenerateRequest& request = prediction.request;
   request.output = Output::kCache;
   request.background = true;
-  Identify(request);
-  if (request.no_store) return true;  // No later request could find it.
+  // No later request could find it.
+  if (!Identify(request).ok() || request.no_store) return true;
   auto offer = [this, prediction = std::move(prediction)](const StatusOr<KvCache*>& cache,
                                                           TimeUs now) mutable {
     if (cache.ok()) scheduler_.Predict(std::move(prediction), now);
@@ -96,6 +115,31 @@ void Engine::Send(Cancellation cancellation) {
 
 Status Engine::Ask(Question question) {
   return mailbox_.Push(std::move(question)) ? OkStatus() : Refusal();
+}
+
+Status Engine::Send(ValueCommand command) {
+  return mailbox_.Push(std::move(command)) ? OkStatus() : Refusal();
+}
+
+Status Engine::PutValue(const ValueKey& key, StoredValue value, std::function<void(bool)> done) {
+  return Send([this, key, value = std::move(value), done = std::move(done)](TimeUs now) {
+    values_.Put(key, value, done, now);
+  });
+}
+
+Status Engine::GetValue(const ValueKey& key, TimeUs patience_us,
+                        std::function<void(StoredValue)> done) {
+  return Send([this, key, patience_us, done = std::move(done)](TimeUs now) {
+    values_.Get(key, patience_us, done, now);
+  });
+}
+
+Status Engine::TouchValue(const ValueKey& key, size_t bytes) {
+  return Send([this, key, bytes](TimeUs now) { values_.Touch(key, bytes); });
+}
+
+Status Engine::RemoveValue(const ValueKey& key, size_t bytes) {
+  return Send([this, key, bytes](TimeUs now) { values_.Remove(key, bytes); });
 }
 
 // Why the mailbox took nothing.
@@ -134,11 +178,14 @@ void Engine::Run() {
   PublishSnapshot(0, 0);
   waker_.reset();
   FinishSaving();
+  values_.Stop();
 }
 
 TimeUs Engine::NextWakeUp() const {
   const TimeUs now = clock_.Now();
-  return std::min(scheduler_.NextWakeUp(now), stores_.copying() ? now + kCopyingTurnUs : kNever);
+  const bool soon =
+      stores_.copying() || values_.busy() || (images_.has_value() && images_->waits_for_pixels());
+  return std::min(scheduler_.NextWakeUp(now), soon ? now + kCopyingTurnUs : kNever);
 }
 
 void Engine::FinishSaving() {
@@ -147,7 +194,7 @@ void Engine::FinishSaving() {
   TimeUs stalled_at = kNever;
   while (!stop_now_.load() && clock_.Now() < std::min(deadline, stalled_at)) {
     const size_t before = std::exchange(left, scheduler_.saver().under_way_count());
-    if (left == 0 && !stores_.copying()) return;
+    if (left == 0 && !stores_.copying() && !values_.busy()) return;
     if (left != before) stalled_at = clock_.Now() + kMaxSavingStallUs;
     Plan(clock_.Now());
     std::this_thread::sleep_for(std::chrono::microseconds(kCopyingTurnUs));
@@ -157,6 +204,8 @@ void Engine::FinishSaving() {
 void Engine::StopTransfers(const BlockHash& root, TimeUs now) {
   scheduler_.DropRoot(root, now);
   stores_.DropRoot(root);
+  values_.DropRoot(root);
+  if (images_.has_value()) images_->DropRoot(root);
   if (draft_.has_value()) draft_->Clear(root);
 }
 
@@ -173,17 +222,19 @@ bool Engine::RunOnce() {
   kv_.AdvanceTo(start);
   AnswerQuestions(start);
   const StepPlan& plan = Plan(start);
+  const TimeUs planned = clock_.Now();
+  const bool supplied = SupplyImages(plan);
   if (plan.batch.sequences.empty()) {
     // The engine may sleep, so the draft releases the answers that this plan has ended.
     if (draft_.has_value()) draft_->Follow(scheduler_.running());
     PublishSnapshot(0, 0);
-    return !questions_.empty();
+    return supplied || !questions_.empty();
   }
   const uint64_t rows = plan.batch.row_count();
-  const TimeUs planned = clock_.Now();
-  const TimeUs end = Act(plan, planned);
+  const TimeUs images_us = images_.has_value() ? clock_.Now() - planned : 0;
+  const TimeUs end = Act(plan, planned + images_us);
   outcome_.Clear();
-  scheduler_.Commit(sampler_.tokens(), sampler_.scores(), end, end - start, &outcome_);
+  scheduler_.Commit(sampler_.tokens(), sampler_.scores(), end, end - start - images_us, &outcome_);
   // The snapshot comes first: a reader of a request's last event finds that request counted.
   PublishSnapshot(rows, end - start);
   Deliver();
@@ -206,12 +257,21 @@ TimeUs Engine::Guess(bool prompts_came) {
 // Lets the scheduler plan, and carries out all of the plan that comes before its batch.
 const StepPlan& Engine::Plan(TimeUs now) {
   StoreNews& news = stores_.Collect();
+  values_.Advance(news.replies, now);
   outcome_.Clear();
   StepPlan& plan = scheduler_.Plan(now, news, &outcome_);
   Deliver();
   stores_.CarryOut(plan.stores);
   runner_.CopyKv(plan.copies);
   return plan;
+}
+
+// Returns whether the images have made progress, so that the next turn has something to do.
+bool Engine::SupplyImages(const StepPlan& plan) {
+  if (!images_.has_value()) return false;
+  const bool encoded =
+      !plan.encoded.expired() && images_->Encode(plan.encoded.lock(), plan.encoder_us);
+  return images_->Supply(scheduler_) || encoded;
 }
 
 // If another thread holds the mailbox lock while requests run, its commands wait for the next turn.
@@ -230,6 +290,8 @@ void Engine::TakeCommands(bool wait) {
       scheduler_.Cancel(cancellation->id, cancellation->when_saved);
     } else if (NewRequest* submitted = std::get_if<NewRequest>(&command)) {
       Take(std::move(*submitted));
+    } else if (const ValueCommand* act = std::get_if<ValueCommand>(&command)) {
+      (*act)(clock_.Now());
     } else {
       Take(std::move(std::get<Question>(command)));
     }
@@ -331,6 +393,8 @@ void Engine::PublishSnapshot(uint64_t rows, TimeUs elapsed_us) {
   }
   now.macs_per_us = scheduler_.cost().macs_per_us();
   now.depth_cost = scheduler_.cost().depth_cost();
+  now.unsaved_values = values_.unsaved_count();
+  if (images_.has_value()) now.images = images_->counters();
   now.unsaved_blocks = scheduler_.saver().lost_blocks();
   for (size_t i = 0; i < std::min(stores().size(), now.store_speeds.size()); ++i) {
     now.store_speeds[i] = scheduler_.loader().speed(i);

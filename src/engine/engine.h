@@ -7,8 +7,8 @@
 // read snapshots. So a step never waits for a request handler.
 //
 // A turn: take commands, let the draft model guess, answer questions about the cache, collect the
-// stores' replies, Plan, carry out its store commands and copies, run the model, choose tokens,
-// Commit, deliver.
+// stores' replies, Plan, carry out its store commands and copies, run the image encoder, run the
+// model, choose tokens, Commit, deliver.
 // Thread: Run and RunOnce by one thread; everything else by any.
 #ifndef KVASIR_ENGINE_ENGINE_H_
 #define KVASIR_ENGINE_ENGINE_H_
@@ -29,10 +29,12 @@
 #include "base/mutex.h"
 #include "base/published.h"
 #include "engine/draft/draft_model.h"
+#include "engine/images/image_supply.h"
 #include "engine/request.h"
 #include "engine/sampling/step_sampler.h"
 #include "engine/scheduler/scheduler.h"
 #include "engine/stores/store_client.h"
+#include "engine/stores/stored_values.h"
 #include "engine/stream_waker.h"
 #include "model/runner.h"
 
@@ -81,6 +83,8 @@ struct EngineSnapshot {
   static constexpr size_t kMaxStores = 4;             // Others are not measured.
   std::array<StoreSpeed, kMaxStores> store_speeds{};  // By Engine::stores().
   uint64_t unsaved_blocks = 0;                        // Lost before a store got them.
+  uint64_t unsaved_values = 0;
+  ImageCounters images;
   LockWaits lock_waits;  // How long the engine thread waited for locks.
 };
 
@@ -94,6 +98,7 @@ class Engine {
     std::shared_ptr<BlockBuffers> buffers;  // For transfers to and from `stores`.
     WorkerTeam* team = nullptr;             // Chooses the tokens; null: the engine thread does.
     std::optional<DraftParts> draft;        // REQUIRES: speculation is not off.
+    ImageEncoder* encoder = nullptr;        // Null: prompts with images are refused.
   };
   static constexpr size_t kMaxCommands = 4096;      // Waiting in the mailbox.
   static constexpr size_t kMaxQuestions = 256;      // Waiting for their turn.
@@ -116,9 +121,9 @@ class Engine {
 
   // Ends a request within one step; its stream still gets its end. Ids that have ended are ignored.
   // Waits while too many commands wait: a cancel must not be lost.
-  void Cancel(RequestId id) { Send({id, /*when_saved=*/false}); }
+  void Cancel(RequestId id) { Send(Cancellation{id, /*when_saved=*/false}); }
   // The same, but its end waits for the stores as with GenerateRequest::ends_when_saved.
-  void CancelWhenSaved(RequestId id) { Send({id, /*when_saved=*/true}); }
+  void CancelWhenSaved(RequestId id) { Send(Cancellation{id, /*when_saved=*/true}); }
 
   // Offers a prompt to be computed while there is no request. False if too many commands wait, or
   // the engine stops.
@@ -131,12 +136,21 @@ class Engine {
   using Question = std::function<bool(StatusOr<KvCache*> cache, TimeUs now)>;
   Status Ask(Question question);
 
+  // Values in the stores, as in StoredValues. These fail as Ask does. Otherwise `done` is called
+  // once, on the engine thread, and must do as little as a question.
+  bool keeps_values() const { return values_.has_stores(); }
+  Status PutValue(const ValueKey& key, StoredValue value, std::function<void(bool stored)> done);
+  Status GetValue(const ValueKey& key, TimeUs patience_us, std::function<void(StoredValue)> done);
+  Status TouchValue(const ValueKey& key, size_t bytes);
+  Status RemoveValue(const ValueKey& key, size_t bytes);
+
   // The engine's access to the stores, for use in questions.
   StoreClient* store_client() { return &stores_; }
   const StepCost& cost() const { return scheduler_.cost(); }  // Likewise.
 
   // For use in questions, before a root is cleared: nothing under it is loaded or saved any more,
-  // until a request asks for it or computes it again. The draft model forgets it too.
+  // until a request asks for it or computes it again. The draft model forgets it too, and so
+  // does the cache of images' rows.
   void StopTransfers(const BlockHash& root, TimeUs now);
   // Asks the stores to drop all blocks under a root, and does not wait for them.
   void DropStored(const BlockHash& root);
@@ -171,9 +185,11 @@ class Engine {
     RequestId id{};
     bool when_saved = false;
   };
-  using Command = std::variant<NewRequest, Cancellation, Question>;
+  using ValueCommand = std::function<void(TimeUs now)>;
+  using Command = std::variant<NewRequest, Cancellation, Question, ValueCommand>;
 
-  void Identify(GenerateRequest& request);
+  Status Identify(GenerateRequest& request);
+  Status Send(ValueCommand command);
   void Send(Cancellation cancellation);
   Status Refusal() const;
   void TakeCommands(bool wait);
@@ -182,6 +198,7 @@ class Engine {
   TimeUs Guess(bool prompts_came);
   void AnswerQuestions(TimeUs now);
   const StepPlan& Plan(TimeUs now);
+  bool SupplyImages(const StepPlan& plan);
   TimeUs Act(const StepPlan& plan, TimeUs start);
   void Deliver();
   void PublishSnapshot(uint64_t rows, TimeUs elapsed_us);
@@ -197,9 +214,11 @@ class Engine {
   std::vector<Command> commands_;                      // Scratch of TakeCommands.
   std::deque<Question> questions_;
   StoreClient stores_;
+  StoredValues values_;
   Scheduler scheduler_;
   StepSampler sampler_;
   std::optional<DraftModel> draft_;
+  std::optional<ImageSupply> images_;
   std::unordered_map<RequestId, std::shared_ptr<TokenStream>> streams_;
   StreamWaker::Streams unwoken_;      // Streams with news that their readers do not know of.
   std::optional<StreamWaker> waker_;  // During Run. Otherwise the engine thread wakes the readers.

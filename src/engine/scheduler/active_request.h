@@ -16,6 +16,7 @@
 
 #include "base/clock.h"
 #include "engine/draft/speculation.h"
+#include "engine/images/choice_images.h"
 #include "engine/request.h"
 #include "engine/scheduler/sequence.h"
 #include "kv/kv_cache.h"
@@ -55,6 +56,8 @@ struct Choice {
   TimeUs started_at = 0;
   uint32_t listed_blocks = 0;
 
+  ChoiceImages images;  // ImageSupply.
+
   // Planning.
   bool planned = false;              // It has rows in the current plan, and cannot be preempted.
   std::unique_ptr<Drafter> drafter;  // While running, once it was asked for guesses.
@@ -65,6 +68,10 @@ struct Choice {
   int64_t effective_rank() const { return std::min(rank, inherited_rank); }
   uint32_t known_tokens() const { return static_cast<uint32_t>(sequence->known().size()); }
   uint32_t remaining(const KvCache& cache) const { return known_tokens() - cache.computed(kv); }
+  // Whether it lacks only its next token. A prompt may end in an image, whose rows must come first.
+  bool is_stream(const KvCache& cache) const {
+    return remaining(cache) == 1 && images.ReadyRows(known_tokens() - 1, 1) == 1;
+  }
   KvPrompt prompt() const;  // The known tokens and the names of their blocks.
 };
 

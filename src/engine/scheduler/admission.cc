@@ -22,7 +22,9 @@ void NameKnownBlocks(Choice& choice, size_t block_tokens) {
   while (choice.prompt().names.size() < known.size() / block_tokens) {
     if (names.empty()) names = want.names;
     const BlockHash& parent = names.empty() ? want.root : names.back();
-    names.push_back(ChildHash(parent, known.subspan(names.size() * block_tokens, block_tokens)));
+    const size_t begin = names.size() * block_tokens;
+    names.push_back(ChildHash(parent, known.subspan(begin, block_tokens),
+                              StartsWithin(want.image_starts, begin, block_tokens)));
   }
 }
 

@@ -68,6 +68,9 @@ Status Scheduler::Accept(GenerateRequest request, TimeUs now) {
       kv_.max_sequence_tokens() + (request.options.max_new_tokens == 1 ? 1 : 0);
   auto record = std::make_unique<ActiveRequest>();
   record->summary.prompt_tokens = static_cast<uint32_t>(request.prompt.tokens.size());
+  for (const PromptImage& image : request.prompt.images) {
+    record->summary.image_tokens.all += image.shape.encoded_rows();
+  }
   const uint32_t sequence_count = request.generates() ? request.choice_count : 1;
   for (uint32_t i = 0; i < sequence_count; ++i) {
     const bool last = i + 1 == sequence_count;
@@ -79,6 +82,7 @@ Status Scheduler::Accept(GenerateRequest request, TimeUs now) {
                                                            std::move(prompt), std::move(options)));
     choice->request = record.get();
     choice->index = i;
+    choice->images = ChoiceImages(request.prompt.images);
     record->choices.push_back(std::move(choice));
   }
   record->arrival = next_arrival_++;
@@ -131,6 +135,11 @@ void Scheduler::Cancel(RequestId id, bool when_saved) {
   found->second->ending = RequestEnd::kCancelled;
   found->second->want.ends_when_saved = when_saved;
   ending_.push_back(id);
+}
+
+void Scheduler::Fail(RequestId id, RequestEnd end) {
+  Cancel(id);
+  requests_.at(id)->ending = end;
 }
 
 void Scheduler::CancelAll(RequestEnd end) {
@@ -270,6 +279,7 @@ void Scheduler::CountPlaces() {
   // The prompts to read, without those that wait for blocks in flight or for the stores.
   double work = 0;
   for (const Choice* choice : admission_.running()) {
+    work += choice->images.encoder_us * cost_.macs_per_us();
     const uint32_t rows = choice->remaining(kv_);
     if (rows > 1) work += cost_.Work(rows, kv_.computed(choice->kv));
   }

@@ -77,6 +77,8 @@ class Scheduler {
   // Stops a request at the next Plan; unknown and ended ids are ignored. `when_saved` sets its
   // ends_when_saved.
   void Cancel(RequestId id, bool when_saved = false);
+  // Likewise, for a reason of the engine's.
+  void Fail(RequestId id, RequestEnd end);
   // Ends all requests.
   void CancelAll(RequestEnd end);
   // Stops loading, saving and reading ahead under a root, because a client clears them.

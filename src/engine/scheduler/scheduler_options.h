@@ -24,6 +24,7 @@ struct SchedulerOptions {
   TimeUs batch_wait_us = 0;         // When nothing runs: wait this long for more requests.
   TimeUs store_wait_us = 0;         // Stores may take this much longer than computing.
   Speculation speculate = Speculation::kOff;
+  bool whole_images = false;  // A step must not end inside an image. The engine sets it.
 };
 
 }  // namespace kvasir

@@ -4,10 +4,12 @@
 #define KVASIR_ENGINE_SCHEDULER_STEP_PLAN_H_
 
 #include <cstdint>
+#include <memory>
 #include <span>
 #include <vector>
 
 #include "base/ids.h"
+#include "engine/images/choice_images.h"
 #include "engine/request.h"
 #include "engine/scheduler/sequence.h"
 #include "engine/stores/store_commands.h"
@@ -50,6 +52,10 @@ struct StepPlan {
   StoreCommands stores;
   std::vector<KvCopy> copies;
 
+  // The encoder works for this unit, in place of prompt rows. Also if the batch is empty.
+  std::weak_ptr<UnitRows> encoded;
+  double encoder_us = 0;
+
   Batch batch;
   std::vector<PlannedMember> members;  // By batch sequence.
   std::vector<PlannedSample> samples;  // In batch order.
@@ -65,12 +71,13 @@ struct StepPlan {
   void Clear() {
     stores.Clear();
     copies.clear();
+    encoded.reset();
     batch.sequences.clear();
     members.clear();
     samples.clear();
     scores.clear();
     decode_rows = draft_rows = prefill_rows = 0;
-    decode_us = prefill_work = 0;
+    encoder_us = decode_us = prefill_work = 0;
     time_cuts_prompts = false;
   }
 };

@@ -27,6 +27,9 @@ constexpr uint32_t kMinPrefillRows = 2;
 constexpr uint32_t kInformativeRows = 16;
 constexpr double kBackgroundStepUs = 50'000;
 
+// Without streams, a piece of the encoder's work takes at least this long. Long pieces are faster.
+constexpr double kLeastEncoderUs = 200'000;
+
 // The rows of a choice's prompt that were not cached.
 uint32_t OwnPromptRows(const Choice& choice) {
   const RequestSummary& summary = choice.request->summary;
@@ -77,12 +80,14 @@ StepPlanner::StepPlanner(const SchedulerOptions& options, KvCache& kv, StepCost&
 void StepPlanner::Plan(TimeUs now) {
   planned_.clear();
   planned_forks_ = 0;
+  encoding_ = nullptr;
   ChooseStreams(now);
   OrderPrompts();
   ProposeDrafts();
   AddStreams();
   PlanPrefill(now);
-  oldest_passed_steps_ = oldest_ == nullptr || oldest_->planned ? 0 : oldest_passed_steps_ + 1;
+  const bool passed = oldest_ != nullptr && !oldest_->planned && oldest_ != encoding_;
+  oldest_passed_steps_ = passed ? oldest_passed_steps_ + 1 : 0;
   // Last, because a later reservation may move a sequence to other blocks.
   for (size_t i = 0; i < planned_.size(); ++i) {
     plan_.batch.sequences[i].kv = kv_.view(planned_[i]->kv);
@@ -120,7 +125,7 @@ void StepPlanner::ChooseStreams(TimeUs now) {
   // By index, because ReserveFor may preempt later entries.
   for (size_t i = 0; i < admission_.running().size(); ++i) {
     Choice& choice = *admission_.running()[i];
-    if (choice.remaining(kv_) > 1 || !ReserveFor(choice, 1, now)) continue;
+    if (!choice.is_stream(kv_) || !ReserveFor(choice, 1, now)) continue;
     choice.planned = true;
     decode_.push_back(&choice);
   }
@@ -194,6 +199,14 @@ double StepPlanner::PredictStreams() const {
 
 // Prompts.
 
+// The prompt rows that take as long as the encoder needs for the choice's next images.
+uint32_t StepPlanner::EncoderRows(const Choice& choice) const {
+  if (choice.images.encoder_us == 0) return 0;
+  constexpr uint32_t kRows = StepCost::kRateRows;
+  const double row_us = cost_.MicrosecondsFor(cost_.Work(kRows, 0)) / kRows;
+  return static_cast<uint32_t>(std::min(choice.images.encoder_us / row_us, 1e9));
+}
+
 // The shortest remaining prompt goes first, so that it does not wait for a long one. But the oldest
 // prompt goes before all others when it has been passed often. Turns for all that have waited long
 // would make all of them end late.
@@ -201,7 +214,7 @@ void StepPlanner::OrderPrompts() {
   prefill_.clear();
   oldest_ = nullptr;
   for (Choice* choice : admission_.running()) {
-    if (choice->remaining(kv_) <= 1) continue;
+    if (choice->is_stream(kv_)) continue;
     prefill_.push_back(choice);
     // The few tokens that a grammar has forced are no prompt that could be passed.
     if (!choice->sequence->generated().empty() && choice->request->summary.preemptions == 0)
@@ -212,7 +225,8 @@ void StepPlanner::OrderPrompts() {
   const Choice* first = oldest_passed_steps_ >= kMaxPassedSteps ? oldest_ : nullptr;
   std::sort(prefill_.begin(), prefill_.end(), [&](const Choice* a, const Choice* b) {
     if ((a == first) != (b == first)) return a == first;
-    const uint32_t a_rows = a->remaining(kv_), b_rows = b->remaining(kv_);
+    const uint32_t a_rows = a->remaining(kv_) + EncoderRows(*a);
+    const uint32_t b_rows = b->remaining(kv_) + EncoderRows(*b);
     return a_rows != b_rows ? a_rows < b_rows : RanksBefore(*a, *b);
   });
 }
@@ -229,14 +243,17 @@ uint32_t StepPlanner::LongPromptRows() const {
 // prompt, and only if it serves at least as many clients as it delays.
 bool StepPlanner::KeepsPaceBeside(const Choice& prompt, uint32_t long_rows) const {
   if (options_.always_keep_pace) return true;
-  if (RowsToRead(prompt, kv_) <= long_rows) return false;
+  const auto is_long = [&](const Choice& choice) {
+    return RowsToRead(choice, kv_) + EncoderRows(choice) > long_rows;
+  };
+  if (!is_long(prompt)) return false;
   // Streams that came in one burst with the prompt count for it: the burst ends with its answer.
   int64_t votes = 0;
   for (const Choice* stream : decode_) {
     votes += stream->request->admitted_at == prompt.request->admitted_at ? -1 : 1;
   }
   for (const Choice* other : prefill_) {
-    votes -= other->state == Choice::State::kRunning && RowsToRead(*other, kv_) > long_rows;
+    votes -= other->state == Choice::State::kRunning && is_long(*other);
   }
   for (const Choice* queued : admission_.queued()) votes -= !queued->waits_for_stores;
   return votes >= 0;
@@ -283,6 +300,43 @@ uint32_t StepPlanner::BackgroundRows(const Choice& choice) const {
                   cost_.RowsWithin(kBackgroundStepUs, kv_.computed(choice.kv), most));
 }
 
+// Moves the end of a choice's next `rows` out of an image that must be whole: back to its beginning,
+// or else to its end, which only the first prompt of a step may do.
+uint32_t StepPlanner::CutAtImages(const Choice& choice, uint32_t rows) const {
+  if (!options_.whole_images || rows == 0) return rows;
+  const uint32_t depth = kv_.computed(choice.kv);
+  const size_t index = choice.images.IndexFrom(depth + rows);
+  if (index == choice.images.batch.size()) return rows;
+  const BatchImage& image = choice.images.batch[index];
+  if (image.begin > depth) return std::min(rows, image.begin - depth);
+  return plan_.prefill_rows == 0 ? image.end() - depth : 0;
+}
+
+// Gives the step to the encoder if the choice waits for that and no prompt has rows in it.
+bool StepPlanner::PlanEncoder(const Choice& choice, double piece_rows, uint32_t long_rows) {
+  const uint32_t depth = kv_.computed(choice.kv);
+  const std::shared_ptr<UnitRows>& unit = choice.images.held[choice.images.IndexFrom(depth)];
+  if (plan_.prefill_rows > 0 || unit == nullptr || unit->state != UnitRows::State::kMissing) {
+    return false;
+  }
+  const auto time_of = [&](double rows) {
+    rows = std::clamp<double>(rows, 1, options_.max_batch_tokens);
+    return cost_.MicrosecondsFor(cost_.Work(static_cast<uint32_t>(rows), 0));
+  };
+  if (choice.request->want.background) {
+    plan_.encoder_us = kBackgroundStepUs;
+  } else if (decode_.empty()) {
+    plan_.encoder_us = std::max(time_of(piece_rows), kLeastEncoderUs);
+  } else if (options_.prefill_chunk != 0) {
+    plan_.encoder_us = time_of(options_.prefill_chunk);
+  } else {
+    plan_.encoder_us = KeepsPaceBeside(choice, long_rows) ? PaceBudgetUs() : time_of(piece_rows);
+  }
+  plan_.encoded = unit;
+  encoding_ = &choice;
+  return true;
+}
+
 void StepPlanner::PlanPrefill(TimeUs now) {
   const bool streams_run = plan_.decode_rows > 0;
   if (streams_run) plan_.decode_us = PredictStreams();
@@ -298,7 +352,9 @@ void StepPlanner::PlanPrefill(TimeUs now) {
     // An earlier one of this loop may have needed its blocks.
     if (choice->state != Choice::State::kRunning) continue;
     const uint32_t depth = kv_.computed(choice->kv);
-    uint32_t rows = std::min(choice->remaining(kv_), rows_left);
+    const uint32_t ready = choice->images.ReadyRows(depth, choice->remaining(kv_));
+    if (ready == 0 && PlanEncoder(*choice, piece_rows, long_rows)) break;
+    uint32_t rows = std::min(ready, rows_left);
     if (choice->request->want.background) rows = BackgroundRows(*choice);
     if (choice->pause_at != 0) rows = std::min(rows, choice->pause_at - depth);
     uint32_t cut_to = 0;  // Rows that the time allows, if there are more.
@@ -311,17 +367,18 @@ void StepPlanner::PlanPrefill(TimeUs now) {
       rows = RowsInPiece(rows, choice->remaining(kv_), piece_rows);
     }
     if (choice->request->want.needs_every_row()) rows = std::min(rows, LogitsRowsLeft());
+    rows = CutAtImages(*choice, std::min(rows, ready));
     if (rows == 0) continue;
     if (!ReserveFor(*choice, rows, now)) {
       // Try a smaller chunk: with one block's worth of rows it can continue while others finish.
-      rows = std::min(rows, kv_.layout().block_tokens);
-      if (!ReserveFor(*choice, rows, now)) continue;
+      rows = CutAtImages(*choice, std::min(rows, kv_.layout().block_tokens));
+      if (rows == 0 || !ReserveFor(*choice, rows, now)) continue;
     }
     plan_.time_cuts_prompts |= rows == cut_to;
     const double work = cost_.Work(rows, depth);
     budget_us -= cost_.MicrosecondsFor(work);
     plan_.prefill_work += work;
-    rows_left -= rows;
+    rows_left -= std::min(rows, rows_left);
     plan_.prefill_rows += rows;
     AddToBatch(*choice, rows, 0);
   }
@@ -347,6 +404,7 @@ void StepPlanner::AddToBatch(Choice& choice, uint32_t rows, uint32_t draft_rows)
                         ? chunk.tokens
                         : std::span<const TokenId>(choice.draft_rows).first(1 + draft_rows);
   sequence.start = chunk.start;
+  sequence.images = choice.images.batch;
   sequence.logits_begin = chunk.ends_known && want.output != Output::kCache ? rows - 1 : rows;
   sequence.wants_log_sums = want.want_logprobs || want.scores();
   sequence.largest_only = sequence.wants_log_sums ? 0 : choice.sequence->largest_read();

@@ -10,6 +10,9 @@
 // - Beside a long prompt, the streams keep their pace: step_target_us and the time of a step
 //   without prompts limit the time for it.
 // - If prefill_chunk is set, it limits the prompt rows beside streams instead of both.
+// - A prompt stops at an image that lacks its rows. If those must be encoded, a piece of that work
+//   takes the place of the step's prompt rows, and counts like them in these rules.
+// - With whole_images, no step ends inside an image. It may exceed all of these limits for that.
 // - A step without prompts may verify guessed tokens (engine/draft/speculation.h). A stream then gets
 //   several tokens in one step, with the same text. Guesses never preempt a choice.
 // - A background request gets short steps, because a client's request may have to wait for one.
@@ -58,12 +61,15 @@ class StepPlanner {
   void AddStreams();
   double BatchWork() const;
   double PredictStreams() const;
+  uint32_t EncoderRows(const Choice& choice) const;
   void OrderPrompts();
   uint32_t LongPromptRows() const;
   bool KeepsPaceBeside(const Choice& prompt, uint32_t long_rows) const;
   double PaceBudgetUs() const;
   double PieceRows() const;
   uint32_t RowsInPiece(uint32_t rows, uint32_t remaining, double piece_rows) const;
+  uint32_t CutAtImages(const Choice& choice, uint32_t rows) const;
+  bool PlanEncoder(const Choice& choice, double piece_rows, uint32_t long_rows);
   void PlanPrefill(TimeUs now);
   uint32_t LogitsRowsLeft() const;
   void AddToBatch(Choice& choice, uint32_t rows, uint32_t draft_rows);
@@ -80,6 +86,7 @@ class StepPlanner {
   std::vector<Draft> drafts_;
   std::vector<Choice*> planned_;
   uint32_t planned_forks_ = 0;        // Siblings that Commit will start.
+  const Choice* encoding_ = nullptr;  // The choice for which the step encodes.
   const Choice* oldest_ = nullptr;    // The prompt of prefill_ that came first.
   uint32_t oldest_passed_steps_ = 0;  // Steps in a row that gave the oldest prompt no rows.
 };
