@@ -49,10 +49,10 @@ struct BatchSequence {
   // count too, because M-RoPE's angles depend on them. `tokens` may begin inside an image. They may
   // end inside one unless ImageInput::whole_images(). REQUIRES: empty, or CheckImages succeeds.
   std::span<const BatchImage> images = {};
-  // For draft heads, on the CPU: [tokens, width] each. A model writes the hidden state of every token
-  // to `hidden_out`, unless that is empty. A head reads one with each token from `hidden_in`.
+  // Only the CPU knows these two, which are for draft heads.
+  // [n, d_model] Gets the hidden states (as in ModelRunner::hidden) of the last n tokens.
   std::span<float> hidden_out = {};
-  std::span<const float> hidden_in = {};
+  uint32_t angle_offset = 0;  // Added to the positions by which RoPE turns.
 };
 
 struct Batch {

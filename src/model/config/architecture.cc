@@ -6,6 +6,7 @@
 #include <limits>
 
 #include "gguf/quoted_text.h"
+#include "model/config/assistant.h"
 
 namespace kvasir {
 
@@ -169,7 +170,8 @@ StatusOr<CommonConfig> ReadCommonConfig(const GgufFile& file, std::string_view a
   KV_ASSIGN_OR_RETURN(const std::string_view name, file.GetStringOr("general.name", ""));
   model.name = name;
   KV_ASSIGN_OR_RETURN(common.sizes, ReadLayerSizes(file, architecture, hybrid));
-  KV_ASSIGN_OR_RETURN(const uint64_t drafts, file.GetUintOr(key("nextn_predict_layers"), 0));
+  KV_ASSIGN_OR_RETURN(uint64_t drafts, file.GetUintOr(key("nextn_predict_layers"), 0));
+  if (architecture == kAssistantArchitecture) drafts = 0;  // Its files count all layers.
   if (drafts >= common.sizes.size()) {
     return Unsupported(*file.FindEntry(key("nextn_predict_layers")),
                        "a file with nothing but layers for drafts");

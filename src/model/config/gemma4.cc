@@ -4,9 +4,12 @@
 // layer has an embedding of its own. 26B-A4B has experts beside its feed-forward networks.
 //
 // Only a share of the pairs in a wide head turns. Files give the other pairs a divisor of 1e30.
+#include <algorithm>
 #include <cmath>
+#include <string>
 
 #include "model/config/architecture.h"
+#include "model/config/assistant.h"
 #include "model/config/expert_keys.h"
 #include "model/config/rope_scaling.h"
 
@@ -14,14 +17,17 @@ namespace kvasir {
 namespace {
 
 constexpr uint32_t kGemma4Pattern = 6;  // Every sixth layer sees everything.
+constexpr std::string_view kGemma4SumScale = "layer_output_scale.weight";
 
 Status ReadGemma4Windows(const GgufFile& file, ModelConfig& config) {
   KV_ASSIGN_OR_RETURN(const uint32_t window, ReadLayerWindow(file, config, 0));
   KV_ASSIGN_OR_RETURN(const std::vector<bool> windowed,
                       ReadWindowPattern(file, config, kGemma4Pattern));
+  const std::string& name = config.architecture;
   KV_ASSIGN_OR_RETURN(const uint32_t dim,
-                      ReadSize(file, "gemma4.attention.key_length_swa", kMaxWidth));
-  for (const char* key : {"gemma4.attention.value_length_swa", "gemma4.rope.dimension_count_swa"}) {
+                      ReadSize(file, name + ".attention.key_length_swa", kMaxWidth));
+  for (const std::string& key :
+       {name + ".attention.value_length_swa", name + ".rope.dimension_count_swa"}) {
     KV_ASSIGN_OR_RETURN(const uint32_t other, ReadSizeOr(file, key, kMaxWidth, dim));
     if (other == dim) continue;
     return Unimplemented(
@@ -29,7 +35,7 @@ Status ReadGemma4Windows(const GgufFile& file, ModelConfig& config) {
         other, dim, file.FindEntry(key)->offset);
   }
   KV_ASSIGN_OR_RETURN(const double base,
-                      ReadPositiveOr(file, "gemma4.rope.freq_base_swa", 10000.0));
+                      ReadPositiveOr(file, name + ".rope.freq_base_swa", 10000.0));
   for (uint32_t i = 0; i < config.layer_count(); ++i) {
     if (!windowed[i]) continue;
     Attention& local = *config.layers[i].Find<Attention>();
@@ -81,25 +87,30 @@ Status ReadGemma4Experts(const GgufFile& file, ModelConfig& config) {
   return OkStatus();
 }
 
-StatusOr<ModelConfig> ReadGemma4(const GgufFile& file, uint32_t) {
-  KV_RETURN_IF_ERROR(RefuseUnsupportedFeatures(
-      file, "gemma4",
-      {"final_logit_softcapping", "expert_count", "attention.key_length_swa",
-       "attention.value_length_swa", "rope.dimension_count_swa", "attention.shared_kv_layers",
-       "embedding_length_per_layer_input"}));
-  KV_ASSIGN_OR_RETURN(CommonConfig common, ReadCommonConfig(file, "gemma4"));
+// What a model and its assistant have in common.
+StatusOr<ModelConfig> ReadGemma4Layers(const GgufFile& file, std::string_view name) {
+  KV_ASSIGN_OR_RETURN(CommonConfig common, ReadCommonConfig(file, name));
   common.attention.rope.pairing = RopePairing::kHalves;
   common.attention.qk_norm = true;
   common.attention.v_norm = true;
   common.attention.scale = 1.0;
   common.feed_forward.activation = Activation::kGeluTanh;
   common.post_norms = true;
-  common.model.embedding_scale = std::sqrt(static_cast<double>(common.model.d_model));
-  KV_ASSIGN_OR_RETURN(common.model.logit_cap,
-                      file.GetFloatOr("gemma4.final_logit_softcapping", 0.0));
-  KV_RETURN_IF_ERROR(ReadRopeScaling(file, "gemma4", common.attention.rope));
+  KV_RETURN_IF_ERROR(ReadRopeScaling(file, name, common.attention.rope));
   ModelConfig config = common.Stacked();
   KV_RETURN_IF_ERROR(ReadGemma4Windows(file, config));
+  return config;
+}
+
+StatusOr<ModelConfig> ReadGemma4(const GgufFile& file, uint32_t) {
+  KV_RETURN_IF_ERROR(RefuseUnsupportedFeatures(
+      file, "gemma4",
+      {"final_logit_softcapping", "expert_count", "attention.key_length_swa",
+       "attention.value_length_swa", "rope.dimension_count_swa", "attention.shared_kv_layers",
+       "embedding_length_per_layer_input"}));
+  KV_ASSIGN_OR_RETURN(ModelConfig config, ReadGemma4Layers(file, "gemma4"));
+  config.embedding_scale = std::sqrt(static_cast<double>(config.d_model));
+  KV_ASSIGN_OR_RETURN(config.logit_cap, file.GetFloatOr("gemma4.final_logit_softcapping", 0.0));
   KV_RETURN_IF_ERROR(ReadGemma4KvSources(file, config));
   KV_RETURN_IF_ERROR(ReadGemma4Experts(file, config));
   KV_ASSIGN_OR_RETURN(const uint32_t own_width,
@@ -113,12 +124,34 @@ StatusOr<ModelConfig> ReadGemma4(const GgufFile& file, uint32_t) {
   }
   for (Layer& layer : config.layers) {
     if (own_width != 0) layer.parts.push_back({"", LayerEmbedding{own_width}, "post_norm.weight"});
-    layer.parts.back().sum_scale = "layer_output_scale.weight";
+    layer.parts.back().sum_scale = kGemma4SumScale;
   }
   return config;
 }
 
 }  // namespace
+
+StatusOr<ModelConfig> ReadAssistantConfig(const GgufFile& file, const ModelConfig& model) {
+  if (model.architecture != "gemma4") {
+    return InvalidArgument("is an assistant of Gemma 4, but the model's architecture is '{}'",
+                           model.architecture);
+  }
+  KV_ASSIGN_OR_RETURN(ModelConfig config, ReadGemma4Layers(file, kAssistantArchitecture));
+  const std::vector<std::optional<KeptKv>> kept = KeptKvOf(model);
+  for (uint32_t i = 0; i < config.layer_count(); ++i) {
+    config.layers[i].parts.back().sum_scale = kGemma4SumScale;
+    Attention& attention = *config.layers[i].Find<Attention>();
+    const auto last = std::find(kept.rbegin(), kept.rend(), attention.kv_shape());
+    if (last == kept.rend()) {
+      return InvalidArgument(
+          "its layer {} reads KV of a shape that the model lacks; give --draft this model's own "
+          "assistant",
+          i);
+    }
+    attention.kv_layer = static_cast<uint32_t>(kept.rend() - last - 1);
+  }
+  return config;
+}
 
 extern const Architecture kGemma4 = {
     .name = "gemma4", .read_config = ReadGemma4, .rope_tensors = kRopeDivisorsTensor};

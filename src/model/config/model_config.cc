@@ -6,6 +6,7 @@
 #include "gguf/quoted_text.h"
 #include "gguf/vector_keys.h"
 #include "model/config/architecture.h"
+#include "model/config/assistant.h"
 #include "model/config/encoders.h"
 
 namespace kvasir {
@@ -22,6 +23,9 @@ std::string KnownArchitectures() {
 
 StatusOr<const Architecture*> ArchitectureOf(const GgufFile& file) {
   KV_ASSIGN_OR_RETURN(const std::string_view name, file.GetString("general.architecture"));
+  if (IsAssistant(file)) {
+    return InvalidArgument("this is an assistant of Gemma 4; give it to its model with --draft");
+  }
   const Architecture* architecture = FindArchitecture(name);
   if (architecture == nullptr && IsEncoder(name)) {
     return Unimplemented("metadata key 'general.architecture': {} {}", Quoted(name),
@@ -44,6 +48,7 @@ bool StartsWith(std::string_view text, std::string_view begin) {
 
 // The CPU keeps the staged keys of only the latest layer in each KV group, so no other can be shared.
 Status CheckSharedKv(const ModelConfig& config) {
+  if (config.architecture == kAssistantArchitecture) return OkStatus();  // It is another model's.
   const std::vector<std::optional<KeptKv>> kept = KeptKvOf(config);
   for (uint32_t i = 0; i < config.layer_count(); ++i) {
     const Attention* shape = config.layers[i].Find<Attention>();

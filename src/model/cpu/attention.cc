@@ -180,27 +180,40 @@ void CpuAttention::BuildPlans(const Batch& batch) {
 }
 
 void CpuAttention::PrepareRow(uint32_t row) {
-  positions_.Fill(step_.place(row).position, RowOf(records_, row, record_stride_),
-                  step_.sequence(row).images);
+  const BatchSequence& sequence = step_.sequence(row);
+  positions_.Fill(step_.place(row).position + sequence.angle_offset,
+                  RowOf(records_, row, record_stride_), sequence.images);
 }
 
-void CpuAttention::Run(int worker, const Attention& shape, const BoundPart& part,
-                       const Activations& input) {
+CpuAttention::Site CpuAttention::SiteOf(int worker, const Attention& shape, const BoundPart& part) {
   const LayerPlace& place = places_[part.layer];
   Tiling& tiling = tilings_[place.tiling];
   const bool reads_only_own_kv = tiling.plan.one_tile_each() && !staging_.crosses() &&
                                  tiling.band_count == shape.kv_head_count;
-  const Site site = {.worker = worker,
-                     .shape = shape,
-                     .part = part,
-                     .kv = place.kv,
-                     .numbers = positions_.place(part.layer),
-                     .tiling = tiling,
-                     .query_floats = tiling.band_heads * shape.head_dim,
-                     .result_floats = tiling.band_heads * shape.value_dim(),
-                     .drops_rows = step_.drops_rows() && part.keeps_last,
-                     .pieces_store = reads_only_own_kv && !shape.kv_layer.has_value()};
-  Project(site, input);
+  return {.worker = worker,
+          .shape = shape,
+          .part = part,
+          .kv = place.kv,
+          .numbers = positions_.place(part.layer),
+          .tiling = tiling,
+          .query_floats = tiling.band_heads * shape.head_dim,
+          .result_floats = tiling.band_heads * shape.value_dim(),
+          .drops_rows = step_.drops_rows() && part.keeps_last,
+          .pieces_store = reads_only_own_kv && !shape.kv_layer.has_value()};
+}
+
+void CpuAttention::KeepKv(int worker, const Attention& shape, const BoundPart& part,
+                          const Activations& input) {
+  const Site site = SiteOf(worker, shape, part);
+  Project(site, input, /*only_kv=*/true);
+  if (shape.qk_norm_across_heads) NormalizeAcrossHeads(site);
+  StoreAll(site);
+}
+
+void CpuAttention::Run(int worker, const Attention& shape, const BoundPart& part,
+                       const Activations& input) {
+  const Site site = SiteOf(worker, shape, part);
+  Project(site, input, /*only_kv=*/false);
   if (shape.qk_norm_across_heads) NormalizeAcrossHeads(site);
   if (!site.pieces_store && !shape.kv_layer.has_value()) StoreAll(site);
   AttendAll(site);
@@ -221,7 +234,7 @@ void CpuAttention::Run(int worker, const Attention& shape, const BoundPart& part
 }
 
 // A matrix that the part lacks has no rows, and so no panels to compute.
-void CpuAttention::Project(const Site& site, const Activations& input) {
+void CpuAttention::Project(const Site& site, const Activations& input, bool only_kv) {
   const Attention& shape = site.shape;
   if (shape.is_latent()) return latent_.Project(site.worker, shape, site.part, input, q_, k_);
   const PackedMatrix& queries = site.part.matrix(Attention::kQ);
@@ -230,7 +243,9 @@ void CpuAttention::Project(const Site& site, const Activations& input) {
       {&site.part.matrix(Attention::kK), k_, shape.kv_width()},
       {&site.part.matrix(Attention::kV), v_, shape.kv_width()},
       {&site.part.matrix(Attention::kGate), gates_, shape.q_width()}};
-  step_.Multiply(site.worker, StepPhase::kQkv, input, products);
+  step_.Multiply(
+      site.worker, StepPhase::kQkv, input,
+      only_kv ? std::span(products).subspan(1, 2) : std::span<const CpuStep::Product>(products));
 }
 
 void CpuAttention::NormalizeAcrossHeads(const Site& site) {

@@ -47,6 +47,8 @@ class CpuAttention {
   // Stores the KV of `input`, and adds the part's result to the stream. The last part that keeps
   // something may drop rows from the step before it adds (CpuStep::drops_rows).
   void Run(int worker, const Attention& shape, const BoundPart& part, const Activations& input);
+  // Only stores the KV.
+  void KeepKv(int worker, const Attention& shape, const BoundPart& part, const Activations& input);
 
  private:
   // What the layers share that have one KV group and as many query heads for each KV head.
@@ -104,7 +106,8 @@ class CpuAttention {
   void PlanLogitsRows();
   const std::byte** BlockAddresses(uint32_t kv_group, size_t sequence) const;
 
-  void Project(const Site& site, const Activations& input);
+  Site SiteOf(int worker, const Attention& shape, const BoundPart& part);
+  void Project(const Site& site, const Activations& input, bool only_kv);
   void NormalizeAcrossHeads(const Site& site);
   void PrepareHead(const Site& site, std::span<float> head, std::span<const float> bias,
                    std::span<const float> norm, uint32_t row) const;

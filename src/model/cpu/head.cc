@@ -48,15 +48,42 @@ void CpuHead::Plan() {
   if (projected_rows() > HeadScan::kMaxRows) scans_ = false;
 }
 
+bool CpuHead::ReportsOtherRows(const Batch& batch) const {
+  return std::any_of(batch.sequences.begin(), batch.sequences.end(), [&](const BatchSequence& one) {
+    return one.hidden_out.size() > (one.tokens.size() - one.logits_begin) * config_.d_model;
+  });
+}
+
+void CpuHead::Report(uint32_t row, std::span<const float> hidden) const {
+  const BatchSequence& sequence = step_.sequence(row);
+  const size_t from_end =
+      (sequence.start + sequence.tokens.size() - step_.place(row).position) * hidden.size();
+  if (from_end > sequence.hidden_out.size()) return;
+  std::copy(hidden.begin(), hidden.end(), sequence.hidden_out.last(from_end).begin());
+}
+
+void CpuHead::ReportOtherRows(int worker, const BoundPart& last) {
+  const auto body = [&](uint32_t begin, uint32_t end) {
+    for (uint32_t row = begin; row < end; ++row) {
+      if (step_.place(row).needs_logits) continue;
+      Report(row, stream_.NormalizeRow(worker, row, &last, weights_.output_norm()));
+    }
+  };
+  if (!step_.redundant()) return step_.ShareRows(worker, StepPhase::kHead, step_.rows(), body);
+  if (worker == 0) body(0, step_.rows());
+}
+
 void CpuHead::Run(int worker, const BoundPart& last) {
   const uint32_t rows = step_.logits_rows();
   const auto body = [&](uint32_t begin, uint32_t end) {
     for (uint32_t i = begin; i < end; ++i) {
       const std::span<float> normed =
           stream_.NormalizeRow(worker, step_.logits_sources()[i], &last, weights_.output_norm());
+      // With few rows, every worker computes all of them.
+      const bool writes = !step_.redundant() || worker == 0;
+      if (writes) Report(step_.logits_sources()[i], normed);
       if (slots_[i] == kHiddenOnly) {
-        // With few rows, every worker computes all of them.
-        if (step_.redundant() && worker != 0) continue;
+        if (!writes) continue;
         std::memcpy(RowOf(hidden_, i, config_.d_model), normed.data(), normed.size_bytes());
         continue;
       }

@@ -32,6 +32,10 @@ class CpuHead {
   // One thread calls Plan before the workers start. `last` is the model's last part.
   void Plan();
   void Run(int worker, const BoundPart& last);
+  // Whether a row without logits has a place in BatchSequence::hidden_out. If so, the step must keep
+  // all rows, and every worker calls ReportOtherRows before Run.
+  bool ReportsOtherRows(const Batch& batch) const;
+  void ReportOtherRows(int worker, const BoundPart& last);
 
   // As in ModelRunner.
   std::span<const float> logits(uint32_t row) const;
@@ -44,6 +48,7 @@ class CpuHead {
 
   uint32_t projected_rows() const { return static_cast<uint32_t>(sums_wanted_.size()); }
   uint32_t SlotOf(uint32_t row) const;
+  void Report(uint32_t row, std::span<const float> hidden) const;
   void ProjectAll(int worker, const Activations& input);
   void ProjectBlocks(int worker, const Activations& input, uint32_t begin, uint32_t end);
 

@@ -8,10 +8,12 @@
 
 namespace kvasir {
 
-CpuModelRunner::CpuModelRunner(ModelConfig config, const Weights& weights, KvMemory kv,
-                               const StepLimits& limits, WorkerTeam& team)
+CpuModelRunner::CpuModelRunner(ModelConfig config, const Weights& weights,
+                               std::shared_ptr<const KvMemory> kv, const StepLimits& limits,
+                               WorkerTeam& team)
     : config_(std::move(config)),
-      kv_(std::move(kv)),
+      shared_kv_(std::move(kv)),
+      kv_(*shared_kv_),
       parts_(weights.Bind(config_)),
       step_(limits, team),
       stream_(config_, weights, step_),
@@ -25,6 +27,14 @@ CpuModelRunner::CpuModelRunner(ModelConfig config, const Weights& weights, KvMem
 StatusOr<std::unique_ptr<CpuModelRunner>> CpuModelRunner::Create(const ModelConfig& config,
                                                                  const Weights& weights,
                                                                  KvMemory kv,
+                                                                 const StepLimits& limits,
+                                                                 WorkerTeam& team) {
+  return Create(config, weights, std::make_shared<const KvMemory>(std::move(kv)), limits, team);
+}
+
+StatusOr<std::unique_ptr<CpuModelRunner>> CpuModelRunner::Create(const ModelConfig& config,
+                                                                 const Weights& weights,
+                                                                 std::shared_ptr<const KvMemory> kv,
                                                                  const StepLimits& limits,
                                                                  WorkerTeam& team) {
   KV_CHECK_GT(limits.max_rows, 0u);
@@ -66,17 +76,31 @@ Status CpuModelRunner::CheckImages() const {
 
 void CpuModelRunner::Run(const Batch& batch) {
   CheckBatch(batch, config_, kv_layout(), limits());
-  step_.Begin(batch);
+  const bool reports_other_rows = head_.ReportsOtherRows(batch);
+  step_.Begin(batch, /*keeps_rows=*/reports_other_rows);
   if (step_.rows() == 0) return;
   recurrent_.Plan();
   attention_.Plan();
   head_.Plan();
-  step_.team().RunElastic([this](int worker) { Program(worker); });
+  step_.team().RunElastic([&](int worker) { Program(worker, reports_other_rows); });
   last_step_ = step_.End();
   totals_ += last_step_;
 }
 
-void CpuModelRunner::Program(int worker) {
+void CpuModelRunner::KeepFirstKv(const Batch& batch) {
+  CheckBatch(batch, config_, kv_layout(), limits());
+  step_.Begin(batch, /*keeps_rows=*/true);
+  attention_.Plan();
+  step_.team().RunElastic([this](int worker) {
+    Embed(worker);
+    const BoundPart& part = parts_.front();
+    attention_.KeepKv(worker, std::get<Attention>(part.part.operation), part,
+                      stream_.Normalize(worker, StepPhase::kNorm, nullptr, part.vector(kNormRole)));
+  });
+  totals_ += step_.End();
+}
+
+void CpuModelRunner::Program(int worker, bool reports_other_rows) {
   Embed(worker);
   const BoundPart* before = nullptr;
   for (const BoundPart& part : parts_) {
@@ -93,6 +117,7 @@ void CpuModelRunner::Program(int worker) {
     }
     before = &part;
   }
+  if (reports_other_rows) head_.ReportOtherRows(worker, parts_.back());
   if (step_.logits_rows() > 0) head_.Run(worker, parts_.back());
 }
 

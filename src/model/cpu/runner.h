@@ -40,6 +40,12 @@ class CpuModelRunner : public ModelRunner {
                                                           const Weights& weights, KvMemory kv,
                                                           const StepLimits& limits,
                                                           WorkerTeam& team);
+  // The same with the KV memory of another runner, whose layers Attention::kv_layer then names.
+  static StatusOr<std::unique_ptr<CpuModelRunner>> Create(const ModelConfig& config,
+                                                          const Weights& weights,
+                                                          std::shared_ptr<const KvMemory> kv,
+                                                          const StepLimits& limits,
+                                                          WorkerTeam& team);
 
   const ModelConfig& config() const override { return config_; }
   const KvLayout& kv_layout() const override { return kv_.layout(); }
@@ -58,7 +64,11 @@ class CpuModelRunner : public ModelRunner {
   LogitsRow AllLogits(uint32_t row) override { return head_.AllLogits(row); }
   std::span<const float> hidden(uint32_t row) const override { return head_.hidden(row); }
 
+  // In place of Run: computes nothing but the KV of the first layer. REQUIRES: it has attention.
+  void KeepFirstKv(const Batch& batch);
+
   const KvMemory& kv_memory() const { return kv_; }
+  const std::shared_ptr<const KvMemory>& shared_kv_memory() const { return shared_kv_; }
 
   // Counts of the last Run.
   const StepCounters& last_step() const { return last_step_; }
@@ -66,11 +76,11 @@ class CpuModelRunner : public ModelRunner {
   void set_profile(StepProfile* profile) { step_.set_profile(profile); }
 
  private:
-  CpuModelRunner(ModelConfig config, const Weights& weights, KvMemory kv, const StepLimits& limits,
-                 WorkerTeam& team);
+  CpuModelRunner(ModelConfig config, const Weights& weights, std::shared_ptr<const KvMemory> kv,
+                 const StepLimits& limits, WorkerTeam& team);
   // Places all scratch memory from `base` on and returns its size. With a null base it only measures.
   size_t LayOut(std::byte* base);
-  void Program(int worker);
+  void Program(int worker, bool reports_other_rows);
   void Embed(int worker);
 
   CpuRecurrent& UnitFor(const Recurrent auto&) { return recurrent_; }
@@ -80,7 +90,8 @@ class CpuModelRunner : public ModelRunner {
   CpuLayerEmbedding& UnitFor(const LayerEmbedding&) { return layer_embedding_; }
 
   const ModelConfig config_;
-  const KvMemory kv_;
+  const std::shared_ptr<const KvMemory> shared_kv_;
+  const KvMemory& kv_;
   const std::vector<BoundPart> parts_;
   HugeBuffer scratch_;
   CpuStep step_;

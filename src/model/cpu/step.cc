@@ -33,7 +33,7 @@ CpuStep::CpuStep(const StepLimits& limits, WorkerTeam& team)
       sources_(limits.max_logits_rows),
       moved_(worker_count()) {}
 
-void CpuStep::Begin(const Batch& batch) {
+void CpuStep::Begin(const Batch& batch, bool keeps_rows) {
   last_mark_ = profile_ == nullptr ? 0 : TimeStamp();
   batch_ = &batch;
   rows_ = 0;
@@ -49,7 +49,7 @@ void CpuStep::Begin(const Batch& batch) {
     }
   }
   redundant_ = rows_ <= kRedundantRows;
-  drops_rows_ = !redundant_ && logits_rows_ < rows_;
+  drops_rows_ = !redundant_ && !keeps_rows && logits_rows_ < rows_;
   std::fill(moved_.begin(), moved_.end(), MovedBytes{});
   barriers_before_ = team_.barrier_count();
 }

@@ -48,7 +48,8 @@ class CpuStep {
   CpuStep(const StepLimits& limits, WorkerTeam& team);
 
   // `batch` must stay until End, which returns what the step has counted.
-  void Begin(const Batch& batch);
+  // With `keeps_rows`, rows without logits pass all layers too.
+  void Begin(const Batch& batch, bool keeps_rows);
   StepCounters End();
   // From now on every step adds its times to `profile`; null (as at first) ends that.
   void set_profile(StepProfile* profile) { profile_ = profile; }
