@@ -16,6 +16,7 @@
 #include <utility>
 #include <vector>
 
+#include "api/cache/next_turns.h"
 #include "api/routes.h"
 #include "api/service.h"
 #include "base/byte_size.h"
@@ -31,6 +32,7 @@
 #include "cli/model_path.h"
 #include "cli/option_values.h"
 #include "cli/output.h"
+#include "cli/read_ahead_flag.h"
 #include "cli/sampling_flags.h"
 #include "cli/signals.h"
 #include "cli/speculation_flag.h"
@@ -69,13 +71,13 @@ struct Serving {
   SteadyClock clock;
   std::unique_ptr<Engine> engine;
   std::shared_ptr<const ServedModel> served;
+  std::unique_ptr<NextTurns> next_turns;  // Null with --read-ahead off.
 };
 
 struct SchedulerFlags {
   uint32_t max_batch = 32;
   uint32_t max_batch_tokens = 512;
   uint32_t batch_wait_ms = 0;
-  uint32_t store_wait_ms = 0;
   std::string prefill_chunk = "auto";
   uint32_t step_target_ms = 0;  // 0: not given.
   uint32_t max_queue = 512;
@@ -94,8 +96,6 @@ struct SchedulerFlags {
     add("--max-batch-tokens", &max_batch_tokens, 1, 65536, "Most tokens computed in one step");
     add("--batch-wait-ms", &batch_wait_ms, 0, 10'000,
         "When idle, wait this long for more requests before a step");
-    add("--store-wait-ms", &store_wait_ms, 0, 60'000,
-        "Wait for saved KV up to this much longer than computing it would take");
     options
         .Add("--step-target-ms", &step_target_ms,
              "Target time of every step while answers are running (default: 80, and only beside a "
@@ -127,7 +127,6 @@ struct SchedulerFlags {
     if (options.always_keep_pace) options.step_target_us = TimeUs{step_target_ms} * 1000;
     options.speculate = speculate.value();
     options.batch_wait_us = TimeUs{batch_wait_ms} * 1000;
-    options.store_wait_us = TimeUs{store_wait_ms} * 1000;
     return options;
   }
 };
@@ -157,6 +156,7 @@ void Flush(HttpServer& server) {
 void CloseStores(Serving& serving) {
   std::atomic<bool> closed{false};
   std::thread closer([&] {
+    serving.next_turns.reset();
     serving.engine.reset();
     serving.stores.Close();
     closed.store(true);
@@ -193,6 +193,7 @@ class ServeCommand : public Command {
     options.AddFlag("--sort-tools", &sort_tools_,
                     "Order the tools in a prompt by name, for clients that shuffle them");
     thinking_.Register(options);
+    read_ahead_.Register(options);
     options
         .Add("-n,--n-predict,--predict", &n_predict_,
              "End answers after N tokens, unless their request has a limit (default: -1, never)")
@@ -440,6 +441,7 @@ class ServeCommand : public Command {
     }
     Engine::Options options;
     options.scheduler = scheduler_.ToOptions(needs.max_logits_rows);
+    options.scheduler.store_wait_us = stores_.wait_us();
     options.cost = model.cost();
     options.has_head = model.text().vectors().has_head;
     options.team = &model.team();
@@ -462,6 +464,8 @@ class ServeCommand : public Command {
     KV_ASSIGN_OR_RETURN(served->sampling, sampling_.Defaults(model.text().sampling()));
     served->block_tokens = model.kv().layout().block_tokens;
     served->fingerprint = fmt::format("kvasir-{}-{}", kVersion, ToHex(model.Root("")).substr(0, 8));
+    if (read_ahead_.on()) serving->next_turns = std::make_unique<NextTurns>(*served);
+    served->next_turns = serving->next_turns.get();
     serving->served = std::move(served);
     return OkStatus();
   }
@@ -543,6 +547,7 @@ class ServeCommand : public Command {
   StoreFlags stores_;
   SamplingFlags sampling_;
   ThinkingFlags thinking_;
+  ReadAheadFlag read_ahead_;
   std::string host_ = "127.0.0.1";
   uint32_t port_ = 8080;
   KeyFlags keys_;

@@ -28,6 +28,7 @@ constexpr size_t kBufferTokens = 4096;
 constexpr size_t kMinBufferBytes = size_t{64} << 20, kMaxBufferBytes = size_t{1} << 30;
 // More would delay the start, because all of it is locked then; and other programs cannot have it.
 constexpr uint64_t kMaxAutoHostBytes = uint64_t{16} << 30;
+constexpr const char* kStoreGroup = "KV outside the process";
 constexpr const char* kPrimaryReplica = "primary-replica";
 constexpr const char* kMultiPrimary = "multi-primary";
 
@@ -129,21 +130,38 @@ void OpenedStores::Close() {
   stores.clear();
 }
 
+void StoreFlags::RegisterDisk(Options& options) {
+  options
+      .Add("--kv-disk", &disk,
+           "Save KV on the disk, for use after a restart: auto (in ~/.cache/kvasir/kv, at most a "
+           "quarter of the free space), off, or a directory and its largest size")
+      .Type("auto|off|DIR[,SIZE]")
+      .ShowDefault()
+      .Group(kStoreGroup);
+  options
+      .Add("--store-key", &key_file,
+           "Encrypt KV outside the process with the key in this file (openssl rand -hex 32)")
+      .Type("FILE")
+      .NotEmpty()
+      .Group(kStoreGroup);
+  options
+      .Add("--store-wait-ms", &wait_ms,
+           "Wait for saved KV up to this much longer than computing it would take")
+      .Type("N")
+      .Range(0, 60'000)
+      .ShowDefault()
+      .Group(kStoreGroup);
+}
+
 void StoreFlags::Register(Options& options) {
-  const char* group = "KV outside the process";
+  const char* group = kStoreGroup;
+  RegisterDisk(options);
   options
       .Add("--kv-host-memory", &host_memory,
            "With --device gpu: keep KV that does not fit on the GPU in this much memory of the "
            "machine: auto (a quarter of what is free, at most 16G), off, or a size")
       .Type("auto|off|SIZE")
       .Check(HostMemoryProblem)
-      .ShowDefault()
-      .Group(group);
-  options
-      .Add("--kv-disk", &disk,
-           "Save KV on the disk, for use after a restart: auto (in ~/.cache/kvasir/kv, at most a "
-           "quarter of the free space), off, or a directory and its largest size")
-      .Type("auto|off|DIR[,SIZE]")
       .ShowDefault()
       .Group(group);
   options
@@ -177,12 +195,6 @@ void StoreFlags::Register(Options& options) {
   login.RegisterClient(options, group);
   login.RegisterRdma(options, group);
   etcd.RegisterTls(options, group);
-  options
-      .Add("--store-key", &key_file,
-           "Encrypt KV outside the process with the key in this file (openssl rand -hex 32)")
-      .Type("FILE")
-      .NotEmpty()
-      .Group(group);
 }
 
 Status StoreFlags::Prepare(const std::string& device, KvStrategy strategy) {

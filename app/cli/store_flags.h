@@ -52,8 +52,12 @@ struct StoreFlags {
   std::optional<uint32_t> copies;
   std::string replication = "primary-replica";
   std::optional<std::string> key_file;
+  uint32_t wait_ms = 0;
 
   void Register(Options& options);
+  // Only the options for the disk, for commands that use no other store.
+  void RegisterDisk(Options& options);
+  TimeUs wait_us() const { return TimeUs{wait_ms} * 1000; }
   // Does all that needs no model, so that mistakes show before it loads: reads keys and passwords,
   // checks directory and addresses, and asks etcd or DNS. `device` is the value of --device.
   Status Prepare(const std::string& device, KvStrategy strategy);

@@ -4,6 +4,7 @@
 #include <optional>
 #include <utility>
 
+#include "api/cache/next_turns.h"
 #include "api/generation_exchange.h"
 #include "api/handlers.h"
 
@@ -86,6 +87,7 @@ void HandleChat(const ApiCall& call) {
         model.root(call.service.SaltOf(call.tenant, parameters.cache_salt)),
         ChatOutline(input.chat, generation.prompts.front().tokens));
   }
+  generation.turn = BeginTurn(call, generation, std::move(request.prompt), chat.text.view());
   std::unique_ptr<ReplyWriter> writer = call.route.protocol->make_writer(generation);
   GenerationExchange::Start(call, std::move(generation), std::move(writer));
 }

@@ -4,6 +4,7 @@
 
 #include <cstddef>
 #include <cstdint>
+#include <memory>
 #include <string>
 #include <vector>
 
@@ -14,6 +15,8 @@
 #include "text/tokenizer/tokenizer.h"
 
 namespace kvasir {
+
+struct OpenTurn;
 
 // What a reply needs to repeat a prompt.
 struct Echo {
@@ -27,9 +30,10 @@ struct Generation {
   std::vector<Echo> echoes;      // By prompt; may be empty.
   AnswerParser::Options answer;  // How to find thoughts and calls in the answer to a chat.
   ToolAliases aliases;
-  bool fills_context = false;  // The context ends a long answer, and not "max_tokens".
-  std::string log_text;        // The prompts, if they are logged.
-  ChatComparison comparison;   // With the most similar earlier chat.
+  bool fills_context = false;      // The context ends a long answer, and not "max_tokens".
+  std::string log_text;            // The prompts, if they are logged.
+  ChatComparison comparison;       // With the most similar earlier chat.
+  std::shared_ptr<OpenTurn> turn;  // Null unless the next turn is to be read ahead.
 
   // What replies say about their origin.
   std::string model_name;

@@ -7,6 +7,7 @@
 #include <span>
 #include <utility>
 
+#include "api/cache/next_turns.h"
 #include "base/counted.h"
 #include "text/utf8.h"
 
@@ -168,6 +169,8 @@ GenerateRequest GenerationExchange::RequestFor(size_t index) {
   const size_t together = later ? running_count_ + 1 : std::min(parts_.size(), kMaxEnginePrompts);
   request.group_sequences = parameters_.choice_count * static_cast<uint32_t>(together);
   request.deadline = deadline_;
+  request.ends_when_saved = request.output == Output::kCache;
+  request.want_progress = parameters_.stream && parameters_.return_progress;
   request.want_logprobs = parameters_.want_logprobs;
   request.top_logprobs =
       std::max(parameters_.top_logprobs, parameters_.prompt_logprobs.value_or(0));
@@ -205,6 +208,7 @@ void GenerationExchange::OnEvents(size_t index) {
     --running_count_;
   }
   if (batch.rejected.has_value()) return OnRefused(index, *batch.rejected);
+  if (batch.progress.has_value()) part.progress = batch.progress;
   for (TokenEvent& event : batch.events) part.held.push_back(std::move(event));
   if (open_) {
     TakeEvents(index);
@@ -260,6 +264,9 @@ void GenerationExchange::KeepAlive(uint64_t sent) {
 }
 
 void GenerationExchange::TakeEvents(size_t index) {
+  if (const auto progress = std::exchange(parts_[index].progress, std::nullopt)) {
+    writer_->ShowProgress(index, *progress);
+  }
   for (TokenEvent& event : std::exchange(parts_[index].held, {})) {
     if (event.of_prompt) {
       writer_->AddPosition(index, std::move(event));
@@ -286,6 +293,7 @@ void GenerationExchange::TakeToken(size_t index, TokenEvent& event) {
     writer_->Explain(Explain(*part.start));
   }
   choice.finish = event.finish;
+  if (generation_.turn != nullptr) generation_.turn->text += event.text;
   writer_->AddToken(index, std::move(event));
 }
 
@@ -309,8 +317,13 @@ bool GenerationExchange::HoldMemory() {
   // A stream's text is charged again while it waits in the connection, whose buffer grows by
   // doubling. A stream that has no room for that is refused before it begins.
   const size_t copies = parameters_.stream && !open_ ? 3 : 1;
-  const std::optional<ApiError> error =
-      call_.Hold(request_bytes_ + std::max(copies * writer_->bytes(), outbox_.size()));
+  const size_t bytes = request_bytes_ + std::max(copies * writer_->bytes(), outbox_.size());
+  if (generation_.turn != nullptr) {
+    if (!call_.Hold(bytes + generation_.turn->bytes()).has_value()) return true;
+    generation_.turn = nullptr;  // No request fails for the sake of reading ahead.
+    call_.service.metrics().CountUnpredictedTurn();
+  }
+  const std::optional<ApiError> error = call_.Hold(bytes);
   if (error.has_value()) Fail(*error);
   return !error.has_value();
 }
@@ -382,6 +395,14 @@ void GenerationExchange::Complete() {
     call_.exchange->Reply(200, "application/json", std::move(whole));
   }
   RecordEnd(call_.exchange->status(), total, "");
+  if (generation_.turn != nullptr) PredictNextTurn();
+}
+
+void GenerationExchange::PredictNextTurn() {
+  generation_.turn->prediction.asked_block = last_block_;
+  if (!call_.model->next_turns->Add(std::move(generation_.turn))) {
+    call_.service.metrics().CountUnpredictedTurn();
+  }
 }
 
 std::optional<ReuseLoss> GenerationExchange::LossOf(const RequestSummary& total) const {

@@ -52,9 +52,10 @@ class GenerationExchange : public std::enable_shared_from_this<GenerationExchang
     RequestId id{};
     std::shared_ptr<TokenStream> stream;  // nullptr unless the engine has the part.
     std::vector<Choice> choices;
-    std::vector<TokenEvent> held;         // Came before the reply was open.
-    std::vector<uint64_t> trace_blocks;   // Empty unless the log has traces.
-    std::optional<RequestSummary> start;  // As of the first token.
+    std::vector<TokenEvent> held;            // Came before the reply was open.
+    std::optional<PromptProgress> progress;  // Not shown yet.
+    std::vector<uint64_t> trace_blocks;      // Empty unless the log has traces.
+    std::optional<RequestSummary> start;     // As of the first token.
     std::optional<RequestSummary> end;
   };
 
@@ -79,6 +80,7 @@ class GenerationExchange : public std::enable_shared_from_this<GenerationExchang
   void CancelAll();
   void Fail(const ApiError& error);
   void Complete();
+  void PredictNextTurn();
   void RecordEnd(int status, const RequestSummary& total, const std::string& error);
   void LogTrace() const;
   RequestSummary Total() const;

@@ -27,12 +27,15 @@
 
 namespace kvasir {
 
+class NextTurns;
+
 struct ServedModel {
   const TextModel* text = nullptr;
   std::optional<ChatTemplate> chat_template;  // nullopt: chat is refused.
   StatusOr<RelevanceHead> relevance = InvalidArgument("it is no reranker");
   Engine* engine = nullptr;
-  const Clock* clock = nullptr;  // The engine's; deadlines are on it.
+  NextTurns* next_turns = nullptr;  // Null: the server does not read ahead.
+  const Clock* clock = nullptr;     // The engine's; deadlines are on it.
   // The name of the empty prefix for a salt. Requests share KV only if this name is the same.
   std::function<BlockHash(const std::string& salt)> root;
   uint32_t vocab_size = 0;      // Rows of logits.

@@ -69,6 +69,7 @@ struct GenerationParameters {
   bool return_tokens_as_token_ids = false;
   bool return_token_ids = false;
   bool stream = false;
+  bool return_progress = false;  // A stream tells how much of the prompt has been read.
   bool include_usage = false;
   bool continuous_usage = false;  // In every event, not only in the last.
   bool explain = false;           // "kvasir": true.

@@ -58,4 +58,13 @@ std::string WithExplanation(std::string object, const std::optional<Explanation>
   return object;
 }
 
+// The first four fields are those of llama-server.
+std::string ProgressMember(const PromptProgress& progress) {
+  return R"(,"prompt_progress":)" + DumpJson({{"total", progress.prompt_tokens},
+                                              {"cache", progress.cached_tokens},
+                                              {"processed", progress.read_tokens},
+                                              {"time_ms", progress.elapsed_us / 1000},
+                                              {"left_ms", progress.left_us / 1000}});
+}
+
 }  // namespace kvasir

@@ -1,4 +1,4 @@
-// Explanation: what a reply says about reuse and time if the client asks for it. Values.
+// Explanation: what a reply says about reuse, time and progress if the client asks for it. Values.
 #ifndef KVASIR_API_PROTOCOLS_EXPLANATION_H_
 #define KVASIR_API_PROTOCOLS_EXPLANATION_H_
 
@@ -47,6 +47,9 @@ struct Explanation {
 std::string ExplanationMember(const Explanation& explanation);
 // The JSON text of an object that has members, with the explanation if there is one.
 std::string WithExplanation(std::string object, const std::optional<Explanation>& explanation);
+
+// "prompt_progress" as a further member of a JSON object, with the comma before it.
+std::string ProgressMember(const PromptProgress& progress);
 
 }  // namespace kvasir
 

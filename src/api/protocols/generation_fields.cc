@@ -193,6 +193,7 @@ void ReadGenerationFields(RequestFields& fields, const FieldNames& names,
                           const SchemaContext& context, GenerationParameters* out) {
   ReadDelivery(fields, names, out);
   fields.Try([&] { fields.ReadBool("kvasir", &out->explain); });
+  fields.Try([&] { fields.ReadBool("return_progress", &out->return_progress); });
   out->sequence.sampling = context.sampling;
   GenerationReader reader(fields, names, context, out);
   reader.ReadLength();

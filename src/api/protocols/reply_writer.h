@@ -62,6 +62,8 @@ class ReplyWriter {
   // Returns the whole reply as JSON. A stream gets its last events instead.
   virtual std::string Finish(const UsageCounts& usage) = 0;
 
+  // Only for streams: sends an event without content that has the ProgressMember.
+  virtual void ShowProgress(size_t /*prompt*/, const PromptProgress& /*progress*/) {}
   // These two are only for streams. The first shows that a silent stream is alive, if the protocol
   // has an event for that. The second sends what follows the event with the error.
   virtual void KeepAlive() {}

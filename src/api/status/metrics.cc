@@ -72,6 +72,20 @@ void AppendTimes(const StepTimes& times, PrometheusText* out) {
   }
 }
 
+void AppendReadAhead(const ReadAheadCounters& ahead, uint64_t unpredicted_turns,
+                     PrometheusText* out) {
+  out->Counter("kvasir_read_ahead_tokens_total",
+               "Tokens of predicted prompts that were computed while the server was idle",
+               ahead.tokens);
+  out->Counter("kvasir_read_ahead_used_tokens_total",
+               "Tokens that were read ahead, and that a later request found", ahead.used_tokens);
+  out->Begin("kvasir_read_ahead_skips_total", MetricType::kCounter,
+             "Turns that were not read ahead, or only in part, by reason");
+  out->Sample(ahead.busy + unpredicted_turns, {{"reason", "busy"}});
+  out->Sample(ahead.no_room, {{"reason", "no_room"}});
+  out->Sample(ahead.client_misses, {{"reason", "client_misses"}});
+}
+
 // Only with a draft model.
 void AppendDraft(const EngineSnapshot& engine, PrometheusText* out) {
   const KvUsage& usage = engine.draft_kv_usage;
@@ -184,6 +198,9 @@ void AppendStores(const EngineSnapshot& engine, const std::vector<StoreState>& s
   out->Counter("kvasir_store_unsaved_blocks_total",
                "Blocks that were evicted from memory before a store got them",
                engine.unsaved_blocks);
+  out->Counter("kvasir_store_late_saves_total",
+               "Requests that waited in vain until the stores had their KV",
+               engine.scheduler.late_saves);
   out->Begin("kvasir_store_skips_total", MetricType::kCounter,
              "Requests that computed KV and did not load it from this store, by reason");
   for (size_t kind = 0; kind < kStoreKindNames.size(); ++kind) {
@@ -387,6 +404,11 @@ void ApiMetrics::CountUnenforcedKeywords(uint64_t count) {
   unenforced_keywords_ += count;
 }
 
+void ApiMetrics::CountUnpredictedTurn() {
+  MutexLock lock(mutex_);
+  ++unpredicted_turns_;
+}
+
 void ApiMetrics::ObserveGap(double seconds) {
   MutexLock lock(mutex_);
   gap_.Observe(seconds);
@@ -452,6 +474,7 @@ std::string ApiMetrics::Render(std::string_view model_name,
   out.Begin("kvasir_api_unenforced_keywords_total", MetricType::kCounter,
             "Keywords of tools without strict that a newly compiled grammar leaves unenforced");
   out.Sample(unenforced_keywords_);
+  if (engine.has_value()) AppendReadAhead(engine->scheduler.ahead, unpredicted_turns_, &out);
   out.Begin("kvasir_api_replies_total", MetricType::kCounter, "Replies by route and status");
   for (const auto& [key, count] : replies_) {
     out.Sample(count, {{"route", key.first}, {"status", std::to_string(key.second)}});

@@ -68,6 +68,8 @@ class ApiMetrics {
   void CountUnenforcedKeywords(uint64_t count) KV_EXCLUDES(mutex_);
   // A generation ended, `seconds` after its request had come.
   void ObserveEnd(double seconds, const RequestSummary& summary) KV_EXCLUDES(mutex_);
+  // The server had no memory or no time to predict the next turn of a chat.
+  void CountUnpredictedTurn() KV_EXCLUDES(mutex_);
   void CountAdjustments(const Adjustments& adjustments) KV_EXCLUDES(mutex_);
   // An answer is complete.
   void ObserveFinish(FinishReason reason) KV_EXCLUDES(mutex_);
@@ -87,6 +89,7 @@ class ApiMetrics {
   mutable Mutex mutex_;
   std::map<std::pair<std::string, int>, uint64_t> replies_ KV_GUARDED_BY(mutex_);
   uint64_t unenforced_keywords_ KV_GUARDED_BY(mutex_) = 0;
+  uint64_t unpredicted_turns_ KV_GUARDED_BY(mutex_) = 0;
   std::array<uint64_t, Adjustments::kNames.size()> adjusted_ KV_GUARDED_BY(mutex_){};
   Histogram first_token_ KV_GUARDED_BY(mutex_);
   Histogram gap_ KV_GUARDED_BY(mutex_);

@@ -36,6 +36,10 @@ class InfillWriter : public ReplyWriter {
   void Explain(const Explanation& explanation) override { explanation_ = explanation; }
   size_t bytes() const override { return content_.size(); }
 
+  void ShowProgress(size_t /*prompt*/, const PromptProgress& progress) override {
+    stream_->Send({}, R"({"content":"","stop":false)" + ProgressMember(progress) + "}");
+  }
+
   void AddToken(size_t /*prompt*/, TokenEvent&& event) override {
     finish_ = event.finish;
     if (event.matched_stop.has_value()) stopping_word_ = stops_[*event.matched_stop];

@@ -66,6 +66,10 @@ MessagesReply::MessagesReply(const Generation& generation)
       model_(generation.model_name),
       fills_context_(generation.fills_context) {}
 
+void MessagesReply::ShowProgress(size_t /*prompt*/, const PromptProgress& progress) {
+  stream().Send("ping", R"({"type":"ping")" + ProgressMember(progress) + "}");
+}
+
 void MessagesReply::KeepAlive() { stream().Send("ping", R"({"type":"ping"})"); }
 
 std::string MessagesReply::StopReason() const {

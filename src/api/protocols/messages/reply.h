@@ -17,6 +17,7 @@ class MessagesReply : public BlockReply {
  public:
   explicit MessagesReply(const Generation& generation);
 
+  void ShowProgress(size_t prompt, const PromptProgress& progress) override;
   void KeepAlive() override;
 
  private:

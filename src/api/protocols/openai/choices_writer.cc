@@ -61,6 +61,11 @@ ChoicesWriter::ChoicesWriter(const Generation& generation, bool chat)
   for (uint32_t i = 0; i < choices_.size(); ++i) choices_[i].piece.index = i;
 }
 
+void ChoicesWriter::ShowProgress(size_t prompt, const PromptProgress& progress) {
+  const uint32_t index = choices_[prompt * parameters_.choice_count].piece.index;
+  stream_->Send({}, FormatProgressChunk(style_, index, progress));
+}
+
 void ChoicesWriter::AddPosition(size_t prompt, TokenEvent&& event) {
   prompts_[prompt].scores.push_back(
       ScoreOf(event, parameters_.prompt_logprobs.value_or(parameters_.top_logprobs)));

@@ -20,6 +20,7 @@ class ChoicesWriter : public ReplyWriter {
   ChoicesWriter(const Generation& generation, bool chat);
 
   void Open(EventStream& stream) override { stream_ = &stream; }
+  void ShowProgress(size_t prompt, const PromptProgress& progress) override;
   void AddPosition(size_t prompt, TokenEvent&& event) override;
   void AddToken(size_t prompt, TokenEvent&& event) override;
   void Explain(const Explanation& explanation) override { explanation_ = explanation; }

@@ -303,6 +303,12 @@ std::string FormatChunk(const ReplyStyle& style, const ChoicePiece& piece) {
   return Closed(std::move(text));
 }
 
+std::string FormatProgressChunk(const ReplyStyle& style, uint32_t index,
+                                const PromptProgress& progress) {
+  std::string text = FormatChunk(style, {.index = index});
+  return text.insert(text.size() - 1, ProgressMember(progress));
+}
+
 std::string FormatClosingChunk(const ReplyStyle& style, const std::optional<UsageCounts>& usage,
                                const std::optional<Explanation>& explanation) {
   std::string text = Head(style, kChatChunk);

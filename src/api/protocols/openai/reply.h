@@ -79,6 +79,9 @@ std::string FormatRoleChunk(const ReplyStyle& style, uint32_t index,
                             std::span<const TokenId> prompt_token_ids = {});
 // A chunk with the new part of a choice. A chunk with a finish reason is the choice's last.
 std::string FormatChunk(const ReplyStyle& style, const ChoicePiece& piece);
+// A chunk that adds nothing to the choice with this index, and tells the progress of its prompt.
+std::string FormatProgressChunk(const ReplyStyle& style, uint32_t index,
+                                const PromptProgress& progress);
 // A chunk without a choice, but with usage, the explanation, or both.
 std::string FormatClosingChunk(const ReplyStyle& style, const std::optional<UsageCounts>& usage,
                                const std::optional<Explanation>& explanation);

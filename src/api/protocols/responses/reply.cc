@@ -175,6 +175,11 @@ void ResponsesReply::KeepAlive() {
   SendNumbered("response.in_progress", "{\"response\":" + Response(Status::kInProgress) + "}");
 }
 
+void ResponsesReply::ShowProgress(size_t /*prompt*/, const PromptProgress& progress) {
+  SendNumbered("response.in_progress",
+               "{\"response\":" + Response(Status::kInProgress) + ProgressMember(progress) + "}");
+}
+
 void ResponsesReply::Fail(const ApiError& error) {
   SendNumbered("response.failed", "{\"response\":" + Response(Status::kFailed, &error) + "}");
 }

@@ -18,6 +18,7 @@ class ResponsesReply : public BlockReply {
  public:
   explicit ResponsesReply(const Generation& generation);
 
+  void ShowProgress(size_t prompt, const PromptProgress& progress) override;
   void KeepAlive() override;
   void Fail(const ApiError& error) override;
 

@@ -1,0 +1,144 @@
+#include "api/cache/next_turns.h"
+
+#include <sys/resource.h>
+
+#include <chrono>
+#include <functional>
+#include <optional>
+#include <span>
+#include <utility>
+#include <vector>
+
+#include "api/protocols/turns.h"
+#include "engine/ahead/next_prompt.h"
+#include "text/chat/members.h"
+
+namespace kvasir {
+namespace {
+
+// Turns that wait have left the memory of their requests. These two limits bound them.
+constexpr size_t kMaxWaitingTurns = 4;
+constexpr size_t kMaxTurnBytes = size_t{16} << 20;
+constexpr int kPredictingNice = 19;
+
+// About how much memory a value of JSON takes.
+size_t KeptBytesOf(const jinja::Value& value) {
+  size_t bytes = 128;
+  if (value.is(jinja::Kind::kString)) bytes += value.view().size();
+  if (value.is(jinja::Kind::kSequence)) {
+    for (const jinja::Value& item : value.items()) bytes += KeptBytesOf(item);
+  }
+  if (value.is(jinja::Kind::kDict)) {
+    for (const auto& [key, member] : value.dict().entries) {
+      bytes += KeptBytesOf(key) + KeptBytesOf(member);
+    }
+  }
+  return bytes;
+}
+
+// Some clients return thoughts only within a round of calls, so the last answer without calls decides.
+bool ClientReturnsThoughts(std::span<const jinja::Value> messages) {
+  std::optional<bool> with_calls, without_calls;
+  for (const jinja::Value& message : messages) {
+    if (StringMember(message, "role") != "assistant") continue;
+    const bool has_thoughts = !StringMember(message, "reasoning_content").empty();
+    (ArrayMember(message, "tool_calls").empty() ? without_calls : with_calls) = has_thoughts;
+  }
+  return without_calls.value_or(with_calls.value_or(true));
+}
+
+// The answer as the client will send it back. nullopt if it calls a tool, so that the turn goes on.
+std::optional<Turn> ReturnedAnswerOf(OpenTurn& turn) {
+  AnswerParser parser(std::move(turn.parser));
+  std::vector<AnswerEvent> events = parser.Feed(std::string_view(turn.text).substr(turn.answer_at));
+  for (AnswerEvent& event : parser.Finish()) events.push_back(std::move(event));
+  Turn answer = {Turn::Role::kAssistant, {""}};
+  for (const AnswerEvent& event : events) {
+    if (event.kind == AnswerEvent::Kind::kCallBegin) return std::nullopt;
+    (event.kind == AnswerEvent::Kind::kContent ? answer.texts[0] : answer.thoughts) += event.text;
+  }
+  if (!ClientReturnsThoughts(turn.input.chat.messages.items())) answer.thoughts.clear();
+  return answer;
+}
+
+}  // namespace
+
+std::shared_ptr<OpenTurn> BeginTurn(const ApiCall& call, const Generation& generation,
+                                    ChatPromptInput input, std::string_view prompt_text) {
+  const GenerationParameters& parameters = generation.parameters;
+  const bool one_whole_answer = parameters.choice_count == 1 && parameters.max_tokens != 0u &&
+                                input.chat.add_generation_prompt;
+  if (call.model->next_turns == nullptr || !one_whole_answer || parameters.no_store ||
+      parameters.truncate_prompt_tokens != 0) {
+    return nullptr;
+  }
+  auto turn = std::make_shared<OpenTurn>();
+  const ChatInput& chat = input.chat;
+  turn->input_bytes =
+      KeptBytesOf(chat.messages) + KeptBytesOf(chat.tools) + KeptBytesOf(chat.variables);
+  turn->input = std::move(input);
+  turn->input.chat.stop = {};  // It refers to the call.
+  turn->now = call.service.LocalTime();
+  turn->parser = generation.answer;
+  turn->text = prompt_text;
+  turn->answer_at = prompt_text.size();
+  turn->places = generation.prompts.front().places;
+  Prediction& prediction = turn->prediction;
+  prediction.request.root =
+      call.model->root(call.service.SaltOf(call.tenant, parameters.cache_salt));
+  prediction.request.tenant = call.tenant;
+  const std::string* agent = call.request().headers.Find("User-Agent");
+  prediction.client = std::hash<std::string>()((agent != nullptr ? *agent : "") + parameters.user);
+  prediction.asked_at = call.model->clock->Now();
+  return turn;
+}
+
+NextTurns::NextTurns(const ServedModel& model)
+    : model_(model), turns_(kMaxWaitingTurns), thread_([this] { Run(); }) {}
+
+NextTurns::~NextTurns() {
+  turns_.Close();
+  thread_.join();
+}
+
+bool NextTurns::Add(std::shared_ptr<OpenTurn> turn) {
+  return turn->bytes() <= kMaxTurnBytes && turns_.Push(std::move(turn));
+}
+
+void NextTurns::Run() {
+  ::setpriority(PRIO_PROCESS, 0, kPredictingNice);  // On Linux, of this thread.
+  while (!turns_.closed()) {
+    turns_.WaitUntil(std::chrono::steady_clock::now() + std::chrono::hours(1));
+    std::vector<std::shared_ptr<OpenTurn>> turns;
+    turns_.Drain(&turns);
+    for (const std::shared_ptr<OpenTurn>& turn : turns) Predict(*turn);
+  }
+}
+
+void NextTurns::Predict(OpenTurn& turn) const {
+  const std::optional<Turn> answer = ReturnedAnswerOf(turn);
+  if (!answer.has_value()) return;
+  const jinja::Value earlier = turn.input.chat.messages;
+  turn.input.chat.stop = [this] { return turns_.closed(); };
+  const auto chat = [&](std::string_view words, bool text_only) -> std::optional<RenderedChat> {
+    const Turn turns[] = {*answer, {Turn::Role::kUser, {std::string(words)}}};
+    const jinja::Value added = MessagesOf(turns);
+    if (!added.is(jinja::Kind::kSequence)) return std::nullopt;
+    jinja::ValueList messages = earlier.items();
+    messages.insert(messages.end(), added.items().begin(), added.items().end());
+    turn.input.chat.messages = jinja::Value::Sequence(std::move(messages));
+    RenderedChat rendered;
+    const PromptUse use = text_only ? PromptUse::kText : PromptUse::kLookUp;
+    if (MakePrompt(model_, turn.input, turn.now, use, &rendered).has_value() ||
+        rendered.prompt.tokens.size() >= model_.context_tokens) {
+      return std::nullopt;
+    }
+    return rendered;
+  };
+  std::optional<Prompt> prompt = PredictNextPrompt(chat, turn.text, turn.places);
+  if (!prompt.has_value()) return;
+  turn.prediction.request.prompt = *std::move(prompt);
+  model_.engine->Predict(std::move(turn.prediction));
+}
+
+}  // namespace kvasir

@@ -1,0 +1,60 @@
+// NextTurns: predicts the next prompts of chats that were answered, and gives them to the engine,
+// which reads them ahead (engine/ahead/read_ahead.h).
+//
+// Rendering and tokenizing a long chat takes time, so a thread of low priority does it.
+// Thread: any.
+#ifndef KVASIR_API_CACHE_NEXT_TURNS_H_
+#define KVASIR_API_CACHE_NEXT_TURNS_H_
+
+#include <cstddef>
+#include <ctime>
+#include <memory>
+#include <string>
+#include <thread>
+
+#include "api/call.h"
+#include "api/generation.h"
+#include "base/mailbox.h"
+#include "engine/ahead/read_ahead.h"
+
+namespace kvasir {
+
+// What a prediction needs of a chat. It is kept while the answer is written.
+struct OpenTurn {
+  ChatPromptInput input;
+  std::tm now{};
+  AnswerParser::Options parser;
+  std::string text;  // The prompt's, and then the answer's.
+  size_t answer_at = 0;
+  PromptPlaces places;
+  size_t input_bytes = 0;
+  Prediction prediction;  // Without its prompt.
+
+  size_t bytes() const { return input_bytes + text.size(); }
+};
+
+// Null if the server does not read ahead, or if no next turn of this request can be predicted.
+std::shared_ptr<OpenTurn> BeginTurn(const ApiCall& call, const Generation& generation,
+                                    ChatPromptInput input, std::string_view prompt_text);
+
+class NextTurns {
+ public:
+  // The model and its engine must outlive it.
+  explicit NextTurns(const ServedModel& model);
+  ~NextTurns();
+
+  // The turn has its whole answer. False if it is too large, or too many turns wait.
+  bool Add(std::shared_ptr<OpenTurn> turn);
+
+ private:
+  void Run();
+  void Predict(OpenTurn& turn) const;
+
+  const ServedModel& model_;
+  Mailbox<std::shared_ptr<OpenTurn>> turns_;
+  std::thread thread_;
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_API_CACHE_NEXT_TURNS_H_

@@ -1,0 +1,33 @@
+// PredictNextPrompt: how a chat's next prompt will begin, whatever the user writes.
+//
+// Many templates drop the thoughts of a turn when the user writes again, so the next prompt leaves the
+// cached one early. Only the template knows how, so it renders the chat with two different messages.
+// Thread: any.
+#ifndef KVASIR_ENGINE_AHEAD_NEXT_PROMPT_H_
+#define KVASIR_ENGINE_AHEAD_NEXT_PROMPT_H_
+
+#include <functional>
+#include <optional>
+#include <string_view>
+
+#include "engine/prompt.h"
+#include "engine/prompt_of_chat.h"
+
+namespace kvasir {
+
+// PromptOfChat for a chat that ends with these words of the user; nullopt if that fails or does not
+// fit the context. With `text_only`, the result needs no prompt. It never needs places.
+using ChatWithWords =
+    std::function<std::optional<RenderedChat>(std::string_view words, bool text_only)>;
+
+// The part of the prompt that does not depend on the words.
+std::optional<Prompt> PromptBeforeWords(const ChatWithWords& chat);
+
+// The same, but nullopt if the template keeps the last turn. `computed` is the text of that turn's
+// prompt and answer, and `asked` are the places of that prompt.
+std::optional<Prompt> PredictNextPrompt(const ChatWithWords& chat, std::string_view computed,
+                                        const PromptPlaces& asked);
+
+}  // namespace kvasir
+
+#endif  // KVASIR_ENGINE_AHEAD_NEXT_PROMPT_H_
