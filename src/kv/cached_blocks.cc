@@ -38,8 +38,10 @@ void CachedBlocks::RemoveReference(uint32_t group, BlockId id) {
 void CachedBlocks::MarkEvictable(NodeId node, uint32_t group) {
   if (group == 0) return tree_.MarkUnreferenced(node, group, ++clock_);
   Value& value = groups_[group].values[Index(tree_.block(node, group))];
-  value.rank = value.worth + (value.worth > kSpareWorth ? groups_[group].floor : 0);
-  tree_.MarkUnreferenced(node, group, ++clock_, value.rank);
+  const uint32_t worth = value.worth & ~kProtectedWorth;
+  value.rank = worth + (worth > kSpareWorth ? groups_[group].floor : 0);
+  const uint64_t protection = uint64_t{value.worth & kProtectedWorth} << 32;
+  tree_.MarkUnreferenced(node, group, ++clock_, value.rank | protection);
 }
 
 NodeId CachedBlocks::Insert(NodeId parent, const BlockHash& name, std::span<const TokenId> tokens,

@@ -28,6 +28,8 @@ namespace kvasir {
 
 // A block of this worth is evicted after the ordinary ones, but before all that are worth more.
 inline constexpr uint32_t kSpareWorth = 1;
+// A block with this bit in its worth is evicted after all others, however old it is.
+inline constexpr uint32_t kProtectedWorth = uint32_t{1} << 31;
 
 class CachedBlocks {
  public:
@@ -83,7 +85,7 @@ class CachedBlocks {
  private:
   struct Value {
     uint32_t worth = 0;  // 0: an ordinary block.
-    uint64_t rank = 0;   // While it is evictable.
+    uint64_t rank = 0;   // While it is evictable; without kProtectedWorth.
   };
   struct Group {
     BlockPool pool;

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <cmath>
+#include <utility>
 
 #include "base/check.h"
 
@@ -13,9 +14,12 @@ uint32_t StateBorder(uint32_t computed) {
   return computed == 0 ? 0 : (computed - 1) / kUnitTokens * kUnitTokens;
 }
 
-// A checkpoint after the system prompt saves only what follows the system prompt's own.
-uint32_t TokensSaved(uint32_t tokens, uint32_t system_tokens) {
-  return tokens > system_tokens ? tokens - system_tokens : tokens;
+// The square root keeps a few long, old conversations from shutting out new, short ones. kNone is
+// the place of an earlier turn's state.
+uint32_t StateWorth(StatePlace place, uint32_t saved_tokens) {
+  constexpr uint32_t kWeights[] = {1, 2, 8, 4, 6, 6, 8, 8};  // [StatePlace]
+  const auto root = static_cast<uint32_t>(std::sqrt(saved_tokens));
+  return kSpareWorth + kWeights[static_cast<size_t>(place)] * root;
 }
 
 }  // namespace
@@ -29,7 +33,7 @@ Checkpoints::Checkpoints(const KvLayout& layout, CachedBlocks& blocks,
       distance_(layout.checkpoint_distance()),
       max_computing_(options.max_computing),
       sequences_(options.max_sequences),
-      ranked_as_(blocks.block_count(group_)) {
+      cached_(blocks.block_count(group_)) {
   for (uint32_t i = max_computing_; i > 0; --i) free_inputs_.push_back(i - 1);
   for (Sequence& sequence : sequences_) {
     sequence.to.reserve(layout.BlocksFor(options.max_tokens));
@@ -48,7 +52,18 @@ void Checkpoints::Mark(Sequence& sequence, uint32_t tokens, Place place) {
 Checkpoints::Place Checkpoints::PlaceAt(const Sequence& sequence, uint32_t tokens) const {
   const uint32_t border = tokens / kUnitTokens;
   const Place marked = border < sequence.places.size() ? sequence.places[border] : Place::kNone;
-  return std::max(marked, tokens % distance_ == 0 ? Place::kSpare : Place::kNone);
+  const Place place = std::max(marked, tokens % distance_ == 0 ? Place::kSpare : Place::kNone);
+  return sequence.continued || place == Place::kShared ? place : Place::kNone;
+}
+
+StatePlace Checkpoints::PlaceOf(SequenceId id, uint32_t tokens, BlockId slot) const {
+  const Place place = PlaceAt(sequences_[Index(id)], tokens);
+  return cached_[Index(slot)].place == Place::kShared ? std::max(place, Place::kShared) : place;
+}
+
+// If only one block lies between the hit and the fork, the hit serves the next request too.
+void Checkpoints::NoteFork(SequenceId id, uint32_t tokens) {
+  if (tokens >= state_tokens(id) + 2 * kUnitTokens) Request(id, tokens);
 }
 
 void Checkpoints::Request(SequenceId id, uint32_t tokens) {
@@ -66,20 +81,41 @@ void Checkpoints::Open(SequenceId id, const KvPrompt& prompt, NodeId tail) {
     blocks_.AddReference(group_, sequence.slot);
   }
   const auto tokens = static_cast<uint32_t>(prompt.tokens.size());
-  sequence.system_tokens = prompt.places.system_tokens;
+  const PromptPlaces& places = prompt.places;
+  sequence.continued = places.continued;
+  sequence.counted = prompt.counted;
+  sequence.system_tokens = places.system_tokens;
   sequence.places.assign(tokens / kUnitTokens + 1, Place::kNone);
-  Mark(sequence, prompt.places.system_tokens, Place::kShared);
-  Mark(sequence, prompt.places.turn_tokens, Place::kTurn);
-  Mark(sequence, prompt.places.header_tokens, Place::kTurn);
+  Mark(sequence, places.system_tokens, Place::kShared);
+  Mark(sequence, places.question_tokens, Place::kQuestion);
+  Mark(sequence, places.turn_tokens, Place::kTurn);
+  for (const uint32_t mark : places.marks) Mark(sequence, mark, Place::kMark);
   // A client may render the template itself, or begin the answer. So the last 16 tokens count as a
   // header, unless the header is known to be among them.
   const uint32_t before_end = tokens - std::min(tokens, kUnitTokens);
-  if (before_end > prompt.places.header_tokens) Mark(sequence, before_end, Place::kTurn);
-  // If only one block lies between the hit and the fork, the hit serves the next request too.
+  if (before_end > places.header_tokens) Mark(sequence, before_end, Place::kEnd);
+  sequence.next_tokens =
+      places.header_tokens == 0 ? before_end : std::min(places.header_tokens, StateBorder(tokens));
+  Mark(sequence, sequence.next_tokens, Place::kNext);
   if (const std::optional<KvDivergence> fork = FindDivergence(tree_, prompt)) {
-    const bool near = fork->at < sequence.at + 2 * kUnitTokens;
-    if (!near) Mark(sequence, fork->at, Place::kShared);
+    NoteFork(id, fork->at);
   }
+}
+
+bool Checkpoints::MayJoin(SequenceId id) const {
+  if (sequences_[Index(id)].continued) return true;
+  uint32_t others = 0, needed = 0;
+  for (const Sequence& each : sequences_) {
+    others += each.computes && !each.continued && &each != &sequences_[Index(id)];
+    needed += each.computes && !Owns(each);
+  }
+  uint32_t slots = blocks_.free_count(group_);
+  for (uint32_t i = 0; i < cached_.size() && others > 0 && slots < needed; ++i) {
+    const BlockId slot{i};
+    slots += blocks_.is_cached(group_, slot) && blocks_.references(group_, slot) == 0 &&
+             cached_[i].place <= Place::kSpare;
+  }
+  return others == 0 || slots >= needed;
 }
 
 // Whether the sequence may write over its state.
@@ -97,28 +133,56 @@ bool Checkpoints::CanReserve(SequenceId id, uint32_t end) const {
 
 void Checkpoints::Reserve(SequenceId id, uint32_t end) {
   Sequence& sequence = sequences_[Index(id)];
-  if (!sequence.inputs.has_value()) sequence.inputs = TakeInputs();
+  if (!sequence.inputs.has_value()) {
+    sequence.inputs = TakeInputs();
+    if (sequence.continued) Begin(sequence);
+  }
   sequence.to.assign((StateBorder(end) - sequence.at) / kUnitTokens, kNoBlock);
   if (sequence.to.empty()) return;
-  if (!Owns(sequence) && blocks_.available_count(group_) == 0) {
-    // Only the tree shares the slot. It gives it up, so that the sequence never waits for itself.
-    blocks_.Forget(tree_.owner(group_, sequence.slot), group_);
-    ++evictions_[group_];
+  // Without any other slot, only the tree shares this one, and the sequence must not wait for itself.
+  if (!Owns(sequence) && (blocks_.available_count(group_) == 0 || ShouldOverwrite(sequence))) {
+    Uncache(sequence.slot);
   }
   sequence.to.back() = Owns(sequence) ? sequence.slot : TakeSlot();
   if (sequence.to.size() > 1) ReserveCheckpoints(sequence);
 }
 
+// The state that TakeSlot would evict. REQUIRES: a slot is available.
+Checkpoints::Cached Checkpoints::Victim() const {
+  if (blocks_.free_count(group_) > 0) return {};
+  return cached_[Index(tree_.block(tree_.Victim(group_).value_or(kNoNode), group_))];
+}
+
+// Whether the sequence's state is that of an earlier turn, and a smaller loss than the Victim.
+bool Checkpoints::ShouldOverwrite(const Sequence& sequence) const {
+  return sequence.slot != kNoBlock && blocks_.is_cached(group_, sequence.slot) &&
+         blocks_.references(group_, sequence.slot) == 1 &&
+         cached_[Index(sequence.slot)].place <= Place::kSpare && Victim().place >= Place::kShared;
+}
+
+void Checkpoints::Uncache(BlockId slot) {
+  blocks_.Forget(tree_.owner(group_, slot), group_);
+  ++evictions_[group_];
+}
+
 // Finds slots for the borders inside a step, for the most important places first.
 void Checkpoints::ReserveCheckpoints(Sequence& sequence) {
+  using enum StatePlace;
   uint32_t slots = CountUnneededSlots();
-  for (const Place place : {Place::kShared, Place::kTurn, Place::kSpare}) {
+  for (const Place place : {kNext, kShared, kTurn, kMark, kQuestion, kEnd, kSpare}) {
     // The spare ones of a single step must not push out all others.
-    if (place == Place::kSpare) slots = std::min(slots, blocks_.free_count(group_) + slots / 2);
+    if (place == kSpare) slots = std::min(slots, blocks_.free_count(group_) + slots / 2);
     for (auto k = static_cast<uint32_t>(sequence.to.size()) - 1; k > 0 && slots > 0; --k) {
       if (PlaceAt(sequence, sequence.at + k * kUnitTokens) != place) continue;
-      sequence.to[k - 1] = TakeSlot();
-      --slots;
+      const Cached victim = Victim();
+      if (ShouldOverwrite(sequence)) {
+        Uncache(sequence.slot);
+        sequence.to[k - 1] = std::exchange(sequence.to.back(), sequence.slot);
+      } else if (sequence.continued ? place >= kShared || victim.protected_at == 0
+                                    : victim.place <= kSpare) {
+        sequence.to[k - 1] = TakeSlot();
+        --slots;
+      }
     }
   }
 }
@@ -192,8 +256,9 @@ void Checkpoints::Close(SequenceId id, NodeId tail) {
     free_inputs_.push_back(*sequence.inputs);
     if (sequence.at > 0) {
       const NodeId last = tree_.end(tail) == sequence.at ? tail : tree_.parent(tail);
-      Keep(sequence, last, sequence.slot, std::max(Place::kTurn, PlaceAt(sequence, sequence.at)));
-      RankPath(sequence, last);
+      const bool has_next = sequence.continued && RankPath(sequence, tree_.parent(last));
+      const Place place = std::max(Place::kEnd, PlaceAt(sequence, sequence.at));
+      Keep(sequence, last, sequence.slot, sequence.continued && !has_next ? Place::kNext : place);
     }
   }
   if (sequence.slot != kNoBlock) blocks_.RemoveReference(group_, sequence.slot);
@@ -205,46 +270,88 @@ void Checkpoints::Close(SequenceId id, NodeId tail) {
 
 // Ranks.
 
+// A chat's sequence begins to compute. The states of its earlier turns make room from now on.
+void Checkpoints::Begin(const Sequence& sequence) {
+  started_ += sequence.counted;
+  if (sequence.slot != kNoBlock && blocks_.is_cached(group_, sequence.slot)) {
+    Cached& hit = cached_[Index(sequence.slot)];
+    if (hit.place == Place::kMark || hit.place == Place::kShared) {
+      hit = {Place::kShared, hit.worth, started_};
+    }
+    RankPath(sequence, tree_.owner(group_, sequence.slot));
+  }
+  EndProtections();
+}
+
+// Chats end without notice, so the oldest protections do. O(slots) for each that ends.
+void Checkpoints::EndProtections() {
+  for (;;) {
+    size_t count = 0;
+    uint32_t oldest = 0;
+    for (uint32_t i = 0; i < cached_.size(); ++i) {
+      if (cached_[i].protected_at == 0 || !blocks_.is_cached(group_, BlockId{i})) continue;
+      if (count++ == 0 || cached_[i].protected_at < cached_[oldest].protected_at) oldest = i;
+    }
+    const Cached state = cached_[oldest];
+    const bool stale = count > 0 && state.protected_at + 2 * cached_.size() < started_;
+    if (!stale && 5 * count <= 4 * cached_.size()) return;
+    Rank(tree_.owner(group_, BlockId{oldest}), {state.place, state.worth});
+  }
+}
+
 // Makes `slot` the state of `node`, unless it has one.
 void Checkpoints::Keep(const Sequence& sequence, NodeId node, BlockId slot, Place place) {
   if (tree_.block(node, group_) == kNoBlock) {
     blocks_.Attach(node, group_, slot);
-    ranked_as_[Index(slot)] = place;
+    cached_[Index(slot)] = {};
     ++counters_.taken;
   }
-  place = std::max(place, ranked_as_[Index(tree_.block(node, group_))]);
-  Rank(node, place,
-       place == Place::kSpare ? distance_ : TokensSaved(tree_.end(node), sequence.system_tokens));
+  const Cached before = cached_[Index(tree_.block(node, group_))];
+  if (!sequence.continued) {
+    const uint32_t worth = kSpareWorth + (place == Place::kShared ? 1 : 0);
+    if (before.worth <= worth) Rank(node, {Place::kSpare, worth});
+    return;
+  }
+  const bool shared = before.place == Place::kShared;
+  if (shared) place = std::max(place, Place::kShared);
+  // A state saves only the tokens after the one that would serve without it.
+  const uint32_t tokens = tree_.end(node);
+  const uint32_t other = place == Place::kEnd ? sequence.next_tokens : sequence.system_tokens;
+  const uint32_t saved = place == Place::kSpare ? distance_ : tokens - (tokens > other ? other : 0);
+  const bool protects = place == Place::kNext || (shared && before.protected_at != 0);
+  Rank(node, {place, StateWorth(place, saved), protects ? started_ : 0});
 }
 
-// The square root keeps a few long, old conversations from shutting out new, short ones.
-void Checkpoints::Rank(NodeId node, Place place, uint32_t saved_tokens) {
-  ranked_as_[Index(tree_.block(node, group_))] = place;
-  const auto root = static_cast<uint32_t>(std::sqrt(saved_tokens));
-  blocks_.SetWorth(node, group_, kSpareWorth + static_cast<uint32_t>(place) * root);
+void Checkpoints::Rank(NodeId node, const Cached& cached) {
+  cached_[Index(tree_.block(node, group_))] = cached;
+  blocks_.SetWorth(node, group_, cached.worth | (cached.protected_at != 0 ? kProtectedWorth : 0));
 }
 
-// Renews the checkpoints before `last`. Those of earlier turns become spare ones, which save only
-// the tokens since the checkpoint before them.
-void Checkpoints::RankPath(const Sequence& sequence, NodeId last) {
-  const auto previous = [&](NodeId node) {
-    do {
-      node = tree_.parent(node);
-    } while (!tree_.is_root(node) && tree_.block(node, group_) == kNoBlock);
+// Renews the checkpoints up to `last`. Those of earlier turns lose their place, and save only the
+// tokens since the checkpoint before them. True if one of them has the place kNext.
+bool Checkpoints::RankPath(const Sequence& sequence, NodeId last) {
+  const auto nearest = [&](NodeId node) {
+    while (!tree_.is_root(node) && tree_.block(node, group_) == kNoBlock) node = tree_.parent(node);
     return node;
   };
-  for (NodeId node = previous(last); !tree_.is_root(node);) {
-    const NodeId before = previous(node);
+  bool has_next = false;
+  for (NodeId node = nearest(last); !tree_.is_root(node);) {
+    const NodeId before = nearest(tree_.parent(node));
     const BlockId slot = tree_.block(node, group_);
     const Place place = PlaceAt(sequence, tree_.end(node));
-    const bool shared = ranked_as_[Index(slot)] == Place::kShared;
-    if (place > Place::kSpare || (shared && tree_.end(node) == sequence.opened_at)) {
+    const Place was = cached_[Index(slot)].place;
+    // After a prompt that was only read ahead, the user may still edit the last question.
+    const bool stays = was == Place::kShared || (was == Place::kQuestion && !sequence.counted);
+    has_next |= place == Place::kNext;
+    if (place > Place::kSpare || (was == Place::kShared && tree_.end(node) == sequence.opened_at)) {
       Keep(sequence, node, slot, place);
-    } else if (!shared) {
-      Rank(node, Place::kSpare, tree_.end(node) - (tree_.is_root(before) ? 0 : tree_.end(before)));
+    } else if (!stays) {
+      const uint32_t gap = tree_.end(node) - (tree_.is_root(before) ? 0 : tree_.end(before));
+      Rank(node, {Place::kSpare, StateWorth(place, place == Place::kSpare ? distance_ : gap)});
     }
     node = before;
   }
+  return has_next;
 }
 
 // States from a store.
@@ -259,7 +366,7 @@ BlockId Checkpoints::SlotForStored(SequenceId id) {
 void Checkpoints::AddStored(SequenceId id, NodeId node) {
   if (tree_.block(node, group_) != kNoBlock) return;
   blocks_.Attach(node, group_, sequences_[Index(id)].slot);
-  Rank(node, Place::kTurn, tree_.end(node));
+  Rank(node, {Place::kTurn, StateWorth(Place::kTurn, tree_.end(node))});
 }
 
 StateView Checkpoints::view(SequenceId id) const {

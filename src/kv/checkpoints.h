@@ -5,12 +5,9 @@
 // sequence refers to the state at its last border. It writes the next one in place, unless the tree or a
 // fork has the same slot. So a hit, a fork and the end of a sequence copy no state.
 //
-// Checkpoints are taken at the last border before these places (docs/dev/KV_DESIGN.md has the reasons):
-//
-//   shared   the end of the system prompt, where the prompt leaves a cached branch, and where a
-//            waiting request leaves it
-//   turn     the header of the answer and of the turn's first answer, and the end of the answer
-//   spare    every KvLayout::checkpoint_distance() tokens
+// Checkpoints are taken at the last border before each StatePlace (docs/dev/KV_DESIGN.md has the
+// reasons). The one for a chat's next turn, and one that two chats have shared, are *protected*: all
+// others are evicted first. Only the newest of them are, in four fifths of the slots.
 //
 // Invariant: a checkpoint is skipped rather than take a slot that a sequence needs.
 // Thread:    engine thread. Nothing allocates after construction.
@@ -36,6 +33,18 @@ namespace kvasir {
 struct CheckpointCounters {
   uint64_t taken = 0;    // States that were computed and entered the tree.
   uint64_t skipped = 0;  // Wanted, but there was no slot.
+};
+
+// Why a checkpoint is wanted. If several reasons meet, the last one in this list counts.
+enum class StatePlace : uint8_t {
+  kNone,
+  kSpare,     // Every KvLayout::checkpoint_distance() tokens.
+  kEnd,       // The end of the answer, and of a prompt with a long header.
+  kQuestion,  // Before the user's last message.
+  kMark,      // PromptPlaces::marks.
+  kTurn,      // The header of the first answer to that message.
+  kShared,    // The end of the system prompt, and where another prompt leaves this one.
+  kNext,      // The header of the answer. It serves the next turn, whatever the template keeps.
 };
 
 class Checkpoints {
@@ -66,6 +75,12 @@ class Checkpoints {
   void Fork(SequenceId id, SequenceId fork, std::vector<KvCopy>* copies);
   void Close(SequenceId id, NodeId tail);
 
+  // False if a prompt that will not be continued should wait for another such prompt, because its
+  // own state would evict a chat's.
+  bool MayJoin(SequenceId id) const;
+
+  // Another prompt leaves the sequence's prompt after `tokens`.
+  void NoteFork(SequenceId id, uint32_t tokens);
   // Asks a running sequence for a checkpoint after `tokens`, which another request will use.
   // REQUIRES: a border after state_tokens(id) and within its prompt.
   void Request(SequenceId id, uint32_t tokens);
@@ -79,6 +94,8 @@ class Checkpoints {
   StateView view(SequenceId id) const;
   // The border at which the sequence's state stands.
   uint32_t state_tokens(SequenceId id) const { return sequences_[Index(id)].at; }
+  // What the cached state in `slot`, which lies after `tokens` of the sequence, is kept for.
+  StatePlace PlaceOf(SequenceId id, uint32_t tokens, BlockId slot) const;
   uint32_t max_computing() const { return max_computing_; }
   const CheckpointCounters& counters() const { return counters_; }
 
@@ -86,13 +103,21 @@ class Checkpoints {
   void CountReferences(std::span<uint32_t> references) const;
 
  private:
-  // The values are weights: how much more likely than a spare one the checkpoint is used.
-  enum class Place : uint8_t { kNone = 0, kSpare = 1, kTurn = 2, kShared = 4 };
+  using Place = StatePlace;
+  // A state in the tree.
+  struct Cached {
+    Place place = Place::kNone;
+    uint32_t worth = 0;
+    uint64_t protected_at = 0;  // A value of started_; 0: it is not protected.
+  };
   struct Sequence {
     bool computes = false;
+    bool continued = true;  // As in PromptPlaces.
+    bool counted = true;    // As in KvPrompt.
     uint32_t opened_at = 0;
     uint32_t system_tokens = 0;
-    uint32_t at = 0;  // This and the next three are those of StateView.
+    uint32_t next_tokens = 0;  // The place kNext.
+    uint32_t at = 0;           // This and the next three are those of StateView.
     BlockId slot = kNoBlock;
     std::vector<BlockId> to;
     std::optional<uint32_t> inputs;
@@ -105,10 +130,15 @@ class Checkpoints {
   uint32_t CountUnneededSlots() const;
   BlockId TakeSlot();
   uint32_t TakeInputs();
+  Cached Victim() const;
+  bool ShouldOverwrite(const Sequence& sequence) const;
+  void Uncache(BlockId slot);
   void ReserveCheckpoints(Sequence& sequence);
+  void Begin(const Sequence& sequence);
+  void EndProtections();
   void Keep(const Sequence& sequence, NodeId node, BlockId slot, Place place);
-  void Rank(NodeId node, Place place, uint32_t saved_tokens);
-  void RankPath(const Sequence& sequence, NodeId last);
+  void Rank(NodeId node, const Cached& cached);
+  bool RankPath(const Sequence& sequence, NodeId last);
 
   CachedBlocks& blocks_;
   const PrefixTree& tree_;
@@ -118,7 +148,8 @@ class Checkpoints {
   const uint32_t max_computing_;
   std::vector<Sequence> sequences_;  // [max_sequences]
   std::vector<uint32_t> free_inputs_;
-  std::vector<Place> ranked_as_;  // [slot], while the tree has it.
+  std::vector<Cached> cached_;  // [slot], while the tree has it.
+  uint64_t started_ = 1;        // Grows with each turn of a chat.
   CheckpointCounters counters_;
 };
 

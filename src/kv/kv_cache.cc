@@ -213,11 +213,19 @@ void KvCache::Start(Sequence& sequence, const KvPrompt& prompt, uint32_t token_c
     }
   }
   if (!evicts_windows_) return;
-  sequence.ends = {.system = prompt.places.system_tokens,
+  sequence.ends = {.places = prompt.places,
                    .fork = DivergedAt(prompt).value_or(KvDivergence{}).at,
                    .prompt = static_cast<uint32_t>(prompt.tokens.size())};
   // This also renews the window of the system prompt if the hit goes far beyond it.
   for (const NodeId node : path_) KeepWindows(sequence, node);
+}
+
+void KvCache::NoteFork(SequenceId id, uint32_t tokens) {
+  if (checkpoints_) checkpoints_->NoteFork(id, tokens);
+  Sequence& sequence = At(id);
+  if (!evicts_windows_ || tokens <= sequence.ends.fork) return;
+  sequence.ends.fork = tokens;
+  RenewWindows(sequence, sequence.tail);
 }
 
 // Gives the window blocks of one of the sequence's nodes their worth.
@@ -234,6 +242,10 @@ void KvCache::KeepWindows(const Sequence& sequence, NodeId node) {
 void KvCache::KeepLastWindows(Sequence& sequence, NodeId last) {
   if (!evicts_windows_) return;
   sequence.ends.answer = std::min(sequence.computed, tree_.end(last));
+  RenewWindows(sequence, last);
+}
+
+void KvCache::RenewWindows(const Sequence& sequence, NodeId last) {
   path_.clear();
   for (NodeId node = last; node != sequence.root; node = tree_.parent(node)) path_.push_back(node);
   // First to last, so that of equal ranks the block that is farthest from its end is evicted first.
@@ -458,7 +470,7 @@ bool KvCache::FitsTogether(std::span<const KvDemand> demands, uint32_t step_toke
     const uint64_t wanted = kept + std::min<uint64_t>(passing, BlocksFor(step_tokens));
     if (wanted > blocks_.available_count(group)) return false;
   }
-  return true;
+  return !checkpoints_ || demands.empty() || checkpoints_->MayJoin(demands.back().id);
 }
 
 bool KvCache::HasRoomFor(const KvPrompt& prompt) const {

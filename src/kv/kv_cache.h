@@ -172,6 +172,8 @@ class KvCache {
                                   std::span<BlockId> to_fill);
   // The slot from Checkpoints::SlotForStored has become the state at the end of a sequence from Hold.
   void AppendStoredState(SequenceId id) { checkpoints_->AddStored(id, At(id).tail); }
+  // A sequence from Open leaves a prefix that a store has after `tokens`. A hit can end there later.
+  void NoteFork(SequenceId id, uint32_t tokens);
   // The slot of the state at the end of a cached block; kNoBlock if there is none.
   BlockId FindState(const BlockHash& root, const BlockHash& name) const;
   // The names of the sequence's full blocks, first to last.
@@ -199,7 +201,7 @@ class KvCache {
 
   // Whether all of these sequences could grow to their `tokens` now, in steps of at most
   // `step_tokens`, if everything that no sequence uses is evicted. Other open sequences keep what
-  // they have. This is an estimate: Reserve may still fail.
+  // they have. The last one is the newcomer. This is an estimate: Reserve may still fail.
   bool FitsTogether(std::span<const KvDemand> demands, uint32_t step_tokens) const;
   // Whether each group has the free or evictable blocks that a hit of the whole prompt needs, beside
   // those of its blocks that are in use already.
@@ -277,6 +279,7 @@ class KvCache {
   void Start(Sequence& sequence, const KvPrompt& prompt, uint32_t token_count);
   void KeepWindows(const Sequence& sequence, NodeId node);
   void KeepLastWindows(Sequence& sequence, NodeId last);
+  void RenewWindows(const Sequence& sequence, NodeId last);
   void DropOutsideWindows(Sequence& sequence);
   BlockHash NextName(const Sequence& sequence, std::span<const TokenId> tokens) const;
   void NameFullBlock(Sequence& sequence);

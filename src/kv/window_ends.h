@@ -15,13 +15,14 @@
 #include <cstdint>
 
 #include "kv/layout.h"
+#include "kv/prompt_places.h"
 
 namespace kvasir {
 
 // All are numbers of tokens from the start of the sequence; 0: there is no such place.
 struct WindowEnds {
-  uint32_t system = 0;  // The system messages and tools.
-  uint32_t fork = 0;    // Where the prompt left a cached branch.
+  PromptPlaces places;
+  uint32_t fork = 0;  // Where the prompt left a branch in the cache or in a store.
   uint32_t prompt = 0;
   uint32_t answer = 0;
 
