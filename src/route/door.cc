@@ -7,6 +7,7 @@
 #include "api/status/model_list.h"
 #include "base/json.h"
 #include "base/prometheus_text.h"
+#include "route/differences.h"
 #include "route/error_reply.h"
 
 namespace kvasir {
@@ -61,6 +62,7 @@ std::vector<HttpRoute> RouteDoor::Routes() {
       {"GET", "/models", &RouteDoor::HandleModels},
       {"GET", "/v1/models/{id}", &RouteDoor::HandleModel},
       {"DELETE", "/v1/models/{id}", nullptr, kModelInPath},
+      {"GET", "/servers", &RouteDoor::HandleServers},
       {"GET", "/metrics", &RouteDoor::HandleMetrics},
       {"GET", "/health", &RouteDoor::HandleHealth, 0, kOpen},
       {"GET", "/v1/health", &RouteDoor::HandleHealth, 0, kOpen},
@@ -147,6 +149,13 @@ void RouteDoor::HandleModel(const Exchange& exchange) {
   });
 }
 
+void RouteDoor::HandleServers(const Exchange& exchange) {
+  lists_.FindVisible(std::string(ShownKey(exchange->request())),
+                     [this, exchange](const std::vector<uint32_t>& engines) {
+                       ReplyJson(*exchange, 200, DescribeEngines(fleet_, engines));
+                     });
+}
+
 uint32_t RouteDoor::WorkingEngineCount() const {
   uint32_t count = 0;
   for (uint32_t engine = 0; engine < fleet_.size(); ++engine) {
@@ -227,8 +236,7 @@ std::string RouteDoor::MetricsText(const std::optional<std::string>& only_key) {
               [&](uint32_t i) { return counts(i).answer_tokens; });
   for_engines("kvasir_route_missed_clears", kGauge, "Clears that wait for the engine",
               [&](uint32_t i) { return clears_.missed_count(i); });
-  text.Counter("kvasir_route_retries_total", "Requests tried on another engine", relays_.retries());
-  text.Counter("kvasir_route_refused_total", "Requests refused by --ttft-limit", relays_.refused());
+  relays_.AppendMetrics(&text);
   text.Gauge("kvasir_route_known_chunks", "Chunks of text in the prefix tree",
              fleet_.chooser().chunk_count());
   book_.AppendMetrics(only_key, &text);

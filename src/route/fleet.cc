@@ -1,11 +1,14 @@
 #include "route/fleet.h"
 
 #include <algorithm>
+#include <cerrno>
 #include <map>
 #include <optional>
 #include <random>
+#include <system_error>
 #include <utility>
 
+#include "api/handover/frames.h"
 #include "api/status/setup_tag.h"
 #include "base/check.h"
 
@@ -16,6 +19,10 @@ namespace {
 constexpr size_t kMaxAskedBytes = 4 << 20;
 
 }  // namespace
+
+bool IsRefusedConnection(const Status& status) {
+  return MessageOf(status).ends_with(std::generic_category().message(ECONNREFUSED));
+}
 
 Fleet::Fleet(Options options, const Clock& clock)
     : options_(std::move(options)),
@@ -72,6 +79,7 @@ void Fleet::Ask(uint32_t number, const HttpClientRequest& request, const std::st
   HttpClientRequest sent = request;
   sent.target = address.path + request.target;
   sent.headers.Add("Via", via_);
+  sent.headers.Add(kRouterField, "0");
   if (!key.empty()) sent.headers.Add("Authorization", "Bearer " + key);
   const auto body = std::make_shared<std::string>();
   HttpCallEvents events;

@@ -16,6 +16,7 @@
 #include <vector>
 
 #include "api/api_keys.h"
+#include "api/status/profile.h"
 #include "base/clock.h"
 #include "base/status.h"
 #include "http/server.h"
@@ -28,6 +29,9 @@
 namespace kvasir {
 
 inline constexpr int kLoopDetected = 508;  // A request has come back to the router that sent it.
+
+// Whether a call ended with `status` because no program listens at the engine's address.
+bool IsRefusedConnection(const Status& status);
 
 class Fleet {
  public:
@@ -48,7 +52,9 @@ class Fleet {
     bool checks_keys = false;
     bool is_kvasir = false;
     Salt cache_salt = Salt::kUnknown;
-    std::string accepted_key;  // For the router's own questions, if the list names no key.
+    std::string accepted_key;     // For the router's own questions, if the list names no key.
+    uint64_t context_tokens = 0;  // 0: it does not tell.
+    ServerProfile profile;
   };
   struct Counts {
     uint64_t requests = 0;

@@ -1,10 +1,8 @@
 #include "route/health.h"
 
 #include <array>
-#include <cerrno>
 #include <chrono>
 #include <string>
-#include <system_error>
 
 namespace kvasir {
 namespace {
@@ -21,6 +19,7 @@ constexpr TimeUs kHostedCheckUs = 30'000'000;
 }  // namespace
 
 void HealthChecks::OnTime() {
+  relays_.OnTime();
   const TimeUs now = fleet_.Now();
   for (const uint32_t engine : fleet_.roster().TakeChecks(now)) Check(engine, 0);
   for (uint32_t engine = 0; engine < fleet_.size(); ++engine) {
@@ -71,8 +70,7 @@ void HealthChecks::OnSilence(uint32_t engine, const Status& status, TimeUs since
   if (fleet_.IsOnlyLate(engine, status)) return Passed(engine);
   fleet_.Failed(engine, /*by_check=*/true, MessageOf(status));
   // An engine that is shutting down refuses connections, and still completes its answers.
-  const bool refuses = MessageOf(status).ends_with(std::generic_category().message(ECONNREFUSED));
-  if (since == kNever || refuses) return EndSilence(engine);
+  if (since == kNever || IsRefusedConnection(status)) return EndSilence(engine);
   Fleet::Engine& checked = fleet_.engine(engine);
   if (checked.silent_checks++ == 0) checked.silent_since = since;
 }

@@ -3,11 +3,13 @@
 #include <algorithm>
 #include <memory>
 #include <nlohmann/json.hpp>
+#include <numeric>
 #include <set>
 #include <string_view>
 
 #include "api/status/setup_tag.h"
 #include "base/json_shape.h"
+#include "route/differences.h"
 
 namespace kvasir {
 namespace {
@@ -31,6 +33,12 @@ bool AreOwnedBy(const std::vector<Json>& models, const char* program) {
   return !models.empty() && std::all_of(models.begin(), models.end(), [&](const Json& model) {
     return model.contains("owned_by") && model["owned_by"] == program;
   });
+}
+
+// The context of the first model; 0 if the list does not tell it.
+uint64_t ContextTokensOf(const std::vector<Json>& models) {
+  const Json tokens = models.empty() ? Json() : models.front().value("max_model_len", Json());
+  return tokens.is_number_unsigned() ? tokens.get<uint64_t>() : 0;
 }
 
 std::string SetupTagOf(const HttpResponse& response) {
@@ -114,6 +122,10 @@ void ModelLists::Learn(uint32_t engine, const HttpResponse& response) {
 
   Fleet::Traits& traits = fleet_.engine(engine).traits;
   traits.is_kvasir = !traits.setup_tag.empty() || AreOwnedBy(models, "kvasir");
+  traits.context_tokens = ContextTokensOf(models);
+  traits.profile =
+      ReadProfile(models.empty() ? Json() : ReadJson(list.reply).value("kvasir", Json()));
+  WarnOfDifferences(engine);
   if (traits.is_kvasir || AreOwnedBy(models, "vllm")) {
     traits.cache_salt = Fleet::Traits::Salt::kHonoured;
     return;
@@ -125,6 +137,20 @@ void ModelLists::Learn(uint32_t engine, const HttpResponse& response) {
         "warning: {} is not known to honour cache_salt, so clients with different keys may share "
         "its cache",
         fleet_.url(engine)));
+  }
+}
+
+// Once for each profile that an engine shows.
+void ModelLists::WarnOfDifferences(uint32_t engine) {
+  const Fleet::Traits& traits = fleet_.engine(engine).traits;
+  const std::string shown =
+      fmt::format("{} {} {} {} {}", traits.setup_tag, traits.context_tokens, traits.profile.answers,
+                  traits.profile.store_key, traits.profile.remote_store);
+  if (shown == std::exchange(lists_[engine].compared, shown)) return;
+  std::vector<uint32_t> all(fleet_.size());
+  std::iota(all.begin(), all.end(), 0);
+  for (const std::string& difference : DifferencesOf(fleet_, engine, all)) {
+    fleet_.options().log("warning: " + difference);
   }
 }
 
@@ -202,8 +228,9 @@ std::optional<ApiError> ModelLists::ErrorFor(const std::string& model, const Out
       Excerpt(model)));
 }
 
-void ModelLists::Collect(const std::string& client_key,
-                         const std::function<void(const Json& entries)>& done) {
+void ModelLists::FindVisible(
+    const std::string& client_key,
+    const std::function<void(const std::vector<uint32_t>& engines)>& done) {
   // If only the engine checks keys, it must see this client's before the client sees its list.
   const auto is_private = [this](uint32_t engine) {
     const KeyArrangement keys = fleet_.KeysOf(engine);
@@ -218,14 +245,24 @@ void ModelLists::Collect(const std::string& client_key,
     }
   }
   AskAll(asked, client_key, [this, is_private, done](const Outcomes& outcomes) {
-    Json entries = Json::array();
-    std::set<std::string> ids;
-    for (const auto& [engine, list] : lists_) {
+    std::vector<uint32_t> visible;
+    for (uint32_t engine = 0; engine < fleet_.size(); ++engine) {
       if (!fleet_.state(engine).listed || !fleet_.state(engine).models.has_value()) continue;
       const auto outcome = outcomes.find(engine);
       const bool accepted = outcome != outcomes.end() && outcome->second == Outcome::kLearned;
-      if (is_private(engine) && !accepted) continue;
-      for (const Json& model : ModelsIn(list.reply)) {
+      if (accepted || !is_private(engine)) visible.push_back(engine);
+    }
+    done(visible);
+  });
+}
+
+void ModelLists::Collect(const std::string& client_key,
+                         const std::function<void(const Json& entries)>& done) {
+  FindVisible(client_key, [this, done](const std::vector<uint32_t>& engines) {
+    Json entries = Json::array();
+    std::set<std::string> ids;
+    for (const uint32_t engine : engines) {
+      for (const Json& model : ModelsIn(lists_[engine].reply)) {
         if (ids.insert(model["id"].get<std::string>()).second) entries.push_back(model);
       }
     }

@@ -42,6 +42,9 @@ class ModelLists {
   void Resolve(const std::string& model, const std::string& client_key,
                const std::function<void(const std::optional<ApiError>& error)>& done);
 
+  // Calls `done` with the engines whose lists a client may see.
+  void FindVisible(const std::string& client_key,
+                   const std::function<void(const std::vector<uint32_t>& engines)>& done);
   // Calls `done` with the entries of all lists that a client may see, each id once.
   void Collect(const std::string& client_key, const std::function<void(const Json& entries)>& done);
 
@@ -50,6 +53,7 @@ class ModelLists {
     std::string reply;
     std::string logged_problem;
     bool warned_of_shared_cache = false;
+    std::string compared;  // The profile for which differences were logged.
     size_t next_router_key = 0;
   };
   using Question = std::pair<uint32_t, std::string>;  // Engine and key.
@@ -59,6 +63,7 @@ class ModelLists {
               const std::function<void(const Outcomes& outcomes)>& done);
   void Send(const Question& question, bool with_key, bool may_start_again);
   void Learn(uint32_t engine, const HttpResponse& response);
+  void WarnOfDifferences(uint32_t engine);
   void End(const Question& question, Outcome outcome, const std::string& problem);
   std::optional<ApiError> ErrorFor(const std::string& model, const Outcomes& outcomes);
 

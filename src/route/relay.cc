@@ -13,6 +13,7 @@
 #include "api/status/setup_tag.h"
 #include "io/url.h"
 #include "route/client_mark.h"
+#include "route/continuation.h"
 #include "route/error_reply.h"
 #include "route/load_watch.h"
 #include "route/reply_reader.h"
@@ -28,6 +29,8 @@ constexpr size_t kMostQueuedBytes = 256 << 10;
 constexpr size_t kIdBytes = 2048;  // The start of a stored response, which has its id.
 // How often a request starts again because an engine's setup has changed.
 constexpr uint32_t kMaxRestarts = 3;
+// While an answer waits for an engine, so often are those asked again that have declined it.
+constexpr TimeUs kAskAgainUs = 1'000'000;
 
 // Fields that concern one connection only, or that HttpUpstream and HttpServer write themselves. The
 // router must be able to read answers, so that they may not be compressed. It has checked Origin
@@ -36,7 +39,7 @@ bool IsOfConnection(std::string_view name) {
   for (const std::string_view own :
        {"Host", "Content-Length", "Transfer-Encoding", "Connection", "Keep-Alive", "Expect", "TE",
         "Trailer", "Upgrade", "Proxy-Connection", "X-Request-Id", "Accept-Encoding", "Origin",
-        kSetupField, kClientField}) {
+        kSetupField, kRouterField, kClientField}) {
     if (EqualsIgnoreCase(name, own)) return true;
   }
   return false;
@@ -92,7 +95,8 @@ HttpHeaders HeadersOf(const HttpResponse& head) {
 
 }  // namespace
 
-// One request on its way through the router. Kept alive by the events of its call.
+// One request on its way through the router. Kept alive by the events of its call, or by
+// Relays::waiting_.
 class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
  public:
   Relay(Relays* all, std::shared_ptr<HttpExchange> exchange, RelayRule rule,
@@ -138,20 +142,48 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
   // The engine is silent. It may go on, so a request waits for it unless another one can answer.
   void LeaveEngine(uint32_t engine, bool hangs) {
     if (!call_.has_value() || call_->engine != engine) return;
-    if (!hangs && (answered_ || !HasAlternative())) return;
+    const bool may_move =
+        (continuation_.possible() && !Successors().empty()) || (!answered_ && HasAlternative());
+    if (!hangs && !may_move && !continuation_.ended()) return;
     const auto self = shared_from_this();
-    Leave();
+    fleet_.upstream().Cancel(call_id_);
+    if (continuation_.ended()) return OnEnd(continuation_.head());
+    EndCall(reader_.usage());
     ++fleet_.engine(engine).counts.failures;
-    answered_ ? GiveUp() : TryNext();
+    ++deaths_;
+    if (!may_move) gives_up_at_ = 0;  // It has waited long enough.
+    Recover(engine);
+  }
+
+  // For an answer that waits for an engine.
+  void OnTime() {
+    if (!exchange_->connected()) return;
+    if (fleet_.Now() >= asks_again_at_) {
+      asks_again_at_ = fleet_.Now() + kAskAgainUs;
+      declined_.clear();
+      if (opened_) exchange_->Write(": keep-alive\n\n");
+      // A new engine may show its models only to a client's key.
+      all_->lists_.Resolve(model_, client_key_, [](const std::optional<ApiError>&) {});
+    }
+    Continue();
   }
 
  private:
+  // An engine that has handed the answer over, and takes it back while that call is open.
+  struct Draining {
+    uint32_t engine = 0;
+    HttpUpstream::CallId call_id = 0;
+    std::string mark;
+    std::string setup_tag;
+  };
+
   bool Has(RelayRule rule) const { return (rule_ & rule) != 0; }
 
   // Many clients leave at [DONE], which may come before the end of the response.
   void OnClientGone() {
     const bool was_good = call_.has_value() && reader_.has_answer() && !reader_.has_failed();
     if (was_good) NoteGoodAnswer(call_->engine);
+    ReleaseDraining();
     Leave();
   }
 
@@ -186,14 +218,26 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
                          });
   }
 
+  // Whether the engine may accept the request, after others have refused its key or its length.
+  bool MayAccept(uint32_t engine) const {
+    const Fleet::Engine& known = fleet_.engine(engine);
+    if (known.traits.context_tokens < min_context_tokens_) return false;
+    return !visible_.has_value() || (known.traits.checks_keys && known.address.key.empty() &&
+                                     std::count(visible_->begin(), visible_->end(), engine) > 0);
+  }
+
+  std::vector<uint32_t> EnginesExcept(std::vector<uint32_t> avoided) const {
+    for (uint32_t engine = 0; engine < fleet_.size(); ++engine) {
+      const bool is_excluded = !continuation_.possible() && !MayAccept(engine);
+      if (is_excluded || all_->clears_.HasMissed(engine, client_key_)) avoided.push_back(engine);
+    }
+    return fleet_.roster().Candidates(model_, avoided);
+  }
+
   // The engines among which the next attempt chooses.
   std::vector<uint32_t> Candidates() const {
-    if (tried_.size() - not_found_ >= kMostAttempts) return {};
-    std::vector<uint32_t> avoided = tried_;
-    for (uint32_t engine = 0; engine < fleet_.size(); ++engine) {
-      if (all_->clears_.HasMissed(engine, client_key_)) avoided.push_back(engine);
-    }
-    std::vector<uint32_t> engines = fleet_.roster().Candidates(model_, avoided);
+    if (std::max(tried_.size() - spared_, deaths_) >= kMostAttempts) return {};
+    std::vector<uint32_t> engines = EnginesExcept(tried_);
     const std::optional<uint32_t> home = all_->homes_.Find(response_id_);
     if (home.has_value() && std::count(engines.begin(), engines.end(), *home) > 0) return {*home};
     if (Has(kFirstEngine) && !engines.empty()) engines.resize(1);
@@ -214,6 +258,8 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
     std::string().swap(whole_);  // Drops the reply of an engine that failed.
     reader_ = ReplyReader();
     answer_tokens_ = 0;
+    continuation_ = Continuation();
+    continues_ = false;
     const std::vector<uint32_t> engines = Candidates();
     if (engines.empty()) return GiveUp();
     const TimeUs now = fleet_.Now();
@@ -227,12 +273,92 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
     if (const std::optional<ApiError> error = PrepareMark(choice.engine)) return Fail(*error);
     if (!tried_.empty()) ++all_->retries_;
     tried_.push_back(choice.engine);
+    BeginCall(choice, now);
+  }
+
+  void BeginCall(const EngineChooser::Choice& choice, TimeUs now) {
     routed_->server = fleet_.url(choice.engine);
     ++routed_->attempts;
     ++fleet_.engine(choice.engine).counts.requests;
     call_ = Has(kOnlyLooks) ? fleet_.chooser().Send({}, {.engine = choice.engine}, false, now)
                             : fleet_.chooser().Send(route_.prompt, choice, route_.stream, now);
     Send();
+  }
+
+  // The engines that may continue the answer. One with a smaller context could end it too early.
+  std::vector<uint32_t> Successors() const {
+    std::vector<uint32_t> avoided = declined_;
+    if (draining_.has_value()) avoided.push_back(draining_->engine);
+    const std::vector<uint32_t> engines = EnginesExcept(std::move(avoided));
+    std::vector<uint32_t> equals = continuation_.Equals(fleet_, engines, /*as_long=*/true);
+    if (!equals.empty()) return equals;
+    if (draining_.has_value()) return {draining_->engine};
+    return continuation_.Equals(fleet_, engines, /*as_long=*/false);
+  }
+
+  // The call to `engine` has ended without the rest of the answer.
+  void Recover(uint32_t engine) {
+    if (draining_.has_value() && draining_->engine == engine) ReleaseDraining();
+    Continue();
+  }
+
+  void Continue() {
+    if (!continuation_.possible() || deaths_ >= kMostAttempts) {
+      ReleaseDraining();
+      return answered_ ? GiveUp() : TryNext();
+    }
+    const TimeUs now = fleet_.Now();
+    gives_up_at_ = std::min(gives_up_at_, now + fleet_.options().hang_timeout.count() * 1000);
+    const std::vector<uint32_t> engines = Successors();
+    if (engines.empty()) {
+      if (!answered_ && !found_queue_full_ && HasAlternative()) return TryNext();
+      return now >= gives_up_at_ ? GiveUp() : all_->waiting_.push_back(shared_from_this());
+    }
+    const EngineChooser::Choice choice = fleet_.chooser().Choose(route_.prompt, engines, now);
+    if (draining_.has_value() && draining_->engine == choice.engine) {
+      // It may have left the list, and then its traits are forgotten.
+      mark_ = draining_->mark;
+      setup_tag_ = draining_->setup_tag;
+    } else if (const std::optional<ApiError> error = PrepareMark(choice.engine)) {
+      return Fail(*error);
+    }
+    continues_ = true;
+    BeginCall(choice, now);
+    call_->size =
+        0;  // The usage will describe the first call, so the chooser must not learn from it.
+  }
+
+  void OnHandedOver() {
+    const uint32_t engine = call_->engine;
+    EndCall({});
+    spared_ += continues_ ? 0 : 1;
+    draining_ = {engine, std::exchange(call_id_, 0), mark_, setup_tag_};
+    ++call_number_;
+    fleet_.Failed(engine, /*by_check=*/false, "it is shutting down");
+    Continue();
+  }
+
+  void ReleaseDraining() {
+    if (draining_.has_value()) fleet_.upstream().Cancel(draining_->call_id);
+    draining_.reset();
+  }
+
+  void OnContinued() {
+    ++all_->continued_;
+    ReleaseDraining();
+    declined_.clear();
+    gives_up_at_ = kNever;
+    const std::string_view id = FirstIdIn(head_);
+    if (!id.empty()) all_->homes_.Add(id, call_->engine);
+  }
+
+  void OnDeclined(const HttpResponse& response) {
+    const uint32_t engine = call_->engine;
+    EndCall({});
+    declined_.push_back(engine);
+    found_queue_full_ |= response.status == 429;
+    if (response.status == kMisdirectedRequest) fleet_.Forget(engine);
+    Recover(engine);
   }
 
   // Sets mark_ for this engine. A request that needs a mark and cannot carry it is refused.
@@ -265,13 +391,16 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
 
   void Send() {
     HttpCallEvents events;
-    events.on_head = [self = shared_from_this()](const HttpResponse& head) { self->OnHead(head); };
-    events.on_body = [self = shared_from_this()](const HttpResponse& head, std::string_view piece) {
-      return self->OnBody(head, piece);
+    const auto self = shared_from_this();
+    const uint32_t number = ++call_number_;
+    events.on_head = [self](const HttpResponse& head) { self->OnHead(head); };
+    events.on_body = [self, number](const HttpResponse& head, std::string_view piece) {
+      return number != self->call_number_ || self->OnBody(head, piece);
     };
-    events.on_end = [self = shared_from_this()](StatusOr<HttpResponse> response) {
-      self->OnEnd(std::move(response));
+    events.on_end = [self, number](StatusOr<HttpResponse> response) {
+      if (number == self->call_number_) self->OnEnd(std::move(response));
     };
+    continuation_.OnSent();
     const HttpRequest& request = exchange_->request();
     const EngineAddress& engine = fleet_.engine(call_->engine).address;
     send_.target = engine.url.path + request.target;
@@ -281,13 +410,15 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
       send_.target =
           fmt::format("{}{}?{}&cache_salt={}", engine.url.path, path, request.query, mark_);
     }
-    if (mark_.empty() || Has(kSaltInQuery)) {
+    const bool marks_body = !mark_.empty() && !Has(kSaltInQuery);
+    if (!marks_body && !continues_) {
       call_id_ = fleet_.upstream().Send(engine.url, send_, std::move(events));
       return;
     }
-    const HttpClientRequest marked = {send_.method, send_.target, send_.headers,
-                                      WithMark(send_.body, *fields_, mark_)};
-    call_id_ = fleet_.upstream().Send(engine.url, marked, std::move(events));
+    HttpClientRequest changed = {send_.method, send_.target, send_.headers,
+                                 marks_body ? WithMark(send_.body, *fields_, mark_) : send_.body};
+    changed.body.insert(0, continuation_.bookmarks());
+    call_id_ = fleet_.upstream().Send(engine.url, changed, std::move(events));
   }
 
   HttpHeaders HeadersFor(const EngineAddress& engine) const {
@@ -304,6 +435,9 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
     if (!mark_.empty() && fleet_.engine(call_->engine).traits.is_kvasir) {
       headers.Add(kClientField, FormatRouterClient(client_key_, routed_->key_name));
     }
+    if (continues_ || (request.method == "POST" && fleet_.engine(call_->engine).traits.is_kvasir)) {
+      headers.Add(kRouterField, std::to_string(continuation_.bookmarks().size()));
+    }
     if (request.foreign_host) headers.Add(kForeignHostField, "1");
     // Clients of Anthropic's API use a field of their own.
     const bool own_field = request.headers.Find("X-Api-Key") != nullptr;
@@ -314,6 +448,11 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
 
   void OnHead(const HttpResponse& head) {
     fleet_.engine(call_->engine).heard_at = fleet_.Now();
+    continuation_.OnHead(head, fleet_.engine(call_->engine).traits.context_tokens);
+    if (continues_) {
+      if (continuation_.framed()) OnContinued();
+      return;
+    }
     head_.clear();
     const std::optional<uint64_t> length = NumberIn(head.headers, "Content-Length");
     collects_ = length.has_value() && *length <= kMostWholeBytes &&
@@ -326,8 +465,24 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
   }
 
   bool OnBody(const HttpResponse& head, std::string_view piece) {
-    const TimeUs now = fleet_.Now();
-    fleet_.engine(call_->engine).heard_at = now;
+    fleet_.engine(call_->engine).heard_at = fleet_.Now();
+    if (!continuation_.framed()) return continues_ || Forward(head, piece);
+    std::string data = continuation_.Read(piece);
+    collects_ = continuation_.is_whole();
+    const size_t bytes = send_.body.size() + continuation_.bytes() + (collects_ ? data.size() : 0);
+    if (!continuation_.dropped() && exchange_->Hold(bytes).has_value()) {
+      ++all_->unkept_;
+      continuation_.Drop();
+      data += continuation_.Read("");
+    }
+    collects_ &= !continuation_.dropped();
+    const bool reads_on = data.empty() || Forward(continuation_.head(), data);
+    if (continuation_.handed_over()) OnHandedOver();
+    return reads_on;
+  }
+
+  // Takes a piece of the reply as the client is to get it. False: the client must read first.
+  bool Forward(const HttpResponse& head, std::string_view piece) {
     reader_.Read(piece);
     if (reader_.has_answer()) routed_->NoteToken();
     NoteResponseId(piece);
@@ -342,12 +497,10 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
       TryNext();
       return true;
     }
-    if (!answered_ && !IsComment(piece)) {
-      answered_ = true;
-      std::string().swap(send_.body);
-    }
+    answered_ = answered_ || !IsComment(piece);
+    if (answered_ && !continuation_.possible()) std::string().swap(send_.body);
     if (route_.stream && call_->busy_us == 0 && reader_.has_answer()) {
-      fleet_.chooser().OnAnswer(&*call_, now);
+      fleet_.chooser().OnAnswer(&*call_, fleet_.Now());
     }
     if (reader_.has_failed() && !std::exchange(stream_failed_, true)) {
       ++fleet_.engine(call_->engine).counts.failures;
@@ -366,7 +519,13 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
   }
 
   void OnEnd(StatusOr<HttpResponse> response) {
+    if (continuation_.ended()) {
+      response = continuation_.head();
+    } else if (response.ok() && continuation_.framed()) {
+      response = MakeStatus(StatusCode::kUnavailable, "its reply lacks the last frame");
+    }
     if (!response.ok()) return OnFailure(response.status());
+    if (continues_ && !continuation_.framed()) return OnDeclined(*response);
     const uint32_t engine = call_->engine;
     if (RefusesMark(*response)) {
       mark_.clear();
@@ -387,13 +546,36 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
     EndCall(usage);
     if (answered_) return exchange_->Finish();
     if (status == kMisdirectedRequest && !setup_tag_.empty()) return StartAgain(engine);
+    const Fleet::Engine& refuser = fleet_.engine(engine);
+    if ((status == 400 && refuser.traits.context_tokens > 0) ||
+        (status == 401 && refuser.address.key.empty() && !client_key_.empty())) {
+      return TryUnequal(engine, *std::move(response));
+    }
     const bool may_be_elsewhere = status == 404 && (Has(kOnOneEngine) || !response_id_.empty());
     if (may_be_elsewhere || MayAnotherDoIt(status) || (IsEngineError(status) && IsInference())) {
-      not_found_ += may_be_elsewhere ? 1 : 0;
+      spared_ += may_be_elsewhere ? 1 : 0;
       refusal_ = *std::move(response);
       return TryNext();
     }
     PassOn(*std::move(response));
+  }
+
+  // In the middle of an update, another engine may know the client's key or have a larger context.
+  void TryUnequal(uint32_t engine, HttpResponse refusal) {
+    const bool is_about_key = refusal.status == 401;
+    ++spared_;
+    if (!is_about_key) min_context_tokens_ = fleet_.engine(engine).traits.context_tokens + 1;
+    // If such an engine was only busy, the client should hear that and try again.
+    const bool one_was_busy =
+        refusal_.has_value() && MayAnotherDoIt(refusal_->status) &&
+        std::any_of(tried_.begin(), tried_.end(), [this](uint32_t e) { return MayAccept(e); });
+    if (!one_was_busy) refusal_ = std::move(refusal);
+    if (!is_about_key || visible_.has_value()) return TryNext();
+    all_->lists_.FindVisible(client_key_,
+                             [self = shared_from_this()](const std::vector<uint32_t>& engines) {
+                               self->visible_ = engines;
+                               if (self->exchange_->connected()) self->TryNext();
+                             });
   }
 
   void NoteError(uint32_t engine) {
@@ -415,7 +597,8 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
     if (!fleet_.IsOnlyLate(engine, status)) {
       fleet_.Failed(engine, /*by_check=*/false, MessageOf(status));
     }
-    answered_ ? GiveUp() : TryNext();
+    deaths_ += IsRefusedConnection(status) ? 0 : 1;
+    Recover(engine);
   }
 
   // Hosted services refuse fields that they do not know.
@@ -470,6 +653,7 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
 
   void GiveUp() {
     if (answered_) {
+      ++all_->lost_;
       return Fail(
           NotAvailable("The server failed in the middle of this answer; send the request again"));
     }
@@ -479,6 +663,7 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
   }
 
   void Fail(const ApiError& error) {
+    ReleaseDraining();
     routed_->error = error;
     if (!opened_) return ReplyRouteError(*exchange_, error);
     // Dropping the exchange closes the connection, so that the client sees that a part is missing.
@@ -501,7 +686,7 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
   // The request.
   const RelayRule rule_;
   const std::string client_key_;
-  HttpClientRequest send_;  // With the client's own body. Until the answer begins.
+  HttpClientRequest send_;  // With the client's own body. While it may be sent again.
   std::optional<BodyFields> fields_;
   RouteRequest route_;
   std::string model_;
@@ -509,15 +694,28 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
 
   // The attempts.
   std::vector<uint32_t> tried_;  // Engines.
-  size_t not_found_ = 0;         // Those of them that lacked what the request refers to.
-  std::vector<uint32_t> erred_;  // Those that answered with an error.
+  size_t spared_ = 0;            // Those of them that do not count: they were unfit, or drained.
+  size_t deaths_ = 0;            // Engines that have failed while they had the request.
+  uint64_t min_context_tokens_ = 0;
+  std::optional<std::vector<uint32_t>> visible_;  // To the client's key, once an engine refused it.
+  std::vector<uint32_t> erred_;                   // Those that answered with an error.
   uint32_t restarts_ = 0;
   std::optional<EngineChooser::Call> call_;
   HttpUpstream::CallId call_id_ = 0;
-  std::string mark_;  // Empty: the request goes unchanged.
+  uint32_t call_number_ = 0;  // The events of earlier calls are ignored.
+  std::string mark_;          // Empty: the request goes unchanged.
   bool mark_refused_ = false;
   std::string setup_tag_;                // The setup for which the mark was decided.
   std::optional<HttpResponse> refusal_;  // The reply of the engine that was tried last.
+
+  // The search for an engine that continues the answer.
+  Continuation continuation_;
+  bool continues_ = false;  // The current call does.
+  std::optional<Draining> draining_;
+  std::vector<uint32_t> declined_;  // Engines.
+  bool found_queue_full_ = false;   // Then waiting is better than starting again.
+  TimeUs asks_again_at_ = 0;
+  TimeUs gives_up_at_ = kNever;
 
   // The answer.
   bool collects_ = false;  // It has a known length, and goes into whole_.
@@ -540,6 +738,30 @@ void Relays::TakeRequestsFrom(uint32_t engine, bool hangs) {
   relays.reserve(open_->size());
   for (Relay* relay : *open_) relays.push_back(relay->shared_from_this());
   for (const auto& relay : relays) relay->LeaveEngine(engine, hangs);
+}
+
+void Relays::OnTime() {
+  if (waiting_.empty()) return;
+  // The pauses between the checks of a failed engine grow longer than an answer waits.
+  for (uint32_t engine = 0; engine < fleet_.size(); ++engine) {
+    const Fleet::Engine& known = fleet_.engine(engine);
+    const bool is_hosted = known.address.url.tls && !known.traits.is_kvasir;
+    if (!is_hosted) fleet_.roster().OnReply(engine, fleet_.Now());
+  }
+  for (const std::shared_ptr<Relay>& relay : std::exchange(waiting_, {})) relay->OnTime();
+}
+
+void Relays::AppendMetrics(PrometheusText* out) const {
+  out->Counter("kvasir_route_retries_total", "Requests tried on another engine", retries_);
+  out->Counter("kvasir_route_refused_total", "Requests refused by --ttft-limit", refused_);
+  out->Counter("kvasir_route_continued_total", "Times that an engine continued a begun answer",
+               continued_);
+  out->Gauge("kvasir_route_waiting_answers", "Begun answers that wait for an engine",
+             waiting_.size());
+  out->Counter("kvasir_route_unkept_answers_total",
+               "Answers that could not have been continued, for lack of --request-memory", unkept_);
+  out->Counter("kvasir_route_lost_answers_total",
+               "Streams that ended with an error, because no engine continued them", lost_);
 }
 
 }  // namespace kvasir

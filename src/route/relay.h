@@ -1,7 +1,8 @@
 // Relays: passes requests to the engines that answer them soonest, and the answers back as they come.
 //
-// Answers are not changed, and requests only by a mark (route/client_mark.h). A request is tried on
-// another engine only while no byte of an answer has been sent to its client. An answer of known
+// Answers are not changed, and requests only by a mark (route/client_mark.h). If a Kvasir server
+// ends or drains, an equal one continues its answer (route/continuation.h). Otherwise a request is tried
+// on another engine only while no byte of an answer has been sent to its client. An answer of known
 // length is sent when it is complete. If its engine fails before that, another one can still answer.
 // An error counts against its engine only if another engine then answers the same request, so that a
 // request that fails everywhere puts no engine to rest.
@@ -12,8 +13,10 @@
 #include <cstdint>
 #include <memory>
 #include <unordered_set>
+#include <vector>
 
 #include "base/clock.h"
+#include "base/prometheus_text.h"
 #include "http/server.h"
 #include "route/clears.h"
 #include "route/fleet.h"
@@ -48,12 +51,14 @@ class Relays {
   void Pass(std::shared_ptr<HttpExchange> exchange, RelayRule rule,
             std::shared_ptr<RoutedRequest> routed = std::make_shared<RoutedRequest>());
 
-  // Moves requests without an answer from a silent engine to others that work. If the engine `hangs`,
-  // its other requests end too.
+  // Moves the requests of a silent engine to others, as far as these can answer or continue them. If
+  // the engine `hangs`, its other requests end too.
   void TakeRequestsFrom(uint32_t engine, bool hangs);
 
-  uint64_t retries() const { return retries_; }
-  uint64_t refused() const { return refused_; }  // Because of the limit.
+  // Looks again for engines that can continue the answers that wait for one.
+  void OnTime();
+
+  void AppendMetrics(PrometheusText* out) const;
 
  private:
   class Relay;
@@ -67,8 +72,12 @@ class Relays {
   // may outlive this object when the router stops.
   using Open = std::unordered_set<Relay*>;
   const std::shared_ptr<Open> open_ = std::make_shared<Open>();
+  std::vector<std::shared_ptr<Relay>> waiting_;
   uint64_t retries_ = 0;
   uint64_t refused_ = 0;
+  uint64_t continued_ = 0;
+  uint64_t unkept_ = 0;
+  uint64_t lost_ = 0;
 };
 
 }  // namespace kvasir

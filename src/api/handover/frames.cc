@@ -1,0 +1,38 @@
+#include "api/handover/frames.h"
+
+#include <fmt/core.h>
+
+#include <charconv>
+
+namespace kvasir {
+namespace {
+
+constexpr std::string_view kFrameStart = ":kvasir ";
+
+}  // namespace
+
+std::string FormatFrame(int status, std::string_view bookmark, std::string_view data) {
+  return fmt::format("{}{} {} {}\n{}{}", kFrameStart, status, bookmark.size(), data.size(),
+                     bookmark, data);
+}
+
+std::optional<FrameHead> ReadFrameHead(std::string_view line) {
+  if (!line.starts_with(kFrameStart)) return std::nullopt;
+  line.remove_prefix(kFrameStart.size());
+  const uint64_t status = TakeDecimal(&line).value_or(UINT64_MAX);
+  const uint64_t bookmark_bytes = TakeDecimal(&line).value_or(UINT64_MAX);
+  const uint64_t data_bytes = TakeDecimal(&line).value_or(UINT64_MAX);
+  if (status > 599 || bookmark_bytes > UINT32_MAX || data_bytes > UINT32_MAX) return std::nullopt;
+  return FrameHead{static_cast<int>(status), bookmark_bytes, data_bytes};
+}
+
+std::optional<uint64_t> TakeDecimal(std::string_view* text) {
+  uint64_t number = 0;
+  const auto read = std::from_chars(text->data(), text->data() + text->size(), number);
+  if (read.ec != std::errc()) return std::nullopt;
+  text->remove_prefix(static_cast<size_t>(read.ptr - text->data()));
+  if (text->starts_with(' ')) text->remove_prefix(1);
+  return number;
+}
+
+}  // namespace kvasir
