@@ -189,6 +189,7 @@ TimeUs Engine::NextWakeUp() const {
 }
 
 void Engine::FinishSaving() {
+  scheduler_.SaveAllStates();
   const TimeUs deadline = clock_.Now() + kMaxSavingUs;
   size_t left = SIZE_MAX;
   TimeUs stalled_at = kNever;
@@ -380,8 +381,8 @@ void Engine::PublishSnapshot(uint64_t rows, TimeUs elapsed_us) {
   if (const Checkpoints* checkpoints = kv_.checkpoints()) {
     const KvLayout& layout = kv_.layout();
     now.states = {blocks_of(layout.state_group()), layout.state_slot_bytes(),
-                  layout.checkpoint_distance(), now.kv.evictions[layout.state_group()],
-                  checkpoints->counters()};
+                  layout.checkpoint_distance(),    now.kv.evictions[layout.state_group()],
+                  checkpoints->counters(),         scheduler_.saver().saved_state_bytes()};
   }
   if (rows > 0) {
     now.last_step_rows = rows;

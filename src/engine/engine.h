@@ -69,6 +69,7 @@ struct EngineSnapshot {
     uint32_t distance = 0;  // As KvLayout::checkpoint_distance.
     uint64_t evictions = 0;
     CheckpointCounters checkpoints;
+    uint64_t saved_bytes = 0;  // As StoreSaver::saved_state_bytes.
   };
   States states;
   uint32_t max_batch = 0;
@@ -159,8 +160,7 @@ class Engine {
   // These two never change.
   bool has_states() const { return kv_.layout().has_states(); }
   WantedPlaces wanted_places() const {
-    if (has_states()) return WantedPlaces::kAll;
-    return kv_.evicts_windows() ? WantedPlaces::kSystem : WantedPlaces::kNone;
+    return has_states() || kv_.evicts_windows() ? WantedPlaces::kAll : WantedPlaces::kNone;
   }
 
   // As of the end of the last step. Neither waits for the engine nor makes it wait.

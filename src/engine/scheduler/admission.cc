@@ -288,6 +288,7 @@ void Admission::CountStart(Choice& choice, TimeUs now) {
     const uint32_t tokens = loaded.pause_at * layout.block_tokens + (layout.staged() ? 1 : 0);
     if (tokens < choice.known_tokens()) choice.pause_at = tokens;
   }
+  if (loaded.fork_at != 0) kv_.NoteFork(choice.kv, loaded.fork_at * layout.block_tokens);
   if (first) {
     request.admitted_at = now;
     counters_.prompt_tokens += request.summary.prompt_tokens;
@@ -325,10 +326,10 @@ void Admission::CountStores(Choice& choice, uint32_t reused, const StoreLoader::
 
 bool Admission::Fork(const Choice& stem, Choice& sibling, std::vector<KvCopy>* copies) {
   const std::optional<SequenceId> id = kv_.Fork(stem.kv, copies);
-  if (id.has_value()) Run(sibling, *id, stem.rank);
-  sibling.started_at = stem.started_at;
-  sibling.listed_blocks = stem.listed_blocks;
-  return id.has_value();
+  if (!id.has_value()) return false;
+  Run(sibling, *id, stem.rank);
+  saver_.Fork(stem, sibling);
+  return true;
 }
 
 void Admission::Run(Choice& choice, SequenceId id, int64_t rank) {
@@ -369,7 +370,7 @@ bool Admission::FreeMemoryFor(const Choice& choice, TimeUs now) {
 void Admission::Preempt(Choice& choice) {
   choice.computed_before = kv_.computed(choice.kv);
   if (choice.pause_at != 0) choice.paused_at = 0;  // It may plan the same pause again.
-  saver_.Stop(choice);
+  saver_.Stop(choice, /*preempted=*/true);
   StopRunning(choice);
   Enqueue(choice);
   ++choice.request->summary.preemptions;
@@ -378,7 +379,7 @@ void Admission::Preempt(Choice& choice) {
 
 void Admission::Finish(Choice& choice, TimeUs now) {
   if (choice.state == Choice::State::kRunning) {
-    saver_.Stop(choice);
+    saver_.Stop(choice, /*preempted=*/false);
     StopRunning(choice);
   } else if (choice.state == Choice::State::kQueued) {
     loader_.End(choice, now);

@@ -30,7 +30,7 @@ Scheduler::Scheduler(const SchedulerOptions& options, const StepCost::Options& c
       vocab_size_(vocab_size),
       cost_(cost),
       loader_(stores, options.store_wait_us, kv, cost_, in_flight_, store_commands_),
-      saver_(stores, kv, store_commands_),
+      saver_(stores, kv, cost_, store_commands_),
       ahead_(kv, !stores.kinds.empty(), counters_.ahead),
       admission_(WithinMemory(options, kv), kv, in_flight_, loader_, saver_, counters_),
       planner_(WithinMemory(options, kv), kv, cost_, admission_, plan_) {}
@@ -49,6 +49,8 @@ Status Scheduler::Submit(GenerateRequest request, TimeUs now) {
 }
 
 Status Scheduler::Accept(GenerateRequest request, TimeUs now) {
+  if (request.scores() || request.output == Output::kVector)
+    request.prompt.places.continued = false;
   if (!request.generates()) {
     request.options.max_new_tokens = 0;
   } else if (request.options.max_new_tokens == 0) {

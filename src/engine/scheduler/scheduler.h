@@ -81,6 +81,8 @@ class Scheduler {
   void Fail(RequestId id, RequestEnd end);
   // Ends all requests.
   void CancelAll(RequestEnd end);
+  // As StoreSaver::SaveAllStates.
+  void SaveAllStates() { saver_.SaveAllStates(); }
   // Stops loading, saving and reading ahead under a root, because a client clears them.
   void DropRoot(const BlockHash& root, TimeUs now);
 

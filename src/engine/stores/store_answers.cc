@@ -46,7 +46,6 @@ StoreAnswers::Candidate StoreAnswers::Best(uint32_t cached) const {
 
 uint32_t StoreAnswers::EndOfHole(uint32_t cached) const {
   const KvLayout& layout = prices_.layout();
-  if (layout.has_states()) return 0;  // The state after the hole needs all tokens before it.
   const uint32_t all_groups = (1u << layout.group_count()) - 1;
   uint32_t first = 0;
   for (size_t store = 0; store < held_.size(); ++store) {
@@ -57,13 +56,26 @@ uint32_t StoreAnswers::EndOfHole(uint32_t cached) const {
     for (uint32_t at = cached + 1; at < held.size() && (first == 0 || at < first); ++at) {
       // Within a stretch of group 0, only a block with all its windows can begin something new.
       const bool begins = (held[at] & 1) != 0 && ((held[at - 1] & 1) == 0 || at == cached + 1);
-      if (!begins && (held[at] & all_groups) != all_groups) continue;
+      const bool has_windows = all_groups > 1 && (held[at] & all_groups) == all_groups;
+      if (!begins && !has_windows) continue;
       const Candidate candidate = CandidateOf(store, at);
       if (candidate.gain_us > asking_us) first = at;
       at = std::max(at + 1, candidate.end) - 1;
     }
   }
   return first;
+}
+
+uint32_t StoreAnswers::EndOfKv(uint32_t cached) const {
+  const uint32_t begin = std::max(cached, kv_blocks_);
+  uint32_t longest = begin;
+  for (const std::optional<std::vector<uint8_t>>& held : held_) {
+    if (!held.has_value()) continue;
+    uint32_t end = begin;
+    while (end < held->size() && ((*held)[end] & 1) != 0) ++end;
+    longest = std::max(longest, end);
+  }
+  return longest;
 }
 
 void StoreAnswers::Strike(size_t store, uint32_t begin, uint32_t end, uint8_t groups) {

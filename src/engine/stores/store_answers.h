@@ -47,12 +47,16 @@ class StoreAnswers {
   void Set(size_t store, std::vector<uint8_t> held) { held_[store] = std::move(held); }
   // With states, the cache may have the KV of more blocks than are `cached`.
   void set_kv_blocks(uint32_t blocks) { kv_blocks_ = blocks; }
+  uint32_t kv_blocks() const { return kv_blocks_; }
 
   Candidate CandidateOf(size_t store, uint32_t cached) const;
   // The candidate that gains most. Its gain is 0 if computing is faster than every store.
   Candidate Best(uint32_t cached) const;
   // The first block after `cached` from which on loading pays for a second question; 0: none.
   uint32_t EndOfHole(uint32_t cached) const;
+  // The end of the longest prefix whose group 0 the cache and one store have, with or without the
+  // windows and the state that a hit needs.
+  uint32_t EndOfKv(uint32_t cached) const;
 
   // Clears the bits `groups` of the blocks [begin, end) in a store's answer.
   void Strike(size_t store, uint32_t begin, uint32_t end, uint8_t groups = UINT8_MAX);

@@ -119,6 +119,10 @@ void StoreLoader::ChooseComputing(Restore& restore, uint32_t cached) {
   // Whatever failed, nothing is computed because of it.
   if (cached >= answers.max_blocks()) return answers.ClearSkips();
   restore.pause_at = answers.EndOfHole(cached);
+  // Without a load or more KV in a store, the cache knows the fork itself.
+  const uint32_t end = answers.EndOfKv(cached);
+  const bool beyond = restore.tries > 0 || end > std::max(cached, answers.kv_blocks());
+  restore.fork_at = beyond && restore.pause_at == 0 ? end : 0;
   for (size_t store = 0; store < prices_.store_count(); ++store) {
     const StoreAnswers::Candidate candidate = answers.CandidateOf(store, cached);
     if (!answers.HasAnswered(store)) {
@@ -209,7 +213,7 @@ StoreLoader::Result StoreLoader::Release(Restore& restore, TimeUs now) {
   restore.held.reset();
   restore.choosing_since = kNever;
   return {std::exchange(restore.tokens, {}), restore.question.answers.skips(),
-          std::exchange(restore.pause_at, 0)};
+          std::exchange(restore.pause_at, 0), std::exchange(restore.fork_at, 0)};
 }
 
 StoreLoader::Result StoreLoader::End(const Choice& choice, TimeUs now) {

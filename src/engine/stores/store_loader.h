@@ -46,6 +46,7 @@ class StoreLoader {
     StoredTokens tokens;    // What was loaded.
     StoreSkips skips{};     // Why no more was.
     uint32_t pause_at = 0;  // The block at which a hole ends; 0: there is none.
+    uint32_t fork_at = 0;   // The block at which the prompt leaves what the stores have; likewise.
   };
 
   // All references must outlive it. Its commands are appended to `commands`. Asking and loading
@@ -91,8 +92,9 @@ class StoreLoader {
     uint32_t tries = 0;  // Attempts to load.
     std::optional<SequenceId> held = std::nullopt;
     bool lacked_memory = false;
-    StoredTokens tokens = {};  // These two as in Result.
+    StoredTokens tokens = {};  // These three as in Result.
     uint32_t pause_at = 0;
+    uint32_t fork_at = 0;
 
     bool waits() const { return choosing_since != kNever || load != nullptr; }
   };

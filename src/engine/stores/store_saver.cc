@@ -14,8 +14,9 @@ constexpr TimeUs kMaxAnswerUs = 2'500'000;
 
 }  // namespace
 
-StoreSaver::StoreSaver(const StoreSetup& setup, const KvCache& kv, StoreCommands& commands)
-    : kv_(kv), commands_(commands), stores_(setup.kinds.size()) {
+StoreSaver::StoreSaver(const StoreSetup& setup, const KvCache& kv, const StepCost& cost,
+                       StoreCommands& commands)
+    : kv_(kv), commands_(commands), stores_(setup.kinds.size()), due_states_(kv, cost) {
   for (size_t i = 0; i < stores_.size(); ++i) stores_[i].kind = setup.kinds[i];
 }
 
@@ -49,13 +50,36 @@ size_t StoreSaver::under_way_count() const {
 void StoreSaver::Start(Choice& choice, TimeUs now) {
   choice.listed_blocks = 0;
   choice.started_at = now;
+  if (stores_.empty()) return;
   List(choice, /*computed=*/false);
+  due_states_.Start(choice);
+  ListDueStates();
 }
 
-void StoreSaver::Continue(Choice& choice) { List(choice, /*computed=*/true); }
+void StoreSaver::Fork(const Choice& stem, Choice& sibling) {
+  sibling.started_at = stem.started_at;
+  sibling.listed_blocks = stem.listed_blocks;
+  due_states_.Fork(stem, sibling);
+}
 
-void StoreSaver::Stop(const Choice& choice) {
-  if (kv_.layout().has_states()) ListStates(choice);
+void StoreSaver::Continue(Choice& choice) {
+  if (stores_.empty()) return;
+  List(choice, /*computed=*/true);
+  due_states_.Continue(choice);
+  ListDueStates();
+}
+
+void StoreSaver::SaveAllStates() {
+  due_states_.WithholdNothing();
+  ListDueStates();
+}
+
+void StoreSaver::Stop(const Choice& choice, bool preempted) {
+  if (stores_.empty()) return;
+  const GenerateRequest& want = choice.request->want;
+  const bool prewarms = want.output == Output::kCache && !want.background;
+  due_states_.Stop(choice, /*all_states=*/preempted || prewarms || want.ends_when_saved);
+  ListDueStates();
   if (choice.listed_blocks <= choice.first_computed) return;
   // To a store, a question is a use of all its blocks. So it does not evict the first ones of a
   // prefix before those that it got later.
@@ -70,7 +94,7 @@ void StoreSaver::List(Choice& choice, bool computed) {
   const GenerateRequest& want = choice.request->want;
   const KvLayout& layout = kv_.layout();
   const uint32_t first = choice.listed_blocks;
-  if (stores_.empty() || want.no_store || kv_.computed(choice.kv) / layout.block_tokens <= first) {
+  if (want.no_store || kv_.computed(choice.kv) / layout.block_tokens <= first) {
     return;
   }
   kv_.BlockNames(choice.kv, &names_);
@@ -100,38 +124,35 @@ void StoreSaver::List(Choice& choice, bool computed) {
   }
 }
 
-// Lists the checkpoint from which the choice started, those that it took, and the one that closing its
-// sequence will leave. The last goes first, because the next turn needs it.
-void StoreSaver::ListStates(const Choice& choice) {
-  const GenerateRequest& want = choice.request->want;
-  if (stores_.empty() || want.no_store) return;
+void StoreSaver::ListDueStates() {
+  for (const DueStates::Prefix& prefix : due_states_.Take()) ListStates(prefix);
+}
+
+// The last state goes first, because it saves most.
+void StoreSaver::ListStates(const DueStates::Prefix& prefix) {
   const KvLayout& layout = kv_.layout();
-  kv_.BlockNames(choice.kv, &names_);
-  const uint32_t last = kv_.passed_blocks(choice.kv);
   std::vector<Listed> first_pieces;
   std::vector<Listed> other_pieces;
-  for (uint32_t end = last; end >= std::max(choice.first_computed, 1u); --end) {
-    if (end < last && kv_.FindState(want.root, names_[end - 1]) == kNoBlock) continue;
-    const StoredState state(want.root, std::span(names_).first(end));
+  for (auto due = prefix.states.rbegin(); due != prefix.states.rend(); ++due) {
+    const StoredState state(prefix.root, std::span(prefix.names).first(due->end));
     other_pieces.clear();
     for (uint32_t number = 0; number < layout.state_pieces(); ++number) {
       const StoredState::Piece piece = state.piece(number);
       (number == 0 ? first_pieces : other_pieces)
-          .push_back({{0, want.root, piece.run, piece.name, piece.index, layout.state_group(),
-                       choice.started_at, /*repair=*/end == choice.first_computed},
+          .push_back({{0, prefix.root, piece.run, piece.name, piece.index, layout.state_group(),
+                       prefix.used_at, /*repair=*/due->saved},
                       /*copied=*/false,
                       state.block(),
                       number});
     }
     Ask(state.Question(layout, /*ticket=*/0), /*begin=*/0, other_pieces);
   }
-  if (first_pieces.empty()) return;
   // A first piece says that its state is there, so these follow the others.
-  const uint32_t first = first_pieces.back().offer.index;
+  const uint32_t first = prefix.states.front().end - 1;
   const uint32_t begin = first - first % kRunBlocks;
   Ask({0,
-       want.root,
-       {names_.begin() + begin, names_.begin() + last},
+       prefix.root,
+       {prefix.names.begin() + begin, prefix.names.begin() + prefix.states.back().end},
        layout.stored_group_count(),
        first - begin},
       begin, first_pieces);
@@ -152,6 +173,7 @@ void StoreSaver::Ask(const StoreFind& find, uint32_t begin, std::span<const List
 }
 
 void StoreSaver::DropRoot(const BlockHash& root) {
+  due_states_.DropRoot(root);
   const auto forgets = [&](const Listed& block) {
     if (block.offer.root == root) Forget(block);
     return block.offer.root == root;
@@ -172,6 +194,8 @@ void StoreSaver::Advance(const StoreNews& news, TimeUs now) {
     for (const CopyKey key : news.saving[i].ended) stores_[i].under_way.erase(key);
     TakeAnswers(i, news, now);
   }
+  due_states_.AdvanceTo(now);
+  ListDueStates();
   for (Store& store : stores_) {
     for (Question& question : store.questions) {
       if (question.deadline != kNever) continue;
@@ -183,6 +207,10 @@ void StoreSaver::Advance(const StoreNews& news, TimeUs now) {
     }
   }
   for (size_t i = 0; i < stores_.size(); ++i) OfferLacking(i);
+  const KvLayout& layout = kv_.layout();
+  for (const StoreCommands::Offer& offer : commands_.offers) {
+    if (offer.group == layout.state_group()) saved_state_bytes_ += layout.block_bytes(offer.group);
+  }
 }
 
 void StoreSaver::TakeAnswers(size_t store, const StoreNews& news, TimeUs now) {

@@ -8,7 +8,8 @@
 // A store has room for a limited number of copies. Blocks beyond that wait in the cache, and are
 // counted as lost if they are evicted first. So nothing waits for a store.
 //
-// The checkpoints of recurrent layers are listed when a choice stops, in pieces (engine/stores/state_load.h).
+// The checkpoints of recurrent layers are listed when they are due (engine/stores/due_states.h), in
+// pieces (engine/stores/state_load.h).
 //
 // It does no I/O: it adds commands to the plan.
 // Thread: engine thread.
@@ -26,6 +27,7 @@
 
 #include "base/clock.h"
 #include "engine/scheduler/active_request.h"
+#include "engine/stores/due_states.h"
 #include "engine/stores/store_commands.h"
 #include "kv/kv_cache.h"
 
@@ -34,14 +36,18 @@ namespace kvasir {
 class StoreSaver {
  public:
   // The references must outlive it. Its commands are appended to `commands`.
-  StoreSaver(const StoreSetup& setup, const KvCache& kv, StoreCommands& commands);
+  StoreSaver(const StoreSetup& setup, const KvCache& kv, const StepCost& cost,
+             StoreCommands& commands);
 
   // A choice has started to run: lists the cached blocks that it uses.
   void Start(Choice& choice, TimeUs now);
+  void Fork(const Choice& stem, Choice& sibling);
   // A step of the choice was committed: lists the blocks that it has filled.
   void Continue(Choice& choice);
   // The choice is about to stop running.
-  void Stop(const Choice& choice);
+  void Stop(const Choice& choice, bool preempted);
+  // The server is about to stop: lists the checkpoints that were withheld, and withholds no more.
+  void SaveAllStates();
 
   // Takes the stores' answers, and copies and offers what `news` has room for. Call it before
   // anything that may evict.
@@ -56,6 +62,8 @@ class StoreSaver {
   size_t under_way_count() const;
   // Blocks that a store lacked and never got, once for each store.
   uint64_t lost_blocks() const { return lost_blocks_; }
+  // The pieces of states that were offered, once for each store.
+  uint64_t saved_state_bytes() const { return saved_state_bytes_; }
 
  private:
   // One group of a block, for one store.
@@ -81,7 +89,8 @@ class StoreSaver {
   };
 
   void List(Choice& choice, bool computed);
-  void ListStates(const Choice& choice);
+  void ListDueStates();
+  void ListStates(const DueStates::Prefix& prefix);
   void Ask(const StoreFind& find, uint32_t begin, std::span<const Listed> blocks);
   void TakeAnswer(size_t store, Question& question, const StoreReplies::Found& found);
   void TakeAnswers(size_t store, const StoreNews& news, TimeUs now);
@@ -94,11 +103,13 @@ class StoreSaver {
   const KvCache& kv_;
   StoreCommands& commands_;
   std::vector<Store> stores_;
+  DueStates due_states_;
   std::vector<BlockHash> names_;                               // Scratch.
   std::unordered_map<CopyKey, size_t, HashOfCopyKey> copies_;  // Indices in commands_.copies_out.
   uint32_t free_buffers_ = 0;                                  // For this plan.
   uint64_t next_ticket_ = uint64_t{1} << 61;                   // Far from the loader's tickets.
   uint64_t lost_blocks_ = 0;
+  uint64_t saved_state_bytes_ = 0;
 };
 
 }  // namespace kvasir

@@ -1,0 +1,205 @@
+#include "engine/stores/due_states.h"
+
+#include <algorithm>
+
+namespace kvasir {
+namespace {
+
+constexpr size_t kMaxRecentChats = 64;
+// A state does not wait after a prompt with so many new tokens, or if it saves so much time.
+constexpr uint32_t kLongTurnTokens = 512;
+constexpr double kMaxUnsavedUs = 3e6;
+// A crash during an answer may cost so many tokens after the header of a prompt.
+constexpr uint32_t kMaxUnsavedHeaderTokens = 48;
+constexpr TimeUs kHurryUs = 60'000'000;
+
+bool ServesNextTurn(const DueStates::State& state) {
+  return state.place == StatePlace::kNext || state.place == StatePlace::kTurn;
+}
+
+bool HasEnd(std::span<const uint32_t> ends, uint32_t end) {
+  return std::find(ends.begin(), ends.end(), end) != ends.end();
+}
+
+uint32_t LastEnd(std::span<const uint32_t> ends) {
+  return ends.empty() ? 0 : *std::max_element(ends.begin(), ends.end());
+}
+
+}  // namespace
+
+bool DueStates::Concerns(const Choice& choice) const {
+  const GenerateRequest& want = choice.request->want;
+  return kv_.layout().has_states() && !want.no_store && want.prompt.places.continued;
+}
+
+DueStates::Turn& DueStates::TurnOf(const Choice& choice) {
+  if (Index(choice.kv) >= turns_.size()) turns_.resize(size_t{Index(choice.kv)} + 1);
+  return turns_[Index(choice.kv)];
+}
+
+// The cached checkpoints that the choice has passed after `after` blocks.
+DueStates::Prefix DueStates::PrefixOf(const Choice& choice, uint32_t after) const {
+  Prefix prefix = {choice.request->want.root, {}, choice.started_at, {}};
+  kv_.BlockNames(choice.kv, &prefix.names);
+  for (uint32_t end = after + 1; end <= kv_.passed_blocks(choice.kv); ++end) {
+    const BlockId slot = kv_.FindState(prefix.root, prefix.names[end - 1]);
+    if (slot == kNoBlock) continue;
+    prefix.states.push_back({end, kv_.checkpoints()->PlaceOf(choice.kv, end * kUnitTokens, slot)});
+  }
+  return prefix;
+}
+
+void DueStates::Start(const Choice& choice) {
+  if (!Concerns(choice)) return;
+  Turn& turn = TurnOf(choice) = {};
+  turn.seen_blocks = choice.first_computed;
+  if (choice.request->want.background) return;
+  std::erase_if(chats_, [&](const Chat& chat) { return TakeOver(chat, choice, &turn); });
+  const uint32_t distance = kv_.layout().checkpoint_distance() / kUnitTokens;
+  const uint32_t last_saved = LastEnd(turn.saved);
+  const std::vector<uint32_t> saved = std::exchange(turn.saved, {});
+  Prefix prefix = PrefixOf(choice, 0);
+  for (State& state : prefix.states) {
+    const bool placed = state.place != StatePlace::kNone;
+    if (turn.continues) {
+      // One state in each distance is enough for the earlier turns.
+      const bool first = turn.saved.empty() || turn.saved.back() / distance < state.end / distance;
+      state.saved = state.place == StatePlace::kShared || state.end == last_saved ||
+                    ((placed || first) && HasEnd(saved, state.end));
+    } else {
+      state.saved = placed || state.end == choice.first_computed;
+    }
+    if (state.saved) turn.saved.push_back(state.end);
+  }
+  if (last_saved > LastEnd(turn.saved)) turn.saved.push_back(last_saved);
+  std::erase_if(prefix.states, [](const State& state) { return !state.saved; });
+  if (!prefix.states.empty()) due_.push_back(std::move(prefix));
+}
+
+// If the choice continues the chat, tells its turn what was saved and returns true.
+bool DueStates::TakeOver(const Chat& chat, const Choice& choice, Turn* turn) {
+  const std::span<const BlockHash> names = choice.prompt().names;
+  const auto shares = [&](uint32_t end) {
+    return end <= names.size() && names[end - 1] == chat.prefix.names[end - 1];
+  };
+  bool continues = false;
+  for (const State& state : chat.prefix.states) {
+    if (!ServesNextTurn(state) || !shares(state.end)) continue;
+    continues = true;
+    const bool missed = state.end > choice.first_computed && !HasEnd(chat.saved, state.end);
+    if (missed && chat.waits) hurries_until_ = now_ + kHurryUs;
+  }
+  if (!continues) return false;
+  turn->continues = true;
+  turn->soon |= now_ < chat.rests_at;
+  for (const uint32_t end : chat.saved) {
+    if (end <= choice.first_computed && shares(end)) turn->saved.push_back(end);
+  }
+  return true;
+}
+
+void DueStates::Fork(const Choice& stem, const Choice& sibling) {
+  if (!Concerns(stem)) return;
+  Turn turn = TurnOf(stem);
+  TurnOf(sibling) = std::move(turn);
+}
+
+void DueStates::Continue(const Choice& choice) {
+  if (!Concerns(choice)) return;
+  const uint32_t passed = kv_.passed_blocks(choice.kv);
+  const uint32_t seen = std::exchange(TurnOf(choice).seen_blocks, passed);
+  if (passed > seen) AddDue(choice, PrefixOf(choice, seen), /*all_states=*/false);
+}
+
+void DueStates::Stop(const Choice& choice, bool all_states) {
+  const uint32_t last = kv_.passed_blocks(choice.kv);
+  if (!Concerns(choice) || last == 0) return;
+  Prefix prefix = PrefixOf(choice, 0);
+  std::vector<State>& states = prefix.states;
+  // Closing the sequence will leave a checkpoint at its last border.
+  if (states.empty() || states.back().end < last) states.push_back({last});
+  const bool has_next = std::any_of(states.begin(), states.end(),
+                                    [](const State& s) { return s.place == StatePlace::kNext; });
+  states.back().place =
+      has_next ? std::max(states.back().place, StatePlace::kEnd) : StatePlace::kNext;
+  AddDue(choice, prefix, all_states);
+  std::erase_if(states, [](const State& state) { return state.place <= StatePlace::kSpare; });
+  const bool of_client = !choice.request->want.background;
+  chats_.push_back({std::move(prefix), std::move(TurnOf(choice).saved),
+                    of_client ? now_ + kRestUs : 0, /*waits=*/of_client});
+  if (chats_.size() <= kMaxRecentChats) return;
+  if (chats_.front().waits) AddWithheld(chats_.front(), /*all_states=*/false);
+  chats_.pop_front();
+}
+
+// Whether a state should not wait.
+bool DueStates::IsDue(const Choice& choice, const Turn& turn, const State& state) const {
+  const uint32_t distance = kv_.layout().checkpoint_distance();
+  const uint32_t start = choice.first_computed * kUnitTokens;
+  const uint32_t prompt = std::max(start, choice.request->summary.prompt_tokens);
+  if (state.place == StatePlace::kNone) return false;
+  if (std::max(prompt, kv_.computed(choice.kv)) - start >= distance) return true;
+  if (choice.request->want.background) return false;
+  const bool is_long = prompt - start >= kLongTurnTokens;
+  if (state.place == StatePlace::kShared) return true;
+  if (state.place == StatePlace::kQuestion || state.place == StatePlace::kMark) {
+    return is_long && !turn.continues;
+  }
+  const uint32_t tokens = state.end * kUnitTokens;
+  const uint32_t saved = std::min(tokens, LastEnd(turn.saved) * kUnitTokens);
+  const bool after_long_header = state.place == StatePlace::kEnd && saved < tokens &&
+                                 tokens < prompt && prompt - saved > kMaxUnsavedHeaderTokens;
+  if (!ServesNextTurn(state) && !after_long_header) return false;
+  return !turn.soon || is_long || now_ < hurries_until_ || tokens - saved >= distance ||
+         cost_.MicrosecondsFor(cost_.Work(tokens - saved, saved)) >= kMaxUnsavedUs;
+}
+
+// Hands out the states of a running choice's prefix that are due for the first time.
+void DueStates::AddDue(const Choice& choice, const Prefix& prefix, bool all_states) {
+  Turn& turn = TurnOf(choice);
+  std::vector<State> states;
+  for (const State& state : prefix.states) {
+    const bool wanted = (all_states || !withholds_) && state.place > StatePlace::kSpare;
+    if (HasEnd(turn.saved, state.end) || !(wanted || IsDue(choice, turn, state))) continue;
+    states.push_back(state);
+    turn.saved.push_back(state.end);
+  }
+  if (states.empty()) return;
+  due_.push_back({prefix.root, prefix.names, prefix.used_at, std::move(states)});
+}
+
+// Hands out the states of a chat's last turn that are still cached.
+void DueStates::AddWithheld(Chat& chat, bool all_states) {
+  const Prefix& prefix = chat.prefix;
+  std::vector<State> states;
+  for (State state : prefix.states) {
+    state.saved = HasEnd(chat.saved, state.end);
+    if (!all_states && (state.saved || !ServesNextTurn(state))) continue;
+    if (kv_.FindState(prefix.root, prefix.names[state.end - 1]) == kNoBlock) continue;
+    states.push_back(state);
+    if (!state.saved) chat.saved.push_back(state.end);
+  }
+  chat.waits = false;
+  if (states.empty()) return;
+  due_.push_back({prefix.root, prefix.names, prefix.used_at, std::move(states)});
+}
+
+void DueStates::AdvanceTo(TimeUs now) {
+  now_ = now;
+  for (Chat& chat : chats_) {
+    const bool over = now >= chat.rests_at || now < hurries_until_;
+    if (chat.waits && over) AddWithheld(chat, /*all_states=*/false);
+  }
+}
+
+void DueStates::WithholdNothing() {
+  withholds_ = false;
+  // The newest first, because a stopping server has little time.
+  for (size_t i = chats_.size(); i-- > 0;) AddWithheld(chats_[i], /*all_states=*/true);
+}
+
+void DueStates::DropRoot(const BlockHash& root) {
+  std::erase_if(chats_, [&](const Chat& chat) { return chat.prefix.root == root; });
+}
+
+}  // namespace kvasir

@@ -1,0 +1,102 @@
+// DueStates: decides which checkpoints go to the stores, and when.
+//
+// A state is as large as the KV of a whole distance between checkpoints. So a turn that computes a
+// distance or more saves all its checkpoints as they are taken, and a shorter one saves only:
+//
+//   - those that other chats share, and in the long first prompt of a chat its question and marks;
+//   - the one that serves the next turn. If the turns of a chat follow each other within seconds,
+//     this one waits until the chat rests, unless much would be lost without it.
+//
+// The other checkpoints of a chat's last turn are due when the server stops. Those that were saved
+// earlier are due again whenever a request uses their prefix, in case a store has lost them.
+//
+// Thread: engine thread.
+#ifndef KVASIR_ENGINE_STORES_DUE_STATES_H_
+#define KVASIR_ENGINE_STORES_DUE_STATES_H_
+
+#include <cstdint>
+#include <deque>
+#include <span>
+#include <utility>
+#include <vector>
+
+#include "base/clock.h"
+#include "engine/scheduler/active_request.h"
+#include "engine/scheduler/step_cost.h"
+#include "kv/kv_cache.h"
+
+namespace kvasir {
+
+class DueStates {
+ public:
+  // Turns follow each other soon if less time lies between them.
+  static constexpr TimeUs kRestUs = 10'000'000;
+
+  struct State {
+    uint32_t end = 0;  // It lies after so many blocks.
+    StatePlace place = StatePlace::kNone;
+    bool saved = false;  // It was due before.
+  };
+  // Checkpoints of one prefix, in its order.
+  struct Prefix {
+    BlockHash root;
+    std::vector<BlockHash> names;  // At least up to the last state.
+    TimeUs used_at = 0;
+    std::vector<State> states;
+  };
+
+  // The references must outlive it.
+  DueStates(const KvCache& kv, const StepCost& cost) : kv_(kv), cost_(cost) {}
+
+  // These four follow StoreSaver's. They do nothing if the layout has no states.
+  void Start(const Choice& choice);
+  void Fork(const Choice& stem, const Choice& sibling);
+  void Continue(const Choice& choice);
+  void Stop(const Choice& choice, bool all_states);
+
+  // Call it before each plan.
+  void AdvanceTo(TimeUs now);
+  // The last turn's checkpoints of all recent chats are due, and from now on every checkpoint is.
+  void WithholdNothing();
+  void DropRoot(const BlockHash& root);
+
+  // Returns what has become due since the last call.
+  std::vector<Prefix> Take() { return std::exchange(due_, {}); }
+
+ private:
+  // A running choice.
+  struct Turn {
+    bool continues = false;  // An earlier turn of its chat is known,
+    bool soon = false;       // and has only just ended.
+    uint32_t seen_blocks = 0;
+    std::vector<uint32_t> saved;  // The ends of its prefix at which a state was due.
+  };
+  // The last turn of a chat.
+  struct Chat {
+    Prefix prefix;
+    std::vector<uint32_t> saved;  // As in Turn.
+    TimeUs rests_at = 0;
+    bool waits = false;  // The states for its next turn are due when it rests.
+  };
+
+  bool Concerns(const Choice& choice) const;
+  Turn& TurnOf(const Choice& choice);
+  bool TakeOver(const Chat& chat, const Choice& choice, Turn* turn);
+  Prefix PrefixOf(const Choice& choice, uint32_t after) const;
+  bool IsDue(const Choice& choice, const Turn& turn, const State& state) const;
+  void AddDue(const Choice& choice, const Prefix& prefix, bool all_states);
+  void AddWithheld(Chat& chat, bool all_states);
+
+  const KvCache& kv_;
+  const StepCost& cost_;
+  std::vector<Turn> turns_;  // [sequence]
+  std::deque<Chat> chats_;   // The oldest first.
+  std::vector<Prefix> due_;
+  TimeUs now_ = 0;
+  TimeUs hurries_until_ = 0;  // No state waits before then, because one was evicted meanwhile.
+  bool withholds_ = true;
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_ENGINE_STORES_DUE_STATES_H_
