@@ -48,6 +48,7 @@ Engine::Options OptionsFor(LoadedModel& model, Speculation speculate) {
   options.cost = model.cost();
   options.has_head = model.text().vectors().has_head;
   options.draft = model.DraftForEngine();
+  options.encoder = model.image_encoder();
   return options;
 }
 
@@ -91,6 +92,9 @@ StatusOr<Answer> Answerer::Generate(Prompt prompt, SequenceOptions options,
       answer.text += event.text;
       show(event.text);
     }
+  }
+  if (news.end->end == RequestEnd::kNoMemory) {
+    return ResourceExhausted("there is no memory to encode an image; lower --image-max-tokens");
   }
   answer.prompt_s = first_token - start;
   answer.decode_s = NowSeconds() - first_token;

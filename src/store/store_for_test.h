@@ -29,6 +29,7 @@ class FaultyStore final : public BlockStore {
   void set_faults(bool faults) { faults_ = faults; }
   uint64_t blocks() const { return blocks_.size(); }
   void Clear() { blocks_.clear(); }
+  using BlockStore::Erase;
   void Erase(const BlockHash& name, uint32_t group) { blocks_.erase({name, group}); }
 
   void Find(StoreFind find) override {
