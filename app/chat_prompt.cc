@@ -1,11 +1,14 @@
 #include "chat_prompt.h"
 
+#include <absl/strings/escaping.h>
+
 #include <ctime>
 #include <optional>
 #include <utility>
 
 #include "engine/prompt_of_chat.h"
 #include "gguf/file.h"
+#include "image/decode.h"
 #include "io/text_file.h"
 #include "text/utf8.h"
 
@@ -16,6 +19,15 @@ StatusOr<std::unique_ptr<TextModel>> LoadTextModel(const ModelPath& model) {
   StatusOr<std::unique_ptr<TextModel>> text = TextModel::Load(source->gguf());
   if (!text.ok()) return source->Explain(text.status());
   return text;
+}
+
+StatusOr<ImageFile> ReadImageFile(const std::string& path) {
+  constexpr size_t kMaxImageFileBytes = size_t{256} << 20;
+  KV_ASSIGN_OR_RETURN(const std::string bytes, ReadBinary(path, kMaxImageFileBytes));
+  if (const Status header = ReadImageHeader(bytes).status(); !header.ok()) {
+    return InvalidArgument("{}: the image {}", InputName(path), MessageOf(header));
+  }
+  return ImageFile{InputName(path), jinja::Value::String(absl::Base64Escape(bytes), false)};
 }
 
 std::tm LocalTimeNow() {
@@ -79,15 +91,30 @@ StatusOr<Prompt> ChatPrompt::Encode(std::span<const ChatMessage> messages, Wante
                                     SequenceOptions* answer) const {
   using jinja::Value;
   jinja::ValueList list;
+  ChatImages images;
   for (const ChatMessage& message : messages) {
+    std::string content;
+    for (const ImageFile& file : message.images) content += images.Add(file) + '\n';
+    content += RepairUtf8(message.content);
     list.push_back(Value::Dict({{"role", Value::String(message.role, false)},
-                                {"content", Value::String(RepairUtf8(message.content), false)}}));
+                                {"content", Value::String(content, false)}}));
   }
   ChatInput input;
   input.messages = Value::Sequence(std::move(list));
   input.now = LocalTimeNow();
-  StatusOr<RenderedChat> chat =
-      PromptOfChat(template_, text_->tokenizer(), input, {.places = places});
+  PromptOptions options = {.places = places};
+  std::optional<ImageReader> reader;
+  if (!images.empty()) {
+    if (!ShowsImages(template_, text_->images())) {
+      return InvalidArgument(
+          "--image: {}", text_->images() == nullptr
+                             ? "this model cannot see; a GGUF file needs its encoder, --mmproj FILE"
+                             : "the chat template writes no marker for images");
+    }
+    options.images = &reader.emplace(*text_->images(), images, ImageReader::Options());
+  }
+  StatusOr<RenderedChat> chat = PromptOfChat(template_, text_->tokenizer(), input, options);
+  if (reader.has_value() && !reader->failed_path().empty()) return chat.status();
   if (!chat.ok()) return TemplateProblem(chat.status(), "chat template");
   if (const AnswerFormat& format = template_.answer_format(); !format.thoughts.open.empty()) {
     answer->thoughts = ThoughtTracker(

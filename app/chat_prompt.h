@@ -10,8 +10,10 @@
 #include <string>
 #include <string_view>
 #include <utility>
+#include <vector>
 
 #include "base/status.h"
+#include "engine/images/chat_images.h"
 #include "engine/prompt.h"
 #include "engine/scheduler/sequence.h"
 #include "engine/text_model.h"
@@ -23,7 +25,11 @@ namespace kvasir {
 struct ChatMessage {
   std::string role;  // "system", "user", "assistant".
   std::string content;
+  std::vector<ImageFile> images = {};  // They come before the content.
 };
+
+// Reads a file, and checks its header. Errors name it.
+StatusOr<ImageFile> ReadImageFile(const std::string& path);
 
 // The tokenizer and the chat template of a model. Errors name it.
 StatusOr<std::unique_ptr<TextModel>> LoadTextModel(const ModelPath& model);

@@ -49,6 +49,12 @@ class RunCommand : public Command {
     prompt_option("--prompt-tokens", &prompt_tokens_, "IDS",
                   "The prompt as token ids, such as 1,2,3; used as they are")
         .Check(TokenIdsProblem);
+    options
+        .Add("--image", &image_paths_,
+             "Show this PNG, JPEG, WebP or GIF file before the prompt; may be repeated")
+        .Type("FILE")
+        .CommandLineOnly()
+        .Group("Prompt");
     options.Add("--system", &system_, "System message for the chat template")
         .Type("TEXT")
         .Group("Prompt");
@@ -75,11 +81,14 @@ class RunCommand : public Command {
   }
 
   StatusOr<int> Run() override {
-    if (prompt_count() == 0 && IsTerminal(STDIN_FILENO) && !raw_ && !json_ && !ignore_eos_) {
+    if (prompt_count() == 0 && IsTerminal(STDIN_FILENO) && !raw_ && !json_ && !ignore_eos_ &&
+        image_paths_.empty()) {
       return RunChat(
           {flags_, speculate_, sampling_, thinking_, system_, template_path_, max_tokens_});
     }
+    KV_RETURN_IF_ERROR(ReadImages());
     KV_RETURN_IF_ERROR(ReadPrompt());
+    if (images_.empty()) flags_.encoder_flags.off = true;
     KV_RETURN_IF_ERROR(flags_.Fetch());
     KV_RETURN_IF_ERROR(speculate_.FetchDraft(flags_.models_dir));
     const double start = NowSeconds();
@@ -135,6 +144,16 @@ class RunCommand : public Command {
     LogLine("the standard input was not read; -f - puts it before the prompt");
   }
 
+  Status ReadImages() {
+    for (const std::string& path : image_paths_) {
+      if (raw_ || prompt_tokens_.has_value()) {
+        return InvalidArgument("run: --image does not go with {}", raw_ ? "--raw" : "token ids");
+      }
+      KV_ASSIGN_OR_RETURN(images_.emplace_back(), ReadImageFile(path));
+    }
+    return OkStatus();
+  }
+
   // Checks and loads what can be judged without the model, so that mistakes do not wait for it.
   Status ReadPrompt() {
     const int given = prompt_count();
@@ -182,9 +201,9 @@ class RunCommand : public Command {
     }
     const bool has_template = text.chat_template().has_value() || !template_path_.empty();
     if (raw_ || !has_template) {
-      if (!system_.empty()) {
-        return InvalidArgument("{}: --system needs a chat template, and this model has none",
-                               flags_.shown());
+      if (!system_.empty() || !images_.empty()) {
+        return InvalidArgument("{}: {} needs a chat template, and this model has none",
+                               flags_.shown(), system_.empty() ? "--image" : "--system");
       }
       return Prompt{text.tokenizer().Encode(*prompt_)};
     }
@@ -192,7 +211,7 @@ class RunCommand : public Command {
                         ChatPrompt::Create(text, template_path_, thinking_.Defaults()));
     std::vector<ChatMessage> messages;
     if (!system_.empty()) messages.push_back({"system", system_});
-    messages.push_back({"user", *prompt_});
+    messages.push_back({"user", *prompt_, images_});
     return chat.Encode(messages, WantedPlaces::kNone, answer);  // No prompt follows.
   }
 
@@ -223,6 +242,8 @@ class RunCommand : public Command {
   std::optional<std::string> prompt_;
   std::optional<std::string> prompt_file_;
   std::optional<std::string> prompt_tokens_;
+  std::vector<std::string> image_paths_;
+  std::vector<ImageFile> images_;
   std::string system_;
   std::string template_path_;
   std::optional<uint32_t> max_tokens_;

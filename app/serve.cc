@@ -56,6 +56,9 @@ constexpr std::chrono::milliseconds kFlushAtOnce{500};
 constexpr std::chrono::seconds kCloseStores{10};
 // What all handlers together may make of their bodies at one time; bench/limits.py measures it.
 constexpr uint64_t kHandlerBytes = uint64_t{1} << 30;
+constexpr size_t kMaxBodyWithImagesBytes = size_t{64} << 20;
+// One request may have half of it, which is enough to decode a photograph of 48 million pixels.
+constexpr size_t kRequestMemoryWithImagesBytes = size_t{512} << 20;
 
 std::string PrefillChunkProblem(const std::string& text) {
   if (text == "auto") return {};
@@ -236,7 +239,7 @@ class ServeCommand : public Command {
     KV_RETURN_IF_ERROR(scheduler_.speculate.FetchDraft(flags_.models_dir));
     if (served_names_.empty()) served_names_.push_back(NameOfModel(typed, flags_.path));
     KV_ASSIGN_OR_RETURN(ApiService::Options api, ApiOptions());
-    KV_ASSIGN_OR_RETURN(HttpServer::Options http, HttpOptions());
+    KV_ASSIGN_OR_RETURN(HttpServer::Options http, HttpOptions(api.max_text_bytes));
     request_bytes_ = http.memory_bytes + kHandlerBytes;
     EtcdAccess etcd;
     std::string own_host;
@@ -265,6 +268,9 @@ class ServeCommand : public Command {
     if (!loaded.ok()) {
       server->Stop();
       return loaded;
+    }
+    if (serving.served->sees_images() && !http_.request_memory.has_value()) {
+      server->GrowMemoryTo(kRequestMemoryWithImagesBytes);
     }
     service.SetReady(serving.served);
     SayReady(serving, *server);
@@ -324,10 +330,11 @@ class ServeCommand : public Command {
         .Type("HOST")
         .Group(group);
     options.AddFlag("--no-page", &no_page_, "Serve no web page at /").Group(group);
-    options.Add("--max-body", &max_body_, "Largest request body")
+    options
+        .Add("--max-body", &max_body_,
+             "Largest request body (default: 16M, or 64M with its images)")
         .Type("SIZE")
         .Check(ByteSizeProblem)
-        .ShowDefault()
         .Group(group);
     options.Add("--max-connections", &max_connections_, "Most open connections; others get 503")
         .Type("N")
@@ -358,6 +365,9 @@ class ServeCommand : public Command {
     KV_ASSIGN_OR_RETURN(options.api_keys, keys_.Read());
     options.hides_other_keys = keys_.given() && metrics_port_.given();
     options.request_timeout_us = static_cast<TimeUs>(request_timeout_s_ * 1e6);
+    if (max_body_.has_value()) {
+      KV_ASSIGN_OR_RETURN(options.max_text_bytes, ParseByteSize(*max_body_));
+    }
     options.version = kVersion;
     options.page = !no_page_;
     options.log_json = log_json_;
@@ -371,13 +381,16 @@ class ServeCommand : public Command {
     return options;
   }
 
-  StatusOr<HttpServer::Options> HttpOptions() const {
+  StatusOr<HttpServer::Options> HttpOptions(size_t max_text_bytes) const {
     HttpServer::Options options;
     options.host = host_;
     options.port = static_cast<uint16_t>(port_);
     options.max_connections = max_connections_;
-    KV_ASSIGN_OR_RETURN(options.max_body_bytes, ParseByteSize(max_body_));
+    options.max_body_bytes = max_text_bytes;
     KV_RETURN_IF_ERROR(http_.Apply(keys_.given(), &options));
+    if (!max_body_.has_value()) {
+      options.max_body_bytes = std::min(options.memory_bytes / 4, kMaxBodyWithImagesBytes);
+    }
     return options;
   }
 
@@ -438,6 +451,9 @@ class ServeCommand : public Command {
         PrintError("kvasir: {}: {}; chat requests will be refused\n", flags_.shown(),
                    MessageOf(parsed.status()));
       }
+    }
+    if (model.text().images() != nullptr && !served->sees_images()) {
+      LogLine("the chat template writes no marker for images, so the model gets a note instead");
     }
     Engine::Options options;
     options.scheduler = scheduler_.ToOptions(needs.max_logits_rows);
@@ -555,7 +571,7 @@ class ServeCommand : public Command {
   MetricsPort metrics_port_;
   uint64_t request_bytes_ = 0;  // The most that requests take, in the budget and in handlers.
   bool no_page_ = false;
-  std::string max_body_ = "16M";
+  std::optional<std::string> max_body_;
   uint32_t max_connections_ = 1024;
   float request_timeout_s_ = 0.0f;
   float drain_timeout_s_ = 30.0f;

@@ -1,4 +1,4 @@
-kvasir_module(api ONE_UNIT DEPS base http text kv store engine TEST_LIBS kvasir_fake_runner)
+kvasir_module(api ONE_UNIT DEPS base http text image kv store engine TEST_LIBS kvasir_fake_runner)
 target_compile_options(kvasir_api PRIVATE -O1)
 
 # The page that people see at GET /.

@@ -27,6 +27,15 @@ SchemaContext ApiCall::schema_context() const {
   return context;
 }
 
+std::optional<ApiError> ApiCall::CheckBodyBytes(size_t image_bytes) const {
+  const size_t most = service.options().max_text_bytes;
+  if (body_bytes <= image_bytes + most) return std::nullopt;
+  ApiError error = BadField("", "Apart from images, the body is larger than {} bytes.", most);
+  error.status = 413;
+  error.code = "body_too_large";
+  return error;
+}
+
 std::optional<ApiError> ApiCall::Hold(size_t bytes) const {
   const std::optional<HttpError> refusal = exchange->Hold(bytes);
   if (!refusal.has_value()) return std::nullopt;

@@ -33,6 +33,7 @@ struct ApiCall {
   std::shared_ptr<const ServedModel> model;  // nullptr only on routes with kWhileLoading.
   uint32_t tenant = 0;                       // The number of the request's key; 0 if it has none.
   std::string key_name = {};  // From ApiService::KeyNameOf; empty if its key is wrong.
+  size_t body_bytes = exchange->request().body.size();  // Handlers take the body away.
 
   const HttpRequest& request() const { return exchange->request(); }
 
@@ -43,6 +44,9 @@ struct ApiCall {
   StopCheck stop_check(std::optional<double> timeout_s = {}) const;
   // The model's, with stop_check. REQUIRES: a model.
   SchemaContext schema_context() const;
+
+  // 413 if the body is too large without so many bytes of images. Text takes far more memory than they.
+  std::optional<ApiError> CheckBodyBytes(size_t image_bytes) const;
 
   // HttpExchange::Hold, with the refusal as an error of the API.
   std::optional<ApiError> Hold(size_t bytes) const;

@@ -7,6 +7,7 @@
 #include "api/cache/next_turns.h"
 #include "api/generation_exchange.h"
 #include "api/handlers.h"
+#include "api/prompt/make_prompt.h"
 
 namespace kvasir {
 namespace {
@@ -19,11 +20,12 @@ std::optional<ApiError> ReadChat(const ApiCall& call, PromptUse use, ChatRequest
   if (error.has_value()) return error;
   request->prompt.chat.stop = call.stop_check(request->generation.timeout_s);
   const ServedModel& model = *call.model;
-  const std::tm now = call.service.LocalTime();
-  error = MakePrompt(model, request->prompt, now, use, chat);
+  std::optional<std::string> salt;
+  if (!request->generation.no_store) salt = request->generation.cache_salt;
+  error = MakePrompt(call, request->prompt, use, salt, chat);
   const bool too_long = error.has_value() && error->overflow.has_value();
   if (too_long && request->generation.truncate_prompt_tokens != 0) {
-    error = MakePrompt(model, request->prompt, now, PromptUse::kTokens, chat);
+    error = MakePrompt(call, request->prompt, PromptUse::kTokens, salt, chat);
   }
   if (!error.has_value()) TruncatePrompt(model, request->generation, &chat->prompt);
   return error;
@@ -73,6 +75,7 @@ void HandleChat(const ApiCall& call) {
   adjustments.made[Adjustments::kSimplerSchemas] = chat.fallbacks.schemas != SchemaForm::kShown;
   adjustments.made[Adjustments::kTranscript] = chat.fallbacks.transcript;
   generation.prompts.front() = std::move(chat.prompt);
+  generation.pixel_bytes = chat.pixel_bytes;
   if (call.service.options().log_prompts) generation.log_text = chat.text.bytes();
   // The length comes first, so that no grammar is built for more tools than the context can hold.
   const ChatPromptInput& input = request.prompt;
@@ -85,7 +88,7 @@ void HandleChat(const ApiCall& call) {
   if (!parameters.no_store && parameters.truncate_prompt_tokens == 0) {
     generation.comparison = call.service.recent_chats().Add(
         model.root(call.service.SaltOf(call.tenant, parameters.cache_salt)),
-        ChatOutline(input.chat, generation.prompts.front().tokens));
+        ChatOutline(input.chat, generation.prompts.front()));
   }
   generation.turn = BeginTurn(call, generation, std::move(request.prompt), chat.text.view());
   std::unique_ptr<ReplyWriter> writer = call.route.protocol->make_writer(generation);

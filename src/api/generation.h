@@ -27,6 +27,7 @@ struct Echo {
 struct Generation {
   GenerationParameters parameters;
   std::vector<Prompt> prompts;
+  size_t pixel_bytes = 0;        // As in RenderedChat.
   std::vector<Echo> echoes;      // By prompt; may be empty.
   AnswerParser::Options answer;  // How to find thoughts and calls in the answer to a chat.
   ToolAliases aliases;

@@ -48,7 +48,7 @@ size_t RequestBytes(const Generation& generation) {
   const SequenceOptions& options = parameters.sequence;
   size_t stop_bytes = 0;
   for (const std::string& stop : options.stops) stop_bytes += stop.size();
-  size_t bytes = generation.log_text.size();
+  size_t bytes = generation.log_text.size() + generation.pixel_bytes;
   if (options.grammar != nullptr) bytes += options.grammar->bytes();
   for (size_t i = 0; i < generation.prompts.size(); ++i) {
     const size_t prompt_tokens = generation.prompts[i].tokens.size();
@@ -142,7 +142,7 @@ GenerationExchange::GenerationExchange(const ApiCall& call, Generation generatio
     if (!call.service.options().log_trace) continue;
     parts_[i].trace_blocks =
         TraceBlocks(parameters_.no_store ? PrivateRoot(root_, call.service.NextRandom()) : root_,
-                    generation_.prompts[i].tokens);
+                    generation_.prompts[i]);
   }
 }
 

@@ -19,11 +19,11 @@ namespace {
 using enum ApiRoute::Trait;
 
 constexpr ApiRoute kRoutes[] = {
-    {"POST", "/v1/chat/completions", HandleChat, &kOpenAiProtocol},
-    {"POST", "/v1/responses", HandleChat, &kResponsesProtocol},
-    {"POST", "/v1/responses/input_tokens", HandleInputTokens, &kResponsesProtocol},
-    {"POST", "/v1/messages", HandleChat, &kMessagesProtocol},
-    {"POST", "/v1/messages/count_tokens", HandleCountTokens, &kMessagesProtocol},
+    {"POST", "/v1/chat/completions", HandleChat, &kOpenAiProtocol, kImages},
+    {"POST", "/v1/responses", HandleChat, &kResponsesProtocol, kImages},
+    {"POST", "/v1/responses/input_tokens", HandleInputTokens, &kResponsesProtocol, kImages},
+    {"POST", "/v1/messages", HandleChat, &kMessagesProtocol, kImages},
+    {"POST", "/v1/messages/count_tokens", HandleCountTokens, &kMessagesProtocol, kImages},
     {"POST", "/v1/completions", HandleCompletion, &kOpenAiProtocol},
     {"POST", "/infill", HandleInfill, &kInfillProtocol},
     {"POST", "/v1/embeddings", HandleEmbeddings, &kOpenAiProtocol},
@@ -35,7 +35,7 @@ constexpr ApiRoute kRoutes[] = {
     {"GET", "/v1/models", HandleModels, &kOpenAiProtocol, kWhileLoading | kNotLogged},
     {"GET", "/v1/models/{id}", HandleModel, &kOpenAiProtocol, kWhileLoading},
     // For clients whose base URL lacks "/v1".
-    {"POST", "/chat/completions", HandleChat, &kOpenAiProtocol},
+    {"POST", "/chat/completions", HandleChat, &kOpenAiProtocol, kImages},
     {"GET", "/models", HandleModels, &kOpenAiProtocol, kWhileLoading | kNotLogged},
     {"POST", "/tokenize", HandleTokenize, &kOpenAiProtocol},
     {"GET", "/tokenizer_info", HandleTokenizerInfo, &kOpenAiProtocol},
@@ -44,9 +44,9 @@ constexpr ApiRoute kRoutes[] = {
     {"GET", "/metrics", HandleMetrics, &kOpenAiProtocol, kWhileLoading | kNotLogged},
     {"GET", "/v1/kv", HandleKvList, &kOpenAiProtocol, kNotLogged},
     {"GET", "/v1/kv/losses", HandleKvLosses, &kOpenAiProtocol, kNotLogged},
-    {"POST", "/v1/kv/find", HandleKvFind, &kOpenAiProtocol, kNotLogged},
-    {"POST", "/v1/kv/pin", HandleKvPin, &kOpenAiProtocol},
-    {"POST", "/v1/kv/unpin", HandleKvUnpin, &kOpenAiProtocol},
+    {"POST", "/v1/kv/find", HandleKvFind, &kOpenAiProtocol, kNotLogged | kImages},
+    {"POST", "/v1/kv/pin", HandleKvPin, &kOpenAiProtocol, kImages},
+    {"POST", "/v1/kv/unpin", HandleKvUnpin, &kOpenAiProtocol, kImages},
     {"POST", "/v1/kv/clear", HandleKvClear, &kOpenAiProtocol},
     // Probes send no key, and these replies say nothing about any request.
     {"GET", "/health", HandleHealth, &kOpenAiProtocol, kNoKey | kNotLogged},
@@ -70,6 +70,8 @@ void Dispatch(ApiService& service, const ApiRoute& route, std::shared_ptr<HttpEx
   if (call.model == nullptr && !route.has(kWhileLoading)) {
     return call.Fail(NotAvailable("The model is being loaded"));
   }
+  const std::optional<ApiError> too_large = call.CheckBodyBytes(0);
+  if (too_large.has_value() && !route.has(kImages)) return call.Fail(*too_large);
   route.handler(call);
 }
 

@@ -27,6 +27,7 @@ struct ApiRoute {
     kWhileLoading = 2,  // The handler also runs before the model is loaded.
     kNotLogged = 4,     // Called every few seconds; lines about it would hide the other requests.
     kPage = 8,          // Exists only if the page is switched on.
+    kImages = 16,       // The body may be larger by its images. MakePrompt checks the rest.
   };
 
   const char* method;

@@ -1,7 +1,6 @@
 #include "api/served_model.h"
 
 #include <algorithm>
-#include <ctime>
 #include <string_view>
 #include <utility>
 
@@ -20,36 +19,8 @@ SchemaContext ServedModel::schema_context() const {
   context.developer_is_system =
       !chat_template.has_value() || chat_template->source().find("developer") == std::string::npos;
   context.grammars = grammars.get();
+  context.sees_images = sees_images();
   return context;
-}
-
-std::optional<ApiError> MakePrompt(const ServedModel& model, const ChatPromptInput& input,
-                                   const std::tm& now, PromptUse use, RenderedChat* out) {
-  if (!model.chat_template.has_value()) {
-    return BadField(
-        input.field,
-        "This model has no chat template: use /v1/completions, or start the server with "
-        "--chat-template FILE");
-  }
-  ChatInput chat = input.chat;
-  chat.now = now;
-  PromptOptions options = {.continue_final_message = input.continue_final_message};
-  if (use >= PromptUse::kLookUp) options.context_tokens = model.context_tokens;
-  if (use == PromptUse::kCompute) options.places = model.engine->wanted_places();
-  StatusOr<RenderedChat> rendered =
-      use == PromptUse::kText
-          ? RenderChat(*model.chat_template, chat, input.continue_final_message)
-          : PromptOfChat(*model.chat_template, model.text->tokenizer(), chat, options);
-  if (!rendered.ok()) {
-    return RefusedField(input.field, "The chat template refuses these messages", rendered.status());
-  }
-  if (const std::optional<uint64_t> least = rendered->too_many_tokens) {
-    ApiError error = model.TooLong(*least, 1, "messages", /*at_least=*/true);
-    error.param = input.field;
-    return error;
-  }
-  *out = *std::move(rendered);
-  return std::nullopt;
 }
 
 ApiError ServedModel::TooLong(uint64_t prompt_tokens, uint64_t completion_tokens,
@@ -93,12 +64,22 @@ bool TruncatePrompt(const ServedModel& model, const GenerationParameters& parame
     kept = int64_t{model.context_tokens} - (wanted < model.context_tokens ? wanted : least);
   }
   std::vector<TokenId>& tokens = prompt->tokens;
-  const int64_t dropped = std::ssize(tokens) - kept;
+  int64_t dropped = std::ssize(tokens) - kept;
   if (kept <= 0 || dropped <= 0) return false;
   const Tokenizer& tokenizer = model.text->tokenizer();
   const bool keeps_first = kept > 1 && tokenizer.adds_bos() && tokens.front() == tokenizer.bos();
-  const auto begin = tokens.begin() + (keeps_first ? 1 : 0);
-  tokens.erase(begin, begin + dropped);
+  const int first = keeps_first ? 1 : 0;
+  std::vector<PromptImage> images;
+  for (PromptImage& image : prompt->images) {
+    if (image.offset < first + dropped) {
+      dropped = std::max<int64_t>(dropped, image.end() - first);
+    } else {
+      image.offset -= dropped;
+      images.push_back(std::move(image));
+    }
+  }
+  prompt->images = std::move(images);
+  tokens.erase(tokens.begin() + first, tokens.begin() + first + dropped);
   tokens.shrink_to_fit();
   prompt->places = {};
   return true;

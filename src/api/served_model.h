@@ -49,7 +49,11 @@ struct ServedModel {
   bool sort_tools = false;                     // Prompts list the tools by name.
   std::string fingerprint;  // Identifies build and model; changes whenever answers may change.
   std::shared_ptr<GrammarCache> grammars = std::make_shared<GrammarCache>();
+  std::shared_ptr<KnownImages> known_images = std::make_shared<KnownImages>();
 
+  bool sees_images() const {
+    return chat_template.has_value() && ShowsImages(*chat_template, text->images());
+  }
   SchemaContext schema_context() const;
   // To how many tokens a prompt without an answer is cut; nullopt if the request cuts none.
   std::optional<uint32_t> TruncatedLength(const GenerationParameters& parameters) const {
@@ -61,19 +65,6 @@ struct ServedModel {
   ApiError TooLong(uint64_t prompt_tokens, uint64_t completion_tokens, std::string_view where,
                    bool at_least = false) const;
 };
-
-// What the engine is to do with a chat's prompt, which decides how much of it is made.
-enum class PromptUse : uint8_t {
-  kText,     // Nothing: only the text is wanted.
-  kTokens,   // Nothing: the tokens are wanted, however many they are.
-  kLookUp,   // It is counted or searched for, so it must be able to fit the context.
-  kCompute,  // It is computed, so it also has the places that the cache wants.
-};
-
-// PromptOfChat for a request. `now` is local time. 400 when the model has no template, the template
-// refuses the messages, or their text is far too long.
-std::optional<ApiError> MakePrompt(const ServedModel& model, const ChatPromptInput& input,
-                                   const std::tm& now, PromptUse use, RenderedChat* out);
 
 // Fills `out` with how to read the answer to such a prompt. Sets the grammar of the whole answer
 // and the tracker of its thoughts in `parameters`. `unenforced_count` is as for MakeCallGrammar.
@@ -88,7 +79,7 @@ std::optional<ApiError> PrepareInfill(const ServedModel& model, std::string_view
                                       GenerationParameters* parameters);
 
 // Applies "truncate_prompt_tokens", and returns whether that drops tokens. The first token stays if the
-// model needs it before every text.
+// model needs it before every text. An image that would be cut goes as a whole.
 bool TruncatePrompt(const ServedModel& model, const GenerationParameters& parameters,
                     Prompt* prompt);
 

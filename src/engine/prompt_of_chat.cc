@@ -202,6 +202,7 @@ StatusOr<RenderedChat> PromptOfChat(const ChatTemplate& chat_template, const Tok
     rendered.too_many_tokens = prompt.tokens.size();
   } else if (!prompt.images.empty()) {
     KV_RETURN_IF_ERROR(options.images->Name(rendered.units, chat.stop, &prompt.images));
+    rendered.pixel_bytes = options.images->kept_bytes();
   }
   if (options.places != WantedPlaces::kNone && prompt.tokens.size() <= options.context_tokens) {
     prompt.places = FindPlaces({chat_template, tokenizer, chat, rendered, options.images},

@@ -31,6 +31,7 @@ struct RenderedChat {
   size_t begun_bytes = 0;           // As in BegunPrompt.
   std::vector<ImageReader::PlacedUnit> units;
   Prompt prompt;
+  size_t pixel_bytes = 0;  // The most that the pixels of its images take.
   // Set if the prompt has at least so many tokens and fills the context, and is therefore unfinished:
   // its images were not decoded, or its text was not even tokenized.
   std::optional<uint64_t> too_many_tokens;

@@ -4,6 +4,11 @@
 
 namespace kvasir {
 
+void MemoryBudget::GrowTo(size_t bytes) {
+  MutexLock lock(mutex_);
+  bytes_ = std::max(bytes_.load(), bytes);
+}
+
 size_t MemoryBudget::used_bytes() const {
   MutexLock lock(mutex_);
   return used_bytes_;

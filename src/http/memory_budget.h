@@ -58,6 +58,9 @@ class MemoryBudget {
 
   explicit MemoryBudget(size_t bytes) : bytes_(bytes) {}
 
+  // Any thread. A smaller size changes nothing.
+  void GrowTo(size_t bytes) KV_EXCLUDES(mutex_);
+
   size_t bytes() const { return bytes_; }
   size_t max_share_bytes() const { return bytes_ / 2; }
   size_t used_bytes() const KV_EXCLUDES(mutex_);
@@ -69,7 +72,7 @@ class MemoryBudget {
       KV_REQUIRES(mutex_);
   void Set(Share* share, size_t bytes) KV_REQUIRES(mutex_);
 
-  const size_t bytes_;
+  std::atomic<size_t> bytes_;  // Changed under the mutex.
   mutable Mutex mutex_;
   size_t used_bytes_ KV_GUARDED_BY(mutex_) = 0;
   std::vector<Share*> shares_ KV_GUARDED_BY(mutex_);  // Those that are not 0, oldest first.

@@ -72,6 +72,7 @@ class HttpServer::Core : public std::enable_shared_from_this<HttpServer::Core> {
   HttpServerCounters counters() const KV_EXCLUDES(mutex_);
   const Tcp::endpoint& endpoint() const { return endpoint_; }
   asio::io_context& loop() { return io_; }
+  MemoryBudget& memory() { return service_->memory; }
 
   void PostTo(const Strand& strand, std::function<void()> function) KV_EXCLUDES(mutex_);
   void Forget(uint64_t id) KV_EXCLUDES(mutex_);
@@ -462,6 +463,7 @@ bool HttpServer::WaitDrained(std::chrono::milliseconds timeout) {
   return core_->WaitDrained(timeout);
 }
 void HttpServer::Stop() { core_->Stop(); }
+void HttpServer::GrowMemoryTo(size_t bytes) { core_->memory().GrowTo(bytes); }
 HttpServerCounters HttpServer::counters() const { return core_->counters(); }
 boost::asio::io_context& HttpServer::loop() { return core_->loop(); }
 

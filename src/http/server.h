@@ -241,6 +241,9 @@ class HttpServer {
   // worker.
   void Stop();
 
+  // Raises Options::memory_bytes. Any thread.
+  void GrowMemoryTo(size_t bytes);
+
   HttpServerCounters counters() const;
 
   // The event loop of the workers, for http/upstream.h.

@@ -139,15 +139,21 @@ StatusOr<std::string> ReadBytes(std::FILE* file, size_t max_bytes) {
 
 }  // namespace
 
-StatusOr<std::string> ReadText(const std::string& path, LineEnds line_ends, size_t max_bytes) {
+StatusOr<std::string> ReadBinary(const std::string& path, size_t max_bytes) {
   if (path.empty()) return InvalidArgument("the name of the file is empty");
   std::unique_ptr<std::FILE, int (*)(std::FILE*)> opened(nullptr, std::fclose);
   if (path != "-") {
     opened.reset(std::fopen(path.c_str(), "rbe"));
     if (opened == nullptr) return NotFound("{}: cannot be opened: {}", path, std::strerror(errno));
   }
-  StatusOr<std::string> text = ReadBytes(opened == nullptr ? stdin : opened.get(), max_bytes);
-  if (text.ok()) text = DecodeText(*std::move(text), line_ends, max_bytes);
+  StatusOr<std::string> bytes = ReadBytes(opened == nullptr ? stdin : opened.get(), max_bytes);
+  if (!bytes.ok()) return WithPrefix(bytes.status(), InputName(path));
+  return bytes;
+}
+
+StatusOr<std::string> ReadText(const std::string& path, LineEnds line_ends, size_t max_bytes) {
+  KV_ASSIGN_OR_RETURN(std::string bytes, ReadBinary(path, max_bytes));
+  StatusOr<std::string> text = DecodeText(std::move(bytes), line_ends, max_bytes);
   if (!text.ok()) return WithPrefix(text.status(), InputName(path));
   return text;
 }

@@ -33,7 +33,10 @@ inline constexpr size_t kMaxTextBytes = size_t{256} << 20;
 StatusOr<std::string> ReadText(const std::string& path, LineEnds line_ends = LineEnds::kUnify,
                                size_t max_bytes = kMaxTextBytes);
 
-// The same for bytes that have been read already. Errors do not name a file.
+// The bytes of a file that is no text. `path` and the errors are as for ReadText.
+StatusOr<std::string> ReadBinary(const std::string& path, size_t max_bytes);
+
+// ReadText for bytes that have been read already. Errors do not name a file.
 StatusOr<std::string> DecodeText(std::string bytes, LineEnds line_ends,
                                  size_t max_bytes = kMaxTextBytes);
 

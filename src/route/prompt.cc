@@ -1,5 +1,6 @@
 #include "route/prompt.h"
 
+#include <fmt/core.h>
 #include <xxhash.h>
 
 #include <algorithm>
@@ -20,6 +21,46 @@ constexpr char kEndOfString = '\x1e';
 constexpr uint64_t kMaxTokens = 1'000'000'000;  // A reply that claims more is wrong.
 
 constexpr size_t kRecognisedBytes = 1024;  // Applies to prompts without messages.
+
+// The position of the quote that ends the string whose first byte is at `begin`.
+size_t ClosingQuote(std::string_view json, size_t begin) {
+  for (size_t at = begin; (at = json.find('"', at)) != std::string_view::npos; ++at) {
+    const size_t backslashes = at - 1 - json.find_last_not_of('\\', at - 1);
+    if (backslashes % 2 == 0) return at;
+  }
+  return json.size();
+}
+
+// Whether a string is a data URL of an image, or the base64 of a PNG, JPEG, WebP or GIF file.
+bool IsImageText(std::string_view text) {
+  constexpr size_t kLeastBytes = 32;
+  constexpr std::string_view kBeginnings[] = {"data:image", "iVBORw0KGgo", "/9j/",
+                                              "\\/9j\\/",   "UklGR",       "R0lGOD"};
+  return text.size() >= kLeastBytes &&
+         std::ranges::any_of(kBeginnings, [&](auto start) { return text.starts_with(start); });
+}
+
+// An image costs as much as some thousand tokens, however large its file is. So its hash, repeated to
+// that size, stands for it. This comes before parsing, which is ten times as slow. Empty: no images.
+std::string WithImagesAsHashes(std::string_view body) {
+  constexpr int kRepeats = 250;
+  constexpr size_t kMaxRepeatingBytes = 8 << 20;  // Tiny images must not make a huge text.
+  std::string shorter;
+  size_t copied = 0;
+  for (size_t quote = 0; (quote = body.find('"', quote)) != std::string_view::npos; ++quote) {
+    const size_t begin = quote + 1;
+    quote = ClosingQuote(body, begin);
+    const std::string_view text = body.substr(begin, quote - begin);
+    if (!IsImageText(text)) continue;
+    const std::string hash = fmt::format("{:016x}", XXH3_64bits(text.data(), text.size()));
+    shorter.append(body.substr(copied, begin - copied)).append(hash);
+    for (int i = 1; i < kRepeats && shorter.size() < begin + kMaxRepeatingBytes; ++i)
+      shorter += hash;
+    copied = quote;
+  }
+  if (copied > 0) shorter.append(body.substr(copied));
+  return shorter;
+}
 
 // The strings and numbers in `json`, keys of objects in alphabetical order.
 void AppendText(const SortedJson& json, std::string* text) {
@@ -91,6 +132,8 @@ RoutePrompt NameChunks(std::string_view text, uint64_t root) {
 
 RouteRequest ReadRouteRequest(std::string_view body, std::string_view client) {
   RouteRequest request;
+  const std::string shorter = WithImagesAsHashes(body);
+  if (!shorter.empty()) body = shorter;
   // The router has one thread, so that a body that takes seconds to parse would delay all requests.
   if (!HasSaneShape(body)) return request;
   const SortedJson json = ReadSortedJson(body);

@@ -4,6 +4,7 @@
 // before it, so that two prompts share exactly the names of the chunks before their first difference.
 // The text contains the strings of the request in the order in which chat templates put them, and
 // not its JSON, so that the next turn of a conversation begins with all chunks of the turn before.
+// An image counts as 4,000 bytes that depend on its hash.
 // Thread: pure functions.
 #ifndef KVASIR_ROUTE_PROMPT_H_
 #define KVASIR_ROUTE_PROMPT_H_

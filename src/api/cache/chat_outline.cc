@@ -4,9 +4,11 @@
 
 #include <algorithm>
 #include <functional>
+#include <span>
 #include <string_view>
 #include <unordered_map>
 
+#include "text/chat/image_marks.h"
 #include "text/utf8.h"
 
 namespace kvasir {
@@ -16,6 +18,7 @@ constexpr size_t kRunTokens = 16;
 // Shorter texts, such as roles and types, recur in chats that have nothing to do with each other.
 constexpr size_t kMinSentenceBytes = 24;
 constexpr size_t kMaxPartNameBytes = 64;
+constexpr uint32_t kBytesOfImage = 4000;  // It has about as many tokens as so much text.
 
 uint64_t HashOfBytes(std::string_view bytes) { return std::hash<std::string_view>{}(bytes); }
 
@@ -42,8 +45,8 @@ size_t EqualParts(const Parts& a, const Parts& b) {
 
 }  // namespace
 
-ChatOutline::ChatOutline(const ChatInput& chat, std::span<const TokenId> tokens)
-    : token_count_(static_cast<uint32_t>(tokens.size())) {
+ChatOutline::ChatOutline(const ChatInput& chat, const Prompt& prompt)
+    : token_count_(static_cast<uint32_t>(prompt.tokens.size())) {
   Part variables;
   Digest(chat.variables, &variables);
   const Effort& effort = chat.effort;
@@ -64,9 +67,14 @@ ChatOutline::ChatOutline(const ChatInput& chat, std::span<const TokenId> tokens)
   add(chat.tools, "name", &tools_);
   add(chat.messages, "role", &messages_);
   std::sort(hashes_.begin(), hashes_.end());
-  for (; tokens.size() >= kRunTokens; tokens = tokens.subspan(kRunTokens)) {
+  for (std::span tokens(prompt.tokens); tokens.size() >= kRunTokens;
+       tokens = tokens.subspan(kRunTokens)) {
     token_hashes_.push_back(static_cast<uint32_t>(
         HashOfBytes({reinterpret_cast<const char*>(tokens.data()), kRunTokens * sizeof(TokenId)})));
+  }
+  for (const PromptImage& image : prompt.images) {  // All placeholders are the same token.
+    const size_t run = image.offset / kRunTokens;
+    if (run < token_hashes_.size()) token_hashes_[run] += HashOfName()(image.name);
   }
 }
 
@@ -86,6 +94,11 @@ void ChatOutline::Digest(const jinja::Value& value, Part* part) {
     mix(jinja::ToText(value).view());
   } else {
     mix(value.view());
+    for (auto mark = FindImageMark(value.view()); mark.has_value();
+         mark = FindImageMark(value.view(), mark->end)) {
+      part->sentences.push_back({static_cast<uint32_t>(HashOfBytes(mark->id)), kBytesOfImage});
+      part->bytes += kBytesOfImage;
+    }
     // The text decides where a sentence ends, so the sentences after an insertion stay the same.
     for (std::string_view rest = value.view(); rest.size() >= kMinSentenceBytes;) {
       const std::string_view sentence =

@@ -8,20 +8,19 @@
 #include <cstddef>
 #include <cstdint>
 #include <optional>
-#include <span>
 #include <string>
 #include <vector>
 
 #include "api/cache/reuse_loss.h"
-#include "base/ids.h"
+#include "engine/prompt.h"
 #include "text/chat/chat_template.h"
 
 namespace kvasir {
 
 class ChatOutline {
  public:
-  // `tokens` are the prompt that the template has made of `chat`. O(size of the request).
-  ChatOutline(const ChatInput& chat, std::span<const TokenId> tokens);
+  // `prompt` is what the template has made of `chat`. O(size of the request).
+  ChatOutline(const ChatInput& chat, const Prompt& prompt);
 
   // Whether this chat is `earlier` with further messages, or the same again.
   bool Continues(const ChatOutline& earlier) const;

@@ -12,6 +12,7 @@
 #include "api/cache/kv_clear_reply.h"
 #include "api/cache/kv_schema.h"
 #include "api/handlers.h"
+#include "api/prompt/make_prompt.h"
 #include "api/retired.h"
 #include "base/counted.h"
 #include "base/json.h"
@@ -82,18 +83,24 @@ BlockHash RootFor(const Pending& pending, const std::string& cache_salt) {
   return pending.model->root(pending.service.SaltOf(pending.tenant, cache_salt));
 }
 
-// The tokens that a prompt in a request stands for, cut to the longest context.
-std::optional<ApiError> TokensOf(const Pending& pending, KvPrefixRequest& request,
-                                 std::vector<TokenId>* out) {
+// The prompt that a request names. A text is cut to the longest context.
+std::optional<ApiError> NamedPrompt(const Pending& pending, KvPrefixRequest& request, Prompt* out) {
   const ServedModel& model = *pending.model;
   const StopCheck stop = pending.stop_check();
   StatusOr<std::vector<TokenId>> tokens = std::vector<TokenId>();
   if (request.chat.has_value()) {
     request.chat->chat.stop = stop;
     RenderedChat chat;
-    const std::tm now = pending.service.LocalTime();
-    if (auto error = MakePrompt(model, *request.chat, now, PromptUse::kLookUp, &chat)) return error;
+    if (auto error =
+            MakePrompt(pending, *request.chat, PromptUse::kLookUp, request.cache_salt, &chat)) {
+      return error;
+    }
+    if (chat.too_many_tokens.has_value())
+      return model.TooLong(*chat.too_many_tokens, 0, "messages");
     tokens = std::move(chat.prompt.tokens);
+    out->images = std::move(chat.prompt.images);
+  } else if (std::optional<ApiError> too_large = pending.CheckBodyBytes(0)) {
+    return too_large;
   } else if (request.prompt.has_value() && !request.prompt->is_tokens) {
     const std::optional<ApiError> error = CheckTextLength(model, request.prompt->text, 1, "prompt");
     if (error.has_value()) return error;
@@ -104,10 +111,11 @@ std::optional<ApiError> TokensOf(const Pending& pending, KvPrefixRequest& reques
     tokens = std::move(request.prompt->tokens);
   }
   if (!tokens.ok()) return ErrorFromStatus(tokens.status());
-  *out = *std::move(tokens);
-  out->resize(std::min<size_t>(out->size(), model.context_tokens));
-  out->shrink_to_fit();  // The tokens wait for the engine.
-  if (out->empty() && !request.hash.has_value()) return BadField("prompt", "The prompt is empty");
+  if (tokens->empty() && !request.hash.has_value())
+    return BadField("prompt", "The prompt is empty");
+  tokens->resize(std::min<size_t>(tokens->size(), model.context_tokens));
+  tokens->shrink_to_fit();  // The tokens wait for the engine.
+  out->tokens = *std::move(tokens);
   return std::nullopt;
 }
 
@@ -238,10 +246,11 @@ std::optional<ApiError> PinError(const KvPin& pin) {
 struct Wanted {
   BlockHash root{};
   std::optional<BlockHash> hash;
-  std::vector<TokenId> tokens;
+  Prompt content;
+  std::vector<ImageStart> images;
   std::vector<BlockHash> names;
 
-  KvPrompt prompt() const { return {root, tokens, names}; }
+  KvPrompt prompt() const { return {root, content.tokens, names, {}, images}; }
 };
 
 // nullptr, having replied, if the request is wrong.
@@ -250,37 +259,41 @@ std::shared_ptr<Wanted> ReadWanted(Pending& pending, KvPrefixRequest* request) {
   std::optional<ApiError> error =
       ParseKvPrefixRequest(pending.exchange->TakeBody(), pending.model->schema_context(), request);
   if (!error.has_value()) error = pending.service.CheckModelName(request->model);
-  if (!error.has_value()) error = TokensOf(pending, *request, &wanted->tokens);
+  if (!error.has_value()) error = NamedPrompt(pending, *request, &wanted->content);
   if (error.has_value()) {
     pending.Fail(*error);
     return nullptr;
   }
   wanted->root = RootFor(pending, request->cache_salt);
   wanted->hash = request->hash;
-  wanted->names = HashBlocks(wanted->root, wanted->tokens, pending.model->block_tokens);
+  wanted->images = ImageStartsOf(wanted->content);
+  wanted->names =
+      HashBlocks(wanted->root, wanted->content.tokens, pending.model->block_tokens, wanted->images);
   return wanted;
 }
 
 // A prompt that leaves a checkpoint at the end of what a pin will keep. Empty if one is near enough.
-std::vector<TokenId> TokensForMissingState(const KvCache& cache, const Wanted& wanted) {
-  std::vector<TokenId> tokens =
-      wanted.hash.has_value() ? cache.listing().Prefix(wanted.root, *wanted.hash) : wanted.tokens;
+Prompt PromptForMissingState(const KvCache& cache, const Wanted& wanted) {
+  Prompt missing = wanted.content;
+  std::vector<TokenId>& tokens = missing.tokens;
+  if (wanted.hash.has_value()) tokens = cache.listing().Prefix(wanted.root, *wanted.hash);
   const uint32_t block_tokens = cache.layout().block_tokens;
   const std::vector<BlockHash> names =
       wanted.hash.has_value() ? HashBlocks(wanted.root, tokens, block_tokens) : wanted.names;
-  const KvPrompt prompt{wanted.root, tokens, names};
+  const KvPrompt prompt{wanted.root, tokens, names, {}, wanted.images};
   const uint32_t cached = cache.MatchKvTokens(prompt);
   const uint32_t hit = cache.MatchTokens(prompt);
   if (cached < hit + (hit == 0 ? 1 : 2) * block_tokens) return {};
-  tokens.resize(cached + 1);
-  return tokens;
+  std::erase_if(missing.images, [&](const PromptImage& image) { return image.offset > cached; });
+  tokens.resize(std::max(cached + 1, missing.images.empty() ? 0 : missing.images.back().end()));
+  return missing;
 }
 
 // Has the engine read a prompt, and then runs `then` on the exchange's strand.
-void ComputeThen(const std::shared_ptr<Pending>& pending, const BlockHash& root,
-                 std::vector<TokenId> tokens, std::function<void()> then) {
+void ComputeThen(const std::shared_ptr<Pending>& pending, const BlockHash& root, Prompt prompt,
+                 std::function<void()> then) {
   GenerateRequest request;
-  request.prompt.tokens = std::move(tokens);
+  request.prompt = std::move(prompt);
   request.output = Output::kCache;
   request.root = root;
   request.tenant = pending->tenant;
@@ -406,7 +419,7 @@ void HandleKvFind(const ApiCall& call) {
       },
       [pending, wanted, found](Json* reply) {
         *reply = {{"object", "kv.find"},
-                  {"prompt_tokens", wanted->tokens.size()},
+                  {"prompt_tokens", wanted->content.tokens.size()},
                   {"cached_tokens",
                    {{"memory", found->memory},
                     {"host", found->stored.host},
@@ -426,15 +439,16 @@ void HandleKvPin(const ApiCall& call) {
   if (wanted == nullptr) return;
   const auto pin = [pending, wanted, ttl = request.ttl_us] { MakePin(pending, wanted, ttl); };
   if (!call.model->engine->has_states()) return pin();
-  auto tokens = std::make_shared<std::vector<TokenId>>();
+  auto missing = std::make_shared<Prompt>();
   AskThen(
       pending,
-      [wanted, tokens](const KvCache& cache, TimeUs) {
-        *tokens = TokensForMissingState(cache, *wanted);
+      [wanted, missing](const KvCache& cache, TimeUs) {
+        *missing = PromptForMissingState(cache, *wanted);
         return true;
       },
-      [pending, wanted, tokens, pin] {
-        tokens->empty() ? pin() : ComputeThen(pending, wanted->root, std::move(*tokens), pin);
+      [pending, wanted, missing, pin] {
+        missing->tokens.empty() ? pin()
+                                : ComputeThen(pending, wanted->root, std::move(*missing), pin);
       });
 }
 

@@ -9,6 +9,7 @@
 #include <utility>
 #include <vector>
 
+#include "api/prompt/make_prompt.h"
 #include "api/protocols/turns.h"
 #include "engine/ahead/next_prompt.h"
 #include "text/chat/members.h"
@@ -76,6 +77,7 @@ std::shared_ptr<OpenTurn> BeginTurn(const ApiCall& call, const Generation& gener
   const ChatInput& chat = input.chat;
   turn->input_bytes =
       KeptBytesOf(chat.messages) + KeptBytesOf(chat.tools) + KeptBytesOf(chat.variables);
+  if (!input.images.empty()) turn->input_bytes += input.image_bytes;
   turn->input = std::move(input);
   turn->input.chat.stop = {};  // It refers to the call.
   turn->now = call.service.LocalTime();
@@ -120,6 +122,9 @@ void NextTurns::Predict(OpenTurn& turn) const {
   if (!answer.has_value()) return;
   const jinja::Value earlier = turn.input.chat.messages;
   turn.input.chat.stop = [this] { return turns_.closed(); };
+  // No memory is set aside for decoding here, and the request has just made its images known.
+  const ImageReader::Options images = {model_.known_images.get(), turn.prediction.request.root,
+                                       [](size_t) { return ResourceExhausted("It is unknown"); }};
   const auto chat = [&](std::string_view words, bool text_only) -> std::optional<RenderedChat> {
     const Turn turns[] = {*answer, {Turn::Role::kUser, {std::string(words)}}};
     const jinja::Value added = MessagesOf(turns);
@@ -129,7 +134,7 @@ void NextTurns::Predict(OpenTurn& turn) const {
     turn.input.chat.messages = jinja::Value::Sequence(std::move(messages));
     RenderedChat rendered;
     const PromptUse use = text_only ? PromptUse::kText : PromptUse::kLookUp;
-    if (MakePrompt(model_, turn.input, turn.now, use, &rendered).has_value() ||
+    if (MakePrompt(model_, turn.input, turn.now, use, images, &rendered).has_value() ||
         rendered.prompt.tokens.size() >= model_.context_tokens) {
       return std::nullopt;
     }

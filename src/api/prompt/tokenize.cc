@@ -7,6 +7,7 @@
 #include <utility>
 
 #include "api/handlers.h"
+#include "api/prompt/make_prompt.h"
 #include "api/protocols/openai/schema.h"
 #include "base/json.h"
 #include "text/utf8.h"
@@ -72,8 +73,7 @@ std::optional<ApiError> ReadAndEncode(const ApiCall& call, std::vector<TokenId>*
   if (request.chat.has_value()) {
     request.chat->chat.stop = call.stop_check();
     RenderedChat chat;
-    error =
-        MakePrompt(*call.model, *request.chat, call.service.LocalTime(), PromptUse::kTokens, &chat);
+    error = MakePrompt(call, *request.chat, PromptUse::kTokens, std::nullopt, &chat);
     *tokens = std::move(chat.prompt.tokens);
     return error;
   }
@@ -152,8 +152,7 @@ void HandleApplyTemplate(const ApiCall& call) {
       ParseApplyTemplateRequest(call.exchange->TakeBody(), call.schema_context(), &name, &input);
   if (!error.has_value()) error = call.service.CheckModelName(name);
   input.chat.stop = call.stop_check();
-  if (!error.has_value())
-    error = MakePrompt(*call.model, input, call.service.LocalTime(), PromptUse::kText, &chat);
+  if (!error.has_value()) error = MakePrompt(call, input, PromptUse::kText, std::nullopt, &chat);
   if (error.has_value()) return call.Fail(*error);
   std::string reply = R"({"prompt":)";
   AppendJsonString(chat.text.view(), &reply);

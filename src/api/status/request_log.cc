@@ -143,10 +143,14 @@ std::string IgnoredFieldLog::NewAmong(std::span<const IgnoredField> fields) {
   return text;
 }
 
-std::vector<uint64_t> TraceBlocks(const BlockHash& root, std::span<const TokenId> prompt) {
-  std::vector<BlockHash> names = HashBlocks(root, prompt, kTraceBlockTokens);
-  const std::span<const TokenId> rest = prompt.subspan(names.size() * kTraceBlockTokens);
-  if (!rest.empty()) names.push_back(ChildHash(names.empty() ? root : names.back(), rest));
+std::vector<uint64_t> TraceBlocks(const BlockHash& root, const Prompt& prompt) {
+  const std::vector<ImageStart> images = ImageStartsOf(prompt);
+  std::vector<BlockHash> names = HashBlocks(root, prompt.tokens, kTraceBlockTokens, images);
+  const size_t begin = names.size() * kTraceBlockTokens;
+  if (const auto rest = std::span(prompt.tokens).subspan(begin); !rest.empty()) {
+    names.push_back(ChildHash(names.empty() ? root : names.back(), rest,
+                              StartsWithin(images, begin, rest.size())));
+  }
   std::vector<uint64_t> blocks;
   for (const BlockHash& name : names) {
     uint64_t number = 0;
