@@ -27,6 +27,10 @@ std::string ExplanationMember(const Explanation& explanation) {
         kStoreSkipNames[static_cast<size_t>(explanation.store_skips[kind])];
     if (!why.empty()) json["not_loaded"][std::string(kStoreKindNames[kind])] = why;
   }
+  if (const ImageTokens& images = explanation.image_tokens; images.all > 0) {
+    json["image_tokens"] = {
+        {"total", images.all}, {"encoded", images.encoded}, {"loaded", images.loaded}};
+  }
   json["last_block"] = nullptr;
   if (!explanation.last_block.empty()) json["last_block"] = explanation.last_block;
   json["diverged_at"] = nullptr;

@@ -31,6 +31,7 @@ struct Explanation {
   // As in RequestSummary; nullopt if the model has no recurrent layers.
   std::optional<uint64_t> stateless_tokens;
   StoreSkips store_skips{};
+  ImageTokens image_tokens;
   // The first prompt's last full block, as GET /v1/kv names it. Empty: there is none.
   std::string last_block;
   std::optional<Divergence> diverged_at;

@@ -72,6 +72,17 @@ void AppendTimes(const StepTimes& times, PrometheusText* out) {
   }
 }
 
+void AppendImages(const ImageCounters& images, PrometheusText* out) {
+  out->Counter("kvasir_image_encoded_tokens_total", "Rows that the encoder of images produced",
+               images.encoded_tokens);
+  out->Counter("kvasir_image_loaded_tokens_total", "Rows of images that came from a store",
+               images.loaded_tokens);
+  out->Begin("kvasir_image_encoder_seconds_total", MetricType::kCounter, "Time of the encoder");
+  out->Sample(static_cast<double>(images.encoder_us) * 1e-6, {});
+  out->Gauge("kvasir_image_cached_bytes", "Rows of images that are kept in memory",
+             images.cached_bytes);
+}
+
 void AppendReadAhead(const ReadAheadCounters& ahead, uint64_t unpredicted_turns,
                      PrometheusText* out) {
   out->Counter("kvasir_read_ahead_tokens_total",
@@ -198,6 +209,8 @@ void AppendStores(const EngineSnapshot& engine, const std::vector<StoreState>& s
   out->Counter("kvasir_store_unsaved_blocks_total",
                "Blocks that were evicted from memory before a store got them",
                engine.unsaved_blocks);
+  out->Counter("kvasir_store_unsaved_values_total",
+               "Rows of images and responses whose saving was given up", engine.unsaved_values);
   out->Counter("kvasir_store_late_saves_total",
                "Requests that waited in vain until the stores had their KV",
                engine.scheduler.late_saves);
@@ -463,6 +476,7 @@ std::string ApiMetrics::Render(std::string_view model_name,
     AppendScheduler(*engine, &out);
     AppendTimes(engine->times, &out);
     AppendDraft(*engine, &out);
+    AppendImages(engine->images, &out);
     AppendKv(*engine, &out);
     AppendStates(*engine, &out);
     AppendStores(*engine, stores, &out);
