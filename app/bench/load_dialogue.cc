@@ -17,11 +17,14 @@ LoadRequest LoadDialogue::RequestFor(const LoadTurn& turn) {
     request.messages.push_back({LoadMessage::Role::kUser, turn.text});
   } else {
     if (turn.kind == LoadTurn::Kind::kResult) {
-      // The call is made up, so that any model gets the same load.
+      // The thoughts and the call are made up, so that any model gets the same load.
+      messages.back().thoughts = turn.thoughts;
       messages.back().called_tool =
           history_.tools[messages.size() / 2 % history_.tools.size()].name;
       messages.push_back({LoadMessage::Role::kTool, turn.text});
     } else {
+      if (turn.kind == LoadTurn::Kind::kEdit) messages.resize(question_);
+      question_ = messages.size();
       messages.push_back({LoadMessage::Role::kUser, std::exchange(summary_, {}) + turn.text});
     }
     request = history_;

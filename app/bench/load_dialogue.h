@@ -3,6 +3,7 @@
 #ifndef KVASIR_APP_BENCH_LOAD_DIALOGUE_H_
 #define KVASIR_APP_BENCH_LOAD_DIALOGUE_H_
 
+#include <cstddef>
 #include <string>
 
 #include "bench/load_plan.h"
@@ -22,6 +23,7 @@ class LoadDialogue {
   const Conversation& conversation_;
   LoadRequest history_;
   std::string summary_;  // Stands for the history before it.
+  size_t question_ = 0;  // The index of the user's last message.
 };
 
 }  // namespace kvasir

@@ -42,16 +42,17 @@ constexpr const char* kWords[] = {
 // Streams of CommonWords: disjoint ranges, so that no two texts meant to differ begin alike.
 constexpr uint64_t kPrefixStream = uint64_t{1} << 62;
 constexpr uint64_t kTurnStream = uint64_t{1} << 61;  // Plus the turn's number; replay: plus the id.
+constexpr uint64_t kThoughtStream = uint64_t{1} << 60;  // Likewise.
 
 constexpr const char* kAgentTools[] = {"read_file", "write_file", "edit_file", "list_files",
                                        "search",    "run_tests",  "show_diff", "add_task"};
 constexpr uint32_t kSideSystemTokens = 150;
 // An agent's requests repeat this order.
-constexpr LoadTurn::Kind kAgentTurns[] = {LoadTurn::Kind::kUser,   LoadTurn::Kind::kResult,
-                                          LoadTurn::Kind::kResult, LoadTurn::Kind::kSideTask,
-                                          LoadTurn::Kind::kResult, LoadTurn::Kind::kResult,
-                                          LoadTurn::Kind::kResult, LoadTurn::Kind::kSideTask,
-                                          LoadTurn::Kind::kResult, LoadTurn::Kind::kSummary};
+constexpr LoadTurn::Kind kAgentTurns[] = {
+    LoadTurn::Kind::kUser,     LoadTurn::Kind::kResult, LoadTurn::Kind::kResult,
+    LoadTurn::Kind::kSideTask, LoadTurn::Kind::kUser,   LoadTurn::Kind::kResult,
+    LoadTurn::Kind::kResult,   LoadTurn::Kind::kUser,   LoadTurn::Kind::kSideTask,
+    LoadTurn::Kind::kEdit,     LoadTurn::Kind::kResult, LoadTurn::Kind::kSummary};
 
 }  // namespace
 
@@ -129,6 +130,12 @@ void LoadPlan::AddTurns(uint64_t count, Conversation* conversation) {
       turn.kind = kAgentTurns[i % std::size(kAgentTurns)];
       turn.billing_number = turn_count_ + 1;
     }
+    if (turn.kind == LoadTurn::Kind::kResult) {
+      turn.thoughts = CommonWords(options_.seed, kThoughtStream + turn_count_,
+                                  Words(options_.tail_tokens / 2.0));
+    }
+    const bool of_user = turn.kind == LoadTurn::Kind::kUser || turn.kind == LoadTurn::Kind::kEdit;
+    if (of_user && i > 0) turn.pause_s = options_.pause_s;
     conversation->turns.push_back(std::move(turn));
     ++turn_count_;
   }

@@ -34,6 +34,7 @@ struct LoadTurn {
   enum class Kind : uint8_t {
     kUser,
     kResult,    // The answer before it gets a call, and the text is the result.
+    kEdit,      // The text replaces the user's last message and all that has followed it.
     kSideTask,  // A request beside the conversation, with another system message.
     kSummary,   // Its answer replaces the history.
   };
@@ -41,6 +42,8 @@ struct LoadTurn {
   uint32_t output_tokens = 0;
   Kind kind = Kind::kUser;
   uint64_t billing_number = 0;  // As in LoadRequest.
+  std::string thoughts = {};    // For kResult: the thoughts before the call.
+  float pause_s = 0.0f;         // So long after the answer before it, the request is sent.
 };
 
 // What all agents of a plan have in common. Empty in the other scenarios.
@@ -66,6 +69,7 @@ class LoadPlan {
     uint32_t tail_tokens = 40;         // New in each turn.
     uint32_t output_tokens = 64;
     uint32_t turns = 4;            // In a conversation of chat or agent.
+    float pause_s = 0.0f;          // Before each later message of the user.
     double words_per_token = 1.0;  // For CommonWords and the server's vocabulary.
     // Requests a second on average, at random intervals. 0: all at once, or at the trace's times.
     float rate = 0.0f;

@@ -63,6 +63,7 @@ Json ChatBody(const LoadRequest& request) {
     }
     list.push_back(Said(message));
     if (message.called_tool.empty()) continue;
+    list.back()["reasoning_content"] = message.thoughts;
     const Json function = {{"name", message.called_tool}, {"arguments", ArgumentsAt(i)}};
     list.back()["tool_calls"].push_back(
         {{"id", CallIdAt(i)}, {"type", "function"}, {"function", function}});
@@ -93,6 +94,7 @@ Json MessagesBody(const LoadRequest& request) {
           {{"type", "tool_result"}, {"tool_use_id", CallIdAt(i - 1)}, {"content", message.text}});
     } else if (!message.called_tool.empty()) {
       content = Json::array();
+      content.push_back({{"type", "thinking"}, {"thinking", message.thoughts}, {"signature", ""}});
       content.push_back(text(message.text));
       content.push_back({{"type", "tool_use"},
                          {"id", CallIdAt(i)},
@@ -119,6 +121,11 @@ Json ResponsesBody(const LoadRequest& request) {
                       {"call_id", CallIdAt(i - 1)},
                       {"output", message.text}});
       continue;
+    }
+    if (!message.called_tool.empty()) {
+      const Json part = {{"type", "reasoning_text"}, {"text", message.thoughts}};
+      list.push_back(
+          {{"type", "reasoning"}, {"summary", Json::array()}, {"content", Json::array({part})}});
     }
     list.emplace_back(Said(message))["type"] = "message";
     if (message.called_tool.empty()) continue;

@@ -30,6 +30,7 @@ struct LoadMessage {
   std::string text;
   // The tool that the assistant calls after its text. Then the next message is the result.
   std::string called_tool = {};
+  std::string thoughts = {};  // Before the text, if there is a call.
 };
 
 struct LoadRequest {

@@ -194,6 +194,11 @@ bool LoadRun::Converse(LoadClient& client, const Conversation& conversation) {
   bool reached = true;
   for (size_t i = 0; i < conversation.turns.size(); ++i) {
     const LoadTurn& turn = conversation.turns[i];
+    intended_s += turn.pause_s;
+    while (Now() < intended_s && turn.pause_s > 0.0f && !Interrupted().load()) {
+      std::this_thread::sleep_until(SteadyTime(epoch_s_ + std::min(intended_s, Now() + kTickS)));
+    }
+    if (turn.pause_s > 0.0f && Interrupted().load()) break;
     const auto request = std::make_shared<const LoadRequest>(dialogue.RequestFor(turn));
     LoadRecord record = agent ? AskPatiently(client, *request, intended_s, &answer)
                               : client.Ask(*request, epoch_s_, intended_s, &answer);

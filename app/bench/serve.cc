@@ -266,6 +266,8 @@ class BenchServeCommand : public Command {
         .ShowDefault();
     AddNumber(options, "--turns", &turns_, 1, 1000,
               "Turns in each conversation of chat (4) or agent (12)");
+    AddNumber(options, "--pause", &plan_.pause_s, 0, kMaxSeconds,
+              "Seconds that the user of chat or agent takes before each further message");
     options.AddFlag("--ignore-eos", &target_.ignore_eos,
                     "Make all answers as long as --output-tokens, if the server knows ignore_eos");
     options.Add("--seed", &seed_, "Seed for texts and times (1)").Type("N");

@@ -63,7 +63,12 @@ StatePlace Checkpoints::PlaceOf(SequenceId id, uint32_t tokens, BlockId slot) co
 
 // If only one block lies between the hit and the fork, the hit serves the next request too.
 void Checkpoints::NoteFork(SequenceId id, uint32_t tokens) {
-  if (tokens >= state_tokens(id) + 2 * kUnitTokens) Request(id, tokens);
+  Sequence& sequence = sequences_[Index(id)];
+  if (tokens < sequence.at + 2 * kUnitTokens) return;
+  // Elsewhere than in the user's last message, it is mostly the chat's own last answer that differs.
+  const bool in_question = tokens > sequence.question_tokens &&
+                           (sequence.turn_tokens == 0 || tokens < sequence.turn_tokens);
+  Mark(sequence, tokens, in_question ? Place::kShared : Place::kMark);
 }
 
 void Checkpoints::Request(SequenceId id, uint32_t tokens) {
@@ -85,6 +90,8 @@ void Checkpoints::Open(SequenceId id, const KvPrompt& prompt, NodeId tail) {
   sequence.continued = places.continued;
   sequence.counted = prompt.counted;
   sequence.system_tokens = places.system_tokens;
+  sequence.question_tokens = places.question_tokens;
+  sequence.turn_tokens = places.turn_tokens;
   sequence.places.assign(tokens / kUnitTokens + 1, Place::kNone);
   Mark(sequence, places.system_tokens, Place::kShared);
   Mark(sequence, places.question_tokens, Place::kQuestion);

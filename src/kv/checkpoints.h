@@ -41,7 +41,7 @@ enum class StatePlace : uint8_t {
   kSpare,     // Every KvLayout::checkpoint_distance() tokens.
   kEnd,       // The end of the answer, and of a prompt with a long header.
   kQuestion,  // Before the user's last message.
-  kMark,      // PromptPlaces::marks.
+  kMark,      // PromptPlaces::marks, and where the prompt leaves a chat's earlier one.
   kTurn,      // The header of the first answer to that message.
   kShared,    // The end of the system prompt, and where another prompt leaves this one.
   kNext,      // The header of the answer. It serves the next turn, whatever the template keeps.
@@ -112,10 +112,12 @@ class Checkpoints {
   };
   struct Sequence {
     bool computes = false;
-    bool continued = true;  // As in PromptPlaces.
-    bool counted = true;    // As in KvPrompt.
     uint32_t opened_at = 0;
-    uint32_t system_tokens = 0;
+    bool counted = true;         // As in KvPrompt.
+    bool continued = true;       // As in PromptPlaces.
+    uint32_t system_tokens = 0;  // These three too.
+    uint32_t question_tokens = 0;
+    uint32_t turn_tokens = 0;
     uint32_t next_tokens = 0;  // The place kNext.
     uint32_t at = 0;           // This and the next three are those of StateView.
     BlockId slot = kNoBlock;
