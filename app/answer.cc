@@ -1,10 +1,13 @@
 #include "answer.h"
 
 #include <algorithm>
+#include <chrono>
+#include <cstdio>
 #include <memory>
 #include <utility>
 
 #include "base/counted.h"
+#include "cli/output.h"
 #include "cli/terminal.h"
 
 namespace kvasir {
@@ -38,6 +41,14 @@ std::string FullContextNote(const LoadedModel& model, const Answer& answer,
 
 namespace {
 
+constexpr TimeUs kMaxNapUs = 2'000;
+
+void Show(const PromptProgress& progress, ProgressBar& bar) {
+  const double read = progress.read_tokens - progress.cached_tokens;
+  bar.Update(read / std::max(1u, progress.prompt_tokens - progress.cached_tokens),
+             static_cast<double>(progress.left_us) * 1e-6);
+}
+
 Engine::Options OptionsFor(LoadedModel& model, Speculation speculate) {
   const StepLimits& limits = model.runner().limits();
   Engine::Options options;
@@ -54,44 +65,123 @@ Engine::Options OptionsFor(LoadedModel& model, Speculation speculate) {
 
 }  // namespace
 
-Answerer::Answerer(LoadedModel& model, Speculation speculate)
-    : model_(model),
-      engine_(OptionsFor(model, speculate), model.runner(), model.kv(), model.text().tokenizer(),
-              clock_) {}
+StatusOr<std::unique_ptr<Answerer>> Answerer::Open(ModelFlags& flags, SpeculationFlag& speculate,
+                                                   StoreFlags& stores) {
+  stores.host_memory = "off";
+  KV_RETURN_IF_ERROR(stores.Prepare(flags.device, *KvStrategyFromName(flags.kv_strategy)));
+  KV_RETURN_IF_ERROR(flags.Fetch());
+  KV_RETURN_IF_ERROR(speculate.FetchDraft(flags.models_dir));
+  OpenNeeds needs = speculate.Needs();
+  if (stores.disk != "off") needs.held_prefixes = StoreLoader::kMaxLoading;
+  needs.check_layout = [&stores](const KvLayout& layout) { return stores.CheckSizes(layout); };
+  std::unique_ptr<Answerer> answerer(new Answerer());
+  const double start = NowSeconds();
+  KV_ASSIGN_OR_RETURN(answerer->opened_, OpenModel(flags, needs));
+  answerer->load_s_ = NowSeconds() - start;
+  KV_RETURN_IF_ERROR(answerer->OpenEngine(flags, speculate.value(), stores));
+  return answerer;
+}
+
+Status Answerer::OpenEngine(const ModelFlags& flags, Speculation speculate, StoreFlags& stores) {
+  if (stores.disk != "off") {
+    StatusOr<OpenedStores> opened =
+        stores.Open(model().kv(), model().gpu(), flags.kv_evict == "lfu");
+    if (opened.ok()) {
+      stores_ = *std::move(opened);
+    } else if (stores.disk == "auto") {
+      LogLine("KV is not saved on the disk: " + std::string(MessageOf(opened.status())));
+    } else {
+      return opened.status();
+    }
+  }
+  Engine::Options options = OptionsFor(model(), speculate);
+  options.scheduler.store_wait_us = stores.wait_us();
+  options.stores = stores_.pointers();
+  options.buffers = stores_.buffers;
+  engine_ = std::make_unique<Engine>(options, model().runner(), model().kv(),
+                                     model().text().tokenizer(), clock_);
+  prediction_.request.root = model().Root(/*tenant_salt=*/"");
+  return OkStatus();
+}
+
+Answerer::~Answerer() {
+  StopWorkingMeanwhile();
+  if (engine_ == nullptr || stores_.stores.empty()) return;
+  std::fflush(stdout);
+  engine_->Stop(/*drain=*/true);
+  engine_->Run();
+}
+
+bool Answerer::Work() {
+  if (engine_->RunOnce()) return true;
+  const TimeUs wake = engine_->NextWakeUp();
+  std::this_thread::sleep_for(
+      std::chrono::microseconds(std::clamp<TimeUs>(wake - clock_.Now(), 0, kMaxNapUs)));
+  return wake != kNever;
+}
+
+void Answerer::WorkMeanwhile(std::optional<Prompt> next) {
+  StopWorkingMeanwhile();
+  if (next.has_value()) {
+    Prediction prediction = prediction_;
+    prediction.request.prompt = *std::move(next);
+    engine_->Predict(std::move(prediction));
+  }
+  stop_working_.store(false);
+  worker_ = std::thread([this] {
+    while (!stop_working_.load() && Work()) {
+    }
+  });
+}
+
+void Answerer::StopWorkingMeanwhile() {
+  stop_working_.store(true);
+  if (worker_.joinable()) worker_.join();
+}
 
 StatusOr<Answer> Answerer::Generate(Prompt prompt, SequenceOptions options,
                                     const std::function<void(std::string_view)>& show) {
-  if (prompt.tokens.size() >= model_.context_tokens()) {
+  if (prompt.tokens.size() >= model().context_tokens()) {
     return InvalidArgument(
         "the prompt has {}, but {} for only {} including the answer: {}",
         Counted(prompt.tokens.size(), "token"),
-        model_.memory_limits_context() ? "the KV memory has room" : "the context has room",
-        model_.context_tokens(), model_.AdviceFor(prompt.tokens.size() + 1));
+        model().memory_limits_context() ? "the KV memory has room" : "the context has room",
+        model().context_tokens(), model().AdviceFor(prompt.tokens.size() + 1));
   }
   GenerateRequest request;
   request.prompt = std::move(prompt);
-  request.root = model_.Root(/*tenant_salt=*/"");
+  request.root = prediction_.request.root;
   request.length_given = options.max_new_tokens != UINT32_MAX;
   request.options = std::move(options);
+  request.want_progress = true;
+  StopWorkingMeanwhile();
   const double start = NowSeconds();
   double first_token = start;
-  KV_ASSIGN_OR_RETURN(const Engine::Submitted submitted,
-                      engine_.Submit(std::move(request), nullptr));
+  Engine::Submitted submitted;
   Answer answer;
   TokenStream::Batch news;
-  while (!news.end.has_value()) {
-    if (Interrupted().load(std::memory_order_relaxed)) engine_.Cancel(submitted.id);
-    engine_.RunOnce();
+  std::optional<ProgressBar> bar(std::in_place, "reading the prompt");
+  // The engine calls it within RunOnce, so the bar is drawn before a long step and not only after it.
+  const auto take_news = [&] {
     news = submitted.stream->Take();
-    if (news.rejected.has_value()) return *news.rejected;
+    if (news.progress.has_value() && bar.has_value()) Show(*news.progress, *bar);
     if (answer.tokens.empty() && !news.events.empty()) first_token = NowSeconds();
     for (const TokenEvent& event : news.events) {
+      bar.reset();
       answer.tokens.push_back(event.token);
       answer.finish = event.finish;
       if (event.text.empty()) continue;
       answer.text += event.text;
       show(event.text);
     }
+  };
+  KV_ASSIGN_OR_RETURN(submitted, engine_->Submit(std::move(request), take_news));
+  prediction_.asked_at = clock_.Now();
+  prediction_.asked_block = submitted.last_block;
+  while (!news.end.has_value()) {
+    if (Interrupted().load(std::memory_order_relaxed)) engine_->Cancel(submitted.id);
+    Work();
+    if (news.rejected.has_value()) return *news.rejected;
   }
   if (news.end->end == RequestEnd::kNoMemory) {
     return ResourceExhausted("there is no memory to encode an image; lower --image-max-tokens");

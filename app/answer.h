@@ -2,14 +2,21 @@
 #ifndef KVASIR_APP_ANSWER_H_
 #define KVASIR_APP_ANSWER_H_
 
+#include <atomic>
 #include <cstdint>
 #include <functional>
+#include <memory>
+#include <optional>
 #include <string>
 #include <string_view>
+#include <thread>
 #include <vector>
 
 #include "base/ids.h"
 #include "base/status.h"
+#include "cli/model_flags.h"
+#include "cli/speculation_flag.h"
+#include "cli/store_flags.h"
 #include "engine/engine.h"
 #include "engine/loaded_model.h"
 #include "engine/scheduler/sequence.h"
@@ -45,22 +52,43 @@ struct Answer {
 std::string FullContextNote(const LoadedModel& model, const Answer& answer,
                             uint32_t max_new_tokens);
 
-// Answers one prompt after the other, on the calling thread.
+// Answers one prompt after the other, on the calling thread. It keeps KV on the disk as a server does.
 class Answerer {
  public:
-  Answerer(LoadedModel& model, Speculation speculate);
+  // Fetches and loads the model. `stores` has the options of StoreFlags::RegisterDisk.
+  static StatusOr<std::unique_ptr<Answerer>> Open(ModelFlags& flags, SpeculationFlag& speculate,
+                                                  StoreFlags& stores);
+  // Waits, within the engine's limit, until the disk has the KV.
+  ~Answerer();
 
+  // A terminal shows how much of a long prompt has been read.
   // `show` is called with each piece of text as it comes. Ends early, with kCancelled, when Interrupted()
   // is set (terminal.h); the flag is not cleared.
   StatusOr<Answer> Generate(Prompt prompt, SequenceOptions options,
                             const std::function<void(std::string_view)>& show);
 
-  WantedPlaces wanted_places() const { return engine_.wanted_places(); }
+  // Until the next Generate, another thread saves KV, and reads ahead how the next prompt will begin.
+  void WorkMeanwhile(std::optional<Prompt> next);
+
+  LoadedModel& model() { return *opened_.model; }
+  double load_s() const { return load_s_; }  // The time that loading the model took.
+  WantedPlaces wanted_places() const { return engine_->wanted_places(); }
 
  private:
-  LoadedModel& model_;
+  Answerer() = default;
+  Status OpenEngine(const ModelFlags& flags, Speculation speculate, StoreFlags& stores);
+  // One turn of the engine, or a short sleep. False if it has nothing left to do.
+  bool Work();
+  void StopWorkingMeanwhile();
+
+  OpenedModel opened_;
+  double load_s_ = 0.0;
+  OpenedStores stores_;
   SteadyClock clock_;
-  Engine engine_;
+  std::unique_ptr<Engine> engine_;
+  Prediction prediction_;  // What it needs of the last request.
+  std::atomic<bool> stop_working_{false};
+  std::thread worker_;
 };
 
 }  // namespace kvasir

@@ -1,7 +1,7 @@
 // kvasir chat: a conversation in the terminal.
 //
 // The KV cache outlives the turns, so each turn computes only what it adds; the line after an
-// answer says how much was reused.
+// answer says how much was reused. While the user reads and types, the next turn is read ahead.
 #include "chat.h"
 
 #include <unistd.h>
@@ -62,9 +62,13 @@ void Note(const std::string& text) {
 
 class Conversation {
  public:
-  Conversation(LoadedModel& model, const ChatPrompt& prompt, SequenceOptions options,
-               Speculation speculate)
-      : model_(model), answerer_(model, speculate), prompt_(prompt), options_(std::move(options)) {}
+  Conversation(Answerer& answerer, const ChatPrompt& prompt, SequenceOptions options,
+               bool reads_ahead)
+      : model_(answerer.model()),
+        answerer_(answerer),
+        prompt_(prompt),
+        options_(std::move(options)),
+        reads_ahead_(reads_ahead) {}
 
   void SetSystem(const std::string& text) {
     system_ = text;
@@ -91,6 +95,7 @@ class Conversation {
           "/reset, or {}",
           tokens, context, model_.AdviceFor(tokens + 1));
     }
+    const PromptPlaces places = prompt.places;
     WordWrap lines(STDOUT_FILENO);
     KV_ASSIGN_OR_RETURN(const Answer answer,
                         answerer_.Generate(std::move(prompt), options_, [&lines](auto piece) {
@@ -107,6 +112,7 @@ class Conversation {
     Note("[" + note + "]");
     messages.push_back({"assistant", answer.text});
     messages_ = std::move(messages);
+    answerer_.WorkMeanwhile(reads_ahead_ ? prompt_.PredictNext(messages_, places) : std::nullopt);
     return OkStatus();
   }
 
@@ -152,9 +158,10 @@ class Conversation {
 
  private:
   LoadedModel& model_;
-  Answerer answerer_;
+  Answerer& answerer_;
   const ChatPrompt& prompt_;
   SequenceOptions options_;
+  const bool reads_ahead_;
   std::string system_;
   std::vector<ChatMessage> messages_;
 };
@@ -212,6 +219,8 @@ class ChatCommand : public Command {
   explicit ChatCommand(ChatFlags flags)
       : flags_(std::move(flags.model)),
         speculate_(std::move(flags.speculate)),
+        stores_(std::move(flags.stores)),
+        read_ahead_(std::move(flags.read_ahead)),
         sampling_(std::move(flags.sampling)),
         thinking_(std::move(flags.thinking)),
         system_(std::move(flags.system)),
@@ -233,16 +242,17 @@ class ChatCommand : public Command {
         .Type("N")
         .Range(1u, kMaxContext);
     speculate_.Register(options);
+    read_ahead_.Register(options);
+    stores_.RegisterDisk(options);
     thinking_.Register(options);
     sampling_.Register(options);
   }
 
   StatusOr<int> Run() override {
     KV_RETURN_IF_ERROR(WithPrefix(ValidateUtf8(system_), "--system"));
-    KV_RETURN_IF_ERROR(flags_.Fetch());
-    KV_RETURN_IF_ERROR(speculate_.FetchDraft(flags_.models_dir));
-    KV_ASSIGN_OR_RETURN(const OpenedModel opened, OpenModel(flags_, speculate_.Needs()));
-    LoadedModel& model = *opened.model;
+    KV_ASSIGN_OR_RETURN(const std::unique_ptr<Answerer> answerer,
+                        Answerer::Open(flags_, speculate_, stores_));
+    LoadedModel& model = answerer->model();
     SequenceOptions options;
     KV_ASSIGN_OR_RETURN(options.sampling, sampling_.ToSamplingOptions(model.text().sampling(),
                                                                       model.config().vocab_size));
@@ -252,7 +262,7 @@ class ChatCommand : public Command {
         ChatPrompt::Create(model.text(), template_path_, thinking_.Defaults());
     if (!prompt.ok()) return WithPrefix(prompt.status(), flags_.shown());
 
-    Conversation conversation(model, *prompt, std::move(options), speculate_.value());
+    Conversation conversation(*answerer, *prompt, std::move(options), read_ahead_.on());
     conversation.SetSystem(system_);
     CatchInterrupts(SecondInterrupt::kIsIgnored);
     LineReader reader("> ", HistoryPath());
@@ -318,6 +328,8 @@ class ChatCommand : public Command {
 
   ModelFlags flags_;
   SpeculationFlag speculate_;
+  StoreFlags stores_;
+  ReadAheadFlag read_ahead_;
   SamplingFlags sampling_;
   ThinkingFlags thinking_;
   std::string system_;

@@ -8,8 +8,10 @@
 
 #include "base/status.h"
 #include "cli/model_flags.h"
+#include "cli/read_ahead_flag.h"
 #include "cli/sampling_flags.h"
 #include "cli/speculation_flag.h"
+#include "cli/store_flags.h"
 #include "cli/thinking_flags.h"
 
 namespace kvasir {
@@ -17,6 +19,8 @@ namespace kvasir {
 struct ChatFlags {
   ModelFlags model;
   SpeculationFlag speculate;
+  StoreFlags stores;
+  ReadAheadFlag read_ahead;
   SamplingFlags sampling;
   ThinkingFlags thinking;
   std::string system;

@@ -87,8 +87,8 @@ StatusOr<ChatPrompt> ChatPrompt::Create(const TextModel& text, const std::string
   return ChatPrompt(text, std::move(parsed));
 }
 
-StatusOr<Prompt> ChatPrompt::Encode(std::span<const ChatMessage> messages, WantedPlaces places,
-                                    SequenceOptions* answer) const {
+StatusOr<RenderedChat> ChatPrompt::Render(std::span<const ChatMessage> messages,
+                                          WantedPlaces places) const {
   using jinja::Value;
   jinja::ValueList list;
   ChatImages images;
@@ -116,12 +116,41 @@ StatusOr<Prompt> ChatPrompt::Encode(std::span<const ChatMessage> messages, Wante
   StatusOr<RenderedChat> chat = PromptOfChat(template_, text_->tokenizer(), input, options);
   if (reader.has_value() && !reader->failed_path().empty()) return chat.status();
   if (!chat.ok()) return TemplateProblem(chat.status(), "chat template");
+  return chat;
+}
+
+StatusOr<Prompt> ChatPrompt::Encode(std::span<const ChatMessage> messages, WantedPlaces places,
+                                    SequenceOptions* answer) const {
+  KV_ASSIGN_OR_RETURN(RenderedChat chat, Render(messages, places));
   if (const AnswerFormat& format = template_.answer_format(); !format.thoughts.open.empty()) {
-    answer->thoughts = ThoughtTracker(
-        format, text_->tokenizer(),
-        {.prompt_end = chat->text.view(), .budget_tokens = template_.BudgetFor(input)});
+    answer->thoughts =
+        ThoughtTracker(format, text_->tokenizer(),
+                       {.prompt_end = chat.text.view(), .budget_tokens = template_.BudgetFor({})});
   }
-  return std::move(chat->prompt);
+  return std::move(chat.prompt);
+}
+
+ChatWithWords ChatPrompt::WithWords(std::vector<ChatMessage> messages) const {
+  return [this, messages = std::move(messages)](std::string_view words, bool /*text_only*/) {
+    std::vector<ChatMessage> longer = messages;
+    longer.back().content += words;
+    StatusOr<RenderedChat> chat = Render(longer, WantedPlaces::kNone);
+    return chat.ok() ? std::optional(*std::move(chat)) : std::nullopt;
+  };
+}
+
+std::optional<Prompt> ChatPrompt::EncodeBeforeWords(std::vector<ChatMessage> messages) const {
+  return PromptBeforeWords(WithWords(std::move(messages)));
+}
+
+std::optional<Prompt> ChatPrompt::PredictNext(std::vector<ChatMessage> messages,
+                                              const PromptPlaces& asked) const {
+  const StatusOr<RenderedChat> last =
+      Render(std::span(messages).first(messages.size() - 1), WantedPlaces::kNone);
+  if (!last.ok()) return std::nullopt;
+  const std::string computed = last->text.bytes() + messages.back().content;
+  messages.push_back({"user", ""});
+  return PredictNextPrompt(WithWords(std::move(messages)), computed, asked);
 }
 
 }  // namespace kvasir

@@ -6,6 +6,7 @@
 
 #include <ctime>
 #include <memory>
+#include <optional>
 #include <span>
 #include <string>
 #include <string_view>
@@ -13,6 +14,7 @@
 #include <vector>
 
 #include "base/status.h"
+#include "engine/ahead/next_prompt.h"
 #include "engine/images/chat_images.h"
 #include "engine/prompt.h"
 #include "engine/scheduler/sequence.h"
@@ -59,10 +61,18 @@ class ChatPrompt {
   // The prompt that asks for the next assistant message. Sets the tracker of that answer's thoughts.
   StatusOr<Prompt> Encode(std::span<const ChatMessage> messages, WantedPlaces places,
                           SequenceOptions* answer) const;
+  // PromptBeforeWords, for words that the user adds to the last message.
+  std::optional<Prompt> EncodeBeforeWords(std::vector<ChatMessage> messages) const;
+  // PredictNextPrompt, for messages that end with the answer to a prompt with these places.
+  std::optional<Prompt> PredictNext(std::vector<ChatMessage> messages,
+                                    const PromptPlaces& asked) const;
 
  private:
   ChatPrompt(const TextModel& text, ChatTemplate chat_template)
       : text_(&text), template_(std::move(chat_template)) {}
+
+  StatusOr<RenderedChat> Render(std::span<const ChatMessage> messages, WantedPlaces places) const;
+  ChatWithWords WithWords(std::vector<ChatMessage> messages) const;
 
   const TextModel* text_;
   ChatTemplate template_;

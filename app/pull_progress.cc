@@ -22,14 +22,6 @@ std::string ShowBytes(double bytes) {
   return fmt::format("{:.2f} GB", bytes / 1e9);
 }
 
-// "7 s", "3 min 20 s", "2 h 5 min".
-std::string ShowSeconds(double seconds) {
-  const auto whole = static_cast<uint64_t>(std::clamp(seconds, 0.0, 1e9) + 0.5);
-  if (whole < 60) return fmt::format("{} s", whole);
-  if (whole < 3600) return fmt::format("{} min {} s", whole / 60, whole % 60);
-  return fmt::format("{} h {} min", whole / 3600, whole / 60 % 60);
-}
-
 }  // namespace
 
 PullProgress::PullProgress(bool quiet) : quiet_(quiet), terminal_(IsTerminal(STDERR_FILENO)) {}

@@ -44,8 +44,12 @@ class RunCommand : public Command {
     };
     options.Add("TEXT", &words_, "The prompt, in one or several words").Type("TEXT");
     prompt_option("-p,--prompt", &prompt_, "TEXT", "The prompt");
-    prompt_option("-f,--file", &prompt_file_, "FILE",
-                  "Read the prompt from a file, which a TEXT then follows; - is stdin");
+    options
+        .Add("-f,--file", &prompt_files_,
+             "Read the prompt from a file, which further files and a TEXT follow; - is stdin")
+        .Type("FILE")
+        .CommandLineOnly()
+        .Group("Prompt");
     prompt_option("--prompt-tokens", &prompt_tokens_, "IDS",
                   "The prompt as token ids, such as 1,2,3; used as they are")
         .Check(TokenIdsProblem);
@@ -71,6 +75,8 @@ class RunCommand : public Command {
     options.AddFlag("--ignore-eos", &ignore_eos_, "Go on after tokens that end the answer");
     options.AddFlag("--json", &json_, "Print one JSON object at the end instead of streaming");
     speculate_.Register(options);
+    read_ahead_.Register(options);
+    stores_.RegisterDisk(options);
     thinking_.Register(options);
     sampling_.Register(options);
   }
@@ -83,18 +89,16 @@ class RunCommand : public Command {
   StatusOr<int> Run() override {
     if (prompt_count() == 0 && IsTerminal(STDIN_FILENO) && !raw_ && !json_ && !ignore_eos_ &&
         image_paths_.empty()) {
-      return RunChat(
-          {flags_, speculate_, sampling_, thinking_, system_, template_path_, max_tokens_});
+      return RunChat({flags_, speculate_, std::move(stores_), read_ahead_, sampling_, thinking_,
+                      system_, template_path_, max_tokens_});
     }
     KV_RETURN_IF_ERROR(ReadImages());
     KV_RETURN_IF_ERROR(ReadPrompt());
     if (images_.empty()) flags_.encoder_flags.off = true;
-    KV_RETURN_IF_ERROR(flags_.Fetch());
-    KV_RETURN_IF_ERROR(speculate_.FetchDraft(flags_.models_dir));
-    const double start = NowSeconds();
-    KV_ASSIGN_OR_RETURN(const OpenedModel opened, OpenModel(flags_, speculate_.Needs()));
-    LoadedModel& model = *opened.model;
-    load_s_ = NowSeconds() - start;
+    KV_ASSIGN_OR_RETURN(const std::unique_ptr<Answerer> answerer,
+                        Answerer::Open(flags_, speculate_, stores_));
+    LoadedModel& model = answerer->model();
+    load_s_ = answerer->load_s();
     NoteUnreadInput();  // By now, the writer of a pipe has had time.
 
     SequenceOptions options;
@@ -106,12 +110,14 @@ class RunCommand : public Command {
     if (max_tokens_.has_value()) options.max_new_tokens = *max_tokens_;
     options.stops = sampling_.stops;
     options.ignore_eos = ignore_eos_;
-    KV_ASSIGN_OR_RETURN(Prompt prompt, EncodePrompt(model.text(), &options));
+    // Only another run can follow, and only through the disk.
+    const WantedPlaces places =
+        stores_.disk == "off" ? WantedPlaces::kNone : answerer->wanted_places();
+    KV_ASSIGN_OR_RETURN(Prompt prompt, EncodePrompt(model.text(), places, &options));
 
     CatchInterrupts();
-    Answerer answerer(model, speculate_.value());
     KV_ASSIGN_OR_RETURN(const Answer answer,
-                        answerer.Generate(std::move(prompt), options, [this](auto text) {
+                        answerer->Generate(std::move(prompt), options, [this](auto text) {
                           if (json_) return;
                           Write(stdout, text);
                           std::fflush(stdout);
@@ -131,13 +137,13 @@ class RunCommand : public Command {
  private:
   int prompt_count() const {
     const int texts = int{words_.has_value()} + int{prompt_.has_value()};
-    return std::max(texts, int{prompt_file_.has_value()}) + int{prompt_tokens_.has_value()};
+    return std::max(texts, int{!prompt_files_.empty()}) + int{prompt_tokens_.has_value()};
   }
 
   // A loop in a shell may still need the standard input, so a TEXT alone never reads it.
   void NoteUnreadInput() const {
     int waiting = 0;
-    if (prompt_file_.has_value() || prompt_tokens_.has_value() || IsTerminal(STDIN_FILENO) ||
+    if (!prompt_files_.empty() || prompt_tokens_.has_value() || IsTerminal(STDIN_FILENO) ||
         ::ioctl(STDIN_FILENO, FIONREAD, &waiting) != 0 || waiting == 0) {
       return;
     }
@@ -151,6 +157,24 @@ class RunCommand : public Command {
       }
       KV_ASSIGN_OR_RETURN(images_.emplace_back(), ReadImageFile(path));
     }
+    return OkStatus();
+  }
+
+  // The files come first, so that several questions about them begin alike.
+  Status ReadFiles() {
+    std::string all;
+    const auto append = [&all](const std::string& text) {
+      if (!all.empty()) all += all.ends_with('\n') ? "\n" : "\n\n";
+      all += text;
+    };
+    for (const std::string& path : prompt_files_) {
+      KV_ASSIGN_OR_RETURN(const std::string text, ReadModelText(path));
+      if (text.empty()) return InvalidArgument("{}: the prompt is empty", InputName(path));
+      append(text);
+    }
+    files_ = all;
+    if (!prompt_.value_or("").empty()) append(*prompt_);
+    prompt_ = std::move(all);
     return OkStatus();
   }
 
@@ -175,15 +199,9 @@ class RunCommand : public Command {
     }
     std::string source = piped ? InputName("-") : words_.has_value() ? "TEXT" : "-p";
     if (words_.has_value()) prompt_ = words_;
-    if (prompt_file_.has_value()) {
-      KV_ASSIGN_OR_RETURN(std::string text, ReadModelText(*prompt_file_));
-      if (text.empty()) return InvalidArgument("{}: the prompt is empty", InputName(*prompt_file_));
-      // The file comes first, so that several questions about it begin alike.
-      if (!prompt_.value_or("").empty()) {
-        KV_RETURN_IF_ERROR(WithPrefix(ValidateUtf8(*prompt_), source));
-        text += (text.ends_with('\n') ? "\n" : "\n\n") + *prompt_;
-      }
-      prompt_ = std::move(text);
+    if (!prompt_files_.empty()) {
+      KV_RETURN_IF_ERROR(WithPrefix(ValidateUtf8(prompt_.value_or("")), source));
+      KV_RETURN_IF_ERROR(ReadFiles());
     }
     if (prompt_->empty()) return InvalidArgument("{}: the prompt is empty", source);
     if (raw_ && !system_.empty()) return InvalidArgument("run: --system does not go with --raw");
@@ -194,25 +212,41 @@ class RunCommand : public Command {
     return WithPrefix(ValidateUtf8(system_), "--system");
   }
 
-  StatusOr<Prompt> EncodePrompt(const TextModel& text, SequenceOptions* answer) const {
+  StatusOr<Prompt> EncodePrompt(const TextModel& text, WantedPlaces places,
+                                SequenceOptions* answer) const {
     if (prompt_tokens_.has_value()) {
       KV_ASSIGN_OR_RETURN(std::vector<TokenId> tokens, ParseTokenIds(*prompt_tokens_));
       return Prompt{std::move(tokens)};
     }
+    // Another question about the files needs a checkpoint at their end.
+    const bool marks_files = places != WantedPlaces::kNone && !files_.empty();
     const bool has_template = text.chat_template().has_value() || !template_path_.empty();
     if (raw_ || !has_template) {
       if (!system_.empty() || !images_.empty()) {
         return InvalidArgument("{}: {} needs a chat template, and this model has none",
                                flags_.shown(), system_.empty() ? "--image" : "--system");
       }
-      return Prompt{text.tokenizer().Encode(*prompt_)};
+      Prompt prompt = {text.tokenizer().Encode(*prompt_)};
+      if (marks_files) {
+        // Their last token may merge with what follows.
+        const size_t tokens = std::max<size_t>(text.tokenizer().Encode(files_).size(), 1) - 1;
+        prompt.places.AddMark(static_cast<uint32_t>(tokens));
+      }
+      return prompt;
     }
     KV_ASSIGN_OR_RETURN(const ChatPrompt chat,
                         ChatPrompt::Create(text, template_path_, thinking_.Defaults()));
     std::vector<ChatMessage> messages;
     if (!system_.empty()) messages.push_back({"system", system_});
     messages.push_back({"user", *prompt_, images_});
-    return chat.Encode(messages, WantedPlaces::kNone, answer);  // No prompt follows.
+    KV_ASSIGN_OR_RETURN(Prompt prompt, chat.Encode(messages, places, answer));
+    if (marks_files) {
+      messages.back().content = files_;
+      if (const std::optional<Prompt> begun = chat.EncodeBeforeWords(messages)) {
+        prompt.places.AddMark(static_cast<uint32_t>(begun->tokens.size()));
+      }
+    }
+    return prompt;
   }
 
   void PrintJson(const Answer& answer, uint64_t seed) const {
@@ -236,11 +270,14 @@ class RunCommand : public Command {
 
   ModelFlags flags_;
   SpeculationFlag speculate_;
+  StoreFlags stores_;
+  ReadAheadFlag read_ahead_;  // For a chat.
   SamplingFlags sampling_;
   ThinkingFlags thinking_;
   std::optional<std::string> words_;
   std::optional<std::string> prompt_;
-  std::optional<std::string> prompt_file_;
+  std::vector<std::string> prompt_files_;
+  std::string files_;  // The text of those, with which prompt_ begins.
   std::optional<std::string> prompt_tokens_;
   std::vector<std::string> image_paths_;
   std::vector<ImageFile> images_;

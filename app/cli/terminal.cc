@@ -67,17 +67,25 @@ ProgressBar::~ProgressBar() {
   if (drawn_) PrintError("\r\033[K");
 }
 
-void ProgressBar::Update(double share) {
+void ProgressBar::Update(double share, std::optional<double> seconds_left) {
   if (!enabled_) return;
   const Clock::time_point now = Clock::now();
-  if (now - start_ < std::chrono::seconds(1)) return;
+  if (now - start_ < std::chrono::seconds(1) && seconds_left.value_or(0.0) < 3.0) return;
   if (drawn_ && now - last_draw_ < std::chrono::milliseconds(100)) return;
   last_draw_ = now;
   drawn_ = true;
   constexpr int kWidth = 30;
   const int filled = static_cast<int>(std::clamp(share, 0.0, 1.0) * kWidth);
-  PrintError("\r{} [{}{}] {:3.0f} %\033[K", label_, std::string(filled, '='),
-             std::string(static_cast<size_t>(kWidth - filled), ' '), share * 100.0);
+  PrintError("\r{} [{}{}] {:3.0f} %{}\033[K", label_, std::string(filled, '='),
+             std::string(static_cast<size_t>(kWidth - filled), ' '), share * 100.0,
+             seconds_left.has_value() ? ", " + ShowSeconds(*seconds_left) + " left" : "");
+}
+
+std::string ShowSeconds(double seconds) {
+  const auto whole = static_cast<uint64_t>(std::clamp(seconds, 0.0, 1e9) + 0.5);
+  if (whole < 60) return fmt::format("{} s", whole);
+  if (whole < 3600) return fmt::format("{} min {} s", whole / 60, whole % 60);
+  return fmt::format("{} h {} min", whole / 3600, whole / 60 % 60);
 }
 
 double NowSeconds() {

@@ -4,6 +4,7 @@
 
 #include <atomic>
 #include <chrono>
+#include <optional>
 #include <string>
 
 namespace kvasir {
@@ -39,7 +40,8 @@ class ProgressBar {
   ProgressBar(const ProgressBar&) = delete;
   ProgressBar& operator=(const ProgressBar&) = delete;
 
-  void Update(double share);  // In [0, 1].
+  // `share` is in [0, 1]. The bar also shows `seconds_left`, and appears at once if they are many.
+  void Update(double share, std::optional<double> seconds_left = std::nullopt);
 
  private:
   using Clock = std::chrono::steady_clock;
@@ -49,6 +51,9 @@ class ProgressBar {
   Clock::time_point start_;
   Clock::time_point last_draw_;
 };
+
+// "7 s", "3 min 20 s", "2 h 5 min".
+std::string ShowSeconds(double seconds);
 
 // Seconds on a steady clock, for durations.
 double NowSeconds();

@@ -62,6 +62,13 @@ function reuseLine({ reuse, end }) {
   return line;
 }
 
+// How much of a long prompt has been read. Nothing if that takes only a moment.
+function readingLine({ total, cache, processed, time_ms: spent, left_ms: left }) {
+  if (processed >= total || !(spent + left >= 1000)) return '';
+  const bar = Object.assign(make('progress'), { max: total - cache, value: processed - cache });
+  return make('label', 'reading', bar, `${processed} of ${total} tokens read · ${duration(left)} left`);
+}
+
 // --- Messages ------------------------------------------------------------------------------------------
 
 function showMessage(index) {
@@ -167,6 +174,7 @@ async function answerFrom(index) {
       message.thinking += delta?.reasoning_content || delta?.reasoning || '';
       message.content += delta?.content || '';
       waiting ||= setTimeout(show, 50);
+      if (event.prompt_progress) element.lastChild.replaceChildren(readingLine(event.prompt_progress));
       if (event.kvasir && !message.reuse) {  // It comes with the first token.
         message.reuse = reuseOf(event.kvasir);
         if (event.kvasir.last_block) own.blocks.push(event.kvasir.last_block);

@@ -80,7 +80,7 @@ async function problemOf(reply) {
 // message for people.
 export async function* streamChat(fields, signal) {
   const reply = await request('v1/chat/completions', {
-    ...fields, stream: true, stream_options: { include_usage: true }, kvasir: true,
+    ...fields, stream: true, stream_options: { include_usage: true }, kvasir: true, return_progress: true,
   }, signal);
   if (!reply.ok) throw new Error(await problemOf(reply));
   const reader = reply.body.pipeThrough(new TextDecoderStream()).getReader();
