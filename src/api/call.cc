@@ -24,6 +24,7 @@ StopCheck ApiCall::stop_check(std::optional<double> timeout_s) const {
 SchemaContext ApiCall::schema_context() const {
   SchemaContext context = model->schema_context();
   context.stop_check = [this](std::optional<double> timeout_s) { return stop_check(timeout_s); };
+  context.history = history;
   return context;
 }
 

@@ -48,7 +48,8 @@ size_t RequestBytes(const Generation& generation) {
   const SequenceOptions& options = parameters.sequence;
   size_t stop_bytes = 0;
   for (const std::string& stop : options.stops) stop_bytes += stop.size();
-  size_t bytes = generation.log_text.size() + generation.pixel_bytes;
+  size_t bytes =
+      generation.log_text.size() + generation.pixel_bytes + 2 * parameters.stored_json.size();
   if (options.grammar != nullptr) bytes += options.grammar->bytes();
   for (size_t i = 0; i < generation.prompts.size(); ++i) {
     const size_t prompt_tokens = generation.prompts[i].tokens.size();
@@ -309,7 +310,7 @@ void GenerationExchange::SendOutbox() {
     });
   }
   call_.exchange->Write(std::exchange(outbox_, {}));
-  if (over_) call_.exchange->Finish();
+  if (over_ && !storing_) call_.exchange->Finish();
 }
 
 bool GenerationExchange::HoldMemory() {
@@ -388,13 +389,23 @@ void GenerationExchange::Complete() {
   if (explain_) writer_->Explain(Explain(total));
   std::string whole =
       writer_->Finish({total.prompt_tokens, total.cached_tokens, total.generated_tokens});
+  std::optional<StoredReply> stored = writer_->TakeStored();
+  if (!stored.has_value()) return SendEnd(std::move(whole));
+  storing_ = true;
+  call_.service.responses().Put(
+      call_, KeyOfResponse(root_, stored->id), std::move(stored->record),
+      [self = shared_from_this(), whole = std::move(whole)] { self->SendEnd(whole); });
+}
+
+void GenerationExchange::SendEnd(std::string whole) {
+  storing_ = false;
   if (parameters_.stream) {
     outbox_ += events_.Take().append(call_.route.protocol->framing.end);
     SendOutbox();
   } else {
     call_.exchange->Reply(200, "application/json", std::move(whole));
   }
-  RecordEnd(call_.exchange->status(), total, "");
+  RecordEnd(call_.exchange->status(), Total(), "");
   if (generation_.turn != nullptr) PredictNextTurn();
 }
 

@@ -80,6 +80,7 @@ class GenerationExchange : public std::enable_shared_from_this<GenerationExchang
   void CancelAll();
   void Fail(const ApiError& error);
   void Complete();
+  void SendEnd(std::string whole);
   void PredictNextTurn();
   void RecordEnd(int status, const RequestSummary& total, const std::string& error);
   void LogTrace() const;
@@ -106,7 +107,8 @@ class GenerationExchange : public std::enable_shared_from_this<GenerationExchang
   std::string outbox_;                   // Events that the HTTP server does not have yet.
   bool awaits_client_ = false;           // They wait until the client has read the earlier ones.
   bool open_ = false;                    // The engine has accepted the request.
-  bool over_ = false;                    // The reply is complete or has failed.
+  bool storing_ = false;  // The end of the reply waits until a store has the response.
+  bool over_ = false;     // The reply is complete or has failed.
 };
 
 }  // namespace kvasir

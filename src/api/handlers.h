@@ -12,6 +12,10 @@ void HandleEmbeddings(const ApiCall& call);
 void HandleRerank(const ApiCall& call);
 void HandleCountTokens(const ApiCall& call);
 void HandleInputTokens(const ApiCall& call);
+void HandleResponse(const ApiCall& call);        // HandleChat, once the stored responses are there.
+void HandleResponseTokens(const ApiCall& call);  // Likewise HandleInputTokens.
+void HandleGetResponse(const ApiCall& call);
+void HandleDeleteResponse(const ApiCall& call);
 void HandleCompletion(const ApiCall& call);
 void HandleInfill(const ApiCall& call);
 void HandleModels(const ApiCall& call);

@@ -20,8 +20,10 @@ using enum ApiRoute::Trait;
 
 constexpr ApiRoute kRoutes[] = {
     {"POST", "/v1/chat/completions", HandleChat, &kOpenAiProtocol, kImages},
-    {"POST", "/v1/responses", HandleChat, &kResponsesProtocol, kImages},
-    {"POST", "/v1/responses/input_tokens", HandleInputTokens, &kResponsesProtocol, kImages},
+    {"POST", "/v1/responses", HandleResponse, &kResponsesProtocol, kImages},
+    {"POST", "/v1/responses/input_tokens", HandleResponseTokens, &kResponsesProtocol, kImages},
+    {"GET", "/v1/responses/{id}", HandleGetResponse, &kResponsesProtocol},
+    {"DELETE", "/v1/responses/{id}", HandleDeleteResponse, &kResponsesProtocol},
     {"POST", "/v1/messages", HandleChat, &kMessagesProtocol, kImages},
     {"POST", "/v1/messages/count_tokens", HandleCountTokens, &kMessagesProtocol, kImages},
     {"POST", "/v1/completions", HandleCompletion, &kOpenAiProtocol},

@@ -24,6 +24,7 @@
 #include "api/served_model.h"
 #include "api/status/metrics.h"
 #include "api/status/request_log.h"
+#include "api/stored/response_shelf.h"
 #include "base/mutex.h"
 #include "http/server.h"
 #include "kv/block_hash.h"
@@ -68,6 +69,7 @@ class ApiService {
   ApiMetrics& metrics() { return metrics_; }
   ApiKeys& keys() { return keys_; }
   RecentChats& recent_chats() { return recent_chats_; }
+  ResponseShelf& responses() { return responses_; }
   IgnoredFieldLog& ignored_field_log() { return ignored_field_log_; }
 
   // Whether the model is served under this name.
@@ -110,6 +112,7 @@ class ApiService {
   std::atomic<TimeUs> engine_to_unix_us_{0};  // Wall clock minus engine's, as first compared.
   ApiMetrics metrics_;
   RecentChats recent_chats_;
+  ResponseShelf responses_;
   IgnoredFieldLog ignored_field_log_;
   mutable Mutex mutex_;
   std::shared_ptr<const ServedModel> model_ KV_GUARDED_BY(mutex_);

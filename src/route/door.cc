@@ -73,7 +73,9 @@ std::vector<HttpRoute> RouteDoor::Routes() {
       {"GET", "/page/{id}", &RouteDoor::HandlePage, 0, kOpen},
   };
   for (const char* method : {"GET", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"}) {
-    table.push_back({method, "/v1/responses/{id}", nullptr, kResponseInPath});
+    const bool has_body = method[0] == 'P';
+    const RelayRule rule = has_body ? kResponseInPath : kResponseInPath | kSaltInQuery;
+    table.push_back({method, "/v1/responses/{id}", nullptr, rule});
     table.push_back({method, "/{id}"});
   }
   std::vector<HttpRoute> routes;

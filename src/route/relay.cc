@@ -547,11 +547,15 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
     if (answered_) return exchange_->Finish();
     if (status == kMisdirectedRequest && !setup_tag_.empty()) return StartAgain(engine);
     const Fleet::Engine& refuser = fleet_.engine(engine);
-    if ((status == 400 && refuser.traits.context_tokens > 0) ||
+    const bool lacks_response =
+        !response_id_.empty() &&
+        (status == 404 || (status == 400 && response->body.find("previous_response_not_found") !=
+                                                std::string::npos));
+    if ((status == 400 && !lacks_response && refuser.traits.context_tokens > 0) ||
         (status == 401 && refuser.address.key.empty() && !client_key_.empty())) {
       return TryUnequal(engine, *std::move(response));
     }
-    const bool may_be_elsewhere = status == 404 && (Has(kOnOneEngine) || !response_id_.empty());
+    const bool may_be_elsewhere = lacks_response || (status == 404 && Has(kOnOneEngine));
     if (may_be_elsewhere || MayAnotherDoIt(status) || (IsEngineError(status) && IsInference())) {
       spared_ += may_be_elsewhere ? 1 : 0;
       refusal_ = *std::move(response);

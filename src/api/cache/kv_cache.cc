@@ -494,6 +494,7 @@ void HandleKvClear(const ApiCall& call) {
         return !page.next.has_value();
       },
       [cleared, pending, root] {
+        pending->service.responses().Clear(root);
         pending->model->engine->DropStored(root);
         ReplyWhenDropped(*pending, root, cleared->blocks);
       });

@@ -24,6 +24,8 @@
 
 namespace kvasir {
 
+class ResponseHistory;
+
 // What the parsers need to know about the model.
 struct SchemaContext {
   uint32_t vocab_size = 0;
@@ -37,6 +39,7 @@ struct SchemaContext {
   const Tokenizer* tokenizer = nullptr;        // nullptr: fields cannot name tokens by their text.
   // Makes the check that ends long work for a request with this "timeout_s". May be empty.
   std::function<StopCheck(std::optional<double> timeout_s)> stop_check = {};
+  const ResponseHistory* history = nullptr;  // nullptr: no stored response was found.
   bool sees_images = false;
 };
 
@@ -79,6 +82,7 @@ struct GenerationParameters {
   int32_t priority = 0;
   std::optional<double> timeout_s;
   std::string repeated_json;  // An object with the fields of the request that the reply repeats.
+  std::string stored_json;    // What is stored with the reply. Empty: the reply is not stored.
   std::vector<IgnoredField> ignored;
 };
 

@@ -45,6 +45,11 @@ class EventStream {
   uint64_t sent_ = 0;
 };
 
+struct StoredReply {
+  std::string id;
+  std::string record;
+};
+
 class ReplyWriter {
  public:
   virtual ~ReplyWriter() = default;
@@ -63,7 +68,10 @@ class ReplyWriter {
   virtual std::string Finish(const UsageCounts& usage) = 0;
 
   // Only for streams: sends an event without content that has the ProgressMember.
-  virtual void ShowProgress(size_t /*prompt*/, const PromptProgress& /*progress*/) {}
+  virtual void ShowProgress(size_t /*prompt*/, const PromptProgress& /*progress*/) {
+  }  // After Finish: what later requests may fetch, if the protocol and the request provide for that.
+  virtual std::optional<StoredReply> TakeStored() { return std::nullopt; }
+
   // These two are only for streams. The first shows that a silent stream is alive, if the protocol
   // has an event for that. The second sends what follows the event with the error.
   virtual void KeepAlive() {}

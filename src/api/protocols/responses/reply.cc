@@ -1,7 +1,9 @@
 #include "api/protocols/responses/reply.h"
 
 #include <nlohmann/json.hpp>
+#include <utility>
 
+#include "api/protocols/responses/history.h"
 #include "api/protocols/sse.h"
 #include "base/json.h"
 
@@ -24,7 +26,13 @@ ResponsesReply::ResponsesReply(const Generation& generation)
       model_(generation.model_name),
       created_(generation.created),
       settings_(generation.parameters.repeated_json),
-      aliases_(generation.aliases) {}
+      aliases_(generation.aliases),
+      stored_(generation.parameters.stored_json) {}
+
+std::optional<StoredReply> ResponsesReply::TakeStored() {
+  if (stored_.empty()) return std::nullopt;
+  return StoredReply{"resp_" + id_, RecordOfResponse(std::exchange(stored_, {}), Whole())};
+}
 
 const ToolAlias* ResponsesReply::AliasOf(const Block& block) const {
   const auto found = aliases_.find(block.name);
@@ -102,8 +110,6 @@ std::string ResponsesReply::Response(Status status, const ApiError* error) const
     json["incomplete_details"] = {{"reason", "max_output_tokens"}};
   }
   json["model"] = model_;
-  json["previous_response_id"] = nullptr;
-  json["store"] = false;
   // The settings are as large as the request makes them, so they are never parsed again.
   std::string text = DumpJson(json);
   text.back() = ',';

@@ -6,6 +6,7 @@
 #define KVASIR_API_PROTOCOLS_RESPONSES_REPLY_H_
 
 #include <cstdint>
+#include <optional>
 #include <string>
 #include <string_view>
 
@@ -19,6 +20,7 @@ class ResponsesReply : public BlockReply {
   explicit ResponsesReply(const Generation& generation);
 
   void ShowProgress(size_t prompt, const PromptProgress& progress) override;
+  std::optional<StoredReply> TakeStored() override;
   void KeepAlive() override;
   void Fail(const ApiError& error) override;
 
@@ -48,6 +50,7 @@ class ResponsesReply : public BlockReply {
   const int64_t created_;
   const std::string settings_;  // GenerationParameters::repeated_json.
   const ToolAliases aliases_;
+  std::string stored_;  // GenerationParameters::stored_json.
 };
 
 std::string FormatResponsesError(const ApiError& error);

@@ -86,7 +86,7 @@ TEST(ResponsesSchema, SharedChecksUseTheNamesOfThisProtocol) {
   for (const ErrorCase& wrong : kCases) ExpectError(kResponsesProtocol, R"("input": "x")", wrong);
 }
 
-TEST(ResponsesSchema, NothingIsStored) {
+TEST(ResponsesSchema, WhatIsNotStoredCannotBeContinued) {
   EXPECT_EQ(ResponsesParamOf(R"({"input": "hi", "previous_response_id": "resp_1"})"),
             "previous_response_id");
   EXPECT_EQ(ResponsesParamOf(R"({"input": "hi", "background": true})"), "background");

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <memory>
+#include <set>
 #include <string>
 #include <utility>
 #include <vector>
@@ -9,6 +10,7 @@
 #include "api/protocols/content_parts.h"
 #include "api/protocols/generation_fields.h"
 #include "api/protocols/request_fields.h"
+#include "api/protocols/responses/history.h"
 #include "api/protocols/responses/tools.h"
 #include "api/protocols/shared_fields.h"
 #include "api/protocols/steady_prompt.h"
@@ -31,6 +33,7 @@ class InputItems {
       : prompt_(*prompt), turns_(*turns) {}
 
   std::optional<ApiError> Add(const std::string& path, const Value& item) {
+    if (const auto id = ReferenceOf(item)) return AddReference(path, *id);
     std::string_view type = StringMember(item, "type");
     if (type.empty() && FindMember(item, "role") != nullptr) type = "message";
     if (type == "message") return AddMessage(path, item);
@@ -40,9 +43,6 @@ class InputItems {
                          &BeginResult(item).texts);
     }
     if (type == "reasoning") return AddReasoning(item);
-    if (type == "item_reference" || (type.empty() && FindMember(item, "id") != nullptr)) {
-      return AddReference(path, StringMember(item, "id"));
-    }
     if (AddOther(path, type, item)) return std::nullopt;
     return UnsupportedField(path + ".type", fmt::format("an item of the type '{}'", type));
   }
@@ -105,8 +105,8 @@ class InputItems {
     return custom ? std::nullopt : CheckArgumentText(path + ".arguments", arguments.view());
   }
 
-  // The server stores no items, so the model learns only that one is missing. Clients refer to the
-  // items of earlier responses, and the ids of thoughts begin with "rs_".
+  // The item was not found, so the model learns only that one is missing. The ids of thoughts begin
+  // with "rs_".
   std::optional<ApiError> AddReference(const std::string& path, std::string_view id) {
     if (id.empty()) return BadField(path + ".id", "{}.id must be a string that is not empty", path);
     prompt_.adjustments.made.set(Adjustments::kStoredItem);
@@ -176,7 +176,39 @@ class InputItems {
   Last last_ = Last::kNone;
 };
 
-std::optional<ApiError> ReadInput(const RequestFields& fields, ChatPromptInput* out) {
+// The items of the request's input, with the stored ones in place of references to them.
+std::optional<ApiError> ReadOwnItems(const RequestFields& fields, const ResponseHistory& history,
+                                     jinja::ValueList* out) {
+  const Value* const input = fields.ReadValue("input");
+  if (input == nullptr) return std::nullopt;
+  if (input->is(Kind::kString)) {
+    out->push_back(Value::Dict({{"role", UntrustedString("user")}, {"content", *input}}));
+    return std::nullopt;
+  }
+  if (!input->is_sequence(SequenceType::kList)) {
+    return BadField("input", "'input' must be a string or an array of items");
+  }
+  std::set<std::string_view> resolved;  // Repeating a reference must not multiply a long text.
+  for (const Value& item : input->items()) {
+    const std::optional<std::string_view> id = ReferenceOf(item);
+    const Value* const stored =
+        id.has_value() && resolved.insert(*id).second ? history.FindItem(*id) : nullptr;
+    out->push_back(stored == nullptr ? item : *stored);
+  }
+  return std::nullopt;
+}
+
+// `stored` gets the first line of the response's record.
+std::optional<ApiError> ReadInput(const RequestFields& fields, const ResponseHistory& history,
+                                  ChatPromptInput* out, Value* stored) {
+  jinja::ValueList earlier_items, earlier_ids, own_items;
+  if (!fields.IsOff("previous_response_id")) {
+    const Value* const previous = fields.ReadValue("previous_response_id");
+    if (previous == nullptr || !previous->is(Kind::kString)) {
+      return BadField("previous_response_id", "'previous_response_id' must be a string");
+    }
+    if (auto error = history.Continue(previous->view(), &earlier_items, &earlier_ids)) return error;
+  }
   std::vector<Turn> turns;
   if (const Value* const instructions = fields.ReadValue("instructions")) {
     if (!instructions->is(Kind::kString)) {
@@ -185,15 +217,17 @@ std::optional<ApiError> ReadInput(const RequestFields& fields, ChatPromptInput* 
     if (!instructions->view().empty())
       turns.push_back({Turn::Role::kSystem, {std::string(instructions->view())}});
   }
-  const Value* const input = fields.ReadValue("input");
-  if (input != nullptr && input->is(Kind::kString)) {
-    turns.push_back({Turn::Role::kUser, {std::string(input->view())}});
-  } else if (input != nullptr && input->is_sequence(SequenceType::kList)) {
-    InputItems items(out, &turns);
-    for (size_t i = 0; i < input->items().size(); ++i) {
-      if (auto error = items.Add(fmt::format("input[{}]", i), input->items()[i])) return error;
-    }
-  } else if (input != nullptr || turns.empty()) {
+  if (auto error = ReadOwnItems(fields, history, &own_items)) return error;
+  InputItems items(out, &turns);
+  for (size_t i = 0; i < earlier_items.size(); ++i) {
+    if (auto error = items.Add(fmt::format("previous_response_id[{}]", i), earlier_items[i]))
+      return error;
+  }
+  for (size_t i = 0; i < own_items.size(); ++i) {
+    if (auto error = items.Add(fmt::format("input[{}]", i), own_items[i])) return error;
+  }
+  *stored = RequestOfRecord(std::move(earlier_ids), std::move(own_items));
+  if (turns.empty() && !fields.Has("input")) {
     return BadField("input", "'input' must be a string or an array of items");
   }
   if (turns.empty()) return BadField("input", "'input' must be an array of at least one message");
@@ -204,9 +238,6 @@ std::optional<ApiError> ReadInput(const RequestFields& fields, ChatPromptInput* 
 
 void RefuseState(RequestFields& fields) {
   constexpr std::pair<const char*, const char*> kRefused[] = {
-      {"previous_response_id",
-       "continuing a stored response (this server stores none; send the whole conversation in "
-       "'input')"},
       {"conversation", "a stored conversation (send it in 'input')"},
       {"prompt", "a stored prompt"},
       {"background", "answering in the background"},
@@ -217,23 +248,32 @@ void RefuseState(RequestFields& fields) {
   }
 }
 
+StatusOr<TracedText> CompactJson(const Value& value) {
+  jinja::Runtime runtime({}, std::nullopt);
+  jinja::JsonStyle compact;
+  compact.item_separator = TracedText(",", false);
+  compact.key_separator = TracedText(":", false);
+  return jinja::DumpJson(runtime, value, compact);
+}
+
 // The JSON object of the fields that a response repeats from its request.
-StatusOr<TracedText> RepeatedSettings(const RequestFields& fields) {
-  Value settings = jinja::ParseJson(R"({"instructions": null, "metadata": {},
+StatusOr<TracedText> RepeatedSettings(const RequestFields& fields, bool stored) {
+  Value settings =
+      jinja::ParseJson(R"({"previous_response_id": null, "instructions": null, "metadata": {},
       "parallel_tool_calls": true, "tool_choice": "auto", "tools": [],
       "text": {"format": {"type": "text"}}, "truncation": "disabled"})")
-                       .value();
+          .value();
   for (const char* name :
        {"instructions", "metadata", "parallel_tool_calls", "tool_choice", "tools", "text",
         "temperature", "top_p", "max_output_tokens", "reasoning", "user"}) {
     const Value* const value = FindMember(fields.body(), name);
     if (value != nullptr) settings = settings.With(name, *value);
   }
-  jinja::Runtime runtime({}, std::nullopt);
-  jinja::JsonStyle compact;
-  compact.item_separator = TracedText(",", false);
-  compact.key_separator = TracedText(":", false);
-  return jinja::DumpJson(runtime, settings, compact);
+  if (const auto previous = StringMember(fields.body(), "previous_response_id");
+      !previous.empty()) {
+    settings = settings.With("previous_response_id", UntrustedString(previous));
+  }
+  return CompactJson(settings.With("store", Value::Bool(stored)));
 }
 
 }  // namespace
@@ -249,7 +289,12 @@ std::optional<ApiError> ParseResponsesRequest(std::string_view body, const Schem
   fields.Fail(ReadResponsesTools(fields.body(), &out->prompt));
   fields.Accept("tools");
   out->prompt.sees_images = context.sees_images;
-  fields.Fail(ReadInput(fields, &out->prompt));
+  const ResponseHistory none;
+  Value stored;
+  fields.Fail(ReadInput(fields, context.history == nullptr ? none : *context.history, &out->prompt,
+                        &stored));
+  bool store = true;
+  fields.Try([&] { fields.ReadBool("store", &store); });
   ReadGenerationFields(fields, kNames, context, &out->generation);
   out->generation.fit_max_tokens = true;
   bool prewarm = false;
@@ -266,7 +311,13 @@ std::optional<ApiError> ParseResponsesRequest(std::string_view body, const Schem
     fields.Accept("continue_final_message");
     ContinueFinalMessage(fields, "continue_final_message", &out->prompt);
   }
-  const StatusOr<TracedText> repeated = RepeatedSettings(fields);
+  if (store && !out->generation.no_store) {
+    // An input that is too large to print is still answered, with "store": false.
+    if (const StatusOr<TracedText> text = CompactJson(stored); text.ok())
+      out->generation.stored_json = text->bytes();
+  }
+  const StatusOr<TracedText> repeated =
+      RepeatedSettings(fields, !out->generation.stored_json.empty());
   if (!repeated.ok()) {
     return BadField("", "The response cannot repeat the request's fields: {}",
                     MessageOf(repeated.status()));

@@ -1,6 +1,6 @@
 // Reads requests of OpenAI's Responses API.
 //
-// Nothing is stored between requests, so fields that refer to earlier responses are refused.
+// Earlier responses come from SchemaContext::history.
 // Thread: pure function.
 // Source: OpenAI API reference, "Create a model response".
 #ifndef KVASIR_API_PROTOCOLS_RESPONSES_SCHEMA_H_
