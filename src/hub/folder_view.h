@@ -35,6 +35,7 @@ class FolderView {
 
   const GgufFile& gguf() const { return *gguf_; }
   const ConvertedTensors& converted() const { return converted_; }
+  void KeepOnlyMetadata() { converted_.Clear(); }
 
  private:
   FolderView();

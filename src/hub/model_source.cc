@@ -136,7 +136,10 @@ StatusOr<std::unique_ptr<ModelSource>> ModelSource::Open(const ModelPath& model)
   if (model.quantized_from.empty()) return Open(model.path, model.shown());
   // The folder's weights count against `ulimit -v`, so they are mapped first, and only for a moment.
   StatusOr<std::unique_ptr<ModelSource>> original = Open(model.quantized_from, model.shown());
-  if (original.ok()) (*original)->files_.clear();
+  if (original.ok() && (*original)->is_folder()) {
+    (*original)->folder_->KeepOnlyMetadata();
+    (*original)->files_.clear();
+  }
   KV_ASSIGN_OR_RETURN(std::unique_ptr<ModelSource> source, Open(model.path, model.shown()));
   if (original.status().code() == StatusCode::kResourceExhausted) {
     source->warnings_.push_back(
