@@ -197,8 +197,8 @@ class History(AgentTest):
             say("assistant", None, refusal="I will not."), ASK],
             UNSEEN, "Fog.", '"name": "radar", "arguments": {}', "tool: Sleet", "I will not.")
 
-    def test_a_reference_to_a_stored_item_becomes_a_note(self):
-        output = self.openai.responses.create(model="m", input="ponder").output
+    def test_a_reference_to_an_item_that_was_not_stored_becomes_a_note(self):
+        output = self.openai.responses.create(model="m", input="ponder", store=False).output
         prompt = self.prompt(RESPONSES, [ASK, *({"type": "item_reference", "id": item.id} for item in output), {"id": "fc_1"},
                                          {"type": "function_call_output", "call_id": "c", "output": "Sleet"}])
         self.assertEqual((len(output), prompt.count("Its text is not available"), prompt.count("Sleet")), (2, 2, 1))

@@ -134,9 +134,9 @@ class ResponsesTest(SurfacesTest):
         second = self.create(input=[*SKY, *first.output, {"role": "user", "content": "And at night?"}])
         self.assertGreater(second.usage.input_tokens, first.usage.input_tokens + 12)
         with self.assertRaises(openai.BadRequestError) as caught:
-            self.create(previous_response_id=first.id)
+            self.create(previous_response_id=self.create(store=False).id)
         self.assertEqual((caught.exception.param, caught.exception.code),
-                         ("previous_response_id", "unsupported_parameter"))
+                         ("previous_response_id", "previous_response_not_found"))
         self.assertIn("whole conversation", caught.exception.message)
 
 
