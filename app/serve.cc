@@ -462,6 +462,7 @@ class ServeCommand : public Command {
     options.has_head = model.text().vectors().has_head;
     options.team = &model.team();
     options.draft = model.DraftForEngine();
+    options.encoder = model.image_encoder();
     KV_ASSIGN_OR_RETURN(serving->stores,
                         stores_.Open(model.kv(), model.gpu(), flags_.kv_evict == "lfu"));
     options.stores = serving->stores.pointers();

@@ -364,6 +364,7 @@ RequestSummary GenerationExchange::Total() const {
     total.cached_tokens += end.cached_tokens;
     total.stored_tokens += end.stored_tokens;
     total.stateless_tokens += end.stateless_tokens;
+    total.image_tokens += end.image_tokens;
     for (size_t kind = 0; kind < end.store_skips.size(); ++kind) {
       total.store_skips[kind] = std::max(total.store_skips[kind], end.store_skips[kind]);
     }
@@ -385,6 +386,9 @@ void GenerationExchange::Complete() {
   call_.service.metrics().ObserveEnd(SecondsSince(call_.request().received_us), total);
   if (!call_.exchange->connected()) return RecordEnd(kClientLeftStatus, total, kClientLeftMessage);
   if (total.end == RequestEnd::kTimedOut) return Fail(TimedOut());
+  if (total.end == RequestEnd::kNoMemory) {
+    return Fail(NotAvailable("The server has no memory to encode an image; try a smaller one"));
+  }
   if (total.end != RequestEnd::kFinished) return Fail(NotAvailable("The server is shutting down"));
   if (explain_) writer_->Explain(Explain(total));
   std::string whole =
@@ -428,6 +432,7 @@ Explanation GenerationExchange::Explain(const RequestSummary& total) const {
   explanation.stored_tokens = total.stored_tokens;
   if (call_.model->engine->has_states()) explanation.stateless_tokens = total.stateless_tokens;
   explanation.store_skips = total.store_skips;
+  explanation.image_tokens = total.image_tokens;
   explanation.lost = LossOf(total);
   if (last_block_.has_value()) explanation.last_block = ToHex(*last_block_);
   explanation.ignored = parameters_.ignored;
