@@ -22,7 +22,7 @@
 namespace kvasir {
 namespace {
 
-// The buffers for stores hold the KV of so many tokens, within these limits. Half of them are for
+// The buffers for stores hold the KV of so many tokens and two states, within these limits. Half of them are for
 // saving, and a copy stays there for two or three steps of 512 tokens.
 constexpr size_t kBufferTokens = 4096;
 constexpr size_t kMinBufferBytes = size_t{64} << 20, kMaxBufferBytes = size_t{1} << 30;
@@ -388,7 +388,8 @@ StatusOr<OpenedStores> StoreFlags::Open(const KvCache& kv, gpu::Device* gpu, boo
   if (!FindsBlocksOfOthers(kv.strategy())) return opened;
   const BlockCodec codec(kv.layout(), key_);
   const AllocateMemory allocate = AllocatorFor(gpu);
-  const size_t pieces = kBufferTokens / kv.layout().block_tokens * kv.layout().group_count();
+  const size_t pieces = kBufferTokens / kv.layout().block_tokens * kv.layout().group_count() +
+                        2 * size_t{kv.layout().state_pieces()};
   const size_t buffer_bytes =
       std::clamp(pieces * codec.largest_sealed_bytes(), kMinBufferBytes, kMaxBufferBytes);
   KV_ASSIGN_OR_RETURN(opened.buffers,

@@ -8,6 +8,7 @@
 #include <vector>
 
 #include "text/chat/begun_answer.h"
+#include "text/chat/history_fit.h"
 #include "text/chat/image_marks.h"
 #include "text/chat/members.h"
 
@@ -33,6 +34,22 @@ void AddDate(const ChatTemplate& chat_template, ChatInput* chat) {
 
 std::string_view RoleOf(const jinja::Value& message) { return FindMember(message, "role")->view(); }
 
+bool IsInstruction(const jinja::Value& message) {
+  return RoleOf(message) == "system" || RoleOf(message) == "developer";
+}
+
+// An agent's reminders after the result of a tool begin no new turn.
+bool BeginsTurn(std::span<const jinja::Value> messages, size_t index) {
+  if (RoleOf(messages[index]) != "user") return false;
+  return index == 0 || RoleOf(messages[index - 1]) != "tool" ||
+         !IsOnlyReminders(StringMember(messages[index], "content"));
+}
+
+// Hardly any real question begins like this one, and no template trims it away.
+jinja::Value OtherQuestion() {
+  return jinja::Value::Dict({{"role", UntrustedString("user")}, {"content", UntrustedString("~")}});
+}
+
 // Finds the places in a prompt. Only the template knows them, so it renders other chats, and a place
 // is where their text leaves the prompt's. It is 0 if the template refuses the other chat.
 class PlaceFinder {
@@ -49,16 +66,13 @@ class PlaceFinder {
   // The template may put the system messages and tools into a turn of their own, into the first
   // message of the user, or near the end. So it renders them with another question.
   uint32_t SystemTokens() const {
-    using jinja::Value;
     jinja::ValueList messages;
-    for (const Value& message : chat_.messages.items()) {
-      if (RoleOf(message) != "system" && RoleOf(message) != "developer") break;
+    for (const jinja::Value& message : chat_.messages.items()) {
+      if (!IsInstruction(message)) break;
       messages.push_back(message);
     }
     if (messages.empty() && chat_.tools.is(jinja::Kind::kNone)) return 0;
-    // Hardly any real question begins like this one, and no template trims it away.
-    messages.push_back(Value::Dict({{"role", Value::String("user", /*trusted=*/false)},
-                                    {"content", Value::String("~", /*trusted=*/false)}}));
+    messages.push_back(OtherQuestion());
     const StatusOr<RenderedChat> other = Render(std::move(messages), chat_.add_generation_prompt);
     if (!other.ok()) return 0;
     const StatusOr<std::vector<TokenId>> tokens =
@@ -77,12 +91,19 @@ class PlaceFinder {
       return TokensBefore(*rendered_.header_at);
     }
     const std::span<const jinja::Value> first = all.first(count);
-    const StatusOr<RenderedChat> shorter =
-        Render({first.begin(), first.end()}, /*add_generation_prompt=*/false);
-    if (!shorter.ok()) return 0;
-    const std::string_view own = rendered_.text.view(), other = shorter->text.view();
-    const auto end = std::mismatch(own.begin(), own.end(), other.begin(), other.end());
-    return TokensBefore(static_cast<size_t>(end.first - own.begin()));
+    return CommonTokens({first.begin(), first.end()}, /*add_generation_prompt=*/false);
+  }
+
+  // Where the words of the user's message `index` begin.
+  uint32_t TokensBeforeQuestion(size_t index) const {
+    const std::span<const jinja::Value> before = std::span(chat_.messages.items()).first(index);
+    jinja::ValueList messages(before.begin(), before.end());
+    messages.push_back(OtherQuestion());
+    return CommonTokens(std::move(messages), chat_.add_generation_prompt);
+  }
+
+  void AddMarks(std::span<const TextMark> marks, PromptPlaces* places) const {
+    for (const size_t at : FindTextMarks(rendered_.text, marks)) places->AddMark(TokensBefore(at));
   }
 
  private:
@@ -91,6 +112,14 @@ class PlaceFinder {
     other.messages = jinja::Value::Sequence(std::move(messages));
     other.add_generation_prompt = add_generation_prompt;
     return RenderChat(template_, std::move(other), /*continue_final_message=*/false, images_);
+  }
+
+  uint32_t CommonTokens(jinja::ValueList messages, bool add_generation_prompt) const {
+    const StatusOr<RenderedChat> rendered = Render(std::move(messages), add_generation_prompt);
+    if (!rendered.ok()) return 0;
+    const std::string_view own = rendered_.text.view(), other = rendered->text.view();
+    const auto end = std::mismatch(own.begin(), own.end(), other.begin(), other.end());
+    return TokensBefore(static_cast<size_t>(end.first - own.begin()));
   }
 
   // Counting bytes from the end saves tokenizing the whole prompt again.
@@ -114,10 +143,17 @@ class PlaceFinder {
 PromptPlaces FindPlaces(const PlaceFinder& finder, std::span<const jinja::Value> messages,
                         const PromptOptions& options) {
   PromptPlaces places = {.system_tokens = finder.SystemTokens()};
-  if (options.places != WantedPlaces::kAll || messages.empty()) return places;
+  if (messages.empty()) return places;
+  finder.AddMarks(options.marks, &places);
   const size_t before_answer = messages.size() - (options.continue_final_message ? 1 : 0);
   size_t before_turn = before_answer;
-  while (before_turn > 0 && RoleOf(messages[before_turn - 1]) != "user") --before_turn;
+  while (before_turn > 0 && !BeginsTurn(messages, before_turn - 1)) --before_turn;
+  if (before_turn > 0) {
+    const std::span<const jinja::Value> earlier = messages.first(before_turn - 1);
+    places.question_tokens = std::all_of(earlier.begin(), earlier.end(), IsInstruction)
+                                 ? places.system_tokens
+                                 : finder.TokensBeforeQuestion(earlier.size());
+  }
   places.header_tokens = finder.TokensOfFirst(before_answer);
   places.turn_tokens =
       before_turn == before_answer ? places.header_tokens : finder.TokensOfFirst(before_turn);

@@ -6,6 +6,7 @@
 #include <cstddef>
 #include <cstdint>
 #include <optional>
+#include <span>
 #include <string_view>
 #include <vector>
 
@@ -13,6 +14,7 @@
 #include "engine/images/image_reader.h"
 #include "engine/prompt.h"
 #include "text/chat/chat_template.h"
+#include "text/chat/text_mark.h"
 #include "text/tokenizer/tokenizer.h"
 
 namespace kvasir {
@@ -22,6 +24,7 @@ struct PromptOptions {
   WantedPlaces places = WantedPlaces::kNone;
   uint32_t context_tokens = UINT32_MAX;  // Little work is spent on a prompt that has more.
   ImageReader* images = nullptr;  // Needed if the messages have marks. REQUIRES: ShowsImages.
+  std::span<const TextMark> marks = {};  // They become places, if places are wanted.
 };
 
 struct RenderedChat {
@@ -38,8 +41,8 @@ struct RenderedChat {
 };
 
 // Renders the chat once, and tokenizes it once. Wanted places cost a rendering of the system prompt,
-// and in a round of tool calls one of the messages before that round. Only if the template does not
-// tell where the answer's header begins, all messages are rendered a second time.
+// one of the messages before a later question, and in a round of tool calls one of those before that
+// round. If the template does not tell where the answer's header begins, all are rendered once more.
 // Errors are those of ChatTemplate::Render and of the ImageReader.
 StatusOr<RenderedChat> PromptOfChat(const ChatTemplate& chat_template, const Tokenizer& tokenizer,
                                     const ChatInput& chat, const PromptOptions& options);

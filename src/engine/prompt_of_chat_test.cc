@@ -2,6 +2,7 @@
 
 #include <gtest/gtest.h>
 
+#include <array>
 #include <cmath>
 #include <string>
 #include <tuple>
@@ -69,14 +70,13 @@ class PromptOfChatTest : public ::testing::Test {
 TEST_F(PromptOfChatTest, AChatIsRenderedAgainOnlyForAPlaceThatIsWantedAndUnknown) {
   using enum WantedPlaces;
   EXPECT_EQ(Renderings(usual_, "suaua", {}), 1);
-  EXPECT_EQ(Renderings(usual_, "uau", {.places = kSystem}), 1);
-  EXPECT_EQ(Renderings(usual_, "uau", {.places = kAll}), 1);
-  EXPECT_EQ(Renderings(usual_, "suau", {.places = kSystem}), 2) << "and its system prompt";
-  EXPECT_EQ(Renderings(usual_, "suau", {.places = kAll}), 2);
-  EXPECT_EQ(Renderings(usual_, "suaua", {.places = kAll}), 3) << "and all before the last turn";
+  EXPECT_EQ(Renderings(usual_, "u", {.places = kAll}), 1);
+  EXPECT_EQ(Renderings(usual_, "su", {.places = kAll}), 2) << "and its system prompt";
+  EXPECT_EQ(Renderings(usual_, "suau", {.places = kAll}), 3) << "and all before the question";
+  EXPECT_EQ(Renderings(usual_, "suaua", {.places = kAll}), 4) << "and all before the last turn";
   EXPECT_EQ(Renderings(usual_, "suaua", {.places = kAll, .context_tokens = 20}), 1);
   const ChatTemplate short_form = EndingWith("{{ 'head' if add_generation_prompt and messages }}");
-  EXPECT_EQ(Renderings(short_form, "uau", {.places = kAll}), 1);
+  EXPECT_EQ(Renderings(short_form, "u", {.places = kAll}), 1);
 }
 
 TEST_F(PromptOfChatTest, PlacesAreWhereOtherPromptsLeaveThisOne) {
@@ -85,6 +85,17 @@ TEST_F(PromptOfChatTest, PlacesAreWhereOtherPromptsLeaveThisOne) {
   ChatInput begun = ChatOf("sua");
   begun.add_generation_prompt = false;
   EXPECT_EQ(Places(usual_, begun, /*continued=*/true), std::tuple(6, 10, 10));
+}
+
+TEST_F(PromptOfChatTest, TheQuestionAndTheMarksAreFoundAmongEqualTexts) {
+  using enum TextMark::Side;
+  const TextMark marks[] = {{kAfter, "xyz"}, {kAfter, "lost"}, {kBefore, "xyz"}, {kAfter, "head"}};
+  const PromptPlaces places = PromptOfChat(usual_, *tokenizer_, ChatOf("suau"),
+                                           {.places = WantedPlaces::kAll, .marks = marks})
+                                  .value()
+                                  .prompt.places;
+  EXPECT_EQ(places.question_tokens, 16u);
+  EXPECT_EQ(places.marks, (std::array<uint32_t, PromptPlaces::kMaxMarks>{16, 14}));
 }
 
 // Without add_generation_prompt, each of them still writes "he".

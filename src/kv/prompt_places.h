@@ -35,8 +35,8 @@ struct PromptPlaces {
   }
 };
 
-// The places that a cache makes use of. Finding them takes time.
-enum class WantedPlaces : uint8_t { kNone, kSystem, kAll };
+// Whether a cache makes use of places. Finding them takes time.
+enum class WantedPlaces : uint8_t { kNone, kAll };
 
 }  // namespace kvasir
 

@@ -20,6 +20,7 @@
 #include "engine/scheduler/sequence.h"
 #include "engine/vector_pool.h"
 #include "text/chat/chat_template.h"
+#include "text/chat/text_mark.h"
 #include "text/grammar/grammar_cache.h"
 
 namespace kvasir {
@@ -101,6 +102,7 @@ struct ChatPromptInput {
   ToolChoice tool_choice;
   ToolAliases aliases;
   Adjustments adjustments;
+  std::vector<TextMark> cache_marks;
   bool continue_final_message = false;
   const char* field = "messages";  // The request's field with the conversation, for errors.
 };

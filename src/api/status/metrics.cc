@@ -190,6 +190,8 @@ void AppendStates(const EngineSnapshot& engine, PrometheusText* out) {
                states.checkpoints.taken);
   out->Counter("kvasir_kv_skipped_checkpoints_total",
                "States that were not cached for lack of a slot", states.checkpoints.skipped);
+  out->Counter("kvasir_kv_saved_state_bytes_total", "Bytes of states that the stores were given",
+               states.saved_bytes);
   out->Counter("kvasir_kv_state_evictions_total", "States evicted", states.evictions);
   out->Counter(
       "kvasir_engine_tokens_without_state_total",

@@ -8,6 +8,7 @@
 #include <utility>
 #include <vector>
 
+#include "api/protocols/cache_marks.h"
 #include "api/protocols/content_parts.h"
 #include "api/protocols/generation_fields.h"
 #include "api/protocols/messages/deep_inputs.h"
@@ -242,6 +243,7 @@ std::optional<ApiError> ParseMessagesRequest(std::string_view body, const Schema
     fields.Fail(ReadClientTools(*tools, is_new, &out->prompt));
   }
   ReadAddedTools(fields, &out->prompt);
+  out->prompt.cache_marks = ReadCacheMarks(fields.body());
   ReadChoiceOfTool(fields, &out->prompt);
   ReadGenerationFields(fields, kNames, context, &out->generation);
   // Clients must give a limit, and many give the highest of Anthropic's models.

@@ -2,6 +2,7 @@
 
 #include <utility>
 
+#include "api/protocols/cache_marks.h"
 #include "api/protocols/generation_fields.h"
 #include "api/protocols/openai/chat_messages.h"
 #include "api/protocols/shared_fields.h"
@@ -112,6 +113,7 @@ void ReadChatPrompt(RequestFields& fields, const SchemaContext& context, ChatPro
   ReadToolChoice(fields, out);
   ReadTemplateVariables(fields, out);
   if (!fields.error().has_value()) SteadyPrompt(context.sort_tools, out);
+  out->cache_marks = ReadCacheMarks(fields.body());
   bool continues = false;
   fields.ReadBool("continue_final_message", &continues);
   const bool given = fields.ReadBool("add_generation_prompt", &chat.add_generation_prompt);

@@ -7,6 +7,7 @@
 #include <utility>
 #include <vector>
 
+#include "api/protocols/cache_marks.h"
 #include "api/protocols/content_parts.h"
 #include "api/protocols/generation_fields.h"
 #include "api/protocols/request_fields.h"
@@ -304,6 +305,7 @@ std::optional<ApiError> ParseResponsesRequest(std::string_view body, const Schem
   ReadTemplateVariables(fields, &out->prompt);
   if (fields.error().has_value()) return fields.error();
   SteadyPrompt(context.sort_tools, &out->prompt);
+  out->prompt.cache_marks = ReadCacheMarks(fields.body());
   const jinja::ValueList& messages = out->prompt.chat.messages.items();
   if (!messages.empty() && StringMember(messages.back(), "role") == "assistant" &&
       ArrayMember(messages.back(), "tool_calls").empty() &&
