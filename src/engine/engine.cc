@@ -16,6 +16,7 @@ constexpr TimeUs kMaxSleepUs = 1'000'000;
 // How long the engine, when it ends, waits for the last blocks to reach the stores: in all, and while
 // none of them does.
 constexpr TimeUs kMaxSavingUs = 20'000'000, kMaxSavingStallUs = 3'000'000;
+constexpr TimeUs kMaxConnectingUs = 500'000;
 // While nothing runs, how often the engine looks whether copies have ended, or values or pixels come.
 constexpr TimeUs kCopyingTurnUs = 200;
 
@@ -188,8 +189,25 @@ TimeUs Engine::NextWakeUp() const {
   return std::min(scheduler_.NextWakeUp(now), soon ? now + kCopyingTurnUs : kNever);
 }
 
+// Gives the stores that have failed a moment to connect again. Returns a bit for each of them.
+uint32_t Engine::RecoverStores() {
+  uint32_t failed = 0;
+  for (size_t i = 0; i < stores().size(); ++i) failed |= stores()[i]->Recover() ? 1u << i : 0;
+  const TimeUs deadline = clock_.Now() + kMaxConnectingUs;
+  for (size_t i = 0; i < stores().size(); ++i) {
+    while ((failed >> i & 1) != 0 && !stores()[i]->problem().empty() && clock_.Now() < deadline) {
+      std::this_thread::sleep_for(std::chrono::milliseconds(1));
+    }
+  }
+  return failed;
+}
+
 void Engine::FinishSaving() {
+  if (stop_now_.load()) return;
+  const uint32_t failed_stores = RecoverStores();
+  Plan(clock_.Now());  // Blocks that were dropped meanwhile are no longer under way.
   scheduler_.SaveAllStates();
+  scheduler_.SaveAgain(failed_stores);
   const TimeUs deadline = clock_.Now() + kMaxSavingUs;
   size_t left = SIZE_MAX;
   TimeUs stalled_at = kNever;

@@ -202,6 +202,7 @@ class Engine {
   TimeUs Act(const StepPlan& plan, TimeUs start);
   void Deliver();
   void PublishSnapshot(uint64_t rows, TimeUs elapsed_us);
+  uint32_t RecoverStores();
   void FinishSaving();
 
   ModelRunner& runner_;

@@ -184,6 +184,9 @@ class BlockStore {
   virtual void DropRoot(const BlockHash& root) = 0;
   // The places that have not yet confirmed the last DropRoot of this root.
   virtual std::vector<UnconfirmedDrop> UnconfirmedDrops(const BlockHash& root) const { return {}; }
+  // Whether the store has ever failed, so that it may lack blocks that it was offered. If it pauses
+  // between two attempts to connect, this also ends the pause.
+  virtual bool Recover() { return false; }
   virtual StoreNumbers numbers() const = 0;
   // Why the store does not work now; empty if it works.
   virtual std::string problem() const = 0;

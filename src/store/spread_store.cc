@@ -557,6 +557,13 @@ void SpreadStore::DropRoot(const BlockHash& root) {
   for (const auto& [address, owned] : stores_) owned.store->DropRoot(root);
 }
 
+bool SpreadStore::Recover() {
+  bool has_failed = numbers().missed_copies > 0;
+  MutexLock lock(mutex_);
+  for (const auto& [address, owned] : stores_) has_failed |= owned.store->Recover();
+  return has_failed;
+}
+
 std::vector<UnconfirmedDrop> SpreadStore::UnconfirmedDrops(const BlockHash& root) const {
   MutexLock lock(mutex_);
   if (stores_.empty()) return {{"", "no storage node is known yet"}};

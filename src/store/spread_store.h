@@ -77,6 +77,7 @@ class SpreadStore final : public BlockStore {
   std::vector<UnconfirmedDrop> UnconfirmedDrops(const BlockHash& root) const override
       KV_EXCLUDES(mutex_);
   StoreNumbers numbers() const override KV_EXCLUDES(mutex_);
+  bool Recover() override;
   std::string problem() const override KV_EXCLUDES(mutex_);
   // Without failed stores that have left the map, because they are not expected to work.
   std::vector<StoreMember> members() const override KV_EXCLUDES(mutex_);

@@ -79,6 +79,13 @@ std::vector<UnconfirmedDrop> ThreadedStore::UnconfirmedDrops(const BlockHash& ro
   return {{WithoutLogin(options_.url), kept ? problem() : "too many clears wait for it", kept}};
 }
 
+bool ThreadedStore::Recover() {
+  hurries_.store(true);
+  eventfd_write(wake_.get(), 1);
+  MutexLock lock(mutex_);
+  return has_failed_;
+}
+
 StoreNumbers ThreadedStore::numbers() const {
   MutexLock lock(mutex_);
   return numbers_;
@@ -106,6 +113,7 @@ void ThreadedStore::Run() {
       running_drop_ = drops_.First();
       if (running_drop_.has_value()) BeginDrop(BlockHash(running_drop_->root));
     }
+    if (hurries_.exchange(false)) EndPauses();
     const Condition condition = Turn(now);
     new_replies_.Stamp(clock.Now());
     Publish(condition);
@@ -151,6 +159,7 @@ void ThreadedStore::Publish(Condition condition) {
     // A store that has never answered keeps the problem that it began with.
     if (!condition_.tried && !condition.tried) condition.problem = condition_.problem;
     condition.tried |= condition_.tried;
+    has_failed_ |= condition.tried && !condition.problem.empty();
     condition_ = condition;
     numbers_ = totals_;
   }

@@ -12,6 +12,7 @@
 
 #include <poll.h>
 
+#include <atomic>
 #include <optional>
 #include <string>
 #include <thread>
@@ -41,6 +42,7 @@ class ThreadedStore : public BlockStore {
   void Poll(StoreReplies* replies) final { mailbox_.Poll(replies); }
   void DropRoot(const BlockHash& root) final;
   std::vector<UnconfirmedDrop> UnconfirmedDrops(const BlockHash& root) const final;
+  bool Recover() final;
   StoreNumbers numbers() const final;
   std::string problem() const final;
 
@@ -75,6 +77,8 @@ class ThreadedStore : public BlockStore {
   virtual Condition Turn(TimeUs now) = 0;
   // Adds the descriptors to wait for, and returns the time of the next turn if none gets ready.
   virtual TimeUs AddEvents(TimeUs now, std::vector<pollfd>* events) = 0;
+  // Lets the next turn connect to the servers that are down.
+  virtual void EndPauses() = 0;
   // The last call on the store's thread.
   virtual void Leave() {}
 
@@ -104,6 +108,7 @@ class ThreadedStore : public BlockStore {
   StoreMailbox<Inbox> mailbox_;
   const Descriptor wake_;  // An eventfd, because the thread also waits for sockets.
   PendingDrops drops_;
+  std::atomic<bool> hurries_{false};  // Recover was called.
 
   // Only the store's thread uses these.
   std::optional<PendingDrops::Order> running_drop_;
@@ -114,6 +119,7 @@ class ThreadedStore : public BlockStore {
   CondVar published_;
   Condition condition_ KV_GUARDED_BY(mutex_);
   bool opened_ KV_GUARDED_BY(mutex_) = false;
+  bool has_failed_ KV_GUARDED_BY(mutex_) = false;
   bool problem_logged_ KV_GUARDED_BY(mutex_) = false;
   bool refusal_logged_ KV_GUARDED_BY(mutex_) = false;
   StoreNumbers numbers_ KV_GUARDED_BY(mutex_);

@@ -9,6 +9,7 @@ namespace kvasir {
 namespace {
 
 constexpr size_t kMaxLacking = 32'768;  // Blocks that wait for one store.
+constexpr size_t kMaxRecentRequests = 1024;
 // Then a question counts as failed. No request waits for it, only its copies do.
 constexpr TimeUs kMaxAnswerUs = 2'500'000;
 
@@ -80,10 +81,15 @@ void StoreSaver::Stop(const Choice& choice, bool preempted) {
   const bool prewarms = want.output == Output::kCache && !want.background;
   due_states_.Stop(choice, /*all_states=*/preempted || prewarms || want.ends_when_saved);
   ListDueStates();
+  if (choice.listed_blocks == 0) return;
+  kv_.BlockNames(choice.kv, &names_);
+  // A clear spares the blocks of running requests in memory, but they must not return to the stores.
+  if (choice.started_at > cleared_at_)
+    recent_.push_back({want.root, names_.back(), choice.started_at});
+  if (recent_.size() > kMaxRecentRequests) recent_.pop_front();
   if (choice.listed_blocks <= choice.first_computed) return;
   // To a store, a question is a use of all its blocks. So it does not evict the first ones of a
   // prefix before those that it got later.
-  kv_.BlockNames(choice.kv, &names_);
   for (size_t store = 0; store < stores_.size(); ++store) {
     commands_.finds.push_back(
         {store, {/*ticket=*/0, choice.request->want.root, names_, kv_.layout().group_count()}});
@@ -100,10 +106,36 @@ void StoreSaver::List(Choice& choice, bool computed) {
   kv_.BlockNames(choice.kv, &names_);
   if (names_.size() <= first) return;  // A staged block gets its name one token later.
   choice.listed_blocks = static_cast<uint32_t>(names_.size());
+  ListBlocks(want.root, first, choice.started_at, /*repair=*/!computed, kAllStores);
+}
+
+void StoreSaver::SaveAgain(uint32_t stores) {
+  std::unordered_set<BlockHash, HashOfName> listed;
+  for (auto recent = recent_.rbegin(); stores != 0 && recent != recent_.rend(); ++recent) {
+    names_ = kv_.listing().Names(recent->root, recent->last_block);
+    auto first = static_cast<uint32_t>(names_.size());
+    while (first > 0 && listed.insert(names_[first - 1]).second) --first;
+    if (first == names_.size()) continue;
+    ListBlocks(recent->root, first, recent->used_at, /*repair=*/true, stores);
+    if (!kv_.layout().has_states()) continue;
+    DueStates::Prefix prefix = {recent->root, names_, recent->used_at, {}};
+    for (uint32_t end = first + 1; end <= names_.size(); ++end) {
+      if (kv_.FindState(prefix.root, names_[end - 1]) == kNoBlock) continue;
+      prefix.states.push_back({.end = end, .saved = true});
+    }
+    if (!prefix.states.empty()) ListStates(prefix, stores);
+  }
+}
+
+// Lists the blocks of names_ from `first` on.
+void StoreSaver::ListBlocks(const BlockHash& root, uint32_t first, TimeUs used_at, bool repair,
+                            uint32_t stores) {
+  const KvLayout& layout = kv_.layout();
   const uint32_t begin = first / kRunBlocks * kRunBlocks;
   for (size_t store = 0; store < stores_.size(); ++store) {
+    if ((stores >> store & 1) == 0) continue;
     StoreFind find = {next_ticket_++,
-                      want.root,
+                      root,
                       {names_.begin() + begin, names_.end()},
                       layout.group_count(),
                       first - begin};
@@ -111,25 +143,26 @@ void StoreSaver::List(Choice& choice, bool computed) {
     commands_.finds.push_back({store, std::move(find)});
   }
   for (uint32_t i = first; i < names_.size(); ++i) {
-    const std::optional<KvBlockPlace> place = kv_.FindBlock(want.root, names_[i]);
+    const std::optional<KvBlockPlace> place = kv_.FindBlock(root, names_[i]);
     const BlockHash& run = names_[size_t{i / kRunBlocks} * kRunBlocks];
     for (uint32_t group = 0; place.has_value() && group < layout.group_count(); ++group) {
       if (place->blocks[group] == kNoBlock) continue;
       for (size_t store = 0; store < stores_.size(); ++store) {
+        if ((stores >> store & 1) == 0) continue;
         if (!stores_[store].under_way.insert({names_[i], group}).second) continue;
         stores_[store].questions.back().blocks.push_back(
-            {{store, want.root, run, names_[i], i, group, choice.started_at, !computed}});
+            {{store, root, run, names_[i], i, group, used_at, repair}});
       }
     }
   }
 }
 
 void StoreSaver::ListDueStates() {
-  for (const DueStates::Prefix& prefix : due_states_.Take()) ListStates(prefix);
+  for (const DueStates::Prefix& prefix : due_states_.Take()) ListStates(prefix, kAllStores);
 }
 
 // The last state goes first, because it saves most.
-void StoreSaver::ListStates(const DueStates::Prefix& prefix) {
+void StoreSaver::ListStates(const DueStates::Prefix& prefix, uint32_t stores) {
   const KvLayout& layout = kv_.layout();
   std::vector<Listed> first_pieces;
   std::vector<Listed> other_pieces;
@@ -145,7 +178,7 @@ void StoreSaver::ListStates(const DueStates::Prefix& prefix) {
                       state.block(),
                       number});
     }
-    Ask(state.Question(layout, /*ticket=*/0), /*begin=*/0, other_pieces);
+    Ask(state.Question(layout, /*ticket=*/0), /*begin=*/0, other_pieces, stores);
   }
   // A first piece says that its state is there, so these follow the others.
   const uint32_t first = prefix.states.front().end - 1;
@@ -155,12 +188,14 @@ void StoreSaver::ListStates(const DueStates::Prefix& prefix) {
        {prefix.names.begin() + begin, prefix.names.begin() + prefix.states.back().end},
        layout.stored_group_count(),
        first - begin},
-      begin, first_pieces);
+      begin, first_pieces, stores);
 }
 
 // Asks each store which of the blocks it lacks. `begin` is the index of the first name of `find`.
-void StoreSaver::Ask(const StoreFind& find, uint32_t begin, std::span<const Listed> blocks) {
+void StoreSaver::Ask(const StoreFind& find, uint32_t begin, std::span<const Listed> blocks,
+                     uint32_t stores) {
   for (size_t store = 0; store < stores_.size() && !blocks.empty(); ++store) {
+    if ((stores >> store & 1) == 0) continue;
     commands_.finds.push_back({store, find});
     const uint64_t ticket = commands_.finds.back().find.ticket = next_ticket_++;
     stores_[store].questions.push_back({ticket, begin, kNever, {}});
@@ -174,6 +209,8 @@ void StoreSaver::Ask(const StoreFind& find, uint32_t begin, std::span<const List
 
 void StoreSaver::DropRoot(const BlockHash& root) {
   due_states_.DropRoot(root);
+  std::erase_if(recent_, [&](const Recent& each) { return each.root == root; });
+  cleared_at_ = now_;
   const auto forgets = [&](const Listed& block) {
     if (block.offer.root == root) Forget(block);
     return block.offer.root == root;
@@ -187,6 +224,7 @@ void StoreSaver::DropRoot(const BlockHash& root) {
 // Copying and offering.
 
 void StoreSaver::Advance(const StoreNews& news, TimeUs now) {
+  now_ = now;
   free_buffers_ = news.free_buffers;
   if (!copies_.empty()) copies_.clear();
   for (size_t i = 0; i < std::min(stores_.size(), news.saving.size()); ++i) {

@@ -48,6 +48,9 @@ class StoreSaver {
   void Stop(const Choice& choice, bool preempted);
   // The server is about to stop: lists the checkpoints that were withheld, and withholds no more.
   void SaveAllStates();
+  // Lists the cached blocks and states of recent requests once more, the newest first. `stores` has a
+  // bit for each store that may have missed or lost them.
+  void SaveAgain(uint32_t stores);
 
   // Takes the stores' answers, and copies and offers what `news` has room for. Call it before
   // anything that may evict.
@@ -88,10 +91,20 @@ class StoreSaver {
     uint32_t room = 0;  // For further copies in this plan.
   };
 
+  // The end of what a recent request has used.
+  struct Recent {
+    BlockHash root;
+    BlockHash last_block;
+    TimeUs used_at = 0;
+  };
+  static constexpr uint32_t kAllStores = UINT32_MAX;
+
   void List(Choice& choice, bool computed);
+  void ListBlocks(const BlockHash& root, uint32_t first, TimeUs used_at, bool repair,
+                  uint32_t stores);
   void ListDueStates();
-  void ListStates(const DueStates::Prefix& prefix);
-  void Ask(const StoreFind& find, uint32_t begin, std::span<const Listed> blocks);
+  void ListStates(const DueStates::Prefix& prefix, uint32_t stores);
+  void Ask(const StoreFind& find, uint32_t begin, std::span<const Listed> blocks, uint32_t stores);
   void TakeAnswer(size_t store, Question& question, const StoreReplies::Found& found);
   void TakeAnswers(size_t store, const StoreNews& news, TimeUs now);
   void OfferLacking(size_t store);
@@ -104,6 +117,9 @@ class StoreSaver {
   StoreCommands& commands_;
   std::vector<Store> stores_;
   DueStates due_states_;
+  std::deque<Recent> recent_;                                  // The oldest first.
+  TimeUs now_ = 0;                                             // As of the last plan.
+  TimeUs cleared_at_ = -1;                                     // When a root was last dropped.
   std::vector<BlockHash> names_;                               // Scratch.
   std::unordered_map<CopyKey, size_t, HashOfCopyKey> copies_;  // Indices in commands_.copies_out.
   uint32_t free_buffers_ = 0;                                  // For this plan.

@@ -65,6 +65,7 @@ class DiskStore final : public BlockStore {
   void Poll(StoreReplies* replies) override { mailbox_.Poll(replies); }
   void DropRoot(const BlockHash& root) override;
   std::vector<UnconfirmedDrop> UnconfirmedDrops(const BlockHash& root) const override;
+  bool Recover() override { return numbers().dropped_blocks > 0 && problem().empty(); }
   StoreNumbers numbers() const override;
   std::string problem() const override;
 

@@ -97,6 +97,10 @@ class RedisConnection {
   // REQUIRES: takes_commands().
   void Send(RedisCommand command, bool urgent);
 
+  // If it pauses after a failure, the next Work connects again.
+  void EndPause() {
+    if (state_ == State::kPause) limit_at_ = 0;
+  }
   // Does what can be done without waiting, and adds the commands that have ended.
   void Work(TimeUs now, std::vector<Ended>* ended);
   // Adds what poll must wait for, and returns when Work is due if none of that happens.

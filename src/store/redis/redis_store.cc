@@ -94,6 +94,10 @@ RedisStore::Condition RedisStore::Turn(TimeUs now) {
   return condition();
 }
 
+void RedisStore::EndPauses() {
+  for (auto& [address, node] : nodes_) node.connection.EndPause();
+}
+
 // Logs how blocks travel to a storage node, and tells it of the copies that were not made.
 void RedisStore::TendNode(Node* node) {
   const RedisConnection& connection = node->connection;

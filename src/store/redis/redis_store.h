@@ -83,6 +83,7 @@ class RedisStore final : public ThreadedStore {
 
   // Everything below runs on the store's thread.
   Condition Turn(TimeUs now) override;
+  void EndPauses() override;
   TimeUs AddEvents(TimeUs now, std::vector<pollfd>* events) override;
   Condition condition() const;
   void TendNode(Node* node);
