@@ -16,7 +16,6 @@ from scripted_model import ALPHABET, CONTROL, NORMAL, write_file
 
 ARCHITECTURES = ("qwen35", "lfm2", "granitehybrid")  # The delta rule, short convolutions, Mamba-2.
 WIDTH, HEADS, HEAD_DIM, KEY_DIM, TAPS = 64, 2, 32, 32, 4
-CHANNELS = WIDTH + 2 * KEY_DIM
 ATTENDS = (False, True, False)
 MARKS = ["<|im_start|>", "<|im_end|>"]
 TEMPLATE = ("{% for m in messages %}<|im_start|>{{ m.role }}\n{{ m.content }}<|im_end|>\n{% endfor %}"
@@ -25,25 +24,26 @@ TEMPLATE = ("{% for m in messages %}<|im_start|>{{ m.role }}\n{{ m.content }}<|i
 Shapes = dict[str, tuple[int, ...]]
 
 
-def recurrent_shapes(architecture: str) -> Shapes:
+def recurrent_shapes(architecture: str, heads: int, size: int) -> Shapes:
     if architecture == "lfm2":
         return {"shortconv.in_proj.weight": (3 * WIDTH, WIDTH), "shortconv.conv.weight": (WIDTH, TAPS),
                 "shortconv.out_proj.weight": (WIDTH, WIDTH)}
-    shapes: Shapes = {"ssm_conv1d.weight": (CHANNELS, TAPS), "ssm_dt.bias": (HEADS,), "ssm_out.weight": (WIDTH, WIDTH)}
+    inner, channels = heads * size, (heads + 2) * size
+    shapes: Shapes = {"ssm_conv1d.weight": (channels, TAPS), "ssm_dt.bias": (heads,), "ssm_out.weight": (WIDTH, inner)}
     if architecture == "qwen35":
-        return shapes | {"attn_qkv.weight": (CHANNELS, WIDTH), "attn_gate.weight": (WIDTH, WIDTH), "ssm_a": (HEADS,),
-                         "ssm_alpha.weight": (HEADS, WIDTH), "ssm_beta.weight": (HEADS, WIDTH),
-                         "ssm_norm.weight": (HEAD_DIM,)}
-    return shapes | {"ssm_in.weight": (WIDTH + CHANNELS + HEADS, WIDTH), "ssm_a": (HEADS, 1), "ssm_d": (HEADS, 1),
-                     "ssm_norm.weight": (WIDTH,)}
+        return shapes | {"attn_qkv.weight": (channels, WIDTH), "attn_gate.weight": (inner, WIDTH), "ssm_a": (heads,),
+                         "ssm_alpha.weight": (heads, WIDTH), "ssm_beta.weight": (heads, WIDTH),
+                         "ssm_norm.weight": (size,)}
+    return shapes | {"ssm_in.weight": (inner + channels + heads, WIDTH), "ssm_a": (heads, 1), "ssm_d": (heads, 1),
+                     "ssm_norm.weight": (inner,)}
 
 
-def layer_shapes(architecture: str, attends: bool) -> Shapes:
+def layer_shapes(architecture: str, attends: bool, heads: int, size: int) -> Shapes:
     second_norm = "post_attention_norm" if architecture == "qwen35" else "ffn_norm"
     shapes: Shapes = {"attn_norm.weight": (WIDTH,), f"{second_norm}.weight": (WIDTH,)}
     shapes |= {f"ffn_{name}.weight": (WIDTH, WIDTH) for name in ("gate", "up", "down")}
     if not attends:
-        return shapes | recurrent_shapes(architecture)
+        return shapes | recurrent_shapes(architecture, heads, size)
     shapes |= {f"attn_{name}.weight": (WIDTH, WIDTH) for name in ("q", "k", "v", "output")}
     if architecture != "granitehybrid":
         shapes |= {"attn_q_norm.weight": (HEAD_DIM,), "attn_k_norm.weight": (HEAD_DIM,)}
@@ -55,7 +55,7 @@ def layer_shapes(architecture: str, attends: bool) -> Shapes:
 def values_of(name: str, shape: tuple[int, ...]) -> list[float]:
     count = math.prod(shape)
     if name.endswith("ssm_a"):
-        return [-0.001, -0.3]
+        return [-0.001, -0.3] * (count // 2)
     if "norm" in name:
         return [1.0] * count
     source, scale = random.Random(name), math.sqrt(12 / shape[-1])
@@ -65,7 +65,9 @@ def values_of(name: str, shape: tuple[int, ...]) -> list[float]:
     return values
 
 
-def write(path: str, architecture: str, template: str = TEMPLATE) -> None:
+def write(path: str, architecture: str, template: str = TEMPLATE, large_states: bool = False) -> None:
+    """With `large_states`, a state is as large as the KV of about 2,000 tokens, as in released models."""
+    heads, head_size = (4, 128) if large_states else (HEADS, KEY_DIM)
     tokens = ALPHABET + MARKS
     sizes: dict[str, Any] = {
         "context_length": 65536, "embedding_length": WIDTH, "feed_forward_length": WIDTH, "block_count": len(ATTENDS),
@@ -73,8 +75,8 @@ def write(path: str, architecture: str, template: str = TEMPLATE) -> None:
     if architecture == "lfm2":
         sizes["shortconv.l_cache"] = TAPS
     else:
-        sizes |= {"ssm.conv_kernel": TAPS, "ssm.state_size": KEY_DIM, "ssm.group_count": 1, "ssm.inner_size": WIDTH,
-                  "ssm.time_step_rank": HEADS}
+        sizes |= {"ssm.conv_kernel": TAPS, "ssm.state_size": head_size, "ssm.group_count": 1,
+                  "ssm.inner_size": heads * head_size, "ssm.time_step_rank": heads}
     if architecture == "qwen35":
         sizes |= {"attention.head_count_kv": HEADS, "full_attention_interval": 2}
     fields = [field(f"{architecture}.{key}", U32, size) for key, size in sizes.items()] + [
@@ -88,7 +90,8 @@ def write(path: str, architecture: str, template: str = TEMPLATE) -> None:
     shapes: Shapes = {"token_embd.weight": (len(tokens), WIDTH), "output.weight": (len(tokens), WIDTH),
                       f"{last_norm}.weight": (WIDTH,)}
     for layer, attends in enumerate(ATTENDS):
-        shapes |= {f"blk.{layer}.{name}": shape for name, shape in layer_shapes(architecture, attends).items()}
+        of_layer = layer_shapes(architecture, attends, heads, head_size)
+        shapes |= {f"blk.{layer}.{name}": shape for name, shape in of_layer.items()}
     write_file(path, fields, [(name, shape, [values_of(name, shape)]) for name, shape in shapes.items()])
 
 

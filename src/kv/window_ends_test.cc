@@ -118,6 +118,22 @@ TEST(WindowEnds, ThePlaceWhereTwoPromptsPartedIsKeptForTheThird) {
   EXPECT_EQ(Converse(cache, AfterSystem(4, 900), 0), kSystemTokens);
 }
 
+TEST(WindowEnds, TheQuestionAMarkAndAForkInAStoreKeepTheirWindows) {
+  CheckedCache cache(FewWindowBlocks(4));
+  const std::vector<TokenId> tokens = Prompt(1, 3000);
+  KvPrompt prompt = cache.Named(tokens);
+  prompt.places.AddMark(700);
+  prompt.places.question_tokens = 1500;
+  const SequenceId id = cache->Open(prompt).value_or(SequenceId{});
+  cache->NoteFork(id, 2000);
+  ASSERT_TRUE(cache.Compute(id, tokens, kStepTokens));
+  cache->Close(id);
+  for (const uint32_t end : {700u, 1500u, 2000u}) {
+    EXPECT_EQ(cache.Match(Join(Prompt(1, end), Prompt(2, 9))), end);
+  }
+  EXPECT_EQ(cache.Match(Join(Prompt(1, 1200), Prompt(2, 9))), 704u);
+}
+
 TEST(WindowEnds, OthersCanJoinARunningSequenceAtItsLastFullBlock) {
   CheckedCache cache(FewWindowBlocks(0));
   const SequenceId id = cache.Open(Prompt(1, 900)).value_or(SequenceId{});

@@ -1,0 +1,96 @@
+"""A model whose state is as large as the KV of 2,000 tokens, as in released models: a missing checkpoint shows."""
+
+import json
+import os
+import sys
+import tempfile
+import unittest
+from concurrent.futures import ThreadPoolExecutor
+
+sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
+sys.path.insert(0, os.path.join(sys.path[0], "..", "..", "tools"))
+import hybrid_model
+from cli_harness import ProgramTest, kvasir, wait_until
+from ports import free_port
+from server_harness import Server
+from states_test import message, text
+
+DROPS_THOUGHTS = os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "..", "src", "text", "testdata",
+                              "templates", "tagged_thoughts.jinja")
+MARK = {"cache_control": {"type": "ephemeral"}}
+
+
+def reused(server, protocol, messages, **fields):
+    """The tokens of the prompt that were not computed."""
+    if protocol == "chat":
+        return server.chat(messages, max_tokens=2, **fields)["usage"]["prompt_tokens_details"]["cached_tokens"]
+    if protocol == "messages":
+        return server.post("/v1/messages", {"messages": messages, "max_tokens": 2, **fields})["usage"]["cache_read_input_tokens"]
+    reply = server.post("/v1/responses", {"input": messages, "max_output_tokens": 16, **fields})
+    return reply["usage"]["input_tokens_details"]["cached_tokens"]
+
+
+class CheckpointsTest(ProgramTest):
+    @classmethod
+    def setUpClass(cls):
+        super().setUpClass()
+        folder = tempfile.TemporaryDirectory()
+        cls.addClassCleanup(folder.cleanup)
+        cls.model = os.path.join(folder.name, "model.gguf")
+        with open(DROPS_THOUGHTS, encoding="utf-8") as file:
+            hybrid_model.write(cls.model, "qwen35", file.read(), large_states=True)
+
+    def serve(self, disk="off", memory="32M", port=0):
+        return Server(self.model, "--threads", 1, "--ctx", 8192, "--kv-disk", disk, "--kv-memory", memory,
+                      "--store-wait-ms", 20000, port=port)
+
+    def test_marks_documents_and_edits_are_reused_in_every_protocol(self):
+        def part(words, **more):
+            return {"type": "input_text" if protocol == "responses" else "text", "text": words, **more}
+
+        chats = {
+            "a mark": lambda start, end: [message("user", [part(start + " \n", **MARK), part(end), part("Well?")])],
+            "a marked system text": lambda start, end: [message("system", [part(start, **MARK), part(end)]), message("user", "Hi")],
+            "an earlier message": lambda start, end: [message("user", start), message("user", end)],
+            "an edit": lambda start, end: [message("user", "Hi"), message("assistant", start), message("user", end)]}
+        with self.serve() as server:
+            self.assertGreater(server.metrics()["kvasir_kv_checkpoint_distance_tokens"], 2000)
+            for protocol in ("chat", "messages", "responses"):
+                for name, chat in chats.items():
+                    with self.subTest(protocol=protocol, case=name):
+                        start = text(protocol + name, 400)
+                        reused(server, protocol, chat(start, "A" + text(1, 100)))
+                        self.assertGreaterEqual(reused(server, protocol, chat(start, "B" + text(2, 100))), 390)
+            tools = [{"name": "read", "description": text(3, 400), "input_schema": {"type": "object"}, **MARK}]
+            counts = [reused(server, "messages", [message("user", "Hi")], tools=tools, system=text(i, 100)) for i in (4, 5)]
+            self.assertGreaterEqual(counts[1], 450)
+
+    def test_the_prompt_of_a_killed_answer_is_on_the_disk(self):
+        chat = [message("user", text(6, 1200))]
+        with tempfile.TemporaryDirectory() as disk:
+            with self.serve(disk) as server, ThreadPoolExecutor() as pool:
+                pool.submit(server.chat, chat, max_tokens=6900, ignore_eos=True)
+                size = server.metrics()["kvasir_kv_state_bytes"]
+                server.wait_for_metric("kvasir_kv_saved_state_bytes_total", lambda saved: saved >= size)
+                wait_until(lambda: server.post("/v1/kv/find", {"messages": chat})["cached_tokens"]["disk"] > 0, "the state")
+                server.process.kill()
+            with self.serve(disk) as server:
+                self.assertGreaterEqual(reused(server, "chat", chat), 1200)
+
+    def test_agents_reach_the_ideal_with_half_the_memory_and_a_restart(self):
+        with tempfile.TemporaryDirectory() as disk, ThreadPoolExecutor() as pool:
+            with self.serve(disk, "8M", free_port()) as first:
+                playing = pool.submit(kvasir, "bench", "serve", "--url", first.url, "--scenario", "agent", "--json", "-",
+                                      "-n", "36", "--prefix-tokens", "400", "--output-tokens", "8", "--warmup", "0")
+                first.wait_for_metric("kvasir_api_request_seconds_count", lambda count: count >= 16)
+                self.assertGreater(first.metrics()["kvasir_kv_state_evictions_total"], 0)
+                first.terminate()
+                first.process.wait()
+            with self.serve(disk, "8M", first.port):
+                report = json.loads(playing.result().stdout)["servers"][0]
+        self.assertEqual(report["succeeded"], 36)
+        self.assertGreaterEqual(report["ideal_percent"], 97)
+
+
+if __name__ == "__main__":
+    unittest.main()
