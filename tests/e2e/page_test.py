@@ -9,7 +9,7 @@ import unittest
 
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
 from browser import Browser  # noqa: E402
-from cli_harness import SMOLLM2, need, wait_until  # noqa: E402
+from cli_harness import SMOLLM2, need, small_model, wait_until  # noqa: E402
 from server_harness import Router, Server, words  # noqa: E402
 
 OPTIONS = ("--kv-memory", "64M", "--ctx", "2048", "--max-batch", "4")
@@ -109,6 +109,19 @@ class PageTest(unittest.TestCase):
         self.assertEqual(browser.run("[...document.querySelectorAll('article.user .text')].map(e => e.textContent)"),
                          ["What colour is coal?"])
         self.assertIsNone(browser.run("window.bad"))
+        self.stays_here(browser, server)
+
+    def test_a_long_prompt_shows_its_progress_until_it_is_stopped(self):
+        server = self.enterContext(Server(small_model(), "--threads", 1, "--isa", "scalar", "--max-batch-tokens", 32))
+        browser = Browser()
+        self.addCleanup(browser.close)
+        browser.open(server.url + "/")
+        browser.run("document.getElementById('text').value = 'word '.repeat(8000)")
+        ask(browser, "Why?")
+        browser.wait("document.querySelector('.reading progress')?.value > 0")
+        self.assertRegex(browser.run("document.querySelector('.reading').textContent"), r"^\d+ of 80\d\d tokens read · .+ left$")
+        browser.run("document.getElementById('send').click()")
+        browser.wait(f"{IDLE} && !document.querySelector('.reading')")
         self.stays_here(browser, server)
 
     def test_settings_and_saved_chats_on_a_phone_through_a_router_with_a_key(self):
