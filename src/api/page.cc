@@ -24,7 +24,8 @@ constexpr PageFile kPageFiles[] = {
 // The page needs nothing from elsewhere. Even if an answer could bring HTML into it, the browser would
 // neither run its scripts nor send anything to another server.
 constexpr const char* kPagePolicy =
-    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; "
+    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src "
+    "'self'; "
     "base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
 std::string_view TypeOf(std::string_view name) {

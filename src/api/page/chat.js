@@ -3,6 +3,7 @@
 import { showMarkdown } from './answer.js';
 import { $, button, copyButton, make } from './elements.js';
 import { duration } from './figures.js';
+import { showPictures, takePictures } from './pictures.js';
 import { showCache, showReuse } from './reuse.js';
 import { chats, newChat, reload, requestOf, save, showSaved } from './saved.js';
 import { getJson, owner, streamChat } from './server.js';
@@ -76,6 +77,7 @@ function showMessage(index) {
   const element = make('article', message.role);
   element.append(make('h2', 'unseen', message.role === 'user' ? 'You' : 'Answer'));
   if (message.role === 'user') {
+    if (message.pictures?.length) element.append(showPictures(message.pictures));
     element.append(make('div', 'text', message.content),
                    make('div', 'actions', button('Edit', () => edit(element, index))));
   } else {
@@ -222,10 +224,11 @@ const onPhone = () => matchMedia('(pointer: coarse)').matches;
 const isSubmit = (event) =>
   event.key === 'Enter' && !event.shiftKey && !event.isComposing && !onPhone();
 
-function ask(question) {
-  if (!question.trim()) return;
-  if (!chat.messages.length) chat.title = question.trim();
-  chat.messages.push({ role: 'user', content: question.trim() });
+async function ask(question) {
+  const pictures = await takePictures();
+  if (!question.trim() && !pictures.length) return;
+  if (!chat.messages.length) chat.title = question.trim() || 'A picture';
+  chat.messages.push({ role: 'user', content: question.trim(), pictures });
   answerFrom(chat.messages.length);
 }
 

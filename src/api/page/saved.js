@@ -1,7 +1,7 @@
 // The conversations that this browser keeps, and the dialog that opens, exports and deletes them.
 //
-// A chat: {id, title, settings, messages, blocks, changed, owner}. A message: {role, content, thinking, reuse, end,
-// problem}. `blocks` names the last cached block of each prompt, by which the picture of the cache
+// A chat: {id, title, settings, messages, blocks, changed, owner}. A message: {role, content, pictures, thinking,
+// reuse, end, problem}. `blocks` names the last cached block of each prompt, by which the picture of the cache
 // recognises the chat. Each chat has an item of its own in localStorage, so that tabs do not overwrite
 // each other's. The API key is never among them, only its mark as `owner` (server.js).
 
@@ -61,11 +61,19 @@ function remove(chat) {
 // The body of a request that continues the chat. Many chat templates want questions and answers to
 // alternate, so questions without an answer become one.
 export function requestOf({ settings: { system, ...fields }, messages }) {
-  const sent = system ? [{ role: 'system', content: system }] : [];
-  for (const { role, content } of messages) {
-    if (sent.at(-1)?.role === role) sent.at(-1).content += `\n\n${content}`;
-    else if (content) sent.push({ role, content });
+  const turns = system ? [{ role: 'system', text: system, urls: [] }] : [];
+  for (const { role, content, pictures = [] } of messages) {
+    if (turns.at(-1)?.role === role) {
+      turns.at(-1).text += `\n\n${content}`;
+      turns.at(-1).urls.push(...pictures);
+    } else if (content || pictures.length) {
+      turns.push({ role, text: content, urls: [...pictures] });
+    }
   }
+  const sent = turns.map(({ role, text, urls }) => ({
+    role,
+    content: urls.length ? [...urls.map((url) => ({ type: 'image_url', image_url: { url } })), { type: 'text', text }] : text,
+  }));
   return { ...fields, messages: sent };
 }
 

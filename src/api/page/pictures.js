@@ -1,0 +1,81 @@
+// The pictures of the next message: pasted, dropped or chosen, and kept as data URLs.
+
+import { $, button, make } from './elements.js';
+
+const SENT_TYPES = ['image/png', 'image/jpeg', 'image/webp', 'image/gif'];
+// The browser keeps only a few megabytes of chats, so larger files are reduced. Models see no more.
+const MAX_FILE_BYTES = 1 << 20;
+const MAX_SIDE = 2048;
+
+const waiting = [];
+let reading = Promise.resolve();
+
+export function showPictures(urls) {
+  return make('div', 'pictures', ...urls.map((src) => Object.assign(make('img'), { src, alt: 'Your picture' })));
+}
+
+function showWaiting() {
+  $('waiting').replaceChildren(...waiting.map((url, index) => {
+    const shown = showPictures([url]);
+    shown.append(button('Remove', () => {
+      waiting.splice(index, 1);
+      showWaiting();
+    }));
+    return shown;
+  }));
+}
+
+async function urlOf(file) {
+  const picture = await createImageBitmap(file);
+  if (SENT_TYPES.includes(file.type) && file.size <= MAX_FILE_BYTES) {
+    return new Promise((resolve, reject) => {
+      const reader = Object.assign(new FileReader(), { onload: () => resolve(reader.result), onerror: reject });
+      reader.readAsDataURL(file);
+    });
+  }
+  const scale = Math.min(1, MAX_SIDE / Math.max(picture.width, picture.height));
+  const [width, height] = [picture.width, picture.height].map((side) => Math.ceil(side * scale));
+  const pen = Object.assign(make('canvas'), { width, height }).getContext('2d');
+  Object.assign(pen, { fillStyle: 'white', imageSmoothingQuality: 'high' }).fillRect(0, 0, width, height);
+  pen.drawImage(picture, 0, 0, width, height);
+  return pen.canvas.toDataURL('image/jpeg', 0.9);
+}
+
+function add(files) {
+  $('unread').textContent = '';
+  for (const file of files) {
+    reading = reading.then(() => urlOf(file)).then((url) => {
+      waiting.push(url);
+      showWaiting();
+    }, () => { $('unread').textContent = `${file.name} is no picture that this browser can read.`; });
+  }
+}
+
+// Takes the pictures for a message, as soon as all have been read.
+export async function takePictures() {
+  await reading;
+  const taken = waiting.splice(0);
+  $('unread').textContent = '';
+  showWaiting();
+  return taken;
+}
+
+$('attach').onclick = () => $('files').click();
+$('files').onchange = () => {
+  add($('files').files);
+  $('files').value = '';
+};
+$('text').onpaste = (event) => {
+  // Office programs copy a text together with a picture of it.
+  if (!event.clipboardData.files.length || event.clipboardData.types.includes('text/rtf')) return;
+  event.preventDefault();
+  add(event.clipboardData.files);
+};
+document.ondragover = (event) => {
+  if (event.dataTransfer.types.includes('Files')) event.preventDefault();
+};
+document.ondrop = (event) => {
+  if (!event.dataTransfer.files.length) return;
+  event.preventDefault();
+  add(event.dataTransfer.files);
+};
