@@ -40,6 +40,21 @@ TEST(RoutePrompt, TheNextTurnBeginsWithAllChunksOfTheTurnBefore) {
   EXPECT_EQ(SharedChunks(a, b), a.chunks.size());
 }
 
+TEST(RoutePrompt, AnImageCountsTheSameWhateverItsSizeAndDiffersByAnyByte) {
+  const auto prompt = [](const std::string& file) {
+    const std::string before = Message("user", Words("say \\\"", 100) + "\\\\");
+    return ReadRouteRequest(Chat(before + "," + Message("user", file)), "").prompt;
+  };
+  const RoutePrompt without = prompt("");
+  for (const std::string start : {"data:image/png;base64,", "iVBORw0KGgo", "\\/9j\\/"}) {
+    const std::string large = start + std::string(1 << 20, 'A');
+    EXPECT_EQ(prompt(large).size, without.size + 4000);
+    EXPECT_EQ(prompt(large.substr(0, 100)).size, without.size + 4000);
+    EXPECT_EQ(prompt(large).chunks, prompt(large).chunks);
+    EXPECT_LE(SharedChunks(prompt(large), prompt(large + "B")), without.chunks.size() + 1);
+  }
+}
+
 TEST(RoutePrompt, NeitherABillingHeaderNorTheOrderOfToolsMatters) {
   const auto prompt = [](const std::string& nonce, const std::string& tools) {
     const std::string system = R"(, "system": [{"text": "x-anthropic-billing-header: cch=)" +

@@ -76,8 +76,9 @@ class LimitsTest(unittest.TestCase):
         for path in WITH_BODY:
             self.refused(path, b'{"x":[' + b"1," * 2_000_000 + b"1]}", 400, "2000000 values")
             self.refused(path, b'{"x":' + b"[" * 100_000, 400, "64 levels")
-            with self.connect(self.server, head(path, 16 * MIB + 1)) as client:
-                self.assertRegex(client.recv(1000), b"(?s)HTTP/1.1 413.*16777216 bytes")
+            with self.connect(self.server, head(path, 64 * MIB + 1)) as client:
+                self.assertRegex(client.recv(1000), b"(?s)HTTP/1.1 413.*67108864 bytes")
+            self.refused(path, compact({"messages": HELLO, "input": "a"}).ljust(16 * MIB + 1), 413, "16777216 bytes")
 
     def test_tokens_take_memory_near_the_size_of_their_reply(self):
         reply, growth = self.with_growth("/tokenize", {"content": "1" * MIB, "with_pieces": True})

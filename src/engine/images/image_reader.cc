@@ -113,12 +113,14 @@ StatusOr<std::vector<ImageReader::PlacedUnit>> ImageReader::Expand(TracedText* t
 }
 
 Status ImageReader::Decode(std::string_view id, Picture* picture, Pixels* pixels) {
-  // Resizing narrows all lines first, and tiles are cut from a picture that was resized twice.
+  // Resizing changes the width of all lines first. Tiles are cut from a picture that was resized twice.
   const ImageSize size = picture->known.size;
-  const size_t narrowed_width = std::max(picture->layout.units.front().width,
-                                         std::min<uint32_t>(settings_.max_side, size.width));
+  const bool is_tiled = settings_.sizing == ImageSizing::kTiles;
+  const size_t width =
+      is_tiled ? size_t{settings_.max_side} * size.width / std::max(size.width, size.height)
+               : picture->layout.units.front().width;
   const size_t resizing_bytes =
-      narrowed_width * size.height * Image::kChannels + 2 * BytesOfUnits(picture->layout);
+      width * size.height * Image::kChannels + (is_tiled ? 3 : 1) * BytesOfUnits(picture->layout);
   if (options_.hold) {
     const Status held = options_.hold(picture->decoding_bytes + resizing_bytes);
     if (!held.ok()) {
