@@ -44,8 +44,8 @@ Engine::Engine(const Options& options, ModelRunner& runner, KvCache& kv, const T
   KV_CHECK_LE(options.scheduler.max_batch, runner.limits().max_sequences);
   KV_CHECK_LE(options.scheduler.max_logits_rows, runner.limits().max_logits_rows);
   if (options.draft.has_value()) {
-    const DraftModel::Target target{kv, scheduler_.cost(), options.cost,
-                                    runner.config().vocab_size};
+    const DraftModel::Target target{kv, scheduler_.cost(), options.cost, runner.config().vocab_size,
+                                    values_};
     draft_.emplace(*options.draft, target, options.scheduler, clock);
   }
   if (options.encoder != nullptr) {
@@ -176,6 +176,7 @@ void Engine::Run() {
   questions_.clear();
   scheduler_.CancelAll(RequestEnd::kShutDown);
   Plan(clock_.Now());
+  if (draft_.has_value()) draft_->Follow(scheduler_.running());
   PublishSnapshot(0, 0);
   waker_.reset();
   FinishSaving();
@@ -249,6 +250,7 @@ bool Engine::RunOnce() {
     PublishSnapshot(0, 0);
     return supplied || !questions_.empty();
   }
+  if (draft_.has_value()) draft_->Notice(scheduler_.running());
   const uint64_t rows = plan.batch.row_count();
   const TimeUs images_us = images_.has_value() ? clock_.Now() - planned : 0;
   const TimeUs end = Act(plan, planned + images_us);

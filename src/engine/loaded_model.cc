@@ -12,6 +12,7 @@
 #include "base/counted.h"
 #include "kv/sizing.h"
 #include "model/config/model_settings.h"
+#include "model/draft/draft_head.h"
 #include "model/gpu/runner.h"
 #include "model/gpu/support.h"
 #include "model/vision/cpu_encoder.h"
@@ -128,6 +129,50 @@ StatusOr<KvSize> SizeKv(const LoadedModelOptions& options, const ModelConfig& co
   return KvSize{std::move(counts), static_cast<uint32_t>(context), states};
 }
 
+// Takes the head's blocks out of the model's KV memory, unless that shortens the context.
+Status MakeRoomForHead(const ModelConfig& config, const KvLayout& layout, const KvSize& plain,
+                       LoadedModelOptions& options) {
+  if (options.gpu.has_value()) return Unimplemented("draft heads run only with --device cpu");
+  if (!options.head->keeps_kv()) return OkStatus();
+  const HeadMemory::Options memory =
+      DraftHead::MemoryFor(*options.head, config, layout.block_tokens, plain.block_counts[0],
+                           options.max_sequences + options.held_prefixes);
+  if (std::max(memory.bytes(), options.kv_bytes) >= options.head_room_bytes) {
+    return ResourceExhausted("the memory has no room for it beside the weights and the KV cache");
+  }
+  LoadedModelOptions beside = options;
+  beside.kv_bytes_cap = std::min(options.kv_bytes_cap, options.head_room_bytes - memory.bytes());
+  if (options.kv_bytes != 0) {
+    beside.kv_bytes -= std::min(options.kv_bytes - 1, memory.block_count * memory.block_bytes());
+  }
+  const StatusOr<KvSize> size = SizeKv(beside, config, layout);
+  if (!size.ok() || size->context_tokens < plain.context_tokens) {
+    return ResourceExhausted(
+        "its KV would shorten the context of {}; give a smaller --ctx or more --kv-memory",
+        Counted(plain.context_tokens, "token"));
+  }
+  options = std::move(beside);
+  return OkStatus();
+}
+
+StepCost::Options CostOfLayers(const ModelConfig& config) {
+  // Attention multiplies floats, a quarter as many at a time as the int8 values of the matrices.
+  constexpr double kInt8PerFloat = 4.0;
+  StepCost::Options cost;
+  cost.linear_macs = cost.attention_macs = 0.0;
+  for (const Layer& layer : config.layers) {
+    for (const Part& part : layer.parts) {
+      const PartCost own = part.Cost(config.d_model);
+      const double per_seen = kInt8PerFloat * static_cast<double>(own.macs_per_seen);
+      cost.linear_macs += static_cast<double>(own.matrix_macs) + per_seen * own.max_seen_tokens;
+      if (own.max_seen_tokens == 0) cost.attention_macs += per_seen;
+      cost.expert_macs += static_cast<double>(own.expert_macs);
+      cost.chosen_share = std::min(cost.chosen_share, own.chosen_share);
+    }
+  }
+  return cost;
+}
+
 KvRope RopeOf(const ModelConfig& config, const KvGroup& group) {
   KvRope rope;
   if (const Attention* attention = config.layers[group.layers.front()].Find<Attention>()) {
@@ -146,6 +191,9 @@ StatusOr<TokenId> ImageTokenOf(const Tokenizer& tokenizer, const std::string& te
 }
 
 }  // namespace
+
+LoadedModel::LoadedModel(GgufFile file) : file_(std::move(file)) {}
+LoadedModel::~LoadedModel() = default;
 
 StatusOr<std::unique_ptr<LoadedModel>> LoadedModel::Load(GgufFile gguf,
                                                          const LoadedModelOptions& given) {
@@ -175,6 +223,9 @@ StatusOr<std::unique_ptr<LoadedModel>> LoadedModel::Load(GgufFile gguf,
   if (options.draft != nullptr) {
     KV_RETURN_IF_ERROR(
         options.draft->CheckFits(model->text_->tokenizer().vocabulary(), size.context_tokens));
+  }
+  if (options.head != nullptr) {
+    model->head_room_ = MakeRoomForHead(model->config_, layout, size, options);
   }
 
   KV_ASSIGN_OR_RETURN(Weights weights,
@@ -233,7 +284,22 @@ Status LoadedModel::LoadEncoder(const GgufFile& mmproj, const EncoderOptions& op
   return OkStatus();
 }
 
+Status LoadedModel::LoadHead(const DraftHeadFile& file, const WeightsLoadOptions& loading) {
+  KV_RETURN_IF_ERROR(head_room_);
+  const HeadMemory::Options memory = DraftHead::MemoryFor(file, config_, kv_->layout().block_tokens,
+                                                          kv_->block_count(0), sequence_ids_);
+  KV_ASSIGN_OR_RETURN(head_,
+                      DraftHead::Load(file, {*cpu_runner(), *weights_, *team_}, memory, loading));
+  if (file.keeps_kv()) kv_->EndHitsAtBorders();
+  return OkStatus();
+}
+
+ModelRunner& LoadedModel::runner() { return head_ != nullptr ? *head_ : *runner_; }
+
 std::optional<DraftParts> LoadedModel::DraftForEngine() const {
+  if (head_ != nullptr) {
+    return DraftParts{.root = {}, .cost = CostOfLayers(head_->head_config()), .head = head_.get()};
+  }
   if (draft_ == nullptr) return std::nullopt;
   return DraftParts{&draft_->runner(), &draft_->kv(), draft_->Root(""), draft_->cost()};
 }
@@ -264,7 +330,7 @@ Status LoadedModel::CreateRunner(const LoadedModelOptions& options) {
   cache.block_counts = size.block_counts;
   cache.states = size.states;
   cache.evict = options.kv_evict;
-  cache.max_sequences = options.max_sequences + options.held_prefixes;
+  cache.max_sequences = sequence_ids_ = options.max_sequences + options.held_prefixes;
   cache.max_sequence_tokens = size.context_tokens;
   memory_limits_context_ =
       options.context_tokens == 0 && size.context_tokens < config_.context_length;
@@ -316,23 +382,7 @@ StatusOr<uint64_t> LoadedModel::GpuMemoryForKv(const LoadedModelOptions& options
   return (free - weights - scratch) / 10 * 9;
 }
 
-StepCost::Options LoadedModel::cost() const {
-  // Attention multiplies floats, a quarter as many at a time as the int8 values of the matrices.
-  constexpr double kInt8PerFloat = 4.0;
-  StepCost::Options cost;
-  cost.linear_macs = cost.attention_macs = 0.0;
-  for (const Layer& layer : config_.layers) {
-    for (const Part& part : layer.parts) {
-      const PartCost own = part.Cost(config_.d_model);
-      const double per_seen = kInt8PerFloat * static_cast<double>(own.macs_per_seen);
-      cost.linear_macs += static_cast<double>(own.matrix_macs) + per_seen * own.max_seen_tokens;
-      if (own.max_seen_tokens == 0) cost.attention_macs += per_seen;
-      cost.expert_macs += static_cast<double>(own.expert_macs);
-      cost.chosen_share = std::min(cost.chosen_share, own.chosen_share);
-    }
-  }
-  return cost;
-}
+StepCost::Options LoadedModel::cost() const { return CostOfLayers(config_); }
 
 std::string LoadedModel::AdviceFor(uint64_t tokens) const {
   // config_ may be for the context that was asked for (Phi-3); the file has the longest.

@@ -32,6 +32,8 @@
 
 namespace kvasir {
 
+class DraftHead;
+class DraftHeadFile;
 struct EncoderOptions;
 
 struct LoadedModelOptions {
@@ -57,6 +59,10 @@ struct LoadedModelOptions {
   StepLimits limits;
   // A draft model that must fit to this one, and for which a part of the KV memory is left.
   std::shared_ptr<const DraftOutline> draft;
+  // In place of that, a draft head. Its blocks are a part of `kv_bytes`, or else come on top of the
+  // model's. Both together, with all else that the head keeps, get at most `head_room_bytes`.
+  std::shared_ptr<const DraftHeadFile> head;
+  uint64_t head_room_bytes = UINT64_MAX;
 
   WeightsLoadOptions loading;
 };
@@ -74,11 +80,16 @@ class LoadedModel {
     KV_ASSIGN_OR_RETURN(GgufFile gguf, GgufFile::Parse(file));
     return Load(std::move(gguf), options);
   }
+  ~LoadedModel();
 
   // Loads the draft model, which computes on this model's workers, on the CPU. Fails as Load does.
   // REQUIRES: `options` are those of Load, with `draft`; only `loading` is the draft's own.
   Status LoadDraft(GgufFile gguf, LoadedModelOptions options);
   LoadedModel* draft() const { return draft_.get(); }  // Null: there is none.
+  // Loads options.head of Load. After an error the model works as before. It is one if the head
+  // would have shortened the context. REQUIRES: the cache was not used yet.
+  Status LoadHead(const DraftHeadFile& file, const WeightsLoadOptions& loading);
+  DraftHead* head() const { return head_.get(); }  // Null: there is none.
   std::optional<DraftParts> DraftForEngine() const;
 
   // Gives the model an encoder, and text() its settings. After an error the model works as before,
@@ -93,8 +104,8 @@ class LoadedModel {
   // The error says why the model cannot rank documents.
   const StatusOr<RelevanceHead>& relevance() const { return relevance_; }
   WorkerTeam& team() { return *team_; }
-  ModelRunner& runner() { return *runner_; }
-  // The same runner, if it computes on the CPU; otherwise null.
+  ModelRunner& runner();  // With a draft head, that is head().
+  // The model's own runner, if it computes on the CPU; otherwise null.
   CpuModelRunner* cpu_runner() { return dynamic_cast<CpuModelRunner*>(runner_.get()); }
   // Another runner for the same weights, with KV memory of its own: `block_counts` by KV group, for sequences
   // whose ids are below `max_sequences`, and `state_count` as in KvMemory::Allocate. The model must outlive it.
@@ -122,7 +133,7 @@ class LoadedModel {
   BlockHash Root(const std::string& tenant_salt) const;
 
  private:
-  explicit LoadedModel(GgufFile file) : file_(std::move(file)) {}
+  explicit LoadedModel(GgufFile file);
   // Allocates the KV memory; creates the runner and the cache.
   Status CreateRunner(const LoadedModelOptions& options);
   // Computes one token and fails if a logit is not finite. No size or checksum shows such damage,
@@ -147,6 +158,9 @@ class LoadedModel {
   uint64_t newest_keys_bytes_ = 0;  // Part of kv_bytes_: not in blocks.
   DraftKvShare draft_share_;
   std::unique_ptr<LoadedModel> draft_;
+  Status head_room_;                             // Why the KV memory has no room for the head.
+  uint32_t sequence_ids_ = 0;                    // Ids of sequences are below it.
+  std::unique_ptr<DraftHead> head_;              // Refers to runner_.
   std::unique_ptr<ImageEncoder> image_encoder_;  // Refers to team_.
 };
 

@@ -140,7 +140,14 @@ uint32_t KvCache::max_guessed_rows(SequenceId id) const {
 }
 
 uint32_t KvCache::MatchTokens(const KvPrompt& prompt) const {
-  return FindPrefix(tree_, layout_, prompt, AllButLast(prompt.tokens), &path_);
+  return FindHit(prompt, AllButLast(prompt.tokens));
+}
+
+// As FindPrefix; the nodes go to path_.
+uint32_t KvCache::FindHit(const KvPrompt& prompt, size_t limit) const {
+  const uint32_t tokens = FindPrefix(tree_, layout_, prompt, limit, &path_);
+  const uint32_t surplus = whole_hits_ ? tokens % layout_.block_tokens : 0;
+  return surplus == 0 ? tokens : FindHit(prompt, tokens - surplus);
 }
 
 uint32_t KvCache::MatchKvTokens(const KvPrompt& prompt) const {
@@ -169,8 +176,7 @@ std::optional<SequenceId> KvCache::Open(const KvPrompt& prompt, uint32_t max_tok
   KV_CHECK_LE(prompt.tokens.size(), max_sequence_tokens_);
   const std::optional<SequenceId> id = TakeSequence();
   if (!id.has_value()) return std::nullopt;
-  const uint32_t token_count =
-      FindPrefix(tree_, layout_, prompt, reuse ? AllButLast(prompt.tokens) : 0, &path_);
+  const uint32_t token_count = FindHit(prompt, reuse ? AllButLast(prompt.tokens) : 0);
   Start(At(*id), prompt, token_count);
   if (checkpoints_) checkpoints_->Open(*id, prompt, At(*id).tail);
   At(*id).max_tokens = max_tokens == 0 ? max_sequence_tokens_ : max_tokens;

@@ -216,6 +216,9 @@ class KvCache {
   // Sets the measured extra cost of a token per preceding token, relative to a token at depth 0.
   void SetDepthCost(double depth_cost) { tree_.SetDepthCost(depth_cost); }
 
+  // From now on hits end at the border of a block. An MTP layer can only go on from there.
+  void EndHitsAtBorders() { whole_hits_ = true; }
+
   // If the only open sequence needs the blocks of pins, Reserve drops them in order of expiry.
   KvPins& pins() { return pins_; }
   // Null if the layout has no states.
@@ -276,6 +279,7 @@ class KvCache {
   uint32_t BlocksFor(uint32_t tokens) const { return layout_.BlocksFor(tokens); }
   uint32_t FullBlocks(const Sequence& sequence) const;  // Counts its named blocks.
   uint32_t group_count() const { return layout_.group_count(); }
+  uint32_t FindHit(const KvPrompt& prompt, size_t limit) const;
   void Start(Sequence& sequence, const KvPrompt& prompt, uint32_t token_count);
   void KeepWindows(const Sequence& sequence, NodeId node);
   void KeepLastWindows(Sequence& sequence, NodeId last);
@@ -314,6 +318,7 @@ class KvCache {
   std::vector<Sequence> sequences_;  // [max_sequences]
   std::vector<uint32_t> free_sequences_;
   mutable std::vector<NodeId> path_;  // Scratch: the nodes of a prefix.
+  bool whole_hits_ = false;
   KvCounters counters_;
   std::unique_ptr<Checkpoints> checkpoints_;
 };

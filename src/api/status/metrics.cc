@@ -114,6 +114,9 @@ void AppendDraft(const EngineSnapshot& engine, PrometheusText* out) {
   out->Counter("kvasir_draft_dropped_answers_total",
                "Answers that the draft model left because it lacked KV memory or a token",
                draft.dropped_answers);
+  out->Counter("kvasir_draft_incomplete_guesses_total",
+               "Guesses for which a draft head lacked its KV of some cached tokens",
+               draft.incomplete_guesses);
   out->Begin("kvasir_draft_kv_bytes", MetricType::kGauge, "KV memory of the draft model");
   out->Sample(usage.total, {{"state", "total"}});
   out->Sample(usage.reserved, {{"state", "reserved"}});

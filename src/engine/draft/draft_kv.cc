@@ -34,8 +34,8 @@ uint32_t DraftKv::Computed(Text& text, std::span<const TokenId> known) {
   return text.id.has_value() ? kv_.computed(*text.id) : kv_.MatchTokens(PromptOf(text, known));
 }
 
-uint32_t DraftKv::MaxGuesses(uint32_t known_count) const {
-  if (known_count > kv_.max_sequence_tokens()) return 0;
+std::optional<uint32_t> DraftKv::MaxGuesses(const Text& text, uint32_t known_count) const {
+  if (known_count > kv_.max_sequence_tokens()) return std::nullopt;
   uint32_t rows = kv_.max_sequence_tokens() - known_count;
   if (kv_.layout().staged() || kv_.layout().has_states()) {
     // What a step does at the border of a unit cannot be undone (KvCache::max_guessed_rows).
@@ -44,14 +44,14 @@ uint32_t DraftKv::MaxGuesses(uint32_t known_count) const {
   return rows + 1;  // The last guess needs no row.
 }
 
-SequenceId DraftKv::Open(Text& text, std::span<const TokenId> known) {
+void DraftKv::Open(Text& text, std::span<const TokenId> known) {
   if (!text.id.has_value()) text.id = kv_.Open(PromptOf(text, known));
   KV_CHECK(text.id.has_value());
-  return *text.id;
 }
 
 bool DraftKv::AddKnown(Text& text, std::span<const TokenId> known, uint32_t max_rows) {
-  const SequenceId id = Open(text, known);
+  Open(text, known);
+  const SequenceId id = text.id.value_or(SequenceId());
   const std::span<const TokenId> unread = known.subspan(kv_.computed(id));
   const size_t rows = std::min<size_t>(unread.size(), max_rows);
   text.guessed_rows = 0;
@@ -60,7 +60,8 @@ bool DraftKv::AddKnown(Text& text, std::span<const TokenId> known, uint32_t max_
   return true;
 }
 
-bool DraftKv::AddGuess(Text& text, std::span<const TokenId> guesses) {
+bool DraftKv::AddGuess(Text& text, std::span<const TokenId> known,
+                       std::span<const TokenId> guesses) {
   return text.id.has_value() &&
          Add(*text.id, text.guessed_rows++, guesses.last(1), /*with_logits=*/true);
 }

@@ -15,6 +15,7 @@
 #include <vector>
 
 #include "base/ids.h"
+#include "engine/draft/draft_source.h"
 #include "kv/block_hash.h"
 #include "kv/kv_cache.h"
 #include "model/batch.h"
@@ -22,43 +23,26 @@
 
 namespace kvasir {
 
-class DraftKv {
+class DraftKv : public DraftSource {
  public:
-  // The draft's view of one answer. Below, `known` are the answer's prompt and tokens so far.
-  struct Text {
-    BlockHash request_root;
-    std::vector<BlockHash> names;  // The full blocks that were known when it was opened.
-    std::optional<SequenceId> id;  // Set from Open until Close.
-    uint32_t guessed_rows = 0;     // Computed after the committed tokens.
-  };
-
   // `root` names the draft and its KV format. The runner and the cache must outlive this object.
   DraftKv(ModelRunner& runner, KvCache& kv, const BlockHash& root);
 
-  // How many of the known tokens the draft need not read; fewer than all.
-  uint32_t Computed(Text& text, std::span<const TokenId> known);
-  // Takes what the cache has of the text, unless it is open. REQUIRES: the cache has a free sequence.
-  SequenceId Open(Text& text, std::span<const TokenId> known);
-  // How many tokens the draft can guess after `known_count` tokens; 0 if its context is full.
-  uint32_t MaxGuesses(uint32_t known_count) const;
-
-  // These two add rows to the next Run, at most once for each text. False if the draft lacks the
-  // memory or a token; the caller then closes the text. The tokens must stay valid until Run.
-  // AddKnown adds up to `max_rows` unread tokens, with logits if they end `known`.
-  [[nodiscard]] bool AddKnown(Text& text, std::span<const TokenId> known, uint32_t max_rows);
-  // REQUIRES: all known tokens and all guesses but the last were computed.
-  [[nodiscard]] bool AddGuess(Text& text, std::span<const TokenId> guesses);
-  // Computes what was added. Returns the number of rows.
-  uint32_t Run();
-
-  // The first guesses have become known tokens, and are followed by another known token.
-  void Accept(Text& text, std::span<const TokenId> right);
-  void Close(Text& text);
-
-  // Forgets all texts under a request's root. REQUIRES for DropRoot: none of them is open.
-  void DropRoot(const BlockHash& request_root) { kv_.DropRoot(RootOf(request_root)); }
-  // As DropRoot, but keeps the open texts, and looks at all cached blocks.
-  void Clear(const BlockHash& request_root);
+  void AdvanceTo(TimeUs now) override { kv_.AdvanceTo(now); }
+  uint32_t Computed(Text& text, std::span<const TokenId> known) override;
+  // REQUIRES: the cache has a free sequence.
+  void Open(Text& text, std::span<const TokenId> known) override;
+  std::optional<uint32_t> MaxGuesses(const Text& text, uint32_t known_count) const override;
+  bool AddKnown(Text& text, std::span<const TokenId> known, uint32_t max_rows) override;
+  bool AddGuess(Text& text, std::span<const TokenId> known,
+                std::span<const TokenId> guesses) override;
+  uint32_t Run() override;
+  LogitsRow logits_row(uint32_t row) const override { return runner_.logits_row(row); }
+  void Accept(Text& text, std::span<const TokenId> right) override;
+  void Close(Text& text) override;
+  void DropRoot(const BlockHash& request_root) override { kv_.DropRoot(RootOf(request_root)); }
+  void Clear(const BlockHash& request_root) override;
+  KvUsage usage() const override { return kv_.usage(); }
 
  private:
   struct Added {

@@ -4,6 +4,8 @@
 #include <cmath>
 
 #include "base/check.h"
+#include "engine/draft/draft_kv.h"
+#include "engine/draft/head_source.h"
 
 namespace kvasir {
 namespace {
@@ -15,25 +17,31 @@ constexpr float kSureRepetition = 0.8f;
 // A stream leaves the rounds when its next guess would have less than this chance.
 constexpr double kLeastDraftChance = 0.1;
 
+std::unique_ptr<DraftSource> SourceOf(const DraftParts& parts, const DraftModel::Target& target) {
+  if (parts.head == nullptr) return std::make_unique<DraftKv>(*parts.runner, *parts.kv, parts.root);
+  return std::make_unique<HeadSource>(*parts.head, target.kv, target.values);
+}
+
 }  // namespace
 
 DraftModel::DraftModel(const DraftParts& parts, const Target& target,
                        const SchedulerOptions& options, const Clock& clock)
-    : runner_(*parts.runner),
-      cache_(*parts.kv),
-      target_(target),
+    : target_(target),
       clock_(clock),
       always_(options.speculate == Speculation::kNgram),
       max_rows_(std::min(options.max_batch_tokens, options.max_logits_rows)),
-      kv_(*parts.runner, *parts.kv, parts.root),
+      source_(SourceOf(parts, target)),
       policy_(target.cost, max_rows_, target.size, parts.cost),
       scratch_(target.vocab_size) {
   KV_CHECK(options.speculate != Speculation::kOff);
-  KV_CHECK_GE(runner_.limits().max_rows, kFirstRoundRows * options.max_batch);
-  KV_CHECK_GE(runner_.limits().max_logits_rows, options.max_batch);
   guessing_.reserve(options.max_batch);
   outlooks_.reserve(options.max_batch);
-  if (runner_.config().vocab_size < target.vocab_size) padded_.assign(target.vocab_size, -INFINITY);
+  if (parts.head != nullptr) return;
+  max_read_rows_ = parts.runner->limits().max_rows;
+  KV_CHECK_GE(max_read_rows_, kFirstRoundRows * options.max_batch);
+  KV_CHECK_GE(parts.runner->limits().max_logits_rows, options.max_batch);
+  if (parts.runner->config().vocab_size < target.vocab_size)
+    padded_.assign(target.vocab_size, -INFINITY);
 }
 
 StepLimits DraftModel::LimitsFor(uint32_t max_batch) {
@@ -42,14 +50,22 @@ StepLimits DraftModel::LimitsFor(uint32_t max_batch) {
 
 // The life of a stream.
 
-void DraftModel::Follow(std::span<Choice* const> running) {
-  ++turn_;
-  cache_.AdvanceTo(clock_.Now());
+void DraftModel::Notice(std::span<Choice* const> running) {
+  source_->AdvanceTo(clock_.Now());
   for (Choice* choice : running) {
     if (Index(choice->kv) >= streams_.size()) streams_.resize(Index(choice->kv) + size_t{1});
     Stream& stream = streams_[Index(choice->kv)];
     if (stream.request != choice->request->want.id || stream.index != choice->index) End(stream);
     if (stream.choice == nullptr) Begin(stream, *choice);
+    source_->Follow(stream.text, *choice);
+  }
+}
+
+void DraftModel::Follow(std::span<Choice* const> running) {
+  ++turn_;
+  Notice(running);
+  for (Choice* choice : running) {
+    Stream& stream = streams_[Index(choice->kv)];
     stream.turn = turn_;
     stream.generated = static_cast<uint32_t>(choice->sequence->generated().size());
     Judge(stream);
@@ -69,6 +85,7 @@ void DraftModel::Begin(Stream& stream, Choice& choice) {
   stream.sampled = !choice.sequence->greedy();
   stream.text.request_root = want.root;
   stream.acceptance = {policy_.acceptance(stream.sampled), /*prior_weight=*/12, /*window=*/32};
+  source_->Begin(stream.text, choice);
 }
 
 // The stream's choice may have been destroyed.
@@ -76,16 +93,23 @@ void DraftModel::End(Stream& stream) {
   if (stream.choice == nullptr) return;
   stream.choice = nullptr;
   if (stream.generated > 0) policy_.ObserveAnswer(stream.generated);
-  kv_.Close(stream.text);
+  source_->Close(stream.text);
   if (!stream.no_store) return;
   const bool has_sibling = std::any_of(streams_.begin(), streams_.end(), [&](const Stream& other) {
     return other.choice != nullptr && other.request == stream.request;
   });
-  if (!has_sibling) kv_.DropRoot(stream.text.request_root);
+  if (!has_sibling) source_->DropRoot(stream.text.request_root);
+}
+
+void DraftModel::Clear(const BlockHash& root) {
+  source_->Clear(root);
+  for (Stream& stream : streams_) {
+    if (stream.text.request_root == root) stream.text.saved_ends.clear();
+  }
 }
 
 void DraftModel::Drop(Stream& stream) {
-  kv_.Close(stream.text);
+  source_->Close(stream.text);
   stream.dropped = true;
   ++counters_.dropped_answers;
 }
@@ -104,7 +128,7 @@ void DraftModel::Judge(Stream& stream) {
   }
   counters_.right_guesses += right;
   // The last known token is computed again, for its logits.
-  kv_.Accept(stream.text, came.first(std::min(right, came.size() - 1)));
+  source_->Accept(stream.text, came.first(std::min(right, came.size() - 1)));
   stream.guesses.count = 0;
 }
 
@@ -147,10 +171,11 @@ void DraftModel::ChooseStreams(std::span<Choice* const> running) {
     Stream& stream = streams_[Index(choice->kv)];
     // The first token of an answer never waits for the draft.
     if (stream.dropped || stream.generated == 0 || stream.guesses.count > 0) continue;
-    stream.max_guesses = std::min({MaxGuesses(*choice->sequence, target_.kv, choice->kv),
-                                   kv_.MaxGuesses(choice->known_tokens()),
-                                   always_ ? kForcedDraftTokens : kMaxDraftTokens});
-    if (choice->known_tokens() > cache_.max_sequence_tokens()) Drop(stream);
+    const std::optional<uint32_t> most = source_->MaxGuesses(stream.text, choice->known_tokens());
+    stream.max_guesses =
+        std::min({MaxGuesses(*choice->sequence, target_.kv, choice->kv), most.value_or(0),
+                  always_ ? kForcedDraftTokens : kMaxDraftTokens});
+    if (!most.has_value()) Drop(stream);
     if (stream.max_guesses == 0) continue;
     Draft repeated;
     const bool repeats =
@@ -182,23 +207,23 @@ bool DraftModel::Read(uint32_t stream_count, double rate) {
   std::erase_if(guessing_, [&](Stream* stream) {
     const std::span<const TokenId> known = stream->sequence().known();
     const auto end = static_cast<uint32_t>(known.size()) - 1;
-    const uint32_t computed = kv_.Computed(stream->text, known);
+    const uint32_t computed = source_->Computed(stream->text, known);
     if (end - computed < kFirstRoundRows) {
       // Once it is open, reading other texts cannot evict what it has found.
-      kv_.Open(stream->text, known);
+      source_->Open(stream->text, known);
       return false;
     }
     const DraftPolicy::Unread text{computed, end - computed, stream->generated,
                                    stream->sequence().room()};
     if (has_read || !(always_ || policy_.PaysToRead(text, stream_count, rate))) return true;
-    const uint32_t rows = std::min({text.rows, runner_.limits().max_rows,
-                                    always_ ? UINT32_MAX : policy_.RowsToRead(text, stream_count)});
-    if (!kv_.AddKnown(stream->text, known, rows)) {
+    const uint32_t rows = std::min(
+        {text.rows, max_read_rows_, always_ ? UINT32_MAX : policy_.RowsToRead(text, stream_count)});
+    if (!source_->AddKnown(stream->text, known, rows)) {
       Drop(*stream);
       return true;
     }
     const TimeUs start = clock_.Now();
-    counters_.computed_tokens += kv_.Run();
+    counters_.computed_tokens += source_->Run();
     policy_.ObserveReading(rows, computed, clock_.Now() - start);
     has_read = true;
     return rows < text.rows;
@@ -211,18 +236,20 @@ bool DraftModel::Read(uint32_t stream_count, double rate) {
 uint32_t DraftModel::GuessRound() {
   const TimeUs start = clock_.Now();
   std::erase_if(guessing_, [this](Stream* stream) {
-    const bool added = stream->guesses.count == 0
-                           ? kv_.AddKnown(stream->text, stream->sequence().known(), kFirstRoundRows)
-                           : kv_.AddGuess(stream->text, stream->guessed());
+    const bool added =
+        stream->guesses.count == 0
+            ? source_->AddKnown(stream->text, stream->sequence().known(), kFirstRoundRows)
+            : source_->AddGuess(stream->text, stream->sequence().known(), stream->guessed());
     if (!added) Drop(*stream);
     return !added;
   });
-  counters_.computed_tokens += kv_.Run();
+  counters_.computed_tokens += source_->Run();
   const auto count = static_cast<uint32_t>(guessing_.size());
   for (uint32_t row = 0; row < count; ++row) TakeGuess(*guessing_[row], LogitsOf(row));
   std::erase_if(guessing_,
                 [](const Stream* stream) { return stream->guesses.count >= stream->max_guesses; });
   counters_.guesses += count;
+  counters_.incomplete_guesses = source_->incomplete_guesses();
   policy_.ObserveRound(count, clock_.Now() - start);
   return count;
 }
@@ -250,7 +277,7 @@ void DraftModel::TakeGuess(Stream& stream, const LogitsRow& logits) {
 
 // A row of the draft's logits in the length of the model's. Embeddings differ in their padding.
 LogitsRow DraftModel::LogitsOf(uint32_t row) {
-  const LogitsRow logits = runner_.logits_row(row);
+  const LogitsRow logits = source_->logits_row(row);
   if (logits.values.size() == target_.vocab_size) return logits;
   if (padded_.empty()) return logits.values.first(target_.vocab_size);
   std::copy(logits.values.begin(), logits.values.end(), padded_.begin());

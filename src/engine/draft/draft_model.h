@@ -1,12 +1,13 @@
-// DraftModel: guesses the next tokens of running answers with a small model of the same vocabulary.
+// DraftModel: guesses the next tokens of running answers with a small model of the same vocabulary, or
+// with a draft head.
 //
 // The engine calls Guess before it plans a step. The guesses go to each answer's Drafter, so the
 // planner verifies them like guesses from repeated text (speculation.h), and no answer can change.
 // A guess is what the answer's own Sequence chooses from the draft's logits: with the same grammar,
 // penalties and random number as it will use for the model's logits.
 //
-// DraftPolicy decides whether and how far the draft guesses, and DraftKv runs it. The draft has a
-// cache of its own, so the model's blocks, their names and their reuse do not depend on it.
+// DraftPolicy decides whether and how far the draft guesses, and a DraftSource runs it. The model's
+// blocks and their names do not depend on it.
 //
 // Thread: engine thread. A steady step allocates nothing.
 // Source: Leviathan et al. 2023, arXiv:2211.17192, here without its rejection sampling.
@@ -15,12 +16,13 @@
 
 #include <array>
 #include <cstdint>
+#include <memory>
 #include <span>
 #include <vector>
 
 #include "base/clock.h"
-#include "engine/draft/draft_kv.h"
 #include "engine/draft/draft_policy.h"
+#include "engine/draft/draft_source.h"
 #include "engine/draft/speculation.h"
 #include "engine/scheduler/active_request.h"
 #include "engine/scheduler/scheduler_options.h"
@@ -30,12 +32,16 @@
 
 namespace kvasir {
 
+class DraftHead;
+class StoredValues;
+
 // The parts of a loaded draft. The runner and the cache must outlive the engine.
 struct DraftParts {
   ModelRunner* runner = nullptr;  // With limits from DraftModel::LimitsFor.
   KvCache* kv = nullptr;
   BlockHash root;
   StepCost::Options cost;
+  DraftHead* head = nullptr;  // In place of the first three. It must also be the engine's runner.
 };
 
 // Totals since construction.
@@ -45,6 +51,7 @@ struct DraftCounters {
   uint64_t right_guesses = 0;
   uint64_t rests = 0;            // Steps of streams alone in which guessing would not have paid.
   uint64_t dropped_answers = 0;  // Answers that the draft left, for lack of memory or of a token.
+  uint64_t incomplete_guesses = 0;  // A head lacked its KV of some cached tokens.
 };
 
 class DraftModel {
@@ -55,6 +62,7 @@ class DraftModel {
     const StepCost& cost;
     StepCost::Options size;
     uint32_t vocab_size = 0;
+    StoredValues& values;
   };
   // REQUIRES: options.speculate is not kOff. With kNgram the draft guesses whatever it costs.
   DraftModel(const DraftParts& parts, const Target& target, const SchedulerOptions& options,
@@ -65,17 +73,19 @@ class DraftModel {
   // Learns from the tokens that have come, and releases the KV of answers that no longer run.
   // Call it before each step.
   void Follow(std::span<Choice* const> running);
+  // Takes note of the answers that the planned step starts. They may end before the next Follow.
+  void Notice(std::span<Choice* const> running);
   // Reads and guesses for the next step, if that pays. REQUIRES: Follow has just got `running`.
   void Guess(std::span<Choice* const> running);
   // Forgets the texts under a request's root that are not running.
-  void Clear(const BlockHash& root) { kv_.Clear(root); }
+  void Clear(const BlockHash& root);
 
   const DraftCounters& counters() const { return counters_; }
-  KvUsage kv_usage() const { return cache_.usage(); }
+  KvUsage kv_usage() const { return source_->usage(); }
 
  private:
   struct Stream {
-    Choice* choice = nullptr;  // Null: the entry is free. Only Follow renews it.
+    Choice* choice = nullptr;  // Null: the entry is free. Only Notice renews it.
     RequestId request{};
     uint32_t index = 0;
     uint64_t turn = 0;  // The last call of Follow in which it ran.
@@ -83,7 +93,7 @@ class DraftModel {
     bool sampled = false;
     bool dropped = false;
     uint32_t generated = 0;
-    DraftKv::Text text;
+    DraftSource::Text text;
     FadingMean acceptance{0, 0, 1};
     // The last guesses, until they are judged. They follow `guessed_after` known tokens.
     Draft guesses;
@@ -107,13 +117,12 @@ class DraftModel {
   void TakeGuess(Stream& stream, const LogitsRow& logits);
   LogitsRow LogitsOf(uint32_t row);
 
-  ModelRunner& runner_;
-  KvCache& cache_;
   const Target target_;
   const Clock& clock_;
   const bool always_;
   const uint32_t max_rows_;  // In a step of the model.
-  DraftKv kv_;
+  const std::unique_ptr<DraftSource> source_;
+  uint32_t max_read_rows_ = 0;  // In a step of the draft.
   DraftPolicy policy_;
   std::vector<Stream> streams_;    // By the id of the sequence in the model's cache.
   std::vector<Stream*> guessing_;  // Those for which the next round guesses.

@@ -1,0 +1,83 @@
+// DraftSource: what computes the logits of a DraftModel's guesses: a small model (draft_kv.h), or a
+// head of the model itself (head_source.h).
+// Thread: engine thread.
+#ifndef KVASIR_ENGINE_DRAFT_DRAFT_SOURCE_H_
+#define KVASIR_ENGINE_DRAFT_DRAFT_SOURCE_H_
+
+#include <cstdint>
+#include <memory>
+#include <optional>
+#include <span>
+#include <vector>
+
+#include "base/clock.h"
+#include "base/ids.h"
+#include "engine/scheduler/active_request.h"
+#include "kernels/rows/logits_row.h"
+#include "kv/block_hash.h"
+#include "kv/kv_cache.h"
+
+namespace kvasir {
+
+class DraftSource {
+ public:
+  // The draft's view of one answer. Below, `known` are the answer's prompt and tokens so far.
+  struct Text {
+    BlockHash request_root;
+    std::vector<BlockHash> names;  // Of its first full blocks.
+
+    // For a small model.
+    std::optional<SequenceId> id;  // Set from Open until Close.
+    uint32_t guessed_rows = 0;     // Computed after the committed tokens.
+
+    // For a head.
+    SequenceId in_model{};
+    // The numbers of blocks after which later hits may end; empty: the stores get nothing.
+    std::vector<uint32_t> saved_ends;
+    BlockHash next_name;  // That of the block after `names`, if the planned step fills it.
+    std::shared_ptr<const void> loading;  // Each load from the stores has a copy until it ends.
+  };
+
+  virtual ~DraftSource() = default;
+
+  virtual void AdvanceTo(TimeUs now) = 0;
+  // Called when a choice has begun to run, and then before and after each of its steps is planned.
+  virtual void Begin(Text& text, const Choice& choice) {}
+  virtual void Follow(Text& text, const Choice& choice) {}
+
+  // How many of the known tokens the draft need not read; fewer than all.
+  virtual uint32_t Computed(Text& text, std::span<const TokenId> known) = 0;
+  // Keeps those tokens for the text, until Close.
+  virtual void Open(Text& text, std::span<const TokenId> known) {}
+  // How many tokens the draft can guess now. nullopt: none for the rest of the answer.
+  virtual std::optional<uint32_t> MaxGuesses(const Text& text, uint32_t known_count) const = 0;
+
+  // These two add rows to the next Run, at most once for each text. False if the draft lacks the
+  // memory or a token; the caller then closes the text. The tokens must stay valid until Run.
+  // AddKnown adds up to `max_rows` unread tokens, with logits if they end `known`.
+  [[nodiscard]] virtual bool AddKnown(Text& text, std::span<const TokenId> known,
+                                      uint32_t max_rows) = 0;
+  // REQUIRES: all known tokens and all guesses but the last were computed.
+  [[nodiscard]] virtual bool AddGuess(Text& text, std::span<const TokenId> known,
+                                      std::span<const TokenId> guesses) = 0;
+  // Computes what was added. Returns the number of rows.
+  virtual uint32_t Run() = 0;
+  virtual LogitsRow logits_row(uint32_t row) const = 0;
+
+  // The first guesses have become known tokens, and are followed by another known token.
+  virtual void Accept(Text& text, std::span<const TokenId> right) {}
+  virtual void Close(Text& text) = 0;
+
+  // Forgets all texts under a request's root. REQUIRES for DropRoot: none of them is open.
+  virtual void DropRoot(const BlockHash& request_root) {}
+  // As DropRoot, but keeps the open texts, and looks at all cached blocks.
+  virtual void Clear(const BlockHash& request_root) {}
+
+  virtual KvUsage usage() const = 0;
+  // Guesses so far that were made without a part of their text.
+  virtual uint64_t incomplete_guesses() const { return 0; }
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_ENGINE_DRAFT_DRAFT_SOURCE_H_

@@ -1,0 +1,166 @@
+#include "engine/draft/head_source.h"
+
+#include <algorithm>
+#include <memory>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "engine/draft/speculation.h"
+#include "model/draft/draft_head.h"
+
+namespace kvasir {
+namespace {
+
+static_assert(kMaxDraftTokens < HeadMemory::kNewestStates);
+
+// A hit that ends inside a run lacks the head's blocks of that run, unless a shorter one was saved.
+constexpr size_t kMaxHeadRunBlocks = 16;
+constexpr TimeUs kHeadLoadingUs = 2'000'000;
+
+uint32_t HeadRunBlocks(const DraftHead& head, const StoredValues& values) {
+  if (!head.keeps_kv() || !values.has_stores()) return 0;
+  const size_t fit = (head.kv_layout().block_bytes(0) - 64) / head.memory().options().block_bytes();
+  return static_cast<uint32_t>(std::clamp<size_t>(fit, 1, kMaxHeadRunBlocks));
+}
+
+}  // namespace
+
+HeadSource::HeadSource(DraftHead& head, const KvCache& kv, StoredValues& values)
+    : head_(head), kv_(kv), values_(values), run_blocks_(HeadRunBlocks(head, values)) {}
+
+void HeadSource::Begin(Text& text, const Choice& choice) {
+  text.in_model = choice.kv;
+  if (run_blocks_ == 0 || choice.request->want.no_store) return;
+  const KvPrompt prompt = choice.prompt();
+  text.names.assign(prompt.names.begin(), prompt.names.end());
+  const PromptPlaces& places = prompt.places;
+  text.saved_ends = {choice.sequence->prompt_tokens() - 1, places.system_tokens,
+                     places.question_tokens, places.turn_tokens, places.header_tokens};
+  text.saved_ends.insert(text.saved_ends.end(), places.marks.begin(), places.marks.end());
+  const uint32_t block_tokens = kv_.layout().block_tokens;
+  for (uint32_t& end : text.saved_ends) end /= block_tokens;
+
+  text.loading = std::make_shared<char>();
+  const auto named = static_cast<uint32_t>(text.names.size());
+  const uint32_t hit = std::min(kv_.computed(choice.kv) / block_tokens, named);
+  const std::span<const BlockId> blocks = kv_.view(choice.kv).blocks[0];
+  for (uint32_t begin = 0; begin < hit; begin += run_blocks_) {
+    const uint32_t end = begin + run_blocks_;
+    if (std::all_of(blocks.begin() + begin, blocks.begin() + std::min(end, hit),
+                    [this](BlockId id) { return head_.memory().IsFull(id); })) {
+      continue;
+    }
+    // The last run may have been saved with any length.
+    for (uint32_t tried = std::min(end, named); tried > begin; --tried) {
+      Load(text, tried);
+      if (end < hit) break;
+    }
+  }
+}
+
+// When an answer has ended, its sequence and its tokens are gone. So the names are kept beforehand.
+void HeadSource::Follow(Text& text, const Choice& choice) {
+  if (text.saved_ends.empty()) return;
+  const uint32_t block_tokens = kv_.layout().block_tokens;
+  if (kv_.computed(choice.kv) / block_tokens > text.names.size()) {
+    kv_.BlockNames(choice.kv, &text.names);
+  }
+  const size_t begin = text.names.size() * block_tokens;
+  const std::span<const TokenId> known = choice.sequence->known().subspan(begin);
+  next_tokens_.assign(known.begin(), known.end());
+  // If the step has no such guesses, or they are wrong, no block gets this name.
+  next_tokens_.insert(next_tokens_.end(), choice.draft_rows.begin() + 1, choice.draft_rows.end());
+  next_tokens_.resize(block_tokens);
+  text.next_name =
+      ChildHash(text.names.empty() ? text.request_root : text.names.back(), next_tokens_,
+                StartsWithin(choice.request->want.image_starts, begin, block_tokens));
+}
+
+std::optional<uint32_t> HeadSource::MaxGuesses(const Text& text, uint32_t known_count) const {
+  const bool can =
+      text.loading.use_count() <= 1 && head_.CanGuess(kv_.view(text.in_model), known_count - 1);
+  return can ? std::min(kMaxDraftTokens, kv_.max_sequence_tokens() + 1 - known_count) : 0;
+}
+
+bool HeadSource::AddGuess(Text& text, std::span<const TokenId> known,
+                          std::span<const TokenId> guesses) {
+  if (head_.AddGuess(kv_.view(text.in_model), known, guesses) > 0) ++incomplete_guesses_;
+  return true;
+}
+
+uint32_t HeadSource::Run() { return head_.Guess(); }
+
+LogitsRow HeadSource::logits_row(uint32_t row) const { return head_.guess_logits(row); }
+
+void HeadSource::Close(Text& text) {
+  std::vector<uint32_t> ends = std::exchange(text.saved_ends, {});
+  if (ends.empty()) return;
+  if (kv_.FindBlock(text.request_root, text.next_name)) text.names.push_back(text.next_name);
+  const auto named = static_cast<uint32_t>(text.names.size());
+  for (uint32_t end = run_blocks_; end < named; end += run_blocks_) ends.push_back(end);
+  ends.push_back(named);
+  std::sort(ends.begin(), ends.end());
+  ends.erase(std::unique(ends.begin(), ends.end()), ends.end());
+  for (const uint32_t end : ends) {
+    if (end > 0 && end <= named) Save(text, end);
+  }
+}
+
+KvUsage HeadSource::usage() const {
+  const HeadMemory::Options& memory = head_.memory().options();
+  return {.total = memory.bytes(),
+          .reserved = memory.bytes() - uint64_t{kv_.free_blocks(0)} * memory.block_bytes()};
+}
+
+std::span<const BlockHash> HeadSource::RunOf(const Text& text, uint32_t end) const {
+  return std::span(text.names).first(end).subspan((end - 1) / run_blocks_ * run_blocks_);
+}
+
+// The model's block names cover its weights, its KV types and any images.
+ValueKey HeadSource::KeyOf(const Text& text, uint32_t end) const {
+  std::string name = fmt::format("draft head 1, {} blocks", RunOf(text, end).size());
+  for (const std::byte byte : head_.head_digest()) name += static_cast<char>(byte);
+  name.append(text.names[end - 1].bytes.begin(), text.names[end - 1].bytes.end());
+  return {text.request_root, DigestOf(std::as_bytes(std::span(name)))};
+}
+
+void HeadSource::Load(const Text& text, uint32_t end) {
+  const std::span<const BlockHash> run = RunOf(text, end);
+  // The answer may have ended by then. Its blocks are still found while they are cached.
+  auto take = [&memory = head_.memory(), &kv = kv_, root = text.request_root,
+               loading = text.loading,
+               names = std::vector(run.begin(), run.end())](const StoredValue& value) {
+    const size_t bytes = memory.options().block_bytes();
+    if (value == nullptr || value->size() != names.size() * bytes) return;
+    for (size_t i = 0; i < names.size(); ++i) {
+      const std::optional<KvBlockPlace> place = kv.FindBlock(root, names[i]);
+      if (!place.has_value()) return;
+      memory.Write(place->blocks[0], std::as_bytes(std::span(*value)).subspan(i * bytes, bytes));
+      if (i + 1 == names.size()) memory.block(place->blocks[0]).saved = true;
+    }
+  };
+  values_.Get(KeyOf(text, end), kHeadLoadingUs, std::move(take), now_);
+}
+
+void HeadSource::Save(const Text& text, uint32_t end) {
+  HeadMemory& memory = head_.memory();
+  std::vector<BlockId> blocks;
+  for (const BlockHash& name : RunOf(text, end)) {
+    const std::optional<KvBlockPlace> place = kv_.FindBlock(text.request_root, name);
+    if (!place.has_value()) return;
+    const BlockId id = blocks.emplace_back(place->blocks[0]);
+    if (!memory.IsFull(id) || memory.block(id).lacks_state) return;
+  }
+  const size_t bytes = memory.options().block_bytes();
+  if (std::exchange(memory.block(blocks.back()).saved, true)) {
+    return values_.Touch(KeyOf(text, end), blocks.size() * bytes);
+  }
+  auto value = std::make_shared<std::string>(blocks.size() * bytes, '\0');
+  for (size_t i = 0; i < blocks.size(); ++i) {
+    memory.Read(blocks[i], std::as_writable_bytes(std::span(*value)).subspan(i * bytes, bytes));
+  }
+  values_.Put(KeyOf(text, end), std::move(value), {}, now_);
+}
+
+}  // namespace kvasir
