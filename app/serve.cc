@@ -471,6 +471,8 @@ class ServeCommand : public Command {
                                                model.text().tokenizer(), serving->clock);
     served->engine = serving->engine.get();
     served->clock = &serving->clock;
+    served->store_key = serving->stores.key_digest;
+    served->remote_store = serving->stores.remote;
     served->root = [&model](const std::string& salt) { return model.Root(salt); };
     served->vocab_size = model.config().vocab_size;
     served->embedding_size = model.config().d_model;
@@ -530,7 +532,8 @@ class ServeCommand : public Command {
     std::fflush(stdout);
   }
 
-  // Runs the engine until a signal; then lets running requests end. A second one ends the process.
+  // Runs the engine until a signal; then lets running requests end, or move to other servers. A second
+  // signal ends the process.
   void ServeUntilSignal(Serving& serving, ApiService& service, HttpServer& server, FileWatch& files,
                         std::unique_ptr<Announcement> announcement) const {
     std::atomic<bool> ended{false};
@@ -540,12 +543,12 @@ class ServeCommand : public Command {
     });
     while (!SignalWithin(FileWatch::kTurn)) files.Poll();
     service.BeginDrain();
-    serving.engine->Stop(/*drain=*/true);
     announcement.reset();
     PrintError("kvasir: draining for up to {} s; a second signal stops now\n", drain_timeout_s_);
     const TimeUs deadline = serving.clock.Now() + static_cast<TimeUs>(drain_timeout_s_ * 1e6);
     bool cut = false;
     while (!ended.load()) {
+      if (service.handovers().empty()) serving.engine->Stop(/*drain=*/true);
       if (SignalWithin(kPoll)) {
         serving.engine->Stop(/*drain=*/false);
         EndAtOnce(server);

@@ -387,6 +387,10 @@ StatusOr<OpenedStores> StoreFlags::Open(const KvCache& kv, gpu::Device* gpu, boo
   OpenedStores opened;
   if (!FindsBlocksOfOthers(kv.strategy())) return opened;
   const BlockCodec codec(kv.layout(), key_);
+  if (key_.has_value()) opened.key_digest = ToHex(codec.StoredRoot({})).substr(0, 16);
+  std::set<std::string> names;
+  for (const std::string& url : SplitUrls(remote.value_or(""))) names.insert(WithoutLogin(url));
+  for (const std::string& name : names) opened.remote += (opened.remote.empty() ? "" : ",") + name;
   const AllocateMemory allocate = AllocatorFor(gpu);
   const size_t pieces = kBufferTokens / kv.layout().block_tokens * kv.layout().group_count() +
                         2 * size_t{kv.layout().state_pieces()};

@@ -37,6 +37,10 @@ struct OpenedStores {
   std::string directory;  // The one of --kv-disk; empty: there is none.
   std::string places;     // Their directories and addresses, for people; empty: there are none.
 
+  // As ServedModel::store_key and remote_store.
+  std::string key_digest;
+  std::string remote;
+
   std::vector<BlockStore*> pointers() const;
   // Saves what was offered, and disconnects.
   void Close();

@@ -7,6 +7,17 @@
 
 namespace kvasir {
 
+std::string_view ApiCall::body() const {
+  const std::string_view all = request().body;
+  return all.substr(all.size() - std::min(all.size(), body_bytes));
+}
+
+std::string ApiCall::TakeBody() const {
+  std::string all = exchange->TakeBody();
+  all.erase(0, all.size() - std::min(all.size(), body_bytes));
+  return all;
+}
+
 TimeUs ApiCall::Deadline(std::optional<double> timeout_s) const {
   const TimeUs start = request().received_us;
   const TimeUs allowed_us = service.options().request_timeout_us;

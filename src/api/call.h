@@ -6,6 +6,7 @@
 #define KVASIR_API_CALL_H_
 
 #include <cstdint>
+#include <ctime>
 #include <memory>
 #include <optional>
 #include <string>
@@ -26,6 +27,8 @@ namespace kvasir {
 inline constexpr int kClientLeftStatus = 499;
 inline constexpr const char* kClientLeftMessage = "the client went away";
 
+struct BegunAnswer;
+
 struct ApiCall {
   ApiService& service;
   const ApiRoute& route;
@@ -35,8 +38,14 @@ struct ApiCall {
   std::string key_name = {};  // From ApiService::KeyNameOf; empty if its key is wrong.
   size_t body_bytes = exchange->request().body.size();  // Handlers take the body away.
   const ResponseHistory* history = nullptr;             // For use while the handler runs.
+  std::tm local_time = {};                              // For the chat template.
+  // Set if the request continues the answer of another server (handover/bookmarks.h).
+  std::shared_ptr<const BegunAnswer> begun = nullptr;
 
   const HttpRequest& request() const { return exchange->request(); }
+  // The request's body without the bookmarks of `begun`. TakeBody leaves it empty.
+  std::string_view body() const;
+  std::string TakeBody() const;
 
   // When the time of the request is over, on the steady clock, or kNever. `timeout_s` is the request's
   // own limit.

@@ -15,7 +15,7 @@ namespace {
 std::optional<ApiError> ReadChat(const ApiCall& call, PromptUse use, ChatRequest* request,
                                  RenderedChat* chat) {
   std::optional<ApiError> error =
-      call.route.protocol->read(call.exchange->TakeBody(), call.schema_context(), request);
+      call.route.protocol->read(call.TakeBody(), call.schema_context(), request);
   if (!error.has_value()) error = call.service.CheckModelName(request->generation.model);
   if (error.has_value()) return error;
   request->prompt.chat.stop = call.stop_check(request->generation.timeout_s);

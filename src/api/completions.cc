@@ -93,7 +93,7 @@ std::optional<ApiError> ReadPrompts(const ApiCall& call, const PromptForm& form,
 void HandleCompletion(const ApiCall& call) {
   CompletionRequest request;
   std::optional<ApiError> error =
-      ParseCompletionRequest(call.exchange->TakeBody(), call.schema_context(), &request);
+      ParseCompletionRequest(call.TakeBody(), call.schema_context(), &request);
   if (error.has_value()) return call.Fail(*error);
   request.generation.answer_schema.reset();  // It is in the grammar, and takes many times its text.
   Generation generation =

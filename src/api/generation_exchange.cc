@@ -8,6 +8,7 @@
 #include <utility>
 
 #include "api/cache/next_turns.h"
+#include "api/handover/frames.h"
 #include "base/counted.h"
 #include "text/utf8.h"
 
@@ -29,6 +30,8 @@ constexpr size_t kLargePieceBytes = 256 << 10;
 double SecondsSince(TimeUs start) {
   return static_cast<double>(SteadyClock().Now() - start) * 1e-6;
 }
+
+ApiError ShuttingDown() { return NotAvailable("The server is shutting down"); }
 
 bool AsksForExplanation(const HttpRequest& request) {
   const std::string* value = request.headers.Find("X-Kvasir-Explain");
@@ -73,6 +76,12 @@ Generation BeginGeneration(const ApiCall& call, GenerationParameters parameters,
   generation.created = call.service.UnixTime();
   generation.random = call.service.NextRandom();
   generation.tokenizer = &call.model->text->tokenizer();
+  if (const BegunAnswer* begun = call.begun.get()) {
+    generation.model_name = begun->model_name;
+    generation.fingerprint = begun->fingerprint;
+    generation.created = begun->created;
+    generation.random = begun->random;
+  }
   return generation;
 }
 
@@ -106,10 +115,13 @@ void GenerationExchange::Start(const ApiCall& call, Generation generation,
   const std::shared_ptr<GenerationExchange> self(
       new GenerationExchange(call, std::move(generation), std::move(writer)));
   HttpHeaders& headers = call.exchange->reply_headers();
-  if (auto refusal =
-          self->key_use_.Begin(call.service.keys().account(call.tenant).meter, &headers)) {
-    return call.Fail(*refusal);
-  }
+  // A draining server only takes back its own answers, which their keys were allowed to begin.
+  const bool draining = call.service.draining();
+  std::optional<ApiError> refusal = self->key_use_.Begin(
+      draining ? nullptr : call.service.keys().account(call.tenant).meter, &headers);
+  if (!refusal.has_value()) refusal = self->BeginBookmarks();
+  if (draining && self->listing_ == nullptr) refusal = ShuttingDown();
+  if (refusal.has_value()) return call.Fail(*refusal);
   if (self->parameters_.stream) {
     size_t tokens = 0;
     for (const Prompt& prompt : self->generation_.prompts) tokens += prompt.tokens.size();
@@ -119,7 +131,43 @@ void GenerationExchange::Start(const ApiCall& call, Generation generation,
   call.exchange->OnDisconnect([weak = std::weak_ptr<GenerationExchange>(self)] {
     if (const auto alive = weak.lock()) alive->OnDisconnect();
   });
+  self->unaccepted_count_ = std::min(self->unsent_.size(), kMaxEnginePrompts);
+  if (self->unsent_.empty()) self->OpenReply();
   self->Advance();
+}
+
+std::optional<ApiError> GenerationExchange::BeginBookmarks() {
+  if (call_.request().headers.Find(kRouterField) == nullptr || parameters_.pooling.has_value()) {
+    return std::nullopt;
+  }
+  const auto hand_over = [weak = weak_from_this()] {
+    if (const auto self = weak.lock()) self->call_.exchange->Post([self] { self->HandOver(); });
+  };
+  listing_ = call_.service.handovers().Add({generation_.random, hand_over});
+  if (listing_ == nullptr) return ShuttingDown();
+  bookmarks_.emplace(call_, generation_, seed_, events_,
+                     [this](size_t index, TokenEvent&& event) { Write(index, std::move(event)); });
+  if (call_.begun == nullptr) return std::nullopt;
+  generation_.comparison = {};  // It would explain the reuse of the first server.
+  if (parameters_.stream) writer_->Open(events_);
+  if (std::optional<ApiError> error = bookmarks_->Replay()) return error;
+  std::erase_if(unsent_, [this](size_t index) {
+    if (!bookmarks_->IsFinished(index)) return false;
+    RequestSummary& end = parts_[index].end.emplace();
+    end.prompt_tokens = static_cast<uint32_t>(generation_.prompts[index].tokens.size());
+    bookmarks_->AddBegun(index, &end);
+    return true;
+  });
+  return std::nullopt;
+}
+
+void GenerationExchange::HandOver() {
+  if (!open_ && running_count_ == 0) return;  // It was refused.
+  leaving_ = true;
+  for (const Part& part : parts_) {
+    if (part.stream != nullptr) call_.model->engine->CancelWhenSaved(part.id);
+  }
+  Advance();
 }
 
 GenerationExchange::GenerationExchange(const ApiCall& call, Generation generation,
@@ -129,8 +177,9 @@ GenerationExchange::GenerationExchange(const ApiCall& call, Generation generatio
       events_(call.route.protocol->framing),
       writer_(std::move(writer)),
       root_(call.model->root(call.service.SaltOf(call.tenant, parameters_.cache_salt))),
-      seed_(parameters_.seed_given ? parameters_.sequence.sampling.seed
-                                   : call.service.NextRandom()),
+      seed_(parameters_.seed_given  ? parameters_.sequence.sampling.seed
+            : call.begun != nullptr ? call.begun->seed
+                                    : call.service.NextRandom()),
       explain_(parameters_.explain || AsksForExplanation(call.request())),
       request_bytes_(RequestBytes(generation_)),
       parts_(generation_.prompts.size()) {
@@ -154,6 +203,7 @@ GenerateRequest GenerationExchange::RequestFor(size_t index) {
   const bool later = index >= kMaxEnginePrompts;  // It may have to be submitted again.
   request.prompt = explain_ || later ? prompt : std::move(prompt);
   request.output = OutputOf(parameters_);
+  if (bookmarks_.has_value()) bookmarks_->AddBegun(index, &request);
   request.pooling = parameters_.pooling.value_or(Pooling::kLast);
   request.root = root_;
   request.no_store = parameters_.no_store;
@@ -166,7 +216,7 @@ GenerateRequest GenerationExchange::RequestFor(size_t index) {
   request.options.max_new_tokens = std::min(parameters_.max_tokens.value_or(room), room);
   request.length_given = parameters_.max_tokens.has_value();
   request.choice_count = parameters_.choice_count;
-  if (index > 0) request.group = parts_.front().id;
+  request.group = group_;
   const size_t together = later ? running_count_ + 1 : std::min(parts_.size(), kMaxEnginePrompts);
   request.group_sequences = parameters_.choice_count * static_cast<uint32_t>(together);
   request.deadline = deadline_;
@@ -180,7 +230,7 @@ GenerateRequest GenerationExchange::RequestFor(size_t index) {
 
 void GenerationExchange::Advance() {
   if (over_) return;
-  while (!unsent_.empty() && running_count_ < kMaxEnginePrompts) {
+  while (!leaving_ && !unsent_.empty() && running_count_ < kMaxEnginePrompts) {
     if (open_ && call_.model->clock->Now() >= deadline_) return Fail(TimedOut());
     const size_t index = unsent_.front();
     unsent_.pop_front();
@@ -192,6 +242,7 @@ void GenerationExchange::Advance() {
         call_.model->engine->Submit(RequestFor(index), std::move(waker));
     if (!submitted.ok()) return OnRefused(index, submitted.status());
     if (index == 0) last_block_ = submitted->last_block;
+    if (!group_.has_value()) group_ = submitted->id;
     parts_[index].id = submitted->id;
     parts_[index].stream = std::move(submitted->stream);
     ++running_count_;
@@ -206,6 +257,7 @@ void GenerationExchange::OnEvents(size_t index) {
   if (batch.rejected.has_value() || batch.end.has_value()) {
     part.stream = nullptr;
     part.end = batch.end;
+    if (bookmarks_.has_value() && part.end.has_value()) bookmarks_->AddBegun(index, &*part.end);
     --running_count_;
   }
   if (batch.rejected.has_value()) return OnRefused(index, *batch.rejected);
@@ -214,12 +266,10 @@ void GenerationExchange::OnEvents(size_t index) {
   if (open_) {
     TakeEvents(index);
   } else {
-    accepted_count_ += batch.accepted ? 1 : 0;
-    if (accepted_count_ < std::min(parts_.size(), kMaxEnginePrompts)) return;
+    if (!batch.accepted || --unaccepted_count_ > 0) return;
     OpenReply();
   }
-  outbox_ += events_.Take();
-  if (!outbox_.empty()) SendOutbox();
+  Send(kMoreFrames, events_.Take());
   if (HoldMemory()) Advance();
 }
 
@@ -240,11 +290,16 @@ void GenerationExchange::OnDisconnect() {
 
 void GenerationExchange::OpenReply() {
   open_ = true;
-  if (parameters_.stream) {
+  if (parameters_.stream || bookmarks_.has_value()) {
     // Proxies must neither keep nor collect the events.
-    call_.exchange->StartStream(200, call_.route.protocol->framing.content_type,
-                                {{"Cache-Control", "no-cache"}, {"X-Accel-Buffering", "no"}});
-    writer_->Open(events_);
+    HttpHeaders headers = {{"Cache-Control", "no-cache"}, {"X-Accel-Buffering", "no"}};
+    if (bookmarks_.has_value()) headers.Add(kAnswersField, bookmarks_->answers_tag());
+    call_.exchange->StartStream(
+        200, parameters_.stream ? call_.route.protocol->framing.content_type : kWholeFramesType,
+        headers);
+  }
+  if (parameters_.stream) {
+    if (call_.begun == nullptr) writer_->Open(events_);
     KeepAlive(events_.sent());
   }
   for (size_t i = 0; i < parts_.size(); ++i) TakeEvents(i);
@@ -257,8 +312,7 @@ void GenerationExchange::KeepAlive(uint64_t sent) {
     if (self == nullptr || self->over_) return;
     if (self->events_.sent() == sent && self->call_.exchange->queued_bytes() == 0) {
       self->writer_->KeepAlive();
-      self->outbox_ += self->events_.Take();
-      if (!self->outbox_.empty()) self->SendOutbox();
+      self->Send(kMoreFrames, self->events_.Take());
     }
     self->KeepAlive(self->events_.sent());
   });
@@ -269,33 +323,43 @@ void GenerationExchange::TakeEvents(size_t index) {
     writer_->ShowProgress(index, *progress);
   }
   for (TokenEvent& event : std::exchange(parts_[index].held, {})) {
-    if (event.of_prompt) {
-      writer_->AddPosition(index, std::move(event));
-    } else if (parameters_.pooling.has_value()) {
-      writer_->AddVector(index, std::move(event.vector));
+    if (!event.of_prompt && !parameters_.pooling.has_value()) ObserveToken(index, event);
+    if (bookmarks_.has_value()) {
+      bookmarks_->Add(index, std::move(event));
     } else {
-      TakeToken(index, event);
+      Write(index, std::move(event));
     }
   }
 }
 
-void GenerationExchange::TakeToken(size_t index, TokenEvent& event) {
-  Part& part = parts_[index];
-  Choice& choice = part.choices[event.choice];
+void GenerationExchange::ObserveToken(size_t index, const TokenEvent& event) {
+  Choice& choice = parts_[index].choices[event.choice];
   if (choice.last_token_us != 0) {
     call_.service.metrics().ObserveGap(SecondsSince(choice.last_token_us));
-  } else if (event.choice == 0) {
+  } else if (event.choice == 0 && call_.begun == nullptr) {
     call_.service.metrics().ObserveFirstToken(SecondsSince(call_.request().received_us));
   }
   choice.last_token_us = SteadyClock().Now();
+}
+
+void GenerationExchange::Write(size_t index, TokenEvent&& event) {
+  if (event.of_prompt) return writer_->AddPosition(index, std::move(event));
+  if (parameters_.pooling.has_value()) return writer_->AddVector(index, std::move(event.vector));
+  Part& part = parts_[index];
   if (event.start.has_value() && explain_ && parameters_.stream && parts_.size() == 1) {
     // The reader of a stream need not wait for its end to see what was reused.
     part.start = event.start;
     writer_->Explain(Explain(*part.start));
   }
-  choice.finish = event.finish;
+  part.choices[event.choice].finish = event.finish;
   if (generation_.turn != nullptr) generation_.turn->text += event.text;
   writer_->AddToken(index, std::move(event));
+}
+
+void GenerationExchange::Send(int status, std::string bytes) {
+  if (bookmarks_.has_value()) bytes = bookmarks_->TakeFrame(status, bytes);
+  outbox_ += bytes;
+  if (over_ || !outbox_.empty()) SendOutbox();
 }
 
 // The HTTP server takes a client for which several large pieces wait to be too slow, however fast it
@@ -310,7 +374,7 @@ void GenerationExchange::SendOutbox() {
     });
   }
   call_.exchange->Write(std::exchange(outbox_, {}));
-  if (over_ && !storing_) call_.exchange->Finish();
+  if (over_ && !storing_ && !handed_over_) call_.exchange->Finish();
 }
 
 bool GenerationExchange::HoldMemory() {
@@ -342,12 +406,19 @@ void GenerationExchange::Fail(const ApiError& error) {
   // The streams are not needed any more, and their wakers would keep this object alive.
   for (Part& part : parts_) part.stream = nullptr;
   if (!open_) return call_.Fail(error);
+  if (bookmarks_.has_value() && call_.service.draining() && error.status == ShuttingDown().status) {
+    handed_over_ = true;
+    call_.exchange->OnDisconnect([self = shared_from_this()] {});  // Keeps the answer listed.
+    Send(kHandedOver, "");
+    return RecordEnd(kHandedOver, Total(), "handed over to the router");
+  }
+  const Protocol& protocol = *call_.route.protocol;
   if (parameters_.stream) {
-    const Protocol& protocol = *call_.route.protocol;
     events_.Send("error", protocol.error_event(error, events_.sent()));
     writer_->Fail(error);
-    outbox_ += events_.Take().append(protocol.framing.end);
-    SendOutbox();
+    Send(error.status, events_.Take().append(protocol.framing.end));
+  } else if (bookmarks_.has_value()) {
+    Send(error.status, protocol.error_body(error));
   } else {
     call_.SendError(error);
   }
@@ -389,7 +460,7 @@ void GenerationExchange::Complete() {
   if (total.end == RequestEnd::kNoMemory) {
     return Fail(NotAvailable("The server has no memory to encode an image; try a smaller one"));
   }
-  if (total.end != RequestEnd::kFinished) return Fail(NotAvailable("The server is shutting down"));
+  if (total.end != RequestEnd::kFinished || !unsent_.empty()) return Fail(ShuttingDown());
   if (explain_) writer_->Explain(Explain(total));
   std::string whole =
       writer_->Finish({total.prompt_tokens, total.cached_tokens, total.generated_tokens});
@@ -404,8 +475,9 @@ void GenerationExchange::Complete() {
 void GenerationExchange::SendEnd(std::string whole) {
   storing_ = false;
   if (parameters_.stream) {
-    outbox_ += events_.Take().append(call_.route.protocol->framing.end);
-    SendOutbox();
+    Send(200, events_.Take().append(call_.route.protocol->framing.end));
+  } else if (bookmarks_.has_value()) {
+    Send(200, std::move(whole));
   } else {
     call_.exchange->Reply(200, "application/json", std::move(whole));
   }

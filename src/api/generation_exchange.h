@@ -5,6 +5,7 @@
 // together or not at all: nothing of the reply is sent before the engine has taken all of them, or the
 // first kMaxEnginePrompts. Further prompts follow as those end. The engine's events come as posts on
 // the exchange's strand. When the client goes away its requests are cancelled at once.
+// For a router, the reply goes in frames with bookmarks (handover/frames.h).
 // Owned by the wakers of its token streams until the last one ends. Thread: the exchange's strand.
 #ifndef KVASIR_API_GENERATION_EXCHANGE_H_
 #define KVASIR_API_GENERATION_EXCHANGE_H_
@@ -20,6 +21,7 @@
 
 #include "api/call.h"
 #include "api/generation.h"
+#include "api/handover/bookmarks.h"
 #include "api/protocols/reply_writer.h"
 
 namespace kvasir {
@@ -62,6 +64,10 @@ class GenerationExchange : public std::enable_shared_from_this<GenerationExchang
   GenerationExchange(const ApiCall& call, Generation generation,
                      std::unique_ptr<ReplyWriter> writer);
 
+  // Lets a router move the answer, and replays the part that other servers have written.
+  std::optional<ApiError> BeginBookmarks();
+  // Ends the parts when the stores have their KV. Fail then gives the answer to the router.
+  void HandOver();
   GenerateRequest RequestFor(size_t index);
   // Gives parts to the engine as far as it may have them, and completes the reply if none is left.
   void Advance();
@@ -72,7 +78,10 @@ class GenerationExchange : public std::enable_shared_from_this<GenerationExchang
   // Lets the writer show life until the stream ends, whenever no event has followed the first `sent`.
   void KeepAlive(uint64_t sent);
   void TakeEvents(size_t index);
-  void TakeToken(size_t index, TokenEvent& event);
+  void ObserveToken(size_t index, const TokenEvent& event);
+  void Write(size_t index, TokenEvent&& event);
+  // Adds bytes for the client to the outbox, and sends it. `status` is that of a frame.
+  void Send(int status, std::string bytes);
   // Sends the bytes of the stream, and ends it if the reply is over.
   void SendOutbox();
   // Charges the server's memory budget. False: the request has failed.
@@ -100,9 +109,14 @@ class GenerationExchange : public std::enable_shared_from_this<GenerationExchang
   TimeUs deadline_ = kNever;  // On the engine's clock.
   size_t request_bytes_ = 0;  // The memory of prompts and sequences.
   std::vector<Part> parts_;
-  std::deque<size_t> unsent_;  // Parts that the engine does not have yet.
-  size_t running_count_ = 0;   // Parts that it has.
-  size_t accepted_count_ = 0;
+  std::deque<size_t> unsent_;    // Parts that the engine does not have yet.
+  size_t running_count_ = 0;     // Parts that it has.
+  size_t unaccepted_count_ = 0;  // The reply opens when the engine has accepted so many more.
+  std::optional<RequestId> group_;
+  std::optional<Bookmarks> bookmarks_;  // Only for a router, like the next three.
+  std::shared_ptr<const Handovers::Answer> listing_;
+  bool leaving_ = false;                 // HandOver was called.
+  bool handed_over_ = false;             // The router ends the connection.
   std::optional<BlockHash> last_block_;  // From submitting the first prompt.
   std::string outbox_;                   // Events that the HTTP server does not have yet.
   bool awaits_client_ = false;           // They wait until the client has read the earlier ones.

@@ -96,7 +96,7 @@ void HandleInfill(const ApiCall& call) {
   const ServedModel& model = *call.model;
   InfillRequest request;
   std::optional<ApiError> error =
-      ParseInfillRequest(call.exchange->TakeBody(), call.schema_context(), &request);
+      ParseInfillRequest(call.TakeBody(), call.schema_context(), &request);
   if (!error.has_value()) error = call.service.CheckModelName(request.generation.model);
   if (!error.has_value()) error = PrepareInfill(model, "input_suffix", &request.generation);
   if (error.has_value()) return call.Fail(*error);

@@ -6,6 +6,7 @@
 
 #include "api/call.h"
 #include "api/handlers.h"
+#include "api/handover/bookmarks.h"
 #include "api/protocols/infill/infill.h"
 #include "api/protocols/messages/messages.h"
 #include "api/protocols/openai/openai.h"
@@ -72,6 +73,8 @@ void Dispatch(ApiService& service, const ApiRoute& route, std::shared_ptr<HttpEx
   if (call.model == nullptr && !route.has(kWhileLoading)) {
     return call.Fail(NotAvailable("The model is being loaded"));
   }
+  call.local_time = service.LocalTime();
+  if (const std::optional<ApiError> error = ReadBegunAnswer(&call)) return call.Fail(*error);
   const std::optional<ApiError> too_large = call.CheckBodyBytes(0);
   if (too_large.has_value() && !route.has(kImages)) return call.Fail(*too_large);
   route.handler(call);

@@ -48,6 +48,10 @@ struct ServedModel {
   std::optional<uint32_t> max_tokens;          // For requests that set no limit.
   bool sort_tools = false;                     // Prompts list the tools by name.
   std::string fingerprint;  // Identifies build and model; changes whenever answers may change.
+  // Servers share KV only if these two are equal: a digest of the stores' key, and the addresses of the
+  // remote store. Both may be empty.
+  std::string store_key;
+  std::string remote_store;
   std::shared_ptr<GrammarCache> grammars = std::make_shared<GrammarCache>();
   std::shared_ptr<KnownImages> known_images = std::make_shared<KnownImages>();
 

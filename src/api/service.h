@@ -3,7 +3,7 @@
 //
 // Handlers are free functions over it (handlers.h); routes.h has their table.
 // States: loading (health and ready say 503, requests are refused with 503), ready, draining (ready
-// says 503; the engine refuses new requests while running ones end).
+// says 503; new generations are refused, and running ones end or are handed over).
 // Thread: any, once constructed. Must outlive the HttpServer that has its routes.
 #ifndef KVASIR_API_SERVICE_H_
 #define KVASIR_API_SERVICE_H_
@@ -21,6 +21,7 @@
 #include "api/api_keys.h"
 #include "api/cache/recent_chats.h"
 #include "api/error.h"
+#include "api/handover/handovers.h"
 #include "api/served_model.h"
 #include "api/status/metrics.h"
 #include "api/status/request_log.h"
@@ -53,7 +54,10 @@ class ApiService {
   explicit ApiService(Options options);
 
   void SetReady(std::shared_ptr<const ServedModel> model) KV_EXCLUDES(mutex_);
-  void BeginDrain() { draining_.store(true); }
+  void BeginDrain() {
+    draining_.store(true);
+    handovers_.Begin();
+  }
   // Where GET /metrics reads the server's counters. It must live as long as its handlers run.
   void SetHttpServer(const HttpServer* server) { http_server_.store(server); }
 
@@ -68,6 +72,7 @@ class ApiService {
   const Options& options() const { return options_; }
   ApiMetrics& metrics() { return metrics_; }
   ApiKeys& keys() { return keys_; }
+  Handovers& handovers() { return handovers_; }
   RecentChats& recent_chats() { return recent_chats_; }
   ResponseShelf& responses() { return responses_; }
   IgnoredFieldLog& ignored_field_log() { return ignored_field_log_; }
@@ -111,6 +116,7 @@ class ApiService {
   std::atomic<uint64_t> random_counter_;
   std::atomic<TimeUs> engine_to_unix_us_{0};  // Wall clock minus engine's, as first compared.
   ApiMetrics metrics_;
+  Handovers handovers_;
   RecentChats recent_chats_;
   ResponseShelf responses_;
   IgnoredFieldLog ignored_field_log_;

@@ -59,7 +59,7 @@ std::optional<ApiError> MakePrompt(const ApiCall& call, const ChatPromptInput& i
     return refusal.has_value() ? ResourceExhausted("{}", refusal->message) : OkStatus();
   };
   std::optional<ApiError> error =
-      MakePrompt(model, input, call.service.LocalTime(), use, std::move(images), out);
+      MakePrompt(model, input, call.local_time, use, std::move(images), out);
   if (!error.has_value()) return input.images.empty() ? std::nullopt : call.Hold(out->pixel_bytes);
   if (!refusal.has_value()) return error;
   refusal->message = error->message;

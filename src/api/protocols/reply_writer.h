@@ -38,6 +38,11 @@ class EventStream {
   }
   uint64_t sent() const { return sent_; }
   std::string Take() { return std::exchange(bytes_, {}); }
+  // Drops the events so far, because another server has sent them, and `sent` in all.
+  void Restart(uint64_t sent) {
+    bytes_.clear();
+    sent_ = sent;
+  }
 
  private:
   const StreamFraming framing_;

@@ -34,8 +34,9 @@ std::string FormatModel(const HttpRequest& request, const Json& entry) {
   return DumpJson(IsOfAnthropicClient(request) ? WithAnthropicFields(entry) : entry);
 }
 
-std::string FormatModelList(const HttpRequest& request, const Json& entries) {
+std::string FormatModelList(const HttpRequest& request, const Json& entries, const Json* profile) {
   Json list = {{"object", "list"}, {"data", entries}};
+  if (profile != nullptr) list["kvasir"] = *profile;
   if (!IsOfAnthropicClient(request)) return DumpJson(list);
   for (Json& entry : list["data"]) entry = WithAnthropicFields(entry);
   list["has_more"] = false;

@@ -15,7 +15,8 @@ bool IsOfAnthropicClient(const HttpRequest& request);
 
 // An entry has OpenAI's form, with an "id". Clients of Anthropic's API get its fields too.
 std::string FormatModel(const HttpRequest& request, const Json& entry);
-std::string FormatModelList(const HttpRequest& request, const Json& entries);
+std::string FormatModelList(const HttpRequest& request, const Json& entries,
+                            const Json* profile = nullptr);
 
 }  // namespace kvasir
 

@@ -2,7 +2,9 @@
 #include <nlohmann/json.hpp>
 
 #include "api/handlers.h"
+#include "api/handover/frames.h"
 #include "api/status/model_list.h"
+#include "api/status/profile.h"
 #include "base/json.h"
 
 namespace kvasir {
@@ -25,7 +27,11 @@ void HandleModels(const ApiCall& call) {
   for (const std::string& name : call.service.options().served_names) {
     entries.push_back(ModelJson(call, name));
   }
-  call.Reply(FormatModelList(call.request(), entries));
+  if (call.model == nullptr || call.request().headers.Find(kRouterField) == nullptr) {
+    return call.Reply(FormatModelList(call.request(), entries));
+  }
+  const Json profile = ProfileJson(*call.model);
+  call.Reply(FormatModelList(call.request(), entries, &profile));
 }
 
 void HandleModel(const ApiCall& call) {

@@ -11,12 +11,56 @@
 namespace kvasir {
 namespace {
 
+constexpr size_t kProfileDigits = 16;
+
+std::string SamplingText(const SamplingOptions& s) {
+  std::string text = fmt::format(
+      "{} {} {} {} {} {} {} {} {} {} {} {} {} {} {} {} {}", s.temperature, s.top_k, s.top_p,
+      s.min_p, s.top_n_sigma, s.typical_p, s.xtc_probability, s.xtc_threshold, s.repetition_penalty,
+      s.presence_penalty, s.frequency_penalty, s.repeat_last_n, s.dry.multiplier, s.dry.base,
+      s.dry.allowed_length, s.dry.last_n, DumpJson(s.dry.breakers));
+  for (const auto& [id, bias] : s.logit_bias) text += fmt::format(" {}:{}", Index(id), bias);
+  for (const TokenId id : s.suppressed) text += fmt::format(" {}", Index(id));
+  return text;
+}
+
 std::string ProfileText(const Json& object, const char* name) {
   const auto member = object.find(name);
   return member != object.end() && member->is_string() ? member->get<std::string>() : "";
 }
 
 }  // namespace
+
+std::string AnswersTag(const ServedModel& model) {
+  std::string text =
+      fmt::format("{}\n{}\n{} {}\n", ToHex(model.root("")), SamplingText(model.sampling),
+                  model.max_tokens.value_or(0), model.sort_tools);
+  if (const ImageSettings* images = model.text->images())
+    text += ToHex(DigestOf(std::as_bytes(std::span(images->digest))));
+  if (model.chat_template.has_value()) {
+    const ChatDefaults& defaults = model.chat_template->defaults();
+    text += fmt::format("\n{} {}\n{}", defaults.budget_tokens,
+                        jinja::ToText(defaults.variables).bytes(), model.chat_template->source());
+  }
+  return ToHex(DigestOf(std::as_bytes(std::span(text)))).substr(0, kProfileDigits);
+}
+
+Json ProfileJson(const ServedModel& model) {
+  Json stores = Json::array();
+  for (const StoreState& store : StatesOf(*model.engine)) {
+    for (const StoreMember& member : store.members) {
+      const bool is_only_node = member.address.empty() && store.kind == "remote";
+      stores.push_back({{"kind", store.kind},
+                        {"address", is_only_node ? model.remote_store : member.address},
+                        {"state", member.problem.empty() ? "ok" : "fails"}});
+    }
+  }
+  return {{"weights", ToHex(model.root("")).substr(0, kProfileDigits)},
+          {"answers", AnswersTag(model)},
+          {"store_key", model.store_key},
+          {"remote_store", model.remote_store},
+          {"stores", std::move(stores)}};
+}
 
 ServerProfile ReadProfile(const Json& json) {
   ServerProfile profile = {ProfileText(json, "weights"),

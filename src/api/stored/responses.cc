@@ -31,7 +31,7 @@ class HistoryLoad : public std::enable_shared_from_this<HistoryLoad> {
 
   // The handler reports what is wrong with the body.
   void Start() {
-    if (const StatusOr<jinja::Value> body = jinja::ParseJson(call_.request().body); body.ok()) {
+    if (const StatusOr<jinja::Value> body = jinja::ParseJson(call_.body()); body.ok()) {
       root_ = call_.model->root(
           call_.service.SaltOf(call_.tenant, std::string(StringMember(*body, "cache_salt"))));
       previous_ = StringMember(*body, "previous_response_id");

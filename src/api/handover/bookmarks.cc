@@ -1,0 +1,249 @@
+#include "api/handover/bookmarks.h"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <bit>
+#include <iterator>
+#include <memory>
+#include <span>
+#include <utility>
+
+#include "api/handover/frames.h"
+#include "api/status/profile.h"
+#include "text/utf8.h"
+
+namespace kvasir {
+namespace {
+
+// Raise it if the format changes, or if equal logits and settings give another token.
+constexpr uint64_t kBookmarkVersion = 1;
+constexpr uint64_t kLastSecond = 253'402'300'799;  // The end of the year 9999.
+
+// After the first bookmark, each entry begins with one of these.
+enum BookmarkEntry : uint8_t { kTokenEntry, kPositionEntry, kSentEventsEntry };
+
+template <typename... Numbers>
+void PutNumbers(std::string* out, Numbers... numbers) {
+  (fmt::format_to(std::back_inserter(*out), "{} ", static_cast<uint64_t>(numbers)), ...);
+}
+
+void PutText(std::string* out, std::string_view text) {
+  PutNumbers(out, text.size());
+  out->append(text);
+}
+
+// After a mistake, failed() is true and all values are 0 or empty.
+class BookmarkReader {
+ public:
+  explicit BookmarkReader(std::string_view text) : rest_(text) {}
+
+  uint64_t Number(uint64_t max = UINT64_MAX) {
+    const std::optional<uint64_t> number = TakeDecimal(&rest_);
+    failed_ |= !number.has_value() || *number > max;
+    return failed_ ? 0 : *number;
+  }
+  uint32_t Small(uint64_t max = UINT32_MAX) { return static_cast<uint32_t>(Number(max)); }
+  std::string Text() {
+    const uint64_t bytes = Number();
+    std::string text(rest_.substr(0, bytes));
+    rest_.remove_prefix(text.size());
+    failed_ |= text.size() < bytes || RepairUtf8(text) != text;
+    return failed_ ? "" : text;
+  }
+  bool failed() const { return failed_; }
+  std::string_view rest() const { return rest_; }
+
+ private:
+  std::string_view rest_;
+  bool failed_ = false;
+};
+
+// Optional numbers are one more than their value, or 0.
+void PutEvent(std::string* out, const TokenEvent& event) {
+  PutNumbers(out, event.choice, Index(event.token), event.finish,
+             event.matched_stop.has_value() ? *event.matched_stop + 1 : 0,
+             event.start.has_value() ? event.start->cached_tokens + 1 : 0);
+  PutText(out, event.text);
+  const LogProbReport& report = event.logprobs;
+  PutNumbers(out, std::bit_cast<uint32_t>(report.log_prob), report.rank, report.top.size());
+  for (const TokenLogProb& top : report.top) {
+    PutNumbers(out, Index(top.token), std::bit_cast<uint32_t>(top.log_prob));
+  }
+}
+
+TokenEvent TakeEvent(BookmarkReader& reader, const GenerationParameters& parameters,
+                     uint32_t prompt_tokens, uint32_t vocab_size) {
+  const auto token = [&] { return TokenId{static_cast<int32_t>(reader.Number(vocab_size - 1))}; };
+  TokenEvent event;
+  event.choice = reader.Small(parameters.choice_count - 1);
+  event.token = token();
+  event.finish = FinishReason{static_cast<uint8_t>(reader.Number(uint8_t(FinishReason::kLength)))};
+  if (const uint32_t stop = reader.Small(parameters.sequence.stops.size()); stop > 0) {
+    event.matched_stop = stop - 1;
+  }
+  if (const uint32_t cached = reader.Small(prompt_tokens + 1); cached > 0) {
+    event.start.emplace().prompt_tokens = prompt_tokens;
+    event.start->cached_tokens = cached - 1;
+  }
+  event.text = reader.Text();
+  LogProbReport& report = event.logprobs;
+  report.log_prob = std::bit_cast<float>(reader.Small());
+  report.rank = reader.Small();
+  report.top.resize(
+      reader.Number(std::max(parameters.top_logprobs, parameters.prompt_logprobs.value_or(0))));
+  for (TokenLogProb& top : report.top) top = {token(), std::bit_cast<float>(reader.Small())};
+  return event;
+}
+
+std::string DigestOfPrompts(const std::string& answers_tag, std::span<const Prompt> prompts) {
+  std::string names = answers_tag;
+  for (const Prompt& prompt : prompts) {
+    names += ToHex(DigestOf(std::as_bytes(std::span(prompt.tokens))));
+    for (const PromptImage& image : prompt.images) names += ToHex(image.name);
+  }
+  return ToHex(DigestOf(std::as_bytes(std::span(names))));
+}
+
+ApiError CannotContinue(std::string_view reason) {
+  return BadField("", "This server cannot continue the answer that the header {} announces: {}",
+                  kRouterField, reason);
+}
+
+}  // namespace
+
+std::optional<ApiError> ReadBegunAnswer(ApiCall* call) {
+  const std::string* field = call->request().headers.Find(kRouterField);
+  if (field == nullptr || *field == "0") return std::nullopt;
+  const std::string_view body = call->request().body;
+  const auto begun = std::make_shared<BegunAnswer>();
+  const size_t bytes = BookmarkReader(*field).Number(body.size());
+  BookmarkReader reader(body.substr(0, bytes));
+  if (reader.Number() != kBookmarkVersion) return CannotContinue("its format is unknown");
+  begun->digest = reader.Text();
+  begun->seed = reader.Number();
+  const auto local_seconds = static_cast<std::time_t>(reader.Number(kLastSecond));
+  ::gmtime_r(&local_seconds, &begun->local_time);
+  begun->random = reader.Number();
+  begun->created = static_cast<int64_t>(reader.Number(kLastSecond));
+  begun->model_name = reader.Text();
+  begun->fingerprint = reader.Text();
+  if (reader.failed()) return CannotContinue("its start is damaged");
+  begun->events = reader.rest();
+  call->local_time = begun->local_time;
+  call->body_bytes -= bytes;
+  call->begun = begun;
+  return std::nullopt;
+}
+
+Bookmarks::Bookmarks(const ApiCall& call, const Generation& generation, uint64_t seed,
+                     EventStream& stream, Write write)
+    : call_(call),
+      generation_(generation),
+      stream_(stream),
+      write_(std::move(write)),
+      answers_tag_(AnswersTag(*call.model)),
+      digest_(DigestOfPrompts(answers_tag_, generation.prompts)) {
+  if (call.begun != nullptr) return;
+  std::tm local_time = call.local_time;
+  PutNumbers(&bookmark_, kBookmarkVersion);
+  PutText(&bookmark_, digest_);
+  PutNumbers(&bookmark_, seed, ::timegm(&local_time), generation.random, generation.created);
+  PutText(&bookmark_, generation.model_name);
+  PutText(&bookmark_, generation.fingerprint);
+}
+
+std::optional<ApiError> Bookmarks::Replay() {
+  if (call_.begun->digest != digest_) {
+    return CannotContinue("it was begun with another model, other settings or another prompt");
+  }
+  for (BookmarkReader reader(call_.begun->events); !reader.rest().empty();) {
+    const uint64_t entry = reader.Number(kSentEventsEntry);
+    if (entry == kSentEventsEntry) {  // Signs of life use up numbers too.
+      stream_.Restart(reader.Number());
+      continue;
+    }
+    const size_t prompt = reader.Number(generation_.prompts.size() - 1);
+    const auto prompt_tokens = static_cast<uint32_t>(generation_.prompts[prompt].tokens.size());
+    TokenEvent event =
+        TakeEvent(reader, generation_.parameters, prompt_tokens, call_.model->vocab_size);
+    event.of_prompt = entry == kPositionEntry;
+    const uint64_t sent = reader.Number();
+    if (reader.failed() || !Follow(prompt, event)) {
+      return CannotContinue("it has a token that the vocabulary or the request does not allow");
+    }
+    if (WriteCounted(prompt, std::move(event)) != sent) {
+      return CannotContinue("its tokens give other events here");
+    }
+    stream_.Restart(stream_.sent());
+  }
+  stream_.Restart(stream_.sent());
+  return std::nullopt;
+}
+
+bool Bookmarks::Follow(size_t prompt, const TokenEvent& event) {
+  const GenerationParameters& parameters = generation_.parameters;
+  const size_t prompt_tokens = generation_.prompts[prompt].tokens.size();
+  Begun& begun = begun_[prompt];
+  if (event.of_prompt) {
+    return parameters.scores_prompt && begun.choices.empty() && ++begun.positions < prompt_tokens;
+  }
+  if (event.start.has_value()) begun.cached_tokens = event.start->cached_tokens;
+  begun.choices.resize(parameters.choice_count);
+  BegunChoice& choice = begun.choices[event.choice];
+  if (std::exchange(choice.finished, event.finish != FinishReason::kNone)) return false;
+  if (parameters.max_tokens == 0u) return choice.finished;
+  choice.tokens.push_back(event.token);
+  choice.text += event.text;
+  return prompt_tokens + choice.tokens.size() <= call_.model->context_tokens;
+}
+
+uint64_t Bookmarks::WriteCounted(size_t prompt, TokenEvent&& event) {
+  const uint64_t before = stream_.sent();
+  write_(prompt, std::move(event));
+  return stream_.sent() - before;
+}
+
+bool Bookmarks::IsFinished(size_t prompt) const {
+  const auto begun = begun_.find(prompt);
+  return begun != begun_.end() && !begun->second.choices.empty() &&
+         std::ranges::all_of(begun->second.choices, &BegunChoice::finished);
+}
+
+void Bookmarks::AddBegun(size_t prompt, GenerateRequest* request) const {
+  const auto begun = begun_.find(prompt);
+  if (begun == begun_.end() || begun->second.choices.empty() || !request->generates()) return;
+  request->begun = begun->second.choices;
+  request->output = Output::kTokens;  // The prompt's scores come before the first token.
+}
+
+void Bookmarks::AddBegun(size_t prompt, RequestSummary* summary) const {
+  const auto begun = begun_.find(prompt);
+  if (begun == begun_.end()) return;
+  summary->cached_tokens = begun->second.cached_tokens.value_or(summary->cached_tokens);
+  for (const BegunChoice& choice : begun->second.choices) {
+    summary->generated_tokens += static_cast<uint32_t>(choice.tokens.size());
+  }
+}
+
+void Bookmarks::Add(size_t prompt, TokenEvent&& event) {
+  if (const auto found = begun_.find(prompt); found != begun_.end()) {
+    Begun& begun = found->second;
+    if (event.of_prompt && begun.positions > 0) {
+      --begun.positions;
+      return;
+    }
+    if (!begun.choices.empty() && begun.choices[event.choice].finished) return;
+  }
+  PutNumbers(&bookmark_, event.of_prompt ? kPositionEntry : kTokenEntry, prompt);
+  PutEvent(&bookmark_, event);
+  PutNumbers(&bookmark_, WriteCounted(prompt, std::move(event)));
+}
+
+std::string Bookmarks::TakeFrame(int status, std::string_view data) {
+  if (status == kMoreFrames && data.empty() && bookmark_.empty()) return "";
+  if (!data.empty()) PutNumbers(&bookmark_, kSentEventsEntry, stream_.sent());
+  return FormatFrame(status, std::exchange(bookmark_, {}), data);
+}
+
+}  // namespace kvasir
