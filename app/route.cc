@@ -134,6 +134,7 @@ class RouteCommand : public Command {
         const std::unique_ptr<HttpServer> metrics,
         metrics_port_.Serve(host_, files, [&door](const auto& done) { door.ReadMetrics(done); }));
     keys_.Watch(files, [&door](const auto& keys) { door.SetKeys(keys); });
+    etcd_.Watch(files);
     const size_t count = engines.size();
     door.SetEngines(std::move(engines));
     server->Start();

@@ -273,6 +273,8 @@ class ServeCommand : public Command {
       server->GrowMemoryTo(kRequestMemoryWithImagesBytes);
     }
     service.SetReady(serving.served);
+    stores_.login.WatchClient(files);
+    stores_.etcd.Watch(files);
     SayReady(serving, *server);
     std::unique_ptr<Announcement> announcement;
     if (!own_host.empty()) {
@@ -471,6 +473,7 @@ class ServeCommand : public Command {
                                                model.text().tokenizer(), serving->clock);
     served->engine = serving->engine.get();
     served->clock = &serving->clock;
+    served->owners = serving->stores.owners;
     served->store_key = serving->stores.key_digest;
     served->remote_store = serving->stores.remote;
     served->root = [&model](const std::string& salt) { return model.Root(salt); };

@@ -29,7 +29,6 @@
 namespace kvasir {
 namespace {
 
-constexpr std::chrono::milliseconds kStoreTurn{250};
 constexpr uint64_t kLeastMemory = uint64_t{16} << 20;
 
 std::string EvictionProblem(const std::string& text) {
@@ -42,12 +41,12 @@ uint64_t ConnectionsOver(const NodeNumbers& numbers, const char* transport) {
 }
 
 std::string TransportsOf(const NodeDoor& door) {
-  const std::string tcp = door.tls.has_value() ? "TCP with TLS" : "TCP";
+  const std::string tcp = door.tls.get().has_value() ? "TCP with TLS" : "TCP";
   return door.rdma == nullptr ? tcp : fmt::format("RDMA ({}) or {}", door.rdma->devices(), tcp);
 }
 
 // All numbers of a node as Prometheus text.
-std::string NodeMetrics(const NodeServer& server, bool has_disk) {
+std::string NodeMetrics(const NodeServer& server, const NodeDoor& door, bool has_disk) {
   const NodeNumbers now = server.numbers();
   PrometheusText text;
   text.Gauge("kvasir_node_connections", "Connected engines", now.connections);
@@ -58,6 +57,10 @@ std::string NodeMetrics(const NodeServer& server, bool has_disk) {
   }
   text.Counter("kvasir_node_refused_logins_total", "Logins with a wrong password",
                now.refused_logins);
+  if (const std::optional<TlsContext> tls = door.tls.get()) {
+    text.Gauge("kvasir_node_certificate_expiry_timestamp_seconds",
+               "When the node's certificate expires, in Unix time", tls->expires_at());
+  }
   text.Counter("kvasir_node_missed_copies_total",
                "Copies that were not made, as the engines have told this node", now.missed_copies);
   text.Counter("kvasir_node_closed_connections_total",
@@ -170,7 +173,7 @@ class StoreCommand : public Command {
     FileWatch files;
     BlockSignals();
     KV_ASSIGN_OR_RETURN(const NodeServer::Options node, NodeOptions());
-    KV_ASSIGN_OR_RETURN(const ControlLogin login, login_.Control());
+    KV_ASSIGN_OR_RETURN(ControlLogin login, login_.Control());
     std::unique_ptr<DiskStore> disk;
     if (disk_.has_value()) {
       KV_ASSIGN_OR_RETURN(disk, OpenNodeDisk());
@@ -178,8 +181,8 @@ class StoreCommand : public Command {
     KV_ASSIGN_OR_RETURN(const std::unique_ptr<NodeServer> server,
                         NodeServer::Open(node, std::move(disk)));
     KV_ASSIGN_OR_RETURN(const std::unique_ptr<HttpServer> metrics,
-                        ServeMetrics(node.listen.host, files, *server));
-    if (!server->is_loopback() && node.door.password.empty()) {
+                        ServeMetrics(node, files, *server));
+    if (!server->is_loopback() && node.door.passwords.get().empty()) {
       PrintError(
           "kvasir: warning: every machine that reaches {} can read, replace and delete the KV. "
           "Give "
@@ -192,9 +195,11 @@ class StoreCommand : public Command {
                          TransportsOf(node.door)));
     KV_ASSIGN_OR_RETURN(const std::unique_ptr<ClusterSeat> seat,
                         etcd_.TakeSeat(node.listen.host, server->port(), weight_, login));
-    while (!SignalWithin(kStoreTurn)) {
-      files.Poll();
+    login_.WatchNode(files, &login, seat.get());
+    etcd_.Watch(files);
+    while (!SignalWithin(FileWatch::kTurn)) {
       if (seat != nullptr) seat->Update(ReportOf(server->numbers()));
+      files.Poll();
     }
     if (metrics != nullptr) metrics->Stop();
     return kExitOk;
@@ -233,7 +238,7 @@ class StoreCommand : public Command {
   }
 
   // nullptr: there is no --metrics-port.
-  StatusOr<std::unique_ptr<HttpServer>> ServeMetrics(const std::string& host,
+  StatusOr<std::unique_ptr<HttpServer>> ServeMetrics(const NodeServer::Options& options,
                                                      const FileWatch& files,
                                                      const NodeServer& node) const {
     std::vector<HttpRoute> routes;
@@ -244,10 +249,10 @@ class StoreCommand : public Command {
            const Json json = {{"status", "ok"}, {"disk", problem.empty() ? "ok" : problem}};
            exchange->Reply(200, "application/json", DumpJson(json));
          }});
-    const auto source = [&node, this](const auto& done) {
-      done(NodeMetrics(node, disk_.has_value()));
+    const auto source = [&node, &options, this](const auto& done) {
+      done(NodeMetrics(node, options.door, disk_.has_value()));
     };
-    return metrics_port_.Serve(host, files, source, std::move(routes));
+    return metrics_port_.Serve(options.listen.host, files, source, std::move(routes));
   }
 
   std::string listen_ = fmt::format("127.0.0.1:{}", kNodePort);

@@ -1,9 +1,11 @@
 #include "cli/etcd_flags.h"
 
 #include <utility>
+#include <vector>
 
 #include "cli/output.h"
 #include "io/text_file.h"
+#include "store/redis/tls_context.h"
 
 namespace kvasir {
 namespace {
@@ -16,6 +18,15 @@ Status ReadPem(const std::optional<std::string>& file, const char* option, std::
     return InvalidArgument("{} {}: is not a PEM file", option, *file);
   }
   *text = *std::move(content);
+  return OkStatus();
+}
+
+Status ReadAllPem(const EtcdFlags& flags) {
+  EtcdPem pem;
+  KV_RETURN_IF_ERROR(ReadPem(flags.ca_file, "--etcd-ca", &pem.ca));
+  KV_RETURN_IF_ERROR(ReadPem(flags.certificate_file, "--etcd-cert", &pem.certificate));
+  KV_RETURN_IF_ERROR(ReadPem(flags.key_file, "--etcd-key", &pem.key));
+  flags.pem.Set(std::move(pem));
   return OkStatus();
 }
 
@@ -69,10 +80,19 @@ StatusOr<EtcdAccess> EtcdFlags::Access(const std::string& etcd_url, const char* 
   if (certificate_file.has_value() != key_file.has_value()) {
     return InvalidArgument("--etcd-cert and --etcd-key must be given together");
   }
-  KV_RETURN_IF_ERROR(ReadPem(ca_file, "--etcd-ca", &access->ca));
-  KV_RETURN_IF_ERROR(ReadPem(certificate_file, "--etcd-cert", &access->certificate));
-  KV_RETURN_IF_ERROR(ReadPem(key_file, "--etcd-key", &access->key));
+  KV_RETURN_IF_ERROR(ReadAllPem(*this));
+  access->pem = pem;
   return access;
+}
+
+void EtcdFlags::Watch(FileWatch& files) const {
+  const std::vector<std::string> paths = {ca_file.value_or(""), certificate_file.value_or(""),
+                                          key_file.value_or("")};
+  files.Add("the certificates for etcd", paths, [this, paths]() -> Status {
+    // gRPC would find a wrong file only at its next connection.
+    KV_RETURN_IF_ERROR(TlsContext::ForClient(paths[0], paths[1], paths[2]).status());
+    return ReadAllPem(*this);
+  });
 }
 
 StatusOr<std::string> EtcdFlags::AdvertisedHost(const std::string& listen_host,

@@ -8,6 +8,7 @@
 #include <string>
 
 #include "base/status.h"
+#include "cli/file_watch.h"
 #include "cli/options.h"
 #include "cluster/cluster_seat.h"
 #include "cluster/etcd_access.h"
@@ -21,6 +22,7 @@ struct EtcdFlags {
   std::optional<std::string> key_file;
   uint32_t control_port = 0;
   std::optional<std::string> advertise;
+  Replaceable<EtcdPem> pem;  // Shared by all results of Access.
 
   // --etcd-ca, --etcd-cert and --etcd-key, for commands that get the URL in another way.
   void RegisterTls(Options& options, const char* group);
@@ -31,6 +33,8 @@ struct EtcdFlags {
 
   // Reads the URL and the files. An error names the option, `url_option` for the URL.
   StatusOr<EtcdAccess> Access(const std::string& etcd_url, const char* url_option) const;
+  // Keeps the results of Access up to date. This object must outlive `files`.
+  void Watch(FileWatch& files) const;
 
   // The host by which others reach this machine, with the brackets of an IPv6 address. kInvalidArgument:
   // it listens on all addresses, and --advertise is missing.

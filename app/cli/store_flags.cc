@@ -297,6 +297,7 @@ Status StoreFlags::OpenDisk(const BlockCodec& codec, bool evict_by_uses,
   }
   options.evict_by_uses = evict_by_uses;
   options.log = LogLine;
+  options.owners = opened->owners;
   if (options.directory.empty()) {
     LogLine(
         "KV is not saved on the disk: neither HOME nor XDG_CACHE_HOME is set; give --kv-disk DIR, "
@@ -348,7 +349,9 @@ void StoreFlags::OpenCluster(const BlockCodec& codec, OpenedStores* opened) {
 
 // All but the URL.
 RemoteStoreOptions StoreFlags::RemoteOptions(const OpenedStores& opened) const {
-  return {"", LogLine, /*may_be_down=*/true, opened.directory, access_};
+  RemoteStoreOptions options = {"", LogLine, /*may_be_down=*/true, opened.directory, access_};
+  options.owners = opened.owners;
+  return options;
 }
 
 Status StoreFlags::OpenRemote(const BlockCodec& codec, OpenedStores* opened) const {
@@ -361,8 +364,16 @@ Status StoreFlags::OpenRemote(const BlockCodec& codec, OpenedStores* opened) con
     options.url = url;
     opening.push_back(std::async(std::launch::async, OpenRemoteStore, options, codec));
   }
+  std::vector<StatusOr<std::unique_ptr<BlockStore>>> results;
+  for (auto& each : opening) results.push_back(each.get());
+  // While a password is being changed, some stores may refuse it. They then count as down.
+  options.discovered = std::any_of(results.begin(), results.end(), [](const auto& store) {
+    return store.ok() && (*store)->problem().empty();
+  });
   for (size_t i = 0; i < urls.size(); ++i) {
-    KV_ASSIGN_OR_RETURN(std::unique_ptr<BlockStore> store, opening[i].get());
+    options.url = urls[i];
+    if (!results[i].ok() && options.discovered) results[i] = OpenRemoteStore(options, codec);
+    KV_ASSIGN_OR_RETURN(std::unique_ptr<BlockStore> store, std::move(results[i]));
     const std::string name = WithoutLogin(urls[i]);
     opened->places += (opened->places.empty() ? "" : ", ") + name;
     members.push_back({name, std::move(store)});

@@ -34,6 +34,7 @@ struct OpenedStores {
   std::vector<std::unique_ptr<BlockStore>> stores;
   std::unique_ptr<ClusterStores> cluster;  // Updates one of `stores`; nullptr without a cluster.
   std::shared_ptr<BlockBuffers> buffers;
+  std::shared_ptr<RootOwners> owners = std::make_shared<RootOwners>();  // The stores read it.
   std::string directory;  // The one of --kv-disk; empty: there is none.
   std::string places;     // Their directories and addresses, for people; empty: there are none.
 
@@ -69,7 +70,7 @@ struct StoreFlags {
   Status CheckSizes(const KvLayout& layout) const;
   // Opens the stores for the KV of this cache. `gpu` is null if the CPU computes, and otherwise must
   // outlive them. With `evict_by_uses`, memory and disk evict the least used blocks first. Fails if a
-  // directory, an address or a login is wrong, but not if a store on another machine is down.
+  // directory is wrong, or if a store on another machine refuses this process and none accepts it.
   // REQUIRES: Prepare and CheckSizes have succeeded. Called once.
   StatusOr<OpenedStores> Open(const KvCache& kv, gpu::Device* gpu, bool evict_by_uses);
 

@@ -1,6 +1,7 @@
 #include "cli/store_login_flags.h"
 
 #include <cstdlib>
+#include <ctime>
 #include <utility>
 #include <vector>
 
@@ -63,7 +64,9 @@ void StoreLoginFlags::RegisterClient(Options& options, const char* group) {
 }
 
 void StoreLoginFlags::RegisterNode(Options& options, const char* group) {
-  RegisterPassword(options, group, "File with the password that clients must give");
+  RegisterPassword(
+      options, group,
+      "File with the password that clients must give; during a change it has two lines");
   options.Add("--tls-cert", &certificate_file_, "Speak only TLS, with this certificate")
       .Type("FILE")
       .NotEmpty()
@@ -82,34 +85,64 @@ void StoreLoginFlags::RegisterRdma(Options& options, const char* group) {
       .Group(group);
 }
 
-StatusOr<std::string> StoreLoginFlags::ReadPassword() const {
+Status StoreLoginFlags::ReadPasswords() const {
   if (password_.has_value() && password_file_.has_value()) {
     return InvalidArgument("give either --store-password or --store-password-file");
   }
-  std::string password = password_.value_or("");
+  std::vector<std::string> passwords;
+  if (password_.has_value()) passwords.push_back(*password_);
   if (password_file_.has_value()) {
     const StatusOr<std::string> text = ReadText(*password_file_);
     if (!text.ok()) return WithPrefix(text.status(), "--store-password-file");
-    std::vector<std::string_view> lines = TrimmedLines(*text);
-    std::erase(lines, "");
-    if (lines.size() != 1) {
+    for (const std::string_view line : TrimmedLines(*text)) {
+      if (!line.empty()) passwords.emplace_back(line);
+    }
+    // A comment would be a password that anyone can guess.
+    const bool two =
+        passwords.size() == 2 && !passwords[0].starts_with("# ") && !passwords[1].starts_with("# ");
+    if (passwords.size() != 1 && !two) {
       return InvalidArgument(
-          "--store-password-file {}: must have one line; make one with: openssl rand -hex 32 > "
-          "FILE",
+          "--store-password-file {}: must have one line, or two during a change, and no comment; "
+          "make one with: openssl rand -hex 32 > FILE",
           *password_file_);
     }
-    password = lines[0];
   }
-  if (password.size() > kMaxStorePasswordBytes) {
+  for (const std::string& password : passwords) {
+    if (password.size() <= kMaxStorePasswordBytes) continue;
     return InvalidArgument(
         "the password of the stores has more than {} bytes; choose a shorter one",
         kMaxStorePasswordBytes);
   }
-  if (password.empty()) {
+  if (passwords.empty()) {
     KV_RETURN_IF_ERROR(CheckNotEmptyVariable("KVASIR_STORE_PASSWORD"));
     KV_RETURN_IF_ERROR(CheckNotEmptyVariable("KVASIR_STORE_PASSWORD_FILE"));
   }
-  return password;
+  passwords_.Set(std::move(passwords));
+  return OkStatus();
+}
+
+Status StoreLoginFlags::ReadClientCertificates() const {
+  if (ca_file_.empty() && client_certificate_file_.empty()) return OkStatus();
+  if (!ca_file_.empty()) {
+    KV_RETURN_IF_ERROR(WithPrefix(TlsContext::ForClient(ca_file_).status(), "--store-ca"));
+  }
+  StatusOr<TlsContext> tls =
+      TlsContext::ForClient(ca_file_, client_certificate_file_, client_key_file_);
+  if (!tls.ok()) return WithPrefix(tls.status(), "--store-client-cert and --store-client-key");
+  certificates_.Set(*std::move(tls));
+  return OkStatus();
+}
+
+StatusOr<TlsContext> StoreLoginFlags::ReadNodeCertificate() const {
+  StatusOr<TlsContext> tls = TlsContext::ForServer(certificate_file_, key_file_);
+  return tls.ok() ? tls : WithPrefix(tls.status(), "--tls-cert and --tls-key");
+}
+
+Status StoreLoginFlags::ReadControlCertificate(ControlLogin* login) const {
+  KV_ASSIGN_OR_RETURN(std::string certificate, ReadText(certificate_file_));
+  KV_ASSIGN_OR_RETURN(login->key, ReadText(key_file_));
+  login->certificate = std::move(certificate);
+  return OkStatus();
 }
 
 // nullptr: blocks travel over TCP. The variables may be meant for other programs, so with them alone a
@@ -136,24 +169,15 @@ StatusOr<std::shared_ptr<Rdma>> StoreLoginFlags::OpenRdma() const {
 
 StatusOr<StoreAccess> StoreLoginFlags::Access(std::string_view urls) const {
   StoreAccess access;
-  KV_ASSIGN_OR_RETURN(access.password, ReadPassword());
+  KV_RETURN_IF_ERROR(ReadPasswords());
+  access.passwords = passwords_;
   access.tls = tls_ || !ca_file_.empty() || !client_certificate_file_.empty();
-  access.ca_file = ca_file_;
-  access.certificate_file = client_certificate_file_;
-  access.key_file = client_key_file_;
   if (client_certificate_file_.empty() != client_key_file_.empty()) {
     return InvalidArgument("--store-client-cert and --store-client-key must be given together");
   }
-  if (!client_certificate_file_.empty()) {
-    const Status status =
-        TlsContext::ForClient("", client_certificate_file_, client_key_file_).status();
-    if (!status.ok()) return WithPrefix(status, "--store-client-cert and --store-client-key");
-  }
   if (!access.tls) KV_RETURN_IF_ERROR(CheckNotEmptyVariable("KVASIR_STORE_CA"));
-  if (!ca_file_.empty()) {
-    const Status status = TlsContext::ForClient(ca_file_).status();
-    if (!status.ok()) return WithPrefix(status, "--store-ca");
-  }
+  KV_RETURN_IF_ERROR(ReadClientCertificates());
+  access.certificates = certificates_;
   if (urls.starts_with("etcd") || urls.find("node://") != std::string_view::npos) {
     KV_ASSIGN_OR_RETURN(access.rdma, OpenRdma());
   } else if (!rdma_.empty()) {
@@ -165,16 +189,21 @@ StatusOr<StoreAccess> StoreLoginFlags::Access(std::string_view urls) const {
 
 StatusOr<NodeDoor> StoreLoginFlags::Door() const {
   NodeDoor door;
-  KV_ASSIGN_OR_RETURN(door.password, ReadPassword());
+  KV_RETURN_IF_ERROR(ReadPasswords());
+  door.passwords = passwords_;
+  door.tls = certificates_;
   if (certificate_file_.empty() != key_file_.empty()) {
     return InvalidArgument("--tls-cert and --tls-key must be given together");
   }
   if (certificate_file_.empty()) {
     KV_RETURN_IF_ERROR(CheckNotEmptyVariable("KVASIR_TLS_CERT"));
   } else {
-    StatusOr<TlsContext> tls = TlsContext::ForServer(certificate_file_, key_file_);
-    if (!tls.ok()) return WithPrefix(tls.status(), "--tls-cert and --tls-key");
-    door.tls = *std::move(tls);
+    KV_ASSIGN_OR_RETURN(TlsContext tls, ReadNodeCertificate());
+    if (tls.expires_at() < std::time(nullptr)) {
+      LogLine(fmt::format("warning: {} has expired, so servers will refuse this node; replace it",
+                          certificate_file_));
+    }
+    certificates_.Set(std::move(tls));
   }
   KV_ASSIGN_OR_RETURN(door.rdma, OpenRdma());
   return door;
@@ -182,18 +211,45 @@ StatusOr<NodeDoor> StoreLoginFlags::Door() const {
 
 StatusOr<ControlLogin> StoreLoginFlags::Control() const {
   ControlLogin login;
-  KV_ASSIGN_OR_RETURN(login.password, ReadPassword());
+  // The file may be a pipe, which has its content only once.
+  if (passwords_.version() == 0) KV_RETURN_IF_ERROR(ReadPasswords());
+  login.passwords = passwords_.get();
   login.tls = tls_ || !ca_file_.empty() || !certificate_file_.empty();
   if (!ca_file_.empty()) {
     StatusOr<std::string> text = ReadText(ca_file_);
     if (!text.ok()) return WithPrefix(text.status(), "--store-ca");
     login.ca = *std::move(text);
   }
-  if (!certificate_file_.empty()) {
-    KV_ASSIGN_OR_RETURN(login.certificate, ReadText(certificate_file_));
-    KV_ASSIGN_OR_RETURN(login.key, ReadText(key_file_));
-  }
+  if (!certificate_file_.empty()) KV_RETURN_IF_ERROR(ReadControlCertificate(&login));
   return login;
+}
+
+void StoreLoginFlags::WatchClient(FileWatch& files) const {
+  files.Add("the passwords", {password_file_.value_or("")}, [this] { return ReadPasswords(); });
+  files.Add("the certificates", {ca_file_, client_certificate_file_, client_key_file_},
+            [this] { return ReadClientCertificates(); });
+}
+
+void StoreLoginFlags::WatchNode(FileWatch& files, ControlLogin* control, ClusterSeat* seat) const {
+  const auto tell_seat = [control, seat] {
+    const Status status = seat == nullptr ? OkStatus() : seat->SetLogin(*control);
+    if (!status.ok()) LogLine(fmt::format("the control port is closed: {}", MessageOf(status)));
+    return OkStatus();
+  };
+  files.Add("the passwords", {password_file_.value_or("")}, [=, this]() -> Status {
+    KV_RETURN_IF_ERROR(ReadPasswords());
+    control->passwords = passwords_.get();
+    return tell_seat();
+  });
+  files.Add("the certificates", {certificate_file_, key_file_}, [=, this]() -> Status {
+    KV_ASSIGN_OR_RETURN(TlsContext tls, ReadNodeCertificate());
+    if (tls.expires_at() < std::time(nullptr)) {
+      return InvalidArgument("{} has expired", certificate_file_);
+    }
+    KV_RETURN_IF_ERROR(ReadControlCertificate(control));
+    certificates_.Set(std::move(tls));
+    return tell_seat();
+  });
 }
 
 }  // namespace kvasir

@@ -6,9 +6,12 @@
 #include <optional>
 #include <string>
 #include <string_view>
+#include <vector>
 
 #include "base/status.h"
+#include "cli/file_watch.h"
 #include "cli/options.h"
+#include "cluster/cluster_seat.h"
 #include "cluster/control.h"
 #include "store/node/node_session.h"
 #include "store/remote_store.h"
@@ -27,9 +30,17 @@ class StoreLoginFlags {
   // For either side of the control port.
   StatusOr<ControlLogin> Control() const;
 
+  // These keep the results of Access and of Door up to date. This object must outlive `files`.
+  void WatchClient(FileWatch& files) const;
+  // `control` is the result of Control, and `seat` may be null.
+  void WatchNode(FileWatch& files, ControlLogin* control, ClusterSeat* seat) const;
+
  private:
   void RegisterPassword(Options& options, const char* group, const char* description);
-  StatusOr<std::string> ReadPassword() const;
+  Status ReadPasswords() const;
+  Status ReadClientCertificates() const;
+  StatusOr<TlsContext> ReadNodeCertificate() const;
+  Status ReadControlCertificate(ControlLogin* login) const;
   StatusOr<std::shared_ptr<Rdma>> OpenRdma() const;
 
   std::optional<std::string> password_;
@@ -41,6 +52,10 @@ class StoreLoginFlags {
   std::string client_certificate_file_;
   std::string client_key_file_;
   std::string rdma_;
+
+  // What the files had when they were last right.
+  Replaceable<std::vector<std::string>> passwords_;
+  Replaceable<std::optional<TlsContext>> certificates_;
 };
 
 }  // namespace kvasir

@@ -9,6 +9,7 @@
 
 #include "api/cache/next_turns.h"
 #include "api/handover/frames.h"
+#include "api/keys/owned_roots.h"
 #include "base/counted.h"
 #include "text/utf8.h"
 
@@ -122,6 +123,7 @@ void GenerationExchange::Start(const ApiCall& call, Generation generation,
   if (!refusal.has_value()) refusal = self->BeginBookmarks();
   if (draining && self->listing_ == nullptr) refusal = ShuttingDown();
   if (refusal.has_value()) return call.Fail(*refusal);
+  if (!self->parameters_.no_store) NoteUseOfSalt(call, self->parameters_.cache_salt, self->root_);
   if (self->parameters_.stream) {
     size_t tokens = 0;
     for (const Prompt& prompt : self->generation_.prompts) tokens += prompt.tokens.size();
@@ -208,6 +210,7 @@ GenerateRequest GenerationExchange::RequestFor(size_t index) {
   request.root = root_;
   request.no_store = parameters_.no_store;
   request.tenant = call_.tenant;
+  request.client = std::hash<std::string>()(RouterClientOf(call_.request()).id);
   request.priority = parameters_.priority;
   request.options = parameters_.sequence;
   // Built here if this is its first use, and not by the engine thread.

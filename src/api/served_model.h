@@ -22,6 +22,7 @@
 #include "engine/relevance_head.h"
 #include "engine/text_model.h"
 #include "kv/block_hash.h"
+#include "store/root_owners.h"
 #include "text/chat/answer_parser.h"
 #include "text/chat/chat_template.h"
 
@@ -38,7 +39,8 @@ struct ServedModel {
   const Clock* clock = nullptr;     // The engine's; deadlines are on it.
   // The name of the empty prefix for a salt. Requests share KV only if this name is the same.
   std::function<BlockHash(const std::string& salt)> root;
-  uint32_t vocab_size = 0;      // Rows of logits.
+  std::shared_ptr<RootOwners> owners = std::make_shared<RootOwners>();  // Shared with the stores.
+  uint32_t vocab_size = 0;                                              // Rows of logits.
   uint32_t embedding_size = 0;  // Numbers in a hidden state.
   uint32_t context_tokens = 0;
   // The model's own context, if the KV memory is too small for a sequence of that length; else 0.

@@ -11,6 +11,7 @@ StatusOr<std::unique_ptr<ClusterSeat>> ClusterSeat::Take(Options options) {
       seat->control_,
       ControlServer::Listen(fmt::format("{}:{}", options.listen_host, options.control_port),
                             options.login));
+  seat->control_address_ = fmt::format("{}:{}", options.listen_host, seat->control_->port());
   Membership::Options membership;
   membership.etcd = std::move(options.etcd);
   membership.node =
@@ -22,7 +23,14 @@ StatusOr<std::unique_ptr<ClusterSeat>> ClusterSeat::Take(Options options) {
   return seat;
 }
 
+Status ClusterSeat::SetLogin(const ControlLogin& login) {
+  control_.reset();
+  KV_ASSIGN_OR_RETURN(control_, ControlServer::Listen(control_address_, login));
+  return OkStatus();
+}
+
 void ClusterSeat::Update(NodeReport report) {
+  if (control_ == nullptr) return;
   if (!draining_ && control_->drain_requested()) {
     draining_ = true;
     membership_->SetDraining();

@@ -46,6 +46,8 @@ class ClusterSeat {
   // Publishes the numbers, and begins to drain if that was requested. uptime_seconds and draining
   // are filled in here. Never waits.
   void Update(NodeReport report);
+  // Opens the control port again, because gRPC cannot change the certificate of an open one.
+  Status SetLogin(const ControlLogin& login);
 
  private:
   ClusterSeat() = default;
@@ -54,7 +56,8 @@ class ClusterSeat {
   const TimeUs started_at_ = clock_.Now();
   std::function<void(const std::string& line)> log_;
   bool draining_ = false;
-  std::unique_ptr<ControlServer> control_;
+  std::string control_address_;
+  std::unique_ptr<ControlServer> control_;  // nullptr after SetLogin has failed.
   std::unique_ptr<Membership> membership_;
 };
 

@@ -77,7 +77,7 @@ Status AskNode(const std::string& address, const ControlLogin& login, Call call)
   wire::Node::Stub stub(grpc::CreateCustomChannel("dns:///" + address, credentials, arguments));
   grpc::ClientContext context;
   context.set_deadline(std::chrono::system_clock::now() + kControlLimit);
-  if (!login.password.empty()) context.AddMetadata(kPasswordHeader, login.password);
+  if (!login.passwords.empty()) context.AddMetadata(kPasswordHeader, login.passwords.front());
   const grpc::Status status = call(stub, &context);
   if (status.error_code() == grpc::StatusCode::UNAUTHENTICATED) {
     return InvalidArgument(
@@ -112,12 +112,11 @@ struct ControlServer::Service : wire::Node::Service {
 
   bool IsLoggedIn(const grpc::ServerContext& context) const {
     const auto given = context.client_metadata().find(kPasswordHeader);
-    return password.empty() ||
-           (given != context.client_metadata().end() &&
-            IsSamePassword({given->second.data(), given->second.size()}, password));
+    if (given == context.client_metadata().end()) return passwords.empty();
+    return IsAcceptedPassword({given->second.data(), given->second.size()}, passwords);
   }
 
-  std::string password;
+  std::vector<std::string> passwords;
   Mutex mutex;
   NodeReport report KV_GUARDED_BY(mutex);
   bool drain_requested KV_GUARDED_BY(mutex) = false;
@@ -128,7 +127,7 @@ struct ControlServer::Service : wire::Node::Service {
 StatusOr<std::unique_ptr<ControlServer>> ControlServer::Listen(const std::string& address,
                                                                const ControlLogin& login) {
   auto service = std::make_unique<Service>();
-  service->password = login.password;
+  service->passwords = login.passwords;
   grpc::SslServerCredentialsOptions tls;
   tls.pem_key_cert_pairs.push_back({login.key, login.certificate});
   grpc::ServerBuilder builder;

@@ -9,6 +9,7 @@
 #include <cstdint>
 #include <memory>
 #include <string>
+#include <vector>
 
 #include "base/status.h"
 
@@ -40,7 +41,7 @@ struct NodeReport {
 };
 
 struct ControlLogin {
-  std::string password;  // Empty: none.
+  std::vector<std::string> passwords;  // A node takes each of them, and a client sends the first.
   bool tls = false;
   // Contents of PEM files: the first for a client (empty: the system's), the others for a node.
   std::string ca;

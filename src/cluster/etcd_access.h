@@ -5,17 +5,22 @@
 #include <string>
 #include <string_view>
 
+#include "base/replaceable.h"
 #include "base/status.h"
 #include "io/url.h"
 
 namespace kvasir {
 
+// Contents of PEM files. Without `ca`, the certificates that the system trusts are used.
+struct EtcdPem {
+  std::string ca = {};
+  std::string certificate = {};
+  std::string key = {};
+};
+
 struct EtcdAccess {
-  Url url;  // Its servers are members of one etcd cluster.
-  // Contents of PEM files. Without `ca`, the certificates that the system trusts are used.
-  std::string ca;
-  std::string certificate;
-  std::string key;
+  Url url;                   // Its servers are members of one etcd cluster.
+  Replaceable<EtcdPem> pem;  // New contents apply to new connections.
 };
 
 // Reads etcd://[USER:PASSWORD@]HOST[:PORT][,HOST[:PORT]...], or the same with etcds:// for TLS.

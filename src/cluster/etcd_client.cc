@@ -73,7 +73,8 @@ Status EtcdClient::Connect() {
   arguments.SetInt(GRPC_ARG_ENABLE_HTTP_PROXY, 0);
   std::shared_ptr<grpc::ChannelCredentials> credentials = grpc::InsecureChannelCredentials();
   if (access_.url.tls) {
-    credentials = grpc::SslCredentials({access_.ca, access_.key, access_.certificate});
+    const EtcdPem pem = access_.pem.get();
+    credentials = grpc::SslCredentials({pem.ca, pem.key, pem.certificate});
   }
   connection_ = std::make_unique<Connection>(grpc::CreateCustomChannel(
       "dns:///" + access_.url.servers[server_].Text(), credentials, arguments));

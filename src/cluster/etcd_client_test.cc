@@ -144,14 +144,17 @@ TEST_F(EtcdClientTest, TlsNeedsTheRightCertificatesOnBothSides) {
   const EtcdForTest etcd({"--cert-file=" + pem + "server.pem", "--key-file=" + pem + "server.key",
                           "--trusted-ca-file=" + pem + "ca.pem", "--client-cert-auth"});
   EtcdAccess access = *ParseEtcdUrl("etcds://" + etcd.server());
-  access.ca = ContentOf(pem + "ca.pem");
+  EtcdPem files = {ContentOf(pem + "ca.pem")};
+  access.pem.Set(files);
   EXPECT_FALSE(EtcdClient(access).Read("a").ok()) << "without a client certificate";
-  access.certificate = ContentOf(pem + "client.pem");
-  access.key = ContentOf(pem + "client.key");
+  files.certificate = ContentOf(pem + "client.pem");
+  files.key = ContentOf(pem + "client.key");
+  access.pem.Set(files);
   EtcdClient client(access);
   EXPECT_TRUE(AwaitCluster([&] { return client.Write("a", "1", 0).ok(); }));
   EXPECT_EQ(client.Read("a")->entries.size(), 1u);
-  access.ca = ContentOf(pem + "other.pem");
+  files.ca = ContentOf(pem + "other.pem");
+  access.pem.Set(files);
   EXPECT_FALSE(EtcdClient(access).Read("a").ok()) << "etcd's certificate is not of this authority";
   std::filesystem::remove_all(pem);
 }

@@ -275,6 +275,10 @@ Status HttpServer::Core::Listen() {
 Status HttpServer::Core::TryListen(const Tcp::endpoint& endpoint) {
   ErrorCode error;
   acceptor_.open(endpoint.protocol(), error);
+  if (error == asio::error::address_family_not_supported && endpoint.address().is_v6() &&
+      endpoint.address().is_unspecified()) {
+    return TryListen({Tcp::v4(), endpoint.port()});  // "::" on a kernel without IPv6.
+  }
   if (!error) acceptor_.set_option(asio::socket_base::reuse_address(true), error);
   if (!error && endpoint.address().is_v6()) {
     acceptor_.set_option(asio::ip::v6_only(false), error);

@@ -92,19 +92,22 @@ void KvListing::EvictBranch(const BlockHash& root, const BlockHash& hash,
   }
 }
 
-KvCleared KvListing::Clear(const BlockHash& root, KvCursor from, uint32_t max_looked_at) {
+KvCleared KvListing::Clear(std::span<const BlockHash> roots, KvCursor from,
+                           uint32_t max_looked_at) {
   KvCleared cleared;
   const uint32_t places = tree_.place_count();
   uint32_t place = static_cast<uint32_t>(std::min<uint64_t>(from.at, places));
   for (uint32_t looked_at = 0; place < places && looked_at < max_looked_at; ++place, ++looked_at) {
-    const std::optional<NodeId> root_node = tree_.FindRoot(root);
-    if (!root_node.has_value()) return cleared;
+    if (roots.size() == 1 && !tree_.FindRoot(roots[0]).has_value()) return cleared;
     std::optional<NodeId> node = tree_.node_at(place);
+    if (!node.has_value() || tree_.is_root(*node) ||
+        !std::binary_search(roots.begin(), roots.end(), tree_.hash(tree_.root(*node)))) {
+      continue;
+    }
     // Erase from a leaf upwards: the parent may become a leaf, and `place` may be past it already.
-    while (node.has_value() && !tree_.is_root(*node) && tree_.root(*node) == *root_node &&
-           tree_.unreferenced(*node, 0) && !tree_.has_children(*node)) {
+    while (node.has_value() && tree_.unreferenced(*node, 0) && !tree_.has_children(*node)) {
       const NodeId parent = tree_.parent(*node);
-      const bool last = parent == *root_node;
+      const bool last = tree_.is_root(parent);
       blocks_.Forget(*node);
       ++cleared.blocks;
       node = last ? std::nullopt : std::optional<NodeId>(parent);

@@ -66,7 +66,11 @@ class KvListing {
   // another branch or the prefix with the names `kept` needs it.
   void EvictBranch(const BlockHash& root, const BlockHash& hash, std::span<const BlockHash> kept);
   // Evicts what no sequence or pin uses, in pages that look at `max_looked_at` blocks each.
-  KvCleared Clear(const BlockHash& root, KvCursor from, uint32_t max_looked_at);
+  KvCleared Clear(const BlockHash& root, KvCursor from, uint32_t max_looked_at) {
+    return Clear({&root, 1}, from, max_looked_at);
+  }
+  // The same for several roots in one pass. REQUIRES: they are sorted.
+  KvCleared Clear(std::span<const BlockHash> roots, KvCursor from, uint32_t max_looked_at);
 
  private:
   const KvLayout& layout_;

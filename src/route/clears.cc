@@ -59,8 +59,7 @@ struct Clears::Summary {
 void Clears::Handle(const std::shared_ptr<HttpExchange>& exchange) {
   Order order;
   order.client_key = ShownKey(exchange->request());
-  if (const std::optional<ApiError> error =
-          ParseKvClearRequest(exchange->request().body, &order.model, &order.cache_salt)) {
+  if (const std::optional<ApiError> error = ParseKvClearRequest(exchange->request().body, &order)) {
     return ReplyRouteError(*exchange, *error);
   }
   lists_.Resolve(order.model, order.client_key, [=, this](const std::optional<ApiError>& error) {
@@ -98,9 +97,10 @@ void Clears::SendToAll(const Order& order, const std::shared_ptr<HttpExchange>& 
       if (summary->any_wrong_key && !summary->any_cleared) {
         return ReplyRouteError(*exchange, InvalidApiKey());
       }
-      const Json reply = {{"object", "kv.clear"},
-                          {"blocks", summary->blocks},
-                          {"not_reached", summary->not_reached}};
+      Json reply = {{"object", "kv.clear"},
+                    {"blocks", summary->blocks},
+                    {"not_reached", summary->not_reached}};
+      if (order.all_salts) reply["all_salts"] = true;
       exchange->Reply(200, "application/json", DumpJson(reply));
     });
   }
@@ -132,13 +132,19 @@ void Clears::Post(uint32_t engine, const Order& order, const OnResult& done) {
   request.target = "/v1/kv/clear";
   request.headers.Add("Content-Type", "application/json");
   if (!tag.empty()) request.headers.Add(kSetupField, tag);
-  request.body = DumpJson(
-      {{"cache_salt", marked ? ClientMark(order.client_key, order.cache_salt) : order.cache_salt}});
-  const auto on_end = [done](const StatusOr<HttpResponse>& response) {
+  if (marked) request.headers.Add(kClientField, FormatRouterClient(order.client_key, ""));
+  Json body = {
+      {"cache_salt", marked ? ClientMark(order.client_key, order.cache_salt) : order.cache_salt}};
+  if (order.all_salts) body["all_salts"] = true;
+  request.body = DumpJson(body);
+  const auto on_end = [done, all_salts = order.all_salts](const StatusOr<HttpResponse>& response) {
     if (!response.ok()) {
       return done({Result::Kind::kFailed, std::string(MessageOf(response.status()))});
     }
     const int status = response->status;
+    if (status == 200 && all_salts && response->body.find("\"all_salts\"") == std::string::npos) {
+      return done({Result::Kind::kUnsupported, "it is too old to clear all salts"});
+    }
     if (status == 200) return done({Result::Kind::kCleared, response->body});
     if (status == 429 || status == kMisdirectedRequest || (status >= 500 && status != 501)) {
       return done({Result::Kind::kFailed, fmt::format("it answers with status {}", status)});
@@ -181,7 +187,7 @@ bool Clears::HasMissed(uint32_t engine, const std::string& client_key) const {
   if (missed_count(engine) == 0) return false;
   if (!fleet_.KeysOf(engine).TellsClientsApart()) return true;
   const std::set<Order>& orders = missed_.at(engine).orders;
-  const auto first = orders.lower_bound({client_key, "", ""});
+  const auto first = orders.lower_bound({{}, client_key});
   return first != orders.end() && first->client_key == client_key;
 }
 

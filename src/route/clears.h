@@ -16,6 +16,7 @@
 #include <string>
 #include <tuple>
 
+#include "api/cache/kv_schema.h"
 #include "http/server.h"
 #include "route/fleet.h"
 #include "route/model_lists.h"
@@ -37,14 +38,13 @@ class Clears {
   size_t missed_count(uint32_t engine) const;
 
  private:
-  struct Order {
+  // Engines that list other models than its own are left alone. With an empty model, none is.
+  struct Order : KvClearRequest {
     std::string client_key;
-    std::string cache_salt;
-    std::string model;  // Engines that list other models are left alone. Empty: none is.
 
     friend bool operator<(const Order& a, const Order& b) {
-      return std::tie(a.client_key, a.cache_salt, a.model) <
-             std::tie(b.client_key, b.cache_salt, b.model);
+      return std::tie(a.client_key, a.cache_salt, a.model, a.all_salts) <
+             std::tie(b.client_key, b.cache_salt, b.model, b.all_salts);
     }
   };
   struct Missed {

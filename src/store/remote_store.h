@@ -4,11 +4,16 @@
 
 #include <functional>
 #include <memory>
+#include <optional>
 #include <string>
+#include <vector>
 
+#include "base/replaceable.h"
 #include "base/status.h"
 #include "store/block_codec.h"
 #include "store/block_store.h"
+#include "store/redis/tls_context.h"
+#include "store/root_owners.h"
 
 namespace kvasir {
 
@@ -16,11 +21,11 @@ class Rdma;
 
 // How a client reaches its stores, beside what their URLs say.
 struct StoreAccess {
-  std::string password;  // For URLs that have none.
+  // For URLs that have none. They are tried in this order. New values apply to new connections.
+  Replaceable<std::vector<std::string>> passwords;
   bool tls = false;
-  std::string ca_file;           // Empty: the system's authorities are trusted.
-  std::string certificate_file;  // With its key; empty: the client shows none.
-  std::string key_file;
+  // nullopt: the system's authorities are trusted, and the client shows no certificate.
+  Replaceable<std::optional<TlsContext>> certificates;
   std::shared_ptr<Rdma> rdma;  // For storage nodes that have it too.
 };
 
@@ -36,6 +41,7 @@ struct RemoteStoreOptions {
   StoreAccess access = {};
   // The URL comes from etcd or DNS. Opening hardly waits, and fails only if the URL is malformed.
   bool discovered = false;
+  std::shared_ptr<const RootOwners> owners = std::make_shared<RootOwners>();
 };
 
 StatusOr<std::unique_ptr<BlockStore>> OpenRemoteStore(const RemoteStoreOptions& options,

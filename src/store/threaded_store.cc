@@ -74,7 +74,8 @@ void ThreadedStore::DropRoot(const BlockHash& root) {
 }
 
 std::vector<UnconfirmedDrop> ThreadedStore::UnconfirmedDrops(const BlockHash& root) const {
-  const bool kept = drops_.Contains(codec_.StoredRoot(root));
+  const BlockHash stored = codec_.StoredRoot(root);
+  const bool kept = drops_.Contains(stored) || drops_.ContainsRootOf(stored);
   if (!kept && drops_.count() < PendingDrops::kMaxCount) return {};
   return {{WithoutLogin(options_.url), kept ? problem() : "too many clears wait for it", kept}};
 }
@@ -138,6 +139,10 @@ void ThreadedStore::Deliver(Message message, TimeUs now) {
   } else if (std::holds_alternative<StoreOffer>(message)) {
     ++totals_.dropped_blocks;
   }
+}
+
+bool ThreadedStore::DropOwned(const BlockHash& stored_root) {
+  return drops_.Add(stored_root, running_drop_->root).code() != StatusCode::kResourceExhausted;
 }
 
 void ThreadedStore::EndDrop(bool confirmed, std::string refusal) {

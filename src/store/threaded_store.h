@@ -84,6 +84,9 @@ class ThreadedStore : public BlockStore {
 
   // `refusal` is what a server has said against the drop; empty if none was reached.
   void EndDrop(bool confirmed, std::string refusal = "");
+  // The running drop has found a root that its own root owns. False if the order is not kept.
+  bool DropOwned(const BlockHash& stored_root);
+  const RootOwners& owners() const { return *options_.owners; }
 
   const BlockCodec codec_;
   StoreReplies new_replies_;  // These two are shown to other threads after each turn.

@@ -12,6 +12,7 @@
 #include "api/cache/kv_clear_reply.h"
 #include "api/cache/kv_schema.h"
 #include "api/handlers.h"
+#include "api/keys/owned_roots.h"
 #include "api/prompt/make_prompt.h"
 #include "api/retired.h"
 #include "base/counted.h"
@@ -477,26 +478,31 @@ void HandleKvUnpin(const ApiCall& call) {
 
 void HandleKvClear(const ApiCall& call) {
   const auto pending = std::make_shared<Pending>(call);
-  std::string model, cache_salt;
-  std::optional<ApiError> error =
-      ParseKvClearRequest(pending->exchange->request().body, &model, &cache_salt);
-  if (!error.has_value()) error = call.service.CheckModelName(model);
+  KvClearRequest request;
+  std::optional<ApiError> error = ParseKvClearRequest(call.request().body, &request);
+  if (!error.has_value()) error = call.service.CheckModelName(request.model);
   if (error.has_value()) return pending->Fail(*error);
-  auto cleared = std::make_shared<KvCleared>();  // All blocks so far, and where to continue.
-  cleared->next = KvCursor();
-  const BlockHash root = RootFor(*pending, cache_salt);
+  const auto clearing = std::make_shared<KvClearing>();
+  clearing->all_salts = request.all_salts;
+  clearing->roots =
+      request.all_salts ? AllRootsOf(call) : std::vector{RootFor(*pending, request.cache_salt)};
+  std::sort(clearing->roots.begin(), clearing->roots.end());
   AskThen(
       pending,
-      [cleared, root, engine = call.model->engine](KvCache& cache, TimeUs now) {
-        engine->StopTransfers(root, now);
-        const KvCleared page = cache.listing().Clear(root, *cleared->next, kClearBlocks);
-        *cleared = {cleared->blocks + page.blocks, page.next};
-        return !page.next.has_value();
+      [clearing, engine = call.model->engine, next = std::optional(KvCursor())](
+          KvCache& cache, TimeUs now) mutable {
+        const bool first = next->at == 0;
+        const KvCleared page = cache.listing().Clear(clearing->roots, *next, kClearBlocks);
+        clearing->blocks += page.blocks;
+        next = page.next;
+        if (first || !next.has_value()) {
+          for (const BlockHash& root : clearing->roots) engine->StopTransfers(root, now);
+        }
+        return !next.has_value();
       },
-      [cleared, pending, root] {
-        pending->service.responses().Clear(root);
-        pending->model->engine->DropStored(root);
-        ReplyWhenDropped(*pending, root, cleared->blocks);
+      [clearing, pending] {
+        for (const BlockHash& root : clearing->roots) pending->model->engine->DropStored(root);
+        ReplyWhenDropped(*pending, clearing);
       });
 }
 

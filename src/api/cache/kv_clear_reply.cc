@@ -1,5 +1,6 @@
 #include "api/cache/kv_clear_reply.h"
 
+#include <algorithm>
 #include <chrono>
 #include <nlohmann/json.hpp>
 #include <utility>
@@ -29,20 +30,30 @@ Json PlacesNotReached(const Engine& engine, const BlockHash& root) {
   return places;
 }
 
-void ReplyOrWait(const ApiCall& call, const BlockHash& root, uint64_t blocks, TimeUs deadline) {
-  Json places = PlacesNotReached(*call.model->engine, root);
-  if (!places.empty() && call.model->clock->Now() < deadline) {
-    return call.exchange->OnDeadline(kDropPollTime,
-                                     [=] { ReplyOrWait(call, root, blocks, deadline); });
+// Removes the roots that all stores have confirmed.
+void ReplyOrWait(const ApiCall& call, const std::shared_ptr<KvClearing>& clearing,
+                 TimeUs deadline) {
+  const Engine& engine = *call.model->engine;
+  std::vector<BlockHash>& roots = clearing->roots;
+  while (!roots.empty() && PlacesNotReached(engine, roots.back()).empty()) roots.pop_back();
+  if (!roots.empty() && call.model->clock->Now() < deadline) {
+    return call.exchange->OnDeadline(kDropPollTime, [=] { ReplyOrWait(call, clearing, deadline); });
   }
-  call.Reply(
-      DumpJson({{"object", "kv.clear"}, {"blocks", blocks}, {"not_reached", std::move(places)}}));
+  Json places = Json::array();
+  for (const BlockHash& root : roots) {
+    for (const Json& place : PlacesNotReached(engine, root)) {
+      if (std::find(places.begin(), places.end(), place) == places.end()) places.push_back(place);
+    }
+  }
+  Json reply = {{"object", "kv.clear"}, {"blocks", clearing->blocks}, {"not_reached", places}};
+  if (clearing->all_salts) reply["all_salts"] = true;
+  call.Reply(DumpJson(reply));
 }
 
 }  // namespace
 
-void ReplyWhenDropped(const ApiCall& call, const BlockHash& root, uint64_t blocks) {
-  ReplyOrWait(call, root, blocks, call.model->clock->Now() + kMaxDropWaitUs);
+void ReplyWhenDropped(const ApiCall& call, const std::shared_ptr<KvClearing>& clearing) {
+  ReplyOrWait(call, clearing, call.model->clock->Now() + kMaxDropWaitUs);
 }
 
 }  // namespace kvasir

@@ -4,15 +4,23 @@
 #define KVASIR_API_CACHE_KV_CLEAR_REPLY_H_
 
 #include <cstdint>
+#include <memory>
+#include <vector>
 
 #include "api/call.h"
 #include "kv/block_hash.h"
 
 namespace kvasir {
 
-// Replies when all stores have confirmed that they have dropped `root`, or after two seconds with
-// the names of those that have not. `blocks` were removed from the KV memory.
-void ReplyWhenDropped(const ApiCall& call, const BlockHash& root, uint64_t blocks);
+struct KvClearing {
+  std::vector<BlockHash> roots;
+  bool all_salts = false;
+  uint64_t blocks = 0;  // Removed from the KV memory.
+};
+
+// Replies when all stores have confirmed that they have dropped the roots, or after two seconds with
+// the names of those that have not.
+void ReplyWhenDropped(const ApiCall& call, const std::shared_ptr<KvClearing>& clearing);
 
 }  // namespace kvasir
 

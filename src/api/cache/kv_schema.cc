@@ -116,8 +116,7 @@ std::optional<ApiError> ParseKvPrefixRequest(std::string_view body, const Schema
   return fields.error();
 }
 
-std::optional<ApiError> ParseKvClearRequest(std::string_view body, std::string* model,
-                                            std::string* cache_salt) {
+std::optional<ApiError> ParseKvClearRequest(std::string_view body, KvClearRequest* out) {
   RequestFields fields(body.empty() ? "{}" : body);
   // A client that names a prefix wants to clear only that one, and must not lose the rest.
   for (const char* name : {"messages", "prompt", "hash"}) {
@@ -127,8 +126,9 @@ std::optional<ApiError> ParseKvClearRequest(std::string_view body, std::string* 
                          "cache_salt have cached, not a single prompt",
                          name));
   }
-  fields.ReadString("model", kMaxKvNameBytes, model);
-  fields.ReadString("cache_salt", kMaxKvNameBytes, cache_salt);
+  fields.ReadString("model", kMaxKvNameBytes, &out->model);
+  fields.ReadString("cache_salt", kMaxKvNameBytes, &out->cache_salt);
+  fields.ReadBool("all_salts", &out->all_salts);
   return fields.error();
 }
 

@@ -36,13 +36,18 @@ struct KvPrefixRequest {
   TimeUs ttl_us = 3'600'000'000;
 };
 
+struct KvClearRequest {
+  std::string model;
+  std::string cache_salt;
+  bool all_salts = false;  // Then `cache_salt` means nothing.
+};
+
 // Each function returns an error, or fills `out` and returns nullopt. `query` is as sent.
 std::optional<ApiError> ParseKvListRequest(std::string_view query, KvListRequest* out);
 std::optional<ApiError> ParseKvPrefixRequest(std::string_view body, const SchemaContext& context,
                                              KvPrefixRequest* out);
 // An empty body is an empty object.
-std::optional<ApiError> ParseKvClearRequest(std::string_view body, std::string* model,
-                                            std::string* cache_salt);
+std::optional<ApiError> ParseKvClearRequest(std::string_view body, KvClearRequest* out);
 
 // The cursor as a client gets it and sends it back.
 std::string FormatKvCursor(KvCursor cursor);

@@ -101,15 +101,16 @@ TEST(KvSchema, Prefixes) {
 }
 
 TEST(KvSchema, Clear) {
-  std::string model, salt;
-  EXPECT_FALSE(ParseKvClearRequest("", &model, &salt).has_value());
-  EXPECT_FALSE(
-      ParseKvClearRequest(R"({"cache_salt": "s", "model": "m"})", &model, &salt).has_value());
-  EXPECT_EQ(salt, "s");
-  EXPECT_EQ(model, "m");
-  EXPECT_TRUE(ParseKvClearRequest("x", &model, &salt).has_value());
+  KvClearRequest clear;
+  EXPECT_FALSE(ParseKvClearRequest("", &clear).has_value());
+  EXPECT_FALSE(ParseKvClearRequest(R"({"cache_salt": "s", "model": "m"})", &clear).has_value());
+  EXPECT_EQ(clear.cache_salt, "s");
+  EXPECT_EQ(clear.model, "m");
+  EXPECT_FALSE(clear.all_salts);
+  EXPECT_EQ(ParseKvClearRequest(R"({"all_salts": "yes"})", &clear)->param, "all_salts");
+  EXPECT_TRUE(ParseKvClearRequest("x", &clear).has_value());
   for (const std::string name : {"hash", "prompt", "messages"}) {
-    const auto error = ParseKvClearRequest("{\"" + name + "\": \"a\"}", &model, &salt);
+    const auto error = ParseKvClearRequest("{\"" + name + "\": \"a\"}", &clear);
     ASSERT_TRUE(error.has_value()) << name;
     EXPECT_EQ(error->param, name);
   }

@@ -116,6 +116,12 @@ int64_t Admission::QueuePriority(const Choice& choice, TimeUs now, int64_t best)
   return std::max(aged, std::min(base, best));
 }
 
+ptrdiff_t Admission::CountRunningOfClient(const GenerateRequest& want) const {
+  return std::count_if(running_.begin(), running_.end(), [&](const Choice* other) {
+    return other->request->want.tenant == want.tenant && other->request->want.client == want.client;
+  });
+}
+
 Choice* Admission::NextInLine(TimeUs now) {
   const int64_t best = BestPriority();
   const auto before = [&](const Choice& a, const Choice& b) {
@@ -124,7 +130,12 @@ Choice* Admission::NextInLine(TimeUs now) {
     if (priority_a != priority_b) return priority_a < priority_b;
     const uint32_t share_a = tenant_running_[a.request->want.tenant];
     const uint32_t share_b = tenant_running_[b.request->want.tenant];
-    return share_a != share_b ? share_a < share_b : CameBefore(a, b);
+    if (share_a != share_b) return share_a < share_b;
+    const GenerateRequest &want_a = a.request->want, &want_b = b.request->want;
+    const ptrdiff_t lead = want_a.client == want_b.client
+                               ? 0
+                               : CountRunningOfClient(want_a) - CountRunningOfClient(want_b);
+    return lead != 0 ? lead < 0 : CameBefore(a, b);
   };
   while (true) {
     Choice* first = nullptr;

@@ -4,7 +4,8 @@
 // The rules (docs/dev/SCHEDULING.md has the reasons):
 //
 // - Choices are admitted by priority (lower first), then by the fewest running sequences of their
-//   tenant, then by arrival. Waiting improves the priority by one per ageing_us, up to the best
+//   tenant and then of their client, then by arrival.
+//   Waiting improves the priority by one per ageing_us, up to the best
 //   that waits or runs. A choice that was admitted by ageing keeps the better rank.
 // - A choice whose next block is in flight for another one waits for that block. It holds no memory
 //   meanwhile, and others may overtake it. With recurrent layers it asks the other one for a
@@ -21,6 +22,7 @@
 #ifndef KVASIR_ENGINE_SCHEDULER_ADMISSION_H_
 #define KVASIR_ENGINE_SCHEDULER_ADMISSION_H_
 
+#include <cstddef>
 #include <cstdint>
 #include <span>
 #include <vector>
@@ -69,6 +71,7 @@ class Admission {
   int64_t BestPriority() const;
   int64_t QueuePriority(const Choice& choice, TimeUs now, int64_t best) const;
   bool WaitsForMoreRequests(TimeUs now);
+  ptrdiff_t CountRunningOfClient(const GenerateRequest& want) const;
   Choice* NextInLine(TimeUs now);
   bool WaitsForAnother(Choice& choice);
   uint32_t AwaitableBlock(const Choice& choice) const;

@@ -6,6 +6,7 @@
 
 #include "base/check.h"
 #include "base/counted.h"
+#include "engine/scheduler/fair_share.h"
 
 namespace kvasir {
 namespace {
@@ -124,6 +125,12 @@ Status Scheduler::CheckPlaces(const GenerateRequest& request) {
     }
   }
   if (running + waiting + own <= all_places) return OkStatus();
+  FairShare share(request.tenant, request.client);
+  for (const auto& [id, other] : requests_) {
+    if (other->want.group.value_or(id) == group || other->ending.has_value()) continue;
+    share.Add(other->want.tenant, other->want.client, other->choices.size() - other->done);
+  }
+  if (share.IsBelowShareOf(all_places)) return OkStatus();
   ++counters_.refused;
   return ResourceExhausted(
       "the queue is full (sequences waiting: {}, running: {}, in this request: {}); try again "

@@ -67,8 +67,8 @@ class Scheduler {
   Scheduler& operator=(const Scheduler&) = delete;
 
   // Takes a request into the queue. kInvalidArgument as Sequence::Create, or if the KV memory or
-  // the queue could never hold it; kResourceExhausted if the queue is too full with other requests.
-  // Then nothing has changed. REQUIRES: a new id; request.names are those of its prompt.
+  // the queue could never hold it; kResourceExhausted if the queue is too full with other requests,
+  // and the client has its share of it (fair_share.h). Then nothing has changed. REQUIRES: a new id; request.names are those of its prompt.
   Status Submit(GenerateRequest request, TimeUs now);
 
   // REQUIRES: its request is a background request, with a new id and its names.

@@ -7,7 +7,7 @@
 //          told that each step took, 0: nothing that teaches it)
 //          store_wait_ms=0: as --store-wait-ms
 //          states=0: slots for the states of a recurrent layer; checkpoints are then 64 tokens apart
-//   submit NAME prompt=a*40,bcd new=2 priority=0 tenant=0 n=1 deadline_ms=- says=abc stop=x eos=0
+//   submit NAME prompt=a*40,bcd new=2 priority=0 tenant=0 client=0 n=1 deadline_ms=- says=abc stop=x eos=0
 //          Prompts are runs of letters and words. The model says what `says` says, then something
 //          that follows from all tokens before; | in it is the token that ends the text, which
 //          counts with eos=1. salt=1: another tenant's cache. system=0 header=0: as in KvPrompt.
@@ -170,6 +170,7 @@ class Transcript {
     request.prompt.places.header_tokens = static_cast<uint32_t>(Number(arguments, "header", 0));
     request.priority = static_cast<int32_t>(Number(arguments, "priority", 0));
     request.tenant = static_cast<uint32_t>(Number(arguments, "tenant", 0));
+    request.client = static_cast<uint64_t>(Number(arguments, "client", 0));
     request.choice_count = static_cast<uint32_t>(Number(arguments, "n", 1));
     if (Number(arguments, "echo", 0) != 0) request.output = Output::kScoresAndTokens;
     if (arguments.contains("with")) request.group = ids_.at(arguments.at("with"));

@@ -24,6 +24,8 @@ namespace {
 constexpr time_t kAbandonedSeconds = 600;
 constexpr const char* kUnfinished = "writing-";
 constexpr const char* kDropped = "dropped-";
+constexpr std::string_view kOwnerNotes = "owner-";
+constexpr std::string_view kOwnerNote = "of-";
 
 // The argument of futimens that sets only the modification time.
 std::array<timespec, 2> FileTimes(TimeUs stamp) {
@@ -185,6 +187,38 @@ int DiskFiles::Write(const Entry& block, std::span<const std::byte> pages,
   return error;
 }
 
+std::string DiskFiles::NotesOf(const BlockHash& stored_owner) const {
+  return fmt::format("{}/{}{}", directory_, kOwnerNotes, ToHex(stored_owner));
+}
+
+int DiskFiles::NoteOwner(const BlockHash& stored_root, const BlockHash& stored_owner) const {
+  const std::string folder = NotesOf(stored_owner);
+  const std::string path = fmt::format("{}/{}{}", folder, kOwnerNote, ToHex(stored_root));
+  if (::access(path.c_str(), F_OK) == 0 || ::access(FolderOf(stored_root).c_str(), F_OK) != 0) {
+    return 0;
+  }
+  ::mkdir(folder.c_str(), 0700);
+  const Descriptor file(::open(path.c_str(), O_WRONLY | O_CREAT | O_CLOEXEC | O_NOFOLLOW, 0600));
+  return file.get() < 0 ? errno : 0;
+}
+
+std::vector<BlockHash> DiskFiles::RootsOf(const BlockHash& stored_owner, bool tidy) const {
+  std::vector<BlockHash> roots;
+  const Folder notes(::opendir(NotesOf(stored_owner).c_str()));
+  if (notes == nullptr) return roots;
+  while (const dirent* note = ::readdir(notes.get())) {
+    if (!std::string_view(note->d_name).starts_with(kOwnerNote)) continue;
+    const std::optional<BlockHash> root = BlockHashFromHex(note->d_name + kOwnerNote.size());
+    if (!root.has_value()) continue;
+    if (tidy && ::access(FolderOf(*root).c_str(), F_OK) != 0 && errno == ENOENT) {
+      ::unlinkat(::dirfd(notes.get()), note->d_name, 0);
+    } else {
+      roots.push_back(*root);
+    }
+  }
+  return roots;
+}
+
 std::vector<std::string> DiskFiles::List(bool alone, DiskIndex* index) const {
   std::vector<std::string> dropped;
   const Folder top(::opendir(directory_.c_str()));
@@ -196,6 +230,9 @@ std::vector<std::string> DiskFiles::List(bool alone, DiskIndex* index) const {
     } else if (std::string_view(folder->d_name).starts_with(kDropped) &&
                (alone || IsAbandoned(::dirfd(top.get()), folder->d_name))) {
       dropped.push_back(path);
+    } else if (alone && std::string_view(folder->d_name).starts_with(kOwnerNotes)) {
+      const std::optional<BlockHash> owner = BlockHashFromHex(folder->d_name + kOwnerNotes.size());
+      if (owner.has_value() && RootsOf(*owner, /*tidy=*/true).empty()) ::rmdir(path.c_str());
     }
   }
   return dropped;

@@ -4,6 +4,7 @@
 //   DIRECTORY/<root>/<block>        names in hexadecimal, as BlockCodec gives them
 //   DIRECTORY/<root>/writing-<...>  a file that is not complete yet
 //   DIRECTORY/dropped-<...>         a folder that is being deleted
+//   DIRECTORY/owner-<...>/of-<root> an empty file, the note of store/root_owners.h
 //
 // A file gets its final name when it is complete, so complete files survive a crash of the process.
 // Its modification time is the block's stamp (disk_index.h).
@@ -47,12 +48,18 @@ class DiskFiles {
   int Write(const Entry& block, std::span<const std::byte> pages,
             const std::optional<Entry>& evicted);
 
+  // Notes the owner of a root, if the root has a folder. Returns 0 or the errno.
+  int NoteOwner(const BlockHash& stored_root, const BlockHash& stored_owner) const;
+  // The roots that are noted for an owner. With `tidy`, removes the notes of those without a folder.
+  std::vector<BlockHash> RootsOf(const BlockHash& stored_owner, bool tidy) const;
+
   // Adds all blocks to `index`, and deletes abandoned unfinished files. Returns the abandoned
   // dropped folders. With `alone` set, no process is at work here, so all of these are abandoned.
   std::vector<std::string> List(bool alone, DiskIndex* index) const;
 
  private:
   std::string PathOf(const Entry& block) const;
+  std::string NotesOf(const BlockHash& stored_owner) const;
 
   const std::string directory_;
   std::atomic<bool> direct_{true};  // Until the file system refuses O_DIRECT.

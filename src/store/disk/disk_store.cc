@@ -88,8 +88,20 @@ void DiskStore::Load(StoreLoad load) {
 
 void DiskStore::DropRoot(const BlockHash& root) {
   mailbox_.With([&](DiskQueue& queue) { queue.DropRoot(root); });
-  drops_.Add(codec_.StoredRoot(root));
+  const BlockHash stored_root = codec_.StoredRoot(root);
+  drops_.Add(stored_root);
+  for (const BlockHash& owned : files_.RootsOf(stored_root, /*tidy=*/true)) drops_.Add(owned);
   WakeKeeper();
+}
+
+std::vector<BlockHash> DiskStore::RootsOf(const BlockHash& stored_owner) const {
+  return files_.RootsOf(stored_owner, /*tidy=*/false);
+}
+
+int DiskStore::NoteOwner(const BlockHash& root) const {
+  const std::optional<BlockHash> owner = options_.owners->OwnerOf(root);
+  if (!owner.has_value()) return 0;
+  return files_.NoteOwner(codec_.StoredRoot(root), codec_.StoredRoot(*owner));
 }
 
 void DiskStore::Erase(const BlockHash& stored_root, const BlockHash& stored_name) {
@@ -106,7 +118,11 @@ std::optional<uint64_t> DiskStore::SealedBytes(const BlockHash& stored_root,
 }
 
 std::vector<UnconfirmedDrop> DiskStore::UnconfirmedDrops(const BlockHash& root) const {
-  return drops_.Unconfirmed(codec_.StoredRoot(root));
+  const BlockHash stored_root = codec_.StoredRoot(root);
+  for (const BlockHash& owned : RootsOf(stored_root)) {
+    if (auto places = drops_.Unconfirmed(owned); !places.empty()) return places;
+  }
+  return drops_.Unconfirmed(stored_root);
 }
 
 StoreNumbers DiskStore::numbers() const {
@@ -186,6 +202,7 @@ void DiskStore::Do(const StoreFind& find) {
     }
   }
   index_.Tell(changes);
+  if (!found.groups.empty()) NoteOwner(find.root);  // An earlier release may have saved them.
   if (find.ticket == 0) return;
   replies.Stamp(SteadyNow());
   mailbox_.Reply(&replies);
@@ -264,6 +281,8 @@ void DiskStore::Do(const std::shared_ptr<DiskQueue::Writing>& writing) {
     const std::optional<DiskIndex::Entry> evicted = space_.Reserve(entry);
     offer.Sealed(codec_);
     error = files_.Write(entry, pages, evicted);
+    // A block without its note would escape a clear.
+    if (error == 0 && (error = NoteOwner(offer.root)) != 0) files_.Remove(entry);
   }
   const bool dropped = mailbox_.With([&](DiskQueue& queue) { return queue.EndWrite(writing); });
   mailbox_.WakeOne();

@@ -34,6 +34,7 @@
 #include "store/disk/disk_space.h"
 #include "store/disk/shared_index.h"
 #include "store/disk/write_budget.h"
+#include "store/root_owners.h"
 #include "store/store_mailbox.h"
 
 namespace kvasir {
@@ -48,6 +49,7 @@ class DiskStore final : public BlockStore {
     bool evict_by_uses = false;  // Else by time.
     // Called with a line when writing begins to fail, and when it works again. Any thread.
     std::function<void(const std::string& line)> log;
+    std::shared_ptr<RootOwners> owners = std::make_shared<RootOwners>();
   };
 
   // Creates the directory. An error says why it cannot be used.
@@ -69,11 +71,16 @@ class DiskStore final : public BlockStore {
   StoreNumbers numbers() const override;
   std::string problem() const override;
 
-  // These two take names as the codec gives them, and wait for the file system.
+  // These three take names as the codec gives them, and wait for the file system.
   void Erase(const BlockHash& stored_root, const BlockHash& stored_name);
   // The length that the block's header states; nullopt if there is no such block.
   std::optional<uint64_t> SealedBytes(const BlockHash& stored_root,
                                       const BlockHash& stored_name) const;
+  std::vector<BlockHash> RootsOf(const BlockHash& stored_owner) const;
+
+  const std::shared_ptr<RootOwners>& owners() const { return options_.owners; }
+  // Writes the note of a root that has an owner and blocks here. Returns 0 or the errno.
+  int NoteOwner(const BlockHash& root) const;
 
   // Waits until the directory has been read, for tests and measurements.
   void WaitUntilRead();

@@ -115,13 +115,30 @@ void NodeBlocks::Erase(const NodeKey& key) {
   if (disk_ != nullptr) disk_->Erase(key.root, key.name);
 }
 
-bool NodeBlocks::DropRoot(const BlockHash& root) {
+void NodeBlocks::Own(const BlockHash& owner, const BlockHash& root) {
+  const bool is_new = owners_->OwnerOf(root) != owner;
+  if (const auto forgotten = owners_->Add(root, owner)) EraseFromMemory(*forgotten);
+  if (is_new && disk_ != nullptr) disk_->NoteOwner(root);
+}
+
+void NodeBlocks::EraseFromMemory(const BlockHash& root) {
   table_.EraseRoot(root);
   for (const std::weak_ptr<Transfer>& each : arriving_) {
     if (const auto transfer = each.lock()) transfer->dropped |= transfer->key.root == root;
   }
   std::erase_if(unwritten_, [&](const DiskIndex::Entry& entry) { return entry.root == root; });
+}
+
+bool NodeBlocks::DropRoot(const BlockHash& root) {
+  EraseFromMemory(root);
+  for (const BlockHash& owned : owners_->RootsOf(root)) {
+    EraseFromMemory(owned);
+    if (disk_ != nullptr) disk_->DropRoot(owned);  // It may be writing the root's first block.
+  }
   if (disk_ == nullptr) return true;
+  for (const BlockHash& owned : disk_->RootsOf(root)) {
+    if (!owners_->OwnerOf(owned).has_value()) EraseFromMemory(owned);
+  }
   disk_->DropRoot(root);
   const std::vector<UnconfirmedDrop> drops = disk_->UnconfirmedDrops(root);
   return std::all_of(drops.begin(), drops.end(),

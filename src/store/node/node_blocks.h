@@ -82,6 +82,7 @@ class NodeBlocks {
   void Erase(const NodeKey& key);
   // False: the disk has failed to delete the blocks, and tries again.
   bool DropRoot(const BlockHash& root);
+  void Own(const BlockHash& owner, const BlockHash& root);
 
   // Takes the disk's answers, and gives it new blocks. True if an answer has come.
   bool Turn(TimeUs now);
@@ -97,6 +98,7 @@ class NodeBlocks {
   NodeNumbers numbers() const;  // Without those of the disk.
 
  private:
+  void EraseFromMemory(const BlockHash& root);
   void Follow(const std::shared_ptr<Transfer>& transfer);
   void TakeFromDisk(StoreLoad load, TimeUs now);
   void WriteToDisk();
@@ -104,6 +106,8 @@ class NodeBlocks {
   const BlockCodec codec_ = BlockCodec::ForNode();
   NodeTable table_;
   const std::unique_ptr<DiskStore> disk_;
+  const std::shared_ptr<RootOwners> owners_ =
+      disk_ != nullptr ? disk_->owners() : std::make_shared<RootOwners>();
   // Bytes of blocks that the disk has not written yet. Shared with their buffers.
   const std::shared_ptr<std::atomic<size_t>> writing_bytes_;
   std::deque<DiskIndex::Entry> unwritten_;

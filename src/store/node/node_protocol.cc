@@ -12,4 +12,10 @@ bool IsSamePassword(std::string_view given, std::string_view right) {
   return CRYPTO_memcmp(one.bytes.data(), other.bytes.data(), one.bytes.size()) == 0;
 }
 
+bool IsAcceptedPassword(std::string_view given, const std::vector<std::string>& passwords) {
+  bool accepted = passwords.empty();
+  for (const std::string& password : passwords) accepted |= IsSamePassword(given, password);
+  return accepted;
+}
+
 }  // namespace kvasir

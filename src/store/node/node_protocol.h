@@ -9,7 +9,8 @@
 //   KV.GET key bytes ms           The block; nil if it has another size or is not ready within `ms`.
 //   KV.SET key age_ms kind block  OK; nil if there is no memory. `kind` is NEW, or REPAIR if another
 //                                 node had the block and this one lacked it.
-//   KV.DROP root                  Deletes all blocks of the root.
+//   KV.DROP root                  Deletes all blocks of the root, and of the roots that it owns.
+//   KV.OWN owner root             Notes the owner of a root (store/root_owners.h).
 //   KV.MISSED count               So many blocks were meant for this node and were not stored.
 //   KV.RDMA address               The node's own address. Blocks then travel over RDMA (store/redis/rdma.h).
 //
@@ -24,6 +25,7 @@
 #include <optional>
 #include <string>
 #include <string_view>
+#include <vector>
 
 #include "kv/block_hash.h"
 
@@ -57,6 +59,8 @@ struct NodeKey {
 
 // Compares in a time that tells nothing about the right password.
 bool IsSamePassword(std::string_view given, std::string_view right);
+// True if `given` is one of `passwords`, or if there are none.
+bool IsAcceptedPassword(std::string_view given, const std::vector<std::string>& passwords);
 
 }  // namespace kvasir
 

@@ -40,7 +40,14 @@ StatusOr<std::unique_ptr<Descriptor>> ListenAt(const ServerAddress& address) {
   const SocketAddress& own = found->front();
   auto listener = std::make_unique<Descriptor>(
       socket(own.storage.ss_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0));
-  const int on = 1;
+  // "::" stands for all addresses, also those of IPv4, and also if the kernel has no others.
+  if (listener->get() < 0 && errno == EAFNOSUPPORT && address.host == "::") {
+    return ListenAt({"0.0.0.0", address.port});
+  }
+  const int on = 1, off = 0;
+  if (own.storage.ss_family == AF_INET6) {
+    setsockopt(listener->get(), IPPROTO_IPV6, IPV6_V6ONLY, &off, sizeof(off));
+  }
   // Without SO_REUSEADDR, a node that was stopped cannot use its port again for a minute.
   if (listener->get() < 0 ||
       setsockopt(listener->get(), SOL_SOCKET, SO_REUSEADDR, &on, sizeof(on)) != 0 ||
@@ -128,7 +135,13 @@ void NodeServer::Run() {
   sigset_t all;
   sigfillset(&all);
   pthread_sigmask(SIG_BLOCK, &all, nullptr);
+  uint64_t passwords_version = 0;
   while (!stopping_.load()) {
+    if (const uint64_t version = door_.passwords.version(); version != passwords_version) {
+      passwords_version = version;
+      std::erase_if(clients_,
+                    [](const Client& client) { return client.session->has_old_password(); });
+    }
     const TimeUs now = SteadyClock().Now();
     if (now >= accept_at_) Accept(now);
     const bool disk_answered = blocks_.Turn(now);

@@ -57,13 +57,17 @@ TimeUs NodeSession::Reply::wait_to() const {
 
 NodeSession::NodeSession(int socket, const NodeDoor& door, NodeBlocks& blocks, TimeUs now)
     : door_(door), blocks_(blocks), link_(socket), now_(now), give_up_at_(now + kStuck) {
-  if (door.tls.has_value()) link_.UseTls(door.tls->Accept(socket));
+  if (const std::optional<TlsContext> tls = door.tls.get()) link_.UseTls(tls->Accept(socket));
 }
 
 NodeSession::~NodeSession() {
   if (!logged_in_) return;
   --blocks_.totals().connections;
   --blocks_.totals().transports[std::string(link_.transport())];
+}
+
+bool NodeSession::has_old_password() const {
+  return logged_in_ && !IsAcceptedPassword(password_, door_.passwords.get());
 }
 
 bool NodeSession::awaits_disk() const {
@@ -158,12 +162,13 @@ Status NodeSession::LogIn(std::string_view name, const Words& words) {
   const bool is_auth = name == "AUTH";
   const bool has_password = words.size() == 2 || (words.size() == 3 && words[1] == "default");
   NodeNumbers& totals = blocks_.totals();
-  if (!door_.password.empty() &&
-      !(is_auth && has_password && IsSamePassword(words.back(), door_.password))) {
+  const std::string given = is_auth && has_password ? words.back() : "";
+  if (!IsAcceptedPassword(given, door_.passwords.get())) {
     totals.refused_logins += is_auth ? 1 : 0;
     Queue({is_auth ? "-WRONGPASS the password is wrong\r\n" : "-NOAUTH a password is needed\r\n"});
     return ++refusals_ < kMaxRefusals ? OkStatus() : InvalidArgument("too many attempts");
   }
+  password_ = given;
   if (!logged_in_) {
     if (totals.connections >= door_.max_connections) {
       return ResourceExhausted("too many connections; see the node's --max-connections");
@@ -200,6 +205,12 @@ std::optional<NodeSession::Reply> NodeSession::AnswerServer(std::string_view nam
     const std::optional<BlockHash> root = BlockHashFromHex(words[1]);
     if (!root.has_value()) return std::nullopt;
     return Reply{blocks_.DropRoot(*root) ? kRespOk : "-ERR its disk fails; see its log\r\n"};
+  }
+  if (name == "KV.OWN" && words.size() == 3) {
+    const auto owner = BlockHashFromHex(words[1]), root = BlockHashFromHex(words[2]);
+    if (!owner.has_value() || !root.has_value()) return std::nullopt;
+    blocks_.Own(*owner, *root);
+    return Reply{kRespOk};
   }
   if (name != "KV.MISSED" || !WordAsNumber(words[1]).has_value()) return std::nullopt;
   blocks_.totals().missed_copies += WordAsNumber(words[1]).value_or(0);

@@ -19,6 +19,7 @@
 #include <vector>
 
 #include "base/clock.h"
+#include "base/replaceable.h"
 #include "base/status.h"
 #include "store/node/node_blocks.h"
 #include "store/redis/rdma.h"
@@ -29,8 +30,8 @@ namespace kvasir {
 
 // What a node demands of its clients, and offers them.
 struct NodeDoor {
-  std::string password;  // Empty: every client is let in.
-  std::optional<TlsContext> tls;
+  Replaceable<std::vector<std::string>> passwords;  // None: every client is let in.
+  Replaceable<std::optional<TlsContext>> tls;       // A new one applies to new connections.
   std::shared_ptr<Rdma> rdma;
   size_t max_connections = 1024;
 };
@@ -49,6 +50,8 @@ class NodeSession {
   TimeUs AddEvents(std::vector<pollfd>* events);
 
   bool logged_in() const { return logged_in_; }
+  // Whether the client has logged in with a password that the node no longer has.
+  bool has_old_password() const;
   bool awaits_disk() const;
 
  private:
@@ -90,7 +93,8 @@ class NodeSession {
   TimeUs now_;
   TimeUs give_up_at_;  // If the client has not logged in, or a transfer does not move.
   bool logged_in_ = false;
-  int refusals_ = 0;  // Before the login.
+  std::string password_;  // That of the login.
+  int refusals_ = 0;      // Before the login.
   bool quitting_ = false;
   bool more_to_do_ = false;
 };

@@ -324,7 +324,8 @@ TEST_F(NodeStoreTest, AClientThatBreaksARuleLosesItsConnection) {
 }
 
 TEST_F(NodeStoreTest, NothingIsDoneBeforeTheLogin) {
-  door_.password = access_.password = "secret";
+  door_.passwords.Set({"secret"});
+  access_.passwords.Set({"secret"});
   StartNode();
   Connect();
   OfferAll(0, 4);
@@ -349,8 +350,22 @@ TEST_F(NodeStoreTest, NothingIsDoneBeforeTheLogin) {
   std::deque<RawClient> silent;
   for (int i = 0; i < 300; ++i) silent.emplace_back(port_);
   EXPECT_TRUE(OpenStore().ok()) << "connections without a login lock nobody out";
-  access_.password = "other";
+  access_.passwords.Set({"other"});
   EXPECT_THAT(std::string(OpenStore().status().message()), HasSubstr("--store-password-file"));
+}
+
+TEST_F(NodeStoreTest, APasswordChangesUnderItsClients) {
+  door_.passwords.Set({"old", "new"});
+  access_.passwords.Set({"old", "new"});
+  StartNode();
+  Connect();
+  OfferAll(0, 4);
+  const RawClient leaked(port_);
+  EXPECT_EQ(leaked.Ask({"AUTH", "old"}), "+OK\r\n");
+  door_.passwords.Set({"new"});
+  EXPECT_TRUE(Await([&] { return server_->numbers().refused_logins > 0; }));
+  EXPECT_EQ(LoadAll(0, 4).loaded, 8u);
+  EXPECT_EQ(server_->numbers().connections, 1u) << "the old password keeps no connection";
 }
 
 TEST_F(NodeStoreTest, AClientThatDoesNotReadHoldsLittleMemory) {

@@ -3,6 +3,7 @@
 #include <fcntl.h>
 #include <unistd.h>
 
+#include <algorithm>
 #include <cerrno>
 #include <filesystem>
 #include <span>
@@ -27,12 +28,13 @@ PendingDrops::PendingDrops(const std::string& directory, std::string_view addres
   }
 }
 
-Status PendingDrops::Add(const BlockHash& root) {
+Status PendingDrops::Add(const BlockHash& root, const std::optional<BlockHash>& owner) {
   MutexLock lock(mutex_);
   if (numbers_.size() >= kMaxCount && !numbers_.contains(root)) {
     return ResourceExhausted("a clear is not kept, because {} wait for the store", kMaxCount);
   }
   numbers_[root] = ++last_number_;
+  if (owner.has_value()) owners_[root] = *owner;
   if (path_start_.empty()) return OkStatus();
   // Under the lock, so that Confirm cannot come between the order and its file.
   const std::string path = path_start_ + ToHex(root);
@@ -53,12 +55,19 @@ void PendingDrops::Confirm(const Order& order) {
   const auto found = numbers_.find(order.root);
   if (found == numbers_.end() || found->second != order.number) return;
   numbers_.erase(found);
+  owners_.erase(order.root);
   if (!path_start_.empty()) ::unlink((path_start_ + ToHex(order.root)).c_str());
 }
 
 bool PendingDrops::Contains(const BlockHash& root) const {
   MutexLock lock(mutex_);
   return numbers_.contains(root);
+}
+
+bool PendingDrops::ContainsRootOf(const BlockHash& owner) const {
+  MutexLock lock(mutex_);
+  return std::any_of(owners_.begin(), owners_.end(),
+                     [&](const auto& each) { return each.second == owner; });
 }
 
 size_t PendingDrops::count() const {

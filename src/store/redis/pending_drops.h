@@ -35,13 +35,14 @@ class PendingDrops {
   PendingDrops(const std::string& directory, std::string_view address);
 
   // kResourceExhausted: there are kMaxCount orders, and this one is not kept. Other errors: it is
-  // kept, but not in a file.
-  Status Add(const BlockHash& root);
+  // kept, but not in a file. `owner` is the dropped root that has led to this one, if any.
+  Status Add(const BlockHash& root, const std::optional<BlockHash>& owner = std::nullopt);
   std::optional<Order> First() const;
   // Removes the order, unless its root was added again since.
   void Confirm(const Order& order);
 
   bool Contains(const BlockHash& root) const;
+  bool ContainsRootOf(const BlockHash& owner) const;
   size_t count() const;
 
  private:
@@ -49,6 +50,7 @@ class PendingDrops {
 
   mutable Mutex mutex_;
   std::map<BlockHash, uint64_t> numbers_ KV_GUARDED_BY(mutex_);  // By root.
+  std::map<BlockHash, BlockHash> owners_ KV_GUARDED_BY(mutex_);  // By root.
   uint64_t last_number_ KV_GUARDED_BY(mutex_) = 0;
 };
 

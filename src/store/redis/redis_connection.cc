@@ -151,13 +151,17 @@ Status RedisConnection::Connect(TimeUs now) {
 
 Status RedisConnection::Greet(TimeUs now) {
   if (url_.tls || access_.tls) {
-    KV_ASSIGN_OR_RETURN(
-        const TlsContext tls,
-        TlsContext::ForClient(access_.ca_file, access_.certificate_file, access_.key_file));
-    link_->UseTls(tls.Connect(link_->socket(), address_.host));
+    std::optional<TlsContext> tls = access_.certificates.get();
+    if (!tls.has_value()) {
+      KV_ASSIGN_OR_RETURN(tls, TlsContext::ForClient(""));
+    }
+    link_->UseTls(tls->Connect(link_->socket(), address_.host));
   }
   std::vector<std::vector<std::string>> commands;
-  const std::string& password = url_.password.empty() ? access_.password : url_.password;
+  std::string password = url_.password;
+  if (const auto passwords = access_.passwords.get(); password.empty() && !passwords.empty()) {
+    password = passwords[password_index_ % passwords.size()];
+  }
   if (!password.empty()) {
     commands.push_back({"AUTH", password});
     if (!url_.user.empty()) commands.back().insert(commands.back().begin() + 1, url_.user);
@@ -334,8 +338,12 @@ std::string RedisConnection::Explain(const Status& reason) const {
 
 void RedisConnection::Lose(const Status& reason, TimeUs now, std::vector<Ended>* ended) {
   const bool rdma_failed = state_ == State::kAskRdma || state_ == State::kTryRdma;
-  const bool reopen = rdma_failed || (ready() && now >= may_reopen_at_ &&
-                                      reason.code() != StatusCode::kDeadlineExceeded);
+  const bool has_other_password = reason.code() == StatusCode::kPermissionDenied &&
+                                  password_index_ + 1 < access_.passwords.get().size();
+  password_index_ = has_other_password ? password_index_ + 1 : 0;
+  const bool reopen =
+      rdma_failed || has_other_password ||
+      (ready() && now >= may_reopen_at_ && reason.code() != StatusCode::kDeadlineExceeded);
   rdma_problem_ = rdma_failed ? MessageOf(reason) : "";
   if (!reopen) {
     problem_ = Explain(reason);

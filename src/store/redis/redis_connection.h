@@ -130,6 +130,7 @@ class RedisConnection {
   TimeUs may_reopen_at_ = 0;  // Before that, a connection that is closed counts as failed.
   std::string problem_;
   bool refused_ = false;
+  size_t password_index_ = 0;  // Those before it were refused in this attempt.
   bool may_expire_ = true;
   std::string_view transport_;
   std::string rdma_problem_;  // While it is not empty, RDMA is not tried.

@@ -22,6 +22,7 @@ constexpr TimeUs kMapPause = 500'000;
 constexpr const char* kExpirySeconds = "2592000";
 constexpr std::string_view kKeyPrefix = "kvasir:{";
 constexpr size_t kShortNameDigits = 16;
+constexpr std::string_view kOwnsMark = ":owns-";
 
 // The slot of a key whose hash tag is `tag`: CRC-16/XMODEM.
 size_t RedisSlot(std::string_view tag) {
@@ -152,6 +153,7 @@ void RedisStore::Take(const StoreFind& find, TimeUs now) {
   const auto finding = std::make_shared<Finding>();
   finding->found = {find.ticket, std::vector<uint8_t>(find.names.size())};
   finding->group_count = find.group_count;
+  finding->root = find.root;
   if (is_node_) {
     FindInNode(find, finding);
   } else {
@@ -225,6 +227,7 @@ void RedisStore::EndQuestion(Finding* finding) {
   if (--finding->awaited > 0) return;
   std::vector<uint8_t>& groups = finding->found.groups;
   while (!groups.empty() && groups.back() == 0) groups.pop_back();
+  if (!groups.empty()) NoteOwner(finding->root);
   if (finding->found.ticket != 0) new_replies_.found.push_back(std::move(finding->found));
 }
 
@@ -307,6 +310,7 @@ void RedisStore::Take(StoreOffer offer, TimeUs now) {
     ++totals_.dropped_blocks;
     return;
   }
+  NoteOwner(offer.root);
   const auto kept = std::make_shared<StoreOffer>(std::move(offer));
   const std::span<const std::byte> sealed = kept->Sealed(codec_);
   RedisCommand command;
@@ -352,6 +356,23 @@ void RedisStore::Take(const StoreErase& erase, TimeUs now) {
     const std::string key = KeyStart(erase.root, erase.run) + ToHex(codec_.StoredName(name, 0));
     Send(OwnerOf(key), PlainCommand({"UNLINK", key}), /*urgent=*/true);
   }
+}
+
+// Urgent, so that the note arrives before its blocks.
+void RedisStore::NoteOwner(const BlockHash& root) {
+  const std::optional<BlockHash> owner = owners().OwnerOf(root);
+  if (!owner.has_value()) return;
+  const std::string owned = ToHex(codec_.StoredRoot(root)), by = ToHex(codec_.StoredRoot(*owner));
+  if (is_node_) return Send(owners_[0], PlainCommand({"KV.OWN", by, owned}), /*urgent=*/true);
+  const std::string key =
+      fmt::format("{}{}}}:{}{}{}", kKeyPrefix, owned.substr(0, kShortNameDigits),
+                  by.substr(0, kShortNameDigits), kOwnsMark, owned);
+  std::vector<std::string> words = {"SET", key, "1"};
+  Node* const node = OwnerOf(key);
+  if (node != nullptr && node->connection.may_expire()) {
+    words.insert(words.end(), {"EX", kExpirySeconds});
+  }
+  Send(node, PlainCommand(words), /*urgent=*/true);
 }
 
 // --- servers ----------------------------------------------------------------------------------------
@@ -487,6 +508,11 @@ void RedisStore::Scan(const ServerAddress& address, const std::string& cursor) {
   const auto take = [this, address](const RespReply& reply) {
     if (reply.elements.size() != 2) return false;
     for (const RespReply& key : reply.elements[1].elements) {
+      if (const size_t mark = key.text.find(kOwnsMark); mark != std::string::npos) {
+        const auto owned = BlockHashFromHex(key.text.substr(mark + kOwnsMark.size()));
+        if (owned.has_value() && !DropOwned(*owned))
+          continue;  // The note stays for the next clear.
+      }
       SendForSweep(address, {"UNLINK", key.text}, [](const RespReply& unlinked) {
         return unlinked.type == RespReply::Type::kNumber;
       });

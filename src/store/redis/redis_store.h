@@ -7,8 +7,13 @@
 // All three are names from the codec, in hexadecimal. NAME is the block's. RUN is the name of the
 // run's first block, and ROOT the root's, both cut to 16 digits. Redis hashes only the part in
 // braces, so a run is on one server of a cluster. Every command has one key, so it also works while
-// the key's slot is moving. The servers evict by themselves by any policy but noeviction:
-// a key expires 30 days after its last use. A storage node has keys and commands of its own (store/node/node_protocol.h).
+// the key's slot is moving. The servers evict by themselves by any policy but noeviction: a key expires
+// 30 days after its last use. A root with an owner (store/root_owners.h) also has the key
+//
+//   kvasir:{ROOT}:OWNER:owns-ROOT
+//
+// in which the last ROOT is not cut. It is written again whenever a block of the root is stored or found.
+// A storage node has keys and commands of its own (store/node/node_protocol.h).
 //
 // The store always answers, even if servers fail. A block that does not arrive in time is missing,
 // and a block that cannot be sent soon is dropped.
@@ -56,6 +61,7 @@ class RedisStore final : public ThreadedStore {
   };
   struct Finding {
     StoreReplies::Found found;
+    BlockHash root;
     uint32_t group_count = 1;
     size_t awaited = 1;  // Replies, and one more until all questions are sent.
 
@@ -103,6 +109,7 @@ class RedisStore final : public ThreadedStore {
   void ReturnLoad(const std::shared_ptr<Loading>& loading);
   void EndSet(const std::string& key, size_t bytes, const RespReply& reply);
 
+  void NoteOwner(const BlockHash& root);
   std::string KeyStart(const BlockHash& root, const BlockHash& run) const;
   Node* NodeAt(const ServerAddress& address);
   Node* OwnerOf(std::string_view key) const;

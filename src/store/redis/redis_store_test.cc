@@ -707,8 +707,7 @@ TEST_F(RedisStoreTest, SpeaksTlsWithServersWhoseCertificateIsTrusted) {
     redis.Cli("CONFIG SET tls-ca-cert-file " + file + ".crt tls-auth-clients yes");
     EXPECT_THAT(WhyNot(url), HasSubstr("give --store-client-cert"));
     RemoteStoreOptions options = {url, [](const std::string&) {}};
-    options.access.certificate_file = file + ".crt";
-    options.access.key_file = file;
+    options.access.certificates.Set(TlsContext::ForClient("", file + ".crt", file).value());
     store_ = RedisStore::Open(options, *codec_).value();
     EXPECT_EQ(LoadAll(0, 16).loaded, 32u);
     unsetenv("SSL_CERT_FILE");

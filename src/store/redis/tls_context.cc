@@ -4,6 +4,7 @@
 #include <openssl/ssl.h>
 
 #include <cstring>
+#include <ctime>
 
 #include "base/check.h"
 
@@ -62,6 +63,12 @@ StatusOr<TlsContext> TlsContext::ForServer(const std::string& certificate_file,
     return TlsFileError(key_file, "the certificate's private key, without a passphrase");
   }
   return tls;
+}
+
+int64_t TlsContext::expires_at() const {
+  std::tm end = {};
+  ASN1_TIME_to_tm(X509_get0_notAfter(SSL_CTX_get0_certificate(context_.get())), &end);
+  return ::timegm(&end);
 }
 
 TlsSession TlsContext::NewSession(int socket) const {

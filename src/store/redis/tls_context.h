@@ -3,6 +3,7 @@
 #ifndef KVASIR_STORE_REDIS_TLS_CONTEXT_H_
 #define KVASIR_STORE_REDIS_TLS_CONTEXT_H_
 
+#include <cstdint>
 #include <memory>
 #include <string>
 
@@ -27,6 +28,9 @@ class TlsContext {
                                         const std::string& key_file = "");
   static StatusOr<TlsContext> ForServer(const std::string& certificate_file,
                                         const std::string& key_file);
+
+  // When the own certificate expires, in Unix time. REQUIRES: there is one.
+  int64_t expires_at() const;
 
   // The handshake happens with the first read or write. The certificate must name `host`.
   TlsSession Connect(int socket, const std::string& host) const;

@@ -1,0 +1,49 @@
+#include "api/keys/owned_roots.h"
+
+#include <optional>
+
+#include "engine/engine.h"
+
+namespace kvasir {
+namespace {
+
+// Stores keep notes under this name, so it must stay the same in all releases. No salt of a request
+// begins with these letters.
+BlockHash OwnerOfClient(const ApiCall& call, const std::string& client_id) {
+  return call.model->root("owner " + call.service.SaltOf(call.tenant, client_id));
+}
+
+void RemoveFromMemory(Engine& engine, const BlockHash& root) {
+  constexpr uint32_t kBlocksInTurn = 64;
+  for (BlockStore* store : engine.stores()) {
+    if (store->kind() == BlockStore::Kind::kHost) store->DropRoot(root);
+  }
+  // An engine that refuses this is stopping, or so busy that it soon evicts its oldest blocks anyway.
+  (void)engine.Ask(
+      [root, next = std::optional(KvCursor())](const StatusOr<KvCache*>& cache, TimeUs) mutable {
+        if (cache.ok()) next = (*cache)->listing().Clear(root, *next, kBlocksInTurn).next;
+        return !cache.ok() || !next.has_value();
+      });
+}
+
+}  // namespace
+
+void NoteUseOfSalt(const ApiCall& call, const std::string& cache_salt, const BlockHash& root) {
+  // A router sends the client's id as the salt of requests that have none.
+  const std::string client_id = RouterClientOf(call.request()).id;
+  if (cache_salt == client_id) return;
+  if (const auto forgotten = call.model->owners->Add(root, OwnerOfClient(call, client_id))) {
+    RemoveFromMemory(*call.model->engine, *forgotten);
+  }
+}
+
+std::vector<BlockHash> AllRootsOf(const ApiCall& call) {
+  const std::string client_id = RouterClientOf(call.request()).id;
+  const BlockHash owner = OwnerOfClient(call, client_id);
+  std::vector<BlockHash> roots = call.model->owners->RootsOf(owner);
+  roots.push_back(call.model->root(call.service.SaltOf(call.tenant, client_id)));
+  roots.push_back(owner);
+  return roots;
+}
+
+}  // namespace kvasir

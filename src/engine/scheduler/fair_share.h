@@ -1,0 +1,47 @@
+// FairShare: whether a request may join a queue that others have filled.
+//
+// The tenants with requests have equal shares of the places, and so have the clients of one tenant. A
+// client below its share is admitted even if that overfills the queue. The alternative is to take a
+// place back, but its request may have begun a reply. Those above their share are refused until the
+// queue has room again.
+// Thread: one.
+#ifndef KVASIR_ENGINE_SCHEDULER_FAIR_SHARE_H_
+#define KVASIR_ENGINE_SCHEDULER_FAIR_SHARE_H_
+
+#include <cstddef>
+#include <cstdint>
+#include <set>
+
+namespace kvasir {
+
+class FairShare {
+ public:
+  // For a new request of this client.
+  FairShare(uint32_t tenant, uint64_t client)
+      : tenant_(tenant), client_(client), tenants_{tenant}, clients_{client} {}
+
+  // Counts the places of an accepted request.
+  void Add(uint32_t tenant, uint64_t client, size_t places) {
+    tenants_.insert(tenant);
+    if (tenant != tenant_) return;
+    clients_.insert(client);
+    if (client == client_) own_places_ += places;
+  }
+
+  // False if the client is alone.
+  bool IsBelowShareOf(size_t all_places) const {
+    const size_t share_count = tenants_.size() * clients_.size();
+    return share_count > 1 && own_places_ * share_count < all_places;
+  }
+
+ private:
+  const uint32_t tenant_;
+  const uint64_t client_;
+  std::set<uint32_t> tenants_;
+  std::set<uint64_t> clients_;  // Those of tenant_.
+  size_t own_places_ = 0;
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_ENGINE_SCHEDULER_FAIR_SHARE_H_
