@@ -501,7 +501,10 @@ void HandleKvClear(const ApiCall& call) {
         return !next.has_value();
       },
       [clearing, pending] {
-        for (const BlockHash& root : clearing->roots) pending->model->engine->DropStored(root);
+        for (const BlockHash& root : clearing->roots) {
+          pending->service.responses().Clear(root);
+          pending->model->engine->DropStored(root);
+        }
         ReplyWhenDropped(*pending, clearing);
       });
 }

@@ -19,11 +19,13 @@ void RemoveFromMemory(Engine& engine, const BlockHash& root) {
     if (store->kind() == BlockStore::Kind::kHost) store->DropRoot(root);
   }
   // An engine that refuses this is stopping, or so busy that it soon evicts its oldest blocks anyway.
-  (void)engine.Ask(
-      [root, next = std::optional(KvCursor())](const StatusOr<KvCache*>& cache, TimeUs) mutable {
-        if (cache.ok()) next = (*cache)->listing().Clear(root, *next, kBlocksInTurn).next;
-        return !cache.ok() || !next.has_value();
-      });
+  (void)engine.Ask([&engine, root, next = std::optional(KvCursor())](
+                       const StatusOr<KvCache*>& cache, TimeUs now) mutable {
+    if (!cache.ok()) return true;
+    engine.StopTransfers(root, now);
+    next = (*cache)->listing().Clear(root, *next, kBlocksInTurn).next;
+    return !next.has_value();
+  });
 }
 
 }  // namespace
@@ -33,6 +35,7 @@ void NoteUseOfSalt(const ApiCall& call, const std::string& cache_salt, const Blo
   const std::string client_id = RouterClientOf(call.request()).id;
   if (cache_salt == client_id) return;
   if (const auto forgotten = call.model->owners->Add(root, OwnerOfClient(call, client_id))) {
+    call.service.responses().Clear(*forgotten);
     RemoveFromMemory(*call.model->engine, *forgotten);
   }
 }
