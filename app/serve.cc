@@ -422,6 +422,7 @@ class ServeCommand : public Command {
     needs.max_rows = scheduler_.max_batch_tokens;
     needs.request_bytes = request_bytes_;
     needs.draft = scheduler_.speculate.draft;
+    needs.own_head = scheduler_.speculate.Needs().own_head;
     needs.check_layout = [this](const KvLayout& layout) { return stores_.CheckSizes(layout); };
     // The line waits for the checks of the model, so that no mistake follows it.
     std::once_flag said;
@@ -515,6 +516,7 @@ class ServeCommand : public Command {
         flags_.kv_strategy,
         model.gpu() != nullptr ? model.gpu()->name()
                                : Counted(model.team().worker_count(), "thread")));
+    if (model.head() != nullptr) Announce("a draft head guesses");
     if (const LoadedModel* draft = model.draft()) {
       Announce(fmt::format("the draft {} guesses, with another {} of KV memory",
                            scheduler_.speculate.draft.shown(), ShownBytes(draft->kv_bytes())));

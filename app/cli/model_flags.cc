@@ -11,6 +11,7 @@
 #include "base/byte_size.h"
 #include "base/machine_share.h"
 #include "base/worker_team.h"
+#include "cli/head_plan.h"
 #include "cli/model_path.h"
 #include "cli/model_room.h"
 #include "cli/option_values.h"
@@ -130,15 +131,48 @@ uint64_t WeightBytesOf(const GgufFile& file) {
   return std::max(file.file_bytes(), file.tensor_bytes());
 }
 
-// Reads what the model must know of its draft before it is loaded.
-Status OpenDraft(const ModelPath& path, OpenedModel* opened, LoadedModelOptions* options) {
+// Reads what the model must know of its draft before it is loaded. A draft head goes to `head`.
+Status OpenDraft(const ModelFlags& flags, const ModelPath& path, OpenedModel* opened,
+                 LoadedModelOptions* options, HeadPlan* head) {
   KV_ASSIGN_OR_RETURN(opened->draft_source, ModelSource::Open(path));
   PrintWarnings(*opened->draft_source);
+  if (DraftHeadFile::IsAloneIn(opened->draft_source->gguf())) {
+    KV_ASSIGN_OR_RETURN(*head,
+                        HeadPlan::Find(flags, *opened->source, std::move(opened->draft_source),
+                                       options->context_tokens));
+    options->head = head->file;
+    return OkStatus();
+  }
   StatusOr<DraftOutline> outline = DraftOutline::Read(opened->draft_source->gguf());
   if (!outline.ok()) return opened->draft_source->Explain(outline.status());
   outline->path = path.shown();
   options->draft = std::make_shared<const DraftOutline>(*std::move(outline));
   return OkStatus();
+}
+
+void WarnOfNoHead(const Status& why) {
+  if (!why.ok()) LogLine(fmt::format("the model's draft head is left out: {}", MessageOf(why)));
+}
+
+// The model's own head gets only memory that nothing else needs.
+HeadPlan PlanOwnHead(const ModelFlags& flags, const OpenNeeds& needs, const ModelSource& source,
+                     LoadedModelOptions* options) {
+  StatusOr<HeadPlan> head = HeadPlan::Find(flags, source, nullptr, options->context_tokens);
+  WarnOfNoHead(head.status());
+  if (!head.ok() || head->file == nullptr) return {};
+  // While it is loaded, it may lie in memory twice.
+  const uint64_t taken =
+      WeightBytesOf(source.gguf()) + 2 * head->file->weight_bytes() + needs.request_bytes;
+  // A folder is mapped a second time for it, and stays so while the model is loaded.
+  const uint64_t kv_bytes = options->kv_bytes != 0 ? options->kv_bytes : options->kv_bytes_cap;
+  if (head->own_source != nullptr && FreeAddressBytes() < taken + kv_bytes) {
+    WarnOfNoHead(ResourceExhausted("`ulimit -v` leaves no room for it"));
+    return {};
+  }
+  const uint64_t room = std::min({ContainerBytes(), FreeAddressBytes(), MemoryBytes()});
+  options->head = head->file;
+  options->head_room_bytes = room - std::min(room, taken);
+  return *std::move(head);
 }
 
 // A model that has no valid layout passes here. Loading it says what is wrong.
@@ -189,6 +223,7 @@ Status LoadWithEncoder(const ModelFlags& flags, const OpenNeeds& needs, uint64_t
     LoadedModelOptions beside = options;
     beside.kv_bytes_cap = std::min(
         options.kv_bytes_cap, RoomUnderLimits(weight_bytes + plan->bytes, needs.request_bytes));
+    beside.head_room_bytes -= std::min(beside.head_room_bytes, plan->bytes);
     beside.limits.max_rows = std::max(
         options.limits.max_rows, plan->whole_rows + (plan->whole_rows > 0) * needs.max_sequences);
     why = CheckRoomBeside(
@@ -329,13 +364,20 @@ StatusOr<OpenedModel> OpenModel(const ModelFlags& flags, const OpenNeeds& needs)
     options.thread_count = ThreadCountFor(WeightCountOf(source.gguf()), options.thread_count);
   }
   uint64_t weight_bytes = WeightBytesOf(source.gguf());
-  if (!needs.draft.path.empty()) {
-    KV_RETURN_IF_ERROR(WithPrefix(OpenDraft(needs.draft, &opened, &options), "--draft"));
-    weight_bytes += WeightBytesOf(opened.draft_source->gguf());
+  const bool has_draft = !needs.draft.path.empty();
+  HeadPlan head;
+  if (has_draft) {
+    KV_RETURN_IF_ERROR(
+        WithPrefix(OpenDraft(flags, needs.draft, &opened, &options, &head), "--draft"));
+    weight_bytes += WeightBytesOf((head.source ? *head.source : *opened.draft_source).gguf());
   }
   options.kv_bytes_cap =
       std::min(options.kv_bytes_cap, RoomUnderLimits(weight_bytes, needs.request_bytes));
+  if (!has_draft && needs.own_head) head = PlanOwnHead(flags, needs, source, &options);
   KV_RETURN_IF_ERROR(LoadWithEncoder(flags, needs, weight_bytes, options, opened));
+  const Status head_loaded = head.file == nullptr ? OkStatus() : head.Load(*opened.model);
+  if (has_draft) KV_RETURN_IF_ERROR(WithPrefix(head_loaded, "--draft"));
+  WarnOfNoHead(head_loaded);
   if (opened.draft_source == nullptr) return opened;
   const auto load_draft = [&](const LoadedModelOptions& connected) {
     return opened.model->LoadDraft(opened.draft_source->gguf(), connected);

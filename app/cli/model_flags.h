@@ -62,6 +62,7 @@ struct OpenNeeds {
   std::string context_advice;                 // Advice for the user if context_tokens do not fit.
   uint64_t request_bytes = 0;  // What the requests of clients may take beside the model.
   ModelPath draft;             // A draft model on this machine; without a path: none.
+  bool own_head = false;       // Without that, the model's draft head is loaded if it has one.
   // Judges the layout of the KV before the weights are read. Its error ends the opening.
   std::function<Status(const KvLayout&)> check_layout;
   // Called at most once, when the file and the flags have passed their checks and weights are read.

@@ -20,6 +20,7 @@
 #include "io/home_path.h"
 #include "io/mapped_parts.h"
 #include "model/config/model_config.h"
+#include "model/draft/head_file.h"
 #include "pull_progress.h"
 
 namespace kvasir {
@@ -292,6 +293,7 @@ StatusOr<ModelPath> OutlineTyped(const std::string& typed, const std::string& mo
 
 // What loading would find before it reads the weights.
 Status CheckLoadable(const ModelSource& source) {
+  if (DraftHeadFile::IsAloneIn(source.gguf())) return OkStatus();  // Its model will judge it.
   KV_RETURN_IF_ERROR(ReadModelConfig(source.gguf()).status());
   KV_RETURN_IF_ERROR(TextModel::Load(source.gguf()).status());
   return CheckRoomFor(source);

@@ -24,8 +24,9 @@ void SpeculationFlag::Register(Options& options) {
       .Group("Speculation");
   options
       .Add("--draft", &draft.path,
-           "Also guess with this small model of the same vocabulary, given like MODEL; the answer "
-           "is the same")
+           "Also guess with this small model of the same vocabulary or this Gemma 4 assistant, "
+           "given "
+           "like MODEL (default: the model's MTP layer); the answer is the same")
       .Type("MODEL")
       .Group("Speculation");
 }
@@ -49,6 +50,7 @@ OpenNeeds SpeculationFlag::Needs() const {
   OpenNeeds needs;
   if (value() != Speculation::kOff) needs.max_logits_rows = 1 + kMaxDraftTokens;
   needs.draft = draft;
+  needs.own_head = value() != Speculation::kOff;
   return needs;
 }
 

@@ -22,6 +22,7 @@ namespace kvasir {
   X(Gemma2) \
   X(Gemma3) \
   X(Gemma4) \
+  X(Gemma4Assistant) \
   X(Glm4Moe) \
   X(GptOss) \
   X(Granite) \
@@ -120,7 +121,8 @@ StatusOr<FolderModel> ReadFolderModel(std::string_view config_json) {
   const FolderWeights weights = ReadFolderWeights(outer);
   HubConfig text = outer;
   if (outer.Has("text_config")) {
-    text = outer.Child("text_config").WithDefaults(outer, {"model_type", "tie_word_embeddings"});
+    text = outer.Child("text_config")
+               .WithDefaults(outer, {"model_type", "tie_word_embeddings", "backbone_hidden_size"});
     family = HubFamilyOf(text);
     ReadTask(text);
   }

@@ -215,6 +215,7 @@ Status ModelSource::OpenFolder() {
   std::swap(files_.front(), files_.back());
   TensorTable table(tensors, LayerCountOf(model.config), model.weights.fp8);
   WarnOfUnusedLayers(model.config, table, warnings_);
+  has_mtp_folder_ = !MtpLayerOf(tensors).empty();
   if (model.family->map_tensors != nullptr) model.family->map_tensors(model.config, table);
   if (model.classifies) table.Model("score.weight", kClassifierTensor);
   const bool is_tied = model.config.Flag("tie_word_embeddings", true);
@@ -301,6 +302,31 @@ Status ModelSource::OpenEncoderFolder() {
   KV_ASSIGN_OR_RETURN(const auto views, table.Finish());
   KV_ASSIGN_OR_RETURN(folder_, FolderView::Create(metadata, {}, views, 0,
                                                   [this](auto range) { ReleasePages(range); }));
+  gguf_ = folder_->gguf();
+  return OkStatus();
+}
+
+StatusOr<std::unique_ptr<ModelSource>> ModelSource::OpenMtpLayer(const std::string& folder) {
+  std::unique_ptr<ModelSource> source(new ModelSource());
+  source->path_ = source->shown_ = folder;
+  KV_RETURN_IF_ERROR(WithPrefix(source->OpenMtpOfFolder(), folder));
+  return source;
+}
+
+Status ModelSource::OpenMtpOfFolder() {
+  KV_ASSIGN_OR_RETURN(const auto config_json, MapFile("config.json"));
+  KV_ASSIGN_OR_RETURN(const std::string text,
+                      DecodeText(std::string(config_json.value_or("")), LineEnds::kKeep));
+  KV_ASSIGN_OR_RETURN(const FolderModel model, ReadFolderModel(text));
+  KV_ASSIGN_OR_RETURN(const std::vector<Safetensor> all, MapWeights());
+  const std::vector<Safetensor> tensors = MtpLayerOf(all);
+  TensorTable table(tensors, 1, model.weights.fp8);
+  table.Skip("layers.0.embed_tokens.");  // These two are copies of the model's.
+  table.Skip("layers.0.shared_head.head.");
+  if (model.family->map_tensors != nullptr) model.family->map_tensors(model.config, table);
+  KV_ASSIGN_OR_RETURN(const auto views, table.Finish());
+  KV_ASSIGN_OR_RETURN(
+      folder_, FolderView::Create({}, {}, views, 0, [this](auto range) { ReleasePages(range); }));
   gguf_ = folder_->gguf();
   return OkStatus();
 }

@@ -48,6 +48,8 @@ class ModelSource {
   static StatusOr<std::unique_ptr<ModelSource>> Open(const ModelPath& model);
   // An mmproj file, or the encoder of a hub folder presented as one. Null if the folder has none.
   static StatusOr<std::unique_ptr<ModelSource>> OpenEncoder(const std::string& path);
+  // The MTP layer of a hub folder, as a file of its own. So it does not enter the model's digest.
+  static StatusOr<std::unique_ptr<ModelSource>> OpenMtpLayer(const std::string& folder);
   ~ModelSource();
 
   const GgufFile& gguf() const { return *gguf_; }
@@ -56,6 +58,8 @@ class ModelSource {
   bool is_folder() const { return !files_.empty(); }
   // A folder's tensors that text does not need: those for images, sound and drafts, and copies.
   uint32_t skipped_tensor_count() const { return skipped_tensor_count_; }
+  // Whether the model is a folder with an MTP layer, or was quantized from one.
+  bool has_mtp_folder() const { return original_ ? original_->has_mtp_folder_ : has_mtp_folder_; }
   // What the user should know although the model works, one line each.
   const std::vector<std::string>& warnings() const { return warnings_; }
 
@@ -78,6 +82,7 @@ class ModelSource {
   static StatusOr<std::unique_ptr<ModelSource>> Open(const std::string& path,
                                                      const std::string& shown);
   Status OpenFolder();
+  Status OpenMtpOfFolder();
   Status OpenEncoderFolder();
   Status WidenTensors();
   const ConvertedTensors& converted() const;
@@ -97,6 +102,7 @@ class ModelSource {
   std::optional<GgufFile> gguf_;
   std::vector<std::string> warnings_;
   uint32_t skipped_tensor_count_ = 0;
+  bool has_mtp_folder_ = false;
 };
 
 }  // namespace kvasir

@@ -6,6 +6,7 @@
 #include "base/worker_team.h"
 #include "gguf/tokenizer_fields.h"
 #include "kernels/weights/encoder.h"
+#include "model/config/assistant.h"
 #include "model/config/model_config.h"
 #include "text/tokenizer/tokenizer.h"
 
@@ -109,7 +110,7 @@ class TensorWriter {
 };
 
 Status CheckUsable(const GgufFile& gguf) {
-  KV_RETURN_IF_ERROR(ReadModelConfig(gguf).status());
+  if (!IsAssistant(gguf)) KV_RETURN_IF_ERROR(ReadModelConfig(gguf).status());
   KV_ASSIGN_OR_RETURN(const TokenizerFields fields, ReadTokenizerFields(gguf));
   return Tokenizer::Create(fields).status();
 }

@@ -40,7 +40,18 @@ constexpr Renaming kUsualLayerNames[] = {
     {"mlp.shared_experts.gate_proj", "ffn_gate_shexp"},
     {"mlp.shared_experts.up_proj", "ffn_up_shexp"},
     {"mlp.shared_experts.down_proj", "ffn_down_shexp"},
+    {"eh_proj", "nextn.eh_proj"},
+    {"enorm", "nextn.enorm"},
+    {"hnorm", "nextn.hnorm"},
+    {"shared_head.norm", "nextn.shared_head_norm"},
 };
+
+// The beginnings of Qwen's names for an MTP layer's tensors, and those of the other families.
+constexpr Renaming kQwenMtpNames[] = {{"mtp.layers.0.", ""},
+                                      {"mtp.fc.", "eh_proj."},
+                                      {"mtp.pre_fc_norm_embedding.", "enorm."},
+                                      {"mtp.pre_fc_norm_hidden.", "hnorm."},
+                                      {"mtp.norm.", "shared_head.norm."}};
 
 constexpr std::string_view kPrefixesBesideText[] = {
     "visual.",      "vision_", "embed_vision.", "multi_modal_projector.", "mm_projector.", "audio_",
@@ -74,6 +85,28 @@ bool IsNeverNeeded(std::string_view name) {
 }
 
 }  // namespace
+
+std::vector<Safetensor> MtpLayerOf(std::span<const Safetensor> tensors) {
+  std::optional<uint32_t> first;
+  for (const Safetensor& tensor : tensors) {
+    const std::optional<uint32_t> layer = LayerOfSource(WithoutWrappers(tensor.name));
+    if (layer.has_value() && tensor.name.ends_with(".eh_proj.weight")) {
+      first = std::min(*layer, first.value_or(*layer));
+    }
+  }
+  const std::string own = fmt::format("layers.{}.", first.value_or(0));
+  const Renaming usual[] = {{own, ""}};
+  std::vector<Safetensor> layer;
+  for (const Safetensor& tensor : tensors) {
+    const std::string_view name = WithoutWrappers(tensor.name);
+    for (const auto& [from, to] :
+         first.has_value() ? std::span<const Renaming>(usual) : kQwenMtpNames) {
+      if (!name.starts_with(from)) continue;
+      layer.emplace_back(tensor).name = fmt::format("layers.0.{}{}", to, name.substr(from.size()));
+    }
+  }
+  return layer;
+}
 
 TensorChange InterleavedPairs(uint64_t head_dim) {
   return [head_dim](const TensorView& rows) {

@@ -34,6 +34,9 @@ TensorChange InterleavedPairs(uint64_t head_dim);
 TensorChange HalfOfRows(uint64_t half);      // 0 or 1, of a matrix or of each expert's.
 TensorView PlusOne(const TensorView& norm);  // For norms that multiply by 1 + w.
 
+// The tensors of a folder's first MTP layer, named as if it were layer 0. Empty if it has none.
+std::vector<Safetensor> MtpLayerOf(std::span<const Safetensor> tensors);
+
 class TensorTable {
  public:
   // `tensors` must outlive the table and its views. Tensors for images and sound are skipped, and so

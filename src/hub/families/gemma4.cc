@@ -3,10 +3,18 @@
 #include <algorithm>
 
 #include "hub/families/shared.h"
+#include "model/config/assistant.h"
 #include "model/config/model_config.h"
 
 namespace kvasir {
 namespace {
+
+constexpr std::string_view kBackboneKey = "backbone_hidden_size";  // Only assistants have it.
+
+uint32_t Gemma4SharingLayers(const HubConfig& config) {
+  const uint32_t sharing = config.Count("num_kv_shared_layers", 0);
+  return config.Has(kBackboneKey) ? LayerCountOf(config) : sharing;
+}
 
 std::vector<bool> Gemma4Windows(const HubConfig& config) {
   std::vector<bool> windowed = LayersOfType(config, {"sliding_attention"}, {"full_attention"});
@@ -62,7 +70,7 @@ void Gemma4Keys(const HubConfig& config, FamilyKeys& keys) {
   keys.Bools("attention.sliding_window_pattern", windowed);
   keys.Uint("attention.sliding_window", config.Size("sliding_window"));
   keys.Uint("embedding_length_per_layer_input", config.Count("hidden_size_per_layer_input", 0));
-  const uint32_t sharing = config.Count("num_kv_shared_layers", 0);
+  const uint32_t sharing = Gemma4SharingLayers(config);
   keys.Uint("attention.shared_kv_layers", sharing);
   if (config.Flag("use_double_wide_mlp", false)) {
     const uint32_t width = std::min(config.Size("intermediate_size"), kMaxWidth + 1);
@@ -77,9 +85,16 @@ void Gemma4Keys(const HubConfig& config, FamilyKeys& keys) {
   if (config.Flag("enable_moe_block", false)) WriteExperts(config, keys);
   if (config.Text("use_bidirectional_attention", "") == "all")
     config.Refuse("use_bidirectional_attention");
+  if (!config.Has(kBackboneKey)) return;
+  keys.architecture = kAssistantArchitecture;
+  keys.Uint("embedding_length_out", config.Size(kBackboneKey));
+  keys.Uint("nextn_predict_layers", LayerCountOf(config));
 }
 
 void Gemma4Tensors(const HubConfig& config, TensorTable& table) {
+  table.Model("pre_projection", "nextn.pre_projection");
+  table.Model("post_projection", "nextn.post_projection");
+  table.Skip("masked_embedding.");
   table.Model("embed_tokens_per_layer", "per_layer_token_embd");
   table.Model("per_layer_model_projection", "per_layer_model_proj");
   table.Model("per_layer_projection_norm", "per_layer_proj_norm");
@@ -99,7 +114,7 @@ void Gemma4Tensors(const HubConfig& config, TensorTable& table) {
   table.Layers("experts.gate_up_proj", "ffn_gate_up_exps.weight");
   table.Layers("experts.down_proj", "ffn_down_exps.weight");
   // Layers that read another layer's KV may have matrices for their own, which nothing uses.
-  const uint32_t sharing = std::min(config.Count("num_kv_shared_layers", 0), table.layer_count());
+  const uint32_t sharing = std::min(Gemma4SharingLayers(config), table.layer_count());
   const std::vector<bool> windowed = Gemma4Windows(config);
   for (uint32_t i = 0; i < table.layer_count() - sharing; ++i) {
     // Without this matrix, V would be taken from K's.
@@ -119,5 +134,8 @@ extern const HubFamily kGemma4Folder = {
     R"({"rms_norm_eps": 1e-6, "head_dim": 256, "sliding_window": 512})",
     Gemma4Keys,
     Gemma4Tensors};
+// Only the outer model_type; that of the text_config is the one above.
+extern const HubFamily kGemma4AssistantFolder = {
+    {"gemma4_assistant", "gemma4_unified_assistant"}, "{}", Gemma4Keys, Gemma4Tensors};
 
 }  // namespace kvasir

@@ -71,6 +71,9 @@ void MapDeltaNorms(TensorTable& table) {
   table.Layers("self_attn.q_norm", "attn_q_norm", PlusOne);
   table.Layers("self_attn.k_norm", "attn_k_norm", PlusOne);
   table.Layers("linear_attn.norm", "ssm_norm");
+  table.Layers("enorm", "nextn.enorm", PlusOne);
+  table.Layers("hnorm", "nextn.hnorm", PlusOne);
+  table.Layers("shared_head.norm", "nextn.shared_head_norm", PlusOne);
 }
 
 void Qwen35Tensors(const HubConfig& config, TensorTable& table) {
