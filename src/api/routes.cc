@@ -62,10 +62,25 @@ constexpr ApiRoute kRoutes[] = {
      kPage | kNoKey | kWhileLoading | kNotLogged},
 };
 
+// True if the server has no parent. The time does not depend on where the secrets differ.
+bool IsFromParent(const HttpRequest& request, std::string_view pass) {
+  const std::string* const shown = request.headers.Find(kParentField);
+  if (pass.empty() || shown == nullptr || shown->size() != pass.size()) return pass.empty();
+  int difference = 0;
+  for (size_t i = 0; i < pass.size(); ++i) difference |= pass[i] ^ (*shown)[i];
+  return difference == 0;
+}
+
 void Dispatch(ApiService& service, const ApiRoute& route, std::shared_ptr<HttpExchange> exchange) {
   const std::optional<uint32_t> tenant = service.TenantOf(exchange->request());
   ApiCall call = {service, route, std::move(exchange), service.model(), tenant.value_or(0)};
   if (tenant.has_value()) call.key_name = service.KeyNameOf(*tenant, call.request());
+  if (!IsFromParent(call.request(), service.options().parent_pass)) {
+    ApiError error =
+        BadField("", "Use the address of the `kvasir serve` that has started this server");
+    error.status = 403;
+    return call.Fail(error);
+  }
   if (const std::optional<ApiError> error = CheckSetup(call.request(), service.setup_tag())) {
     return call.Fail(*error);
   }

@@ -41,6 +41,7 @@ class ApiService {
     bool hides_other_keys = false;   // GET /metrics has only the counts of the request's key.
     TimeUs request_timeout_us = 0;   // Longest a request may take; 0: no limit.
     size_t max_text_bytes = size_t{16} << 20;  // The limit for a body without its images.
+    std::string parent_pass;  // Not empty: only requests with it in kParentField are answered.
     std::string version;
     bool log_prompts = false;
     bool kv_show_text = false;  // GET /v1/kv says what the cached tokens spell.

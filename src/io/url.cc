@@ -77,6 +77,17 @@ std::string WithEncodedSlashes(std::string_view text) {
   return encoded;
 }
 
+std::string QueryValue(std::string_view query, std::string_view name) {
+  const std::string start = fmt::format("&{}=", name);
+  const std::string all = fmt::format("&{}&", query);
+  const size_t found = all.rfind(start);
+  if (found == std::string::npos) return "";
+  const size_t begin = found + start.size();
+  std::string value = all.substr(begin, all.find('&', begin) - begin);
+  std::replace(value.begin(), value.end(), '+', ' ');
+  return PercentDecoded(value);
+}
+
 std::string PercentDecoded(std::string_view text) {
   if (text.empty()) return {};  // To libcurl, length 0 means that the text ends with a zero byte.
   int size = 0;

@@ -74,6 +74,9 @@ std::string WithEncodedSlashes(std::string_view text);
 // Replaces "%40" by "@", and so on.
 std::string PercentDecoded(std::string_view text);
 
+// The value of the last parameter `name` in a query; empty if there is none.
+std::string QueryValue(std::string_view query, std::string_view name);
+
 }  // namespace kvasir
 
 #endif  // KVASIR_IO_URL_H_

@@ -118,6 +118,15 @@ KvPin KvPins::PinPath(uint32_t cached_tokens, KvPinTerms terms) {
   return result;
 }
 
+std::vector<KvPinEntry> KvPins::List() const {
+  std::vector<KvPinEntry> entries;
+  for (const Record& pin : pins_) {
+    entries.push_back(
+        {tree_.hash(tree_.root(pin.node)), tree_.hash(pin.node), pin.until, pin.owner});
+  }
+  return entries;
+}
+
 bool KvPins::Unpin(const BlockHash& root, const BlockHash& hash) {
   const std::optional<size_t> index = IndexOf(tree_.FindNode(root, hash).value_or(kNoNode));
   if (index.has_value()) End(*index);

@@ -49,6 +49,13 @@ struct KvPin {
   bool of_states = false;  // It is the group of states.
 };
 
+struct KvPinEntry {
+  BlockHash root;
+  BlockHash hash;
+  TimeUs until = 0;
+  uint32_t owner = 0;
+};
+
 class KvPins {
  public:
   static constexpr uint32_t kMaxPins = 256;
@@ -65,6 +72,8 @@ class KvPins {
   bool Unpin(const BlockHash& root, const BlockHash& hash);
   // Ends the pin that holds the longest prefix of the prompt; returns its name.
   std::optional<BlockHash> Unpin(const KvPrompt& prompt);
+
+  std::vector<KvPinEntry> List() const;
 
   // Ends the pins whose time is over.
   void Expire(TimeUs now);

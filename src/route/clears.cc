@@ -62,6 +62,12 @@ void Clears::Handle(const std::shared_ptr<HttpExchange>& exchange) {
   if (const std::optional<ApiError> error = ParseKvClearRequest(exchange->request().body, &order)) {
     return ReplyRouteError(*exchange, *error);
   }
+  if (host_ != nullptr) {
+    const std::string model = std::exchange(order.model, {});
+    const std::optional<uint32_t> named = host_->Find(model);
+    if (!named.has_value()) return ReplyRouteError(*exchange, ModelNotFound(Excerpt(model)));
+    return SendTo(model.empty() ? host_->Engines() : std::vector{*named}, order, exchange);
+  }
   lists_.Resolve(order.model, order.client_key, [=, this](const std::optional<ApiError>& error) {
     if (error.has_value()) return ReplyRouteError(*exchange, *error);
     Order resolved = order;
@@ -81,17 +87,24 @@ void Clears::SendToAll(const Order& order, const std::shared_ptr<HttpExchange>& 
     }
   }
   if (engines.empty()) return ReplyRouteError(*exchange, NoServerAnswers());
+  SendTo(engines, order, exchange);
+}
+
+void Clears::SendTo(const std::vector<uint32_t>& engines, const Order& order,
+                    const std::shared_ptr<HttpExchange>& exchange) {
   const auto summary = std::make_shared<Summary>();
   summary->awaited = engines.size();
   for (const uint32_t engine : engines) {
-    Send(engine, order, [=, this](const Result& result) {
+    const std::string server = host_ == nullptr ? fleet_.url(engine) : host_->name(engine);
+    WakeAndSend(engine, order, [=, this](const Result& result) {
       summary->any_wrong_key |= result.kind == Result::Kind::kWrongKey;
       if (result.kind == Result::Kind::kCleared) {
-        summary->AddReply(fleet_.url(engine), result.text);
+        summary->AddReply(server, result.text);
       } else if (result.kind != Result::Kind::kOtherModel) {
-        const bool kept = result.kind == Result::Kind::kFailed && Keep(engine, order);
+        const bool kept =
+            result.kind == Result::Kind::kFailed && host_ == nullptr && Keep(engine, order);
         summary->not_reached.push_back(
-            {{"server", fleet_.url(engine)}, {"reason", result.text}, {"will_retry", kept}});
+            {{"server", server}, {"reason", result.text}, {"will_retry", kept}});
       }
       if (--summary->awaited > 0) return;
       if (summary->any_wrong_key && !summary->any_cleared) {
@@ -104,6 +117,15 @@ void Clears::SendToAll(const Order& order, const std::shared_ptr<HttpExchange>& 
       exchange->Reply(200, "application/json", DumpJson(reply));
     });
   }
+}
+
+void Clears::WakeAndSend(uint32_t engine, const Order& order, const OnResult& done) {
+  if (host_ == nullptr) return Send(engine, order, done);
+  const std::shared_ptr<ModelTicket> ticket = host_->Enter(engine, /*is_use=*/false);
+  ticket->then = [=, this] {
+    if (ticket->error.has_value()) return done({Result::Kind::kFailed, ticket->error->message});
+    Send(engine, order, [ticket, done](const Result& result) { done(result); });
+  };
 }
 
 // The list comes first, because it decides whether the engine is concerned and needs a mark.

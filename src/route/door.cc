@@ -1,5 +1,6 @@
 #include "route/door.h"
 
+#include <algorithm>
 #include <nlohmann/json.hpp>
 #include <utility>
 
@@ -7,6 +8,7 @@
 #include "api/status/model_list.h"
 #include "base/json.h"
 #include "base/prometheus_text.h"
+#include "route/children/child_metrics.h"
 #include "route/differences.h"
 #include "route/error_reply.h"
 
@@ -40,8 +42,12 @@ RouteDoor::RouteDoor(const Options& options, const Clock& clock)
       version_(options.version),
       fleet_(options, clock),
       lists_(fleet_),
-      clears_(fleet_, lists_),
-      relays_(fleet_, lists_, clears_, options.first_token_limit_us),
+      page_(options.page),
+      host_(options.host.models.empty()
+                ? nullptr
+                : std::make_unique<ModelHost>(options.host, fleet_, lists_)),
+      clears_(fleet_, lists_, host_.get()),
+      relays_(fleet_, lists_, clears_, options.first_token_limit_us, host_.get()),
       health_(fleet_, lists_, clears_, relays_),
       loads_(fleet_) {}
 
@@ -76,8 +82,20 @@ std::vector<HttpRoute> RouteDoor::Routes() {
     const bool has_body = method[0] == 'P';
     const RelayRule rule = has_body ? kResponseInPath : kResponseInPath | kSaltInQuery;
     table.push_back({method, "/v1/responses/{id}", nullptr, rule});
-    table.push_back({method, "/{id}"});
+    if (host_ == nullptr) table.push_back({method, "/{id}"});
   }
+  for (const ApiRoute& own :
+       ApiRoutes()) {  // Other paths, such as a browser's guesses, wake no model.
+    const auto is_same = [&](const Route& route) {
+      return std::string_view(route.method) == own.method &&
+             std::string_view(route.path) == own.path;
+    };
+    if (host_ != nullptr && std::ranges::none_of(table, is_same))
+      table.push_back({own.method, own.path});
+  }
+  std::erase_if(table, [this](const Route& route) {
+    return route.handler == &RouteDoor::HandlePage && !page_;
+  });
   std::vector<HttpRoute> routes;
   routes.reserve(table.size());
   for (const Route& route : table) {
@@ -115,15 +133,24 @@ void RouteDoor::SetKeys(std::vector<KeyEntry> keys) {
 }
 
 void RouteDoor::ReadMetrics(std::function<void(std::string text)> done) {
-  fleet_.upstream().Post([this, done = std::move(done)] { done(MetricsText(std::nullopt)); });
+  fleet_.upstream().Post([this, done = std::move(done)] { CollectMetrics(std::nullopt, done); });
 }
 
 void RouteDoor::OnTime() {
   fleet_.upstream().Post([this] {
     fleet_.upstream().OnTime();
+    if (host_ != nullptr) host_->OnTime();
     health_.OnTime();
     loads_.OnTime();
   });
+}
+
+void RouteDoor::SignalChildren(int number) {
+  fleet_.upstream().Post([this, number] { host_->SignalAll(number); });
+}
+
+void RouteDoor::StopChildren() {
+  fleet_.upstream().Post([this] { host_->StopAll(); });
 }
 
 void RouteDoor::Close() {
@@ -132,16 +159,22 @@ void RouteDoor::Close() {
 
 void RouteDoor::HandleClear(const Exchange& exchange) { clears_.Handle(exchange); }
 
+void RouteDoor::CollectModels(const Exchange& exchange,
+                              const std::function<void(const Json& entries)>& done) {
+  if (host_ != nullptr) return done(host_->Entries());
+  lists_.Collect(std::string(ShownKey(exchange->request())), done);
+}
+
 // If there is no entry to show, an engine or the relay says why: a wrong key, no server, no such model.
 void RouteDoor::HandleModels(const Exchange& exchange) {
-  lists_.Collect(std::string(ShownKey(exchange->request())), [this, exchange](const Json& entries) {
+  CollectModels(exchange, [this, exchange](const Json& entries) {
     if (entries.empty()) return relays_.Pass(exchange, 0);
     exchange->Reply(200, "application/json", FormatModelList(exchange->request(), entries));
   });
 }
 
 void RouteDoor::HandleModel(const Exchange& exchange) {
-  lists_.Collect(std::string(ShownKey(exchange->request())), [this, exchange](const Json& entries) {
+  CollectModels(exchange, [this, exchange](const Json& entries) {
     for (const Json& entry : entries) {
       if (entry["id"] == exchange->request().path_parameter) {
         return exchange->Reply(200, "application/json", FormatModel(exchange->request(), entry));
@@ -168,12 +201,14 @@ uint32_t RouteDoor::WorkingEngineCount() const {
 
 void RouteDoor::HandleHealth(const Exchange& exchange) {
   const uint32_t working = WorkingEngineCount();
-  ReplyJson(*exchange, working > 0 ? 200 : 503,
-            {{"status", working > 0 ? "ok" : "no server answers"}, {"engines", working}});
+  const bool works = working > 0 || host_ != nullptr;
+  ReplyJson(*exchange, works ? 200 : 503,
+            {{"status", works ? "ok" : "no server answers"}, {"engines", working}});
 }
 
 void RouteDoor::HandleReady(const Exchange& exchange) {
-  if (WorkingEngineCount() == 0) return ReplyRouteError(*exchange, NoServerAnswers());
+  if (host_ == nullptr && WorkingEngineCount() == 0)
+    return ReplyRouteError(*exchange, NoServerAnswers());
   ReplyJson(*exchange, 200, {{"status", "ready"}});
 }
 
@@ -181,10 +216,10 @@ void RouteDoor::HandleVersion(const Exchange& exchange) {
   ReplyJson(*exchange, 200, {{"version", version_}});
 }
 
-// NOLINTNEXTLINE(readability-convert-member-functions-to-static): the table holds members.
 void RouteDoor::HandlePage(const Exchange& exchange) {
   const std::string& file = exchange->request().path_parameter;
-  if (ReplyPageFile(*exchange, file.empty() ? "router.html" : file)) return;
+  const char* const first = host_ == nullptr ? "router.html" : "index.html";
+  if (ReplyPageFile(*exchange, file.empty() ? first : file)) return;
   exchange->Reply(404, "text/plain", "There is no such file.\n");
 }
 
@@ -194,7 +229,22 @@ void RouteDoor::HandleMetrics(const Exchange& exchange) {
     const std::optional<uint32_t> key = keys_.Find(exchange->request());
     only_key = key.has_value() ? keys_.account(*key).name : "";
   }
-  exchange->Reply(200, PrometheusText::kContentType, MetricsText(only_key));
+  const auto reply = [exchange](std::string text) {
+    exchange->Reply(200, PrometheusText::kContentType, std::move(text));
+  };
+  const std::string model = QueryValue(exchange->request().query, "model");
+  if (host_ == nullptr || model.empty()) return CollectMetrics(only_key, reply);
+  const std::optional<uint32_t> engine = host_->Find(model);
+  if (!engine.has_value()) return ReplyRouteError(*exchange, ModelNotFound(Excerpt(model)));
+  ReadChildMetrics(*host_, fleet_, engine, reply);
+}
+
+void RouteDoor::CollectMetrics(const std::optional<std::string>& only_key,
+                               const std::function<void(std::string text)>& done) {
+  const std::string own = MetricsText(only_key);
+  if (host_ == nullptr) return done(own);
+  ReadChildMetrics(*host_, fleet_, std::nullopt,
+                   [own, done](const std::string& text) { done(own + text); });
 }
 
 std::string RouteDoor::MetricsText(const std::optional<std::string>& only_key) {
@@ -239,6 +289,7 @@ std::string RouteDoor::MetricsText(const std::optional<std::string>& only_key) {
   for_engines("kvasir_route_missed_clears", kGauge, "Clears that wait for the engine",
               [&](uint32_t i) { return clears_.missed_count(i); });
   relays_.AppendMetrics(&text);
+  if (host_ != nullptr) host_->AppendMetrics(&text);
   text.Gauge("kvasir_route_known_chunks", "Chunks of text in the prefix tree",
              fleet_.chooser().chunk_count());
   book_.AppendMetrics(only_key, &text);

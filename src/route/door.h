@@ -33,6 +33,9 @@ class RouteDoor {
   struct Options : Fleet::Options, RequestBook::Options {
     TimeUs first_token_limit_us = 0;  // 429 if every engine would need longer; 0: no limit.
     std::string version;
+    // With models, the engines are children of this process, and the page is that of a server.
+    ModelHost::Options host;
+    bool page = true;
     bool hides_other_keys = false;  // GET /metrics has only the counts of the request's key.
   };
   // `clock` must outlive it.
@@ -56,6 +59,10 @@ class RouteDoor {
   void ReadMetrics(std::function<void(std::string text)> done);
   // Checks engines and times. To be called several times a second.
   void OnTime();
+  // These three are for ModelHost.
+  void SignalChildren(int number);
+  void StopChildren();
+  bool has_children() const { return host_ != nullptr && !host_->has_stopped(); }
   // Ends all calls to engines, so that the server can stop.
   void Close();
 
@@ -73,6 +80,10 @@ class RouteDoor {
   void HandleVersion(const Exchange& exchange);
   void HandleMetrics(const Exchange& exchange);
   void HandlePage(const Exchange& exchange);
+  void CollectModels(const Exchange& exchange,
+                     const std::function<void(const Json& entries)>& done);
+  void CollectMetrics(const std::optional<std::string>& only_key,
+                      const std::function<void(std::string text)>& done);
   std::string MetricsText(const std::optional<std::string>& only_key);
   uint32_t WorkingEngineCount() const;
 
@@ -82,6 +93,8 @@ class RouteDoor {
   const std::string version_;
   Fleet fleet_;
   ModelLists lists_;
+  const bool page_;
+  const std::unique_ptr<ModelHost> host_;  // Null if the engines run by themselves.
   Clears clears_;
   Relays relays_;
   HealthChecks health_;

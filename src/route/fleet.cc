@@ -79,6 +79,7 @@ void Fleet::Ask(uint32_t number, const HttpClientRequest& request, const std::st
   HttpClientRequest sent = request;
   sent.target = address.path + request.target;
   sent.headers.Add("Via", via_);
+  if (!options_.parent_pass.empty()) sent.headers.Add(kParentField, options_.parent_pass);
   sent.headers.Add(kRouterField, "0");
   if (!key.empty()) sent.headers.Add("Authorization", "Bearer " + key);
   const auto body = std::make_shared<std::string>();

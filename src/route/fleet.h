@@ -41,6 +41,7 @@ class Fleet {
     std::chrono::milliseconds check_timeout{2'000};  // For each of the router's own questions.
     // How long an engine may be silent before the requests that cannot go elsewhere are given up.
     std::chrono::milliseconds hang_timeout{30'000};
+    std::string parent_pass;  // For kParentField, if the engines are children of this process.
     std::function<void(std::string_view line)> log;  // Changes of an engine's state.
   };
 

@@ -10,6 +10,7 @@
 
 #include "api/api_keys.h"
 #include "api/cache/kv_schema.h"
+#include "api/protocols/responses/history.h"
 #include "api/status/setup_tag.h"
 #include "io/url.h"
 #include "route/client_mark.h"
@@ -39,7 +40,7 @@ bool IsOfConnection(std::string_view name) {
   for (const std::string_view own :
        {"Host", "Content-Length", "Transfer-Encoding", "Connection", "Keep-Alive", "Expect", "TE",
         "Trailer", "Upgrade", "Proxy-Connection", "X-Request-Id", "Accept-Encoding", "Origin",
-        kSetupField, kRouterField, kClientField}) {
+        kSetupField, kParentField, kRouterField, kClientField}) {
     if (EqualsIgnoreCase(name, own)) return true;
   }
   return false;
@@ -67,18 +68,6 @@ bool MayAnotherDoIt(int status) {
 
 // 501 is how some engines say that they lack a feature.
 bool IsEngineError(int status) { return status >= 500 && status != 501; }
-
-// The value of the last parameter `name` in a query; empty if there is none.
-std::string QueryValue(std::string_view query, std::string_view name) {
-  const std::string start = fmt::format("&{}=", name);
-  const std::string all = fmt::format("&{}&", query);
-  const size_t found = all.rfind(start);
-  if (found == std::string::npos) return "";
-  const size_t begin = found + start.size();
-  std::string value = all.substr(begin, all.find('&', begin) - begin);
-  std::replace(value.begin(), value.end(), '+', ' ');
-  return PercentDecoded(value);
-}
 
 std::string_view TypeOf(const HttpResponse& head) {
   const std::string* type = head.headers.Find("Content-Type");
@@ -136,7 +125,7 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
     exchange_->OnDisconnect([weak = weak_from_this()] {
       if (const auto self = weak.lock()) self->OnClientGone();
     });
-    FindEngines();
+    all_->host_ == nullptr ? FindEngines() : ChooseModels();
   }
 
   // The engine is silent. It may go on, so a request waits for it unless another one can answer.
@@ -161,10 +150,16 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
     if (fleet_.Now() >= asks_again_at_) {
       asks_again_at_ = fleet_.Now() + kAskAgainUs;
       declined_.clear();
-      if (opened_) exchange_->Write(": keep-alive\n\n");
+      // Until then, a server that fails at once gives its error a status of its own.
+      if (route_.stream && ticket_ != nullptr && !std::exchange(opened_, true)) {
+        exchange_->StartStream(200, "text/event-stream",
+                               {{"Cache-Control", "no-cache"}, {"X-Accel-Buffering", "no"}});
+      }
+      if (opened_) exchange_->Write(ticket_ == nullptr ? ": keep-alive\n\n" : ": loading\n\n");
       // A new engine may show its models only to a client's key.
       all_->lists_.Resolve(model_, client_key_, [](const std::optional<ApiError>&) {});
     }
+    if (ticket_ != nullptr && (!ticket_->ready || !continuation_.possible())) return AwaitModel();
     Continue();
   }
 
@@ -210,6 +205,35 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
         tokens - std::exchange(answer_tokens_, tokens);
   }
 
+  // A stored response whose model is not known is looked for in one after the other.
+  void ChooseModels() {
+    const std::optional<uint32_t> home = all_->homes_.Find(response_id_);
+    const std::optional<uint32_t> named =
+        model_.empty() && home.has_value() ? home : all_->host_->Find(model_);
+    if (!named.has_value()) return Fail(ModelNotFound(Excerpt(model_)));
+    const bool searches = model_.empty() && !home.has_value() && IsResponseId(response_id_);
+    models_left_ = searches ? all_->host_->Engines() : std::vector{*named};
+    EnterNextModel();
+  }
+
+  void EnterNextModel() {
+    ticket_ = all_->host_->Enter(models_left_.front(),
+                                 /*is_use=*/send_.method == "POST" && !Has(kOnlyLooks));
+    models_left_.erase(models_left_.begin());
+    model_ = all_->host_->name(ticket_->engine);
+    asks_again_at_ = fleet_.Now() + kAskAgainUs;
+    AwaitModel();
+  }
+
+  void AwaitModel() {
+    gives_up_at_ = kNever;  // Loading takes as long as it takes.
+    if (ticket_->error.has_value()) {
+      if (!models_left_.empty()) return EnterNextModel();
+      return refusal_.has_value() ? GiveUp() : Fail(*ticket_->error);
+    }
+    ticket_->ready ? FindEngines() : all_->waiting_.push_back(shared_from_this());
+  }
+
   void FindEngines() {
     all_->lists_.Resolve(model_, client_key_,
                          [self = shared_from_this()](const std::optional<ApiError>& error) {
@@ -229,7 +253,9 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
   std::vector<uint32_t> EnginesExcept(std::vector<uint32_t> avoided) const {
     for (uint32_t engine = 0; engine < fleet_.size(); ++engine) {
       const bool is_excluded = !continuation_.possible() && !MayAccept(engine);
-      if (is_excluded || all_->clears_.HasMissed(engine, client_key_)) avoided.push_back(engine);
+      const bool is_other = ticket_ != nullptr && ticket_->engine != engine;
+      if (is_excluded || is_other || all_->clears_.HasMissed(engine, client_key_))
+        avoided.push_back(engine);
     }
     return fleet_.roster().Candidates(model_, avoided);
   }
@@ -261,7 +287,7 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
     continuation_ = Continuation();
     continues_ = false;
     const std::vector<uint32_t> engines = Candidates();
-    if (engines.empty()) return GiveUp();
+    if (engines.empty()) return models_left_.empty() ? GiveUp() : EnterNextModel();
     const TimeUs now = fleet_.Now();
     const EngineChooser::Choice choice = fleet_.chooser().Choose(route_.prompt, engines, now);
     const TimeUs limit = routed_->is_below_share ? 0 : all_->first_token_limit_us_;
@@ -305,7 +331,11 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
   void Continue() {
     if (!continuation_.possible() || deaths_ >= kMostAttempts) {
       ReleaseDraining();
-      return answered_ ? GiveUp() : TryNext();
+      if (answered_) return GiveUp();
+      if (ticket_ == nullptr || deaths_ >= kMostAttempts) return TryNext();
+      std::erase(tried_, ticket_->engine);  // The host starts it again.
+      spared_ = std::min(spared_, tried_.size());
+      return all_->waiting_.push_back(shared_from_this());
     }
     const TimeUs now = fleet_.Now();
     gives_up_at_ = std::min(gives_up_at_, now + fleet_.options().hang_timeout.count() * 1000);
@@ -431,6 +461,7 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
     }
     headers.Add("X-Request-Id", request.request_id);
     headers.Add("Via", fleet_.via());
+    if (ticket_ != nullptr) headers.Add(kParentField, fleet_.options().parent_pass);
     if (!setup_tag_.empty()) headers.Add(kSetupField, setup_tag_);
     if (!mark_.empty() && fleet_.engine(call_->engine).traits.is_kvasir) {
       headers.Add(kClientField, FormatRouterClient(client_key_, routed_->key_name));
@@ -647,7 +678,9 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
       return Fail(NotAvailable("The server gave an answer that is not valid HTTP"));
     }
     if (opened_) {
-      if (response.status / 100 != 2) exchange_->Write("data: " + response.body + "\n\n");
+      if (response.status / 100 != 2)
+        exchange_->Write(
+            ProtocolOf(exchange_->request().path).framing.frame("error", response.body));
       return exchange_->Finish();
     }
     (void)exchange_->Hold(0);  // The reply is charged in place of whole_.
@@ -695,6 +728,10 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
   RouteRequest route_;
   std::string model_;
   std::string response_id_;  // A stored response that the request refers to.
+
+  // With a ModelHost.
+  std::shared_ptr<ModelTicket> ticket_;
+  std::vector<uint32_t> models_left_;
 
   // The attempts.
   std::vector<uint32_t> tried_;  // Engines.

@@ -18,6 +18,7 @@
 #include "base/clock.h"
 #include "base/prometheus_text.h"
 #include "http/server.h"
+#include "route/children/model_host.h"
 #include "route/clears.h"
 #include "route/fleet.h"
 #include "route/model_lists.h"
@@ -41,11 +42,14 @@ inline constexpr RelayRule kOnlyLooks = 128;      // The prompt is looked up, an
 class Relays {
  public:
   // Requests get 429 if every engine would need longer than `first_token_limit_us`; 0: no limit.
-  Relays(Fleet& fleet, ModelLists& lists, const Clears& clears, TimeUs first_token_limit_us)
+  // With a `host`, a request waits until that has started the server of its model.
+  Relays(Fleet& fleet, ModelLists& lists, const Clears& clears, TimeUs first_token_limit_us,
+         ModelHost* host = nullptr)
       : fleet_(fleet),
         lists_(lists),
         clears_(clears),
-        first_token_limit_us_(first_token_limit_us) {}
+        first_token_limit_us_(first_token_limit_us),
+        host_(host) {}
 
   // Replies once, now or later, and notes in `routed` what happens.
   void Pass(std::shared_ptr<HttpExchange> exchange, RelayRule rule,
@@ -67,6 +71,7 @@ class Relays {
   ModelLists& lists_;
   const Clears& clears_;
   const TimeUs first_token_limit_us_;
+  ModelHost* const host_;
   ResponseHomes homes_;
   // Requests whose reply is not complete. They share the set, because one that waits for an engine
   // may outlive this object when the router stops.

@@ -19,6 +19,8 @@
 namespace kvasir {
 
 inline constexpr const char* kSetupField = "X-Kvasir-Setup";
+// The secret by which a child of `kvasir serve A B` knows the requests of its parent.
+inline constexpr const char* kParentField = "X-Kvasir-Parent";
 inline constexpr int kMisdirectedRequest = 421;
 
 std::string SetupTag(std::span<const std::string> model_names, bool checks_keys);
