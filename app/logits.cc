@@ -14,6 +14,7 @@
 #include "engine/token_run.h"
 #include "kernels/rows/logits_row.h"
 #include "kernels/rows/row_ops.h"
+#include "model/draft/draft_head.h"
 #include "model/reference/forward.h"
 
 namespace kvasir {
@@ -50,12 +51,23 @@ class LogitsCommand : public Command {
         .ShowDefault();
     options.AddFlag("--reference", &reference_,
                     "Compute with dequantized weights in double precision (slow)");
+    options
+        .Add("--guesses", &guesses_,
+             "Print the draft head's logits instead, for N of the tokens in a row from each "
+             "position")
+        .Type("N")
+        .Range(1u, kMaxDraftTokens);
+    options
+        .Add("--draft", &draft_.path, "With --guesses: this assistant, not the model's MTP layer")
+        .Type("MODEL");
   }
 
   StatusOr<int> Run() override {
     KV_ASSIGN_OR_RETURN(const std::vector<TokenId> tokens, ParseTokenIds(tokens_));
     KV_ASSIGN_OR_RETURN(const std::vector<uint32_t> positions, Positions(tokens.size()));
     KV_RETURN_IF_ERROR(FetchModelToLoad(&flags_, flags_.models_dir));
+    if (guesses_ > 0) return RunGuesses(tokens, positions);
+    if (!draft_.path.empty()) return InvalidArgument("--draft needs --guesses");
     return reference_ ? RunReference(tokens, positions) : RunFast(tokens, positions);
   }
 
@@ -95,9 +107,9 @@ class LogitsCommand : public Command {
   // Prints one position; `logits` in any float type.
   template <typename Row>
   void Print(uint32_t position, double log_sum_exp, const Row& logits,
-             const std::vector<uint32_t>& ids) {
-    std::string line = fmt::format("{}\n {{\"position\": {}, \"logsumexp\": {:.9g}, \"ids\": [",
-                                   first_ ? "" : ",", position, log_sum_exp);
+             const std::vector<uint32_t>& ids, std::string_view more_fields = "") {
+    std::string line = fmt::format("{}\n {{\"position\": {}, {}\"logsumexp\": {:.9g}, \"ids\": [",
+                                   first_ ? "" : ",", position, more_fields, log_sum_exp);
     first_ = false;
     for (size_t i = 0; i < ids.size(); ++i) line += fmt::format("{}{}", i ? ", " : "", ids[i]);
     line += "], \"logits\": [";
@@ -158,6 +170,55 @@ class LogitsCommand : public Command {
     return OkStatus();
   }
 
+  // Each position is a sequence of its own, which reuses the cached KV of those before it.
+  StatusOr<int> RunGuesses(const std::vector<TokenId>& tokens,
+                           const std::vector<uint32_t>& positions) {
+    if (reference_) return InvalidArgument("--guesses does not go with --reference");
+    if (positions.front() == 0) return InvalidArgument("--guesses needs positions from 1 on");
+    if (!draft_.path.empty()) KV_RETURN_IF_ERROR(FetchModelToLoad(&draft_, flags_.models_dir));
+    OpenNeeds needs;
+    needs.context_tokens = static_cast<uint32_t>(tokens.size());
+    needs.context_advice = "give fewer --tokens";
+    needs.draft = draft_;
+    needs.own_head = true;
+    KV_ASSIGN_OR_RETURN(const OpenedModel opened, OpenModel(flags_, needs));
+    LoadedModel& model = *opened.model;
+    if (model.head() == nullptr) {
+      return InvalidArgument(
+          "--guesses needs a model with an MTP layer, or its assistant as --draft");
+    }
+    KV_RETURN_IF_ERROR(CheckFits(tokens, model.config()));
+    PrintOut("{{\"positions\": [");
+    for (const uint32_t position : positions)
+      KV_RETURN_IF_ERROR(PrintGuesses(model, tokens, position));
+    PrintOut("\n]}}\n");
+    return kExitOk;
+  }
+
+  Status PrintGuesses(LoadedModel& model, std::span<const TokenId> tokens, uint32_t position) {
+    const BlockHash root = model.Root("");
+    const std::span<const TokenId> before = tokens.first(position);
+    const std::vector<BlockHash> names = HashBlocks(root, before, model.kv().layout().block_tokens);
+    TokenRun run(model.runner(), model.kv(), {root, before, names});
+    const uint32_t cached = run.computed();
+    while (run.computed() < position) {
+      const uint32_t rows = std::min(kLogitsRows, position - run.computed());
+      KV_RETURN_IF_ERROR(run.Compute(before.subspan(run.computed(), rows), rows - 1));
+    }
+    DraftHead& head = *model.head();
+    if (!head.CanGuess(run.view(), position)) return OkStatus();
+    for (uint32_t guess = 0; guess < guesses_ && position + guess < tokens.size(); ++guess) {
+      head.AddGuess(run.view(), tokens.first(position + 1), tokens.subspan(position + 1, guess));
+      head.Guess();
+      const std::span<const float> row = head.guess_logits(0).values;
+      std::vector<uint32_t> ids = BestIds(row);
+      std::erase_if(ids, [row](uint32_t id) { return !std::isfinite(row[id]); });
+      Print(position + guess, static_cast<double>(LogSumExp(row)), row, ids,
+            fmt::format("\"guess\": {}, \"cached_tokens\": {}, ", guess, cached));
+    }
+    return OkStatus();
+  }
+
   StatusOr<int> RunReference(const std::vector<TokenId>& tokens,
                              const std::vector<uint32_t>& positions) {
     KV_ASSIGN_OR_RETURN(const int threads, ApplyMachineFlags(flags_));
@@ -190,6 +251,8 @@ class LogitsCommand : public Command {
   std::string tokens_;
   std::string positions_;
   uint32_t top_ = 256;
+  uint32_t guesses_ = 0;  // 0: the model's logits.
+  ModelPath draft_;
   bool reference_ = false;
   bool first_ = true;
 };

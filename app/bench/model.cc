@@ -8,6 +8,7 @@
 #include "base/counted.h"
 #include "base/json.h"
 #include "bench/gpu_limits.h"
+#include "bench/guessing.h"
 #include "bench/kv_types.h"
 #include "bench/load.h"
 #include "bench/machine_limits.h"
@@ -98,6 +99,11 @@ class BenchModelCommand : public Command {
              "Only compare decoding with these KV types, such as f16,int8,int4")
         .Type("LIST")
         .Check(KvTypeListProblem);
+    options.AddFlag("--guessing", &guessing_,
+                    "Only measure steps that check 1 to 16 rows, and what a draft head costs");
+    options
+        .Add("--draft", &draft_.path, "With --guessing: this assistant, not the model's MTP layer")
+        .Type("MODEL");
     options.AddFlag("--breakdown", &breakdown_, "Show where the time of a step goes");
     options.AddFlag("--json", &json_, "Print one JSON object");
   }
@@ -105,6 +111,8 @@ class BenchModelCommand : public Command {
   StatusOr<int> Run() override {
     KV_RETURN_IF_ERROR(FetchModelToLoad(&flags_, flags_.models_dir));
     if (!compared_types_.empty()) return RunKvTypes();
+    if (guessing_) return RunGuessing();
+    if (!draft_.path.empty()) return InvalidArgument("--draft needs --guessing");
     KV_ASSIGN_OR_RETURN(const std::vector<uint32_t> batches, ParseCounts(batches_));
     const uint32_t largest = *std::max_element(batches.begin(), batches.end());
     if (largest > kMaxBatch) return InvalidArgument("-b: at most {} sequences", kMaxBatch);
@@ -182,6 +190,68 @@ class BenchModelCommand : public Command {
       PrintKvTypeSpeeds(speeds, load);
     }
     return kExitOk;
+  }
+
+  StatusOr<int> RunGuessing() {
+    if (flags_.device != "cpu") return InvalidArgument("--guessing works on the CPU only");
+    if (!draft_.path.empty()) KV_RETURN_IF_ERROR(FetchModelToLoad(&draft_, flags_.models_dir));
+    const GuessingLoad load{prefill_tokens_, context_, repeats_};
+    OpenNeeds needs;
+    needs.max_sequences = 2;
+    needs.max_logits_rows = kCheckedRows.back();
+    needs.context_tokens = static_cast<uint32_t>(load.longest_sequence());
+    needs.context_advice = "lower -p, --context or -r";
+    needs.draft = draft_;
+    needs.own_head = true;
+    KV_ASSIGN_OR_RETURN(const OpenedModel opened, OpenModel(flags_, needs));
+    KV_ASSIGN_OR_RETURN(const GuessingCosts costs, MeasureGuessing(*opened.model, load));
+    const Json json = GuessingJson(*opened.model, costs);
+    json_ ? PrintOut("{}\n", DumpJson(json, 1)) : PrintGuessing(json);
+    return kExitOk;
+  }
+
+  // A step's bounds are its bytes at the memory's speed, and its products at the speed of a prompt.
+  Json GuessingJson(const LoadedModel& model, const GuessingCosts& costs) const {
+    const double row_s =
+        NeededMacs(model, context_, 1) / NeededMacs(model, 0, prefill_tokens_) * costs.prompt_s;
+    const double plain_s = costs.steps.front().seconds;
+    Json json = {{"model", flags_.path}, {"isa", std::string(IsaName(ActiveIsa()))}};
+    for (size_t i = 0; i < kCheckedRows.size(); ++i) {
+      const GuessingCosts::Step& step = costs.steps[i];
+      const double memory_s = step.bytes / costs.read_gb_s * 1e-9;
+      const double products_s = kCheckedRows[i] * row_s;
+      json["steps"].push_back({{"rows", kCheckedRows[i]},
+                               {"step_ms", step.seconds * 1e3},
+                               {"plain_steps", step.seconds / plain_s},
+                               {"memory_ms", memory_s * 1e3},
+                               {"products_ms", products_s * 1e3},
+                               {"over_bound", step.seconds / std::max(memory_s, products_s)}});
+    }
+    if (!costs.head.has_value()) return json;
+    json["head"] = {{"three_guesses", costs.head->guesses_s / plain_s},
+                    {"with_check", (costs.head->guesses_s + costs.head->check_s) / plain_s},
+                    {"prompt", costs.head->prompt_s / costs.prompt_s}};
+    return json;
+  }
+
+  static void PrintGuessing(const Json& json) {
+    const auto number = [](const Json& object, const char* key) {
+      return object[key].get<double>();
+    };
+    PrintOut("rows   step ms  plain steps  memory ms  products ms  step / larger bound\n");
+    for (const Json& step : json["steps"]) {
+      PrintOut("{:>4.0f}{:>10.2f}{:>13.2f}{:>11.2f}{:>13.2f}{:>21.2f}\n", number(step, "rows"),
+               number(step, "step_ms"), number(step, "plain_steps"), number(step, "memory_ms"),
+               number(step, "products_ms"), number(step, "over_bound"));
+    }
+    if (!json.contains("head")) return;
+    const Json& head = json["head"];
+    PrintOut(
+        "\ndraft head: three guesses cost {:.2f} plain steps, and {:.2f} with their check; a "
+        "prompt "
+        "takes {:+.1f} %\n",
+        number(head, "three_guesses"), number(head, "with_check"),
+        100 * (number(head, "prompt") - 1));
   }
 
   StatusOr<PrefillResult> MeasurePrefill(LoadedModel& model) const {
@@ -385,6 +455,8 @@ class BenchModelCommand : public Command {
   uint32_t prefill_depth_ = 0;
   int repeats_ = 5;
   std::string compared_types_;  // Empty: prefill and decode with --kv-type.
+  bool guessing_ = false;
+  ModelPath draft_;
   bool breakdown_ = false;
   bool json_ = false;
   MachineLimits limits_;

@@ -4,8 +4,9 @@
 
 namespace kvasir {
 
-TokenRun::TokenRun(ModelRunner& runner, KvCache& kv) : runner_(runner), kv_(kv) {
-  const std::optional<SequenceId> id = kv.Open({}, /*max_tokens=*/0, /*reuse=*/false);
+TokenRun::TokenRun(ModelRunner& runner, KvCache& kv, const KvPrompt& prompt)
+    : runner_(runner), kv_(kv) {
+  const std::optional<SequenceId> id = kv.Open(prompt);
   KV_CHECK(id.has_value());
   id_ = *id;
   batch_.sequences.resize(1);

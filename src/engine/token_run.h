@@ -1,7 +1,8 @@
 // TokenRun: computes given tokens as one sequence, chunk by chunk, without an engine: for commands
 // that want logits of known texts (perplexity, logits).
 //
-// Nothing is reused from the cache, so that every position has logits. Thread: one at a time.
+// Unless it is given a prompt, nothing is reused from the cache, so that every position has logits.
+// Thread: one at a time.
 #ifndef KVASIR_ENGINE_TOKEN_RUN_H_
 #define KVASIR_ENGINE_TOKEN_RUN_H_
 
@@ -17,13 +18,14 @@ namespace kvasir {
 
 class TokenRun {
  public:
-  // Both must outlive it; nothing else may use them meanwhile.
-  TokenRun(ModelRunner& runner, KvCache& kv);
+  // Begins with what the cache has of `prompt`. All must outlive it, and no engine may use them meanwhile.
+  TokenRun(ModelRunner& runner, KvCache& kv, const KvPrompt& prompt = {});
   ~TokenRun();
   TokenRun(const TokenRun&) = delete;
   TokenRun& operator=(const TokenRun&) = delete;
 
   uint32_t computed() const { return kv_.computed(id_); }
+  KvView view() const { return kv_.view(id_); }
 
   // Appends the tokens. runner.logits(i) then predicts the token after tokens[logits_begin + i].
   // kResourceExhausted if the cache cannot hold them. REQUIRES: within the runner's limits.
