@@ -15,7 +15,7 @@ COPY --from=build /image /
 RUN install -d -o 10001 -g 10001 /cache /data
 # The user and the folders are those of packaging/kubernetes. Models and KV go to /cache.
 USER 10001:10001
-ENV XDG_CACHE_HOME=/cache KVASIR_HOST=0.0.0.0
+ENV XDG_CACHE_HOME=/cache KVASIR_HOST=::
 EXPOSE 8080
 ENTRYPOINT ["kvasir"]
 CMD ["--help"]

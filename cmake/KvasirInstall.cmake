@@ -14,7 +14,7 @@ install(TARGETS kvasir RUNTIME DESTINATION bin COMPONENT program)
 install(FILES README.md LICENSE DESTINATION ${docs} COMPONENT program)
 install(FILES LICENSE DESTINATION ${docs} RENAME copyright COMPONENT program)  # Where Debian looks.
 install(DIRECTORY docs DESTINATION ${docs} COMPONENT program)
-install(DIRECTORY packaging/kubernetes DESTINATION ${docs}/packaging COMPONENT program)
+install(DIRECTORY packaging/kubernetes packaging/monitoring DESTINATION ${docs}/packaging COMPONENT program)
 install(FILES packaging/kvasir.service packaging/kvasir-node.service packaging/kvasir-router.service
   DESTINATION lib/systemd/system COMPONENT units)
 

@@ -5,6 +5,7 @@ resources:
   - router.yaml
   - servers.yaml
   - nodes.yaml  # Or valkey.yaml.
+  # - autoscaler.yaml
 images:
   # No image of Kvasir is published. Build the Containerfile, and name your image here.
   - name: your-kvasir-image

@@ -32,6 +32,7 @@ spec:
   template:
     metadata:
       labels: {app: kvasir-node}
+      annotations: {prometheus.io/scrape: "true", prometheus.io/port: "7401"}
     spec:
       automountServiceAccountToken: false
       # Kubernetes would set variables such as KVASIR_PORT, which Kvasir reads as options.
@@ -52,14 +53,11 @@ spec:
           image: your-kvasir-image
           command: [kvasir, store]
           args:
-            - --listen=0.0.0.0:7400
+            - "--listen=[::]:7400"
             - --metrics-port=7401
             - --memory=1G
             - --disk=/data/kv,45G
-          env:
-            - name: KVASIR_STORE_PASSWORD
-              valueFrom:
-                secretKeyRef: {name: kvasir, key: store-password}
+            - --store-password-file=/secret/store-password
           ports:
             - {name: resp, containerPort: 7400}
             - {name: metrics, containerPort: 7401}
@@ -75,10 +73,17 @@ spec:
             requests: {cpu: "1", memory: 2Gi}
           volumeMounts:
             - {name: data, mountPath: /data}
+            - {name: secret, mountPath: /secret, readOnly: true}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
+      volumes:
+        # As files, so that changes apply without a restart.
+        - name: secret
+          secret:
+            secretName: kvasir
+            items: [{key: store-password, path: store-password}]
   volumeClaimTemplates:
     - metadata:
         name: data

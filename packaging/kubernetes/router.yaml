@@ -19,6 +19,7 @@ spec:
   template:
     metadata:
       labels: {app: kvasir-router}
+      annotations: {prometheus.io/scrape: "true", prometheus.io/port: "8081"}
     spec:
       automountServiceAccountToken: false
       # Kubernetes would set variables such as KVASIR_PORT, which Kvasir reads as options.
@@ -41,15 +42,14 @@ spec:
           command: [kvasir, route]
           args:
             - dns+http://kvasir-servers:8080
-            - --host=0.0.0.0
+            - "--host=::"
             - --port=8080
+            - --metrics-port=8081
+            - --api-key-file=/secret/api-key
             - --drain-timeout=120
-          env:
-            - name: KVASIR_API_KEY
-              valueFrom:
-                secretKeyRef: {name: kvasir, key: api-key}
           ports:
             - {name: http, containerPort: 8080}
+            - {name: metrics, containerPort: 8081}
           # /ready fails while no server answers. A restart of the router would not cure that.
           readinessProbe:
             httpGet: {path: /ready, port: http}
@@ -63,10 +63,18 @@ spec:
               sleep: {seconds: 5}
           resources:
             requests: {cpu: 500m, memory: 512Mi}
+          volumeMounts:
+            - {name: secret, mountPath: /secret, readOnly: true}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
+      volumes:
+        # As files, so that changes apply without a restart.
+        - name: secret
+          secret:
+            secretName: kvasir
+            items: [{key: api-key, path: api-key}]
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

@@ -20,6 +20,7 @@ spec:
   template:
     metadata:
       labels: {app: kvasir-server}
+      annotations: {prometheus.io/scrape: "true", prometheus.io/port: "8081"}
     spec:
       automountServiceAccountToken: false
       # Kubernetes would set variables such as KVASIR_PORT, which Kvasir reads as options.
@@ -42,8 +43,11 @@ spec:
           command: [kvasir, serve]
           args:
             - $(MODEL)
-            - --host=0.0.0.0
+            - "--host=::"
             - --port=8080
+            - --metrics-port=8081
+            - --api-key-file=/secret/api-key
+            - --store-password-file=/secret/store-password
             - --threads=2
             - --kv-memory=1G
             - --kv-disk=off
@@ -57,14 +61,9 @@ spec:
             - name: STORES
               valueFrom:
                 configMapKeyRef: {name: kvasir-stores, key: url}
-            - name: KVASIR_API_KEY
-              valueFrom:
-                secretKeyRef: {name: kvasir, key: api-key}
-            - name: KVASIR_STORE_PASSWORD
-              valueFrom:
-                secretKeyRef: {name: kvasir, key: store-password}
           ports:
             - {name: http, containerPort: 8080}
+            - {name: metrics, containerPort: 8081}
           # Half an hour to download and load the model.
           startupProbe:
             httpGet: {path: /ready, port: http}
@@ -81,6 +80,7 @@ spec:
             requests: {cpu: "2", memory: 3Gi}
           volumeMounts:
             - {name: cache, mountPath: /cache}
+            - {name: secret, mountPath: /secret, readOnly: true}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -88,6 +88,10 @@ spec:
       volumes:
         - name: cache
           emptyDir: {}
+        # As files, so that changes apply without a restart.
+        - name: secret
+          secret:
+            secretName: kvasir
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

@@ -1,5 +1,6 @@
 """A private network for tests of discovery, with a name server on its loopback device."""
 
+import ipaddress
 import os
 import socket
 import struct
@@ -9,7 +10,7 @@ import tempfile
 import threading
 import unittest
 
-A, SRV, NO_SUCH_NAME = 1, 33, 3
+A, AAAA, SRV, NO_SUCH_NAME = 1, 28, 33, 3
 DOMAIN = "svc.test"  # Names without it are found through the search list, as in a pod.
 INSIDE = "IN_PRIVATE_NETWORK" in os.environ
 GATEWAY = "10.77.0.1"
@@ -44,7 +45,7 @@ def encoded(name):
 
 
 class NameServer:
-    """Answers for `addresses` ({name: [IPv4]}) and `services` ({name: [(host, port)]}), all within DOMAIN."""
+    """Answers for `addresses` ({name: [IPv4 or IPv6]}) and `services` ({name: [(host, port)]}), all within DOMAIN."""
 
     def __init__(self):
         assert INSIDE
@@ -65,7 +66,9 @@ class NameServer:
             labels.append(question[at + 1:at + 1 + question[at]].decode())
             at += 1 + question[at]
         name, kind = ".".join(labels).removesuffix("." + DOMAIN), int.from_bytes(question[at + 1:at + 3], "big")
-        records = {A: [socket.inet_aton(address) for address in self.addresses.get(name, [])],
+        addresses = [ipaddress.ip_address(address) for address in self.addresses.get(name, [])]
+        records = {A: [address.packed for address in addresses if address.version == 4],
+                   AAAA: [address.packed for address in addresses if address.version == 6],
                    SRV: [struct.pack(">3H", 0, 1, port) + encoded(f"{host}.{DOMAIN}")
                          for host, port in self.services.get(name, [])]}
         found = records.get(kind, [])

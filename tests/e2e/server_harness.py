@@ -22,11 +22,7 @@ class Server:
     """`kvasir serve` on a free port, ready when the constructor returns."""
 
     def __init__(self, model, *args, wait=True, env=None, port=0):
-        self.log = tempfile.TemporaryFile()
-        self.out = tempfile.TemporaryFile()
-        self.process = subprocess.Popen([BINARY, "serve", model, "--port", str(port), *map(str, args)],
-                                        stdin=subprocess.DEVNULL, stdout=self.out, stderr=self.log,
-                                        env=env or clean_environment())
+        self.start([BINARY, "serve", model, "--port", port, *args], env or clean_environment())
         self.port = int(self.wait_for_output(r"listening on http://127\.0\.0\.1:(\d+)").group(1))
         self.url = f"http://127.0.0.1:{self.port}"
         if wait:
@@ -37,6 +33,11 @@ class Server:
 
     def __exit__(self, *_):
         self.kill()
+
+    def start(self, command, env):
+        self.log = tempfile.TemporaryFile()
+        self.out = tempfile.TemporaryFile()
+        self.process = subprocess.Popen(list(map(str, command)), stdin=subprocess.DEVNULL, stdout=self.out, stderr=self.log, env=env)
 
     def wait_for_output(self, pattern):
         deadline = time.monotonic() + START_TIMEOUT_S
@@ -131,10 +132,7 @@ class Router(Server):
     """`kvasir route` on a free port."""
 
     def __init__(self, *args, environment=None):
-        self.log = tempfile.TemporaryFile()
-        self.out = tempfile.TemporaryFile()
-        self.process = subprocess.Popen([BINARY, "route", "--port", "0", *map(str, args)], stdin=subprocess.DEVNULL,
-                                        stdout=self.out, stderr=self.log, env=clean_environment(**(environment or {})))
+        self.start([BINARY, "route", "--port", 0, *args], clean_environment(**(environment or {})))
         self.port = int(self.wait_for_output(r"routing on http://127\.0\.0\.1:(\d+)").group(1))
         self.url = f"http://127.0.0.1:{self.port}"
 

@@ -1,7 +1,8 @@
 """packaging/kubernetes: a real kube-apiserver accepts the manifests, and their command lines work as processes.
 
 Needs kube-apiserver, kubectl, etcd and valkey-server in PATH, as `./dev test kubernetes` provides them.
-Each pod gets a loopback address of its own in place of 0.0.0.0, and a folder in place of each volume.
+Each pod gets a loopback address of its own in place of ::, and a folder in place of each volume.
+The pods with storage nodes have only IPv6 addresses, and those with Valkey only IPv4.
 """
 
 import json
@@ -23,6 +24,11 @@ from dns_harness import GATEWAY, NameServer, in_private_network  # noqa: E402
 from route_harness import ANSWERS, FleetTest, story  # noqa: E402
 
 KEY = "the-key"
+SECRET = {"api-key": KEY, "store-password": "secret"}
+
+
+def in_url(host):
+    return f"[{host}]" if ":" in host else host
 
 
 def fetch(url, body=None):
@@ -37,7 +43,7 @@ def passes(probe, host, container):
     port = next(port["containerPort"] for port in container["ports"] if port["name"] == action["port"])
     try:
         if "path" in action:
-            fetch(f"http://{host}:{port}{action['path']}")
+            fetch(f"http://{in_url(host)}:{port}{action['path']}")
         else:
             socket.create_connection((host, port)).close()
     except OSError:
@@ -74,7 +80,8 @@ class ManifestsTest(FleetTest):
     def deploy(self, store):
         """The objects as the API server has them, by kind and name."""
         manifests = shutil.copytree(os.path.join(ROOT, "packaging", "kubernetes"), f"{self.folder}/{store}")
-        subprocess.run(["sed", "-i", f"s/- nodes.yaml/- {store}.yaml/", f"{manifests}/kustomization.yaml"], check=True)
+        subprocess.run(["sed", "-i", f"s/- nodes.yaml/- {store}.yaml/; s/# - autoscaler/- autoscaler/",
+                        f"{manifests}/kustomization.yaml"], check=True)
         self.kubectl("create", "namespace", store)
         self.kubectl("label", "namespace", store, "pod-security.kubernetes.io/warn=restricted")
         applied = self.kubectl("apply", "-n", store, "-k", manifests, "--validate=strict", "-o", "json")
@@ -82,11 +89,13 @@ class ManifestsTest(FleetTest):
 
     def start_pod(self, objects, template, host):
         container, = template["spec"]["containers"]
+        if ":" in host:
+            subprocess.run(["ip", "address", "add", f"{host}/128", "dev", "lo", "nodad"], check=True)
         values = {}
-        for variable in container["env"]:
+        for variable in container.get("env", []):
             source = variable.get("valueFrom", {})
             if "secretKeyRef" in source:
-                values[variable["name"]] = {"api-key": KEY, "store-password": "secret"}[source["secretKeyRef"]["key"]]
+                values[variable["name"]] = SECRET[source["secretKeyRef"]["key"]]
             elif "configMapKeyRef" in source:
                 entry = source["configMapKeyRef"]
                 values[variable["name"]] = objects["ConfigMap", entry["name"]]["data"][entry["key"]]
@@ -94,10 +103,14 @@ class ManifestsTest(FleetTest):
                 values[variable["name"]] = self.models["red"] if variable["name"] == "MODEL" else variable["value"]
 
         def local(text):
-            text = re.sub(r"\$\((\w+)\)", lambda match: values[match[1]], text).replace("0.0.0.0", host)
+            text = re.sub(r"\$\((\w+)\)", lambda match: values[match[1]], text)
+            text = text.replace("[::]", in_url(host)) if "[::]" in text else text.replace("=::", f"={host}")
             for mount in container.get("volumeMounts", []):
                 volume = f"{self.folder}/{host}{mount['mountPath']}"
                 os.makedirs(volume, exist_ok=True)
+                for name, value in SECRET.items() if mount["name"] == "secret" else ():
+                    with open(f"{volume}/{name}", "w", encoding="utf-8") as file:
+                        file.write(value)
                 text = re.sub(f"(^|=){mount['mountPath']}", rf"\1{volume}", text)
             return text
 
@@ -117,7 +130,7 @@ class ManifestsTest(FleetTest):
             self.assertEqual(objects["PodDisruptionBudget", name]["spec"]["selector"]["matchLabels"], labels)
             service, = (item for item in objects.values() if item["kind"] == "Service" and item["spec"]["selector"] == labels)
             domain, port = service["metadata"]["name"], service["spec"]["ports"][0]
-            hosts = {f"{name}-{n}.{workload['spec'].get('serviceName')}": f"127.{network}.{index}.{n + 1}"
+            hosts = {f"{name}-{n}.{workload['spec'].get('serviceName')}": network.format(index + 1, n + 1)
                      for n in range(workload["spec"]["replicas"])}
             for host in hosts.values():
                 self.start_pod(objects, template, host)
@@ -130,8 +143,9 @@ class ManifestsTest(FleetTest):
     def test_the_manifests_are_accepted_and_their_processes_share_kv(self):
         dns = NameServer()
         self.start_api_server()
-        for network, store in enumerate(("nodes", "valkey"), 1):
-            addresses = self.run_pods(self.deploy(store), dns, network)
+        for network, store in (("fd77::{}:{}", "nodes"), ("127.2.{}.{}", "valkey")):
+            pods = self.run_pods(self.deploy(store), dns, network)
+            addresses = {name: list(map(in_url, hosts)) for name, hosts in pods.items()}
             body = {"messages": [{"role": "user", "content": story(store)}], "temperature": 0}
             for router in addresses["kvasir"]:
                 wait_until(lambda router=router: json.loads(fetch(f"http://{router}:8080/health"))["engines"] == 3, "3 servers")

@@ -1,0 +1,61 @@
+# Alert rules for Prometheus. They expect the --metrics-port of routers, servers and nodes in jobs whose
+# names begin with "kvasir".
+groups:
+  - name: kvasir
+    rules:
+      - alert: KvasirProcessDown
+        expr: up{job=~"kvasir.*"} == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} does not answer. Read its log."}
+      - alert: KvasirNoServer
+        expr: max by (job, instance) (kvasir_route_engine_up) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations: {summary: "No server answers the router {{ $labels.instance }}."}
+      - alert: KvasirRequestsFail
+        expr: >-
+          sum by (job) (rate(kvasir_route_replies_total{status=~"5..", route=~"/v1/.*"}[5m]))
+          / sum by (job) (rate(kvasir_route_replies_total{route=~"/v1/.*"}[5m])) > 0.05
+        for: 5m
+        labels: {severity: critical}
+        annotations: {summary: "More than 5 % of the requests fail. The router's log names their servers."}
+      - alert: KvasirQueueFull
+        expr: rate(kvasir_engine_requests_refused_total[5m]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} refuses requests because its queue is full. Add servers."}
+      - alert: KvasirSlowFirstToken
+        expr: histogram_quantile(0.9, sum by (job, le) (rate(kvasir_api_first_token_seconds_bucket[10m]))) > 30
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "A tenth of the requests wait more than 30 s for their first token."}
+      - alert: KvasirKvMemoryShort
+        expr: rate(kvasir_engine_preemptions_total[10m]) > 0.05
+        for: 15m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} often interrupts answers. Give it more --kv-memory."}
+      - alert: KvasirStoreDown
+        expr: kvasir_store_up == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} cannot use a store. Its GET /health says why."}
+      - alert: KvasirClearWaits
+        expr: kvasir_store_pending_clears > 0 or kvasir_route_missed_clears > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations: {summary: "KV that a client has cleared is still kept behind {{ $labels.instance }}."}
+      - alert: KvasirNodeDiskFails
+        expr: kvasir_node_disk_up == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "The node {{ $labels.instance }} keeps new KV only in memory. Read its log."}
+      - alert: KvasirCertificateExpires
+        expr: kvasir_node_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        labels: {severity: warning}
+        annotations: {summary: "The certificate of {{ $labels.instance }} expires within 14 days."}
+      - alert: KvasirSecretFileWrong
+        expr: kvasir_files_failing > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} still uses old keys, passwords or certificates. Its log says why."}

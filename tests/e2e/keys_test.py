@@ -1,0 +1,187 @@
+"""Keys: their shares, names and limits, what the log and the metrics say of them, and the clear of all their salts."""
+
+import contextlib
+import datetime
+import json
+import os
+import signal
+import unittest
+import urllib.request
+
+from cli_harness import ProgramTest, clean_environment, kvasir, wait_until
+from kv_node_test import Node
+from kv_remote_test import Redis
+from ports import free_port
+from route_harness import FleetTest, key, story
+from server_harness import Server, Stream
+
+# An idle server waits for more requests, so those that it has accepted stay in its queue.
+WAITING = ("--batch-wait-ms", 10000, "--max-batch", 16, "--max-queue", 0)
+PROMPT = {"prompt": "a", "max_tokens": 1}
+
+
+def scrape(port):
+    with urllib.request.urlopen(f"http://127.0.0.1:{port}/metrics", timeout=60) as reply:
+        return reply.read().decode()
+
+
+class KeysTest(FleetTest, ProgramTest):
+    def key_file(self, *lines):
+        path = os.path.join(self.folder, "keys")
+        with open(path + ".new", "w", encoding="utf-8") as file:
+            file.write("".join(line + "\n" for line in lines))
+        os.replace(path + ".new", path)
+        return path
+
+    def doors(self, lines, *server_options):
+        """A server that checks these keys; then a router that does, before a server that does not."""
+        keys = ("--api-key-file", self.key_file(*lines))
+        yield self.server(*keys, *server_options)
+        yield self.router(self.server(*server_options).url, *keys)
+
+    def opened(self, door, who, **fields):
+        stream = self.enterContext(Stream(door, "/v1/completions", {**PROMPT, **fields}, [f"X-Api-Key: {who}"]))
+        stream.open()
+        return stream
+
+    def test_a_key_below_its_share_joins_a_full_queue(self):
+        for door in self.doors(["alice", "bob"], *WAITING):
+            turns = ["alice"] * 5 + ["bob", "alice", "bob", "bob"]
+            # A chat's stream begins before its first token, also through a router.
+            streams = [self.enterContext(Stream(door, "/v1/chat/completions", {
+                "messages": [{"role": "user", "content": "a"}], "n": 4}, [f"X-Api-Key: {who}"])).open() for who in turns]
+            self.assertEqual(streams, [200] * 4 + [429, 200, 429, 200, 429])
+
+    def test_limits_on_running_requests_and_on_tokens(self):
+        for door in self.doors(["alice max-requests=1", "bob"], *WAITING):
+            def ask(who, door=door):
+                stream = self.enterContext(Stream(door, "/v1/chat/completions", {
+                    "messages": [{"role": "user", "content": "a"}]}, [f"X-Api-Key: {who}"]))
+                stream.open()
+                return stream
+
+            first, second = ask("alice"), ask("alice")
+            self.assertEqual((first.reply.status, second.reply.status, ask("bob").reply.status), (200, 429, 200))
+            self.assertEqual([first.reply.headers[f"x-ratelimit-{name}-requests"] for name in ("limit", "remaining")], ["1", "0"])
+            first.close()
+            wait_until(lambda ask=ask: ask("alice").reply.status == 200, "the place of the client that has left")
+        for door in self.doors(["alice tokens-per-minute=10", "bob"]):
+            prompt = story("t")  # This stream has no usage, and its prompt counts all the same.
+            list(self.opened(door, "alice", prompt=prompt).events())
+            status, headers, reply = door.request("POST", "/v1/messages", {
+                "messages": [{"role": "user", "content": "a"}], "max_tokens": 1}, key("alice"))
+            self.assertEqual((status, reply["error"]["type"]), (429, "rate_limit_error"))
+            self.assertEqual(headers.get_all("x-ratelimit-remaining-tokens"), ["0"])
+            self.assertGreater(int(headers["retry-after"]), len(prompt) * 6 // 2)
+            door.post("/v1/completions", PROMPT, key("bob"))
+            door.post("/tokenize", {"content": "a"}, key("alice"))
+
+    def test_key_files_keep_their_meaning_and_wrong_settings_are_refused(self):
+        server = self.server("--api-key-file", self.key_file('"a name=b"', "name=c", "d # name=e", '"f g"\tname=h'))
+        for who in ("a name=b", "name=c", "d", "f g"):
+            server.post("/v1/completions", PROMPT, key(who))
+        wait_until(lambda: len(server.log_lines()) == 4, "the log")
+        self.assertEqual(sorted(line.split(" key=")[1].split()[0] for line in server.log_lines()), ["h", "key-0", "key-1", "key-2"])
+        for line, says in (("sk-1 name=a/b", "name= needs"), ("sk-1 max-requests=0", "above 0"), ("sk-1 max-requests=2k", "above 0"),
+                           ("sk-1 name=a name=b", "twice"), ("name=a max-requests=1", "no key"), ("sk-1 rpm=5", "may follow a key")):
+            error = self.fails("route", "http://127.0.0.1:1", "--api-key-file", self.key_file("other", line), says=("keys:2:", says))
+            self.assertNotIn("sk-1", error)
+
+    def test_keys_are_read_again_and_a_wrong_file_changes_nothing(self):
+        for door in self.doors(["alice", "bob"]):
+            def status(who, door=door):
+                return door.request("POST", "/v1/completions", PROMPT, key(who))[0]
+
+            self.cached(door, story("r"), "bob")
+            self.key_file("carol", "bob")
+            wait_until(lambda: status("carol") == 200, "the new key")
+            self.assertEqual(status("alice"), 401)
+            self.assertGreater(self.cached(door, story("r"), "bob"), 300)
+            self.key_file()
+            wait_until(lambda door=door: "the keys stay as they are" in door.log_text(), "the complaint")
+            door.process.send_signal(signal.SIGHUP)
+            wait_until(lambda door=door: door.log_text().count("the keys stay as they are") == 2, "the second one")
+            self.assertEqual((status("carol"), status("")), (200, 401))
+            self.key_file("alice", "bob")
+
+    def test_log_and_metrics_name_the_key(self):
+        ports = free_port(), free_port()
+        server = self.server("--log-json", "--metrics-port", ports[0])
+        router = self.router(server.url, "--log-json", "--metrics-port", ports[1], "--api-key-file",
+                             self.key_file("sk-1 name=alice", "sk-2 name=bob"))
+        forged = {"X-Kvasir-Client": "0" * 64 + " alice", "X-Request-Id": "r1"}
+        self.cached(router, story("m"), "sk-2")
+        usage = router.post("/v1/completions", {**PROMPT, "prompt": story("m")}, {**key("sk-2"), **forged})["usage"]
+        self.assertEqual(router.request("POST", "/v1/completions", PROMPT, {"X-Request-Id": "r2"})[0], 401)
+        cached = usage["prompt_tokens_details"]["cached_tokens"]
+        wait_until(lambda: f'kvasir_api_key_cached_tokens_total{{key="bob"}} {cached}\n' in scrape(ports[0]), "the count")
+        for line in (f'kvasir_route_key_cached_tokens_total{{key="bob"}} {cached}', "kvasir_route_first_token_seconds_count 2",
+                     'kvasir_route_replies_total{route="/v1/completions",status="401"} 1'):
+            self.assertIn(line + "\n", scrape(ports[1]))
+        self.assertNotIn("bob", router.request("GET", "/metrics", headers=key("sk-1"))[2])
+        records = []
+        for process in (router, server):
+            process.terminate()
+            self.assertEqual(process.process.wait(), 0)
+            lines = [json.loads(line) for line in (process.output() + process.log_text()).splitlines()]
+            self.assertTrue(all(datetime.datetime.fromisoformat(line["time"]).tzinfo for line in lines))
+            self.assertTrue(any("draining" in line.get("message", "") for line in lines))
+            records.append({line.get("id"): line for line in lines})
+        self.assertEqual([records[0]["r1"][name] for name in ("key", "server", "status")], ["bob", server.url, 200])
+        self.assertEqual((records[0]["r2"]["status"], "key" in records[0]["r2"]), (401, False))
+        self.assertEqual((records[1]["r1"]["key"], records[1]["r1"]["tenant"]), ("bob", 0))
+
+    def test_a_shared_metrics_port_is_only_the_nodes(self):
+        with Node() as node:
+            config = os.path.join(self.folder, "config.ini")
+            with open(config, "w", encoding="utf-8") as file:
+                file.write(f"metrics-port = {node.metrics_port}\n[route]\nmetrics-port = {(own := free_port())}\n")
+            shared = clean_environment(KVASIR_METRICS_PORT=str(node.metrics_port), KVASIR_CONFIG=config)
+            server = self.enterContext(Server(self.models["red"], "--kv-memory", "32M", env=shared))
+            self.router(server.url, "--config", config)
+            self.assertIn("kvasir_route_engine_up", scrape(own))
+            self.assertIn(b"--metrics-port", kvasir("store", "--listen", f"127.0.0.1:{free_port()}", env=shared).stderr)
+
+    def test_all_salts_of_a_key_are_cleared_also_by_a_server_that_never_saw_them(self):
+        with open(secret := os.path.join(self.folder, "store.key"), "w", encoding="utf-8") as file:
+            file.write("ab" * 32)
+        keys = ("--api-key", "alice", "--api-key", "bob")
+        uses = [(who, salt) for who in ("alice", "bob") for salt in ("", "one", "two")]
+        node, redis = self.enterContext(Node()), self.enterContext(Redis())
+        for place, options, routed in (("disk", ("--kv-disk", f"{self.folder}/kv"), False),
+                                       ("remote", ("--kv-remote", f"node://127.0.0.1:{node.port}"), True),
+                                       ("remote", ("--kv-remote", f"redis://127.0.0.1:{redis.port}"), False)):
+            @contextlib.contextmanager
+            def started(options=options, routed=routed):
+                server = self.server(*options, "--store-key", secret, *(() if routed else keys))
+                yield self.router(server.url, *keys) if routed else server
+                server.terminate()
+                server.process.wait()
+
+            def kept(door, where):
+                return [self.found(door, story("c"), who, cache_salt=salt)[where] > 0 for who, salt in uses]
+
+            def has_response(door, who, made):
+                return door.request("GET", f"/v1/responses/{made[who]}?cache_salt=one", headers=key(who))[0] == 200
+
+            with started() as door:
+                for who, salt in uses:
+                    self.cached(door, story("c"), who, cache_salt=salt)
+                made = {who: door.post("/v1/responses", {"input": "a", "cache_salt": "one"}, key(who))["id"]
+                        for who in ("alice", "bob")}
+                wait_until(lambda place=place: all(kept(door, place)), "the saved KV")
+            if routed:
+                node.process.terminate()
+                node.process.communicate()
+                node.start()
+            with started() as door:
+                self.cached(door, story("c"), "alice", cache_salt="three")
+                self.assertTrue(has_response(door, "alice", made))
+                wait_until(lambda: door.post("/v1/kv/clear", {"all_salts": True}, key("alice"))["not_reached"] == [], "the clear")
+                self.assertEqual(kept(door, place), [False] * 3 + [True] * 3, options)
+                self.assertEqual(set(self.found(door, story("c"), "alice", cache_salt="three").values()), {0})
+                self.assertEqual([has_response(door, who, made) for who in made], [False, True])
+
+
+if __name__ == "__main__":
+    unittest.main()

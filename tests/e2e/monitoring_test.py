@@ -1,0 +1,103 @@
+"""packaging/monitoring: a real Prometheus scrapes a small fleet and answers the dashboard, and promtool fires the alerts."""
+
+import json
+import os
+import re
+import subprocess
+import unittest
+import urllib.parse
+import urllib.request
+
+from cli_harness import ROOT, make_certificate, wait_until
+from keys_test import scrape
+from ports import free_port
+from route_harness import FleetTest, key, story
+from secrets_test import Store
+
+ALERTS = os.path.join(ROOT, "packaging", "monitoring", "alerts.yaml")
+# For each alert: its series with their values of one hour, first in trouble and then healthy, in promtool's notation.
+SERIES = {
+    "KvasirProcessDown": [('up{job="kvasir-server"}', "0x60", "1x60")],
+    "KvasirNoServer": [('kvasir_route_engine_up{engine="a"}', "0x60", "1x60"), ('kvasir_route_engine_up{engine="b"}', "0x60", "0x60")],
+    "KvasirRequestsFail": [('kvasir_route_replies_total{route="/v1/messages",status="503"}', "0+10x60", "0+1x60"),
+                           ('kvasir_route_replies_total{route="/v1/messages",status="200"}', "0+90x60", "0+90x60")],
+    "KvasirQueueFull": [("kvasir_engine_requests_refused_total", "0+1x60", "7x60")],
+    "KvasirSlowFirstToken": [('kvasir_api_first_token_seconds_bucket{le="30"}', "0+5x60", "0+10x60"),
+                             ('kvasir_api_first_token_seconds_bucket{le="60"}', "0+8x60", "0+10x60"),
+                             ('kvasir_api_first_token_seconds_bucket{le="+Inf"}', "0+10x60", "0+10x60")],
+    "KvasirKvMemoryShort": [("kvasir_engine_preemptions_total", "0+10x60", "0+1x60")],
+    "KvasirStoreDown": [('kvasir_store_up{store="remote"}', "0x60", "1x60")],
+    "KvasirClearWaits": [("kvasir_store_pending_clears", "1x60", "0x60")],
+    "KvasirNodeDiskFails": [("kvasir_node_disk_up", "0x60", "1x60")],
+    "KvasirCertificateExpires": [("kvasir_node_certificate_expiry_timestamp_seconds", "86400x60", "8640000x60")],
+    "KvasirSecretFileWrong": [("kvasir_files_failing", "1x60", "0x60")],
+}
+
+
+def packaged(*path):
+    with open(os.path.join(ROOT, "packaging", *path), encoding="utf-8") as file:
+        return file.read()
+
+
+class MonitoringTest(FleetTest):
+    def write(self, name, value):
+        with open(path := os.path.join(self.folder, name), "w", encoding="utf-8") as file:
+            json.dump(value, file)  # JSON is YAML too.
+        return path
+
+    def promtool(self, *args, text=None):
+        run = subprocess.run(["promtool", *args], input=text, capture_output=True, text=True, check=False)
+        return run.returncode, run.stdout + run.stderr
+
+    def test_each_alert_fires_in_trouble_and_only_then(self):
+        self.assertEqual(re.findall(r"alert: (\w+)", packaged("monitoring", "alerts.yaml")), list(SERIES))
+        tests = [{"interval": "1m", "input_series": [{"series": row[0], "values": row[case]} for row in rows],
+                  "promql_expr_test": [{"expr": 'count by (alertname) (ALERTS{alertstate="firing"})', "eval_time": "1h",
+                                        "exp_samples": [{"labels": f'{{alertname="{alert}"}}', "value": 1}] * (case == 1)}]}
+                 for alert, rows in SERIES.items() for case in (1, 2)]
+        code, output = self.promtool("test", "rules", self.write("tests.yaml", {"rule_files": [ALERTS], "tests": tests}))
+        self.assertEqual(code, 0, output)
+
+    def test_every_query_has_data_from_a_fleet(self):
+        ports = [free_port() for _ in range(4)]
+        certificate, private_key = make_certificate(self.folder, "localhost")
+        node = self.enterContext(Store("--metrics-port", str(ports[0]), "--disk", f"{self.folder}/node", "--tls-cert", certificate,
+                                       "--tls-key", private_key))
+        servers = [self.server("--kv-remote", f"node://localhost:{node.port}", "--store-ca", certificate, "--metrics-port", port)
+                   for port in ports[1:3]]
+        router = self.router(*(server.url for server in servers), "--api-key", "alice", "--metrics-port", ports[3])
+        address = f"127.0.0.1:{free_port()}"
+        config = self.write("prometheus.yaml", {
+            "global": {"scrape_interval": "250ms"}, "rule_files": [ALERTS],
+            "scrape_configs": [{"job_name": "kvasir", "static_configs": [{"targets": [f"localhost:{port}" for port in ports]}]}]})
+        prometheus = subprocess.Popen(["prometheus", f"--config.file={config}", f"--storage.tsdb.path={self.folder}/data",
+                                       f"--web.listen-address={address}"], stderr=subprocess.DEVNULL)
+        self.addCleanup(prometheus.wait)
+        self.addCleanup(prometheus.kill)
+
+        def has_data(query):
+            url = f"http://{address}/api/v1/query?" + urllib.parse.urlencode({"query": query.replace("$__rate_interval", "1m")})
+            try:
+                with urllib.request.urlopen(url, timeout=60) as reply:
+                    return any(row["value"][1] != "NaN" for row in json.load(reply)["data"]["result"])
+            except OSError:  # Prometheus is still starting.
+                return False
+
+        def ask(query):
+            router.post("/v1/chat/completions", {"messages": [{"role": "user", "content": story("m")}]}, key("alice"))
+            return has_data(query)
+
+        wait_until(lambda: has_data("sum(up) == 4"), "all four targets")
+        queries = [target["expr"] for panel in json.loads(packaged("monitoring", "dashboard.json"))["panels"]
+                   for target in panel["targets"]]
+        others = re.findall(r"kvasir_\w+", packaged("monitoring", "alerts.yaml") + packaged("kubernetes", "autoscaler.yaml"))
+        self.assertGreater(min(len(queries), len(others)), 10)
+        for query in queries + others:
+            wait_until(lambda query=query: has_data(query) or ask(query), query)
+        for port in ports:  # Code 3 is for advice on names, such as the colons that vLLM's have.
+            code, output = self.promtool("check", "metrics", text=scrape(port))
+            self.assertIn(code, (0, 3), output)
+
+
+if __name__ == "__main__":
+    unittest.main()
