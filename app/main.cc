@@ -8,6 +8,7 @@
 #include <cstring>
 #include <exception>
 #include <new>
+#include <optional>
 #include <string>
 #include <system_error>
 #include <utility>
@@ -17,6 +18,7 @@
 #include "cli/command_line.h"
 #include "cli/model_room.h"
 #include "cli/output.h"
+#include "serve/parent_link.h"
 
 namespace kvasir {
 namespace {
@@ -99,6 +101,11 @@ void FindSystemCertificates() {
 int Main(const std::vector<std::string>& args) {
   ReportRefusalsOfTheSystem();
   FindSystemCertificates();
+  if (std::optional<ParentLink> link = ParentLink::OfThisProcess()) {
+    const StatusOr<int> exit_code = ServeForParent(*std::move(link));
+    if (!exit_code.ok()) ParentLink::SayError(exit_code.status());
+    return exit_code.value_or(kExitFailure);
+  }
   StatusOr<ParsedCommandLine> parsed = ParseCommandLine(args);
   if (!parsed.ok()) return Fail(parsed.status());
   if (parsed->command == nullptr) Write(stdout, parsed->text);

@@ -24,6 +24,7 @@
 #include "cli/key_flags.h"
 #include "cli/metrics_port.h"
 #include "cli/output.h"
+#include "cli/router_drain.h"
 #include "cli/signals.h"
 #include "cli/text_input.h"
 #include "cluster/engine_list.h"
@@ -149,7 +150,7 @@ class RouteCommand : public Command {
         RereadEngines(&door);
       }
     }
-    Drain(*server, &door);
+    DrainRouter(*server, door, drain_timeout_s_);
     return kExitOk;
   }
 
@@ -283,19 +284,6 @@ class RouteCommand : public Command {
     }
     LogLine(fmt::format("{} in the list", Counted(engines->size(), "server")));
     door->SetEngines(*std::move(engines));
-  }
-
-  void Drain(HttpServer& server, RouteDoor* door) const {
-    PrintError("kvasir: draining for up to {} s; a second signal stops now\n", drain_timeout_s_);
-    server.BeginDrain();
-    const auto deadline = std::chrono::steady_clock::now() +
-                          std::chrono::milliseconds(static_cast<int64_t>(drain_timeout_s_ * 1000));
-    while (!server.WaitDrained(std::chrono::milliseconds(50)) &&
-           std::chrono::steady_clock::now() < deadline && !SignalWithin({})) {
-      door->OnTime();
-    }
-    door->Close();
-    server.Stop();
   }
 
   // Enough for requests with images. Engines have limits of their own.

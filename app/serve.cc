@@ -4,13 +4,16 @@
 // loads; one is the engine's; the HTTP server has its own.
 #include <unistd.h>
 
+#include <algorithm>
 #include <atomic>
 #include <cstdio>
 #include <ctime>
+#include <filesystem>
 #include <memory>
 #include <mutex>
 #include <optional>
 #include <random>
+#include <span>
 #include <string>
 #include <thread>
 #include <utility>
@@ -24,6 +27,7 @@
 #include "base/counted.h"
 #include "chat_prompt.h"
 #include "cli/command.h"
+#include "cli/command_line.h"
 #include "cli/file_watch.h"
 #include "cli/http_flags.h"
 #include "cli/key_flags.h"
@@ -35,13 +39,15 @@
 #include "cli/read_ahead_flag.h"
 #include "cli/sampling_flags.h"
 #include "cli/signals.h"
-#include "cli/speculation_flag.h"
 #include "cli/store_flags.h"
 #include "cli/thinking_flags.h"
 #include "cluster/announcement.h"
 #include "cluster/engine_list.h"
 #include "engine/engine.h"
 #include "http/server.h"
+#include "serve/kept_pins.h"
+#include "serve/model_parent.h"
+#include "serve/scheduler_flags.h"
 
 namespace kvasir {
 namespace {
@@ -60,13 +66,6 @@ constexpr size_t kMaxBodyWithImagesBytes = size_t{64} << 20;
 // One request may have half of it, which is enough to decode a photograph of 48 million pixels.
 constexpr size_t kRequestMemoryWithImagesBytes = size_t{512} << 20;
 
-std::string PrefillChunkProblem(const std::string& text) {
-  if (text == "auto") return {};
-  const bool digits = !text.empty() && text.size() <= 6 &&
-                      text.find_first_not_of("0123456789") == std::string::npos;
-  return digits && std::stoul(text) > 0 ? std::string() : "must be auto or a number, is " + text;
-}
-
 // Everything that exists once the model is loaded. Not moved: parts refer to each other.
 struct Serving {
   OpenedModel opened;
@@ -75,63 +74,6 @@ struct Serving {
   std::unique_ptr<Engine> engine;
   std::shared_ptr<const ServedModel> served;
   std::unique_ptr<NextTurns> next_turns;  // Null with --read-ahead off.
-};
-
-struct SchedulerFlags {
-  uint32_t max_batch = 32;
-  uint32_t max_batch_tokens = 512;
-  uint32_t batch_wait_ms = 0;
-  std::string prefill_chunk = "auto";
-  uint32_t step_target_ms = 0;  // 0: not given.
-  uint32_t max_queue = 512;
-  SpeculationFlag speculate;
-
-  void Register(Options& options) {
-    const auto add = [&options](const char* name, uint32_t* value, double low, double high,
-                                const char* description) {
-      options.Add(name, value, description)
-          .Type("N")
-          .Range(low, high)
-          .ShowDefault()
-          .Group("Batching");
-    };
-    add("--max-batch", &max_batch, 1, 1024, "Most sequences computed at the same time");
-    add("--max-batch-tokens", &max_batch_tokens, 1, 65536, "Most tokens computed in one step");
-    add("--batch-wait-ms", &batch_wait_ms, 0, 10'000,
-        "When idle, wait this long for more requests before a step");
-    options
-        .Add("--step-target-ms", &step_target_ms,
-             "Target time of every step while answers are running (default: 80, and only beside a "
-             "long prompt)")
-        .Type("N")
-        .Range(1, 60'000)
-        .Group("Batching");
-    add("--max-queue", &max_queue, 0, 1'000'000,
-        "Most waiting sequences; further requests get 429");
-    options
-        .Add("--prefill-chunk", &prefill_chunk,
-             "Most prompt tokens in a step while answers are running; auto follows measured costs")
-        .Type("auto|N")
-        .Check(PrefillChunkProblem)
-        .ShowDefault()
-        .Group("Batching");
-    speculate.Register(options);
-  }
-
-  SchedulerOptions ToOptions(uint32_t max_logits_rows) const {
-    SchedulerOptions options;
-    options.max_batch = max_batch;
-    options.max_batch_tokens = max_batch_tokens;
-    options.max_logits_rows = max_logits_rows;
-    options.max_queue = max_queue;
-    options.prefill_chunk =
-        prefill_chunk == "auto" ? 0 : static_cast<uint32_t>(std::stoul(prefill_chunk));
-    options.always_keep_pace = step_target_ms != 0;
-    if (options.always_keep_pace) options.step_target_us = TimeUs{step_target_ms} * 1000;
-    options.speculate = speculate.value();
-    options.batch_wait_us = TimeUs{batch_wait_ms} * 1000;
-    return options;
-  }
 };
 
 // Ends the process, whatever still runs: a step of a large model, a long text that is tokenized, a
@@ -177,7 +119,9 @@ void CloseStores(Serving& serving) {
 class ServeCommand : public Command {
  public:
   std::vector<std::string> path() const override { return {"serve"}; }
-  std::string description() const override { return "Serve a model to OpenAI clients over HTTP"; }
+  std::string description() const override {
+    return "Serve one model or several to OpenAI clients over HTTP";
+  }
 
   void Register(Options& options) override {
     flags_.Register(options);
@@ -185,6 +129,7 @@ class ServeCommand : public Command {
     scheduler_.Register(options);
     stores_.Register(options);
     RegisterNetwork(options);
+    parent_.Register(options);
     options.Add("--chat-template", &template_path_, "Use this Jinja template, not the model's")
         .Type("FILE");
     options
@@ -212,32 +157,118 @@ class ServeCommand : public Command {
     options.AddFlag("--kv-show-text", &kv_show_text_, "Include the cached text in GET /v1/kv");
   }
 
+  void NoteArguments(const std::vector<std::string>& arguments) override { arguments_ = arguments; }
+
   Status TakeSurplus(const std::vector<std::string>& words) override {
-    if (!keys_.keys.empty()) {  // The word may be a key, so the message does not show it.
-      return InvalidArgument(
-          "there is an argument too many; a server has one model, and each key needs its own "
-          "--api-key");
-    }
-    if (!served_names_.empty()) {
-      return InvalidArgument(
-          "unexpected argument '{}'; a server has one model, and several names for it follow "
-          "MODEL, "
-          "as in `kvasir serve MODEL --served-model-name a b`",
-          words.front());
-    }
-    return InvalidArgument(
-        "unexpected argument '{}'; a server has one model, and `kvasir route` puts several servers "
-        "behind one address",
-        words.front());
+    more_models_ = words;
+    return CheckNoKeys(words);
   }
 
   StatusOr<int> Run() override {
-    FileWatch files;
+    if (flags_.path.empty() && !parent_.offers_all())
+      return InvalidArgument("serve: MODEL is missing; `kvasir serve --help` says more");
+    if (parent_.offers_all()) KV_RETURN_IF_ERROR(WithPrefix(CheckNoKeys({flags_.path}), "serve"));
+    if (!more_models_.empty() || parent_.is_wanted()) return RunParent();
+    KV_ASSIGN_OR_RETURN(const std::unique_ptr<ServeCommand> own, ForModel(arguments_, flags_.path));
+    return own->Serve();
+  }
+
+  static StatusOr<int> RunChild(ParentLink link) {
+    KV_ASSIGN_OR_RETURN(const std::unique_ptr<ServeCommand> own,
+                        ForModel(link.arguments, link.typed));
+    own->flags_.path = link.model;
+    own->served_names_ = link.names;
+    own->host_ = "127.0.0.1";
+    own->port_ = link.port;
+    own->metrics_port_ = {};
+    own->link_ = std::move(link);
+    return own->Serve();
+  }
+
+ private:
+  Status CheckNoKeys(const std::vector<std::string>& words) const {
+    const auto is_key = [](const std::string& word) {
+      return word == "--api-key" || word == "--api_key" || word.starts_with("--api-key=") ||
+             word.starts_with("--api_key=");
+    };
+    const auto key = std::find_if(arguments_.begin(), arguments_.end(), is_key);
+    // The word may be a key, so the message does not show it.
+    if (std::find_first_of(key, arguments_.end(), words.begin(), words.end()) != arguments_.end()) {
+      return InvalidArgument(
+          "there is an argument too many; each key needs its own --api-key, and several models "
+          "must "
+          "stand before it");
+    }
+    return OkStatus();
+  }
+
+  // This command with the settings for one model.
+  static StatusOr<std::unique_ptr<ServeCommand>> ForModel(const std::vector<std::string>& arguments,
+                                                          const std::string& typed) {
+    KV_ASSIGN_OR_RETURN(ParsedCommandLine parsed, ParseForModel(arguments, typed));
+    std::unique_ptr<ServeCommand> own(static_cast<ServeCommand*>(parsed.command.release()));
+    own->flags_.path = typed;
+    return own;
+  }
+
+  // Checks the settings, and brings the model to this machine.
+  Status Prepare() {
     KV_RETURN_IF_ERROR(CheckSettings());
     const std::string typed = flags_.path;
     KV_RETURN_IF_ERROR(flags_.Fetch());
     KV_RETURN_IF_ERROR(scheduler_.speculate.FetchDraft(flags_.models_dir));
     if (served_names_.empty()) served_names_.push_back(NameOfModel(typed, flags_.path));
+    return OkStatus();
+  }
+
+  StatusOr<int> RunParent() {
+    FileWatch files;
+    if (!served_names_.empty() && !more_models_.empty()) {
+      return InvalidArgument(
+          "serve: unexpected argument '{}'; several names for one model follow MODEL, as in "
+          "`kvasir serve "
+          "MODEL --served-model-name a b`, and those for several models stand under [model MODEL] "
+          "in the "
+          "configuration file",
+          more_models_.front());
+    }
+    if (stores_.etcd.url.has_value()) {
+      return InvalidArgument(
+          "--etcd announces only a server whose model is always loaded; give the router this "
+          "server's URL");
+    }
+    KV_ASSIGN_OR_RETURN(const ApiService::Options api, ApiOptions());
+    KV_ASSIGN_OR_RETURN(HttpServer::Options http, HttpOptions(api.max_text_bytes));
+    if (!http_.request_memory.has_value())
+      http.memory_bytes = std::max(http.memory_bytes, kRequestMemoryWithImagesBytes);
+    std::vector<ParentLink> models;
+    if (!flags_.path.empty()) more_models_.insert(more_models_.begin(), flags_.path);
+    for (const std::string& typed : more_models_) {
+      KV_ASSIGN_OR_RETURN(const std::unique_ptr<ServeCommand> own, ForModel(arguments_, typed));
+      KV_RETURN_IF_ERROR(own->Prepare());
+      if (!std::filesystem::exists(own->flags_.path))
+        return ModelSource::Open(own->flags_).status();
+      const bool is_download =
+          typed.find("://") != std::string::npos && own->flags_.quantized_from.empty();
+      models.push_back(
+          {arguments_, typed, is_download ? own->flags_.path : typed, own->served_names_});
+    }
+    KV_RETURN_IF_ERROR(parent_.AddKeptModels(flags_.models_dir, &models));
+    for (ParentLink& kept : std::span(models).subspan(more_models_.size())) {
+      KV_ASSIGN_OR_RETURN(const std::unique_ptr<ServeCommand> own,
+                          ForModel(arguments_, kept.typed));
+      kept.arguments = arguments_;
+      if (!own->served_names_.empty()) kept.names = own->served_names_;
+    }
+    KV_RETURN_IF_ERROR(parent_.Run({std::move(http), keys_, metrics_port_, !no_page_,
+                                    flags_.device == "gpu", drain_timeout_s_},
+                                   std::move(models), files));
+    return kExitOk;
+  }
+
+  StatusOr<int> Serve() {
+    FileWatch files;
+    KV_RETURN_IF_ERROR(Prepare());
     KV_ASSIGN_OR_RETURN(ApiService::Options api, ApiOptions());
     KV_ASSIGN_OR_RETURN(HttpServer::Options http, HttpOptions(api.max_text_bytes));
     request_bytes_ = http.memory_bytes + kHandlerBytes;
@@ -272,6 +303,10 @@ class ServeCommand : public Command {
     if (serving.served->sees_images() && !http_.request_memory.has_value()) {
       server->GrowMemoryTo(kRequestMemoryWithImagesBytes);
     }
+    KvCache& cache = serving.opened.model->kv();
+    if (link_.has_value())
+      RestorePins(*serving.engine, cache, serving.clock,
+                  static_cast<uint32_t>(service.keys().size()));
     service.SetReady(serving.served);
     stores_.login.WatchClient(files);
     stores_.etcd.Watch(files);
@@ -286,11 +321,11 @@ class ServeCommand : public Command {
     Flush(*server);
     server->Stop();
     metrics.reset();
+    if (link_.has_value()) SavePins(cache);
     CloseStores(serving);
     return kExitOk;
   }
 
- private:
   // Finds what is wrong without the model, so that a mistake does not wait for a download.
   Status CheckSettings() {
     KV_RETURN_IF_ERROR(sampling_.Defaults({}).status());
@@ -370,6 +405,7 @@ class ServeCommand : public Command {
     if (max_body_.has_value()) {
       KV_ASSIGN_OR_RETURN(options.max_text_bytes, ParseByteSize(*max_body_));
     }
+    if (link_.has_value()) options.parent_pass = link_->pass;
     options.version = kVersion;
     options.page = !no_page_;
     options.log_json = log_json_;
@@ -426,7 +462,10 @@ class ServeCommand : public Command {
     needs.check_layout = [this](const KvLayout& layout) { return stores_.CheckSizes(layout); };
     // The line waits for the checks of the model, so that no mistake follows it.
     std::once_flag said;
+    if (link_.has_value())
+      needs.reserve = [this](const MemoryWish& wish) { return link_->Reserve(wish); };
     needs.on_loading = [&] {
+      if (link_.has_value()) return;  // Scripts take the address in this line for the server's.
       std::call_once(said, Announce,
                      fmt::format("kvasir {}: listening on http://{}, loading {}", kVersion,
                                  server.address(), flags_.shown()));
@@ -501,6 +540,7 @@ class ServeCommand : public Command {
         "allow the model's whole context, {}. If this is enough, --ctx {} removes this warning\n",
         !flags_.kv_memory.empty() ? "--kv-memory " + flags_.kv_memory
         : model.gpu() != nullptr  ? "what the GPU has left"
+        : link_.has_value()       ? "this model's share"
                                   : "half of what was free",
         Counted(model.context_tokens(), "token"), model.AdviceFor(model.config().context_length),
         model.context_tokens());
@@ -509,6 +549,8 @@ class ServeCommand : public Command {
   void SayReady(const Serving& serving, const HttpServer& server) const {
     LoadedModel& model = *serving.opened.model;
     WarnOfShortContext(model);
+    if (link_.has_value())
+      return link_->SayReady(model.kv_bytes() + (model.draft() ? model.draft()->kv_bytes() : 0));
     Announce(fmt::format(
         "kvasir: ready on http://{} (context {}, KV memory {} of {}, {} bytes a token, {}; {})",
         server.address(), Counted(model.context_tokens(), "token"), ShownBytes(model.kv_bytes()),
@@ -549,7 +591,8 @@ class ServeCommand : public Command {
     while (!SignalWithin(FileWatch::kTurn)) files.Poll();
     service.BeginDrain();
     announcement.reset();
-    PrintError("kvasir: draining for up to {} s; a second signal stops now\n", drain_timeout_s_);
+    if (!link_.has_value())
+      PrintError("kvasir: draining for up to {} s; a second signal stops now\n", drain_timeout_s_);
     const TimeUs deadline = serving.clock.Now() + static_cast<TimeUs>(drain_timeout_s_ * 1e6);
     bool cut = false;
     while (!ended.load()) {
@@ -567,6 +610,10 @@ class ServeCommand : public Command {
     if (cut) PrintError("kvasir: stopped before all requests were done\n");
   }
 
+  std::vector<std::string> arguments_;
+  std::vector<std::string> more_models_;
+  ModelParent parent_;
+  std::optional<ParentLink> link_;  // If this is the server of one of a parent's models.
   ModelFlags flags_;
   SchedulerFlags scheduler_;
   StoreFlags stores_;
@@ -599,5 +646,7 @@ class ServeCommand : public Command {
 }  // namespace
 
 std::unique_ptr<Command> MakeServeCommand() { return std::make_unique<ServeCommand>(); }
+
+StatusOr<int> ServeForParent(ParentLink link) { return ServeCommand::RunChild(std::move(link)); }
 
 }  // namespace kvasir

@@ -20,6 +20,8 @@ inline constexpr int kExitFailure = 1;
 inline constexpr int kExitUsage = 2;
 inline constexpr int kExitInterrupted = 130;
 
+struct ParentLink;
+
 class Command {
  public:
   virtual ~Command() = default;
@@ -29,6 +31,8 @@ class Command {
   virtual std::string description() const = 0;
   virtual void Register(Options& options) = 0;
 
+  // Gets the whole command line without the program's name, before TakeSurplus.
+  virtual void NoteArguments(const std::vector<std::string>& /*arguments*/) {}
   // Gets the arguments that are left after its options and positionals, if there are any.
   virtual Status TakeSurplus(const std::vector<std::string>& words) {
     return InvalidArgument("unexpected argument '{}'", words.front());
@@ -43,6 +47,8 @@ class Command {
 std::unique_ptr<Command> MakeRunCommand();
 std::unique_ptr<Command> MakeChatCommand();
 std::unique_ptr<Command> MakeServeCommand();
+// Runs the server of one model for a parent, with the parent's options.
+StatusOr<int> ServeForParent(ParentLink link);
 std::unique_ptr<Command> MakeRouteCommand();
 std::unique_ptr<Command> MakeSimCommand();
 std::unique_ptr<Command> MakeStoreCommand();

@@ -256,6 +256,35 @@ Args AsArguments(const CLI::Option& option, const Setting& setting) {
   return args;
 }
 
+bool IsForOneModel(const Setting& setting) { return setting.section.starts_with("model "); }
+
+// 0 if the setting is not for this model; more for a more exact name.
+size_t FitOf(const Setting& setting, const std::string& typed) {
+  if (typed.empty()) return 0;
+  const std::string file =
+      std::filesystem::path(typed.ends_with('/') ? typed.substr(0, typed.size() - 1) : typed)
+          .filename();
+  for (const std::string& name : {typed, file}) {
+    for (const size_t end : {name.size(), name.rfind(':'), name.rfind(".gguf")}) {
+      if (setting.section == SectionCalled("model " + name.substr(0, end)))
+        return setting.section.size();
+    }
+  }
+  return 0;
+}
+
+// The parent has the address and the keys, and chooses the models.
+Status CheckForOneModel(CLI::App& serve, const Setting& setting) {
+  const CLI::Option* option = FindSettable(serve, setting.name);
+  const bool is_shared =
+      option != nullptr &&
+      (option->get_group() == "Network" || option->get_group() == "Several models" ||
+       setting.name == "model" || setting.name == "log-json");
+  if (!is_shared) return OkStatus();
+  return InvalidArgument("{}: {} is the same for all models; move it under [serve]", setting.source,
+                         setting.name);
+}
+
 // Every section and key of the file must mean something to some command.
 Status CheckSettingNames(CommandTree& tree, const std::vector<Setting>& settings) {
   for (const Setting& setting : settings) {
@@ -265,7 +294,9 @@ Status CheckSettingNames(CommandTree& tree, const std::vector<Setting>& settings
     std::vector<std::string> names;
     for (size_t i = 0; i < tree.size(); ++i) {
       sections.push_back(Join(tree.path(i)));
-      if (!setting.section.empty() && setting.section != sections.back()) continue;
+      const std::string section = IsForOneModel(setting) ? "serve" : setting.section;
+      if (!section.empty() && section != sections.back()) continue;
+      if (IsForOneModel(setting)) KV_RETURN_IF_ERROR(CheckForOneModel(tree.app(i), setting));
       section_known = true;
       name_known = name_known || FindSettable(tree.app(i), setting.name) != nullptr;
       for (const std::string& name : SettableNames(tree.app(i))) names.push_back(name);
@@ -370,6 +401,23 @@ std::vector<Setting> EnvironmentSettings(CLI::App& app) {
     }
   }
   return settings;
+}
+
+// Adds the settings for one model to a command line, so that they come last.
+Status AddModelSettings(CommandTree& tree, const Located& located, const std::string& typed,
+                        Args* args) {
+  KV_ASSIGN_OR_RETURN(std::vector<Setting> file, FileSettings(*args));
+  std::erase_if(file, [&](const Setting& setting) { return FitOf(setting, typed) == 0; });
+  std::stable_sort(file.begin(), file.end(), [&](const Setting& a, const Setting& b) {
+    return FitOf(a, typed) < FitOf(b, typed);
+  });
+  KV_RETURN_IF_ERROR(CheckSettingNames(tree, file));
+  for (const Setting& setting : file) {
+    const Args added = AsArguments(*FindSettable(tree.app(located.command), setting.name), setting);
+    KV_RETURN_IF_ERROR(CheckSettingValue(tree.path(located.command), added, setting));
+    args->insert(std::find(args->begin(), args->end(), "--"), added.begin(), added.end());
+  }
+  return OkStatus();
 }
 
 // The arguments that stand for file and environment: each option from the strongest source.
@@ -480,16 +528,24 @@ Status CheckRequired(CLI::App& app, const std::string& name) {
   return OkStatus();
 }
 
-}  // namespace
+// `serve --all` needs no MODEL.
+void WaiveModel(CLI::App& app, const Args& args) {
+  const auto is_all = [](const std::string& arg) {
+    return arg == "--all" || arg.starts_with("--all=");
+  };
+  if (app.get_name() == "serve" && std::any_of(args.begin(), args.end(), is_all))
+    app.get_option("--model")->required(false);
+}
 
-StatusOr<ParsedCommandLine> ParseCommandLine(const Args& given) {
-  CommandTree tree;
+// `notes` gets the lines for the log.
+StatusOr<ParsedCommandLine> ParseWithTree(CommandTree& tree, const Args& given,
+                                          const std::string& model, Args* notes) {
   Args args = WithOwnCommand(given);
   KV_ASSIGN_OR_RETURN(const std::optional<Located> located, Locate(tree, args));
-  Args notes;
   if (located.has_value()) {
-    KV_ASSIGN_OR_RETURN(notes, Translate(tree, *located, &args));
+    KV_ASSIGN_OR_RETURN(*notes, Translate(tree, *located, &args));
     args = SplitEmptyValues(tree, *located, args);
+    if (!model.empty()) KV_RETURN_IF_ERROR(AddModelSettings(tree, *located, model, &args));
   }
   Args all = args;
   std::string name = "kvasir";
@@ -501,6 +557,7 @@ StatusOr<ParsedCommandLine> ParseCommandLine(const Args& given) {
       all.insert(all.begin() + static_cast<ptrdiff_t>(located->options_at), settings.begin(),
                  settings.end());
     }
+    WaiveModel(tree.app(located->command), all);
   }
   std::reverse(all.begin(), all.end());  // CLI11 takes a stack.
   try {
@@ -529,13 +586,30 @@ StatusOr<ParsedCommandLine> ParseCommandLine(const Args& given) {
   if (!located.has_value()) return InvalidArgument("no command given");
   KV_ASSIGN_OR_RETURN(const Args surplus, SurplusWords(tree.app(located->command), name));
   std::unique_ptr<Command> command = tree.Take(located->command);
+  command->NoteArguments(given);
   if (!surplus.empty()) KV_RETURN_IF_ERROR(WithPrefix(command->TakeSurplus(surplus), name));
   if (const CLI::Option* json = tree.app(located->command).get_option_no_throw("--log-json")) {
     StartLog(json->count() > 0 && json->as<bool>());
   }
+  return ParsedCommandLine{std::move(command), ""};
+}
+
+}  // namespace
+
+StatusOr<ParsedCommandLine> ParseCommandLine(const Args& args) {
+  CommandTree tree;
+  Args notes;
+  KV_ASSIGN_OR_RETURN(ParsedCommandLine parsed, ParseWithTree(tree, args, "", &notes));
+  if (parsed.command == nullptr) return parsed;
   for (const std::string& note : notes) LogLine(note);
   for (const std::string& warning : tree.warnings()) LogLine(warning);
-  return ParsedCommandLine{std::move(command), ""};
+  return parsed;
+}
+
+StatusOr<ParsedCommandLine> ParseForModel(const Args& args, const std::string& typed) {
+  CommandTree tree;
+  Args notes;
+  return ParseWithTree(tree, args, typed, &notes);
 }
 
 std::vector<CommandHelp> DescribeCommands() {

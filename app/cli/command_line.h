@@ -22,6 +22,11 @@ struct ParsedCommandLine {
 
 // `args` without the program's name. kInvalidArgument or kNotFound: bad usage, one line.
 StatusOr<ParsedCommandLine> ParseCommandLine(const std::vector<std::string>& args);
+// Parses a command line of `serve` again, without a word in the log. The section [model NAME] of the
+// configuration file then comes before all else. NAME is `typed`, or that without its folders, its type
+// or ".gguf".
+StatusOr<ParsedCommandLine> ParseForModel(const std::vector<std::string>& args,
+                                          const std::string& typed);
 
 struct OptionHelp {
   std::vector<std::string>

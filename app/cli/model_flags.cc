@@ -20,6 +20,7 @@
 #include "cli/weight_cache.h"
 #include "engine/draft/draft_fit.h"
 #include "kernels/simd/isa.h"
+#include "kv/sizing.h"
 #include "model/kv_memory.h"
 
 namespace kvasir {
@@ -185,6 +186,24 @@ Status CheckLayout(const GgufFile& file, const LoadedModelOptions& options,
   return layout.Validate().ok() ? needs.check_layout(layout) : OkStatus();
 }
 
+MemoryWish WishOf(const GgufFile& file, uint64_t weight_bytes, const LoadedModelOptions& options) {
+  constexpr uint32_t kLeastTokens = 256, kUsualTokens = 8192;
+  const MemoryWish as_given = {weight_bytes, options.kv_bytes, options.kv_bytes, options.kv_bytes};
+  const StatusOr<ModelConfig> config = ReadModelConfig(file, options.context_tokens);
+  if (options.kv_bytes != 0 || !config.ok()) return as_given;
+  const KvLayout layout = KvLayoutFor(*config, options.block_tokens, options.kv_types);
+  if (!layout.Validate().ok()) return as_given;
+  const auto bytes = [&](uint32_t most_tokens) {
+    const uint32_t tokens = options.context_tokens != 0
+                                ? options.context_tokens
+                                : std::min(config->context_length, most_tokens);
+    return KvSequenceBytes(layout, tokens, options.limits.max_rows);
+  };
+  // A quarter more is for a draft's KV and for checkpoints.
+  return {weight_bytes, bytes(kLeastTokens), bytes(kUsualTokens) / 4 * 5,
+          bytes(UINT32_MAX) * (options.max_sequences + options.held_prefixes)};
+}
+
 // Fails if the encoder would take the memory that the model needs.
 Status CheckRoomBeside(const EncoderPlan& plan, uint64_t weight_bytes, uint64_t kv_bytes) {
   const uint64_t room = std::min({ContainerBytes(), FreeAddressBytes(), MemoryBytes()});
@@ -199,7 +218,7 @@ Status CheckRoomBeside(const EncoderPlan& plan, uint64_t weight_bytes, uint64_t 
 // Loads the model with room for its encoder, or else without it. Only an encoder that the user has
 // named and that is wrong ends the start.
 Status LoadWithEncoder(const ModelFlags& flags, const OpenNeeds& needs, uint64_t weight_bytes,
-                       const LoadedModelOptions& options, OpenedModel& opened) {
+                       LoadedModelOptions options, OpenedModel& opened) {
   const ModelSource& source = *opened.source;
   std::function<void()> on_loading = needs.on_loading;
   const auto load = [&](const LoadedModelOptions& sized) {
@@ -219,7 +238,14 @@ Status LoadWithEncoder(const ModelFlags& flags, const OpenNeeds& needs, uint64_t
       PlanEncoder(flags.encoder_flags, flags, source);
   Status why = planned.status();
   if (is_fatal(why)) return WithPrefix(why, "--mmproj");
-  if (const std::optional<EncoderPlan> plan = planned.value_or(std::nullopt)) {
+  const std::optional<EncoderPlan> plan = planned.value_or(std::nullopt);
+  if (needs.reserve) {
+    const uint64_t others =
+        (plan ? plan->bytes : 0) + (options.head ? options.head->weight_bytes() : 0);
+    KV_ASSIGN_OR_RETURN(options.kv_bytes_cap,
+                        needs.reserve(WishOf(source.gguf(), weight_bytes + others, options)));
+  }
+  if (plan.has_value()) {
     LoadedModelOptions beside = options;
     beside.kv_bytes_cap = std::min(
         options.kv_bytes_cap, RoomUnderLimits(weight_bytes + plan->bytes, needs.request_bytes));

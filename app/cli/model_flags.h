@@ -52,6 +52,14 @@ struct OpenedModel {
   std::unique_ptr<LoadedModel> model;
 };
 
+// The memory that a model wants, before it is loaded.
+struct MemoryWish {
+  uint64_t weight_bytes = 0;  // With those of its encoder and draft.
+  uint64_t least_kv_bytes = 0;
+  uint64_t usual_kv_bytes = 0;  // For one long conversation.
+  uint64_t most_kv_bytes = 0;
+};
+
 // What a command needs beyond one sequence of the context's length.
 struct OpenNeeds {
   uint32_t max_sequences = 1;
@@ -65,6 +73,8 @@ struct OpenNeeds {
   bool own_head = false;       // Without that, the model's draft head is loaded if it has one.
   // Judges the layout of the KV before the weights are read. Its error ends the opening.
   std::function<Status(const KvLayout&)> check_layout;
+  // Called before the weights are read. Returns the limit for the default KV memory, once there is room for it.
+  std::function<StatusOr<uint64_t>(const MemoryWish&)> reserve;
   // Called at most once, when the file and the flags have passed their checks and weights are read.
   std::function<void()> on_loading;
 };

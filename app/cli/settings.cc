@@ -124,12 +124,16 @@ StatusOr<std::string> ParseHeading(std::string_view line) {
   if (!rest.empty() && rest.front() != '#' && rest.front() != ';') {
     return InvalidArgument("unexpected '{}' after ]", rest);
   }
-  std::string section = LowerCase(WithoutBlanks(line.substr(1, close - 1)));
-  std::replace(section.begin(), section.end(), '.', ' ');
-  return section;
+  return SectionCalled(line.substr(1, close - 1));
 }
 
 }  // namespace
+
+std::string SectionCalled(std::string_view heading) {
+  std::string section = LowerCase(WithoutBlanks(heading));
+  std::replace(section.begin(), section.end(), '.', ' ');
+  return section;
+}
 
 StatusOr<std::vector<Setting>> ParseSettings(std::string_view text, const std::string& path) {
   std::vector<Setting> settings;

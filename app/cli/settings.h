@@ -21,6 +21,9 @@ struct Setting {
   std::string source;  // For messages: "/etc/k.ini:12", "KVASIR_TOP_P".
 };
 
+// Setting::section for the text between the brackets of a heading.
+std::string SectionCalled(std::string_view heading);
+
 // Reads settings from `text`, the content of the file `path`. kInvalidArgument names path and line.
 StatusOr<std::vector<Setting>> ParseSettings(std::string_view text, const std::string& path);
 

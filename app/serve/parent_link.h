@@ -1,0 +1,43 @@
+// ParentLink: a server's side of the connection to the `kvasir serve` that has started it
+// (route/children/child_process.h). Thread: any.
+#ifndef KVASIR_APP_SERVE_PARENT_LINK_H_
+#define KVASIR_APP_SERVE_PARENT_LINK_H_
+
+#include <cstdint>
+#include <optional>
+#include <string>
+#include <vector>
+
+#include "base/status.h"
+#include "cli/model_flags.h"
+
+namespace kvasir {
+
+// What a parent tells the server of one model.
+struct ParentLink {
+  std::vector<std::string> arguments = {};  // The parent's own command line.
+  std::string typed;                        // The model, as the operator has named it.
+  std::string model;                        // The same, or its file if it is a URL.
+  std::vector<std::string> names;
+  uint32_t port = 0;
+  std::string pass = {};      // Requests without it are refused.
+  uint64_t memory_bytes = 0;  // For all servers of the parent.
+  uint32_t sharers = 1;       // So many of them should fit at a time.
+
+  std::string Text() const;
+  // nullopt unless this process is such a server. From now on it ends with its parent, and downloads
+  // nothing. REQUIRES: no other thread runs yet.
+  static std::optional<ParentLink> OfThisProcess();
+
+  // Waits until the parent has made room, and returns the limit for the KV memory. Fails if the model
+  // would not fit even alone.
+  StatusOr<uint64_t> Reserve(const MemoryWish& wish);
+  void SayReady(uint64_t kv_bytes) const;
+  static void SayError(const Status& status);
+
+  uint64_t fixed_bytes = 0;  // From Reserve: all that is not KV.
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_APP_SERVE_PARENT_LINK_H_
