@@ -18,6 +18,7 @@
 #include "kernels/attention/attention.h"
 #include "kernels/matmul/matmul.h"
 #include "kernels/recurrent/recurrent.h"
+#include "kernels/rows/encoder_ops.h"
 #include "kernels/rows/extended.h"
 #include "kernels/rows/row_ops.h"
 #include "kernels/rows/table.h"
@@ -227,6 +228,25 @@ TEST_F(SameBitsTest, SumsAndRotationsOfRows) {
       Rope(x, cosine, sine, RopePairing::kInterleaved);
       Rope(x, cosine, sine, RopePairing::kHalves);
       x.push_back(ActiveRowOps().sum_exp(x.data(), count, 20));
+      digest.Add(x);
+    }
+  });
+}
+
+TEST_F(SameBitsTest, RowsOfImageEncoders) {
+  ExpectOnEveryIsa("rows/encoder", [](Rng& rng, Digest& digest) {
+    for (const EncoderActivation function :
+         {EncoderActivation::kGeluTanh, EncoderActivation::kGelu, EncoderActivation::kSilu}) {
+      std::vector<float> x = UnusualNumbers(rng);
+      Activate(function, x);
+      Multiply(x, UnusualNumbers(rng));
+      digest.Add(x);
+      Clamp(UnusualNumbers(rng), 0, 50, x);
+      digest.Add(x);
+    }
+    for (const size_t count : {2, 72, 1152}) {
+      std::vector<float> x = Numbers(count, rng, 9);
+      LayerNorm(x, Numbers(count, rng), 1e-6f, x);
       digest.Add(x);
     }
   });
