@@ -106,12 +106,13 @@ TEST_F(IdleEngine, ARequestWaitsForOneShortStepAndTheRestIsReadLater) {
 TEST_F(IdleEngine, AClearCancelsItEvenBeforeItIsPredicted) {
   Start();
   const auto clear = [this] {
-    ASSERT_TRUE(engine()
-                    .Ask([this](const StatusOr<KvCache*>& cache, TimeUs now) {
-                      engine().StopTransfers({}, now);
-                      return !(*cache)->listing().Clear({}, {}, UINT32_MAX).next.has_value();
-                    })
-                    .ok());
+    ASSERT_TRUE(
+        engine()
+            .Ask([this](const StatusOr<KvCache*>& cache, TimeUs now) {
+              engine().StopTransfers({}, now);
+              return !(*cache)->listing().Clear(BlockHash(), {}, UINT32_MAX).next.has_value();
+            })
+            .ok());
     Pause();
   };
   Ask(Times(100, 'a'));
