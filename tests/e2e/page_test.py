@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import signal
 import sys
 import tempfile
 import unittest
@@ -10,6 +11,7 @@ import unittest
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
 from browser import Browser  # noqa: E402
 from cli_harness import SMOLLM2, need, small_model, wait_until  # noqa: E402
+from route_harness import ANSWERS, FleetTest, children_of  # noqa: E402
 from server_harness import Router, Server, words  # noqa: E402
 
 OPTIONS = ("--kv-memory", "64M", "--ctx", "2048", "--max-batch", "4")
@@ -339,6 +341,34 @@ class PageTest(unittest.TestCase):
         with Server(SMOLLM2, *OPTIONS, "--no-page") as server:
             self.assertEqual(server.request("GET", "/")[0], 404)
             self.assertEqual(server.request("GET", "/page/chat.js")[0], 404)
+
+
+class SeveralModelsPageTest(FleetTest):
+    def test_a_model_is_chosen_and_loaded_and_reads_an_attached_file(self):
+        server = self.server(self.models["blue"], "--models-max", 1, "--log-prompts")
+        server.post("/v1/completions", {"model": "red", "prompt": "Hi", "max_tokens": 1})
+        red = children_of(server)["red"]
+        os.kill(red, signal.SIGSTOP)  # The other model loads only when this one has stopped.
+        browser = self.enterContext(Browser())
+        browser.call("Page.addScriptToEvaluateOnNewDocument", source=SHORT_ANSWERS.replace("LIMIT", "50"))
+        browser.open(server.url + "/")
+        browser.wait("document.querySelector('#model select')?.length === 2")
+        browser.run("""const choice = document.querySelector('#model select');
+            choice.value = 'blue';
+            choice.dispatchEvent(new Event('change'));
+            const dataTransfer = new DataTransfer();
+            dataTransfer.items.add(new File(['<b>Quillfeather</b>'], '<i>notes.txt'));
+            dataTransfer.items.add(new File([new Uint8Array([0, 200, 1])], 'data.bin'));
+            document.dispatchEvent(new DragEvent('drop', {dataTransfer}));""")
+        browser.wait("document.getElementById('unread').textContent.startsWith('data.bin is no')")
+        ask(browser, "What does it say?")
+        browser.wait("document.querySelector('article.assistant')?.textContent.includes('Loading blue')")
+        os.kill(red, signal.SIGCONT)
+        browser.wait(f"{IDLE} && document.querySelector('article.assistant .text').textContent.trim() === {ANSWERS['blue']!r}")
+        self.assertEqual(browser.run("document.querySelector('article.user .file').textContent"), "<i>notes.txt<b>Quillfeather</b>")
+        wait_until(lambda: "<b>Quillfeather</b>" in server.log_text(), "the prompt in the log")
+        wait_for_picture(browser, "What does it say?")
+        self.assertEqual((list(children_of(server)), browser.problems), (["blue"], []))
 
 
 if __name__ == "__main__":

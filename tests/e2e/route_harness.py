@@ -1,6 +1,7 @@
 """What the tests of keys, models and clears behind a router share: servers with scripted models."""
 
 import os
+import pathlib
 import sys
 import tempfile
 import unittest
@@ -20,6 +21,20 @@ def key(text):
 def story(tag):
     """A prompt of several runs of blocks: the scripted models have a token for each byte."""
     return words(tag, 100)
+
+
+def children_of(server):
+    """The ids of the living children, by the model on their command lines."""
+    found = {}
+    for folder in pathlib.Path("/proc").glob("[0-9]*"):
+        try:
+            parent = int((folder / "stat").read_text().rsplit(")", 1)[1].split()[1])
+            words = (folder / "cmdline").read_text().split("\0")[:-1]
+        except OSError:
+            continue
+        if parent == server.process.pid and len(words) == 3:
+            found[words[2]] = int(folder.name)
+    return found
 
 
 class FleetTest(unittest.TestCase):

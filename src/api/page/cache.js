@@ -33,6 +33,9 @@ function showNow(metrics) {
   ]);
 }
 
+// The parameter that names the model to a server that has several.
+const ofModel = (separator) => (view.hosted() ? `${separator}model=${encodeURIComponent(view.hosted())}` : '');
+
 // --- Where reuse was lost -------------------------------------------------------------------------------
 
 const MAX_CAUSES = 3;
@@ -41,7 +44,7 @@ let lostTokens = 0;  // The sum that the list shows.
 async function showLosses(metrics) {
   const lost = [...metrics].filter(([name]) => name.startsWith('kvasir_api_lost_tokens_total'))
     .reduce((sum, [, tokens]) => sum + tokens, 0);
-  const list = lost !== lostTokens && await getJson('v1/kv/losses');
+  const list = lost !== lostTokens && await getJson(`v1/kv/losses${ofModel('?')}`);
   if (!list) return;
   lostTokens = lost;
   $('losses-card').hidden = !lost;
@@ -101,7 +104,7 @@ async function listBlocks() {
   const blocks = new Map();
   let cursor = '';
   for (let page = 0; page < MAX_PAGES && cursor !== null; ++page) {
-    const list = await getJson(`v1/kv?limit=1000${cursor && `&cursor=${cursor}`}`);
+    const list = await getJson(`v1/kv?limit=1000${ofModel('&')}${cursor && `&cursor=${cursor}`}`);
     if (!list) return null;
     for (const block of list.data) blocks.set(block.hash, block);
     cursor = list.next_cursor;
@@ -126,7 +129,7 @@ function pathsOf(blocks) {
 async function findChats() {
   const found = new Map();
   for (const chat of chats.slice(-MAX_FOUND)) {
-    const reply = await request('v1/kv/find', { messages: requestOf(chat).messages });
+    const reply = await request('v1/kv/find', { model: view.hosted(), messages: requestOf(chat).messages });
     if (reply.ok) found.set(chat, (await reply.json()).cached_tokens);
   }
   return found;
@@ -269,15 +272,19 @@ let found = new Map();  // What findChats returned last.
 let shown = '';  // The state of the cache that the squares show.
 
 async function refresh() {
-  const metrics = await getMetrics();
-  panel.dataset.problem = metrics.has('kvasir_engine_steps_total') ? '' : 'The model is being loaded.';
+  await view.hasModels;
+  const metrics = await getMetrics(ofModel(''));
+  const isLoaded = metrics.has('kvasir_engine_steps_total');
+  const sleeps = !isLoaded && view.hosted() && !view.reading();
+  panel.dataset.problem = isLoaded ? '' : sleeps ? 'The model loads with your next message.' : 'The model is being loaded.';
+  if (!isLoaded && view.hosted()) return 1000;  // A look at its cache would wake it.
   showNow(metrics);
   showPlaces(metrics);
   await showLosses(metrics);
   const busy = view.reading() || metrics.get('kvasir_engine_running_sequences') > 0;
   const state = [...metrics].filter(([name]) => 
     /^kvasir_(kv_(blocks|checkpoints|state_evictions|evictions|published|hits)|store_(stored|evicted))/.test(name))
-    .concat(busy, chats.length, view.current().title, view.current().blocks.length).join();
+    .concat(busy, chats.length, view.hosted(), view.current().title, view.current().blocks.length).join();
   if (state !== shown) {
     const blocks = await listBlocks();
     if (blocks) {

@@ -1,25 +1,27 @@
 // The chat: how the open conversation is shown and continued.
 
 import { showMarkdown } from './answer.js';
+import { showFile, showPictures, takeAttachments } from './attachments.js';
 import { $, button, copyButton, make } from './elements.js';
 import { duration } from './figures.js';
-import { showPictures, takePictures } from './pictures.js';
 import { showCache, showReuse } from './reuse.js';
 import { chats, newChat, reload, requestOf, save, showSaved } from './saved.js';
 import { getJson, owner, streamChat } from './server.js';
-import { editSettings, modelOf, offerModels } from './settings.js';
+import { editSettings, modelChoice, modelOf, offerModels } from './settings.js';
 
 const [log, scroll, text, send, announce] = ['log', 'scroll', 'text', 'send', 'announce'].map($);
 const welcome = $('welcome');
 
 let chat = chats.at(-1) || newChat();
 let running = null;  // The AbortController of the answer that is being written.
+let states = new Map();  // "loaded" and so on, for the models that the server loads on demand.
 let leaving = false;  // The browser cuts off requests before it leaves the page.
 
 // What the picture of the cache needs of the chat.
 export const view = {
   open: openChat,
   current: () => chat,
+  hosted: () => (states.size ? modelOf(chat.settings) : undefined),  // The chat's model, if it is such a one.
   reading: () => (running && !chat.messages.at(-1)?.reuse ? chat : null),  // Its prompt is being read.
   onchange: () => {},
 };
@@ -78,7 +80,7 @@ function showMessage(index) {
   element.append(make('h2', 'unseen', message.role === 'user' ? 'You' : 'Answer'));
   if (message.role === 'user') {
     if (message.pictures?.length) element.append(showPictures(message.pictures));
-    element.append(make('div', 'text', message.content),
+    element.append(...(message.files || []).map(showFile), make('div', 'text', message.content),
                    make('div', 'actions', button('Edit', () => edit(element, index))));
   } else {
     element.append(make('details', '', make('summary', '', 'Thinking'), make('p')), make('div', 'text'),
@@ -169,8 +171,12 @@ async function answerFrom(index) {
     if (follow) scroll.scrollTop = scroll.scrollHeight;
   };
   try {
-    if (!modelOf(own.settings)) await findModels();
-    for await (const event of streamChat({ ...sent, model: modelOf(own.settings) }, control.signal)) {
+    if (!modelOf(own.settings) || states.size) await findModels();
+    const model = modelOf(own.settings);
+    const loading = make('label', 'reading', make('progress'), `Loading ${model}`);
+    if (states.size && states.get(model) !== 'loaded') element.lastChild.append(loading);
+    for await (const event of streamChat({ ...sent, model }, control.signal)) {
+      loading.remove();
       const { delta, finish_reason: end } = event.choices?.[0] || {};
       if (end === 'length') message.end = 'cut off';
       message.thinking += delta?.reasoning_content || delta?.reasoning || '';
@@ -225,19 +231,25 @@ const isSubmit = (event) =>
   event.key === 'Enter' && !event.shiftKey && !event.isComposing && !onPhone();
 
 async function ask(question) {
-  const pictures = await takePictures();
-  if (!question.trim() && !pictures.length) return;
-  if (!chat.messages.length) chat.title = question.trim() || 'A picture';
-  chat.messages.push({ role: 'user', content: question.trim(), pictures });
+  const { pictures, files } = await takeAttachments();
+  if (!question.trim() && !pictures.length && !files.length) return;
+  if (!chat.messages.length) chat.title = question.trim() || files[0]?.name || 'A picture';
+  chat.messages.push({ role: 'user', content: question.trim(), pictures, files });
   answerFrom(chat.messages.length);
 }
 
 function showModel() {
-  $('model').textContent = modelOf(chat.settings) || '';
+  $('model').replaceChildren(modelChoice(chat.settings, (model) => {
+    chat.settings = { ...chat.settings, model };
+    save(chat);
+    view.onchange();
+  }));
 }
 
 async function findModels() {
-  offerModels((await getJson('v1/models'))?.data.map((model) => model.id) || []);
+  const models = (await getJson('v1/models'))?.data || [];
+  states = new Map(models.filter(({ status }) => status).map(({ id, status }) => [id, status.value]));
+  offerModels(models.map(({ id }) => id));
   showModel();
 }
 
@@ -299,4 +311,4 @@ owner.onchange = () => {
 
 showChat();
 if (!onPhone()) text.focus();
-findModels().catch(() => { /* The first question asks again. */ });
+view.hasModels = findModels().catch(() => { /* The first question asks again. */ });

@@ -1,6 +1,6 @@
 // The conversations that this browser keeps, and the dialog that opens, exports and deletes them.
 //
-// A chat: {id, title, settings, messages, blocks, changed, owner}. A message: {role, content, pictures, thinking,
+// A chat: {id, title, settings, messages, blocks, changed, owner}. A message: {role, content, pictures, files, thinking,
 // reuse, end, problem}. `blocks` names the last cached block of each prompt, by which the picture of the cache
 // recognises the chat. Each chat has an item of its own in localStorage, so that tabs do not overwrite
 // each other's. The API key is never among them, only its mark as `owner` (server.js).
@@ -62,7 +62,9 @@ function remove(chat) {
 // alternate, so questions without an answer become one.
 export function requestOf({ settings: { system, ...fields }, messages }) {
   const turns = system ? [{ role: 'system', text: system, urls: [] }] : [];
-  for (const { role, content, pictures = [] } of messages) {
+  for (const { role, content: typed, pictures = [], files = [] } of messages) {
+    // Files come first, so that another question about them reuses their KV.
+    const content = files.map(({ name, text }) => `File ${name}:\n${text}\n\n`).join('') + typed;
     if (turns.at(-1)?.role === role) {
       turns.at(-1).text += `\n\n${content}`;
       turns.at(-1).urls.push(...pictures);

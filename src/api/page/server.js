@@ -58,8 +58,8 @@ export async function getJson(path) {
 }
 
 // The metrics as a Map from `name` or `name{labels}` to the value.
-export async function getMetrics() {
-  const reply = await request('metrics');
+export async function getMetrics(query = '') {
+  const reply = await request(`metrics${query && `?${query}`}`);
   const metrics = new Map();
   for (const line of (await reply.text()).split('\n')) {
     const end = line.lastIndexOf(' ');

@@ -18,6 +18,16 @@ export function modelOf({ model }) {
   return names.includes(model) ? model : names[0];
 }
 
+// The name of the model, or a choice if there are several.
+export function modelChoice(settings, choose) {
+  if (form.elements.model.length < 2) return modelOf(settings) || '';
+  const choice = form.elements.model.cloneNode(true);
+  choice.value = modelOf(settings);
+  choice.setAttribute('aria-label', 'Model');
+  choice.onchange = () => choose(choice.value);
+  return choice;
+}
+
 // Opens the dialog; `accept` gets the new settings.
 export function editSettings(settings, accept) {
   for (const field of fields) field.value = settings[field.name] ?? '';

@@ -1,4 +1,4 @@
-// The pictures of the next message: pasted, dropped or chosen, and kept as data URLs.
+// What is pasted, dropped or chosen for the next message: pictures as data URLs, and files as {name, text}.
 
 import { $, button, make } from './elements.js';
 
@@ -14,9 +14,15 @@ export function showPictures(urls) {
   return make('div', 'pictures', ...urls.map((src) => Object.assign(make('img'), { src, alt: 'Your picture' })));
 }
 
+export function showFile({ name, text }) {
+  return make('details', 'file', make('summary', '', name), make('pre', '', text));
+}
+
+const isPicture = (attached) => typeof attached === 'string';
+
 function showWaiting() {
-  $('waiting').replaceChildren(...waiting.map((url, index) => {
-    const shown = showPictures([url]);
+  $('waiting').replaceChildren(...waiting.map((attached, index) => {
+    const shown = isPicture(attached) ? showPictures([attached]) : make('div', 'pictures', attached.name);
     shown.append(button('Remove', () => {
       waiting.splice(index, 1);
       showWaiting();
@@ -41,23 +47,35 @@ async function urlOf(file) {
   return pen.canvas.toDataURL('image/jpeg', 0.9);
 }
 
+// Throws unless the file is text in UTF-8, or in UTF-16 as Windows saves it.
+async function textOf(file) {
+  if (file.size > MAX_FILE_BYTES) throw new RangeError();
+  const bytes = new Uint8Array(await file.arrayBuffer());
+  const encoding = { '255,254': 'utf-16le', '254,255': 'utf-16be' }[bytes.slice(0, 2)] ?? 'utf-8';
+  const text = new TextDecoder(encoding, { fatal: true }).decode(bytes);
+  if (text.includes('\0') || text.startsWith('%PDF-')) throw new TypeError();
+  return { name: file.name, text };
+}
+
 function add(files) {
   $('unread').textContent = '';
   for (const file of files) {
-    reading = reading.then(() => urlOf(file)).then((url) => {
-      waiting.push(url);
+    reading = reading.then(() => (/^image\/(?!svg)/.test(file.type) ? urlOf(file) : textOf(file).catch(() => urlOf(file)))).then((attached) => {
+      waiting.push(attached);
       showWaiting();
-    }, () => { $('unread').textContent = `${file.name} is no picture that this browser can read.`; });
+    }, () => {
+      $('unread').textContent = `${file.name} is no picture that this browser can read, and no UTF-8 text of at most 1 MiB.`;
+    });
   }
 }
 
-// Takes the pictures for a message, as soon as all have been read.
-export async function takePictures() {
+// Takes {pictures, files} for a message, as soon as all have been read.
+export async function takeAttachments() {
   await reading;
   const taken = waiting.splice(0);
   $('unread').textContent = '';
   showWaiting();
-  return taken;
+  return { pictures: taken.filter(isPicture), files: taken.filter((attached) => !isPicture(attached)) };
 }
 
 $('attach').onclick = () => $('files').click();
