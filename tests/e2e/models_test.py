@@ -1,0 +1,181 @@
+"""Several models behind one command: they load on demand, take turns, and keep their KV."""
+
+import json
+import os
+import pathlib
+import re
+import shutil
+import signal
+import unittest
+import urllib.error
+import urllib.request
+from concurrent.futures import ThreadPoolExecutor
+
+from cli_harness import clean_environment, kvasir, wait_until
+from route_harness import ANSWERS, FleetTest, children_of, key, story
+from server_harness import Server, Stream
+
+PROMPT = story("kept")
+WHOLE = len(PROMPT) // 16 * 16
+ENDLESS = {"prompt": "Go", "max_tokens": 8000, "ignore_eos": True, "temperature": 1.5, "seed": 7}
+
+
+def is_alive(process_id):
+    try:
+        return pathlib.Path(f"/proc/{process_id}/stat").read_text().rsplit(") ", 1)[1][0] != "Z"
+    except OSError:
+        return False
+
+
+def states_of(server, who=None):
+    return {model["id"]: model["status"]["value"] for model in server.request("GET", "/v1/models", None, key(who))[2]["data"]}
+
+
+def ask(server, model, who=None):
+    """The answer, or the status and message of a refusal."""
+    body = {"model": model, "messages": [{"role": "user", "content": "Hi"}], "temperature": 0}
+    status, _, reply = server.request("POST", "/v1/chat/completions", body, key(who))
+    return reply["choices"][0]["message"]["content"] if status == 200 else (status, reply["error"]["message"])
+
+
+class ModelsTest(FleetTest):
+    def parent(self, *options, more=(), config=""):
+        settings = pathlib.Path(self.folder, "config.ini")
+        settings.write_text(config)
+        return self.server(self.models["blue"], *more, "--config", settings, *options, disk="disk")
+
+    def copy(self, name):
+        return shutil.copy(self.models["red"], os.path.join(self.folder, name + ".gguf"))
+
+    def test_models_load_on_demand_and_the_least_recently_used_one_leaves(self):
+        server = self.parent("--models-max", 2, more=[self.copy("third")], config="[model blue]\nctx = 512\n")
+        self.assertEqual(states_of(server), {"red": "unloaded", "blue": "unloaded", "third": "unloaded"})
+        self.assertEqual(ask(server, self.models["red"])[0], 404)
+        self.assertEqual([server.request("GET", path)[0] for path in ("/favicon.ico", "/health", "/metrics")], [404, 200, 200])
+        self.assertEqual(children_of(server), {})
+        self.assertEqual([ask(server, name) for name in ("red", "blue", "red", "third")],
+                         [ANSWERS[name] for name in ("red", "blue", "red", "red")])
+        self.assertEqual(states_of(server), {"red": "loaded", "blue": "unloaded", "third": "loaded"})
+        self.assertEqual([model["max_model_len"] for model in server.request("GET", "/v1/models")[2]["data"]], [8192, 512, 8192])
+        metrics = server.metrics()
+        self.assertEqual([metrics[f'kvasir_model_requests_total{{model="{name}"}}'] for name in ANSWERS], [2, 1])
+        self.assertGreater(metrics['kvasir_engine_steps_total{model="red"}'], 0)
+        children = children_of(server)
+        self.assertEqual(set(children), {"red", "third"})
+        server.process.kill()
+        wait_until(lambda: not any(map(is_alive, children.values())), "the end of the children")
+
+    def test_a_swap_keeps_kv_pins_and_responses_and_a_clear_reaches_a_sleeping_model(self):
+        server = self.parent("--models-max", 1, "--api-key", "ann-secret", "--api-key", "ben-secret")
+        for who in ("ann-secret", "ben-secret"):
+            self.cached(server, PROMPT, who, model="red")
+        pin = server.post("/v1/kv/pin", {"model": "red", "prompt": PROMPT}, key("ann-secret"))
+        response = server.post("/v1/responses", {"model": "red", "input": "Hi"}, key("ann-secret"))
+        self.assertEqual(ask(server, "blue", "ann-secret"), ANSWERS["blue"])
+        self.assertEqual(ask(server, "red", "wrong")[0], 401)
+        self.assertEqual(list(children_of(server)), ["blue"])  # So no key stands on its command line.
+        port = re.findall(r"server=\"?(http://127\.0\.0\.1:\d+)", server.log_text())[-1]
+        with self.assertRaises(urllib.error.HTTPError) as caught:
+            urllib.request.urlopen(urllib.request.Request(port + "/v1/models", headers=key("ann-secret")))
+        self.assertEqual(caught.exception.code, 403)
+        self.assertEqual(server.post("/v1/kv/clear", {}, key("ben-secret"))["not_reached"], [])
+        self.assertEqual(self.cached(server, PROMPT, "ben-secret", model="red"), 0)
+        self.assertEqual(server.post("/v1/kv/unpin", {"model": "red", "hash": pin["hash"]}, key("ann-secret"))["hash"], pin["hash"])
+        server.terminate()
+        self.assertEqual(server.process.wait(), 0)
+
+        single = self.server("--api-key", "ann-secret", "--store-wait-ms", 60000, disk="disk")
+        self.assertGreaterEqual(self.cached(single, PROMPT + " more", "ann-secret"), WHOLE)
+        again = self.parent("--models-max", 1, "--api-key", "ann-secret", "--store-wait-ms", 60000)
+        ask(again, "blue", "ann-secret")
+        self.assertEqual(again.request("GET", "/v1/responses/" + response["id"], None, key("ann-secret"))[2], response)
+        self.assertGreaterEqual(self.cached(again, PROMPT + " more", "ann-secret", model="red"), WHOLE)
+
+    def test_requests_for_models_that_exclude_each_other_all_get_their_turn(self):
+        server = self.parent("--models-max", 1)
+        answered = []
+
+        def keep_busy():
+            while not answered:
+                self.assertEqual(ask(server, "red"), ANSWERS["red"])
+
+        ask(server, "red")
+        with ThreadPoolExecutor(3) as pool:
+            others = [pool.submit(keep_busy) for _ in range(3)]
+            answered.append(ask(server, "blue"))
+        self.assertEqual((answered, [other.result() for other in others]), ([ANSWERS["blue"]], [None] * 3))
+
+    def test_a_stream_goes_on_after_a_crash_and_is_not_cut_off_for_another_model(self):
+        server = self.parent("--models-max", 1)
+        body = {**ENDLESS, "model": "blue", "max_tokens": 1500}
+        whole = server.post("/v1/completions", body)["choices"][0]["text"]
+        with Stream(server, "/v1/completions", body) as stream, ThreadPoolExecutor(1) as pool:
+            self.assertEqual(stream.open(), 200)
+            events = stream.events()
+            first = next(events)
+            os.kill(children_of(server)["blue"], signal.SIGKILL)
+            other = pool.submit(ask, server, "red")
+            self.assertEqual("".join(event["choices"][0]["text"] for event in (first, *events) if event != "[DONE]"), whole)
+            self.assertEqual(other.result(), ANSWERS["red"])
+        os.kill(children_of(server)["red"], signal.SIGKILL)
+        self.assertEqual(ask(server, "red"), ANSWERS["red"])
+
+    def test_a_waiting_stream_shows_life(self):
+        server = self.parent("--models-max", 1)
+        ask(server, "red")
+        slow = children_of(server)["red"]
+        os.kill(slow, signal.SIGSTOP)
+        with Stream(server, "/v1/chat/completions", {"model": "blue", "messages": [{"role": "user", "content": "Hi"}],
+                                                     "temperature": 0}) as stream:
+            self.assertEqual((stream.open(), stream.reply.readline()), (200, b": loading\n"))
+            self.assertEqual(states_of(server)["blue"], "loading")
+            os.kill(slow, signal.SIGCONT)
+            deltas = [event["choices"][0]["delta"] for event in stream.events() if event != "[DONE]"]
+        self.assertEqual("".join(delta.get("content") or "" for delta in deltas), ANSWERS["blue"])
+
+    def test_memory_decides_too_and_a_model_that_cannot_start_says_why(self):
+        mib = int(os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")) >> 20
+        broken = pathlib.Path(self.folder, "broken.gguf")
+        broken.write_bytes(pathlib.Path(self.models["red"]).read_bytes()[:1000])
+        server = self.parent(more=[broken, self.copy("huge")], config=f"[model huge.gguf]\nkv-memory = {mib * 95 // 100}M\n")
+        for _ in range(2):
+            self.assertRegex(ask(server, "broken")[1], "does not start: .*broken.gguf")
+        self.assertRegex(ask(server, "huge")[1], r"needs [\d.]+ GiB of memory .* only [\d.]+ GiB")
+        self.assertEqual(ask(server, "red"), ANSWERS["red"])
+        self.assertIn("broken does not start, and is not tried again for 10 s", server.log_text())
+
+    def test_a_single_model_sleeps_and_wakes(self):
+        server = self.server("--sleep-idle-seconds", "0.2", "--store-wait-ms", 60000, "--served-model-name", "a", "b", disk="disk")
+        self.cached(server, PROMPT, model="any")
+        wait_until(lambda: not children_of(server), "the sleep")
+        self.assertEqual(states_of(server), {"a": "unloaded", "b": "unloaded"})
+        self.assertGreaterEqual(self.cached(server, PROMPT + " more", model="b"), WHOLE)
+
+    def test_all_offers_what_the_list_shows(self):
+        kept = pathlib.Path(self.folder, "quantized", "mine")
+        kept.mkdir(parents=True)
+        shutil.copy(self.models["blue"], kept / "Q8_0-0123456789abcdef.gguf")
+        environment = clean_environment(HF_HUB_CACHE=self.folder)
+        listed = json.loads(kvasir("list", "--json", "--models-dir", self.folder, env=environment).stdout)["models"]
+        server = self.enterContext(Server("--all", "--models-dir", self.folder, "--kv-disk", "off", "--ctx", 512, env=environment))
+        self.assertEqual(list(states_of(server)), [model["name"] for model in listed])
+        self.assertEqual(ask(server, "mine:Q8_0"), ANSWERS["blue"])
+
+    def test_mistakes_are_found_at_the_start(self):
+        red, blue = self.models.values()
+        settings = pathlib.Path(self.folder, "config.ini")
+        settings.write_text("[model red]\napi-key = other\n")
+        for words, said in (((red, "--api-key", "one", "hush"), "needs its own --api-key"),
+                            (("--api-key", "one", "hush", red), "needs its own --api-key"),
+                            (("--all", "--api-key", "one", "hush"), "needs its own --api-key"),
+                            ((red, red), "two models are called red"),
+                            ((red, blue + "x"), "blue.ggufx"),
+                            ((red, blue, "--served-model-name", "a"), "[model MODEL]"),
+                            ((red, blue, "--config", str(settings)), "config.ini:2: api-key is the same for all models")):
+            with self.subTest(said):
+                done = kvasir("serve", *words, "--port", "0")
+                self.assertEqual((done.returncode, said in done.stderr.decode(), b"hush" in done.stderr), (2, True, False), done.stderr)
+
+
+if __name__ == "__main__":
+    unittest.main()
