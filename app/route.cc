@@ -83,7 +83,7 @@ class RouteCommand : public Command {
         .ShowDefault();
     options
         .Add("--hang-timeout", &hang_timeout_s_,
-             "How long a server may be silent before its streams end with an error")
+             "How long a stream waits for a server that can continue it")
         .Type("SECONDS")
         .Range(1, 86'400)
         .ShowDefault();

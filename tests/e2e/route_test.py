@@ -191,11 +191,16 @@ class RouteListTest(unittest.TestCase):
 class RoutePageTest(unittest.TestCase):
     def test_the_page_shows_what_each_server_does(self):
         need(SMOLLM2)
-        with start_engine() as first, start_engine() as second, Router(first.url, second.url) as router:
+        disk = self.enterContext(tempfile.TemporaryDirectory())
+        with Server(SMOLLM2, "--kv-memory", "128M", "--ctx", 4096, "--kv-disk", disk) as first, \
+                Server(SMOLLM2, "--kv-memory", "128M", "--ctx", 2048, "--kv-disk", "off") as second, Router(first.url, second.url) as router:
             browser = Browser()
             self.addCleanup(browser.close)
             browser.open(router.url + "/")
             browser.wait("document.querySelectorAll('#engines tr').length === 2")
+            browser.wait("document.querySelectorAll('#engines .problem').length === 2")
+            self.assertRegex(browser.run("document.querySelector('#engines th').textContent"), "SmolLM2.*context 4,096.*another size of context")
+            self.assertEqual(browser.run("document.getElementById('stores').innerText"), f"Disk of 127.0.0.1:{first.port} works for 1 server")
             for _ in range(2):
                 router.chat(words("story", 200), max_tokens=2)
             # A request is counted when it begins, and its tokens when it ends: so none may be shown as running.

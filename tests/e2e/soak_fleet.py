@@ -57,7 +57,7 @@ class Servers(Group):
 
     def __init__(self, folder, rng, options):
         super().__init__(folder, rng)
-        self.options, self.path, self.kills = options, f"{folder}/engines.txt", []
+        self.options, self.path = options, f"{folder}/engines.txt"
         for _ in range(3):
             self.add()
 
@@ -83,10 +83,6 @@ class Servers(Group):
         if len(self.members) < 3:
             time.sleep(seconds)
             self.add()
-
-    def kill(self, seconds):
-        self.kills.append(time.monotonic())
-        super().kill(seconds)
 
     def empty(self, _):
         self.kill(0)

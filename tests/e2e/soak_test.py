@@ -1,6 +1,6 @@
 """Chats through a router, while servers and stores are killed, stopped, emptied, slowed, added and drained at random.
 
-An undisturbed server judges each answer, and says how many tokens could have been reused. KVASIR_SOAK_S is the
+No request may fail. An undisturbed server judges each answer, and says how many tokens could have been reused. KVASIR_SOAK_S is the
 duration, and KVASIR_SOAK_SEED chooses the chats and faults. A short run has a fault every few seconds. A long one has
 one a minute, and also checks the share of reused tokens and the memory.
 """
@@ -75,11 +75,11 @@ class Client(threading.Thread):
             self.turn(chat, {"role": "user", "content": question}, self.rng.random() < 0.5)
 
     def turn(self, chat, question, stream):
-        request_id, began = f"{self.name}-{self.answers + len(self.failures)}", time.monotonic()
+        request_id = f"{self.name}-{self.answers + len(self.failures)}"
         try:
             tokens, reused = ask(self.router, [*chat, question], stream, request_id)
         except (AssertionError, OSError, ValueError, http.client.HTTPException) as error:
-            self.failures.append((request_id, stream, began, time.monotonic(), repr(error)))
+            self.failures.append((request_id, stream, repr(error)))
             return
         wanted, reusable = ask(self.judge, [*chat, question], False, request_id)
         if tokens != wanted or not tokens:
@@ -134,9 +134,9 @@ class SoakTest(unittest.TestCase):
         ended.set()
         for client in clients:
             client.join()
-        return self.judge_run(clients, servers, samples)
+        return self.judge_run(clients, samples)
 
-    def judge_run(self, clients, servers, samples):
+    def judge_run(self, clients, samples):
         reused, reusable = sum(one.reused for one in clients), sum(one.reusable for one in clients)
         failures = [failure for client in clients for failure in client.failures]
         third = len(samples) // 3
@@ -146,10 +146,7 @@ class SoakTest(unittest.TestCase):
               f"{reusable} tokens ({reused / reusable:.1%}); most MiB and files in the second and last third: {usage}",
               file=sys.stderr)
         self.assertEqual([difference for client in clients for difference in client.differences], [])
-        logs = "".join(server.text() for server in servers.members)
-        for request_id, stream, began, end, error in failures:
-            was_killed = any(began <= kill <= end for kill in servers.kills) and f"id={request_id} " not in logs
-            self.assertTrue(stream and was_killed, f"{request_id}: {error}")
+        self.assertEqual(failures, [])
         for name, ((memory, later_memory), (files, later_files)) in usage.items():
             self.assertLessEqual(later_files, files + 12, f"open files of the {name}")  # Members come and go.
             if IS_LONG:  # In a short run, the caches are still filling.

@@ -3,12 +3,14 @@
 import './chat.js';
 import { $, make } from './elements.js';
 import { Traffic, barOf, counted, duration, number, showFacts } from './figures.js';
-import { getMetrics } from './server.js';
+import { getJson, getMetrics } from './server.js';
 
 const PAUSE_MS = 2000;
 const COLUMNS = ['Answering', 'Wait', 'Remembered', 'Tokens/s', 'Requests'];
 const all = new Traffic();
 const traffic = new Map();  // From the address of a server to its Traffic.
+
+const hostOf = (address) => address.replace(/^http:\/\//, '');
 
 // The numbers of each server, by its address.
 function enginesIn(metrics) {
@@ -27,7 +29,32 @@ function note(history, numbers) {
   history.add(kept, numbers.prompt_tokens_total - kept, numbers.answer_tokens_total);
 }
 
-function rowOf(address, numbers) {
+// `server` is an entry of GET /servers; undefined if the router cannot show its model.
+function modelOf(server) {
+  if (!server) return [];
+  const context = server.context_tokens ? [`context ${number(server.context_tokens)}`] : [];
+  return [make('p', 'dim', [...server.models, ...context].join(', ')),
+          ...server.differences.map((sentence) => make('p', 'problem', sentence))];
+}
+
+// A row for each node and for each server's own stores, with the servers that cannot use it.
+function showStores(servers) {
+  const stores = new Map();
+  for (const server of servers.filter((each) => each.works)) {
+    for (const { kind, address, works } of server.stores) {
+      const name = address || `${kind === 'disk' ? 'Disk' : 'Memory'} of ${hostOf(server.url)}`;
+      if (!stores.has(name)) stores.set(name, { users: 0, failing: [] });
+      stores.get(name).users++;
+      if (!works) stores.get(name).failing.push(hostOf(server.url));
+    }
+  }
+  $('stores').parentElement.hidden = !stores.size;
+  $('stores').replaceChildren(...[...stores].map(([name, { users, failing }]) => make('li', '', name,
+    failing.length ? make('span', 'problem', ` fails for ${failing.join(', ')}`)
+      : make('span', 'dim', ` works for ${counted(users, 'server')}`))));
+}
+
+function rowOf(address, numbers, server) {
   if (!traffic.has(address)) traffic.set(address, new Traffic());
   const history = traffic.get(address);
   note(history, numbers);
@@ -37,8 +64,8 @@ function rowOf(address, numbers) {
   const failures = numbers.failures_total
     ? [make('span', 'problem', `, ${number(numbers.failures_total)} failed`)] : [];
   const row = make('tr', numbers.engine_up ? '' : 'down',
-    make('th', '', address.replace(/^http:\/\//, ''),
-         ...(numbers.engine_up ? [] : [make('span', 'problem', ' does not answer')])),
+    make('th', '', hostOf(address),
+         ...(numbers.engine_up ? [] : [make('span', 'problem', ' does not answer')]), ...modelOf(server)),
     make('td', '', number(numbers.in_flight)),
     make('td', '', numbers.engine_up ? duration(1000 * numbers.pending_seconds) : '–'),
     remembered,
@@ -50,6 +77,8 @@ function rowOf(address, numbers) {
 
 async function refresh() {
   const engines = enginesIn(await getMetrics());
+  const servers = (await getJson('servers'))?.servers || [];
+  showStores(servers);
   const sum = {};
   for (const numbers of engines.values()) {
     for (const [name, value] of Object.entries(numbers)) sum[name] = (sum[name] || 0) + value;
@@ -61,7 +90,8 @@ async function refresh() {
   showFacts($('now'), [[sum.in_flight, 'answering'], [all.speed(), 'tokens/s']]);
   $('engine-count').textContent = sum.engine_up === engines.size ? counted(engines.size, 'server')
     : `${sum.engine_up} of ${counted(engines.size, 'server')} answer`;
-  $('engines').replaceChildren(...[...engines].map(([address, numbers]) => rowOf(address, numbers)));
+  $('engines').replaceChildren(...[...engines].map(
+    ([address, numbers]) => rowOf(address, numbers, servers.find((server) => server.url === address))));
 }
 
 async function watch() {
