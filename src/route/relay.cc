@@ -354,8 +354,8 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
     }
     continues_ = true;
     BeginCall(choice, now);
-    call_->size =
-        0;  // The usage will describe the first call, so the chooser must not learn from it.
+    // The usage will describe the first call, so the chooser must not learn from it.
+    call_->size = 0;
   }
 
   void OnHandedOver() {
@@ -505,6 +505,7 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
       ++all_->unkept_;
       continuation_.Drop();
       data += continuation_.Read("");
+      (void)exchange_->Hold(send_.body.size());  // It is less than before.
     }
     collects_ &= !continuation_.dropped();
     const bool reads_on = data.empty() || Forward(continuation_.head(), data);
