@@ -5,6 +5,7 @@ import hashlib
 import json
 import math
 import os
+import pathlib
 import random
 import resource
 import struct
@@ -164,7 +165,8 @@ class NamesTest(ProgramTest):
     def test_a_type_chooses_the_file(self):
         self.assertEqual([self.content(name) for name in ("o/gguf", "hf:o/gguf:Q8_0", "o/gguf:f16", "o/gguf:Q4_K_XL")],
                          [gguf(1), gguf(2), gguf(4), gguf(5)])
-        self.assertEqual(len(self.hub.sent), 5)
+        self.assertEqual((len(self.hub.sent), self.hub.sent[1]), (6, "mmproj-F16.gguf"))
+        self.assertIn("o/gguf:MMPROJ", self.listed())
         self.refused("o/gguf:Q5_K_M", ["Q5_K_M", "UD-Q4_K_XL (", "Q8_0 ("])
 
     def test_the_best_file_is_chosen_and_never_a_draft_or_an_encoder(self):
@@ -275,6 +277,7 @@ class NamesTest(ProgramTest):
         self.assertEqual(self.hub.seen, [])
 
     def test_the_cache_is_shared_in_both_directions(self):
+        del self.hub.repos["o/gguf", "main"]["mmproj-F16.gguf"]
         ours = self.pull("o/gguf")
         self.assertEqual(self.python("hf_hub_download('o/gguf', 'm-Q4_K_M.gguf')", HF_HUB_OFFLINE="1"), ours)
         theirs = self.python("hf_hub_download('o/gguf', 'm.q8_0.gguf')")
@@ -314,7 +317,7 @@ class NamesTest(ProgramTest):
         self.refused("o/gguf", "9000 of 50004 bytes are kept", code=1)
         self.assertIn(b"(unfinished)", self.works("list", env=self.env).stdout)
         self.hub.meddle = lambda handler, file: False
-        self.assertEqual(self.content("o/gguf"), gguf(1))
+        self.assertEqual(pathlib.Path(self.pull("o/gguf", "--no-mmproj")).read_bytes(), gguf(1))
         self.assertEqual(self.hub.seen[-1][1]["Range"], "bytes=9000-")
 
     def test_refusals_are_explained(self):
