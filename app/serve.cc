@@ -596,7 +596,9 @@ class ServeCommand : public Command {
     const TimeUs deadline = serving.clock.Now() + static_cast<TimeUs>(drain_timeout_s_ * 1e6);
     bool cut = false;
     while (!ended.load()) {
-      if (service.handovers().empty()) serving.engine->Stop(/*drain=*/true);
+      if (service.handovers().empty() && !service.responses().awaits_responses()) {
+        serving.engine->Stop(/*drain=*/true);
+      }
       if (SignalWithin(kPoll)) {
         serving.engine->Stop(/*drain=*/false);
         EndAtOnce(server);

@@ -115,6 +115,8 @@ void GenerationExchange::Start(const ApiCall& call, Generation generation,
                                std::unique_ptr<ReplyWriter> writer) {
   const std::shared_ptr<GenerationExchange> self(
       new GenerationExchange(call, std::move(generation), std::move(writer)));
+  if (!self->parameters_.stored_json.empty())
+    self->announced_ = call.service.responses().Announce();
   HttpHeaders& headers = call.exchange->reply_headers();
   // A draining server only takes back its own answers, which their keys were allowed to begin.
   const bool draining = call.service.draining();
@@ -477,6 +479,7 @@ void GenerationExchange::Complete() {
 
 void GenerationExchange::SendEnd(std::string whole) {
   storing_ = false;
+  announced_.reset();
   if (parameters_.stream) {
     Send(200, events_.Take().append(call_.route.protocol->framing.end));
   } else if (bookmarks_.has_value()) {

@@ -115,12 +115,13 @@ class GenerationExchange : public std::enable_shared_from_this<GenerationExchang
   std::optional<RequestId> group_;
   std::optional<Bookmarks> bookmarks_;  // Only for a router, like the next three.
   std::shared_ptr<const Handovers::Answer> listing_;
-  bool leaving_ = false;                 // HandOver was called.
-  bool handed_over_ = false;             // The router ends the connection.
-  std::optional<BlockHash> last_block_;  // From submitting the first prompt.
-  std::string outbox_;                   // Events that the HTTP server does not have yet.
-  bool awaits_client_ = false;           // They wait until the client has read the earlier ones.
-  bool open_ = false;                    // The engine has accepted the request.
+  bool leaving_ = false;                   // HandOver was called.
+  bool handed_over_ = false;               // The router ends the connection.
+  std::optional<BlockHash> last_block_;    // From submitting the first prompt.
+  std::string outbox_;                     // Events that the HTTP server does not have yet.
+  bool awaits_client_ = false;             // They wait until the client has read the earlier ones.
+  bool open_ = false;                      // The engine has accepted the request.
+  std::shared_ptr<const void> announced_;  // From ResponseShelf::Announce.
   bool storing_ = false;  // The end of the reply waits until a store has the response.
   bool over_ = false;     // The reply is complete or has failed.
 };

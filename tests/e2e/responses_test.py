@@ -94,6 +94,16 @@ class StoredResponsesTest(FleetTest):
         self.assertEqual(api.retrieve(responses[0].id), responses[0])
         self.check_whole(api, responses[-1].id, QUESTIONS)
 
+    def test_a_response_that_ends_during_a_drain_is_stored(self):
+        server = self.server("--drain-timeout", 600, disk="disk")
+        events = self.api(server).create(model="red", input="Go", max_output_tokens=1000, stream=True,
+                                         extra_body={"ignore_eos": True})
+        next(events)
+        server.terminate()
+        response = list(events)[-1].response
+        self.assertEqual((server.process.wait(), response.usage.output_tokens), (0, 1000))
+        self.assertEqual(self.api(self.server(disk="disk")).retrieve(response.id), response)
+
     def test_servers_with_one_store_share_responses_and_their_deletion(self):
         for store in (self.enterContext(Redis()), self.enterContext(DiskNode(self.folder))):
             with self.subTest(type(store).__name__):

@@ -11,6 +11,7 @@
 #include <functional>
 #include <list>
 #include <map>
+#include <memory>
 #include <optional>
 #include <string>
 #include <string_view>
@@ -40,6 +41,9 @@ class ResponseShelf {
   void Get(const ApiCall& call, const ValueKey& key, bool confirm, TimeUs patience_us,
            std::function<void(StoredValue)> then);
   Status Remove(const ApiCall& call, const ValueKey& key, size_t bytes);
+  // While the result lives, a response may still be put, so a draining server keeps its engine open.
+  std::shared_ptr<const void> Announce() const { return announced_; }
+  bool awaits_responses() const { return announced_.use_count() > 1; }
   // Forgets the copies in memory. The stores drop theirs with the root's KV.
   void Clear(const BlockHash& root) KV_EXCLUDES(mutex_);
 
@@ -58,6 +62,7 @@ class ResponseShelf {
   void Forget(const Name& name) KV_REQUIRES(mutex_);
   uint64_t erasures() KV_EXCLUDES(mutex_);
 
+  const std::shared_ptr<const void> announced_ = std::make_shared<char>();
   Mutex mutex_;
   std::list<Copy> by_use_ KV_GUARDED_BY(mutex_);  // The least recently used first.
   std::map<Name, std::list<Copy>::iterator> copies_ KV_GUARDED_BY(mutex_);
