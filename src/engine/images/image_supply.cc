@@ -176,7 +176,8 @@ bool ImageSupply::Encode(const std::shared_ptr<UnitRows>& wanted, double budget_
     if (!TakePixels()) return false;  // Those of a unit that was given up.
     EndJob();
     encoded_ = wanted;
-    fetched_ = std::async(std::launch::async,
+    // If the system refuses a thread, this one fetches them.
+    fetched_ = std::async(std::launch::async | std::launch::deferred,
                           [fetch = wanted->image.pixels, bytes = RowBytes(wanted->image.shape)] {
                             return Buffers{fetch(), std::make_shared<std::string>(bytes, '\0')};
                           });
@@ -220,7 +221,7 @@ bool ImageSupply::Encode(const std::shared_ptr<UnitRows>& wanted, double budget_
 // False while the pixels are still being fetched.
 bool ImageSupply::TakePixels() {
   if (!fetched_.valid()) return true;
-  if (fetched_.wait_for(std::chrono::seconds(0)) != std::future_status::ready) return false;
+  if (fetched_.wait_for(std::chrono::seconds(0)) == std::future_status::timeout) return false;
   buffers_ = fetched_.get();
   return true;
 }
