@@ -31,6 +31,7 @@ def clean_environment(**extra):
     environment["XDG_CONFIG_HOME"] = HOME.name
     environment["XDG_STATE_HOME"] = HOME.name
     environment["KVASIR_KV_DISK"] = "off"  # What one test computes another one must not find.
+    environment["KVASIR_READ_AHEAD"] = "off"  # What is computed must not depend on the pauses of a test.
     environment["KVASIR_STORE_WAIT_MS"] = "20000"  # A pause of the machine must not prevent reuse.
     environment.update(extra)
     return environment

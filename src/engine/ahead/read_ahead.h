@@ -1,6 +1,6 @@
 // ReadAhead: which predicted prompt an idle engine computes, and whether that was of use.
 //
-// The rules (docs/dev/SCHEDULING.md has the reasons):
+// The rules:
 //
 // - The newest prediction goes first. At most four wait, for five minutes.
 // - One of which the cache lacks less than two blocks is dropped.
