@@ -1,0 +1,124 @@
+"""Models that can see, against Transformers' results in tests/golden/images; and models that must do without their encoder."""
+
+import json
+import pathlib
+import tempfile
+import unittest
+
+import image_folder
+from cli_harness import ProgramTest, clean_environment
+from hub_names_test import Hub
+from server_harness import Server
+
+MAX_ERROR = 0.02
+ENCODED = "kvasir_image_encoded_tokens_total"
+SMALL = ("--threads", "1", "--kv-memory", "32M")
+
+
+class ImageFamiliesTest(ProgramTest):
+    def setUp(self):
+        self.work = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
+
+    def folder(self, name):
+        return image_folder.write_folder(image_folder.load(name), self.work / name)
+
+    def files(self, name):
+        """The model's folder, its GGUF file and its mmproj file."""
+        folder, model, mmproj = self.folder(name), self.work / f"{name}.gguf", self.work / f"{name}.mmproj.gguf"
+        self.works("quantize", str(folder), str(model), "F16")
+        mmproj.write_bytes(image_folder.mmproj(image_folder.load(name)))
+        return folder, model, mmproj
+
+    def ask(self, server, parts):
+        """The usage, and the best log-probabilities of three steps."""
+        reply = server.chat(image_folder.messages(parts), max_tokens=3, ignore_eos=True, logprobs=True, top_logprobs=12)
+        steps = reply["choices"][0]["logprobs"]["content"]
+        return reply["usage"], [[top["logprob"] for top in step["top_logprobs"]] for step in steps]
+
+    def assert_like_transformers(self, server, name, max_error=MAX_ERROR, step_count=3):
+        for case in image_folder.load(name)["cases"]:
+            usage, steps = self.ask(server, case["parts"])
+            self.assertEqual(usage["prompt_tokens"], case["prompt_tokens"])
+            errors = [abs(a - b) for i in range(step_count) for a, b in zip(steps[i], case["steps"][i], strict=True)]
+            self.assertLess(max(errors), max_error)
+
+    def assert_blind(self, server, why):
+        self.assertRegex(server.log_text(), "the model will not see images: .*" + why)
+        self.ask(server, ["a", [8, 8]])
+        self.assertEqual(server.metrics().get(ENCODED, 0), 0)
+
+    def test_each_family_answers_like_transformers_from_its_folder_and_from_gguf(self):
+        names = sorted(path.stem for path in image_folder.GOLDEN.glob("*.json"))
+        self.assertEqual(len(names), 8)
+        for name in names:
+            folder, model, mmproj = self.files(name)
+            limit = ["--image-max-tokens", "70"] * name.startswith("gemma4")  # GGUF has no key for it.
+            for arguments in ([folder], [model, "--mmproj", mmproj, *limit]):
+                with self.subTest(arguments[0].name), Server(*arguments, *SMALL) as server:
+                    self.assert_like_transformers(server, name)
+                    self.assertNotIn("warning", server.log_text())
+
+    def test_text_has_the_same_bits_and_blocks_with_and_without_the_encoder(self):
+        folder, answers = self.folder("gemma3"), []
+        for flags in (["--no-mmproj"], []):
+            with Server(folder, *flags, *SMALL, "--max-batch-tokens", "32", "--kv-disk", self.work / "kv") as server:
+                answers.append(self.ask(server, ["abcdefghij" * 7]))
+                server.terminate()
+                server.process.wait()
+        self.assertEqual(answers[1][0]["prompt_tokens_details"]["cached_tokens"], 64)
+        self.assertEqual(answers[0][1], answers[1][1])
+
+    def test_the_limit_reduces_a_picture(self):
+        with Server(self.folder("qwen3_vl"), "--image-max-tokens", "6", *SMALL) as server:
+            self.ask(server, [[90, 60]])
+            self.assertEqual(server.metrics()[ENCODED], 6)
+
+    def test_a_model_that_cannot_have_its_encoder_starts_without_it(self):
+        folder = self.folder("gemma3")
+        for flags, why in ((["--kv-type", "int4"], "int4"), (["--device", "simulated"], "device")):
+            with self.subTest(why), Server(folder, *flags, *SMALL) as server:
+                self.assert_blind(server, why)
+        # So little KV memory holds the windows for small steps, but not for a whole image.
+        flags = ("--ctx", "1024", "--max-batch", "1", "--max-batch-tokens", "1")
+        advice = self.fails("serve", str(folder), *flags, "--port", "0", "--no-mmproj", "--kv-memory", "1K", says="--kv-memory")
+        needed = advice.partition("at least ")[2].split()[0]
+        with Server(folder, *flags, "--kv-memory", needed) as server:
+            self.assert_blind(server, "--kv-memory")
+        (folder / "preprocessor_config.json").unlink()
+        with Server(folder, *SMALL) as server:
+            self.assert_blind(server, "has no preprocessor_config.json")
+
+    def test_a_wrong_encoder_is_refused_and_a_right_one_is_shown(self):
+        _, model, mmproj = self.files("qwen3_vl")
+        self.fails("serve", str(self.folder("gemma3")), "--port", "0", "-mm", str(mmproj), says="does not belong to the model")
+        self.fails("serve", str(model), "--port", "0", "--mmproj", str(model), says="is no mmproj file")
+        self.fails("serve", str(mmproj), "--port", "0", says="give it as --mmproj")
+        images = json.loads(self.works("inspect", str(model), "--mmproj", str(mmproj), "--json").stdout)["images"]
+        self.assertEqual((images["encoder"], images["layer_count"], images["max_tokens"]), ("qwen3vl_merger", 2, 2048))
+
+    def test_a_repositorys_encoder_is_fetched_unless_it_is_left_out(self):
+        folder, model, mmproj = self.files("smolvlm")
+        hub = Hub()
+        self.addCleanup(hub.close)
+        hub.repos = {("o/folder", "main"): {path.name: path.read_bytes() for path in folder.iterdir()},
+                     ("o/gguf", "main"): {"m-F16.gguf": model.read_bytes(), "mmproj-F32.gguf": b"unused",
+                                          "mmproj-m-f16.gguf": mmproj.read_bytes()}}
+        env = {name: value for name, value in clean_environment().items() if not name.startswith(("HF_", "HUGGING", "XDG_CACHE"))}
+        env |= {"HOME": str(self.work), "HF_ENDPOINT": hub.url("/"), "no_proxy": "*"}
+        Server("o/gguf", "--no-mmproj", *SMALL, env=env).kill()
+        self.assertEqual(hub.sent, ["m-F16.gguf"])
+        hub.meddle = lambda handler, file: "mmproj" in file and (handler.head(404, Content_Length=0) or True)
+        with Server("o/gguf", *SMALL, env=env) as server:
+            self.assert_blind(server, "cannot be fetched")
+        hub.meddle = lambda handler, file: False
+        for offline in ("0", "1"):
+            with Server("o/gguf", *SMALL, env=env | {"HF_HUB_OFFLINE": offline}) as server:
+                self.assert_like_transformers(server, "smolvlm")
+        self.assertEqual(hub.sent, ["m-F16.gguf", "mmproj-m-f16.gguf"])
+        with Server("o/folder", *SMALL, env=env) as server:  # In Q8_0.
+            self.assert_like_transformers(server, "smolvlm", max_error=0.3, step_count=1)
+            self.assertGreater(server.metrics()[ENCODED], 0)
+
+
+if __name__ == "__main__":
+    unittest.main()
