@@ -438,6 +438,7 @@ StatusOr<EncoderConfig> ReadEncoderConfig(const GgufFile& mmproj, const ModelCon
   images.row_pixels = config.patch * config.merge;
   const uint32_t own_rows = in.Size(kMaxImageRowsKey, UINT32_MAX, images.max_rows);
   images.max_rows = max_rows != 0 ? max_rows : std::min(own_rows, kDefaultImageRows);
+  if (images.sizing == ImageSizing::kSquare) images.max_rows = MaxUnitRows(images);
   images.min_rows =
       std::min(in.Size(kMinImageRowsKey, UINT32_MAX, images.min_rows), images.max_rows);
   const std::optional<uint64_t> filter = mmproj.FindUint(kImageFilterKey);
