@@ -17,9 +17,8 @@ uint32_t StateBorder(uint32_t computed) {
 // The square root keeps a few long, old conversations from shutting out new, short ones. kNone is
 // the place of an earlier turn's state.
 uint32_t StateWorth(StatePlace place, uint32_t saved_tokens) {
-  constexpr uint32_t kWeights[] = {1, 2, 8, 4, 6, 6, 8, 8};  // [StatePlace]
-  const auto root = static_cast<uint32_t>(std::sqrt(saved_tokens));
-  return kSpareWorth + kWeights[static_cast<size_t>(place)] * root;
+  const uint32_t weight = place == StatePlace::kNone ? 1 : place == StatePlace::kSpare ? 2 : 8;
+  return kSpareWorth + weight * static_cast<uint32_t>(std::sqrt(saved_tokens));
 }
 
 }  // namespace
@@ -89,7 +88,6 @@ void Checkpoints::Open(SequenceId id, const KvPrompt& prompt, NodeId tail) {
   const PromptPlaces& places = prompt.places;
   sequence.continued = places.continued;
   sequence.counted = prompt.counted;
-  sequence.system_tokens = places.system_tokens;
   sequence.question_tokens = places.question_tokens;
   sequence.turn_tokens = places.turn_tokens;
   sequence.places.assign(tokens / kUnitTokens + 1, Place::kNone);
@@ -321,10 +319,9 @@ void Checkpoints::Keep(const Sequence& sequence, NodeId node, BlockId slot, Plac
   }
   const bool shared = before.place == Place::kShared;
   if (shared) place = std::max(place, Place::kShared);
-  // A state saves only the tokens after the one that would serve without it.
-  const uint32_t tokens = tree_.end(node);
-  const uint32_t other = place == Place::kEnd ? sequence.next_tokens : sequence.system_tokens;
-  const uint32_t saved = place == Place::kSpare ? distance_ : tokens - (tokens > other ? other : 0);
+  uint32_t saved = place == Place::kSpare ? distance_ : tree_.end(node);
+  if (place == Place::kEnd)
+    saved -= std::min(saved, sequence.next_tokens);  // The header serves too.
   const bool protects = place == Place::kNext || (shared && before.protected_at != 0);
   Rank(node, {place, StateWorth(place, saved), protects ? started_ : 0});
 }

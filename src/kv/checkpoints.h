@@ -113,10 +113,9 @@ class Checkpoints {
   struct Sequence {
     bool computes = false;
     uint32_t opened_at = 0;
-    bool counted = true;         // As in KvPrompt.
-    bool continued = true;       // As in PromptPlaces.
-    uint32_t system_tokens = 0;  // These three too.
-    uint32_t question_tokens = 0;
+    bool counted = true;           // As in KvPrompt.
+    bool continued = true;         // As in PromptPlaces.
+    uint32_t question_tokens = 0;  // These two too.
     uint32_t turn_tokens = 0;
     uint32_t next_tokens = 0;  // The place kNext.
     uint32_t at = 0;           // This and the next three are those of StateView.

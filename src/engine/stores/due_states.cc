@@ -55,6 +55,8 @@ void DueStates::Start(const Choice& choice) {
   turn.seen_blocks = choice.first_computed;
   if (choice.request->want.background) return;
   std::erase_if(chats_, [&](const Chat& chat) { return TakeOver(chat, choice, &turn); });
+  const bool loaded = choice.request->summary.stored_tokens.all() > 0;
+  if (turn.soon && loaded) hurries_until_ = now_ + kHurryUs;
   const uint32_t distance = kv_.layout().checkpoint_distance() / kUnitTokens;
   const uint32_t last_saved = LastEnd(turn.saved);
   const std::vector<uint32_t> saved = std::exchange(turn.saved, {});
@@ -142,15 +144,16 @@ bool DueStates::IsDue(const Choice& choice, const Turn& turn, const State& state
   if (choice.request->want.background) return false;
   const bool is_long = prompt - start >= kLongTurnTokens;
   if (state.place == StatePlace::kShared) return true;
-  if (state.place == StatePlace::kQuestion || state.place == StatePlace::kMark) {
-    return is_long && !turn.continues;
-  }
   const uint32_t tokens = state.end * kUnitTokens;
   const uint32_t saved = std::min(tokens, LastEnd(turn.saved) * kUnitTokens);
+  const bool hurries = now_ < hurries_until_;
+  if (state.place == StatePlace::kQuestion || state.place == StatePlace::kMark) {
+    return turn.continues ? hurries && tokens - saved >= kLongTurnTokens : is_long;
+  }
   const bool after_long_header = state.place == StatePlace::kEnd && saved < tokens &&
                                  tokens < prompt && prompt - saved > kMaxUnsavedHeaderTokens;
   if (!ServesNextTurn(state) && !after_long_header) return false;
-  return !turn.soon || is_long || now_ < hurries_until_ || tokens - saved >= distance ||
+  return !turn.soon || is_long || hurries || tokens - saved >= distance ||
          cost_.MicrosecondsFor(cost_.Work(tokens - saved, saved)) >= kMaxUnsavedUs;
 }
 

@@ -7,6 +7,7 @@
 //   - the one that serves the next turn. If the turns of a chat follow each other within seconds,
 //     this one waits until the chat rests, unless much would be lost without it.
 //
+// While memory is short nothing waits, and a question far beyond the last saved state is saved too.
 // The other checkpoints of a chat's last turn are due when the server stops. Those that were saved
 // earlier are due again whenever a request uses their prefix, in case a store has lost them.
 //
@@ -93,7 +94,7 @@ class DueStates {
   std::deque<Chat> chats_;   // The oldest first.
   std::vector<Prefix> due_;
   TimeUs now_ = 0;
-  TimeUs hurries_until_ = 0;  // No state waits before then, because one was evicted meanwhile.
+  TimeUs hurries_until_ = 0;  // Memory is short: a chat's state was evicted between quick turns.
   bool withholds_ = true;
 };
 

@@ -55,7 +55,7 @@ class RealDistance : public ::testing::Test {
     options.cost = {token_us, /*attention_macs=*/0, /*initial_macs_per_us=*/1};
     if (with_store) options.stores = {store_.get()};
     const size_t piece = BlockCodec(kv.layout, std::nullopt).largest_sealed_bytes();
-    options.buffers = BlockBuffers::Create(piece, 1024 * piece).value();
+    options.buffers = BlockBuffers::Create(piece, 2048 * piece).value();
     engine_ = std::make_unique<Engine>(options, *runner_, *cache_, *tokenizer_, clock_);
   }
 
@@ -252,6 +252,17 @@ TEST_F(RealDistance, QuickTurnsSaveFewStatesAndTheLastOneWhenTheChatRests) {
   EXPECT_EQ(SavedStates(), 4u);
   Start();
   EXPECT_GE(Ask(Next(chat)) + 16, chat.places.header_tokens);
+}
+
+TEST_F(RealDistance, WhileSlotsAreShortNoStateWaits) {
+  Start(4);
+  std::vector<Prompt> chats(6, NewChat());
+  for (int turn = 0; turn < 4; ++turn) {
+    for (Prompt& chat : chats) {
+      const uint32_t header = chat.places.header_tokens;
+      EXPECT_GE(Ask(chat = Next(chat)) + 16, header);
+    }
+  }
 }
 
 TEST_F(RealDistance, ACleanStopSavesTheStatesOfTheLastTurn) {
