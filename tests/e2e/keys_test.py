@@ -4,6 +4,8 @@ import contextlib
 import datetime
 import json
 import os
+import re
+import select
 import signal
 import unittest
 import urllib.request
@@ -36,38 +38,46 @@ class KeysTest(FleetTest, ProgramTest):
     def doors(self, lines, *server_options):
         """A server that checks these keys; then a router that does, before a server that does not."""
         keys = ("--api-key-file", self.key_file(*lines))
-        yield self.server(*keys, *server_options)
-        yield self.router(self.server(*server_options).url, *keys)
+        self.behind = self.server(*keys, *server_options)
+        yield self.behind
+        self.behind = self.server(*server_options)
+        yield self.router(self.behind.url, *keys)
 
-    def opened(self, door, who, **fields):
+    def send(self, door, who, **fields):
+        """Sends a streamed request. Returns when the server has queued it, or when it is refused."""
+        def queued():
+            text = self.behind.request("GET", "/metrics", headers=key(who))[2]
+            return re.search(r"^kvasir_engine_requests_submitted_total (\d+)", text, re.M)[1]
+
+        before = queued()
         stream = self.enterContext(Stream(door, "/v1/completions", {**PROMPT, **fields}, [f"X-Api-Key: {who}"]))
-        stream.open()
+        wait_until(lambda: queued() != before or select.select([stream.socket], [], [], 0)[0], "the server's decision")
+        if queued() == before and stream.open() == 200:  # The metrics lag behind the reply.
+            wait_until(lambda: queued() != before, "the count")
         return stream
+
+    @staticmethod
+    def refused(stream):
+        return stream.reply is not None and stream.reply.status == 429
 
     def test_a_key_below_its_share_joins_a_full_queue(self):
         for door in self.doors(["alice", "bob"], *WAITING):
             turns = ["alice"] * 5 + ["bob", "alice", "bob", "bob"]
-            # A chat's stream begins before its first token, also through a router.
-            streams = [self.enterContext(Stream(door, "/v1/chat/completions", {
-                "messages": [{"role": "user", "content": "a"}], "n": 4}, [f"X-Api-Key: {who}"])).open() for who in turns]
-            self.assertEqual(streams, [200] * 4 + [429, 200, 429, 200, 429])
+            self.assertEqual([self.refused(self.send(door, who, n=4)) for who in turns],
+                             [False] * 4 + [True, False, True, False, True])
 
     def test_limits_on_running_requests_and_on_tokens(self):
         for door in self.doors(["alice max-requests=1", "bob"], *WAITING):
-            def ask(who, door=door):
-                stream = self.enterContext(Stream(door, "/v1/chat/completions", {
-                    "messages": [{"role": "user", "content": "a"}]}, [f"X-Api-Key: {who}"]))
-                stream.open()
-                return stream
-
-            first, second = ask("alice"), ask("alice")
-            self.assertEqual((first.reply.status, second.reply.status, ask("bob").reply.status), (200, 429, 200))
-            self.assertEqual([first.reply.headers[f"x-ratelimit-{name}-requests"] for name in ("limit", "remaining")], ["1", "0"])
-            first.close()
-            wait_until(lambda ask=ask: ask("alice").reply.status == 200, "the place of the client that has left")
+            streams = [self.send(door, who) for who in ("alice", "alice", "bob", "bob")]
+            self.assertEqual(list(map(self.refused, streams)), [False, True, False, False])
+            self.assertEqual([streams[1].reply.headers[f"x-ratelimit-{name}-requests"] for name in ("limit", "remaining")], ["1", "0"])
+            streams[0].close()
+            wait_until(lambda door=door: not self.refused(self.send(door, "alice")), "the place of the client that has left")
         for door in self.doors(["alice tokens-per-minute=10", "bob"]):
             prompt = story("t")  # This stream has no usage, and its prompt counts all the same.
-            list(self.opened(door, "alice", prompt=prompt).events())
+            stream = self.enterContext(Stream(door, "/v1/completions", {**PROMPT, "prompt": prompt}, ["X-Api-Key: alice"]))
+            self.assertEqual((stream.open(), stream.reply.headers["x-ratelimit-remaining-tokens"]), (200, "10"))
+            list(stream.events())
             status, headers, reply = door.request("POST", "/v1/messages", {
                 "messages": [{"role": "user", "content": "a"}], "max_tokens": 1}, key("alice"))
             self.assertEqual((status, reply["error"]["type"]), (429, "rate_limit_error"))
