@@ -134,14 +134,16 @@ class ModelsTest(FleetTest):
         self.assertEqual("".join(delta.get("content") or "" for delta in deltas), ANSWERS["blue"])
 
     def test_memory_decides_too_and_a_model_that_cannot_start_says_why(self):
-        mib = int(os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")) >> 20
+        mib = int(re.search(r"models in (\d+) MiB", self.parent().output())[1])
         broken = pathlib.Path(self.folder, "broken.gguf")
         broken.write_bytes(pathlib.Path(self.models["red"]).read_bytes()[:1000])
-        server = self.parent(more=[broken, self.copy("huge")], config=f"[model huge.gguf]\nkv-memory = {mib * 95 // 100}M\n")
+        server = self.parent(more=[broken, self.copy("huge")], config="".join(
+            f"[model {name}]\nkv-memory = {share}M\n" for name, share in (("huge.gguf", mib), ("red", mib // 2), ("blue", mib // 2))))
         for _ in range(2):
             self.assertRegex(ask(server, "broken")[1], "does not start: .*broken.gguf")
-        self.assertRegex(ask(server, "huge")[1], r"needs [\d.]+ GiB of memory .* only [\d.]+ GiB")
-        self.assertEqual(ask(server, "red"), ANSWERS["red"])
+        self.assertRegex(ask(server, "huge")[1], r"needs \d+ \w+ of memory .* only \d+ \w+")
+        self.assertEqual([ask(server, name) for name in ANSWERS], list(ANSWERS.values()))
+        self.assertEqual(list(children_of(server)), ["blue"])
         self.assertIn("broken does not start, and is not tried again for 10 s", server.log_text())
 
     def test_a_single_model_sleeps_and_wakes(self):
