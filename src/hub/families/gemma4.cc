@@ -116,10 +116,10 @@ void Gemma4Tensors(const HubConfig& config, TensorTable& table) {
   // Layers that read another layer's KV may have matrices for their own, which nothing uses.
   const uint32_t sharing = std::min(Gemma4SharingLayers(config), table.layer_count());
   const std::vector<bool> windowed = Gemma4Windows(config);
+  const bool v_from_k = config.Flag("attention_k_eq_v", false);
   for (uint32_t i = 0; i < table.layer_count() - sharing; ++i) {
     // Without this matrix, V would be taken from K's.
-    if (windowed[i] || !config.Flag("attention_k_eq_v", false))
-      table.Require(i, "self_attn.v_proj.weight");
+    if (windowed[i] || !v_from_k) table.Require(i, "self_attn.v_proj.weight");
   }
   for (uint32_t i = table.layer_count() - sharing; i < table.layer_count(); ++i) {
     table.Skip(fmt::format("layers.{}.self_attn.k_", i));
