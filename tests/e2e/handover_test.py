@@ -72,6 +72,9 @@ class BookmarksTest(HandoverCase):
                                        for each in (frames[:cut] + rest, frames))
                         self.assertEqual(got, wanted)
                         all_events += got
+                        if kind == "response":
+                            first_id = re.search(r'"(resp_\w+)"', wanted).group(1)
+                            self.assertEqual(second.request("GET", f"/v1/responses/{first_id}")[2].get("id"), first_id)
         for shown in ("reasoning_content", "tool_calls", "thinking_delta", "input_json_delta", "reasoning_text.delta",
                       "function_call_arguments.delta", "top_logprobs"):
             self.assertIn(shown, all_events)

@@ -151,6 +151,8 @@ class RouteDrillsTest(unittest.TestCase):
     def signal_amid_streams(self, number, stream_count, max_batch, *router_args):
         """Signals one of two engines while it answers some streams and others wait for it.
 
+        The other one has other weights, so it continues none of them; handover_test.py has equal ones.
+
         Returns that engine, the router, and how many answers are not complete.
         """
         first, second = (self.start_engine("--max-batch", max_batch, model=model)
@@ -167,7 +169,7 @@ class RouteDrillsTest(unittest.TestCase):
         return first, router, self.whole_or_one_error(replies)
 
     def test_an_engine_is_killed_in_the_middle_of_100_streams(self):
-        first, router, broken = self.signal_amid_streams(signal.SIGKILL, 100, 16)
+        first, router, broken = self.signal_amid_streams(signal.SIGKILL, 100, 16, "--hang-timeout", 5)
         self.assertTrue(0 < broken <= 16, broken)  # Only those that it was answering.
         self.assertGreater(router.metrics()["kvasir_route_retries_total"], 0)
         self.assertIn(f"{first.url} gets no requests until it answers again", router.log_text())
