@@ -20,7 +20,7 @@ from states_test import cached, message, text
 sys.path.append(os.path.join(ROOT, "tools"))
 import hybrid_model  # noqa: E402
 
-SMALL = ["--threads", "1", "--ctx", "4096", "--kv-memory", "32M", "--speculate", "off"]
+SMALL = ["--threads", "1", "--kv-memory", "32M", "--speculate", "off"]
 READ, USED = "kvasir_read_ahead_tokens_total", "kvasir_read_ahead_used_tokens_total"
 # Both models have one token for each byte. Answers before the user's last message lose their beginning, as they lose thoughts.
 REWRITING = (
