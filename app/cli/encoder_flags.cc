@@ -1,5 +1,9 @@
 #include "cli/encoder_flags.h"
 
+#include <algorithm>
+#include <memory>
+#include <utility>
+
 #include "cli/model_room.h"
 #include "cli/output.h"
 #include "engine/loaded_model.h"
@@ -43,7 +47,8 @@ StatusOr<std::optional<EncoderPlan>> PlanEncoder(const EncoderFlags& flags, cons
   const StatusOr<EncoderConfig> config =
       ReadEncoderConfig(source->gguf(), *text_config, flags.max_rows);
   if (!config.ok()) return source->Explain(config.status());
-  plan.quantize = flags.path.empty() && !model.quantized_from.empty();
+  plan.quantize = flags.path.empty() && !model.quantized_from.empty() &&
+                  std::ranges::any_of(text.gguf().tensors(), IsQuantized, &GgufTensor::format);
   plan.max_rows = config->images.max_rows;
   plan.bytes = EncoderWeights::PackedBytes(source->gguf(), *config, plan.quantize) +
                CpuImageEncoder::MaxJobBytes(*config);
