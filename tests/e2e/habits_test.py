@@ -95,7 +95,7 @@ class OptionsTest(ProgramTest):
                                 ("--ssl-keyfile k", "reverse proxy"), ("-np", "needs a value"),
                                 ("-ctk q5_1", ("-ctk q5_1", "q8_0")), ("--yarn-beta-fast 1", "config.json"),
                                 ("--spec-type ngram-simple", "--speculate"), ("--reasoning much", "on, off or auto"),
-                                ("-c many", "--ctx"), ("--revision v2", "OWNER/REPO@REVISION"), (MODEL, "kvasir route")):
+                                ("-c many", "--ctx"), ("--revision v2", "OWNER/REPO@REVISION"), (MODEL, "two models are called")):
             with self.subTest(options):
                 self.fails("serve", MODEL, *options.split(), says=advice, timeout=20)
         self.fails("run", MODEL, "-np", "2", says="-np has no counterpart")
