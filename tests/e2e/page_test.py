@@ -2,6 +2,7 @@
 
 import json
 import os
+import pathlib
 import re
 import signal
 import sys
@@ -9,6 +10,7 @@ import tempfile
 import unittest
 
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
+import image_folder  # noqa: E402
 from browser import Browser  # noqa: E402
 from cli_harness import SMOLLM2, need, small_model, wait_until  # noqa: E402
 from route_harness import ANSWERS, FleetTest, children_of  # noqa: E402
@@ -83,7 +85,7 @@ class PageTest(unittest.TestCase):
 
     def stays_here(self, browser, server):
         """Nothing was asked of another server, and no script failed."""
-        self.assertEqual([url for url in browser.requests if not url.startswith(server.url + "/")], [])
+        self.assertEqual([url for url in browser.requests if not url.startswith((server.url + "/", "data:"))], [])
         self.assertEqual(browser.problems, [])
 
     def test_a_chat_and_what_it_reuses(self):
@@ -124,6 +126,41 @@ class PageTest(unittest.TestCase):
         self.assertRegex(browser.run("document.querySelector('.reading').textContent"), r"^\d+ of 80\d\d tokens read · .+ left$")
         browser.run("document.getElementById('send').click()")
         browser.wait(f"{IDLE} && !document.querySelector('.reading')")
+        self.stays_here(browser, server)
+
+    def test_pictures_are_chosen_pasted_and_dropped(self):
+        folder = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
+        model = image_folder.write_folder(image_folder.load("qwen3_vl"), folder / "model")
+        server = self.enterContext(Server(model, "--kv-memory", "16M", "--kv-disk", "off", "--image-max-tokens", 72))
+        browser = self.enterContext(Browser())
+        browser.call("Page.addScriptToEvaluateOnNewDocument", source=SHORT_ANSWERS.replace("LIMIT", "2"))
+        browser.open(server.url + "/")
+        (folder / "a.png").write_bytes(image_folder.picture(72, 64))
+        (folder / "<b>.png").write_text("no picture")
+        field = browser.call("Runtime.evaluate", expression="document.getElementById('files')")["result"]["objectId"]
+        browser.call("DOM.setFileInputFiles", files=[str(folder / name) for name in ("a.png", "<b>.png")], objectId=field)
+        browser.wait("document.getElementById('unread').textContent.startsWith('<b>.png is no picture')")
+        # A file of more than a megabyte is reduced.
+        for event, side, padding in (("new ClipboardEvent('paste', {clipboardData: data", 80, 0),
+                                     ("new DragEvent('drop', {dataTransfer: data", 3000, 2 << 20)):
+            browser.run(f"""(async () => {{
+              const canvas = new OffscreenCanvas({side}, 64), data = new DataTransfer();
+              canvas.getContext('2d').fillRect(0, 0, 9, 9);
+              data.items.add(new File([await canvas.convertToBlob(), new Uint8Array({padding})], 'b', {{type: 'image/png'}}));
+              document.getElementById('text').dispatchEvent({event}, bubbles: true}}));
+            }})()""")
+        widths = "[...document.querySelectorAll('{} img')].map(e => e.naturalWidth).join() === '{}'"
+        browser.wait(widths.format("#waiting", "72,80,2048"))
+        browser.run("document.querySelectorAll('#waiting button')[1].click()")
+        ask(browser, "What")
+        browser.wait(f"{LINES}.length === 1 && {IDLE}")
+        encoded = server.metrics()["kvasir_image_encoded_tokens_total"]
+        self.assertGreater(encoded, 72)
+        browser.open(server.url + "/?again")
+        browser.wait(widths.format("article", "72,2048"))
+        ask(browser, "More")
+        browser.wait(f"{LINES}.length === 2 && {IDLE}")
+        self.assertGreater(browser.run(f"parseInt({LINES}[1].textContent)"), encoded)
         self.stays_here(browser, server)
 
     def test_settings_and_saved_chats_on_a_phone_through_a_router_with_a_key(self):
