@@ -105,8 +105,8 @@ TEST_F(ImageReaderTest, ImagesThatATemplateDropsOrRefusesMoveToTheUser) {
 
 TEST_F(ImageReaderTest, ATemplateThatForgetsOldImagesGetsATranscript) {
   const auto chat = Read(Writing("{% if m == messages[-1] %}img{% endif %}"),
-                         {{"user", Dot('1')}, {"assistant", "x"}, {"user", Dot('2')}});
-  EXPECT_EQ(Spelled(chat), "uuser1111zassistantxuser2222zhead");
+                         {{"user", "y" + Dot('1')}, {"assistant", "x"}, {"user", Dot('2')}});
+  EXPECT_EQ(Spelled(chat), "uusery1111zassistantxuser2222zhead");
   EXPECT_TRUE(chat->fallbacks.transcript);
 }
 
