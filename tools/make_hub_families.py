@@ -115,11 +115,11 @@ def choose_tokens(model: Any) -> torch.Tensor:
     sys.exit("found no tokens for which all routers decide clearly")
 
 
-def convert(converter: Settings, folder: pathlib.Path, architecture: str) -> Settings:
+def convert(converter: Settings, folder: pathlib.Path, architecture: str, with_mtp: bool = False) -> Settings:
     """Runs the converter without its step for the vocabulary, which insists on each family's real one."""
     model_class, out = converter["get_model_class"](architecture), folder / "converted.gguf"
     arguments = ["convert", str(folder), "--outfile", str(out), "--outtype", "f16"]
-    arguments += ["--no-mtp"] * model_class.supports_mtp_export  # Transformers creates no layers for drafts.
+    arguments += ["--no-mtp"] * (model_class.supports_mtp_export and not with_mtp)  # Transformers creates no layers for drafts.
     # Mistral's class hands its work to one of these two.
     llama, deepseek = map(converter["get_model_class"], ("LlamaForCausalLM", "DeepseekV2ForCausalLM"))
     with mock.patch.object(model_class, "set_vocab"), mock.patch.object(llama, "set_vocab"), \

@@ -1,0 +1,230 @@
+"""Draft heads: their logits against Transformers, and that they change no answer, no block's name and no start.
+
+tools/make_draft_heads.py has computed the expected logits.
+"""
+import itertools
+import json
+import pathlib
+import struct
+import sys
+import unittest
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent))
+import families_test
+import family_folder
+import gguf_file
+from cli_harness import wait_until
+from server_harness import Server
+
+HEADS = family_folder.GOLDEN.parent / "heads"
+MTP, ASSISTED = ["qwen3_5", "qwen3_5_moe", "glm4_moe", "glm4_moe_lite", "deepseek_v3"], ["gemma4", "gemma4_e"]
+MAX_ERROR = 0.05  # Of a logit, with KV in F16. The logits spread by about 4.
+PROMPT = [3 + i * i % 59 for i in range(170)]
+COMMON = "--threads", "2", "--kv-memory", "16M", "--ctx", "512"
+
+
+def imitating(family, head):
+    """The tensors of a model whose layers add little to the embedding, and of an MTP layer that is therefore often right."""
+    quiet = [[*entry[:-1], entry[-1] - 3 * any(name in entry[0] for name in ("o_proj", "out_proj", "down_proj", "eh_proj", ".fc."))]
+             for entry in family["tensors"] + head["tensors"]]
+    tensors = family_folder.tensors_of({"tensors": quiet})
+    embedding_norm, _, joining, last_norm = (entry[0] for entry in head["tensors"][-4:])
+    (width, columns), data = tensors[joining]
+    data = bytearray(data)
+    for row in range(width):
+        data[2 * row * columns:2 * (row * columns + width)] = bytes(2 * row) + b"\xb3\x3e" + bytes(2 * (width - row - 1))  # 0.35
+    one = b"\0\0" if joining.startswith("mtp.") else b"\x80\x3f"  # Qwen adds 1 to its norms.
+    return tensors | {joining: ([width, columns], bytes(data)), embedding_norm: ([width], one * width),
+                      last_norm: tensors.get("model.norm.weight") or tensors["model.language_model.norm.weight"]}
+
+
+class HeadTest(families_test.FamilyTest):
+    def files(self, name, change=lambda tensors: tensors, imitates=False):
+        """(family, head, arguments that load the two from folders)"""
+        family, head = families_test.golden_family(name), json.loads((HEADS / f"{name}.json").read_text())
+        head["tensors"] = change(head["tensors"])
+        if name in ASSISTED:
+            return family, head, [self.folder(family), "--draft", self.folder(head)]
+        if imitates:
+            return family, head, [self.folder(head, imitating(family, head))]
+        return family, head, [self.folder({"config": head["config"], "tensors": family["tensors"] + head["tensors"]})]
+
+    def folder(self, family, tensors=None):
+        folder = self.work / str(len(list(self.work.iterdir())))
+        family_folder.write_folder(family | {"tensors": []} if tensors else family, folder)
+        if tensors:
+            (folder / "model.safetensors").write_bytes(family_folder.safetensors(tensors))
+        return str(folder)
+
+    def guesses(self, arguments, family, positions):
+        result = self.works("logits", *map(str, arguments), "--tokens", ",".join(map(str, family["tokens"])), "--guesses", "3",
+                            "--positions", ",".join(map(str, positions)), "--threads", "2")
+        rows = json.loads(result.stdout)["positions"]
+        return [[logit for _, logit in sorted(zip(row["ids"], row["logits"]))] for row in rows], rows[-1]["cached_tokens"]
+
+    def error(self, found, head):
+        return max(abs(a - b) for p, q in zip(head["logits"], found, strict=True) for a, b in zip(p, q, strict=True))
+
+    def answer(self, arguments, *options):
+        result = self.works("run", *arguments, "--prompt-tokens", ",".join(map(str, PROMPT[:40])), "-n", "60", "--ignore-eos",
+                            "--json", "--threads", "2", "--temperature", "2", "--seed", "5", *options)
+        return json.loads(result.stdout), result.stderr.decode()
+
+
+class LogitsTest(HeadTest):
+    def with_mtp_layer(self, family, head):
+        """The converter's file. Kvasir converts the layer as one more of the model, and hashes show that nothing differs."""
+        config = json.loads(json.dumps(family["config"]))
+        text = config.get("text_config", config)
+        count = text["num_hidden_layers"]
+        text["num_hidden_layers"] += 1
+        if "layer_types" in text:
+            text["layer_types"].append("full_attention")
+        own, layer = head["tensors"][-4:], head["tensors"][:-4]
+        prefix = next(name for name, *_ in family["tensors"] if ".layers.*." in name).partition("*")[0]
+        layer = family_folder.tensors_of({"tensors": layer})
+        folder = pathlib.Path(self.folder({"config": config}, family_folder.tensors_of(family) | {
+            f"{prefix}{count}.{name.partition('layers.')[2].partition('.')[2]}": tensor for name, tensor in layer.items()}))
+        path = folder.with_suffix(".gguf")
+        self.works("quantize", str(folder), str(path), "F16", "--threads", "1")
+        keys, tensors = gguf_file.read(path)
+        for name, (shape, data) in zip(["enorm", "hnorm", "eh_proj", "shared_head_norm"],
+                                       family_folder.tensors_of({"tensors": own}).values()):
+            values = [struct.unpack("<f", b"\0\0" + data[i:i + 2])[0] for i in range(0, len(data), 2)]
+            is_matrix, adds_one = len(shape) == 2, len(shape) == 1 and "qwen" in text["model_type"]
+            data = struct.pack(f"<{len(values)}{'e' if is_matrix else 'f'}", *(value + adds_one for value in values))
+            tensors[f"blk.{count}.nextn.{name}.weight"] = type(tensors["output_norm.weight"][0])(shape[::-1]), int(is_matrix), data
+        hashes = {kind: found for kind, found in family_folder.fingerprints(tensors) if isinstance(found, str)}
+        self.assertEqual(hashes, {kind: found for kind, found in head["gguf_tensors"].items() if isinstance(found, str)})
+        vocabulary = {key: value for key, value in keys.items() if key.startswith("tokenizer.")}
+        path.write_bytes(gguf_file.file_bytes(vocabulary | head["gguf_keys"], tensors))
+        return [path]
+
+    def test_three_guesses_in_a_row_agree_with_transformers_before_and_after_a_hit(self):
+        for name in MTP + ASSISTED:
+            with self.subTest(name=name):
+                family, head, folders = self.files(name)
+                found, cached = self.guesses(folders, family, head["positions"])
+                self.assertLess(self.error(found, head), MAX_ERROR)
+                self.assertGreaterEqual(cached, 48)
+                self.assertEqual(self.guesses(folders, family, head["positions"][-1:]), (found[-3:], 0))
+                if name == "deepseek_v3":  # The converter drops its MTP layer.
+                    continue
+                files = self.with_mtp_layer(family, head) if name in MTP else [
+                    folders[0], "--draft", self.converted(pathlib.Path(folders[2]), head)]
+                self.assertLess(self.error(self.guesses(files, family, head["positions"])[0], head), MAX_ERROR)
+
+    def test_a_quantized_folder_has_its_head_too(self):
+        family, head, (folder,) = self.files("qwen3_5")
+        found, _ = self.guesses([f"{folder}:Q8_0", "--models-dir", self.work / "kept"], family, head["positions"])
+        self.assertLess(families_test.divergence(head["logits"], found), 0.05)
+
+
+class AnswersTest(HeadTest):
+    def test_answers_are_the_same_with_every_type_of_kv(self):
+        for name, kv_type in ("qwen3_5", "int4"), ("glm4_moe", "int8"), ("deepseek_v3", "f16"), ("gemma4_e", "int4"):
+            with self.subTest(name=name):
+                arguments = self.files(name, imitates=True)[2]
+                plain, _ = self.answer(arguments[:1], "--kv-type", kv_type, "--speculate", "off")
+                guessed, _ = self.answer(arguments, "--kv-type", kv_type, "--speculate", "ngram")
+                self.assertEqual(guessed["tokens"], plain["tokens"])
+                self.assertGreater(guessed["draft_tokens"], guessed["accepted_draft_tokens"] + 30)
+                if name in MTP:
+                    self.assertGreater(guessed["accepted_draft_tokens"], 4)
+
+    def test_a_default_head_never_prevents_a_start(self):
+        def without_norm(tensors):
+            return tensors[:-1]
+        def too_large(tensors):
+            return [[*entry[:-1], 120] for entry in tensors]
+        plain, _ = self.answer(self.files("glm4_moe")[2], "--speculate", "off")
+        for change, options, says in ((without_norm, [], "'output_norm.weight' of shape [128] is missing"),
+                                      (list, ["--kv-memory", "400K"], "would shorten the context"), (too_large, [], None)):
+            with self.subTest(says=says):
+                answer, log = self.answer(self.files("glm4_moe", change)[2], "--speculate", "ngram", *options)
+                self.assertEqual(answer["tokens"], plain["tokens"])
+                self.assertEqual("draft head is left out" in log, says is not None)
+                self.assertIn(says or "", log)
+
+    def test_an_assistant_needs_its_own_model(self):
+        assistant = self.files("gemma4")[2][2]
+        self.fails("run", assistant, "hello", says=["give it to its model with --draft"])
+        for name, says in ("llama", "is an assistant of Gemma 4"), ("gemma4_e", "this model's own assistant"):
+            self.fails("run", self.folder(families_test.golden_family(name)), "hello", "--draft", assistant, says=[says])
+
+
+class ServerTest(HeadTest):
+    def ask(self, server, prompt, **fields):
+        """(the reply, the head's guesses: all, the right ones, and those for which it lacked blocks)"""
+        before = server.metrics()
+        reply = server.complete(prompt, **{"max_tokens": 90, "ignore_eos": True, "temperature": 2} | fields)
+        after = server.metrics()
+        names = [f"kvasir_draft_{kind}guesses_total" for kind in ("", "right_", "incomplete_")]
+        return reply, [after.get(name, 0) - before.get(name, 0) for name in names]
+
+    def ask_until(self, server, wanted):
+        """The head guesses only once the store has answered, and an answer does not wait for that."""
+        seeds = itertools.count(2)
+        wait_until(lambda: wanted(*self.ask(server, PROMPT[:165] + [4], seed=next(seeds))[1]), "the head's guesses")
+
+    def fill_store(self, model, *options):
+        with Server(model, *COMMON, *options) as server:
+            self.ask(server, PROMPT[:150], max_tokens=1)
+            server.terminate()
+            self.assertEqual(server.process.wait(), 0)
+
+    def test_guesses_are_the_same_after_a_hit_and_after_a_restart(self):
+        for name in "qwen3_5", "glm4_moe":
+            (model,) = self.files(name, imitates=True)[2]
+            disk = "--speculate", "ngram", "--kv-disk", self.work / f"{name}.kv", "--store-wait-ms", "60000"
+            with self.subTest(name=name):
+                with Server(model, *COMMON, "--speculate", "ngram", "--kv-disk", "off") as server:
+                    cold, guesses = self.ask(server, PROMPT)
+                    self.assertGreater(guesses[1], 10)
+                    server.post("/v1/kv/clear", {})
+                    self.ask(server, PROMPT, max_tokens=1)
+                    hit, found = self.ask(server, PROMPT)
+                    self.assertEqual((hit["choices"], found), (cold["choices"], guesses))
+                    self.assertEqual(hit["usage"]["prompt_tokens_details"]["cached_tokens"], 160)
+                self.fill_store(model, *disk)
+                with Server(model, *COMMON, *disk) as server:
+                    first, _ = self.ask(server, PROMPT[:165], max_tokens=1)
+                    self.assertEqual(first["usage"]["prompt_tokens_details"]["cached_tokens"], 144)
+                    self.ask_until(server, lambda made, right, incomplete: made and not incomplete)
+                    restarted, found = self.ask(server, PROMPT)
+                    self.assertEqual((restarted["choices"], found), (cold["choices"], guesses))
+
+    def test_a_store_of_a_model_without_the_head_serves_one_with_it(self):
+        family, head, (model,) = self.files("glm4_moe", imitates=True)
+        without = {name: tensor for name, tensor in imitating(family, head).items() if not name.startswith("model.layers.3.")}
+        disk = "--kv-disk", self.work / "kv", "--store-wait-ms", "60000"
+        self.fill_store(self.folder(family, without), *disk)
+        with Server(model, *COMMON, *disk, "--speculate", "ngram") as server:
+            self.assertEqual(self.ask(server, PROMPT)[0]["usage"]["prompt_tokens_details"]["cached_tokens"], 144)
+            self.ask_until(server, lambda made, right, incomplete: right > 10 and incomplete == made)
+
+    def test_choices_and_short_memory_leave_the_head_level_with_the_model(self):
+        for name in "deepseek_v3", "gemma4":
+            arguments = self.files(name, imitates=True)[2]
+            common = "--threads", "2", "--kv-memory", "700K", "--ctx", "256", "--kv-disk", "off", "--max-batch-tokens", "32"
+            with self.subTest(name=name):
+                with Server(arguments[0], *common, "--speculate", "off") as server:
+                    plain, _ = self.ask(server, PROMPT[:37], n=8, max_tokens=200)
+                with Server(*arguments, *common, "--speculate", "ngram") as server:
+                    reply, guesses = self.ask(server, PROMPT[:37], n=8, max_tokens=200)
+                    self.assertEqual(reply["choices"], plain["choices"])
+                    self.assertGreater(guesses[1], 200 if name in MTP else 0)
+                    self.assertEqual(guesses[2], 0)
+                    self.assertGreater(server.metrics()["kvasir_engine_preemptions_total"], 0)
+
+
+class BenchTest(HeadTest):
+    def test_bench_model_reports_what_guessing_costs(self):
+        result = self.works("bench", "model", *self.files("gemma4")[2], "--guessing", "-p", "32", "-r", "1", "--json")
+        report = json.loads(result.stdout)
+        self.assertEqual([step["rows"] for step in report["steps"]], [1, 2, 4, 8, 16])
+        self.assertGreater(report["head"]["with_check"], report["head"]["three_guesses"])
+
+
+if __name__ == "__main__":
+    unittest.main()
