@@ -38,6 +38,21 @@ class DnsTest(FleetTest):
                        and self.found(reader, story(tag))["remote"] >= tokens, f"the KV of {tag}")
 
     @in_private_network
+    def test_a_fleet_that_listens_as_the_manifests_do_works_with_only_ipv6_names(self):
+        dns = NameServer()
+        dns.addresses = {"node-0": ["::1"], "servers": ["::1"]}
+        dns.services["_resp._tcp.nodes"] = [("node-0", 7400)]
+        self.start("127.0.0.1", 7400, BINARY, "store", "--listen=[::]:7400", "--memory", "32M", "--metrics-port=7401")
+        self.start("127.0.0.1", 8080, BINARY, "serve", self.models["red"], "--host=::", "--port=8080", "--metrics-port=8081",
+                   "--kv-memory", "32M", "--threads", "1", "--kv-remote", "dnssrv+node://_resp._tcp.nodes")
+        router = self.router("dns+http://servers:8080")
+        wait_until(lambda: router.request("GET", "/ready")[0] == 200 and working(router) == ["http://[::1]:8080"], "the server")
+        wait_until(lambda: router.request("POST", "/v1/completions", {"prompt": "a", "max_tokens": 1})[0] == 200, "its model")
+        self.wait_until_shared(router, router, ["six"])
+        for port in (7401, 8081):
+            socket.create_connection(("::1", port)).close()
+
+    @in_private_network
     def test_the_router_follows_a_name(self):
         dns = NameServer()
         for host in ("127.0.0.2", "127.0.0.3"):
