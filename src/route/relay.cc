@@ -40,7 +40,7 @@ bool IsOfConnection(std::string_view name) {
   for (const std::string_view own :
        {"Host", "Content-Length", "Transfer-Encoding", "Connection", "Keep-Alive", "Expect", "TE",
         "Trailer", "Upgrade", "Proxy-Connection", "X-Request-Id", "Accept-Encoding", "Origin",
-        kSetupField, kParentField, kRouterField, kClientField}) {
+        kSetupField, kParentField, kItemsOnlyField, kRouterField, kClientField}) {
     if (EqualsIgnoreCase(name, own)) return true;
   }
   return false;
@@ -107,11 +107,7 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
     const HttpRequest& request = exchange_->request();
     send_.method = request.method;
     send_.body = exchange_->TakeBody();
-    // The connection to an engine has a copy of the body.
-    if (const std::optional<HttpError> refusal = exchange_->Hold(send_.body.size())) {
-      return Fail(refusal->status == 429 ? Overloaded(refusal->message)
-                                         : BadField("", "{}", refusal->message));
-    }
+    if (!HoldBody()) return;
     fields_ = ReadBodyFields(send_.body);
     if (fields_.has_value()) {
       model_ = std::move(fields_->model);
@@ -174,6 +170,15 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
 
   bool Has(RelayRule rule) const { return (rule_ & rule) != 0; }
 
+  // The connection to an engine has a copy of the body. False: the request has been refused.
+  bool HoldBody() {
+    const std::optional<HttpError> refusal = exchange_->Hold(send_.body.size());
+    if (!refusal.has_value()) return true;
+    Fail(refusal->status == 429 ? Overloaded(refusal->message)
+                                : BadField("", "{}", refusal->message));
+    return false;
+  }
+
   // Many clients leave at [DONE], which may come before the end of the response.
   void OnClientGone() {
     const bool was_good = call_.has_value() && reader_.has_answer() && !reader_.has_failed();
@@ -205,15 +210,36 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
         tokens - std::exchange(answer_tokens_, tokens);
   }
 
-  // A stored response whose model is not known is looked for in one after the other.
+  // A stored response or a hash whose model is not known is looked for in one after the other.
   void ChooseModels() {
-    const std::optional<uint32_t> home = all_->homes_.Find(response_id_);
-    const std::optional<uint32_t> named =
-        model_.empty() && home.has_value() ? home : all_->host_->Find(model_);
+    const ModelHost& host = *all_->host_;
+    const std::optional<uint32_t> named = host.Find(model_), home = all_->homes_.Find(response_id_);
     if (!named.has_value()) return Fail(ModelNotFound(Excerpt(model_)));
-    const bool searches = model_.empty() && !home.has_value() && IsResponseId(response_id_);
-    models_left_ = searches ? all_->host_->Engines() : std::vector{*named};
+    const bool may_carry =
+        !Has(kResponseInPath) && exchange_->request().path.starts_with("/v1/responses");
+    if (may_carry && !model_.empty()) answerer_ = named;
+    const bool has_only_hash = Has(kOnOneEngine) && route_.prompt.size == 0;
+    models_left_.assign(1, *named);
+    if (model_.empty() || may_carry) {
+      if (IsResponseId(response_id_) || has_only_hash) models_left_ = host.Engines(*named);
+      if (home.has_value()) models_left_.assign(1, *home);
+    }
     EnterNextModel();
+  }
+
+  // Whether the current model is asked only for the history that the named one is to continue.
+  bool AsksForItems() const { return answerer_.has_value() && *answerer_ != ticket_->engine; }
+
+  void CarryItems(std::string_view items) {
+    send_.body.insert(send_.body.find('{') + 1,
+                      fmt::format("\"{}\":{},", kCarriedItemsField, items));
+    if (!HoldBody()) return;
+    fields_ = ReadBodyFields(send_.body);
+    refusal_.reset();
+    tried_.assign(1, ticket_->engine);
+    spared_ = 1;
+    models_left_.assign(1, answerer_.value_or(0));
+    TryNext();
   }
 
   void EnterNextModel() {
@@ -228,6 +254,7 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
   void AwaitModel() {
     gives_up_at_ = kNever;  // Loading takes as long as it takes.
     if (ticket_->error.has_value()) {
+      if (answerer_ == ticket_->engine) return Fail(*ticket_->error);
       if (!models_left_.empty()) return EnterNextModel();
       return refusal_.has_value() ? GiveUp() : Fail(*ticket_->error);
     }
@@ -462,6 +489,7 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
     headers.Add("X-Request-Id", request.request_id);
     headers.Add("Via", fleet_.via());
     if (ticket_ != nullptr) headers.Add(kParentField, fleet_.options().parent_pass);
+    if (AsksForItems()) headers.Add(kItemsOnlyField, "1");
     if (!setup_tag_.empty()) headers.Add(kSetupField, setup_tag_);
     if (!mark_.empty() && fleet_.engine(call_->engine).traits.is_kvasir) {
       headers.Add(kClientField, FormatRouterClient(client_key_, routed_->key_name));
@@ -518,7 +546,7 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
     reader_.Read(piece);
     if (reader_.has_answer()) routed_->NoteToken();
     NoteResponseId(piece);
-    if (collects_) {
+    if (collects_ || AsksForItems()) {
       whole_.append(piece);
       return true;
     }
@@ -578,16 +606,18 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
     EndCall(usage);
     if (answered_) return exchange_->Finish();
     if (status == kMisdirectedRequest && !setup_tag_.empty()) return StartAgain(engine);
+    if (status == 200 && AsksForItems()) return CarryItems(response->body);
     const Fleet::Engine& refuser = fleet_.engine(engine);
     const bool lacks_response =
         !response_id_.empty() &&
         (status == 404 || (status == 400 && response->body.find("previous_response_not_found") !=
                                                 std::string::npos));
+    const bool may_be_elsewhere = lacks_response || (status == 404 && Has(kOnOneEngine));
+    if (!may_be_elsewhere && !AsksForItems()) models_left_.clear();
     if ((status == 400 && !lacks_response && refuser.traits.context_tokens > 0) ||
         (status == 401 && refuser.address.key.empty() && !client_key_.empty())) {
       return TryUnequal(engine, *std::move(response));
     }
-    const bool may_be_elsewhere = lacks_response || (status == 404 && Has(kOnOneEngine));
     if (may_be_elsewhere || MayAnotherDoIt(status) || (IsEngineError(status) && IsInference())) {
       spared_ += may_be_elsewhere ? 1 : 0;
       refusal_ = *std::move(response);
@@ -733,6 +763,7 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
   // With a ModelHost.
   std::shared_ptr<ModelTicket> ticket_;
   std::vector<uint32_t> models_left_;
+  std::optional<uint32_t> answerer_;  // The model that a request for a response has named.
 
   // The attempts.
   std::vector<uint32_t> tried_;  // Engines.

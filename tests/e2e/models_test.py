@@ -91,6 +91,29 @@ class ModelsTest(FleetTest):
         self.assertEqual(again.request("GET", "/v1/responses/" + response["id"], None, key("ann-secret"))[2], response)
         self.assertGreaterEqual(self.cached(again, PROMPT + " more", "ann-secret", model="red"), WHOLE)
 
+    def test_another_model_continues_a_response(self):
+        def go_on(server, model, previous):
+            return server.post("/v1/responses", {"model": model, "input": "Hi", "previous_response_id": previous})
+
+        def tokens_after(*models):
+            items = [{"role": role, "content": text} for model in models for role, text in (("user", "Hi"), ("assistant", ANSWERS[model]))]
+            body = {"model": "blue", "input": [*items, {"role": "user", "content": "Hi"}]}
+            return server.post("/v1/responses/input_tokens", body)["input_tokens"]
+
+        server = self.parent("--models-max", 1)
+        first = go_on(server, "red", None)
+        second = go_on(server, "blue", first["id"])
+        self.assertEqual((second["model"], second["previous_response_id"]), ("blue", first["id"]))
+        self.assertEqual(second["usage"]["input_tokens"], tokens_after("red"))
+        self.assertEqual(go_on(server, "blue", second["id"])["usage"]["input_tokens"], tokens_after("red", "blue"))
+        server.terminate()
+        self.assertEqual(server.process.wait(), 0)
+
+        server = self.parent("--models-max", 1)  # It does not know which model has the response.
+        self.assertEqual(go_on(server, "blue", first["id"])["usage"]["input_tokens"], second["usage"]["input_tokens"])
+        status, _, reply = server.request("POST", "/v1/responses", {"model": "blue", "input": "Hi", "previous_response_id": "resp_" + "0" * 16})
+        self.assertEqual((status, reply["error"]["code"]), (400, "previous_response_not_found"))
+
     def test_requests_for_models_that_exclude_each_other_all_get_their_turn(self):
         server = self.parent("--models-max", 1)
         answered = []
@@ -162,6 +185,13 @@ class ModelsTest(FleetTest):
         server = self.enterContext(Server("--all", "--models-dir", self.folder, "--kv-disk", "off", "--ctx", 512, env=environment))
         self.assertEqual(list(states_of(server)), [model["name"] for model in listed])
         self.assertEqual(ask(server, "mine:Q8_0"), ANSWERS["blue"])
+
+    def test_a_name_needs_no_type_and_a_hash_no_model(self):
+        server = self.parent(config="[model blue]\nserved-model-name = some/blue:Q8_0\n")
+        self.assertEqual((ask(server, "some/blue"), ask(server, "some/blue:F16")[0]), (ANSWERS["blue"], 404))
+        self.cached(server, PROMPT, model="some/blue")
+        pin = server.post("/v1/kv/pin", {"model": "some/blue", "prompt": PROMPT})
+        self.assertEqual(server.post("/v1/kv/unpin", {"hash": pin["hash"]})["hash"], pin["hash"])
 
     def test_mistakes_are_found_at_the_start(self):
         red, blue = self.models.values()

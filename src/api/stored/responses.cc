@@ -55,8 +55,17 @@ class HistoryLoad : public std::enable_shared_from_this<HistoryLoad> {
           [self = shared_from_this(), id](const StoredValue& record) { self->Take(id, record); });
     }
     if (awaited_ > 0) return;
+    if (call_.request().headers.Find(kItemsOnlyField) != nullptr) return ReplyItems();
     call_.history = &history_;
     next_(call_);
+  }
+
+  void ReplyItems() const {
+    jinja::ValueList items, ids;
+    if (const auto error = history_.Continue(previous_, &items, &ids)) return call_.Fail(*error);
+    const StatusOr<TracedText> text = CompactJson(jinja::Value::Sequence(std::move(items)));
+    if (!text.ok()) return call_.Fail(ErrorFromStatus(text.status()));
+    call_.Reply(std::string(text->bytes()));
   }
 
   void Take(const std::string& id, const StoredValue& record) {

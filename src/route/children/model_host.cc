@@ -35,15 +35,20 @@ ModelHost::ModelHost(Options options, Fleet& fleet, ModelLists& lists)
 
 std::optional<uint32_t> ModelHost::Find(std::string_view name) const {
   if (name.empty() || models_.size() == 1) return 0;
+  std::vector<uint32_t> with_type;
   for (uint32_t engine = 0; engine < models_.size(); ++engine) {
-    if (std::ranges::count(models_[engine].offer.names, name) > 0) return engine;
+    const std::vector<std::string>& names = models_[engine].offer.names;
+    if (std::ranges::count(names, name) > 0) return engine;
+    if (names.front().substr(0, names.front().rfind(':')) == name) with_type.push_back(engine);
   }
-  return std::nullopt;
+  if (with_type.size() != 1) return std::nullopt;
+  return with_type.front();
 }
 
-std::vector<uint32_t> ModelHost::Engines() const {
+std::vector<uint32_t> ModelHost::Engines(uint32_t likely) const {
   std::vector<uint32_t> engines(models_.size());
   std::iota(engines.begin(), engines.end(), 0);
+  std::swap(engines.front(), engines[likely]);
   std::stable_partition(engines.begin(), engines.end(),
                         [this](uint32_t engine) { return is_ready(engine); });
   return engines;
@@ -104,7 +109,8 @@ void ModelHost::Plan() {
   for (uint32_t engine = 0; engine < models_.size(); ++engine) {
     const Model& model = models_[engine];
     if (is_wanted[engine]) continue;
-    if (model.state < State::kLoading) Stop(engine, "");
+    // Until then it may be quantizing, which would never end for clients that give up and try again.
+    if (model.state == State::kMeasured) Stop(engine, "");
     if (is_ready(engine) && now - model.used_at >= sleep_after_us_) Stop(engine, "it is idle");
   }
   const auto first = std::ranges::find_if(tickets, [this](const auto& ticket) {

@@ -58,12 +58,13 @@ class ModelHost {
 
   ModelHost(Options options, Fleet& fleet, ModelLists& lists);
 
-  // The first model stands for an empty name, and a single one for every name.
+  // The first model stands for an empty name, and a single one for every name. OWNER/REPO stands for
+  // OWNER/REPO:TYPE if only one type is offered.
   std::optional<uint32_t> Find(std::string_view name) const;
   const std::string& name(uint32_t engine) const { return models_[engine].offer.names.front(); }
   bool is_ready(uint32_t engine) const { return models_[engine].state == State::kReady; }
-  // All engines, those that are ready first.
-  std::vector<uint32_t> Engines() const;
+  // All engines: those that are ready, then `likely`, then the others.
+  std::vector<uint32_t> Engines(uint32_t likely = 0) const;
 
   std::shared_ptr<ModelTicket> Enter(uint32_t engine, bool is_use);
   // Hears the children, and starts and stops them. To be called many times a second.

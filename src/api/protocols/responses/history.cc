@@ -4,6 +4,7 @@
 
 #include "text/chat/members.h"
 #include "text/jinja/json.h"
+#include "text/jinja/runtime.h"
 
 namespace kvasir {
 namespace {
@@ -37,6 +38,14 @@ jinja::Value RequestOfRecord(jinja::ValueList earlier_ids, jinja::ValueList inpu
   return Value::Dict({{"version", Value::Int(1)},
                       {"earlier", Value::Sequence(std::move(earlier_ids))},
                       {"input", Value::Sequence(std::move(input))}});
+}
+
+StatusOr<TracedText> CompactJson(const jinja::Value& value) {
+  jinja::Runtime runtime({}, std::nullopt);
+  jinja::JsonStyle compact;
+  compact.item_separator = TracedText(",", false);
+  compact.key_separator = TracedText(":", false);
+  return jinja::DumpJson(runtime, value, compact);
 }
 
 bool IsResponseId(std::string_view id) {

@@ -17,9 +17,15 @@
 #include <vector>
 
 #include "api/error.h"
+#include "base/status.h"
 #include "text/jinja/value.h"
 
 namespace kvasir {
+
+// How the parent of several servers carries a history from one model to another. A request with this
+// header gets only the items up to its previous response, which then go into this field of its body.
+inline constexpr const char* kItemsOnlyField = "X-Kvasir-Items-Only";
+inline constexpr const char* kCarriedItemsField = "kvasir_previous_items";
 
 struct StoredResponse {
   jinja::Value request;   // The record's first line.
@@ -30,6 +36,7 @@ struct StoredResponse {
 std::optional<StoredResponse> ParseStoredResponse(std::string_view record);
 std::string_view ResponseOfRecord(std::string_view record);
 jinja::Value RequestOfRecord(jinja::ValueList earlier_ids, jinja::ValueList input);
+StatusOr<TracedText> CompactJson(const jinja::Value& value);
 inline std::string RecordOfResponse(std::string_view request, std::string_view response) {
   return fmt::format("{}\n{}", request, response);
 }

@@ -17,7 +17,6 @@
 #include "api/protocols/steady_prompt.h"
 #include "api/protocols/turns.h"
 #include "text/jinja/json.h"
-#include "text/jinja/runtime.h"
 
 namespace kvasir {
 namespace {
@@ -208,7 +207,12 @@ std::optional<ApiError> ReadInput(const RequestFields& fields, const ResponseHis
     if (previous == nullptr || !previous->is(Kind::kString)) {
       return BadField("previous_response_id", "'previous_response_id' must be a string");
     }
-    if (auto error = history.Continue(previous->view(), &earlier_items, &earlier_ids)) return error;
+    const Value* const carried = fields.ReadValue(kCarriedItemsField);
+    if (carried != nullptr && carried->is_sequence(SequenceType::kList)) {
+      earlier_items = carried->items();
+    } else if (auto error = history.Continue(previous->view(), &earlier_items, &earlier_ids)) {
+      return error;
+    }
   }
   std::vector<Turn> turns;
   if (const Value* const instructions = fields.ReadValue("instructions")) {
@@ -227,6 +231,9 @@ std::optional<ApiError> ReadInput(const RequestFields& fields, const ResponseHis
   for (size_t i = 0; i < own_items.size(); ++i) {
     if (auto error = items.Add(fmt::format("input[{}]", i), own_items[i])) return error;
   }
+  // Carried items are stored again, because this model lacks their records.
+  if (earlier_ids.empty())
+    own_items.insert(own_items.begin(), earlier_items.begin(), earlier_items.end());
   *stored = RequestOfRecord(std::move(earlier_ids), std::move(own_items));
   if (turns.empty() && !fields.Has("input")) {
     return BadField("input", "'input' must be a string or an array of items");
@@ -247,14 +254,6 @@ void RefuseState(RequestFields& fields) {
   for (const auto& [name, what] : kRefused) {
     if (!fields.IsOff(name)) fields.Fail(UnsupportedField(name, what));
   }
-}
-
-StatusOr<TracedText> CompactJson(const Value& value) {
-  jinja::Runtime runtime({}, std::nullopt);
-  jinja::JsonStyle compact;
-  compact.item_separator = TracedText(",", false);
-  compact.key_separator = TracedText(":", false);
-  return jinja::DumpJson(runtime, value, compact);
 }
 
 // The JSON object of the fields that a response repeats from its request.
