@@ -196,8 +196,7 @@ class ServeCommand : public Command {
     if (std::find_first_of(key, arguments_.end(), words.begin(), words.end()) != arguments_.end()) {
       return InvalidArgument(
           "there is an argument too many; each key needs its own --api-key, and several models "
-          "must "
-          "stand before it");
+          "must stand before it");
     }
     return OkStatus();
   }
@@ -221,15 +220,24 @@ class ServeCommand : public Command {
     return OkStatus();
   }
 
+  Status PrepareStores() {
+    return stores_.Prepare(flags_.device, *KvStrategyFromName(flags_.kv_strategy));
+  }
+
+  // Finds now what would keep every child from starting. On a copy, because stores may start threads.
+  Status CheckSharedSettings() const {
+    KV_ASSIGN_OR_RETURN(const std::unique_ptr<ServeCommand> copy, ForModel(arguments_, ""));
+    KV_RETURN_IF_ERROR(copy->CheckSettings());
+    return copy->PrepareStores();
+  }
+
   StatusOr<int> RunParent() {
     FileWatch files;
     if (!served_names_.empty() && !more_models_.empty()) {
       return InvalidArgument(
           "serve: unexpected argument '{}'; several names for one model follow MODEL, as in "
-          "`kvasir serve "
-          "MODEL --served-model-name a b`, and those for several models stand under [model MODEL] "
-          "in the "
-          "configuration file",
+          "`kvasir serve MODEL --served-model-name a b`, and those for several models stand under "
+          "[model MODEL] in the configuration file",
           more_models_.front());
     }
     if (stores_.etcd.url.has_value()) {
@@ -237,6 +245,7 @@ class ServeCommand : public Command {
           "--etcd announces only a server whose model is always loaded; give the router this "
           "server's URL");
     }
+    KV_RETURN_IF_ERROR(CheckSharedSettings());
     KV_ASSIGN_OR_RETURN(const ApiService::Options api, ApiOptions());
     KV_ASSIGN_OR_RETURN(HttpServer::Options http, HttpOptions(api.max_text_bytes));
     if (!http_.request_memory.has_value())
@@ -450,7 +459,7 @@ class ServeCommand : public Command {
   }
 
   Status Load(const HttpServer& server, Serving* serving) {
-    KV_RETURN_IF_ERROR(stores_.Prepare(flags_.device, *KvStrategyFromName(flags_.kv_strategy)));
+    KV_RETURN_IF_ERROR(PrepareStores());
     OpenNeeds needs;
     needs.max_sequences = scheduler_.max_batch;
     needs.held_prefixes = StoreLoader::kMaxLoading;

@@ -201,6 +201,7 @@ class ModelsTest(FleetTest):
                             (("--api-key", "one", "hush", red), "needs its own --api-key"),
                             (("--all", "--api-key", "one", "hush"), "needs its own --api-key"),
                             ((red, red), "two models are called red"),
+                            ((red, blue, "--kv-remote", "ftp://store"), "must begin with redis://"),
                             ((red, blue + "x"), "blue.ggufx"),
                             ((red, blue, "--served-model-name", "a"), "[model MODEL]"),
                             ((red, blue, "--config", str(settings)), "config.ini:2: api-key is the same for all models")):
