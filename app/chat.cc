@@ -232,7 +232,6 @@ class ChatCommand : public Command {
 
   void Register(Options& options) override {
     flags_.Register(options);
-    flags_.encoder_flags.Register(options);
     options.Add("--system", &system_, "System message").Type("TEXT");
     options.Add("--chat-template", &template_path_, "Use this Jinja template, not the model's")
         .Type("FILE");

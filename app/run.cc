@@ -87,6 +87,7 @@ class RunCommand : public Command {
   }
 
   StatusOr<int> Run() override {
+    if (image_paths_.empty()) flags_.encoder_flags.off = true;
     if (prompt_count() == 0 && IsTerminal(STDIN_FILENO) && !raw_ && !json_ && !ignore_eos_ &&
         image_paths_.empty()) {
       return RunChat({flags_, speculate_, std::move(stores_), read_ahead_, sampling_, thinking_,
@@ -94,7 +95,6 @@ class RunCommand : public Command {
     }
     KV_RETURN_IF_ERROR(ReadImages());
     KV_RETURN_IF_ERROR(ReadPrompt());
-    if (images_.empty()) flags_.encoder_flags.off = true;
     KV_ASSIGN_OR_RETURN(const std::unique_ptr<Answerer> answerer,
                         Answerer::Open(flags_, speculate_, stores_));
     LoadedModel& model = answerer->model();

@@ -222,7 +222,7 @@ constexpr ForeignOption kForeignOptions[] = {
     Lacking("--tokenizer", "the tokenizer comes from the model's own file or folder"),
     Lacking("--lora --lora-* --enable-lora --max-lora-rank --control-vector",
             "merge the adapter into the model first"),
-    Lacking("-mm --mmproj --mmproj-*", "only serve, run and chat read images, with --mmproj"),
+    Lacking("-mm --mmproj --mmproj-*", "only serve and run read images, with --mmproj"),
     Lacking("--image-min-tokens --mm-* --limit-mm-per-prompt",
             "--image-max-tokens limits an image, and --no-mmproj leaves images out"),
     Lacking("--pooling", "embeddings are pooled as the model's file or folder says", "rank"),
