@@ -466,6 +466,9 @@ class ServeCommand : public Command {
     needs.max_logits_rows = std::max(scheduler_.max_batch, 64u);
     needs.max_rows = scheduler_.max_batch_tokens;
     needs.request_bytes = request_bytes_;
+    const uint64_t grown_bytes =
+        http_.request_memory.has_value() ? 0 : kRequestMemoryWithImagesBytes;
+    needs.request_bytes_with_images = std::max(request_bytes_, grown_bytes + kHandlerBytes);
     needs.draft = scheduler_.speculate.draft;
     needs.own_head = scheduler_.speculate.Needs().own_head;
     needs.check_layout = [this](const KvLayout& layout) { return stores_.CheckSizes(layout); };

@@ -247,8 +247,9 @@ Status LoadWithEncoder(const ModelFlags& flags, const OpenNeeds& needs, uint64_t
   }
   if (plan.has_value()) {
     LoadedModelOptions beside = options;
-    beside.kv_bytes_cap = std::min(
-        options.kv_bytes_cap, RoomUnderLimits(weight_bytes + plan->bytes, needs.request_bytes));
+    beside.kv_bytes_cap =
+        std::min(options.kv_bytes_cap,
+                 RoomUnderLimits(weight_bytes + plan->bytes, needs.request_bytes_with_images));
     beside.head_room_bytes -= std::min(beside.head_room_bytes, plan->bytes);
     beside.limits.max_rows = std::max(
         options.limits.max_rows, plan->whole_rows + (plan->whole_rows > 0) * needs.max_sequences);

@@ -69,8 +69,9 @@ struct OpenNeeds {
   uint32_t context_tokens = 0;                // Minimum context; 0: the flags and the model decide.
   std::string context_advice;                 // Advice for the user if context_tokens do not fit.
   uint64_t request_bytes = 0;  // What the requests of clients may take beside the model.
-  ModelPath draft;             // A draft model on this machine; without a path: none.
-  bool own_head = false;       // Without that, the model's draft head is loaded if it has one.
+  uint64_t request_bytes_with_images = 0;  // The same if the model gets its encoder.
+  ModelPath draft;                         // A draft model on this machine; without a path: none.
+  bool own_head = false;  // Without that, the model's draft head is loaded if it has one.
   // Judges the layout of the KV before the weights are read. Its error ends the opening.
   std::function<Status(const KvLayout&)> check_layout;
   // Called before the weights are read. Returns the limit for the default KV memory, once there is room for it.
