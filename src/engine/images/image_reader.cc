@@ -72,14 +72,14 @@ StatusOr<const ImageReader::Picture*> ImageReader::Open(std::string_view id) {
     picture.known.size = header->size;
     picture.decoding_bytes = bytes->size() + header->decoding_bytes;
   }
-  const ImageSize size = picture.known.size;
-  pixel_count_ += size.pixel_count();
+  picture.layout = LayOutImage(settings_, picture.known.size);
+  const auto resized_count = static_cast<int64_t>(BytesOfUnits(picture.layout) / Image::kChannels);
+  pixel_count_ += std::max(picture.known.size.pixel_count(), resized_count);
   if (pixel_count_ > kMaxChatPixels) {
     return Refuse(file, fmt::format("exceeds the limit of {} million pixels in a request; send "
                                     "fewer or smaller ones",
                                     kMaxChatPixels / 1'000'000));
   }
-  picture.layout = LayOutImage(settings_, size);
   return &pictures_.emplace(id, std::move(picture)).first->second;
 }
 

@@ -27,7 +27,8 @@
 
 namespace kvasir {
 
-// Limits for one chat. They bound the time for decoding to some ten seconds.
+// Limits for one chat, which bound the time for decoding and resizing. A picture that is enlarged
+// counts with the pixels that it gets.
 inline constexpr size_t kMaxChatImages = 1000;
 inline constexpr int64_t kMaxChatPixels = 1'000'000'000;
 

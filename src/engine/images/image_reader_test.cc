@@ -137,6 +137,19 @@ TEST_F(ImageReaderTest, AFileIsDecodedOnceForEachRootAndNotForAPromptBeyondTheCo
   EXPECT_EQ(decoded_count_, 4);
 }
 
+TEST_F(ImageReaderTest, TinyFilesCountWithThePixelsThatTheyAreResizedTo) {
+  ImageSettings large = settings_;
+  large.row_pixels = 5'000;
+  large.side = 10'000;
+  const auto is_accepted = [&](int count) {
+    TracedText text;
+    for (int i = 0; i < count; ++i) text.Append(Dot(static_cast<char>(i)), /*trusted=*/true);
+    return ImageReader(large, files_, ImageReader::Options()).Expand(&text).ok();
+  };
+  EXPECT_TRUE(is_accepted(10));
+  EXPECT_FALSE(is_accepted(11));
+}
+
 TEST(KnownImages, ForgetsOnlyFilesThatAreNotUsed) {
   KnownImages known;
   known.Add({}, "used", {});
