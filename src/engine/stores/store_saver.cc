@@ -161,34 +161,32 @@ void StoreSaver::ListDueStates() {
   for (const DueStates::Prefix& prefix : due_states_.Take()) ListStates(prefix, kAllStores);
 }
 
-// The last state goes first, because it saves most.
+// The last state goes first and whole, because it saves most.
 void StoreSaver::ListStates(const DueStates::Prefix& prefix, uint32_t stores) {
   const KvLayout& layout = kv_.layout();
-  std::vector<Listed> first_pieces;
-  std::vector<Listed> other_pieces;
+  std::vector<Listed> pieces;
   for (auto due = prefix.states.rbegin(); due != prefix.states.rend(); ++due) {
     const StoredState state(prefix.root, std::span(prefix.names).first(due->end));
-    other_pieces.clear();
+    pieces.clear();
     for (uint32_t number = 0; number < layout.state_pieces(); ++number) {
       const StoredState::Piece piece = state.piece(number);
-      (number == 0 ? first_pieces : other_pieces)
-          .push_back({{0, prefix.root, piece.run, piece.name, piece.index, layout.state_group(),
-                       prefix.used_at, /*repair=*/due->saved},
-                      /*copied=*/false,
-                      state.block(),
-                      number});
+      pieces.push_back({{0, prefix.root, piece.run, piece.name, piece.index, layout.state_group(),
+                         prefix.used_at, /*repair=*/due->saved},
+                        /*copied=*/false,
+                        state.block(),
+                        number});
     }
-    Ask(state.Question(layout, /*ticket=*/0), /*begin=*/0, other_pieces, stores);
+    Ask(state.Question(layout, /*ticket=*/0), /*begin=*/0, std::span(pieces).subspan(1), stores);
+    // The first piece says that its state is there, so it follows the others.
+    const uint32_t last = due->end - 1;
+    const uint32_t begin = last - last % kRunBlocks;
+    Ask({0,
+         prefix.root,
+         {prefix.names.begin() + begin, prefix.names.begin() + due->end},
+         layout.stored_group_count(),
+         last - begin},
+        begin, std::span(pieces).first(1), stores);
   }
-  // A first piece says that its state is there, so these follow the others.
-  const uint32_t first = prefix.states.front().end - 1;
-  const uint32_t begin = first - first % kRunBlocks;
-  Ask({0,
-       prefix.root,
-       {prefix.names.begin() + begin, prefix.names.begin() + prefix.states.back().end},
-       layout.stored_group_count(),
-       first - begin},
-      begin, first_pieces, stores);
 }
 
 // Asks each store which of the blocks it lacks. `begin` is the index of the first name of `find`.
