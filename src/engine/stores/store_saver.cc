@@ -255,13 +255,28 @@ void StoreSaver::TakeAnswers(size_t store, const StoreNews& news, TimeUs now) {
     const auto question = std::find_if(questions.begin(), questions.end(), [&](const auto& each) {
       return each.ticket == found.ticket;
     });
-    if (question == questions.end()) continue;
-    TakeAnswer(store, *question, found);
-    questions.erase(question);
+    if (question != questions.end()) question->answer = found;
   }
-  for (; !questions.empty() && now >= questions.front().deadline; questions.pop_front()) {
-    TakeAnswer(store, questions.front(), {0, {}, /*failed=*/true});
+  for (auto question = questions.begin(); question != questions.end();) {
+    const bool oldest = question == questions.begin();
+    if (oldest && !question->answer.has_value() && now >= question->deadline) {
+      question->answer.emplace().failed = true;
+    }
+    // Short questions are answered sooner, but a state's first piece must not overtake the others.
+    const std::optional<StoreReplies::Found>& answer = question->answer;
+    if (answer.has_value() && (oldest || !EndsState(*question))) {
+      TakeAnswer(store, *question, *answer);
+      question = questions.erase(question);
+    } else {
+      ++question;
+    }
   }
+}
+
+bool StoreSaver::EndsState(const Question& question) const {
+  if (question.blocks.empty()) return false;
+  const Listed& block = question.blocks.front();
+  return block.offer.group == kv_.layout().state_group() && block.piece == 0;
 }
 
 void StoreSaver::TakeAnswer(size_t store, Question& question, const StoreReplies::Found& found) {

@@ -81,6 +81,7 @@ class StoreSaver {
     uint32_t begin = 0;        // Index in the prefix of the first name that was sent.
     TimeUs deadline = kNever;  // Set by the plan that sends it.
     std::vector<Listed> blocks;
+    std::optional<StoreReplies::Found> answer = {};
   };
   struct Store {
     BlockStore::Kind kind{};
@@ -106,6 +107,7 @@ class StoreSaver {
   void ListStates(const DueStates::Prefix& prefix, uint32_t stores);
   void Ask(const StoreFind& find, uint32_t begin, std::span<const Listed> blocks, uint32_t stores);
   void TakeAnswer(size_t store, Question& question, const StoreReplies::Found& found);
+  bool EndsState(const Question& question) const;
   void TakeAnswers(size_t store, const StoreNews& news, TimeUs now);
   void OfferLacking(size_t store);
   BlockId PlaceOf(const Listed& block) const;
