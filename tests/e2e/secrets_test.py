@@ -1,16 +1,19 @@
 """Every secret of a running fleet is changed by the steps of docs/OPERATIONS.md, while clients use it."""
 
+import contextlib
 import json
 import os
 import shutil
 import signal
 import subprocess
+import tempfile
 import threading
 import unittest
 
 from cli_harness import BINARY, ProgramTest, clean_environment, make_certificate, need, wait_until
 from cluster_test import Etcd
 from kv_login_test import redis_cli
+from kv_remote_test import Redis
 from ports import free_port
 from route_harness import ANSWERS, FleetTest, key, story
 from server_harness import Server
@@ -138,6 +141,46 @@ class SecretsTest(FleetTest, ProgramTest):
             process.process.send_signal(signal.SIGHUP)
         go_on()
         self.assertEqual([process.process.poll() for process in (*nodes, *servers)], [None] * 4)
+
+    def test_redis_and_etcd_get_the_new_certificate_of_their_client(self):
+        (own, own_key), (old, old_key), (new, new_key) = (self.certificate() for _ in range(3))
+        ca, ca_key, trusted = self.write("ca.pem", own), self.write("ca.key", own_key), self.write("trusted.pem", old)
+        client, client_key = self.write("client.pem", old), self.write("client.key", old_key)
+        redis_port, etcd_port, peer = free_port(), free_port(), f"http://127.0.0.1:{free_port()}"
+
+        def start_stores(stack):
+            stack.enter_context(Redis("--tls-port", str(redis_port), "--tls-cert-file", ca, "--tls-key-file", ca_key,
+                                      "--tls-ca-cert-file", trusted))
+            etcd = subprocess.Popen(
+                ["etcd", "--data-dir", stack.enter_context(tempfile.TemporaryDirectory()), "--listen-peer-urls", peer,
+                 "--listen-client-urls", f"https://127.0.0.1:{etcd_port}", "--advertise-client-urls", f"https://localhost:{etcd_port}",
+                 "--cert-file", ca, "--key-file", ca_key, "--trusted-ca-file", trusted, "--client-cert-auth",
+                 "--heartbeat-interval", "20", "--election-timeout", "200"], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+            stack.callback(etcd.wait)
+            stack.callback(etcd.kill)
+
+        def wait_until_known(server):
+            wait_until(lambda: server.request("GET", "/health")[2]["stores"]["remote"] == "ok", "Redis")
+            wait_until(lambda: server.url in str(router.request("GET", "/servers")[2]), "the server in etcd")
+
+        etcd = ("--etcd", f"etcds://localhost:{etcd_port}", "--etcd-ca", ca, "--etcd-cert", client, "--etcd-key", client_key)
+        redis = ("--kv-remote", f"rediss://localhost:{redis_port}", "--store-ca", ca, "--store-client-cert", client,
+                 "--store-client-key", client_key)
+        with contextlib.ExitStack() as stack:
+            start_stores(stack)
+            first, router = self.server(*etcd, *redis), self.router(*etcd)
+            wait_until_known(first)
+            self.change([first, router], ("client.pem", new), logged="stay as they are")  # Its key is still the old one.
+            self.change([first, router], ("client.key", new_key), logged="etcd were read again")
+        self.write("trusted.pem", new)
+        start_stores(self.enterContext(contextlib.ExitStack()))
+        second = self.server(*etcd, *redis)
+        wait_until_known(second)
+        self.shares_kv(first, second, None, "certificate")
+
+    def test_a_password_that_is_commented_out_is_not_accepted(self):
+        for lines in (("#old", "new"), ("new", "# old")):
+            self.fails("store", "--store-password-file", self.write("password", *lines), says="no comment")
 
     def test_a_server_starts_if_any_store_accepts_it(self):
         nodes = [self.enterContext(Store("--store-password-file", self.write(word, word))) for word in ("old", "new")]
