@@ -97,13 +97,13 @@ Status StoreLoginFlags::ReadPasswords() const {
     for (const std::string_view line : TrimmedLines(*text)) {
       if (!line.empty()) passwords.emplace_back(line);
     }
-    // A comment would be a password that anyone can guess.
+    // A comment would be a password that others can guess, above all one that is commented out.
     const bool two =
-        passwords.size() == 2 && !passwords[0].starts_with("# ") && !passwords[1].starts_with("# ");
+        passwords.size() == 2 && !passwords[0].starts_with('#') && !passwords[1].starts_with('#');
     if (passwords.size() != 1 && !two) {
       return InvalidArgument(
-          "--store-password-file {}: must have one line, or two during a change, and no comment; "
-          "make one with: openssl rand -hex 32 > FILE",
+          "--store-password-file {}: must have one line, or two during a change, and no comment "
+          "(#); make one with: openssl rand -hex 32 > FILE",
           *password_file_);
     }
   }

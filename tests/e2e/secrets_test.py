@@ -180,7 +180,8 @@ class SecretsTest(FleetTest, ProgramTest):
 
     def test_a_password_that_is_commented_out_is_not_accepted(self):
         for lines in (("#old", "new"), ("new", "# old")):
-            self.fails("store", "--store-password-file", self.write("password", *lines), says="no comment")
+            self.fails("store", "--listen", f"127.0.0.1:{free_port()}", "--store-password-file", self.write("password", *lines),
+                       says="no comment")
 
     def test_a_server_starts_if_any_store_accepts_it(self):
         nodes = [self.enterContext(Store("--store-password-file", self.write(word, word))) for word in ("old", "new")]
