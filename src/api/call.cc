@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "api/handover/frames.h"
 #include "base/clock.h"
 
 namespace kvasir {
@@ -89,9 +90,11 @@ void ApiCall::Record(const RequestRecord& record) const {
   service.metrics().CountReply(route.path, record.status);
   if (route.has(ApiRoute::kNotLogged)) return;
   const RequestSummary summary = record.generation ? record.generation->summary : RequestSummary();
-  service.metrics().keys().Add(
-      key_name, record.status,
-      {summary.prompt_tokens, summary.cached_tokens, summary.generated_tokens});
+  if (record.status != kHandedOver) {  // The server that ends an answer counts all of it.
+    service.metrics().keys().Add(
+        key_name, record.status,
+        {summary.prompt_tokens, summary.cached_tokens, summary.generated_tokens});
+  }
   service.options().log(FormatRecord(record, service.options().log_json));
 }
 
