@@ -54,7 +54,8 @@ struct RequestBook::Totals {
     }
     const ApiRoute* known = ServerRouteOf(request);
     ++replies[{known != nullptr ? known->path : route, record.status}];
-    if (known != nullptr ? known->has(ApiRoute::kNotLogged) : route == "/page/{id}") return;
+    const bool is_of_page = route == "/page/{id}" || route == "/servers";  // An open page polls.
+    if (known != nullptr ? known->has(ApiRoute::kNotLogged) : is_of_page) return;
     keys.Add(routed.key_name, record.status, routed.tokens);
     Log(record);
   }

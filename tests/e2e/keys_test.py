@@ -129,6 +129,7 @@ class KeysTest(FleetTest, ProgramTest):
                      'kvasir_route_replies_total{route="/v1/completions",status="401"} 1'):
             self.assertIn(line + "\n", scrape(ports[1]))
         self.assertNotIn("bob", router.request("GET", "/metrics", headers=key("sk-1"))[2])
+        self.assertEqual(router.request("GET", "/servers", headers={**key("sk-1"), "X-Request-Id": "page"})[0], 200)
         records = []
         for process in (router, server):
             process.terminate()
@@ -138,6 +139,7 @@ class KeysTest(FleetTest, ProgramTest):
             self.assertTrue(any("draining" in line.get("message", "") for line in lines))
             records.append({line.get("id"): line for line in lines})
         self.assertEqual([records[0]["r1"][name] for name in ("key", "server", "status")], ["bob", server.url, 200])
+        self.assertNotIn("page", records[0])
         self.assertEqual((records[0]["r2"]["status"], "key" in records[0]["r2"]), (401, False))
         self.assertEqual((records[1]["r1"]["key"], records[1]["r1"]["tenant"]), ("bob", 0))
 
