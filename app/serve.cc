@@ -580,14 +580,18 @@ class ServeCommand : public Command {
     }
     const bool chat = serving.served->chat_template.has_value();
     if (IsLogJson()) return;
+    // Browsers refuse the addresses that stand for all, and a container often lacks IPv6.
+    const std::string address = host_ == "::" || host_ == "0.0.0.0"
+                                    ? fmt::format("127.0.0.1:{}", server.port())
+                                    : server.address();
     Write(stdout,
           fmt::format(
               "try it:\n  curl http://{}/v1/{} -H 'Content-Type: application/json'{} -d '{}'\n",
-              server.address(), chat ? "chat/completions" : "completions",
+              address, chat ? "chat/completions" : "completions",
               keys_.given() ? " -H \"Authorization: Bearer $KEY\"" : "",
               chat ? R"({"messages": [{"role": "user", "content": "Why is the sky blue?"}]})"
                    : R"({"prompt": "Once upon a time", "max_tokens": 50})"));
-    if (!no_page_) PrintOut("or open http://{} in a browser\n", server.address());
+    if (!no_page_) PrintOut("or open http://{} in a browser\n", address);
     std::fflush(stdout);
   }
 

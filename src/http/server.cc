@@ -42,15 +42,16 @@ constexpr size_t kMaxRefusing = 64;
 // Pause before the next accept if the process has no descriptors left.
 constexpr std::chrono::milliseconds kAcceptPause{50};
 
-std::string ToText(const Tcp::endpoint& endpoint) {
-  const std::string address = endpoint.address().to_string();
-  if (endpoint.address().is_v6()) return fmt::format("[{}]:{}", address, endpoint.port());
-  return fmt::format("{}:{}", address, endpoint.port());
+// A socket that listens on "::" sees the IPv4 address a.b.c.d as ::ffff:a.b.c.d.
+asio::ip::address Unmapped(const asio::ip::address& address) {
+  if (!address.is_v6() || !address.to_v6().is_v4_mapped()) return address;
+  return asio::ip::make_address_v4(asio::ip::v4_mapped, address.to_v6());
 }
 
-bool IsLoopback(const asio::ip::address& address) {
-  if (!address.is_v6() || !address.to_v6().is_v4_mapped()) return address.is_loopback();
-  return asio::ip::make_address_v4(asio::ip::v4_mapped, address.to_v6()).is_loopback();
+std::string ToText(const Tcp::endpoint& endpoint) {
+  const asio::ip::address address = Unmapped(endpoint.address());
+  if (address.is_v6()) return fmt::format("[{}]:{}", address.to_string(), endpoint.port());
+  return fmt::format("{}:{}", address.to_string(), endpoint.port());
 }
 
 }  // namespace
@@ -266,7 +267,7 @@ Status HttpServer::Core::Listen() {
     status = TryListen(entry.endpoint());
     if (status.ok()) break;
   }
-  if (status.ok() && IsLoopback(endpoint_.address()) && !options.has_keys) {
+  if (status.ok() && Unmapped(endpoint_.address()).is_loopback() && !options.has_keys) {
     service_->origins.GuardHost(options.host);
   }
   return status;

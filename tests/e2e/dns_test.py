@@ -7,6 +7,7 @@ import unittest
 from cli_harness import BINARY, ProgramTest, clean_environment, wait_until
 from dns_harness import NameServer, in_private_network
 from route_harness import FleetTest, story
+from server_harness import Server
 
 
 def listens(host, port):
@@ -51,6 +52,16 @@ class DnsTest(FleetTest):
         self.wait_until_shared(router, router, ["six"])
         for port in (7401, 8081):
             socket.create_connection(("::1", port)).close()
+
+    @in_private_network
+    def test_a_server_that_listens_as_the_image_does_needs_no_ipv6_address(self):
+        subprocess.run(["ip", "-6", "address", "flush", "dev", "lo"], check=True)
+        server = self.enterContext(Server.__new__(Server))
+        server.start([BINARY, "serve", self.models["red"], "--kv-memory", "32M", "--threads", "1", "--kv-disk", "off"],
+                     clean_environment(KVASIR_HOST="::"))
+        server.port = int(server.wait_for_output(r"open http://127\.0\.0\.1:(\d+) in a browser")[1])
+        server.post("/v1/completions", {"prompt": "a", "max_tokens": 1}, {"X-Request-Id": "four"})
+        self.assertRegex(server.log_of("four")["peer"], r"^127\.0\.0\.1:")
 
     @in_private_network
     def test_the_router_follows_a_name(self):
