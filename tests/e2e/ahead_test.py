@@ -2,6 +2,7 @@
 
 import json
 import os
+import pathlib
 import re
 import signal
 import sys
@@ -9,6 +10,7 @@ import tempfile
 import unittest
 
 import anthropic
+import image_folder
 import openai
 import thinking_model
 from cli_harness import ROOT, ProgramTest, Terminal, clean_environment, small_model, wait_until
@@ -110,6 +112,21 @@ class ReadAheadTest(ProgramTest):
                 before = server.metrics()[READ]
                 self.assertEqual(ask([*chat, message("user", QUESTION)])[1], len(QUESTION) + len("<<assistant<"), ask.__name__)
                 wait_until_read(server, before, 60 + len(thinking_model.ANSWER) + len("<<user\n"))
+
+    def test_an_image_after_the_rewritten_place_is_read_ahead_and_not_encoded_again(self):
+        image_folder.write_folder(image_folder.load("qwen3_vl"), pathlib.Path(path_of("sees")))
+        template = path_of("sees.jinja", (
+            "{% for m in messages %}{{ 'Now' if loop.last }}{% if m.content is string %}{{ m.content }}{% else %}{% for p in m.content %}"
+            "{{ p.text if p.type == 'text' else '<|vision_start|><|image_pad|><|vision_end|>' }}{% endfor %}{% endif %}{% endfor %}"))
+        with serve("--chat-template", template, model="sees") as server, \
+                serve("--chat-template", template, model="sees", read_ahead="off") as plain:
+            chat = image_folder.messages(["Look", [72, 64], "WhatIsInThisPicture"])
+            chat.append(server.chat(chat, max_tokens=4)["choices"][0]["message"])
+            wait_until_read(server, least=72 + len("LookWhatIsInThisPicture"))
+            fast, slow = (each.chat([*chat, message("user", "More")], max_tokens=4, logprobs=True) for each in (server, plain))
+            self.assertEqual(fast["choices"], slow["choices"])
+            self.assertGreater(cached(fast), 72)
+            self.assertEqual(server.metrics()["kvasir_image_encoded_tokens_total"], 72)
 
     def test_nothing_is_read_if_the_template_keeps_the_turn_or_the_client_forbids_it(self):
         keeps = REWRITING.replace(" and loop.index > seen.user", " and (keep or loop.index > seen.user)")
