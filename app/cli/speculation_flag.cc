@@ -25,8 +25,7 @@ void SpeculationFlag::Register(Options& options) {
   options
       .Add("--draft", &draft.path,
            "Also guess with this small model of the same vocabulary or this Gemma 4 assistant, "
-           "given "
-           "like MODEL (default: the model's MTP layer); the answer is the same")
+           "given like MODEL (default: the model's MTP layer); the answer is the same")
       .Type("MODEL")
       .Group("Speculation");
 }

@@ -142,8 +142,16 @@ Status MakeRoomForHead(const ModelConfig& config, const KvLayout& layout, const 
   }
   LoadedModelOptions beside = options;
   beside.kv_bytes_cap = std::min(options.kv_bytes_cap, options.head_room_bytes - memory.bytes());
-  if (options.kv_bytes != 0) {
-    beside.kv_bytes -= std::min(options.kv_bytes - 1, memory.block_count * memory.block_bytes());
+  // Of a given size, the model keeps the most that leaves a block of the head for each of its own.
+  for (uint64_t least = 1, most = options.kv_bytes; least < most; beside.kv_bytes = least) {
+    beside.kv_bytes = most - (most - least) / 2;
+    const StatusOr<KvSize> tried = SizeKv(beside, config, layout);
+    const uint64_t head_bytes = tried.ok() ? tried->block_counts[0] * memory.block_bytes() : 0;
+    if (head_bytes <= options.kv_bytes - beside.kv_bytes) {
+      least = beside.kv_bytes;
+    } else {
+      most = beside.kv_bytes - 1;
+    }
   }
   const StatusOr<KvSize> size = SizeKv(beside, config, layout);
   if (!size.ok() || size->context_tokens < plain.context_tokens) {

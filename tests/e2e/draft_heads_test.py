@@ -203,6 +203,12 @@ class ServerTest(HeadTest):
             self.assertEqual(self.ask(server, PROMPT)[0]["usage"]["prompt_tokens_details"]["cached_tokens"], 144)
             self.ask_until(server, lambda made, right, incomplete: right > 10 and incomplete == made)
 
+    def test_the_model_and_its_head_use_all_of_the_kv_memory(self):
+        (model,) = self.files("glm4_moe")[2]
+        with Server(model, *COMMON, "--kv-type", "int8", "--max-batch", "1", "--kv-disk", "off") as server:
+            own, heads = (server.metrics()[f'kvasir_{name}_bytes{{state="total"}}'] for name in ("kv", "draft_kv"))
+            self.assertAlmostEqual((own + heads) / 2 ** 24, 1, delta=0.02)
+
     def test_choices_and_short_memory_leave_the_head_level_with_the_model(self):
         for name in "deepseek_v3", "gemma4":
             arguments = self.files(name, imitates=True)[2]
