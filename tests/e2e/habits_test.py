@@ -106,8 +106,9 @@ class OptionsTest(ProgramTest):
             names = re.findall(r'^    (?:Needless\w*|Lacking)\(\s*"(\S+?)[ "]', file.read(), re.M)
         self.assertGreater(len(names), 40)
         for name in (name for name in names if name != "-n"):  # A server has this one.
-            for_chats = name in ("--chat-template-kwargs", "--reasoning-budget", "-rea")  # Only other commands lack these.
-            command = ["perplexity"] if for_chats else ["serve", "--max-batch", "999"]
+            # Only other commands lack these.
+            for_chats = name in ("--chat-template-kwargs", "--reasoning-budget", "-rea", "--no-mmproj", "-mm")
+            command = ["perplexity", "--file", "no-such-file"] if for_chats else ["serve", "--max-batch", "999"]
             result = subprocess.run([BINARY, *command, "--model", MODEL, f"{name}=7"],
                                     capture_output=True, text=True, env=clean_environment(), check=False, timeout=20)
             self.assertRegex(result.stderr, f"{name} (has no effect|is not supported): ")
