@@ -46,8 +46,8 @@ Taps TapsOf(int index, int from, int to, ResizeFilter filter) {
   const double widening = std::max(scale, 1.0);
   const double radius = RadiusOf(filter) * widening;
   const double centre = (index + 0.5) * scale;
-  Taps taps{std::max(static_cast<int>(centre - radius + 0.5), 0), {}};
-  const int end = std::min(static_cast<int>(centre + radius + 0.5), from);
+  Taps taps{std::max(static_cast<int>(std::floor(centre - radius + 0.5)), 0), {}};
+  const int end = std::min(static_cast<int>(std::floor(centre + radius + 0.5)), from);
   std::vector<double> exact;
   double sum = 0;
   for (int i = taps.first; i < end; ++i) {

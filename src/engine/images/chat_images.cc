@@ -20,7 +20,7 @@ std::optional<std::string> ImageFile::Bytes() const {
 std::string ChatImages::Add(ImageFile file) {
   const std::string_view base64 = file.text.view().substr(file.base64_at);
   const std::string id = ToHex(DigestOf(std::as_bytes(std::span(base64))));
-  files_.try_emplace(id, std::move(file));
+  if (!files_.contains(id)) files_[id] = std::move(file);
   return ImageMark(id);
 }
 
