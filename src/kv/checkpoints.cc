@@ -322,7 +322,9 @@ void Checkpoints::Keep(const Sequence& sequence, NodeId node, BlockId slot, Plac
   uint32_t saved = place == Place::kSpare ? distance_ : tree_.end(node);
   if (place == Place::kEnd)
     saved -= std::min(saved, sequence.next_tokens);  // The header serves too.
-  const bool protects = place == Place::kNext || (shared && before.protected_at != 0);
+  // In a round of tool calls, kNext serves the next call and kTurn the user's next message.
+  const bool protects =
+      place == Place::kNext || place == Place::kTurn || (shared && before.protected_at != 0);
   Rank(node, {place, StateWorth(place, saved), protects ? started_ : 0});
 }
 

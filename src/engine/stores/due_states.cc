@@ -143,7 +143,8 @@ bool DueStates::IsDue(const Choice& choice, const Turn& turn, const State& state
   if (std::max(prompt, kv_.computed(choice.kv)) - start >= distance) return true;
   if (choice.request->want.background) return false;
   const bool is_long = prompt - start >= kLongTurnTokens;
-  if (state.place == StatePlace::kShared) return true;
+  // The state at kTurn must outlast a whole round of tool calls.
+  if (state.place == StatePlace::kShared || state.place == StatePlace::kTurn) return true;
   const uint32_t tokens = state.end * kUnitTokens;
   const uint32_t saved = std::min(tokens, LastEnd(turn.saved) * kUnitTokens);
   const bool hurries = now_ < hurries_until_;
