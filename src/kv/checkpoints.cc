@@ -21,6 +21,13 @@ uint32_t StateWorth(StatePlace place, uint32_t saved_tokens) {
   return kSpareWorth + weight * static_cast<uint32_t>(std::sqrt(saved_tokens));
 }
 
+// Whether `earlier` lies on the path to `node`, and is another node.
+bool Follows(const PrefixTree& tree, NodeId node, NodeId earlier) {
+  if (node == earlier) return false;
+  while (!tree.is_root(node) && tree.end(node) > tree.end(earlier)) node = tree.parent(node);
+  return node == earlier;
+}
+
 }  // namespace
 
 Checkpoints::Checkpoints(const KvLayout& layout, CachedBlocks& blocks,
@@ -280,10 +287,19 @@ void Checkpoints::Begin(const Sequence& sequence) {
   started_ += sequence.counted;
   if (sequence.slot != kNoBlock && blocks_.is_cached(group_, sequence.slot)) {
     Cached& hit = cached_[Index(sequence.slot)];
+    const NodeId at = tree_.owner(group_, sequence.slot);
+    // If the template has rewritten a round of tool calls, that round's states serve no later prompt.
+    const bool ends_round = hit.place == Place::kTurn && hit.protected_at != 0 &&
+                            PlaceAt(sequence, sequence.at) <= Place::kSpare;
+    for (uint32_t i = 0; ends_round && i < cached_.size(); ++i) {
+      if (cached_[i].protected_at == 0 || !blocks_.is_cached(group_, BlockId{i})) continue;
+      const NodeId owner = tree_.owner(group_, BlockId{i});
+      if (Follows(tree_, owner, at)) Rank(owner, {Place::kSpare, kSpareWorth});
+    }
     if (hit.place == Place::kMark || hit.place == Place::kShared) {
       hit = {Place::kShared, hit.worth, started_};
     }
-    RankPath(sequence, tree_.owner(group_, sequence.slot));
+    RankPath(sequence, at);
   }
   EndProtections();
 }
