@@ -248,8 +248,8 @@ constexpr ForeignOption kForeignOptions[] = {
     Lacking("--allowed-origins", "give --cors-origin, with commas between the origins"),
     Lacking("--ssl-key-file --ssl-cert-file --ssl-keyfile --ssl-certfile --api-prefix --root-path",
             "put a reverse proxy in front of the server"),
-    Lacking("--models-max --models-preset",
-            "a server has one model; `kvasir route` puts several servers behind one address"),
+    Lacking("--models-preset",
+            "write a model's settings under [model NAME] in the configuration file"),
     Lacking("--log-file", "the log goes to standard error; redirect it with 2>FILE"),
 };
 

@@ -311,7 +311,7 @@ class StartOfASmallMemoryTest(unittest.TestCase):
     def test_a_memory_that_makes_the_context_short_is_told(self):
         memory, context, said = self.start("--kv-memory", "720K")
         self.assertEqual((memory, context), ("720 KiB", 16))
-        self.assertRegex(said, r"\Akvasir: warning: [^\n]*--kv-memory 720K[^\n]* 16 tokens; [^\n]* give --kv-memory 181M, "
+        self.assertRegex(said, r"\A\S+Z kvasir: warning: [^\n]*--kv-memory 720K[^\n]* 16 tokens; [^\n]* give --kv-memory 181M, "
                                r"or a smaller --kv-type [^\n]*8192\)\. [^\n]*--ctx 16 removes")
         # What it tells to give is enough, both ways.
         memory, context, said = self.start("--kv-memory", "181M")
