@@ -231,10 +231,11 @@ TEST_F(NodeStoreTest, TheDiskHasWhatMemoryLostAlsoAfterARestart) {
   // Room for about half of the blocks.
   StartNode(/*with_disk=*/true, 6 << 20);
   Connect();
-  for (uint32_t first = 0; first < 64; first += 8) {
-    OfferAll(first, first + 8);
+  // One at a time, because a block that waits for a slow disk may be evicted unwritten.
+  for (uint32_t block = 0; block < 64; ++block) {
+    OfferAll(block, block + 1);
     ASSERT_TRUE(
-        Await([&] { return server_->numbers().disk.stored_blocks == 2 * uint64_t{first} + 16; }));
+        Await([&] { return server_->numbers().disk.stored_blocks == 2 * uint64_t{block} + 2; }));
   }
   EXPECT_GT(server_->numbers().evicted_blocks, 40u);
   EXPECT_EQ(FindFront(80), std::vector<uint8_t>(64, 3));
