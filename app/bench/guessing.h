@@ -15,7 +15,7 @@ namespace kvasir {
 inline constexpr std::array<uint32_t, 5> kCheckedRows = {1, 2, 4, 8, 16};
 
 struct GuessingLoad {
-  static constexpr uint32_t kSteps = 4;  // Of each variant in a round.
+  static constexpr uint32_t kSteps = 4;  // Steps that each variant runs in a round.
 
   uint32_t prompt_tokens = 0;
   uint32_t context = 0;  // Tokens before the first step.

@@ -67,7 +67,7 @@ std::string_view ShownKey(const HttpRequest& request);
 std::string ClientMark(std::string_view key, std::string_view cache_salt);
 
 // With a mark, a router also sends this header: "ID NAME". It tells apart the clients whose keys only
-// the router checks. Anybody can write it, so it only divides what belongs to the request's own key.
+// the router checks. Any client can write it, so it only divides what belongs to the request's own key.
 inline constexpr const char* kClientField = "X-Kvasir-Client";
 struct RouterClient {
   std::string id;  // ClientMark of its key without a salt. Empty: the request has no valid header.

@@ -142,7 +142,7 @@ Status MakeRoomForHead(const ModelConfig& config, const KvLayout& layout, const 
   }
   LoadedModelOptions beside = options;
   beside.kv_bytes_cap = std::min(options.kv_bytes_cap, options.head_room_bytes - memory.bytes());
-  // Of a given size, the model keeps the most that leaves a block of the head for each of its own.
+  // The model gets as much of a given size as leaves the head one block for each of the model's.
   for (uint64_t least = 1, most = options.kv_bytes; least < most; beside.kv_bytes = least) {
     beside.kv_bytes = most - (most - least) / 2;
     const StatusOr<KvSize> tried = SizeKv(beside, config, layout);

@@ -20,7 +20,7 @@ namespace kvasir {
 
 // A unit of a picture: what the encoder reads at once. Its rows take the place of shape.rows() tokens.
 struct PromptImage {
-  uint32_t offset = 0;  // Of its first token.
+  uint32_t offset = 0;  // The index of its first token.
   UnitShape shape;
   BlockHash name;  // NameOfUnit.
   // Gives the resized pixels. It is called only if neither KV nor rows of the unit are kept anywhere,

@@ -123,7 +123,7 @@ class HttpExchange : public std::enable_shared_from_this<HttpExchange> {
   // before that. For a writer that produces faster than its client reads.
   void OnFlushed(std::function<void()> callback);
 
-  // Fields that the reply gets whoever sends it. They replace the sender's fields of the same names.
+  // Fields that are added to any reply. They replace the sender's fields of the same names.
   HttpHeaders& reply_headers() { return reply_headers_; }
   // Calls `callback` once: after Reply or Finish, or else in the destructor, on that one's thread.
   void OnEnd(std::function<void(const HttpExchange&)> callback) { on_end_ = std::move(callback); }

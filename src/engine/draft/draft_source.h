@@ -24,7 +24,7 @@ class DraftSource {
   // The draft's view of one answer. Below, `known` are the answer's prompt and tokens so far.
   struct Text {
     BlockHash request_root;
-    std::vector<BlockHash> names;  // Of its first full blocks.
+    std::vector<BlockHash> names;  // The names of its first full blocks.
 
     // For a small model.
     std::optional<SequenceId> id;  // Set from Open until Close.

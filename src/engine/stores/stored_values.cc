@@ -46,7 +46,7 @@ struct StoredValues::Putting {
   uint32_t offered = 0;  // Pieces.
   std::vector<std::weak_ptr<const void>> buffers =
       {};               // Each expires when the stores let go of it.
-  uint64_t ticket = 0;  // Of the question whether they have it.
+  uint64_t ticket = 0;  // Identifies the question whether they have it.
   bool stored = false;
 };
 
@@ -54,7 +54,7 @@ struct StoredValues::Getting {
   ValueKey key;
   std::function<void(StoredValue)> done;
   TimeUs deadline = 0;
-  uint64_t ticket = 0;       // Of the question for the first piece.
+  uint64_t ticket = 0;       // Identifies the question for the first piece.
   uint32_t awaited = 0;      // They have not answered it.
   uint32_t holders = 0;      // They have that piece, and have not failed since.
   uint32_t lacking = 0;      // They work, and lack some of the value.

@@ -377,7 +377,7 @@ struct EncoderFamily {
   std::string_view name;
   // The last list of steps that it begins is the projector.
   void (*read)(EncoderReader& in, const ModelConfig& text, EncoderConfig& config);
-  std::array<std::string_view, 4> architectures;  // Of the text models that can use its rows.
+  std::array<std::string_view, 4> architectures;  // The text models that can use its rows.
 };
 
 constexpr EncoderFamily kEncoderFamilies[] = {

@@ -42,7 +42,7 @@ inline constexpr std::string_view kEncoderRopeBaseKey = "clip.vision.kvasir.rope
 enum class EncoderOp : uint8_t {
   kLinear,         // x = clamp(weight * clamp(x) + bias)
   kLayerNorm,      // With weight and bias.
-  kRmsNorm,        // Of each `group` values. The weight may be absent.
+  kRmsNorm,        // Normalizes each `group` values. The weight may be absent.
   kActivation,     //
   kStandardize,    // x = (x - bias) * weight
   kGridPositions,  // Adds a square table, which is stretched over the patches.
@@ -108,7 +108,7 @@ struct EncoderConfig {
   std::array<float, 3> mean = {};
   std::array<float, 3> deviation = {};
 
-  uint32_t width = 0;  // Of x; a multiple of 32.
+  uint32_t width = 0;  // The width of x; a multiple of 32.
   uint32_t head_count = 0;
   float attention_scale = 1;
   EncoderRope rope = EncoderRope::kNone;

@@ -46,7 +46,7 @@ struct EncoderWork {
 
   HugeBuffer memory;
   float* x = nullptr;                  // [patches][width]
-  std::vector<std::byte*> kv_blocks;   // Of kChunkTokens patches: [head][keys, values]
+  std::vector<std::byte*> kv_blocks;   // kChunkTokens patches each: [head][keys, values]
   std::array<float*, 4> buffers = {};  // Each holds a run at its widest.
   std::byte* quantized = nullptr;
 
