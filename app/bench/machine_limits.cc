@@ -24,9 +24,13 @@ std::atomic<uint64_t> sink{0};
 uint64_t ReadSlice(const std::byte* bytes) {
   using Words = uint64_t __attribute__((vector_size(16), may_alias));
   Words sums[8] = {};
-  for (uint32_t at = 0; at < kSliceBytes; at += 128) {
+  // Four streams side by side, line by line: a core reads these faster than one.
+  constexpr uint32_t kStreamBytes = kSliceBytes / 4;
+  for (uint32_t at = 0; at < kStreamBytes; at += 64) {
 #pragma GCC unroll 16
-    for (int i = 0; i < 8; ++i) sums[i] ^= reinterpret_cast<const Words*>(bytes + at)[i];
+    for (uint32_t i = 0; i < 16; ++i) {
+      sums[i % 8] ^= reinterpret_cast<const Words*>(bytes + i / 4 * kStreamBytes + at)[i % 4];
+    }
   }
 #pragma GCC unroll 16
   for (int i = 1; i < 8; ++i) sums[0] ^= sums[i];

@@ -1,17 +1,18 @@
 // Products in registers of 256 bits. avx2.cc and avx_vnni.cc include this inside their anonymous
 // namespace, after the constant kVnni. See matmul.inl for the loops and the numerics.
 //
-// Without VNNI, the product of u8 and s8 pairs saturates at 16 bits. So codes of up to 6 bits are summed
-// in int16 as long as they fit, and 8-bit ones go in by sign and magnitude (128 * 127 * 2 fits). The
-// integers are exact either way.
+// Without VNNI, the product of u8 and s8 pairs saturates at 16 bits. So 8-bit codes go in by sign and
+// magnitude (128 * 127 * 2 fits). Codes of up to 6 bits are summed in int16, in two lanes for each output.
+// With 5 or 6 bits a lane may wrap around; taking away the middle code times the lane's activations
+// brings it back, since 16 * 127 * 16 and 32 * 127 * 8 fit. The integers are exact either way.
 
 #define KV_INLINE inline __attribute__((always_inline))
 
 constexpr uint32_t kPanelsAtOnce = 1;
-constexpr uint32_t kManyRowsTile = 12;  // A multiple of the 3 or 4 rows that are taken at once.
+constexpr uint32_t kManyRowsTile = 12;  // A multiple of the 4 rows that are taken at once.
 constexpr uint32_t kMaxExpandedBytes = 768;
 constexpr int kFloatRows = 6;        // 12 sums, 2 halves of a column and an activation.
-constexpr uint32_t kDirectRows = 6;  // With more, unpacking a panel once for all rows is as fast.
+constexpr uint32_t kDirectRows = 5;  // With more, unpacking a panel once for all rows is as fast.
 
 #include "kernels/simd/vec16_avx2.inl"
 // The loops over floats need V.
@@ -162,20 +163,18 @@ KV_INLINE __m256 BroadcastFloat(const unsigned char* p) {
   return _mm256_castsi256_ps(_mm256_set1_epi32(ReadInt(p)));
 }
 
-// Groups whose pair products fit in int16 together: 8 * 15, 4 * 31, 2 * 63 times 127 * 2. 1: codes are
-// signed. 0: no sums of 16 bits are needed.
+// The bits of the codes that are summed in int16; 8: codes are signed. 0: VNNI needs no such sums.
 template <WeightFormat F>
-constexpr int kGroupsInInt16 = kVnni                                        ? 0
-                               : kTraits<F>.value_bits() == 8               ? 1
-                               : kTraits<F>.value_bits() == 6 || F == kQ3_K ? 2
-                               : kTraits<F>.value_bits() == 5               ? 4
-                                                                            : 8;
+constexpr int kSummedBits = kVnni        ? 0
+                            : F == kQ3_K ? 6
+                            : F == kQ2_K ? 4
+                                         : kTraits<F>.value_bits();
 
 // Where integer sums of a format with one scale per block begin; signed codes have no zero code.
 template <WeightFormat F>
-constexpr int kStartSlot = kGroupsInInt16<F> == 1 ? -1
-                           : kHasSmallTable<F>    ? kSlotZero16
-                                                  : kZeroSlot<F>;
+constexpr int kStartSlot = kSummedBits<F> == 8 ? -1
+                           : kHasSmallTable<F> ? kSlotZero16
+                                               : kZeroSlot<F>;
 
 // Makes the compiler compute x here. Otherwise it adds in an order that needs more registers than there are.
 KV_INLINE __m256i InOrder(__m256i x) {
@@ -183,11 +182,13 @@ KV_INLINE __m256i InOrder(__m256i x) {
   return x;
 }
 
+KV_INLINE __m256i AddPairs(__m256i pairs) { return _mm256_madd_epi16(pairs, _mm256_set1_epi16(1)); }
+
 // Sums over groups [begin, end) for N rows and both halves of a panel. line_at(g, half) returns the codes of
 // group g of 8 output rows.
-template <int kGroups, int N, typename LineAt>
-requires(kGroups == 0) KV_INLINE void Dot(const LineAt& line_at, const unsigned char* records,
-                                          int begin, int end, __m256i (&sum)[N][2]) {
+template <int kBits, int N, typename LineAt>
+requires(kBits == 0) KV_INLINE void Dot(const LineAt& line_at, const unsigned char* records,
+                                        int begin, int end, __m256i (&sum)[N][2]) {
 #pragma GCC unroll 8
   for (int g = begin; g < end; ++g) {
     const __m256i lines[2] = {line_at(g, 0), line_at(g, 1)};
@@ -202,82 +203,92 @@ requires(kGroups == 0) KV_INLINE void Dot(const LineAt& line_at, const unsigned 
   }
 }
 
-template <int kGroups, int N, typename LineAt>
-requires(kGroups != 0) KV_INLINE void Dot(const LineAt& line_at, const unsigned char* records,
-                                          int begin, int end, __m256i (&sum)[N][2]) {
-  const __m256i ones = _mm256_set1_epi16(1);
-  const int step = end - begin < kGroups ? end - begin : kGroups;
+template <int kBits, int N, typename LineAt>
+requires(kBits != 0) KV_INLINE void Dot(const LineAt& line_at, const unsigned char* records,
+                                        int begin, int end, __m256i (&sum)[N][2]) {
 #pragma GCC unroll 8
-  for (int g = begin; g < end; g += step) {
-    __m256i part[N][2];
-#pragma GCC unroll 8
-    for (int i = 0; i < step; ++i) {
-      const __m256i lines[2] = {line_at(g + i, 0), line_at(g + i, 1)};
-#pragma GCC unroll 8
-      for (int j = 0; j < 2 * N; ++j) {
-        const int r = j / 2, half = j % 2;
-        const __m256i line = lines[half];
-        const __m256i code = _mm256_set1_epi32(ReadInt(records + r * kRecordBytes + 4 * (g + i)));
-        __m256i product =
-            kGroups == 1 ? _mm256_maddubs_epi16(_mm256_abs_epi8(line), _mm256_sign_epi8(code, line))
-                         : _mm256_maddubs_epi16(line, code);
-        if (i > 0) product = InOrder(_mm256_add_epi16(part[r][half], product));
-        part[r][half] = product;
-        if (i + 1 < step) continue;
-        product = _mm256_madd_epi16(product, ones);
-        sum[r][half] = InOrder(g == begin ? product : _mm256_add_epi32(sum[r][half], product));
+  for (int g = begin; g < end; ++g) {
+    const __m256i lines[2] = {line_at(g, 0), line_at(g, 1)};
+#pragma GCC unroll 12
+    for (int j = 0; j < 2 * N; ++j) {
+      const int r = j / 2, half = j % 2;
+      const __m256i line = lines[half];
+      const __m256i code = _mm256_set1_epi32(ReadInt(records + r * kRecordBytes + 4 * g));
+      __m256i product;
+      if constexpr (kBits == 8) {
+        product =
+            AddPairs(_mm256_maddubs_epi16(_mm256_abs_epi8(line), _mm256_sign_epi8(code, line)));
+        if (g > begin) product = _mm256_add_epi32(sum[r][half], product);
+      } else {
+        product = _mm256_maddubs_epi16(line, code);
+        if (g > begin) product = _mm256_add_epi16(sum[r][half], product);
       }
+      sum[r][half] = InOrder(product);
     }
   }
 }
 
-// acc += scales [16] * the rows' scales * (start + sum). The start is read from `slot` of each
-// record, or is kMagicBits if slot < 0. Adding it last keeps registers free until then.
-template <int N>
+// The activations' scale times the integer that Dot has summed, without the weights' zero code.
+// `slot` says what that takes; < 0: there is no zero code.
+template <int kBits>
+KV_INLINE __m256 Scaled(__m256i sum, int slot, const unsigned char* record) {
+  const auto read = [&](int at) { return _mm256_set1_epi32(ReadInt(record + at)); };
+  const __m256 scale = BroadcastFloat(record + kSlotScale);
+  const __m256 minus_magic = BroadcastFloat(record + kSlotMinusMagic);
+  if constexpr (kBits == 5 || kBits == 6) {
+    sum = AddPairs(_mm256_add_epi16(sum, read(kBits == 5 ? kSlotPairs16 : slot)));
+    if (slot >= 0) return _mm256_mul_ps(_mm256_cvtepi32_ps(sum), scale);
+    // The middle code is added again: this difference is kMagicBits minus the whole sum.
+    return _mm256_fnmsub_ps(_mm256_castsi256_ps(_mm256_sub_epi32(read(kSlotZero16), sum)), scale,
+                            minus_magic);
+  }
+  if constexpr (kBits == 4) sum = AddPairs(sum);
+  if (!kVnni && slot < 0) return _mm256_mul_ps(_mm256_cvtepi32_ps(sum), scale);
+  sum = _mm256_add_epi32(sum, slot < 0 ? _mm256_set1_epi32(kMagicBits) : read(slot));
+  return _mm256_fmadd_ps(_mm256_castsi256_ps(sum), scale, minus_magic);
+}
+
+// acc += minima [16] * the rows' sums, if there are minima, then scales [16] * Scaled.
+template <int kBits, int N>
 KV_INLINE void AddScaled(const __m256i (&sum)[N][2], int slot, const float* scales,
-                         const unsigned char* records, __m256 (&acc)[N][2]) {
+                         const float* minima, const unsigned char* records, __m256 (&acc)[N][2]) {
 #pragma GCC unroll 12
   for (int j = 0; j < 2 * N; ++j) {
     const int r = j / 2, half = j % 2;
     const unsigned char* const record = records + r * kRecordBytes;
-    const __m256i start = _mm256_set1_epi32(slot < 0 ? kMagicBits : ReadInt(record + slot));
-    const __m256 product = _mm256_fmadd_ps(
-        _mm256_castsi256_ps(_mm256_add_epi32(sum[r][half], start)),
-        BroadcastFloat(record + kSlotScale), BroadcastFloat(record + kSlotMinusMagic));
-    acc[r][half] = _mm256_fmadd_ps(product, _mm256_loadu_ps(scales + 8 * half), acc[r][half]);
+    __m256& own = acc[r][half];
+    if (minima != nullptr)
+      own = _mm256_fmadd_ps(BroadcastFloat(record + kSlotScaleSum),
+                            _mm256_loadu_ps(minima + 8 * half), own);
+    own = _mm256_fmadd_ps(Scaled<kBits>(sum[r][half], slot, record),
+                          _mm256_loadu_ps(scales + 8 * half), own);
   }
 }
 
 // acc += the products of N activation rows with a 32-block of a panel. Its scales and minima lie
 // 16 floats apart.
-template <int kScales, int kMinima, int kGroups, int kStart, int N, typename LineAt>
+template <int kScales, int kMinima, int kBits, int kStart, int N, typename LineAt>
 KV_INLINE void AddBlock(const LineAt& line_at, const float* scales, const unsigned char* records,
                         __m256 (&acc)[N][2]) {
   __m256i sum[N][2];
   if constexpr (kScales == 1) {
-    Dot<kGroups, N>(line_at, records, 0, 8, sum);
-#pragma GCC unroll 12
-    for (int j = 0; j < 2 * N * kMinima; ++j) {
-      const int r = j / 2, half = j % 2;
-      const __m256 s = BroadcastFloat(records + r * kRecordBytes + kSlotScaleSum);
-      acc[r][half] = _mm256_fmadd_ps(_mm256_loadu_ps(scales + 16 + 8 * half), s, acc[r][half]);
-    }
-    AddScaled(sum, kStart, scales, records, acc);
+    Dot<kBits, N>(line_at, records, 0, 8, sum);
+    AddScaled<kBits>(sum, kStart, scales, kMinima == 0 ? nullptr : scales + 16, records, acc);
   } else {
-    Dot<kGroups, N>(line_at, records, 0, 4, sum);
-    AddScaled(sum, kMinima == 0 ? kSlotZero32Low : -1, scales, records, acc);
-    Dot<kGroups, N>(line_at, records, 4, 8, sum);
-    AddScaled(sum, kMinima == 0 ? kSlotZero32High : -1, scales + 16, records, acc);
+    Dot<kBits, N>(line_at, records, 0, 4, sum);
+    AddScaled<kBits>(sum, kMinima == 0 ? kSlotZero32Low : -1, scales, nullptr, records, acc);
+    Dot<kBits, N>(line_at, records, 4, 8, sum);
+    AddScaled<kBits>(sum, kMinima == 0 ? kSlotZero32High : -1, scales + 16, nullptr, records, acc);
   }
   if constexpr (kMinima == 2) {
     const __m256i zeros[N][2] = {};
-    AddScaled(zeros, kSlotZero32Low, scales + 32, records, acc);
-    AddScaled(zeros, kSlotZero32High, scales + 48, records, acc);
+    AddScaled<kVnni ? 0 : 6>(zeros, kSlotZero32Low, scales + 32, nullptr, records, acc);
+    AddScaled<kVnni ? 0 : 6>(zeros, kSlotZero32High, scales + 48, nullptr, records, acc);
   }
 }
 
 // N rows of a tile; records of the next 32-block lie `step` apart. Each block prefetches a few lines of `ahead`.
-template <int kScales, int kMinima, int kGroups, int kStart, int N>
+template <int kScales, int kMinima, int kBits, int kStart, int N>
 __attribute__((noinline)) void SubTile(const unsigned char* chunk, const unsigned char* records,
                                        size_t step, uint32_t block_count,
                                        const unsigned char* ahead, uint32_t ahead_lines,
@@ -287,7 +298,7 @@ __attribute__((noinline)) void SubTile(const unsigned char* chunk, const unsigne
   for (int j = 0; j < 2 * N; ++j) acc[j / 2][j % 2] = _mm256_loadu_ps(acc_out + 8 * j);
   for (uint32_t b = 0; b < block_count; ++b) {
     for (uint32_t i = 0; i < ahead_lines; ++i, ahead += 64) _mm_prefetch(ahead, _MM_HINT_T1);
-    AddBlock<kScales, kMinima, kGroups, kStart, N>(
+    AddBlock<kScales, kMinima, kBits, kStart, N>(
         [&](int g, int half) { return LoadInt(chunk + 64 * g + 32 * half); },
         reinterpret_cast<const float*>(chunk + 512), records, acc);
     chunk += kExpandedBytes<kScales, kMinima>;
@@ -298,76 +309,95 @@ __attribute__((noinline)) void SubTile(const unsigned char* chunk, const unsigne
 }
 
 // A TileFn.
-template <int kScales, int kMinima, int kGroups, int kStart>
+template <int kScales, int kMinima, int kBits, int kStart>
 void TileExpanded(const unsigned char* chunk, const unsigned char* records, uint32_t rows,
                   uint32_t block_count, const Ahead& ahead, float* acc) {
-  // Some sums of four rows live in memory. Except for Q2_K, that costs less than loading the weights more often.
-  constexpr uint32_t kMost = !kVnni && kMinima == 2 ? 3 : 4;
+  // Some sums of four rows live in memory. That costs less than loading the weights more often.
+  constexpr uint32_t kMost = 4;
   const uint32_t passes = (rows + kMost - 1) / kMost;
   const uint32_t lines = (ahead.bytes_per_block / 64 + passes - 1) / passes;
   uint32_t fetched = 0;
   for (uint32_t r = 0; r < rows; r += kMost, fetched += 64 * lines * block_count) {
     WithConstant<kMost>(static_cast<int>(rows - r < kMost ? rows - r : kMost), [&](auto tile_rows) {
-      SubTile<kScales, kMinima, kGroups, kStart, tile_rows.value>(
+      SubTile<kScales, kMinima, kBits, kStart, tile_rows.value>(
           chunk, records + r * kRecordBytes, size_t{rows} * kRecordBytes, block_count,
           ahead.bytes + fetched, fetched < ahead.bytes_per_tile ? lines : 0, acc + 16 * r);
     });
   }
 }
 
-// R rows of a tile, straight from the packed bytes. Records of the next 32-block lie `step` apart.
+// acc += R rows times one 32-block of a pair. Spread over its 16 loads, it prefetches kShareBytes at
+// each of kStreams places, which lie `fetch_stride` apart.
+template <WeightFormat F>
+constexpr uint32_t kShareBytes = kLayout<F>.pair_bytes / 2 / kStreams;
 template <WeightFormat F, int R>
-__attribute__((noinline)) void SubTileDirect(const unsigned char* panel,
-                                             const unsigned char* records, size_t step,
-                                             uint32_t block_count,
-                                             const unsigned char* prefetch_end, float* acc_out) {
+KV_INLINE void AddPackedBlock(const unsigned char* header, const unsigned char* pair,
+                              uint32_t block, const unsigned char* records,
+                              const unsigned char* fetch, size_t fetch_stride,
+                              __m256 (&acc)[R][2]) {
   constexpr PanelLayout kPanel = kLayout<F>;
-  __m256 acc[R][2] = {};
-  const unsigned char* header = panel;
-  const unsigned char* pair = panel;
-  for (uint32_t b = 0; b + 2 <= block_count; b += 2) {
-    const size_t far = pair + kFarBytes < prefetch_end ? kFarBytes : 0;
-    if (kPanel.header_bytes != 0 && b % (2 * kPairsPerHeader) == 0) {
-      header = pair;
-      PrefetchWeights(header, far);
-      pair += kPanel.header_bytes;
+  const unsigned char* const codes = pair + block * kPanel.line_bytes;
+  const unsigned char* const planes = pair + kPanel.plane_offset + block * kPanel.plane_bytes;
+  const unsigned char* const scales = pair + kPanel.scale_offset + block * kPanel.scale_bytes;
+  const auto line_at = [&](int g, int half) {
+    constexpr uint32_t kFetches = kStreams * ((kShareBytes<F> + 63) / 64);
+    const uint32_t at = static_cast<uint32_t>(2 * g + half) * kFetches;
+    if (at % 16 < kFetches) {
+      _mm_prefetch(fetch + at / 16 % kStreams * fetch_stride + at / 16 / kStreams * 64,
+                   _MM_HINT_T0);
     }
-#pragma GCC unroll 1
-    for (uint32_t block = 0; block < 2; ++block, records += step) {
-      const unsigned char* const codes = pair + block * kPanel.line_bytes;
-      const unsigned char* const planes = pair + kPanel.plane_offset + block * kPanel.plane_bytes;
-      const unsigned char* const scales = pair + kPanel.scale_offset + block * kPanel.scale_bytes;
-      // The prefetches are spread over the block's 16 loads.
-      const unsigned char* const lines = pair + block * kPanel.pair_bytes / 2;
-      const auto line_at = [&](int g, int half) {
-        constexpr int kLines = (kLayout<F>.pair_bytes / 2 + 63) / 64;
-        const int at = (2 * g + half) * kLines;
-        if (at % 16 < kLines) PrefetchWeights(lines + at / 16 * 64, far);  // kLines times of 16.
-        return Line<F>(codes, planes, g, 32 * half);
-      };
-      float expanded[64];
-      ExpandScales<F>(scales, header, 0, expanded);
-      ExpandScales<F>(scales, header, 8, expanded);
-      AddBlock<kTraits<F>.scales, kTraits<F>.minima, kGroupsInInt16<F>, kStartSlot<F>, R>(
-          line_at, expanded, records, acc);
-    }
-    pair += kPanel.pair_bytes;
-  }
-#pragma GCC unroll 12
-  for (int j = 0; j < 2 * R; ++j) _mm256_storeu_ps(acc_out + 8 * j, acc[j / 2][j % 2]);
+    return Line<F>(codes, planes, g, 32 * half);
+  };
+  float expanded[64];
+  ExpandScales<F>(scales, header, 0, expanded);
+  ExpandScales<F>(scales, header, 8, expanded);
+  AddBlock<kTraits<F>.scales, kTraits<F>.minima, kSummedBits<F>, kStartSlot<F>, R>(
+      line_at, expanded, records, acc);
 }
 
-// A DirectFn for R rows. More rows than the registers hold take two passes, and the second finds the panel in the cache.
-// Codes of up to 4 bits are so cheap to unpack that four rows take two passes as well.
+// A StreamsFn for R rows. They take one pass, even if sums spill: the memory would idle during a second.
+// The panels take turns after each pair, but their prefetches take turns line by line.
+template <WeightFormat F, int R>
+__attribute__((noinline)) void TileStreams(const unsigned char* first, size_t stride,
+                                           const unsigned char* records, uint32_t block_count,
+                                           float* sums) {
+  constexpr PanelLayout kPanel = kLayout<F>;
+  const uint32_t panels = stride == 0 ? 1 : kStreams;
+  // A single panel's places are the consecutive shares of a block, and further ahead.
+  const size_t fetch_stride = stride == 0 ? kShareBytes<F> : stride;
+  const size_t fetch_step = kShareBytes<F> * (kStreams / panels);
+  const size_t fetch_bytes = kStreamAheadBytes * (kStreams / panels);
+  for (uint32_t i = 0; i < panels * R * 16; i += 8) _mm256_storeu_ps(sums + i, _mm256_setzero_ps());
+  const unsigned char* header = first;
+  for (uint32_t b = 0; b + 2 <= block_count; b += 2) {
+    if (kPanel.header_bytes != 0 && b % (2 * kPairsPerHeader) == 0) {
+      header = first;
+      first += kPanel.header_bytes;
+    }
+    const unsigned char* fetch = first + fetch_bytes;
+    for (uint32_t p = 0; p < panels; ++p) {
+      float* const own = sums + p * R * 16;
+      __m256 acc[R][2];
+#pragma GCC unroll 12
+      for (int j = 0; j < 2 * R; ++j) acc[j / 2][j % 2] = _mm256_loadu_ps(own + 8 * j);
+#pragma GCC unroll 1
+      for (uint32_t block = 0; block < 2; ++block, fetch += fetch_step) {
+        AddPackedBlock<F, R>(header + p * stride, first + p * stride, block,
+                             records + block * R * kRecordBytes, fetch, fetch_stride, acc);
+      }
+#pragma GCC unroll 12
+      for (int j = 0; j < 2 * R; ++j) _mm256_storeu_ps(own + 8 * j, acc[j / 2][j % 2]);
+    }
+    first += kPanel.pair_bytes;
+    records += 2 * R * kRecordBytes;
+  }
+}
+
+// A DirectFn.
 template <WeightFormat F, int R>
 void TileDirect(const unsigned char* panel, const unsigned char* records, uint32_t block_count,
-                const unsigned char* prefetch_end, float* acc) {
-  constexpr int kFirst = R <= (kGroupsInInt16<F> == 8 ? 3 : 4) ? R : (R + 1) / 2;
-  SubTileDirect<F, kFirst>(panel, records, R * kRecordBytes, block_count, prefetch_end, acc);
-  if constexpr (R > kFirst) {
-    SubTileDirect<F, R - kFirst>(panel, records + kFirst * kRecordBytes, R * kRecordBytes,
-                                 block_count, panel, acc + 16 * kFirst);
-  }
+                const unsigned char* /*prefetch_end*/, float* acc) {
+  TileStreams<F, R>(panel, 0, records, block_count, acc);
 }
 
 // A LastBlockFn. Formats with super-blocks have no odd last block.
@@ -378,22 +408,24 @@ void AddLastBlock(const unsigned char* pair, const unsigned char* records, uint3
   constexpr int kMinima = kTraits<F>.minima;
   alignas(64) unsigned char block[kExpandedBytes<kScales, kMinima>];
   ExpandBlock<F>(pair, pair + kLayout<F>.plane_offset, pair + kLayout<F>.scale_offset, pair, block);
-  TileExpanded<kScales, kMinima, kGroupsInInt16<F>, kStartSlot<F>>(block, records, rows, 1, Ahead{},
-                                                                   acc);
+  TileExpanded<kScales, kMinima, kSummedBits<F>, kStartSlot<F>>(block, records, rows, 1, Ahead{},
+                                                                acc);
 }
 
 template <WeightFormat F>
 constexpr QuantizedKernels KernelsOf() {
   constexpr int kScales = kTraits<F>.scales;
   constexpr int kMinima = kTraits<F>.minima;
-  return {kLayout<F>,
-          kExpandedBytes<kScales, kMinima>,
-          -1,
-          ExpandChunk<F>,
-          TilesExpanded<TileExpanded<kScales, kMinima, kGroupsInInt16<F>, kStartSlot<F>>>,
-          {TileDirect<F, 1>, TileDirect<F, 2>, TileDirect<F, 3>, TileDirect<F, 4>, TileDirect<F, 5>,
-           TileDirect<F, 6>},
-          AddLastBlock<F>};
+  return {
+      kLayout<F>,
+      kExpandedBytes<kScales, kMinima>,
+      -1,
+      ExpandChunk<F>,
+      TilesExpanded<TileExpanded<kScales, kMinima, kSummedBits<F>, kStartSlot<F>>>,
+      {TileDirect<F, 1>, TileDirect<F, 2>, TileDirect<F, 3>, TileDirect<F, 4>, TileDirect<F, 5>},
+      AddLastBlock<F>,
+      {TileStreams<F, 1>, TileStreams<F, 2>, TileStreams<F, 3>, TileStreams<F, 4>,
+       TileStreams<F, 5>}};
 }
 
 KV_INLINE int32_t MaxLane(__m256i v) {
@@ -408,6 +440,17 @@ KV_INLINE int32_t SumLanes(__m256i v) {
   s = _mm_add_epi32(s, _mm_shuffle_epi32(s, 0x4E));
   s = _mm_add_epi32(s, _mm_shuffle_epi32(s, 0xB1));
   return _mm_cvtsi128_si32(s);
+}
+
+KV_INLINE void WritePairs(__m256i codes, unsigned char* record) {
+  __m256i sums = _mm256_maddubs_epi16(_mm256_set1_epi8(16), codes);
+  sums = _mm256_add_epi16(sums, _mm256_shuffle_epi32(sums, 0x4E));
+  sums = _mm256_sub_epi16(_mm256_setzero_si256(),
+                          _mm256_add_epi16(sums, _mm256_shuffle_epi32(sums, 0xB1)));
+  const __m128i low = _mm256_castsi256_si128(sums), high = _mm256_extracti128_si256(sums, 1);
+  _mm_storeu_si32(record + kSlotPairs16, _mm_add_epi16(low, high));
+  _mm_storeu_si32(record + kSlotPairs32Low, _mm_add_epi16(low, low));
+  _mm_storeu_si32(record + kSlotPairs32High, _mm_add_epi16(high, high));
 }
 
 void QuantizeRow(const float* x, uint32_t blocks, size_t step, unsigned char* record) {
@@ -429,8 +472,10 @@ void QuantizeRow(const float* x, uint32_t blocks, size_t step, unsigned char* re
     const __m256i packed =
         _mm256_packs_epi16(_mm256_packs_epi32(q[0], q[1]), _mm256_packs_epi32(q[2], q[3]));
     // The packs interleave 128-bit lanes.
-    StoreInt(record, _mm256_permutevar8x32_epi32(packed, order));
+    const __m256i codes = _mm256_permutevar8x32_epi32(packed, order);
+    StoreInt(record, codes);
     WriteScales(record, s.scale, SumLanes(_mm256_add_epi32(q[0], q[1])),
                 SumLanes(_mm256_add_epi32(q[2], q[3])));
+    if constexpr (!kVnni) WritePairs(codes, record);
   }
 }

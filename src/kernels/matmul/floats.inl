@@ -6,6 +6,8 @@
 // most 8 rows, because rows that are a multiple of 4 KiB apart share 8 lines of the first-level cache.
 static_assert(kFloatRows <= 8);
 
+#include "kernels/simd/add_product.inl"
+
 template <WeightFormat F>
 inline V LoadColumn(const unsigned char* column) {
   if constexpr (F == WeightFormat::kF32) return Load(reinterpret_cast<const float*>(column));
@@ -13,14 +15,9 @@ inline V LoadColumn(const unsigned char* column) {
   return F == WeightFormat::kF16 ? LoadHalf(halves) : LoadBfloat(halves);
 }
 
-// sum += a * b. An instruction set may have an overload that keeps `sum` in its registers.
-template <typename Vector>
-inline void AddProduct(Vector& sum, Vector a, Vector b) {
-  sum = Fma(a, b, sum);
-}
-
 // acc [R][16] = a panel times x [R][cols]. `far` is for PrefetchWeights.
-template <WeightFormat F, int R>
+// With kInStreams, R panels that lie `far` apart times one row instead.
+template <WeightFormat F, int R, bool kInStreams = false>
 __attribute__((noinline)) void TileFloat(const unsigned char* panel, const float* x, size_t cols,
                                          size_t far, float* acc) {
   constexpr size_t kColumnBytes = 16 * kTraits<F>.block_bytes;
@@ -28,7 +25,7 @@ __attribute__((noinline)) void TileFloat(const unsigned char* panel, const float
 #pragma GCC unroll 8
   for (int r = 0; r < R; ++r) {
     Store(acc + 16 * r, Zero());
-    row[r] = x + r * cols;
+    row[r] = kInStreams ? x : x + r * cols;
     __asm__("" : "+r"(row[r]));  // Otherwise g++ computes each address from the row before it.
   }
   for (size_t k = 0; k < cols;) {
@@ -38,7 +35,16 @@ __attribute__((noinline)) void TileFloat(const unsigned char* panel, const float
     do {
 #pragma GCC unroll 4
       for (size_t i = 0; i < 4; ++i, ++k, panel += kColumnBytes) {
-        if (i * kColumnBytes % 64 == 0) PrefetchWeights(panel, far);
+        const bool begins_line = i * kColumnBytes % 64 == 0;
+        if constexpr (kInStreams) {
+#pragma GCC unroll 8
+          for (int r = 0; r < R; ++r) {
+            if (begins_line) __builtin_prefetch(panel + r * far + kStreamAheadBytes, 0, 3);
+            AddProduct(sum[r], LoadColumn<F>(panel + r * far), Set1(x[k]));
+          }
+          continue;
+        }
+        if (begins_line) PrefetchWeights(panel, far);
         const V weights = LoadColumn<F>(panel);
 #pragma GCC unroll 8
         for (int r = 0; r < R; ++r) AddProduct(sum[r], weights, Set1(row[r][k]));
@@ -58,10 +64,16 @@ __attribute__((noinline)) void TileFloat(const unsigned char* panel, const float
 
 template <WeightFormat F>
 void MatMulFloat(const MatMulArgs& args) {
-  alignas(64) float acc[kFloatRows * 16];
+  alignas(64) float acc[(kFloatRows + kStreams) * 16];
   const uint32_t first_row = TileStart(args.split, args.tile_begin);
   const TileSplit split = SplitRows(TileStart(args.split, args.tile_end) - first_row, kFloatRows);
-  for (uint32_t panel = args.panel_begin; panel < args.panel_end; ++panel) {
+  const uint32_t run = args.rows == 1 ? (args.panel_end - args.panel_begin) / kStreams : 0;
+  for (uint32_t panel = args.panel_begin; panel < args.panel_begin + run; ++panel) {
+    TileFloat<F, kStreams, true>(args.weights + panel * args.panel_bytes, args.values, args.cols,
+                                 run * args.panel_bytes, acc);
+    for (uint32_t s = 0; s < kStreams; ++s) StorePanel(args, 0, 1, panel + s * run, acc + 16 * s);
+  }
+  for (uint32_t panel = args.panel_begin + kStreams * run; panel < args.panel_end; ++panel) {
     const unsigned char* weights = args.weights + panel * args.panel_bytes;
     for (uint32_t tile = 0; tile < split.count; ++tile) {
       const uint32_t row = first_row + TileStart(split, tile);

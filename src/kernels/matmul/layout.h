@@ -94,6 +94,11 @@ enum Slot : int {
   kSlotZero128 = 52,
   kSlotZero32Low = 56,   // i32 kMagicBits - 32 * sum(q[0..15])
   kSlotZero32High = 60,  // i32 kMagicBits - 32 * sum(q[16..31])
+  // AVX2 without VNNI has two i16 in each of the last three slots instead: -16 or -32 times the sum
+  // of the q[k] with k % 4 < 2, then of the others.
+  kSlotPairs16 = kSlotZero128,
+  kSlotPairs32Low = kSlotZero32Low,
+  kSlotPairs32High = kSlotZero32High,
 };
 constexpr uint32_t kRecordBytes = 64;
 
@@ -111,6 +116,11 @@ constexpr uint32_t kChunkBlocks = 20;
 // prefetches stalls the loads behind it. So the far stage only fills the second-level cache.
 constexpr size_t kFarBytes = 8192;
 constexpr size_t kNearBytes = 1024;
+// Prefetch instructions hold such a buffer too. The second-level cache's own prefetcher does not, but
+// it keeps only a few lines of each stream under way. So a core reads several streams side by side
+// faster than one, if it asks for their lines in turns.
+constexpr uint32_t kStreams = 4;
+constexpr size_t kStreamAheadBytes = 1024;
 
 // Tiles of nearly equally many rows, the longer ones first: 9 rows are 5 + 4, not 8 + 1.
 struct TileSplit {

@@ -242,8 +242,11 @@ void MatMulRowBlock(const PackedMatrix& w, const Activations& x, uint32_t row_bl
 
 uint32_t PanelGrain(uint32_t panels, uint32_t rows, int workers) {
   if (rows > matmul::kFewRows) return 2;
-  const uint32_t grain = std::clamp(panels / (static_cast<uint32_t>(workers) * 8), 1u, 64u);
-  return rows > matmul::kFewRowsTile ? (grain + 1) / 2 * 2 : grain;
+  const uint32_t share = panels / static_cast<uint32_t>(workers);
+  const uint32_t grain = std::clamp(share / 8, 1u, 64u);
+  if (share >= 2 * matmul::kStreams)
+    return std::max(grain / matmul::kStreams, 1u) * matmul::kStreams;
+  return rows > matmul::kFewRowsTile ? 2 : 1;
 }
 
 void MatMulReference(const PackedMatrix& w, const Activations& x, double* out, size_t out_stride) {
