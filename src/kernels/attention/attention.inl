@@ -534,11 +534,19 @@ void ClearOutputs(Work& work) {
 #include "kernels/attention/fetch.inl"
 #include "kernels/attention/latent.inl"
 #include "kernels/attention/quantized.inl"
+#include "kernels/attention/whole_chunk.inl"
 
 void Chunk(const AttentionJob& job) {
   Work work(job);
-  FetchAhead(job, 0);
   for (int r = 0; r < job.rows; ++r) work.p_row[r] = PRow(work, r);
+  if (IsWholeChunk(work)) {
+    ScoresOfWholeChunk(work);
+    CapScores(work);
+    FindMaxima(work);
+    for (int r = 0; r < job.rows; ++r) Soften(work, r);
+    return ValuesOfWholeChunk(work);
+  }
+  FetchAhead(job, 0);
   for (int r = 0; job.k_type != KvType::kF16 && r < job.rows; ++r) MeasureQuery(work, r);
   if (job.k_type == KvType::kInt8) {
     ScoresInt8(work);
