@@ -64,13 +64,21 @@ void StrengthsOfHeads(float* x, size_t count) {
 // What one token makes of 16 cells of a row. Replaying and advancing must round alike.
 inline V Updated(V cells, V decay, V key, V update) { return Fma(key, update, Mul(cells, decay)); }
 
+// Prefetches `count` floats from base + offset on, which may lie beyond the array.
+inline void FetchAhead(const float* base, size_t offset, size_t count) {
+  for (size_t i = offset; i < offset + count; i += kLanes) {
+    __builtin_prefetch(
+        reinterpret_cast<const void*>(reinterpret_cast<uintptr_t>(base) + i * sizeof(float)), 0, 2);
+  }
+}
+
 // Eight registers of cells go through all tokens at once: enough to hide the latency of Updated.
 template <size_t kVectors>
 void Replay(const float* from, StripUpdates updates, uint32_t tokens, StateStrip strip) {
   constexpr size_t kRows = 8 / kRegistersOfV / kVectors;
   constexpr size_t kCount = kRows * kVectors;
   // The state comes from main memory. The first-level cache cannot keep enough lines under way.
-  constexpr size_t kFetchAheadBytes = 8192;
+  constexpr size_t kFetchAheadCells = 2048;
   for (size_t row = 0; row < strip.rows; row += kRows) {
     const size_t first = row * kVectors * kLanes;
     V x[kCount];
@@ -78,10 +86,7 @@ void Replay(const float* from, StripUpdates updates, uint32_t tokens, StateStrip
       x[i] = Zero();
       if (from == nullptr) continue;
       x[i] = Load(from + first + i * kLanes);
-      __builtin_prefetch(
-          reinterpret_cast<const void*>(reinterpret_cast<uintptr_t>(from + first + i * kLanes) +
-                                        kFetchAheadBytes),
-          0, 2);
+      FetchAhead(from, first + i * kLanes + kFetchAheadCells, kLanes);
     }
     for (size_t t = 0; t < tokens; ++t) {
       const size_t at = t * updates.stride;
@@ -104,6 +109,7 @@ void ReplayAny(const float* from, StripUpdates updates, uint32_t tokens, StateSt
 template <size_t kVectors, bool kDelta>
 void Advance(StateStrip strip, StripUpdates updates, StripInputs inputs, uint32_t tokens,
              float* out, size_t out_stride) {
+  constexpr size_t kFetchTokens = 3;
   V recalled[kVectors];
   for (V& sum : recalled) sum = Zero();
   for (size_t row = 0; kDelta && row < strip.rows; ++row) {
@@ -117,6 +123,16 @@ void Advance(StateStrip strip, StripUpdates updates, StripInputs inputs, uint32_
     const float* const next_key = t + 1 < tokens ? key + updates.stride : key;
     const float* const query = inputs.query + t * inputs.stride;
     const V decay = Set1(updates.decay[t * updates.stride]);
+    if (tokens > kFetchTokens) {
+      // The rows of a prompt lie far apart, and are too many for the nearer caches.
+      FetchAhead(key, kFetchTokens * updates.stride, strip.rows);
+      FetchAhead(query, kFetchTokens * inputs.stride, strip.rows);
+      FetchAhead(inputs.value, (t + kFetchTokens) * inputs.stride, kVectors * kLanes);
+      FetchAhead(updates.update, (t + kFetchTokens) * updates.stride, kVectors * kLanes);
+      FetchAhead(out, (t + kFetchTokens) * out_stride, kVectors * kLanes);
+      FetchAhead(updates.decay, (t + kFetchTokens) * updates.stride, 1);
+      FetchAhead(inputs.strength, (t + kFetchTokens) * inputs.stride, 1);
+    }
     V update[kVectors], result[kVectors];
     for (size_t v = 0; v < kVectors; ++v) {
       V value = Load(inputs.value + t * inputs.stride + v * kLanes);
@@ -125,6 +141,7 @@ void Advance(StateStrip strip, StripUpdates updates, StripInputs inputs, uint32_
       Store(updates.update + t * updates.stride + v * kLanes, update[v]);
       recalled[v] = result[v] = Zero();
     }
+#pragma GCC unroll 4
     for (size_t row = 0; row < strip.rows; ++row) {
       const V row_key = Set1(key[row]);
       const V row_query = Set1(query[row]);
