@@ -47,6 +47,13 @@ uint64_t RoomUnderLimits(uint64_t weight_bytes, uint64_t request_bytes) {
                   std::min({room / 2, spare_addresses / 2, kLeastKvBytes}));
 }
 
+// The head's sketch gets half of what is left beside the KV. A draft head or an encoder may follow.
+uint64_t RoomForSketch(uint64_t taken_bytes, const LoadedModelOptions& options) {
+  const uint64_t room = std::min(AvailableMemoryBytes(), FreeAddressBytes());
+  taken_bytes += options.kv_bytes != 0 ? options.kv_bytes : options.kv_bytes_cap;
+  return (room - std::min(room, taken_bytes)) / 2;
+}
+
 std::string DeviceProblem(const std::string& text) {
   if (text == "cpu" || text == "gpu" || text == "simulated") return {};
   return "must be cpu, gpu or simulated, is " + text;
@@ -400,6 +407,7 @@ StatusOr<OpenedModel> OpenModel(const ModelFlags& flags, const OpenNeeds& needs)
   }
   options.kv_bytes_cap =
       std::min(options.kv_bytes_cap, RoomUnderLimits(weight_bytes, needs.request_bytes));
+  options.loading.max_sketch_bytes = RoomForSketch(weight_bytes + needs.request_bytes, options);
   if (!has_draft && needs.own_head) head = PlanOwnHead(flags, needs, source, &options);
   KV_RETURN_IF_ERROR(LoadWithEncoder(flags, needs, weight_bytes, options, opened));
   const Status head_loaded = head.file == nullptr ? OkStatus() : head.Load(*opened.model);

@@ -51,7 +51,8 @@ class WeightsLoader {
     bool is_vector;
   };
   // Bytes of a decode step with the whole head, relative to those of a greedy one with a sketch.
-  static constexpr double kLeastSketchGain = 1.15;
+  static constexpr double kLeastSketchGain = 1.05;
+  static constexpr size_t kRescoredShare = 20;  // A greedy step reads up to 1/20 of the head too.
 
   const GgufTensor& Tensor(std::string_view name) const {
     const GgufTensor* tensor = file_.FindTensor(name);
@@ -139,10 +140,11 @@ class WeightsLoader {
     std::memcpy(channels.data(), norm.bytes.data(), channels.size() * sizeof(float));
     if (options_.prepare) options_.prepare(HeadTensor());
     StatusOr<HeadSketch> sketch =
-        HeadSketch::Create(HeadTensor().bytes, head.rows, head.cols, channels);
-    if (!sketch.ok()) return;
+        HeadSketch::Create(head.format, HeadTensor().bytes, head.rows, head.cols, channels);
+    if (!sketch.ok() || sketch->bytes() > options_.max_sketch_bytes) return;
     const size_t head_bytes = head.panel_count() * PackedPanelBytes(head.format, head.cols);
-    const size_t greedy_bytes = weights_.step_bytes() - head_bytes + sketch->bytes();
+    const size_t greedy_bytes =
+        weights_.step_bytes() - head_bytes + sketch->bytes() + head_bytes / kRescoredShare;
     const double gain =
         static_cast<double>(weights_.step_bytes()) / static_cast<double>(greedy_bytes);
     if (gain < kLeastSketchGain && options_.head_sketch == Sketch::kIfUseful) return;

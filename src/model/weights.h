@@ -75,10 +75,11 @@ struct WeightsLoadOptions {
   std::function<void(const GgufTensor&)> finish;
   // Called on the loading thread with the share of bytes done, in [0, 1]. May be empty.
   std::function<void(double)> progress;
-  // When to build the head's sketch (docs/dev/HEAD.md): if greedy decoding reads much less with it; for
+  // When to build the head's sketch (docs/dev/HEAD.md): if decoding reads less with it; for
   // tests, whenever the head's format allows it; for GPUs, never.
   enum class Sketch : uint8_t { kIfUseful, kIfPossible, kOmitted };
   Sketch head_sketch = Sketch::kIfUseful;
+  uint64_t max_sketch_bytes = UINT64_MAX;
 };
 
 class Weights {
@@ -106,7 +107,7 @@ class Weights {
   const PackedMatrix& head() const { return head_; }  // token_embedding() itself when tied
   std::span<const float> output_norm() const { return output_norm_; }
   const LayerEmbeddingWeights& layer_embedding() const { return layer_embedding_; }
-  // Null when the head does not suit or the sketch would save too little.
+  // Null when the head does not suit or the sketch would save too little or take too much.
   const HeadSketch* head_sketch() const { return head_sketch_ ? &*head_sketch_ : nullptr; }
   size_t packed_bytes() const { return bytes_.size(); }
   // All matrices and vectors lie in this one buffer.

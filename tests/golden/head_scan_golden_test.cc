@@ -1,5 +1,5 @@
-// HeadScan in the forward pass of the real models: at thousands of positions the largest logit is
-// the whole head's, value and index, and less of the head is read.
+// HeadScan in the forward pass of the real models: at thousands of positions the largest logits are
+// the whole head's, values and indices, and less of the head is read.
 #include <gtest/gtest.h>
 
 #include <algorithm>
@@ -59,7 +59,7 @@ class Scanned {
       sequence.start = start;
       sequence.kv = kv.view(start);
       const std::vector<Largest> full = Run(batch);
-      sequence.largest_only = 1;
+      sequence.largest_only = largest;
       const StepCounters before = runner_->totals();
       ASSERT_EQ(Run(batch), full) << "at " << start;
       scanned_bytes_ += (runner_->totals() - before).weight_bytes;
@@ -67,11 +67,12 @@ class Scanned {
       positions_ += rows;
       start += rows;
       if (start == tokens.size() && tokens.size() < given + greedy) {
-        tokens.push_back(TokenId{static_cast<int32_t>(full.back().index)});
+        tokens.push_back(TokenId{static_cast<int32_t>(full[full.size() - largest].index)});
       }
     }
   }
 
+  uint32_t largest = 1;
   uint64_t positions() const { return positions_; }
   double bytes_a_step() const { return static_cast<double>(scanned_bytes_) / steps_; }
 
@@ -81,8 +82,10 @@ class Scanned {
     std::vector<Largest> out;
     for (uint32_t row = 0; row < batch.logits_row_count(); ++row) {
       const std::span<const float> logits = runner_->logits(row);
-      const uint32_t index = ArgMax(logits);
-      out.push_back({index, std::bit_cast<uint32_t>(logits[index])});
+      std::vector<uint32_t> scratch(logits.size()), best(largest);
+      TopK(logits, largest, scratch, best);
+      for (const uint32_t index : best)
+        out.push_back({index, std::bit_cast<uint32_t>(logits[index])});
     }
     return out;
   }
@@ -110,6 +113,7 @@ TEST_P(HeadScanGolden, TheLargestLogitIsTheHeadsOwn) {
   for (const GoldenRow& row : LoadGoldenRows(GetParam())) {
     ASSERT_NO_FATAL_FAILURE(model.Check(row.tokens, step, 20)) << row.label;
     step = step % kRows + 1;
+    model.largest = step % 3 == 0 ? 40 : 1;
   }
   Rng rng(1);
   std::vector<TokenId> any;
@@ -129,6 +133,16 @@ TEST_P(HeadScanGolden, GreedyDecodingReadsLess) {
   Scanned model(*path, 1);
   const std::vector<TokenId> begin = {LoadGoldenRows(GetParam()).front().tokens.front()};
   ASSERT_NO_FATAL_FAILURE(model.Check(begin, 1, 100));
+  EXPECT_LT(model.bytes_a_step(), 0.9 * static_cast<double>(model.weights().step_bytes()));
+  RecordProperty("megabytes_a_step", std::to_string(model.bytes_a_step() / 1e6));
+}
+
+TEST(HeadScanOfALargeVocabulary, SamplingFromTheLargestFortyReadsLess) {
+  const std::optional<std::string> path = GoldenModelPath(kGemma3);
+  if (!path) return;
+  Scanned model(*path);
+  model.largest = 40;
+  ASSERT_NO_FATAL_FAILURE(model.Check({LoadGoldenRows(kGemma3).front().tokens.front()}, 1, 40));
   EXPECT_LT(model.bytes_a_step(), 0.9 * static_cast<double>(model.weights().step_bytes()));
   RecordProperty("megabytes_a_step", std::to_string(model.bytes_a_step() / 1e6));
 }

@@ -15,17 +15,19 @@ namespace {
 
 constexpr uint32_t kMaxCols = 4096;
 constexpr uint32_t kSampleRows = 512;
-constexpr float kRoundUp = 1.0001f;  // More than the rounding of any sum of 4096 squares.
+constexpr float kRoundUp = 1.0001f;   // More than the rounding of any sum of 4096 squares.
+constexpr float kLeastNorm = 1e-16f;  // More than squares that underflow add up to.
 constexpr uint32_t kFineFileBytes = 34;
-constexpr uint32_t kCoarseFileBytes = 18;
 constexpr uint32_t kNormsFileBytes = 20;
 
 size_t Aligned(size_t bytes) { return (bytes + 63) / 64 * 64; }
 
-float HalfAt(const std::byte* p) {
-  uint16_t half = 0;
-  std::memcpy(&half, p, 2);
-  return FloatFromHalf(half);
+// The margin of a bound grows with the root of the columns, relative to the spread of the logits.
+// So wide heads need finer codes, or the rows of too many panels would reach the largest 40.
+WeightFormat CoarseFormat(WeightFormat head, uint32_t cols) {
+  using enum WeightFormat;
+  if (!IsQuantized(head)) return cols > 2048 ? kQ8_0 : kQ5_0;
+  return head == kQ8_0 && cols > 1024 ? kQ5_0 : kQ4_0;
 }
 
 void PutHalf(std::byte* p, uint16_t half) { std::memcpy(p, &half, 2); }
@@ -69,7 +71,7 @@ Extremes ExtremesOf(const float* x) {
 void Quantize(const float* x, float scale, float low, float high, float* code, float* rest) {
   const float inverse = scale == 0.0f ? 0.0f : 1.0f / scale;
   for (uint32_t i = 0; i < kBlockValues; ++i) {
-    const float near = __builtin_nearbyintf(x[i] * inverse);
+    const float near = (x[i] * inverse + matmul::kMagic) - matmul::kMagic;
     const float above = near > low ? near : low;
     code[i] = above < high ? above : high;
     rest[i] = x[i] - scale * code[i];
@@ -89,17 +91,27 @@ float WriteFine(const float* x, std::byte* file) {
   return SumOfSquares(rest);
 }
 
-// One Q4_0 block, codes -8 to 7: the side with the larger end gets the code -8.
-float WriteCoarse(const float* x, std::byte* file) {
+// The same for any format of CoarseFormat. The side with the larger end gets the lowest code.
+float WriteCoarse(WeightFormat format, const float* x, std::byte* file) {
+  if (format == WeightFormat::kQ8_0) return WriteFine(x, file);
+  const bool has_fifth_bits = format == WeightFormat::kQ5_0;
+  const float zero = has_fifth_bits ? 16.0f : 8.0f;
   const Extremes ends = ExtremesOf(x);
-  const uint16_t half = HalfFromFloat((ends.high > -ends.low ? ends.high : ends.low) / -8.0f);
+  const uint16_t half = HalfFromFloat((ends.high > -ends.low ? ends.high : ends.low) / -zero);
   PutHalf(file, half);
   float code[kBlockValues], rest[kBlockValues];
-  Quantize(x, FloatFromHalf(half), -8.0f, 7.0f, code, rest);
+  Quantize(x, FloatFromHalf(half), -zero, zero - 1, code, rest);
+  int codes[kBlockValues];
+  for (uint32_t i = 0; i < kBlockValues; ++i) codes[i] = static_cast<int>(code[i] + zero);
+  std::byte* nibbles = file + 2;
+  if (has_fifth_bits) {
+    uint32_t bits = 0;
+    for (uint32_t i = 0; i < kBlockValues; ++i) bits |= static_cast<uint32_t>(codes[i] >> 4) << i;
+    std::memcpy(nibbles, &bits, sizeof bits);
+    nibbles += sizeof bits;
+  }
   for (uint32_t i = 0; i < kBlockValues / 2; ++i) {
-    const int low = static_cast<int>(code[i]) + 8;
-    const int high = static_cast<int>(code[i + kBlockValues / 2]) + 8;
-    file[2 + i] = static_cast<std::byte>(low | high << 4);
+    nibbles[i] = static_cast<std::byte>((codes[i] & 15) | (codes[i + kBlockValues / 2] & 15) << 4);
   }
   return SumOfSquares(rest);
 }
@@ -158,21 +170,24 @@ double NormOf(std::span<const double> x) {
 // One row of the sketch in file form, and the norms of what it leaves out.
 struct HeadSketch::Row {
   std::array<std::byte, kFineColumns / kBlockValues * kFineFileBytes> fine;
-  std::array<std::byte, kMaxCols / kBlockValues * kCoarseFileBytes> coarse;
+  std::array<std::byte, kMaxCols / kBlockValues * kFineFileBytes> coarse;
   Norms norms;
 };
 
 bool HeadSketch::Suits(WeightFormat format, uint32_t cols) {
-  return format == WeightFormat::kQ8_0 && cols >= 2 * kFineColumns && cols <= kMaxCols &&
-         cols % kBlockValues == 0;
+  const bool has_many_bits =
+      !IsQuantized(format) || format == WeightFormat::kQ8_0 || format == WeightFormat::kQ6_K;
+  return has_many_bits && cols >= 2 * kFineColumns && cols <= kMaxCols && cols % kBlockValues == 0;
 }
 
-StatusOr<HeadSketch> HeadSketch::Create(std::span<const std::byte> file, uint32_t rows,
-                                        uint32_t cols, std::span<const float> channel_weights) {
-  KV_CHECK(Suits(WeightFormat::kQ8_0, cols));
-  KV_CHECK_EQ(file.size(), rows * FileRowBytes(WeightFormat::kQ8_0, cols));
+StatusOr<HeadSketch> HeadSketch::Create(WeightFormat format, std::span<const std::byte> file,
+                                        uint32_t rows, uint32_t cols,
+                                        std::span<const float> channel_weights) {
+  KV_CHECK(Suits(format, cols));
+  KV_CHECK_EQ(file.size(), rows * FileRowBytes(format, cols));
   KV_CHECK_EQ(channel_weights.size(), size_t{cols});
   HeadSketch sketch;
+  sketch.head_format_ = format;
   sketch.rows_ = rows;
   sketch.cols_ = cols;
   sketch.group_blocks_ = (cols / kBlockValues + kGroups - 1) / kGroups;
@@ -182,7 +197,7 @@ StatusOr<HeadSketch> HeadSketch::Create(std::span<const std::byte> file, uint32_
     return std::abs(channel_weights[a]) > std::abs(channel_weights[b]);
   });
   sketch.fine_ = {WeightFormat::kQ8_0, rows, kFineColumns, nullptr};
-  sketch.coarse_ = {WeightFormat::kQ4_0, rows, cols - kFineColumns, nullptr};
+  sketch.coarse_ = {CoarseFormat(format, cols), rows, cols - kFineColumns, nullptr};
   sketch.norms_ = {WeightFormat::kQ4_1, rows, kSlots, nullptr};
   size_t bytes = 0;
   for (PackedMatrix* matrix : {&sketch.fine_, &sketch.coarse_, &sketch.norms_}) {
@@ -201,7 +216,7 @@ StatusOr<HeadSketch> HeadSketch::Create(std::span<const std::byte> file, uint32_
 }
 
 void HeadSketch::MeasureSample(std::span<const std::byte> file) {
-  const size_t row_bytes = FileRowBytes(WeightFormat::kQ8_0, cols_);
+  const size_t row_bytes = FileRowBytes(head_format_, cols_);
   const uint32_t stride = std::max(1u, rows_ / kSampleRows);
   std::array<double, kSlots> sums{};
   double count = 0;
@@ -212,19 +227,14 @@ void HeadSketch::MeasureSample(std::span<const std::byte> file) {
   }
   for (uint32_t s = 0; s < kSlots; ++s) {
     const float mean = static_cast<float>(sums[s] / count);
-    typical_[s] = mean > 1e-20f ? mean : 1.0f;
+    typical_[s] = mean > 1e-12f ? mean : 1.0f;
   }
 }
 
 void HeadSketch::TakeRow(const std::byte* file_row, Row* row) const {
   float values[kMaxCols];
-  float* at = values;
-  for (uint32_t b = 0; b < cols_ / kBlockValues; ++b, file_row += kFineFileBytes) {
-    const float scale = HalfAt(file_row);
-    for (uint32_t i = 0; i < kBlockValues; ++i) {
-      *at++ = scale * static_cast<float>(static_cast<int8_t>(file_row[2 + i]));
-    }
-  }
+  DequantizeRow(head_format_, {file_row, FileRowBytes(head_format_, cols_)}, {values, cols_});
+  const size_t coarse_bytes = TraitsOf(coarse_.format).block_bytes;
   Norms squares{};
   float ordered[kBlockValues];
   for (uint32_t b = 0; b < cols_ / kBlockValues; ++b) {
@@ -233,16 +243,17 @@ void HeadSketch::TakeRow(const std::byte* file_row, Row* row) const {
     squares[fine ? kFineNorm : kCoarseNorm] += SumOfSquares(ordered);
     squares[GroupOf(b)] +=
         fine ? WriteFine(ordered, &row->fine[b * kFineFileBytes])
-             : WriteCoarse(ordered,
-                           &row->coarse[(b - kFineColumns / kBlockValues) * kCoarseFileBytes]);
+             : WriteCoarse(coarse_.format, ordered,
+                           &row->coarse[(b - kFineColumns / kBlockValues) * coarse_bytes]);
   }
-  for (uint32_t s = 0; s < kSlots; ++s) row->norms[s] = std::sqrt(squares[s]) * kRoundUp;
+  for (uint32_t s = 0; s < kSlots; ++s)
+    row->norms[s] = std::sqrt(squares[s]) * kRoundUp + kLeastNorm;
 }
 
 bool HeadSketch::BuildPanels(std::span<const std::byte> file, uint32_t panel_begin,
                              uint32_t panel_end) {
-  const size_t row_bytes = FileRowBytes(WeightFormat::kQ8_0, cols_);
-  const size_t coarse_bytes = (cols_ - kFineColumns) / kBlockValues * kCoarseFileBytes;
+  const size_t row_bytes = FileRowBytes(head_format_, cols_);
+  const size_t coarse_bytes = FileRowBytes(coarse_.format, coarse_.cols);
   Row row;
   const size_t fine_bytes = row.fine.size();
   std::vector<std::byte> fine(kPanelRows * fine_bytes), coarse(kPanelRows * coarse_bytes),
@@ -299,7 +310,11 @@ bool HeadSketch::PrepareRow(std::span<const float> h, uint32_t row, uint32_t row
   double exact[kMaxCols], rounded[kMaxCols], difference[kMaxCols];
   float ordered[kMaxCols];
   const std::span<double> all(exact, cols_);
-  RoundTrip(h, all);
+  if (IsQuantized(head_format_)) {
+    RoundTrip(h, all);
+  } else {
+    std::copy(h.begin(), h.end(), exact);
+  }
   const double size = NormOf(all);
   if (!(size > 1e-15 && size < 1e15)) return false;  // NaN too.
   for (uint32_t j = 0; j < cols_; ++j) ordered[j] = static_cast<float>(exact[order_[j]]);
@@ -312,7 +327,7 @@ bool HeadSketch::PrepareRow(std::span<const float> h, uint32_t row, uint32_t row
   for (uint32_t j = 0; j < cols_; ++j) difference[j] = exact[order_[j]] - rounded[j];
 
   // The rounding of both float computations, each at most (blocks + a few) units of 2^-24 of the
-  // sum of the terms' magnitudes.
+  // sum of the terms' magnitudes. A head of floats adds 32 units, and the floats of Q6_K one.
   const double rounding = (cols_ / kBlockValues + 16) * 0x1p-22 * size;
   std::array<float, kSlots> factors{};
   const uint32_t groups = GroupOf(cols_ / kBlockValues - 1) + 1;

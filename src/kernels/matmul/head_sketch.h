@@ -1,17 +1,16 @@
-// HeadSketch: a smaller copy of a Q8_0 output head that bounds every logit from above.
+// HeadSketch: a smaller copy of an output head that bounds every logit from above.
 //
-// The largest logit can be found without reading all rows of the head: a row whose upper bound is
-// below a logit that has been computed cannot win. The sketch stores a smaller copy s of each row w
-// (about 5.1 bits a value) and bounds the difference r = w - s with the Cauchy-Schwarz inequality,
-// block by block:
+// The largest logits can be found without reading all rows of the head: a row whose upper bound is
+// below enough computed logits is not among them. The sketch stores a smaller copy s of each row w,
+// and bounds the difference r = w - s with the Cauchy-Schwarz inequality, block by block:
 //   w.a = s.a' + r.a' + w.(a - a') <= s.a' + sum_b |r_b| |a'_b| + |w| |a - a'|
-// where a is what the head multiplies (the quantized activations) and a' its requantized form. The
+// where a is what the head multiplies (floats or their int8 form) and a' its requantized form. The
 // bound is proven, not estimated: norms are rounded up, and the last term includes the rounding of
 // both float computations. The bounds only decide which rows are read; their logits are computed from
 // the head itself (model/cpu/head_scan.h).
 //
 // Columns are taken in falling order of the weight that the final norm gives them: activations are
-// large there, so the first 64 columns are kept at 8 bits (Q8_0), the others at 4 (Q4_0). The norms
+// large there, so the first 64 columns are kept at 8 bits (Q8_0), the others at 4, 5 or 8. The norms
 // are a third matrix (Q4_1, rounded up) that is multiplied by the norms of a': three products of
 // kernels/matmul/matmul.h add up to the bound, on every instruction set with the same bits.
 // docs/dev/HEAD.md has the reasons. Thread: immutable once built.
@@ -32,13 +31,14 @@ namespace kvasir {
 
 class HeadSketch {
  public:
-  // Whether a head of this kind can have one: Q8_0, 128 to 4096 columns.
+  // Whether a head of this kind can have one: Q6_K or more bits, 128 to 4096 columns.
   static bool Suits(WeightFormat format, uint32_t cols);
 
   // Memory for the sketch of a head in file form [rows, cols], and the order of its columns by
   // |channel_weights| [cols]. Looks at a sample of the rows only. kResourceExhausted without
-  // memory. REQUIRES: Suits(kQ8_0, cols), file.size() == rows * FileRowBytes(kQ8_0, cols).
-  static StatusOr<HeadSketch> Create(std::span<const std::byte> file, uint32_t rows, uint32_t cols,
+  // memory. REQUIRES: Suits(format, cols), file.size() == rows * FileRowBytes(format, cols).
+  static StatusOr<HeadSketch> Create(WeightFormat format, std::span<const std::byte> file,
+                                     uint32_t rows, uint32_t cols,
                                      std::span<const float> channel_weights);
 
   // Builds panels [panel_begin, panel_end). False: a row has values that no bound can be given for
@@ -80,9 +80,10 @@ class HeadSketch {
   uint32_t GroupOf(uint32_t block) const { return block / group_blocks_; }
   void MeasureSample(std::span<const std::byte> file);
 
+  WeightFormat head_format_ = WeightFormat::kQ8_0;
   HugeBuffer buffer_;
   PackedMatrix fine_;    // [rows, 64] Q8_0
-  PackedMatrix coarse_;  // [rows, cols - 64] Q4_0
+  PackedMatrix coarse_;  // [rows, cols - 64] Q4_0, Q5_0 or Q8_0
   PackedMatrix norms_;   // [rows, 32] Q4_1
   size_t panel_bytes_ = 0;
   uint32_t rows_ = 0;

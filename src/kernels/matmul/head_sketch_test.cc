@@ -15,6 +15,7 @@
 #include "base/rng.h"
 #include "kernels/rows/row_ops.h"
 #include "kernels/simd/isa.h"
+#include "kernels/weights/encoder.h"
 #include "kernels/weights/q8_file_for_test.h"
 
 namespace kvasir {
@@ -26,14 +27,13 @@ constexpr float kInf = std::numeric_limits<float>::infinity();
 class Head {
  public:
   Head(std::vector<std::byte> file, uint32_t rows, uint32_t cols,
-       const std::vector<float>& channel_weights)
+       const std::vector<float>& channel_weights, WeightFormat format = WeightFormat::kQ8_0)
       : rows_(rows), cols_(cols), file_(std::move(file)) {
-    const size_t bytes =
-        (rows + kPanelRows - 1) / kPanelRows * PackedPanelBytes(WeightFormat::kQ8_0, cols);
+    const size_t bytes = (rows + kPanelRows - 1) / kPanelRows * PackedPanelBytes(format, cols);
     packed_ = *HugeBuffer::Allocate(bytes);
-    matrix_ = {WeightFormat::kQ8_0, rows, cols, packed_.data()};
-    PackPanels(WeightFormat::kQ8_0, file_, rows, cols, 0, matrix_.panel_count(), packed_.bytes());
-    sketch_.emplace(*HeadSketch::Create(file_, rows, cols, channel_weights));
+    matrix_ = {format, rows, cols, packed_.data()};
+    PackPanels(format, file_, rows, cols, 0, matrix_.panel_count(), packed_.bytes());
+    sketch_.emplace(*HeadSketch::Create(format, file_, rows, cols, channel_weights));
     // In two uneven parts, as threads do.
     const uint32_t middle = matrix_.panel_count() / 3;
     built_ = sketch_->BuildPanels(file_, middle, matrix_.panel_count()) &&
@@ -49,7 +49,9 @@ class Head {
     const uint32_t count = static_cast<uint32_t>(h.size());
     HugeBuffer quantized = *HugeBuffer::Allocate(ActivationBytes(count, cols_));
     HugeBuffer prepared = *HugeBuffer::Allocate(sketch_->PreparedBytes(count));
-    const Activations input{count, cols_, nullptr, quantized.data()};
+    std::vector<float> values;
+    for (const std::vector<float>& row : h) values.insert(values.end(), row.begin(), row.end());
+    const Activations input{count, cols_, values.data(), quantized.data()};
     logits.assign(size_t{count} * rows_, 0.0f);
     bounds.assign(size_t{count} * rows_, 0.0f);
     proven.assign(count, false);
@@ -108,12 +110,14 @@ class HeadSketchTest : public ::testing::Test {
   ~HeadSketchTest() override { SetActiveIsa(SupportedIsas().back()); }
 };
 
-TEST_F(HeadSketchTest, SuitsEightBitHeadsOnly) {
+TEST_F(HeadSketchTest, SuitsHeadsOfSixBitsAndMore) {
   EXPECT_TRUE(HeadSketch::Suits(WeightFormat::kQ8_0, 640));
   EXPECT_TRUE(HeadSketch::Suits(WeightFormat::kQ8_0, 128));
   EXPECT_FALSE(HeadSketch::Suits(WeightFormat::kQ8_0, 64));
   EXPECT_FALSE(HeadSketch::Suits(WeightFormat::kQ8_0, 8192));
-  EXPECT_FALSE(HeadSketch::Suits(WeightFormat::kQ6_K, 640));
+  EXPECT_TRUE(HeadSketch::Suits(WeightFormat::kQ6_K, 512));
+  EXPECT_TRUE(HeadSketch::Suits(WeightFormat::kBF16, 640));
+  EXPECT_FALSE(HeadSketch::Suits(WeightFormat::kQ5_K, 512));
 }
 
 TEST_F(HeadSketchTest, BoundsEveryLogitOnEveryInstructionSet) {
@@ -136,6 +140,33 @@ TEST_F(HeadSketchTest, BoundsEveryLogitOnEveryInstructionSet) {
       ASSERT_EQ(head.Violations(), 0u) << "seed " << seed << " cols " << cols;
       if (isa == SupportedIsas().front()) bounds = head.bounds;
       EXPECT_EQ(bounds, head.bounds) << IsaName(isa);
+    }
+  }
+}
+
+// Each size of the sketch's codes. Row 0 is so small that its squares underflow.
+TEST_F(HeadSketchTest, BoundsTheHeadsOfEveryFormatAndWidth) {
+  using enum WeightFormat;
+  constexpr uint32_t kRows = 50;
+  Rng rng(3);
+  for (const WeightFormat format : {kF32, kF16, kBF16, kQ8_0, kQ6_K}) {
+    for (const uint32_t cols : {256u, 2048u, 4096u}) {
+      SCOPED_TRACE(testing::Message() << TraitsOf(format).name << " " << cols);
+      std::vector<float> values = Normals(rng, size_t{kRows} * cols, 0.03f);
+      for (uint32_t c = 0; c < cols; ++c) values[c] *= 1e-25f;
+      std::vector<std::byte> file(kRows * FileRowBytes(format, cols));
+      EncodeRow(format, values, file);
+      const std::vector<float> weights = ChannelWeights(rng, cols);
+      Head head(std::move(file), kRows, cols, weights, format);
+      ASSERT_TRUE(head.built());
+      std::vector<std::vector<float>> h = {Activation(rng, weights), Activation(rng, weights)};
+      h.emplace_back(values.begin() + cols, values.begin() + 2 * cols);
+      head.Compute(h);
+      EXPECT_EQ(head.proven, std::vector<bool>(h.size(), true));
+      EXPECT_EQ(head.Violations(), 0u);
+      // The third activation is row 1, which no other row's bound may come near.
+      const float* const bounds = &head.bounds[2 * kRows];
+      EXPECT_LT(*std::max_element(bounds + 2, bounds + kRows), head.logits[2 * kRows + 1] / 2);
     }
   }
 }

@@ -35,17 +35,21 @@ Status CpuHead::PrepareScans() {
 
 void CpuHead::Plan() {
   scans_ = scan_.has_value();
+  largest_ = 0;
   slots_.clear();
   sums_wanted_.clear();
   for (const BatchSequence& sequence : step_.batch().sequences) {
     for (size_t i = sequence.logits_begin; i < sequence.tokens.size(); ++i) {
       slots_.push_back(sequence.hidden_only ? kHiddenOnly : projected_rows());
       if (sequence.hidden_only) continue;
-      if (sequence.largest_only != 1) scans_ = false;
+      // A sampler with forbidden tokens reads all logits; a greedy one only if the largest is forbidden.
+      if (sequence.largest_only == 0 || (sequence.largest_only > 1 && sequence.may_read_all))
+        scans_ = false;
+      largest_ = std::max(largest_, sequence.largest_only);
       sums_wanted_.push_back(sequence.wants_log_sums ? 1 : 0);
     }
   }
-  if (projected_rows() > HeadScan::kMaxRows) scans_ = false;
+  scans_ = scans_ && largest_ > 0 && scan_->Plan(projected_rows(), largest_);
 }
 
 bool CpuHead::ReportsOtherRows(const Batch& batch) const {
@@ -100,7 +104,7 @@ void CpuHead::Run(int worker, const BoundPart& last) {
   if (projected_rows() == 0) return step_.EndWork(worker, StepPhase::kHead);
   const Activations input = stream_.Normed(worker, projected_rows());
   if (scans_) {
-    step_.moved(worker).weights += scan_->ArgMaxLogits(input, logits_, config_.vocab_size, worker);
+    step_.moved(worker).weights += scan_->Run(input, largest_, logits_, config_.vocab_size, worker);
     step_.EndWork(worker, StepPhase::kHead);
     return;
   }

@@ -1,6 +1,6 @@
 // CpuHead: the last norm and the product that gives the logits, which it keeps until the next step.
 //
-// If every sequence asks only for its largest logit, and the weights have a sketch of the head, it
+// If every sequence asks only for its largest logits, and the weights have a sketch of the head, it
 // reads only a part of the head (head_scan.h). Thread: as CpuStep.
 #ifndef KVASIR_MODEL_CPU_HEAD_H_
 #define KVASIR_MODEL_CPU_HEAD_H_
@@ -57,7 +57,8 @@ class CpuHead {
   CpuStep& step_;
   CpuStream& stream_;
   std::optional<HeadScan> scan_;
-  bool scans_ = false;  // This step uses scan_.
+  bool scans_ = false;    // This step uses scan_,
+  uint32_t largest_ = 0;  // for so many logits of each row.
   // [logits rows] The place among the projected rows, or kHiddenOnly.
   std::vector<uint32_t> slots_;
   std::vector<uint8_t> sums_wanted_;  // [projected rows] The sequence's wants_log_sums.

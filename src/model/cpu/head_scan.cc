@@ -2,7 +2,9 @@
 
 #include <algorithm>
 #include <cmath>
+#include <functional>
 #include <limits>
+#include <utility>
 
 #include "base/check.h"
 #include "kernels/rows/logits_row.h"
@@ -12,19 +14,20 @@ namespace kvasir {
 namespace {
 
 constexpr float kInfinity = std::numeric_limits<float>::infinity();
-// Bounds of a claim's panels stay in L1 until its largest is found: 64 * 16 floats a row.
+// Bounds of a claim's panels stay in L1 until their tops are found: 64 * 16 floats a row.
 constexpr uint32_t kGrain = 64;
 
+constexpr double kMaxCredit = 4;
+constexpr double kCreditOfRest = 1.0 / 64;  // So scans that never pay cost 1/64 of the head a step.
+
 // Four maxima, so that the compiler may use vectors: this passes over all bounds.
-bool AnyAbove(std::span<const float> x, float limit) {
-  float most[4] = {limit, limit, limit, limit};
-  size_t i = 0;
-  for (; i + 4 <= x.size(); i += 4) {
-    const float* at = x.data() + i;
-    for (size_t j = 0; j < 4; ++j) most[j] = most[j] < at[j] ? at[j] : most[j];
+float TopOfPanel(const float* x, uint32_t count) {
+  if (count < kPanelRows) return *std::max_element(x, x + count);
+  float most[4] = {x[0], x[1], x[2], x[3]};
+  for (size_t i = 4; i < kPanelRows; i += 4) {
+    for (size_t j = 0; j < 4; ++j) most[j] = most[j] < x[i + j] ? x[i + j] : most[j];
   }
-  for (; i < x.size(); ++i) most[0] = most[0] < x[i] ? x[i] : most[0];
-  return std::max(std::max(most[0], most[1]), std::max(most[2], most[3])) > limit;
+  return std::max(std::max(most[0], most[1]), std::max(most[2], most[3]));
 }
 
 }  // namespace
@@ -39,54 +42,65 @@ StatusOr<HeadScan> HeadScan::Create(const PackedMatrix& head, const HeadSketch& 
 HeadScan::HeadScan(const PackedMatrix& head, const HeadSketch& sketch, WorkerTeam& team,
                    float logit_cap)
     : head_(&head), sketch_(&sketch), team_(&team), logit_cap_(logit_cap) {
-  best_.resize(size_t{kMaxRows} * static_cast<size_t>(team.worker_count()));
+  tops_.resize(size_t{kMaxRows} * head.panel_count());
+  selection_.resize(tops_.size());
   below_.resize(kMaxRows);
   proven_.resize(kMaxRows);
+  read_.resize(static_cast<size_t>(team.worker_count()));
 }
 
-void HeadScan::PrepareRow(const Activations& input, uint32_t row) {
-  const std::span<const float> h(input.values + size_t{row} * input.cols, input.cols);
-  proven_[row] = sketch_->PrepareRow(h, row, input.rows, prepared_.data()) ? 1 : 0;
-  // Clear the entries of all workers: on a busy machine, some of them skip this scan.
-  for (size_t i = row; i < best_.size(); i += kMaxRows) best_[i] = {-kInfinity, 0};
+bool HeadScan::Plan(uint32_t rows, uint32_t largest) {
+  uint64_t read = 0;
+  for (uint64_t& bytes : read_) read += std::exchange(bytes, 0);
+  if (read != 0) {
+    const double heads = static_cast<double>(read) / static_cast<double>(PackedBytes(*head_));
+    credits_[kind_] = std::min(credits_[kind_] + 1 - heads, kMaxCredit);
+  }
+  if (rows > kMaxRows || largest > kMaxLargest) return false;
+  kind_ = (rows > 1 ? 2 : 0) + (largest > 1 ? 1 : 0);
+  if (credits_[kind_] >= 0) return true;
+  credits_[kind_] += kCreditOfRest;
+  return false;
 }
 
-std::span<const float> HeadScan::Lanes(const float* row, uint32_t begin, uint32_t end) const {
-  const uint32_t first = begin * kPanelRows;
-  return {row + first, std::min(end * kPanelRows, head_->rows) - first};
+std::span<float> HeadScan::TopsOf(uint32_t row) {
+  return std::span(tops_).subspan(size_t{row} * head_->panel_count(), head_->panel_count());
 }
 
-uint64_t HeadScan::ArgMaxLogits(const Activations& input, float* logits, size_t stride,
-                                int worker) {
+uint64_t HeadScan::Run(const Activations& input, uint32_t largest, float* logits, size_t stride,
+                       int worker) {
   KV_CHECK_LE(input.rows, kMaxRows);
-  team_->For(input.rows, 1, [&](uint32_t begin, uint32_t end) {
-    for (uint32_t row = begin; row < end; ++row) PrepareRow(input, row);
+  KV_CHECK(largest >= 1 && largest <= kMaxLargest);
+  team_->For(input.rows, 1, [&](uint32_t row, uint32_t) {
+    const std::span<const float> h(input.values + size_t{row} * input.cols, input.cols);
+    proven_[row] = sketch_->PrepareRow(h, row, input.rows, prepared_.data()) ? 1 : 0;
   });
-  uint64_t bytes = Bound(input.rows, logits, stride, worker);
-  team_->For(input.rows, 1, [&](uint32_t begin, uint32_t end) {
-    for (uint32_t row = begin; row < end; ++row) FindFloor(input, row);
+  uint64_t bytes = 0;
+  team_->ClaimNear(worker, head_->panel_count(), kGrain, [&](uint32_t begin, uint32_t end) {
+    bytes += Bound(input.rows, begin, end, logits, stride);
   });
-  team_->For(head_->panel_count(), kGrain, [&](uint32_t begin, uint32_t end) {
+  team_->Barrier();
+  team_->For(input.rows, 1,
+             [&](uint32_t row, uint32_t) { bytes += FindFloor(input, row, largest); });
+  team_->Claim(head_->panel_count(), kGrain, [&](uint32_t begin, uint32_t end) {
     bytes += Rescore(input, begin, end, logits, stride);
   });
+  read_[static_cast<size_t>(worker)] += bytes;
+  team_->Barrier();
   return bytes;
 }
 
-uint64_t HeadScan::Bound(uint32_t rows, float* logits, size_t stride, int worker) {
-  Best* const best = &best_[static_cast<size_t>(worker) * kMaxRows];
-  uint64_t panels = 0;
-  team_->For(head_->panel_count(), kGrain, [&](uint32_t begin, uint32_t end) {
-    sketch_->BoundPanels(rows, prepared_.data(), begin, end, logits, stride);
-    panels += end - begin;
-    for (uint32_t row = 0; row < rows; ++row) {
-      const std::span<const float> bounds = Lanes(logits + row * stride, begin, end);
-      const uint32_t index = ArgMax(bounds);
-      if (bounds[index] > best[row].bound) {
-        best[row] = {bounds[index], begin * kPanelRows + index};
-      }
+uint64_t HeadScan::Bound(uint32_t rows, uint32_t begin, uint32_t end, float* logits,
+                         size_t stride) {
+  sketch_->BoundPanels(rows, prepared_.data(), begin, end, logits, stride);
+  for (uint32_t row = 0; row < rows; ++row) {
+    const std::span<float> tops = TopsOf(row);
+    for (uint32_t panel = begin; panel < end; ++panel) {
+      const uint32_t first = panel * kPanelRows;
+      tops[panel] = TopOfPanel(logits + row * stride + first, head_->rows - first);
     }
-  });
-  return panels * sketch_->panel_bytes();
+  }
+  return (end - begin) * sketch_->panel_bytes();
 }
 
 // Values up to this are below `largest` in the end, capped or not. SoftCap is near the true
@@ -103,31 +117,34 @@ float HeadScan::LargestLoser(float largest) const {
   return std::min(std::nextafter(loser, -kInfinity), std::nextafter(largest, -kInfinity));
 }
 
-void HeadScan::FindFloor(const Activations& input, uint32_t row) {
+uint64_t HeadScan::FindFloor(const Activations& input, uint32_t row, uint32_t largest) {
   below_[row] = -kInfinity;
-  if (proven_[row] == 0) return;
-  Best top{-kInfinity, 0};
-  for (size_t i = row; i < best_.size(); i += kMaxRows) {
-    if (best_[i].bound > top.bound) top = best_[i];
+  if (proven_[row] == 0) return 0;
+  const std::span<const float> tops = TopsOf(row);
+  uint32_t panels[kMaxLargest];
+  const uint32_t panel_count =
+      TopK(tops, largest, std::span(selection_).subspan(row * tops.size(), tops.size()), panels);
+  float exact[kMaxLargest * kPanelRows];
+  float* end = exact;
+  for (const uint32_t panel : std::span(panels, panel_count)) {
+    const uint32_t first = panel * kPanelRows;
+    const PackedMatrix one = MatrixRows(*head_, first, std::min(kPanelRows, head_->rows - first));
+    float all_rows[kMaxRows * kPanelRows];
+    MatMulPanels(one, input, 0, 1, Store::kAssign, all_rows, kPanelRows);
+    end = std::copy_n(all_rows + row * kPanelRows, one.rows, end);
   }
-  const uint32_t panel = top.index / kPanelRows;
-  float exact[kMaxRows * kPanelRows];
-  // MatMulPanels addresses outputs by their number in the whole matrix.
-  PackedMatrix one = *head_;
-  one.rows = std::min(kPanelRows, head_->rows - panel * kPanelRows);
-  one.bytes += panel * PackedPanelBytes(head_->format, head_->cols);
-  MatMulPanels(one, input, 0, 1, Store::kAssign, exact, kPanelRows);
-  const std::span<const float> logits(exact + row * kPanelRows, one.rows);
-  const float largest = logits[ArgMax(logits)];
-  if (std::isfinite(largest)) below_[row] = LargestLoser(largest);
+  if (end >= exact + largest && std::all_of(exact, end, [](float x) { return std::isfinite(x); })) {
+    std::nth_element(exact, exact + largest - 1, end, std::greater<>());
+    below_[row] = LargestLoser(exact[largest - 1]);
+  }
+  return panel_count * PackedPanelBytes(head_->format, head_->cols);
 }
 
 uint64_t HeadScan::Rescore(const Activations& input, uint32_t begin, uint32_t end, float* logits,
-                           size_t stride) const {
+                           size_t stride) {
   const auto wanted = [&](uint32_t panel) {
     for (uint32_t row = 0; row < input.rows; ++row) {
-      if (below_[row] == -kInfinity) return true;
-      if (AnyAbove(Lanes(logits + row * stride, panel, panel + 1), below_[row])) return true;
+      if (below_[row] == -kInfinity || TopsOf(row)[panel] > below_[row]) return true;
     }
     return false;
   };
@@ -136,7 +153,12 @@ uint64_t HeadScan::Rescore(const Activations& input, uint32_t begin, uint32_t en
     if (!wanted(from)) continue;
     uint32_t to = from + 1;
     while (to < end && wanted(to)) ++to;
-    MatMulPanels(*head_, input, from, to, Store::kAssign, logits, stride);
+    // As a matrix of their own, so that the product does not prefetch the panels behind them.
+    const uint32_t first = from * kPanelRows;
+    const PackedMatrix run =
+        MatrixRows(*head_, first, std::min(to * kPanelRows, head_->rows) - first);
+    PrefetchMatrix(run);
+    MatMulPanels(run, input, 0, to - from, Store::kAssign, logits + first, stride);
     panels += to - from;
     from = to;  // Panel `to` is not wanted, or it is `end`.
   }

@@ -1,4 +1,4 @@
-// HeadScan against the whole head: the same largest logit, to the bit and to the lowest index among
+// HeadScan against the whole head: the same largest logits, to the bit and to the lowest index among
 // equals, whatever the weights, the batch and the team.
 #include "model/cpu/head_scan.h"
 
@@ -38,7 +38,7 @@ class ScannedHead {
     matrix_.bytes = packed_.data();
     PackPanels(WeightFormat::kQ8_0, file, rows, cols, 0, matrix_.panel_count(), packed_.bytes());
     const std::vector<float> weights(cols, 1.0f);
-    sketch_.emplace(*HeadSketch::Create(file, rows, cols, weights));
+    sketch_.emplace(*HeadSketch::Create(WeightFormat::kQ8_0, file, rows, cols, weights));
     EXPECT_TRUE(sketch_->BuildPanels(file, 0, matrix_.panel_count()));
     scan_.emplace(*HeadScan::Create(matrix_, *sketch_, team_, cap));
   }
@@ -56,7 +56,7 @@ class ScannedHead {
     std::vector<float> logits(h.size() * rows_, 1e30f);  // What an earlier step left.
     std::vector<uint64_t> bytes(static_cast<size_t>(team_.worker_count()));
     team_.RunOn(team_.worker_count() - idle_workers, [&](int worker) {
-      bytes[static_cast<size_t>(worker)] = scan_->ArgMaxLogits(input, logits.data(), rows_, worker);
+      bytes[static_cast<size_t>(worker)] = scan_->Run(input, largest, logits.data(), rows_, worker);
     });
     bytes_read = 0;
     for (const uint64_t count : bytes) bytes_read += count;
@@ -64,6 +64,8 @@ class ScannedHead {
   }
 
   size_t head_bytes() const { return packed_.size(); }
+  bool Plan(uint32_t rows) { return scan_->Plan(rows, largest); }
+  uint32_t largest = 1;
   uint64_t bytes_read = 0;
 
  private:
@@ -80,9 +82,12 @@ class ScannedHead {
     std::vector<Answer> answers;
     for (size_t r = 0; r < count; ++r) {
       const std::span<const float> row(logits.data() + r * rows_, rows_);
-      const uint32_t index = ArgMax(row);
-      const float value = row[index];
-      answers.push_back({index, std::isnan(value) ? 0u : std::bit_cast<uint32_t>(value)});
+      std::vector<uint32_t> scratch(rows_), best(largest);
+      best.resize(TopK(row, largest, scratch, best));
+      for (const uint32_t index : best) {
+        const float value = row[index];
+        answers.push_back({index, std::isnan(value) ? 0u : std::bit_cast<uint32_t>(value)});
+      }
     }
     return answers;
   }
@@ -105,7 +110,7 @@ std::vector<float> Normals(Rng& rng, size_t count, float deviation) {
   return out;
 }
 
-TEST(HeadScanTest, FindsTheLargestLogitOfEveryRow) {
+TEST(HeadScanTest, FindsTheLargestLogitsOfEveryRow) {
   for (const uint64_t seed : TestSeeds(4)) {
     Rng rng(seed);
     const uint32_t rows = static_cast<uint32_t>(rng.Between(1, 5000));
@@ -114,6 +119,8 @@ TEST(HeadScanTest, FindsTheLargestLogitOfEveryRow) {
     const std::vector<float> values = Normals(rng, size_t{rows} * cols, 0.05f);
     ScannedHead head(values, rows, cols, workers);
     for (int step = 0; step < 60; ++step) {
+      head.largest =
+          step % 2 == 0 ? 1 : static_cast<uint32_t>(rng.Between(2, HeadScan::kMaxLargest));
       std::vector<std::vector<float>> h(rng.Between(1, HeadScan::kMaxRows));
       for (std::vector<float>& row : h) {
         row = Normals(rng, cols, 1.0f);
@@ -146,6 +153,9 @@ TEST(HeadScanTest, EqualAndNearlyEqualRowsKeepTheirOrder) {
       std::vector<float> h = Normals(rng, cols, 0.3f);
       for (uint32_t c = 0; c < cols; ++c) h[c] += 20 * original[c];
       ASSERT_EQ(head.Scanned({h}), head.Full({h})) << "seed " << seed;
+      head.largest = 40;
+      ASSERT_EQ(head.Scanned({h}), head.Full({h})) << "seed " << seed;
+      head.largest = 1;
     }
   }
 }
@@ -171,6 +181,9 @@ TEST(HeadScanTest, CappedLogitsTieAndTheFirstWins) {
       const std::vector<Answer> scanned = head.Scanned(h);
       ASSERT_EQ(scanned, head.Full(h)) << "seed " << seed << " step " << step;
       ties += scanned[0].index != plain.Full(h)[0].index;
+      head.largest = 20;
+      ASSERT_EQ(head.Scanned(h), head.Full(h)) << "seed " << seed << " step " << step;
+      head.largest = 1;
     }
   }
   EXPECT_GT(ties, 10);
@@ -201,6 +214,35 @@ TEST(HeadScanTest, ASureAnswerReadsLessThanTheHead) {
   EXPECT_EQ(answer[0].index, 777u);
   EXPECT_EQ(answer, head.Full({h}));
   EXPECT_LT(head.bytes_read, head.head_bytes() * 70 / 100);
+}
+
+TEST(HeadScanTest, AHeadWithFewerRowsThanAreAskedForIsComputedInFull) {
+  Rng rng(5);
+  ScannedHead head(Normals(rng, size_t{20} * 128, 0.05f), 20, 128, 2);
+  head.largest = 21;
+  const std::vector<float> h = Normals(rng, 128, 1.0f);
+  EXPECT_EQ(head.Scanned({h}), head.Full({h}));
+}
+
+TEST(HeadScanTest, AKindOfStepThatReadsMoreThanTheHeadRestsAlone) {
+  Rng rng(6);
+  const uint32_t rows = 2000, cols = 512;
+  const std::vector<float> values = Normals(rng, size_t{rows} * cols, 0.05f);
+  ScannedHead head(values, rows, cols, 2);
+  const std::vector<float> sure(values.begin(), values.begin() + cols);
+  int sampled_scans = 0;
+  for (int step = 0; step < 200; ++step) {
+    head.largest = 1;
+    ASSERT_TRUE(head.Plan(1));
+    head.Scanned({sure});
+    head.largest = 100;
+    if (!head.Plan(1)) continue;
+    head.Scanned({Normals(rng, cols, 1.0f)});
+    ASSERT_GT(head.bytes_read, head.head_bytes());
+    sampled_scans += step >= 50 ? 1 : 0;
+  }
+  EXPECT_GE(sampled_scans, 1);  // It tries again.
+  EXPECT_LE(sampled_scans, 5);
 }
 
 TEST(HeadScanTest, IdleWorkersDoNotChangeWhatIsRead) {
