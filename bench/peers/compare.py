@@ -1,10 +1,14 @@
 #!/usr/bin/env python3
-"""Kvasir beside llama.cpp, llama-server, OpenVINO GenAI and vLLM, as far as they are installed.
+"""Kvasir beside llama-server and its forks, OpenVINO GenAI and vLLM, as far as they are installed.
 
-All engines take turns in each round, so that all find the machine equally busy. The result is a Markdown table of
-medians and of ratios round by round. `./dev bench peers` calls this. The parts:
+All engines get the same requests with random tokens, and take turns in each round, so that all find the machine equally
+busy. The result is a Markdown table of medians and of ratios round by round. `./dev bench peers` calls this.
 
-  model   for each GGUF file: a prompt of 512 tokens, one answer, eight answers (llama-batched-bench)
+A model is a GGUF file, or a name for a released model's layers with random weights (shapes.py). The default is all of
+these: qwen3.5-4b, qwen3.5-35b-a3b, gemma-4-26b-a4b, gpt-oss-20b. Each takes up to 4 GB of temporary files. The parts:
+
+  model   for each model: a prompt of 512 tokens, and 1, 4 and 8 sampled answers (llama-server)
+  long    for each model: that prompt and one answer behind 8,000 and 32,000 cached tokens (llama-server)
   serve   the first file, answers of 48 tokens (llama-server, OpenVINO, vLLM)
             shared   16 requests, 8 at a time, with 600 shared and 40 own tokens; the shared ones are new
             warm     8 more such requests at once
@@ -16,6 +20,7 @@ import argparse
 import contextlib
 import functools
 import importlib.util
+import itertools
 import json
 import os
 import pathlib
@@ -24,11 +29,13 @@ import shlex
 import shutil
 import signal
 import sys
+import tempfile
 import time
 from collections.abc import Callable
 
 import engines
 import report
+import shapes
 from engines import Engine, Request
 
 QUESTIONS = ["Explain how a refrigerator works.", "Write a Python function that merges two sorted lists.",
@@ -46,24 +53,79 @@ def take_turns(measures: dict[str, Measure], rounds: int, results: report.Result
                 print(f"round {turn + 1}, {case}, {name}: {speed:.1f} tokens/s", file=sys.stderr, flush=True)
 
 
-def compare_models(options: argparse.Namespace, results: report.Results) -> None:
-    def measure(run: Callable[[str, int], tuple[float, float, float]], model: str, _turn: int) -> dict[str, float]:
-        cases = [f"{pathlib.Path(model).stem}: {case}" for case in ("prompt of 512", "1 answer", "8 answers")]
-        return dict(zip(cases, run(os.path.abspath(model), options.threads)))
+def started(starts: dict[str, Callable[[], Engine]], stack: contextlib.ExitStack) -> dict[str, Engine]:
+    ready = {}
+    for name, start in starts.items():
+        print(f"starting {name}", file=sys.stderr, flush=True)
+        engine = ready[name] = stack.enter_context(contextlib.closing(start()))
+        engine.wait()
+        engine.speed([{"prompt": list(range(1000 + i, 1040 + i)), "max_tokens": 4} for i in range(2)], 2)
+    return ready
 
-    runs = {"Kvasir": functools.partial(engines.bench_kvasir, os.path.abspath(shutil.which(options.kvasir) or ""))}
-    for name, (folder, *flags) in options.llama.items():
-        if program := shutil.which("llama-batched-bench", path=folder):
-            runs[name] = functools.partial(engines.bench_llama, [os.path.abspath(program), *flags])
-    for model in options.models:
-        take_turns({name: functools.partial(measure, run, model) for name, run in runs.items()}, options.rounds, results)
+
+def random_tokens(source: random.Random, count: int) -> list[int]:
+    return [source.randrange(1000, 30000) for _ in range(count)]
+
+
+def prompt_speed(engine: Engine, cached: list[int], new: list[int]) -> float:
+    return len(new) * engine.speed([{"prompt": cached + new, "max_tokens": 1}], 1)
+
+
+def answer_speed(engine: Engine, prompts: list[list[int]], length: int) -> float:
+    """Only the last token of each prompt may be new. The temperature keeps random weights from repeating a token."""
+    return engine.speed([{"prompt": prompt, "max_tokens": length, "temperature": 100, "top_k": 40, "top_p": 1, "min_p": 0,
+                          "seed": prompt[-1]} for prompt in prompts], len(prompts))
+
+
+def model_round(name: str, engine: Engine, turn: int) -> dict[str, float]:
+    source = random.Random(turn)
+    speeds = {f"{name}: prompt of 512": prompt_speed(engine, [], random_tokens(source, 512))}
+    for count, case in ((1, "1 answer"), (4, "4 answers"), (8, "8 answers")):
+        prompts = [random_tokens(source, 1) for _ in range(count)]
+        speeds[f"{name}: {case}"] = answer_speed(engine, prompts, 48 if count == 1 else 24)
+    return speeds
+
+
+def compare_depths(name: str, ready: dict[str, Engine], options: argparse.Namespace, results: report.Results) -> None:
+    """The text only grows, because a model with recurrent layers may have no state for an earlier token."""
+    text = random_tokens(random.Random(0), max(options.depths) + 513 * options.rounds)
+
+    def prompt(depth: int, engine: Engine, turn: int) -> dict[str, float]:
+        start = depth + 512 * turn
+        return {f"{name}: prompt behind {depth:,}": prompt_speed(engine, text[:start], text[start:start + 512])}
+
+    def answer(depth: int, engine: Engine, turn: int) -> dict[str, float]:
+        return {f"{name}: answer behind {depth:,}": answer_speed(engine, [text[:depth + 512 * options.rounds + turn + 1]], 48)}
+
+    for depth in sorted(options.depths):
+        for engine in ready.values():
+            prompt_speed(engine, [], text[:depth])
+        for measure in (prompt, answer):
+            take_turns({who: functools.partial(measure, depth, engine) for who, engine in ready.items()}, options.rounds, results)
+
+
+def compare_model(model: str, options: argparse.Namespace, results: report.Results, long: bool) -> None:
+    context, slots = (max(options.depths) + 513 * options.rounds + 256, 1) if long else (1024, 8)
+    name = model if model in shapes.PERIODS else pathlib.Path(model).stem
+    with contextlib.ExitStack() as stack:
+        if model in shapes.PERIODS:
+            model = os.path.join(stack.enter_context(tempfile.TemporaryDirectory()), f"{name}.gguf")
+            shapes.write(name, pathlib.Path(model))
+        starts: dict[str, Callable[[], Engine]] = {
+            "Kvasir": functools.partial(engines.kvasir, options.kvasir, model, options.threads, None, context)}
+        for peer, command in options.llama.items():
+            # Copying each finished request to the peer's cache in memory would count as its time.
+            starts[peer] = functools.partial(engines.llama_server, [*command, "--cache-ram", "0"], model, options.threads,
+                                             None, context, slots)
+        ready = started(starts, stack)
+        if long:
+            compare_depths(name, ready, options, results)
+        else:
+            take_turns({who: functools.partial(model_round, name, engine) for who, engine in ready.items()}, options.rounds, results)
 
 
 def serve_round(engine: Engine, turn: int) -> dict[str, float]:
-    source = random.Random(turn)
-
-    def tokens(count: int) -> list[int]:
-        return [source.randrange(1000, 30000) for _ in range(count)]
+    tokens = functools.partial(random_tokens, random.Random(turn))
 
     def speed(prompts: list[list[int]], at_once: int) -> float:
         return engine.speed([{"prompt": prompt, "max_tokens": 48, "temperature": 0} for prompt in prompts], at_once)
@@ -84,26 +146,19 @@ def draft_round(engine: Engine, turn: int) -> dict[str, float]:
 def compare_servers(options: argparse.Namespace, results: report.Results, draft: bool) -> None:
     model, threads = options.models[0], options.threads
     starts: dict[str, Callable[[], Engine]] = {
-        "Kvasir": lambda: engines.kvasir(options.kvasir, model, threads, options.draft if draft else None)}
+        "Kvasir": lambda: engines.kvasir(options.kvasir, model, threads, options.draft if draft else None, 2048)}
     if draft:
-        starts["Kvasir without a draft"] = lambda: engines.kvasir(options.kvasir, model, threads, None)
-    for folder, *_ in options.llama.values():
-        if program := shutil.which("llama-server", path=folder):
-            starts.setdefault("llama-server", functools.partial(engines.llama_server, program, model, threads,
-                                                                options.draft if draft else None))
+        starts["Kvasir without a draft"] = lambda: engines.kvasir(options.kvasir, model, threads, None, 2048)
+    for command in list(options.llama.values())[:1]:
+        starts["llama-server"] = functools.partial(engines.llama_server, command, model, threads,
+                                                   options.draft if draft else None, 1024, 8)
     if not draft and options.openvino and options.openvino_model:
         starts["OpenVINO"] = lambda: engines.OpenVino(options.openvino, options.openvino_model, threads)
     if not draft and options.vllm and options.vllm_model:
         starts["vLLM"] = lambda: engines.vllm(options.vllm, options.vllm_model, threads, shlex.split(options.vllm_options))
     with contextlib.ExitStack() as stack:
-        measures: dict[str, Measure] = {}
-        for name, start in starts.items():
-            print(f"starting {name}", file=sys.stderr, flush=True)
-            engine = stack.enter_context(contextlib.closing(start()))
-            engine.wait()
-            engine.speed([{"prompt": list(range(1000 + i, 1040 + i)), "max_tokens": 4} for i in range(2)], 2)
-            measures[name] = functools.partial(draft_round if draft else serve_round, engine)
-        take_turns(measures, options.rounds, results)
+        take_turns({name: functools.partial(draft_round if draft else serve_round, engine)
+                    for name, engine in started(starts, stack).items()}, options.rounds, results)
 
 
 def read_options() -> argparse.Namespace:
@@ -111,47 +166,63 @@ def read_options() -> argparse.Namespace:
         return sys.executable if importlib.util.find_spec(package) else None
 
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("models", nargs="+", metavar="MODEL.gguf")
+    parser.add_argument("models", nargs="*", default=list(shapes.PERIODS), metavar="MODEL")
     parser.add_argument("--kvasir", default="build/release/kvasir", metavar="PROGRAM", help="the program to measure")
     parser.add_argument("--draft", metavar="MODEL.gguf", help="a small model with the vocabulary of the first one")
     parser.add_argument("--llama", action="append", default=[], metavar="NAME=FOLDER[ OPTION...]",
-                        help="the programs of llama.cpp or of a fork; may be repeated (default: those in PATH)")
+                        help="the llama-server of llama.cpp or of a fork; may be repeated (default: the one in PATH)")
     parser.add_argument("--openvino", default=python_with("openvino_genai"), metavar="PYTHON",
                         help="a Python that has openvino-genai")
     parser.add_argument("--openvino-model", metavar="FOLDER", help="the first model, from `optimum-cli export openvino`")
     parser.add_argument("--vllm", default=python_with("vllm"), metavar="PYTHON", help="a Python that has vllm")
     parser.add_argument("--vllm-model", metavar="FOLDER", help="the first model, as the hub has it")
     parser.add_argument("--vllm-options", default="", metavar="TEXT", help="for example '--dtype float32' without AVX-512")
-    parser.add_argument("--parts", nargs="+", choices=["model", "serve", "draft"], default=["model", "serve", "draft"])
+    parser.add_argument("--parts", nargs="+", choices=["model", "long", "serve", "draft"],
+                        help="default: model, and with a GGUF file also serve and draft")
+    parser.add_argument("--depths", nargs="+", type=int, default=[8000, 32000], metavar="N", help="cached tokens of `long`")
     parser.add_argument("--threads", type=int, default=len(os.sched_getaffinity(0)), help="for every engine")
     parser.add_argument("--rounds", type=int, default=3, help="how often each engine runs each case (3)")
     parser.add_argument("--json", type=pathlib.Path, metavar="FILE",
                         help="every round's figures. Cases that the file has and this run does not measure are kept")
     parser.add_argument("--chart", type=pathlib.Path, metavar="FILE.svg", help="the ratios to the best peer")
     options = parser.parse_args()
-    for path in (*options.models, options.draft, options.openvino_model, options.vllm_model):
-        if path and not os.path.exists(path):
+    def existing(path: str) -> str:
+        if not os.path.exists(path):
             parser.error(f"{path} does not exist")
-    for program in (options.kvasir, options.openvino, options.vllm):
-        if program and not shutil.which(program):
-            parser.error(f"{program} is no program")
-    if min(options.rounds, options.threads) < 1:
-        parser.error("--rounds and --threads must be at least 1")
+        return os.path.abspath(path)
+
+    options.models = [model if model in shapes.PERIODS else existing(model) for model in options.models]
+    for key in ("draft", "openvino_model", "vllm_model"):
+        setattr(options, key, getattr(options, key) and existing(getattr(options, key)))
+    for key in ("kvasir", "openvino", "vllm"):
+        if given := getattr(options, key):
+            setattr(options, key, os.path.abspath(shutil.which(given) or parser.error(f"{given} is no program")))
+    has_file = options.models[0] not in shapes.PERIODS
+    options.parts = options.parts or (["model", "serve", "draft"] if has_file else ["model"])
+    if not has_file and {"serve", "draft"} & set(options.parts):
+        parser.error("the parts `serve` and `draft` need a GGUF file as the first model")
+    if min(options.rounds, options.threads, *options.depths) < 1:
+        parser.error("--rounds, --threads and --depths must be at least 1")
+    for depth, deeper in itertools.pairwise(sorted(options.depths)):
+        if "long" in options.parts and depth + 513 * options.rounds >= deeper:
+            parser.error(f"each round adds 513 tokens to the {depth}, so the next of --depths must be more than {deeper}")
     if options.parts == ["draft"] and not options.draft:
         parser.error("the part `draft` needs --draft")
     for peer, python, folder in (("openvino", options.openvino, options.openvino_model),
                                  ("vllm", options.vllm, options.vllm_model)):
-        if not python or not folder:
+        if "serve" in options.parts and not (python and folder):
             print(f"left out: {peer}, which needs --{peer} and --{peer}-model", file=sys.stderr)
     try:
         options.earlier = json.loads(options.json.read_text()) if options.json and options.json.exists() else {}
     except ValueError as error:
         parser.error(f"{options.json} is not from an earlier run ({error}); name another file")
-    builds = {name: shlex.split(rest) for name, _, rest in (text.partition("=") for text in options.llama)}
-    for name, words in builds.items():
-        if not words or not os.path.isdir(words[0]):
-            parser.error(f"--llama {name}: write NAME=FOLDER, with the folder that has llama-batched-bench")
-    options.llama = builds or {"llama.cpp": [os.environ.get("PATH", "")]}
+    options.llama = {name: shlex.split(rest) for name, _, rest in (text.partition("=") for text in options.llama)}
+    for name, words in options.llama.items():
+        if not words or not (program := shutil.which("llama-server", path=words[0])):
+            parser.error(f"--llama {name}: write NAME=FOLDER, with the folder that has llama-server")
+        words[0] = os.path.abspath(program)
+    if not options.llama and (program := shutil.which("llama-server")):
+        options.llama = {"llama.cpp": [os.path.abspath(program)]}
     return options
 
 
@@ -161,8 +232,9 @@ def main() -> None:
     results: report.Results = options.earlier
     for part in options.parts:
         found: report.Results = {}
-        if part == "model":
-            compare_models(options, found)
+        if part in ("model", "long"):
+            for model in options.models:
+                compare_model(model, options, found, long=part == "long")
         elif part == "serve" or options.draft:
             compare_servers(options, found, draft=part == "draft")
         results.update(found)

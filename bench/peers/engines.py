@@ -21,42 +21,14 @@ PRIVATE = {"DO_NOT_TRACK": "1", "VLLM_NO_USAGE_STATS": "1", "OPENVINO_TELEMETRY_
 PATIENCE_S = 1200  # vLLM compiles the model at its start.
 
 
-def output_of(*command: object) -> str:
-    """Paths must be absolute: the program runs in a temporary folder, because some write a log where they run."""
-    with tempfile.TemporaryDirectory() as folder:
-        done = subprocess.run(list(map(str, command)), cwd=folder, capture_output=True, text=True, check=False)
-    if done.returncode != 0:
-        sys.exit(f"{command[0]} ended with {done.returncode}:\n{done.stderr[-2000:]}")
-    return done.stdout + done.stderr
-
-
-def bench_kvasir(program: str, model: str, threads: int) -> tuple[float, float, float]:
-    """Tokens a second of a prompt, of one answer and of eight."""
-    text = output_of(program, "bench", "model", model, "--threads", threads, "-p", 512, "-b", "1,8", "--context", 16,
-                     "-n", 24, "-r", 1, "--json")
-    result = json.JSONDecoder().raw_decode(text)[0]
-    one, eight = (row["decode_tok_s"] for row in result["decode"])
-    return result["prefill_tok_s"], one, eight
-
-
-def bench_llama(command: list[str], model: str, threads: int) -> tuple[float, float, float]:
-    """As bench_kvasir."""
-    def rows(prompt: int, answer: int, batches: str) -> list[list[str]]:
-        text = output_of(*command, "-m", model, "-t", threads, "-fa", "on", "-c", 1024, "-npp", prompt, "-ntg", answer,
-                         "-npl", batches)
-        cells = (line.replace(" ", "").split("|") for line in text.splitlines())
-        return [row for row in cells if row[:3] == ["", str(prompt), str(answer)]]
-
-    one, eight = (float(row[8]) for row in rows(16, 24, "1,8"))
-    return float(rows(512, 1, "1")[0][6]), one, eight
-
-
 class Engine:
-    """A group of processes that answers requests."""
+    """A group of processes that answers requests. Paths in its command must be absolute."""
 
     def __init__(self, command: list[object], variables: dict[str, str] | None = None, piped: bool = False) -> None:
         self.log = tempfile.TemporaryFile()
-        self.process = subprocess.Popen(list(map(str, command)), env={**os.environ, **PRIVATE, **(variables or {})},
+        self.folder = tempfile.TemporaryDirectory()  # Some engines write a log where they run.
+        self.process = subprocess.Popen(list(map(str, command)), cwd=self.folder.name,
+                                        env={**os.environ, **PRIVATE, **(variables or {})},
                                         stdin=subprocess.PIPE, stdout=subprocess.PIPE if piped else self.log,
                                         stderr=self.log, text=True, start_new_session=True)
 
@@ -85,6 +57,7 @@ class Engine:
                 os.killpg(self.process.pid, how)
                 self.process.wait(15)
         self.log.close()
+        self.folder.cleanup()
 
 
 class Server(Engine):
@@ -118,14 +91,14 @@ class Server(Engine):
             return list(pool.map(self.length, requests))
 
 
-def kvasir(program: str, model: str, threads: int, draft: str | None) -> Server:
+def kvasir(program: str, model: str, threads: int, draft: str | None, context: int) -> Server:
     # Random prompts make a model repeat itself, which guesses from repeated text would exploit.
-    return Server([program, "serve", model, "--threads", threads, "--kv-disk", "off", "--kv-memory", "1G", "--ctx", 2048,
+    return Server([program, "serve", model, "--threads", threads, "--kv-disk", "off", "--kv-memory", "2G", "--ctx", context,
                    *(["--draft", draft] if draft else ["--speculate", "off"])])
 
 
-def llama_server(program: str, model: str, threads: int, draft: str | None) -> Server:
-    return Server([program, "-m", model, "-t", threads, "-fa", "on", "-c", 8192, "-np", 8,
+def llama_server(command: list[str], model: str, threads: int, draft: str | None, context: int, slots: int) -> Server:
+    return Server([*command, "-m", model, "-t", threads, "-fa", "on", "-c", context * slots, "-np", slots,
                    *(["-md", draft, "--spec-type", "draft-simple"] if draft else [])])
 
 
@@ -144,7 +117,8 @@ class OpenVino(Engine):
     """It is called directly and makes no text, which favours it a little."""
 
     def __init__(self, python: str, folder: str, threads: int) -> None:
-        super().__init__([python, pathlib.Path(__file__).with_name("openvino_worker.py"), folder, threads], piped=True)
+        super().__init__([python, pathlib.Path(__file__).resolve().with_name("openvino_worker.py"), folder, threads],
+                         piped=True)
 
     def lengths(self, requests: list[Request], at_once: int) -> list[int]:
         with contextlib.suppress(BrokenPipeError):

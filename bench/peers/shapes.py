@@ -1,0 +1,217 @@
+#!/usr/bin/env python3
+"""Writes a GGUF file with a released model's layers at their real sizes, and random weights.
+
+usage: shapes.py NAME FILE.gguf
+
+The four plain names have one period of the model's layers and 49,152 tokens, so that they load in seconds. Types are
+mixed as in Q4_K_M and in gpt-oss's own files. Random routers spread tokens over the experts more evenly than trained ones.
+The names with -mtp have the real vocabulary and an MTP layer, for `kvasir bench model --guessing`.
+"""
+
+import array
+import dataclasses
+import functools
+import math
+import pathlib
+import random
+import struct
+import sys
+from collections.abc import Callable
+from typing import Any
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "tools"))
+import gguf_file
+from gguf_file import BOOL, F32, I32, STRING, U32
+
+SMALL_VOCABULARY = 49152
+
+
+@dataclasses.dataclass(frozen=True)
+class Type:
+    """`scales` are bytes at places in each block. With random codes, they give weights of about 0.02 around zero."""
+
+    number: int
+    block_values: int
+    block_bytes: int
+    scales: tuple[tuple[int, bytes], ...] = ()
+
+
+FLOAT = Type(0, 1, 4)
+Q5_0 = Type(6, 32, 22, ((0, struct.pack("<e", 2e-3)),))
+Q8_0 = Type(8, 32, 34, ((0, struct.pack("<e", 3e-4)),))
+Q4_K = Type(12, 256, 144, ((0, struct.pack("<ee", 6e-5, 4.5e-4)),))
+Q6_K = Type(14, 256, 210, ((208, struct.pack("<e", 1.5e-5)),))
+MXFP4 = Type(39, 32, 17, ((0, bytes([120])),))
+
+
+@dataclasses.dataclass(frozen=True)
+class Tensor:
+    type: Type
+    dims: tuple[int, ...]  # The columns come first.
+    mean: float = 0.0
+    deviation: float = 0.02
+
+    def size(self) -> int:
+        return math.prod(self.dims) // self.type.block_values * self.type.block_bytes
+
+    def data(self, source: random.Random) -> bytes:
+        if self.type == FLOAT:
+            return array.array("f", (source.gauss(self.mean, self.deviation) for _ in range(self.size() // 4))).tobytes()
+        blocks, piece = bytearray(), 1 << 24
+        while len(blocks) < self.size():
+            blocks += source.randbytes(min(piece, self.size() - len(blocks)))
+        step = self.type.block_bytes
+        for first, scale in self.type.scales:
+            for place, byte in enumerate(scale, first):
+                blocks[place::step] = bytes([byte]) * (self.size() // step)
+        return bytes(blocks)
+
+
+Tensors = dict[str, Tensor]
+
+
+@dataclasses.dataclass
+class Model:
+    architecture: str
+    settings: dict[str, Any]
+    layers: list[Tensors]
+    others: Tensors = dataclasses.field(default_factory=dict)
+    vocabulary: int = SMALL_VOCABULARY
+
+
+def weights(**matrices: tuple[Any, ...]) -> Tensors:
+    """Each matrix is its type and its dimensions."""
+    return {f"{name}.weight": Tensor(kind, tuple(dims)) for name, (kind, *dims) in matrices.items()}
+
+
+def norms(size: int, *names: str, mean: float = 1.0) -> Tensors:
+    return {f"{name}.weight": Tensor(FLOAT, (size,), mean) for name in names}
+
+
+def qwen35_layer(index: int, width: int, kv_heads: int, has_experts: bool) -> Tensors:
+    finer = Q6_K if index % 2 else Q4_K
+    layer = norms(width, "attn_norm", "post_attention_norm")
+    if index % 4 == 3:
+        layer |= norms(256, "attn_q_norm", "attn_k_norm") | weights(
+            attn_q=(Q4_K, width, 8192), attn_k=(Q4_K, width, 256 * kv_heads), attn_v=(Q6_K, width, 256 * kv_heads),
+            attn_output=(Q4_K, 4096, width))
+    else:
+        layer |= norms(128, "ssm_norm") | weights(
+            attn_qkv=(finer, width, 8192), attn_gate=(Q4_K, width, 4096), ssm_alpha=(Q8_0, width, 32),
+            ssm_beta=(Q8_0, width, 32), ssm_out=(Q4_K, 4096, width))
+        layer |= {"ssm_a": Tensor(FLOAT, (32,), -0.1), "ssm_dt.bias": Tensor(FLOAT, (32,)),
+                  "ssm_conv1d.weight": Tensor(FLOAT, (4, 8192), deviation=0.5)}
+    if not has_experts:
+        return layer | weights(ffn_gate=(Q4_K, width, 9216), ffn_up=(Q4_K, width, 9216), ffn_down=(finer, 9216, width))
+    return layer | weights(
+        ffn_gate_inp=(FLOAT, width, 256), ffn_gate_inp_shexp=(FLOAT, width), ffn_gate_exps=(Q4_K, width, 512, 256),
+        ffn_up_exps=(Q4_K, width, 512, 256), ffn_down_exps=(finer, 512, width, 256), ffn_gate_shexp=(Q4_K, width, 512),
+        ffn_up_shexp=(Q4_K, width, 512), ffn_down_shexp=(finer, 512, width))
+
+
+def qwen35(has_experts: bool, layer_count: int = 4, has_mtp: bool = False) -> Model:
+    width, kv_heads = (2048, 2) if has_experts else (2560, 4)
+    model = Model("qwen35moe" if has_experts else "qwen35", {
+        "embedding_length": width, "feed_forward_length": 512 if has_experts else 9216, "attention.head_count": 16,
+        "attention.head_count_kv": kv_heads, "attention.key_length": 256, "attention.value_length": 256,
+        "full_attention_interval": 4, "rope.freq_base": 1e7, "rope.dimension_count": 64,
+        "rope.dimension_sections": [11, 11, 10, 0], "ssm.conv_kernel": 4, "ssm.state_size": 128, "ssm.group_count": 16,
+        "ssm.time_step_rank": 32, "ssm.inner_size": 4096,
+    }, [qwen35_layer(i, width, kv_heads, has_experts) for i in range(layer_count)])
+    if has_experts:
+        model.settings |= {"expert_count": 256, "expert_used_count": 8, "expert_feed_forward_length": 512,
+                           "expert_shared_feed_forward_length": 512}
+    if has_mtp:
+        model.vocabulary = 248320
+        model.settings["nextn_predict_layers"] = 1
+        model.layers.append(model.layers[3] | norms(width, "nextn.enorm", "nextn.hnorm", "nextn.shared_head_norm")
+                            | {"nextn.eh_proj.weight": Tensor(Q8_0, (2 * width, width))})
+    return model
+
+
+def gemma4() -> Model:
+    width = 2816
+
+    def layer(index: int) -> Tensors:
+        head, kv_heads = (512, 2) if index == 5 else (256, 8)
+        down = Q8_0 if index % 2 else Q5_0
+        values = {} if index == 5 else weights(attn_v=(Q6_K, width, head * kv_heads))
+        return (norms(width, "attn_norm", "post_attention_norm", "ffn_norm", "pre_ffw_norm_2", "post_ffw_norm",
+                      "post_ffw_norm_1", "post_ffw_norm_2")
+                | norms(head, "attn_q_norm", "attn_k_norm", mean=0.3) | norms(1, "layer_output_scale") | values
+                | weights(attn_q=(Q4_K, width, 16 * head), attn_k=(Q4_K, width, head * kv_heads),
+                          attn_output=(Q4_K, 16 * head, width), ffn_gate=(Q4_K, width, 2112), ffn_up=(Q4_K, width, 2112),
+                          ffn_down=(down, 2112, width), ffn_gate_inp=(FLOAT, width, 128),
+                          ffn_gate_up_exps=(Q4_K, width, 1408, 128), ffn_down_exps=(down, 704, width, 128))
+                | {"ffn_gate_inp.scale": Tensor(FLOAT, (width,), 1.0), "ffn_down_exps.scale": Tensor(FLOAT, (128,), 1.0)})
+
+    return Model("gemma4", {
+        "embedding_length": width, "embedding_length_per_layer_input": 0, "feed_forward_length": 2112,
+        "expert_count": 128, "expert_used_count": 8, "expert_feed_forward_length": 704, "final_logit_softcapping": 30.0,
+        "attention.head_count": 16, "attention.head_count_kv": [8] * 5 + [2], "attention.shared_kv_layers": 0,
+        "attention.sliding_window": 1024, "attention.sliding_window_pattern": [True] * 5 + [False],
+        "attention.key_length": 512, "attention.value_length": 512, "rope.dimension_count": 512, "rope.freq_base": 1e6,
+        "attention.key_length_swa": 256, "attention.value_length_swa": 256, "rope.dimension_count_swa": 256,
+        "rope.freq_base_swa": 1e4,
+    }, [layer(i) for i in range(6)], {"rope_freqs.weight": Tensor(FLOAT, (256,), 1.0, 0.0)})
+
+
+def gpt_oss() -> Model:
+    width = 2880
+    layer = norms(width, "attn_norm", "post_attention_norm") | weights(
+        attn_q=(Q8_0, width, 4096), attn_k=(Q8_0, width, 512), attn_v=(Q8_0, width, 512), attn_output=(Q8_0, 4096, width),
+        ffn_gate_inp=(FLOAT, width, 32), ffn_gate_exps=(MXFP4, width, width, 32), ffn_up_exps=(MXFP4, width, width, 32),
+        ffn_down_exps=(MXFP4, width, width, 32))
+    biases = {name.replace(".weight", ".bias"): Tensor(FLOAT, tensor.dims[1:])
+              for name, tensor in layer.items() if len(tensor.dims) > 1}
+    return Model("gpt-oss", {
+        "embedding_length": width, "feed_forward_length": width, "expert_count": 32, "expert_used_count": 4,
+        "expert_feed_forward_length": width, "attention.head_count": 64, "attention.head_count_kv": 8,
+        "attention.key_length": 64, "attention.value_length": 64, "attention.sliding_window": 128, "rope.freq_base": 150000.0,
+        "rope.scaling.type": "yarn", "rope.scaling.factor": 32.0, "rope.scaling.original_context_length": 4096,
+    }, [layer | biases | weights(attn_sinks=(FLOAT, 64))] * 4, weights(output=(Q8_0, width, SMALL_VOCABULARY)))
+
+
+PERIODS: dict[str, Callable[[], Model]] = {
+    "qwen3.5-4b": functools.partial(qwen35, False), "qwen3.5-35b-a3b": functools.partial(qwen35, True),
+    "gemma-4-26b-a4b": gemma4, "gpt-oss-20b": gpt_oss}
+# The model with experts has 12 of its 40 layers, which take 7 GB.
+SHAPES = PERIODS | {"qwen3.5-4b-mtp": functools.partial(qwen35, False, 32, True),
+                    "qwen3.5-35b-a3b-mtp": functools.partial(qwen35, True, 12, True)}
+
+
+def field(key: str, value: Any) -> bytes:
+    kinds = {bool: BOOL, int: I32 if isinstance(value, list) else U32, float: F32, str: STRING}
+    return gguf_file.field(key, kinds[type(value[0] if isinstance(value, list) else value)], value)
+
+
+def made_up_tokenizer(size: int) -> dict[str, Any]:
+    tokens = ["<unk>", "<s>", "</s>", *(f"<0x{byte:02X}>" for byte in range(256))]
+    types = [2, 3, 3] + [6] * 256
+    return {"model": "llama", "tokens": tokens + [f"\u2581{i}" for i in range(len(tokens), size)], "scores": [0.0] * size,
+            "token_type": types + [1] * (size - len(types)), "unknown_token_id": 0, "bos_token_id": 1, "eos_token_id": 2}
+
+
+def write(name: str, path: pathlib.Path) -> None:
+    model = SHAPES[name]()
+    width = model.settings["embedding_length"]
+    tensors = model.others | norms(width, "output_norm") | weights(
+        token_embd=(Q8_0 if width % Q6_K.block_values else Q6_K, width, model.vocabulary))
+    for index, layer in enumerate(model.layers):
+        tensors |= {f"blk.{index}.{role}": tensor for role, tensor in layer.items()}
+    settings = model.settings | {"block_count": len(model.layers), "context_length": 131072,
+                                 "attention.layer_norm_rms_epsilon": 1e-6}
+    fields = [field("general.architecture", model.architecture),
+              *(field(f"{model.architecture}.{key}", value) for key, value in settings.items()),
+              *(field(f"tokenizer.ggml.{key}", value) for key, value in made_up_tokenizer(model.vocabulary).items())]
+    source = random.Random(1)
+    with path.open("wb") as file:
+        file.write(gguf_file.header(fields, [(key, one.dims, one.type.number, one.size()) for key, one in tensors.items()]))
+        for tensor in tensors.values():
+            file.write(gguf_file.padded(tensor.data(source)))
+
+
+if __name__ == "__main__":
+    if len(sys.argv) != 3 or sys.argv[1] not in SHAPES:
+        sys.exit(f"{__doc__}\nnames: {', '.join(SHAPES)}")
+    write(sys.argv[1], pathlib.Path(sys.argv[2]))
