@@ -73,7 +73,7 @@ def prompt_speed(engine: Engine, cached: list[int], new: list[int]) -> float:
 
 def answer_speed(engine: Engine, prompts: list[list[int]], length: int) -> float:
     """Only the last token of each prompt may be new. The temperature keeps random weights from repeating a token."""
-    return engine.speed([{"prompt": prompt, "max_tokens": length, "temperature": 100, "top_k": 40, "top_p": 1, "min_p": 0,
+    return engine.speed([{"prompt": prompt, "max_tokens": length, "temperature": 2, "top_k": 40, "top_p": 1, "min_p": 0,
                           "seed": prompt[-1]} for prompt in prompts], len(prompts))
 
 
@@ -95,7 +95,9 @@ def compare_depths(name: str, ready: dict[str, Engine], options: argparse.Namesp
         return {f"{name}: prompt behind {depth:,}": prompt_speed(engine, text[:start], text[start:start + 512])}
 
     def answer(depth: int, engine: Engine, turn: int) -> dict[str, float]:
-        return {f"{name}: answer behind {depth:,}": answer_speed(engine, [text[:depth + 512 * options.rounds + turn + 1]], 48)}
+        seconds = 48 / answer_speed(engine, [text[:depth + 512 * options.rounds + turn + 1]], 48)
+        # A peer may go back to an earlier state and compute some of the prompt again. That does not count against it.
+        return {f"{name}: answer behind {depth:,}": 48 / (seconds - engine.prompt_seconds)}
 
     for depth in sorted(options.depths):
         for engine in ready.values():

@@ -25,6 +25,7 @@ class Engine:
     """A group of processes that answers requests. Paths in its command must be absolute."""
 
     def __init__(self, command: list[object], variables: dict[str, str] | None = None, piped: bool = False) -> None:
+        self.prompt_seconds = 0.0  # The last request's time for its prompt, if the engine says it.
         self.log = tempfile.TemporaryFile()
         self.folder = tempfile.TemporaryDirectory()  # Some engines write a log where they run.
         self.process = subprocess.Popen(list(map(str, command)), cwd=self.folder.name,
@@ -82,7 +83,9 @@ class Server(Engine):
         try:
             with self.http.open(urllib.request.Request(self.url + path, body, {"Content-Type": "application/json"}),
                                 timeout=PATIENCE_S) as reply:
-                return int(json.load(reply)["usage"]["completion_tokens"])
+                answer = json.load(reply)
+            self.prompt_seconds = answer.get("timings", {}).get("prompt_ms", 0) / 1000
+            return int(answer["usage"]["completion_tokens"])
         except urllib.error.HTTPError as error:
             self.fail(f"answered {error.code}: {error.read()[:500]!r}")
 

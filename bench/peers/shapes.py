@@ -24,6 +24,7 @@ import gguf_file
 from gguf_file import BOOL, F32, I32, STRING, U32
 
 SMALL_VOCABULARY = 49152
+FIRST_WORD = 259  # Control tokens and bytes come before it.
 
 
 @dataclasses.dataclass(frozen=True)
@@ -188,14 +189,15 @@ def field(key: str, value: Any) -> bytes:
 def made_up_tokenizer(size: int) -> dict[str, Any]:
     tokens = ["<unk>", "<s>", "</s>", *(f"<0x{byte:02X}>" for byte in range(256))]
     types = [2, 3, 3] + [6] * 256
-    return {"model": "llama", "tokens": tokens + [f"\u2581{i}" for i in range(len(tokens), size)], "scores": [0.0] * size,
+    return {"model": "llama", "tokens": tokens + [f"\u2581{i}" for i in range(FIRST_WORD, size)], "scores": [0.0] * size,
             "token_type": types + [1] * (size - len(types)), "unknown_token_id": 0, "bos_token_id": 1, "eos_token_id": 2}
 
 
 def write(name: str, path: pathlib.Path) -> None:
     model = SHAPES[name]()
     width = model.settings["embedding_length"]
-    tensors = model.others | norms(width, "output_norm") | weights(
+    # Small logits keep sampled tokens varied. With a tied head, Gemma would otherwise repeat its last one.
+    tensors = model.others | norms(width, "output_norm", mean=0.1) | weights(
         token_embd=(Q8_0 if width % Q6_K.block_values else Q6_K, width, model.vocabulary))
     for index, layer in enumerate(model.layers):
         tensors |= {f"blk.{index}.{role}": tensor for role, tensor in layer.items()}
@@ -207,8 +209,13 @@ def write(name: str, path: pathlib.Path) -> None:
     source = random.Random(1)
     with path.open("wb") as file:
         file.write(gguf_file.header(fields, [(key, one.dims, one.type.number, one.size()) for key, one in tensors.items()]))
-        for tensor in tensors.values():
-            file.write(gguf_file.padded(tensor.data(source)))
+        for key, tensor in tensors.items():
+            data = tensor.data(source)
+            if key in ("token_embd.weight", "output.weight"):
+                # Bytes get the logit 0 and are never sampled. Some servers refuse an answer that is not valid UTF-8.
+                zeros = bytes(len(data) // model.vocabulary * FIRST_WORD)
+                data = zeros + data[len(zeros):]
+            file.write(gguf_file.padded(data))
 
 
 if __name__ == "__main__":

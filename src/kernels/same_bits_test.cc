@@ -111,7 +111,7 @@ void MultiplyRandomRows(WeightFormat format, uint32_t cols, Scales scales,
 TEST_F(SameBitsTest, ProductsOfEveryFormat) {
   for (int i = 0; i < kWeightFormatCount; ++i) {
     const auto format = static_cast<WeightFormat>(i);
-    // Two chunks, and an odd last block where the format allows one.
+    // Two chunks with AVX-512, and an odd last block where the format allows one.
     const uint32_t cols = TraitsOf(format).has_super_blocks() ? 768 : 672;
     ExpectOnEveryIsa(fmt::format("product/{}", TraitsOf(format).name), [&](Rng& rng, Digest& d) {
       MultiplyRandomRows(format, cols, Scales::kOrdinary, {1, 2, 3, 4, 5, 6, 7, 8, 13, 27}, rng, d);

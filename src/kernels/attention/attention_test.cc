@@ -324,6 +324,15 @@ TEST_F(AttentionTest, RandomShapes) {
 
 TEST_F(AttentionTest, HeadsOf512) { CheckShape({512, 16, 8, 3, 254, 0}, 1, 1); }
 
+// Every height of a tile, and several blocks of rows, over two whole chunks and the start of a third.
+TEST_F(AttentionTest, WholeChunksOfAnAnswer) {
+  for (const uint32_t group : {1u, 2u, 3u, 4u, 5u, 6u, 8u, 16u}) {
+    CheckShape({group == 8 ? 256u : 64u, 16, group, 1, 515, 0, group == 2 ? 30.0f : 0.0f}, 1,
+               group);
+  }
+  CheckShape({512, 32, 8, 2, 300, 0}, 1, 9);
+}
+
 // The judge is the ordinary kernel on values that are a copy of the keys.
 TEST_F(AttentionTest, LatentValuesGiveTheBitsOfACopyOfTheKeys) {
   for (const auto& [shape, latent_dim] : {std::pair(Shape{576, 16, 20, 3, 254, 0}, 512u),

@@ -9,7 +9,7 @@
 #define KV_INLINE inline __attribute__((always_inline))
 
 constexpr uint32_t kPanelsAtOnce = 1;
-constexpr uint32_t kManyRowsTile = 12;  // A multiple of the 4 rows that are taken at once.
+constexpr uint32_t kManyRowsTile = 4;  // One pass, which then reads its records as one stream.
 constexpr uint32_t kMaxExpandedBytes = 768;
 constexpr int kFloatRows = 6;        // 12 sums, 2 halves of a column and an activation.
 constexpr uint32_t kDirectRows = 5;  // With more, unpacking a panel once for all rows is as fast.

@@ -80,7 +80,7 @@ class AvxVnniTest : public testing::Test {
 // portable code.
 std::vector<float> ProductWithVnni(const PackedMatrix& w, const Activations& x) {
   std::vector<float> out(size_t{x.rows} * w.rows);
-  const matmul::TileSplit split = matmul::SplitRows(x.rows, matmul::kAvxVnniKernels.tile_rows);
+  const matmul::TileSplit split = matmul::SplitRows(x.rows, matmul::kFewRowsTile);
   matmul::kAvxVnniKernels.mat_mul(w.format,
                                   {.weights = reinterpret_cast<const unsigned char*>(w.bytes),
                                    .panel_bytes = PackedPanelBytes(w.format, w.cols),
@@ -126,7 +126,7 @@ TEST_F(AvxVnniTest, EveryFormatAndTileGivesTheBitsOfThePortableCode) {
     }
     ExpectThePortableBits(format, 1, 768, rng);
   }
-  ExpectThePortableBits(WeightFormat::kQ4_K, 9, 768, rng);  // Two chunks.
+  ExpectThePortableBits(WeightFormat::kQ4_K, 9, 1280, rng);  // Two chunks.
 }
 
 // Each product is 3 * 5, and the result is one of 8 lanes.

@@ -107,9 +107,6 @@ constexpr uint32_t kRecordBytes = 64;
 constexpr uint32_t kFewRows = 24;
 constexpr uint32_t kFewRowsTile = 12;
 constexpr uint32_t kMaxRowBlock = 518;  // 74 tiles of 7 (RowBlocks in matmul.cc).
-// 32-blocks unpacked at once, at most: two panels of 20 * 640 bytes (Q2_K: 768) and a tile's
-// activations take 34 KiB. At least 8, so that every chunk can start at a header.
-constexpr uint32_t kChunkBlocks = 20;
 
 // Weights that are read once are prefetched in two stages, line by line between the multiplications.
 // The first-level cache has too few line buffers to cover the latency of memory, and a burst of

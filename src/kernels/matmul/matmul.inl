@@ -130,6 +130,10 @@ void StorePanel(const MatMulArgs& args, uint32_t row, uint32_t tile_rows, uint32
             args.out + row * args.out_stride + panel * 16, args.out_stride);
 }
 
+// 32-blocks unpacked at once, at most: two panels of 20 * 640 bytes (Q2_K: 768) and a tile's
+// activations take 34 KiB, one panel of 32 takes 28. At least 8, so that every chunk can start at a header.
+constexpr uint32_t kChunkBlocks = kPanelsAtOnce == 1 ? 32 : 20;
+
 // Blocks of the chunks that `blocks` are cut into: evenly, each starting at a pair or a header.
 uint32_t ChunkBlocks(const PanelLayout& layout, uint32_t blocks) {
   const uint32_t step = layout.header_bytes != 0 ? 2 * kPairsPerHeader : 2;

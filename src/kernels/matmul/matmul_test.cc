@@ -12,6 +12,7 @@
 #include <vector>
 
 #include "base/rng.h"
+#include "kernels/matmul/layout.h"
 #include "kernels/rows/row_ops.h"
 #include "kernels/simd/isa.h"
 #include "kernels/weights/random_file_for_test.h"
@@ -225,6 +226,60 @@ TEST_P(MatMulFormatTest, MatchesReferenceOnEveryIsa) {
   }
 }
 
+// Two runs of panels in each stream and some left over, the last one in part.
+TEST_P(MatMulFormatTest, PanelsSideBySideGiveTheBitsOfThePortableCode) {
+  Rng rng(10);
+  const uint32_t out_rows = 10 * kPanelRows - 3;
+  const uint32_t cols = TraitsOf(GetParam()).has_super_blocks() ? 512 : 160;
+  const std::vector<std::byte> file =
+      RandomFile(GetParam(), out_rows, cols, Scales::kOrdinary, rng);
+  for (const uint32_t some_rows : {out_rows, 4 * kPanelRows - 1}) {
+    const std::vector<std::byte> some(file.data(),
+                                      file.data() + some_rows * FileRowBytes(GetParam(), cols));
+    const Packed packed = Pack(GetParam(), some, some_rows, cols);
+    for (uint32_t rows = 1; rows <= 6; ++rows) {
+      const std::vector<float> x = RandomRows(rows, cols, rng);
+      SetActiveIsa(Isa::kScalar);
+      const std::vector<float> expected = Multiply(packed.matrix, x.data(), rows);
+      for (const Isa isa : SupportedIsas()) {
+        SetActiveIsa(isa);
+        EXPECT_TRUE(SameBits(Multiply(packed.matrix, x.data(), rows), expected))
+            << IsaName(isa) << " rows " << rows;
+      }
+    }
+  }
+}
+
+// Equal codes times activations of the largest magnitude fill a sum of 16 bits to its end.
+TEST_P(MatMulFormatTest, TheLargestIntegerSumsAreExact) {
+  if (!IsQuantized(GetParam())) return;
+  const uint32_t out_rows = 16, cols = 256;
+  const size_t block_bytes = TraitsOf(GetParam()).block_bytes;
+  std::vector<std::byte> file(out_rows * FileRowBytes(GetParam(), cols));
+  for (size_t at = 0; at < file.size(); ++at) {
+    file[at] = static_cast<std::byte>(at / (file.size() / out_rows) * 0x11);
+  }
+  for (size_t block = 0; block < file.size(); block += block_bytes) {
+    const uint16_t one = HalfFromFloat(1.0f);
+    for (const uint32_t offset : HalfOffsets(GetParam()))
+      std::memcpy(&file[block + offset], &one, 2);
+    if (GetParam() == WeightFormat::kMXFP4) file[block] = std::byte{128};
+  }
+  const Packed packed = Pack(GetParam(), file, out_rows, cols);
+  std::vector<float> x;
+  for (uint32_t signs = 0; signs < 16; ++signs) {
+    for (uint32_t c = 0; c < cols; ++c) x.push_back((signs >> c % 4 & 1) != 0 ? -1.0f : 1.0f);
+  }
+  for (const uint32_t rows : {4u, 16u}) {
+    SetActiveIsa(Isa::kScalar);
+    const std::vector<float> expected = Multiply(packed.matrix, x.data(), rows);
+    for (const Isa isa : SupportedIsas()) {
+      SetActiveIsa(isa);
+      EXPECT_TRUE(SameBits(Multiply(packed.matrix, x.data(), rows), expected)) << IsaName(isa);
+    }
+  }
+}
+
 // A row's result does not depend on how many rows there are: all tile sizes, direct and expanded.
 TEST_P(MatMulFormatTest, RowsDoNotDependOnTheirBatch) {
   Rng rng(4);
@@ -250,7 +305,7 @@ TEST_P(MatMulFormatTest, RowsDoNotDependOnTheirBatch) {
 // blocks one by one make the whole.
 TEST_P(MatMulFormatTest, RowsDoNotDependOnBlocking) {
   Rng rng(9);
-  const uint32_t out_rows = 20, cols = 1024, rows = 523;
+  const uint32_t out_rows = 20, cols = 1280, rows = 523;
   const std::vector<std::byte> file =
       RandomFile(GetParam(), out_rows, cols, Scales::kOrdinary, rng);
   const Packed packed = Pack(GetParam(), file, out_rows, cols);
@@ -437,6 +492,19 @@ TEST(MatMul, ByHand) {
   EXPECT_EQ(Multiply(packed.matrix, x.data(), 1)[0], 0.5f * (496 - 4064));
 }
 
+// Turns records into those of AVX2, by the definition in layout.h.
+void WritePairSlots(std::span<std::byte> records) {
+  for (size_t at = 0; at < records.size(); at += matmul::kRecordBytes) {
+    int16_t slots[3][2] = {};
+    for (size_t k = 0; k < 32; ++k) {
+      const auto code = static_cast<int8_t>(records[at + k]);
+      slots[0][k % 4 / 2] = static_cast<int16_t>(slots[0][k % 4 / 2] - 16 * code);
+      slots[1 + k / 16][k % 4 / 2] = static_cast<int16_t>(slots[1 + k / 16][k % 4 / 2] - 32 * code);
+    }
+    std::memcpy(&records[at + matmul::kSlotPairs16], slots, sizeof slots);
+  }
+}
+
 TEST(QuantizeRow, SameBytesOnEveryIsaHalvesToEven) {
   const IsaRestorer restorer;
   Rng rng(8);
@@ -458,7 +526,9 @@ TEST(QuantizeRow, SameBytesOnEveryIsaHalvesToEven) {
         QuantizeRow({x.data() + size_t{r} * cols, cols}, r, activations);
       EXPECT_EQ(std::memcmp(bytes.data(), codes, sizeof(codes)), 0) << IsaName(isa);
       if (isa == Isa::kScalar) std::memcpy(first.data(), bytes.data(), bytes.bytes().size());
-      EXPECT_EQ(std::memcmp(bytes.data(), first.data(), bytes.bytes().size()), 0) << IsaName(isa);
+      std::vector<std::byte> expected(first.bytes().begin(), first.bytes().end());
+      if (isa == Isa::kAvx2) WritePairSlots(expected);
+      EXPECT_EQ(std::memcmp(bytes.data(), expected.data(), expected.size()), 0) << IsaName(isa);
     }
   }
 }
