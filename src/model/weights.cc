@@ -52,6 +52,7 @@ class WeightsLoader {
   };
   // Bytes of a decode step with the whole head, relative to those of a greedy one with a sketch.
   static constexpr double kLeastSketchGain = 1.05;
+  static constexpr size_t kLeastSketchedBytes = 48 << 20;  // Smaller heads showed no gain.
   static constexpr size_t kRescoredShare = 20;  // A greedy step reads up to 1/20 of the head too.
 
   const GgufTensor& Tensor(std::string_view name) const {
@@ -147,7 +148,8 @@ class WeightsLoader {
         weights_.step_bytes() - head_bytes + sketch->bytes() + head_bytes / kRescoredShare;
     const double gain =
         static_cast<double>(weights_.step_bytes()) / static_cast<double>(greedy_bytes);
-    if (gain < kLeastSketchGain && options_.head_sketch == Sketch::kIfUseful) return;
+    const bool useful = gain >= kLeastSketchGain && head_bytes >= kLeastSketchedBytes;
+    if (!useful && options_.head_sketch == Sketch::kIfUseful) return;
     weights_.head_sketch_.emplace(*std::move(sketch));
   }
 

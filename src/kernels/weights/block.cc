@@ -280,10 +280,18 @@ BlockScales ScalesOf(WeightFormat format, const WeightBlock& block) {
 void DequantizeBlock(WeightFormat format, const WeightBlock& block, float* out) {
   const BlockScales scales = ScalesOf(format, block);
   const WeightFormatTraits& traits = TraitsOf(format);
-  for (uint32_t i = 0; i < kBlockValues; ++i) {
-    const float product = scales.scale[i / 16] * static_cast<float>(CodeValue(traits, block.q[i]));
-    // Adding a zero minimum would turn -0 into +0.
-    out[i] = traits.minima != 0 ? product + scales.min[i / 16] : product;
+  // Loops without branches over a local array, so that the compiler uses vectors.
+  int values[kBlockValues];
+  const int zero = traits.zero_code();
+  for (uint32_t i = 0; i < kBlockValues; ++i) values[i] = block.q[i] - zero;
+  if (traits.code_values != nullptr) {
+    for (uint32_t i = 0; i < kBlockValues; ++i) values[i] = CodeValue(traits, block.q[i]);
+  }
+  for (size_t half = 0; half < 2; ++half, out += 16) {
+    // Adding -0 changes no number. Adding +0 would turn -0 into +0.
+    const float scale = scales.scale[half], min = traits.minima != 0 ? scales.min[half] : -0.0f;
+    for (size_t i = 0; i < 16; ++i)
+      out[i] = scale * static_cast<float>(values[16 * half + i]) + min;
   }
 }
 
