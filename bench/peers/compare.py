@@ -68,7 +68,8 @@ def random_tokens(source: random.Random, count: int) -> list[int]:
 
 
 def prompt_speed(engine: Engine, cached: list[int], new: list[int]) -> float:
-    return len(new) * engine.speed([{"prompt": cached + new, "max_tokens": 1}], 1)
+    prompts_a_second = engine.speed([{"prompt": cached + new, "max_tokens": 1}], 1)
+    return prompts_a_second * max(len(new), engine.timings.get("prompt_n", 0))  # Cached tokens that it computes again count.
 
 
 def answer_speed(engine: Engine, prompts: list[list[int]], length: int) -> float:
@@ -97,7 +98,7 @@ def compare_depths(name: str, ready: dict[str, Engine], options: argparse.Namesp
     def answer(depth: int, engine: Engine, turn: int) -> dict[str, float]:
         seconds = 48 / answer_speed(engine, [text[:depth + 512 * options.rounds + turn + 1]], 48)
         # A peer may go back to an earlier state and compute some of the prompt again. That does not count against it.
-        return {f"{name}: answer behind {depth:,}": 48 / (seconds - engine.prompt_seconds)}
+        return {f"{name}: answer behind {depth:,}": 48 / (seconds - engine.timings.get("prompt_ms", 0) / 1000)}
 
     for depth in sorted(options.depths):
         for engine in ready.values():
@@ -233,15 +234,15 @@ def main() -> None:
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # So that the servers are stopped.
     results: report.Results = options.earlier
     for part in options.parts:
-        found: report.Results = {}
-        if part in ("model", "long"):
-            for model in options.models:
+        for model in options.models if part in ("model", "long") else options.models[:1]:
+            found: report.Results = {}
+            if part in ("model", "long"):
                 compare_model(model, options, found, long=part == "long")
-        elif part == "serve" or options.draft:
-            compare_servers(options, found, draft=part == "draft")
-        results.update(found)
-        if options.json:
-            options.json.write_text(json.dumps(results, indent=1))
+            elif part == "serve" or options.draft:
+                compare_servers(options, found, draft=part == "draft")
+            results.update(found)
+            if options.json:
+                options.json.write_text(json.dumps(results, indent=1))
     print(report.table(results))
     if options.chart:
         options.chart.write_text(report.chart(results))

@@ -25,7 +25,7 @@ class Engine:
     """A group of processes that answers requests. Paths in its command must be absolute."""
 
     def __init__(self, command: list[object], variables: dict[str, str] | None = None, piped: bool = False) -> None:
-        self.prompt_seconds = 0.0  # The last request's time for its prompt, if the engine says it.
+        self.timings: dict[str, float] = {}  # What llama-server says about the last request.
         self.log = tempfile.TemporaryFile()
         self.folder = tempfile.TemporaryDirectory()  # Some engines write a log where they run.
         self.process = subprocess.Popen(list(map(str, command)), cwd=self.folder.name,
@@ -84,10 +84,12 @@ class Server(Engine):
             with self.http.open(urllib.request.Request(self.url + path, body, {"Content-Type": "application/json"}),
                                 timeout=PATIENCE_S) as reply:
                 answer = json.load(reply)
-            self.prompt_seconds = answer.get("timings", {}).get("prompt_ms", 0) / 1000
+            self.timings = answer.get("timings", {})
             return int(answer["usage"]["completion_tokens"])
         except urllib.error.HTTPError as error:
             self.fail(f"answered {error.code}: {error.read()[:500]!r}")
+        except OSError as error:
+            self.fail(f"did not answer ({error}); compare without it")
 
     def lengths(self, requests: list[Request], at_once: int) -> list[int]:
         with concurrent.futures.ThreadPoolExecutor(at_once) as pool:
