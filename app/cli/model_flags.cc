@@ -47,13 +47,6 @@ uint64_t RoomUnderLimits(uint64_t weight_bytes, uint64_t request_bytes) {
                   std::min({room / 2, spare_addresses / 2, kLeastKvBytes}));
 }
 
-// The head's sketch gets half of what is left beside the KV. A draft head or an encoder may follow.
-uint64_t RoomForSketch(uint64_t taken_bytes, const LoadedModelOptions& options) {
-  const uint64_t room = std::min(AvailableMemoryBytes(), FreeAddressBytes());
-  taken_bytes += options.kv_bytes != 0 ? options.kv_bytes : options.kv_bytes_cap;
-  return (room - std::min(room, taken_bytes)) / 2;
-}
-
 std::string DeviceProblem(const std::string& text) {
   if (text == "cpu" || text == "gpu" || text == "simulated") return {};
   return "must be cpu, gpu or simulated, is " + text;
@@ -211,6 +204,19 @@ MemoryWish WishOf(const GgufFile& file, uint64_t weight_bytes, const LoadedModel
           bytes(UINT32_MAX) * (options.max_sequences + options.held_prefixes)};
 }
 
+// The sketch of the output head gets half of the memory that nothing else wants. Several models that
+// share the memory get none: it would crowd out a model, and make each swap slower.
+uint64_t RoomForSketch(const MemoryWish& wish, const OpenNeeds& needs,
+                       const LoadedModelOptions& options) {
+  if (needs.reads_all_logits || needs.reserve) return 0;
+  const uint64_t kv_bytes =
+      options.kv_bytes != 0 ? options.kv_bytes : std::min(options.kv_bytes_cap, wish.most_kv_bytes);
+  const uint64_t available = AvailableMemoryBytes();
+  const uint64_t room = std::min(available - std::min(available, wish.weight_bytes),
+                                 RoomUnderLimits(wish.weight_bytes, needs.request_bytes));
+  return (room - std::min(room, kv_bytes)) / 2;
+}
+
 // Fails if the encoder would take the memory that the model needs.
 Status CheckRoomBeside(const EncoderPlan& plan, uint64_t weight_bytes, uint64_t kv_bytes) {
   const uint64_t room = std::min({ContainerBytes(), FreeAddressBytes(), MemoryBytes()});
@@ -246,12 +252,13 @@ Status LoadWithEncoder(const ModelFlags& flags, const OpenNeeds& needs, uint64_t
   Status why = planned.status();
   if (is_fatal(why)) return WithPrefix(why, "--mmproj");
   const std::optional<EncoderPlan> plan = planned.value_or(std::nullopt);
+  const uint64_t others =
+      (plan ? plan->bytes : 0) + (options.head ? options.head->weight_bytes() : 0);
+  const MemoryWish wish = WishOf(source.gguf(), weight_bytes + others, options);
   if (needs.reserve) {
-    const uint64_t others =
-        (plan ? plan->bytes : 0) + (options.head ? options.head->weight_bytes() : 0);
-    KV_ASSIGN_OR_RETURN(options.kv_bytes_cap,
-                        needs.reserve(WishOf(source.gguf(), weight_bytes + others, options)));
+    KV_ASSIGN_OR_RETURN(options.kv_bytes_cap, needs.reserve(wish));
   }
+  options.loading.max_sketch_bytes = RoomForSketch(wish, needs, options);
   if (plan.has_value()) {
     LoadedModelOptions beside = options;
     beside.kv_bytes_cap =
@@ -407,7 +414,6 @@ StatusOr<OpenedModel> OpenModel(const ModelFlags& flags, const OpenNeeds& needs)
   }
   options.kv_bytes_cap =
       std::min(options.kv_bytes_cap, RoomUnderLimits(weight_bytes, needs.request_bytes));
-  options.loading.max_sketch_bytes = RoomForSketch(weight_bytes + needs.request_bytes, options);
   if (!has_draft && needs.own_head) head = PlanOwnHead(flags, needs, source, &options);
   KV_RETURN_IF_ERROR(LoadWithEncoder(flags, needs, weight_bytes, options, opened));
   const Status head_loaded = head.file == nullptr ? OkStatus() : head.Load(*opened.model);

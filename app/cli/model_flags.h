@@ -71,7 +71,8 @@ struct OpenNeeds {
   uint64_t request_bytes = 0;  // What the requests of clients may take beside the model.
   uint64_t request_bytes_with_images = 0;  // The same if the model gets its encoder.
   ModelPath draft;                         // A draft model on this machine; without a path: none.
-  bool own_head = false;  // Without that, the model's draft head is loaded if it has one.
+  bool own_head = false;          // Without that, the model's draft head is loaded if it has one.
+  bool reads_all_logits = false;  // So a sketch of the output head is of no use.
   // Judges the layout of the KV before the weights are read. Its error ends the opening.
   std::function<Status(const KvLayout&)> check_layout;
   // Called before the weights are read. Returns the limit for the default KV memory, once there is room for it.

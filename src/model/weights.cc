@@ -134,8 +134,8 @@ class WeightsLoader {
   // for a sketch the model works as well.
   void StartSketch() {
     const PackedMatrix& head = weights_.head_;
-    if (options_.head_sketch == Sketch::kOmitted || !HeadSketch::Suits(head.format, head.cols))
-      return;
+    if (options_.head_sketch == Sketch::kOmitted || options_.max_sketch_bytes == 0) return;
+    if (!HeadSketch::Suits(head.format, head.cols)) return;
     const GgufTensor& norm = Tensor(config_.output_norm);
     std::vector<float> channels(norm.cols());
     std::memcpy(channels.data(), norm.bytes.data(), channels.size() * sizeof(float));

@@ -76,7 +76,7 @@ inline void WithTileShape(int rows, Body body) {
 
 bool IsWholeChunk(const Work& work) {
   const AttentionJob& job = work.job;
-  // AVX-512 has wider tiles, and the portable code stays the judge of this one.
+  // For AVX2 and NEON. AVX-512 has wider tiles, and the portable code stays the judge of this one.
   bool whole = kTileCols == 1 && kTileRows >= 4 && work.one_segment && job.k_type == KvType::kF16 &&
                job.v_type == KvType::kF16 && job.latent_dim == 0 && job.head_dim % 64 == 0;
   for (int r = 0; r < job.rows; ++r)

@@ -271,19 +271,21 @@ template <int kScales, int kMinima, int kBits, int kStart, int N, typename LineA
 KV_INLINE void AddBlock(const LineAt& line_at, const float* scales, const unsigned char* records,
                         __m256 (&acc)[N][2]) {
   __m256i sum[N][2];
+  constexpr int kLow = kVnni ? kSlotZero32Low : kSlotPairs32Low;
+  constexpr int kHigh = kVnni ? kSlotZero32High : kSlotPairs32High;
   if constexpr (kScales == 1) {
     Dot<kBits, N>(line_at, records, 0, 8, sum);
     AddScaled<kBits>(sum, kStart, scales, kMinima == 0 ? nullptr : scales + 16, records, acc);
   } else {
     Dot<kBits, N>(line_at, records, 0, 4, sum);
-    AddScaled<kBits>(sum, kMinima == 0 ? kSlotZero32Low : -1, scales, nullptr, records, acc);
+    AddScaled<kBits>(sum, kMinima == 0 ? kLow : -1, scales, nullptr, records, acc);
     Dot<kBits, N>(line_at, records, 4, 8, sum);
-    AddScaled<kBits>(sum, kMinima == 0 ? kSlotZero32High : -1, scales + 16, nullptr, records, acc);
+    AddScaled<kBits>(sum, kMinima == 0 ? kHigh : -1, scales + 16, nullptr, records, acc);
   }
   if constexpr (kMinima == 2) {
     const __m256i zeros[N][2] = {};
-    AddScaled<kVnni ? 0 : 6>(zeros, kSlotZero32Low, scales + 32, nullptr, records, acc);
-    AddScaled<kVnni ? 0 : 6>(zeros, kSlotZero32High, scales + 48, nullptr, records, acc);
+    AddScaled<kVnni ? 0 : 6>(zeros, kLow, scales + 32, nullptr, records, acc);
+    AddScaled<kVnni ? 0 : 6>(zeros, kHigh, scales + 48, nullptr, records, acc);
   }
 }
 

@@ -100,18 +100,19 @@ std::vector<float> ProductWithVnni(const PackedMatrix& w, const Activations& x) 
   return out;
 }
 
-void ExpectThePortableBits(WeightFormat format, uint32_t rows, uint32_t cols, Rng& rng) {
-  PackedMatrix w = {format, 15, cols, nullptr};
+void ExpectThePortableBits(WeightFormat format, uint32_t rows, uint32_t cols, Rng& rng,
+                           uint32_t out_rows = 15) {
+  PackedMatrix w = {format, out_rows, cols, nullptr};
   const HugeBuffer packed = *HugeBuffer::Allocate(PackedBytes(w) + ActivationBytes(rows, cols));
-  PackPanels(format, RandomFile(format, w.rows, cols, Scales::kOrdinary, rng), w.rows, cols, 0, 1,
-             {packed.data(), PackedBytes(w)});
+  PackPanels(format, RandomFile(format, w.rows, cols, Scales::kOrdinary, rng), w.rows, cols, 0,
+             w.panel_count(), {packed.data(), PackedBytes(w)});
   w.bytes = packed.data();
   std::vector<float> values(size_t{rows} * cols);
   for (float& value : values) value = rng.Normal();
   const Activations x = {rows, cols, values.data(), packed.data() + PackedBytes(w)};
   QuantizeRows(values.data(), cols, cols, 0, rows, 0, x);
   std::vector<float> expected(size_t{rows} * w.rows);
-  MatMulPanels(w, x, 0, 1, Store::kAssign, expected.data(), w.rows);
+  MatMulPanels(w, x, 0, w.panel_count(), Store::kAssign, expected.data(), w.rows);
   EXPECT_EQ(ProductWithVnni(w, x), expected)
       << TraitsOf(format).name << ", " << rows << " x " << cols;
 }
@@ -126,7 +127,8 @@ TEST_F(AvxVnniTest, EveryFormatAndTileGivesTheBitsOfThePortableCode) {
     }
     ExpectThePortableBits(format, 1, 768, rng);
   }
-  ExpectThePortableBits(WeightFormat::kQ4_K, 9, 1280, rng);  // Two chunks.
+  ExpectThePortableBits(WeightFormat::kQ4_K, 9, 1280, rng);     // Two chunks.
+  ExpectThePortableBits(WeightFormat::kQ6_K, 2, 256, rng, 70);  // Four streams, and one more panel.
 }
 
 // Each product is 3 * 5, and the result is one of 8 lanes.

@@ -166,6 +166,7 @@ LogitsRow CpuHead::logits_row(uint32_t row) const {
 
 LogitsRow CpuHead::AllLogits(uint32_t row) {
   if (std::exchange(scans_, false)) {
+    if (scan_.has_value()) scan_->CountWholeHead();
     // Worker 0 takes part in every step, so its copy of the normalized rows is complete.
     const Activations input = stream_.Normed(0, projected_rows());
     step_.team().RunElastic([&](int worker) { ProjectAll(worker, input); });

@@ -37,6 +37,8 @@ class HeadScan {
   // A scan of many close logits reads more than the head has. So the bytes that scans have saved
   // are kept as a credit, for each kind of step; while it is negative, that kind seldom scans.
   bool Plan(uint32_t rows, uint32_t largest);
+  // The last scan has saved nothing, because the whole head was read after it.
+  void CountWholeHead() { read_[0] += PackedBytes(*head_); }
 
   // Called by every active worker at the same point of the program. `input` has the rows both as floats
   // and quantized for the head; each worker may pass a copy of its own. Afterwards the `largest` values
