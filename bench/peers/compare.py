@@ -164,6 +164,68 @@ def compare_servers(options: argparse.Namespace, results: report.Results, draft:
                     for name, engine in started(starts, stack).items()}, options.rounds, results)
 
 
+def existing(path: str, advice: str = "") -> str:
+    if not os.path.exists(path):
+        raise ValueError(f"{path} does not exist{advice}")
+    return os.path.abspath(path)
+
+
+def program(name: str) -> str:
+    if not (found := shutil.which(name)):
+        raise ValueError(f"{name} is no program")
+    return os.path.abspath(found)
+
+
+def peer_command(text: str) -> tuple[str, list[str]]:
+    name, _, rest = text.partition("=")
+    with contextlib.suppress(ValueError):
+        folder, *flags = shlex.split(rest)
+        return name, [program(os.path.join(folder, "llama-server")), *flags]
+    raise ValueError(f"--llama {text}: write NAME=FOLDER, with the folder that has llama-server")
+
+
+def earlier_results(path: pathlib.Path | None) -> report.Results:
+    if not path or not path.exists():
+        return {}
+    with contextlib.suppress(ValueError, TypeError, KeyError, AttributeError):
+        results: report.Results = json.loads(path.read_text())
+        report.table(results)
+        return results
+    raise ValueError(f"{path} is not from an earlier run; name another file")
+
+
+def check(options: argparse.Namespace) -> None:
+    """Also makes paths absolute, and fills in the defaults that depend on other options."""
+    advice = f"; give a GGUF file or one of {', '.join(shapes.PERIODS)}"
+    options.models = [model if model in shapes.PERIODS else existing(model, advice) for model in options.models]
+    for key in ("draft", "openvino_model", "vllm_model", "kvasir", "openvino", "vllm"):
+        if given := getattr(options, key):
+            setattr(options, key, existing(given) if key == "draft" or key.endswith("_model") else program(given))
+    has_file = options.models[0] not in shapes.PERIODS
+    options.parts = options.parts or (["model", "serve", "draft"] if has_file else ["model"])
+    if not has_file and {"serve", "draft"} & set(options.parts):
+        raise ValueError("the parts `serve` and `draft` need a GGUF file as the first model")
+    if options.parts == ["draft"] and not options.draft:
+        raise ValueError("the part `draft` needs --draft")
+    if min(options.rounds, options.threads, *options.depths) < 1:
+        raise ValueError("--rounds, --threads and --depths must be at least 1")
+    for depth, deeper in itertools.pairwise(sorted(options.depths)):
+        if "long" in options.parts and (end := depth + 513 * options.rounds) >= deeper:
+            raise ValueError(f"each round adds 513 tokens, so the next of --depths after {depth} must be more than {end}")
+    for path in (options.json, options.chart):
+        if path and (path.is_dir() or not os.access(path if path.exists() else path.parent, os.W_OK)):
+            raise ValueError(f"cannot write {path}; name a file in a folder that exists")
+    options.earlier = earlier_results(options.json)
+    options.llama = dict(map(peer_command, options.llama))
+    if not options.llama and shutil.which("llama-server"):
+        options.llama = {"llama.cpp": [program("llama-server")]}
+    if not options.llama:
+        print("left out: llama-server, which is not in PATH and needs --llama", file=sys.stderr)
+    for peer in ("openvino", "vllm"):
+        if "serve" in options.parts and not (getattr(options, peer) and getattr(options, f"{peer}_model")):
+            print(f"left out: {peer}, which needs --{peer} and --{peer}-model", file=sys.stderr)
+
+
 def read_options() -> argparse.Namespace:
     def python_with(package: str) -> str | None:
         return sys.executable if importlib.util.find_spec(package) else None
@@ -182,56 +244,25 @@ def read_options() -> argparse.Namespace:
     parser.add_argument("--vllm-options", default="", metavar="TEXT", help="for example '--dtype float32' without AVX-512")
     parser.add_argument("--parts", nargs="+", choices=["model", "long", "serve", "draft"],
                         help="default: model, and with a GGUF file also serve and draft")
-    parser.add_argument("--depths", nargs="+", type=int, default=[8000, 32000], metavar="N", help="cached tokens of `long`")
+    parser.add_argument("--depths", nargs="+", type=int, default=[8000, 32000], metavar="N",
+                        help="cached tokens of `long`; the model's context must hold them and 513 for each round")
     parser.add_argument("--threads", type=int, default=len(os.sched_getaffinity(0)), help="for every engine")
     parser.add_argument("--rounds", type=int, default=3, help="how often each engine runs each case (3)")
     parser.add_argument("--json", type=pathlib.Path, metavar="FILE",
                         help="every round's figures. Cases that the file has and this run does not measure are kept")
     parser.add_argument("--chart", type=pathlib.Path, metavar="FILE.svg", help="the ratios to the best peer")
     options = parser.parse_args()
-    def existing(path: str) -> str:
-        if not os.path.exists(path):
-            parser.error(f"{path} does not exist")
-        return os.path.abspath(path)
-
-    options.models = [model if model in shapes.PERIODS else existing(model) for model in options.models]
-    for key in ("draft", "openvino_model", "vllm_model"):
-        setattr(options, key, getattr(options, key) and existing(getattr(options, key)))
-    for key in ("kvasir", "openvino", "vllm"):
-        if given := getattr(options, key):
-            setattr(options, key, os.path.abspath(shutil.which(given) or parser.error(f"{given} is no program")))
-    has_file = options.models[0] not in shapes.PERIODS
-    options.parts = options.parts or (["model", "serve", "draft"] if has_file else ["model"])
-    if not has_file and {"serve", "draft"} & set(options.parts):
-        parser.error("the parts `serve` and `draft` need a GGUF file as the first model")
-    if min(options.rounds, options.threads, *options.depths) < 1:
-        parser.error("--rounds, --threads and --depths must be at least 1")
-    for depth, deeper in itertools.pairwise(sorted(options.depths)):
-        if "long" in options.parts and depth + 513 * options.rounds >= deeper:
-            parser.error(f"each round adds 513 tokens to the {depth}, so the next of --depths must be more than {deeper}")
-    if options.parts == ["draft"] and not options.draft:
-        parser.error("the part `draft` needs --draft")
-    for peer, python, folder in (("openvino", options.openvino, options.openvino_model),
-                                 ("vllm", options.vllm, options.vllm_model)):
-        if "serve" in options.parts and not (python and folder):
-            print(f"left out: {peer}, which needs --{peer} and --{peer}-model", file=sys.stderr)
     try:
-        options.earlier = json.loads(options.json.read_text()) if options.json and options.json.exists() else {}
-    except ValueError as error:
-        parser.error(f"{options.json} is not from an earlier run ({error}); name another file")
-    options.llama = {name: shlex.split(rest) for name, _, rest in (text.partition("=") for text in options.llama)}
-    for name, words in options.llama.items():
-        if not words or not (program := shutil.which("llama-server", path=words[0])):
-            parser.error(f"--llama {name}: write NAME=FOLDER, with the folder that has llama-server")
-        words[0] = os.path.abspath(program)
-    if not options.llama and (program := shutil.which("llama-server")):
-        options.llama = {"llama.cpp": [os.path.abspath(program)]}
+        check(options)
+    except (OSError, ValueError) as error:
+        parser.error(str(error))
     return options
 
 
 def main() -> None:
     options = read_options()
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # So that the servers are stopped.
+    for number in (signal.SIGHUP, signal.SIGINT, signal.SIGTERM):
+        signal.signal(number, lambda *_: sys.exit(1))  # So that the servers are stopped.
     results: report.Results = options.earlier
     for part in options.parts:
         for model in options.models if part in ("model", "long") else options.models[:1]:

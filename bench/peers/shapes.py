@@ -221,4 +221,7 @@ def write(name: str, path: pathlib.Path) -> None:
 if __name__ == "__main__":
     if len(sys.argv) != 3 or sys.argv[1] not in SHAPES:
         sys.exit(f"{__doc__}\nnames: {', '.join(SHAPES)}")
-    write(sys.argv[1], pathlib.Path(sys.argv[2]))
+    try:
+        write(sys.argv[1], pathlib.Path(sys.argv[2]))
+    except (OSError, KeyboardInterrupt) as error:
+        sys.exit(f"{sys.argv[2]} is not complete: {str(error) or 'interrupted'}")
