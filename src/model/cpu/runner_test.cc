@@ -261,12 +261,12 @@ TEST(CpuModelRunner, AHeadWithASketchIsReadInPartWhereTheLargestIsAllThatIsAsked
   loading.head_sketch = WeightsLoadOptions::Sketch::kIfPossible;
   for (const char* arch : {"llama", "gemma3", "gemma2"}) {
     for (const int workers : {1, 3}) {
-      TinyRunner tiny(arch, shape, workers, loading);
-      const HeadSketch* sketch = tiny.weights().head_sketch();
-      ASSERT_NE(sketch, nullptr);
-      CpuModelRunner& runner = tiny.runner();
-      const Stream stream(runner, 0, RandomTokens(40, 1, shape.vocab));
       for (const Case& one : cases) {
+        TinyRunner tiny(arch, shape, workers, loading);
+        const HeadSketch* sketch = tiny.weights().head_sketch();
+        ASSERT_NE(sketch, nullptr);
+        CpuModelRunner& runner = tiny.runner();
+        const Stream stream(runner, 0, RandomTokens(40, 1, shape.vocab));
         SCOPED_TRACE(testing::Message() << arch << " " << workers << " " << one.rows);
         Batch batch;
         batch.sequences = {stream.Rows(0, one.rows, one.rows - one.logits_rows)};
@@ -297,6 +297,24 @@ TEST(CpuModelRunner, AHeadWithASketchIsReadInPartWhereTheLargestIsAllThatIsAsked
       }
     }
   }
+}
+
+TEST(CpuModelRunner, ScansRestIfTheWholeHeadIsReadAfterThem) {
+  WeightsLoadOptions loading;
+  loading.head_sketch = WeightsLoadOptions::Sketch::kIfPossible;
+  TinyRunner tiny("llama", {.d_model = 128, .vocab = 1000, .q8_head = true}, 2, loading);
+  const Stream stream(tiny.runner(), 0, RandomTokens(1, 1, 1000));
+  Batch batch;
+  batch.sequences = {stream.Rows(0, 1, 0)};
+  const LogitsOf whole(tiny.runner(), batch);
+  batch.sequences[0].largest_only = 1;
+  int scans = 0;
+  for (int step = 0; step < 20; ++step) {
+    scans += LogitsOf(tiny.runner(), batch).all != whole.all ? 1 : 0;
+    tiny.runner().AllLogits(0);
+  }
+  EXPECT_GE(scans, 1);
+  EXPECT_LE(scans, 5);
 }
 
 // Halving is exact, so the model without the scale is the judge.
