@@ -137,16 +137,6 @@ TEST_P(HeadScanGolden, GreedyDecodingReadsLess) {
   RecordProperty("megabytes_a_step", std::to_string(model.bytes_a_step() / 1e6));
 }
 
-TEST(HeadScanOfALargeVocabulary, SamplingFromTheLargestFortyReadsLess) {
-  const std::optional<std::string> path = GoldenModelPath(kGemma3);
-  if (!path) return;
-  Scanned model(*path);
-  model.largest = 40;
-  ASSERT_NO_FATAL_FAILURE(model.Check({LoadGoldenRows(kGemma3).front().tokens.front()}, 1, 40));
-  EXPECT_LT(model.bytes_a_step(), 0.9 * static_cast<double>(model.weights().step_bytes()));
-  RecordProperty("megabytes_a_step", std::to_string(model.bytes_a_step() / 1e6));
-}
-
 INSTANTIATE_TEST_SUITE_P(Models, HeadScanGolden, ::testing::Values(kSmolLm2, kGemma3));
 
 }  // namespace

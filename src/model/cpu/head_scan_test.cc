@@ -216,6 +216,20 @@ TEST(HeadScanTest, ASureAnswerReadsLessThanTheHead) {
   EXPECT_LT(head.bytes_read, head.head_bytes() * 70 / 100);
 }
 
+TEST(HeadScanTest, FortyLogitsThatStandOutAreFoundInLessThanTheHead) {
+  Rng rng(7);
+  const uint32_t rows = 20000, cols = 512;
+  std::vector<float> values = Normals(rng, size_t{rows} * cols, 0.05f);
+  const std::vector<float> h = Normals(rng, cols, 1.0f);
+  for (size_t row = 3; row < rows; row += rows / 40) {
+    for (uint32_t c = 0; c < cols; ++c) values[row * cols + c] += 0.03f * h[c];
+  }
+  ScannedHead head(values, rows, cols, 2);
+  head.largest = 40;
+  EXPECT_EQ(head.Scanned({h}), head.Full({h}));
+  EXPECT_LT(head.bytes_read, head.head_bytes() * 75 / 100);
+}
+
 TEST(HeadScanTest, AHeadWithFewerRowsThanAreAskedForIsComputedInFull) {
   Rng rng(5);
   ScannedHead head(Normals(rng, size_t{20} * 128, 0.05f), 20, 128, 2);
