@@ -286,7 +286,8 @@ uint32_t PanelsInStreams(const QuantizedKernels& kernels, const MatMulArgs& args
 
 void MatMulQuantized(const QuantizedKernels& kernels, const MatMulArgs& args) {
   if (args.rows <= kDirectRows) {
-    const bool streams = args.rows > 0 && kernels.streams[args.rows - 1] != nullptr;
+    const bool streams =
+        args.rows > 0 && args.rows <= kFewRowsTile && kernels.streams[args.rows - 1] != nullptr;
     for (uint32_t panel = streams ? PanelsInStreams(kernels, args) : args.panel_begin;
          panel < args.panel_end; ++panel) {
       PanelDirect(kernels, args, panel);
