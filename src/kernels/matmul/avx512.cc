@@ -392,17 +392,12 @@ struct Stream {
   size_t far;
 };
 
-// One row reads a format without planes from front to back, as fast as memory delivers it. The
-// processor's own prefetcher then keeps more lines under way than prefetch instructions can.
-template <WeightFormat F, int R>
-constexpr bool kReadsInOrder = R == 1 && kLayout<F>.plane_bits == 0;
-
 // Adds lines 2j and 2j + 1 of blocks [begin, end) of B. The first of the B begins at `codes`.
-template <WeightFormat F, int j, int R, int B, int C>
+template <WeightFormat F, bool kInOrder, int j, int R, int B, int C>
 KV_INLINE void DotLines(const unsigned char* codes, const unsigned char* planes,
                         const unsigned char* records, int begin, int end, Stream ahead,
                         Sums<R, B, C>* sums) {
-  constexpr int kLines = kReadsInOrder<F, R> ? 0 : (kLayout<F>.pair_bytes * B / 2 + 63) / 64;
+  constexpr int kLines = kInOrder ? 0 : (kLayout<F>.pair_bytes * B / 2 + 63) / 64;
   __m512i lines[2][B];
 #pragma GCC unroll 16
   for (int b = begin; b < end; ++b) {
@@ -441,7 +436,7 @@ KV_INLINE void AddSums(const Sums<R, B, C>& sums, int b, __m512 scale, const uns
 
 // Blocks [half, half + B) of the pair at `pair`: their dot products side by side, then their scales in
 // order. `records` are the first one's activations.
-template <WeightFormat F, int R, int B>
+template <WeightFormat F, bool kInOrder, int R, int B>
 KV_INLINE void AddBlocks(const unsigned char* pair, uint32_t half, const unsigned char* header,
                          const unsigned char* records, size_t far, __m512* acc) {
   const Stream ahead = {pair + half * kLayout<F>.pair_bytes / 2, far};
@@ -454,16 +449,16 @@ KV_INLINE void AddBlocks(const unsigned char* pair, uint32_t half, const unsigne
   Sums<R, B, kChains> second;  // The upper half of each block, if halves have their own scales.
   Sums<R, B, kChains>* const upper = kHasHalves<F> ? &second : &sums;
   StartSums(records, kShiftedHalves ? kSlotZero32Low : kZeroSlot<F>, &sums);
-  static_assert(!kReadsInOrder<F, R> || !kHasHalves<F>);
-  constexpr int kSideBySide = kReadsInOrder<F, R> ? 1 : B;
+  static_assert(!kInOrder || !kHasHalves<F>);
+  constexpr int kSideBySide = kInOrder ? 1 : B;
 #pragma GCC unroll 2
   for (int b = 0; b < B; b += kSideBySide) {
-    DotLines<F, 0>(codes, planes, records, b, b + kSideBySide, ahead, &sums);
-    DotLines<F, 1>(codes, planes, records, b, b + kSideBySide, ahead, &sums);
+    DotLines<F, kInOrder, 0>(codes, planes, records, b, b + kSideBySide, ahead, &sums);
+    DotLines<F, kInOrder, 1>(codes, planes, records, b, b + kSideBySide, ahead, &sums);
     if constexpr (kHasHalves<F>) StartSums(records, kShiftedHalves ? kSlotZero32High : -1, &second);
-    DotLines<F, 2>(codes, planes, records, b, b + kSideBySide, ahead, upper);
-    DotLines<F, 3>(codes, planes, records, b, b + kSideBySide, ahead, upper);
-    if constexpr (kReadsInOrder<F, R>) asm volatile("" ::: "memory");  // Keeps that order.
+    DotLines<F, kInOrder, 2>(codes, planes, records, b, b + kSideBySide, ahead, upper);
+    DotLines<F, kInOrder, 3>(codes, planes, records, b, b + kSideBySide, ahead, upper);
+    if constexpr (kInOrder) asm volatile("" ::: "memory");  // Keeps that order.
   }
   SuperScale super = {_mm512_setzero_ps(), _mm512_setzero_ps()};
   if constexpr (kIsSuper<F>) super = LoadSuper(header);
@@ -494,8 +489,8 @@ KV_INLINE void AddBlocks(const unsigned char* pair, uint32_t half, const unsigne
   }
 }
 
-// A DirectFn for R rows.
-template <WeightFormat F, int R>
+// A DirectFn for R rows. With kInOrder, it reads from front to back and hardly prefetches.
+template <WeightFormat F, int R, bool kInOrder = false>
 void TileDirect(const unsigned char* panel, const unsigned char* records, uint32_t block_count,
                 const unsigned char* prefetch_end, float* acc_out) {
   constexpr size_t kStep = R * kRecordBytes;
@@ -510,16 +505,16 @@ void TileDirect(const unsigned char* panel, const unsigned char* records, uint32
     const size_t far = p + kFarBytes < prefetch_end ? kFarBytes : 0;
     if (kIsSuper<F> && b % (2 * kPairsPerHeader) == 0) {
       header = p;
-      if constexpr (!kReadsInOrder<F, R>) PrefetchWeights(header, far);
+      if constexpr (!kInOrder) PrefetchWeights(header, far);
       p += kLayout<F>.header_bytes;
     }
     // Some prefetchers stop at the end of a page of 4 KiB, and begin again at the first miss.
-    if constexpr (kReadsInOrder<F, R>) __builtin_prefetch(p + far, 0, 2);
+    if constexpr (kInOrder) __builtin_prefetch(p + far, 0, 2);
     if constexpr (kBlocks == 2) {
-      AddBlocks<F, R, 2>(p, 0, header, records, far, acc);
+      AddBlocks<F, kInOrder, R, 2>(p, 0, header, records, far, acc);
     } else {
       for (uint32_t half = 0; half < 2; ++half) {
-        AddBlocks<F, R, 1>(p, half, header, records + half * kStep, far, acc);
+        AddBlocks<F, kInOrder, R, 1>(p, half, header, records + half * kStep, far, acc);
       }
     }
     records += 2 * kStep;
@@ -527,6 +522,16 @@ void TileDirect(const unsigned char* panel, const unsigned char* records, uint32
   }
 #pragma GCC unroll 16
   for (int r = 0; r < R; ++r) _mm512_storeu_ps(acc_out + 16 * r, acc[r]);
+}
+
+// If one row reads a format without planes in order, AMD's own prefetcher keeps more lines under way
+// than prefetch instructions can. Intel's keeps far fewer.
+template <WeightFormat F>
+void OneRowDirect(const unsigned char* panel, const unsigned char* records, uint32_t block_count,
+                  const unsigned char* prefetch_end, float* acc) {
+  const DirectFn tile =
+      __builtin_cpu_is("amd") ? TileDirect<F, 1, kLayout<F>.plane_bits == 0> : TileDirect<F, 1>;
+  tile(panel, records, block_count, prefetch_end, acc);
 }
 
 // A LastBlockFn. Formats with super-blocks have no odd blocks.
@@ -562,7 +567,7 @@ constexpr QuantizedKernels KernelsOf() {
       kZeroSlot<F>,
       ExpandChunk<F>,
       TilesExpanded<kScales, kMinima>,
-      {TileDirect<F, 1>, TileDirect<F, 2>, TileDirect<F, 3>, TileDirect<F, 4>, TileDirect<F, 5>,
+      {OneRowDirect<F>, TileDirect<F, 2>, TileDirect<F, 3>, TileDirect<F, 4>, TileDirect<F, 5>,
        TileDirect<F, 6>, TileDirect<F, 7>, TileDirect<F, 8>, TileDirect<F, 9>, TileDirect<F, 10>,
        TileDirect<F, 11>, TileDirect<F, 12>},
       nullptr};
