@@ -21,14 +21,20 @@ constexpr int kInnerLoops = 250000;  // About 2 ms a round.
 // Takes the loops' results, so that the compiler cannot drop the loops.
 std::atomic<uint64_t> sink{0};
 
+// Reads kStreams streams side by side, line by line. AMD's cores are fastest with several streams, and
+// Intel's with one that is prefetched as weights are.
+template <uint32_t kStreams>
 uint64_t ReadSlice(const std::byte* bytes) {
   using Words = uint64_t __attribute__((vector_size(16), may_alias));
   Words sums[8] = {};
-  // Four streams side by side, line by line: a core reads these faster than one.
-  constexpr uint32_t kStreamBytes = kSliceBytes / 4;
+  constexpr uint32_t kStreamBytes = kSliceBytes / kStreams;
   for (uint32_t at = 0; at < kStreamBytes; at += 64) {
+    if constexpr (kStreams == 1) {
+      __builtin_prefetch(bytes + at + 8192, 0, 2);
+      __builtin_prefetch(bytes + at + 1024, 0, 3);
+    }
 #pragma GCC unroll 16
-    for (uint32_t i = 0; i < 16; ++i) {
+    for (uint32_t i = 0; i < 4 * kStreams; ++i) {
       sums[i % 8] ^= reinterpret_cast<const Words*>(bytes + i / 4 * kStreamBytes + at)[i % 4];
     }
   }
@@ -73,19 +79,23 @@ StatusOr<MemoryProbe> MemoryProbe::Create(size_t bytes) {
 
 double MemoryProbe::Measure(WorkerTeam& team) const {
   const auto slices = static_cast<uint32_t>(buffer_.size() / kSliceBytes);
-  const auto read = [&](uint32_t begin, uint32_t end) {
-    uint64_t sum = 0;
-    for (uint32_t slice = begin; slice < end; ++slice) {
-      sum ^= ReadSlice(buffer_.data() + size_t{slice} * kSliceBytes);
+  double best = 0.0;
+  for (const auto read_slice : {ReadSlice<1>, ReadSlice<4>}) {
+    const auto read = [&](uint32_t begin, uint32_t end) {
+      uint64_t sum = 0;
+      for (uint32_t slice = begin; slice < end; ++slice) {
+        sum ^= read_slice(buffer_.data() + size_t{slice} * kSliceBytes);
+      }
+      sink.fetch_xor(sum, std::memory_order_relaxed);
+    };
+    const double start = NowSeconds();
+    size_t bytes = 0;
+    for (; bytes == 0 || NowSeconds() - start < kMinSeconds; bytes += buffer_.size()) {
+      team.Run([&](int) { team.For(slices, 4, read); });
     }
-    sink.fetch_xor(sum, std::memory_order_relaxed);
-  };
-  const double start = NowSeconds();
-  size_t bytes = 0;
-  for (; bytes == 0 || NowSeconds() - start < kMinSeconds; bytes += buffer_.size()) {
-    team.Run([&](int) { team.For(slices, 4, read); });
+    best = std::max(best, static_cast<double>(bytes) / (NowSeconds() - start) * 1e-9);
   }
-  return static_cast<double>(bytes) / (NowSeconds() - start) * 1e-9;
+  return best;
 }
 
 double MeasurePeakRound(WorkerTeam& team, WeightFormat format) {
