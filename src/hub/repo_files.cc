@@ -73,12 +73,19 @@ StatusOr<RepoFiles> RepoFiles::AtHub(const RepoName& name, const FetchOptions& o
     return InvalidArgument("{} does not answer like a model hub; check HF_ENDPOINT and your proxy",
                            options.hub.endpoint);
   }
-  page.next = api + "/tree/" + repo.commit_ + "?recursive=true&expand=false";
-  for (int count = 0; !page.next.empty(); ++count) {
-    if (count == kMaxListPages) return InvalidArgument("the hub's list of its files has no end");
-    KV_ASSIGN_OR_RETURN(page, AskHub(page.next, options));
-    KV_RETURN_IF_ERROR(repo.AddPage(page.text));
-  }
+  const auto list = [&](const std::string& revision) -> Status {
+    page.next = api + "/tree/" + revision + "?recursive=true&expand=false";
+    for (int count = 0; !page.next.empty(); ++count) {
+      if (count == kMaxListPages) return InvalidArgument("the hub's list of its files has no end");
+      KV_ASSIGN_OR_RETURN(page, AskHub(page.next, options));
+      KV_RETURN_IF_ERROR(repo.AddPage(page.text));
+    }
+    return OkStatus();
+  };
+  Status listed = list(repo.commit_);
+  // Some mirrors list only branches. If the branch has moved meanwhile, a file's checksum shows it.
+  if (listed.code() == StatusCode::kNotFound) listed = list(WithEncodedSlashes(name.revision));
+  KV_RETURN_IF_ERROR(listed);
   return repo;
 }
 

@@ -307,6 +307,11 @@ class NamesTest(ProgramTest):
         self.assertIn(b"using the version in the cache", self.works("pull", "o/gguf", env=self.env).stderr)
         self.assertEqual(self.content("o/gguf"), gguf(7))
 
+    def test_a_mirror_may_list_only_branches(self):
+        self.hub.meddle = lambda handler, _: "/tree/" in handler.path and "/tree/main" not in handler.path and (
+            handler.head(404, Content_Length=0) or True)
+        self.assertEqual(self.content("o/gguf"), gguf(1))
+
     def test_a_download_continues_and_is_checked(self):
         self.hub.meddle = lambda handler, file: file and (handler.serve(gguf(9)) or True)
         self.refused("o/gguf", "SHA-256", code=1)
