@@ -3,8 +3,9 @@
 
 usage: shapes.py NAME FILE.gguf
 
-The four plain names have one period of the model's layers and 49,152 tokens, so that they load in seconds. Types are
-mixed as in Q4_K_M and in gpt-oss's own files. Random routers spread tokens over the experts more evenly than trained ones.
+The four plain names have five or seven layers and 49,152 tokens, so that they load in seconds. These are whole periods
+of the model's layers and one more, because Kvasir skips the last layer's attention in a prompt. Types are mixed as in
+Q4_K_M and in gpt-oss's own files. Random routers spread tokens over the experts more evenly than trained ones.
 The names with -mtp have the real vocabulary and an MTP layer, for `kvasir bench model --guessing`.
 """
 
@@ -110,7 +111,7 @@ def qwen35_layer(index: int, width: int, kv_heads: int, has_experts: bool) -> Te
         ffn_up_shexp=(Q4_K, width, 512), ffn_down_shexp=(finer, 512, width))
 
 
-def qwen35(has_experts: bool, layer_count: int = 4, has_mtp: bool = False) -> Model:
+def qwen35(has_experts: bool, layer_count: int = 5, has_mtp: bool = False) -> Model:
     width, kv_heads = (2048, 2) if has_experts else (2560, 4)
     model = Model("qwen35moe" if has_experts else "qwen35", {
         "embedding_length": width, "feed_forward_length": 512 if has_experts else 9216, "attention.head_count": 16,
@@ -149,12 +150,12 @@ def gemma4() -> Model:
     return Model("gemma4", {
         "embedding_length": width, "embedding_length_per_layer_input": 0, "feed_forward_length": 2112,
         "expert_count": 128, "expert_used_count": 8, "expert_feed_forward_length": 704, "final_logit_softcapping": 30.0,
-        "attention.head_count": 16, "attention.head_count_kv": [8] * 5 + [2], "attention.shared_kv_layers": 0,
-        "attention.sliding_window": 1024, "attention.sliding_window_pattern": [True] * 5 + [False],
+        "attention.head_count": 16, "attention.head_count_kv": [8] * 5 + [2, 8], "attention.shared_kv_layers": 0,
+        "attention.sliding_window": 1024, "attention.sliding_window_pattern": [True] * 5 + [False, True],
         "attention.key_length": 512, "attention.value_length": 512, "rope.dimension_count": 512, "rope.freq_base": 1e6,
         "attention.key_length_swa": 256, "attention.value_length_swa": 256, "rope.dimension_count_swa": 256,
         "rope.freq_base_swa": 1e4,
-    }, [layer(i) for i in range(6)], {"rope_freqs.weight": Tensor(FLOAT, (256,), 1.0, 0.0)})
+    }, [layer(i) for i in range(7)], {"rope_freqs.weight": Tensor(FLOAT, (256,), 1.0, 0.0)})
 
 
 def gpt_oss() -> Model:
@@ -170,7 +171,7 @@ def gpt_oss() -> Model:
         "expert_feed_forward_length": width, "attention.head_count": 64, "attention.head_count_kv": 8,
         "attention.key_length": 64, "attention.value_length": 64, "attention.sliding_window": 128, "rope.freq_base": 150000.0,
         "rope.scaling.type": "yarn", "rope.scaling.factor": 32.0, "rope.scaling.original_context_length": 4096,
-    }, [layer | biases | weights(attn_sinks=(FLOAT, 64))] * 4, weights(output=(Q8_0, width, SMALL_VOCABULARY)))
+    }, [layer | biases | weights(attn_sinks=(FLOAT, 64))] * 5, weights(output=(Q8_0, width, SMALL_VOCABULARY)))
 
 
 PERIODS: dict[str, Callable[[], Model]] = {
