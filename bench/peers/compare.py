@@ -113,7 +113,7 @@ def compare_model(model: str, options: argparse.Namespace, results: report.Resul
     with contextlib.ExitStack() as stack:
         if model in shapes.PERIODS:
             model = os.path.join(stack.enter_context(tempfile.TemporaryDirectory()), f"{name}.gguf")
-            shapes.write(name, pathlib.Path(model))
+            shapes.write(name, pathlib.Path(model), long)
         starts: dict[str, Callable[[], Engine]] = {
             "Kvasir": functools.partial(engines.kvasir, options.kvasir, model, options.threads, None, context)}
         for peer, command in options.llama.items():

@@ -3,8 +3,7 @@
 
 usage: shapes.py NAME FILE.gguf
 
-The four plain names have five or seven layers and 49,152 tokens, so that they load in seconds. These are whole periods
-of the model's layers and one more, because Kvasir skips the last layer's attention in a prompt. Types are mixed as in
+The four plain names have four or seven layers and 49,152 tokens, so that they load in seconds. Types are mixed as in
 Q4_K_M and in gpt-oss's own files. Random routers spread tokens over the experts more evenly than trained ones.
 The names with -mtp have the real vocabulary and an MTP layer, for `kvasir bench model --guessing`.
 """
@@ -111,7 +110,7 @@ def qwen35_layer(index: int, width: int, kv_heads: int, has_experts: bool) -> Te
         ffn_up_shexp=(Q4_K, width, 512), ffn_down_shexp=(finer, 512, width))
 
 
-def qwen35(has_experts: bool, layer_count: int = 5, has_mtp: bool = False) -> Model:
+def qwen35(has_experts: bool, layer_count: int = 4, has_mtp: bool = False) -> Model:
     width, kv_heads = (2048, 2) if has_experts else (2560, 4)
     model = Model("qwen35moe" if has_experts else "qwen35", {
         "embedding_length": width, "feed_forward_length": 512 if has_experts else 9216, "attention.head_count": 16,
@@ -171,7 +170,7 @@ def gpt_oss() -> Model:
         "expert_feed_forward_length": width, "attention.head_count": 64, "attention.head_count_kv": 8,
         "attention.key_length": 64, "attention.value_length": 64, "attention.sliding_window": 128, "rope.freq_base": 150000.0,
         "rope.scaling.type": "yarn", "rope.scaling.factor": 32.0, "rope.scaling.original_context_length": 4096,
-    }, [layer | biases | weights(attn_sinks=(FLOAT, 64))] * 5, weights(output=(Q8_0, width, SMALL_VOCABULARY)))
+    }, [layer | biases | weights(attn_sinks=(FLOAT, 64))] * 4, weights(output=(Q8_0, width, SMALL_VOCABULARY)))
 
 
 PERIODS: dict[str, Callable[[], Model]] = {
@@ -194,8 +193,12 @@ def made_up_tokenizer(size: int) -> dict[str, Any]:
             "token_type": types + [1] * (size - len(types)), "unknown_token_id": 0, "bos_token_id": 1, "eos_token_id": 2}
 
 
-def write(name: str, path: pathlib.Path) -> None:
+def write(name: str, path: pathlib.Path, long: bool = False) -> None:
     model = SHAPES[name]()
+    # A prompt skips the last layer's attention, so long texts need a layer behind the full attention. Gemma has one.
+    # Otherwise Qwen ends as the released models do: with a recurrent last layer, a peer's batches are slower.
+    if long and model.architecture != "gemma4":
+        model.layers.append(model.layers[0])
     width = model.settings["embedding_length"]
     # Small logits keep sampled tokens varied. With a tied head, Gemma would otherwise repeat its last one.
     tensors = model.others | norms(width, "output_norm", mean=0.1) | weights(
