@@ -103,8 +103,9 @@ def kvasir(program: str, model: str, threads: int, draft: str | None, context: i
 
 
 def llama_server(command: list[str], model: str, threads: int, draft: str | None, context: int, slots: int) -> Server:
-    return Server([*command, "-m", model, "-t", threads, "-fa", "on", "-c", context * slots, "-np", slots,
-                   *(["-md", draft, "--spec-type", "draft-simple"] if draft else [])])
+    program, *options = command  # The options come last, so that they can override ours.
+    return Server([program, "-m", model, "-t", threads, "-fa", "on", "-c", context * slots, "-np", slots,
+                   *(["-md", draft, "--spec-type", "draft-simple"] if draft else []), *options])
 
 
 def vllm(python: str, folder: str, threads: int, more: list[str]) -> Server:
