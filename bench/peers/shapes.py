@@ -195,8 +195,8 @@ def made_up_tokenizer(size: int) -> dict[str, Any]:
 
 def write(name: str, path: pathlib.Path, long: bool = False) -> None:
     model = SHAPES[name]()
-    # A prompt skips the last layer's attention, so long texts need a layer behind the full attention. Gemma has one.
-    # Otherwise Qwen ends as the released models do: with a recurrent last layer, a peer's batches are slower.
+    # A prompt skips the last layer's attention. For long texts, one more layer therefore follows the one with full
+    # attention; Gemma's shape always has it. Short texts get none, because a peer's batches were slower with it.
     if long and model.architecture != "gemma4":
         model.layers.append(model.layers[0])
     width = model.settings["embedding_length"]
