@@ -20,8 +20,8 @@ std::string Answer::Summary() const {
       fmt::format("{} ({} reused), {} generated, {:.1f} tokens/s",
                   Counted(prompt_tokens, "prompt token"), cached_tokens, tokens.size(), rate);
   if (draft_tokens > 0) {
-    summary += fmt::format(", {} of {} right", accepted_draft_tokens,
-                           Counted(draft_tokens, "guess", "guesses"));
+    summary += fmt::format(", {} of {} accepted", accepted_draft_tokens,
+                           Counted(draft_tokens, "draft token"));
   }
   return summary;
 }
@@ -160,7 +160,7 @@ StatusOr<Answer> Answerer::Generate(Prompt prompt, SequenceOptions options,
   Engine::Submitted submitted;
   Answer answer;
   TokenStream::Batch news;
-  std::optional<ProgressBar> bar(std::in_place, "reading the prompt");
+  std::optional<ProgressBar> bar(std::in_place, "prefill");
   // The engine calls it within RunOnce, so the bar is drawn before a long step and not only after it.
   const auto take_news = [&] {
     news = submitted.stream->Take();

@@ -228,7 +228,10 @@ class ChatCommand : public Command {
         max_tokens_(flags.max_tokens) {}
 
   std::vector<std::string> path() const override { return {"chat"}; }
-  std::string description() const override { return "Talk with a model in the terminal"; }
+  std::string description() const override { return "Chat with a model in the terminal"; }
+  std::vector<std::string> usual_options() const override {
+    return {"--system", "--max-tokens", "--temp", "--ctx", "--threads", "--device"};
+  }
 
   void Register(Options& options) override {
     flags_.Register(options);

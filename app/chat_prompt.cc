@@ -107,10 +107,9 @@ StatusOr<RenderedChat> ChatPrompt::Render(std::span<const ChatMessage> messages,
   if (!images.empty()) {
     if (!ShowsImages(template_, text_->images())) {
       return InvalidArgument(
-          "--image: {}",
-          text_->images() == nullptr
-              ? "this model cannot see without an encoder; for GGUF, give --mmproj FILE"
-              : "the chat template writes no marker for images");
+          "--image: {}", text_->images() == nullptr
+                             ? "image input needs a vision encoder; for GGUF, give --mmproj FILE"
+                             : "the chat template writes no marker for images");
     }
     options.images = &reader.emplace(*text_->images(), images, ImageReader::Options());
   }

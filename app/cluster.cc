@@ -130,7 +130,7 @@ void PrintStatus(const ClusterState& state, const std::vector<NodeStatus>& nodes
   }
   std::vector<std::vector<std::string>> rows = {
       {"node", "state", "blocks", "", "size", "", "memory full", "disk full", "hits in memory",
-       "on disk", "misses", "repairs", "running for", "transport"}};
+       "on disk", "misses", "repairs", "uptime", "transport"}};
   for (const NodeStatus& node : nodes) {
     std::vector<std::string> row = {node.node.address, node.state()};
     if (node.report.has_value()) {

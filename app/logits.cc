@@ -29,6 +29,9 @@ class LogitsCommand : public Command {
   std::string description() const override {
     return "Print the logits that follow the given tokens as JSON";
   }
+  std::vector<std::string> usual_options() const override {
+    return {"--tokens", "--positions", "--top"};
+  }
 
   void Register(Options& options) override {
     flags_.Register(options);
@@ -53,12 +56,12 @@ class LogitsCommand : public Command {
                     "Compute with dequantized weights in double precision (slow)");
     options
         .Add("--guesses", &guesses_,
-             "Print the draft head's logits instead, for N of the tokens in a row from each "
-             "position")
+             "Print the MTP head's logits instead, for N of the tokens in a row from each position")
         .Type("N")
         .Range(1u, kMaxDraftTokens);
     options
-        .Add("--draft", &draft_.path, "With --guesses: this assistant, not the model's MTP layer")
+        .Add("--draft", &draft_.path,
+             "With --guesses: use this Gemma 4 assistant instead of the model's MTP head")
         .Type("MODEL");
   }
 
@@ -187,7 +190,7 @@ class LogitsCommand : public Command {
     LoadedModel& model = *opened.model;
     if (model.head() == nullptr) {
       return InvalidArgument(
-          "--guesses needs a model with an MTP layer, or its assistant as --draft");
+          "--guesses needs a model with an MTP head, or its assistant as --draft");
     }
     KV_RETURN_IF_ERROR(CheckFits(tokens, model.config()));
     PrintOut("{{\"positions\": [");

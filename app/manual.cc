@@ -56,7 +56,7 @@ kvasir \- run and serve large language models
 .IR COMMAND " [" ARGUMENT "...] [" OPTION ...]
 .SH DESCRIPTION
 Kvasir is an inference server for language models that does not compute the same prompt twice.
-It keeps the model's keys and values (KV), and reuses them across requests, restarts and machines.
+Prefix caching reuses the model's keys and values (KV) across requests, restarts and machines.
 .PP
 An option with a long name can also be set as KVASIR_<OPTION> in the environment,
 or as \fIoption\fR = \fIvalue\fR in the configuration file.

@@ -43,6 +43,9 @@ class PerplexityCommand : public Command {
   std::string description() const override {
     return "Measure a model's perplexity on texts, and what a KV type changes";
   }
+  std::vector<std::string> usual_options() const override {
+    return {"--file", "--ctx", "--kv-type"};
+  }
 
   void Register(Options& options) override {
     flags_.context_tokens = kDefaultWindow;

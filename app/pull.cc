@@ -33,9 +33,9 @@ class PullCommand : public Command {
         .CommandLineOnly();
     AddModelsDir(options, &models_dir_);
     options.AddFlag("--force", &options_.force, "Download again and replace a file that is there");
-    options.AddFlag("--no-mmproj", &no_encoder_, "Leave out the repository's encoder of images");
+    options.AddFlag("--no-mmproj", &no_encoder_, "Leave out the repository's vision encoder");
     options.AddFlag("--quiet", &quiet_, "No progress, only errors");
-    options.Add("--retries", &retries_, "How often to try again without receiving anything new")
+    options.Add("--retries", &retries_, "Maximum retries without progress")
         .Type("N")
         .Range(0, 1000)
         .ShowDefault();

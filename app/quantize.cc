@@ -69,7 +69,7 @@ class QuantizeCommand : public Command {
  public:
   std::vector<std::string> path() const override { return {"quantize"}; }
   std::string description() const override {
-    return "Write a model file with its matrices in a smaller format";
+    return "Quantize a model's weights and write a GGUF file";
   }
 
   void Register(Options& options) override {
@@ -77,7 +77,7 @@ class QuantizeCommand : public Command {
         .Type("MODEL")
         .Required();
     options.Add("OUT", &out_, "File to write").Type("FILE").Required();
-    options.Add("TYPE", &type_, ("Format of the matrices: " + QuantizeTypeNames()).c_str())
+    options.Add("TYPE", &type_, ("Quantization type: " + QuantizeTypeNames()).c_str())
         .Type("TYPE")
         .Check(TypeProblem)
         .Required();

@@ -47,7 +47,10 @@ class RouteCommand : public Command {
  public:
   std::vector<std::string> path() const override { return {"route"}; }
   std::string description() const override {
-    return "Pass requests on to several servers, each to the one that answers it soonest";
+    return "Load-balance requests over several servers, with cache-aware routing";
+  }
+  std::vector<std::string> usual_options() const override {
+    return {"--engines", "--host", "--port", "--api-key", "--policy"};
   }
 
   void Register(Options& options) override {
@@ -69,15 +72,15 @@ class RouteCommand : public Command {
         .ShowDefault();
     options
         .Add("--policy", &policy_,
-             "How a server is chosen: by the estimated time that the request costs, or, for "
-             "comparison, "
+             "Routing policy: by the estimated time that the request costs, or, for comparison, "
              "hash, longest-prefix, least-busy, two-choices, random or round-robin")
         .Type("NAME")
         .Check(PolicyProblem)
         .ShowDefault();
     options
         .Add("--ttft-limit", &first_token_limit_s_,
-             "Refuse a request (429) if its first token would take longer than this; 0: no limit")
+             "Refuse a request (429) if its estimated time to first token (TTFT) exceeds this; 0: "
+             "no limit")
         .Type("SECONDS")
         .Range(0, 86'400)
         .ShowDefault();
@@ -89,8 +92,8 @@ class RouteCommand : public Command {
         .ShowDefault();
     options
         .Add("--max-connections", &max_connections_,
-             "Most open connections; others get 503 (default: half of the files that the process "
-             "may open)")
+             "Maximum open connections; others get 503 (default: half of the files that the "
+             "process may open)")
         .Type("N")
         .Range(1, 1'000'000);
     options

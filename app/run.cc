@@ -34,6 +34,10 @@ class RunCommand : public Command {
   std::string description() const override {
     return "Answer one prompt; without one, start a chat";
   }
+  std::vector<std::string> usual_options() const override {
+    return {"--prompt", "--file", "--image",   "--system", "--max-tokens",
+            "--temp",   "--ctx",  "--threads", "--device", "--json"};
+  }
 
   void Register(Options& options) override {
     flags_.Register(options);
@@ -55,7 +59,7 @@ class RunCommand : public Command {
         .Check(TokenIdsProblem);
     options
         .Add("--image", &image_paths_,
-             "Show this PNG, JPEG, WebP or GIF file before the prompt; may be repeated")
+             "Put this PNG, JPEG, WebP or GIF file before the prompt; may be repeated")
         .Type("FILE")
         .CommandLineOnly()
         .Group("Prompt");
@@ -72,7 +76,7 @@ class RunCommand : public Command {
              "Generate at most N tokens (default: until the context is full)")
         .Type("N")
         .Range(1u, kMaxContext);
-    options.AddFlag("--ignore-eos", &ignore_eos_, "Go on after tokens that end the answer");
+    options.AddFlag("--ignore-eos", &ignore_eos_, "Continue after end-of-sequence (EOS) tokens");
     options.AddFlag("--json", &json_, "Print one JSON object at the end instead of streaming");
     speculate_.Register(options);
     read_ahead_.Register(options);

@@ -120,8 +120,14 @@ class ServeCommand : public Command {
  public:
   std::vector<std::string> path() const override { return {"serve"}; }
   std::string description() const override {
-    return "Serve one model or several to OpenAI clients over HTTP";
+    return "Serve one model or several over an OpenAI-compatible HTTP API";
   }
+  std::vector<std::string> usual_options() const override {
+    return {"--host",      "--port",      "--api-key",           "--ctx",
+            "--kv-memory", "--kv-type",   "--kv-disk",           "--threads",
+            "--device",    "--max-batch", "--served-model-name", "--draft"};
+  }
+  std::string surplus_usage() const override { return " [MODEL...]"; }
 
   void Register(Options& options) override {
     flags_.Register(options);
@@ -144,7 +150,7 @@ class ServeCommand : public Command {
     read_ahead_.Register(options);
     options
         .Add("-n,--n-predict,--predict", &n_predict_,
-             "End answers after N tokens, unless their request has a limit (default: -1, never)")
+             "Maximum output tokens of a request that sets no limit (default: -1, unlimited)")
         .Type("N")
         .Range(-2, INT32_MAX);
     sampling_.RegisterDefaults(options);
@@ -382,12 +388,12 @@ class ServeCommand : public Command {
         .Type("SIZE")
         .Check(ByteSizeProblem)
         .Group(group);
-    options.Add("--max-connections", &max_connections_, "Most open connections; others get 503")
+    options.Add("--max-connections", &max_connections_, "Maximum open connections; others get 503")
         .Type("N")
         .Range(1, 1'000'000)
         .ShowDefault()
         .Group(group);
-    options.Add("--request-timeout", &request_timeout_s_, "Longest time for a request; 0: no limit")
+    options.Add("--request-timeout", &request_timeout_s_, "Request timeout; 0: no limit")
         .Type("SECONDS")
         .Range(0, 86'400)
         .ShowDefault()
@@ -570,9 +576,9 @@ class ServeCommand : public Command {
         flags_.kv_strategy,
         model.gpu() != nullptr ? model.gpu()->name()
                                : Counted(model.team().worker_count(), "thread")));
-    if (model.head() != nullptr) Announce("a draft head guesses");
+    if (model.head() != nullptr) Announce("speculative decoding: MTP head");
     if (const LoadedModel* draft = model.draft()) {
-      Announce(fmt::format("the draft {} guesses, with another {} of KV memory",
+      Announce(fmt::format("speculative decoding: draft model {}, with another {} of KV memory",
                            scheduler_.speculate.draft.shown(), ShownBytes(draft->kv_bytes())));
     }
     if (!serving.stores.places.empty()) {

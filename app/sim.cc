@@ -73,6 +73,9 @@ class SimCommand : public Command {
   std::string description() const override {
     return "Simulate engines behind a router, to find out how many a load needs";
   }
+  std::vector<std::string> usual_options() const override {
+    return {"--trace", "--engine", "--engine-count", "--kv-tokens", "--policy"};
+  }
 
   void Register(Options& options) override {
     options.Add("--trace", &trace_, "Requests as JSON lines or CSV; - is stdin")
@@ -106,7 +109,7 @@ class SimCommand : public Command {
         .Type("N")
         .Range(0, 1'000'000)
         .ShowDefault();
-    options.AddFlag("--no-stream", &no_stream_, "Routers see only whole replies");
+    options.AddFlag("--no-stream", &no_stream_, "Do not stream: routers get only whole replies");
     options
         .Add("--router-count", &router_counts_, "Number of routers, which do not know each other")
         .Type("LIST")
@@ -131,17 +134,17 @@ class SimCommand : public Command {
         .Type("X")
         .Range(0.001, 1000)
         .ShowDefault();
-    options.Add("--kv-evict", &evicts_, "What a full cache deletes first: lru, lfu, gdsf")
+    options.Add("--kv-evict", &evicts_, "Eviction policy: lru, lfu, gdsf")
         .Type("LIST")
         .ShowDefault();
-    options.Add("--policy", &policies_, "How the router chooses, as for `kvasir route`")
+    options.Add("--policy", &policies_, "Routing policy, as for `kvasir route`")
         .Type("LIST")
         .ShowDefault();
-    options.Add("--max-batch", &max_batch_, "Most sequences that an engine computes together")
+    options.Add("--max-batch", &max_batch_, "Maximum sequences in an engine's batch")
         .Type("N")
         .Range(1, 1024)
         .ShowDefault();
-    options.Add("--max-batch-tokens", &max_batch_tokens_, "Most tokens computed in one step")
+    options.Add("--max-batch-tokens", &max_batch_tokens_, "Maximum tokens in one step")
         .Type("N")
         .Range(1, 65536)
         .ShowDefault();
@@ -159,7 +162,7 @@ class SimCommand : public Command {
         .ShowDefault();
     options
         .Add("--seed", &seed_,
-             "Decides the homes of conversations, and what policies choose at random")
+             "Seed for the affinity of conversations to engines, and for random policies")
         .Type("N")
         .ShowDefault();
     options.Add("--json", &json_path_, "Write everything as JSON; - is standard output")
@@ -305,8 +308,8 @@ class SimCommand : public Command {
     const SimOptions& options = variant.options;
     const uint64_t kv_bytes = options.kv_tokens * options.costs.kv_bytes_per_token;
     const uint64_t stored_tokens = result.disk_tokens + result.remote_tokens;
-    constexpr const char* kPrompts = "tokens of prompts, %";
-    constexpr const char* kFirst = "first token, ms";
+    constexpr const char* kPrompts = "prompt tokens, %";
+    constexpr const char* kFirst = "TTFT, ms";
     constexpr const char* kKv = "KV, GB";
     constexpr const char* kEngines = "engines";
     ReportRow row;
@@ -314,20 +317,20 @@ class SimCommand : public Command {
     row.colour = std::to_string(index % 6);
     row.fields = {
         {"name", variant.name},
-        {"hit_percent", percent(result.cached_tokens), kPrompts, "not computed", 1},
+        {"hit_percent", percent(result.cached_tokens), kPrompts, "cache hits", 1},
         {"memory_percent", percent(result.cached_tokens - stored_tokens), kPrompts, "- from memory",
          1},
         {"disk_percent", percent(result.disk_tokens), kPrompts, "- from the disk", 1},
         {"remote_percent", percent(result.remote_tokens), kPrompts, "- from storage nodes", 1},
         {"ttft_ms_mean", first_token.mean(), kFirst, "mean"},
         {"ttft_ms", first_token, kFirst},
-        {"gap_ms", Distribution(result.gap_ms), "between two tokens, ms", "", 1},
+        {"gap_ms", Distribution(result.gap_ms), "inter-token latency, ms", "", 1},
         {"kv_memory_gb", gb(kv_bytes), kKv, "memory of an engine"},
         {"disk_moved_gb", gb(result.disk_bytes), kKv, "to and from disks"},
         {"remote_moved_gb", gb(result.remote_bytes), kKv, "to and from nodes"},
         {"busy_percent", 100.0 * result.busy_share, kEngines, "busy, %", 1},
         {"preemptions", result.preemptions, kEngines, "preemptions"},
-        {"seconds", result.seconds, kEngines, "last answer after, s"},
+        {"seconds", result.seconds, kEngines, "total time, s"},
     };
     return row;
   }
@@ -349,8 +352,8 @@ class SimCommand : public Command {
     using Kind = ReportChart::Kind;
     report.charts = {
         {Kind::kBars, "Mean time to first token, ms", {{"ttft_ms_mean"}}},
-        {Kind::kBars, "95 % of first tokens come within, ms", {{"ttft_ms_p95"}}},
-        {Kind::kBars, "Tokens of prompts that are not computed, %", {{"hit_percent"}}},
+        {Kind::kBars, "Time to first token, p95, ms", {{"ttft_ms_p95"}}},
+        {Kind::kBars, "Prefix cache hit rate, % of prompt tokens", {{"hit_percent"}}},
         {Kind::kShares, "Time to first token", {{"ttft_ms"}}, "", "ms", "% of requests"},
     };
     return report;

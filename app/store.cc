@@ -51,7 +51,7 @@ std::string NodeMetrics(const NodeServer& server, const NodeDoor& door, bool has
   PrometheusText text;
   text.Gauge("kvasir_node_connections", "Connected engines", now.connections);
   text.Begin("kvasir_node_transport_connections", MetricType::kGauge,
-             "Connected engines, by how their blocks travel");
+             "Connected engines, by transport");
   for (const char* transport : {"tcp", "tls", "rdma"}) {
     text.Sample(ConnectionsOver(now, transport), {{"transport", transport}});
   }
@@ -92,8 +92,8 @@ std::string NodeMetrics(const NodeServer& server, const NodeDoor& door, bool has
                now.disk.loaded_blocks);
   text.Counter("kvasir_node_disk_written_bytes_total", "Bytes written to the disk",
                now.disk.written_bytes);
-  text.Counter("kvasir_node_disk_damaged_blocks_total",
-               "Blocks on the disk that were not what they should be", now.disk.damaged_blocks);
+  text.Counter("kvasir_node_disk_damaged_blocks_total", "Corrupt blocks on the disk",
+               now.disk.damaged_blocks);
   text.Counter("kvasir_node_disk_dropped_blocks_total",
                "Blocks that were kept in memory only, because the disk was too slow or failed",
                now.disk.dropped_blocks + now.not_written_blocks);
@@ -130,7 +130,11 @@ class StoreCommand : public Command {
  public:
   std::vector<std::string> path() const override { return {"store"}; }
   std::string description() const override {
-    return "Keep KV for servers on other machines (kvasir serve --kv-remote node://HOST:PORT)";
+    return "Run a storage node that keeps KV for servers on other machines (kvasir serve "
+           "--kv-remote node://HOST:PORT)";
+  }
+  std::vector<std::string> usual_options() const override {
+    return {"--listen", "--memory", "--disk", "--store-password-file"};
   }
 
   void Register(Options& options) override {
@@ -147,14 +151,14 @@ class StoreCommand : public Command {
         .Type("DIR[,SIZE]");
     options
         .Add("--eviction", &eviction_,
-             "What goes first when memory or disk are full: lru (least recently used) or lfu "
-             "(least frequently used)")
+             "Eviction policy of memory and disk: lru (least recently used) or lfu (least "
+             "frequently used)")
         .Type("lru|lfu")
         .Check(EvictionProblem)
         .ShowDefault();
     metrics_port_.Register(options);
     options.AddFlag("--log-json", &log_json_, "Write the log as JSON");
-    options.Add("--max-connections", &max_connections_, "Most servers connected at a time")
+    options.Add("--max-connections", &max_connections_, "Maximum servers connected at a time")
         .Type("N")
         .Range(1, 100'000)
         .ShowDefault();

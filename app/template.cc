@@ -34,7 +34,7 @@ class TemplateCommand : public Command {
     options.Add("--tools", &tools_path_, "JSON array of tools").Type("FILE");
     options.Add("--template", &template_path_, "Use this Jinja template, not the model's")
         .Type("FILE");
-    options.Add("--now", &now_, "What strftime_now sees, as 2026-01-02T03:04:05 (default: now)")
+    options.Add("--now", &now_, "The time for strftime_now, as 2026-01-02T03:04:05 (default: now)")
         .Type("TIME")
         .Check(TimeProblem);
     options.AddFlag("--no-generation-prompt", &no_generation_prompt_,

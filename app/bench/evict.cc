@@ -129,7 +129,7 @@ class BenchEvictCommand : public Command {
         .ShowDefault();
     options
         .Add("--double-depth", &double_depth_,
-             "A block after this many others costs twice as much to compute as the first one")
+             "Depth, in blocks, at which a block costs twice as much to prefill as the first one")
         .Type("BLOCKS")
         .Range(1, 1e9)
         .ShowDefault();

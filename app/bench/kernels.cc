@@ -223,7 +223,9 @@ class BenchKernelsCommand : public Command {
   }
 
   void Register(Options& options) override {
-    options.Add("--kernels", &kernels_, "Which: products, attention, rows")
+    options
+        .Add("--kernels", &kernels_,
+             "Kernels: products (matrix multiplications), attention, rows (norms and activations)")
         .Type("LIST")
         .Check(KernelsProblem)
         .ShowDefault();
@@ -446,7 +448,7 @@ class BenchKernelsCommand : public Command {
   }
 
   void PrintOthers(const std::vector<KernelFigure>& figures) const {
-    PrintOut("\n{:<17}{:<36}{:>9}{:>10}  of fp32{:>10}\n", "kernel", "of", "us a call", "GMAC/s",
+    PrintOut("\n{:<17}{:<36}{:>9}{:>10}  of fp32{:>10}\n", "kernel", "of", "us/call", "GMAC/s",
              "GB/s");
     for (const KernelFigure& figure : figures) {
       const double share = Share(figure.gmac_s, limits_.fp32_gmac_s);

@@ -112,7 +112,7 @@ void PrintKvTypeSpeeds(std::span<const KvTypeSpeed> speeds, const KvTypeLoad& lo
              speed.step.median_s * 1e3, 1.0 / speed.step.median_s, speed.gain.median_s,
              50.0 * speed.gain.spread);
   }
-  PrintOut("\none sequence behind {}; medians of {} of {}, the types by turns\n",
+  PrintOut("\nsingle-stream decode after {}; medians of {} of {}, the types interleaved\n",
            Counted(load.context, "token"), Counted(load.rounds, "round"),
            Counted(load.steps - 1, "step"));
 }

@@ -123,7 +123,7 @@ void LoadRun::SpawnIfNeeded() {
 }
 
 void LoadRun::DrawProgress() {
-  PrintError("\r{} {} done, {} under way, {:.0f} tokens/s, {} failed, {:.0f} s\033[K", label_,
+  PrintError("\r{} {} done, {} in flight, {:.0f} tokens/s, {} failed, {:.0f} s\033[K", label_,
              result_.records.size(), asking_,
              static_cast<double>(tokens_) / std::max(Now(), kTickS), failed_, Now());
   std::fflush(stderr);

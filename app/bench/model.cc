@@ -61,6 +61,9 @@ class BenchModelCommand : public Command {
   std::string description() const override {
     return "Measure prefill and decode speed, and their share of the machine's limits";
   }
+  std::vector<std::string> usual_options() const override {
+    return {"--prefill", "--decode", "--batch", "--context", "--threads", "--json"};
+  }
 
   void Register(Options& options) override {
     flags_.Register(options);
@@ -100,9 +103,11 @@ class BenchModelCommand : public Command {
         .Type("LIST")
         .Check(KvTypeListProblem);
     options.AddFlag("--guessing", &guessing_,
-                    "Only measure steps that check 1 to 16 rows, and what a draft head costs");
+                    "Only measure speculative decoding: verifying 1 to 16 tokens, and drafting "
+                    "with an MTP head");
     options
-        .Add("--draft", &draft_.path, "With --guessing: this assistant, not the model's MTP layer")
+        .Add("--draft", &draft_.path,
+             "With --guessing: use this Gemma 4 assistant instead of the model's MTP head")
         .Type("MODEL");
     options.AddFlag("--breakdown", &breakdown_, "Show where the time of a step goes");
     options.AddFlag("--json", &json_, "Print one JSON object");
@@ -240,7 +245,7 @@ class BenchModelCommand : public Command {
     const auto number = [](const Json& object, const char* key) {
       return object[key].get<double>();
     };
-    PrintOut("rows   step ms  plain steps  memory ms  products ms  step / larger bound\n");
+    PrintOut("rows   step ms decode steps  memory ms    matmul ms  step / larger bound\n");
     for (const Json& step : json["steps"]) {
       PrintOut("{:>4.0f}{:>10.2f}{:>13.2f}{:>11.2f}{:>13.2f}{:>21.2f}\n", number(step, "rows"),
                number(step, "step_ms"), number(step, "plain_steps"), number(step, "memory_ms"),
@@ -249,9 +254,8 @@ class BenchModelCommand : public Command {
     if (!json.contains("head")) return;
     const Json& head = json["head"];
     PrintOut(
-        "\ndraft head: three guesses cost {:.2f} plain steps, and {:.2f} with their check; a "
-        "prompt "
-        "takes {:+.1f} %\n",
+        "\nMTP head: drafting three tokens costs {:.2f} decode steps, and {:.2f} with "
+        "verification; prefill takes {:+.1f} %\n",
         number(head, "three_guesses"), number(head, "with_check"),
         100 * (number(head, "prompt") - 1));
   }
@@ -351,7 +355,7 @@ class BenchModelCommand : public Command {
   }
 
   void PrintBreakdown(const std::vector<DecodeResult>& decode, const PrefillResult& prefill) const {
-    PrintOut("\nms a step (of it waiting)   {:>16}", "prefill");
+    PrintOut("\nms/step (of which waiting)  {:>16}", "prefill");
     for (const DecodeResult& row : decode) PrintOut("{:>10} {:>5}", "decode", row.batch);
     const auto cell = [](const StepProfile& profile, double step_s, size_t phase) {
       const double ms_a_tick = step_s * 1e3 / static_cast<double>(profile.total());
@@ -443,7 +447,7 @@ class BenchModelCommand : public Command {
       PrintOut(kRow, "decode", row.batch, row.tok_s, 50.0 * row.step.spread, row.gb_s,
                100.0 * Share(row.gb_s, row.read_gb_s), row.gmac_s, 100.0 * Share(row.gmac_s, peak));
     }
-    PrintOut("\nprefill: tokens in the prompt; decode: sequences a step, {} each before\n",
+    PrintOut("\nprefill: tokens in the prompt; decode: batch size, with {} of context each\n",
              Counted(context_, "token"));
     if (breakdown_) PrintBreakdown(decode, prefill);
   }

@@ -319,8 +319,8 @@ std::string DrawRequests(const std::vector<ReportFields>& requests, const std::s
       bar(start_ms, end_ms, "bad");
     } else {
       svg += fmt::format(
-          "<g><title>first token after {:.0f} ms, done after {:.0f} ms; {} of {} prompt tokens "
-          "reused, {} tokens out</title>",
+          "<g><title>TTFT {:.0f} ms, latency {:.0f} ms; {} of {} prompt tokens reused, {} tokens "
+          "out</title>",
           first_ms - start_ms, end_ms - start_ms, Get<uint64_t>(request, "cached_tokens"),
           Get<uint64_t>(request, "prompt_tokens"), Get<uint64_t>(request, "output_tokens"));
       bar(start_ms, first_ms > 0.0 ? first_ms : end_ms, "wait f" + colour);

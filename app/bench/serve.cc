@@ -92,13 +92,13 @@ ReportFields SummaryFields(const LoadSummary& summary) {
       {"prompt_tok_s", ValueIf(counted, summary.PerSecond(summary.prompt_tokens)), "throughput",
        "prompt tokens/s", 1},
       {"ttft_ms", summary.first_token, "time to first token, ms", "", 1},
-      {"gap_ms", summary.gap, "gap between tokens, ms", "", 1},
-      {"latency_ms", summary.latency, "whole request, ms", "", 1},
-      {"prompt_tokens", ValueIf(counted, summary.prompt_tokens), "tokens", "in prompts"},
+      {"gap_ms", summary.gap, "inter-token latency, ms", "", 1},
+      {"latency_ms", summary.latency, "end-to-end latency, ms", "", 1},
+      {"prompt_tokens", ValueIf(counted, summary.prompt_tokens), "tokens", "prompt"},
       {"cached_percent", ValueIf(has_share, 100.0 * share), "tokens", "of those reused, %", 1},
       {"ideal_percent", ValueIf(has_ideal, 100.0 * ideal_share), "tokens", "of the ideal reuse, %",
        1},
-      {"output_tokens", summary.output_tokens, "tokens", "in answers"},
+      {"output_tokens", summary.output_tokens, "tokens", "output"},
       {"succeeded", summary.succeeded, "requests", "answered"},
       {"failed", summary.requests - summary.succeeded, "requests", "failed"},
       {"requests", summary.requests},
@@ -154,15 +154,15 @@ std::vector<ReportFields> Samples(const std::vector<LoadResult>& rounds) {
 std::vector<ReportChart> Charts() {
   using Kind = ReportChart::Kind;
   return {
-      {Kind::kNumbers, "output tokens a second", {{"output_tok_s"}}},
+      {Kind::kNumbers, "output tokens/s", {{"output_tok_s"}}},
       {Kind::kNumbers, "time to first token, p95, ms", {{"ttft_ms_p95"}}},
-      {Kind::kNumbers, "gap between tokens, p95, ms", {{"gap_ms_p95"}}},
+      {Kind::kNumbers, "inter-token latency, p95, ms", {{"gap_ms_p95"}}},
       {Kind::kNumbers, "prompt tokens reused, %", {{"cached_percent"}}},
       {Kind::kShares, "Time to first token", {{"ttft_ms"}}, "", "ms", "% of all"},
-      {Kind::kShares, "Gap between tokens", {{"gap_ms"}}, "", "ms", "% of all"},
-      {Kind::kShares, "Whole request", {{"latency_ms"}}, "", "ms", "% of all"},
-      {Kind::kCurves, "Output over time", {{"tok_s"}}, "t_s", "s", "tokens/s"},
-      {Kind::kRequests, "Waiting (light) and answering (dark): requests of ", {{"samples"}}},
+      {Kind::kShares, "Inter-token latency", {{"gap_ms"}}, "", "ms", "% of all"},
+      {Kind::kShares, "End-to-end latency", {{"latency_ms"}}, "", "ms", "% of all"},
+      {Kind::kCurves, "Output throughput over time", {{"tok_s"}}, "t_s", "s", "tokens/s"},
+      {Kind::kRequests, "Waiting (light) and decoding (dark): requests of ", {{"samples"}}},
   };
 }
 
@@ -170,7 +170,10 @@ class BenchServeCommand : public Command {
  public:
   std::vector<std::string> path() const override { return {"bench", "serve"}; }
   std::string description() const override {
-    return "Put load on an OpenAI-compatible server, or on two in turn, and measure";
+    return "Measure throughput and latency of an OpenAI-compatible server, or compare two";
+  }
+  std::vector<std::string> usual_options() const override {
+    return {"--url", "--vs-url", "--scenario", "--requests", "--concurrency", "--rate", "--json"};
   }
 
   void Register(Options& options) override {
@@ -246,30 +249,29 @@ class BenchServeCommand : public Command {
     AddNumber(options, "-n,--requests", &plan_.requests, 1, 1e9,
               "Requests in each round (default: 32; agent: 48; no limit with --duration; all of a "
               "trace)");
-    AddNumber(
-        options, "-c,--concurrency", &concurrency_, 1, kMaxAtOnce,
-        "Requests under way at all times (8); with --rate or a trace's times: the limit (512)");
+    AddNumber(options, "-c,--concurrency", &concurrency_, 1, kMaxAtOnce,
+              "Concurrent requests (8); with --rate or a trace's times: the limit (512)");
     AddNumber(options, "--rate", &plan_.rate, 0, 1e6,
-              "Send this many requests a second, at random times, however slow the server is");
+              "Request rate in requests/s, with random arrivals, however slow the server is");
     AddNumber(options, "--duration", &pace_.duration_s, 0, kMaxSeconds,
               "Seconds after which no more requests begin in a round");
     AddNumber(options, "--rounds", &rounds_, 1, 1000, "Rounds, each with new texts").ShowDefault();
     AddNumber(options, "--warmup", &warmup_, 0, 1000,
-              "Short requests before each round, which are not counted")
+              "Warm-up requests before each round, which are not counted")
         .ShowDefault();
     AddNumber(options, "--prefix-tokens", &prefix_tokens_, 0, kMaxTokens,
-              "Tokens that all prompts have in common (1200; agent: 3000)");
+              "Tokens of the shared prefix (1200; agent: 3000)");
     AddNumber(options, "--tail-tokens", &tail_tokens_, 1, kMaxTokens,
               "New tokens in each request or turn (40; unique: 1240; agent: 200)");
     AddNumber(options, "--output-tokens", &plan_.output_tokens, 1, kMaxTokens,
-              "Maximum length of an answer")
+              "Maximum output tokens of a request")
         .ShowDefault();
     AddNumber(options, "--turns", &turns_, 1, 1000,
               "Turns in each conversation of chat (4) or agent (12)");
     AddNumber(options, "--pause", &plan_.pause_s, 0, kMaxSeconds,
               "Seconds that the user of chat or agent takes before each further message");
     options.AddFlag("--ignore-eos", &target_.ignore_eos,
-                    "Make all answers as long as --output-tokens, if the server knows ignore_eos");
+                    "Always generate --output-tokens tokens, if the server supports ignore_eos");
     options.Add("--seed", &seed_, "Seed for texts and times (1)").Type("N");
   }
 

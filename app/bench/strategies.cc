@@ -94,6 +94,9 @@ class BenchStrategiesCommand : public Command {
   std::string description() const override {
     return "Put the same load on every KV strategy, and compare speed and memory";
   }
+  std::vector<std::string> usual_options() const override {
+    return {"--scenario", "--budget", "--strategies", "--kv-types"};
+  }
 
   void Register(Options& options) override {
     run_.context_tokens = 2048;
@@ -102,7 +105,7 @@ class BenchStrategiesCommand : public Command {
         .Type("SIZE")
         .Check(ByteSizeProblem)
         .ShowDefault();
-    options.Add("--ctx", &run_.context_tokens, "Longest sequence in tokens")
+    options.Add("--ctx", &run_.context_tokens, "Context length in tokens")
         .Type("N")
         .Range(2, kMaxStrategyTokens)
         .ShowDefault();
@@ -119,9 +122,7 @@ class BenchStrategiesCommand : public Command {
         .Type("LIST")
         .Check(TypesProblem)
         .ShowDefault();
-    options.Add("--kv-evict", &evict_, "What a full cache evicts first (gdsf)")
-        .Type("NAME")
-        .Check(KvEvictProblem);
+    options.Add("--kv-evict", &evict_, "Eviction policy (gdsf)").Type("NAME").Check(KvEvictProblem);
     options.AddFlag("--json", &json_, "Print one JSON object");
     AddHtmlOption(options, &html_);
     RegisterLoad(options);
@@ -186,13 +187,12 @@ class BenchStrategiesCommand : public Command {
     add("-n,--requests", &requests_, 1, kMaxStrategyRequests,
         "Requests in each run (default: depends on the scenario)");
     add("-c,--clients", &clients_, 1, kMaxClients,
-        "Clients that ask at the same time, each again once it is answered");
-    add("--prefix-tokens", &prefix_tokens_, 0, kMaxStrategyTokens,
-        "Tokens that prompts have in common");
+        "Concurrent clients; each sends its next request when the last one ends");
+    add("--prefix-tokens", &prefix_tokens_, 0, kMaxStrategyTokens, "Tokens of the shared prefix");
     add("--tail-tokens", &tail_tokens_, 1, kMaxStrategyTokens,
         "New tokens in each request, on average; mixed: in a short one");
     add("--output-tokens", &output_tokens_, 1, kMaxStrategyTokens,
-        "Length of an answer, on average");
+        "Mean output tokens of a request");
     add("--turns", &turns_, 1, 1000, "Turns in each conversation of chat");
     options
         .Add("--rounds", &rounds_, "Run everything this many times in turn; the medians are shown")
@@ -202,9 +202,9 @@ class BenchStrategiesCommand : public Command {
         .Group("Load");
     options.Add("--seed", &seed_, "Seed for texts and lengths (1)").Type("N").Group("Load");
     options
-        .Add(
-            "--prefill-rows", &run_.prefill_rows,
-            "Prompt tokens computed in a step beside running answers; fixed, so that counts repeat")
+        .Add("--prefill-rows", &run_.prefill_rows,
+             "Chunked prefill: prompt tokens per step while other requests decode; fixed, so that "
+             "counts repeat")
         .Type("N")
         .Range(1, 512)
         .ShowDefault()
@@ -250,7 +250,7 @@ class BenchStrategiesCommand : public Command {
   void SayLength() const {
     if (!IsTerminal(STDERR_FILENO)) return;
     PrintError(
-        "{} of {}: {} prompt and {} answer tokens each; the first one shows how long it takes\n",
+        "{} of {}: {} prompt and {} output tokens each; the first one shows how long it takes\n",
         Counted(run_count(), "run"), Counted(load_.request_count, "request"), load_.prompt_tokens,
         load_.output_tokens);
   }
@@ -316,10 +316,10 @@ class BenchStrategiesCommand : public Command {
     report_.title = "KV strategies under the same load";
     report_.lines = {
         DescribeLoad(),
-        fmt::format("{:g} MiB of KV, context {} tokens, blocks of {}, at most {} beside answers, "
-                    "evicts {}{}",
+        fmt::format("{:g} MiB of KV, context {} tokens, blocks of {}, at most {} per prefill "
+                    "chunk, evicts {}{}",
                     budget_mib, run_.context_tokens, block_tokens,
-                    Counted(run_.prefill_rows, "prompt row"), KvEvictName(run_.evict),
+                    Counted(run_.prefill_rows, "token"), KvEvictName(run_.evict),
                     rounds_ == 1 ? "" : fmt::format("; the median of {} rounds in turn", rounds_)),
         fmt::format("{}, {}", flags_.shown(), machine),
         "Means and peaks are taken at the ends of all steps. Times depend on this machine; all "

@@ -32,9 +32,9 @@ ReportFields Times(const StrategyOutcome& outcome, const LoadSummary& load) {
   const std::chrono::duration<double, std::milli> lock_wait = outcome.lock_waits.time;
   return {{"requests_s", load.PerSecond(load.succeeded), "throughput", "requests/s", 2},
           {"output_tok_s", load.PerSecond(load.output_tokens), "throughput", "output tokens/s", 1},
-          {"ttft_ms_p50", load.first_token.Percentile(50), "times, ms", "first token p50"},
-          {"ttft_ms_p95", load.first_token.Percentile(95), "times, ms", "first token p95"},
-          {"gap_ms_p99", load.gap.Percentile(99), "times, ms", "between tokens p99", 1},
+          {"ttft_ms_p50", load.first_token.Percentile(50), "latency, ms", "TTFT p50"},
+          {"ttft_ms_p95", load.first_token.Percentile(95), "latency, ms", "TTFT p95"},
+          {"gap_ms_p99", load.gap.Percentile(99), "latency, ms", "inter-token p99", 1},
           {"lock_wait_ms", lock_wait.count()},
           {"lock_waits", outcome.lock_waits.count}};
 }
@@ -42,7 +42,7 @@ ReportFields Times(const StrategyOutcome& outcome, const LoadSummary& load) {
 // These repeat exactly.
 ReportFields Counts(const StrategyOutcome& outcome) {
   using S = StrategySample;
-  constexpr const char* kAtOnce = "requests at once";
+  constexpr const char* kAtOnce = "concurrent requests";
   constexpr const char* kMemory = "KV memory, MiB";
   constexpr const char* kShares = "KV memory, %";
   constexpr const char* kTokens = "tokens";
@@ -69,9 +69,9 @@ ReportFields Counts(const StrategyOutcome& outcome) {
       {"used_mib_peak", used.peak, kMemory, "used, peak", 2},
       {"wasted_mib_mean", wasted.mean, kMemory, "wasted, mean", 2},
       {"wasted_mib_peak", wasted.peak, kMemory, "wasted, peak", 2},
-      {"evictable_mib_mean", evictable.mean, kMemory, "kept for later, mean", 2},
+      {"evictable_mib_mean", evictable.mean, kMemory, "evictable, mean", 2},
       {"wasted_percent", 100.0 * wasted_share, kShares, "wasted, of reserved", 2},
-      {"reused_tokens", outcome.scheduler.cached_tokens, kTokens, "reused of prompts"},
+      {"reused_tokens", outcome.scheduler.cached_tokens, kTokens, "prefix cache hits"},
       {"computed_tokens", outcome.scheduler.computed_tokens, kTokens, "computed"},
       {"peak_tokens", static_cast<uint64_t>(peak_tokens), kTokens, "held at once, most"},
       {"steps", outcome.scheduler.steps, kEvents, "steps"},
@@ -158,12 +158,12 @@ ReportRow ToReportRow(const StrategyRow& row) {
 
 std::vector<ReportChart> StrategyCharts(double budget_mib) {
   using Kind = ReportChart::Kind;
-  ReportChart at_once{Kind::kCurves, "Requests at once", {{"running"}},
-                      "t_s",         "seconds",          "requests"};
+  ReportChart at_once{Kind::kCurves, "Concurrent requests", {{"running"}}, "t_s", "seconds",
+                      "requests"};
   at_once.steps = true;
   return {
-      {Kind::kBars, "Requests a second", {{"requests_s"}}},
-      {Kind::kBars, "Most requests at once", {{"most_at_once"}}},
+      {Kind::kBars, "Throughput, requests/s", {{"requests_s"}}},
+      {Kind::kBars, "Peak concurrent requests", {{"most_at_once"}}},
       {Kind::kBars, "Tokens held at once, most", {{"peak_tokens"}}},
       {Kind::kBars, "Reserved and empty, % of reserved", {{"wasted_percent"}}},
       at_once,

@@ -30,6 +30,10 @@ class Command {
   virtual std::vector<std::string> path() const = 0;
   virtual std::string description() const = 0;
   virtual void Register(Options& options) = 0;
+  // The options that help lists first, if the command has many. REQUIRES: Register adds them.
+  virtual std::vector<std::string> usual_options() const { return {}; }
+  // How the usage line shows the arguments of TakeSurplus, after a blank.
+  virtual std::string surplus_usage() const { return ""; }
 
   // Gets the whole command line without the program's name, before TakeSurplus.
   virtual void NoteArguments(const std::vector<std::string>& /*arguments*/) {}

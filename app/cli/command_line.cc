@@ -12,6 +12,7 @@
 
 #include "api/retired.h"
 #include "cli/foreign_options.h"
+#include "cli/help.h"
 #include "cli/nearest_name.h"
 #include "cli/output.h"
 #include "cli/settings.h"
@@ -58,15 +59,16 @@ class CommandTree {
   const std::set<std::string>& warnings() const { return warnings_; }
 
  private:
-  void AddCommonFlags(CLI::App& app) {
-    app.set_help_flag("-h,--help", "Print this help and exit");
-    app.set_version_flag("--version", kVersion, "Print the version and exit");
+  void AddCommonFlags(CLI::App& app, const Command* command = nullptr) {
+    app.set_help_flag("-h,--help", "Print this help and exit")->group("General");
+    app.set_version_flag("--version", kVersion, "Print the version and exit")->group("General");
     app.add_option("--config", config_,
                    "Configuration file (default: $XDG_CONFIG_HOME/kvasir/config.ini)")
         ->type_name("FILE")
         ->configurable(false)
+        ->group("General")
         ->take_last();
-    app.get_formatter()->column_width(34);
+    SetHelpLayout(app, command);
   }
 
   static CLI::App* Child(CLI::App& parent, const std::string& name) {
@@ -91,7 +93,7 @@ class CommandTree {
       parent = next;
     }
     CLI::App* app = parent->add_subcommand(path.back(), command.description());
-    AddCommonFlags(*app);
+    AddCommonFlags(*app, &command);
     app->option_defaults()->multi_option_policy(CLI::MultiOptionPolicy::TakeLast);
     Options options(app);
     command.Register(options);
@@ -634,6 +636,7 @@ std::vector<CommandHelp> DescribeCommands() {
       const std::string positional = option->get_name(true);
       command.arguments += option->get_required() ? " " + positional : " [" + positional + "]";
     }
+    command.arguments += tree.Take(i)->surplus_usage();
   }
   return commands;
 }

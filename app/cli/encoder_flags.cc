@@ -15,15 +15,16 @@ void EncoderFlags::Register(Options& options) {
   off = false;
   options
       .Add("--mmproj", &path,
-           "The encoder of images: an mmproj file, its URL, or a hub folder (default: that of the "
-           "model's repository or folder)")
+           "Vision encoder: an mmproj file, its URL, or a hub folder (default: that of the model's "
+           "repository or folder)")
       .Type("FILE")
       .Group("Images");
-  options.AddFlag("--no-mmproj", &off, "Do not fetch or load an encoder; the model sees no images")
+  options
+      .AddFlag("--no-mmproj", &off, "Do not fetch or load a vision encoder; disables image input")
       .Group("Images");
   options
       .Add("--image-max-tokens", &max_rows,
-           "Reduce images to so many tokens (default: the model's limit, at most 2048)")
+           "Maximum tokens per image (default: the model's limit, at most 2048)")
       .Type("N")
       .Range(1, kMaxImageRows)
       .Group("Images");
@@ -70,7 +71,7 @@ Status LoadEncoder(const EncoderPlan& plan, LoadedModel& model) {
 }
 
 void WarnOfNoImages(const Status& why) {
-  if (!why.ok()) LogLine(fmt::format("warning: the model will not see images: {}", MessageOf(why)));
+  if (!why.ok()) LogLine(fmt::format("warning: image input is disabled: {}", MessageOf(why)));
 }
 
 }  // namespace kvasir

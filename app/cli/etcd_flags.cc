@@ -35,11 +35,11 @@ Status ReadAllPem(const EtcdFlags& flags) {
 void EtcdFlags::RegisterTls(Options& options, const char* group) {
   options
       .Add("--etcd-ca", &ca_file,
-           "Trust only an etcd with a certificate of this authority (default: those of the system)")
+           "CA certificate that verifies etcd (default: those of the system)")
       .Type("FILE")
       .NotEmpty()
       .Group(group);
-  options.Add("--etcd-cert", &certificate_file, "Certificate to show to etcd")
+  options.Add("--etcd-cert", &certificate_file, "Client certificate for etcd")
       .Type("FILE")
       .Group(group);
   options.Add("--etcd-key", &key_file, "Private key of --etcd-cert").Type("FILE").Group(group);

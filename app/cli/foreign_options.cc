@@ -142,21 +142,20 @@ constexpr ForeignOption kForeignOptions[] = {
     SameFlag("--no-enable-prefix-caching --no-cache-prompt", "--kv-strategy=dynamic"),
 
     NeedlessFlag("--jinja", "the model's Jinja template is always used"),
-    NeedlessSwitch("-fa --flash-attn", "attention always works on blocks of KV"),
+    NeedlessSwitch("-fa --flash-attn", "attention is always paged"),
     NeedlessSwitch("-fit --fit", "the KV cache is sized by the free memory, or by --kv-memory"),
     NeedlessSwitch("-co --color --log-colors", "the output has no colours to choose"),
-    NeedlessFlag("-cb --cont-batching --async-scheduling",
-                 "requests always join the running batch"),
-    NeedlessFlag("--enable-prefix-caching --cache-prompt", "prefixes are reused by default"),
-    NeedlessFlag("--enable-chunked-prefill", "long prompts are always read in pieces"),
+    NeedlessFlag("-cb --cont-batching --async-scheduling", "continuous batching is always on"),
+    NeedlessFlag("--enable-prefix-caching --cache-prompt", "prefix caching is on by default"),
+    NeedlessFlag("--enable-chunked-prefill", "chunked prefill is always on"),
     NeedlessFlag("-kvu --kv-unified", "all requests share one KV cache"),
-    NeedlessFlag("--swa-full", "models with windows reuse prefixes without it"),
+    NeedlessFlag("--swa-full", "prefix caching works for sliding-window models without it"),
     NeedlessFlag("--no-context-shift", "the context is never shifted"),
     NeedlessFlag("--metrics", "a server always has /metrics"),
     NeedlessFlag("--slots --no-slots --props", "there are no slots; GET /v1/kv shows the cache"),
     NeedlessFlag("--embedding --embeddings", "a server always has /v1/embeddings"),
     NeedlessFlag("--rerank --reranking", "a server always has /v1/rerank"),
-    Needless("--task --runner", "a server generates, embeds and ranks as far as its model can"),
+    Needless("--task --runner", "a server generates, embeds and reranks as far as its model can"),
     NeedlessFlag("--webui --ui", "a server has its page by default"),
     NeedlessFlag("--enable-auto-tool-choice", "the model may always choose a tool"),
     NeedlessFlag("--enable-prompt-tokens-details", "replies always count the cached tokens"),
@@ -168,9 +167,9 @@ constexpr ForeignOption kForeignOptions[] = {
                  "`kvasir run` answers once if it has a text, and chats otherwise"),
     NeedlessFlag("--no-display-prompt", "the prompt is never printed"),
     SameFlag("--language-model-only", "--no-mmproj"),
-    NeedlessFlag("--no-mmproj --language-model-only", "this command reads no images"),
+    NeedlessFlag("--no-mmproj --language-model-only", "this command has no image input"),
     NeedlessFlag("--mmproj-offload --no-mmproj-offload", "images are encoded on the CPU"),
-    NeedlessFlag("--mmproj-auto", "a repository's encoder is fetched by default"),
+    NeedlessFlag("--mmproj-auto", "a repository's vision encoder is fetched by default"),
     Same("-mm -mmu --mmproj-url", "--mmproj"),
     NeedlessFlag("--enable-expert-parallel --disable-custom-all-reduce",
                  "a model runs on one device"),
@@ -184,10 +183,11 @@ constexpr ForeignOption kForeignOptions[] = {
     Needless("--swap-space", "with --device gpu, --kv-host-memory keeps KV beside the GPU"),
     Needless("--slot-save-path", "a server saves KV by itself, where --kv-disk says"),
     Needless("--cache-reuse -sps --slot-prompt-similarity", "the longest known prefix is reused"),
-    Needless("-ctxcp --ctx-checkpoints --swa-checkpoints", "Kvasir chooses where to keep states"),
+    Needless("-ctxcp --ctx-checkpoints --swa-checkpoints",
+             "Kvasir chooses where to checkpoint recurrent states"),
     Needless("--block-size -dt --defrag-thold", "Kvasir chooses the layout of the KV cache"),
     Needless("-b --batch-size", "a server's --max-batch-tokens limits the tokens of a step"),
-    Needless("-tb --threads-batch --threads-http", "--threads counts for prompts and answers"),
+    Needless("-tb --threads-batch --threads-http", "--threads applies to both prefill and decode"),
     Needless("--numa -C --cpu-mask -Cr --cpu-range --prio --poll",
              "start Kvasir under numactl, taskset or nice"),
     Needless("--load-format --config-format --tokenizer-mode -lm --load-mode",
@@ -199,16 +199,16 @@ constexpr ForeignOption kForeignOptions[] = {
     Needless("--download-dir", "repositories are kept in HF_HOME, other files in --models-dir"),
     Needless("--tool-call-parser --reasoning-parser --reasoning-format "
              "--chat-template-content-format",
-             "the chat template shows how the model writes messages, calls and thoughts"),
+             "the chat template shows how the model writes messages, tool calls and reasoning"),
     Needless("--draft-max --draft-min --draft-n --draft-n-min --draft-p-min --spec-draft-n-max "
              "--spec-draft-n-min --spec-draft-p-min --num-speculative-tokens",
-             "--speculate auto chooses how many tokens to guess"),
+             "--speculate auto chooses the number of draft tokens"),
     Needless("-ngld --gpu-layers-draft --n-gpu-layers-draft --spec-draft-ngl -devd --device-draft "
              "-cd --ctx-size-draft -td --threads-draft",
-             "the draft runs on the CPU, with the model's threads and context"),
+             "the draft model runs on the CPU, with the model's threads and context"),
     Needless("-s --seed", "each request brings its own seed"),
 
-    Lacking("-n --predict --n-predict", "this command writes no answers", "-1"),
+    Lacking("-n --predict --n-predict", "this command generates no text", "-1"),
     Lacking("-tp --tensor-parallel-size -pp --pipeline-parallel-size",
             "a model runs on one device; `kvasir route` spreads requests over several servers",
             "1"),
@@ -222,7 +222,7 @@ constexpr ForeignOption kForeignOptions[] = {
     Lacking("--tokenizer", "the tokenizer comes from the model's own file or folder"),
     Lacking("--lora --lora-* --enable-lora --max-lora-rank --control-vector",
             "merge the adapter into the model first"),
-    Lacking("-mm --mmproj --mmproj-*", "only serve and run read images, with --mmproj"),
+    Lacking("-mm --mmproj --mmproj-*", "only serve and run accept images, with --mmproj"),
     Lacking("--image-min-tokens --mm-* --limit-mm-per-prompt",
             "--image-max-tokens limits an image, and --no-mmproj leaves images out"),
     Lacking("--pooling", "embeddings are pooled as the model's file or folder says", "rank"),
@@ -241,8 +241,9 @@ constexpr ForeignOption kForeignOptions[] = {
     Lacking("--mirostat", kAboutSamplers, "0"),
     Lacking("--samplers --mirostat-* --dynatemp-* --adaptive-* --sampler-seq --sampling-seq",
             kAboutSamplers),
-    Lacking("--speculative-config --speculative-* --spec-*",
-            "--draft names a draft model, and --speculate chooses how tokens are guessed"),
+    Lacking(
+        "--speculative-config --speculative-* --spec-*",
+        "--draft names a draft model, and --speculate chooses the mode of speculative decoding"),
     Lacking("-nkvo --no-kv-offload", "KV lies where the model runs; see --kv-host-memory"),
     Lacking("--kv-transfer-config", "servers share KV through --kv-remote"),
     Lacking("--allowed-origins", "give --cors-origin, with commas between the origins"),
@@ -360,10 +361,10 @@ class OptionTranslator {
     if (name == "-n" && (value == "-1" || value == "-2")) return;  // No limit, the default.
     if (name == "--draft" && !value.empty() &&
         value.find_first_not_of("0123456789") == value.npos) {
-      result_.notes.push_back(fmt::format(
-          "--draft {} has no effect: --draft names a model, and --speculate auto chooses how many "
-          "tokens to guess",
-          value));
+      result_.notes.push_back(
+          fmt::format("--draft {} has no effect: --draft names a model, and --speculate auto "
+                      "chooses the number of draft tokens",
+                      value));
       return;
     }
     result_.args.push_back(name + attached);

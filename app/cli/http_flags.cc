@@ -25,17 +25,16 @@ void ShareOneHeap() {
 }  // namespace
 
 void HttpFlags::Register(Options& options, const char* group) {
-  OptionHandle origin =
-      options
-          .Add("--cors-origin", &cors_origin,
-               "Web pages that may use the server: origins with commas between them, *, or none")
-          .Type("ORIGIN")
-          .ShowDefault();
+  OptionHandle origin = options
+                            .Add("--cors-origin", &cors_origin,
+                                 "Allowed CORS origins: a comma-separated list, *, or none")
+                            .Type("ORIGIN")
+                            .ShowDefault();
   OptionHandle memory =
       options
           .Add("--request-memory", &request_memory,
                "Memory for the requests and replies of all clients; further ones get 429 (default: "
-               "8 times the largest body, at least 256M; 512M if the model reads images)")
+               "8 times the largest body, at least 256M; 512M for a vision model)")
           .Type("SIZE")
           .Check(ByteSizeProblem);
   if (*group == '\0') return;

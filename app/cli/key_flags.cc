@@ -184,14 +184,15 @@ Status CheckNoKeyVariable() {
 void KeyFlags::Register(Options& options, const char* group) {
   options
       .Add("--api-key", &keys,
-           "Accept only requests with this key; repeatable, each key has its own cache")
+           "Accept only requests with this API key; repeatable, each key has its own prefix cache")
       .Type("KEY")
       .NotEmpty()
       .Group(group);
   options
       .Add("--api-key-file", &file,
-           "File with a key in each line, and behind it name=NAME, max-requests=N and "
-           "tokens-per-minute=N if wanted; # begins a comment. It is read again when it changes")
+           "File with one API key per line, optionally followed by name=NAME and the rate limits "
+           "max-requests=N and tokens-per-minute=N; # begins a comment. It is reloaded when it "
+           "changes")
       .Type("FILE")
       .NotEmpty()
       .Group(group);

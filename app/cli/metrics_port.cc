@@ -9,7 +9,7 @@ namespace kvasir {
 OptionHandle MetricsPort::Register(Options& options) {
   return options
       .Add("--metrics-port", &port_,
-           "Answer GET /metrics (Prometheus) on this port of the same host, without a key")
+           "Serve GET /metrics (Prometheus) on this port of the same host, without a key")
       .Type("N")
       .Range(1, 65535);
 }

@@ -315,7 +315,7 @@ Status CheckMachineHolds(const char* flag, const std::string& text, uint64_t byt
 void AddDevice(Options& options, std::string* name) {
   options
       .Add("--device", name,
-           "What computes: cpu, gpu (NVIDIA), or simulated (the GPU's code on the CPU, for tests)")
+           "Device: cpu, gpu (NVIDIA), or simulated (the GPU's code on the CPU, for tests)")
       .Type("NAME")
       .Check(DeviceProblem)
       .ShowDefault()
@@ -348,31 +348,31 @@ void ModelFlags::Register(Options& options) {
   options.Add("--ctx", &context_tokens, context_help)
       .Type("N")
       .Range(least_context, kMaxContext)
-      .Group("Machine");
+      .Group("KV cache");
   options.Add("--kv-memory", &kv_memory, "Limit of the KV cache, such as 512M or 2G")
       .Type("SIZE")
       .Check(ByteSizeProblem)
-      .Group("Machine");
+      .Group("KV cache");
   options
       .Add("--kv-type", &kv_type,
-           "How keys and values are stored: f16, int8, int4, or both like k=int8,v=int4")
+           "KV cache quantization: f16, int8, int4, or both like k=int8,v=int4")
       .Type("TYPE")
       .Check(KvTypeProblem)
       .ShowDefault()
-      .Group("Machine");
-  options.Add("--kv-evict", &kv_evict, "What a full KV cache evicts first: lru, lfu or gdsf")
+      .Group("KV cache");
+  options.Add("--kv-evict", &kv_evict, "Eviction policy of the KV cache: lru, lfu or gdsf")
       .Type("NAME")
       .Check(KvEvictProblem)
       .ShowDefault()
-      .Group("Machine");
+      .Group("KV cache");
   options
       .Add("--kv-strategy", &kv_strategy,
-           "How much KV memory a request reserves, and whether others reuse it: static, dynamic, "
-           "shared or paged (docs/STRATEGIES.md)")
+           "KV allocation strategy: static, dynamic, shared or paged; the last two have prefix "
+           "caching (docs/STRATEGIES.md)")
       .Type("NAME")
       .Check(StrategyProblem)
       .ShowDefault()
-      .Group("Machine");
+      .Group("KV cache");
 }
 
 Status ModelFlags::Fetch() {

@@ -32,7 +32,7 @@ struct ModelFlags : ModelPath {
   std::string isa;  // Empty: the best this CPU has.
   uint32_t context_tokens = 0;
   uint32_t least_context = 1;
-  const char* context_help = "Longest sequence in tokens (default: the model's)";
+  const char* context_help = "Context length in tokens (default: the model's)";
   std::string cache_weights;  // A folder; empty: repacked weights are not kept.
   std::string kv_memory;
   std::string kv_type = "f16";

@@ -162,7 +162,7 @@ StatusOr<ModelPath> PullName(const RepoName& name, const FetchOptions& options, 
   if (!name.type.empty()) return InType(path, name.repo, name.type, options.folder, quiet);
   if (without_type == WithoutType::kOriginal) return ModelPath{path, ""};
   if (!quiet) {
-    PrintError("using {}, which reads prompts faster; {}:{} keeps the original weights\n",
+    PrintError("using {}, which has faster prefill; {}:{} keeps the original weights\n",
                kDefaultFolderType, options.url, StoredType(path));
   }
   return InType(path, name.repo, kDefaultFolderType, options.folder, quiet);

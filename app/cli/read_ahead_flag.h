@@ -14,7 +14,7 @@ struct ReadAheadFlag {
   void Register(Options& options) {
     options
         .Add("--read-ahead", &name,
-             "While idle, compute a chat's last turn as the template will rewrite it")
+             "While idle, prefill a chat's last turn as the template will rewrite it")
         .Type("on|off")
         .Check([](const std::string& text) {
           return text == "on" || text == "off" ? std::string() : "must be on or off, is " + text;

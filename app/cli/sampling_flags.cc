@@ -43,9 +43,10 @@ void SamplingFlags::RegisterDefaults(Options& options) {
   const auto number = [&options](const char* name, auto* value, const char* description) {
     return options.Add(name, value, description).Group("Sampling");
   };
-  number("--temp,--temperature", &temperature, "Temperature; 0 takes the most probable token");
+  number("--temp,--temperature", &temperature, "Temperature; 0 is greedy decoding");
   number("--top-k", &top_k, "Keep the K most probable tokens; 0 keeps all");
-  number("--top-p", &top_p, "Keep the smallest set with this share of the probability");
+  number("--top-p", &top_p,
+         "Nucleus sampling: keep the smallest set with this share of the probability");
   number("--min-p", &min_p, "Keep tokens with this share of the best one's probability");
   number("--top-n-sigma,--top-nsigma", &top_n_sigma,
          "Keep logits within N standard deviations of the best; 0 keeps all");
@@ -60,17 +61,17 @@ void SamplingFlags::RegisterDefaults(Options& options) {
   number("--frequency-penalty", &frequency_penalty,
          "Subtract from the logits of generated tokens, for each occurrence");
   number("--repeat-last-n", &repeat_last_n,
-         "These three penalties see the last N tokens (default: -1, all)")
+         "These three penalties apply to the last N tokens (default: -1, all)")
       .Range(-1, INT32_MAX);
   number("--dry-multiplier", &dry_multiplier, "DRY's penalty for repeating a passage; 0 is off");
-  number("--dry-base", &dry_base, "Its factor for each further token (default: 1.75)");
+  number("--dry-base", &dry_base, "DRY's factor for each further token (default: 1.75)");
   number("--dry-allowed-length", &dry_allowed_length,
-         "So many tokens may repeat without it (default: 2)");
+         "Tokens that may repeat without DRY's penalty (default: 2)");
   number("--dry-penalty-last-n", &dry_penalty_last_n,
          "DRY searches the last N tokens (default: -1, all)")
       .Range(-1, INT32_MAX);
   number("--dry-sequence-breaker", &dry_breakers,
-         R"(Ends a passage; repeatable, or none (default: \n : " *))")
+         R"(Sequence breaker of DRY; repeatable, or none (default: \n : " *))")
       .Type("TEXT");
 }
 
@@ -83,7 +84,7 @@ void SamplingFlags::Register(Options& options) {
   options.Add("--seed", &seed, "The same seed gives the same answer (default: random)")
       .Type("N")
       .Group("Sampling");
-  options.Add("--stop", &stops, "End the answer before this text; repeatable")
+  options.Add("--stop", &stops, "Stop sequence: end the output before this text; repeatable")
       .Type("TEXT")
       .Group("Sampling");
 }

@@ -16,18 +16,18 @@ std::string SpeculationProblem(const std::string& text) {
 void SpeculationFlag::Register(Options& options) {
   options
       .Add("--speculate", &name,
-           "Guess repeated text to generate it faster: off, ngram (always) or auto (when it "
-           "helps); the answer is the same")
+           "Speculative decoding: off, ngram (always draft from n-grams) or auto (draft when it "
+           "helps); the output is the same")
       .Type("off|ngram|auto")
       .Check(SpeculationProblem)
       .ShowDefault()
-      .Group("Speculation");
+      .Group("Speculative decoding");
   options
       .Add("--draft", &draft.path,
-           "Also guess with this small model of the same vocabulary or this Gemma 4 assistant, "
-           "given like MODEL (default: the model's MTP layer); the answer is the same")
+           "Draft model for speculative decoding: a small model of the same vocabulary or a Gemma "
+           "4 assistant, given like MODEL (default: the model's MTP head); the output is the same")
       .Type("MODEL")
-      .Group("Speculation");
+      .Group("Speculative decoding");
 }
 
 Status SpeculationFlag::FetchDraft(const std::string& models_dir) {

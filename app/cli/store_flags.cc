@@ -28,7 +28,7 @@ constexpr size_t kBufferTokens = 4096;
 constexpr size_t kMinBufferBytes = size_t{64} << 20, kMaxBufferBytes = size_t{1} << 30;
 // More would delay the start, because all of it is locked then; and other programs cannot have it.
 constexpr uint64_t kMaxAutoHostBytes = uint64_t{16} << 30;
-constexpr const char* kStoreGroup = "KV outside the process";
+constexpr const char* kStoreGroup = "KV offloading and sharing";
 constexpr const char* kPrimaryReplica = "primary-replica";
 constexpr const char* kMultiPrimary = "multi-primary";
 
@@ -140,7 +140,7 @@ void StoreFlags::RegisterDisk(Options& options) {
       .Group(kStoreGroup);
   options
       .Add("--store-key", &key_file,
-           "Encrypt KV outside the process with the key in this file (openssl rand -hex 32)")
+           "Encrypt offloaded KV with the key in this file (openssl rand -hex 32)")
       .Type("FILE")
       .NotEmpty()
       .Group(kStoreGroup);
@@ -158,8 +158,8 @@ void StoreFlags::Register(Options& options) {
   RegisterDisk(options);
   options
       .Add("--kv-host-memory", &host_memory,
-           "With --device gpu: keep KV that does not fit on the GPU in this much memory of the "
-           "machine: auto (a quarter of what is free, at most 16G), off, or a size")
+           "With --device gpu: offload KV to this much host memory: auto (a quarter of what is "
+           "free, at most 16G), off, or a size")
       .Type("auto|off|SIZE")
       .Check(HostMemoryProblem)
       .ShowDefault()
@@ -174,19 +174,18 @@ void StoreFlags::Register(Options& options) {
       .Group(group);
   options
       .Add("--placement", &placement,
-           "With several servers: which of them gets a block: consistent (default), hash or range")
+           "Sharding of blocks over several stores: consistent (default), hash or range")
       .Type("NAME")
       .Check(PlacementProblem)
       .Group(group);
   options
-      .Add("--copies", &copies,
-           "With several servers: how many of them get each block (default: 1)")
+      .Add("--copies", &copies, "Replication factor: how many stores get each block (default: 1)")
       .Type("N")
       .Range(1, 16)
       .Group(group);
   options
       .Add("--replication", &replication,
-           "With several copies: primary-replica writes to a fixed server first, multi-primary to "
+           "With several replicas: primary-replica writes to a fixed store first, multi-primary to "
            "the least busy one")
       .Type("NAME")
       .Check(ReplicationProblem)

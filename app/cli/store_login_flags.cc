@@ -47,13 +47,13 @@ void StoreLoginFlags::RegisterClient(Options& options, const char* group) {
   options.AddFlag("--store-tls", &tls_, "Reach all stores with TLS").Group(group);
   options
       .Add("--store-ca", &ca_file_,
-           "As --store-tls, and trust only this authority (default: those of the system)")
+           "As --store-tls, and trust only this CA (default: those of the system)")
       .Type("FILE")
       .NotEmpty()
       .Group(group);
   options
       .Add("--store-client-cert", &client_certificate_file_,
-           "As --store-tls, and show this certificate to Redis or Valkey")
+           "As --store-tls, and present this client certificate to Redis or Valkey")
       .Type("FILE")
       .NotEmpty()
       .Group(group);
@@ -67,7 +67,7 @@ void StoreLoginFlags::RegisterNode(Options& options, const char* group) {
   RegisterPassword(
       options, group,
       "File with the password that clients must give; during a change it has two lines");
-  options.Add("--tls-cert", &certificate_file_, "Speak only TLS, with this certificate")
+  options.Add("--tls-cert", &certificate_file_, "Accept only TLS, with this certificate")
       .Type("FILE")
       .NotEmpty()
       .Group(group);

@@ -27,7 +27,7 @@ void ThinkingFlags::Register(Options& options) {
       .Check(TemplateVariablesProblem);
   options
       .Add("--reasoning-budget", &budget_tokens_,
-           "End a model's thoughts after N tokens (default: -1, no limit)")
+           "Maximum reasoning tokens (default: -1, no limit)")
       .Type("N")
       .Range(-1, INT32_MAX);
 }

@@ -106,13 +106,13 @@ void ModelParent::Register(Options& options) {
   options.AddFlag("--all", &all_, "Offer every model of `kvasir list`").Group(group);
   options
       .Add("--models-max", &max_running_,
-           "Most models in memory at a time (default: as many as fit; 1 on a GPU)")
+           "Maximum models loaded at a time (default: as many as fit; 1 on a GPU)")
       .Type("N")
       .Range(0, 1'000'000)
       .Group(group);
   options
       .Add("--sleep-idle-seconds", &sleep_idle_s_,
-           "Free the memory of a model that was not used for this long (default: -1, never)")
+           "Unload a model that was idle for this long (default: -1, never)")
       .Type("SECONDS")
       .Range(-1, 1e9)
       .Group(group);

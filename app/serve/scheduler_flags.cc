@@ -19,27 +19,29 @@ void SchedulerFlags::Register(Options& options) {
         .Type("N")
         .Range(low, high)
         .ShowDefault()
-        .Group("Batching");
+        .Group("Continuous batching");
   };
-  add("--max-batch", &max_batch, 1, 1024, "Most sequences computed at the same time");
-  add("--max-batch-tokens", &max_batch_tokens, 1, 65536, "Most tokens computed in one step");
+  add("--max-batch", &max_batch, 1, 1024, "Maximum sequences in a batch");
+  add("--max-batch-tokens", &max_batch_tokens, 1, 65536, "Maximum tokens in one step");
   add("--batch-wait-ms", &batch_wait_ms, 0, 10'000,
       "When idle, wait this long for more requests before a step");
   options
-      .Add("--step-target-ms", &step_target_ms,
-           "Target time of every step while answers are running (default: 80, and only beside a "
-           "long prompt)")
+      .Add(
+          "--step-target-ms", &step_target_ms,
+          "Target step latency while requests decode (default: 80, and only during a long prefill)")
       .Type("N")
       .Range(1, 60'000)
-      .Group("Batching");
-  add("--max-queue", &max_queue, 0, 1'000'000, "Most waiting sequences; further requests get 429");
+      .Group("Continuous batching");
+  add("--max-queue", &max_queue, 0, 1'000'000,
+      "Maximum queued sequences; further requests get 429");
   options
       .Add("--prefill-chunk", &prefill_chunk,
-           "Most prompt tokens in a step while answers are running; auto follows measured costs")
+           "Chunked prefill: maximum prompt tokens per step while other requests decode; auto "
+           "follows measured costs")
       .Type("auto|N")
       .Check(PrefillChunkProblem)
       .ShowDefault()
-      .Group("Batching");
+      .Group("Continuous batching");
   speculate.Register(options);
 }
 

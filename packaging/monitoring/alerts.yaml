@@ -29,12 +29,12 @@ groups:
         expr: histogram_quantile(0.9, sum by (job, le) (rate(kvasir_api_first_token_seconds_bucket[10m]))) > 30
         for: 10m
         labels: {severity: warning}
-        annotations: {summary: "A tenth of the requests wait more than 30 s for their first token."}
+        annotations: {summary: "The 90th percentile of time to first token (TTFT) is above 30 s."}
       - alert: KvasirKvMemoryShort
         expr: rate(kvasir_engine_preemptions_total[10m]) > 0.05
         for: 15m
         labels: {severity: warning}
-        annotations: {summary: "{{ $labels.instance }} often interrupts answers. Give it more --kv-memory."}
+        annotations: {summary: "{{ $labels.instance }} often preempts sequences. Give it more --kv-memory."}
       - alert: KvasirStoreDown
         expr: kvasir_store_up == 0
         for: 5m

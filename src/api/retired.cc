@@ -64,7 +64,7 @@ void AppendRetiredMetrics(const EngineSnapshot& engine, PrometheusText* out) {
                engine.kv.dropped_pins);
   out->Counter("kvasir_engine_padding_rows_total", "0, since steps have no padding", 0);
   out->Gauge("kvasir_adapt_running_limit", "The value of --max-batch", engine.max_batch);
-  out->Gauge("kvasir_adapt_step_stretch", "Prompts make a step at most this many times as long",
+  out->Gauge("kvasir_adapt_step_stretch", "Prefill makes a step at most this many times as long",
              kMaxStretch);
   out->Begin("kvasir_adapt_decisions_total", MetricType::kCounter, "0, since limits never change");
   for (const char* reason : kAdaptReasons) out->Sample(0, {{"reason", reason}});

@@ -40,10 +40,9 @@ std::optional<ApiError> PrepareInfill(const ServedModel& model, std::string_view
                                       GenerationParameters* parameters) {
   const std::optional<InfillMarks>& marks = model.text->infill();
   if (!marks.has_value()) {
-    ApiError error =
-        BadField(field,
-                 "This model has no marks for filling in the middle of a text: use a model "
-                 "for code, or POST /v1/completions without a suffix");
+    ApiError error = BadField(field,
+                              "This model has no fill-in-the-middle (FIM) tokens: use a model for "
+                              "code, or POST /v1/completions without a suffix");
     error.code = "unsupported_parameter";
     return error;
   }

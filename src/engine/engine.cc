@@ -74,7 +74,7 @@ StatusOr<Engine::Submitted> Engine::Submit(GenerateRequest request, std::functio
 Status Engine::Identify(GenerateRequest& request) {
   Prompt& prompt = request.prompt;
   if (!prompt.images.empty()) {
-    if (!images_.has_value()) return InvalidArgument("this model cannot read images");
+    if (!images_.has_value()) return InvalidArgument("this model does not support image input");
     KV_RETURN_IF_ERROR(images_->Check(request));
   }
   // Another question about an image leaves the prompt where the image ends.

@@ -132,7 +132,7 @@ StatusOr<KvSize> SizeKv(const LoadedModelOptions& options, const ModelConfig& co
 // Takes the head's blocks out of the model's KV memory, unless that shortens the context.
 Status MakeRoomForHead(const ModelConfig& config, const KvLayout& layout, const KvSize& plain,
                        LoadedModelOptions& options) {
-  if (options.gpu.has_value()) return Unimplemented("draft heads run only with --device cpu");
+  if (options.gpu.has_value()) return Unimplemented("MTP heads run only with --device cpu");
   if (!options.head->keeps_kv()) return OkStatus();
   const HeadMemory::Options memory =
       DraftHead::MemoryFor(*options.head, config, layout.block_tokens, plain.block_counts[0],

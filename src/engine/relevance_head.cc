@@ -30,7 +30,7 @@ StatusOr<RelevanceHead> RelevanceHead::Load(const GgufFile& file, const ModelCon
     return head;
   }
   if (settings.pooling.has_value() || !settings.has_head) {
-    return InvalidArgument("it is made for embeddings; compare the vectors of /v1/embeddings");
+    return InvalidArgument("it is made for embeddings; compare the results of /v1/embeddings");
   }
   if (settings.score_tokens.empty()) {
     return InvalidArgument("it has neither a classifier nor the tokens 'yes' and 'no'");

@@ -173,8 +173,7 @@ bool WriteVectorKeys(const ReadFolderText& read, const FolderModel& model, GgufM
   };
   if (says("is_causal", false) || says("use_bidirectional_attention", true)) {
     status = Unimplemented(
-        "config.json: the model reads a text in both directions, which Kvasir "
-        "does not do");
+        "config.json: the model has bidirectional attention, which Kvasir does not support");
   }
   if (!status.ok()) keys.String(kVectorProblemKey, MessageOf(status));
   return files.pools();

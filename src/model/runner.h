@@ -53,7 +53,9 @@ class ModelRunner {
   virtual void Run(const Batch& batch) = 0;
 
   // Whether batches may have images. If not, the status says why, for the log.
-  virtual Status CheckImages() const { return Unimplemented("this device cannot read images"); }
+  virtual Status CheckImages() const {
+    return Unimplemented("this device does not support image input");
+  }
 
   // Copies KV within the KV memory, in the order of `copies`.
   virtual void CopyKv(std::span<const KvCopy> copies) = 0;

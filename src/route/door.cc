@@ -270,9 +270,9 @@ std::string RouteDoor::MetricsText(const std::optional<std::string>& only_key) {
               "Requests at the engine that did not pass through this router",
               [&](uint32_t i) { return numbers(i).foreign; });
   for_engines("kvasir_route_pending_seconds", kGauge,
-              "Estimated time for the prompts that wait there",
+              "Estimated prefill time of the prompts that wait there",
               [&](uint32_t i) { return static_cast<double>(numbers(i).pending_us) * 1e-6; });
-  for_engines("kvasir_route_prompt_bytes_per_second", kGauge, "Speed of reading prompts",
+  for_engines("kvasir_route_prompt_bytes_per_second", kGauge, "Prefill throughput",
               [&](uint32_t i) { return numbers(i).speed * 1e6; });
   for_engines("kvasir_route_requests_total", kCounter, "Requests sent to the engine",
               [&](uint32_t i) { return counts(i).requests; });
@@ -284,7 +284,7 @@ std::string RouteDoor::MetricsText(const std::optional<std::string>& only_key) {
   for_engines("kvasir_route_cached_tokens_total", kCounter, "Prompt tokens that were cached",
               [&](uint32_t i) { return counts(i).cached_tokens; });
   for_engines("kvasir_route_answer_tokens_total", kCounter,
-              "Tokens of answers, as replies told, or else their events",
+              "Output tokens, as reported in replies, or else counted from their events",
               [&](uint32_t i) { return counts(i).answer_tokens; });
   for_engines("kvasir_route_missed_clears", kGauge, "Clears that wait for the engine",
               [&](uint32_t i) { return clears_.missed_count(i); });

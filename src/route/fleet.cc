@@ -114,17 +114,16 @@ bool Fleet::HasSent(const HttpRequest& request) const {
 
 void Fleet::Failed(uint32_t number, bool by_check, std::string_view reason) {
   if (roster_.OnFailure(number, by_check, Now())) {
-    options_.log(
-        fmt::format("{} gets no requests until it answers again: {}", url(number), reason));
+    options_.log(fmt::format("{} is ejected until it answers again: {}", url(number), reason));
   }
 }
 
 void Fleet::Erred(uint32_t number) {
   const TimeUs now = Now();
   if (!roster_.OnError(number, now)) return;
-  options_.log(fmt::format(
-      "{} gets no requests for {} s: it has answered {} in a row with an error", url(number),
-      (state(number).rest.until() - now) / 1'000'000, state(number).errors));
+  options_.log(fmt::format("{} is ejected for {} s: it has answered {} in a row with an error",
+                           url(number), (state(number).rest.until() - now) / 1'000'000,
+                           state(number).errors));
 }
 
 // When thousands of requests come at once, a health check may wait behind them. An engine that sends

@@ -825,14 +825,14 @@ void Relays::OnTime() {
 }
 
 void Relays::AppendMetrics(PrometheusText* out) const {
-  out->Counter("kvasir_route_retries_total", "Requests tried on another engine", retries_);
+  out->Counter("kvasir_route_retries_total", "Requests retried on another engine", retries_);
   out->Counter("kvasir_route_refused_total", "Requests refused by --ttft-limit", refused_);
-  out->Counter("kvasir_route_continued_total", "Times that an engine continued a begun answer",
-               continued_);
-  out->Gauge("kvasir_route_waiting_answers", "Begun answers that wait for an engine",
+  out->Counter("kvasir_route_continued_total",
+               "Times that an engine continued an interrupted stream", continued_);
+  out->Gauge("kvasir_route_waiting_answers", "Interrupted streams that wait for an engine",
              waiting_.size());
   out->Counter("kvasir_route_unkept_answers_total",
-               "Answers that could not have been continued, for lack of --request-memory", unkept_);
+               "Streams that could not have been continued, for lack of --request-memory", unkept_);
   out->Counter("kvasir_route_lost_answers_total",
                "Streams that ended with an error, because no engine continued them", lost_);
 }

@@ -104,11 +104,10 @@ void RequestBook::AppendMetrics(const std::optional<std::string>& only_key,
   for (const auto& [key, count] : totals_->replies) {
     out->Sample(count, {{"route", std::string(key.first)}, {"status", std::to_string(key.second)}});
   }
-  totals_->first_token.AppendTo("kvasir_route_first_token_seconds",
-                                "Time from a request to its first token, or to its whole reply", {},
-                                out);
-  totals_->duration.AppendTo("kvasir_route_request_seconds",
-                             "Time from a request to the end of its reply", {}, out);
+  totals_->first_token.AppendTo(
+      "kvasir_route_first_token_seconds",
+      "Time to first token (TTFT), or to the whole reply if it is not streamed", {}, out);
+  totals_->duration.AppendTo("kvasir_route_request_seconds", "End-to-end request latency", {}, out);
   totals_->keys.AppendTo("kvasir_route_key", only_key, out);
 }
 

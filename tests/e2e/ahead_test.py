@@ -227,7 +227,7 @@ class ProgressTest(ProgramTest):
     def test_a_terminal_shows_the_time_left(self):
         terminal = Terminal("run", small_model(), "--threads", "1", "--isa", "scalar", "--raw", "word " * 8000, "-n", "1")
         self.addCleanup(terminal.close)
-        terminal.read_until(r"reading the prompt \[[= ]{30}\] +\d+ %, [\d a-z]+ left")
+        terminal.read_until(r"prefill \[[= ]{30}\] +\d+ %, [\d a-z]+ left")
 
 
 if __name__ == "__main__":

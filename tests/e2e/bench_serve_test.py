@@ -401,7 +401,7 @@ class StubTest(ProgramTest):
                 os.close(keyboard)
                 os.close(screen)
         self.assertIn("warming up", shown)
-        self.assertRegex(shown, r"\rload: \d done, 2 under way")
+        self.assertRegex(shown, r"\rload: \d done, 2 in flight")
         self.assertTrue(shown.endswith("\r\x1b[K$"), repr(shown[-80:]))  # Gone at the end.
 
     def test_failures_are_counted_by_kind(self):

@@ -135,7 +135,7 @@ class PageTest(BenchStrategies):
             with open(page, encoding="utf-8") as file:
                 text = file.read()
         self.assertIn("answers equal: yes", table)
-        for word in ("static", "dynamic", "shared", "paged", "first token p95", "wasted, of reserved", "preemptions"):
+        for word in ("static", "dynamic", "shared", "paged", "TTFT p95", "wasted, of reserved", "preemptions"):
             self.assertIn(word, table)
             self.assertIn(word, text)
         self.assertIn("a&lt;b&gt;&amp;'c'.gguf", text)

@@ -3,6 +3,7 @@
 import functools
 import json
 import os
+import re
 import resource
 import signal
 import struct
@@ -26,13 +27,34 @@ class HelpTest(ProgramTest):
             with self.subTest(command=command):
                 text = self.works(*command, "--help").stdout.decode()
                 self.assertIn("Usage: kvasir " + " ".join(command) + " [OPTIONS] MODEL"
-                              + (" [TEXT]\n" if command == ["run"] else "\n"), text)
+                              + {"run": " [TEXT]\n", "serve": " [MODEL...]\n"}.get(command[0], "\n"), text)
                 self.assertIn("--help", text)
                 self.assertEqual(text, self.works(*command, "-h").stdout.decode())
                 self.assertIn(command[0], listing)
                 self.assertRegex(self.works(*command, "--version").stdout.decode(),
                                  r"\Akvasir \d+\.\d+\.\d+\n\Z")
         self.assertRegex(self.works("--version").stdout.decode(), r"\Akvasir \d+\.\d+\.\d+\n\Z")
+
+    def test_all_help_fits_100_columns_and_begins_with_the_usual_options(self):
+        commands, first = [()], {}
+        for command in commands:  # The list grows by the subcommands that each help names.
+            with self.subTest(command=command):
+                text = self.works(*command, "--help").stdout.decode()
+                below = re.findall(r"^  ([a-z]+) ", text.partition("Subcommands:")[2], re.M)
+                commands += [(*command, name) for name in below]
+                self.assertEqual([line for line in text.splitlines() if len(line) > 100], [])
+                options = re.findall(r"^  (?:-\w,)*(--[\w-]+)", text, re.M)
+                self.assertCountEqual(options, set(options))
+                self.assertEqual(options[-3:], ["--help", "--version", "--config"])
+                if len(options) > 20:
+                    self.assertEqual(re.search(r"^(.*):\n  -", text, re.M)[1], "Common options")
+                first[" ".join(command)] = options[:3]
+        self.assertEqual(first["serve"], ["--host", "--port", "--api-key"])
+        self.assertEqual(first["bench model"], ["--prefill", "--decode", "--batch"])
+
+    def test_wrapped_help_keeps_every_word(self):
+        self.assertIn("auto (in ~/.cache/kvasir/kv, at most a quarter of the free space), off, or a directory and its",
+                      " ".join(self.works("serve", "--help").stdout.decode().split()))
 
     def test_every_documented_option_of_run_is_in_its_help(self):
         text = self.works("run", "--help").stdout.decode()

@@ -103,7 +103,7 @@ class DraftTest(ProgramTest):
         vocab = tokenizer["model"]["vocab"]
         vocab["x"], vocab["y"] = vocab["y"], vocab["x"]
         pathlib.Path(other, "tokenizer.json").write_text(json.dumps(tokenizer))
-        self.fails(*run, "--draft", other, says=("--draft", f"draft {other} has another vocabulary", f"token {vocab['y']} "))
+        self.fails(*run, "--draft", other, says=("--draft", f"draft model {other} has another vocabulary", f"token {vocab['y']} "))
 
         short = self.folder("qwen3", max_position_embeddings=256)
         self.fails(*run, "--draft", short, says=("--draft", f"{short} has a context of 256 tokens", "give --ctx 256"))

@@ -254,7 +254,7 @@ class InfillTest(unittest.TestCase):
             for path, body in ((COMPLETIONS, {"prompt": "a", "suffix": "b"}), ("/infill", {"input_prefix": "a"})):
                 status, _, reply = server.request("POST", path, body)
                 self.assertEqual(status, 400)
-                self.assertIn("no marks", reply["error"]["message"])
+                self.assertIn("no fill-in-the-middle", reply["error"]["message"])
 
     def test_infill_answers_as_the_marked_prompt_also_streamed_and_through_a_router(self):
         body = {"input_prefix": "area = ", "input_suffix": "\nprint(area)", "prompt": "pi", "n_predict": 60, "seed": 3,

@@ -43,7 +43,7 @@ class ImageFamiliesTest(ProgramTest):
             self.assertLess(max(errors), max_error)
 
     def assert_blind(self, server, why):
-        self.assertRegex(server.log_text(), "the model will not see images: .*" + why)
+        self.assertRegex(server.log_text(), "image input is disabled: .*" + why)
         self.ask(server, ["a", [8, 8]])
         self.assertEqual(server.metrics().get(ENCODED, 0), 0)
 

@@ -204,7 +204,7 @@ class ImageRequestsTest(ProgramTest):
         answer = json.loads(self.works(*run, "--json", "-n", "4").stdout)
         reply = self.server.chat([user(self.file, QUESTION)], max_tokens=4, return_token_ids=True)
         self.assertEqual((answer["prompt_tokens"], answer["tokens"]), (reply["usage"]["prompt_tokens"], reply["choices"][0]["token_ids"]))
-        self.fails(*run, "--no-mmproj", says="cannot see")
+        self.fails(*run, "--no-mmproj", says="needs a vision encoder")
         self.fails(*run, "--raw", says="--raw")
         path.write_bytes(self.file[:200])
         self.fails(*run, says=[str(path), "damaged PNG"])

@@ -172,7 +172,7 @@ class RouteDrillsTest(unittest.TestCase):
         first, router, broken = self.signal_amid_streams(signal.SIGKILL, 100, 16, "--hang-timeout", 5)
         self.assertTrue(0 < broken <= 16, broken)  # Only those that it was answering.
         self.assertGreater(router.metrics()["kvasir_route_retries_total"], 0)
-        self.assertIn(f"{first.url} gets no requests until it answers again", router.log_text())
+        self.assertIn(f"{first.url} is ejected until it answers again", router.log_text())
 
     def test_an_engine_hangs(self):
         first, router, broken = self.signal_amid_streams(signal.SIGSTOP, 20, 4, "--hang-timeout", 10)

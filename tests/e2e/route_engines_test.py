@@ -69,7 +69,7 @@ class ImitationsTest(FleetTest):
                      lambda handler: handler.stream([{"error": {"message": "dead", "code": 500}}])):
             bad, good = self.engine(fail), self.engine()
             router = self.router(bad.url, good.url, "--policy", "least-busy")
-            while "gets no requests for 2 s" not in router.log_text():
+            while "is ejected for 2 s" not in router.log_text():
                 self.assertEqual(json.loads(router.complete("a", stream=True)), {"usage": USAGE})
             failures = bad.prompts  # More than three if the good engine was late for a health check.
             self.assertGreaterEqual(failures, 3)

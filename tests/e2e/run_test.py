@@ -73,7 +73,7 @@ class RunTest(ProgramTest):
         result = self.works("run", SMOLLM2, "-p", "Count to five.", "-n", "16")
         self.assertEqual(result.stdout.decode(), want["text"] + "\n")
         self.assertRegex(result.stderr.decode(),
-                         r"\A%d prompt tokens \(0 reused\), %d generated, [\d.]+ tokens/s(, \d+ of \d+ guess(es)? right)?\n\Z"
+                         r"\A%d prompt tokens \(0 reused\), %d generated, [\d.]+ tokens/s(, \d+ of \d+ draft tokens? accepted)?\n\Z"
                          % (want["prompt_tokens"], len(want["tokens"])))
 
     def test_prompt_sources_agree(self):
@@ -220,7 +220,7 @@ class RunTest(ProgramTest):
         _, error = process.communicate(timeout=30)
         self.assertEqual(process.returncode, 130)
         self.assertRegex(error.decode(), r"\A\d+ prompt tokens \(0 reused\), \d+ generated, [\d.]+ tokens/s"
-                                         r"(, \d+ of \d+ guess(es)? right)?\n\Z")
+                                         r"(, \d+ of \d+ draft tokens? accepted)?\n\Z")
 
     def test_gemma_without_a_template(self):
         need(GEMMA)

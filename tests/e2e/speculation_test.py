@@ -103,9 +103,9 @@ class SpeculationTest(unittest.TestCase):
             said[mode] = result.stdout
             summary = result.stderr.decode()
             if mode == "off":
-                self.assertNotIn("guesses", summary)
+                self.assertNotIn("draft token", summary)
             if mode == "ngram":
-                self.assertRegex(summary, r"tokens/s, \d+ of \d+ guesses right\n\Z")
+                self.assertRegex(summary, r"tokens/s, \d+ of \d+ draft tokens accepted\n\Z")
         self.assertEqual(said["off"], said["ngram"])
         self.assertEqual(said["off"], said["auto"])
         report = json.loads(kvasir("run", SMOLLM2, "--raw", "-p", QUOTE, "-n", "60", "--speculate", "ngram",

@@ -93,7 +93,7 @@ class EmbeddingsTest(VectorsTest):
                 (pooled, {}, "'1_Pooling/config.json' is missing"),
                 (pooled | {"1_Pooling/config.json": {"pooling_mode": ["cls", "mean"]}}, {}, "several modes"),
                 ({"modules.json": [{"type": "x.Pooling", "path": ".."}]}, {}, "no file of a module"),
-                ({}, {"is_causal": False}, "both directions")):
+                ({}, {"is_causal": False}, "bidirectional attention")):
             server = self.serve(made.model(made.weights("model."), files=files, tie_word_embeddings=True, **config))
             self.assertIn(says, self.refusal(server, EMBEDDINGS, {"input": "a"}))
             self.assertEqual(server.complete("a", max_tokens=1)["usage"]["completion_tokens"], 1)

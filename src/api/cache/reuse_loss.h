@@ -45,7 +45,7 @@ inline constexpr std::array<LossWords, 9> kLossWords = {{
     {"template_options", "reasoning_effort or chat_template_kwargs have changed",
      "keep them the same within a conversation"},
     {"template", "the chat template wrote the same messages differently",
-     "some templates print the date or drop earlier thoughts; see --chat-template"},
+     "some templates print the date or drop earlier reasoning; see --chat-template"},
     {"not_kept", "the same text was computed before, but its KV was not at hand",
      "see --kv-memory and --kv-disk"},
 }};

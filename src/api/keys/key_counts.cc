@@ -28,7 +28,7 @@ void KeyCounts::AppendTo(std::string_view prefix, const std::optional<std::strin
            Row{"requests", "Requests with the key", &Totals::requests},
            Row{"refused", "Requests with the key that got 429", &Totals::refused},
            Row{"prompt_tokens", "Prompt tokens of the key's requests", &Totals::prompt_tokens},
-           Row{"cached_tokens", "Prompt tokens of the key's requests that were reused",
+           Row{"cached_tokens", "Prompt tokens of the key's requests that hit the prefix cache",
                &Totals::cached_tokens},
            Row{"generated_tokens", "Tokens generated for the key", &Totals::generated_tokens},
        }) {

@@ -20,7 +20,7 @@ void AppendScheduler(const EngineSnapshot& engine, PrometheusText* out) {
                "Requests refused because the queue was full", s.refused);
   out->Counter("kvasir_engine_requests_finished_total", "Requests whose answer is complete",
                s.finished);
-  out->Counter("kvasir_engine_requests_cancelled_total", "Requests whose client went away",
+  out->Counter("kvasir_engine_requests_cancelled_total", "Requests whose client disconnected",
                s.cancelled);
   out->Counter("kvasir_engine_requests_timed_out_total", "Requests that passed their deadline",
                s.timed_out);
@@ -32,27 +32,27 @@ void AppendScheduler(const EngineSnapshot& engine, PrometheusText* out) {
   out->Counter("kvasir_engine_prompt_tokens_total", "Prompt tokens of admitted requests",
                s.prompt_tokens);
   out->Counter("kvasir_engine_cached_tokens_total",
-               "Prompt tokens of admitted requests that were found in the cache", s.cached_tokens);
+               "Prompt tokens of admitted requests that were found in the prefix cache",
+               s.cached_tokens);
   out->Counter("kvasir_engine_computed_tokens_total", "Tokens computed in all steps",
                s.computed_tokens);
   out->Counter("kvasir_engine_generated_tokens_total", "Tokens generated", s.generated_tokens);
-  out->Counter("kvasir_engine_draft_tokens_total", "Guessed tokens that were checked",
+  out->Counter("kvasir_engine_draft_tokens_total", "Draft tokens verified in speculative decoding",
                s.draft_tokens);
-  out->Counter("kvasir_engine_accepted_draft_tokens_total", "Guessed tokens that were right",
-               s.accepted_draft_tokens);
+  out->Counter("kvasir_engine_accepted_draft_tokens_total",
+               "Draft tokens accepted in speculative decoding", s.accepted_draft_tokens);
   out->Counter("kvasir_engine_steps_total", "Steps, each of which runs the model once", s.steps);
   AppendRows("kvasir_engine_step_rows", "Tokens computed in a step", s.step_rows, out);
   AppendRows("kvasir_engine_prompt_rows_beside_streams",
-             "Prompt tokens in a step that also continues running answers", s.prompt_rows_beside,
-             out);
+             "Prefill tokens in a step that also decodes", s.prompt_rows_beside, out);
   out->Gauge("kvasir_engine_running_sequences", "Sequences in the batch", s.running);
   out->Gauge("kvasir_engine_waiting_sequences", "Sequences in the queue", s.waiting);
   out->Gauge("kvasir_engine_last_step_rows", "Tokens computed in the last step",
              engine.last_step_rows);
   out->Gauge("kvasir_engine_last_step_seconds", "Duration of the last step",
              static_cast<double>(engine.last_step_us) * 1e-6);
-  out->Gauge("kvasir_engine_macs_per_second",
-             "Measured speed of reading prompts, in multiplications", engine.macs_per_us * 1e6);
+  out->Gauge("kvasir_engine_macs_per_second", "Measured prefill throughput, in multiplications",
+             engine.macs_per_us * 1e6);
   out->Counter("kvasir_engine_lock_waits_total",
                "Times that the engine thread had to wait for a lock", engine.lock_waits.count);
   out->Counter("kvasir_engine_lock_wait_seconds_total",
@@ -73,20 +73,21 @@ void AppendTimes(const StepTimes& times, PrometheusText* out) {
 }
 
 void AppendImages(const ImageCounters& images, PrometheusText* out) {
-  out->Counter("kvasir_image_encoded_tokens_total", "Rows that the encoder of images produced",
-               images.encoded_tokens);
-  out->Counter("kvasir_image_loaded_tokens_total", "Rows of images that came from a store",
-               images.loaded_tokens);
-  out->Begin("kvasir_image_encoder_seconds_total", MetricType::kCounter, "Time of the encoder");
+  out->Counter("kvasir_image_encoded_tokens_total",
+               "Image tokens whose embeddings the vision encoder computed", images.encoded_tokens);
+  out->Counter("kvasir_image_loaded_tokens_total",
+               "Image tokens whose embeddings were loaded from a store", images.loaded_tokens);
+  out->Begin("kvasir_image_encoder_seconds_total", MetricType::kCounter,
+             "Time spent in the vision encoder");
   out->Sample(static_cast<double>(images.encoder_us) * 1e-6, {});
-  out->Gauge("kvasir_image_cached_bytes", "Rows of images that are kept in memory",
+  out->Gauge("kvasir_image_cached_bytes", "Image embeddings that are kept in memory",
              images.cached_bytes);
 }
 
 void AppendReadAhead(const ReadAheadCounters& ahead, uint64_t unpredicted_turns,
                      PrometheusText* out) {
   out->Counter("kvasir_read_ahead_tokens_total",
-               "Tokens of predicted prompts that were computed while the server was idle",
+               "Tokens of predicted prompts that were prefilled while the server was idle",
                ahead.tokens);
   out->Counter("kvasir_read_ahead_used_tokens_total",
                "Tokens that were read ahead, and that a later request found", ahead.used_tokens);
@@ -104,18 +105,19 @@ void AppendDraft(const EngineSnapshot& engine, PrometheusText* out) {
   const DraftCounters& draft = engine.draft;
   out->Counter("kvasir_draft_computed_tokens_total", "Tokens that the draft model computed",
                draft.computed_tokens);
-  out->Counter("kvasir_draft_guesses_total", "Tokens that the draft model guessed", draft.guesses);
+  out->Counter("kvasir_draft_guesses_total", "Tokens that the draft model proposed", draft.guesses);
   out->Counter("kvasir_draft_right_guesses_total",
-               "Guesses of the draft model that were right, without those that ended an answer",
+               "Accepted tokens of the draft model, without those that ended a sequence",
                draft.right_guesses);
-  out->Counter("kvasir_draft_rests_total",
-               "Steps in which the draft model did not guess because it would not have paid",
-               draft.rests);
+  out->Counter(
+      "kvasir_draft_rests_total",
+      "Steps in which speculation with the draft model paused because it would not have helped",
+      draft.rests);
   out->Counter("kvasir_draft_dropped_answers_total",
-               "Answers that the draft model left because it lacked KV memory or a token",
+               "Sequences that the draft model gave up because it lacked KV memory or a token",
                draft.dropped_answers);
   out->Counter("kvasir_draft_incomplete_guesses_total",
-               "Guesses for which a draft head lacked its KV of some cached tokens",
+               "Draft tokens for which an MTP head lacked its KV of some cached tokens",
                draft.incomplete_guesses);
   out->Begin("kvasir_draft_kv_bytes", MetricType::kGauge, "KV memory of the draft model");
   out->Sample(usage.total, {{"state", "total"}});
@@ -126,11 +128,11 @@ void AppendKv(const EngineSnapshot& engine, PrometheusText* out) {
   const KvCounters& kv = engine.kv;
   out->Counter(
       "kvasir_kv_queries_total",
-      "Look-ups of prompts in the cache; a prompt that waits for memory is looked up again",
+      "Look-ups of prompts in the prefix cache; a prompt that waits for memory is looked up again",
       kv.queries);
   out->Counter("kvasir_kv_query_tokens_total", "Tokens of the prompts that were looked up",
                kv.query_tokens);
-  out->Counter("kvasir_kv_hits_total", "Look-ups that found cached tokens", kv.hits);
+  out->Counter("kvasir_kv_hits_total", "Prefix cache look-ups that hit", kv.hits);
   out->Counter("kvasir_kv_hit_tokens_total", "Cached tokens that look-ups found", kv.hit_tokens);
   out->Counter("kvasir_kv_committed_tokens_total", "Tokens whose KV was computed",
                kv.committed_tokens);
@@ -215,7 +217,7 @@ void AppendStores(const EngineSnapshot& engine, const std::vector<StoreState>& s
                "Blocks that were evicted from memory before a store got them",
                engine.unsaved_blocks);
   out->Counter("kvasir_store_unsaved_values_total",
-               "Rows of images and responses whose saving was given up", engine.unsaved_values);
+               "Image embeddings and responses whose saving was given up", engine.unsaved_values);
   out->Counter("kvasir_store_late_saves_total",
                "Requests that waited in vain until the stores had their KV",
                engine.scheduler.late_saves);
@@ -272,8 +274,8 @@ void AppendStores(const EngineSnapshot& engine, const std::vector<StoreState>& s
            Row{"kvasir_store_missing_blocks_total", MetricType::kCounter,
                "Blocks that were asked for and did not come in time",
                &StoreNumbers::missing_blocks},
-           Row{"kvasir_store_damaged_blocks_total", MetricType::kCounter,
-               "Blocks that were not what they should be", &StoreNumbers::damaged_blocks},
+           Row{"kvasir_store_damaged_blocks_total", MetricType::kCounter, "Corrupt blocks",
+               &StoreNumbers::damaged_blocks},
            Row{"kvasir_store_stored_blocks_total", MetricType::kCounter, "Blocks stored",
                &StoreNumbers::stored_blocks},
            Row{"kvasir_store_written_bytes_total", MetricType::kCounter, "Bytes written",
@@ -293,17 +295,16 @@ void AppendStores(const EngineSnapshot& engine, const std::vector<StoreState>& s
     const size_t at = static_cast<size_t>(&store - stores.data());
     return engine.store_speeds[std::min(at, engine.store_speeds.size() - 1)];
   };
-  add("kvasir_store_answer_seconds", MetricType::kGauge,
-      "Measured time until the store answers a question",
+  add("kvasir_store_answer_seconds", MetricType::kGauge, "Measured latency of the store",
       [&](const StoreState& store) { return speed(store).latency_us * 1e-6; });
-  add("kvasir_store_load_bytes_per_second", MetricType::kGauge, "Measured speed of loading",
+  add("kvasir_store_load_bytes_per_second", MetricType::kGauge, "Measured throughput of loading",
       [&](const StoreState& store) { return 1e6 / speed(store).us_per_byte; });
   add_by_node("kvasir_store_pending_clears", MetricType::kGauge,
               "Clears that the store has not confirmed yet",
               [](const StoreMember& member) { return member.numbers.pending_drops; });
   add_by_node("kvasir_store_up", MetricType::kGauge, "1 if the store works",
               [](const StoreMember& member) { return member.problem.empty() ? 1 : 0; });
-  out->Begin("kvasir_store_transport", MetricType::kGauge, "1 for the way in which blocks travel");
+  out->Begin("kvasir_store_transport", MetricType::kGauge, "1 for the transport in use");
   for (const StoreState& store : stores) {
     for (const StoreMember& member : store.members) {
       if (member.numbers.transport.empty()) continue;
@@ -508,25 +509,21 @@ std::string ApiMetrics::Render(std::string_view model_name,
   for (size_t kind = 0; kind < adjusted_.size(); ++kind) {
     out.Sample(adjusted_[kind], {{"kind", std::string(Adjustments::kNames[kind])}});
   }
-  first_token_.AppendTo("kvasir_api_first_token_seconds", "Time from a request to its first token",
-                        {}, &out);
-  gap_.AppendTo("kvasir_api_token_gap_seconds", "Time between two tokens of an answer", {}, &out);
-  end_.AppendTo("kvasir_api_request_seconds", "Time from a request to the end of its reply", {},
-                &out);
+  first_token_.AppendTo("kvasir_api_first_token_seconds", "Time to first token (TTFT)", {}, &out);
+  gap_.AppendTo("kvasir_api_token_gap_seconds", "Inter-token latency", {}, &out);
+  end_.AppendTo("kvasir_api_request_seconds", "End-to-end request latency", {}, &out);
   queue_.AppendTo("kvasir_api_queue_seconds", "Time in the queue", {}, &out);
-  first_token_.AppendTo("vllm:time_to_first_token_seconds",
-                        "Time from a request to its first token", labels, &out);
-  gap_.AppendTo("vllm:inter_token_latency_seconds", "Time between two tokens of an answer", labels,
-                &out);
-  end_.AppendTo("vllm:e2e_request_latency_seconds", "Time from a request to the end of its reply",
-                labels, &out);
+  first_token_.AppendTo("vllm:time_to_first_token_seconds", "Time to first token (TTFT)", labels,
+                        &out);
+  gap_.AppendTo("vllm:inter_token_latency_seconds", "Inter-token latency", labels, &out);
+  end_.AppendTo("vllm:e2e_request_latency_seconds", "End-to-end request latency", labels, &out);
   queue_.AppendTo("vllm:request_queue_time_seconds", "Time in the queue", labels, &out);
-  prefill_.AppendTo("vllm:request_prefill_time_seconds", "Time from the queue to the first token",
-                    labels, &out);
-  decode_.AppendTo("vllm:request_decode_time_seconds", "Time from the first token to the last",
-                   labels, &out);
+  prefill_.AppendTo("vllm:request_prefill_time_seconds",
+                    "Prefill time, from leaving the queue to the first token", labels, &out);
+  decode_.AppendTo("vllm:request_decode_time_seconds",
+                   "Decode time, from the first token to the last", labels, &out);
   per_token_.AppendTo("vllm:request_time_per_output_token_seconds",
-                      "Mean time between two tokens of a request", labels, &out);
+                      "Mean time per output token (TPOT) of a request", labels, &out);
   prompt_tokens_.AppendTo("vllm:request_prompt_tokens", "Prompt tokens of a request", labels, &out);
   generated_tokens_.AppendTo("vllm:request_generation_tokens", "Generated tokens of a request",
                              labels, &out);

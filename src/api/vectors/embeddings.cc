@@ -14,7 +14,7 @@
 namespace kvasir {
 namespace {
 
-constexpr const char* kCannotEmbed = "This model's vectors cannot be computed";
+constexpr const char* kCannotEmbed = "This model's embeddings cannot be computed";
 
 // Token ids are taken as they are. A text gets what the model was trained with: its prompt in front,
 // and the appended tokens, which stay even if the text is cut.

@@ -31,14 +31,14 @@ Status DraftOutline::CheckFits(const Vocabulary& model, uint32_t context_tokens)
     if (!IsOrdinaryText(model, id) && !IsOrdinaryText(draft, id)) continue;
     if (model.IsValid(id) && draft.IsValid(id) && model.bytes(id) == draft.bytes(id)) continue;
     return InvalidArgument(
-        "the draft {} has another vocabulary than this model ({} and {} tokens; token {} is the "
-        "first that differs); give --draft a small model of the same family",
+        "the draft model {} has another vocabulary than this model ({} and {} tokens; token {} is "
+        "the first that differs); give --draft a small model of the same family",
         path, draft.size(), model.size(), i);
   }
   if (config.context_length >= context_tokens) return OkStatus();
   return InvalidArgument(
-      "the draft {} has a context of {}, shorter than this model's {}; give --ctx {} or another "
-      "--draft",
+      "the draft model {} has a context of {}, shorter than this model's {}; give --ctx {} or "
+      "another --draft",
       path, Counted(config.context_length, "token"), context_tokens, config.context_length);
 }
 

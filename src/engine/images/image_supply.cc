@@ -56,7 +56,7 @@ Status ImageSupply::Check(const GenerateRequest& request) const {
     }
     if (!fits) {
       return InvalidArgument(
-          "the image at token {} has {} rows, more than one step and its KV memory hold; give a "
+          "the image at token {} has {} tokens, more than one step and its KV memory hold; give a "
           "larger --kv-memory or a smaller --image-max-tokens",
           image.offset, rows);
     }

@@ -174,7 +174,7 @@ StatusOr<CommonConfig> ReadCommonConfig(const GgufFile& file, std::string_view a
   if (architecture == kAssistantArchitecture) drafts = 0;  // Its files count all layers.
   if (drafts >= common.sizes.size()) {
     return Unsupported(*file.FindEntry(key("nextn_predict_layers")),
-                       "a file with nothing but layers for drafts");
+                       "a file with nothing but MTP layers");
   }
   model.draft_layer_count = static_cast<uint32_t>(drafts);
   common.sizes.resize(common.sizes.size() - drafts);
@@ -309,7 +309,7 @@ Status RefuseUnsupportedFeatures(const GgufFile& file, std::string_view architec
   }
   const GgufEntry* causal = find("attention.causal");
   if (causal != nullptr && causal->AsBool() != true) {
-    return Unsupported(*causal, "attention to later tokens");
+    return Unsupported(*causal, "non-causal attention");
   }
   return OkStatus();
 }

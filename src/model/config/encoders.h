@@ -8,8 +8,8 @@
 namespace kvasir {
 
 inline constexpr std::string_view kEncoderRefusal =
-    "is an encoder, which reads a text in both directions, and Kvasir computes only decoders; use "
-    "one such as Qwen/Qwen3-Embedding-0.6B or Qwen/Qwen3-Reranker-0.6B";
+    "is an encoder with bidirectional attention, and Kvasir computes only decoders; use one such "
+    "as Qwen/Qwen3-Embedding-0.6B or Qwen/Qwen3-Reranker-0.6B";
 
 // `name` is a folder's model_type or a GGUF file's architecture.
 inline bool IsEncoder(std::string_view name) {

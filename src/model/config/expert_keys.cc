@@ -78,7 +78,7 @@ StatusOr<Experts> ReadExperts(const GgufFile& file, std::string_view architectur
        {"moe_latent_size", "expert_group_scale", "swiglu_clamp_exp", "swiglu_clamp_shexp"}) {
     const GgufEntry* entry = file.FindEntry(keys.Name(key));
     if (entry != nullptr && entry->AsUint() != 0u) {
-      return keys.Unsupported(key, "this variant of experts");
+      return keys.Unsupported(key, "this variant of MoE");
     }
   }
   KV_RETURN_IF_ERROR(ReadRouting(file, keys, experts.routing));

@@ -63,9 +63,9 @@ TEST(ExpertKeys, ImpossibleValuesAreRefusedWithTheirReason) {
   expect({{"expert_gating_func", 3}}, "a function other than softmax or sigmoid");
   expect({{"expert_feed_forward_length", 48}}, "expert length of 48 is not a multiple of 32");
   expect({{"expert_feed_forward_length", 65536}}, "a length of 196608");
-  expect({{"moe_latent_size", 32}}, "this variant of experts");
+  expect({{"moe_latent_size", 32}}, "this variant of MoE");
   expect({{"leading_dense_block_count", 3}}, "3 is not within 0 to 2");
-  expect({{"nextn_predict_layers", 3}}, "nothing but layers for drafts");
+  expect({{"nextn_predict_layers", 3}}, "nothing but MTP layers");
 }
 
 }  // namespace

@@ -66,8 +66,7 @@ Status ReadGemma4KvSources(const GgufFile& file, ModelConfig& config) {
     } else {
       return Unimplemented(
           "metadata key '{}': layer {} would read KV that no layer of this file keeps, as in a "
-          "model "
-          "for drafts (at offset {})",
+          "draft model (at offset {})",
           kKey, i, file.FindEntry(kKey)->offset);
     }
   }

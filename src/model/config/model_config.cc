@@ -32,7 +32,7 @@ StatusOr<const Architecture*> ArchitectureOf(const GgufFile& file) {
                          kEncoderRefusal);
   }
   if (name == "clip") {
-    return Unimplemented("this is an encoder of images; give it as --mmproj beside its model");
+    return Unimplemented("this is a vision encoder; give it as --mmproj beside its model");
   }
   if (architecture == nullptr) {
     return Unimplemented(

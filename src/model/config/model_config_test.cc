@@ -163,7 +163,7 @@ TEST(ModelConfig, RefusesWhatItWouldComputeWrongly) {
   EXPECT_THAT(with([](GgufWriter& w) { w.Float("llama.attention.scale", 0.1f); }),
               HasSubstr("'llama.attention.scale': this variant is not supported"));
   EXPECT_THAT(with([](GgufWriter& w) { w.Bool("llama.attention.causal", false); }),
-              HasSubstr("attention to later tokens"));
+              HasSubstr("non-causal attention"));
   EXPECT_THAT(with([](GgufWriter& w) { w.Uint("llama.attention.key_length_swa", 8); }),
               HasSubstr("'llama.attention.key_length_swa'"));
   EXPECT_THAT(with([](GgufWriter& w) { w.Uint("llama.rope.dimension_count", 8); }),

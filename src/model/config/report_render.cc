@@ -370,7 +370,7 @@ std::string RenderText(const ModelReport& report) {
                                     encoder->family, Counted(encoder->layer_count, "layer"),
                                     Grouped(encoder->memory_bytes), encoder->max_image_tokens));
   } else if (!report.encoder_problem.empty()) {
-    lines.Add("images", "not seen: " + Printable(report.encoder_problem));
+    lines.Add("images", "disabled: " + Printable(report.encoder_problem));
   }
   AddVerdicts(report, lines);
   AddTemplate(report.chat_template, report.tool_arguments, lines);

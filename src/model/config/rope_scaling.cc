@@ -182,7 +182,7 @@ StatusOr<std::vector<float>> ReadRopeDivisors(const GgufTensor& tensor, const Ro
   const uint32_t count = rope.dim / 2;
   if (tensor.format != WeightFormat::kF32 || tensor.cols() != count || tensor.rows() != 1) {
     return InvalidArgument(
-        "tensor {}: expected {} float32 values, half of the {} dimensions that turn (at offset {})",
+        "tensor {}: expected {} float32 values, half of the {} rotary dimensions (at offset {})",
         Quoted(tensor.name), count, rope.dim, tensor.entry_offset);
   }
   std::vector<float> values(count);

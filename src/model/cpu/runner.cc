@@ -71,7 +71,7 @@ size_t CpuModelRunner::LayOut(std::byte* base) {
 
 Status CpuModelRunner::CheckImages() const {
   if (!config_.images.whole_images() || !kv_layout().staged()) return OkStatus();
-  return Unimplemented("this model cannot read images with int4 keys");
+  return Unimplemented("this model does not support image input with int4 keys");
 }
 
 void CpuModelRunner::Run(const Batch& batch) {

@@ -391,7 +391,7 @@ constexpr EncoderFamily kEncoderFamilies[] = {
 StatusOr<const EncoderFamily*> EncoderFamilyOf(const GgufFile& file, const ModelConfig& text) {
   std::optional<std::string_view> name = file.FindString("clip.vision.projector_type");
   if (!name.has_value()) name = file.FindString("clip.projector_type");
-  if (!name.has_value()) return InvalidArgument("is no mmproj file with an encoder for images");
+  if (!name.has_value()) return InvalidArgument("is no mmproj file with a vision encoder");
   std::string known;
   for (const EncoderFamily& family : kEncoderFamilies) {
     known += fmt::format("{}{}", known.empty() ? "" : ", ", family.name);
@@ -401,8 +401,8 @@ StatusOr<const EncoderFamily*> EncoderFamilyOf(const GgufFile& file, const Model
       return &family;
     }
     return InvalidArgument(
-        "this encoder ({}, rows of {}) does not belong to the model ({}, rows of {}); use the "
-        "mmproj file from the model's repository",
+        "this encoder ({}, embeddings of {}) does not belong to the model ({}, embeddings of {}); "
+        "use the mmproj file from the model's repository",
         *name, width, text.architecture, text.d_model);
   }
   return Unimplemented("the encoder {} is not supported, only {}", Quoted(*name), known);
@@ -446,7 +446,7 @@ StatusOr<EncoderConfig> ReadEncoderConfig(const GgufFile& mmproj, const ModelCon
     images.filter = static_cast<ResizeFilter>(*filter);
   }
   if (config.row_floats() / text.d_model > text.layer_count() + 1) {
-    in.Fail(InvalidArgument("the encoder has rows for more layers than the model has"));
+    in.Fail(InvalidArgument("the encoder has embeddings for more layers than the model has"));
   }
   KV_RETURN_IF_ERROR(in.status());
   return config;

@@ -82,7 +82,7 @@ void ModelHost::SignalAll(int number) const {
 
 void ModelHost::StopAll() {
   stops_all_ = true;
-  for (uint32_t engine = 0; engine < models_.size(); ++engine) Stop(engine, "the server ends");
+  for (uint32_t engine = 0; engine < models_.size(); ++engine) Stop(engine, "to shut down");
 }
 
 ModelHost::Tickets ModelHost::LiveTickets() {
@@ -111,7 +111,8 @@ void ModelHost::Plan() {
     if (is_wanted[engine]) continue;
     // Until then it may be quantizing, which would never end for clients that give up and try again.
     if (model.state == State::kMeasured) Stop(engine, "");
-    if (is_ready(engine) && now - model.used_at >= sleep_after_us_) Stop(engine, "it is idle");
+    if (is_ready(engine) && now - model.used_at >= sleep_after_us_)
+      Stop(engine, "because it is idle");
   }
   const auto first = std::ranges::find_if(tickets, [this](const auto& ticket) {
     const State state = models_[ticket->engine].state;
@@ -157,8 +158,7 @@ std::vector<bool> ModelHost::MakeRoom(const Tickets& tickets, size_t first) {
     bytes += models_[engines[i]].bytes;
     fits = bytes <= memory_bytes_ && i + 1 < max_running_;
     closes[engines[i]] = !fits;
-    if (!fits && !is_busy[engines[i]])
-      Stop(engines[i], fmt::format("{} needs its place", name(wanted)));
+    if (!fits && !is_busy[engines[i]]) Stop(engines[i], fmt::format("to load {}", name(wanted)));
   }
   if (fits) {
     models_[wanted].process->LetLoad();
@@ -238,7 +238,7 @@ void ModelHost::Stop(uint32_t engine, std::string_view why) {
   if (model.state == State::kAsleep || model.state == State::kStopping) return;
   const bool has_work_to_save = model.state >= State::kJoining;
   if (model.state >= State::kLoading)
-    fleet_.options().log(fmt::format("stopping {}: {}", name(engine), why));
+    fleet_.options().log(fmt::format("unloading {} {}", name(engine), why));
   model.process->Signal(has_work_to_save ? SIGTERM : SIGKILL);
   model.kill_at = fleet_.Now() + kChildStopLimitUs;
   SetState(engine, State::kStopping);
