@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Checks the documentation and the text of the repository against the tree.
 
-Fails on: a path named in README.md or in a page under docs/, or such a page named in any other file, that does
+Fails on: a path named in a page at the root or under docs/, or a page of docs/ named in any other file, that does
 not exist; a relative link that leads to no file or to no heading; a note to do something later that names no owner in
 parentheses; an absolute path of somebody's machine in any text file.
 
@@ -29,7 +29,7 @@ def tracked_files():
                           capture_output=True, text=True)
     if done.returncode == 0:
         return [name for name in done.stdout.splitlines() if os.path.isfile(os.path.join(ROOT, name))]
-    found = ["README.md"] if os.path.isfile(os.path.join(ROOT, "README.md")) else []
+    found = sorted(glob.glob("*.md", root_dir=ROOT))
     for top in TOPS:
         for folder, _, names in os.walk(os.path.join(ROOT, top)):
             found += [os.path.relpath(os.path.join(folder, name), ROOT) for name in names]
@@ -98,7 +98,7 @@ def main():
                 text = file.read().decode("utf-8")
             except UnicodeDecodeError:
                 continue
-        if path == "README.md" or (path.startswith("docs/") and path.endswith(".md")):
+        if path.endswith(".md") and ("/" not in path or path.startswith("docs/")):
             check_page(path, text, modules, problems)
         check_text(path, text, problems)
     for problem in problems:
