@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""The default plan of steps beside fixed values of --prefill-chunk, on real servers.
+"""Compares adaptive chunked prefill (the default) with fixed values of --prefill-chunk, on real servers.
 
     bench/chunks.py MODEL.gguf [--kvasir build/release/kvasir] [--chunks 16,64,512] [--rounds 3]
                                [--burst 8,40,48] [--steady 4,16,100,24]
@@ -40,7 +40,7 @@ def first_token_seconds(port: int, request: Request) -> float:
              for choice in json.loads(line[5:])["choices"] for _ in choice.get("token_ids") or []]
     connection.close()
     if len(times) != length:
-        sys.exit(f"an answer had {len(times)} tokens instead of {length}")
+        sys.exit(f"an output had {len(times)} tokens instead of {length}")
     return times[0] - start
 
 
@@ -106,7 +106,7 @@ def main() -> None:
             finally:
                 server.process.terminate()
                 server.process.wait()
-    print("| load | chunk | tokens a second | ratio | first token, s | ratio |\n" + "|---" * 6 + "|")
+    print("| workload | chunk | tokens/s | ratio | TTFT, s | ratio |\n" + "|---" * 6 + "|")
     for load, rounds in results.items():
         report(load, rounds)
 

@@ -1,11 +1,11 @@
 #!/usr/bin/env python3
-"""How much of its decode speed a server keeps while a foreign process keeps one of its cores busy.
+"""How much of its decode throughput a server keeps while another process keeps one of its cores busy.
 
     bench/company.py MODEL.gguf [--kvasir build/release/kvasir] [--streams 1] [--tokens 400] [--rounds 5]
 
 Starts `kvasir serve` on two cores (the first two this process may use), then alternates quiet rounds and rounds with
 one endless loop pinned to the first of them. A round streams completions of --tokens tokens and asks /health every
-20 ms meanwhile. Printed are the median tokens a second with the lowest and highest round, the share that is kept, and
+20 ms meanwhile. Printed are the median tokens/s with the lowest and highest round, the share that is kept, and
 the slowest and the 99th percentile of /health. The pause between rounds lets the scheduler of the system forget.
 """
 

@@ -1,11 +1,11 @@
 #!/usr/bin/env python3
-"""How much of its decode speed a server keeps while all answers follow a JSON Schema.
+"""How much of its decode throughput a server keeps with structured output (a JSON Schema).
 
     bench/constrained.py MODEL.gguf [--kvasir build/release/kvasir] [--temperature 0] [--streams 8] [--rounds 9]
 
-Rounds with and without a schema alternate. In each, --streams requests at once write a list of people, --tokens tokens
-each. Printed is the median, with the lowest and highest round, of how many times as many tokens the server makes with
-the schema for each second of its processor time.
+Rounds with and without a schema alternate. In each, --streams concurrent requests decode a list of people, --tokens tokens
+each. Printed is the median, with the lowest and highest round, of the throughput with the schema relative to that
+without, in tokens per second of CPU time.
 """
 
 import argparse

@@ -1,12 +1,12 @@
 #!/usr/bin/env python3
-"""Seconds to the first token of prompts with pictures, at a running server with OpenAI's API.
+"""Time to first token (TTFT) of prompts with images, at a running OpenAI-compatible server.
 
     bench/images.py http://127.0.0.1:8080 [--size 1920x1080] [--rounds 3] [--screenshots 10]
     bench/images.py --write-encoder FILE --text-width 1024 [--type Q8_0]
 
-The first form sends new pictures, then each of them again. With --screenshots, an agent then sends so many in turn and keeps the
-last three. The second form writes an mmproj file with random weights and the size of Qwen3.5's larger encoder, for a Qwen3.5
-model of that width.
+The first form sends new images, then each of them again. With --screenshots, an agent then sends so many in turn and keeps the
+last three. The second form writes an mmproj file with random weights and the size of Qwen3.5's larger vision encoder, for a
+Qwen3.5 model of that width.
 """
 
 import argparse
@@ -111,7 +111,7 @@ def main() -> None:
     prompts = [[user("What is this?", new_picture(width, height))] for _ in range(options.rounds)]
     if prompts:
         new, again = zip(*((first_token(options.url, prompt), first_token(options.url, prompt)) for prompt in prompts), strict=True)
-        print(f"a new picture {spread(list(new))} s; the same again {spread(list(again))} s")
+        print(f"TTFT: a new image {spread(list(new))} s; the same again {spread(list(again))} s")
     if options.screenshots:
         seconds = agent(options.url, [new_picture(width, height) for _ in range(options.screenshots)])
         print(f"an agent with {options.screenshots} screenshots {seconds:.1f} s")

@@ -5,7 +5,7 @@
 
 Starts a server and a router, each with `ulimit -v 2097152`, and prints a Markdown table. A cell has the processor time of
 the process and the growth of its resident memory, and the status if it is not 200. Requests below 100 KB are sent once
-before, so that their prompt is cached and the model's arithmetic is left out. Then crowds of clients come at once.
+before, so that their prompt is cached and prefill is left out. Then crowds of clients come at once.
 The exit code is 1 if a process ends, or does not answer afterwards.
 """
 
@@ -209,7 +209,7 @@ def main() -> None:
                 print_crowds(name, process)
         for name, process in processes.items():
             if process.ask("/health", None) != 200:
-                raise SystemExit(f"the {name} is not well afterwards")
+                raise SystemExit(f"the {name} is unhealthy afterwards")
     finally:
         for process in processes.values():
             process.process.kill()

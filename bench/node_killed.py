@@ -4,7 +4,7 @@
     bench/node_killed.py KVASIR
 
 Starts etcd, three storage nodes and a server that has little memory of its own, and asks for the same ten prompts again
-and again. Each dot is an answer: its place says when it came and how long it took, and its colour where the KV of the
+and again. Each dot is a request: its position shows its time and its latency, and its colour where the KV of the
 prompt came from.
 """
 
@@ -82,19 +82,19 @@ def draw(first, answers):
     for second in range(0, END + 1, 5):
         lines.append(f'<text x="{x(second):.0f}" y="{HEIGHT - 22}" text-anchor="middle" fill="#555">{second} s</text>')
     lines.append(f'<path d="M{LEFT} {y(first):.1f}H{WIDTH - 12}" stroke="#555" stroke-dasharray="5 4"/><text x="{LEFT + 6}" '
-                 f'y="{y(first) - 6:.1f}" fill="#555">without any KV of the prompt: {first:.2f} s</text>')
+                 f'y="{y(first) - 6:.1f}" fill="#555">without cached KV: {first:.2f} s</text>')
     for at, taken, reused in answers:
         lines.append(f'<circle cx="{x(at):.1f}" cy="{y(taken):.1f}" r="3" fill="{"#2a7ab0" if reused else "#d98a2b"}"/>')
-    lines.append(f'<text x="{LEFT}" y="20"><tspan fill="#2a7ab0">●</tspan> time of an answer whose prompt was reused '
-                 f'<tspan fill="#d98a2b">●</tspan> or computed again</text></svg>')
+    lines.append(f'<text x="{LEFT}" y="20"><tspan fill="#2a7ab0">●</tspan> request latency with a prefix cache hit '
+                 f'<tspan fill="#d98a2b">●</tspan> or a miss</text></svg>')
     return "\n".join(lines) + "\n"
 
 
 if __name__ == "__main__":
     first_time, measured = measure()
-    print(f"without any KV of the prompt: median {first_time:.2f} s")
+    print(f"without cached KV: median {first_time:.2f} s")
     with open(os.path.join(ROOT, "docs", "node-killed.svg"), "w", encoding="utf-8") as file:
         file.write(draw(first_time, measured))
     for name, begin, end in (("before", 0, KILLED_AT), ("one node dead", KILLED_AT, BACK_AT), ("after", BACK_AT, END)):
         times = sorted(taken for at, taken, _ in measured if begin <= at < end)
-        print(f"{name}: {len(times)} answers, median {times[len(times) // 2]:.2f} s, longest {times[-1]:.2f} s")
+        print(f"{name}: {len(times)} requests, median {times[len(times) // 2]:.2f} s, longest {times[-1]:.2f} s")

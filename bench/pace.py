@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
-"""How evenly a stream gets its tokens while the server reads another request's long prompt.
+"""Inter-token latency of a stream while the server prefills another request's long prompt.
 
     bench/pace.py MODEL.gguf [--kvasir build/release/kvasir] [--prompt 5000] [--rounds 3]
 
-Each round prints the median and the largest gap between two tokens of the stream. Speculation is off.
+Each round prints the median and the largest inter-token latency. Speculative decoding is off.
 """
 
 import argparse
@@ -41,7 +41,7 @@ def one_round(port, prompt_tokens):
     gaps = [1e3 * (after - before) for before, after in zip(times, times[1:])]
     median = statistics.median(gaps)
     print(f"median {median:.1f} ms, largest {max(gaps):.1f} ms = {max(gaps) / median:.1f} times the median; "
-          f"the prompt took {times[-1] - times[0]:.0f} s", flush=True)
+          f"prefill took {times[-1] - times[0]:.0f} s", flush=True)
 
 
 def main():

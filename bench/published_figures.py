@@ -43,7 +43,7 @@ def figures(kvasir: str, name: str, trace: str) -> Iterator[tuple[str, float, fl
     for (policy, capacity), row in rows.items():
         if policy == "gdsf":
             loss = max(0, rows["lru", capacity]["compute_saved"] - row["compute_saved"])
-            yield f"what gdsf saves less than lru, {capacity} blocks", loss, 0, 0.005
+            yield f"shortfall of gdsf against lru, {capacity} blocks", loss, 0, 0.005
     # These engines are so fast that only the cache matters.
     result = run(kvasir, "sim", "--trace", trace, "--engine", "1000xh200:llama-8b", "--kv-evict", "lru",
                  "--kv-tokens", "3000000,100000000", "--json", "-")

@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
-"""Seconds to the first token of a long prompt: computed, and loaded from the disk after a restart.
+"""Time to first token (TTFT) of a long prompt: prefilled, and loaded from the disk after a restart.
 
     bench/restart.py MODEL.gguf [--kvasir build/release/kvasir] [--prompt 4000] [--rounds 3]
 
-Each round has an empty folder for KV. The exit code is 1 if the two answers differ.
+Each round has an empty folder for KV. The exit code is 1 if the two outputs differ.
 """
 
 import argparse
@@ -52,12 +52,12 @@ def main() -> None:
             first_s, first_answer, _ = first_token(options)
             again_s, again_answer, reused = first_token(options)
         if again_answer != first_answer:
-            sys.exit(f"the answers differ: {first_answer} and {again_answer}")
-        print(f"{reused} of {options.prompt} tokens were reused", flush=True)
+            sys.exit(f"the outputs differ: {first_answer} and {again_answer}")
+        print(f"{reused} of {options.prompt} tokens hit the prefix cache", flush=True)
         computed.append(first_s)
         loaded.append(again_s)
     ratios = [a / b for a, b in zip(computed, loaded)]
-    print(f"computed {spread(computed)} s; after a restart {spread(loaded)} s; ratio {spread(ratios)}")
+    print(f"TTFT: uncached {spread(computed)} s; after a restart {spread(loaded)} s; ratio {spread(ratios)}")
 
 
 if __name__ == "__main__":

@@ -1,17 +1,17 @@
 #!/usr/bin/env python3
 """Compares the router's default policy with `hash`: on two real servers with a core each, and in `kvasir sim`.
 
-Six clients each send their next request when they have an answer. The loads are
+Six clients each send their next request when they have an answer. The workloads are
 
-    chats     12 chats of 4 turns, each with a system prompt of its own, with whole replies
-    streamed  the same with streams
+    chats     12 chats of 4 turns, each with a system prompt of its own, without streaming
+    streamed  the same with streaming
     slow      the same chats, while one server is stopped for two thirds of the time
-    hot       36 questions about one document, which a server has read before
+    hot       36 questions about one document, which a server has cached
 
 The two policies take turns, each time with a new router and an empty cache. Which server is the home of which chat is
 luck, so compare the sums of several pairs. With SmolLM2 135M this takes about three minutes. It fails if the default
-reuses less than 90 % in chats, takes over 3 % longer there, is not 10 % faster with the last two loads, or if the
-simulation ranks the policies otherwise.
+has under 90 % cache hits in chats, takes over 3 % longer there, is not 10 % faster with the last two workloads, or if
+the simulation ranks the policies otherwise.
 """
 
 import argparse
@@ -168,7 +168,7 @@ def compare(servers: list[Any], folder: str, load: str) -> bool:
                                   / sum(usage["prompt_tokens"] for usage in later))
     for policy in POLICIES:
         print(f"{load:9}{policy:5}", "seconds", *(f"{value:5.1f}" for value in seconds[policy]),
-              "  reused after the first turn, %", *(f"{100 * value:3.0f}" for value in reused[policy]))
+              "  hit rate after the first turn, %", *(f"{100 * value:3.0f}" for value in reused[policy]))
     real, simulated = sum(seconds["time"]) / sum(seconds["hash"]), simulated_ratio(folder, load, chats)
     limit = 0.9 if load in ("slow", "hot") else 1.03
     good = max(real, simulated) <= limit and (limit < 1 or statistics.mean(reused["time"]) >= 0.9)

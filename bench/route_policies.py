@@ -30,7 +30,7 @@ def draw(results):
     height = TOP + ROW * len(POLICIES) + 6
     lines = [f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {height}" font-family="sans-serif" font-size="12">',
              f'<rect width="{WIDTH}" height="{height}" fill="#fff"/>',
-             f'<text x="{LEFT}" y="20">Mean time to the first token: '
+             f'<text x="{LEFT}" y="20">Mean time to first token (TTFT): '
              + " ".join(f'<tspan fill="{colour}">■</tspan> {name}' for name, colour in TRACES.items()) + "</text>"]
     for row, policy in enumerate(POLICIES):
         top = TOP + row * ROW

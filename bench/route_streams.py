@@ -3,7 +3,7 @@
 
     bench/route_streams.py [--streams 9900] [--binary build/release/kvasir]
 
-All clients connect at once. An engine of this script answers each request with one event, and ends the answers when
+All clients connect at once. A mock server answers each request with one event, and ends the streams when
 all are open. The router needs two open files for each stream (ulimit -n).
 """
 
@@ -87,7 +87,7 @@ def main():
         seconds = time.monotonic() - start
         with open(f"/proc/{router.pid}/status", encoding="ascii") as status:
             peak = int(re.search(r"VmHWM:\s+(\d+) kB", status.read()).group(1)) / 1024
-        print(f"{complete} of {arguments.streams} answers complete after {seconds:.1f} s; the router needed "
+        print(f"{complete} of {arguments.streams} streams complete after {seconds:.1f} s; the router needed "
               f"{peak:.0f} MiB")
         return 0 if complete == arguments.streams else 1
     finally:

@@ -1,12 +1,12 @@
 #!/usr/bin/env python3
-"""The share of a step that only one thread can work on, which limits the gain from many cores.
+"""The serial fraction of a decode step, which limits the speedup from many cores.
 
     bench/serial_share.py MODEL.gguf [--kvasir build/release/kvasir] [--streams 16] [--tokens 48]
 
 Starts a server with one thread and sends it --streams requests at once, for each kind of sampling. The times are
 those of kvasir_engine_step_seconds_total. All requests with a schema share one grammar, whose masks one worker
 computes. So that time counts as serial here.
-The first round with a schema is shown apart, because it also builds the tree of the tokens and the grammar's tables.
+The first round with a schema is shown apart, because it also builds the token trie and the grammar's tables.
 """
 
 import argparse
@@ -70,7 +70,7 @@ def main() -> None:
             if ready is None:
                 raise SystemExit("kvasir serve did not start")
             threading.Thread(target=server.stdout.read, daemon=True).start()
-            print(f"{'ms a step':<26}{'model':>8}{'sampling':>10}{'grammar':>9}{'serial':>8}  serial share")
+            print(f"{'ms per step':<26}{'model':>8}{'sampling':>10}{'grammar':>9}{'serial':>8}  serial share")
             for number, (name, fields) in enumerate(CASES.items()):
                 spent = measure(ready[1], fields, options.streams, options.tokens, 1000 * number)
                 steps = spent.pop("steps")

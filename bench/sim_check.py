@@ -106,14 +106,14 @@ def main():
         simulated = [run("sim", "--trace", trace, "--trace-block", str(BLOCK), "--block-tokens", "16", "--engine", engine,
                          "--engine-count", "2", "--kv-tokens", str(KV_TOKENS), "--max-batch", "32", "--max-batch-tokens",
                          "512", "--seed", str(seed), "--json", "-")["variants"][0] for seed in range(1, 10)]
-    print(f"{real['succeeded']} of {REQUESTS} requests answered; reading {costs['prefill_tok_s']:.0f} tokens/s")
+    print(f"{real['succeeded']} of {REQUESTS} requests answered; prefill {costs['prefill_tok_s']:.0f} tokens/s")
     print(f"{'':32}real  simulated: median of 9 seeds [lowest, highest]")
 
     def show(name, measured, values):
         print(f"{name:27}{measured:9.1f}{statistics.median(values):11.1f} [{min(values):.1f}, {max(values):.1f}]")
 
-    show("tokens not computed, %", real["cached_percent"], [variant["hit_percent"] for variant in simulated])
-    for key, name in (("ttft_ms", "first token"), ("gap_ms", "between two tokens")):
+    show("cache hit rate, %", real["cached_percent"], [variant["hit_percent"] for variant in simulated])
+    for key, name in (("ttft_ms", "TTFT"), ("gap_ms", "inter-token")):
         for part in ("p50", "p95"):
             show(f"{name}, ms, {part}", real[key][part], [variant[key][part] for variant in simulated])
 

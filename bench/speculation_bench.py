@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""What --speculate auto gains on texts that repeat their prompt, and costs on texts that do not; or what a draft gains.
+"""Speedup of speculative decoding: with n-grams, on outputs that do or do not repeat their prompt, or with a draft model.
 
     bench/speculation_bench.py MODEL.gguf [--kvasir build/release/kvasir] [--streams 1,4,8] [--rounds 5]
                                [--tokens 160] [--cases quote,edit,story] [--draft SMALL.gguf] [--threads N]
@@ -19,8 +19,8 @@ rounds and nothing is kept in the cache (`no_store`), so drafts come from the re
 
 With --draft the second server gets that draft model, and the default cases are chat and sampled.
 
-Printed for each case and number of streams: output tokens a second of both (median round), the ratio (median of the
-rounds' ratios, [lowest, highest]), and how many of the guesses were right. Answers must be the same: it fails if not.
+Printed for each case and number of streams: output tokens/s of both (median round), the ratio (median of the
+rounds' ratios, [lowest, highest]), and how many draft tokens were accepted. Outputs must be the same: it fails if not.
 """
 
 import argparse
@@ -170,7 +170,7 @@ def main():
     different = 0
     try:
         print(f"{os.path.basename(options.model)}, {options.tokens} tokens each, median of {options.rounds} rounds")
-        print(f"{'case':<8}{'streams':>8}{'off tok/s':>11}{'auto tok/s':>11}  ratio                guesses right")
+        print(f"{'case':<8}{'streams':>8}{'off tok/s':>11}{'auto tok/s':>11}  ratio                draft tokens accepted")
         for case in cases.split(","):
             for streams in map(int, options.streams.split(",")):
                 rates, ratios, proposed, accepted = ([], []), [], 0, 0
@@ -194,7 +194,7 @@ def main():
         for server in servers:
             server.process.kill()
     if different:
-        sys.exit(f"{different} rounds had different answers")
+        sys.exit(f"{different} rounds had different outputs")
 
 
 if __name__ == "__main__":

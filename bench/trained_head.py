@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
-"""Shows that a draft head's guesses are accepted, and that a fault in its wiring is noticed.
+"""Shows that an MTP head's draft tokens are accepted, and that a fault in its wiring is noticed.
 
-It trains a tiny Qwen3.5 and its MTP layer on a made-up language, and lets Kvasir write with them. Words share their six
-letters, so a head can only guess with the model's hidden state. Then it plants a fault: the halves of the head's input are
-exchanged. The answers must stay the same, and the accepted guesses must fall.
+It trains a tiny Qwen3.5 and its MTP layer on a made-up language, and lets Kvasir decode with them. Words share their six
+letters, so a head can only draft with the model's hidden state. Then it plants a fault: the halves of the head's input are
+exchanged. The outputs must stay the same, and the acceptance rate must fall.
 
 usage: trained_head.py [--seconds 60]
 needs the packages torch and transformers 5; nothing is downloaded
@@ -65,7 +65,7 @@ def train(seconds: float) -> tuple[Any, Any]:
         torch.stack(losses).sum().backward()
         optimizer.step()
         steps += 1
-    print(f"{steps} steps; losses of the model and of the guesses:", *(f"{loss.item():.2f}" for loss in losses))
+    print(f"{steps} steps; losses of the model and of the MTP head:", *(f"{loss.item():.2f}" for loss in losses))
     return model, head
 
 
@@ -88,13 +88,13 @@ def measure(name: str, folder: str, prompts: list[list[int]], speculate: str) ->
                    for prompt in prompts]
         metrics = server.metrics()
     steps, right = metrics["kvasir_engine_steps_total"], metrics.get("kvasir_draft_right_guesses_total", 0)
-    print(f"{name:<14}{steps:6.0f} steps, {right:4.0f} right guesses of the head, {28 * len(prompts) / steps:.2f} tokens a step")
+    print(f"{name:<14}{steps:6.0f} steps, {right:4.0f} draft tokens accepted, {28 * len(prompts) / steps:.2f} tokens per step")
     return answers, right / steps
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
-    parser.add_argument("--seconds", type=float, default=60, help="of processor time for the training")
+    parser.add_argument("--seconds", type=float, default=60, help="CPU time for training")
     options = parser.parse_args()
     torch.set_num_threads(1)
     torch.manual_seed(1)
@@ -103,14 +103,14 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as work:
         folder = write(model, head, pathlib.Path(work) / "right")
         head.eh_proj.weight.data = head.eh_proj.weight.data.roll(WIDTH, 1)
-        plain, _ = measure("no guesses", folder, prompts, "off")
-        answers, right = measure("the head", folder, prompts, "ngram")
+        plain, _ = measure("no drafting", folder, prompts, "off")
+        answers, right = measure("MTP head", folder, prompts, "ngram")
         same, wrong = measure("planted fault", write(model, head, pathlib.Path(work) / "wrong"), prompts, "ngram")
     if not plain == answers == same:
-        sys.exit("the answers differ")
+        sys.exit("the outputs differ")
     if right < 1 or wrong > right / 4:
-        sys.exit("the head is seldom right, or the fault made no difference")
-    print("the answers are the same, and the fault is noticed")
+        sys.exit("the acceptance rate is low, or the fault made no difference")
+    print("the outputs are the same, and the fault is noticed")
 
 
 if __name__ == "__main__":

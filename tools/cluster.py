@@ -109,7 +109,7 @@ def start_nodes(processes, kvasir):
     kills = "".join(f"  kill -9 {child.pid}  # node://127.0.0.1:{name.removeprefix('store-')}\n"
                     for name, child in processes.children if name.startswith("store-"))
     return etcd, (f"See what the storage nodes keep:\n\n  {kvasir} cluster status --etcd {etcd}\n\n"
-                  f"End one of them. The servers still answer:\n\n{kills}")
+                  f"Kill one of them. The servers still answer:\n\n{kills}")
 
 
 def start_redis(processes):
@@ -169,13 +169,13 @@ def main(kvasir, model, redis):
             router = re.search(r"http://\S+", processes.log("router")).group()
             questions = write_questions(folder)
             print(f"""
-Ask the router two questions about the same text. The second one goes to the server that has read the text: see
+Ask the router two questions about the same text. The second one goes to the server that has the prefix cached: see
 "memory" under "cached_tokens" in the reply.
 
   curl {router}/v1/chat/completions --json @{questions[0]}
   curl {router}/v1/chat/completions --json @{questions[1]}
 
-Ask the servers themselves. The one that has not read the text loads its KV from the storage nodes: see "remote".
+Ask the servers themselves. The one that has not prefilled the text loads its KV from the stores: see "remote".
 
   curl http://127.0.0.1:{ports[0]}/v1/chat/completions --json @{questions[0]}
   curl http://127.0.0.1:{ports[1]}/v1/chat/completions --json @{questions[0]}
@@ -189,9 +189,9 @@ Open {router} in a browser to see what the servers do.
                 for name, child in processes.children:
                     if name not in ended and child.poll() is not None:
                         ended.append(name)
-                        print(f"{name} has ended", flush=True)
+                        print(f"{name} has exited", flush=True)
                 time.sleep(0.2)
-            sys.exit(f"cluster: both servers have ended:\n{processes.log(ended[-1])}")
+            sys.exit(f"cluster: both servers have exited:\n{processes.log(ended[-1])}")
         except KeyboardInterrupt:
             print("\nstopping", flush=True)
         finally:

@@ -7,13 +7,13 @@ busy. The result is a Markdown table of medians and of ratios round by round. `.
 A model is a GGUF file, or a name for a released model's layers with random weights (shapes.py). The default is all of
 these: qwen3.5-4b, qwen3.5-35b-a3b, gemma-4-26b-a4b, gpt-oss-20b. Each takes up to 4 GB of temporary files. The parts:
 
-  model   for each model: a prompt of 512 tokens, and 1, 4 and 8 sampled answers (llama-server)
-  long    for each model: that prompt and one answer behind 8,000 and 32,000 cached tokens (llama-server)
-  serve   the first file, answers of 48 tokens (llama-server, OpenVINO, vLLM)
-            shared   16 requests, 8 at a time, with 600 shared and 40 own tokens; the shared ones are new
+  model   for each model: prefill of 512 tokens, and sampled decode at batch sizes 1, 4 and 8 (llama-server)
+  long    for each model: that prefill and single-stream decode after 8,000 and 32,000 cached tokens (llama-server)
+  serve   the first file, 48 output tokens per request (llama-server, OpenVINO, vLLM)
+            shared   16 requests, 8 at a time, with an uncached shared prefix of 600 tokens and 40 unique ones
             warm     8 more such requests at once
             unique   2 requests of 600 tokens, one at a time
-  draft   the first file with --draft: one answer, greedy and with the default sampling (llama-server)
+  draft   the first file with --draft: single-stream speculative decoding, greedy and with default sampling (llama-server)
 """
 
 import argparse
@@ -50,7 +50,7 @@ def take_turns(measures: dict[str, Measure], rounds: int, results: report.Result
             time.sleep(0.5)  # The threads of the previous engine stop spinning.
             for case, speed in measures[name](turn).items():
                 results.setdefault(case, {}).setdefault(name, []).append(speed)
-                print(f"round {turn + 1}, {case}, {name}: {speed:.1f} tokens/s", file=sys.stderr, flush=True)
+                print(f"round {turn + 1}, {report.label(case)}, {name}: {speed:.1f} tokens/s", file=sys.stderr, flush=True)
 
 
 def started(starts: dict[str, Callable[[], Engine]], stack: contextlib.ExitStack) -> dict[str, Engine]:
@@ -172,7 +172,7 @@ def existing(path: str, advice: str = "") -> str:
 
 def program(name: str) -> str:
     if not (found := shutil.which(name)):
-        raise ValueError(f"{name} is no program")
+        raise ValueError(f"{name} is not an executable")
     return os.path.abspath(found)
 
 
@@ -233,14 +233,14 @@ def read_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("models", nargs="*", default=list(shapes.PERIODS), metavar="MODEL")
     parser.add_argument("--kvasir", default="build/release/kvasir", metavar="PROGRAM", help="the program to measure")
-    parser.add_argument("--draft", metavar="MODEL.gguf", help="a small model with the vocabulary of the first one")
+    parser.add_argument("--draft", metavar="MODEL.gguf", help="a draft model with the vocabulary of the first one")
     parser.add_argument("--llama", action="append", default=[], metavar="NAME=FOLDER[ OPTION...]",
                         help="the llama-server of llama.cpp or of a fork; may be repeated (default: the one in PATH)")
     parser.add_argument("--openvino", default=python_with("openvino_genai"), metavar="PYTHON",
                         help="a Python that has openvino-genai")
     parser.add_argument("--openvino-model", metavar="FOLDER", help="the first model, from `optimum-cli export openvino`")
     parser.add_argument("--vllm", default=python_with("vllm"), metavar="PYTHON", help="a Python that has vllm")
-    parser.add_argument("--vllm-model", metavar="FOLDER", help="the first model, as the hub has it")
+    parser.add_argument("--vllm-model", metavar="FOLDER", help="the first model, as a Hugging Face folder")
     parser.add_argument("--vllm-options", default="", metavar="TEXT", help="for example '--dtype float32' without AVX-512")
     parser.add_argument("--parts", nargs="+", choices=["model", "long", "serve", "draft"],
                         help="default: model, and with a GGUF file also serve and draft")

@@ -45,7 +45,7 @@ class Engine:
         lengths = self.lengths(requests, at_once)
         seconds = time.monotonic() - begin
         if lengths != [request["max_tokens"] for request in requests]:
-            self.fail(f"gave answers of {lengths} tokens")
+            self.fail(f"gave outputs of {lengths} tokens")
         return sum(lengths) / seconds
 
     def fail(self, problem: str) -> NoReturn:
@@ -132,4 +132,4 @@ class OpenVino(Engine):
         for line in self.process.stdout or []:
             if line.startswith("lengths "):
                 return list(map(int, line.split()[1:]))
-        self.fail("has ended")
+        self.fail("has exited")

@@ -6,6 +6,16 @@ import statistics
 
 Results = dict[str, dict[str, list[float]]]  # Tokens a second in each round, by case and engine.
 
+# The cases' names are keys of --json files, which later runs extend, so they are reworded only for display.
+LABELS = {": prompt of": ": prefill", ": prompt behind": ": prefill, depth", ": answer behind": ": decode, depth",
+          ": 1 answer": ": decode", ": 4 answers": ": decode, batch 4", ": 8 answers": ": decode, batch 8"}
+
+
+def label(case: str) -> str:
+    for key, shown in LABELS.items():
+        case = case.replace(key, shown)
+    return case
+
 
 def ratios(speeds: dict[str, list[float]], engine: str) -> list[float]:
     return [ours / theirs for ours, theirs in zip(speeds["Kvasir"], speeds[engine])]
@@ -27,10 +37,10 @@ def table(results: Results) -> str:
     for case, speeds in results.items():
         if list(speeds) != engines:
             engines = list(speeds)
-            lines += ["", f"| tokens a second | {' | '.join(engines)} | Kvasir / best peer |", "|---" * (len(engines) + 2) + "|"]
+            lines += ["", f"| tokens/s | {' | '.join(engines)} | Kvasir / best peer |", "|---" * (len(engines) + 2) + "|"]
         peer = best_peer(speeds)
         cells = [f"{statistics.median(speeds[engine]):.1f}" for engine in engines]
-        lines.append(f"| {case} | {' | '.join(cells)} | {spread(ratios(speeds, peer), 2) if peer else ''} |")
+        lines.append(f"| {label(case)} | {' | '.join(cells)} | {spread(ratios(speeds, peer), 2) if peer else ''} |")
     return "\n".join(lines[1:])
 
 
@@ -42,14 +52,14 @@ def chart(results: Results) -> str:
     bottom = 36 + step * len(rows)
     parts = [f'<svg xmlns="http://www.w3.org/2000/svg" width="800" height="{bottom + 26}" font-family="sans-serif" '
              'font-size="13" fill="#1c2430"><rect width="100%" height="100%" fill="#fff"/>',
-             f'<text x="{left}" y="20" font-weight="600">Speed of Kvasir relative to the best peer</text>']
+             f'<text x="{left}" y="20" font-weight="600">Throughput of Kvasir relative to the best peer</text>']
     for tick in range(top + 1):
         x = left + tick * unit
         parts.append(f'<path d="M{x:.0f} 32V{bottom}" stroke="{"#66707e" if tick == 1 else "#e3e7ec"}"/>'
                      f'<text x="{x:.0f}" y="{bottom + 16}" text-anchor="middle">{tick}</text>')
     for number, (case, peer, values) in enumerate(rows):
         y, median = 36 + step * number, statistics.median(values)
-        parts.append(f'<text x="{left - 8}" y="{y + 12}" text-anchor="end">{html.escape(case)}</text>'
+        parts.append(f'<text x="{left - 8}" y="{y + 12}" text-anchor="end">{html.escape(label(case))}</text>'
                      f'<rect x="{left}" y="{y}" width="{median * unit:.0f}" height="15" '
                      f'fill="{"#0f8a5f" if median >= 1 else "#d9730d"}" fill-opacity="0.7"/>'
                      f'<path d="M{left + min(values) * unit:.0f} {y + 7.5}H{left + max(values) * unit:.0f}" stroke="#1c2430"/>'

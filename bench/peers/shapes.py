@@ -3,7 +3,7 @@
 
 usage: shapes.py NAME FILE.gguf
 
-The four plain names have four or seven layers and 49,152 tokens, so that they load in seconds. Types are mixed as in
+The four plain names have four or seven layers and a 49,152-token vocabulary, to load in seconds. Types are mixed as in
 Q4_K_M and in gpt-oss's own files. Random routers spread tokens over the experts more evenly than trained ones.
 The names with -mtp have the real vocabulary and an MTP layer, for `kvasir bench model --guessing`.
 """
