@@ -3,9 +3,11 @@
 import base64
 import hashlib
 import json
+import os
 import pathlib
 import sys
 import zlib
+from typing import Any
 
 HERE = pathlib.Path(__file__).resolve().parent
 sys.path += [str(HERE.parent / "e2e"), str(HERE.parent.parent / "tools")]
@@ -14,7 +16,9 @@ import cli_harness as cli  # noqa: E402
 import family_folder  # noqa: E402
 import gguf_file  # noqa: E402
 import hybrid_model  # noqa: E402
+import image_folder  # noqa: E402
 import scripted_model as gguf  # noqa: E402
+import vector_folders  # noqa: E402
 from cli_harness import wait_until  # noqa: E402
 from cluster_test import Etcd  # noqa: E402
 from kv_node_test import Node  # noqa: E402
@@ -23,7 +27,7 @@ from ports import free_port  # noqa: E402
 from server_harness import Router, Server  # noqa: E402
 
 __all__ = ["Etcd", "Node", "Redis", "Router", "Server", "cli", "family_folder", "free_port", "gguf", "gguf_file",
-           "hybrid_model", "wait_until"]
+           "hybrid_model", "image_folder", "vector_folders", "wait_until"]
 
 
 def records(part):
@@ -38,6 +42,28 @@ def entries(part, key):
     found = [record[key] for record in records(part).values() if key in record]
     assert found, f"no record of {part} has {key}"
     return found
+
+
+def restricted(value: Any, recorded: Any) -> Any:
+    """The JSON value without the members that the recorded one lacks, because a later release may add fields."""
+    if isinstance(value, dict) and isinstance(recorded, dict):
+        return {key: restricted(item, recorded[key]) for key, item in value.items() if key in recorded}
+    if isinstance(value, list) and isinstance(recorded, list) and len(value) == len(recorded):
+        return list(map(restricted, value, recorded))
+    return value
+
+
+def bearer(key: str) -> dict[str, str]:
+    return {"Authorization": f"Bearer {key}"}
+
+
+def postdating_environment() -> dict[str, str]:
+    """Sets a server's calendar 70 years ahead, so that the responses in a record do not expire. Only for recording."""
+    found = pathlib.Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1")
+    library = os.environ.get("KVASIR_LIBFAKETIME") or next(found, "")
+    assert os.path.exists(library), "install the package libfaketime, or name its library in KVASIR_LIBFAKETIME"
+    return cli.clean_environment(LD_PRELOAD=str(library), FAKETIME="+70y", FAKETIME_DONT_FAKE_MONOTONIC="1",
+                                 FAKETIME_FORCE_MONOTONIC_FIX="0")
 
 
 def digest(data):

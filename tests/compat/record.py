@@ -1,8 +1,9 @@
 #!/usr/bin/env python3
 """Records what the program of a release offers, computes and stores. The tests beside this file check later programs.
 
-usage: KVASIR_BINARY=PROGRAM tests/compat/record.py RELEASE [arithmetic] [families] [stored] [surface]
+usage: KVASIR_BINARY=PROGRAM tests/compat/record.py RELEASE [PART...]
 
+PART is the name of a test without _test.py; the default is all. `handover` and `responses` need Debian's libfaketime.
 A record is written once, with the release's own program. Never record again to make a test pass.
 It leaves out what the record of another release has alike, so that nothing is tested twice.
 """
@@ -13,7 +14,7 @@ import sys
 
 from harness import HERE
 
-PARTS = ["arithmetic", "families", "stored", "surface"]
+PARTS = sorted(path.name.removesuffix("_test.py") for path in HERE.glob("*_test.py"))
 
 
 def without_known(record, part, folder):

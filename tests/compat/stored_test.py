@@ -4,7 +4,6 @@ The clears that they could not deliver are delivered.
 """
 
 import base64
-import contextlib
 import hashlib
 import json
 import pathlib
@@ -14,68 +13,21 @@ import tempfile
 import unittest
 
 import tiny_models
-from harness import (Etcd, Node, Redis, Router, Server, block_files, cli, entries, free_port, hybrid_model, packed,
-                     unpacked, wait_until)
+from harness import Etcd, Router, Server, cli, entries, free_port, hybrid_model, packed, unpacked, wait_until
+from stores import FORMS, STORES, blocks_in, disk_store, form_options, node_store
 
 PROMPT = tiny_models.tokens("stored", 49)
 STORED_TOKENS = 48
-STORE_KEY = "0123456789abcdef" * 4
-FORMS = ("plain", "encrypted")
 # A family for each kind of KV that slow_shape lacks: a state in several pieces, the inputs of a convolution, latent
 # attention, and windows that several layers share.
 KINDS = ("qwen35", "lfm2", "deepseek_v3", "gemma4_e")
 KIND_TOKENS = 16
 
 
-def write_files(folder, blocks):
-    for name, data in blocks.items():
-        path = pathlib.Path(folder, name)
-        path.parent.parent.mkdir(mode=0o700, exist_ok=True)
-        path.parent.mkdir(mode=0o700, exist_ok=True)
-        path.write_bytes(data)
-
-
-def redis_cli(redis, *words, stdin=b""):
-    return subprocess.run(["redis-cli", "-p", str(redis.port), *words], input=stdin, capture_output=True, check=True).stdout
-
-
-# Each store starts with the given blocks. It yields the options of a server, and a function that reads all its blocks.
-@contextlib.contextmanager
-def disk_store(blocks):
-    with tempfile.TemporaryDirectory() as folder:
-        write_files(folder, blocks)
-        yield ["--kv-disk", folder], lambda: block_files(folder)
-
-
-@contextlib.contextmanager
-def node_store(blocks):
-    with Node() as node:
-        node.kill()
-        write_files(node.folder.name + "/kv", blocks)
-        node.start()
-        yield ["--kv-remote", f"node://127.0.0.1:{node.port}"], lambda: block_files(node.folder.name + "/kv")
-
-
-@contextlib.contextmanager
-def redis_store(blocks):
-    with Redis() as redis:
-        for key, data in blocks.items():
-            redis_cli(redis, "-x", "set", key, stdin=data)
-        yield (["--kv-remote", f"redis://127.0.0.1:{redis.port}"],
-               lambda: {key: redis_cli(redis, "get", key)[:-1] for key in redis.cli("keys", "*").split()})
-
-
-STORES = {"disk": disk_store, "node": node_store, "redis": redis_store}
-
-
 def serve(form, *options):
-    if form == "encrypted":
-        key = pathlib.Path(cli.HOME.name, "store.key")
-        key.write_text(STORE_KEY + "\n")
-        options += ("--store-key", key)
     # Scalar code gives the same bits, and is so slow that loading pays.
     return Server(tiny_models.write(tiny_models.slow_shape()), "--threads", 1, "--isa", "scalar", "--ctx", 256,
-                  "--kv-memory", "16M", "--kv-type", "int8", *options)
+                  "--kv-memory", "16M", "--kv-type", "int8", *form_options(form), *options)
 
 
 def serve_family(name, *options):
@@ -118,7 +70,7 @@ def observe_kind(name):
     with disk_store({}) as (options, read), serve_family(name, *options) as server:
         answer = ask(server, prompt)[0]
         wait_until(lambda: tokens_in_stores(server, prompt) == KIND_TOKENS, "saved KV")
-        return {"answer": answer, "blocks": packed(read())}
+        return {"answer": answer, "blocks": packed(blocks_in(read()))}
 
 
 def digest_of_address(address):
@@ -143,7 +95,8 @@ def observe():
                 record["answer"] = ask(server)[0]
                 wait_until(lambda: tokens_in_stores(server) == STORED_TOKENS, "saved KV")
                 # Three blocks of the full layer, and the two that the window reaches.
-                record[f"{kind} {form}"] = packed(wait_until(lambda: len(read()) >= 5 and read(), "blocks"))
+                wait_until(lambda: len(blocks_in(read())) >= 5, "blocks")
+                record[f"{kind} {form}"] = packed(blocks_in(read()))
     return record
 
 
@@ -184,12 +137,12 @@ class StoredTest(unittest.TestCase):
     def check_clear(self, kind, form, orders):
         blocks = unpacked(entries("stored", f"{kind} {form}")[0])
         with STORES[kind](blocks) as (options, read), tempfile.TemporaryDirectory() as disk:
-            self.assertEqual(read(), blocks)
+            self.assertEqual(blocks_in(read()), blocks)
             for name, data in orders.items():
                 pathlib.Path(disk, name.replace("STORE", digest_of_address(options[1]))).write_bytes(data)
             with serve(form, "--kv-disk", disk, *options) as server:
                 self.assertEqual(tokens_in_stores(server), 0)
-                wait_until(lambda: not read() and not any(pathlib.Path(disk).glob("clear-*")), "the clear")
+                wait_until(lambda: not blocks_in(read()) and not any(pathlib.Path(disk).glob("clear-*")), "the clear")
 
     def test_a_waiting_clear_is_delivered(self):
         for kind in ("node", "redis"):

@@ -12,7 +12,7 @@ import os
 import pathlib
 import struct
 
-from harness import HERE, cli, family_folder, gguf_file, hybrid_model
+from harness import HERE, cli, family_folder, gguf, gguf_file, hybrid_model, image_folder
 
 VOCABULARY = 48
 F32, F16, BF16, Q8_0, MXFP4 = 0, 1, 30, 8, 39
@@ -138,3 +138,44 @@ def hybrid_path(architecture):
     path = os.path.join(cli.HOME.name, f"hybrid_{architecture}.gguf")
     hybrid_model.write(path, architecture)
     return path
+
+
+@functools.cache
+def vision_path(name: str) -> str:
+    """Returns the path of the hub folder of a family in tests/golden/images."""
+    return str(image_folder.write_folder(image_folder.load(name), pathlib.Path(cli.HOME.name, f"vision_{name}")))
+
+
+@functools.cache
+def mtp_path(name: str) -> str:
+    """Returns the path of the family's hub folder with the MTP head of tests/golden/heads."""
+    head = json.loads((family_folder.GOLDEN.parent / "heads" / f"{name}.json").read_text())
+    head["tensors"] += family(name)["tensors"]
+    return str(family_folder.write_folder(head, pathlib.Path(cli.HOME.name, f"mtp_{name}")))
+
+
+@functools.cache
+def chat_path(ffn_width: int = 64) -> str:
+    """Returns the path of a model that reads bytes, answers in letters without an end, and has very small KV blocks."""
+    marks = ["<|end|>", "<|fim_prefix|>", "<|fim_suffix|>", "<|fim_middle|>"]
+    vocabulary, width = gguf.ALPHABET + marks, 64
+    template = "{% for m in messages %}{{ m.role[0] ~ m.content }}{% endfor %}:"
+    keys = {"general.architecture": "llama", "llama.context_length": 65536, "llama.embedding_length": width,
+            "llama.feed_forward_length": ffn_width, "llama.block_count": 1, "llama.attention.head_count": 2,
+            "llama.attention.head_count_kv": 1, "llama.attention.layer_norm_rms_epsilon": 1e-5,
+            "tokenizer.ggml.model": "gpt2", "tokenizer.ggml.pre": "gpt-2", "tokenizer.ggml.tokens": vocabulary,
+            "tokenizer.ggml.eos_token_id": 256, "tokenizer.chat_template": template}
+    fields = [*map(field, keys, keys.values()), gguf_file.field("tokenizer.ggml.merges", gguf_file.STRING, []),
+              gguf_file.field("tokenizer.ggml.token_type", gguf_file.I32, [1] * 256 + [3] * len(marks))]
+    head = (bytes(4 * width * ord("a")) + floats("output", 26 * width, F32, 1, 0)).ljust(4 * width * len(vocabulary), b"\0")
+    tensors = {"output.weight": ([width, len(vocabulary)], F32, head)}
+    for name in ("output", "blk.0.attn", "blk.0.ffn"):
+        tensors[f"{name}_norm.weight"] = [width], F32, floats(name, width, F32, 0, 1)
+    for name, dims in {"token_embd": [width, len(vocabulary)], "blk.0.attn_q": [width, width], "blk.0.attn_k": [width, 32],
+                       "blk.0.attn_v": [width, 32], "blk.0.attn_output": [width, width], "blk.0.ffn_up": [width, ffn_width],
+                       "blk.0.ffn_gate": [width, ffn_width], "blk.0.ffn_down": [ffn_width, width]}.items():
+        scale = struct.unpack("<H", struct.pack("<e", 0.02 / math.sqrt(dims[0])))
+        tensors[f"{name}.weight"] = dims, Q8_0, blocks(name, math.prod(dims), Q8_0, scale)
+    path = pathlib.Path(cli.HOME.name, f"chat_{ffn_width}.gguf")
+    path.write_bytes(gguf_file.file_bytes(fields, tensors))
+    return str(path)

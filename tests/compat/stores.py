@@ -1,0 +1,92 @@
+"""A disk, a storage node and Redis that start with recorded contents."""
+
+import contextlib
+import pathlib
+import re
+import subprocess
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+
+from harness import Node, Redis, Server, cli
+
+STORE_KEY = "0123456789abcdef" * 4
+FORMS = ("plain", "encrypted")
+
+Contents = dict[str, bytes]  # By path in the store's folder, or by key in Redis.
+Store = tuple[list[str], Callable[[], Contents]]  # The options of a server, and a function that reads the store.
+
+
+def form_options(form: str) -> list[str]:
+    if form == "plain":
+        return []
+    key = pathlib.Path(cli.HOME.name, "store.key")
+    key.write_text(STORE_KEY + "\n")
+    return ["--store-key", str(key)]
+
+
+def blocks_in(contents: Contents) -> Contents:
+    return {name: data for name, data in contents.items() if re.search(r"[/:][0-9a-f]{64}$", name)}
+
+
+def write_files(folder: str, contents: Contents) -> None:
+    for name, data in contents.items():
+        path = pathlib.Path(folder, name)
+        path.parent.parent.mkdir(mode=0o700, exist_ok=True)
+        path.parent.mkdir(mode=0o700, exist_ok=True)
+        path.write_bytes(data)
+
+
+def read_files(folder: str) -> Contents:
+    while True:
+        with contextlib.suppress(FileNotFoundError):  # The store may rename or delete a file meanwhile.
+            return {str(path.relative_to(folder)): path.read_bytes()
+                    for path in pathlib.Path(folder).rglob("*") if path.is_file()}
+
+
+def redis_cli(redis: Redis, *words: str, stdin: bytes = b"") -> bytes:
+    command = ["redis-cli", "-p", str(redis.port), *words]
+    return subprocess.run(command, input=stdin, capture_output=True, check=True).stdout
+
+
+@contextlib.contextmanager
+def disk_store(contents: Contents) -> Iterator[Store]:
+    with tempfile.TemporaryDirectory() as folder:
+        write_files(folder, contents)
+        yield ["--kv-disk", folder], lambda: read_files(folder)
+
+
+@contextlib.contextmanager
+def node_store(contents: Contents) -> Iterator[Store]:
+    class RecordedNode(Node):
+        def start(self) -> None:  # As in an upgrade, the program's first start finds the files.
+            write_files(self.folder.name + "/kv", contents)
+            super().start()
+
+    with RecordedNode() as node:
+        yield ["--kv-remote", f"node://127.0.0.1:{node.port}"], lambda: read_files(node.folder.name + "/kv")
+
+
+@contextlib.contextmanager
+def redis_store(contents: Contents) -> Iterator[Store]:
+    with Redis() as redis:
+        for key, data in contents.items():
+            redis_cli(redis, "-x", "set", key, stdin=data)
+        yield (["--kv-remote", f"redis://127.0.0.1:{redis.port}"],
+               lambda: {key: redis_cli(redis, "get", key)[:-1] for key in redis.cli("keys", "*").split()})
+
+
+STORES = {"disk": disk_store, "node": node_store, "redis": redis_store}
+
+
+def stop(server: Server) -> None:
+    """Ends the server after it has sent all its writes to its stores."""
+    server.terminate()
+    assert server.process.wait() == 0, server.log_text()
+
+
+def left_by(server: Server, read: Callable[[], Contents]) -> Contents:
+    """Stops the server and returns its store's contents. Only for recording: a node gets a second to write its files."""
+    stop(server)
+    time.sleep(1)
+    return read()
