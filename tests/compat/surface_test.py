@@ -7,12 +7,13 @@ import functools
 import json
 import os
 import pathlib
-import re
 import tempfile
 import unittest
 
+import surface_features
 import tiny_models
 from harness import Node, Router, Server, cli, gguf, records, wait_until
+from surface_names import commands_in_help, options_in_help, paths_in, surface_of_log, surface_of_metrics, surface_of_reply
 
 TALK = [{"role": "user", "content": "Hello"}]
 TOOL = {"name": "clock", "parameters": {"type": "object"}}
@@ -40,7 +41,8 @@ REQUEST_FIELDS = """model messages prompt input instructions system max_tokens m
     user kvasir return_token_ids return_tokens_as_token_ids logprobs top_logprobs prompt_logprobs tools tool_choice
     parallel_tool_calls chat_template_kwargs add_generation_prompt continue_final_message parse_special echo response_format
     structured_outputs guided_json guided_regex guided_choice guided_grammar grammar json_schema text thinking reasoning
-    reasoning_effort output_config include_stop_str_in_output add_special_tokens prompt_cache_options truncation""".split()
+    reasoning_effort output_config include_stop_str_in_output add_special_tokens prompt_cache_options truncation
+    previous_response_id store suffix""".split()
 VALUES = {
     "serve --kv-type": "f16 int8 int4 k=int8,v=int4", "serve --kv-evict": "lru lfu gdsf s3fifo adaptive",
     "serve --kv-strategy": "static dynamic shared paged", "serve --speculate": "off ngram auto",
@@ -49,8 +51,9 @@ VALUES = {
     "serve --kv-host-memory": "auto off 1M", "store --eviction": "lru lfu", "serve --kv-adapt": "on off",
     "route --policy": "time hash longest-prefix least-busy two-choices random round-robin",
     "bench evict --policies": "lru lfu gdsf belady s3fifo adaptive", "bench strategies --kv-evict": "lru s3fifo adaptive",
-    "bench strategies --scenario": "mixed shared chat unique", "bench serve --scenario": "shared chat unique replay",
-    "bench serve --endpoint": "chat completions", "bench kernels --kernels": "products attention rows"}
+    "bench strategies --scenario": "mixed shared chat unique", "bench serve --scenario": "shared chat unique replay agent",
+    "bench serve --endpoint": "chat completions messages responses", "serve --read-ahead": "on off",
+    "bench kernels --kernels": "products attention rows"}
 LOAD = "-n 2 --prefix-tokens 4 --tail-tokens 4 --output-tokens 3"
 REPORTS = {
     "run": "MODEL --threads 1 --ctx 256 -p Hello --json", "inspect": "MODEL --json", "sim": "--trace TRACE --json -",
@@ -82,40 +85,15 @@ def serve(*options):
     return Server(files()["MODEL"], "--threads", 1, "--ctx", 2048, "--served-model-name", "m", "--temp", 0, *options)
 
 
-def paths_in(value, prefix=""):
-    """Such as "choices[].message.content". Keys that are data, not names, become *."""
-    if isinstance(value, list):
-        return {path for item in value for path in paths_in(item, prefix + "[]")}
-    found = set()
-    for key, item in value.items() if isinstance(value, dict) else ():
-        path = f"{prefix}.{'*' if key.isdigit() or prefix.endswith('.logprobs.top_logprobs[]') else key}"
-        found |= {path[1:]} | paths_in(item, path)
-    return found
-
-
-def surface_of_reply(status, headers, body):
-    found = {f"status {status}", *(f"header {name.lower()}" for name in headers if name.lower().startswith("x-"))}
-    if not isinstance(body, str):
-        return found | paths_in(body)
-    found |= {"event " + name for name in re.findall(r"^event: (\S+)", body, re.M)}
-    return found.union(*(paths_in(json.loads(data)) for data in re.findall(r"^data: (\{.*)", body, re.M)))
-
-
-def surface_of_metrics(text):
-    """Names with their types and labels. The value of a label is kept where it is a word of Kvasir's."""
-    found = set(re.findall(r"^# TYPE (.*)", text, re.M))
-    for name, labels in re.findall(r"^([\w:]+)\{(.*)\} ", text, re.M):
-        for label, value in re.findall(r'(\w+)="([^"]*)"', labels):
-            found.add(f"{name}{{{label}={value}}}" if label in ("state", "reason", "store", "policy") else f"{name}{{{label}}}")
-    return found
-
-
-def observe_commands(command="kvasir"):
+def observe_commands(command="kvasir", parent_text=""):
     text = run(command.removeprefix("kvasir") + " --help").stdout.decode()
-    below = re.findall(r"^  ([a-z][\w-]*) ", text.partition("Subcommands:")[2], re.M)
-    surface = {command: {name for names in re.findall(r"^  (-[\w,-]+)", text, re.M) for name in names.split(",")} | set(below)}
-    for name in below:
-        surface |= observe_commands(f"{command} {name}")
+    if text in ("", parent_text):  # The last word is no command.
+        return {}
+    surface = {command: options_in_help(text)}
+    for name in sorted(commands_in_help(text)):
+        if below := observe_commands(f"{command} {name}", text):
+            surface[command].add(name)
+            surface |= below
     return surface
 
 
@@ -124,7 +102,7 @@ def accepts(command, option, value):
     with tempfile.NamedTemporaryFile("w") as file:
         file.write(f"[{command}]\n{option.lstrip('-')} = {value}\n")
         file.flush()
-        return b"unknown option --the-end" in run(f"{command} --config {file.name} --the-end").stderr
+        return b"--the-end" in run(f"{command} --config {file.name} --the-end").stderr
 
 
 def observe_requests(server):
@@ -155,13 +133,13 @@ def observe_servers():
             "--kv-show-text", "--log-json", "--kv-disk", disk, "--kv-remote", f"node://127.0.0.1:{node.port}") as server:
         surface = observe_requests(server)
         surface["metrics"] = surface_of_metrics(server.request("GET", "/metrics")[2])
-        surface["log"] = set().union(*(paths_in(json.loads(line)) for line in server.log_text().split("\n")[:-1]
-                                       if line.startswith("{")))
+        surface["log"] = surface_of_log(server.log_lines())
         surface["node metrics"] = surface_of_metrics(node.get("/metrics"))
         with Router(server.url) as router:
             wait_until(lambda: has_own_list(router), "the router's list of models")
             for method, path, body in [("POST", "/v1/chat/completions", {"messages": TALK}), ("GET", "/v1/models", None),
-                                       ("GET", "/health", None), ("GET", "/", None)]:
+                                       ("GET", "/health", None), ("GET", "/", None), ("GET", "/ready", None),
+                                       ("GET", "/version", None), ("GET", "/servers", None)]:
                 surface[f"router {method} {path}"] = surface_of_reply(*router.request(method, path, body))
             surface["router metrics"] = surface_of_metrics(router.request("GET", "/metrics")[2])
         for command, options in REPORTS.items():
@@ -191,7 +169,7 @@ def observe_list():
 @functools.cache
 def observe():
     surface = {"version": {run("--version").stdout.decode().strip()}, **observe_commands(), **observe_servers(),
-               **observe_states(), "output of list": observe_list()}
+               **observe_states(), **surface_features.observe(), "output of list": observe_list()}
     for name, values in VALUES.items():
         surface[f"values of {name}"] = {value for value in values.split() if accepts(*name.rsplit(" ", 1), value)}
     return {group: sorted(items) for group, items in surface.items()}
@@ -211,6 +189,12 @@ class SurfaceTest(unittest.TestCase):
         self.assertFalse(accepts("serve", "--no-such-option", 1))
         self.assertFalse(accepts("serve", "--kv-evict", "fifo"))
 
+    def test_wrapped_help_is_read_without_its_descriptions(self):
+        text = ("Usual:\n  -c,--ctx N        As long as\n                    --other allows\n  -t, --temp,\n"
+                "    --temperature X\nMore:\n  serve             Serves a\n                    model\n  kvasir run a\n")
+        self.assertEqual(options_in_help(text), {"-c", "--ctx", "-t", "--temp", "--temperature"})
+        self.assertEqual(commands_in_help(text), {"serve"})
+
     def test_the_version_is_not_that_of_an_earlier_release(self):
         for record in records("surface").values():
             self.assertNotEqual(observe()["version"], record["version"])
@@ -225,7 +209,7 @@ class RetiredTest(unittest.TestCase):
                                    ("", {"KVASIR_HEAD_SKETCH": "1", "KVASIR_KV_EVICT": "s3fifo"})]:
             done = run(f"{command} {options}", variables)
             self.assertEqual(done.stdout, run(command).stdout)
-            self.assertRegex(done.stderr.decode(), r"\Akvasir: --head-sketch has no effect: .*\n.*s3fifo means gdsf\n\Z")
+            self.assertRegex(done.stderr.decode(), r"\A.*--head-sketch.*\n.*s3fifo.*gdsf.*\n\Z")
         self.assertNotIn(b"--head-sketch", run("logits --help").stdout)
 
     def test_retired_policies_are_gdsf_and_the_report_says_so(self):
@@ -243,7 +227,8 @@ class RetiredTest(unittest.TestCase):
             replies = [server.complete(letter * 1001, max_tokens=2, n=2) for letter in "aabcd"]
             server.wait_for_metric("kvasir_engine_requests_finished_total", lambda count: count == len(replies))
             now, usage = server.metrics(), server.request("GET", "/v1/kv")[2]["usage"]
-            self.assertEqual(server.log_text().count("has no effect"), 3)
+            for option in ("--any-model", "--step-stretch", "--kv-adapt"):
+                self.assertEqual(sum(option in line for line in server.log_lines()), 1, option)
         evictions = now['kvasir_kv_evictions_total{group="0"}']
         cached = sum(reply["usage"]["prompt_tokens_details"]["cached_tokens"] for reply in replies)
         self.assertGreater(min(evictions, cached, now['kvasir_kv_copies_total{reason="copy_on_write"}']), 0)

@@ -1,0 +1,115 @@
+"""Observes the part of the surface that needs a special model, a key file or a sequence of requests."""
+
+import json
+import pathlib
+import urllib.request
+from typing import Any
+
+import tiny_models
+from harness import Router, Server, bearer, cli, free_port, image_folder, vector_folders, wait_until
+from surface_names import paths_in, surface_of_log, surface_of_metrics, surface_of_reply
+
+Surface = dict[str, set[str]]
+SMALL = ("--threads", 1, "--ctx", 512, "--kv-memory", "16M")
+TALK = {"messages": [{"role": "user", "content": "Hello"}], "max_tokens": 2}
+REQUESTS = {"/v1/chat/completions": TALK, "/v1/messages": TALK, "/v1/completions": {"prompt": "Hello", "max_tokens": 2},
+            "/v1/responses": {"input": "Hello", "max_output_tokens": 2}, "/infill": {"input_prefix": "a", "n_predict": 2}}
+# A wrong value of these fields need not be an error. A valid one is honoured unless `ignored_fields` lists it.
+FIELDS = {"n_predict": 2, "truncate_prompt_tokens": 4, "typical_p": 0.5, "top_n_sigma": 1, "xtc_probability": 0.5,
+          "xtc_threshold": 0.2, "dry_multiplier": 1, "dry_base": 2, "dry_allowed_length": 3, "dry_penalty_last_n": 8,
+          "dry_sequence_breakers": ["a"], "repeat_last_n": 8, "return_progress": True, "enable_thinking": False,
+          "thinking_budget": 1, "thinking_token_budget": 1, "thinking_budget_tokens": 1, "reasoning_budget": 1,
+          "reasoning_budget_tokens": 1, "suffix": "b", "input_suffix": "b", "input_extra": [{"filename": "f", "text": "c"}],
+          "seed": 1, "top_k": 2, "min_p": 0.1, "min_tokens": 1, "ignore_eos": True, "logit_bias": [["a", 1]], "stop": ["a"],
+          "presence_penalty": 1, "frequency_penalty": 1, "repetition_penalty": 2, "guided_regex": "a+",
+          "guided_choice": ["a"], "cache_salt": "a", "no_store": True, "no_such_field": 1}
+RERANK_FIELDS = ("query", "documents", "top_n", "instruction", "truncate_prompt_tokens", "return_documents",
+                 "use_activation", "raw_scores", "return_text", "truncate")
+
+
+def ask(server: Server, path: str, body: Any = None, headers: dict[str, str] | None = None) -> set[str]:
+    reply = server.request("GET" if body is None else "POST", path, body, headers)
+    assert reply[0] == 200, (path, reply[2])
+    return surface_of_metrics(reply[2]) if path.startswith("/metrics") else surface_of_reply(*reply)
+
+
+def honours(server: Server, path: str, field: str) -> bool:
+    status, _, reply = server.request("POST", path, {**REQUESTS[path], field: FIELDS[field], "kvasir": True})
+    return status == 200 and all(entry["field"] != field for entry in reply["kvasir"].get("ignored_fields", ()))
+
+
+def observe_requests() -> Surface:
+    with Server(tiny_models.chat_path(), *SMALL) as server:
+        surface = {"POST /infill": ask(server, "/infill", {**REQUESTS["/infill"], "no_such_field": 1}),
+                   "POST /infill stream": ask(server, "/infill", {**REQUESTS["/infill"], "stream": True})}
+        for path, body in REQUESTS.items():
+            surface[f"POST {path} honours"] = {field for field in FIELDS if honours(server, path, field)}
+            assert "no_such_field" not in surface[f"POST {path} honours"]
+            names = ask(server, path, {**body, "stream": True, "return_progress": True, "no_store": True})
+            surface[f"POST {path} progress"] = {name for name in names if "prompt_progress" in name}
+        stored = server.post("/v1/responses", REQUESTS["/v1/responses"])["id"]
+        for method, outcome in (("GET", ""), ("DELETE", ""), ("GET", " error")):
+            reply = server.request(method, f"/v1/responses/{stored}")
+            surface[f"{method} /v1/responses/ID{outcome}"] = surface_of_reply(*reply)
+        surface["anthropic: GET /v1/models"] = ask(server, "/v1/models", None, {"anthropic-version": "2023-06-01"})
+    return surface
+
+
+def observe_reranking() -> Surface:
+    body = {"query": "a", "documents": ["b", "c"]}
+    model = vector_folders.write(vector_folders.RERANKERS["causal"], pathlib.Path(cli.HOME.name, "reranker"))
+    with Server(model, *SMALL) as server:
+        return {**{f"POST {path}": ask(server, path, body)
+                   for path in ("/v1/rerank", "/v2/rerank", "/rerank", "/v1/reranking", "/reranking")},
+                "POST /rerank texts": ask(server, "/rerank", {"query": "a", "texts": ["b"], "return_text": True}),
+                "POST /rerank reads": {field for field in RERANK_FIELDS
+                                       if server.request("POST", "/rerank", {**body, field: [[None]]})[0] == 400}}
+
+
+def observe_images() -> Surface:
+    body = {"messages": image_folder.messages(["a", [8, 8]]), "max_tokens": 1, "kvasir": True}
+    with Server(tiny_models.vision_path("qwen3_vl"), *SMALL) as server:
+        names = ask(server, "/v1/chat/completions", body)
+        return {"images": {name for name in names if "image" in name}}
+
+
+def observe_keys() -> Surface:
+    file, key = pathlib.Path(cli.HOME.name, "named.keys"), bearer("sk-alice")
+    file.write_text("sk-alice name=alice max-requests=4 tokens-per-minute=20000\n")
+    options, surface = ("--api-key-file", file, "--log-json"), {}
+    ports = {"server": free_port(), "router": free_port()}
+    with (Server(tiny_models.chat_path(), *SMALL, *options, "--metrics-port", ports["server"]) as server,
+          Router(server.url, *options, "--metrics-port", ports["router"]) as router):
+        for name, process in (("server", server), ("router", router)):
+            wait_until(lambda: process.request("GET", "/ready")[0] == 200, f"the {name}")
+            names = ask(process, "/v1/chat/completions", TALK, {**key, "X-Request-Id": "observed"})
+            lines = wait_until(lambda: [line for line in process.log_lines() if '"observed"' in line], "the log")
+            with urllib.request.urlopen(f"http://127.0.0.1:{ports[name]}/metrics", timeout=300) as page:
+                names |= surface_of_metrics(page.read().decode())
+            surface[f"keys: {name}"] = {each for each in names if any(word in each for word in ("_key_", "ratelimit", "files"))}
+            surface[f"keys: {name} log"] = surface_of_log(lines)
+    return surface
+
+
+def observe_several_models() -> Surface:
+    with Server(tiny_models.chat_path(), tiny_models.chat_path(32), *SMALL) as server:
+        ask(server, "/v1/chat/completions", TALK)
+        surface = {f"several models: GET {path}": ask(server, path) for path in ("/v1/models", "/health", "/ready")}
+        for path in ("/metrics", "/metrics?model=chat_64"):
+            surface[f"several models: GET {path}"] = {name for name in ask(server, path)
+                                                      if name.startswith(("kvasir_model", "kvasir_engine_prompt_tokens"))}
+    return surface
+
+
+def observe_commands() -> Surface:
+    model = tiny_models.mtp_path("glm4_moe")
+    reports = {"bench model --guessing": "-p 16 -r 1 --json", "logits --guesses 1": "--ctx 256 --tokens 3,4,5 --positions 1"}
+    surface = {f"output of {command}": paths_in(json.loads(
+        cli.kvasir(*command.split(), model, "--threads", "1", *options.split()).stdout)) for command, options in reports.items()}
+    others = ("help", "help serve", "version", "show --help", "manual", "completion bash", "completion zsh")
+    return surface | {"other commands": {words for words in others if cli.kvasir(*words.split()).returncode == 0}}
+
+
+def observe() -> Surface:
+    return (observe_requests() | observe_reranking() | observe_images() | observe_keys() | observe_several_models()
+            | observe_commands())
