@@ -100,9 +100,9 @@ StatusOr<Value> Repeat(Runtime& runtime, const Value& value, int64_t times) {
   KV_RETURN_IF_ERROR(runtime.Spend(static_cast<int64_t>(total / 8)));
   if (is_string) {
     TracedText out;
-    if (size > 0) {
-      for (size_t i = 0; i < count; ++i) out.Append(value.text());
-    }
+    if (total > 0) out = value.text();
+    // Doubles the text: one append for each repetition would take far longer than was charged.
+    while (out.size() < total) out.Append(out.Slice(0, std::min(out.size(), total - out.size())));
     return runtime.String(std::move(out));
   }
   ValueList items;
