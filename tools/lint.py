@@ -3,8 +3,8 @@
 
 The files in tools/lint_exempt.txt are older than the linters and are left out. mypy leaves out the tests.
 
-clang-tidy spends most of its time in the headers of libraries. So it gets the files of a folder as one text, and
-a text that has passed is not checked again until it changes, or a header, a flag or a rule.
+clang-tidy spends most of its time in the headers of libraries. So it gets these precompiled, and the files of a folder
+as one text. A text that has passed is not checked again until it changes, or a header, a flag or a rule.
 """
 
 import argparse
@@ -19,13 +19,18 @@ import shutil
 import subprocess
 import sys
 import tempfile
+import threading
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 PYTHON = ["tools/python_with.sh", "tools/lint_requirements.txt", "-m"]
-CLANG_TIDY = "clang-tidy-18" if shutil.which("clang-tidy-18") else "clang-tidy-14"
+# Version 22 does not search the libraries' headers for findings, which halves its time.
+VERSION = next((version for version in (22, 18) if shutil.which(f"clang-tidy-{version}")), 14)
+CLANG, CLANG_TIDY = f"clang++-{VERSION}", f"clang-tidy-{VERSION}"
+# Clang 22 finds a deprecated call inside std::stable_sort. g++ reports those in Kvasir's own code.
+QUIET = ["-Wno-deprecated-declarations"]
 PASSED = Path.home() / ".cache/kvasir/tidy"  # An empty file for each text that has passed.
-Flags = tuple[str, ...]  # A compiler and its options.
+Flags = tuple[str, ...]  # The options of a compiler.
 
 
 def all_files() -> list[str]:
@@ -48,11 +53,11 @@ def compile_flags() -> dict[str, Flags]:
         done = subprocess.run(command, capture_output=True, text=True, check=False)
         if done.returncode:
             sys.exit(done.stdout + done.stderr)
-    flags = {}
+    flags: dict[str, Flags] = {}
     for entry in json.loads(Path("build/clang/compile_commands.json").read_text()):
         words = shlex.split(entry["command"])
         if not (path := os.path.relpath(entry["file"])).startswith("build/"):
-            flags[path] = tuple(words[:words.index("-o")])
+            flags.setdefault(path, tuple(words[1:words.index("-o")]))  # tests/avx512 compiles some files again.
     # On x86, the kernels for Arm are checked with the flags of the portable ones.
     for name, features in (("neon.cc", "dotprod"), ("i8mm.cc", "dotprod+i8mm")):
         for kernel in sorted(Path("src/kernels").glob(f"*/{name}")):
@@ -78,7 +83,28 @@ def includer_of(part: str) -> str:
     sys.exit(f"{part}: no source file includes it")
 
 
-def tidy_together(paths: list[str], flags: Flags, checked: list[str]) -> str:
+class PrecompiledHeaders:
+    """The headers of cmake/KvasirHeaders.cmake. Each is compiled when the first thread needs it."""
+
+    def __init__(self, folder: str) -> None:
+        self.folder = Path(folder)
+        self.lock = threading.Lock()
+
+    def options(self, flags: Flags) -> list[str]:
+        if "-D_GLIBCXX_ASSERTIONS" not in flags:  # kvasir_use_headers() defines it.
+            return []
+        kind = "test" if any("GTEST" in flag for flag in flags) else "product"
+        # Clang refuses a header that was compiled for another language or processor, or with macros that the text lacks.
+        shared = [flag for flag in flags if flag.startswith(("-std", "-m", "-f", "-pthread", "-D_GLIBCXX", "-DGTEST"))]
+        compiled = self.folder / hashlib.sha256(repr((kind, sorted(shared))).encode()).hexdigest()
+        with self.lock:
+            if not compiled.exists():
+                subprocess.run([CLANG, *shared, f"-I{ROOT}/src", "-O1", "-w", "-fpch-instantiate-templates", "-o", compiled,
+                                f"build/clang/CMakeFiles/kvasir_{kind}_headers.dir/cmake_pch.hxx"], check=True)
+        return ["-O1", "-include-pch", str(compiled)]
+
+
+def tidy_together(paths: list[str], flags: Flags, checked: list[str], headers: PrecompiledHeaders) -> str:
     """What clang-tidy finds in these files, and in the headers of `checked` that they include."""
     # Sources are pasted and not included, since some checks look only at the main file.
     lines, origins = [], []
@@ -90,17 +116,20 @@ def tidy_together(paths: list[str], flags: Flags, checked: list[str]) -> str:
     with tempfile.NamedTemporaryFile("w", suffix=".cc") as unit:
         unit.write("\n".join(lines) + "\n")
         unit.flush()
-        expanded = subprocess.run([*flags, "-E", "-P", "-C", "-dD", unit.name], capture_output=True, check=False)
-        inputs = [expanded.stdout, *(Path(name).read_bytes() for name in (".clang-tidy", "tools/lint_exempt.txt")),
-                  repr((flags, lines)).encode()]
+        # Lists Kvasir's headers without reading those of the libraries.
+        listed = subprocess.run([CLANG, *flags, "-w", "-nostdinc", "-M", "-MG", unit.name],
+                                capture_output=True, text=True, check=False)
+        names = [".clang-tidy", "tools/lint_exempt.txt", *shlex.split(listed.stdout.replace("\\\n", " "))]
+        inputs = [repr((VERSION, flags)).encode(), *(Path(name).read_bytes() for name in names if os.path.isfile(name))]
         # The name depends neither on the temporary file nor on where the checkout lies.
         key = b"\0".join(inputs).replace(unit.name.encode(), b"").replace(bytes(ROOT), b"")
         stamp = PASSED / hashlib.sha256(key).hexdigest()
-        if expanded.returncode == 0 and stamp.exists():
+        if listed.returncode == 0 and stamp.exists():
             return ""
         done = subprocess.run(
             [CLANG_TIDY, "--quiet", "--config-file=.clang-tidy", f"--header-filter=/({'|'.join(checked)})$",
-             unit.name, "--", *flags[1:]], capture_output=True, text=True, errors="replace", check=False)
+             unit.name, "--", *flags, *QUIET, *headers.options(flags)],
+            capture_output=True, text=True, errors="replace", check=False)
     if done.returncode == 0:
         PASSED.mkdir(parents=True, exist_ok=True)
         stamp.touch()
@@ -127,8 +156,9 @@ def tidy(paths: list[str], checked: list[str]) -> bool:
         if source not in flags:
             sys.exit(f"{path}: no target compiles it")
         groups.setdefault((unit_of(path), flags[source]), []).append(path)
-    with concurrent.futures.ThreadPoolExecutor(len(os.sched_getaffinity(0))) as pool:
-        findings = "".join(pool.map(lambda group: tidy_together(groups[group], group[1], checked), groups))
+    with tempfile.TemporaryDirectory() as folder, concurrent.futures.ThreadPoolExecutor(len(os.sched_getaffinity(0))) as pool:
+        headers = PrecompiledHeaders(folder)
+        findings = "".join(pool.map(lambda group: tidy_together(groups[group], group[1], checked, headers), groups))
     print(findings, end="")
     return not findings
 

@@ -161,7 +161,7 @@ template <typename T, typename Read>
 T HubConfig::One(std::string_view key, std::optional<T> fallback, std::string_view kind,
                  Read read) const {
   const SortedJson* value = Find(key);
-  const std::optional<T> result = value == nullptr ? fallback : read(*value);
+  const std::optional<T> result = value == nullptr ? std::move(fallback) : read(*value);
   if (!result.has_value())
     Fail(key, value == nullptr ? "is missing" : fmt::format("is not {}", kind));
   return result.value_or(T{});
