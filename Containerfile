@@ -4,9 +4,9 @@ ARG BASE=debian:12-slim
 FROM ${BASE} AS build
 COPY . /kvasir
 WORKDIR /kvasir
-RUN ./dev build release kvasir && apt-get install -y --no-install-recommends ca-certificates
+RUN ./dev build package kvasir && apt-get install -y --no-install-recommends ca-certificates
 RUN for part in program libraries licenses; do \
-      cmake --install build/release --strip --prefix /image/usr/local --component "$part" || exit; \
+      cmake --install build/package --strip --prefix /image/usr/local --component "$part" || exit; \
     done \
  && install -D -m 644 /etc/ssl/certs/ca-certificates.crt /image/etc/ssl/certs/ca-certificates.crt
 

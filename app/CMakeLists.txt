@@ -10,7 +10,7 @@ if(app_sources)
   kvasir_use_headers(kvasir product)
   # Commands read options and print results; the libraries do the work. Only the loops that measure the
   # machine must be fast.
-  target_compile_options(kvasir PRIVATE -Og -Wno-maybe-uninitialized)
+  kvasir_optimize(kvasir "-Og;-Wno-maybe-uninitialized")
   set_source_files_properties(bench/machine_limits.cc bench/quiet_rounds.cc PROPERTIES COMPILE_OPTIONS -O2
     SKIP_PRECOMPILE_HEADERS ON)  # g++ 12 crashes at -O2 on headers that were precompiled at -Og.
   kvasir_compile_folders(kvasir)

@@ -8,7 +8,11 @@ if(NOT CMAKE_BUILD_TYPE)
 endif()
 # -g1: line tables for stack traces; full debug information doubles the build time on two cores.
 set(CMAKE_CXX_FLAGS_RELWITHDEBINFO "-O2 -g1")
-set(CMAKE_CXX_FLAGS_RELEASE "-O2")
+# The two types differ only in kvasir_optimize(), so they share most objects in ccache.
+set(CMAKE_CXX_FLAGS_RELEASE "-O2 -g1")
+if(NOT CMAKE_BUILD_TYPE STREQUAL "Release" AND NOT KVASIR_SANITIZE)
+  set(KVASIR_QUICK_BUILD ON)
+endif()
 
 find_program(CCACHE_PROGRAM ccache)
 if(CCACHE_PROGRAM)
@@ -46,7 +50,11 @@ if(KVASIR_WERROR AND (CMAKE_CROSSCOMPILING OR CMAKE_SYSTEM_PROCESSOR STREQUAL "x
 endif()
 if(CMAKE_CXX_COMPILER_ID STREQUAL "GNU")
   # g++ collects its garbage from 256 MiB on, which takes a sixth of its time. Most of our files fit into 800 MiB.
-  target_compile_options(kvasir_plain_flags INTERFACE --param=ggc-min-heapsize=409600)
+  # With much memory for each core, the largest ones get 2 GiB.
+  cmake_host_system_information(RESULT machine QUERY TOTAL_PHYSICAL_MEMORY NUMBER_OF_LOGICAL_CORES)
+  list(JOIN machine / mib_per_core)
+  math(EXPR plenty "${mib_per_core} / 10000")
+  target_compile_options(kvasir_plain_flags INTERFACE --param=ggc-min-heapsize=$<IF:$<BOOL:${plenty}>,1048576,409600>)
 endif()
 if(CMAKE_CXX_COMPILER_ID STREQUAL "GNU" AND CMAKE_CXX_COMPILER_VERSION VERSION_GREATER_EQUAL 13)
   # It suspects each function that takes a temporary and returns a reference, such as a look-up by name.
@@ -68,7 +76,8 @@ if(KVASIR_FUZZ)
 endif()
 if(KVASIR_SANITIZE)
   # Instrumented code takes several times as long to compile, so it is optimized less. With sanitizers
-  # g++ 12 takes empty optionals for uninitialized memory.
+  # g++ 12 takes empty optionals for uninitialized memory. Clang at -O0 compiles in half the time, but the tests of
+  # `kv` and `text` alone then run for eleven minutes.
   target_compile_options(kvasir_flags INTERFACE -Og
     -fsanitize=${KVASIR_SANITIZE} -fno-omit-frame-pointer -Wno-maybe-uninitialized)
   add_link_options(-fsanitize=${KVASIR_SANITIZE})

@@ -1,7 +1,8 @@
 # Precompiled headers. The libraries' headers are parsed once for the product and once for the tests.
 set(product_headers <algorithm> <array> <atomic> <charconv> <chrono> <cmath> <condition_variable> <deque>
   <filesystem> <fstream> <functional> <map> <memory> <mutex> <optional> <set> <span> <string> <thread>
-  <unordered_map> <variant> <vector> <absl/status/statusor.h> <fmt/format.h> <nlohmann/json.hpp>)
+  <unordered_map> <variant> <vector> <absl/status/statusor.h> <fmt/format.h>
+  <../cmake/precompiled_json.h>)  # Seen from src/. With an absolute path, clones would not share ccache.
 set(test_headers ${product_headers} <gmock/gmock.h> <gtest/gtest.h>)
 
 file(CONFIGURE OUTPUT ${CMAKE_BINARY_DIR}/empty.cc CONTENT "")

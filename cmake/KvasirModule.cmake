@@ -1,4 +1,5 @@
-# kvasir_module(NAME [ONE_UNIT] [DEPS module...] [LIBS library...] [TEST_LIBS library...] [option of kvasir_test...])
+# kvasir_module(NAME [ONE_UNIT] [PLAIN_IN_TSAN] [DEPS module...] [LIBS library...] [TEST_LIBS library...]
+#               [option of kvasir_test...])
 #
 # One folder of src/ is one static library kvasir_NAME of all *.cc files in it and below, and, if there are
 # *_test.cc files, one test program NAME_test. DEPS are the modules that the table in docs/dev/ARCHITECTURE.md
@@ -6,14 +7,24 @@
 # A subfolder `testing` is no part of the product. TEST_LIBS are libraries that only the tests need.
 # ONE_UNIT compiles the subfolders together with the top one, for modules whose parts share most of their headers.
 # The tests run under both sanitizers; kvasir_test() explains the two options that restrict this.
+# PLAIN_IN_TSAN is for a module whose threads, if any, only share out a computation. The thread sanitizer's
+# build leaves out its tests, and takes its library from build/release.
 # Files are globbed with CONFIGURE_DEPENDS: adding a file needs no edit here.
 function(kvasir_module name)
-  cmake_parse_arguments(ARG "ONE_UNIT" "" "DEPS;LIBS;TEST_LIBS;WITHOUT;RELEASE_ONLY" ${ARGN})
+  cmake_parse_arguments(ARG "ONE_UNIT;PLAIN_IN_TSAN" "" "DEPS;LIBS;TEST_LIBS;WITHOUT;RELEASE_ONLY" ${ARGN})
   file(GLOB_RECURSE sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/*.cc)
   set(tests ${sources})
   list(FILTER sources EXCLUDE REGEX "(_(test|bench|fuzz)|/testing/[^/]*)\\.cc$")
   list(FILTER tests INCLUDE REGEX "_test\\.cc$")
   if(NOT sources)
+    return()
+  endif()
+  if(ARG_PLAIN_IN_TSAN AND KVASIR_SANITIZE STREQUAL "thread")
+    list(TRANSFORM ARG_DEPS PREPEND kvasir_)
+    add_library(kvasir_${name} STATIC IMPORTED GLOBAL)
+    set_target_properties(kvasir_${name} PROPERTIES
+      IMPORTED_LOCATION ${CMAKE_BINARY_DIR}/../release/src/${name}/libkvasir_${name}.a)
+    target_link_libraries(kvasir_${name} INTERFACE ${ARG_DEPS} ${ARG_LIBS})
     return()
   endif()
   add_library(kvasir_${name} STATIC ${sources})
@@ -55,6 +66,9 @@ function(kvasir_test name)
   target_link_libraries(${name} PRIVATE kvasir_flags ${ARG_LIBS} GTest::gtest GTest::gmock GTest::gtest_main)
   # -Og: tests are compiled more often than run, and what they test has its own flags.
   target_compile_options(${name} PRIVATE -Og -Wno-maybe-uninitialized)
+  if(KVASIR_SANITIZE MATCHES "address")  # Checks that are calls compile faster than inline ones.
+    target_compile_options(${name} PRIVATE --param=asan-instrumentation-with-call-threshold=0)
+  endif()
   kvasir_use_headers(${name} test)
   file(RELATIVE_PATH folder ${CMAKE_SOURCE_DIR} ${CMAKE_CURRENT_SOURCE_DIR})
   target_compile_definitions(${name} PRIVATE
@@ -114,14 +128,21 @@ function(kvasir_compile_folders target)
   set_target_properties(${target} PROPERTIES UNITY_BUILD ON UNITY_BUILD_MODE GROUP)
 endfunction()
 
-# kvasir_optimize_folders(LEVEL FOLDER...): compiles the product's files in these folders of the calling module with
-# -O1 or -Og. That takes a tenth or a third less time than -O2, and suits code that runs once for a request or a start.
+# kvasir_optimize(TARGET LEVEL): compiles a target with -O1 or -Og. That takes a tenth or a third less time
+# than -O2, and suits code that runs once for a request or a start. Packages have the build type Release, and keep -O2.
+function(kvasir_optimize target level)
+  if(KVASIR_QUICK_BUILD)
+    target_compile_options(${target} PRIVATE ${level})
+  endif()
+endfunction()
+
+# kvasir_optimize_folders(LEVEL FOLDER...): the same for these folders of the calling module.
 function(kvasir_optimize_folders level)
   cmake_path(GET CMAKE_CURRENT_SOURCE_DIR FILENAME module)
   foreach(folder ${ARGN})
     string(MAKE_C_IDENTIFIER src/${module}/${folder} group)
     set(unit ${CMAKE_CURRENT_BINARY_DIR}/CMakeFiles/kvasir_${module}.dir/Unity/unity_${group}_cxx.cxx)
-    if(NOT KVASIR_SANITIZE)
+    if(KVASIR_QUICK_BUILD)
       set_source_files_properties(${unit} PROPERTIES COMPILE_OPTIONS "${level};-Wno-maybe-uninitialized")
     endif()
   endforeach()

@@ -1,5 +1,5 @@
 kvasir_module(api ONE_UNIT DEPS base http text image kv store engine TEST_LIBS kvasir_fake_runner)
-target_compile_options(kvasir_api PRIVATE -O1)
+kvasir_optimize(kvasir_api -O1)
 
 # The page that people see at GET /.
 file(GLOB page_files CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/page/*)

@@ -1,1 +1,1 @@
-kvasir_module(gguf DEPS base kernels)
+kvasir_module(gguf PLAIN_IN_TSAN DEPS base kernels)

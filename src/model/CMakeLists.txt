@@ -1,8 +1,7 @@
-# The only threads are those of WorkerTeam, which src/base tests. The cases that are left out are long.
-kvasir_module(model DEPS base kernels gpu gguf image kv LIBS OpenSSL::Crypto
-  WITHOUT tsan RELEASE_ONLY AttentionPlanProperty.* ReferenceForward.AgreesWithOneTokenAtATime *.BitsDependOnNeither*)
+# The cases that are left out are long.
+kvasir_module(model ONE_UNIT PLAIN_IN_TSAN DEPS base kernels gpu gguf image kv LIBS OpenSSL::Crypto
+  RELEASE_ONLY AttentionPlanProperty.* ReferenceForward.AgreesWithOneTokenAtATime *.BitsDependOnNeither*)
 
 add_library(kvasir_fake_runner STATIC EXCLUDE_FROM_ALL testing/fake_runner.cc)
 target_link_libraries(kvasir_fake_runner PUBLIC kvasir_model)
 kvasir_use_headers(kvasir_fake_runner product)
-kvasir_optimize_folders(-Og config)

@@ -135,7 +135,7 @@ class SourceTest(PackageTest):
         self.install = [f"{self.folder}/bin/pip", "install", f"git+file://{ROOT}"]
 
     def test_pip_builds_the_last_commit(self):
-        with open(f"{ROOT}/build/release/CMakeCache.txt", encoding="utf-8") as file:
+        with open(f"{ROOT}/build/package/CMakeCache.txt", encoding="utf-8") as file:
             warnings = re.search(r"^KVASIR_WERROR:\w+=(.*)", file.read(), re.M)[1]
         output_of(*self.install, env={**os.environ, "KVASIR_WERROR": warnings})  # So that ccache has the objects.
         self.write_model(f"{self.folder}/model.gguf")
@@ -146,6 +146,14 @@ class SourceTest(PackageTest):
                               env={**os.environ, "DPKG_ADMINDIR": f"{bare_system()}/var/lib/dpkg"})
         self.assertNotEqual(done.returncode, 0)
         self.assertRegex(done.stderr, r"apt-get install --no-install-recommends g\+\+ .*libabsl-dev .*libboost1\.8\d-dev ")
+
+
+class OptimizationTest(unittest.TestCase):
+    def test_packages_are_compiled_with_at_least_o2(self):
+        for build in ("package", "wheel"):
+            commands = output_of("ninja", "-C", f"{ROOT}/build/{build}", "-t", "commands", "kvasir")
+            levels = {re.findall(r" -O\w+", line)[-1] for line in commands.splitlines() if " -c " in line}
+            self.assertEqual(levels, {" -O2", " -O3"}, build)
 
 
 class ZshTest(PackageTest):
