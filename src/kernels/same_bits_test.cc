@@ -8,6 +8,7 @@
 #include <cmath>
 #include <fstream>
 #include <limits>
+#include <numeric>
 #include <span>
 #include <string>
 #include <vector>
@@ -63,36 +64,52 @@ std::vector<float> UnusualNumbers(Rng& rng) {
   return numbers;
 }
 
-class SameBitsTest : public testing::Test {
+void ExpectRecorded(const std::string& name, const Digest& digest) {
+  std::ifstream file(KVASIR_TESTDATA_DIR "/same_bits.txt");
+  std::string recorded_name, recorded;
+  while (file >> recorded_name >> recorded && recorded_name != name) recorded.clear();
+  EXPECT_EQ(digest.Text(), recorded) << name << " with " << IsaName(ActiveIsa());
+}
+
+// Compares the digest that compute(rng, digest) makes.
+template <typename Compute>
+void ExpectComputes(const std::string& name, Compute compute) {
+  Rng rng(1);
+  Digest digest;
+  compute(rng, digest);
+  ExpectRecorded(name, digest);
+}
+
+// Each case runs once for each instruction set of the architecture, or reports a skip.
+class IsaTest : public testing::TestWithParam<Isa> {
  protected:
-  void TearDown() override { SetActiveIsa(isa_); }
-
-  static void ExpectRecorded(const std::string& name, const Digest& digest) {
-    std::ifstream file(KVASIR_TESTDATA_DIR "/same_bits.txt");
-    std::string recorded_name, recorded;
-    while (file >> recorded_name >> recorded && recorded_name != name) recorded.clear();
-    EXPECT_EQ(digest.Text(), recorded) << name << " with " << IsaName(ActiveIsa());
-  }
-
-  // Calls compute(rng, digest) with each instruction set.
-  template <typename Compute>
-  static void ExpectOnEveryIsa(const std::string& name, Compute compute) {
-    for (const Isa isa : SupportedIsas()) {
-      SetActiveIsa(isa);
-      Rng rng(1);
-      Digest digest;
-      compute(rng, digest);
-      ExpectRecorded(name, digest);
+  void SetUp() override {
+    if (std::ranges::count(SupportedIsas(), GetParam()) == 0) {
+      GTEST_SKIP() << "this processor lacks " << IsaName(GetParam());
     }
+    SetActiveIsa(GetParam());
   }
+  void TearDown() override { SetActiveIsa(isa_); }
 
  private:
   Isa isa_ = ActiveIsa();
 };
 
+#if defined(__x86_64__)
+constexpr Isa kIsas[] = {Isa::kScalar, Isa::kAvx2, Isa::kAvxVnni, Isa::kAvx512};
+#else
+constexpr Isa kIsas[] = {Isa::kScalar, Isa::kNeon, Isa::kI8mm};
+#endif
+INSTANTIATE_TEST_SUITE_P(SameBits, IsaTest, testing::ValuesIn(kIsas),
+                         [](const auto& test) { return std::string(IsaName(test.param)); });
+
+// Kernels choose their tiles by the number of rows. Above this number, the choices repeat.
+constexpr uint32_t kMaxRowCount = 64;
+
 void MultiplyRandomRows(WeightFormat format, uint32_t cols, Scales scales,
-                        const std::vector<uint32_t>& row_counts, Rng& rng, Digest& digest) {
-  PackedMatrix w = {format, 21, cols, nullptr};
+                        const std::vector<uint32_t>& row_counts, Rng& rng, Digest& digest,
+                        uint32_t out_rows = 21) {
+  PackedMatrix w = {format, out_rows, cols, nullptr};
   const HugeBuffer packed = *HugeBuffer::Allocate(PackedBytes(w));
   PackPanels(format, RandomFile(format, w.rows, cols, scales, rng), w.rows, cols, 0,
              w.panel_count(), {packed.data(), packed.size()});
@@ -108,16 +125,29 @@ void MultiplyRandomRows(WeightFormat format, uint32_t cols, Scales scales,
   }
 }
 
-TEST_F(SameBitsTest, ProductsOfEveryFormat) {
+TEST_P(IsaTest, ProductsOfEveryFormat) {
   for (int i = 0; i < kWeightFormatCount; ++i) {
     const auto format = static_cast<WeightFormat>(i);
     // Two chunks with AVX-512, and an odd last block where the format allows one.
     const uint32_t cols = TraitsOf(format).has_super_blocks() ? 768 : 672;
-    ExpectOnEveryIsa(fmt::format("product/{}", TraitsOf(format).name), [&](Rng& rng, Digest& d) {
+    ExpectComputes(fmt::format("product/{}", TraitsOf(format).name), [&](Rng& rng, Digest& d) {
       MultiplyRandomRows(format, cols, Scales::kOrdinary, {1, 2, 3, 4, 5, 6, 7, 8, 13, 27}, rng, d);
       for (const Scales scales : {Scales::kSubnormal, Scales::kLarge, Scales::kZero}) {
         MultiplyRandomRows(format, 256, scales, {1, 5, 9}, rng, d);
       }
+    });
+  }
+}
+
+TEST_P(IsaTest, ProductsOfEveryRowCount) {
+  std::vector<uint32_t> row_counts(kMaxRowCount);
+  std::iota(row_counts.begin(), row_counts.end(), 1);
+  for (int i = 0; i < kWeightFormatCount; ++i) {
+    const auto format = static_cast<WeightFormat>(i);
+    const uint32_t cols = TraitsOf(format).has_super_blocks() ? 256 : 96;
+    ExpectComputes(fmt::format("row_counts/{}", TraitsOf(format).name), [&](Rng& rng, Digest& d) {
+      // Four panels side by side, and a part of a fifth.
+      MultiplyRandomRows(format, cols, Scales::kOrdinary, row_counts, rng, d, 4 * kPanelRows + 3);
     });
   }
 }
@@ -162,11 +192,11 @@ void AttendToRandomKv(AttentionTile tile, Rng& rng, Digest& digest) {
   digest.Add(results);
 }
 
-TEST_F(SameBitsTest, AttentionOverEveryPairOfKvTypes) {
+TEST_P(IsaTest, AttentionOverEveryPairOfKvTypes) {
   for (const KvType k : {KvType::kF16, KvType::kInt8, KvType::kInt4}) {
     for (const KvType v : {KvType::kF16, KvType::kInt8, KvType::kInt4}) {
       const std::string name = fmt::format("attention/{}/{}", KvTypeName(k), KvTypeName(v));
-      ExpectOnEveryIsa(name, [&](Rng& rng, Digest& digest) {
+      ExpectComputes(name, [&](Rng& rng, Digest& digest) {
         for (AttentionTile tile : {AttentionTile{.row_count = 1, .group = 1, .head_dim = 64},
                                    {.row_count = 1, .group = 2, .head_dim = 128, .window = 100},
                                    {.row_count = 5, .group = 3, .head_dim = 80, .cap = 3}}) {
@@ -179,14 +209,28 @@ TEST_F(SameBitsTest, AttentionOverEveryPairOfKvTypes) {
   }
 }
 
-TEST_F(SameBitsTest, LatentAttention) {
-  ExpectOnEveryIsa("attention/latent", [](Rng& rng, Digest& digest) {
+TEST_P(IsaTest, AttentionOfEveryRowCount) {
+  ExpectComputes("row_counts/attention", [](Rng& rng, Digest& digest) {
+    for (uint32_t rows = 1; rows <= kMaxRowCount; ++rows) {
+      AttendToRandomKv({.row_count = rows, .group = 1, .head_dim = 32, .latent_dim = 16}, rng,
+                       digest);
+      for (const KvType type : {KvType::kF16, KvType::kInt8, KvType::kInt4}) {
+        AttentionTile tile = {.row_count = rows, .group = 1, .head_dim = 16};
+        tile.k_type = tile.v_type = type;
+        AttendToRandomKv(tile, rng, digest);
+      }
+    }
+  });
+}
+
+TEST_P(IsaTest, LatentAttention) {
+  ExpectComputes("attention/latent", [](Rng& rng, Digest& digest) {
     AttendToRandomKv({.row_count = 2, .group = 7, .head_dim = 96, .latent_dim = 64}, rng, digest);
   });
 }
 
-TEST_F(SameBitsTest, FunctionsOfUnusualNumbers) {
-  ExpectOnEveryIsa("rows/functions", [](Rng& rng, Digest& digest) {
+TEST_P(IsaTest, FunctionsOfUnusualNumbers) {
+  ExpectComputes("rows/functions", [](Rng& rng, Digest& digest) {
     const std::vector<float> x = UnusualNumbers(rng);
     const std::vector<float> other(x.rbegin(), x.rend());
     const auto add = [&](auto change) {
@@ -216,8 +260,8 @@ TEST_F(SameBitsTest, FunctionsOfUnusualNumbers) {
   });
 }
 
-TEST_F(SameBitsTest, SumsAndRotationsOfRows) {
-  ExpectOnEveryIsa("rows/sums", [](Rng& rng, Digest& digest) {
+TEST_P(IsaTest, SumsAndRotationsOfRows) {
+  ExpectComputes("rows/sums", [](Rng& rng, Digest& digest) {
     for (const size_t count : {2, 30, 64, 250, 2100}) {
       std::vector<float> x = Numbers(count, rng, 9);
       RmsNorm(Numbers(count, rng), std::vector(x), 1e-5f, x);
@@ -233,8 +277,8 @@ TEST_F(SameBitsTest, SumsAndRotationsOfRows) {
   });
 }
 
-TEST_F(SameBitsTest, RowsOfImageEncoders) {
-  ExpectOnEveryIsa("rows/encoder", [](Rng& rng, Digest& digest) {
+TEST_P(IsaTest, RowsOfImageEncoders) {
+  ExpectComputes("rows/encoder", [](Rng& rng, Digest& digest) {
     for (const EncoderActivation function :
          {EncoderActivation::kGeluTanh, EncoderActivation::kGelu, EncoderActivation::kSilu}) {
       std::vector<float> x = UnusualNumbers(rng);
@@ -252,8 +296,8 @@ TEST_F(SameBitsTest, RowsOfImageEncoders) {
   });
 }
 
-TEST_F(SameBitsTest, RecurrentLayers) {
-  ExpectOnEveryIsa("recurrent", [](Rng& rng, Digest& digest) {
+TEST_P(IsaTest, RecurrentLayers) {
+  ExpectComputes("recurrent", [](Rng& rng, Digest& digest) {
     constexpr uint32_t kRows = 48, kTokens = 5, kStride = 128;
     for (const UpdateRule rule : {UpdateRule::kAdd, UpdateRule::kDelta}) {
       for (const uint32_t cols : {16, 32}) {
@@ -283,7 +327,7 @@ TEST_F(SameBitsTest, RecurrentLayers) {
 }
 
 // The names of blocks depend on the bytes of weights, also of those that Kvasir has quantized.
-TEST_F(SameBitsTest, QuantizedWeightsOfAllMagnitudes) {
+TEST(SameBitsTest, QuantizedWeightsOfAllMagnitudes) {
   for (int i = 0; i < kWeightFormatCount; ++i) {
     const auto format = static_cast<WeightFormat>(i);
     if (!CanEncode(format)) continue;
@@ -307,7 +351,7 @@ constexpr uint32_t kOpenDim = 464;
 constexpr uint32_t kOpenPair = 169;
 constexpr double kOpenFrequencies[] = {0x1.a4556b3999dedp-15, 0x1.a4556b3999deep-15};
 
-TEST_F(SameBitsTest, RopeFrequenciesOfCommonBasesAndAllHeadSizes) {
+TEST(SameBitsTest, RopeFrequenciesOfCommonBasesAndAllHeadSizes) {
   for (const double base :
        {100.0, 1e3, 5e3,  1e4,      25e3, 5e4,  75e3, 1e5,         13e4,       15e4,
         16e4,  2e5, 25e4, 273768.0, 3e5,  5e5,  6e5,  64e4,        8e5,        1e6,
@@ -340,7 +384,7 @@ TEST(OpenFrequency, BothValuesGiveTheSameTableForAMillionTokens) {
 }
 
 // The formulas of YaRN, with the factors and contexts that models have.
-TEST_F(SameBitsTest, LogarithmsOfExtendedNumbers) {
+TEST(SameBitsTest, LogarithmsOfExtendedNumbers) {
   Digest digest;
   const auto add = [&](Extended x) { digest.AddWord(std::bit_cast<uint64_t>(double{x})); };
   for (int factor = 1; factor <= 256; ++factor) add(1.0L + 0.1L * Extended(factor).Log());

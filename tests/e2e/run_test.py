@@ -48,20 +48,37 @@ class RunTest(ProgramTest):
             self.assertEqual((b"not read" in result.stderr, os.read(read, 9)), (bool(waiting), waiting))
             os.close(read)
 
-    def test_greedy_is_the_same_on_any_threads_and_instruction_set(self):
+    def greedy_is_the_same_on_any_threads(self, isa):
+        env = clean_environment(KVASIR_ISA=isa)
+        if b"not supported by this CPU" in kvasir("logits", SMOLLM2, "--tokens", "1", env=env).stderr:
+            self.skipTest(f"this processor lacks {isa}")
         prompt = ["-p", "The capital of France is", "--raw", "-n", "12", "--temp", "0"]
         want = self.answer(*prompt)
         self.assertTrue(want["text"].startswith(" Paris"), want["text"])
         self.assertEqual(want["cached_tokens"], 0)
         for threads in ("1", "2"):
-            for isa in ("avx512", "avx_vnni", "avx2", "i8mm", "neon", "scalar"):
-                env = clean_environment(KVASIR_ISA=isa)
-                if kvasir("logits", SMOLLM2, "--tokens", "1", env=env).returncode != 0:
-                    continue  # Not on this CPU.
-                with self.subTest(threads=threads, isa=isa):
-                    got = self.answer(*prompt, "--threads", threads, env=env)
-                    self.assertEqual(got["tokens"], want["tokens"])
-                    self.assertEqual(got["text"], want["text"])
+            with self.subTest(threads=threads):
+                got = self.answer(*prompt, "--threads", threads, env=env)
+                self.assertEqual(got["tokens"], want["tokens"])
+                self.assertEqual(got["text"], want["text"])
+
+    def test_greedy_with_scalar(self):
+        self.greedy_is_the_same_on_any_threads("scalar")
+
+    def test_greedy_with_avx2(self):
+        self.greedy_is_the_same_on_any_threads("avx2")
+
+    def test_greedy_with_avx_vnni(self):
+        self.greedy_is_the_same_on_any_threads("avx_vnni")
+
+    def test_greedy_with_avx512(self):
+        self.greedy_is_the_same_on_any_threads("avx512")
+
+    def test_greedy_with_neon(self):
+        self.greedy_is_the_same_on_any_threads("neon")
+
+    def test_greedy_with_i8mm(self):
+        self.greedy_is_the_same_on_any_threads("i8mm")
 
     def test_a_seed_repeats_and_seeds_differ(self):
         draw = lambda seed: self.answer("-p", "Tell me a story.", "-n", "24", "--temp", "1.2", "--seed", seed)

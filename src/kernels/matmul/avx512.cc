@@ -360,10 +360,14 @@ void TilesExpanded(const unsigned char* chunk, const TileRun& run, Ahead ahead, 
 // g++ 12 loads the codes into a register first. That extra operation takes up space in the CPU's
 // window, which must hold enough operations to hide the latency of the multipliers and of memory.
 KV_INLINE __m512i DotCodes(__m512i sum, __m512i line, const unsigned char* codes) {
+#if defined(__AVX512VNNI__)
   asm("vpdpbusd %2%{1to16%}, %1, %0"
       : "+v"(sum)
       : "v"(line), "m"(*reinterpret_cast<const unsigned char(*)[4]>(codes)));
   return sum;
+#else  // tests/avx512 compiles this file for AVX2.
+  return _mm512_dpbusd_epi32(sum, line, BroadcastInt(codes));
+#endif
 }
 
 // Integer sums of R rows with B 32-blocks side by side, C chains each: the multipliers take ten

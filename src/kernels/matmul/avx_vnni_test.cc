@@ -131,6 +131,12 @@ TEST_F(AvxVnniTest, EveryFormatAndTileGivesTheBitsOfThePortableCode) {
   ExpectThePortableBits(WeightFormat::kQ6_K, 2, 256, rng, 70);  // Four streams, and one more panel.
 }
 
+TEST_F(AvxVnniTest, EveryRowCountGivesTheBitsOfThePortableCode) {
+  Rng rng(2);
+  for (uint32_t rows = 1; rows <= 64; ++rows)
+    ExpectThePortableBits(WeightFormat::kQ4_0, rows, 96, rng);
+}
+
 // Each product is 3 * 5, and the result is one of 8 lanes.
 TEST_F(AvxVnniTest, ThePeakLoopMultipliesAsOftenAsItSays) {
   const PeakLoop& loop = kPeakAvxVnni.int8[0];

@@ -9,6 +9,13 @@ namespace {
 // measured a sixth too little.
 constexpr int kChains = 16;
 
+// Keeps the compiler from folding the passes of a loop into one.
+#if defined(__AVX512F__)
+#define KV_KEEP(sum) asm volatile("" : "+v"(sum))
+#else  // tests/avx512 compiles this file for AVX2.
+#define KV_KEEP(sum) asm volatile("" : "+m"(sum))
+#endif
+
 uint64_t Int8Loop(int passes) {
   __m512i sums[kChains];
 #pragma GCC unroll 16
@@ -19,7 +26,7 @@ uint64_t Int8Loop(int passes) {
 #pragma GCC unroll 16
     for (int i = 0; i < kChains; ++i) {
       sums[i] = _mm512_dpbusd_epi32(sums[i], a, b);
-      asm volatile("" : "+v"(sums[i]));
+      KV_KEEP(sums[i]);
     }
   }
 #pragma GCC unroll 16
@@ -38,7 +45,7 @@ uint64_t FloatLoop(int passes) {
 #pragma GCC unroll 16
     for (int i = 0; i < kChains; ++i) {
       sums[i] = _mm512_fmadd_ps(sums[i], a, a);
-      asm volatile("" : "+v"(sums[i]));
+      KV_KEEP(sums[i]);
     }
   }
 #pragma GCC unroll 16
