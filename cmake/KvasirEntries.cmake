@@ -2,6 +2,9 @@
 # everything else (KvasirQueue.cmake). So it uses only the commands that both know.
 get_filename_component(KVASIR_ROOT ${CMAKE_CURRENT_LIST_DIR} DIRECTORY)
 cmake_host_system_information(RESULT KVASIR_CORES QUERY NUMBER_OF_LOGICAL_CORES)
+# A test takes this many of CTest's slots, and a build takes one. tools/run_tests.py offers the slots of one test for
+# each core, and three more. So builds never keep a test waiting.
+set(KVASIR_TEST_SLOTS 4)
 
 # kvasir_entry(NAME COMMAND word... [PROPERTIES name value...])
 #
@@ -9,24 +12,26 @@ cmake_host_system_information(RESULT KVASIR_CORES QUERY NUMBER_OF_LOGICAL_CORES)
 function(kvasir_entry name)
   cmake_parse_arguments(PARSE_ARGV 1 ARG "" "" "COMMAND;PROPERTIES")
   add_test(${name} ${KVASIR_ROOT}/tools/leave_no_process.sh ${ARG_COMMAND})
-  set_tests_properties(${name} PROPERTIES WORKING_DIRECTORY ${KVASIR_ROOT} TIMEOUT 900)
+  set_tests_properties(${name} PROPERTIES WORKING_DIRECTORY ${KVASIR_ROOT} TIMEOUT 900 PROCESSORS ${KVASIR_TEST_SLOTS})
   if(ARG_PROPERTIES)
     set_tests_properties(${name} PROPERTIES ${ARG_PROPERTIES})
   endif()
 endfunction()
 
-# kvasir_build_entry(PRESET FOLDER TARGET)
+# kvasir_background_entry(NAME LOCK word...)
 #
-# The fixture build/PRESET/TARGET. A build takes one place in the queue, and at the lowest priority all
-# processor time that the test beside it leaves. Two runs of Ninja must never share a folder.
+# A compiler or linter. At the lowest priority, it takes all processor time that the tests leave. Entries with the same
+# lock run in turn: two runs of Ninja must never share a folder.
+function(kvasir_background_entry name lock)
+  kvasir_entry(${name} COMMAND nice -n 19 ${ARGN} PROPERTIES RESOURCE_LOCK ${lock} PROCESSORS 1 TIMEOUT 3600 COST 100)
+endfunction()
+
+# kvasir_build_entry(PRESET FOLDER TARGET): the fixture build/PRESET/TARGET.
 function(kvasir_build_entry preset folder target)
   set(name build/${preset}/${target})
-  kvasir_entry(${name} COMMAND nice -n 19 ninja -C ${folder} --quiet -j ${KVASIR_CORES} ${target}
-    PROPERTIES FIXTURES_SETUP ${name} TIMEOUT 3600 COST 100)
-  if(KVASIR_SANITIZE)
-    # After the release build, ccache has the objects of kvasir_plain_objects().
-    set_tests_properties(${name} PROPERTIES RESOURCE_LOCK sanitized_build DEPENDS build/release/kvasir)
-  else()
-    set_tests_properties(${name} PROPERTIES RESOURCE_LOCK ${preset}_build)
+  kvasir_background_entry(${name} ${preset}_build ninja -C ${folder} --quiet -j ${KVASIR_CORES} ${target})
+  set_tests_properties(${name} PROPERTIES FIXTURES_SETUP ${name})
+  if(KVASIR_SANITIZE)  # It takes parts of the release build: see PLAIN_IN_TSAN and kvasir_plain_objects().
+    set_tests_properties(${name} PROPERTIES FIXTURES_REQUIRED build/release/kvasir)
   endif()
 endfunction()

@@ -16,11 +16,10 @@ kvasir_entry(check/format COMMAND ./dev format --check PROPERTIES COST 1000)
 foreach(linter ruff mypy shellcheck)
   kvasir_entry(lint/${linter} COMMAND ${PYTHON} tools/lint.py --only ${linter} PROPERTIES COST 1000)
 endforeach()
-kvasir_entry(lint/clang-tidy COMMAND nice -n 19 ${PYTHON} tools/lint.py --only clang-tidy
-  PROPERTIES COST 900 TIMEOUT 3600)
+kvasir_background_entry(lint/clang-tidy clang_build ${PYTHON} tools/lint.py --only clang-tidy)
 
-kvasir_entry(compile/bench COMMAND nice -n 19 ninja -C build/release --quiet -j ${KVASIR_CORES} bench/all
-  PROPERTIES RESOURCE_LOCK release_build DEPENDS build/release/kvasir TIMEOUT 3600 COST 100)
+kvasir_background_entry(compile/bench release_build ninja -C build/release --quiet -j ${KVASIR_CORES} bench/all)
+set_tests_properties(compile/bench PROPERTIES DEPENDS build/release/kvasir)
 
 kvasir_entry(fetch/models COMMAND ${PYTHON} tools/fetch_models.py
   PROPERTIES FIXTURES_SETUP fetch/models TIMEOUT 3600 COST 500)
@@ -64,7 +63,7 @@ kvasir_entry(rdma/soft_roce COMMAND ${PYTHON} -m unittest discover -v -s tests/r
   PROPERTIES FIXTURES_REQUIRED build/release/kvasir LABELS extra)
 
 kvasir_entry(build/packages COMMAND ./dev package PROPERTIES FIXTURES_SETUP build/packages
-  FIXTURES_REQUIRED build/release/kvasir RESOURCE_LOCK release_build TIMEOUT 3600 LABELS extra)
+  TIMEOUT 3600 LABELS extra)
 kvasir_entry(install/packages COMMAND ${PYTHON} tests/install/install_test.py -v
   PROPERTIES FIXTURES_REQUIRED build/packages TIMEOUT 3600 LABELS extra)
 
@@ -81,7 +80,7 @@ if(architecture STREQUAL "x86_64")
     kvasir_build_entry(arm build/arm ${target})
     set_tests_properties(build/arm/${target} PROPERTIES FIXTURES_REQUIRED fetch/arm)
   endforeach()
-  set(selection SameBitsTest.* *.NonFinite* *.ExtremeValues/* *.UnpackRow* *.*AtTheEnds *.*DoNotLeak* *.*Half*
+  set(selection SameBits* *.NonFinite* *.ExtremeValues/* *.UnpackRow* *.*AtTheEnds *.*DoNotLeak* *.*Half*
     StoredKv.* HeadSpreadTest.* RecurrentKernels.* Routing.* QuantizeRow.* EncodeRow.Standard* WeightFormat.*)
   string(REPLACE ";" ":" selection "${selection}")
   kvasir_entry(arm/kernels COMMAND tools/on_arm.sh build/arm/src/kernels/kernels_test --gtest_filter=${selection}

@@ -1,10 +1,12 @@
 #!/usr/bin/env python3
 """Chooses entries of the CTest queue, lets CTest run them, and counts their cases. `./dev test` calls it.
 
-    tools/run_tests.py [--rewrite] [--list] [deep | NAME...] [--gtest_...]
+    tools/run_tests.py [--rewrite] [--list] [deep | all | NAME...] [--gtest_...]
 
 cmake/KvasirQueue.cmake defines the queue. Without a name, the short run has all entries that are neither `extra` nor
-in DEEP below. Each GoogleTest case and each Python test method counts as one, and so does each check and linter.
+in DEEP below. It and the deep run skip the cases that repeat a check on a further real model.
+
+Each GoogleTest case and each Python test method counts as one, and so does each check and linter.
 A build that breaks, and a program that crashes, runs out of time or runs no test, is one failure more. The last line
 is "N passed, N failed". The exit code is 0 exactly when nothing failed, and 2 for a wrong argument.
 """
@@ -16,8 +18,9 @@ import re
 import resource
 import subprocess
 import sys
+import textwrap
 import time
-from collections import Counter
+from collections import Counter, defaultdict
 from pathlib import Path
 from typing import NamedTuple
 from xml.etree import ElementTree
@@ -25,12 +28,13 @@ from xml.etree import ElementTree
 ROOT = Path(__file__).resolve().parent.parent
 BUILD = ROOT / "build"
 OPTIONS = ("--rewrite", "--list", "--quick")  # --quick is the default.
+TEST_SLOTS = 4  # As in cmake/KvasirEntries.cmake.
 # An entry is called GROUP/NAME. These are the kinds of groups; the others hold Python scripts.
 PRESETS = ("release", "asan", "tsan")
 FIXTURES = ("build", "fetch")
 COMMANDS = ("check", "lint", "compile")
 # `./dev test deep`: other builds and tools, the gates, drills, benchmarks, and scripts that try limits or take long.
-DEEP = re.compile(r"(asan|tsan|lint|compile|arm|gpu)/.*|release/(gate/.*|ptx)|compat/arithmetic"
+DEEP = re.compile(r"(asan|tsan|lint|compile|arm|gpu)/.*|release/(gate/.*|ptx|avx512)|compat/(arithmetic|images)"
                   r"|e2e/(.*_(drills|faults|link)|bench_.*|soak|page|route|handover|monitoring|secrets|runner|tarball|gpu|perplexity"
                   r"|.*limits|server_(cases|hostile)|dns|windows|grammar|speculation|kv_(clear|saving|remote)|families)")
 # The groups of tools/debian_packages.txt that entries need, besides those of their build.
@@ -91,6 +95,28 @@ def count(entry: str, succeeded: bool, output: str, filtered: bool) -> Counts:
     return counts if succeeded or counts.failed else counts._replace(failed=1)
 
 
+def cost_lines(outputs: dict[str, str]) -> list[str]:
+    """The processor time that tools/leave_no_process.sh printed for each entry, by folder, most first."""
+    folders: dict[str, Counter[str]] = defaultdict(Counter)
+    for entry, output in outputs.items():
+        folder, _, name = entry.rpartition("/")
+        for times in re.findall(r"processor time: (\S+) s user, (\S+) s system", output)[-1:]:
+            folders[folder][name] = round(sum(float(seconds.replace(",", ".")) for seconds in times))
+    return ["processor seconds:", *(
+        textwrap.fill(", ".join(f"{name}={seconds}" for name, seconds in costs.most_common()), 120,
+                      initial_indent=f"{costs.total():6} {folder}: ", subsequent_indent=" " * 9)
+        for folder, costs in sorted(folders.items(), key=lambda item: -item[1].total()))]
+
+
+def skip_lines(outputs: dict[str, str]) -> list[str]:
+    """One line for each reason that skipped cases gave."""
+    reasons: dict[str, Counter[str]] = defaultdict(Counter)
+    for entry, output in sorted(outputs.items()):
+        for gtest, unittest in re.findall(r": Skipped\n(.*)| \.\.\. skipped ['\"](.*)['\"]$", output, re.M):
+            reasons[gtest or unittest][entry] += 1
+    return [f"skipped {entries.total()}: {reason} ({', '.join(entries)})" for reason, entries in reasons.items()]
+
+
 def entries_called(name: str, entries: list[str]) -> list[str]:
     """The entries that the user means: a group, an entry, a module's release tests, or else a script."""
     key = re.sub(r"^(.*/)?tests/|_test(\.py)?$|/$", "", name)
@@ -123,30 +149,33 @@ def run_queue(folder: Path, entries: list[str], environment: dict[str, str]) -> 
     """Runs the entries and the fixtures that they need."""
     report = folder / "report.xml"
     report.unlink(missing_ok=True)
+    slots = TEST_SLOTS * (len(os.sched_getaffinity(0)) + 1) - 1
     subprocess.run(
-        ["ctest", "--test-dir", folder, "--parallel", str(len(os.sched_getaffinity(0))), "--output-on-failure",
+        ["ctest", "--test-dir", folder, "--parallel", str(slots), "--output-on-failure",
          "--no-label-summary", "--output-junit", report, "--test-output-size-passed", str(1 << 30),
          "--test-output-size-failed", str(1 << 30), "-R", f"^({'|'.join(entries)})$"],
         env=environment, stdin=subprocess.DEVNULL, check=False)
     filtered = "GTEST_FILTER" in environment
     results = dict.fromkeys(entries, Counts(failed=1))  # What the report lacks has failed.
-    seconds: Counter[str] = Counter()
+    outputs = {}
     for case in ElementTree.parse(report).iter("testcase"):
         entry = case.attrib["name"]
-        seconds[group_of(entry)] += round(float(case.get("time", "0")))
-        results[entry] = count(entry, case.get("status") == "run", case.findtext("system-out", ""), filtered)
-    print("seconds by group, which run side by side:", ", ".join(f"{g} {s}" for g, s in seconds.most_common()))
+        outputs[entry] = case.findtext("system-out", "")
+        results[entry] = count(entry, case.get("status") == "run", outputs[entry], filtered)
+    print(*cost_lines(outputs), *skip_lines(outputs), sep="\n")
     if not any(map(any, results.values())) and filtered:
         print(f"no test matches --gtest_filter={environment['GTEST_FILTER']}")
         return dict.fromkeys(entries, Counts(failed=1))
     return results
 
 
-def test_environment(options: list[str]) -> dict[str, str]:
+def test_environment(names: list[str], options: list[str]) -> dict[str, str]:
     environment = {"KVASIR_MODELS_DIR": os.path.expanduser("~/.cache/kvasir/models"), **os.environ,
                    "KVASIR_REQUIRE_MODELS": "1", "KVASIR_BINARY": str(BUILD / "release" / "kvasir"),
                    "PYTHONDONTWRITEBYTECODE": "1"}
     environment.pop("KVASIR_REWRITE", None)
+    if names in ([], ["deep"]):
+        environment["KVASIR_SKIP_REPEATS"] = "1"
     if "--rewrite" in options:
         environment["KVASIR_REWRITE"] = "1"
     for option in options:
@@ -158,7 +187,7 @@ def test_environment(options: list[str]) -> dict[str, str]:
 
 
 def presets_for(names: list[str]) -> list[str]:
-    if not names or "deep" in names:
+    if not names or "deep" in names or "all" in names:
         return list(PRESETS) if names else ["release"]
     parts = {part for name in names for part in name.split("/")[:2]}
     needs_none = all(group_of(name) in ("check", "lint") for name in names)
@@ -175,17 +204,19 @@ def run(names: list[str], options: list[str]) -> dict[str, Counts]:
     entries = list_entries()
     regular = [entry for entry in list_entries("-LE", "extra") if group_of(entry) not in FIXTURES]
     chosen = [] if names else [entry for entry in regular if not DEEP.fullmatch(entry)]
+    runs = {"deep": list(filter(DEEP.fullmatch, regular)),
+            "all": [entry for entry in entries if group_of(entry) not in FIXTURES]}
     for name in names:
-        chosen += (found := list(filter(DEEP.fullmatch, regular)) if name == "deep" else entries_called(name, entries))
+        chosen += (found := runs.get(name) or entries_called(name, entries))
         if not found:
-            print(f"no tests are called {name!r}; ./dev test --list and ./dev test deep --list show the names")
+            print(f"no tests are called {name!r}; ./dev test all --list shows the names")
             results[name] = Counts(failed=1)
     if "--list" in options:
         print("\n".join(sorted(chosen)), flush=True)
     elif chosen:
         if groups := packages_for(chosen):
             subprocess.run([ROOT / "dev", "install", *groups], check=True)
-        results |= run_queue(BUILD, chosen, test_environment(options))
+        results |= run_queue(BUILD, chosen, test_environment(names, options))
     return results
 
 

@@ -114,13 +114,17 @@ class ArithmeticTest(unittest.TestCase):
     def test_every_format_of_weights(self):
         self.check("weights_")
 
-    def test_real_models(self):
-        self.check("real_")
+    def test_a_real_model(self):
+        self.check("real_smollm2")
+
+    @cli.repeat
+    def test_a_further_real_model(self):
+        self.check("real_gemma3")
 
     def test_no_recorded_model_is_left_out(self):
         for record in records("arithmetic").values():
             for case in record.keys() - {"tenants"}:
-                self.assertRegex(case, "^(llama|mistral|granite|smollm|qwen|gemma|phi|weights_|real_)")
+                self.assertRegex(case, "^(llama|mistral|granite|smollm|qwen|gemma|phi|weights_|real_smollm2|real_gemma3)")
 
     def test_keys_and_salts_give_the_same_roots(self):
         for roots in entries("arithmetic", "tenants"):

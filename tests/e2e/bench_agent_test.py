@@ -8,7 +8,7 @@ import tempfile
 import unittest
 
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
-from cli_harness import SMOLLM2, ProgramTest, kvasir, need, wait_until  # noqa: E402
+from cli_harness import SMOLLM2, ProgramTest, kvasir, need, small_model, wait_until  # noqa: E402
 from ports import free_port  # noqa: E402
 from server_harness import Server  # noqa: E402
 
@@ -29,7 +29,7 @@ class AgentTest(ProgramTest):
         need(SMOLLM2)
 
     def test_all_protocols_reach_the_ideal(self):
-        with Server(SMOLLM2, "--kv-memory", "256M", "--kv-disk", "off", "--log-json", "--log-prompts") as server:
+        with Server(small_model(), "--kv-memory", "256M", "--kv-disk", "off", "--log-json", "--log-prompts") as server:
             for seed, endpoint in enumerate(("chat", "messages", "responses")):
                 with self.subTest(endpoint):
                     server.post("/v1/kv/clear", {})
@@ -47,13 +47,13 @@ class AgentTest(ProgramTest):
 
     def test_agents_outlast_a_restart(self):
         with tempfile.TemporaryDirectory() as folder, concurrent.futures.ThreadPoolExecutor() as pool:
-            options = ("--kv-memory", "40M", "--kv-disk", folder)
-            with Server(SMOLLM2, *options, port=free_port()) as first:
+            options = ("--kv-memory", "8M", "--kv-disk", folder)
+            with Server(small_model(), *options, port=free_port()) as first:
                 playing = pool.submit(play, first, "-n", 14, "--turns", 7)
                 first.wait_for_metric("kvasir_api_request_seconds_count", lambda n: n >= 4, timeout=300)
                 first.terminate()
                 first.process.wait()
-            with Server(SMOLLM2, *options, port=first.port):
+            with Server(small_model(), *options, port=first.port):
                 report = playing.result()
         self.assertEqual((report["succeeded"], report["failed"]), (14, 0))
         self.assertGreater(report["retries"], 0)

@@ -84,7 +84,10 @@ def need(path):
     raise unittest.SkipTest(f"{path} is missing")
 
 
-ONE_OF_MANY = re.compile(r"(?<![\w.,:/-])1 (?:prompt |block |different |own )?(?:tokens|slots|threads|requests|sequences|"
+# Marks a test that repeats a check on a further real model.
+repeat = unittest.skipIf("KVASIR_SKIP_REPEATS" in os.environ, "a repetition, which ./dev test all runs")
+
+ONE_OF_MANY = re.compile(r"(?<![\w.,:/-])1 (?:prompt |draft |block |different |own )?(?:tokens|slots|threads|requests|sequences|"
                          r"messages|blocks|references|bytes|rounds|steps|turns|runs|switches|guesses|clients|rows|"
                          r"layers|tensors|prompts)\b(?!/)")
 HELP = {}  # By command: what its --help prints.

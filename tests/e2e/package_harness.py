@@ -89,8 +89,9 @@ class PackageTest(unittest.TestCase):
     def has_licences_of(self, prefix, libraries):
         """Each library has the licence of the package from which this machine has it."""
         self.assertGreater(len(libraries), 20)
-        owners = output_of("dpkg-query", "-S", *(f"*/{name}" for name in libraries))
-        for package in set(re.findall(r"^([^:]+):\S+ /(?:usr/)?lib/[^/]+/[^/]+$", owners, re.M)):
+        owners = output_of("dpkg-query", "-S", "*.so*")  # Each pattern is a pass over all files of the system.
+        owner_of = {name: package for package, name in re.findall(r"^(\S+):\S+: /(?:usr/)?lib/[^/\n]+/([^/\n]+)$", owners, re.M)}
+        for package in {owner_of[name] for name in libraries}:
             with open(f"/usr/share/doc/{package}/copyright", "rb") as want, \
                     open(f"{prefix}/share/doc/kvasir/licenses/{package}.txt", "rb") as got:
                 self.assertEqual(got.read(), want.read(), package)

@@ -8,7 +8,7 @@ import tempfile
 import unittest
 
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
-from cli_harness import GEMMA, ROOT, SMOLLM2, ProgramTest, kvasir, need  # noqa: E402
+from cli_harness import GEMMA, ROOT, SMOLLM2, ProgramTest, kvasir, need, repeat  # noqa: E402
 
 # The fast path multiplies in int8; fast_path_golden_test.cc has the same bound for the mean of all texts.
 MAX_NLL_DIFFERENCE = 0.03
@@ -39,6 +39,7 @@ class PerplexityTest(ProgramTest):
     def test_smollm2_agrees_with_the_oracle(self):
         self.against_the_oracle(SMOLLM2, "smollm2-135m-instruct-q4_1", with_bos=False)
 
+    @repeat
     def test_gemma_agrees_with_the_oracle(self):
         self.against_the_oracle(GEMMA, "gemma3-270m-q4_k_m", with_bos=True)
 

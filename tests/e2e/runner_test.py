@@ -9,6 +9,7 @@ import tempfile
 import textwrap
 import unittest
 from pathlib import Path
+from unittest import mock
 
 from cli_harness import ROOT, wait_until
 
@@ -100,6 +101,19 @@ class CountTest(unittest.TestCase):
         self.assertEqual(self.counts("release/b", GTEST_FILTER="A.*"), {"release/b": [0, 1, 0]})
 
 
+class SummaryTest(unittest.TestCase):
+    def test_every_entry_has_its_processor_time(self):
+        done = subprocess.run([f"{ROOT}/tools/leave_no_process.sh", "true"], capture_output=True, text=True, check=True)
+        self.assertRegex(run_tests.cost_lines({"check/docs": done.stderr})[1], r"check: docs=\d+")
+        said = "processor time: {} s user, {} s system\n".format
+        outputs = {"e2e/a": said(99, 0) + said(1.2, 0.9), "e2e/b": said("7,0", "1,0"), "build/asan/kv": said(30, 1)}
+        self.assertEqual(run_tests.cost_lines(outputs)[1:], ["    31 build/asan: kv=31", "    10 e2e: b=8, a=2"])
+
+    def test_skipped_cases_are_counted_by_their_reason(self):
+        outputs = {"release/a": "a.cc:1: Skipped\nno avx512\n" * 2, "e2e/b": "test (b.T.test) ... skipped 'no avx512'\n"}
+        self.assertEqual(run_tests.skip_lines(outputs), ["skipped 3: no avx512 (e2e/b, release/a)"])
+
+
 class NameTest(unittest.TestCase):
     def test_names(self):
         entries = ["release/route", "asan/route", "release/golden/1", "release/golden/2", "release/gpu", "e2e/route",
@@ -116,6 +130,11 @@ class NameTest(unittest.TestCase):
                 (["rout", "drills", ""], [])):
             for name in names:
                 self.assertEqual(run_tests.entries_called(name, entries), wanted, name)
+
+    def test_only_the_runs_of_ci_skip_repetitions(self):
+        for names, skips in (([], True), (["deep"], True), (["all"], False), (["gate"], False)):
+            with mock.patch.dict(os.environ, clear=True):
+                self.assertEqual("KVASIR_SKIP_REPEATS" in run_tests.test_environment(names, []), skips, names)
 
     def test_only_what_the_chosen_tests_need_is_installed(self):
         self.assertEqual(run_tests.packages_for(["release/kv", "check/docs"]), [])
@@ -146,7 +165,9 @@ class LintTest(unittest.TestCase):
         self.write("build/clang/build.ninja", "build generated_headers: phony\n")
         sources = [self.write(f"src/a/{name}.cc", '#include "a/old.h"\n' * (name == "a")) for name in "ab"]
         self.write("build/clang/compile_commands.json", json.dumps(
-            [{"file": str(path), "command": f"clang++-14 -I{self.root}/src -o x.o -c {path}"} for path in sources]))
+            [{"file": str(path), "command": f"clang++ -O2 -D_GLIBCXX_ASSERTIONS -I{self.root}/src -o x.o -c {path}"}
+             for path in sources]))
+        self.write("build/clang/CMakeFiles/kvasir_product_headers.dir/cmake_pch.hxx", "#include <utility>\n")
 
     def write(self, name, text):
         path = self.root / name
@@ -169,6 +190,8 @@ class LintTest(unittest.TestCase):
                 ("bench/new.py", "def f(x):\n    return x\n", "(?s)no-untyped-def.*mypy: FAILED"),
                 ("tools/new", "#!/usr/bin/env bash\nrm $1\n", "(?s)SC2086.*shellcheck: FAILED"),
                 ("src/a/b.cc", "\nint* New() { return 0; }\n", r"src/a/b.cc:2:\d+: .*modernize-use-nullptr"),
+                ("src/a/b.cc", "#include <utility>\nstruct T { T(T&&) noexcept; int n; };\n"
+                 "int F(T t) { T u = std::move(t); return t.n + u.n; }\n", r"src/a/b.cc:3:\d+: .*use-after-move"),
                 ("src/a/new.h", "inline int* New() { return 0; }\n", r"src/a/new.h:1:\d+: .*modernize-use-nullptr")):
             with self.subTest(name):
                 self.write(name, text)

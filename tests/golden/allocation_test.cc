@@ -142,7 +142,10 @@ TEST(SteadyDecodeAllocation, LatentAttention) {
   ExpectNoAllocation(LoadRealHeads("latent_5", LatentKeys(5)));
 }
 TEST(SteadyDecodeAllocation, SmolLm2) { ExpectNoAllocation(kSmolLm2); }
-TEST(SteadyDecodeAllocation, Gemma3) { ExpectNoAllocation(kGemma3); }
+TEST(SteadyDecodeAllocation, Gemma3) {
+  if (SkipsRepeat()) return;
+  ExpectNoAllocation(kGemma3);
+}
 
 TEST(SteadyDecodeAllocation, Experts) {
   const Routing routing = {8, 3, ExpertScoring::kSigmoid, 4, 2};

@@ -168,6 +168,7 @@ TEST(GpuGate, SmolLm2) {
   if (path.has_value()) ExpectSameBits(LoadGoldenModel(*path), 24, {});
 }
 TEST(GpuGate, Gemma3) {
+  if (SkipsRepeat()) return;
   const std::optional<std::string> path = GoldenModelPath(kGemma3);
   if (path.has_value()) ExpectSameBits(LoadGoldenModel(*path), 24, {});
 }

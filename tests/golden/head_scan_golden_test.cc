@@ -104,6 +104,7 @@ class Scanned {
 class HeadScanGolden : public ::testing::TestWithParam<const char*> {};
 
 TEST_P(HeadScanGolden, TheLargestLogitIsTheHeadsOwn) {
+  if (std::string_view(GetParam()) == kGemma3 && SkipsRepeat()) return;
   const std::optional<std::string> path = GoldenModelPath(GetParam());
   if (!path) return;
   Scanned model(*path);

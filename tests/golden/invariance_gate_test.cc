@@ -337,12 +337,27 @@ TEST(InvarianceGate, LatentAttentionWithMoreHeadsThanATileHolds) {
                        {});
 }
 TEST(InvarianceGate, SmolLm2) { RunGate(kSmolLm2, {}); }
-TEST(InvarianceGate, Gemma3) { RunGate(kGemma3, {}); }
-TEST(InvarianceGate, SmolLm2Int8) { RunGate(kSmolLm2, kInt8); }
-TEST(InvarianceGate, Gemma3Int8) { RunGate(kGemma3, kInt8); }
-TEST(InvarianceGate, SmolLm2Int4) { RunGate(kSmolLm2, kInt4); }
+TEST(InvarianceGate, Gemma3) {
+  if (SkipsRepeat()) return;
+  RunGate(kGemma3, {});
+}
+TEST(InvarianceGate, SmolLm2Int8) {
+  if (SkipsRepeat()) return;
+  RunGate(kSmolLm2, kInt8);
+}
+TEST(InvarianceGate, Gemma3Int8) {
+  if (SkipsRepeat()) return;
+  RunGate(kGemma3, kInt8);
+}
+TEST(InvarianceGate, SmolLm2Int4) {
+  if (SkipsRepeat()) return;
+  RunGate(kSmolLm2, kInt4);
+}
 TEST(InvarianceGate, Gemma3Int4) { RunGate(kGemma3, kInt4); }
-TEST(InvarianceGate, SmolLm2KeysInt8ValuesInt4) { RunGate(kSmolLm2, kMixed); }
+TEST(InvarianceGate, SmolLm2KeysInt8ValuesInt4) {
+  if (SkipsRepeat()) return;
+  RunGate(kSmolLm2, kMixed);
+}
 
 TEST(InvarianceGate, EveryRecurrentKind) {
   for (const Operation& kind : SmallRecurrentKinds()) {

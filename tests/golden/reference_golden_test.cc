@@ -102,7 +102,10 @@ void ExpectAgreement(const char* file_name) {
 
 TEST(ReferenceGolden, SmolLm2AgreesWithTheOracle) { ExpectAgreement(kSmolLm2); }
 
-TEST(ReferenceGolden, Gemma3AgreesWithTheOracle) { ExpectAgreement(kGemma3); }
+TEST(ReferenceGolden, Gemma3AgreesWithTheOracle) {
+  if (SkipsRepeat()) return;
+  ExpectAgreement(kGemma3);
+}
 
 }  // namespace
 }  // namespace kvasir

@@ -251,6 +251,7 @@ TEST(SameAnswers, SmolLm2) {
 }
 
 TEST(SameAnswers, Gemma3) {
+  if (SkipsRepeat()) return;
   const std::optional<std::string> path = GoldenModelPath(kGemma3);
   if (!path) return;
   SameAnswers same(*path, KvType::kF16);
@@ -260,6 +261,7 @@ TEST(SameAnswers, Gemma3) {
 
 // The newest keys are not in blocks, and only whole blocks are reused.
 TEST(SameAnswers, Gemma3WithInt4) {
+  if (SkipsRepeat()) return;
   const std::optional<std::string> path = GoldenModelPath(kGemma3);
   if (!path) return;
   SameAnswers(*path, KvType::kInt4).CheckStrategies();
