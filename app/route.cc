@@ -62,7 +62,7 @@ class RouteCommand : public Command {
         .ManyValues();
     options
         .Add("--engines", &engines_file_,
-             "File with the URL of a server in each line, and the key that it wants, if any; # "
+             "File with a server's URL and optional API key in each line; # "
              "begins a comment. It is read again when it changes")
         .Type("FILE");
     options.Add("--host", &host_, "Address to listen on").Type("ADDRESS").ShowDefault();
@@ -72,7 +72,7 @@ class RouteCommand : public Command {
         .ShowDefault();
     options
         .Add("--policy", &policy_,
-             "Routing policy: by the estimated time that the request costs, or, for comparison, "
+             "Routing policy: time (cache-aware, by estimated cost), or, for comparison, "
              "hash, longest-prefix, least-busy, two-choices, random or round-robin")
         .Type("NAME")
         .Check(PolicyProblem)
@@ -86,7 +86,7 @@ class RouteCommand : public Command {
         .ShowDefault();
     options
         .Add("--hang-timeout", &hang_timeout_s_,
-             "How long a stream waits for a server that can continue it")
+             "How long a stream waits for failover to another server")
         .Type("SECONDS")
         .Range(1, 86'400)
         .ShowDefault();

@@ -50,7 +50,7 @@ class RunCommand : public Command {
     prompt_option("-p,--prompt", &prompt_, "TEXT", "The prompt");
     options
         .Add("-f,--file", &prompt_files_,
-             "Read the prompt from a file, which further files and a TEXT follow; - is stdin")
+             "Read the prompt from a file (- is stdin); repeatable, and TEXT is appended")
         .Type("FILE")
         .CommandLineOnly()
         .Group("Prompt");

@@ -140,7 +140,8 @@ class ServeCommand : public Command {
         .Type("FILE");
     options
         .Add("--served-model-name", &served_names_,
-             "Name of the model in requests; repeatable (default: the file's name)")
+             "Name of the model in requests; repeatable (default: the repository, folder or file "
+             "name)")
         .Type("NAME");
     options.AddFlag("--strict-model", &strict_model_,
                     "Refuse requests that name another model, instead of ignoring the name");

@@ -71,7 +71,7 @@ class SimCommand : public Command {
  public:
   std::vector<std::string> path() const override { return {"sim"}; }
   std::string description() const override {
-    return "Simulate engines behind a router, to find out how many a load needs";
+    return "Simulate servers behind a router, for capacity planning";
   }
   std::vector<std::string> usual_options() const override {
     return {"--trace", "--engine", "--engine-count", "--kv-tokens", "--policy"};
@@ -118,10 +118,10 @@ class SimCommand : public Command {
     const auto tokens = [&options](const char* name, std::string* value, const char* description) {
       options.Add(name, value, description).Type("LIST").Check(AmountsProblem).ShowDefault();
     };
-    tokens("--kv-tokens", &kv_tokens_, "Tokens whose KV fits the memory of an engine");
-    tokens("--disk-tokens", &disk_tokens_, "The same for the disk of an engine; 0: it has none");
+    tokens("--kv-tokens", &kv_tokens_, "KV capacity of each server's memory, in tokens");
+    tokens("--disk-tokens", &disk_tokens_, "KV capacity of each server's disk, in tokens; 0: none");
     tokens("--store-tokens", &store_tokens_,
-           "The same for all storage nodes together; 0: there are none");
+           "Total KV capacity of the storage nodes, in tokens; 0: none");
     options.Add("--store-nodes", &store_nodes_, "Number of storage nodes")
         .Type("N")
         .Range(1, 10'000)

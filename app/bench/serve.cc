@@ -53,9 +53,9 @@ std::string DescribeLoad(const LoadPlan::Options& plan, const LoadPace& pace, ui
   text += plan.requests.has_value() ? ": " + Counted(*plan.requests, "request") : ": requests";
   if (pace.duration_s > 0.0) text += fmt::format(" for {:g} s", pace.duration_s);
   if (!pace.open) {
-    text += fmt::format(", {} at once", pace.concurrency);
+    text += fmt::format(", concurrency {}", pace.concurrency);
   } else if (plan.rate > 0.0) {
-    text += fmt::format(", {:g} a second", plan.rate);
+    text += fmt::format(", {:g} requests/s", plan.rate);
   } else {
     text += fmt::format(", at the trace's times / {:g}", plan.trace_speed);
   }

@@ -99,7 +99,7 @@ class CommandTree {
     command.Register(options);
     AcceptRetired(*app);
     app->footer(
-        "Every option with a long name can also be set as KVASIR_<OPTION> in the environment or\n"
+        "Most long options can also be set as KVASIR_<OPTION> in the environment or\n"
         "as `option = value` in the configuration file; the command line comes first.");
     // Unknown options are reported by us, with a hint.
     app->allow_extras();

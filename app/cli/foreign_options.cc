@@ -180,7 +180,7 @@ constexpr ForeignOption kForeignOptions[] = {
     Needless("-ngl --gpu-layers --n-gpu-layers",
              "--device gpu puts the whole model on an NVIDIA GPU; the default is the CPU"),
     Needless("--gpu-memory-utilization -cram --cache-ram", "--kv-memory limits the KV cache"),
-    Needless("--swap-space", "with --device gpu, --kv-host-memory keeps KV beside the GPU"),
+    Needless("--swap-space", "with --device gpu, --kv-host-memory offloads KV to host memory"),
     Needless("--slot-save-path", "a server saves KV by itself, where --kv-disk says"),
     Needless("--cache-reuse -sps --slot-prompt-similarity", "the longest known prefix is reused"),
     Needless("-ctxcp --ctx-checkpoints --swa-checkpoints",

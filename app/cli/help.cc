@@ -45,6 +45,13 @@ class HelpFormatter : public CLI::Formatter {
                     make_subcommands(app, mode) + OptionGroups(*app) + "\n" + make_footer(app));
   }
 
+  // The usage says whether a positional argument is required, and its name says what it is.
+  std::string make_option_opts(const CLI::Option* option) const override {
+    if (!option->nonpositional()) return "";
+    if (option->get_positional()) return " " + option->get_type_name();
+    return CLI::Formatter::make_option_opts(option);
+  }
+
  private:
   // The usual options keep their groups in the parser, because settings are checked by group.
   std::string OptionGroups(const CLI::App& app) const {

@@ -34,7 +34,7 @@ void HttpFlags::Register(Options& options, const char* group) {
       options
           .Add("--request-memory", &request_memory,
                "Memory for the requests and replies of all clients; further ones get 429 (default: "
-               "8 times the largest body, at least 256M; 512M for a vision model)")
+               "8 times the largest body, at least 256M; 512M for a router or a vision model)")
           .Type("SIZE")
           .Check(ByteSizeProblem);
   if (*group == '\0') return;

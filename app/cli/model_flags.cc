@@ -349,13 +349,16 @@ void ModelFlags::Register(Options& options) {
       .Type("N")
       .Range(least_context, kMaxContext)
       .Group("KV cache");
-  options.Add("--kv-memory", &kv_memory, "Limit of the KV cache, such as 512M or 2G")
+  options
+      .Add("--kv-memory", &kv_memory,
+           "KV cache size, such as 512M or 2G (default: what the contexts need, at most half of "
+           "the free memory)")
       .Type("SIZE")
       .Check(ByteSizeProblem)
       .Group("KV cache");
   options
       .Add("--kv-type", &kv_type,
-           "KV cache quantization: f16, int8, int4, or both like k=int8,v=int4")
+           "KV cache quantization: f16, int8, int4, or a mix such as k=int8,v=int4")
       .Type("TYPE")
       .Check(KvTypeProblem)
       .ShowDefault()

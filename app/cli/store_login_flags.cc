@@ -36,7 +36,7 @@ void StoreLoginFlags::RegisterPassword(Options& options, const char* group,
       .Group(group);
   options
       .Add("--store-password", &password_,
-           "The password itself; other users of the machine can see a command line")
+           "Store password; it shows in the process list, so prefer a file")
       .Type("TEXT")
       .NotEmpty()
       .Group(group);

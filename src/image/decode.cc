@@ -29,7 +29,7 @@ Status ReadAnyFormat(std::string_view file, Canvas* canvas) {
     return InvalidArgument("is a damaged {} file ({}); save it again", format.name,
                            MessageOf(read));
   }
-  return InvalidArgument("is no PNG, JPEG, WebP or GIF file; convert it to one of these");
+  return InvalidArgument("is not a PNG, JPEG, WebP or GIF file; convert it to one of these");
 }
 
 }  // namespace

@@ -11,7 +11,7 @@
 namespace kvasir {
 
 inline ApiError NoServerAnswers() {
-  return NotAvailable("No server answers at the moment; try again later");
+  return NotAvailable("No healthy server is available; try again later");
 }
 
 // Replies in the form of the request's protocol.

@@ -154,7 +154,7 @@ class ImageRequestsTest(ProgramTest):
     def test_a_damaged_image_is_refused_with_its_place(self):
         cases = [(file[:len(file) // 2], f"damaged {kind} file") for kind in ("PNG", "JPEG", "WebP", "GIF")
                  for file in [saved(noise(), kind)]]
-        cases += [(b"", "is empty"), (saved(noise(), "BMP"), "is no PNG"), ("data:image/png;base64,?!", "base64"),
+        cases += [(b"", "is empty"), (saved(noise(), "BMP"), "is not a PNG"), ("data:image/png;base64,?!", "base64"),
                   (png((20000, 20000), 1, 0, []), "20000 x 20000 pixels"), (blank(1, 70000), "65535 on a side")]
         for file, says in cases:
             self.refused(self.server, [user("a"), user(self.file, file)], says, "messages[1].content[1]")

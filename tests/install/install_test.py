@@ -62,7 +62,7 @@ class BareSystemTest(PackageTest):
         page = subprocess.run(["man", "--warnings", "-M", f"{self.root}/usr/share/man", "kvasir"], capture_output=True,
                               text=True, check=True)
         self.assertEqual(page.stderr, "")
-        self.assertRegex(page.stdout, r"--max-batch N\s+Most sequences .*\(default: 32\)")
+        self.assertRegex(page.stdout, r"--max-batch N\s+Maximum sequences .*\(default: 32\)")
         self.run_inside("dpkg", "--purge", "kvasir")
         self.assertEqual(output_of("find", f"{self.root}/usr", "-name", "*kvasir*"), "")
 
