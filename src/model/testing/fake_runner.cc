@@ -1,8 +1,10 @@
 #include "model/testing/fake_runner.h"
 
 #include <algorithm>
+#include <array>
 #include <bit>
 #include <cstring>
+#include <optional>
 #include <utility>
 
 #include "base/check.h"
@@ -28,13 +30,35 @@ struct Slot {
   uint16_t* k;  // Channel d at k[d * kUnitTokens].
 };
 
-Slot SlotOf(const KvLayout& layout, uint32_t group, std::byte* block, uint32_t position) {
-  const uint32_t slot = position % layout.block_tokens;
-  const size_t unit = size_t{slot / kUnitTokens} * kUnitTokens * kHeadDim;
-  auto* k = reinterpret_cast<uint16_t*>(block + layout.k_offset(group, 0, 0)) + unit;
-  auto* v = reinterpret_cast<uint16_t*>(block + layout.v_offset(group, 0, 0)) + unit;
-  return {v + slot % kUnitTokens * kHeadDim, k + slot % kUnitTokens};
-}
+// The slots of one sequence in one group. It remembers the last block, because looking that up for
+// each token would take most of the tests' time under a sanitizer.
+class SlotCursor {
+ public:
+  SlotCursor(const KvMemory& memory, const BatchSequence& sequence, uint32_t group)
+      : memory_(memory), sequence_(sequence), group_(group) {}
+
+  Slot At(uint32_t position) {
+    if (position < begin_ || position >= end_) {
+      const KvLayout& layout = memory_.layout();
+      const uint32_t index = position / layout.block_tokens;
+      std::byte* const block = memory_.block(group_, sequence_.kv.blocks[group_][index]);
+      first_ = {reinterpret_cast<uint16_t*>(block + layout.v_offset(group_, 0, 0)),
+                reinterpret_cast<uint16_t*>(block + layout.k_offset(group_, 0, 0))};
+      begin_ = index * layout.block_tokens;
+      end_ = begin_ + layout.block_tokens;
+    }
+    const uint32_t slot = position - begin_;
+    const size_t unit = size_t{slot / kUnitTokens} * kUnitTokens * kHeadDim;
+    return {first_.v + unit + slot % kUnitTokens * kHeadDim, first_.k + unit + slot % kUnitTokens};
+  }
+
+ private:
+  const KvMemory& memory_;
+  const BatchSequence& sequence_;
+  uint32_t group_;
+  uint32_t begin_ = 0, end_ = 0;  // The positions of the last block.
+  Slot first_ = {};
+};
 
 void Write(const Slot& slot, uint64_t digest) {
   for (uint32_t d = 0; d < 4; ++d) {
@@ -180,27 +204,27 @@ void FakeModelRunner::Run(const Batch& batch) {
   for (const BatchSequence& sequence : batch.sequences) {
     KV_CHECK(!sequence.tokens.empty());
     CheckImageRows(sequence, config_);
-    const auto slot_at = [&](uint32_t group, uint32_t position) {
-      const BlockId block = sequence.kv.blocks[group][position / kv_layout().block_tokens];
-      return SlotOf(kv_layout(), group, kv_.block(group, block), position);
-    };
+    std::array<std::optional<SlotCursor>, kMaxKvGroups> slots;
+    for (uint32_t group = 0; group < kv_layout().group_count(); ++group) {
+      slots[group].emplace(kv_, sequence, group);
+    }
     uint64_t state = BeginState(sequence);
     for (uint32_t i = 0; i < sequence.tokens.size(); ++i) {
       const uint32_t position = sequence.start + i;
       const TokenId input = InputAt(sequence.images, position, sequence.tokens[i]);
       state = AdvanceState(sequence, i, input, state);
       KV_CHECK_LT(position, config_.context_length);
-      const uint64_t before = position == 0 ? kBeforeFirst : Read(slot_at(0, position - 1));
+      const uint64_t before = position == 0 ? kBeforeFirst : Read(slots[0]->At(position - 1));
       const uint64_t digest = NextDigest(before, input);
       for (uint32_t group = 0; group < kv_layout().group_count(); ++group)
-        Write(slot_at(group, position), digest);
+        Write(slots[group]->At(position), digest);
       ++rows_computed_;
       if (i < sequence.logits_begin) continue;
       uint64_t seen = state;
       for (uint32_t group = 0; group < kv_layout().group_count(); ++group) {
         const uint32_t window = kv_layout().groups[group].window;
         for (uint32_t p = FirstSeen(position, window); p <= position; ++p) {
-          seen = Fold(seen, Read(slot_at(group, p)));
+          seen = Fold(seen, Read(slots[group]->At(p)));
         }
       }
       FillLogits(seen, std::span(logits_).subspan(size_t{logits_row++} * config_.vocab_size,
