@@ -56,7 +56,7 @@ spec:
             - "--listen=[::]:7400"
             - --metrics-port=7401
             - --memory=1G
-            - --disk=/data/kv,45G
+            - --disk=/data/kv,40G
             - --store-password-file=/secret/store-password
           ports:
             - {name: resp, containerPort: 7400}

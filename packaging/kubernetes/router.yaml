@@ -13,7 +13,8 @@ kind: Deployment
 metadata:
   name: kvasir-router
 spec:
-  replicas: 2
+  # Each router counts the limits of API keys by itself, so two would double them.
+  replicas: 1
   selector:
     matchLabels: {app: kvasir-router}
   template:

@@ -48,6 +48,7 @@ spec:
             - --metrics-port=8081
             - --api-key-file=/secret/api-key
             - --store-password-file=/secret/store-password
+            - --store-key=/secret/store-key
             - --threads=2
             - --kv-memory=1G
             - --kv-disk=off
@@ -78,6 +79,8 @@ spec:
             timeoutSeconds: 5
           resources:
             requests: {cpu: "2", memory: 3Gi}
+            # Without a limit, the server plans with the memory of the whole machine.
+            limits: {memory: 3Gi}
           volumeMounts:
             - {name: cache, mountPath: /cache}
             - {name: secret, mountPath: /secret, readOnly: true}

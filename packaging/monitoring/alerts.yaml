@@ -17,9 +17,12 @@ groups:
         expr: >-
           sum by (job) (rate(kvasir_route_replies_total{status=~"5..", route=~"/v1/.*"}[5m]))
           / sum by (job) (rate(kvasir_route_replies_total{route=~"/v1/.*"}[5m])) > 0.05
+          or
+          sum by (job) (rate(kvasir_api_replies_total{status=~"5..", route=~"/v1/.*"}[5m]))
+          / sum by (job) (rate(kvasir_api_replies_total{route=~"/v1/.*"}[5m])) > 0.05
         for: 5m
         labels: {severity: critical}
-        annotations: {summary: "More than 5 % of the requests fail. The router's log names their servers."}
+        annotations: {summary: "More than 5 % of the requests fail. The log says why."}
       - alert: KvasirQueueFull
         expr: rate(kvasir_engine_requests_refused_total[5m]) > 0
         for: 10m
@@ -35,6 +38,10 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} often preempts sequences. Give it more --kv-memory."}
+      - alert: KvasirModelRestarts
+        expr: increase(kvasir_model_starts_total[30m]) > 10
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} keeps reloading {{ $labels.model }}. Its log says whether it crashes or is swapped out."}
       - alert: KvasirStoreDown
         expr: kvasir_store_up == 0
         for: 5m

@@ -26,6 +26,7 @@ SERIES = {
                              ('kvasir_api_first_token_seconds_bucket{le="60"}', "0+8x60", "0+10x60"),
                              ('kvasir_api_first_token_seconds_bucket{le="+Inf"}', "0+10x60", "0+10x60")],
     "KvasirKvMemoryShort": [("kvasir_engine_preemptions_total", "0+10x60", "0+1x60")],
+    "KvasirModelRestarts": [('kvasir_model_starts_total{model="a"}', "0+1x60", "20x60")],
     "KvasirStoreDown": [('kvasir_store_up{store="remote"}', "0x60", "1x60")],
     "KvasirClearWaits": [("kvasir_store_pending_clears", "1x60", "0x60")],
     "KvasirNodeDiskFails": [("kvasir_node_disk_up", "0x60", "1x60")],
@@ -51,21 +52,24 @@ class MonitoringTest(FleetTest):
 
     def test_each_alert_fires_in_trouble_and_only_then(self):
         self.assertEqual(re.findall(r"alert: (\w+)", packaged("monitoring", "alerts.yaml")), list(SERIES))
+        alone = [(series.replace("_route_", "_api_"), *values) for series, *values in SERIES["KvasirRequestsFail"]]
         tests = [{"interval": "1m", "input_series": [{"series": row[0], "values": row[case]} for row in rows],
                   "promql_expr_test": [{"expr": 'count by (alertname) (ALERTS{alertstate="firing"})', "eval_time": "1h",
                                         "exp_samples": [{"labels": f'{{alertname="{alert}"}}', "value": 1}] * (case == 1)}]}
-                 for alert, rows in SERIES.items() for case in (1, 2)]
+                 for alert, rows in [*SERIES.items(), ("KvasirRequestsFail", alone)] for case in (1, 2)]
         code, output = self.promtool("test", "rules", self.write("tests.yaml", {"rule_files": [ALERTS], "tests": tests}))
         self.assertEqual(code, 0, output)
 
     def test_every_query_has_data_from_a_fleet(self):
-        ports = [free_port() for _ in range(4)]
+        ports = [free_port() for _ in range(5)]
         certificate, private_key = make_certificate(self.folder, "localhost")
         node = self.enterContext(Store("--metrics-port", str(ports[0]), "--disk", f"{self.folder}/node", "--tls-cert", certificate,
                                        "--tls-key", private_key))
-        servers = [self.server("--kv-remote", f"node://localhost:{node.port}", "--store-ca", certificate, "--metrics-port", port)
+        servers = [self.server("--kv-remote", f"node://localhost:{node.port}", "--store-ca", certificate, "--metrics-port", port,
+                               "--api-key", "alice")
                    for port in ports[1:3]]
         router = self.router(*(server.url for server in servers), "--api-key", "alice", "--metrics-port", ports[3])
+        parent = self.server(self.models["blue"], "--api-key", "alice", "--metrics-port", ports[4])
         address = f"127.0.0.1:{free_port()}"
         config = self.write("prometheus.yaml", {
             "global": {"scrape_interval": "250ms"}, "rule_files": [ALERTS],
@@ -83,17 +87,22 @@ class MonitoringTest(FleetTest):
             except OSError:  # Prometheus is still starting.
                 return False
 
-        def ask(query):
-            router.post("/v1/chat/completions", {"messages": [{"role": "user", "content": story("m")}]}, key("alice"))
+        def ask(query, door=router):
+            door.post("/v1/chat/completions", {"messages": [{"role": "user", "content": story("m")}]}, key("alice"))
             return has_data(query)
 
-        wait_until(lambda: has_data("sum(up) == 4"), "all four targets")
+        wait_until(lambda: has_data("sum(up) == 5"), "all five targets")
         queries = [target["expr"] for panel in json.loads(packaged("monitoring", "dashboard.json"))["panels"]
                    for target in panel["targets"]]
         others = re.findall(r"kvasir_\w+", packaged("monitoring", "alerts.yaml") + packaged("kubernetes", "autoscaler.yaml"))
         self.assertGreater(min(len(queries), len(others)), 10)
         for query in queries + others:
             wait_until(lambda query=query: has_data(query) or ask(query), query)
+        for door, port in ((servers[0], ports[1]), (parent, ports[4])):  # Each as if it were alone.
+            for query in filter(re.compile(r"replies_total|key_\w+_tokens").search, queries):
+                own = re.sub(r"(kvasir_\w+)(?:{(.*?)})?", rf'\1{{instance="localhost:{port}",\2}}', query)
+                wait_until(lambda own=own, door=door: ask(own, door), own)
+        self.assertTrue(has_data('kvasir_api_first_token_seconds_bucket{le=~"1800(.0)?"}'))
         for port in ports:  # Code 3 is for advice on names, such as the colons that vLLM's have.
             code, output = self.promtool("check", "metrics", text=scrape(port))
             self.assertIn(code, (0, 3), output)

@@ -24,7 +24,7 @@ from dns_harness import GATEWAY, NameServer, in_private_network  # noqa: E402
 from route_harness import ANSWERS, FleetTest, story  # noqa: E402
 
 KEY = "the-key"
-SECRET = {"api-key": KEY, "store-password": "secret"}
+SECRET = {"api-key": KEY, "store-password": "secret", "store-key": "5e" * 32}
 
 
 def in_url(host):
