@@ -27,6 +27,7 @@
 #include "cli/router_drain.h"
 #include "cli/signals.h"
 #include "cli/text_input.h"
+#include "cli/tls_flags.h"
 #include "cluster/engine_list.h"
 #include "http/server.h"
 #include "io/dns_watch.h"
@@ -106,6 +107,8 @@ class RouteCommand : public Command {
     metrics_port_.Register(options);
     options.AddFlag("--log-json", &log_json_, "Write the log as JSON");
     keys_.Register(options, "Keys");
+    tls_.Register(options, "HTTPS");
+    tls_.RegisterServerCa(options, "HTTPS");
     etcd_.Register(options, "Servers found through etcd");
   }
 
@@ -129,6 +132,7 @@ class RouteCommand : public Command {
     const SteadyClock clock;
     RouteDoor door(options, clock);
     KV_ASSIGN_OR_RETURN(HttpServer::Options http, HttpOptions());
+    KV_RETURN_IF_ERROR(tls_.Apply(files, http));
     http.error_body = FormatRejection;
     http.on_rejection = [&door](const HttpRejection& rejection) { door.NoteRejection(rejection); };
     KV_ASSIGN_OR_RETURN(const std::unique_ptr<HttpServer> server,
@@ -142,8 +146,8 @@ class RouteCommand : public Command {
     const size_t count = engines.size();
     door.SetEngines(std::move(engines));
     server->Start();
-    Announce(fmt::format("kvasir {}: routing on http://{} to {} (policy {})", KVASIR_VERSION,
-                         server->address(), Counted(count, "server"), policy_));
+    Announce(fmt::format("kvasir {}: routing on {} to {} (policy {})", KVASIR_VERSION,
+                         server->url(), Counted(count, "server"), policy_));
     std::error_code ignored;
     while (!SignalWithin(kRouteTurn)) {
       door.OnTime();
@@ -298,6 +302,7 @@ class RouteCommand : public Command {
   std::optional<std::string> engines_file_;
   std::filesystem::file_time_type engines_changed_;
   HttpFlags http_;
+  TlsFlags tls_;
   MetricsPort metrics_port_;
   bool log_json_ = false;
   KeyFlags keys_;

@@ -12,7 +12,6 @@
 #include <memory>
 #include <mutex>
 #include <optional>
-#include <random>
 #include <span>
 #include <string>
 #include <thread>
@@ -22,6 +21,7 @@
 #include "api/cache/next_turns.h"
 #include "api/routes.h"
 #include "api/service.h"
+#include "api/stored/shelf_link.h"
 #include "base/byte_size.h"
 #include "base/clock.h"
 #include "base/counted.h"
@@ -41,6 +41,7 @@
 #include "cli/signals.h"
 #include "cli/store_flags.h"
 #include "cli/thinking_flags.h"
+#include "cli/tls_flags.h"
 #include "cluster/announcement.h"
 #include "cluster/engine_list.h"
 #include "engine/engine.h"
@@ -98,9 +99,10 @@ void Flush(HttpServer& server) {
 }
 
 // Ends the engine and saves what is left. A signal, or a disk that hangs, ends the process at once.
-void CloseStores(Serving& serving) {
+void CloseStores(Serving& serving, ResponseShelf& responses) {
   std::atomic<bool> closed{false};
   std::thread closer([&] {
+    responses.Close();
     serving.next_turns.reset();
     serving.engine.reset();
     serving.stores.Close();
@@ -238,6 +240,31 @@ class ServeCommand : public Command {
     return copy->PrepareStores();
   }
 
+  StatusOr<std::shared_ptr<ResponseShelf>> OpenResponses(bool for_parent) {
+    if (link_.has_value() && !link_->responses.empty())
+      return std::make_shared<ResponseShelf>(LinkToShelf(link_->responses));
+    KV_ASSIGN_OR_RETURN(RecordStore::Options records, stores_.RecordOptions());
+    records.reports_old_blocks = for_parent;
+    return std::make_shared<ResponseShelf>(std::make_unique<RecordStore>(std::move(records)));
+  }
+
+  // The parent keeps the responses of all models whose settings name no other store.
+  StatusOr<SharedShelf> ShareResponses(FileWatch& files, ApiService::Options* api,
+                                       std::vector<ParentLink>* models) {
+    BlockSignals();
+    KV_ASSIGN_OR_RETURN(api->responses, OpenResponses(/*for_parent=*/true));
+    stores_.login.WatchClient(files);
+    stores_.etcd.Watch(files);
+    KV_ASSIGN_OR_RETURN(SharedShelf shelf, ShareShelf(*api->responses));
+    for (ParentLink& model : *models) {
+      KV_ASSIGN_OR_RETURN(const std::unique_ptr<ServeCommand> own,
+                          ForModel(arguments_, model.typed));
+      if (own->stores_.SharesRecordsWith(stores_)) model.responses = shelf.link;
+      api->models_keep_responses |= model.responses.empty();
+    }
+    return shelf;
+  }
+
   StatusOr<int> RunParent() {
     FileWatch files;
     if (!served_names_.empty() && !more_models_.empty()) {
@@ -253,10 +280,11 @@ class ServeCommand : public Command {
           "server's URL");
     }
     KV_RETURN_IF_ERROR(CheckSharedSettings());
-    KV_ASSIGN_OR_RETURN(const ApiService::Options api, ApiOptions());
+    KV_ASSIGN_OR_RETURN(ApiService::Options api, ApiOptions());
     KV_ASSIGN_OR_RETURN(HttpServer::Options http, HttpOptions(api.max_text_bytes));
     if (!http_.request_memory.has_value())
       http.memory_bytes = std::max(http.memory_bytes, kRequestMemoryWithImagesBytes);
+    KV_RETURN_IF_ERROR(tls_.Apply(files, http));
     std::vector<ParentLink> models;
     if (!flags_.path.empty()) more_models_.insert(more_models_.begin(), flags_.path);
     for (const std::string& typed : more_models_) {
@@ -276,6 +304,7 @@ class ServeCommand : public Command {
       kept.arguments = arguments_;
       if (!own->served_names_.empty()) kept.names = own->served_names_;
     }
+    KV_ASSIGN_OR_RETURN(const SharedShelf shelf, ShareResponses(files, &api, &models));
     KV_RETURN_IF_ERROR(parent_.Run({std::move(http), keys_, metrics_port_, !no_page_,
                                     flags_.device == "gpu", drain_timeout_s_},
                                    std::move(models), files));
@@ -295,6 +324,8 @@ class ServeCommand : public Command {
       KV_ASSIGN_OR_RETURN(own_host, stores_.etcd.AdvertisedHost(host_, "--host"));
     }
     BlockSignals();
+    if (!link_.has_value()) KV_RETURN_IF_ERROR(tls_.Apply(files, http));
+    KV_ASSIGN_OR_RETURN(api.responses, OpenResponses(/*for_parent=*/false));
     ApiService service(std::move(api));
     http.error_body = FormatRejection;
     http.on_rejection = [&service](const HttpRejection& rejection) {
@@ -329,7 +360,7 @@ class ServeCommand : public Command {
     SayReady(serving, *server);
     std::unique_ptr<Announcement> announcement;
     if (!own_host.empty()) {
-      const std::string url = fmt::format("http://{}:{}", own_host, server->port());
+      const std::string url = fmt::format("{}://{}:{}", server->scheme(), own_host, server->port());
       announcement = std::make_unique<Announcement>(etcd, EngineKey(url), "");
       Announce(fmt::format("routers that use the same etcd find this server as {}", url));
     }
@@ -338,7 +369,7 @@ class ServeCommand : public Command {
     server->Stop();
     metrics.reset();
     if (link_.has_value()) SavePins(cache);
-    CloseStores(serving);
+    CloseStores(serving, service.responses());
     return kExitOk;
   }
 
@@ -371,6 +402,7 @@ class ServeCommand : public Command {
         .Group(group);
     keys_.Register(options, group);
     http_.Register(options, group);
+    tls_.Register(options, group);
     metrics_port_.Register(options).Group(group);
     options
         .Add("--etcd", &stores_.etcd.url,
@@ -430,8 +462,7 @@ class ServeCommand : public Command {
     options.kv_show_text = kv_show_text_;
     options.log = LogRecord;
     options.wall_clock = [] { return std::time(nullptr); };
-    std::random_device random;
-    options.random_seed = (uint64_t{random()} << 32) | random();
+    options.warn = LogLine;
     return options;
   }
 
@@ -486,8 +517,8 @@ class ServeCommand : public Command {
     needs.on_loading = [&] {
       if (link_.has_value()) return;  // Scripts take the address in this line for the server's.
       std::call_once(said, Announce,
-                     fmt::format("kvasir {}: listening on http://{}, loading {}", kVersion,
-                                 server.address(), flags_.shown()));
+                     fmt::format("kvasir {}: listening on {}, loading {}", kVersion, server.url(),
+                                 flags_.shown()));
     };
     KV_ASSIGN_OR_RETURN(serving->opened, OpenModel(flags_, needs));
     needs.on_loading();  // Weights from --cache-weights are not read.
@@ -571,8 +602,8 @@ class ServeCommand : public Command {
     if (link_.has_value())
       return link_->SayReady(model.kv_bytes() + (model.draft() ? model.draft()->kv_bytes() : 0));
     Announce(fmt::format(
-        "kvasir: ready on http://{} (context {}, KV memory {} of {}, {} bytes a token, {}; {})",
-        server.address(), Counted(model.context_tokens(), "token"), ShownBytes(model.kv_bytes()),
+        "kvasir: ready on {} (context {}, KV memory {} of {}, {} bytes a token, {}; {})",
+        server.url(), Counted(model.context_tokens(), "token"), ShownBytes(model.kv_bytes()),
         KvTypesName(model.kv().layout().types), model.kv().layout().bytes_per_token(),
         flags_.kv_strategy,
         model.gpu() != nullptr ? model.gpu()->name()
@@ -588,17 +619,18 @@ class ServeCommand : public Command {
     const bool chat = serving.served->chat_template.has_value();
     if (IsLogJson()) return;
     // Browsers refuse the addresses that stand for all, and a container often lacks IPv6.
-    const std::string address = host_ == "::" || host_ == "0.0.0.0"
-                                    ? fmt::format("127.0.0.1:{}", server.port())
-                                    : server.address();
-    Write(stdout,
-          fmt::format(
-              "try it:\n  curl http://{}/v1/{} -H 'Content-Type: application/json'{} -d '{}'\n",
-              address, chat ? "chat/completions" : "completions",
-              keys_.given() ? " -H \"Authorization: Bearer $KEY\"" : "",
-              chat ? R"({"messages": [{"role": "user", "content": "Why is the sky blue?"}]})"
-                   : R"({"prompt": "Once upon a time", "max_tokens": 50})"));
-    if (!no_page_) PrintOut("or open http://{} in a browser\n", address);
+    const std::string address =
+        host_ == "::" || host_ == "0.0.0.0"
+            ? fmt::format("{}://127.0.0.1:{}", server.scheme(), server.port())
+            : server.url();
+    Write(
+        stdout,
+        fmt::format("try it:\n  curl {}/v1/{} -H 'Content-Type: application/json'{} -d '{}'\n",
+                    address, chat ? "chat/completions" : "completions",
+                    keys_.given() ? " -H \"Authorization: Bearer $KEY\"" : "",
+                    chat ? R"({"messages": [{"role": "user", "content": "Why is the sky blue?"}]})"
+                         : R"({"prompt": "Once upon a time", "max_tokens": 50})"));
+    if (!no_page_) PrintOut("or open {} in a browser\n", address);
     std::fflush(stdout);
   }
 
@@ -649,6 +681,7 @@ class ServeCommand : public Command {
   uint32_t port_ = 8080;
   KeyFlags keys_;
   HttpFlags http_;
+  TlsFlags tls_;
   MetricsPort metrics_port_;
   uint64_t request_bytes_ = 0;  // The most that requests take, in the budget and in handlers.
   bool no_page_ = false;

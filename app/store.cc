@@ -226,6 +226,11 @@ class StoreCommand : public Command {
                              memory_, ShownBytes(kLeastMemory), ShownBytes(all));
     }
     options.evict_by_uses = eviction_ == "lfu";
+    options.records.max_bytes = RecordQuotaBeside(options.memory_bytes);
+    if (disk_.has_value()) {
+      KV_ASSIGN_OR_RETURN(const DiskStore::Options disk, ParseDirectory("--disk", *disk_));
+      options.records = {disk.directory, RecordQuotaBeside(disk.max_bytes)};
+    }
     KV_ASSIGN_OR_RETURN(options.door, login_.Door());
     options.door.max_connections = max_connections_;
     return options;

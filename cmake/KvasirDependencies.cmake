@@ -7,6 +7,7 @@ find_package(CURL REQUIRED)
 pkg_check_modules(PCRE2 REQUIRED IMPORTED_TARGET libpcre2-8)
 pkg_check_modules(UTF8PROC REQUIRED IMPORTED_TARGET libutf8proc)
 pkg_check_modules(XXHASH REQUIRED IMPORTED_TARGET libxxhash)
+pkg_check_modules(SQLITE REQUIRED IMPORTED_TARGET sqlite3>=3.35)
 pkg_check_modules(IMAGES REQUIRED IMPORTED_TARGET libpng libjpeg libwebpdemux libwebp)
 find_library(GIF_LIBRARY gif REQUIRED)
 # pkg-config would need up to half a minute for gRPC's dependencies on Abseil.

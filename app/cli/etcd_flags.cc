@@ -5,7 +5,7 @@
 
 #include "cli/output.h"
 #include "io/text_file.h"
-#include "store/redis/tls_context.h"
+#include "io/tls_context.h"
 
 namespace kvasir {
 namespace {

@@ -1,27 +1,22 @@
 #include "cli/file_watch.h"
 
-#include <signal.h>
 #include <sys/stat.h>
 
 #include <ctime>
 #include <utility>
 
 #include "cli/output.h"
+#include "cli/signals.h"
 
 namespace kvasir {
 namespace {
-
-std::atomic<bool> got_sighup{false};
 
 int64_t NanosecondsOf(const timespec& time) { return time.tv_sec * 1'000'000'000 + time.tv_nsec; }
 
 }  // namespace
 
 FileWatch::FileWatch() {
-  struct sigaction action = {};
-  action.sa_handler = [](int) { got_sighup.store(true); };
-  action.sa_flags = SA_RESTART;
-  ::sigaction(SIGHUP, &action, nullptr);
+  CatchHangUps();
   timespec now = {};
   ::clock_gettime(CLOCK_REALTIME_COARSE, &now);
   started_ns_ = NanosecondsOf(now);
@@ -54,7 +49,7 @@ void FileWatch::Add(std::string what, std::vector<std::string> paths,
 }
 
 bool FileWatch::Poll() {
-  const bool all = got_sighup.exchange(false);
+  const bool all = TakeReloadSignal();
   uint32_t failing_count = 0;
   for (Content& content : contents_) {
     const Stamp stamp = StampOf(content.paths);

@@ -22,7 +22,7 @@ class FileWatch {
  public:
   static constexpr std::chrono::milliseconds kTurn{250};  // Between two polls.
 
-  // From now on, SIGHUP does not end the process. REQUIRES: the files are first read after this.
+  // Calls CatchHangUps (cli/signals.h). REQUIRES: the files are first read after this.
   FileWatch();
 
   // `reload` reads the files, and changes nothing if it fails. `what` names their content in the log.

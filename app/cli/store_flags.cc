@@ -1,8 +1,11 @@
 #include "cli/store_flags.h"
 
+#include <unistd.h>
+
 #include <algorithm>
 #include <cstdlib>
 #include <future>
+#include <map>
 #include <set>
 #include <utility>
 
@@ -15,6 +18,7 @@
 #include "cluster/membership.h"
 #include "io/home_path.h"
 #include "store/memory_store.h"
+#include "store/records/old_blocks.h"
 #include "store/redis/redis_connection.h"
 #include "store/remote_store.h"
 #include "store/spread_store.h"
@@ -196,9 +200,19 @@ void StoreFlags::Register(Options& options) {
   etcd.RegisterTls(options, group);
 }
 
+// Only once, because the files may be pipes.
+Status StoreFlags::ReadSecrets() {
+  if (has_secrets_) return OkStatus();
+  KV_ASSIGN_OR_RETURN(key_, ReadStoreKey(key_file));
+  // Without stores on other machines, this still refuses a wrong --rdma.
+  KV_ASSIGN_OR_RETURN(access_, login.Access(remote.value_or("")));
+  has_secrets_ = true;
+  return OkStatus();
+}
+
 Status StoreFlags::Prepare(const std::string& device, KvStrategy strategy) {
   KV_RETURN_IF_ERROR(CheckHostMemory(device));
-  KV_ASSIGN_OR_RETURN(key_, ReadStoreKey(key_file));
+  KV_RETURN_IF_ERROR(ReadSecrets());
   const auto given = [](const std::string& text) { return text != "auto" && text != "off"; };
   const char* const wanted = remote.has_value()   ? "--kv-remote"
                              : given(disk)        ? "--kv-disk"
@@ -214,12 +228,83 @@ Status StoreFlags::Prepare(const std::string& device, KvStrategy strategy) {
     KV_ASSIGN_OR_RETURN(const DiskStore::Options options, ParseDirectory("--kv-disk", disk));
     KV_RETURN_IF_ERROR(WithPrefix(DiskStore::MakeDirectory(options), "--kv-disk"));
   }
-  // Without stores on other machines, this still refuses a wrong --rdma.
-  KV_ASSIGN_OR_RETURN(access_, login.Access(remote.value_or("")));
   if (!remote.has_value()) return OkStatus();
-  if (!remote->starts_with("etcd") && !WithoutDnsPrefix(*remote).has_value()) return CheckUrls();
-  KV_ASSIGN_OR_RETURN(map_source_, OpenMapSource());
+  if (!discovers_stores()) return CheckUrls();
+  KV_ASSIGN_OR_RETURN(const OpenMap open, MapOpener(LogLine));
+  StatusOr<std::unique_ptr<MapSource>> source = open();
+  if (!source.ok()) return WithPrefix(source.status(), "--kv-remote");
+  map_source_ = *std::move(source);
   return OkStatus();
+}
+
+bool StoreFlags::discovers_stores() const {
+  return remote->starts_with("etcd") || WithoutDnsPrefix(*remote).has_value();
+}
+
+StoreMap StoreFlags::FixedMap() const {
+  StoreMap map;
+  map.copies = copies.value_or(map.copies);
+  // The check of the option has seen that the name is known.
+  if (placement.has_value()) map.partitioner = *PartitionerFromName(*placement);
+  for (const std::string& url : SplitUrls(*remote)) map.nodes.push_back({WithoutLogin(url)});
+  std::sort(map.nodes.begin(), map.nodes.end());
+  return map;
+}
+
+StatusOr<RecordStore::Options> StoreFlags::RecordOptions() {
+  KV_RETURN_IF_ERROR(ReadSecrets());
+  RecordStore::Options options;
+  options.log = LogLine;
+  options.key = key_;
+  if (remote.has_value()) {
+    KV_ASSIGN_OR_RETURN(options.remote, RemoteRecordOptions());
+  }
+  if (disk == "off") return options;
+  DiskStore::Options folder;
+  if (disk == "auto") {
+    folder.directory = DefaultDirectory();
+    // The store of KV logs this.
+    if (!DiskStore::MakeDirectory(folder).ok() || ::access(folder.directory.c_str(), W_OK) != 0)
+      return options;
+  } else {
+    KV_ASSIGN_OR_RETURN(folder, ParseDirectory("--kv-disk", disk));
+  }
+  options.local = {folder.directory, RecordQuotaBeside(folder.max_bytes)};
+  return options;
+}
+
+bool StoreFlags::SharesRecordsWith(const StoreFlags& other) const {
+  return disk.substr(0, disk.rfind(',')) == other.disk.substr(0, other.disk.rfind(',')) &&
+         remote == other.remote && key_file == other.key_file;
+}
+
+StatusOr<RemoteRecords::Options> StoreFlags::RemoteRecordOptions() const {
+  RemoteRecords::Options options;
+  options.access = access_;
+  options.access.rdma = nullptr;
+  std::map<std::string, std::string> urls;
+  for (const std::string& url : SplitUrls(*remote)) urls[WithoutLogin(url)] = url;
+  for (const auto& [address, url] : urls)
+    options.name += (options.name.empty() ? "" : ",") + address;
+  if (!discovers_stores()) {
+    options.map = [map = FixedMap()] { return map; };
+    options.url_of = [urls](const std::string& address) { return urls.at(address); };
+    return options;
+  }
+  // Opened at its first use, and silent, because the stores of KV log the same changes.
+  KV_ASSIGN_OR_RETURN(const OpenMap open, MapOpener([](std::string_view) {}));
+  const auto source = std::make_shared<std::unique_ptr<MapSource>>();
+  options.map = [open, source, map = StoreMap()]() mutable {
+    const TimeUs wait_us = *source == nullptr ? 2'000'000 : 0;
+    if (*source == nullptr) *source = open().value_or(nullptr);
+    if (*source != nullptr)
+      map = (*source)->WaitForMap(map.epoch, SteadyClock().Now() + wait_us).value_or(map);
+    return map;
+  };
+  options.url_of = [source](const std::string& address) {
+    return (*source)->UrlOf(WithoutLogin(address));
+  };
+  return options;
 }
 
 Status StoreFlags::CheckSizes(const KvLayout& layout) const {
@@ -309,6 +394,7 @@ Status StoreFlags::OpenDisk(const BlockCodec& codec, bool evict_by_uses,
     opened->stores.push_back(*std::move(store));
     opened->places += (opened->places.empty() ? "" : ", ") + directory;
     opened->directory = directory;
+    OldBlocksUntil(directory);  // Before this release adds blocks.
     return OkStatus();
   }
   if (wanted) return WithPrefix(store.status(), "--kv-disk");
@@ -316,22 +402,19 @@ Status StoreFlags::OpenDisk(const BlockCodec& codec, bool evict_by_uses,
   return OkStatus();
 }
 
-StatusOr<std::unique_ptr<MapSource>> StoreFlags::OpenMapSource() const {
+StatusOr<StoreFlags::OpenMap> StoreFlags::MapOpener(
+    const std::function<void(std::string_view)>& log) const {
   Membership::Options options;
   if (placement.has_value()) options.wishes.partitioner = PartitionerFromName(*placement);
   options.wishes.copies = copies;
   if (WithoutDnsPrefix(*remote).has_value()) {
-    StatusOr<std::unique_ptr<MapSource>> members =
-        DnsMembers::Open(*remote, options.wishes, LogLine);
-    if (!members.ok()) return WithPrefix(members.status(), "--kv-remote");
-    return members;
+    return OpenMap(
+        [url = *remote, options, log] { return DnsMembers::Open(url, options.wishes, log); });
   }
   KV_ASSIGN_OR_RETURN(options.etcd, etcd.Access(*remote, "--kv-remote"));
-  options.log = LogLine;
+  options.log = log;
   options.may_be_down = true;
-  StatusOr<std::unique_ptr<Membership>> membership = Membership::Open(std::move(options));
-  if (!membership.ok()) return WithPrefix(membership.status(), "--kv-remote");
-  return std::unique_ptr<MapSource>(*std::move(membership));
+  return OpenMap([options] { return Membership::Open(options); });
 }
 
 // Finds the stores through etcd or DNS, and follows them as they come and go.
@@ -377,19 +460,13 @@ Status StoreFlags::OpenRemote(const BlockCodec& codec, OpenedStores* opened) con
     opened->places += (opened->places.empty() ? "" : ", ") + name;
     members.push_back({name, std::move(store)});
   }
-  StoreMap map;
-  map.copies = copies.value_or(map.copies);
   if (members.size() == 1) {
     opened->stores.push_back(std::move(members[0].store));
     return OkStatus();
   }
-  // The check of the option has seen that the name is known.
-  if (placement.has_value()) map.partitioner = *PartitionerFromName(*placement);
-  for (const SpreadStore::Member& member : members) map.nodes.push_back({member.address});
-  std::sort(map.nodes.begin(), map.nodes.end());
   opened->stores.push_back(
-      std::make_unique<SpreadStore>(SpreadStore::Options{replication == kMultiPrimary},
-                                    std::move(map), std::move(members), *opened->clock));
+      std::make_unique<SpreadStore>(SpreadStore::Options{replication == kMultiPrimary}, FixedMap(),
+                                    std::move(members), *opened->clock));
   return OkStatus();
 }
 

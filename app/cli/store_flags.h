@@ -2,6 +2,7 @@
 #ifndef KVASIR_APP_CLI_STORE_FLAGS_H_
 #define KVASIR_APP_CLI_STORE_FLAGS_H_
 
+#include <functional>
 #include <memory>
 #include <optional>
 #include <string>
@@ -20,6 +21,7 @@
 #include "store/block_codec.h"
 #include "store/block_store.h"
 #include "store/disk/disk_store.h"
+#include "store/records/record_store.h"
 
 namespace kvasir {
 
@@ -73,8 +75,19 @@ struct StoreFlags {
   // directory is wrong, or if a store on another machine refuses this process and none accepts it.
   // REQUIRES: Prepare and CheckSizes have succeeded. Called once.
   StatusOr<OpenedStores> Open(const KvCache& kv, gpu::Device* gpu, bool evict_by_uses);
+  // Where stored responses are kept. Needs no Prepare, and does not use the network.
+  // REQUIRES: signals are blocked.
+  StatusOr<RecordStore::Options> RecordOptions();
+  // Whether stored responses would be in the same places, under the same key.
+  bool SharesRecordsWith(const StoreFlags& other) const;
 
  private:
+  using OpenMap = std::function<StatusOr<std::unique_ptr<MapSource>>()>;
+
+  Status ReadSecrets();
+  bool discovers_stores() const;
+  StoreMap FixedMap() const;
+  StatusOr<RemoteRecords::Options> RemoteRecordOptions() const;
   Status CheckHostMemory(const std::string& device) const;
   Status CheckUrls() const;
   Status OpenHostMemory(const KvLayout& layout, const AllocateMemory& allocate, bool evict_by_uses,
@@ -82,9 +95,10 @@ struct StoreFlags {
   Status OpenDisk(const BlockCodec& codec, bool evict_by_uses, OpenedStores* opened) const;
   RemoteStoreOptions RemoteOptions(const OpenedStores& opened) const;
   Status OpenRemote(const BlockCodec& codec, OpenedStores* opened) const;
-  StatusOr<std::unique_ptr<MapSource>> OpenMapSource() const;
+  StatusOr<OpenMap> MapOpener(const std::function<void(std::string_view)>& log) const;
   void OpenCluster(const BlockCodec& codec, OpenedStores* opened);
 
+  bool has_secrets_ = false;
   std::optional<BlockCodec::Key> key_;
   StoreAccess access_;
   std::unique_ptr<MapSource> map_source_;  // From Prepare to Open, if etcd or DNS names the stores.

@@ -7,9 +7,9 @@
 
 #include "cli/output.h"
 #include "io/text_file.h"
+#include "io/tls_context.h"
 #include "store/node/node_protocol.h"
 #include "store/redis/rdma.h"
-#include "store/redis/tls_context.h"
 
 namespace kvasir {
 namespace {

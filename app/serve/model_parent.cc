@@ -91,12 +91,11 @@ void SayOffered(const RouteDoor::Options& options, const HttpServer& server) {
   std::string names;
   for (const OfferedModel& model : options.host.models)
     names += (names.empty() ? "" : ", ") + model.names.front();
-  Announce(fmt::format("kvasir {}: listening on http://{}, offering {}", KVASIR_VERSION,
-                       server.address(), names));
+  Announce(
+      fmt::format("kvasir {}: listening on {}, offering {}", KVASIR_VERSION, server.url(), names));
   Announce(fmt::format(
-      "kvasir: ready on http://{} ({} in {} of memory; each loads when a request names it)",
-      server.address(), Counted(options.host.models.size(), "model"),
-      ShownBytes(options.host.memory_bytes)));
+      "kvasir: ready on {} ({} in {} of memory; each loads when a request names it)", server.url(),
+      Counted(options.host.models.size(), "model"), ShownBytes(options.host.memory_bytes)));
 }
 
 }  // namespace

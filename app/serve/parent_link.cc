@@ -27,13 +27,14 @@ void SendToParent(const std::string& message) {
 }  // namespace
 
 std::string ParentLink::Text() const {
-  return DumpJson(Json::array({arguments, typed, model, names, port, pass, memory_bytes, sharers}));
+  return DumpJson(
+      Json::array({arguments, typed, model, names, port, pass, memory_bytes, sharers, responses}));
 }
 
 std::optional<ParentLink> ParentLink::OfThisProcess() {
   const char* const text = std::getenv(kParentVariable);
   const Json json = text == nullptr ? Json() : ReadJson(text);
-  if (!json.is_array() || json.size() != 8) return std::nullopt;
+  if (!json.is_array() || json.size() != 9) return std::nullopt;
   ::unsetenv(kParentVariable);
   ::setenv("HF_HUB_OFFLINE", "1", /*replace=*/1);
   ::prctl(PR_SET_NAME, "kvasir");
@@ -41,7 +42,8 @@ std::optional<ParentLink> ParentLink::OfThisProcess() {
   pollfd parent = {kParentSocket, 0, 0};
   if (::poll(&parent, 1, 0) != 0) ::_exit(1);  // It has ended before that line.
   ::signal(SIGTTOU, SIG_IGN);                  // This process is not in the terminal's group.
-  return ParentLink{json[0], json[1], json[2], json[3], json[4], json[5], json[6], json[7]};
+  return ParentLink{json[0], json[1], json[2], json[3], json[4],
+                    json[5], json[6], json[7], json[8]};
 }
 
 StatusOr<uint64_t> ParentLink::Reserve(const MemoryWish& wish) {

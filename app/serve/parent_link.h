@@ -20,9 +20,10 @@ struct ParentLink {
   std::string model;                        // The same, or its file if it is a URL.
   std::vector<std::string> names;
   uint32_t port = 0;
-  std::string pass = {};      // Requests without it are refused.
-  uint64_t memory_bytes = 0;  // For all servers of the parent.
-  uint32_t sharers = 1;       // So many of them should fit at a time.
+  std::string pass = {};       // Requests without it are refused.
+  uint64_t memory_bytes = 0;   // For all servers of the parent.
+  uint32_t sharers = 1;        // So many of them should fit at a time.
+  std::string responses = {};  // For LinkToShelf. Empty: the server keeps its own responses.
 
   std::string Text() const;
   // nullopt unless this process is such a server. From now on it ends with its parent, and downloads

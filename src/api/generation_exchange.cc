@@ -10,6 +10,7 @@
 #include "api/cache/next_turns.h"
 #include "api/handover/frames.h"
 #include "api/keys/owned_roots.h"
+#include "api/stored/responses.h"
 #include "base/counted.h"
 #include "text/utf8.h"
 
@@ -472,9 +473,9 @@ void GenerationExchange::Complete() {
   std::optional<StoredReply> stored = writer_->TakeStored();
   if (!stored.has_value()) return SendEnd(std::move(whole));
   storing_ = true;
-  call_.service.responses().Put(
-      call_, KeyOfResponse(root_, stored->id), std::move(stored->record),
-      [self = shared_from_this(), whole = std::move(whole)] { self->SendEnd(whole); });
+  StoreResponse(
+      call_, parameters_.cache_salt, stored->id, std::move(stored->record),
+      [self = shared_from_this()](bool kept) { self->SendEnd(self->writer_->FinishStored(kept)); });
 }
 
 void GenerationExchange::SendEnd(std::string whole) {

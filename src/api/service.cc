@@ -1,11 +1,12 @@
 #include "api/service.h"
 
+#include <unistd.h>
+
 #include <algorithm>
 #include <utility>
 
 #include "api/status/setup_tag.h"
 #include "base/check.h"
-#include "base/rng.h"
 
 namespace kvasir {
 
@@ -14,7 +15,7 @@ ApiService::ApiService(Options options)
       started_at_(options_.wall_clock()),
       keys_(options_.api_keys),
       setup_tag_(SetupTag(options_.served_names, !keys_.empty())),
-      random_counter_(options_.random_seed) {
+      responses_(options_.responses ? options_.responses : std::make_shared<ResponseShelf>()) {
   KV_CHECK(!options_.served_names.empty());
   KV_CHECK(options_.log);
 }
@@ -101,7 +102,9 @@ std::string ApiService::MetricsText(const std::optional<std::string>& only_key) 
 }
 
 uint64_t ApiService::NextRandom() {
-  return Mix64(random_counter_.fetch_add(1, std::memory_order_relaxed));
+  uint64_t number = 0;
+  KV_CHECK_EQ(::getentropy(&number, sizeof(number)), 0);
+  return number;
 }
 
 std::tm ApiService::LocalTime() const {

@@ -32,6 +32,16 @@
 
 namespace kvasir {
 
+struct ApiCall;
+
+// A request about one stored response, from a multi-model server to its children.
+struct ModelsQuestion {
+  std::string method;
+  std::string id;
+  std::string cache_salt;
+  bool may_wake = false;  // Sleeping models are asked too.
+};
+
 class ApiService {
  public:
   struct Options {
@@ -50,9 +60,17 @@ class ApiService {
     bool page = true;        // GET / is a page for people.
     std::function<void(const std::string& line)> log;  // Any thread.
     std::function<std::time_t()> wall_clock;           // Any thread.
-    uint64_t random_seed = 0;  // Seeds the ids, and requests that have no seed.
+    // For lines that are not the record of a request. Any thread.
+    std::function<void(const std::string& line)> warn = [](const std::string&) {};
+    std::shared_ptr<ResponseShelf> responses;  // Null: in memory. The service closes it.
+    // Only in a multi-model server. `done` gets the first answer that is not 404, or else 404.
+    std::function<void(const ApiCall&, const ModelsQuestion&,
+                       std::function<void(int status, std::string body)> done)>
+        ask_models;
+    bool models_keep_responses = false;  // Some children have a shelf of their own.
   };
   explicit ApiService(Options options);
+  ~ApiService() { responses_->Close(); }
 
   void SetReady(std::shared_ptr<const ServedModel> model) KV_EXCLUDES(mutex_);
   void BeginDrain() {
@@ -75,7 +93,7 @@ class ApiService {
   ApiKeys& keys() { return keys_; }
   Handovers& handovers() { return handovers_; }
   RecentChats& recent_chats() { return recent_chats_; }
-  ResponseShelf& responses() { return responses_; }
+  ResponseShelf& responses() { return *responses_; }
   IgnoredFieldLog& ignored_field_log() { return ignored_field_log_; }
 
   // Whether the model is served under this name.
@@ -96,7 +114,7 @@ class ApiService {
   // All metrics. `only_key` is as for KeyCounts::AppendTo.
   std::string MetricsText(const std::optional<std::string>& only_key) const;
 
-  uint64_t NextRandom();
+  uint64_t NextRandom();  // Unpredictable, because an id gives access to a stored response.
   std::tm LocalTime() const;
   int64_t started_at() const { return started_at_; }  // Unix time.
   int64_t UnixTime() const { return static_cast<int64_t>(options_.wall_clock()); }
@@ -114,12 +132,11 @@ class ApiService {
   const std::string setup_tag_;
   std::atomic<bool> draining_{false};
   std::atomic<const HttpServer*> http_server_{nullptr};
-  std::atomic<uint64_t> random_counter_;
   std::atomic<TimeUs> engine_to_unix_us_{0};  // Wall clock minus engine's, as first compared.
   ApiMetrics metrics_;
   Handovers handovers_;
   RecentChats recent_chats_;
-  ResponseShelf responses_;
+  const std::shared_ptr<ResponseShelf> responses_;
   IgnoredFieldLog ignored_field_log_;
   mutable Mutex mutex_;
   std::shared_ptr<const ServedModel> model_ KV_GUARDED_BY(mutex_);

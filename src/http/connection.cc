@@ -108,6 +108,12 @@ void HttpConnection::OnOpenRefused() {
                    service_->options.max_connections)});
 }
 
+void HttpConnection::OnPlainText() {
+  if (phase_ != Phase::kReceiving) return;
+  Refuse(
+      {400, "https_required", "This port speaks HTTPS; use an address that begins with https://."});
+}
+
 void HttpConnection::OnBytes(std::string_view bytes) {
   if (phase_ == Phase::kClosed) return;
   if (phase_ == Phase::kLingering) {

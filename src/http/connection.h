@@ -91,6 +91,7 @@ class HttpConnection : public std::enable_shared_from_this<HttpConnection> {
 
   void OnOpen();
   void OnOpenRefused();  // There are too many connections: answers 503 and closes.
+  void OnPlainText();    // In place of a TLS handshake: answers 400 and closes.
   void OnBytes(std::string_view bytes);
   void OnReadEnd();              // The client closed, or reading failed.
   void OnWritten(size_t count);  // `count` bytes of what TakeOutput returned have been sent.

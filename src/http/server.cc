@@ -23,6 +23,7 @@
 #include "base/check.h"
 #include "base/mutex.h"
 #include "http/connection.h"
+#include "http/tls_filter.h"
 
 namespace kvasir {
 namespace {
@@ -36,6 +37,8 @@ using Timer = asio::basic_waitable_timer<std::chrono::steady_clock,
                                          asio::wait_traits<std::chrono::steady_clock>, Strand>;
 
 constexpr size_t kReadBytes = 16 << 10;
+constexpr size_t kEncryptBytes = 16 << 10;  // At a time, so that no reply is in memory twice.
+constexpr char kTlsHandshakeByte = 22;
 constexpr size_t kMinHeaderBytes = 256;
 // Connections above the limit that may wait for their 503 at the same time.
 constexpr size_t kMaxRefusing = 64;
@@ -73,6 +76,7 @@ class HttpServer::Core : public std::enable_shared_from_this<HttpServer::Core> {
   HttpServerCounters counters() const KV_EXCLUDES(mutex_);
   const Tcp::endpoint& endpoint() const { return endpoint_; }
   asio::io_context& loop() { return io_; }
+  const Options& options() const { return service_->options; }
   MemoryBudget& memory() { return service_->memory; }
 
   void PostTo(const Strand& strand, std::function<void()> function) KV_EXCLUDES(mutex_);
@@ -119,7 +123,15 @@ class HttpServer::Core::TcpConnection final : public HttpConnection {
   }
 
   void Begin(bool refused) {
-    Call([refused](TcpConnection* self) { refused ? self->OnOpenRefused() : self->OnOpen(); });
+    Call([refused](TcpConnection* self) {
+      const Options& options = self->core_->options();
+      if (const std::optional<TlsContext> tls = options.tls.get()) {
+        self->tls_ = std::make_unique<TlsFilter>(*tls);
+        self->handshake_by_ =
+            self->Now() + (refused ? kLingerUs : options.header_timeout.count() * 1000);
+      }
+      refused ? self->OnOpenRefused() : self->OnOpen();
+    });
   }
   void BeginDrain() {
     Call([](TcpConnection* self) { self->Drain(); });
@@ -158,10 +170,10 @@ class HttpServer::Core::TcpConnection final : public HttpConnection {
       CloseSocket();
       return;
     }
-    if (!writing_ && has_output()) {
-      buffer_ = TakeOutput();
+    if (!writing_ && (tls_ != nullptr || has_output())) {
+      buffer_ = tls_ == nullptr ? TakeOutput() : NextCipherText();
       written_ = 0;
-      WriteSome();
+      if (!buffer_.empty()) WriteSome();
     }
     if (!writing_ && wants_shutdown() && !shut_) {
       shut_ = true;
@@ -172,7 +184,39 @@ class HttpServer::Core::TcpConnection final : public HttpConnection {
     ArmTimer();
   }
 
+  std::string NextCipherText() {
+    if (plain_.empty() && tls_->established() && has_output()) plain_ = TakeOutput();
+    plain_in_buffer_ = std::min(plain_.size() - encrypted_, kEncryptBytes);
+    if (plain_in_buffer_ > 0)
+      tls_->Encrypt(std::string_view(plain_).substr(encrypted_, plain_in_buffer_));
+    encrypted_ += plain_in_buffer_;
+    if (encrypted_ == plain_.size()) {
+      std::string().swap(plain_);
+      encrypted_ = 0;
+    }
+    if (wants_shutdown()) tls_->Shutdown();
+    if (tls_->failed()) Call([](TcpConnection* self) { self->OnWriteFailed(); });
+    return tls_->TakeOutput();
+  }
+
+  void OnCipherText(std::string_view bytes) {
+    if (!std::exchange(has_read_, true) && !bytes.starts_with(kTlsHandshakeByte)) {
+      tls_.reset();
+      return OnPlainText();
+    }
+    const std::string plain = tls_->Decrypt(bytes);
+    if (tls_->failed()) return OnWriteFailed();
+    if (tls_->established()) handshake_by_ = kNever;
+    if (!plain.empty()) OnBytes(plain);
+    if (tls_->ended()) OnReadEnd();
+  }
+
   void CloseSocket() {
+    if (tls_ != nullptr && !writing_) {  // The last alert is not worth a wait.
+      tls_->Shutdown();
+      const std::string alert = tls_->TakeOutput();
+      ::send(socket_.native_handle(), alert.data(), alert.size(), MSG_DONTWAIT | MSG_NOSIGNAL);
+    }
     socket_closed_ = true;
     ErrorCode ignored;  // The descriptor is closed in any case.
     socket_.close(ignored);
@@ -187,6 +231,8 @@ class HttpServer::Core::TcpConnection final : public HttpConnection {
       if (self->socket_closed_) return;
       if (error) {
         self->OnReadEnd();
+      } else if (self->tls_ != nullptr && !self->shut_) {
+        self->OnCipherText({self->read_.data(), count});
       } else {
         self->OnBytes({self->read_.data(), count});
       }
@@ -213,7 +259,8 @@ class HttpServer::Core::TcpConnection final : public HttpConnection {
       } else {
         std::string().swap(buffer_);  // An idle connection must not keep a large reply's memory.
       }
-      OnWritten(count);
+      if (tls_ != nullptr) count = writing_ ? 0 : plain_in_buffer_;
+      if (count > 0) OnWritten(count);
     }
     Pump();
   }
@@ -222,14 +269,14 @@ class HttpServer::Core::TcpConnection final : public HttpConnection {
   // it fires, finds nothing to do and is set again. That is cheaper than setting it for every
   // token.
   void ArmTimer() {
-    const TimeUs next = deadline();
+    const TimeUs next = std::min(deadline(), handshake_by_);
     if (next >= armed_for_) return;
     armed_for_ = next;
     timer_.expires_at(std::chrono::steady_clock::time_point(std::chrono::microseconds(next)));
     timer_.async_wait([self = Self()](ErrorCode error) {
       if (error || self->socket_closed_) return;
       self->armed_for_ = kNever;
-      self->OnTime();
+      self->Now() < self->handshake_by_ ? self->OnTime() : self->OnWriteFailed();
       self->Pump();
     });
   }
@@ -247,6 +294,13 @@ class HttpServer::Core::TcpConnection final : public HttpConnection {
   bool writing_ = false;
   bool shut_ = false;
   bool socket_closed_ = false;
+
+  std::unique_ptr<TlsFilter> tls_;  // Null without TLS; the rest is then unused.
+  TimeUs handshake_by_ = kNever;
+  bool has_read_ = false;
+  std::string plain_;     // From TakeOutput.
+  size_t encrypted_ = 0;  // Bytes of plain_.
+  size_t plain_in_buffer_ = 0;
 };
 
 // --- listening ---
@@ -462,6 +516,7 @@ HttpServer::~HttpServer() { Stop(); }
 
 uint16_t HttpServer::port() const { return core_->endpoint().port(); }
 std::string HttpServer::address() const { return ToText(core_->endpoint()); }
+const HttpServer::Options& HttpServer::options() const { return core_->options(); }
 void HttpServer::Start() { core_->Start(); }
 void HttpServer::BeginDrain() { core_->BeginDrain(); }
 bool HttpServer::WaitDrained(std::chrono::milliseconds timeout) {

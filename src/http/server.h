@@ -4,7 +4,7 @@
 // routing by method and path, and which web pages may ask (origin.h). The only JSON it knows is the
 // body of its own errors,
 //   {"error": {"message", "type", "param": null, "code"}}
-// It has neither TLS nor HTTP/2; a reverse proxy can add them.
+// It has no HTTP/2; a reverse proxy can add that.
 //
 // Memory:  what connections hold comes out of one budget (memory_budget.h). A handler needs many
 //          times the size of a body for a moment, so large bodies take turns: one above 1 MiB and
@@ -28,9 +28,11 @@
 #include <utility>
 #include <vector>
 
+#include "base/replaceable.h"
 #include "base/status.h"
 #include "http/origin.h"
 #include "http/parser.h"
+#include "io/tls_context.h"
 
 namespace boost::asio {
 class io_context;
@@ -204,6 +206,10 @@ class HttpServer {
     std::chrono::milliseconds write_timeout{60'000};                // Without one byte of progress.
     std::chrono::milliseconds keep_alive_comment_interval{10'000};  // 0: none.
     size_t write_limit_bytes = 1 << 20;  // Bytes of a stream that a connection may queue.
+    // With a certificate, it speaks only HTTPS. A new value applies to new connections.
+    Replaceable<std::optional<TlsContext>> tls;
+    // The authorities that an HttpUpstream of this server trusts; nullopt: the system's.
+    Replaceable<std::optional<TlsContext>> upstream_tls;
     // The pages besides its own that may use the server, as OriginPolicy::Create takes them.
     std::optional<std::string> cors_origin;
     // Whether the handlers ask for a key. If not, a server on loopback distrusts a foreign Host.
@@ -225,6 +231,9 @@ class HttpServer {
 
   uint16_t port() const;
   std::string address() const;  // "127.0.0.1:8080", "[::1]:8080".
+  std::string scheme() const { return options().tls.get().has_value() ? "https" : "http"; }
+  std::string url() const { return scheme() + "://" + address(); }
+  const Options& options() const;
 
   // Starts the workers, begins to accept connections, and returns. REQUIRES: called at most once.
   void Start();

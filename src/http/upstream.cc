@@ -30,15 +30,6 @@ constexpr size_t kMostKept = 100;
 
 }  // namespace
 
-// Servers must have a certificate that this machine trusts.
-struct HttpUpstream::Tls {
-  Tls() : context(asio::ssl::context::tls_client) {
-    context.set_default_verify_paths();
-    context.set_verify_mode(asio::ssl::verify_peer);
-  }
-  asio::ssl::context context;
-};
-
 // One connection and the call on it.
 class HttpUpstream::Connection : public std::enable_shared_from_this<HttpUpstream::Connection> {
  public:
@@ -133,21 +124,29 @@ class HttpUpstream::Connection : public std::enable_shared_from_this<HttpUpstrea
   }
 
   void ShakeHands() {
-    if (owner_->tls_ == nullptr) owner_->tls_ = std::make_unique<Tls>();
-    tls_.emplace(socket_, owner_->tls_->context);
-    ErrorCode is_name;
-    asio::ip::make_address(url_.server().host, is_name);
-    if (is_name) SSL_set_tlsext_host_name(tls_->native_handle(), url_.server().host.c_str());
-    tls_->set_verify_callback(asio::ssl::host_name_verification(url_.server().host));
+    std::optional<TlsContext> trusted = owner_->tls_.get();
+    if (!trusted.has_value()) {
+      const StatusOr<TlsContext> system = TlsContext::ForClient("");
+      if (!system.ok()) return Fail(StatusCode::kUnavailable, MessageOf(system.status()));
+      trusted = *system;
+      owner_->tls_.Set(trusted);
+    }
+    tls_.emplace(socket_, trusted->Connect(TlsContext::kNoSocket, url_.server().host).release());
     tls_->async_handshake(asio::ssl::stream_base::client,
                           [self = shared_from_this()](ErrorCode error) {
                             if (self->owner_ == nullptr) return;
-                            if (error) {
-                              return self->Fail(StatusCode::kUnavailable, error.message());
-                            }
+                            if (error) return self->FailHandshake(error.message());
                             self->tls_read_.resize(kTlsReadBytes);
                             self->Write();
                           });
+  }
+
+  void FailHandshake(std::string reason) {
+    if (const auto result = SSL_get_verify_result(tls_->native_handle()); result != X509_V_OK) {
+      reason += fmt::format(": {}; check the host name and --server-ca",
+                            X509_verify_cert_error_string(result));
+    }
+    Fail(StatusCode::kUnavailable, reason);
   }
 
   // If writing fails, the server may still have answered: it need not read a body that it refuses.
@@ -253,7 +252,10 @@ class HttpUpstream::Connection : public std::enable_shared_from_this<HttpUpstrea
 };
 
 HttpUpstream::HttpUpstream(HttpServer& server, const Clock& clock)
-    : loop_(server.loop()), clock_(clock), read_(kUpstreamReadBytes) {}
+    : loop_(server.loop()),
+      clock_(clock),
+      tls_(server.options().upstream_tls),
+      read_(kUpstreamReadBytes) {}
 
 HttpUpstream::~HttpUpstream() { Close(); }
 

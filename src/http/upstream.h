@@ -68,14 +68,13 @@ class HttpUpstream {
 
  private:
   class Connection;
-  struct Tls;
   std::shared_ptr<Connection> KeptConnection(const Url& url);
   void Keep(std::shared_ptr<Connection> connection);
 
   boost::asio::io_context& loop_;
   const Clock& clock_;
-  std::unique_ptr<Tls> tls_;  // Made for the first connection that needs it.
-  std::vector<char> read_;    // All connections read into it, one after the other.
+  const Replaceable<std::optional<TlsContext>> tls_;
+  std::vector<char> read_;  // All connections read into it, one after the other.
   std::unordered_map<CallId, std::shared_ptr<Connection>> calls_;
   // Idle connections by Url::text. The most recently used one is last.
   std::map<std::string, std::vector<std::shared_ptr<Connection>>> kept_;

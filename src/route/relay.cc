@@ -40,7 +40,7 @@ bool IsOfConnection(std::string_view name) {
   for (const std::string_view own :
        {"Host", "Content-Length", "Transfer-Encoding", "Connection", "Keep-Alive", "Expect", "TE",
         "Trailer", "Upgrade", "Proxy-Connection", "X-Request-Id", "Accept-Encoding", "Origin",
-        kSetupField, kParentField, kItemsOnlyField, kRouterField, kClientField}) {
+        kSetupField, kParentField, kRouterField, kClientField}) {
     if (EqualsIgnoreCase(name, own)) return true;
   }
   return false;
@@ -215,31 +215,13 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
     const ModelHost& host = *all_->host_;
     const std::optional<uint32_t> named = host.Find(model_), home = all_->homes_.Find(response_id_);
     if (!named.has_value()) return Fail(ModelNotFound(Excerpt(model_)));
-    const bool may_carry =
-        !Has(kResponseInPath) && exchange_->request().path.starts_with("/v1/responses");
-    if (may_carry && !model_.empty()) answerer_ = named;
     const bool has_only_hash = Has(kOnOneEngine) && route_.prompt.size == 0;
     models_left_.assign(1, *named);
-    if (model_.empty() || may_carry) {
+    if (model_.empty()) {
       if (IsResponseId(response_id_) || has_only_hash) models_left_ = host.Engines(*named);
       if (home.has_value()) models_left_.assign(1, *home);
     }
     EnterNextModel();
-  }
-
-  // Whether the current model is asked only for the history that the named one is to continue.
-  bool AsksForItems() const { return answerer_.has_value() && *answerer_ != ticket_->engine; }
-
-  void CarryItems(std::string_view items) {
-    send_.body.insert(send_.body.find('{') + 1,
-                      fmt::format("\"{}\":{},", kCarriedItemsField, items));
-    if (!HoldBody()) return;
-    fields_ = ReadBodyFields(send_.body);
-    refusal_.reset();
-    tried_.assign(1, ticket_->engine);
-    spared_ = 1;
-    models_left_.assign(1, answerer_.value_or(0));
-    TryNext();
   }
 
   void EnterNextModel() {
@@ -254,7 +236,6 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
   void AwaitModel() {
     gives_up_at_ = kNever;  // Loading takes as long as it takes.
     if (ticket_->error.has_value()) {
-      if (answerer_ == ticket_->engine) return Fail(*ticket_->error);
       if (!models_left_.empty()) return EnterNextModel();
       return refusal_.has_value() ? GiveUp() : Fail(*ticket_->error);
     }
@@ -489,7 +470,6 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
     headers.Add("X-Request-Id", request.request_id);
     headers.Add("Via", fleet_.via());
     if (ticket_ != nullptr) headers.Add(kParentField, fleet_.options().parent_pass);
-    if (AsksForItems()) headers.Add(kItemsOnlyField, "1");
     if (!setup_tag_.empty()) headers.Add(kSetupField, setup_tag_);
     if (!mark_.empty() && fleet_.engine(call_->engine).traits.is_kvasir) {
       headers.Add(kClientField, FormatRouterClient(client_key_, routed_->key_name));
@@ -546,7 +526,7 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
     reader_.Read(piece);
     if (reader_.has_answer()) routed_->NoteToken();
     NoteResponseId(piece);
-    if (collects_ || AsksForItems()) {
+    if (collects_) {
       whole_.append(piece);
       return true;
     }
@@ -606,14 +586,13 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
     EndCall(usage);
     if (answered_) return exchange_->Finish();
     if (status == kMisdirectedRequest && !setup_tag_.empty()) return StartAgain(engine);
-    if (status == 200 && AsksForItems()) return CarryItems(response->body);
     const Fleet::Engine& refuser = fleet_.engine(engine);
     const bool lacks_response =
         !response_id_.empty() &&
         (status == 404 || (status == 400 && response->body.find("previous_response_not_found") !=
                                                 std::string::npos));
     const bool may_be_elsewhere = lacks_response || (status == 404 && Has(kOnOneEngine));
-    if (!may_be_elsewhere && !AsksForItems()) models_left_.clear();
+    if (!may_be_elsewhere) models_left_.clear();
     if ((status == 400 && !lacks_response && refuser.traits.context_tokens > 0) ||
         (status == 401 && refuser.address.key.empty() && !client_key_.empty())) {
       return TryUnequal(engine, *std::move(response));
@@ -763,7 +742,6 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
   // With a ModelHost.
   std::shared_ptr<ModelTicket> ticket_;
   std::vector<uint32_t> models_left_;
-  std::optional<uint32_t> answerer_;  // The model that a request for a response has named.
 
   // The attempts.
   std::vector<uint32_t> tried_;  // Engines.

@@ -10,9 +10,9 @@
 
 #include "base/replaceable.h"
 #include "base/status.h"
+#include "io/tls_context.h"
 #include "store/block_codec.h"
 #include "store/block_store.h"
-#include "store/redis/tls_context.h"
 #include "store/root_owners.h"
 
 namespace kvasir {

@@ -27,21 +27,26 @@ class RootOwners {
  public:
   static constexpr size_t kMaxCount = 65536;
 
-  // If the table is full, forgets the root that was added longest ago, and returns it. The caller must
-  // then remove that root's blocks from memory, which has no notes.
-  [[nodiscard]] std::optional<BlockHash> Add(const BlockHash& root, const BlockHash& owner)
-      KV_EXCLUDES(mutex_);
+  // `tenant` is the number of the owner's API key. If the table is full, forgets the oldest root of
+  // the tenant that has the most, and returns it. The caller must then remove that root's blocks from
+  // memory, which has no notes.
+  [[nodiscard]] std::optional<BlockHash> Add(const BlockHash& root, const BlockHash& owner,
+                                             uint32_t tenant) KV_EXCLUDES(mutex_);
   std::optional<BlockHash> OwnerOf(const BlockHash& root) const KV_EXCLUDES(mutex_);
   std::vector<BlockHash> RootsOf(const BlockHash& owner) const KV_EXCLUDES(mutex_);
 
  private:
   using Pair = std::pair<BlockHash, BlockHash>;  // Owner and root.
+  struct Place {
+    uint32_t tenant = 0;
+    std::list<Pair>::iterator pair;
+  };
 
   void Erase(const BlockHash& root) KV_REQUIRES(mutex_);
 
   mutable Mutex mutex_;
-  std::list<Pair> by_age_ KV_GUARDED_BY(mutex_);  // The oldest first.
-  std::map<BlockHash, std::list<Pair>::iterator> by_root_ KV_GUARDED_BY(mutex_);
+  std::map<uint32_t, std::list<Pair>> by_tenant_ KV_GUARDED_BY(mutex_);  // The oldest first.
+  std::map<BlockHash, Place> by_root_ KV_GUARDED_BY(mutex_);
   std::set<Pair> by_owner_ KV_GUARDED_BY(mutex_);
 };
 

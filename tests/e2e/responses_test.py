@@ -1,15 +1,23 @@
 """Stored responses, with OpenAI's library: they are continued, fetched and deleted, on any server of their key."""
 
+import hmac
 import os
 import pathlib
+import resource
 import unittest
 
 import openai
+from cli_harness import freeze, wait_until
 from kv_clear_test import DiskNode
 from kv_remote_test import Redis
-from route_harness import ANSWERS, FleetTest, key
+from route_harness import ANSWERS, FleetTest, key, story
 
 QUESTIONS = ["My name is Quillfeather.", "A second question.", "And a third."]
+
+
+def stop(store):
+    store.process.kill()
+    store.process.wait()
 
 
 class StoredResponsesTest(FleetTest):
@@ -43,6 +51,14 @@ class StoredResponsesTest(FleetTest):
                          ("previous_response_id", "previous_response_not_found"))
         for call in (api.retrieve, api.delete):
             self.assertRaises(openai.NotFoundError, call, response_id)
+
+    def check_unavailable(self, call, *args):
+        with self.assertRaises(openai.InternalServerError) as caught:
+            call(*args)
+        self.assertEqual((caught.exception.status_code, caught.exception.code), (503, "store_unavailable"))
+
+    def files_with_the_name(self):
+        return [path for path in pathlib.Path(self.folder).glob("*/responses.db*") if b"Quillfeather" in path.read_bytes()]
 
     def test_without_a_store_a_response_is_kept_in_memory(self):
         api = self.api(self.server())
@@ -112,9 +128,113 @@ class StoredResponsesTest(FleetTest):
                 [first] = self.talk(one, QUESTIONS[:1])
                 [second] = self.talk(other, QUESTIONS[1:2], first.id)
                 self.check_whole(one, second.id, QUESTIONS[:2])
+                [large] = self.talk(one, QUESTIONS[2:], second.id, metadata={"long": "x" * 2_000_000})
+                self.assertEqual(other.retrieve(large.id), large)
                 one.delete(second.id)
+                self.assertRaisesRegex(openai.BadRequestError, "A response before it", self.talk, other, ["On."], large.id)
                 self.check_gone(one, second.id)
                 self.check_gone(other, second.id)
+
+    def test_a_long_chain_is_small_and_outlasts_kv_another_key_and_another_model(self):
+        keys = ("--api-key", "ann", "--api-key", "ben")
+        server = self.server(*keys, disk="disk,1M")
+        questions = [QUESTIONS[0], *map(str, range(49))]
+        last = self.talk(self.api(server, "ann"), questions)[-1]
+        file = pathlib.Path(self.folder, "disk", "responses.db").stat()
+        self.assertLess(file.st_size, 50 * 3000)
+        self.assertEqual(file.st_mode & 0o777, 0o600)
+        ben = self.api(server, "ben")
+        flood = [self.talk(ben, [story(tag)], metadata={"long": "x" * 200_000})[0] for tag in "abcdefgh"]
+        self.check_gone(ben, flood[0].id)
+        server.kill()
+        server = self.server(*keys, "--kv-type", "int8", model="blue", disk="disk,1M")
+        self.check_whole(self.api(server, "ann"), last.id, questions)
+        self.assertTrue(self.files_with_the_name())
+        self.assertEqual(server.post("/v1/kv/clear", {"all_salts": True}, key("ann"))["not_reached"], [])
+        self.assertEqual(self.files_with_the_name(), [])
+        self.assertEqual(self.api(server, "ben").retrieve(flood[-1].id), flood[-1])
+
+    def test_a_disk_that_takes_nothing_loses_nothing_and_the_reply_says_so(self):
+        server = self.server(disk="disk")
+        api = self.api(server)
+        [first] = self.talk(api, QUESTIONS[:1])
+        before = resource.prlimit(server.process.pid, resource.RLIMIT_FSIZE, (100_000, resource.RLIM_INFINITY))
+        fields = {"model": "red", "input": "Hi", "previous_response_id": first.id, "metadata": {"long": "x" * 200_000}}
+        for lost in (api.create(**fields), list(api.create(**fields, stream=True))[-1].response):
+            self.assertEqual((lost.output_text, lost.store), (ANSWERS["red"], False))
+            self.check_gone(api, lost.id)
+        self.assertRegex(server.log_text(), "was not stored: .*responses.db")
+        resource.prlimit(server.process.pid, resource.RLIMIT_FSIZE, before)
+        self.check_whole(api, first.id, QUESTIONS[:1])
+
+    def test_a_conversation_outlasts_an_outage_of_redis_and_a_kill_during_it(self):
+        redis = self.enterContext(Redis())
+        remote = ("--kv-remote", f"redis://127.0.0.1:{redis.port}", "--store-wait-ms", 0)
+        server = self.server(*remote, disk="disk")
+        one, other = self.api(server), self.api(self.server(*remote))
+        [first] = self.talk(one, QUESTIONS[:1])
+        freeze(redis.process)
+        [second] = self.talk(one, QUESTIONS[1:2], first.id)
+        stop(redis)
+        for call in (other.retrieve, other.delete, lambda previous: self.talk(other, ["On."], previous)):
+            self.check_unavailable(call, first.id)
+        redis.start()  # It is empty.
+        self.check_whole(one, second.id, QUESTIONS[:2])
+        self.assertEqual([other.retrieve(each.id) for each in (first, second)], [first, second])
+        stop(redis)
+        [third] = self.talk(one, QUESTIONS[:1])
+        server.kill()
+        redis.start()
+        self.server(*remote, disk="disk")
+        wait_until(lambda: not self.files_with_the_name(), "the delivery")
+        self.assertEqual(other.retrieve(third.id), third)
+
+    def test_a_clean_stop_delivers_what_waited_in_memory_in_the_documented_format(self):
+        def name(text):
+            return hmac.new(bytes(32), text.encode(), "sha256").hexdigest()[:32]
+
+        redis = self.enterContext(Redis())
+        server = self.server("--kv-remote", f"redis://127.0.0.1:{redis.port}")
+        stop(redis)
+        [response] = self.talk(self.api(server), QUESTIONS[:1], extra_body={"cache_salt": "s"})
+        redis.start()
+        server.terminate()
+        self.assertEqual(server.process.wait(), 0)
+        scope = name("scope /s")
+        text = name(f"text {scope}{response.id}")
+        self.assertRegex(redis.cli("get", f"kvasir:{{{text}}}:text"),
+                         rf'^KVREC1 {text} {scope} {name("owner ")} {name("account ")} \d+ \d+ text\nP\w{{16}}{{"version":2,')
+
+    def test_what_was_erased_does_not_come_back_with_a_node(self):
+        nodes = [self.enterContext(DiskNode(self.folder)) for _ in range(3)]
+        remote = ("--kv-remote", ",".join(node.url for node in nodes), "--copies", 2)
+        server = self.server(*remote)
+        api, reader = self.api(server), self.api(self.server(*remote))
+        deleted, kept = self.talk(api, QUESTIONS[:1] * 12), self.talk(api, QUESTIONS[1:])
+        cleared = self.talk(api, QUESTIONS[:1] * 12, extra_body={"cache_salt": "s"})
+        stop(nodes[0])
+        for response in deleted:
+            self.assertEqual(reader.retrieve(response.id), response)
+            self.check_unavailable(api.delete, response.id)
+        self.assertEqual([place["address"] for place in server.post("/v1/kv/clear", {"cache_salt": "s"})["not_reached"]],
+                         [nodes[0].url])
+        server.kill()  # With it go the orders for that node.
+        nodes[0].start()
+        for response in deleted:
+            self.check_gone(reader, response.id)
+        for response in cleared:
+            self.assertRaises(openai.NotFoundError, reader.retrieve, response.id, extra_query={"cache_salt": "s"})
+        self.assertEqual(self.files_with_the_name(), [])
+        self.check_whole(reader, kept[-1].id, QUESTIONS[1:])
+
+    def test_a_chain_outlasts_swaps_without_a_disk_and_ends_with_any_of_its_links(self):
+        api = self.api(self.server(self.models["blue"], "--models-max", 1))
+        [first] = self.talk(api, QUESTIONS[:1])
+        second = api.create(model="blue", input=QUESTIONS[1], previous_response_id=first.id)
+        self.assertEqual((second.output_text, api.retrieve(first.id)), (ANSWERS["blue"], first))
+        self.check_whole(api, first.id, QUESTIONS[:1])
+        api.delete(first.id)
+        self.assertRaisesRegex(openai.BadRequestError, "A response before it", self.talk, api, ["On."], second.id)
 
     def test_a_new_router_finds_the_server_of_a_response_and_keeps_its_keys_apart(self):
         servers = [self.server() for _ in range(2)]

@@ -23,7 +23,7 @@ class Server:
 
     def __init__(self, model, *args, wait=True, env=None, port=0):
         self.start([BINARY, "serve", model, "--port", port, *args], env or clean_environment())
-        self.port = int(self.wait_for_output(r"listening on http://127\.0\.0\.1:(\d+)").group(1))
+        self.port = int(self.wait_for_output(r"listening on https?://127\.0\.0\.1:(\d+)").group(1))
         self.url = f"http://127.0.0.1:{self.port}"
         if wait:
             self.wait_for_output("ready on ")
@@ -133,7 +133,7 @@ class Router(Server):
 
     def __init__(self, *args, environment=None):
         self.start([BINARY, "route", "--port", 0, *args], clean_environment(**(environment or {})))
-        self.port = int(self.wait_for_output(r"routing on http://127\.0\.0\.1:(\d+)").group(1))
+        self.port = int(self.wait_for_output(r"routing on https?://127\.0\.0\.1:(\d+)").group(1))
         self.url = f"http://127.0.0.1:{self.port}"
 
     def requests_of(self, server):

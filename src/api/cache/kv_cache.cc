@@ -500,12 +500,14 @@ void HandleKvClear(const ApiCall& call) {
         }
         return !next.has_value();
       },
-      [clearing, pending] {
+      [clearing, pending, request] {
         for (const BlockHash& root : clearing->roots) {
-          pending->service.responses().Clear(root);
           pending->model->engine->DropStored(root);
         }
-        ReplyWhenDropped(*pending, clearing);
+        clearing->dropped_at = pending->model->clock->Now();
+        ClearResponses(*pending, request, [clearing, pending](const Json& not_reached) {
+          ReplyWhenDropped(*pending, clearing, not_reached);
+        });
       });
 }
 

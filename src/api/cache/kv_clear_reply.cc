@@ -30,14 +30,17 @@ Json PlacesNotReached(const Engine& engine, const BlockHash& root) {
   return places;
 }
 
+}  // namespace
+
 // Removes the roots that all stores have confirmed.
-void ReplyOrWait(const ApiCall& call, const std::shared_ptr<KvClearing>& clearing,
-                 TimeUs deadline) {
+void ReplyWhenDropped(const ApiCall& call, const std::shared_ptr<KvClearing>& clearing,
+                      const Json& with_responses) {
   const Engine& engine = *call.model->engine;
   std::vector<BlockHash>& roots = clearing->roots;
   while (!roots.empty() && PlacesNotReached(engine, roots.back()).empty()) roots.pop_back();
-  if (!roots.empty() && call.model->clock->Now() < deadline) {
-    return call.exchange->OnDeadline(kDropPollTime, [=] { ReplyOrWait(call, clearing, deadline); });
+  if (!roots.empty() && call.model->clock->Now() < clearing->dropped_at + kMaxDropWaitUs) {
+    return call.exchange->OnDeadline(kDropPollTime,
+                                     [=] { ReplyWhenDropped(call, clearing, with_responses); });
   }
   Json places = Json::array();
   for (const BlockHash& root : roots) {
@@ -45,15 +48,20 @@ void ReplyOrWait(const ApiCall& call, const std::shared_ptr<KvClearing>& clearin
       if (std::find(places.begin(), places.end(), place) == places.end()) places.push_back(place);
     }
   }
+  for (const Json& place : with_responses) {
+    const auto is_same = [&place](const Json& other) {
+      return other["address"] == place["address"];
+    };
+    const auto same = std::find_if(places.begin(), places.end(), is_same);
+    if (same == places.end()) {
+      places.push_back(place);
+    } else if (!place["will_retry"].get<bool>()) {
+      *same = place;
+    }
+  }
   Json reply = {{"object", "kv.clear"}, {"blocks", clearing->blocks}, {"not_reached", places}};
   if (clearing->all_salts) reply["all_salts"] = true;
   call.Reply(DumpJson(reply));
-}
-
-}  // namespace
-
-void ReplyWhenDropped(const ApiCall& call, const std::shared_ptr<KvClearing>& clearing) {
-  ReplyOrWait(call, clearing, call.model->clock->Now() + kMaxDropWaitUs);
 }
 
 }  // namespace kvasir

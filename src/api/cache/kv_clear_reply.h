@@ -8,6 +8,7 @@
 #include <vector>
 
 #include "api/call.h"
+#include "base/json.h"
 #include "kv/block_hash.h"
 
 namespace kvasir {
@@ -15,12 +16,14 @@ namespace kvasir {
 struct KvClearing {
   std::vector<BlockHash> roots;
   bool all_salts = false;
-  uint64_t blocks = 0;  // Removed from the KV memory.
+  uint64_t blocks = 0;    // Removed from the KV memory.
+  TimeUs dropped_at = 0;  // When the stores were told, on the model's clock.
 };
 
 // Replies when all stores have confirmed that they have dropped the roots, or after two seconds with
-// the names of those that have not.
-void ReplyWhenDropped(const ApiCall& call, const std::shared_ptr<KvClearing>& clearing);
+// the names of those that have not. `with_responses` are the places that may still have responses.
+void ReplyWhenDropped(const ApiCall& call, const std::shared_ptr<KvClearing>& clearing,
+                      const Json& with_responses);
 
 }  // namespace kvasir
 

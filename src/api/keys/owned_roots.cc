@@ -34,8 +34,8 @@ void NoteUseOfSalt(const ApiCall& call, const std::string& cache_salt, const Blo
   // A router sends the client's id as the salt of requests that have none.
   const std::string client_id = RouterClientOf(call.request()).id;
   if (cache_salt == client_id) return;
-  if (const auto forgotten = call.model->owners->Add(root, OwnerOfClient(call, client_id))) {
-    call.service.responses().Clear(*forgotten);
+  if (const auto forgotten =
+          call.model->owners->Add(root, OwnerOfClient(call, client_id), call.tenant)) {
     RemoveFromMemory(*call.model->engine, *forgotten);
   }
 }

@@ -61,6 +61,10 @@ std::string BlockReply::Finish(const UsageCounts& usage) {
   // Clients look for the text in the first block, so an empty answer has a block too.
   if (blocks_.empty() && !only_reads_) Begin({});
   EndBlock();
+  return End();
+}
+
+std::string BlockReply::End() {
   if (stream_ != nullptr) {
     OnFinish();
     return {};

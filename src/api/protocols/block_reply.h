@@ -57,6 +57,7 @@ class BlockReply : public ReplyWriter {
   virtual void OnEnd(const Block& block) = 0;
   virtual void OnFinish() = 0;
 
+  std::string End();  // The last step of Finish.
   EventStream& stream() { return *stream_; }
   const std::vector<Block>& blocks() const { return blocks_; }
   bool block_open() const { return block_open_; }

@@ -70,7 +70,8 @@ inline std::string EndAnswer(ReplyWriter& writer, FinishReason finish,
   last.finish = finish;
   last.matched_stop = matched_stop;
   writer.AddToken(0, std::move(last));
-  return writer.Finish({10, 4, 7});
+  const std::string whole = writer.Finish({10, 4, 7});
+  return writer.TakeStored().has_value() ? writer.FinishStored(true) : whole;
 }
 
 }  // namespace kvasir

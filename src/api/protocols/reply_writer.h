@@ -73,9 +73,12 @@ class ReplyWriter {
   virtual std::string Finish(const UsageCounts& usage) = 0;
 
   // Only for streams: sends an event without content that has the ProgressMember.
-  virtual void ShowProgress(size_t /*prompt*/, const PromptProgress& /*progress*/) {
-  }  // After Finish: what later requests may fetch, if the protocol and the request provide for that.
+  virtual void ShowProgress(size_t /*prompt*/, const PromptProgress& /*progress*/) {}
+
+  // After Finish: what later requests may fetch, if the protocol and the request provide for that.
   virtual std::optional<StoredReply> TakeStored() { return std::nullopt; }
+  // Must follow if TakeStored had a result. As Finish, but the reply now says whether it was stored.
+  virtual std::string FinishStored(bool /*stored*/) { return {}; }
 
   // These two are only for streams. The first shows that a silent stream is alive, if the protocol
   // has an event for that. The second sends what follows the event with the error.

@@ -1,14 +1,16 @@
-// The handlers that read stored responses.
+#include "api/stored/responses.h"
+
 #include <memory>
+#include <nlohmann/json.hpp>
 #include <optional>
 #include <set>
-#include <string>
 #include <utility>
 #include <vector>
 
 #include "api/cache/kv_schema.h"
 #include "api/handlers.h"
 #include "api/protocols/responses/history.h"
+#include "api/stored/old_responses.h"
 #include "api/stored/response_shelf.h"
 #include "base/json_shape.h"
 #include "text/chat/members.h"
@@ -17,134 +19,294 @@
 namespace kvasir {
 namespace {
 
-constexpr TimeUs kResponsesPatienceUs = 20'000'000;  // For all responses that one request needs.
-constexpr size_t kResponsesAtOnce = 16;
 constexpr size_t kParsedValueBytes = 48;
 
-// Fetches the responses that a request names, and then gives the request to its handler.
-// Owned by its questions to the shelf. Thread: the exchange's strand.
-class HistoryLoad : public std::enable_shared_from_this<HistoryLoad> {
+// Records are named after these three strings, so they must stay the same in all releases.
+RecordRequest ShelfRequest(const ApiCall& call, const std::string& cache_salt,
+                           RecordRequest::Kind kind, std::vector<std::string> ids = {}) {
+  const ApiService& service = call.service;
+  return {kind, service.SaltOf(call.tenant, ""),
+          service.SaltOf(call.tenant, RouterClientOf(call.request()).id),
+          service.SaltOf(call.tenant, cache_salt), std::move(ids)};
+}
+
+ApiError StoreUnavailable(std::string_view reason) {
+  ApiError error =
+      NotAvailable(fmt::format("A store of responses is unavailable; try again later: {}", reason));
+  error.code = "store_unavailable";
+  return error;
+}
+
+// Fetches some responses of one client, from the shelf or else in the format of release 0.3.0.
+// Owned by its open questions. Thread: the exchange's strand.
+class ResponseLoad : public std::enable_shared_from_this<ResponseLoad> {
  public:
-  using Next = void (*)(const ApiCall& call);
+  // `on_record` may call Want. `on_end` is not called if the load has failed the request.
+  using OnRecord = std::function<void(ResponseLoad&, const std::string& id, std::string record)>;
+  using OnEnd = std::function<void(const ResponseLoad&)>;
 
-  HistoryLoad(ApiCall call, Next next) : call_(std::move(call)), next_(next) {}
+  ResponseLoad(ApiCall call, std::string cache_salt, OnRecord on_record, OnEnd on_end)
+      : call_(std::move(call)),
+        salt_(std::move(cache_salt)),
+        on_record_(std::move(on_record)),
+        on_end_(std::move(on_end)) {}
 
-  // The handler reports what is wrong with the body.
-  void Start() {
-    if (const StatusOr<jinja::Value> body = jinja::ParseJson(call_.body()); body.ok()) {
-      root_ = call_.model->root(
-          call_.service.SaltOf(call_.tenant, std::string(StringMember(*body, "cache_salt"))));
-      previous_ = StringMember(*body, "previous_response_id");
-      for (const std::string& id : ReferredResponses(*body)) Want(id);
-      Want(previous_);
-    }
-    Advance();
-  }
-
- private:
   void Want(std::string_view id) {
     if (IsResponseId(id) && named_.emplace(id).second) unasked_.emplace_back(id);
   }
+  void WantEarlier(const StoredResponse& found) {
+    for (const jinja::Value& id : ArrayMember(found.request, "earlier")) {
+      if (id.is(jinja::Kind::kString)) Want(id.view());
+    }
+  }
 
   void Advance() {
-    for (; !unasked_.empty() && awaited_ < kResponsesAtOnce; unasked_.pop_back(), ++awaited_) {
-      const std::string& id = unasked_.back();
-      call_.service.responses().Get(
-          call_, KeyOfResponse(root_, id), /*confirm=*/id == previous_,
-          deadline_ - SteadyClock().Now(),
-          [self = shared_from_this(), id](const StoredValue& record) { self->Take(id, record); });
-    }
     if (awaited_ > 0) return;
-    if (call_.request().headers.Find(kItemsOnlyField) != nullptr) return ReplyItems();
-    call_.history = &history_;
-    next_(call_);
+    if (!call_.exchange->connected()) error_ = TimedOut();
+    if (error_.has_value()) return call_.Fail(*error_);
+    if (unasked_.empty()) return on_end_(*this);
+    std::vector<std::string> ids;
+    for (; !unasked_.empty() && ids.size() < kMaxEarlierIds; unasked_.pop_back())
+      ids.push_back(unasked_.back());
+    call_.service.responses().Run(call_.exchange,
+                                  ShelfRequest(call_, salt_, RecordRequest::Kind::kGet, ids),
+                                  [self = shared_from_this(), ids](RecordResult result) {
+                                    self->last_ = std::move(result);
+                                    for (const std::string& id : ids) self->Take(id);
+                                    self->Advance();
+                                  });
   }
 
-  void ReplyItems() const {
-    jinja::ValueList items, ids;
-    if (const auto error = history_.Continue(previous_, &items, &ids)) return call_.Fail(*error);
-    const StatusOr<TracedText> text = CompactJson(jinja::Value::Sequence(std::move(items)));
-    if (!text.ok()) return call_.Fail(ErrorFromStatus(text.status()));
-    call_.Reply(std::string(text->bytes()));
-  }
+  const RecordResult& last() const { return last_; }  // The shelf's answer, without its texts.
 
-  void Take(const std::string& id, const StoredValue& record) {
-    if (failed_) return;
-    --awaited_;
-    if (record != nullptr) {
-      // Its text is parsed, and copied into the chat.
-      bytes_ += 2 * record->size() + kParsedValueBytes * ShapeOfJson(*record).values;
-      if (const std::optional<ApiError> error = call_.Hold(bytes_)) {
-        failed_ = true;
-        return call_.Fail(*error);
-      }
-      if (std::optional<StoredResponse> found = ParseStoredResponse(*record))
-        Add(id, *std::move(found));
+ private:
+  void Take(const std::string& id) {
+    if (const auto found = last_.texts.find(id); found != last_.texts.end()) {
+      if (!found->second.empty()) Add(id, std::exchange(found->second, {}));
+    } else if (call_.model == nullptr) {
+      Miss();
+    } else {
+      ++awaited_;
+      FindOldResponse(call_, salt_, id, last_.cleared_at,
+                      [self = shared_from_this(), id](const StatusOr<std::string>& record) {
+                        self->TakeOld(id, record);
+                      });
     }
-    Advance();
   }
 
-  void Add(const std::string& id, StoredResponse found) {
-    for (const jinja::Value& earlier : ArrayMember(found.request, "earlier")) {
-      if (id == previous_ && earlier.is(jinja::Kind::kString)) Want(earlier.view());
+  // A child copies the response to the shelf, for the other models. A single server does not, so
+  // that a deletion by a server of release 0.3.0 still holds.
+  void TakeOld(const std::string& id, const StatusOr<std::string>& record) {
+    const auto done = [self = shared_from_this()](bool /*stored*/) {
+      --self->awaited_;
+      self->Advance();
+    };
+    if (!record.ok()) {
+      error_ = StoreUnavailable(MessageOf(record.status()));
+    } else if (record->empty()) {
+      Miss();
+    } else {
+      Add(id, *record);
+      if (!call_.service.options().parent_pass.empty())
+        return StoreResponse(call_, salt_, id, *record, done);
     }
-    history_.Add(id, std::move(found));
+    done(false);
   }
 
-  ApiCall call_;
-  const Next next_;
-  const TimeUs deadline_ = SteadyClock().Now() + kResponsesPatienceUs;
-  BlockHash root_;
-  std::string previous_;
+  void Miss() {
+    if (!last_.failures.empty()) error_ = StoreUnavailable(last_.failures.front().reason);
+  }
+
+  void Add(const std::string& id, std::string record) {
+    // Its text is parsed, and copied into the chat.
+    bytes_ += 2 * record.size() + kParsedValueBytes * ShapeOfJson(record).values;
+    if (!error_.has_value() && call_.request().method == "POST") error_ = call_.Hold(bytes_);
+    if (!error_.has_value()) on_record_(*this, id, std::move(record));
+  }
+
+  const ApiCall call_;
+  const std::string salt_;
+  const OnRecord on_record_;
+  const OnEnd on_end_;
   std::set<std::string> named_;
   std::vector<std::string> unasked_;
+  RecordResult last_;
   size_t awaited_ = 0;
   size_t bytes_ = 0;
-  bool failed_ = false;
-  ResponseHistory history_;
+  std::optional<ApiError> error_;
 };
 
-// Calls `then` with the response that the path names, or replies with an error.
-void WithStoredResponse(const ApiCall& call,
-                        void (*then)(const ApiCall&, const ValueKey&, const std::string& record)) {
+// Calls `handler` with the responses that the body names. It reports what is wrong with the body.
+void WithHistory(const ApiCall& call, void (*handler)(const ApiCall&)) {
+  std::shared_ptr<ResponseLoad> load;
+  if (const StatusOr<jinja::Value> body = jinja::ParseJson(call.body()); body.ok()) {
+    const auto history = std::make_shared<ResponseHistory>();
+    const std::string previous(StringMember(*body, "previous_response_id"));
+    // `oldest` walks down the chain as its links arrive. Referred responses bring no chain.
+    auto add = [history, oldest = previous](ResponseLoad& own, const std::string& id,
+                                            const std::string& record) mutable {
+      if (auto found = ParseStoredResponse(record)) history->Add(id, *std::move(found));
+      for (size_t steps = history->size(); steps > 0; --steps) {
+        const StoredResponse* const link = history->Find(oldest);
+        if (link == nullptr) break;
+        own.WantEarlier(*link);
+        oldest = link->previous();
+      }
+    };
+    load = std::make_shared<ResponseLoad>(
+        call, std::string(StringMember(*body, "cache_salt")), std::move(add),
+        [next = call, history, handler](const ResponseLoad&) mutable {
+          next.history = history.get();
+          handler(next);
+        });
+    for (const std::string& id : ReferredResponses(*body)) load->Want(id);
+    load->Want(previous);
+  }
+  load == nullptr ? handler(call) : load->Advance();
+}
+
+// Whether a parent loads models to look for a response that its shelf lacks.
+bool MayWakeModels(const ApiCall& call, const RecordResult& result) {
+  return call.service.options().models_keep_responses ||
+         (result.may_have_old_blocks && result.cleared_at == 0);
+}
+
+// The response that the path of a request names.
+struct NamedResponse {
+  ApiCall call;
+  std::string id;
+  std::string cache_salt;
+  std::string record = {};  // Empty if it was erased.
+
+  void FailAsMissing() const {
+    ApiError error = BadField(
+        "", "Response with id '{}' not found. It was not stored, or was deleted or evicted.", id);
+    error.status = 404;
+    call.Fail(error);
+  }
+
+  void PassToModels(bool may_wake) const {
+    const auto& ask = call.service.options().ask_models;
+    if (!ask || !IsResponseId(id)) return FailAsMissing();
+    ask(call, {call.route.method, id, cache_salt, may_wake}, [*this](int status, std::string body) {
+      if (status == 404) return FailAsMissing();
+      call.exchange->Reply(status, "application/json", std::move(body));
+      call.Record(call.RecordOf(status));
+    });
+  }
+};
+
+// Calls `then` if the response exists or was erased, and otherwise replies.
+void WithNamedResponse(const ApiCall& call, void (*then)(const NamedResponse&)) {
   KvListRequest query;
+  if (call.model == nullptr && !call.service.options().ask_models) {
+    return call.Fail(NotAvailable("The model is being loaded"));  // Only it finds old responses.
+  }
   if (auto error = ParseKvListRequest(call.request().query, &query)) return call.Fail(*error);
-  const std::string& id = call.request().path_parameter;
-  ApiError missing = BadField(
-      "", "Response with id '{}' not found. It was not stored, or was deleted or evicted.", id);
-  missing.status = 404;
-  if (!IsResponseId(id)) return call.Fail(missing);
-  const ValueKey key =
-      KeyOfResponse(call.model->root(call.service.SaltOf(call.tenant, query.cache_salt)), id);
-  call.service.responses().Get(call, key, /*confirm=*/true, kResponsesPatienceUs,
-                               [=](const StoredValue& record) {
-                                 record == nullptr ? call.Fail(missing) : then(call, key, *record);
-                               });
+  const auto named = std::make_shared<NamedResponse>(
+      NamedResponse{call, call.request().path_parameter, query.cache_salt});
+  const auto add = [named](ResponseLoad& own, const std::string& id, std::string record) {
+    if (id != named->id) return;
+    // For FetchOldResponses: reading copies the whole chain.
+    if (IsOldRecord(record) && !named->call.service.options().parent_pass.empty()) {
+      if (const auto found = ParseStoredResponse(record)) own.WantEarlier(*found);
+    }
+    named->record = std::move(record);
+  };
+  const auto load = std::make_shared<ResponseLoad>(
+      call, query.cache_salt, add, [named, then](const ResponseLoad& own) {
+        if (!named->record.empty() || own.last().texts.contains(named->id)) return then(*named);
+        named->PassToModels(MayWakeModels(named->call, own.last()));
+      });
+  load->Want(named->id);
+  load->Advance();
+}
+
+// A response that was erased is erased again, because this may be the retry after a 503.
+void DeleteResponse(const NamedResponse& named) {
+  const ApiCall& call = named.call;
+  call.service.responses().Run(
+      call.exchange, ShelfRequest(call, named.cache_salt, RecordRequest::Kind::kDelete, {named.id}),
+      [named](const RecordResult& result) {
+        const auto reply = [named, result](const auto&...) {
+          if (!result.failures.empty())
+            return named.call.Fail(StoreUnavailable(result.failures.front().reason));
+          if (named.record.empty()) return named.FailAsMissing();
+          named.call.Reply(
+              fmt::format(R"({{"id":"{}","object":"response","deleted":true}})", named.id));
+        };
+        const bool is_old = IsOldRecord(named.record);
+        const auto& ask = named.call.service.options().ask_models;
+        if (is_old && ask) {
+          ask(named.call, {"DELETE", named.id, named.cache_salt, /*may_wake=*/true}, reply);
+        } else if (named.call.model != nullptr && (is_old || named.record.empty())) {
+          FindOldResponse(named.call, named.cache_salt, named.id, /*cleared_at=*/kNever, reply);
+        } else {
+          reply();
+        }
+      });
 }
 
 }  // namespace
 
-void HandleResponse(const ApiCall& call) {
-  std::make_shared<HistoryLoad>(call, HandleChat)->Start();
-}
+void HandleResponse(const ApiCall& call) { WithHistory(call, HandleChat); }
 
-void HandleResponseTokens(const ApiCall& call) {
-  std::make_shared<HistoryLoad>(call, HandleInputTokens)->Start();
-}
+void HandleResponseTokens(const ApiCall& call) { WithHistory(call, HandleInputTokens); }
 
 void HandleGetResponse(const ApiCall& call) {
-  WithStoredResponse(call, [](const ApiCall& get, const ValueKey&, const std::string& record) {
-    get.Reply(std::string(ResponseOfRecord(record)));
+  WithNamedResponse(call, [](const NamedResponse& named) {
+    if (named.record.empty()) return named.FailAsMissing();
+    named.call.Reply(std::string(ResponseOfRecord(named.record)));
   });
 }
 
-void HandleDeleteResponse(const ApiCall& call) {
-  WithStoredResponse(
-      call, [](const ApiCall& removal, const ValueKey& key, const std::string& record) {
-        const Status status = removal.service.responses().Remove(removal, key, record.size());
-        if (!status.ok()) return removal.Fail(ErrorFromStatus(status));
-        removal.Reply(fmt::format(R"({{"id":"{}","object":"response","deleted":true}})",
-                                  removal.request().path_parameter));
+void HandleDeleteResponse(const ApiCall& call) { WithNamedResponse(call, DeleteResponse); }
+
+void StoreResponse(const ApiCall& call, const std::string& cache_salt, const std::string& id,
+                   std::string record, std::function<void(bool stored)> then) {
+  RecordRequest request = ShelfRequest(call, cache_salt, RecordRequest::Kind::kPut, {id});
+  request.text = std::move(record);
+  call.service.responses().Run(
+      call.exchange, std::move(request),
+      [call, then = std::move(then)](const RecordResult& result) {
+        for (const UnconfirmedDrop& failure : result.failures) {
+          call.service.options().warn(fmt::format("the response to {} was not stored: {}",
+                                                  call.request().request_id, failure.reason));
+        }
+        then(result.failures.empty());
+      });
+}
+
+void ClearResponses(const ApiCall& call, const KvClearRequest& request,
+                    std::function<void(Json)> then) {
+  call.service.responses().Run(
+      call.exchange,
+      request.all_salts
+          ? ShelfRequest(call, RouterClientOf(call.request()).id, RecordRequest::Kind::kClearOwner)
+          : ShelfRequest(call, request.cache_salt, RecordRequest::Kind::kClearScope),
+      [then = std::move(then)](const RecordResult& result) {
+        Json places = Json::array();
+        for (const UnconfirmedDrop& failure : result.failures) {
+          places.push_back(
+              {{"store", failure.address.find("://") == std::string::npos ? "disk" : "remote"},
+               {"address", failure.address},
+               {"reason", failure.reason},
+               {"will_retry", failure.will_retry}});
+        }
+        then(std::move(places));
+      });
+}
+
+void FetchOldResponses(const ApiCall& call, const std::string& id, const std::string& cache_salt,
+                       std::function<void()> then) {
+  if (!IsResponseId(id)) return call.exchange->Post(std::move(then));
+  call.service.responses().Run(
+      call.exchange, ShelfRequest(call, cache_salt, RecordRequest::Kind::kGet, {id}),
+      [call, id, cache_salt, then = std::move(then)](const RecordResult& result) {
+        if (result.texts.contains(id)) return then();
+        call.service.options().ask_models(
+            call, {"GET", id, cache_salt, MayWakeModels(call, result)},
+            [then](int /*status*/, const std::string& /*body*/) { then(); });
       });
 }
 

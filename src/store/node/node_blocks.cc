@@ -117,7 +117,7 @@ void NodeBlocks::Erase(const NodeKey& key) {
 
 void NodeBlocks::Own(const BlockHash& owner, const BlockHash& root) {
   const bool is_new = owners_->OwnerOf(root) != owner;
-  if (const auto forgotten = owners_->Add(root, owner)) EraseFromMemory(*forgotten);
+  if (const auto forgotten = owners_->Add(root, owner, /*tenant=*/0)) EraseFromMemory(*forgotten);
   if (is_new && disk_ != nullptr) disk_->NoteOwner(root);
 }
 

@@ -13,6 +13,9 @@
 //   KV.OWN owner root             Notes the owner of a root (store/root_owners.h).
 //   KV.MISSED count               So many blocks were meant for this node and were not stored.
 //   KV.RDMA address               The node's own address. Blocks then travel over RDMA (store/redis/rdma.h).
+//   REC.MERGE record              RecordTable::Merge; the reply is its number (docs/dev/RECORDS.md).
+//   REC.TEXT name                 The record with that text, or nil.
+//   REC.TOMBSTONE name            The tombstone of that name, or nil.
 //
 // For people and their tools, a node also knows Redis's AUTH, PING, ECHO, QUIT, INFO, DBSIZE, SCAN,
 // EXISTS, TOUCH, TYPE, STRLEN, GET, SET, UNLINK and DEL. Replies come in the order of the commands.

@@ -91,7 +91,8 @@ NodeServer::NodeServer(const Options& options, std::unique_ptr<Descriptor> liste
     : door_(options.door),
       wake_(eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC)),
       listener_(std::move(listener)),
-      blocks_(NodeTable(std::move(memory), options.evict_by_uses), std::move(disk)) {
+      blocks_(NodeTable(std::move(memory), options.evict_by_uses), std::move(disk)),
+      records_(options.records, wake_.get()) {
   KV_CHECK(wake_.get() >= 0);
   SocketAddress own;
   own.bytes = sizeof(own.storage);
@@ -170,7 +171,7 @@ void NodeServer::Accept(TimeUs now) {
     }
     if (socket < 0) return;
     FitSendBuffer(socket);
-    clients_.push_back({std::make_unique<NodeSession>(socket, door_, blocks_, now)});
+    clients_.push_back({std::make_unique<NodeSession>(socket, door_, blocks_, records_, now)});
   }
 }
 
@@ -189,6 +190,7 @@ void NodeServer::WaitForEvents() {
   const TimeUs wait = std::max<TimeUs>(0, until - now);
   const timespec time = {wait / 1'000'000, wait % 1'000'000 * 1000};
   ppoll(events.data(), events.size(), &time, nullptr);
+  if (eventfd_t count = 0; events[0].revents != 0) eventfd_read(wake_.get(), &count);
   for (size_t i = 1; i < events.size(); ++i) {
     if (events[i].revents != 0) *due_of_event[i] = 0;
   }

@@ -33,6 +33,7 @@ class NodeServer {
     uint64_t memory_bytes = 0;
     bool evict_by_uses = false;  // From memory; else by time.
     NodeDoor door;
+    RecordTable::Options records = {};
   };
 
   // `disk` has the codec BlockCodec::ForNode(); nullptr: blocks are only in memory. An error names
@@ -72,6 +73,7 @@ class NodeServer {
 
   // Only the node's thread uses these.
   NodeBlocks blocks_;
+  NodeRecords records_;
   std::vector<Client> clients_;  // The oldest first.
   TimeUs accept_at_ = 0;         // When to accept connections; kNever: when poll says so.
 

@@ -20,6 +20,7 @@ constexpr TimeUs kStuck = 10'000'000;
 constexpr size_t kMaxQueuedReplies = 1024;
 constexpr size_t kMaxQueuedBytes = size_t{16} << 20;
 constexpr size_t kMaxLinkBytes = size_t{1} << 20;  // Beyond it, late blocks can still be left out.
+constexpr size_t kRecordReplyBytes = size_t{256} << 10;  // Assumed before the size is known.
 // Reads in one call of Work, so that one busy client does not hold up the others.
 constexpr int kSessionReadsAtOnce = 32;
 
@@ -51,12 +52,19 @@ std::string UnknownCommand(std::string_view name) {
 }  // namespace
 
 TimeUs NodeSession::Reply::wait_to() const {
+  if (record != nullptr) return record->ready.load() ? 0 : kNever;
   if (finding != nullptr) return finding->wait_to;
   return block == nullptr ? 0 : std::min(block->wait_to, send_by);
 }
 
-NodeSession::NodeSession(int socket, const NodeDoor& door, NodeBlocks& blocks, TimeUs now)
-    : door_(door), blocks_(blocks), link_(socket), now_(now), give_up_at_(now + kStuck) {
+NodeSession::NodeSession(int socket, const NodeDoor& door, NodeBlocks& blocks, NodeRecords& records,
+                         TimeUs now)
+    : door_(door),
+      blocks_(blocks),
+      records_(records),
+      link_(socket),
+      now_(now),
+      give_up_at_(now + kStuck) {
   if (const std::optional<TlsContext> tls = door.tls.get()) link_.UseTls(tls->Accept(socket));
 }
 
@@ -191,6 +199,9 @@ std::optional<NodeSession::Reply> NodeSession::AnswerServer(std::string_view nam
                      ? kRespOk
                      : "-VERSION the node is of another release of Kvasir\r\n"};
   }
+  if (NodeRecords::Knows(name) && words.size() == 2) {
+    return Reply{.record = records_.Begin(std::string(name), words[1]), .bytes = kRecordReplyBytes};
+  }
   if (name == "KV.FIND") return Find(words);
   if (name == "KV.GET" && words.size() == 4) {
     const std::optional<NodeKey> key = NodeKey::Parse(words[1]);
@@ -268,7 +279,7 @@ NodeSession::Reply NodeSession::AnswerForKeys(std::string_view name, const Words
   return {fmt::format(":{}\r\n", held)};
 }
 
-// A block is received straight into the node's memory. Other values are thrown away.
+// A block is received straight into the node's memory. Unknown values are thrown away.
 void NodeSession::BeginValue(std::string_view name, const RespCommand& command) {
   const Words& words = command.words;
   const bool is_own = name == "KV.SET" && words.size() == 4;
@@ -287,6 +298,12 @@ void NodeSession::BeginValue(std::string_view name, const RespCommand& command) 
         return Reply{"-ERR the value is not the sealed block of that name\r\n"};
       }
       return Reply{stored == NodeBlocks::Stored::kYes ? kRespOk : kRespNil};
+    };
+  } else if (name == "REC.MERGE" && words.size() == 1) {
+    const auto value = std::make_shared<std::string>(command.value_bytes, '\0');
+    value_place_ = std::as_writable_bytes(std::span(*value));
+    after_value_ = [this, value, bytes = value->size()] {
+      return Reply{.record = records_.Begin("REC.MERGE", std::move(*value)), .bytes = bytes};
     };
   } else {
     // With PING and a value, a client tries the path of its blocks.
@@ -328,7 +345,7 @@ Status NodeSession::Send() {
       if (reply.finding != nullptr) {
         link_.Put("+" + reply.finding->held + "\r\n");
       } else if (reply.block == nullptr) {
-        link_.Put(reply.text);
+        link_.Put(reply.record == nullptr ? reply.text : reply.record->resp);
       } else if (reply.block->buffer.has_value() && now_ < reply.send_by) {
         link_.PutValue(reply.block->buffer->bytes().first(reply.block->bytes), reply.block);
         ++totals.sent_blocks;

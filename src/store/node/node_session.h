@@ -21,10 +21,11 @@
 #include "base/clock.h"
 #include "base/replaceable.h"
 #include "base/status.h"
+#include "io/tls_context.h"
 #include "store/node/node_blocks.h"
+#include "store/node/node_records.h"
 #include "store/redis/rdma.h"
 #include "store/redis/resp_link.h"
-#include "store/redis/tls_context.h"
 
 namespace kvasir {
 
@@ -38,8 +39,9 @@ struct NodeDoor {
 
 class NodeSession {
  public:
-  // Takes over the socket. `door` and `blocks` must outlive the session.
-  NodeSession(int socket, const NodeDoor& door, NodeBlocks& blocks, TimeUs now);
+  // Takes over the socket. The other objects must outlive the session.
+  NodeSession(int socket, const NodeDoor& door, NodeBlocks& blocks, NodeRecords& records,
+              TimeUs now);
   ~NodeSession();
   NodeSession(const NodeSession&) = delete;
   NodeSession& operator=(const NodeSession&) = delete;
@@ -61,6 +63,7 @@ class NodeSession {
     std::string text = {};
     std::shared_ptr<const NodeBlocks::Finding> finding = nullptr;
     std::shared_ptr<const NodeBlocks::Transfer> block = nullptr;
+    std::shared_ptr<const NodeRecords::Answer> record = nullptr;
     TimeUs send_by = kNever;  // A later block is of no use.
     size_t bytes = 0;         // The memory that it holds.
 
@@ -83,6 +86,7 @@ class NodeSession {
 
   const NodeDoor& door_;
   NodeBlocks& blocks_;
+  NodeRecords& records_;
   std::deque<Reply> replies_;
   size_t reply_bytes_ = 0;
   // Set while a value arrives. It makes the reply, and holds the memory of `value_place_`.

@@ -63,6 +63,22 @@ StatusOr<Url> ParseStoreUrl(std::string_view text) {
   return url;
 }
 
+std::optional<ServerAddress> RedirectionOf(std::string_view error, const std::string& from_host) {
+  if (!error.starts_with("MOVED ") && !error.starts_with("ASK ")) return std::nullopt;
+  std::string_view target = error.substr(error.rfind(' ') + 1);
+  if (target.starts_with("?:")) target.remove_prefix(1);
+  const std::string host = target.starts_with(':') && target.rfind(':') == 0 ? from_host : "";
+  return ParseServerAddress(host + std::string(target), kRedisPort);
+}
+
+std::optional<ServerAddress> MasterOfSlots(const RespReply& range, const std::string& from_host) {
+  if (range.elements.size() < 3 || range.elements[2].elements.size() < 2) return std::nullopt;
+  const std::vector<RespReply>& master = range.elements[2].elements;
+  const bool has_host = !master[0].text.empty() && master[0].text != "?";
+  return ServerAddress{has_host ? master[0].text : from_host,
+                       static_cast<uint16_t>(master[1].number)};
+}
+
 RedisConnection::Ended RedisConnection::WithoutReply(RedisCommand command) {
   Ended ended = {std::move(command), {}, ""};
   ended.reply.type = RespReply::Type::kError;
@@ -150,6 +166,7 @@ Status RedisConnection::Connect(TimeUs now) {
 }
 
 Status RedisConnection::Greet(TimeUs now) {
+  if (keeps_large_values_) link_->reader().KeepLargeValues(kMaxNodeBlockBytes);
   if (url_.tls || access_.tls) {
     std::optional<TlsContext> tls = access_.certificates.get();
     if (!tls.has_value()) {

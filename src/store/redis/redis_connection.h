@@ -46,6 +46,11 @@ StatusOr<Url> ParseStoreUrl(std::string_view text);
 inline bool IsRedisCluster(const Url& url) { return url.scheme.ends_with("-cluster"); }
 inline bool IsStorageNode(const Url& url) { return url.scheme == "node"; }
 
+// The server that an error "MOVED SLOT HOST:PORT" or "ASK SLOT HOST:PORT" names, and the master in
+// an element of CLUSTER SLOTS. A missing host, or "?", stands for `from_host`, which has replied.
+std::optional<ServerAddress> RedirectionOf(std::string_view error, const std::string& from_host);
+std::optional<ServerAddress> MasterOfSlots(const RespReply& range, const std::string& from_host);
+
 struct RedisCommand {
   std::string text;  // From EncodeRespCommand.
   // The next argument, if `text` lacks it. It is sent without a copy.
@@ -97,6 +102,10 @@ class RedisConnection {
   // REQUIRES: takes_commands().
   void Send(RedisCommand command, bool urgent);
 
+  // As RespReader::KeepLargeValues. REQUIRES: first called before Work.
+  void KeepLargeValues() { keeps_large_values_ = true; }
+
+  bool pauses() const { return state_ == State::kPause; }
   // If it pauses after a failure, the next Work connects again.
   void EndPause() {
     if (state_ == State::kPause) limit_at_ = 0;
@@ -130,6 +139,7 @@ class RedisConnection {
   TimeUs may_reopen_at_ = 0;  // Before that, a connection that is closed counts as failed.
   std::string problem_;
   bool refused_ = false;
+  bool keeps_large_values_ = false;
   size_t password_index_ = 0;  // Those before it were refused in this attempt.
   bool may_expire_ = true;
   std::string_view transport_;

@@ -411,10 +411,7 @@ void RedisStore::EndCommand(RedisConnection::Ended ended) {
   if (ended.reply.type == RespReply::Type::kError && (moved || ask) && !is_node_) {
     is_cluster_ = true;
     map_old_ |= moved;
-    std::string_view target = text.substr(text.rfind(' ') + 1);
-    if (target.starts_with("?:")) target.remove_prefix(1);
-    const std::string host = target.starts_with(':') && target.rfind(':') == 0 ? ended.host : "";
-    const auto address = ParseServerAddress(host + std::string(target), kRedisPort);
+    const auto address = RedirectionOf(text, ended.host);
     Node* node = address.has_value() ? NodeAt(*address) : nullptr;
     if (node != nullptr && node->connection.takes_commands() &&
         ended.command.redirections < kMaxRedirections) {
@@ -459,13 +456,11 @@ void RedisStore::AdoptMap(const ServerAddress& from, const RespReply& reply) {
   std::fill(owners_.begin(), owners_.end(), nullptr);
   for (auto& [address, node] : nodes_) node.is_master = false;
   for (const RespReply& range : reply.elements) {
-    if (range.elements.size() < 3 || range.elements[2].elements.size() < 2) continue;
+    const std::optional<ServerAddress> master = MasterOfSlots(range, from.host);
+    if (!master.has_value()) continue;
     const int64_t first = range.elements[0].number, last = range.elements[1].number;
     if (first < 0 || first > last || last >= static_cast<int64_t>(kRedisSlots)) continue;
-    const std::vector<RespReply>& master = range.elements[2].elements;
-    const bool has_host = !master[0].text.empty() && master[0].text != "?";
-    Node* node =
-        NodeAt({has_host ? master[0].text : from.host, static_cast<uint16_t>(master[1].number)});
+    Node* node = NodeAt(*master);
     if (node == nullptr) continue;
     node->is_master = true;
     std::fill(owners_.begin() + first, owners_.begin() + last + 1, node);

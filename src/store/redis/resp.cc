@@ -93,7 +93,7 @@ StatusOr<std::optional<RespReply>> RespReader::Next(std::span<std::byte> place) 
     if (progress == RespProgress::kWrong || end_ - begin_ >= kMaxReplyBytes) return NotResp();
     return std::optional<RespReply>();
   }
-  if (place.empty()) placing_ = false;
+  if (place.empty() && kept_.empty()) placing_ = false;
   return TakeValue();
 }
 
@@ -109,7 +109,8 @@ bool RespReader::BeginsValue(std::string_view rest, std::span<std::byte> place) 
   if (!beside && bytes != place.size() && bytes <= kMaxTextBytes) return false;
   begin_ = end_ - rest.size();
   BeginValue(bytes, beside);
-  PlaceValue(place);
+  if (bytes <= max_kept_bytes_) kept_.resize(bytes);
+  PlaceValue(kept_.empty() ? place : std::as_writable_bytes(std::span(kept_)));
   return true;
 }
 
@@ -140,6 +141,8 @@ StatusOr<std::optional<RespReply>> RespReader::TakeValue() {
   in_value_ = false;
   RespReply reply;
   reply.type = placing_ ? RespReply::Type::kPlaced : RespReply::Type::kSkipped;
+  if (!kept_.empty()) reply.type = RespReply::Type::kText;
+  reply.text.swap(kept_);
   return std::optional<RespReply>(std::move(reply));
 }
 

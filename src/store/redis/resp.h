@@ -82,6 +82,9 @@ class RespReader {
   // `place` has the length of the value, or is empty to throw the value away.
   void PlaceValue(std::span<std::byte> place);
 
+  // From now on, large values of up to `max_bytes` need no place, and are replies of type kText.
+  void KeepLargeValues(size_t max_bytes) { max_kept_bytes_ = max_bytes; }
+
   void AllowValuesBeside() { beside_allowed_ = true; }
   // Whether the next bytes must come from beside the connection. Space() is then one range, which
   // has no address if the bytes are to be thrown away.
@@ -111,6 +114,8 @@ class RespReader {
   size_t value_left_ = 0;
   bool placing_ = false;        // Otherwise it is thrown away.
   std::span<std::byte> place_;  // For the whole value.
+  std::string kept_;            // The place of a value that is kept.
+  size_t max_kept_bytes_ = 0;
   bool beside_ = false;
   bool beside_allowed_ = false;
 };

@@ -18,9 +18,9 @@
 
 #include "base/status.h"
 #include "io/descriptor.h"
+#include "io/tls_context.h"
 #include "store/redis/rdma.h"
 #include "store/redis/resp.h"
-#include "store/redis/tls_context.h"
 
 namespace kvasir {
 

@@ -1,5 +1,7 @@
 #include "api/protocols/responses/history.h"
 
+#include <algorithm>
+#include <numeric>
 #include <utility>
 
 #include "text/chat/members.h"
@@ -21,8 +23,13 @@ std::string ResponseOfItem(std::string_view item_id) {
 
 }  // namespace
 
+std::string_view StoredResponse::previous() const {
+  const auto earlier = ArrayMember(request, "earlier");
+  return !earlier.empty() && earlier.back().is(jinja::Kind::kString) ? earlier.back().view() : "";
+}
+
 std::optional<StoredResponse> ParseStoredResponse(std::string_view record) {
-  if (!record.starts_with(R"({"version":1,)")) return std::nullopt;
+  if (!IsOldRecord(record) && !record.starts_with(R"({"version":2,)")) return std::nullopt;
   StatusOr<jinja::Value> request = jinja::ParseJson(record.substr(0, record.find('\n')));
   StatusOr<jinja::Value> response = jinja::ParseJson(ResponseOfRecord(record));
   if (!request.ok() || !response.ok()) return std::nullopt;
@@ -35,7 +42,10 @@ std::string_view ResponseOfRecord(std::string_view record) {
 
 jinja::Value RequestOfRecord(jinja::ValueList earlier_ids, jinja::ValueList input) {
   using jinja::Value;
-  return Value::Dict({{"version", Value::Int(1)},
+  // As in a Fenwick tree, the oldest id leads to a longer list. That takes three ids on average.
+  const size_t kept = std::min(earlier_ids.size(), std::gcd(earlier_ids.size(), kMaxEarlierIds));
+  earlier_ids.erase(earlier_ids.begin(), earlier_ids.end() - static_cast<ptrdiff_t>(kept));
+  return Value::Dict({{"version", Value::Int(2)},
                       {"earlier", Value::Sequence(std::move(earlier_ids))},
                       {"input", Value::Sequence(std::move(input))}});
 }
@@ -76,17 +86,19 @@ void ResponseHistory::Add(std::string id, StoredResponse found) {
   responses_.emplace(std::move(id), std::move(found));
 }
 
+const StoredResponse* ResponseHistory::Find(std::string_view id) const {
+  const auto found = responses_.find(id);
+  return found == responses_.end() ? nullptr : &found->second;
+}
+
 std::optional<ApiError> ResponseHistory::Continue(std::string_view previous,
                                                   jinja::ValueList* items,
                                                   jinja::ValueList* ids) const {
-  if (const auto last = responses_.find(previous); last != responses_.end()) {
-    const auto earlier = ArrayMember(last->second.request, "earlier");
-    ids->assign(earlier.begin(), earlier.end());
-  }
-  ids->push_back(UntrustedString(previous));
-  for (const jinja::Value& id : *ids) {
-    const auto found = id.is(jinja::Kind::kString) ? responses_.find(id.view()) : responses_.end();
-    if (found == responses_.end()) {
+  std::vector<const StoredResponse*> chain;  // The latest first.
+  for (std::string_view id = previous; !id.empty(); id = chain.back()->previous()) {
+    ids->push_back(UntrustedString(id));
+    chain.push_back(Find(id));
+    if (chain.back() == nullptr || chain.size() > size()) {  // The second would be a cycle.
       ApiError error = BadField(
           "previous_response_id",
           "Previous response with id '{}' not found. {} was not stored, or was deleted or evicted; "
@@ -96,8 +108,11 @@ std::optional<ApiError> ResponseHistory::Continue(std::string_view previous,
       error.code = "previous_response_not_found";
       return error;
     }
-    for (const auto list : {ArrayMember(found->second.request, "input"),
-                            ArrayMember(found->second.response, "output")}) {
+  }
+  std::reverse(ids->begin(), ids->end());
+  for (; !chain.empty(); chain.pop_back()) {
+    for (const auto list : {ArrayMember(chain.back()->request, "input"),
+                            ArrayMember(chain.back()->response, "output")}) {
       items->insert(items->end(), list.begin(), list.end());
     }
   }

@@ -2,10 +2,11 @@
 //
 // A record has two lines of JSON. The second is the response as its client got it. The first is
 //
-//   {"version":1,"earlier":[IDS],"input":[ITEMS]}
+//   {"version":2,"earlier":[IDS],"input":[ITEMS]}
 //
-// with the ids of all responses that it continues, the oldest first, and the items of its own
-// request. So each item of a conversation is stored once. Thread: pure functions, and values.
+// with the items of its own request, so each item of a conversation is stored once. IDS are the last
+// few responses that it continues, the oldest first, so that a chain is fetched in batches. Version 1
+// lists all of them. Thread: pure functions, and values.
 #ifndef KVASIR_API_PROTOCOLS_RESPONSES_HISTORY_H_
 #define KVASIR_API_PROTOCOLS_RESPONSES_HISTORY_H_
 
@@ -22,18 +23,18 @@
 
 namespace kvasir {
 
-// How the parent of several servers carries a history from one model to another. A request with this
-// header gets only the items up to its previous response, which then go into this field of its body.
-inline constexpr const char* kItemsOnlyField = "X-Kvasir-Items-Only";
-inline constexpr const char* kCarriedItemsField = "kvasir_previous_items";
+inline constexpr size_t kMaxEarlierIds = 16;
 
 struct StoredResponse {
   jinja::Value request;   // The record's first line.
   jinja::Value response;  // Its second.
+
+  std::string_view previous() const;  // Empty in the first of a chain.
 };
 
 // nullopt if the record has another version.
 std::optional<StoredResponse> ParseStoredResponse(std::string_view record);
+inline bool IsOldRecord(std::string_view record) { return record.starts_with(R"({"version":1,)"); }
 std::string_view ResponseOfRecord(std::string_view record);
 jinja::Value RequestOfRecord(jinja::ValueList earlier_ids, jinja::ValueList input);
 StatusOr<TracedText> CompactJson(const jinja::Value& value);
@@ -52,6 +53,8 @@ std::vector<std::string> ReferredResponses(const jinja::Value& body);
 class ResponseHistory {
  public:
   void Add(std::string id, StoredResponse found);
+  const StoredResponse* Find(std::string_view id) const;  // nullptr if it is unknown.
+  size_t size() const { return responses_.size(); }
 
   // The input and output of `previous` and of all responses before it, and their ids. If one of them
   // is missing, the result is OpenAI's error.

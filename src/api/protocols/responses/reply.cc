@@ -34,6 +34,12 @@ std::optional<StoredReply> ResponsesReply::TakeStored() {
   return StoredReply{"resp_" + id_, RecordOfResponse(std::exchange(stored_, {}), Whole())};
 }
 
+std::string ResponsesReply::FinishStored(bool stored) {
+  // "store" is the last of the settings.
+  if (!stored) settings_.replace(settings_.rfind(':'), std::string::npos, ":false}");
+  return End();
+}
+
 const ToolAlias* ResponsesReply::AliasOf(const Block& block) const {
   const auto found = aliases_.find(block.name);
   return found == aliases_.end() ? nullptr : &found->second;
@@ -244,6 +250,7 @@ void ResponsesReply::OnEnd(const Block& block) {
 }
 
 void ResponsesReply::OnFinish() {
+  if (!stored_.empty()) return;  // Until FinishStored.
   const bool complete = final_status() == Status::kCompleted;
   SendNumbered(complete ? "response.completed" : "response.incomplete",
                "{\"response\":" + Explained(Whole()) + "}");

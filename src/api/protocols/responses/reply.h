@@ -21,6 +21,7 @@ class ResponsesReply : public BlockReply {
 
   void ShowProgress(size_t prompt, const PromptProgress& progress) override;
   std::optional<StoredReply> TakeStored() override;
+  std::string FinishStored(bool stored) override;
   void KeepAlive() override;
   void Fail(const ApiError& error) override;
 
@@ -48,7 +49,7 @@ class ResponsesReply : public BlockReply {
   const std::string id_;  // The ids of the response and its items are made from it.
   const std::string model_;
   const int64_t created_;
-  const std::string settings_;  // GenerationParameters::repeated_json.
+  std::string settings_;  // GenerationParameters::repeated_json.
   const ToolAliases aliases_;
   std::string stored_;  // GenerationParameters::stored_json.
 };

@@ -207,10 +207,7 @@ std::optional<ApiError> ReadInput(const RequestFields& fields, const ResponseHis
     if (previous == nullptr || !previous->is(Kind::kString)) {
       return BadField("previous_response_id", "'previous_response_id' must be a string");
     }
-    const Value* const carried = fields.ReadValue(kCarriedItemsField);
-    if (carried != nullptr && carried->is_sequence(SequenceType::kList)) {
-      earlier_items = carried->items();
-    } else if (auto error = history.Continue(previous->view(), &earlier_items, &earlier_ids)) {
+    if (auto error = history.Continue(previous->view(), &earlier_items, &earlier_ids)) {
       return error;
     }
   }
@@ -231,9 +228,6 @@ std::optional<ApiError> ReadInput(const RequestFields& fields, const ResponseHis
   for (size_t i = 0; i < own_items.size(); ++i) {
     if (auto error = items.Add(fmt::format("input[{}]", i), own_items[i])) return error;
   }
-  // Carried items are stored again, because this model lacks their records.
-  if (earlier_ids.empty())
-    own_items.insert(own_items.begin(), earlier_items.begin(), earlier_items.end());
   *stored = RequestOfRecord(std::move(earlier_ids), std::move(own_items));
   if (turns.empty() && !fields.Has("input")) {
     return BadField("input", "'input' must be a string or an array of items");

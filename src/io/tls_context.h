@@ -1,7 +1,7 @@
-// TlsContext: the certificates of one side of TLS connections, between servers and their stores.
+// TlsContext: the certificates of one side of TLS connections.
 // Thread: immutable; any.
-#ifndef KVASIR_STORE_REDIS_TLS_CONTEXT_H_
-#define KVASIR_STORE_REDIS_TLS_CONTEXT_H_
+#ifndef KVASIR_IO_TLS_CONTEXT_H_
+#define KVASIR_IO_TLS_CONTEXT_H_
 
 #include <cstdint>
 #include <memory>
@@ -33,6 +33,8 @@ class TlsContext {
   int64_t expires_at() const;
 
   // The handshake happens with the first read or write. The certificate must name `host`.
+  // With kNoSocket, the caller moves the bytes.
+  static constexpr int kNoSocket = -1;
   TlsSession Connect(int socket, const std::string& host) const;
   TlsSession Accept(int socket) const;
 
@@ -45,4 +47,4 @@ class TlsContext {
 
 }  // namespace kvasir
 
-#endif  // KVASIR_STORE_REDIS_TLS_CONTEXT_H_
+#endif  // KVASIR_IO_TLS_CONTEXT_H_

@@ -1,4 +1,4 @@
-#include "store/redis/tls_context.h"
+#include "io/tls_context.h"
 
 #include <openssl/err.h>
 #include <openssl/ssl.h>
@@ -30,7 +30,7 @@ TlsContext::TlsContext() : context_(SSL_CTX_new(TLS_method()), SSL_CTX_free) {
   SSL_CTX_set_min_proto_version(context_.get(), TLS1_2_VERSION);
   SSL_CTX_set_mode(context_.get(),
                    SSL_MODE_ENABLE_PARTIAL_WRITE | SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER);
-  // RESP says where each message ends, so a connection that is cut cannot shorten one unnoticed.
+  // RESP and HTTP say where each message ends, so a cut connection cannot shorten one unnoticed.
   SSL_CTX_set_options(context_.get(), SSL_OP_IGNORE_UNEXPECTED_EOF | SSL_OP_NO_RENEGOTIATION);
 }
 
@@ -74,7 +74,7 @@ int64_t TlsContext::expires_at() const {
 TlsSession TlsContext::NewSession(int socket) const {
   TlsSession session(SSL_new(context_.get()));
   KV_CHECK(session != nullptr);
-  SSL_set_fd(session.get(), socket);
+  if (socket != kNoSocket) SSL_set_fd(session.get(), socket);
   return session;
 }
 

@@ -1,0 +1,45 @@
+#include "store/node/node_records.h"
+
+#include <sys/eventfd.h>
+
+#include <optional>
+#include <utility>
+#include <vector>
+
+#include "store/redis/resp.h"
+
+namespace kvasir {
+
+NodeRecords::NodeRecords(RecordTable::Options options, int wake)
+    : wake_(wake), table_(std::move(options)), thread_([this] {
+        table_.Expire(UnixTimeUs()).IgnoreError();
+        return TimeUs{60'000'000};
+      }) {}
+
+std::shared_ptr<const NodeRecords::Answer> NodeRecords::Begin(std::string command,
+                                                              std::string argument) {
+  auto answer = std::make_shared<Answer>();
+  thread_.Post([this, answer, command = std::move(command), argument = std::move(argument)] {
+    StatusOr<std::string> resp = Run(command, argument);
+    answer->resp =
+        resp.ok() ? *std::move(resp) : fmt::format("-ERR {}\r\n", MessageOf(resp.status()));
+    answer->ready.store(true);
+    ::eventfd_write(wake_, 1);
+  });
+  return answer;
+}
+
+StatusOr<std::string> NodeRecords::Run(const std::string& command, const std::string& argument) {
+  if (command == "REC.MERGE") {
+    const std::optional<Record> record = Record::Decode(argument);
+    if (!record.has_value()) return InvalidArgument("the value is not a record of version 1");
+    KV_ASSIGN_OR_RETURN(const TimeUs survivor, table_.Merge(*record));
+    return fmt::format(":{}\r\n", survivor);
+  }
+  RecordQuery query;
+  (command == "REC.TEXT" ? query.texts : query.tombstones).push_back(argument);
+  KV_ASSIGN_OR_RETURN(const std::vector<Record> found, table_.Find(query));
+  return found.empty() ? "$-1\r\n" : EncodeRespString(found.front().Encode());
+}
+
+}  // namespace kvasir

@@ -1,0 +1,39 @@
+#include "store/records/old_blocks.h"
+
+#include <fcntl.h>
+#include <sys/stat.h>
+
+#include <filesystem>
+
+#include "io/descriptor.h"
+#include "store/records/record_table.h"
+
+namespace kvasir {
+
+TimeUs OldBlocksUntil(const std::string& directory) {
+  const std::string note = directory + "/upgraded";
+  if (CreateRecordsFile(directory)) {
+    std::error_code error;
+    for (std::filesystem::directory_iterator each(directory, error), end; each != end;
+         each.increment(error)) {
+      if (!BlockHashFromHex(each->path().filename().string()).has_value()) continue;
+      const Descriptor created(::open(note.c_str(), O_WRONLY | O_CREAT | O_CLOEXEC, 0600));
+      break;
+    }
+  }
+  struct stat file = {};
+  return ::stat(note.c_str(), &file) == 0 ? file.st_mtime * 1'000'000 + kRecordLifeUs : 0;
+}
+
+// The note is a tombstone that covers nothing.
+TimeUs OldBlocksUntil(RemoteRecords& remote, const RecordCodec& codec, TimeUs now) {
+  const std::string name = codec.Name("note", "upgraded"), owner = codec.Name("note", "");
+  const RemoteRecords::Found found = remote.Find({{}, {name}}, now);
+  if (!found.records.empty()) return found.records.front().stamp;
+  const TimeUs until = remote.IsEmpty(now) ? 0 : now + kRecordLifeUs;
+  if (found.failures.empty())
+    remote.Merge({name, owner, owner, owner, until, now + 100 * kRecordLifeUs}, now);
+  return until;
+}
+
+}  // namespace kvasir

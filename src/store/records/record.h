@@ -1,0 +1,57 @@
+// Record: a text that cannot be recomputed, such as a stored response, or a tombstone for such texts.
+//
+// Records never change, and a tombstone wins over the texts that it covers. So any two stores can be
+// merged by copying records in any order, without the store key. docs/dev/RECORDS.md has the format.
+// Thread: values and pure functions.
+#ifndef KVASIR_STORE_RECORDS_RECORD_H_
+#define KVASIR_STORE_RECORDS_RECORD_H_
+
+#include <cstddef>
+#include <cstdint>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/clock.h"
+
+namespace kvasir {
+
+inline constexpr size_t kRecordNameDigits = 32;
+inline constexpr size_t kMaxRecordBytes = size_t{64} << 20;  // Encoded.
+inline constexpr TimeUs kRecordLifeUs = TimeUs{30} * 86'400 * 1'000'000;
+
+struct Record {
+  // Four names from RecordCodec::Name. A tombstone has the name of a text, a scope or an owner.
+  std::string name;
+  std::string scope;    // An API key with one cache salt.
+  std::string owner;    // An API key, or one of a router's clients within it.
+  std::string account;  // An API key.
+  TimeUs stamp = 0;     // Unix time, like the next; it orders texts and clears.
+  TimeUs expires_at = 0;
+  std::string sealed = {};  // Empty in a tombstone.
+
+  bool is_tombstone() const { return sealed.empty(); }
+  bool is_clear() const { return name == scope || name == owner; }
+  // REQUIRES: is_tombstone().
+  bool Covers(const Record& text) const {
+    return name == text.name || ((name == text.scope || name == text.owner) && text.stamp <= stamp);
+  }
+
+  std::string Encode() const;
+  static std::optional<Record> Decode(std::string_view bytes);  // nullopt: not of version 1.
+};
+
+// The names of the records to look for.
+struct RecordQuery {
+  std::vector<std::string> texts;
+  std::vector<std::string> tombstones;
+};
+
+TimeUs UnixTimeUs();
+// Reads the decimal digits of a Unix time; nullopt for anything else.
+std::optional<TimeUs> ParseRecordTime(std::string_view digits);
+
+}  // namespace kvasir
+
+#endif  // KVASIR_STORE_RECORDS_RECORD_H_

@@ -1,0 +1,51 @@
+// RecordKeeper: keeps the texts of clients by id. It is a RecordStore, or a link to that of another process.
+// Thread: one, which must have SIGPIPE blocked. Calls wait for disk and network.
+#ifndef KVASIR_STORE_RECORDS_RECORD_KEEPER_H_
+#define KVASIR_STORE_RECORDS_RECORD_KEEPER_H_
+
+#include <cstdint>
+#include <map>
+#include <string>
+#include <vector>
+
+#include "base/clock.h"
+#include "store/block_store.h"
+
+namespace kvasir {
+
+struct RecordRequest {
+  enum class Kind : uint8_t { kGet, kPut, kDelete, kClearScope, kClearOwner };
+
+  Kind kind = Kind::kGet;
+  // As in Record, but of any form. kClearOwner clears the scope too.
+  std::string account;
+  std::string owner;
+  std::string scope;
+  std::vector<std::string> ids = {};  // Exactly one for kPut and kDelete.
+  std::string text = {};              // For kPut; not empty. An id keeps its first text.
+};
+
+struct RecordResult {
+  // For kGet, by id. The text is empty if it is known to be erased.
+  std::map<std::string, std::string> texts = {};
+  TimeUs cleared_at = 0;  // The stamp of the client's last clear.
+  // For kGet, the places that may have the other ids. Other requests have succeeded if there is none.
+  std::vector<UnconfirmedDrop> failures = {};
+  bool may_have_old_blocks = false;  // See store/records/old_blocks.h.
+};
+
+class RecordKeeper {
+ public:
+  virtual ~RecordKeeper() = default;
+
+  // `now` is Unix time.
+  virtual RecordResult Run(const RecordRequest& request, TimeUs now) = 0;
+  // Does a bounded amount of background work. Call it every second, and at once if it returns true.
+  virtual bool Tend(TimeUs now) { return false; }
+  // Saves what it can before the process ends.
+  virtual void Flush(TimeUs now) {}
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_STORE_RECORDS_RECORD_KEEPER_H_

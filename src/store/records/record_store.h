@@ -1,0 +1,72 @@
+// RecordStore: a server's records, in its local table or in the remote store.
+//
+// With a remote store, the local table is an outbox for what that store has not taken yet. The texts
+// that this process wrote also stay in a cache, for the time when the store is down or comes back empty.
+// Every read asks all places for tombstones, and repairs the copies that disagree.
+// Thread: as RecordKeeper. Design: docs/dev/RECORDS.md.
+#ifndef KVASIR_STORE_RECORDS_RECORD_STORE_H_
+#define KVASIR_STORE_RECORDS_RECORD_STORE_H_
+
+#include <functional>
+#include <map>
+#include <optional>
+#include <set>
+#include <string>
+#include <vector>
+
+#include "base/growing_pause.h"
+#include "store/records/record_codec.h"
+#include "store/records/record_keeper.h"
+#include "store/records/record_table.h"
+#include "store/records/remote_records.h"
+
+namespace kvasir {
+
+class RecordStore final : public RecordKeeper {
+ public:
+  struct Options {
+    RecordTable::Options local;
+    RemoteRecords::Options remote;
+    std::optional<BlockCodec::Key> key;
+    bool reports_old_blocks = false;                   // In RecordResult.
+    std::function<void(const std::string& line)> log;  // Needed with a remote store.
+  };
+
+  explicit RecordStore(Options options);
+
+  RecordResult Run(const RecordRequest& request, TimeUs now) override;
+  bool Tend(TimeUs now) override;
+  void Flush(TimeUs now) override;
+
+ private:
+  struct View;
+  using Failures = std::vector<UnconfirmedDrop>;
+
+  void Look(const RecordQuery& query, View* view);
+  std::optional<std::string> Read(const std::string& name, View* view);
+  Failures Put(Record record, const std::string& text, const View& view);
+  Failures Erase(Record tombstone);
+  bool SendOutbox();
+  void AuditCache();
+  UnconfirmedDrop LocalFailure(const Status& status) const;
+
+  const Options options_;
+  const RecordCodec codec_;
+  const std::string outbox_;  // Empty without a remote store.
+  RecordTable local_;
+  RecordTable cache_{RecordTable::Options()};
+  RemoteRecords remote_;
+
+  TimeUs now_ = 0;
+  TimeUs expired_at_ = 0;
+  std::optional<TimeUs> old_blocks_until_;
+  int64_t cache_cursor_ = 0;
+  int64_t outbox_cursor_ = 0;
+  GrowingPause outbox_pause_{1'000'000, 60'000'000};
+  size_t down_count_ = 0;  // Members that failed when the outbox was last tried.
+  bool told_of_outbox_ = false;
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_STORE_RECORDS_RECORD_STORE_H_

@@ -1,0 +1,55 @@
+// RespPeer: blocking calls to a storage node, a Redis server or a Redis cluster.
+//
+// It keeps no map of a cluster's slots, and follows redirections instead. A server that hangs delays
+// one call by the limits of RedisConnection; later calls fail quickly until it answers again.
+// Thread: one, which must have SIGPIPE blocked.
+#ifndef KVASIR_STORE_REDIS_RESP_PEER_H_
+#define KVASIR_STORE_REDIS_RESP_PEER_H_
+
+#include <map>
+#include <memory>
+#include <span>
+#include <string>
+#include <vector>
+
+#include "store/redis/redis_connection.h"
+
+namespace kvasir {
+
+class RespPeer {
+ public:
+  struct Call {
+    RespPeer* peer = nullptr;
+    std::vector<std::string> words;
+    std::shared_ptr<const std::string> value = nullptr;  // An argument after `words`,
+    std::vector<std::string> last_words = {};            // and those after it.
+    ServerAddress server = {};                           // Without a host: any of the peer's.
+    RespReply reply = {};                                // An error also if there was no reply.
+
+    bool failed() const { return reply.type == RespReply::Type::kError; }
+  };
+
+  RespPeer(Url url, StoreAccess access);
+
+  // Sends all calls at once, and waits for their replies.
+  static void Run(std::span<Call> calls);
+  StatusOr<RespReply> Ask(std::vector<std::string> words, const ServerAddress& server = {});
+  // The servers that together have all keys.
+  StatusOr<std::vector<ServerAddress>> Masters();
+
+  bool is_node() const { return IsStorageNode(url_); }
+
+ private:
+  RedisConnection& ConnectionFor(Call& call);
+  bool Redirect(Call& call);
+
+  const Url url_;
+  const StoreAccess access_;
+  bool is_cluster_;
+  std::map<ServerAddress, RedisConnection> connections_;
+  size_t next_seed_ = 0;
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_STORE_REDIS_RESP_PEER_H_
