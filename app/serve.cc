@@ -46,9 +46,12 @@
 #include "cluster/engine_list.h"
 #include "engine/engine.h"
 #include "http/server.h"
+#include "io/text_file.h"
 #include "serve/kept_pins.h"
+#include "serve/kv_eraser.h"
 #include "serve/model_parent.h"
 #include "serve/scheduler_flags.h"
+#include "wire/child_process.h"
 
 namespace kvasir {
 namespace {
@@ -183,18 +186,50 @@ class ServeCommand : public Command {
   }
 
   static StatusOr<int> RunChild(ParentLink link) {
+    const auto path_of = [](const std::string& text) {
+      return fmt::format("/proc/self/fd/{}", FileInMemory(text));
+    };
+    link.arguments.insert(std::ranges::find(link.arguments, "--"),
+                          "--config=" + path_of(link.settings));
     KV_ASSIGN_OR_RETURN(const std::unique_ptr<ServeCommand> own,
                         ForModel(link.arguments, link.typed));
+    for (std::string* path : own->FixedFiles()) {
+      if (link.files.contains(*path)) *path = path_of(link.files[*path]);
+    }
+    own->keys_ = {};
+    if (link.has_keys) own->keys_.keys = {link.pass};  // The parent checks the real ones.
     own->flags_.path = link.model;
     own->served_names_ = link.names;
     own->host_ = "127.0.0.1";
     own->port_ = link.port;
     own->metrics_port_ = {};
+    if (!link.erased_salts.empty()) {
+      KV_RETURN_IF_ERROR(EraseSavedKv(own->flags_, own->stores_, link.erased_salts));
+      return kExitOk;
+    }
     own->link_ = std::move(link);
     return own->Serve();
   }
 
  private:
+  // The paths of the files that a server reads only at its start.
+  std::vector<std::string*> FixedFiles() {
+    if (!stores_.key_file.has_value()) return {&template_path_};
+    return {&template_path_, &*stores_.key_file};
+  }
+
+  Status AddSettings(ParentLink* link) const {
+    KV_ASSIGN_OR_RETURN(const std::unique_ptr<ServeCommand> own, ForModel(arguments_, link->typed));
+    KV_ASSIGN_OR_RETURN(link->settings, SettingsText(arguments_));
+    link->has_keys = keys_.given();
+    link->places = size_t{own->scheduler_.max_batch} + own->scheduler_.max_queue;
+    for (const std::string* path : own->FixedFiles()) {
+      if (std::error_code ignored; !std::filesystem::is_regular_file(*path, ignored)) continue;
+      KV_ASSIGN_OR_RETURN(link->files[*path], ReadText(*path));
+    }
+    return OkStatus();
+  }
+
   Status CheckNoKeys(const std::vector<std::string>& words) const {
     const auto is_key = [](const std::string& word) {
       return word == "--api-key" || word == "--api_key" || word.starts_with("--api-key=") ||
@@ -304,10 +339,11 @@ class ServeCommand : public Command {
       kept.arguments = arguments_;
       if (!own->served_names_.empty()) kept.names = own->served_names_;
     }
+    for (ParentLink& link : models) KV_RETURN_IF_ERROR(AddSettings(&link));
     KV_ASSIGN_OR_RETURN(const SharedShelf shelf, ShareResponses(files, &api, &models));
-    KV_RETURN_IF_ERROR(parent_.Run({std::move(http), keys_, metrics_port_, !no_page_,
-                                    flags_.device == "gpu", drain_timeout_s_},
-                                   std::move(models), files));
+    KV_RETURN_IF_ERROR(parent_.Run(
+        {std::move(http), api, keys_, metrics_port_, flags_.device == "gpu", drain_timeout_s_},
+        std::move(models), files));
     return kExitOk;
   }
 

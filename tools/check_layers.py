@@ -4,6 +4,7 @@
 Fails on: an include of ours that the table does not allow (tests too), a table with a cycle or an
 unknown folder, a third-party header in a .h file (exceptions: Abseil status, fmt and JSON's declarations in base,
 GoogleTest in a header that only tests include),
+two folders of a module that include each other (except those in tools/folder_pairs.txt),
 and more than four translation units that include Boost.Beast, each of which costs half a minute.
 """
 
@@ -13,6 +14,7 @@ import sys
 
 ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 TABLE = "docs/dev/ARCHITECTURE.md"
+PAIRS = "tools/folder_pairs.txt"
 BEAST_LIMIT = 4
 INCLUDE = re.compile(r'^\s*#\s*include\s*(<([^>]+)>|"([^"]+)")')
 # What a third-party header may be in a .h of base/.
@@ -138,6 +140,23 @@ def check_top(top, allowed, problems):
                 problems.append(f"{path}:{number}: third-party header {header} outside a .cc")
 
 
+def mutual_folders() -> set[str]:
+    """Each pair of folders that include each other outside tests, as "api api/keys"."""
+    edges = {(os.path.dirname(path).removeprefix("src/"), os.path.dirname(header))
+             for path in source_files("src") if not path.endswith(("_test.cc", "_for_test.h"))
+             for _, header, quoted in includes_of(path) if quoted}
+    return {f"{one} {other}" for one, other in edges if one < other and (other, one) in edges}
+
+
+def check_pairs(problems: list[str]) -> None:
+    with open(os.path.join(ROOT, PAIRS), encoding="utf-8") as file:
+        known = {line.strip() for line in file if not line.startswith("#")}
+    found = mutual_folders()
+    problems += (f"the folders {pair.replace(' ', ' and ')} include each other; move what they share below both"
+                 for pair in sorted(found - known))
+    problems += (f"{PAIRS}: remove the line '{pair}', which is no longer true" for pair in sorted(known - found))
+
+
 def check_beast(problems):
     users = [path for top in ("src", "app", "tests", "bench") for path in source_files(top)
              if any(header.startswith("boost/beast") for _, header, _ in includes_of(path))]
@@ -161,6 +180,7 @@ def main():
         check_module(module, allowed, problems)
     for top in ("app", "bench"):
         check_top(top, allowed, problems)
+    check_pairs(problems)
     check_beast(problems)
     for problem in problems:
         print(problem)

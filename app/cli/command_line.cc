@@ -17,6 +17,7 @@
 #include "cli/output.h"
 #include "cli/settings.h"
 #include "io/home_path.h"
+#include "io/text_file.h"
 
 namespace kvasir {
 namespace {
@@ -389,6 +390,21 @@ StatusOr<std::vector<Setting>> FileSettings(const Args& args) {
   return ReadSettingsFile(path);
 }
 
+bool NamesModels(const CLI::App& app, const std::string& option) {
+  return app.get_name() == "serve" && option == "model";
+}
+
+// "A,B", or a list as in the file. A path or a URL keeps its commas.
+Args ModelsIn(const std::string& text) {
+  std::error_code ignored;
+  const bool is_list = text.starts_with('[');
+  const bool is_one = text.find(',') == std::string::npos || text.find("://") != std::string::npos;
+  if (std::filesystem::exists(ExpandHome(text).value_or(text), ignored) || (is_one && !is_list))
+    return {text};
+  const auto list = ParseSettings("model = " + (is_list ? text : "[" + text + "]"), "");
+  return list.ok() ? list->front().values : Args{text};
+}
+
 std::vector<Setting> EnvironmentSettings(CLI::App& app) {
   std::vector<Setting> settings;
   for (const CLI::Option* option : app.get_options()) {
@@ -399,7 +415,8 @@ std::vector<Setting> EnvironmentSettings(CLI::App& app) {
       const std::string variable = EnvironmentName(*name);
       const char* value = std::getenv(variable.c_str());
       if (value == nullptr || *value == '\0') continue;
-      settings.push_back({"", names.front(), {value}, variable});
+      settings.push_back(
+          {"", names.front(), NamesModels(app, *name) ? ModelsIn(value) : Args{value}, variable});
     }
   }
   return settings;
@@ -449,12 +466,16 @@ StatusOr<Args> SettingsAsArguments(CommandTree& tree, const Located& located, co
   const std::vector<std::string> given = GivenOptions(located.command, args);
   Args result;
   for (size_t i = 0; i < settings.size(); ++i) {
-    const Args setting_args = AsArguments(*FindSettable(app, settings[i].name), settings[i]);
+    Args setting_args = AsArguments(*FindSettable(app, settings[i].name), settings[i]);
     KV_RETURN_IF_ERROR(CheckSettingValue(path, setting_args, settings[i]));
     const bool overridden =
         std::any_of(settings.begin() + static_cast<ptrdiff_t>(i) + 1, settings.end(),
                     [&](const Setting& later) { return later.name == settings[i].name; });
     if (overridden || Contains(given, settings[i].name)) continue;
+    if (NamesModels(app, settings[i].name) && !setting_args.empty()) {
+      setting_args = settings[i].values;
+      setting_args.insert(setting_args.begin(), "--model");
+    }
     result.insert(result.end(), setting_args.begin(), setting_args.end());
   }
   return result;
@@ -612,6 +633,13 @@ StatusOr<ParsedCommandLine> ParseForModel(const Args& args, const std::string& t
   CommandTree tree;
   Args notes;
   return ParseWithTree(tree, args, typed, &notes);
+}
+
+StatusOr<std::string> SettingsText(const Args& args) {
+  KV_ASSIGN_OR_RETURN(const std::string path, ConfigPathGiven(args));
+  KV_ASSIGN_OR_RETURN(const std::vector<Setting> settings, FileSettings(args));
+  if (settings.empty()) return std::string();
+  return ReadText(path.empty() ? DefaultSettingsPath() : path);
 }
 
 std::vector<CommandHelp> DescribeCommands() {

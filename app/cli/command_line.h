@@ -27,6 +27,8 @@ StatusOr<ParsedCommandLine> ParseCommandLine(const std::vector<std::string>& arg
 // or ".gguf".
 StatusOr<ParsedCommandLine> ParseForModel(const std::vector<std::string>& args,
                                           const std::string& typed);
+// The text of the configuration file that this command line reads; empty if there is none.
+StatusOr<std::string> SettingsText(const std::vector<std::string>& args);
 
 struct OptionHelp {
   std::vector<std::string>

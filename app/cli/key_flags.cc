@@ -66,7 +66,8 @@ bool IsCapitalizedWord(std::string_view line) {
 const char* KeyLineProblem(std::string_view line, bool may_be_title, bool is_heading) {
   if (line.find_first_of(" \t") != line.npos || line.find("\xC2\xA0") != line.npos) {
     return "has several words; write one key in each line, and # before a title or a note. Only "
-           "name=, max-requests= and tokens-per-minute= may follow a key";
+           "name=, role=, max-requests=, tokens-per-minute= and computed-tokens-per-minute= may "
+           "follow a key";
   }
   if (line.front() == ';' || (line.starts_with("//") && line.size() < 24)) {
     return "looks like a comment; begin comments with #";
@@ -103,14 +104,21 @@ Status TakeKeySettings(std::string_view* line, KeyEntry* entry) {
     const std::string_view value = word.substr(name.size());
     uint64_t* const limit = name == "max-requests="        ? &entry->limits.max_requests
                             : name == "tokens-per-minute=" ? &entry->limits.tokens_per_minute
-                                                           : nullptr;
+                            : name == "computed-tokens-per-minute="
+                                ? &entry->limits.computed_tokens_per_minute
+                                : nullptr;
+    const bool is_role = name == "role=";
     // A single word is a key, whatever it looks like.
-    if ((limit == nullptr && name != "name=") || (start == 0 && !took)) break;
+    if ((limit == nullptr && name != "name=" && !is_role) || (start == 0 && !took)) break;
     if (start == 0) return InvalidArgument("the line has settings, but no key before them");
-    if (limit == nullptr ? !entry->name.empty() : *limit != 0) {
+    if (is_role ? entry->is_router : limit == nullptr ? !entry->name.empty() : *limit != 0) {
       return InvalidArgument("the line has {} twice", name);
     }
-    if (limit == nullptr) {
+    if (is_role) {
+      entry->is_router = true;
+      if (value != "router")
+        return InvalidArgument("role= must be router; for a client, leave it out");
+    } else if (limit == nullptr) {
       entry->name = value;
       if (!IsKeyName(value)) {
         return InvalidArgument("name= needs 1 to 64 letters (a to z), digits or . _ - @");
@@ -190,9 +198,9 @@ void KeyFlags::Register(Options& options, const char* group) {
       .Group(group);
   options
       .Add("--api-key-file", &file,
-           "File with one API key per line, optionally followed by name=NAME and the rate limits "
-           "max-requests=N and tokens-per-minute=N; # begins a comment. It is reloaded when it "
-           "changes")
+           "File with one API key per line, optionally followed by name=NAME, role=router and the "
+           "rate limits max-requests=N, tokens-per-minute=N and computed-tokens-per-minute=N; # "
+           "begins a comment. It is reloaded when it changes")
       .Type("FILE")
       .NotEmpty()
       .Group(group);

@@ -7,7 +7,7 @@
 
 namespace kvasir {
 
-// Lets requests end for up to `timeout_s`, waits for the door's children, and stops the server. A second
+// Lets requests end for up to `timeout_s`, fails the rest, waits for the door's children, and stops the server. A second
 // signal ends all waiting.
 void DrainRouter(HttpServer& server, RouteDoor& door, float timeout_s);
 

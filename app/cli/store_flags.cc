@@ -471,22 +471,27 @@ Status StoreFlags::OpenRemote(const BlockCodec& codec, OpenedStores* opened) con
 }
 
 StatusOr<OpenedStores> StoreFlags::Open(const KvCache& kv, gpu::Device* gpu, bool evict_by_uses) {
+  if (!FindsBlocksOfOthers(kv.strategy())) return OpenedStores();
+  return Open(kv.layout(), gpu, evict_by_uses);
+}
+
+StatusOr<OpenedStores> StoreFlags::Open(const KvLayout& layout, gpu::Device* gpu,
+                                        bool evict_by_uses) {
   OpenedStores opened;
-  if (!FindsBlocksOfOthers(kv.strategy())) return opened;
-  const BlockCodec codec(kv.layout(), key_);
+  const BlockCodec codec(layout, key_);
   if (key_.has_value()) opened.key_digest = ToHex(codec.StoredRoot({})).substr(0, 16);
   std::set<std::string> names;
   for (const std::string& url : SplitUrls(remote.value_or(""))) names.insert(WithoutLogin(url));
   for (const std::string& name : names) opened.remote += (opened.remote.empty() ? "" : ",") + name;
   const AllocateMemory allocate = AllocatorFor(gpu);
-  const size_t pieces = kBufferTokens / kv.layout().block_tokens * kv.layout().group_count() +
-                        2 * size_t{kv.layout().state_pieces()};
+  const size_t pieces = kBufferTokens / layout.block_tokens * layout.group_count() +
+                        2 * size_t{layout.state_pieces()};
   const size_t buffer_bytes =
       std::clamp(pieces * codec.largest_sealed_bytes(), kMinBufferBytes, kMaxBufferBytes);
   KV_ASSIGN_OR_RETURN(opened.buffers,
                       BlockBuffers::Create(codec.largest_sealed_bytes(), buffer_bytes, allocate));
   if (gpu != nullptr && host_memory != "off") {
-    KV_RETURN_IF_ERROR(OpenHostMemory(kv.layout(), allocate, evict_by_uses, &opened));
+    KV_RETURN_IF_ERROR(OpenHostMemory(layout, allocate, evict_by_uses, &opened));
   }
   if (disk != "off") KV_RETURN_IF_ERROR(OpenDisk(codec, evict_by_uses, &opened));
   if (map_source_ != nullptr) {

@@ -75,6 +75,8 @@ struct StoreFlags {
   // directory is wrong, or if a store on another machine refuses this process and none accepts it.
   // REQUIRES: Prepare and CheckSizes have succeeded. Called once.
   StatusOr<OpenedStores> Open(const KvCache& kv, gpu::Device* gpu, bool evict_by_uses);
+  // The same without a cache, for erasing.
+  StatusOr<OpenedStores> Open(const KvLayout& layout, gpu::Device* gpu, bool evict_by_uses);
   // Where stored responses are kept. Needs no Prepare, and does not use the network.
   // REQUIRES: signals are blocked.
   StatusOr<RecordStore::Options> RecordOptions();

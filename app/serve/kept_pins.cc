@@ -10,7 +10,7 @@
 #include <vector>
 
 #include "cli/output.h"
-#include "route/children/child_process.h"
+#include "wire/child_process.h"
 
 namespace kvasir {
 namespace {

@@ -10,7 +10,6 @@
 #include <chrono>
 #include <csignal>
 #include <cstring>
-#include <filesystem>
 #include <list>
 #include <random>
 #include <set>
@@ -27,6 +26,7 @@
 #include "hub/kept_models.h"
 #include "io/hub_access.h"
 #include "route/door.h"
+#include "serve/parent_requests.h"
 
 namespace kvasir {
 namespace {
@@ -61,7 +61,7 @@ StatusOr<uint32_t> HoldPort(const Descriptor& socket) {
 }
 
 // Completes the links. `ports` must live as long as the host.
-Status Offer(std::vector<ParentLink> models, RouteDoor::Options* options,
+Status Offer(std::vector<ParentLink>& models, RouteDoor::Options* options,
              std::list<Descriptor>* ports) {
   std::set<std::string> names;
   for (ParentLink& link : models) {
@@ -82,7 +82,7 @@ Status Offer(std::vector<ParentLink> models, RouteDoor::Options* options,
                         ParseEngineAddress(fmt::format("http://127.0.0.1:{}", link.port)));
     options->host.models.push_back(
         {link.names, std::move(address), link.Text(),
-         std::make_shared<Descriptor>(::memfd_create("pins", MFD_CLOEXEC))});
+         std::make_shared<Descriptor>(::memfd_create("pins", MFD_CLOEXEC)), link.places});
   }
   return OkStatus();
 }
@@ -138,29 +138,30 @@ Status ModelParent::AddKeptModels(const std::string& models_dir,
 
 Status ModelParent::Run(Door door, std::vector<ParentLink> models, FileWatch& files) const {
   RouteDoor::Options options;
-  KV_ASSIGN_OR_RETURN(options.api_keys, door.keys.Read());
-  if (!door.keys.file.empty() && !std::filesystem::is_regular_file(door.keys.file)) {
-    return InvalidArgument(
-        "--api-key-file must be a regular file, because the server of each model reads it");
-  }
+  options.api_keys = door.api.api_keys;
+  if (door.api.request_timeout_us > 0) options.request_timeout_us = door.api.request_timeout_us;
   options.version = KVASIR_VERSION;
   options.log = [](std::string_view line) { LogLine(line); };
   options.log_request = LogRecord;
   options.log_json = IsLogJson();
   options.hides_other_keys = door.keys.given() && door.metrics_port.given();
-  options.page = door.page;
+  options.page = door.api.page;
   options.parent_pass = RandomPass();
   options.host.memory_bytes = MemoryForChildren();
   if (const uint32_t most = max_running_.value_or(door.on_gpu ? 1 : 0); most > 0)
     options.host.max_running = most;
   if (sleep_idle_s_ > 0) options.host.sleep_after_us = static_cast<TimeUs>(sleep_idle_s_ * 1e6);
   std::list<Descriptor> ports;
-  KV_RETURN_IF_ERROR(Offer(std::move(models), &options, &ports));
+  KV_RETURN_IF_ERROR(Offer(models, &options, &ports));
 
   BlockSignals();
   ::signal(SIGCHLD, SIG_DFL);  // If it were ignored, how a child has ended would be lost.
   const SteadyClock clock;
+  ParentRequests own(door.api, std::move(models));
+  options.before_relay = std::bind_front(&ParentRequests::Handle, &own);
+  options.host.on_time = [&own] { own.OnTime(); };
   RouteDoor router(options, clock);
+  own.Attach(router.host(), router.keys());
   const std::string host = door.http.host;
   door.http.threads = 1;  // HttpUpstream
   door.http.error_body = FormatRejection;

@@ -7,6 +7,7 @@
 #include <string>
 #include <vector>
 
+#include "api/service.h"
 #include "base/status.h"
 #include "cli/file_watch.h"
 #include "cli/key_flags.h"
@@ -22,9 +23,9 @@ class ModelParent {
   // The options that the parent shares with a single server.
   struct Door {
     HttpServer::Options http;
+    ApiService::Options api;
     const KeyFlags& keys;
     const MetricsPort& metrics_port;
-    bool page = true;
     bool on_gpu = false;
     float drain_timeout_s = 0;
   };

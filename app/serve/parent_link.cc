@@ -12,7 +12,8 @@
 
 #include "base/byte_size.h"
 #include "base/json.h"
-#include "route/children/child_process.h"
+#include "io/text_file.h"
+#include "wire/child_process.h"
 
 namespace kvasir {
 namespace {
@@ -27,14 +28,14 @@ void SendToParent(const std::string& message) {
 }  // namespace
 
 std::string ParentLink::Text() const {
-  return DumpJson(
-      Json::array({arguments, typed, model, names, port, pass, memory_bytes, sharers, responses}));
+  return DumpJson(Json::array({arguments, typed, model, names, port, pass, memory_bytes, sharers,
+                               responses, has_keys, places, settings, files, erased_salts}));
 }
 
 std::optional<ParentLink> ParentLink::OfThisProcess() {
-  const char* const text = std::getenv(kParentVariable);
-  const Json json = text == nullptr ? Json() : ReadJson(text);
-  if (!json.is_array() || json.size() != 9) return std::nullopt;
+  const char* const path = std::getenv(kParentVariable);
+  const Json json = path == nullptr ? Json() : ReadJson(ReadText(path).value_or(""));
+  if (!json.is_array() || json.size() != 14) return std::nullopt;
   ::unsetenv(kParentVariable);
   ::setenv("HF_HUB_OFFLINE", "1", /*replace=*/1);
   ::prctl(PR_SET_NAME, "kvasir");
@@ -42,8 +43,8 @@ std::optional<ParentLink> ParentLink::OfThisProcess() {
   pollfd parent = {kParentSocket, 0, 0};
   if (::poll(&parent, 1, 0) != 0) ::_exit(1);  // It has ended before that line.
   ::signal(SIGTTOU, SIG_IGN);                  // This process is not in the terminal's group.
-  return ParentLink{json[0], json[1], json[2], json[3], json[4],
-                    json[5], json[6], json[7], json[8]};
+  return ParentLink{json[0], json[1], json[2], json[3],  json[4],  json[5],  json[6],
+                    json[7], json[8], json[9], json[10], json[11], json[12], json[13]};
 }
 
 StatusOr<uint64_t> ParentLink::Reserve(const MemoryWish& wish) {
@@ -69,6 +70,8 @@ StatusOr<uint64_t> ParentLink::Reserve(const MemoryWish& wish) {
 void ParentLink::SayReady(uint64_t kv_bytes) const {
   SendToParent(fmt::format("ready {}", fixed_bytes + kv_bytes));
 }
+
+void ParentLink::SayMissed(const std::string& place) { SendToParent("missed " + place); }
 
 void ParentLink::SayError(const Status& status) {
   SendToParent(fmt::format("error {}", MessageOf(status)));

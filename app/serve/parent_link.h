@@ -1,9 +1,10 @@
 // ParentLink: a server's side of the connection to the `kvasir serve` that has started it
-// (route/children/child_process.h). Thread: any.
+// (wire/child_process.h). Thread: any.
 #ifndef KVASIR_APP_SERVE_PARENT_LINK_H_
 #define KVASIR_APP_SERVE_PARENT_LINK_H_
 
 #include <cstdint>
+#include <map>
 #include <optional>
 #include <string>
 #include <vector>
@@ -24,6 +25,12 @@ struct ParentLink {
   uint64_t memory_bytes = 0;   // For all servers of the parent.
   uint32_t sharers = 1;        // So many of them should fit at a time.
   std::string responses = {};  // For LinkToShelf. Empty: the server keeps its own responses.
+  bool has_keys = false;
+  size_t places = 0;  // The requests that the server runs and queues.
+  // The texts that the parent has read at its start, so that a later edit breaks no model.
+  std::string settings = {};
+  std::map<std::string, std::string> files = {};  // By path.
+  std::vector<std::string> erased_salts = {};     // Not empty: the process only erases their KV.
 
   std::string Text() const;
   // nullopt unless this process is such a server. From now on it ends with its parent, and downloads
@@ -34,6 +41,7 @@ struct ParentLink {
   // would not fit even alone.
   StatusOr<uint64_t> Reserve(const MemoryWish& wish);
   void SayReady(uint64_t kv_bytes) const;
+  static void SayMissed(const std::string& place);
   static void SayError(const Status& status);
 
   uint64_t fixed_bytes = 0;  // From Reserve: all that is not KV.

@@ -1,4 +1,4 @@
-kvasir_module(api ONE_UNIT DEPS base io http text image kv store engine TEST_LIBS kvasir_fake_runner)
+kvasir_module(api ONE_UNIT DEPS base io http text image kv store engine wire TEST_LIBS kvasir_fake_runner)
 kvasir_optimize(kvasir_api -O1)
 
 # The page that people see at GET /.

@@ -1,7 +1,6 @@
 #include "api/api_keys.h"
 
 #include <algorithm>
-#include <cctype>
 #include <map>
 #include <span>
 #include <string_view>
@@ -40,33 +39,6 @@ std::string_view ShownKey(const HttpRequest& request) {
   return value == nullptr ? std::string_view() : std::string_view(*value);
 }
 
-std::string ClientMark(std::string_view key, std::string_view cache_salt) {
-  // With the lengths in front, no mark can be extended to the mark of a longer salt.
-  return ToHex(DigestOfText(
-      fmt::format("kvasir client {} {} {}{}", key.size(), cache_salt.size(), key, cache_salt)));
-}
-
-std::string FormatRouterClient(std::string_view key, std::string_view name) {
-  return fmt::format("{}{}{}", ClientMark(key, ""), name.empty() ? "" : " ", name);
-}
-
-RouterClient RouterClientOf(const HttpRequest& request) {
-  const std::string* value = request.headers.Find(kClientField);
-  if (value == nullptr) return {};
-  RouterClient client = {value->substr(0, value->find(' ')), ""};
-  if (!BlockHashFromHex(client.id).has_value()) return {};
-  const std::string name = value->substr(std::min(client.id.size() + 1, value->size()));
-  if (IsKeyName(name)) client.name = name;
-  return client;
-}
-
-bool IsKeyName(std::string_view name) {
-  return !name.empty() && name.size() <= 64 &&
-         std::all_of(name.begin(), name.end(), [](unsigned char c) {
-           return std::isalnum(c) != 0 || c == '.' || c == '_' || c == '-' || c == '@';
-         });
-}
-
 ApiKeys::ApiKeys(const std::vector<KeyEntry>& entries) : empty_(entries.empty()) {
   for (const KeyEntry& entry : entries) accounts_.push_back({DigestOfText(entry.key), "", nullptr});
   if (!empty_) Replace(entries);
@@ -80,6 +52,8 @@ void ApiKeys::Replace(const std::vector<KeyEntry>& entries) {
     numbers[accounts_[number].digest] = number;
   }
   listed_.clear();
+  key_count_ = entries.size();
+  const bool marks_routers = std::ranges::any_of(entries, &KeyEntry::is_router);
   for (const KeyEntry& entry : entries) {
     const BlockHash digest = DigestOfText(entry.key);
     const auto [known, is_new] = numbers.emplace(digest, static_cast<uint32_t>(accounts_.size()));
@@ -88,12 +62,31 @@ void ApiKeys::Replace(const std::vector<KeyEntry>& entries) {
     account.name = entry.name.empty() ? fmt::format("key-{}", known->second) : entry.name;
     if (account.meter == nullptr) account.meter = std::make_shared<KeyMeter>();
     account.meter->SetLimits(entry.limits);
+    account.may_route = entry.is_router || !marks_routers;
   }
+}
+
+HttpHeaders ApiKeys::IdentityOf(const HttpRequest& request, std::optional<uint32_t> number) const {
+  HttpHeaders identity;
+  if (number.has_value()) {
+    identity.Add(kKeyField,
+                 FormatCheckedKey({*number, static_cast<uint32_t>(size()), account(*number).name}));
+  }
+  if (const std::string* client = request.headers.Find(kClientField))
+    identity.Add(kClientField, *client);
+  return identity;
+}
+
+void ApiKeys::Adopt(const CheckedKey& checked, std::string_view key) {
+  MutexLock lock(mutex_);
+  if (checked.number >= accounts_.size()) accounts_.resize(size_t{checked.number} + 1);
+  accounts_[checked.number] = {DigestOfText(key), checked.name, nullptr};
+  key_count_ = checked.key_count;
 }
 
 size_t ApiKeys::size() const {
   MutexLock lock(mutex_);
-  return listed_.size();
+  return key_count_;
 }
 
 ApiKeys::Account ApiKeys::account(uint32_t number) const {

@@ -18,6 +18,7 @@
 #include "base/mutex.h"
 #include "http/parser.h"
 #include "kv/block_hash.h"
+#include "wire/identity.h"
 
 namespace kvasir {
 
@@ -25,10 +26,8 @@ struct KeyEntry {
   std::string key;
   std::string name = {};  // For logs and metrics. Empty: "key-" and its number.
   KeyLimits limits = {};
+  bool is_router = false;
 };
-
-// Whether `name` has 1 to 64 letters, digits and the characters . _ - @.
-bool IsKeyName(std::string_view name);
 
 class ApiKeys {
  public:
@@ -36,12 +35,17 @@ class ApiKeys {
     BlockHash digest;
     std::string name;
     std::shared_ptr<KeyMeter> meter;
+    bool may_route = true;  // False if the list marks routers, and this key is none.
   };
 
   explicit ApiKeys(const std::vector<KeyEntry>& entries);
 
   // If a key is listed twice, its last entry counts. REQUIRES: neither list is empty.
   void Replace(const std::vector<KeyEntry>& entries) KV_EXCLUDES(mutex_);
+  // For a parent: the headers that tell a child whose request this is. `number` is from Find.
+  HttpHeaders IdentityOf(const HttpRequest& request, std::optional<uint32_t> number) const;
+  // For a child, which has no list: opens the account of a key that its parent has checked.
+  void Adopt(const CheckedKey& checked, std::string_view key) KV_EXCLUDES(mutex_);
 
   bool empty() const { return empty_; }  // Then no key is asked for.
   size_t size() const KV_EXCLUDES(mutex_);
@@ -56,28 +60,11 @@ class ApiKeys {
   mutable Mutex mutex_;
   std::vector<Account> accounts_ KV_GUARDED_BY(mutex_);  // [number]
   std::vector<uint32_t> listed_ KV_GUARDED_BY(mutex_);
+  size_t key_count_ KV_GUARDED_BY(mutex_) = 0;
 };
 
 // The key in the header Authorization or X-Api-Key; empty if the request shows none.
 std::string_view ShownKey(const HttpRequest& request);
-
-// The `cache_salt` that a router sends for a client with this key and this salt of its own. It can
-// only be computed with the key, and does not reveal it. Stored KV is named after it, so it must
-// stay the same in all releases.
-std::string ClientMark(std::string_view key, std::string_view cache_salt);
-
-// With a mark, a router also sends this header: "ID NAME". It tells apart the clients whose keys only
-// the router checks. Any client can write it, so it only divides what belongs to the request's own key.
-inline constexpr const char* kClientField = "X-Kvasir-Client";
-struct RouterClient {
-  std::string id;  // ClientMark of its key without a salt. Empty: the request has no valid header.
-  std::string name;  // May be empty.
-};
-std::string FormatRouterClient(std::string_view key, std::string_view name);
-RouterClient RouterClientOf(const HttpRequest& request);
-
-// The header in which a stream tells a router the tokens of its prompts, which its events may lack.
-inline constexpr const char* kPromptTokensField = "X-Kvasir-Prompt-Tokens";
 
 }  // namespace kvasir
 

@@ -3,8 +3,8 @@
 #include <algorithm>
 #include <utility>
 
-#include "api/handover/frames.h"
 #include "base/clock.h"
+#include "wire/frames.h"
 
 namespace kvasir {
 
@@ -52,10 +52,7 @@ std::optional<ApiError> ApiCall::CheckBodyBytes(size_t image_bytes) const {
 std::optional<ApiError> ApiCall::Hold(size_t bytes) const {
   const std::optional<HttpError> refusal = exchange->Hold(bytes);
   if (!refusal.has_value()) return std::nullopt;
-  ApiError error =
-      refusal->status == 429 ? Overloaded(refusal->message) : BadField("", "{}", refusal->message);
-  error.code = refusal->code;
-  return error;
+  return ErrorOfHold(*refusal);
 }
 
 void ApiCall::Reply(std::string body, std::string_view content_type) const {

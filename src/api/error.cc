@@ -3,6 +3,7 @@
 #include <nlohmann/json.hpp>
 
 #include "base/json.h"
+#include "base/json_shape.h"
 
 namespace kvasir {
 
@@ -111,6 +112,21 @@ std::string FormatError(const ApiError& error) {
   root["error"] = std::move(body);
   // Messages may quote the request.
   return DumpJson(root);
+}
+
+ApiError ReadError(int status, std::string_view text) {
+  const Json json = HasSaneShape(text) ? ReadJson(text) : Json();
+  const Json& error = json.contains("error") ? json["error"] : json;
+  const auto member = [&error](const char* name) -> std::optional<std::string> {
+    if (!error.contains(name) || error[name].is_null()) return std::nullopt;
+    return error[name].is_string() ? error[name].get<std::string>() : DumpJson(error[name]);
+  };
+  return {status,
+          member("message").value_or(fmt::format("The server has answered with status {}", status)),
+          member("type").value_or("server_error"),
+          member("param"),
+          member("code"),
+          std::nullopt};
 }
 
 }  // namespace kvasir

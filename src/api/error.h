@@ -62,6 +62,8 @@ ApiError RefusedField(std::string_view param, std::string_view context, const St
 
 // The JSON text of the reply's body.
 std::string FormatError(const ApiError& error);
+// The error in a reply's body, in the form of any protocol.
+ApiError ReadError(int status, std::string_view text);
 
 }  // namespace kvasir
 

@@ -8,11 +8,11 @@
 #include <utility>
 
 #include "api/cache/next_turns.h"
-#include "api/handover/frames.h"
 #include "api/keys/owned_roots.h"
 #include "api/stored/responses.h"
 #include "base/counted.h"
 #include "text/utf8.h"
+#include "wire/frames.h"
 
 namespace kvasir {
 namespace {
@@ -45,6 +45,13 @@ Output OutputOf(const GenerationParameters& parameters) {
   if (parameters.max_tokens == 0u)
     return parameters.scores_prompt ? Output::kScores : Output::kCache;
   return parameters.scores_prompt ? Output::kScoresAndTokens : Output::kTokens;
+}
+
+uint64_t ExpectedOutputTokens(const Generation& generation) {
+  const GenerationParameters& parameters = generation.parameters;
+  if (parameters.pooling.has_value()) return 0;
+  return std::min<uint64_t>(parameters.max_tokens.value_or(UINT32_MAX), kExpectedAnswerTokens) *
+         parameters.choice_count * generation.prompts.size();
 }
 
 // About what the prompts, and the sequences that are in the engine at a time, keep in memory.
@@ -121,17 +128,16 @@ void GenerationExchange::Start(const ApiCall& call, Generation generation,
   HttpHeaders& headers = call.exchange->reply_headers();
   // A draining server only takes back its own answers, which their keys were allowed to begin.
   const bool draining = call.service.draining();
+  for (const Prompt& prompt : self->generation_.prompts)
+    self->usage_.prompt += prompt.tokens.size();
+  const TokenCounts expected = {self->usage_.prompt, 0, ExpectedOutputTokens(self->generation_)};
   std::optional<ApiError> refusal = self->key_use_.Begin(
-      draining ? nullptr : call.service.keys().account(call.tenant).meter, &headers);
+      draining ? nullptr : call.service.keys().account(call.tenant).meter, expected, &headers);
   if (!refusal.has_value()) refusal = self->BeginBookmarks();
   if (draining && self->listing_ == nullptr) refusal = ShuttingDown();
   if (refusal.has_value()) return call.Fail(*refusal);
   if (!self->parameters_.no_store) NoteUseOfSalt(call, self->parameters_.cache_salt, self->root_);
-  if (self->parameters_.stream) {
-    size_t tokens = 0;
-    for (const Prompt& prompt : self->generation_.prompts) tokens += prompt.tokens.size();
-    headers.Add(kPromptTokensField, std::to_string(tokens));
-  }
+  if (self->parameters_.stream) headers.Add(kPromptTokensField, std::to_string(expected.prompt));
   if (!self->HoldMemory()) return;
   call.exchange->OnDisconnect([weak = std::weak_ptr<GenerationExchange>(self)] {
     if (const auto alive = weak.lock()) alive->OnDisconnect();
@@ -142,13 +148,14 @@ void GenerationExchange::Start(const ApiCall& call, Generation generation,
 }
 
 std::optional<ApiError> GenerationExchange::BeginBookmarks() {
-  if (call_.request().headers.Find(kRouterField) == nullptr || parameters_.pooling.has_value()) {
+  if (call_.request().headers.Find(kRouterField) == nullptr || parameters_.pooling.has_value() ||
+      !call_.service.keys().account(call_.tenant).may_route) {
     return std::nullopt;
   }
   const auto hand_over = [weak = weak_from_this()] {
     if (const auto self = weak.lock()) self->call_.exchange->Post([self] { self->HandOver(); });
   };
-  listing_ = call_.service.handovers().Add({generation_.random, hand_over});
+  listing_ = call_.service.handovers().Add({generation_.random, call_.tenant, hand_over});
   if (listing_ == nullptr) return ShuttingDown();
   bookmarks_.emplace(call_, generation_, seed_, events_,
                      [this](size_t index, TokenEvent&& event) { Write(index, std::move(event)); });
@@ -168,6 +175,8 @@ std::optional<ApiError> GenerationExchange::BeginBookmarks() {
 
 void GenerationExchange::HandOver() {
   if (!open_ && running_count_ == 0) return;  // It was refused.
+  // No server would take the answer of a key that has been removed, not even this one.
+  if (!call_.service.TenantOf(call_.request()).has_value()) return;
   leaving_ = true;
   for (const Part& part : parts_) {
     if (part.stream != nullptr) call_.model->engine->CancelWhenSaved(part.id);
@@ -263,6 +272,7 @@ void GenerationExchange::OnEvents(size_t index) {
   if (batch.rejected.has_value() || batch.end.has_value()) {
     part.stream = nullptr;
     part.end = batch.end;
+    if (part.end.has_value()) own_cached_tokens_ += part.end->cached_tokens;
     if (bookmarks_.has_value() && part.end.has_value()) bookmarks_->AddBegun(index, &*part.end);
     --running_count_;
   }
@@ -275,6 +285,7 @@ void GenerationExchange::OnEvents(size_t index) {
     if (!batch.accepted || --unaccepted_count_ > 0) return;
     OpenReply();
   }
+  key_use_.Reserve(Charge());
   Send(kMoreFrames, events_.Take());
   if (HoldMemory()) Advance();
 }
@@ -357,13 +368,17 @@ void GenerationExchange::Write(size_t index, TokenEvent&& event) {
     part.start = event.start;
     writer_->Explain(Explain(*part.start));
   }
+  if (event.start.has_value() && !std::exchange(part.is_counted, true)) {
+    usage_.cached += event.start->cached_tokens;
+  }
+  if (parameters_.max_tokens != 0u) ++usage_.generated;
   part.choices[event.choice].finish = event.finish;
   if (generation_.turn != nullptr) generation_.turn->text += event.text;
   writer_->AddToken(index, std::move(event));
 }
 
 void GenerationExchange::Send(int status, std::string bytes) {
-  if (bookmarks_.has_value()) bytes = bookmarks_->TakeFrame(status, bytes);
+  if (bookmarks_.has_value()) bytes = bookmarks_->TakeFrame(status, bytes, Charge());
   outbox_ += bytes;
   if (over_ || !outbox_.empty()) SendOutbox();
 }
@@ -407,7 +422,7 @@ void GenerationExchange::CancelAll() {
 
 void GenerationExchange::Fail(const ApiError& error) {
   over_ = true;
-  key_use_.End(0);
+  key_use_.End(open_ ? Charge() : TokenCounts());
   CancelAll();
   // The streams are not needed any more, and their wakers would keep this object alive.
   for (Part& part : parts_) part.stream = nullptr;
@@ -456,10 +471,17 @@ RequestSummary GenerationExchange::Total() const {
   return total;
 }
 
+TokenCounts GenerationExchange::Charge() const {
+  return {usage_.prompt,
+          call_.begun == nullptr ? usage_.cached : std::min(usage_.cached, own_cached_tokens_),
+          usage_.generated};
+}
+
 void GenerationExchange::Complete() {
   over_ = true;
   const RequestSummary total = Total();
-  key_use_.End(uint64_t{total.prompt_tokens} + total.generated_tokens);
+  usage_ = {total.prompt_tokens, total.cached_tokens, total.generated_tokens};
+  key_use_.End(Charge());
   call_.service.metrics().ObserveEnd(SecondsSince(call_.request().received_us), total);
   if (!call_.exchange->connected()) return RecordEnd(kClientLeftStatus, total, kClientLeftMessage);
   if (total.end == RequestEnd::kTimedOut) return Fail(TimedOut());

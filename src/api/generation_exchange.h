@@ -5,7 +5,7 @@
 // together or not at all: nothing of the reply is sent before the engine has taken all of them, or the
 // first kMaxEnginePrompts. Further prompts follow as those end. The engine's events come as posts on
 // the exchange's strand. When the client goes away its requests are cancelled at once.
-// For a router, the reply goes in frames with bookmarks (handover/frames.h).
+// For a router, the reply goes in frames with bookmarks (wire/frames.h).
 // Owned by the wakers of its token streams until the last one ends. Thread: the exchange's strand.
 #ifndef KVASIR_API_GENERATION_EXCHANGE_H_
 #define KVASIR_API_GENERATION_EXCHANGE_H_
@@ -59,6 +59,7 @@ class GenerationExchange : public std::enable_shared_from_this<GenerationExchang
     std::vector<uint64_t> trace_blocks;      // Empty unless the log has traces.
     std::optional<RequestSummary> start;     // As of the first token.
     std::optional<RequestSummary> end;
+    bool is_counted = false;  // usage_ has its cached tokens.
   };
 
   GenerationExchange(const ApiCall& call, Generation generation,
@@ -94,6 +95,7 @@ class GenerationExchange : public std::enable_shared_from_this<GenerationExchang
   void RecordEnd(int status, const RequestSummary& total, const std::string& error);
   void LogTrace() const;
   RequestSummary Total() const;
+  TokenCounts Charge() const;
   std::optional<ReuseLoss> LossOf(const RequestSummary& total) const;
   Explanation Explain(const RequestSummary& total) const;
 
@@ -105,9 +107,11 @@ class GenerationExchange : public std::enable_shared_from_this<GenerationExchang
   const BlockHash root_;  // The name of the empty prefix, from which those of the blocks follow.
   const uint64_t seed_;
   const bool explain_;
-  KeyUse key_use_;  // Ends before the reply does, so that the next request finds its place free.
-  TimeUs deadline_ = kNever;  // On the engine's clock.
-  size_t request_bytes_ = 0;  // The memory of prompts and sequences.
+  KeyUse key_use_;     // Ends before the reply does, so that the next request finds its place free.
+  TokenCounts usage_;  // So far, with that of earlier servers.
+  uint64_t own_cached_tokens_ = 0;  // The key's limits do not rely on what bookmarks claim.
+  TimeUs deadline_ = kNever;        // On the engine's clock.
+  size_t request_bytes_ = 0;        // The memory of prompts and sequences.
   std::vector<Part> parts_;
   std::deque<size_t> unsent_;    // Parts that the engine does not have yet.
   size_t running_count_ = 0;     // Parts that it has.

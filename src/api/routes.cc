@@ -12,7 +12,7 @@
 #include "api/protocols/openai/openai.h"
 #include "api/protocols/responses/responses.h"
 #include "api/status/model_list.h"
-#include "api/status/setup_tag.h"
+#include "wire/frames.h"
 
 namespace kvasir {
 namespace {
@@ -62,29 +62,39 @@ constexpr ApiRoute kRoutes[] = {
      kPage | kNoKey | kWhileLoading | kNotLogged},
 };
 
-// True if the server has no parent. The time does not depend on where the secrets differ.
-bool IsFromParent(const HttpRequest& request, std::string_view pass) {
-  const std::string* const shown = request.headers.Find(kParentField);
-  if (pass.empty() || shown == nullptr || shown->size() != pass.size()) return pass.empty();
-  int difference = 0;
-  for (size_t i = 0; i < pass.size(); ++i) difference |= pass[i] ^ (*shown)[i];
-  return difference == 0;
+ApiError Forbidden(std::string_view message) {
+  ApiError error = BadField("", "{}", message);
+  error.status = 403;
+  return error;
+}
+
+// Sets the tenant and the key's name.
+std::optional<ApiError> Authenticate(ApiCall* call) {
+  ApiService& service = call->service;
+  const HttpRequest& request = call->request();
+  bool needs_key = !call->route.has(kNoKey);
+  if (const std::string& pass = service.options().parent_pass; !pass.empty()) {
+    if (!IsFromParent(request, pass)) {
+      return Forbidden("Use the address of the `kvasir serve` that has started this server");
+    }
+    if (const auto key = CheckedKeyOf(request)) service.keys().Adopt(*key, ShownKey(request));
+    needs_key &= call->route.handler != HandleModels && call->route.handler != HandleMetrics;
+  }
+  const std::optional<uint32_t> tenant = service.TenantOf(request);
+  const bool may_route = !tenant.has_value() || service.keys().account(*tenant).may_route;
+  if (tenant.has_value()) {
+    call->tenant = *tenant;
+    call->key_name =
+        may_route ? service.KeyNameOf(*tenant, request) : service.keys().account(*tenant).name;
+  }
+  if (auto error = CheckRouterFields(request, service.setup_tag(), may_route)) return error;
+  if (needs_key && !tenant.has_value()) return InvalidApiKey();
+  return std::nullopt;
 }
 
 void Dispatch(ApiService& service, const ApiRoute& route, std::shared_ptr<HttpExchange> exchange) {
-  const std::optional<uint32_t> tenant = service.TenantOf(exchange->request());
-  ApiCall call = {service, route, std::move(exchange), service.model(), tenant.value_or(0)};
-  if (tenant.has_value()) call.key_name = service.KeyNameOf(*tenant, call.request());
-  if (!IsFromParent(call.request(), service.options().parent_pass)) {
-    ApiError error =
-        BadField("", "Use the address of the `kvasir serve` that has started this server");
-    error.status = 403;
-    return call.Fail(error);
-  }
-  if (const std::optional<ApiError> error = CheckSetup(call.request(), service.setup_tag())) {
-    return call.Fail(*error);
-  }
-  if (!tenant.has_value() && !route.has(kNoKey)) return call.Fail(InvalidApiKey());
+  ApiCall call = {service, route, std::move(exchange), service.model()};
+  if (const std::optional<ApiError> error = Authenticate(&call)) return call.Fail(*error);
   if (call.model == nullptr && !route.has(kWhileLoading)) {
     return call.Fail(NotAvailable("The model is being loaded"));
   }
@@ -114,6 +124,34 @@ const Protocol& ProtocolOf(std::string_view path) {
 const Protocol& ProtocolOf(const HttpRequest& request) {
   const bool shared = request.path.starts_with("/v1/models");
   return shared && IsOfAnthropicClient(request) ? kMessagesProtocol : ProtocolOf(request.path);
+}
+
+std::optional<ApiError> CheckRouterFields(const HttpRequest& request, std::string_view setup_tag,
+                                          bool may_route) {
+  const std::string* expected = request.headers.Find(kSetupField);
+  if (expected != nullptr && *expected != setup_tag) {
+    ApiError error = BadField(
+        "",
+        "This server has other models or keys than the header {} says; ask GET /v1/models again",
+        kSetupField);
+    error.status = kMisdirectedRequest;
+    error.code = "setup_changed";
+    return error;
+  }
+  // Ignoring the client instead would let one client of a router clear the data of all.
+  const bool acts_as_router =
+      request.headers.Find(kClientField) != nullptr || NumberIn(request.headers, kRouterField) > 0U;
+  if (may_route || !acts_as_router) return std::nullopt;
+  return Forbidden(
+      "This key may not send a router's headers; if it is a router's, add role=router to its line "
+      "in the server's key file");
+}
+
+ApiError ErrorOfHold(const HttpError& refusal) {
+  ApiError error =
+      refusal.status == 429 ? Overloaded(refusal.message) : BadField("", "{}", refusal.message);
+  error.code = refusal.code;
+  return error;
 }
 
 std::optional<std::string> FormatRejection(std::string_view path, const HttpError& rejection) {

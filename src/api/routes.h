@@ -47,6 +47,14 @@ const Protocol& ProtocolOf(std::string_view path);
 // The same, but for the list of models, which two protocols share, the client's headers decide.
 const Protocol& ProtocolOf(const HttpRequest& request);
 
+// 421 if the request is meant for a server with another setup tag. 403 if it names a client or
+// continues an answer, and its key may not.
+std::optional<ApiError> CheckRouterFields(const HttpRequest& request, std::string_view setup_tag,
+                                          bool may_route);
+
+// The refusal of HttpExchange::Hold as an error of the API.
+ApiError ErrorOfHold(const HttpError& refusal);
+
 // For HttpServer::Options::error_body.
 std::optional<std::string> FormatRejection(std::string_view path, const HttpError& rejection);
 

@@ -5,8 +5,8 @@
 #include <algorithm>
 #include <utility>
 
-#include "api/status/setup_tag.h"
 #include "base/check.h"
+#include "wire/setup_tag.h"
 
 namespace kvasir {
 
@@ -58,7 +58,7 @@ HttpHeaders ApiService::LoadHeaders() const {
   HttpHeaders headers = {{kSetupField, setup_tag_}};
   if (served == nullptr) return headers;
   const TimeUs pending_us = served->engine->snapshot().scheduler.pending_us;
-  headers.Add("X-Kvasir-Pending-Ms", fmt::format("{}", pending_us / 1000));
+  headers.Add(kPendingField, fmt::format("{}", pending_us / 1000));
   return headers;
 }
 
@@ -72,7 +72,10 @@ std::string ApiService::ReplyName(const std::string& name) const {
 }
 
 std::optional<uint32_t> ApiService::TenantOf(const HttpRequest& request) const {
-  return keys_.empty() ? 0 : keys_.Find(request);
+  if (keys_.empty()) return 0;
+  if (options_.parent_pass.empty()) return keys_.Find(request);
+  const std::optional<CheckedKey> key = CheckedKeyOf(request);
+  return key.has_value() ? std::optional(key->number) : std::nullopt;
 }
 
 std::string ApiService::SaltOf(uint32_t tenant, const std::string& cache_salt) const {
@@ -84,8 +87,7 @@ std::string ApiService::SaltOf(uint32_t tenant, const std::string& cache_salt) c
 }
 
 std::string ApiService::KeyNameOf(uint32_t tenant, const HttpRequest& request) const {
-  const std::string own = keys_.account(tenant).name, client = RouterClientOf(request).name;
-  return own.empty() || client.empty() ? own + client : own + "/" + client;
+  return NameWithClient(keys_.account(tenant).name, request);
 }
 
 std::string ApiService::MetricsText(const std::optional<std::string>& only_key) const {

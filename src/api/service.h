@@ -85,7 +85,7 @@ class ApiService {
   bool draining() const { return draining_.load(); }
   std::optional<HttpServerCounters> http_counters() const;
   // The headers that tell routers in every reply how long the pending prompts will take, and the
-  // tag of the server's setup (api/status/setup_tag.h).
+  // tag of the server's setup (wire/setup_tag.h).
   HttpHeaders LoadHeaders() const;
   const std::string& setup_tag() const { return setup_tag_; }
   const Options& options() const { return options_; }

@@ -73,19 +73,33 @@ TEST(ApiService, AKeyKeepsItsNumberAndSaltWhenTheListChanges) {
   EXPECT_EQ(service.TenantOf(alpha), 0u);
 }
 
+TEST(KeyMeter, RunningRequestsCountAndCachedTokensAreNotComputed) {
+  KeyMeter meter;
+  meter.SetLimits({.tokens_per_minute = 1500, .computed_tokens_per_minute = 100});
+  HttpHeaders headers;
+  const TokenCounts expected = {900, 0, 10}, used = {900, 880, 10};
+  const auto admits = [&] { return !meter.Begin(expected, 0, &headers).has_value(); };
+  ASSERT_TRUE(admits());
+  EXPECT_FALSE(admits());
+  meter.Reserve(expected, used);
+  ASSERT_TRUE(admits());
+  meter.End(expected, used, 0);
+  EXPECT_FALSE(admits());  // 60 tokens are computed, but 1,820 used.
+}
+
 TEST(KeyMeter, AKeyWaitsForTheTokensThatItHasOverdrawn) {
   KeyMeter meter;
   meter.SetLimits({.max_requests = 1, .tokens_per_minute = 600});
   HttpHeaders headers;
   const auto admits = [&](TimeUs second) {
     headers = {};
-    return !meter.Begin(second * 1'000'000, &headers).has_value();
+    return !meter.Begin({}, second * 1'000'000, &headers).has_value();
   };
   ASSERT_TRUE(admits(100));
   EXPECT_EQ(*headers.Find("x-ratelimit-remaining-tokens"), "600");
   EXPECT_FALSE(admits(100));
   EXPECT_EQ(*headers.Find("x-ratelimit-remaining-requests"), "0");
-  meter.End(905, 110'000'000);
+  meter.End({}, {.prompt = 905}, 110'000'000);
   ASSERT_FALSE(admits(110));
   EXPECT_EQ(*headers.Find("retry-after"), "31");
   EXPECT_EQ(*headers.Find("x-ratelimit-reset-tokens"), "91s");

@@ -418,16 +418,21 @@ std::string LoadedModel::AdviceFor(uint64_t tokens) const {
 }
 
 BlockHash LoadedModel::Root(const std::string& tenant_salt) const {
+  return KvRootOf(weights_->digest(), config_, runner_->kv_layout(), tenant_salt);
+}
+
+BlockHash KvRootOf(const Digest& digest, const ModelConfig& config, const KvLayout& layout,
+                   const std::string& tenant_salt) {
   KvFormat format;
   // Tensor data and what the metadata says about computing with it, under one name.
-  std::vector<std::byte> identity(weights_->digest().begin(), weights_->digest().end());
-  const std::string canonical = CanonicalText(config_);
+  std::vector<std::byte> identity(digest.begin(), digest.end());
+  const std::string canonical = CanonicalText(config);
   const size_t digest_bytes = identity.size();
   identity.resize(digest_bytes + canonical.size());
   std::memcpy(identity.data() + digest_bytes, canonical.data(), canonical.size());
   format.model_digest = DigestOf(identity).bytes;
-  format.layout = runner_->kv_layout();
-  for (const KvGroup& group : format.layout.groups) format.rope.push_back(RopeOf(config_, group));
+  format.layout = layout;
+  for (const KvGroup& group : format.layout.groups) format.rope.push_back(RopeOf(config, group));
   format.tenant_salt = tenant_salt;
   return RootHash(format);
 }

@@ -164,6 +164,10 @@ class LoadedModel {
   std::unique_ptr<ImageEncoder> image_encoder_;  // Refers to team_.
 };
 
+// LoadedModel::Root, for a model that is not loaded.
+BlockHash KvRootOf(const Digest& digest, const ModelConfig& config, const KvLayout& layout,
+                   const std::string& tenant_salt);
+
 }  // namespace kvasir
 
 #endif  // KVASIR_ENGINE_LOADED_MODEL_H_

@@ -34,6 +34,7 @@
 #include "route/engine_estimate.h"
 #include "route/prefix_index.h"
 #include "route/prompt.h"
+#include "wire/reply_reader.h"
 
 namespace kvasir {
 

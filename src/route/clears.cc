@@ -8,10 +8,11 @@
 
 #include "api/api_keys.h"
 #include "api/cache/kv_schema.h"
-#include "api/status/setup_tag.h"
+#include "base/counted.h"
 #include "base/json.h"
 #include "base/json_shape.h"
 #include "route/error_reply.h"
+#include "wire/setup_tag.h"
 
 namespace kvasir {
 namespace {
@@ -62,12 +63,6 @@ void Clears::Handle(const std::shared_ptr<HttpExchange>& exchange) {
   if (const std::optional<ApiError> error = ParseKvClearRequest(exchange->request().body, &order)) {
     return ReplyRouteError(*exchange, *error);
   }
-  if (host_ != nullptr) {
-    const std::string model = std::exchange(order.model, {});
-    const std::optional<uint32_t> named = host_->Find(model);
-    if (!named.has_value()) return ReplyRouteError(*exchange, ModelNotFound(Excerpt(model)));
-    return SendTo(model.empty() ? host_->Engines() : std::vector{*named}, order, exchange);
-  }
   lists_.Resolve(order.model, order.client_key, [=, this](const std::optional<ApiError>& error) {
     if (error.has_value()) return ReplyRouteError(*exchange, *error);
     Order resolved = order;
@@ -87,22 +82,16 @@ void Clears::SendToAll(const Order& order, const std::shared_ptr<HttpExchange>& 
     }
   }
   if (engines.empty()) return ReplyRouteError(*exchange, NoServerAnswers());
-  SendTo(engines, order, exchange);
-}
-
-void Clears::SendTo(const std::vector<uint32_t>& engines, const Order& order,
-                    const std::shared_ptr<HttpExchange>& exchange) {
   const auto summary = std::make_shared<Summary>();
   summary->awaited = engines.size();
   for (const uint32_t engine : engines) {
-    const std::string server = host_ == nullptr ? fleet_.url(engine) : host_->name(engine);
-    WakeAndSend(engine, order, [=, this](const Result& result) {
+    const std::string server = fleet_.url(engine);
+    Send(engine, order, [=, this](const Result& result) {
       summary->any_wrong_key |= result.kind == Result::Kind::kWrongKey;
       if (result.kind == Result::Kind::kCleared) {
         summary->AddReply(server, result.text);
       } else if (result.kind != Result::Kind::kOtherModel) {
-        const bool kept =
-            result.kind == Result::Kind::kFailed && host_ == nullptr && Keep(engine, order);
+        const bool kept = result.kind == Result::Kind::kFailed && Keep(engine, order);
         summary->not_reached.push_back(
             {{"server", server}, {"reason", result.text}, {"will_retry", kept}});
       }
@@ -117,15 +106,6 @@ void Clears::SendTo(const std::vector<uint32_t>& engines, const Order& order,
       exchange->Reply(200, "application/json", DumpJson(reply));
     });
   }
-}
-
-void Clears::WakeAndSend(uint32_t engine, const Order& order, const OnResult& done) {
-  if (host_ == nullptr) return Send(engine, order, done);
-  const std::shared_ptr<ModelTicket> ticket = host_->Enter(engine, /*is_use=*/false);
-  ticket->then = [=, this] {
-    if (ticket->error.has_value()) return done({Result::Kind::kFailed, ticket->error->message});
-    Send(engine, order, [ticket, done](const Result& result) { done(result); });
-  };
 }
 
 // The list comes first, because it decides whether the engine is concerned and needs a mark.
@@ -149,15 +129,15 @@ void Clears::Send(uint32_t engine, const Order& order, const OnResult& done) {
 void Clears::Post(uint32_t engine, const Order& order, const OnResult& done) {
   const bool marked = fleet_.KeysOf(engine).NeedsMark(order.client_key);
   const std::string& tag = fleet_.engine(engine).traits.setup_tag;
-  HttpClientRequest request;
-  request.method = "POST";
-  request.target = "/v1/kv/clear";
+  HttpClientRequest request = {"POST", "/v1/kv/clear", {}, ""};
   request.headers.Add("Content-Type", "application/json");
   if (!tag.empty()) request.headers.Add(kSetupField, tag);
   if (marked) request.headers.Add(kClientField, FormatRouterClient(order.client_key, ""));
   Json body = {
       {"cache_salt", marked ? ClientMark(order.client_key, order.cache_salt) : order.cache_salt}};
-  if (order.all_salts) body["all_salts"] = true;
+  // An engine without a tag does not tell a router's clients apart, and would clear them all.
+  if (order.all_salts && !(marked && tag.empty())) body["all_salts"] = true;
+  if (!order.model.empty()) body["model"] = order.model;
   request.body = DumpJson(body);
   const auto on_end = [done, all_salts = order.all_salts](const StatusOr<HttpResponse>& response) {
     if (!response.ok()) {
@@ -203,6 +183,15 @@ void Clears::SendMissed(uint32_t engine) {
     }
     SendMissed(engine);
   });
+}
+
+void Clears::LogMissed() const {
+  for (const auto& [engine, missed] : missed_) {
+    if (missed.orders.empty() || !fleet_.state(engine).listed) continue;
+    fleet_.options().log(fmt::format(
+        "warning: {} has missed {}, which this router will not retry; clear again when it is back",
+        fleet_.url(engine), Counted(missed.orders.size(), "clear")));
+  }
 }
 
 bool Clears::HasMissed(uint32_t engine, const std::string& client_key) const {

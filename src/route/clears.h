@@ -18,7 +18,6 @@
 
 #include "api/cache/kv_schema.h"
 #include "http/server.h"
-#include "route/children/model_host.h"
 #include "route/fleet.h"
 #include "route/model_lists.h"
 
@@ -26,12 +25,12 @@ namespace kvasir {
 
 class Clears {
  public:
-  // A `host` wakes each model for the order, so no order is kept.
-  Clears(Fleet& fleet, ModelLists& lists, ModelHost* host = nullptr)
-      : fleet_(fleet), lists_(lists), host_(host) {}
+  Clears(Fleet& fleet, ModelLists& lists) : fleet_(fleet), lists_(lists) {}
 
   // Replies when each engine has answered or failed. The reply names those that have failed.
   void Handle(const std::shared_ptr<HttpExchange>& exchange);
+  // For a router that stops.
+  void LogMissed() const;
 
   // Sends an engine the orders that it has missed, one after the other, until one fails.
   void SendMissed(uint32_t engine);
@@ -59,16 +58,12 @@ class Clears {
   using OnResult = std::function<void(const Result& result)>;
 
   void SendToAll(const Order& order, const std::shared_ptr<HttpExchange>& exchange);
-  void SendTo(const std::vector<uint32_t>& engines, const Order& order,
-              const std::shared_ptr<HttpExchange>& exchange);
-  void WakeAndSend(uint32_t engine, const Order& order, const OnResult& done);
   void Send(uint32_t engine, const Order& order, const OnResult& done);
   void Post(uint32_t engine, const Order& order, const OnResult& done);
   bool Keep(uint32_t engine, const Order& order);
 
   Fleet& fleet_;
   ModelLists& lists_;
-  ModelHost* const host_;
   std::map<uint32_t, Missed> missed_;  // By engine.
 };
 

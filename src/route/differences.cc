@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <array>
+#include <map>
 #include <nlohmann/json.hpp>
 #include <utility>
 
@@ -16,8 +17,7 @@ constexpr std::array<const char*, 5> kDifferences = {
     "another --kv-remote, so they may share no KV",
 };
 
-std::array<bool, kDifferences.size()> Compare(const Fleet::Traits& one,
-                                              const Fleet::Traits& other) {
+std::array<bool, kDifferences.size()> Compare(const ModelState& one, const ModelState& other) {
   const ServerProfile& a = one.profile;
   const ServerProfile& b = other.profile;
   if (a.weights.empty() || b.weights.empty()) return {};
@@ -31,19 +31,17 @@ std::array<bool, kDifferences.size()> Compare(const Fleet::Traits& one,
 std::vector<std::string> DifferencesOf(Fleet& fleet, uint32_t engine,
                                        std::span<const uint32_t> engines) {
   std::vector<std::string> sentences;
-  const std::vector<std::string> names =
-      fleet.state(engine).models.value_or(std::vector<std::string>());
-  std::array<bool, kDifferences.size()> said = {};
-  for (const uint32_t other : engines) {
-    const auto name = std::find_if(names.begin(), names.end(), [&](const std::string& each) {
-      return fleet.state(other).Lists(each);
-    });
-    if (name == names.end() || !fleet.state(other).listed) continue;
-    const auto differs = Compare(fleet.engine(engine).traits, fleet.engine(other).traits);
-    for (size_t i = 0; i < differs.size(); ++i) {
-      if (!differs[i] || std::exchange(said[i], true)) continue;
-      sentences.push_back(fmt::format("{} serves '{}' as {} does, but with {}", fleet.url(engine),
-                                      *name, fleet.url(other), kDifferences[i]));
+  // Several names of one model get one sentence.
+  std::map<std::string, std::array<bool, kDifferences.size()>> said;
+  for (const ModelState& model : fleet.engine(engine).traits.models) {
+    for (const uint32_t other : engines) {
+      if (!fleet.state(other).listed || !fleet.state(other).Lists(model.name)) continue;
+      const auto differs = Compare(model, fleet.engine(other).traits.Of(model.name));
+      for (size_t i = 0; i < differs.size(); ++i) {
+        if (!differs[i] || std::exchange(said[model.profile.answers][i], true)) continue;
+        sentences.push_back(fmt::format("{} serves '{}' as {} does, but with {}", fleet.url(engine),
+                                        model.name, fleet.url(other), kDifferences[i]));
+      }
     }
   }
   return sentences;
@@ -53,14 +51,21 @@ Json DescribeEngines(Fleet& fleet, std::span<const uint32_t> engines) {
   Json servers = Json::array();
   for (const uint32_t engine : engines) {
     const Fleet::Traits& traits = fleet.engine(engine).traits;
-    Json stores = Json::array();
-    for (const ServerProfile::Store& store : traits.profile.stores) {
-      stores.push_back({{"kind", store.kind}, {"address", store.address}, {"works", store.works}});
+    Json stores = Json::array(), states = Json::object();
+    for (const ModelState& model : traits.models) {
+      if (model.name.empty()) continue;
+      states[model.name] = {{"loaded", model.is_loaded}, {"context_tokens", model.context_tokens}};
+      for (const ServerProfile::Store& store : model.profile.stores) {
+        const Json shown = {
+            {"kind", store.kind}, {"address", store.address}, {"works", store.works}};
+        if (std::count(stores.begin(), stores.end(), shown) == 0) stores.push_back(shown);
+      }
     }
     servers.push_back({{"url", fleet.url(engine)},
                        {"works", fleet.state(engine).working},
                        {"models", fleet.state(engine).models.value_or(std::vector<std::string>())},
-                       {"context_tokens", traits.context_tokens},
+                       {"context_tokens", traits.models.front().context_tokens},
+                       {"model_states", std::move(states)},
                        {"stores", std::move(stores)},
                        {"differences", DifferencesOf(fleet, engine, engines)}});
   }

@@ -11,12 +11,20 @@
 #include "route/children/child_metrics.h"
 #include "route/differences.h"
 #include "route/error_reply.h"
+#include "wire/setup_tag.h"
 
 namespace kvasir {
 namespace {
 
 void ReplyJson(HttpExchange& exchange, int status, const Json& json) {
   exchange.Reply(status, "application/json", DumpJson(json));
+}
+
+std::string TagOfParent(const RouteDoor::Options& options) {
+  std::vector<std::string> names;
+  for (const OfferedModel& model : options.host.models)
+    names.insert(names.end(), model.names.begin(), model.names.end());
+  return SetupTag(names, !options.api_keys.empty());
 }
 
 }  // namespace
@@ -46,7 +54,9 @@ RouteDoor::RouteDoor(const Options& options, const Clock& clock)
       host_(options.host.models.empty()
                 ? nullptr
                 : std::make_unique<ModelHost>(options.host, fleet_, lists_)),
-      clears_(fleet_, lists_, host_.get()),
+      setup_tag_(TagOfParent(options)),
+      before_relay_(options.before_relay),
+      clears_(fleet_, lists_),
       relays_(fleet_, lists_, clears_, options.first_token_limit_us, host_.get()),
       health_(fleet_, lists_, clears_, relays_),
       loads_(fleet_) {}
@@ -56,6 +66,7 @@ std::vector<HttpRoute> RouteDoor::Routes() {
   std::vector<Route> table = {
       {"POST", "/v1/responses", nullptr, kStoresResponse},
       {"POST", "/tokenize", nullptr, kNoPrompt},
+      {"POST", "/detokenize", nullptr, kNoPrompt},
       {"POST", "/apply-template", nullptr, kNoPrompt},
       {"POST", "/v1/messages/count_tokens", nullptr, kNoPrompt},
       {"POST", "/v1/responses/input_tokens", nullptr, kNoPrompt},
@@ -63,11 +74,10 @@ std::vector<HttpRoute> RouteDoor::Routes() {
       {"POST", "/v1/kv/find", nullptr, kOnlyLooks},
       {"POST", "/v1/kv/pin", nullptr, kOnOneEngine | kOnlyLooks},
       {"POST", "/v1/kv/unpin", nullptr, kOnOneEngine | kOnlyLooks},
-      {"POST", "/v1/kv/clear", &RouteDoor::HandleClear},
+      {"POST", "/v1/kv/clear", host_ == nullptr ? &RouteDoor::HandleClear : nullptr, kNoPrompt},
       {"GET", "/v1/models", &RouteDoor::HandleModels},
       {"GET", "/models", &RouteDoor::HandleModels},
       {"GET", "/v1/models/{id}", &RouteDoor::HandleModel},
-      {"DELETE", "/v1/models/{id}", nullptr, kModelInPath},
       {"GET", "/servers", &RouteDoor::HandleServers},
       {"GET", "/metrics", &RouteDoor::HandleMetrics},
       {"GET", "/health", &RouteDoor::HandleHealth, 0, kOpen},
@@ -78,11 +88,13 @@ std::vector<HttpRoute> RouteDoor::Routes() {
       {"GET", "/", &RouteDoor::HandlePage, 0, kOpen},
       {"GET", "/page/{id}", &RouteDoor::HandlePage, 0, kOpen},
   };
+  if (host_ == nullptr) table.push_back({"DELETE", "/v1/models/{id}", nullptr, kModelInPath});
   for (const char* method : {"GET", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"}) {
+    if (host_ != nullptr) break;
     const bool has_body = method[0] == 'P';
     const RelayRule rule = has_body ? kResponseInPath : kResponseInPath | kSaltInQuery;
     table.push_back({method, "/v1/responses/{id}", nullptr, rule});
-    if (host_ == nullptr) table.push_back({method, "/{id}"});
+    table.push_back({method, "/{id}"});
   }
   for (const ApiRoute& own :
        ApiRoutes()) {  // Other paths, such as a browser's guesses, wake no model.
@@ -105,22 +117,49 @@ std::vector<HttpRoute> RouteDoor::Routes() {
   return routes;
 }
 
-void RouteDoor::Dispatch(const Route& route, const Exchange& exchange) {
-  const std::optional<uint32_t> key = keys_.Find(exchange->request());
-  const ApiKeys::Account account = key.has_value() ? keys_.account(*key) : ApiKeys::Account();
-  const std::shared_ptr<RoutedRequest> routed =
-      book_.Open(*exchange, route.path, account.name, route.computes() ? account.meter : nullptr);
-  if (routed->error.has_value()) return ReplyRouteError(*exchange, *routed->error);
-  if (fleet_.HasSent(exchange->request())) {
+std::optional<ApiError> RouteDoor::RefusalOf(const Route& route, const HttpRequest& request,
+                                             bool has_key, bool may_route) const {
+  if (fleet_.HasSent(request)) {
     ApiError error = NotAvailable("The router has itself in its list of servers");
     error.status = kLoopDetected;
-    return ReplyRouteError(*exchange, error);
+    return error;
   }
-  if (route.needs_key && !keys_.empty() && !key.has_value()) {
-    return ReplyRouteError(*exchange, InvalidApiKey());
+  if (host_ != nullptr) {
+    if (auto error = CheckRouterFields(request, setup_tag_, may_route)) return error;
   }
-  if (route.handler == nullptr) return relays_.Pass(exchange, route.rule, routed);
-  (this->*route.handler)(exchange);
+  if (route.needs_key && !has_key) return InvalidApiKey();
+  const bool is_work = route.handler == nullptr || route.handler == &RouteDoor::HandleReady;
+  if (draining_ && is_work && !relays_.TakesBack(request))
+    return NotAvailable("The server is shutting down");
+  return std::nullopt;
+}
+
+void RouteDoor::Dispatch(const Route& route, const Exchange& exchange) {
+  const HttpRequest& request = exchange->request();
+  const std::optional<uint32_t> key = keys_.Find(request);
+  const ApiKeys::Account account = key.has_value() ? keys_.account(*key) : ApiKeys::Account();
+  const bool has_key = keys_.empty() || key.has_value();
+  const bool serves_router = host_ != nullptr && has_key && account.may_route;
+  // A draining parent only takes back answers that their keys were allowed to begin.
+  const std::shared_ptr<RoutedRequest> routed = book_.Open(
+      *exchange, route.path, serves_router ? NameWithClient(account.name, request) : account.name,
+      route.computes() && !draining_ ? account.meter : nullptr);
+  if (host_ != nullptr) {
+    exchange->reply_headers().Add(kSetupField, setup_tag_);
+    routed->is_from_router = serves_router && request.headers.Find(kRouterField) != nullptr;
+    routed->identity = keys_.IdentityOf(request, key);
+    routed->tenant = key.value_or(0);
+    routed->client = std::hash<std::string>()(RouterClientOf(request).id);
+    if (!route.computes()) routed->load_meter = account.meter;
+  }
+  if (!routed->error.has_value())
+    routed->error = RefusalOf(route, request, has_key, account.may_route);
+  if (routed->error.has_value()) return ReplyRouteError(*exchange, *routed->error);
+  if (route.handler != nullptr) return (this->*route.handler)(exchange);
+  const auto relay = [this, exchange, rule = route.rule, routed] {
+    relays_.Pass(exchange, rule, routed);
+  };
+  before_relay_ ? before_relay_(exchange, *routed, relay) : relay();
 }
 
 void RouteDoor::SetEngines(std::vector<EngineAddress> engines) {
@@ -142,6 +181,7 @@ void RouteDoor::OnTime() {
     if (host_ != nullptr) host_->OnTime();
     health_.OnTime();
     loads_.OnTime();
+    if (draining_ && relays_.empty()) must_listen_.store(false);
   });
 }
 
@@ -153,35 +193,54 @@ void RouteDoor::StopChildren() {
   fleet_.upstream().Post([this] { host_->StopAll(); });
 }
 
+void RouteDoor::BeginDrain() {
+  fleet_.upstream().Post([this] {
+    draining_ = host_ != nullptr;
+    relays_.HandOver(keys_);
+  });
+}
+
+void RouteDoor::CutRequests() {
+  fleet_.upstream().Post([this] {
+    relays_.FailAll(NotAvailable("The server is shutting down"));
+    clears_.LogMissed();
+  });
+}
+
 void RouteDoor::Close() {
   fleet_.upstream().Post([this] { fleet_.upstream().Close(); });
 }
 
 void RouteDoor::HandleClear(const Exchange& exchange) { clears_.Handle(exchange); }
 
-void RouteDoor::CollectModels(const Exchange& exchange,
-                              const std::function<void(const Json& entries)>& done) {
-  if (host_ != nullptr) return done(host_->Entries());
-  lists_.Collect(std::string(ShownKey(exchange->request())), done);
-}
-
 // If there is no entry to show, an engine or the relay says why: a wrong key, no server, no such model.
 void RouteDoor::HandleModels(const Exchange& exchange) {
-  CollectModels(exchange, [this, exchange](const Json& entries) {
+  if (const HttpRequest& request = exchange->request(); host_ != nullptr) {
+    const Json entries = host_->Entries(request.headers.Find(kRouterField) != nullptr);
+    // Routers of 0.3.0 know only one profile for a server.
+    const bool has_one = entries[0].contains("kvasir") && host_->Engines().size() == 1;
+    return exchange->Reply(
+        200, "application/json",
+        FormatModelList(request, entries, has_one ? &entries[0]["kvasir"] : nullptr));
+  }
+  lists_.Collect(std::string(ShownKey(exchange->request())), [this, exchange](const Json& entries) {
     if (entries.empty()) return relays_.Pass(exchange, 0);
     exchange->Reply(200, "application/json", FormatModelList(exchange->request(), entries));
   });
 }
 
 void RouteDoor::HandleModel(const Exchange& exchange) {
-  CollectModels(exchange, [this, exchange](const Json& entries) {
+  const auto reply = [this, exchange](const Json& entries) {
     for (const Json& entry : entries) {
       if (entry["id"] == exchange->request().path_parameter) {
         return exchange->Reply(200, "application/json", FormatModel(exchange->request(), entry));
       }
     }
-    relays_.Pass(exchange, kModelInPath);
-  });
+    if (host_ == nullptr) return relays_.Pass(exchange, kModelInPath);
+    ReplyRouteError(*exchange, ModelNotFound(Excerpt(exchange->request().path_parameter)));
+  };
+  if (host_ != nullptr) return reply(host_->Entries(/*for_router=*/false));
+  lists_.Collect(std::string(ShownKey(exchange->request())), reply);
 }
 
 void RouteDoor::HandleServers(const Exchange& exchange) {
@@ -202,8 +261,10 @@ uint32_t RouteDoor::WorkingEngineCount() const {
 void RouteDoor::HandleHealth(const Exchange& exchange) {
   const uint32_t working = WorkingEngineCount();
   const bool works = working > 0 || host_ != nullptr;
-  ReplyJson(*exchange, works ? 200 : 503,
-            {{"status", works ? "ok" : "no server answers"}, {"engines", working}});
+  Json health = {{"status", works ? "ok" : "no server answers"}, {"engines", working}};
+  if (host_ != nullptr)
+    health["stores"] = host_->Stores(keys_.empty() || keys_.Find(exchange->request()).has_value());
+  ReplyJson(*exchange, works ? 200 : 503, health);
 }
 
 void RouteDoor::HandleReady(const Exchange& exchange) {
@@ -292,7 +353,7 @@ std::string RouteDoor::MetricsText(const std::optional<std::string>& only_key) {
   if (host_ != nullptr) host_->AppendMetrics(&text);
   text.Gauge("kvasir_route_known_chunks", "Chunks of text in the prefix tree",
              fleet_.chooser().chunk_count());
-  book_.AppendMetrics(only_key, &text);
+  book_.AppendMetrics(only_key, host_ != nullptr, &text);
   return text.Take();
 }
 

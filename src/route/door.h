@@ -7,6 +7,7 @@
 #ifndef KVASIR_ROUTE_DOOR_H_
 #define KVASIR_ROUTE_DOOR_H_
 
+#include <atomic>
 #include <cstdint>
 #include <functional>
 #include <memory>
@@ -35,6 +36,10 @@ class RouteDoor {
     std::string version;
     // With models, the engines are children of this process, and the page is that of a server.
     ModelHost::Options host;
+    // A parent answers some requests without a child. For the others it calls `relay`.
+    std::function<void(const std::shared_ptr<HttpExchange>&, const RoutedRequest&,
+                       const std::function<void()>& relay)>
+        before_relay;
     bool page = true;
     bool hides_other_keys = false;  // GET /metrics has only the counts of the request's key.
   };
@@ -48,6 +53,8 @@ class RouteDoor {
   void Attach(HttpServer& server) { fleet_.Attach(server); }
   // For HttpServer::Options::on_rejection.
   void NoteRejection(const HttpRejection& rejection) { book_.AddRejection(rejection); }
+  const ApiKeys& keys() const { return keys_; }
+  ModelHost& host() { return *host_; }  // REQUIRES: there are models.
 
   // The rest may be called on any thread, until the server is stopped.
 
@@ -63,6 +70,11 @@ class RouteDoor {
   void SignalChildren(int number);
   void StopChildren();
   bool has_children() const { return host_ != nullptr && !host_->has_stopped(); }
+  // A parent hands its answers over, and must listen as long as a router may bring one back.
+  void BeginDrain();
+  bool must_listen() const { return must_listen_.load(); }
+  // Ends all requests with an error.
+  void CutRequests();
   // Ends all calls to engines, so that the server can stop.
   void Close();
 
@@ -71,6 +83,8 @@ class RouteDoor {
   struct Route;
 
   void Dispatch(const Route& route, const Exchange& exchange);
+  std::optional<ApiError> RefusalOf(const Route& route, const HttpRequest& request, bool has_key,
+                                    bool may_route) const;
   void HandleClear(const Exchange& exchange);
   void HandleModels(const Exchange& exchange);
   void HandleModel(const Exchange& exchange);
@@ -80,8 +94,6 @@ class RouteDoor {
   void HandleVersion(const Exchange& exchange);
   void HandleMetrics(const Exchange& exchange);
   void HandlePage(const Exchange& exchange);
-  void CollectModels(const Exchange& exchange,
-                     const std::function<void(const Json& entries)>& done);
   void CollectMetrics(const std::optional<std::string>& only_key,
                       const std::function<void(std::string text)>& done);
   std::string MetricsText(const std::optional<std::string>& only_key);
@@ -95,6 +107,10 @@ class RouteDoor {
   ModelLists lists_;
   const bool page_;
   const std::unique_ptr<ModelHost> host_;  // Null if the engines run by themselves.
+  const std::string setup_tag_;            // A parent's.
+  bool draining_ = false;
+  std::atomic<bool> must_listen_{host_ != nullptr};
+  const decltype(Options::before_relay) before_relay_;
   Clears clears_;
   Relays relays_;
   HealthChecks health_;

@@ -2,8 +2,6 @@
 #ifndef KVASIR_ROUTE_ERROR_REPLY_H_
 #define KVASIR_ROUTE_ERROR_REPLY_H_
 
-#include <string>
-
 #include "api/error.h"
 #include "api/routes.h"
 #include "http/server.h"
@@ -15,13 +13,10 @@ inline ApiError NoServerAnswers() {
 }
 
 // Replies in the form of the request's protocol.
-inline void ReplyRouteError(HttpExchange& exchange, const ApiError& error,
-                            TimeUs retry_after_s = 1) {
+inline void ReplyRouteError(HttpExchange& exchange, const ApiError& error) {
   HttpHeaders headers;
   if (error.status == 401) headers.Add("WWW-Authenticate", "Bearer");
-  if (error.status == 429 || error.status == 503) {
-    headers.Add("Retry-After", std::to_string(retry_after_s));
-  }
+  if (error.status == 429 || error.status == 503) headers.Add("Retry-After", "1");
   exchange.Reply(error.status, "application/json", ProtocolOf(exchange.request()).error_body(error),
                  headers);
 }

@@ -8,9 +8,9 @@
 #include <system_error>
 #include <utility>
 
-#include "api/handover/frames.h"
-#include "api/status/setup_tag.h"
 #include "base/check.h"
+#include "wire/frames.h"
+#include "wire/setup_tag.h"
 
 namespace kvasir {
 namespace {
@@ -22,6 +22,20 @@ constexpr size_t kMaxAskedBytes = 4 << 20;
 
 bool IsRefusedConnection(const Status& status) {
   return MessageOf(status).ends_with(std::generic_category().message(ECONNREFUSED));
+}
+
+ModelState& Fleet::Traits::Of(std::string_view model) {
+  const auto found = std::ranges::find(models, model, &ModelState::name);
+  return found != models.end() ? *found : models.front();
+}
+
+bool Fleet::Traits::Wake(std::string_view model) {
+  ModelState& woken = Of(model);
+  // Until the next list tells better, it takes the room that was left.
+  if (std::exchange(woken.sleeps, false)) {
+    for (ModelState& each : models) each.needs_swap = each.sleeps;
+  }
+  return !woken.is_loaded;
 }
 
 Fleet::Fleet(Options options, const Clock& clock)
@@ -59,6 +73,7 @@ void Fleet::Forget(uint32_t number) {
 KeyArrangement Fleet::KeysOf(uint32_t number) const {
   const Engine& engine = engines_[number];
   KeyArrangement keys;
+  if (!options_.parent_pass.empty()) return keys;  // Children keep their parent's keys apart.
   keys.router_checks_keys = !options_.api_keys.empty();
   keys.engine_key = engine.address.key;
   keys.engine_checks_keys = engine.traits.checks_keys;
@@ -78,8 +93,7 @@ void Fleet::Ask(uint32_t number, const HttpClientRequest& request, const std::st
   const Url& address = engines_[number].address.url;
   HttpClientRequest sent = request;
   sent.target = address.path + request.target;
-  sent.headers.Add("Via", via_);
-  if (!options_.parent_pass.empty()) sent.headers.Add(kParentField, options_.parent_pass);
+  Sign(&sent.headers);
   sent.headers.Add(kRouterField, "0");
   if (!key.empty()) sent.headers.Add("Authorization", "Bearer " + key);
   const auto body = std::make_shared<std::string>();
@@ -104,6 +118,11 @@ void Fleet::Get(uint32_t number, const std::string& path, const std::string& key
   HttpClientRequest request;
   request.target = path;
   Ask(number, request, key, options_.check_timeout, on_end);
+}
+
+void Fleet::Sign(HttpHeaders* headers) const {
+  headers->Add("Via", via_);
+  if (!options_.parent_pass.empty()) headers->Add(kParentField, options_.parent_pass);
 }
 
 bool Fleet::HasSent(const HttpRequest& request) const {

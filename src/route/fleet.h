@@ -16,19 +16,17 @@
 #include <vector>
 
 #include "api/api_keys.h"
-#include "api/status/profile.h"
 #include "base/clock.h"
 #include "base/status.h"
 #include "http/server.h"
 #include "http/upstream.h"
 #include "route/chooser.h"
-#include "route/client_mark.h"
 #include "route/engine_address.h"
 #include "route/roster.h"
+#include "wire/client_mark.h"
+#include "wire/profile.h"
 
 namespace kvasir {
-
-inline constexpr int kLoopDetected = 508;  // A request has come back to the router that sent it.
 
 // Whether a call ended with `status` because no program listens at the engine's address.
 bool IsRefusedConnection(const Status& status);
@@ -41,6 +39,7 @@ class Fleet {
     std::chrono::milliseconds check_timeout{2'000};  // For each of the router's own questions.
     // How long an engine may be silent before the requests that cannot go elsewhere are given up.
     std::chrono::milliseconds hang_timeout{30'000};
+    TimeUs request_timeout_us = kNever;
     std::string parent_pass;  // For kParentField, if the engines are children of this process.
     std::function<void(std::string_view line)> log;  // Changes of an engine's state.
   };
@@ -49,13 +48,16 @@ class Fleet {
   struct Traits {
     enum class Salt : uint8_t { kUnknown, kHonoured, kRefused };
 
-    std::string setup_tag;  // See api/status/setup_tag.h. Empty: it sends none.
+    std::string setup_tag;  // See wire/setup_tag.h. Empty: it sends none.
     bool checks_keys = false;
     bool is_kvasir = false;
     Salt cache_salt = Salt::kUnknown;
-    std::string accepted_key;     // For the router's own questions, if the list names no key.
-    uint64_t context_tokens = 0;  // 0: it does not tell.
-    ServerProfile profile;
+    std::string accepted_key;  // For the router's own questions, if the list names no key.
+    std::vector<ModelState> models = std::vector<ModelState>(1);  // Never empty.
+
+    ModelState& Of(std::string_view model);  // The first one stands for unknown names.
+    // Notes that a request makes the engine load the model. False if that is not necessary.
+    bool Wake(std::string_view model);
   };
   struct Counts {
     uint64_t requests = 0;
@@ -72,6 +74,8 @@ class Fleet {
     TimeUs silent_since = kNever;  // The start of the first health check in a row without a reply.
     uint32_t silent_checks = 0;
     TimeUs load_due_at = 0;  // When its metrics are read next; kNever while they are being read.
+
+    bool is_hosted() const { return address.url.tls && !traits.is_kvasir; }
   };
 
   // `clock` must outlive it.
@@ -97,7 +101,8 @@ class Fleet {
            std::chrono::milliseconds timeout, const OnEnd& on_end);
   void Get(uint32_t number, const std::string& path, const std::string& key, const OnEnd& on_end);
 
-  // Whether the request was sent by this router.
+  // Marks a request as sent by this router, and recognizes one.
+  void Sign(HttpHeaders* headers) const;
   bool HasSent(const HttpRequest& request) const;
   // The engine gets no requests until a health check succeeds.
   void Failed(uint32_t number, bool by_check, std::string_view reason);
@@ -115,7 +120,6 @@ class Fleet {
   EngineChooser& chooser() { return chooser_; }
   HttpUpstream& upstream() { return *upstream_; }
   const Options& options() const { return options_; }
-  const std::string& via() const { return via_; }  // The header Via of requests to engines.
   TimeUs Now() const { return clock_.Now(); }
 
  private:

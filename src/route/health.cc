@@ -94,7 +94,7 @@ void HealthChecks::ReadList(uint32_t engine, bool was_refused) {
 }
 
 void HealthChecks::Passed(uint32_t engine) {
-  const TimeUs pause_us = fleet_.engine(engine).address.url.tls ? kHostedCheckUs : kCheckUs;
+  const TimeUs pause_us = fleet_.engine(engine).is_hosted() ? kHostedCheckUs : kCheckUs;
   if (fleet_.roster().OnSuccess(engine, fleet_.Now(), pause_us)) {
     fleet_.options().log(fmt::format("{} is healthy again", fleet_.url(engine)));
   }

@@ -62,7 +62,7 @@ std::optional<EngineLoad> ReadEngineLoad(std::string_view metrics) {
 }
 
 std::optional<TimeUs> ReportedPendingUs(const HttpHeaders& headers) {
-  const std::string* text = headers.Find("X-Kvasir-Pending-Ms");
+  const std::string* text = headers.Find(kPendingField);
   if (text == nullptr) return std::nullopt;
   uint64_t ms = 0;
   const auto read = std::from_chars(text->data(), text->data() + text->size(), ms);

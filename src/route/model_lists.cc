@@ -7,9 +7,9 @@
 #include <set>
 #include <string_view>
 
-#include "api/status/setup_tag.h"
 #include "base/json_shape.h"
 #include "route/differences.h"
+#include "wire/setup_tag.h"
 
 namespace kvasir {
 namespace {
@@ -33,12 +33,6 @@ bool AreOwnedBy(const std::vector<Json>& models, const char* program) {
   return !models.empty() && std::all_of(models.begin(), models.end(), [&](const Json& model) {
     return model.contains("owned_by") && model["owned_by"] == program;
   });
-}
-
-// The context of the first model; 0 if the list does not tell it.
-uint64_t ContextTokensOf(const std::vector<Json>& models) {
-  const Json tokens = models.empty() ? Json() : models.front().value("max_model_len", Json());
-  return tokens.is_number_unsigned() ? tokens.get<uint64_t>() : 0;
 }
 
 std::string SetupTagOf(const HttpResponse& response) {
@@ -122,9 +116,9 @@ void ModelLists::Learn(uint32_t engine, const HttpResponse& response) {
 
   Fleet::Traits& traits = fleet_.engine(engine).traits;
   traits.is_kvasir = !traits.setup_tag.empty() || AreOwnedBy(models, "kvasir");
-  traits.context_tokens = ContextTokensOf(models);
-  traits.profile =
-      ReadProfile(models.empty() ? Json() : ReadJson(list.reply).value("kvasir", Json()));
+  const Json whole = models.empty() ? Json() : ReadJson(list.reply);
+  traits.models.assign(std::max<size_t>(1, models.size()), {});
+  for (size_t i = 0; i < models.size(); ++i) traits.models[i] = ReadModelState(whole, models[i]);
   WarnOfDifferences(engine);
   if (traits.is_kvasir || AreOwnedBy(models, "vllm")) {
     traits.cache_salt = Fleet::Traits::Salt::kHonoured;
@@ -143,9 +137,11 @@ void ModelLists::Learn(uint32_t engine, const HttpResponse& response) {
 // Once for each profile that an engine shows.
 void ModelLists::WarnOfDifferences(uint32_t engine) {
   const Fleet::Traits& traits = fleet_.engine(engine).traits;
-  const std::string shown =
-      fmt::format("{} {} {} {} {}", traits.setup_tag, traits.context_tokens, traits.profile.answers,
-                  traits.profile.store_key, traits.profile.remote_store);
+  std::string shown = traits.setup_tag;
+  for (const ModelState& model : traits.models) {
+    shown += fmt::format(" {} {} {} {}", model.context_tokens, model.profile.answers,
+                         model.profile.store_key, model.profile.remote_store);
+  }
   if (shown == std::exchange(lists_[engine].compared, shown)) return;
   std::vector<uint32_t> all(fleet_.size());
   std::iota(all.begin(), all.end(), 0);
@@ -262,7 +258,8 @@ void ModelLists::Collect(const std::string& client_key,
     Json entries = Json::array();
     std::set<std::string> ids;
     for (const uint32_t engine : engines) {
-      for (const Json& model : ModelsIn(lists_[engine].reply)) {
+      for (Json& model : ModelsIn(lists_[engine].reply)) {
+        model.erase("kvasir");
         if (ids.insert(model["id"].get<std::string>()).second) entries.push_back(model);
       }
     }

@@ -4,8 +4,8 @@
 #include <xxhash.h>
 
 #include <algorithm>
-#include <charconv>
 #include <nlohmann/json.hpp>
+#include <optional>
 #include <vector>
 
 #include "api/protocols/steady_prompt.h"
@@ -17,8 +17,6 @@ namespace {
 
 // Separates strings, so that "ab" + "c" differs from "a" + "bc". It does not occur in JSON text.
 constexpr char kEndOfString = '\x1e';
-
-constexpr uint64_t kMaxTokens = 1'000'000'000;  // A reply that claims more is wrong.
 
 constexpr size_t kRecognisedBytes = 1024;  // Applies to prompts without messages.
 
@@ -104,19 +102,6 @@ size_t AppendPrompt(const SortedJson& prompt, std::string* text) {
   return recognised != 0 ? recognised : std::min(text->size(), begin + kRecognisedBytes);
 }
 
-// The number behind the last `"key":` that has one. Servers also use the names for other things.
-std::optional<uint64_t> LastNumber(std::string_view text, std::string_view key) {
-  for (size_t found = text.rfind(key); found != std::string_view::npos;
-       found = found == 0 ? std::string_view::npos : text.rfind(key, found - 1)) {
-    size_t at = found + key.size();
-    while (at < text.size() && text[at] == ' ') ++at;
-    uint64_t number = 0;
-    const auto read = std::from_chars(text.data() + at, text.data() + text.size(), number);
-    if (read.ec == std::errc() && number <= kMaxTokens) return number;
-  }
-  return std::nullopt;
-}
-
 }  // namespace
 
 RoutePrompt NameChunks(std::string_view text, uint64_t root) {
@@ -140,6 +125,17 @@ RouteRequest ReadRouteRequest(std::string_view body, std::string_view client) {
   if (!json.is_object()) return request;
   const auto stream = json.find("stream");
   request.stream = stream != json.end() && stream->is_boolean() && stream->get<bool>();
+  // The engine refuses other values.
+  const auto number = [&json](const char* key, double min, double max) -> std::optional<double> {
+    const double value = json.contains(key) && json[key].is_number() ? json[key].get<double>() : -1;
+    return value >= min && value <= max ? std::optional(value) : std::nullopt;
+  };
+  if (const auto s = number("timeout_s", 0.001, 86'400)) request.timeout_us = TimeUs(*s * 1e6);
+  for (const char* key :
+       {"n_predict", "max_tokens", "max_completion_tokens", "max_output_tokens"}) {
+    if (const auto tokens = number(key, 0, UINT32_MAX)) request.max_tokens = uint64_t(*tokens);
+  }
+  request.answer_count = static_cast<uint64_t>(number("n", 1, 1024).value_or(1));
   std::string text;
   if (const auto tools = json.find("tools"); tools != json.end()) AppendTools(*tools, &text);
   for (const char* key :
@@ -163,24 +159,6 @@ RouteRequest ReadRouteRequest(std::string_view body, std::string_view client) {
   request.prompt = NameChunks(text, seed);
   request.prompt.conversation = XXH3_64bits_withSeed(text.data(), recognised, seed);
   return request;
-}
-
-RouteUsage ReadRouteUsage(std::string_view tail) {
-  const auto first_of = [tail](std::string_view name, std::string_view other) {
-    const std::optional<uint64_t> number = LastNumber(tail, name);
-    return number.has_value() ? number : LastNumber(tail, other);
-  };
-  RouteUsage usage;
-  // The second names are those of /v1/responses and /v1/messages.
-  usage.prompt_tokens = first_of("\"prompt_tokens\":", "\"input_tokens\":").value_or(0);
-  usage.answer_tokens = first_of("\"completion_tokens\":", "\"output_tokens\":").value_or(0);
-  usage.cached_tokens = LastNumber(tail, "\"cached_tokens\":");
-  if (usage.cached_tokens.has_value()) return usage;
-  usage.cached_tokens = LastNumber(tail, "\"cache_read_input_tokens\":");
-  // Anthropic's input_tokens are only those that were neither read from its cache nor written to it.
-  usage.prompt_tokens += usage.cached_tokens.value_or(0) +
-                         LastNumber(tail, "\"cache_creation_input_tokens\":").value_or(0);
-  return usage;
 }
 
 }  // namespace kvasir

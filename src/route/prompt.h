@@ -10,10 +10,11 @@
 #define KVASIR_ROUTE_PROMPT_H_
 
 #include <cstdint>
-#include <optional>
 #include <string>
 #include <string_view>
 #include <vector>
+
+#include "base/clock.h"
 
 namespace kvasir {
 
@@ -34,22 +35,15 @@ RoutePrompt NameChunks(std::string_view text, uint64_t root);
 struct RouteRequest {
   bool stream = false;  // The answer comes piece by piece.
   RoutePrompt prompt;
+  TimeUs timeout_us = kNever;
+  uint64_t max_tokens = UINT32_MAX;
+  uint64_t answer_count = 1;
 };
 
 // Reads the body of a request to an API like OpenAI's or Anthropic's. If it is not JSON, or
 // has too many values to be read quickly (base/json_shape.h), the prompt is empty.
 // Requests with different `client`s, such as API keys, share no cached KV.
 RouteRequest ReadRouteRequest(std::string_view body, std::string_view client);
-
-// What a reply says about its tokens.
-struct RouteUsage {
-  uint64_t prompt_tokens = 0;             // 0: it says nothing.
-  std::optional<uint64_t> cached_tokens;  // Not all servers tell.
-  uint64_t answer_tokens = 0;
-};
-
-// Reads the last usage of any API in a part of a reply. `tail` may begin anywhere.
-RouteUsage ReadRouteUsage(std::string_view tail);
 
 }  // namespace kvasir
 

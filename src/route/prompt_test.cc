@@ -3,6 +3,8 @@
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
+#include "wire/reply_reader.h"
+
 namespace kvasir {
 namespace {
 

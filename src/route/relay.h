@@ -1,9 +1,10 @@
 // Relays: passes requests to the engines that answer them soonest, and the answers back as they come.
 //
-// Answers are not changed, and requests only by a mark (route/client_mark.h). If a Kvasir server
-// ends or drains, an equal one continues its answer (route/continuation.h). Otherwise a request is tried
-// on another engine only while no byte of an answer has been sent to its client. An answer of known
-// length is sent when it is complete. If its engine fails before that, another one can still answer.
+// Each request goes through these stages, under one deadline:
+//   admit     key and limits (door.h), body and deadline (relay_request.h)
+//   resolve   which engines have its model (model_lists.h), or a child's start (children/model_host.h)
+//   decide    send, continue, wait or give up (decision.h)
+//   attempt   one call (attempt.h). Unless its reply is final, the request is resolved again.
 // An error counts against its engine only if another engine then answers the same request, so that a
 // request that fails everywhere puts no engine to rest.
 // Thread: the HTTP server's only worker.
@@ -11,8 +12,8 @@
 #define KVASIR_ROUTE_RELAY_H_
 
 #include <cstdint>
+#include <map>
 #include <memory>
-#include <unordered_set>
 #include <vector>
 
 #include "base/clock.h"
@@ -22,22 +23,10 @@
 #include "route/clears.h"
 #include "route/fleet.h"
 #include "route/model_lists.h"
-#include "route/request_book.h"
+#include "route/relay_request.h"
 #include "route/response_homes.h"
 
 namespace kvasir {
-
-// How the requests of a route differ from the usual ones, which have model, prompt and salt in their
-// body. The table of routes combines these bits.
-using RelayRule = uint8_t;
-inline constexpr RelayRule kNoPrompt = 1;         // No engine computes the text in the body.
-inline constexpr RelayRule kSaltInQuery = 2;      // As for GET /v1/kv.
-inline constexpr RelayRule kModelInPath = 4;      // The route's {id} is a model.
-inline constexpr RelayRule kResponseInPath = 8;   // It begins with the id of a stored response.
-inline constexpr RelayRule kStoresResponse = 16;  // Later requests may name the id in the reply.
-inline constexpr RelayRule kOnOneEngine = 32;     // After 404 the other engines are tried.
-inline constexpr RelayRule kFirstEngine = 64;     // All pages of a list come from one engine.
-inline constexpr RelayRule kOnlyLooks = 128;      // The prompt is looked up, and not computed.
 
 class Relays {
  public:
@@ -59,13 +48,21 @@ class Relays {
   // the engine `hangs`, its other requests end too.
   void TakeRequestsFrom(uint32_t engine, bool hangs);
 
-  // Looks again for engines that can continue the answers that wait for one.
+  // Advances the requests that wait for an engine.
   void OnTime();
+
+  // For a parent that drains: gives the answers of routers back to them, if their keys are still valid.
+  void HandOver(const ApiKeys& keys);
+  // Whether `request` returns such an answer, because no other server has taken it.
+  bool TakesBack(const HttpRequest& request) const;
+  void FailAll(const ApiError& error);
+  bool empty() const { return open_.empty(); }
 
   void AppendMetrics(PrometheusText* out) const;
 
  private:
   class Relay;
+  std::vector<std::shared_ptr<Relay>> Snapshot() const;  // Ending a request changes open_.
 
   Fleet& fleet_;
   ModelLists& lists_;
@@ -73,11 +70,8 @@ class Relays {
   const TimeUs first_token_limit_us_;
   ModelHost* const host_;
   ResponseHomes homes_;
-  // Requests whose reply is not complete. They share the set, because one that waits for an engine
-  // may outlive this object when the router stops.
-  using Open = std::unordered_set<Relay*>;
-  const std::shared_ptr<Open> open_ = std::make_shared<Open>();
-  std::vector<std::shared_ptr<Relay>> waiting_;
+  std::map<uint64_t, std::shared_ptr<Relay>> open_;  // In the order of their arrival.
+  uint64_t arrivals_ = 0;
   uint64_t retries_ = 0;
   uint64_t refused_ = 0;
   uint64_t continued_ = 0;

@@ -7,6 +7,7 @@
 #include "api/routes.h"
 #include "api/status/metrics.h"
 #include "api/status/request_log.h"
+#include "wire/frames.h"
 
 namespace kvasir {
 namespace {
@@ -22,6 +23,19 @@ const ApiRoute* ServerRouteOf(const HttpRequest& request) {
 }
 
 }  // namespace
+
+void RoutedRequest::Expect(uint64_t bytes, uint64_t answer_tokens) {
+  prompt_bytes = bytes;
+  use.Reserve({bytes / kUsualTokenBytes, 0, answer_tokens});
+}
+
+void RoutedRequest::Note(const RouteUsage& usage) {
+  tokens.prompt = std::max(tokens.prompt, usage.prompt_tokens);
+  tokens.cached = std::max(tokens.cached, usage.cached_tokens.value_or(0));
+  tokens.generated = std::max(tokens.generated, usage.answer_tokens);
+  use.Reserve({tokens.prompt > 0 ? tokens.prompt : prompt_bytes / kUsualTokenBytes, tokens.cached,
+               tokens.generated});
+}
 
 struct RequestBook::Totals {
   Options options;
@@ -56,7 +70,7 @@ struct RequestBook::Totals {
     ++replies[{known != nullptr ? known->path : route, record.status}];
     const bool is_of_page = route == "/page/{id}" || route == "/servers";  // An open page polls.
     if (known != nullptr ? known->has(ApiRoute::kNotLogged) : is_of_page) return;
-    keys.Add(routed.key_name, record.status, routed.tokens);
+    if (record.status != kHandedOver) keys.Add(routed.key_name, record.status, routed.tokens);
     Log(record);
   }
 };
@@ -75,15 +89,15 @@ std::shared_ptr<RoutedRequest> RequestBook::Open(HttpExchange& exchange, std::st
     const uint64_t own_count = totals_->running[routed->key_name]++;
     routed->is_below_share = own_count * totals_->running.size() < totals_->running_count++;
   }
-  const auto use = std::make_shared<KeyUse>();
-  routed->error = use->Begin(std::move(meter), &exchange.reply_headers());
-  exchange.OnEnd([totals = totals_, route, routed, use, metered](const HttpExchange& ended) {
-    // A client that leaves before the reply has used the server too.
-    const bool worked = ended.status() == 200 || (ended.status() == 0 && routed->attempts > 0);
+  routed->error = routed->use.Begin(std::move(meter), {}, &exchange.reply_headers());
+  exchange.OnEnd([totals = totals_, route, routed, metered](const HttpExchange& ended) {
+    // A client that leaves or times out has used the server too.
+    const bool worked = ended.status() == 200 ||
+                        ((ended.status() == 0 || ended.status() == 504) && routed->attempts > 0);
     if (worked && routed->tokens.prompt == 0) {
       routed->tokens.prompt = routed->prompt_bytes / kUsualTokenBytes;
     }
-    use->End(routed->tokens.prompt + routed->tokens.generated);
+    routed->use.End(routed->tokens);
     if (metered) {
       --totals->running_count;
       if (--totals->running[routed->key_name] == 0) totals->running.erase(routed->key_name);
@@ -98,7 +112,7 @@ void RequestBook::AddRejection(const HttpRejection& rejection) {
   totals_->Log(RecordOfRejection(rejection));
 }
 
-void RequestBook::AppendMetrics(const std::optional<std::string>& only_key,
+void RequestBook::AppendMetrics(const std::optional<std::string>& only_key, bool is_server,
                                 PrometheusText* out) const {
   out->Begin("kvasir_route_replies_total", MetricType::kCounter, "Replies by route and status");
   for (const auto& [key, count] : totals_->replies) {
@@ -109,6 +123,7 @@ void RequestBook::AppendMetrics(const std::optional<std::string>& only_key,
       "Time to first token (TTFT), or to the whole reply if it is not streamed", {}, out);
   totals_->duration.AppendTo("kvasir_route_request_seconds", "End-to-end request latency", {}, out);
   totals_->keys.AppendTo("kvasir_route_key", only_key, out);
+  if (is_server) totals_->keys.AppendTo("kvasir_api_key", only_key, out);
 }
 
 }  // namespace kvasir

@@ -17,7 +17,7 @@
 #include "base/clock.h"
 #include "base/prometheus_text.h"
 #include "http/server.h"
-#include "route/prompt.h"
+#include "wire/reply_reader.h"
 
 namespace kvasir {
 
@@ -31,13 +31,18 @@ struct RoutedRequest {
   TokenCounts tokens;
   TimeUs first_token_at = kNever;  // On the steady clock.
   std::optional<ApiError> error;   // The router's own, also if a stream has begun with 200.
+  KeyUse use;
 
+  // At a parent.
+  bool is_from_router = false;
+  HttpHeaders identity;  // Tells a child the key and the router's client.
+  uint32_t tenant = 0;   // These two are as for FairShare.
+  uint64_t client = 0;
+  std::shared_ptr<KeyMeter> load_meter;  // Set if the limits apply only to loading a model.
+
+  void Expect(uint64_t bytes, uint64_t answer_tokens);
   // Reports may be partial, and each is about the whole request.
-  void Note(const RouteUsage& usage) {
-    tokens.prompt = std::max<uint64_t>(tokens.prompt, usage.prompt_tokens);
-    tokens.cached = std::max<uint64_t>(tokens.cached, usage.cached_tokens.value_or(0));
-    tokens.generated = std::max<uint64_t>(tokens.generated, usage.answer_tokens);
-  }
+  void Note(const RouteUsage& usage);
   void NoteToken() { first_token_at = std::min(first_token_at, SteadyClock().Now()); }
 };
 
@@ -57,7 +62,8 @@ class RequestBook {
   void AddRejection(const HttpRejection& rejection);
 
   // `only_key` is as for KeyCounts::AppendTo.
-  void AppendMetrics(const std::optional<std::string>& only_key, PrometheusText* out) const;
+  void AppendMetrics(const std::optional<std::string>& only_key, bool is_server,
+                     PrometheusText* out) const;
 
  private:
   struct Totals;

@@ -13,9 +13,6 @@
 
 namespace kvasir {
 
-// The first complete string member "id" in the beginning of a JSON text; empty if there is none.
-std::string_view FirstIdIn(std::string_view text);
-
 class ResponseHomes {
  public:
   void Add(std::string_view id, uint32_t engine);

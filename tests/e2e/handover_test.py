@@ -28,7 +28,7 @@ from kv_node_test import Node
 from ports import free_port
 from server_harness import Router, Stream, text_of
 
-FAULTS = int(os.environ.get("KVASIR_HANDOVERS", "4"))
+FAULTS = int(os.environ.get("KVASIR_HANDOVERS", "0"))
 SEED = int(os.environ.get("KVASIR_TEST_SEED", "1"))
 CONTINUED, GENERATED = "kvasir_route_continued_total", "kvasir_engine_generated_tokens_total"
 RECOMPUTED = "kvasir_engine_recomputed_tokens_total"
@@ -247,6 +247,7 @@ def ask_with_library(router, kind, stream, **fields):
         return [event.to_dict(warnings=False) for event in events]
 
 
+@unittest.skipUnless(FAULTS, "soak/handovers runs it; together_test.py is the short drill")
 class DrillTest(HandoverCase):
     def test_kills_and_drains_at_random_places(self):
         rng, node = random.Random(SEED), self.enterContext(Node())

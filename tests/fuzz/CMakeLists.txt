@@ -2,7 +2,7 @@
 # libFuzzer program NAME_fuzz; otherwise all are in corpus_test, which feeds them their seeds.
 file(GLOB fuzz_sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/*_fuzz.cc)
 set(fuzz_libraries kvasir_base kvasir_io kvasir_http kvasir_gguf kvasir_text kvasir_image kvasir_kv kvasir_store
-  kvasir_model kvasir_hub kvasir_engine kvasir_api)
+  kvasir_model kvasir_hub kvasir_engine kvasir_api kvasir_fake_runner)
 if(KVASIR_FUZZ)
   foreach(source ${fuzz_sources})
     get_filename_component(name ${source} NAME_WE)

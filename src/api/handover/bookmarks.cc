@@ -9,9 +9,9 @@
 #include <span>
 #include <utility>
 
-#include "api/handover/frames.h"
 #include "api/status/profile.h"
 #include "text/utf8.h"
+#include "wire/frames.h"
 
 namespace kvasir {
 namespace {
@@ -240,10 +240,10 @@ void Bookmarks::Add(size_t prompt, TokenEvent&& event) {
   PutNumbers(&bookmark_, WriteCounted(prompt, std::move(event)));
 }
 
-std::string Bookmarks::TakeFrame(int status, std::string_view data) {
+std::string Bookmarks::TakeFrame(int status, std::string_view data, const TokenCounts& usage) {
   if (status == kMoreFrames && data.empty() && bookmark_.empty()) return "";
   if (!data.empty()) PutNumbers(&bookmark_, kSentEventsEntry, stream_.sent());
-  return FormatFrame(status, std::exchange(bookmark_, {}), data);
+  return FormatFrame(status, std::exchange(bookmark_, {}), data, usage);
 }
 
 }  // namespace kvasir

@@ -1,4 +1,4 @@
-// Bookmarks: describes an answer as it is written, so that another server can continue it (frames.h).
+// Bookmarks: describes an answer as it is written, so that another server can continue it (wire/frames.h).
 //
 // The first bookmark has what the server chose by chance or by the clock, and a digest of the model,
 // its settings and the prompts. Then follows each event that the ReplyWriter got. The next server
@@ -69,7 +69,7 @@ class Bookmarks {
   // Writes an event of the engine, unless it was replayed.
   void Add(size_t prompt, TokenEvent&& event);
   // A frame with `data` and the bookmark since the last frame. Empty if there is nothing to say.
-  std::string TakeFrame(int status, std::string_view data);
+  std::string TakeFrame(int status, std::string_view data, const TokenCounts& usage);
 
  private:
   struct Begun {  // One prompt.

@@ -10,7 +10,7 @@ std::shared_ptr<const Handovers::Answer> Handovers::Add(Answer answer) {
   std::erase_if(answers_, [](const Listed& listed) { return listed.expired(); });
   const auto is_same = [&answer](const Listed& listed) {
     const std::shared_ptr<const Answer> other = listed.lock();
-    return other != nullptr && other->id == answer.id;
+    return other != nullptr && other->id == answer.id && other->tenant == answer.tenant;
   };
   if (begun_ && std::none_of(answers_.begin(), answers_.end(), is_same)) return nullptr;
   auto added = std::make_shared<const Answer>(std::move(answer));

@@ -19,11 +19,12 @@ class Handovers {
  public:
   struct Answer {
     uint64_t id = 0;
+    uint32_t tenant = 0;
     std::function<void()> hand_over;  // Called at most once, by Begin.
   };
 
   // Lists the answer for as long as the result lives. After Begin, the result is null unless an answer
-  // with the same id is still listed.
+  // with the same id and tenant is still listed.
   std::shared_ptr<const Answer> Add(Answer answer) KV_EXCLUDES(mutex_);
   void Begin() KV_EXCLUDES(mutex_);
   bool empty() const KV_EXCLUDES(mutex_);

@@ -7,8 +7,16 @@ namespace kvasir {
 void KeyCounts::Add(const std::string& name, int status, const TokenCounts& tokens) {
   if (name.empty()) return;
   MutexLock lock(mutex_);
-  const bool has_room = totals_.size() < kMaxNames || totals_.contains(name);
-  Totals& totals = totals_[has_room ? name : kOthers];
+  std::string counted = name;
+  if (!totals_.contains(name)) {
+    const std::string key = name.substr(0, name.find('/'));
+    if (name_counts_.size() >= kMaxNames && !name_counts_.contains(key)) {
+      counted = kOthers;
+    } else if (++name_counts_[key] > kMaxNames) {
+      counted = key;
+    }
+  }
+  Totals& totals = totals_[counted];
   ++totals.requests;
   totals.refused += status == 429 ? 1 : 0;
   totals.prompt_tokens += tokens.prompt;

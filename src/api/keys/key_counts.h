@@ -1,6 +1,7 @@
 // KeyCounts: requests, tokens and reuse by the name of their key, for the metrics of a server or router.
 //
-// Invariant: there are at most kMaxNames names. Later ones are counted together, as kOthers.
+// Invariant: there are at most kMaxNames keys, each with as many names of the form "KEY/CLIENT". Later
+//            keys are counted together, as kOthers, and later clients under their key.
 // Thread:    any.
 #ifndef KVASIR_API_KEYS_KEY_COUNTS_H_
 #define KVASIR_API_KEYS_KEY_COUNTS_H_
@@ -14,14 +15,9 @@
 
 #include "base/mutex.h"
 #include "base/prometheus_text.h"
+#include "wire/token_counts.h"
 
 namespace kvasir {
-
-struct TokenCounts {
-  uint64_t prompt = 0;
-  uint64_t cached = 0;  // A part of `prompt`.
-  uint64_t generated = 0;
-};
 
 class KeyCounts {
  public:
@@ -45,6 +41,7 @@ class KeyCounts {
 
   mutable Mutex mutex_;
   std::map<std::string, Totals> totals_ KV_GUARDED_BY(mutex_);
+  std::map<std::string, size_t> name_counts_ KV_GUARDED_BY(mutex_);  // By key.
 };
 
 }  // namespace kvasir

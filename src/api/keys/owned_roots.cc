@@ -9,8 +9,12 @@ namespace {
 
 // Stores keep notes under this name, so it must stay the same in all releases. No salt of a request
 // begins with these letters.
+std::string SaltOfOwner(const ApiCall& call, const std::string& client_id) {
+  return "owner " + call.service.SaltOf(call.tenant, client_id);
+}
+
 BlockHash OwnerOfClient(const ApiCall& call, const std::string& client_id) {
-  return call.model->root("owner " + call.service.SaltOf(call.tenant, client_id));
+  return call.model->root(SaltOfOwner(call, client_id));
 }
 
 void RemoveFromMemory(Engine& engine, const BlockHash& root) {
@@ -47,6 +51,13 @@ std::vector<BlockHash> AllRootsOf(const ApiCall& call) {
   roots.push_back(call.model->root(call.service.SaltOf(call.tenant, client_id)));
   roots.push_back(owner);
   return roots;
+}
+
+std::vector<std::string> SaltsToDrop(const ApiCall& call, const std::string& cache_salt,
+                                     bool all_salts) {
+  if (!all_salts) return {call.service.SaltOf(call.tenant, cache_salt)};
+  const std::string client_id = RouterClientOf(call.request()).id;
+  return {call.service.SaltOf(call.tenant, client_id), SaltOfOwner(call, client_id)};
 }
 
 }  // namespace kvasir

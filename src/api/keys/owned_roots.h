@@ -18,6 +18,10 @@ void NoteUseOfSalt(const ApiCall& call, const std::string& cache_salt, const Blo
 // their owner, by which the stores find the others.
 std::vector<BlockHash> AllRootsOf(const ApiCall& call);
 
+// The salts of the roots that stores must drop for a clear. This needs no model.
+std::vector<std::string> SaltsToDrop(const ApiCall& call, const std::string& cache_salt,
+                                     bool all_salts);
+
 }  // namespace kvasir
 
 #endif  // KVASIR_API_KEYS_OWNED_ROOTS_H_

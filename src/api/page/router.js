@@ -32,8 +32,9 @@ function note(history, numbers) {
 // `server` is an entry of GET /servers; undefined if the router cannot show its model.
 function modelOf(server) {
   if (!server) return [];
-  const context = server.context_tokens ? [`context ${number(server.context_tokens)}`] : [];
-  return [make('p', 'dim', [...server.models, ...context].join(', ')),
+  const line = ([name, { loaded, context_tokens: tokens }]) =>
+    [name, tokens && `context ${number(tokens)}`, !loaded && 'not loaded'].filter(Boolean).join(', ');
+  return [...Object.entries(server.model_states).map((model) => make('p', 'dim', line(model))),
           ...server.differences.map((sentence) => make('p', 'problem', sentence))];
 }
 

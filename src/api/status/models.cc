@@ -2,10 +2,10 @@
 #include <nlohmann/json.hpp>
 
 #include "api/handlers.h"
-#include "api/handover/frames.h"
 #include "api/status/model_list.h"
 #include "api/status/profile.h"
 #include "base/json.h"
+#include "wire/frames.h"
 
 namespace kvasir {
 namespace {
@@ -30,7 +30,7 @@ void HandleModels(const ApiCall& call) {
   if (call.model == nullptr || call.request().headers.Find(kRouterField) == nullptr) {
     return call.Reply(FormatModelList(call.request(), entries));
   }
-  const Json profile = ProfileJson(*call.model);
+  const Json profile = ProfileJson(ProfileOf(*call.model));
   call.Reply(FormatModelList(call.request(), entries, &profile));
 }
 

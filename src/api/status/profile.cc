@@ -24,11 +24,6 @@ std::string SamplingText(const SamplingOptions& s) {
   return text;
 }
 
-std::string ProfileText(const Json& object, const char* name) {
-  const auto member = object.find(name);
-  return member != object.end() && member->is_string() ? member->get<std::string>() : "";
-}
-
 }  // namespace
 
 std::string AnswersTag(const ServedModel& model) {
@@ -45,33 +40,19 @@ std::string AnswersTag(const ServedModel& model) {
   return ToHex(DigestOf(std::as_bytes(std::span(text)))).substr(0, kProfileDigits);
 }
 
-Json ProfileJson(const ServedModel& model) {
-  Json stores = Json::array();
+ServerProfile ProfileOf(const ServedModel& model) {
+  ServerProfile profile = {ToHex(model.root("")).substr(0, kProfileDigits),
+                           AnswersTag(model),
+                           model.store_key,
+                           model.remote_store,
+                           {}};
   for (const StoreState& store : StatesOf(*model.engine)) {
     for (const StoreMember& member : store.members) {
       const bool is_only_node = member.address.empty() && store.kind == "remote";
-      stores.push_back({{"kind", store.kind},
-                        {"address", is_only_node ? model.remote_store : member.address},
-                        {"state", member.problem.empty() ? "ok" : "fails"}});
+      profile.stores.push_back({std::string(store.kind),
+                                is_only_node ? model.remote_store : member.address,
+                                member.problem.empty(), store.problem});
     }
-  }
-  return {{"weights", ToHex(model.root("")).substr(0, kProfileDigits)},
-          {"answers", AnswersTag(model)},
-          {"store_key", model.store_key},
-          {"remote_store", model.remote_store},
-          {"stores", std::move(stores)}};
-}
-
-ServerProfile ReadProfile(const Json& json) {
-  ServerProfile profile = {ProfileText(json, "weights"),
-                           ProfileText(json, "answers"),
-                           ProfileText(json, "store_key"),
-                           ProfileText(json, "remote_store"),
-                           {}};
-  if (!json.contains("stores")) return profile;
-  for (const Json& store : json["stores"]) {
-    profile.stores.push_back({ProfileText(store, "kind"), ProfileText(store, "address"),
-                              ProfileText(store, "state") == "ok"});
   }
   return profile;
 }

@@ -6,7 +6,7 @@
 
 #include "base/check.h"
 #include "base/counted.h"
-#include "engine/scheduler/fair_share.h"
+#include "base/fair_share.h"
 
 namespace kvasir {
 namespace {

@@ -1,14 +1,16 @@
 #include "route/children/model_host.h"
 
+#include <sys/stat.h>
+
 #include <algorithm>
 #include <csignal>
 #include <cstdlib>
 #include <nlohmann/json.hpp>
 #include <numeric>
-#include <tuple>
 #include <utility>
 
 #include "base/byte_size.h"
+#include "base/fair_share.h"
 
 namespace kvasir {
 namespace {
@@ -19,15 +21,11 @@ constexpr TimeUs kChildStopLimitUs = 60'000'000;
 }  // namespace
 
 ModelHost::ModelHost(Options options, Fleet& fleet, ModelLists& lists)
-    : memory_bytes_(options.memory_bytes),
-      max_running_(options.max_running),
-      sleep_after_us_(options.sleep_after_us),
-      fleet_(fleet),
-      lists_(lists) {
+    : limits_(options), on_time_(options.on_time), fleet_(fleet), lists_(lists) {
   std::vector<EngineAddress> addresses;
   for (OfferedModel& offer : options.models) {
     addresses.push_back(offer.address);
-    models_.push_back({.offer = std::move(offer)});
+    models_.emplace_back().offer = std::move(offer);
   }
   fleet_.SetEngines(addresses);  // Gives them their numbers.
   fleet_.SetEngines({});
@@ -45,22 +43,61 @@ std::optional<uint32_t> ModelHost::Find(std::string_view name) const {
   return with_type.front();
 }
 
-std::vector<uint32_t> ModelHost::Engines(uint32_t likely) const {
+std::vector<uint32_t> ModelHost::Engines() const {
   std::vector<uint32_t> engines(models_.size());
   std::iota(engines.begin(), engines.end(), 0);
-  std::swap(engines.front(), engines[likely]);
   std::stable_partition(engines.begin(), engines.end(),
                         [this](uint32_t engine) { return is_ready(engine); });
   return engines;
 }
 
-std::shared_ptr<ModelTicket> ModelHost::Enter(uint32_t engine, bool is_use) {
+std::vector<uint32_t> ModelHost::EnginesWithKv() const {
+  std::vector<uint32_t> engines = Engines();
+  std::erase_if(engines, [this](uint32_t engine) {
+    struct stat pins = {};
+    ::fstat(models_[engine].offer.pins_file->get(), &pins);
+    return models_[engine].state == State::kAsleep && pins.st_size == 0;
+  });
+  return engines;
+}
+
+std::optional<ApiError> ModelHost::RefusalOf(const ModelTicket& ticket,
+                                             const RoutedRequest* request) {
+  FairShare share(ticket.tenant, ticket.client);
+  size_t waiting = 0;
+  for (const auto& other : LiveTickets()) {
+    if (other->engine != ticket.engine || other->admitted) continue;
+    share.Add(other->tenant, other->client, 1);
+    ++waiting;
+  }
+  const size_t places = models_[ticket.engine].offer.places;
+  if (waiting >= places && !share.IsBelowShareOf(places)) {
+    return Overloaded(fmt::format(
+        "the queue is full (requests waiting for the model: {}); try again later", waiting));
+  }
+  HttpHeaders unused;
+  return is_ready(ticket.engine) ? std::nullopt : KeyUse().Begin(request->load_meter, {}, &unused);
+}
+
+std::shared_ptr<ModelTicket> ModelHost::Enter(uint32_t engine, bool is_use,
+                                              const RoutedRequest* request) {
   auto ticket = std::make_shared<ModelTicket>();
   ticket->engine = engine;
   ticket->is_use = is_use;
+  if (request != nullptr) {
+    ticket->tenant = request->tenant;
+    ticket->client = request->client;
+    ticket->error = RefusalOf(*ticket, request);
+  }
   tickets_.push_back(ticket);
   Plan();
   return ticket;
+}
+
+std::shared_ptr<void> ModelHost::KeepAsleep(uint32_t engine) {
+  auto hold = models_[engine].state < State::kLoading ? std::make_shared<bool>() : nullptr;
+  models_[engine].kept_asleep = hold;
+  return hold;
 }
 
 void ModelHost::OnTime() {
@@ -70,6 +107,7 @@ void ModelHost::OnTime() {
     if (ticket->then && (ticket->ready || ticket->error.has_value()))
       std::exchange(ticket->then, nullptr)();
   }
+  on_time_();
   const auto sleeps = [](const Model& model) { return model.state == State::kAsleep; };
   has_stopped_.store(stops_all_ && std::ranges::all_of(models_, sleeps));
 }
@@ -93,7 +131,7 @@ ModelHost::Tickets ModelHost::LiveTickets() {
 void ModelHost::Plan() {
   const TimeUs now = fleet_.Now();
   Tickets tickets = LiveTickets();
-  std::vector<bool> is_wanted(models_.size());
+  std::vector<SwapTicket> wishes;
   for (const auto& ticket : tickets) {
     Model& model = models_[ticket->engine];
     if (model.pause.Lasts(now) && !ticket->error.has_value()) {
@@ -101,72 +139,30 @@ void ModelHost::Plan() {
           Internal("The model '{}' does not start: {}", name(ticket->engine), model.problem));
     }
     if (stops_all_) ticket->error = NotAvailable("The server is shutting down");
+    ticket->ready = false;
     if (ticket->error.has_value()) continue;
-    is_wanted[ticket->engine] = true;
+    wishes.push_back(*ticket);
     if (ticket->is_use) model.used_at = now;
   }
   std::erase_if(tickets, [](const auto& ticket) { return ticket->error.has_value(); });
-  for (uint32_t engine = 0; engine < models_.size(); ++engine) {
-    const Model& model = models_[engine];
-    if (is_wanted[engine]) continue;
-    // Until then it may be quantizing, which would never end for clients that give up and try again.
-    if (model.state == State::kMeasured) Stop(engine, "");
-    if (is_ready(engine) && now - model.used_at >= sleep_after_us_)
-      Stop(engine, "because it is idle");
-  }
-  const auto first = std::ranges::find_if(tickets, [this](const auto& ticket) {
-    const State state = models_[ticket->engine].state;
-    return state < State::kLoading || state == State::kStopping;
-  });
-  const auto waiting = static_cast<size_t>(first - tickets.begin());
-  const std::vector<bool> closes = MakeRoom(tickets, waiting);
+  const SwapPlan plan =
+      PlanSwaps(limits_, std::vector<SwapModel>(models_.begin(), models_.end()), wishes, now);
+  for (const uint32_t engine : plan.idle) Stop(engine, "because it is idle");
   for (size_t i = 0; i < tickets.size(); ++i) {
     ModelTicket& ticket = *tickets[i];
-    if (!ticket.admitted && is_ready(ticket.engine) && (i < waiting || !closes[ticket.engine])) {
-      ticket.admitted = true;
+    if (plan.admitted[i] && !std::exchange(ticket.admitted, true))
       models_[ticket.engine].admitted_at = now;
-    }
     ticket.ready = ticket.admitted && is_ready(ticket.engine);
   }
-}
-
-// Brings the server of tickets[first] nearer to loading. Returns which servers must stop for it.
-std::vector<bool> ModelHost::MakeRoom(const Tickets& tickets, size_t first) {
-  std::vector<bool> closes(models_.size()), is_busy(models_.size());
-  if (first == tickets.size()) return closes;
-  const uint32_t wanted = tickets[first]->engine;
+  if (!plan.wanted.has_value()) return;
+  const uint32_t wanted = *plan.wanted;
   if (models_[wanted].state == State::kAsleep) Start(wanted);
-  if (models_[wanted].state != State::kMeasured) return closes;
-  for (size_t i = 0; i < tickets.size(); ++i) {
-    if (i < first || tickets[i]->admitted) is_busy[tickets[i]->engine] = true;
-  }
-  // Those that should stay come first. The order of busy ones does not change while they close.
-  const auto rank = [&](uint32_t engine) {
-    const Model& model = models_[engine];
-    const bool busy = is_busy[engine];
-    return std::tuple(model.state != State::kStopping, busy,
-                      busy ? model.admitted_at : model.used_at);
-  };
-  std::vector<uint32_t> engines = Engines();
-  std::erase_if(engines,
-                [this](uint32_t engine) { return models_[engine].state < State::kLoading; });
-  std::sort(engines.begin(), engines.end(),
-            [&](uint32_t a, uint32_t b) { return rank(a) > rank(b); });
-  uint64_t bytes = models_[wanted].bytes;
-  bool fits = true;
-  for (size_t i = 0; i < engines.size(); ++i) {
-    bytes += models_[engines[i]].bytes;
-    fits = bytes <= memory_bytes_ && i + 1 < max_running_;
-    closes[engines[i]] = !fits;
-    if (!fits && !is_busy[engines[i]]) Stop(engines[i], fmt::format("to load {}", name(wanted)));
-  }
-  if (fits) {
-    models_[wanted].process->LetLoad();
-    SetState(wanted, State::kLoading);
-    fleet_.options().log(fmt::format("loading {}, with up to {} of memory", name(wanted),
-                                     ShownBytes(models_[wanted].bytes)));
-  }
-  return closes;
+  for (const uint32_t engine : plan.displaced) Stop(engine, "to load " + name(wanted));
+  if (!plan.may_load || !models_[wanted].kept_asleep.expired()) return;
+  models_[wanted].process->LetLoad();
+  SetState(wanted, State::kLoading);
+  fleet_.options().log(fmt::format("loading {}, with up to {} of memory", name(wanted),
+                                   ShownBytes(models_[wanted].bytes)));
 }
 
 void ModelHost::Hear(uint32_t engine) {
@@ -185,10 +181,12 @@ void ModelHost::Hear(uint32_t engine) {
   }
   if (!ending.has_value()) {
     const Fleet::Engine& known = fleet_.engine(engine);
+    if (is_ready(engine) && known.traits.is_kvasir) model.shown = known.traits.models.front();
     const bool hangs =
         is_ready(engine) && known.silent_checks > 2 && known.heard_at < known.silent_since &&
         fleet_.Now() - known.silent_since >= fleet_.options().hang_timeout.count() * 1000;
-    if (hangs || (model.state == State::kStopping && fleet_.Now() >= model.kill_at))
+    if (hangs ||
+        (model.state == State::kStopping && fleet_.Now() >= model.changed_at + kChildStopLimitUs))
       model.process->Signal(SIGKILL);
     if (model.state == State::kJoining && !model.is_asked) Join(engine);
     return;
@@ -200,6 +198,7 @@ void ModelHost::Hear(uint32_t engine) {
                     model.problem.empty() ? "its server has ended " + *ending : model.problem);
   }
   model.process.reset();
+  model.shown.profile.stores.clear();
   SetState(engine, State::kAsleep);
 }
 
@@ -214,7 +213,7 @@ void ModelHost::Join(uint32_t engine) {
     fleet_.engine(engine).silent_checks = 0;
     fleet_.roster().OnSuccess(engine, fleet_.Now(), /*check_after=*/0);
     fleet_.options().log(fmt::format("{} is loaded", name(engine)));
-    model.context_tokens = fleet_.engine(engine).traits.context_tokens;
+    model.shown = fleet_.engine(engine).traits.models.front();
     model.used_at = model.admitted_at = fleet_.Now();
     model.pause.Reset();
     // All that have waited get their turn, or two models that take turns would swap for each request.
@@ -240,7 +239,6 @@ void ModelHost::Stop(uint32_t engine, std::string_view why) {
   if (model.state >= State::kLoading)
     fleet_.options().log(fmt::format("unloading {} {}", name(engine), why));
   model.process->Signal(has_work_to_save ? SIGTERM : SIGKILL);
-  model.kill_at = fleet_.Now() + kChildStopLimitUs;
   SetState(engine, State::kStopping);
 }
 
@@ -255,6 +253,7 @@ void ModelHost::NoteFailedStart(uint32_t engine, std::string problem) {
 
 void ModelHost::SetState(uint32_t engine, State state) {
   models_[engine].state = state;
+  models_[engine].changed_at = fleet_.Now();
   std::vector<EngineAddress> listed;
   for (const Model& model : models_) {
     if (model.state == State::kJoining || model.state == State::kReady)
@@ -263,7 +262,23 @@ void ModelHost::SetState(uint32_t engine, State state) {
   fleet_.SetEngines(listed);
 }
 
-Json ModelHost::Entries() const {
+Json ModelHost::Stores(bool with_problems) const {
+  Json stores = Json::object();
+  for (const Model& model : models_) {
+    for (const ServerProfile::Store& store : model.shown.profile.stores) {
+      if (stores.value(store.kind, "ok") == "ok")
+        stores[store.kind] = HealthOfStore(store.problem, with_problems);
+    }
+  }
+  return stores;
+}
+
+Json ModelHost::Entries(bool for_router) const {
+  uint64_t bytes = 0, running = 0;
+  for (const Model& model : models_) {
+    bytes += model.state != State::kAsleep ? model.bytes : 0;
+    running += model.state != State::kAsleep ? 1 : 0;
+  }
   Json entries = Json::array();
   for (const Model& model : models_) {
     const bool is_loading = model.state > State::kAsleep && model.state < State::kReady;
@@ -271,13 +286,18 @@ Json ModelHost::Entries() const {
                              : is_loading                 ? "loading"
                                                           : "unloaded"}};
     if (model.state == State::kAsleep && !model.problem.empty()) status["failed"] = true;
+    if (for_router && model.problem.empty() && running < limits_.max_running &&
+        bytes + model.bytes <= limits_.memory_bytes)
+      status["fits"] = true;
     for (const std::string& id : model.offer.names) {
       entries.push_back({{"id", id},
                          {"object", "model"},
                          {"created", created_},
                          {"owned_by", "kvasir"},
                          {"status", status}});
-      if (model.context_tokens > 0) entries.back()["max_model_len"] = model.context_tokens;
+      if (const uint64_t tokens = model.shown.context_tokens)
+        entries.back()["max_model_len"] = tokens;
+      if (for_router) entries.back()["kvasir"] = ProfileJson(model.shown.profile);
     }
   }
   return entries;

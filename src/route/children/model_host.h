@@ -1,11 +1,7 @@
 // ModelHost: runs the servers of the offered models as child processes, while requests want them.
 //
 // Model i is engine i of the fleet, and is in its list only while it is ready. A request holds a ticket
-// from its arrival to its end. The oldest ticket whose model does not run decides what happens next: its
-// server is started and tells how much memory it needs, and others stop until that is free. Idle ones go
-// first. A busy one admits no newer tickets, and stops when its older ones have ended.
-//
-// Invariant: no server is stopped while it has an admitted ticket, and all that load or run fit the limits.
+// from its arrival to its end. The host acts as swap_plan.h decides.
 // Thread: the HTTP server's only worker, unless noted otherwise.
 #ifndef KVASIR_ROUTE_CHILDREN_MODEL_HOST_H_
 #define KVASIR_ROUTE_CHILDREN_MODEL_HOST_H_
@@ -24,9 +20,11 @@
 #include "base/growing_pause.h"
 #include "base/json.h"
 #include "base/prometheus_text.h"
-#include "route/children/child_process.h"
+#include "route/children/swap_plan.h"
 #include "route/fleet.h"
 #include "route/model_lists.h"
+#include "route/request_book.h"
+#include "wire/child_process.h"
 
 namespace kvasir {
 
@@ -35,25 +33,24 @@ struct OfferedModel {
   EngineAddress address;           // Where its server will listen.
   std::string instructions;        // As for ChildProcess::Start, like the next.
   std::shared_ptr<Descriptor> pins_file;
+  size_t places = SIZE_MAX;  // The requests that its server runs and queues.
 };
 
-struct ModelTicket {
-  uint32_t engine = 0;
+struct ModelTicket : SwapTicket {
+  uint32_t tenant = 0;
+  uint64_t client = 0;
   bool is_use = true;  // Otherwise it only looks at the model, and does not keep it from sleeping.
-  bool admitted = false;
-  bool ready = false;             // The request may be sent now.
-  std::optional<ApiError> error;  // The server did not start.
+  bool ready = false;  // The request may be sent now.
+  std::optional<ApiError> error;  // It is refused, or the server did not start.
   // Called once by ModelHost::OnTime, when the ticket is ready or has an error. May hold the ticket.
   std::function<void()> then;
 };
 
 class ModelHost {
  public:
-  struct Options {
+  struct Options : SwapLimits {
     std::vector<OfferedModel> models;
-    uint64_t memory_bytes = 0;  // For all servers together.
-    uint32_t max_running = UINT32_MAX;
-    TimeUs sleep_after_us = kNever;
+    std::function<void()> on_time;  // Called by OnTime, after the host has acted.
   };
 
   ModelHost(Options options, Fleet& fleet, ModelLists& lists);
@@ -63,10 +60,17 @@ class ModelHost {
   std::optional<uint32_t> Find(std::string_view name) const;
   const std::string& name(uint32_t engine) const { return models_[engine].offer.names.front(); }
   bool is_ready(uint32_t engine) const { return models_[engine].state == State::kReady; }
-  // All engines: those that are ready, then `likely`, then the others.
-  std::vector<uint32_t> Engines(uint32_t likely = 0) const;
+  // Returns null if the model's server may have KV. Otherwise it does not load while the result lives.
+  std::shared_ptr<void> KeepAsleep(uint32_t engine);
+  Fleet& fleet() { return fleet_; }
+  // All engines; those that are ready come first.
+  std::vector<uint32_t> Engines() const;
+  // Those of them that are ready, or sleep with pins.
+  std::vector<uint32_t> EnginesWithKv() const;
 
-  std::shared_ptr<ModelTicket> Enter(uint32_t engine, bool is_use);
+  // A `request` that would wait is refused if the model's queue is full, or its key is over a limit.
+  std::shared_ptr<ModelTicket> Enter(uint32_t engine, bool is_use,
+                                     const RoutedRequest* request = nullptr);
   // Hears the children, and starts and stops them. To be called many times a second.
   void OnTime();
   void SignalAll(int number) const;
@@ -74,31 +78,19 @@ class ModelHost {
   void StopAll();
   bool has_stopped() const { return has_stopped_.load(); }  // Thread: any.
 
-  Json Entries() const;  // For GET /v1/models.
+  Json Entries(bool for_router) const;    // For GET /v1/models.
+  Json Stores(bool with_problems) const;  // For GET /health.
   void AppendMetrics(PrometheusText* out) const;
 
  private:
-  // From kLoading on, a server counts against the limits.
-  enum class State : uint8_t {
-    kAsleep,
-    kMeasuring,
-    kMeasured,
-    kLoading,
-    kJoining,
-    kReady,
-    kStopping
-  };
-  struct Model {
+  using State = SwapModel::State;
+  struct Model : SwapModel {
     OfferedModel offer;
-    State state = State::kAsleep;
     std::unique_ptr<ChildProcess> process = {};
-    uint64_t bytes = 0;
-    uint64_t context_tokens = 0;  // 0: it has not run yet.
+    ModelState shown = {};  // As its server has last described itself.
+    std::weak_ptr<void> kept_asleep;
     uint64_t starts = 0;
-    bool is_asked = false;  // For its list of models, in kJoining.
-    TimeUs used_at = 0;
-    TimeUs admitted_at = 0;
-    TimeUs kill_at = kNever;
+    bool is_asked = false;     // For its list of models, in kJoining.
     std::string problem = {};  // Why its last start has failed.
     GrowingPause pause{10'000'000, 600'000'000};
   };
@@ -106,7 +98,7 @@ class ModelHost {
 
   Tickets LiveTickets();
   void Plan();
-  std::vector<bool> MakeRoom(const Tickets& tickets, size_t first);
+  std::optional<ApiError> RefusalOf(const ModelTicket& ticket, const RoutedRequest* request);
   void Hear(uint32_t engine);
   void Join(uint32_t engine);
   void Start(uint32_t engine);
@@ -114,9 +106,8 @@ class ModelHost {
   void NoteFailedStart(uint32_t engine, std::string problem);
   void SetState(uint32_t engine, State state);
 
-  const uint64_t memory_bytes_;
-  const uint32_t max_running_;
-  const TimeUs sleep_after_us_;
+  const SwapLimits limits_;
+  const std::function<void()> on_time_;
   const int64_t created_ = std::time(nullptr);
   Fleet& fleet_;
   ModelLists& lists_;

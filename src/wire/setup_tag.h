@@ -5,32 +5,22 @@
 // restarted with another setup between two health checks. So every reply has the tag, the router
 // sends it back with each request, and a server with another tag answers 421 and does nothing.
 // Thread: pure functions.
-#ifndef KVASIR_API_STATUS_SETUP_TAG_H_
-#define KVASIR_API_STATUS_SETUP_TAG_H_
+#ifndef KVASIR_WIRE_SETUP_TAG_H_
+#define KVASIR_WIRE_SETUP_TAG_H_
 
-#include <optional>
 #include <span>
 #include <string>
 #include <string_view>
 
-#include "api/error.h"
-#include "http/parser.h"
+#include "wire/fields.h"
 
 namespace kvasir {
-
-inline constexpr const char* kSetupField = "X-Kvasir-Setup";
-// The secret by which a child of `kvasir serve A B` knows the requests of its parent.
-inline constexpr const char* kParentField = "X-Kvasir-Parent";
-inline constexpr int kMisdirectedRequest = 421;
 
 std::string SetupTag(std::span<const std::string> model_names, bool checks_keys);
 
 // Whether this is the tag of a server that checks no keys. False for an empty text.
 bool IsTagOfOpenServer(std::string_view tag);
 
-// 421 if the request is meant for a server with another tag than `tag`.
-std::optional<ApiError> CheckSetup(const HttpRequest& request, std::string_view tag);
-
 }  // namespace kvasir
 
-#endif  // KVASIR_API_STATUS_SETUP_TAG_H_
+#endif  // KVASIR_WIRE_SETUP_TAG_H_

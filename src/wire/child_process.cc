@@ -1,7 +1,8 @@
-#include "route/children/child_process.h"
+#include "wire/child_process.h"
 
 #include <fcntl.h>
 #include <spawn.h>
+#include <sys/mman.h>
 #include <sys/socket.h>
 #include <sys/wait.h>
 #include <unistd.h>
@@ -13,6 +14,17 @@
 #include <vector>
 
 namespace kvasir {
+namespace {
+
+constexpr int kInstructionsFile = kPinsFile + 1;
+
+}  // namespace
+
+int FileInMemory(const std::string& text) {
+  const Descriptor file(::memfd_create("kvasir", MFD_CLOEXEC));
+  if (::pwrite(file.get(), text.data(), text.size(), 0) != std::ssize(text)) return -1;
+  return ::fcntl(file.get(), F_DUPFD_CLOEXEC, kInstructionsFile + 1);
+}
 
 StatusOr<std::unique_ptr<ChildProcess>> ChildProcess::Start(std::string name,
                                                             const std::string& instructions,
@@ -23,21 +35,23 @@ StatusOr<std::unique_ptr<ChildProcess>> ChildProcess::Start(std::string name,
   }
   const Descriptor own(ends[0]), other(ends[1]);
   // Above the numbers that they get in the child, so that one does not replace the other.
-  const Descriptor socket(::fcntl(other.get(), F_DUPFD_CLOEXEC, kPinsFile + 1));
-  const Descriptor pins(::fcntl(pins_file, F_DUPFD_CLOEXEC, kPinsFile + 1));
+  const Descriptor socket(::fcntl(other.get(), F_DUPFD_CLOEXEC, kInstructionsFile + 1));
+  const Descriptor pins(::fcntl(pins_file, F_DUPFD_CLOEXEC, kInstructionsFile + 1));
+  const Descriptor told(FileInMemory(instructions));
   posix_spawn_file_actions_t files;
   ::posix_spawn_file_actions_init(&files);
   const bool has_files =
       ::posix_spawn_file_actions_adddup2(&files, socket.get(), kParentSocket) == 0 &&
       ::posix_spawn_file_actions_adddup2(&files, pins.get(), kPinsFile) == 0 &&
-      ::posix_spawn_file_actions_addclosefrom_np(&files, kPinsFile + 1) == 0;
+      ::posix_spawn_file_actions_adddup2(&files, told.get(), kInstructionsFile) == 0 &&
+      ::posix_spawn_file_actions_addclosefrom_np(&files, kInstructionsFile + 1) == 0;
   // In a group of its own, so that Ctrl-C reaches only the parent, which first completes its requests.
   posix_spawnattr_t attributes;
   ::posix_spawnattr_init(&attributes);
   ::posix_spawnattr_setflags(&attributes, POSIX_SPAWN_SETPGROUP);
 
   std::string program = "kvasir", command = "serve";
-  std::string variable = fmt::format("{}={}", kParentVariable, instructions);
+  std::string variable = fmt::format("{}=/proc/self/fd/{}", kParentVariable, kInstructionsFile);
   const std::array<char*, 4> arguments = {program.data(), command.data(), name.data(), nullptr};
   std::vector<char*> environment = {variable.data()};
   for (char** each = environ; *each != nullptr; ++each) environment.push_back(*each);

@@ -3,11 +3,13 @@
 // The tenants with requests have equal shares of the places, and so have the clients of one tenant. A
 // client below its share is admitted even if that overfills the queue. The alternative is to take a
 // place back, but its request may have begun a reply. Those above their share are refused until the
-// queue has room again.
+// queue has room again. A tenant can invent clients, so together they overfill the queue by at most
+// the tenant's share.
 // Thread: one.
-#ifndef KVASIR_ENGINE_SCHEDULER_FAIR_SHARE_H_
-#define KVASIR_ENGINE_SCHEDULER_FAIR_SHARE_H_
+#ifndef KVASIR_BASE_FAIR_SHARE_H_
+#define KVASIR_BASE_FAIR_SHARE_H_
 
+#include <algorithm>
 #include <cstddef>
 #include <cstdint>
 #include <set>
@@ -25,13 +27,15 @@ class FairShare {
     tenants_.insert(tenant);
     if (tenant != tenant_) return;
     clients_.insert(client);
+    tenant_places_ += places;
     if (client == client_) own_places_ += places;
   }
 
   // False if the client is alone.
   bool IsBelowShareOf(size_t all_places) const {
     const size_t share_count = tenants_.size() * clients_.size();
-    return share_count > 1 && own_places_ * share_count < all_places;
+    return share_count > 1 && own_places_ * share_count < all_places &&
+           tenant_places_ < all_places + std::max<size_t>(1, all_places / tenants_.size());
   }
 
  private:
@@ -39,9 +43,10 @@ class FairShare {
   const uint64_t client_;
   std::set<uint32_t> tenants_;
   std::set<uint64_t> clients_;  // Those of tenant_.
+  size_t tenant_places_ = 0;
   size_t own_places_ = 0;
 };
 
 }  // namespace kvasir
 
-#endif  // KVASIR_ENGINE_SCHEDULER_FAIR_SHARE_H_
+#endif  // KVASIR_BASE_FAIR_SHARE_H_

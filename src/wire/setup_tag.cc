@@ -1,5 +1,6 @@
-#include "api/status/setup_tag.h"
+#include "wire/setup_tag.h"
 
+#include "base/status.h"
 #include "kv/block_hash.h"
 
 namespace kvasir {
@@ -19,16 +20,5 @@ std::string SetupTag(std::span<const std::string> model_names, bool checks_keys)
 }
 
 bool IsTagOfOpenServer(std::string_view tag) { return tag.starts_with(kOpenTagStart); }
-
-std::optional<ApiError> CheckSetup(const HttpRequest& request, std::string_view tag) {
-  const std::string* expected = request.headers.Find(kSetupField);
-  if (expected == nullptr || *expected == tag) return std::nullopt;
-  ApiError error = BadField(
-      "", "This server has other models or keys than the header {} says; ask GET /v1/models again",
-      kSetupField);
-  error.status = kMisdirectedRequest;
-  error.code = "setup_changed";
-  return error;
-}
 
 }  // namespace kvasir

@@ -1,16 +1,17 @@
 // ChildProcess: this program, started again as the server of one model.
 //
-// The child finds its instructions in the variable kParentVariable, so that no key stands on its command
+// The child finds its instructions in the file that kParentVariable names, so that no key stands on its command
 // line. It has a socket to its parent, on which it sends these messages:
 //
 //   needs BYTES   the memory for weights and KV; it loads when the parent sends any message back
 //   ready BYTES   it answers requests, and has taken this much
 //   error TEXT    it ends, for this reason
+//   missed JSON   it was started to erase KV, and has not reached this store
 //
 // Its pins lie in a file that the parent keeps from one run to the next. The child ends with the thread
 // that has started it. Thread: one at a time; only the destructor waits.
-#ifndef KVASIR_ROUTE_CHILDREN_CHILD_PROCESS_H_
-#define KVASIR_ROUTE_CHILDREN_CHILD_PROCESS_H_
+#ifndef KVASIR_WIRE_CHILD_PROCESS_H_
+#define KVASIR_WIRE_CHILD_PROCESS_H_
 
 #include <sys/types.h>
 
@@ -26,6 +27,9 @@ namespace kvasir {
 inline constexpr const char* kParentVariable = "KVASIR_PARENT";
 inline constexpr int kParentSocket = 3;  // The child's descriptors.
 inline constexpr int kPinsFile = 4;
+
+// A new file in memory. Returns its descriptor, which is above those that children get, or -1.
+int FileInMemory(const std::string& text);
 
 class ChildProcess {
  public:
@@ -51,4 +55,4 @@ class ChildProcess {
 
 }  // namespace kvasir
 
-#endif  // KVASIR_ROUTE_CHILDREN_CHILD_PROCESS_H_
+#endif  // KVASIR_WIRE_CHILD_PROCESS_H_

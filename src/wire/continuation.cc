@@ -1,4 +1,4 @@
-#include "route/continuation.h"
+#include "wire/continuation.h"
 
 #include <algorithm>
 #include <utility>
@@ -74,6 +74,11 @@ bool Continuation::TakeFrame(std::string_view* rest, std::string* data) {
   FrameHead& frame = *reply_.frame;
   if (!dropped_ && rest->size() < frame.bookmark_bytes + frame.data_bytes) return false;
   const std::string_view bookmark = TakeUpTo(&frame.bookmark_bytes, rest);
+  if (frame.usage.prompt > 0) {
+    usage_ = frame.usage;
+  } else if (reply_.is_whole && frame.data_bytes == 0 && !bookmarks_.empty()) {
+    ++usage_.generated;
+  }
   if (!dropped_) bookmarks_.append(bookmark);
   data->append(TakeUpTo(&frame.data_bytes, rest));
   if (frame.bookmark_bytes + frame.data_bytes > 0) return false;
@@ -85,16 +90,6 @@ bool Continuation::TakeFrame(std::string_view* rest, std::string* data) {
 void Continuation::Drop() {
   dropped_ = true;
   std::string().swap(bookmarks_);
-}
-
-std::vector<uint32_t> Continuation::Equals(Fleet& fleet, std::vector<uint32_t> engines,
-                                           bool as_long) const {
-  std::erase_if(engines, [&](uint32_t engine) {
-    const Fleet::Traits& traits = fleet.engine(engine).traits;
-    return !fleet.state(engine).working || traits.profile.answers != answers_ ||
-           (as_long && traits.context_tokens < context_tokens_);
-  });
-  return engines;
 }
 
 }  // namespace kvasir

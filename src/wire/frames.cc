@@ -1,7 +1,8 @@
-#include "api/handover/frames.h"
+#include "wire/frames.h"
 
 #include <fmt/core.h>
 
+#include <algorithm>
 #include <charconv>
 
 namespace kvasir {
@@ -11,9 +12,10 @@ constexpr std::string_view kFrameStart = ":kvasir ";
 
 }  // namespace
 
-std::string FormatFrame(int status, std::string_view bookmark, std::string_view data) {
-  return fmt::format("{}{} {} {}\n{}{}", kFrameStart, status, bookmark.size(), data.size(),
-                     bookmark, data);
+std::string FormatFrame(int status, std::string_view bookmark, std::string_view data,
+                        const TokenCounts& usage) {
+  return fmt::format("{}{} {} {} {} {} {}\n{}{}", kFrameStart, status, bookmark.size(), data.size(),
+                     usage.prompt, usage.cached, usage.generated, bookmark, data);
 }
 
 std::optional<FrameHead> ReadFrameHead(std::string_view line) {
@@ -23,7 +25,11 @@ std::optional<FrameHead> ReadFrameHead(std::string_view line) {
   const uint64_t bookmark_bytes = TakeDecimal(&line).value_or(UINT64_MAX);
   const uint64_t data_bytes = TakeDecimal(&line).value_or(UINT64_MAX);
   if (status > 599 || bookmark_bytes > UINT32_MAX || data_bytes > UINT32_MAX) return std::nullopt;
-  return FrameHead{static_cast<int>(status), bookmark_bytes, data_bytes};
+  const auto count = [&line] {
+    return std::min<uint64_t>(TakeDecimal(&line).value_or(0), UINT32_MAX);
+  };
+  return FrameHead{
+      static_cast<int>(status), bookmark_bytes, data_bytes, {count(), count(), count()}};
 }
 
 std::optional<uint64_t> TakeDecimal(std::string_view* text) {
@@ -33,6 +39,12 @@ std::optional<uint64_t> TakeDecimal(std::string_view* text) {
   text->remove_prefix(static_cast<size_t>(read.ptr - text->data()));
   if (text->starts_with(' ')) text->remove_prefix(1);
   return number;
+}
+
+std::optional<uint64_t> NumberIn(const HttpHeaders& headers, std::string_view name) {
+  const std::string* value = headers.Find(name);
+  std::string_view text = value != nullptr ? *value : std::string_view();
+  return TakeDecimal(&text);
 }
 
 }  // namespace kvasir

@@ -1,4 +1,4 @@
-#include "route/client_mark.h"
+#include "wire/client_mark.h"
 
 #include <algorithm>
 #include <nlohmann/json.hpp>
@@ -107,6 +107,17 @@ std::optional<BodyFields> ReadBodyFields(std::string_view body) {
   } while (cutter.Take(','));
   if (!cutter.Take('}')) return std::nullopt;
   return fields;
+}
+
+std::string_view MemberText(std::string_view object, std::string_view name) {
+  MemberCutter cutter(object);
+  for (bool more = cutter.Take('{'); more; more = cutter.Take(',')) {
+    const bool is_wanted = Unquoted(cutter.TakeValue()) == name;
+    if (!cutter.Take(':')) break;
+    const std::string_view value = cutter.TakeValue();
+    if (is_wanted) return value;
+  }
+  return {};
 }
 
 std::string WithMark(std::string_view body, const BodyFields& fields, std::string_view mark) {

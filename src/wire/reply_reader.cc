@@ -1,7 +1,11 @@
-#include "route/reply_reader.h"
+#include "wire/reply_reader.h"
 
 #include <algorithm>
+#include <charconv>
 #include <initializer_list>
+#include <utility>
+
+#include "wire/client_mark.h"
 
 namespace kvasir {
 namespace {
@@ -41,10 +45,71 @@ size_t ObjectBytes(std::string_view json) {
   return 0;
 }
 
+// Only members at the top count, because events also repeat what the client has sent.
+bool IsErrorEvent(std::string_view data) {
+  if (data.find("\"error\"") == kNowhere && data.find("failed\"") == kNowhere) return false;
+  const std::string_view type = MemberText(data, "type"), error = MemberText(data, "error");
+  return type == "\"error\"" || type == "\"response.failed\"" || error.starts_with('{') ||
+         (error.starts_with('"') && error.size() > 2);
+}
+
+bool BlamesRequest(std::string_view error) {
+  for (const char* name : {"response", "error"}) {
+    if (const std::string_view inner = MemberText(error, name); !inner.empty()) error = inner;
+  }
+  for (std::string_view kind : {MemberText(error, "type"), MemberText(error, "code")}) {
+    if (kind.starts_with('"')) kind.remove_prefix(1);
+    for (const char* start :
+         {"4", "invalid_", "timeout", "rate_limit", "request_too", "context_"}) {
+      if (kind.starts_with(start)) return true;
+    }
+  }
+  return false;
+}
+
+constexpr uint64_t kMaxTokens = 1'000'000'000;  // A reply that claims more is wrong.
+
+// The number behind the last `"key":` that has one. Servers also use the names for other things.
+std::optional<uint64_t> LastNumber(std::string_view text, std::string_view key) {
+  for (size_t found = text.rfind(key); found != std::string_view::npos;
+       found = found == 0 ? std::string_view::npos : text.rfind(key, found - 1)) {
+    size_t at = found + key.size();
+    while (at < text.size() && text[at] == ' ') ++at;
+    uint64_t number = 0;
+    const auto read = std::from_chars(text.data() + at, text.data() + text.size(), number);
+    if (read.ec == std::errc() && number <= kMaxTokens) return number;
+  }
+  return std::nullopt;
+}
+
 }  // namespace
 
+RouteUsage ReadRouteUsage(std::string_view tail) {
+  const auto first_of = [tail](std::string_view name, std::string_view other) {
+    const std::optional<uint64_t> number = LastNumber(tail, name);
+    return number.has_value() ? number : LastNumber(tail, other);
+  };
+  RouteUsage usage;
+  // The second names are those of /v1/responses and /v1/messages.
+  usage.prompt_tokens = first_of("\"prompt_tokens\":", "\"input_tokens\":").value_or(0);
+  usage.answer_tokens = first_of("\"completion_tokens\":", "\"output_tokens\":").value_or(0);
+  usage.cached_tokens = LastNumber(tail, "\"cached_tokens\":");
+  if (usage.cached_tokens.has_value()) return usage;
+  usage.cached_tokens = LastNumber(tail, "\"cache_read_input_tokens\":");
+  // Anthropic's input_tokens are only those that were neither read from its cache nor written to it.
+  usage.prompt_tokens += usage.cached_tokens.value_or(0) +
+                         LastNumber(tail, "\"cache_creation_input_tokens\":").value_or(0);
+  return usage;
+}
+
+std::string_view ReplyReader::id() const {
+  const std::string_view value = ValueOf(start_, "\"id\":");
+  const size_t end = value.find('"', 1);
+  return value.starts_with('"') && end != kNowhere ? value.substr(1, end - 1) : std::string_view();
+}
+
 void ReplyReader::Read(std::string_view piece) {
-  has_bytes_ |= !piece.empty();
+  start_.append(piece.substr(0, kMaxLineBytes - start_.size()));
   if (has_events_) ReadLines(piece);
   FindUsage(piece);
 }
@@ -72,14 +137,13 @@ void ReplyReader::ReadLines(std::string_view piece) {
 void ReplyReader::ReadEvent(std::string_view data) {
   const auto has = [data](std::string_view text) { return data.find(text) != kNowhere; };
   bool is_token = false;
-  if (has("\"choices\":")) {
+  if (IsErrorEvent(data)) {
+    if (!std::exchange(has_error_, true)) has_failed_ = !BlamesRequest(data);
+  } else if (has("\"choices\":")) {
     is_token = HasText(data, {"\"content\":", "\"text\":", "\"reasoning_content\":",
                               "\"reasoning\":", "\"arguments\":", "\"name\":"});
   } else if (has("\"delta\":")) {
     is_token = HasText(data, {"\"delta\":", "\"text\":", "\"thinking\":", "\"partial_json\":"});
-  } else if (ValueOf(data, "{\"error\":").starts_with('{') || HasText(data, {"{\"error\":"}) ||
-             ValueOf(data, "\"type\":").starts_with("\"error\"") || has("\"response.failed\"")) {
-    has_failed_ |= !ValueOf(data, "\"code\":").starts_with('4') && !has("invalid_request");
   } else {
     // The events of other APIs are taken for tokens.
     is_token = !data.empty() && !data.starts_with("[DONE]") && !has("\"type\":") &&

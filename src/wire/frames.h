@@ -3,25 +3,27 @@
 // The router's request has the header kRouterField. The server confirms it with kAnswersField, and
 // sends its reply, streamed or not, in frames:
 //
-//   :kvasir STATUS BOOKMARK_BYTES DATA_BYTES\n<bookmark><data>
+//   :kvasir STATUS BOOKMARK_BYTES DATA_BYTES PROMPT CACHED GENERATED\n<bookmark><data>
 //
 // The data is for the client. The bookmark describes what the server has done since the last frame
-// (bookmarks.h). The router keeps it without reading it, and passes on only complete frames. To continue
+// (api/handover). The router keeps it without reading it, and passes on only complete frames. To continue
 // the answer, it sends the request again, with all bookmarks in front of the body. The value of
 // kRouterField is their length. Keep-alive comments may come between frames.
 // Thread: pure functions.
-#ifndef KVASIR_API_HANDOVER_FRAMES_H_
-#define KVASIR_API_HANDOVER_FRAMES_H_
+#ifndef KVASIR_WIRE_FRAMES_H_
+#define KVASIR_WIRE_FRAMES_H_
 
 #include <cstdint>
 #include <optional>
 #include <string>
 #include <string_view>
 
+#include "http/parser.h"
+#include "wire/fields.h"
+#include "wire/token_counts.h"
+
 namespace kvasir {
 
-inline constexpr const char* kRouterField = "X-Kvasir-Router";
-inline constexpr const char* kAnswersField = "X-Kvasir-Answers";  // ServerProfile::answers
 // The content type of the frames of a reply that is not streamed. Only the last one has data.
 inline constexpr const char* kWholeFramesType = "application/x-kvasir-frames";
 
@@ -35,15 +37,19 @@ struct FrameHead {
   int status = kMoreFrames;
   uint64_t bookmark_bytes = 0;
   uint64_t data_bytes = 0;
+  TokenCounts usage = {};  // The whole answer's, so far. Version 0.3.0 sends none.
 };
 
-std::string FormatFrame(int status, std::string_view bookmark, std::string_view data);
+std::string FormatFrame(int status, std::string_view bookmark, std::string_view data,
+                        const TokenCounts& usage = {});
 // nullopt if `line`, which has no line break, does not begin a frame.
 std::optional<FrameHead> ReadFrameHead(std::string_view line);
 
 // Takes a decimal number and one blank, if there is one, from the start of `text`.
 std::optional<uint64_t> TakeDecimal(std::string_view* text);
+// The number with which a header begins.
+std::optional<uint64_t> NumberIn(const HttpHeaders& headers, std::string_view name);
 
 }  // namespace kvasir
 
-#endif  // KVASIR_API_HANDOVER_FRAMES_H_
+#endif  // KVASIR_WIRE_FRAMES_H_

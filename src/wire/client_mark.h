@@ -2,11 +2,11 @@
 //
 // A Kvasir server has one cache for each key that it checks. That is enough if a client's key reaches
 // such a server unchanged. In all other cases the router replaces the request's `cache_salt` by a
-// mark, a hash of the client's key and that salt (api/api_keys.h). An engine divides the cache of
+// mark, a hash of the client's key and that salt (identity.h). An engine divides the cache of
 // the key that it sees by the salt, so the mark reaches nothing outside that cache.
 // Thread: pure functions.
-#ifndef KVASIR_ROUTE_CLIENT_MARK_H_
-#define KVASIR_ROUTE_CLIENT_MARK_H_
+#ifndef KVASIR_WIRE_CLIENT_MARK_H_
+#define KVASIR_WIRE_CLIENT_MARK_H_
 
 #include <cstddef>
 #include <optional>
@@ -45,10 +45,13 @@ struct BodyFields {
 // members with one name counts. O(length).
 std::optional<BodyFields> ReadBodyFields(std::string_view body);
 
+// The text of the first member `name` of a JSON object, which may be cut short; empty if it has none.
+std::string_view MemberText(std::string_view object, std::string_view name);
+
 // `body` with `mark` as its "cache_salt"; all other bytes stay. REQUIRES: `fields` are the body's,
 // and `mark` needs no escapes.
 std::string WithMark(std::string_view body, const BodyFields& fields, std::string_view mark);
 
 }  // namespace kvasir
 
-#endif  // KVASIR_ROUTE_CLIENT_MARK_H_
+#endif  // KVASIR_WIRE_CLIENT_MARK_H_

@@ -1,4 +1,4 @@
-#include "route/continuation.h"
+#include "wire/continuation.h"
 
 #include <gtest/gtest.h>
 

@@ -1,4 +1,4 @@
-#include "route/reply_reader.h"
+#include "wire/reply_reader.h"
 
 #include <gtest/gtest.h>
 
@@ -39,6 +39,8 @@ TEST(ReplyReader, AnErrorThatBlamesTheRequestIsNoFailureOfTheEngine) {
   };
   EXPECT_TRUE(fails(R"({"error": {"message": "dead", "code": 500}})"));
   EXPECT_TRUE(fails(R"({"type":"error","error":{"type":"overloaded_error"}})"));
+  EXPECT_FALSE(fails(R"({"type":"error","code":"timeout"})"));
+  EXPECT_FALSE(fails(R"({"response":{"metadata":{"type":"error","a":"response.failed"}}})"));
   EXPECT_FALSE(fails(R"({"error": {"message": "too long", "code": 400}})"));
   EXPECT_FALSE(fails(R"({"type":"response.created","response":{"error":null}})"));
 }

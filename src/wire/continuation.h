@@ -1,22 +1,21 @@
 // Continuation: what the router keeps of one answer, so that another engine can continue it.
 //
-// It takes the frames of a Kvasir server's reply apart (api/handover/frames.h). It keeps the bookmarks,
+// It takes the frames of a Kvasir server's reply apart (wire/frames.h). It keeps the bookmarks,
 // and gives out the data of complete frames only. So the client has exactly the part of the answer that
 // the bookmarks describe, and the router need not know any protocol's events.
 // Thread: the HTTP server's only worker.
-#ifndef KVASIR_ROUTE_CONTINUATION_H_
-#define KVASIR_ROUTE_CONTINUATION_H_
+#ifndef KVASIR_WIRE_CONTINUATION_H_
+#define KVASIR_WIRE_CONTINUATION_H_
 
 #include <cstddef>
 #include <cstdint>
 #include <optional>
 #include <string>
 #include <string_view>
-#include <vector>
+#include <utility>
 
-#include "api/handover/frames.h"
 #include "http/client.h"
-#include "route/fleet.h"
+#include "wire/frames.h"
 
 namespace kvasir {
 
@@ -35,6 +34,7 @@ class Continuation {
   // The head that the reply would have without frames. REQUIRES: framed().
   const HttpResponse& head() const { return *reply_.head; }
   bool is_whole() const { return reply_.is_whole; }
+  int status() const { return reply_.status; }
   bool handed_over() const { return reply_.status == kHandedOver; }
   bool ended() const { return reply_.status != kMoreFrames && !handed_over(); }
   bool dropped() const { return dropped_; }
@@ -43,9 +43,12 @@ class Continuation {
   // Whether another engine can go on.
   bool possible() const { return !bookmarks_.empty() && !ended(); }
   const std::string& bookmarks() const { return bookmarks_; }
-  // Those of `engines` that work and would write the same answer. With `as_long`, their context must
-  // also hold as much of it as the first engine's would.
-  std::vector<uint32_t> Equals(Fleet& fleet, std::vector<uint32_t> engines, bool as_long) const;
+  std::string TakeBookmarks() { return std::exchange(bookmarks_, {}); }
+  // These two describe the engine that began the answer.
+  const std::string& answers() const { return answers_; }
+  uint64_t context_tokens() const { return context_tokens_; }
+  // If the frames do not tell it, `prompt` is 0 and `generated` a lower bound.
+  const TokenCounts& usage() const { return usage_; }
 
  private:
   struct Reply {
@@ -62,11 +65,12 @@ class Continuation {
 
   Reply reply_;
   std::string bookmarks_;
-  std::string answers_;  // These two describe the engine that began the answer.
+  std::string answers_;
+  TokenCounts usage_;
   uint64_t context_tokens_ = 0;
   bool dropped_ = false;
 };
 
 }  // namespace kvasir
 
-#endif  // KVASIR_ROUTE_CONTINUATION_H_
+#endif  // KVASIR_WIRE_CONTINUATION_H_

@@ -1,4 +1,4 @@
-#include "route/client_mark.h"
+#include "wire/client_mark.h"
 
 #include <gtest/gtest.h>
 

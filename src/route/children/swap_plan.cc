@@ -1,0 +1,63 @@
+#include "route/children/swap_plan.h"
+
+#include <algorithm>
+#include <tuple>
+
+namespace kvasir {
+
+SwapPlan PlanSwaps(const SwapLimits& limits, std::span<const SwapModel> models,
+                   std::span<const SwapTicket> tickets, TimeUs now) {
+  using enum SwapModel::State;
+  constexpr TimeUs kPatienceUs = 1'000'000;  // A slower start or stop lets later tickets pass.
+  SwapPlan plan;
+  size_t first = tickets.size();
+  std::vector<bool> is_wanted(models.size()), is_busy(models.size()), closes(models.size());
+  for (size_t i = 0; i < tickets.size(); ++i) {
+    const auto [engine, admitted] = tickets[i];
+    const SwapModel::State state = models[engine].state;
+    const bool is_changing = (state == kMeasuring || state == kStopping) &&
+                             now - models[engine].changed_at < kPatienceUs;
+    if (i < first && (state == kAsleep || state == kMeasured || is_changing)) {
+      first = i;
+      plan.wanted = engine;
+    }
+    is_wanted[engine] = true;
+    if (i < first || admitted || state != kReady) is_busy[engine] = true;
+  }
+  std::vector<uint32_t> running;
+  for (uint32_t engine = 0; engine < models.size(); ++engine) {
+    const SwapModel& model = models[engine];
+    // Before kMeasured it may be quantizing, which would never end for clients that give up and retry.
+    const bool may_sleep = model.state == kMeasured ||
+                           (model.state == kReady && now - model.used_at >= limits.sleep_after_us);
+    if (may_sleep && !is_wanted[engine]) plan.idle.push_back(engine);
+    if (model.state >= kLoading) running.push_back(engine);
+  }
+  if (plan.wanted.has_value() && models[*plan.wanted].state == kMeasured) {
+    uint64_t bytes = models[*plan.wanted].bytes;
+    // Those that should stay come first. The order of busy ones does not change while they close.
+    const auto rank = [&](uint32_t engine) {
+      const SwapModel& model = models[engine];
+      const bool busy = is_busy[engine];
+      return std::tuple(model.state != kStopping, busy, busy ? model.admitted_at : model.used_at,
+                        engine);
+    };
+    std::sort(running.begin(), running.end(),
+              [&](uint32_t a, uint32_t b) { return rank(a) > rank(b); });
+    plan.may_load = true;
+    for (size_t i = 0; i < running.size(); ++i) {
+      bytes += models[running[i]].bytes;
+      plan.may_load = bytes <= limits.memory_bytes && i + 1 < limits.max_running;
+      closes[running[i]] = !plan.may_load;
+      if (!plan.may_load && !is_busy[running[i]]) plan.displaced.push_back(running[i]);
+    }
+  }
+  for (size_t i = 0; i < tickets.size(); ++i) {
+    const auto [engine, admitted] = tickets[i];
+    plan.admitted.push_back(admitted ||
+                            (models[engine].state == kReady && (i < first || !closes[engine])));
+  }
+  return plan;
+}
+
+}  // namespace kvasir

@@ -1,0 +1,30 @@
+#include "route/children/swap_plan.h"
+
+#include <gtest/gtest.h>
+
+namespace kvasir {
+namespace {
+
+using enum SwapModel::State;
+
+TEST(SwapPlan, IdleModelsSleepFirstAndBusyOnesOnlyClose) {
+  const std::vector<SwapModel> models = {{kReady, 4, 1, 1}, {kReady, 4, 2, 2}, {kMeasured, 4}};
+  const auto plan = [&](const std::vector<SwapTicket>& tickets) {
+    return PlanSwaps({.memory_bytes = 8}, models, tickets, 0);
+  };
+  EXPECT_EQ(plan({{2}}).displaced, std::vector{0U});
+  EXPECT_EQ(plan({{0, true}, {2}}).displaced, std::vector{1U});
+  const SwapPlan busy = plan({{0, true}, {1, true}, {2}, {0}, {1}});
+  EXPECT_TRUE(busy.displaced.empty() && !busy.may_load);
+  EXPECT_EQ(busy.admitted, (std::vector{true, true, false, false, true}));
+}
+
+TEST(SwapPlan, AStartThatHangsBlocksNoOther) {
+  const std::vector<SwapModel> models = {{kMeasuring}, {kMeasured}};
+  const std::vector<SwapTicket> tickets = {{0}, {1}};
+  EXPECT_FALSE(PlanSwaps({}, models, tickets, 0).may_load);
+  EXPECT_TRUE(PlanSwaps({}, models, tickets, 2'000'000).may_load);
+}
+
+}  // namespace
+}  // namespace kvasir

@@ -1,0 +1,74 @@
+#include "route/client_reply.h"
+
+#include <utility>
+
+#include "route/error_reply.h"
+#include "route/relay_request.h"
+
+namespace kvasir {
+namespace {
+
+// Server-sent comments say only that the server is alive.
+bool IsComment(std::string_view piece) {
+  return piece.starts_with(':') && piece.find("\ndata:") == std::string_view::npos &&
+         piece.find("\nevent:") == std::string_view::npos;
+}
+
+HttpHeaders HeadersOf(const HttpResponse& head) {
+  HttpHeaders headers;
+  for (const auto& [name, value] : head.headers) {
+    if (!IsOfConnection(name) && !IsDecidedByServer(name)) headers.Add(name, value);
+  }
+  return headers;
+}
+
+}  // namespace
+
+std::string_view ContentTypeOf(const HttpResponse& head) {
+  const std::string* type = head.headers.Find("Content-Type");
+  return type != nullptr ? std::string_view(*type) : std::string_view();
+}
+
+void ClientReply::Open(const HttpResponse& head) {
+  if (is_open()) return;
+  has_begun_ = is_framed_ = routed_.is_from_router && head.headers.Find(kAnswersField) != nullptr;
+  is_whole_ = ContentTypeOf(head) == kWholeFramesType;
+  exchange_.StartStream(head.status, ContentTypeOf(head), HeadersOf(head));
+}
+
+void ClientReply::Write(std::string_view data, int status, std::string_view bookmarks) {
+  if (data.empty() && bookmarks.empty() && status == kMoreFrames) return;
+  has_begun_ = has_begun_ || !IsComment(data);
+  exchange_.Write(is_framed_ ? FormatFrame(status, bookmarks, data, routed_.tokens)
+                             : std::string(data));
+}
+
+void ClientReply::Finish(HttpResponse response) {
+  if (response.status < 200 || response.status > 599) {
+    return Fail(NotAvailable("The server gave an answer that is not valid HTTP"));
+  }
+  if (is_open()) {
+    if (has_begun_ || response.status / 100 == 2) return exchange_.Finish();
+    return Fail(ReadError(response.status, response.body));
+  }
+  (void)exchange_.Hold(0);  // The reply is charged instead.
+  exchange_.Reply(response.status, ContentTypeOf(response), std::move(response.body),
+                  HeadersOf(response));
+}
+
+void ClientReply::Fail(const ApiError& error) {
+  routed_.error = error;
+  if (!is_open()) return ReplyRouteError(exchange_, error);
+  // Dropping the exchange closes the connection. A router then continues the answer elsewhere, and
+  // another client sees that a part is missing.
+  if (is_framed_ ? error.status == 503 : has_begun_ && !reader_.is_between_events()) return;
+  const Protocol& protocol = ProtocolOf(exchange_.request().path);
+  std::string events = protocol.error_events(error, reader_.event_count());
+  if (protocol.lost_reply_events != nullptr) {
+    events += protocol.lost_reply_events(error, reader_.event_count() + 1, reader_.id());
+  }
+  Write(is_whole_ ? protocol.error_body(error) : events, error.status);
+  exchange_.Finish();
+}
+
+}  // namespace kvasir

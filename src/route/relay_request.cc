@@ -1,0 +1,105 @@
+#include "route/relay_request.h"
+
+#include <algorithm>
+
+#include "api/cache/kv_schema.h"
+#include "io/url.h"
+#include "wire/frames.h"
+
+namespace kvasir {
+
+// Fields that concern one connection only, or that HttpUpstream and HttpServer write themselves. The
+// router must be able to read answers, so that they may not be compressed. It has checked Origin
+// itself, and an engine would not know the router's own page.
+bool IsOfConnection(std::string_view name) {
+  for (const std::string_view own :
+       {"Host", "Content-Length", "Transfer-Encoding", "Connection", "Keep-Alive", "Expect", "TE",
+        "Trailer", "Upgrade", "Proxy-Connection", "X-Request-Id", "Accept-Encoding", "Origin",
+        kSetupField, kParentField, kKeyField, kContextField, kRouterField, kClientField}) {
+    if (EqualsIgnoreCase(name, own)) return true;
+  }
+  return false;
+}
+
+void RelayRequest::Read() {
+  if (routed->is_from_router)
+    begun = body.substr(0, NumberIn(http.headers, kRouterField).value_or(0));
+  body.erase(0, begun.size());
+  fields = ReadBodyFields(body);
+  if (fields.has_value()) {
+    model = fields->model;
+    response_id = fields->previous_response_id;
+    if (!Has(kNoPrompt)) route = ReadRouteRequest(body, client_key);
+  }
+  const std::string& parameter = http.path_parameter;
+  if (model.empty()) model = Has(kModelInPath) ? parameter : QueryValue(http.query, "model");
+  if (Has(kResponseInPath)) response_id = parameter.substr(0, parameter.find('/'));
+  for (const char* end : {"/completions", "/messages", "/responses", "/infill"}) {
+    generates |= http.path.ends_with(end);
+  }
+  if (!Has(kOnlyLooks))
+    routed->Expect(
+        route.prompt.size,
+        generates ? route.answer_count * std::min(route.max_tokens, kExpectedAnswerTokens) : 0);
+}
+
+std::optional<ApiError> RelayRequest::Aim(Fleet& fleet, uint32_t engine,
+                                          RelayTarget* target) const {
+  const Fleet::Traits& traits = fleet.engine(engine).traits;
+  *target = {engine, traits.is_kvasir, traits.setup_tag};
+  if (!fleet.KeysOf(engine).NeedsMark(client_key)) return std::nullopt;
+  if (traits.cache_salt == Fleet::Traits::Salt::kRefused) return std::nullopt;
+  if (Has(kSaltInQuery)) {
+    KvListRequest list;
+    std::optional<ApiError> error = ParseKvListRequest(http.query, &list);
+    target->mark = ClientMark(client_key, list.cache_salt);
+    return error;
+  }
+  if (!fields.has_value()) {
+    const std::string* type = http.headers.Find("Content-Type");
+    if (body.empty() || (type != nullptr && type->starts_with("multipart/"))) return std::nullopt;
+    return BadField("", "The request body must be a JSON object, in UTF-8 and not compressed");
+  }
+  const std::optional<std::string>& salt = fields->cache_salt;
+  if (!salt.has_value()) return BadField("cache_salt", "'cache_salt' must be a string");
+  target->mark = ClientMark(client_key, *salt);
+  return std::nullopt;
+}
+
+HttpClientRequest RelayRequest::For(Fleet& fleet, const RelayTarget& target,
+                                    std::string_view bookmarks) const {
+  const EngineAddress& engine = fleet.engine(target.engine).address;
+  const bool is_marked = !target.mark.empty();
+  HttpClientRequest sent = {http.method, engine.url.path + http.target, routed->identity,
+                            is_marked && !Has(kSaltInQuery) && fields.has_value()
+                                ? WithMark(body, *fields, target.mark)
+                                : body};
+  if (is_marked && Has(kSaltInQuery)) {  // The last salt in a query counts.
+    sent.target =
+        fmt::format("{}?{}&cache_salt={}", sent.target.substr(0, sent.target.find_first_of("?#")),
+                    http.query, target.mark);
+  }
+  if (bookmarks.empty()) bookmarks = begun;
+  sent.body.insert(0, bookmarks);
+  HttpHeaders& headers = sent.headers;
+  for (const auto& [name, value] : http.headers) {
+    const bool is_key =
+        EqualsIgnoreCase(name, "Authorization") || EqualsIgnoreCase(name, "X-Api-Key");
+    if (!IsOfConnection(name) && (engine.key.empty() || !is_key)) headers.Add(name, value);
+  }
+  headers.Add("X-Request-Id", http.request_id);
+  fleet.Sign(&headers);
+  if (!target.setup_tag.empty()) headers.Add(kSetupField, target.setup_tag);
+  if (target.is_kvasir) {
+    if (is_marked) headers.Add(kClientField, FormatRouterClient(client_key, routed->key_name));
+    if (http.method == "POST") headers.Add(kRouterField, std::to_string(bookmarks.size()));
+  }
+  if (http.foreign_host) headers.Add(kForeignHostField, "1");
+  // Clients of Anthropic's API use a field of their own.
+  const bool own_field = http.headers.Find("X-Api-Key") != nullptr;
+  if (!engine.key.empty() && own_field) headers.Add("X-Api-Key", engine.key);
+  if (!engine.key.empty() && !own_field) headers.Add("Authorization", "Bearer " + engine.key);
+  return sent;
+}
+
+}  // namespace kvasir

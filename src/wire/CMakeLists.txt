@@ -1,0 +1,1 @@
+kvasir_module(wire DEPS base io http kv)

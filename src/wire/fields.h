@@ -1,0 +1,27 @@
+// The headers and statuses that routers and servers exchange. docs/dev/WIRE.md describes them.
+#ifndef KVASIR_WIRE_FIELDS_H_
+#define KVASIR_WIRE_FIELDS_H_
+
+namespace kvasir {
+
+// In requests.
+inline constexpr const char* kRouterField = "X-Kvasir-Router";  // See frames.h.
+inline constexpr const char* kClientField = "X-Kvasir-Client";  // A RouterClient.
+inline constexpr const char* kParentField = "X-Kvasir-Parent";  // The secret of a child's parent.
+inline constexpr const char* kKeyField = "X-Kvasir-Key";        // A CheckedKey.
+
+// In both directions.
+inline constexpr const char* kSetupField = "X-Kvasir-Setup";  // See setup_tag.h.
+
+// In replies.
+inline constexpr const char* kAnswersField = "X-Kvasir-Answers";  // ServerProfile::answers
+inline constexpr const char* kContextField = "X-Kvasir-Context";  // ModelState::context_tokens
+inline constexpr const char* kPendingField = "X-Kvasir-Pending-Ms";
+inline constexpr const char* kPromptTokensField = "X-Kvasir-Prompt-Tokens";
+
+inline constexpr int kMisdirectedRequest = 421;  // The request's setup tag is stale.
+inline constexpr int kLoopDetected = 508;  // A request has come back to the router that sent it.
+
+}  // namespace kvasir
+
+#endif  // KVASIR_WIRE_FIELDS_H_

@@ -1,0 +1,48 @@
+// How a router or a parent tells a server whose request it passes on. Thread: pure functions.
+#ifndef KVASIR_WIRE_IDENTITY_H_
+#define KVASIR_WIRE_IDENTITY_H_
+
+#include <cstdint>
+#include <optional>
+#include <string>
+#include <string_view>
+
+#include "http/parser.h"
+#include "wire/fields.h"
+
+namespace kvasir {
+
+// Whether `name` has 1 to 64 letters, digits and the characters . _ - @.
+bool IsKeyName(std::string_view name);
+
+// The `cache_salt` that a router sends for a client with this key and this salt of its own. It can
+// only be computed with the key, and does not reveal it. Stored KV is named after it, so it must
+// stay the same in all releases.
+std::string ClientMark(std::string_view key, std::string_view cache_salt);
+
+// With a mark, a router also sends kClientField: "ID NAME". It tells apart the clients whose keys only
+// the router checks. Any client can write it, so it only divides what belongs to the request's own key.
+struct RouterClient {
+  std::string id;  // ClientMark of its key without a salt. Empty: the request has no valid header.
+  std::string name;  // May be empty.
+};
+std::string FormatRouterClient(std::string_view key, std::string_view name);
+RouterClient RouterClientOf(const HttpRequest& request);
+// The name in log and metrics: that of the key, followed by that of a router's client.
+std::string NameWithClient(const std::string& key_name, const HttpRequest& request);
+
+// A parent checks keys for its children, and sends the result in kKeyField: "NUMBER COUNT NAME".
+struct CheckedKey {
+  uint32_t number = 0;
+  uint32_t key_count = 0;
+  std::string name;
+};
+std::string FormatCheckedKey(const CheckedKey& key);
+// REQUIRES: IsFromParent.
+std::optional<CheckedKey> CheckedKeyOf(const HttpRequest& request);
+// Whether kParentField is `pass`. The time does not depend on where they differ.
+bool IsFromParent(const HttpRequest& request, std::string_view pass);
+
+}  // namespace kvasir
+
+#endif  // KVASIR_WIRE_IDENTITY_H_

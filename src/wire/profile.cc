@@ -1,0 +1,63 @@
+#include "wire/profile.h"
+
+#include <nlohmann/json.hpp>
+#include <utility>
+
+namespace kvasir {
+namespace {
+
+std::string ProfileText(const Json& object, const char* name) {
+  const auto member = object.find(name);
+  return member != object.end() && member->is_string() ? member->get<std::string>() : "";
+}
+
+ServerProfile ReadProfile(const Json& json) {
+  ServerProfile profile = {ProfileText(json, "weights"),
+                           ProfileText(json, "answers"),
+                           ProfileText(json, "store_key"),
+                           ProfileText(json, "remote_store"),
+                           {}};
+  if (!json.contains("stores")) return profile;
+  for (const Json& store : json["stores"]) {
+    profile.stores.push_back({ProfileText(store, "kind"), ProfileText(store, "address"),
+                              ProfileText(store, "state") == "ok", ProfileText(store, "problem")});
+  }
+  return profile;
+}
+
+}  // namespace
+
+Json ProfileJson(const ServerProfile& profile) {
+  Json stores = Json::array();
+  for (const ServerProfile::Store& store : profile.stores) {
+    stores.push_back({{"kind", store.kind},
+                      {"address", store.address},
+                      {"state", store.works ? "ok" : "fails"},
+                      {"problem", store.problem}});
+  }
+  return {{"weights", profile.weights},
+          {"answers", profile.answers},
+          {"store_key", profile.store_key},
+          {"remote_store", profile.remote_store},
+          {"stores", std::move(stores)}};
+}
+
+std::string HealthOfStore(const std::string& problem, bool has_key) {
+  if (problem.empty()) return "ok";
+  return has_key ? problem : "fails; ask with an API key to see why";
+}
+
+ModelState ReadModelState(const Json& list, const Json& entry) {
+  const Json tokens = entry.value("max_model_len", Json()), status = entry.value("status", Json());
+  ModelState model;
+  model.name = ProfileText(entry, "id");
+  model.context_tokens = tokens.is_number_unsigned() ? tokens.get<uint64_t>() : 0;
+  model.sleeps = ProfileText(status, "value") == "unloaded";
+  model.is_loaded = !model.sleeps && ProfileText(status, "value") != "loading";
+  model.needs_swap = model.sleeps && !status.contains("fits");
+  model.profile = ReadProfile(entry.value("kvasir", list.value("kvasir", Json())));
+  model.is_untried = entry.contains("kvasir") && model.profile.answers.empty();
+  return model;
+}
+
+}  // namespace kvasir

@@ -1,0 +1,51 @@
+// What a router learns of a server's models from GET /v1/models. Values.
+//
+// If a router asks, the member "kvasir" has a profile: that of the list for a single model, and that
+// of each entry for a parent.
+#ifndef KVASIR_WIRE_PROFILE_H_
+#define KVASIR_WIRE_PROFILE_H_
+
+#include <cstdint>
+#include <string>
+#include <vector>
+
+#include "base/json.h"
+
+namespace kvasir {
+
+struct ServerProfile {
+  struct Store {
+    std::string kind;     // "host", "disk" or "remote".
+    std::string address;  // Empty unless it is remote.
+    bool works = false;
+    std::string problem;
+  };
+
+  // Equal for servers whose KV has the same names and bytes. Empty: the server has no profile.
+  std::string weights;
+  std::string answers;    // AnswersTag.
+  std::string store_key;  // These two are as in ServedModel.
+  std::string remote_store;
+  std::vector<Store> stores;  // One for each node.
+};
+
+Json ProfileJson(const ServerProfile& profile);
+// For GET /health. A problem names addresses and paths, which are not for clients without a key.
+std::string HealthOfStore(const std::string& problem, bool has_key);
+
+struct ModelState {
+  std::string name;
+  uint64_t context_tokens = 0;  // 0: not known.
+  bool is_loaded = true;
+  bool sleeps = false;      // It is neither loaded nor loading.
+  bool needs_swap = false;  // Loading it would unload another model.
+  bool is_untried = false;  // Its parent has never loaded it, and so lacks its profile.
+  ServerProfile profile;
+};
+
+// Members that are missing or wrong stay empty. REQUIRES: `list` and its `entry` are objects.
+ModelState ReadModelState(const Json& list, const Json& entry);
+
+}  // namespace kvasir
+
+#endif  // KVASIR_WIRE_PROFILE_H_

@@ -1,0 +1,271 @@
+"""Random conversations against a stressed set-up must get the answers of one plain, undisturbed server.
+
+usage: together.py [--seeds 1-20] [--set NAME=VALUE ...] [--shrink] [--small-disk DIR]
+
+A seed chooses the set-up (see CHOICES), the conversations and the disturbances; only their timing varies between runs.
+--set overrides a choice, as in `--set shape=nested upsets=kill`. --shrink simplifies a failing set-up while it still fails.
+--small-disk names an empty file system of at most 256 MiB, which the disturbance `full` fills.
+"""
+import argparse
+import collections
+import concurrent.futures
+import contextlib
+import os
+import pathlib
+import random
+import re
+import shutil
+import signal
+import socket
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+
+from cli_harness import BINARY
+from ports import free_port
+from together_clients import CONTEXT, KEYS, STRANGER, call, converse
+from together_models import FAMILIES, write_models
+
+# The first value of each is the plainest. Shapes: one server; a router and two servers; `serve A B C --models-max 1`; a router and two of those.
+CHOICES = {"shape": ["single", "router", "router", "models", "nested"], "model": [*FAMILIES, "recurrent"], "kv": ["f16", "int8", "int4"],
+           "strategy": ["paged"] * 5 + ["shared", "dynamic", "static"], "memory": ["ample", "tight", "tight"],
+           "store": ["disk", "redis", "nodes", "disk+redis"], "draft": ["off", "head", "head", "model"], "sealed": ["no", "yes"],
+           "step": ["512", "48", "100"], "wait": ["2000", "2000", "0"], "ahead": ["off", "on", "on", "on"]}
+UPSETS = ["kill", "term", "pause", "hup", "pause-store", "full"]
+
+
+def listens(port):
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
+
+
+class Process:
+    """PORT in an argument stands for a free port."""
+
+    def __init__(self, home, *words):
+        self.port = free_port()
+        self.home, self.words = home, [str(word).replace("PORT", str(self.port)) for word in words]
+        self.log = pathlib.Path(home, f"{self.port}.log")
+        self.start()
+
+    def start(self):
+        with self.log.open("ab") as log:
+            self.process = subprocess.Popen(self.words, stdin=subprocess.DEVNULL, stdout=log, stderr=log, cwd=self.home,
+                                            env={"PATH": os.environ["PATH"], "HOME": str(self.home), "HF_HUB_OFFLINE": "1"})
+        deadline = time.time() + 60
+        while not (call(self.port, "/ready")[0] == 200 if self.words[1] in ("serve", "route") else listens(self.port)):
+            if self.process.poll() is not None or time.time() > deadline:
+                self.close()
+                raise RuntimeError("no start: " + self.log.read_text()[-400:])
+            time.sleep(0.03)
+
+    def children(self):
+        found = []
+        for stat in pathlib.Path("/proc").glob("[0-9]*/stat"):
+            with contextlib.suppress(OSError, IndexError):
+                if int(stat.read_text().rsplit(")", 1)[1].split()[1]) == self.process.pid:
+                    found.append(int(stat.parent.name))
+        return found
+
+    def size(self):
+        """Resident MiB and open descriptors."""
+        folder = pathlib.Path(f"/proc/{self.process.pid}")
+        return int((folder / "statm").read_text().split()[1]) // 256, len(os.listdir(folder / "fd"))
+
+    def close(self, number=signal.SIGKILL):
+        self.process.send_signal(number)
+        return self.process.wait(90)
+
+
+def metric(text, name):
+    return sum(float(value) for value in re.findall(rf"^kvasir_{name}(?:{{.*}})? (\S+)$", str(text), re.M))
+
+
+class Fleet(contextlib.ExitStack):
+    """The processes of one set-up."""
+
+    def __init__(self, setup):
+        super().__init__()
+        self.setup, self.all, self.stores, self.problems = setup, [], [], []
+        self.home = pathlib.Path(self.enter_context(tempfile.TemporaryDirectory(ignore_cleanup_errors=True)))
+        self.disk = pathlib.Path(self.enter_context(tempfile.TemporaryDirectory(dir=ARGS.small_disk, ignore_cleanup_errors=True)))
+        self.several = setup["shape"] in ("models", "nested")
+        self.names = ["dense", "window", "recurrent"] if self.several else [setup["model"]]
+        self.write_keys(KEYS)
+
+    def write_keys(self, keys):
+        (self.home / "new").write_text("".join(f"{key} name={key[3:]} max-requests=900\n" for key in [*keys, STRANGER]))
+        (self.home / "new").replace(self.home / "keys")
+
+    def run(self, *words):
+        self.all.append(Process(self.home, *words))
+        self.callback(self.all[-1].close)
+        return self.all[-1]
+
+    def serve(self, names, *words):
+        return self.run(BINARY, "serve", *(MODELS / name for name in names), "--port", "PORT", "-t", 1, "--ctx", CONTEXT,
+                        "--kv-type", self.setup["kv"], "--api-key-file", "keys", *words)
+
+    def start(self):
+        s = self.setup
+        words = ["--kv-strategy", s["strategy"], "--max-batch-tokens", s["step"], "--store-wait-ms", s["wait"], "--read-ahead", s["ahead"],
+                 "--speculate", "off" if s["draft"] == "off" else "ngram", "--kv-disk", f"{self.disk}/kv,200M" if "disk" in s["store"] else "off"]
+        if not self.several and s["draft"] == "model":  # A model is its own best draft.
+            words += ["--draft", MODELS / s["model"]]
+        elif self.names == ["gemma4"] and s["draft"] == "head":
+            words += ["--draft", MODELS / "assistant"]
+        if "redis" in s["store"]:
+            self.stores = [self.run("redis-server", "--port", "PORT", "--bind", "127.0.0.1", "--save", "")]
+            words += ["--kv-remote", f"redis://127.0.0.1:{self.stores[0].port}"]
+        elif s["store"] == "nodes":
+            self.stores = [self.run(BINARY, "store", "--listen", "127.0.0.1:PORT", "--memory", "400M") for _ in range(2)]
+            words += ["--kv-remote", ",".join(f"node://127.0.0.1:{node.port}" for node in self.stores), "--copies", 2]
+        if s["sealed"] == "yes":
+            (self.home / "store.key").write_text(os.urandom(32).hex())
+            words += ["--store-key", "store.key"]
+        kib = 65536 if s["memory"] == "ample" else 1024
+        for name in self.names * (s["memory"] == "tight"):  # Finds about the least memory with which every model starts.
+            while kib < 65536:
+                with contextlib.suppress(RuntimeError):
+                    self.serve([name], *words, "--kv-memory", f"{kib}K").close()
+                    if "draft head is left out" not in self.all.pop().log.read_text():
+                        break
+                kib = kib * 7 // 5
+        words += ["--kv-memory", f"{kib}K", *["--models-max", 1] * self.several]
+        self.servers = [self.serve(self.names, *words) for _ in range(2 if s["shape"] in ("router", "nested") else 1)]
+        self.door = self.servers[0]
+        if len(self.servers) > 1:
+            self.door = self.run(BINARY, "route", *(f"http://127.0.0.1:{one.port}" for one in self.servers), "--port", "PORT", "--api-key-file", "keys")
+
+    def upset(self, kind, rng):
+        """Returns whether this kind applies to the set-up."""
+        server = rng.choice(self.servers)
+        if kind in ("kill", "term") and len(self.servers) > 1:
+            if server.close(signal.SIGKILL if kind == "kill" else signal.SIGTERM) not in (0, -signal.SIGKILL):
+                self.problems.append(f"exit code {server.process.returncode}: {server.log.read_text()[-400:]}")
+            server.start()
+            time.sleep(3)  # The router must see it again, and gives an answer up after three deaths.
+        elif kind == "kill" and self.several:
+            states = [model["status"]["value"] for model in call(server.port, "/v1/models", key=STRANGER)[1]["data"]]
+            if "loaded" not in states:
+                return False
+            with contextlib.suppress(OSError, ValueError):
+                os.kill(min(server.children()), signal.SIGKILL)
+            time.sleep(3)
+        elif kind == "pause" or (kind == "pause-store" and self.stores):
+            victim = server if kind == "pause" else rng.choice(self.stores)
+            victim.process.send_signal(signal.SIGSTOP)
+            time.sleep(rng.random())
+            victim.process.send_signal(signal.SIGCONT)
+        elif kind == "hup":
+            self.write_keys(rng.sample([*KEYS, f"sk-new-{rng.random()}"], 4))
+            for one in {*self.servers, self.door}:
+                one.process.send_signal(signal.SIGHUP)
+        elif kind == "full" and ARGS.small_disk and "disk" in self.setup["store"]:
+            with contextlib.suppress(OSError), open(self.disk / "filler", "wb", buffering=0) as filler:
+                for _ in range(257):
+                    filler.write(bytes(1 << 20))
+            time.sleep(1)
+            (self.disk / "filler").unlink()
+        else:
+            return False
+        return True
+
+    def disturb(self, rng, done, counts):
+        kinds = self.setup["upsets"].split(",")
+        while not done.wait(rng.random() * 0.5):
+            kind = rng.choice(kinds)
+            counts[kind] += self.upset(kind, rng)
+
+    def check_rest(self, counts):
+        """Nothing has crashed, and nothing runs on."""
+        for one in self.all:
+            crash = re.search(r".*(by signal (?!9)|[Cc]heck failed|has ended with exit code).*", one.log.read_text(errors="replace"))
+            if one.process.poll() is not None or crash:
+                self.problems.append(f"CRASH {one.process.poll()}: {crash[0] if crash else one.log.read_text()[-400:]}")
+        for one in {*self.servers, self.door}:
+            for _ in range(100):
+                text = call(one.port, "/metrics", key=STRANGER)[1]
+                if not any(metric(text, name) for name in ("engine_running_sequences", "engine_waiting_sequences", "route_in_flight")):
+                    break
+                time.sleep(0.1)
+            else:
+                self.problems.append("requests run on after their clients have left")
+            for name in "route_continued engine_preemptions engine_stored_tokens draft_guesses read_ahead_used_tokens image_encoded_tokens model_starts".split():
+                counts[name] += int(metric(text, name + "_total"))
+
+
+def trial(seed, setup, counts):
+    """Returns the complaints about one set-up."""
+    seeds = [f"{seed}.{i}" for i in range(int(setup["conversations"]))]
+    if setup["strategy"] in ("static", "dynamic"):  # These allow no store, so responses end with their process.
+        setup = setup | {"store": "none", "sealed": "no"}
+    may_chain = setup["store"] != "none" or setup["shape"] == "single"
+    with Fleet(setup) as plain:
+        ports = {name: plain.serve([name], "--kv-memory", "64M", "--kv-disk", "off", "--speculate", "off", "--read-ahead", "off").port for name in plain.names}
+        expected = {one: converse(one, ports, may_chain) for one in seeds}
+    with Fleet(setup) as fleet, concurrent.futures.ThreadPoolExecutor(int(setup["clients"]) + 1) as pool:
+        fleet.start()
+        done, ports, sizes = threading.Event(), dict.fromkeys(fleet.names, fleet.door.port), []
+        disturber = pool.submit(fleet.disturb, random.Random(seed), done, counts)
+        try:
+            for _ in range(int(setup["rounds"])):
+                fleet.problems += filter(None, pool.map(lambda one: converse(one, ports, may_chain, expected[one], counts), seeds))
+                if fleet.door.process.poll() is None:
+                    sizes.append(fleet.door.size())
+        finally:
+            done.set()
+        disturber.result()
+        fleet.check_rest(counts)
+        if len(sizes) > 3:
+            print("  MiB and descriptors after each round:", sizes)
+            if any(last > 1.25 * middle + 16 for middle, last in zip(sizes[len(sizes) // 2], sizes[-1])):
+                fleet.problems.append("memory or descriptors grow")
+        if fleet.problems and ARGS.logs:
+            shutil.copytree(fleet.home, f"{ARGS.logs}/{seed}", dirs_exist_ok=True)
+        return fleet.problems
+
+
+def shrink(seed, setup):
+    steps = [("upsets", kind) for kind in ["none", *setup["upsets"].split(",")]] + [(name, values[0]) for name, values in CHOICES.items()]
+    for name, value in [*steps, ("clients", "1"), ("rounds", "1")]:
+        if setup[name] != value and (name != "upsets" or "," in setup[name]) and trial(seed, setup | {name: value}, collections.Counter()):
+            setup = setup | {name: value}
+    return setup
+
+
+def main(words=None):
+    global ARGS, MODELS
+    parser = argparse.ArgumentParser(usage=__doc__)
+    parser.add_argument("--seeds", default="1-10")
+    parser.add_argument("--set", nargs="*", default=[])
+    parser.add_argument("--shrink", action="store_true")
+    parser.add_argument("--small-disk", type=os.path.abspath)
+    parser.add_argument("--logs", help="a folder for the logs of failed set-ups")
+    ARGS = parser.parse_args(words)
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
+    ends, counts, failed = ARGS.seeds.split("-"), collections.Counter(), 0
+    seeds = range(int(ends[0]), int(ends[-1]) + 1)
+    with tempfile.TemporaryDirectory() as folder:
+        MODELS = pathlib.Path(folder)
+        write_models(MODELS)
+        for seed in seeds:
+            rng, began = random.Random(seed), time.time()
+            setup = {name: rng.choice(values) for name, values in CHOICES.items()}
+            setup |= {"upsets": ",".join(UPSETS), "conversations": "12", "clients": rng.choice("368"), "rounds": "2"} | dict(one.split("=") for one in ARGS.set)
+            before = counts["answers"]
+            problems = trial(seed, setup, counts)
+            failed += bool(problems)
+            print("FAIL" if problems else "ok  ", seed, *(f"{k}={v}" for k, v in setup.items()), f"({counts['answers'] - before} answers, {time.time() - began:.0f} s)",
+                  *(f"\n  {problem}" for problem in problems[:6]), flush=True)
+            if problems and ARGS.shrink:
+                print("  still fails with --set", *(f"{k}={v}" for k, v in shrink(seed, setup).items()), flush=True)
+    print(dict(+counts))
+    print(f"{len(seeds) - failed} passed, {failed} failed")
+    return bool(failed)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,17 @@
+"""A few set-ups of together.py."""
+
+import unittest
+
+import together
+
+
+class TogetherTest(unittest.TestCase):
+    def test_answers_under_faults_are_those_of_a_plain_server(self):
+        for seed, shape, store in (("1", "router", "nodes"), ("2", "models", "disk"), ("3", "nested", "redis")):
+            with self.subTest(shape):
+                self.assertFalse(together.main(["--seeds", seed, "--set", f"shape={shape}", f"store={store}", "strategy=paged",
+                                                "conversations=8", "rounds=1"]))
+
+
+if __name__ == "__main__":
+    unittest.main()
