@@ -105,7 +105,7 @@ TEST(KeyMeter, AKeyWaitsForTheTokensThatItHasOverdrawn) {
   EXPECT_EQ(*headers.Find("x-ratelimit-reset-tokens"), "91s");
   EXPECT_FALSE(admits(140));
   ASSERT_TRUE(admits(141));
-  meter.End(0, 141'000'000);
+  meter.End({}, {}, 141'000'000);
   ASSERT_TRUE(admits(10'000));  // Idle time is not saved up.
   EXPECT_EQ(*headers.Find("x-ratelimit-remaining-tokens"), "600");
 }
