@@ -11,6 +11,10 @@
 namespace kvasir {
 namespace {
 constexpr size_t kHugePageBytes = size_t{2} << 20;
+
+size_t InHugePages(size_t bytes) {
+  return (bytes + kHugePageBytes - 1) / kHugePageBytes * kHugePageBytes;
+}
 }  // namespace
 
 HugeBuffer::~HugeBuffer() {
@@ -29,7 +33,7 @@ HugeBuffer& HugeBuffer::operator=(HugeBuffer&& other) noexcept {
 StatusOr<HugeBuffer> HugeBuffer::Allocate(size_t size) {
   HugeBuffer buffer;
   if (size == 0) return buffer;
-  const size_t rounded = (size + kHugePageBytes - 1) / kHugePageBytes * kHugePageBytes;
+  const size_t rounded = InHugePages(size);
   // One page more than asked, so that a 2 MiB boundary lies inside; the ends are given back.
   const size_t asked = rounded + kHugePageBytes;
   void* base = size > SIZE_MAX / 2 ? MAP_FAILED
@@ -39,7 +43,7 @@ StatusOr<HugeBuffer> HugeBuffer::Allocate(size_t size) {
     return ResourceExhausted("cannot map {} bytes of memory: {}", size, std::strerror(errno));
   }
   const uintptr_t start = reinterpret_cast<uintptr_t>(base);
-  const uintptr_t aligned = (start + kHugePageBytes - 1) / kHugePageBytes * kHugePageBytes;
+  const uintptr_t aligned = InHugePages(start);
   if (aligned > start) ::munmap(base, aligned - start);
   const uintptr_t end = aligned + rounded;
   if (start + asked > end) ::munmap(reinterpret_cast<void*>(end), start + asked - end);
@@ -55,6 +59,10 @@ void HugeBuffer::Discard(size_t begin, size_t end) {
   const size_t first = (begin + page - 1) / page * page;
   const size_t last = end / page * page;
   if (first < last) ::madvise(data_ + first, last - first, MADV_DONTNEED);
+}
+
+void HugeBuffer::DiscardEnd(size_t begin, size_t end) {
+  Discard(InHugePages(begin), InHugePages(end));
 }
 
 }  // namespace kvasir

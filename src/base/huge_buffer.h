@@ -25,6 +25,9 @@ class HugeBuffer {
 
   // Gives the whole pages of [begin, end) back to the system; they read as zeros from now on.
   void Discard(size_t begin, size_t end);
+  // The same for a buffer whose used part has shrunk from `end` to `begin` bytes. Both are rounded up
+  // to huge pages, because the system would fill a part of one again.
+  void DiscardEnd(size_t begin, size_t end);
 
   std::byte* data() const { return data_; }
   size_t size() const { return size_; }

@@ -31,6 +31,8 @@ Engine::Engine(const Options& options, ModelRunner& runner, KvCache& kv, const T
                const Clock& clock)
     : runner_(runner),
       kv_(kv),
+      caches_{{&kv, &runner}},
+      available_bytes_(options.available_bytes),
       clock_(clock),
       has_head_(options.has_head),
       mailbox_(kMaxCommands),
@@ -47,7 +49,10 @@ Engine::Engine(const Options& options, ModelRunner& runner, KvCache& kv, const T
     const DraftModel::Target target{kv, scheduler_.cost(), options.cost, runner.config().vocab_size,
                                     values_};
     draft_.emplace(*options.draft, target, options.scheduler, clock);
+    if (options.draft->kv != nullptr)
+      caches_.emplace_back(options.draft->kv, options.draft->runner);
   }
+  if (available_bytes_) cache_limit_.emplace(kv.budget().total_bytes(), options.reserve_bytes);
   if (options.encoder != nullptr) {
     images_.emplace(*options.encoder, runner, values_, kv, options.scheduler, clock);
   }
@@ -187,7 +192,8 @@ TimeUs Engine::NextWakeUp() const {
   const TimeUs now = clock_.Now();
   const bool soon =
       stores_.copying() || values_.busy() || (images_.has_value() && images_->waits_for_pixels());
-  return std::min(scheduler_.NextWakeUp(now), soon ? now + kCopyingTurnUs : kNever);
+  return std::min({scheduler_.NextWakeUp(now), soon ? now + kCopyingTurnUs : kNever,
+                   cache_limit_.has_value() ? cache_limit_->next_reading() : kNever});
 }
 
 // Gives the stores that have failed a moment to connect again. Returns a bit for each of them.
@@ -241,6 +247,7 @@ bool Engine::RunOnce() {
   const TimeUs start = clock_.Now();
   kv_.AdvanceTo(start);
   AnswerQuestions(start);
+  FollowMemory(start);
   const StepPlan& plan = Plan(start);
   const TimeUs planned = clock_.Now();
   const bool supplied = SupplyImages(plan);
@@ -275,6 +282,21 @@ TimeUs Engine::Guess(bool prompts_came) {
   return elapsed_us;
 }
 
+void Engine::FollowMemory(TimeUs now) {
+  if (!cache_limit_.has_value() || now < cache_limit_->next_reading()) return;
+  const KvBudget& budget = kv_.budget();
+  const uint64_t limit = cache_limit_->Follow({available_bytes_(), budget.resident_bytes(),
+                                               budget.used_bytes(), scheduler_.saver().saving()},
+                                              now);
+  if (cache_limit_->waits_for_stores()) scheduler_.HurrySaving();
+  kv_.SetLimit(limit);
+  if (caches_.size() == 1) return;
+  // A draft model's cache keeps the same share of its budget.
+  KvCache& draft = *caches_.back().first;
+  const double share = static_cast<double>(limit) / static_cast<double>(budget.total_bytes());
+  draft.SetLimit(static_cast<uint64_t>(share * static_cast<double>(draft.budget().total_bytes())));
+}
+
 // Lets the scheduler plan, and carries out all of the plan that comes before its batch.
 const StepPlan& Engine::Plan(TimeUs now) {
   StoreNews& news = stores_.Collect();
@@ -284,6 +306,9 @@ const StepPlan& Engine::Plan(TimeUs now) {
   Deliver();
   stores_.CarryOut(plan.stores);
   runner_.CopyKv(plan.copies);
+  for (const auto& [cache, runner] : caches_) {
+    while (const std::optional<KvShrink> shrink = cache->Shrink()) runner->ShrinkKv(*shrink);
+  }
   return plan;
 }
 
@@ -394,8 +419,8 @@ void Engine::PublishSnapshot(uint64_t rows, TimeUs elapsed_us) {
   now.kv_usage = kv_.usage();
   now.group_count = kv_.layout().group_count();
   const auto blocks_of = [&](uint32_t group) {
-    return EngineSnapshot::Group{kv_.block_count(group), kv_.free_blocks(group),
-                                 kv_.evictable_blocks(group)};
+    return EngineSnapshot::Group{kv_.budget().pool(group).used_count() + kv_.free_blocks(group),
+                                 kv_.free_blocks(group), kv_.evictable_blocks(group)};
   };
   for (uint32_t group = 0; group < now.group_count; ++group) now.groups[group] = blocks_of(group);
   if (const Checkpoints* checkpoints = kv_.checkpoints()) {

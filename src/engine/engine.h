@@ -28,6 +28,7 @@
 #include "base/mailbox.h"
 #include "base/mutex.h"
 #include "base/published.h"
+#include "engine/cache_limit.h"
 #include "engine/draft/draft_model.h"
 #include "engine/images/image_supply.h"
 #include "engine/request.h"
@@ -100,6 +101,10 @@ class Engine {
     WorkerTeam* team = nullptr;             // Chooses the tokens; null: the engine thread does.
     std::optional<DraftParts> draft;        // REQUIRES: speculation is not off.
     ImageEncoder* encoder = nullptr;        // Null: prompts with images are refused.
+    // Reads the memory that the process could still get. The cache shrinks to keep `reserve_bytes` of
+    // it free. Empty: it keeps its budget.
+    std::function<uint64_t()> available_bytes;
+    uint64_t reserve_bytes = 0;
   };
   static constexpr size_t kMaxCommands = 4096;      // Waiting in the mailbox.
   static constexpr size_t kMaxQuestions = 256;      // Waiting for their turn.
@@ -160,7 +165,7 @@ class Engine {
   // These two never change.
   bool has_states() const { return kv_.layout().has_states(); }
   WantedPlaces wanted_places() const {
-    return has_states() || kv_.evicts_windows() ? WantedPlaces::kAll : WantedPlaces::kNone;
+    return has_states() || kv_.layout().max_window() > 0 ? WantedPlaces::kAll : WantedPlaces::kNone;
   }
 
   // As of the end of the last step. Neither waits for the engine nor makes it wait.
@@ -197,6 +202,7 @@ class Engine {
   void Take(Question question);
   TimeUs Guess(bool prompts_came);
   void AnswerQuestions(TimeUs now);
+  void FollowMemory(TimeUs now);
   const StepPlan& Plan(TimeUs now);
   bool SupplyImages(const StepPlan& plan);
   TimeUs Act(const StepPlan& plan, TimeUs start);
@@ -207,6 +213,9 @@ class Engine {
 
   ModelRunner& runner_;
   KvCache& kv_;
+  std::vector<std::pair<KvCache*, ModelRunner*>> caches_;  // Those two, and a draft model's.
+  const std::function<uint64_t()> available_bytes_;
+  std::optional<CacheLimit> cache_limit_;
   const Clock& clock_;
   const bool has_head_;
   std::atomic<uint64_t> next_id_{1};

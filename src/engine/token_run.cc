@@ -27,6 +27,7 @@ Status TokenRun::Compute(std::span<const TokenId> tokens, uint32_t logits_begin)
   sequence.logits_begin = logits_begin;
   sequence.kv = kv_.view(id_);
   runner_.CopyKv(copies_);
+  while (const std::optional<KvShrink> shrink = kv_.Shrink()) runner_.ShrinkKv(*shrink);
   runner_.Run(batch_);
   kv_.Commit(id_, tokens);
   return OkStatus();

@@ -3,33 +3,44 @@
 #include <algorithm>
 #include <array>
 #include <optional>
+#include <utility>
 
 #include "base/check.h"
 
 namespace kvasir {
+namespace {
 
-CachedBlocks::CachedBlocks(const PrefixTree::Options& options) : tree_(options) {
+// Spare blocks may keep one of so many parts of a shared budget. They get the larger share at the
+// cost of chats that are overdue, or have rested for long.
+constexpr uint64_t kSpareParts = 16, kSparePartsBesideResting = 2;
+constexpr TimeUs kRestingUs = 600'000'000;
+
+}  // namespace
+
+CachedBlocks::CachedBlocks(const PrefixTree::Options& options, KvBudget budget)
+    : tree_(options), budget_(std::move(budget)), pace_(block_count(0)) {
   for (const uint32_t count : options.block_counts) {
-    groups_.push_back({BlockPool(count), std::vector<Value>(groups_.empty() ? 0 : count)});
+    groups_.push_back({std::vector<Value>(groups_.empty() ? 0 : count)});
   }
 }
 
 BlockId CachedBlocks::Allocate(uint32_t group) {
-  const BlockId id = groups_[group].pool.Allocate().value_or(kNoBlock);
+  const BlockId id = budget_.pool(group).Allocate().value_or(kNoBlock);
   KV_CHECK_NE(id, kNoBlock);
-  if (group > 0) groups_[group].values[Index(id)] = {};
+  if (group == 0) pace_.EndTurn(id, /*patience=*/0);
+  if (group > 0 && group < group_count()) groups_[group].values[Index(id)] = {};
   return id;
 }
 
 void CachedBlocks::AddReference(uint32_t group, BlockId id) {
   if (is_cached(group, id) && references(group, id) == 0) {
-    tree_.MarkReferenced(tree_.owner(group, id), group);
+    MarkReferenced(tree_.owner(group, id), group);
   }
-  groups_[group].pool.Pin(id);
+  budget_.pool(group).Pin(id);
 }
 
 void CachedBlocks::RemoveReference(uint32_t group, BlockId id) {
-  groups_[group].pool.Unpin(id);
+  budget_.pool(group).Unpin(id);
   if (is_cached(group, id) && references(group, id) == 0) {
     MarkEvictable(tree_.owner(group, id), group);
   }
@@ -42,13 +53,25 @@ void CachedBlocks::MarkEvictable(NodeId node, uint32_t group) {
   value.rank = worth + (worth > kSpareWorth ? groups_[group].floor : 0);
   const uint64_t protection = uint64_t{value.worth & kProtectedWorth} << 32;
   tree_.MarkUnreferenced(node, group, ++clock_, value.rank | protection);
+  groups_[group].spare_count += protection == 0;
+}
+
+// Does nothing unless the node has an evictable block in the group.
+void CachedBlocks::MarkReferenced(NodeId node, uint32_t group) {
+  if (!tree_.unreferenced(node, group)) return;
+  if (group > 0) groups_[group].spare_count -= WorthOf(node, group) < kProtectedWorth;
+  tree_.MarkReferenced(node, group);
+}
+
+uint32_t CachedBlocks::WorthOf(NodeId node, uint32_t group) const {
+  return groups_[group].values[Index(tree_.block(node, group))].worth;
 }
 
 NodeId CachedBlocks::Insert(NodeId parent, const BlockHash& name, std::span<const TokenId> tokens,
                             std::span<const BlockId> blocks) {
   const NodeId node = tree_.Insert(parent, name, tokens, blocks);
   for (uint32_t group = 0; group < group_count(); ++group) {
-    if (blocks[group] != kNoBlock) groups_[group].pool.Pin(blocks[group]);
+    if (blocks[group] != kNoBlock) budget_.pool(group).Pin(blocks[group]);
   }
   while (const std::optional<NodeId> shorter = tree_.FindUnreferencedPrefix(parent, tokens)) {
     Forget(*shorter);
@@ -57,22 +80,24 @@ NodeId CachedBlocks::Insert(NodeId parent, const BlockHash& name, std::span<cons
 }
 
 void CachedBlocks::Attach(NodeId node, uint32_t group, BlockId id) {
-  groups_[group].pool.Pin(id);
+  budget_.pool(group).Pin(id);
   tree_.AttachBlock(node, group, id);
 }
 
 void CachedBlocks::Forget(NodeId node, uint32_t group) {
   if (group > 0) {
     const BlockId id = tree_.block(node, group);
+    MarkReferenced(node, group);
     tree_.DetachBlock(node, group);
-    groups_[group].pool.Unpin(id);
+    budget_.pool(group).Unpin(id);
     return;
   }
   std::array<BlockId, kMaxKvGroups> blocks{};
   for (uint32_t g = 0; g < group_count(); ++g) blocks[g] = tree_.block(node, g);
+  for (uint32_t g = 1; g < group_count(); ++g) MarkReferenced(node, g);
   tree_.Erase(node);
   for (uint32_t g = 0; g < group_count(); ++g) {
-    if (blocks[g] != kNoBlock) groups_[g].pool.Unpin(blocks[g]);
+    if (blocks[g] != kNoBlock) budget_.pool(g).Unpin(blocks[g]);
   }
 }
 
@@ -83,27 +108,94 @@ void CachedBlocks::RaiseWorth(NodeId node, uint32_t group, uint32_t worth) {
 }
 
 void CachedBlocks::SetWorth(NodeId node, uint32_t group, uint32_t worth) {
+  const bool evictable = tree_.unreferenced(node, group);
+  MarkReferenced(node, group);
   groups_[group].values[Index(tree_.block(node, group))].worth = worth;
-  if (!tree_.unreferenced(node, group)) return;
-  tree_.MarkReferenced(node, group);
-  MarkEvictable(node, group);
+  if (evictable) MarkEvictable(node, group);
+}
+
+void CachedBlocks::EndProtection(NodeId node, uint32_t group) {
+  if (tree_.block(node, group) == kNoBlock || WorthOf(node, group) < kProtectedWorth) return;
+  SetWorth(node, group, WorthOf(node, group) & ~kProtectedWorth);
+}
+
+uint64_t CachedBlocks::referenced_bytes() const {
+  uint64_t bytes = budget_.used_bytes();
+  for (uint32_t g = 0; g < group_count(); ++g) bytes -= evictable_count(g) * budget_.block_bytes(g);
+  return bytes;
+}
+
+uint64_t CachedBlocks::spare_bytes() const {
+  uint64_t bytes = 0;
+  for (uint32_t g = 1; g < group_count(); ++g) {
+    bytes += groups_[g].spare_count * budget_.block_bytes(g);
+  }
+  return bytes;
+}
+
+uint32_t CachedBlocks::available_count(uint32_t group, uint64_t claimed_bytes) const {
+  const uint32_t numbers = budget_.pool(group).free_count() + evictable_count(group);
+  if (!budget_.shared() || budget_.block_bytes(group) == 0) return numbers;
+  const uint64_t total = budget_.total_bytes();
+  const uint64_t bytes = total - std::min(total, referenced_bytes() + claimed_bytes);
+  return static_cast<uint32_t>(std::min<uint64_t>(numbers, bytes / budget_.block_bytes(group)));
+}
+
+// The worths of different groups cannot be compared. So after the ordinary blocks, the group with
+// the most spare bytes gives one up.
+std::optional<CachedBlocks::Victim> CachedBlocks::VictimAfterGroupZero() const {
+  std::optional<Victim> victim;
+  uint64_t most = 0;
+  for (uint32_t g = 1; g < group_count(); ++g) {
+    const std::optional<NodeId> node = tree_.Victim(g);
+    if (!node.has_value()) continue;
+    if (WorthOf(*node, g) == 0) return Victim{*node, g};
+    const uint64_t bytes = groups_[g].spare_count * budget_.block_bytes(g);
+    if (bytes >= most) victim = Victim{*node, g};
+    most = std::max(most, bytes);
+  }
+  return victim;
+}
+
+std::optional<CachedBlocks::Victim> CachedBlocks::NextVictim(uint32_t group, uint32_t count) const {
+  if (budget_.pool(group).free_count() < count) {
+    return Victim{tree_.Victim(group).value_or(kNoNode), group};
+  }
+  const uint64_t needed = count * budget_.block_bytes(group);
+  if (budget_.used_bytes() + needed <= budget_.limit_bytes()) return std::nullopt;
+  const std::optional<NodeId> leaf = tree_.Victim(0);
+  if (!leaf.has_value()) return VictimAfterGroupZero();
+  if (!budget_.shared()) return Victim{*leaf};
+  const bool rests = tree_.idle_us(*leaf) >= kRestingUs || pace_.IsOverdue(tree_.block(*leaf, 0));
+  const uint64_t parts = rests ? kSparePartsBesideResting : kSpareParts;
+  const uint64_t spare = spare_bytes();
+  const bool within_share = !spare_first_ && spare + needed <= budget_.limit_bytes() / parts;
+  return within_share || spare == 0 ? Victim{*leaf, 0, within_share} : VictimAfterGroupZero();
+}
+
+void CachedBlocks::Evict(const Victim& victim, std::span<uint64_t> evictions) {
+  KV_CHECK_NE(victim.node, kNoNode);
+  if (victim.group == 0) {
+    tree_.NoteEviction(victim.node);
+    for (uint32_t g = 1; g < group_count(); ++g) {
+      if (tree_.block(victim.node, g) != kNoBlock) ++evictions[g];
+    }
+  } else {
+    Group& own = groups_[victim.group];
+    own.floor = std::max(own.floor, own.values[Index(tree_.block(victim.node, victim.group))].rank);
+  }
+  ++evictions[victim.group];
+  Forget(victim.node, victim.group);
 }
 
 void CachedBlocks::EvictUntilFree(uint32_t group, uint32_t count, std::span<uint64_t> evictions) {
-  while (free_count(group) < count) {
-    const NodeId victim = tree_.Victim(group).value_or(kNoNode);
-    KV_CHECK_NE(victim, kNoNode);
-    if (group == 0) {
-      tree_.NoteEviction(victim);
-      for (uint32_t g = 1; g < group_count(); ++g) {
-        if (tree_.block(victim, g) != kNoBlock) ++evictions[g];
-      }
-    } else {
-      Group& own = groups_[group];
-      own.floor = std::max(own.floor, own.values[Index(tree_.block(victim, group))].rank);
-    }
-    ++evictions[group];
-    Forget(victim, group);
+  while (const std::optional<Victim> victim = NextVictim(group, count)) Evict(*victim, evictions);
+}
+
+void CachedBlocks::EvictDescendants(NodeId node, std::span<uint64_t> evictions) {
+  for (NodeId at = node; tree_.has_children(node);) {
+    while (tree_.has_children(at)) at = tree_.newest_child(at);
+    Evict({std::exchange(at, tree_.parent(at))}, evictions);
   }
 }
 
@@ -116,12 +208,17 @@ uint32_t CachedBlocks::EvictAll() {
 }
 
 void CachedBlocks::CheckReferences(uint32_t group, std::span<const uint32_t> expected) const {
-  groups_[group].pool.CheckInvariants();
+  budget_.pool(group).CheckInvariants();
+  uint32_t spare = 0;
   for (uint32_t i = 0; i < block_count(group); ++i) {
     KV_CHECK_EQ(references(group, BlockId{i}), expected[i]);
     const NodeId node = tree_.owner(group, BlockId{i});
-    if (node != kNoNode) KV_CHECK(tree_.unreferenced(node, group) == (expected[i] == 0));
+    if (node == kNoNode) continue;
+    KV_CHECK(tree_.unreferenced(node, group) == (expected[i] == 0));
+    spare += group > 0 && expected[i] == 0 && WorthOf(node, group) < kProtectedWorth;
   }
+  KV_CHECK_EQ(spare, groups_[group].spare_count);
+  KV_CHECK_LE(budget_.used_bytes(), budget_.total_bytes());
 }
 
 }  // namespace kvasir

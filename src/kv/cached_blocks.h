@@ -5,10 +5,13 @@
 // A block is evictable while the tree's reference is its only one. Evicting a block of group 0
 // erases its node, with its blocks in all groups (prefix_tree.h has the order).
 //
-// Another group is short of blocks only if it has fewer than group 0. It then gives up single
-// blocks: first ordinary ones, the one unreferenced longest first, and last those that have a worth
-// (window_ends.h). These are ranked as by gdsf (eviction.h), with their worth as the cost. The
-// states of recurrent layers are such a group, too (checkpoints.h).
+// Another group gives up single blocks: first ordinary ones, the one unreferenced longest first, and
+// last those that have a worth (window_ends.h). These are ranked as by gdsf (eviction.h), with their
+// worth as the cost. The states of recurrent layers are such a group, too (checkpoints.h).
+//
+// If the groups share a budget, a chat's next turn needs its nodes and its protected windows and
+// states, so these are evicted together. All other windows and states are *spare*. They go first,
+// except for a small share, so that a cache full of old chats still serves edits of new ones.
 //
 // Invariant: the tree knows of each of its blocks whether it is evictable.
 // Thread:    engine thread. Nothing allocates after construction.
@@ -16,12 +19,14 @@
 #define KVASIR_KV_CACHED_BLOCKS_H_
 
 #include <cstdint>
+#include <optional>
 #include <span>
 #include <vector>
 
 #include "base/ids.h"
 #include "kv/block_hash.h"
-#include "kv/block_pool.h"
+#include "kv/budget.h"
+#include "kv/chat_pace.h"
 #include "kv/prefix_tree.h"
 
 namespace kvasir {
@@ -33,13 +38,19 @@ inline constexpr uint32_t kProtectedWorth = uint32_t{1} << 31;
 
 class CachedBlocks {
  public:
-  explicit CachedBlocks(const PrefixTree::Options& options);
+  // The first pools of the budget are the tree's groups. The methods that allocate and count take the
+  // others too; their blocks are never cached.
+  CachedBlocks(const PrefixTree::Options& options, KvBudget budget);
+
+  ChatPace& pace() { return pace_; }
+  KvBudget& budget() { return budget_; }
+  const KvBudget& budget() const { return budget_; }
 
   // Use the methods below to add, remove and reference the tree's blocks.
   PrefixTree& tree() { return tree_; }
   const PrefixTree& tree() const { return tree_; }
 
-  // Takes a free block; the caller has its only reference. REQUIRES: free_count(group) > 0.
+  // Takes a free block; the caller has its only reference. REQUIRES: EvictUntilFree made room.
   BlockId Allocate(uint32_t group);
   void AddReference(uint32_t group, BlockId id);
   void RemoveReference(uint32_t group, BlockId id);
@@ -60,23 +71,40 @@ class CachedBlocks {
   // The same, but it may also lower the worth. REQUIRES: the node has a block in the group.
   void SetWorth(NodeId node, uint32_t group, uint32_t worth);
 
-  // Evicts until `count` blocks of the group are free, and adds the evicted blocks of each group g
-  // to evictions[g]. REQUIRES: count <= available_count(group).
+  // Takes kProtectedWorth from the node's block, if it has one.
+  void EndProtection(NodeId node, uint32_t group);
+
+  struct Victim {
+    NodeId node = kNoNode;
+    uint32_t group = 0;
+    bool instead_of_spare = false;  // It goes because spare blocks have no more than their share.
+  };
+  // The block that EvictUntilFree would evict first; nullopt if it would evict none.
+  std::optional<Victim> NextVictim(uint32_t group, uint32_t count) const;
+  // Evicts until `count` more blocks of the group fit into the limit, or nothing is evictable. Adds the
+  // evicted blocks of each group g to evictions[g]. REQUIRES: count <= available_count(group).
   void EvictUntilFree(uint32_t group, uint32_t count, std::span<uint64_t> evictions);
+  // REQUIRES: nothing below the node is referenced.
+  void EvictDescendants(NodeId node, std::span<uint64_t> evictions);
+  // While this is set, spare blocks have no share: the memory is for work that no chat waits for.
+  void set_spare_first(bool first) { spare_first_ = first; }
   // Evicts all evictable blocks; returns how many of group 0.
   uint32_t EvictAll();
 
   uint32_t group_count() const { return static_cast<uint32_t>(groups_.size()); }
-  uint32_t block_count(uint32_t group) const { return groups_[group].pool.block_count(); }
-  uint32_t free_count(uint32_t group) const { return groups_[group].pool.free_count(); }
-  uint32_t evictable_count(uint32_t group) const { return tree_.unreferenced_count(group); }
-  uint32_t available_count(uint32_t group) const {
-    return free_count(group) + evictable_count(group);
+  uint32_t block_count(uint32_t group) const { return budget_.pool(group).block_count(); }
+  uint32_t free_count(uint32_t group) const { return budget_.free_count(group); }
+  uint32_t evictable_count(uint32_t group) const {
+    return group < group_count() ? tree_.unreferenced_count(group) : 0;
   }
+  // The blocks that the group can get by evicting, if other groups take `claimed_bytes` first.
+  uint32_t available_count(uint32_t group, uint64_t claimed_bytes = 0) const;
+  uint64_t referenced_bytes() const;
+  uint64_t spare_bytes() const;
   bool is_cached(uint32_t group, BlockId id) const { return tree_.owner(group, id) != kNoNode; }
   // References of sequences and pins; the tree's is not counted.
   uint32_t references(uint32_t group, BlockId id) const {
-    return groups_[group].pool.pins(id) - (is_cached(group, id) ? 1 : 0);
+    return budget_.pool(group).pins(id) - (is_cached(group, id) ? 1 : 0);
   }
 
   // Stops the process unless each block of the group has expected[block] references. O(blocks).
@@ -88,15 +116,22 @@ class CachedBlocks {
     uint64_t rank = 0;   // While it is evictable; without kProtectedWorth.
   };
   struct Group {
-    BlockPool pool;
     std::vector<Value> values;  // [block]; empty in group 0, whose ranks the tree keeps.
     uint64_t floor = 0;         // The highest rank that was evicted.
+    uint32_t spare_count = 0;
   };
 
   void MarkEvictable(NodeId node, uint32_t group);
+  void MarkReferenced(NodeId node, uint32_t group);
+  uint32_t WorthOf(NodeId node, uint32_t group) const;
+  std::optional<Victim> VictimAfterGroupZero() const;
+  void Evict(const Victim& victim, std::span<uint64_t> evictions);
 
   PrefixTree tree_;
+  KvBudget budget_;
+  ChatPace pace_;
   std::vector<Group> groups_;
+  bool spare_first_ = false;
   uint64_t clock_ = 0;  // Grows with every block that becomes evictable.
 };
 

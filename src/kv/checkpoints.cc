@@ -37,10 +37,9 @@ Checkpoints::Checkpoints(const KvLayout& layout, CachedBlocks& blocks,
       evictions_(evictions),
       group_(layout.state_group()),
       distance_(layout.checkpoint_distance()),
-      max_computing_(options.max_computing),
+      inputs_pool_(layout.inputs_pool()),
       sequences_(options.max_sequences),
       cached_(blocks.block_count(group_)) {
-  for (uint32_t i = max_computing_; i > 0; --i) free_inputs_.push_back(i - 1);
   for (Sequence& sequence : sequences_) {
     sequence.to.reserve(layout.BlocksFor(options.max_tokens));
     sequence.places.reserve(size_t{layout.BlocksFor(options.max_tokens)} + 1);
@@ -71,10 +70,9 @@ StatePlace Checkpoints::PlaceOf(SequenceId id, uint32_t tokens, BlockId slot) co
 void Checkpoints::NoteFork(SequenceId id, uint32_t tokens) {
   Sequence& sequence = sequences_[Index(id)];
   if (tokens < sequence.at + 2 * kUnitTokens) return;
-  // Elsewhere than in the user's last message, it is mostly the chat's own last answer that differs.
-  const bool in_question = tokens > sequence.question_tokens &&
-                           (sequence.turn_tokens == 0 || tokens < sequence.turn_tokens);
-  Mark(sequence, tokens, in_question ? Place::kShared : Place::kMark);
+  const PromptPlaces places = {.question_tokens = sequence.question_tokens,
+                               .turn_tokens = sequence.turn_tokens};
+  Mark(sequence, tokens, places.InQuestion(tokens) ? Place::kShared : Place::kMark);
 }
 
 void Checkpoints::Request(SequenceId id, uint32_t tokens) {
@@ -136,11 +134,24 @@ bool Checkpoints::Owns(const Sequence& sequence) const {
          blocks_.references(group_, sequence.slot) == 1;
 }
 
-bool Checkpoints::CanReserve(SequenceId id, uint32_t end) const {
+bool Checkpoints::Claim(SequenceId id, uint32_t end, uint64_t* claimed_bytes) const {
   const Sequence& sequence = sequences_[Index(id)];
-  if (!sequence.inputs.has_value() && free_inputs_.empty()) return false;
-  if (StateBorder(end) == sequence.at || blocks_.available_count(group_) > 0) return true;
-  return sequence.slot != kNoBlock && blocks_.references(group_, sequence.slot) == 1;
+  const auto claim = [&](uint32_t pool) {
+    if (blocks_.available_count(pool, *claimed_bytes) == 0) return false;
+    *claimed_bytes += blocks_.budget().block_bytes(pool);
+    return true;
+  };
+  if (!sequence.inputs.has_value() && !claim(inputs_pool_)) return false;
+  const bool may_overwrite =
+      sequence.slot != kNoBlock && blocks_.references(group_, sequence.slot) == 1;
+  return StateBorder(end) == sequence.at || may_overwrite || claim(group_);
+}
+
+uint64_t Checkpoints::MissingBytes(SequenceId id) const {
+  const Sequence& sequence = sequences_[Index(id)];
+  const KvBudget& budget = blocks_.budget();
+  return (sequence.inputs.has_value() ? 0 : budget.block_bytes(inputs_pool_)) +
+         (Owns(sequence) ? 0 : budget.block_bytes(group_));
 }
 
 void Checkpoints::Reserve(SequenceId id, uint32_t end) {
@@ -159,10 +170,14 @@ void Checkpoints::Reserve(SequenceId id, uint32_t end) {
   if (sequence.to.size() > 1) ReserveCheckpoints(sequence);
 }
 
-// The state that TakeSlot would evict. REQUIRES: a slot is available.
+// The state that TakeSlot would evict, or one that is as dear as what it would evict.
+// REQUIRES: a slot is available.
 Checkpoints::Cached Checkpoints::Victim() const {
-  if (blocks_.free_count(group_) > 0) return {};
-  return cached_[Index(tree_.block(tree_.Victim(group_).value_or(kNoNode), group_))];
+  const std::optional<CachedBlocks::Victim> victim = blocks_.NextVictim(group_, 1);
+  if (!victim.has_value()) return {};
+  if (victim->group == group_) return cached_[Index(tree_.block(victim->node, group_))];
+  if (victim->group > 0 || victim->instead_of_spare) return {};
+  return {.place = Place::kNext, .protected_at = started_};
 }
 
 // Whether the sequence's state is that of an earlier turn, and a smaller loss than the Victim.
@@ -213,9 +228,8 @@ BlockId Checkpoints::TakeSlot() {
 }
 
 uint32_t Checkpoints::TakeInputs() {
-  const uint32_t inputs = free_inputs_.back();
-  free_inputs_.pop_back();
-  return inputs;
+  blocks_.EvictUntilFree(inputs_pool_, 1, evictions_);
+  return Index(blocks_.Allocate(inputs_pool_));
 }
 
 void Checkpoints::EndReservation(SequenceId id) {
@@ -265,7 +279,7 @@ void Checkpoints::Close(SequenceId id, NodeId tail) {
   Sequence& sequence = sequences_[Index(id)];
   // A sequence without inputs has computed nothing; admission opens and closes such ones often.
   if (sequence.inputs.has_value()) {
-    free_inputs_.push_back(*sequence.inputs);
+    blocks_.budget().pool(inputs_pool_).Unpin(BlockId{*sequence.inputs});
     if (sequence.at > 0) {
       const NodeId last = tree_.end(tail) == sequence.at ? tail : tree_.parent(tail);
       const bool has_next = sequence.continued && RankPath(sequence, tree_.parent(last));
@@ -397,7 +411,7 @@ StateView Checkpoints::view(SequenceId id) const {
 }
 
 void Checkpoints::CountReferences(std::span<uint32_t> references) const {
-  size_t inputs = free_inputs_.size();
+  size_t inputs = 0;
   for (const Sequence& sequence : sequences_) {
     inputs += sequence.inputs.has_value() ? 1 : 0;
     if (sequence.slot != kNoBlock) ++references[Index(sequence.slot)];
@@ -408,7 +422,7 @@ void Checkpoints::CountReferences(std::span<uint32_t> references) const {
       if (slot != sequence.slot) ++references[Index(slot)];
     }
   }
-  KV_CHECK_EQ(inputs, max_computing_);
+  KV_CHECK_EQ(inputs, blocks_.budget().pool(inputs_pool_).used_count());
 }
 
 }  // namespace kvasir

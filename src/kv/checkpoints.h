@@ -51,11 +51,10 @@ class Checkpoints {
  public:
   struct Options {
     uint32_t max_sequences = 0;  // Ids of sequences are below this.
-    uint32_t max_computing = 0;  // So many of them can have newest inputs.
     uint32_t max_tokens = 0;     // In a sequence.
   };
   // The references must outlive it. Evicted states are counted in `evictions`, by group.
-  // REQUIRES: the layout has states, and `blocks` has their group.
+  // REQUIRES: the layout has states, and `blocks` has their group and the pool of newest inputs.
   Checkpoints(const KvLayout& layout, CachedBlocks& blocks, std::span<uint64_t> evictions,
               const Options& options);
 
@@ -64,14 +63,17 @@ class Checkpoints {
 
   // REQUIRES: `tail` has a state or is a root.
   void Open(SequenceId id, const KvPrompt& prompt, NodeId tail);
-  // Whether Reserve can prepare a step that ends before the position `end`.
-  bool CanReserve(SequenceId id, uint32_t end) const;
-  // REQUIRES: CanReserve, and nothing is reserved.
+  // Whether Reserve can prepare a step that ends before the position `end`, if other groups take
+  // `claimed_bytes` first. Adds the bytes that it cannot do without.
+  bool Claim(SequenceId id, uint32_t end, uint64_t* claimed_bytes) const;
+  // The bytes of the newest inputs and of an own state, as far as the sequence lacks them.
+  uint64_t MissingBytes(SequenceId id) const;
+  // REQUIRES: Claim, and nothing is reserved.
   void Reserve(SequenceId id, uint32_t end);
   void EndReservation(SequenceId id);
   // REQUIRES: `computed` ends in the same block as the reserved step.
   void Commit(SequenceId id, uint32_t computed, NodeId tail);
-  bool CanFork() const { return !free_inputs_.empty(); }
+  bool CanFork() const { return blocks_.available_count(inputs_pool_) > 0; }
   void Fork(SequenceId id, SequenceId fork, std::vector<KvCopy>* copies);
   void Close(SequenceId id, NodeId tail);
 
@@ -96,7 +98,7 @@ class Checkpoints {
   uint32_t state_tokens(SequenceId id) const { return sequences_[Index(id)].at; }
   // What the cached state in `slot`, which lies after `tokens` of the sequence, is kept for.
   StatePlace PlaceOf(SequenceId id, uint32_t tokens, BlockId slot) const;
-  uint32_t max_computing() const { return max_computing_; }
+  uint32_t max_computing() const { return blocks_.block_count(inputs_pool_); }
   const CheckpointCounters& counters() const { return counters_; }
 
   // Adds the references of sequences to references[slot]. For checks.
@@ -146,11 +148,10 @@ class Checkpoints {
   const std::span<uint64_t> evictions_;
   const uint32_t group_;
   const uint32_t distance_;
-  const uint32_t max_computing_;
+  const uint32_t inputs_pool_;
   std::vector<Sequence> sequences_;  // [max_sequences]
-  std::vector<uint32_t> free_inputs_;
-  std::vector<Cached> cached_;  // [slot], while the tree has it.
-  uint64_t started_ = 1;        // Grows with each turn of a chat.
+  std::vector<Cached> cached_;       // [slot], while the tree has it.
+  uint64_t started_ = 1;             // Grows with each turn of a chat.
   CheckpointCounters counters_;
 };
 

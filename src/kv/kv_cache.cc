@@ -9,6 +9,8 @@
 namespace kvasir {
 namespace {
 
+constexpr StateCounts kRunningStates = {.slots = 1, .computing = 1};  // The least for a sequence.
+
 Status ValidateOptions(const KvCache::Options& options) {
   KV_RETURN_IF_ERROR(options.layout.Validate());
   if (options.max_sequences == 0 || options.max_sequences > 65536) {
@@ -40,6 +42,21 @@ std::vector<uint32_t> StoredBlockCounts(const KvCache::Options& options) {
   return counts;
 }
 
+KvBudget BudgetOf(const KvCache::Options& options) {
+  const KvLayout& layout = options.layout;
+  std::vector<KvBudget::Pool> pools;
+  for (uint32_t group = 0; group < layout.group_count(); ++group) {
+    pools.push_back({options.block_counts[group], layout.block_bytes(group)});
+  }
+  if (layout.has_states()) {
+    const uint32_t computing = options.states.computing;
+    pools.push_back({StoredBlockCounts(options).back(), layout.state_slot_bytes()});
+    pools.push_back({computing == 0 ? options.max_sequences : computing,
+                     options.shared_bytes == 0 ? 0 : layout.state.inputs_bytes});
+  }
+  return {pools, options.shared_bytes};
+}
+
 // What a prompt may reuse: its last token must be computed.
 size_t AllButLast(std::span<const TokenId> tokens) {
   return tokens.empty() ? 0 : tokens.size() - 1;
@@ -68,11 +85,10 @@ KvCache::KvCache(const Options& options)
     : layout_(options.layout),
       strategy_(options.strategy),
       evict_(options.evict),
-      evicts_windows_(*std::min_element(options.block_counts.begin(), options.block_counts.end()) <
-                      options.block_counts[0]),
       max_sequence_tokens_(options.max_sequence_tokens),
-      blocks_(
-          {layout_.block_tokens, StoredBlockCounts(options), options.max_sequences, options.evict}),
+      blocks_({layout_.block_tokens, StoredBlockCounts(options), options.max_sequences,
+               options.evict, /*ranks_ends=*/options.shared_bytes != 0},
+              BudgetOf(options)),
       tree_(blocks_.tree()),
       pins_(layout_, blocks_, max_sequence_tokens_),
       listing_(layout_, blocks_, pins_),
@@ -85,12 +101,9 @@ KvCache::KvCache(const Options& options)
     sequence.tail_tokens.reserve(layout_.block_tokens);
   }
   if (!layout_.has_states()) return;
-  const uint32_t computing = options.states.computing;
   checkpoints_ = std::make_unique<Checkpoints>(
       layout_, blocks_, counters_.evictions,
-      Checkpoints::Options{options.max_sequences,
-                           computing == 0 ? options.max_sequences : computing,
-                           max_sequence_tokens_});
+      Checkpoints::Options{options.max_sequences, max_sequence_tokens_});
 }
 
 KvCache::Sequence& KvCache::At(SequenceId id) {
@@ -203,6 +216,8 @@ void KvCache::Start(Sequence& sequence, const KvPrompt& prompt, uint32_t token_c
   sequence.images = prompt.images;
   sequence.min_tokens = sequence.max_tokens = 0;
   sequence.computes = true;
+  sequence.expected = prompt.counted && prompt.places.continued;
+  sequence.began = false;
   const std::span<const TokenId> tail =
       prompt.tokens.first(token_count).subspan(size_t{full_blocks} * layout_.block_tokens);
   sequence.tail_tokens.assign(tail.begin(), tail.end());
@@ -218,7 +233,7 @@ void KvCache::Start(Sequence& sequence, const KvPrompt& prompt, uint32_t token_c
       sequence.tables[group].Append(block);
     }
   }
-  if (!evicts_windows_) return;
+  if (group_count() == 1) return;
   sequence.ends = {.places = prompt.places,
                    .fork = DivergedAt(prompt).value_or(KvDivergence{}).at,
                    .prompt = static_cast<uint32_t>(prompt.tokens.size())};
@@ -229,7 +244,7 @@ void KvCache::Start(Sequence& sequence, const KvPrompt& prompt, uint32_t token_c
 void KvCache::NoteFork(SequenceId id, uint32_t tokens) {
   if (checkpoints_) checkpoints_->NoteFork(id, tokens);
   Sequence& sequence = At(id);
-  if (!evicts_windows_ || tokens <= sequence.ends.fork) return;
+  if (group_count() == 1 || tokens <= sequence.ends.fork) return;
   sequence.ends.fork = tokens;
   RenewWindows(sequence, sequence.tail);
 }
@@ -238,7 +253,10 @@ void KvCache::NoteFork(SequenceId id, uint32_t tokens) {
 void KvCache::KeepWindows(const Sequence& sequence, NodeId node) {
   const uint32_t index = tree_.depth(node) / layout_.block_tokens;
   for (uint32_t group = 1; group < group_count(); ++group) {
-    const uint32_t worth = sequence.ends.WorthOf(layout_, group, index);
+    if (tree_.block(node, group) == kNoBlock) continue;
+    uint32_t worth = sequence.ends.WorthOf(layout_, group, index);
+    if (budget().shared() && sequence.ends.Protects(layout_, group, index))
+      worth |= kProtectedWorth;
     if (worth > 0) blocks_.RaiseWorth(node, group, worth);
   }
 }
@@ -246,9 +264,27 @@ void KvCache::KeepWindows(const Sequence& sequence, NodeId node) {
 // The sequence ends in the node `last`. The windows at its other ends are renewed too: the
 // eviction of others has raised the ranks while it ran.
 void KvCache::KeepLastWindows(Sequence& sequence, NodeId last) {
-  if (!evicts_windows_) return;
+  if (group_count() == 1) return;
   sequence.ends.answer = std::min(sequence.computed, tree_.end(last));
+  if (sequence.began && sequence.ends.places.continued) EndEarlierProtections(sequence, last);
   RenewWindows(sequence, last);
+}
+
+// The windows of a chat's earlier turns become spare, except where several hits have ended and the
+// tree branches: other chats begin there.
+void KvCache::EndEarlierProtections(const Sequence& sequence, NodeId last) {
+  uint32_t shared_end = UINT32_MAX;
+  for (NodeId node = last; node != sequence.root; node = tree_.parent(node)) {
+    const NodeId parent = tree_.parent(node);
+    if (tree_.hit_ends(parent) > 1 && tree_.older_sibling(tree_.newest_child(parent)) != kNoNode) {
+      shared_end = tree_.depth(node);
+    }
+    for (uint32_t group = 1; group < group_count(); ++group) {
+      if (tree_.depth(node) / layout_.block_tokens >= layout_.FirstNeeded(group, shared_end))
+        continue;
+      blocks_.EndProtection(node, group);
+    }
+  }
 }
 
 void KvCache::RenewWindows(const Sequence& sequence, NodeId last) {
@@ -274,6 +310,9 @@ std::optional<SequenceId> KvCache::Fork(SequenceId id, std::vector<KvCopy>* copi
   sequence.names = source.names;
   sequence.images = source.images;
   sequence.ends = source.ends;
+  sequence.expected = source.expected;
+  sequence.began = true;
+  sequence.patience = source.patience;
   sequence.tail_tokens.assign(source.tail_tokens.begin(), source.tail_tokens.end());
   for (uint32_t group = 0; group < group_count(); ++group) {
     const BlockTable& from = source.tables[group];
@@ -302,6 +341,10 @@ void KvCache::Close(SequenceId id) {
   const bool partial = !sequence.tail_tokens.empty() && !layout_.staged();
   KeepLastWindows(sequence, partial ? NamePartialBlock(sequence) : sequence.tail);
   if (checkpoints_) checkpoints_->Close(id, sequence.tail);
+  if (sequence.began) {
+    for (const BlockId block : sequence.tables[0].ids())
+      blocks_.pace().EndTurn(block, sequence.patience);
+  }
   // Release window groups first: a node that is unreferenced in group 0 must be unreferenced
   // everywhere. Release the last block first: of equal ranks it is then evicted first, and is the
   // smallest loss.
@@ -328,6 +371,16 @@ void KvCache::DropRoot(const BlockHash& root) {
     KV_CHECK(tree_.unreferenced(node, 0));
     blocks_.Forget(node);
   }
+}
+
+void KvCache::SetLimit(uint64_t bytes) {
+  blocks_.budget().set_limit_bytes(bytes);
+  blocks_.EvictUntilFree(0, 0, counters_.evictions);
+}
+
+uint64_t KvCache::unneeded_blocks() const {
+  if (!budget().shared()) return free_blocks(0);
+  return (free_blocks(0) * layout_.block_bytes(0) + blocks_.spare_bytes()) / layout_.block_bytes();
 }
 
 // Reserving.
@@ -357,34 +410,46 @@ uint32_t KvCache::TableSize(const Sequence& sequence, uint32_t token_count, uint
   return std::max(BlocksFor(sequence.computed + token_count), static_cast<uint32_t>(in_advance));
 }
 
-// What the sequence needs from one group for `token_count` more tokens. False if the group cannot
-// give it.
-bool KvCache::PlanDemand(const Sequence& sequence, uint32_t token_count, uint32_t group,
-                         Demand* demand) const {
-  const BlockTable& table = sequence.tables[group];
-  const uint32_t blocks = TableSize(sequence, token_count, group);
-  demand->fresh = blocks > table.size() ? blocks - table.size() : 0;
-  demand->take = TakesLeafOver(sequence);
-  demand->copy = !demand->take && NeedsCopy(sequence, group);
-  const uint32_t available = blocks_.available_count(group);
-  if (demand->fresh + (demand->copy ? 1 : 0) <= available) return true;
-  if (!demand->copy || demand->fresh > available) return false;
-  // One block is missing, for the copy. If only the tree shares the partial block, the tree gives it
-  // up, so that a sequence that fits alone never waits for itself. Everything unreferenced is evicted
-  // before that, hence the node has no children by then.
-  const BlockId tail = table.id(FullBlocks(sequence));
-  if (!blocks_.is_cached(group, tail) || blocks_.references(group, tail) != 1) return false;
-  demand->copy = false;
-  demand->take = true;
+// What the sequence needs from each group for `token_count` more tokens. False if it cannot be had.
+bool KvCache::PlanDemands(SequenceId id, uint32_t token_count, std::span<Demand> demands) const {
+  const Sequence& sequence = At(id);
+  uint64_t claimed = 0;
+  if (checkpoints_ && !checkpoints_->Claim(id, sequence.computed + token_count, &claimed))
+    return false;
+  for (uint32_t group = 0; group < group_count(); ++group) {
+    const uint32_t size = sequence.tables[group].size();
+    demands[group] = {.fresh = std::max(TableSize(sequence, token_count, group), size) - size,
+                      .take = TakesLeafOver(sequence)};
+    if (demands[group].fresh > blocks_.available_count(group, claimed)) return false;
+    claimed += demands[group].fresh * budget().block_bytes(group);
+  }
+  for (uint32_t group = 0; group < group_count(); ++group) {
+    Demand& demand = demands[group];
+    if (demand.take || !NeedsCopy(sequence, group)) continue;
+    const uint64_t bytes = budget().block_bytes(group);
+    demand.copy = demand.fresh < blocks_.available_count(group, claimed - demand.fresh * bytes);
+    if (demand.copy) {
+      claimed += bytes;
+      continue;
+    }
+    // One block is missing, for the copy. If only the tree shares the partial block, the tree gives it
+    // up, so that a sequence that fits alone never waits for itself.
+    const BlockId tail = sequence.tables[group].id(FullBlocks(sequence));
+    if (!blocks_.is_cached(group, tail) || blocks_.references(group, tail) != 1) return false;
+    demand.take = true;
+  }
   return true;
 }
 
 bool KvCache::FitsAlone(const Sequence& sequence, uint32_t token_count) const {
+  uint64_t bytes = StateBytes(layout_, kRunningStates);
   for (uint32_t group = 0; group < group_count(); ++group) {
-    const uint32_t size = TableSize(sequence, token_count, group);
-    if (size - sequence.tables[group].first_held() > block_count(group)) return false;
+    const uint32_t held =
+        TableSize(sequence, token_count, group) - sequence.tables[group].first_held();
+    if (held > block_count(group)) return false;
+    bytes += held * budget().block_bytes(group);
   }
-  return true;
+  return !budget().shared() || bytes <= budget().total_bytes();
 }
 
 bool KvCache::Reserve(SequenceId id, uint32_t token_count, std::vector<KvCopy>* copies) {
@@ -395,13 +460,7 @@ bool KvCache::Reserve(SequenceId id, uint32_t token_count, std::vector<KvCopy>* 
   if (token_count == 0) return true;
   const uint32_t end = sequence.computed + token_count;
   std::array<Demand, kMaxKvGroups> demands{};
-  const auto plan = [&] {
-    for (uint32_t group = 0; group < group_count(); ++group) {
-      if (!PlanDemand(sequence, token_count, group, &demands[group])) return false;
-    }
-    return !checkpoints_ || checkpoints_->CanReserve(id, end);
-  };
-  while (!plan()) {
+  while (!PlanDemands(id, token_count, demands)) {
     if (open_sequences() > 1 || !FitsAlone(sequence, token_count) || !pins_.DropFirst()) {
       ++counters_.failed_reserves;
       return false;
@@ -409,6 +468,7 @@ bool KvCache::Reserve(SequenceId id, uint32_t token_count, std::vector<KvCopy>* 
     ++counters_.dropped_pins;
   }
   const uint32_t tail = FullBlocks(sequence);
+  blocks_.set_spare_first(!sequence.expected);
   for (uint32_t group = 0; group < group_count(); ++group) {
     const Demand& demand = demands[group];
     BlockTable& table = sequence.tables[group];
@@ -417,6 +477,7 @@ bool KvCache::Reserve(SequenceId id, uint32_t token_count, std::vector<KvCopy>* 
     blocks_.EvictUntilFree(group, demand.fresh + (copy ? 1 : 0), counters_.evictions);
     if (demand.take) {
       const NodeId node = tree_.owner(group, table.id(tail));
+      if (node != kNoNode && group == 0) blocks_.EvictDescendants(node, counters_.evictions);
       if (node != kNoNode) blocks_.Forget(node, group);
       if (node != kNoNode) ++(group == 0 ? counters_.taken_leaves : counters_.evictions[group]);
     } else if (copy) {
@@ -426,6 +487,7 @@ bool KvCache::Reserve(SequenceId id, uint32_t token_count, std::vector<KvCopy>* 
     KV_CHECK(!NeedsCopy(sequence, group));
   }
   if (checkpoints_) checkpoints_->Reserve(id, end);
+  blocks_.set_spare_first(false);
   sequence.reserved = token_count;
   return true;
 }
@@ -450,7 +512,7 @@ uint64_t KvCache::BlocksKept(const Sequence& sequence, uint32_t group, uint32_t 
   if (window == 0) return BlocksTaken(sequence, group, tokens);
   // If it is preempted for window blocks, it loses its window, and with it the use of all its other
   // blocks. So a long sequence starts only if there is room for its whole answer.
-  if (tokens > window && block_count(group) < block_count(0)) {
+  if (tokens > window && (budget().shared() || block_count(group) < block_count(0))) {
     tokens = std::max(tokens, sequence.max_tokens);
   }
   const BlockTable& table = sequence.tables[group];
@@ -462,6 +524,7 @@ uint64_t KvCache::BlocksKept(const Sequence& sequence, uint32_t group, uint32_t 
 }
 
 bool KvCache::FitsTogether(std::span<const KvDemand> demands, uint32_t step_tokens) const {
+  uint64_t bytes = blocks_.referenced_bytes();
   for (uint32_t group = 0; group < group_count(); ++group) {
     uint64_t kept = 0;
     uint64_t passing = 0;
@@ -475,20 +538,27 @@ bool KvCache::FitsTogether(std::span<const KvDemand> demands, uint32_t step_toke
     // All sequences share the rows of a step, and after it the windows have moved on.
     const uint64_t wanted = kept + std::min<uint64_t>(passing, BlocksFor(step_tokens));
     if (wanted > blocks_.available_count(group)) return false;
+    bytes += wanted * budget().block_bytes(group);
   }
+  if (checkpoints_ && budget().shared()) {
+    for (const KvDemand& demand : demands) bytes += checkpoints_->MissingBytes(demand.id);
+  }
+  if (bytes > budget().limit_bytes()) return false;
   return !checkpoints_ || demands.empty() || checkpoints_->MayJoin(demands.back().id);
 }
 
 bool KvCache::HasRoomFor(const KvPrompt& prompt) const {
   const auto tokens = static_cast<uint32_t>(prompt.tokens.size());
   const uint32_t cached = MatchKvTokens(prompt) / layout_.block_tokens;
+  uint64_t claimed = StateBytes(layout_, kRunningStates);
   for (uint32_t group = 0; group < group_count(); ++group) {
     const uint32_t first = layout_.FirstNeeded(group, tokens);
     uint32_t needed = BlocksFor(tokens) - first;
     for (uint32_t i = first; i < cached; ++i) {
       needed -= tree_.block(path_[i], group) != kNoBlock && !tree_.unreferenced(path_[i], group);
     }
-    if (needed > blocks_.available_count(group)) return false;
+    if (needed > blocks_.available_count(group, claimed)) return false;
+    claimed += needed * budget().block_bytes(group);
   }
   return true;
 }
@@ -500,6 +570,11 @@ uint32_t KvCache::max_tokens_alone() const {
       tokens = layout_.SequenceTokens(block_count(group));
     }
   }
+  const uint64_t total = budget().total_bytes();
+  const uint64_t bytes = total - std::min(total, StateBytes(layout_, kRunningStates));
+  if (budget().shared() && KvSequenceBytes(layout_, tokens, layout_.block_tokens) > bytes) {
+    tokens = KvSequenceTokens(layout_, bytes, layout_.block_tokens);
+  }
   return static_cast<uint32_t>(tokens);
 }
 
@@ -509,6 +584,7 @@ void KvCache::Commit(SequenceId id, std::span<const TokenId> tokens) {
   Sequence& sequence = At(id);
   KV_CHECK_LE(tokens.size(), sequence.reserved);
   sequence.reserved = 0;
+  if (!tokens.empty() && !sequence.began) BeginTurn(sequence);
   counters_.committed_tokens += tokens.size();
   const bool staged = layout_.staged();
   for (const TokenId token : tokens) {
@@ -527,6 +603,17 @@ void KvCache::Commit(SequenceId id, std::span<const TokenId> tokens) {
     checkpoints_->Commit(id, sequence.computed, sequence.tail);
   }
   DropOutsideWindows(sequence);
+}
+
+// Admission may open a sequence many times, so its hit counts only once it computes.
+void KvCache::BeginTurn(Sequence& sequence) {
+  sequence.began = true;
+  const bool hit = sequence.tail != sequence.root;
+  if (hit) tree_.NoteHitEnd(sequence.tail);
+  // Where several hits end, the time between them is not that of one chat.
+  const bool continues = hit && tree_.hit_ends(sequence.tail) <= 2;
+  sequence.patience =
+      blocks_.pace().BeginTurn(continues ? tree_.block(sequence.tail, 0) : kNoBlock);
 }
 
 // Keeps the windows before the end of the last named block, which is where other prompts can join.
@@ -642,9 +729,11 @@ bool KvCache::AppendStored(SequenceId id, std::span<const TokenId> tokens, uint3
     return node.has_value() ? tree_.block(*node, group) : kNoBlock;
   };
   const auto wanted = [&](uint32_t group) { return (groups >> group & 1) != 0; };
+  uint64_t claimed = 0;
   for (uint32_t group = 0; group < group_count(); ++group) {
-    if (wanted(group) && cached(group) == kNoBlock && blocks_.available_count(group) == 0)
-      return false;
+    if (cached(group) == kNoBlock ? !wanted(group) : !tree_.unreferenced(*node, group)) continue;
+    if (blocks_.available_count(group, claimed) == 0) return false;
+    claimed += budget().block_bytes(group);
   }
   // What is cached already is referenced before anything is evicted.
   std::array<BlockId, kMaxKvGroups> blocks{};
@@ -671,6 +760,7 @@ bool KvCache::AppendStored(SequenceId id, std::span<const TokenId> tokens, uint3
     table.AppendAbsent();
   }
   sequence.tail = *node;
+  KeepWindows(sequence, *node);
   sequence.computed += layout_.block_tokens;
   sequence.quantized = sequence.computed;
   DropOutsideWindows(sequence);
@@ -726,18 +816,19 @@ double KvCache::EmptySlots(const Sequence& sequence, uint32_t group) const {
 
 KvUsage KvCache::usage() const {
   KvUsage usage;
+  usage.total = budget().total_bytes();
+  usage.reserved = usage.used = budget().used_bytes();
+  usage.resident = budget().resident_bytes();
+  usage.limit = budget().limit_bytes();
   for (uint32_t group = 0; group < blocks_.group_count(); ++group) {
     const bool of_kv = group < group_count();
-    const uint64_t block_bytes = of_kv ? layout_.block_bytes(group) : layout_.state_slot_bytes();
+    const uint64_t block_bytes = budget().block_bytes(group);
     double empty = static_cast<double>(tree_.empty_slots(group));
     for (const Sequence& sequence : sequences_) {
       if (sequence.open && of_kv) empty += EmptySlots(sequence, group);
     }
-    const uint64_t reserved = (block_count(group) - free_blocks(group)) * block_bytes;
     const double empty_bytes = empty * static_cast<double>(block_bytes) / layout_.block_tokens;
-    usage.total += block_count(group) * block_bytes;
-    usage.reserved += reserved;
-    usage.used += reserved - static_cast<uint64_t>(std::llround(empty_bytes));
+    usage.used -= static_cast<uint64_t>(std::llround(empty_bytes));
     usage.evictable += evictable_blocks(group) * block_bytes;
     usage.pinned += pins_.pinned_blocks(group) * block_bytes;
   }

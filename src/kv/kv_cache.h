@@ -95,6 +95,8 @@ struct KvUsage {
   uint64_t used = 0;       // Part of `reserved`: slots that hold the KV of a token.
   uint64_t evictable = 0;  // Part of `reserved`: cached, and used by no sequence or pin.
   uint64_t pinned = 0;     // Part of `reserved`: kept by pins.
+  uint64_t resident = 0;   // Taken from the system: `reserved`, and free blocks that were written.
+  uint64_t limit = 0;      // As KvCache::SetLimit.
   uint64_t wasted() const { return reserved - used; }  // Reserved slots without a token.
 };
 
@@ -114,6 +116,9 @@ class KvCache {
     uint32_t max_sequences = 0;          // Ids of sequences are below this.
     uint32_t max_sequence_tokens = 0;
     StateCounts states;  // If the layout has states. A count of 0 means max_sequences.
+    // If not 0, all groups, the states and their newest inputs share so many bytes. The counts above
+    // are then only the most that each can get.
+    uint64_t shared_bytes = 0;
   };
 
   // kInvalidArgument if the layout is wrong or a limit is 0 or too large.
@@ -188,6 +193,17 @@ class KvCache {
   // Evicts everything that no sequence or pin uses; returns how many blocks of group 0.
   uint32_t EvictAll() { return blocks_.EvictAll(); }
 
+  // Evicts down to `bytes`, and caches no more until the limit is raised. Sequences and pins keep their
+  // blocks, and may still use the whole budget.
+  void SetLimit(uint64_t bytes);
+  // The next memory that the runner must give back: that of cleared blocks, and what other groups have
+  // taken over. Call it until nullopt, before a step and after its copies.
+  std::optional<KvShrink> Shrink() { return blocks_.budget().Shrink(); }
+  const KvBudget& budget() const { return blocks_.budget(); }
+  // How many more blocks each group can get without the eviction of a prefix.
+  uint64_t unneeded_blocks() const;
+
+  const WindowEnds& window_ends(SequenceId id) const { return At(id).ends; }
   uint32_t computed(SequenceId id) const { return At(id).computed; }
   // The first blocks of a sequence at whose end other sequences can no longer get a checkpoint; without
   // states, its full blocks.
@@ -230,16 +246,16 @@ class KvCache {
   const KvLayout& layout() const { return layout_; }
   KvStrategy strategy() const { return strategy_; }
   KvEvict evict() const { return evict_; }
-  // Whether a group has fewer blocks than group 0. Only then do windows need PromptPlaces.
-  bool evicts_windows() const { return evicts_windows_; }
   uint32_t max_sequence_tokens() const { return max_sequence_tokens_; }
   // How many sequences can compute at once.
   uint32_t max_computing() const;
   uint32_t open_sequences() const;
-  // These three also take the group of states, whose blocks are slots.
+  // These four also take the group of states, whose blocks are slots. In a shared budget,
+  // the same bytes count as free in every group.
   uint32_t block_count(uint32_t group) const { return blocks_.block_count(group); }
   uint32_t free_blocks(uint32_t group) const { return blocks_.free_count(group); }
   uint32_t evictable_blocks(uint32_t group) const { return blocks_.evictable_count(group); }
+  uint32_t available_blocks(uint32_t group) const { return blocks_.available_count(group); }
   KvUsage usage() const;  // O(open sequences).
   const KvCounters& counters() const { return counters_; }
 
@@ -250,7 +266,10 @@ class KvCache {
   // The blocks before `tail_tokens` are exactly those of the nodes from `root` to `tail`.
   struct Sequence {
     bool open = false;
-    bool computes = true;  // False: made by Hold; may lack blocks that the next token would need.
+    bool computes = true;   // False: made by Hold; may lack blocks that the next token would need.
+    bool expected = true;   // A chat waits for it: it is neither read ahead nor a text to embed.
+    bool began = false;     // It has computed a token.
+    uint32_t patience = 0;  // From ChatPace, once it began.
     NodeId root = kNoNode;
     NodeId tail = kNoNode;    // Node of the last named block; `root` if there is none.
     uint32_t computed = 0;    // Tokens with KV.
@@ -281,8 +300,10 @@ class KvCache {
   uint32_t group_count() const { return layout_.group_count(); }
   uint32_t FindHit(const KvPrompt& prompt, size_t limit) const;
   void Start(Sequence& sequence, const KvPrompt& prompt, uint32_t token_count);
+  void BeginTurn(Sequence& sequence);
   void KeepWindows(const Sequence& sequence, NodeId node);
   void KeepLastWindows(Sequence& sequence, NodeId last);
+  void EndEarlierProtections(const Sequence& sequence, NodeId last);
   void RenewWindows(const Sequence& sequence, NodeId last);
   void DropOutsideWindows(Sequence& sequence);
   BlockHash NextName(const Sequence& sequence, std::span<const TokenId> tokens) const;
@@ -296,8 +317,7 @@ class KvCache {
   bool NeedsCopy(const Sequence& sequence, uint32_t group) const;
   bool TakesLeafOver(const Sequence& sequence) const;
   uint32_t TableSize(const Sequence& sequence, uint32_t token_count, uint32_t group) const;
-  bool PlanDemand(const Sequence& sequence, uint32_t token_count, uint32_t group,
-                  Demand* demand) const;
+  bool PlanDemands(SequenceId id, uint32_t token_count, std::span<Demand> demands) const;
   bool FitsAlone(const Sequence& sequence, uint32_t token_count) const;
   void CopyTail(Sequence& sequence, uint32_t group, std::vector<KvCopy>* copies);
   uint64_t BlocksTaken(const Sequence& sequence, uint32_t group, uint32_t tokens) const;
@@ -309,7 +329,6 @@ class KvCache {
   const KvLayout layout_;
   const KvStrategy strategy_;
   const KvEvict evict_;
-  const bool evicts_windows_;
   const uint32_t max_sequence_tokens_;
   CachedBlocks blocks_;
   PrefixTree& tree_;  // That of blocks_.

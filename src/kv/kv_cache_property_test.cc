@@ -26,8 +26,8 @@ struct ModelSequence {
 class Walk {
  public:
   // `roomy`: nothing is ever evicted, so what is reused is known exactly.
-  Walk(KvStrategy strategy, uint64_t seed, bool roomy, bool staged = false)
-      : rng_(seed), roomy_(roomy), options_(Options(strategy, staged)), memory_(options_) {
+  Walk(KvStrategy strategy, uint64_t seed, bool roomy, bool staged = false, bool shared = false)
+      : rng_(seed), roomy_(roomy), options_(Options(strategy, staged, shared)), memory_(options_) {
     auto cache = KvCache::Create(options_);
     KV_CHECK(cache.ok());
     cache_ = std::move(cache).value();
@@ -78,7 +78,7 @@ class Walk {
   uint64_t pins() const { return pins_; }
 
  private:
-  KvCache::Options Options(KvStrategy strategy, bool staged) {
+  KvCache::Options Options(KvStrategy strategy, bool staged, bool shared) {
     KvCache::Options options;
     options.strategy = strategy;
     options.evict = kAllKvEvicts[Below(3)];
@@ -99,6 +99,10 @@ class Walk {
     }
     options.max_sequences = 1 + Below(5);
     options.max_sequence_tokens = 20 + Below(181);
+    if (shared) {
+      options.shared_bytes = blocks * options.layout.block_bytes() + Below(9999);
+      options.block_counts = SharedCountsIn(options.layout, options.shared_bytes, 1).blocks;
+    }
     return options;
   }
 
@@ -199,7 +203,7 @@ class Walk {
   std::vector<uint32_t> FreeAndEvictable() const {
     std::vector<uint32_t> blocks;
     for (uint32_t g = 0; g < groups(); ++g) {
-      blocks.push_back(cache_->free_blocks(g) + cache_->evictable_blocks(g));
+      blocks.push_back(cache_->available_blocks(g));
     }
     return blocks;
   }
@@ -259,11 +263,16 @@ class Walk {
     // A sequence that fits alone never fails: what it shares, it shares with the tree only, and pins end
     // for it.
     bool too_long = false;
+    uint64_t bytes = 0;
     for (uint32_t g = 0; g < groups(); ++g) {
       // It keeps the window before its last full block.
       const uint32_t first = options_.layout.FirstNeeded(g, Whole(computed));
       too_long |= options_.layout.BlocksFor(computed + count) - first > options_.block_counts[g];
+      const uint32_t held = std::max<uint32_t>(options_.layout.BlocksFor(computed + count),
+                                               cache_->view(id).blocks[g].size());
+      bytes += (held - first) * options_.layout.block_bytes(g);
     }
+    too_long |= options_.shared_bytes != 0 && bytes > options_.shared_bytes;
     ASSERT_TRUE(open_.size() > 1 || too_long);
     if (open_.size() == 1 && count <= block_tokens()) {
       ASSERT_GT(computed + count, cache_->max_tokens_alone());
@@ -343,6 +352,8 @@ class Walk {
   void CarryOutCopies() {
     memory_.Copy(copies_);
     copies_.clear();
+    while (cache_->Shrink().has_value()) {
+    }
   }
 
   void CheckAll() {
@@ -374,11 +385,12 @@ class Walk {
 class KvCacheProperty : public ::testing::TestWithParam<KvStrategy> {};
 
 // Walks of all seeds; the sum of their counters.
-KvCounters RunWalks(KvStrategy strategy, int seeds, int steps, bool staged, uint64_t* pins) {
+KvCounters RunWalks(KvStrategy strategy, int seeds, int steps, bool staged, uint64_t* pins,
+                    bool shared = false) {
   KvCounters sum;
   for (const uint64_t seed : TestSeeds(seeds)) {
     SCOPED_TRACE(fmt::format("KVASIR_TEST_SEED={}", seed));
-    Walk walk(strategy, seed, /*roomy=*/false, staged);
+    Walk walk(strategy, seed, /*roomy=*/false, staged, shared);
     for (int step = 0; step < steps; ++step) {
       walk.Step();
       if (::testing::Test::HasFatalFailure()) {
@@ -431,6 +443,16 @@ TEST_P(KvCacheProperty, StagedKeysAreThoseOfTheOwnPrefix) {
   if (HasFailure() || std::getenv("KVASIR_TEST_SEED") != nullptr) return;
   if (FindsBlocksOfOthers(GetParam())) {
     EXPECT_GT(sum.hits, 200u);
+  }
+}
+
+TEST(KvBudget, EverySequenceReadsItsOwnPrefixAndOneThatFitsAloneNeverWaits) {
+  for (const bool staged : {false, true}) {
+    uint64_t pins = 0;
+    const KvCounters sum = RunWalks(KvStrategy::kPaged, 15, 2000, staged, &pins, /*shared=*/true);
+    if (HasFailure() || std::getenv("KVASIR_TEST_SEED") != nullptr) continue;
+    for (const uint64_t count : {sum.hits, sum.failed_reserves, sum.evictions[1], pins})
+      EXPECT_GT(count, 30u);
   }
 }
 

@@ -25,6 +25,20 @@ struct KvCopy {
   uint32_t to = 0;
 };
 
+// Gives the memory at the end of a pool back to the system. Block i lies in place i until it is moved.
+// Blocks keep their numbers, so a runner may ignore this if it has memory for all of them.
+struct KvShrink {
+  // The two blocks exchange their places. Only the bytes of `used` are kept.
+  struct Move {
+    BlockId used{};
+    BlockId free{};
+  };
+  uint32_t pool = 0;  // A group, or KvLayout::inputs_pool(). The blocks of states are whole slots.
+  std::span<const Move> moves;
+  uint32_t begin = 0;  // After the moves, the places [begin, end) are unused.
+  uint32_t end = 0;
+};
+
 // Where the state of a sequence's recurrent layers lies, for a step over the positions [start, end).
 //
 // The step begins with the state in `from`, applies the inputs of the positions [at, start) again,

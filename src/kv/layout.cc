@@ -123,6 +123,12 @@ uint64_t KvLayout::BlocksIn(uint64_t bytes, uint32_t max_sequences) const {
   return std::min(bytes > newest ? (bytes - newest) / block_bytes() : 0, kMaxKvBlocks);
 }
 
+uint32_t KvLayout::max_window() const {
+  uint32_t window = 0;
+  for (const KvGroup& group : groups) window = std::max(window, group.window);
+  return window;
+}
+
 uint32_t KvLayout::state_pieces() const {
   return static_cast<uint32_t>((state.bytes + block_bytes(0) - 1) / block_bytes(0));
 }
@@ -132,6 +138,7 @@ size_t KvLayout::state_slot_bytes() const {
 }
 
 uint32_t KvLayout::checkpoint_distance() const {
+  if (!has_states()) return 0;
   return static_cast<uint32_t>((state.bytes + block_bytes() - 1) / block_bytes()) * block_tokens;
 }
 

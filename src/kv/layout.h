@@ -119,11 +119,15 @@ struct KvLayout {
 
   uint32_t group_count() const { return static_cast<uint32_t>(groups.size()); }
 
+  uint32_t max_window() const;  // 0 if no group has a window.
+
   bool has_states() const { return state.bytes != 0; }
   // States are one more group after those of KV. In the cache, a block of this group is a slot for
   // a whole state. For stores and for copies out of the KV memory, it is a piece of a state.
   uint32_t state_group() const { return group_count(); }
   uint32_t stored_group_count() const { return group_count() + (has_states() ? 1 : 0); }
+  // The newest inputs of sequences are allocated like the blocks of one more group.
+  uint32_t inputs_pool() const { return state_group() + 1; }
   // A state has so many pieces of block_bytes(state_group()), none larger than a block of group 0.
   uint32_t state_pieces() const;
   BlockId StatePiece(BlockId slot, uint32_t piece) const {

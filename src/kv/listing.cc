@@ -95,6 +95,7 @@ void KvListing::EvictBranch(const BlockHash& root, const BlockHash& hash,
 KvCleared KvListing::Clear(std::span<const BlockHash> roots, KvCursor from,
                            uint32_t max_looked_at) {
   KvCleared cleared;
+  blocks_.budget().ReleaseFreeBlocks();
   const uint32_t places = tree_.place_count();
   uint32_t place = static_cast<uint32_t>(std::min<uint64_t>(from.at, places));
   for (uint32_t looked_at = 0; place < places && looked_at < max_looked_at; ++place, ++looked_at) {

@@ -101,16 +101,25 @@ KvPin KvPins::PinPath(uint32_t cached_tokens, KvPinTerms terms) {
     return result;
   }
   ByGroup held = pinned_by_owner_[terms.owner];
+  const KvBudget& budget = blocks_.budget();
+  uint64_t own_bytes = 0, held_bytes = 0;
   ForEachBlock(pin, [&](uint32_t group, BlockId id) {
     if (pin_count(group, id) == 0) ++held[group];
+    own_bytes += budget.block_bytes(group);
   });
   for (uint32_t group = 0; group < layout_.stored_group_count(); ++group) {
+    held_bytes += held[group] * budget.block_bytes(group);
     if (held[group] <= limit(group)) continue;
     result.outcome = KvPinOutcome::kOverLimit;
     result.limit = limit(group);
     result.of_states = group == layout_.state_group();
     result.of_window = !result.of_states && layout_.groups[group].window != 0;
     result.blocks = result.of_states ? 1 : result.blocks - layout_.FirstNeeded(group, pin.tokens);
+    return result;
+  }
+  if (held_bytes > budget.total_bytes() / 2 / terms.owner_count) {
+    result.outcome = KvPinOutcome::kOverLimit;
+    result.blocks = static_cast<uint32_t>((own_bytes - 1) / budget.block_bytes(0) + 1);
     return result;
   }
   if (known.has_value()) End(*known);

@@ -5,7 +5,7 @@
 // checkpoint, whose state the pin keeps too. Every call sees only what is cached under one root, which
 // stands for a tenant.
 //
-// Invariant: all pins together hold at most half of the blocks of each group.
+// Invariant: all pins together hold at most half of the blocks of each group, and of the budget.
 // Thread:    engine thread. Only the first pin of an owner allocates.
 #ifndef KVASIR_KV_PINS_H_
 #define KVASIR_KV_PINS_H_
@@ -42,7 +42,8 @@ struct KvPin {
   KvPinOutcome outcome = KvPinOutcome::kNotCached;
   BlockHash hash;       // The hash of the last kept block is the pin's name.
   uint32_t tokens = 0;  // The longest hit within what was asked for.
-  // The next two are of group 0, or for kOverLimit of the group that is over its limit.
+  // The next two are of group 0, or for kOverLimit of the group that is over its limit. If only
+  // all groups together are, their bytes are counted in blocks of group 0.
   uint32_t blocks = 0;     // That the pin holds.
   uint32_t limit = 0;      // That the owner's pins together may hold.
   bool of_window = false;  // That group has a window.

@@ -21,7 +21,8 @@ uint32_t CommonPrefix(std::span<const TokenId> a, std::span<const TokenId> b) {
 PrefixTree::PrefixTree(const Options& options)
     : block_tokens_(options.block_tokens),
       group_count_(static_cast<uint32_t>(options.block_counts.size())),
-      rule_(options.evict) {
+      rule_(options.evict),
+      ranks_ends_(options.ranks_ends && options.evict == KvEvict::kGdsf) {
   KV_CHECK_GT(block_tokens_, 0u);
   KV_CHECK_GT(group_count_, 0u);
   KV_CHECK_LE(group_count_, kMaxKvGroups);
@@ -295,6 +296,7 @@ void PrefixTree::MarkUnreferenced(NodeId id, uint32_t group, uint64_t stamp,
     return;
   }
   node.last_use = now_;
+  if (ranks_ends_) rank = rule_.Rank(std::max(node.hit_ends, 1u), /*depth=*/0, /*tokens=*/1);
   node.rank = rank.has_value() ? *rank : rule_.Rank(node.uses, node.depth, node.token_count);
   node.stamp = stamp;
   if (node.first_child == kNoNode) {

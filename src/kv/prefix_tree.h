@@ -45,6 +45,9 @@ class PrefixTree {
     std::vector<uint32_t> block_counts;  // By group; [0] bounds the number of nodes.
     uint32_t max_root_users = 1;         // AcquireRoot calls outstanding at once.
     KvEvict evict = KvEvict::kLru;
+    // Evicting a leaf may cost its whole branch, which lacks other windows or states. So gdsf counts
+    // the hits that ended in a block instead of its uses, and all blocks cost the same.
+    bool ranks_ends = false;
   };
   explicit PrefixTree(const Options& options);
 
@@ -90,6 +93,8 @@ class PrefixTree {
   void NoteEviction(NodeId node) { rule_.NoteEvicted(At(node).rank); }
   // One more sequence uses the node.
   void NoteUse(NodeId node);
+  // A sequence has begun to compute after this full block.
+  void NoteHitEnd(NodeId node) { At(node).hit_ends += At(node).hit_ends < UINT32_MAX; }
   // Uses are stamped with this time from now on.
   void AdvanceTo(TimeUs now) { now_ = now; }
   void SetDepthCost(double depth_cost) { rule_.SetDepthCost(depth_cost); }
@@ -125,6 +130,8 @@ class PrefixTree {
   uint32_t depth(NodeId node) const { return At(node).depth; }  // Tokens before it.
   uint32_t end(NodeId node) const { return depth(node) + At(node).token_count; }  // With its own.
   uint32_t uses(NodeId node) const { return At(node).uses; }  // Includes the sequence that made it.
+  uint32_t hit_ends(NodeId node) const { return At(node).hit_ends; }
+  TimeUs idle_us(NodeId node) const { return now_ - last_use(node); }
   TimeUs last_use(NodeId node) const { return At(node).last_use; }
   const BlockHash& hash(NodeId node) const { return At(node).hash; }
   BlockId block(NodeId node, uint32_t group) const { return At(node).blocks[group]; }
@@ -157,6 +164,7 @@ class PrefixTree {
     uint32_t root_users = 0;
     uint32_t depth = 0;
     uint32_t uses = 0;
+    uint32_t hit_ends = 0;
     TimeUs last_use = 0;
     uint64_t rank = 0;   // In group 0, set when the node becomes unreferenced.
     uint64_t stamp = 0;  // As passed to MarkUnreferenced.
@@ -179,6 +187,7 @@ class PrefixTree {
   uint32_t root_count_ = 0;
   TimeUs now_ = 0;
   EvictionRule rule_;
+  bool ranks_ends_;
   NodeId first_unused_ = kNoNode;  // Chain of returned records.
   size_t capacity_;                // Every block's node, and as many roots, and max_root_users.
   std::vector<Node> nodes_;      // Grows to capacity_, reserved at once: untouched memory is free.

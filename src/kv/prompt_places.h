@@ -27,6 +27,12 @@ struct PromptPlaces {
   // False if no prompt will continue this one, as with a text to embed.
   bool continued = true;
 
+  // Whether a fork after `tokens` lies in the user's last message. Elsewhere, it is mostly the chat's
+  // own last answer that differs.
+  bool InQuestion(uint32_t tokens) const {
+    return tokens > question_tokens && (turn_tokens == 0 || tokens < turn_tokens);
+  }
+
   // Keeps the kMaxMarks that lie deepest.
   void AddMark(uint32_t tokens) {
     if (std::find(marks.begin(), marks.end(), tokens) != marks.end()) return;

@@ -71,4 +71,18 @@ StateCounts StateCountsIn(const KvLayout& layout, uint64_t bytes, uint64_t least
   return {static_cast<uint32_t>(std::min(slots, kMaxKvBlocks / layout.state_pieces())), computing};
 }
 
+SharedCounts SharedCountsIn(const KvLayout& layout, uint64_t bytes, uint32_t max_sequences) {
+  const auto fit = [bytes](uint64_t each, uint64_t most) {
+    return static_cast<uint32_t>(std::min(bytes / each, most));
+  };
+  SharedCounts counts;
+  for (uint32_t group = 0; group < layout.group_count(); ++group) {
+    counts.blocks.push_back(fit(layout.block_bytes(group), kMaxKvBlocks / 2));
+  }
+  if (!layout.has_states()) return counts;
+  counts.states = {fit(layout.state_slot_bytes(), kMaxKvBlocks / layout.state_pieces()),
+                   fit(StateBytes(layout, {.slots = 2, .computing = 1}), max_sequences)};
+  return counts;
+}
+
 }  // namespace kvasir

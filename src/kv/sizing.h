@@ -1,5 +1,8 @@
 // How many blocks each KV group gets from a number of bytes.
 //
+// Usually the groups share the bytes (SharedCounts). The rest is for a fixed division, which a GPU
+// and a limited address space need.
+//
 // A prompt that is shorter than the windows needs equally many blocks in all groups. So equal
 // numbers serve the most requests at once, and no window is ever lost before its prefix. Groups
 // differ only if one sequence would not fit otherwise: a group without a window then has the blocks
@@ -42,6 +45,14 @@ uint64_t StateBytes(const KvLayout& layout, StateCounts counts);
 // REQUIRES: least_block_bytes + StateBytes(layout, kLeastStates) <= bytes.
 StateCounts StateCountsIn(const KvLayout& layout, uint64_t bytes, uint64_t least_block_bytes,
                           uint32_t max_sequences);
+
+// The most that each group can get if all share `bytes` (KvCache::Options::shared_bytes).
+struct SharedCounts {
+  std::vector<uint32_t> blocks;  // By group.
+  StateCounts states;
+};
+// REQUIRES: KvSequenceBytes of one token + StateBytes(layout, kLeastStates) <= bytes.
+SharedCounts SharedCountsIn(const KvLayout& layout, uint64_t bytes, uint32_t max_sequences);
 
 }  // namespace kvasir
 

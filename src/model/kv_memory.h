@@ -3,7 +3,7 @@
 // One allocation per group, [block_count][block_bytes], mapped at once; a page costs memory when it
 // is first written. Staged layouts have the newest keys of each sequence beside them. Layouts with
 // states have slots for states, and the newest inputs of each sequence.
-// Thread: the addresses never change. Which thread may write to a block follows from the step.
+// Thread: only Shrink changes addresses. Which thread may write to a block follows from the step.
 #ifndef KVASIR_MODEL_KV_MEMORY_H_
 #define KVASIR_MODEL_KV_MEMORY_H_
 
@@ -37,8 +37,11 @@ class KvMemory {
 
   // 64-byte aligned. REQUIRES: a block of this group.
   std::byte* block(uint32_t group, BlockId id) const {
-    KV_CHECK_LT(Index(id), groups_[group].block_count);
-    return groups_[group].blocks.data() + size_t{Index(id)} * groups_[group].block_bytes;
+    return groups_[group].blocks.data() + place(group, id) * groups_[group].block_bytes;
+  }
+  size_t place(uint32_t group, BlockId id) const {  // As in KvShrink.
+    KV_CHECK_LT(Index(id), groups_[group].places.size());
+    return groups_[group].places[Index(id)];
   }
   // The newest keys of a sequence in one group. REQUIRES: a staged layout.
   std::byte* newest_keys(uint32_t group, SequenceId sequence) const {
@@ -48,12 +51,9 @@ class KvMemory {
   }
 
   // A state, and the inputs since a sequence's state (StateView). REQUIRES: a layout with states.
-  std::byte* state(BlockId slot) const {
-    return block(layout_.state_group(), layout_.StatePiece(slot, 0));
-  }
+  std::byte* state(BlockId slot) const { return block(layout_.state_group(), slot); }
   std::byte* newest_inputs(uint32_t inputs) const {
-    KV_CHECK_LT(inputs, max_sequences_);
-    return newest_inputs_.data() + inputs * layout_.state.inputs_bytes;
+    return block(layout_.inputs_pool(), BlockId{inputs});
   }
 
   // Copies a whole block out, or in. In the group of states, that is a piece (KvLayout::StatePiece).
@@ -62,19 +62,22 @@ class KvMemory {
 
   // Carries out the copies in their order.
   void Copy(std::span<const KvCopy> copies) const;
+  void Shrink(const KvShrink& shrink);
 
  private:
   struct Group {
-    uint32_t block_count = 0;
+    std::vector<uint32_t> places;  // [block]
     size_t block_bytes = 0;
     HugeBuffer blocks;
     HugeBuffer newest_keys;  // [max_sequences][newest_keys_bytes]
   };
 
+  Status AddGroup(uint32_t block_count, size_t block_bytes);
+  std::byte* StoredBlock(uint32_t group, BlockId id, size_t bytes) const;
+
   KvLayout layout_;
   uint32_t max_sequences_ = 0;
-  std::vector<Group> groups_;  // [stored_group_count]
-  HugeBuffer newest_inputs_;   // [max_sequences][inputs_bytes]
+  std::vector<Group> groups_;  // By KvShrink::pool.
 };
 
 }  // namespace kvasir

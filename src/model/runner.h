@@ -59,6 +59,8 @@ class ModelRunner {
 
   // Copies KV within the KV memory, in the order of `copies`.
   virtual void CopyKv(std::span<const KvCopy> copies) = 0;
+  // Gives KV memory back to the system, if the device can.
+  virtual void ShrinkKv(const KvShrink& shrink) {}
 
   // Copies a block's KV out of the KV memory, or into it. Both may return before the copy has ended.
   // Until KvIsCopied() returns true, do not read or free `to`, and do not change or free `from`.

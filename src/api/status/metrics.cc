@@ -163,6 +163,12 @@ void AppendKv(const EngineSnapshot& engine, PrometheusText* out) {
                                      {"largest_free", LargestFreeBytes(usage)}}) {
     out->Sample(bytes, {{"state", state}});
   }
+  out->Gauge("kvasir_kv_resident_bytes", "Memory that the KV cache has taken from the system",
+             usage.resident);
+  out->Gauge(
+      "kvasir_kv_limit_bytes",
+      "Memory that the KV cache may keep now: its budget, or less while the machine is short",
+      usage.limit);
   out->Begin("kvasir_kv_blocks", MetricType::kGauge, "KV blocks that are free, cached or in use");
   for (size_t group = 0; group < engine.group_count; ++group) {
     const EngineSnapshot::Group& g = engine.groups[group];
@@ -182,7 +188,7 @@ void AppendKv(const EngineSnapshot& engine, PrometheusText* out) {
 void AppendStates(const EngineSnapshot& engine, PrometheusText* out) {
   const EngineSnapshot::States& states = engine.states;
   const EngineSnapshot::Group& slots = states.slots;
-  if (slots.blocks == 0) return;
+  if (states.bytes == 0) return;
   out->Begin("kvasir_kv_state_slots", MetricType::kGauge,
              "Slots for states of recurrent layers that are free, cached or in use");
   out->Sample(slots.free_blocks, {{"state", "free"}});
@@ -360,14 +366,10 @@ void AppendVllmNames(const EngineSnapshot& engine, const MetricLabels& labels,
                engine.scheduler.accepted_draft_tokens, labels);
   out->Counter("vllm:num_preemptions_total", "As kvasir_engine_preemptions_total",
                engine.scheduler.preemptions, labels);
-  double used = 0;
-  for (size_t i = 0; i < engine.group_count; ++i) {
-    const EngineSnapshot::Group& group = engine.groups[i];
-    if (group.blocks == 0) continue;
-    const double in_use = group.blocks - group.free_blocks - group.evictable_blocks;
-    used = std::max(used, in_use / group.blocks);
-  }
-  out->Gauge("vllm:kv_cache_usage_perc", "Share of KV blocks in use (1 is all)", used, labels);
+  const KvUsage& usage = engine.kv_usage;
+  const double used = static_cast<double>(usage.reserved - usage.evictable) /
+                      static_cast<double>(std::max<uint64_t>(usage.total, 1));
+  out->Gauge("vllm:kv_cache_usage_perc", "Share of the KV memory in use (1 is all)", used, labels);
 }
 
 std::string_view NameOf(BlockStore::Kind kind) {

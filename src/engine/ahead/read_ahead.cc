@@ -147,7 +147,7 @@ bool ReadAhead::HasRoomFor(uint32_t rows) const {
   for (uint32_t group = 0; group < layout.stored_group_count(); ++group) {
     // Windows and states have ranks that keep those of other conversations' ends.
     const bool may_evict = has_stores_ || group > 0;
-    const uint32_t room = kv_.free_blocks(group) + (may_evict ? kv_.evictable_blocks(group) : 0);
+    const uint64_t room = may_evict ? kv_.available_blocks(group) : kv_.unneeded_blocks();
     if (room < (group < layout.group_count() ? blocks : 1)) return false;
   }
   return true;

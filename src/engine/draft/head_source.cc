@@ -110,7 +110,8 @@ void HeadSource::Close(Text& text) {
 KvUsage HeadSource::usage() const {
   const HeadMemory::Options& memory = head_.memory().options();
   return {.total = memory.bytes(),
-          .reserved = memory.bytes() - uint64_t{kv_.free_blocks(0)} * memory.block_bytes()};
+          .reserved =
+              memory.bytes() - uint64_t{kv_.budget().pool(0).free_count()} * memory.block_bytes()};
 }
 
 std::span<const BlockHash> HeadSource::RunOf(const Text& text, uint32_t end) const {

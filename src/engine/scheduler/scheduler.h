@@ -83,6 +83,7 @@ class Scheduler {
   void CancelAll(RequestEnd end);
   // As StoreSaver::SaveAllStates.
   void SaveAllStates() { saver_.SaveAllStates(); }
+  void HurrySaving() { saver_.Hurry(); }
   void SaveAgain(uint32_t stores) { saver_.SaveAgain(stores); }  // As in StoreSaver.
   // Stops loading, saving and reading ahead under a root, because a client clears them.
   void DropRoot(const BlockHash& root, TimeUs now);

@@ -114,6 +114,20 @@ class Harness {
     Start();
   }
 
+  // From the next Start on, all groups share a budget that holds one long sequence or a few. Its limit
+  // changes at random.
+  void ShareBudget() {
+    const uint64_t least = KvSequenceBytes(kv_.layout, kv_.max_sequence_tokens, 16) +
+                           StateBytes(kv_.layout, {.slots = 1, .computing = 1});
+    kv_.shared_bytes = least + rng_.Below(3) * rng_.Below(least);
+    const SharedCounts counts = SharedCountsIn(kv_.layout, kv_.shared_bytes, options_.max_batch);
+    kv_.block_counts = counts.blocks;
+    kv_.states = counts.states;
+    fake_.block_count = counts.blocks[0];
+    fake_.state_count = counts.states.slots;
+  }
+  uint64_t moved_blocks() const { return moved_blocks_; }
+
   // Begins with an empty cache; a store keeps what it has.
   void Start() {
     scheduler_.reset();
@@ -218,6 +232,8 @@ class Harness {
   void CancelRandom() { scheduler_->Cancel(live_[rng_.Below(live_.size())]); }
 
   void Step() {
+    if (kv_.shared_bytes != 0 && rng_.Below(30) == 0)
+      cache_->SetLimit(rng_.Below(4 * kv_.shared_bytes));
     StoreNews& news = stores_->Collect();
     StepOutcome outcome;
     StepPlan& plan = scheduler_->Plan(now_, news, &outcome);
@@ -232,6 +248,12 @@ class Harness {
     outcome.Clear();
     stores_->CarryOut(plan.stores);
     runner_->CopyKv(plan.copies);
+    while (const std::optional<KvShrink> shrink = cache_->Shrink()) {
+      runner_->ShrinkKv(*shrink);
+      moved_blocks_ += shrink->moves.size();
+    }
+    const KvBudget& budget = cache_->budget();
+    ASSERT_LE(budget.resident_bytes(), std::max(budget.limit_bytes(), budget.used_bytes()));
     if (plan.batch.sequences.empty()) {
       const TimeUs wake = scheduler_->NextWakeUp(now_);
       ASSERT_TRUE(scheduler_->idle() || wake != kNever) << "work, but nothing to do";
@@ -332,8 +354,7 @@ class Harness {
     cache_->CheckInvariants();
     EXPECT_EQ(cache_->open_sequences(), 0u);
     for (uint32_t group = 0; group < kv_.layout.stored_group_count(); ++group) {
-      EXPECT_EQ(cache_->free_blocks(group) + cache_->evictable_blocks(group),
-                cache_->block_count(group))
+      EXPECT_EQ(cache_->available_blocks(group), cache_->block_count(group))
           << "blocks leaked in group " << group;
       if (!FindsBlocksOfOthers(cache_->strategy())) {
         EXPECT_EQ(cache_->evictable_blocks(group), 0u) << "blocks that no request can find";
@@ -416,6 +437,7 @@ class Harness {
   std::unique_ptr<StoreClient> stores_;
   std::unique_ptr<Scheduler> scheduler_;
   uint64_t next_id_ = 1;
+  uint64_t moved_blocks_ = 0;
   uint64_t largest_only_samples_ = 0;
   std::vector<RequestId> live_;
   std::map<RequestId, GenerateRequest> requests_;
@@ -533,6 +555,30 @@ TEST_P(SchedulerProperty, RecurrentStatesInFewSlotsChangeNoText) {
   } else {
     EXPECT_EQ(cached + stateless, 0u);
   }
+}
+
+TEST_P(SchedulerProperty, WindowsAndStatesInOneChangingBudgetChangeNoText) {
+  const std::unique_ptr<Tokenizer> tokenizer = MakeTokenizer();
+  const uint32_t seeds = GetParam() == KvStrategy::kPaged ? 200 : 40;
+  uint64_t preemptions = 0, moved = 0, stored = 0;
+  for (const uint64_t seed : TestSeeds(seeds)) {
+    SCOPED_TRACE(fmt::format("KVASIR_TEST_SEED={}", seed));
+    Harness harness(GetParam(), seed, *tokenizer, /*small_windows=*/seed % 5 < 2,
+                    /*states=*/seed % 3 != 0);
+    harness.ShareBudget();
+    for (const int actions : {150, 50}) {
+      harness.Start();
+      harness.Run(actions);
+      if (HasFailure()) return;
+      preemptions += harness.counters().preemptions;
+      stored += harness.counters().stored_tokens.all();
+    }
+    moved += harness.moved_blocks();
+  }
+  if (std::getenv("KVASIR_TEST_SEED") != nullptr) return;
+  EXPECT_GT(preemptions, seeds);
+  EXPECT_GT(moved, 10u * seeds);
+  EXPECT_EQ(stored > seeds, FindsBlocksOfOthers(GetParam()));
 }
 
 INSTANTIATE_TEST_SUITE_P(Strategies, SchedulerProperty, ::testing::ValuesIn(kAllKvStrategies),

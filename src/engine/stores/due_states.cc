@@ -56,7 +56,7 @@ void DueStates::Start(const Choice& choice) {
   if (choice.request->want.background) return;
   std::erase_if(chats_, [&](const Chat& chat) { return TakeOver(chat, choice, &turn); });
   const bool loaded = choice.request->summary.stored_tokens.all() > 0;
-  if (turn.soon && loaded) hurries_until_ = now_ + kHurryUs;
+  if (turn.soon && loaded) Hurry();
   const uint32_t distance = kv_.layout().checkpoint_distance() / kUnitTokens;
   const uint32_t last_saved = LastEnd(turn.saved);
   const std::vector<uint32_t> saved = std::exchange(turn.saved, {});
@@ -89,7 +89,7 @@ bool DueStates::TakeOver(const Chat& chat, const Choice& choice, Turn* turn) {
     if (!ServesNextTurn(state) || !shares(state.end)) continue;
     continues = true;
     const bool missed = state.end > choice.first_computed && !HasEnd(chat.saved, state.end);
-    if (missed && chat.waits) hurries_until_ = now_ + kHurryUs;
+    if (missed && chat.waits) Hurry();
   }
   if (!continues) return false;
   turn->continues = true;
@@ -195,6 +195,8 @@ void DueStates::AdvanceTo(TimeUs now) {
     if (chat.waits && over) AddWithheld(chat, /*all_states=*/false);
   }
 }
+
+void DueStates::Hurry() { hurries_until_ = now_ + kHurryUs; }
 
 void DueStates::WithholdNothing() {
   withholds_ = false;

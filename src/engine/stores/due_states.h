@@ -59,6 +59,8 @@ class DueStates {
   void AdvanceTo(TimeUs now);
   // The last turn's checkpoints of all recent chats are due, and from now on every checkpoint is.
   void WithholdNothing();
+  // Memory is short: no state for a next turn waits for a while.
+  void Hurry();
   void DropRoot(const BlockHash& root);
 
   // Returns what has become due since the last call.

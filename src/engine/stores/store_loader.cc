@@ -12,6 +12,8 @@ constexpr TimeUs kMinLoadUs = 20'000;  // The shortest deadline for loading.
 constexpr uint32_t kMaxLoads = 8;      // For one question.
 // While requests run: the bytes that one plan inserts before it stops.
 constexpr uint64_t kInsertedBytesATurn = 16 << 20;
+// Otherwise: the memory that these bytes replace is given back only after they are written.
+constexpr uint64_t kInsertedBytesAnIdleTurn = 32 << 20;
 
 }  // namespace
 
@@ -155,7 +157,7 @@ std::optional<SequenceId> StoreLoader::Hold(Restore& restore, uint32_t end) {
 
 void StoreLoader::Advance(std::span<StoreReplies> replies, bool requests_run, TimeUs now) {
   for (size_t store = 0; store < replies.size(); ++store) TakeReplies(store, replies[store], now);
-  uint64_t byte_budget = requests_run ? kInsertedBytesATurn : UINT64_MAX;
+  uint64_t byte_budget = requests_run ? kInsertedBytesATurn : kInsertedBytesAnIdleTurn;
   for (const std::unique_ptr<Restore>& restore : restores_) {
     if (restore->load == nullptr) continue;
     const std::optional<StoreSkip> ending = restore->load->Insert(&byte_budget, now);

@@ -83,9 +83,19 @@ void StoreSaver::Stop(const Choice& choice, bool preempted) {
   ListDueStates();
   if (choice.listed_blocks == 0) return;
   kv_.BlockNames(choice.kv, &names_);
+  Recent use = {want.root, names_.back(), choice.started_at, kv_.window_ends(choice.kv)};
+  use.ends.answer = kv_.computed(choice.kv);
   // A clear spares the blocks of running requests in memory, but they must not return to the stores.
-  if (choice.started_at > cleared_at_)
-    recent_.push_back({want.root, names_.back(), choice.started_at});
+  if (choice.started_at > cleared_at_) {
+    recent_.push_back(use);
+    // A prefill that was cut short will go on from its last window.
+    const uint32_t window = kv_.layout().BlocksFor(kv_.layout().max_window());
+    if (window > 0 &&
+        use.ends.answer + WindowEnds::kSavedEndTokens <= use.ends.prompt + kUnitTokens) {
+      const uint32_t first = choice.listed_blocks - std::min(choice.listed_blocks, window);
+      ListBlocks(use, first, /*repair=*/false, kAllStores);
+    }
+  }
   if (recent_.size() > kMaxRecentRequests) recent_.pop_front();
   if (choice.listed_blocks <= choice.first_computed) return;
   // To a store, a question is a use of all its blocks. So it does not evict the first ones of a
@@ -106,7 +116,8 @@ void StoreSaver::List(Choice& choice, bool computed) {
   kv_.BlockNames(choice.kv, &names_);
   if (names_.size() <= first) return;  // A staged block gets its name one token later.
   choice.listed_blocks = static_cast<uint32_t>(names_.size());
-  ListBlocks(want.root, first, choice.started_at, /*repair=*/!computed, kAllStores);
+  ListBlocks({want.root, names_.back(), choice.started_at, kv_.window_ends(choice.kv)}, first,
+             /*repair=*/!computed, kAllStores);
 }
 
 void StoreSaver::SaveAgain(uint32_t stores) {
@@ -116,7 +127,7 @@ void StoreSaver::SaveAgain(uint32_t stores) {
     auto first = static_cast<uint32_t>(names_.size());
     while (first > 0 && listed.insert(names_[first - 1]).second) --first;
     if (first == names_.size()) continue;
-    ListBlocks(recent->root, first, recent->used_at, /*repair=*/true, stores);
+    ListBlocks(*recent, first, /*repair=*/true, stores);
     if (!kv_.layout().has_states()) continue;
     DueStates::Prefix prefix = {recent->root, names_, recent->used_at, {}};
     for (uint32_t end = first + 1; end <= names_.size(); ++end) {
@@ -128,9 +139,9 @@ void StoreSaver::SaveAgain(uint32_t stores) {
 }
 
 // Lists the blocks of names_ from `first` on.
-void StoreSaver::ListBlocks(const BlockHash& root, uint32_t first, TimeUs used_at, bool repair,
-                            uint32_t stores) {
+void StoreSaver::ListBlocks(const Recent& use, uint32_t first, bool repair, uint32_t stores) {
   const KvLayout& layout = kv_.layout();
+  const BlockHash& root = use.root;
   const uint32_t begin = first / kRunBlocks * kRunBlocks;
   for (size_t store = 0; store < stores_.size(); ++store) {
     if ((stores >> store & 1) == 0) continue;
@@ -146,12 +157,12 @@ void StoreSaver::ListBlocks(const BlockHash& root, uint32_t first, TimeUs used_a
     const std::optional<KvBlockPlace> place = kv_.FindBlock(root, names_[i]);
     const BlockHash& run = names_[size_t{i / kRunBlocks} * kRunBlocks];
     for (uint32_t group = 0; place.has_value() && group < layout.group_count(); ++group) {
-      if (place->blocks[group] == kNoBlock) continue;
+      if (place->blocks[group] == kNoBlock || !use.ends.Saves(layout, group, i)) continue;
       for (size_t store = 0; store < stores_.size(); ++store) {
         if ((stores >> store & 1) == 0) continue;
         if (!stores_[store].under_way.insert({names_[i], group}).second) continue;
         stores_[store].questions.back().blocks.push_back(
-            {{store, root, run, names_[i], i, group, used_at, repair}});
+            {{store, root, run, names_[i], i, group, use.used_at, repair}});
       }
     }
   }

@@ -8,6 +8,7 @@
 // A store has room for a limited number of copies. Blocks beyond that wait in the cache, and are
 // counted as lost if they are evicted first. So nothing waits for a store.
 //
+// Blocks of sliding windows are listed only where a hit is likely to end (kv/window_ends.h).
 // The checkpoints of recurrent layers are listed when they are due (engine/stores/due_states.h), in
 // pieces (engine/stores/state_load.h).
 //
@@ -48,6 +49,7 @@ class StoreSaver {
   void Stop(const Choice& choice, bool preempted);
   // The server is about to stop: lists the checkpoints that were withheld, and withholds no more.
   void SaveAllStates();
+  void Hurry() { due_states_.Hurry(); }
   // Lists the cached blocks and states of recent requests once more, the newest first. `stores` has a
   // bit for each store that may have missed or lost them.
   void SaveAgain(uint32_t stores);
@@ -97,12 +99,12 @@ class StoreSaver {
     BlockHash root;
     BlockHash last_block;
     TimeUs used_at = 0;
+    WindowEnds ends;
   };
   static constexpr uint32_t kAllStores = UINT32_MAX;
 
   void List(Choice& choice, bool computed);
-  void ListBlocks(const BlockHash& root, uint32_t first, TimeUs used_at, bool repair,
-                  uint32_t stores);
+  void ListBlocks(const Recent& use, uint32_t first, bool repair, uint32_t stores);
   void ListDueStates();
   void ListStates(const DueStates::Prefix& prefix, uint32_t stores);
   void Ask(const StoreFind& find, uint32_t begin, std::span<const Listed> blocks, uint32_t stores);

@@ -9,7 +9,7 @@
 namespace kvasir {
 
 CpuModelRunner::CpuModelRunner(ModelConfig config, const Weights& weights,
-                               std::shared_ptr<const KvMemory> kv, const StepLimits& limits,
+                               std::shared_ptr<KvMemory> kv, const StepLimits& limits,
                                WorkerTeam& team)
     : config_(std::move(config)),
       shared_kv_(std::move(kv)),
@@ -29,12 +29,12 @@ StatusOr<std::unique_ptr<CpuModelRunner>> CpuModelRunner::Create(const ModelConf
                                                                  KvMemory kv,
                                                                  const StepLimits& limits,
                                                                  WorkerTeam& team) {
-  return Create(config, weights, std::make_shared<const KvMemory>(std::move(kv)), limits, team);
+  return Create(config, weights, std::make_shared<KvMemory>(std::move(kv)), limits, team);
 }
 
 StatusOr<std::unique_ptr<CpuModelRunner>> CpuModelRunner::Create(const ModelConfig& config,
                                                                  const Weights& weights,
-                                                                 std::shared_ptr<const KvMemory> kv,
+                                                                 std::shared_ptr<KvMemory> kv,
                                                                  const StepLimits& limits,
                                                                  WorkerTeam& team) {
   KV_CHECK_GT(limits.max_rows, 0u);

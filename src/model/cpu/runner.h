@@ -43,7 +43,7 @@ class CpuModelRunner : public ModelRunner {
   // The same with the KV memory of another runner, whose layers Attention::kv_layer then names.
   static StatusOr<std::unique_ptr<CpuModelRunner>> Create(const ModelConfig& config,
                                                           const Weights& weights,
-                                                          std::shared_ptr<const KvMemory> kv,
+                                                          std::shared_ptr<KvMemory> kv,
                                                           const StepLimits& limits,
                                                           WorkerTeam& team);
 
@@ -53,6 +53,7 @@ class CpuModelRunner : public ModelRunner {
   void Run(const Batch& batch) override;
   Status CheckImages() const override;
   void CopyKv(std::span<const KvCopy> copies) override { kv_.Copy(copies); }
+  void ShrinkKv(const KvShrink& shrink) override { shared_kv_->Shrink(shrink); }
   void ReadKv(uint32_t group, BlockId block, std::span<std::byte> to) override {
     kv_.Read(group, block, to);
   }
@@ -68,7 +69,7 @@ class CpuModelRunner : public ModelRunner {
   void KeepFirstKv(const Batch& batch);
 
   const KvMemory& kv_memory() const { return kv_; }
-  const std::shared_ptr<const KvMemory>& shared_kv_memory() const { return shared_kv_; }
+  const std::shared_ptr<KvMemory>& shared_kv_memory() const { return shared_kv_; }
 
   // Counts of the last Run.
   const StepCounters& last_step() const { return last_step_; }
@@ -76,7 +77,7 @@ class CpuModelRunner : public ModelRunner {
   void set_profile(StepProfile* profile) { step_.set_profile(profile); }
 
  private:
-  CpuModelRunner(ModelConfig config, const Weights& weights, std::shared_ptr<const KvMemory> kv,
+  CpuModelRunner(ModelConfig config, const Weights& weights, std::shared_ptr<KvMemory> kv,
                  const StepLimits& limits, WorkerTeam& team);
   // Places all scratch memory from `base` on and returns its size. With a null base it only measures.
   size_t LayOut(std::byte* base);
@@ -90,7 +91,7 @@ class CpuModelRunner : public ModelRunner {
   CpuLayerEmbedding& UnitFor(const LayerEmbedding&) { return layer_embedding_; }
 
   const ModelConfig config_;
-  const std::shared_ptr<const KvMemory> shared_kv_;
+  const std::shared_ptr<KvMemory> shared_kv_;
   const KvMemory& kv_;
   const std::vector<BoundPart> parts_;
   HugeBuffer scratch_;

@@ -161,6 +161,11 @@ void DraftHead::CopyKv(std::span<const KvCopy> copies) {
   }
 }
 
+void DraftHead::ShrinkKv(const KvShrink& shrink) {
+  model_.runner.ShrinkKv(shrink);
+  if (shrink.pool == 0 && keeps_kv()) memory_.Shrink(shrink);
+}
+
 void DraftHead::WriteKv(uint32_t group, BlockId block, std::span<const std::byte> from) {
   model_.runner.WriteKv(group, block, from);
   if (group == 0) memory_.Forget(block);

@@ -52,6 +52,7 @@ class DraftHead : public ModelRunner {
   void Run(const Batch& batch) override;
   Status CheckImages() const override { return model_.runner.CheckImages(); }
   void CopyKv(std::span<const KvCopy> copies) override;
+  void ShrinkKv(const KvShrink& shrink) override;
   void ReadKv(uint32_t group, BlockId block, std::span<std::byte> to) override {
     model_.runner.ReadKv(group, block, to);
   }

@@ -25,7 +25,7 @@ StatusOr<HeadMemory> HeadMemory::Allocate(const Options& options) {
     const uint32_t count = options.block_count + options.max_sequences * kGuessBlocks;
     KV_ASSIGN_OR_RETURN(KvMemory kv,
                         KvMemory::Allocate(*options.layout, {&count, 1}, options.max_sequences));
-    memory.kv_ = std::make_shared<const KvMemory>(std::move(kv));
+    memory.kv_ = std::make_shared<KvMemory>(std::move(kv));
     states += options.block_count;
   }
   KV_ASSIGN_OR_RETURN(memory.states_, HugeBuffer::Allocate(states * options.width * sizeof(float)));
@@ -80,6 +80,16 @@ void HeadMemory::Copy(BlockId from, BlockId to) {
   const KvCopy copy = {KvCopy::What::kBlock, 0, Index(from), Index(to)};
   kv_->Copy({&copy, 1});
   std::ranges::copy(LastState(from), LastState(to).begin());
+}
+
+void HeadMemory::Shrink(const KvShrink& shrink) {
+  for (const KvShrink::Move& move : shrink.moves) {
+    std::ranges::copy(LastState(move.used), LastState(move.free).begin());
+  }
+  kv_->Shrink(shrink);
+  const size_t row_bytes = options_.width * sizeof(float);
+  states_.DiscardEnd((newest_.size() + shrink.begin) * row_bytes,
+                     (newest_.size() + shrink.end) * row_bytes);
 }
 
 void HeadMemory::Read(BlockId id, std::span<std::byte> to) const {

@@ -52,7 +52,7 @@ class HeadMemory {
   static StatusOr<HeadMemory> Allocate(const Options& options);
 
   const Options& options() const { return options_; }
-  const std::shared_ptr<const KvMemory>& kv() const { return kv_; }  // Null for an assistant.
+  const std::shared_ptr<KvMemory>& kv() const { return kv_; }  // Null for an assistant.
   Block& block(BlockId id) { return blocks_[Index(id)]; }
   const Block& block(BlockId id) const { return blocks_[Index(id)]; }
   bool IsFull(BlockId id) const { return block(id).slots == options_.block_tokens; }
@@ -70,6 +70,8 @@ class HeadMemory {
   // The model's block has become a copy of another, or has got bytes from a store.
   void Copy(BlockId from, BlockId to);
   void Forget(BlockId id) { block(id) = {++last_lineage_}; }
+  // Follows the model's group 0. The blocks of guesses may be lost. REQUIRES: the head keeps KV.
+  void Shrink(const KvShrink& shrink);
 
   // A full block as options().block_bytes() bytes.
   void Read(BlockId id, std::span<std::byte> to) const;
@@ -84,10 +86,12 @@ class HeadMemory {
   std::span<float> StateRow(size_t index) const {
     return {reinterpret_cast<float*>(states_.data()) + index * options_.width, options_.width};
   }
-  std::span<float> LastState(BlockId id) const { return StateRow(newest_.size() + Index(id)); }
+  std::span<float> LastState(BlockId id) const {
+    return StateRow(newest_.size() + kv_->place(0, id));
+  }
 
   Options options_;
-  std::shared_ptr<const KvMemory> kv_;
+  std::shared_ptr<KvMemory> kv_;
   std::vector<Block> blocks_;
   std::vector<Newest> newest_;  // [max_sequences][position % kNewestStates]
   HugeBuffer states_;           // Those of newest_, then one for each block if there is KV.

@@ -132,6 +132,17 @@ void FakeModelRunner::CopyKv(std::span<const KvCopy> copies) {
   kv_.Copy(copies);
 }
 
+// The system would take only whole huge pages, so the places that were given up are wiped here.
+void FakeModelRunner::ShrinkKv(const KvShrink& shrink) {
+  EndCopies();
+  kv_.Shrink(shrink);
+  for (const KvShrink::Move& move : shrink.moves) {
+    KV_CHECK_LT(kv_.place(shrink.pool, move.used), shrink.begin);
+    KV_CHECK_GE(kv_.place(shrink.pool, move.free), shrink.begin);
+    std::memset(kv_.block(shrink.pool, move.free), 0, 64);
+  }
+}
+
 void FakeModelRunner::ReadKv(uint32_t group, BlockId block, std::span<std::byte> to) {
   Copy([this, group, block, to] { kv_.Read(group, block, to); });
 }

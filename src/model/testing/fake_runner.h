@@ -49,6 +49,7 @@ class FakeModelRunner : public ModelRunner {
   void Run(const Batch& batch) override;
   Status CheckImages() const override { return OkStatus(); }
   void CopyKv(std::span<const KvCopy> copies) override;
+  void ShrinkKv(const KvShrink& shrink) override;
   void ReadKv(uint32_t group, BlockId block, std::span<std::byte> to) override;
   void WriteKv(uint32_t group, BlockId block, std::span<const std::byte> from) override;
   bool KvIsCopied() override;

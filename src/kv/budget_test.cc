@@ -1,0 +1,143 @@
+// A shared budget beside fixed divisions of the same bytes.
+#include "kv/budget.h"
+
+#include <gtest/gtest.h>
+
+#include <algorithm>
+#include <cstdint>
+#include <memory>
+#include <vector>
+
+#include "kv/cache_for_test.h"
+
+namespace kvasir {
+namespace {
+
+// A block of full attention has 1 KiB. As in Gemma 3, five times as many layers have a window.
+KvLayout BudgetLayout(bool windows, bool states) {
+  KvLayout layout;
+  layout.groups = {{{0}, 1, 16, 0}};
+  if (windows) layout.groups.push_back({{1, 2, 3, 4, 5}, 1, 16, 128});
+  if (states) layout.state = {.bytes = 32 << 10, .inputs_bytes = 8 << 10};
+  return layout;
+}
+
+KvCache::Options SharedOptions(const KvLayout& layout, uint64_t bytes) {
+  const SharedCounts counts = SharedCountsIn(layout, bytes, 4);
+  return {.layout = layout,
+          .block_counts = counts.blocks,
+          .max_sequences = 4,
+          .max_sequence_tokens = 8192,
+          .states = counts.states,
+          .shared_bytes = bytes};
+}
+
+// The one group after full attention gets `share` of the bytes.
+KvCache::Options DividedOptions(const KvLayout& layout, uint64_t bytes, double share) {
+  KvCache::Options options = SharedOptions(layout, bytes - layout.state.inputs_bytes);
+  options.shared_bytes = 0;
+  options.block_counts[0] = static_cast<uint32_t>(options.block_counts[0] * (1 - share));
+  uint32_t& other = layout.has_states() ? options.states.slots : options.block_counts[1];
+  other = std::max(1u, static_cast<uint32_t>(other * share));
+  return options;
+}
+
+// Chats that take turns. Each turn adds 32 tokens.
+class TurnLoad {
+ public:
+  TurnLoad(int first_name, int chats, uint32_t tokens) : tokens_(tokens) {
+    for (int chat = 0; chat < chats; ++chat) {
+      texts_.push_back(Prompt(first_name + chat, tokens + kTurns * kTurnTokens));
+      names_.push_back(HashBlocks(kRoot, texts_.back(), 16));
+    }
+  }
+
+  // Returns the reused tokens; 0 if a chat does not fit.
+  double Play(KvCache& cache) const {
+    if (texts_[0].size() > cache.max_tokens_alone()) return 0;
+    const uint64_t before = cache.counters().hit_tokens;
+    for (uint32_t turn = 0; turn < kTurns; ++turn) {
+      const uint32_t count = tokens_ + turn * kTurnTokens;
+      for (size_t i = 0; i < texts_.size(); ++i) {
+        Serve(cache,
+              {kRoot, std::span(texts_[i]).first(count), std::span(names_[i]).first(count / 16)});
+      }
+    }
+    cache.CheckInvariants();
+    return static_cast<double>(cache.counters().hit_tokens - before);
+  }
+
+ private:
+  static constexpr uint32_t kTurns = 5, kTurnTokens = 32;
+
+  static void Serve(KvCache& cache, const KvPrompt& prompt) {
+    const SequenceId id = cache.Open(prompt).value_or(SequenceId{});
+    std::vector<KvCopy> copies;
+    while (cache.computed(id) < prompt.tokens.size()) {
+      const std::span<const TokenId> rest = prompt.tokens.subspan(cache.computed(id));
+      auto rows = static_cast<uint32_t>(std::min<size_t>(rest.size(), 256));
+      while (!cache.Reserve(id, rows, &copies)) rows /= 2;
+      while (cache.Shrink().has_value()) {
+      }
+      KV_CHECK_LE(cache.budget().resident_bytes(), cache.budget().total_bytes());
+      cache.Commit(id, rest.first(rows));
+    }
+    cache.Close(id);
+  }
+
+  const uint32_t tokens_;
+  std::vector<std::vector<TokenId>> texts_;
+  std::vector<std::vector<BlockHash>> names_;
+};
+
+// Each load is judged by the division that is best for it alone, in an empty cache.
+TEST(KvBudget, LongAndShortChatsInTurnReuseAsMuchAsWithTheBestDivisionForEach) {
+  const TurnLoad loads[] = {{0, 8, 2050}, {100, 24, 165}, {200, 8, 2050}};
+  for (const bool states : {false, true}) {
+    const KvLayout layout = BudgetLayout(!states, states);
+    for (const uint64_t kib : {2000, 3000}) {
+      const std::unique_ptr<KvCache> shared = *KvCache::Create(SharedOptions(layout, kib << 10));
+      for (const TurnLoad& load : loads) {
+        double best = 0;
+        for (int share = 1; share < 16; ++share) {
+          const KvCache::Options options = DividedOptions(layout, kib << 10, share / 16.0);
+          best = std::max(best, load.Play(**KvCache::Create(options)));
+        }
+        EXPECT_GT(best, 18'000);
+        EXPECT_GE(load.Play(*shared), 0.99 * best) << "states " << states << ", KiB " << kib;
+      }
+    }
+  }
+}
+
+TEST(KvBudget, OneLongPromptLeavesOtherChatsTheirLastWindowsAndStates) {
+  CheckedCache cache(SharedOptions(BudgetLayout(/*windows=*/true, /*states=*/true), 1500 << 10));
+  for (int chat = 0; chat < 4; ++chat) cache.Serve(Prompt(chat, 500));
+  cache.Serve(Prompt(9, 8000), kRoot, /*chunk=*/128);
+  for (int chat = 0; chat < 4; ++chat) EXPECT_GE(cache.Match(Prompt(chat, 600)), 480u);
+  EXPECT_EQ(cache->counters().evictions[0], 0u);
+}
+
+TEST(KvBudget, APrefixOfManyRequestsOutlivesAScan) {
+  CheckedCache cache(SharedOptions(BudgetLayout(/*windows=*/true, /*states=*/false), 1 << 20));
+  const auto asked = [](int question) { return Join(Prompt(0, 640), Prompt(question, 300)); };
+  for (int question = 1; question < 9; ++question) cache.Serve(asked(question));
+  for (int text = 100; text < 125; ++text) cache.Serve(Prompt(text, 640));
+  EXPECT_EQ(cache.Match(Prompt(100, 700)), 0u);
+  EXPECT_EQ(cache.Match(asked(9)), 640u);
+}
+
+TEST(KvBudget, PinsHoldAtMostHalfOfTheBytes) {
+  CheckedCache cache(SharedOptions(BudgetLayout(/*windows=*/true, /*states=*/false), 400 << 10));
+  // Each holds 40 KiB in either group.
+  for (int chat = 0; chat < 3; ++chat) {
+    cache.Serve(Prompt(chat, 640), kRoot, /*chunk=*/64);
+    EXPECT_EQ(cache.Pin(Prompt(chat, 640), {kNever}).outcome,
+              chat < 2 ? KvPinOutcome::kPinned : KvPinOutcome::kOverLimit);
+  }
+  cache->SetLimit(0);
+  EXPECT_EQ(cache->usage().reserved, 160u << 10);
+}
+
+}  // namespace
+}  // namespace kvasir
