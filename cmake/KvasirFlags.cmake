@@ -87,5 +87,8 @@ if(KVASIR_SANITIZE)
     target_compile_options(kvasir_flags INTERFACE -fno-sanitize-recover=undefined
       -fno-sanitize=null,object-size)
   endif()
+  if(KVASIR_SANITIZE MATCHES "address" AND CMAKE_CXX_COMPILER_ID STREQUAL "GNU")
+    add_link_options(-static-libasan -static-libubsan)  # The shared one spends a fifth of a test on thread-local storage.
+  endif()
 endif()
 target_include_directories(kvasir_plain_flags INTERFACE ${CMAKE_SOURCE_DIR}/src)

@@ -1,17 +1,19 @@
-# kvasir_module(NAME [ONE_UNIT] [PLAIN_IN_TSAN] [DEPS module...] [LIBS library...] [TEST_LIBS library...]
-#               [option of kvasir_test...])
+# kvasir_module(NAME [ONE_UNIT] [PLAIN_IN_TSAN] [SANITIZE_TESTS] [DEPS module...] [LIBS library...]
+#               [TEST_LIBS library...] [option of kvasir_test...])
 #
 # One folder of src/ is one static library kvasir_NAME of all *.cc files in it and below, and, if there are
 # *_test.cc files, one test program NAME_test. DEPS are the modules that the table in docs/dev/ARCHITECTURE.md
 # allows; LIBS are third-party targets, private since their headers appear only in .cc files.
 # A subfolder `testing` is no part of the product. TEST_LIBS are libraries that only the tests need.
 # ONE_UNIT compiles the subfolders together with the top one, for modules whose parts share most of their headers.
-# The tests run under both sanitizers; kvasir_test() explains the two options that restrict this.
+# The tests run under both sanitizers; kvasir_test() explains the options that restrict this.
 # PLAIN_IN_TSAN is for a module whose threads, if any, only share out a computation. The thread sanitizer's
 # build leaves out its tests, and takes its library from build/release.
+# The address sanitizer's build instruments the product, and takes the tests' own objects from build/release.
+# With SANITIZE_TESTS it instruments those too.
 # Files are globbed with CONFIGURE_DEPENDS: adding a file needs no edit here.
 function(kvasir_module name)
-  cmake_parse_arguments(ARG "ONE_UNIT;PLAIN_IN_TSAN" "" "DEPS;LIBS;TEST_LIBS;WITHOUT;RELEASE_ONLY" ${ARGN})
+  cmake_parse_arguments(ARG "ONE_UNIT;PLAIN_IN_TSAN;SANITIZE_TESTS" "" "DEPS;LIBS;TEST_LIBS;WITHOUT;RELEASE_ONLY;ONE_THREAD" ${ARGN})
   file(GLOB_RECURSE sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/*.cc)
   set(tests ${sources})
   list(FILTER sources EXCLUDE REGEX "(_(test|bench|fuzz)|/testing/[^/]*)\\.cc$")
@@ -43,10 +45,24 @@ function(kvasir_module name)
     set(unit src_${name})
   endif()
   kvasir_compile_folders(kvasir_${name} ${unit})
-  if(KVASIR_TESTS AND tests)
-    kvasir_test(${name}_test SOURCES ${tests} LIBS kvasir_${name} ${ARG_LIBS} ${ARG_TEST_LIBS}
-      WITHOUT ${ARG_WITHOUT} RELEASE_ONLY ${ARG_RELEASE_ONLY})
-    kvasir_compile_folders(${name}_test ${unit})
+  if(NOT KVASIR_TESTS OR NOT tests)
+    return()
+  endif()
+  set(test ${name}_test)
+  set(options LIBS kvasir_${name} ${ARG_LIBS} ${ARG_TEST_LIBS} WITHOUT ${ARG_WITHOUT} RELEASE_ONLY ${ARG_RELEASE_ONLY}
+    ONE_THREAD ${ARG_ONE_THREAD})
+  if(ARG_SANITIZE_TESTS OR NOT KVASIR_SANITIZE MATCHES "address")
+    kvasir_test(${test} SOURCES ${tests} ${options})
+    kvasir_compile_folders(${test} ${unit})
+    file(GENERATE OUTPUT ${test}.objects CONTENT "\"$<JOIN:$<TARGET_OBJECTS:${test}>,\" \">\"")
+  elseif(NOT asan IN_LIST ARG_WITHOUT)
+    kvasir_test(${test} SOURCES ${CMAKE_BINARY_DIR}/empty.cc ${options})
+    set(plain ${CMAKE_BINARY_DIR}/../release/src/${name}/${test})
+    # The linker keeps the first copy of an inline function, which must be the instrumented one.
+    target_link_options(${test} PRIVATE
+      LINKER:--whole-archive,$<TARGET_FILE:kvasir_${name}>,--no-whole-archive @${plain}.objects)
+    set_target_properties(${test} PROPERTIES LINK_DEPENDS ${plain} DISABLE_PRECOMPILE_HEADERS ON)
+    set_property(TEST build/asan/${test} APPEND PROPERTY FIXTURES_REQUIRED build/release/${test})
   endif()
 endfunction()
 
@@ -56,12 +72,13 @@ endfunction()
 # sanitizers, unless the options say otherwise:
 #   WITHOUT asan|tsan...      the presets that leave it out
 #   RELEASE_ONLY pattern...   the cases that the sanitizers leave out
+#   ONE_THREAD pattern...     long cases that start no thread, which the thread sanitizer leaves out
 #   SHARDS count              splits a long program into entries PRESET/NAME/1 and so on, which start first
 #   MODELS                    it needs the real models
 # It finds its files from the top folder of the repository, where it must be started. So its object files
 # do not depend on where the checkout lies.
 function(kvasir_test name)
-  cmake_parse_arguments(ARG "MODELS" "SHARDS" "SOURCES;LIBS;WITHOUT;RELEASE_ONLY" ${ARGN})
+  cmake_parse_arguments(ARG "MODELS" "SHARDS" "SOURCES;LIBS;WITHOUT;RELEASE_ONLY;ONE_THREAD" ${ARGN})
   add_executable(${name} ${ARG_SOURCES})
   target_link_libraries(${name} PRIVATE kvasir_flags ${ARG_LIBS} GTest::gtest GTest::gmock GTest::gtest_main)
   # -Og: tests are compiled more often than run, and what they test has its own flags.
@@ -86,6 +103,9 @@ function(kvasir_test name)
   # The options that the user has set come last, and so they win.
   set(environment ASAN_OPTIONS=string_prepend:detect_stack_use_after_return=1:strict_string_checks=1:
     UBSAN_OPTIONS=string_prepend:print_stacktrace=1: TSAN_OPTIONS=string_prepend:second_deadlock_stack=1:)
+  if(KVASIR_SANITIZE STREQUAL "thread")
+    list(APPEND ARG_RELEASE_ONLY ${ARG_ONE_THREAD})
+  endif()
   if(KVASIR_SANITIZE AND ARG_RELEASE_ONLY)
     list(JOIN ARG_RELEASE_ONLY : left_out)
     list(APPEND environment GTEST_FILTER=string_append:-${left_out})

@@ -48,7 +48,7 @@ function(add_scripts group packages)
     if(name MATCHES "${serial_scripts}")
       set_tests_properties(${name} PROPERTIES RUN_SERIAL TRUE TIMEOUT 1800)  # For KVASIR_DRILLS=100.
     endif()
-    if(group STREQUAL "clients")
+    if(group STREQUAL "clients" OR name STREQUAL "e2e/soak")
       set_tests_properties(${name} PROPERTIES LABELS extra)
     endif()
   endforeach()

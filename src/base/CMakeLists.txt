@@ -1,2 +1,3 @@
-kvasir_module(base LIBS Threads::Threads)
+# Much of this module is templates, which only the tests instantiate.
+kvasir_module(base SANITIZE_TESTS LIBS Threads::Threads)
 target_link_libraries(kvasir_base PUBLIC absl::status absl::statusor fmt::fmt)

@@ -1,3 +1,4 @@
 # The case that is left out runs the same code as others, on a large input.
-kvasir_module(store ONE_UNIT DEPS base io kv LIBS OpenSSL::SSL OpenSSL::Crypto PkgConfig::XXHASH
+# The simulation tries fewer seeds if it is compiled with a sanitizer.
+kvasir_module(store ONE_UNIT SANITIZE_TESTS DEPS base io kv LIBS OpenSSL::SSL OpenSSL::Crypto PkgConfig::XXHASH
   RELEASE_ONLY Placement.GivesEachNodeItsShareWhateverTheirOrder)
