@@ -68,9 +68,8 @@ def values_of(name: str, shape: tuple[int, ...]) -> list[float]:
 def write(path: str, architecture: str, template: str = TEMPLATE, large_states: bool = False) -> None:
     """With `large_states`, a state is as large as the KV of about 2,000 tokens, as in released models."""
     heads, head_size = (4, 128) if large_states else (HEADS, KEY_DIM)
-    tokens = ALPHABET + MARKS
     sizes: dict[str, Any] = {
-        "context_length": 65536, "embedding_length": WIDTH, "feed_forward_length": WIDTH, "block_count": len(ATTENDS),
+        "block_count": len(ATTENDS),
         "attention.head_count": HEADS, "attention.head_count_kv": [HEADS * attends for attends in ATTENDS]}
     if architecture == "lfm2":
         sizes["shortconv.l_cache"] = TAPS
@@ -79,6 +78,12 @@ def write(path: str, architecture: str, template: str = TEMPLATE, large_states: 
                   "ssm.inner_size": heads * head_size, "ssm.time_step_rank": heads}
     if architecture == "qwen35":
         sizes |= {"attention.head_count_kv": HEADS, "full_attention_interval": 2}
+    write_layers(path, architecture, template, sizes, [layer_shapes(architecture, each, heads, head_size) for each in ATTENDS])
+
+
+def write_layers(path: str, architecture: str, template: str, sizes: dict[str, Any], layers: list[Shapes]) -> None:
+    tokens = ALPHABET + MARKS
+    sizes = {"context_length": 65536, "embedding_length": WIDTH, "feed_forward_length": WIDTH} | sizes
     fields = [field(f"{architecture}.{key}", U32, size) for key, size in sizes.items()] + [
         field(f"{architecture}.attention.layer_norm_rms_epsilon", F32, 1e-5),
         field("general.architecture", STRING, architecture), field("general.name", STRING, "hybrid"),
@@ -89,10 +94,18 @@ def write(path: str, architecture: str, template: str = TEMPLATE, large_states: 
     last_norm = "token_embd_norm" if architecture == "lfm2" else "output_norm"
     shapes: Shapes = {"token_embd.weight": (len(tokens), WIDTH), "output.weight": (len(tokens), WIDTH),
                       f"{last_norm}.weight": (WIDTH,)}
-    for layer, attends in enumerate(ATTENDS):
-        of_layer = layer_shapes(architecture, attends, heads, head_size)
+    for layer, of_layer in enumerate(layers):
         shapes |= {f"blk.{layer}.{name}": shape for name, shape in of_layer.items()}
     write_file(path, fields, [(name, shape, [values_of(name, shape)]) for name, shape in shapes.items()])
+
+
+def write_windows(path: str) -> None:
+    """A Gemma 3 instead: five layers with a window of 256 tokens and one without, each with one head of 64."""
+    sizes = {"block_count": 6, "attention.head_count": 1, "attention.head_count_kv": 1, "attention.sliding_window": 256}
+    layer: Shapes = {f"{name}_norm.weight": (WIDTH,) for name in ("attn", "attn_q", "attn_k", "post_attention", "ffn", "post_ffw")}
+    layer |= {f"{name}.weight": (WIDTH, WIDTH)
+              for name in ("attn_q", "attn_k", "attn_v", "attn_output", "ffn_gate", "ffn_up", "ffn_down")}
+    write_layers(path, "gemma3", TEMPLATE, sizes, [layer] * 6)
 
 
 def main() -> None:

@@ -24,6 +24,7 @@ struct KvSize {
   std::vector<uint32_t> block_counts;  // By group.
   uint32_t context_tokens = 0;
   StateCounts states;
+  uint64_t shared_bytes = 0;  // As in KvCache::Options.
 };
 
 // What `max_sequences` of the longest sequences need. States get half of the memory.
@@ -92,7 +93,7 @@ StatusOr<KvSize> SizeKv(const LoadedModelOptions& options, const ModelConfig& co
                              (options.draft != nullptr ? " together with its draft" : "");
   const uint64_t least_states = StateBytes(layout, kLeastStates);
   const uint64_t block_bytes = bytes - std::min(bytes, newest_bytes + least_states);
-  // Only a context that was asked for takes memory from the windows, and so from short requests.
+  // In a fixed division, only a context that was asked for takes memory from the windows.
   const uint64_t least_context = std::max(options.context_tokens, 1u);
   const uint64_t least = KvSequenceBytes(layout, least_context, step_tokens);
   const uint64_t needed = share.Total(least + newest_bytes + least_states);
@@ -120,6 +121,13 @@ StatusOr<KvSize> SizeKv(const LoadedModelOptions& options, const ModelConfig& co
         options.context_tokens, needed, newest, all_bytes, SizeForAtLeast(needed),
         options.context_advice.empty() ? fmt::format("--ctx {}", most_context)
                                        : options.context_advice);
+  }
+  if (layout.stored_group_count() > 1 && !options.gpu.has_value() && !options.limited_addresses) {
+    SharedCounts shared = SharedCountsIn(layout, bytes - newest_bytes, options.max_sequences);
+    const uint64_t context =
+        std::min(wanted_context, KvSequenceTokens(layout, block_bytes, step_tokens));
+    return KvSize{std::move(shared.blocks), static_cast<uint32_t>(context), shared.states,
+                  bytes - newest_bytes};
   }
   const StateCounts states =
       StateCountsIn(layout, bytes - newest_bytes, least, options.max_sequences);
@@ -337,6 +345,7 @@ Status LoadedModel::CreateRunner(const LoadedModelOptions& options) {
   KV_ASSIGN_OR_RETURN(const KvSize size, SizeKv(options, config_, cache.layout));
   cache.block_counts = size.block_counts;
   cache.states = size.states;
+  cache.shared_bytes = size.shared_bytes;
   cache.evict = options.kv_evict;
   cache.max_sequences = sequence_ids_ = options.max_sequences + options.held_prefixes;
   cache.max_sequence_tokens = size.context_tokens;
@@ -347,7 +356,7 @@ Status LoadedModel::CreateRunner(const LoadedModelOptions& options) {
   KV_ASSIGN_OR_RETURN(kv_, KvCache::Create(cache));
   newest_keys_bytes_ = cache.layout.newest_keys_bytes() * options.max_sequences;
   kv_bytes_ = kv_->usage().total + newest_keys_bytes_ +
-              StateBytes(cache.layout, {0, size.states.computing});
+              (size.shared_bytes != 0 ? 0 : StateBytes(cache.layout, {0, size.states.computing}));
   return OkStatus();
 }
 
@@ -405,11 +414,12 @@ std::string LoadedModel::AdviceFor(uint64_t tokens) const {
   if (!memory_limits_context_ || needed <= kv_bytes_) {
     return fmt::format("give --ctx {} (the model's context is {})", tokens, longest);
   }
-  // Windows and states give up memory only for a context that was asked for.
+  // In a fixed division, windows and states give up memory only for a context that was asked for.
   const bool needs_context =
       layout.has_states() ||
       needed - newest_keys_bytes_ < layout.SequenceBlocks(tokens) * layout.block_bytes();
-  const std::string context = needs_context ? fmt::format("--ctx {} and ", tokens) : "";
+  const std::string context =
+      needs_context && !kv_->budget().shared() ? fmt::format("--ctx {} and ", tokens) : "";
   const bool least = layout.types == KvTypes{KvType::kInt4, KvType::kInt4};
   return fmt::format("give {}--kv-memory {}{} (it is {}; the model's context is {})", context,
                      SizeForAtLeast(draft_share_.Total(needed)),

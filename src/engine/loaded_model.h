@@ -52,6 +52,8 @@ struct LoadedModelOptions {
   // kv_bytes_cap.
   uint64_t kv_bytes = 0;
   uint64_t kv_bytes_cap = UINT64_MAX;
+  // Sharing the KV memory among groups takes its size in addresses for each of them.
+  bool limited_addresses = false;
   KvTypes kv_types;
   KvEvict kv_evict = KvCache::Options().evict;
   uint32_t max_sequences = 1;

@@ -139,5 +139,19 @@ TEST(KvBudget, PinsHoldAtMostHalfOfTheBytes) {
   EXPECT_EQ(cache->usage().reserved, 160u << 10);
 }
 
+TEST(KvBudget, AKeyAmongThousandsCanPinAPromptAndTheOthersKeepTheirSmallShares) {
+  CheckedCache cache(SharedOptions(BudgetLayout(/*windows=*/false, /*states=*/false), 2 << 20));
+  const auto pins = [&](uint32_t owner, uint32_t tokens) {
+    const std::vector<TokenId> prompt = Prompt(static_cast<int>(owner), tokens);
+    cache.Serve(prompt);
+    return cache.Pin(prompt, {kNever, owner, /*owner_count=*/1000}).outcome ==
+           KvPinOutcome::kPinned;
+  };
+  for (uint32_t owner = 0; owner < 9; ++owner) EXPECT_TRUE(pins(owner, 1024));
+  EXPECT_FALSE(pins(9, 1024));
+  EXPECT_TRUE(pins(10, 16));
+  EXPECT_TRUE(pins(0, 1024)) << "a pin can always be renewed";
+}
+
 }  // namespace
 }  // namespace kvasir

@@ -74,6 +74,19 @@ KvPin KvPins::Pin(const BlockHash& root, const BlockHash& hash, KvPinTerms terms
   return PinPath(tree_.end(*node), terms);
 }
 
+// Larger shares end when pins hold a quarter of the memory, which leaves room for the small ones.
+uint32_t KvPins::CountShares(uint32_t owner_count) const {
+  constexpr uint32_t kFewOwners = 16;
+  const KvBudget& budget = blocks_.budget();
+  bool few = pins_.size() < kMaxPins / 2;
+  uint64_t bytes = 0;
+  for (uint32_t group = 0; group < layout_.stored_group_count(); ++group) {
+    few &= pinned_[group] <= blocks_.block_count(group) / 4;
+    bytes += pinned_[group] * budget.block_bytes(group);
+  }
+  return few && bytes <= budget.total_bytes() / 4 ? std::min(owner_count, kFewOwners) : owner_count;
+}
+
 // Pins the longest hit within the first `cached_tokens` tokens of the nodes in path_.
 KvPin KvPins::PinPath(uint32_t cached_tokens, KvPinTerms terms) {
   if (cached_tokens == 0) return {};
@@ -82,8 +95,12 @@ KvPin KvPins::PinPath(uint32_t cached_tokens, KvPinTerms terms) {
   if (token_count == 0) return {};
   // Few blocks have a state. The pin still has the name that was asked for, by which it is ended.
   Record pin{layout_.has_states() ? last : path_.back(), token_count, terms.until, terms.owner};
+  if (terms.owner >= pinned_by_owner_.size()) pinned_by_owner_.resize(terms.owner + 1);
+  const ByGroup& own = pinned_by_owner_[terms.owner];
+  const uint32_t shares = CountShares(terms.owner_count);
   const auto limit = [&](uint32_t group) {
-    return blocks_.block_count(group) / 2 / terms.owner_count;
+    const uint32_t half = blocks_.block_count(group) / 2;
+    return std::min(half / shares, half - (pinned_[group] - own[group]));
   };
   KvPin result{KvPinOutcome::kPinned, tree_.hash(pin.node), token_count,
                layout_.BlocksFor(tree_.end(pin.node)), limit(0)};
@@ -92,24 +109,24 @@ KvPin KvPins::PinPath(uint32_t cached_tokens, KvPinTerms terms) {
   if (known.has_value() && !layout_.has_states()) {
     pin.tokens = std::min(pin.tokens, pins_[*known].tokens);
   }
-  if (terms.owner >= pinned_by_owner_.size()) pinned_by_owner_.resize(terms.owner + 1);
   const auto own_pins = std::count_if(
       pins_.begin(), pins_.end(), [&](const Record& each) { return each.owner == terms.owner; });
   if (!known.has_value() &&
-      (pins_.size() == kMaxPins || own_pins >= std::max(1U, kMaxPins / terms.owner_count))) {
+      (pins_.size() == kMaxPins || own_pins >= std::max(1U, kMaxPins / shares))) {
     result.outcome = KvPinOutcome::kTooMany;
     return result;
   }
-  ByGroup held = pinned_by_owner_[terms.owner];
+  ByGroup held = own;
   const KvBudget& budget = blocks_.budget();
-  uint64_t own_bytes = 0, held_bytes = 0;
+  uint64_t own_bytes = 0, held_bytes = 0, others_bytes = 0;
   ForEachBlock(pin, [&](uint32_t group, BlockId id) {
     if (pin_count(group, id) == 0) ++held[group];
     own_bytes += budget.block_bytes(group);
   });
   for (uint32_t group = 0; group < layout_.stored_group_count(); ++group) {
     held_bytes += held[group] * budget.block_bytes(group);
-    if (held[group] <= limit(group)) continue;
+    others_bytes += (pinned_[group] - own[group]) * budget.block_bytes(group);
+    if (held[group] <= std::max(own[group], limit(group))) continue;
     result.outcome = KvPinOutcome::kOverLimit;
     result.limit = limit(group);
     result.of_states = group == layout_.state_group();
@@ -117,7 +134,8 @@ KvPin KvPins::PinPath(uint32_t cached_tokens, KvPinTerms terms) {
     result.blocks = result.of_states ? 1 : result.blocks - layout_.FirstNeeded(group, pin.tokens);
     return result;
   }
-  if (held_bytes > budget.total_bytes() / 2 / terms.owner_count) {
+  const uint64_t half = budget.total_bytes() / 2;
+  if (held != own && held_bytes > std::min(half / shares, half - others_bytes)) {
     result.outcome = KvPinOutcome::kOverLimit;
     result.blocks = static_cast<uint32_t>((own_bytes - 1) / budget.block_bytes(0) + 1);
     return result;

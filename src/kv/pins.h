@@ -26,7 +26,8 @@
 
 namespace kvasir {
 
-// The expiry and the owner of a pin. Owners have equal shares of the limit on all pins.
+// The expiry and the owner of a pin. Owners have equal shares of the limit on all pins. While
+// pins are few, each counts as one of at most 16 owners: most of 10,000 keys never pin.
 struct KvPinTerms {
   TimeUs until = 0;
   uint32_t owner = 0;  // Index of an API key.
@@ -101,6 +102,7 @@ class KvPins {
   };
   using ByGroup = std::array<uint32_t, kMaxKvGroups>;
 
+  uint32_t CountShares(uint32_t owner_count) const;
   KvPin PinPath(uint32_t cached_tokens, KvPinTerms terms);
   template <typename Visit>
   void ForEachBlock(const Record& pin, const Visit& visit) const;
