@@ -84,14 +84,14 @@ class CheckpointsTest(ProgramTest):
     # With less memory the result depends on the disk's speed; due_states_test.cc has that case.
     def test_agents_reach_the_ideal_although_states_are_evicted_and_the_server_restarts(self):
         with tempfile.TemporaryDirectory() as disk, ThreadPoolExecutor() as pool:
-            with self.serve(disk, "20M", free_port()) as first:
+            with self.serve(disk, "12M", free_port()) as first:
                 playing = pool.submit(kvasir, "bench", "serve", "--url", first.url, "--scenario", "agent", "--json", "-",
                                       "-n", "24", "--prefix-tokens", "400", "--output-tokens", "8", "--warmup", "0")
                 first.wait_for_metric("kvasir_api_request_seconds_count", lambda count: count >= 12)
                 self.assertGreater(first.metrics()["kvasir_kv_state_evictions_total"], 0)
                 first.terminate()
                 first.process.wait()
-            with self.serve(disk, "20M", first.port):
+            with self.serve(disk, "12M", first.port):
                 report = json.loads(playing.result().stdout)["servers"][0]
         self.assertEqual(report["succeeded"], 24)
         self.assertGreaterEqual(report["ideal_percent"], 97)

@@ -210,9 +210,9 @@ class ServerTest(HeadTest):
             self.assertAlmostEqual((own + heads) / 2 ** 24, 1, delta=0.02)
 
     def test_choices_and_short_memory_leave_the_head_level_with_the_model(self):
-        for name in "deepseek_v3", "gemma4":
+        for name, memory in ("deepseek_v3", "700K"), ("gemma4", "350K"):
             arguments = self.files(name, imitates=True)[2]
-            common = "--threads", "2", "--kv-memory", "700K", "--ctx", "256", "--kv-disk", "off", "--max-batch-tokens", "32"
+            common = "--threads", "2", "--kv-memory", memory, "--ctx", "256", "--kv-disk", "off", "--max-batch-tokens", "32"
             with self.subTest(name=name):
                 with Server(arguments[0], *common, "--speculate", "off") as server:
                     plain, _ = self.ask(server, PROMPT[:37], n=8, max_tokens=200)
