@@ -7,8 +7,10 @@
 #include <utility>
 
 #include "base/counted.h"
+#include "cli/model_room.h"
 #include "cli/output.h"
 #include "cli/terminal.h"
+#include "engine/assembly.h"
 
 namespace kvasir {
 
@@ -49,20 +51,6 @@ void Show(const PromptProgress& progress, ProgressBar& bar) {
              static_cast<double>(progress.left_us) * 1e-6);
 }
 
-Engine::Options OptionsFor(LoadedModel& model, Speculation speculate) {
-  const StepLimits& limits = model.runner().limits();
-  Engine::Options options;
-  options.scheduler.max_batch = 1;
-  options.scheduler.max_batch_tokens = limits.max_rows;
-  options.scheduler.max_logits_rows = limits.max_logits_rows;
-  options.scheduler.speculate = speculate;
-  options.cost = model.cost();
-  options.has_head = model.text().vectors().has_head;
-  options.draft = model.DraftForEngine();
-  options.encoder = model.image_encoder();
-  return options;
-}
-
 }  // namespace
 
 StatusOr<std::unique_ptr<Answerer>> Answerer::Open(ModelFlags& flags, SpeculationFlag& speculate,
@@ -72,7 +60,9 @@ StatusOr<std::unique_ptr<Answerer>> Answerer::Open(ModelFlags& flags, Speculatio
   KV_RETURN_IF_ERROR(flags.Fetch());
   KV_RETURN_IF_ERROR(speculate.FetchDraft(flags.models_dir));
   OpenNeeds needs = speculate.Needs();
-  if (stores.disk != "off") needs.held_prefixes = StoreLoader::kMaxLoading;
+  needs.thread_count = 1;
+  needs.has_stores = stores.has_stores(flags.device);
+  if (needs.has_stores) needs.held_prefixes = StoreLoader::kMaxLoading;
   needs.check_layout = [&stores](const KvLayout& layout) { return stores.CheckSizes(layout); };
   std::unique_ptr<Answerer> answerer(new Answerer());
   const double start = NowSeconds();
@@ -83,9 +73,11 @@ StatusOr<std::unique_ptr<Answerer>> Answerer::Open(ModelFlags& flags, Speculatio
 }
 
 Status Answerer::OpenEngine(const ModelFlags& flags, Speculation speculate, StoreFlags& stores) {
-  if (stores.disk != "off") {
-    StatusOr<OpenedStores> opened =
-        stores.Open(model().kv(), model().gpu(), flags.kv_evict == "lfu");
+  if (stores.disk == "auto" && opened_.plan.missing_bytes() > 0 && AreAddressesLimited()) {
+    LogLine("KV is not saved on the disk: `ulimit -v` leaves no room for that");
+  } else if (stores.disk != "off") {
+    StatusOr<OpenedStores> opened = stores.Open(model().kv(), model().gpu(),
+                                                flags.kv_evict == "lfu", opened_.plan.buffer_bytes);
     if (opened.ok()) {
       stores_ = *std::move(opened);
     } else if (stores.disk == "auto") {
@@ -94,12 +86,11 @@ Status Answerer::OpenEngine(const ModelFlags& flags, Speculation speculate, Stor
       return opened.status();
     }
   }
-  Engine::Options options = OptionsFor(model(), speculate);
-  options.scheduler.store_wait_us = stores.wait_us();
-  options.stores = stores_.pointers();
-  options.buffers = stores_.buffers;
-  engine_ = std::make_unique<Engine>(options, model().runner(), model().kv(),
-                                     model().text().tokenizer(), clock_);
+  SchedulerOptions scheduler = SchedulerFor(model().runner());
+  scheduler.speculate = speculate;
+  scheduler.store_wait_us = stores.wait_us();
+  engine_ =
+      AssembleEngine(model(), opened_.plan, scheduler, stores_.pointers(), stores_.buffers, clock_);
   prediction_.request.root = model().Root(/*tenant_salt=*/"");
   return OkStatus();
 }

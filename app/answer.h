@@ -14,7 +14,7 @@
 
 #include "base/ids.h"
 #include "base/status.h"
-#include "cli/model_flags.h"
+#include "cli/open_model.h"
 #include "cli/speculation_flag.h"
 #include "cli/store_flags.h"
 #include "engine/engine.h"

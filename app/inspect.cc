@@ -2,6 +2,7 @@
 #include <filesystem>
 #include <string>
 
+#include "base/byte_size.h"
 #include "cli/command.h"
 #include "cli/encoder_flags.h"
 #include "cli/model_path.h"
@@ -11,6 +12,7 @@
 #include "gguf/file.h"
 #include "hub/model_source.h"
 #include "model/config/report.h"
+#include "serve/server_needs.h"
 #include "text/chat/chat_template.h"
 
 namespace kvasir {
@@ -68,6 +70,25 @@ class InspectCommand : public Command {
                        {"repetition_penalty", sampling.repetition_penalty}};
   }
 
+  // The plan of `kvasir serve` with default settings.
+  void AddMemoryPlan(const ModelSource& source, ModelReport& report) const {
+    ModelFlags flags;
+    static_cast<ModelPath&>(flags) = model_;
+    flags.encoder_flags = encoder_;
+    const StatusOr<MemoryPlan> plan =
+        PlanModel(flags, ServerNeeds({}, {}, /*has_stores=*/true), source);
+    if (!plan.ok()) return;
+    report.memory_plan = plan->Text();
+    for (const MemoryPlan::Part& part : plan->parts()) report.memory_bytes[part.key] = part.bytes;
+    report.memory_bytes["total_bytes"] = plan->total_bytes();
+    const uint64_t disk_bytes =
+        plan->maps_experts ? Weights::Outline(source.gguf(), *report.config).packed_bytes() : 0;
+    report.memory_bytes["disk_bytes"] = disk_bytes;
+    if (disk_bytes == 0) return;
+    report.memory_plan +=
+        fmt::format("; experts are mapped, with {} of disk space", ShownBytes(disk_bytes));
+  }
+
   StatusOr<ModelReport> Report(const ModelSource& source) const {
     const GgufFile& gguf = source.gguf();
     KV_ASSIGN_OR_RETURN(ModelReport report, BuildModelReport(gguf));
@@ -94,6 +115,7 @@ class InspectCommand : public Command {
         report.template_problem = MessageOf(parsed.status());
       }
     }
+    if (report.config.has_value()) AddMemoryPlan(source, report);
     return report;
   }
 

@@ -7,8 +7,8 @@
 #include <vector>
 
 #include "cli/command.h"
-#include "cli/model_flags.h"
 #include "cli/model_path.h"
+#include "cli/open_model.h"
 #include "cli/option_values.h"
 #include "cli/output.h"
 #include "engine/token_run.h"

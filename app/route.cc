@@ -2,7 +2,6 @@
 //
 // Threads: the main thread waits for signals and reads the list of engines. The HTTP server has another one,
 // and so has each DNS name.
-#include <sys/resource.h>
 
 #include <algorithm>
 #include <chrono>
@@ -19,6 +18,7 @@
 #include "base/counted.h"
 #include "cli/command.h"
 #include "cli/etcd_flags.h"
+#include "cli/file_limit.h"
 #include "cli/file_watch.h"
 #include "cli/http_flags.h"
 #include "cli/key_flags.h"
@@ -177,19 +177,13 @@ class RouteCommand : public Command {
     return options;
   }
 
-  // Each client may need a connection to a server too.
   StatusOr<size_t> MaxConnections() const {
-    rlimit files = {};
-    if (::getrlimit(RLIMIT_NOFILE, &files) != 0)
-      return Internal("cannot read the limit of open files");
-    files.rlim_cur = files.rlim_max;
-    (void)::setrlimit(RLIMIT_NOFILE, &files);  // Always allowed.
-    const size_t most = std::min<size_t>(files.rlim_cur, 2'000'000) / 2 - kOtherFiles;
+    const auto [file_count, most] = RaiseFileLimit();
     if (max_connections_.value_or(0) > most) {
       return InvalidArgument(
           "--max-connections {}: this process may open {} files, enough for {}; ulimit -n "
           "raises that",
-          *max_connections_, files.rlim_cur, Counted(most, "connection"));
+          *max_connections_, file_count, Counted(most, "connection"));
     }
     return max_connections_.value_or(static_cast<uint32_t>(most));
   }
@@ -292,7 +286,6 @@ class RouteCommand : public Command {
   // Enough for requests with images. Engines have limits of their own.
   static constexpr size_t kMaxBodyBytes = 64 << 20;
   // Standard streams, the event loop, health checks, connections that are being refused.
-  static constexpr size_t kOtherFiles = 100;
 
   std::vector<std::string> urls_;
   std::optional<std::string> engines_file_;

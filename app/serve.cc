@@ -10,7 +10,6 @@
 #include <ctime>
 #include <filesystem>
 #include <memory>
-#include <mutex>
 #include <optional>
 #include <random>
 #include <span>
@@ -32,8 +31,8 @@
 #include "cli/http_flags.h"
 #include "cli/key_flags.h"
 #include "cli/metrics_port.h"
-#include "cli/model_flags.h"
 #include "cli/model_path.h"
+#include "cli/open_model.h"
 #include "cli/option_values.h"
 #include "cli/output.h"
 #include "cli/read_ahead_flag.h"
@@ -43,11 +42,12 @@
 #include "cli/thinking_flags.h"
 #include "cluster/announcement.h"
 #include "cluster/engine_list.h"
-#include "engine/engine.h"
+#include "engine/assembly.h"
 #include "http/server.h"
 #include "serve/kept_pins.h"
 #include "serve/model_parent.h"
 #include "serve/scheduler_flags.h"
+#include "serve/server_needs.h"
 
 namespace kvasir {
 namespace {
@@ -60,11 +60,7 @@ constexpr std::chrono::milliseconds kFlush{2'000};
 constexpr std::chrono::milliseconds kFlushAtOnce{500};
 // The time for the stores to save the last KV.
 constexpr std::chrono::seconds kCloseStores{10};
-// What all handlers together may make of their bodies at one time; bench/limits.py measures it.
-constexpr uint64_t kHandlerBytes = uint64_t{1} << 30;
 constexpr size_t kMaxBodyWithImagesBytes = size_t{64} << 20;
-// One request may have half of it, which is enough to decode a photograph of 48 million pixels.
-constexpr size_t kRequestMemoryWithImagesBytes = size_t{512} << 20;
 
 // Everything that exists once the model is loaded. Not moved: parts refer to each other.
 struct Serving {
@@ -287,7 +283,7 @@ class ServeCommand : public Command {
     KV_RETURN_IF_ERROR(Prepare());
     KV_ASSIGN_OR_RETURN(ApiService::Options api, ApiOptions());
     KV_ASSIGN_OR_RETURN(HttpServer::Options http, HttpOptions(api.max_text_bytes));
-    request_bytes_ = http.memory_bytes + kHandlerBytes;
+    requests_ = {http.memory_bytes, !http_.request_memory.has_value(), link_.has_value()};
     EtcdAccess etcd;
     std::string own_host;
     if (stores_.etcd.url.has_value()) {
@@ -467,30 +463,18 @@ class ServeCommand : public Command {
 
   Status Load(const HttpServer& server, Serving* serving) {
     KV_RETURN_IF_ERROR(PrepareStores());
-    OpenNeeds needs;
-    needs.max_sequences = scheduler_.max_batch;
-    needs.held_prefixes = StoreLoader::kMaxLoading;
-    needs.max_logits_rows = std::max(scheduler_.max_batch, 64u);
-    needs.max_rows = scheduler_.max_batch_tokens;
-    needs.request_bytes = request_bytes_;
-    const uint64_t grown_bytes =
-        http_.request_memory.has_value() ? 0 : kRequestMemoryWithImagesBytes;
-    needs.request_bytes_with_images = std::max(request_bytes_, grown_bytes + kHandlerBytes);
-    needs.draft = scheduler_.speculate.draft;
-    needs.own_head = scheduler_.speculate.Needs().own_head;
+    OpenNeeds needs = ServerNeeds(scheduler_, requests_, stores_.has_stores(flags_.device));
     needs.check_layout = [this](const KvLayout& layout) { return stores_.CheckSizes(layout); };
-    // The line waits for the checks of the model, so that no mistake follows it.
-    std::once_flag said;
-    if (link_.has_value())
-      needs.reserve = [this](const MemoryWish& wish) { return link_->Reserve(wish); };
+    if (link_.has_value()) {
+      needs.shared_room = link_->room();
+      needs.reserve = [this](const MemoryPlan& plan) { return link_->Reserve(plan); };
+    }
     needs.on_loading = [&] {
       if (link_.has_value()) return;  // Scripts take the address in this line for the server's.
-      std::call_once(said, Announce,
-                     fmt::format("kvasir {}: listening on http://{}, loading {}", kVersion,
-                                 server.address(), flags_.shown()));
+      Announce(fmt::format("kvasir {}: listening on http://{}, loading {}", kVersion,
+                           server.address(), flags_.shown()));
     };
     KV_ASSIGN_OR_RETURN(serving->opened, OpenModel(flags_, needs));
-    needs.on_loading();  // Weights from --cache-weights are not read.
     LoadedModel& model = *serving->opened.model;
 
     auto served = std::make_shared<ServedModel>();
@@ -516,20 +500,13 @@ class ServeCommand : public Command {
     if (model.text().images() != nullptr && !served->sees_images()) {
       LogLine("the chat template writes no marker for images, so the model gets a note instead");
     }
-    Engine::Options options;
-    options.scheduler = scheduler_.ToOptions(needs.max_logits_rows);
-    options.scheduler.store_wait_us = stores_.wait_us();
-    options.cost = model.cost();
-    options.has_head = model.text().vectors().has_head;
-    options.team = &model.team();
-    options.draft = model.DraftForEngine();
-    options.encoder = model.image_encoder();
-    KV_ASSIGN_OR_RETURN(serving->stores,
-                        stores_.Open(model.kv(), model.gpu(), flags_.kv_evict == "lfu"));
-    options.stores = serving->stores.pointers();
-    options.buffers = serving->stores.buffers;
-    serving->engine = std::make_unique<Engine>(options, model.runner(), model.kv(),
-                                               model.text().tokenizer(), serving->clock);
+    const MemoryPlan& plan = serving->opened.plan;
+    SchedulerOptions scheduler = scheduler_.ToOptions(needs.max_logits_rows);
+    scheduler.store_wait_us = stores_.wait_us();
+    KV_ASSIGN_OR_RETURN(serving->stores, stores_.Open(model.kv(), model.gpu(),
+                                                      flags_.kv_evict == "lfu", plan.buffer_bytes));
+    serving->engine = AssembleEngine(model, plan, scheduler, serving->stores.pointers(),
+                                     serving->stores.buffers, serving->clock);
     served->engine = serving->engine.get();
     served->clock = &serving->clock;
     served->owners = serving->stores.owners;
@@ -560,7 +537,7 @@ class ServeCommand : public Command {
         !flags_.kv_memory.empty() ? "--kv-memory " + flags_.kv_memory
         : model.gpu() != nullptr  ? "what the GPU has left"
         : link_.has_value()       ? "this model's share"
-                                  : "half of what was free",
+                                  : "its part of the memory plan",
         Counted(model.context_tokens(), "token"), model.AdviceFor(model.config().context_length),
         model.context_tokens());
   }
@@ -568,8 +545,10 @@ class ServeCommand : public Command {
   void SayReady(const Serving& serving, const HttpServer& server) const {
     LoadedModel& model = *serving.opened.model;
     WarnOfShortContext(model);
-    if (link_.has_value())
-      return link_->SayReady(model.kv_bytes() + (model.draft() ? model.draft()->kv_bytes() : 0));
+    const MemoryPlan& plan = serving.opened.plan;
+    const std::string whose = link_.has_value() ? " of " + served_names_.front() : "";
+    Announce(fmt::format("memory plan{}: {}", whose, plan.Text()));
+    if (link_.has_value()) return link_->SayReady(plan);
     Announce(fmt::format(
         "kvasir: ready on http://{} (context {}, KV memory {} of {}, {} bytes a token, {}; {})",
         server.address(), Counted(model.context_tokens(), "token"), ShownBytes(model.kv_bytes()),
@@ -626,10 +605,9 @@ class ServeCommand : public Command {
         serving.engine->Stop(/*drain=*/false);
         EndAtOnce(server);
       }
-      if (serving.clock.Now() < deadline) continue;
+      if (cut || serving.clock.Now() < deadline) continue;
       cut = !ended.load();
-      serving.engine->Stop(/*drain=*/false);
-      break;
+      serving.engine->CutDrain();
     }
     engine.join();
     if (cut) PrintError("kvasir: stopped before all requests were done\n");
@@ -650,7 +628,7 @@ class ServeCommand : public Command {
   KeyFlags keys_;
   HttpFlags http_;
   MetricsPort metrics_port_;
-  uint64_t request_bytes_ = 0;  // The most that requests take, in the budget and in handlers.
+  RequestMemory requests_;
   bool no_page_ = false;
   std::optional<std::string> max_body_;
   uint32_t max_connections_ = 1024;

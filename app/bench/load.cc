@@ -4,18 +4,13 @@
 
 #include "base/counted.h"
 #include "cli/terminal.h"
+#include "engine/assembly.h"
 
 namespace kvasir {
 namespace {
 
-Engine::Options OptionsFor(const LoadedModel& model, const ModelRunner& runner) {
-  const StepLimits& limits = runner.limits();
-  Engine::Options options;
-  options.scheduler.max_batch = limits.max_sequences;
-  options.scheduler.max_batch_tokens = limits.max_rows;
-  options.scheduler.max_logits_rows = limits.max_logits_rows;
-  options.scheduler.prefill_chunk = limits.max_rows;
-  options.cost = model.cost();
+SchedulerOptions WithWholeChunks(SchedulerOptions options) {
+  options.prefill_chunk = options.max_batch_tokens;
   return options;
 }
 
@@ -25,7 +20,7 @@ BenchLoad::BenchLoad(const LoadedModel& model, ModelRunner& runner, KvCache& kv,
     : root_(model.Root("")),
       kv_(kv),
       vocab_size_(model.config().vocab_size),
-      engine_(OptionsFor(model, runner), runner, kv, model.text().tokenizer(), clock_),
+      engine_(AssembleBareEngine(model, runner, kv, WithWholeChunks(SchedulerFor(runner)), clock_)),
       rng_(seed) {}
 
 void BenchLoad::AppendRandom(uint32_t count, std::vector<TokenId>* tokens) {
@@ -40,7 +35,7 @@ Status BenchLoad::Submit(const std::vector<TokenId>& prompt, uint32_t max_tokens
   request.root = root_;
   request.options.max_new_tokens = max_tokens;
   request.options.ignore_eos = true;
-  KV_ASSIGN_OR_RETURN(Engine::Submitted submitted, engine_.Submit(std::move(request), nullptr));
+  KV_ASSIGN_OR_RETURN(Engine::Submitted submitted, engine_->Submit(std::move(request), nullptr));
   requests_.push_back(std::move(submitted));
   return OkStatus();
 }
@@ -52,15 +47,15 @@ Status BenchLoad::Start() {
       const TokenStream::Batch news = request.stream->Take();
       if (news.rejected.has_value()) return *news.rejected;
       started = !news.events.empty();
-      if (!started) engine_.RunOnce();
+      if (!started) engine_->RunOnce();
     }
   }
   return OkStatus();
 }
 
 void BenchLoad::Stop() {
-  for (const Engine::Submitted& request : requests_) engine_.Cancel(request.id);
-  while (engine_.RunOnce()) {
+  for (const Engine::Submitted& request : requests_) engine_->Cancel(request.id);
+  while (engine_->RunOnce()) {
   }
   requests_.clear();
   kv_.EvictAll();
@@ -98,11 +93,11 @@ Status BenchLoad::StartDecoding(uint32_t batch, uint32_t shared, uint32_t contex
     KV_RETURN_IF_ERROR(Submit(prompt, steps + 2));  // One is generated now, one is to spare.
   }
   KV_RETURN_IF_ERROR(Start());
-  if (engine_.snapshot().scheduler.running == batch) return OkStatus();
+  if (engine_->snapshot().scheduler.running == batch) return OkStatus();
   return ResourceExhausted(
       "the KV memory is full: it holds {} of {} with {} each; give more (--kv-memory), or measure "
       "fewer or shorter ones (--batch, --context)",
-      engine_.snapshot().scheduler.running, Counted(batch, "sequence"),
+      engine_->snapshot().scheduler.running, Counted(batch, "sequence"),
       Counted(shared + context + steps, "token"));
 }
 

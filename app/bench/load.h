@@ -4,6 +4,7 @@
 #define KVASIR_APP_BENCH_LOAD_H_
 
 #include <cstdint>
+#include <memory>
 #include <vector>
 
 #include "base/clock.h"
@@ -25,12 +26,12 @@ class BenchLoad {
 
   // The extra cost of a token per preceding token, relative to the cost of the first token.
   // Measured if prompts were longer than a step.
-  double depth_cost() const { return engine_.snapshot().depth_cost; }
+  double depth_cost() const { return engine_->snapshot().depth_cost; }
 
   // Starts `batch` answers of `steps` tokens behind `context` tokens each, the first `shared` of which are
   // the same for all. The prompts have been read when it returns. Then each Step computes a token of each.
   Status StartDecoding(uint32_t batch, uint32_t shared, uint32_t context, uint32_t steps);
-  void Step() { engine_.RunOnce(); }
+  void Step() { engine_->RunOnce(); }
   // Ends the answers and empties the cache.
   void Stop();
 
@@ -44,7 +45,7 @@ class BenchLoad {
   KvCache& kv_;
   const uint32_t vocab_size_;
   SteadyClock clock_;
-  Engine engine_;
+  std::unique_ptr<Engine> engine_;
   Rng rng_;
   std::vector<Engine::Submitted> requests_;
 };

@@ -8,6 +8,7 @@
 #include "bench/load_client.h"
 #include "cli/model_flags.h"
 #include "cli/terminal.h"
+#include "engine/assembly.h"
 #include "engine/engine.h"
 #include "model/cpu/runner.h"
 
@@ -103,14 +104,10 @@ Status StrategyRun::Create(const StrategyRunOptions& options) {
   }
   outcome_.bytes_per_token = cache.layout.bytes_per_token();
 
-  Engine::Options engine;
-  engine.scheduler.max_batch = clients;
-  engine.scheduler.max_batch_tokens = limits.max_rows;
-  engine.scheduler.max_logits_rows = clients;
-  engine.scheduler.max_queue = clients;
-  engine.scheduler.prefill_chunk = options.prefill_rows;
-  engine.cost = model_.cost();
-  engine_ = std::make_unique<Engine>(engine, *runner_, *kv_, model_.text().tokenizer(), clock_);
+  SchedulerOptions scheduler = SchedulerFor(*runner_);
+  scheduler.max_queue = clients;
+  scheduler.prefill_chunk = options.prefill_rows;
+  engine_ = AssembleBareEngine(model_, *runner_, *kv_, scheduler, clock_);
   // The cache is this run's own, so that only what the prompt says tells blocks apart.
   root_ = model_.Root(KvTypesName(options.types));
   clients_.resize(clients);

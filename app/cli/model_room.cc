@@ -1,7 +1,7 @@
 #include "cli/model_room.h"
 
+#include <pthread.h>
 #include <sys/resource.h>
-#include <sys/sysinfo.h>
 #include <unistd.h>
 
 #include <algorithm>
@@ -11,6 +11,7 @@
 #include "base/byte_size.h"
 #include "base/machine_share.h"
 #include "model/config/quantize_plan.h"
+#include "model/weights.h"
 
 namespace kvasir {
 namespace {
@@ -45,26 +46,54 @@ uint64_t FreeAddressBytes() {
   return space.rlim_cur - std::min<uint64_t>(space.rlim_cur, mapped);
 }
 
-Status CheckRoomFor(const ModelSource& model, uint64_t address_bytes) {
-  struct sysinfo machine = {};
-  if (::sysinfo(&machine) != 0) return OkStatus();
-  const uint64_t memory = std::min<uint64_t>(machine.totalram * machine.mem_unit, ContainerBytes());
+bool AreAddressesLimited() {
+  constexpr int kNeverOvercommit = 2;
+  for (const auto resource : {RLIMIT_AS, RLIMIT_DATA}) {
+    rlimit limit = {};
+    if (::getrlimit(resource, &limit) == 0 && limit.rlim_cur != RLIM_INFINITY) return true;
+  }
+  int policy = 0;
+  std::ifstream("/proc/sys/vm/overcommit_memory") >> policy;
+  return policy == kNeverOvercommit;
+}
+
+uint64_t ThreadStackBytes() {
+  pthread_attr_t defaults;
+  size_t bytes = 0;
+  ::pthread_attr_init(&defaults);
+  ::pthread_attr_getstacksize(&defaults, &bytes);
+  ::pthread_attr_destroy(&defaults);
+  return bytes;
+}
+
+Status CheckRoomFor(const ModelSource& model, uint64_t address_bytes, bool may_map_experts) {
+  uint64_t needed = model.gguf().tensor_bytes();
+  const char* which = "";
+  const StatusOr<ModelConfig> config = ReadModelConfig(model.gguf());
+  if (may_map_experts && needed <= address_bytes && config.ok()) {
+    if (const Weights weights = Weights::Outline(model.gguf(), *config);
+        weights.expert_bytes() != 0) {
+      needed = weights.packed_bytes() - weights.expert_bytes();
+      which = " even without the experts";
+    }
+  }
+  const uint64_t memory = CapacityBytes();
   // A model that runs only with swap is slow, but that is the user's choice.
-  const uint64_t with_swap = memory + machine.totalswap * machine.mem_unit;
-  const uint64_t needed = model.gguf().tensor_bytes();
-  if (needed <= std::min(with_swap, address_bytes)) return OkStatus();
+  if (needed <= std::min(memory + SwapBytes(), address_bytes)) return OkStatus();
   const uint64_t room = std::min(memory, address_bytes);
   const char* limit = room == address_bytes      ? "`ulimit -v` leaves"
                       : room == ContainerBytes() ? "this container has"
                                                  : "this machine has";
-  return ResourceExhausted("its weights need {} of memory, but {} only {}; {}", ShownBytes(needed),
-                           limit, ShownBytes(room), AdviseOnType(model, room));
+  return ResourceExhausted("its weights need {} of memory{}, but {} only {}; {}",
+                           ShownBytes(needed), which, limit, ShownBytes(room),
+                           AdviseOnType(model, room));
 }
 
 Status WithAddressLimit(const Status& status) {
   rlimit space = {};
   if (status.code() != StatusCode::kResourceExhausted || ::getrlimit(RLIMIT_AS, &space) != 0 ||
-      space.rlim_cur == RLIM_INFINITY) {
+      space.rlim_cur == RLIM_INFINITY ||
+      MessageOf(status).find("`ulimit -v`") != std::string::npos) {
     return status;
   }
   return ResourceExhausted(

@@ -5,7 +5,7 @@
 #include <string>
 
 #include "base/status.h"
-#include "cli/model_flags.h"
+#include "cli/open_model.h"
 #include "cli/options.h"
 #include "engine/draft/speculation.h"
 

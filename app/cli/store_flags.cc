@@ -7,6 +7,7 @@
 #include <utility>
 
 #include "base/byte_size.h"
+#include "base/machine_share.h"
 #include "cli/model_flags.h"
 #include "cli/option_values.h"
 #include "cli/output.h"
@@ -22,10 +23,6 @@
 namespace kvasir {
 namespace {
 
-// The buffers for stores hold the KV of so many tokens and two states, within these limits. Half of them are for
-// saving, and a copy stays there for two or three steps of 512 tokens.
-constexpr size_t kBufferTokens = 4096;
-constexpr size_t kMinBufferBytes = size_t{64} << 20, kMaxBufferBytes = size_t{1} << 30;
 // More would delay the start, because all of it is locked then; and other programs cannot have it.
 constexpr uint64_t kMaxAutoHostBytes = uint64_t{16} << 30;
 constexpr const char* kStoreGroup = "KV offloading and sharing";
@@ -393,7 +390,8 @@ Status StoreFlags::OpenRemote(const BlockCodec& codec, OpenedStores* opened) con
   return OkStatus();
 }
 
-StatusOr<OpenedStores> StoreFlags::Open(const KvCache& kv, gpu::Device* gpu, bool evict_by_uses) {
+StatusOr<OpenedStores> StoreFlags::Open(const KvCache& kv, gpu::Device* gpu, bool evict_by_uses,
+                                        size_t buffer_bytes) {
   OpenedStores opened;
   if (!FindsBlocksOfOthers(kv.strategy())) return opened;
   const BlockCodec codec(kv.layout(), key_);
@@ -402,10 +400,6 @@ StatusOr<OpenedStores> StoreFlags::Open(const KvCache& kv, gpu::Device* gpu, boo
   for (const std::string& url : SplitUrls(remote.value_or(""))) names.insert(WithoutLogin(url));
   for (const std::string& name : names) opened.remote += (opened.remote.empty() ? "" : ",") + name;
   const AllocateMemory allocate = AllocatorFor(gpu);
-  const size_t pieces = kBufferTokens / kv.layout().block_tokens * kv.layout().group_count() +
-                        2 * size_t{kv.layout().state_pieces()};
-  const size_t buffer_bytes =
-      std::clamp(pieces * codec.largest_sealed_bytes(), kMinBufferBytes, kMaxBufferBytes);
   KV_ASSIGN_OR_RETURN(opened.buffers,
                       BlockBuffers::Create(codec.largest_sealed_bytes(), buffer_bytes, allocate));
   if (gpu != nullptr && host_memory != "off") {

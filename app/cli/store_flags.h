@@ -62,6 +62,9 @@ struct StoreFlags {
   void Register(Options& options);
   // Only the options for the disk, for commands that use no other store.
   void RegisterDisk(Options& options);
+  bool has_stores(const std::string& device) const {
+    return disk != "off" || remote.has_value() || (device != "cpu" && host_memory != "off");
+  }
   TimeUs wait_us() const { return TimeUs{wait_ms} * 1000; }
   // Does all that needs no model, so that mistakes show before it loads: reads keys and passwords,
   // checks directory and addresses, and asks etcd or DNS. `device` is the value of --device.
@@ -72,7 +75,8 @@ struct StoreFlags {
   // outlive them. With `evict_by_uses`, memory and disk evict the least used blocks first. Fails if a
   // directory is wrong, or if a store on another machine refuses this process and none accepts it.
   // REQUIRES: Prepare and CheckSizes have succeeded. Called once.
-  StatusOr<OpenedStores> Open(const KvCache& kv, gpu::Device* gpu, bool evict_by_uses);
+  StatusOr<OpenedStores> Open(const KvCache& kv, gpu::Device* gpu, bool evict_by_uses,
+                              size_t buffer_bytes);
 
  private:
   Status CheckHostMemory(const std::string& device) const;

@@ -1,82 +1,106 @@
 #include "cli/weight_cache.h"
 
-#include <xxhash.h>
+#include <cstdlib>
+#include <mutex>
+#include <optional>
+#include <string>
 
-#include <algorithm>
-#include <cstring>
-#include <filesystem>
-#include <vector>
-
-#include "io/whole_file.h"
+#include "base/byte_size.h"
+#include "base/machine_share.h"
+#include "cli/command.h"
+#include "cli/model_path.h"
+#include "cli/model_room.h"
+#include "cli/output.h"
+#include "hub/kept_models.h"
+#include "hub/weight_file.h"
 
 namespace kvasir {
 namespace {
 
-// The trailer comes last, so that the weights start at offset 0, aligned for huge pages.
-struct WeightTrailer {
-  Digest digest;
-  uint64_t checksum;
-};
+using FoundWeights = StatusOr<std::optional<RepackedWeights>>;
 
-template <typename Range>
-uint64_t QuickHash(const Range& range, uint64_t seed = 0) {
-  return XXH3_64bits_withSeed(range.data(), std::span(range).size_bytes(), seed);
+// The step cannot go on, and none of its results has left the process.
+void EndForDamage(const Status& damage) {
+  static std::once_flag said;
+  std::call_once(said, [&] { PrintError("kvasir: {}\n", MessageOf(damage)); });
+  std::_Exit(kExitFailure);
 }
+
+FoundWeights WriteAndMap(const WeightFile& file, const WeightsLoadOptions& loading) {
+  KV_RETURN_IF_ERROR(file.Write(loading));
+  FoundWeights weights = file.Map();
+  if (!weights.ok() || weights->has_value()) return weights;
+  return Internal("the repacked file changed right after it was written");
+}
+
+struct WeightSupply {
+  const ModelSource& source;
+  const ModelFlags& flags;
+  const WeightsLoadOptions& loading;
+  const ModelConfig& config;
+  WorkerTeam& team;
+
+  std::string path() const {
+    const std::string& first = source.files()[0].path();
+    return flags.cache_weights.empty() ? RepackedPath(ModelsFolder(flags.models_dir), first)
+                                       : CachedWeightsPath(flags.cache_weights, first);
+  }
+
+  FoundWeights InMemory() const {
+    KV_RETURN_IF_ERROR(CheckRoomFor(source, FreeAddressBytes(), /*may_map_experts=*/false));
+    return std::nullopt;
+  }
+
+  FoundWeights Cached() const {
+    const StatusOr<WeightFile> file = WeightFile::For(source, config, team, {path()});
+    if (!file.ok()) return WithPrefix(file.status(), "--cache-weights");
+    FoundWeights weights = file->Map();
+    if (!weights.ok() || weights->has_value()) return weights;
+    KV_RETURN_IF_ERROR(InMemory().status());
+    weights = WriteAndMap(*file, loading);
+    if (weights.ok()) return weights;
+    PrintError("kvasir: --cache-weights: {}; going on without it\n", MessageOf(weights.status()));
+    return std::nullopt;
+  }
+
+  FoundWeights MapExperts() const {
+    KV_ASSIGN_OR_RETURN(const WeightFile file,
+                        WeightFile::For(source, config, team, {path(), EndForDamage}));
+    KV_ASSIGN_OR_RETURN(std::optional<RepackedWeights> weights, file.Map());
+    LogLine(fmt::format(
+        "the model does not fit into the available memory, so its experts are mapped from {}, "
+        "which {} {} of disk space",
+        path(), weights ? "takes" : "is written now and needs", ShownBytes(file.weight_bytes())));
+    if (weights.has_value()) return weights;
+    return WriteAndMap(file, loading);
+  }
+
+  FoundWeights Paged() const {
+    KV_RETURN_IF_ERROR(CheckRoomFor(source, FreeAddressBytes()));
+    FoundWeights weights = MapExperts();
+    if (weights.ok()) return weights;
+    const std::string problem = fmt::format(
+        "its experts cannot be mapped: {}; make room, or name another folder with --cache-weights",
+        MessageOf(weights.status()));
+    if (Weights::Outline(source.gguf(), config).packed_bytes() >
+        AvailableMemoryBytes() + SwapBytes()) {
+      return ResourceExhausted("it does not fit into the available memory, and {}", problem);
+    }
+    LogLine("warning: the model barely fits into memory, and " + problem);
+    return InMemory();
+  }
+};
 
 }  // namespace
 
-StatusOr<WeightCache> WeightCache::Open(const std::string& folder,
-                                        const std::vector<MappedFile>& files, int thread_count) {
-  std::error_code error;
-  std::filesystem::create_directories(folder, error);
-  if (error) return InvalidArgument("cannot create the folder {}: {}", folder, error.message());
-  const std::filesystem::path source = std::filesystem::canonical(files[0].path(), error);
-  WeightCache cache;
-  cache.path_ = fmt::format("{}/{:.100}-{:016x}.weights", folder, source.stem().string(),
-                            QuickHash(source.string()));
-  // Any other build may lay the weights out differently.
-  KV_ASSIGN_OR_RETURN(const MappedFile program, MappedFile::Open("/proc/self/exe"));
-  cache.source_hash_ = QuickHash(program.bytes());
-  for (const MappedFile& part : files) {
-    cache.source_hash_ = QuickHash(part.version(), cache.source_hash_);
-  }
-  KV_ASSIGN_OR_RETURN(cache.team_, WorkerTeam::Create(thread_count));
-  return cache;
-}
-
-std::optional<RepackedWeights> WeightCache::Read() {
-  StatusOr<MappedFile> file = MappedFile::Open(path_);
-  WeightTrailer trailer;
-  if (!file.ok() || file->bytes().size() <= sizeof(trailer)) return std::nullopt;
-  file->ExpectWholeRead();
-  const std::span<const std::byte> bytes =
-      file->bytes().first(file->bytes().size() - sizeof(trailer));
-  std::memcpy(&trailer, bytes.data() + bytes.size(), sizeof(trailer));
-  if (Checksum(bytes, trailer.digest) != trailer.checksum) return std::nullopt;
-  return RepackedWeights{bytes, trailer.digest, std::make_shared<MappedFile>(*std::move(file))};
-}
-
-Status WeightCache::Write(const Weights& weights) {
-  const std::span<const std::byte> bytes = weights.bytes();
-  const WeightTrailer trailer = {weights.digest(), Checksum(bytes, weights.digest())};
-  KV_ASSIGN_OR_RETURN(WholeFile file,
-                      WholeFile::Create(path_, bytes.size() + sizeof(trailer),
-                                        WholeFile::Existing::kReplace, /*mode=*/0600));
-  KV_RETURN_IF_ERROR(file.WriteAt(0, bytes));
-  KV_RETURN_IF_ERROR(file.WriteAt(bytes.size(), std::as_bytes(std::span(&trailer, 1))));
-  return file.Commit();
-}
-
-uint64_t WeightCache::Checksum(std::span<const std::byte> bytes, const Digest& digest) {
-  constexpr size_t kPieceBytes = size_t{32} << 20;
-  std::vector<uint64_t> sums((bytes.size() + kPieceBytes - 1) / kPieceBytes);
-  team_->Run([&](int) {
-    team_->For(static_cast<uint32_t>(sums.size()), 1, [&](uint32_t i, uint32_t) {
-      const std::span<const std::byte> rest = bytes.subspan(i * kPieceBytes);
-      sums[i] = QuickHash(rest.first(std::min(kPieceBytes, rest.size())));
-    });
-  });
-  return QuickHash(sums, QuickHash(digest, source_hash_));
+void UseWeightFile(const ModelSource& source, const ModelFlags& flags, bool maps_experts,
+                   WeightsLoadOptions& loading) {
+  loading.repacked = [&source, &flags, maps_experts, loading](const ModelConfig& config,
+                                                              WorkerTeam& team) {
+    const WeightSupply supply = {source, flags, loading, config, team};
+    if (maps_experts) return supply.Paged();
+    return flags.cache_weights.empty() ? supply.InMemory() : supply.Cached();
+  };
 }
 
 }  // namespace kvasir

@@ -1,43 +1,18 @@
-// WeightCache: a file with a model's repacked weights, so that the next start can skip repacking.
-//
-// The file has the bytes of Weights::bytes(), then the model's digest, then a checksum. The checksum also
-// covers the version of the model file and this program. So a file that is damaged, or that belongs to
-// another model file or build, is never used. Each model path has one file, which is replaced as a whole.
-// Thread: one. Several processes may share the folder.
+// Decides whether weights come from a repacked file (hub/weight_file.h), and tells the user.
 #ifndef KVASIR_APP_CLI_WEIGHT_CACHE_H_
 #define KVASIR_APP_CLI_WEIGHT_CACHE_H_
 
-#include <cstdint>
-#include <memory>
-#include <optional>
-#include <string>
-#include <vector>
-
-#include "base/status.h"
-#include "base/worker_team.h"
-#include "io/mapped_file.h"
+#include "cli/model_flags.h"
+#include "hub/model_source.h"
 #include "model/weights.h"
 
 namespace kvasir {
 
-class WeightCache {
- public:
-  // Creates the folder if it is missing.
-  static StatusOr<WeightCache> Open(const std::string& folder, const std::vector<MappedFile>& files,
-                                    int thread_count);
-
-  // Reads and checks the whole file. Returns nullopt if there is none, or if it must not be used.
-  std::optional<RepackedWeights> Read();
-  Status Write(const Weights& weights);
-
- private:
-  WeightCache() = default;
-  uint64_t Checksum(std::span<const std::byte> bytes, const Digest& digest);
-
-  std::string path_;
-  uint64_t source_hash_ = 0;  // Identifies this program and the version of the model file.
-  std::unique_ptr<WorkerTeam> team_;
-};
+// Sets loading.repacked. With `maps_experts` or --cache-weights it uses a file, and writes it if needed.
+// It refuses weights that cannot fit. A damaged expert that is found later ends the process.
+// REQUIRES: the rest of `loading` is set up; `source` and `flags` outlive it.
+void UseWeightFile(const ModelSource& source, const ModelFlags& flags, bool maps_experts,
+                   WeightsLoadOptions& loading);
 
 }  // namespace kvasir
 

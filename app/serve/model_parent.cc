@@ -20,6 +20,7 @@
 #include "base/byte_size.h"
 #include "base/counted.h"
 #include "base/machine_share.h"
+#include "cli/file_limit.h"
 #include "cli/model_path.h"
 #include "cli/output.h"
 #include "cli/router_drain.h"
@@ -35,9 +36,16 @@ constexpr std::chrono::milliseconds kParentTurn{50};
 constexpr uint32_t kMaxSharers = 3;
 
 // A tenth stays for the system, the parent and the bodies of requests.
-uint64_t MemoryForChildren() {
-  const auto machine = static_cast<uint64_t>(::sysconf(_SC_PHYS_PAGES) * ::sysconf(_SC_PAGE_SIZE));
-  return std::min(ContainerBytes(), machine) / 10 * 9;
+uint64_t MemoryForChildren() { return CapacityBytes() / 10 * 9; }
+
+void MakeRoomForConnections(size_t count) {
+  const RelayRoom room = RaiseFileLimit();
+  if (count <= room.connection_count) return;
+  LogLine(
+      fmt::format("warning: this process may open {} files, enough for {} at a time, and further "
+                  "ones may get 503; "
+                  "raise `ulimit -n` to {}, or lower --max-connections",
+                  room.file_count, Counted(room.connection_count, "request"), FilesToRelay(count)));
 }
 
 std::string RandomPass() {
@@ -126,7 +134,8 @@ Status ModelParent::AddKeptModels(const std::string& models_dir,
     const auto is_same = [&kept](const ParentLink& link) {
       return std::ranges::count(link.names, kept.name) > 0;
     };
-    if (!kept.finished || kept.name.ends_with(":MMPROJ") || std::ranges::any_of(*models, is_same))
+    if (!kept.finished || kept.name.ends_with(":MMPROJ") || kept.name.ends_with(kRepackedSuffix) ||
+        std::ranges::any_of(*models, is_same))
       continue;
     const bool is_repository = kept.name.find('/') != std::string::npos;
     models->push_back({.typed = kept.name,
@@ -155,6 +164,7 @@ Status ModelParent::Run(Door door, std::vector<ParentLink> models, FileWatch& fi
   if (const uint32_t most = max_running_.value_or(door.on_gpu ? 1 : 0); most > 0)
     options.host.max_running = most;
   if (sleep_idle_s_ > 0) options.host.sleep_after_us = static_cast<TimeUs>(sleep_idle_s_ * 1e6);
+  MakeRoomForConnections(door.http.max_connections);
   std::list<Descriptor> ports;
   KV_RETURN_IF_ERROR(Offer(std::move(models), &options, &ports));
 

@@ -17,9 +17,6 @@
 namespace kvasir {
 namespace {
 
-// The program, its tokenizer, and the buffers of steps and stores.
-constexpr uint64_t kChildOverheadBytes = uint64_t{128} << 20;
-
 void SendToParent(const std::string& message) {
   ::send(kParentSocket, message.data(), message.size(), MSG_NOSIGNAL);
 }
@@ -44,28 +41,22 @@ std::optional<ParentLink> ParentLink::OfThisProcess() {
   return ParentLink{json[0], json[1], json[2], json[3], json[4], json[5], json[6], json[7]};
 }
 
-StatusOr<uint64_t> ParentLink::Reserve(const MemoryWish& wish) {
-  fixed_bytes = wish.weight_bytes + kChildOverheadBytes;
-  const uint64_t left = memory_bytes - std::min(memory_bytes, fixed_bytes);
-  if (left < wish.least_kv_bytes) {
+Status ParentLink::Reserve(const MemoryPlan& plan) const {
+  // The rest of the plan is for the worst case. If it does not fit, the model runs alone, with a warning.
+  constexpr uint64_t kLeastWorkingBytes = uint64_t{32} << 20;
+  if (plan.weight_bytes + plan.kv_bytes + kLeastWorkingBytes > memory_bytes) {
     return ResourceExhausted(
         "it needs {} of memory with {} of KV, but all models together may have only {}; use a "
-        "smaller "
-        "type, --ctx or --kv-memory",
-        ShownBytes(fixed_bytes + wish.least_kv_bytes), ShownBytes(wish.least_kv_bytes),
-        ShownBytes(memory_bytes));
+        "smaller type, --ctx or --kv-memory",
+        ShownBytes(plan.total_bytes()), ShownBytes(plan.kv_bytes), ShownBytes(memory_bytes));
   }
-  // A single server takes half of what is free, and these share that half.
-  const uint64_t share = std::min(left / 2 / sharers, wish.most_kv_bytes);
-  const uint64_t kv_bytes = std::max(share, std::min(wish.usual_kv_bytes, left));
-  SendToParent(fmt::format("needs {}", fixed_bytes + kv_bytes));
+  SendToParent(fmt::format("needs {}", std::min(plan.total_bytes(), memory_bytes)));
   char answer = 0;
-  if (::recv(kParentSocket, &answer, 1, 0) != 1) return Internal("its parent has ended");
-  return kv_bytes;
+  return ::recv(kParentSocket, &answer, 1, 0) == 1 ? OkStatus() : Internal("its parent has ended");
 }
 
-void ParentLink::SayReady(uint64_t kv_bytes) const {
-  SendToParent(fmt::format("ready {}", fixed_bytes + kv_bytes));
+void ParentLink::SayReady(const MemoryPlan& plan) const {
+  SendToParent(fmt::format("ready {}", std::min(plan.total_bytes(), memory_bytes)));
 }
 
 void ParentLink::SayError(const Status& status) {

@@ -9,7 +9,7 @@
 #include <vector>
 
 #include "base/status.h"
-#include "cli/model_flags.h"
+#include "engine/memory_plan.h"
 
 namespace kvasir {
 
@@ -29,13 +29,13 @@ struct ParentLink {
   // nothing. REQUIRES: no other thread runs yet.
   static std::optional<ParentLink> OfThisProcess();
 
-  // Waits until the parent has made room, and returns the limit for the KV memory. Fails if the model
-  // would not fit even alone.
-  StatusOr<uint64_t> Reserve(const MemoryWish& wish);
-  void SayReady(uint64_t kv_bytes) const;
+  MemoryRoom room() const {
+    return {.available_bytes = memory_bytes, .capacity_bytes = memory_bytes, .sharers = sharers};
+  }
+  // Waits until the parent has made room. Fails if the model would not fit even alone.
+  Status Reserve(const MemoryPlan& plan) const;
+  void SayReady(const MemoryPlan& plan) const;
   static void SayError(const Status& status);
-
-  uint64_t fixed_bytes = 0;  // From Reserve: all that is not KV.
 };
 
 }  // namespace kvasir

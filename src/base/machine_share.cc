@@ -2,13 +2,17 @@
 
 #include <fmt/format.h>
 #include <sched.h>
+#include <unistd.h>
 
 #include <algorithm>
 #include <array>
 #include <cmath>
 #include <fstream>
+#include <initializer_list>
 #include <numeric>
+#include <optional>
 #include <set>
+#include <string_view>
 #include <thread>
 
 namespace kvasir {
@@ -41,6 +45,43 @@ int64_t LimitIn(const std::string& path, int index = 0) {
     if (!(file >> number)) return 0;
   }
   return std::max<int64_t>(number, 0);
+}
+
+// The sum of some values of a file with lines such as "MemFree: 12 kB"; nullopt if it has none.
+std::optional<uint64_t> SumIn(const std::string& path,
+                              std::initializer_list<std::string_view> keys) {
+  std::ifstream file(path);
+  std::optional<uint64_t> sum;
+  uint64_t value = 0;
+  for (std::string key; file >> key >> value; file.ignore(256, '\n')) {
+    if (std::ranges::count(keys, key) > 0) sum = sum.value_or(0) + value;
+  }
+  return sum;
+}
+
+uint64_t MemoryLimitOf(const std::string& folder) {
+  // cgroup v1 writes "no limit" as a number just below 2^63.
+  constexpr int64_t kNoLimit = int64_t{1} << 62;
+  uint64_t bytes = UINT64_MAX;
+  for (const char* name : {"/memory.max", "/memory.high", "/memory.limit_in_bytes"}) {
+    const int64_t limit = LimitIn(folder + name);
+    if (limit > 0 && limit < kNoLimit) bytes = std::min(bytes, static_cast<uint64_t>(limit));
+  }
+  return bytes;
+}
+
+// What a control group uses, without the caches that Linux can reclaim.
+uint64_t HeldBytesOf(const std::string& folder) {
+  const std::string stat = folder + "/memory.stat";
+  if (const auto v1 = SumIn(stat, {"total_rss", "total_shmem"})) return *v1;
+  const auto used = static_cast<uint64_t>(LimitIn(folder + "/memory.current"));
+  const auto caches = SumIn(stat, {"active_file", "inactive_file", "slab_reclaimable"});
+  return used - std::min(used, caches.value_or(0));
+}
+
+uint64_t MachineBytes(const std::string& root, std::string_view key) {
+  if (const auto kib = SumIn(root + "/proc/meminfo", {key})) return *kib << 10;
+  return static_cast<uint64_t>(::sysconf(_SC_PHYS_PAGES) * ::sysconf(_SC_PAGE_SIZE));
 }
 
 }  // namespace
@@ -80,14 +121,26 @@ int CoreCount(std::span<const int> cpus, const std::string& root) {
 }
 
 uint64_t ContainerBytes(const std::string& root) {
-  // cgroup v1 writes "no limit" as a number just below 2^63.
-  constexpr int64_t kNoLimit = int64_t{1} << 62;
   uint64_t bytes = UINT64_MAX;
   for (const std::string& folder : CgroupFolders(root, "memory")) {
-    for (const char* name : {"/memory.max", "/memory.limit_in_bytes"}) {
-      const int64_t limit = LimitIn(folder + name);
-      if (limit > 0 && limit < kNoLimit) bytes = std::min(bytes, static_cast<uint64_t>(limit));
-    }
+    bytes = std::min(bytes, MemoryLimitOf(folder));
+  }
+  return bytes;
+}
+
+uint64_t CapacityBytes(const std::string& root) {
+  return std::min(MachineBytes(root, "MemTotal:"), ContainerBytes(root));
+}
+
+uint64_t SwapBytes(const std::string& root) {
+  return SumIn(root + "/proc/meminfo", {"SwapTotal:"}).value_or(0) << 10;
+}
+
+uint64_t AvailableMemoryBytes(const std::string& root) {
+  uint64_t bytes = MachineBytes(root, "MemAvailable:");
+  for (const std::string& folder : CgroupFolders(root, "memory")) {
+    const uint64_t limit = MemoryLimitOf(folder);
+    if (limit != UINT64_MAX) bytes = std::min(bytes, limit - std::min(limit, HeldBytesOf(folder)));
   }
   return bytes;
 }

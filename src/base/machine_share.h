@@ -21,8 +21,16 @@ std::vector<int> AllowedCpus();
 // At least 1.
 int CoreCount(std::span<const int> cpus, const std::string& root = "/");
 
-// The container's memory limit; UINT64_MAX if it has none.
+// The container's memory limit, or the lower one at which it is throttled; UINT64_MAX if it has none.
 uint64_t ContainerBytes(const std::string& root = "/");
+
+// The machine's memory, or the container's limit if that is less.
+uint64_t CapacityBytes(const std::string& root = "/");
+uint64_t SwapBytes(const std::string& root = "/");
+
+// The memory that the process could get now, without swapping or reaching its container's limit. The
+// page cache counts as available. Reads a few small files.
+uint64_t AvailableMemoryBytes(const std::string& root = "/");
 
 // The threads that compute a model of `weight_count` weights on `core_count` cores, in [1, core_count].
 int ThreadCountFor(uint64_t weight_count, int core_count);

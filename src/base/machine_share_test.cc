@@ -88,6 +88,28 @@ TEST_F(MachineShare, EachControllerHasItsOwnGroupWithCgroupV1) {
   EXPECT_EQ(ContainerBytes(root_), 4096u);
 }
 
+TEST_F(MachineShare, AvailableMemoryIsTheLeastThatAnyGroupLeavesAndIncludesCaches) {
+  Write("/proc/meminfo", "MemTotal: 100 kB\nMemFree: 1 kB\nMemAvailable: 50 kB");
+  Write("/proc/self/cgroup", "0::/pod/a");
+  EXPECT_EQ(CapacityBytes(root_), 102400u);
+  EXPECT_EQ(AvailableMemoryBytes(root_), 51200u);
+  Write("/sys/fs/cgroup/pod/a/memory.high", "8000");
+  EXPECT_EQ(CapacityBytes(root_), 8000u);
+  EXPECT_EQ(AvailableMemoryBytes(root_), 8000u);
+  Write("/sys/fs/cgroup/pod/memory.max", "10000");
+  Write("/sys/fs/cgroup/pod/memory.current", "9000");
+  Write("/sys/fs/cgroup/pod/memory.stat",
+        "file 5000\nshmem 2000\nactive_file 1000\ninactive_file 2000");
+  EXPECT_EQ(AvailableMemoryBytes(root_), 4000u);
+  Write("/sys/fs/cgroup/pod/a/memory.current", "8500");
+  EXPECT_EQ(AvailableMemoryBytes(root_), 0u);
+  Write("/proc/self/cgroup", "4:memory:/m");
+  Write("/sys/fs/cgroup/memory/m/memory.limit_in_bytes", "7000");
+  Write("/sys/fs/cgroup/memory/m/memory.stat",
+        "rss 1\ntotal_cache 4000\ntotal_rss 2000\ntotal_shmem 500");
+  EXPECT_EQ(AvailableMemoryBytes(root_), 4500u);
+}
+
 TEST_F(MachineShare, NonsenseSetsNoLimit) {
   Write("/proc/self/cgroup", "0::no/slash\n::\nwords");
   for (const char* text : {"", "100000", "100000 0", "-5 -5", "99999999999999999999999 1"}) {

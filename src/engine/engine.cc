@@ -157,7 +157,13 @@ Status Engine::Refusal() const {
 }
 
 void Engine::Stop(bool drain) {
-  if (!drain) stop_now_.store(true);
+  if (drain) return mailbox_.Close();
+  stop_now_.store(true);
+  CutDrain();
+}
+
+void Engine::CutDrain() {
+  cancel_all_.store(true);
   mailbox_.Close();
 }
 
@@ -165,7 +171,7 @@ void Engine::Run() {
   waker_.emplace();
   while (true) {
     const bool worked = RunOnce();
-    if (mailbox_.closed() && (stop_now_.load() || (scheduler_.idle() && mailbox_.finished()))) {
+    if (mailbox_.closed() && (cancel_all_.load() || (scheduler_.idle() && mailbox_.finished()))) {
       break;
     }
     if (worked) continue;

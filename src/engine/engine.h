@@ -180,6 +180,8 @@ class Engine {
   TimeUs NextWakeUp() const;
   // Refuses new work. Run returns when nothing is left (drain), or after the current step.
   void Stop(bool drain);
+  // Ends the requests after the current step, but saves the KV as a drain does.
+  void CutDrain();
 
  private:
   struct NewRequest {
@@ -233,6 +235,7 @@ class Engine {
   StreamWaker::Streams unwoken_;      // Streams with news that their readers do not know of.
   std::optional<StreamWaker> waker_;  // During Run. Otherwise the engine thread wakes the readers.
   StepOutcome outcome_;
+  std::atomic<bool> cancel_all_{false};
   std::atomic<bool> stop_now_{false};
   EngineSnapshot latest_;  // The engine thread's own copy.
   Published<EngineSnapshot> snapshot_;

@@ -62,9 +62,8 @@ struct LoadedModelOptions {
   // A draft model that must fit to this one, and for which a part of the KV memory is left.
   std::shared_ptr<const DraftOutline> draft;
   // In place of that, a draft head. Its blocks are a part of `kv_bytes`, or else come on top of the
-  // model's. Both together, with all else that the head keeps, get at most `head_room_bytes`.
+  // model's.
   std::shared_ptr<const DraftHeadFile> head;
-  uint64_t head_room_bytes = UINT64_MAX;
 
   WeightsLoadOptions loading;
 };

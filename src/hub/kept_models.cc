@@ -76,11 +76,38 @@ FolderWeights WeightsOfFolder(const std::string& folder) {
   return config.ok() ? ReadFolderWeights(*config) : FolderWeights();
 }
 
+std::string WeightFileName(const FilePath& label, const FilePath& source) {
+  return fmt::format("{:.100}-{:016x}.weights", label.string(),
+                     XXH3_64bits(source.c_str(), source.native().size()));
+}
+
+using ModelsByNameAndPlace = std::map<std::pair<std::string, std::string>, KeptModel>;
+
+// A repacked file is named after its model, so that removing the model removes both.
+void AddRepacked(const std::string& models_folder, ModelsByNameAndPlace& found) {
+  std::map<FilePath, std::string> names;
+  for (const auto& [key, model] : found) {
+    for (const std::string& file : model.files)
+      names[RepackedPath(models_folder, file)] = key.first;
+  }
+  for (const FilePath& file : EntriesOf(models_folder + "/repacked")) {
+    std::error_code error;
+    const uint64_t bytes = std::filesystem::file_size(file, error);
+    const std::string name = file.filename();
+    if (error || name.find(".weights") == std::string::npos) continue;
+    names.try_emplace(file, name.substr(0, name.rfind('-')));
+    KeptModel& model = found[{names[file] + kRepackedSuffix, file}];
+    model.bytes = bytes;
+    model.finished = file.extension() == ".weights";
+    model.files = {file};
+  }
+}
+
 }  // namespace
 
 std::vector<KeptModel> ListKeptModels(const std::string& models_folder,
                                       const std::string& hub_cache) {
-  std::map<std::pair<std::string, std::string>, KeptModel> found;  // By name and place.
+  ModelsByNameAndPlace found;
   for (const Download& download : ListDownloads(models_folder)) {
     FilePath path = download.path;
     if (!download.finished()) path.replace_extension();
@@ -112,6 +139,7 @@ std::vector<KeptModel> ListKeptModels(const std::string& models_folder,
       model.files = {file};
     }
   }
+  AddRepacked(models_folder, found);
   std::vector<KeptModel> models;
   for (auto& [key, model] : found) {
     std::tie(model.name, model.place) = key;
@@ -159,6 +187,19 @@ std::string QuantizedPath(const std::string& models_folder, const std::string& f
                                 : CacheFolderOfRepo(repo);
   return fmt::format("{}/quantized/{}/{}-{:016x}.gguf", models_folder, label, type,
                      XXH3_64bits(facts.data(), facts.size()));
+}
+
+std::string CachedWeightsPath(const std::string& folder, const std::string& source) {
+  std::error_code error;
+  const FilePath file = std::filesystem::canonical(source, error);
+  return folder + "/" + WeightFileName(file.stem(), file);
+}
+
+std::string RepackedPath(const std::string& models_folder, const std::string& source) {
+  std::error_code error;
+  const FilePath file = std::filesystem::canonical(source, error);
+  const FilePath model = file.extension() == ".safetensors" ? file.parent_path() : file;
+  return models_folder + "/repacked/" + WeightFileName(model.filename(), file);
 }
 
 std::string StoredType(const std::string& folder) {

@@ -1,7 +1,8 @@
 // The models that Kvasir keeps on this machine: downloads, and folders that it has quantized.
 //
 // Files from URLs are in the models folder, repositories in the hub's cache (hub/repo_files.h), and
-// quantized folders in MODELS/quantized/LABEL/TYPE-FINGERPRINT.gguf. Thread: any.
+// quantized folders in MODELS/quantized/LABEL/TYPE-FINGERPRINT.gguf. The repacked weights of models
+// that exceed the memory are in MODELS/repacked. Thread: any.
 #ifndef KVASIR_HUB_KEPT_MODELS_H_
 #define KVASIR_HUB_KEPT_MODELS_H_
 
@@ -33,6 +34,12 @@ Status RemoveKeptModel(const KeptModel& model);
 // `repo` is OWNER/REPO, or empty for a folder of the user's.
 std::string QuantizedPath(const std::string& models_folder, const std::string& folder,
                           const std::string& repo, const std::string& type);
+
+// Where the repacked weights of the model whose first file is `source` are kept: in the folder of
+// --cache-weights, or among the models. The list shows the latter as the model's name and kRepackedSuffix.
+std::string CachedWeightsPath(const std::string& folder, const std::string& source);
+std::string RepackedPath(const std::string& models_folder, const std::string& source);
+inline constexpr const char* kRepackedSuffix = ":REPACKED";
 
 // BF16, F16, F32, FP8 or MXFP4, as the folder's config.json says. BF16 if it does not say.
 std::string StoredType(const std::string& folder);

@@ -37,13 +37,13 @@ class RandomHybrid {
   static constexpr uint32_t kContext = 128;
 
   explicit RandomHybrid(const Operation& recurrent, WeightFormat format = WeightFormat::kF32,
-                        uint32_t d_model = 64)
+                        uint32_t d_model = 64, const WeightsLoadOptions& loading = {})
       : config_(Configure(recurrent, d_model)),
         bytes_(Write(config_, format)),
         file_(*GgufFile::Parse(BytesOf(bytes_))) {
     KV_CHECK(CheckModelConfig(file_, config_).ok());
     WorkerTeam team(1);
-    weights_ = std::make_unique<Weights>(*Weights::Load(file_, config_, team, {}));
+    weights_ = std::make_unique<Weights>(*Weights::Load(file_, config_, team, loading));
   }
 
   const ModelConfig& config() const { return config_; }

@@ -6,6 +6,7 @@
 #include <cstring>
 #include <map>
 #include <string_view>
+#include <utility>
 
 #include "base/check.h"
 
@@ -14,46 +15,56 @@ namespace kvasir {
 // One Load: first lays out the buffer, then moves the tensors from the file into it.
 class WeightsLoader {
  public:
-  WeightsLoader(const GgufFile& file, const ModelConfig& config, WorkerTeam& team,
-                const WeightsLoadOptions& options)
-      : file_(file), config_(config), team_(team), options_(options), digester_(file) {}
-
-  size_t PackedBytes() {
+  WeightsLoader(const GgufFile& file, const ModelConfig& config, const WeightsLoadOptions& options)
+      : file_(file), config_(config), options_(options) {
     LayOut();
-    return buffer_bytes_;
+    experts_begin_ = resident_end_;
+    LayOut();
   }
 
-  StatusOr<Weights> Load() {
-    LayOut();
-    const std::optional<RepackedWeights>& repacked = options_.repacked;
-    const bool reuse = repacked.has_value() && repacked->bytes.size() == buffer_bytes_;
-    if (reuse) {
-      weights_.owner_ = repacked->owner;
-    } else {
-      KV_ASSIGN_OR_RETURN(weights_.buffer_, HugeBuffer::Allocate(buffer_bytes_));
+  Weights Outline() { return std::move(weights_); }
+
+  StatusOr<Digest> Repack(WorkerTeam& team, const Weights::Sink& sink) {
+    sink_ = sink;
+    return MoveLeaves(team);
+  }
+
+  StatusOr<Weights> Load(WorkerTeam& team) {
+    std::optional<RepackedWeights> repacked;
+    if (options_.repacked) {
+      KV_ASSIGN_OR_RETURN(repacked, options_.repacked(config_, team));
     }
-    weights_.bytes_ = reuse ? repacked->bytes : weights_.buffer_.bytes();
-    // Addresses exist only now: the same walk again, this time with a base.
-    buffer_bytes_ = 0;
-    LayOut();
+    if (repacked.has_value()) {
+      KV_CHECK_EQ(repacked->bytes.size(), weights_.packed_bytes_);
+      weights_.owner_ = repacked->owner;
+      weights_.paging_ = repacked->paging;
+      weights_.digest_ = repacked->digest;
+    } else {
+      KV_ASSIGN_OR_RETURN(weights_.buffer_, HugeBuffer::Allocate(weights_.packed_bytes_));
+    }
+    weights_.bytes_ = repacked ? repacked->bytes : weights_.buffer_.bytes();
+    resident_ = repacked ? repacked->resident.data() : weights_.buffer_.data();
+    LayOut();  // Addresses exist only now.
     StartSketch();
-    reuse ? SketchWholeHead() : MoveLeaves();
+    if (repacked.has_value()) {
+      SketchWholeHead(team);
+    } else {
+      KV_ASSIGN_OR_RETURN(weights_.digest_, MoveLeaves(team));
+    }
     if (sketch_failed_.load()) weights_.head_sketch_.reset();
-    weights_.digest_ = reuse ? repacked->digest : digester_.Root();
-    if (!reuse && options_.keep) options_.keep(weights_);
     return std::move(weights_);
   }
 
  private:
   using Sketch = WeightsLoadOptions::Sketch;
+  enum class Kind : uint8_t { kVector, kMatrix, kExperts };
   struct Target {
     size_t offset;  // In the buffer.
-    bool is_vector;
+    Kind kind;
   };
-  // Bytes of a decode step with the whole head, relative to those of a greedy one with a sketch.
-  static constexpr double kLeastSketchGain = 1.05;
-  static constexpr size_t kLeastSketchedBytes = 48 << 20;  // Smaller heads showed no gain.
-  static constexpr size_t kRescoredShare = 20;  // A greedy step reads up to 1/20 of the head too.
+  struct alignas(64) CacheLine {
+    std::byte bytes[64];
+  };
 
   const GgufTensor& Tensor(std::string_view name) const {
     const GgufTensor* tensor = file_.FindTensor(name);
@@ -61,30 +72,29 @@ class WeightsLoader {
     return *tensor;
   }
 
-  const std::byte* Place(const GgufTensor& tensor, size_t bytes, bool is_vector) {
-    const std::byte* at =
-        weights_.bytes_.empty() ? nullptr : weights_.bytes_.data() + buffer_bytes_;
-    targets_[&tensor] = {buffer_bytes_, is_vector};
-    buffer_bytes_ += (bytes + 63) / 64 * 64;
-    return at;
+  const std::byte* Place(const GgufTensor& tensor, size_t bytes, Kind kind) {
+    size_t& end = kind == Kind::kExperts ? weights_.packed_bytes_ : resident_end_;
+    const std::byte* base = kind == Kind::kExperts ? weights_.bytes_.data() : resident_;
+    const size_t offset = std::exchange(end, end + (bytes + 63) / 64 * 64);
+    targets_[&tensor] = {offset, kind};
+    return base == nullptr ? nullptr : base + offset;
   }
 
   std::span<const float> Vector(std::string_view name) {
     const GgufTensor& tensor = Tensor(name);
     const size_t count = tensor.rows() * tensor.cols();
-    const std::byte* at = Place(tensor, count * sizeof(float), /*is_vector=*/true);
-    return {reinterpret_cast<const float*>(at), count};
+    const std::byte* at = Place(tensor, count * sizeof(float), Kind::kVector);
+    return {reinterpret_cast<const float*>(at), at == nullptr ? 0 : count};
   }
 
-  PackedMatrix Matrix(std::string_view name) {
+  PackedMatrix Matrix(std::string_view name, Kind kind = Kind::kMatrix) {
     const GgufTensor& tensor = Tensor(name);
     PackedMatrix matrix;
     matrix.format = tensor.format;
     matrix.rows = static_cast<uint32_t>(tensor.rows());
     matrix.cols = static_cast<uint32_t>(tensor.cols());
     const std::byte* at =
-        Place(tensor, matrix.panel_count() * PackedPanelBytes(matrix.format, matrix.cols),
-              /*is_vector=*/false);
+        Place(tensor, matrix.panel_count() * PackedPanelBytes(matrix.format, matrix.cols), kind);
     matrix.bytes = at;
     return matrix;
   }
@@ -97,8 +107,9 @@ class WeightsLoader {
         placed.vectors[use.role] = Vector(use.name);
         continue;
       }
-      if (use.first_row == 0) whole = Matrix(use.name);
-      if (use.read_share < 1.0)
+      const Kind kind = use.read_share < 1.0 ? Kind::kExperts : Kind::kMatrix;
+      if (use.first_row == 0) whole = Matrix(use.name, kind);
+      if (kind == Kind::kExperts)
         weights_.expert_bytes_[use.read_share] += kvasir::PackedBytes(whole);
       KV_CHECK_EQ(use.first_row % kPanelRows, 0u);  // Widths are multiples of 16.
       PackedMatrix& piece = placed.matrices[use.role] = whole;
@@ -111,6 +122,8 @@ class WeightsLoader {
   }
 
   void LayOut() {
+    resident_end_ = 0;
+    weights_.packed_bytes_ = experts_begin_;
     weights_.parts_.clear();
     weights_.expert_bytes_.clear();
     const bool embeds_layers = config_.Largest<LayerEmbedding>(&LayerEmbedding::width) != 0;
@@ -125,7 +138,7 @@ class WeightsLoader {
     }
     weights_.output_norm_ = Vector(config_.output_norm);
     weights_.head_ = Matrix(config_.head_tensor());
-    weights_.step_bytes_ = buffer_bytes_;
+    weights_.step_bytes_ = resident_end_ + weights_.expert_bytes();
     weights_.token_embedding_ = config_.tied_head ? weights_.head_ : Matrix(kEmbeddingTensor);
     if (embeds_layers) weights_.layer_embedding_.table = Matrix(LayerEmbedding::kTableTensor);
   }
@@ -134,7 +147,8 @@ class WeightsLoader {
   // for a sketch the model works as well.
   void StartSketch() {
     const PackedMatrix& head = weights_.head_;
-    if (options_.head_sketch == Sketch::kOmitted || options_.max_sketch_bytes == 0) return;
+    if (options_.head_sketch == Sketch::kOmitted) return;
+    if (options_.head_sketch == Sketch::kIfUseful && weights_.useful_sketch_bytes() == 0) return;
     if (!HeadSketch::Suits(head.format, head.cols)) return;
     const GgufTensor& norm = Tensor(config_.output_norm);
     std::vector<float> channels(norm.cols());
@@ -142,15 +156,7 @@ class WeightsLoader {
     if (options_.prepare) options_.prepare(HeadTensor());
     StatusOr<HeadSketch> sketch =
         HeadSketch::Create(head.format, HeadTensor().bytes, head.rows, head.cols, channels);
-    if (!sketch.ok() || sketch->bytes() > options_.max_sketch_bytes) return;
-    const size_t head_bytes = head.panel_count() * PackedPanelBytes(head.format, head.cols);
-    const size_t greedy_bytes =
-        weights_.step_bytes() - head_bytes + sketch->bytes() + head_bytes / kRescoredShare;
-    const double gain =
-        static_cast<double>(weights_.step_bytes()) / static_cast<double>(greedy_bytes);
-    const bool useful = gain >= kLeastSketchGain && head_bytes >= kLeastSketchedBytes;
-    if (!useful && options_.head_sketch == Sketch::kIfUseful) return;
-    weights_.head_sketch_.emplace(*std::move(sketch));
+    if (sketch.ok()) weights_.head_sketch_.emplace(*std::move(sketch));
   }
 
   void SketchPanels(uint32_t begin, uint32_t end) {
@@ -158,10 +164,10 @@ class WeightsLoader {
     if (!weights_.head_sketch_->BuildPanels(HeadTensor().bytes, begin, end)) sketch_failed_ = true;
   }
 
-  void SketchWholeHead() {
-    team_.Run([&](int) {
-      team_.For(weights_.head_.panel_count(), 64,
-                [&](uint32_t begin, uint32_t end) { SketchPanels(begin, end); });
+  void SketchWholeHead(WorkerTeam& team) {
+    team.Run([&](int) {
+      team.For(weights_.head_.panel_count(), 64,
+               [&](uint32_t begin, uint32_t end) { SketchPanels(begin, end); });
     });
     if (options_.release) options_.release(HeadTensor().bytes);
     if (options_.finish) options_.finish(HeadTensor());
@@ -171,37 +177,55 @@ class WeightsLoader {
 
   // Workers take the digest's leaves in the order of the file, so that the disk is read from front to back.
   // A leaf is hashed, repacked and released before its worker takes the next one.
-  void MoveLeaves() {
-    const uint32_t count = digester_.leaf_count();
+  StatusOr<Digest> MoveLeaves(WorkerTeam& team) {
+    ModelDigester digester(file_);
+    const uint32_t count = digester.leaf_count();
     std::atomic<uint64_t> moved_bytes{0};
     std::vector<std::atomic<size_t>> moved_by_tensor(file_.tensors().size());
-    team_.Run([&](int worker) {
-      team_.For(count, 1, [&](uint32_t leaf, uint32_t) {
-        const GgufTensor& tensor = digester_.tensor_of(leaf);
+    team.Run([&](int worker) {
+      std::vector<CacheLine> staging;
+      team.For(count, 1, [&](uint32_t leaf, uint32_t) {
+        if (sink_failed_.load()) return;
+        const GgufTensor& tensor = digester.tensor_of(leaf);
         if (options_.prepare) options_.prepare(tensor);
-        digester_.HashLeaf(leaf);
-        const std::span<const std::byte> read = Move(tensor, digester_.leaf(leaf));
+        digester.HashLeaf(leaf);
+        const std::span<const std::byte> read = Move(tensor, digester.leaf(leaf), staging);
         if (options_.release) options_.release(read);
         const size_t own = moved_by_tensor[&tensor - file_.tensors().data()] +=
-            digester_.leaf(leaf).size();
+            digester.leaf(leaf).size();
         if (options_.finish && own == tensor.bytes.size()) options_.finish(tensor);
-        const auto moved = static_cast<double>(moved_bytes += digester_.leaf(leaf).size());
+        const auto moved = static_cast<double>(moved_bytes += digester.leaf(leaf).size());
         if (worker == 0 && options_.progress) {
           options_.progress(moved / static_cast<double>(file_.tensor_bytes()));
         }
       });
     });
+    KV_RETURN_IF_ERROR(sink_error_);
     if (options_.progress) options_.progress(1.0);
+    return digester.Root();
+  }
+
+  // Lets `write` fill a range of the repacked bytes: in the buffer, or in `staging` for the sink.
+  template <typename Write>
+  void Produce(size_t offset, size_t size, std::vector<CacheLine>& staging, Write write) {
+    if (!sink_) return write(weights_.buffer_.bytes().subspan(offset, size));
+    staging.resize(std::max(staging.size(), size / sizeof(CacheLine) + 1));
+    const std::span<std::byte> bytes = std::as_writable_bytes(std::span(staging)).first(size);
+    write(bytes);
+    const Status status = sink_(offset, bytes);
+    if (!status.ok() && !sink_failed_.exchange(true)) sink_error_ = status;
   }
 
   // Repacks the panels that begin in `leaf`. Returns the leaf together with the rest of its last panel.
-  std::span<const std::byte> Move(const GgufTensor& tensor, std::span<const std::byte> leaf) {
+  std::span<const std::byte> Move(const GgufTensor& tensor, std::span<const std::byte> leaf,
+                                  std::vector<CacheLine>& staging) {
     const auto found = targets_.find(&tensor);
     if (found == targets_.end()) return leaf;  // The forward pass does not read this tensor.
-    std::byte* const target = weights_.buffer_.data() + found->second.offset;
+    const size_t target = found->second.offset;
     const auto offset = static_cast<size_t>(leaf.data() - tensor.bytes.data());
-    if (found->second.is_vector) {
-      std::memcpy(target + offset, leaf.data(), leaf.size());
+    if (found->second.kind == Kind::kVector) {
+      Produce(target + offset, leaf.size(), staging,
+              [&](std::span<std::byte> out) { std::ranges::copy(leaf, out.begin()); });
       return leaf;
     }
     const uint32_t rows = static_cast<uint32_t>(tensor.rows());
@@ -212,9 +236,15 @@ class WeightsLoader {
     };
     const uint32_t begin = panels_before(offset);
     const uint32_t end = panels_before(offset + leaf.size());
-    const size_t packed_bytes =
-        panels_before(tensor.bytes.size()) * PackedPanelBytes(tensor.format, cols);
-    PackPanels(tensor.format, tensor.bytes, rows, cols, begin, end, {target, packed_bytes});
+    if (begin == end) return leaf;
+    const size_t panel_bytes = PackedPanelBytes(tensor.format, cols);
+    const uint32_t own_rows = std::min(rows, end * kPanelRows) - begin * kPanelRows;
+    const auto own = tensor.bytes.subspan(begin * file_panel_bytes,
+                                          own_rows * FileRowBytes(tensor.format, cols));
+    Produce(target + begin * panel_bytes, (end - begin) * panel_bytes, staging,
+            [&](std::span<std::byte> out) {
+              PackPanels(tensor.format, own, own_rows, cols, 0, end - begin, out);
+            });
     if (&tensor == &HeadTensor()) SketchPanels(begin, end);
     return tensor.bytes.first(std::min(tensor.bytes.size(), end * file_panel_bytes))
         .subspan(offset);
@@ -222,18 +252,44 @@ class WeightsLoader {
 
   const GgufFile& file_;
   const ModelConfig& config_;
-  WorkerTeam& team_;
   const WeightsLoadOptions& options_;
-  ModelDigester digester_;
   std::map<const GgufTensor*, Target> targets_;
-  size_t buffer_bytes_ = 0;
+  const std::byte* resident_ = nullptr;
+  size_t resident_end_ = 0;
+  size_t experts_begin_ = 0;  // Known after the first LayOut.
+  Weights::Sink sink_;
+  std::atomic<bool> sink_failed_{false};
+  Status sink_error_;
   std::atomic<bool> sketch_failed_{false};
   Weights weights_;
 };
 
-size_t Weights::PackedBytes(const GgufFile& file, const ModelConfig& config, WorkerTeam& team) {
-  const WeightsLoadOptions options;
-  return WeightsLoader(file, config, team, options).PackedBytes();
+Weights Weights::Outline(const GgufFile& file, const ModelConfig& config) {
+  return WeightsLoader(file, config, {}).Outline();
+}
+
+StatusOr<Digest> Weights::Repack(const GgufFile& file, const ModelConfig& config, WorkerTeam& team,
+                                 const WeightsLoadOptions& options, const Sink& sink) {
+  return WeightsLoader(file, config, options).Repack(team, sink);
+}
+
+size_t Weights::expert_bytes() const {
+  size_t sum = 0;
+  for (const auto& [share, bytes] : expert_bytes_) sum += bytes;
+  return sum;
+}
+
+size_t Weights::useful_sketch_bytes() const {
+  // Bytes of a decode step with the whole head, relative to those of a greedy one with a sketch.
+  constexpr double kLeastGain = 1.05;
+  constexpr size_t kLeastHeadBytes = 48 << 20;  // Smaller heads showed no gain.
+  constexpr size_t kRescoredShare = 20;         // A greedy step reads up to 1/20 of the head too.
+  const size_t head_bytes = PackedBytes(head_);
+  if (head_bytes < kLeastHeadBytes || !HeadSketch::Suits(head_.format, head_.cols)) return 0;
+  const size_t bytes = HeadSketch::BytesFor(head_.format, head_.rows, head_.cols);
+  const size_t greedy_bytes = step_bytes() - head_bytes + bytes + head_bytes / kRescoredShare;
+  const double gain = static_cast<double>(step_bytes()) / static_cast<double>(greedy_bytes);
+  return gain >= kLeastGain ? bytes : 0;
 }
 
 void Weights::KeepEmbeddingOnly() {
@@ -282,7 +338,7 @@ bool Weights::has_float_matrices() const {
 
 StatusOr<Weights> Weights::Load(const GgufFile& file, const ModelConfig& config, WorkerTeam& team,
                                 const WeightsLoadOptions& options) {
-  return WeightsLoader(file, config, team, options).Load();
+  return WeightsLoader(file, config, options).Load(team);
 }
 
 }  // namespace kvasir

@@ -1,6 +1,7 @@
 // Weights: a model's tensors, repacked once at load into the layouts that the kernels read.
 //
 // The repacked bytes lie in huge pages or in a mapped file, in the order in which a step reads them.
+// Routed experts come last, so that they can stay on the disk while the rest is resident.
 // `release` is called with each part of the file as soon as it has been repacked, so that the peak of
 // resident memory stays near the size of one copy. Thread:
 // immutable after Load.
@@ -53,20 +54,25 @@ struct BoundPart {
   std::span<const float> vector(uint32_t role) const { return weights.vectors[role]; }
 };
 
-class Weights;
+// For experts that are paged in from a file. Any worker calls these with the bytes of a matrix.
+struct ExpertPaging {
+  std::function<void(std::span<const std::byte>)> request;  // Starts to read them from the disk.
+  std::function<void(std::span<const std::byte>)> verify;   // Returns only if they are intact.
+};
 
-// Weights::bytes() and digest() from an earlier Load of the same file by the same program.
+// The result of Weights::Repack for the same file, by the same program.
 struct RepackedWeights {
-  std::span<const std::byte> bytes;  // 64-byte aligned.
-  Digest digest;
-  std::shared_ptr<const void> owner;  // Keeps `bytes` valid.
+  std::span<const std::byte> bytes;     // 64-byte aligned, as is `resident`.
+  std::span<const std::byte> resident;  // The bytes before the experts, or a copy of them.
+  Digest digest = {};
+  std::optional<ExpertPaging> paging;
+  std::shared_ptr<const void> owner;  // Keeps the other fields valid.
 };
 
 struct WeightsLoadOptions {
-  // If given, these bytes are used in place, and the file's tensors are neither hashed nor repacked.
-  std::optional<RepackedWeights> repacked;
-  // Called on the loading thread at the end, if the weights had to be repacked. May be empty.
-  std::function<void(const Weights&)> keep;
+  // Called first. If it gives weights, they are used in place, and the file's tensors are neither
+  // hashed nor repacked. May be empty.
+  std::function<StatusOr<std::optional<RepackedWeights>>(const ModelConfig&, WorkerTeam&)> repacked;
   // Called on any worker with parts of the file that it has read. They must stay readable. May be empty.
   std::function<void(std::span<const std::byte>)> release;
   // Called on any worker before it reads a part of a matrix, and once when all parts are read.
@@ -79,7 +85,6 @@ struct WeightsLoadOptions {
   // tests, whenever the head's format allows it; for GPUs, never.
   enum class Sketch : uint8_t { kIfUseful, kIfPossible, kOmitted };
   Sketch head_sketch = Sketch::kIfUseful;
-  uint64_t max_sketch_bytes = UINT64_MAX;
 };
 
 class Weights {
@@ -89,8 +94,14 @@ class Weights {
   static StatusOr<Weights> Load(const GgufFile& file, const ModelConfig& config, WorkerTeam& team,
                                 const WeightsLoadOptions& options);
 
-  // Bytes of the buffer that Load would allocate.
-  static size_t PackedBytes(const GgufFile& file, const ModelConfig& config, WorkerTeam& team);
+  // Weights with all sizes, but empty vectors and matrices without bytes. Reads no tensor. REQUIRES: as Load.
+  static Weights Outline(const GgufFile& file, const ModelConfig& config);
+
+  // Produces bytes() a few megabytes at a time, in any order and without the padding, and returns
+  // digest(). Any worker calls `sink`, whose first error ends the work. REQUIRES: as Load.
+  using Sink = std::function<Status(uint64_t offset, std::span<const std::byte>)>;
+  static StatusOr<Digest> Repack(const GgufFile& file, const ModelConfig& config, WorkerTeam& team,
+                                 const WeightsLoadOptions& options, const Sink& sink);
 
   // Gives back the memory of everything but the token embedding, once a device has a copy. The other
   // weights must not be read afterwards.
@@ -109,8 +120,12 @@ class Weights {
   const LayerEmbeddingWeights& layer_embedding() const { return layer_embedding_; }
   // Null when the head does not suit or the sketch would save too little or take too much.
   const HeadSketch* head_sketch() const { return head_sketch_ ? &*head_sketch_ : nullptr; }
-  size_t packed_bytes() const { return bytes_.size(); }
-  // All matrices and vectors lie in this one buffer.
+  size_t packed_bytes() const { return packed_bytes_; }
+  size_t expert_bytes() const;  // The last part of packed_bytes().
+  // The size of the head's sketch, built or not; 0 if it would save too little.
+  size_t useful_sketch_bytes() const;
+  const std::optional<ExpertPaging>& paging() const { return paging_; }
+  // Without paging(), all matrices and vectors lie in this one buffer.
   std::span<const std::byte> bytes() const { return bytes_; }
 
   // Some matrix multiplies floats, not their int8 form.
@@ -130,6 +145,8 @@ class Weights {
   Weights() = default;
 
   std::span<const std::byte> bytes_;  // They belong to buffer_ or to owner_.
+  size_t packed_bytes_ = 0;
+  std::optional<ExpertPaging> paging_;
   HugeBuffer buffer_;
   std::shared_ptr<const void> owner_;
   std::vector<PartWeights> parts_;

@@ -3,6 +3,7 @@
 import fcntl
 import hashlib
 import http.server
+import json
 import os
 import random
 import resource
@@ -616,10 +617,13 @@ class PullTest(ProgramTest):
         need(SMOLLM2)
         with open(SMOLLM2, "rb") as file:
             model = file.read()
-        wanted = self.works("inspect", SMOLLM2, "--json").stdout
+
+        def report(name):  # The memory plan follows the free memory.
+            return json.loads(self.works("inspect", name, "--json", env=self.env).stdout) | {"memory_plan": None}
+        wanted = report(SMOLLM2)
         for ranges in (True, False):
             server = self.server(lambda h, n, ranges=ranges: h.serve(body=model, ranges=ranges))
-            self.assertEqual(self.works("inspect", server.url("/smol.gguf"), "--json", env=self.env).stdout, wanted)
+            self.assertEqual(report(server.url("/smol.gguf")), wanted)
             self.assertLess(sum(server.http.peeks), len(model) / 20)
         server = self.server(lambda h, n: h.serve(body=model.replace(b"llama", b"lemur", 1)))
         self.fails("run", server.url("/smol.gguf"), "Hi", env=self.env, says=[server.url("/smol.gguf"), "lemur"])

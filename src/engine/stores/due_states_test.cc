@@ -276,5 +276,19 @@ TEST_F(RealDistance, ACleanStopSavesTheStatesOfTheLastTurn) {
   EXPECT_GE(Ask(Next(chat)) + 16, chat.places.header_tokens);
 }
 
+TEST_F(RealDistance, ADrainThatIsCutEndsItsRequestsAndStillSaves) {
+  Start();
+  Prompt chat = NewChat();
+  for (int turn = 0; turn < 3; ++turn) Ask(chat = Next(chat));
+  const std::shared_ptr<TokenStream> running = Submit(NewChat());
+  engine_->CutDrain();
+  engine_->Run();
+  const TokenStream::Batch cut = running->Take();
+  EXPECT_TRUE(cut.end.has_value());
+  EXPECT_LE(cut.events.size(), 1u);
+  Start();
+  EXPECT_GE(Ask(Edit(chat)) + 16, chat.places.question_tokens);
+}
+
 }  // namespace
 }  // namespace kvasir

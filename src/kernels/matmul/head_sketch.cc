@@ -180,32 +180,37 @@ bool HeadSketch::Suits(WeightFormat format, uint32_t cols) {
   return has_many_bits && cols >= 2 * kFineColumns && cols <= kMaxCols && cols % kBlockValues == 0;
 }
 
+HeadSketch::HeadSketch(WeightFormat format, uint32_t rows, uint32_t cols)
+    : head_format_(format),
+      fine_{WeightFormat::kQ8_0, rows, kFineColumns, nullptr},
+      coarse_{CoarseFormat(format, cols), rows, cols - kFineColumns, nullptr},
+      norms_{WeightFormat::kQ4_1, rows, kSlots, nullptr},
+      rows_(rows),
+      cols_(cols) {
+  for (const PackedMatrix* matrix : {&fine_, &coarse_, &norms_}) {
+    panel_bytes_ += PackedPanelBytes(matrix->format, matrix->cols);
+  }
+}
+
+size_t HeadSketch::BytesFor(WeightFormat format, uint32_t rows, uint32_t cols) {
+  const HeadSketch shapes(format, rows, cols);
+  return shapes.panel_count() * shapes.panel_bytes();
+}
+
 StatusOr<HeadSketch> HeadSketch::Create(WeightFormat format, std::span<const std::byte> file,
                                         uint32_t rows, uint32_t cols,
                                         std::span<const float> channel_weights) {
   KV_CHECK(Suits(format, cols));
   KV_CHECK_EQ(file.size(), rows * FileRowBytes(format, cols));
   KV_CHECK_EQ(channel_weights.size(), size_t{cols});
-  HeadSketch sketch;
-  sketch.head_format_ = format;
-  sketch.rows_ = rows;
-  sketch.cols_ = cols;
+  HeadSketch sketch(format, rows, cols);
   sketch.group_blocks_ = (cols / kBlockValues + kGroups - 1) / kGroups;
   sketch.order_.resize(cols);
   std::iota(sketch.order_.begin(), sketch.order_.end(), 0u);
   std::stable_sort(sketch.order_.begin(), sketch.order_.end(), [&](uint32_t a, uint32_t b) {
     return std::abs(channel_weights[a]) > std::abs(channel_weights[b]);
   });
-  sketch.fine_ = {WeightFormat::kQ8_0, rows, kFineColumns, nullptr};
-  sketch.coarse_ = {CoarseFormat(format, cols), rows, cols - kFineColumns, nullptr};
-  sketch.norms_ = {WeightFormat::kQ4_1, rows, kSlots, nullptr};
-  size_t bytes = 0;
-  for (PackedMatrix* matrix : {&sketch.fine_, &sketch.coarse_, &sketch.norms_}) {
-    const size_t panel_bytes = PackedPanelBytes(matrix->format, matrix->cols);
-    sketch.panel_bytes_ += panel_bytes;
-    bytes += matrix->panel_count() * panel_bytes;
-  }
-  KV_ASSIGN_OR_RETURN(sketch.buffer_, HugeBuffer::Allocate(bytes));
+  KV_ASSIGN_OR_RETURN(sketch.buffer_, HugeBuffer::Allocate(BytesFor(format, rows, cols)));
   const std::byte* at = sketch.buffer_.data();
   for (PackedMatrix* matrix : {&sketch.fine_, &sketch.coarse_, &sketch.norms_}) {
     matrix->bytes = at;

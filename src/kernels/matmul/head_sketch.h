@@ -33,6 +33,8 @@ class HeadSketch {
  public:
   // Whether a head of this kind can have one: Q6_K or more bits, 128 to 4096 columns.
   static bool Suits(WeightFormat format, uint32_t cols);
+  // What bytes() will be. REQUIRES: Suits(format, cols).
+  static size_t BytesFor(WeightFormat format, uint32_t rows, uint32_t cols);
 
   // Memory for the sketch of a head in file form [rows, cols], and the order of its columns by
   // |channel_weights| [cols]. Looks at a sample of the rows only. kResourceExhausted without
@@ -74,7 +76,7 @@ class HeadSketch {
   using Norms = std::array<float, kSlots>;
   struct Row;
 
-  HeadSketch() = default;
+  HeadSketch(WeightFormat format, uint32_t rows, uint32_t cols);  // Only the shapes.
   Activations Part(const PackedMatrix& matrix, uint32_t rows, std::byte* prepared) const;
   void TakeRow(const std::byte* file_row, Row* row) const;
   uint32_t GroupOf(uint32_t block) const { return block / group_blocks_; }

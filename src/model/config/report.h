@@ -86,6 +86,9 @@ struct ModelReport {
   // The encoder of images, or why the one that the model has cannot be used. The caller fills these in.
   std::optional<EncoderReport> encoder;
   std::string encoder_problem;
+  // The memory plan of a server on this machine, in words and by part. The caller fills these in.
+  std::string memory_plan;
+  std::map<std::string, uint64_t> memory_bytes;
 
   // Why this build cannot compute the model, read the tokenizer or render the chat template; empty if
   // it can, or if the file has none. The caller fills in the last two, because this module cannot use

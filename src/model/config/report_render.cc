@@ -372,6 +372,7 @@ std::string RenderText(const ModelReport& report) {
   } else if (!report.encoder_problem.empty()) {
     lines.Add("images", "disabled: " + Printable(report.encoder_problem));
   }
+  if (!report.memory_plan.empty()) lines.Add("memory plan", report.memory_plan);
   AddVerdicts(report, lines);
   AddTemplate(report.chat_template, report.tool_arguments, lines);
   for (const std::string& name : report.unused_tensors) {
@@ -431,6 +432,7 @@ std::string RenderJson(const ModelReport& report) {
                      {"chat_template", OrNull(report.chat_template)},
                      {"tool_arguments",
                       report.tool_arguments.empty() ? Json(nullptr) : Json(report.tool_arguments)},
+                     {"memory_plan", report.memory_bytes},
                      {"images", std::move(images)},
                      {"unused_tensors", report.unused_tensors},
                      {"skipped_tensors", report.skipped_tensor_count},

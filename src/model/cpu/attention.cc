@@ -75,6 +75,11 @@ uint32_t CpuAttention::FindOrAddTiling(const Attention& shape, uint32_t kv_group
   }
   const uint32_t band_heads = BandHeads(shape);
   const uint32_t band_count = shape.head_count / band_heads;
+  const uint32_t state_floats = WholeCacheLines(band_heads * (shape.value_dim() + 2));
+  // Unbounded, the partial results of a long context would take gigabytes of the memory plan. This
+  // holds about two rows of 131,072 tokens for each worker; a step with more has enough whole tiles.
+  const size_t max_state_bytes = std::max(step_.worker_count(), 8U) * (size_t{32} << 20);
+  const auto max_states = static_cast<uint32_t>(max_state_bytes / sizeof(float) / state_floats);
   AttentionPlan plan({.kv_heads = band_count,
                       .group = band_heads,
                       .window = layout_.groups[kv_group].window,
@@ -83,11 +88,11 @@ uint32_t CpuAttention::FindOrAddTiling(const Attention& shape, uint32_t kv_group
                       .context_length = config_.context_length,
                       .block_tokens = layout_.block_tokens,
                       .kv_group = kv_group,
-                      .sees_whole_images = config_.images.SeesWhole(shape.window)});
+                      .sees_whole_images = config_.images.SeesWhole(shape.window),
+                      .max_states = max_states});
   std::vector<std::atomic<uint32_t>> chunks_left(plan.max_states());
-  tilings_.push_back({kv_group, shape.group(), band_heads, band_count,
-                      WholeCacheLines(band_heads * (shape.value_dim() + 2)), std::move(plan),
-                      std::move(chunks_left)});
+  tilings_.push_back({kv_group, shape.group(), band_heads, band_count, state_floats,
+                      std::move(plan), std::move(chunks_left)});
   return static_cast<uint32_t>(tilings_.size()) - 1;
 }
 

@@ -41,6 +41,7 @@ AttentionPlan::AttentionPlan(const Options& options) : options_(options) {
   max_states_ = options.worker_count == 1
                     ? 0
                     : 8 * pieces_wanted_ * ((visible + kChunkTokens - 1) / kChunkTokens + 1);
+  max_states_ = std::min(max_states_, options.max_states);
   pieces_.reserve(static_cast<size_t>(options.max_rows) * options.kv_heads + max_states_);
   tiles_.reserve(options.max_rows);
   costs_.reserve(options.max_rows);

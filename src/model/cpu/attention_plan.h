@@ -67,7 +67,8 @@ class AttentionPlan {
     uint32_t context_length = 1;
     uint32_t block_tokens = 16;
     uint32_t kv_group = 0;
-    bool sees_whole_images = false;  // A row of an image sees to the image's end.
+    bool sees_whole_images = false;    // A row of an image sees to the image's end.
+    uint32_t max_states = UINT32_MAX;  // A limit for max_states().
   };
   // Sequences of at most this many rows are never cut into several tiles, if a tile holds as many.
   static constexpr uint32_t kShortRows = 8;

@@ -66,7 +66,9 @@ CpuExperts::CpuExperts(const ModelConfig& config, const Weights& weights, CpuSte
       max_active_width_(static_cast<uint32_t>(config.Largest<Experts>(&Experts::active_width))),
       has_branches_(config.Largest<Experts>(&Experts::beside_dense)),
       float_inputs_(SomeExpertMultipliesFloats(config, weights)),
-      own_(step.worker_count()) {}
+      own_(step.worker_count()),
+      paging_(weights.paging()),
+      requested_(paging_ ? kMaxExperts : 0) {}
 
 CpuExperts::Buffer CpuExperts::TakeBuffer(size_t rows, uint32_t cols,
                                           ScratchLayout& scratch) const {
@@ -103,6 +105,9 @@ void CpuExperts::Run(int worker, const Experts& experts, const BoundPart& part,
   const Job job = {worker, own_[static_cast<size_t>(worker)], experts, part,
                    router_.Run(worker, experts, part)};
   GateUp(job, routed_input, input);
+  if (worker == 0) {
+    for (std::atomic<bool>& flag : requested_) flag.store(false, std::memory_order_relaxed);
+  }
   Down(job);
   if (experts.beside_dense) JoinBranches(job);
 }
@@ -130,6 +135,29 @@ CpuExperts::Buffer CpuExperts::ActivatedOf(const Experts& experts, const Group& 
   return {float_inputs_ ? activated_.values + values : nullptr, activated_.quantized + bytes};
 }
 
+// The disk reads the next experts while the worker computes this one.
+void CpuExperts::RequestFrom(const Job& job, const Group& first) {
+  constexpr size_t kRequestedGroups = 4;
+  if (!paging_.has_value()) return;
+  const std::span<const Group> rest(&first, &job.groups.groups().back() + 1);
+  for (const Group& group : rest.first(std::min(rest.size(), kRequestedGroups))) {
+    if (group.expert == job.experts.shared_expert() ||
+        requested_[group.expert].exchange(true, std::memory_order_relaxed)) {
+      continue;
+    }
+    const Experts::Matrices matrices = job.experts.MatricesOf(group.expert, d_model_);
+    for (const Experts::Slice& slice : {matrices.gate, matrices.up, matrices.down}) {
+      if (job.part.matrix(slice.role).rows == 0) continue;  // It has no gate.
+      const PackedMatrix matrix = MatrixOf(job.part, slice);
+      paging_->request({matrix.bytes, PackedBytes(matrix)});
+    }
+  }
+}
+
+void CpuExperts::Verify(const PackedMatrix& matrix) const {
+  if (paging_.has_value() && matrix.rows != 0) paging_->verify({matrix.bytes, PackedBytes(matrix)});
+}
+
 // A unit is a block of 32 columns of one group. A worker's claims are neighbours, so it gathers
 // each group once, and most groups are gathered by one worker only.
 void CpuExperts::GateUp(const Job& job, const Activations& routed_input,
@@ -145,13 +173,16 @@ void CpuExperts::GateUp(const Job& job, const Activations& routed_input,
   const auto compute = [&](const Group& group, uint32_t begin, uint32_t end) {
     const Buffer& own = job.own.gathered;
     const Activations input = own.Shaped(group.row_count, d_model_);
+    const CpuGateUp::Network network = NetworkOf(experts, job.part, group.expert, d_model_);
     if (gathered != &group) {
+      RequestFrom(job, group);
+      Verify(network.gate);
+      Verify(network.up);
       const bool is_shared = group.expert == experts.shared_expert();
       GatherRows(is_shared ? shared_input : routed_input, job.groups.rows(group), own.quantized,
                  own.values);
       gathered = &group;
     }
-    const CpuGateUp::Network network = NetworkOf(experts, job.part, group.expert, d_model_);
     const Buffer out = ActivatedOf(experts, group);
     for (uint32_t block = 0; block < RowBlocks(input.rows, input.cols); ++block) {
       step_.moved(job.worker).weights += job.own.gate_up.Compute(
@@ -196,6 +227,7 @@ void CpuExperts::DownColumns(const Job& job, uint32_t first_col, uint32_t cols) 
   const std::span<const Group> groups = job.groups.groups();
   for (const Group& group : groups) {
     const PackedMatrix down = down_of(group);
+    Verify(down);
     if (&group != &groups.back()) PrefetchMatrix(down_of(*(&group + 1)));
     MatMulPanels(down, ActivatedOf(experts, group).Shaped(group.row_count, down.cols), 0,
                  down.panel_count(), Store::kAssign, job.own.product, cols);

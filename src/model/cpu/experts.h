@@ -7,8 +7,10 @@
 #ifndef KVASIR_MODEL_CPU_EXPERTS_H_
 #define KVASIR_MODEL_CPU_EXPERTS_H_
 
+#include <atomic>
 #include <cstddef>
 #include <cstdint>
+#include <optional>
 #include <vector>
 
 #include "kernels/matmul/matmul.h"
@@ -65,6 +67,8 @@ class CpuExperts {
   Buffer TakeBuffer(size_t rows, uint32_t cols, ScratchLayout& scratch) const;
   Activations NormalizeForRouted(int worker, const BoundPart& part);
   void GateUp(const Job& job, const Activations& routed_input, const Activations& shared_input);
+  void RequestFrom(const Job& job, const Group& first);
+  void Verify(const PackedMatrix& matrix) const;
   Buffer ActivatedOf(const Experts& experts, const Group& group) const;
   void Down(const Job& job);
   void DownColumns(const Job& job, uint32_t first_col, uint32_t cols);
@@ -83,6 +87,8 @@ class CpuExperts {
   float* routed_result_ = nullptr;  // likewise
   float* dense_result_ = nullptr;   // likewise
   std::vector<WorkerBuffers> own_;  // [workers]
+  const std::optional<ExpertPaging> paging_;
+  std::vector<std::atomic<bool>> requested_;  // [experts] in this part, if paging_
 };
 
 }  // namespace kvasir

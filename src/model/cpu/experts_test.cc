@@ -59,6 +59,40 @@ std::vector<float> RoutedLogits(const RandomHybrid& model, int threads, uint32_t
   return logits;
 }
 
+// The bytes of an expert are NaN until they are verified.
+TEST(CpuExperts, PagedExpertsAreRequestedAndVerifiedBeforeTheyAreRead) {
+  for (const Experts& experts : VariantsOfExperts()) {
+    const RandomHybrid model(experts);
+    const size_t size = Weights::Outline(model.file(), model.config()).packed_bytes();
+    const HugeBuffer disk = *HugeBuffer::Allocate(size), mapped = *HugeBuffer::Allocate(size);
+    WorkerTeam team(2);
+    const auto write = [&](uint64_t offset, std::span<const std::byte> bytes) {
+      std::ranges::copy(bytes, disk.data() + offset);
+      return OkStatus();
+    };
+    EXPECT_EQ(*Weights::Repack(model.file(), model.config(), team, {}, write),
+              ModelDigest(model.file()));
+    std::ranges::fill(mapped.bytes(), std::byte{0xff});
+    std::vector<bool> requested(size);
+    const auto request = [&](std::span<const std::byte> range) {
+      std::fill_n(requested.begin() + (range.data() - mapped.data()), range.size(), true);
+    };
+    const auto verify = [&](std::span<const std::byte> range) {
+      const size_t at =
+          reinterpret_cast<uintptr_t>(range.data()) - reinterpret_cast<uintptr_t>(mapped.data());
+      if (at < size && requested[at])
+        std::copy_n(disk.data() + at, range.size(), mapped.data() + at);
+    };
+    WeightsLoadOptions loading;
+    loading.repacked = [&](const ModelConfig&, WorkerTeam&) {
+      return std::optional(RepackedWeights{
+          mapped.bytes(), disk.bytes(), {}, ExpertPaging{request, verify}, nullptr});
+    };
+    const RandomHybrid paged(experts, WeightFormat::kF32, 64, loading);
+    EXPECT_EQ(RoutedLogits(paged, 1, 5), RoutedLogits(model, 1, kRoutedTokens));
+  }
+}
+
 TEST(CpuExperts, EveryVariantAgreesWithTheReference) {
   std::vector<uint32_t> positions(kRoutedTokens);
   std::iota(positions.begin(), positions.end(), 0u);

@@ -48,6 +48,15 @@ StatusOr<std::unique_ptr<CpuModelRunner>> CpuModelRunner::Create(const ModelConf
   return runner;
 }
 
+StatusOr<size_t> CpuModelRunner::ScratchBytes(const ModelConfig& config, const Weights& weights,
+                                              const KvLayout& layout, const StepLimits& limits,
+                                              WorkerTeam& team) {
+  const std::vector<uint32_t> no_blocks(layout.group_count());
+  KV_ASSIGN_OR_RETURN(KvMemory kv, KvMemory::Allocate(layout, no_blocks, /*max_sequences=*/1));
+  return CpuModelRunner(config, weights, std::make_shared<KvMemory>(std::move(kv)), limits, team)
+      .LayOut(nullptr);
+}
+
 size_t CpuModelRunner::LayOut(std::byte* base) {
   ScratchLayout scratch(base, /*alignment=*/64);
   stream_.LayOut(scratch);

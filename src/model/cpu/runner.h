@@ -47,6 +47,11 @@ class CpuModelRunner : public ModelRunner {
                                                           const StepLimits& limits,
                                                           WorkerTeam& team);
 
+  // The working memory that Create would allocate. `weights` may be an outline.
+  static StatusOr<size_t> ScratchBytes(const ModelConfig& config, const Weights& weights,
+                                       const KvLayout& layout, const StepLimits& limits,
+                                       WorkerTeam& team);
+
   const ModelConfig& config() const override { return config_; }
   const KvLayout& kv_layout() const override { return kv_.layout(); }
   const StepLimits& limits() const override { return step_.limits(); }

@@ -1,0 +1,45 @@
+#include "engine/assembly.h"
+
+#include <utility>
+
+#include "base/machine_share.h"
+
+namespace kvasir {
+
+SchedulerOptions SchedulerFor(const ModelRunner& runner) {
+  SchedulerOptions options;
+  options.max_batch = runner.limits().max_sequences;
+  options.max_batch_tokens = runner.limits().max_rows;
+  options.max_logits_rows = runner.limits().max_logits_rows;
+  return options;
+}
+
+std::unique_ptr<Engine> AssembleEngine(LoadedModel& model, const MemoryPlan& plan,
+                                       const SchedulerOptions& scheduler,
+                                       std::vector<BlockStore*> stores,
+                                       std::shared_ptr<BlockBuffers> buffers, const Clock& clock) {
+  Engine::Options options;
+  options.scheduler = scheduler;
+  options.cost = model.cost();
+  options.has_head = model.text().vectors().has_head;
+  options.team = &model.team();
+  options.draft = model.DraftForEngine();
+  options.encoder = model.image_encoder();
+  options.stores = std::move(stores);
+  options.buffers = std::move(buffers);
+  if (plan.kv_is_default) options.available_bytes = [] { return AvailableMemoryBytes(); };
+  options.reserve_bytes = plan.reserve_bytes;
+  return std::make_unique<Engine>(options, model.runner(), model.kv(), model.text().tokenizer(),
+                                  clock);
+}
+
+std::unique_ptr<Engine> AssembleBareEngine(const LoadedModel& model, ModelRunner& runner,
+                                           KvCache& kv, const SchedulerOptions& scheduler,
+                                           const Clock& clock) {
+  Engine::Options options;
+  options.scheduler = scheduler;
+  options.cost = model.cost();
+  return std::make_unique<Engine>(options, runner, kv, model.text().tokenizer(), clock);
+}
+
+}  // namespace kvasir

@@ -1,0 +1,68 @@
+#include "engine/memory_needs.h"
+
+#include <algorithm>
+#include <optional>
+
+#include "engine/kv_size.h"
+#include "model/draft/head_file.h"
+#include "store/block_codec.h"
+
+namespace kvasir {
+namespace {
+
+constexpr uint64_t kProgramBytes = uint64_t{32} << 20;
+constexpr uint64_t kVocabularyBytesPerToken = 256;  // In the tokenizer, grammars and samplers.
+
+// The buffers for stores hold the KV of so many tokens and two states. Half of them are for saving, and a
+// copy stays there for two or three steps of 512 tokens.
+void MeasureBuffers(const KvLayout& layout, MemoryNeeds& needs) {
+  constexpr uint64_t kLeastTokens = 256, kTokens = 4096;
+  constexpr uint64_t kMinBytes = uint64_t{64} << 20, kMaxBytes = uint64_t{1} << 30;
+  const uint64_t piece_bytes = BlockCodec(layout, std::nullopt).largest_sealed_bytes();
+  const auto bytes_for = [&](uint64_t tokens) {
+    const uint64_t pieces =
+        tokens / layout.block_tokens * layout.group_count() + 2 * uint64_t{layout.state_pieces()};
+    return std::min(pieces * piece_bytes, kMaxBytes);
+  };
+  needs.least_buffer_bytes = bytes_for(kLeastTokens);
+  needs.buffer_bytes = std::max(bytes_for(kTokens), kMinBytes);
+}
+
+uint64_t DraftModelBytes(const GgufFile& file, const LoadedModelOptions& options) {
+  const ModelConfig& config = options.draft->config;
+  const Weights weights = Weights::Outline(file, config);
+  // LoadDraft reports an invalid layout.
+  const StatusOr<size_t> scratch =
+      CpuModelRunner::ScratchBytes(config, weights, DraftLayout(config, options),
+                                   DraftModel::LimitsFor(options.max_sequences), *options.team);
+  return weights.packed_bytes() + scratch.value_or(0) +
+         config.vocab_size * kVocabularyBytesPerToken;
+}
+
+}  // namespace
+
+StatusOr<MemoryNeeds> MeasureNeeds(const GgufFile& file, const GgufFile* draft,
+                                   const LoadedModelOptions& options) {
+  KV_ASSIGN_OR_RETURN(const ModelConfig config, ReadModelConfig(file, options.context_tokens));
+  const KvLayout layout = KvLayoutFor(config, options.block_tokens, options.kv_types);
+  KV_RETURN_IF_ERROR(layout.Validate());
+  const Weights weights = Weights::Outline(file, config);
+  MemoryNeeds needs;
+  needs.weight_bytes = weights.packed_bytes();  // Those of a GPU pass through the host's memory.
+  needs.working_bytes = kProgramBytes + config.vocab_size * kVocabularyBytesPerToken;
+  if (draft != nullptr) needs.draft_bytes = DraftModelBytes(*draft, options);
+  if (options.head != nullptr) needs.head_bytes = options.head->weight_bytes();
+  MeasureBuffers(layout, needs);
+  if (options.gpu.has_value()) return needs;
+  KV_ASSIGN_OR_RETURN(
+      const size_t scratch_bytes,
+      CpuModelRunner::ScratchBytes(config, weights, layout, options.limits, *options.team));
+  needs.working_bytes += scratch_bytes;
+  if (options.head != nullptr) needs.head_bytes += scratch_bytes;  // Its runner needs no more.
+  needs.expert_bytes = weights.expert_bytes();
+  needs.sketch_bytes = weights.useful_sketch_bytes();
+  needs.kv = KvNeedsOf(options, config, layout);
+  return needs;
+}
+
+}  // namespace kvasir

@@ -1,0 +1,110 @@
+#include "engine/memory_plan.h"
+
+#include <gtest/gtest.h>
+
+#include "base/rng.h"
+
+namespace kvasir {
+namespace {
+
+constexpr uint64_t Mib(uint64_t count) { return count << 20; }
+
+MemoryRoom RoomOfMib(uint64_t count) { return {Mib(count), Mib(count)}; }
+
+// Servers of about SmolLM2 135M and Gemma 4 26B-A4B.
+constexpr MemoryNeeds kSmallServer = {.weight_bytes = Mib(94),
+                                      .working_bytes = Mib(70),
+                                      .stack_bytes = Mib(100),
+                                      .kv = {0, Mib(23), Mib(225), Mib(5760)},
+                                      .least_buffer_bytes = Mib(6),
+                                      .buffer_bytes = Mib(91),
+                                      .request_bytes = Mib(1280)};
+constexpr MemoryNeeds kLargeServer = {.weight_bytes = Mib(17000),
+                                      .expert_bytes = Mib(15000),
+                                      .working_bytes = Mib(400),
+                                      .kv = {0, Mib(220), Mib(580), Mib(1800000)},
+                                      .least_buffer_bytes = Mib(55),
+                                      .buffer_bytes = Mib(890),
+                                      .request_bytes = Mib(1280),
+                                      .sketch_bytes = Mib(450)};
+
+TEST(PlanMemory, DefaultsFitEachKindOfLimit) {
+  const struct {
+    const char* name;
+    MemoryNeeds needs;
+    MemoryRoom room;
+    uint64_t least_kv_mib, most_kv_mib;
+    bool maps_experts;
+  } rows[] = {
+      {"a batch of full contexts", kSmallServer, RoomOfMib(64000), 5760, 5760, false},
+      {"half of the memory", kSmallServer, RoomOfMib(8000), 4000, 4000, false},
+      {"a small container", kSmallServer, RoomOfMib(1000), 256, 256, false},
+      {"ulimit -v", kSmallServer, {Mib(64000), Mib(64000), Mib(400)}, 60, 130, false},
+      {"one of three", kSmallServer, {Mib(9000), Mib(9000), UINT64_MAX, 3}, 1200, 1500, false},
+      {"one of two, ulimit -v", kSmallServer, {Mib(9000), Mib(9000), Mib(600), 2}, 225, 330, false},
+      {"beside the weights", kLargeServer, RoomOfMib(23500), 3300, 4800, false},
+      {"barely resident", kLargeServer, RoomOfMib(18100), 400, 580, false},
+      {"half of the model", kLargeServer, RoomOfMib(8500), 580, 2000, true},
+      {"other programs", kLargeServer, {Mib(8500), Mib(64000)}, 580, 2000, true},
+  };
+  for (const auto& row : rows) {
+    const MemoryPlan plan = PlanMemory(row.needs, row.room);
+    SCOPED_TRACE(std::string(row.name) + ": " + plan.Text());
+    EXPECT_EQ(plan.missing_bytes(), 0u);
+    EXPECT_GE(plan.kv_bytes, Mib(row.least_kv_mib));
+    EXPECT_LE(plan.kv_bytes, Mib(row.most_kv_mib));
+    EXPECT_EQ(plan.maps_experts, row.maps_experts);
+    EXPECT_EQ(plan.expert_cache_bytes > plan.kv_bytes, row.maps_experts);
+    EXPECT_TRUE(plan.kv_is_default);
+  }
+}
+
+TEST(PlanMemory, SizesOfTheUserAreKeptAndTheirLackIsKnown) {
+  MemoryNeeds needs = kLargeServer;
+  needs.kv.least_bytes = Mib(9000);  // As from --ctx.
+  EXPECT_EQ(PlanMemory(needs, RoomOfMib(23500)).kv_bytes, Mib(9000));
+  needs.kv.given_bytes = Mib(11000);
+  const MemoryPlan plan = PlanMemory(needs, RoomOfMib(23500));
+  EXPECT_EQ(plan.kv_bytes, Mib(11000));
+  EXPECT_GT(plan.missing_bytes(), Mib(17000 + 11000 - 23500));
+  EXPECT_FALSE(plan.kv_is_default || plan.maps_experts);
+}
+
+TEST(PlanMemory, TheSketchGoesFirstAndTheEncoderLast) {
+  MemoryNeeds needs = kSmallServer;
+  needs.encoder_bytes = needs.head_bytes = needs.sketch_bytes = Mib(100);
+  int kept = 0;
+  for (const uint64_t mib : {250, 400, 1000, 4000}) {
+    const MemoryPlan plan = PlanMemory(needs, RoomOfMib(mib));
+    EXPECT_EQ(plan.encoder_bytes != 0, kept >= 1) << mib;
+    EXPECT_EQ(plan.draft_bytes != 0, kept >= 2) << mib;
+    EXPECT_EQ(plan.sketch_bytes != 0, kept >= 3) << mib;
+    ++kept;
+  }
+}
+
+TEST(PlanMemory, AnyDefaultsFitIfTheLeastDoes) {
+  Rng rng(1);
+  const auto any = [&rng] { return Mib(rng.Below(1U << rng.Below(15))); };
+  for (int i = 0; i < 5000; ++i) {
+    MemoryNeeds needs = {any(), 0,     0,     any(), any(), {0, any(), any(), any(), 0.2},
+                         any(), any(), any(), any(), any(), any(),
+                         any()};
+    const uint64_t least = needs.weight_bytes + needs.working_bytes + needs.least_buffer_bytes +
+                           needs.kv.least_bytes / 32 * 33;
+    needs.expert_bytes = any();
+    needs.weight_bytes += needs.expert_bytes;
+    const MemoryRoom room = {least + any(), UINT64_MAX,
+                             least + needs.weight_bytes + needs.stack_bytes + any(),
+                             static_cast<uint32_t>(i % 3)};
+    needs.kv.usual_bytes += needs.kv.least_bytes / 4 * 5;
+    needs.kv.most_bytes += needs.kv.usual_bytes + 1;
+    const MemoryPlan plan = PlanMemory(needs, room);
+    ASSERT_LE(plan.total_bytes() + plan.reserve_bytes, room.available_bytes) << i;
+    ASSERT_LE(plan.total_bytes() + needs.stack_bytes, room.address_bytes) << i;
+    ASSERT_GE(plan.kv_bytes, needs.kv.least_bytes) << i;
+  }
+}
+
+}  // namespace
+}  // namespace kvasir

@@ -1,0 +1,55 @@
+// CheckedMapping: a mapped file whose pieces are verified against checksums when they are first needed.
+//
+// If the file is written to meanwhile, all pieces are verified anew. Thread: any.
+#ifndef KVASIR_HUB_CHECKED_MAPPING_H_
+#define KVASIR_HUB_CHECKED_MAPPING_H_
+
+#include <atomic>
+#include <cstddef>
+#include <cstdint>
+#include <memory>
+#include <span>
+#include <string>
+#include <vector>
+
+#include "base/status.h"
+#include "io/descriptor.h"
+#include "io/mapped_file.h"
+
+namespace kvasir {
+
+class CheckedMapping {
+ public:
+  struct Piece {
+    uint64_t offset;
+    uint64_t size;
+    uint64_t checksum;
+  };
+  // Cuts the bytes that will be at `offset` into pieces.
+  static std::vector<Piece> PiecesOf(uint64_t offset, std::span<const std::byte> bytes);
+
+  // Fails as MappedFile::Open does.
+  static StatusOr<std::unique_ptr<CheckedMapping>> Open(const std::string& path);
+  // REQUIRES: they are sorted, disjoint and within the file; no other thread uses this object yet.
+  void SetPieces(std::vector<Piece> pieces);
+
+  const MappedFile& file() const { return file_; }
+
+  // Starts to read the pieces that `range` touches, and does not wait for the disk.
+  void Request(std::span<const std::byte> range) const;
+  // Whether these pieces are intact. A range outside the mapping has none.
+  bool Verify(std::span<const std::byte> range);
+
+ private:
+  explicit CheckedMapping(MappedFile file);
+  std::span<const Piece> PiecesIn(std::span<const std::byte> range) const;
+
+  const MappedFile file_;
+  const Descriptor descriptor_;
+  std::vector<Piece> pieces_;
+  std::vector<std::atomic<uint64_t>> verified_;  // By piece: the file's version then; 0: never.
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_HUB_CHECKED_MAPPING_H_

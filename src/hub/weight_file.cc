@@ -1,0 +1,199 @@
+#include "hub/weight_file.h"
+
+#include <fcntl.h>
+#include <xxhash.h>
+
+#include <algorithm>
+#include <atomic>
+#include <chrono>
+#include <cstring>
+#include <filesystem>
+#include <memory>
+#include <utility>
+#include <vector>
+
+#include "base/byte_size.h"
+#include "base/mutex.h"
+#include "hub/checked_mapping.h"
+#include "io/whole_file.h"
+
+namespace kvasir {
+namespace {
+
+using WeightPieces = std::vector<CheckedMapping::Piece>;
+
+// The trailer comes last, so that the weights start at offset 0, aligned for huge pages.
+struct WeightTrailer {
+  Digest digest;
+  uint64_t checksum;
+};
+
+struct MappedWeights {
+  std::unique_ptr<CheckedMapping> mapping;
+  HugeBuffer resident;
+};
+
+template <typename Range>
+uint64_t QuickHash(const Range& range, uint64_t seed = 0) {
+  return XXH3_64bits_withSeed(range.data(), std::span(range).size_bytes(), seed);
+}
+
+// Gives `mapping` its pieces, and returns the model's digest.
+std::optional<Digest> ReadWeightTable(CheckedMapping& mapping, uint64_t weight_bytes,
+                                      uint64_t origin_hash) {
+  const std::span<const std::byte> all = mapping.file().bytes();
+  WeightTrailer trailer = {};
+  if (all.size() <= weight_bytes + sizeof(trailer)) return std::nullopt;
+  std::memcpy(&trailer, all.last(sizeof(trailer)).data(), sizeof(trailer));
+  const auto table = all.first(all.size() - sizeof(trailer)).subspan(weight_bytes);
+  if (QuickHash(table, QuickHash(trailer.digest, origin_hash)) != trailer.checksum) {
+    return std::nullopt;
+  }
+  WeightPieces pieces(table.size() / sizeof(CheckedMapping::Piece));
+  std::memcpy(pieces.data(), table.data(), std::span(pieces).size_bytes());
+  mapping.SetPieces(std::move(pieces));
+  return trailer.digest;
+}
+
+// Verifies `bytes`. If `copy` is not null, they move there.
+bool VerifyWeights(CheckedMapping& mapping, std::span<const std::byte> bytes, std::byte* copy,
+                   WorkerTeam& team) {
+  constexpr size_t kClaimBytes = size_t{16} << 20;
+  std::atomic<bool> intact{true};
+  team.Run([&](int) {
+    team.For(static_cast<uint32_t>(bytes.size() / kClaimBytes + 1), 1, [&](uint32_t i, uint32_t) {
+      const size_t at = i * kClaimBytes;
+      const auto slice = bytes.subspan(at, std::min(kClaimBytes, bytes.size() - at));
+      if (!intact) return;
+      if (copy != nullptr) mapping.Request(slice);
+      if (!mapping.Verify(slice)) {
+        intact = false;
+      } else if (copy != nullptr) {
+        std::ranges::copy(slice, copy + at);
+        mapping.file().ReleasePages(slice);
+      }
+    });
+  });
+  return intact;
+}
+
+// A file that is known to be whole gets an earlier date, on a full minute. Any write changes that. So a
+// start can find and repair such damage without reading the experts of an untouched file.
+bool HasSealedDate(const std::string& path) {
+  std::error_code error;
+  const auto date = std::filesystem::last_write_time(path, error);
+  return !error && date == std::chrono::floor<std::chrono::minutes>(date);
+}
+
+void SealDate(const std::string& path) {
+  std::error_code error;  // Then each start verifies the whole file.
+  std::filesystem::last_write_time(
+      path, std::chrono::floor<std::chrono::minutes>(std::chrono::file_clock::now()), error);
+}
+
+ExpertPaging PagingOf(CheckedMapping& mapping, const WeightFile::Options& options) {
+  const auto verify = [&mapping, options](std::span<const std::byte> range) {
+    if (mapping.Verify(range)) return;
+    std::error_code error;
+    std::filesystem::remove(options.path, error);
+    options.on_damaged_expert(
+        Internal("{}: the repacked weights are damaged; {}start again to rebuild them",
+                 options.path, error ? "remove the file, and " : ""));
+  };
+  return {[&mapping](std::span<const std::byte> range) { mapping.Request(range); }, verify};
+}
+
+}  // namespace
+
+WeightFile::WeightFile(const ModelSource& source, const ModelConfig& config, WorkerTeam& team,
+                       Options options)
+    : source_(source), config_(config), team_(team), options_(std::move(options)) {
+  const Weights outline = Weights::Outline(source.gguf(), config);
+  weight_bytes_ = outline.packed_bytes();
+  expert_bytes_ = outline.expert_bytes();
+}
+
+StatusOr<WeightFile> WeightFile::For(const ModelSource& source, const ModelConfig& config,
+                                     WorkerTeam& team, Options options) {
+  const std::string folder = std::filesystem::path(options.path).parent_path();
+  std::error_code error;
+  std::filesystem::create_directories(folder, error);
+  if (error) return InvalidArgument("cannot create the folder {}: {}", folder, error.message());
+  WeightFile file(source, config, team, std::move(options));
+  // Any other build may lay the weights out differently.
+  KV_ASSIGN_OR_RETURN(const MappedFile program, MappedFile::Open("/proc/self/exe"));
+  file.origin_hash_ = QuickHash(program.bytes());
+  for (const MappedFile& part : source.files()) {
+    file.origin_hash_ = QuickHash(part.version(), file.origin_hash_);
+  }
+  return file;
+}
+
+StatusOr<std::optional<RepackedWeights>> WeightFile::Map() const {
+  StatusOr<std::unique_ptr<CheckedMapping>> opened = CheckedMapping::Open(options_.path);
+  if (opened.status().code() == StatusCode::kResourceExhausted) return opened.status();
+  if (!opened.ok()) return std::nullopt;
+  const auto owner = std::make_shared<MappedWeights>();
+  owner->mapping = *std::move(opened);
+  CheckedMapping& mapping = *owner->mapping;
+  const std::optional<Digest> digest = ReadWeightTable(mapping, weight_bytes_, origin_hash_);
+  if (!digest.has_value()) return std::nullopt;
+  const std::span<const std::byte> bytes = mapping.file().bytes().first(weight_bytes_);
+  const std::span<const std::byte> resident = bytes.first(weight_bytes_ - expert_bytes_);
+  if (!options_.on_damaged_expert) {
+    mapping.file().ExpectWholeRead();
+    if (!VerifyWeights(mapping, bytes, nullptr, team_)) return std::nullopt;
+    return RepackedWeights{bytes, resident, *digest, std::nullopt, owner};
+  }
+  if (!HasSealedDate(options_.path)) {
+    if (!VerifyWeights(mapping, bytes.last(expert_bytes_), nullptr, team_)) return std::nullopt;
+    SealDate(options_.path);
+  }
+  // In the page cache, a long prefill would evict these weights together with the experts.
+  KV_ASSIGN_OR_RETURN(owner->resident, HugeBuffer::Allocate(resident.size()));
+  if (!VerifyWeights(mapping, resident, owner->resident.data(), team_)) return std::nullopt;
+  return RepackedWeights{bytes, owner->resident.bytes(), *digest, PagingOf(mapping, options_),
+                         owner};
+}
+
+Status WeightFile::Write(const WeightsLoadOptions& loading) const {
+  const std::string& path = options_.path;
+  std::error_code error;
+  std::filesystem::remove(path, error);  // The disk need not hold both.
+  const auto disk = std::filesystem::space(std::filesystem::path(path).parent_path(), error);
+  if (!error && disk.capacity != 0 && disk.available < weight_bytes_) {
+    return ResourceExhausted("{}: needs {}, but the disk has only {} free", path,
+                             ShownBytes(weight_bytes_), ShownBytes(disk.available));
+  }
+  KV_ASSIGN_OR_RETURN(
+      WholeFile file,
+      WholeFile::Create(path, weight_bytes_, WholeFile::Existing::kReplace, /*mode=*/0600));
+  Mutex mutex;
+  WeightPieces pieces;
+  const auto write = [&](uint64_t offset, std::span<const std::byte> bytes) -> Status {
+    const WeightPieces own = CheckedMapping::PiecesOf(offset, bytes);
+    KV_RETURN_IF_ERROR(file.WriteAt(offset, bytes));
+    const MutexLock lock(mutex);
+    pieces.insert(pieces.end(), own.begin(), own.end());
+    return OkStatus();
+  };
+  KV_ASSIGN_OR_RETURN(const Digest digest,
+                      Weights::Repack(source_.gguf(), config_, team_, loading, write));
+  std::ranges::sort(pieces, {}, &CheckedMapping::Piece::offset);
+  const std::span<const std::byte> table = std::as_bytes(std::span(pieces));
+  const WeightTrailer trailer = {digest, QuickHash(table, QuickHash(digest, origin_hash_))};
+  KV_RETURN_IF_ERROR(file.WriteAt(weight_bytes_, table));
+  KV_RETURN_IF_ERROR(
+      file.WriteAt(weight_bytes_ + table.size(), std::as_bytes(std::span(&trailer, 1))));
+  KV_RETURN_IF_ERROR(file.Commit());
+  if (options_.on_damaged_expert) {
+    SealDate(path);
+  } else {
+    // Unaligned writes leave small pages in the page cache. Map reads the file into huge ones.
+    const Descriptor written(::open(path.c_str(), O_RDONLY | O_CLOEXEC));
+    (void)::posix_fadvise(written.get(), 0, 0, POSIX_FADV_DONTNEED);
+  }
+  return OkStatus();
+}
+
+}  // namespace kvasir

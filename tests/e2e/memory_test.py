@@ -1,0 +1,170 @@
+"""The memory plan holds under each kind of limit, and experts that do not fit are mapped from a file."""
+
+import json
+import os
+import pathlib
+import re
+import signal
+import subprocess
+import tempfile
+import unittest
+
+import family_folder
+from cache_weights_test import flip_a_bit
+from cli_harness import BINARY, SMOLLM2, ProgramTest, clean_environment, need, process_file
+from server_harness import Server
+
+PRIVATE_MOUNTS = ["unshare", "--map-root-user", "--mount"]
+
+
+def after(command):
+    """The words that run a program after a command of the shell."""
+    return ["sh", "-c", command + ' && exec "$@"', "sh"]
+
+
+class LimitedServer(Server):
+    def __init__(self, prefix, *args):
+        self.prefix = prefix
+        super().__init__(*args)
+
+    def start(self, command, env):
+        super().start([*self.prefix, *command], env)
+
+
+class MemoryCase(ProgramTest):
+    def setUp(self):
+        self.work = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
+
+    def tiny(self, family):
+        return family_folder.write_folder(json.loads((family_folder.GOLDEN / f"{family}.json").read_text()), self.work / family)
+
+    def machine(self, available_kib, total_kib=1 << 20):
+        """A prefix under which the program alone reads another /proc/meminfo."""
+        file = self.work / "meminfo"
+        file.write_text(f"MemTotal: {total_kib} kB\nMemAvailable: {available_kib} kB\n")
+        prefix = [*PRIVATE_MOUNTS, *after(f"mount --bind {file} /proc/meminfo")]
+        if subprocess.run([*prefix, "true"], capture_output=True, check=False).returncode != 0:
+            self.skipTest("needs mount namespaces")
+        return prefix
+
+    def under(self, prefix, *args, code=0):
+        result = subprocess.run([*prefix, BINARY, *args, "--models-dir", self.work], capture_output=True, text=True,
+                                env=clean_environment(), timeout=120, check=False)
+        self.assertEqual(result.returncode, code, result.stderr)
+        return result
+
+
+class PlanTest(MemoryCase):
+    def test_run_fits_a_small_address_space(self):
+        need(SMOLLM2)
+        for disk in ("off", self.work / "kv"):
+            result = self.under(after("ulimit -v 450000"), "run", SMOLLM2, "Hi", "-n", "2", "--threads", "2", "--kv-disk", disk)
+            self.assertNotIn("warning", result.stderr)
+
+    def test_a_parent_keeps_the_limits_of_a_single_server(self):
+        need(SMOLLM2)
+        limits = after("ulimit -v 921600 && ulimit -Sn 256 && ulimit -Hn 700")
+        with LimitedServer(limits, SMOLLM2, self.tiny("llama"), "--threads", 2, "--max-connections", 206) as server:
+            self.assertEqual(server.complete("1, 2,", max_tokens=1)["usage"]["completion_tokens"], 1)
+            self.assertRegex(process_file(server.process.pid, "limits"), r"Max open files +700 ")
+            self.assertRegex(server.output(), r"memory plan of SmolLM2.*, requests \d")
+
+    def test_inspect_shows_the_plan_that_the_server_stays_within(self):
+        model, machine = self.tiny("gemma4_moe"), self.machine(128 << 10)
+        plan = re.search(r"memory plan +(.* of 128 MiB available: .*)", self.under(machine, "inspect", model).stdout)[1]
+        total = json.loads(self.under(machine, "inspect", model, "--json").stdout)["memory_plan"]["total_bytes"]
+        self.assertLessEqual(total, 128 << 20)
+        with LimitedServer(machine, model, "--kv-disk", self.work / "kv") as server:
+            self.assertIn(plan, server.output())
+            for token in range(3, 40):
+                server.complete([token] * 1000, max_tokens=1)
+            self.assertLess(server.memory_bytes(), total)
+
+    def test_a_size_that_cannot_fit_starts_with_a_warning(self):
+        result = self.under(self.machine(100 << 10), "run", self.tiny("llama"), "ab", "--raw", "-n", "1", "--kv-memory", "200M")
+        self.assertRegex(result.stderr, "warning: the memory may run out.*KV cache 200 MiB")
+
+
+class MappedExpertsTest(MemoryCase):
+    def logits(self, model, prefix, code=0):
+        return self.under(prefix, "logits", model, "--tokens", ",".join(map(str, range(64))), "--top", "8", code=code)
+
+    def kept(self):
+        return list(self.work.glob("repacked/*"))
+
+    def test_logits_are_the_same_and_the_file_is_written_once(self):
+        for family in ("qwen3_5_moe", "gemma4_moe", "gpt_oss", "deepseek_v3"):
+            model = self.tiny(family)
+            expected = self.logits(model, []).stdout
+            self.assertEqual(self.kept(), [])
+            for says in ("is written now and needs", "takes"):
+                result = self.logits(model, self.machine(100))
+                self.assertRegex(result.stderr, rf"experts are mapped from .*, which {says} [\d.]+ .iB of disk space")
+                self.assertEqual(result.stdout, expected)
+            self.assertIn(f"{family}:REPACKED", self.under([], "list").stdout)
+            self.under([], "rm", family)
+
+    def test_removing_a_model_removes_its_repacked_file(self):
+        self.logits(f"{self.tiny('qwen3_moe')}:Q8_0", self.machine(100))
+        self.assertEqual(len(self.kept()), 1)
+        self.under([], "rm", "qwen3_moe:Q8_0")
+        self.assertEqual(self.kept(), [])
+
+    def test_only_the_weights_that_every_token_reads_must_fit(self):
+        model = self.tiny("qwen3_moe")  # 0.6 MiB, and 1.1 MiB of experts.
+        self.logits(model, self.machine(100, total_kib=1200))
+        self.assertIn("even without the experts", self.logits(model, self.machine(100, total_kib=500), code=1).stderr)
+
+    def test_damage_is_repaired_or_reported(self):
+        model, machine = self.tiny("qwen3_moe"), self.machine(100)
+        expected = self.logits(model, machine).stdout
+        (kept,) = self.kept()
+        good = kept.read_bytes()
+        expert = len(good) // 2
+        for damage, place in ((flip_a_bit, 0), (flip_a_bit, expert), (flip_a_bit, len(good) - 50), (os.truncate, expert)):
+            for keeps_date in (False, True):  # As a failing disk does.
+                date = kept.stat().st_mtime_ns
+                damage(kept, place)
+                if keeps_date:
+                    os.utime(kept, ns=(date, date))
+                if keeps_date and (damage, place) == (flip_a_bit, expert):
+                    result = self.logits(model, machine, code=1)
+                    self.assertIn("are damaged; start again", result.stderr)
+                    self.assertEqual(result.stdout, "")
+                self.assertEqual(self.logits(model, machine).stdout, expected)
+                self.assertTrue(kept.read_bytes() == good, place)
+
+    def test_damage_under_a_running_server_gives_no_answer(self):
+        model = self.tiny("qwen3_moe")
+        for damage in (flip_a_bit, os.truncate):
+            with LimitedServer(self.machine(100), model, "--models-dir", self.work) as server:
+                server.complete(list(range(64)), max_tokens=1)
+                (kept,) = self.kept()
+                damage(kept, kept.stat().st_size // 2)
+                self.assertRaises(ConnectionError, server.complete, list(range(1, 64)), max_tokens=1)
+                self.assertEqual(server.process.wait(120), 1)
+                self.assertIn("are damaged", server.log_text())
+
+    def test_a_full_disk_is_an_error_unless_the_weights_barely_fit(self):
+        model = self.tiny("qwen3_moe")
+        (self.work / "repacked").mkdir()
+        small_disk = after(f"mount -t tmpfs -o size=64k none {self.work}/repacked")
+        result = self.logits(model, self.machine(100) + small_disk, code=1)
+        self.assertRegex(result.stderr, r"needs [\d.]+ MiB, but the disk has only 64 KiB free; .*--cache-weights")
+        result = self.logits(model, self.machine(4000) + small_disk)
+        self.assertIn("barely fits", result.stderr)
+        self.assertEqual(result.stdout, self.logits(model, []).stdout)
+
+    def test_a_repack_that_is_killed_leaves_no_file_to_use(self):
+        model, machine = self.tiny("qwen3_moe"), self.machine(100)
+        expected = self.logits(model, machine).stdout
+        (kept,) = self.kept()
+        all_but_the_end = ["prlimit", "--core=0", f"--fsize={kept.stat().st_size - 1}"]
+        kept.unlink()
+        self.logits(model, machine + all_but_the_end, code=-signal.SIGXFSZ)
+        self.assertFalse(kept.exists())
+        self.assertEqual(self.logits(model, machine).stdout, expected)
+
+
+if __name__ == "__main__":
+    unittest.main()
