@@ -15,6 +15,7 @@
 #include "base/byte_size.h"
 #include "base/mutex.h"
 #include "hub/checked_mapping.h"
+#include "io/page_reader.h"
 #include "io/whole_file.h"
 
 namespace kvasir {
@@ -31,6 +32,7 @@ struct WeightTrailer {
 struct MappedWeights {
   std::unique_ptr<CheckedMapping> mapping;
   HugeBuffer resident;
+  std::optional<PageReader> reader;
 };
 
 template <typename Range>
@@ -65,7 +67,6 @@ bool VerifyWeights(CheckedMapping& mapping, std::span<const std::byte> bytes, st
       const size_t at = i * kClaimBytes;
       const auto slice = bytes.subspan(at, std::min(kClaimBytes, bytes.size() - at));
       if (!intact) return;
-      if (copy != nullptr) mapping.Request(slice);
       if (!mapping.Verify(slice)) {
         intact = false;
       } else if (copy != nullptr) {
@@ -91,7 +92,8 @@ void SealDate(const std::string& path) {
       path, std::chrono::floor<std::chrono::minutes>(std::chrono::file_clock::now()), error);
 }
 
-ExpertPaging PagingOf(CheckedMapping& mapping, const WeightFile::Options& options) {
+ExpertPaging PagingOf(CheckedMapping& mapping, PageReader& reader,
+                      const WeightFile::Options& options) {
   const auto verify = [&mapping, options](std::span<const std::byte> range) {
     if (mapping.Verify(range)) return;
     std::error_code error;
@@ -100,7 +102,11 @@ ExpertPaging PagingOf(CheckedMapping& mapping, const WeightFile::Options& option
         Internal("{}: the repacked weights are damaged; {}start again to rebuild them",
                  options.path, error ? "remove the file, and " : ""));
   };
-  return {[&mapping](std::span<const std::byte> range) { mapping.Request(range); }, verify};
+  // For single experts, huge pages would read several times the bytes that are needed.
+  const auto request = [&mapping, &reader](std::span<const std::byte> range, bool in_bulk) {
+    if (!in_bulk || !reader.Read(range)) mapping.Request(range);
+  };
+  return {request, verify};
 }
 
 }  // namespace
@@ -140,8 +146,8 @@ StatusOr<std::optional<RepackedWeights>> WeightFile::Map() const {
   if (!digest.has_value()) return std::nullopt;
   const std::span<const std::byte> bytes = mapping.file().bytes().first(weight_bytes_);
   const std::span<const std::byte> resident = bytes.first(weight_bytes_ - expert_bytes_);
+  mapping.file().ExpectWholeRead();
   if (!options_.on_damaged_expert) {
-    mapping.file().ExpectWholeRead();
     if (!VerifyWeights(mapping, bytes, nullptr, team_)) return std::nullopt;
     return RepackedWeights{bytes, resident, *digest, std::nullopt, owner};
   }
@@ -152,8 +158,8 @@ StatusOr<std::optional<RepackedWeights>> WeightFile::Map() const {
   // In the page cache, a long prefill would evict these weights together with the experts.
   KV_ASSIGN_OR_RETURN(owner->resident, HugeBuffer::Allocate(resident.size()));
   if (!VerifyWeights(mapping, resident, owner->resident.data(), team_)) return std::nullopt;
-  return RepackedWeights{bytes, owner->resident.bytes(), *digest, PagingOf(mapping, options_),
-                         owner};
+  return RepackedWeights{bytes, owner->resident.bytes(), *digest,
+                         PagingOf(mapping, owner->reader.emplace(), options_), owner};
 }
 
 Status WeightFile::Write(const WeightsLoadOptions& loading) const {
@@ -186,13 +192,10 @@ Status WeightFile::Write(const WeightsLoadOptions& loading) const {
   KV_RETURN_IF_ERROR(
       file.WriteAt(weight_bytes_ + table.size(), std::as_bytes(std::span(&trailer, 1))));
   KV_RETURN_IF_ERROR(file.Commit());
-  if (options_.on_damaged_expert) {
-    SealDate(path);
-  } else {
-    // Unaligned writes leave small pages in the page cache. Map reads the file into huge ones.
-    const Descriptor written(::open(path.c_str(), O_RDONLY | O_CLOEXEC));
-    (void)::posix_fadvise(written.get(), 0, 0, POSIX_FADV_DONTNEED);
-  }
+  if (options_.on_damaged_expert) SealDate(path);
+  // Unaligned writes leave small pages in the page cache. Map reads the file into huge ones.
+  const Descriptor written(::open(path.c_str(), O_RDONLY | O_CLOEXEC));
+  (void)::posix_fadvise(written.get(), 0, 0, POSIX_FADV_DONTNEED);
   return OkStatus();
 }
 

@@ -56,8 +56,9 @@ struct BoundPart {
 
 // For experts that are paged in from a file. Any worker calls these with the bytes of a matrix.
 struct ExpertPaging {
-  std::function<void(std::span<const std::byte>)> request;  // Starts to read them from the disk.
-  std::function<void(std::span<const std::byte>)> verify;   // Returns only if they are intact.
+  // Starts to read them from the disk. With `in_bulk`, most of their neighbours are needed too.
+  std::function<void(std::span<const std::byte>, bool in_bulk)> request;
+  std::function<void(std::span<const std::byte>)> verify;  // Returns only if they are intact.
 };
 
 // The result of Weights::Repack for the same file, by the same program.

@@ -137,10 +137,11 @@ CpuExperts::Buffer CpuExperts::ActivatedOf(const Experts& experts, const Group& 
 
 // The disk reads the next experts while the worker computes this one.
 void CpuExperts::RequestFrom(const Job& job, const Group& first) {
-  constexpr size_t kRequestedGroups = 4;
   if (!paging_.has_value()) return;
+  const bool in_bulk = job.groups.groups().size() > job.experts.routing.count / 2;
+  const size_t ahead = in_bulk ? 8 : 4;
   const std::span<const Group> rest(&first, &job.groups.groups().back() + 1);
-  for (const Group& group : rest.first(std::min(rest.size(), kRequestedGroups))) {
+  for (const Group& group : rest.first(std::min(rest.size(), ahead))) {
     if (group.expert == job.experts.shared_expert() ||
         requested_[group.expert].exchange(true, std::memory_order_relaxed)) {
       continue;
@@ -149,7 +150,7 @@ void CpuExperts::RequestFrom(const Job& job, const Group& first) {
     for (const Experts::Slice& slice : {matrices.gate, matrices.up, matrices.down}) {
       if (job.part.matrix(slice.role).rows == 0) continue;  // It has no gate.
       const PackedMatrix matrix = MatrixOf(job.part, slice);
-      paging_->request({matrix.bytes, PackedBytes(matrix)});
+      paging_->request({matrix.bytes, PackedBytes(matrix)}, in_bulk);
     }
   }
 }

@@ -74,7 +74,7 @@ TEST(CpuExperts, PagedExpertsAreRequestedAndVerifiedBeforeTheyAreRead) {
               ModelDigest(model.file()));
     std::ranges::fill(mapped.bytes(), std::byte{0xff});
     std::vector<bool> requested(size);
-    const auto request = [&](std::span<const std::byte> range) {
+    const auto request = [&](std::span<const std::byte> range, bool /*in_bulk*/) {
       std::fill_n(requested.begin() + (range.data() - mapped.data()), range.size(), true);
     };
     const auto verify = [&](std::span<const std::byte> range) {
