@@ -7,6 +7,8 @@
 #include <thread>
 
 #include "base/json.h"
+#include "engine/loaded_model.h"
+#include "hub/model_source.h"
 #include "model/kv_memory.h"
 #include "serve/parent_link.h"
 #include "wire/child_process.h"
@@ -14,6 +16,7 @@
 namespace kvasir {
 namespace {
 
+constexpr size_t kUnusedBufferBytes = 64 << 20;
 constexpr TimeUs kErasePatienceUs = 4'000'000;
 
 Digest HashWeights(const ModelSource& source) {
@@ -75,7 +78,8 @@ Status EraseSavedKv(ModelFlags& flags, StoreFlags& stores, const std::vector<std
   KV_RETURN_IF_ERROR(layout.Validate());
   KV_RETURN_IF_ERROR(stores.CheckSizes(layout));
   const Digest digest = KeptDigest(*source);
-  KV_ASSIGN_OR_RETURN(OpenedStores opened, stores.Open(layout, nullptr, flags.kv_evict == "lfu"));
+  KV_ASSIGN_OR_RETURN(OpenedStores opened,
+                      stores.Open(layout, nullptr, flags.kv_evict == "lfu", kUnusedBufferBytes));
   for (const std::string& salt : salts) {
     for (const auto& store : opened.stores) store->DropRoot(KvRootOf(digest, config, layout, salt));
   }

@@ -52,6 +52,8 @@ struct LoadedModelOptions {
   // kv_bytes_cap.
   uint64_t kv_bytes = 0;
   uint64_t kv_bytes_cap = UINT64_MAX;
+  // Sharing the KV memory among groups takes its size in addresses for each of them.
+  bool limited_addresses = false;
   KvTypes kv_types;
   KvEvict kv_evict = KvCache::Options().evict;
   uint32_t max_sequences = 1;
@@ -60,9 +62,8 @@ struct LoadedModelOptions {
   // A draft model that must fit to this one, and for which a part of the KV memory is left.
   std::shared_ptr<const DraftOutline> draft;
   // In place of that, a draft head. Its blocks are a part of `kv_bytes`, or else come on top of the
-  // model's. Both together, with all else that the head keeps, get at most `head_room_bytes`.
+  // model's.
   std::shared_ptr<const DraftHeadFile> head;
-  uint64_t head_room_bytes = UINT64_MAX;
 
   WeightsLoadOptions loading;
 };

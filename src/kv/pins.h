@@ -5,7 +5,7 @@
 // checkpoint, whose state the pin keeps too. Every call sees only what is cached under one root, which
 // stands for a tenant.
 //
-// Invariant: all pins together hold at most half of the blocks of each group.
+// Invariant: all pins together hold at most half of the blocks of each group, and of the budget.
 // Thread:    engine thread. Only the first pin of an owner allocates.
 #ifndef KVASIR_KV_PINS_H_
 #define KVASIR_KV_PINS_H_
@@ -26,7 +26,8 @@
 
 namespace kvasir {
 
-// The expiry and the owner of a pin. Owners have equal shares of the limit on all pins.
+// The expiry and the owner of a pin. Owners have equal shares of the limit on all pins. While
+// pins are few, each counts as one of at most 16 owners: most of 10,000 keys never pin.
 struct KvPinTerms {
   TimeUs until = 0;
   uint32_t owner = 0;  // Index of an API key.
@@ -42,7 +43,8 @@ struct KvPin {
   KvPinOutcome outcome = KvPinOutcome::kNotCached;
   BlockHash hash;       // The hash of the last kept block is the pin's name.
   uint32_t tokens = 0;  // The longest hit within what was asked for.
-  // The next two are of group 0, or for kOverLimit of the group that is over its limit.
+  // The next two are of group 0, or for kOverLimit of the group that is over its limit. If only
+  // all groups together are, their bytes are counted in blocks of group 0.
   uint32_t blocks = 0;     // That the pin holds.
   uint32_t limit = 0;      // That the owner's pins together may hold.
   bool of_window = false;  // That group has a window.
@@ -100,6 +102,7 @@ class KvPins {
   };
   using ByGroup = std::array<uint32_t, kMaxKvGroups>;
 
+  uint32_t CountShares(uint32_t owner_count) const;
   KvPin PinPath(uint32_t cached_tokens, KvPinTerms terms);
   template <typename Visit>
   void ForEachBlock(const Record& pin, const Visit& visit) const;

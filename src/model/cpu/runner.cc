@@ -9,7 +9,7 @@
 namespace kvasir {
 
 CpuModelRunner::CpuModelRunner(ModelConfig config, const Weights& weights,
-                               std::shared_ptr<const KvMemory> kv, const StepLimits& limits,
+                               std::shared_ptr<KvMemory> kv, const StepLimits& limits,
                                WorkerTeam& team)
     : config_(std::move(config)),
       shared_kv_(std::move(kv)),
@@ -29,12 +29,12 @@ StatusOr<std::unique_ptr<CpuModelRunner>> CpuModelRunner::Create(const ModelConf
                                                                  KvMemory kv,
                                                                  const StepLimits& limits,
                                                                  WorkerTeam& team) {
-  return Create(config, weights, std::make_shared<const KvMemory>(std::move(kv)), limits, team);
+  return Create(config, weights, std::make_shared<KvMemory>(std::move(kv)), limits, team);
 }
 
 StatusOr<std::unique_ptr<CpuModelRunner>> CpuModelRunner::Create(const ModelConfig& config,
                                                                  const Weights& weights,
-                                                                 std::shared_ptr<const KvMemory> kv,
+                                                                 std::shared_ptr<KvMemory> kv,
                                                                  const StepLimits& limits,
                                                                  WorkerTeam& team) {
   KV_CHECK_GT(limits.max_rows, 0u);
@@ -46,6 +46,15 @@ StatusOr<std::unique_ptr<CpuModelRunner>> CpuModelRunner::Create(const ModelConf
   runner->LayOut(runner->scratch_.data());
   KV_RETURN_IF_ERROR(runner->head_.PrepareScans());
   return runner;
+}
+
+StatusOr<size_t> CpuModelRunner::ScratchBytes(const ModelConfig& config, const Weights& weights,
+                                              const KvLayout& layout, const StepLimits& limits,
+                                              WorkerTeam& team) {
+  const std::vector<uint32_t> no_blocks(layout.group_count());
+  KV_ASSIGN_OR_RETURN(KvMemory kv, KvMemory::Allocate(layout, no_blocks, /*max_sequences=*/1));
+  return CpuModelRunner(config, weights, std::make_shared<KvMemory>(std::move(kv)), limits, team)
+      .LayOut(nullptr);
 }
 
 size_t CpuModelRunner::LayOut(std::byte* base) {
