@@ -16,7 +16,6 @@
 namespace kvasir {
 namespace {
 
-constexpr size_t kUnusedBufferBytes = 64 << 20;
 constexpr TimeUs kErasePatienceUs = 4'000'000;
 
 Digest HashWeights(const ModelSource& source) {
@@ -79,7 +78,7 @@ Status EraseSavedKv(ModelFlags& flags, StoreFlags& stores, const std::vector<std
   KV_RETURN_IF_ERROR(stores.CheckSizes(layout));
   const Digest digest = KeptDigest(*source);
   KV_ASSIGN_OR_RETURN(OpenedStores opened,
-                      stores.Open(layout, nullptr, flags.kv_evict == "lfu", kUnusedBufferBytes));
+                      stores.Open(layout, nullptr, flags.kv_evict == "lfu", /*buffer_bytes=*/0));
   for (const std::string& salt : salts) {
     for (const auto& store : opened.stores) store->DropRoot(KvRootOf(digest, config, layout, salt));
   }

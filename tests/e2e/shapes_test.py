@@ -229,6 +229,9 @@ class ParentTest(Direct, FleetTest):
         self.cached(door, story("e"), "ben", model="red")
         self.assertEqual([door.request("POST", "/tokenize", {"model": name, "content": "a"}, key("ben"))[0] for name in ANSWERS], [200, 429])
         self.assertEqual([door.request(method, made[0], headers=key("ann"))[0] for method in ("GET", "DELETE", "GET")], [200, 200, 404])
+        for gone in (made[0].split("/")[-1], "resp_" + "0" * 16, "other"):
+            reply = door.request("POST", RESPONSES, {"model": "blue", "input": "Hi", "previous_response_id": gone}, key("ann"))[2]
+            self.assertEqual(reply["error"]["code"], "previous_response_not_found")
         self.assertEqual(door.post("/v1/kv/clear", {}, key("ann"))["not_reached"], [])
         self.assertEqual(door.request("GET", made[1], headers=key("ann"))[0], 404)
         self.assertEqual(total(door, "model_starts_total", "ann"), 2)

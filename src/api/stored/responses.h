@@ -15,6 +15,7 @@ void StoreResponse(const ApiCall& call, const std::string& cache_salt, const std
                    std::string record, std::function<void(bool stored)> then);
 
 // For a parent, before any of its models continues `id`: has a chain of release 0.3.0 copied to the shelf.
+// If there is no such response, it fails the call instead, so that no model is loaded in vain.
 void FetchOldResponses(const ApiCall& call, const std::string& id, const std::string& cache_salt,
                        std::function<void()> then);
 
