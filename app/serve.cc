@@ -546,9 +546,11 @@ class ServeCommand : public Command {
     LoadedModel& model = *serving.opened.model;
     WarnOfShortContext(model);
     const MemoryPlan& plan = serving.opened.plan;
-    const std::string whose = link_.has_value() ? " of " + served_names_.front() : "";
-    Announce(fmt::format("memory plan{}: {}", whose, plan.Text()));
-    if (link_.has_value()) return link_->SayReady(plan);
+    if (link_.has_value()) {
+      LogLine(fmt::format("memory plan of {}: {}", served_names_.front(), plan.Text()));
+      return link_->SayReady(plan);
+    }
+    Announce("memory plan: " + plan.Text());
     Announce(fmt::format(
         "kvasir: ready on http://{} (context {}, KV memory {} of {}, {} bytes a token, {}; {})",
         server.address(), Counted(model.context_tokens(), "token"), ShownBytes(model.kv_bytes()),

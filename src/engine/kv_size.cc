@@ -153,7 +153,7 @@ Status MakeRoomForHead(const ModelConfig& config, const KvLayout& layout, const 
 
 KvNeeds KvNeedsOf(const LoadedModelOptions& options, const ModelConfig& config,
                   const KvLayout& layout) {
-  constexpr uint32_t kLeastTokens = 1024, kUsualTokens = 8192;
+  constexpr uint32_t kLeastTokens = 256, kUsualTokens = 8192;
   const DraftKvShare share = ShareOfDraft(options, config, layout);
   const uint32_t context =
       options.context_tokens == 0 ? config.context_length : options.context_tokens;

@@ -94,13 +94,18 @@ class MemoryPlanner {
     // Beside a size from the user, features do not depend on what other programs use at the moment.
     const uint64_t room =
         plan_.kv_is_default ? plan_.room_bytes : std::min(room_.capacity_bytes, address_bytes_);
-    if (taken() + needs_.encoder_bytes <= room) plan_.encoder_bytes = needs_.encoder_bytes;
-    // The head may lie in memory twice while it is loaded, and must leave room for a conversation.
-    const uint64_t kv_bytes =
-        plan_.kv_is_default ? std::max(needs_.kv.usual_bytes, plan_.kv_bytes) : plan_.kv_bytes;
-    const uint64_t more_kv_bytes = ScaledBytes(kv_bytes, 1 + needs_.kv.head_share) - plan_.kv_bytes;
-    if (taken() + 2 * needs_.head_bytes + more_kv_bytes <= room)
+    const auto fits_beside = [&](uint64_t bytes, uint64_t kv_bytes) {
+      const uint64_t more_kv_bytes = plan_.kv_is_default ? BytesLeft(kv_bytes, plan_.kv_bytes) : 0;
+      return taken() + bytes + more_kv_bytes <= room;
+    };
+    const uint64_t usual_bytes = std::max(needs_.kv.usual_bytes, plan_.kv_bytes);
+    if (fits_beside(needs_.encoder_bytes, std::min(usual_bytes, kSmallCacheBytes))) {
+      plan_.encoder_bytes = needs_.encoder_bytes;
+    }
+    // The head may lie in memory twice while it is loaded.
+    if (fits_beside(2 * needs_.head_bytes, ScaledBytes(usual_bytes, 1 + needs_.kv.head_share))) {
       plan_.draft_bytes += needs_.head_bytes;
+    }
   }
 
   // Only where memory is plentiful. Among several models it would crowd one out, and slow each swap.

@@ -74,7 +74,7 @@ TEST(PlanMemory, TheSketchGoesFirstAndTheEncoderLast) {
   MemoryNeeds needs = kSmallServer;
   needs.encoder_bytes = needs.head_bytes = needs.sketch_bytes = Mib(100);
   int kept = 0;
-  for (const uint64_t mib : {250, 400, 1000, 4000}) {
+  for (const uint64_t mib : {400, 550, 1000, 4000}) {
     const MemoryPlan plan = PlanMemory(needs, RoomOfMib(mib));
     EXPECT_EQ(plan.encoder_bytes != 0, kept >= 1) << mib;
     EXPECT_EQ(plan.draft_bytes != 0, kept >= 2) << mib;

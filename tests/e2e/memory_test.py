@@ -67,7 +67,7 @@ class PlanTest(MemoryCase):
         with LimitedServer(limits, SMOLLM2, self.tiny("llama"), "--threads", 2, "--max-connections", 206) as server:
             self.assertEqual(server.complete("1, 2,", max_tokens=1)["usage"]["completion_tokens"], 1)
             self.assertRegex(process_file(server.process.pid, "limits"), r"Max open files +700 ")
-            self.assertRegex(server.output(), r"memory plan of SmolLM2.*, requests \d")
+            self.assertRegex(server.log_text(), r"memory plan of SmolLM2.*, requests \d")
 
     def test_inspect_shows_the_plan_that_the_server_stays_within(self):
         model, machine = self.tiny("gemma4_moe"), self.machine(128 << 10)
