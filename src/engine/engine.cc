@@ -127,21 +127,11 @@ Status Engine::Send(ValueCommand command) {
   return mailbox_.Push(std::move(command)) ? OkStatus() : Refusal();
 }
 
-Status Engine::PutValue(const ValueKey& key, StoredValue value, std::function<void(bool)> done) {
-  return Send([this, key, value = std::move(value), done = std::move(done)](TimeUs now) {
-    values_.Put(key, value, done, now);
-  });
-}
-
 Status Engine::GetValue(const ValueKey& key, TimeUs patience_us,
                         std::function<void(StoredValue)> done) {
   return Send([this, key, patience_us, done = std::move(done)](TimeUs now) {
     values_.Get(key, patience_us, done, now);
   });
-}
-
-Status Engine::TouchValue(const ValueKey& key, size_t bytes) {
-  return Send([this, key, bytes](TimeUs now) { values_.Touch(key, bytes); });
 }
 
 Status Engine::RemoveValue(const ValueKey& key, size_t bytes) {

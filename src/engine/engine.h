@@ -145,9 +145,7 @@ class Engine {
   // Values in the stores, as in StoredValues. These fail as Ask does. Otherwise `done` is called
   // once, on the engine thread, and must do as little as a question.
   bool keeps_values() const { return values_.has_stores(); }
-  Status PutValue(const ValueKey& key, StoredValue value, std::function<void(bool stored)> done);
   Status GetValue(const ValueKey& key, TimeUs patience_us, std::function<void(StoredValue)> done);
-  Status TouchValue(const ValueKey& key, size_t bytes);
   Status RemoveValue(const ValueKey& key, size_t bytes);
 
   // The engine's access to the stores, for use in questions.

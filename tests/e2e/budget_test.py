@@ -11,7 +11,8 @@ from concurrent.futures import ThreadPoolExecutor
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
 sys.path.insert(0, os.path.join(sys.path[0], "..", "..", "tools"))
 import hybrid_model
-from cli_harness import ProgramTest, kvasir, process_file, wait_until
+from cli_harness import kvasir, process_file, wait_until
+from memory_test import LimitedServer, MemoryCase
 from ports import free_port
 from server_harness import Server
 from states_test import cached, text
@@ -23,7 +24,7 @@ def resident(server):
     return int(re.search(r"Anonymous:\s+(\d+) kB", process_file(server.process.pid, "smaps_rollup")).group(1)) * 1024
 
 
-class BudgetTest(ProgramTest):
+class BudgetTest(MemoryCase):
     @classmethod
     def setUpClass(cls):
         super().setUpClass()
@@ -56,6 +57,23 @@ class BudgetTest(ProgramTest):
             server.post("/v1/kv/clear", {})
             wait_until(lambda: resident(server) - before < 4 * MIB, "the memory")
             self.assertEqual(server.wait_for_metric("kvasir_kv_resident_bytes", lambda value: value == 0), 0)
+
+    def test_only_a_default_budget_shrinks_while_the_machine_is_short(self):
+        machine, options = self.machine(400_000), (self.model, "--threads", 1, "--kv-disk", "off")
+
+        def leave(kib):
+            with open(self.work / "meminfo", "r+", encoding="ascii") as file:
+                file.write(f"MemTotal: 1048576 kB\nMemAvailable: {kib:6} kB\n")
+
+        with LimitedServer(machine, *options) as server, LimitedServer(machine, *options, "--kv-memory", "64M") as sized:
+            budget = server.metrics()["kvasir_kv_limit_bytes"]
+            server.complete([text(i, 1000) for i in range(32)], max_tokens=1)
+            full = resident(server)
+            leave(0)
+            wait_until(lambda: resident(server) < full - 16 * MIB, "the memory")
+            self.assertEqual(sized.metrics()["kvasir_kv_limit_bytes"], 64 * MIB)
+            leave(400_000)
+            self.assertEqual(server.wait_for_metric("kvasir_kv_limit_bytes", lambda value: value == budget), budget)
 
     def test_agents_reach_the_ideal_across_a_restart_with_few_saved_windows(self):
         with tempfile.TemporaryDirectory() as disk, ThreadPoolExecutor() as pool:

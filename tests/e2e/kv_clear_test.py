@@ -173,11 +173,11 @@ class ClearTest(FleetTest):
         [missed] = self.clear(self.router(server.url))
         self.assertEqual((missed["server"], missed["store"], missed["address"]), (server.url, "remote", url))
         wait_until(lambda: "NOPERM" in server.request("GET", "/health")[2]["stores"]["remote"], "the problem")
-        self.assertEqual(int(redis.cli("DBSIZE")), WHOLE // 16)
+        self.assertEqual(len(redis.data_keys()), WHOLE // 16)
         self.assertEqual(self.found(server, PROMPT), NOWHERE)
         redis.cli("ACL", "SETUSER", "default", "+unlink")
         wait_until(lambda: server.request("GET", "/health")[2]["stores"]["remote"] == "ok", "the late clear")
-        self.assertEqual(int(redis.cli("DBSIZE")), 0)
+        self.assertEqual(len(redis.data_keys()), 0)
 
     def test_a_disk_that_refuses_is_named_until_it_obeys(self):
         server = self.server(disk="kv")

@@ -50,6 +50,10 @@ class Redis:
         return subprocess.run(["redis-cli", "-p", str(self.port), *words], capture_output=True, text=True,
                               check=True).stdout
 
+    def data_keys(self):
+        """All keys but the tombstones of clears, which hold no data."""
+        return [key for key in self.cli("keys", "*").split() if not key.endswith(":tombstone")]
+
 
 class KvRemoteTest(unittest.TestCase):
     def setUp(self):
@@ -74,7 +78,7 @@ class KvRemoteTest(unittest.TestCase):
             two.terminate()  # It could still save a block after the clear.
             two.process.wait()
             one.post("/v1/kv/clear", {})
-            wait_until(lambda: redis.cli("dbsize").strip() == "0", "an empty Redis")
+            wait_until(lambda: not redis.data_keys(), "an empty Redis")
 
     def test_faults_of_redis_cost_time_and_no_answer(self):
         with Server(small_model()) as plain:

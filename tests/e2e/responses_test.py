@@ -4,12 +4,14 @@ import hmac
 import os
 import pathlib
 import resource
+import subprocess
 import unittest
 
 import openai
 from cli_harness import freeze, wait_until
 from kv_clear_test import DiskNode
 from kv_remote_test import Redis
+from memory_test import PRIVATE_MOUNTS, LimitedServer, after
 from route_harness import ANSWERS, FleetTest, key, story
 
 QUESTIONS = ["My name is Quillfeather.", "A second question.", "And a third."]
@@ -97,6 +99,22 @@ class StoredResponsesTest(FleetTest):
         server.post("/v1/kv/clear", "", key("ann"))
         self.check_gone(ann, of_ann.id)
         self.check_whole(ben, of_ben.id, QUESTIONS[:1])
+
+    def test_a_conversation_goes_on_and_is_deleted_on_a_full_disk(self):
+        disk = pathlib.Path(self.folder, "small")
+        disk.mkdir()
+        prefix = PRIVATE_MOUNTS + after(f"mount -t tmpfs -o size=16M none {disk}")
+        if subprocess.run([*prefix, "true"], capture_output=True, check=False).returncode != 0:
+            self.skipTest("needs mount namespaces")
+        server = self.enterContext(LimitedServer(prefix, self.models["red"], "--threads", 1, "--kv-disk", f"{disk}/kv,1M"))
+        api = self.api(server)
+        self.check_gone(api, "resp_" + "0" * 32)
+        with self.assertRaisesRegex(OSError, "No space"):
+            pathlib.Path(f"/proc/{server.process.pid}/root{disk}/filler").write_bytes(bytes(16 << 20))
+        responses = self.talk(api, QUESTIONS)
+        self.check_whole(api, responses[-1].id, QUESTIONS)
+        api.delete(responses[0].id)
+        self.check_gone(api, responses[0].id)
 
     def test_a_response_outlives_a_kill_and_is_sealed_on_the_disk(self):
         secret = pathlib.Path(self.folder, "key")

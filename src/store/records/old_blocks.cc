@@ -6,13 +6,12 @@
 #include <filesystem>
 
 #include "io/descriptor.h"
-#include "store/records/record_table.h"
 
 namespace kvasir {
 
 TimeUs OldBlocksUntil(const std::string& directory) {
   const std::string note = directory + "/upgraded";
-  if (CreateRecordsFile(directory)) {
+  if (::mkdir((directory + "/since-0.4").c_str(), 0700) == 0) {
     std::error_code error;
     for (std::filesystem::directory_iterator each(directory, error), end; each != end;
          each.increment(error)) {

@@ -13,6 +13,8 @@
 namespace kvasir {
 namespace {
 
+constexpr const char* kRecordsFile = "/responses.db";
+constexpr StatusCode kDiskIsFull = StatusCode::kUnavailable;
 constexpr int kTableBusyMs = 5'000;
 
 // A write-ahead log would keep deleted text, and cannot be opened on a full disk.
@@ -70,14 +72,6 @@ Record RecordOfRow(sqlite3_stmt* row) {
 uint64_t RecordQuotaBeside(uint64_t kv_bytes) {
   if (kv_bytes == 0) return uint64_t{1} << 30;
   return std::max(kv_bytes / 10, std::min(kv_bytes, kMemoryRecordsBytes));
-}
-
-bool CreateRecordsFile(const std::string& directory) {
-  ::mkdir(directory.c_str(), 0700);
-  // Closing a descriptor of an existing file would release SQLite's locks on it.
-  const Descriptor file(
-      ::open((directory + kRecordsFile).c_str(), O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600));
-  return file.get() >= 0;
 }
 
 StatusOr<TimeUs> RecordTable::Merge(const Record& record, std::string_view outbox) {
@@ -174,6 +168,7 @@ Status RecordTable::MarkSent(const std::vector<Record>& records) {
 }
 
 Status RecordTable::Expire(TimeUs now) {
+  if (!options_.directory.empty()) reserve_.Fill(options_.directory);
   if (IsUnused()) return OkStatus();
   KV_RETURN_IF_ERROR(Open());
   return Run("DELETE FROM records WHERE expires_at <= ?", {now}).status();
@@ -196,7 +191,10 @@ Status RecordTable::Open() {
   }
   const bool on_disk = !options_.directory.empty();
   const std::string path = on_disk ? options_.directory + kRecordsFile : ":memory:";
-  if (on_disk) CreateRecordsFile(options_.directory);
+  if (on_disk) {  // SQLite would create a file that all users can read.
+    ::mkdir(options_.directory.c_str(), 0700);
+    const Descriptor created(::open(path.c_str(), O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600));
+  }
   const auto execute = [this](const char* sql) {
     return sqlite3_exec(database_, sql, nullptr, nullptr, nullptr) == SQLITE_OK ? OkStatus()
                                                                                 : LastError();
@@ -220,12 +218,15 @@ void RecordTable::Close() {
 }
 
 Status RecordTable::Transact(const char* begin, const std::function<Status()>& work) {
-  KV_RETURN_IF_ERROR(Open());
-  KV_RETURN_IF_ERROR(Run(begin).status());
-  Status status = work();
-  if (status.ok()) status = Run("COMMIT").status();
-  if (!status.ok()) Run("ROLLBACK").IgnoreError();  // Some errors have rolled back already.
-  return status;
+  while (true) {
+    Status status = Open();
+    if (status.ok()) status = Run(begin).status();
+    if (status.ok()) status = work();
+    if (status.ok()) status = Run("COMMIT").status();
+    // Some errors have rolled back already.
+    if (!status.ok() && database_ != nullptr) Run("ROLLBACK").IgnoreError();
+    if (status.code() != kDiskIsFull || !reserve_.Spend()) return status;
+  }
 }
 
 // Returns the first column of the last row, or 0. REQUIRES: `sql` is a constant.
@@ -256,7 +257,9 @@ StatusOr<int64_t> RecordTable::Run(std::string_view sql, Values values, std::vec
 }
 
 Status RecordTable::LastError() const {
-  return Internal("{}{}: {}", options_.directory, kRecordsFile, sqlite3_errmsg(database_));
+  return MakeStatus(
+      sqlite3_errcode(database_) == SQLITE_FULL ? kDiskIsFull : StatusCode::kInternal,
+      fmt::format("{}{}: {}", options_.directory, kRecordsFile, sqlite3_errmsg(database_)));
 }
 
 }  // namespace kvasir

@@ -18,6 +18,7 @@
 #include <vector>
 
 #include "base/status.h"
+#include "io/disk_reserve.h"
 #include "store/records/record.h"
 
 struct sqlite3;
@@ -25,14 +26,10 @@ struct sqlite3_stmt;
 
 namespace kvasir {
 
-inline constexpr const char* kRecordsFile = "/responses.db";
 inline constexpr uint64_t kMemoryRecordsBytes = uint64_t{64} << 20;
 
 // The quota for records beside `kv_bytes` of KV; 0 stands for a disk without a stated size.
 uint64_t RecordQuotaBeside(uint64_t kv_bytes);
-
-// Creates the empty file, which only this user can read. False if it exists, or cannot be created.
-bool CreateRecordsFile(const std::string& directory);
 
 class RecordTable {
  public:
@@ -58,6 +55,7 @@ class RecordTable {
   StatusOr<std::vector<Record>> List(std::string_view outbox, int64_t count, int64_t* cursor);
   // Takes records out of their outbox. Texts are removed, and tombstones stay.
   Status MarkSent(const std::vector<Record>& records);
+  // Call it at the start and then regularly: it also sets space aside for a full disk.
   Status Expire(TimeUs now);
 
  private:
@@ -73,6 +71,7 @@ class RecordTable {
   Status LastError() const;
 
   const Options options_;
+  DiskReserve reserve_;
   sqlite3* database_ = nullptr;
   std::map<std::string_view, sqlite3_stmt*> statements_;
 };
