@@ -95,7 +95,7 @@ TEST(KvBudget, LongAndShortChatsInTurnReuseAsMuchAsWithTheBestDivisionForEach) {
   const TurnLoad loads[] = {{0, 8, 2050}, {100, 24, 165}, {200, 8, 2050}};
   for (const bool states : {false, true}) {
     const KvLayout layout = BudgetLayout(!states, states);
-    for (const uint64_t kib : {2000, 3000}) {
+    for (const uint64_t kib : {1800, 3000}) {
       const std::unique_ptr<KvCache> shared = *KvCache::Create(SharedOptions(layout, kib << 10));
       for (const TurnLoad& load : loads) {
         double best = 0;
@@ -103,7 +103,7 @@ TEST(KvBudget, LongAndShortChatsInTurnReuseAsMuchAsWithTheBestDivisionForEach) {
           const KvCache::Options options = DividedOptions(layout, kib << 10, share / 16.0);
           best = std::max(best, load.Play(**KvCache::Create(options)));
         }
-        EXPECT_GT(best, 18'000);
+        EXPECT_GT(best, 17'000);
         EXPECT_GE(load.Play(*shared), 0.99 * best) << "states " << states << ", KiB " << kib;
       }
     }
@@ -125,6 +125,35 @@ TEST(KvBudget, APrefixOfManyRequestsOutlivesAScan) {
   for (int text = 100; text < 125; ++text) cache.Serve(Prompt(text, 640));
   EXPECT_EQ(cache.Match(Prompt(100, 700)), 0u);
   EXPECT_EQ(cache.Match(asked(9)), 640u);
+}
+
+TEST(KvBudget, AnAgentOutlivesACacheFullOfSingleRequests) {
+  for (const bool states : {false, true}) {
+    CheckedCache cache(SharedOptions(BudgetLayout(!states, states), 2 << 20));
+    for (uint32_t turn = 0; turn < 5; ++turn) cache.Serve(Prompt(0, 3000 + 40 * turn));
+    for (int text = 1; text < 80; ++text) cache.Serve(Prompt(text, 120));
+    EXPECT_EQ(cache.Match(Prompt(1, 200)), 0u);
+    EXPECT_GE(cache.Match(Prompt(0, 4000)), 3136u);
+  }
+}
+
+TEST(KvBudget, ACacheFullOfSingleRequestsStillServesSecondQuestions) {
+  CheckedCache cache(SharedOptions(BudgetLayout(/*windows=*/true, /*states=*/false), 2 << 20));
+  for (int text = 100; text < 165; ++text) cache.Serve(Prompt(text, 100));
+  for (int text = 0; text < 4; ++text)
+    cache.Serve(Join(Prompt(text, 500), Prompt(50, 70)), kRoot, /*chunk=*/256);
+  for (int text = 0; text < 4; ++text)
+    EXPECT_EQ(cache.Serve(Join(Prompt(text, 500), Prompt(51, 70))), 500u);
+}
+
+TEST(KvBudget, ShortChatsThatOutgrowTheCacheKeepMostOfTheirPrefixes) {
+  CheckedCache cache(SharedOptions(BudgetLayout(/*windows=*/true, /*states=*/false), 600 << 10));
+  uint32_t reused = 0;
+  for (uint32_t tokens = 64; tokens <= 128; tokens += 16) {
+    reused = 0;
+    for (int chat = 0; chat < 20; ++chat) reused += cache.Serve(Prompt(chat, tokens));
+  }
+  EXPECT_GT(reused, 1400u) << "the cache holds 1,600 tokens";
 }
 
 TEST(KvBudget, PinsHoldAtMostHalfOfTheBytes) {

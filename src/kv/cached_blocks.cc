@@ -10,15 +10,15 @@
 namespace kvasir {
 namespace {
 
-// Spare blocks may keep one of so many parts of a shared budget. They get the larger share at the
-// cost of chats that are overdue, or have rested for long.
-constexpr uint64_t kSpareParts = 16, kSparePartsBesideResting = 2;
-constexpr TimeUs kRestingUs = 600'000'000;
+constexpr TimeUs kRestingUs = 600'000'000;  // A chat that is idle for so long has probably ended.
 
 }  // namespace
 
 CachedBlocks::CachedBlocks(const PrefixTree::Options& options, KvBudget budget)
-    : tree_(options), budget_(std::move(budget)), pace_(block_count(0)) {
+    : tree_(options),
+      budget_(std::move(budget)),
+      pace_(block_count(0), budget_.total_bytes()),
+      ranks_chats_(budget_.shared() && options.evict == KvEvict::kGdsf) {
   for (const uint32_t count : options.block_counts) {
     groups_.push_back({std::vector<Value>(groups_.empty() ? 0 : count)});
   }
@@ -27,7 +27,7 @@ CachedBlocks::CachedBlocks(const PrefixTree::Options& options, KvBudget budget)
 BlockId CachedBlocks::Allocate(uint32_t group) {
   const BlockId id = budget_.pool(group).Allocate().value_or(kNoBlock);
   KV_CHECK_NE(id, kNoBlock);
-  if (group == 0) pace_.EndTurn(id, /*patience=*/0);
+  if (group == 0) pace_.Reset(id);
   if (group > 0 && group < group_count()) groups_[group].values[Index(id)] = {};
   return id;
 }
@@ -47,6 +47,14 @@ void CachedBlocks::RemoveReference(uint32_t group, BlockId id) {
 }
 
 void CachedBlocks::MarkEvictable(NodeId node, uint32_t group) {
+  if (group == 0 && ranks_chats_) {
+    // Evicting a leaf may cost its whole branch, which lacks other windows or states. So all blocks of a
+    // chat get one rank, except where the hits of several requests have ended.
+    const uint32_t uses =
+        std::max<uint32_t>(tree_.hit_ends(node), pace_.last_turn(tree_.block(node, 0)).quick_turns);
+    return tree_.MarkUnreferenced(node, 0, ++clock_,
+                                  tree_.rule().Rank(uses, /*depth=*/0, /*tokens=*/1));
+  }
   if (group == 0) return tree_.MarkUnreferenced(node, group, ++clock_);
   Value& value = groups_[group].values[Index(tree_.block(node, group))];
   const uint32_t worth = value.worth & ~kProtectedWorth;
@@ -95,6 +103,8 @@ void CachedBlocks::Forget(NodeId node, uint32_t group) {
   std::array<BlockId, kMaxKvGroups> blocks{};
   for (uint32_t g = 0; g < group_count(); ++g) blocks[g] = tree_.block(node, g);
   for (uint32_t g = 1; g < group_count(); ++g) MarkReferenced(node, g);
+  if (node == divisible_end_)
+    divisible_end_ = tree_.depth(node) == 0 ? kNoNode : tree_.parent(node);
   tree_.Erase(node);
   for (uint32_t g = 0; g < group_count(); ++g) {
     if (blocks[g] != kNoBlock) budget_.pool(g).Unpin(blocks[g]);
@@ -166,17 +176,37 @@ std::optional<CachedBlocks::Victim> CachedBlocks::NextVictim(uint32_t group, uin
   const std::optional<NodeId> leaf = tree_.Victim(0);
   if (!leaf.has_value()) return VictimAfterGroupZero();
   if (!budget_.shared()) return Victim{*leaf};
-  const bool rests = tree_.idle_us(*leaf) >= kRestingUs || pace_.IsOverdue(tree_.block(*leaf, 0));
-  const uint64_t parts = rests ? kSparePartsBesideResting : kSpareParts;
-  const uint64_t spare = spare_bytes();
-  const bool within_share = !spare_first_ && spare + needed <= budget_.limit_bytes() / parts;
-  return within_share || spare == 0 ? Victim{*leaf, 0, within_share} : VictimAfterGroupZero();
+  const std::optional<Victim> spare = spare_bytes() > 0 ? VictimAfterGroupZero() : std::nullopt;
+  // The blocks of a step will be ordinary ones soon, so they come out of the share of those.
+  const bool ordinary = !spare.has_value() || WorthOf(spare->node, spare->group) == 0;
+  const uint64_t bytes = spare_bytes() + (ordinary || count == 1 ? needed : 0);
+  const bool within_share = taker_.expected && bytes <= SpareShareBeside(*leaf, ordinary);
+  return within_share || !spare.has_value() ? Victim{LeafInPlaceOf(*leaf), 0, within_share} : spare;
+}
+
+// The bytes that spare blocks may keep at the cost of the leaf. They grow with the doubt that its chat goes on.
+uint64_t CachedBlocks::SpareShareBeside(NodeId leaf, bool ordinary) const {
+  const uint64_t limit = budget_.limit_bytes();
+  const BlockId block = tree_.block(leaf, 0);
+  if (tree_.idle_us(leaf) >= kRestingUs || pace_.IsOverdue(block)) return limit / 2;
+  if (ordinary || pace_.last_turn(block).continues) return limit / 16;
+  return std::clamp(limit / 256 * std::min(pace_.age(block), 256u), limit / 16, limit / 4);
+}
+
+// If the taker's own chat was older still, chats take turns and do not fit. The oldest one is then needed
+// next, so the newest one is shortened instead.
+NodeId CachedBlocks::LeafInPlaceOf(NodeId oldest) const {
+  const bool in_turns = ranks_chats_ && taker_.hit != kNoBlock && divisible_end_ != kNoNode &&
+                        pace_.age(taker_.hit) > pace_.age(tree_.block(oldest, 0)) &&
+                        tree_.unreferenced(divisible_end_, 0) &&
+                        !tree_.has_children(divisible_end_);
+  return in_turns ? divisible_end_ : oldest;
 }
 
 void CachedBlocks::Evict(const Victim& victim, std::span<uint64_t> evictions) {
   KV_CHECK_NE(victim.node, kNoNode);
   if (victim.group == 0) {
-    tree_.NoteEviction(victim.node);
+    if (victim.node == tree_.Victim(0)) tree_.NoteEviction(victim.node);
     for (uint32_t g = 1; g < group_count(); ++g) {
       if (tree_.block(victim.node, g) != kNoBlock) ++evictions[g];
     }

@@ -86,8 +86,14 @@ class CachedBlocks {
   void EvictUntilFree(uint32_t group, uint32_t count, std::span<uint64_t> evictions);
   // REQUIRES: nothing below the node is referenced.
   void EvictDescendants(NodeId node, std::span<uint64_t> evictions);
-  // While this is set, spare blocks have no share: the memory is for work that no chat waits for.
-  void set_spare_first(bool first) { spare_first_ = first; }
+  // For whom blocks are evicted from now on.
+  struct Taker {
+    bool expected = true;    // False: no chat waits for its work, so spare blocks have no share.
+    BlockId hit = kNoBlock;  // In group 0, where the sequence began.
+  };
+  void set_taker(const Taker& taker) { taker_ = taker; }
+  // A turn has ended in this node, and is so short that its prefixes have their windows; otherwise kNoNode.
+  void set_divisible_end(NodeId node) { divisible_end_ = node; }
   // Evicts all evictable blocks; returns how many of group 0.
   uint32_t EvictAll();
 
@@ -125,13 +131,17 @@ class CachedBlocks {
   void MarkReferenced(NodeId node, uint32_t group);
   uint32_t WorthOf(NodeId node, uint32_t group) const;
   std::optional<Victim> VictimAfterGroupZero() const;
+  uint64_t SpareShareBeside(NodeId leaf, bool ordinary) const;
+  NodeId LeafInPlaceOf(NodeId oldest) const;
   void Evict(const Victim& victim, std::span<uint64_t> evictions);
 
   PrefixTree tree_;
   KvBudget budget_;
   ChatPace pace_;
   std::vector<Group> groups_;
-  bool spare_first_ = false;
+  const bool ranks_chats_;
+  Taker taker_;
+  NodeId divisible_end_ = kNoNode;
   uint64_t clock_ = 0;  // Grows with every block that becomes evictable.
 };
 

@@ -1,10 +1,12 @@
-// ChatPace: tells which chats have probably ended, from how many requests lay between their turns.
+// ChatPace: what the order of recent requests says about which cached chats will go on.
+//
+// It remembers the last turn that used each block of group 0.
 // Thread: engine thread. Nothing allocates after construction.
 #ifndef KVASIR_KV_CHAT_PACE_H_
 #define KVASIR_KV_CHAT_PACE_H_
 
-#include <algorithm>
 #include <cstdint>
+#include <span>
 #include <vector>
 
 #include "base/ids.h"
@@ -13,35 +15,40 @@ namespace kvasir {
 
 class ChatPace {
  public:
-  explicit ChatPace(uint32_t block_count) : last_turns_(block_count) {}
+  struct Turn {
+    uint32_t patience = 0;     // The next turn is overdue after so many requests; 0: unknown.
+    uint16_t quick_turns = 1;  // In a row, with little else between them. Only a few count.
+    bool continues = false;    // It was not the chat's first turn.
+  };
 
-  // A request begins to compute after a cached block of group 0, or after kNoBlock. Returns after how
-  // many requests its next turn will be overdue; 0 if that is unknown.
-  uint32_t BeginTurn(BlockId hit) {
-    ++requests_;
-    const uint32_t gap = hit == kNoBlock ? 0 : requests_ - last_turns_[Index(hit)].ended_at;
-    // Turns in a row say nothing about the pause after them.
-    if (gap <= 1) return 0;
-    recent_gap_ = std::max(std::min(gap, UINT32_MAX / 2), recent_gap_ - recent_gap_ / 8);
-    return 2 * recent_gap_;
-  }
-  // A turn that used the block has ended. `patience` is the result of its BeginTurn.
-  void EndTurn(BlockId id, uint32_t patience) { last_turns_[Index(id)] = {requests_, patience}; }
+  ChatPace(uint32_t block_count, uint64_t budget_bytes);
 
+  // Call it for each block that is allocated.
+  void Reset(BlockId id);
+  // A request begins to compute after a block of its chat, or after kNoBlock.
+  Turn BeginTurn(BlockId hit);
+  // `bytes` are those that the chat keeps in all groups.
+  void EndTurn(const Turn& turn, std::span<const BlockId> blocks, uint64_t bytes);
+
+  const Turn& last_turn(BlockId id) const { return uses_[Index(id)].turn; }
+  // The requests that began since that turn.
+  uint32_t age(BlockId id) const { return requests_ - uses_[Index(id)].requests; }
   bool IsOverdue(BlockId id) const {
-    const Turn& turn = last_turns_[Index(id)];
-    return turn.patience != 0 && requests_ - turn.ended_at > turn.patience;
+    return last_turn(id).patience != 0 && age(id) > last_turn(id).patience;
   }
 
  private:
-  struct Turn {
-    uint32_t ended_at = 0;  // A value of requests_.
-    uint32_t patience = 0;
+  struct Use {
+    Turn turn;
+    uint32_t requests = 0;  // The two totals below, at its end.
+    uint64_t bytes = 0;
   };
 
-  std::vector<Turn> last_turns_;  // [block]
-  uint32_t requests_ = 0;         // May wrap around.
-  uint32_t recent_gap_ = 0;       // The longest of the last few gaps.
+  const uint64_t budget_bytes_;
+  std::vector<Use> uses_;  // [block]; grows within its capacity.
+  uint32_t requests_ = 0;  // May wrap around.
+  uint64_t bytes_ = 0;
+  uint32_t recent_gap_ = 0;  // The longest of the last few gaps between two turns.
 };
 
 }  // namespace kvasir

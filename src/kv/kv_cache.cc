@@ -86,9 +86,9 @@ KvCache::KvCache(const Options& options)
       strategy_(options.strategy),
       evict_(options.evict),
       max_sequence_tokens_(options.max_sequence_tokens),
-      blocks_({layout_.block_tokens, StoredBlockCounts(options), options.max_sequences,
-               options.evict, /*ranks_ends=*/options.shared_bytes != 0},
-              BudgetOf(options)),
+      blocks_(
+          {layout_.block_tokens, StoredBlockCounts(options), options.max_sequences, options.evict},
+          BudgetOf(options)),
       tree_(blocks_.tree()),
       pins_(layout_, blocks_, max_sequence_tokens_),
       listing_(layout_, blocks_, pins_),
@@ -218,6 +218,7 @@ void KvCache::Start(Sequence& sequence, const KvPrompt& prompt, uint32_t token_c
   sequence.computes = true;
   sequence.expected = prompt.counted && prompt.places.continued;
   sequence.began = false;
+  sequence.hit = tree_.block(sequence.tail, 0);
   const std::span<const TokenId> tail =
       prompt.tokens.first(token_count).subspan(size_t{full_blocks} * layout_.block_tokens);
   sequence.tail_tokens.assign(tail.begin(), tail.end());
@@ -312,7 +313,8 @@ std::optional<SequenceId> KvCache::Fork(SequenceId id, std::vector<KvCopy>* copi
   sequence.ends = source.ends;
   sequence.expected = source.expected;
   sequence.began = true;
-  sequence.patience = source.patience;
+  sequence.hit = source.hit;
+  sequence.turn = source.turn;
   sequence.tail_tokens.assign(source.tail_tokens.begin(), source.tail_tokens.end());
   for (uint32_t group = 0; group < group_count(); ++group) {
     const BlockTable& from = source.tables[group];
@@ -339,12 +341,10 @@ void KvCache::Close(SequenceId id) {
   sequence.tail_tokens.resize(TokensBeforeImage(sequence.images, sequence.computed - tail, tail));
   sequence.computed -= static_cast<uint32_t>(tail - sequence.tail_tokens.size());
   const bool partial = !sequence.tail_tokens.empty() && !layout_.staged();
-  KeepLastWindows(sequence, partial ? NamePartialBlock(sequence) : sequence.tail);
+  const NodeId last = partial ? NamePartialBlock(sequence) : sequence.tail;
+  KeepLastWindows(sequence, last);
   if (checkpoints_) checkpoints_->Close(id, sequence.tail);
-  if (sequence.began) {
-    for (const BlockId block : sequence.tables[0].ids())
-      blocks_.pace().EndTurn(block, sequence.patience);
-  }
+  if (sequence.began) EndTurn(sequence, last);
   // Release window groups first: a node that is unreferenced in group 0 must be unreferenced
   // everywhere. Release the last block first: of equal ranks it is then evicted first, and is the
   // smallest loss.
@@ -468,7 +468,7 @@ bool KvCache::Reserve(SequenceId id, uint32_t token_count, std::vector<KvCopy>* 
     ++counters_.dropped_pins;
   }
   const uint32_t tail = FullBlocks(sequence);
-  blocks_.set_spare_first(!sequence.expected);
+  blocks_.set_taker({sequence.expected, sequence.hit});
   for (uint32_t group = 0; group < group_count(); ++group) {
     const Demand& demand = demands[group];
     BlockTable& table = sequence.tables[group];
@@ -487,7 +487,7 @@ bool KvCache::Reserve(SequenceId id, uint32_t token_count, std::vector<KvCopy>* 
     KV_CHECK(!NeedsCopy(sequence, group));
   }
   if (checkpoints_) checkpoints_->Reserve(id, end);
-  blocks_.set_spare_first(false);
+  blocks_.set_taker({});
   sequence.reserved = token_count;
   return true;
 }
@@ -608,12 +608,21 @@ void KvCache::Commit(SequenceId id, std::span<const TokenId> tokens) {
 // Admission may open a sequence many times, so its hit counts only once it computes.
 void KvCache::BeginTurn(Sequence& sequence) {
   sequence.began = true;
-  const bool hit = sequence.tail != sequence.root;
-  if (hit) tree_.NoteHitEnd(sequence.tail);
+  if (sequence.hit != kNoBlock) tree_.NoteHitEnd(sequence.tail);
   // Where several hits end, the time between them is not that of one chat.
-  const bool continues = hit && tree_.hit_ends(sequence.tail) <= 2;
-  sequence.patience =
-      blocks_.pace().BeginTurn(continues ? tree_.block(sequence.tail, 0) : kNoBlock);
+  sequence.turn =
+      blocks_.pace().BeginTurn(tree_.hit_ends(sequence.tail) <= 2 ? sequence.hit : kNoBlock);
+}
+
+void KvCache::EndTurn(const Sequence& sequence, NodeId last) {
+  uint64_t bytes = layout_.state_slot_bytes();
+  for (uint32_t group = 0; group < group_count(); ++group) {
+    bytes += sequence.tables[group].held_count() * budget().block_bytes(group);
+  }
+  blocks_.pace().EndTurn(sequence.turn, sequence.tables[0].ids(), bytes);
+  const bool divisible = !checkpoints_ && last != sequence.root &&
+                         sequence.computed <= 2 * uint64_t{layout_.max_window()};
+  blocks_.set_divisible_end(divisible ? last : kNoNode);
 }
 
 // Keeps the windows before the end of the last named block, which is where other prompts can join.

@@ -266,10 +266,11 @@ class KvCache {
   // The blocks before `tail_tokens` are exactly those of the nodes from `root` to `tail`.
   struct Sequence {
     bool open = false;
-    bool computes = true;   // False: made by Hold; may lack blocks that the next token would need.
-    bool expected = true;   // A chat waits for it: it is neither read ahead nor a text to embed.
-    bool began = false;     // It has computed a token.
-    uint32_t patience = 0;  // From ChatPace, once it began.
+    bool computes = true;    // False: made by Hold; may lack blocks that the next token would need.
+    bool expected = true;    // A chat waits for it: it is neither read ahead nor a text to embed.
+    bool began = false;      // It has computed a token.
+    BlockId hit = kNoBlock;  // The last full block of group 0 that it reused.
+    ChatPace::Turn turn;     // Once it began.
     NodeId root = kNoNode;
     NodeId tail = kNoNode;    // Node of the last named block; `root` if there is none.
     uint32_t computed = 0;    // Tokens with KV.
@@ -301,6 +302,7 @@ class KvCache {
   uint32_t FindHit(const KvPrompt& prompt, size_t limit) const;
   void Start(Sequence& sequence, const KvPrompt& prompt, uint32_t token_count);
   void BeginTurn(Sequence& sequence);
+  void EndTurn(const Sequence& sequence, NodeId last);
   void KeepWindows(const Sequence& sequence, NodeId node);
   void KeepLastWindows(Sequence& sequence, NodeId last);
   void EndEarlierProtections(const Sequence& sequence, NodeId last);

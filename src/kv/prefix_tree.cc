@@ -21,8 +21,7 @@ uint32_t CommonPrefix(std::span<const TokenId> a, std::span<const TokenId> b) {
 PrefixTree::PrefixTree(const Options& options)
     : block_tokens_(options.block_tokens),
       group_count_(static_cast<uint32_t>(options.block_counts.size())),
-      rule_(options.evict),
-      ranks_ends_(options.ranks_ends && options.evict == KvEvict::kGdsf) {
+      rule_(options.evict) {
   KV_CHECK_GT(block_tokens_, 0u);
   KV_CHECK_GT(group_count_, 0u);
   KV_CHECK_LE(group_count_, kMaxKvGroups);
@@ -34,7 +33,7 @@ PrefixTree::PrefixTree(const Options& options)
   size_t slots = 4;
   while (slots < 2 * capacity_) slots *= 2;
   table_.assign(slots, kNoNode);
-  tokens_.resize(size_t{blocks} * block_tokens_);
+  tokens_.reserve(size_t{blocks} * block_tokens_);
   for (const uint32_t count : options.block_counts) {
     owner_.emplace_back(count, kNoNode);
     evictable_.emplace_back(count);
@@ -230,6 +229,7 @@ NodeId PrefixTree::Insert(NodeId parent_node, const BlockHash& hash,
     owner_[group][Index(blocks[group])] = id;
     empty_slots_[group] += block_tokens_ - node.token_count;
   }
+  tokens_.resize(std::max(tokens_.size(), (Index(blocks[0]) + size_t{1}) * block_tokens_));
   std::copy(tokens.begin(), tokens.end(),
             tokens_.begin() + static_cast<ptrdiff_t>(Index(blocks[0]) * size_t{block_tokens_}));
   ++node_count_;
@@ -296,7 +296,6 @@ void PrefixTree::MarkUnreferenced(NodeId id, uint32_t group, uint64_t stamp,
     return;
   }
   node.last_use = now_;
-  if (ranks_ends_) rank = rule_.Rank(std::max(node.hit_ends, 1u), /*depth=*/0, /*tokens=*/1);
   node.rank = rank.has_value() ? *rank : rule_.Rank(node.uses, node.depth, node.token_count);
   node.stamp = stamp;
   if (node.first_child == kNoNode) {

@@ -45,9 +45,6 @@ class PrefixTree {
     std::vector<uint32_t> block_counts;  // By group; [0] bounds the number of nodes.
     uint32_t max_root_users = 1;         // AcquireRoot calls outstanding at once.
     KvEvict evict = KvEvict::kLru;
-    // Evicting a leaf may cost its whole branch, which lacks other windows or states. So gdsf counts
-    // the hits that ended in a block instead of its uses, and all blocks cost the same.
-    bool ranks_ends = false;
   };
   explicit PrefixTree(const Options& options);
 
@@ -97,6 +94,7 @@ class PrefixTree {
   void NoteHitEnd(NodeId node) { At(node).hit_ends += At(node).hit_ends < UINT32_MAX; }
   // Uses are stamped with this time from now on.
   void AdvanceTo(TimeUs now) { now_ = now; }
+  const EvictionRule& rule() const { return rule_; }
   void SetDepthCost(double depth_cost) { rule_.SetDepthCost(depth_cost); }
 
   // Attaches a referenced window block to a node that has none, or detaches the block. REQUIRES:
@@ -187,7 +185,6 @@ class PrefixTree {
   uint32_t root_count_ = 0;
   TimeUs now_ = 0;
   EvictionRule rule_;
-  bool ranks_ends_;
   NodeId first_unused_ = kNoNode;  // Chain of returned records.
   size_t capacity_;                // Every block's node, and as many roots, and max_root_users.
   std::vector<Node> nodes_;      // Grows to capacity_, reserved at once: untouched memory is free.
