@@ -24,6 +24,7 @@ namespace {
 
 constexpr std::chrono::milliseconds kDrainPoll{100};
 constexpr std::chrono::seconds kDrainLimit{15};
+constexpr int kPollsPerLine = 10;
 
 // All that is known of a node, from the map, its entry in etcd and its control port.
 struct NodeStatus {
@@ -31,10 +32,11 @@ struct NodeStatus {
   bool in_map = false;
   bool announced = false;
   std::optional<NodeReport> report;
+  bool moving = false;  // It has not finished copying for the current map.
 
   const char* state() const {
     if (!announced) return "gone";
-    if (node.draining) return in_map ? "leaving" : "drained";
+    if (node.draining) return in_map || moving ? "leaving" : "drained";
     return in_map ? "in use" : "joining";
   }
   // With a disk, the blocks in memory are on the disk too.
@@ -92,10 +94,10 @@ std::string TransportsInUse(const NodeReport& report) {
   return names.empty() ? "-" : names;
 }
 
-// A server tells any one node that is alive, so only the sum has a meaning.
-uint64_t MissedCopies(const std::vector<NodeStatus>& nodes) {
+// For what any one node counts, so that only the sum has a meaning.
+uint64_t SumOverNodes(const std::vector<NodeStatus>& nodes, uint64_t NodeReport::*field) {
   uint64_t sum = 0;
-  for (const NodeStatus& node : nodes) sum += node.report.value_or(NodeReport()).missed_copies;
+  for (const NodeStatus& node : nodes) sum += node.report.value_or(NodeReport()).*field;
   return sum;
 }
 
@@ -154,8 +156,17 @@ void PrintStatus(const ClusterState& state, const std::vector<NodeStatus>& nodes
   PrintOut("\nThe shares beside blocks and size are those of the whole cluster.\n");
   const bool has_all = std::all_of(nodes.begin(), nodes.end(),
                                    [](const NodeStatus& node) { return node.report.has_value(); });
-  PrintOut("Copies that were not made: {}{}\n", MissedCopies(nodes),
+  PrintOut("Copies that were not made: {}{}\n", SumOverNodes(nodes, &NodeReport::missed_copies),
            has_all ? "" : " or more, since not all nodes have answered");
+  PrintOut("Lacking a copy: {}, {}\n",
+           Counted(SumOverNodes(nodes, &NodeReport::lacking_blocks), "block"),
+           Counted(SumOverNodes(nodes, &NodeReport::lacking_responses), "stored response"));
+  if (std::ranges::any_of(nodes, &NodeStatus::moving))
+    PrintOut("The nodes are still checking or making copies; stop none of them yet.\n");
+  for (const NodeStatus& node : nodes) {
+    if (!node.report.has_value() || node.report->move_problem.empty()) continue;
+    PrintOut("{} waits for {}\n", node.node.address, node.report->move_problem);
+  }
   if (state.map.has_value() && state.map->nodes.size() < state.map->copies) {
     PrintOut("The map has fewer nodes than copies; start another node.\n");
   }
@@ -168,7 +179,10 @@ std::string StatusJson(const ClusterState& state, const std::vector<NodeStatus>&
             {"placement", PartitionerName(state.map->partitioner)},
             {"copies", state.map->copies}};
   }
-  json["missed_copies"] = MissedCopies(nodes);
+  json["missed_copies"] = SumOverNodes(nodes, &NodeReport::missed_copies);
+  json["underreplicated_blocks"] = SumOverNodes(nodes, &NodeReport::lacking_blocks);
+  json["underreplicated_responses"] = SumOverNodes(nodes, &NodeReport::lacking_responses);
+  json["moving"] = std::ranges::any_of(nodes, &NodeStatus::moving);
   json["nodes"] = Json::array();
   for (const NodeStatus& node : nodes) {
     Json item = {{"address", node.node.address},
@@ -192,6 +206,7 @@ std::string StatusJson(const ClusterState& state, const std::vector<NodeStatus>&
                          {"stored_bytes", report.stored_bytes},
                          {"repaired_blocks", report.repaired_blocks},
                          {"missed_copies", report.missed_copies},
+                         {"moved_bytes", report.moved_bytes},
                          {"connections",
                           {{"tcp", report.tcp_connections},
                            {"tls", report.tls_connections},
@@ -245,6 +260,8 @@ class ClusterStatusCommand : public ClusterCommand {
       StatusOr<NodeReport> report = FetchNodeReport(node.node.control, login);
       if (report.ok()) {
         node.report = *report;
+        node.moving = report->moves_blocks && state.map.has_value() &&
+                      report->settled_epoch < state.map->epoch;
       } else {
         LogLine(fmt::format("{}: {}", node.node.address, MessageOf(report.status())));
       }
@@ -267,13 +284,14 @@ class ClusterDrainCommand : public ClusterCommand {
  public:
   std::vector<std::string> path() const override { return {"cluster", "drain"}; }
   std::string description() const override {
-    return "Give a storage node no new KV, so that it can be stopped later";
+    return "Move a storage node's data to the others, so that it can be stopped";
   }
 
   void Register(Options& options) override {
     options.Add("NODE", &name_, "Its address, as `kvasir cluster status` shows it")
         .Required()
         .CommandLineOnly();
+    options.AddFlag("--wait", &wait_, "Show the progress, and end when the node may be stopped");
     ClusterCommand::Register(options);
   }
 
@@ -300,17 +318,60 @@ class ClusterDrainCommand : public ClusterCommand {
       std::this_thread::sleep_for(kDrainPoll);
       KV_ASSIGN_OR_RETURN(state, ReadCluster(client.get()));
     }
-    PrintOut(
-        "{} is out of the map and gets no new KV. It still sends what it has, and servers copy "
-        "that "
-        "to the other nodes.\nStop it when its hits in `kvasir cluster status` no longer increase. "
-        "KV "
-        "that was not used until then is computed again when it is needed.\n",
-        node.address);
+    KV_ASSIGN_OR_RETURN(const NodeReport report, FetchNodeReport(node.control, login));
+    PrintOut("{} is out of the map and gets no new KV.\n", node.address);
+    if (!report.moves_blocks) {
+      const std::string why =
+          "the node is too old to hand its data over; upgrade it, and drain it again";
+      if (wait_) return Internal("{}", why);
+      LogLine("warning: " + why);
+    } else if (wait_) {
+      KV_RETURN_IF_ERROR(
+          WaitForHandover(node, login, state.map.value_or(StoreMap()).epoch, report));
+    } else {
+      PrintOut(
+          "It hands its data to the other nodes. Stop it when this command ends with --wait.\n");
+    }
     return kExitOk;
   }
 
  private:
+  // Asks only the node, so that an outage of etcd does not matter.
+  static Status WaitForHandover(const ClusterNode& node, const ControlLogin& login, uint64_t epoch,
+                                NodeReport report) {
+    const uint64_t moved_before = report.moved_bytes;
+    std::string shown;
+    auto heard_at = std::chrono::steady_clock::now();
+    for (int turn = 0; report.settled_epoch < epoch; ++turn) {
+      std::this_thread::sleep_for(kDrainPoll);
+      const StatusOr<NodeReport> next = FetchNodeReport(node.control, login);
+      if (!next.ok() && std::chrono::steady_clock::now() < heard_at + kDrainLimit) continue;
+      if (!next.ok() || !next->draining) {
+        return Internal(
+            "{} has stopped before it handed everything over; drain it again when it runs",
+            node.address);
+      }
+      heard_at = std::chrono::steady_clock::now();
+      report = *next;
+      std::string line = ShownBytes(report.moved_bytes - moved_before) + " handed over";
+      if (report.unvisited_blocks > 0)
+        line += ", " + Counted(report.unvisited_blocks, "block") + " to check";
+      if (!report.move_problem.empty()) line += "; waiting for " + report.move_problem;
+      if (turn % kPollsPerLine == 0 && line != std::exchange(shown, line)) LogLine(line);
+    }
+    if (report.stranded_responses > 0) {
+      return Internal("the other nodes have no room for {} and {}; add a node before {} is stopped",
+                      Counted(report.stranded_responses, "stored response"),
+                      Counted(report.stranded_blocks, "block"), node.address);
+    }
+    if (report.stranded_blocks > 0) {
+      PrintOut("The other nodes have no room for the {} used least recently.\n",
+               Counted(report.stranded_blocks, "block"));
+    }
+    PrintOut("{} is drained and may be stopped.\n", node.address);
+    return OkStatus();
+  }
+
   static bool IsInMap(const ClusterState& state, const std::string& address) {
     return state.map.has_value() &&
            std::any_of(state.map->nodes.begin(), state.map->nodes.end(),
@@ -328,6 +389,7 @@ class ClusterDrainCommand : public ClusterCommand {
   }
 
   std::string name_;
+  bool wait_ = false;
 };
 
 }  // namespace

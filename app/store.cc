@@ -25,6 +25,7 @@
 #include "http/server.h"
 #include "store/disk/disk_store.h"
 #include "store/node/node_server.h"
+#include "store/repair/mover.h"
 
 namespace kvasir {
 namespace {
@@ -46,7 +47,8 @@ std::string TransportsOf(const NodeDoor& door) {
 }
 
 // All numbers of a node as Prometheus text.
-std::string NodeMetrics(const NodeServer& server, const NodeDoor& door, bool has_disk) {
+std::string NodeMetrics(const NodeServer& server, const MoverNumbers& moves, const NodeDoor& door,
+                        bool has_disk) {
   const NodeNumbers now = server.numbers();
   PrometheusText text;
   text.Gauge("kvasir_node_connections", "Connected engines", now.connections);
@@ -79,11 +81,16 @@ std::string NodeMetrics(const NodeServer& server, const NodeDoor& door, bool has
   text.Counter("kvasir_node_stored_bytes_total", "Bytes of blocks taken from engines",
                now.stored_bytes);
   text.Counter("kvasir_node_repaired_blocks_total",
-               "Blocks taken from engines that another node had and this one lacked",
-               now.repaired_blocks);
+               "Blocks taken that another node had and this one lacked", now.repaired_blocks);
   text.Counter("kvasir_node_refused_blocks_total",
                "Blocks not taken, because they were damaged or there was no memory",
                now.refused_blocks);
+  text.Gauge("kvasir_node_underreplicated_blocks",
+             "Blocks that lack a copy; one of their holders counts them", moves.blocks.lacking);
+  text.Gauge("kvasir_node_underreplicated_responses",
+             "Stored responses that lack a copy; one of their holders counts them",
+             moves.responses.lacking);
+  text.Counter("kvasir_node_moved_bytes_total", "Bytes copied to other nodes", moves.sent_bytes);
   if (!has_disk) return text.Take();
   text.Gauge("kvasir_node_disk_blocks", "Blocks on the disk", now.disk.blocks);
   text.Gauge("kvasir_node_disk_bytes", "Bytes of blocks on the disk", now.disk.bytes);
@@ -104,7 +111,7 @@ std::string NodeMetrics(const NodeServer& server, const NodeDoor& door, bool has
 }
 
 // The same numbers for `kvasir cluster status`.
-NodeReport ReportOf(const NodeNumbers& now) {
+NodeReport ReportOf(const NodeNumbers& now, const MoverNumbers& moves) {
   NodeReport report;
   report.memory_blocks = now.blocks;
   report.memory_bytes = now.bytes;
@@ -123,6 +130,15 @@ NodeReport ReportOf(const NodeNumbers& now) {
   report.tcp_connections = ConnectionsOver(now, "tcp");
   report.tls_connections = ConnectionsOver(now, "tls");
   report.rdma_connections = ConnectionsOver(now, "rdma");
+  report.moves_blocks = true;
+  report.settled_epoch = moves.settled_epoch;
+  report.lacking_blocks = moves.blocks.lacking;
+  report.lacking_responses = moves.responses.lacking;
+  report.stranded_blocks = moves.blocks.stranded;
+  report.stranded_responses = moves.responses.stranded;
+  report.unvisited_blocks = moves.unvisited_blocks;
+  report.moved_bytes = moves.sent_bytes;
+  report.move_problem = moves.problem;
   return report;
 }
 
@@ -178,6 +194,8 @@ class StoreCommand : public Command {
     BlockSignals();
     KV_ASSIGN_OR_RETURN(const NodeServer::Options node, NodeOptions());
     KV_ASSIGN_OR_RETURN(ControlLogin login, login_.Control());
+    KV_ASSIGN_OR_RETURN(const StoreAccess peers,
+                        node.in_cluster ? login_.PeerAccess() : StoreAccess());
     std::unique_ptr<DiskStore> disk;
     if (disk_.has_value()) {
       KV_ASSIGN_OR_RETURN(disk, OpenNodeDisk());
@@ -201,10 +219,16 @@ class StoreCommand : public Command {
                         etcd_.TakeSeat(node.listen.host, server->port(), weight_, login));
     login_.WatchNode(files, &login, seat.get());
     etcd_.Watch(files);
-    while (!SignalWithin(FileWatch::kTurn)) {
-      if (seat != nullptr) seat->Update(ReportOf(server->numbers()));
+    std::optional<Mover> mover;
+    if (seat != nullptr) mover.emplace(Mover::Options{seat->address(), peers, LogLine}, *server);
+    do {
+      if (mover.has_value()) {
+        mover->Follow(seat->map());
+        moves_.Set(mover->numbers());
+        seat->Update(ReportOf(server->numbers(), moves_.get()));
+      }
       files.Poll();
-    }
+    } while (!SignalWithin(FileWatch::kTurn));
     if (metrics != nullptr) metrics->Stop();
     return kExitOk;
   }
@@ -218,6 +242,7 @@ class StoreCommand : public Command {
                              kNodePort);
     }
     options.listen = *address;
+    options.in_cluster = etcd_.url.has_value();
     KV_ASSIGN_OR_RETURN(options.memory_bytes, ParseByteSize(memory_));
     const uint64_t all = static_cast<uint64_t>(::sysconf(_SC_PHYS_PAGES)) *
                          static_cast<uint64_t>(::sysconf(_SC_PAGESIZE));
@@ -259,7 +284,7 @@ class StoreCommand : public Command {
            exchange->Reply(200, "application/json", DumpJson(json));
          }});
     const auto source = [&node, &options, this](const auto& done) {
-      done(NodeMetrics(node, options.door, disk_.has_value()));
+      done(NodeMetrics(node, moves_.get(), options.door, disk_.has_value()));
     };
     return metrics_port_.Serve(options.listen.host, files, source, std::move(routes));
   }
@@ -274,6 +299,7 @@ class StoreCommand : public Command {
   StoreLoginFlags login_;
   EtcdFlags etcd_;
   uint32_t weight_ = 1;
+  Replaceable<MoverNumbers> moves_;
 };
 
 }  // namespace

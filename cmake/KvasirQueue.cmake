@@ -105,6 +105,9 @@ kvasir_entry(current/etcd COMMAND tools/with_programs.sh etcd -- build/release/s
 kvasir_entry(soak/handovers COMMAND env KVASIR_HANDOVERS=200
   tools/python_with.sh tests/e2e/requirements.txt tests/e2e/handover_test.py -v DrillTest
   PROPERTIES FIXTURES_REQUIRED build/release/kvasir TIMEOUT 2400 LABELS extra)
+kvasir_entry(soak/repair COMMAND env KVASIR_REPAIR_SEEDS=1-18
+  tools/python_with.sh tests/e2e/requirements.txt tests/e2e/repair_moves_test.py -v -k random_events
+  PROPERTIES FIXTURES_REQUIRED build/release/kvasir TIMEOUT 2400 LABELS extra)
 foreach(store nodes valkey)
   kvasir_entry(soak/${store} COMMAND env KVASIR_SOAK_S=1800 tools/with_programs.sh valkey-server etcd --
     tools/python_with.sh tests/e2e/requirements.txt tests/e2e/soak_test.py -v -k test_${store}

@@ -419,9 +419,10 @@ StatusOr<StoreFlags::OpenMap> StoreFlags::MapOpener(
 
 // Finds the stores through etcd or DNS, and follows them as they come and go.
 void StoreFlags::OpenCluster(const BlockCodec& codec, OpenedStores* opened) {
-  auto spread =
-      std::make_unique<SpreadStore>(SpreadStore::Options{replication == kMultiPrimary}, StoreMap(),
-                                    std::vector<SpreadStore::Member>(), *opened->clock);
+  SpreadStore::Options options = {replication == kMultiPrimary};
+  if (remote->starts_with("etcd")) options.cluster_codec = codec;
+  auto spread = std::make_unique<SpreadStore>(options, StoreMap(),
+                                              std::vector<SpreadStore::Member>(), *opened->clock);
   opened->cluster = std::make_unique<ClusterStores>(std::move(map_source_), *spread, codec,
                                                     RemoteOptions(*opened));
   opened->stores.push_back(std::move(spread));

@@ -75,6 +75,12 @@ void StoreLoginFlags::RegisterNode(Options& options, const char* group) {
       .Type("FILE")
       .NotEmpty()
       .Group(group);
+  options
+      .Add("--store-ca", &peer_ca_file_,
+           "CA of the other nodes' certificates (default: trust those in --tls-cert)")
+      .Type("FILE")
+      .NotEmpty()
+      .Group(group);
 }
 
 void StoreLoginFlags::RegisterRdma(Options& options, const char* group) {
@@ -209,6 +215,20 @@ StatusOr<NodeDoor> StoreLoginFlags::Door() const {
   return door;
 }
 
+Status StoreLoginFlags::ReadPeerAuthorities() const {
+  if (certificate_file_.empty()) return OkStatus();
+  StatusOr<TlsContext> tls =
+      TlsContext::ForClient(peer_ca_file_.empty() ? certificate_file_ : peer_ca_file_);
+  if (!tls.ok()) return WithPrefix(tls.status(), "--store-ca");
+  peer_authorities_.Set(*std::move(tls));
+  return OkStatus();
+}
+
+StatusOr<StoreAccess> StoreLoginFlags::PeerAccess() const {
+  KV_RETURN_IF_ERROR(ReadPeerAuthorities());
+  return StoreAccess{passwords_, !certificate_file_.empty(), peer_authorities_, nullptr};
+}
+
 StatusOr<ControlLogin> StoreLoginFlags::Control() const {
   ControlLogin login;
   // The file may be a pipe, which has its content only once.
@@ -241,15 +261,19 @@ void StoreLoginFlags::WatchNode(FileWatch& files, ControlLogin* control, Cluster
     control->passwords = passwords_.get();
     return tell_seat();
   });
-  files.Add("the certificates", {certificate_file_, key_file_}, [=, this]() -> Status {
-    KV_ASSIGN_OR_RETURN(TlsContext tls, ReadNodeCertificate());
-    if (tls.expires_at() < std::time(nullptr)) {
-      return InvalidArgument("{} has expired", certificate_file_);
-    }
-    KV_RETURN_IF_ERROR(ReadControlCertificate(control));
-    certificates_.Set(std::move(tls));
-    return tell_seat();
-  });
+  files.Add(
+      "the certificates",
+      {certificate_file_, key_file_, seat == nullptr || key_file_.empty() ? "" : peer_ca_file_},
+      [=, this]() -> Status {
+        KV_ASSIGN_OR_RETURN(TlsContext tls, ReadNodeCertificate());
+        if (tls.expires_at() < std::time(nullptr)) {
+          return InvalidArgument("{} has expired", certificate_file_);
+        }
+        if (seat != nullptr) KV_RETURN_IF_ERROR(ReadPeerAuthorities());
+        KV_RETURN_IF_ERROR(ReadControlCertificate(control));
+        certificates_.Set(std::move(tls));
+        return tell_seat();
+      });
 }
 
 }  // namespace kvasir

@@ -27,6 +27,8 @@ class StoreLoginFlags {
   // For a client of the stores in `urls`. Errors of all three name the option.
   StatusOr<StoreAccess> Access(std::string_view urls) const;
   StatusOr<NodeDoor> Door() const;
+  // How a node reaches the others of its cluster. REQUIRES: Door has succeeded.
+  StatusOr<StoreAccess> PeerAccess() const;
   // For either side of the control port.
   StatusOr<ControlLogin> Control() const;
 
@@ -39,6 +41,7 @@ class StoreLoginFlags {
   void RegisterPassword(Options& options, const char* group, const char* description);
   Status ReadPasswords() const;
   Status ReadClientCertificates() const;
+  Status ReadPeerAuthorities() const;
   StatusOr<TlsContext> ReadNodeCertificate() const;
   Status ReadControlCertificate(ControlLogin* login) const;
   StatusOr<std::shared_ptr<Rdma>> OpenRdma() const;
@@ -47,6 +50,7 @@ class StoreLoginFlags {
   std::optional<std::string> password_file_;
   bool tls_ = false;
   std::string ca_file_;
+  std::string peer_ca_file_;
   std::string certificate_file_;
   std::string key_file_;
   std::string client_certificate_file_;
@@ -56,6 +60,7 @@ class StoreLoginFlags {
   // What the files had when they were last right.
   Replaceable<std::vector<std::string>> passwords_;
   Replaceable<std::optional<TlsContext>> certificates_;
+  Replaceable<std::optional<TlsContext>> peer_authorities_;
 };
 
 }  // namespace kvasir

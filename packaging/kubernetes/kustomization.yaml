@@ -6,6 +6,7 @@ resources:
   - servers.yaml
   - nodes.yaml  # Or valkey.yaml.
   # - autoscaler.yaml
+# patches: [{path: with-etcd.yaml}]  # Nodes that repair themselves, and scale down without loss.
 images:
   # No image of Kvasir is published. Build the Containerfile, and name your image here.
   - name: your-kvasir-image

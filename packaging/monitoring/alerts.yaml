@@ -57,6 +57,11 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "The node {{ $labels.instance }} keeps new KV only in memory. Read its log."}
+      - alert: KvasirCopiesLack
+        expr: kvasir_node_underreplicated_blocks + kvasir_node_underreplicated_responses > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations: {summary: "Data on the node {{ $labels.instance }} lacks a copy. See kvasir cluster status."}
       - alert: KvasirCertificateExpires
         expr: kvasir_node_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         labels: {severity: warning}

@@ -17,6 +17,7 @@ StatusOr<std::unique_ptr<ClusterSeat>> ClusterSeat::Take(Options options) {
   membership.node =
       ClusterNode{fmt::format("node://{}:{}", options.host, options.kv_port), options.weight,
                   fmt::format("{}:{}", options.host, seat->control_->port()), false};
+  seat->address_ = membership.node->address;
   membership.log = std::move(options.log);
   membership.may_be_down = true;
   KV_ASSIGN_OR_RETURN(seat->membership_, Membership::Open(std::move(membership)));
@@ -34,7 +35,7 @@ void ClusterSeat::Update(NodeReport report) {
   if (!draining_ && control_->drain_requested()) {
     draining_ = true;
     membership_->SetDraining();
-    log_("draining: this node gets no new KV, and still sends what it has");
+    log_("draining: this node gets no new KV, and hands what it has to the others");
   }
   report.uptime_seconds = static_cast<uint64_t>((clock_.Now() - started_at_) / 1'000'000);
   report.draining = draining_;

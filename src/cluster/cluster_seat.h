@@ -49,6 +49,10 @@ class ClusterSeat {
   // Opens the control port again, because gRPC cannot change the certificate of an open one.
   Status SetLogin(const ControlLogin& login);
 
+  const std::string& address() const { return address_; }  // As in the map.
+  // The map in force; its epoch is 0 until there is one.
+  StoreMap map() const { return membership_->WaitForMap(0, /*deadline=*/0).value_or(StoreMap()); }
+
  private:
   ClusterSeat() = default;
 
@@ -56,6 +60,7 @@ class ClusterSeat {
   const TimeUs started_at_ = clock_.Now();
   std::function<void(const std::string& line)> log_;
   bool draining_ = false;
+  std::string address_;
   std::string control_address_;
   std::unique_ptr<ControlServer> control_;  // nullptr after SetLogin has failed.
   std::unique_ptr<Membership> membership_;

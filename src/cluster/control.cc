@@ -39,6 +39,15 @@ wire::NumbersReply ToReply(const NodeReport& report) {
   reply.set_tcp_connections(report.tcp_connections);
   reply.set_tls_connections(report.tls_connections);
   reply.set_rdma_connections(report.rdma_connections);
+  reply.set_moves_blocks(report.moves_blocks);
+  reply.set_settled_epoch(report.settled_epoch);
+  reply.set_lacking_blocks(report.lacking_blocks);
+  reply.set_lacking_responses(report.lacking_responses);
+  reply.set_stranded_blocks(report.stranded_blocks);
+  reply.set_stranded_responses(report.stranded_responses);
+  reply.set_unvisited_blocks(report.unvisited_blocks);
+  reply.set_moved_bytes(report.moved_bytes);
+  reply.set_move_problem(report.move_problem);
   return reply;
 }
 
@@ -63,6 +72,15 @@ NodeReport ToReport(const wire::NumbersReply& reply) {
   report.tcp_connections = reply.tcp_connections();
   report.tls_connections = reply.tls_connections();
   report.rdma_connections = reply.rdma_connections();
+  report.moves_blocks = reply.moves_blocks();
+  report.settled_epoch = reply.settled_epoch();
+  report.lacking_blocks = reply.lacking_blocks();
+  report.lacking_responses = reply.lacking_responses();
+  report.stranded_blocks = reply.stranded_blocks();
+  report.stranded_responses = reply.stranded_responses();
+  report.unvisited_blocks = reply.unvisited_blocks();
+  report.moved_bytes = reply.moved_bytes();
+  report.move_problem = reply.move_problem();
   return report;
 }
 

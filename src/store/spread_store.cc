@@ -5,6 +5,8 @@
 #include <utility>
 
 #include "base/check.h"
+#include "store/records/record.h"
+#include "store/threaded_store.h"
 
 namespace kvasir {
 namespace {
@@ -34,6 +36,13 @@ bool Names(const StoreMap& map, const std::string& address) {
   return Names(map.nodes, address) || Names(map.previous, address) || Names(map.leaving, address);
 }
 
+// A node passes a clear on to the others, which must keep what was stored since.
+void RepeatDrop(BlockStore& store, const BlockHash& root, TimeUs at) {
+  if (auto* const remote = dynamic_cast<ThreadedStore*>(&store))
+    return remote->DropRootAsOf(root, at);
+  store.DropRoot(root);
+}
+
 template <typename T>
 bool Contains(const std::vector<T>& all, const T& one) {
   return std::find(all.begin(), all.end(), one) != all.end();
@@ -59,7 +68,7 @@ std::vector<SpreadStore::Member> SpreadStore::Adopt(StoreMap map, std::vector<Me
       owned.store = std::move(member.store);
       const uint64_t confirmed = confirmed_drops_[member.address];
       for (const DroppedRoot& dropped : dropped_) {
-        if (dropped.number > confirmed) owned.store->DropRoot(dropped.root);
+        if (dropped.number > confirmed) RepeatDrop(*owned.store, dropped.root, dropped.at);
       }
     } else {
       unused.push_back(std::move(member));
@@ -142,6 +151,10 @@ void SpreadStore::ReleaseIfRemoved(NodeId id) {
 
 // Choosing owners.
 
+BlockHash SpreadStore::PlacedName(const BlockHash& run) const {
+  return options_.cluster_codec.has_value() ? options_.cluster_codec->StoredRoot(run) : run;
+}
+
 // Decides which nodes are busy.
 void SpreadStore::Look(TimeUs now) {
   double fastest_us = 0;
@@ -162,7 +175,7 @@ void SpreadStore::Look(TimeUs now) {
 std::vector<SpreadStore::Owner> SpreadStore::OwnersOf(const Division& division,
                                                       const BlockHash& run, uint32_t count) const {
   std::vector<Owner> owners;
-  const std::vector<uint32_t> indices = division.placement.Owners(run, count + passed_);
+  const std::vector<uint32_t> indices = division.placement.Owners(PlacedName(run), count + passed_);
   for (size_t rank = 0; rank < indices.size() && count > 0; ++rank) {
     const auto node = nodes_.find(division.nodes[indices[rank]]);
     if (node == nodes_.end() || !node->second.works()) continue;
@@ -178,11 +191,13 @@ std::vector<SpreadStore::NodeId> SpreadStore::NodesToAsk(const BlockHash& run, b
   const auto add = [&](NodeId id) {
     if (nodes_.contains(id) && !Contains(nodes, id)) nodes.push_back(id);
   };
+  const BlockHash name = PlacedName(run);
+  const uint32_t searched = options_.cluster_codec.has_value() ? UINT32_MAX : kSearchedOwners;
   // One more than there are copies, because that node stands in if an owner turns out to fail.
-  const uint32_t count = std::max(copies_ + 1 + passed_, needed ? kSearchedOwners : 0);
-  for (const uint32_t index : now_.placement.Owners(run, count)) add(now_.nodes[index]);
+  const uint32_t count = std::max(copies_ + 1 + passed_, needed ? searched : 0);
+  for (const uint32_t index : now_.placement.Owners(name, count)) add(now_.nodes[index]);
   if (!needed) return nodes;
-  for (const uint32_t index : before_.placement.Owners(run, copies_ + passed_)) {
+  for (const uint32_t index : before_.placement.Owners(name, copies_ + passed_)) {
     add(before_.nodes[index]);
   }
   for (const NodeId id : leaving_) add(id);
@@ -553,7 +568,7 @@ void SpreadStore::DropRoot(const BlockHash& root) {
   MutexLock lock(mutex_);
   std::erase_if(dropped_, [&](const DroppedRoot& dropped) { return dropped.root == root; });
   if (dropped_.size() == kKeptDrops) dropped_.pop_front();
-  dropped_.push_back({++drop_count_, root});
+  dropped_.push_back({++drop_count_, root, UnixTimeUs()});
   for (const auto& [address, owned] : stores_) owned.store->DropRoot(root);
 }
 

@@ -50,6 +50,10 @@ class SpreadStore final : public BlockStore {
     // False: the first owner gets a block first (primary and replicas). True: the owner that is
     // least busy does (multi-primary).
     bool any_owner_first = false;
+    // Set if the nodes move blocks among themselves (store/repair/mover.h). Runs are then placed by
+    // their stored names, since a node must not learn the plain ones. A needed run is looked up at
+    // every node, since blocks without a label may be anywhere.
+    std::optional<BlockCodec> cluster_codec = std::nullopt;
   };
   struct Member {
     std::string address;  // As in the map.
@@ -158,11 +162,13 @@ class SpreadStore final : public BlockStore {
   struct DroppedRoot {
     uint64_t number = 0;  // drop_count_ after its last drop.
     BlockHash root;
+    TimeUs at = 0;  // Unix time.
   };
 
   void TakeMap() KV_EXCLUDES(mutex_);
   void ReleaseIfRemoved(NodeId id);
   Division Divide(Partitioner partitioner, const std::vector<StoreMap::Node>& nodes) const;
+  BlockHash PlacedName(const BlockHash& run) const;
   void Look(TimeUs now);
   std::vector<Owner> OwnersOf(const Division& division, const BlockHash& run, uint32_t count) const;
   std::vector<NodeId> NodesToAsk(const BlockHash& run, bool needed) const;

@@ -11,6 +11,7 @@
 
 #include "base/check.h"
 #include "io/url.h"
+#include "store/records/record.h"
 
 namespace kvasir {
 namespace {
@@ -67,8 +68,10 @@ void ThreadedStore::Find(StoreFind find) { Post(std::move(find)); }
 void ThreadedStore::Load(StoreLoad load) { Post(std::move(load)); }
 void ThreadedStore::Offer(StoreOffer offer) { Post(std::move(offer)); }
 
-void ThreadedStore::DropRoot(const BlockHash& root) {
-  const Status kept = drops_.Add(codec_.StoredRoot(root));
+void ThreadedStore::DropRoot(const BlockHash& root) { DropRootAsOf(root, UnixTimeUs()); }
+
+void ThreadedStore::DropRootAsOf(const BlockHash& root, TimeUs at) {
+  const Status kept = drops_.Add(codec_.StoredRoot(root), std::nullopt, at);
   if (!kept.ok()) options_.log(fmt::format("--kv-remote: {}", MessageOf(kept)));
   eventfd_write(wake_.get(), 1);
 }
@@ -112,7 +115,7 @@ void ThreadedStore::Run() {
     for (Message& message : messages) Deliver(std::move(message), now);
     if (!running_drop_.has_value() && !drop_pause_.Lasts(now)) {
       running_drop_ = drops_.First();
-      if (running_drop_.has_value()) BeginDrop(BlockHash(running_drop_->root));
+      if (running_drop_.has_value()) BeginDrop(BlockHash(running_drop_->root), running_drop_->at);
     }
     if (hurries_.exchange(false)) EndPauses();
     const Condition condition = Turn(now);

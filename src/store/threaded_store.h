@@ -45,8 +45,11 @@ class ThreadedStore : public BlockStore {
   bool Recover() final;
   StoreNumbers numbers() const final;
   std::string problem() const final;
+  // As DropRoot, for a clear of an earlier Unix time.
+  void DropRootAsOf(const BlockHash& root, TimeUs at);
 
  protected:
+  const PendingDrops& drops() const { return drops_; }
   // How the connection is after a turn.
   struct Condition {
     std::string problem;
@@ -72,7 +75,7 @@ class ThreadedStore : public BlockStore {
   virtual void Take(const StoreErase& erase, TimeUs now) = 0;
   // Removes the blocks under a root as the codec names it, and calls EndDrop once, now or later.
   // One drop runs at a time.
-  virtual void BeginDrop(const BlockHash& stored_root) = 0;
+  virtual void BeginDrop(const BlockHash& stored_root, TimeUs at) = 0;
   // Does all that can be done without waiting.
   virtual Condition Turn(TimeUs now) = 0;
   // Adds the descriptors to wait for, and returns the time of the next turn if none gets ready.

@@ -27,12 +27,12 @@ SENTENCES = 15
 MEMORY = ["--kv-disk", "off", "--ctx", "1024", "--kv-memory", 32 * 2**20 // SMALL_SHARE]
 
 
-def wait_for(condition, what, limit_s=120):
+def wait_for(condition, what, limit_s=120, pause_s=0.05):
     deadline = time.monotonic() + limit_s
     while not (value := condition()):
         if time.monotonic() > deadline:
             raise AssertionError(f"{what} does not happen")
-        time.sleep(0.05)
+        time.sleep(pause_s)
     return value
 
 

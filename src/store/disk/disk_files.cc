@@ -126,10 +126,27 @@ void DiskFiles::SetStamp(const Entry& block) const {
   ::utimensat(AT_FDCWD, PathOf(block).c_str(), FileTimes(block.stamp).data(), 0);
 }
 
-std::optional<uint64_t> DiskFiles::SealedBytes(const Entry& block) const {
+bool DiskFiles::ReadStart(const Entry& block, std::span<std::byte> start) const {
   const Descriptor file(::open(PathOf(block).c_str(), O_RDONLY | O_CLOEXEC | O_NOFOLLOW));
+  if (file.get() < 0) return false;
+  ::posix_fadvise(file.get(), 0, 0, POSIX_FADV_RANDOM);
+  return ReadAll(file.get(), start) == std::ssize(start);
+}
+
+bool DiskFiles::AnyBlock(const BlockHash& stored_root,
+                         const std::function<bool(const BlockHash&)>& test) const {
+  const Folder folder(::opendir(FolderOf(stored_root).c_str()));
+  if (folder == nullptr) return false;
+  while (const dirent* file = ::readdir(folder.get())) {
+    const std::optional<BlockHash> name = BlockHashFromHex(file->d_name);
+    if (name.has_value() && test(*name)) return true;
+  }
+  return false;
+}
+
+std::optional<uint64_t> DiskFiles::SealedBytes(const Entry& block) const {
   std::array<std::byte, BlockCodec::kHeaderBytes> header;
-  if (file.get() < 0 || ReadAll(file.get(), header) != std::ssize(header)) return std::nullopt;
+  if (!ReadStart(block, header)) return std::nullopt;
   return BlockCodec::SealedBytesOf(header);
 }
 
@@ -217,6 +234,19 @@ std::vector<BlockHash> DiskFiles::RootsOf(const BlockHash& stored_owner, bool ti
     }
   }
   return roots;
+}
+
+std::map<BlockHash, BlockHash> DiskFiles::OwnersByRoot() const {
+  std::map<BlockHash, BlockHash> owners;
+  const Folder top(::opendir(directory_.c_str()));
+  if (top == nullptr) return owners;
+  while (const dirent* folder = ::readdir(top.get())) {
+    if (!std::string_view(folder->d_name).starts_with(kOwnerNotes)) continue;
+    const std::optional<BlockHash> owner = BlockHashFromHex(folder->d_name + kOwnerNotes.size());
+    if (!owner.has_value()) continue;
+    for (const BlockHash& root : RootsOf(*owner, /*tidy=*/false)) owners[root] = *owner;
+  }
+  return owners;
 }
 
 std::vector<std::string> DiskFiles::List(bool alone, DiskIndex* index) const {

@@ -15,6 +15,8 @@
 #include <atomic>
 #include <cstddef>
 #include <cstdint>
+#include <functional>
+#include <map>
 #include <optional>
 #include <span>
 #include <string>
@@ -41,6 +43,11 @@ class DiskFiles {
   void SetStamp(const Entry& block) const;
   // The length that the block's header states; nullopt if there is no such block.
   std::optional<uint64_t> SealedBytes(const Entry& block) const;
+  // Reads the start of a block through the page cache. False if it has fewer bytes.
+  bool ReadStart(const Entry& block, std::span<std::byte> start) const;
+  // Whether `test` is true for the name of a block of that root.
+  bool AnyBlock(const BlockHash& stored_root,
+                const std::function<bool(const BlockHash&)>& test) const;
   // Reads until `pages` is full or the file ends. Returns the number of bytes; nullopt: an error.
   std::optional<size_t> Read(const Entry& block, std::span<std::byte> pages);
   // Writes a block, over the file of `evicted` if that is given. That is twice as fast as deleting
@@ -52,6 +59,7 @@ class DiskFiles {
   int NoteOwner(const BlockHash& stored_root, const BlockHash& stored_owner) const;
   // The roots that are noted for an owner. With `tidy`, removes the notes of those without a folder.
   std::vector<BlockHash> RootsOf(const BlockHash& stored_owner, bool tidy) const;
+  std::map<BlockHash, BlockHash> OwnersByRoot() const;
 
   // Adds all blocks to `index`, and deletes abandoned unfinished files. Returns the abandoned
   // dropped folders. With `alone` set, no process is at work here, so all of these are abandoned.

@@ -4,6 +4,13 @@
 
 namespace kvasir {
 
+std::vector<DiskIndex::Entry> DiskIndex::List() const {
+  std::vector<Entry> all;
+  all.reserve(entries_.size());
+  for (const auto& [name, entry] : entries_) all.push_back(entry);
+  return all;
+}
+
 void DiskIndex::Insert(const Entry& entry) {
   Erase(entry.name);
   entries_.emplace(entry.name, entry);

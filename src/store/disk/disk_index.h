@@ -13,6 +13,7 @@
 #include <set>
 #include <tuple>
 #include <unordered_map>
+#include <vector>
 
 #include "base/clock.h"
 #include "kv/block_hash.h"
@@ -35,6 +36,11 @@ class DiskIndex {
   uint64_t bytes() const { return bytes_; }
   uint64_t blocks() const { return entries_.size(); }
   bool Contains(const BlockHash& name) const { return entries_.contains(name); }
+
+  std::vector<Entry> List() const;  // In any order.
+  // The stamp of the entry that is evicted next; 0 if there is none.
+  TimeUs victim_stamp() const { return order_.empty() ? 0 : std::get<1>(*order_.begin()); }
+  TimeUs StampOf(const BlockHash& name) const { return entries_.at(name).stamp; }
 
   // Replaces an entry of that name.
   void Insert(const Entry& entry);

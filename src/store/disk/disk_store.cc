@@ -145,6 +145,11 @@ std::string DiskStore::problem() const {
   return problem_;
 }
 
+bool DiskStore::was_read() const {
+  MutexLock lock(mutex_);
+  return was_read_;
+}
+
 void DiskStore::WaitUntilRead() {
   MutexLock lock(mutex_);
   while (!was_read_) keeper_woken_.Wait(mutex_);

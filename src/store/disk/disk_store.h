@@ -82,6 +82,12 @@ class DiskStore final : public BlockStore {
   // Writes the note of a root that has an owner and blocks here. Returns 0 or the errno.
   int NoteOwner(const BlockHash& root) const;
 
+  // For a node that copies its blocks to others. The index is empty until was_read().
+  const DiskFiles& files() const { return files_; }
+  const SharedIndex& index() const { return index_; }
+  TimeUs SteadyTimeOf(TimeUs stamp) const { return stamp - wall_minus_steady_us_; }
+  bool was_read() const;
+
   // Waits until the directory has been read, for tests and measurements.
   void WaitUntilRead();
 

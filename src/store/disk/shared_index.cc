@@ -39,6 +39,16 @@ bool SharedIndex::Contains(const BlockHash& name) const {
   return index_.Contains(name);
 }
 
+std::vector<DiskIndex::Entry> SharedIndex::List() const {
+  MutexLock lock(mutex_);
+  return index_.List();
+}
+
+TimeUs SharedIndex::victim_stamp() const {
+  MutexLock lock(mutex_);
+  return index_.victim_stamp();
+}
+
 SharedIndex::Use SharedIndex::NoteUse(const BlockHash& name, TimeUs stamp) {
   MutexLock lock(mutex_);
   return {index_.Use(name, stamp), !must_list_ && !listing_};

@@ -27,6 +27,8 @@ class SharedIndex {
   uint64_t bytes() const;
   uint64_t blocks() const;
   bool Contains(const BlockHash& name) const;
+  std::vector<DiskIndex::Entry> List() const;
+  TimeUs victim_stamp() const;
 
   struct Use {
     std::optional<TimeUs> before;  // The block's stamp; nullopt if the index lacks it.

@@ -1,7 +1,10 @@
 #include "store/node/node_blocks.h"
 
 #include <algorithm>
+#include <array>
 #include <utility>
+
+#include "store/records/record.h"
 
 namespace kvasir {
 namespace {
@@ -10,6 +13,11 @@ namespace {
 constexpr TimeUs kFindOnDisk = 1'500'000;  // Then the reply lists only blocks in memory.
 constexpr TimeUs kLoadFromDisk = 1'500'000;
 constexpr size_t kWritingShare = 8;  // Up to 1 / kWritingShare of the memory waits for the disk.
+constexpr TimeUs kServesUs = 1'000'000;  // After a load.
+constexpr TimeUs kJoiningUs = 10'000'000;
+// Each node dates a clear itself, so one clear has several times: usually, and at most, so far apart.
+constexpr TimeUs kUsualJitterUs = 100'000, kMaxJitterUs = 5'000'000;
+constexpr uint64_t kSpareShare = 64;  // Not offered to other nodes, since several may send at once.
 
 // What BlockCodec::ForNode() calls the group of a block.
 uint32_t NodeGroupOf(size_t sealed_bytes) {
@@ -18,10 +26,13 @@ uint32_t NodeGroupOf(size_t sealed_bytes) {
 
 }  // namespace
 
-NodeBlocks::NodeBlocks(NodeTable table, std::unique_ptr<DiskStore> disk)
+NodeBlocks::NodeBlocks(NodeTable table, std::unique_ptr<DiskStore> disk, bool in_cluster)
     : table_(std::move(table)),
       disk_(std::move(disk)),
-      writing_bytes_(std::make_shared<std::atomic<size_t>>(0)) {}
+      writing_bytes_(std::make_shared<std::atomic<size_t>>(0)),
+      in_cluster_(in_cluster),
+      started_at_(UnixTimeUs()),
+      tombstones_(in_cluster && disk_ != nullptr ? disk_->files().directory() : "") {}
 
 NodeNumbers NodeBlocks::numbers() const {
   NodeNumbers numbers = totals_;
@@ -60,6 +71,7 @@ std::optional<size_t> NodeBlocks::SizeOf(const NodeKey& key) const {
 std::shared_ptr<const NodeBlocks::Transfer> NodeBlocks::Get(const NodeKey& key, size_t bytes,
                                                             TimeUs now) {
   const auto transfer = std::make_shared<Transfer>(Transfer{key, bytes});
+  serves_until_ = now + kServesUs;
   transfer->buffer = table_.Get(key.name, bytes);
   if (transfer->buffer.has_value() || disk_ == nullptr || bytes <= BlockCodec::kHeaderBytes) {
     return transfer;
@@ -90,7 +102,8 @@ std::shared_ptr<NodeBlocks::Transfer> NodeBlocks::BeginSet(const NodeKey& key, s
   return transfer;
 }
 
-NodeBlocks::Stored NodeBlocks::EndSet(const Transfer& transfer, TimeUs used_at, bool repair) {
+NodeBlocks::Stored NodeBlocks::EndSet(const Transfer& transfer, TimeUs used_at,
+                                      const Origin& origin) {
   const auto& [root, name] = transfer.key;
   if (!transfer.buffer.has_value() && table_.SizeOf(name) == transfer.bytes) return Stored::kYes;
   const bool wanted = transfer.buffer.has_value() && !transfer.dropped;
@@ -100,11 +113,20 @@ NodeBlocks::Stored NodeBlocks::EndSet(const Transfer& transfer, TimeUs used_at, 
     ++totals_.refused_blocks;
     return wanted ? Stored::kDamaged : Stored::kNo;
   }
+  const std::span<std::byte> header = transfer.buffer->bytes();
+  const TimeUs erased_at = ErasedAt(transfer.key);
+  if (origin.moved) {
+    if (BlockLabel::Read(header).written_at <= erased_at) return Stored::kNo;
+  } else if (in_cluster_) {
+    BlockLabel{origin.run, std::max(UnixTimeUs(), erased_at + 1)}.Write(header);
+  }
   const DiskIndex::Entry entry = {name, root, transfer.bytes, used_at, 1};
   table_.Insert(entry, transfer.buffer->Share());
-  if (disk_ != nullptr) unwritten_.push_back(entry);
+  // A moved block is old, and would be evicted while it waits. StockOf holds its sender back.
+  if (disk_ != nullptr && origin.moved) OfferToDisk(entry);
+  if (disk_ != nullptr && !origin.moved) unwritten_.push_back(entry);
   ++totals_.stored_blocks;
-  totals_.repaired_blocks += repair ? 1 : 0;
+  totals_.repaired_blocks += origin.repair || origin.moved ? 1 : 0;
   totals_.stored_bytes += transfer.bytes;
   WriteToDisk();
   return Stored::kYes;
@@ -145,6 +167,116 @@ bool NodeBlocks::DropRoot(const BlockHash& root) {
                      [](const UnconfirmedDrop& drop) { return drop.reason.empty(); });
 }
 
+void NodeBlocks::Delete(const NodeKey& key) {
+  Erase(key);
+  if (in_cluster_ && key.name != BlockHash()) tombstones_.Add({key, UnixTimeUs()});
+}
+
+bool NodeBlocks::Clear(const BlockHash& root, std::optional<TimeUs> age_us) {
+  if (!in_cluster_) return DropRoot(root);
+  const TimeUs at = UnixTimeUs() - age_us.value_or(0);
+  // Other nodes may have moved later blocks here before a server repeats its clear.
+  if (age_us > kUsualJitterUs && at < started_at_) return RepeatClear(root, age_us.value_or(0));
+  if (!DropRoot(root)) return false;
+  // Old servers repeat their clears too. Dated now, these would cover live blocks on all nodes.
+  const bool is_repeated =
+      !age_us.has_value() && totals_.stored_blocks == 0 && at < started_at_ + kJoiningUs;
+  if (!is_repeated) tombstones_.Add({{root, {}}, at});
+  return true;
+}
+
+bool NodeBlocks::RepeatClear(const BlockHash& root, TimeUs age_us) {
+  const Tombstone clear = {{root, {}}, UnixTimeUs() - age_us};
+  return clear.at <= tombstones_.TimeOf(clear.key) + kUsualJitterUs || Bury(clear);
+}
+
+// The blocks go first, so that a crash in between leaves none under a known tombstone.
+bool NodeBlocks::Bury(const Tombstone& tombstone) {
+  const NodeKey& key = tombstone.key;
+  if (!in_cluster_ || tombstone.at <= tombstones_.TimeOf(key)) return true;
+  if (key.name == BlockHash()) {
+    if (!EraseCleared(tombstone)) return false;
+  } else if (WrittenAt(key) <= tombstone.at) {
+    Erase(key);
+  }
+  tombstones_.Add(tombstone);
+  return true;
+}
+
+// A node that has missed a clear drops whole roots, which is much faster than reading all labels.
+bool NodeBlocks::EraseCleared(const Tombstone& clear) {
+  const bool was_missed = clear.at > tombstones_.TimeOf(clear.key) + kMaxJitterUs;
+  std::set<BlockHash> roots = {clear.key.root}, stale_roots;
+  const auto add = std::inserter(roots, roots.end());
+  std::ranges::copy(owners_->RootsOf(clear.key.root), add);
+  if (disk_ != nullptr) std::ranges::copy(disk_->RootsOf(clear.key.root), add);
+  std::vector<DiskIndex::Entry> covered = table_.WrittenUntil(roots, clear.at);
+  for (const BlockHash& root : roots) {
+    if (disk_ == nullptr) break;
+    disk_->files().AnyBlock(root, [&](const BlockHash& name) {
+      if (WrittenAt({root, name}) > clear.at) return false;
+      covered.push_back({name, root});
+      return was_missed;
+    });
+  }
+  for (const DiskIndex::Entry& block : covered) {
+    if (was_missed) {
+      stale_roots.insert(block.root);
+    } else {
+      Erase({block.root, block.name});
+    }
+  }
+  bool dropped = true;
+  for (const BlockHash& root : stale_roots) dropped &= DropRoot(root);
+  return dropped;
+}
+
+// kNever if there is no such block.
+TimeUs NodeBlocks::WrittenAt(const NodeKey& key) const {
+  std::array<std::byte, BlockLabel::kOffset + sizeof(BlockLabel)> start{};
+  if (disk_ != nullptr && disk_->files().ReadStart({key.name, key.root}, start)) {
+    return BlockLabel::Read(start).written_at;
+  }
+  const auto buffer = table_.Get(key.name, table_.SizeOf(key.name).value_or(0));
+  return buffer.has_value() ? BlockLabel::Read(buffer->bytes()).written_at : kNever;
+}
+
+TimeUs NodeBlocks::ErasedAt(const NodeKey& key) const {
+  const BlockHash owner = owners_->OwnerOf(key.root).value_or(key.root);
+  return std::max({tombstones_.TimeOf(key), tombstones_.TimeOf({key.root, {}}),
+                   tombstones_.TimeOf({owner, {}})});
+}
+
+std::optional<NodeBlocks::Stock> NodeBlocks::StockOf(uint64_t epoch,
+                                                     const std::vector<BlockHash>& names,
+                                                     TimeUs now) const {
+  const size_t writing_bytes = *writing_bytes_;
+  if (epoch != epoch_ || (disk_ != nullptr && !disk_->was_read()) ||
+      writing_bytes >= table_.limit_bytes() / kWritingShare) {
+    return std::nullopt;
+  }
+  Stock stock;
+  for (const BlockHash& name : names) {
+    const char in_memory = writing_bytes > 0 || !unwritten_.empty() ? 'w' : '1';
+    const bool on_disk = disk_ != nullptr && disk_->index().Contains(name);
+    stock.held.push_back(table_.Contains(name) ? in_memory : '0');
+    if (on_disk) stock.held.back() = '1';
+  }
+  uint64_t limit = table_.limit_bytes();
+  uint64_t used = limit - table_.free_bytes();
+  TimeUs victim_used_at = table_.victim_stamp();
+  if (disk_ != nullptr && disk_->problem().empty()) {
+    const StoreNumbers disk = disk_->numbers();
+    limit = disk.limit_bytes;
+    used = disk.bytes + writing_bytes;
+    victim_used_at = disk_->SteadyTimeOf(disk_->index().victim_stamp());
+  }
+  stock.free_bytes = static_cast<int64_t>(limit - std::min(limit, used + limit / kSpareShare));
+  stock.victim_age_us = used == 0 ? 0 : now - victim_used_at;
+  stock.serves = serves(now);
+  return stock;
+}
+
 bool NodeBlocks::Turn(TimeUs now) {
   WriteToDisk();
   if (findings_.empty() && readings_.empty()) return false;
@@ -176,23 +308,26 @@ void NodeBlocks::TakeFromDisk(StoreLoad load, TimeUs now) {
 // Passes the new blocks on to the disk, without a copy, as fast as it writes them.
 void NodeBlocks::WriteToDisk() {
   while (!unwritten_.empty() && *writing_bytes_ < table_.limit_bytes() / kWritingShare) {
-    const DiskIndex::Entry entry = unwritten_.front();
+    OfferToDisk(unwritten_.front());
     unwritten_.pop_front();
-    const std::optional<BlockBuffer> buffer = table_.Get(entry.name, entry.bytes);
-    if (!buffer.has_value()) {
-      ++totals_.not_written_blocks;
-      continue;
-    }
-    *writing_bytes_ += buffer->bytes().size();
-    // Owns a share of the memory, and counts its bytes until the disk has written them.
-    const auto owner = std::shared_ptr<const BlockBuffer>(
-        new BlockBuffer(buffer->Share()), [writing = writing_bytes_](const BlockBuffer* written) {
-          *writing -= written->bytes().size();
-          delete written;
-        });
-    disk_->Offer({entry.root, entry.name, entry.name, 0, NodeGroupOf(entry.bytes), entry.stamp,
-                  BlockBuffer(buffer->bytes(), owner)});
   }
+}
+
+void NodeBlocks::OfferToDisk(const DiskIndex::Entry& entry) {
+  const std::optional<BlockBuffer> buffer = table_.Get(entry.name, entry.bytes);
+  if (!buffer.has_value()) {
+    ++totals_.not_written_blocks;
+    return;
+  }
+  *writing_bytes_ += buffer->bytes().size();
+  // Owns a share of the memory, and counts its bytes until the disk has written them.
+  const auto owner = std::shared_ptr<const BlockBuffer>(
+      new BlockBuffer(buffer->Share()), [writing = writing_bytes_](const BlockBuffer* written) {
+        *writing -= written->bytes().size();
+        delete written;
+      });
+  disk_->Offer({entry.root, entry.name, entry.name, 0, NodeGroupOf(entry.bytes), entry.stamp,
+                BlockBuffer(buffer->bytes(), owner)});
 }
 
 }  // namespace kvasir

@@ -4,7 +4,7 @@
 // nor keys. Each block is in memory only once: the table, the disk and the transfers in flight
 // share it. Blocks that were evicted from memory are read from the disk again.
 //
-// No call waits for the disk. Find and Get return an object that is ready now, or after a later Turn.
+// Find and Get do not wait for the disk. They return an object that is ready now, or after a later Turn.
 // Thread: one; any may call disk().
 #ifndef KVASIR_STORE_NODE_NODE_BLOCKS_H_
 #define KVASIR_STORE_NODE_NODE_BLOCKS_H_
@@ -23,8 +23,10 @@
 #include "base/clock.h"
 #include "store/block_codec.h"
 #include "store/disk/disk_store.h"
+#include "store/node/block_label.h"
 #include "store/node/node_protocol.h"
 #include "store/node/node_table.h"
+#include "store/node/tombstones.h"
 
 namespace kvasir {
 
@@ -65,9 +67,22 @@ class NodeBlocks {
     bool dropped = false;  // Its root was dropped meanwhile.
   };
   enum class Stored : uint8_t { kYes, kNo, kDamaged };
+  struct Origin {
+    bool repair = false;
+    bool moved = false;  // It comes from another node, and keeps its label.
+    uint64_t run = 0;    // As in BlockLabel.
+  };
+  // What another node must know before it copies blocks here. The disk counts if there is one.
+  struct Stock {
+    std::string held;  // For each name '1', '0', or 'w' while it waits for the disk.
+    int64_t free_bytes = 0;
+    TimeUs victim_age_us = 0;  // How long the block that is evicted next was not used.
+    bool serves = false;       // Servers are loading blocks.
+  };
 
   // `disk` has the codec BlockCodec::ForNode(); nullptr: blocks are only in memory.
-  NodeBlocks(NodeTable table, std::unique_ptr<DiskStore> disk);
+  // Only a node `in_cluster` labels its blocks and keeps tombstones.
+  NodeBlocks(NodeTable table, std::unique_ptr<DiskStore> disk, bool in_cluster);
 
   std::shared_ptr<const Finding> Find(const BlockHash& root, std::vector<BlockHash> names,
                                       TimeUs now);
@@ -77,12 +92,32 @@ class NodeBlocks {
 
   // The result has a buffer for the block, unless the node has the block already or no memory.
   std::shared_ptr<Transfer> BeginSet(const NodeKey& key, size_t bytes);
-  Stored EndSet(const Transfer& transfer, TimeUs used_at, bool repair);
+  Stored EndSet(const Transfer& transfer, TimeUs used_at, const Origin& origin);
 
   void Erase(const NodeKey& key);
   // False: the disk has failed to delete the blocks, and tries again.
   bool DropRoot(const BlockHash& root);
   void Own(const BlockHash& owner, const BlockHash& root);
+
+  // The next four also keep a tombstone. They may read the disk, and fail like DropRoot.
+  void Delete(const NodeKey& key);
+  // For a clear that a client asked for `age_us` ago. Servers of 0.3.0 tell no age.
+  bool Clear(const BlockHash& root, std::optional<TimeUs> age_us);
+  // For a clear that the node may know already.
+  bool RepeatClear(const BlockHash& root, TimeUs age_us);
+  // Erases what the tombstone covers, and perhaps other blocks of the same roots.
+  bool Bury(const Tombstone& tombstone);
+  // The time of the latest tombstone of the block, its root or its owner; -1: there is none.
+  TimeUs ErasedAt(const NodeKey& key) const;
+  const Tombstones& tombstones() const { return tombstones_; }
+  const RootOwners& owners() const { return *owners_; }
+
+  // nullopt: `epoch` is not that of set_epoch, or the disk must catch up first.
+  std::optional<Stock> StockOf(uint64_t epoch, const std::vector<BlockHash>& names,
+                               TimeUs now) const;
+  void set_epoch(uint64_t epoch) { epoch_ = epoch; }
+  bool serves(TimeUs now) const { return now < serves_until_; }
+  TimeUs started_at() const { return started_at_; }  // Unix time.
 
   // Takes the disk's answers, and gives it new blocks. True if an answer has come.
   bool Turn(TimeUs now);
@@ -102,6 +137,9 @@ class NodeBlocks {
   void Follow(const std::shared_ptr<Transfer>& transfer);
   void TakeFromDisk(StoreLoad load, TimeUs now);
   void WriteToDisk();
+  void OfferToDisk(const DiskIndex::Entry& entry);
+  bool EraseCleared(const Tombstone& clear);
+  TimeUs WrittenAt(const NodeKey& key) const;
 
   const BlockCodec codec_ = BlockCodec::ForNode();
   NodeTable table_;
@@ -116,6 +154,12 @@ class NodeBlocks {
   std::unordered_map<uint64_t, std::shared_ptr<Finding>> findings_;  // By ticket.
   std::unordered_map<uint64_t, std::shared_ptr<Transfer>> readings_;
   NodeNumbers totals_;
+
+  const bool in_cluster_;
+  const TimeUs started_at_;
+  Tombstones tombstones_;
+  uint64_t epoch_ = 0;
+  TimeUs serves_until_ = 0;
 };
 
 }  // namespace kvasir

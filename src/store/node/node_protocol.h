@@ -8,14 +8,26 @@
 //                                 Each argument has up to 128 names of 32 bytes.
 //   KV.GET key bytes ms           The block; nil if it has another size or is not ready within `ms`.
 //   KV.SET key age_ms kind block  OK; nil if there is no memory. `kind` is NEW, or REPAIR if another
-//                                 node had the block and this one lacked it.
-//   KV.DROP root                  Deletes all blocks of the root, and of the roots that it owns.
+//                                 node had the block and this one lacked it; ":RUN" may follow
+//                                 (BlockLabel::run). With MOVE, a node sends it with its label.
+//   KV.DROP root [age_us]         Deletes all blocks of the root, and of the roots that it owns.
+//                                 The client asked for that `age_us` ago.
 //   KV.OWN owner root             Notes the owner of a root (store/root_owners.h).
 //   KV.MISSED count               So many blocks were meant for this node and were not stored.
 //   KV.RDMA address               The node's own address. Blocks then travel over RDMA (store/redis/rdma.h).
 //   REC.MERGE record              RecordTable::Merge; the reply is its number (docs/dev/RECORDS.md).
 //   REC.TEXT name                 The record with that text, or nil.
 //   REC.TOMBSTONE name            The tombstone of that name, or nil.
+//
+// The nodes of a cluster also know these (docs/dev/REPAIR.md):
+//
+//   KV.CLEARED root age_us        Adds the tombstone of a clear that another node has not confirmed.
+//   KV.BURY tombstone             Adds a tombstone (store/node/tombstones.h).
+//   KV.TOMBSTONES start cursor    [start, cursor, tombstones...]. `start` identifies the node's process;
+//                                 a cursor of another one counts as 0.
+//   KV.STOCK epoch names...       NodeBlocks::Stock as an array. Counts no use. TRYAGAIN: the node
+//                                 follows another map, or its disk must catch up.
+//   REC.HAS record                1 or 0, or a tombstone that covers it. Its text may be a placeholder.
 //
 // For people and their tools, a node also knows Redis's AUTH, PING, ECHO, QUIT, INFO, DBSIZE, SCAN,
 // EXISTS, TOUCH, TYPE, STRLEN, GET, SET, UNLINK and DEL. Replies come in the order of the commands.
@@ -47,6 +59,8 @@ inline constexpr size_t kMaxStorePasswordBytes = 1024;
 struct NodeKey {
   BlockHash root;
   BlockHash name;
+
+  friend auto operator<=>(const NodeKey&, const NodeKey&) = default;
 
   std::string Text() const { return ToHex(root) + ":" + ToHex(name); }
 

@@ -2,6 +2,7 @@
 
 #include <sys/eventfd.h>
 
+#include <future>
 #include <optional>
 #include <utility>
 #include <vector>
@@ -29,10 +30,29 @@ std::shared_ptr<const NodeRecords::Answer> NodeRecords::Begin(std::string comman
   return answer;
 }
 
+void NodeRecords::With(const std::function<void(RecordTable&)>& job) {
+  const auto task = std::make_shared<std::packaged_task<void(RecordTable&)>>(job);
+  const std::future<void> done = task->get_future();
+  thread_.Post([this, task] { (*task)(table_); });
+  done.wait();
+}
+
+StatusOr<std::string> NodeRecords::Has(const Record& record) {
+  RecordQuery query = {{}, {record.name}};
+  if (!record.is_tombstone()) query = {{record.name}, {record.name, record.scope, record.owner}};
+  KV_ASSIGN_OR_RETURN(const std::vector<Record> found, table_.Find(query));
+  for (const Record& held : found) {
+    if (record.is_tombstone() ? held.stamp >= record.stamp : !held.is_tombstone()) return ":1\r\n";
+    if (!record.is_tombstone() && held.Covers(record)) return EncodeRespString(held.Encode());
+  }
+  return ":0\r\n";
+}
+
 StatusOr<std::string> NodeRecords::Run(const std::string& command, const std::string& argument) {
-  if (command == "REC.MERGE") {
+  if (command == "REC.MERGE" || command == "REC.HAS") {
     const std::optional<Record> record = Record::Decode(argument);
     if (!record.has_value()) return InvalidArgument("the value is not a record of version 1");
+    if (command == "REC.HAS") return Has(*record);
     KV_ASSIGN_OR_RETURN(const TimeUs survivor, table_.Merge(*record));
     return fmt::format(":{}\r\n", survivor);
   }

@@ -4,6 +4,7 @@
 #define KVASIR_STORE_NODE_NODE_RECORDS_H_
 
 #include <atomic>
+#include <functional>
 #include <memory>
 #include <string>
 #include <string_view>
@@ -24,12 +25,16 @@ class NodeRecords {
   NodeRecords(RecordTable::Options options, int wake);
 
   static bool Knows(std::string_view command) {
-    return command == "REC.TEXT" || command == "REC.TOMBSTONE" || command == "REC.MERGE";
+    return command == "REC.TEXT" || command == "REC.TOMBSTONE" || command == "REC.MERGE" ||
+           command == "REC.HAS";
   }
   // REQUIRES: Knows(command).
   std::shared_ptr<const Answer> Begin(std::string command, std::string argument);
+  // Runs `job` on the table's thread, and waits for it.
+  void With(const std::function<void(RecordTable&)>& job);
 
  private:
+  StatusOr<std::string> Has(const Record& record);
   StatusOr<std::string> Run(const std::string& command, const std::string& argument);
 
   const int wake_;

@@ -91,7 +91,8 @@ NodeServer::NodeServer(const Options& options, std::unique_ptr<Descriptor> liste
     : door_(options.door),
       wake_(eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC)),
       listener_(std::move(listener)),
-      blocks_(NodeTable(std::move(memory), options.evict_by_uses), std::move(disk)),
+      blocks_(NodeTable(std::move(memory), options.evict_by_uses), std::move(disk),
+              options.in_cluster),
       records_(options.records, wake_.get()) {
   KV_CHECK(wake_.get() >= 0);
   SocketAddress own;
@@ -132,6 +133,25 @@ std::string NodeServer::problem() const {
   return blocks_.disk() == nullptr ? "" : blocks_.disk()->problem();
 }
 
+void NodeServer::WithBlocks(const std::function<void(NodeBlocks&)>& job) {
+  std::future<void> done;
+  {
+    MutexLock lock(mutex_);
+    done = jobs_.emplace_back(job).get_future();
+  }
+  eventfd_write(wake_.get(), 1);
+  done.wait();
+}
+
+void NodeServer::RunJobs() {
+  std::vector<std::packaged_task<void(NodeBlocks&)>> jobs;
+  {
+    MutexLock lock(mutex_);
+    jobs.swap(jobs_);
+  }
+  for (auto& job : jobs) job(blocks_);
+}
+
 void NodeServer::Run() {
   sigset_t all;
   sigfillset(&all);
@@ -150,6 +170,7 @@ void NodeServer::Run() {
       const bool due = now >= client.due_at || (disk_answered && client.session->awaits_disk());
       return due && !client.session->Work(now);
     });
+    RunJobs();
     Publish();
     WaitForEvents();
   }

@@ -11,6 +11,8 @@
 #include <atomic>
 #include <cstddef>
 #include <cstdint>
+#include <functional>
+#include <future>
 #include <memory>
 #include <string>
 #include <thread>
@@ -34,6 +36,7 @@ class NodeServer {
     bool evict_by_uses = false;  // From memory; else by time.
     NodeDoor door;
     RecordTable::Options records = {};
+    bool in_cluster = false;  // As in NodeBlocks.
   };
 
   // `disk` has the codec BlockCodec::ForNode(); nullptr: blocks are only in memory. An error names
@@ -50,6 +53,11 @@ class NodeServer {
   // What keeps blocks from being saved on the disk; empty: nothing.
   std::string problem() const;
 
+  // Runs `job` on the node's thread, and waits for it. So do all clients: keep it short.
+  void WithBlocks(const std::function<void(NodeBlocks&)>& job);
+  NodeRecords& records() { return records_; }
+  const DiskStore* disk() const { return blocks_.disk(); }
+
  private:
   struct Client {
     std::unique_ptr<NodeSession> session;
@@ -63,6 +71,7 @@ class NodeServer {
   void Accept(TimeUs now);
   void WaitForEvents();
   void Publish();
+  void RunJobs();
 
   const NodeDoor door_;
   const Descriptor wake_;  // An eventfd.
@@ -79,6 +88,7 @@ class NodeServer {
 
   mutable Mutex mutex_;
   NodeNumbers numbers_ KV_GUARDED_BY(mutex_);
+  std::vector<std::packaged_task<void(NodeBlocks&)>> jobs_ KV_GUARDED_BY(mutex_);
 
   std::thread thread_;
 };

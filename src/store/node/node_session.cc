@@ -34,11 +34,30 @@ std::string UpperCaseWord(std::string word) {
   return word;
 }
 
-std::optional<uint32_t> WordAsNumber(std::string_view word) {
-  uint32_t number = 0;
+template <typename Number = uint32_t>
+std::optional<Number> WordAsNumber(std::string_view word) {
+  Number number = 0;
   const auto [stop, error] = std::from_chars(word.data(), word.data() + word.size(), number);
   if (error != std::errc() || stop != word.data() + word.size()) return std::nullopt;
   return number;
+}
+
+// The names in a command's words from the third on.
+std::optional<std::vector<BlockHash>> NamesIn(const std::vector<std::string>& words) {
+  std::string joined;
+  for (size_t i = 2; i < words.size(); ++i) joined += words[i];
+  const size_t count = joined.size() / sizeof(BlockHash);
+  if (joined.size() % sizeof(BlockHash) != 0 || count > kMaxNodeFindNames) return std::nullopt;
+  std::vector<BlockHash> names(count);
+  for (size_t i = 0; i < count; ++i) {
+    std::memcpy(names[i].bytes.data(), &joined[i * sizeof(BlockHash)], sizeof(BlockHash));
+  }
+  return names;
+}
+
+NodeBlocks::Origin OriginOf(std::string_view kind) {
+  return {kind.starts_with("REPAIR"), kind == "MOVE",
+          WordAsNumber<uint64_t>(kind.substr(kind.find(':') + 1)).value_or(0)};
 }
 
 // The name comes from the client, and a line end in it would begin another reply.
@@ -68,8 +87,10 @@ NodeSession::NodeSession(int socket, const NodeDoor& door, NodeBlocks& blocks, N
   if (const std::optional<TlsContext> tls = door.tls.get()) link_.UseTls(tls->Accept(socket));
 }
 
-NodeSession::~NodeSession() {
-  if (!logged_in_) return;
+NodeSession::~NodeSession() { StopCounting(); }
+
+void NodeSession::StopCounting() {
+  if (!std::exchange(counted_, false)) return;
   --blocks_.totals().connections;
   --blocks_.totals().transports[std::string(link_.transport())];
 }
@@ -155,10 +176,11 @@ Status NodeSession::TakeCommand(const RespCommand& command) {
   }
   if (command.value_bytes > 0) {
     BeginValue(name, command);
-  } else if (name == "KV.RDMA" && words.size() == 2) {
+  } else if (name == "KV.RDMA" && words.size() == 2 && counted_) {
     StartRdma(words[1]);
   } else {
     std::optional<Reply> reply = AnswerServer(name, words);
+    if (!reply.has_value()) reply = AnswerNode(name, words);
     if (!reply.has_value()) reply = AnswerPerson(name, words);
     Queue(reply.has_value() ? *std::move(reply) : Reply{UnknownCommand(name)});
   }
@@ -181,7 +203,7 @@ Status NodeSession::LogIn(std::string_view name, const Words& words) {
     if (totals.connections >= door_.max_connections) {
       return ResourceExhausted("too many connections; see the node's --max-connections");
     }
-    logged_in_ = true;
+    logged_in_ = counted_ = true;
     give_up_at_ = kNever;
     ++totals.connections;
     ++totals.transports[std::string(link_.transport())];
@@ -215,7 +237,8 @@ std::optional<NodeSession::Reply> NodeSession::AnswerServer(std::string_view nam
   if (name == "KV.DROP") {
     const std::optional<BlockHash> root = BlockHashFromHex(words[1]);
     if (!root.has_value()) return std::nullopt;
-    return Reply{blocks_.DropRoot(*root) ? kRespOk : "-ERR its disk fails; see its log\r\n"};
+    const auto age_us = words.size() > 2 ? ParseRecordTime(words[2]) : std::nullopt;
+    return Reply{blocks_.Clear(*root, age_us) ? kRespOk : "-ERR its disk fails; see its log\r\n"};
   }
   if (name == "KV.OWN" && words.size() == 3) {
     const auto owner = BlockHashFromHex(words[1]), root = BlockHashFromHex(words[2]);
@@ -230,17 +253,43 @@ std::optional<NodeSession::Reply> NodeSession::AnswerServer(std::string_view nam
 
 NodeSession::Reply NodeSession::Find(const Words& words) {
   const std::optional<BlockHash> root = BlockHashFromHex(words[1]);
-  std::string joined;
-  for (size_t i = 2; i < words.size(); ++i) joined += words[i];
-  const size_t count = joined.size() / sizeof(BlockHash);
-  if (!root.has_value() || joined.size() % sizeof(BlockHash) != 0 || count > kMaxNodeFindNames) {
-    return {UnknownCommand("KV.FIND")};
+  std::optional<std::vector<BlockHash>> names = NamesIn(words);
+  if (!root.has_value() || !names.has_value()) return {UnknownCommand("KV.FIND")};
+  const size_t bytes = names->size() * sizeof(BlockHash);
+  return {.finding = blocks_.Find(*root, *std::move(names), now_), .bytes = bytes};
+}
+
+std::optional<NodeSession::Reply> NodeSession::AnswerNode(std::string_view name,
+                                                          const Words& words) {
+  if (name == "KV.BURY" && words.size() == 2) {
+    const std::optional<Tombstone> tombstone = Tombstone::Parse(words[1]);
+    if (!tombstone.has_value()) return std::nullopt;
+    blocks_.Bury(*tombstone);
+    return Reply{kRespOk};
   }
-  std::vector<BlockHash> names(count);
-  for (size_t i = 0; i < count; ++i) {
-    std::memcpy(names[i].bytes.data(), &joined[i * sizeof(BlockHash)], sizeof(BlockHash));
+  if (name == "KV.CLEARED" && words.size() == 3) {
+    const std::optional<BlockHash> root = BlockHashFromHex(words[1]);
+    const std::optional<TimeUs> age_us = ParseRecordTime(words[2]);
+    if (!root.has_value() || !age_us.has_value()) return std::nullopt;
+    blocks_.RepeatClear(*root, *age_us);
+    return Reply{kRespOk};
   }
-  return {.finding = blocks_.Find(*root, std::move(names), now_), .bytes = joined.size()};
+  if (name == "KV.TOMBSTONES" && words.size() == 3) {
+    StopCounting();
+    const std::string start = std::to_string(blocks_.started_at());
+    uint64_t cursor = words[1] == start ? WordAsNumber<uint64_t>(words[2]).value_or(0) : 0;
+    Words texts = blocks_.tombstones().After(&cursor);
+    texts.insert(texts.begin(), {start, std::to_string(cursor)});
+    return Reply{EncodeRespCommand(texts)};
+  }
+  if (name != "KV.STOCK" || words.size() < 2) return std::nullopt;
+  const std::optional<uint64_t> epoch = WordAsNumber<uint64_t>(words[1]);
+  const std::optional<std::vector<BlockHash>> names = NamesIn(words);
+  if (!epoch.has_value() || !names.has_value()) return std::nullopt;
+  const std::optional<NodeBlocks::Stock> stock = blocks_.StockOf(*epoch, *names, now_);
+  if (!stock.has_value()) return Reply{"-TRYAGAIN it follows another map, or its disk is busy\r\n"};
+  return Reply{fmt::format("*4\r\n+{}\r\n:{}\r\n:{}\r\n:{:d}\r\n", stock->held, stock->free_bytes,
+                           stock->victim_age_us, stock->serves)};
 }
 
 std::optional<NodeSession::Reply> NodeSession::AnswerPerson(std::string_view name,
@@ -273,7 +322,7 @@ NodeSession::Reply NodeSession::AnswerForKeys(std::string_view name, const Words
     if (name == "STRLEN") return {fmt::format(":{}\r\n", bytes)};
     if (name == "TYPE") return {bytes > 0 ? "+string\r\n" : "+none\r\n"};
     if (name == "TOUCH") blocks_.Find(key->root, {key->name}, now_);
-    if (name == "UNLINK" || name == "DEL") blocks_.Erase(*key);
+    if (name == "UNLINK" || name == "DEL") blocks_.Delete(*key);
     held += bytes > 0 ? 1 : 0;
   }
   return {fmt::format(":{}\r\n", held)};
@@ -292,8 +341,8 @@ void NodeSession::BeginValue(std::string_view name, const RespCommand& command) 
       value_place_ = transfer->buffer->bytes().first(command.value_bytes);
     }
     const TimeUs age = is_own ? TimeUs{WordAsNumber(words[2]).value_or(0)} * 1000 : 0;
-    after_value_ = [this, transfer, age, repair = is_own && words[3] == "REPAIR"] {
-      const NodeBlocks::Stored stored = blocks_.EndSet(*transfer, now_ - age, repair);
+    after_value_ = [this, transfer, age, origin = OriginOf(is_own ? words[3] : "")] {
+      const NodeBlocks::Stored stored = blocks_.EndSet(*transfer, now_ - age, origin);
       if (stored == NodeBlocks::Stored::kDamaged) {
         return Reply{"-ERR the value is not the sealed block of that name\r\n"};
       }

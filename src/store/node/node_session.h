@@ -75,12 +75,14 @@ class NodeSession {
   Status TakeCommand(const RespCommand& command);
   Status LogIn(std::string_view name, const Words& words);
   std::optional<Reply> AnswerServer(std::string_view name, const Words& words);
+  std::optional<Reply> AnswerNode(std::string_view name, const Words& words);
   std::optional<Reply> AnswerPerson(std::string_view name, const Words& words);
   void BeginValue(std::string_view name, const RespCommand& command);
   Reply Find(const Words& words);
   Reply AnswerForKeys(std::string_view name, const Words& words);
   void StartRdma(const std::string& address);
   void Queue(Reply reply);
+  void StopCounting();
   Status Send();
   bool is_backed_up() const;
 
@@ -97,6 +99,7 @@ class NodeSession {
   TimeUs now_;
   TimeUs give_up_at_;  // If the client has not logged in, or a transfer does not move.
   bool logged_in_ = false;
+  bool counted_ = false;  // Among the connections; those of other nodes are not.
   std::string password_;  // That of the login.
   int refusals_ = 0;      // Before the login.
   bool quitting_ = false;

@@ -3,6 +3,8 @@
 #include <algorithm>
 #include <utility>
 
+#include "store/node/block_label.h"
+
 namespace kvasir {
 
 std::optional<BlockBuffer> NodeTable::Allocate(size_t bytes) {
@@ -41,7 +43,17 @@ std::optional<size_t> NodeTable::SizeOf(const BlockHash& name) const {
 std::vector<DiskIndex::Entry> NodeTable::List(const BlockHash& from, size_t count) const {
   std::vector<DiskIndex::Entry> entries;
   for (auto at = held_.lower_bound(from); at != held_.end() && entries.size() < count; ++at) {
-    entries.push_back({at->first, at->second.root, at->second.bytes});
+    entries.push_back({at->first, at->second.root, at->second.bytes, index_.StampOf(at->first)});
+  }
+  return entries;
+}
+
+std::vector<DiskIndex::Entry> NodeTable::WrittenUntil(const std::set<BlockHash>& roots,
+                                                      TimeUs time) const {
+  std::vector<DiskIndex::Entry> entries;
+  for (const auto& [name, held] : held_) {
+    if (roots.contains(held.root) && BlockLabel::Read(held.buffer.bytes()).written_at <= time)
+      entries.push_back({name, held.root});
   }
   return entries;
 }

@@ -8,6 +8,7 @@
 #include <cstdint>
 #include <map>
 #include <optional>
+#include <set>
 #include <utility>
 #include <vector>
 
@@ -38,12 +39,16 @@ class NodeTable {
   std::optional<size_t> SizeOf(const BlockHash& name) const;
   // The first `count` blocks whose names are not below `from`, sorted by name.
   std::vector<DiskIndex::Entry> List(const BlockHash& from, size_t count) const;
+  // The blocks under `roots` whose labels say that they were written until `time`.
+  std::vector<DiskIndex::Entry> WrittenUntil(const std::set<BlockHash>& roots, TimeUs time) const;
   void Erase(const BlockHash& name);
   void EraseRoot(const BlockHash& root);
 
+  TimeUs victim_stamp() const { return index_.victim_stamp(); }
   uint64_t blocks() const { return index_.blocks(); }
   uint64_t bytes() const { return index_.bytes(); }
   uint64_t limit_bytes() const { return memory_.bytes(); }
+  uint64_t free_bytes() const { return memory_.free_bytes(); }
   uint64_t evicted_blocks() const { return evicted_blocks_; }
 
  private:

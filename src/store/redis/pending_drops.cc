@@ -1,15 +1,18 @@
 #include "store/redis/pending_drops.h"
 
 #include <fcntl.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include <algorithm>
+#include <array>
 #include <cerrno>
 #include <filesystem>
 #include <span>
 #include <system_error>
 
 #include "io/descriptor.h"
+#include "store/records/record.h"
 
 namespace kvasir {
 
@@ -22,46 +25,59 @@ PendingDrops::PendingDrops(const std::string& directory, std::string_view addres
   for (std::filesystem::directory_iterator file(directory, error), end; !error && file != end;
        file.increment(error)) {
     const std::string name = file->path().filename();
-    if (!name.starts_with(name_start)) continue;
+    if (!name.starts_with("clear-") || name.size() < name_start.size()) continue;
     const std::optional<BlockHash> root = BlockHashFromHex(name.substr(name_start.size()));
-    if (root.has_value()) numbers_[*root] = ++last_number_;
+    struct stat status {};
+    if (!root.has_value() || ::stat(file->path().c_str(), &status) != 0) continue;
+    const TimeUs at = status.st_mtim.tv_sec * 1'000'000 + status.st_mtim.tv_nsec / 1000;
+    if (name.starts_with(name_start)) {
+      orders_[*root] = {*root, ++last_number_, at};
+    } else {
+      of_others_[*root] = std::max(of_others_[*root], at);
+    }
   }
 }
 
-Status PendingDrops::Add(const BlockHash& root, const std::optional<BlockHash>& owner) {
+Status PendingDrops::Add(const BlockHash& root, const std::optional<BlockHash>& owner,
+                         std::optional<TimeUs> at) {
   MutexLock lock(mutex_);
-  if (numbers_.size() >= kMaxCount && !numbers_.contains(root)) {
+  if (orders_.size() >= kMaxCount && !orders_.contains(root)) {
     return ResourceExhausted("a clear is not kept, because {} wait for the store", kMaxCount);
   }
-  numbers_[root] = ++last_number_;
+  Order& order = orders_[root];
+  order = {root, ++last_number_, std::max(order.at, at.value_or(UnixTimeUs()))};
   if (owner.has_value()) owners_[root] = *owner;
   if (path_start_.empty()) return OkStatus();
   // Under the lock, so that Confirm cannot come between the order and its file.
   const std::string path = path_start_ + ToHex(root);
   const Descriptor file(::open(path.c_str(), O_WRONLY | O_CREAT | O_CLOEXEC | O_NOFOLLOW, 0600));
-  if (file.get() >= 0) return OkStatus();
+  if (file.get() >= 0) {
+    const timespec time = {order.at / 1'000'000, order.at % 1'000'000 * 1000};
+    ::futimens(file.get(), std::array{time, time}.data());
+    return OkStatus();
+  }
   return Internal("a clear would not survive a restart: {}: {}", path,
                   std::generic_category().message(errno));
 }
 
 std::optional<PendingDrops::Order> PendingDrops::First() const {
   MutexLock lock(mutex_);
-  if (numbers_.empty()) return std::nullopt;
-  return Order{numbers_.begin()->first, numbers_.begin()->second};
+  if (orders_.empty()) return std::nullopt;
+  return orders_.begin()->second;
 }
 
 void PendingDrops::Confirm(const Order& order) {
   MutexLock lock(mutex_);
-  const auto found = numbers_.find(order.root);
-  if (found == numbers_.end() || found->second != order.number) return;
-  numbers_.erase(found);
+  const auto found = orders_.find(order.root);
+  if (found == orders_.end() || found->second.number != order.number) return;
+  orders_.erase(found);
   owners_.erase(order.root);
   if (!path_start_.empty()) ::unlink((path_start_ + ToHex(order.root)).c_str());
 }
 
 bool PendingDrops::Contains(const BlockHash& root) const {
   MutexLock lock(mutex_);
-  return numbers_.contains(root);
+  return orders_.contains(root);
 }
 
 bool PendingDrops::ContainsRootOf(const BlockHash& owner) const {
@@ -72,7 +88,7 @@ bool PendingDrops::ContainsRootOf(const BlockHash& owner) const {
 
 size_t PendingDrops::count() const {
   MutexLock lock(mutex_);
-  return numbers_.size();
+  return orders_.size();
 }
 
 }  // namespace kvasir

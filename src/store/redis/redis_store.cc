@@ -1,9 +1,11 @@
 #include "store/redis/redis_store.h"
 
 #include <algorithm>
+#include <cstring>
 #include <utility>
 
 #include "store/node/node_protocol.h"
+#include "store/records/record.h"
 #include "store/redis/rdma.h"
 
 namespace kvasir {
@@ -33,6 +35,9 @@ size_t RedisSlot(std::string_view tag) {
   }
   return crc % kRedisSlots;
 }
+
+// Nodes are told ages, so that the clocks of servers do not matter.
+std::string AgeWord(TimeUs at) { return std::to_string(std::max<TimeUs>(0, UnixTimeUs() - at)); }
 
 RedisCommand PlainCommand(const std::vector<std::string>& arguments) {
   RedisCommand command;
@@ -108,8 +113,22 @@ void RedisStore::TendNode(Node* node) {
     if (!connection.rdma_problem().empty()) how += ", not over RDMA: " + connection.rdma_problem();
     Log(fmt::format("blocks of {} travel over {}", url_.text, how));
   }
+  TellClearsOfOthers();
   if (const uint64_t count = missed_copies_.exchange(0); count > 0) {
     Send(node, PlainCommand({"KV.MISSED", std::to_string(count)}), /*urgent=*/false);
+  }
+}
+
+// The node for which a clear waits may have handed its blocks to this one, and left for good.
+void RedisStore::TellClearsOfOthers() {
+  if (!owners_[0]->connection.takes_commands() || std::exchange(told_clears_of_others_, true))
+    return;
+  for (const auto& [root, at] : drops().of_others()) {
+    RedisCommand command = PlainCommand({"KV.CLEARED", ToHex(root), AgeWord(at)});
+    command.done = [this](const RespReply& reply) {
+      told_clears_of_others_ &= !reply.text.empty();
+    };
+    Send(owners_[0], std::move(command), /*urgent=*/true);
   }
 }
 
@@ -155,6 +174,7 @@ void RedisStore::Take(const StoreFind& find, TimeUs now) {
   finding->group_count = find.group_count;
   finding->root = find.root;
   if (is_node_) {
+    TellClearsOfOthers();
     FindInNode(find, finding);
   } else {
     FindInRedis(find, finding);
@@ -318,8 +338,10 @@ void RedisStore::Take(StoreOffer offer, TimeUs now) {
   if (is_node_) {
     // Later blocks of a prefix count as used a little earlier, so that they are evicted first.
     const TimeUs age_ms = std::max<TimeUs>(0, now - kept->used_at) / 1000 + kept->index;
+    uint64_t run = 0;
+    std::memcpy(&run, codec_.StoredRoot(kept->run).bytes.data(), sizeof(run));
     words = {"KV.SET", key, std::to_string(std::min<TimeUs>(age_ms, UINT32_MAX)),
-             kept->repair ? "REPAIR" : "NEW"};
+             fmt::format("{}:{}", kept->repair ? "REPAIR" : "NEW", run)};
   }
   const bool expires = !is_node_ && node->connection.may_expire();
   command.text = EncodeRespCommand(words, /*following=*/expires ? 3 : 1);
@@ -483,13 +505,13 @@ void RedisStore::AdoptMap(const ServerAddress& from, const RespReply& reply) {
 
 // --- dropping a root ------------------------------------------------------------------------------
 
-void RedisStore::BeginDrop(const BlockHash& stored_root) {
+void RedisStore::BeginDrop(const BlockHash& stored_root, TimeUs at) {
   if (!map_known_) return EndDrop(/*confirmed=*/false);
   sweep_ = {};
   if (is_node_) {
-    return SendForSweep(url_.server(), {"KV.DROP", ToHex(stored_root)}, [](const RespReply& reply) {
-      return reply.type == RespReply::Type::kText;
-    });
+    return SendForSweep(
+        url_.server(), {"KV.DROP", ToHex(stored_root), AgeWord(at)},
+        [](const RespReply& reply) { return reply.type == RespReply::Type::kText; });
   }
   sweep_.pattern =
       fmt::format("{}*}}:{}:*", kKeyPrefix, ToHex(stored_root).substr(0, kShortNameDigits));

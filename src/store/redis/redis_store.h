@@ -93,6 +93,7 @@ class RedisStore final : public ThreadedStore {
   TimeUs AddEvents(TimeUs now, std::vector<pollfd>* events) override;
   Condition condition() const;
   void TendNode(Node* node);
+  void TellClearsOfOthers();
 
   void Take(const StoreFind& find, TimeUs now) override;
   void Take(StoreLoad load, TimeUs now) override;
@@ -117,7 +118,7 @@ class RedisStore final : public ThreadedStore {
   void EndCommand(RedisConnection::Ended ended);
   void ReadMap(TimeUs now);
   void AdoptMap(const ServerAddress& from, const RespReply& reply);
-  void BeginDrop(const BlockHash& stored_root) override;
+  void BeginDrop(const BlockHash& stored_root, TimeUs at) override;
   void Scan(const ServerAddress& address, const std::string& cursor);
   void SendForSweep(const ServerAddress& address, const std::vector<std::string>& arguments,
                     const std::function<bool(const RespReply& reply)>& take);
@@ -132,6 +133,7 @@ class RedisStore final : public ThreadedStore {
   std::vector<RedisConnection::Ended> ended_;
   std::vector<std::shared_ptr<Loading>> loadings_;
   Sweep sweep_;
+  bool told_clears_of_others_ = false;
   bool told_of_no_expiry_ = false;
 
   // The map of the cluster. A single server is a master that has all slots.

@@ -56,10 +56,14 @@ void SendCall(RedisConnection& connection, RespPeer::Call& call) {
     asking.done = [](const RespReply&) {};
     connection.Send(std::move(asking), /*urgent=*/true);
   }
-  command.text =
-      EncodeRespCommand(call.words, call.value == nullptr ? 0 : 1 + call.last_words.size());
+  const bool has_value = call.value != nullptr || call.block != nullptr;
+  command.text = EncodeRespCommand(call.words, has_value ? 1 + call.last_words.size() : 0);
   if (call.value != nullptr) command.value = std::as_bytes(std::span(*call.value));
   command.value_owner = call.value;
+  if (call.block != nullptr) {
+    command.value = call.block->bytes();
+    command.value_owner = call.block;
+  }
   for (const std::string& word : call.last_words) command.after_value += EncodeRespString(word);
   connection.Send(std::move(command), /*urgent=*/true);
 }

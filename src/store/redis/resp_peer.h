@@ -25,6 +25,7 @@ class RespPeer {
     std::vector<std::string> last_words = {};            // and those after it.
     ServerAddress server = {};                           // Without a host: any of the peer's.
     RespReply reply = {};                                // An error also if there was no reply.
+    std::shared_ptr<const BlockBuffer> block = nullptr;  // In place of `value`.
 
     bool failed() const { return reply.type == RespReply::Type::kError; }
   };

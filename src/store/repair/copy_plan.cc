@@ -1,0 +1,53 @@
+#include "store/repair/copy_plan.h"
+
+#include <algorithm>
+
+namespace kvasir {
+namespace {
+
+bool IsHolder(CopyState state) { return state <= CopyState::kWriting; }
+
+std::vector<uint32_t> KeepersOf(const CopyFacts& facts) {
+  std::vector<uint32_t> keepers = facts.order;
+  std::erase_if(keepers, [&](uint32_t node) { return facts.states[node] == CopyState::kFull; });
+  std::ranges::stable_sort(keepers, {}, [&](uint32_t node) {
+    if (facts.states[node] == CopyState::kCrowded) return 2;
+    return facts.stays && !IsHolder(facts.states[node]) ? 1 : 0;
+  });
+  keepers.resize(std::min<size_t>(keepers.size(), facts.copies));
+  return keepers;
+}
+
+// A draining node comes first, because it has nothing else to do.
+uint32_t SenderOf(const CopyFacts& facts) {
+  const auto can_send = [&](uint32_t node) {
+    return IsHolder(facts.states[node]) && facts.states[node] != CopyState::kHeldByOld;
+  };
+  for (auto node = static_cast<uint32_t>(facts.order.size()); node < facts.states.size(); ++node) {
+    if (can_send(node)) return node;
+  }
+  // The last one, since a node that has just got a copy is early in the order and has not listed it.
+  const auto last = std::find_if(facts.order.rbegin(), facts.order.rend(), can_send);
+  return last == facts.order.rend() ? facts.self : *last;
+}
+
+}  // namespace
+
+CopyPlan PlanCopies(const CopyFacts& facts) {
+  CopyPlan plan;
+  const std::vector<uint32_t> keepers = KeepersOf(facts);
+  for (const uint32_t node : keepers) {
+    const CopyState state = facts.states[node];
+    if (state == CopyState::kRoom || state == CopyState::kCrowded) plan.targets.push_back(node);
+    plan.settled &= state == CopyState::kHeld || state == CopyState::kHeldByOld;
+  }
+  for (const uint32_t node : facts.order)
+    plan.holder_count += IsHolder(facts.states[node]) ? 1U : 0U;
+  plan.is_sender = SenderOf(facts) == facts.self;
+  plan.surplus = plan.settled && !facts.stays && facts.self < facts.order.size() &&
+                 std::ranges::count(keepers, facts.self) == 0;
+  plan.lacks_copy = plan.holder_count < keepers.size() || facts.order.size() < facts.copies;
+  return plan;
+}
+
+}  // namespace kvasir

@@ -1,0 +1,83 @@
+// Mover: drains, repairs and rebalances one storage node of a cluster (docs/dev/REPAIR.md).
+//
+// It fetches the tombstones of the other nodes, and makes the passes that PassSchedule asks for.
+// Thread: any; it has one of its own, of low priority.
+#ifndef KVASIR_STORE_REPAIR_MOVER_H_
+#define KVASIR_STORE_REPAIR_MOVER_H_
+
+#include <cstdint>
+#include <functional>
+#include <map>
+#include <memory>
+#include <string>
+#include <thread>
+
+#include "base/mutex.h"
+#include "store/repair/pass.h"
+#include "store/repair/pass_schedule.h"
+
+namespace kvasir {
+
+struct MoverNumbers {
+  uint64_t settled_epoch = 0;  // The map for which nothing more can be done; 0: none.
+  PassCounts blocks;           // These two are from the last whole pass.
+  PassCounts responses;
+  uint64_t unvisited_blocks = 0;  // By the pass that is under way.
+  uint64_t sent_bytes = 0;        // Since the start.
+  std::string problem;
+};
+
+class Mover {
+ public:
+  struct Options {
+    std::string address;  // This node's, as in the map.
+    StoreAccess access;
+    std::function<void(const std::string& line)> log;
+  };
+
+  // `server` must outlive it.
+  Mover(Options options, NodeServer& server);
+  ~Mover();
+
+  void Follow(const StoreMap& map);  // Never waits.
+  MoverNumbers numbers() const;
+
+ private:
+  struct Peer {
+    std::unique_ptr<RespPeer> link;
+    std::string start = "0";  // These two as in KV.TOMBSTONES.
+    std::string cursor = "0";
+    bool is_old = false;
+    std::string problem = {};
+  };
+
+  void Run();
+  bool Wait(TimeUs pause);
+  void Adopt(StoreMap map);
+  bool FetchTombstones();
+  void FetchTombstonesOf(Peer& peer);
+  void HandOverTombstones(Pass& pass);
+  void PassIfDue();
+  void Publish(const Pass& pass);
+
+  const Options options_;
+  NodeServer& server_;
+
+  // Only the thread uses these.
+  StoreMap map_;
+  std::map<std::string, Peer> peers_;  // By address.
+  PassSchedule schedule_;
+  TimeUs fetch_at_ = 0;
+
+  mutable Mutex mutex_;
+  CondVar changed_;
+  StoreMap next_map_ KV_GUARDED_BY(mutex_);
+  bool stopping_ KV_GUARDED_BY(mutex_) = false;
+  MoverNumbers numbers_ KV_GUARDED_BY(mutex_);
+
+  std::thread thread_;
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_STORE_REPAIR_MOVER_H_
