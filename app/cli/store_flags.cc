@@ -260,9 +260,14 @@ StatusOr<RecordStore::Options> StoreFlags::RecordOptions() {
   DiskStore::Options folder;
   if (disk == "auto") {
     folder.directory = DefaultDirectory();
-    // The store of KV logs this.
-    if (!DiskStore::MakeDirectory(folder).ok() || ::access(folder.directory.c_str(), W_OK) != 0)
+    if (!DiskStore::MakeDirectory(folder).ok() || ::access(folder.directory.c_str(), W_OK) != 0) {
+      if (!remote.has_value())
+        LogLine(
+            fmt::format("warning: stored responses last only until a restart, because {} cannot be "
+                        "written; give --kv-disk DIR",
+                        folder.directory));
       return options;
+    }
   } else {
     KV_ASSIGN_OR_RETURN(folder, ParseDirectory("--kv-disk", disk));
   }

@@ -58,6 +58,7 @@ void ParentRequests::Clear(const ApiCall& call) {
   if (!named.has_value()) return call.Fail(ModelNotFound(Excerpt(request.model)));
   const std::vector<uint32_t> engines =
       request.model.empty() ? host_->Engines() : std::vector{*named};
+  if (!request.model.empty()) request.model = host_->name(*named);
   const auto reply = std::make_shared<Json>(
       Json{{"object", "kv.clear"}, {"blocks", 0}, {"not_reached", Json::array()}});
   if (request.all_salts) (*reply)["all_salts"] = true;
@@ -72,9 +73,10 @@ void ParentRequests::Clear(const ApiCall& call) {
     if (--*awaited == 0) call.Reply(DumpJson(*reply));
   };
   ClearResponses(call, request, [add](const Json& places) { add("", {{"not_reached", places}}); });
-  const HttpClientRequest sent = {
-      "POST", "/v1/kv/clear", HeadersFor(call),
-      DumpJson({{"cache_salt", request.cache_salt}, {"all_salts", request.all_salts}})};
+  const HttpClientRequest sent = {"POST", "/v1/kv/clear", HeadersFor(call),
+                                  DumpJson({{"model", request.model},
+                                            {"cache_salt", request.cache_salt},
+                                            {"all_salts", request.all_salts}})};
   for (const uint32_t engine : engines) {
     clears_.Add({engine, call.tenant, sent,
                  SaltsToDrop(call, request.cache_salt, request.all_salts),

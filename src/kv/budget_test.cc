@@ -131,7 +131,9 @@ TEST(KvBudget, AnAgentOutlivesACacheFullOfSingleRequests) {
   for (const bool states : {false, true}) {
     CheckedCache cache(SharedOptions(BudgetLayout(!states, states), 2 << 20));
     for (uint32_t turn = 0; turn < 5; ++turn) cache.Serve(Prompt(0, 3000 + 40 * turn));
-    for (int text = 1; text < 80; ++text) cache.Serve(Prompt(text, 120));
+    for (int text = 1; text < 160; ++text) {
+      cache.Serve(text == 80 ? Prompt(0, 3200) : Prompt(text, 120));
+    }
     EXPECT_EQ(cache.Match(Prompt(1, 200)), 0u);
     EXPECT_GE(cache.Match(Prompt(0, 4000)), 3136u);
   }

@@ -32,7 +32,7 @@ ChatPace::Turn ChatPace::BeginTurn(BlockId hit) {
 }
 
 void ChatPace::EndTurn(const Turn& turn, std::span<const BlockId> blocks, uint64_t bytes) {
-  bytes_ += bytes;
+  if (turn.continues) bytes_ += bytes;
   for (const BlockId id : blocks) uses_[Index(id)] = {turn, requests_, bytes_};
 }
 

@@ -67,6 +67,12 @@ void Clears::Handle(const std::shared_ptr<HttpExchange>& exchange) {
     if (error.has_value()) return ReplyRouteError(*exchange, *error);
     Order resolved = order;
     if (fleet_.roster().MatchOf(order.model) == EngineRoster::Match::kAny) resolved.model.clear();
+    // A wrong name must not clear all models of a server that has several.
+    for (uint32_t engine = 0; engine < fleet_.size() && resolved.model != order.model; ++engine) {
+      const Fleet::Traits& traits = fleet_.engine(engine).traits;
+      if (!fleet_.state(engine).listed || !traits.is_kvasir || traits.models.size() == 1) continue;
+      return ReplyRouteError(*exchange, ModelNotFound(Excerpt(order.model)));
+    }
     SendToAll(resolved, exchange);
   });
 }

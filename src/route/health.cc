@@ -4,6 +4,8 @@
 #include <chrono>
 #include <string>
 
+#include "api/error.h"
+
 namespace kvasir {
 namespace {
 
@@ -52,6 +54,10 @@ void HealthChecks::Check(uint32_t engine, size_t path_index) {
       return fleet_.Failed(
           engine, /*by_check=*/true,
           "requests to it come back to this router; remove it from the list of servers");
+    }
+    if (status == 400 && ReadError(status, response->body).code == "https_required") {
+      return fleet_.Failed(engine, /*by_check=*/true,
+                           "it speaks HTTPS; give its address with https://");
     }
     if (status >= 500) {
       return fleet_.Failed(engine, /*by_check=*/true, fmt::format("{} says {}", path, status));

@@ -221,7 +221,7 @@ class StoredResponsesTest(FleetTest):
         scope = name("scope /s")
         text = name(f"text {scope}{response.id}")
         self.assertRegex(redis.cli("get", f"kvasir:{{{text}}}:text"),
-                         rf'^KVREC1 {text} {scope} {name("owner ")} {name("account ")} \d+ \d+ text\nP\w{{16}}{{"version":2,')
+                         rf'^KVREC1 {text} {scope} {name("owner ")} {name("account ")} \d+ \d+ text {name("model red")}\nP\w{{16}}{{"version":2,')
 
     def test_what_was_erased_does_not_come_back_with_a_node(self):
         nodes = [self.enterContext(DiskNode(self.folder)) for _ in range(3)]
@@ -244,6 +244,21 @@ class StoredResponsesTest(FleetTest):
             self.assertRaises(openai.NotFoundError, reader.retrieve, response.id, extra_query={"cache_salt": "s"})
         self.assertEqual(self.files_with_the_name(), [])
         self.check_whole(reader, kept[-1].id, QUESTIONS[1:])
+
+    def test_a_clear_that_names_a_model_leaves_the_responses_of_others(self):
+        node, redis = self.enterContext(DiskNode(self.folder)), self.enterContext(Redis())
+        for number, remote in enumerate([(), ("--kv-remote", node.url), ("--kv-remote", redis.url)]):
+            door = self.router(self.server(self.models["blue"], *remote, disk=f"disk{number}").url)
+            api = self.api(door)
+            for all_salts in (False, True):
+                with self.subTest(remote=remote, all_salts=all_salts):
+                    red, blue = api.create(model="red", input=QUESTIONS[0]), api.create(model="blue", input="Hi")
+                    self.assertEqual(door.request("POST", "/v1/kv/clear", {"model": "nope"})[0], 404)
+                    self.assertEqual(door.post("/v1/kv/clear", {"model": "red", "all_salts": all_salts})["not_reached"], [])
+                    self.assertEqual(self.files_with_the_name(), [])
+                    self.assertNotIn("Quillfeather", "".join(redis.cli("get", name) for name in redis.cli("keys", "*:text").split()))
+                    self.check_gone(api, red.id)
+                    self.assertEqual(api.retrieve(blue.id), blue)
 
     def test_a_chain_outlasts_swaps_without_a_disk_and_ends_with_any_of_its_links(self):
         api = self.api(self.server(self.models["blue"], "--models-max", 1))

@@ -21,13 +21,17 @@ namespace {
 
 constexpr size_t kParsedValueBytes = 48;
 
-// Records are named after these three strings, so they must stay the same in all releases.
+// Records are named after these strings, so they must stay the same in all releases.
 RecordRequest ShelfRequest(const ApiCall& call, const std::string& cache_salt,
                            RecordRequest::Kind kind, std::vector<std::string> ids = {}) {
   const ApiService& service = call.service;
-  return {kind, service.SaltOf(call.tenant, ""),
+  return {kind,
+          service.SaltOf(call.tenant, ""),
           service.SaltOf(call.tenant, RouterClientOf(call.request()).id),
-          service.SaltOf(call.tenant, cache_salt), std::move(ids)};
+          service.SaltOf(call.tenant, cache_salt),
+          std::move(ids),
+          "",
+          service.options().served_names.front()};
 }
 
 ApiError StoreUnavailable(std::string_view reason) {
@@ -279,12 +283,14 @@ void StoreResponse(const ApiCall& call, const std::string& cache_salt, const std
 
 void ClearResponses(const ApiCall& call, const KvClearRequest& request,
                     std::function<void(Json)> then) {
-  call.service.responses().Run(
-      call.exchange,
+  RecordRequest clear =
       request.all_salts
           ? ShelfRequest(call, RouterClientOf(call.request()).id, RecordRequest::Kind::kClearOwner)
-          : ShelfRequest(call, request.cache_salt, RecordRequest::Kind::kClearScope),
-      [then = std::move(then)](const RecordResult& result) {
+          : ShelfRequest(call, request.cache_salt, RecordRequest::Kind::kClearScope);
+  // A server knows its model's first name. A parent has looked it up.
+  if (request.model.empty() || call.model == nullptr) clear.model = request.model;
+  call.service.responses().Run(
+      call.exchange, std::move(clear), [then = std::move(then)](const RecordResult& result) {
         Json places = Json::array();
         for (const UnconfirmedDrop& failure : result.failures) {
           places.push_back(

@@ -54,7 +54,8 @@ class ParentShelf final : public RecordKeeper {
     ShelfMessage out;
     out.Add(secret_);
     out.Add(static_cast<int64_t>(request.kind));
-    for (const auto* text : {&request.account, &request.owner, &request.scope, &request.text})
+    for (const auto* text :
+         {&request.account, &request.owner, &request.scope, &request.text, &request.model})
       out.Add(*text);
     for (const std::string& id : request.ids) out.Add(id);
     StatusOr<HttpResponse> reply = client_.Send({"POST", "/", {}, out.Take()});
@@ -83,7 +84,8 @@ void AnswerChild(ResponseShelf& shelf, const std::string& secret,
     return exchange->Reply(403, "text/plain", "This port is internal to Kvasir");
   RecordRequest request;
   request.kind = static_cast<RecordRequest::Kind>(in.Number());
-  for (auto* text : {&request.account, &request.owner, &request.scope, &request.text})
+  for (auto* text :
+       {&request.account, &request.owner, &request.scope, &request.text, &request.model})
     *text = in.Text();
   while (in.has_more()) request.ids.push_back(in.Text());
   shelf.Run(exchange, std::move(request), [exchange](const RecordResult& result) {

@@ -39,7 +39,7 @@ void NodeRecords::With(const std::function<void(RecordTable&)>& job) {
 
 StatusOr<std::string> NodeRecords::Has(const Record& record) {
   RecordQuery query = {{}, {record.name}};
-  if (!record.is_tombstone()) query = {{record.name}, {record.name, record.scope, record.owner}};
+  if (!record.is_tombstone()) query = {{record.name}, record.TombstoneNames()};
   KV_ASSIGN_OR_RETURN(const std::vector<Record> found, table_.Find(query));
   for (const Record& held : found) {
     if (record.is_tombstone() ? held.stamp >= record.stamp : !held.is_tombstone()) return ":1\r\n";

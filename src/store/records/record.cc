@@ -8,9 +8,49 @@
 
 namespace kvasir {
 
+namespace {
+
+constexpr std::string_view kNameDigits = "0123456789abcdef";
+
+bool IsRecordName(std::string_view name) {
+  return name.size() == kRecordNameDigits && name.find_first_not_of(kNameDigits) == name.npos;
+}
+
+// The exclusive or, which a node can compute without the key.
+std::string CombinedName(std::string name, const std::string& other) {
+  for (size_t i = 0; i < name.size(); ++i) {
+    name[i] = kNameDigits[(kNameDigits.find(name[i]) ^ kNameDigits.find(other[i])) % 16];
+  }
+  return name;
+}
+
+}  // namespace
+
+std::vector<std::string> Record::ClearNames() const {
+  if (!IsRecordName(model) || !IsRecordName(scope) || !IsRecordName(owner)) return {scope, owner};
+  return {scope, owner, CombinedName(scope, model), CombinedName(owner, model)};
+}
+
+std::vector<std::string> Record::TombstoneNames() const {
+  std::vector<std::string> names = ClearNames();
+  names.insert(names.begin(), name);
+  return names;
+}
+
+std::string Record::cleared() const {
+  const std::vector<std::string> names = ClearNames();
+  return name == names.back() ? owner : name == names[names.size() - 2] ? scope : "";
+}
+
+bool Record::Covers(const Record& text) const {
+  return name == text.name ||
+         (text.stamp <= stamp && std::ranges::count(text.ClearNames(), name) > 0);
+}
+
 std::string Record::Encode() const {
-  return fmt::format("KVREC1 {} {} {} {} {} {} {}\n", name, scope, owner, account, stamp,
-                     expires_at, is_tombstone() ? "tombstone" : "text") +
+  return fmt::format("KVREC1 {} {} {} {} {} {} {}{}{}\n", name, scope, owner, account, stamp,
+                     expires_at, is_tombstone() ? "tombstone" : "text", model.empty() ? "" : " ",
+                     model) +
          sealed;
 }
 
@@ -27,17 +67,16 @@ std::optional<Record> Record::Decode(std::string_view bytes) {
   Record record;
   for (std::string* field : {&record.name, &record.scope, &record.owner, &record.account}) {
     *field = next();
-    if (field->size() != kRecordNameDigits ||
-        field->find_first_not_of("0123456789abcdef") != std::string::npos) {
-      return std::nullopt;
-    }
+    if (!IsRecordName(*field)) return std::nullopt;
   }
   for (TimeUs* field : {&record.stamp, &record.expires_at}) {
     *field = ParseRecordTime(next()).value_or(-1);
     if (*field < 0) return std::nullopt;
   }
   record.sealed = bytes.substr(end + 1);
-  if (line != (record.is_tombstone() ? "tombstone" : "text")) return std::nullopt;
+  if (next() != (record.is_tombstone() ? "tombstone" : "text")) return std::nullopt;
+  if (!line.empty() && !IsRecordName(line)) return std::nullopt;
+  record.model = line;
   return record;
 }
 

@@ -22,7 +22,7 @@ inline constexpr size_t kMaxRecordBytes = size_t{64} << 20;  // Encoded.
 inline constexpr TimeUs kRecordLifeUs = TimeUs{30} * 86'400 * 1'000'000;
 
 struct Record {
-  // Four names from RecordCodec::Name. A tombstone has the name of a text, a scope or an owner.
+  // Four names from RecordCodec::Name. A tombstone has one of the TombstoneNames of its texts.
   std::string name;
   std::string scope;    // An API key with one cache salt.
   std::string owner;    // An API key, or one of a router's clients within it.
@@ -30,13 +30,17 @@ struct Record {
   TimeUs stamp = 0;     // Unix time, like the next; it orders texts and clears.
   TimeUs expires_at = 0;
   std::string sealed = {};  // Empty in a tombstone.
+  std::string model =
+      {};  // A fifth name: the model that wrote the text. Empty in a clear of all models.
 
   bool is_tombstone() const { return sealed.empty(); }
-  bool is_clear() const { return name == scope || name == owner; }
-  // REQUIRES: is_tombstone().
-  bool Covers(const Record& text) const {
-    return name == text.name || ((name == text.scope || name == text.owner) && text.stamp <= stamp);
-  }
+  // The names of the clears of its scope and its owner, and then of those for its model alone.
+  std::vector<std::string> ClearNames() const;
+  // Its own name and those.
+  std::vector<std::string> TombstoneNames() const;
+  // The scope or owner whose texts a tombstone clears; empty if it deletes one text.
+  std::string cleared() const;
+  bool Covers(const Record& text) const;  // REQUIRES: is_tombstone().
 
   std::string Encode() const;
   static std::optional<Record> Decode(std::string_view bytes);  // nullopt: not of version 1.

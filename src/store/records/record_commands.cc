@@ -1,5 +1,7 @@
 #include "store/records/record_commands.h"
 
+#include <fmt/ranges.h>
+
 #include <algorithm>
 #include <memory>
 #include <optional>
@@ -15,7 +17,7 @@ std::string RedisRecordKey(std::string_view name, std::string_view kind) {
 // An empty key by which a clear finds the text.
 std::string RedisIndexKey(const Record& record) {
   return RedisRecordKey(record.name,
-                        fmt::format("of:{}:{}:{}", record.owner, record.scope, record.stamp));
+                        fmt::format("of:{}:{}", fmt::join(record.ClearNames(), ":"), record.stamp));
 }
 
 Status RunRecordCalls(std::vector<RespPeer::Call> calls) {
@@ -66,7 +68,7 @@ StatusOr<TimeUs> MergeInRedis(RespPeer& peer, const Record& record, TimeUs now) 
   }
   // The texts go first, because a full Redis has no room for the tombstone before.
   TimeUs survivor = 0;
-  if (record.is_clear()) {
+  if (!record.cleared().empty()) {
     KV_ASSIGN_OR_RETURN(survivor, SweepRedisRecords(peer, record));
   } else {
     KV_RETURN_IF_ERROR(RunRecordCalls(

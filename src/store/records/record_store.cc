@@ -15,7 +15,9 @@ constexpr int64_t kAuditBatch = 256;
 
 RecordQuery TombstonesFor(const std::vector<Record>& records) {
   std::set<std::string> names;
-  for (const Record& record : records) names.insert({record.name, record.scope, record.owner});
+  for (const Record& record : records) {
+    for (const std::string& name : record.TombstoneNames()) names.insert(name);
+  }
   return {{}, {names.begin(), names.end()}};
 }
 
@@ -42,8 +44,8 @@ struct RecordStore::View {
   }
 
   const Record* TombstoneOf(const Record& text) const {
-    for (const std::string* name : {&text.name, &text.scope, &text.owner}) {
-      const auto found = tombstones.find(*name);
+    for (const std::string& name : text.TombstoneNames()) {
+      const auto found = tombstones.find(name);
       if (found != tombstones.end() && found->second.Covers(text)) return &found->second;
     }
     return nullptr;
@@ -66,16 +68,19 @@ RecordResult RecordStore::Run(const RecordRequest& request, TimeUs now) {
   now_ = now;
   Record record = {"", codec_.Name("scope", request.scope), codec_.Name("owner", request.owner),
                    codec_.Name("account", request.account)};
+  if (!request.model.empty()) record.model = codec_.Name("model", request.model);
+  const std::vector<std::string> clears = record.ClearNames();
   RecordQuery query;
   for (const std::string& id : request.ids)
     query.texts.push_back(codec_.Name("text", record.scope + id));
   query.tombstones = query.texts;
-  query.tombstones.insert(query.tombstones.end(), {record.scope, record.owner});
+  query.tombstones.insert(query.tombstones.end(), clears.begin(), clears.end());
   View view;
   Look(query, &view);
 
   RecordResult result;
-  result.cleared_at = std::max(view.StampOf(record.scope), view.StampOf(record.owner));
+  for (const std::string& name : clears)
+    result.cleared_at = std::max(result.cleared_at, view.StampOf(name));
   result.may_have_old_blocks = now < old_blocks_until_.value_or(0);
   record.name = query.tombstones.front();
   record.stamp = std::max(now, result.cleared_at + 1);  // The clearing server's clock may be ahead.
@@ -95,15 +100,17 @@ RecordResult RecordStore::Run(const RecordRequest& request, TimeUs now) {
       // With these fields, the tombstone leads to the text's index key in Redis.
       for (const Record& text : view.texts[record.name]) {
         record.owner = text.owner;
+        record.model = text.model;
         record.stamp = text.stamp;
       }
       result.failures = Erase(view.tombstones.emplace(record.name, record).first->second);
       break;
     case kClearScope:
     case kClearOwner:
+      record.name = clears[clears.size() - 2];
       result.failures = Erase(record);
       if (request.kind == kClearScope) break;
-      record.name = record.owner;
+      record.name = clears.back();
       if (Failures more = Erase(record); !more.empty()) result.failures = std::move(more);
   }
   return result;
@@ -131,7 +138,8 @@ void RecordStore::Look(const RecordQuery& query, View* view) {
 // Returns an empty text if it was erased.
 std::optional<std::string> RecordStore::Read(const std::string& name, View* view) {
   for (const Record& copy : std::exchange(view->texts[name], {})) {
-    if (!view->asked.contains(copy.owner)) Look({{}, {copy.owner}}, view);
+    const std::vector<std::string> clears = copy.ClearNames();
+    if (!view->asked.contains(clears.back())) Look({{}, clears}, view);
     if (const Record* const tombstone = view->TombstoneOf(copy)) {
       local_.Merge(*tombstone).IgnoreError();
       cache_.Merge(*tombstone).IgnoreError();
@@ -139,7 +147,10 @@ std::optional<std::string> RecordStore::Read(const std::string& name, View* view
       return "";
     }
     std::optional<std::string> text = codec_.Open(copy);
-    if (!text.has_value()) continue;
+    if (!text.has_value()) {
+      if (options_.log) options_.log("warning: a copy of a stored response is corrupt");
+      continue;
+    }
     if (view->failures.empty() && view->remote_copies[name] < view->possible_copies)
       remote_.Merge(copy, now_);
     return text;
@@ -202,7 +213,9 @@ bool RecordStore::Tend(TimeUs now) {
   }
   if (std::abs(now - expired_at_) >= kExpiryTurnUs) {
     expired_at_ = now;
-    local_.Expire(now).IgnoreError();
+    if (const Status status = local_.Expire(now); !status.ok() && options_.log) {
+      options_.log(fmt::format("warning: responses cannot be stored in {}", MessageOf(status)));
+    }
     cache_.Expire(now).IgnoreError();
   }
   if (outbox_.empty()) return false;

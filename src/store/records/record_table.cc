@@ -27,7 +27,7 @@ constexpr const char* kTableSchema = R"(
 PRAGMA auto_vacuum = FULL;
 BEGIN IMMEDIATE;
 CREATE TABLE IF NOT EXISTS records(id INTEGER PRIMARY KEY, name, scope, owner, account, stamp,
-  expires_at, is_tombstone, bytes, outbox, sealed, UNIQUE(name, is_tombstone));
+  expires_at, is_tombstone, bytes, outbox, model, sealed, UNIQUE(name, is_tombstone));
 CREATE INDEX IF NOT EXISTS by_scope ON records(scope);
 CREATE INDEX IF NOT EXISTS by_owner ON records(owner, expires_at);
 CREATE INDEX IF NOT EXISTS by_expiry ON records(expires_at);
@@ -64,6 +64,7 @@ Record RecordOfRow(sqlite3_stmt* row) {
           bytes(4),
           sqlite3_column_int64(row, 5),
           sqlite3_column_int64(row, 6),
+          bytes(8),
           bytes(7)};
 }
 
@@ -78,23 +79,26 @@ StatusOr<TimeUs> RecordTable::Merge(const Record& record, std::string_view outbo
   TimeUs survivor = 0;
   const Status status = Transact("BEGIN IMMEDIATE", [&]() -> Status {
     if (!record.is_tombstone()) {
-      KV_ASSIGN_OR_RETURN(
-          const int64_t known,
-          Run("SELECT 1 FROM records WHERE name = ? OR (name IN (?, ?) AND stamp >= ?)",
-              {record.name, record.scope, record.owner, record.stamp}));
-      return known != 0 ? OkStatus() : Insert(record, outbox);
+      for (const std::string& name : record.TombstoneNames()) {
+        KV_ASSIGN_OR_RETURN(const int64_t known,
+                            Run("SELECT 1 FROM records WHERE name = ? AND stamp >= ?",
+                                {name, name == record.name ? 0 : record.stamp}));
+        if (known != 0) return OkStatus();
+      }
+      return Insert(record, outbox);
     }
+    const std::string cleared = record.cleared();
     KV_RETURN_IF_ERROR(
-        Run("DELETE FROM records WHERE NOT is_tombstone AND "
-            "(name = ?1 OR (scope = ?1 AND stamp <= ?2) OR (owner = ?1 AND stamp <= ?2))",
-            {record.name, record.stamp})
+        Run("DELETE FROM records WHERE NOT is_tombstone AND (scope = ?1 OR owner = ?1) "
+            "AND ?2 IN (x'', model) AND stamp <= ?3",
+            {cleared, record.model, record.stamp})
             .status());
-    KV_RETURN_IF_ERROR(
-        Run("DELETE FROM records WHERE name = ? AND stamp < ?", {record.name, record.stamp})
-            .status());
-    KV_ASSIGN_OR_RETURN(survivor, Run("SELECT max(stamp) FROM records "
-                                      "WHERE NOT is_tombstone AND (scope = ?1 OR owner = ?1)",
-                                      {record.name}));
+    KV_RETURN_IF_ERROR(Run("DELETE FROM records WHERE name = ? AND (stamp < ? OR NOT is_tombstone)",
+                           {record.name, record.stamp})
+                           .status());
+    KV_ASSIGN_OR_RETURN(survivor, Run("SELECT max(stamp) FROM records WHERE NOT is_tombstone AND "
+                                      "(scope = ?1 OR owner = ?1) AND ?2 IN (x'', model)",
+                                      {cleared, record.model}));
     return Insert(record, outbox);
   });
   KV_RETURN_IF_ERROR(status);
@@ -103,12 +107,13 @@ StatusOr<TimeUs> RecordTable::Merge(const Record& record, std::string_view outbo
 
 // If the new record is itself evicted, the transaction fails, which brings the others back.
 Status RecordTable::Insert(const Record& record, std::string_view outbox) {
-  KV_ASSIGN_OR_RETURN(const int64_t id,
-                      Run("INSERT INTO records VALUES (NULL, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?) "
-                          "ON CONFLICT DO NOTHING RETURNING id",
-                          {record.name, record.scope, record.owner, record.account, record.stamp,
-                           record.expires_at, record.is_tombstone() ? 1 : 0,
-                           kRowBytes + std::ssize(record.sealed), outbox, record.sealed}));
+  KV_ASSIGN_OR_RETURN(
+      const int64_t id,
+      Run("INSERT INTO records VALUES (NULL, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?) "
+          "ON CONFLICT DO NOTHING RETURNING id",
+          {record.name, record.scope, record.owner, record.account, record.stamp, record.expires_at,
+           record.is_tombstone() ? 1 : 0, kRowBytes + std::ssize(record.sealed), outbox,
+           record.model, record.sealed}));
   while (true) {
     KV_ASSIGN_OR_RETURN(const int64_t bytes, Run("SELECT bytes FROM shares WHERE parent = ''"));
     if (std::cmp_less_equal(bytes, options_.max_bytes)) return OkStatus();
@@ -126,10 +131,11 @@ StatusOr<std::vector<Record>> RecordTable::Find(const RecordQuery& query) {
   const Status status = Transact("BEGIN", [&] {
     for (const int is_tombstone : {0, 1}) {
       for (const std::string& name : is_tombstone == 1 ? query.tombstones : query.texts) {
-        KV_RETURN_IF_ERROR(Run("SELECT id, name, scope, owner, account, stamp, expires_at, sealed "
-                               "FROM records WHERE name = ? AND is_tombstone = ?",
-                               {name, is_tombstone}, &found)
-                               .status());
+        KV_RETURN_IF_ERROR(
+            Run("SELECT id, name, scope, owner, account, stamp, expires_at, model, sealed "
+                "FROM records WHERE name = ? AND is_tombstone = ?",
+                {name, is_tombstone}, &found)
+                .status());
       }
     }
     return OkStatus();
@@ -144,11 +150,11 @@ StatusOr<std::vector<Record>> RecordTable::List(std::string_view outbox, int64_t
   const int64_t after = std::exchange(*cursor, 0);
   if (IsUnused()) return found;
   KV_RETURN_IF_ERROR(Open());
-  KV_ASSIGN_OR_RETURN(
-      const int64_t last,
-      Run("SELECT id, name, scope, owner, account, stamp, expires_at, iif(is_tombstone, '', '?') "
-          "FROM records WHERE outbox = ? AND id > ? ORDER BY id LIMIT ?",
-          {outbox, after, count}, &found));
+  KV_ASSIGN_OR_RETURN(const int64_t last,
+                      Run("SELECT id, name, scope, owner, account, stamp, expires_at, model, "
+                          "iif(is_tombstone, '', '?') "
+                          "FROM records WHERE outbox = ? AND id > ? ORDER BY id LIMIT ?",
+                          {outbox, after, count}, &found));
   if (std::ssize(found) == count) *cursor = last;
   return found;
 }
@@ -257,9 +263,12 @@ StatusOr<int64_t> RecordTable::Run(std::string_view sql, Values values, std::vec
 }
 
 Status RecordTable::LastError() const {
+  const int code = sqlite3_errcode(database_);
+  const bool damaged = code == SQLITE_CORRUPT || code == SQLITE_NOTADB;
   return MakeStatus(
-      sqlite3_errcode(database_) == SQLITE_FULL ? kDiskIsFull : StatusCode::kInternal,
-      fmt::format("{}{}: {}", options_.directory, kRecordsFile, sqlite3_errmsg(database_)));
+      code == SQLITE_FULL ? kDiskIsFull : StatusCode::kInternal,
+      fmt::format("{}{}: {}{}", options_.directory, kRecordsFile, sqlite3_errmsg(database_),
+                  damaged ? "; restore the file, or move it away to start an empty one" : ""));
 }
 
 }  // namespace kvasir
