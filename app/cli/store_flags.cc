@@ -270,6 +270,7 @@ StatusOr<RecordStore::Options> StoreFlags::RecordOptions() {
     }
   } else {
     KV_ASSIGN_OR_RETURN(folder, ParseDirectory("--kv-disk", disk));
+    DiskStore::MakeDirectory(folder).IgnoreError();  // Prepare reports it.
   }
   options.local = {folder.directory, RecordQuotaBeside(folder.max_bytes)};
   return options;

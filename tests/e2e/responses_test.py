@@ -247,7 +247,7 @@ class StoredResponsesTest(FleetTest):
 
     def test_a_clear_that_names_a_model_leaves_the_responses_of_others(self):
         node, redis = self.enterContext(DiskNode(self.folder)), self.enterContext(Redis())
-        for number, remote in enumerate([(), ("--kv-remote", node.url), ("--kv-remote", redis.url)]):
+        for number, remote in enumerate([(), ("--kv-remote", node.url), ("--kv-remote", f"redis://127.0.0.1:{redis.port}")]):
             door = self.router(self.server(self.models["blue"], *remote, disk=f"disk{number}").url)
             api = self.api(door)
             for all_salts in (False, True):
