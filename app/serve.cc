@@ -550,7 +550,6 @@ class ServeCommand : public Command {
       LogLine(fmt::format("memory plan of {}: {}", served_names_.front(), plan.Text()));
       return link_->SayReady(plan);
     }
-    Announce("memory plan: " + plan.Text());
     Announce(fmt::format(
         "kvasir: ready on http://{} (context {}, KV memory {} of {}, {} bytes a token, {}; {})",
         server.address(), Counted(model.context_tokens(), "token"), ShownBytes(model.kv_bytes()),
@@ -558,6 +557,7 @@ class ServeCommand : public Command {
         flags_.kv_strategy,
         model.gpu() != nullptr ? model.gpu()->name()
                                : Counted(model.team().worker_count(), "thread")));
+    Announce("memory plan: " + plan.Text());
     if (model.head() != nullptr) Announce("speculative decoding: MTP head");
     if (const LoadedModel* draft = model.draft()) {
       Announce(fmt::format("speculative decoding: draft model {}, with another {} of KV memory",

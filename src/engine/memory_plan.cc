@@ -37,8 +37,7 @@ class MemoryPlanner {
       GrowKv(std::max(needs_.kv.usual_bytes, kSmallCacheBytes), left() / 2);
       margin_bytes_ = std::min(plan_.room_bytes / 32, left() / 4);
     }
-    plan_.buffer_bytes +=
-        std::min(BytesLeft(needs_.buffer_bytes, plan_.buffer_bytes), share() / 32);
+    plan_.buffer_bytes += std::min(BytesLeft(needs_.buffer_bytes, plan_.buffer_bytes), share() / 8);
     const uint64_t image_bytes = plan_.encoder_bytes != 0 ? needs_.image_request_bytes : 0;
     plan_.request_bytes = std::min(needs_.request_bytes + image_bytes, share());
     PlaceSketch();

@@ -75,7 +75,7 @@ class PlanTest(MemoryCase):
         total = json.loads(self.under(machine, "inspect", model, "--json").stdout)["memory_plan"]["total_bytes"]
         self.assertLessEqual(total, 128 << 20)
         with LimitedServer(machine, model, "--kv-disk", self.work / "kv") as server:
-            self.assertIn(plan, server.output())
+            self.assertEqual(server.wait_for_output("memory plan: (.*)\n")[1], plan)
             for token in range(3, 40):
                 server.complete([token] * 1000, max_tokens=1)
             self.assertLess(server.memory_bytes(), total)
