@@ -204,7 +204,7 @@ class ModelOpener {
     LogLine(
         fmt::format("warning: the memory may run out, because the plan takes {}; free some memory, "
                     "or use a smaller "
-                    "--kv-memory, --ctx or model",
+                    "--kv-memory, --ctx, --request-memory or model",
                     opened_.plan.Text()));
   }
 

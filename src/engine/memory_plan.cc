@@ -10,6 +10,7 @@ namespace {
 
 constexpr uint64_t kSmallCacheBytes = uint64_t{256} << 20;
 constexpr uint64_t kMaxReserveBytes = uint64_t{1} << 30;
+constexpr uint64_t kUsualRequestBytes = uint64_t{1536} << 20;  // Defaults never need more.
 constexpr double kKvIndexShare = 1.0 / 64;  // The prefix tree and the block pools.
 
 uint64_t BytesLeft(uint64_t bytes, uint64_t taken) { return bytes - std::min(bytes, taken); }
@@ -37,9 +38,9 @@ class MemoryPlanner {
       GrowKv(std::max(needs_.kv.usual_bytes, kSmallCacheBytes), left() / 2);
       margin_bytes_ = std::min(plan_.room_bytes / 32, left() / 4);
     }
-    plan_.buffer_bytes += std::min(BytesLeft(needs_.buffer_bytes, plan_.buffer_bytes), share() / 8);
-    const uint64_t image_bytes = plan_.encoder_bytes != 0 ? needs_.image_request_bytes : 0;
-    plan_.request_bytes = std::min(needs_.request_bytes + image_bytes, share());
+    plan_.buffer_bytes +=
+        std::min(BytesLeft(needs_.buffer_bytes, plan_.buffer_bytes), share() / 10);
+    const uint64_t unplaced_bytes = PlaceRequests();
     PlaceSketch();
     GrowKv(room_.available_bytes / 2, share());
     if (plan_.maps_experts) plan_.expert_cache_bytes = std::min(needs_.expert_bytes, left());
@@ -47,6 +48,7 @@ class MemoryPlanner {
     plan_.draft_bytes += ScaledBytes(plan_.kv_bytes, head_share());
     plan_.reserve_bytes =
         std::min(BytesLeft(room_.available_bytes, plan_.total_bytes()) / 2, kMaxReserveBytes);
+    if (!is_shared()) plan_.request_bytes += unplaced_bytes;
     return plan_;
   }
 
@@ -105,6 +107,16 @@ class MemoryPlanner {
     if (fits_beside(2 * needs_.head_bytes, ScaledBytes(usual_bytes, 1 + needs_.kv.head_share))) {
       plan_.draft_bytes += needs_.head_bytes;
     }
+  }
+
+  // Returns the part of a size from the user that would starve the KV cache. It is a limit that may
+  // never be reached, so it comes last, and causes a warning if it does not fit.
+  uint64_t PlaceRequests() {
+    const uint64_t bytes =
+        needs_.request_bytes + (plan_.encoder_bytes != 0 ? needs_.image_request_bytes : 0);
+    const uint64_t excess_bytes = bytes > share() / 2 ? BytesLeft(bytes, kUsualRequestBytes) : 0;
+    plan_.request_bytes = std::min(bytes - excess_bytes, share());
+    return excess_bytes;
   }
 
   // Only where memory is plentiful. Among several models it would crowd one out, and slow each swap.

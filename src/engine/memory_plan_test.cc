@@ -92,6 +92,8 @@ TEST(PlanMemory, AnyDefaultsFitIfTheLeastDoes) {
                          any()};
     const uint64_t least = needs.weight_bytes + needs.working_bytes + needs.least_buffer_bytes +
                            needs.kv.least_bytes / 32 * 33;
+    needs.request_bytes %= Mib(1280);  // More is no default.
+    needs.image_request_bytes %= Mib(256);
     needs.expert_bytes = any();
     needs.weight_bytes += needs.expert_bytes;
     const MemoryRoom room = {least + any(), UINT64_MAX,

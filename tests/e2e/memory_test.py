@@ -84,6 +84,15 @@ class PlanTest(MemoryCase):
         result = self.under(self.machine(100 << 10), "run", self.tiny("llama"), "ab", "--raw", "-n", "1", "--kv-memory", "200M")
         self.assertRegex(result.stderr, "warning: the memory may run out.*KV cache 200 MiB")
 
+    def test_a_huge_limit_for_requests_warns_and_takes_no_kv_memory(self):
+        model, sizes = self.tiny("llama"), set()
+        for flags in ([], ["--request-memory", "900G"], ["--max-body", "100G"]):
+            with LimitedServer(self.machine(8 << 20, 8 << 20), model, "--max-batch", 512, *flags) as server:
+                sizes.add(int(server.wait_for_output(r"KV cache (\d+) MiB")[1]))
+                self.assertEqual("the memory may run out" in server.log_text(), bool(flags))
+        self.assertEqual(len(sizes), 1)
+        self.assertGreater(sizes.pop(), 256)
+
 
 class MappedExpertsTest(MemoryCase):
     def logits(self, model, prefix, code=0):
