@@ -617,7 +617,6 @@ class ServeCommand : public Command {
       LogLine(fmt::format("memory plan of {}: {}", served_names_.front(), plan.Text()));
       return link_->SayReady(plan);
     }
-    Announce("memory plan: " + plan.Text());
     Announce(fmt::format(
         "kvasir: ready on {} (context {}, KV memory {} of {}, {} bytes a token, {}; {})",
         server.url(), Counted(model.context_tokens(), "token"), ShownBytes(model.kv_bytes()),
@@ -625,6 +624,7 @@ class ServeCommand : public Command {
         flags_.kv_strategy,
         model.gpu() != nullptr ? model.gpu()->name()
                                : Counted(model.team().worker_count(), "thread")));
+    Announce("memory plan: " + plan.Text());
     if (model.head() != nullptr) Announce("speculative decoding: MTP head");
     if (const LoadedModel* draft = model.draft()) {
       Announce(fmt::format("speculative decoding: draft model {}, with another {} of KV memory",

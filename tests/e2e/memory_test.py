@@ -75,7 +75,7 @@ class PlanTest(MemoryCase):
         total = json.loads(self.under(machine, "inspect", model, "--json").stdout)["memory_plan"]["total_bytes"]
         self.assertLessEqual(total, 128 << 20)
         with LimitedServer(machine, model, "--kv-disk", self.work / "kv") as server:
-            self.assertIn(plan, server.output())
+            self.assertEqual(server.wait_for_output("memory plan: (.*)\n")[1], plan)
             for token in range(3, 40):
                 server.complete([token] * 1000, max_tokens=1)
             self.assertLess(server.memory_bytes(), total)
@@ -83,6 +83,15 @@ class PlanTest(MemoryCase):
     def test_a_size_that_cannot_fit_starts_with_a_warning(self):
         result = self.under(self.machine(100 << 10), "run", self.tiny("llama"), "ab", "--raw", "-n", "1", "--kv-memory", "200M")
         self.assertRegex(result.stderr, "warning: the memory may run out.*KV cache 200 MiB")
+
+    def test_a_huge_limit_for_requests_warns_and_takes_no_kv_memory(self):
+        model, sizes = self.tiny("llama"), set()
+        for flags in ([], ["--request-memory", "900G"], ["--max-body", "100G"]):
+            with LimitedServer(self.machine(8 << 20, 8 << 20), model, "--max-batch", 512, *flags) as server:
+                sizes.add(int(server.wait_for_output(r"KV cache (\d+) MiB")[1]))
+                self.assertEqual("the memory may run out" in server.log_text(), bool(flags))
+        self.assertEqual(len(sizes), 1)
+        self.assertGreater(sizes.pop(), 256)
 
 
 class MappedExpertsTest(MemoryCase):
