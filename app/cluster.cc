@@ -162,7 +162,7 @@ void PrintStatus(const ClusterState& state, const std::vector<NodeStatus>& nodes
            Counted(SumOverNodes(nodes, &NodeReport::lacking_blocks), "block"),
            Counted(SumOverNodes(nodes, &NodeReport::lacking_responses), "stored response"));
   if (std::ranges::any_of(nodes, &NodeStatus::moving))
-    PrintOut("The nodes are still checking or making copies; stop none of them yet.\n");
+    PrintOut("The nodes are still checking or making copies; stop only drained ones.\n");
   for (const NodeStatus& node : nodes) {
     if (!node.report.has_value() || node.report->move_problem.empty()) continue;
     PrintOut("{} waits for {}\n", node.node.address, node.report->move_problem);
@@ -256,6 +256,7 @@ class ClusterStatusCommand : public ClusterCommand {
     KV_ASSIGN_OR_RETURN(const ClusterState state, ReadCluster(client.get()));
     std::vector<NodeStatus> nodes = NodesOf(state);
     for (NodeStatus& node : nodes) {
+      node.moving = !node.announced;  // The map is about to change.
       if (node.node.control.empty()) continue;
       StatusOr<NodeReport> report = FetchNodeReport(node.node.control, login);
       if (report.ok()) {
@@ -263,6 +264,7 @@ class ClusterStatusCommand : public ClusterCommand {
         node.moving = report->moves_blocks && state.map.has_value() &&
                       report->settled_epoch < state.map->epoch;
       } else {
+        node.moving = node.in_map;  // If it has died, the others do not know yet what they lack.
         LogLine(fmt::format("{}: {}", node.node.address, MessageOf(report.status())));
       }
     }
@@ -300,9 +302,12 @@ class ClusterDrainCommand : public ClusterCommand {
     KV_ASSIGN_OR_RETURN(const std::unique_ptr<EtcdClient> client, Connect());
     KV_ASSIGN_OR_RETURN(ClusterState state, ReadCluster(client.get()));
     KV_ASSIGN_OR_RETURN(const ClusterNode node, Find(state));
-    const bool is_last = std::none_of(
-        state.nodes.begin(), state.nodes.end(),
-        [&](const ClusterNode& other) { return !other.draining && other.address != node.address; });
+    // A node that has just died is still listed. If this one does not answer either, the login is wrong.
+    const bool answers = !node.control.empty() && FetchNodeReport(node.control, login).ok();
+    const bool is_last = std::ranges::none_of(state.nodes, [&](const ClusterNode& other) {
+      return !other.draining && other.address != node.address &&
+             (!answers || other.control.empty() || FetchNodeReport(other.control, login).ok());
+    });
     if (is_last) {
       return InvalidArgument("{} is the last node; start another one before it is drained",
                              node.address);
@@ -312,8 +317,10 @@ class ClusterDrainCommand : public ClusterCommand {
     const auto give_up_at = std::chrono::steady_clock::now() + kDrainLimit;
     while (IsInMap(state, node.address)) {
       if (std::chrono::steady_clock::now() > give_up_at) {
-        return Internal("{} drains, but is still in the map; see kvasir cluster status",
-                        node.address);
+        return Internal(
+            "{} drains, but is still in the map; if no other node is in use, start one (see kvasir "
+            "cluster status)",
+            node.address);
       }
       std::this_thread::sleep_for(kDrainPoll);
       KV_ASSIGN_OR_RETURN(state, ReadCluster(client.get()));
@@ -368,6 +375,7 @@ class ClusterDrainCommand : public ClusterCommand {
       PrintOut("The other nodes have no room for the {} used least recently.\n",
                Counted(report.stranded_blocks, "block"));
     }
+    LogLine(ShownBytes(report.moved_bytes - moved_before) + " handed over");
     PrintOut("{} is drained and may be stopped.\n", node.address);
     return OkStatus();
   }

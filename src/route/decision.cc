@@ -96,7 +96,10 @@ void AttemptHistory::Add(AttemptResult result) {
   // If a fitting engine was only busy, the client should hear that and try again.
   const bool one_was_busy = refusal.has_value() && refusal->ending == kBusy &&
                             refusal->context_tokens >= min_context_tokens;
-  if (!is_lost && ending != kDrained && (!one_was_busy || ending == kBusy))
+  // An engine that starts or stops keeps no pin, so the others' "not cached" is the answer.
+  if (refusal.has_value() && refusal->ending == kNoPrefix && result.reply.status == 503) return;
+  const bool settles = ending == kNoPrefix && refusal.has_value() && refusal->reply.status == 503;
+  if (!is_lost && ending != kDrained && (settles || !one_was_busy || ending == kBusy))
     refusal = std::move(result);
 }
 

@@ -56,6 +56,15 @@ TEST_F(RouteDecision, FailuresAreRetriedTwiceAndDoubtIsNeverNotFound) {
   EXPECT_EQ(Transcript({kTooLong, kTooLong}), "send 0123, send 2, refusal of 2");
 }
 
+TEST_F(RouteDecision, AServerThatStartsDoesNotHideThatAPromptIsNotCached) {
+  AttemptResult starting = {0, kBusy};
+  starting.reply.status = 503;
+  AttemptHistory history;
+  for (const AttemptResult& result : {starting, AttemptResult{1, kNoPrefix}, starting})
+    history.Add(result);
+  EXPECT_EQ(history.refusal.value_or(starting).ending, kNoPrefix);
+}
+
 TEST_F(RouteDecision, AnAnswerGoesToAnEqualThenBackThenToAShorterContext) {
   has_begun_ = true;
   EXPECT_EQ(Transcript({kBroken, kBroken, kBroken}),

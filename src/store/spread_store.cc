@@ -5,7 +5,7 @@
 #include <utility>
 
 #include "base/check.h"
-#include "store/records/record.h"
+#include "base/unix_time.h"
 #include "store/threaded_store.h"
 
 namespace kvasir {

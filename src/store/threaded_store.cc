@@ -10,8 +10,8 @@
 #include <utility>
 
 #include "base/check.h"
+#include "base/unix_time.h"
 #include "io/url.h"
-#include "store/records/record.h"
 
 namespace kvasir {
 namespace {

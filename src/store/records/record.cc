@@ -4,7 +4,6 @@
 
 #include <algorithm>
 #include <charconv>
-#include <chrono>
 
 namespace kvasir {
 
@@ -78,10 +77,6 @@ std::optional<Record> Record::Decode(std::string_view bytes) {
   if (!line.empty() && !IsRecordName(line)) return std::nullopt;
   record.model = line;
   return record;
-}
-
-TimeUs UnixTimeUs() {
-  return std::chrono::system_clock::now().time_since_epoch() / std::chrono::microseconds(1);
 }
 
 std::optional<TimeUs> ParseRecordTime(std::string_view digits) {

@@ -13,7 +13,7 @@
 #include <string_view>
 #include <vector>
 
-#include "base/clock.h"
+#include "base/unix_time.h"
 
 namespace kvasir {
 
@@ -52,7 +52,6 @@ struct RecordQuery {
   std::vector<std::string> tombstones;
 };
 
-TimeUs UnixTimeUs();
 // Reads the decimal digits of a Unix time; nullopt for anything else.
 std::optional<TimeUs> ParseRecordTime(std::string_view digits);
 

@@ -11,8 +11,8 @@
 #include <span>
 #include <system_error>
 
+#include "base/unix_time.h"
 #include "io/descriptor.h"
-#include "store/records/record.h"
 
 namespace kvasir {
 

@@ -4,8 +4,8 @@
 #include <cstring>
 #include <utility>
 
+#include "base/unix_time.h"
 #include "store/node/node_protocol.h"
-#include "store/records/record.h"
 #include "store/redis/rdma.h"
 
 namespace kvasir {
