@@ -149,8 +149,10 @@ def mutual_folders() -> set[str]:
 
 
 def check_pairs(problems: list[str]) -> None:
-    with open(os.path.join(ROOT, PAIRS), encoding="utf-8") as file:
-        known = {line.strip() for line in file if not line.startswith("#")}
+    known: set[str] = set()
+    if os.path.exists(os.path.join(ROOT, PAIRS)):
+        with open(os.path.join(ROOT, PAIRS), encoding="utf-8") as file:
+            known = {line.strip() for line in file if not line.startswith("#")}
     found = mutual_folders()
     problems += (f"the folders {pair.replace(' ', ' and ')} include each other; move what they share below both"
                  for pair in sorted(found - known))

@@ -270,7 +270,7 @@ StatusOr<RecordStore::Options> StoreFlags::RecordOptions() {
     }
   } else {
     KV_ASSIGN_OR_RETURN(folder, ParseDirectory("--kv-disk", disk));
-    DiskStore::MakeDirectory(folder).IgnoreError();  // Prepare reports it.
+    if (!DiskStore::MakeDirectory(folder).ok()) return options;  // Prepare ends the start.
   }
   options.local = {folder.directory, RecordQuotaBeside(folder.max_bytes)};
   return options;

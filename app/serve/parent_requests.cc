@@ -8,6 +8,7 @@
 #include "api/cache/kv_schema.h"
 #include "api/keys/owned_roots.h"
 #include "api/stored/responses.h"
+#include "wire/fields.h"
 
 namespace kvasir {
 
@@ -73,10 +74,12 @@ void ParentRequests::Clear(const ApiCall& call) {
     if (--*awaited == 0) call.Reply(DumpJson(*reply));
   };
   ClearResponses(call, request, [add](const Json& places) { add("", {{"not_reached", places}}); });
-  const HttpClientRequest sent = {"POST", "/v1/kv/clear", HeadersFor(call),
-                                  DumpJson({{"model", request.model},
-                                            {"cache_salt", request.cache_salt},
-                                            {"all_salts", request.all_salts}})};
+  HttpClientRequest sent = {"POST", "/v1/kv/clear", HeadersFor(call),
+                            DumpJson({{"model", request.model},
+                                      {"cache_salt", request.cache_salt},
+                                      {"all_salts", request.all_salts}})};
+  if (const std::string* time = call.request().headers.Find(kClearTimeField))
+    sent.headers.Add(kClearTimeField, *time);
   for (const uint32_t engine : engines) {
     clears_.Add({engine, call.tenant, sent,
                  SaltsToDrop(call, request.cache_salt, request.all_salts),

@@ -759,7 +759,10 @@ void HttpExchange::Finish() {
   connection->Finish();
 }
 
-void HttpExchange::Post(std::function<void()> function) { connection_->Post(std::move(function)); }
+void HttpExchange::Post(std::function<void()> function) {
+  const auto connection = connection_;  // The function may be the last owner of this exchange.
+  connection->Post(std::move(function));
+}
 
 void HttpExchange::OnDisconnect(std::function<void()> callback) {
   if (state_ == State::kDone) return;

@@ -11,7 +11,9 @@
 #include "base/counted.h"
 #include "base/json.h"
 #include "base/json_shape.h"
+#include "base/unix_time.h"
 #include "route/error_reply.h"
+#include "wire/fields.h"
 #include "wire/setup_tag.h"
 
 namespace kvasir {
@@ -59,6 +61,7 @@ struct Clears::Summary {
 
 void Clears::Handle(const std::shared_ptr<HttpExchange>& exchange) {
   Order order;
+  order.given_at = UnixTimeUs();
   order.client_key = ShownKey(exchange->request());
   if (const std::optional<ApiError> error = ParseKvClearRequest(exchange->request().body, &order)) {
     return ReplyRouteError(*exchange, *error);
@@ -139,6 +142,7 @@ void Clears::Post(uint32_t engine, const Order& order, const OnResult& done) {
   request.headers.Add("Content-Type", "application/json");
   if (!tag.empty()) request.headers.Add(kSetupField, tag);
   if (marked) request.headers.Add(kClientField, FormatRouterClient(order.client_key, ""));
+  if (order.is_repeated) request.headers.Add(kClearTimeField, std::to_string(order.given_at));
   Json body = {
       {"cache_salt", marked ? ClientMark(order.client_key, order.cache_salt) : order.cache_salt}};
   // An engine without a tag does not tell a router's clients apart, and would clear them all.
@@ -166,7 +170,11 @@ void Clears::Post(uint32_t engine, const Order& order, const OnResult& done) {
 // False if there is no room for the order.
 bool Clears::Keep(uint32_t engine, const Order& order) {
   std::set<Order>& orders = missed_[engine].orders;
-  if (orders.size() >= kMaxMissedOrders) return orders.contains(order);
+  if (const auto kept = orders.find(order); kept != orders.end()) {
+    kept->given_at = std::max(kept->given_at, order.given_at);
+    return true;
+  }
+  if (orders.size() >= kMaxMissedOrders) return false;
   orders.insert(order);
   if (orders.size() == kMaxMissedOrders) {
     fleet_.options().log(fmt::format("{} has missed {} clears; further ones are not kept for it",
@@ -178,11 +186,12 @@ bool Clears::Keep(uint32_t engine, const Order& order) {
 void Clears::SendMissed(uint32_t engine) {
   Missed& missed = missed_[engine];
   if (missed.orders.empty() || std::exchange(missed.sending, true)) return;
-  const Order order = *missed.orders.begin();
+  Order order = *missed.orders.begin();
+  order.is_repeated = true;
   Send(engine, order, [this, engine, order, &missed](const Result& result) {
     missed.sending = false;
     if (result.kind == Result::Kind::kFailed) return;
-    missed.orders.erase(order);
+    if (missed.orders.find(order)->given_at == order.given_at) missed.orders.erase(order);
     if (result.kind == Result::Kind::kWrongKey || result.kind == Result::Kind::kUnsupported) {
       fleet_.options().log(fmt::format("a clear that {} has missed is given up: {}",
                                        fleet_.url(engine), result.text));

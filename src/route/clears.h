@@ -43,6 +43,8 @@ class Clears {
   // Engines that list other models than its own are left alone. With an empty model, none is.
   struct Order : KvClearRequest {
     std::string client_key;
+    mutable TimeUs given_at = 0;  // The Unix time at which the client last asked.
+    bool is_repeated = false;
 
     friend bool operator<(const Order& a, const Order& b) {
       return std::tie(a.client_key, a.cache_salt, a.model, a.all_salts) <

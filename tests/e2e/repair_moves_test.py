@@ -128,6 +128,17 @@ class MovesTest(unittest.TestCase):
         self.assertEqual(kept, set(keys[:len(kept)]))
         self.assertIn(f"no room for the {100 - len(kept)} blocks", said)
 
+    def test_a_drain_displaces_no_response(self):
+        nodes = self.enterContext(Nodes())
+        target, source = nodes.add(disk=False), nodes.add(disk=False)
+        nodes.settle()
+        names = [digest(i)[:32] for i in range(20)]
+        for i, name in enumerate(names):
+            call(target if i < 10 else source, record(name, 0, "x" * 10**6))
+        with self.assertRaisesRegex(AssertionError, "no room for 4 stored responses"):
+            nodes.drain(source)
+        self.assertEqual(held(target, names[:10]), set(names[:10]))
+
     def test_a_drain_outlasts_a_kill_of_either_side_and_an_outage_of_etcd(self):
         nodes = self.enterContext(Nodes())
         source, target = nodes.add("256M"), nodes.add()

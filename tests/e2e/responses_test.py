@@ -12,6 +12,7 @@ from cli_harness import freeze, wait_until
 from kv_clear_test import DiskNode
 from kv_remote_test import Redis
 from memory_test import PRIVATE_MOUNTS, LimitedServer, after
+from ports import free_port
 from route_harness import ANSWERS, FleetTest, key, story
 
 QUESTIONS = ["My name is Quillfeather.", "A second question.", "And a third."]
@@ -259,6 +260,20 @@ class StoredResponsesTest(FleetTest):
                     self.assertNotIn("Quillfeather", "".join(redis.cli("get", name) for name in redis.cli("keys", "*:text").split()))
                     self.check_gone(api, red.id)
                     self.assertEqual(api.retrieve(blue.id), blue)
+
+    def test_a_clear_that_a_server_missed_leaves_later_responses(self):
+        for others in ([], [self.models["blue"]]):
+            one, two = (self.server(*others, "--port", free_port(), disk="disk") for _ in range(2))
+            door = self.router(one.url, two.url)
+            api = self.api(door)
+            [before] = self.talk(api, QUESTIONS[:1])
+            stop(two)
+            self.assertEqual([place["will_retry"] for place in door.post("/v1/kv/clear", {})["not_reached"]], [True])
+            [later] = self.talk(api, QUESTIONS[:1])
+            self.server(*others, "--port", two.port, disk="disk")
+            self.assertEqual(door.wait_for_metric(f'kvasir_route_missed_clears{{engine="{two.url}"}}', lambda count: count == 0), 0)
+            self.assertEqual(api.retrieve(later.id), later)
+            self.assertRaises(openai.NotFoundError, self.api(one).retrieve, before.id)
 
     def test_a_chain_outlasts_swaps_without_a_disk_and_ends_with_any_of_its_links(self):
         api = self.api(self.server(self.models["blue"], "--models-max", 1))

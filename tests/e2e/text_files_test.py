@@ -100,7 +100,7 @@ class SameResultTest(FilesTest):
                     self.model, *SMALL, "--kv-disk", disk, "--store-key", self.file(content)) as server:
                 server.complete("x" * 20, max_tokens=1)
                 server.wait_for_metric('kvasir_store_stored_blocks_total{store="disk"}', lambda count: count > 0)
-                folders.add(tuple(path.name for path in pathlib.Path(disk).iterdir() if path.is_dir()))
+                folders.add(tuple(path.name for path in pathlib.Path(disk).glob("[0-9a-f]" * 64)))
         self.assertEqual([len(names) for names in folders], [1])
 
     def test_a_list_of_engines(self):

@@ -41,11 +41,11 @@ class WindowsTest(ProgramTest):
             file.write(TEMPLATE)
 
     def serve(self, *args):
-        return Server(GEMMA, "--ctx", 32768, "--chat-template", self.template, *args)
+        return Server(GEMMA, "--chat-template", self.template, *args)
 
     def test_a_long_system_prompt_is_reused_from_memory_and_after_a_restart(self):
         system = log_book("Gull", 490)
-        with self.serve("--kv-memory", "128M", "--kv-disk", self.disk) as server:
+        with self.serve("--kv-memory", "60M", "--kv-disk", self.disk) as server:
             tokens = server.post("/tokenize", {"prompt": system})["count"]
             self.assertGreater(tokens, 8000)
             # This question alone has more tokens than the window blocks hold.
@@ -59,7 +59,7 @@ class WindowsTest(ProgramTest):
             wait_until(lambda: server.post("/v1/kv/find", search)["cached_tokens"]["disk"] > tokens - 16, "the saved KV")
             server.terminate()
             server.process.wait(120)
-        with self.serve("--kv-memory", "128M", "--kv-disk", self.disk) as server:
+        with self.serve("--kv-memory", "60M", "--kv-disk", self.disk) as server:
             again, cached = ask(server, system, "How many birds did they see on day 480?")
             self.assertGreater(cached["disk"], tokens - 16)
             self.assertEqual(again, answer)
@@ -68,12 +68,13 @@ class WindowsTest(ProgramTest):
         system = log_book("Gull", 40)
         with self.serve("--kv-memory", "577M") as server:
             cold, _ = ask(server, system, "Which ship was it?")
-        with self.serve("--kv-memory", "120M") as server:
+        with self.serve("--kv-memory", "30M") as server:
             tokens = server.post("/tokenize", {"prompt": system})["count"]
             ask(server, system, log_book("Tern", 110))
             answer, cached = ask(server, system, "Which ship was it?")
             self.assertGreaterEqual(cached["memory"], tokens)
             self.assertEqual(answer, cold)
+            self.assertGreater(server.metrics()['kvasir_kv_evictions_total{group="1"}'], 0)
 
     def test_too_little_memory_is_refused_with_what_would_do(self):
         self.fails("run", GEMMA, "-p", "Hello", "--ctx", "32768", "--kv-memory", "100M",

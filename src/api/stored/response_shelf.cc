@@ -33,12 +33,14 @@ void ResponseShelf::Run(const std::shared_ptr<HttpExchange>& exchange, RecordReq
   exchange->OnDeadline(kPatience, [job] {
     job->End({.failures = {{"", "the store of responses does not answer", /*will_retry=*/false}}});
   });
-  thread_.Post([this, exchange, job] {
-    if (job->ended.load()) return;
-    exchange->Post(
-        [job, result = keeper_->Run(std::exchange(job->request, {}), UnixTimeUs())]() mutable {
-          job->End(std::move(result));
-        });
+  // The strand must release the exchange, because its destructor may call OnEnd.
+  thread_.Post([this, held = exchange, job]() mutable {
+    RecordResult result;
+    if (!job->ended.load()) result = keeper_->Run(std::exchange(job->request, {}), UnixTimeUs());
+    HttpExchange* const to = held.get();
+    to->Post([held = std::move(held), job, result = std::move(result)]() mutable {
+      job->End(std::move(result));
+    });
   });
 }
 

@@ -13,8 +13,10 @@
 #include "api/stored/old_responses.h"
 #include "api/stored/response_shelf.h"
 #include "base/json_shape.h"
+#include "store/records/record.h"
 #include "text/chat/members.h"
 #include "text/jinja/json.h"
+#include "wire/fields.h"
 
 namespace kvasir {
 namespace {
@@ -289,6 +291,9 @@ void ClearResponses(const ApiCall& call, const KvClearRequest& request,
           : ShelfRequest(call, request.cache_salt, RecordRequest::Kind::kClearScope);
   // A server knows its model's first name. A parent has looked it up.
   if (request.model.empty() || call.model == nullptr) clear.model = request.model;
+  if (const std::string* time = call.request().headers.Find(kClearTimeField)) {
+    clear.ordered_at = ParseRecordTime(*time).value_or(kNever);
+  }
   call.service.responses().Run(
       call.exchange, std::move(clear), [then = std::move(then)](const RecordResult& result) {
         Json places = Json::array();

@@ -51,6 +51,10 @@ class ParentShelf final : public RecordKeeper {
         client_("127.0.0.1", static_cast<uint16_t>(std::strtoul(link.c_str(), nullptr, 10)), {}) {}
 
   RecordResult Run(const RecordRequest& request, TimeUs /*now*/) override {
+    // The parent has cleared its shelf already. Doing it again would erase later responses.
+    if (request.kind == RecordRequest::Kind::kClearScope ||
+        request.kind == RecordRequest::Kind::kClearOwner)
+      return {};
     ShelfMessage out;
     out.Add(secret_);
     out.Add(static_cast<int64_t>(request.kind));

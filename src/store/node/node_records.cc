@@ -56,6 +56,10 @@ StatusOr<std::string> NodeRecords::Run(const std::string& command, const std::st
     KV_ASSIGN_OR_RETURN(const TimeUs survivor, table_.Merge(*record));
     return fmt::format(":{}\r\n", survivor);
   }
+  if (command == "REC.ROOM") {
+    KV_ASSIGN_OR_RETURN(const int64_t room, table_.FreeBytes());
+    return fmt::format(":{}\r\n", room);
+  }
   RecordQuery query;
   (command == "REC.TEXT" ? query.texts : query.tombstones).push_back(argument);
   KV_ASSIGN_OR_RETURN(const std::vector<Record> found, table_.Find(query));

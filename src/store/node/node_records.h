@@ -26,7 +26,7 @@ class NodeRecords {
 
   static bool Knows(std::string_view command) {
     return command == "REC.TEXT" || command == "REC.TOMBSTONE" || command == "REC.MERGE" ||
-           command == "REC.HAS";
+           command == "REC.HAS" || command == "REC.ROOM";
   }
   // REQUIRES: Knows(command).
   std::shared_ptr<const Answer> Begin(std::string command, std::string argument);

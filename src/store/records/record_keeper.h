@@ -24,6 +24,7 @@ struct RecordRequest {
   std::vector<std::string> ids = {};  // Exactly one for kPut and kDelete.
   std::string text = {};              // For kPut; not empty. An id keeps its first text.
   std::string model = {};  // The one that asks. A clear with a model leaves the texts of others.
+  TimeUs ordered_at = kNever;  // A clear that is repeated leaves what was stored since then.
 };
 
 struct RecordResult {

@@ -107,6 +107,7 @@ RecordResult RecordStore::Run(const RecordRequest& request, TimeUs now) {
       break;
     case kClearScope:
     case kClearOwner:
+      record.stamp = std::min(record.stamp, request.ordered_at);
       record.name = clears[clears.size() - 2];
       result.failures = Erase(record);
       if (request.kind == kClearScope) break;
@@ -198,7 +199,7 @@ RecordStore::Failures RecordStore::Erase(Record tombstone) {
     }
     if (!local.ok()) failures.push_back(LocalFailure(local.status()));
     for (UnconfirmedDrop& failure : failures) failure.will_retry = local.ok();
-    if (survivor <= tombstone.stamp || !is_first) return failures;
+    if (survivor <= tombstone.stamp || !is_first || tombstone.stamp < now_) return failures;
     tombstone.stamp = survivor;
   }
 }

@@ -159,6 +159,14 @@ StatusOr<std::vector<Record>> RecordTable::List(std::string_view outbox, int64_t
   return found;
 }
 
+StatusOr<int64_t> RecordTable::FreeBytes() {
+  const auto quota = static_cast<int64_t>(options_.max_bytes);
+  if (IsUnused()) return quota;
+  KV_RETURN_IF_ERROR(Open());
+  KV_ASSIGN_OR_RETURN(const int64_t used, Run("SELECT bytes FROM shares WHERE parent = ''"));
+  return quota - used;
+}
+
 Status RecordTable::MarkSent(const std::vector<Record>& records) {
   if (records.empty()) return OkStatus();
   return Transact("BEGIN IMMEDIATE", [&] {
@@ -184,7 +192,8 @@ Status RecordTable::Expire(TimeUs now) {
 bool RecordTable::IsUnused() const {
   if (options_.directory.empty()) return database_ == nullptr;
   struct stat file = {};
-  if (::stat((options_.directory + kRecordsFile).c_str(), &file) != 0) return errno == ENOENT;
+  if (::stat((options_.directory + kRecordsFile).c_str(), &file) != 0)
+    return errno == ENOENT || errno == ENOTDIR;
   return file.st_size == 0;
 }
 

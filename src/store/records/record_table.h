@@ -53,6 +53,7 @@ class RecordTable {
   // The next records of an outbox ("": of none), with a placeholder for each text. `cursor`
   // starts at 0, and is 0 again after the last one.
   StatusOr<std::vector<Record>> List(std::string_view outbox, int64_t count, int64_t* cursor);
+  StatusOr<int64_t> FreeBytes();  // Within the quota.
   // Takes records out of their outbox. Texts are removed, and tombstones stay.
   Status MarkSent(const std::vector<Record>& records);
   // Call it at the start and then regularly: it also sets space aside for a full disk.

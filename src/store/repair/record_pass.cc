@@ -48,6 +48,12 @@ std::vector<CopyFacts> AskForRecords(Pass& pass, const std::vector<Record>& reco
 CopyState SendRecord(Pass& pass, uint32_t node, const Record& record) {
   RespPeer* const peer = pass.nodes[node].peer;
   if (peer == nullptr) return CopyState::kUnknown;
+  // A copy must not displace what may be the only copy of another response.
+  if (!record.is_tombstone()) {
+    const StatusOr<RespReply> room = peer->Ask({"REC.ROOM", record.name});
+    if (room.ok() && room->number < RecordTable::kRowBytes + std::ssize(record.sealed))
+      return CopyState::kFull;
+  }
   const Status status = MergeRecordAt(*peer, record, UnixTimeUs()).status();
   if (status.ok()) {
     pass.sent_bytes += record.sealed.size();
