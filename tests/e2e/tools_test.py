@@ -68,7 +68,8 @@ class Tree(unittest.TestCase):
         self.header("src/kv/bad.h", '#include "model/runner.h"\n')
         self.header("src/model/runner.h", '#include "kv/pool.h"\n')
         self.assertEqual(self.check("layers"),
-                         "src/kv/bad.h:3: kv may not include model/runner.h (docs/dev/ARCHITECTURE.md)\n")
+                         "src/kv/bad.h:3: kv may not include model/runner.h (docs/dev/ARCHITECTURE.md)\n"
+                         "the folders kv and model include each other; move what they share below both\n")
 
     def test_layers_bind_tests_too(self):
         self.header("src/model/runner.h", "")
