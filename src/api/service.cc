@@ -95,6 +95,7 @@ std::string ApiService::MetricsText(const std::optional<std::string>& only_key) 
   std::vector<StoreState> stores;
   if (const std::shared_ptr<const ServedModel> served = model()) {
     engine = served->engine->snapshot();
+    engine->unsaved_values += responses_->unsaved_count();
     stores = StatesOf(*served->engine);
   }
   PrometheusText by_key;

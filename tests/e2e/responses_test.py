@@ -183,6 +183,7 @@ class StoredResponsesTest(FleetTest):
             self.assertEqual((lost.output_text, lost.store), (ANSWERS["red"], False))
             self.check_gone(api, lost.id)
         self.assertRegex(server.log_text(), "was not stored: .*responses.db")
+        self.assertEqual(server.metrics()["kvasir_store_unsaved_values_total"], 2)
         resource.prlimit(server.process.pid, resource.RLIMIT_FSIZE, before)
         self.check_whole(api, first.id, QUESTIONS[:1])
 

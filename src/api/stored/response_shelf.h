@@ -3,6 +3,8 @@
 #ifndef KVASIR_API_STORED_RESPONSE_SHELF_H_
 #define KVASIR_API_STORED_RESPONSE_SHELF_H_
 
+#include <atomic>
+#include <cstdint>
 #include <functional>
 #include <memory>
 
@@ -29,7 +31,12 @@ class ResponseShelf {
   std::shared_ptr<const void> Announce() const { return announced_; }
   bool awaits_responses() const { return announced_.use_count() > 1; }
 
+  // Counts the responses that could not be stored.
+  void CountUnsaved() { ++unsaved_count_; }
+  uint64_t unsaved_count() const { return unsaved_count_.load(); }
+
  private:
+  std::atomic<uint64_t> unsaved_count_{0};
   const std::shared_ptr<const void> announced_ = std::make_shared<char>();
   const std::unique_ptr<RecordKeeper> keeper_;
   JobThread thread_;

@@ -279,6 +279,7 @@ void StoreResponse(const ApiCall& call, const std::string& cache_salt, const std
           call.service.options().warn(fmt::format("the response to {} was not stored: {}",
                                                   call.request().request_id, failure.reason));
         }
+        if (!result.failures.empty()) call.service.responses().CountUnsaved();
         then(result.failures.empty());
       });
 }
