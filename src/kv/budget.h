@@ -1,6 +1,6 @@
-// KvBudget: block pools of different block sizes that draw on one number of bytes.
+// KvBudget: block pools of different block sizes that share one budget of bytes.
 //
-// A pool has numbers for as many blocks as it may ever get. Only its used blocks count, so the shares
+// A pool has ids for as many blocks as it may ever get. Only its used blocks count, so the shares
 // of the pools follow the load. Free blocks keep their memory until another pool needs it.
 //
 // Invariant: the used blocks are within total_bytes. After the last Shrink, so are all resident ones.

@@ -177,14 +177,14 @@ std::optional<CachedBlocks::Victim> CachedBlocks::NextVictim(uint32_t group, uin
   if (!leaf.has_value()) return VictimAfterGroupZero();
   if (!budget_.shared()) return Victim{*leaf};
   const std::optional<Victim> spare = spare_bytes() > 0 ? VictimAfterGroupZero() : std::nullopt;
-  // The blocks of a step will be ordinary ones soon, so they come out of the share of those.
+  // A prefill chunk's blocks soon leave the window, so they displace only ordinary spare blocks.
   const bool ordinary = !spare.has_value() || WorthOf(spare->node, spare->group) == 0;
   const uint64_t bytes = spare_bytes() + (ordinary || count == 1 ? needed : 0);
   const bool within_share = taker_.expected && bytes <= SpareShareBeside(*leaf, ordinary);
   return within_share || !spare.has_value() ? Victim{LeafInPlaceOf(*leaf), 0, within_share} : spare;
 }
 
-// The bytes that spare blocks may keep at the cost of the leaf. They grow with the doubt that its chat goes on.
+// The bytes that spare blocks may keep by evicting `leaf`: more if its chat has probably ended.
 uint64_t CachedBlocks::SpareShareBeside(NodeId leaf, bool ordinary) const {
   const uint64_t limit = budget_.limit_bytes();
   const BlockId block = tree_.block(leaf, 0);
@@ -193,8 +193,8 @@ uint64_t CachedBlocks::SpareShareBeside(NodeId leaf, bool ordinary) const {
   return std::clamp(limit / 256 * std::min(pace_.age(block), 256u), limit / 16, limit / 4);
 }
 
-// If the taker's own chat was older still, chats take turns and do not fit. The oldest one is then needed
-// next, so the newest one is shortened instead.
+// If the running chat had been idle even longer than `oldest`, the access pattern is cyclic. LRU would
+// evict the chat that is needed next, so the newest chat is shortened instead.
 NodeId CachedBlocks::LeafInPlaceOf(NodeId oldest) const {
   const bool in_turns = ranks_chats_ && taker_.hit != kNoBlock && divisible_end_ != kNoNode &&
                         pace_.age(taker_.hit) > pace_.age(tree_.block(oldest, 0)) &&

@@ -86,13 +86,13 @@ class CachedBlocks {
   void EvictUntilFree(uint32_t group, uint32_t count, std::span<uint64_t> evictions);
   // REQUIRES: nothing below the node is referenced.
   void EvictDescendants(NodeId node, std::span<uint64_t> evictions);
-  // For whom blocks are evicted from now on.
+  // The sequence that the next evictions make room for.
   struct Taker {
     bool expected = true;    // False: no chat waits for its work, so spare blocks have no share.
     BlockId hit = kNoBlock;  // In group 0, where the sequence began.
   };
   void set_taker(const Taker& taker) { taker_ = taker; }
-  // A turn has ended in this node, and is so short that its prefixes have their windows; otherwise kNoNode.
+  // The last node of the newest turn, if that is short enough to be reused in part; otherwise kNoNode.
   void set_divisible_end(NodeId node) { divisible_end_ = node; }
   // Evicts all evictable blocks; returns how many of group 0.
   uint32_t EvictAll();

@@ -18,7 +18,7 @@ ChatPace::Turn ChatPace::BeginTurn(BlockId hit) {
   ++requests_;
   if (hit == kNoBlock) return {};
   Turn turn = {.continues = true};
-  // Chats that fill much of the cache together get no credit. It would shut out the next load.
+  // Only a short reuse distance raises the rank, or a large workload would shut out the next one.
   if (bytes_ - uses_[Index(hit)].bytes <= budget_bytes_ / 8) {
     turn.quick_turns =
         static_cast<uint16_t>(std::min(last_turn(hit).quick_turns + 1, kMaxQuickTurns));

@@ -1,4 +1,4 @@
-// ChatPace: what the order of recent requests says about which cached chats will go on.
+// ChatPace: predicts from the order of recent requests which cached chats will continue.
 //
 // It remembers the last turn that used each block of group 0.
 // Thread: engine thread. Nothing allocates after construction.
@@ -17,7 +17,7 @@ class ChatPace {
  public:
   struct Turn {
     uint32_t patience = 0;     // The next turn is overdue after so many requests; 0: unknown.
-    uint16_t quick_turns = 1;  // In a row, with little else between them. Only a few count.
+    uint16_t quick_turns = 1;  // Consecutive turns with a short reuse distance; at most 4.
     bool continues = false;    // It was not the chat's first turn.
   };
 

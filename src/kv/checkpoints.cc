@@ -170,7 +170,7 @@ void Checkpoints::Reserve(SequenceId id, uint32_t end) {
   if (sequence.to.size() > 1) ReserveCheckpoints(sequence);
 }
 
-// The state that TakeSlot would evict, or one that is as dear as what it would evict.
+// The state that TakeSlot would evict. A victim of another group maps to a state of like rank.
 // REQUIRES: a slot is available.
 Checkpoints::Cached Checkpoints::Victim() const {
   const std::optional<CachedBlocks::Victim> victim = blocks_.NextVictim(group_, 1);

@@ -66,7 +66,7 @@ class Checkpoints {
   // Whether Reserve can prepare a step that ends before the position `end`, if other groups take
   // `claimed_bytes` first. Adds the bytes that it cannot do without.
   bool Claim(SequenceId id, uint32_t end, uint64_t* claimed_bytes) const;
-  // The bytes of the newest inputs and of an own state, as far as the sequence lacks them.
+  // The bytes that the sequence still needs for its newest inputs and a writable state.
   uint64_t MissingBytes(SequenceId id) const;
   // REQUIRES: Claim, and nothing is reserved.
   void Reserve(SequenceId id, uint32_t end);

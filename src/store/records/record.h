@@ -34,9 +34,9 @@ struct Record {
       {};  // A fifth name: the model that wrote the text. Empty in a clear of all models.
 
   bool is_tombstone() const { return sealed.empty(); }
-  // The names of the clears of its scope and its owner, and then of those for its model alone.
+  // The names of the clears that cover it: scope, owner, and then both limited to its model.
   std::vector<std::string> ClearNames() const;
-  // Its own name and those.
+  // Its own name, followed by ClearNames.
   std::vector<std::string> TombstoneNames() const;
   // The scope or owner whose texts a tombstone clears; empty if it deletes one text.
   std::string cleared() const;

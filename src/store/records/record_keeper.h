@@ -23,7 +23,7 @@ struct RecordRequest {
   std::string scope;
   std::vector<std::string> ids = {};  // Exactly one for kPut and kDelete.
   std::string text = {};              // For kPut; not empty. An id keeps its first text.
-  std::string model = {};  // The one that asks. A clear with a model leaves the texts of others.
+  std::string model = {};      // The served model. If set, a clear erases only that model's texts.
   TimeUs ordered_at = kNever;  // A clear that is repeated leaves what was stored since then.
 };
 
