@@ -117,9 +117,12 @@ class OptionsTest(ProgramTest):
 
 class CommandsTest(ProgramTest):
     def test_help_version_and_show(self):
+        def output(words):  # The plan follows the memory that is free at that moment.
+            return re.sub(rb"(?m)^(memory plan) .*", rb"\1", self.works(*words.split()).stdout)
+
         for habit, own in (("help", "--help"), ("help bench model", "bench model --help"), ("version", "--version"),
                            ("help show", "inspect --help"), (f"show {MODEL}", f"inspect {MODEL}")):
-            self.assertEqual(self.works(*habit.split()).stdout, self.works(*own.split()).stdout, habit)
+            self.assertEqual(output(habit), output(own), habit)
         self.fails("help", "sreve", says="did you mean serve?")
 
     def test_run_takes_its_prompt_from_words_or_from_a_pipe(self):

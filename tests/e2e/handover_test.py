@@ -212,11 +212,13 @@ class OneStreamTest(HandoverCase):
         router = self.router(servers)
         with Stream(router, "/v1/completions", {**self.BODY, "max_tokens": 58000}) as stream:  # That takes minutes.
             self.assertEqual(stream.open(), 200)
+            events = stream.events()
+            next(events)  # Before its first frame, an answer would be begun again instead of continued.
             for continued in range(3):
                 wait_until(lambda: router.metrics()[CONTINUED] == continued, "the answer to go on")
                 busy, = (server for server in servers if router.metrics()[f'kvasir_route_in_flight{{engine="{server.url}"}}'])
                 busy.process.kill()
-            self.assert_lost(list(stream.events()), router)
+            self.assert_lost(list(events), router)
         self.assertEqual(sorted(map(router.requests_of, servers)), [0, 1, 1, 1])
 
     def test_other_weights_never_continue_an_answer(self):

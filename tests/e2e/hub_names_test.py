@@ -188,11 +188,15 @@ class NamesTest(ProgramTest):
         self.refused("o/r:Q8_0", "no file has the type Q8_0")
 
     def test_inspect_needs_no_weights_and_shows_what_a_download_gives(self):
+        def report(name, **more):  # The rest of the plan follows the memory that is free at that moment.
+            shown = json.loads(self.works("inspect", name, "--json", **more).stdout)
+            return shown | {"memory_plan": shown["memory_plan"]["weights_bytes"]}
+
         names = ("o/folder", "o/folder:BF16", "o/folder:Q4_0")
-        before = [self.works("inspect", name, "--json", env=self.env).stdout for name in names]
+        before = [report(name, env=self.env) for name in names]
         self.assertEqual([name for name in self.hub.sent if not name.endswith(".json")], [])
         self.assertEqual(glob.glob(f"{self.home}/.cache/kvasir/**/*.gguf", recursive=True), [])
-        self.assertEqual(before, [self.works("inspect", self.pull(name), "--json").stdout for name in names])
+        self.assertEqual(before, [report(self.pull(name)) for name in names])
 
     def test_messages_name_the_model_as_it_was_typed(self):
         for _ in range(2):  # The second time, the model is in the cache.
