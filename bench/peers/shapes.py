@@ -5,6 +5,7 @@ usage: shapes.py NAME FILE.gguf
 
 The four plain names have four or seven layers and a 49,152-token vocabulary, to load in seconds. Types are mixed as in
 Q4_K_M and in gpt-oss's own files. Random routers spread tokens over the experts more evenly than trained ones.
+The names with -whole have all layers and the real vocabulary: 2.7, 21, 17 and 12 GB.
 The names with -mtp have the real vocabulary and an MTP layer, for `kvasir bench model --guessing`.
 """
 
@@ -58,14 +59,14 @@ class Tensor:
     def data(self, source: random.Random) -> bytes:
         if self.type == FLOAT:
             return array.array("f", (source.gauss(self.mean, self.deviation) for _ in range(self.size() // 4))).tobytes()
-        blocks, piece = bytearray(), 1 << 24
-        while len(blocks) < self.size():
-            blocks += source.randbytes(min(piece, self.size() - len(blocks)))
+        # Large tensors repeat a prime number of blocks, so that no two rows of a matrix are equal.
         step = self.type.block_bytes
+        blocks = bytearray(source.randbytes(min(self.size(), 262147 * step)))
         for first, scale in self.type.scales:
             for place, byte in enumerate(scale, first):
-                blocks[place::step] = bytes([byte]) * (self.size() // step)
-        return bytes(blocks)
+                blocks[place::step] = bytes([byte]) * (len(blocks) // step)
+        repeats, rest = divmod(self.size(), len(blocks))
+        return b"".join([blocks] * repeats + [blocks[:rest]])
 
 
 Tensors = dict[str, Tensor]
@@ -173,12 +174,26 @@ def gpt_oss() -> Model:
     }, [layer | biases | weights(attn_sinks=(FLOAT, 64))] * 4, weights(output=(Q8_0, width, SMALL_VOCABULARY)))
 
 
+def whole(name: str, period: int, repeats: int, vocabulary: int) -> Model:
+    model = PERIODS[name]()
+    model.layers, model.vocabulary = model.layers[:period] * repeats, vocabulary
+    for key in ("attention.head_count_kv", "attention.sliding_window_pattern"):
+        if isinstance(model.settings.get(key), list):
+            model.settings[key] = model.settings[key][:period] * repeats
+    if head := model.others.get("output.weight"):
+        model.others |= weights(output=(head.type, head.dims[0], vocabulary))
+    return model
+
+
 PERIODS: dict[str, Callable[[], Model]] = {
     "qwen3.5-4b": functools.partial(qwen35, False), "qwen3.5-35b-a3b": functools.partial(qwen35, True),
     "gemma-4-26b-a4b": gemma4, "gpt-oss-20b": gpt_oss}
 # The model with experts has 12 of its 40 layers, which take 7 GB.
 SHAPES = PERIODS | {"qwen3.5-4b-mtp": functools.partial(qwen35, False, 32, True),
                     "qwen3.5-35b-a3b-mtp": functools.partial(qwen35, True, 12, True)}
+SHAPES |= {f"{sizes[0]}-whole": functools.partial(whole, *sizes) for sizes in (
+    ("qwen3.5-4b", 4, 8, 248320), ("qwen3.5-35b-a3b", 4, 10, 248320), ("gemma-4-26b-a4b", 6, 5, 262144),
+    ("gpt-oss-20b", 4, 6, 201088))}
 
 
 def field(key: str, value: Any) -> bytes:
@@ -197,7 +212,7 @@ def write(name: str, path: pathlib.Path, long: bool = False) -> None:
     model = SHAPES[name]()
     # A prompt skips the last layer's attention. For long texts, one more layer therefore follows the one with full
     # attention; Gemma's shape always has it. Short texts get none, because a peer's batches were slower with it.
-    if long and model.architecture != "gemma4":
+    if long and name in PERIODS and model.architecture != "gemma4":
         model.layers.append(model.layers[0])
     width = model.settings["embedding_length"]
     # Small logits keep sampled tokens varied. With a tied head, Gemma would otherwise repeat its last one.

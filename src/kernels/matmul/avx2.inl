@@ -2,7 +2,7 @@
 // namespace, after the constant kVnni. See matmul.inl for the loops and the numerics.
 //
 // Without VNNI, the product of u8 and s8 pairs saturates at 16 bits. So 8-bit codes go in by sign and
-// magnitude (128 * 127 * 2 fits). Codes of up to 6 bits are summed in int16, in two lanes for each output.
+// magnitude (128 * -128 * 2 fits). Codes of up to 6 bits are summed in int16, in two lanes for each output.
 // With 5 or 6 bits a lane may wrap around; taking away the middle code times the lane's activations
 // brings it back, since 16 * 127 * 16 and 32 * 127 * 8 fit. The integers are exact either way.
 
@@ -10,7 +10,9 @@
 
 constexpr uint32_t kPanelsAtOnce = 1;
 constexpr uint32_t kManyRowsTile = 4;  // One pass, which then reads its records as one stream.
-constexpr uint32_t kMaxExpandedBytes = 768;
+constexpr uint32_t kMaxExpandedBytes = 1152;
+// Many rows gain more from reading their records in long runs than from weights in the first-level cache.
+constexpr uint32_t kChunkBlocks = 96, kFewRowsChunkBlocks = 16;
 constexpr int kFloatRows = 6;        // 12 sums, 2 halves of a column and an activation.
 constexpr uint32_t kDirectRows = 5;  // With more, unpacking a panel once for all rows is as fast.
 
@@ -133,20 +135,53 @@ KV_INLINE void ExpandScales(const unsigned char* scales, const unsigned char* he
   if constexpr (kTraits<F>.scales + kTraits<F>.minima > 1) _mm256_storeu_ps(out + 16 + row, extra);
 }
 
+// The bits of the codes that are summed in int16; 8: codes are signed. 0: VNNI needs no such sums.
+template <WeightFormat F>
+constexpr int kSummedBits = kVnni        ? 0
+                            : F == kQ3_K ? 6
+                            : F == kQ2_K ? 4
+                                         : kTraits<F>.value_bits();
+
+// Unpacked signed codes are magnitudes and sign masks. An exclusive or with a mask turns the activation
+// a into -a - 1, and runs on more ports than a negation. The start of the sum adds what is then missing.
+constexpr int kMasked = -8;
+template <WeightFormat F>
+constexpr int kExpandedBits = kSummedBits<F> == 8 ? kMasked : kSummedBits<F>;
+
 // An unpacked 32-block of a panel: 8 lines of codes, f32 scale[16] for each scale, f32 min[16] for
-// each minimum.
-template <int kScales, int kMinima>
-constexpr uint32_t kExpandedBytes = 512 + 64 * (kScales + kMinima);
+// each minimum. With kMasked, a line of starts and 8 lines of masks follow the scales.
+constexpr int kStartLine = 9, kFirstMaskLine = 10;
+template <int kScales, int kMinima, int kBits>
+constexpr uint32_t kExpandedBytes = 64 * (kBits == kMasked ? kFirstMaskLine + 8 : 8 + kScales + kMinima);
+
+KV_INLINE __m256i AddPairs(__m256i pairs) { return _mm256_madd_epi16(pairs, _mm256_set1_epi16(1)); }
+
+template <WeightFormat F>
+KV_INLINE void ExpandMasked(const unsigned char* codes, int at, unsigned char* block) {
+  static_assert(kTraits<F>.scales == 1 && kTraits<F>.minima == 0 && kLayout<F>.plane_bits == 0);
+  __m256i negatives = _mm256_setzero_si256();
+#pragma GCC unroll 8
+  for (int g = 0; g < 8; ++g) {
+    const __m256i line = Line<F>(codes, nullptr, g, at);
+    const __m256i magnitude = _mm256_abs_epi8(line);
+    const __m256i mask = _mm256_cmpgt_epi8(_mm256_setzero_si256(), line);
+    negatives = _mm256_add_epi16(negatives, _mm256_maddubs_epi16(magnitude, mask));
+    StoreInt(block + 64 * g + at, magnitude);
+    StoreInt(block + 64 * (kFirstMaskLine + g) + at, mask);
+  }
+  StoreInt(block + 64 * kStartLine + at,
+           _mm256_sub_epi32(_mm256_set1_epi32(kMagicBits), AddPairs(negatives)));
+}
 
 template <WeightFormat F>
 void ExpandBlock(const unsigned char* codes, const unsigned char* planes,
-                 const unsigned char* scales, const unsigned char* header, unsigned char* block) {
+                 const unsigned char* scales, const unsigned char* header, unsigned char* __restrict block) {
   for (int at = 0; at < 64; at += 32) {
-#pragma GCC unroll 4
-    for (int g = 0; g < 8; g += 2) {
-      const __m256i lines[2] = {Line<F>(codes, planes, g, at), Line<F>(codes, planes, g + 1, at)};
-      StoreInt(block + 64 * g + at, lines[0]);
-      StoreInt(block + 64 * (g + 1) + at, lines[1]);
+    if constexpr (kExpandedBits<F> == kMasked) {
+      ExpandMasked<F>(codes, at, block);
+    } else {
+#pragma GCC unroll 8
+      for (int g = 0; g < 8; ++g) StoreInt(block + 64 * g + at, Line<F>(codes, planes, g, at));
     }
   }
   ExpandScales<F>(scales, header, 0, reinterpret_cast<float*>(block + 512));
@@ -163,13 +198,6 @@ KV_INLINE __m256 BroadcastFloat(const unsigned char* p) {
   return _mm256_castsi256_ps(_mm256_set1_epi32(ReadInt(p)));
 }
 
-// The bits of the codes that are summed in int16; 8: codes are signed. 0: VNNI needs no such sums.
-template <WeightFormat F>
-constexpr int kSummedBits = kVnni        ? 0
-                            : F == kQ3_K ? 6
-                            : F == kQ2_K ? 4
-                                         : kTraits<F>.value_bits();
-
 // Where integer sums of a format with one scale per block begin; signed codes have no zero code.
 template <WeightFormat F>
 constexpr int kStartSlot = kSummedBits<F> == 8 ? -1
@@ -181,8 +209,6 @@ KV_INLINE __m256i InOrder(__m256i x) {
   __asm__("" : "+x"(x));
   return x;
 }
-
-KV_INLINE __m256i AddPairs(__m256i pairs) { return _mm256_madd_epi16(pairs, _mm256_set1_epi16(1)); }
 
 // Sums over groups [begin, end) for N rows and both halves of a panel. line_at(g, half) returns the codes of
 // group g of 8 output rows.
@@ -215,7 +241,11 @@ requires(kBits != 0) KV_INLINE void Dot(const LineAt& line_at, const unsigned ch
       const __m256i line = lines[half];
       const __m256i code = _mm256_set1_epi32(ReadInt(records + r * kRecordBytes + 4 * g));
       __m256i product;
-      if constexpr (kBits == 8) {
+      if constexpr (kBits == kMasked) {
+        const __m256i flipped = _mm256_xor_si256(code, line_at(kFirstMaskLine + g, half));
+        product = _mm256_add_epi32(g > begin ? sum[r][half] : line_at(kStartLine, half),
+                                   AddPairs(_mm256_maddubs_epi16(line, flipped)));
+      } else if constexpr (kBits == 8) {
         product =
             AddPairs(_mm256_maddubs_epi16(_mm256_abs_epi8(line), _mm256_sign_epi8(code, line)));
         if (g > begin) product = _mm256_add_epi32(sum[r][half], product);
@@ -242,6 +272,7 @@ KV_INLINE __m256 Scaled(__m256i sum, int slot, const unsigned char* record) {
     return _mm256_fnmsub_ps(_mm256_castsi256_ps(_mm256_sub_epi32(read(kSlotZero16), sum)), scale,
                             minus_magic);
   }
+  if constexpr (kBits == kMasked) return _mm256_fmadd_ps(_mm256_castsi256_ps(sum), scale, minus_magic);
   if constexpr (kBits == 4) sum = AddPairs(sum);
   if (!kVnni && slot < 0) return _mm256_mul_ps(_mm256_cvtepi32_ps(sum), scale);
   sum = _mm256_add_epi32(sum, slot < 0 ? _mm256_set1_epi32(kMagicBits) : read(slot));
@@ -303,7 +334,7 @@ __attribute__((noinline)) void SubTile(const unsigned char* chunk, const unsigne
     AddBlock<kScales, kMinima, kBits, kStart, N>(
         [&](int g, int half) { return LoadInt(chunk + 64 * g + 32 * half); },
         reinterpret_cast<const float*>(chunk + 512), records, acc);
-    chunk += kExpandedBytes<kScales, kMinima>;
+    chunk += kExpandedBytes<kScales, kMinima, kBits>;
     records += step;
   }
 #pragma GCC unroll 12
@@ -408,9 +439,9 @@ void AddLastBlock(const unsigned char* pair, const unsigned char* records, uint3
                   float* acc) {
   constexpr int kScales = kTraits<F>.scales;
   constexpr int kMinima = kTraits<F>.minima;
-  alignas(64) unsigned char block[kExpandedBytes<kScales, kMinima>];
+  alignas(64) unsigned char block[kExpandedBytes<kScales, kMinima, kExpandedBits<F>>];
   ExpandBlock<F>(pair, pair + kLayout<F>.plane_offset, pair + kLayout<F>.scale_offset, pair, block);
-  TileExpanded<kScales, kMinima, kSummedBits<F>, kStartSlot<F>>(block, records, rows, 1, Ahead{},
+  TileExpanded<kScales, kMinima, kExpandedBits<F>, kStartSlot<F>>(block, records, rows, 1, Ahead{},
                                                                 acc);
 }
 
@@ -420,10 +451,10 @@ constexpr QuantizedKernels KernelsOf() {
   constexpr int kMinima = kTraits<F>.minima;
   return {
       kLayout<F>,
-      kExpandedBytes<kScales, kMinima>,
+      kExpandedBytes<kScales, kMinima, kExpandedBits<F>>,
       -1,
       ExpandChunk<F>,
-      TilesExpanded<TileExpanded<kScales, kMinima, kSummedBits<F>, kStartSlot<F>>>,
+      TilesExpanded<TileExpanded<kScales, kMinima, kExpandedBits<F>, kStartSlot<F>>>,
       {TileDirect<F, 1>, TileDirect<F, 2>, TileDirect<F, 3>, TileDirect<F, 4>, TileDirect<F, 5>},
       AddLastBlock<F>,
       {TileStreams<F, 1>, TileStreams<F, 2>, TileStreams<F, 3>, TileStreams<F, 4>,

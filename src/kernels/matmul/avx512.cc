@@ -14,6 +14,7 @@ constexpr uint32_t kPanelsAtOnce = 2;
 // products hide their latency; 12 do not quite.
 constexpr uint32_t kManyRowsTile = 7;
 constexpr uint32_t kMaxExpandedBytes = 768;
+constexpr uint32_t kChunkBlocks = 20, kFewRowsChunkBlocks = 20;  // To fit the first-level cache.
 constexpr int kFloatRows = 8;
 constexpr uint32_t kDirectRows = kFewRows;
 

@@ -2,6 +2,8 @@
 // its anonymous namespace. The arithmetic is the including file's. It defines before this
 //   kPanelsAtOnce       panels that TilesFn takes side by side
 //   kMaxExpandedBytes   the largest QuantizedKernels::expanded_bytes
+//   kChunkBlocks        32-blocks unpacked at once, at most; kFewRowsChunkBlocks for up to kFewRows rows.
+//                       At least 8, so that every chunk can start at a header
 //   V                   by including its simd/vec16_*.inl
 //   kFloatRows          rows of a tile of float weights, at most
 //   kDirectRows         DirectFn is used for at most this many rows; 0: there is none
@@ -130,15 +132,11 @@ void StorePanel(const MatMulArgs& args, uint32_t row, uint32_t tile_rows, uint32
             args.out + row * args.out_stride + panel * 16, args.out_stride);
 }
 
-// 32-blocks unpacked at once, at most: two panels of 20 * 640 bytes (Q2_K: 768) and a tile's
-// activations take 34 KiB, one panel of 32 takes 28. At least 8, so that every chunk can start at a header.
-constexpr uint32_t kChunkBlocks = kPanelsAtOnce == 1 ? 32 : 20;
-
 // Blocks of the chunks that `blocks` are cut into: evenly, each starting at a pair or a header.
-uint32_t ChunkBlocks(const PanelLayout& layout, uint32_t blocks) {
+uint32_t ChunkBlocks(const PanelLayout& layout, uint32_t blocks, uint32_t rows) {
   const uint32_t step = layout.header_bytes != 0 ? 2 * kPairsPerHeader : 2;
   // A whole number of steps, so that rounding up cannot exceed what a chunk holds.
-  const uint32_t most = kChunkBlocks / step * step;
+  const uint32_t most = (rows <= kFewRows ? kFewRowsChunkBlocks : kChunkBlocks) / step * step;
   const uint32_t chunks = (blocks + most - 1) / most;
   return ((blocks + chunks - 1) / chunks + step - 1) / step * step;
 }
@@ -173,7 +171,7 @@ void ExpandChunk(const unsigned char* panel, uint32_t first_block, uint32_t bloc
   }
 }
 
-// The tiles of args against `panels` panels from `panel` on, which are unpacked into the first-level
+// The tiles of args against `panels` panels from `panel` on, which are unpacked into the
 // cache once for all tiles, chunk by chunk.
 void PanelsExpanded(const QuantizedKernels& kernels, const MatMulArgs& args, uint32_t panel,
                     uint32_t panels) {
@@ -183,7 +181,7 @@ void PanelsExpanded(const QuantizedKernels& kernels, const MatMulArgs& args, uin
   // A single panel that is left over is computed twice; only the first result is stored.
   const size_t panel_stride = panels == kPanelsAtOnce ? args.panel_bytes : 0;
   const uint32_t blocks = args.cols / 32;
-  const uint32_t chunk_blocks = ChunkBlocks(kernels.layout, blocks);
+  const uint32_t chunk_blocks = ChunkBlocks(kernels.layout, blocks, args.rows);
   const uint32_t first_row = TileStart(args.split, args.tile_begin);
   const unsigned char* rows = args.quantized + size_t{first_row} * blocks * kRecordBytes;
   // Also beyond args.panel_end: the next claim usually continues there.
