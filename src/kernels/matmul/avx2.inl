@@ -360,23 +360,24 @@ void TileExpanded(const unsigned char* chunk, const unsigned char* records, uint
 }
 
 // acc += R rows times one 32-block of a pair. Spread over its 16 loads, it prefetches kShareBytes at
-// each of kStreams places, which lie `fetch_stride` apart.
+// each of kStreams places: `fetch`, plus either or both of `gaps`.
 template <WeightFormat F>
 constexpr uint32_t kShareBytes = kLayout<F>.pair_bytes / 2 / kStreams;
 template <WeightFormat F, int R>
 KV_INLINE void AddPackedBlock(const unsigned char* header, const unsigned char* pair,
                               uint32_t block, const unsigned char* records,
-                              const unsigned char* fetch, size_t fetch_stride,
+                              const unsigned char* fetch, const size_t (&gaps)[2],
                               __m256 (&acc)[R][2]) {
   constexpr PanelLayout kPanel = kLayout<F>;
   const unsigned char* const codes = pair + block * kPanel.line_bytes;
   const unsigned char* const planes = pair + kPanel.plane_offset + block * kPanel.plane_bytes;
   const unsigned char* const scales = pair + kPanel.scale_offset + block * kPanel.scale_bytes;
   const auto line_at = [&](int g, int half) {
+    static_assert(kStreams == 4);
     constexpr uint32_t kFetches = kStreams * ((kShareBytes<F> + 63) / 64);
     const uint32_t at = static_cast<uint32_t>(2 * g + half) * kFetches;
     if (at % 16 < kFetches) {
-      _mm_prefetch(fetch + at / 16 % kStreams * fetch_stride + at / 16 / kStreams * 64,
+      _mm_prefetch(fetch + at / 16 % 2 * gaps[0] + at / 32 % 2 * gaps[1] + at / 64 * 64,
                    _MM_HINT_T0);
     }
     return Line<F>(codes, planes, g, 32 * half);
@@ -391,13 +392,14 @@ KV_INLINE void AddPackedBlock(const unsigned char* header, const unsigned char* 
 // A StreamsFn for R rows. They take one pass, even if sums spill: the memory would idle during a second.
 // The panels take turns after each pair, but their prefetches take turns line by line.
 template <WeightFormat F, int R>
-__attribute__((noinline)) void TileStreams(const unsigned char* first, size_t stride,
+__attribute__((noinline)) void TileStreams(const unsigned char* first, size_t stride, uint32_t panels,
                                            const unsigned char* records, uint32_t block_count,
                                            float* sums) {
   constexpr PanelLayout kPanel = kLayout<F>;
-  const uint32_t panels = stride == 0 ? 1 : kStreams;
-  // A single panel's places are the consecutive shares of a block, and further ahead.
-  const size_t fetch_stride = stride == 0 ? kShareBytes<F> : stride;
+  // With fewer panels than places, a panel's places are consecutive shares, and further ahead.
+  constexpr size_t kShare = kShareBytes<F>;
+  const size_t gaps[2] = {panels == 1 ? kShare : stride,
+                          panels == kStreams ? 2 * stride : 2 * kShare / panels};
   const size_t fetch_step = kShareBytes<F> * (kStreams / panels);
   const size_t fetch_bytes = kStreamAheadBytes * (kStreams / panels);
   for (uint32_t i = 0; i < panels * R * 16; i += 8) _mm256_storeu_ps(sums + i, _mm256_setzero_ps());
@@ -416,7 +418,7 @@ __attribute__((noinline)) void TileStreams(const unsigned char* first, size_t st
 #pragma GCC unroll 1
       for (uint32_t block = 0; block < 2; ++block, fetch += fetch_step) {
         AddPackedBlock<F, R>(header + p * stride, first + p * stride, block,
-                             records + block * R * kRecordBytes, fetch, fetch_stride, acc);
+                             records + block * R * kRecordBytes, fetch, gaps, acc);
       }
 #pragma GCC unroll 12
       for (int j = 0; j < 2 * R; ++j) _mm256_storeu_ps(own + 8 * j, acc[j / 2][j % 2]);
@@ -424,13 +426,6 @@ __attribute__((noinline)) void TileStreams(const unsigned char* first, size_t st
     first += kPanel.pair_bytes;
     records += 2 * R * kRecordBytes;
   }
-}
-
-// A DirectFn.
-template <WeightFormat F, int R>
-void TileDirect(const unsigned char* panel, const unsigned char* records, uint32_t block_count,
-                const unsigned char* /*prefetch_end*/, float* acc) {
-  TileStreams<F, R>(panel, 0, records, block_count, acc);
 }
 
 // A LastBlockFn. Formats with super-blocks have no odd last block.
@@ -455,7 +450,7 @@ constexpr QuantizedKernels KernelsOf() {
       -1,
       ExpandChunk<F>,
       TilesExpanded<TileExpanded<kScales, kMinima, kExpandedBits<F>, kStartSlot<F>>>,
-      {TileDirect<F, 1>, TileDirect<F, 2>, TileDirect<F, 3>, TileDirect<F, 4>, TileDirect<F, 5>},
+      {},
       AddLastBlock<F>,
       {TileStreams<F, 1>, TileStreams<F, 2>, TileStreams<F, 3>, TileStreams<F, 4>,
        TileStreams<F, 5>}};

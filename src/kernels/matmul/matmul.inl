@@ -83,8 +83,8 @@ using TilesFn = void (*)(const unsigned char* chunk, const TileRun& run, Ahead a
 // 32-blocks, without an odd last one.
 using DirectFn = void (*)(const unsigned char* panel, const unsigned char* records,
                           uint32_t block_count, const unsigned char* prefetch_end, float* acc);
-// The same for kStreams panels that lie `stride` apart, into acc [kStreams][rows][16].
-using StreamsFn = void (*)(const unsigned char* first, size_t stride, const unsigned char* records,
+// The same for 1, 2 or kStreams panels that lie `stride` apart, into acc [panels][rows][16].
+using StreamsFn = void (*)(const unsigned char* first, size_t stride, uint32_t panels, const unsigned char* records,
                            uint32_t block_count, float* acc);
 // acc [rows][16] += the first 32-block of a pair.
 using LastBlockFn = void (*)(const unsigned char* pair, const unsigned char* records, uint32_t rows,
@@ -99,7 +99,7 @@ struct QuantizedKernels {
   // The faster way for up to kDirectRows rows, by the tile's rows - 1.
   DirectFn direct[kFewRowsTile];
   LastBlockFn last_block;
-  StreamsFn streams[kFewRowsTile] = {};  // Faster still, where an instruction set has it.
+  StreamsFn streams[kFewRowsTile] = {};  // An instruction set has these or `direct`.
 };
 
 // acc [rows][acc_stride] to `lanes` outputs of as many rows of `out`.
@@ -256,40 +256,41 @@ void PanelDirect(const QuantizedKernels& kernels, const MatMulArgs& args, uint32
   }
 }
 
-// Cuts the panels into kStreams equal runs, and computes these side by side. Returns the first panel
+// Cuts the panels from `begin` on into `streams` equal runs, and computes these side by side. Returns the first panel
 // that is left over. So few rows are one tile.
-uint32_t PanelsInStreams(const QuantizedKernels& kernels, const MatMulArgs& args) {
+uint32_t PanelsInStreams(const QuantizedKernels& kernels, const MatMulArgs& args, uint32_t begin, uint32_t streams) {
   alignas(64) float acc[kStreams * kFewRowsTile * 16];
-  const uint32_t run = (args.panel_end - args.panel_begin) / kStreams;
+  const uint32_t run = (args.panel_end - begin) / streams;
   const uint32_t blocks = args.cols / 32;
   const size_t stride = run * args.panel_bytes;
-  const unsigned char* first = args.weights + args.panel_begin * args.panel_bytes;
-  for (size_t at = 0; run > 0 && at < kStreamAheadBytes; at += 64) {
-    for (uint32_t s = 0; s < kStreams; ++s) __builtin_prefetch(first + s * stride + at, 0, 3);
+  const unsigned char* first = args.weights + begin * args.panel_bytes;
+  for (size_t at = 0; run > 0 && at < kStreamAheadBytes * kStreams / streams; at += 64) {
+    for (uint32_t s = 0; s < streams; ++s) __builtin_prefetch(first + s * stride + at, 0, 3);
   }
   for (uint32_t i = 0; i < run; ++i, first += args.panel_bytes) {
-    kernels.streams[args.rows - 1](first, stride, args.quantized, blocks, acc);
-    for (uint32_t s = 0; s < kStreams; ++s) {
+    kernels.streams[args.rows - 1](first, stride, streams, args.quantized, blocks, acc);
+    for (uint32_t s = 0; s < streams; ++s) {
       float* const own = acc + s * args.rows * 16;
       if (blocks % 2 != 0) {
         kernels.last_block(first + s * stride + ChunkOffset(kernels.layout, blocks - 1),
                            args.quantized + size_t{blocks - 1} * args.rows * kRecordBytes,
                            args.rows, own);
       }
-      StorePanel(args, 0, args.rows, args.panel_begin + s * run + i, own);
+      StorePanel(args, 0, args.rows, begin + s * run + i, own);
     }
   }
-  return args.panel_begin + kStreams * run;
+  return begin + streams * run;
 }
 
 void MatMulQuantized(const QuantizedKernels& kernels, const MatMulArgs& args) {
   if (args.rows <= kDirectRows) {
-    const bool streams =
-        args.rows > 0 && args.rows <= kFewRowsTile && kernels.streams[args.rows - 1] != nullptr;
-    for (uint32_t panel = streams ? PanelsInStreams(kernels, args) : args.panel_begin;
-         panel < args.panel_end; ++panel) {
-      PanelDirect(kernels, args, panel);
+    uint32_t panel = args.panel_begin;
+    if (args.rows > 0 && args.rows <= kFewRowsTile && kernels.streams[args.rows - 1] != nullptr) {
+      for (uint32_t streams = kStreams; streams > 0; streams /= 2) {
+        panel = PanelsInStreams(kernels, args, panel, streams);
+      }
     }
+    for (; panel < args.panel_end; ++panel) PanelDirect(kernels, args, panel);
     return;
   }
   for (uint32_t panel = args.panel_begin; panel < args.panel_end; panel += kPanelsAtOnce) {
