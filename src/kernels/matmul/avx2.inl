@@ -152,7 +152,8 @@ constexpr int kExpandedBits = kSummedBits<F> == 8 ? kMasked : kSummedBits<F>;
 // each minimum. With kMasked, a line of starts and 8 lines of masks follow the scales.
 constexpr int kStartLine = 9, kFirstMaskLine = 10;
 template <int kScales, int kMinima, int kBits>
-constexpr uint32_t kExpandedBytes = 64 * (kBits == kMasked ? kFirstMaskLine + 8 : 8 + kScales + kMinima);
+constexpr uint32_t kExpandedBytes = 64 *
+                                    (kBits == kMasked ? kFirstMaskLine + 8 : 8 + kScales + kMinima);
 
 KV_INLINE __m256i AddPairs(__m256i pairs) { return _mm256_madd_epi16(pairs, _mm256_set1_epi16(1)); }
 
@@ -175,7 +176,8 @@ KV_INLINE void ExpandMasked(const unsigned char* codes, int at, unsigned char* b
 
 template <WeightFormat F>
 void ExpandBlock(const unsigned char* codes, const unsigned char* planes,
-                 const unsigned char* scales, const unsigned char* header, unsigned char* __restrict block) {
+                 const unsigned char* scales, const unsigned char* header,
+                 unsigned char* __restrict block) {
   for (int at = 0; at < 64; at += 32) {
     if constexpr (kExpandedBits<F> == kMasked) {
       ExpandMasked<F>(codes, at, block);
@@ -272,7 +274,8 @@ KV_INLINE __m256 Scaled(__m256i sum, int slot, const unsigned char* record) {
     return _mm256_fnmsub_ps(_mm256_castsi256_ps(_mm256_sub_epi32(read(kSlotZero16), sum)), scale,
                             minus_magic);
   }
-  if constexpr (kBits == kMasked) return _mm256_fmadd_ps(_mm256_castsi256_ps(sum), scale, minus_magic);
+  if constexpr (kBits == kMasked)
+    return _mm256_fmadd_ps(_mm256_castsi256_ps(sum), scale, minus_magic);
   if constexpr (kBits == 4) sum = AddPairs(sum);
   if (!kVnni && slot < 0) return _mm256_mul_ps(_mm256_cvtepi32_ps(sum), scale);
   sum = _mm256_add_epi32(sum, slot < 0 ? _mm256_set1_epi32(kMagicBits) : read(slot));
@@ -392,9 +395,9 @@ KV_INLINE void AddPackedBlock(const unsigned char* header, const unsigned char* 
 // A StreamsFn for R rows. They take one pass, even if sums spill: the memory would idle during a second.
 // The panels take turns after each pair, but their prefetches take turns line by line.
 template <WeightFormat F, int R>
-__attribute__((noinline)) void TileStreams(const unsigned char* first, size_t stride, uint32_t panels,
-                                           const unsigned char* records, uint32_t block_count,
-                                           float* sums) {
+__attribute__((noinline)) void TileStreams(const unsigned char* first, size_t stride,
+                                           uint32_t panels, const unsigned char* records,
+                                           uint32_t block_count, float* sums) {
   constexpr PanelLayout kPanel = kLayout<F>;
   // With fewer panels than places, a panel's places are consecutive shares, and further ahead.
   constexpr size_t kShare = kShareBytes<F>;
@@ -437,23 +440,22 @@ void AddLastBlock(const unsigned char* pair, const unsigned char* records, uint3
   alignas(64) unsigned char block[kExpandedBytes<kScales, kMinima, kExpandedBits<F>>];
   ExpandBlock<F>(pair, pair + kLayout<F>.plane_offset, pair + kLayout<F>.scale_offset, pair, block);
   TileExpanded<kScales, kMinima, kExpandedBits<F>, kStartSlot<F>>(block, records, rows, 1, Ahead{},
-                                                                acc);
+                                                                  acc);
 }
 
 template <WeightFormat F>
 constexpr QuantizedKernels KernelsOf() {
   constexpr int kScales = kTraits<F>.scales;
   constexpr int kMinima = kTraits<F>.minima;
-  return {
-      kLayout<F>,
-      kExpandedBytes<kScales, kMinima, kExpandedBits<F>>,
-      -1,
-      ExpandChunk<F>,
-      TilesExpanded<TileExpanded<kScales, kMinima, kExpandedBits<F>, kStartSlot<F>>>,
-      {},
-      AddLastBlock<F>,
-      {TileStreams<F, 1>, TileStreams<F, 2>, TileStreams<F, 3>, TileStreams<F, 4>,
-       TileStreams<F, 5>}};
+  return {kLayout<F>,
+          kExpandedBytes<kScales, kMinima, kExpandedBits<F>>,
+          -1,
+          ExpandChunk<F>,
+          TilesExpanded<TileExpanded<kScales, kMinima, kExpandedBits<F>, kStartSlot<F>>>,
+          {},
+          AddLastBlock<F>,
+          {TileStreams<F, 1>, TileStreams<F, 2>, TileStreams<F, 3>, TileStreams<F, 4>,
+           TileStreams<F, 5>}};
 }
 
 KV_INLINE int32_t MaxLane(__m256i v) {

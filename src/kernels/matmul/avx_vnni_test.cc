@@ -127,8 +127,9 @@ TEST_F(AvxVnniTest, EveryFormatAndTileGivesTheBitsOfThePortableCode) {
     }
     ExpectThePortableBits(format, 1, 768, rng);
   }
-  ExpectThePortableBits(WeightFormat::kQ4_K, 9, 1280, rng);     // Two chunks.
-  ExpectThePortableBits(WeightFormat::kQ6_K, 2, 256, rng, 70);  // Four streams, and one more panel.
+  ExpectThePortableBits(WeightFormat::kQ4_K, 9, 1280, rng);  // Two chunks.
+  ExpectThePortableBits(WeightFormat::kQ6_K, 2, 256, rng,
+                        102);  // Four streams, then two, then one.
 }
 
 TEST_F(AvxVnniTest, EveryRowCountGivesTheBitsOfThePortableCode) {

@@ -84,8 +84,8 @@ using TilesFn = void (*)(const unsigned char* chunk, const TileRun& run, Ahead a
 using DirectFn = void (*)(const unsigned char* panel, const unsigned char* records,
                           uint32_t block_count, const unsigned char* prefetch_end, float* acc);
 // The same for 1, 2 or kStreams panels that lie `stride` apart, into acc [panels][rows][16].
-using StreamsFn = void (*)(const unsigned char* first, size_t stride, uint32_t panels, const unsigned char* records,
-                           uint32_t block_count, float* acc);
+using StreamsFn = void (*)(const unsigned char* first, size_t stride, uint32_t panels,
+                           const unsigned char* records, uint32_t block_count, float* acc);
 // acc [rows][16] += the first 32-block of a pair.
 using LastBlockFn = void (*)(const unsigned char* pair, const unsigned char* records, uint32_t rows,
                              float* acc);
@@ -258,7 +258,8 @@ void PanelDirect(const QuantizedKernels& kernels, const MatMulArgs& args, uint32
 
 // Cuts the panels from `begin` on into `streams` equal runs, and computes these side by side. Returns the first panel
 // that is left over. So few rows are one tile.
-uint32_t PanelsInStreams(const QuantizedKernels& kernels, const MatMulArgs& args, uint32_t begin, uint32_t streams) {
+uint32_t PanelsInStreams(const QuantizedKernels& kernels, const MatMulArgs& args, uint32_t begin,
+                         uint32_t streams) {
   alignas(64) float acc[kStreams * kFewRowsTile * 16];
   const uint32_t run = (args.panel_end - begin) / streams;
   const uint32_t blocks = args.cols / 32;
