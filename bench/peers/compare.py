@@ -4,11 +4,15 @@
 All engines get the same requests with random tokens, and take turns in each round, so that all find the machine equally
 busy. The result is a Markdown table of medians and of ratios round by round. `./dev bench peers` calls this.
 
-A model is a GGUF file, or a name for a released model's layers with random weights (shapes.py). The default is all of
-these: qwen3.5-4b, qwen3.5-35b-a3b, gemma-4-26b-a4b, gpt-oss-20b. Each takes up to 4 GB of temporary files. The parts:
+A model is a GGUF file, a name of shapes.py (random weights), or smollm3-3b (downloaded, and quantized to Q4_K_M).
+The default is smollm3-3b, qwen3.5-4b-whole, gpt-oss-20b-whole and gemma-4-26b-a4b-whole. The last takes 17 GB of
+temporary files, and 20 GB of memory. The parts:
 
-  model   for each model: prefill of 512 tokens, and sampled decode at batch sizes 1, 4 and 8 (llama-server)
-  long    for each model: that prefill and single-stream decode after 8,000 and 32,000 cached tokens (llama-server)
+  model   for each model: prefill of 512 tokens, and decode for 1 and 16 clients with default sampling (llama-server)
+  clients the first model: throughput and median TTFT of 1 to 32 clients that arrive together, each with 32 prompt
+          tokens and 32 output tokens (llama-server)
+  long    for each model: that prefill and single-stream decode after 8,000 and 32,000 cached tokens (llama-server).
+          All engines run at once, so name truncated models, such as qwen3.5-4b
   serve   the first file, 48 output tokens per request (llama-server, OpenVINO, vLLM)
             shared   16 requests, 8 at a time, with an uncached shared prefix of 600 tokens and 40 unique ones
             warm     8 more such requests at once
@@ -28,20 +32,25 @@ import random
 import shlex
 import shutil
 import signal
+import statistics
+import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Mapping
 
 import engines
 import report
 import shapes
-from engines import Engine, Request
+from engines import Engine, Request, Server
 
 QUESTIONS = ["Explain how a refrigerator works.", "Write a Python function that merges two sorted lists.",
              "Write a short letter that invites a friend to a garden party."]
 SAMPLING = {"temperature": 0.8, "top_k": 40, "top_p": 0.95, "min_p": 0.05}  # The defaults of both servers.
-Measure = Callable[[int], dict[str, float]]  # From the number of a round to tokens a second, by case.
+RELEASED = {"smollm3-3b": "HuggingFaceTB/SmolLM3-3B"}
+NAMES = [*RELEASED, *shapes.SHAPES]
+DEFAULT_MODELS = ["smollm3-3b", "qwen3.5-4b-whole", "gpt-oss-20b-whole", "gemma-4-26b-a4b-whole"]
+Measure = Callable[[int], dict[str, float]]  # From the number of a round to its figures, by case.
 
 
 def take_turns(measures: dict[str, Measure], rounds: int, results: report.Results) -> None:
@@ -50,16 +59,20 @@ def take_turns(measures: dict[str, Measure], rounds: int, results: report.Result
             time.sleep(0.5)  # The threads of the previous engine stop spinning.
             for case, speed in measures[name](turn).items():
                 results.setdefault(case, {}).setdefault(name, []).append(speed)
-                print(f"round {turn + 1}, {report.label(case)}, {name}: {speed:.1f} tokens/s", file=sys.stderr, flush=True)
+                print(f"round {turn + 1}, {report.label(case)}, {name}: {speed:.2f}", file=sys.stderr, flush=True)
 
 
-def started(starts: dict[str, Callable[[], Engine]], stack: contextlib.ExitStack) -> dict[str, Engine]:
+def warm_up(engine: Engine) -> None:
+    engine.wait()
+    engine.speed([{"prompt": list(range(1000 + i, 1040 + i)), "max_tokens": 4} for i in range(2)], 2)
+
+
+def started(starts: Mapping[str, Callable[[], Engine]], stack: contextlib.ExitStack) -> dict[str, Engine]:
     ready = {}
     for name, start in starts.items():
         print(f"starting {name}", file=sys.stderr, flush=True)
-        engine = ready[name] = stack.enter_context(contextlib.closing(start()))
-        engine.wait()
-        engine.speed([{"prompt": list(range(1000 + i, 1040 + i)), "max_tokens": 4} for i in range(2)], 2)
+        ready[name] = stack.enter_context(contextlib.closing(start()))
+        warm_up(ready[name])
     return ready
 
 
@@ -72,19 +85,31 @@ def prompt_speed(engine: Engine, cached: list[int], new: list[int]) -> float:
     return prompts_a_second * max(len(new), engine.timings.get("prompt_n", 0))  # Cached tokens that it computes again count.
 
 
+def sampled(prompts: list[list[int]], length: int) -> list[Request]:
+    return [{"prompt": prompt, "max_tokens": length, "seed": prompt[-1], **SAMPLING} for prompt in prompts]
+
+
 def answer_speed(engine: Engine, prompts: list[list[int]], length: int) -> float:
-    """Only the last token of each prompt may be new. The temperature keeps random weights from repeating a token."""
-    return engine.speed([{"prompt": prompt, "max_tokens": length, "temperature": 2, "top_k": 40, "top_p": 1, "min_p": 0,
-                          "seed": prompt[-1]} for prompt in prompts], len(prompts))
+    """Only the last token of each prompt may be new."""
+    return engine.speed(sampled(prompts, length), len(prompts))
 
 
 def model_round(name: str, engine: Engine, turn: int) -> dict[str, float]:
-    source = random.Random(turn)
-    speeds = {f"{name}: prompt of 512": prompt_speed(engine, [], random_tokens(source, 512))}
-    for count, case in ((1, "1 answer"), (4, "4 answers"), (8, "8 answers")):
-        prompts = [random_tokens(source, 1) for _ in range(count)]
-        speeds[f"{name}: {case}"] = answer_speed(engine, prompts, 48 if count == 1 else 24)
-    return speeds
+    tokens = functools.partial(random_tokens, random.Random(turn))
+    return {f"{name}: prompt of 512": prompt_speed(engine, [], tokens(512)),
+            f"{name}: 1 answer": answer_speed(engine, [tokens(1)], 48),
+            f"{name}: 16 answers": answer_speed(engine, [tokens(1) for _ in range(16)], 24)}
+
+
+def clients_round(name: str, server: Server, turn: int) -> dict[str, float]:
+    source, figures = random.Random(turn), {}
+    for count in report.CLIENTS:
+        requests = sampled([random_tokens(source, 32) for _ in range(count)], 32)
+        server.first_token_s.clear()
+        figures[report.clients_case(name, report.THROUGHPUT, count)] = server.speed(
+            [{**request, "stream": True, "stream_options": {"include_usage": True}} for request in requests], count)
+        figures[report.clients_case(name, report.TTFT, count)] = statistics.median(server.first_token_s)
+    return figures
 
 
 def compare_depths(name: str, ready: dict[str, Engine], options: argparse.Namespace, results: report.Results) -> None:
@@ -107,24 +132,38 @@ def compare_depths(name: str, ready: dict[str, Engine], options: argparse.Namesp
             take_turns({who: functools.partial(measure, depth, engine) for who, engine in ready.items()}, options.rounds, results)
 
 
-def compare_model(model: str, options: argparse.Namespace, results: report.Results, long: bool) -> None:
-    context, slots = (max(options.depths) + 513 * options.rounds + 256, 1) if long else (1024, 8)
-    name = model if model in shapes.PERIODS else pathlib.Path(model).stem
-    with contextlib.ExitStack() as stack:
-        if model in shapes.PERIODS:
-            model = os.path.join(stack.enter_context(tempfile.TemporaryDirectory()), f"{name}.gguf")
-            shapes.write(name, pathlib.Path(model), long)
-        starts: dict[str, Callable[[], Engine]] = {
-            "Kvasir": functools.partial(engines.kvasir, options.kvasir, model, options.threads, None, context)}
+@contextlib.contextmanager
+def model_file(model: str, kvasir: str, long: bool) -> Iterator[str]:
+    with tempfile.TemporaryDirectory() as folder:
+        path = os.path.join(folder, f"{model}.gguf") if model in NAMES else model
+        if model in shapes.SHAPES:
+            shapes.write(model, pathlib.Path(path), long)
+        elif model in RELEASED and subprocess.call([kvasir, "quantize", RELEASED[model], path, "Q4_K_M"], stdout=sys.stderr):
+            sys.exit(f"could not make {model}; name the models to compare without it")
+        yield path
+
+
+def compare_model(model: str, options: argparse.Namespace, results: report.Results, part: str) -> None:
+    context, slots = {"model": (768, 16), "clients": (256, max(report.CLIENTS)),
+                      "long": (max(options.depths) + 513 * options.rounds + 256, 1)}[part]
+    name = model if model in NAMES else pathlib.Path(model).stem
+
+    def alone(start: Callable[[], Server], turn: int) -> dict[str, float]:
+        """Two copies of a whole model may not fit into the memory."""
+        with contextlib.closing(start()) as server:
+            warm_up(server)
+            return model_round(name, server, turn) if part == "model" else clients_round(name, server, turn)
+
+    with model_file(model, options.kvasir, part == "long") as path, contextlib.ExitStack() as stack:
+        starts = {"Kvasir": functools.partial(engines.kvasir, options.kvasir, path, options.threads, None, context)}
         for peer, command in options.llama.items():
             # Copying each finished request to the peer's cache in memory would count as its time.
-            starts[peer] = functools.partial(engines.llama_server, [*command, "--cache-ram", "0"], model, options.threads,
+            starts[peer] = functools.partial(engines.llama_server, [*command, "--cache-ram", "0"], path, options.threads,
                                              None, context, slots)
-        ready = started(starts, stack)
-        if long:
-            compare_depths(name, ready, options, results)
+        if part == "long":
+            compare_depths(name, started(starts, stack), options, results)
         else:
-            take_turns({who: functools.partial(model_round, name, engine) for who, engine in ready.items()}, options.rounds, results)
+            take_turns({who: functools.partial(alone, start) for who, start in starts.items()}, options.rounds, results)
 
 
 def serve_round(engine: Engine, turn: int) -> dict[str, float]:
@@ -196,13 +235,13 @@ def earlier_results(path: pathlib.Path | None) -> report.Results:
 
 def check(options: argparse.Namespace) -> None:
     """Also makes paths absolute, and fills in the defaults that depend on other options."""
-    advice = f"; give a GGUF file or one of {', '.join(shapes.PERIODS)}"
-    options.models = [model if model in shapes.PERIODS else existing(model, advice) for model in options.models]
+    advice = f"; give a GGUF file or one of {', '.join(NAMES)}"
+    options.models = [model if model in NAMES else existing(model, advice) for model in options.models]
     for key in ("draft", "openvino_model", "vllm_model", "kvasir", "openvino", "vllm"):
         if given := getattr(options, key):
             setattr(options, key, existing(given) if key == "draft" or key.endswith("_model") else program(given))
-    has_file = options.models[0] not in shapes.PERIODS
-    options.parts = options.parts or (["model", "serve", "draft"] if has_file else ["model"])
+    has_file = options.models[0] not in NAMES
+    options.parts = options.parts or (["model", "serve", "draft"] if has_file else ["model", "clients"])
     if not has_file and {"serve", "draft"} & set(options.parts):
         raise ValueError("the parts `serve` and `draft` need a GGUF file as the first model")
     if options.parts == ["draft"] and not options.draft:
@@ -231,7 +270,7 @@ def read_options() -> argparse.Namespace:
         return sys.executable if importlib.util.find_spec(package) else None
 
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("models", nargs="*", default=list(shapes.PERIODS), metavar="MODEL")
+    parser.add_argument("models", nargs="*", default=DEFAULT_MODELS, metavar="MODEL")
     parser.add_argument("--kvasir", default="build/release/kvasir", metavar="PROGRAM", help="the program to measure")
     parser.add_argument("--draft", metavar="MODEL.gguf", help="a draft model with the vocabulary of the first one")
     parser.add_argument("--llama", action="append", default=[], metavar="NAME=FOLDER[ OPTION...]",
@@ -242,15 +281,15 @@ def read_options() -> argparse.Namespace:
     parser.add_argument("--vllm", default=python_with("vllm"), metavar="PYTHON", help="a Python that has vllm")
     parser.add_argument("--vllm-model", metavar="FOLDER", help="the first model, as a Hugging Face folder")
     parser.add_argument("--vllm-options", default="", metavar="TEXT", help="for example '--dtype float32' without AVX-512")
-    parser.add_argument("--parts", nargs="+", choices=["model", "long", "serve", "draft"],
-                        help="default: model, and with a GGUF file also serve and draft")
+    parser.add_argument("--parts", nargs="+", choices=["model", "clients", "long", "serve", "draft"],
+                        help="default: model and clients; with a GGUF file model, serve and draft")
     parser.add_argument("--depths", nargs="+", type=int, default=[8000, 32000], metavar="N",
                         help="cached tokens of `long`; the model's context must hold them and 513 for each round")
     parser.add_argument("--threads", type=int, default=len(os.sched_getaffinity(0)), help="for every engine")
     parser.add_argument("--rounds", type=int, default=3, help="how often each engine runs each case (3)")
     parser.add_argument("--json", type=pathlib.Path, metavar="FILE",
                         help="every round's figures. Cases that the file has and this run does not measure are kept")
-    parser.add_argument("--chart", type=pathlib.Path, metavar="FILE.svg", help="the ratios to the best peer")
+    parser.add_argument("--chart", type=pathlib.Path, metavar="FILE.svg", help="the ratios to the best peer, and the curves of `clients`")
     options = parser.parse_args()
     try:
         check(options)
@@ -267,8 +306,8 @@ def main() -> None:
     for part in options.parts:
         for model in options.models if part in ("model", "long") else options.models[:1]:
             found: report.Results = {}
-            if part in ("model", "long"):
-                compare_model(model, options, found, long=part == "long")
+            if part in ("model", "clients", "long"):
+                compare_model(model, options, found, part)
             elif part == "serve" or options.draft:
                 compare_servers(options, found, draft=part == "draft")
             results.update(found)

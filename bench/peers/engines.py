@@ -13,6 +13,7 @@ import tempfile
 import time
 import urllib.error
 import urllib.request
+from collections.abc import Iterable
 from typing import Any, NoReturn
 
 Request = dict[str, Any]  # The body of a completion or of a chat.
@@ -66,6 +67,7 @@ class Server(Engine):
         with socket.create_server(("127.0.0.1", 0)) as probe:
             port = probe.getsockname()[1]
         self.url = f"http://127.0.0.1:{port}"
+        self.first_token_s: list[float] = []  # Of each streamed request.
         self.http = urllib.request.build_opener(urllib.request.ProxyHandler({}))
         super().__init__([*command, "--host", "127.0.0.1", "--port", port], variables)
 
@@ -77,13 +79,22 @@ class Server(Engine):
             time.sleep(0.5)
         self.fail("did not start")
 
+    def last_event(self, lines: Iterable[bytes], begin: float) -> Any:
+        events = [(time.monotonic(), json.loads(line[5:])) for line in lines if line.startswith(b"data: {")]
+        if not events or not events[-1][1].get("usage"):
+            self.fail(f"ended a stream with {events[-1:]}")
+        with_text = (at for at, event in events if any(choice["text"] for choice in event["choices"]))
+        self.first_token_s.append(next(with_text, events[-1][0]) - begin)
+        return events[-1][1]
+
     def length(self, request: Request) -> int:
         path = "/v1/chat/completions" if "messages" in request else "/v1/completions"
         body = json.dumps({"model": "model", "ignore_eos": True, **request}).encode()
+        begin = time.monotonic()
         try:
             with self.http.open(urllib.request.Request(self.url + path, body, {"Content-Type": "application/json"}),
                                 timeout=PATIENCE_S) as reply:
-                answer = json.load(reply)
+                answer = self.last_event(reply, begin) if request.get("stream") else json.load(reply)
             self.timings = answer.get("timings", {})
             return int(answer["usage"]["completion_tokens"])
         except urllib.error.HTTPError as error:
@@ -98,13 +109,14 @@ class Server(Engine):
 
 def kvasir(program: str, model: str, threads: int, draft: str | None, context: int) -> Server:
     # Random prompts make a model repeat itself, which guesses from repeated text would exploit.
-    return Server([program, "serve", model, "--threads", threads, "--kv-disk", "off", "--kv-memory", "2G", "--ctx", context,
+    return Server([program, "serve", model, "--threads", threads, "--kv-disk", "off", "--ctx", context,
                    *(["--draft", draft] if draft else ["--speculate", "off"])])
 
 
 def llama_server(command: list[str], model: str, threads: int, draft: str | None, context: int, slots: int) -> Server:
     program, *options = command  # The options come last, so that they can override ours.
     return Server([program, "-m", model, "-t", threads, "-fa", "on", "-c", context * slots, "-np", slots,
+                   "--threads-http", slots + 2,
                    *(["-md", draft, "--spec-type", "draft-simple"] if draft else []), *options])
 
 
