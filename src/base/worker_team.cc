@@ -2,6 +2,7 @@
 
 #include <sched.h>
 
+#include <algorithm>
 #include <chrono>
 #include <system_error>
 
@@ -154,6 +155,29 @@ void WorkerTeam::Barrier() {
   const std::chrono::nanoseconds waited = WaitWhile(phase_, phase, &sleepers_);
   if (waited.count() > 0) {
     stalled_ns_.fetch_add(static_cast<uint64_t>(waited.count()), std::memory_order_relaxed);
+  }
+}
+
+uint32_t WorkerTeam::running_count() const { return active_; }
+
+Slice WorkerTeam::NodeOf(int worker) const { return {0, active_, active_}; }
+
+// Two counters take turns, and the barrier after a Claim resets the one that was used. So a fast
+// worker never sees an old count.
+uint32_t WorkerTeam::Take(uint32_t count, uint32_t grain) {
+  const uint32_t phase = phase_.load(std::memory_order_relaxed);
+  return std::min(claims_[phase & 1].next.fetch_add(grain, std::memory_order_relaxed), count);
+}
+
+uint32_t WorkerTeam::TakeNear(uint32_t owner, uint32_t count) {
+  const uint32_t phase = phase_.load(std::memory_order_relaxed);
+  std::atomic<uint64_t>& taken = near_[owner].taken;
+  uint64_t seen = taken.load(std::memory_order_relaxed);
+  while (true) {
+    const uint32_t next = seen >> 32 == phase ? static_cast<uint32_t>(seen) : 0;
+    if (next >= count) return count;
+    const uint64_t after = uint64_t{phase} << 32 | (next + 1);
+    if (taken.compare_exchange_weak(seen, after, std::memory_order_relaxed)) return next;
   }
 }
 

@@ -19,6 +19,7 @@
 #include <type_traits>
 #include <vector>
 
+#include "base/slice.h"
 #include "base/status.h"
 #include "base/worker_count_policy.h"
 
@@ -56,6 +57,10 @@ class WorkerTeam {
     RunLearning(Erase<Program>, Pointer(program));
   }
 
+  // Inside a program: the number of its workers, and those that share a NUMA node with `worker`.
+  uint32_t running_count() const;
+  Slice NodeOf(int worker) const;
+
   // Waits until every worker has called it. Then all see what any of them wrote before.
   void Barrier();
 
@@ -64,28 +69,37 @@ class WorkerTeam {
   // and Barrier before the next Claim. REQUIRES: grain > 0.
   template <typename Body>
   void Claim(uint32_t unit_count, uint32_t grain, Body&& body) {
-    std::atomic<uint32_t>& next = NextCounter();
     while (true) {
-      const uint32_t begin = next.fetch_add(grain, std::memory_order_relaxed);
-      if (begin >= unit_count) break;
+      const uint32_t begin = Take(unit_count, grain);
+      if (begin == unit_count) break;
       body(begin, begin + grain < unit_count ? begin + grain : unit_count);
     }
   }
 
-  // As Claim, but each worker starts with a range of its own and takes from the ranges of the next
-  // kNeighbours workers when that is used up. So each reads neighbouring memory, and the counters that
-  // it visits do not grow with the team. REQUIRES: as Claim; worker is the caller's
-  // own number.
+  // Whose ranges a worker takes from when its own is used up. Each visit to a range costs a cache
+  // miss, so only long phases can afford kAll.
+  enum class Help : uint8_t { kNeighbours, kAll };
+
+  // As Claim, but each worker starts with a range of its own, so that it reads neighbouring memory.
+  // REQUIRES: as Claim; worker is the caller's own number.
   template <typename Body>
   void ClaimNear(int worker, uint32_t unit_count, uint32_t grain, Body&& body) {
-    const uint32_t phase = phase_.load(std::memory_order_relaxed);
+    ClaimAmong(Slice{}.Of(running_count()), worker, Help::kNeighbours, unit_count, grain, body);
+  }
+
+  // ClaimNear for some of the workers, such as NodeOf(worker). Disjoint crews may share out units of
+  // their own in the same phase. REQUIRES: worker belongs to the crew.
+  template <typename Body>
+  void ClaimAmong(Slice crew, int worker, Help help, uint32_t unit_count, uint32_t grain,
+                  Body&& body) {
+    const uint32_t size = crew.size();
     const uint64_t grains = (uint64_t{unit_count} + grain - 1) / grain;
-    for (uint32_t i = 0; i < active_ && i <= kNeighbours; ++i) {
-      const uint32_t owner = (static_cast<uint32_t>(worker) + i) % active_;
-      const uint32_t first = static_cast<uint32_t>(grains * owner / active_);
-      const uint32_t count = static_cast<uint32_t>(grains * (owner + 1) / active_) - first;
-      while (true) {
-        const uint32_t taken = TakeNear(owner, phase, count);
+    for (uint32_t i = 0; i < size && (help == Help::kAll || i <= kNeighbours); ++i) {
+      const uint32_t owner = (static_cast<uint32_t>(worker) - crew.begin + i) % size;
+      const auto first = static_cast<uint32_t>(grains * owner / size);
+      const uint32_t count = static_cast<uint32_t>(grains * (owner + 1) / size) - first;
+      while (count > 0) {
+        const uint32_t taken = TakeNear(crew.begin + owner, count);
         if (taken == count) break;
         const uint32_t begin = (first + taken) * grain;
         body(begin, unit_count - begin < grain ? unit_count : begin + grain);
@@ -127,23 +141,11 @@ class WorkerTeam {
   void RunLearning(Entry entry, void* context);
   void StartJob(uint32_t workers);  // Wakes workers [1, workers).
   void WorkerMain(int worker);
-  std::atomic<uint32_t>& NextCounter() {
-    // Two counters take turns, and the barrier after a Claim resets the one that was used. So a
-    // fast worker never sees an old count.
-    return claims_[phase_.load(std::memory_order_relaxed) & 1].next;
-  }
 
+  // The first of the next `grain` of `count` units, or `count`: none are left.
+  uint32_t Take(uint32_t count, uint32_t grain);
   // The next of `count` grains of a worker's range, or `count`: none are left.
-  uint32_t TakeNear(uint32_t owner, uint32_t phase, uint32_t count) {
-    std::atomic<uint64_t>& taken = near_[owner].taken;
-    uint64_t seen = taken.load(std::memory_order_relaxed);
-    while (true) {
-      const uint32_t next = seen >> 32 == phase ? static_cast<uint32_t>(seen) : 0;
-      if (next >= count) return count;
-      const uint64_t after = uint64_t{phase} << 32 | (next + 1);
-      if (taken.compare_exchange_weak(seen, after, std::memory_order_relaxed)) return next;
-    }
-  }
+  uint32_t TakeNear(uint32_t owner, uint32_t count);
 
   struct alignas(64) ClaimCounter {
     std::atomic<uint32_t> next{0};

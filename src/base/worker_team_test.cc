@@ -94,6 +94,23 @@ TEST(WorkerTeam, AWorkerOfALargeTeamVisitsFourCounters) {
   }
 }
 
+TEST(WorkerTeam, AWorkerThatHelpsAllTakesEveryUnitOfItsCrewAndNoOther) {
+  WorkerTeam team(12);
+  std::vector<int> takers[2] = {std::vector<int>(5, -1), std::vector<int>(40, -1)};
+  std::atomic<bool> done{false};
+  team.Run([&](int worker) {
+    if (worker != 7) done.wait(false);
+    const Slice crew = worker < 3 ? Slice{0, 3, 12} : Slice{3, 12, 12};
+    std::vector<int>& own = takers[worker < 3 ? 0 : 1];
+    team.ClaimAmong(crew, worker, WorkerTeam::Help::kAll, static_cast<uint32_t>(own.size()), 1,
+                    [&](uint32_t unit, uint32_t) { own[unit] = worker; });
+    done = true;
+    done.notify_all();
+  });
+  EXPECT_EQ(takers[1], std::vector<int>(40, 7));
+  for (const int taker : takers[0]) EXPECT_TRUE(taker >= 0 && taker < 3) << taker;
+}
+
 TEST(WorkerTeam, EveryWorkerRunsTheProgramOnce) {
   WorkerTeam team(4);
   std::atomic<int> calls[4] = {};
