@@ -76,6 +76,7 @@ class CpuModelRunner : public ModelRunner {
   const KvMemory& kv_memory() const { return kv_; }
   const std::shared_ptr<KvMemory>& shared_kv_memory() const { return shared_kv_; }
 
+  const CpuStep& step() const { return step_; }
   // Counts of the last Run.
   const StepCounters& last_step() const { return last_step_; }
   // From now on every Run adds its times to `profile`; null (as at first) ends that.

@@ -54,7 +54,7 @@ void CpuStep::Begin(const Batch& batch, bool keeps_rows) {
   barriers_before_ = team_.barrier_count();
 }
 
-StepCounters CpuStep::End() {
+StepCounters CpuStep::Counted() const {
   StepCounters counters;
   counters.steps = 1;
   counters.rows = batch_->row_count();
@@ -64,6 +64,11 @@ StepCounters CpuStep::End() {
     counters.kv_read_bytes += moved.kv_read;
     counters.kv_written_bytes += moved.kv_written;
   }
+  return counters;
+}
+
+StepCounters CpuStep::End() {
+  const StepCounters counters = Counted();
   if (profile_ != nullptr) Mark(StepPhase::kHead, /*waited=*/true);
   batch_ = nullptr;
   return counters;

@@ -51,6 +51,7 @@ class CpuStep {
   // With `keeps_rows`, rows without logits pass all layers too.
   void Begin(const Batch& batch, bool keeps_rows);
   StepCounters End();
+  StepCounters Counted() const;  // So far. REQUIRES: no worker is computing.
   // From now on every step adds its times to `profile`; null (as at first) ends that.
   void set_profile(StepProfile* profile) { profile_ = profile; }
 
