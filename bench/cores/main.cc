@@ -189,7 +189,8 @@ void RunThreads(Workload& workload, Trial& trial) {
 Status Predict(const ModelConfig& config, const Weights& weights, const StepShape& step,
                const Arguments& arguments) {
   if (step.context + step.tokens > config.context_length) {
-    return InvalidArgument("{}: the model's context is {} tokens", step.name, config.context_length);
+    return InvalidArgument("{}: the model's context is {} tokens", step.name,
+                           config.context_length);
   }
   Workload workload(config, step);
   const StepLimits limits = {step.sequences * step.tokens, step.sequences, 1};

@@ -66,7 +66,8 @@ std::string Prediction::PhaseLines() const {
     const Phase sum = Sum(phases);
     const auto count = static_cast<double>(phases.size());
     lines += fmt::format(
-        "  {:9} {:2} x {:7.1f} us: in claims {:7.1f}, outside {:4.1f}, memory {:6.1f}; {:.0f} claims\n",
+        "  {:9} {:2} x {:7.1f} us: in claims {:7.1f}, outside {:4.1f}, memory {:6.1f}; {:.0f} "
+        "claims\n",
         kStepPhaseNames[static_cast<size_t>(kind)], phases.size(), sum.span_us / count,
         sum.claimed_us / workers_ / count, sum.other_us / workers_ / count, MemoryUs(sum) / count,
         sum.claims / count);

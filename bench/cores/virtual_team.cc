@@ -123,9 +123,9 @@ void VirtualTeam::EndTurn() {
 
 // Declares the two ends of `ld --wrap` for a method of WorkerTeam, and begins the replacement.
 // CMakeLists.txt reads the mangled names from here.
-#define KV_WRAP(mangled, Result, name, ...)                                    \
-  Result Real##name(__VA_ARGS__) asm("__real__ZN" mangled); /* NOLINT */       \
-  Result Wrapped##name(__VA_ARGS__) asm("__wrap__ZN" mangled); /* NOLINT */    \
+#define KV_WRAP(mangled, Result, name, ...)                                 \
+  Result Real##name(__VA_ARGS__) asm("__real__ZN" mangled);    /* NOLINT */ \
+  Result Wrapped##name(__VA_ARGS__) asm("__wrap__ZN" mangled); /* NOLINT */ \
   Result Wrapped##name(__VA_ARGS__)
 
 KV_WRAP("6kvasir10WorkerTeam9RunErasedEPFvPviES1_i", void, RunErased, WorkerTeam* team,

@@ -49,6 +49,7 @@ class RandomHybrid {
   const ModelConfig& config() const { return config_; }
   const std::string& bytes() const { return bytes_; }
   const GgufFile& file() const { return file_; }
+  const Weights& weights() const { return *weights_; }
 
   // With PlainMemory for so many sequences of kContext tokens.
   std::unique_ptr<CpuModelRunner> Runner(WorkerTeam& team, uint32_t sequences) const {

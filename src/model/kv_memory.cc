@@ -1,10 +1,45 @@
 #include "model/kv_memory.h"
 
+#include <algorithm>
 #include <cstring>
 #include <numeric>
 #include <utility>
 
 namespace kvasir {
+namespace {
+
+// Carries out the calls of copy(to, from, bytes) that list(copy) makes. A claim is the same slice of
+// every copy. Copies that touch the same bytes have the same size, so they stay in order without a
+// barrier.
+template <typename List>
+void CopyTogether(WorkerTeam* team, int max_workers, List list) {
+  constexpr size_t kMinClaimBytes = 64 << 10;
+  constexpr size_t kLineBytes = 64;
+  size_t total = 0;
+  list([&](std::byte*, const std::byte*, size_t bytes) { total += bytes; });
+  const auto claims = static_cast<uint32_t>(
+      std::max<size_t>(std::min(total / kMinClaimBytes, static_cast<size_t>(max_workers)), 1));
+  const auto copy_slice = [&](uint32_t begin, uint32_t end) {
+    list([&](std::byte* to, const std::byte* from, size_t bytes) {
+      const auto border = [&](uint32_t claim) {
+        return claim == claims ? bytes : bytes / kLineBytes * claim / claims * kLineBytes;
+      };
+      std::memcpy(to + border(begin), from + border(begin), border(end) - border(begin));
+    });
+  };
+  if (team == nullptr || claims == 1) return copy_slice(0, claims);
+  team->RunOn(static_cast<int>(claims), [&](int) { team->Claim(claims, 1, copy_slice); });
+}
+
+int WorkersOf(const WorkerTeam* team) { return team == nullptr ? 1 : team->elastic_count(); }
+
+// The stores' threads work on other blocks meanwhile. Half of the cores are left to them, so that
+// no copy waits for a worker that has lost its core.
+void CopyForStore(WorkerTeam* team, std::byte* to, const std::byte* from, size_t bytes) {
+  CopyTogether(team, WorkersOf(team) / 2, [&](auto copy) { copy(to, from, bytes); });
+}
+
+}  // namespace
 
 KvLayout KvLayoutFor(const ModelConfig& config, uint32_t block_tokens, KvTypes types) {
   KvLayout layout = GroupKvLayers(KeptKvOf(config), block_tokens, types);
@@ -50,39 +85,42 @@ std::byte* KvMemory::StoredBlock(uint32_t group, BlockId id, size_t bytes) const
   return block(group, BlockId{Index(id) / pieces}) + Index(id) % pieces * bytes;
 }
 
-void KvMemory::Read(uint32_t group, BlockId id, std::span<std::byte> to) const {
-  std::memcpy(to.data(), StoredBlock(group, id, to.size()), to.size());
+void KvMemory::Read(uint32_t group, BlockId id, std::span<std::byte> to, WorkerTeam* team) const {
+  CopyForStore(team, to.data(), StoredBlock(group, id, to.size()), to.size());
 }
 
-void KvMemory::Write(uint32_t group, BlockId id, std::span<const std::byte> from) const {
-  std::memcpy(StoredBlock(group, id, from.size()), from.data(), from.size());
+void KvMemory::Write(uint32_t group, BlockId id, std::span<const std::byte> from,
+                     WorkerTeam* team) const {
+  CopyForStore(team, StoredBlock(group, id, from.size()), from.data(), from.size());
 }
 
-void KvMemory::Shrink(const KvShrink& shrink) {
+void KvMemory::Shrink(const KvShrink& shrink, WorkerTeam* team) {
   Group& group = groups_[shrink.pool];
   for (const KvShrink::Move& move : shrink.moves) {
-    std::memcpy(block(shrink.pool, move.free), block(shrink.pool, move.used), group.block_bytes);
+    CopyTogether(team, WorkersOf(team), [&](auto copy) {
+      copy(block(shrink.pool, move.free), block(shrink.pool, move.used), group.block_bytes);
+    });
     std::swap(group.places[Index(move.free)], group.places[Index(move.used)]);
   }
   group.blocks.DiscardEnd(shrink.begin * group.block_bytes, shrink.end * group.block_bytes);
 }
 
-void KvMemory::Copy(std::span<const KvCopy> copies) const {
-  for (const KvCopy& copy : copies) {
-    if (copy.what == KvCopy::What::kBlock) {
-      std::memcpy(block(copy.group, BlockId{copy.to}), block(copy.group, BlockId{copy.from}),
-                  groups_[copy.group].block_bytes);
-      continue;
+void KvMemory::Copy(std::span<const KvCopy> copies, WorkerTeam* team) const {
+  CopyTogether(team, WorkersOf(team), [&](auto copy) {
+    for (const KvCopy& one : copies) {
+      if (one.what == KvCopy::What::kBlock) {
+        copy(block(one.group, BlockId{one.to}), block(one.group, BlockId{one.from}),
+             groups_[one.group].block_bytes);
+      } else if (one.what == KvCopy::What::kNewestInputs) {
+        copy(newest_inputs(one.to), newest_inputs(one.from), layout_.state.inputs_bytes);
+      } else {
+        for (uint32_t g = 0; g < layout_.group_count(); ++g) {
+          copy(newest_keys(g, SequenceId{one.to}), newest_keys(g, SequenceId{one.from}),
+               layout_.newest_keys_bytes(g));
+        }
+      }
     }
-    if (copy.what == KvCopy::What::kNewestInputs) {
-      std::memcpy(newest_inputs(copy.to), newest_inputs(copy.from), layout_.state.inputs_bytes);
-      continue;
-    }
-    for (uint32_t g = 0; g < layout_.group_count(); ++g) {
-      std::memcpy(newest_keys(g, SequenceId{copy.to}), newest_keys(g, SequenceId{copy.from}),
-                  layout_.newest_keys_bytes(g));
-    }
-  }
+  });
 }
 
 }  // namespace kvasir

@@ -16,6 +16,7 @@
 #include "base/huge_buffer.h"
 #include "base/ids.h"
 #include "base/status.h"
+#include "base/worker_team.h"
 #include "kv/kv_view.h"
 #include "kv/layout.h"
 #include "model/config/model_config.h"
@@ -57,12 +58,14 @@ class KvMemory {
   }
 
   // Copies a whole block out, or in. In the group of states, that is a piece (KvLayout::StatePiece).
-  void Read(uint32_t group, BlockId id, std::span<std::byte> to) const;
-  void Write(uint32_t group, BlockId id, std::span<const std::byte> from) const;
+  // Here and below, an idle `team` shares large copies.
+  void Read(uint32_t group, BlockId id, std::span<std::byte> to, WorkerTeam* team = nullptr) const;
+  void Write(uint32_t group, BlockId id, std::span<const std::byte> from,
+             WorkerTeam* team = nullptr) const;
 
   // Carries out the copies in their order.
-  void Copy(std::span<const KvCopy> copies) const;
-  void Shrink(const KvShrink& shrink);
+  void Copy(std::span<const KvCopy> copies, WorkerTeam* team = nullptr) const;
+  void Shrink(const KvShrink& shrink, WorkerTeam* team = nullptr);
 
  private:
   struct Group {

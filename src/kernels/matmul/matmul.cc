@@ -240,13 +240,18 @@ void MatMulRowBlock(const PackedMatrix& w, const Activations& x, uint32_t row_bl
   ActiveKernels().mat_mul(w.format, args);
 }
 
+uint32_t MinPanelGrain(uint32_t rows) {
+  return rows > matmul::kFewRowsTile && ActiveIsa() == Isa::kAvx512 ? 2 : 1;
+}
+
 uint32_t PanelGrain(uint32_t panels, uint32_t rows, int workers) {
-  if (rows > matmul::kFewRows) return 2;
   const uint32_t share = panels / static_cast<uint32_t>(workers);
-  const uint32_t grain = std::clamp(share / 8, 1u, 64u);
-  if (share >= 2 * matmul::kStreams)
-    return std::max(grain / matmul::kStreams, 1u) * matmul::kStreams;
-  return rows > matmul::kFewRowsTile ? 2 : 1;
+  if (rows > matmul::kFewRows) return share >= 16 ? 2 : MinPanelGrain(rows);
+  // Only products that are limited by memory bandwidth give up some balance for longer streams.
+  constexpr uint32_t kMemoryBoundRows = 5;
+  const uint32_t min_claims = rows <= kMemoryBoundRows ? 2 : 16;
+  if (share < min_claims * matmul::kStreams) return MinPanelGrain(rows);
+  return std::clamp(share / 8 / matmul::kStreams, 1u, 16u) * matmul::kStreams;
 }
 
 void MatMulReference(const PackedMatrix& w, const Activations& x, double* out, size_t out_stride) {

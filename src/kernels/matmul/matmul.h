@@ -125,9 +125,12 @@ void ForRowBlocks(uint32_t panels, uint32_t begin, uint32_t end, Body&& body) {
   }
 }
 
+// The fewest panels that are worth a claim: two where kernels compute two side by side.
+uint32_t MinPanelGrain(uint32_t rows);
+
 // How many units a worker should claim at once if `workers` of them compute `panels` panels. Larger
 // claims read memory in longer streams; smaller ones let all workers finish at the same time. The
-// result is an even number where kernels compute two panels side by side.
+// result is a multiple of MinPanelGrain.
 uint32_t PanelGrain(uint32_t panels, uint32_t rows, int workers);
 
 // The definition of the product, for tests: sums in double of the exact weights and the quantized

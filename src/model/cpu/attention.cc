@@ -32,6 +32,20 @@ uint32_t BandHeads(const Attention& shape) {
   return heads;
 }
 
+// Into how many parts each band is divided, so that more of the team gets one of `pieces`. Every part
+// reads the KV again, and storing the KV becomes a phase. That only pays for four parts or more, and
+// behind about a hundred tokens.
+uint32_t BandParts(uint32_t band_heads, std::span<const AttentionPiece> pieces, uint32_t team) {
+  constexpr uint64_t kMinCost = 1024;
+  if (pieces.empty() || pieces.front().cost < kMinCost) return 1;
+  const size_t workers = team / pieces.size();
+  for (auto parts = static_cast<uint32_t>(std::min<size_t>(band_heads, workers)); parts >= 4;
+       --parts) {
+    if (band_heads % parts == 0) return parts;
+  }
+  return 1;
+}
+
 // A head's share of a row is too short for the processor's prefetcher, and the next row is far away.
 void Fetch(const float* values, uint32_t count) {
   for (uint32_t i = 0; i < count; i += 16) __builtin_prefetch(values + i, 0, 2);
@@ -90,9 +104,8 @@ uint32_t CpuAttention::FindOrAddTiling(const Attention& shape, uint32_t kv_group
                       .kv_group = kv_group,
                       .sees_whole_images = config_.images.SeesWhole(shape.window),
                       .max_states = max_states});
-  std::vector<std::atomic<uint32_t>> chunks_left(plan.max_states());
-  tilings_.push_back({kv_group, shape.group(), band_heads, band_count, state_floats,
-                      std::move(plan), std::move(chunks_left)});
+  tilings_.push_back(
+      {kv_group, shape.group(), shape.head_count, band_heads, state_floats, std::move(plan)});
   return static_cast<uint32_t>(tilings_.size()) - 1;
 }
 
@@ -125,8 +138,7 @@ void CpuAttention::LayOutWorker(int worker, ScratchLayout& scratch) {
   own.q = scratch.Take<float>(size_t{kMaxAttentionRows} *
                               config_.Largest<Attention>(&Attention::head_dim));
   own.attend = scratch.Take<float>(config_.Largest<Attention>([](const Attention& shape) {
-    const uint32_t heads = BandHeads(shape);
-    return AttendScratchFloats(kMaxAttentionRows / heads, heads, shape.value_dim());
+    return AttendScratchFloats(kMaxAttentionRows, 1, shape.value_dim());
   }));
   latent_.LayOutWorker(worker, scratch);
 }
@@ -173,14 +185,16 @@ void CpuAttention::PlanLogitsRows() {
 
 void CpuAttention::BuildPlans(const Batch& batch) {
   for (Tiling& tiling : tilings_) {
-    tiling.plan.Build(batch, order_, {BlockAddresses(tiling.kv_group, 0), max_blocks_});
-    for (const PlannedTile& tile : tiling.plan.tiles()) {
-      if (!tile.is_cut()) continue;
-      for (uint32_t band = 0; band < tiling.band_count; ++band) {
-        tiling.chunks_left[tile.first_counter + band].store(tile.chunk_count,
-                                                            std::memory_order_relaxed);
-      }
-    }
+    const auto build = [&](uint32_t parts) {
+      tiling.band_heads = tiling.max_band_heads / parts;
+      tiling.band_count = tiling.head_count / tiling.band_heads;
+      tiling.plan.CutFor(step_.running_count(), parts);
+      tiling.plan.Build(batch, order_, {BlockAddresses(tiling.kv_group, 0), max_blocks_});
+    };
+    build(1);
+    const uint32_t parts =
+        BandParts(tiling.max_band_heads, tiling.plan.pieces(), step_.running_count());
+    if (parts > 1) build(parts);
   }
 }
 
@@ -204,7 +218,8 @@ CpuAttention::Site CpuAttention::SiteOf(int worker, const Attention& shape, cons
           .query_floats = tiling.band_heads * shape.head_dim,
           .result_floats = tiling.band_heads * shape.value_dim(),
           .drops_rows = step_.drops_rows() && part.keeps_last,
-          .pieces_store = reads_only_own_kv && !shape.kv_layer.has_value()};
+          .pieces_store = reads_only_own_kv && !shape.kv_layer.has_value(),
+          .merges = tiling.plan.cuts()};
 }
 
 void CpuAttention::KeepKv(int worker, const Attention& shape, const BoundPart& part,
@@ -222,6 +237,7 @@ void CpuAttention::Run(int worker, const Attention& shape, const BoundPart& part
   if (shape.qk_norm_across_heads) NormalizeAcrossHeads(site);
   if (!site.pieces_store && !shape.kv_layer.has_value()) StoreAll(site);
   AttendAll(site);
+  if (site.merges) MergeAll(site);
   if (site.drops_rows) {
     if (step_.logits_rows() == 0) return;
     if (worker == 0) KeepLogitsRows(site);
@@ -411,7 +427,7 @@ void CpuAttention::AttendAll(const Site& site) {
   // Workers claim several pieces at once, so that one's keys are prefetched during the one before.
   // Long pieces are claimed one by one; a worker's next one is then likely `workers` pieces further
   // on.
-  const uint32_t workers = step_.worker_count();
+  const uint32_t workers = step_.running_count();
   const bool single = plan.cuts() || !plan.one_tile_each();
   const uint32_t grain = single ? 1 : std::max(count / (workers * 4), 1u);
   step_.Share(site.worker, StepPhase::kAttention, count, grain, [&](uint32_t begin, uint32_t end) {
@@ -501,25 +517,24 @@ void CpuAttention::AttendPiece(const Site& site, const AttentionPiece& piece,
     next.tile = &after_tile;
     next.chunk = after->chunk == kWholeRange ? plan.tiles()[after->tile].first_chunk : after->chunk;
   }
-  if (piece.chunk == kWholeRange) {
-    CountRead(site, Attend(tile, own.attend, out, next));
-  } else if (!AttendChunks(site, piece, tile, next, out)) {
-    return;
+  if (piece.chunk != kWholeRange) return AttendChunks(site, piece, tile, next);
+  CountRead(site, Attend(tile, own.attend, out, next));
+  for (uint32_t i = 0; i < planned.row_count; ++i) {
+    FinishResults(site, out[i], rows[i], band * tile.group, tile.group);
   }
-  for (uint32_t i = 0; i < planned.row_count; ++i) FinishResults(site, out[i], rows[i], band);
 }
 
-// Turns a band's weighted sums into its share of the output product's input.
+// Turns the weighted sums of some heads into their share of the output product's input.
 void CpuAttention::FinishResults(const Site& site, float* results, uint32_t row,
-                                 uint32_t band) const {
+                                 uint32_t first_head, uint32_t heads) const {
   const Attention& shape = site.shape;
   const uint32_t dim = shape.value_dim();
-  for (uint32_t g = 0; g < site.tiling.band_heads; ++g) {
+  for (uint32_t g = 0; g < heads; ++g) {
     const std::span<float> head(RowOf(results, g, dim), dim);
     // Sums of spread values become sums of the values.
     if (SpreadsV(layout_.types.v)) SpreadHead(head);
     if (shape.gate == AttentionGate::kNone) continue;
-    const uint32_t in_row = band * site.tiling.band_heads + g;
+    const uint32_t in_row = first_head + g;
     if (shape.gate == AttentionGate::kOneForEachHead) {
       float factor = 1.0f;
       SigmoidGate({&factor, 1}, {RowOf(gates_, row, shape.q_width()) + in_row, 1});
@@ -531,15 +546,13 @@ void CpuAttention::FinishResults(const Site& site, float* results, uint32_t row,
     SigmoidGate(head, {RowOf(gates_, follows_query ? 2 * index + 1 : index, dim), dim});
   }
   if (!site.pieces_quantize()) return;
-  QuantizeBlocks({results, site.result_floats}, row, band * site.result_floats / kActivationBlock,
+  QuantizeBlocks({results, size_t{heads} * dim}, row, first_head * dim / kActivationBlock,
                  Attended(site));
 }
 
-// A piece of a tile that was cut. The worker that finishes the last chunk of the KV head merges them
-// all from left to right, writes `out` and returns true.
-bool CpuAttention::AttendChunks(const Site& site, const AttentionPiece& piece,
-                                const AttentionTile& tile, const AttentionNext& next,
-                                float* const* out) {
+// A piece of a tile that was cut leaves a state for each chunk.
+void CpuAttention::AttendChunks(const Site& site, const AttentionPiece& piece,
+                                const AttentionTile& tile, const AttentionNext& next) {
   const PlannedTile& planned = site.tiling.plan.tiles()[piece.tile];
   const auto state = [&](uint32_t chunk) {
     return StateAt(site, planned.state(piece.kv_head, chunk), planned.row_count);
@@ -550,16 +563,55 @@ bool CpuAttention::AttendChunks(const Site& site, const AttentionPiece& piece,
     units += AttendChunk(tile, chunk, state(chunk), last ? next : AttentionNext{&tile, chunk + 1});
   }
   CountRead(site, units);
-  std::atomic<uint32_t>& left = site.tiling.chunks_left[planned.first_counter + piece.kv_head];
-  if (left.fetch_sub(piece.chunks, std::memory_order_acq_rel) != piece.chunks) return false;
-  left.store(planned.chunk_count, std::memory_order_relaxed);  // For the next layer.
-  const AttentionState total = state(planned.first_chunk);
-  for (uint32_t c = 1; c < planned.chunk_count; ++c) {
-    MergeAttention(tile.row_count * tile.group, tile.value_dim(), state(planned.first_chunk + c),
-                   total);
-  }
-  FinishAttention(tile, total, out);
-  return true;
+}
+
+// A unit is one row of a band, or a slice of its heads if the team has workers to spare.
+void CpuAttention::MergeAll(const Site& site) {
+  const Tiling& tiling = site.tiling;
+  const std::vector<AttentionPlan::CutRow>& rows = tiling.plan.cut_rows();
+  const uint32_t bands = static_cast<uint32_t>(rows.size()) * tiling.band_count;
+  const uint32_t max_slices =
+      site.shape.value_dim() % kActivationBlock == 0 ? tiling.band_heads : 1;
+  const uint32_t slices = std::clamp(step_.running_count() / bands, 1u, max_slices);
+  step_.ShareRows(
+      site.worker, StepPhase::kCollect, bands * slices, [&](uint32_t begin, uint32_t end) {
+        for (uint32_t i = begin; i < end; ++i) {
+          MergeHeads(site, rows[i / slices / tiling.band_count], i / slices % tiling.band_count,
+                     Slice{i % slices, i % slices + 1, slices}.Of(tiling.band_heads));
+        }
+      });
+}
+
+// Merges the states of all chunks from left to right, as Attend does.
+void CpuAttention::MergeHeads(const Site& site, AttentionPlan::CutRow cut, uint32_t band,
+                              Slice heads) {
+  const AttentionPlan& plan = site.tiling.plan;
+  const PlannedTile& planned = plan.tiles()[cut.tile];
+  const uint32_t row = plan.batch_rows()[planned.first_row + cut.row];
+  if (site.drops_rows && !step_.place(row).needs_logits) return;
+  const uint32_t dim = site.shape.value_dim();
+  const auto state = [&](uint32_t c) {
+    const AttentionState all =
+        StateAt(site, planned.state(band, planned.first_chunk + c), planned.row_count);
+    const uint32_t at = cut.row * site.tiling.band_heads + heads.begin;
+    return AttentionState{RowOf(all.o, at, dim), all.max + at, all.sum + at};
+  };
+  // The numbers of other workers' heads lie in the same cache lines, so the totals are copies.
+  float max[kMaxAttentionRows];
+  float sum[kMaxAttentionRows];
+  std::copy_n(state(0).max, heads.size(), max);
+  std::copy_n(state(0).sum, heads.size(), sum);
+  const AttentionState total = {state(0).o, max, sum};
+  for (uint32_t c = 1; c < planned.chunk_count; ++c)
+    MergeAttention(heads.size(), dim, state(c), total);
+  AttentionTile tile = TileOf(site, {cut.tile, band, kWholeRange, 0, 0});
+  tile.row_count = 1;
+  tile.group = heads.size();
+  if (tile.sinks != nullptr) tile.sinks += heads.begin;
+  const uint32_t first_head = band * site.tiling.band_heads + heads.begin;
+  float* const out = RowOf(attended_, row * site.shape.head_count + first_head, dim);
+  FinishAttention(tile, total, &out);
+  FinishResults(site, out, row, first_head, heads.size());
 }
 
 AttentionState CpuAttention::StateAt(const Site& site, uint32_t slot, uint32_t rows) const {

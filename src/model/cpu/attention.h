@@ -3,13 +3,13 @@
 //
 // Three phases: the products for q, k and v; the pieces of an AttentionPlan, which also apply RoPE
 // and store the new KV; the output product. Where a sequence has so many rows that it is cut into
-// several tiles, storing becomes a phase of their own. The scratch memory suits the widest
-// layer. The "KV heads" of a plan are bands: the query heads of one KV head, or an equal share of them
-// if a tile cannot hold them all. Thread: as CpuStep.
+// several tiles, storing becomes a phase of its own. So does merging, where tiles are cut into runs
+// of chunks. The scratch memory suits the widest layer. The "KV heads" of a plan are bands: the query
+// heads of one KV head, or an equal share of them if a tile cannot hold them all or if most workers
+// would be idle. Thread: as CpuStep.
 #ifndef KVASIR_MODEL_CPU_ATTENTION_H_
 #define KVASIR_MODEL_CPU_ATTENTION_H_
 
-#include <atomic>
 #include <cstddef>
 #include <cstdint>
 #include <span>
@@ -55,11 +55,12 @@ class CpuAttention {
   struct Tiling {
     uint32_t kv_group;
     uint32_t query_group;  // Query heads for each KV head.
-    uint32_t band_heads;   // Query heads in a band.
-    uint32_t band_count;
-    uint32_t state_floats;  // The size of one row's AttentionState.
+    uint32_t head_count;
+    uint32_t max_band_heads;
+    uint32_t state_floats;  // The size of one row's AttentionState, at most.
     AttentionPlan plan;
-    std::vector<std::atomic<uint32_t>> chunks_left;  // [counters]
+    uint32_t band_heads = 0;  // Query heads in a band, in this step.
+    uint32_t band_count = 0;
   };
   struct LayerPlace {
     KvLayout::LayerPlace kv;
@@ -79,6 +80,7 @@ class CpuAttention {
     // Each piece stores the new KV that it reads, because no other piece reads it. Otherwise that is a
     // phase of its own.
     bool pieces_store;
+    bool merges;  // Some tile is cut. KeepLogitsRows may plan anew before a slow worker asks.
 
     uint32_t KvHeadOf(uint32_t band) const {
       return tiling.band_count == shape.kv_head_count
@@ -122,9 +124,12 @@ class CpuAttention {
   bool IsNeeded(const Site& site, const AttentionPiece& piece) const;
   AttentionTile TileOf(const Site& site, const AttentionPiece& piece) const;
   void AttendPiece(const Site& site, const AttentionPiece& piece, const AttentionPiece* after);
-  bool AttendChunks(const Site& site, const AttentionPiece& piece, const AttentionTile& tile,
-                    const AttentionNext& next, float* const* out);
-  void FinishResults(const Site& site, float* results, uint32_t row, uint32_t band) const;
+  void AttendChunks(const Site& site, const AttentionPiece& piece, const AttentionTile& tile,
+                    const AttentionNext& next);
+  void MergeAll(const Site& site);
+  void MergeHeads(const Site& site, AttentionPlan::CutRow cut, uint32_t band, Slice heads);
+  void FinishResults(const Site& site, float* results, uint32_t row, uint32_t first_head,
+                     uint32_t heads) const;
   AttentionState StateAt(const Site& site, uint32_t slot, uint32_t rows) const;
   void CountRead(const Site& site, uint32_t units);
   void KeepLogitsRows(const Site& site);

@@ -32,7 +32,7 @@ void OrderByPrefix(const Batch& batch, std::vector<uint32_t>& order) {
 AttentionPlan::AttentionPlan(const Options& options) : options_(options) {
   KV_CHECK_GT(options.group, 0u);
   KV_CHECK_LE(options.group, kMaxAttentionRows);
-  pieces_wanted_ = options.worker_count == 1 ? 1 : options.worker_count * 4;
+  CutFor(options.worker_count, 1);
   const uint32_t visible = options.window == 0
                                ? options.context_length
                                : std::min(options.context_length, options.window + kChunkTokens);
@@ -48,6 +48,13 @@ AttentionPlan::AttentionPlan(const Options& options) : options_(options) {
   rows_.reserve(options.max_rows);
   batch_rows_.reserve(options.max_rows);
   first_rows_.reserve(options.max_rows);
+  cut_rows_.reserve(options.max_rows);
+}
+
+void AttentionPlan::CutFor(uint32_t workers, uint32_t bands) {
+  kv_heads_ = options_.kv_heads * bands;
+  group_ = options_.group / bands;
+  pieces_wanted_ = workers == 1 ? 1 : workers * 4;
 }
 
 uint32_t AttentionPlan::FirstSeen(uint32_t position) const {
@@ -59,7 +66,7 @@ uint32_t AttentionPlan::TileRows(const BatchSequence& sequence, uint32_t total_r
   const uint32_t count = RowCount(sequence);
   if (count <= std::min(kShortRows, MostRows())) return count;
   const uint32_t chunks = (sequence.start + count - FirstSeen(sequence.start)) / kChunkTokens + 1;
-  const uint32_t fair = total_rows * options_.kv_heads * chunks / pieces_wanted_;
+  const uint32_t fair = total_rows * kv_heads_ * chunks / pieces_wanted_;
   const uint32_t most = std::clamp(fair, 1u, MostRows());
   const uint32_t tiles = (count + most - 1) / most;
   return (count + tiles - 1) / tiles;
@@ -124,7 +131,7 @@ void AttentionPlan::MeasureTile(PlannedTile& tile, uint64_t* cost) const {
     const uint32_t position = rows_[i].position;
     first = std::min(first, FirstSeen(position));
     last = std::max(last, position + rows_[i].ahead);
-    *cost += uint64_t{position + rows_[i].ahead + 1 - FirstSeen(position)} * options_.group;
+    *cost += uint64_t{position + rows_[i].ahead + 1 - FirstSeen(position)} * group_;
   }
   *cost += uint64_t{last + 1 - first} * 4;
   tile.first_chunk = first / kChunkTokens;
@@ -134,19 +141,18 @@ void AttentionPlan::MeasureTile(PlannedTile& tile, uint64_t* cost) const {
 void AttentionPlan::AddPieces(uint32_t tile_index, uint64_t cost, uint64_t total_cost,
                               uint32_t* next_state) {
   PlannedTile& tile = tiles_[tile_index];
-  const uint64_t states = uint64_t{tile.row_count} * tile.chunk_count * options_.kv_heads;
-  const bool cut = options_.worker_count > 1 && tile.chunk_count > 1 &&
+  const uint64_t states = uint64_t{tile.row_count} * tile.chunk_count * kv_heads_;
+  const bool cut = pieces_wanted_ > 1 && tile.chunk_count > 1 &&
                    cost * pieces_wanted_ > total_cost && *next_state + states <= max_states_;
   if (cut) {
     tile.first_state = *next_state;
-    tile.first_counter = counter_count_;
     *next_state += static_cast<uint32_t>(states);
-    counter_count_ += options_.kv_heads;
+    for (uint32_t row = 0; row < tile.row_count; ++row) cut_rows_.push_back({tile_index, row});
   }
   // A run costs about half of total_cost / pieces_wanted_, which is worth preparing its queries.
   const uint64_t wanted = (cost * pieces_wanted_ * 2 + total_cost - 1) / total_cost;
   const uint32_t runs = static_cast<uint32_t>(std::min<uint64_t>(wanted, tile.chunk_count));
-  for (uint32_t head = 0; head < options_.kv_heads; ++head) {
+  for (uint32_t head = 0; head < kv_heads_; ++head) {
     if (!cut) pieces_.push_back({tile_index, head, kWholeRange, 0, cost});
     for (uint32_t run = 0; cut && run < runs; ++run) {
       const uint32_t begin = run * tile.chunk_count / runs;
@@ -168,7 +174,7 @@ void AttentionPlan::Build(const Batch& batch, std::span<const uint32_t> order,
   first_rows_.clear();
   previous_ = nullptr;
   one_tile_each_ = true;
-  counter_count_ = 0;
+  cut_rows_.clear();
   uint32_t total_rows = 0;
   for (const BatchSequence& sequence : batch.sequences) {
     first_rows_.push_back(total_rows);
@@ -178,7 +184,7 @@ void AttentionPlan::Build(const Batch& batch, std::span<const uint32_t> order,
   uint64_t total_cost = 0;
   for (PlannedTile& tile : tiles_) {
     MeasureTile(tile, &costs_.emplace_back());
-    total_cost += costs_.back() * options_.kv_heads;
+    total_cost += costs_.back() * kv_heads_;
   }
   uint32_t next_state = 0;
   for (uint32_t i = 0; i < tiles_.size(); ++i) AddPieces(i, costs_[i], total_cost, &next_state);

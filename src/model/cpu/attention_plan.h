@@ -29,10 +29,8 @@ struct PlannedTile {
   uint32_t first_chunk = 0;
   uint32_t chunk_count = 0;
   // If a tile was cut by chunk, the state slots of KV head h, chunk first_chunk + c, one for
-  // each row, begin at first_state + (h * chunk_count + c) * row_count, and h's pieces are counted
-  // by counter first_counter + h.
+  // each row, begin at first_state + (h * chunk_count + c) * row_count.
   uint32_t first_state = kWholeRange;
-  uint32_t first_counter = 0;
 
   bool is_cut() const { return first_state != kWholeRange; }
   uint32_t state(uint32_t kv_head, uint32_t chunk) const {
@@ -81,6 +79,9 @@ class AttentionPlan {
     const std::byte* const* first = nullptr;
     size_t stride = 0;
   };
+  // Later plans are for so many workers, and treat each KV head as `bands` heads with an equal share
+  // of its queries. REQUIRES: workers <= Options::worker_count; bands divides Options::group.
+  void CutFor(uint32_t workers, uint32_t bands);
   // `order` lists the batch's sequences that have tokens, as OrderByPrefix sorts them.
   void Build(const Batch& batch, std::span<const uint32_t> order, BlockAddresses addresses);
 
@@ -89,16 +90,20 @@ class AttentionPlan {
   // By place: rows of one tile stand together, those of a sequence in order.
   const std::vector<AttentionRow>& rows() const { return rows_; }
   const std::vector<uint32_t>& batch_rows() const { return batch_rows_; }  // Row in the batch.
-  // Some tile is cut into runs of chunks.
-  bool cuts() const { return counter_count_ > 0; }
+  // The rows of the tiles that are cut into runs of chunks.
+  struct CutRow {
+    uint32_t tile;
+    uint32_t row;  // Within the tile.
+  };
+  const std::vector<CutRow>& cut_rows() const { return cut_rows_; }
+  bool cuts() const { return !cut_rows_.empty(); }
   // Every sequence lies in one tile: no piece needs the new KV of another piece's rows.
   bool one_tile_each() const { return one_tile_each_; }
   uint32_t max_states() const { return max_states_; }
-  uint32_t counter_count() const { return counter_count_; }
 
  private:
   uint32_t FirstSeen(uint32_t position) const;
-  uint32_t MostRows() const { return kMaxAttentionRows / options_.group; }
+  uint32_t MostRows() const { return kMaxAttentionRows / group_; }
   uint32_t TileRows(const BatchSequence& sequence, uint32_t total_rows) const;
   void AddSequence(const Batch& batch, uint32_t index, uint32_t first_batch_row,
                    uint32_t total_rows);
@@ -107,7 +112,9 @@ class AttentionPlan {
   void AddPieces(uint32_t tile_index, uint64_t cost, uint64_t total_cost, uint32_t* next_state);
 
   Options options_;
-  uint32_t pieces_wanted_;  // Enough pieces to balance the workers.
+  uint32_t kv_heads_ = 1;  // As in Options, but counting bands.
+  uint32_t group_ = 1;
+  uint32_t pieces_wanted_ = 1;  // Enough pieces to balance the workers.
   uint32_t max_states_;
   std::vector<AttentionPiece> pieces_;
   std::vector<PlannedTile> tiles_;
@@ -118,7 +125,7 @@ class AttentionPlan {
   BlockAddresses addresses_;
   const BatchSequence* previous_ = nullptr;
   bool one_tile_each_ = true;
-  uint32_t counter_count_ = 0;
+  std::vector<CutRow> cut_rows_;
 };
 
 }  // namespace kvasir

@@ -76,7 +76,8 @@ void CheckCover(const AttentionPlan& plan, const AttentionPlan::Options& options
       continue;
     }
     ASSERT_TRUE(tile.is_cut());
-    ASSERT_LT(tile.first_counter + piece.kv_head, plan.counter_count());
+    ASSERT_EQ(std::ranges::count(plan.cut_rows(), piece.tile, &AttentionPlan::CutRow::tile),
+              tile.row_count);
     ASSERT_GE(piece.chunks, 1u);
     for (uint32_t chunk = piece.chunk; chunk < piece.chunk + piece.chunks; ++chunk) {
       ASSERT_TRUE(piece.computes(chunk));

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <array>
 #include <cmath>
+#include <utility>
 
 #include "kernels/rows/row_ops.h"
 
@@ -36,7 +37,7 @@ void CpuExpertRouter::LayOutWorker(int worker, ScratchLayout& scratch) {
   own.input = scratch.Take<float>(size_t{kRowsAtOnce} * d_model_);
   own.input_q = scratch.Take<std::byte>(ActivationBytes(kRowsAtOnce, d_model_));
   own.logits = scratch.Take<float>(max_experts_);
-  own.choices = scratch.Take<ExpertChoice>(size_t{kRowsAtOnce} * max_choices_);
+  own.choices = scratch.Take<ExpertChoice>(size_t{CpuStep::kRedundantRows} * max_choices_);
   own.groups.LayOut(size_t{step_.limits().max_rows} * max_choices_, max_experts_, scratch);
 }
 
@@ -45,33 +46,54 @@ const ExpertGroups& CpuExpertRouter::Run(int worker, const Experts& experts,
   WorkerBuffers& own = own_[static_cast<size_t>(worker)];
   const uint32_t rows = step_.rows();
   const uint32_t per_row = ChoicesOfRow(experts);
-  const std::array<CpuStep::Product, 2> both = {
-      {{&part.matrix(Experts::kRouter), logits_, max_experts_},
-       {&part.matrix(Experts::kSharedWeight), logits_ + experts.shared_expert(), max_experts_}}};
-  const auto products = std::span(both).first(experts.shared_gate ? 2 : 1);
-  ExpertChoice* const choices = rows <= kRowsAtOnce ? own.choices : choices_;
+  Multiply(worker, experts, part);
+  const bool few = rows <= CpuStep::kRedundantRows;
+  ExpertChoice* const choices = few ? own.choices : choices_;
   const auto choose = [&](uint32_t begin, uint32_t end) {
     for (uint32_t row = begin; row < end; ++row) {
       Choose(worker, experts, part, row, choices + size_t{row} * per_row);
     }
   };
-  if (rows <= kRowsAtOnce) {
-    step_.Multiply(worker, StepPhase::kRoute, Input(worker, experts, part, 0, rows), products);
+  if (few) {
     choose(0, rows);
   } else {
-    step_.Share(worker, StepPhase::kRoute, rows, kRowsAtOnce, [&](uint32_t begin, uint32_t end) {
-      const Activations input = Input(worker, experts, part, begin, end);
-      for (const CpuStep::Product& product : products) {
-        const PackedMatrix& matrix = *product.matrix;
-        MatMulPanels(matrix, input, 0, matrix.panel_count(), Store::kAssign,
-                     RowOf(product.out, begin, max_experts_), max_experts_);
-        if (begin == 0) step_.moved(worker).weights += PackedBytes(matrix);
-      }
-      choose(begin, end);
-    });
+    step_.ShareRows(worker, StepPhase::kRoute, rows, choose);
   }
   own.groups.Sort({choices, size_t{rows} * per_row}, per_row, ExpertsWithShared(experts));
   return own.groups;
+}
+
+// A unit is a panel for a tile of rows. A worker's claims are neighbours, so it seldom normalizes
+// another tile. Routers have few panels, so a large team gets smaller tiles.
+void CpuExpertRouter::Multiply(int worker, const Experts& experts, const BoundPart& part) {
+  constexpr uint32_t kMinTileRows = 4;
+  const auto products_from = [&](uint32_t row) {
+    float* const out = RowOf(logits_, row, max_experts_);
+    return std::array<CpuStep::Product, 2>{
+        {{&part.matrix(Experts::kRouter), out, max_experts_},
+         {&part.matrix(Experts::kSharedWeight), out + experts.shared_expert(), max_experts_}}};
+  };
+  const Slice node = step_.team().NodeOf(worker);
+  const uint32_t panels = CpuStep::PanelCount(node, products_from(0));
+  const uint32_t rows = step_.rows();
+  const uint32_t tiles =
+      std::max((rows + kRowsAtOnce - 1) / kRowsAtOnce,
+               std::min(node.size() / std::max(panels, 1u), rows / kMinTileRows));
+  const uint32_t grain = PanelGrain(panels * tiles, rows / tiles, static_cast<int>(node.size()));
+  uint32_t normalized = tiles;
+  Activations input;
+  const auto multiply = [&](uint32_t tile, uint32_t from, uint32_t to) {
+    const Slice own = Slice{tile, tile + 1, tiles}.Of(rows);
+    if (std::exchange(normalized, tile) != tile) {
+      input = Input(worker, experts, part, own.begin, own.end);
+    }
+    const size_t bytes =
+        CpuStep::MultiplyPanels(node, input, products_from(own.begin), 0, from, to);
+    if (tile == 0) step_.moved(worker).weights += bytes;
+  };
+  step_.ShareAmong(
+      node, worker, StepPhase::kRoute, panels * tiles, grain,
+      [&](uint32_t begin, uint32_t end) { ForRowBlocks(panels, begin, end, multiply); });
 }
 
 Activations CpuExpertRouter::Input(int worker, const Experts& experts, const BoundPart& part,

@@ -1,7 +1,7 @@
 // CpuExpertRouter: the phase in which each row of a step chooses its experts.
 //
-// With many rows, workers share the rows. With few, they share the router's matrix, and then each
-// chooses for all rows. Both ways need one barrier and give the same bits. Thread: as CpuStep.
+// Workers share the router's product by panels and by tiles of rows. With few rows, each then chooses
+// for all of them. With many, choosing is a second phase. Thread: as CpuStep.
 #ifndef KVASIR_MODEL_CPU_EXPERT_ROUTER_H_
 #define KVASIR_MODEL_CPU_EXPERT_ROUTER_H_
 
@@ -39,10 +39,11 @@ class CpuExpertRouter {
     float* input = nullptr;           // [kRowsAtOnce, d_model]
     std::byte* input_q = nullptr;     // Its int8 form.
     float* logits = nullptr;          // [experts]
-    ExpertChoice* choices = nullptr;  // [kRowsAtOnce, choices of a row]
+    ExpertChoice* choices = nullptr;  // [kRedundantRows, choices of a row]
     ExpertGroups groups;
   };
 
+  void Multiply(int worker, const Experts& experts, const BoundPart& part);
   // What the router reads of rows [begin, end), in the worker's buffer.
   Activations Input(int worker, const Experts& experts, const BoundPart& part, uint32_t begin,
                     uint32_t end);

@@ -13,13 +13,17 @@ namespace {
 // The columns of a claim of down, at most. A worker's sums for all rows of a prompt must stay in its
 // second-level cache; with few rows, wider claims read the weights in longer runs.
 constexpr uint32_t kFewRowsDownFloats = 16384;
+constexpr uint32_t kPromptDownCols = 128;
 constexpr uint32_t MaxDownCols(uint32_t rows) {
-  return std::clamp(std::bit_floor(kFewRowsDownFloats / rows), 128U, 1024U);
+  return std::clamp(std::bit_floor(kFewRowsDownFloats / rows), kPromptDownCols, 1024U);
 }
 
 size_t MaxDownFloats(uint32_t rows) {
   return std::max<size_t>(size_t{rows} * MaxDownCols(rows), kFewRowsDownFloats);
 }
+
+// The relative time of a block of gate and up. Reading its weights takes as long as two rows.
+constexpr uint32_t BlockCost(uint32_t rows) { return rows + 2; }
 
 PackedMatrix MatrixOf(const BoundPart& part, const Experts::Slice& slice) {
   return MatrixRows(part.matrix(slice.role), slice.first_row, slice.rows);
@@ -114,7 +118,7 @@ void CpuExperts::Run(int worker, const Experts& experts, const BoundPart& part,
 
 Activations CpuExperts::NormalizeForRouted(int worker, const BoundPart& part) {
   const Activations routed = routed_input_.Shaped(step_.rows(), d_model_);
-  step_.ShareRows(worker, kNormPhase, routed.rows, [&](uint32_t begin, uint32_t end) {
+  const auto body = [&](uint32_t begin, uint32_t end) {
     for (uint32_t row = begin; row < end; ++row) {
       const std::span<const float> normed =
           stream_.NormalizeRow(worker, row, /*before=*/nullptr, part.vector(Experts::kRoutedNorm));
@@ -122,7 +126,15 @@ Activations CpuExperts::NormalizeForRouted(int worker, const BoundPart& part) {
       if (!float_inputs_) continue;
       std::copy(normed.begin(), normed.end(), RowOf(routed_input_.values, row, d_model_));
     }
-  });
+  };
+  if (step_.redundant()) {
+    // So few rows are not worth a phase. The router's barrier comes before they are read.
+    const auto self = static_cast<uint32_t>(worker);
+    const Slice rows = Slice{self, self + 1, step_.team().running_count()}.Of(routed.rows);
+    body(rows.begin, rows.end);
+  } else {
+    step_.ShareRows(worker, kNormPhase, routed.rows, body);
+  }
   return routed;
 }
 
@@ -159,19 +171,54 @@ void CpuExperts::Verify(const PackedMatrix& matrix) const {
   if (paging_.has_value() && matrix.rows != 0) paging_->verify({matrix.bytes, PackedBytes(matrix)});
 }
 
-// A unit is a block of 32 columns of one group. A worker's claims are neighbours, so it gathers
-// each group once, and most groups are gathered by one worker only.
+// Calls body(group, begin, end) for blocks of 32 columns. The units that workers claim are a measure
+// of time, so that the experts with many rows do not all fall to a few workers. A claim has the blocks
+// that begin within its units.
+template <typename Body>
+void CpuExperts::ShareBlocks(const Job& job, Body body) {
+  const Experts& experts = job.experts;
+  const Slice node = step_.team().NodeOf(job.worker);
+  const Slice routed = node.Of(experts.width / kActivationBlock);
+  const Slice shared = node.Of(experts.shared_width / kActivationBlock);
+  const auto blocks_of = [&](const Group& group) {
+    return group.expert == experts.shared_expert() ? shared : routed;
+  };
+  const auto units_of = [&](const Group& group) {
+    return blocks_of(group).size() * BlockCost(group.row_count);
+  };
+  uint32_t units = 0;
+  for (const Group& group : job.groups.groups()) units += units_of(group);
+  const uint32_t usual_rows = std::clamp(
+      step_.rows() * experts.routing.used / experts.routing.count, 1u, ExpertGroups::kMaxRows);
+  const uint32_t usual_cost = BlockCost(usual_rows);
+  const uint32_t grain = CpuGateUp::Grain(units / usual_cost, usual_rows, node.size()) * usual_cost;
+  const Group* at = job.groups.groups().data();
+  uint32_t first_unit = 0;  // Where that group begins.
+  const auto block_at = [&](uint32_t unit) {
+    // Light blocks stay together, because kernels read several panels side by side.
+    const uint32_t cost = BlockCost(at->row_count);
+    const uint32_t run = std::bit_ceil(grain / cost);
+    const uint32_t runs = (unit - first_unit + run * cost - 1) / (run * cost);
+    return std::min(blocks_of(*at).begin + runs * run, blocks_of(*at).end);
+  };
+  const auto claim = [&](uint32_t begin, uint32_t end) {
+    while (begin < end) {
+      while (begin < first_unit) first_unit -= units_of(*--at);
+      while (begin >= first_unit + units_of(*at)) first_unit += units_of(*at++);
+      const uint32_t from = block_at(begin);
+      begin = std::min(end, first_unit + units_of(*at));
+      if (const uint32_t to = block_at(begin); from < to) body(*at, from, to);
+    }
+  };
+  step_.ShareAmong(node, job.worker, StepPhase::kGateUp, units, grain, claim);
+}
+
+// A worker's claims are neighbours, so it gathers each group once, and few workers gather the same.
 void CpuExperts::GateUp(const Job& job, const Activations& routed_input,
                         const Activations& shared_input) {
   const Experts& experts = job.experts;
-  const std::span<const Group> groups = job.groups.groups();
-  const auto blocks_of = [&](const Group& group) {
-    return experts.WidthOf(group.expert) / kActivationBlock;
-  };
-  uint32_t units = 0;
-  for (const Group& group : groups) units += blocks_of(group);
   const Group* gathered = nullptr;
-  const auto compute = [&](const Group& group, uint32_t begin, uint32_t end) {
+  ShareBlocks(job, [&](const Group& group, uint32_t begin, uint32_t end) {
     const Buffer& own = job.own.gathered;
     const Activations input = own.Shaped(group.row_count, d_model_);
     const CpuGateUp::Network network = NetworkOf(experts, job.part, group.expert, d_model_);
@@ -189,33 +236,26 @@ void CpuExperts::GateUp(const Job& job, const Activations& routed_input,
       step_.moved(job.worker).weights += job.own.gate_up.Compute(
           network, input, {block, begin, end}, out.Shaped(input.rows, network.up.rows), out.values);
     }
-  };
-  const uint32_t rows_of_expert = step_.rows() * experts.routing.used / experts.routing.count;
-  const uint32_t grain = CpuGateUp::Grain(units, rows_of_expert, step_.worker_count());
-  const Group* at = groups.data();
-  uint32_t first_unit = 0;  // Where that group begins.
-  step_.team().ClaimNear(job.worker, units, grain, [&](uint32_t begin, uint32_t end) {
-    while (begin < end) {
-      while (begin < first_unit) first_unit -= blocks_of(*--at);
-      while (begin >= first_unit + blocks_of(*at)) first_unit += blocks_of(*at++);
-      const uint32_t until = std::min(end, first_unit + blocks_of(*at));
-      compute(*at, begin - first_unit, until - first_unit);
-      begin = until;
-    }
   });
-  step_.EndPhase(job.worker, StepPhase::kGateUp);
 }
 
-// Claims are equally expensive, so there are equally many for each worker.
+// Claims are equally expensive, so there are equally many for each worker. With many rows there are
+// several, so that fast cores can take more.
 void CpuExperts::Down(const Job& job) {
-  const uint32_t blocks = d_model_ / kActivationBlock;
-  const uint32_t workers = step_.worker_count();
-  const uint32_t round = workers * (MaxDownCols(step_.rows()) / kActivationBlock);
-  const uint32_t claims = std::min(blocks, (blocks + round - 1) / round * workers);
-  step_.Share(job.worker, StepPhase::kDown, claims, 1, [&](uint32_t claim, uint32_t /*end*/) {
-    const uint32_t begin = blocks * claim / claims * kActivationBlock;
-    DownColumns(job, begin, blocks * (claim + 1) / claims * kActivationBlock - begin);
-  });
+  const Slice node = step_.team().NodeOf(job.worker);
+  const Slice cols = node.Of(d_model_, kActivationBlock);
+  const uint32_t rows = step_.rows();
+  const bool is_prompt = MaxDownCols(rows) == kPromptDownCols;
+  // Each claim of a prompt reads megabytes of activations, which a single panel is not worth.
+  const uint32_t min_cols = is_prompt ? kActivationBlock : MinPanelGrain(rows) * kPanelRows;
+  const uint32_t round = node.size() * MaxDownCols(rows);
+  const uint32_t rounds = std::max((cols.size() + round - 1) / round, is_prompt ? 3u : 1u);
+  const uint32_t claims = std::min(cols.size() / min_cols, rounds * node.size());
+  step_.ShareAmong(node, job.worker, StepPhase::kDown, claims, 1,
+                   [&](uint32_t begin, uint32_t end) {
+                     const Slice own = Slice{begin, end, claims}.Of(cols.size(), min_cols);
+                     DownColumns(job, cols.begin + own.begin, own.size());
+                   });
 }
 
 void CpuExperts::DownColumns(const Job& job, uint32_t first_col, uint32_t cols) {

@@ -66,6 +66,8 @@ class CpuExperts {
 
   Buffer TakeBuffer(size_t rows, uint32_t cols, ScratchLayout& scratch) const;
   Activations NormalizeForRouted(int worker, const BoundPart& part);
+  template <typename Body>
+  void ShareBlocks(const Job& job, Body body);
   void GateUp(const Job& job, const Activations& routed_input, const Activations& shared_input);
   void RequestFrom(const Job& job, const Group& first);
   void Verify(const PackedMatrix& matrix) const;

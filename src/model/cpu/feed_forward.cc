@@ -22,18 +22,20 @@ void CpuFeedForward::LayOutWorker(int worker, ScratchLayout& scratch) {
 
 void CpuFeedForward::Run(int worker, const FeedForward& network, const BoundPart& part,
                          const Activations& input) {
-  const uint32_t blocks = network.width / kActivationBlock;
-  const uint32_t grain = CpuGateUp::Grain(blocks, input.rows, step_.worker_count());
+  const Slice node = step_.team().NodeOf(worker);
+  const Slice blocks = node.Of(network.width / kActivationBlock);
+  const uint32_t grain = CpuGateUp::Grain(blocks.size(), input.rows, node.size());
   const CpuGateUp::Network matrices = {network.activation, part.matrix(FeedForward::kGate),
                                        part.matrix(FeedForward::kUp)};
-  const uint32_t units = blocks * RowBlocks(input.rows, input.cols);
-  step_.team().ClaimNear(worker, units, grain, [&](uint32_t begin, uint32_t end) {
-    ForRowBlocks(blocks, begin, end, [&](uint32_t row_block, uint32_t from, uint32_t to) {
+  const uint32_t units = blocks.size() * RowBlocks(input.rows, input.cols);
+  const auto compute = [&](uint32_t begin, uint32_t end) {
+    ForRowBlocks(blocks.size(), begin, end, [&](uint32_t row_block, uint32_t from, uint32_t to) {
       step_.moved(worker).weights += own_[static_cast<size_t>(worker)].Compute(
-          matrices, input, {row_block, from, to}, Activated(network), activated_);
+          matrices, input, {row_block, blocks.begin + from, blocks.begin + to}, Activated(network),
+          activated_);
     });
-  });
-  step_.EndPhase(worker, StepPhase::kGateUp);
+  };
+  step_.ShareAmong(node, worker, StepPhase::kGateUp, units, grain, compute);
   stream_.AddProduct(worker, StepPhase::kDown, part.matrix(FeedForward::kDown), Activated(network));
 }
 

@@ -113,11 +113,13 @@ void CpuHead::Run(int worker, const BoundPart& last) {
 }
 
 void CpuHead::ProjectAll(int worker, const Activations& input) {
-  const uint32_t blocks = static_cast<uint32_t>(LogitsBlocks(config_.vocab_size));
-  const uint32_t claims = step_.worker_count() * 16;
-  step_.team().ClaimNear(
-      worker, blocks, std::clamp(blocks / claims, 1u, 2u),
-      [&](uint32_t begin, uint32_t end) { ProjectBlocks(worker, input, begin, end); });
+  const Slice node = step_.team().NodeOf(worker);
+  const Slice blocks = node.Of(static_cast<uint32_t>(LogitsBlocks(config_.vocab_size)));
+  const uint32_t grain = std::clamp(blocks.size() / (node.size() * 16), 1u, 2u);
+  step_.team().ClaimAmong(node, worker, WorkerTeam::Help::kAll, blocks.size(), grain,
+                          [&](uint32_t begin, uint32_t end) {
+                            ProjectBlocks(worker, input, blocks.begin + begin, blocks.begin + end);
+                          });
 }
 
 // Blocks of logits, and their summaries while they lie in the nearest cache.

@@ -76,9 +76,13 @@ uint64_t HeadScan::Run(const Activations& input, uint32_t largest, float* logits
     proven_[row] = sketch_->PrepareRow(h, row, input.rows, prepared_.data()) ? 1 : 0;
   });
   uint64_t bytes = 0;
-  team_->ClaimNear(worker, head_->panel_count(), kGrain, [&](uint32_t begin, uint32_t end) {
-    bytes += Bound(input.rows, begin, end, logits, stride);
-  });
+  const Slice node = team_->NodeOf(worker);
+  const Slice panels = node.Of(head_->panel_count(), kGrain);
+  team_->ClaimAmong(node, worker, WorkerTeam::Help::kAll, panels.size(), kGrain,
+                    [&](uint32_t begin, uint32_t end) {
+                      bytes += Bound(input.rows, panels.begin + begin, panels.begin + end, logits,
+                                     stride);
+                    });
   team_->Barrier();
   team_->For(input.rows, 1,
              [&](uint32_t row, uint32_t) { bytes += FindFloor(input, row, largest); });

@@ -46,25 +46,29 @@ void CpuLatent::MultiplyHeads(int worker, StepPhase phase, const HeadProducts& p
   PackedMatrix matrix = products.matrix;
   matrix.rows /= heads;
   const size_t head_bytes = matrix.panel_count() * PackedPanelBytes(matrix.format, matrix.cols);
-  step_.Share(worker, phase, heads * runs, 1, [&](uint32_t begin, uint32_t end) {
-    for (uint32_t unit = begin; unit < end; ++unit) {
-      const uint32_t head = unit / runs;
-      const uint32_t first = unit % runs * kRowsAtOnce;
-      const Activations input = {std::min(kRowsAtOnce, step_.rows() - first), matrix.cols, own.head,
-                                 own.head_q};
-      for (uint32_t i = 0; i < input.rows; ++i) {
-        const float* const from = RowOf(products.in, (first + i) * heads + head, products.in_head);
-        std::copy_n(from, input.cols, RowOf(own.head, i, input.cols));
-        QuantizeRow({from, input.cols}, i, input);
-      }
-      matrix.bytes = products.matrix.bytes + head * head_bytes;
-      MatMulPanels(matrix, input, 0, matrix.panel_count(), Store::kAssign,
-                   RowOf(products.out, first * heads + head, products.out_head),
-                   size_t{heads} * products.out_head);
-      if (first == 0) step_.moved(worker).weights += head_bytes;
-      for (uint32_t i = 0; i < input.rows; ++i) finish(first + i, head);
-    }
-  });
+  const Slice node = step_.team().NodeOf(worker);
+  const Slice own_heads = node.Of(heads);
+  step_.ShareAmong(node, worker, phase, own_heads.size() * runs, 1,
+                   [&](uint32_t begin, uint32_t end) {
+                     for (uint32_t unit = begin; unit < end; ++unit) {
+                       const uint32_t head = own_heads.begin + unit / runs;
+                       const uint32_t first = unit % runs * kRowsAtOnce;
+                       const Activations input = {std::min(kRowsAtOnce, step_.rows() - first),
+                                                  matrix.cols, own.head, own.head_q};
+                       for (uint32_t i = 0; i < input.rows; ++i) {
+                         const float* const from =
+                             RowOf(products.in, (first + i) * heads + head, products.in_head);
+                         std::copy_n(from, input.cols, RowOf(own.head, i, input.cols));
+                         QuantizeRow({from, input.cols}, i, input);
+                       }
+                       matrix.bytes = products.matrix.bytes + head * head_bytes;
+                       MatMulPanels(matrix, input, 0, matrix.panel_count(), Store::kAssign,
+                                    RowOf(products.out, first * heads + head, products.out_head),
+                                    size_t{heads} * products.out_head);
+                       if (first == 0) step_.moved(worker).weights += head_bytes;
+                       for (uint32_t i = 0; i < input.rows; ++i) finish(first + i, head);
+                     }
+                   });
 }
 
 void CpuLatent::Project(int worker, const Attention& shape, const BoundPart& part,

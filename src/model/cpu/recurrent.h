@@ -54,19 +54,19 @@ class CpuRecurrent {
   };
 
   Row RowAt(const StateShape& shape, uint32_t row) const;
-  void PrepareDeltaRow(const DeltaRule& rule, const BoundPart& part, uint32_t row) const;
-  void PrepareMambaRow(const Mamba2& mamba, const BoundPart& part, uint32_t row) const;
+  void PrepareDeltaRow(const DeltaRule& rule, const BoundPart& part, uint32_t row,
+                       Slice slice) const;
+  void PrepareMambaRow(const Mamba2& mamba, const BoundPart& part, uint32_t row, Slice slice) const;
   const StateStaging::Place& PlaceOf(const BoundPart& part) const {
     return staging_.places()[part.layer];
   }
 
-  // The phases that the kinds have in common. `finish(row)` turns a row's result into the input of
-  // the matrix `output`.
-  template <typename Body>
-  void ForRows(int worker, Body body);
+  // The phases that the kinds have in common. `finish(row, columns)` turns some of a row's result into
+  // the input of the matrix `output`. The columns are whole groups of `group_width`.
   void ScanAll(int worker, const BoundPart& part, const StateStaging::ScanRows& rows);
   template <typename Finish>
-  void FinishAndAdd(int worker, const BoundPart& part, uint32_t output, Finish finish);
+  void FinishAndAdd(int worker, const BoundPart& part, uint32_t output, uint32_t group_width,
+                    Finish finish);
 
   CpuStep& step_;
   CpuStream& stream_;

@@ -57,13 +57,13 @@ class CpuModelRunner : public ModelRunner {
   const StepLimits& limits() const override { return step_.limits(); }
   void Run(const Batch& batch) override;
   Status CheckImages() const override;
-  void CopyKv(std::span<const KvCopy> copies) override { kv_.Copy(copies); }
-  void ShrinkKv(const KvShrink& shrink) override { shared_kv_->Shrink(shrink); }
+  void CopyKv(std::span<const KvCopy> copies) override { kv_.Copy(copies, &step_.team()); }
+  void ShrinkKv(const KvShrink& shrink) override { shared_kv_->Shrink(shrink, &step_.team()); }
   void ReadKv(uint32_t group, BlockId block, std::span<std::byte> to) override {
-    kv_.Read(group, block, to);
+    kv_.Read(group, block, to, &step_.team());
   }
   void WriteKv(uint32_t group, BlockId block, std::span<const std::byte> from) override {
-    kv_.Write(group, block, from);
+    kv_.Write(group, block, from, &step_.team());
   }
   std::span<const float> logits(uint32_t row) const override { return head_.logits(row); }
   LogitsRow logits_row(uint32_t row) const override { return head_.logits_row(row); }

@@ -12,6 +12,13 @@
 namespace kvasir {
 namespace {
 
+// The convolution is divided among workers in groups of so many channels.
+uint32_t GroupChannels(const StateShape& shape) {
+  constexpr uint32_t kWanted = 512;
+  const uint32_t head = std::max(shape.heads.key_dim, kStateStep);
+  return (kWanted + head - 1) / head * head;
+}
+
 // Files have the taps of a channel side by side, and the kernel wants the channels of a tap.
 std::vector<float> ConvolutionByTap(const BoundPart& part, const StateShape& shape) {
   const std::span<const float> by_channel = std::visit(
@@ -21,8 +28,12 @@ std::vector<float> ConvolutionByTap(const BoundPart& part, const StateShape& sha
       },
       part.part.operation);
   std::vector<float> by_tap(by_channel.size());
+  const size_t group = GroupChannels(shape);
   for (size_t i = 0; i < by_channel.size(); ++i) {
-    by_tap[i % shape.taps * shape.channels + i / shape.taps] = by_channel[i];
+    const size_t channel = i / shape.taps;
+    const size_t first = channel / group * group;
+    const size_t count = std::min(group, shape.channels - first);
+    by_tap[first * shape.taps + i % shape.taps * count + channel - first] = by_channel[i];
   }
   return by_tap;
 }
@@ -93,15 +104,27 @@ const float* StateStaging::InputAt(const Place& place, uint32_t sequence, uint32
                shape.taps - 1 - (view.at - position), shape.channels);
 }
 
-void StateStaging::ConvolveRow(const Place& place, uint32_t row, std::span<const float> bias,
-                               bool silu, std::span<float> out) const {
+Slice StateStaging::ConvolveRow(const Place& place, uint32_t row, Slice slice,
+                                std::span<const float> bias, bool silu,
+                                std::span<float> out) const {
   const CpuStep::RowPlace& at = step_.place(row);
   const uint32_t taps = place.shape.taps;
+  const uint32_t group = GroupChannels(place.shape);
+  const Slice channels = slice.Of(place.shape.channels, group);
   std::array<const float*, kMaxTaps> inputs{};
-  for (uint32_t back = 0; back < taps && back <= at.position; ++back) {
-    inputs[taps - 1 - back] = InputAt(place, at.sequence, at.position - back);
+  const std::span<const float*> seen =
+      std::span(inputs).first(taps).last(std::min(taps, at.position + 1));
+  for (uint32_t back = 0; back < seen.size(); ++back) {
+    inputs[taps - 1 - back] = InputAt(place, at.sequence, at.position - back) + channels.begin;
   }
-  Convolve(std::span(inputs).first(taps), place.weights, bias, silu, out);
+  for (size_t first = channels.begin; first < channels.end; first += group) {
+    const size_t count = std::min<size_t>(group, channels.end - first);
+    Convolve(std::span(inputs).first(taps),
+             std::span(place.weights).subspan(first * taps, count * taps),
+             bias.empty() ? bias : bias.subspan(first, count), silu, out.subspan(first, count));
+    for (const float*& input : seen) input += count;
+  }
+  return channels;
 }
 
 void StateStaging::Scan(int worker, const Place& place, const ScanRows& rows, uint32_t sequence,
@@ -149,9 +172,18 @@ void StateStaging::Scan(int worker, const Place& place, const ScanRows& rows, ui
   }
 }
 
-void StateStaging::Keep(int worker, const Place& place, uint32_t sequence) {
+// Shares are columns of the records, so that no worker overwrites what another one still reads.
+void StateStaging::Keep(int worker, const Place& place, uint32_t row, Slice slice) {
+  constexpr uint32_t kMinColumns = 256;
   const StateShape& shape = place.shape;
+  const uint32_t sequence = step_.place(row).sequence;
   const BatchSequence& own = step_.batch().sequences[sequence];
+  const uint32_t before = (row - first_rows_[sequence]) * slice.total;
+  const Slice share = {before + slice.begin, before + slice.end,
+                       (EndOf(own) - own.start) * slice.total};
+  const Slice columns = share.Of(shape.record_floats(), kMinColumns);
+  if (columns.size() == 0) return;
+  const uint32_t channels = std::clamp(shape.channels, columns.begin, columns.end) - columns.begin;
   const StateView& view = own.kv.state;
   uint32_t border = view.at;
   size_t written = 0;
@@ -159,17 +191,18 @@ void StateStaging::Keep(int worker, const Place& place, uint32_t sequence) {
   for (const BlockId slot : view.to) {
     border += kUnitTokens;
     float* const to = StateIn(place, slot);
-    for (uint32_t i = 0; to != nullptr && i < shape.taps - 1; ++i) {
-      std::copy_n(InputAt(place, sequence, border - (shape.taps - 1) + i), shape.channels,
-                  RowOf(to + shape.history_offset(), i, shape.channels));
-      written += shape.channels;
+    for (uint32_t i = 0; to != nullptr && channels > 0 && i < shape.taps - 1; ++i) {
+      std::copy_n(InputAt(place, sequence, border - (shape.taps - 1) + i) + columns.begin, channels,
+                  RowOf(to + shape.history_offset(), i, shape.channels) + columns.begin);
+      written += channels;
     }
   }
-  const uint32_t first = std::max(border, own.start);
-  const size_t floats = size_t{EndOf(own) - first} * shape.record_floats();
-  std::copy_n(record(place, first_rows_[sequence] + first - own.start), floats,
-              NewestRecord(place, view, first));
-  step_.moved(worker).kv_written += (written + floats) * sizeof(float);
+  for (uint32_t position = std::max(border, own.start); position < EndOf(own); ++position) {
+    std::copy_n(record(place, first_rows_[sequence] + position - own.start) + columns.begin,
+                columns.size(), NewestRecord(place, view, position) + columns.begin);
+    written += columns.size();
+  }
+  step_.moved(worker).kv_written += written * sizeof(float);
 }
 
 }  // namespace kvasir

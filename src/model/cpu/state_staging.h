@@ -7,7 +7,7 @@
 // follows from the tokens alone, however they were cut into steps, and a wrong guess leaves no trace.
 //
 // Thread: for each part, a barrier must separate writing the inputs, ConvolveRow, Scan and Keep.
-// Within each of them, any worker may take any row, strip or sequence.
+// Within each of them, any worker may take any strip, or any slice of a row.
 #ifndef KVASIR_MODEL_CPU_STATE_STAGING_H_
 #define KVASIR_MODEL_CPU_STATE_STAGING_H_
 
@@ -31,9 +31,10 @@ class StateStaging {
   // One recurrent part.
   struct Place {
     StateShape shape;
-    size_t state_offset = 0;     // In floats, within a state,
-    size_t records_offset = 0;   // and within a sequence's newest inputs.
-    std::vector<float> weights;  // [taps][channels] of the convolution.
+    size_t state_offset = 0;    // In floats, within a state,
+    size_t records_offset = 0;  // and within a sequence's newest inputs.
+    std::vector<float>
+        weights;  // The convolution's: [groups of channels][taps][channels of a group].
   };
   // The operands of Scan that are not in the records. Each points to the step's first row.
   struct ScanRows {
@@ -57,9 +58,11 @@ class StateStaging {
     return RowOf(records_, row, place.shape.record_floats());
   }
 
-  // The convolution of a row, from the inputs in its record and in those before it.
-  void ConvolveRow(const Place& place, uint32_t row, std::span<const float> bias, bool silu,
-                   std::span<float> out) const;
+  // The convolution of a slice of a row, from the inputs in its record and in those before it.
+  // `bias` and `out` are whole rows. Returns the slice's channels, which divide no head of keys at
+  // the row's beginning.
+  Slice ConvolveRow(const Place& place, uint32_t row, Slice slice, std::span<const float> bias,
+                    bool silu, std::span<float> out) const;
 
   // A sequence has so many strips.
   static uint32_t StripCount(const StateHeads& heads) { return heads.count * StripsOfHead(heads); }
@@ -68,7 +71,8 @@ class StateStaging {
             uint32_t strip_index);
 
   // Completes the states that the step writes, and keeps the records of the sequence's last block.
-  void Keep(int worker, const Place& place, uint32_t sequence);
+  // Each of the sequence's rows does an equal share of that, and this call a slice of the share.
+  void Keep(int worker, const Place& place, uint32_t row, Slice slice);
 
  private:
   static uint32_t StripsOfHead(const StateHeads& heads) {

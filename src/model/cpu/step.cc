@@ -31,11 +31,12 @@ CpuStep::CpuStep(const StepLimits& limits, WorkerTeam& team)
       team_(team),
       places_(limits.max_rows),
       sources_(limits.max_logits_rows),
-      moved_(worker_count()) {}
+      counts_(worker_count()) {}
 
 void CpuStep::Begin(const Batch& batch, bool keeps_rows) {
   last_mark_ = profile_ == nullptr ? 0 : TimeStamp();
   batch_ = &batch;
+  running_count_ = static_cast<uint32_t>(team_.elastic_count());
   rows_ = 0;
   logits_rows_ = 0;
   image_row_floats_ = 0;
@@ -50,7 +51,7 @@ void CpuStep::Begin(const Batch& batch, bool keeps_rows) {
   }
   redundant_ = rows_ <= kRedundantRows;
   drops_rows_ = !redundant_ && !keeps_rows && logits_rows_ < rows_;
-  std::fill(moved_.begin(), moved_.end(), MovedBytes{});
+  std::fill(counts_.begin(), counts_.end(), WorkerCounts{});
   barriers_before_ = team_.barrier_count();
 }
 
@@ -59,10 +60,10 @@ StepCounters CpuStep::Counted() const {
   counters.steps = 1;
   counters.rows = batch_->row_count();
   counters.barriers = team_.barrier_count() - barriers_before_;
-  for (const MovedBytes& moved : moved_) {
-    counters.weight_bytes += moved.weights;
-    counters.kv_read_bytes += moved.kv_read;
-    counters.kv_written_bytes += moved.kv_written;
+  for (const WorkerCounts& own : counts_) {
+    counters.weight_bytes += own.moved.weights;
+    counters.kv_read_bytes += own.moved.kv_read;
+    counters.kv_written_bytes += own.moved.kv_written;
   }
   return counters;
 }
@@ -72,6 +73,12 @@ StepCounters CpuStep::End() {
   if (profile_ != nullptr) Mark(StepPhase::kHead, /*waited=*/true);
   batch_ = nullptr;
   return counters;
+}
+
+uint32_t CpuStep::ClaimCount(StepPhase phase) const {
+  uint32_t count = 0;
+  for (const WorkerCounts& own : counts_) count += own.claims[static_cast<size_t>(phase)];
+  return count;
 }
 
 void CpuStep::MoveLogitsRows(float* values, uint32_t width) const {
@@ -94,39 +101,45 @@ void CpuStep::Mark(StepPhase phase, bool waited) {
   last_mark_ = now;
 }
 
-void CpuStep::MultiplyPanels(int worker, const Activations& input,
-                             std::span<const Product> products, uint32_t row_block, uint32_t begin,
-                             uint32_t end) {
+uint32_t CpuStep::PanelCount(Slice node, std::span<const Product> products) {
+  uint32_t count = 0;
+  for (const Product& product : products) {
+    count += PanelsOf(node, product.matrix->panel_count()).size();
+  }
+  return count;
+}
+
+size_t CpuStep::MultiplyPanels(Slice node, const Activations& input,
+                               std::span<const Product> products, uint32_t row_block,
+                               uint32_t begin, uint32_t end) {
+  size_t bytes = 0;
   uint32_t first = 0;
   for (const Product& product : products) {
-    const uint32_t count = product.matrix->panel_count();
-    const uint32_t from = std::max(begin, first);
-    const uint32_t to = std::min(end, first + count);
-    if (from < to) {
-      MatMulRowBlock(*product.matrix, input, row_block, from - first, to - first, product.store,
-                     product.out, product.out_stride);
-      if (!product.bias.empty())
-        AddBiasToPanels(product, input, row_block, from - first, to - first);
-      moved(worker).weights +=
-          (to - from) * PackedPanelBytes(product.matrix->format, product.matrix->cols);
-    }
-    first += count;
+    const PackedMatrix& matrix = *product.matrix;
+    const Slice own = PanelsOf(node, matrix.panel_count());
+    const uint32_t from = own.begin + std::clamp(begin, first, first + own.size()) - first;
+    const uint32_t to = own.begin + std::clamp(end, first, first + own.size()) - first;
+    first += own.size();
+    if (from == to) continue;
+    MatMulRowBlock(matrix, input, row_block, from, to, product.store, product.out,
+                   product.out_stride);
+    if (!product.bias.empty()) AddBiasToPanels(product, input, row_block, from, to);
+    bytes += (to - from) * PackedPanelBytes(matrix.format, matrix.cols);
   }
+  return bytes;
 }
 
 void CpuStep::Multiply(int worker, StepPhase phase, const Activations& input,
                        std::span<const Product> products) {
-  uint32_t panels = 0;
-  for (const Product& product : products) panels += product.matrix->panel_count();
-  const uint32_t grain = PanelGrain(panels, input.rows, team_.worker_count());
+  const Slice node = team_.NodeOf(worker);
+  const uint32_t panels = PanelCount(node, products);
+  const uint32_t grain = PanelGrain(panels, input.rows, static_cast<int>(node.size()));
   const uint32_t units = panels * RowBlocks(input.rows, input.cols);
-  // Workers claim neighbouring units, so that each reads one run of the weights.
-  team_.ClaimNear(worker, units, grain, [&](uint32_t begin, uint32_t end) {
+  ShareAmong(node, worker, phase, units, grain, [&](uint32_t begin, uint32_t end) {
     ForRowBlocks(panels, begin, end, [&](uint32_t block, uint32_t from, uint32_t to) {
-      MultiplyPanels(worker, input, products, block, from, to);
+      moved(worker).weights += MultiplyPanels(node, input, products, block, from, to);
     });
   });
-  EndPhase(worker, phase);
 }
 
 }  // namespace kvasir

@@ -7,11 +7,13 @@
 #define KVASIR_MODEL_CPU_STEP_H_
 
 #include <algorithm>
+#include <array>
 #include <cstddef>
 #include <cstdint>
 #include <span>
 #include <vector>
 
+#include "base/slice.h"
 #include "base/worker_team.h"
 #include "kernels/matmul/matmul.h"
 #include "model/batch.h"
@@ -23,6 +25,11 @@ namespace kvasir {
 
 inline float* RowOf(float* base, uint32_t row, uint32_t width) {
   return base + static_cast<size_t>(row) * width;
+}
+
+// The panels of a matrix that lie on a NUMA node (WorkerTeam::NodeOf): whole blocks of 32 outputs.
+inline Slice PanelsOf(Slice node, uint32_t panel_count) {
+  return node.Of(panel_count, kActivationBlock / kPanelRows);
 }
 
 class CpuStep {
@@ -57,7 +64,9 @@ class CpuStep {
 
   const StepLimits& limits() const { return limits_; }
   WorkerTeam& team() const { return team_; }
+  // Memory is laid out for all workers. Work is cut for those that run this step.
   uint32_t worker_count() const { return static_cast<uint32_t>(team_.worker_count()); }
+  uint32_t running_count() const { return running_count_; }
   const Batch& batch() const { return *batch_; }
   uint32_t rows() const { return rows_; }
   const RowPlace& place(uint32_t row) const { return places_[row]; }
@@ -85,23 +94,53 @@ class CpuStep {
   void MoveLogitsRows(float* values, uint32_t width) const;
   void KeepLogitsRows();
 
-  MovedBytes& moved(int worker) { return moved_[static_cast<size_t>(worker)]; }
+  MovedBytes& moved(int worker) { return counts_[static_cast<size_t>(worker)].moved; }
+  // The claims of the last step in all phases of a kind. They do not depend on timing.
+  uint32_t ClaimCount(StepPhase phase) const;
 
   // Claims units until none is left, then ends the phase.
   template <typename Body>
   void Share(int worker, StepPhase phase, uint32_t units, uint32_t grain, Body&& body) {
-    team_.Claim(units, grain, body);
+    team_.Claim(units, grain, Counting(worker, phase, body));
+    EndPhase(worker, phase);
+  }
+  // The same for units that each worker of `crew` should take in one run (WorkerTeam::ClaimAmong).
+  // In phases that read weights, the crew is a NUMA node, which has its slice of every matrix.
+  template <typename Body>
+  void ShareAmong(Slice crew, int worker, StepPhase phase, uint32_t units, uint32_t grain,
+                  Body&& body) {
+    // Helping everybody only pays if the phase is long and a worker can be several claims behind.
+    const bool all = rows_ > 1 && units / grain > 2 * crew.size();
+    team_.ClaimAmong(crew, worker, all ? WorkerTeam::Help::kAll : WorkerTeam::Help::kNeighbours,
+                     units, grain, Counting(worker, phase, body));
     EndPhase(worker, phase);
   }
   // Claims are even shares of neighbours, since rows of one tile of activations lie in common cache
   // lines.
   template <typename Body>
   void ShareRows(int worker, StepPhase phase, uint32_t rows, Body&& body) {
-    Share(worker, phase, rows, std::clamp(rows / (worker_count() * 2), 1u, 16u), body);
+    Share(worker, phase, rows, std::clamp(rows / (running_count_ * 2), 1u, 16u), body);
+  }
+  // Calls body(row, slice) for all rows. If workers outnumber them, rows are cut into equal slices.
+  template <typename Body>
+  void ShareRowSlices(int worker, StepPhase phase, Body&& body) {
+    constexpr uint32_t kMaxSlices = 16;
+    const uint32_t slices = std::clamp(running_count_ / rows_, 1u, kMaxSlices);
+    ShareRows(worker, phase, rows_ * slices, [&](uint32_t begin, uint32_t end) {
+      for (uint32_t i = begin; i < end; ++i) {
+        body(i / slices, Slice{i % slices, i % slices + 1, slices});
+      }
+    });
   }
   // A phase of products with the same input.
   void Multiply(int worker, StepPhase phase, const Activations& input,
                 std::span<const Product> products);
+  // Its pieces. A node's panels of all products are numbered side by side. MultiplyPanels computes
+  // some of them for one row block, and returns the bytes of their weights.
+  static uint32_t PanelCount(Slice node, std::span<const Product> products);
+  static size_t MultiplyPanels(Slice node, const Activations& input,
+                               std::span<const Product> products, uint32_t row_block,
+                               uint32_t begin, uint32_t end);
 
   // Ends the worker's work of a phase, without or with a barrier.
   void EndWork(int worker, StepPhase phase) {
@@ -114,22 +153,33 @@ class CpuStep {
   }
 
  private:
-  // Panels [begin, end) of the products side by side, one row block.
-  void MultiplyPanels(int worker, const Activations& input, std::span<const Product> products,
-                      uint32_t row_block, uint32_t begin, uint32_t end);
+  struct WorkerCounts {
+    MovedBytes moved;
+    std::array<uint32_t, kStepPhaseCount> claims{};
+  };
+
+  template <typename Body>
+  auto Counting(int worker, StepPhase phase, Body& body) {
+    uint32_t& claims = counts_[static_cast<size_t>(worker)].claims[static_cast<size_t>(phase)];
+    return [&claims, &body](uint32_t begin, uint32_t end) {
+      ++claims;
+      body(begin, end);
+    };
+  }
   void Mark(StepPhase phase, bool waited);
 
   const StepLimits limits_;
   WorkerTeam& team_;
   const Batch* batch_ = nullptr;
+  uint32_t running_count_ = 1;
   uint32_t rows_ = 0;
   uint32_t logits_rows_ = 0;
   size_t image_row_floats_ = 0;
   bool redundant_ = false;
   bool drops_rows_ = false;
-  std::vector<RowPlace> places_;   // [max_rows]
-  std::vector<uint32_t> sources_;  // [max_logits_rows]
-  std::vector<MovedBytes> moved_;  // [workers]
+  std::vector<RowPlace> places_;      // [max_rows]
+  std::vector<uint32_t> sources_;     // [max_logits_rows]
+  std::vector<WorkerCounts> counts_;  // [workers]
   uint32_t barriers_before_ = 0;
   StepProfile* profile_ = nullptr;
   uint64_t last_mark_ = 0;

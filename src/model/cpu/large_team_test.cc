@@ -1,0 +1,183 @@
+// Large teams: each phase has claims for many workers, and no cut changes a bit.
+#include <gtest/gtest.h>
+
+#include <algorithm>
+#include <cstring>
+#include <memory>
+#include <string>
+#include <vector>
+
+#include "model/hybrid_for_test.h"
+
+namespace kvasir {
+namespace {
+
+constexpr uint32_t kTeamContext = 640;
+constexpr uint32_t kTeamSequences = 16;
+
+// Texts that grow step by step. Each step gets a new team, because a team that outnumbers the cores
+// soon shrinks.
+class TeamSteps {
+ public:
+  explicit TeamSteps(const RandomHybrid& model, KvTypes types = {})
+      : model_(model),
+        memory_(std::make_shared<KvMemory>(
+            PlainMemory(model.config(), kTeamSequences, kTeamContext, 16, types))) {
+    for (uint32_t s = 0; s < kTeamSequences; ++s) kv_.emplace_back(*memory_, s, kTeamContext);
+  }
+
+  // Adds `tokens` tokens to the first `sequences` texts. Up to four of each have logits.
+  const CpuStep& Run(int workers, uint32_t sequences, uint32_t tokens) {
+    ModelConfig config = model_.config();
+    config.context_length = kTeamContext;
+    runner_.reset();
+    team_ = std::make_unique<WorkerTeam>(workers);
+    runner_ = *CpuModelRunner::Create(config, model_.weights(), memory_,
+                                      {sequences * tokens, sequences, sequences * 4}, *team_);
+    Batch batch;
+    for (uint32_t s = 0; s < sequences; ++s) {
+      const uint32_t start = lengths_[s];
+      lengths_[s] += tokens;
+      batch.sequences.push_back({std::span(text_).subspan(start + s, tokens), start,
+                                 tokens - std::min(tokens, 4u), kv_[s].view(start, lengths_[s])});
+    }
+    runner_->Run(batch);
+    for (uint32_t row = 0; row < batch.logits_row_count(); ++row) {
+      logits_.insert(logits_.end(), runner_->logits(row).begin(), runner_->logits(row).end());
+    }
+    return runner_->step();
+  }
+
+  const std::vector<float>& logits() const { return logits_; }
+
+ private:
+  const RandomHybrid& model_;
+  const std::vector<TokenId> text_ = RandomHybrid::Text(1, kTeamContext);
+  std::shared_ptr<KvMemory> memory_;
+  std::vector<PlainKv> kv_;
+  std::vector<uint32_t> lengths_ = std::vector<uint32_t>(kTeamSequences);
+  std::unique_ptr<WorkerTeam> team_;
+  std::unique_ptr<CpuModelRunner> runner_;
+  std::vector<float> logits_;
+};
+
+Attention EightQueriesForAKey(uint32_t head_dim) {
+  Attention attention;
+  attention.head_count = 8;
+  attention.kv_head_count = 1;
+  attention.head_dim = attention.rope.dim = head_dim;
+  attention.scale = 0.125;
+  attention.sinks = true;
+  attention.gate = AttentionGate::kInQueries;
+  return attention;
+}
+
+// Its convolution has three groups of channels, whose borders lie within the keys and the values.
+constexpr StateHeads kWideHeads = {.count = 12, .dim = 48, .key_count = 6, .key_dim = 48};
+
+// The single token is the first of a block, so its step writes a state.
+void ExpectTheBitsOfOneWorker(const RandomHybrid& model, uint32_t prompt, KvTypes types = {}) {
+  const auto logits = [&](int workers) {
+    TeamSteps steps(model, types);
+    steps.Run(workers, 1, prompt);
+    steps.Run(workers, 1, 1);
+    steps.Run(workers, 1, 4);
+    steps.Run(workers, kTeamSequences, 1);
+    return steps.logits();
+  };
+  const std::vector<float> expected = logits(1);
+  for (const int workers : {7, 64}) EXPECT_TRUE(logits(workers) == expected) << workers;
+}
+
+TEST(LargeTeam, RecurrentLayersHaveTheBitsOfOneWorker) {
+  for (const Operation& kind :
+       std::vector<Operation>{DeltaRule{kWideHeads, 4}, Mamba2{kWideHeads, 4},
+                              ShortConvolution{.width = 576, .taps = 3}}) {
+    SCOPED_TRACE(kind.index());
+    ExpectTheBitsOfOneWorker(RandomHybrid(kind, WeightFormat::kQ8_0), 32);
+  }
+}
+
+TEST(LargeTeam, ExpertsHaveTheBitsOfOneWorker) {
+  const Experts shared = {
+      .routing = {40, 3}, .width = 96, .shared_width = 160, .shared_gate = true};
+  const Experts beside = {.routing = {6, 2},
+                          .width = 64,
+                          .fused_gate_up = true,
+                          .shared_width = 96,
+                          .beside_dense = true};
+  for (const Experts& experts : {shared, beside}) {
+    ExpectTheBitsOfOneWorker(RandomHybrid(experts, WeightFormat::kQ8_0), 80);
+  }
+}
+
+TEST(LargeTeam, AttentionHasTheBitsOfOneWorker) {
+  const RandomHybrid model(EightQueriesForAKey(32), WeightFormat::kQ8_0);
+  ExpectTheBitsOfOneWorker(model, 528);
+  ExpectTheBitsOfOneWorker(model, 144, {KvType::kInt4, KvType::kInt4});
+  // These heads end inside a block of the output product's input.
+  ExpectTheBitsOfOneWorker(RandomHybrid(EightQueriesForAKey(16), WeightFormat::kQ8_0), 272);
+}
+
+// Here and below, two of the model's layers are of the kind under test.
+TEST(LargeTeam, OneRowOfARecurrentLayerIsCutIntoSlices) {
+  const RandomHybrid model(DeltaRule{kWideHeads, 4});
+  TeamSteps steps(model);
+  for (const auto& [workers, slices] : {std::pair(1, 1u), {7, 7u}, {64, 16u}}) {
+    const CpuStep& step = steps.Run(workers, 1, 1);
+    EXPECT_EQ(step.ClaimCount(StepPhase::kConvolve), 2 * slices);
+    EXPECT_EQ(step.ClaimCount(StepPhase::kScan), 2 * 24u);
+    EXPECT_EQ(step.ClaimCount(StepPhase::kCollect), 2 * slices);
+  }
+}
+
+TEST(LargeTeam, SixteenSequencesOccupyEveryWorkerInTheRouterAndTheExperts) {
+  const RandomHybrid model(Experts{.routing = {256, 8}, .width = 32}, WeightFormat::kF32, 32);
+  TeamSteps steps(model);
+  const CpuStep& step = steps.Run(64, kTeamSequences, 1);
+  // 16 panels for each of 4 tiles, and then a choice for each row.
+  EXPECT_EQ(step.ClaimCount(StepPhase::kRoute), 2 * (16 * 4 + kTeamSequences));
+  EXPECT_GE(step.ClaimCount(StepPhase::kGateUp), 2 * 64u);
+}
+
+TEST(LargeTeam, OneRowOfAttentionIsCutByChunksAndThenByQueryHeads) {
+  const RandomHybrid model(EightQueriesForAKey(32));
+  TeamSteps steps(model);
+  steps.Run(1, 1, 520);
+  // There are three chunks, and the middle layer has two heads with keys of their own.
+  EXPECT_EQ(steps.Run(1, 1, 1).ClaimCount(StepPhase::kAttention), 1 + 2 + 1u);
+  EXPECT_EQ(steps.Run(7, 1, 1).ClaimCount(StepPhase::kAttention), 3 * (1 + 2 + 1u));
+  const CpuStep& step = steps.Run(64, 1, 1);
+  EXPECT_EQ(step.ClaimCount(StepPhase::kAttention), 3 * (8 + 2 + 8u));
+  EXPECT_EQ(step.ClaimCount(StepPhase::kCollect), 8 + 2 + 8u);
+}
+
+TEST(LargeTeam, CopiesOfStatesAreSharedAndKeepTheirOrder) {
+  const RandomHybrid model(DeltaRule{kWideHeads, 4});
+  for (const int workers : {1, 7, 64}) {
+    WorkerTeam team(workers);
+    const auto runner = model.Runner(team, 3);
+    const KvMemory& memory = runner->kv_memory();
+    const auto state = [&](uint32_t slot) {
+      return std::span(memory.state(BlockId{slot}), memory.layout().state.bytes);
+    };
+    Rng rng(3);
+    std::vector<std::vector<std::byte>> before;
+    for (const uint32_t slot : {0u, 1u}) {
+      for (std::byte& byte : state(slot)) byte = static_cast<std::byte>(rng.Below(256));
+      before.emplace_back(state(slot).begin(), state(slot).end());
+    }
+    std::vector<KvCopy> swap;
+    for (const auto& [from, to] : {std::pair(0u, 2u), {1u, 0u}, {2u, 1u}}) {
+      swap.push_back({.group = memory.layout().state_group(), .from = from, .to = to});
+    }
+    const uint32_t barriers = team.barrier_count();
+    runner->CopyKv(swap);
+    EXPECT_EQ(team.barrier_count() - barriers, workers == 1 ? 0u : 1u);
+    EXPECT_TRUE(std::ranges::equal(state(0), before[1]));
+    EXPECT_TRUE(std::ranges::equal(state(1), before[0]));
+  }
+}
+
+}  // namespace
+}  // namespace kvasir
