@@ -2,6 +2,8 @@
 // its anonymous namespace. The arithmetic is the including file's. It defines before this
 //   kPanelsAtOnce       panels that TilesFn takes side by side
 //   kMaxExpandedBytes   the largest QuantizedKernels::expanded_bytes
+//   kChunkBlocks        32-blocks unpacked at once, at most; kFewRowsChunkBlocks for up to kFewRows rows.
+//                       At least 8, so that every chunk can start at a header
 //   V                   by including its simd/vec16_*.inl
 //   kFloatRows          rows of a tile of float weights, at most
 //   kDirectRows         DirectFn is used for at most this many rows; 0: there is none
@@ -81,9 +83,9 @@ using TilesFn = void (*)(const unsigned char* chunk, const TileRun& run, Ahead a
 // 32-blocks, without an odd last one.
 using DirectFn = void (*)(const unsigned char* panel, const unsigned char* records,
                           uint32_t block_count, const unsigned char* prefetch_end, float* acc);
-// The same for kStreams panels that lie `stride` apart, into acc [kStreams][rows][16].
-using StreamsFn = void (*)(const unsigned char* first, size_t stride, const unsigned char* records,
-                           uint32_t block_count, float* acc);
+// The same for 1, 2 or kStreams panels that lie `stride` apart, into acc [panels][rows][16].
+using StreamsFn = void (*)(const unsigned char* first, size_t stride, uint32_t panels,
+                           const unsigned char* records, uint32_t block_count, float* acc);
 // acc [rows][16] += the first 32-block of a pair.
 using LastBlockFn = void (*)(const unsigned char* pair, const unsigned char* records, uint32_t rows,
                              float* acc);
@@ -97,7 +99,7 @@ struct QuantizedKernels {
   // The faster way for up to kDirectRows rows, by the tile's rows - 1.
   DirectFn direct[kFewRowsTile];
   LastBlockFn last_block;
-  StreamsFn streams[kFewRowsTile] = {};  // Faster still, where an instruction set has it.
+  StreamsFn streams[kFewRowsTile] = {};  // An instruction set has these or `direct`.
 };
 
 // acc [rows][acc_stride] to `lanes` outputs of as many rows of `out`.
@@ -130,15 +132,11 @@ void StorePanel(const MatMulArgs& args, uint32_t row, uint32_t tile_rows, uint32
             args.out + row * args.out_stride + panel * 16, args.out_stride);
 }
 
-// 32-blocks unpacked at once, at most: two panels of 20 * 640 bytes (Q2_K: 768) and a tile's
-// activations take 34 KiB, one panel of 32 takes 28. At least 8, so that every chunk can start at a header.
-constexpr uint32_t kChunkBlocks = kPanelsAtOnce == 1 ? 32 : 20;
-
 // Blocks of the chunks that `blocks` are cut into: evenly, each starting at a pair or a header.
-uint32_t ChunkBlocks(const PanelLayout& layout, uint32_t blocks) {
+uint32_t ChunkBlocks(const PanelLayout& layout, uint32_t blocks, uint32_t rows) {
   const uint32_t step = layout.header_bytes != 0 ? 2 * kPairsPerHeader : 2;
   // A whole number of steps, so that rounding up cannot exceed what a chunk holds.
-  const uint32_t most = kChunkBlocks / step * step;
+  const uint32_t most = (rows <= kFewRows ? kFewRowsChunkBlocks : kChunkBlocks) / step * step;
   const uint32_t chunks = (blocks + most - 1) / most;
   return ((blocks + chunks - 1) / chunks + step - 1) / step * step;
 }
@@ -173,7 +171,7 @@ void ExpandChunk(const unsigned char* panel, uint32_t first_block, uint32_t bloc
   }
 }
 
-// The tiles of args against `panels` panels from `panel` on, which are unpacked into the first-level
+// The tiles of args against `panels` panels from `panel` on, which are unpacked into the
 // cache once for all tiles, chunk by chunk.
 void PanelsExpanded(const QuantizedKernels& kernels, const MatMulArgs& args, uint32_t panel,
                     uint32_t panels) {
@@ -183,7 +181,7 @@ void PanelsExpanded(const QuantizedKernels& kernels, const MatMulArgs& args, uin
   // A single panel that is left over is computed twice; only the first result is stored.
   const size_t panel_stride = panels == kPanelsAtOnce ? args.panel_bytes : 0;
   const uint32_t blocks = args.cols / 32;
-  const uint32_t chunk_blocks = ChunkBlocks(kernels.layout, blocks);
+  const uint32_t chunk_blocks = ChunkBlocks(kernels.layout, blocks, args.rows);
   const uint32_t first_row = TileStart(args.split, args.tile_begin);
   const unsigned char* rows = args.quantized + size_t{first_row} * blocks * kRecordBytes;
   // Also beyond args.panel_end: the next claim usually continues there.
@@ -258,40 +256,42 @@ void PanelDirect(const QuantizedKernels& kernels, const MatMulArgs& args, uint32
   }
 }
 
-// Cuts the panels into kStreams equal runs, and computes these side by side. Returns the first panel
+// Cuts the panels from `begin` on into `streams` equal runs, and computes these side by side. Returns the first panel
 // that is left over. So few rows are one tile.
-uint32_t PanelsInStreams(const QuantizedKernels& kernels, const MatMulArgs& args) {
+uint32_t PanelsInStreams(const QuantizedKernels& kernels, const MatMulArgs& args, uint32_t begin,
+                         uint32_t streams) {
   alignas(64) float acc[kStreams * kFewRowsTile * 16];
-  const uint32_t run = (args.panel_end - args.panel_begin) / kStreams;
+  const uint32_t run = (args.panel_end - begin) / streams;
   const uint32_t blocks = args.cols / 32;
   const size_t stride = run * args.panel_bytes;
-  const unsigned char* first = args.weights + args.panel_begin * args.panel_bytes;
-  for (size_t at = 0; run > 0 && at < kStreamAheadBytes; at += 64) {
-    for (uint32_t s = 0; s < kStreams; ++s) __builtin_prefetch(first + s * stride + at, 0, 3);
+  const unsigned char* first = args.weights + begin * args.panel_bytes;
+  for (size_t at = 0; run > 0 && at < kStreamAheadBytes * kStreams / streams; at += 64) {
+    for (uint32_t s = 0; s < streams; ++s) __builtin_prefetch(first + s * stride + at, 0, 3);
   }
   for (uint32_t i = 0; i < run; ++i, first += args.panel_bytes) {
-    kernels.streams[args.rows - 1](first, stride, args.quantized, blocks, acc);
-    for (uint32_t s = 0; s < kStreams; ++s) {
+    kernels.streams[args.rows - 1](first, stride, streams, args.quantized, blocks, acc);
+    for (uint32_t s = 0; s < streams; ++s) {
       float* const own = acc + s * args.rows * 16;
       if (blocks % 2 != 0) {
         kernels.last_block(first + s * stride + ChunkOffset(kernels.layout, blocks - 1),
                            args.quantized + size_t{blocks - 1} * args.rows * kRecordBytes,
                            args.rows, own);
       }
-      StorePanel(args, 0, args.rows, args.panel_begin + s * run + i, own);
+      StorePanel(args, 0, args.rows, begin + s * run + i, own);
     }
   }
-  return args.panel_begin + kStreams * run;
+  return begin + streams * run;
 }
 
 void MatMulQuantized(const QuantizedKernels& kernels, const MatMulArgs& args) {
   if (args.rows <= kDirectRows) {
-    const bool streams =
-        args.rows > 0 && args.rows <= kFewRowsTile && kernels.streams[args.rows - 1] != nullptr;
-    for (uint32_t panel = streams ? PanelsInStreams(kernels, args) : args.panel_begin;
-         panel < args.panel_end; ++panel) {
-      PanelDirect(kernels, args, panel);
+    uint32_t panel = args.panel_begin;
+    if (args.rows > 0 && args.rows <= kFewRowsTile && kernels.streams[args.rows - 1] != nullptr) {
+      for (uint32_t streams = kStreams; streams > 0; streams /= 2) {
+        panel = PanelsInStreams(kernels, args, panel, streams);
+      }
     }
+    for (; panel < args.panel_end; ++panel) PanelDirect(kernels, args, panel);
     return;
   }
   for (uint32_t panel = args.panel_begin; panel < args.panel_end; panel += kPanelsAtOnce) {
