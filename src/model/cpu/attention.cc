@@ -12,6 +12,8 @@ namespace {
 
 // So many keys and values of each row are stored by one piece.
 constexpr uint32_t kStoredFloats = 512;
+// One worker merges fewer chunks than these in less time than a barrier takes.
+constexpr uint32_t kTeamMergeChunks = 16;
 
 uint32_t WholeCacheLines(uint32_t floats) { return (floats + 15) / 16 * 16; }
 
@@ -104,8 +106,9 @@ uint32_t CpuAttention::FindOrAddTiling(const Attention& shape, uint32_t kv_group
                       .kv_group = kv_group,
                       .sees_whole_images = config_.images.SeesWhole(shape.window),
                       .max_states = max_states});
-  tilings_.push_back(
-      {kv_group, shape.group(), shape.head_count, band_heads, state_floats, std::move(plan)});
+  std::vector<std::atomic<uint32_t>> chunks_left(plan.max_states());
+  tilings_.push_back({kv_group, shape.group(), shape.head_count, band_heads, state_floats,
+                      std::move(plan), std::move(chunks_left)});
   return static_cast<uint32_t>(tilings_.size()) - 1;
 }
 
@@ -195,6 +198,15 @@ void CpuAttention::BuildPlans(const Batch& batch) {
     const uint32_t parts =
         BandParts(tiling.max_band_heads, tiling.plan.pieces(), step_.running_count());
     if (parts > 1) build(parts);
+    tiling.team_merges = false;
+    for (const PlannedTile& tile : tiling.plan.tiles()) {
+      if (!tile.is_cut()) continue;
+      tiling.team_merges = tiling.team_merges || tile.chunk_count >= kTeamMergeChunks;
+      for (uint32_t band = 0; band < tiling.band_count; ++band) {
+        tiling.chunks_left[tile.first_counter + band].store(tile.chunk_count,
+                                                            std::memory_order_relaxed);
+      }
+    }
   }
 }
 
@@ -219,7 +231,7 @@ CpuAttention::Site CpuAttention::SiteOf(int worker, const Attention& shape, cons
           .result_floats = tiling.band_heads * shape.value_dim(),
           .drops_rows = step_.drops_rows() && part.keeps_last,
           .pieces_store = reads_only_own_kv && !shape.kv_layer.has_value(),
-          .merges = tiling.plan.cuts()};
+          .team_merges = tiling.team_merges};
 }
 
 void CpuAttention::KeepKv(int worker, const Attention& shape, const BoundPart& part,
@@ -237,7 +249,7 @@ void CpuAttention::Run(int worker, const Attention& shape, const BoundPart& part
   if (shape.qk_norm_across_heads) NormalizeAcrossHeads(site);
   if (!site.pieces_store && !shape.kv_layer.has_value()) StoreAll(site);
   AttendAll(site);
-  if (site.merges) MergeAll(site);
+  if (site.team_merges) MergeAll(site);
   if (site.drops_rows) {
     if (step_.logits_rows() == 0) return;
     if (worker == 0) KeepLogitsRows(site);
@@ -550,7 +562,8 @@ void CpuAttention::FinishResults(const Site& site, float* results, uint32_t row,
                  Attended(site));
 }
 
-// A piece of a tile that was cut leaves a state for each chunk.
+// A piece of a tile that was cut leaves a state for each chunk. Unless the team merges them, the
+// worker that finishes the last chunk of the band does.
 void CpuAttention::AttendChunks(const Site& site, const AttentionPiece& piece,
                                 const AttentionTile& tile, const AttentionNext& next) {
   const PlannedTile& planned = site.tiling.plan.tiles()[piece.tile];
@@ -563,6 +576,13 @@ void CpuAttention::AttendChunks(const Site& site, const AttentionPiece& piece,
     units += AttendChunk(tile, chunk, state(chunk), last ? next : AttentionNext{&tile, chunk + 1});
   }
   CountRead(site, units);
+  if (site.team_merges) return;
+  std::atomic<uint32_t>& left = site.tiling.chunks_left[planned.first_counter + piece.kv_head];
+  if (left.fetch_sub(piece.chunks, std::memory_order_acq_rel) != piece.chunks) return;
+  left.store(planned.chunk_count, std::memory_order_relaxed);  // For the next layer.
+  for (uint32_t row = 0; row < planned.row_count; ++row) {
+    MergeHeads(site, {piece.tile, row}, piece.kv_head, Slice{}.Of(tile.group));
+  }
 }
 
 // A unit is one row of a band, or a slice of its heads if the team has workers to spare.

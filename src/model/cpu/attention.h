@@ -3,13 +3,14 @@
 //
 // Three phases: the products for q, k and v; the pieces of an AttentionPlan, which also apply RoPE
 // and store the new KV; the output product. Where a sequence has so many rows that it is cut into
-// several tiles, storing becomes a phase of its own. So does merging, where tiles are cut into runs
-// of chunks. The scratch memory suits the widest layer. The "KV heads" of a plan are bands: the query
+// several tiles, storing becomes a phase of its own. So does merging, where tiles are cut into
+// many chunks. The scratch memory suits the widest layer. The "KV heads" of a plan are bands: the query
 // heads of one KV head, or an equal share of them if a tile cannot hold them all or if most workers
 // would be idle. Thread: as CpuStep.
 #ifndef KVASIR_MODEL_CPU_ATTENTION_H_
 #define KVASIR_MODEL_CPU_ATTENTION_H_
 
+#include <atomic>
 #include <cstddef>
 #include <cstdint>
 #include <span>
@@ -59,8 +60,10 @@ class CpuAttention {
     uint32_t max_band_heads;
     uint32_t state_floats;  // The size of one row's AttentionState, at most.
     AttentionPlan plan;
-    uint32_t band_heads = 0;  // Query heads in a band, in this step.
+    std::vector<std::atomic<uint32_t>> chunks_left;  // [counters]
+    uint32_t band_heads = 0;                         // Query heads in a band, in this step.
     uint32_t band_count = 0;
+    bool team_merges = false;  // In a phase; otherwise the worker that finishes a tile does.
   };
   struct LayerPlace {
     KvLayout::LayerPlace kv;
@@ -80,7 +83,7 @@ class CpuAttention {
     // Each piece stores the new KV that it reads, because no other piece reads it. Otherwise that is a
     // phase of its own.
     bool pieces_store;
-    bool merges;  // Some tile is cut. KeepLogitsRows may plan anew before a slow worker asks.
+    bool team_merges;  // A copy, since KeepLogitsRows may plan anew before a slow worker asks.
 
     uint32_t KvHeadOf(uint32_t band) const {
       return tiling.band_count == shape.kv_head_count

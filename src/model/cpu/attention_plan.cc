@@ -146,7 +146,9 @@ void AttentionPlan::AddPieces(uint32_t tile_index, uint64_t cost, uint64_t total
                    cost * pieces_wanted_ > total_cost && *next_state + states <= max_states_;
   if (cut) {
     tile.first_state = *next_state;
+    tile.first_counter = counter_count_;
     *next_state += static_cast<uint32_t>(states);
+    counter_count_ += kv_heads_;
     for (uint32_t row = 0; row < tile.row_count; ++row) cut_rows_.push_back({tile_index, row});
   }
   // A run costs about half of total_cost / pieces_wanted_, which is worth preparing its queries.
@@ -174,6 +176,7 @@ void AttentionPlan::Build(const Batch& batch, std::span<const uint32_t> order,
   first_rows_.clear();
   previous_ = nullptr;
   one_tile_each_ = true;
+  counter_count_ = 0;
   cut_rows_.clear();
   uint32_t total_rows = 0;
   for (const BatchSequence& sequence : batch.sequences) {

@@ -29,8 +29,10 @@ struct PlannedTile {
   uint32_t first_chunk = 0;
   uint32_t chunk_count = 0;
   // If a tile was cut by chunk, the state slots of KV head h, chunk first_chunk + c, one for
-  // each row, begin at first_state + (h * chunk_count + c) * row_count.
+  // each row, begin at first_state + (h * chunk_count + c) * row_count, and h's pieces are counted
+  // by counter first_counter + h.
   uint32_t first_state = kWholeRange;
+  uint32_t first_counter = 0;
 
   bool is_cut() const { return first_state != kWholeRange; }
   uint32_t state(uint32_t kv_head, uint32_t chunk) const {
@@ -100,6 +102,7 @@ class AttentionPlan {
   // Every sequence lies in one tile: no piece needs the new KV of another piece's rows.
   bool one_tile_each() const { return one_tile_each_; }
   uint32_t max_states() const { return max_states_; }
+  uint32_t counter_count() const { return counter_count_; }
 
  private:
   uint32_t FirstSeen(uint32_t position) const;
@@ -125,6 +128,7 @@ class AttentionPlan {
   BlockAddresses addresses_;
   const BatchSequence* previous_ = nullptr;
   bool one_tile_each_ = true;
+  uint32_t counter_count_ = 0;
   std::vector<CutRow> cut_rows_;
 };
 

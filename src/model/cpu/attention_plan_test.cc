@@ -76,6 +76,7 @@ void CheckCover(const AttentionPlan& plan, const AttentionPlan::Options& options
       continue;
     }
     ASSERT_TRUE(tile.is_cut());
+    ASSERT_LT(tile.first_counter + piece.kv_head, plan.counter_count());
     ASSERT_EQ(std::ranges::count(plan.cut_rows(), piece.tile, &AttentionPlan::CutRow::tile),
               tile.row_count);
     ASSERT_GE(piece.chunks, 1u);
@@ -204,6 +205,23 @@ TEST(AttentionPlanProperty, EveryRowAndHeadIsComputedExactlyOnce) {
 }
 
 // One sequence decoding deep in its context must occupy all workers, evenly.
+TEST(AttentionPlan, IsCutForTheWorkersThatRun) {
+  AttentionPlan plan({.group = 4, .worker_count = 64, .context_length = 8192});
+  const std::vector<TokenId> token(1);
+  uint32_t next = 1;
+  const std::vector<BlockId> blocks = Blocks(501, {}, 0, &next);
+  Batch batch;
+  batch.sequences.emplace_back();
+  batch.sequences[0].tokens = token;
+  batch.sequences[0].start = 8000;
+  batch.sequences[0].kv.blocks[0] = blocks;
+  for (const auto& [workers, pieces] : {std::pair(64u, 32u), {2u, 16u}, {1u, 1u}}) {
+    plan.CutFor(workers, /*bands=*/1);
+    plan.Build(batch, std::vector<uint32_t>{0}, Addresses(batch).all());
+    EXPECT_EQ(plan.pieces().size(), pieces) << workers;
+  }
+}
+
 TEST(AttentionPlan, ALongSingleRowIsCutIntoRunsOfChunks) {
   AttentionPlan::Options options;
   options.group = 4;

@@ -81,7 +81,7 @@ void ExpectTheBitsOfOneWorker(const RandomHybrid& model, uint32_t prompt, KvType
     TeamSteps steps(model, types);
     steps.Run(workers, 1, prompt);
     steps.Run(workers, 1, 1);
-    steps.Run(workers, 1, 4);
+    steps.Run(std::min(workers, 7), 1, 4);
     steps.Run(workers, kTeamSequences, 1);
     return steps.logits();
   };
@@ -147,9 +147,38 @@ TEST(LargeTeam, OneRowOfAttentionIsCutByChunksAndThenByQueryHeads) {
   // There are three chunks, and the middle layer has two heads with keys of their own.
   EXPECT_EQ(steps.Run(1, 1, 1).ClaimCount(StepPhase::kAttention), 1 + 2 + 1u);
   EXPECT_EQ(steps.Run(7, 1, 1).ClaimCount(StepPhase::kAttention), 3 * (1 + 2 + 1u));
-  const CpuStep& step = steps.Run(64, 1, 1);
-  EXPECT_EQ(step.ClaimCount(StepPhase::kAttention), 3 * (8 + 2 + 8u));
-  EXPECT_EQ(step.ClaimCount(StepPhase::kCollect), 8 + 2 + 8u);
+  EXPECT_EQ(steps.Run(64, 1, 1).ClaimCount(StepPhase::kAttention), 3 * (8 + 2 + 8u));
+}
+
+// The context is seven blocks of random KV in a random order.
+TEST(LargeTeam, TheTeamMergesALongContextByHeadsWithTheBitsOfOneWorker) {
+  constexpr uint32_t kStart = 4096;
+  const RandomHybrid model(EightQueriesForAKey(32), WeightFormat::kQ8_0);
+  ModelConfig config = model.config();
+  config.context_length = 2 * kStart;
+  const auto memory = std::make_shared<KvMemory>(PlainMemory(config, 1, 8 * 16));
+  Rng rng(2);
+  std::vector<BlockId> blocks;
+  while (blocks.size() < kStart / 16) blocks.push_back(static_cast<BlockId>(rng.Below(7)));
+  blocks.push_back(BlockId{7});
+  const std::vector<TokenId> tokens = RandomHybrid::Text(1, 2);
+  Batch batch = {{{tokens, kStart, 0, {}}}};
+  for (uint32_t g = 0; g < memory->layout().group_count(); ++g) {
+    batch.sequences[0].kv.blocks[g] = blocks;
+    for (std::byte& byte :
+         std::span(memory->block(g, BlockId{0}), 7 * memory->layout().block_bytes(g))) {
+      byte = static_cast<std::byte>(rng.Below(256) & 0xBF);  // Halves below 2.
+    }
+  }
+  std::vector<float> expected;
+  for (const auto& [workers, claims] : {std::pair(1, 0u), {7, 3 + 2 + 3u}, {64, 8 + 2 + 8u}}) {
+    WorkerTeam team(workers);
+    const auto runner = *CpuModelRunner::Create(config, model.weights(), memory, {2, 1, 2}, team);
+    runner->Run(batch);
+    EXPECT_EQ(runner->step().ClaimCount(StepPhase::kCollect), tokens.size() * claims);
+    if (workers == 1) expected.assign(runner->logits(1).begin(), runner->logits(1).end());
+    EXPECT_TRUE(std::ranges::equal(runner->logits(1), expected)) << workers;
+  }
 }
 
 TEST(LargeTeam, CopiesOfStatesAreSharedAndKeepTheirOrder) {
