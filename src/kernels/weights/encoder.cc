@@ -7,6 +7,7 @@
 
 #include "base/check.h"
 #include "kernels/rows/row_ops.h"
+#include "kernels/simd/isa.h"
 #include "kernels/weights/block.h"
 #include "kernels/weights/search.h"
 
@@ -99,12 +100,19 @@ void EncodeQ80(const float* x, uint8_t* out) {
   }
 }
 
+const SearchTable& ActiveSearch() {
+#if defined(__x86_64__)
+  if (ActiveIsa() != Isa::kScalar) return kSearchAvx2;
+#endif
+  return kSearchPortable;
+}
+
 // Super-block: d, dmin, 12 bytes of 6-bit scales and minima, 128 bytes of nibbles
 // (weight_block.cc).
 void EncodeQ4K(const float* x, uint8_t* out) {
   RangeGrid grid[8];
   uint8_t q[256] = {};
-  const RangeSuper super = SearchRanges(x, 15, grid, q);
+  const RangeSuper super = ActiveSearch().ranges(x, 15, grid, q);
   std::memcpy(out, &super.d, 2);
   std::memcpy(out + 2, &super.m, 2);
   uint8_t* packed = out + 4;
@@ -132,7 +140,7 @@ void EncodeQ4K(const float* x, uint8_t* out) {
 void EncodeQ6K(const float* x, uint8_t* out) {
   int8_t scales[16] = {};
   uint8_t q[256] = {};
-  const uint16_t d = SearchScales(x, 32, scales, q);
+  const uint16_t d = ActiveSearch().scales(x, 32, scales, q);
   for (int half = 0; half < 2; ++half) {
     for (int i = 0; i < 32; ++i) {
       const uint8_t* at = q + 128 * half + i;

@@ -5,10 +5,12 @@
 #include <cmath>
 #include <cstring>
 #include <fstream>
+#include <random>
 #include <string>
 #include <vector>
 
 #include "base/rng.h"
+#include "kernels/simd/isa.h"
 #include "kernels/weights/rows_for_test.h"
 
 namespace kvasir {
@@ -109,6 +111,43 @@ TEST(EncodeRow, UnusualBlocks) {
       RoundTrip(format, std::vector<float>(256, value));
     }
   }
+}
+
+// Blocks of all magnitudes, in which each run of 32 values takes another path through the search.
+std::vector<float> OddRow() {
+  std::mt19937 random(1);
+  std::vector<float> values;
+  for (int exponent = -150; exponent < 127; ++exponent) {
+    for (int run = 0; run < 8; ++run) {
+      const size_t kind = random() % 9;
+      for (int i = 0; i < 32; ++i) {
+        const float x = static_cast<float>(random() % 65536) / 32768 - 1;
+        const float kinds[] = {x,     x + 1, x - 1,         std::round(3 * x), x * 0,
+                               -0.7f, 0.7f,  x * 1e-6f - 1, i == 5 ? x : 0};
+        values.push_back(std::ldexp(kinds[kind], exponent));
+      }
+    }
+  }
+  return values;
+}
+
+// The FNV-1a hashes are those of release 0.3.0, which searched one block at a time.
+TEST(EncodeRow, KQuantsOfOddBlocksKeepTheirBytesOnEveryInstructionSet) {
+  const std::pair<WeightFormat, uint64_t> recorded[] = {{WeightFormat::kQ4_K, 4901239029013990420U},
+                                                        {WeightFormat::kQ6_K, 917348011221536706U}};
+  const std::vector<float> values = OddRow();
+  const Isa before = ActiveIsa();
+  for (const Isa isa : SupportedIsas()) {
+    SetActiveIsa(isa);
+    for (const auto& [format, expected] : recorded) {
+      std::vector<std::byte> bytes(FileRowBytes(format, static_cast<uint32_t>(values.size())));
+      EncodeRow(format, values, bytes);
+      uint64_t hash = 0xCBF29CE484222325;
+      for (const std::byte byte : bytes) hash = (hash ^ static_cast<uint8_t>(byte)) * 0x100000001B3;
+      EXPECT_EQ(hash, expected) << TraitsOf(format).name << " with " << IsaName(isa);
+    }
+  }
+  SetActiveIsa(before);
 }
 
 TEST(EncodeRow, WhatCanBeEncoded) {

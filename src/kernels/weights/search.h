@@ -17,14 +17,17 @@ struct RangeSuper {
   uint16_t m = 0;
 };
 
-// Codes and grids of blocks whose error is not finite stay unchanged.
-//
-// Eight blocks of 32: x [256] to codes q [256] in [0, max_code].
-RangeSuper SearchRanges(const float* x, int max_code, RangeGrid* grid, uint8_t* q);
+// The searches of one instruction set. A block whose error is not finite gets zeros.
+struct SearchTable {
+  // Eight blocks of 32: x [256] to codes q [256] in [0, max_code].
+  RangeSuper (*ranges)(const float* x, int max_code, RangeGrid* grid, uint8_t* q);
+  // Sixteen blocks of 16, values d * scale * (q - zero): x [256] to codes q [256] in [0, 2 * zero).
+  // Returns d's f16 bits.
+  uint16_t (*scales)(const float* x, int zero, int8_t* scales, uint8_t* q);
+};
 
-// Sixteen blocks of 16, values d * scale * (q - zero): x [256] to codes q [256] in [0, 2 * zero).
-// Returns d's f16 bits.
-uint16_t SearchScales(const float* x, int zero, int8_t* scales, uint8_t* q);
+extern const SearchTable kSearchPortable;
+extern const SearchTable kSearchAvx2;
 
 }  // namespace kvasir
 
