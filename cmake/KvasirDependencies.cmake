@@ -9,6 +9,7 @@ pkg_check_modules(UTF8PROC REQUIRED IMPORTED_TARGET libutf8proc)
 pkg_check_modules(XXHASH REQUIRED IMPORTED_TARGET libxxhash)
 pkg_check_modules(SQLITE REQUIRED IMPORTED_TARGET sqlite3>=3.35)
 pkg_check_modules(IMAGES REQUIRED IMPORTED_TARGET libpng libjpeg libwebpdemux libwebp)
+find_library(NUMA_LIBRARY numa REQUIRED)
 find_library(GIF_LIBRARY gif REQUIRED)
 # pkg-config would need up to half a minute for gRPC's dependencies on Abseil.
 set(GRPC_LIBRARIES absl::synchronization)

@@ -61,6 +61,8 @@ add_scripts(clients clients clients/*_test.py)
 
 kvasir_entry(rdma/soft_roce COMMAND ${PYTHON} -m unittest discover -v -s tests/rdma -p soft_roce_test.py
   PROPERTIES FIXTURES_REQUIRED build/release/kvasir LABELS extra)
+kvasir_entry(numa/two_nodes COMMAND ${PYTHON} tests/numa/two_nodes_test.py -v
+  PROPERTIES FIXTURES_REQUIRED build/release/kvasir TIMEOUT 1800 LABELS extra)
 
 kvasir_entry(build/packages COMMAND ./dev package PROPERTIES FIXTURES_SETUP build/packages
   TIMEOUT 3600 LABELS extra)

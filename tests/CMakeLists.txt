@@ -43,6 +43,7 @@ kvasir_test(ptx_test SOURCES ${ptx_tests} LIBS kvasir_ptx kvasir_golden_model
   MODELS WITHOUT asan tsan)
 kvasir_compile_folders(ptx_test)
 
+add_subdirectory(numa)
 if(CMAKE_SYSTEM_PROCESSOR STREQUAL "x86_64" AND NOT KVASIR_SANITIZE)
   add_subdirectory(avx512)
 endif()

@@ -48,6 +48,7 @@ PACKAGES = {
     r"lint/.*|e2e/runner": "lint clang" + " arm" * (platform.machine() == "x86_64"),
     r"arm/cycles": "cycles",
     r"rdma/.*": "rdma",
+    r"numa/.*": "numa",
     r"install/.*": "models network package install",
 }
 

@@ -190,7 +190,7 @@ constexpr ForeignOption kForeignOptions[] = {
     Needless("--block-size -dt --defrag-thold", "Kvasir chooses the layout of the KV cache"),
     Needless("-b --batch-size", "a server's --max-batch-tokens limits the tokens of a step"),
     Needless("-tb --threads-batch --threads-http", "--threads applies to both prefill and decode"),
-    Needless("--numa -C --cpu-mask -Cr --cpu-range --prio --poll",
+    Needless("-C --cpu-mask -Cr --cpu-range --prio --poll",
              "start Kvasir under numactl, taskset or nice"),
     Needless("--load-format --config-format --tokenizer-mode -lm --load-mode",
              "Kvasir recognizes GGUF files and hub folders by itself"),

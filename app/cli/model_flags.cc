@@ -4,13 +4,17 @@
 
 #include <algorithm>
 #include <string>
+#include <utility>
+#include <vector>
 
 #include "base/byte_size.h"
 #include "base/machine_share.h"
+#include "base/numa.h"
 #include "base/worker_team.h"
 #include "cli/model_path.h"
 #include "cli/model_room.h"
 #include "cli/option_values.h"
+#include "cli/output.h"
 #include "kernels/simd/isa.h"
 
 namespace kvasir {
@@ -26,6 +30,14 @@ uint64_t MemoryBytes() {
 std::string DeviceProblem(const std::string& text) {
   if (text == "cpu" || text == "gpu" || text == "simulated") return {};
   return "must be cpu, gpu or simulated, is " + text;
+}
+
+std::string NumaProblem(const std::string& text) {
+  // The last two are llama-server's names for what `auto` does.
+  for (const char* mode : {"auto", "off", "isolate", "distribute", "numactl"}) {
+    if (text == mode) return {};
+  }
+  return "must be auto, off, isolate, distribute or numactl, is " + text;
 }
 
 std::string KvTypeProblem(const std::string& text) {
@@ -90,6 +102,13 @@ void ModelFlags::Register(Options& options) {
       .Check(IsaProblem)
       .Group("Machine");
   options
+      .Add("--numa", &numa,
+           "Placement of threads and memory on NUMA nodes: auto, off, or isolate (use one node)")
+      .Type("MODE")
+      .Check(NumaProblem)
+      .ShowDefault()
+      .Group("Machine");
+  options
       .Add("--cache-weights", &cache_weights,
            "Keep the repacked weights in this folder, so that the next start is faster")
       .Type("DIR")
@@ -144,6 +163,34 @@ StatusOr<int> ApplyMachineFlags(const ModelFlags& flags) {
     if (isa.has_value()) SetActiveIsa(*isa);  // The option's check has seen that it runs here.
   }
   return flags.threads > 0 ? flags.threads : std::min(WorkerTeam::UsableCores(), kMaxThreads);
+}
+
+StatusOr<std::unique_ptr<WorkerTeam>> StartTeam(const ModelFlags& flags, int thread_count) {
+  if (flags.numa == "off" || flags.device != "cpu" || thread_count == 1) {
+    return WorkerTeam::Create(thread_count);
+  }
+  StatusOr<std::vector<NumaNode>> nodes =
+      FindNumaNodes(flags.numa == "isolate" ? NumaScope::kCurrentNode : NumaScope::kAllNodes);
+  if (!nodes.ok())
+    LogLine(fmt::format("NUMA: no placement, because {}", MessageOf(nodes.status())));
+  // With fewer workers than nodes, all such processes would crowd on the same nodes.
+  if (!nodes.ok() || nodes->empty() || thread_count < std::ssize(*nodes)) {
+    return WorkerTeam::Create(thread_count);
+  }
+  if (flags.threads == 0) {
+    thread_count = std::min(thread_count, static_cast<int>(nodes->front().cores.total));
+  }
+  std::string shares;
+  for (const NumaNode& node : *nodes) {
+    shares += fmt::format("{}{} on node {}", shares.empty() ? "" : ", ",
+                          node.cores.Of(static_cast<uint32_t>(thread_count)).size(), node.id);
+  }
+  LogLine(fmt::format("NUMA: worker threads: {}{}", shares,
+                      MaySetMemoryPolicy()
+                          ? ""
+                          : "; the KV cache is not interleaved, because the system forbids mbind "
+                            "(a container needs CAP_SYS_NICE)"));
+  return WorkerTeam::Create(thread_count, *std::move(nodes));
 }
 
 }  // namespace kvasir

@@ -3,6 +3,7 @@
 #define KVASIR_APP_CLI_MODEL_FLAGS_H_
 
 #include <cstdint>
+#include <memory>
 #include <optional>
 #include <string>
 #include <string_view>
@@ -28,6 +29,7 @@ struct ModelFlags : ModelPath {
   std::string device = "cpu";
   int threads = 0;  // 0: by the cores and the model.
   std::string isa;  // Empty: the best this CPU has.
+  std::string numa = "auto";
   uint32_t context_tokens = 0;
   uint32_t least_context = 1;
   const char* context_help = "Context length in tokens (default: the model's)";
@@ -50,6 +52,10 @@ Status CheckMachineHolds(const char* flag, const std::string& text, uint64_t byt
 
 // Applies --isa and --threads without a model. Returns the number of threads.
 StatusOr<int> ApplyMachineFlags(const ModelFlags& flags);
+
+// Starts `thread_count` workers on the nodes that --numa allows. Without --threads, these nodes'
+// cores are a limit too. Logs the outcome if the process spans several nodes.
+StatusOr<std::unique_ptr<WorkerTeam>> StartTeam(const ModelFlags& flags, int thread_count);
 
 }  // namespace kvasir
 

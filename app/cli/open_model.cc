@@ -133,7 +133,8 @@ class ModelOpener {
     if (flags_.threads == 0) {
       options_.thread_count = ThreadCountFor(WeightCountOf(source_.gguf()), options_.thread_count);
     }
-    KV_ASSIGN_OR_RETURN(options_.team, WorkerTeam::Create(options_.thread_count));
+    KV_ASSIGN_OR_RETURN(options_.team, StartTeam(flags_, options_.thread_count));
+    options_.thread_count = options_.team->worker_count();
     return OkStatus();
   }
 

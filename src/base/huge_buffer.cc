@@ -10,8 +10,6 @@
 
 namespace kvasir {
 namespace {
-constexpr size_t kHugePageBytes = size_t{2} << 20;
-
 size_t InHugePages(size_t bytes) {
   return (bytes + kHugePageBytes - 1) / kHugePageBytes * kHugePageBytes;
 }

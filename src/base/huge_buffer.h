@@ -13,6 +13,8 @@
 
 namespace kvasir {
 
+inline constexpr size_t kHugePageBytes = size_t{2} << 20;
+
 class HugeBuffer {
  public:
   HugeBuffer() = default;

@@ -7,6 +7,9 @@
 // growing until a trial fails. The pause doubles with each trial that fails. The number of workers
 // never changes a result.
 //
+// Waiting alone proves nothing, because phases also end unevenly on an idle machine. The team shrinks
+// only if its threads were off their cores as well.
+//
 // It reads no clock. Thread: one at a time.
 #ifndef KVASIR_BASE_WORKER_COUNT_POLICY_H_
 #define KVASIR_BASE_WORKER_COUNT_POLICY_H_
@@ -22,18 +25,29 @@ class WorkerCountPolicy {
   // For the next run, in [1, worker_count].
   int count() const { return count_; }
 
-  // A run took `elapsed`. Its workers together waited `stalled` for workers that did not arrive.
-  void Observe(std::chrono::nanoseconds elapsed, std::chrono::nanoseconds stalled);
+  // True if the whole team has had its cores lately. Otherwise waiting workers should sleep soon, to
+  // leave their cores and their CPU quota to those that have work.
+  bool owns_cores() const {
+    return count_ == most_ && before_trial_ == 0 && until_calm_.count() <= 0;
+  }
+
+  // A run took `elapsed`. Its workers together waited `stalled` for workers that did not arrive,
+  // and spent `lost` off their cores while they had work.
+  void Observe(std::chrono::nanoseconds elapsed, std::chrono::nanoseconds stalled,
+               std::chrono::nanoseconds lost);
 
  private:
   static constexpr std::chrono::milliseconds kWindow{30};      // Length of one measurement.
   static constexpr std::chrono::milliseconds kFirstPause{60};  // Until the first trial.
   static constexpr std::chrono::milliseconds kLongestPause{4000};
+  static constexpr std::chrono::milliseconds kCalmTime{500};  // Several periods of a CPU quota.
 
   int most_;
   int count_;
   std::chrono::nanoseconds elapsed_{0};  // Time measured in this window.
   std::chrono::nanoseconds stalled_{0};
+  std::chrono::nanoseconds lost_{0};
+  std::chrono::nanoseconds until_calm_ = kWindow;
   std::chrono::nanoseconds until_trial_{0};
   int before_trial_ = 0;  // The count to return to if this window is a trial, or else 0.
   std::chrono::nanoseconds pause_ = kFirstPause;

@@ -24,7 +24,8 @@ Spent Work(WorkerCountPolicy& policy, int workers, milliseconds total, double sh
     const auto lost = std::chrono::nanoseconds(milliseconds(3)) * (count - 1);
     policy.Observe(
         milliseconds(3),
-        std::chrono::nanoseconds(static_cast<int64_t>(share * static_cast<double>(lost.count()))));
+        std::chrono::nanoseconds(static_cast<int64_t>(share * static_cast<double>(lost.count()))),
+        std::chrono::nanoseconds(static_cast<int64_t>(share * 3e6)));
   }
   return spent;
 }
@@ -34,9 +35,29 @@ TEST(WorkerCountPolicy, UnevenPhasesChangeNothing) {
   EXPECT_EQ(Work(policy, 4, milliseconds(5000), 0.3).with_fewer.count(), 0);
 }
 
+TEST(WorkerCountPolicy, WorkersThatWaitButKeepTheirCoresAllStayAwake) {
+  WorkerCountPolicy policy(64);
+  for (int step = 0; step < 100; ++step) {
+    policy.Observe(milliseconds(40), milliseconds(36) * 63, milliseconds(2));
+    ASSERT_EQ(policy.count(), 64);
+    ASSERT_TRUE(policy.owns_cores());
+  }
+}
+
+// A CPU quota stops all workers at once, at the end of each period of 100 ms.
+TEST(WorkerCountPolicy, AThrottledTeamDoesNotSpendItsQuotaOnWaiting) {
+  WorkerCountPolicy policy(4);
+  for (int step = 0; step < 100; ++step) {
+    policy.Observe(milliseconds(33), milliseconds(0), milliseconds(step % 3 == 0 ? 4 * 20 : 0));
+    ASSERT_FALSE(policy.owns_cores());
+  }
+  EXPECT_EQ(Work(policy, 4, milliseconds(600), 0.0).fewest, 4);
+  EXPECT_TRUE(policy.owns_cores());
+}
+
 TEST(WorkerCountPolicy, AOneWorkerTeamStaysOne) {
   WorkerCountPolicy policy(1);
-  policy.Observe(milliseconds(1000), milliseconds(1000));
+  policy.Observe(milliseconds(1000), milliseconds(1000), milliseconds(1000));
   EXPECT_EQ(policy.count(), 1);
 }
 
@@ -78,10 +99,10 @@ Crowding WorkOn(WorkerCountPolicy& policy, int free_cores, milliseconds total) {
   while (crowded_ms + quiet_ms < static_cast<double>(total.count())) {
     const int count = policy.count();
     if (count > free_cores) {
-      policy.Observe(milliseconds(400), milliseconds(300) * (count - 1));
+      policy.Observe(milliseconds(400), milliseconds(300) * (count - 1), milliseconds(300));
       crowded_ms += 400;
     } else {
-      policy.Observe(milliseconds(100), milliseconds(0));
+      policy.Observe(milliseconds(100), milliseconds(0), milliseconds(0));
       quiet_ms += 100;
       workers_ms += 100 * count;
     }

@@ -4,7 +4,9 @@
 
 #include <algorithm>
 #include <chrono>
+#include <ctime>
 #include <system_error>
+#include <utility>
 
 #include "base/check.h"
 #include "base/machine_share.h"
@@ -17,6 +19,20 @@ namespace {
 constexpr std::chrono::microseconds kSpinTime{30};
 constexpr int kPausesPerClockRead = 32;
 constexpr int kYieldCount = 200;
+// After a wait this long, the time to wake up no longer matters.
+constexpr std::chrono::milliseconds kMaxAwakeTime{10};
+// A thread may need this long to wake up on an idle core.
+constexpr std::chrono::microseconds kWakeTime{200};
+
+// How long this thread has slept at barriers of its own accord.
+thread_local std::chrono::nanoseconds barrier_sleep{0};
+
+// This clock stands still while the thread sleeps, is preempted or throttled, and during steal time.
+std::chrono::nanoseconds ThreadCpuTime() {
+  timespec time{};
+  ::clock_gettime(CLOCK_THREAD_CPUTIME_ID, &time);
+  return std::chrono::seconds(time.tv_sec) + std::chrono::nanoseconds(time.tv_nsec);
+}
 
 inline void Pause() {
 #if defined(__x86_64__)
@@ -35,27 +51,27 @@ bool ChangesSoon(const std::atomic<uint32_t>& word, uint32_t old) {
   return false;
 }
 
-// Waits until word != old: spin, yield, sleep. `sleepers` tells the waker whether a syscall is
-// needed. Returns how long it took after the spinning.
-std::chrono::nanoseconds WaitWhile(std::atomic<uint32_t>& word, uint32_t old,
-                                   std::atomic<uint32_t>* sleepers) {
-  if (ChangesSoon(word, old)) return std::chrono::nanoseconds(0);
-  const auto start = std::chrono::steady_clock::now() + kSpinTime;
-  while (std::chrono::steady_clock::now() < start) {
-    if (ChangesSoon(word, old)) return std::chrono::nanoseconds(0);
+bool ChangesWhileSpinning(const std::atomic<uint32_t>& word, uint32_t old) {
+  if (ChangesSoon(word, old)) return true;
+  const auto end = std::chrono::steady_clock::now() + kSpinTime;
+  while (std::chrono::steady_clock::now() < end) {
+    if (ChangesSoon(word, old)) return true;
   }
+  return false;
+}
+
+// Yields kYieldCount times, and goes on until `end`.
+bool ChangesWhileYielding(const std::atomic<uint32_t>& word, uint32_t old,
+                          std::chrono::steady_clock::time_point end = {}) {
   for (int i = 0; i < kYieldCount; ++i) {
-    if (word.load(std::memory_order_acquire) != old) {
-      return std::chrono::steady_clock::now() - start;
-    }
+    if (word.load(std::memory_order_acquire) != old) return true;
     ::sched_yield();
   }
-  if (sleepers != nullptr) sleepers->fetch_add(1, std::memory_order_seq_cst);
-  while (word.load(std::memory_order_seq_cst) == old) {
-    word.wait(old, std::memory_order_seq_cst);
+  while (std::chrono::steady_clock::now() < end) {
+    if (ChangesWhileSpinning(word, old)) return true;
+    ::sched_yield();
   }
-  if (sleepers != nullptr) sleepers->fetch_sub(1, std::memory_order_relaxed);
-  return std::chrono::steady_clock::now() - start;
+  return false;
 }
 
 constexpr uint32_t kCountBits = 10;  // The low bits of WorkerTeam::job_ count workers.
@@ -63,8 +79,10 @@ constexpr uint32_t kMostWorkers = 1u << kCountBits;
 
 }  // namespace
 
-StatusOr<std::unique_ptr<WorkerTeam>> WorkerTeam::Create(int worker_count) {
+StatusOr<std::unique_ptr<WorkerTeam>> WorkerTeam::Create(int worker_count,
+                                                         std::vector<NumaNode> nodes) {
   std::unique_ptr<WorkerTeam> team(new WorkerTeam(worker_count, NotStarted{}));
+  team->nodes_ = std::move(nodes);
   if (!team->StartThreads()) {
     return ResourceExhausted("the system does not grant {} threads", worker_count);
   }
@@ -108,59 +126,112 @@ void WorkerTeam::StartJob(uint32_t workers) {
   job_.notify_all();
 }
 
+template <typename Work>
+void WorkerTeam::CountLostTime(Work work) {
+  if (!elastic_ || active_ == 1) return work();
+  const std::chrono::nanoseconds before = ThreadCpuTime() + barrier_sleep;
+  const Instant due = std::min(std::chrono::steady_clock::now(), started_ + kWakeTime);
+  work();
+  const std::chrono::nanoseconds elapsed = std::chrono::steady_clock::now() - due;
+  const std::chrono::nanoseconds lost = elapsed - (ThreadCpuTime() + barrier_sleep - before);
+  // Interrupts take a little from every core, which would add up in a large team.
+  if (lost * 50 > elapsed) {
+    lost_ns_.fetch_add(static_cast<uint64_t>(lost.count()), std::memory_order_relaxed);
+  }
+}
+
 void WorkerTeam::RunErased(Entry entry, void* context, int workers) {
   active_ = static_cast<uint32_t>(workers);
+  // A program for a few workers leaves them where the steps need them.
+  const int spread = std::max(workers, policy_.count());
+  bound_count_ = spread * 8 >= worker_count_ * 7 ? static_cast<uint32_t>(spread) : 0;
   if (workers > 1) {
     entry_ = entry;
     context_ = context;
     StartJob(active_);
   }
-  entry(context, 0);
-  // All workers must have left the program before its context dies.
-  Barrier();
+  // Threads that the caller starts later must not inherit the binding.
+  const NodeBinding binding(HomeOf(0));
+  CountLostTime([&] {
+    entry(context, 0);
+    // All workers must have left the program before its context dies.
+    Barrier();
+  });
 }
 
 void WorkerTeam::RunLearning(Entry entry, void* context) {
   stalled_ns_.store(0, std::memory_order_relaxed);
-  const auto start = std::chrono::steady_clock::now();
+  lost_ns_.store(0, std::memory_order_relaxed);
+  started_ = std::chrono::steady_clock::now();
+  elastic_ = true;
   RunErased(entry, context, policy_.count());
+  elastic_ = false;
   const std::chrono::nanoseconds stalled(stalled_ns_.load(std::memory_order_relaxed));
-  policy_.Observe(std::chrono::steady_clock::now() - start, stalled);
+  const std::chrono::nanoseconds lost(lost_ns_.load(std::memory_order_relaxed));
+  policy_.Observe(std::chrono::steady_clock::now() - started_, stalled, lost);
 }
 
 void WorkerTeam::WorkerMain(int worker) {
   uint32_t seen = 0;
+  NodeBinding binding(nullptr);
   while (true) {
-    WaitWhile(job_, seen, nullptr);
+    if (!ChangesWhileSpinning(job_, seen) && !ChangesWhileYielding(job_, seen)) job_.wait(seen);
     // Programs that do not use this worker may have come and gone; one that uses it waits for it.
     seen = job_.load(std::memory_order_acquire);
     if (static_cast<uint32_t>(worker) > (seen & (kMostWorkers - 1))) continue;
     if (stop_) return;
-    entry_(context_, worker);
+    binding.MoveTo(HomeOf(worker));
+    CountLostTime([&] { entry_(context_, worker); });
     Barrier();
   }
 }
 
 void WorkerTeam::Barrier() {
   const uint32_t phase = phase_.load(std::memory_order_relaxed);
-  // Read it before arriving: afterwards the program may end, and the next Run may change active_.
+  // Read them before arriving: afterwards the program may end, and the next Run may change them.
   const uint32_t active = active_;
+  const bool stays_awake = elastic_ && policy_.owns_cores();
   if (arrived_.fetch_add(1, std::memory_order_acq_rel) + 1 == active) {
     arrived_.store(0, std::memory_order_relaxed);
     claims_[phase & 1].next.store(0, std::memory_order_relaxed);
     phase_.store(phase + 1, std::memory_order_seq_cst);
-    if (sleepers_.load(std::memory_order_seq_cst) != 0) phase_.notify_all();
+    if (sleepers_.load(std::memory_order_seq_cst) == 0) return;
+    woken_.store(std::chrono::steady_clock::now());
+    phase_.notify_all();
     return;
   }
-  const std::chrono::nanoseconds waited = WaitWhile(phase_, phase, &sleepers_);
-  if (waited.count() > 0) {
-    stalled_ns_.fetch_add(static_cast<uint64_t>(waited.count()), std::memory_order_relaxed);
+  if (ChangesWhileSpinning(phase_, phase)) return;
+  const Instant start = std::chrono::steady_clock::now();
+  if (!ChangesWhileYielding(phase_, phase, stays_awake ? start + kMaxAwakeTime : start)) {
+    SleepThrough(phase);
   }
+  const std::chrono::nanoseconds waited = std::chrono::steady_clock::now() - start;
+  stalled_ns_.fetch_add(static_cast<uint64_t>(waited.count()), std::memory_order_relaxed);
+}
+
+void WorkerTeam::SleepThrough(uint32_t phase) {
+  const Instant start = std::chrono::steady_clock::now();
+  sleepers_.fetch_add(1, std::memory_order_seq_cst);
+  phase_.wait(phase, std::memory_order_seq_cst);
+  sleepers_.fetch_sub(1, std::memory_order_relaxed);
+  // A thread that comes back later than this has waited for a core.
+  const Instant due = std::max(start, woken_.load()) + kWakeTime;
+  barrier_sleep += std::min(std::chrono::steady_clock::now(), due) - start;
 }
 
 uint32_t WorkerTeam::running_count() const { return active_; }
 
-Slice WorkerTeam::NodeOf(int worker) const { return {0, active_, active_}; }
+const NumaNode* WorkerTeam::HomeOf(int worker) const {
+  for (const NumaNode& node : nodes_) {
+    if (static_cast<uint32_t>(worker) < node.cores.Of(bound_count_).end) return &node;
+  }
+  return nullptr;
+}
+
+Slice WorkerTeam::NodeOf(int worker) const {
+  const NumaNode* home = active_ == bound_count_ ? HomeOf(worker) : nullptr;
+  return (home != nullptr ? home->cores : Slice{}).Of(active_);
+}
 
 // Two counters take turns, and the barrier after a Claim resets the one that was used. So a fast
 // worker never sees an old count.

@@ -5,20 +5,26 @@
 // units from an atomic counter, so that a slow worker gets fewer. They meet at Barrier. Which
 // worker computes a unit never changes a result.
 //
-// A waiting worker spins for some microseconds, then yields, then sleeps. RunElastic uses fewer
-// workers while other processes take the cores (worker_count_policy.h). Nothing allocates after
-// construction.
+// A waiting worker spins for some microseconds, then yields, then sleeps. In RunElastic it stays
+// awake unless other processes take the cores; then fewer workers run (worker_count_policy.h).
+//
+// With NUMA nodes, the workers are numbered node by node and bound to their nodes; the caller only
+// during a program. A team that has shrunk by more than an eighth is not bound, so that it finds the
+// free cores. Nothing allocates after construction.
 // Thread: Run by one thread at a time; Barrier and Claim only from inside its program.
 #ifndef KVASIR_BASE_WORKER_TEAM_H_
 #define KVASIR_BASE_WORKER_TEAM_H_
 
 #include <atomic>
+#include <chrono>
 #include <cstdint>
 #include <memory>
+#include <span>
 #include <thread>
 #include <type_traits>
 #include <vector>
 
+#include "base/numa.h"
 #include "base/slice.h"
 #include "base/status.h"
 #include "base/worker_count_policy.h"
@@ -29,14 +35,16 @@ class WorkerTeam {
  public:
   // kResourceExhausted if the system refuses so many threads.
   // REQUIRES: 1 <= worker_count <= 1024, here and below.
-  static StatusOr<std::unique_ptr<WorkerTeam>> Create(int worker_count);
+  static StatusOr<std::unique_ptr<WorkerTeam>> Create(int worker_count,
+                                                      std::vector<NumaNode> nodes = {});
   explicit WorkerTeam(int worker_count);  // REQUIRES: the system grants the threads.
   ~WorkerTeam();                          // REQUIRES: no Run in progress.
   WorkerTeam(const WorkerTeam&) = delete;
   WorkerTeam& operator=(const WorkerTeam&) = delete;
 
   int worker_count() const { return worker_count_; }
-  int elastic_count() const { return policy_.count(); }  // The workers of the next RunElastic.
+  std::span<const NumaNode> nodes() const { return nodes_; }  // Empty: workers run anywhere.
+  int elastic_count() const { return policy_.count(); }       // The workers of the next RunElastic.
 
   // Runs program(int worker) on all workers. `program` must not throw, here and below.
   template <typename Program>
@@ -60,6 +68,7 @@ class WorkerTeam {
   // Inside a program: the number of its workers, and those that share a NUMA node with `worker`.
   uint32_t running_count() const;
   Slice NodeOf(int worker) const;
+  const NumaNode* HomeOf(int worker) const;  // The node to which it is bound, or null.
 
   // Waits until every worker has called it. Then all see what any of them wrote before.
   void Barrier();
@@ -123,6 +132,8 @@ class WorkerTeam {
  private:
   static constexpr uint32_t kNeighbours = 3;
 
+  using Instant = std::chrono::steady_clock::time_point;
+
   struct NotStarted {};
   WorkerTeam(int worker_count, NotStarted);
   // Returns false if the system refuses a thread. The destructor ends those that did start.
@@ -141,6 +152,9 @@ class WorkerTeam {
   void RunLearning(Entry entry, void* context);
   void StartJob(uint32_t workers);  // Wakes workers [1, workers).
   void WorkerMain(int worker);
+  void SleepThrough(uint32_t phase);
+  template <typename Work>
+  void CountLostTime(Work work);  // Calls work(). In RunElastic, adds to lost_ns_.
 
   // The first of the next `grain` of `count` units, or `count`: none are left.
   uint32_t Take(uint32_t count, uint32_t grain);
@@ -158,10 +172,16 @@ class WorkerTeam {
   alignas(64) std::atomic<uint32_t> arrived_{0};
   alignas(64) std::atomic<uint32_t> phase_{0};  // Barriers passed; also what waiters sleep on.
   std::atomic<uint32_t> sleepers_{0};           // Waiters asleep in the futex; if 0, none is woken.
+  std::atomic<Instant> woken_{};                // When sleepers were last woken.
   ClaimCounter claims_[2];
   const std::unique_ptr<NearCounter[]> near_;  // One a worker.
   std::atomic<uint64_t> stalled_ns_{0};        // Waited at barriers after the spin, all workers.
-  uint32_t active_ = 1;                        // Workers of the running program.
+  std::atomic<uint64_t> lost_ns_{0};  // Spent off their cores with work to do, all workers.
+  alignas(64) uint32_t active_ = 1;   // Workers of the running program.
+  uint32_t bound_count_ = 0;          // Workers that are divided among the nodes; 0: none is bound.
+  bool elastic_ = false;              // The program is one of RunElastic, and began at started_.
+  Instant started_;
+  std::vector<NumaNode> nodes_;
   WorkerCountPolicy policy_;
   // Idle workers sleep on it. The low bits are the number of workers of the program, less one. The
   // others count programs, so that a worker notices a new one even if it slept through some.

@@ -9,6 +9,8 @@
 #include <thread>
 #include <vector>
 
+#include "base/machine_share.h"
+
 namespace kvasir {
 namespace {
 
@@ -151,6 +153,45 @@ TEST(WorkerTeam, ElasticRunsDoWithoutAWorkerThatStalls) {
   stalls = false;
   while (!takes_part(1)) {
   }
+}
+
+TEST(WorkerTeam, WorkersAreBoundNodeByNodeAndTheCallerOnlyInAProgram) {
+  const std::vector<int> cpus = AllowedCpus();
+  // The second node is too small for a worker, and the last one's CPU is not allowed.
+  const auto team = *WorkerTeam::Create(4, {{0, {cpus.front()}, {0, 8, 16}},
+                                            {1, cpus, {8, 9, 16}},
+                                            {2, {cpus.back()}, {9, 12, 16}},
+                                            {5, {cpus.back() + 1}, {12, 16, 16}}});
+  using Lists = std::vector<std::vector<int>>;
+  Lists allowed(4);
+  Lists crews(4);
+  const auto look = [&](int worker) {
+    const Slice crew = team->NodeOf(worker);
+    allowed[worker] = AllowedCpus();
+    crews[worker] = {static_cast<int>(crew.begin), static_cast<int>(crew.end)};
+  };
+  team->Run(look);
+  EXPECT_EQ(crews, (Lists{{0, 2}, {0, 2}, {2, 3}, {3, 4}}));
+  team->RunOn(3, look);
+  EXPECT_EQ(crews[2], (std::vector{0, 3}));
+  EXPECT_EQ(allowed, (Lists{{cpus.front()}, {cpus.front()}, {cpus.back()}, cpus}));
+  EXPECT_EQ(AllowedCpus(), cpus);
+}
+
+TEST(WorkerTeam, ATeamThatHasLostManyCoresLeavesItsNodes) {
+  const std::vector<int> cpus = AllowedCpus();
+  const auto team =
+      *WorkerTeam::Create(4, {{0, {cpus.front()}, {0, 1, 2}}, {1, {cpus.back()}, {1, 2, 2}}});
+  while (team->elastic_count() == 4) {
+    team->RunElastic([&](int worker) {
+      if (worker == 1) std::this_thread::sleep_for(std::chrono::milliseconds(40));
+      team->Barrier();
+    });
+  }
+  team->RunElastic([&](int worker) {
+    EXPECT_EQ(AllowedCpus(), cpus);
+    EXPECT_EQ(team->NodeOf(worker).size(), 3u);
+  });
 }
 
 TEST(WorkerTeam, UsableCoresIsPositive) { EXPECT_GE(WorkerTeam::UsableCores(), 1); }

@@ -6,6 +6,7 @@
 #include <utility>
 
 #include "base/check.h"
+#include "base/worker_team.h"
 #include "engine/vector_settings.h"
 
 namespace kvasir {
@@ -40,6 +41,7 @@ Engine::Engine(const Options& options, ModelRunner& runner, KvCache& kv, const T
       values_(options.stores, kv.layout()),
       scheduler_(ForModel(options.scheduler, runner.config()), options.cost, kv, tokenizer,
                  runner.config().vocab_size, stores_.setup()),
+      team_(options.team),
       sampler_(runner, options.team,
                options.scheduler.max_batch + options.scheduler.max_logits_rows) {
   KV_CHECK_LE(options.scheduler.max_batch_tokens, runner.limits().max_rows);
@@ -411,6 +413,10 @@ void Engine::Deliver() {
 void Engine::PublishSnapshot(uint64_t rows, TimeUs elapsed_us) {
   EngineSnapshot& now = latest_;
   now.scheduler = scheduler_.counters();
+  if (team_ != nullptr) {
+    now.workers = static_cast<uint32_t>(team_->elastic_count());
+    now.max_workers = static_cast<uint32_t>(team_->worker_count());
+  }
   now.kv = kv_.counters();
   now.kv_usage = kv_.usage();
   now.group_count = kv_.layout().group_count();

@@ -74,6 +74,8 @@ struct EngineSnapshot {
   };
   States states;
   uint32_t max_batch = 0;
+  uint32_t workers = 1;  // Threads that compute the next step.
+  uint32_t max_workers = 1;
   KvEvict evict = KvEvict::kGdsf;
   uint64_t last_step_rows = 0;
   TimeUs last_step_us = 0;
@@ -226,6 +228,7 @@ class Engine {
   StoreClient stores_;
   StoredValues values_;
   Scheduler scheduler_;
+  const WorkerTeam* team_;  // May be null.
   StepSampler sampler_;
   std::optional<DraftModel> draft_;
   std::optional<ImageSupply> images_;

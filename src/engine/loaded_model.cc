@@ -222,6 +222,7 @@ StatusOr<std::unique_ptr<ModelRunner>> LoadedModel::MakeRunner(
     return ResourceExhausted("cannot allocate the KV memory: {}; lower --kv-memory or --ctx",
                              MessageOf(memory.status()));
   }
+  memory->Interleave(team_->nodes());
   return CpuModelRunner::Create(config_, *weights_, *std::move(memory), limits, *team_);
 }
 

@@ -147,6 +147,14 @@ StatusOr<std::optional<RepackedWeights>> WeightFile::Map() const {
   const std::span<const std::byte> bytes = mapping.file().bytes().first(weight_bytes_);
   const std::span<const std::byte> resident = bytes.first(weight_bytes_ - expert_bytes_);
   mapping.file().ExpectWholeRead();
+  if (!options_.on_damaged_expert && !team_.nodes().empty()) {
+    // The page cache lies on whichever NUMA node has read the file.
+    const auto copy = std::make_shared<HugeBuffer>();
+    KV_ASSIGN_OR_RETURN(*copy, Weights::Allocate(source_.gguf(), config_, team_, bytes.size()));
+    if (!VerifyWeights(mapping, bytes, copy->data(), team_)) return std::nullopt;
+    return RepackedWeights{copy->bytes(), copy->bytes().first(resident.size()), *digest,
+                           std::nullopt, copy};
+  }
   if (!options_.on_damaged_expert) {
     if (!VerifyWeights(mapping, bytes, nullptr, team_)) return std::nullopt;
     return RepackedWeights{bytes, resident, *digest, std::nullopt, owner};
@@ -156,7 +164,8 @@ StatusOr<std::optional<RepackedWeights>> WeightFile::Map() const {
     SealDate(options_.path);
   }
   // In the page cache, a long prefill would evict these weights together with the experts.
-  KV_ASSIGN_OR_RETURN(owner->resident, HugeBuffer::Allocate(resident.size()));
+  KV_ASSIGN_OR_RETURN(owner->resident,
+                      Weights::Allocate(source_.gguf(), config_, team_, resident.size()));
   if (!VerifyWeights(mapping, resident, owner->resident.data(), team_)) return std::nullopt;
   return RepackedWeights{bytes, owner->resident.bytes(), *digest,
                          PagingOf(mapping, owner->reader.emplace(), options_), owner};

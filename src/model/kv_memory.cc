@@ -70,6 +70,13 @@ StatusOr<KvMemory> KvMemory::Allocate(const KvLayout& layout,
   return memory;
 }
 
+void KvMemory::Interleave(std::span<const NumaNode> nodes) const {
+  for (const Group& group : groups_) {
+    InterleavePages(group.blocks.bytes(), nodes);
+    InterleavePages(group.newest_keys.bytes(), nodes);
+  }
+}
+
 Status KvMemory::AddGroup(uint32_t block_count, size_t block_bytes) {
   Group& group = groups_.emplace_back();
   group.block_bytes = block_bytes;

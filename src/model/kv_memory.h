@@ -15,6 +15,7 @@
 #include "base/check.h"
 #include "base/huge_buffer.h"
 #include "base/ids.h"
+#include "base/numa.h"
 #include "base/status.h"
 #include "base/worker_team.h"
 #include "kv/kv_view.h"
@@ -33,6 +34,9 @@ class KvMemory {
   // kInvalidArgument if the layout is wrong, kResourceExhausted if the memory cannot be mapped.
   static StatusOr<KvMemory> Allocate(const KvLayout& layout, std::span<const uint32_t> block_counts,
                                      uint32_t max_sequences, uint32_t state_count = 0);
+
+  // Spreads the pages over these nodes, since any worker may read any block. Call it before use.
+  void Interleave(std::span<const NumaNode> nodes) const;
 
   const KvLayout& layout() const { return layout_; }
 

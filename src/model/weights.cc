@@ -7,8 +7,10 @@
 #include <map>
 #include <string_view>
 #include <utility>
+#include <variant>
 
 #include "base/check.h"
+#include "model/panel_placement.h"
 
 namespace kvasir {
 
@@ -29,6 +31,23 @@ class WeightsLoader {
     return MoveLeaves(team);
   }
 
+  StatusOr<HugeBuffer> Allocate(size_t bytes, WorkerTeam& team) {
+    KV_ASSIGN_OR_RETURN(HugeBuffer buffer, HugeBuffer::Allocate(bytes));
+    if (team.nodes().empty()) return buffer;
+    resident_ = buffer.data();
+    if (bytes == weights_.packed_bytes_) weights_.bytes_ = buffer.bytes();
+    LayOut();
+    PanelPlacement placement(buffer.bytes(), team);
+    for (const BoundPart& part : weights_.Bind(config_)) AddMatrices(part, placement);
+    for (const PackedMatrix& matrix :
+         {weights_.head_, weights_.token_embedding_, weights_.layer_embedding_.projection,
+          weights_.layer_embedding_.table}) {
+      placement.Add(matrix);
+    }
+    placement.Apply();
+    return buffer;
+  }
+
   StatusOr<Weights> Load(WorkerTeam& team) {
     std::optional<RepackedWeights> repacked;
     if (options_.repacked) {
@@ -40,12 +59,12 @@ class WeightsLoader {
       weights_.paging_ = repacked->paging;
       weights_.digest_ = repacked->digest;
     } else {
-      KV_ASSIGN_OR_RETURN(weights_.buffer_, HugeBuffer::Allocate(weights_.packed_bytes_));
+      KV_ASSIGN_OR_RETURN(weights_.buffer_, Allocate(weights_.packed_bytes_, team));
     }
     weights_.bytes_ = repacked ? repacked->bytes : weights_.buffer_.bytes();
     resident_ = repacked ? repacked->resident.data() : weights_.buffer_.data();
     LayOut();  // Addresses exist only now.
-    StartSketch();
+    StartSketch(team);
     if (repacked.has_value()) {
       SketchWholeHead(team);
     } else {
@@ -143,9 +162,23 @@ class WeightsLoader {
     if (embeds_layers) weights_.layer_embedding_.table = Matrix(LayerEmbedding::kTableTensor);
   }
 
+  void AddMatrices(const BoundPart& part, PanelPlacement& placement) const {
+    for (const PackedMatrix& matrix : part.weights.matrices) placement.Add(matrix);
+    const auto* experts = std::get_if<Experts>(&part.part.operation);
+    if (experts == nullptr) return;
+    // All nodes share the work of each expert, so these tensors are divided anew.
+    for (uint32_t expert = 0; expert < experts->routing.count; ++expert) {
+      const Experts::Matrices own = experts->MatricesOf(expert, config_.d_model);
+      for (const auto& [role, first_row, rows] : {own.gate, own.up, own.down}) {
+        const PackedMatrix& all = part.matrix(role);
+        if (all.bytes != nullptr) placement.Add(MatrixRows(all, first_row, rows));
+      }
+    }
+  }
+
   // Before anything is released: looks at the final norm and some rows of the head. Without memory
   // for a sketch the model works as well.
-  void StartSketch() {
+  void StartSketch(WorkerTeam& team) {
     const PackedMatrix& head = weights_.head_;
     if (options_.head_sketch == Sketch::kOmitted) return;
     if (options_.head_sketch == Sketch::kIfUseful && weights_.useful_sketch_bytes() == 0) return;
@@ -156,7 +189,13 @@ class WeightsLoader {
     if (options_.prepare) options_.prepare(HeadTensor());
     StatusOr<HeadSketch> sketch =
         HeadSketch::Create(head.format, HeadTensor().bytes, head.rows, head.cols, channels);
-    if (sketch.ok()) weights_.head_sketch_.emplace(*std::move(sketch));
+    if (!sketch.ok()) return;
+    if (!team.nodes().empty()) {
+      PanelPlacement placement(sketch->memory(), team);
+      for (const PackedMatrix& matrix : sketch->matrices()) placement.Add(matrix);
+      placement.Apply();
+    }
+    weights_.head_sketch_.emplace(*std::move(sketch));
   }
 
   void SketchPanels(uint32_t begin, uint32_t end) {
@@ -266,6 +305,11 @@ class WeightsLoader {
 
 Weights Weights::Outline(const GgufFile& file, const ModelConfig& config) {
   return WeightsLoader(file, config, {}).Outline();
+}
+
+StatusOr<HugeBuffer> Weights::Allocate(const GgufFile& file, const ModelConfig& config,
+                                       WorkerTeam& team, size_t bytes) {
+  return WeightsLoader(file, config, {}).Allocate(bytes, team);
 }
 
 StatusOr<Digest> Weights::Repack(const GgufFile& file, const ModelConfig& config, WorkerTeam& team,

@@ -98,6 +98,11 @@ class Weights {
   // Weights with all sizes, but empty vectors and matrices without bytes. Reads no tensor. REQUIRES: as Load.
   static Weights Outline(const GgufFile& file, const ModelConfig& config);
 
+  // Memory for a copy of bytes(), in which each panel will lie on the NUMA node of its readers.
+  // REQUIRES: as Load; `bytes` is packed_bytes(), with or without expert_bytes().
+  static StatusOr<HugeBuffer> Allocate(const GgufFile& file, const ModelConfig& config,
+                                       WorkerTeam& team, size_t bytes);
+
   // Produces bytes() a few megabytes at a time, in any order and without the padding, and returns
   // digest(). Any worker calls `sink`, whose first error ends the work. REQUIRES: as Load.
   using Sink = std::function<Status(uint64_t offset, std::span<const std::byte>)>;

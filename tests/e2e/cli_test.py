@@ -258,6 +258,12 @@ class SettingsTest(ProgramTest):
                    env=clean_environment(KVASIR_ISA="avx9"))
         self.fails("logits", SMOLLM2, "--tokens", "1", "--isa", "sse", says="sse")
 
+    def test_numa_takes_llama_servers_values_and_changes_no_logit(self):
+        logits = {self.works("logits", SMOLLM2, "--tokens", "1", "--numa", mode).stdout
+                  for mode in ("off", "distribute", "isolate", "numactl")}
+        self.assertEqual(len(logits), 1)
+        self.fails("logits", SMOLLM2, "--tokens", "1", "--numa", "all", says=("--numa", "auto, off"))
+
     def test_quotes_lists_and_underscores(self):
         path = self.config('[run]\nstop = ["\\n", "a, b"]\nmax_tokens = 2\n')
         result = self.works("run", SMOLLM2, "-p", "Hi", "--config", path, "--json", "--temp", "0")

@@ -60,6 +60,7 @@ class ModelsTest(FleetTest):
         metrics = server.metrics()
         self.assertEqual([metrics[f'kvasir_model_requests_total{{model="{name}"}}'] for name in ANSWERS], [2, 1])
         self.assertGreater(metrics['kvasir_engine_steps_total{model="red"}'], 0)
+        self.assertTrue(1 <= metrics['kvasir_engine_workers{model="red"}'] <= metrics['kvasir_engine_max_workers{model="red"}'])
         children = children_of(server)
         self.assertEqual(set(children), {"red", "third"})
         server.process.kill()

@@ -47,6 +47,9 @@ void AppendScheduler(const EngineSnapshot& engine, PrometheusText* out) {
              "Prefill tokens in a step that also decodes", s.prompt_rows_beside, out);
   out->Gauge("kvasir_engine_running_sequences", "Sequences in the batch", s.running);
   out->Gauge("kvasir_engine_waiting_sequences", "Sequences in the queue", s.waiting);
+  out->Gauge("kvasir_engine_workers", "Worker threads in use; fewer under CPU contention",
+             engine.workers);
+  out->Gauge("kvasir_engine_max_workers", "Worker threads that were started", engine.max_workers);
   out->Gauge("kvasir_engine_last_step_rows", "Tokens computed in the last step",
              engine.last_step_rows);
   out->Gauge("kvasir_engine_last_step_seconds", "Duration of the last step",

@@ -53,6 +53,9 @@ class HeadSketch {
     return panel_bytes_;
   }  // Bytes that are read for the bounds of a panel.
   size_t bytes() const { return buffer_.size(); }
+  // For placing the panels on NUMA nodes before they are built.
+  std::span<std::byte> memory() { return buffer_.bytes(); }
+  std::array<PackedMatrix, 3> matrices() const { return {fine_, coarse_, norms_}; }
 
   // Bytes of the prepared form of up to `rows` activation rows.
   size_t PreparedBytes(uint32_t rows) const;

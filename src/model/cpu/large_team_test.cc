@@ -19,8 +19,10 @@ constexpr uint32_t kTeamSequences = 16;
 // soon shrinks.
 class TeamSteps {
  public:
-  explicit TeamSteps(const RandomHybrid& model, KvTypes types = {})
+  explicit TeamSteps(const RandomHybrid& model, KvTypes types = {},
+                     std::vector<NumaNode> nodes = {})
       : model_(model),
+        nodes_(std::move(nodes)),
         memory_(std::make_shared<KvMemory>(
             PlainMemory(model.config(), kTeamSequences, kTeamContext, 16, types))) {
     for (uint32_t s = 0; s < kTeamSequences; ++s) kv_.emplace_back(*memory_, s, kTeamContext);
@@ -31,7 +33,7 @@ class TeamSteps {
     ModelConfig config = model_.config();
     config.context_length = kTeamContext;
     runner_.reset();
-    team_ = std::make_unique<WorkerTeam>(workers);
+    team_ = *WorkerTeam::Create(workers, nodes_);
     runner_ = *CpuModelRunner::Create(config, model_.weights(), memory_,
                                       {sequences * tokens, sequences, sequences * 4}, *team_);
     Batch batch;
@@ -52,6 +54,7 @@ class TeamSteps {
 
  private:
   const RandomHybrid& model_;
+  const std::vector<NumaNode> nodes_;
   const std::vector<TokenId> text_ = RandomHybrid::Text(1, kTeamContext);
   std::shared_ptr<KvMemory> memory_;
   std::vector<PlainKv> kv_;
@@ -77,8 +80,8 @@ constexpr StateHeads kWideHeads = {.count = 12, .dim = 48, .key_count = 6, .key_
 
 // The single token is the first of a block, so its step writes a state.
 void ExpectTheBitsOfOneWorker(const RandomHybrid& model, uint32_t prompt, KvTypes types = {}) {
-  const auto logits = [&](int workers) {
-    TeamSteps steps(model, types);
+  const auto logits = [&](int workers, const std::vector<NumaNode>& nodes = {}) {
+    TeamSteps steps(model, types, nodes);
     steps.Run(workers, 1, prompt);
     steps.Run(workers, 1, 1);
     steps.Run(workers, 1, 4);
@@ -87,6 +90,7 @@ void ExpectTheBitsOfOneWorker(const RandomHybrid& model, uint32_t prompt, KvType
   };
   const std::vector<float> expected = logits(1);
   for (const int workers : {7, 64}) EXPECT_TRUE(logits(workers) == expected) << workers;
+  EXPECT_TRUE(logits(7, {{0, {}, {0, 1, 7}}, {1, {}, {1, 5, 7}}, {2, {}, {5, 7, 7}}}) == expected);
 }
 
 TEST(LargeTeam, RecurrentLayersHaveTheBitsOfOneWorker) {

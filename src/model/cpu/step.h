@@ -18,6 +18,7 @@
 #include "kernels/matmul/matmul.h"
 #include "model/batch.h"
 #include "model/image_rows.h"
+#include "model/panel_placement.h"
 #include "model/runner.h"
 #include "model/step_counters.h"
 
@@ -25,11 +26,6 @@ namespace kvasir {
 
 inline float* RowOf(float* base, uint32_t row, uint32_t width) {
   return base + static_cast<size_t>(row) * width;
-}
-
-// The panels of a matrix that lie on a NUMA node (WorkerTeam::NodeOf): whole blocks of 32 outputs.
-inline Slice PanelsOf(Slice node, uint32_t panel_count) {
-  return node.Of(panel_count, kActivationBlock / kPanelRows);
 }
 
 class CpuStep {
