@@ -177,13 +177,18 @@ void RunVirtual(Workload& workload, Trial& trial) {
   trial.prediction.AddRound(std::move(phases));
 }
 
+// Threads that have slept may wake up on one core, so a round goes on for a while.
 void RunThreads(Workload& workload, Trial& trial) {
-  StepProfile profile;
-  workload.Run(*trial.runner, &profile);
-  for (size_t kind = 0; kind < kStepPhaseCount; ++kind) {
-    if (!IsOfLayer(static_cast<StepPhase>(kind))) profile.phases[kind] = {};
+  constexpr uint64_t kRoundNs = 150'000'000;
+  for (uint64_t elapsed_ns = 0; elapsed_ns < kRoundNs;) {
+    StepProfile profile;
+    workload.Run(*trial.runner, &profile);
+    elapsed_ns += profile.total();
+    for (size_t kind = 0; kind < kStepPhaseCount; ++kind) {
+      if (!IsOfLayer(static_cast<StepPhase>(kind))) profile.phases[kind] = {};
+    }
+    trial.real_us = std::min(trial.real_us, static_cast<double>(profile.total()) / 1e3);
   }
-  trial.real_us = std::min(trial.real_us, static_cast<double>(profile.total()) / 1e3);
 }
 
 Status Predict(const ModelConfig& config, const Weights& weights, const StepShape& step,
