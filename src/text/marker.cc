@@ -9,9 +9,11 @@ namespace kvasir {
 namespace {
 
 constexpr size_t kMaxTagBytes = 80;
+constexpr size_t kMaxToolNameBytes = 128;
 
 bool IsDigitByte(char c) { return c >= '0' && c <= '9'; }
 bool IsIdByte(char c) { return IsWordByte(c) || c == '-'; }
+bool IsNameByte(char c) { return IsIdByte(c) || c == '.'; }
 
 // The length of the tag that `text` begins with, or 0.
 size_t TagSize(std::string_view text) {
@@ -65,12 +67,12 @@ class MarkerWalk {
 
   Fit Take(std::string_view marker, size_t i) {
     const char c = marker[i];
-    if (c == kNameSlot) return TakeName();
+    const char next = i + 1 == marker.size() ? '\n' : marker[i + 1];
+    if (c == kNameSlot) return text_.any_name ? TakeAnyName(next) : TakeName();
     if (c == kWordSlot) return TakeRun(IsIdByte, kMaxGapBytes, &match_.word);
     std::string_view number;
     if (c == kNumberSlot) return TakeRun(IsDigitByte, kMaxGapBytes, &number);
     if (c != kKeySlot) return MatchBytes(text_, match_.end++, {&c, 1});
-    const char next = i + 1 == marker.size() ? '\n' : marker[i + 1];
     // A key that no tag announces could be any text, such as the rest of a string.
     const std::string_view punctuation = i == 0 ? "\n<>\"'(){}," : "\n<>";
     const auto in_key = [&](char byte) {
@@ -113,6 +115,17 @@ class MarkerWalk {
     return found;
   }
 
+  Fit TakeAnyName(char next) {
+    MarkerWalk other = *this;
+    const Fit known = TakeName();
+    const Fit fit = other.TakeRun([next](char byte) { return byte != next && IsNameByte(byte); },
+                                  kMaxToolNameBytes, &other.match_.other_name);
+    if (known == Fit::kUndecided || fit == Fit::kUndecided) return Fit::kUndecided;
+    if (fit == Fit::kNo || other.match_.end <= match_.end) return known;
+    match_ = other.match_;
+    return fit;
+  }
+
   const MarkedText& text_;
   MarkerMatch match_;
 };
@@ -141,6 +154,10 @@ bool IsSlot(char c) { return c >= kNameSlot && c <= kNumberSlot; }
 bool IsBlank(char c) { return c == ' ' || c == '\n' || c == '\t' || c == '\r'; }
 bool IsWordByte(char c) {
   return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || IsDigitByte(c) || c == '_';
+}
+
+bool IsToolName(std::string_view name) {
+  return !name.empty() && name.size() <= kMaxToolNameBytes && std::ranges::all_of(name, IsNameByte);
 }
 
 std::string_view TrimLeft(std::string_view text) {

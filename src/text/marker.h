@@ -31,6 +31,7 @@ std::string ReplaceAll(std::string_view text, std::string_view from, std::string
 bool IsSlot(char c);
 bool IsBlank(char c);
 bool IsWordByte(char c);
+bool IsToolName(std::string_view name);  // Letters, digits, "_", "-" and ".".
 std::string_view TrimLeft(std::string_view text);
 std::string_view TrimRight(std::string_view text);
 std::string_view Trim(std::string_view text);
@@ -49,6 +50,7 @@ struct MarkedText {
   // characters. Otherwise white space beside a tag may be missing or added.
   bool exact = false;
   std::span<const std::string> names = {};  // What may stand in a name slot.
+  bool any_name = false;                    // So may any other name that passes IsToolName.
 
   // The place behind up to kMaxGapBytes of white space.
   size_t SkipSpace(size_t at) const;
@@ -59,7 +61,8 @@ enum class Fit : uint8_t { kNo, kUndecided, kYes };  // kUndecided: more text is
 struct MarkerMatch {
   Fit fit = Fit::kNo;
   size_t end = 0;
-  size_t name = 0;  // An index of MarkedText::names.
+  size_t name = 0;  // An index of MarkedText::names, unless there is an `other_name`.
+  std::string_view other_name = {};
   std::string_view key = {};
   std::string_view word = {};
 };

@@ -161,6 +161,11 @@ class TagsTest(EachForm, Case):
         reply = self.server.chat([QUESTION], thinking_budget=1, return_token_ids=True, max_tokens=4)
         self.assertEqual(reply["choices"][0]["token_ids"], [token_of(text) for text in ("<think>", "First ", "\n", "</think>")])
 
+    def test_thoughts_do_not_open_again_after_their_budget(self):
+        eager = {"logit_bias": {str(token_of("<think>")): 100}}
+        self.assertEqual(self.ask(thinking_budget=2, **eager)[1], ANSWER)
+        self.assertEqual(self.ask(thinking_budget=2, min_tokens=7, temperature=0.5, **eager)[1], ANSWER)
+
     def test_a_budget_cuts_no_character(self):
         self.assertEqual(self.ask(begun("<think>#"), thinking_budget=3, **CONTINUE), ("éé", ANSWER))
 

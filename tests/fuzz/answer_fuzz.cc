@@ -23,15 +23,17 @@ namespace {
 std::string ReadInPieces(const AnswerParser::Options& options, std::string_view answer,
                          size_t piece) {
   AnswerParser parser(options);
-  std::string joined;
+  std::string joined, arguments;
   AnswerEvent::Kind last = AnswerEvent::Kind::kCallEnd;
   const auto add = [&](const std::vector<AnswerEvent>& events) {
     for (const AnswerEvent& event : events) {
       if (event.kind != last) joined += fmt::format("\n{} ", static_cast<int>(event.kind));
       joined += event.text;
       last = event.kind;
-      if (event.kind == AnswerEvent::Kind::kArguments && !options.guaranteed) {
-        KV_CHECK(jinja::ParseJson(event.text).ok());
+      if (event.kind == AnswerEvent::Kind::kCallBegin) arguments.clear();
+      if (event.kind == AnswerEvent::Kind::kArguments) arguments += event.text;
+      if (event.kind == AnswerEvent::Kind::kCallEnd && !options.guaranteed) {
+        KV_CHECK(jinja::ParseJson(arguments).ok());
       }
     }
   };

@@ -86,11 +86,15 @@ Sequence::Sequence(const Tokenizer& tokenizer, uint32_t vocab_size, uint32_t con
     thoughts_ = options_.thoughts;
   }
   if (options_.grammar != nullptr) matcher_.emplace(options_.grammar, &tokenizer.trie());
+  if (thoughts_.has_value() && !matcher_.has_value()) {  // A grammar may need that token.
+    if (const std::optional<TokenId> opener = thoughts_->opener()) banned_.push_back(*opener);
+  }
   if (options_.min_new_tokens == 0 && !matcher_.has_value()) return;
   for (const TokenId id : tokenizer.end_of_generation()) {
     if (static_cast<uint32_t>(Index(id)) < vocab_size) ends_.push_back(id);
   }
   ends_.insert(ends_.end(), options_.stop_tokens.begin(), options_.stop_tokens.end());
+  banned_.insert(banned_.begin(), ends_.begin(), ends_.end());
 }
 
 bool Sequence::EndsAnswer(TokenId token) const {
@@ -99,8 +103,17 @@ bool Sequence::EndsAnswer(TokenId token) const {
 }
 
 bool Sequence::IsBarred(TokenId token, std::span<const TokenId> ahead) const {
-  return sampler_.Suppresses(token) ||
-         (!MayEndAfter(ahead) && std::ranges::count(ends_, token) > 0);
+  return sampler_.Suppresses(token) || std::ranges::count(Banned(ahead), token) > 0;
+}
+
+std::span<const TokenId> Sequence::Banned(std::span<const TokenId> ahead) const {
+  std::span<const TokenId> banned = banned_;
+  if (thoughts_.has_value() && banned.size() > ends_.size()) {
+    ThoughtTracker thoughts = *thoughts_;
+    for (const TokenId token : ahead) thoughts.Add(token);
+    if (!thoughts.was_closed()) banned = ends_;
+  }
+  return banned.subspan(MayEndAfter(ahead) ? ends_.size() : 0);
 }
 
 Sequence::Chunk Sequence::NextChunk(uint32_t computed, uint32_t max_tokens) const {
@@ -159,9 +172,7 @@ TokenId Sequence::ChooseAmong(std::span<const uint64_t> mask, const LogitsRow& l
     const std::optional<TokenId> only = OnlyTokenOf(mask);
     if (only.has_value() && !IsBarred(*only, ahead)) return *only;
   }
-  const auto banned =
-      MayEndAfter(ahead) ? std::span<const TokenId>() : std::span<const TokenId>(ends_);
-  return sampler_.Sample(logits, known_.size() + ahead.size(), scratch, banned, ahead, mask);
+  return sampler_.Sample(logits, known_.size() + ahead.size(), scratch, Banned(ahead), ahead, mask);
 }
 
 bool Sequence::Follow(TokenId token, GrammarMatcher& matcher) const {

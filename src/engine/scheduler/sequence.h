@@ -158,6 +158,8 @@ class Sequence {
   }
   // Whether the model's makers or min_new_tokens forbid `token` after `ahead`.
   bool IsBarred(TokenId token, std::span<const TokenId> ahead) const;
+  // The ends before min_new_tokens, and the opener of thoughts once their budget has closed them.
+  std::span<const TokenId> Banned(std::span<const TokenId> ahead) const;
   // Advances `matcher` by `token`. Returns whether the grammar allows the token there.
   bool Follow(TokenId token, GrammarMatcher& matcher) const;
   bool MayFollow(TokenId token, GrammarMatcher matcher) const;
@@ -172,6 +174,7 @@ class Sequence {
   uint32_t prompt_tokens_;
   // End tokens and stop tokens; only with min_new_tokens or a grammar.
   std::vector<TokenId> ends_;
+  std::vector<TokenId> banned_;  // ends_, and then perhaps the opener of thoughts.
   Sampler sampler_;
   Detokenizer detokenizer_;
   StopMatcher stop_matcher_;

@@ -10,6 +10,7 @@
 #include <string>
 #include <vector>
 
+#include "base/json.h"
 #include "base/rng.h"
 #include "text/chat/answer_parser.h"
 #include "text/chat/call_grammar.h"
@@ -56,8 +57,9 @@ CallGrammarOptions RulesFor(const AnswerFormat& format, Tools tools, bool must_c
   return rules;
 }
 
-// The parts of an answer that comes in pieces of this size, as answers.json has them.
-Json Read(const CallGrammarOptions& rules, std::string_view text, size_t piece, bool guaranteed) {
+// The parts of an answer that comes in pieces of this size, as answers.json has them. The arguments of an incomplete call are a string.
+Json Read(const CallGrammarOptions& rules, std::string_view text, size_t piece, bool guaranteed,
+          bool cut = false) {
   AnswerParser::Options options = {rules.format, {}, std::string(rules.prompt_end), 0, guaranteed};
   for (const CallGrammarOptions::Tool& tool : rules.tools) {
     options.tools.push_back(tool.name);
@@ -71,15 +73,17 @@ Json Read(const CallGrammarOptions& rules, std::string_view text, size_t piece, 
     for (const AnswerEvent& event : events) {
       const char* const part = event.kind == Kind::kContent ? "content" : "thoughts";
       if (event.kind <= Kind::kReasoning) parts[part] = parts.value(part, "") + event.text;
-      if (event.kind == Kind::kCallBegin)
-        parts["calls"].push_back(Json::array({event.text, nullptr}));
-      if (event.kind == Kind::kArguments) arguments += event.text;
+      if (event.kind == Kind::kCallBegin) {
+        parts["calls"].push_back(Json::array({event.text, ""}));
+        arguments.clear();
+      }
+      if (event.kind == Kind::kArguments) parts["calls"].back()[1] = arguments += event.text;
       if (event.kind != Kind::kCallEnd) continue;
       parts["calls"].back()[1] = Json::parse(std::exchange(arguments, ""), nullptr, false);
     }
   };
   for (size_t at = 0; at < text.size(); at += piece) add(parser.Feed(text.substr(at, piece)));
-  add(parser.Finish());
+  add(parser.Finish(cut));
   return parts;
 }
 
@@ -369,7 +373,7 @@ TEST(AnswerForms, AKeyWithoutQuotesMayHaveColons) {
   }
 }
 
-TEST(AnswerForms, ACallThatIsCutOffIsTextOrIncomplete) {
+TEST(AnswerForms, ACallThatIsCutOffIsIncomplete) {
   const Tools tools = SampleTools();
   for (const Json& answer : Json::parse(ReadFile(OwnFolder() / "rendered.json"))) {
     if (answer["name"] != "one call") continue;
@@ -378,10 +382,32 @@ TEST(AnswerForms, ACallThatIsCutOffIsTextOrIncomplete) {
     const std::string text = answer["text"];
     for (size_t size = 1; size <= text.rfind('3') + 1; ++size) {
       const std::string cut = text.substr(0, size);
-      EXPECT_FALSE(Read(rules, cut, 2, false).contains("calls")) << cut;
-      const Json begun = Read(rules, cut, 2, true);
-      EXPECT_TRUE(!begun.contains("calls") || begun["calls"][0][1].is_null()) << cut;
+      for (const bool guaranteed : {false, true}) {
+        const Json begun = Read(rules, cut, 2, guaranteed, /*cut=*/true);
+        if (!begun.contains("calls") && size <= text.rfind('3')) continue;
+        ASSERT_EQ(begun.size(), 1U) << cut;
+        const std::string arguments = begun.at("calls")[0][1];
+        EXPECT_EQ(begun["calls"][0][0], answer["calls"][0][0]) << cut;
+        EXPECT_EQ(FindJsonError(arguments), arguments.size()) << cut;
+      }
     }
+  }
+}
+
+TEST(AnswerForms, AStringIsReportedBeforeItsEndAndItsToolNeedNotBeOffered) {
+  for (const Json& answer : Json::parse(ReadFile(OwnFolder() / "rendered.json"))) {
+    if (answer["name"] != "one call") continue;
+    const AnswerFormat format = FormatIn(OwnFolder(), answer["template"]);
+    const std::string text = answer["text"], name = answer["calls"][0][0];
+    SCOPED_TRACE(text);
+    EXPECT_EQ(Read(RulesFor(format, OneTool("{}"), false), text, 1, false).at("calls"),
+              answer["calls"]);
+    AnswerParser parser({format, {name}, ""});
+    parser.Feed(text.substr(0, text.find("Oslo")) + "a long name of a ");
+    const std::vector<AnswerEvent> events = parser.Feed("town");
+    ASSERT_EQ(events.size(), 1U);
+    EXPECT_EQ(events[0].kind, AnswerEvent::Kind::kArguments);
+    EXPECT_TRUE(events[0].text.ends_with("town"));
   }
 }
 

@@ -26,6 +26,14 @@ MarkerMatch MatchPartMarker(const MarkedText& text, size_t at, std::string_view 
   return MatchMarker(text, at, marker);
 }
 
+// Whether the model means a call when it writes `form`, even of a tool that was not offered. Other
+// forms are also those of code or data in an answer.
+bool TakesAnyName(const CallForm& form) {
+  if (BeginsWithTag(form)) return true;
+  return form.syntax == CallForm::Syntax::kWholeJson ? form.open.empty()
+                                                     : form.written && !form.open.empty();
+}
+
 // Nine letters and digits that follow from `seed` by splitmix64.
 std::string CallId(uint64_t seed) {
   constexpr std::string_view kDigits =
@@ -56,6 +64,7 @@ AnswerParser::AnswerParser(Options options) : options_(std::move(options)) {
     AppendJsonCharacters(name, &quoted_tools_.emplace_back());
   }
   if (!options_.begun.empty()) SkipBegun(std::exchange(options_.begun, {}));
+  streams_ = !options_.legacy;
 }
 
 void AnswerParser::SkipBegun(std::string_view begun) {
@@ -82,9 +91,20 @@ std::vector<AnswerEvent> AnswerParser::Feed(std::string_view text) {
   return std::exchange(events_, {});
 }
 
-std::vector<AnswerEvent> AnswerParser::Finish() {
+std::vector<AnswerEvent> AnswerParser::Finish(bool cut) {
+  cut_ = cut && !options_.legacy;
+  if (cut_ && IsInCallMarker()) state_ = State::kCutOff;
   ended_ = true;
   return Feed({});
+}
+
+bool AnswerParser::IsInCallMarker() const {
+  if (state_ != State::kText || scanned_ == pending_.size()) return state_ == State::kAfterCall;
+  const Found found = FindCall(scanned_);
+  if (found.match.fit != Fit::kUndecided) return false;
+  const CallForm& form = options_.format.calls[found.form];
+  return BeginsWithTag(form) &&
+         std::string_view(pending_).substr(scanned_).starts_with(TriggerOf(options_.format, form));
 }
 
 bool AnswerParser::Step() {
@@ -99,7 +119,7 @@ bool AnswerParser::Step() {
       return StepAfterCall();
     case State::kClose:
       return StepClose();
-    case State::kCutOff:  // What is left of a guaranteed call is no content.
+    case State::kCutOff:  // What is left of a call is no content.
       Drop(pending_.size());
       break;
   }
@@ -112,9 +132,11 @@ bool AnswerParser::StepText() {
   for (; scanned_ < pending_.size(); ++scanned_) {
     if (IsBlank(pending_[scanned_])) continue;
     Found found = FindCall(scanned_);
-    // A bare list of calls begins as the marker [THINK] does.
-    const bool may_be_marker = found.match.fit == Fit::kNo ||
-                               (pending_[scanned_] == '[' && format.calls[found.form].open.empty());
+    // A bare list of calls begins as the marker [THINK] does, and ">>>all" names no tool.
+    const bool may_be_marker =
+        found.match.fit == Fit::kNo ||
+        (!found.match.other_name.empty() && !BeginsWithTag(format.calls[found.form])) ||
+        (pending_[scanned_] == '[' && format.calls[found.form].open.empty());
     if (may_be_marker && failed_forms_ == 0) {
       if (const Found marker = FindMarker(scanned_); marker.match.fit != Fit::kNo) found = marker;
     }
@@ -125,6 +147,9 @@ bool AnswerParser::StepText() {
       Emit(AnswerEvent::Kind::kContent, std::exchange(failed_end_, 0));
       return true;
     }
+    // The match points into pending_, which Emit changes.
+    const std::string other_name(found.match.other_name);
+    found.match.other_name = other_name;
     const size_t before = failed_forms_ > 0 ? 0 : WithoutSpace({pending_.data(), scanned_});
     Emit(AnswerEvent::Kind::kContent, before);
     if (found.match.fit == Fit::kUndecided) return false;
@@ -137,7 +162,7 @@ bool AnswerParser::StepText() {
     }
     Drop(found.match.end);
     at_start_ = found.ends_part;
-    may_think_ = format.channels;
+    may_think_ = format.channels || (found.ends_part && may_think_ && !options_.legacy);
     return true;
   }
   // White space is held back if a marker may follow it.
@@ -160,7 +185,7 @@ bool AnswerParser::StepThoughts() {
       held_ = false;
       state_ = State::kText;
       at_start_ = true;
-      may_think_ = options_.format.channels;
+      may_think_ = options_.format.channels || !options_.legacy;
       return true;
     }
     const Fit call = close.fit == Fit::kNo && !held_ ? FindCall(scanned_).match.fit : Fit::kNo;
@@ -203,7 +228,8 @@ void AnswerParser::EndOpenThoughts(size_t first_call) {
 
 MarkedText AnswerParser::TextFor(const CallForm& form) const {
   return {pending_, ended_, options_.guaranteed,
-          HasNameInJson(form) ? quoted_tools_ : options_.tools};
+          HasNameInJson(form) ? quoted_tools_ : options_.tools,
+          !options_.guaranteed && !options_.legacy && TakesAnyName(form)};
 }
 
 MarkerMatch AnswerParser::MatchHead(size_t at, std::string_view before,
@@ -263,18 +289,22 @@ AnswerParser::Found AnswerParser::FindMarker(size_t at) const {
 
 void AnswerParser::BeginArguments(const Found& found) {
   form_ = found.form;
-  tool_ = found.match.name;
+  const CallForm& form = options_.format.calls[form_];
+  const bool is_whole = form.syntax == CallForm::Syntax::kWholeJson;
+  const bool is_offered = !is_whole && found.match.other_name.empty();
+  name_ = is_offered ? options_.tools[found.match.name] : found.match.other_name;
   read_ = found.match.end;
-  reported_ = 0;
   json_.reset();
   members_.reset();
-  const CallForm& form = options_.format.calls[form_];
+  scanner_ = CallScanner(name_);
+  ended_calls_ = 0;
+  list_failed_ = false;
   if (form.syntax == CallForm::Syntax::kMembers) {
-    members_.emplace(form, options_.parameters[tool_]);
+    members_.emplace(form, is_offered ? options_.parameters[found.match.name] : jinja::Value(),
+                     /*holds_untyped=*/options_.legacy);
   } else {
-    json_.emplace(/*has_name=*/form.syntax == CallForm::Syntax::kWholeJson);
+    json_.emplace(/*has_name=*/is_whole);
   }
-  if (options_.guaranteed) BeginCall(options_.tools[tool_]);
   state_ = State::kArguments;
 }
 
@@ -287,12 +317,9 @@ Fit AnswerParser::ReadArguments() {
 bool AnswerParser::StepArguments() {
   const Fit fit = ReadArguments();
   if (options_.guaranteed) {
-    const std::string& json = members_.has_value() ? members_->json() : json_->text();
-    if (json.size() > reported_) {
-      events_.push_back({AnswerEvent::Kind::kArguments, json.substr(reported_), call_count_ - 1});
-      reported_ = json.size();
-    }
-    if (fit == Fit::kYes) events_.push_back({AnswerEvent::Kind::kCallEnd, {}, call_count_ - 1});
+    fit == Fit::kYes ? EndCall({name_, json()}) : ReportCall(name_, json());
+  } else if (streams_) {
+    StreamCalls();
   }
   if (fit == Fit::kUndecided) return false;
   if (options_.guaranteed || (fit == Fit::kYes && TakeCalls())) {
@@ -300,41 +327,100 @@ bool AnswerParser::StepArguments() {
     Drop(read_);
     failed_forms_ = failed_end_ = 0;
     state_ = fit == Fit::kYes ? State::kAfterCall : State::kCutOff;
-    return true;
+  } else {
+    GiveUpCall();
   }
-  if (is_first_) {
+  return true;
+}
+
+void AnswerParser::GiveUpCall() {
+  const bool has_begun = std::exchange(reported_, std::nullopt).has_value() || ended_calls_ > 0;
+  const bool is_meant = has_begun || (cut_ && BeginsWithTag(options_.format.calls[form_]));
+  if (is_meant && ended_ && !scanner_.failed() && !list_failed_) {
+    last_calls_.reset();
+    state_ = State::kCutOff;
+  } else if (has_begun) {  // Another form would report the same call again.
+    Emit(AnswerEvent::Kind::kContent, read_);
+    failed_forms_ = failed_end_ = 0;
+    at_start_ = after_marker_ = false;
+    state_ = State::kText;
+  } else if (is_first_) {
     failed_forms_ = form_ + 1;
     failed_end_ = std::max({failed_end_, read_, scanned_ + 1});
+    state_ = State::kText;
+  } else {
+    state_ = State::kClose;
   }
-  state_ = is_first_ ? State::kText : State::kClose;
-  return true;
+}
+
+bool AnswerParser::IsOffered(std::string_view name) const {
+  return std::ranges::count(options_.tools, name) > 0;
+}
+
+// Without a tag before it, {"name": "Ada"} is an answer.
+bool AnswerParser::IsCall(const ToolCall& call) const {
+  const CallForm& form = options_.format.calls[form_];
+  return IsOffered(call.name) || (TextFor(form).any_name && IsToolName(call.name) &&
+                                  (call.is_explicit || BeginsWithTag(form)));
+}
+
+void AnswerParser::StreamCalls() {
+  scanner_.Read(json());
+  while (!list_failed_) {
+    const CallScanner::Call& call = scanner_.calls()[ended_calls_];
+    const std::string_view arguments = call.arguments.In(json());
+    // Until its arguments begin, a name that is not offered may be a part of one that is.
+    const bool is_due = call.has_value || (cut_ && (arguments.size() > 1 || IsOffered(call.name)));
+    if (is_due && !arguments.empty() && IsCall({call.name, "", /*is_explicit=*/false})) {
+      ReportCall(call.name, arguments);
+    }
+    if (call.object.end == 0) return;
+    const std::optional<std::vector<ToolCall>> item = ReadToolCalls(call.object.In(json()));
+    list_failed_ = !item.has_value() || !IsCall(item->front());
+    if (list_failed_) return;
+    EndCall(item->front());
+  }
 }
 
 bool AnswerParser::TakeCalls() {
-  const std::vector<std::string>& tools = options_.tools;
-  const std::string& json = members_.has_value() ? members_->json() : json_->text();
   std::optional<std::vector<ToolCall>> calls;
   if (options_.format.calls[form_].syntax == CallForm::Syntax::kWholeJson) {
-    calls = ReadToolCalls(json);
-  } else if (std::optional<std::string> arguments = ReadToolArguments(json)) {
-    calls.emplace().push_back({tools[tool_], *std::move(arguments)});
+    calls = ReadToolCalls(json());
+  } else if (std::optional<std::string> arguments = ReadToolArguments(json())) {
+    calls.emplace().push_back({name_, *std::move(arguments)});
   }
-  const auto is_tool = [&](const ToolCall& call) {
-    return std::find(tools.begin(), tools.end(), call.name) != tools.end();
-  };
-  if (!calls.has_value() || !std::all_of(calls->begin(), calls->end(), is_tool)) return false;
-  for (ToolCall& call : *calls) {
-    BeginCall(std::move(call.name));
-    events_.push_back({AnswerEvent::Kind::kArguments, std::move(call.arguments), call_count_ - 1});
-    events_.push_back({AnswerEvent::Kind::kCallEnd, {}, call_count_ - 1});
-  }
+  const auto is_call = [this](const ToolCall& call) { return IsCall(call); };
+  if (!calls.has_value() || !std::ranges::all_of(*calls, is_call)) return false;
+  while (ended_calls_ < calls->size()) EndCall((*calls)[ended_calls_]);
   return true;
 }
 
-void AnswerParser::BeginCall(std::string name) {
-  const uint64_t seed = options_.id_seed + ++call_count_ * 0x9E3779B97F4A7C15u;
-  events_.push_back(
-      {AnswerEvent::Kind::kCallBegin, std::move(name), call_count_ - 1, CallId(seed)});
+void AnswerParser::ReportCall(const std::string& name, std::string_view arguments) {
+  using enum AnswerEvent::Kind;
+  if (!reported_.has_value()) {
+    reported_ = ToolCall{name, ""};
+    const uint64_t seed = options_.id_seed + ++call_count_ * 0x9E3779B97F4A7C15u;
+    events_.push_back({kCallBegin, name, call_count_ - 1, CallId(seed)});
+  }
+  arguments.remove_prefix(reported_->arguments.size());
+  if (arguments.empty()) return;
+  reported_->arguments += arguments;
+  if (options_.guaranteed || events_.empty() || events_.back().kind != kArguments) {
+    events_.push_back({kArguments, {}, call_count_ - 1});
+  }
+  events_.back().text += arguments;
+}
+
+void AnswerParser::EndCall(const ToolCall& call) {
+  // If a key is repeated, the last one counts, and the call that was reported stays incomplete.
+  if (reported_.has_value() &&
+      (reported_->name != call.name || !call.arguments.starts_with(reported_->arguments))) {
+    reported_.reset();
+  }
+  ReportCall(call.name, call.arguments);
+  events_.push_back({AnswerEvent::Kind::kCallEnd, {}, call_count_ - 1});
+  reported_.reset();
+  ++ended_calls_;
 }
 
 // Forms that begin alike are variants of one form, and any of them may go on.

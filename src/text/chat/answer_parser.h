@@ -3,11 +3,11 @@
 // The result depends only on the whole text, not on the pieces in which it came. Text that could
 // still become a marker is held back until the next pieces decide.
 //
-// A call is reported only if it names one of the request's tools, and only when it is complete. If
-// a grammar guarantees that calls are valid, they are reported as they come. Anything else that
-// looks like a call is returned as content, with its markers. So a mistake of the model can neither
-// fail the request nor lose a part of the answer. White space next to a marker that was understood
-// is dropped; all other text is returned unchanged.
+// A call is reported from the first value of its arguments on, or from its name on if a grammar
+// guarantees it. If it is then cut off or malformed, it gets no kCallEnd and its arguments stay open.
+// The text of a malformed call is returned as content, with its markers. So a mistake of the model can
+// neither fail the request nor lose a part of the answer. White space next to a marker that was
+// understood is dropped; all other text is returned unchanged.
 //
 // A call inside thoughts is a part of them, unless the answer ends with it and never closes them.
 //
@@ -25,6 +25,7 @@
 #include "text/chat/answer_format.h"
 #include "text/chat/call_json.h"
 #include "text/chat/call_members.h"
+#include "text/chat/call_scanner.h"
 #include "text/jinja/value.h"
 #include "text/marker.h"
 
@@ -36,7 +37,7 @@ struct AnswerEvent {
     kReasoning,  // `text` continues the thoughts. Only channels have them after other parts.
     kCallBegin,  // The call with the index `call` begins. `text` is the name of the tool.
     kArguments,  // `text` continues the arguments of this call. Together they are a JSON object.
-    kCallEnd,    // The arguments of this call are complete. Missing if the answer was cut off.
+    kCallEnd,    // The arguments of this call are complete. Missing if it is cut off or malformed.
   };
   Kind kind = Kind::kContent;
   std::string text = {};
@@ -48,7 +49,7 @@ class AnswerParser {
  public:
   struct Options {
     AnswerFormat format;
-    std::vector<std::string> tools;  // The names that calls may have. Empty: text has no calls.
+    std::vector<std::string> tools;  // The offered names. Empty: text has no calls.
     // The last bytes of the prompt. Some templates write the first marker of the answer, such as
     // "<think>", at its end.
     std::string prompt_end;
@@ -62,6 +63,9 @@ class AnswerParser {
     std::string begun = {};
     // White space that stays content behind a marker, because the content's grammar has counted it.
     std::string kept_blanks = {};
+    // For a stream that release 0.3.0 has begun: without a guarantee, only complete calls of offered
+    // tools are reported, and thoughts open only once.
+    bool legacy = false;
   };
 
   explicit AnswerParser(Options options);
@@ -69,8 +73,9 @@ class AnswerParser {
   // Takes the next piece of the answer. Returns the events that are certain now.
   std::vector<AnswerEvent> Feed(std::string_view text);
 
-  // The answer is over. Returns the events of the text that was held back.
-  std::vector<AnswerEvent> Finish();
+  // The answer is over. Returns the events of the text that was held back. If a token limit has
+  // `cut` the answer, the bare beginning of a call is dropped.
+  std::vector<AnswerEvent> Finish(bool cut = false);
 
  private:
   enum class State : uint8_t { kText, kThoughts, kArguments, kAfterCall, kClose, kCutOff };
@@ -102,8 +107,18 @@ class AnswerParser {
 
   void BeginArguments(const Found& found);
   Fit ReadArguments();
+  const std::string& json() const {
+    return members_.has_value() ? members_->json() : json_->text();
+  }
+  bool IsOffered(std::string_view name) const;
+  bool IsCall(const ToolCall& call) const;
+  bool IsInCallMarker() const;
+  void StreamCalls();
   bool TakeCalls();
-  void BeginCall(std::string name);
+  void GiveUpCall();
+  // Reports what is new of a call. `arguments` begin with those that were reported.
+  void ReportCall(const std::string& name, std::string_view arguments);
+  void EndCall(const ToolCall& call);
   void Drop(size_t bytes);
   void DropSpace();
   void Emit(AnswerEvent::Kind kind, size_t bytes);
@@ -112,10 +127,12 @@ class AnswerParser {
   std::vector<std::string> quoted_tools_;  // The names of the tools as JSON strings have them.
   State state_ = State::kText;
   bool ended_ = false;
-  std::string pending_;  // Text that is not decided yet.
-  size_t scanned_ = 0;   // No marker begins in this many bytes of it.
-  size_t hidden_ = 0;    // This many bytes at its beginning belong to the prompt.
-  size_t decided_ = 0;   // The bytes that have left pending_.
+  bool cut_ = false;
+  bool streams_ = false;  // Calls without a guarantee are reported before their end.
+  std::string pending_;   // Text that is not decided yet.
+  size_t scanned_ = 0;    // No marker begins in this many bytes of it.
+  size_t hidden_ = 0;     // This many bytes at its beginning belong to the prompt.
+  size_t decided_ = 0;    // The bytes that have left pending_.
   bool after_marker_ = false;
   bool at_start_ = true;  // No content since the beginning of the answer or the end of a part.
   bool may_think_ = false;
@@ -125,14 +142,17 @@ class AnswerParser {
 
   // The call that seems to begin at scanned_.
   size_t form_ = 0;
-  size_t tool_ = 0;
+  std::string name_;         // Empty if its JSON has the name.
   bool is_first_ = true;     // It follows `open`, not `between`.
   size_t read_ = 0;          // The place in pending_ up to which its arguments were read.
-  size_t reported_ = 0;      // The bytes of its arguments that were reported.
   size_t failed_forms_ = 0;  // This many forms have been tried there in vain,
   size_t failed_end_ = 0;    // and have read this far.
   std::optional<CallJson> json_;
   std::optional<MemberReader> members_;
+  CallScanner scanner_;
+  size_t ended_calls_ = 0;            // So many calls of its list are reported whole.
+  bool list_failed_ = false;          // The next item of the list is no call.
+  std::optional<ToolCall> reported_;  // The call that has begun and not ended.
 
   uint32_t call_count_ = 0;
   std::vector<AnswerEvent> events_;

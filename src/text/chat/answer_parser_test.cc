@@ -139,15 +139,31 @@ constexpr Case kCases[] = {
     {"tagged_calls",
      "<tool_call>{\"name\": \"run-code\", \"arguments\": {\"a\": \"x\ny\"}}</tool_call>",
      "[run-code{\"a\": \"x\\u000ay\"}]"},
+    // A tool need not be offered, unless the call could be data or code.
+    {"tagged_calls", R"(<tool_call>{"name": "unknown", "arguments": {}}</tool_call>)",
+     "[unknown{}]"},
+    {"named_calls", "[TOOL_CALLS]weather.all[ARGS]{}", "[weather.all{}]"},
+    {"bare_calls", R"({"name": "unknown", "parameters": {"a": 1}})", R"([unknown{"a": 1}])"},
+    {"bare_calls", R"({"name": "Ada"})", R"({"name": "Ada"})"},
+    {"bare_calls", R"({"name": "f", "parameters": {"a": 1}, "about": 2})",
+     R"({"name": "f", "parameters": {"a": 1}, "about": 2})"},
+    {"two_speakers", R"(```json{"name": "f", "parameters": {}}```)",
+     R"(```json{"name": "f", "parameters": {}}```)"},
+    {"addressed_calls", "all\n{\"a\": 1}", "{\"a\": 1}", "assistant<|end_header_id|>\n\n>>>"},
+    // A call that has begun stays open if it is cut off or malformed.
+    {"tagged_calls", R"(<tool_call>{"name": "weather", "arguments": {"a": "cu\u00)",
+     R"([weather{"a": "cu)"},
+    {"tagged_calls", R"(<tool_call>{"name": "weather", "arguments": {"a": "x"y""}}</tool_call>)",
+     R"([weather{"a": "x<tool_call>{"name": "weather", "arguments": {"a": "x"y""}}</tool_call>)"},
+    {"listed_calls",
+     R"([TOOL_CALLS][{"name": "weather"}, {"function": {"name": "get_time", "arguments": {"a": [1, 2)",
+     R"([weather{}][get_time{"a": [1,)"},
+    {"tagged_thoughts", "<think>One.</think>\n<think>Two.</think>So.", "(One.Two.)So."},
     // Everything else is text.
-    {"tagged_calls", "<tool_call>{\"name\": \"unknown\", \"arguments\": {}}</tool_call>",
-     "<tool_call>{\"name\": \"unknown\", \"arguments\": {}}</tool_call>"},
     {"tagged_calls", "A \n<tool_call>\n{'name': 'weather'}\n</tool_call>",
      "A \n<tool_call>\n{'name': 'weather'}\n</tool_call>"},
     {"tagged_calls", "<tool_call>{\"name\": \"weather\", \"arguments\": [1]}</tool_call>",
      "<tool_call>{\"name\": \"weather\", \"arguments\": [1]}</tool_call>"},
-    {"tagged_calls", "<tool_call>{\"name\": \"weather\", \"arguments\": {\"a\": \"cu",
-     "<tool_call>{\"name\": \"weather\", \"arguments\": {\"a\": \"cu"},
     {"tagged_calls", "<tool_call>weather</tool_call> <tool_call>{\"name\": \"weather\"}",
      "<tool_call>weather</tool_call>[weather{}]"},
     {"tagged_calls", R"(<tool_call>{"name": "weather", "city": "Oslo"}</tool_call>)",
@@ -244,6 +260,8 @@ TEST(AnswerParser, PiecesDoNotChangeTheResultOfNonsense) {
                                          "json\n",
                                          "<|python_tag|>",
                                          "functools",
+                                         "\"a\": 1,",
+                                         "\"b\": \"c\"",
                                          "<function=",
                                          "é",
                                          "{\"name\": \"weather\", \"arguments\": {}}",
@@ -272,6 +290,13 @@ TEST(AnswerParser, PiecesDoNotChangeTheResultOfNonsense) {
               whole)
         << "round " << round << ", " << family << ": " << text;
   }
+}
+
+TEST(AnswerParser, AStreamOfAnOldReleaseGetsItsCallsWhole) {
+  AnswerParser parser(
+      {.format = FormatOf("tagged_calls"), .tools = kTools, .prompt_end = "", .legacy = true});
+  EXPECT_EQ(Joined(parser.Feed(R"(<tool_call>{"name": "weather", "arguments": {"a": "x)")), "");
+  EXPECT_EQ(Joined(parser.Feed(R"("}})")), R"([weather{"a": "x"}])");
 }
 
 TEST(AnswerParser, TextWithoutToolsIsUnchanged) {

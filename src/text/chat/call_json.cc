@@ -84,7 +84,7 @@ std::optional<ToolCall> ReadToolCall(std::string_view json) {
   if (arguments.empty() && has_others) return std::nullopt;
   std::optional<std::string> object = ReadToolArguments(arguments.empty() ? "{}" : arguments);
   if (!object.has_value()) return std::nullopt;
-  return ToolCall{std::move(name), *std::move(object)};
+  return ToolCall{std::move(name), *std::move(object), !arguments.empty() && !has_others};
 }
 
 // `json` ends with its first key, without the closing quote.

@@ -42,7 +42,8 @@ void AppendJsonCharacters(std::string_view text, std::string* json);
 
 struct ToolCall {
   std::string name;
-  std::string arguments;  // The text of a JSON object.
+  std::string arguments;    // The text of a JSON object.
+  bool is_explicit = true;  // It has a member for the arguments, and none that calls lack.
 };
 
 // `json` itself if it is an object, the object in it if it is a string, {} if it is null. nullopt if

@@ -12,8 +12,8 @@ namespace kvasir {
 
 bool HasOwnLiterals(const MemberSyntax& members) { return members.quote.size() > 1; }
 
-MemberReader::MemberReader(CallForm form, const jinja::Value& parameters)
-    : form_(std::move(form)), types_(parameters) {
+MemberReader::MemberReader(CallForm form, const jinja::Value& parameters, bool holds_untyped)
+    : form_(std::move(form)), holds_untyped_(holds_untyped), types_(parameters) {
   // A key may begin with the same tag.
   const std::string_view close = TrimLeft(form_.close);
   while (call_end_.size() < close.size() && form_.members.key.starts_with(call_end_)) {
@@ -207,8 +207,20 @@ Fit MemberReader::StepRaw(const MarkedText& text, size_t* at) {
     }
     if (is_string_) AppendJsonCharacters(text.bytes.substr(*at, 1), &json_);
     if (!is_string_) raw_ += text.bytes[*at];
+    if (!is_string_ && !holds_untyped_ && IsPlainlyString()) {
+      is_string_ = true;
+      json_ += '"';
+      AppendJsonCharacters(raw_, &json_);
+    }
   }
   return text.ended ? Fit::kNo : Fit::kUndecided;
+}
+
+bool MemberReader::IsPlainlyString() const {
+  constexpr size_t kMaxWordBytes = 8;  // A literal such as "false" is not longer.
+  if ((types_.types() & json_schema::kString) == 0 || raw_.size() > kMaxGapBytes) return false;
+  const std::string_view start = Trim(raw_);
+  return start.size() > kMaxWordBytes && start.find_first_of("[{+-.0123456789") != 0;
 }
 
 // A value without quotes is a string, unless it reads as another type that the schema prefers.

@@ -22,8 +22,9 @@ namespace kvasir {
 
 class MemberReader {
  public:
-  // `parameters` is the tool's schema, or undefined.
-  MemberReader(CallForm form, const jinja::Value& parameters);
+  // `parameters` is the tool's schema, or undefined. With `holds_untyped`, a value for which it allows
+  // several types is not added before its end, even if it can only be a string.
+  MemberReader(CallForm form, const jinja::Value& parameters, bool holds_untyped);
 
   // Reads from `*at` on and moves `*at` behind what it has read. kYes: the arguments are complete,
   // and the call's closing marker follows. Each call must get the text of the last one, or more.
@@ -56,9 +57,11 @@ class MemberReader {
   MarkerMatch MatchKey(const MarkedText& text, size_t at) const;
   // The end of a value without escapes, if it stands at `at`.
   MarkerMatch MatchRawEnd(const MarkedText& text, size_t at) const;
+  bool IsPlainlyString() const;  // Whatever follows raw_.
   void AppendTyped(std::string_view raw);
 
   CallForm form_;
+  bool holds_untyped_;
   std::string call_end_;  // As much of the call's closing marker as identifies it.
   State state_ = State::kKey;
   std::vector<Level> levels_;

@@ -35,6 +35,12 @@ struct ThoughtTracker::Rules {
     later_closing = given.EncodePrompt(TracedText(end + gap + std::string(next), true), false);
     first_closing =
         options.may_call ? given.EncodePrompt(TracedText(end, true), false) : later_closing;
+    if (format.channels) return;
+    // Behind the bare marker, a model that has opened its thoughts again would do so for ever.
+    later_closing = given.EncodePrompt(TracedText(end + format.spacing.after_close, true), false);
+    const std::string_view tag = ThroughFirstTag(format.thoughts.open);
+    const std::vector<TokenId> open = given.EncodePrompt(TracedText(std::string(tag), true), false);
+    if (open.size() == 1 && !format.text.open.starts_with(tag)) opener = open.front();
   }
 
   void AddEdges(const AnswerFormat& format, bool calls_end_thoughts) {
@@ -47,7 +53,7 @@ struct ThoughtTracker::Rules {
       if (format.channels) {
         add(from, close, kStart);
       } else if (from != kText) {
-        add(from, close, kBeforeText);
+        add(from, close, from == kBeforeText ? from : kStart);
       }
     }
     add(kStart, format.text.open, kBeforeText);
@@ -66,6 +72,7 @@ struct ThoughtTracker::Rules {
   int64_t budget_tokens;
   std::vector<Edge> edges;
   std::vector<TokenId> first_closing, later_closing;  // Empty without a budget.
+  std::optional<TokenId> opener;
 };
 
 ThoughtTracker::ThoughtTracker(const AnswerFormat& format, const Tokenizer& tokenizer,
@@ -135,6 +142,8 @@ bool ThoughtTracker::IsClosingMarker(std::string_view text) const {
 const std::vector<TokenId>& ThoughtTracker::closing() const {
   return was_closed_ ? rules_->later_closing : rules_->first_closing;
 }
+
+std::optional<TokenId> ThoughtTracker::opener() const { return rules_->opener; }
 
 bool ThoughtTracker::has_budget() const { return !closing().empty(); }
 

@@ -52,6 +52,9 @@ class ThoughtTracker {
   bool has_budget() const;
   // The next token of the closing marker, once the budget is spent.
   std::optional<TokenId> dictated() const;
+  // The token that opens thoughts, if there is a budget and that token has no other use.
+  std::optional<TokenId> opener() const;
+  bool was_closed() const { return was_closed_; }
 
  private:
   enum class Phase : uint8_t {
