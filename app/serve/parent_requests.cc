@@ -39,6 +39,7 @@ void ParentRequests::Handle(const std::shared_ptr<HttpExchange>& exchange,
                         exchange, nullptr, routed.tenant};
   if (clears) return Clear(call);
   if (handler != HandleResponse) return handler(call);
+  if (!request.path_parameter.empty()) return HandleUnservedResponsePath(call);
   const std::optional<BodyFields> fields = ReadBodyFields(request.body);
   if (!fields.has_value() || fields->previous_response_id.empty()) return relay();
   FetchOldResponses(call, fields->previous_response_id, fields->cache_salt.value_or(""), relay);

@@ -8,6 +8,7 @@
 #include <utility>
 
 #include "api/cache/next_turns.h"
+#include "api/idle_stream.h"
 #include "api/keys/owned_roots.h"
 #include "api/stored/responses.h"
 #include "base/counted.h"
@@ -23,6 +24,8 @@ constexpr size_t kDivergenceTokens = 12;
 constexpr std::chrono::milliseconds kFullQueuePause{50};
 // How often a stream is checked for silence. Agents give up on one without events, comments or not.
 constexpr std::chrono::seconds kKeepAlivePause{5};
+// An empty event waits for so many pauses, because benchmarks take it for the first token.
+constexpr int kPausesPerEmptyEvent = 3;
 // A sequence's matcher of stop strings takes this much for each of their bytes.
 constexpr size_t kStopStateBytes = 30;
 // More than the tokens of a step take. Pieces that repeat a prompt or the request can be larger.
@@ -85,6 +88,11 @@ Generation BeginGeneration(const ApiCall& call, GenerationParameters parameters,
   generation.created = call.service.UnixTime();
   generation.random = call.service.NextRandom();
   generation.tokenizer = &call.model->text->tokenizer();
+  if (const std::optional<ReplyOrigin> origin = ReadReplyOrigin(call.request().headers);
+      origin.has_value() && call.service.keys().account(call.tenant).may_route) {
+    generation.random = origin->random;
+    generation.created = origin->created;
+  }
   if (const BegunAnswer* begun = call.begun.get()) {
     generation.model_name = begun->model_name;
     generation.fingerprint = begun->fingerprint;
@@ -161,6 +169,11 @@ std::optional<ApiError> GenerationExchange::BeginBookmarks() {
                      [this](size_t index, TokenEvent&& event) { Write(index, std::move(event)); });
   if (call_.begun == nullptr) return std::nullopt;
   generation_.comparison = {};  // It would explain the reuse of the first server.
+  if (!generation_.answer.format.calls.empty() &&
+      ContinuesLegacyStream(call_, generation_, explain_)) {
+    generation_.answer.legacy = true;
+    writer_ = call_.route.protocol->make_writer(generation_);
+  }
   if (parameters_.stream) writer_->Open(events_);
   if (std::optional<ApiError> error = bookmarks_->Replay()) return error;
   std::erase_if(unsent_, [this](size_t index) {
@@ -323,16 +336,22 @@ void GenerationExchange::OpenReply() {
 }
 
 // OnRefused uses the same timer, but never for a stream.
-void GenerationExchange::KeepAlive(uint64_t sent) {
-  call_.exchange->OnDeadline(kKeepAlivePause, [weak = weak_from_this(), sent] {
-    const std::shared_ptr<GenerationExchange> self = weak.lock();
-    if (self == nullptr || self->over_) return;
-    if (self->events_.sent() == sent && self->call_.exchange->queued_bytes() == 0) {
-      self->writer_->KeepAlive();
-      self->Send(kMoreFrames, self->events_.Take());
-    }
-    self->KeepAlive(self->events_.sent());
-  });
+void GenerationExchange::KeepAlive(uint64_t sent, int idle_pauses) {
+  call_.exchange->OnDeadline(
+      kKeepAlivePause, [weak = weak_from_this(), sent, idle = idle_pauses + 1] {
+        const std::shared_ptr<GenerationExchange> self = weak.lock();
+        if (self == nullptr || self->over_) return;
+        if (self->events_.sent() != sent || self->call_.exchange->queued_bytes() > 0) {
+          return self->KeepAlive(self->events_.sent());
+        }
+        if (idle % kPausesPerEmptyEvent == 0 && TakesEmptyEvents(self->call_.request())) {
+          self->writer_->SendEmptyEvent();
+        } else {
+          self->writer_->KeepAlive();
+        }
+        self->Send(kMoreFrames, self->events_.Take());
+        self->KeepAlive(self->events_.sent(), idle);
+      });
 }
 
 void GenerationExchange::TakeEvents(size_t index) {

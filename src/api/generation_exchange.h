@@ -77,7 +77,8 @@ class GenerationExchange : public std::enable_shared_from_this<GenerationExchang
   void OnDisconnect();
   void OpenReply();
   // Lets the writer show life until the stream ends, whenever no event has followed the first `sent`.
-  void KeepAlive(uint64_t sent);
+  // It has had only keep-alives for `idle_pauses` pauses.
+  void KeepAlive(uint64_t sent, int idle_pauses = 0);
   void TakeEvents(size_t index);
   void ObserveToken(size_t index, const TokenEvent& event);
   void Write(size_t index, TokenEvent&& event);
@@ -103,7 +104,7 @@ class GenerationExchange : public std::enable_shared_from_this<GenerationExchang
   Generation generation_;
   const GenerationParameters& parameters_ = generation_.parameters;
   EventStream events_;
-  const std::unique_ptr<ReplyWriter> writer_;
+  std::unique_ptr<ReplyWriter> writer_;
   const BlockHash root_;  // The name of the empty prefix, from which those of the blocks follow.
   const uint64_t seed_;
   const bool explain_;

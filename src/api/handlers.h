@@ -19,6 +19,7 @@ void HandleResponse(const ApiCall& call);        // HandleChat, once the stored 
 void HandleResponseTokens(const ApiCall& call);  // Likewise HandleInputTokens.
 void HandleGetResponse(const ApiCall& call);
 void HandleDeleteResponse(const ApiCall& call);
+void HandleUnservedResponsePath(const ApiCall& call);
 void HandleCompletion(const ApiCall& call);
 void HandleInfill(const ApiCall& call);
 void HandleModels(const ApiCall& call);

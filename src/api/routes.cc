@@ -25,6 +25,8 @@ constexpr ApiRoute kRoutes[] = {
     {"POST", "/v1/responses/input_tokens", HandleResponseTokens, &kResponsesProtocol, kImages},
     {"GET", "/v1/responses/{id}", HandleGetResponse, &kResponsesProtocol, kWhileLoading},
     {"DELETE", "/v1/responses/{id}", HandleDeleteResponse, &kResponsesProtocol, kWhileLoading},
+    {"POST", "/v1/responses/{id}", HandleUnservedResponsePath, &kResponsesProtocol},
+    {"GET", "/v1/responses", HandleUnservedResponsePath, &kResponsesProtocol},
     {"POST", "/v1/messages", HandleChat, &kMessagesProtocol, kImages},
     {"POST", "/v1/messages/count_tokens", HandleCountTokens, &kMessagesProtocol, kImages},
     {"POST", "/v1/completions", HandleCompletion, &kOpenAiProtocol},

@@ -39,8 +39,28 @@ void ClientReply::Open(const HttpResponse& head) {
 void ClientReply::Write(std::string_view data, int status, std::string_view bookmarks) {
   if (data.empty() && bookmarks.empty() && status == kMoreFrames) return;
   has_begun_ = has_begun_ || !IsComment(data);
+  if (idle_.has_value()) {
+    if (std::string events = idle_->Splice(data); !events.empty())
+      exchange_.Write(std::move(events));
+    return;
+  }
   exchange_.Write(is_framed_ ? FormatFrame(status, bookmarks, data, routed_.tokens)
                              : std::string(data));
+}
+
+void ClientReply::WriteEmptyEvent(std::string_view model, const ReplyOrigin& origin) {
+  const HttpRequest& request = exchange_.request();
+  // A server of release 0.3.0 chooses its own id.
+  const std::string_view id = reader_.id();
+  const bool has_other_id = !id.empty() && !id.ends_with(fmt::format("{:016x}", origin.random));
+  if (has_other_id || !TakesEmptyEvents(request)) return;
+  if (!idle_.has_value())
+    idle_.emplace(request.path, model, origin, has_begun_ ? reader_.event_count() : 0);
+  std::string events = idle_->NextEvents();
+  ReplyReader own;
+  own.Read(events);
+  idle_id_ = own.id();
+  exchange_.Write(std::move(events));
 }
 
 void ClientReply::Finish(HttpResponse response) {
@@ -65,7 +85,8 @@ void ClientReply::Fail(const ApiError& error) {
   const Protocol& protocol = ProtocolOf(exchange_.request().path);
   std::string events = protocol.error_events(error, reader_.event_count());
   if (protocol.lost_reply_events != nullptr) {
-    events += protocol.lost_reply_events(error, reader_.event_count() + 1, reader_.id());
+    events += protocol.lost_reply_events(error, reader_.event_count() + 1,
+                                         idle_.has_value() ? idle_id_ : reader_.id());
   }
   Write(is_whole_ ? protocol.error_body(error) : events, error.status);
   exchange_.Finish();

@@ -5,9 +5,11 @@
 #define KVASIR_ROUTE_CLIENT_REPLY_H_
 
 #include <memory>
+#include <optional>
 #include <string>
 #include <string_view>
 
+#include "api/idle_stream.h"
 #include "route/request_book.h"
 #include "wire/continuation.h"
 #include "wire/reply_reader.h"
@@ -32,6 +34,8 @@ class ClientReply {
   void Open(const HttpResponse& head);
   // `status` and `bookmarks` only go to a router.
   void Write(std::string_view data, int status = kMoreFrames, std::string_view bookmarks = "");
+  // Shows life while no server writes. REQUIRES: the stream is open, between events and not framed.
+  void WriteEmptyEvent(std::string_view model, const ReplyOrigin& origin);
   // Both end the reply. If the stream has started, an error becomes the events of its protocol.
   void Finish(HttpResponse response);
   void Fail(const ApiError& error);
@@ -39,12 +43,14 @@ class ClientReply {
   HttpExchange& exchange() const { return exchange_; }
   bool is_open() const { return exchange_.status() != 0; }
   bool is_framed() const { return is_framed_; }
-  bool has_begun() const { return has_begun_; }  // The client has more than a head and comments.
+  bool has_begun() const { return has_begun_; }  // The client has a part of a server's answer.
 
  private:
   HttpExchange& exchange_;
   RoutedRequest& routed_;
   const ReplyReader& reader_;
+  std::optional<IdleStream> idle_;
+  std::string idle_id_;  // The id in its events.
   bool is_framed_ = false;
   bool is_whole_ = false;
   bool has_begun_ = false;

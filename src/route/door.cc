@@ -65,6 +65,7 @@ std::vector<HttpRoute> RouteDoor::Routes() {
   constexpr bool kOpen = false;
   std::vector<Route> table = {
       {"POST", "/v1/responses", nullptr, kStoresResponse},
+      {"GET", "/v1/responses"},
       {"POST", "/tokenize", nullptr, kNoPrompt},
       {"POST", "/detokenize", nullptr, kNoPrompt},
       {"POST", "/apply-template", nullptr, kNoPrompt},

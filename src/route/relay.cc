@@ -15,6 +15,8 @@ namespace {
 constexpr TimeUs kAskAgainUs = 1'000'000;
 // A stream that waits for a model starts after this time. Until then, a refusal keeps its status.
 constexpr TimeUs kOpenAfterUs = 5'000'000;
+// Agents ignore comments, so a stream without a server also gets an empty event this often.
+constexpr TimeUs kEmptyEventUs = 10'000'000;
 // An engine that got the request at once reports its timeout first, with the partial answer.
 constexpr TimeUs kDeadlineGraceUs = 100'000;
 
@@ -61,22 +63,17 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
   void OnTime() {
     if (!is_open() || is_handed_over()) return;
     const TimeUs now = fleet_.Now();
-    const bool loads =
-        is_waiting_ ? ticket_ != nullptr
-                    : wakes_model_ && !answer_.frames.framed() && answer_.reader.event_count() == 0;
+    if (const uint64_t count = answer_.reader.event_count();
+        std::exchange(seen_events_, count) < count) {
+      empty_event_at_ = now + kEmptyEventUs;
+    }
+    const bool loads = is_waiting_
+                           ? ticket_ != nullptr
+                           : (wakes_model_ || asks_parent_) && !answer_.frames.framed() &&
+                                 (answer_.reader.event_count() == 0 || answer_.frames.possible());
     if ((is_waiting_ || loads) && now >= asks_again_at_) {
       asks_again_at_ = now + kAskAgainUs;
-      if (loads && now >= opens_at_ && request_.generates && request_.route.stream &&
-          !request_.routed->is_from_router) {
-        reply_.Open({200,
-                     11,
-                     {{"Content-Type", "text/event-stream"},
-                      {"Cache-Control", "no-cache"},
-                      {"X-Accel-Buffering", "no"}},
-                     ""});
-      }
-      if (reply_.is_open() && (!reply_.has_begun() || answer_.reader.is_between_events()))
-        reply_.Write(loads ? ": loading\n\n" : ": keep-alive\n\n");
+      ShowLife(loads, now);
       if (is_waiting_) history_.search.declined.clear();
       // A new engine may show its models only to a client's key.
       if (!loads) all_->lists_.Resolve(request_.model, request_.client_key, [](const auto&) {});
@@ -114,6 +111,25 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
 
  private:
   bool is_open() const { return all_->open_.contains(number_); }
+
+  void ShowLife(bool loads, TimeUs now) {
+    const bool is_own_stream = request_.origin.has_value() && !request_.routed->is_from_router;
+    if (loads && now >= opens_at_ && is_own_stream) {
+      reply_.Open({200,
+                   11,
+                   {{"Content-Type", "text/event-stream"},
+                    {"Cache-Control", "no-cache"},
+                    {"X-Accel-Buffering", "no"}},
+                   ""});
+    }
+    if (!reply_.is_open() || (reply_.has_begun() && !answer_.reader.is_between_events())) return;
+    reply_.Write(loads ? ": loading\n\n" : ": keep-alive\n\n");
+    // Other servers would not use the request's origin.
+    const bool knows_id = ticket_ != nullptr || asks_parent_ || reply_.has_begun();
+    if (!is_own_stream || !knows_id || now < empty_event_at_) return;
+    empty_event_at_ = now + kEmptyEventUs;
+    reply_.WriteEmptyEvent(request_.model, *request_.origin);
+  }
 
   void EnterNextModel() {
     const uint32_t engine = models_left_.front();
@@ -223,6 +239,7 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
     }
     wakes_model_ =
         !request_.Has(kResponseInPath) && fleet_.engine(choice.engine).traits.Wake(request_.model);
+    asks_parent_ = fleet_.engine(choice.engine).traits.Of(request_.model).has_parent;
     const auto self = shared_from_this();
     const auto on_continued = [self] {
       ++self->all_->continued_;
@@ -319,7 +336,10 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
   std::vector<uint32_t> erred_;
   bool is_waiting_ = false;
   bool wakes_model_ = false;  // The attempt's engine may have to load it first.
+  bool asks_parent_ = false;  // A parent may have to, whatever its last list has said.
   TimeUs asks_again_at_ = 0;
+  uint64_t seen_events_ = 0;
+  TimeUs empty_event_at_ = fleet_.Now() + kEmptyEventUs;
   const TimeUs opens_at_ = fleet_.Now() + kOpenAfterUs;
 };
 

@@ -12,10 +12,26 @@ namespace kvasir {
 // router must be able to read answers, so that they may not be compressed. It has checked Origin
 // itself, and an engine would not know the router's own page.
 bool IsOfConnection(std::string_view name) {
-  for (const std::string_view own :
-       {"Host", "Content-Length", "Transfer-Encoding", "Connection", "Keep-Alive", "Expect", "TE",
-        "Trailer", "Upgrade", "Proxy-Connection", "X-Request-Id", "Accept-Encoding", "Origin",
-        kSetupField, kParentField, kKeyField, kContextField, kRouterField, kClientField}) {
+  for (const std::string_view own : {"Host",
+                                     "Content-Length",
+                                     "Transfer-Encoding",
+                                     "Connection",
+                                     "Keep-Alive",
+                                     "Expect",
+                                     "TE",
+                                     "Trailer",
+                                     "Upgrade",
+                                     "Proxy-Connection",
+                                     "X-Request-Id",
+                                     "Accept-Encoding",
+                                     "Origin",
+                                     kSetupField,
+                                     kParentField,
+                                     kKeyField,
+                                     kContextField,
+                                     kRouterField,
+                                     kClientField,
+                                     kReplyField}) {
     if (EqualsIgnoreCase(name, own)) return true;
   }
   return false;
@@ -36,6 +52,9 @@ void RelayRequest::Read() {
   if (Has(kResponseInPath)) response_id = parameter.substr(0, parameter.find('/'));
   for (const char* end : {"/completions", "/messages", "/responses", "/infill"}) {
     generates |= http.path.ends_with(end);
+  }
+  if (generates && route.stream) {
+    origin = routed->is_from_router ? ReadReplyOrigin(http.headers) : NewReplyOrigin();
   }
   if (!Has(kOnlyLooks))
     routed->Expect(
@@ -93,6 +112,7 @@ HttpClientRequest RelayRequest::For(Fleet& fleet, const RelayTarget& target,
   if (target.is_kvasir) {
     if (is_marked) headers.Add(kClientField, FormatRouterClient(client_key, routed->key_name));
     if (http.method == "POST") headers.Add(kRouterField, std::to_string(bookmarks.size()));
+    if (origin.has_value()) headers.Add(kReplyField, FormatReplyOrigin(*origin));
   }
   if (http.foreign_host) headers.Add(kForeignHostField, "1");
   // Clients of Anthropic's API use a field of their own.

@@ -11,6 +11,7 @@
 
 #include "route/fleet.h"
 #include "route/request_book.h"
+#include "wire/reply_origin.h"
 
 namespace kvasir {
 
@@ -59,6 +60,7 @@ struct RelayRequest {
   std::string model = {};
   std::string response_id = {};  // A stored response that it refers to.
   bool generates = false;
+  std::optional<ReplyOrigin> origin = {};  // For a stream that generates.
 };
 
 }  // namespace kvasir

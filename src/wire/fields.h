@@ -6,6 +6,7 @@ namespace kvasir {
 
 // In requests.
 inline constexpr const char* kRouterField = "X-Kvasir-Router";         // See frames.h.
+inline constexpr const char* kReplyField = "X-Kvasir-Reply";           // A ReplyOrigin.
 inline constexpr const char* kClearTimeField = "X-Kvasir-Clear-Time";  // Unix microseconds.
 inline constexpr const char* kClientField = "X-Kvasir-Client";         // A RouterClient.
 inline constexpr const char* kParentField = "X-Kvasir-Parent";  // The secret of a child's parent.

@@ -56,7 +56,8 @@ ModelState ReadModelState(const Json& list, const Json& entry) {
   model.is_loaded = !model.sleeps && ProfileText(status, "value") != "loading";
   model.needs_swap = model.sleeps && !status.contains("fits");
   model.profile = ReadProfile(entry.value("kvasir", list.value("kvasir", Json())));
-  model.is_untried = entry.contains("kvasir") && model.profile.answers.empty();
+  model.has_parent = entry.contains("kvasir");
+  model.is_untried = model.has_parent && model.profile.answers.empty();
   return model;
 }
 

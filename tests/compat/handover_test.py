@@ -11,7 +11,7 @@ import unittest
 import handover_recorder
 import wire
 from handover_recorder import CASES, routing, serve
-from harness import entries, packed, restricted, unpacked
+from harness import entries, is_idle, packed, restricted, unpacked
 
 SETUP_HEADER = "x-kvasir-setup"
 CHOSEN_AT_THE_START = {"id", "item_id", "created", "created_at", "completed_at", "system_fingerprint"}
@@ -42,7 +42,7 @@ def events_in(text, without=()):
               if line.startswith(("data: {", "{"))]
     numbers = [event.pop("sequence_number") for event in events if "sequence_number" in event]
     assert numbers == list(range(len(numbers))), numbers
-    events = [event for event in events if event.get("type") not in ("ping", "response.in_progress")]
+    events = [event for event in events if not is_idle(event)]
     return sorted(events, key=lambda event: [choice["index"] for choice in event.get("choices", ())])
 
 

@@ -24,10 +24,10 @@ from cluster_test import Etcd  # noqa: E402
 from kv_node_test import Node  # noqa: E402
 from kv_remote_test import Redis  # noqa: E402
 from ports import free_port  # noqa: E402
-from server_harness import Router, Server  # noqa: E402
+from server_harness import Router, Server, is_idle  # noqa: E402
 
 __all__ = ["Etcd", "Node", "Redis", "Router", "Server", "cli", "family_folder", "free_port", "gguf", "gguf_file",
-           "hybrid_model", "image_folder", "vector_folders", "wait_until"]
+           "hybrid_model", "image_folder", "is_idle", "vector_folders", "wait_until"]
 
 
 def records(part):

@@ -37,6 +37,7 @@ SCHEMA = {"type": "object", "properties": {"city": {"type": "string"}}}
 UNSEEN = "You cannot see it"
 PNG = base64.b64encode(b"\x89PNG\0\0 pixels").decode()
 ANTHROPIC_ERROR = pydantic.TypeAdapter(anthropic.types.ErrorResponse)
+RESPONSE_EVENT = pydantic.TypeAdapter(openai.types.responses.ResponseStreamEvent)
 
 
 def say(role, content, **more):
@@ -247,7 +248,7 @@ class VendorTypes(AgentTest):
             events = list(self.openai.responses.create(**fields, tool_choice=choice, stream=True))
             (call,) = events[-1].response.output
             self.assertEqual((call.type, call.name, call.input), ("custom_tool_call", "apply_patch", PATCH))
-            self.assertEqual([e.delta for e in events if e.type.endswith(".delta")], [PATCH])
+            self.assertEqual("".join(e.delta for e in events if e.type.endswith(".delta")), PATCH)
         self.shows(RESPONSES, [ASK, call.model_dump(), {"type": "custom_tool_call_output", "call_id": call.call_id, "output": "Done."}],
                    "start: X", json.dumps(PATCH), "tool: Done.", tools=tools)
 
@@ -257,7 +258,8 @@ class VendorTypes(AgentTest):
         (call,) = choice.message.tool_calls
         self.assertEqual((choice.finish_reason, call.type, call.custom.input), ("tool_calls", "custom", PATCH))
         chunks = list(self.openai.chat.completions.create(**fields, stream=True))
-        self.assertEqual([c.custom for chunk in chunks for c in chunk.choices[0].delta.tool_calls or []], [call.custom.to_dict()])
+        pieces = [c.custom for chunk in chunks for c in chunk.choices[0].delta.tool_calls or []]
+        self.assertEqual({key: "".join(piece.get(key, "") for piece in pieces) for key in ("name", "input")}, call.custom.to_dict())
         self.assertEqual(chunks[-1].choices[0].finish_reason, "tool_calls")
         self.shows(CHAT, [ASK, choice.message.model_dump(), say("tool", "Done.", tool_call_id=call.id)], json.dumps(PATCH))
 
@@ -362,8 +364,12 @@ class Streams(AgentTest):
             self.server.wait_for_metric("kvasir_engine_running_sequences", lambda count: count == 1)
             with Stream(self.server, MESSAGES, {"messages": [ASK], "priority": 1000}) as message:
                 message.open()
-                events = list(self.openai.responses.create(
-                    model="m", input=[ASK], stream=True, extra_body={"timeout_s": 7.5, "priority": 1000}))
+                with Stream(self.server, RESPONSES, {"input": [ASK], "timeout_s": 7.5, "priority": 1000}) as response:
+                    response.open()
+                    with self.assertRaises(openai.APIError) as caught:
+                        list(self.openai.responses.create(model="m", input=[ASK], stream=True, extra_body={"timeout_s": 1, "priority": 1000}))
+                    events = list(map(RESPONSE_EVENT.validate_python, response.events()))
+                    self.assertEqual(caught.exception.body, events[-2].error)
                 arriving = message.events()
                 self.assertEqual([next(arriving)["type"], next(arriving)["type"]], ["message_start", "ping"])
         self.assertEqual([event.type for event in events],
@@ -373,8 +379,9 @@ class Streams(AgentTest):
 
     def test_a_router_ends_the_response_of_a_server_that_dies(self):
         with Server(self.model, "--threads", 1, "--kv-memory", "64M") as server, Router(server.url) as router:
-            events = iter(self.openai.with_options(base_url=router.url + "/v1").responses.create(
-                model="m", input=[ASK], stream=True, extra_body={"ignore_eos": True}))
+            stream = self.enterContext(Stream(router, RESPONSES, {"input": [ASK], "ignore_eos": True}))
+            stream.open()
+            events = map(RESPONSE_EVENT.validate_python, stream.events())
             first = next(events)
             server.process.kill()
             rest = list(events)

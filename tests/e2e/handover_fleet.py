@@ -9,7 +9,7 @@ import unittest
 from unittest import mock
 
 from cli_harness import ROOT, wait_until
-from server_harness import Router, Server
+from server_harness import Router, Server, is_idle
 
 sys.path.append(os.path.join(ROOT, "tools"))
 import hybrid_model  # noqa: E402
@@ -67,9 +67,9 @@ def comparable(events):
     of which only the pattern stays."""
     numbers = [event.pop("sequence_number") for event in events if "sequence_number" in event]
     assert numbers == list(range(len(numbers))), numbers
-    kept = [event for event in by_choice(events) if event.get("type") not in ("ping", "response.in_progress")]
+    kept = [event for event in by_choice(events) if not is_idle(event)]
     text = "\n".join(json.dumps(event, sort_keys=True) for event in kept)
-    text = re.sub(r'("(created|created_at|cached_tokens|cache_\w+_tokens|input_tokens)": )[\d.]+', r"\g<1>0", text)
+    text = re.sub(r'("(created|created_at|completed_at|cached_tokens|cache_\w+_tokens|input_tokens)": )[\d.]+', r"\g<1>0", text)
     ids = {}
     return IDS.sub(lambda found: str(ids.setdefault(found.group(), len(ids))), text)
 

@@ -176,6 +176,16 @@ class Stream:
         self.close()
 
 
+def is_idle(event):
+    """Whether the event only shows that a slow stream is alive."""
+    if event.get("choices"):
+        choice = event["choices"][0]
+        return not any([*choice.get("delta", {}).values(), *(choice[name] for name in choice.keys() - {"index", "delta"})])
+    if event.get("type") in ("message_delta", "content_block_delta"):
+        return not any(value for name, value in event["delta"].items() if name != "type")
+    return event.get("type") in ("ping", "response.in_progress")
+
+
 def text_of(events):
     """(text of choice 0, finish reason) of the events of a stream."""
     text, finish = "", None

@@ -258,9 +258,9 @@ class FieldsTest(ServerTest):
         self.assertEqual((short["usage"]["completion_tokens"], short["choices"][0]["finish_reason"]), (1, "stop"))
         held = self.server.chat("Say only: yes", max_tokens=40, logit_bias={"2": 100}, min_tokens=7)
         self.assertEqual((held["usage"]["completion_tokens"], held["choices"][0]["finish_reason"]), (8, "stop"))
-        error = self.refused("/v1/chat/completions", {"messages": SKY, "max_tokens": 8192},
+        error = self.refused("/v1/completions", {"prompt": "Sky", "max_tokens": 8192},
                              code="context_length_exceeded", says="8192")
-        self.assertRegex(error["message"], r"\d+ in the messages, 8192 in the completion")
+        self.assertRegex(error["message"], r"\d+ in the prompt, 8192 in the completion")
 
     def test_explanation(self):
         body = {"prompt": "An explanation of many words that nobody has asked for before", "max_tokens": 2}

@@ -263,6 +263,7 @@ class ParentTest(Direct, FleetTest):
         self.assertEqual(sorted(stream.open() for stream in streams), [200, 200, 429, 429])
         os.kill(slow, signal.SIGCONT)
         events = list(min(streams, key=lambda stream: stream.reply.status).events())
+        events = [event for event in events if event["type"] not in ("response.created", "response.in_progress")]  # After a long wait.
         self.assertEqual(([event["type"] for event in events], events[0]["code"]), (["error", "response.failed"], "context_length_exceeded"))
 
 

@@ -130,16 +130,18 @@ class HermesTest(ScriptedTest):
         reply = self.ask(messages).choices[0]
         self.assertEqual((reply.message.content, reply.finish_reason), (HERMES["tool: 21.5"], "stop"))
 
-    def test_malformed_and_unknown_calls_are_text(self):
-        for question, text in (("malformed?", MALFORMED), ("unknown?", UNKNOWN)):
-            whole, _ = self.both_ways(question)
-            self.assertEqual((whole.message.content, whole.finish_reason), (text, "stop"))
-            self.assertIsNone(whole.message.tool_calls)
+    def test_a_call_that_is_malformed_from_its_start_is_text(self):
+        whole, _ = self.both_ways("malformed?")
+        self.assertEqual((whole.message.content, whole.finish_reason), (MALFORMED, "stop"))
+        self.assertIsNone(whole.message.tool_calls)
 
-    def test_a_call_that_is_cut_off_is_text(self):
+    def test_a_tool_need_not_be_offered(self):
+        self.assertEqual(self.both_ways("unknown?")[1].called(), [("launch_rocket", {})])
+
+    def test_a_call_that_is_cut_off_in_its_name_is_dropped(self):
         whole, _ = self.both_ways("weather?", max_tokens=5)
         self.assertEqual(whole.finish_reason, "length")
-        self.assertTrue(WEATHER.startswith(whole.message.content))
+        self.assertEqual(whole.message.content, "")
         self.assertIsNone(whole.message.tool_calls)
 
     def test_without_tools_the_answer_stays_text(self):

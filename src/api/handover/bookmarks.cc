@@ -136,6 +136,19 @@ std::optional<ApiError> ReadBegunAnswer(ApiCall* call) {
   return std::nullopt;
 }
 
+bool ContinuesLegacyStream(const ApiCall& call, const Generation& generation, bool explains) {
+  if (call.begun == nullptr || !generation.parameters.stream) return false;
+  EventStream stream(call.route.protocol->framing);
+  const std::unique_ptr<ReplyWriter> writer = call.route.protocol->make_writer(generation);
+  writer->Open(stream);
+  const auto write = [&](size_t prompt, TokenEvent&& event) {
+    if (event.of_prompt) return;
+    if (event.start.has_value() && explains) writer->Explain({});
+    writer->AddToken(prompt, std::move(event));
+  };
+  return Bookmarks(call, generation, /*seed=*/0, stream, write).Replay().has_value();
+}
+
 Bookmarks::Bookmarks(const ApiCall& call, const Generation& generation, uint64_t seed,
                      EventStream& stream, Write write)
     : call_(call),

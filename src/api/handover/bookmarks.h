@@ -46,6 +46,10 @@ struct BegunAnswer {
 // Sets `begun`, `local_time` and `body_bytes` of a call whose request continues an answer.
 std::optional<ApiError> ReadBegunAnswer(ApiCall* call);
 
+// Whether a chat continues a stream that needs AnswerParser::Options::legacy. Bookmarks name no release,
+// so this replays them on trial. `explains`: the stream has an explanation.
+bool ContinuesLegacyStream(const ApiCall& call, const Generation& generation, bool explains);
+
 class Bookmarks {
  public:
   // Gives an event to the ReplyWriter.

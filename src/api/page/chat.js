@@ -176,7 +176,7 @@ async function answerFrom(index) {
     const loading = make('label', 'reading', make('progress'), `Loading ${model}`);
     if (states.size && states.get(model) !== 'loaded') element.lastChild.append(loading);
     for await (const event of streamChat({ ...sent, model }, control.signal)) {
-      loading.remove();
+      if (event.system_fingerprint !== '') loading.remove();  // Empty chunks come while it loads.
       const { delta, finish_reason: end } = event.choices?.[0] || {};
       if (end === 'length') message.end = 'cut off';
       message.thinking += delta?.reasoning_content || delta?.reasoning || '';

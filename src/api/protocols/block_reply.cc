@@ -31,7 +31,8 @@ void BlockReply::AddToken(size_t /*prompt*/, TokenEvent&& event) {
   bytes_ += event.text.size();
   std::vector<AnswerEvent> events = parser_.Feed(event.text);
   if (event.finish != FinishReason::kNone) {
-    for (AnswerEvent& found : parser_.Finish()) events.push_back(std::move(found));
+    for (AnswerEvent& found : parser_.Finish(event.finish == FinishReason::kLength))
+      events.push_back(std::move(found));
   }
   thoughts_.AddToken(events);
   for (AnswerEvent& found : events) Add(std::move(found));
@@ -46,10 +47,11 @@ void BlockReply::Add(AnswerEvent event) {
     case AnswerEvent::Kind::kReasoning:
       return AddText(Kind::kReasoning, event.text);
     case AnswerEvent::Kind::kCallBegin:
-      return Begin({Kind::kCall, "", std::move(event.id), std::move(event.text)});
+      return Begin({Kind::kCall, "", std::move(event.id), std::move(event.text), true});
     case AnswerEvent::Kind::kArguments:
       return AddText(Kind::kCall, event.text);
     case AnswerEvent::Kind::kCallEnd:
+      blocks_.back().is_partial = false;
       return EndBlock();
   }
 }
@@ -76,9 +78,10 @@ std::string BlockReply::Explained(std::string object) const {
   return WithExplanation(std::move(object), explanation_);
 }
 
-bool BlockReply::has_calls() const {
-  return std::any_of(blocks_.begin(), blocks_.end(),
-                     [](const Block& block) { return block.kind == Kind::kCall; });
+bool BlockReply::calls_tools() const {
+  const auto last = std::find_if(blocks_.rbegin(), blocks_.rend(),
+                                 [](const Block& block) { return block.kind == Kind::kCall; });
+  return last != blocks_.rend() && !last->is_partial;
 }
 
 void BlockReply::Begin(Block block) {

@@ -41,9 +41,10 @@ class BlockReply : public ReplyWriter {
   enum class Kind : uint8_t { kText, kReasoning, kCall };
   struct Block {
     Kind kind = Kind::kText;
-    std::string text;  // For a call, its arguments.
-    std::string id;    // Only for a call.
-    std::string name;  // Only for a call.
+    std::string text;         // For a call, its arguments.
+    std::string id;           // Only for a call.
+    std::string name;         // Only for a call.
+    bool is_partial = false;  // A call that has not ended, was cut off or is malformed.
   };
 
   explicit BlockReply(const Generation& generation);
@@ -63,7 +64,7 @@ class BlockReply : public ReplyWriter {
   bool block_open() const { return block_open_; }
   bool only_reads() const { return only_reads_; }  // The request asks for no answer.
   const AnswerEnd& end() const { return end_; }    // Without a reason until Finish.
-  bool has_calls() const;
+  bool calls_tools() const;  // There are calls, and the last of them is complete.
   // The JSON text of an object, with the explanation if there is one.
   std::string Explained(std::string object) const;
 

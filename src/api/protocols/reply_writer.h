@@ -80,9 +80,13 @@ class ReplyWriter {
   // Must follow if TakeStored had a result. As Finish, but the reply now says whether it was stored.
   virtual std::string FinishStored(bool /*stored*/) { return {}; }
 
-  // These two are only for streams. The first shows that a silent stream is alive, if the protocol
-  // has an event for that. The second sends what follows the event with the error.
+  // The next three are only for streams. Shows that a silent stream is alive, if the protocol has an
+  // event for that.
   virtual void KeepAlive() {}
+  // The same for agents that ignore pings and comments: an ordinary event that adds nothing. It changes
+  // no state, because a server that continues the answer does not replay it.
+  virtual void SendEmptyEvent() { KeepAlive(); }
+  // Sends what follows the event with the error.
   virtual void Fail(const ApiError& /*error*/) {}
 
   // About how much memory the reply needs, as far as that is known. O(1).

@@ -23,8 +23,7 @@ class ThoughtCount {
     if (events.front().kind == AnswerEvent::Kind::kReasoning) {
       tokens_ += undecided;
     } else if (in_thoughts_ && events.front().kind == AnswerEvent::Kind::kContent) {
-      tokens_ +=
-          undecided - 1;  // The closing marker. A call is held back whole, so not before one.
+      tokens_ += undecided - 1;  // The closing marker. The head of a call is held back too.
     }
     in_thoughts_ = events.back().kind == AnswerEvent::Kind::kReasoning;
   }

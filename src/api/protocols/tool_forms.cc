@@ -64,19 +64,4 @@ jinja::Value ArgumentsOfInput(std::string_view input) {
   return jinja::Value::Dict({{"input", UntrustedString(input)}});
 }
 
-std::string InputOfArguments(std::string_view arguments) {
-  // A text that is cut off may end within an escape, such as \u00e.
-  constexpr size_t kMaxEscapeBytes = 5;
-  StatusOr<jinja::Value> parsed = jinja::ParseJson(arguments, jinja::kMaxInnerJsonValues);
-  for (size_t cut = 0; !parsed.ok() && cut <= kMaxEscapeBytes && cut < arguments.size(); ++cut) {
-    parsed = jinja::ParseJson(fmt::format("{}\"}}", arguments.substr(0, arguments.size() - cut)),
-                              jinja::kMaxInnerJsonValues);
-  }
-  if (!parsed.ok() || !parsed->is(jinja::Kind::kDict)) return std::string(arguments);
-  const auto& members = parsed->dict().entries;
-  if (members.empty()) return "";
-  const bool is_text = members.size() == 1 && members[0].second.is(jinja::Kind::kString);
-  return std::string(is_text ? members[0].second.view() : arguments);
-}
-
 }  // namespace kvasir

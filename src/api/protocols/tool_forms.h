@@ -39,10 +39,8 @@ std::optional<ApiError> ReadFunction(const std::string& path, const jinja::Value
 std::optional<ApiError> ReadCustomTool(const std::string& path, const jinja::Value& tool,
                                        jinja::ValueList* out);
 
-// The arguments that stand for the input of a custom tool, and the way back. Arguments may be cut
-// off. If they are not a single text, they are the input themselves.
+// The arguments that stand for the input of a custom tool.
 jinja::Value ArgumentsOfInput(std::string_view input);
-std::string InputOfArguments(std::string_view arguments);
 
 }  // namespace kvasir
 

@@ -13,6 +13,7 @@
 #include "api/stored/old_responses.h"
 #include "api/stored/response_shelf.h"
 #include "base/json_shape.h"
+#include "io/url.h"
 #include "store/records/record.h"
 #include "text/chat/members.h"
 #include "text/jinja/json.h"
@@ -259,7 +260,34 @@ void HandleResponse(const ApiCall& call) { WithHistory(call, HandleChat); }
 
 void HandleResponseTokens(const ApiCall& call) { WithHistory(call, HandleInputTokens); }
 
+void HandleUnservedResponsePath(const ApiCall& call) {
+  const HttpRequest& request = call.request();
+  const std::string& rest = request.path_parameter;
+  const char* const advice = rest.empty() ? "use POST, and \"stream\": true in place of a WebSocket"
+                             : rest == "compact" ? "for compaction, ask the model for a summary"
+                             : rest.ends_with("/input_items") ? "keep the input items in the client"
+                             : rest.ends_with("/cancel")
+                                 ? "close the connection to cancel a response"
+                                 : "a stored response can only be fetched, continued or deleted";
+  ApiError error = BadField("", "{} {} is not supported by this server; {}", request.method,
+                            request.path, advice);
+  error.code = "unsupported_endpoint";
+  if (rest.empty()) {
+    error.status = 405;
+    call.exchange->reply_headers().Add("Allow", "POST");
+  }
+  call.Fail(error);
+}
+
 void HandleGetResponse(const ApiCall& call) {
+  if (const std::string& id = call.request().path_parameter;
+      id.empty() || id.ends_with("/input_items")) {
+    return HandleUnservedResponsePath(call);
+  }
+  if (const std::string stream = QueryValue(call.request().query, "stream");
+      EqualsIgnoreCase(stream, "true") || stream == "1") {
+    return call.Fail(UnsupportedField("stream", "streaming a stored response"));
+  }
   WithNamedResponse(call, [](const NamedResponse& named) {
     if (named.record.empty()) return named.FailAsMissing();
     named.call.Reply(std::string(ResponseOfRecord(named.record)));

@@ -40,6 +40,8 @@ class InfillWriter : public ReplyWriter {
     stream_->Send({}, R"({"content":"","stop":false)" + ProgressMember(progress) + "}");
   }
 
+  void SendEmptyEvent() override { stream_->Send({}, R"({"content":"","stop":false})"); }
+
   void AddToken(size_t /*prompt*/, TokenEvent&& event) override {
     finish_ = event.finish;
     if (event.matched_stop.has_value()) stopping_word_ = stops_[*event.matched_stop];

@@ -118,6 +118,7 @@ std::string WriteAnswer(MessagesReply* reply) {
   reply->Add({AnswerEvent::Kind::kCallBegin, "get", 0, "t1"});
   reply->Add({AnswerEvent::Kind::kArguments, R"({"city":)"});
   reply->Add({AnswerEvent::Kind::kArguments, R"("Oslo"})"});
+  reply->Add({AnswerEvent::Kind::kCallEnd});
   return EndAnswer(*reply, FinishReason::kStop);
 }
 

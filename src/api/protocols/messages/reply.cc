@@ -72,12 +72,20 @@ void MessagesReply::ShowProgress(size_t /*prompt*/, const PromptProgress& progre
 
 void MessagesReply::KeepAlive() { stream().Send("ping", R"({"type":"ping"})"); }
 
+// Opening a block for this purpose would leave an empty one if the answer goes on with another kind.
+void MessagesReply::SendEmptyEvent() {
+  if (block_open()) return OnText(blocks().back(), "");
+  stream().Send("message_delta",
+                R"({"type":"message_delta","delta":{"stop_reason":null,"stop_sequence":null},)"
+                R"("usage":{"output_tokens":0}})");
+}
+
 std::string MessagesReply::StopReason() const {
   if (end().finish == FinishReason::kLength) {
     return fills_context_ ? "model_context_window_exceeded" : "max_tokens";
   }
   if (end().stop.has_value()) return "stop_sequence";
-  return has_calls() ? "tool_use" : "end_turn";
+  return calls_tools() ? "tool_use" : "end_turn";
 }
 
 std::string MessagesReply::Whole() const {
@@ -89,7 +97,7 @@ std::string MessagesReply::Whole() const {
     } else if (block.kind == Kind::kReasoning) {
       content = {{"type", "thinking"}, {"thinking", block.text}, {"signature", ""}};
     } else {
-      // Arguments that a length limit has cut are no JSON any more; the call stays visible.
+      // Partial arguments are no JSON; the call stays visible.
       Json input =
           HasSaneShape(block.text) ? ReadJson(block.text) : Json({{"arguments", block.text}});
       if (!input.is_object()) input = Json::object();

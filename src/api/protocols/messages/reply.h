@@ -19,6 +19,7 @@ class MessagesReply : public BlockReply {
 
   void ShowProgress(size_t prompt, const PromptProgress& progress) override;
   void KeepAlive() override;
+  void SendEmptyEvent() override;
 
  private:
   std::string Whole() const override;

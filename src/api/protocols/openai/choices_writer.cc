@@ -66,6 +66,15 @@ void ChoicesWriter::ShowProgress(size_t prompt, const PromptProgress& progress) 
   stream_->Send({}, FormatProgressChunk(style_, index, progress));
 }
 
+// Some clients take the kind of the message from the first chunk, so that one has the role.
+void ChoicesWriter::SendEmptyEvent() {
+  if (style_.chat && stream_->sent() == 0 && !parameters_.return_progress) {
+    return stream_->Send({}, FormatRoleChunk(style_, 0));
+  }
+  const auto open = std::ranges::find(choices_, false, &Choice::finished);
+  if (open != choices_.end()) stream_->Send({}, FormatChunk(style_, {.index = open->piece.index}));
+}
+
 void ChoicesWriter::AddPosition(size_t prompt, TokenEvent&& event) {
   prompts_[prompt].scores.push_back(
       ScoreOf(event, parameters_.prompt_logprobs.value_or(parameters_.top_logprobs)));
@@ -99,11 +108,12 @@ void ChoicesWriter::AddToken(size_t prompt, TokenEvent&& event) {
     }
   }
   if (stream_ == nullptr) bytes_ += added_bytes;
-  AddText(choice, event.text, /*last=*/event.finish != FinishReason::kNone);
+  AddText(choice, event.text, event.finish);
   if (event.finish == FinishReason::kNone) return;
   // Some clients stop reading at the finish reason, so it has a chunk of its own after all text.
   if (!piece.tokens.empty() || !piece.token_ids.empty()) Flush(choice);
   piece.finish = event.finish;
+  choice.finished = true;
   Flush(choice);
 }
 
@@ -115,43 +125,51 @@ void ChoicesWriter::Begin(const ShownPrompt& prompt, Choice& choice) {
     choice.parser.emplace(std::move(options));
   }
   if (style_.chat && stream_ != nullptr) {
-    return stream_->Send({}, FormatRoleChunk(style_, piece.index, prompt.ids));
+    if (!role_came_early_.has_value())
+      role_came_early_ = stream_->sent() > 0 && !parameters_.return_progress;
+    std::string chunk = FormatRoleChunk(style_, piece.index, prompt.ids);
+    if (*role_came_early_) RemoveFirstRole(&chunk);
+    return stream_->Send({}, chunk);
   }
   if (parameters_.prompt_logprobs.has_value()) piece.prompt_logprobs = prompt.scores;
   piece.prompt_token_ids = prompt.ids;
   if (!prompt.ids.empty()) Flush(choice);
   if (!parameters_.echo) return;
   if (style_.logprobs) piece.tokens = prompt.scores;
-  AddText(choice, prompt.echo, /*last=*/false);
+  AddText(choice, prompt.echo, FinishReason::kNone);
 }
 
 // A streamed answer to a chat has a chunk for each thing that its parser finds.
-void ChoicesWriter::AddText(Choice& choice, const std::string& text, bool last) {
+void ChoicesWriter::AddText(Choice& choice, const std::string& text, FinishReason finish) {
   if (!choice.parser.has_value()) {
     choice.piece.text += text;
     if (!text.empty()) Flush(choice);
     return;
   }
   std::vector<AnswerEvent> events = choice.parser->Feed(text);
+  const bool last = finish != FinishReason::kNone;
   if (last) {
-    for (AnswerEvent& event : choice.parser->Finish()) events.push_back(std::move(event));
+    for (AnswerEvent& event : choice.parser->Finish(finish == FinishReason::kLength))
+      events.push_back(std::move(event));
   }
   const uint64_t counted = choice.thoughts.tokens();
   choice.thoughts.AddToken(events);
   so_far_.reasoning_tokens += choice.thoughts.tokens() - counted;
   for (AnswerEvent& event : events) AddFound(choice, std::move(event));
-  if (last) EndCustomCall(choice);
+  if (last) ShowCustomCall(choice, /*ended=*/true);
 }
 
 void ChoicesWriter::AddFound(Choice& choice, AnswerEvent event) {
   using enum AnswerEvent::Kind;
   if (event.kind == kArguments && choice.custom_call.has_value()) {
     choice.custom_call->arguments += event.text;
+    if (stream_ != nullptr && !answer_.legacy) ShowCustomCall(choice, /*ended=*/false);
     return;
   }
-  EndCustomCall(choice);
+  ShowCustomCall(choice, /*ended=*/true);
   if (event.kind == kCallBegin && aliases_.contains(event.text)) {
     choice.custom_call = {event.call, std::move(event.id), std::move(event.text), "", true};
+    choice.custom_input = {};
     choice.piece.calls_tools = false;
     return;
   }
@@ -160,11 +178,16 @@ void ChoicesWriter::AddFound(Choice& choice, AnswerEvent event) {
   if (shown) Flush(choice);
 }
 
-void ChoicesWriter::EndCustomCall(Choice& choice) {
+void ChoicesWriter::ShowCustomCall(Choice& choice, bool ended) {
   if (!choice.custom_call.has_value()) return;
-  choice.custom_call->arguments = InputOfArguments(choice.custom_call->arguments);
-  choice.piece.calls.push_back(*std::exchange(choice.custom_call, std::nullopt));
-  Flush(choice);
+  ToolCallPiece& call = *choice.custom_call;
+  std::string input = choice.custom_input.Next(call.arguments, ended);
+  if (!input.empty() || !call.id.empty()) {
+    choice.piece.calls.push_back(
+        {call.index, std::exchange(call.id, {}), call.name, std::move(input), true});
+    Flush(choice);
+  }
+  if (ended) choice.custom_call.reset();
 }
 
 void ChoicesWriter::Flush(Choice& choice) {

@@ -9,6 +9,7 @@
 #include <vector>
 
 #include "api/generation.h"
+#include "api/protocols/custom_input.h"
 #include "api/protocols/openai/reply.h"
 #include "api/protocols/reply_writer.h"
 #include "api/protocols/thought_count.h"
@@ -21,6 +22,7 @@ class ChoicesWriter : public ReplyWriter {
 
   void Open(EventStream& stream) override { stream_ = &stream; }
   void ShowProgress(size_t prompt, const PromptProgress& progress) override;
+  void SendEmptyEvent() override;
   void AddPosition(size_t prompt, TokenEvent&& event) override;
   void AddToken(size_t prompt, TokenEvent&& event) override;
   void Explain(const Explanation& explanation) override { explanation_ = explanation; }
@@ -38,14 +40,16 @@ class ChoicesWriter : public ReplyWriter {
     ChoicePiece piece;  // All of the choice; in a stream, the part that no chunk has shown yet.
     std::optional<AnswerParser> parser;  // Chat only.
     ThoughtCount thoughts;
-    std::optional<ToolCallPiece> custom_call;  // Held until its arguments are complete.
+    std::optional<ToolCallPiece> custom_call;  // With the arguments so far.
+    CustomInput custom_input;
     bool begun = false;
+    bool finished = false;
   };
 
   void Begin(const ShownPrompt& prompt, Choice& choice);
-  void AddText(Choice& choice, const std::string& text, bool last);
+  void AddText(Choice& choice, const std::string& text, FinishReason finish);
   void AddFound(Choice& choice, AnswerEvent event);
-  void EndCustomCall(Choice& choice);
+  void ShowCustomCall(Choice& choice, bool ended);
   // Sends `choice.piece` as a chunk and empties it. Does nothing for a whole reply.
   void Flush(Choice& choice);
 
@@ -59,6 +63,7 @@ class ChoicesWriter : public ReplyWriter {
   std::vector<ShownPrompt> prompts_;
   std::vector<Choice> choices_;
   std::optional<Explanation> explanation_;  // Not shown yet.
+  std::optional<bool> role_came_early_;     // In an empty event. Known from the first token on.
   size_t bytes_ = 0;
 };
 

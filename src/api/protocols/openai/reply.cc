@@ -187,7 +187,8 @@ Json ToolCallsJson(const ChoicePiece& piece, bool with_index) {
     if (call.custom) {
       // OpenAI's type of a chunk allows no other "type" than "function".
       if (!with_index) json["type"] = "custom";
-      json["custom"] = {{"name", call.name}, {"input", call.arguments}};
+      if (!call.id.empty()) json["custom"]["name"] = call.name;
+      json["custom"]["input"] = call.arguments;
     } else {
       if (!call.id.empty()) {
         json["type"] = "function";
@@ -294,6 +295,13 @@ std::string FormatRoleChunk(const ReplyStyle& style, uint32_t index,
   EndChoices(style, nullptr, &text);
   AppendIds("prompt_token_ids", prompt_token_ids, &text);
   return Closed(std::move(text));
+}
+
+bool RemoveFirstRole(std::string* chunk) {
+  constexpr std::string_view kStart = R"({"index":0,"delta":{"role":"assistant",)";
+  const size_t at = chunk->find(kStart);
+  if (at != std::string::npos) chunk->replace(at, kStart.size(), R"({"index":0,"delta":{)");
+  return at != std::string::npos;
 }
 
 std::string FormatChunk(const ReplyStyle& style, const ChoicePiece& piece) {

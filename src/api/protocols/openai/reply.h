@@ -77,6 +77,8 @@ std::string FormatReply(const ReplyStyle& style, const std::vector<ChoicePiece>&
 // The first chunk of a chat choice: its role.
 std::string FormatRoleChunk(const ReplyStyle& style, uint32_t index,
                             std::span<const TokenId> prompt_token_ids = {});
+// Removes the role from the role chunk of choice 0. Clients would join two roles into one word. False if `chunk` is another one.
+bool RemoveFirstRole(std::string* chunk);
 // A chunk with the new part of a choice. A chunk with a finish reason is the choice's last.
 std::string FormatChunk(const ReplyStyle& style, const ChoicePiece& piece);
 // A chunk that adds nothing to the choice with this index, and tells the progress of its prompt.

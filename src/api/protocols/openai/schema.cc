@@ -133,6 +133,7 @@ std::optional<ApiError> ParseChatRequest(std::string_view body, const SchemaCont
                                          ChatRequest* out) {
   RequestFields fields(body);
   ReadGeneration(fields, {.newer_max_tokens = "max_completion_tokens"}, context, &out->generation);
+  out->generation.fit_max_tokens = true;
   if (!fields.IsOff("echo")) {
     fields.Fail(UnsupportedField("echo", "repeating messages (POST /v1/completions repeats)"));
   }

@@ -1,9 +1,12 @@
 #include "api/protocols/responses/reply.h"
 
+#include <algorithm>
+#include <ctime>
 #include <nlohmann/json.hpp>
 #include <utility>
 
 #include "api/protocols/responses/history.h"
+#include "api/protocols/responses/settings.h"
 #include "api/protocols/sse.h"
 #include "base/json.h"
 
@@ -27,7 +30,13 @@ ResponsesReply::ResponsesReply(const Generation& generation)
       created_(generation.created),
       settings_(generation.parameters.repeated_json),
       aliases_(generation.aliases),
+      holds_input_(generation.answer.legacy),
       stored_(generation.parameters.stored_json) {}
+
+std::string ResponsesReply::Finish(const UsageCounts& usage) {
+  completed_ = std::max<int64_t>(created_, std::time(nullptr));
+  return BlockReply::Finish(usage);
+}
 
 std::optional<StoredReply> ResponsesReply::TakeStored() {
   if (stored_.empty()) return std::nullopt;
@@ -70,6 +79,7 @@ std::string ResponsesReply::Part(const Block& block, std::string_view text) cons
 std::string ResponsesReply::Item(size_t index, Status status, bool with_text) const {
   constexpr const char* kNames[] = {"in_progress", "completed", "incomplete", "incomplete"};
   const Block& block = blocks()[index];
+  if (block.is_partial && status == Status::kCompleted) status = Status::kIncomplete;
   Json item;
   item["id"] = ItemId(index);
   if (block.kind == Kind::kCall) {
@@ -79,7 +89,7 @@ std::string ResponsesReply::Item(size_t index, Status status, bool with_text) co
     item["name"] = alias == nullptr ? block.name : alias->name;
     if (alias != nullptr && !alias->name_space.empty()) item["namespace"] = alias->name_space;
     if (IsCustomCall(block)) {
-      item["input"] = status == Status::kInProgress ? "" : InputOfArguments(block.text);
+      item["input"] = CustomInput().Next(block.text, /*ended=*/status != Status::kInProgress);
     } else {
       item["arguments"] = block.text;
     }
@@ -109,6 +119,7 @@ std::string ResponsesReply::Response(Status status, const ApiError* error) const
   json["id"] = "resp_" + id_;
   json["object"] = "response";
   json["created_at"] = created_;
+  json["completed_at"] = status == Status::kCompleted ? Json(completed_) : Json();
   json["status"] = kNames[static_cast<int>(status)];
   json["error"] = error == nullptr ? Json() : ErrorOfResponse(*error);
   json["incomplete_details"] = nullptr;
@@ -153,16 +164,17 @@ std::string FormatResponsesError(const ApiError& error) {
 }
 
 std::string FormatLostResponse(const ApiError& error, uint64_t sent, std::string_view id) {
-  const Json response = {{"id", id},
-                         {"object", "response"},
-                         {"created_at", 0},
-                         {"status", "failed"},
-                         {"error", ErrorOfResponse(error)},
-                         {"model", ""},
-                         {"output", Json::array()},
-                         {"parallel_tool_calls", true},
-                         {"tool_choice", "auto"},
-                         {"tools", Json::array()}};
+  Json response = {{"id", id},
+                   {"object", "response"},
+                   {"created_at", 0},
+                   {"completed_at", nullptr},
+                   {"incomplete_details", nullptr},
+                   {"status", "failed"},
+                   {"error", ErrorOfResponse(error)},
+                   {"model", ""},
+                   {"output", Json::array()},
+                   {"usage", nullptr}};
+  response.update(ReadJson(DefaultResponseSettings()));
   return SseEvent(
       "response.failed",
       DumpJson({{"type", "response.failed"}, {"sequence_number", sent}, {"response", response}}));
@@ -173,6 +185,8 @@ std::string FormatResponsesErrorEvent(const ApiError& error, uint64_t sent) {
   json["code"] = error.code.has_value() ? Json(*error.code) : Json();
   json["message"] = error.message;
   json["param"] = error.param.has_value() ? Json(*error.param) : Json();
+  // OpenAI documents the members above, but its SDK and Open Responses look for this one.
+  json["error"] = ReadJson(FormatError(error))["error"];
   return DumpJson(json);
 }
 
@@ -198,6 +212,7 @@ void ResponsesReply::Fail(const ApiError& error) {
 
 void ResponsesReply::OnBegin(const Block& block) {
   const size_t index = blocks().size() - 1;
+  custom_input_ = {};
   // An item begins empty; its text comes in events of its own.
   SendNumbered("response.output_item.added",
                fmt::format("{{\"output_index\":{},\"item\":{}}}", index,
@@ -209,8 +224,17 @@ void ResponsesReply::OnBegin(const Block& block) {
                   ItemId(index), index, Part(block, "")));
 }
 
+void ResponsesReply::SendCustomInput(const Block& block, bool ended) {
+  if (holds_input_ && !ended) return;
+  const std::string input = custom_input_.Next(block.text, ended);
+  if (input.empty() && !holds_input_) return;
+  const size_t index = blocks().size() - 1;
+  SendNumbered("response.custom_tool_call_input.delta",
+               DumpJson({{"item_id", ItemId(index)}, {"output_index", index}, {"delta", input}}));
+}
+
 void ResponsesReply::OnText(const Block& block, std::string_view text) {
-  if (IsCustomCall(block)) return;  // Its input is known when the arguments are complete.
+  if (IsCustomCall(block)) return SendCustomInput(block, /*ended=*/false);
   const size_t index = blocks().size() - 1;
   Json json = {{"item_id", ItemId(index)}, {"output_index", index}};
   if (block.kind != Kind::kCall) json["content_index"] = 0;
@@ -226,9 +250,10 @@ void ResponsesReply::OnEnd(const Block& block) {
   const size_t index = blocks().size() - 1;
   Json json = {{"item_id", ItemId(index)}, {"output_index", index}};
   if (IsCustomCall(block)) {
-    Json delta = json;
-    delta["delta"] = json["input"] = InputOfArguments(block.text);
-    SendNumbered("response.custom_tool_call_input.delta", DumpJson(delta));
+    SendCustomInput(block, /*ended=*/true);
+    // Agents run a call when its item is done, and a part of an input looks like a whole one.
+    if (block.is_partial) return;
+    json["input"] = CustomInput().Next(block.text, /*ended=*/true);
     SendNumbered("response.custom_tool_call_input.done", DumpJson(json));
   } else if (block.kind == Kind::kCall) {
     json["name"] = AliasOf(block) == nullptr ? block.name : AliasOf(block)->name;

@@ -12,6 +12,7 @@
 
 #include "api/error.h"
 #include "api/protocols/block_reply.h"
+#include "api/protocols/custom_input.h"
 
 namespace kvasir {
 
@@ -22,6 +23,7 @@ class ResponsesReply : public BlockReply {
   void ShowProgress(size_t prompt, const PromptProgress& progress) override;
   std::optional<StoredReply> TakeStored() override;
   std::string FinishStored(bool stored) override;
+  std::string Finish(const UsageCounts& usage) override;
   void KeepAlive() override;
   void Fail(const ApiError& error) override;
 
@@ -43,14 +45,18 @@ class ResponsesReply : public BlockReply {
   std::string Response(Status status, const ApiError* error = nullptr) const;
   std::string Part(const Block& block, std::string_view text) const;
   Status final_status() const;
+  void SendCustomInput(const Block& block, bool ended);
   // Sends the event `type` with the members of the JSON object `members`, numbered.
   void SendNumbered(std::string_view type, std::string_view members);
 
   const std::string id_;  // The ids of the response and its items are made from it.
   const std::string model_;
   const int64_t created_;
+  int64_t completed_ = 0;
   std::string settings_;  // GenerationParameters::repeated_json.
   const ToolAliases aliases_;
+  const bool holds_input_;  // AnswerParser::Options::legacy.
+  CustomInput custom_input_;
   std::string stored_;  // GenerationParameters::stored_json.
 };
 

@@ -12,6 +12,7 @@
 #include "api/protocols/generation_fields.h"
 #include "api/protocols/request_fields.h"
 #include "api/protocols/responses/history.h"
+#include "api/protocols/responses/settings.h"
 #include "api/protocols/responses/tools.h"
 #include "api/protocols/shared_fields.h"
 #include "api/protocols/steady_prompt.h"
@@ -43,6 +44,7 @@ class InputItems {
                          &BeginResult(item).texts);
     }
     if (type == "reasoning") return AddReasoning(item);
+    if (type == "agent_message") return AddAgentMessage(path, item);
     if (AddOther(path, type, item)) return std::nullopt;
     return UnsupportedField(path + ".type", fmt::format("an item of the type '{}'", type));
   }
@@ -82,6 +84,25 @@ class InputItems {
                      ? Answer(Last::kWords)
                      : Begin(role == "user" ? Turn::Role::kUser : Turn::Role::kSystem);
     return ReadContent(path + ".content", FindMember(item, "content"), &prompt_, &turn.texts);
+  }
+
+  // Only OpenAI's servers encrypt. With others, Codex puts plain text into "encrypted_content".
+  std::optional<ApiError> AddAgentMessage(const std::string& path, const Value& item) {
+    std::vector<std::string>& texts = Begin(Turn::Role::kUser).texts;
+    texts.push_back(fmt::format("[Message from {} to {}]", StringMember(item, "author"),
+                                StringMember(item, "recipient")));
+    jinja::ValueList parts;
+    for (const Value& part : ArrayMember(item, "content")) {
+      const Value* text = FindMember(part, "encrypted_content");
+      if (text == nullptr) text = FindMember(part, "text");
+      parts.push_back(text == nullptr
+                          ? part
+                          : Value::Dict({{"type", UntrustedString("text")}, {"text", *text}}));
+    }
+    const Value plain = Value::Sequence(std::move(parts));
+    return ReadContent(path + ".content",
+                       plain.items().empty() ? FindMember(item, "content") : &plain, &prompt_,
+                       &texts);
   }
 
   std::optional<ApiError> AddCall(const std::string& path, const Value& item) {
@@ -190,6 +211,11 @@ std::optional<ApiError> ReadOwnItems(const RequestFields& fields, const Response
   }
   std::set<std::string_view> resolved;  // Repeating a reference must not multiply a long text.
   for (const Value& item : input->items()) {
+    // Earlier in the input, it is only history.
+    if (&item == &input->items().back() && StringMember(item, "type") == "compaction_trigger") {
+      return UnsupportedField(fmt::format("input[{}].type", out->size()),
+                              "compaction by a 'compaction_trigger' item");
+    }
     const std::optional<std::string_view> id = ReferenceOf(item);
     const Value* const stored =
         id.has_value() && resolved.insert(*id).second ? history.FindItem(*id) : nullptr;
@@ -250,26 +276,6 @@ void RefuseState(RequestFields& fields) {
   }
 }
 
-// The JSON object of the fields that a response repeats from its request.
-StatusOr<TracedText> RepeatedSettings(const RequestFields& fields, bool stored) {
-  Value settings =
-      jinja::ParseJson(R"({"previous_response_id": null, "instructions": null, "metadata": {},
-      "parallel_tool_calls": true, "tool_choice": "auto", "tools": [],
-      "text": {"format": {"type": "text"}}, "truncation": "disabled"})")
-          .value();
-  for (const char* name :
-       {"instructions", "metadata", "parallel_tool_calls", "tool_choice", "tools", "text",
-        "temperature", "top_p", "max_output_tokens", "reasoning", "user"}) {
-    const Value* const value = FindMember(fields.body(), name);
-    if (value != nullptr) settings = settings.With(name, *value);
-  }
-  if (const auto previous = StringMember(fields.body(), "previous_response_id");
-      !previous.empty()) {
-    settings = settings.With("previous_response_id", UntrustedString(previous));
-  }
-  return CompactJson(settings.With("store", Value::Bool(stored)));
-}
-
 }  // namespace
 
 std::optional<ApiError> ParseResponsesRequest(std::string_view body, const SchemaContext& context,
@@ -311,8 +317,7 @@ std::optional<ApiError> ParseResponsesRequest(std::string_view body, const Schem
     if (const StatusOr<TracedText> text = CompactJson(stored); text.ok())
       out->generation.stored_json = text->bytes();
   }
-  const StatusOr<TracedText> repeated =
-      RepeatedSettings(fields, !out->generation.stored_json.empty());
+  const StatusOr<TracedText> repeated = ResponseSettings(fields.body(), out->generation);
   if (!repeated.ok()) {
     return BadField("", "The response cannot repeat the request's fields: {}",
                     MessageOf(repeated.status()));
