@@ -87,8 +87,14 @@ class StreamedCallsTest(unittest.TestCase):
             [{"type": "function", "name": "f", "description": None, "parameters": None, "strict": False}], 0.1,
             {"verbosity": "low", "format": {"type": "text"}}, {"effort": "low", "summary": None}])
 
+    def test_allowed_tools_need_no_mode(self):
+        choice = {"type": "allowed_tools", "tools": [{"type": "function", "name": "write"}]}
+        for mode, kind in (({}, "function_call"), ({"mode": "none"}, "message")):
+            reply = self.server.post(RESPONSES, body_of(RESPONSES, "poem", 30) | {"tool_choice": choice | mode, "temperature": 0})
+            self.assertEqual((reply["tool_choice"], reply["output"][0]["type"]), (choice | {"mode": "auto"} | mode, kind))
+
     def test_the_model_reads_the_message_of_another_agent(self):
-        item = {"type": "agent_message", "author": "/root", "recipient": "/root/poet",
+        item = {"type": "agent_message", "author": "editor", "recipient": "poet",
                 "content": [{"type": "input_text", "text": "Task:"}, {"type": "encrypted_content", "encrypted_content": "a poem"}]}
         self.assertEqual(self.responses.create(model="m", input=[item]).output_text, ANSWERS["poem"])
 

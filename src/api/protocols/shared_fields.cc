@@ -37,12 +37,13 @@ std::string ChosenName(const jinja::Value& choice, const ChatPromptInput& prompt
 }
 
 std::optional<ApiError> ReadAllowedTools(const jinja::Value& choice, ChatPromptInput* out) {
-  const std::string_view mode = StringMember(choice, "mode");
+  const std::string_view mode =
+      FindMember(choice, "mode") == nullptr ? "auto" : StringMember(choice, "mode");
   const jinja::Value* const tools = FindMember(choice, "tools");
-  if ((mode != "auto" && mode != "required") || tools == nullptr ||
+  if ((mode != "auto" && mode != "required" && mode != "none") || tools == nullptr ||
       !tools->is(jinja::Kind::kSequence)) {
     return BadField("tool_choice", R"('tool_choice': allowed tools need an array "tools", and the )"
-                                   R"("mode" "auto" or "required")");
+                                   R"("mode" "none", "auto" or "required")");
   }
   const std::set<std::string_view> known = ToolNamesOf(*out);
   std::set<std::string> names;
@@ -60,6 +61,7 @@ std::optional<ApiError> ReadAllowedTools(const jinja::Value& choice, ChatPromptI
   for (const auto& [name, alias] : out->aliases) {
     if (!alias.name_space.empty() && namespaces.contains(alias.name_space)) names.insert(name);
   }
+  if (mode == "none") names.clear();
   out->tool_choice.required = mode == "required";
   out->tool_choice.allowed.emplace(names.begin(), names.end());
   if (!out->tool_choice.required || !names.empty()) return std::nullopt;
