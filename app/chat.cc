@@ -85,14 +85,15 @@ class Conversation {
     KV_RETURN_IF_ERROR(ValidateUtf8(text));
     std::vector<ChatMessage> messages = messages_;
     messages.push_back({"user", text});
-    KV_ASSIGN_OR_RETURN(Prompt prompt,
-                        prompt_.Encode(messages, answerer_.wanted_places(), &options_));
+    size_t dropped_count = 0;
+    KV_ASSIGN_OR_RETURN(Prompt prompt, prompt_.Encode(messages, answerer_.wanted_places(),
+                                                      &options_, &dropped_count));
     const size_t tokens = prompt.tokens.size();
     const uint32_t context = model_.context_tokens();
     if (tokens >= context) {
       return InvalidArgument(
-          "the conversation has {} tokens, but there is room for only {}; start a new one with "
-          "/reset, or {}",
+          "the conversation has {} tokens, but there is room for only {}; shorten the message, or "
+          "{}",
           tokens, context, model_.AdviceFor(tokens + 1));
     }
     const PromptPlaces places = prompt.places;
@@ -104,6 +105,8 @@ class Conversation {
                         }));
     PrintOut("{}\n", lines.Flush());
     std::string note = answer.Summary();
+    if (dropped_count > 0)
+      note += fmt::format(", {} left out", Counted(dropped_count, "old message"));
     if (answer.finish == FinishReason::kCancelled) note += ", stopped";
     if (answer.finish == FinishReason::kLength) {
       const std::string full = FullContextNote(model_, answer, options_.max_new_tokens);
@@ -260,9 +263,10 @@ class ChatCommand : public Command {
                                                                       model.config().vocab_size));
     if (max_tokens_.has_value()) options.max_new_tokens = *max_tokens_;
     options.stops = sampling_.stops;
-    const StatusOr<ChatPrompt> prompt =
+    StatusOr<ChatPrompt> prompt =
         ChatPrompt::Create(model.text(), template_path_, thinking_.Defaults());
     if (!prompt.ok()) return WithPrefix(prompt.status(), flags_.shown());
+    prompt->TruncateTo(model.context_tokens(), max_tokens_);
 
     Conversation conversation(*answerer, *prompt, std::move(options), read_ahead_.on());
     conversation.SetSystem(system_);

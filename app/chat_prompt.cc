@@ -7,6 +7,7 @@
 #include <utility>
 
 #include "engine/prompt_of_chat.h"
+#include "engine/truncation.h"
 #include "gguf/file.h"
 #include "image/decode.h"
 #include "io/text_file.h"
@@ -88,7 +89,7 @@ StatusOr<ChatPrompt> ChatPrompt::Create(const TextModel& text, const std::string
 }
 
 StatusOr<RenderedChat> ChatPrompt::Render(std::span<const ChatMessage> messages,
-                                          WantedPlaces places) const {
+                                          WantedPlaces places, size_t* dropped_count) const {
   using jinja::Value;
   jinja::ValueList list;
   ChatImages images;
@@ -113,6 +114,14 @@ StatusOr<RenderedChat> ChatPrompt::Render(std::span<const ChatMessage> messages,
     }
     options.images = &reader.emplace(*text_->images(), images, ImageReader::Options());
   }
+  if (context_tokens_.has_value()) {
+    KV_ASSIGN_OR_RETURN(
+        const TruncatedChat rest,
+        TruncateChat(template_, text_->tokenizer(), input,
+                     {.context_tokens = *context_tokens_, .images = options.images}, max_tokens_));
+    input.messages = rest.messages;
+    if (dropped_count != nullptr) *dropped_count = rest.dropped_count;
+  }
   StatusOr<RenderedChat> chat = PromptOfChat(template_, text_->tokenizer(), input, options);
   if (reader.has_value() && !reader->failed_path().empty()) return chat.status();
   if (!chat.ok()) return TemplateProblem(chat.status(), "chat template");
@@ -120,8 +129,8 @@ StatusOr<RenderedChat> ChatPrompt::Render(std::span<const ChatMessage> messages,
 }
 
 StatusOr<Prompt> ChatPrompt::Encode(std::span<const ChatMessage> messages, WantedPlaces places,
-                                    SequenceOptions* answer) const {
-  KV_ASSIGN_OR_RETURN(RenderedChat chat, Render(messages, places));
+                                    SequenceOptions* answer, size_t* dropped_count) const {
+  KV_ASSIGN_OR_RETURN(RenderedChat chat, Render(messages, places, dropped_count));
   if (const AnswerFormat& format = template_.answer_format(); !format.thoughts.open.empty()) {
     answer->thoughts =
         ThoughtTracker(format, text_->tokenizer(),

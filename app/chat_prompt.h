@@ -58,9 +58,15 @@ class ChatPrompt {
   static StatusOr<ChatPrompt> Create(const TextModel& text, const std::string& template_path,
                                      ChatDefaults defaults);
 
+  // From now on, prompts lose their oldest turns as TruncateChat decides.
+  void TruncateTo(uint32_t context_tokens, std::optional<uint32_t> max_tokens) {
+    context_tokens_ = context_tokens;
+    max_tokens_ = max_tokens;
+  }
+
   // The prompt that asks for the next assistant message. Sets the tracker of that answer's thoughts.
   StatusOr<Prompt> Encode(std::span<const ChatMessage> messages, WantedPlaces places,
-                          SequenceOptions* answer) const;
+                          SequenceOptions* answer, size_t* dropped_count = nullptr) const;
   // PromptBeforeWords, for words that the user adds to the last message.
   std::optional<Prompt> EncodeBeforeWords(std::vector<ChatMessage> messages) const;
   // PredictNextPrompt, for messages that end with the answer to a prompt with these places.
@@ -71,11 +77,14 @@ class ChatPrompt {
   ChatPrompt(const TextModel& text, ChatTemplate chat_template)
       : text_(&text), template_(std::move(chat_template)) {}
 
-  StatusOr<RenderedChat> Render(std::span<const ChatMessage> messages, WantedPlaces places) const;
+  StatusOr<RenderedChat> Render(std::span<const ChatMessage> messages, WantedPlaces places,
+                                size_t* dropped_count = nullptr) const;
   ChatWithWords WithWords(std::vector<ChatMessage> messages) const;
 
   const TextModel* text_;
   ChatTemplate template_;
+  std::optional<uint32_t> context_tokens_;
+  std::optional<uint32_t> max_tokens_;
 };
 
 }  // namespace kvasir

@@ -49,6 +49,7 @@
 #include "serve/kept_pins.h"
 #include "serve/kv_eraser.h"
 #include "serve/model_parent.h"
+#include "serve/prompt_flags.h"
 #include "serve/scheduler_flags.h"
 #include "serve/server_needs.h"
 #include "wire/child_process.h"
@@ -74,6 +75,7 @@ struct Serving {
   std::unique_ptr<Engine> engine;
   std::shared_ptr<const ServedModel> served;
   std::unique_ptr<NextTurns> next_turns;  // Null with --read-ahead off.
+  std::unique_ptr<MediaFetcher> media;    // Null without --allowed-media-domains.
 };
 
 // Ends the process, whatever still runs: a step of a large model, a long text that is tokenized, a
@@ -103,6 +105,7 @@ void CloseStores(Serving& serving, ResponseShelf& responses) {
   std::thread closer([&] {
     responses.Close();
     serving.next_turns.reset();
+    serving.media.reset();
     serving.engine.reset();
     serving.stores.Close();
     closed.store(true);
@@ -146,8 +149,7 @@ class ServeCommand : public Command {
         .Type("NAME");
     options.AddFlag("--strict-model", &strict_model_,
                     "Refuse requests that name another model, instead of ignoring the name");
-    options.AddFlag("--sort-tools", &sort_tools_,
-                    "Order the tools in a prompt by name, for clients that shuffle them");
+    prompts_.Register(options);
     thinking_.Register(options);
     read_ahead_.Register(options);
     options
@@ -547,7 +549,7 @@ class ServeCommand : public Command {
     auto served = std::make_shared<ServedModel>();
     served->text = &model.text();
     served->relevance = model.relevance();
-    served->sort_tools = sort_tools_;
+    serving->media = prompts_.ApplyTo(served.get());
     if (n_predict_ > 0) served->max_tokens = static_cast<uint32_t>(n_predict_);
     if (!template_path_.empty() || model.text().chat_template().has_value()) {
       StatusOr<ChatTemplate> parsed =
@@ -709,7 +711,7 @@ class ServeCommand : public Command {
   std::string template_source_;
   std::vector<std::string> served_names_;
   bool strict_model_ = false;
-  bool sort_tools_ = false;
+  PromptFlags prompts_;
   int n_predict_ = -1;
   bool log_json_ = false;
   bool log_prompts_ = false;

@@ -230,7 +230,9 @@ constexpr ForeignOption kForeignOptions[] = {
     Lacking("--pooling", "embeddings are pooled as the model's file or folder says", "rank"),
     Lacking("--override-kv --hf-overrides --rope-* --yarn-*",
             "the model's own settings count; change config.json in a copy of its folder"),
-    Lacking("--context-shift --keep", "a full context ends the answer; --ctx sets its size"),
+    Lacking("--context-shift --keep",
+            "a full context ends the answer; --ctx sets its size, and `serve --truncation auto` "
+            "drops old turns"),
     Lacking("--no-jinja", "--chat-template takes another Jinja template"),
     Lacking("--chat-template-kwargs --default-chat-template-kwargs --reasoning-effort",
             kAboutThinking),

@@ -17,6 +17,13 @@ std::string TemplateVariablesProblem(const std::string& text) {
                                  : std::string(MessageOf(parsed.status())));
 }
 
+std::string TemplateDateProblem(const std::string& text) {
+  const bool has_form = text.size() == 10 && text[4] == '-' && text[7] == '-' &&
+                        text.find_first_not_of("0123456789-") == std::string::npos;
+  if (has_form && ParseIsoTime(text).ok()) return "";
+  return fmt::format("'{}' is no date; give YYYY-MM-DD, such as 2026-01-31", text);
+}
+
 }  // namespace
 
 void ThinkingFlags::Register(Options& options) {
@@ -30,6 +37,14 @@ void ThinkingFlags::Register(Options& options) {
            "Maximum reasoning tokens (default: -1, no limit)")
       .Type("N")
       .Range(-1, INT32_MAX);
+  options.AddFlag("--preserve-reasoning", &preserves_,
+                  "Keep the reasoning of earlier turns in the prompt, so that their KV is reused");
+  options
+      .Add("--template-date", &date_,
+           "The date for chat templates that print one, so that KV outlasts midnight (default: "
+           "today)")
+      .Type("YYYY-MM-DD")
+      .Check(TemplateDateProblem);
 }
 
 ChatDefaults ThinkingFlags::Defaults() const {
@@ -41,7 +56,8 @@ ChatDefaults ThinkingFlags::Defaults() const {
       variables = variables.With(name.view(), value);
     }
   }
-  return {variables, budget_tokens_};
+  const StatusOr<std::tm> date = ParseIsoTime(date_);
+  return {variables, budget_tokens_, preserves_, date.ok() ? std::optional(*date) : std::nullopt};
 }
 
 }  // namespace kvasir

@@ -20,6 +20,8 @@ class ThinkingFlags {
  private:
   std::vector<std::string> variables_;  // JSON objects.
   int budget_tokens_ = -1;
+  bool preserves_ = false;
+  std::string date_;
 };
 
 }  // namespace kvasir

@@ -37,6 +37,7 @@ SchemaContext ApiCall::schema_context() const {
   SchemaContext context = model->schema_context();
   context.stop_check = [this](std::optional<double> timeout_s) { return stop_check(timeout_s); };
   context.history = history;
+  context.fetched = fetched.get();
   return context;
 }
 
@@ -50,7 +51,7 @@ std::optional<ApiError> ApiCall::CheckBodyBytes(size_t image_bytes) const {
 }
 
 std::optional<ApiError> ApiCall::Hold(size_t bytes) const {
-  const std::optional<HttpError> refusal = exchange->Hold(bytes);
+  const std::optional<HttpError> refusal = exchange->Hold(bytes + (fetched ? fetched->bytes : 0));
   if (!refusal.has_value()) return std::nullopt;
   return ErrorOfHold(*refusal);
 }

@@ -41,6 +41,7 @@ struct ApiCall {
   std::tm local_time = {};                              // For the chat template.
   // Set if the request continues the answer of another server (handover/bookmarks.h).
   std::shared_ptr<const BegunAnswer> begun = nullptr;
+  std::shared_ptr<const FetchedImages> fetched = nullptr;  // Hold adds their bytes.
 
   const HttpRequest& request() const { return exchange->request(); }
   // The request's body without the bookmarks of `begun`. TakeBody leaves it empty.

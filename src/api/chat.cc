@@ -1,5 +1,6 @@
 // Chats in any protocol: the route's protocol reads the request and writes the reply.
 #include <algorithm>
+#include <ctime>
 #include <memory>
 #include <optional>
 #include <utility>
@@ -7,7 +8,9 @@
 #include "api/cache/next_turns.h"
 #include "api/generation_exchange.h"
 #include "api/handlers.h"
+#include "api/prompt/image_fetch.h"
 #include "api/prompt/make_prompt.h"
+#include "text/chat/members.h"
 
 namespace kvasir {
 namespace {
@@ -50,6 +53,45 @@ std::optional<ApiError> PrepareChatAnswer(const ApiCall& call, ChatPromptInput& 
   return error;
 }
 
+// After a restart no earlier chat is known. But if a continued chat finds its KV exactly up to the block
+// that yesterday's prompt does not share, the date is the cause.
+ChatComparison SuspectDate(const ServedModel& model, ChatInput chat, const Prompt& prompt) {
+  const jinja::ValueList& messages = chat.messages.items();
+  const auto answer = std::ranges::find(messages, "assistant", [](const jinja::Value& message) {
+    return StringMember(message, "role");
+  });
+  if (!chat.now.has_value() || !model.chat_template.has_value() || answer == messages.end() ||
+      model.block_tokens == 0)
+    return {};
+  chat.messages = jinja::Value::Sequence(jinja::ValueList(messages.begin(), answer));
+  const auto today = PromptOfChat(*model.chat_template, model.text->tokenizer(), chat, {});
+  --chat.now->tm_mday;
+  ::timegm(&*chat.now);  // Brings the day into its range.
+  const auto yesterday = PromptOfChat(*model.chat_template, model.text->tokenizer(), chat, {});
+  if (!today.ok() || !yesterday.ok()) return {};
+  const std::vector<TokenId>& tokens = today->prompt.tokens;
+  const auto date = std::ranges::mismatch(tokens, yesterday->prompt.tokens).in1;
+  const uint32_t same =
+      static_cast<uint32_t>(date - tokens.begin()) / model.block_tokens * model.block_tokens;
+  if (date == tokens.end() || same == 0) return {};
+  return {same, static_cast<uint32_t>(prompt.tokens.size()),
+          ChatDifference{LossCause::kTemplateDate, ""}, same};
+}
+
+ChatComparison CompareWithEarlier(const ApiCall& call, const ChatPromptInput& input,
+                                  const Generation& generation) {
+  const ServedModel& model = *call.model;
+  const Prompt& prompt = generation.prompts.front();
+  ChatInput shown = input.chat;
+  shown.messages = input.shown_messages;
+  if (model.chat_template.has_value() && !model.chat_template->MayPrintToday(shown))
+    shown.now.reset();
+  const ChatComparison comparison = call.service.recent_chats().Add(
+      model.root(call.service.SaltOf(call.tenant, generation.parameters.cache_salt)),
+      ChatOutline(shown, prompt));
+  return comparison.similar_tokens > 0 ? comparison : SuspectDate(model, std::move(shown), prompt);
+}
+
 // Replies with an object that has the count after `members`.
 void ReplyTokenCount(const ApiCall& call, std::string_view members) {
   ChatRequest request;
@@ -61,6 +103,7 @@ void ReplyTokenCount(const ApiCall& call, std::string_view members) {
 }  // namespace
 
 void HandleChat(const ApiCall& call) {
+  if (FetchImagesFirst(call, HandleChat)) return;
   const ServedModel& model = *call.model;
   ChatRequest request;
   RenderedChat chat;
@@ -75,6 +118,7 @@ void HandleChat(const ApiCall& call) {
   adjustments.made[Adjustments::kSimplerSchemas] = chat.fallbacks.schemas != SchemaForm::kShown;
   adjustments.made[Adjustments::kTranscript] = chat.fallbacks.transcript;
   generation.prompts.front() = std::move(chat.prompt);
+  parameters.omitted = adjustments.omitted;
   generation.pixel_bytes = chat.pixel_bytes;
   if (call.service.options().log_prompts) generation.log_text = chat.text.bytes();
   // The length comes first, so that no grammar is built for more tools than the context can hold.
@@ -86,18 +130,20 @@ void HandleChat(const ApiCall& call) {
   parameters.answer_schema.reset();  // It is in the grammar, and takes many times its text.
   // The outline would describe messages that a truncated prompt lacks.
   if (!parameters.no_store && parameters.truncate_prompt_tokens == 0) {
-    generation.comparison = call.service.recent_chats().Add(
-        model.root(call.service.SaltOf(call.tenant, parameters.cache_salt)),
-        ChatOutline(input.chat, generation.prompts.front()));
+    generation.comparison = CompareWithEarlier(call, input, generation);
   }
   generation.turn = BeginTurn(call, generation, std::move(request.prompt), chat.text.view());
   std::unique_ptr<ReplyWriter> writer = call.route.protocol->make_writer(generation);
   GenerationExchange::Start(call, std::move(generation), std::move(writer));
 }
 
-void HandleCountTokens(const ApiCall& call) { ReplyTokenCount(call, ""); }
+void HandleCountTokens(const ApiCall& call) {
+  if (FetchImagesFirst(call, HandleCountTokens)) return;
+  ReplyTokenCount(call, "");
+}
 
 void HandleInputTokens(const ApiCall& call) {
+  if (FetchImagesFirst(call, HandleInputTokens)) return;
   ReplyTokenCount(call, R"("object":"response.input_tokens",)");
 }
 

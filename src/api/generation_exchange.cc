@@ -556,6 +556,7 @@ Explanation GenerationExchange::Explain(const RequestSummary& total) const {
   explanation.lost = LossOf(total);
   if (last_block_.has_value()) explanation.last_block = ToHex(*last_block_);
   explanation.ignored = parameters_.ignored;
+  explanation.omitted = parameters_.omitted;
   explanation.draft_tokens = total.draft_tokens;
   explanation.accepted_draft_tokens = total.accepted_draft_tokens;
   explanation.queue_ms = static_cast<double>(total.queue_us) / 1000.0;
@@ -595,6 +596,7 @@ void GenerationExchange::RecordEnd(int status, const RequestSummary& total,
   generation.priority = parameters_.priority;
   generation.summary = total;
   generation.ignored_fields = call_.service.ignored_field_log().NewAmong(parameters_.ignored);
+  generation.omitted = parameters_.omitted;
   generation.lost = LossOf(total);
   if (generation.lost.has_value()) call_.service.metrics().ObserveLoss(*generation.lost);
   for (const Part& part : parts_) {

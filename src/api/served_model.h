@@ -28,6 +28,7 @@
 
 namespace kvasir {
 
+class MediaFetcher;
 class NextTurns;
 
 struct ServedModel {
@@ -36,6 +37,7 @@ struct ServedModel {
   StatusOr<RelevanceHead> relevance = InvalidArgument("it is no reranker");
   Engine* engine = nullptr;
   NextTurns* next_turns = nullptr;  // Null: the server does not read ahead.
+  MediaFetcher* media = nullptr;    // Null: the server fetches no images.
   const Clock* clock = nullptr;     // The engine's; deadlines are on it.
   // The name of the empty prefix for a salt. Requests share KV only if this name is the same.
   std::function<BlockHash(const std::string& salt)> root;
@@ -49,6 +51,7 @@ struct ServedModel {
   SamplingOptions sampling = UsualSampling();  // For what a request does not say.
   std::optional<uint32_t> max_tokens;          // For requests that set no limit.
   bool sort_tools = false;                     // Prompts list the tools by name.
+  bool truncates = false;                      // For requests without "truncation".
   std::string fingerprint;  // Identifies build and model; changes whenever answers may change.
   // Servers share KV only if these two are equal: a digest of the stores' key, and the addresses of the
   // remote store. Both may be empty.

@@ -21,28 +21,16 @@ constexpr size_t kCountedBytesPerToken = 64;
 // Templates of Llama 3 ask for today's date in this variable, and otherwise claim a day of 2024.
 void AddDate(const ChatTemplate& chat_template, ChatInput* chat) {
   constexpr const char* kName = "date_string";
-  if (!chat->now.has_value() || chat_template.source().find(kName) == std::string::npos) return;
+  const std::optional<std::tm>& now = chat_template.TimeFor(*chat);
+  if (!now.has_value() || chat_template.source().find(kName) == std::string::npos) return;
   jinja::Value& variables = chat->variables;
   if (FindMember(variables, kName) != nullptr) return;
   if (FindMember(chat_template.defaults().variables, kName) != nullptr) return;
   char text[32];
-  const size_t size = std::strftime(text, sizeof text, "%d %b %Y", &*chat->now);
+  const size_t size = std::strftime(text, sizeof text, "%d %b %Y", &*now);
   const jinja::Value date = jinja::Value::String(std::string_view(text, size), false);
   variables = variables.is(jinja::Kind::kDict) ? variables.With(kName, date)
                                                : jinja::Value::Dict({{kName, date}});
-}
-
-std::string_view RoleOf(const jinja::Value& message) { return FindMember(message, "role")->view(); }
-
-bool IsInstruction(const jinja::Value& message) {
-  return RoleOf(message) == "system" || RoleOf(message) == "developer";
-}
-
-// An agent's reminders after the result of a tool begin no new turn.
-bool BeginsTurn(std::span<const jinja::Value> messages, size_t index) {
-  if (RoleOf(messages[index]) != "user") return false;
-  return index == 0 || RoleOf(messages[index - 1]) != "tool" ||
-         !IsOnlyReminders(StringMember(messages[index], "content"));
 }
 
 // Hardly any real question begins like this one, and no template trims it away.
@@ -245,6 +233,17 @@ StatusOr<RenderedChat> PromptOfChat(const ChatTemplate& chat_template, const Tok
                                chat.messages.items(), options);
   }
   return rendered;
+}
+
+StatusOr<uint64_t> CountChatTokens(const ChatTemplate& chat_template, const Tokenizer& tokenizer,
+                                   const ChatInput& chat, const PromptOptions& options) {
+  KV_ASSIGN_OR_RETURN(
+      RenderedChat rendered,
+      RenderChat(chat_template, chat, options.continue_final_message, options.images));
+  const uint64_t least = LeastTokens(tokenizer, rendered.text.view(), options.context_tokens);
+  if (least >= options.context_tokens) return least;
+  KV_RETURN_IF_ERROR(EncodeChat(tokenizer, options.images, chat.stop, &rendered));
+  return rendered.prompt.tokens.size();
 }
 
 uint64_t LeastTokens(const Tokenizer& tokenizer, std::string_view text, uint32_t context_tokens) {

@@ -51,6 +51,10 @@ StatusOr<RenderedChat> PromptOfChat(const ChatTemplate& chat_template, const Tok
 StatusOr<RenderedChat> RenderChat(const ChatTemplate& chat_template, ChatInput chat,
                                   bool continue_final_message, ImageReader* images = nullptr);
 
+// The length of that prompt, without decoding images. Beyond the context, it may be a lower bound.
+StatusOr<uint64_t> CountChatTokens(const ChatTemplate& chat_template, const Tokenizer& tokenizer,
+                                   const ChatInput& chat, const PromptOptions& options);
+
 // A lower bound for the tokens of a text that is far too long for the context; 0 for other texts.
 // Tokenizing a body of 16 MiB takes seconds, and this costs nothing for texts that may fit.
 uint64_t LeastTokens(const Tokenizer& tokenizer, std::string_view text, uint32_t context_tokens);

@@ -1,5 +1,7 @@
 #include "image/decode.h"
 
+#include <algorithm>
+
 #include "image/canvas.h"
 
 namespace kvasir {
@@ -10,6 +12,10 @@ struct ImageFormat {
   size_t signature_at;
   std::string_view signature;
   Status (*read)(std::string_view file, Canvas* canvas);
+
+  bool Matches(std::string_view file) const {
+    return file.size() >= signature_at && file.substr(signature_at).starts_with(signature);
+  }
 };
 
 constexpr ImageFormat kImageFormats[] = {{"PNG", 0, "\x89PNG", ReadPng},
@@ -20,10 +26,7 @@ constexpr ImageFormat kImageFormats[] = {{"PNG", 0, "\x89PNG", ReadPng},
 Status ReadAnyFormat(std::string_view file, Canvas* canvas) {
   if (file.empty()) return InvalidArgument("is empty");
   for (const ImageFormat& format : kImageFormats) {
-    if (file.size() < format.signature_at ||
-        !file.substr(format.signature_at).starts_with(format.signature)) {
-      continue;
-    }
+    if (!format.Matches(file)) continue;
     const Status read = format.read(file, canvas);
     if (read.ok()) return canvas->status();
     return InvalidArgument("is a damaged {} file ({}); save it again", format.name,
@@ -33,6 +36,11 @@ Status ReadAnyFormat(std::string_view file, Canvas* canvas) {
 }
 
 }  // namespace
+
+bool HasImageSignature(std::string_view file) {
+  return std::ranges::any_of(kImageFormats,
+                             [&](const auto& format) { return format.Matches(file); });
+}
 
 StatusOr<ImageHeader> ReadImageHeader(std::string_view file) {
   Canvas canvas(/*wants_pixels=*/false);

@@ -16,13 +16,17 @@
 
 namespace kvasir {
 
-inline constexpr int64_t kMaxImagePixels = 50'000'000;
+inline constexpr int64_t kMaxImagePixels =
+    65'000'000;  // Cameras of "64 megapixels" have a few more.
 inline constexpr int kMaxImageSide = 65'535;
 
 struct ImageHeader {
   ImageSize size;             // After turning. Never empty, and within the limits.
   size_t decoding_bytes = 0;  // About the most memory that DecodeImage needs, with its result.
 };
+
+// Whether the file begins as one of these formats does.
+bool HasImageSignature(std::string_view file);
 
 // Reads no pixels, so DecodeImage may still find damage.
 StatusOr<ImageHeader> ReadImageHeader(std::string_view file);

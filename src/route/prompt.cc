@@ -74,9 +74,13 @@ void AppendText(const SortedJson& json, std::string* text) {
 }
 
 // Tools in another order belong to the same conversation, and a server may sort them.
+// Deferred tools are not at the beginning of its prompt.
 void AppendTools(const SortedJson& tools, std::string* text) {
   std::vector<std::string> texts;
-  for (const SortedJson& tool : tools) AppendText(tool, &texts.emplace_back());
+  for (const SortedJson& tool : tools) {
+    const auto deferred = tool.find("defer_loading");
+    if (deferred == tool.end() || *deferred != true) AppendText(tool, &texts.emplace_back());
+  }
   std::ranges::sort(texts);
   for (const std::string& tool : texts) *text += tool;
 }

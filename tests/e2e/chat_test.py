@@ -194,7 +194,7 @@ class ChatTest(ProgramTest):
         self.assertIn("the context of 64 is full: give --ctx 128 (the model's context is 8192); /reset starts over",
                       notes[0])
         self.assertRegex(notes[-1], r"kvasir: the conversation has \d+ tokens, but there is room for only 64; "
-                                    r"start a new one with /reset, or give --ctx \d{3} \(")
+                                    r"shorten the message, or give --ctx \d{3} \(")
 
     def test_a_model_without_template(self):
         need(GEMMA)

@@ -51,6 +51,8 @@ class CheckpointsTest(ProgramTest):
         chats = {
             "a mark": lambda start, end: [message("user", [part(start + " \n", **MARK), part(end), part("Well?")])],
             "a marked system text": lambda start, end: [message("system", [part(start, **MARK), part(end)]), message("user", "Hi")],
+            "a breakpoint": lambda start, end: [
+                message("user", [part(start, prompt_cache_breakpoint={"mode": "explicit"}), part(end), part("Well?")])],
             "an earlier message": lambda start, end: [message("user", start), message("user", end)],
             "an edit": lambda start, end: [message("user", "Hi"), message("assistant", start), message("user", end)]}
         with self.serve() as server:
@@ -61,6 +63,9 @@ class CheckpointsTest(ProgramTest):
                         start = text(protocol + name, 400)
                         reused(server, protocol, chat(start, "A" + text(1, 100)))
                         self.assertGreaterEqual(reused(server, protocol, chat(start, "B" + text(2, 100))), 390)
+            for protocol in ("messages", "responses"):
+                counts = [reused(server, protocol, [message("user", text(i, 100)), message("system", text(protocol, 400))]) for i in (1, 2)]
+                self.assertGreaterEqual(counts[1], 390)
             tools = [{"name": "read", "description": text(3, 400), "input_schema": {"type": "object"}, **MARK}]
             counts = [reused(server, "messages", [message("user", "Hi")], tools=tools, system=text(i, 100)) for i in (4, 5)]
             self.assertGreaterEqual(counts[1], 450)

@@ -47,13 +47,15 @@ size_t EqualParts(const Parts& a, const Parts& b) {
 
 ChatOutline::ChatOutline(const ChatInput& chat, const Prompt& prompt)
     : token_count_(static_cast<uint32_t>(prompt.tokens.size())) {
+  if (chat.now.has_value()) day_ = chat.now->tm_year * 366 + chat.now->tm_yday;
   Part variables;
   Digest(chat.variables, &variables);
   const Effort& effort = chat.effort;
-  variables_hash_ = variables.hash +
-                    HashOfBytes(fmt::format("{} {} {} {}", effort.thinks.has_value(),
-                                            effort.thinks.value_or(false), effort.level.value_or(0),
-                                            effort.budget_tokens.value_or(0)));
+  variables_hash_ =
+      variables.hash +
+      HashOfBytes(fmt::format("{} {} {} {} {}", chat.preserve_reasoning.value_or(false),
+                              effort.thinks.has_value(), effort.thinks.value_or(false),
+                              effort.level.value_or(0), effort.budget_tokens.value_or(0)));
   const auto add = [&](const jinja::Value& list, std::string_view key, std::vector<Part>* parts) {
     for (const jinja::Value& item : ItemsOrNone(list)) {
       Part& part = parts->emplace_back();
@@ -219,6 +221,7 @@ ChatComparison ChatOutline::CompareWith(const ChatOutline& earlier) const {
   if (!difference.has_value() && variables_hash_ != earlier.variables_hash_) {
     difference = {LossCause::kTemplateOptions, ""};
   }
+  if (!difference.has_value() && day_ != earlier.day_) difference = {LossCause::kTemplateDate, ""};
   if (!difference.has_value() && Continues(earlier)) difference = {LossCause::kTemplate, ""};
   return comparison;
 }

@@ -19,7 +19,8 @@ namespace kvasir {
 
 class ChatOutline {
  public:
-  // `prompt` is what the template has made of `chat`. O(size of the request).
+  // `prompt` is what the template has made of `chat`. That has a time only if the template may print it.
+  // O(size of the request).
   ChatOutline(const ChatInput& chat, const Prompt& prompt);
 
   // Whether this chat is `earlier` with further messages, or the same again.
@@ -50,6 +51,7 @@ class ChatOutline {
   std::optional<ChatDifference> MessageDifference(const ChatOutline& earlier) const;
 
   uint64_t variables_hash_ = 0;
+  int day_ = 0;
   std::vector<Part> tools_;
   std::vector<Part> messages_;
   size_t text_bytes_ = 0;         // The sum of all parts.

@@ -13,6 +13,7 @@
 #include "api/cache/kv_schema.h"
 #include "api/handlers.h"
 #include "api/keys/owned_roots.h"
+#include "api/prompt/image_fetch.h"
 #include "api/prompt/make_prompt.h"
 #include "api/retired.h"
 #include "base/counted.h"
@@ -258,7 +259,7 @@ struct Wanted {
 std::shared_ptr<Wanted> ReadWanted(Pending& pending, KvPrefixRequest* request) {
   auto wanted = std::make_shared<Wanted>();
   std::optional<ApiError> error =
-      ParseKvPrefixRequest(pending.exchange->TakeBody(), pending.model->schema_context(), request);
+      ParseKvPrefixRequest(pending.exchange->TakeBody(), pending.schema_context(), request);
   if (!error.has_value()) error = pending.service.CheckModelName(request->model);
   if (!error.has_value()) error = NamedPrompt(pending, *request, &wanted->content);
   if (error.has_value()) {
@@ -389,6 +390,7 @@ void HandleKvList(const ApiCall& call) {
 }
 
 void HandleKvFind(const ApiCall& call) {
+  if (FetchImagesFirst(call, HandleKvFind)) return;
   const auto pending = std::make_shared<Pending>(call);
   KvPrefixRequest request;
   const std::shared_ptr<Wanted> wanted = ReadWanted(*pending, &request);
@@ -434,6 +436,7 @@ void HandleKvFind(const ApiCall& call) {
 }
 
 void HandleKvPin(const ApiCall& call) {
+  if (FetchImagesFirst(call, HandleKvPin)) return;
   const auto pending = std::make_shared<Pending>(call);
   KvPrefixRequest request;
   const std::shared_ptr<Wanted> wanted = ReadWanted(*pending, &request);
@@ -454,6 +457,7 @@ void HandleKvPin(const ApiCall& call) {
 }
 
 void HandleKvUnpin(const ApiCall& call) {
+  if (FetchImagesFirst(call, HandleKvUnpin)) return;
   const auto pending = std::make_shared<Pending>(call);
   KvPrefixRequest request;
   const std::shared_ptr<Wanted> wanted = ReadWanted(*pending, &request);

@@ -18,7 +18,7 @@ int HexDigit(char c) {
 }
 
 // nullopt for a '%' without two digits.
-std::optional<std::string> PercentDecoded(std::string_view text) {
+std::optional<std::string> DecodedQueryPart(std::string_view text) {
   std::string out;
   for (size_t i = 0; i < text.size(); ++i) {
     if (text[i] != '%') {
@@ -74,7 +74,7 @@ std::optional<ApiError> ParseKvListRequest(std::string_view query, KvListRequest
     const size_t equals = std::min(field.find('='), field.size());
     const std::string_view name = field.substr(0, equals);
     const std::string_view sent = field.substr(std::min(field.size(), equals + 1));
-    const std::optional<std::string> value = PercentDecoded(sent);
+    const std::optional<std::string> value = DecodedQueryPart(sent);
     if (!value.has_value()) return BadField(name, "the query holds a malformed percent code");
     std::optional<ApiError> error = ReadListField(name, *value, out);
     if (error.has_value()) return error;

@@ -78,6 +78,7 @@ std::shared_ptr<OpenTurn> BeginTurn(const ApiCall& call, const Generation& gener
   turn->input_bytes =
       KeptBytesOf(chat.messages) + KeptBytesOf(chat.tools) + KeptBytesOf(chat.variables);
   if (!input.images.empty()) turn->input_bytes += input.image_bytes;
+  if (call.fetched != nullptr) turn->input_bytes += call.fetched->bytes;
   turn->input = std::move(input);
   turn->input.chat.stop = {};  // It refers to the call.
   turn->now = call.service.LocalTime();

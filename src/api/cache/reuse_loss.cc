@@ -13,6 +13,7 @@ constexpr uint32_t kMinLostTokens = 48;
 }  // namespace
 
 std::optional<ReuseLoss> ChatComparison::LossWith(uint64_t found_tokens) const {
+  if (suspected_at != 0 && suspected_at != found_tokens) return std::nullopt;
   const auto beyond = [](uint32_t more, uint64_t less) {
     return static_cast<uint32_t>(more - std::min<uint64_t>(more, less));
   };

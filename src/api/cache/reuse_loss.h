@@ -21,6 +21,7 @@ enum class LossCause : uint8_t {
   kTemplateOptions,
   kTemplate,
   kNotKept,
+  kTemplateDate,
 };
 
 struct LossWords {
@@ -30,7 +31,7 @@ struct LossWords {
 };
 
 // In the order of LossCause.
-inline constexpr std::array<LossWords, 9> kLossWords = {{
+inline constexpr std::array<LossWords, 10> kLossWords = {{
     {"tool_order", "the tools came in another order", "see --sort-tools"},
     {"tool_list", "tools were added or removed",
      "send all tools every time, and restrict them with tool_choice"},
@@ -45,9 +46,12 @@ inline constexpr std::array<LossWords, 9> kLossWords = {{
     {"template_options", "reasoning_effort or chat_template_kwargs have changed",
      "keep them the same within a conversation"},
     {"template", "the chat template wrote the same messages differently",
-     "some templates print the date or drop earlier reasoning; see --chat-template"},
+     "some templates drop earlier reasoning or print the time; see --preserve-reasoning, "
+     "--template-date and --chat-template"},
     {"not_kept", "the same text was computed before, but its KV was not at hand",
      "see --kv-memory and --kv-disk"},
+    {"template_date", "the chat template prints today's date, so KV of other days does not match",
+     "fix the date with --template-date"},
 }};
 
 constexpr const LossWords& WordsOf(LossCause cause) {
@@ -76,6 +80,8 @@ struct ChatComparison {
   uint32_t same_tokens = 0;     // Both prompts begin with these.
   uint32_t similar_tokens = 0;  // About this many would be the same without `difference`.
   std::optional<ChatDifference> difference;
+  // Not 0: no earlier chat is known, and `difference` is the cause only if the hit ends exactly here.
+  uint32_t suspected_at = 0;
 
   // The larger loss of a request that found this many tokens in the cache; nullopt if both are small.
   std::optional<ReuseLoss> LossWith(uint64_t found_tokens) const;

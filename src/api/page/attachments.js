@@ -47,12 +47,23 @@ async function urlOf(file) {
   return pen.canvas.toDataURL('image/jpeg', 0.9);
 }
 
-// Throws unless the file is text in UTF-8, or in UTF-16 as Windows saves it.
+function decoded(bytes, encoding) {
+  try {
+    return new TextDecoder(encoding, { fatal: true }).decode(bytes);
+  } catch (error) {
+    // Any bytes are valid Windows-1252, but a text in it is mostly ASCII, without control codes.
+    const isWestern = bytes.every((byte) => byte > 8) && 2 * bytes.filter((byte) => byte < 128).length >= bytes.length;
+    if (!isWestern) throw error;
+    return new TextDecoder('windows-1252').decode(bytes);
+  }
+}
+
+// Throws unless the file is text in UTF-8, or in UTF-16 or Windows-1252 as Windows saves it.
 async function textOf(file) {
   if (file.size > MAX_FILE_BYTES) throw new RangeError();
   const bytes = new Uint8Array(await file.arrayBuffer());
   const encoding = { '255,254': 'utf-16le', '254,255': 'utf-16be' }[bytes.slice(0, 2)] ?? 'utf-8';
-  const text = new TextDecoder(encoding, { fatal: true }).decode(bytes);
+  const text = decoded(bytes, encoding);
   if (text.includes('\0') || text.startsWith('%PDF-')) throw new TypeError();
   return { name: file.name, text };
 }

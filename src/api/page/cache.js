@@ -129,7 +129,7 @@ function pathsOf(blocks) {
 async function findChats() {
   const found = new Map();
   for (const chat of chats.slice(-MAX_FOUND)) {
-    const reply = await request('v1/kv/find', { model: view.hosted(), messages: requestOf(chat).messages });
+    const reply = await request('v1/kv/find', { model: view.hosted(), messages: requestOf(chat).messages, truncation: 'auto' });
     if (reply.ok) found.set(chat, (await reply.json()).cached_tokens);
   }
   return found;

@@ -46,7 +46,7 @@ function reuseOf(kvasir) {
   savedMs += kept * readMs;
   sessionStorage.setItem('savedMs', savedMs);
   return { prompt, memory, host, disk, remote, kept, left: kvasir.diverged_at, savedMs: kept * readMs,
-           stateless: kvasir.tokens_without_state, lost: kvasir.lost };
+           stateless: kvasir.tokens_without_state, lost: kvasir.lost, omitted: kvasir.omitted?.at(-1).reason };
 }
 
 function reuseLine({ reuse, end }) {
@@ -56,6 +56,7 @@ function reuseLine({ reuse, end }) {
   if (reuse.savedMs >= 10) words.push(`saved ${duration(reuse.savedMs)}`);
   if (reuse.perSecond) words.push(`${reuse.perSecond.toFixed(0)} tokens/s`);
   if (end) words.push(end);
+  if (reuse.omitted) words.push(reuse.omitted);
   const line = button('', () => {
     showReuse(reuse, savedMs);
     showCache(true);
@@ -150,7 +151,7 @@ async function answerFrom(index) {
   stop();
   const own = chat;
   own.messages.length = index;
-  const sent = requestOf(own);
+  const sent = { ...requestOf(own), truncation: 'auto' };
   const message = { role: 'assistant', content: '', thinking: '' };
   save(own);
   own.messages.push(message);

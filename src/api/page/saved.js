@@ -62,18 +62,19 @@ function remove(chat) {
 // alternate, so questions without an answer become one.
 export function requestOf({ settings: { system, ...fields }, messages }) {
   const turns = system ? [{ role: 'system', text: system, urls: [] }] : [];
-  for (const { role, content: typed, pictures = [], files = [] } of messages) {
+  for (const { role, content: typed, thinking, pictures = [], files = [] } of messages) {
     // Files come first, so that another question about them reuses their KV.
     const content = files.map(({ name, text }) => `File ${name}:\n${text}\n\n`).join('') + typed;
     if (turns.at(-1)?.role === role) {
       turns.at(-1).text += `\n\n${content}`;
       turns.at(-1).urls.push(...pictures);
     } else if (content || pictures.length) {
-      turns.push({ role, text: content, urls: [...pictures] });
+      turns.push({ role, text: content, thinking, urls: [...pictures] });
     }
   }
-  const sent = turns.map(({ role, text, urls }) => ({
+  const sent = turns.map(({ role, text, thinking, urls }) => ({
     role,
+    ...(thinking && { reasoning_content: thinking }),
     content: urls.length ? [...urls.map((url) => ({ type: 'image_url', image_url: { url } })), { type: 'text', text }] : text,
   }));
   return { ...fields, messages: sent };

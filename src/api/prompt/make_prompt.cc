@@ -2,9 +2,57 @@
 
 #include <utility>
 
-namespace kvasir {
+#include "api/prompt/damaged_images.h"
+#include "base/counted.h"
+#include "engine/truncation.h"
 
-std::optional<ApiError> MakePrompt(const ServedModel& model, const ChatPromptInput& input,
+namespace kvasir {
+namespace {
+
+constexpr const char* kOmittedField = "X-Kvasir-Omitted";
+
+// Renders the chat without its damaged images and the turns that do not fit.
+StatusOr<RenderedChat> RenderShown(const ServedModel& model, const ChatTemplate& chat_template,
+                                   ChatPromptInput& input, PromptUse use,
+                                   const PromptOptions& options) {
+  const Tokenizer& tokenizer = model.text->tokenizer();
+  ImageReader* const images = options.images;
+  if (images != nullptr) {
+    KV_RETURN_IF_ERROR(
+        ReplaceDamagedImages(*images, /*decodes=*/false, &input, &input.chat.messages));
+  }
+  ChatInput chat = input.chat;
+  if (input.truncates && chat.messages.is(jinja::Kind::kSequence)) {
+    PromptOptions limited = options;
+    limited.context_tokens = model.context_tokens;
+    KV_ASSIGN_OR_RETURN(const TruncatedChat rest,
+                        TruncateChat(chat_template, tokenizer, chat, limited, input.answer_tokens));
+    chat.messages = rest.messages;
+    if (rest.dropped_count > 0) {
+      input.adjustments.Omit(Adjustments::kTruncated, input.field,
+                             fmt::format("Truncation dropped {} to fit the context",
+                                         Counted(rest.dropped_count, "old message")));
+    }
+  }
+  const auto render = [&] {
+    if (images != nullptr) images->ForgetFailure();
+    input.shown_messages = chat.messages;
+    return use == PromptUse::kText
+               ? RenderChat(chat_template, chat, input.continue_final_message, images)
+               : PromptOfChat(chat_template, tokenizer, chat, options);
+  };
+  // Images are decoded only after the limits are checked, so some damage shows late.
+  StatusOr<RenderedChat> rendered = render();
+  if (images == nullptr ||
+      !(use == PromptUse::kText ? rendered.ok() : images->has_damaged_pixels()))
+    return rendered;
+  KV_RETURN_IF_ERROR(ReplaceDamagedImages(*images, /*decodes=*/true, &input, &chat.messages));
+  return render();
+}
+
+}  // namespace
+
+std::optional<ApiError> MakePrompt(const ServedModel& model, ChatPromptInput& input,
                                    const std::tm& now, PromptUse use, ImageReader::Options images,
                                    RenderedChat* out) {
   if (!model.chat_template.has_value()) {
@@ -13,8 +61,7 @@ std::optional<ApiError> MakePrompt(const ServedModel& model, const ChatPromptInp
         "This model has no chat template: use /v1/completions, or start the server with "
         "--chat-template FILE");
   }
-  ChatInput chat = input.chat;
-  chat.now = now;
+  input.chat.now = now;
   PromptOptions options = {.continue_final_message = input.continue_final_message};
   if (use >= PromptUse::kLookUp) options.context_tokens = model.context_tokens;
   options.marks = input.cache_marks;
@@ -23,11 +70,9 @@ std::optional<ApiError> MakePrompt(const ServedModel& model, const ChatPromptInp
   if (!input.images.empty()) {
     options.images = &reader.emplace(*model.text->images(), input.images, std::move(images));
   }
-  StatusOr<RenderedChat> rendered =
-      use == PromptUse::kText
-          ? RenderChat(*model.chat_template, chat, input.continue_final_message, options.images)
-          : PromptOfChat(*model.chat_template, model.text->tokenizer(), chat, options);
-  if (!rendered.ok() && reader.has_value() && !reader->failed_path().empty()) {
+  StatusOr<RenderedChat> rendered = RenderShown(model, *model.chat_template, input, use, options);
+  if (rendered.status().code() == StatusCode::kInvalidArgument && reader.has_value() &&
+      !reader->failed_path().empty()) {
     return BadField(reader->failed_path(), "{}", MessageOf(rendered.status()));
   }
   if (!rendered.ok()) {
@@ -43,7 +88,7 @@ std::optional<ApiError> MakePrompt(const ServedModel& model, const ChatPromptInp
   return std::nullopt;
 }
 
-std::optional<ApiError> MakePrompt(const ApiCall& call, const ChatPromptInput& input, PromptUse use,
+std::optional<ApiError> MakePrompt(const ApiCall& call, ChatPromptInput& input, PromptUse use,
                                    const std::optional<std::string>& cache_salt,
                                    RenderedChat* out) {
   if (auto error = call.CheckBodyBytes(input.image_bytes)) return error;
@@ -60,6 +105,9 @@ std::optional<ApiError> MakePrompt(const ApiCall& call, const ChatPromptInput& i
   };
   std::optional<ApiError> error =
       MakePrompt(model, input, call.local_time, use, std::move(images), out);
+  if (!error.has_value() && !input.adjustments.omitted.empty()) {
+    call.exchange->reply_headers().Add(kOmittedField, JoinedNames(input.adjustments.omitted));
+  }
   if (!error.has_value()) return input.images.empty() ? std::nullopt : call.Hold(out->pixel_bytes);
   if (!refusal.has_value()) return error;
   refusal->message = error->message;

@@ -22,14 +22,16 @@ enum class PromptUse : uint8_t {
 };
 
 // `now` is local time. 400 when the model has no template, the template refuses the messages, their
-// text is far too long, or an image is damaged or too large. Thread: any.
-std::optional<ApiError> MakePrompt(const ServedModel& model, const ChatPromptInput& input,
+// text is far too long, or an image of the newest question is damaged or too large. Sets the
+// `shown_messages` of `input`, and adds to its adjustments. Thread: any.
+std::optional<ApiError> MakePrompt(const ServedModel& model, ChatPromptInput& input,
                                    const std::tm& now, PromptUse use, ImageReader::Options images,
                                    RenderedChat* out);
 
 // The same within the memory budget of a call, which then holds out->pixel_bytes. Without `cache_salt`,
-// it neither uses nor leaves knowledge of its images. Thread: the exchange's strand.
-std::optional<ApiError> MakePrompt(const ApiCall& call, const ChatPromptInput& input, PromptUse use,
+// it neither uses nor leaves knowledge of its images. A header of the reply names what was omitted.
+// Thread: the exchange's strand.
+std::optional<ApiError> MakePrompt(const ApiCall& call, ChatPromptInput& input, PromptUse use,
                                    const std::optional<std::string>& cache_salt, RenderedChat* out);
 
 }  // namespace kvasir

@@ -27,7 +27,7 @@ jinja::Value ArgumentSchema(const jinja::Value* parameters, bool exact) {
 void AddTools(const ChatPromptInput& input, CallGrammarOptions* rules, AnswerParser::Options* out) {
   const ToolChoice& choice = input.tool_choice;
   out->guaranteed = choice.required || !rules->parallel || rules->content.has_value();
-  for (const jinja::Value& tool : input.chat.tools.items()) {
+  for (const jinja::Value& tool : input.callable_tools) {
     const jinja::Value& function = *FindMember(tool, "function");
     std::string name(FindMember(function, "name")->view());
     if (choice.allowed.has_value() &&

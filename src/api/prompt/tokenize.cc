@@ -7,6 +7,7 @@
 #include <utility>
 
 #include "api/handlers.h"
+#include "api/prompt/image_fetch.h"
 #include "api/prompt/make_prompt.h"
 #include "api/protocols/openai/schema.h"
 #include "base/json.h"
@@ -87,6 +88,7 @@ std::optional<ApiError> ReadAndEncode(const ApiCall& call, std::vector<TokenId>*
 }  // namespace
 
 void HandleTokenize(const ApiCall& call) {
+  if (FetchImagesFirst(call, HandleTokenize)) return;
   std::vector<TokenId> tokens;
   bool with_pieces = false;
   std::optional<ApiError> error = ReadAndEncode(call, &tokens, &with_pieces);
@@ -145,6 +147,7 @@ void HandleDetokenize(const ApiCall& call) {
 }
 
 void HandleApplyTemplate(const ApiCall& call) {
+  if (FetchImagesFirst(call, HandleApplyTemplate)) return;
   std::string name;
   ChatPromptInput input;
   RenderedChat chat;

@@ -35,12 +35,17 @@ class CacheMarkReader {
     for (const char* name : {"text", "content", "output", "source", "data"}) {
       if (const jinja::Value* const member = FindMember(value, name)) Read(*member, of_user);
     }
-    if (FindMember(value, "cache_control") == nullptr) return;
+    if (role == "assistant" || type.ends_with("_call"))
+      first_turn_end_ = std::min(first_turn_end_, count);
+    if (FindMember(value, "cache_control") == nullptr &&
+        FindMember(value, "prompt_cache_breakpoint") == nullptr)
+      return;
     // A tool, a call or an image has no text of its own, and ends before the next one.
     (texts_.size() > count ? texts_.back().after : marks_next_) = true;
   }
 
   std::vector<TextMark> Finish() {
+    PutInstructionsFirst();
     const auto question = std::find_if(texts_.rbegin(), texts_.rend(),
                                        [](const MarkedText& each) { return each.of_user; });
     if (texts_.rend() - question > 1 && question[1].of_user && !question[1].after) {
@@ -59,6 +64,15 @@ class CacheMarkReader {
   }
 
  private:
+  // As MessagesOf does in the first question. Another session leaves the prompt where they end.
+  void PutInstructionsFirst() {
+    const std::span turn = std::span(texts_).first(std::min(first_turn_end_, texts_.size()));
+    const auto question = std::ranges::find_if(turn, &MarkedText::of_user);
+    const auto words = std::stable_partition(question, turn.end(),
+                                             [](const MarkedText& each) { return !each.of_user; });
+    if (words != question) words[-1].after = true;
+  }
+
   void Add(std::string_view text, bool of_user) {
     constexpr std::string_view kSpace = " \t\r\n";
     text = WithoutBillingHeader(text);
@@ -69,6 +83,7 @@ class CacheMarkReader {
   }
 
   std::vector<MarkedText> texts_;
+  size_t first_turn_end_ = SIZE_MAX;  // So many texts precede the first answer.
   bool marks_next_ = false;
 };
 

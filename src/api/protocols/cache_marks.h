@@ -1,6 +1,7 @@
 // The places in a request's conversation at which its client expects later requests to leave it.
 //
-// These are the ends of the tools, messages and parts that have "cache_control", and the beginning of
+// These are the ends of the tools, messages and parts that have "cache_control" or
+// "prompt_cache_breakpoint", the end of instructions within the first question, and the beginning of
 // the user's last text if other texts of the user come right before it. All protocols share this
 // reader, because proxies pass the field on in each of them.
 // Thread: a pure function. Cost: linear.

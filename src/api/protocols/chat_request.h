@@ -7,6 +7,7 @@
 #include <cstddef>
 #include <cstdint>
 #include <functional>
+#include <map>
 #include <optional>
 #include <string>
 #include <vector>
@@ -27,6 +28,12 @@ namespace kvasir {
 
 class ResponseHistory;
 
+// The images that a request names by URL (api/prompt/image_fetch.h).
+struct FetchedImages {
+  std::map<std::string, StatusOr<jinja::Value>, std::less<>> by_url;  // Each file is in base64.
+  size_t bytes = 0;
+};
+
 // What the parsers need to know about the model.
 struct SchemaContext {
   uint32_t vocab_size = 0;
@@ -42,6 +49,8 @@ struct SchemaContext {
   std::function<StopCheck(std::optional<double> timeout_s)> stop_check = {};
   const ResponseHistory* history = nullptr;  // nullptr: no stored response was found.
   bool sees_images = false;
+  const FetchedImages* fetched = nullptr;  // nullptr: nothing was fetched.
+  bool truncates = false;                  // For requests without "truncation".
 };
 
 inline constexpr size_t kMaxNameBytes = 1024;
@@ -85,6 +94,7 @@ struct GenerationParameters {
   std::string repeated_json;  // An object with the fields of the request that the reply repeats.
   std::string stored_json;    // What is stored with the reply. Empty: the reply is not stored.
   std::vector<IgnoredField> ignored;
+  std::vector<IgnoredField> omitted;  // As in Adjustments.
 };
 
 // Which of the tools an answer may call, and whether it must. The prompt shows all tools regardless.
@@ -98,7 +108,16 @@ struct ChatPromptInput {
   ChatInput chat;  // Without a time. "content" is always a string, which may have marks of images.
   bool sees_images = false;  // Otherwise each image has become a note.
   ChatImages images;
-  size_t image_bytes = 0;  // How much of the request's body is images, seen or not.
+  size_t image_bytes = 0;                  // How much of the request's body is images, seen or not.
+  const FetchedImages* fetched = nullptr;  // As in SchemaContext. Only for the protocol's reader.
+  std::vector<std::string> unfetched_urls;  // Images that have become notes for lack of that.
+  // By name, the tools that are defined where the history loads them, and not at the prompt's beginning.
+  // The value is the client's definition, or none once a message shows it.
+  std::map<std::string, jinja::Value, std::less<>> deferred_tools;
+  jinja::ValueList callable_tools;  // chat.tools and the deferred ones.
+  bool truncates = false;
+  std::optional<uint32_t> answer_tokens;  // The request's limit, for which truncation leaves room.
+  jinja::Value shown_messages;            // MakePrompt sets it: chat.messages after truncation.
   ToolChoice tool_choice;
   ToolAliases aliases;
   Adjustments adjustments;

@@ -4,10 +4,16 @@
 
 #include <algorithm>
 #include <initializer_list>
+#include <utility>
 
+#include "api/protocols/inline_file.h"
 #include "api/protocols/shared_fields.h"
+#include "api/protocols/steady_prompt.h"
+#include "image/decode.h"
+#include "io/url.h"
 #include "text/chat/members.h"
-#include "text/utf8.h"
+#include "text/chat/tool_prompt.h"
+#include "text/marker.h"
 
 namespace kvasir {
 namespace {
@@ -16,21 +22,26 @@ using jinja::Kind;
 using jinja::SequenceType;
 using jinja::Value;
 
-constexpr std::string_view kImageUrls[] = {"data:image/png", "data:image/jpeg", "data:image/webp",
-                                           "data:image/gif"};
-
 bool IsAmong(std::string_view word, std::initializer_list<std::string_view> words) {
   return std::ranges::count(words, word) > 0;
 }
 
-// The text in base64 data, which may have the form of a data URL.
-std::optional<std::string> DecodedText(std::string_view data) {
-  if (data.starts_with("data:")) data.remove_prefix(data.find(',') + 1);
-  std::string text;
-  if (data.empty() || !absl::Base64Unescape({data.data(), data.size()}, &text)) return std::nullopt;
-  const bool binary = text.starts_with("%PDF") || text.find('\0') != std::string::npos ||
-                      FindInvalidUtf8(text).has_value();
-  return binary ? std::nullopt : std::optional(std::move(text));
+// The string with the file or the URL of a part, which may be inside an object; nullptr without one.
+const Value* FileOfPart(const Value& holder) {
+  for (const char* name : {"image_url", "source", "image", "file_data", "data", "base64",
+                           "b64_json", "url", "file_url"}) {
+    const Value* member = FindMember(holder, name);
+    if (member != nullptr && member->is(Kind::kDict)) member = FileOfPart(*member);
+    if (member != nullptr && member->is(Kind::kString) && !member->view().empty()) return member;
+  }
+  return nullptr;
+}
+
+// Where the base64 begins in a data URL of the usual form; 0 for any other text.
+size_t Base64Offset(std::string_view text) {
+  const std::string_view head = text.substr(0, text.find(','));
+  return head.starts_with("data:") && head.ends_with(";base64") && head != text ? head.size() + 1
+                                                                                : 0;
 }
 
 class PartWriter {
@@ -65,30 +76,68 @@ class PartWriter {
         AddField(name.view(), value, &text);
       }
     }
+    AddDefinition(item, &text);
     return text;
   }
 
  private:
   std::string Unreadable(std::string_view what) {
-    return UnreadableNote(what, &prompt_.adjustments);
+    return UnreadableNote(path_, what, &prompt_.adjustments);
   }
 
-  // `holder` is a part, or the object inside it that has the file: as a data URL or as plain "data".
-  std::string Picture(const Value& holder) {
-    constexpr std::string_view kBase64 = ";base64";
-    for (const std::string_view name : {"image_url", "source", "url", "file_data", "data"}) {
-      const Value* const member = FindMember(holder, name);
-      if (member != nullptr && member->is(Kind::kDict)) return Picture(*member);
-      if (member == nullptr || !member->is(Kind::kString)) continue;
-      const std::string_view text = member->view();
-      const std::string_view head = text.substr(0, text.find(','));
-      const bool is_url = head.starts_with("data:") && head.ends_with(kBase64) && head != text;
-      if (!is_url && (name != "data" || head.find(':') != std::string_view::npos)) continue;
-      prompt_.image_bytes += text.size();
-      if (!prompt_.sees_images) break;
-      return prompt_.images.Add({path_, *member, is_url ? head.size() + 1 : 0});
+  std::string UnseenImage(std::string_view why) {
+    return UnreadableNote(path_, "An image", &prompt_.adjustments,
+                          prompt_.sees_images ? why : "the model has no vision encoder in use");
+  }
+
+  // `file` is a string whose base64 begins at `offset`. It took `sent_bytes` of the body.
+  std::string AddImage(const Value& file, size_t offset, size_t sent_bytes) {
+    prompt_.image_bytes += sent_bytes;
+    return prompt_.sees_images ? prompt_.images.Add({path_, file, offset}) : UnseenImage("");
+  }
+
+  std::string Picture(const Value& part) {
+    const Value* const file = FileOfPart(part);
+    if (file == nullptr) return UnseenImage("it has no data; send it in base64");
+    const std::string_view text = file->view();
+    const size_t offset = Base64Offset(text);
+    const auto has = [&](char c) { return text.find(c, offset) != std::string_view::npos; };
+    const Value* const source = FindMember(part, "source");
+    const bool is_declared =
+        offset > 0 || (file == FindMember(source == nullptr ? part : *source, "data") && !has(':'));
+    // The usual spellings share the request's text, and are decoded only if the file is new.
+    if (!is_declared || std::ranges::any_of(std::string_view("%-_:"), has)) {
+      const std::string bytes = BytesOfInlineFile(text).value_or("");
+      if (HasImageSignature(bytes))
+        return AddImage(UntrustedString(absl::Base64Escape(bytes)), 0, text.size());
     }
-    return Unreadable("An image");
+    if (is_declared) return AddImage(*file, offset, text.size());
+    return SchemeOf(text).empty() ? UnseenImage("it is no PNG, JPEG, WebP or GIF file in base64")
+                                  : LinkedPicture(Trim(text));
+  }
+
+  std::string LinkedPicture(std::string_view url) {
+    if (prompt_.fetched == nullptr) {
+      prompt_.unfetched_urls.emplace_back(url);
+      return UnseenImage("URLs are fetched only with --allowed-media-domains; send it in base64");
+    }
+    const auto found = prompt_.fetched->by_url.find(url);
+    if (found == prompt_.fetched->by_url.end()) return UnseenImage("the request has too many URLs");
+    if (!found->second.ok())
+      return UnseenImage(fmt::format("it was not fetched: {}", MessageOf(found->second.status())));
+    return AddImage(*found->second, 0, 0);
+  }
+
+  // The first reference to a deferred tool defines it.
+  void AddDefinition(const Value& reference, std::string* text) {
+    if (StringMember(reference, "type") != "tool_reference") return;
+    const auto found = prompt_.deferred_tools.find(
+        StringMember(reference, FindMember(reference, "name") ? "name" : "tool_name"));
+    if (found == prompt_.deferred_tools.end()) return;
+    const Value tool = std::exchange(found->second, Value::None());
+    for (const char* name : {"description", "input_schema", "parameters"}) {
+      if (const Value* const member = FindMember(tool, name)) AddField(name, *member, text);
+    }
   }
 
   // Whether this member of one of the protocol's objects is not meant for the model.
@@ -116,19 +165,26 @@ class PartWriter {
       AddField("", *content, &lines);
       return text.append(lines, std::min<size_t>(1, lines.size()));
     }
-    const std::string_view file = StringMember(source, "file_data");
-    const bool is_photo =
-        std::ranges::any_of(kImageUrls, [&](auto s) { return file.starts_with(s); });
-    if (is_photo && prompt_.sees_images) return text + Picture(source);
-    const std::optional<std::string> decoded =
-        DecodedText(StringMember(source, FindMember(source, "data") ? "data" : "file_data"));
-    return text + (decoded.has_value() ? *decoded : Unreadable("A file"));
+    const Value* const file = FileOfPart(source);
+    std::optional<std::string> bytes = BytesOfInlineFile(file == nullptr ? "" : file->view());
+    if (file == nullptr || !bytes.has_value()) {
+      return text +
+             UnreadableNote(path_, "A file", &prompt_.adjustments, "it has no data in base64");
+    }
+    // A text may begin with the letters of a signature.
+    if (prompt_.sees_images && HasImageSignature(*bytes) && bytes->find('\0') != std::string::npos)
+      return text + Picture(source);
+    if (const auto decoded = TextOfFile(*std::move(bytes))) return text + *decoded;
+    return text + UnreadableNote(path_, "A file", &prompt_.adjustments,
+                                 "it is no text in UTF-8, UTF-16 or Windows-1252; send its text");
   }
 
   void AddField(std::string_view name, const Value& value, std::string* text) {
     constexpr size_t kMaxLabelBytes = 64;  // Each item of an array repeats the label.
     if (value.is(Kind::kNone)) return;
-    if (const std::optional<std::string> media = Media(value)) {
+    if (value.is(Kind::kDict) && (name == "input_schema" || name == "parameters")) {
+      *text += fmt::format("\n{}: {}", name, ShownJson(WithSortedKeys(value)).value_or("{}"));
+    } else if (const std::optional<std::string> media = Media(value)) {
       *text += '\n' + *media;
     } else if (value.is(Kind::kString) && name.ends_with("url") &&
                value.view().starts_with("data:")) {
@@ -141,6 +197,7 @@ class PartWriter {
       for (const auto& [key, member] : value.dict().entries) {
         if (!of_protocol || !Hides(key.view(), member)) AddField(key.view(), member, text);
       }
+      AddDefinition(value, text);
     } else if (value.is(Kind::kSequence)) {
       for (const Value& item : value.items()) {
         AddField(name.size() > kMaxLabelBytes ? "" : name, item, text);
@@ -200,8 +257,10 @@ std::optional<ApiError> ReadContent(const std::string& path, const Value* conten
   return std::nullopt;
 }
 
-std::string UnreadableNote(std::string_view what, Adjustments* adjustments) {
-  adjustments->made.set(Adjustments::kUnreadablePart);
+std::string UnreadableNote(const std::string& path, std::string_view what, Adjustments* adjustments,
+                           std::string_view why) {
+  adjustments->Omit(Adjustments::kUnreadablePart, path,
+                    fmt::format("{} became a note, because {}", what, why));
   return fmt::format("[{} was here. You cannot see it, because you read only text.]", what);
 }
 

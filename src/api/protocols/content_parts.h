@@ -1,8 +1,8 @@
 // The parts of a message in any protocol, as text.
 //
 // A history may hold whatever a vendor's API has accepted or returned. Documents of plain text are
-// written out. An image in base64 becomes a mark (text/chat/image_marks.h) if the model can see. Other
-// images and files become a short note that it cannot see them; URLs are never fetched. Items of tools
+// written out. An image becomes a mark (text/chat/image_marks.h) if the model can see. Other
+// images and files become a short note that it cannot see them, and are named in Adjustments. Items of tools
 // that ran on a vendor's servers become a list of their fields.
 //
 // Thread: pure functions. Cost: linear.
@@ -32,7 +32,8 @@ std::optional<ApiError> ReadContent(const std::string& path, const jinja::Value*
                                     ChatPromptInput* prompt, std::vector<std::string>* out);
 
 // Stands for a part that the model cannot read. `what` begins a sentence: "An image".
-std::string UnreadableNote(std::string_view what, Adjustments* adjustments);
+std::string UnreadableNote(const std::string& path, std::string_view what, Adjustments* adjustments,
+                           std::string_view why = "the model cannot read it");
 
 // The type of `item` and a line for each of its fields, without ids, secrets and encrypted data.
 std::string DescribeItem(const std::string& path, const jinja::Value& item,

@@ -54,6 +54,9 @@ std::string ExplanationMember(const Explanation& explanation) {
   for (const IgnoredField& field : explanation.ignored) {
     json["ignored_fields"].push_back(Json{{"field", field.name}, {"reason", field.reason}});
   }
+  for (const IgnoredField& part : explanation.omitted) {
+    json["omitted"].push_back(Json{{"field", part.name}, {"reason", part.reason}});
+  }
   return R"(,"kvasir":)" + DumpJson(json);
 }
 

@@ -42,6 +42,7 @@ struct Explanation {
   double prefill_ms = 0;
   double decode_ms = 0;
   std::vector<IgnoredField> ignored;
+  std::vector<IgnoredField> omitted;
 };
 
 // The explanation as a further member of a JSON object, with the comma before it.

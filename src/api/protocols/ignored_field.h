@@ -3,6 +3,7 @@
 #ifndef KVASIR_API_PROTOCOLS_IGNORED_FIELD_H_
 #define KVASIR_API_PROTOCOLS_IGNORED_FIELD_H_
 
+#include <span>
 #include <string>
 
 namespace kvasir {
@@ -11,6 +12,13 @@ struct IgnoredField {
   std::string name;  // A path such as "text.verbosity". It is the client's text.
   std::string reason;
 };
+
+// The names, with commas between them.
+inline std::string JoinedNames(std::span<const IgnoredField> fields) {
+  std::string names;
+  for (const IgnoredField& field : fields) names += (names.empty() ? "" : ",") + field.name;
+  return names;
+}
 
 }  // namespace kvasir
 

@@ -1,12 +1,66 @@
 #include "api/protocols/steady_prompt.h"
 
 #include <algorithm>
+#include <memory>
 #include <utility>
 
 #include "api/protocols/chat_request.h"
 #include "text/chat/members.h"
 
 namespace kvasir {
+namespace {
+
+const jinja::Value& FunctionOfTool(const jinja::Value& tool) {
+  const jinja::Value* const function = FindMember(tool, "function");
+  return function == nullptr ? tool : *function;
+}
+
+std::string_view NameOfTool(const jinja::Value& tool) {
+  return StringMember(FunctionOfTool(tool), "name");
+}
+
+void SteadyTools(bool sorts, ChatPromptInput* prompt) {
+  jinja::Value& listed = prompt->chat.tools;
+  jinja::ValueList tools = (sorts ? WithSortedKeys(listed) : listed).items();
+  if (sorts) std::ranges::stable_sort(tools, {}, NameOfTool);
+  prompt->callable_tools = tools;
+  std::erase_if(tools, [&](const jinja::Value& tool) {
+    return prompt->deferred_tools.contains(NameOfTool(tool));
+  });
+  // Without a listed tool, templates do not tell the model how to write a call.
+  listed = jinja::Value::Sequence(tools.empty() ? prompt->callable_tools : tools);
+}
+
+}  // namespace
+
+jinja::Value WithSortedKeys(const jinja::Value& value) {
+  if (value.is(jinja::Kind::kSequence)) {
+    jinja::ValueList items;
+    for (const jinja::Value& item : value.items()) items.push_back(WithSortedKeys(item));
+    return jinja::Value::Sequence(std::move(items));
+  }
+  if (!value.is(jinja::Kind::kDict)) return value;
+  // Models were trained on definitions that begin with these keys.
+  static constexpr std::string_view kFirst[] = {"type", "name", "description"};
+  auto entries = value.dict().entries;
+  std::ranges::sort(entries, {}, [](const auto& entry) {
+    return std::pair(std::ranges::find(kFirst, entry.first.view()), entry.first.view());
+  });
+  auto sorted = std::make_shared<jinja::DictObject>();
+  for (const auto& [key, member] : entries) sorted->Set(key, WithSortedKeys(member));
+  return jinja::Value::Dict(std::move(sorted));
+}
+
+void ReadDeferredTools(const jinja::Value& body, ChatPromptInput* prompt) {
+  for (const jinja::Value& tool : ArrayMember(body, "tools")) {
+    if (StringMember(tool, "type").starts_with("tool_search"))
+      return prompt->deferred_tools.clear();
+    const jinja::Value* flag = FindMember(tool, "defer_loading");
+    if (flag == nullptr) flag = FindMember(FunctionOfTool(tool), "defer_loading");
+    if (flag != nullptr && IsTruthy(*flag))
+      prompt->deferred_tools.emplace(NameOfTool(tool), FunctionOfTool(tool));
+  }
+}
 
 std::string_view WithoutBillingHeader(std::string_view text) {
   constexpr std::string_view kName = "x-anthropic-billing-header:";
@@ -27,14 +81,7 @@ std::string_view WithoutBillingHeader(std::string_view text) {
 void SteadyPrompt(bool sort_tools, ChatPromptInput* prompt) {
   using jinja::Value;
   ChatInput& chat = prompt->chat;
-  if (sort_tools && chat.tools.is(jinja::Kind::kSequence)) {
-    jinja::ValueList tools = chat.tools.items();
-    std::ranges::stable_sort(tools, {}, [](const Value& tool) {
-      const Value* const function = FindMember(tool, "function");
-      return function == nullptr ? "" : StringMember(*function, "name");
-    });
-    chat.tools = Value::Sequence(std::move(tools));
-  }
+  if (chat.tools.is(jinja::Kind::kSequence)) SteadyTools(sort_tools, prompt);
   if (!chat.messages.is(jinja::Kind::kSequence)) return;
   jinja::ValueList messages;
   bool leading = true;

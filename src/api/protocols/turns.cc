@@ -2,6 +2,7 @@
 
 #include <fmt/format.h>
 
+#include <algorithm>
 #include <utility>
 
 #include "text/chat/history_fit.h"
@@ -34,6 +35,22 @@ Value AssistantMessage(const Turn& turn) {
   return message.With("tool_calls", Value::Sequence(std::move(calls)));
 }
 
+Value MergedMessage(Turn::Role role, std::span<const Turn> turns, bool instructions_first) {
+  std::vector<std::string> texts, instructions;
+  for (const Turn& turn : turns) {
+    if (turn.role != role)
+      instructions.insert(instructions.end(), turn.texts.begin(), turn.texts.end());
+    if (turn.role == role || !instructions_first)
+      texts.insert(texts.end(), turn.texts.begin(), turn.texts.end());
+  }
+  if (instructions_first) texts.insert(texts.begin(), instructions.begin(), instructions.end());
+  Value message =
+      Value::Dict({{"role", UntrustedString(role == Turn::Role::kUser ? "user" : "system")},
+                   {"content", Joined(texts)}});
+  if (instructions.empty() || !message.is(jinja::Kind::kDict)) return message;
+  return message.With(kMergedInstructions, Joined(instructions));
+}
+
 // Whether only instructions and reminders come before the next answer or result.
 bool OnlyRemind(std::span<const Turn> turns) {
   for (const Turn& turn : turns) {
@@ -60,13 +77,13 @@ Value MessagesOf(std::span<const Turn> turns) {
       within_turn = OnlyRemind({++turn, turns.end()});
     } else {
       const Turn::Role role = messages.empty() || within_turn ? turn->role : kUser;
-      std::vector<std::string> texts;
-      for (; turn != turns.end() && (turn->role == role || (turn->role == kSystem && !within_turn));
-           ++turn) {
-        texts.insert(texts.end(), turn->texts.begin(), turn->texts.end());
-      }
-      messages.push_back(Value::Dict({{"role", UntrustedString(role == kUser ? "user" : "system")},
-                                      {"content", Joined(texts)}}));
+      const auto end = std::find_if(turn, turns.end(), [&](const Turn& next) {
+        return next.role != role && (next.role != kSystem || within_turn);
+      });
+      const bool is_first =
+          messages.empty() || (messages.size() == 1 && IsInstruction(messages[0]));
+      messages.push_back(MergedMessage(role, {turn, end}, /*instructions_first=*/is_first));
+      turn = end;
     }
   }
   return Value::Sequence(std::move(messages));

@@ -37,6 +37,7 @@ struct Turn {
 // and later instructions become words of the user. Instructions and reminders after the result of a
 // tool stay apart, because they begin no new turn (text/chat/history_fit.h). The beginning of a
 // conversation stays the same when it goes on, so that its KV is found again.
+// In the first question, instructions come before the user's words, because sessions share them.
 jinja::Value MessagesOf(std::span<const Turn> turns);
 
 }  // namespace kvasir

@@ -36,6 +36,11 @@ std::string AnswersTag(const ServedModel& model) {
     const ChatDefaults& defaults = model.chat_template->defaults();
     text += fmt::format("\n{} {}\n{}", defaults.budget_tokens,
                         jinja::ToText(defaults.variables).bytes(), model.chat_template->source());
+    // Without these options, the tag is that of release 0.3.0.
+    if (defaults.preserve_reasoning) text += "\npreserves reasoning";
+    if (const auto& date = defaults.date)
+      text += fmt::format("\nday {} {}", date->tm_year, date->tm_yday);
+    if (model.truncates) text += fmt::format("\ntruncates to {}", model.context_tokens);
   }
   return ToHex(DigestOf(std::as_bytes(std::span(text)))).substr(0, kProfileDigits);
 }

@@ -78,6 +78,10 @@ Json ToJson(const RequestRecord& record) {
     json["prefill_ms"] = Milliseconds(g.summary.prefill_us);
     json["decode_ms"] = Milliseconds(g.summary.decode_us);
     if (!g.ignored_fields.empty()) json["ignored_fields"] = g.ignored_fields;
+    if (!g.omitted.empty()) {
+      json["omitted"] = JoinedNames(g.omitted);
+      json["omitted_reason"] = g.omitted.back().reason;
+    }
     if (!g.prompt.empty()) json["prompt"] = g.prompt;
   }
   if (!record.error.empty()) json["error"] = record.error.substr(0, kMaxErrorBytes);

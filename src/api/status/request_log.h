@@ -31,9 +31,10 @@ struct GenerationRecord {
   int32_t priority = 0;
   RequestSummary summary;  // Over all prompts: counts are sums, times are maxima.
   std::optional<ReuseLoss> lost;
-  std::string finish;          // The choices' reasons: "stop", "length,stop".
-  std::string prompt;          // Only when prompts are logged.
-  std::string ignored_fields;  // As IgnoredFieldLog::NewAmong returns them.
+  std::string finish;                 // The choices' reasons: "stop", "length,stop".
+  std::string prompt;                 // Only when prompts are logged.
+  std::string ignored_fields;         // As IgnoredFieldLog::NewAmong returns them.
+  std::vector<IgnoredField> omitted;  // The log has all names, and the last reason.
 };
 
 // What a router's log has for requests that it has passed on.

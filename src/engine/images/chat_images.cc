@@ -19,7 +19,8 @@ std::optional<std::string> ImageFile::Bytes() const {
 
 std::string ChatImages::Add(ImageFile file) {
   const std::string_view base64 = file.text.view().substr(file.base64_at);
-  const std::string id = ToHex(DigestOf(std::as_bytes(std::span(base64))));
+  std::string& id = ids_[file.text.shared()];
+  if (id.empty()) id = ToHex(DigestOf(std::as_bytes(std::span(base64))));
   if (!files_.contains(id)) files_[id] = std::move(file);
   return ImageMark(id);
 }

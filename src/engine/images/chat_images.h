@@ -7,6 +7,7 @@
 #include <cstddef>
 #include <functional>
 #include <map>
+#include <memory>
 #include <optional>
 #include <string>
 #include <string_view>
@@ -35,6 +36,8 @@ class ChatImages {
 
  private:
   std::map<std::string, ImageFile, std::less<>> files_;
+  // By ImageFile::text. A request can name one fetched file many times, and it is hashed once.
+  std::map<std::shared_ptr<jinja::Object>, std::string> ids_;
 };
 
 }  // namespace kvasir

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <memory>
 #include <optional>
+#include <set>
 #include <span>
 
 #include "base/check.h"
@@ -56,7 +57,26 @@ Status ImageReader::Refuse(const ImageFile& file, std::string_view problem) {
   return InvalidArgument("{}: the image {}", file.path, problem);
 }
 
-StatusOr<const ImageReader::Picture*> ImageReader::Open(std::string_view id) {
+Status ImageReader::RefuseDamaged(std::string_view id, std::string_view problem) {
+  damage_.emplace(id, problem);
+  return Refuse(*files_.Find(id), problem);
+}
+
+StatusOr<std::string> ImageReader::FindDamage(std::string_view id, bool decodes) {
+  const StatusOr<Picture*> picture = Open(id);
+  Status status = picture.status();
+  if (status.ok() && decodes && (*picture)->known.unit_names.empty()) {
+    Pixels pixels(settings_);
+    status = Decode(id, *picture, &pixels);
+  }
+  if (const auto found = damage_.find(id); found != damage_.end()) return found->second;
+  KV_RETURN_IF_ERROR(status);
+  return std::string();
+}
+
+StatusOr<ImageReader::Picture*> ImageReader::Open(std::string_view id) {
+  if (const auto found = damage_.find(id); found != damage_.end())
+    return RefuseDamaged(id, found->second);
   if (const auto found = pictures_.find(id); found != pictures_.end()) return &found->second;
   Picture picture;
   picture.file = files_.Find(id);
@@ -66,20 +86,13 @@ StatusOr<const ImageReader::Picture*> ImageReader::Open(std::string_view id) {
     picture.known = *std::move(known);
   } else {
     const std::optional<std::string> bytes = file.Bytes();
-    if (!bytes.has_value()) return Refuse(file, "is not valid base64");
+    if (!bytes.has_value()) return RefuseDamaged(id, "is not valid base64");
     const StatusOr<ImageHeader> header = ReadImageHeader(*bytes);
-    if (!header.ok()) return Refuse(file, MessageOf(header.status()));
+    if (!header.ok()) return RefuseDamaged(id, MessageOf(header.status()));
     picture.known.size = header->size;
     picture.decoding_bytes = bytes->size() + header->decoding_bytes;
   }
   picture.layout = LayOutImage(settings_, picture.known.size);
-  const auto resized_count = static_cast<int64_t>(BytesOfUnits(picture.layout) / Image::kChannels);
-  pixel_count_ += std::max(picture.known.size.pixel_count(), resized_count);
-  if (pixel_count_ > kMaxChatPixels) {
-    return Refuse(file, fmt::format("exceeds the limit of {} million pixels in a request; send "
-                                    "fewer or smaller ones",
-                                    kMaxChatPixels / 1'000'000));
-  }
   return &pictures_.emplace(id, std::move(picture)).first->second;
 }
 
@@ -88,8 +101,22 @@ StatusOr<std::vector<ImageReader::PlacedUnit>> ImageReader::Expand(TracedText* t
   TracedText expanded;
   size_t copied = 0;
   size_t count = 0;
+  std::set<const Picture*> distinct;
+  int64_t pixel_count = 0;
   while (const std::optional<FoundMark> mark = FindImageMark(text->view(), copied)) {
     KV_ASSIGN_OR_RETURN(const Picture* const picture, Open(mark->id));
+    if (distinct.insert(picture).second) {
+      const auto resized_count =
+          static_cast<int64_t>(BytesOfUnits(picture->layout) / Image::kChannels);
+      pixel_count += std::max(picture->known.size.pixel_count(), resized_count);
+    }
+    if (pixel_count > kMaxChatPixels) {
+      return Refuse(
+          *picture->file,
+          fmt::format(
+              "exceeds the limit of {} million pixels in a request; send fewer or smaller ones",
+              kMaxChatPixels / 1'000'000));
+    }
     if (++count > kMaxChatImages) {
       return Refuse(*picture->file, fmt::format("exceeds the limit of {} in a request; leave out "
                                                 "the oldest ones",
@@ -129,7 +156,8 @@ Status ImageReader::Decode(std::string_view id, Picture* picture, Pixels* pixels
     }
   }
   const StatusOr<Pixels::Units> units = pixels->Of(*picture->file);
-  if (!units.ok()) return Refuse(*picture->file, MessageOf(units.status()));
+  has_damaged_pixels_ |= !units.ok();
+  if (!units.ok()) return RefuseDamaged(id, MessageOf(units.status()));
   for (size_t i = 0; i < (*units)->size(); ++i) {
     picture->known.unit_names.push_back(NameOfUnit(std::as_bytes(std::span(settings_.digest)),
                                                    picture->layout.units[i], (**units)[i].rgb));

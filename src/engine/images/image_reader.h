@@ -63,9 +63,16 @@ class ImageReader {
   Status Name(const std::vector<PlacedUnit>& units, const StopCheck& stop,
               std::vector<PromptImage>* images);
 
+  // What is wrong with a file itself, as in "is empty"; empty if nothing is. Without `decodes`, only its
+  // header is read. An error is not the file's fault: there is no memory to decode it.
+  StatusOr<std::string> FindDamage(std::string_view id, bool decodes);
+
   const ImageSettings& settings() const { return settings_; }
   // After an error: the path of the file that caused it, with which the message begins.
   const std::string& failed_path() const { return failed_path_; }
+  void ForgetFailure() { failed_path_.clear(); }
+  // Whether Name has failed because of a damaged file.
+  bool has_damaged_pixels() const { return has_damaged_pixels_; }
   // After Name: the most memory that the prompt's pixels take.
   size_t kept_bytes() const { return kept_bytes_; }
 
@@ -78,17 +85,19 @@ class ImageReader {
     size_t decoding_bytes = 0;
   };
 
-  StatusOr<const Picture*> Open(std::string_view id);
+  StatusOr<Picture*> Open(std::string_view id);
   Status Decode(std::string_view id, Picture* picture, Pixels* pixels);
   Status Refuse(const ImageFile& file, std::string_view problem);
+  Status RefuseDamaged(std::string_view id, std::string_view problem);
 
   const ImageSettings& settings_;
   const ChatImages& files_;
   const Options options_;
   std::map<std::string, Picture, std::less<>> pictures_;
-  int64_t pixel_count_ = 0;
+  std::map<std::string, std::string, std::less<>> damage_;  // By id.
   size_t kept_bytes_ = 0;
   std::string failed_path_;
+  bool has_damaged_pixels_ = false;
 };
 
 }  // namespace kvasir

@@ -5,6 +5,7 @@
 
 #include "text/chat/history_fit.h"
 #include "text/chat/image_marks.h"
+#include "text/chat/members.h"
 #include "text/chat/tool_prompt.h"
 #include "text/jinja/eval.h"
 #include "text/jinja/json.h"
@@ -114,7 +115,31 @@ StatusOr<ChatTemplate> ChatTemplate::Parse(std::string source, std::string_view 
   parsed.effort_words_ = FindEffortWords(parsed);
   parsed.shown_by_template_ = FindShownByTemplate(parsed);
   parsed.answer_format_ = FindAnswerFormat(parsed);
+  parsed.past_reasoning_ = FindPastReasoning(
+      parsed.source_, parsed.answer_format_, [&](const PastReasoning& how, const ChatInput& chat) {
+        parsed.past_reasoning_ = how;
+        const StatusOr<TracedText> text = parsed.RenderFitted(
+            chat, chat.messages, SchemaForm::kShown,
+            {.steps = 200'000, .value_bytes = 16 << 20, .output_bytes = 1 << 20});
+        return text.ok() ? text->bytes() : std::string();
+      });
   return parsed;
+}
+
+bool ChatTemplate::MayPrintToday(const ChatInput& input) const {
+  if (defaults_.date.has_value()) return false;
+  if (constexpr const char* kName = "date_string"; source_.find(kName) != std::string::npos) {
+    return FindMember(input.variables, kName) == nullptr &&
+           FindMember(defaults_.variables, kName) == nullptr;
+  }
+  return shown_by_template_.functions_variable || source_.find("strftime_now") != std::string::npos;
+}
+
+std::optional<bool> ChatTemplate::PreservesReasoning(const ChatInput& input) const {
+  if (!input.adapt_tools) return std::nullopt;
+  if (const std::optional<bool> given = ReadReasoningSwitch(input.variables)) return given;
+  if (input.preserve_reasoning.has_value()) return input.preserve_reasoning;
+  return defaults_.preserve_reasoning ? true : ReadReasoningSwitch(defaults_.variables);
 }
 
 StatusOr<TracedText> ChatTemplate::Render(const ChatInput& input, const ChatTemplateLimits& limits,
@@ -154,23 +179,35 @@ StatusOr<TracedText> ChatTemplate::RenderFitted(const ChatInput& input, const Va
                                                 SchemaForm schemas,
                                                 const ChatTemplateLimits& limits,
                                                 size_t* last_statement_at) const {
-  KV_ASSIGN_OR_RETURN(Value fitted, FitHistory(shown_by_template_, input.tools, messages));
-  std::vector<std::string> ids;
-  fitted = WithImageParts(fitted, !shown_by_template_.string_content, &ids);
+  const PastReasoning past =
+      PreservesReasoning(input).value_or(false) ? past_reasoning_ : PastReasoning();
+  ShownByTemplate shown = shown_by_template_;
+  shown.words_with_past_calls |= past.keeps_words;
+  KV_ASSIGN_OR_RETURN(Value fitted, FitHistory(shown, input.tools, messages));
+  std::vector<std::string> ids, reasoning;
+  fitted = WithImageParts(fitted, !shown.string_content, &ids);
+  if (!fitted.is(Kind::kNone) && (past.inserts_before_answers || past.inserts_before_calls)) {
+    fitted = TakeReasoning(past, answer_format_, shown.thoughts, fitted, &reasoning);
+  }
   if (fitted.is(Kind::kNone)) return ResourceExhausted("the messages are too large");
-  StatusOr<TracedText> prompt = RenderAsGiven(
-      input, fitted, FitTools(shown_by_template_, input.tools, schemas), limits, last_statement_at);
-  if (!prompt.ok() || input.image_marker.empty()) return prompt;
-  KV_ASSIGN_OR_RETURN(TracedText marked, WithImageMarks(*prompt, input.image_marker, ids));
-  if (last_statement_at != nullptr) *last_statement_at += marked.size() - prompt->size();
-  return marked;
+  KV_ASSIGN_OR_RETURN(TracedText prompt,
+                      RenderAsGiven(input, fitted, FitTools(shown, input.tools, schemas), limits,
+                                    last_statement_at));
+  const size_t rendered_bytes = prompt.size();
+  if (!reasoning.empty()) prompt = InsertReasoning(answer_format_, prompt, reasoning);
+  if (!input.image_marker.empty()) {
+    KV_ASSIGN_OR_RETURN(prompt, WithImageMarks(prompt, input.image_marker, ids));
+  }
+  if (last_statement_at != nullptr) *last_statement_at += prompt.size() - rendered_bytes;
+  return prompt;
 }
 
 StatusOr<TracedText> ChatTemplate::RenderAsGiven(const ChatInput& input, const Value& messages,
                                                  const Value& tools,
                                                  const ChatTemplateLimits& limits,
                                                  size_t* last_statement_at) const {
-  jinja::Runtime runtime(LimitsFor(input, limits), input.now, input.stop);
+  const std::optional<std::tm>& now = TimeFor(input);
+  jinja::Runtime runtime(LimitsFor(input, limits), now, input.stop);
   // Variables that Hugging Face always defines; a template may test them for none.
   std::vector<std::pair<std::string_view, Value>> variables = {{"documents", Value::None()}};
   const auto add = [&](const Value& given) {  // A later value replaces an earlier one.
@@ -187,17 +224,21 @@ StatusOr<TracedText> ChatTemplate::RenderAsGiven(const ChatInput& input, const V
     KV_ASSIGN_OR_RETURN(const std::string functions,
                         tools.is(Kind::kNone) ? "[]" : ShownJson(tools));
     char date[32] = "";  // Without the time of day, which would change with every request.
-    if (input.now.has_value()) std::strftime(date, sizeof date, "%b %d %Y", &*input.now);
+    if (now.has_value()) std::strftime(date, sizeof date, "%b %d %Y", &*now);
     variables.emplace_back("functions", Value::String(functions, false));
     variables.emplace_back("datetime", Value::String(date, false));
   }
+  const std::optional<bool> preserves = PreservesReasoning(input);
+  if (preserves.has_value()) AddReasoningSwitches(*preserves, &variables);
   add(input.variables);
   variables.emplace_back("messages", WithTrustedRoles(messages));
   variables.emplace_back("tools", tools);
   variables.emplace_back("add_generation_prompt", Value::Bool(input.add_generation_prompt));
   variables.emplace_back("bos_token", Value::String(bos_token_, true));
   variables.emplace_back("eos_token", Value::String(eos_token_, true));
-  return jinja::RenderTemplate(*tree_, runtime, variables, last_statement_at);
+  const bool is_pinned = preserves.value_or(false) && past_reasoning_.pinned != nullptr;
+  return jinja::RenderTemplate(is_pinned ? *past_reasoning_.pinned : *tree_, runtime, variables,
+                               last_statement_at);
 }
 
 StatusOr<std::tm> ParseIsoTime(std::string_view text) {

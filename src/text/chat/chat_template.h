@@ -28,6 +28,7 @@
 #include "base/status.h"
 #include "text/chat/answer_format.h"
 #include "text/chat/effort.h"
+#include "text/chat/past_reasoning.h"
 #include "text/chat/schema_fit.h"
 #include "text/chat/shown_by_template.h"
 #include "text/chat/tool_arguments.h"
@@ -60,12 +61,16 @@ struct ChatInput {
   // Needed if the messages have marks of images (image_marks.h): what the template writes for one.
   // The prompt has the marks in its place. REQUIRES: adapt_tools.
   std::string_view image_marker = {};
+  // Whether earlier turns keep their reasoning. A switch in `variables` takes precedence.
+  std::optional<bool> preserve_reasoning = {};
 };
 
 // What a command's options set for every conversation. All that a ChatInput says takes precedence.
 struct ChatDefaults {
   jinja::Value variables;      // A dict, or undefined.
   int64_t budget_tokens = -1;  // As in Effort.
+  bool preserve_reasoning = false;
+  std::optional<std::tm> date = {};  // The exception: it replaces ChatInput::now.
 };
 
 // What Render had to do because the template refused the fitted input.
@@ -106,6 +111,13 @@ class ChatTemplate {
     return input.effort.budget_tokens.value_or(defaults_.budget_tokens);
   }
 
+  // The time that the template is told.
+  const std::optional<std::tm>& TimeFor(const ChatInput& input) const {
+    return defaults_.date.has_value() ? defaults_.date : input.now;
+  }
+  // Whether the prompt of `input` may differ from day to day.
+  bool MayPrintToday(const ChatInput& input) const;
+
   const std::string& source() const { return source_; }
   const AnswerFormat& answer_format() const { return answer_format_; }
   ToolArgumentForm tool_argument_form() const { return shown_by_template_.arguments; }
@@ -114,6 +126,8 @@ class ChatTemplate {
  private:
   ChatTemplate();
 
+  // nullopt: it is left to the template.
+  std::optional<bool> PreservesReasoning(const ChatInput& input) const;
   // Both render `messages` in place of those of `input`.
   StatusOr<TracedText> RenderFitted(const ChatInput& input, const jinja::Value& messages,
                                     SchemaForm schemas, const ChatTemplateLimits& limits,
@@ -129,6 +143,7 @@ class ChatTemplate {
   std::unique_ptr<const jinja::Template> tree_;
   EffortWords effort_words_ = kEffortLevels;
   ShownByTemplate shown_by_template_;
+  PastReasoning past_reasoning_;
   ChatDefaults defaults_;
   bool ends_with_header_ = false;  // Its last statement writes the answer's header, and no more.
 };

@@ -71,6 +71,7 @@ Value WriteUtterance(const Utterance& message, std::string_view thoughts_member)
   };
   if (message.given.is(Kind::kDict)) {
     for (const auto& [name, value] : message.given.dict().entries) {
+      if (name.view() == kMergedInstructions) continue;
       // Templates ask whether these members exist, and not whether they are empty.
       if (name.view() == "tool_calls" && message.calls.empty()) continue;
       const bool moved = message.thoughts.empty()
@@ -151,6 +152,7 @@ class HistoryFitter {
       : shown_(shown), messages_(std::move(messages)) {}
 
   StatusOr<Value> Fit(const Value& tools) {
+    if (!shown_.late_system) PutInstructionsFirst();
     PlaceInstructions();
     JoinAnswers();
     PairResults();
@@ -175,6 +177,19 @@ class HistoryFitter {
     AddParagraph(message.text, &last.text);
     AddParagraph(message.thoughts, &last.thoughts);
     std::ranges::move(message.calls, std::back_inserter(last.calls));
+  }
+
+  // Instructions right after the first question are the same in every session, so they begin it.
+  void PutInstructionsFirst() {
+    const auto question = std::ranges::find_if_not(messages_, &Utterance::instructs);
+    if (question == messages_.end() || question->role != "user") return;
+    std::string text;
+    auto end = question + 1;
+    for (; end != messages_.end() && end->instructs(); ++end) AddParagraph(end->text, &text);
+    if (text.empty()) return;
+    AddParagraph(question->text, &text);
+    question->text = std::move(text);
+    messages_.erase(question + 1, end);
   }
 
   // A message of the user begins a new turn, and many templates then drop the thoughts of the last
@@ -482,6 +497,17 @@ bool IsOnlyReminders(std::string_view text) {
     at = text.find_first_not_of(kBlanks, at + kClose.size());
   } while (at != std::string_view::npos);
   return true;
+}
+
+bool IsInstruction(const Value& message) {
+  const std::string_view role = StringMember(message, "role");
+  return role == "system" || role == "developer";
+}
+
+bool BeginsTurn(std::span<const Value> messages, size_t index) {
+  if (StringMember(messages[index], "role") != "user") return false;
+  return index == 0 || StringMember(messages[index - 1], "role") != "tool" ||
+         !IsOnlyReminders(StringMember(messages[index], "content"));
 }
 
 StatusOr<Value> FitHistory(const ShownByTemplate& shown, const Value& tools,

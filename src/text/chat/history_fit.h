@@ -9,6 +9,7 @@
 #ifndef KVASIR_TEXT_CHAT_HISTORY_FIT_H_
 #define KVASIR_TEXT_CHAT_HISTORY_FIT_H_
 
+#include <span>
 #include <string_view>
 
 #include "base/status.h"
@@ -19,6 +20,15 @@ namespace kvasir {
 
 // Agents put notes for the model into messages of the user, between <system-reminder> tags.
 bool IsOnlyReminders(std::string_view text);
+
+// Whether the role is "system" or "developer".
+bool IsInstruction(const jinja::Value& message);
+// Whether this is a message of the user. An agent's reminders after a result begin no new turn.
+bool BeginsTurn(std::span<const jinja::Value> messages, size_t index);
+
+// If instructions were merged into a message of the user, this member repeats them, so that
+// truncation can keep them. Templates do not get it.
+inline constexpr std::string_view kMergedInstructions = "kvasir_instructions";
 
 // `tools` is a list, or none. Thoughts are read from "reasoning_content".
 // kResourceExhausted: the conversation is too large for a template.

@@ -3,8 +3,10 @@
 #ifndef KVASIR_TEXT_CHAT_MEMBERS_H_
 #define KVASIR_TEXT_CHAT_MEMBERS_H_
 
+#include <memory>
 #include <span>
 #include <string_view>
+#include <utility>
 
 #include "text/jinja/value.h"
 
@@ -29,6 +31,15 @@ inline std::span<const jinja::Value> ArrayMember(const jinja::Value& object,
   const jinja::Value* const member = FindMember(object, name);
   if (member == nullptr || !member->is_sequence(jinja::SequenceType::kList)) return {};
   return member->items();
+}
+
+// A copy of `object` without the member `name`. REQUIRES: it is an object.
+inline jinja::Value WithoutMember(const jinja::Value& object, std::string_view name) {
+  auto rest = std::make_shared<jinja::DictObject>();
+  for (const auto& [key, value] : object.dict().entries) {
+    if (key.view() != name) rest->Set(key, value);
+  }
+  return jinja::Value::Dict(std::move(rest));
 }
 
 // A string that cannot become a control token.

@@ -28,9 +28,12 @@ std::optional<size_t> LastPlaceOf(const TracedText& chat, const TextMark& mark, 
 
 std::vector<size_t> FindTextMarks(const TracedText& chat, std::span<const TextMark> marks) {
   std::vector<size_t> places;
+  size_t limit = chat.size();
   for (size_t i = marks.size(); i-- > 0;) {
-    const size_t limit = places.empty() ? chat.size() : places.back();
-    if (const auto place = LastPlaceOf(chat, marks[i], limit)) places.push_back(*place);
+    std::optional<size_t> place = LastPlaceOf(chat, marks[i], limit);
+    limit = place.value_or(limit);
+    if (!place.has_value()) place = LastPlaceOf(chat, marks[i], chat.size());  // It was moved.
+    if (place.has_value()) places.push_back(*place);
   }
   return places;
 }

@@ -23,7 +23,7 @@ struct TextMark {
 };
 
 // The offsets of the marks in a rendered chat, from the last to the first. A mark is left out if the
-// template has changed its text. REQUIRES: `marks` are in the chat's order. Linear for each mark.
+// template has changed its text. The order of `marks` tells equal texts apart. Linear for each mark.
 std::vector<size_t> FindTextMarks(const TracedText& chat, std::span<const TextMark> marks);
 
 }  // namespace kvasir

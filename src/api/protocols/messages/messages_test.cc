@@ -38,7 +38,7 @@ TEST(MessagesSchema, BlocksBecomeMessages) {
   EXPECT_EQ(chat.generation.user, "u");
   ExpectJson(chat.prompt.chat.messages, R"([
       {"role": "system", "content": "Be kind"},
-      {"role": "user", "content": "weather?\nIt is noon"},
+      {"role": "user", "content": "It is noon\nweather?", "kvasir_instructions": "It is noon"},
       {"role": "assistant", "content": "I look", "reasoning_content": "hm",
        "tool_calls": [{"id": "t1", "type": "function",
                        "function": {"name": "get", "arguments": {"city": "Oslo"}}}]},

@@ -11,6 +11,7 @@
 #include "api/protocols/cache_marks.h"
 #include "api/protocols/content_parts.h"
 #include "api/protocols/generation_fields.h"
+#include "api/protocols/history_fields.h"
 #include "api/protocols/messages/deep_inputs.h"
 #include "api/protocols/request_fields.h"
 #include "api/protocols/shared_fields.h"
@@ -189,6 +190,7 @@ void ReadAddedTools(RequestFields& fields, ChatPromptInput* out) {
     names.insert(StringMember(tool, "name"));
   jinja::ValueList functions;
   if (out->chat.tools.is(Kind::kSequence)) functions = out->chat.tools.items();
+  const size_t own_count = functions.size();
   const std::span<const Value> messages = ArrayMember(fields.body(), "messages");
   for (size_t i = 0; i < messages.size(); ++i) {
     const std::span<const Value> blocks = ArrayMember(messages[i], "content");
@@ -202,6 +204,11 @@ void ReadAddedTools(RequestFields& fields, ChatPromptInput* out) {
         fields.Fail(ReadAddedTool(fmt::format("{}.tool_changes[{}]", at, k), changes[k], &names,
                                   &functions));
       }
+    }
+  }
+  for (const Value& added : std::span(functions).subspan(own_count)) {
+    if (const Value* const function = FindMember(added, "function")) {
+      out->deferred_tools.emplace(StringMember(*function, "name"), Value::None());
     }
   }
   if (!functions.empty()) out->chat.tools = Value::Sequence(std::move(functions));
@@ -237,6 +244,8 @@ std::optional<ApiError> ParseMessagesRequest(std::string_view body, const Schema
   const std::optional<std::string> shallow = WithDeepInputsAsText(body);
   RequestFields fields(shallow.has_value() ? *shallow : body);
   out->prompt.sees_images = context.sees_images;
+  out->prompt.fetched = context.fetched;
+  ReadDeferredTools(fields.body(), &out->prompt);
   ReadConversation(fields, &out->prompt);
   if (const Value* const tools = fields.ReadValue("tools")) {
     const bool is_new = ArrayMember(fields.body(), "messages").size() == 1;
@@ -249,6 +258,7 @@ std::optional<ApiError> ParseMessagesRequest(std::string_view body, const Schema
   // Clients must give a limit, and many give the highest of Anthropic's models.
   out->generation.fit_max_tokens = true;
   ReadTemplateVariables(fields, &out->prompt);
+  ReadHistoryFields(fields, context, &out->prompt);
   if (!fields.error().has_value()) SteadyPrompt(context.sort_tools, &out->prompt);
   out->generation.ignored = fields.Ignored();
   return fields.error();

@@ -57,6 +57,12 @@ std::optional<ApiError> ReadWords(const std::string& path, const Value& message,
     return WrongMember(at, content, "a string");
   }
   std::vector<std::string> texts;
+  for (const Value& image : ArrayMember(message, "images")) {  // As Ollama's clients send them.
+    const Value part = Value::Dict({{"type", UntrustedString("image")}, {"image", image}});
+    if (auto error =
+            ReadPart(fmt::format("{}.images[{}]", path, texts.size()), part, prompt, &texts))
+      return error;
+  }
   const std::span<const Value> parts = ArrayMember(message, "content");
   if (parts.empty()) {
     if (auto error = ReadContent(at, content, prompt, &texts)) return error;
@@ -75,7 +81,7 @@ std::optional<ApiError> ReadWords(const std::string& path, const Value& message,
     words->append(words->empty() ? "" : "\n").append(refusal);
   }
   if (words->empty() && FindMember(message, "audio") != nullptr) {
-    *words = UnreadableNote("A recording", &prompt->adjustments);
+    *words = UnreadableNote(path + ".audio", "A recording", &prompt->adjustments);
   }
   const Value* const is_error = FindMember(message, "is_error");
   if (is_error != nullptr && IsTruthy(*is_error)) words->insert(0, kFailedCallPrefix);
@@ -176,7 +182,7 @@ std::optional<ApiError> NormalizeMessage(const std::string& path, bool developer
   for (const auto& [key, value] : message.dict().entries) {
     const std::string_view name = key.view();
     const bool moved =
-        name == "function_call" || name == "is_error" ||
+        name == "function_call" || name == "is_error" || name == "images" ||
         (name != "reasoning_content" && std::ranges::count(kThoughtMembers, name) > 0);
     // Templates ask whether a member exists, and not whether it is null.
     if (!moved && (name == "content" || !value.is(Kind::kNone))) normalized->Set(key, value);

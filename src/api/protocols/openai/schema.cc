@@ -4,6 +4,7 @@
 
 #include "api/protocols/cache_marks.h"
 #include "api/protocols/generation_fields.h"
+#include "api/protocols/history_fields.h"
 #include "api/protocols/openai/chat_messages.h"
 #include "api/protocols/shared_fields.h"
 #include "api/protocols/steady_prompt.h"
@@ -11,7 +12,7 @@
 namespace kvasir {
 namespace {
 
-constexpr size_t kMaxTextBytes = size_t{1} << 30;
+constexpr size_t kMaxFieldBytes = size_t{1} << 30;
 
 // Unsupported fields that would change the answer. They are accepted if they are off.
 struct Unsupported {
@@ -102,6 +103,8 @@ bool IsMarkedAsBegun(const jinja::Value& messages) {
 void ReadChatPrompt(RequestFields& fields, const SchemaContext& context, ChatPromptInput* out) {
   ChatInput& chat = out->chat;
   out->sees_images = context.sees_images;
+  out->fetched = context.fetched;
+  ReadDeferredTools(fields.body(), out);
   const jinja::Value* const messages = fields.ReadArray("messages");
   if (messages == nullptr) {
     return fields.Fail(BadField("messages", "'messages' is missing; an array is expected"));
@@ -112,6 +115,10 @@ void ReadChatPrompt(RequestFields& fields, const SchemaContext& context, ChatPro
   }
   ReadToolChoice(fields, out);
   ReadTemplateVariables(fields, out);
+  ReadHistoryFields(fields, context, out);
+  // A proxy may pass on "defer_loading" and drop the references, which this protocol does not have.
+  std::erase_if(out->deferred_tools,
+                [](const auto& tool) { return !tool.second.is(jinja::Kind::kNone); });
   if (!fields.error().has_value()) SteadyPrompt(context.sort_tools, out);
   out->cache_marks = ReadCacheMarks(fields.body());
   bool continues = false;
@@ -167,7 +174,7 @@ std::optional<ApiError> ParseCompletionRequest(std::string_view body, const Sche
   }
   fields.ReadBool("echo", &out->generation.echo);
   if (out->generation.echo && out->generation.want_logprobs) out->generation.scores_prompt = true;
-  if (!fields.IsOff("suffix") && fields.ReadString("suffix", kMaxTextBytes, &out->suffix)) {
+  if (!fields.IsOff("suffix") && fields.ReadString("suffix", kMaxFieldBytes, &out->suffix)) {
     out->parse_special = false;  // The code that is edited may spell the marks.
     if (out->generation.echo)
       fields.Fail(BadField("echo", "'echo' and 'suffix' exclude each other"));
@@ -185,9 +192,9 @@ std::optional<ApiError> ParseTokenizeRequest(std::string_view body, const Schema
     fields.Fail(BadField("messages", "'messages' and a text exclude each other"));
   }
   // llama-server's form, or vLLM's, each with its own default.
-  if (fields.ReadString("content", kMaxTextBytes, &out->text)) {
+  if (fields.ReadString("content", kMaxFieldBytes, &out->text)) {
     out->add_special = false;
-  } else if (fields.ReadString("prompt", kMaxTextBytes, &out->text)) {
+  } else if (fields.ReadString("prompt", kMaxFieldBytes, &out->text)) {
     out->add_special = true;
   } else if (fields.Has("messages")) {
     ReadChatPrompt(fields, context, &out->chat.emplace());

@@ -54,7 +54,7 @@ TEST(ResponsesSchema, WhatAgentsAlwaysSend) {
       "input": [{"role": "developer", "content": [{"type": "input_text", "text": "Be brief"}]},
                 {"role": "user", "content": "hi"}, {"role": "developer", "content": "Now"}]})");
   ExpectJson(chat.prompt.chat.messages, R"([{"role": "system", "content": "Be kind\nBe brief"},
-                                            {"role": "user", "content": "hi\nNow"}])");
+      {"role": "user", "content": "Now\nhi", "kvasir_instructions": "Now"}])");
   EXPECT_EQ(chat.prompt.chat.tools.items().size(), 1u);
 }
 

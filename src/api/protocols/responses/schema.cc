@@ -10,6 +10,7 @@
 #include "api/protocols/cache_marks.h"
 #include "api/protocols/content_parts.h"
 #include "api/protocols/generation_fields.h"
+#include "api/protocols/history_fields.h"
 #include "api/protocols/request_fields.h"
 #include "api/protocols/responses/history.h"
 #include "api/protocols/responses/settings.h"
@@ -132,6 +133,8 @@ class InputItems {
     if (id.empty()) return BadField(path + ".id", "{}.id must be a string that is not empty", path);
     prompt_.adjustments.made.set(Adjustments::kStoredItem);
     if (!id.starts_with("rs_")) {
+      prompt_.adjustments.Omit(Adjustments::kStoredItem, path,
+                               "An item became a note, because it is not stored");
       Answer(Last::kWords)
           .texts.emplace_back("[An earlier item was here. Its text is not available.]");
     }
@@ -289,6 +292,7 @@ std::optional<ApiError> ParseResponsesRequest(std::string_view body, const Schem
   fields.Fail(ReadResponsesTools(fields.body(), &out->prompt));
   fields.Accept("tools");
   out->prompt.sees_images = context.sees_images;
+  out->prompt.fetched = context.fetched;
   const ResponseHistory none;
   Value stored;
   fields.Fail(ReadInput(fields, context.history == nullptr ? none : *context.history, &out->prompt,
@@ -302,6 +306,7 @@ std::optional<ApiError> ParseResponsesRequest(std::string_view body, const Schem
   if (prewarm) out->generation.max_tokens = 0;
   ReadToolChoice(fields, &out->prompt);
   ReadTemplateVariables(fields, &out->prompt);
+  ReadHistoryFields(fields, context, &out->prompt);
   if (fields.error().has_value()) return fields.error();
   SteadyPrompt(context.sort_tools, &out->prompt);
   out->prompt.cache_marks = ReadCacheMarks(fields.body());

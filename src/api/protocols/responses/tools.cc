@@ -9,6 +9,7 @@
 #include <utility>
 #include <vector>
 
+#include "api/protocols/steady_prompt.h"
 #include "text/chat/members.h"
 
 namespace kvasir {
@@ -56,8 +57,10 @@ class OfferedTools {
     return std::nullopt;
   }
 
-  // A tool keeps its name unless another has it too.
-  void Finish() {
+  size_t count() const { return origins_.size(); }
+
+  // A tool keeps its name unless another has it too. Those from `own_count` on are the history's.
+  void Finish(size_t own_count) {
     // The description of a namespace is shown once, at the same tool in any order of the tools.
     std::map<std::string_view, std::string_view> first_names;
     for (const Origin& origin : origins_) {
@@ -73,6 +76,12 @@ class OfferedTools {
         }
         const bool first = first_names[origin.name_space] == origin.name;
         PlaceInNamespace(name, origin.name_space, first ? origin.about : "", &functions_[i]);
+      }
+      // The item that has loaded a tool shows it, but only in the client's own form.
+      if (origin.custom || name != origin.name) {
+        out_.deferred_tools.erase(name);
+      } else if (i >= own_count) {
+        out_.deferred_tools.emplace(name, Value::None());
       }
       if (!origin.custom && origin.name_space.empty()) continue;
       out_.aliases[name] = {std::string(origin.name), std::string(origin.name_space),
@@ -132,6 +141,8 @@ class OfferedTools {
 std::optional<ApiError> ReadResponsesTools(const Value& body, ChatPromptInput* out) {
   OfferedTools tools(out);
   if (auto error = tools.Add("", body)) return error;
+  const size_t own_count = tools.count();
+  ReadDeferredTools(body, out);
   const std::span<const Value> items = ArrayMember(body, "input");
   for (size_t i = 0; i < items.size(); ++i) {
     const std::string_view type = StringMember(items[i], "type");
@@ -144,7 +155,7 @@ std::optional<ApiError> ReadResponsesTools(const Value& body, ChatPromptInput* o
     if (type == "configuration_update") error = tools.AddDefined(path, *listed);
     if (error.has_value()) return error;
   }
-  tools.Finish();
+  tools.Finish(own_count);
   return std::nullopt;
 }
 

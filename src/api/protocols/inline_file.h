@@ -1,0 +1,20 @@
+// Files that stand in a request as text, in the spellings and encodings that clients use.
+// Thread: pure functions. Cost: linear. Source: RFC 2397 (data URLs), RFC 4648 (base64).
+#ifndef KVASIR_API_PROTOCOLS_INLINE_FILE_H_
+#define KVASIR_API_PROTOCOLS_INLINE_FILE_H_
+
+#include <optional>
+#include <string>
+#include <string_view>
+
+namespace kvasir {
+
+// The bytes of a data URL or of bare base64, which may be URL-safe, wrapped or percent-encoded.
+std::optional<std::string> BytesOfInlineFile(std::string_view text);
+
+// A file in UTF-8, UTF-16, UTF-32 or Windows-1252, as UTF-8; nullopt if it is no such text.
+std::optional<std::string> TextOfFile(std::string bytes);
+
+}  // namespace kvasir
+
+#endif  // KVASIR_API_PROTOCOLS_INLINE_FILE_H_

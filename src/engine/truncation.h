@@ -1,0 +1,35 @@
+// TruncateChat: drops the oldest turns of a chat that leaves no room for its answer.
+//
+// A cut invalidates all KV after the instructions. So the possible cuts lie more than half a context
+// apart, counted from the chat's beginning, and the first one that makes room is taken. They depend only
+// on the messages before them, so later requests make the same cut although nothing is remembered.
+//
+// Tools, instructions and the last question stay. A call stays or goes with its results. A long turn of an
+// agent can lose its oldest calls, and then keeps its question.
+// Thread: any. Cost: tokenizes all messages once, and renders about a context a few times.
+#ifndef KVASIR_ENGINE_TRUNCATION_H_
+#define KVASIR_ENGINE_TRUNCATION_H_
+
+#include <cstddef>
+#include <cstdint>
+#include <optional>
+
+#include "base/status.h"
+#include "engine/prompt_of_chat.h"
+
+namespace kvasir {
+
+struct TruncatedChat {
+  jinja::Value messages;
+  size_t dropped_count = 0;
+};
+
+// If no cut makes room in `options.context_tokens`, the deepest one is made, and PromptOfChat reports
+// what is wrong. Fails only with kCancelled. REQUIRES: `chat.messages` is a list.
+StatusOr<TruncatedChat> TruncateChat(const ChatTemplate& chat_template, const Tokenizer& tokenizer,
+                                     const ChatInput& chat, const PromptOptions& options,
+                                     std::optional<uint32_t> max_tokens);
+
+}  // namespace kvasir
+
+#endif  // KVASIR_ENGINE_TRUNCATION_H_
