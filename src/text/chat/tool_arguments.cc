@@ -121,7 +121,9 @@ ToolArgumentForm FindToolArgumentForm(const ChatTemplate& parsed) {
       const auto text = Probe(parsed, kAsText, with_answer, with_tools);
       const bool takes_object =
           Holds(object, "kvp") && Holds(object, "kvw") && !Holds(object, "{'kvp'");
-      const bool takes_text = Holds(text, kArguments);
+      // Gemma 4 writes its own braces around the text.
+      const bool takes_text =
+          Holds(text, kArguments) && !Holds(text, "{" + std::string(kArguments));
       if (takes_object && takes_text) return ToolArgumentForm::kAsGiven;
       if (takes_object) return ToolArgumentForm::kObject;
       if (takes_text) return ToolArgumentForm::kJsonText;

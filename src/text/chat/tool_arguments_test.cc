@@ -56,6 +56,17 @@ TEST(ToolArguments, FamiliesWantWhatTheyPrint) {
   }
 }
 
+TEST(ToolArguments, ATemplateWithItsOwnBracesGetsNoSecondPair) {
+  const ChatTemplate parsed =
+      ChatTemplate::Parse(
+          "{% for m in messages %}{{ m.content }}{% for c in m.tool_calls %}{{ 'call{' }}"
+          "{% set given = c.function.arguments %}{% if given is string %}{{ given }}{% else %}"
+          "{% for key in given %}{{ key ~ ':' ~ given[key] }}{% endfor %}{% endif %}{{ '}' }}"
+          "{% endfor %}{% endfor %}")
+          .value();
+  EXPECT_THAT(Rendered(parsed, R"("{\"a\": 1}")"), HasSubstr("call{a:1}"));
+}
+
 TEST(ToolArguments, BothFormsRenderAlike) {
   const std::string object = R"({"a": 1, "b": "ü \"x\"", "c": [1.5, null]})";
   const std::string text = R"("{\"a\": 1, \"b\": \"ü \\\"x\\\"\", \"c\": [1.5, null]}")";
