@@ -664,6 +664,7 @@ class ServeCommand : public Command {
     });
     while (!SignalWithin(FileWatch::kTurn)) files.Poll();
     service.BeginDrain();
+    if (serving.media != nullptr) serving.media->Stop();
     announcement.reset();
     if (!link_.has_value())
       PrintError("kvasir: draining for up to {} s; a second signal stops now\n", drain_timeout_s_);

@@ -72,9 +72,13 @@ MediaFetcher::MediaFetcher(std::vector<ServerAddress> hosts)
   KV_CHECK(multi_ != nullptr);
 }
 
-MediaFetcher::~MediaFetcher() {
+void MediaFetcher::Stop() {
   new_transfers_.Close();
   curl_multi_wakeup(multi_);
+}
+
+MediaFetcher::~MediaFetcher() {
+  Stop();
   thread_.join();
   curl_multi_cleanup(multi_);
 }
@@ -178,7 +182,14 @@ void MediaFetcher::Run() {
     }
     curl_multi_poll(multi_, nullptr, 0, kIdleMs, nullptr);
   }
-  for (const auto& [curl, transfer] : running) curl_multi_remove_handle(multi_, curl);
+  std::vector<std::unique_ptr<Transfer>> unfinished;
+  new_transfers_.Drain(&unfinished);
+  for (auto& [curl, transfer] : running) {
+    curl_multi_remove_handle(multi_, curl);
+    unfinished.push_back(std::move(transfer));
+  }
+  for (const auto& transfer : unfinished)
+    transfer->done(MakeStatus(StatusCode::kCancelled, "it was stopped"));
 }
 
 }  // namespace kvasir

@@ -31,12 +31,14 @@ class MediaFetcher {
   static StatusOr<std::vector<ServerAddress>> ParseHosts(std::string_view list);
 
   explicit MediaFetcher(std::vector<ServerAddress> hosts);
-  ~MediaFetcher();  // Unfinished transfers end without a call.
+  ~MediaFetcher();
 
   // The parsed URL, if it is of HTTP or HTTPS, has no login, and names an allowed host.
   StatusOr<Url> Check(std::string_view url) const;
   // Never blocks. Calls `done` once, on any thread. `timeout` includes all redirects.
   void Fetch(std::string url, std::chrono::milliseconds timeout, Done done);
+  // Makes all running and later transfers fail.
+  void Stop();
 
  private:
   struct Transfer;

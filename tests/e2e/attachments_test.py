@@ -157,6 +157,15 @@ class AttachmentsTest(ProgramTest):
             self.web.release.set()
             self.assertEqual([reply.result()["usage"]["completion_tokens"] for reply in held], [1] * 4)
 
+    def test_a_stopping_server_answers_a_request_that_still_fetches(self):
+        web = self.enterContext(Web())
+        server = self.enterContext(Server(self.model, *OPTIONS, "--allowed-media-domains", web.host, env=clean_environment(no_proxy="*")))
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            reply = pool.submit(server.request, "POST", CHAT, {"messages": [user(web.url + "/held?1", web.url + "/held?2")]})
+            wait_until(lambda: web.requests, "the fetch")
+            server.terminate()
+            self.assertEqual((reply.result()[0], server.process.wait()), (503, 0))
+
 
 if __name__ == "__main__":
     unittest.main()

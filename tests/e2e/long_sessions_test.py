@@ -91,6 +91,7 @@ class LongSessionsTest(ProgramTest):
         two = {"edits": [{"type": "clear_thinking_20251015", "keep": {"type": "thinking_turns", "value": 2}}]}
         for fields, kept in (({}, "135"), ({"preserve_reasoning": False}, ""), ({"context_management": two}, "35")):
             self.assertEqual(re.findall(r"idea(\d)", self.ask(CHAT, history, **fields)), list(kept))
+        self.assertEqual(self.server.post(RESPONSES, {"input": "Hi.", "max_output_tokens": 1})["truncation"], "auto")
         self.assertIn("user 99 ", self.ask(CHAT, turns(100)))
         self.assertEqual(self.server.request("POST", CHAT, {"messages": turns(100), "truncation": "disabled"})[0], 400)
 

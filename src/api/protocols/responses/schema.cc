@@ -322,7 +322,8 @@ std::optional<ApiError> ParseResponsesRequest(std::string_view body, const Schem
     if (const StatusOr<TracedText> text = CompactJson(stored); text.ok())
       out->generation.stored_json = text->bytes();
   }
-  const StatusOr<TracedText> repeated = ResponseSettings(fields.body(), out->generation);
+  const StatusOr<TracedText> repeated =
+      ResponseSettings(fields.body(), out->generation, out->prompt.truncates);
   if (!repeated.ok()) {
     return BadField("", "The response cannot repeat the request's fields: {}",
                     MessageOf(repeated.status()));

@@ -47,7 +47,8 @@ Value ShownSetting(std::string_view name, const Value& given) {
 
 }  // namespace
 
-StatusOr<TracedText> ResponseSettings(const Value& body, const GenerationParameters& parameters) {
+StatusOr<TracedText> ResponseSettings(const Value& body, const GenerationParameters& parameters,
+                                      bool truncates) {
   const SamplingOptions& sampling = parameters.sequence.sampling;
   KV_ASSIGN_OR_RETURN(
       Value settings,
@@ -61,19 +62,21 @@ StatusOr<TracedText> ResponseSettings(const Value& body, const GenerationParamet
     const Value* const value = FindMember(body, name);
     if (value != nullptr) settings = settings.With(name, ShownSetting(name, *value));
   }
-  for (const char* name :
-       {"previous_response_id", "safety_identifier", "prompt_cache_key", "truncation"}) {
+  for (const char* name : {"previous_response_id", "safety_identifier", "prompt_cache_key"}) {
     const std::string_view text = StringMember(body, name);
     if (!text.empty()) settings = settings.With(name, UntrustedString(text));
   }
   settings = WithDefaults(settings, R"({"previous_response_id": null, "instructions": null,
       "metadata": {}, "parallel_tool_calls": true, "tool_choice": "auto", "tools": [],
-      "text": {"format": {"type": "text"}}, "truncation": "disabled", "top_logprobs": 0,
+      "text": {"format": {"type": "text"}}, "top_logprobs": 0,
       "reasoning": null, "max_output_tokens": null, "max_tool_calls": null, "background": false,
       "service_tier": "default", "safety_identifier": null, "prompt_cache_key": null})");
+  settings = settings.With("truncation", UntrustedString(truncates ? "auto" : "disabled"));
   return CompactJson(settings.With("store", Value::Bool(!parameters.stored_json.empty())));
 }
 
-std::string DefaultResponseSettings() { return ResponseSettings({}, {}).value().bytes(); }
+std::string DefaultResponseSettings() {
+  return ResponseSettings({}, {}, /*truncates=*/false).value().bytes();
+}
 
 }  // namespace kvasir

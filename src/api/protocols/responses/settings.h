@@ -14,7 +14,7 @@ namespace kvasir {
 
 // `parameters` were read from `body`. Fails if the result is too large.
 StatusOr<TracedText> ResponseSettings(const jinja::Value& body,
-                                      const GenerationParameters& parameters);
+                                      const GenerationParameters& parameters, bool truncates);
 // For a router, which does not read the request.
 std::string DefaultResponseSettings();
 
