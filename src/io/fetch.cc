@@ -37,6 +37,9 @@ constexpr std::string_view kMagic = "GGUF";
 constexpr std::string_view kRecordTitle = "kvasir download 1";
 constexpr size_t kMaxFileName = 200;  // Leaves room for ".part.origin".
 constexpr size_t kMaxPageBytes = size_t{64} << 20;
+// A server that refuses a whole file is asked for ranges, and then for smaller ones.
+constexpr uint64_t kMaxRangeBytes = uint64_t{1} << 30;
+constexpr uint64_t kMinRangeBytes = uint64_t{4} << 20;
 constexpr long kMaxRedirects = 10;
 constexpr int kMaxChanges = 3;  // A file that changes more often during one call is given up.
 constexpr milliseconds kPoll{100};
@@ -230,6 +233,7 @@ class Fetcher {
 
   void SetUpCurl();
   Status AskUntilDone();
+  Status AskInRangesIfRefused();
   Status AskWithOrWithoutToken();
   Status Ask();
   size_t OnBody(std::string_view bytes);
@@ -276,6 +280,7 @@ class Fetcher {
   int changes_ = 0;        // How often the server had another version.
   int failures_ = 0;       // Attempts in a row without progress.
   milliseconds retry_after_{0};
+  uint64_t range_bytes_ = 0;  // The most that one request asks for; 0: no limit.
 
   // The current request.
   bool only_name_ = false;       // The answer's headers are enough.
@@ -542,7 +547,7 @@ Status Fetcher::AskUntilDone() {
   GrowingPause pause = kFetchPause;
   while (true) {
     retry_after_ = milliseconds(0);
-    const Status status = AskWithOrWithoutToken();
+    const Status status = AskInRangesIfRefused();
     if (status.code() != StatusCode::kUnavailable &&
         status.code() != StatusCode::kDeadlineExceeded) {
       return status;
@@ -560,6 +565,21 @@ Status Fetcher::AskUntilDone() {
     Report(fmt::format("{}; trying again in {:.1f} s", MessageOf(status),
                        std::chrono::duration<double>(wait).count()));
     KV_RETURN_IF_ERROR(Sleep(wait));
+  }
+}
+
+// The hub answers 400 to a request for hundreds of gigabytes.
+Status Fetcher::AskInRangesIfRefused() {
+  while (true) {
+    Status status = AskWithOrWithoutToken();
+    if (status.ok() || page_) return status;
+    long code = 0;
+    curl_easy_getinfo(curl_.get(), CURLINFO_RESPONSE_CODE, &code);
+    if ((code == 400 || code == 413) && range_bytes_ != kMinRangeBytes) {
+      range_bytes_ = range_bytes_ == 0 ? kMaxRangeBytes : range_bytes_ / 16;
+    } else if (range_bytes_ == 0 || code != 206 || !status_.ok() || received_ != end_) {
+      return status;
+    }
   }
 }
 
@@ -589,6 +609,7 @@ Status Fetcher::Ask() {
     range = fmt::format("{}-", received_);
     headers = curl_slist_append(headers, fmt::format("If-Range: {}", record_.version).c_str());
   }
+  if (range_bytes_ > 0) range = fmt::format("{}-{}", received_, received_ + range_bytes_ - 1);
   if (piece_.count > 0)
     range = fmt::format("{}-{}", piece_.offset, piece_.offset + piece_.count - 1);
   curl_easy_setopt(curl_.get(), CURLOPT_HTTPHEADER, headers);
@@ -634,7 +655,8 @@ Status Fetcher::CheckHead() {
   Record now = {origin_, Header("ETag"), ParseNumber(Header("Content-Length"))};
   if (!now.version.starts_with('"')) now.version = Header("Last-Modified");
   if (piece_.count > 0 && (code == 200 || code == 206)) return CheckPiece(code, now);
-  if (received_ > 0 && code == 206) return CheckRange(now);
+  if ((received_ > 0 || range_bytes_ > 0) && code == 206)
+    return only_name_ ? OkStatus() : CheckRange(now);
   if (received_ > 0 && code == 416) return Changed();  // The file is shorter now.
   if (code != 200) return Refusal(code);
   if (only_name_) return OkStatus();
@@ -661,7 +683,8 @@ Status Fetcher::CheckRange(const Record& now) {
   if (fields == 3) file.length = total;
   if (file.Contradicts(record_)) return Changed();
   const uint64_t bytes = last - first + 1;
-  if (fields < 2 || first != received_ || last < first ||
+  const bool needs_length = range_bytes_ > 0 && !record_.length;
+  if (fields < (needs_length ? 3 : 2) || first != received_ || last < first ||
       last >= file.length.value_or(UINT64_MAX) || now.length.value_or(bytes) != bytes) {
     return Error(StatusCode::kDataLoss,
                  "{}: asked for the bytes from {} on, but the server sends Content-Range '{}' and "
@@ -670,7 +693,9 @@ Status Fetcher::CheckRange(const Record& now) {
   }
   if (!record_.length) record_.length = file.length;
   end_ = last + 1;
-  return BeginPart();
+  if (received_ > 0) return BeginPart();
+  record_ = {now.url, now.version, record_.length};
+  return OkStatus();  // Take looks at the first bytes.
 }
 
 // A server that ignores ranges sends the file from its start.
