@@ -167,11 +167,18 @@ class RerankTest(VectorsTest):
         first = server.post("/rerank", {"query": QUERY, "texts": DOCUMENTS, "return_text": True})[0]
         self.assertEqual((set(first), first["index"], first["text"]), ({"index", "score", "text"}, best, DOCUMENTS[best]))
 
+    def test_a_limit_for_documents_gives_the_scores_of_their_beginnings(self):
+        server = self.serve(RERANKERS["causal"], "--ctx", "512")
+        body = {"query": QUERY, "return_documents": False}
+        self.assertEqual(server.post(RERANK, body | {"documents": ["ab", "xz" * 9000], "max_tokens_per_doc": 5})["results"],
+                         server.post(RERANK, body | {"documents": ["ab", "xzxzx"]})["results"])
+
     def test_wrong_requests_are_explained(self):
         server = self.serve(RERANKERS["causal"], "--ctx", "512")
         for fields, says in (({"query": None}, "'query' is missing"), ({"documents": []}, "1 to 2048"),
                              ({"documents": ["a", 7]}, "'documents[1]' must be a string"), ({"top_n": -1}, "'top_n'"),
                              ({"documents": ["a" * 512]}, "512"), ({"truncate_prompt_tokens": 5}, "the template alone"),
+                             ({"query": "q" * 500, "truncate": True}, "leaves none for the document"),
                              ({"query": "q" * 40_000, "documents": ["a"] * 2048}, "at most 1677 documents")):
             self.assertIn(says, self.refusal(server, RERANK, PAIRS | fields))
         chat = self.serve(made.model(made.weights("model."), tie_word_embeddings=True, files={"modules.json": made.modules("Pooling"),

@@ -60,6 +60,10 @@ StatusOr<FramedPrompts> FramedPrompts::ForRanking(const ServedModel& model, std:
   // Clients of servers without templates write the whole prompt, and cut it into query and document.
   prompts.is_formatted_ = instruction_at != std::string_view::npos && instruction_at > 0 &&
                           query.starts_with(plain.substr(0, instruction_at));
+  if (prompts.is_formatted_) {
+    KV_ASSIGN_OR_RETURN(const TracedText opening, prompts.Render(""));
+    KV_ASSIGN_OR_RETURN(prompts.shared_, prompts.Encode(opening, /*is_beginning=*/true));
+  }
   return prompts;
 }
 
@@ -86,22 +90,37 @@ Status FramedPrompts::Measure() {
   return OkStatus();
 }
 
-StatusOr<Prompt> FramedPrompts::For(std::string_view document, uint32_t max_tokens) const {
+StatusOr<Prompt> FramedPrompts::For(std::string_view document, uint32_t max_tokens,
+                                    uint32_t max_document_tokens) const {
   KV_ASSIGN_OR_RETURN(const TracedText text, Render(document));
   Prompt prompt;
   std::vector<TokenId>& tokens = prompt.tokens;
   KV_ASSIGN_OR_RETURN(tokens, Encode(text, /*is_beginning=*/true));
+  const auto shared_count = [&] {
+    return static_cast<uint32_t>(std::ranges::mismatch(tokens, shared_).in1 - tokens.begin());
+  };
+  const size_t frame_tokens = shared_count() + closing_tokens_;
+  if (max_document_tokens > 0) {
+    max_tokens =
+        static_cast<uint32_t>(std::min<size_t>(max_tokens, frame_tokens + max_document_tokens));
+  }
   if (tokens.size() > max_tokens) {
     if (max_tokens <= closing_tokens_ && query_.has_value()) {
       return InvalidArgument("'truncate_prompt_tokens' is {}, but the template alone ends with {}",
                              max_tokens, closing_tokens_);
     }
+    if (max_tokens <= frame_tokens && query_.has_value()) {
+      return InvalidArgument(
+          "the query and the template take {} tokens, so a limit of {} leaves none for the "
+          "document; "
+          "shorten the query, or raise 'truncate_prompt_tokens' or the context",
+          frame_tokens, max_tokens);
+    }
     const auto closing = static_cast<ptrdiff_t>(std::min<size_t>(closing_tokens_, max_tokens));
     tokens.erase(tokens.begin() + max_tokens - closing, tokens.end() - closing);
     tokens.shrink_to_fit();
   }
-  const auto end = std::mismatch(tokens.begin(), tokens.end(), shared_.begin(), shared_.end());
-  prompt.places.system_tokens = static_cast<uint32_t>(end.first - tokens.begin());
+  prompt.places.system_tokens = shared_count();
   return prompt;
 }
 

@@ -27,9 +27,11 @@ class FramedPrompts {
   // For a model that embeds a text as a user's message.
   static StatusOr<FramedPrompts> ForEmbedding(const ServedModel& model, StopCheck stop);
 
-  // A prompt with more than `max_tokens` loses the end of the document, and then of what precedes
-  // that. The template's text after the document always stays.
-  StatusOr<Prompt> For(std::string_view document, uint32_t max_tokens) const;
+  // The document loses its end if the prompt has more than `max_tokens`, or it has more than
+  // `max_document_tokens` (0: no limit). The template's text after it always stays. A ranking fails
+  // if nothing of the document would be left.
+  StatusOr<Prompt> For(std::string_view document, uint32_t max_tokens,
+                       uint32_t max_document_tokens = 0) const;
 
  private:
   FramedPrompts(const ServedModel& model, std::optional<std::string_view> query, StopCheck stop);

@@ -34,8 +34,11 @@ std::optional<ApiError> FillRerankPrompts(const ApiCall& call, const RerankReque
   for (size_t i = 0; i < request.documents.size(); ++i) {
     if (stop()) return TimedOut();
     const std::string field = fmt::format("{}[{}]", request.form.field(), i);
-    if (auto error = check_length(request.documents[i], field)) return error;
-    StatusOr<Prompt> prompt = prompts->For(request.documents[i], cut.value_or(UINT32_MAX));
+    if (request.max_document_tokens == 0) {
+      if (auto error = check_length(request.documents[i], field)) return error;
+    }
+    StatusOr<Prompt> prompt =
+        prompts->For(request.documents[i], cut.value_or(UINT32_MAX), request.max_document_tokens);
     if (!prompt.ok()) return RefusedField(field, fmt::format("'{}'", field), prompt.status());
     out->prompts[i] = *std::move(prompt);
     if (auto error = CheckPrompt(model, *out, i, field, "query and document")) return error;

@@ -68,6 +68,9 @@ std::optional<ApiError> ParseRerankRequest(std::string_view body, RerankRequest*
   if (bool cuts = false; fields.ReadBool("truncate", &cuts) && cuts) {
     out->generation.truncate_prompt_tokens = -1;
   }
+  if (int64_t count = 0; fields.ReadInteger("max_tokens_per_doc", 0, INT32_MAX, &count)) {
+    out->max_document_tokens = static_cast<uint32_t>(count);
+  }
   fields.ReadBool("kvasir", &out->generation.explain);
   ReadPromptLimit(fields, &out->generation);
   out->generation.ignored = fields.Ignored();

@@ -33,6 +33,7 @@ struct RerankRequest {
   std::string query;
   std::vector<std::string> documents;  // At least one.
   std::optional<std::string> instruction;
+  uint32_t max_document_tokens = 0;  // 0: no limit.
   RerankForm form;
 };
 
