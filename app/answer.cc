@@ -57,8 +57,7 @@ StatusOr<std::unique_ptr<Answerer>> Answerer::Open(ModelFlags& flags, Speculatio
                                                    StoreFlags& stores) {
   stores.host_memory = "off";
   KV_RETURN_IF_ERROR(stores.Prepare(flags.device, *KvStrategyFromName(flags.kv_strategy)));
-  KV_RETURN_IF_ERROR(flags.Fetch());
-  KV_RETURN_IF_ERROR(speculate.FetchDraft(flags.models_dir));
+  KV_RETURN_IF_ERROR(speculate.FetchWith(flags));
   OpenNeeds needs = speculate.Needs();
   needs.thread_count = 1;
   needs.has_stores = stores.has_stores(flags.device);

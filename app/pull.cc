@@ -49,8 +49,8 @@ class PullCommand : public Command {
     options_.folder = ModelsFolder(models_dir_);
     options_.retries = static_cast<int>(retries_);
     options_.idle_timeout = std::chrono::seconds(timeout_s_);
-    KV_ASSIGN_OR_RETURN(const ModelPath model,
-                        PullModel(options_, quiet_, WithoutType::kQuantized, !no_encoder_));
+    KV_ASSIGN_OR_RETURN(const ModelPath model, PullModel(options_, quiet_, WithoutType::kQuantized,
+                                                         {.encoder = !no_encoder_, .head = true}));
     PrintOut("{}\n", model.path);
     return kExitOk;
   }

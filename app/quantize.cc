@@ -12,12 +12,14 @@
 #include "base/counted.h"
 #include "base/json.h"
 #include "cli/command.h"
+#include "cli/head_plan.h"
 #include "cli/model_path.h"
 #include "cli/open_model.h"
 #include "cli/output.h"
 #include "cli/terminal.h"
 #include "cli/text_input.h"
 #include "engine/perplexity.h"
+#include "hub/companions.h"
 #include "hub/kept_models.h"
 #include "io/whole_file.h"
 
@@ -138,6 +140,7 @@ class QuantizeCommand : public Command {
     }
     const double start = NowSeconds();
     KV_ASSIGN_OR_RETURN(tallies_, WriteAll(*source, plan, layout, target));
+    KV_RETURN_IF_ERROR(WriteHead(*source, type));
     const double seconds = NowSeconds() - start;
     PerplexityScores after;
     if (!check_.empty()) {
@@ -157,6 +160,24 @@ class QuantizeCommand : public Command {
       bar.Update(share);
       return !Interrupted().load();
     });
+  }
+
+  // The model works without its head, so only Ctrl-C is an error.
+  Status WriteHead(const ModelSource& source, const QuantizeType& type) {
+    KV_ASSIGN_OR_RETURN(const int threads, ApplyMachineFlags(flags_));
+    const StatusOr<HeadPlan> head = HeadPlan::Find(in_, source, nullptr, /*context_tokens=*/0);
+    if (head.ok() && (head->file == nullptr || head->own_source == nullptr)) return OkStatus();
+    const Status written =
+        !head.ok() ? head.status()
+                   : QuantizeHead(*head->source, source, type, HeadPathBeside(out_), threads,
+                                  [](double) { return !Interrupted().load(); });
+    if (written.code() == StatusCode::kCancelled) return written;
+    if (!written.ok()) {
+      LogLine(fmt::format("warning: the MTP head is left out: {}", MessageOf(written)));
+      return OkStatus();
+    }
+    head_path_ = HeadPathBeside(out_);
+    return OkStatus();
   }
 
   StatusOr<PerplexityScores> Score(const ModelPath& path, const std::string& text,
@@ -212,6 +233,7 @@ class QuantizeCommand : public Command {
     if (skipped_tensor_count_ > 0) {
       PrintOut("  left out {} that text does not need\n", Counted(skipped_tensor_count_, "tensor"));
     }
+    if (!head_path_.empty()) PrintOut("{}: the MTP head; keep it beside the model\n", head_path_);
     if (check_.empty()) return;
     PrintOut("perplexity {:.4f} +- {:.4f} before, {:.4f} +- {:.4f} after ({:+.2f} %), {} tokens\n",
              before.perplexity(), before.standard_error(), after.perplexity(),
@@ -238,6 +260,7 @@ class QuantizeCommand : public Command {
           {"relative_error", tally.relative_error()}};
     }
     json["skipped_tensors"] = skipped_tensor_count_;
+    if (!head_path_.empty()) json["mtp_head"] = head_path_;
     json["fallbacks"] = Json::array();
     for (const Fallback& fallback : fallbacks_) {
       json["fallbacks"].push_back({{"wanted", std::string(TraitsOf(fallback.wanted).name)},
@@ -258,6 +281,7 @@ class QuantizeCommand : public Command {
   ModelFlags flags_;
   ModelPath in_;
   std::string out_;
+  std::string head_path_;  // Empty unless a head was written.
   std::string type_;
   std::string check_;
   bool force_ = false;

@@ -9,9 +9,9 @@
 #include <cstdio>
 #include <ctime>
 #include <filesystem>
+#include <map>
 #include <memory>
 #include <optional>
-#include <span>
 #include <string>
 #include <thread>
 #include <utility>
@@ -117,6 +117,25 @@ void CloseStores(Serving& serving, ResponseShelf& responses) {
   closer.join();
 }
 
+std::string PathInMemory(const std::string& text) {
+  return fmt::format("/proc/self/fd/{}", FileInMemory(text));
+}
+
+// A command line that reads `settings` in place of its configuration file.
+std::vector<std::string> WithSettings(std::vector<std::string> arguments,
+                                      const std::string& settings) {
+  arguments.insert(std::ranges::find(arguments, "--"), "--config=" + PathInMemory(settings));
+  return arguments;
+}
+
+// What a parent has read at its start. A model that it finds later gets the same.
+struct FixedSettings {
+  std::string text;
+  std::vector<std::string> arguments;        // They read `text`.
+  std::map<std::string, std::string> files;  // As in ParentLink.
+  std::string responses;
+};
+
 class ServeCommand : public Command {
  public:
   std::vector<std::string> path() const override { return {"serve"}; }
@@ -176,21 +195,19 @@ class ServeCommand : public Command {
     if (flags_.path.empty() && !parent_.offers_all())
       return InvalidArgument("serve: MODEL is missing; `kvasir serve --help` says more");
     if (parent_.offers_all()) KV_RETURN_IF_ERROR(WithPrefix(CheckNoKeys({flags_.path}), "serve"));
-    if (!more_models_.empty() || parent_.is_wanted()) return RunParent();
-    KV_ASSIGN_OR_RETURN(const std::unique_ptr<ServeCommand> own, ForModel(arguments_, flags_.path));
+    if (!flags_.path.empty()) more_models_.insert(more_models_.begin(), flags_.path);
+    const std::vector<std::string> models = OnlyWholeModels(more_models_);
+    if (models.size() > 1 || parent_.is_wanted()) return RunParent(models);
+    KV_ASSIGN_OR_RETURN(const std::unique_ptr<ServeCommand> own, ForModel(arguments_, models[0]));
+    WarnOfUnusedSections(arguments_, models);
     return own->Serve();
   }
 
   static StatusOr<int> RunChild(ParentLink link) {
-    const auto path_of = [](const std::string& text) {
-      return fmt::format("/proc/self/fd/{}", FileInMemory(text));
-    };
-    link.arguments.insert(std::ranges::find(link.arguments, "--"),
-                          "--config=" + path_of(link.settings));
     KV_ASSIGN_OR_RETURN(const std::unique_ptr<ServeCommand> own,
-                        ForModel(link.arguments, link.typed));
+                        ForModel(WithSettings(link.arguments, link.settings), link.typed));
     for (std::string* path : own->FixedFiles()) {
-      if (link.files.contains(*path)) *path = path_of(link.files[*path]);
+      if (link.files.contains(*path)) *path = PathInMemory(link.files[*path]);
     }
     own->keys_ = {};
     if (link.has_keys) own->keys_.keys = {link.pass};  // The parent checks the real ones.
@@ -214,16 +231,44 @@ class ServeCommand : public Command {
     return {&template_path_, &*stores_.key_file};
   }
 
-  Status AddSettings(ParentLink* link) const {
-    KV_ASSIGN_OR_RETURN(const std::unique_ptr<ServeCommand> own, ForModel(arguments_, link->typed));
-    KV_ASSIGN_OR_RETURN(link->settings, SettingsText(arguments_));
+  Status AddSettings(FixedSettings* fixed, ParentLink* link) const {
+    KV_ASSIGN_OR_RETURN(const std::unique_ptr<ServeCommand> own,
+                        ForModel(fixed->arguments, link->typed));
+    link->arguments = arguments_;
+    link->settings = fixed->text;
+    if (!own->served_names_.empty()) link->names = own->served_names_;
+    if (own->stores_.SharesRecordsWith(stores_)) link->responses = fixed->responses;
     link->has_keys = keys_.given();
     link->places = size_t{own->scheduler_.max_batch} + own->scheduler_.max_queue;
     for (const std::string* path : own->FixedFiles()) {
-      if (std::error_code ignored; !std::filesystem::is_regular_file(*path, ignored)) continue;
-      KV_ASSIGN_OR_RETURN(link->files[*path], ReadText(*path));
+      if (!fixed->files.contains(*path)) {
+        if (std::error_code ignored; !std::filesystem::is_regular_file(*path, ignored)) continue;
+        KV_ASSIGN_OR_RETURN(fixed->files[*path], ReadText(*path));
+      }
+      link->files[*path] = fixed->files[*path];
     }
     return OkStatus();
+  }
+
+  // A model that cannot be read says why when a request names it.
+  static ModelPreview Preview(const FixedSettings* fixed, const RequestMemory& requests,
+                              const ParentLink& link, const ModelPath& files) {
+    const std::unique_ptr<ServeCommand> own =
+        ForModel(fixed->arguments, link.typed).value_or(nullptr);
+    if (own == nullptr) return {};
+    ModelFlags& flags = own->flags_;
+    static_cast<ModelPath&>(flags) = files;
+    flags.threads = 1;
+    // These two may be names, which only the child resolves.
+    std::error_code error;
+    const bool names_encoder = !flags.encoder_flags.off && !flags.encoder_flags.path.empty();
+    for (std::string* path : {&flags.encoder_flags.path, &own->scheduler_.speculate.draft.path}) {
+      if (!std::filesystem::exists(*path, error)) path->clear();
+    }
+    OpenNeeds needs = ServerNeeds(own->scheduler_, requests, own->stores_.has_stores(flags.device));
+    needs.shared_room = link.room();
+    const ExpectedModel model = ExpectModel(flags, needs).value_or(ExpectedModel());
+    return {model.context_tokens, model.has_encoder || names_encoder};
   }
 
   Status CheckNoKeys(const std::vector<std::string>& words) const {
@@ -254,8 +299,7 @@ class ServeCommand : public Command {
   Status Prepare() {
     KV_RETURN_IF_ERROR(CheckSettings());
     const std::string typed = flags_.path;
-    KV_RETURN_IF_ERROR(flags_.Fetch());
-    KV_RETURN_IF_ERROR(scheduler_.speculate.FetchDraft(flags_.models_dir));
+    KV_RETURN_IF_ERROR(scheduler_.speculate.FetchWith(flags_));
     if (served_names_.empty()) served_names_.push_back(NameOfModel(typed, flags_.path));
     return OkStatus();
   }
@@ -281,29 +325,30 @@ class ServeCommand : public Command {
 
   // The parent keeps the responses of all models whose settings name no other store.
   StatusOr<SharedShelf> ShareResponses(FileWatch& files, ApiService::Options* api,
-                                       std::vector<ParentLink>* models) {
+                                       std::vector<std::string> models) {
     BlockSignals();
     KV_ASSIGN_OR_RETURN(api->responses, OpenResponses(/*for_parent=*/true));
     stores_.login.WatchClient(files);
     stores_.etcd.Watch(files);
     KV_ASSIGN_OR_RETURN(SharedShelf shelf, ShareShelf(*api->responses));
-    for (ParentLink& model : *models) {
-      KV_ASSIGN_OR_RETURN(const std::unique_ptr<ServeCommand> own,
-                          ForModel(arguments_, model.typed));
-      if (own->stores_.SharesRecordsWith(stores_)) model.responses = shelf.link;
-      api->models_keep_responses |= model.responses.empty();
+    for (const auto& [name, source] : ModelSections(arguments_)) {
+      if (parent_.offers_all()) models.push_back(name);
+    }
+    for (const std::string& typed : models) {
+      KV_ASSIGN_OR_RETURN(const std::unique_ptr<ServeCommand> own, ForModel(arguments_, typed));
+      api->models_keep_responses |= !own->stores_.SharesRecordsWith(stores_);
     }
     return shelf;
   }
 
-  StatusOr<int> RunParent() {
+  StatusOr<int> RunParent(const std::vector<std::string>& named) {
     FileWatch files;
-    if (!served_names_.empty() && !more_models_.empty()) {
+    if (!served_names_.empty() && named.size() > 1) {
       return InvalidArgument(
           "serve: unexpected argument '{}'; several names for one model follow MODEL, as in "
           "`kvasir serve MODEL --served-model-name a b`, and those for several models stand under "
           "[model MODEL] in the configuration file",
-          more_models_.front());
+          named[1]);
     }
     if (stores_.etcd.url.has_value()) {
       return InvalidArgument(
@@ -313,30 +358,30 @@ class ServeCommand : public Command {
     KV_RETURN_IF_ERROR(CheckSharedSettings());
     KV_ASSIGN_OR_RETURN(ApiService::Options api, ApiOptions());
     KV_ASSIGN_OR_RETURN(HttpServer::Options http, HttpOptions(api.max_text_bytes));
+    requests_ = {http.memory_bytes, !http_.request_memory.has_value(), /*has_parent=*/true};
     if (!http_.request_memory.has_value())
       http.memory_bytes = std::max(http.memory_bytes, kRequestMemoryWithImagesBytes);
     KV_RETURN_IF_ERROR(tls_.Apply(files, http));
-    std::vector<ParentLink> models;
-    if (!flags_.path.empty()) more_models_.insert(more_models_.begin(), flags_.path);
-    for (const std::string& typed : more_models_) {
+    FixedSettings fixed;
+    KV_ASSIGN_OR_RETURN(fixed.text, SettingsText(arguments_));
+    fixed.arguments = WithSettings(arguments_, fixed.text);
+    ModelParent::Models models = {{},
+                                  {std::bind_front(&ServeCommand::AddSettings, this, &fixed),
+                                   std::bind_front(Preview, &fixed, requests_)},
+                                  flags_.models_dir};
+    for (const std::string& typed : named) {
       KV_ASSIGN_OR_RETURN(const std::unique_ptr<ServeCommand> own, ForModel(arguments_, typed));
       KV_RETURN_IF_ERROR(own->Prepare());
       if (!std::filesystem::exists(own->flags_.path))
         return ModelSource::Open(own->flags_).status();
       const bool is_download =
           typed.find("://") != std::string::npos && own->flags_.quantized_from.empty();
-      models.push_back(
-          {arguments_, typed, is_download ? own->flags_.path : typed, own->served_names_});
+      models.named.emplace_back(
+          ParentLink{{}, typed, is_download ? own->flags_.path : typed, own->served_names_},
+          own->flags_);
     }
-    KV_RETURN_IF_ERROR(parent_.AddKeptModels(flags_.models_dir, &models));
-    for (ParentLink& kept : std::span(models).subspan(more_models_.size())) {
-      KV_ASSIGN_OR_RETURN(const std::unique_ptr<ServeCommand> own,
-                          ForModel(arguments_, kept.typed));
-      kept.arguments = arguments_;
-      if (!own->served_names_.empty()) kept.names = own->served_names_;
-    }
-    for (ParentLink& link : models) KV_RETURN_IF_ERROR(AddSettings(&link));
-    KV_ASSIGN_OR_RETURN(const SharedShelf shelf, ShareResponses(files, &api, &models));
+    KV_ASSIGN_OR_RETURN(const SharedShelf shelf, ShareResponses(files, &api, named));
+    fixed.responses = shelf.link;
     KV_RETURN_IF_ERROR(parent_.Run(
         {std::move(http), api, keys_, metrics_port_, flags_.device == "gpu", drain_timeout_s_},
         std::move(models), files));

@@ -261,21 +261,6 @@ Args AsArguments(const CLI::Option& option, const Setting& setting) {
 
 bool IsForOneModel(const Setting& setting) { return setting.section.starts_with("model "); }
 
-// 0 if the setting is not for this model; more for a more exact name.
-size_t FitOf(const Setting& setting, const std::string& typed) {
-  if (typed.empty()) return 0;
-  const std::string file =
-      std::filesystem::path(typed.ends_with('/') ? typed.substr(0, typed.size() - 1) : typed)
-          .filename();
-  for (const std::string& name : {typed, file}) {
-    for (const size_t end : {name.size(), name.rfind(':'), name.rfind(".gguf")}) {
-      if (setting.section == SectionCalled("model " + name.substr(0, end)))
-        return setting.section.size();
-    }
-  }
-  return 0;
-}
-
 // The parent has the address and the keys, and chooses the models.
 Status CheckForOneModel(CLI::App& serve, const Setting& setting) {
   const CLI::Option* option = FindSettable(serve, setting.name);
@@ -405,6 +390,13 @@ Args ModelsIn(const std::string& text) {
   return list.ok() ? list->front().values : Args{text};
 }
 
+// Kubernetes and Docker set NAME_PORT=tcp://ADDRESS for each service, also for one called kvasir.
+bool IsServiceLink(std::string_view variable, std::string_view value) {
+  return variable.ends_with("_PORT") &&
+         (value.starts_with("tcp://") || value.starts_with("udp://") ||
+          value.starts_with("sctp://"));
+}
+
 std::vector<Setting> EnvironmentSettings(CLI::App& app) {
   std::vector<Setting> settings;
   for (const CLI::Option* option : app.get_options()) {
@@ -414,7 +406,7 @@ std::vector<Setting> EnvironmentSettings(CLI::App& app) {
     for (auto name = names.rbegin(); name != names.rend(); ++name) {
       const std::string variable = EnvironmentName(*name);
       const char* value = std::getenv(variable.c_str());
-      if (value == nullptr || *value == '\0') continue;
+      if (value == nullptr || *value == '\0' || IsServiceLink(variable, value)) continue;
       settings.push_back(
           {"", names.front(), NamesModels(app, *name) ? ModelsIn(value) : Args{value}, variable});
     }
@@ -426,9 +418,10 @@ std::vector<Setting> EnvironmentSettings(CLI::App& app) {
 Status AddModelSettings(CommandTree& tree, const Located& located, const std::string& typed,
                         Args* args) {
   KV_ASSIGN_OR_RETURN(std::vector<Setting> file, FileSettings(*args));
-  std::erase_if(file, [&](const Setting& setting) { return FitOf(setting, typed) == 0; });
+  std::erase_if(file,
+                [&](const Setting& setting) { return FitOfSection(setting.model, typed) == 0; });
   std::stable_sort(file.begin(), file.end(), [&](const Setting& a, const Setting& b) {
-    return FitOf(a, typed) < FitOf(b, typed);
+    return FitOfSection(a.model, typed) < FitOfSection(b.model, typed);
   });
   KV_RETURN_IF_ERROR(CheckSettingNames(tree, file));
   for (const Setting& setting : file) {
@@ -640,6 +633,26 @@ StatusOr<std::string> SettingsText(const Args& args) {
   KV_ASSIGN_OR_RETURN(const std::vector<Setting> settings, FileSettings(args));
   if (settings.empty()) return std::string();
   return ReadText(path.empty() ? DefaultSettingsPath() : path);
+}
+
+std::map<std::string, std::string> ModelSections(const Args& args) {
+  std::map<std::string, std::string> sources;
+  for (const Setting& setting : FileSettings(args).value_or(std::vector<Setting>())) {
+    if (IsForOneModel(setting)) sources.emplace(setting.model, setting.source);
+  }
+  return sources;
+}
+
+void WarnOfUnusedSections(const Args& args, const std::vector<std::string>& models) {
+  for (const auto& section : ModelSections(args)) {
+    const auto fits = [&](const std::string& typed) {
+      return FitOfSection(section.first, typed) > 0;
+    };
+    if (std::ranges::any_of(models, fits)) continue;
+    LogLine(fmt::format("{}: [model {}] fits no model of this server, such as [model {}]",
+                        section.second, section.first,
+                        models.front().substr(0, models.front().find('?'))));
+  }
 }
 
 std::vector<CommandHelp> DescribeCommands() {

@@ -6,6 +6,7 @@
 #ifndef KVASIR_APP_CLI_COMMAND_LINE_H_
 #define KVASIR_APP_CLI_COMMAND_LINE_H_
 
+#include <map>
 #include <memory>
 #include <string>
 #include <vector>
@@ -23,12 +24,16 @@ struct ParsedCommandLine {
 // `args` without the program's name. kInvalidArgument or kNotFound: bad usage, one line.
 StatusOr<ParsedCommandLine> ParseCommandLine(const std::vector<std::string>& args);
 // Parses a command line of `serve` again, without a word in the log. The section [model NAME] of the
-// configuration file then comes before all else. NAME is `typed`, or that without its folders, its type
-// or ".gguf".
+// configuration file then comes before all else. FitOfSection (settings.h) says which names count.
 StatusOr<ParsedCommandLine> ParseForModel(const std::vector<std::string>& args,
                                           const std::string& typed);
 // The text of the configuration file that this command line reads; empty if there is none.
 StatusOr<std::string> SettingsText(const std::vector<std::string>& args);
+// The NAME of each section [model NAME] in that file, with the place of its first setting.
+std::map<std::string, std::string> ModelSections(const std::vector<std::string>& args);
+// Logs the sections that are for none of `models`. REQUIRES: there is a model.
+void WarnOfUnusedSections(const std::vector<std::string>& args,
+                          const std::vector<std::string>& models);
 
 struct OptionHelp {
   std::vector<std::string>

@@ -7,6 +7,7 @@
 #include "cli/model_room.h"
 #include "cli/output.h"
 #include "engine/loaded_model.h"
+#include "hub/companions.h"
 #include "model/vision/cpu_encoder.h"
 
 namespace kvasir {
@@ -16,7 +17,7 @@ void EncoderFlags::Register(Options& options) {
   options
       .Add("--mmproj", &path,
            "Vision encoder: an mmproj file, its URL, or a hub folder (default: that of the model's "
-           "repository or folder)")
+           "repository or folder, or the one beside its file)")
       .Type("FILE")
       .Group("Images");
   options
@@ -37,6 +38,16 @@ StatusOr<std::optional<EncoderPlan>> PlanEncoder(const EncoderFlags& flags, cons
               : text.is_folder()              ? model.path
               : !model.quantized_from.empty() ? model.quantized_from
                                               : model.encoder;
+  if (plan.path.empty() && !flags.off) {
+    const FoundCompanion beside = FindCompanionBeside(Companion::kEncoder, model.path);
+    if (beside.is_certain) {
+      plan.path = beside.path;
+    } else if (!beside.path.empty() && !beside.is_for_other_model) {
+      return InvalidArgument(
+          "the name of {} does not show that it is for this model; if it is, give it as --mmproj",
+          beside.path);
+    }
+  }
   if (flags.off || plan.path.empty()) return std::optional<EncoderPlan>();
   // A model that cannot be read says so when it is loaded.
   const StatusOr<ModelConfig> text_config = ReadModelConfig(text.gguf());

@@ -2,6 +2,8 @@
 
 #include <utility>
 
+#include "hub/companions.h"
+
 namespace kvasir {
 
 StatusOr<HeadPlan> HeadPlan::Find(const ModelPath& path, const ModelSource& model,
@@ -11,6 +13,13 @@ StatusOr<HeadPlan> HeadPlan::Find(const ModelPath& path, const ModelSource& mode
   if (plan.own_source == nullptr && model.has_mtp_folder()) {
     const std::string& folder = path.quantized_from.empty() ? path.path : path.quantized_from;
     KV_ASSIGN_OR_RETURN(plan.own_source, ModelSource::OpenMtpLayer(folder));
+  }
+  if (plan.own_source == nullptr && !model.is_folder() && !DraftHeadFile::IsIn(model.gguf())) {
+    const FoundCompanion head = path.head.empty() ? FindCompanionBeside(Companion::kHead, path.path)
+                                                  : FoundCompanion{path.head, true};
+    if (head.is_certain) {
+      KV_ASSIGN_OR_RETURN(plan.own_source, ModelSource::Open(head.path));
+    }
   }
   plan.source = plan.own_source != nullptr ? plan.own_source.get() : &model;
   if (!DraftHeadFile::IsIn(plan.source->gguf())) return plan;

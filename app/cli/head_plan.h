@@ -17,8 +17,8 @@ struct HeadPlan {
   const ModelSource* source = nullptr;
   std::shared_ptr<const DraftHeadFile> file;  // Null: there is no head.
 
-  // The head in `draft`, or without that the model's own. `path` and `model` are the model's. A model
-  // that cannot be read has no head; loading it says what is wrong.
+  // The head in `draft`, or without that the model's own, which may lie beside it. `path` and `model`
+  // are the model's. A model that cannot be read has no head; loading it says what is wrong.
   static StatusOr<HeadPlan> Find(const ModelPath& path, const ModelSource& model,
                                  std::unique_ptr<ModelSource> draft, uint32_t context_tokens);
   // REQUIRES: `model` was loaded with `file` in its options.

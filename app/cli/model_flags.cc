@@ -127,9 +127,10 @@ void ModelFlags::Register(Options& options) {
       .Group("KV cache");
 }
 
-Status ModelFlags::Fetch() {
+Status ModelFlags::Fetch(bool with_head) {
   const bool is_named = !encoder_flags.path.empty();
-  KV_RETURN_IF_ERROR(FetchModelToLoad(this, models_dir, !encoder_flags.off && !is_named));
+  KV_RETURN_IF_ERROR(
+      FetchModelToLoad(this, models_dir, {!encoder_flags.off && !is_named, with_head}));
   if (encoder_flags.off || !is_named) return OkStatus();
   ModelPath named = {encoder_flags.path, ""};
   KV_RETURN_IF_ERROR(

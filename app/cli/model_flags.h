@@ -40,7 +40,7 @@ struct ModelFlags : ModelPath {
 
   void Register(Options& options);
   // FetchModelToLoad, together with the encoder.
-  Status Fetch();
+  Status Fetch(bool with_head = false);
 };
 
 // Refuses `flag` with the value `text` when that much memory is more than this machine has: the

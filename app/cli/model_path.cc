@@ -15,7 +15,9 @@
 #include "cli/terminal.h"
 #include "engine/text_model.h"
 #include "hub/kept_models.h"
+#include "hub/local_models.h"
 #include "hub/quantize.h"
+#include "hub/quantized_copy.h"
 #include "hub/repo_model.h"
 #include "io/home_path.h"
 #include "io/mapped_parts.h"
@@ -26,7 +28,6 @@
 namespace kvasir {
 namespace {
 
-constexpr const char* kDefaultFolderType = "Q8_0";
 // How long the hub may be silent before a model that is in the cache is used without asking.
 constexpr std::chrono::milliseconds kHubPatience{10'000};
 
@@ -72,23 +73,17 @@ StatusOr<ModelPath> InType(const std::string& folder, const std::string& repo,
                            const std::string& type, const std::string& models_folder, bool quiet) {
   if (IsStoredType(folder, type)) return ModelPath{folder, ""};
   KV_RETURN_IF_ERROR(CheckFolderType(folder, type));
-  const std::string path = QuantizedPath(models_folder, folder, repo, type);
-  // A file that was cut short is made again.
-  const Status kept = ModelSource::Open(path).status();
-  if (kept.ok() || kept.code() == StatusCode::kResourceExhausted) return ModelPath{path, folder};
-  std::error_code error;
-  std::filesystem::create_directories(std::filesystem::path(path).parent_path(), error);
-  if (error) {
-    return Internal("{}: cannot create a folder there: {}; --models-dir chooses another place",
-                    models_folder, error.message());
-  }
-  if (!quiet) PrintError("quantizing to {}\n", path);
-  ProgressBar bar("quantizing");
-  KV_RETURN_IF_ERROR(QuantizeModel(folder, *FindQuantizeType(type), path, WorkerTeam::UsableCores(),
-                                   [&](double share) {
-                                     if (!quiet) bar.Update(share);
-                                     return !Interrupted().load();
-                                   }));
+  const auto write = [&](const std::string& path) {
+    if (!quiet) PrintError("quantizing to {}\n", path);
+    ProgressBar bar("quantizing");
+    return QuantizeModel(folder, *FindQuantizeType(type), path, WorkerTeam::UsableCores(),
+                         [&](double share) {
+                           if (!quiet) bar.Update(share);
+                           return !Interrupted().load();
+                         });
+  };
+  KV_ASSIGN_OR_RETURN(const std::string path,
+                      QuantizedCopy(models_folder, folder, repo, type).Get(write));
   return ModelPath{path, folder};
 }
 
@@ -106,45 +101,91 @@ StatusOr<RepoFiles> AskForFiles(const RepoName& name, FetchOptions options, bool
   return RepoFiles::AtHub(name, options, download);
 }
 
-StatusOr<ModelPath> GetWithEncoder(const RepoFiles& repo, const std::string& type,
-                                   bool with_encoder) {
-  ModelPath model;
-  KV_ASSIGN_OR_RETURN(model.path, GetRepoModel(repo, type));
-  if (!with_encoder) return model;
-  const StatusOr<std::string> encoder = GetRepoEncoder(repo, model.path);
-  if (encoder.status().code() == StatusCode::kCancelled) return encoder.status();
-  WarnOfNoImages(WithPrefix(encoder.status(), "its encoder cannot be fetched"));
-  model.encoder = encoder.value_or("");
-  return model;
+// Only Ctrl-C is an error. `file` is the model's name in the repository.
+Status GetCompanions(const RepoFiles& repo, const std::string& file, Companions with,
+                     ModelPath* model) {
+  if (with.encoder) {
+    const StatusOr<std::string> path = GetRepoCompanion(repo, Companion::kEncoder, file);
+    if (path.status().code() == StatusCode::kCancelled) return path.status();
+    WarnOfNoImages(WithPrefix(path.status(), "its encoder cannot be fetched"));
+    model->encoder = path.value_or("");
+  }
+  if (with.head) {
+    const StatusOr<std::string> path = GetRepoCompanion(repo, Companion::kHead, file);
+    if (path.status().code() == StatusCode::kCancelled) return path.status();
+    if (!path.ok())
+      LogLine(fmt::format("warning: the model's MTP head cannot be fetched: {}",
+                          MessageOf(path.status())));
+    model->head = path.value_or("");
+  }
+  return OkStatus();
 }
 
-StatusOr<ModelPath> PullFromHub(const RepoName& name, const FetchOptions& options, bool quiet,
-                                bool with_encoder) {
+// For a model that was downloaded as a single file. It is never updated, so neither are these.
+Status AddCompanionsOfFile(const RepoFile& file, bool may_download, Companions with,
+                           ModelPath* model) {
+  FetchOptions options;
+  KV_ASSIGN_OR_RETURN(options.hub, HubAccess::FromEnvironment());
+  const std::vector<RepoFiles> cache = RepoFiles::InCache(file.name, options.hub.cache);
+  model->encoder = FindCachedCompanion(cache, Companion::kEncoder, file.path);
+  model->head = FindCachedCompanion(cache, Companion::kHead, file.path);
+  with = {with.encoder && model->encoder.empty(), with.head && model->head.empty()};
+  if (!may_download || options.hub.offline || (!with.encoder && !with.head)) return OkStatus();
+  options.retries = 0;
+  options.idle_timeout = kHubPatience;
+  const StatusOr<RepoFiles> repo = AskForFiles(file.name, options, /*quiet=*/false);
+  if (repo.status().code() == StatusCode::kCancelled) return repo.status();
+  if (!repo.ok()) {
+    LogLine(fmt::format("cannot look for an mmproj file or an MTP head in {}: {}", file.name.repo,
+                        MessageOf(repo.status())));
+    return OkStatus();
+  }
+  KV_RETURN_IF_ERROR(GetCompanions(*repo, file.path, with, model));
+  const bool has_more =
+      (with.encoder && !model->encoder.empty()) || (with.head && !model->head.empty());
+  return has_more ? RememberWithDownloads(*repo) : OkStatus();
+}
+
+// `type` is that of the name, or the usual one.
+StatusOr<ModelPath> PullFromHub(const RepoName& name, const std::string& type,
+                                const FetchOptions& options, bool quiet, Companions with) {
   KV_ASSIGN_OR_RETURN(const RepoFiles repo, AskForFiles(name, options, quiet));
-  KV_ASSIGN_OR_RETURN(ModelPath model, GetWithEncoder(repo, name.type, with_encoder));
-  KV_RETURN_IF_ERROR(repo.Remember());
+  ModelPath model;
+  KV_ASSIGN_OR_RETURN(model.path, GetRepoModel(repo, type));
+  if (!IsFolder(model.path)) {
+    KV_RETURN_IF_ERROR(
+        GetCompanions(repo, model.path.substr(repo.folder().size() + 1), with, &model));
+  } else if (with.encoder) {
+    const Status settings = GetImageSettings(repo);
+    if (settings.code() == StatusCode::kCancelled) return settings;
+    WarnOfNoImages(WithPrefix(settings, "its encoder cannot be fetched"));
+  }
+  KV_RETURN_IF_ERROR(RememberWithDownloads(repo));
+  if (name.type.empty()) RememberUsualType(repo, model.path);
   return model;
 }
 
 // The newest version of the repository's model, or the one in the cache if the hub cannot be asked.
 StatusOr<ModelPath> PullRepo(const RepoName& name, FetchOptions options, bool quiet,
-                             bool with_encoder) {
+                             Companions with) {
+  const std::vector<RepoFiles> cache = RepoFiles::InCache(name, options.hub.cache);
+  const std::string type = name.type.empty() && !options.force ? UsualTypeOf(cache) : name.type;
   if (!options.force) {
-    if (std::optional<std::string> path = FindRepoDownload(name, options.folder)) {
+    if (const auto path = FindRepoDownload({name.repo, name.revision, type}, options.folder)) {
       return ModelPath{*path, ""};
     }
   }
-  const StatusOr<RepoFiles> cache = RepoFiles::InCache(name, options.hub.cache);
+  const StatusOr<std::string> path = FindCachedModel(cache, type);
   StatusOr<ModelPath> cached =
-      cache.ok() ? GetWithEncoder(*cache, name.type, with_encoder) : cache.status();
+      path.ok() ? StatusOr<ModelPath>(WithCachedCompanions(*path, cache)) : path.status();
   if (options.hub.offline) {
     if (cached.status().code() != StatusCode::kNotFound) return cached;
     return WithPrefix(cached.status(), "HF_HUB_OFFLINE forbids downloads");
   }
-  if (!cached.ok() || options.force) return PullFromHub(name, options, quiet, with_encoder);
+  if (!cached.ok() || options.force) return PullFromHub(name, type, options, quiet, with);
   options.retries = 0;
   options.idle_timeout = std::min(options.idle_timeout, kHubPatience);
-  StatusOr<ModelPath> newest = PullFromHub(name, options, quiet, with_encoder);
+  StatusOr<ModelPath> newest = PullFromHub(name, type, options, quiet, with);
   if (newest.ok() || newest.status().code() == StatusCode::kCancelled) return newest;
   PrintError("kvasir: {}: using the version in the cache: {}\n", name.repo,
              MessageOf(newest.status()));
@@ -152,11 +193,11 @@ StatusOr<ModelPath> PullRepo(const RepoName& name, FetchOptions options, bool qu
 }
 
 StatusOr<ModelPath> PullName(const RepoName& name, const FetchOptions& options, bool quiet,
-                             WithoutType without_type, bool with_encoder) {
+                             WithoutType without_type, Companions with) {
   if (!options.sha256.empty() || !options.name.empty()) {
     return InvalidArgument("--sha256 and --name are for the URL of one file; leave them out");
   }
-  KV_ASSIGN_OR_RETURN(const ModelPath model, PullRepo(name, options, quiet, with_encoder));
+  KV_ASSIGN_OR_RETURN(const ModelPath model, PullRepo(name, options, quiet, with));
   const std::string& path = model.path;
   if (!IsFolder(path)) return model;
   if (!name.type.empty()) return InType(path, name.repo, name.type, options.folder, quiet);
@@ -169,18 +210,15 @@ StatusOr<ModelPath> PullName(const RepoName& name, const FetchOptions& options, 
 }
 
 // The file of hf:OWNER/REPO[@REVISION]/FILE, if huggingface_hub has downloaded all of it.
-std::optional<std::string> FileInHubCache(std::string_view url) {
-  if (!url.starts_with("hf:")) return {};
-  url.remove_prefix(url.starts_with("hf://") ? 5 : 3);
-  const size_t end = EndOfRepository(url);
-  const std::optional<RepoName> name = ParseRepoName(fmt::format("hf:{}", url.substr(0, end)));
+std::optional<std::string> FileInHubCache(const std::string& url) {
+  const std::optional<RepoFile> file = RepoFileAt(url);
   const StatusOr<HubAccess> hub = HubAccess::FromEnvironment();
-  if (!name || !hub.ok() || end == url.size()) return {};
-  const StatusOr<RepoFiles> cache = RepoFiles::InCache(*name, hub->cache);
-  if (!cache.ok()) return {};
-  const StatusOr<std::string> path = cache->Get(std::string(url.substr(end + 1)));
-  if (!path.ok() || !MappedParts::Open(*path).ok()) return {};
-  return *path;
+  if (!url.starts_with("hf:") || !file || !hub.ok()) return {};
+  for (const RepoFiles& snapshot : RepoFiles::InCache(file->name, hub->cache)) {
+    const StatusOr<std::string> path = snapshot.Get(file->path);
+    if (path.ok() && MappedParts::Open(*path).ok()) return *path;
+  }
+  return {};
 }
 
 // Turns the address of a page at Hugging Face into the name of its repository or file. Other text,
@@ -227,7 +265,8 @@ StatusOr<ModelPath> OutlineInType(const std::string& folder, const std::string& 
   const bool is_whole = folder == kept_folder;
   if (IsStoredType(folder, type)) return ModelPath{is_whole ? "" : folder, ""};
   KV_RETURN_IF_ERROR(CheckFolderType(folder, type));
-  if (is_whole && PathExists(QuantizedPath(models_folder, folder, repo, type))) return ModelPath();
+  if (is_whole && PathExists(QuantizedCopy(models_folder, folder, repo, type).Path()))
+    return ModelPath();
   const StatusOr<std::string> path = outline.AddQuantized(folder, *FindQuantizeType(type));
   // A folder that cannot be quantized says why when it is opened.
   return path.ok() ? ModelPath{*path, folder} : ModelPath{folder, ""};
@@ -237,16 +276,14 @@ StatusOr<ModelPath> OutlineRepo(const RepoName& name, const FetchOptions& option
                                 ModelOutline& outline) {
   if (FindRepoDownload(name, options.folder)) return ModelPath();
   const std::string type = name.type.empty() ? kDefaultFolderType : name.type;
-  const StatusOr<RepoFiles> cache = RepoFiles::InCache(name, options.hub.cache);
-  const StatusOr<std::string> cached =
-      cache.ok() ? GetRepoModel(*cache, name.type) : cache.status();
+  const std::vector<RepoFiles> cache = RepoFiles::InCache(name, options.hub.cache);
+  const std::string chosen = name.type.empty() ? UsualTypeOf(cache) : name.type;
+  const StatusOr<std::string> cached = FindCachedModel(cache, chosen);
   if (cached.ok() && IsFolder(*cached)) {
     return OutlineInType(*cached, *cached, name.repo, type, options.folder, outline);
   }
   // Without a type, the hub may have a better choice than the cache.
-  if (cached.ok() && (!name.type.empty() || TypeInFileName(*cached) == kDefaultGgufType)) {
-    return ModelPath();
-  }
+  if (cached.ok() && !chosen.empty()) return ModelPath();
   KV_ASSIGN_OR_RETURN(const RepoFiles repo, AskForFiles(name, options, /*quiet=*/true));
   KV_ASSIGN_OR_RETURN(const RepoModel model, ChooseRepoModel(repo, name.type));
   KV_RETURN_IF_ERROR(repo.Outline(model.weights, outline));
@@ -331,11 +368,17 @@ std::string ModelsFolder(const std::string& models_dir) {
 }
 
 Status FetchModel(ModelPath* model, const std::string& models_dir, WithoutType without_type,
-                  bool with_encoder) {
+                  Companions with) {
   std::string* const path = &model->path;
-  if (path->empty() || PathExists(*path)) return OkStatus();
-  const std::string shown = ShownName(*path);
+  if (path->empty()) return OkStatus();
   const std::string typed = WithoutHubPage(*path);
+  const auto add_companions = [&](bool may_download) {
+    std::optional<RepoFile> file = RepoFileAt(typed);
+    if (!file) file = OriginOfDownload(*path, ModelsFolder(models_dir));
+    return file ? AddCompanionsOfFile(*file, may_download, with, model) : OkStatus();
+  };
+  if (PathExists(*path)) return add_companions(/*may_download=*/false);
+  const std::string shown = ShownName(*path);
   FetchOptions options;
   options.url = typed;
   options.folder = ModelsFolder(models_dir);
@@ -350,14 +393,14 @@ Status FetchModel(ModelPath* model, const std::string& models_dir, WithoutType w
   } else if (const std::optional<std::string> cached = FileInHubCache(typed)) {
     *path = *cached;
   } else if (LooksLikeUrl(typed) || ParseRepoName(typed)) {
-    KV_ASSIGN_OR_RETURN(*model, PullModel(options, /*quiet=*/false, without_type, with_encoder));
+    KV_ASSIGN_OR_RETURN(*model, PullModel(options, /*quiet=*/false, without_type, with));
   } else if (typed.find('/') == std::string::npos && PathExists(pulled) && !IsFolder(pulled)) {
     *path = pulled;
   } else {
     return AdviseOnModelName(typed);
   }
   model->typed = shown;
-  return OkStatus();
+  return add_companions(/*may_download=*/*path != pulled);
 }
 
 StatusOr<OutlinedModel> OutlineModel(const std::string& typed, const std::string& models_dir) {
@@ -372,7 +415,7 @@ StatusOr<OutlinedModel> OutlineModel(const std::string& typed, const std::string
   return OutlinedModel{*std::move(outline), *std::move(model)};
 }
 
-Status FetchModelToLoad(ModelPath* model, const std::string& models_dir, bool with_encoder) {
+Status FetchModelToLoad(ModelPath* model, const std::string& models_dir, Companions with) {
   KV_ASSIGN_OR_RETURN(OutlinedModel outlined, OutlineModel(model->path, models_dir));
   if (outlined.outline != nullptr) {
     KV_ASSIGN_OR_RETURN(const std::unique_ptr<ModelSource> source,
@@ -380,11 +423,11 @@ Status FetchModelToLoad(ModelPath* model, const std::string& models_dir, bool wi
     KV_RETURN_IF_ERROR(source->Explain(CheckLoadable(*source)));
     outlined.outline.reset();
   }
-  return FetchModel(model, models_dir, WithoutType::kQuantized, with_encoder);
+  return FetchModel(model, models_dir, WithoutType::kQuantized, with);
 }
 
 StatusOr<ModelPath> PullModel(FetchOptions options, bool quiet, WithoutType without_type,
-                              bool with_encoder) {
+                              Companions with) {
   CatchInterrupts();
   KV_ASSIGN_OR_RETURN(options.hub, HubAccess::FromEnvironment());
   options.url = WithoutHubPage(options.url);
@@ -393,13 +436,23 @@ StatusOr<ModelPath> PullModel(FetchOptions options, bool quiet, WithoutType with
     KV_ASSIGN_OR_RETURN(std::string file, PullUrl(options, quiet));
     return ModelPath{std::move(file), ""};
   }
-  StatusOr<ModelPath> path = PullName(*name, options, quiet, without_type, with_encoder);
+  StatusOr<ModelPath> path = PullName(*name, options, quiet, without_type, with);
   if (path.ok() || path.status().code() == StatusCode::kCancelled) return path;
   // In "models/llama", the user has more likely mistyped a path.
   const bool may_be_path = IsFolder(name->repo.substr(0, name->repo.find('/')));
   return WithPrefix(
       path.status(),
       may_be_path ? options.url + " is no file or folder, and as a name at the hub" : options.url);
+}
+
+StatusOr<std::string> FetchHead(const std::string& typed, const std::string& model) {
+  const std::optional<RepoName> name = ParseRepoName(WithoutHubPage(typed));
+  ModelPath found;
+  if (name && !PathExists(typed)) {
+    KV_RETURN_IF_ERROR(
+        AddCompanionsOfFile({*name, model}, /*may_download=*/true, {.head = true}, &found));
+  }
+  return found.head;
 }
 
 void PrintWarnings(const ModelSource& source) {

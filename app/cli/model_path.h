@@ -26,11 +26,16 @@ std::string ModelsFolder(const std::string& models_dir);
 // What a repository of safetensors gives if its name has no type.
 enum class WithoutType : uint8_t { kQuantized, kOriginal };
 
+// The files of a repository to fetch with its model. If that fails, the log says so.
+struct Companions {
+  bool encoder = false;
+  bool head = false;
+};
+
 // Replaces model->path by that of a file or folder on this machine. Shows progress on standard error.
 // kCancelled: the user pressed Ctrl-C, which is caught from here on.
-// `with_encoder`: a repository's encoder of images is fetched too. If that fails, the log says so.
 Status FetchModel(ModelPath* model, const std::string& models_dir,
-                  WithoutType without_type = WithoutType::kQuantized, bool with_encoder = false);
+                  WithoutType without_type = WithoutType::kQuantized, Companions with = {});
 
 // The model as FetchModel will give it, but without its weights.
 struct OutlinedModel {
@@ -43,13 +48,16 @@ StatusOr<OutlinedModel> OutlineModel(const std::string& typed, const std::string
 
 // FetchModel for a model that is to be loaded. One that Kvasir cannot run, or that is too large for
 // this machine, is refused before it is downloaded or quantized.
-Status FetchModelToLoad(ModelPath* model, const std::string& models_dir, bool with_encoder = false);
+Status FetchModelToLoad(ModelPath* model, const std::string& models_dir, Companions with = {});
 
 // FetchModel for `kvasir pull`: `options.url` is a URL or the name of a repository. If a URL names
 // one part of a split model (NAME-00001-of-00003.gguf), all parts are downloaded, unless `options`
 // has a checksum or a name.
 StatusOr<ModelPath> PullModel(FetchOptions options, bool quiet, WithoutType without_type,
-                              bool with_encoder);
+                              Companions with);
+
+// The MTP head in the repository `typed` that fits the file `model` best. Empty if there is none.
+StatusOr<std::string> FetchHead(const std::string& typed, const std::string& model);
 
 // Writes source.warnings() on standard error.
 void PrintWarnings(const ModelSource& source);

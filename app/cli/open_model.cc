@@ -14,6 +14,7 @@
 #include "cli/output.h"
 #include "cli/terminal.h"
 #include "cli/weight_cache.h"
+#include "engine/kv_size.h"
 #include "engine/memory_needs.h"
 
 namespace kvasir {
@@ -94,6 +95,21 @@ class ModelOpener {
       encoder_.reset();
     }
     return opened_.plan;
+  }
+
+  // In place of Plan and Load. If there is no plan, the context is the one that was asked for.
+  StatusOr<ExpectedModel> Expect() {
+    KV_ASSIGN_OR_RETURN(const ModelConfig config,
+                        ReadModelConfig(source_.gguf(), options_.context_tokens));
+    const uint32_t asked =
+        options_.context_tokens > 0 ? options_.context_tokens : config.context_length;
+    if (options_.gpu.has_value() || !Plan().ok()) return ExpectedModel{asked};
+    options_.kv_bytes_cap = opened_.plan.kv_bytes;
+    const StatusOr<KvSize> size =
+        SizeKv(OptionsWithEncoder(), config,
+               KvLayoutFor(config, options_.block_tokens, options_.kv_types));
+    return ExpectedModel{size.ok() ? size->context_tokens : asked,
+                         size.ok() && encoder_.has_value()};
   }
 
   // The result lacks its `source`.
@@ -267,6 +283,12 @@ StatusOr<MemoryPlan> PlanModel(const ModelFlags& flags, const OpenNeeds& needs,
                                const ModelSource& source) {
   KV_ASSIGN_OR_RETURN(LoadedModelOptions options, LoadOptions(flags, needs));
   return ModelOpener(flags, needs, source, std::move(options)).Plan();
+}
+
+StatusOr<ExpectedModel> ExpectModel(const ModelFlags& flags, const OpenNeeds& needs) {
+  KV_ASSIGN_OR_RETURN(LoadedModelOptions options, LoadOptions(flags, needs));
+  KV_ASSIGN_OR_RETURN(const std::unique_ptr<ModelSource> source, ModelSource::Open(flags));
+  return ModelOpener(flags, needs, *source, std::move(options)).Expect();
 }
 
 }  // namespace kvasir

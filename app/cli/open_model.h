@@ -57,6 +57,13 @@ StatusOr<OpenedModel> OpenModel(const ModelFlags& flags, const OpenNeeds& needs)
 StatusOr<MemoryPlan> PlanModel(const ModelFlags& flags, const OpenNeeds& needs,
                                const ModelSource& source);
 
+struct ExpectedModel {
+  uint32_t context_tokens = 0;
+  bool has_encoder = false;
+};
+// What OpenModel would give now, without reading weights. A GPU's memory is not considered.
+StatusOr<ExpectedModel> ExpectModel(const ModelFlags& flags, const OpenNeeds& needs);
+
 }  // namespace kvasir
 
 #endif  // KVASIR_APP_CLI_OPEN_MODEL_H_

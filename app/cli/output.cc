@@ -1,5 +1,6 @@
 #include "cli/output.h"
 
+#include <atomic>
 #include <cstdint>
 #include <ctime>
 #include <nlohmann/json.hpp>
@@ -10,7 +11,7 @@ namespace kvasir {
 namespace {
 
 enum class LogForm : uint8_t { kNone, kText, kJson };
-LogForm log_form = LogForm::kNone;
+std::atomic<LogForm> log_form = LogForm::kNone;
 
 // As in RFC 3339: 2026-03-01T17:05:09.123Z.
 std::string LogTime() {

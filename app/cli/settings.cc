@@ -5,6 +5,7 @@
 #include <filesystem>
 
 #include "io/home_path.h"
+#include "io/mapped_parts.h"
 #include "io/text_file.h"
 
 namespace kvasir {
@@ -117,6 +118,29 @@ StatusOr<Setting> ParseLine(std::string_view line) {
   return setting;
 }
 
+std::string SectionCalled(std::string_view heading) {
+  std::string section = LowerCase(WithoutBlanks(heading));
+  std::replace(section.begin(), section.end(), '.', ' ');
+  return section;
+}
+
+std::string ModelInHeading(std::string_view heading) {
+  constexpr std::string_view kStart = "model ";
+  if (!SectionCalled(heading).starts_with(kStart)) return "";
+  const std::string_view name = WithoutBlanks(WithoutBlanks(heading).substr(kStart.size()));
+  const bool is_quoted = name.size() > 2 && name.front() == name.back() &&
+                         (name.front() == '"' || name.front() == '\'');
+  return std::string(is_quoted ? name.substr(1, name.size() - 2) : name);
+}
+
+std::string PlainModelName(std::string_view name) {
+  for (const std::string_view start : {"https://", "huggingface.co/", "hf.co/", "hf://", "hf:"}) {
+    if (name.starts_with(start)) name.remove_prefix(start.size());
+  }
+  if (name.ends_with('/')) name.remove_suffix(1);
+  return std::string(name);
+}
+
 StatusOr<std::string> ParseHeading(std::string_view line) {
   const size_t close = line.find(']');
   if (close == std::string_view::npos) return InvalidArgument("'{}' has no closing ]", line);
@@ -124,20 +148,32 @@ StatusOr<std::string> ParseHeading(std::string_view line) {
   if (!rest.empty() && rest.front() != '#' && rest.front() != ';') {
     return InvalidArgument("unexpected '{}' after ]", rest);
   }
-  return SectionCalled(line.substr(1, close - 1));
+  return std::string(line.substr(1, close - 1));
 }
 
 }  // namespace
 
-std::string SectionCalled(std::string_view heading) {
-  std::string section = LowerCase(WithoutBlanks(heading));
-  std::replace(section.begin(), section.end(), '.', ' ');
-  return section;
+size_t FitOfSection(const std::string& name, const std::string& typed) {
+  if (name.empty() || typed.empty()) return 0;
+  std::error_code error;
+  const std::string path = ExpandHome(name).value_or(name);
+  const std::string wanted = "/" + SectionCalled(PlainModelName(path));
+  const std::string whole = PlainModelName(typed);
+  const std::optional<PartName> part = ReadPartName(whole);
+  for (const size_t end : {whole.size(), whole.rfind(':'), LowerCase(whole).rfind(".gguf"),
+                           part ? part->stem.size() : whole.size()}) {
+    const std::string form = whole.substr(0, end);
+    if (("/" + SectionCalled(PlainModelName(form))).ends_with(wanted) ||
+        std::filesystem::equivalent(path, form, error)) {
+      return name.size();
+    }
+  }
+  return 0;
 }
 
 StatusOr<std::vector<Setting>> ParseSettings(std::string_view text, const std::string& path) {
   std::vector<Setting> settings;
-  std::string section;
+  std::string section, model;
   int line_number = 0;
   for (const std::string_view line : TrimmedLines(text)) {
     const std::string source = fmt::format("{}:{}", path, ++line_number);
@@ -145,12 +181,14 @@ StatusOr<std::vector<Setting>> ParseSettings(std::string_view text, const std::s
     if (line.front() == '[') {
       StatusOr<std::string> heading = ParseHeading(line);
       if (!heading.ok()) return WithPrefix(heading.status(), source);
-      section = *std::move(heading);
+      section = SectionCalled(*heading);
+      model = ModelInHeading(*heading);
       continue;
     }
     StatusOr<Setting> setting = ParseLine(line);
     if (!setting.ok()) return WithPrefix(setting.status(), source);
     setting->section = section;
+    setting->model = model;
     setting->source = source;
     for (const Setting& earlier : settings) {
       if (earlier.section == section && earlier.name == setting->name) {

@@ -30,12 +30,21 @@ void SpeculationFlag::Register(Options& options) {
       .Group("Speculative decoding");
 }
 
-Status SpeculationFlag::FetchDraft(const std::string& models_dir) {
-  if (draft.path.empty()) return OkStatus();
+Status SpeculationFlag::FetchWith(ModelFlags& model) {
+  if (draft.path.empty()) return model.Fetch(value() != Speculation::kOff && model.device == "cpu");
   if (value() == Speculation::kOff) {
     return InvalidArgument("--draft does not go with --speculate off; leave one of them out");
   }
-  return WithPrefix(FetchModelToLoad(&draft, models_dir), "--draft");
+  const std::string typed = draft.path;
+  const bool is_own_repo = model.path == typed || model.path.starts_with(typed + ":") ||
+                           model.path.starts_with("hf:" + typed + "/");
+  KV_RETURN_IF_ERROR(model.Fetch(is_own_repo));
+  // The model's own repository stands for its head, and so does one that has no whole model.
+  if (is_own_repo && !model.head.empty()) draft.path = model.head;
+  const Status fetched = FetchModelToLoad(&draft, model.models_dir);
+  if (fetched.code() != StatusCode::kUnimplemented) return WithPrefix(fetched, "--draft");
+  KV_ASSIGN_OR_RETURN(draft.path, FetchHead(typed, model.path));
+  return draft.path.empty() ? WithPrefix(fetched, "--draft") : OkStatus();
 }
 
 Speculation SpeculationFlag::value() const {

@@ -16,8 +16,8 @@ struct SpeculationFlag {
   ModelPath draft;  // Without a path: no draft model.
 
   void Register(Options& options);
-  // Checks the options together, and does for the draft what FetchModel does for the model.
-  Status FetchDraft(const std::string& models_dir);
+  // Checks the options together, and fetches the model with its draft or its MTP head.
+  Status FetchWith(ModelFlags& model);
   Speculation value() const;
   // The needs of one sequence. With speculation, they include logits for the guessed tokens,
   // and the draft.

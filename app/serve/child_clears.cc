@@ -19,6 +19,11 @@ void FailOrder(const ChildClears::Order& order, std::string_view reason) {
 
 }  // namespace
 
+void ChildClears::Offer(const ParentLink& model) {
+  const auto known = std::ranges::find(models_, model.names, &ParentLink::names);
+  (known != models_.end() ? *known : models_.emplace_back()) = model;
+}
+
 void ChildClears::Add(Order order) {
   const auto is_alike = [&order](const Order& other) {
     return other.engine == order.engine && other.tenant == order.tenant;

@@ -32,8 +32,8 @@ class ChildClears {
     std::shared_ptr<ModelTicket> ticket = nullptr;
   };
 
-  explicit ChildClears(std::vector<ParentLink> models) : models_(std::move(models)) {}
-
+  // To be called with each ModelHost::Offer, so that both number the models alike.
+  void Offer(const ParentLink& model);
   void Add(Order order);
   void OnTime(ModelHost& host);
 
@@ -49,7 +49,7 @@ class ChildClears {
   void Erase(const Order& order, std::shared_ptr<void> keeps_asleep);
   void HearEraser();
 
-  const std::vector<ParentLink> models_;
+  std::vector<ParentLink> models_;
   std::map<uint32_t, Descriptor> digest_files_;  // By engine.
   std::list<Order> waiting_;
   std::unique_ptr<Erasing> erasing_;

@@ -5,6 +5,7 @@
 #include <cstdint>
 #include <optional>
 #include <string>
+#include <utility>
 #include <vector>
 
 #include "api/service.h"
@@ -14,7 +15,8 @@
 #include "cli/metrics_port.h"
 #include "cli/options.h"
 #include "http/server.h"
-#include "serve/parent_link.h"
+#include "route/door.h"
+#include "serve/model_catalog.h"
 
 namespace kvasir {
 
@@ -29,17 +31,22 @@ class ModelParent {
     bool on_gpu = false;
     float drain_timeout_s = 0;
   };
+  struct Models {
+    std::vector<std::pair<ParentLink, ModelPath>> named;  // For ModelCatalog::Add.
+    ModelCatalog::Options catalog;                        // With `configure` and `preview`.
+    std::string models_dir;
+  };
 
   void Register(Options& options);
   bool offers_all() const { return all_; }
   bool is_wanted() const { return all_ || sleep_idle_s_ > 0; }
 
-  // With --all, adds the models of `kvasir list` that are not in `models` yet.
-  Status AddKeptModels(const std::string& models_dir, std::vector<ParentLink>* models) const;
-  // Serves until a signal. `models` have their arguments, models and names.
-  Status Run(Door door, std::vector<ParentLink> models, FileWatch& files) const;
+  // Serves until a signal.
+  Status Run(Door door, Models models, FileWatch& files) const;
 
  private:
+  RouteDoor::Options OptionsOf(const Door& door) const;
+
   bool all_ = false;
   std::optional<uint32_t> max_running_;
   float sleep_idle_s_ = -1;

@@ -12,8 +12,7 @@
 
 namespace kvasir {
 
-ParentRequests::ParentRequests(ApiService::Options api, std::vector<ParentLink> models)
-    : service_(WithoutModel(std::move(api))), clears_(std::move(models)) {}
+ParentRequests::ParentRequests(ApiService::Options api) : service_(WithoutModel(std::move(api))) {}
 
 ApiService::Options ParentRequests::WithoutModel(ApiService::Options api) {
   api.served_names = {"none"};

@@ -16,12 +16,13 @@ namespace kvasir {
 
 class ParentRequests {
  public:
-  ParentRequests(ApiService::Options api, std::vector<ParentLink> models);
+  explicit ParentRequests(ApiService::Options api);
 
   void Attach(ModelHost& host, const ApiKeys& keys) {
     host_ = &host;
     keys_ = &keys;
   }
+  void Offer(const ParentLink& model) { clears_.Offer(model); }
   void OnTime() { clears_.OnTime(*host_); }
   // For RouteDoor::Options::before_relay.
   void Handle(const std::shared_ptr<HttpExchange>& exchange, const RoutedRequest& routed,

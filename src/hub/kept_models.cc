@@ -1,6 +1,5 @@
 #include "hub/kept_models.h"
 
-#include <sys/stat.h>
 #include <xxhash.h>
 
 #include <algorithm>
@@ -9,6 +8,7 @@
 #include <utility>
 
 #include "hub/folder_weights.h"
+#include "hub/quantized_copy.h"
 #include "hub/repo_files.h"
 #include "hub/repo_model.h"
 #include "io/fetch.h"
@@ -20,27 +20,6 @@ namespace kvasir {
 namespace {
 
 using FilePath = std::filesystem::path;
-
-// With the weights, these files decide the name of a quantized folder. Never change the list, or kept
-// files are not found again. Newer kinds of files need no place here: settings are read at each start.
-// clang-format off
-constexpr std::string_view kFingerprintedFiles[] = {
-    "config.json", "tokenizer.json", "tokenizer_config.json", "generation_config.json",
-    "chat_template.jinja", "chat_template.json", "special_tokens_map.json",
-    "model.safetensors.index.json"};
-// clang-format on
-
-// Sorted. Empty if it is no folder.
-std::vector<FilePath> EntriesOf(const FilePath& folder) {
-  std::vector<FilePath> entries;
-  std::error_code error;
-  for (std::filesystem::directory_iterator it(folder, error), end; !error && it != end;
-       it.increment(error)) {
-    entries.push_back(it->path());
-  }
-  std::sort(entries.begin(), entries.end());
-  return entries;
-}
 
 void AddDownload(const Download& download, KeptModel* model) {
   model->bytes += download.bytes;
@@ -105,6 +84,17 @@ void AddRepacked(const std::string& models_folder, ModelsByNameAndPlace& found) 
 
 }  // namespace
 
+std::vector<FilePath> EntriesOf(const FilePath& folder) {
+  std::vector<FilePath> entries;
+  std::error_code error;
+  for (std::filesystem::directory_iterator it(folder, error), end; !error && it != end;
+       it.increment(error)) {
+    entries.push_back(it->path());
+  }
+  std::sort(entries.begin(), entries.end());
+  return entries;
+}
+
 std::vector<KeptModel> ListKeptModels(const std::string& models_folder,
                                       const std::string& hub_cache) {
   ModelsByNameAndPlace found;
@@ -119,8 +109,9 @@ std::vector<KeptModel> ListKeptModels(const std::string& models_folder,
     const std::string repo = RepoOfCacheFolder(folder.filename());
     for (const Download& download : ListDownloads(folder / "blobs")) {
       const bool is_gguf = InCapitals(download.url).ends_with(".GGUF");
-      const std::string type =
-          IsEncoderGguf(download.url) ? "MMPROJ" : TypeInFileName(download.url);
+      const std::string type = IsEncoderGguf(download.url) ? "MMPROJ"
+                               : IsHeadGguf(download.url)  ? "MTP"
+                                                           : TypeInFileName(download.url);
       KeptModel& model = found[{is_gguf ? fmt::format("{}:{}", repo, type) : repo, folder}];
       model.repo_folder = folder;
       AddDownload(download, &model);
@@ -136,7 +127,7 @@ std::vector<KeptModel> ListKeptModels(const std::string& models_folder,
       if (error || file.extension() != ".gguf") continue;
       KeptModel& model = found[{label + ":" + name.substr(0, name.rfind('-')), file}];
       model.bytes = bytes;
-      model.files = {file};
+      model.files = {file, QuantizedCopy::NotePath(file)};
     }
   }
   AddRepacked(models_folder, found);
@@ -163,30 +154,6 @@ Status RemoveKeptModel(const KeptModel& model) {
   }
   PruneRefs(repo / "refs", repo / "snapshots");
   return OkStatus();
-}
-
-std::string QuantizedPath(const std::string& models_folder, const std::string& folder,
-                          const std::string& repo, const std::string& type) {
-  std::string facts;
-  std::error_code error;
-  for (const FilePath& path : EntriesOf(folder)) {
-    const FilePath name = path.filename();
-    const bool is_read = name.extension() == ".safetensors" ||
-                         std::ranges::count(kFingerprintedFiles, name.native()) > 0;
-    struct stat file = {};
-    if (!is_read || stat(path.c_str(), &file) != 0) continue;
-    const FilePath content = std::filesystem::canonical(path, error);
-    // In the hub's cache, a file's name is its checksum.
-    facts += repo.empty() || content.filename() == name
-                 ? fmt::format("{} {} {} {}.{}\n", name.string(), content.string(), file.st_size,
-                               file.st_ctim.tv_sec, file.st_ctim.tv_nsec)
-                 : fmt::format("{} {}\n", name.string(), content.filename().string());
-  }
-  const std::string label = repo.empty()
-                                ? std::filesystem::canonical(folder, error).filename().string()
-                                : CacheFolderOfRepo(repo);
-  return fmt::format("{}/quantized/{}/{}-{:016x}.gguf", models_folder, label, type,
-                     XXH3_64bits(facts.data(), facts.size()));
 }
 
 std::string CachedWeightsPath(const std::string& folder, const std::string& source) {

@@ -7,6 +7,7 @@
 #define KVASIR_HUB_KEPT_MODELS_H_
 
 #include <cstdint>
+#include <filesystem>
 #include <string>
 #include <vector>
 
@@ -30,10 +31,8 @@ std::vector<KeptModel> ListKeptModels(const std::string& models_folder,
 // Deletes its files, the links to them, and the folders that are empty afterwards.
 Status RemoveKeptModel(const KeptModel& model);
 
-// Where `folder` is kept in this type. The path changes whenever the folder's weights or config do.
-// `repo` is OWNER/REPO, or empty for a folder of the user's.
-std::string QuantizedPath(const std::string& models_folder, const std::string& folder,
-                          const std::string& repo, const std::string& type);
+// Sorted. Empty if it is no folder.
+std::vector<std::filesystem::path> EntriesOf(const std::filesystem::path& folder);
 
 // Where the repacked weights of the model whose first file is `source` are kept: in the folder of
 // --cache-weights, or among the models. The list shows the latter as the model's name and kRepackedSuffix.

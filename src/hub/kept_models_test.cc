@@ -7,6 +7,7 @@
 #include <fstream>
 #include <string>
 
+#include "hub/quantized_copy.h"
 #include "hub/tensors_for_test.h"
 
 namespace kvasir {
@@ -68,7 +69,7 @@ TEST_F(KeptModelsTest, RemovingLeavesWhatAnotherProgramHasDownloaded) {
 }
 
 TEST_F(KeptModelsTest, TheQuantizedPathFollowsTheWeightsOnly) {
-  const auto path = [&] { return QuantizedPath("models", root_ + "own/", "", "Q8_0"); };
+  const auto path = [&] { return QuantizedCopy("models", root_ + "own/", "", "Q8_0").Path(); };
   Write("own/model.safetensors", "1");
   const std::string first = path();
   EXPECT_TRUE(Says(first, "models/quantized/own/Q8_0-"));

@@ -11,6 +11,7 @@
 #include "base/byte_size.h"
 #include "base/counted.h"
 #include "gguf/quoted_text.h"
+#include "gguf/tokenizer_fields.h"
 #include "gguf/vector_keys.h"
 #include "hub/converted_tensors.h"
 #include "hub/encoder_folder.h"
@@ -79,6 +80,30 @@ void WarnOfUnusedLayers(const HubConfig& config, const TensorTable& table,
                   Counted(table.layer_count(), "layer"), stored));
 }
 
+// Ollama converts some families in its own way. `gguf` is null if the file cannot be parsed.
+Status WithNoteOnOllama(const Status& status, const std::string& path, const GgufFile* gguf) {
+  std::error_code error;
+  bool is_ollamas =
+      std::filesystem::canonical(path, error).filename().native().starts_with("sha256-");
+  if (gguf != nullptr) {
+    const auto is_telling = [](const GgufTensor& tensor) {
+      return tensor.name.starts_with("v.blk.") || tensor.name.ends_with(".ssm_dt");
+    };
+    const auto architecture = gguf->FindString("general.architecture");
+    is_ollamas |= architecture == "gptoss" || std::ranges::any_of(gguf->tensors(), is_telling);
+    if (!is_ollamas || architecture == "clip" ||
+        (ReadModelConfig(*gguf).ok() && ReadTokenizerFields(*gguf).ok())) {
+      return status;
+    }
+  }
+  if (!is_ollamas) return status;
+  return MakeStatus(
+      status.code(),
+      fmt::format("{}; this seems to be a file of Ollama, which has its own variant of "
+                  "GGUF for some models: name the model's repository at Hugging Face instead",
+                  MessageOf(status)));
+}
+
 }  // namespace
 
 ModelSource::ModelSource() = default;
@@ -100,7 +125,7 @@ StatusOr<std::unique_ptr<ModelSource>> ModelSource::Open(const std::string& path
   }
   KV_ASSIGN_OR_RETURN(source->parts_, MappedParts::Open(path));
   StatusOr<GgufFile> gguf = GgufFile::ParseParts(source->parts_.parts(), NarrowTensors::kAccept);
-  if (!gguf.ok()) return WithPrefix(gguf.status(), shown);
+  if (!gguf.ok()) return WithPrefix(WithNoteOnOllama(gguf.status(), path, nullptr), shown);
   source->gguf_ = *std::move(gguf);
   KV_RETURN_IF_ERROR(WithPrefix(source->WidenTensors(), shown));
   WarnOfIgnoredKeys(*source->gguf_, source->warnings_);
@@ -332,7 +357,9 @@ Status ModelSource::OpenMtpOfFolder() {
 }
 
 Status ModelSource::Explain(const Status& status) const {
-  return WithPrefix(is_folder() ? WithoutOffset(status) : status, shown_);
+  if (status.ok()) return status;
+  return WithPrefix(is_folder() ? WithoutOffset(status) : WithNoteOnOllama(status, path_, &*gguf_),
+                    shown_);
 }
 
 void ModelSource::Connect(WeightsLoadOptions& options) const {

@@ -37,6 +37,7 @@ struct ModelPath {
   std::string quantized_from;
   std::string typed = {};    // What the user wrote, if that is not `path`.
   std::string encoder = {};  // The mmproj file of the model's repository, if it was fetched.
+  std::string head = {};     // The same for its MTP head.
 
   const std::string& shown() const { return typed.empty() ? path : typed; }
 };

@@ -1,9 +1,11 @@
 #include "hub/quantize.h"
 
 #include <algorithm>
+#include <deque>
 #include <memory>
 
 #include "base/worker_team.h"
+#include "gguf/metadata.h"
 #include "gguf/tokenizer_fields.h"
 #include "kernels/weights/encoder.h"
 #include "model/config/assistant.h"
@@ -14,6 +16,8 @@ namespace kvasir {
 namespace {
 
 constexpr size_t kSliceBytes = size_t{8} << 20;  // Output that is encoded and written at once.
+
+constexpr std::string_view kOwnHeadKey = "kvasir.quantized_head";
 
 // Writes the tensors of one file, on all workers.
 class TensorWriter {
@@ -161,6 +165,42 @@ Status QuantizeModel(const std::string& source, const QuantizeType& type, const 
   KV_ASSIGN_OR_RETURN(WholeFile target,
                       WholeFile::Create(out, layout.file_bytes, WholeFile::Existing::kReplace));
   return WriteQuantized(*model, plan, layout, target, thread_count, go_on).status();
+}
+
+Status QuantizeHead(const ModelSource& head, const ModelSource& model, const QuantizeType& type,
+                    const std::string& out, int thread_count, const QuantizeProgress& go_on) {
+  KV_ASSIGN_OR_RETURN(const ModelConfig config, ReadModelConfig(model.gguf()));
+  const QuantizeType& own_type = IsQuantized(type.format) ? *FindQuantizeType("Q8_0") : type;
+  KV_ASSIGN_OR_RETURN(std::vector<PlannedTensor> plan,
+                      PlanQuantization(head.gguf(), own_type, /*allow_requantize=*/true));
+  // A folder presents its MTP layer as layer 0. In GGUF it follows the model's layers.
+  std::deque<std::string> names;
+  std::deque<GgufTensor> renamed;
+  std::vector<PlannedTensor> written;
+  const std::string first = LayerTensorName(0, "");
+  for (PlannedTensor& planned : plan) {
+    GgufTensor& tensor = renamed.emplace_back(*planned.tensor);
+    if (IsQuantized(tensor.format)) planned.format = tensor.format;
+    if (head.is_folder() && tensor.name.starts_with(first)) {
+      tensor.name = names.emplace_back(
+          LayerTensorName(config.layer_count(), tensor.name.substr(first.size())));
+    }
+    written.push_back({&tensor, planned.format});
+  }
+  GgufMetadata metadata;
+  metadata.String("general.architecture", config.architecture);
+  metadata.Bool(kOwnHeadKey, true);
+  const std::string header = metadata.FileBytes();
+  KV_ASSIGN_OR_RETURN(const GgufFile keys,
+                      GgufFile::Assemble(std::as_bytes(std::span(header)), {}, 0));
+  const GgufOutput layout =
+      LayOutGguf(head.is_folder() ? keys : head.gguf(), written, own_type.file_type);
+  const StatusOr<std::unique_ptr<ModelSource>> old = ModelSource::Open(out);
+  const bool is_ours = old.ok() && (*old)->gguf().FindEntry(kOwnHeadKey) != nullptr;
+  using enum WholeFile::Existing;
+  KV_ASSIGN_OR_RETURN(WholeFile target,
+                      WholeFile::Create(out, layout.file_bytes, is_ours ? kReplace : kRefuse));
+  return WriteQuantized(head, plan, layout, target, thread_count, go_on).status();
 }
 
 }  // namespace kvasir

@@ -52,6 +52,12 @@ StatusOr<QuantizeTallies> WriteQuantized(const ModelSource& source,
 Status QuantizeModel(const std::string& source, const QuantizeType& type, const std::string& out,
                      int thread_count, const QuantizeProgress& go_on);
 
+// Writes an MTP head as a file of its own. In the model's file it would change the digest, and so the
+// names of all blocks. A quantized `type` gives Q8_0, as loading does. kAlreadyExists: `out` is a file
+// that this function has not written.
+Status QuantizeHead(const ModelSource& head, const ModelSource& model, const QuantizeType& type,
+                    const std::string& out, int thread_count, const QuantizeProgress& go_on);
+
 }  // namespace kvasir
 
 #endif  // KVASIR_HUB_QUANTIZE_H_

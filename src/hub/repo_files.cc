@@ -54,6 +54,50 @@ Status LinkTo(const std::filesystem::path& target, const std::filesystem::path& 
                   error.message());
 }
 
+Status KeepText(const std::string& path, const std::string& text) {
+  if (ReadText(path).value_or("") == text) return OkStatus();
+  KV_RETURN_IF_ERROR(MakeParentOf(path));
+  KV_ASSIGN_OR_RETURN(WholeFile file,
+                      WholeFile::Create(path, text.size(), WholeFile::Existing::kReplace));
+  KV_RETURN_IF_ERROR(file.WriteAt(0, std::as_bytes(std::span(text))));
+  return file.Commit();
+}
+
+std::map<std::string, RepoFiles::File> FilesBelow(const std::string& folder) {
+  std::map<std::string, RepoFiles::File> files;
+  std::error_code error;
+  for (std::filesystem::recursive_directory_iterator it(folder, error), end; !error && it != end;
+       it.increment(error)) {
+    std::error_code no_file;
+    const uint64_t bytes = it->file_size(no_file);
+    if (!no_file) files[it->path().lexically_relative(folder)] = {"", bytes};
+  }
+  return files;
+}
+
+// The commits that have a snapshot and belong to no known revision, the newest first.
+std::vector<std::string> UnnamedCommits(const std::string& root) {
+  std::string named;
+  for (const std::string& folder : {root + "/refs/", root + "/kvasir/"}) {
+    for (const auto& [path, file] : FilesBelow(folder))
+      named += ReadText(folder + path).value_or("");
+  }
+  std::vector<std::pair<std::filesystem::file_time_type, std::string>> dated;
+  std::error_code error;
+  for (std::filesystem::directory_iterator it(root + "/snapshots", error), end; !error && it != end;
+       it.increment(error)) {
+    const std::string commit = it->path().filename();
+    if (named.find(commit) == std::string::npos)
+      dated.emplace_back(it->last_write_time(error), commit);
+  }
+  std::sort(dated.rbegin(), dated.rend());
+  std::vector<std::string> commits;
+  for (const auto& [time, commit] : dated) {
+    if (IsCommit(commit)) commits.push_back(commit);
+  }
+  return commits;
+}
+
 }  // namespace
 
 RepoFiles::RepoFiles(const RepoName& name, const std::string& cache)
@@ -106,22 +150,50 @@ Status RepoFiles::AddPage(const std::string& text) {
   return OkStatus();
 }
 
-StatusOr<RepoFiles> RepoFiles::InCache(const RepoName& name, const std::string& cache) {
+std::vector<std::string> RepoFiles::CachedCommits() const {
+  if (IsCommit(name_.revision)) return {name_.revision};
+  const std::string newest = ReadText(root_ + "/refs/" + name_.revision).value_or("");
+  const std::string lines = newest + "\n" + ReadText(NotePath("commits")).value_or("");
+  std::vector<std::string> commits;
+  for (const std::string_view line : TrimmedLines(lines)) {
+    if (IsCommit(line) && std::ranges::count(commits, line) == 0) commits.emplace_back(line);
+  }
+  // Other programs and earlier releases move a branch without a note.
+  if (name_.revision == RepoName().revision && !commits.empty()) {
+    std::ranges::copy(UnnamedCommits(root_), std::back_inserter(commits));
+  }
+  return commits;
+}
+
+std::vector<RepoFiles> RepoFiles::InCache(const RepoName& name, const std::string& cache) {
+  std::vector<RepoFiles> snapshots;
   RepoFiles repo(name, cache);
-  repo.commit_ = name.revision;
-  if (!IsCommit(repo.commit_)) {
-    const std::string text = ReadText(repo.root_ + "/refs/" + name.revision).value_or("");
-    repo.commit_ = text.substr(0, kSha1Digits);
+  for (const std::string& commit : repo.CachedCommits()) {
+    repo.commit_ = commit;
+    repo.files_ = FilesBelow(repo.folder());
+    if (!repo.files_.empty()) snapshots.push_back(repo);
   }
+  return snapshots;
+}
+
+std::vector<std::string> RepoFiles::CachedRevisions(const std::string& repo,
+                                                    const std::string& cache) {
+  const RepoFiles usual({.repo = repo, .type = ""}, cache);
+  std::vector<std::string> revisions = {usual.name_.revision};
+  if (usual.CachedCommits().empty()) revisions = UnnamedCommits(usual.root_);
+  for (const auto& [revision, file] : FilesBelow(usual.root_ + "/refs")) {
+    if (revision != usual.name_.revision) revisions.push_back(revision);
+  }
+  return revisions;
+}
+
+bool RepoFiles::IsKept(const std::string& path) const {
+  const auto found = files_.find(path);
+  if (found == files_.end() || options_.force) return false;
+  const auto& [hash, bytes] = found->second;
   std::error_code error;
-  for (std::filesystem::recursive_directory_iterator it(repo.folder(), error), end;
-       IsCommit(repo.commit_) && !error && it != end; it.increment(error)) {
-    std::error_code no_file;
-    const uint64_t bytes = it->file_size(no_file);
-    if (!no_file) repo.files_[it->path().lexically_relative(repo.folder())] = {"", bytes};
-  }
-  if (repo.files_.empty()) return NotFound("it is not in {}", cache);
-  return repo;
+  return !download_ ||
+         (std::filesystem::file_size(root_ + "/blobs/" + hash, error) == bytes && !error);
 }
 
 StatusOr<std::string> RepoFiles::Get(const std::string& path) const {
@@ -172,14 +244,24 @@ Status RepoFiles::Outline(const std::vector<std::string>& weights, ModelOutline&
   return OkStatus();
 }
 
+std::string RepoFiles::NotePath(const char* ending) const {
+  return fmt::format("{}/kvasir/{}.{}", root_, name_.revision, ending);
+}
+
 Status RepoFiles::Remember() const {
   const std::string path = root_ + "/refs/" + name_.revision;
-  if (name_.revision == commit_ || ReadText(path).value_or("") == commit_) return OkStatus();
-  KV_RETURN_IF_ERROR(MakeParentOf(path));
-  KV_ASSIGN_OR_RETURN(WholeFile file,
-                      WholeFile::Create(path, commit_.size(), WholeFile::Existing::kReplace));
-  KV_RETURN_IF_ERROR(file.WriteAt(0, std::as_bytes(std::span(commit_))));
-  return file.Commit();
+  const std::string last = ReadText(path).value_or("");
+  if (name_.revision == commit_ || last == commit_) return OkStatus();
+  const std::string earlier = ReadText(NotePath("commits")).value_or("");
+  KV_RETURN_IF_ERROR(
+      KeepText(NotePath("commits"), fmt::format("{}\n{}\n{}", commit_, last, earlier)));
+  return KeepText(path, commit_);
+}
+
+std::string RepoFiles::UsualType() const { return ReadText(NotePath("type")).value_or(""); }
+
+void RepoFiles::SetUsualType(const std::string& type) const {
+  KeepText(NotePath("type"), type).IgnoreError();  // A read-only cache cannot get other types.
 }
 
 std::string CacheFolderOfRepo(const std::string& repo) {

@@ -4,6 +4,8 @@
 //   blobs/HASH              a file's content; HASH.origin beside it says that Kvasir fetched it
 //   snapshots/COMMIT/PATH   a symbolic link to the content
 //   refs/REVISION           the commit of a branch or tag
+//   kvasir/REVISION.commits its earlier commits, whose snapshots may have files that the newest lacks
+//   kvasir/REVISION.type    the type that the name without one has meant so far
 // Several processes may download at once, and may be killed at any time. Thread: one at a time.
 #ifndef KVASIR_HUB_REPO_FILES_H_
 #define KVASIR_HUB_REPO_FILES_H_
@@ -36,8 +38,11 @@ class RepoFiles {
   // Fails like AskHub. Files whose names could leave their folder are left out.
   static StatusOr<RepoFiles> AtHub(const RepoName& name, const FetchOptions& options,
                                    Downloader download);
-  // The files that are in the cache already, without using the network. kNotFound if there are none.
-  static StatusOr<RepoFiles> InCache(const RepoName& name, const std::string& cache);
+  // The revision's snapshots in the cache, the newest first. Does not use the network.
+  static std::vector<RepoFiles> InCache(const RepoName& name, const std::string& cache);
+  // The branches and tags in the cache, and the commits that InCache finds under none of them.
+  static std::vector<std::string> CachedRevisions(const std::string& repo,
+                                                  const std::string& cache);
 
   const std::map<std::string, File>& files() const { return files_; }  // By path.
   std::string folder() const { return root_ + "/snapshots/" + commit_; }
@@ -50,9 +55,16 @@ class RepoFiles {
 
   // Lets InCache find this commit. Call it last, so that an unfinished download hides no earlier one.
   Status Remember() const;
+  // Whether Get needs no download.
+  bool IsKept(const std::string& path) const;
+
+  std::string UsualType() const;  // Empty if none was set.
+  void SetUsualType(const std::string& type) const;
 
  private:
   RepoFiles(const RepoName& name, const std::string& cache);
+  std::vector<std::string> CachedCommits() const;
+  std::string NotePath(const char* ending) const;
   Status AddPage(const std::string& text);
   std::string UrlOf(const std::string& path) const;
 

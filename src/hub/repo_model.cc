@@ -20,14 +20,6 @@
 namespace kvasir {
 namespace {
 
-// Repositories also have GGUF files for images, for drafts, and with statistics for quantizing.
-bool IsLanguageGguf(const std::string& path) {
-  const std::string name = InCapitals(std::filesystem::path(path).filename().string());
-  const auto beginnings = {"MTP-", "DFLASH-", "DSPARK-", "EAGLE3-", "IMATRIX"};
-  return name.ends_with(".GGUF") && !IsEncoderGguf(path) &&
-         std::ranges::none_of(beginnings, [&](const char* text) { return name.starts_with(text); });
-}
-
 // Such a word may also be in the name of a whole model, such as one that has its MTP layers.
 bool MayBeAccessory(const std::string& path) {
   const auto words = {"MTP",       "DFLASH", "DSPARK",  "EAGLE",     "DRAFT",  "SPECULATOR",
@@ -153,6 +145,7 @@ StatusOr<RepoModel> ChooseRepoModel(const RepoFiles& repo, const std::string& ty
   }
   const bool has_safetensors = repo.files().contains("model.safetensors") ||
                                repo.files().contains("model.safetensors.index.json");
+  if (type == kSafetensorsType) return ChooseSafetensors(repo, "");
   if (has_safetensors &&
       (choices.empty() || type.empty() || type == "BF16" || FindQuantizeType(type) != nullptr)) {
     return ChooseSafetensors(repo, type);
@@ -175,29 +168,98 @@ StatusOr<std::string> GetRepoModel(const RepoFiles& repo, const std::string& typ
   return model.file.empty() ? repo.folder() : repo.folder() + "/" + model.file;
 }
 
-bool IsEncoderGguf(const std::string& path) {
-  const std::string name = InCapitals(std::filesystem::path(path).filename().string());
-  return name.ends_with(".GGUF") && name.find("MMPROJ") != std::string::npos;
+std::vector<std::string> GgufModelsOf(const RepoFiles& repo) {
+  std::vector<std::string> paths;
+  for (const GgufChoice& choice : GgufChoices(repo)) paths.push_back(choice.path);
+  return paths;
 }
 
-StatusOr<std::string> GetRepoEncoder(const RepoFiles& repo, const std::string& path) {
-  if (path == repo.folder()) {
-    for (const std::string_view name : kImageFileNames) {
-      if (!repo.files().contains(std::string(name))) continue;
-      KV_RETURN_IF_ERROR(repo.Get(std::string(name)).status());
-    }
-    return std::string();
+Status GetImageSettings(const RepoFiles& repo) {
+  for (const std::string_view name : kImageFileNames) {
+    if (!repo.files().contains(std::string(name))) continue;
+    KV_RETURN_IF_ERROR(repo.Get(std::string(name)).status());
   }
-  std::vector<std::string> choices;
-  for (const auto& [name, file] : repo.files()) {
-    if (IsEncoderGguf(name)) choices.push_back(name);
+  return OkStatus();
+}
+
+StatusOr<std::string> GetRepoCompanion(const RepoFiles& repo, Companion kind,
+                                       const std::string& model) {
+  std::map<std::string, uint64_t> bytes_by_path;
+  for (const auto& [path, file] : repo.files()) bytes_by_path[path] = file.bytes;
+  const std::string path = ChooseCompanion(kind, model, bytes_by_path).path;
+  return path.empty() ? path : repo.Get(path);
+}
+
+Status RememberWithDownloads(const RepoFiles& repo) {
+  for (const auto& [path, file] : repo.files()) {
+    // Not the weights of a folder, which would then look complete without its changed settings.
+    const bool stands_alone =
+        InCapitals(path).ends_with(".GGUF") || std::ranges::count(kImageFileNames, path) > 0;
+    if (stands_alone && repo.IsKept(path)) repo.Get(path).IgnoreError();
   }
-  if (choices.empty()) return std::string();
-  const auto rank = [](const std::string& name) {
-    constexpr std::string_view kBestFirst[] = {"F16", "BF16", "Q8_0", "F32"};
-    return std::ranges::find(kBestFirst, TypeInFileName(name)) - kBestFirst;
-  };
-  return repo.Get(std::ranges::min(choices, {}, rank));
+  return repo.Remember();
+}
+
+StatusOr<std::string> FindCachedModel(std::span<const RepoFiles> snapshots,
+                                      const std::string& type) {
+  Status first;
+  for (const RepoFiles& snapshot : snapshots) {
+    StatusOr<std::string> path = GetRepoModel(snapshot, type);
+    if (path.ok()) return path;
+    first.Update(path.status());
+  }
+  return first.ok() ? NotFound("it is not in the hub's cache") : first;
+}
+
+std::string FindCachedCompanion(std::span<const RepoFiles> snapshots, Companion kind,
+                                const std::string& model) {
+  std::string newest;
+  for (const RepoFiles& snapshot : snapshots) {
+    std::string path = GetRepoCompanion(snapshot, kind, model).value_or("");
+    if (!path.empty() && model.starts_with(snapshot.folder())) return path;
+    if (newest.empty()) newest = path;
+  }
+  return newest;
+}
+
+ModelPath WithCachedCompanions(const std::string& path, std::span<const RepoFiles> snapshots) {
+  if (!IsLanguageGguf(path)) return {path, ""};
+  return {path, "", "", FindCachedCompanion(snapshots, Companion::kEncoder, path),
+          FindCachedCompanion(snapshots, Companion::kHead, path)};
+}
+
+void RememberUsualType(const RepoFiles& repo, const std::string& path) {
+  repo.SetUsualType(path == repo.folder() ? std::string(kSafetensorsType) : TypeInFileName(path));
+}
+
+std::string UsualTypeOf(std::span<const RepoFiles> snapshots) {
+  if (snapshots.empty()) return "";
+  std::string type = snapshots.front().UsualType();
+  if (!type.empty() && FindCachedModel(snapshots, type).ok()) return type;
+  type = kDefaultGgufType;
+  return IsLanguageGguf(FindCachedModel(snapshots, type).value_or("")) ? type : "";
+}
+
+std::optional<RepoFile> RepoFileAt(const std::string& url) {
+  const StatusOr<Url> parsed = ParseHttpUrl(url);
+  if (!parsed.ok() || !parsed->text.starts_with(fmt::format("{}/", kHuggingFace))) return {};
+  constexpr std::string_view kResolve = "/resolve/";
+  std::string text = parsed->WithoutQuery().substr(kHuggingFace.size() + 1);
+  const size_t at = text.find(kResolve);
+  if (at == std::string::npos) return {};
+  const size_t end = EndOfRepository(text.replace(at, kResolve.size(), "@"));
+  const std::optional<RepoName> name = ParseRepoName("hf:" + text.substr(0, end));
+  if (!name || end == text.size()) return {};
+  return RepoFile{*name, PercentDecoded(text.substr(end + 1))};
+}
+
+std::optional<RepoFile> OriginOfDownload(const std::string& path,
+                                         const std::string& models_folder) {
+  for (const Download& download : ListDownloads(models_folder)) {
+    std::error_code error;
+    if (std::filesystem::equivalent(download.path, path, error)) return RepoFileAt(download.url);
+  }
+  return {};
 }
 
 std::optional<std::string> FindRepoDownload(const RepoName& name,

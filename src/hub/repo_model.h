@@ -6,17 +6,22 @@
 #define KVASIR_HUB_REPO_MODEL_H_
 
 #include <optional>
+#include <span>
 #include <string>
 #include <string_view>
 #include <vector>
 
 #include "base/status.h"
+#include "hub/companions.h"
+#include "hub/model_source.h"
 #include "hub/repo_files.h"
 #include "hub/repo_name.h"
 
 namespace kvasir {
 
 inline constexpr std::string_view kDefaultGgufType = "Q4_K_M";
+// As a type, it chooses the folder even if there are GGUF files.
+inline constexpr std::string_view kSafetensorsType = "safetensors";
 
 struct RepoModel {
   std::string file;  // The GGUF file, or its first part; empty if the model is the folder.
@@ -31,14 +36,40 @@ StatusOr<RepoModel> ChooseRepoModel(const RepoFiles& repo, const std::string& ty
 // Also gets the weights, and returns the path of a GGUF file or of a folder.
 StatusOr<std::string> GetRepoModel(const RepoFiles& repo, const std::string& type);
 
-// Gets what the model at `path`, from GetRepoModel, needs to see images: the settings of a folder, or
-// an mmproj file. Returns the path of that file, or an empty one.
-StatusOr<std::string> GetRepoEncoder(const RepoFiles& repo, const std::string& path);
+// The GGUF models among the files, each by its first part.
+std::vector<std::string> GgufModelsOf(const RepoFiles& repo);
 
-bool IsEncoderGguf(const std::string& path);
+// Gets the settings that a folder needs for images.
+Status GetImageSettings(const RepoFiles& repo);
+// Gets the companion of the GGUF file called `model`. The path is empty if there is none.
+StatusOr<std::string> GetRepoCompanion(const RepoFiles& repo, Companion kind,
+                                       const std::string& model);
+
+// RepoFiles::Remember, with the earlier downloads that this commit has left unchanged.
+Status RememberWithDownloads(const RepoFiles& repo);
+
+// These take RepoFiles::InCache, and look into each snapshot in turn.
+StatusOr<std::string> FindCachedModel(std::span<const RepoFiles> snapshots,
+                                      const std::string& type);
+std::string FindCachedCompanion(std::span<const RepoFiles> snapshots, Companion kind,
+                                const std::string& model);
+ModelPath WithCachedCompanions(const std::string& path, std::span<const RepoFiles> snapshots);
+// The type for a name without one: the same as before, while that is in the cache. May be empty.
+std::string UsualTypeOf(std::span<const RepoFiles> snapshots);
+// `path` is what GetRepoModel gave for a name without a type.
+void RememberUsualType(const RepoFiles& repo, const std::string& path);
 
 // A GGUF file for this name that was downloaded into the models folder by its URL.
 std::optional<std::string> FindRepoDownload(const RepoName& name, const std::string& models_folder);
+
+struct RepoFile {
+  RepoName name;
+  std::string path;
+};
+// nullopt unless `url` is that of a file at Hugging Face, with hf: or https:.
+std::optional<RepoFile> RepoFileAt(const std::string& url);
+// The same for the file in the models folder that was downloaded from there.
+std::optional<RepoFile> OriginOfDownload(const std::string& path, const std::string& models_folder);
 
 }  // namespace kvasir
 

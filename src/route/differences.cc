@@ -54,7 +54,9 @@ Json DescribeEngines(Fleet& fleet, std::span<const uint32_t> engines) {
     Json stores = Json::array(), states = Json::object();
     for (const ModelState& model : traits.models) {
       if (model.name.empty()) continue;
-      states[model.name] = {{"loaded", model.is_loaded}, {"context_tokens", model.context_tokens}};
+      states[model.name] = {{"loaded", model.is_loaded},
+                            {"context_tokens", model.context_tokens},
+                            {"vision", model.sees_images}};
       for (const ServerProfile::Store& store : model.profile.stores) {
         const Json shown = {
             {"kind", store.kind}, {"address", store.address}, {"works", store.works}};

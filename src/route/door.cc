@@ -56,6 +56,7 @@ RouteDoor::RouteDoor(const Options& options, const Clock& clock)
                 : std::make_unique<ModelHost>(options.host, fleet_, lists_)),
       setup_tag_(TagOfParent(options)),
       before_relay_(options.before_relay),
+      before_list_(options.before_list),
       clears_(fleet_, lists_),
       relays_(fleet_, lists_, clears_, options.first_token_limit_us, host_.get()),
       health_(fleet_, lists_, clears_, relays_),
@@ -155,6 +156,10 @@ void RouteDoor::Dispatch(const Route& route, const Exchange& exchange) {
   if (!routed->error.has_value())
     routed->error = RefusalOf(route, request, has_key, account.may_route);
   if (routed->error.has_value()) return ReplyRouteError(*exchange, *routed->error);
+  if (before_list_ &&
+      (route.handler == &RouteDoor::HandleModels || route.handler == &RouteDoor::HandleModel)) {
+    return before_list_(request, std::bind_front(route.handler, this, exchange));
+  }
   if (route.handler != nullptr) return (this->*route.handler)(exchange);
   const auto relay = [this, exchange, rule = route.rule, routed] {
     relays_.Pass(exchange, rule, routed);
@@ -218,7 +223,8 @@ void RouteDoor::HandleModels(const Exchange& exchange) {
   if (const HttpRequest& request = exchange->request(); host_ != nullptr) {
     const Json entries = host_->Entries(request.headers.Find(kRouterField) != nullptr);
     // Routers of 0.3.0 know only one profile for a server.
-    const bool has_one = entries[0].contains("kvasir") && host_->Engines().size() == 1;
+    const bool has_one =
+        !entries.empty() && entries[0].contains("kvasir") && host_->Engines().size() == 1;
     return exchange->Reply(
         200, "application/json",
         FormatModelList(request, entries, has_one ? &entries[0]["kvasir"] : nullptr));

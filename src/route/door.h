@@ -40,6 +40,8 @@ class RouteDoor {
     std::function<void(const std::shared_ptr<HttpExchange>&, const RoutedRequest&,
                        const std::function<void()>& relay)>
         before_relay;
+    // A parent may look for new models first. Then it calls `go_on`.
+    std::function<void(const HttpRequest&, const std::function<void()>& go_on)> before_list;
     bool page = true;
     bool hides_other_keys = false;  // GET /metrics has only the counts of the request's key.
   };
@@ -111,6 +113,7 @@ class RouteDoor {
   bool draining_ = false;
   std::atomic<bool> must_listen_{host_ != nullptr};
   const decltype(Options::before_relay) before_relay_;
+  const decltype(Options::before_list) before_list_;
   Clears clears_;
   Relays relays_;
   HealthChecks health_;

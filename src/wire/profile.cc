@@ -47,11 +47,20 @@ std::string HealthOfStore(const std::string& problem, bool has_key) {
   return has_key ? problem : "fails; ask with an API key to see why";
 }
 
+Json ArchitectureJson(bool sees_images) {
+  return {
+      {"input_modalities", sees_images ? Json::array({"text", "image"}) : Json::array({"text"})},
+      {"output_modalities", Json::array({"text"})}};
+}
+
 ModelState ReadModelState(const Json& list, const Json& entry) {
   const Json tokens = entry.value("max_model_len", Json()), status = entry.value("status", Json());
   ModelState model;
   model.name = ProfileText(entry, "id");
   model.context_tokens = tokens.is_number_unsigned() ? tokens.get<uint64_t>() : 0;
+  if (const Json kinds = entry.value("architecture", Json()); kinds.contains("input_modalities")) {
+    for (const Json& kind : kinds["input_modalities"]) model.sees_images |= kind == "image";
+  }
   model.sleeps = ProfileText(status, "value") == "unloaded";
   model.is_loaded = !model.sleeps && ProfileText(status, "value") != "loading";
   model.needs_swap = model.sleeps && !status.contains("fits");

@@ -36,12 +36,16 @@ std::string HealthOfStore(const std::string& problem, bool has_key);
 struct ModelState {
   std::string name;
   uint64_t context_tokens = 0;  // 0: not known.
+  bool sees_images = false;
   bool is_loaded = true;
   bool sleeps = false;      // It is neither loaded nor loading.
   bool needs_swap = false;  // Loading it would unload another model.
   bool is_untried = false;  // Its parent has never loaded it, and so lacks its profile.
   ServerProfile profile;
 };
+
+// The member "architecture" of an entry, as llama-server has it.
+Json ArchitectureJson(bool sees_images);
 
 // Members that are missing or wrong stay empty. REQUIRES: `list` and its `entry` are objects.
 ModelState ReadModelState(const Json& list, const Json& entry);

@@ -13,7 +13,8 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent))
 import families_test
 import family_folder
 import gguf_file
-from cli_harness import wait_until
+from cli_harness import clean_environment, wait_until
+from hub_names_test import Hub
 from server_harness import Server
 
 HEADS = family_folder.GOLDEN.parent / "heads"
@@ -118,6 +119,37 @@ class LogitsTest(HeadTest):
         family, head, (folder,) = self.files("qwen3_5")
         found, _ = self.guesses([f"{folder}:Q8_0", "--models-dir", self.work / "kept"], family, head["positions"])
         self.assertLess(families_test.divergence(head["logits"], found), 0.05)
+
+    def test_quantizing_keeps_the_head_and_leaves_the_models_file_as_it_was(self):
+        for name in "qwen3_5_moe", "deepseek_v3":
+            family, head, (folder,) = self.files(name)
+            half, small, kept = self.work / "half.gguf", self.work / "small.gguf", self.work / f"kept-{name}"
+            self.works("quantize", folder, str(half), "F16", "--force")
+            self.assertLess(self.error(self.guesses([half], family, head["positions"])[0], head), MAX_ERROR)
+            self.works("quantize", folder, str(small), "Q8_0", "--force")
+            self.assertEqual(self.guesses([small], family, head["positions"]),
+                             self.guesses([f"{folder}:Q8_0", "--models-dir", kept], family, head["positions"]))
+            self.assertTrue(small.read_bytes() == next(kept.rglob("*.gguf")).read_bytes())
+        foreign = self.work / "mtp-small.gguf"
+        foreign.write_text("another program's")
+        self.assertIn(b"MTP head is left out", self.works("quantize", str(half), str(small), "Q4_0", "--force").stderr)
+        self.assertEqual(foreign.read_text(), "another program's")
+
+    def test_a_repositorys_head_is_fetched_unless_speculation_is_off(self):
+        family, head, (folder, _, assistant) = self.files("gemma4")
+        model, draft = (pathlib.Path(self.converted(pathlib.Path(path), golden)).read_bytes()
+                        for path, golden in ((folder, family), (assistant, head)))
+        hub = Hub()
+        self.addCleanup(hub.close)
+        hub.repos = {("o/r", "main"): {"X-Q4_K_M.gguf": model, "mtp-X.gguf": draft}, ("o/head", "main"): {"mtp-Y.gguf": draft}}
+        env = clean_environment(HF_HUB_CACHE=str(self.work / "hub"), HF_ENDPOINT=hub.url("/"), no_proxy="*")
+        for options, offline, count in ((["--speculate", "off"], "0", 1), ([], "0", 2), ([], "1", 2), (["--draft", "o/r"], "0", 2),
+                                        (["--draft", "o/head"], "0", 3), (["--draft", "o/head"], "1", 3)):
+            with self.subTest(options), Server("o/r", *COMMON, *options, env=env | {"HF_HUB_OFFLINE": offline}) as server:
+                self.assertEqual(hub.sent, ["X-Q4_K_M.gguf", "mtp-X.gguf", "mtp-Y.gguf"][:count])
+                server.terminate()
+                server.process.wait()
+                self.assertEqual("MTP head" in server.output(), count > 1)
 
 
 class AnswersTest(HeadTest):

@@ -8,6 +8,7 @@ import os
 import pathlib
 import random
 import resource
+import shutil
 import struct
 import subprocess
 import sys
@@ -306,6 +307,79 @@ class NamesTest(ProgramTest):
         self.hub.meddle = lambda handler, _: handler.head(503, Content_Length=0) or True
         self.assertIn(b"using the version in the cache", self.works("pull", "o/gguf", env=self.env).stderr)
         self.assertEqual(self.content("o/gguf"), gguf(7))
+
+    def test_a_download_keeps_its_type_whatever_is_pulled_later(self):
+        self.hub.repos["o/r", "main"] = {"m-Q6_K.gguf": b"six", "m-F16.gguf": b"old half"}
+        self.assertEqual([self.content(name) for name in ("o/r", "o/r:F16")], [b"six", b"old half"])
+        self.hub.repos["o/r", "main"] = {"m-Q6_K.gguf": b"six", "m-F16.gguf": b"new half", "m-Q4_K_M.gguf": b"four"}
+        self.hub.repos["o/r", "dev"] = {"m-Q8_0.gguf": b"eight"}
+        self.assertEqual([self.content(name) for name in ("o/r:Q4_K_M", "o/r@dev", "o/r")], [b"four", b"eight", b"six"])
+        self.assertEqual([self.content(name, HF_HUB_OFFLINE="1") for name in ("o/r", "o/r:F16")], [b"six", b"old half"])
+        for name in ("o/r:Q8_0", "o/r@dev:F16"):  # Each is only in the other branch.
+            self.refused(name, "HF_HUB_OFFLINE", HF_HUB_OFFLINE="1")
+        shutil.rmtree(f"{self.cache}/models--o--r/kvasir")  # As huggingface_hub would have left the cache.
+        self.assertEqual(self.content("o/r:F16", HF_HUB_OFFLINE="1"), b"old half")
+
+    def test_changed_settings_leave_one_quantized_copy(self):
+        folder = pathlib.Path(self.home, "mine")
+        folder.mkdir()
+        rope = {"rope_type": "llama3", "factor": 8.0, "low_freq_factor": 1.0, "high_freq_factor": 4.0,
+                "original_max_position_embeddings": 64}  # It becomes a tensor.
+        for files, quantizes in ((tiny_folder(), True), ({"generation_config.json": b'{"temperature": 0.3}'}, False),
+                                 ({"config.json": tiny_folder(rope_theta=50.0)["config.json"]}, True), ({}, False),
+                                 (tiny_folder(), True), ({"config.json": tiny_folder(rope_scaling=rope)["config.json"]}, True)):
+            for name, data in files.items():
+                (folder / name).write_bytes(data)
+            result = self.logits(f"{folder}:Q8_0")
+            self.works("quantize", str(folder), f"{folder}.gguf", "Q8_0", "--force")
+            self.assertEqual((result.stdout, b"quantizing" in result.stderr), (self.logits(f"{folder}.gguf").stdout, quantizes))
+            self.assertEqual(self.listed(), ["mine:Q8_0"])
+        first = self.pull("o/folder")
+        self.hub.repos["o/folder", "main"] = tiny_folder(max_position_embeddings=256)
+        self.assertEqual((self.pull("o/folder"), self.listed()), (first, ["mine:Q8_0", "o/folder", "o/folder:Q8_0"]))
+        (copy,) = glob.glob(f"{self.home}/.cache/kvasir/models/quantized/mine/*.gguf")
+        with ModelServer(copy, "--sleep-idle-seconds", 60, env=self.env) as server:  # It has yet to open that file.
+            (folder / "config.json").write_bytes(tiny_folder()["config.json"])
+            self.logits(f"{folder}:Q8_0")
+            self.assertEqual(server.complete([5, 9], max_tokens=1)["usage"]["prompt_tokens"], 2)
+
+    def test_a_file_that_is_refused_whole_comes_in_ranges(self):
+        def only_ranges(handler, file):
+            if file and (not handler.piece or int(handler.piece[2]) - int(handler.piece[1]) >= 4 << 20):
+                return handler.head(400, Content_Length=0) or True
+            return False
+        large = gguf(1) * 200
+        self.hub.repos["o/r", "main"], self.hub.meddle = {"m.gguf": large}, only_ranges
+        for name in ("o/r", "hf:o/r/m.gguf"):
+            self.assertTrue(self.content(name) == large)
+        self.assertEqual(self.hub.http.peeks, [4 << 20, 4 << 20, len(large) - (8 << 20)] * 2)
+        self.hub.meddle = lambda handler, file: file and (handler.head(400, Content_Length=0) or True)
+        self.refused("o/gguf", "HTTP 400")
+
+    def test_all_offers_the_cache_and_later_downloads(self):
+        def text(server, name):
+            return server.complete([5, 9, 77], model=name, max_tokens=1, logprobs=3)["choices"][0]["logprobs"]
+
+        def offered(server):
+            return [(model["id"], model["max_model_len"]) for model in server.request("GET", "/v1/models")[2]["data"]]
+
+        self.hub.repos["o/r", "main"] = {f"m-{kind}.gguf": self.content(f"o/folder:{kind}") for kind in ("Q8_0", "Q4_0")}
+        self.hub.repos["o/bert", "main"] = tiny_folder(model_type="bert")
+        self.works("rm", "o/folder", env=self.env)
+        self.pull("o/r:Q4_0")
+        with ModelServer("--all", "--threads", 1, "--kv-disk", "off", env=self.env) as server:
+            first = text(server, "any name")
+            self.pull("o/r:Q8_0")
+            self.assertNotEqual(text(server, "o/r:Q8_0"), first)
+            self.assertEqual(text(server, "o/r"), first)
+            self.pull("o/folder:BF16")
+            self.python("hf_hub_download('o/bert', 'config.json')")
+            for record in glob.glob(f"{self.cache}/models--o--folder/blobs/*.origin"):
+                os.remove(record)  # Now it is another program's download.
+            self.hub.seen.clear()
+            self.assertEqual(offered(server), [("o/r:Q4_0", 512), ("o/r:Q8_0", 512), ("o/folder:BF16", 512)])
+            self.assertNotEqual(text(server, "o/folder"), first)
+        self.assertEqual((self.hub.seen, self.listed()), ([], ["o/r:Q4_0", "o/r:Q8_0"]))
 
     def test_a_mirror_may_list_only_branches(self):
         self.hub.meddle = lambda handler, _: "/tree/" in handler.path and "/tree/main" not in handler.path and (

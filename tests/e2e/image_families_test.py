@@ -96,6 +96,22 @@ class ImageFamiliesTest(ProgramTest):
         images = json.loads(self.works("inspect", str(model), "--mmproj", str(mmproj), "--json").stdout)["images"]
         self.assertEqual((images["encoder"], images["layer_count"], images["max_tokens"]), ("qwen3vl_merger", 2, 2048))
 
+    def test_an_encoder_beside_its_model_is_used_and_is_no_model(self):
+        def listed(server):
+            return {entry["id"]: entry["architecture"]["input_modalities"] for entry in server.request("GET", "/v1/models")[2]["data"]}
+
+        _, model, mmproj = self.files("smolvlm")
+        with Server(mmproj, model, *SMALL) as server:
+            self.assert_like_transformers(server, "smolvlm")
+            self.assertEqual(listed(server), {"smolvlm": ["text", "image"]})
+        other = self.work / "other.gguf"
+        other.write_bytes(model.read_bytes())
+        with Server(other, mmproj, model, *SMALL) as server:
+            self.assertEqual(listed(server), {"other": ["text"], "smolvlm": ["text", "image"]})
+        mmproj.rename(self.work / "mmproj-F16.gguf")
+        with Server(model, *SMALL) as server:
+            self.assert_blind(server, "mmproj-F16.gguf .* --mmproj")
+
     def test_a_repositorys_encoder_is_fetched_unless_it_is_left_out(self):
         folder, model, mmproj = self.files("smolvlm")
         hub = Hub()
@@ -115,6 +131,10 @@ class ImageFamiliesTest(ProgramTest):
             with Server("o/gguf", *SMALL, env=env | {"HF_HUB_OFFLINE": offline}) as server:
                 self.assert_like_transformers(server, "smolvlm")
         self.assertEqual(hub.sent, ["m-F16.gguf", "mmproj-m-f16.gguf"])
+        hub.repos["o/named", "main"] = hub.repos["o/gguf", "main"]
+        for arguments, offline in ((["hf:o/named/m-F16.gguf"], "0"), (["m-F16.gguf"], "1")):
+            with Server(*arguments, *SMALL, env=env | {"HF_HUB_OFFLINE": offline, "KVASIR_MODELS_DIR": str(self.work / "kept")}) as server:
+                self.assert_like_transformers(server, "smolvlm")
         with Server("o/folder", *SMALL, env=env) as server:  # In Q8_0.
             self.assert_like_transformers(server, "smolvlm", max_error=0.3, step_count=1)
             self.assertGreater(server.metrics()[ENCODED], 0)

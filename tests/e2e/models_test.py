@@ -11,7 +11,7 @@ import urllib.error
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 
-from cli_harness import clean_environment, kvasir, wait_until
+from cli_harness import clean_environment, gguf_file, kvasir, wait_until
 from route_harness import ANSWERS, FleetTest, children_of, key, story
 from server_harness import Server, Stream
 
@@ -185,6 +185,61 @@ class ModelsTest(FleetTest):
         server = self.enterContext(Server("--all", "--models-dir", self.folder, "--kv-disk", "off", "--ctx", 512, env=environment))
         self.assertEqual(list(states_of(server)), [model["name"] for model in listed])
         self.assertEqual(ask(server, "mine:Q8_0"), ANSWERS["blue"])
+
+    def test_all_follows_the_files_of_the_models_folder(self):
+        self.copy("first")
+        settings, below = pathlib.Path(self.folder, "config.ini"), pathlib.Path(self.folder, "owner", "repo")
+        settings.write_text("[model owner/repo/late]\nctx = 256\n")
+        server = self.enterContext(Server("--all", "--models-dir", self.folder, "--kv-disk", "off", "--ctx", 512, "--threads", 1,
+                                          "--config", settings, env=clean_environment(HF_HUB_CACHE=self.folder + "/none")))
+        settings.write_text("broken")
+        below.mkdir(parents=True)
+        (below / "cycle").symlink_to(self.folder)
+        whole = pathlib.Path(self.models["blue"]).read_bytes()
+        (below / "late.gguf").write_bytes(whole[:-999])
+        self.assertEqual([ask(server, name)[0] for name in ("owner/repo/late", "late")], [404, 404])
+        self.assertIn("owner/repo/late is not offered", server.log_text())
+        (below / "late.gguf").write_bytes(whole)
+        self.assertEqual([ask(server, name) for name in ("owner/repo/late", "late", "late.gguf")], [ANSWERS["blue"]] * 3)
+        self.assertEqual(server.request("GET", "/v1/models/owner/repo/late")[2]["max_model_len"], 256)
+        os.rename(os.path.join(self.folder, "first.gguf"), os.path.join(self.folder, "late.gguf"))
+        self.assertEqual(states_of(server), {"owner/repo/late": "loaded", "late": "unloaded"})
+        self.assertEqual((ask(server, "first")[0], ask(server, "late"), ask(server, "late.gguf")), (404, ANSWERS["red"], ANSWERS["red"]))
+        self.assertEqual(server.post("/v1/kv/clear", {})["not_reached"], [])
+        server.terminate()
+        self.assertEqual(server.process.wait(), 0)
+
+    def test_the_context_is_known_before_a_model_loads_even_if_memory_limits_it(self):
+        server = self.enterContext(Server(*self.models.values(), "--kv-memory", "256K", "--kv-disk", "off", "--threads", 1))
+        before = server.request("GET", "/v1/models/red")[2]
+        self.assertEqual((children_of(server), before["architecture"]["input_modalities"]), ({}, ["text"]))
+        ask(server, "red")
+        self.assertEqual(server.request("GET", "/v1/models/red")[2], before | {"status": {"value": "loaded"}})
+        self.assertIn("has room for only", server.log_text())
+
+    def test_a_section_counts_in_any_spelling_or_is_reported(self):
+        paths = [self.copy(name) for name in "abcd"]
+        os.symlink(paths[3], os.path.join(self.folder, "link"))
+        headings = ['model "a.gguf"', "Model.'B'", f"model   {os.path.relpath(paths[2])}", f"model {self.folder}/link", "model ed"]
+        server = self.parent(more=paths, config="".join(f"[{heading}]\nctx = 512\n" for heading in headings))
+        self.assertEqual([model["max_model_len"] for model in server.request("GET", "/v1/models")[2]["data"]], [8192] * 2 + [512] * 4)
+        self.assertEqual(re.findall(r"(config.ini:\d+): (.*) fits no model", server.log_text()), [("config.ini:10", "[model ed]")])
+
+    def test_the_service_links_of_kubernetes_are_no_settings(self):
+        links = clean_environment(KVASIR_PORT="tcp://127.0.0.1:1", KVASIR_SERVICE_PORT="1")
+        with Server(self.models["red"], "--ctx", 512, "--kv-disk", "off", env=links) as server:
+            self.assertEqual(states_of(server), {"red": "loaded"})
+
+    def test_the_refusal_of_a_file_of_ollama_says_so(self):
+        keys, tensors = gguf_file.read(pathlib.Path(self.models["red"]))
+        lacking = {name: value for name, value in keys.items() if not name.endswith("epsilon")}
+        for name, own_keys, more, is_ollamas in (
+                ("plain.gguf", lacking, [], False), ("sha256-01", lacking, [], True), ("a.gguf", lacking, ["v.blk.0.ln1.weight"], True),
+                ("b.gguf", lacking, ["blk.0.ssm_dt"], True), ("c.gguf", keys | {"general.architecture": [gguf_file.STRING, "gptoss"]}, [], True)):
+            path = pathlib.Path(self.folder, name)
+            path.write_bytes(gguf_file.file_bytes(own_keys, tensors | dict.fromkeys(more, tensors["output_norm.weight"])))
+            done = kvasir("run", str(path), "Hi")
+            self.assertEqual((done.returncode, b"Ollama" in done.stderr), (2, is_ollamas), done.stderr)
 
     def test_a_name_needs_no_type_and_a_hash_no_model(self):
         server = self.parent(config="[model blue]\nserved-model-name = some/blue:Q8_0\n")

@@ -390,6 +390,8 @@ class SeveralModelsPageTest(FleetTest):
         browser.call("Page.addScriptToEvaluateOnNewDocument", source=SHORT_ANSWERS.replace("LIMIT", "50"))
         browser.open(server.url + "/")
         browser.wait("document.querySelector('#model select')?.length === 2")
+        self.assertEqual(browser.run("[...document.querySelector('#model select').options].map((option) => option.text)"),
+                         ["red (context 8,192, loaded)", "blue (context 8,192, unloaded)"])
         browser.run("""const choice = document.querySelector('#model select');
             choice.value = 'blue';
             choice.dispatchEvent(new Event('change'));

@@ -275,7 +275,7 @@ async function refresh() {
   await view.hasModels;
   const metrics = await getMetrics(ofModel(''));
   const isLoaded = metrics.has('kvasir_engine_steps_total');
-  const sleeps = !isLoaded && view.hosted() && !view.reading();
+  const sleeps = !isLoaded && view.hosted() && !view.reading() && !view.isLoading();
   panel.dataset.problem = isLoaded ? '' : sleeps ? 'The model loads with your next message.' : 'The model is being loaded.';
   if (!isLoaded && view.hosted()) return 1000;  // A look at its cache would wake it.
   showNow(metrics);

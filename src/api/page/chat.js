@@ -14,14 +14,15 @@ const welcome = $('welcome');
 
 let chat = chats.at(-1) || newChat();
 let running = null;  // The AbortController of the answer that is being written.
-let states = new Map();  // "loaded" and so on, for the models that the server loads on demand.
+let states = new Map();  // "loaded" and so on, by model.
 let leaving = false;  // The browser cuts off requests before it leaves the page.
 
 // What the picture of the cache needs of the chat.
 export const view = {
   open: openChat,
   current: () => chat,
-  hosted: () => (states.size ? modelOf(chat.settings) : undefined),  // The chat's model, if it is such a one.
+  hosted: () => (states.size ? modelOf(chat.settings) : undefined),  // The chat's model, if its state is known.
+  isLoading: () => states.get(modelOf(chat.settings)) === 'loading',
   reading: () => (running && !chat.messages.at(-1)?.reuse ? chat : null),  // Its prompt is being read.
   onchange: () => {},
 };
@@ -199,6 +200,7 @@ async function answerFrom(index) {
     else message.problem = error instanceof TypeError ? 'The server does not answer.' : error.message;
   }
   clearTimeout(waiting);
+  if (states.size && states.get(modelOf(own.settings)) !== 'loaded') findModels().catch(() => { /* The labels stay. */ });
   if (running === control) setRunning(null);
   save(own);
   view.onchange();
@@ -249,7 +251,7 @@ function showModel() {
 async function findModels() {
   const models = (await getJson('v1/models'))?.data || [];
   states = new Map(models.filter(({ status }) => status).map(({ id, status }) => [id, status.value]));
-  offerModels(models.map(({ id }) => id));
+  offerModels(models);
   showModel();
 }
 

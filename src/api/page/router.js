@@ -32,8 +32,8 @@ function note(history, numbers) {
 // `server` is an entry of GET /servers; undefined if the router cannot show its model.
 function modelOf(server) {
   if (!server) return [];
-  const line = ([name, { loaded, context_tokens: tokens }]) =>
-    [name, tokens && `context ${number(tokens)}`, !loaded && 'not loaded'].filter(Boolean).join(', ');
+  const line = ([name, { loaded, context_tokens: tokens, vision }]) =>
+    [name, tokens && `context ${number(tokens)}`, vision && 'vision', !loaded && 'not loaded'].filter(Boolean).join(', ');
   return [...Object.entries(server.model_states).map((model) => make('p', 'dim', line(model))),
           ...server.differences.map((sentence) => make('p', 'problem', sentence))];
 }

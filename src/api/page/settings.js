@@ -6,10 +6,18 @@ import { $ } from './elements.js';
 const form = $('settings');
 const fields = [...form.elements].filter((field) => field.name);
 
-// `names` are the models that the server has; the first is the default.
-export function offerModels(names) {
-  form.elements.model.replaceChildren(...names.map((name) => new Option(name, name)));
-  form.elements.model.parentElement.hidden = names.length < 2;
+// A router also lists the models of other programs, so each member but the id may be missing.
+function labelOf({ id, max_model_len: tokens, architecture, status }) {
+  const facts = [tokens && `context ${tokens.toLocaleString('en')}`,
+                 architecture?.input_modalities?.includes('image') && 'vision', status?.value].filter(Boolean);
+  return facts.length ? `${id} (${facts.join(', ')})` : id;
+}
+
+// `models` are the entries of GET /v1/models; the first is the default.
+export function offerModels(models) {
+  const chosen = form.elements.model.value;  // The dialog may be open.
+  form.elements.model.replaceChildren(...models.map((model) => new Option(labelOf(model), model.id, false, model.id === chosen)));
+  form.elements.model.parentElement.hidden = models.length < 2;
 }
 
 // The model to ask: the chat's own, unless the server has it no longer.
@@ -20,7 +28,7 @@ export function modelOf({ model }) {
 
 // The name of the model, or a choice if there are several.
 export function modelChoice(settings, choose) {
-  if (form.elements.model.length < 2) return modelOf(settings) || '';
+  if (form.elements.model.length < 2) return form.elements.model.options[0]?.text || '';
   const choice = form.elements.model.cloneNode(true);
   choice.value = modelOf(settings);
   choice.setAttribute('aria-label', 'Model');

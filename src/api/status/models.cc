@@ -6,6 +6,7 @@
 #include "api/status/profile.h"
 #include "base/json.h"
 #include "wire/frames.h"
+#include "wire/profile.h"
 
 namespace kvasir {
 namespace {
@@ -16,7 +17,13 @@ Json ModelJson(const ApiCall& call, const std::string& id) {
   json["object"] = "model";
   json["created"] = call.service.started_at();
   json["owned_by"] = "kvasir";
-  if (call.model != nullptr) json["max_model_len"] = call.model->context_tokens;
+  if (call.model != nullptr) {
+    json["max_model_len"] = call.model->context_tokens;
+    json["architecture"] = ArchitectureJson(call.model->sees_images());
+    json["status"]["value"] = "loaded";
+  } else if (call.request().headers.Find(kRouterField) == nullptr) {
+    json["status"]["value"] = "loading";  // To a router it would mean that requests may wait here.
+  }
   return json;
 }
 

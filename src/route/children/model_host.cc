@@ -22,21 +22,42 @@ constexpr TimeUs kChildStopLimitUs = 60'000'000;
 
 ModelHost::ModelHost(Options options, Fleet& fleet, ModelLists& lists)
     : limits_(options), on_time_(options.on_time), fleet_(fleet), lists_(lists) {
-  std::vector<EngineAddress> addresses;
-  for (OfferedModel& offer : options.models) {
+  for (OfferedModel& offer : options.models) Offer(std::move(offer));
+}
+
+void ModelHost::Offer(OfferedModel offer) {
+  auto model =
+      std::ranges::find(models_, offer.names, [](const Model& one) { return one.offer.names; });
+  if (model == models_.end()) {
+    std::vector<EngineAddress> addresses = ListedAddresses();
     addresses.push_back(offer.address);
-    models_.emplace_back().offer = std::move(offer);
+    fleet_.SetEngines(addresses);  // Gives it its number.
+    fleet_.SetEngines(ListedAddresses());
+    model = models_.insert(model, Model());
   }
-  fleet_.SetEngines(addresses);  // Gives them their numbers.
-  fleet_.SetEngines({});
+  model->offer = std::move(offer);
+  if (model->state != State::kAsleep) return;
+  model->shown.context_tokens = model->offer.preview.context_tokens;
+  model->shown.sees_images = model->offer.preview.sees_images;
+  model->problem.clear();
+  model->pause.Reset();
+}
+
+bool ModelHost::Lists(std::string_view name) const {
+  return std::ranges::any_of(models_, [name](const Model& model) {
+    return model.is_offered() && std::ranges::count(model.offer.names, name) > 0;
+  });
 }
 
 std::optional<uint32_t> ModelHost::Find(std::string_view name) const {
-  if (name.empty() || models_.size() == 1) return 0;
+  const auto alias = aliases_.find(name);
+  if (alias != aliases_.end() && !Lists(name)) name = alias->second;
   std::vector<uint32_t> with_type;
   for (uint32_t engine = 0; engine < models_.size(); ++engine) {
+    if (!models_[engine].is_offered()) continue;
     const std::vector<std::string>& names = models_[engine].offer.names;
-    if (std::ranges::count(names, name) > 0) return engine;
+    if (name.empty() || std::ranges::count(names, name) > 0) return engine;
+    if (models_.size() == 1 && alias == aliases_.end()) return engine;
     if (names.front().substr(0, names.front().rfind(':')) == name) with_type.push_back(engine);
   }
   if (with_type.size() != 1) return std::nullopt;
@@ -254,12 +275,16 @@ void ModelHost::NoteFailedStart(uint32_t engine, std::string problem) {
 void ModelHost::SetState(uint32_t engine, State state) {
   models_[engine].state = state;
   models_[engine].changed_at = fleet_.Now();
+  fleet_.SetEngines(ListedAddresses());
+}
+
+std::vector<EngineAddress> ModelHost::ListedAddresses() const {
   std::vector<EngineAddress> listed;
   for (const Model& model : models_) {
     if (model.state == State::kJoining || model.state == State::kReady)
       listed.push_back(model.offer.address);
   }
-  fleet_.SetEngines(listed);
+  return listed;
 }
 
 Json ModelHost::Stores(bool with_problems) const {
@@ -281,6 +306,7 @@ Json ModelHost::Entries(bool for_router) const {
   }
   Json entries = Json::array();
   for (const Model& model : models_) {
+    if (!model.is_offered()) continue;
     const bool is_loading = model.state > State::kAsleep && model.state < State::kReady;
     Json status = {{"value", model.state == State::kReady ? "loaded"
                              : is_loading                 ? "loading"
@@ -294,6 +320,7 @@ Json ModelHost::Entries(bool for_router) const {
                          {"object", "model"},
                          {"created", created_},
                          {"owned_by", "kvasir"},
+                         {"architecture", ArchitectureJson(model.shown.sees_images)},
                          {"status", status}});
       if (const uint64_t tokens = model.shown.context_tokens)
         entries.back()["max_model_len"] = tokens;

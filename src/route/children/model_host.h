@@ -10,6 +10,7 @@
 #include <cstdint>
 #include <ctime>
 #include <functional>
+#include <map>
 #include <memory>
 #include <optional>
 #include <string>
@@ -28,12 +29,20 @@
 
 namespace kvasir {
 
+// What is known of a model without loading it.
+struct ModelPreview {
+  uint64_t context_tokens = 0;  // 0: not known.
+  bool sees_images = false;
+  bool is_gone = false;  // Its files are. It is offered only as long as it stays loaded.
+};
+
 struct OfferedModel {
   std::vector<std::string> names;  // At least one.
   EngineAddress address;           // Where its server will listen.
   std::string instructions;        // As for ChildProcess::Start, like the next.
   std::shared_ptr<Descriptor> pins_file;
   size_t places = SIZE_MAX;  // The requests that its server runs and queues.
+  ModelPreview preview = {};
 };
 
 struct ModelTicket : SwapTicket {
@@ -55,9 +64,17 @@ class ModelHost {
 
   ModelHost(Options options, Fleet& fleet, ModelLists& lists);
 
+  // Offers a further model, which gets the next number, or the one of this name in a new version.
+  void Offer(OfferedModel offer);
+  // Names that are not listed, each with the name that it stands for. If no model has that one, it is
+  // refused even by a single model.
+  using Aliases = std::map<std::string, std::string, std::less<>>;
+  void SetAliases(Aliases aliases) { aliases_ = std::move(aliases); }
+
   // The first model stands for an empty name, and a single one for every name. OWNER/REPO stands for
   // OWNER/REPO:TYPE if only one type is offered.
   std::optional<uint32_t> Find(std::string_view name) const;
+  bool Lists(std::string_view name) const;
   const std::string& name(uint32_t engine) const { return models_[engine].offer.names.front(); }
   bool is_ready(uint32_t engine) const { return models_[engine].state == State::kReady; }
   // Returns null if the model's server may have KV. Otherwise it does not load while the result lives.
@@ -93,6 +110,8 @@ class ModelHost {
     bool is_asked = false;     // For its list of models, in kJoining.
     std::string problem = {};  // Why its last start has failed.
     GrowingPause pause{10'000'000, 600'000'000};
+
+    bool is_offered() const { return !offer.preview.is_gone || state != State::kAsleep; }
   };
   using Tickets = std::vector<std::shared_ptr<ModelTicket>>;
 
@@ -105,6 +124,7 @@ class ModelHost {
   void Stop(uint32_t engine, std::string_view why);
   void NoteFailedStart(uint32_t engine, std::string problem);
   void SetState(uint32_t engine, State state);
+  std::vector<EngineAddress> ListedAddresses() const;
 
   const SwapLimits limits_;
   const std::function<void()> on_time_;
@@ -112,6 +132,7 @@ class ModelHost {
   Fleet& fleet_;
   ModelLists& lists_;
   std::vector<Model> models_;
+  Aliases aliases_;
   std::vector<std::weak_ptr<ModelTicket>> tickets_;  // The oldest first.
   bool stops_all_ = false;
   std::atomic<bool> has_stopped_{false};

@@ -1,0 +1,192 @@
+#include "hub/quantized_copy.h"
+
+#include <fcntl.h>
+#include <sys/file.h>
+#include <sys/stat.h>
+#include <xxhash.h>
+
+#include <algorithm>
+#include <cerrno>
+#include <cstring>
+#include <filesystem>
+#include <fstream>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "hub/kept_models.h"
+#include "hub/model_source.h"
+#include "hub/repo_files.h"
+#include "io/text_file.h"
+
+namespace kvasir {
+namespace {
+
+// With the weights, these files decide the name of a quantized folder. Never change the list, or kept
+// files are not found again. Newer kinds of files need no place here: settings are read at each start.
+// clang-format off
+constexpr std::string_view kFingerprintedFiles[] = {
+    "config.json", "tokenizer.json", "tokenizer_config.json", "generation_config.json",
+    "chat_template.jinja", "chat_template.json", "special_tokens_map.json",
+    "model.safetensors.index.json"};
+// clang-format on
+
+std::string Fingerprint(const std::string& facts) {
+  return fmt::format("{:016x}", XXH3_64bits(facts.data(), facts.size()));
+}
+
+// Changes when the file does. Empty if there is no such file.
+std::string FactsOfFile(const std::filesystem::path& path, bool is_in_repo) {
+  struct stat file = {};
+  if (stat(path.c_str(), &file) != 0) return "";
+  std::error_code error;
+  const std::filesystem::path content = std::filesystem::canonical(path, error);
+  const std::string name = path.filename();
+  // In the hub's cache, a file's name is its checksum.
+  if (is_in_repo && content.filename() != name) {
+    return fmt::format("{} {}\n", name, content.filename().string());
+  }
+  return fmt::format("{} {} {} {}.{}\n", name, content.string(), file.st_size, file.st_ctim.tv_sec,
+                     file.st_ctim.tv_nsec);
+}
+
+bool IsWholeCopy(const std::string& path) {
+  const Status status = ModelSource::Open(path).status();
+  return status.ok() || status.code() == StatusCode::kResourceExhausted;
+}
+
+bool IsHeldCopy(const std::string& path) {
+  const Descriptor file(::open(path.c_str(), O_RDONLY | O_CLOEXEC));
+  return ::flock(file.get(), LOCK_EX | LOCK_NB) != 0;
+}
+
+bool HaveSameTensors(const std::string& path, const std::string& other_path) {
+  const auto one = ModelSource::Open(path), other = ModelSource::Open(other_path);
+  if (!one.ok() || !other.ok()) return false;
+  const auto is_same = [&](const GgufTensor& a, const GgufTensor& b) {
+    const bool same = a.name == b.name && a.format == b.format && a.dim_count == b.dim_count &&
+                      std::ranges::equal(a.dims, b.dims) &&
+                      std::memcmp(a.bytes.data(), b.bytes.data(), a.bytes.size()) == 0;
+    (*one)->ReleasePages(a.bytes);
+    (*other)->ReleasePages(b.bytes);
+    return same;
+  };
+  return std::ranges::equal((*one)->gguf().tensors(), (*other)->gguf().tensors(), is_same);
+}
+
+std::vector<std::string> NotedSources(const std::string& copy) {
+  std::vector<std::string> lines;
+  std::ifstream note(QuantizedCopy::NotePath(copy));
+  for (std::string line; std::getline(note, line);) lines.push_back(line);
+  return lines;
+}
+
+std::string FolderInLine(const std::string& line) {
+  return line.substr(std::min(line.find('/'), line.size()));
+}
+
+}  // namespace
+
+QuantizedCopy::QuantizedCopy(const std::string& models_folder, const std::string& folder,
+                             const std::string& repo, std::string type)
+    : type_(std::move(type)), is_repo_(!repo.empty()) {
+  std::string all, weights;
+  for (const std::filesystem::path& path : EntriesOf(folder)) {
+    const bool has_weights = path.extension() == ".safetensors";
+    if (!has_weights && std::ranges::count(kFingerprintedFiles, path.filename().native()) == 0)
+      continue;
+    const std::string facts = FactsOfFile(path, is_repo_);
+    all += facts;
+    if (has_weights) weights += facts;
+  }
+  std::error_code error;
+  const std::filesystem::path whole = std::filesystem::canonical(folder, error);
+  folder_ = whole;
+  home_ = models_folder + "/quantized/" +
+          (is_repo_ ? CacheFolderOfRepo(repo) : whole.filename().string());
+  new_path_ = fmt::format("{}/{}-{}.gguf", home_, type_, Fingerprint(all));
+  weights_ = Fingerprint(weights + ReadText(folder + "/model.safetensors.index.json").value_or(""));
+  version_ = weights_ + " " + Fingerprint(ReadText(folder + "/config.json").value_or(""));
+}
+
+bool QuantizedCopy::IsOfType(const std::string& path) const {
+  return path.ends_with(".gguf") &&
+         std::filesystem::path(path).filename().native().starts_with(type_ + "-");
+}
+
+bool QuantizedCopy::IsNoted(const std::string& copy) const {
+  return std::ranges::any_of(
+      NotedSources(copy), [this](const std::string& line) { return line.starts_with(version_); });
+}
+
+// Some settings, such as RoPE's factors, become tensors. After such a change no name leads to the old
+// copy, unless it is that of a repository's commit or of another folder.
+bool QuantizedCopy::IsReplaced(const std::string& copy) const {
+  const std::vector<std::string> lines = NotedSources(copy);
+  const auto is_own = [this](const std::string& line) { return FolderInLine(line) == folder_; };
+  return !is_repo_ && !lines.empty() && lines.back().starts_with(weights_) &&
+         std::ranges::all_of(lines, is_own) && !IsHeldCopy(copy);
+}
+
+std::string QuantizedCopy::Path() const {
+  for (const std::filesystem::path& copy : EntriesOf(home_)) {
+    if (IsOfType(copy) && IsNoted(copy)) return copy;
+  }
+  return new_path_;
+}
+
+std::string QuantizedCopy::Deduplicate(const std::string& written) const {
+  std::error_code error;
+  for (const std::filesystem::path& copy : EntriesOf(home_)) {
+    if (!IsOfType(copy) || copy == written) continue;
+    const bool is_same = HaveSameTensors(written, copy);
+    if (!is_same && !IsReplaced(copy)) continue;
+    const std::string surplus = is_same ? written : copy.string();
+    std::filesystem::remove(surplus, error);
+    std::filesystem::remove(NotePath(surplus), error);
+    if (is_same) return copy;
+  }
+  return written;
+}
+
+StatusOr<std::string> QuantizedCopy::Get(
+    const std::function<Status(const std::string& path)>& write) const {
+  std::string path = Path();
+  if (IsNoted(path) && IsWholeCopy(path)) return path;
+  std::error_code error;
+  std::filesystem::create_directories(home_, error);
+  if (error) {
+    return Internal("{}: cannot create the folder: {}; --models-dir chooses another place", home_,
+                    error.message());
+  }
+  // Another process may be about to drop a copy that has no note yet.
+  const Descriptor lock(::open(home_.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC));
+  if (::flock(lock.get(), LOCK_EX) != 0 && errno == EINTR) {
+    return MakeStatus(StatusCode::kCancelled, "stopped");
+  }
+  path = Path();
+  if (!IsWholeCopy(path)) {
+    KV_RETURN_IF_ERROR(write(path));
+    path = Deduplicate(path);
+  }
+  // In a read-only folder the copy is still found by its name.
+  if (!IsNoted(path))
+    std::ofstream(NotePath(path), std::ios::app) << version_ << ' ' << folder_ << '\n';
+  return path;
+}
+
+std::unique_ptr<Descriptor> QuantizedCopy::Hold(const std::string& path) {
+  std::error_code error;
+  if (std::filesystem::canonical(path, error).parent_path().parent_path().filename() != "quantized")
+    return nullptr;
+  auto file = std::make_unique<Descriptor>(::open(path.c_str(), O_RDONLY | O_CLOEXEC));
+  (void)::flock(file->get(), LOCK_SH);
+  return file;
+}
+
+std::string QuantizedCopy::FolderOf(const std::string& copy) {
+  const std::vector<std::string> lines = NotedSources(copy);
+  return lines.empty() ? "" : FolderInLine(lines.back());
+}
+
+}  // namespace kvasir

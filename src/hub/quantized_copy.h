@@ -1,0 +1,53 @@
+// QuantizedCopy: the file in which Kvasir keeps a hub folder in one type.
+//
+// Only its tensors are used, and they depend only on the folder's weights and config.json. A note beside
+// the file lists the versions of these that are known to give its tensors. An unknown version is
+// quantized, and the result is dropped if an earlier copy has the same tensors.
+// Several processes may ask for a copy at once. Thread: any.
+#ifndef KVASIR_HUB_QUANTIZED_COPY_H_
+#define KVASIR_HUB_QUANTIZED_COPY_H_
+
+#include <functional>
+#include <memory>
+#include <string>
+
+#include "base/status.h"
+#include "io/descriptor.h"
+
+namespace kvasir {
+
+class QuantizedCopy {
+ public:
+  // `repo` is OWNER/REPO, or empty for a folder of the user's.
+  QuantizedCopy(const std::string& models_folder, const std::string& folder,
+                const std::string& repo, std::string type);
+
+  // Where the copy is, or would be written.
+  std::string Path() const;
+  // Returns its path. If it is missing or damaged, `write` is called first.
+  StatusOr<std::string> Get(const std::function<Status(const std::string& path)>& write) const;
+
+  static std::string NotePath(const std::string& copy) { return copy + ".sources"; }
+  // The folder that a copy was last made of. Empty if that is not known.
+  static std::string FolderOf(const std::string& copy);
+  // For a server that will open `path` later. If that is a copy, Get keeps it while the result lives.
+  static std::unique_ptr<Descriptor> Hold(const std::string& path);
+
+ private:
+  bool IsOfType(const std::string& path) const;
+  bool IsNoted(const std::string& copy) const;
+  bool IsReplaced(const std::string& copy) const;
+  std::string Deduplicate(const std::string& written) const;
+
+  std::string type_;
+  bool is_repo_;
+  std::string folder_;
+  std::string home_;      // The folder of the copies.
+  std::string new_path_;  // For a copy that is written now.
+  std::string weights_;   // A fingerprint. A note's lines are "WEIGHTS CONFIG FOLDER".
+  std::string version_;   // The first two words of such a line.
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_HUB_QUANTIZED_COPY_H_
