@@ -34,6 +34,8 @@ class Command {
   virtual std::vector<std::string> usual_options() const { return {}; }
   // How the usage line shows the arguments of TakeSurplus, after a blank.
   virtual std::string surplus_usage() const { return ""; }
+  // Whether the arguments after -- are another program's. TakeSurplus then gets them unread.
+  virtual bool passes_arguments_on() const { return false; }
 
   // Gets the whole command line without the program's name, before TakeSurplus.
   virtual void NoteArguments(const std::vector<std::string>& /*arguments*/) {}
@@ -53,6 +55,7 @@ std::unique_ptr<Command> MakeChatCommand();
 std::unique_ptr<Command> MakeServeCommand();
 // Runs the server of one model for a parent, with the parent's options.
 StatusOr<int> ServeForParent(ParentLink link);
+std::unique_ptr<Command> MakeLaunchCommand();
 std::unique_ptr<Command> MakeRouteCommand();
 std::unique_ptr<Command> MakeSimCommand();
 std::unique_ptr<Command> MakeStoreCommand();

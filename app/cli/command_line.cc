@@ -55,6 +55,7 @@ class CommandTree {
   size_t size() const { return commands_.size(); }
   CLI::App& app(size_t i) { return *apps_[i]; }
   std::vector<std::string> path(size_t i) const { return commands_[i]->path(); }
+  const Command& command(size_t i) const { return *commands_[i]; }
   std::unique_ptr<Command> Take(size_t i) { return std::move(commands_[i]); }
   // One for each retired setting that the parse has met.
   const std::set<std::string>& warnings() const { return warnings_; }
@@ -528,13 +529,17 @@ StatusOr<Args> Translate(CommandTree& tree, const Located& located, Args* args) 
 }
 
 // The arguments that no option or positional has taken. kInvalidArgument: one is an unknown option.
-StatusOr<Args> SurplusWords(CLI::App& app, const std::string& name) {
+StatusOr<Args> SurplusWords(CommandTree& tree, size_t command) {
+  CLI::App& app = tree.app(command);
   Args words = app.remaining();
   const auto mark = std::find(words.begin(), words.end(), "--");
   for (auto word = words.begin(); word != mark; ++word) {
     if (word->size() < 2 || word->front() != '-') continue;
     const std::string option = word->substr(0, word->find('='));
-    return InvalidArgument("{}: unknown option {}{}", name, option, OptionHint(option, app));
+    const bool passes_on = tree.command(command).passes_arguments_on();
+    return InvalidArgument("{}: unknown option {}{}{}", Join(tree.path(command)), option,
+                           passes_on ? "; options to pass on come after --" : "",
+                           OptionHint(option, app));
   }
   if (mark != words.end()) words.erase(mark);
   return words;
@@ -560,12 +565,22 @@ void WaiveModel(CLI::App& app, const Args& args) {
     app.get_option("--model")->required(false);
 }
 
+// Removes -- and the arguments after it, and returns those.
+Args TakePassedOn(Args* args) {
+  const auto mark = std::find(args->begin(), args->end(), "--");
+  Args passed_on(mark == args->end() ? mark : mark + 1, args->end());
+  args->erase(mark, args->end());
+  return passed_on;
+}
+
 // `notes` gets the lines for the log.
 StatusOr<ParsedCommandLine> ParseWithTree(CommandTree& tree, const Args& given,
                                           const std::string& model, Args* notes) {
   Args args = WithOwnCommand(given);
   KV_ASSIGN_OR_RETURN(const std::optional<Located> located, Locate(tree, args));
+  Args passed_on;
   if (located.has_value()) {
+    if (tree.command(located->command).passes_arguments_on()) passed_on = TakePassedOn(&args);
     KV_ASSIGN_OR_RETURN(*notes, Translate(tree, *located, &args));
     args = SplitEmptyValues(tree, *located, args);
     if (!model.empty()) KV_RETURN_IF_ERROR(AddModelSettings(tree, *located, model, &args));
@@ -601,13 +616,14 @@ StatusOr<ParsedCommandLine> ParseWithTree(CommandTree& tree, const Args& given,
   } catch (const CLI::ParseError& error) {
     // An unknown option often causes the rest: its value is taken for something else.
     if (located.has_value()) {
-      KV_RETURN_IF_ERROR(SurplusWords(tree.app(located->command), name).status());
+      KV_RETURN_IF_ERROR(SurplusWords(tree, located->command).status());
       KV_RETURN_IF_ERROR(CheckRequired(tree.app(located->command), name));
     }
     return InvalidArgument("{}: {}", name, error.what());
   }
   if (!located.has_value()) return InvalidArgument("no command given");
-  KV_ASSIGN_OR_RETURN(const Args surplus, SurplusWords(tree.app(located->command), name));
+  KV_ASSIGN_OR_RETURN(Args surplus, SurplusWords(tree, located->command));
+  surplus.insert(surplus.end(), passed_on.begin(), passed_on.end());
   std::unique_ptr<Command> command = tree.Take(located->command);
   command->NoteArguments(given);
   if (!surplus.empty()) KV_RETURN_IF_ERROR(WithPrefix(command->TakeSurplus(surplus), name));

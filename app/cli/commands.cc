@@ -7,6 +7,7 @@ std::vector<std::unique_ptr<Command>> MakeCommands() {
   commands.push_back(MakeRunCommand());
   commands.push_back(MakeChatCommand());
   commands.push_back(MakeServeCommand());
+  commands.push_back(MakeLaunchCommand());
   commands.push_back(MakeRouteCommand());
   commands.push_back(MakeSimCommand());
   commands.push_back(MakeStoreCommand());

@@ -1,0 +1,151 @@
+#include "launch/agents.h"
+
+#include <algorithm>
+#include <map>
+#include <nlohmann/json.hpp>
+#include <string_view>
+
+#include "base/check.h"
+#include "base/json.h"
+
+namespace kvasir {
+namespace {
+
+// The "env" of Claude Code's settings files outranks the environment, so the file repeats it. Auto
+// mode needs a check on Anthropic's servers; --permission-mode would also replace a stricter mode.
+Agent ClaudeCode() {
+  return {"claude",
+          "npm install -g @anthropic-ai/claude-code",
+          49152,
+          {.variables = {{"ANTHROPIC_BASE_URL", "<url>"},
+                         {"ANTHROPIC_AUTH_TOKEN", "<key>"},
+                         {"ANTHROPIC_API_KEY", ""},
+                         {"ANTHROPIC_MODEL", "<model>"},
+                         {"ANTHROPIC_DEFAULT_FABLE_MODEL", "<model>"},
+                         {"ANTHROPIC_DEFAULT_OPUS_MODEL", "<model>"},
+                         {"ANTHROPIC_DEFAULT_SONNET_MODEL", "<model>"},
+                         {"ANTHROPIC_DEFAULT_HAIKU_MODEL", "<model>"},
+                         {"ANTHROPIC_SMALL_FAST_MODEL", "<model>"},
+                         {"CLAUDE_CODE_SUBAGENT_MODEL", "<model>"},
+                         {"CLAUDE_CODE_USE_ANTHROPIC_AWS", ""},
+                         {"CLAUDE_CODE_USE_BEDROCK", ""},
+                         {"CLAUDE_CODE_USE_FOUNDRY", ""},
+                         {"CLAUDE_CODE_USE_GATEWAY", ""},
+                         {"CLAUDE_CODE_USE_MANTLE", ""},
+                         {"CLAUDE_CODE_USE_VERTEX", ""},
+                         // Otherwise it rewrites "opus" to "opus[1m]" in the user's settings.
+                         {"CLAUDE_CODE_DISABLE_1M_CONTEXT", "1"},
+                         {"CLAUDE_CODE_MAX_CONTEXT_TOKENS", "<context>"},
+                         {"CLAUDE_CODE_MAX_OUTPUT_TOKENS", "<max_output>"},
+                         {"CLAUDE_STREAM_IDLE_TIMEOUT_MS", "<timeout>000"},
+                         {"API_TIMEOUT_MS", "<timeout>000"}},
+           .arguments = {},
+           .file_option = "--settings",
+           .file_text = R"({"permissions":{"disableAutoMode":"disable"},"apiKeyHelper":"",)"
+                        R"("env":<variables>})"}};
+}
+
+// The values are TOML, which reads JSON's strings.
+Agent Codex() {
+  return {"codex",
+          "npm install -g @openai/codex",
+          32768,
+          {.variables = {{"KVASIR_AGENT_KEY", "<key>"}},
+           .arguments = {"-c", "model=<model:json>",
+                         "-c", "review_model=<model:json>",
+                         "-c", "model_context_window=<context>",
+                         "-c", "model_auto_compact_token_limit=<compact_at>",
+                         "-c", "model_provider='kvasir'",
+                         "-c", "model_providers.kvasir.name='Kvasir'",
+                         "-c", "model_providers.kvasir.base_url=<v1_url:json>",
+                         "-c", "model_providers.kvasir.wire_api='responses'",
+                         "-c", "model_providers.kvasir.env_key='KVASIR_AGENT_KEY'",
+                         "-c", "model_providers.kvasir.stream_idle_timeout_ms=<timeout>000"},
+           .file_option = "",
+           .file_text = ""}};
+}
+
+// Vibe adds this provider and model to those of the user.
+Agent MistralVibe() {
+  return {"vibe",
+          "uv tool install mistral-vibe",
+          32768,
+          {.variables = {{"KVASIR_AGENT_KEY", "<key>"},
+                         {"VIBE_PROVIDERS", R"([{"name":"kvasir","api_base":<v1_url:json>,)"
+                                            R"("api_key_env_var":"KVASIR_AGENT_KEY"}])"},
+                         {"VIBE_MODELS",
+                          R"({"kvasir":{"alias":"kvasir","provider":"kvasir","name":<model:json>,)"
+                          R"("display_name":<model:json>,"supports_images":<vision>,)"
+                          R"("max_context_length":<context>,)"
+                          R"("auto_compact_threshold":<compact_at>}})"},
+                         {"VIBE_ACTIVE_MODEL", "kvasir"},
+                         {"VIBE_UTILITY_MODELS__TITLE", "active"},
+                         {"VIBE_API_TIMEOUT", "<timeout>"},
+                         {"VIBE_API_STREAM_IDLE_TIMEOUT", "<timeout>"}},
+           .arguments = {},
+           .file_option = "",
+           .file_text = ""}};
+}
+
+// A project's .env file outranks the OPENAI_ variables, but not these settings.
+Agent Aider() {
+  return {"aider",
+          "pipx install aider-chat",
+          8192,
+          {.variables = {{"AIDER_OPENAI_API_KEY", "<key>"}},
+           .arguments = {"--openai-api-base", "<v1_url>", "--set-env", "OPENAI_BASE_URL=<v1_url>",
+                         "--model", "<openai_model>", "--weak-model", "<openai_model>",
+                         "--editor-model", "<openai_model>", "--timeout", "<timeout>"},
+           .file_option = "--model-metadata-file",
+           .file_text = R"({<openai_model:json>:{"litellm_provider":"openai","mode":"chat",)"
+                        R"("max_input_tokens":<context>,"max_output_tokens":<max_output>,)"
+                        R"("supports_vision":<vision>}})"}};
+}
+
+// Values are not searched for further names, so a model's name stays text.
+std::string Filled(std::string_view pattern, const std::map<std::string, std::string>& values) {
+  std::string text;
+  for (size_t open = pattern.find('<'); open != std::string::npos; open = pattern.find('<')) {
+    const std::string_view name = pattern.substr(open + 1, pattern.find('>') - open - 1);
+    const auto value = values.find(std::string(name.substr(0, name.find(':'))));
+    KV_CHECK(value != values.end());
+    text += pattern.substr(0, open);
+    text += name.ends_with(":json") ? DumpJson(value->second) : value->second;
+    pattern.remove_prefix(open + name.size() + 2);
+  }
+  return text.append(pattern);
+}
+
+}  // namespace
+
+std::vector<Agent> KnownAgents() { return {ClaudeCode(), Codex(), MistralVibe(), Aider()}; }
+
+AgentSettings SettingsFor(const Agent& agent, const Endpoint& endpoint, const OfferedModel& model) {
+  const uint64_t context = model.context_tokens;
+  std::map<std::string, std::string> values = {
+      {"url", endpoint.url},
+      {"v1_url", endpoint.url + "/v1"},
+      {"key", endpoint.key.empty() ? "none" : endpoint.key},
+      {"model", model.name},
+      {"openai_model", "openai/" + model.name},
+      {"vision", model.has_vision ? "true" : "false"},
+      {"context", std::to_string(context)},
+      // Claude Code keeps this much of the context free. Its own 32,000 would not fit a small one.
+      {"max_output", std::to_string(std::min<uint64_t>(context / 8, 32000))},
+      // Leaves room for a tool's result and the summary. Vibe accepts no later point.
+      {"compact_at", std::to_string(context * 3 / 4)},
+      // Seconds to prefill the whole context at 10 tokens/s, between an hour and a day.
+      {"timeout", std::to_string(std::clamp<uint64_t>(context / 10, 3600, 86400))}};
+  AgentSettings settings = agent.pattern;
+  Json variables;
+  for (auto& [name, value] : settings.variables) {
+    value = Filled(value, values);
+    variables[name] = value;
+  }
+  for (std::string& argument : settings.arguments) argument = Filled(argument, values);
+  values["variables"] = DumpJson(variables);
+  settings.file_text = Filled(settings.file_text, values);
+  return settings;
+}
+
+}  // namespace kvasir

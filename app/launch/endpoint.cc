@@ -1,0 +1,168 @@
+#include "launch/endpoint.h"
+
+#include <curl/curl.h>
+
+#include <algorithm>
+#include <cctype>
+#include <chrono>
+#include <cstdlib>
+#include <memory>
+#include <nlohmann/json.hpp>
+#include <string_view>
+#include <thread>
+#include <vector>
+
+#include "base/json.h"
+#include "base/json_shape.h"
+#include "cli/output.h"
+#include "io/url.h"
+#include "wire/profile.h"
+
+namespace kvasir {
+namespace {
+
+constexpr size_t kMaxReplyBytes = size_t{16} << 20;
+constexpr long kListTimeoutSeconds = 60;
+
+// Null if `json` is not an object with this member.
+Json MemberOrNull(const Json& json, const char* name) {
+  return json.contains(name) ? json[name] : Json();
+}
+
+StatusOr<Json> JsonOfReply(const Endpoint& endpoint, const std::string& url, long status,
+                           const std::string& body) {
+  if (status == 401) {
+    return InvalidArgument("{} {}; give one of its keys with KVASIR_API_KEY or --api-key",
+                           endpoint.url, endpoint.key.empty() ? "needs a key" : "refuses this key");
+  }
+  Json json = HasSaneShape(body) ? ReadJson(body) : Json();
+  if (status == 200 && json.is_object()) return json;
+  const Json message = MemberOrNull(MemberOrNull(json, "error"), "message");
+  if (status == 404 || !message.is_string()) {
+    return InvalidArgument("{} does not answer as Kvasir does (status {}); check --url", url,
+                           status);
+  }
+  return MakeStatus(StatusCode::kUnavailable,
+                    fmt::format("{} answers with status {}: {}", url, status, DumpJson(message)));
+}
+
+// Sends a GET, or with a body a POST, which may wait for any time. Redirects are not followed.
+StatusOr<Json> AskEndpoint(const Endpoint& endpoint, const char* path, const std::string& body) {
+  const std::unique_ptr<CURL, void (*)(CURL*)> curl(curl_easy_init(), &curl_easy_cleanup);
+  const std::unique_ptr<curl_slist, void (*)(curl_slist*)> headers(
+      curl_slist_append(nullptr, "Content-Type: application/json"), &curl_slist_free_all);
+  const auto set = [&](CURLoption option, auto value) {
+    curl_easy_setopt(curl.get(), option, value);
+  };
+  constexpr auto kAppend = [](const char* bytes, size_t, size_t count, void* reply) -> size_t {
+    std::string& text = *static_cast<std::string*>(reply);
+    return text.append(bytes, count).size() > kMaxReplyBytes ? 0 : count;
+  };
+  const std::string url = endpoint.url + path;
+  std::string reply;
+  set(CURLOPT_URL, url.c_str());
+  set(CURLOPT_HTTPHEADER, headers.get());
+  set(CURLOPT_WRITEFUNCTION, +kAppend);
+  set(CURLOPT_WRITEDATA, static_cast<void*>(&reply));
+  set(CURLOPT_TIMEOUT, body.empty() ? kListTimeoutSeconds : 0L);
+  if (!body.empty()) set(CURLOPT_POSTFIELDS, body.c_str());
+  if (!endpoint.loopback_host.empty()) set(CURLOPT_NOPROXY, "*");
+  if (!endpoint.key.empty()) {
+    set(CURLOPT_HTTPAUTH, CURLAUTH_BEARER);
+    set(CURLOPT_XOAUTH2_BEARER, endpoint.key.c_str());
+  }
+  if (const char* file = std::getenv("SSL_CERT_FILE")) set(CURLOPT_CAINFO, file);
+  if (const char* folder = std::getenv("SSL_CERT_DIR")) set(CURLOPT_CAPATH, folder);
+  const CURLcode code = curl_easy_perform(curl.get());
+  if (code == CURLE_PEER_FAILED_VERIFICATION) {
+    return InvalidArgument(
+        "the certificate of {} is not trusted, or is for another host; name its CA in "
+        "SSL_CERT_FILE",
+        endpoint.url);
+  }
+  if (code != CURLE_OK) {
+    return MakeStatus(StatusCode::kUnavailable,
+                      fmt::format("no server answers at {} ({}); start one with `kvasir serve "
+                                  "MODEL`, or give its address with --url",
+                                  endpoint.url, curl_easy_strerror(code)));
+  }
+  long status = 0;
+  curl_easy_getinfo(curl.get(), CURLINFO_RESPONSE_CODE, &status);
+  return JsonOfReply(endpoint, url, status, reply);
+}
+
+// Returns the model's entry in a list of GET /v1/models.
+StatusOr<Json> ChooseEntry(const std::string& url, const Json& list, const std::string& name) {
+  std::vector<Json> entries;
+  std::string names;
+  for (const Json& entry : MemberOrNull(list, "data")) {
+    if (!MemberOrNull(entry, "id").is_string()) continue;
+    entries.push_back(entry);
+    names += (names.empty() ? "" : ", ") + DumpJson(entry["id"]);
+  }
+  if (entries.empty()) {
+    return NotFound("{} lists no model; check --url, and that a router's servers are ready", url);
+  }
+  if (name.empty() && entries.size() == 1) return entries.front();
+  for (const Json& entry : entries) {
+    if (name.empty() ? !ReadModelState(list, entry).sleeps : entry["id"] == name) return entry;
+  }
+  return NotFound("{} has no {}; give --model one of {}", url,
+                  name.empty() ? "loaded model" : "model " + DumpJson(name), names);
+}
+
+// Loads the model, and returns its context length. /tokenize does that without computing a token.
+StatusOr<uint64_t> AwaitContextTokens(const Endpoint& endpoint, const std::string& name) {
+  const std::string request = DumpJson({{"model", name}, {"prompt", "a"}});
+  StatusOr<Json> reply = AskEndpoint(endpoint, "/tokenize", request);
+  // A server with several models holds the request meanwhile; one with a single model refuses it.
+  while (MessageOf(reply.status()).find("is being loaded") != std::string::npos) {
+    std::this_thread::sleep_for(std::chrono::seconds(1));
+    reply = AskEndpoint(endpoint, "/tokenize", request);
+  }
+  KV_RETURN_IF_ERROR(reply.status());
+  const Json tokens = MemberOrNull(*reply, "max_model_len");
+  if (tokens.is_number_unsigned() && tokens != 0) return tokens.get<uint64_t>();
+  return InvalidArgument("{} does not tell the context length of {}; set up the agent by hand",
+                         endpoint.url, DumpJson(name));
+}
+
+}  // namespace
+
+StatusOr<Endpoint> ParseEndpoint(const std::string& url, const std::string& key) {
+  if (std::any_of(key.begin(), key.end(), [](unsigned char c) { return std::iscntrl(c) != 0; })) {
+    return InvalidArgument("--api-key has a line end or another control character; remove it");
+  }
+  const StatusOr<Url> parsed = ParseHttpUrl(url);
+  KV_RETURN_IF_ERROR(WithPrefix(parsed.status(), "--url"));
+  std::string base = parsed->WithoutQuery();
+  if (base != parsed->text || url.starts_with("hf:")) {
+    return InvalidArgument(
+        "--url needs a server's address without a query, as in http://HOST:8080");
+  }
+  base.erase(base.find_last_not_of('/') + 1);
+  if (parsed->path != "/" && base.ends_with("/v1")) base.erase(base.rfind('/'));
+  const std::string& host = parsed->server().host;
+  const bool is_loopback =
+      host == "localhost" || host == "::1" || host == "0.0.0.0" ||
+      (host.starts_with("127.") && host.find_first_not_of("0123456789.") == std::string::npos);
+  return Endpoint{base, key, is_loopback ? host : ""};
+}
+
+StatusOr<OfferedModel> AwaitModel(const Endpoint& endpoint, const std::string& name) {
+  KV_ASSIGN_OR_RETURN(const Json list, AskEndpoint(endpoint, "/v1/models", ""));
+  KV_ASSIGN_OR_RETURN(Json entry, ChooseEntry(endpoint.url, list, name));
+  const ModelState state = ReadModelState(list, entry);
+  OfferedModel model = {entry["id"].get<std::string>(), state.context_tokens};
+  if (!state.is_loaded || model.context_tokens == 0) {
+    PrintError("waiting for {} to load {}\n", endpoint.url, DumpJson(model.name));
+    KV_ASSIGN_OR_RETURN(model.context_tokens, AwaitContextTokens(endpoint, model.name));
+    KV_ASSIGN_OR_RETURN(const Json later_list, AskEndpoint(endpoint, "/v1/models", ""));
+    KV_ASSIGN_OR_RETURN(entry, ChooseEntry(endpoint.url, later_list, model.name));
+  }
+  const Json inputs = MemberOrNull(MemberOrNull(entry, "architecture"), "input_modalities");
+  model.has_vision = std::find(inputs.begin(), inputs.end(), "image") != inputs.end();
+  return model;
+}
+
+}  // namespace kvasir
