@@ -45,7 +45,8 @@ Agent ClaudeCode() {
                         R"("env":<variables>})"}};
 }
 
-// The values are TOML, which reads JSON's strings.
+// The values are TOML, which reads JSON's strings. With its default retries, Codex would give a
+// restarted server only 30 s to load the model.
 Agent Codex() {
   return {"codex",
           "npm install -g @openai/codex",
@@ -60,6 +61,7 @@ Agent Codex() {
                          "-c", "model_providers.kvasir.base_url=<v1_url:json>",
                          "-c", "model_providers.kvasir.wire_api='responses'",
                          "-c", "model_providers.kvasir.env_key='KVASIR_AGENT_KEY'",
+                         "-c", "model_providers.kvasir.stream_max_retries=100",
                          "-c", "model_providers.kvasir.stream_idle_timeout_ms=<timeout>000"},
            .file_option = "",
            .file_text = ""}};
