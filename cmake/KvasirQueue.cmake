@@ -59,6 +59,10 @@ add_scripts(compat e2e compat/*_test.py)
 add_scripts(gpu gpu gpu/*_test.py)
 add_scripts(clients clients clients/*_test.py)
 
+kvasir_entry(agents/sessions COMMAND tools/with_programs.sh python=3.12 -- env KVASIR_PYTHON=python3.12 PIP_NO_DEPS=1
+  tools/python_with.sh tests/agents/requirements.txt tests/agents/sessions_test.py -v
+  PROPERTIES FIXTURES_REQUIRED "build/release/kvasir;fetch/models" TIMEOUT 3600 LABELS extra)
+
 kvasir_entry(rdma/soft_roce COMMAND ${PYTHON} -m unittest discover -v -s tests/rdma -p soft_roce_test.py
   PROPERTIES FIXTURES_REQUIRED build/release/kvasir LABELS extra)
 

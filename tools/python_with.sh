@@ -2,10 +2,12 @@
 # python_with.sh REQUIREMENTS ARGUMENT...: runs Python with the packages that the file REQUIREMENTS lists.
 #
 # They are installed once, into a virtual environment in ~/.cache/kvasir that is named after the list.
+# KVASIR_PYTHON names another interpreter than the system's.
 set -euo pipefail
 
 python=/usr/bin/python3
 [[ -x $python ]] || python=python3
+python=${KVASIR_PYTHON:-$python}
 digest=$({ "$python" -VV; cat "$1"; } | sha256sum | cut -c1-16)
 venv=$HOME/.cache/kvasir/venv-$digest
 if [[ ! -e $venv/complete ]]; then

@@ -42,6 +42,7 @@ PACKAGES = {
     r"(e2e|compat|clients|current|soak|kubernetes)/.*": "models redis etcd network",
     r"release/(golden/.*|gate/.*|ptx|allocation)|gpu/.*|arm/same_bits": "models",
     r"\w+/store|rdma/.*": "redis",
+    r"agents/.*": "models network",
     r"\w+/cluster": "etcd",
     r"e2e/(page|route)": "browser",
     r"e2e/monitoring": "monitoring",
