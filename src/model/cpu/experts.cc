@@ -250,7 +250,9 @@ void CpuExperts::Down(const Job& job) {
   const uint32_t min_cols = is_prompt ? kActivationBlock : MinPanelGrain(rows) * kPanelRows;
   const uint32_t round = node.size() * MaxDownCols(rows);
   const uint32_t rounds = std::max((cols.size() + round - 1) / round, is_prompt ? 3u : 1u);
-  const uint32_t claims = std::min(cols.size() / min_cols, rounds * node.size());
+  // No claim should be twice as large as another: a slow core might get it last.
+  const uint32_t max_claims = cols.size() / min_cols;
+  const uint32_t claims = max_claims < 2 * rounds * node.size() ? max_claims : rounds * node.size();
   step_.ShareAmong(node, job.worker, StepPhase::kDown, claims, 1,
                    [&](uint32_t begin, uint32_t end) {
                      const Slice own = Slice{begin, end, claims}.Of(cols.size(), min_cols);
