@@ -16,6 +16,7 @@ CASES = {
     "custom chat": ("/v1/chat/completions", {"messages": TALK, "tools": [{"type": "custom", "custom": {"name": "write"}}]}),
     "message": ("/v1/messages", {"messages": TALK, "tools": [{"name": "write", "input_schema": {"type": "object"}}]}),
     "response": ("/v1/responses", {"input": TALK, "store": False, "tools": [{"type": "custom", "name": "write"}]})}
+OPENING_EVENTS = {"message": 1, "response": 2}
 SENT_EVENTS_ENTRY = 2
 
 
@@ -36,7 +37,7 @@ def exchange(server, case, bookmarks=""):
     return b"".join(frame.bookmark for frame in frames).decode(), [json.loads(line[6:]) for line in lines if line.startswith(b"data: {")]
 
 
-def cuts(bookmarks):
+def cuts(case, bookmarks):
     """Yields the bookmarks up to each token, and the number of events that the client has then."""
     text = io.StringIO(bookmarks)
 
@@ -45,18 +46,14 @@ def cuts(bookmarks):
 
     for count in (2, 5, 1):  # The digest, the model and the fingerprint.
         text.read(last_of(count))
-    frame = []
+    sent = OPENING_EVENTS.get(case, 0)
     while text.tell() < len(bookmarks):
         if last_of(1) == SENT_EVENTS_ENTRY:
             sent = last_of(1)
-            for end, events in reversed(frame):
-                yield bookmarks[:end], sent
-                sent -= events
-            frame = []
         else:
             text.read(last_of(7))
-            events = last_of(4)
-            frame.append((text.tell(), events))
+            sent += last_of(4)
+            yield bookmarks[:text.tell()], sent
 
 
 def observe():
@@ -78,14 +75,14 @@ class CallsTest(unittest.TestCase):
         with serve() as server:
             for case in CASES:
                 bookmarks, events = exchange(server, case)
-                for begun, sent in cuts(bookmarks):
+                for begun, sent in cuts(case, bookmarks):
                     self.assertEqual(comparable(events[:sent] + exchange(server, case, begun)[1]), comparable(events), begun)
 
     def test_a_call_that_a_release_has_begun_ends_as_it_would_have(self):
         with serve() as server:
             for case, text in (each for files in entries("calls", "streams") for each in unpacked(files).items()):
                 bookmarks, events = json.loads(text)
-                in_call = [(begun, sent) for begun, sent in cuts(bookmarks) if "D" in begun]  # From the "D" of "Dark" on.
+                in_call = [(begun, sent) for begun, sent in cuts(case, bookmarks) if "D" in begun]  # From the "D" of "Dark" on.
                 self.assertGreater(len(in_call), 10)
                 for begun, sent in in_call:
                     wanted = comparable(events)
