@@ -58,7 +58,7 @@ class ImageFetch : public std::enable_shared_from_this<ImageFetch> {
   static constexpr size_t kMaxBytes = size_t{64} << 20;
 
   void Take(const StatusOr<std::string>& file) {
-    if (call_.service.draining()) return call_.Fail(ShuttingDown());
+    if (call_.service.draining()) return call_.Fail(NotAvailable("The server is shutting down"));
     // The prompt must not depend on the load.
     if (file.status().code() == StatusCode::kResourceExhausted)
       return call_.Fail(Overloaded(std::string(MessageOf(file.status()))));
