@@ -54,7 +54,7 @@ void ParentRequests::Clear(const ApiCall& call) {
   KvClearRequest request;
   if (const auto error = ParseKvClearRequest(call.request().body, &request))
     return call.Fail(*error);
-  const std::optional<uint32_t> named = host_->Find(request.model);
+  const std::optional<uint32_t> named = request.model.empty() ? 0 : host_->Find(request.model);
   if (!named.has_value()) return call.Fail(ModelNotFound(Excerpt(request.model)));
   const std::vector<uint32_t> engines =
       request.model.empty() ? host_->Engines() : std::vector{*named};

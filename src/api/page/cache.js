@@ -274,8 +274,12 @@ let shown = '';  // The state of the cache that the squares show.
 async function refresh() {
   await view.hasModels;
   const metrics = await getMetrics(ofModel(''));
+  if (!view.onDemand && [...metrics.keys()].some((name) => name.startsWith('kvasir_model_loaded'))) {
+    view.onDemand = true;
+    return refresh();
+  }
   const isLoaded = metrics.has('kvasir_engine_steps_total');
-  const sleeps = !isLoaded && view.hosted() && !view.reading() && !view.isLoading();
+  const sleeps = !isLoaded && view.hosted() && !view.reading();
   panel.dataset.problem = isLoaded ? '' : sleeps ? 'The model loads with your next message.' : 'The model is being loaded.';
   if (!isLoaded && view.hosted()) return 1000;  // A look at its cache would wake it.
   showNow(metrics);

@@ -21,8 +21,8 @@ let leaving = false;  // The browser cuts off requests before it leaves the page
 export const view = {
   open: openChat,
   current: () => chat,
-  hosted: () => (states.size ? modelOf(chat.settings) : undefined),  // The chat's model, if its state is known.
-  isLoading: () => states.get(modelOf(chat.settings)) === 'loading',
+  onDemand: false,  // The server loads its models on demand, as its metrics show.
+  hosted: () => (view.onDemand ? modelOf(chat.settings) : undefined),  // The chat's model, at such a server.
   reading: () => (running && !chat.messages.at(-1)?.reuse ? chat : null),  // Its prompt is being read.
   onchange: () => {},
 };
