@@ -172,6 +172,8 @@ class RerankTest(VectorsTest):
         body = {"query": QUERY, "return_documents": False}
         self.assertEqual(server.post(RERANK, body | {"documents": ["ab", "xz" * 9000], "max_tokens_per_doc": 5})["results"],
                          server.post(RERANK, body | {"documents": ["ab", "xzxzx"]})["results"])
+        for no_limit in (-1, 0, 2**32 + 1):
+            self.assertEqual(server.post(RERANK, PAIRS | {"max_tokens_per_doc": no_limit})["results"], server.post(RERANK, PAIRS)["results"])
 
     def test_wrong_requests_are_explained(self):
         server = self.serve(RERANKERS["causal"], "--ctx", "512")

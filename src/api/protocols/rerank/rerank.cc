@@ -68,8 +68,8 @@ std::optional<ApiError> ParseRerankRequest(std::string_view body, RerankRequest*
   if (bool cuts = false; fields.ReadBool("truncate", &cuts) && cuts) {
     out->generation.truncate_prompt_tokens = -1;
   }
-  if (int64_t count = 0; fields.ReadInteger("max_tokens_per_doc", 0, INT32_MAX, &count)) {
-    out->max_document_tokens = static_cast<uint32_t>(count);
+  if (int64_t count = 0; fields.ReadInteger("max_tokens_per_doc", -1, INT64_MAX, &count)) {
+    out->max_document_tokens = count > 0 && count <= INT32_MAX ? static_cast<uint32_t>(count) : 0;
   }
   fields.ReadBool("kvasir", &out->generation.explain);
   ReadPromptLimit(fields, &out->generation);
