@@ -54,9 +54,12 @@ StatusOr<std::vector<ServerAddress>> MediaFetcher::ParseHosts(std::string_view l
     const std::string_view entry = list.substr(begin, list.find(',', begin) - begin);
     begin += entry.size() + 1;
     std::optional<ServerAddress> host = ParseServerAddress(entry, 1);
-    if (!host.has_value() || entry.find_first_of("/*@ ") != std::string_view::npos) {
+    // ".example.org" is a wildcard in no_proxy, but would match nothing here.
+    if (!host.has_value() || entry.starts_with('.') ||
+        entry.find_first_of("/*@ \"';?#") != std::string_view::npos) {
       return InvalidArgument(
-          "'{}' is no host; give HOST or HOST:PORT, without a scheme, path or wildcard", entry);
+          "'{}' is no host; give HOST or HOST:PORT, without a scheme, path, quotes or wildcard",
+          entry);
     }
     if (entry.ends_with(']') || entry.find(':') == std::string_view::npos) host->port = 0;
     hosts.push_back(*std::move(host));

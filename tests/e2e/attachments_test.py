@@ -114,6 +114,21 @@ class AttachmentsTest(ProgramTest):
         for file in (b"%PDF-1.4", gzip.compress(b"text"), bytes(range(1, 256)), b"\1\0\2\0\3\0", "Диск отказал".encode("cp1251")):
             self.omits(attached(file), "no text")
 
+    def test_a_declared_charset_decides_what_is_windows_1252(self):
+        def attached(file, charset):
+            return asking({"type": "file", "file": {"file_data": f"data:text/csv;charset={charset};base64,{base64.b64encode(file).decode()}"}})
+
+        for text, encoding, charset in (("été", "cp1252", "Windows-1252"), ("été", "cp1252", '"ISO-8859-1"'),
+                                        ("café", "cp1252", "utf-8"), ("Омск", "utf-8", "windows-1251")):
+            prompt = self.server.post("/apply-template", {"messages": attached(text.encode(encoding), charset)})["prompt"]
+            self.assertEqual(prompt, f"<s>{text}\n{QUESTION}</s>", charset)
+        for city, charset in (("Омск", "windows-1251"), ("Łódź", "iso-8859-2"), ("東京", "shift_jis")):
+            self.omits(attached(f"number,city\n1,{city}".encode(charset), charset), "no text")
+
+    def test_a_host_that_no_url_can_have_is_refused(self):
+        for host in (".localhost", '["localhost"]', "'localhost'", "localhost;127.0.0.1"):
+            self.fails("serve", "absent.gguf", "--allowed-media-domains", host, says="is no host")
+
     def test_a_damaged_image_in_a_result_or_an_old_turn_becomes_a_note(self):
         call = {"role": "assistant", "tool_calls": [{"id": "c", "function": {"name": "look"}}]}
         for file, says in ((b"<html>", "not a PNG"), (FILE[:200], "damaged"), ("data:image/png;base64,?!", "base64")):

@@ -174,7 +174,7 @@ class PartWriter {
     // A text may begin with the letters of a signature.
     if (prompt_.sees_images && HasImageSignature(*bytes) && bytes->find('\0') != std::string::npos)
       return text + Picture(source);
-    if (const auto decoded = TextOfFile(*std::move(bytes))) return text + *decoded;
+    if (const auto decoded = TextOfFile(*std::move(bytes), file->view())) return text + *decoded;
     return text + UnreadableNote(path_, "A file", &prompt_.adjustments,
                                  "it is no text in UTF-8, UTF-16 or Windows-1252; send its text");
   }

@@ -20,8 +20,26 @@ std::string LowerAscii(std::string_view text) {
   return absl::AsciiStrToLower({text.data(), text.size()});
 }
 
-// For bytes that are not valid UTF-8. Any bytes are valid Windows-1252, so it goes by their look.
-std::optional<std::string> TextOfNarrowFile(std::string_view bytes) {
+enum class CodePage : uint8_t { kUnknown, kWestern, kOther };
+
+CodePage DeclaredCodePage(std::string_view url) {
+  constexpr size_t kMaxHeadBytes = 512;
+  constexpr std::string_view kKey = "charset=";
+  const std::string head = LowerAscii(url.substr(0, std::min(url.find(','), kMaxHeadBytes)));
+  const size_t at = head.find(kKey);
+  if (at == std::string::npos) return CodePage::kUnknown;
+  std::string name = head.substr(0, head.find(';', at)).substr(at + kKey.size());
+  std::erase_if(name, [](unsigned char c) { return !absl::ascii_isalnum(c); });
+  // Clients write these without looking at the file.
+  if (name.empty() || name.starts_with("utf") || name.ends_with("ascii")) return CodePage::kUnknown;
+  const bool is_western = name.ends_with("1252") || name == "iso88591" || name == "latin1";
+  return is_western ? CodePage::kWestern : CodePage::kOther;
+}
+
+// For bytes that are not valid UTF-8. Any bytes are valid Windows-1252, so without a code page it
+// goes by their look.
+std::optional<std::string> TextOfNarrowFile(std::string_view bytes, CodePage page) {
+  if (page == CodePage::kOther) return std::nullopt;
   // The characters from 0x80 to 0x9F. All others have their numbers in Unicode.
   constexpr std::u16string_view kWindows =
       u"€\uFFFD‚ƒ„\u2026†‡ˆ‰Š‹Œ\uFFFDŽ\uFFFD\uFFFD‘’“”•–—˜™š›œ\uFFFDžŸ";
@@ -35,8 +53,10 @@ std::optional<std::string> TextOfNarrowFile(std::string_view bytes) {
     ++(!c.valid ? invalid_count : c.length > 1 ? valid_count : ascii_count);
     at += c.length;
   }
-  if (valid_count > invalid_count) return RepairUtf8(bytes);  // UTF-8 that was cut or damaged.
-  if (2 * ascii_count < bytes.size()) return std::nullopt;    // Another script, such as Cyrillic.
+  if (page == CodePage::kUnknown) {
+    if (valid_count > invalid_count) return RepairUtf8(bytes);  // UTF-8 that was cut or damaged.
+    if (2 * ascii_count < bytes.size()) return std::nullopt;    // Another script, such as Cyrillic.
+  }
   std::string text;
   for (const char c : bytes) {
     const auto byte = static_cast<uint8_t>(c);
@@ -67,7 +87,7 @@ std::optional<std::string> BytesOfInlineFile(std::string_view text) {
   return says_base64 ? std::nullopt : std::optional(std::move(plain));
 }
 
-std::optional<std::string> TextOfFile(std::string bytes) {
+std::optional<std::string> TextOfFile(std::string bytes, std::string_view url) {
   // DecodeText would unpack gzip, beyond the memory that the request has reserved.
   if (bytes.starts_with("%PDF") || bytes.starts_with("\x1F\x8B")) return std::nullopt;
   const bool is_wide = NeedsWholeDecoding(bytes);
@@ -75,7 +95,7 @@ std::optional<std::string> TextOfFile(std::string bytes) {
   // Small binary numbers look like UTF-16.
   const auto is_binary = [&](char c) { return static_cast<uint8_t>(c) < (is_wide ? '\a' : 1); };
   if (!text.ok() || std::ranges::any_of(*text, is_binary)) return std::nullopt;
-  if (FindInvalidUtf8(*text).has_value()) return TextOfNarrowFile(*text);
+  if (FindInvalidUtf8(*text).has_value()) return TextOfNarrowFile(*text, DeclaredCodePage(url));
   return *std::move(text);
 }
 

@@ -13,7 +13,8 @@ namespace kvasir {
 std::optional<std::string> BytesOfInlineFile(std::string_view text);
 
 // A file in UTF-8, UTF-16, UTF-32 or Windows-1252, as UTF-8; nullopt if it is no such text.
-std::optional<std::string> TextOfFile(std::string bytes);
+// `url` is the text that the bytes came from. Its charset counts if they are not Unicode.
+std::optional<std::string> TextOfFile(std::string bytes, std::string_view url);
 
 }  // namespace kvasir
 
