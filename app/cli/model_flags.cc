@@ -33,8 +33,8 @@ std::string DeviceProblem(const std::string& text) {
 }
 
 std::string NumaProblem(const std::string& text) {
-  // The last two are llama-server's names for what `auto` does.
-  for (const char* mode : {"auto", "off", "isolate", "distribute", "numactl"}) {
+  // The last three are values of llama-server and its forks, and do what `auto` does.
+  for (const char* mode : {"auto", "off", "isolate", "distribute", "numactl", "mirror"}) {
     if (text == mode) return {};
   }
   return "must be auto, off, isolate, distribute or numactl, is " + text;

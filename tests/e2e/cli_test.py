@@ -260,7 +260,7 @@ class SettingsTest(ProgramTest):
 
     def test_numa_takes_llama_servers_values_and_changes_no_logit(self):
         logits = {self.works("logits", SMOLLM2, "--tokens", "1", "--numa", mode).stdout
-                  for mode in ("off", "distribute", "isolate", "numactl")}
+                  for mode in ("off", "distribute", "isolate", "numactl", "mirror")}
         self.assertEqual(len(logits), 1)
         self.fails("logits", SMOLLM2, "--tokens", "1", "--numa", "all", says=("--numa", "auto, off"))
 
