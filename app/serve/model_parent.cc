@@ -1,5 +1,6 @@
 #include "serve/model_parent.h"
 
+#include <algorithm>
 #include <chrono>
 #include <csignal>
 #include <random>
@@ -15,6 +16,7 @@
 #include "cli/output.h"
 #include "cli/router_drain.h"
 #include "cli/signals.h"
+#include "hub/kept_models.h"
 #include "io/hub_access.h"
 #include "serve/model_watch.h"
 #include "serve/parent_requests.h"
@@ -54,6 +56,20 @@ StatusOr<ModelCatalog::Changes> FirstOffers(ModelCatalog& catalog,
   for (const auto& [link, offer] : offers.models) typed.push_back(link.typed);
   WarnOfUnusedSections(offers.models.front().first.arguments, typed);
   return offers;
+}
+
+// The models that the user has named or pulled.
+size_t ChosenModelCount(const ModelParent::Models& models, const std::string& hub_cache) {
+  size_t count = models.named.size();
+  for (const KeptModel& kept : ListKeptModels(ModelsFolder(models.models_dir), hub_cache)) {
+    const auto is_same = [&kept](const auto& named) {
+      return std::ranges::count(named.first.names, kept.name) > 0;
+    };
+    const bool is_accessory = kept.name.ends_with(":MMPROJ") || kept.name.ends_with(":MTP") ||
+                              kept.name.ends_with(kRepackedSuffix);
+    if (kept.finished && !is_accessory && std::ranges::none_of(models.named, is_same)) ++count;
+  }
+  return count;
 }
 
 void SayOffered(const RouteDoor::Options& options, const HttpServer& server) {
@@ -114,6 +130,8 @@ Status ModelParent::Run(Door door, Models models, FileWatch& files) const {
   models.catalog.limits = options.host;
   if (all_) {
     KV_ASSIGN_OR_RETURN(const HubAccess hub, HubAccess::FromEnvironment());
+    // Another program's download must not break the clients of a single model.
+    options.host.first_takes_unknown_names = ChosenModelCount(models, hub.cache) == 1;
     models.catalog.search =
         std::bind_front(FindLocalModels, ModelsFolder(models.models_dir), hub.cache);
   }

@@ -187,6 +187,21 @@ class ModelsTest(FleetTest):
         self.assertEqual(list(states_of(server)), [model["name"] for model in listed])
         self.assertEqual(ask(server, "mine:Q8_0"), ANSWERS["blue"])
 
+    def test_files_of_other_programs_leave_unknown_names_to_a_single_kept_model(self):
+        self.copy("other")
+        pathlib.Path(self.folder, "unfinished.gguf").write_bytes(b"GGUF")
+        for name in ("mine", "second"):
+            kept = pathlib.Path(self.folder, "quantized", name)
+            kept.mkdir(parents=True)
+            shutil.copy(self.models["blue"], kept / "Q8_0-0123456789abcdef.gguf")
+            with Server("--all", "--models-dir", self.folder, "--kv-disk", "off", "--ctx", 512, "--threads", 1,
+                        env=clean_environment(HF_HUB_CACHE=self.folder + "/none")) as server:
+                self.assertEqual(ask(server, "unfinished")[0], 404)
+                if name == "mine":
+                    self.assertEqual([ask(server, "gpt-4"), ask(server, "other")], [ANSWERS["blue"], ANSWERS["red"]])
+                else:
+                    self.assertEqual(ask(server, "gpt-4")[0], 404)
+
     def test_all_follows_the_files_of_the_models_folder(self):
         self.copy("first")
         settings, below = pathlib.Path(self.folder, "config.ini"), pathlib.Path(self.folder, "owner", "repo")

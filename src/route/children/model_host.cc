@@ -21,7 +21,11 @@ constexpr TimeUs kChildStopLimitUs = 60'000'000;
 }  // namespace
 
 ModelHost::ModelHost(Options options, Fleet& fleet, ModelLists& lists)
-    : limits_(options), on_time_(options.on_time), fleet_(fleet), lists_(lists) {
+    : limits_(options),
+      first_takes_unknown_names_(options.first_takes_unknown_names),
+      on_time_(options.on_time),
+      fleet_(fleet),
+      lists_(lists) {
   for (OfferedModel& offer : options.models) Offer(std::move(offer));
 }
 
@@ -57,9 +61,11 @@ std::optional<uint32_t> ModelHost::Find(std::string_view name) const {
     if (!models_[engine].is_offered()) continue;
     const std::vector<std::string>& names = models_[engine].offer.names;
     if (name.empty() || std::ranges::count(names, name) > 0) return engine;
-    if (models_.size() == 1 && alias == aliases_.end()) return engine;
     if (names.front().substr(0, names.front().rfind(':')) == name) with_type.push_back(engine);
   }
+  const bool is_unknown = with_type.empty() && alias == aliases_.end();
+  if (is_unknown && (models_.size() == 1 || first_takes_unknown_names_) && models_[0].is_offered())
+    return 0;
   if (with_type.size() != 1) return std::nullopt;
   return with_type.front();
 }

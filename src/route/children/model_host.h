@@ -58,6 +58,7 @@ struct ModelTicket : SwapTicket {
 class ModelHost {
  public:
   struct Options : SwapLimits {
+    bool first_takes_unknown_names = false;  // Even if it is not the only one.
     std::vector<OfferedModel> models;
     std::function<void()> on_time;  // Called by OnTime, after the host has acted.
   };
@@ -127,6 +128,7 @@ class ModelHost {
   std::vector<EngineAddress> ListedAddresses() const;
 
   const SwapLimits limits_;
+  const bool first_takes_unknown_names_;
   const std::function<void()> on_time_;
   const int64_t created_ = std::time(nullptr);
   Fleet& fleet_;
