@@ -26,6 +26,8 @@ constexpr std::chrono::milliseconds kFullQueuePause{50};
 constexpr std::chrono::seconds kKeepAlivePause{5};
 // An empty event waits for so many pauses, because benchmarks take it for the first token.
 constexpr int kPausesPerEmptyEvent = 3;
+// Until then, the engine's refusal of a stream keeps its status. Later it becomes an event.
+constexpr std::chrono::seconds kAcceptPatience{10};
 // A sequence's matcher of stop strings takes this much for each of their bytes.
 constexpr size_t kStopStateBytes = 30;
 // More than the tokens of a step take. Pieces that repeat a prompt or the request can be larger.
@@ -41,6 +43,11 @@ ApiError ShuttingDown() { return NotAvailable("The server is shutting down"); }
 bool AsksForExplanation(const HttpRequest& request) {
   const std::string* value = request.headers.Find("X-Kvasir-Explain");
   return value != nullptr && *value == "1";
+}
+
+// A router passes a refused request to another server, but only if its reply has not begun.
+bool MayGoElsewhere(const ApiCall& call, bool is_routed) {
+  return is_routed && call.service.options().parent_pass.empty();
 }
 
 Output OutputOf(const GenerationParameters& parameters) {
@@ -151,7 +158,17 @@ void GenerationExchange::Start(const ApiCall& call, Generation generation,
     if (const auto alive = weak.lock()) alive->OnDisconnect();
   });
   self->unaccepted_count_ = std::min(self->unsent_.size(), kMaxEnginePrompts);
-  if (self->unsent_.empty()) self->OpenReply();
+  if (self->unsent_.empty()) {
+    self->OpenReply();
+  } else if (self->parameters_.stream && !MayGoElsewhere(call, self->bookmarks_.has_value())) {
+    // The engine accepts requests only between steps, and a step may outlast the client's patience.
+    call.exchange->OnDeadline(kAcceptPatience, [weak = self->weak_from_this()] {
+      const std::shared_ptr<GenerationExchange> late = weak.lock();
+      if (late == nullptr || late->open_ || late->over_) return;
+      late->OpenReply();
+      late->Send(kMoreFrames, late->events_.Take());
+    });
+  }
   self->Advance();
 }
 
@@ -305,7 +322,9 @@ void GenerationExchange::OnEvents(size_t index) {
 
 // A request that the engine has accepted does not fail because others have filled the queue since.
 void GenerationExchange::OnRefused(size_t index, const Status& status) {
-  if (!open_ || status.code() != StatusCode::kResourceExhausted)
+  const bool was_accepted = open_ && index >= kMaxEnginePrompts;
+  if (!was_accepted) key_use_.End(TokenCounts());
+  if (!was_accepted || status.code() != StatusCode::kResourceExhausted)
     return Fail(ErrorFromStatus(status));
   if (!call_.exchange->connected()) return OnDisconnect();
   unsent_.push_front(index);

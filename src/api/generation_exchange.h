@@ -5,6 +5,7 @@
 // together or not at all: nothing of the reply is sent before the engine has taken all of them, or the
 // first kMaxEnginePrompts. Further prompts follow as those end. The engine's events come as posts on
 // the exchange's strand. When the client goes away its requests are cancelled at once.
+// Only a stream that waits for a long step opens before the engine has taken it.
 // For a router, the reply goes in frames with bookmarks (wire/frames.h).
 // Owned by the wakers of its token streams until the last one ends. Thread: the exchange's strand.
 #ifndef KVASIR_API_GENERATION_EXCHANGE_H_
@@ -125,7 +126,7 @@ class GenerationExchange : public std::enable_shared_from_this<GenerationExchang
   std::optional<BlockHash> last_block_;    // From submitting the first prompt.
   std::string outbox_;                     // Events that the HTTP server does not have yet.
   bool awaits_client_ = false;             // They wait until the client has read the earlier ones.
-  bool open_ = false;                      // The engine has accepted the request.
+  bool open_ = false;                      // The engine has accepted it, or its stream has begun.
   std::shared_ptr<const void> announced_;  // From ResponseShelf::Announce.
   bool storing_ = false;  // The end of the reply waits until a store has the response.
   bool over_ = false;     // The reply is complete or has failed.

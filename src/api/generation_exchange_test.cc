@@ -222,6 +222,40 @@ TEST_F(GenerationExchangeTest, ATimeoutIs504OrTheLastEventOfAStream) {
   }
 }
 
+TEST_F(GenerationExchangeTest, AStreamBeginsDuringALongStepAndThenGetsItsAnswerOrItsRefusal) {
+  SchedulerOptions scheduler;
+  scheduler.max_batch = 1;
+  scheduler.max_queue = 1;
+  LoadModel(scheduler);
+  std::atomic<int> begun{0};
+  const auto ask = [&] {
+    const Json body = {{"messages", Json::array({{{"role", "user"}, {"content", "abc"}}})},
+                       {"max_tokens", 5},
+                       {"temperature", 0},
+                       {"stream", true}};
+    std::string events;
+    Send("/v1/chat/completions", body, [&](std::string_view piece) {
+      if (events.empty() && !piece.empty()) ++begun;
+      events += piece;
+      return true;
+    });
+    return events;
+  };
+  std::future<std::string> replies[3];
+  for (auto& reply : replies) reply = std::async(std::launch::async, ask);
+  WaitUntil([&] { return begun == 3; });
+  RunEngine();
+  std::vector<std::string> texts;
+  for (auto& reply : replies) {
+    const std::string events = reply.get();
+    EXPECT_THAT(events, ::testing::EndsWith("data: [DONE]\n\n"));
+    texts.push_back(events.find(R"({"error":)") != std::string::npos ? "refused"
+                                                                     : Texts(events, 1)[0]);
+  }
+  const std::string answer = fake_->Continuation("abc", 5);
+  EXPECT_THAT(texts, ::testing::UnorderedElementsAre(answer, answer, "refused"));
+}
+
 TEST_F(GenerationExchangeTest, RequestsGet503UntilTheModelIsLoaded) {
   const Json prompt = {{"prompt", "a"}, {"max_tokens", 1}};
   for (const HttpResponse& early :
