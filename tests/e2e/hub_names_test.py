@@ -191,7 +191,7 @@ class NamesTest(ProgramTest):
     def test_inspect_needs_no_weights_and_shows_what_a_download_gives(self):
         def report(name, **more):  # The rest of the plan follows the memory that is free at that moment.
             shown = json.loads(self.works("inspect", name, "--json", **more).stdout)
-            return shown | {"memory_plan": shown["memory_plan"]["weights_bytes"]}
+            return shown | {"memory_plan": shown["memory_plan"]["weight_bytes"]}
 
         names = ("o/folder", "o/folder:BF16", "o/folder:Q4_0")
         before = [report(name, env=self.env) for name in names]
