@@ -534,7 +534,7 @@ class RealServerTest(ProgramTest):
     def test_wrong_model_and_no_room(self):
         server = bench(self.server.url, "--model", "nonesuch", "-n", 2, code=1)["servers"][0]
         self.assertEqual(server["errors"]["HTTP 404"]["count"], 2)
-        server = bench(self.server.url, "--output-tokens", 900000, "-n", 2, code=1)["servers"][0]
+        server = bench(self.server.url, "--endpoint", "completions", "--output-tokens", 900000, "-n", 2, code=1)["servers"][0]
         self.assertEqual(server["errors"]["HTTP 400"]["count"], 2)
 
 
