@@ -128,6 +128,14 @@ class MovesTest(unittest.TestCase):
         self.assertEqual(kept, set(keys[:len(kept)]))
         self.assertIn(f"no room for the {100 - len(kept)} blocks", said)
 
+    def test_a_stopping_node_first_writes_its_blocks(self):
+        node = self.enterContext(Nodes()).add(joins=False)
+        keys = fill(node, 1500)  # More than the disk is handed at once.
+        node.kill(signal.SIGTERM)
+        node.start()
+        wait_until(lambda: b"disk_blocks:1500" in call(node, ["INFO"])[0], "the list of the disk")
+        self.assertEqual(held(node, keys), set(keys))
+
     def test_a_drain_displaces_no_response(self):
         nodes = self.enterContext(Nodes())
         target, source = nodes.add(disk=False), nodes.add(disk=False)

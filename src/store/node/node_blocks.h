@@ -121,6 +121,7 @@ class NodeBlocks {
 
   // Takes the disk's answers, and gives it new blocks. True if an answer has come.
   bool Turn(TimeUs now);
+  bool is_writing() const { return !unwritten_.empty() || *writing_bytes_ > 0; }
   // Whether Turn must be called soon: the disk's answers wake no thread.
   bool awaits_disk() const {
     return !findings_.empty() || !readings_.empty() || !unwritten_.empty();

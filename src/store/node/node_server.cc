@@ -175,6 +175,12 @@ void NodeServer::Run() {
     WaitForEvents();
   }
   clients_.clear();
+  constexpr TimeUs kLastWritesUs = 20'000'000;  // Kubernetes kills after 30 s.
+  const TimeUs give_up_at = SteadyClock().Now() + kLastWritesUs;
+  while (blocks_.is_writing() && SteadyClock().Now() < give_up_at) {
+    blocks_.Turn(SteadyClock().Now());
+    std::this_thread::sleep_for(std::chrono::milliseconds(1));
+  }
 }
 
 void NodeServer::Accept(TimeUs now) {
