@@ -70,9 +70,10 @@ Status CheckRoomFor(const ModelSource& model, uint64_t address_bytes, bool may_m
   uint64_t needed = model.gguf().tensor_bytes();
   const char* which = "";
   const StatusOr<ModelConfig> config = ReadModelConfig(model.gguf());
-  if (may_map_experts && needed <= address_bytes && config.ok()) {
-    if (const Weights weights = Weights::Outline(model.gguf(), *config);
-        weights.expert_bytes() != 0) {
+  if (needed <= address_bytes && config.ok()) {
+    const Weights weights = Weights::Outline(model.gguf(), *config);
+    needed -= weights.table().byte_count();
+    if (may_map_experts && weights.expert_bytes() != 0) {
       needed = weights.packed_bytes() - weights.expert_bytes();
       which = " even without the experts";
     }

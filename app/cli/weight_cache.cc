@@ -95,6 +95,16 @@ struct WeightSupply {
 
 void UseWeightFile(const ModelSource& source, const ModelFlags& flags, bool maps_experts,
                    WeightsLoadOptions& loading) {
+  loading.table.check_unchanged = [&source] {
+    for (const MappedFile& file : source.files()) {
+      const bool has_weights = !source.is_folder() || file.path().ends_with(".safetensors");
+      if (!has_weights || !file.WasOverwritten()) continue;
+      EndForDamage(
+          Internal("{}: was overwritten while the model reads its n-gram table from the disk; "
+                   "start again, and replace model files by renaming",
+                   file.path()));
+    }
+  };
   loading.repacked = [&source, &flags, maps_experts, loading](const ModelConfig& config,
                                                               WorkerTeam& team) {
     const WeightSupply supply = {source, flags, loading, config, team};

@@ -57,6 +57,10 @@ void GgufMetadata::Ints(std::string_view key, const std::vector<int32_t>& values
   values_[std::string(key)] = ArrayBytes(GgufType::kInt32, values);
 }
 
+void GgufMetadata::Longs(std::string_view key, const std::vector<uint64_t>& values) {
+  values_[std::string(key)] = ArrayBytes(GgufType::kUint64, values);
+}
+
 void GgufMetadata::Floats(std::string_view key, const std::vector<float>& values) {
   values_[std::string(key)] = ArrayBytes(GgufType::kFloat32, values);
 }

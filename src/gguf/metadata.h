@@ -19,6 +19,7 @@ class GgufMetadata {
   void Bool(std::string_view key, bool value);
   void String(std::string_view key, std::string_view value);
   void Ints(std::string_view key, const std::vector<int32_t>& values);
+  void Longs(std::string_view key, const std::vector<uint64_t>& values);
   void Floats(std::string_view key, const std::vector<float>& values);
   void Bools(std::string_view key, const std::vector<bool>& values);
   void Strings(std::string_view key, const std::vector<std::string>& values);

@@ -231,7 +231,7 @@ void MapPixtral(EncoderFolder& folder) {
 }
 
 struct EncoderFolderFamily {
-  std::array<std::string_view, 4> model_types;
+  std::array<std::string_view, 7> model_types;
   std::string_view name;  // In mmproj files.
   void (*map)(EncoderFolder& folder);
   bool normalizes = true;  // Unless the folder says otherwise.
@@ -243,7 +243,9 @@ constexpr EncoderFolderFamily kEncoderFolderFamilies[] = {
     {{"gemma4_unified"}, "gemma4uv", MapGemma4Unified, false},
     {{"idefics3", "smolvlm"}, "idefics3", MapSmolVlm},
     {{"mistral3"}, "pixtral", MapPixtral},
-    {{"qwen3_vl", "qwen3_vl_moe", "qwen3_5", "qwen3_5_moe"}, "qwen3vl_merger", MapQwenEncoder}};
+    {{"qwen3_vl", "qwen3_vl_moe", "qwen3_5", "qwen3_5_moe", "qwen4", "qwen4_moe", "qwen4_exp"},
+     "qwen3vl_merger",
+     MapQwenEncoder}};
 
 void WritePixelKeys(const HubConfig& images, bool normalizes, GgufMetadata& keys) {
   for (const char* key : {"do_resize", "do_rescale"}) {

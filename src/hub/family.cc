@@ -48,6 +48,8 @@ namespace kvasir {
   X(Qwen3Next) \
   X(Qwen3Vl) \
   X(Qwen3VlMoe) \
+  X(Qwen4) \
+  X(Qwen4Moe) \
   X(SmolLm3)
 // clang-format on
 
@@ -122,7 +124,8 @@ StatusOr<FolderModel> ReadFolderModel(std::string_view config_json) {
   HubConfig text = outer;
   if (outer.Has("text_config")) {
     text = outer.Child("text_config")
-               .WithDefaults(outer, {"model_type", "tie_word_embeddings", "backbone_hidden_size"});
+               .WithDefaults(outer, {"model_type", "tie_word_embeddings", "backbone_hidden_size",
+                                     "image_token_id"});
     family = HubFamilyOf(text);
     ReadTask(text);
   }

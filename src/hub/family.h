@@ -26,6 +26,8 @@ struct HubFamily {
   void (*write_keys)(const HubConfig& config, FamilyKeys& keys);
   // The rules for tensors that do not have the usual names or orders. May be null.
   void (*map_tensors)(const HubConfig& config, TensorTable& table) = nullptr;
+  // Sets the keys whose values a folder has as tensors. May be null.
+  void (*read_constants)(const HubConfig& config, TensorTable& table, FamilyKeys& keys) = nullptr;
 };
 
 // What a config.json says.

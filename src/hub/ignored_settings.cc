@@ -37,7 +37,8 @@ constexpr const char* kHarmlessSettings[] = {
     "use_qk_norm", "num_heads", "num_routed_experts", "num_shared_experts", "attention_head_dim",
     "qk_head_dim", "block_dim", "block_norm_eps", "norm_eps*", "conv_dim*", "expand",
     "time_step_rank", "initial_context_length", "original_max_position_embeddings",
-    "sliding_window_size", "max_window_layers",
+    "sliding_window_size", "max_window_layers", "*ngram_vocab_size_*", "split_ngram_parts", "seed",
+    "number_of_conv_states",
     // These are unread only if the model lacks the part that they describe, or has a newer setting.
     "rope_theta", "partial_rotary_factor", "rotary_dim", "num_dense_layers", "n_shared_experts",
     "mamba_d_*", "mamba_n_*", "mamba_expand", "block_ffn_dim_multiplier", "block_multiple_of"};
@@ -49,7 +50,7 @@ constexpr const char* kHarmlessKeys[] = {
     "*.rope.dimension_sections", "*.n_deepstack_layers", "*.nextn_predict_layers",
     "*.pooling_type", "*.classifier.*", "*.vision.*", "*.audio.*", "*.mm.*",
     "nemotron_h*.rope.*", "nemotron_h*.attention.layer_norm_epsilon", "granite*.rope.*",
-    "granite*.ssm.*",
+    "granite*.ssm.*", "*.ple.image_token_id",
     "tokenizer.*_token_id", "tokenizer.*_token_ids", "tokenizer.chat_template*",
     "tokenizer.ggml.suppress_tokens", "tokenizer.huggingface.json", "tokenizer.kvasir.*"};
 // clang-format on

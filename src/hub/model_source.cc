@@ -234,7 +234,7 @@ Status ModelSource::OpenFolder() {
   };
   KV_ASSIGN_OR_RETURN(const auto config_json, read_text("config.json"));
   if (!config_json.has_value()) return MissingFile(path_, "config.json");
-  KV_ASSIGN_OR_RETURN(const FolderModel model, ReadFolderModel(*config_json));
+  KV_ASSIGN_OR_RETURN(FolderModel model, ReadFolderModel(*config_json));
 
   KV_ASSIGN_OR_RETURN(const std::vector<Safetensor> tensors, MapWeights());
   std::swap(files_.front(), files_.back());
@@ -242,6 +242,9 @@ Status ModelSource::OpenFolder() {
   WarnOfUnusedLayers(model.config, table, warnings_);
   has_mtp_folder_ = !MtpLayerOf(tensors).empty();
   if (model.family->map_tensors != nullptr) model.family->map_tensors(model.config, table);
+  if (model.family->read_constants != nullptr) {
+    model.family->read_constants(model.config, table, model.keys);
+  }
   if (model.classifies) table.Model("score.weight", kClassifierTensor);
   const bool is_tied = model.config.Flag("tie_word_embeddings", true);
   KV_RETURN_IF_ERROR(model.config.status());
@@ -366,6 +369,18 @@ void ModelSource::Connect(WeightsLoadOptions& options) const {
   options.release = [this](std::span<const std::byte> range) { ReleasePages(range); };
   options.prepare = [this](const GgufTensor& tensor) { converted().Prepare(tensor.name); };
   options.finish = [this](const GgufTensor& tensor) { converted().Drop(tensor.name); };
+  options.table.request = [this](const GgufTensor& tensor, uint64_t offset, size_t size) {
+    const TensorView* view = converted().FindUnprepared(tensor.name);
+    if (view == nullptr) return RequestPages(tensor.bytes.subspan(offset, size));
+    view->VisitSources(offset, size, RequestPages);
+  };
+  options.table.read = [this](const GgufTensor& tensor, uint64_t offset,
+                              std::span<std::byte> buffer) -> std::span<const std::byte> {
+    const TensorView* view = converted().FindUnprepared(tensor.name);
+    if (view == nullptr) return tensor.bytes.subspan(offset, buffer.size());
+    view->Read(offset, buffer, [this](auto range) { ReleasePages(range); });
+    return buffer;
+  };
 }
 
 std::span<const std::byte> ModelSource::Read(const GgufTensor& tensor, uint64_t offset,

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <charconv>
+#include <cstring>
 #include <utility>
 
 #include "gguf/file.h"
@@ -89,6 +90,8 @@ bool IsNeverNeeded(std::string_view name) {
 std::vector<Safetensor> MtpLayerOf(std::span<const Safetensor> tensors) {
   std::optional<uint32_t> first;
   for (const Safetensor& tensor : tensors) {
+    // An MTP layer with several residual streams is not supported.
+    if (tensor.name.find("hyper_connection") != std::string::npos) return {};
     const std::optional<uint32_t> layer = LayerOfSource(WithoutWrappers(tensor.name));
     if (layer.has_value() && tensor.name.ends_with(".eh_proj.weight")) {
       first = std::min(*layer, first.value_or(*layer));
@@ -160,6 +163,19 @@ void TensorTable::Require(uint32_t layer, std::string_view name) {
   if (sources_.count(whole) == 0) status_.Update(InvalidArgument("tensor '{}' is missing", whole));
 }
 
+std::vector<uint64_t> TensorTable::Longs(const std::string& name) {
+  const auto found = sources_.find(name);
+  const Safetensor* tensor = found == sources_.end() ? nullptr : found->second.tensor;
+  if (tensor == nullptr || tensor->type != "I64" || tensor->bytes.size() < sizeof(uint64_t)) {
+    status_.Update(InvalidArgument("tensor {} of type I64 is missing", Quoted(name)));
+    return {};
+  }
+  found->second.is_used = true;
+  std::vector<uint64_t> values(tensor->bytes.size() / sizeof(uint64_t));
+  std::memcpy(values.data(), tensor->bytes.data(), std::span(values).size_bytes());
+  return values;
+}
+
 void TensorTable::Skip(std::string_view prefix) {
   for (auto at = sources_.lower_bound(std::string(prefix));
        at != sources_.end() && at->first.starts_with(prefix); ++at) {
@@ -168,13 +184,14 @@ void TensorTable::Skip(std::string_view prefix) {
 }
 
 std::optional<TensorView> TensorTable::Take(const std::string& name) {
-  if (const size_t mark = name.find('#'); mark != std::string::npos) {
+  if (const size_t mark = name.find_first_of("#*"); mark != std::string::npos) {
     std::vector<TensorView> experts;
     while (std::optional<TensorView> expert =
                Take(std::string(name).replace(mark, 1, std::to_string(experts.size())))) {
       experts.push_back(*std::move(expert));
     }
-    return experts.empty() ? std::nullopt : std::optional(TensorView::Stack(experts));
+    if (experts.empty()) return std::nullopt;
+    return name[mark] == '#' ? TensorView::Stack(experts) : TensorView::Concat(experts);
   }
   const auto found = sources_.find(name);
   if (found == sources_.end()) return std::nullopt;
@@ -191,6 +208,9 @@ TensorView TensorTable::ViewOf(const std::string& name, const Safetensor& tensor
   const std::string module = name.substr(0, name.rfind(is_mxfp4 ? '_' : '.'));
   std::vector<std::string> spellings = {name + "_scale_inv", name + "_scale", module + ".scale",
                                         module + ".qscale_weight"};
+  if (const size_t shard = name.rfind(".shard_"); shard != std::string::npos) {
+    spellings.push_back(name.substr(0, shard) + ".weight_scale");  // One for all shards.
+  }
   if (is_mxfp4) spellings = {module + "_scales"};
   for (const std::string& spelling : spellings) {
     const auto found = sources_.find(spelling);

@@ -47,12 +47,15 @@ class TensorTable {
   // A tensor outside the layers.
   void Model(std::string_view from, std::string_view to, const TensorChange& change = {});
   // In one layer or in all: "layers.N.`from`" becomes "blk.N.`to`". A '#' in `from` stands for the
-  // numbers of experts, whose tensors are stacked. Several rules may use the same tensor.
+  // numbers of experts, whose tensors are stacked. A '*' stands for the numbers of shards, whose rows
+  // are joined. Several rules may use the same tensor.
   void Layer(uint32_t layer, std::string_view from, std::string_view to,
              const TensorChange& change = {});
   void Layers(std::string_view from, std::string_view to, const TensorChange& change = {});
   // Fails if "layers.N.`name`" is absent. Only for tensors whose absence has a meaning in GGUF.
   void Require(uint32_t layer, std::string_view name);
+  // The values of a tensor of 64-bit integers, which does not become one in GGUF. Fails without it.
+  std::vector<uint64_t> Longs(const std::string& name);
   // Leaves out the tensors whose names begin with `prefix`, unless a rule uses them.
   void Skip(std::string_view prefix);
 

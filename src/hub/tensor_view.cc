@@ -199,6 +199,25 @@ void TensorView::ReadPiece(const Piece& piece, uint64_t first, uint64_t count, s
   release({piece.tensor + low, high - low});
 }
 
+void TensorView::VisitSources(uint64_t offset, uint64_t size, const Release& visit) const {
+  const size_t bytes = TraitsOf(stored_).block_bytes;
+  uint64_t skipped = offset / TraitsOf(format()).block_bytes;
+  uint64_t left = size / TraitsOf(format()).block_bytes;
+  for (auto piece = pieces_.begin(); left > 0; ++piece) {
+    const uint64_t values = piece->axes[0].size * piece->axes[0].stride / bytes;
+    const uint64_t first = piece->begin / bytes + skipped;
+    const uint64_t taken = std::min(values - std::min(skipped, values), left);
+    skipped -= std::min(skipped, values);
+    left -= taken;
+    if (taken == 0) continue;
+    if (piece->decoder) {
+      piece->decoder->ReleaseSources(first, first + taken, visit);
+    } else {
+      visit({piece->tensor + first * bytes, taken * bytes});
+    }
+  }
+}
+
 void TensorView::Read(uint64_t offset, std::span<std::byte> out, const Release& release) const {
   KV_CHECK(problem_.empty());
   KV_CHECK_LE(offset + out.size(), byte_count());

@@ -65,6 +65,9 @@ class TensorView {
   // Fills `out` with the view's bytes from `offset` on, both in whole values. Calls `release` with the
   // parts of files that it has read. REQUIRES: no problem; the range lies within byte_count().
   void Read(uint64_t offset, std::span<std::byte> out, const Release& release) const;
+  // Calls `visit` with the parts of files that Read would read. REQUIRES: as Read; the view is not
+  // reordered, but may be joined.
+  void VisitSources(uint64_t offset, uint64_t size, const Release& visit) const;
 
  private:
   struct Axis {

@@ -75,6 +75,29 @@ void MappedFile::ExpectWholeRead() const {
   (void)madvise(const_cast<std::byte*>(data_), size_, MADV_HUGEPAGE);
 }
 
+bool MappedFile::WasOverwritten() const {
+  struct stat now = {};
+  if (stat(path_.c_str(), &now) != 0) return false;
+  // The version begins with these numbers. Its last date also changes with the file's links and mode.
+  fmt::memory_buffer text;
+  const auto matches = [&] {
+    return version_.starts_with(std::string_view(text.data(), text.size()));
+  };
+  fmt::format_to(fmt::appender(text), "{} ", now.st_ino);
+  if (!matches()) return false;
+  fmt::format_to(fmt::appender(text), "{} {}.{} ", now.st_size, now.st_mtim.tv_sec,
+                 now.st_mtim.tv_nsec);
+  return !matches();
+}
+
+void RequestPages(std::span<const std::byte> range) {
+  const size_t before =
+      reinterpret_cast<uintptr_t>(range.data()) % static_cast<size_t>(sysconf(_SC_PAGESIZE));
+  // If the kernel refuses, only time is lost.
+  (void)madvise(const_cast<std::byte*>(range.data()) - before, before + range.size(),
+                MADV_WILLNEED);
+}
+
 void MappedFile::ReleasePages(std::span<const std::byte> range) const {
   if (range.empty()) return;
   KV_CHECK(range.data() >= data_ && range.size() <= size_ &&

@@ -31,6 +31,8 @@ class MappedFile {
   std::span<const std::byte> bytes() const { return {data_, size_}; }  // Not empty after Open.
   // A text that changes when the file is written to or replaced.
   const std::string& version() const { return version_; }
+  // Whether the mapped bytes have been written to since Open. Renaming and removing do not count.
+  bool WasOverwritten() const;
 
   // Asks the system to read the file in large pieces, ahead of its use, and into huge pages.
   void ExpectWholeRead() const;
@@ -45,6 +47,9 @@ class MappedFile {
   const std::byte* data_ = nullptr;
   size_t size_ = 0;
 };
+
+// Starts to read the pages of a mapped range, without their neighbours.
+void RequestPages(std::span<const std::byte> range);
 
 }  // namespace kvasir
 

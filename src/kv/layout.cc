@@ -146,9 +146,14 @@ size_t KvLayout::block_bytes(uint32_t group) const {
   if (has_states() && group == state_group()) {
     return (state.bytes / 64 + state_pieces() - 1) / state_pieces() * 64;
   }
+  return index_offset(group, static_cast<uint32_t>(GroupAt(*this, group).layers.size()));
+}
+
+size_t KvLayout::index_offset(uint32_t group, uint32_t layer_slot) const {
   const KvGroup& g = GroupAt(*this, group);
   // One int8 unit may be an odd number of halves of a cache line.
-  return (g.layers.size() * g.kv_heads * PairBytes(*this, group) + 63) / 64 * 64;
+  return (g.layers.size() * g.kv_heads * PairBytes(*this, group) + 63) / 64 * 64 +
+         IndexKeyBytes(g.index_dim) * (block_tokens / kGroupTokens) * layer_slot;
 }
 
 size_t KvLayout::block_bytes() const {
@@ -224,11 +229,13 @@ KvLayout GroupKvLayers(std::span<const std::optional<KeptKv>> layers, uint32_t b
     KeptKv kept = *layers[layer];
     if (all_have_windows) kept.window = 0;
     auto group = std::find_if(layout.groups.begin(), layout.groups.end(), [&](const KvGroup& each) {
-      return KeptKv{each.kv_heads, each.head_dim, each.v_dim, each.window, each.latent} == kept;
+      return KeptKv{each.kv_heads, each.head_dim, each.v_dim,
+                    each.window,   each.latent,   each.index_dim} == kept;
     });
     if (group == layout.groups.end()) {
       group = layout.groups.insert(
-          group, {{}, kept.kv_heads, kept.k_dim, kept.window, kept.v_dim, kept.latent});
+          group,
+          {{}, kept.kv_heads, kept.k_dim, kept.window, kept.v_dim, kept.latent, kept.index_dim});
     }
     group->layers.push_back(layer);
   }

@@ -4,6 +4,7 @@
 // layers follow one another, and in each layer the KV heads. A head has block_tokens / 16 units of
 // K and then as many of V, a unit being 16 tokens; kernels/attention/stored_kv.h says what the
 // bytes of a unit are. Attention reads them as they are. A block's size is a multiple of 64 bytes.
+// With sparse attention, the index keys of all layers follow, so every copy of a block has them.
 //
 // Staged types (int4 K): the keys of 16 tokens are quantized together, when the next 16 are begun.
 // Until then a sequence keeps them as f16 beside its blocks: its newest keys.
@@ -53,10 +54,11 @@ inline constexpr uint32_t kMaxStatePieces = 1 << 20;
 // What one layer of a model keeps in the cache.
 struct KeptKv {
   uint32_t kv_heads = 0;
-  uint32_t k_dim = 0;   // Channels of a head's keys,
-  uint32_t v_dim = 0;   // and of its values.
-  uint32_t window = 0;  // Tokens that a query sees, itself included; 0 = all.
-  bool latent = false;  // The values are the first channels of the keys, and take no room.
+  uint32_t k_dim = 0;      // Channels of a head's keys,
+  uint32_t v_dim = 0;      // and of its values.
+  uint32_t window = 0;     // Tokens that a query sees, itself included; 0 = all.
+  bool latent = false;     // The values are the first channels of the keys, and take no room.
+  uint32_t index_dim = 0;  // Channels of the index keys of sparse attention; 0: none.
 
   friend bool operator==(const KeptKv&, const KeptKv&) = default;
 };
@@ -65,10 +67,11 @@ struct KeptKv {
 struct KvGroup {
   std::vector<uint32_t> layers;  // Model layer indices; the position in this list is the slot.
   uint32_t kv_heads = 0;
-  uint32_t head_dim = 0;  // Channels of a head's keys.
-  uint32_t window = 0;    // Tokens that a query sees, itself included; 0 = all.
-  uint32_t v_dim = 0;     // Channels of a head's values; 0 = as many as its keys have.
-  bool latent = false;    // As in KeptKv: blocks have no V units. Needs f16.
+  uint32_t head_dim = 0;   // Channels of a head's keys.
+  uint32_t window = 0;     // Tokens that a query sees, itself included; 0 = all.
+  uint32_t v_dim = 0;      // Channels of a head's values; 0 = as many as its keys have.
+  bool latent = false;     // As in KeptKv: blocks have no V units. Needs f16.
+  uint32_t index_dim = 0;  // As in KeptKv.
 
   uint32_t value_channels() const { return v_dim == 0 ? head_dim : v_dim; }
 };
@@ -151,6 +154,8 @@ struct KvLayout {
   // Bytes from a block's base to the first K (V) unit of this layer slot and KV head.
   size_t k_offset(uint32_t group, uint32_t layer_slot, uint32_t head) const;
   size_t v_offset(uint32_t group, uint32_t layer_slot, uint32_t head) const;
+  // The same for the layer's index keys, which are f16 with every type of KV.
+  size_t index_offset(uint32_t group, uint32_t layer_slot) const;
 
   // Whether keys are staged. If so, a sequence keeps its newest keys in newest_keys_bytes(group):
   // an f16 K unit for each layer slot and head, at newest_keys_offset. If not, there are none (0

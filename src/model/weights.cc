@@ -3,7 +3,6 @@
 #include <algorithm>
 #include <atomic>
 #include <cmath>
-#include <cstring>
 #include <map>
 #include <string_view>
 #include <utility>
@@ -122,6 +121,11 @@ class WeightsLoader {
     PartWeights placed;
     PackedMatrix whole;  // The pieces of a fused matrix follow one another.
     for (const TensorUse& use : part.Tensors(layer, config_.d_model)) {
+      if (use.is_table) {
+        table_ = &Tensor(use.name);
+        weights_.table_ = DiskTable(*table_, options_.table);
+        continue;
+      }
       if (use.is_vector()) {
         placed.vectors[use.role] = Vector(use.name);
         continue;
@@ -155,7 +159,7 @@ class WeightsLoader {
         weights_.parts_.push_back(LayOutPart(i, part));
       }
     }
-    weights_.output_norm_ = Vector(config_.output_norm);
+    if (!config_.output_norm.empty()) weights_.output_norm_ = Vector(config_.output_norm);
     weights_.head_ = Matrix(config_.head_tensor());
     weights_.step_bytes_ = resident_end_ + weights_.expert_bytes();
     weights_.token_embedding_ = config_.tied_head ? weights_.head_ : Matrix(kEmbeddingTensor);
@@ -164,6 +168,13 @@ class WeightsLoader {
 
   void AddMatrices(const BoundPart& part, PanelPlacement& placement) const {
     for (const PackedMatrix& matrix : part.weights.matrices) placement.Add(matrix);
+    if (const auto* mixer = std::get_if<StreamMixer>(&part.part.operation)) {
+      // A node computes its columns of x from the gates of every stream.
+      const PackedMatrix& up = part.matrix(mixer->role(StreamMixer::kUp));
+      for (uint32_t first = 0; first < up.rows; first += config_.d_model) {
+        placement.Add(MatrixRows(up, first, config_.d_model));
+      }
+    }
     const auto* experts = std::get_if<Experts>(&part.part.operation);
     if (experts == nullptr) return;
     // All nodes share the work of each expert, so these tensors are divided anew.
@@ -183,9 +194,10 @@ class WeightsLoader {
     if (options_.head_sketch == Sketch::kOmitted) return;
     if (options_.head_sketch == Sketch::kIfUseful && weights_.useful_sketch_bytes() == 0) return;
     if (!HeadSketch::Suits(head.format, head.cols)) return;
-    const GgufTensor& norm = Tensor(config_.output_norm);
-    std::vector<float> channels(norm.cols());
-    std::memcpy(channels.data(), norm.bytes.data(), channels.size() * sizeof(float));
+    std::vector<float> channels(head.cols, 1.0f);
+    if (!config_.output_norm.empty()) {
+      DequantizeRow(WeightFormat::kF32, Tensor(config_.output_norm).bytes, channels);
+    }
     if (options_.prepare) options_.prepare(HeadTensor());
     StatusOr<HeadSketch> sketch =
         HeadSketch::Create(head.format, HeadTensor().bytes, head.rows, head.cols, channels);
@@ -226,8 +238,7 @@ class WeightsLoader {
       team.For(count, 1, [&](uint32_t leaf, uint32_t) {
         if (sink_failed_.load()) return;
         const GgufTensor& tensor = digester.tensor_of(leaf);
-        if (options_.prepare) options_.prepare(tensor);
-        digester.HashLeaf(leaf);
+        digester.HashLeaf(leaf, Prepared(tensor, digester.leaf(leaf), staging));
         const std::span<const std::byte> read = Move(tensor, digester.leaf(leaf), staging);
         if (options_.release) options_.release(read);
         const size_t own = moved_by_tensor[&tensor - file_.tensors().data()] +=
@@ -244,12 +255,27 @@ class WeightsLoader {
     return digester.Root();
   }
 
+  static std::span<std::byte> BytesIn(std::vector<CacheLine>& staging, size_t size) {
+    staging.resize(std::max(staging.size(), size / sizeof(CacheLine) + 1));
+    return std::as_writable_bytes(std::span(staging)).first(size);
+  }
+
+  // Makes a leaf readable. The table may be too large to be converted as a whole.
+  std::span<const std::byte> Prepared(const GgufTensor& tensor, std::span<const std::byte> leaf,
+                                      std::vector<CacheLine>& staging) const {
+    if (&tensor == table_) {
+      return weights_.table_.ReadBytes(static_cast<uint64_t>(leaf.data() - tensor.bytes.data()),
+                                       BytesIn(staging, leaf.size()));
+    }
+    if (options_.prepare) options_.prepare(tensor);
+    return leaf;
+  }
+
   // Lets `write` fill a range of the repacked bytes: in the buffer, or in `staging` for the sink.
   template <typename Write>
   void Produce(size_t offset, size_t size, std::vector<CacheLine>& staging, Write write) {
     if (!sink_) return write(weights_.buffer_.bytes().subspan(offset, size));
-    staging.resize(std::max(staging.size(), size / sizeof(CacheLine) + 1));
-    const std::span<std::byte> bytes = std::as_writable_bytes(std::span(staging)).first(size);
+    const std::span<std::byte> bytes = BytesIn(staging, size);
     write(bytes);
     const Status status = sink_(offset, bytes);
     if (!status.ok() && !sink_failed_.exchange(true)) sink_error_ = status;
@@ -259,12 +285,18 @@ class WeightsLoader {
   std::span<const std::byte> Move(const GgufTensor& tensor, std::span<const std::byte> leaf,
                                   std::vector<CacheLine>& staging) {
     const auto found = targets_.find(&tensor);
-    if (found == targets_.end()) return leaf;  // The forward pass does not read this tensor.
+    if (found == targets_.end()) return leaf;  // The tensor is unused, or stays on the disk.
     const size_t target = found->second.offset;
     const auto offset = static_cast<size_t>(leaf.data() - tensor.bytes.data());
     if (found->second.kind == Kind::kVector) {
-      Produce(target + offset, leaf.size(), staging,
-              [&](std::span<std::byte> out) { std::ranges::copy(leaf, out.begin()); });
+      // Quantized vectors are shorter than a leaf, so no block is cut.
+      const auto& traits = TraitsOf(tensor.format);
+      const size_t first = offset / traits.block_bytes * traits.block_values;
+      const size_t count = leaf.size() / traits.block_bytes * traits.block_values;
+      Produce(target + first * sizeof(float), count * sizeof(float), staging,
+              [&](std::span<std::byte> out) {
+                DequantizeRow(tensor.format, leaf, {reinterpret_cast<float*>(out.data()), count});
+              });
       return leaf;
     }
     const uint32_t rows = static_cast<uint32_t>(tensor.rows());
@@ -294,6 +326,7 @@ class WeightsLoader {
   const WeightsLoadOptions& options_;
   std::map<const GgufTensor*, Target> targets_;
   const std::byte* resident_ = nullptr;
+  const GgufTensor* table_ = nullptr;
   size_t resident_end_ = 0;
   size_t experts_begin_ = 0;  // Known after the first LayOut.
   Weights::Sink sink_;

@@ -26,6 +26,7 @@
 #include "kernels/matmul/matmul.h"
 #include "model/config/model_config.h"
 #include "model/config/model_digest.h"
+#include "model/disk_table.h"
 
 namespace kvasir {
 
@@ -80,6 +81,7 @@ struct WeightsLoadOptions {
   // The matrix may be converted in between. May be empty.
   std::function<void(const GgufTensor&)> prepare;
   std::function<void(const GgufTensor&)> finish;
+  DiskTable::Access table;  // Used for as long as the weights are.
   // Called on the loading thread with the share of bytes done, in [0, 1]. May be empty.
   std::function<void(double)> progress;
   // When to build the head's sketch (docs/dev/HEAD.md): if decoding reads less with it; for
@@ -124,6 +126,7 @@ class Weights {
   const PackedMatrix& head() const { return head_; }  // token_embedding() itself when tied
   std::span<const float> output_norm() const { return output_norm_; }
   const LayerEmbeddingWeights& layer_embedding() const { return layer_embedding_; }
+  const DiskTable& table() const { return table_; }
   // Null when the head does not suit or the sketch would save too little or take too much.
   const HeadSketch* head_sketch() const { return head_sketch_ ? &*head_sketch_ : nullptr; }
   size_t packed_bytes() const { return packed_bytes_; }
@@ -158,6 +161,7 @@ class Weights {
   std::vector<PartWeights> parts_;
   PackedMatrix token_embedding_;
   LayerEmbeddingWeights layer_embedding_;
+  DiskTable table_;
   PackedMatrix head_;
   std::span<const float> output_norm_;
   std::optional<HeadSketch> head_sketch_;

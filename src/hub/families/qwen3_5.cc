@@ -1,6 +1,8 @@
 // Qwen3.5 and later, and Qwen3-Next: layers with the delta rule between layers with attention. Several
 // value heads share a key head. Folders keep them together, and so does GGUF for Qwen3-Next. For
 // Qwen3.5, GGUF has the first value head of every key head, then the second, and so on.
+#include "hub/families/qwen3_5.h"
+
 #include "hub/families/shared.h"
 
 namespace kvasir {
@@ -31,7 +33,8 @@ struct DeltaHeads {
   uint64_t key_count, key_dim, count, dim;
 };
 
-void WriteDeltaKeys(const HubConfig& config, FamilyKeys& keys) {
+void WriteDeltaKeys(const HubConfig& config, const std::vector<std::string_view>& attention_types,
+                    FamilyKeys& keys) {
   WriteSizes(config, keys);
   WriteRope(config, keys);
   const DeltaHeads heads(config);
@@ -42,8 +45,7 @@ void WriteDeltaKeys(const HubConfig& config, FamilyKeys& keys) {
   keys.Uint("ssm.time_step_rank", static_cast<uint32_t>(heads.count));
   keys.Uint("ssm.inner_size", static_cast<uint32_t>(heads.count * heads.dim));
   keys.Uint("full_attention_interval", config.Size("full_attention_interval", 4));
-  const std::vector<bool> recurrent =
-      LayersOfType(config, {"linear_attention"}, {"full_attention"});
+  const std::vector<bool> recurrent = LayersOfType(config, {"linear_attention"}, attention_types);
   if (!recurrent.empty()) keys.Bools("attention.recurrent_layers", recurrent);
   if (!config.Has(kExpertCountKey)) return;
   WriteQwenExperts(config, keys);
@@ -52,16 +54,12 @@ void WriteDeltaKeys(const HubConfig& config, FamilyKeys& keys) {
 
 void Qwen35Keys(const HubConfig& config, FamilyKeys& keys) {
   keys.architecture = config.Has(kExpertCountKey) ? "qwen35moe" : "qwen35";
-  WriteDeltaKeys(config, keys);
-  std::vector<int32_t> sections = RopeOf(config).Counts("mrope_section");
-  if (sections.empty()) sections = {11, 11, 10};
-  sections.resize(4);
-  keys.Ints("rope.dimension_sections", sections);
+  WriteQwen35Keys(config, {"full_attention"}, keys);
 }
 
 void Qwen3NextKeys(const HubConfig& config, FamilyKeys& keys) {
   keys.architecture = "qwen3next";
-  WriteDeltaKeys(config, keys);
+  WriteDeltaKeys(config, {"full_attention"}, keys);
 }
 
 void MapDeltaNorms(TensorTable& table) {
@@ -74,24 +72,6 @@ void MapDeltaNorms(TensorTable& table) {
   table.Layers("enorm", "nextn.enorm", PlusOne);
   table.Layers("hnorm", "nextn.hnorm", PlusOne);
   table.Layers("shared_head.norm", "nextn.shared_head_norm", PlusOne);
-}
-
-void Qwen35Tensors(const HubConfig& config, TensorTable& table) {
-  const DeltaHeads heads(config);
-  const TensorChange tiled = [&](const TensorView& view) { return heads.TiledRows(view); };
-  MapDeltaNorms(table);
-  table.Layers("linear_attn.in_proj_qkv", "attn_qkv",
-               [&](const TensorView& qkv) { return heads.WithTiledValues(qkv); });
-  table.Layers("linear_attn.conv1d", "ssm_conv1d",
-               [&](const TensorView& qkv) { return heads.WithTiledValues(Taps(qkv)); });
-  table.Layers("linear_attn.in_proj_z", "attn_gate", tiled);
-  table.Layers("linear_attn.in_proj_a", "ssm_alpha", tiled);
-  table.Layers("linear_attn.in_proj_b", "ssm_beta", tiled);
-  table.Layers("linear_attn.dt_bias", "ssm_dt.bias", tiled);
-  table.Layers("linear_attn.A_log", "ssm_a",
-               [&](const TensorView& a) { return DecayRate(tiled(a)); });
-  table.Layers("linear_attn.out_proj", "ssm_out",
-               [&](const TensorView& out) { return heads.TiledColumns(out); });
 }
 
 // One matrix has q, k, v and the gate of the first key head, then those of the second, and so on.
@@ -123,6 +103,33 @@ constexpr std::string_view kDeltaDefaults =
     R"({"rms_norm_eps": 1e-6, "head_dim": 256, "partial_rotary_factor": 0.25})";
 
 }  // namespace
+
+void WriteQwen35Keys(const HubConfig& config, const std::vector<std::string_view>& attention_types,
+                     FamilyKeys& keys) {
+  WriteDeltaKeys(config, attention_types, keys);
+  std::vector<int32_t> sections = RopeOf(config).Counts("mrope_section");
+  if (sections.empty()) sections = {11, 11, 10};
+  sections.resize(4);
+  keys.Ints("rope.dimension_sections", sections);
+}
+
+void Qwen35Tensors(const HubConfig& config, TensorTable& table) {
+  const DeltaHeads heads(config);
+  const TensorChange tiled = [&](const TensorView& view) { return heads.TiledRows(view); };
+  MapDeltaNorms(table);
+  table.Layers("linear_attn.in_proj_qkv", "attn_qkv",
+               [&](const TensorView& qkv) { return heads.WithTiledValues(qkv); });
+  table.Layers("linear_attn.conv1d", "ssm_conv1d",
+               [&](const TensorView& qkv) { return heads.WithTiledValues(Taps(qkv)); });
+  table.Layers("linear_attn.in_proj_z", "attn_gate", tiled);
+  table.Layers("linear_attn.in_proj_a", "ssm_alpha", tiled);
+  table.Layers("linear_attn.in_proj_b", "ssm_beta", tiled);
+  table.Layers("linear_attn.dt_bias", "ssm_dt.bias", tiled);
+  table.Layers("linear_attn.A_log", "ssm_a",
+               [&](const TensorView& a) { return DecayRate(tiled(a)); });
+  table.Layers("linear_attn.out_proj", "ssm_out",
+               [&](const TensorView& out) { return heads.TiledColumns(out); });
+}
 
 extern const HubFamily kQwen35Folder = {
     {"qwen3_5", "qwen3_5_text", "qwen3_5_moe", "qwen3_5_moe_text"},

@@ -5,11 +5,11 @@
 #include <cstring>
 
 #include "base/check.h"
+#include "kernels/attention/sparse.h"
 #include "kernels/attention/table.h"
 #include "kernels/simd/isa.h"
 
 namespace kvasir {
-namespace {
 
 const AttentionTable& ActiveAttention() {
   switch (ActiveIsa()) {
@@ -28,6 +28,8 @@ const AttentionTable& ActiveAttention() {
       return kAttentionScalar;
   }
 }
+
+namespace {
 
 uint32_t RowsOf(const AttentionTile& tile) { return tile.row_count * tile.group; }
 
@@ -281,6 +283,7 @@ ChunkRange ChunksOf(const AttentionTile& tile) {
 uint32_t AttendChunk(const AttentionTile& tile, uint32_t chunk, const AttentionState& state,
                      const AttentionNext& next) {
   CheckTile(tile);
+  if (tile.chosen.groups != nullptr) return AttendChosenChunk(tile, chunk, state);
   static_assert(AttentionJob::kRows == kMaxAttentionRows && AttentionJob::kTokens == kChunkTokens &&
                 AttentionJob::kUnits == kChunkUnits);
   AttentionJob job;

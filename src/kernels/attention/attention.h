@@ -51,6 +51,20 @@ struct AttentionRow {
 };
 inline constexpr uint32_t kWholeSequence = 0xFFFFFFFFu;  // As shared_end, with shared_begin 0.
 
+// The groups that the only row of a tile sees in sparse attention (sparse.h). The row's position and
+// its chunks then count only the tokens of these groups.
+struct ChosenGroups {
+  const uint32_t* groups = nullptr;  // Null: the tile is not sparse.
+  uint32_t own_unit = 0;             // The unit of the sequence that own_k stands for.
+  std::byte* scratch = nullptr;      // [GatherScratchBytes], 64-byte aligned
+};
+
+// So many tokens at the beginning of a sequence have no more complete groups than they may choose.
+// With 0 groups attention is not sparse.
+constexpr uint32_t DenseTokens(uint32_t chosen_groups) {
+  return chosen_groups == 0 ? UINT32_MAX : (chosen_groups + 1) * kGroupTokens - 1;
+}
+
 // Query rows of any sequences, `group` heads each, and one KV head. A row at position p sees
 // positions [max(0, p - window + 1), p + ahead]; window 0 means no limit.
 struct AttentionTile {
@@ -69,6 +83,7 @@ struct AttentionTile {
   KvType v_type = KvType::kF16;
   // [row_count] If keys are staged, each row's own K unit in f16.
   const std::byte* const* own_k = nullptr;
+  ChosenGroups chosen;
   // Not 0: the values are so many of the keys' first channels, a multiple of 16. Both types are f16.
   uint32_t latent_dim = 0;
   // [group] or null. Each head has one more score, which takes part in the softmax but has no value.

@@ -610,4 +610,7 @@ void Divide(size_t head_dim, const float* o, float sum, float* out) {
   for (size_t i = 0; i < head_dim; i += 16) Store(out + i, Div(Load(o + i), by));
 }
 
-constexpr AttentionTable kTable = {.chunk = Chunk, .merge = Merge, .divide = Divide};
+#include "kernels/attention/index_scores.inl"
+
+constexpr AttentionTable kTable = {
+    .chunk = Chunk, .merge = Merge, .divide = Divide, .index_scores = IndexScores};

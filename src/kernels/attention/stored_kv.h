@@ -37,6 +37,10 @@ size_t ValueBytes(KvType type, uint32_t head_dim);
 size_t KUnitBytes(KvType type, uint32_t head_dim);
 size_t VUnitBytes(KvType type, uint32_t head_dim);
 
+// Sparse attention (sparse.h) has an index key for each group of so many tokens.
+inline constexpr uint32_t kGroupTokens = 4;
+constexpr size_t IndexKeyBytes(uint32_t dim) { return dim * sizeof(uint16_t); }
+
 // Writes a token's K [head_dim] to place 0..15 of a unit; f16 rounds to nearest even and, beyond
 // its range, to infinity. REQUIRES: !IsStaged(type); head_dim a multiple of 16, at most
 // kMaxHeadDim.

@@ -53,7 +53,11 @@ struct AttentionTable {
   void (*merge)(size_t rows, size_t head_dim, const float* next_o, const float* next_max,
                 const float* next_sum, float* o, float* max, float* sum);
   void (*divide)(size_t head_dim, const float* o, float sum, float* out);
+  void (*index_scores)(const float* queries, int heads, int dim, const std::byte* const* keys,
+                       int count, float* scores);
 };
+
+const AttentionTable& ActiveAttention();
 
 extern const AttentionTable kAttentionScalar;
 extern const AttentionTable kAttentionAvx2;

@@ -163,6 +163,11 @@ void AddScaled(std::span<float> x, float factor, std::span<const float> y) {
   ActiveRowOps().add_scaled(x.data(), factor, y.data(), x.size());
 }
 
+float Dot(std::span<const float> x, std::span<const float> y) {
+  KV_CHECK(x.size() == y.size() && x.size() % 32 == 0);
+  return ActiveRowOps().dot(x.data(), y.data(), x.size());
+}
+
 uint16_t HalfFromFloat(float value) { return HalfOfFloat(value); }
 
 float FloatFromHalf(uint16_t half) { return FloatOfHalf(half); }

@@ -69,6 +69,9 @@ void Scale(std::span<float> x, float factor);
 void Add(std::span<float> x, std::span<const float> y);
 void AddScaled(std::span<float> x, float factor, std::span<const float> y);
 
+// The sum of x[c] * y[c]. REQUIRES: a multiple of 32 values.
+float Dot(std::span<const float> x, std::span<const float> y);
+
 // x[c] = cap * tanh(x[c] / cap): the results lie in (-cap, cap). Not exactly monotone: the
 // result of a value may be two units in the last place below that of a smaller value. REQUIRES:
 // cap > 0. Absolute error <= 1e-6 * cap; NaN stays NaN. Source: Gemma 2, arXiv:2408.00118.

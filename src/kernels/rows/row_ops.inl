@@ -135,6 +135,16 @@ void AddScaledRow(float* x, float factor, const float* y, size_t count) {
   Map2(x, y, x, count, [f](V a, V b) { return Fma(f, b, a); });
 }
 
+float DotRow(const float* x, const float* y, size_t count) {
+  V even = Zero();
+  V odd = Zero();
+  for (size_t i = 0; i < count; i += 32) {
+    even = Fma(Load(x + i), Load(y + i), even);
+    odd = Fma(Load(x + i + 16), Load(y + i + 16), odd);
+  }
+  return SumLanes(Add(even, odd));
+}
+
 void ExpRow(const float* x, float* out, size_t count) {
   Map2(x, x, out, count, [](V v, V) { return Exp(v); });
 }
@@ -311,6 +321,7 @@ constexpr RowOpsTable kTable = {
     .soft_cap = SoftCapRow,
     .add = AddRow,
     .add_scaled = AddScaledRow,
+    .dot = DotRow,
     .exp = ExpRow,
     .half_from_float = HalfFromFloatRow,
     .float_from_half = FloatFromHalfRow,

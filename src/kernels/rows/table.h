@@ -25,6 +25,7 @@ struct RowOpsTable {
   void (*soft_cap)(float* x, float cap, size_t count);
   void (*add)(float* x, const float* y, size_t count);
   void (*add_scaled)(float* x, float factor, const float* y, size_t count);
+  float (*dot)(const float* x, const float* y, size_t count);
   void (*exp)(const float* x, float* out, size_t count);
   void (*half_from_float)(const float* x, uint16_t* out, size_t count);
   void (*float_from_half)(const uint16_t* x, float* out, size_t count);

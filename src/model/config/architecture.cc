@@ -32,6 +32,8 @@ extern const Architecture kLfm2;
 extern const Architecture kQwen35;
 extern const Architecture kQwen35Moe;
 extern const Architecture kQwen3Next;
+extern const Architecture kQwen4;
+extern const Architecture kQwen4Exp;
 extern const Architecture kLfm2Moe;
 extern const Architecture kGraniteHybrid;
 extern const Architecture kNemotronH;
@@ -48,7 +50,8 @@ constexpr std::array kArchitectures = {
     &kGranite,     &kSmolLm3,    &kMistral3,      &kQwen3Vl,   &kLfm2,         &kQwen35,
     &kQwen3Moe,    &kGraniteMoe, &kGptOss,        &kGlm4Moe,   &kMiniMaxM2,    &kQwen35Moe,
     &kQwen3Next,   &kLfm2Moe,    &kGraniteHybrid, &kNemotronH, &kNemotronHMoe, &kGemma4,
-    &kMuseGlimmer, &kDeepSeek2,  &kQwen3VlMoe,    &kMistral4,  &kOlmo2,        &kLfm3};
+    &kMuseGlimmer, &kDeepSeek2,  &kQwen3VlMoe,    &kMistral4,  &kOlmo2,        &kLfm3,
+    &kQwen4,       &kQwen4Exp};
 
 // [layer_count] The values of a key that is one width for all layers, or a list with one for each.
 // Those in a list are at least `least`.

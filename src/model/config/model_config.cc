@@ -72,7 +72,7 @@ Status CheckSettings(const ModelConfig& config) {
     uint32_t keeping = 0;
     for (const Part& part : layer.parts) {
       KV_RETURN_IF_ERROR(part.Check(config.context_length));
-      keeping += part.keeps_something() ? 1 : 0;
+      keeping += part.Kept().has_value() ? 1 : 0;
     }
     if (keeping > 1) return Unimplemented("{} parts of one layer keep KV", keeping);
   }
@@ -109,7 +109,7 @@ std::vector<TensorUse> TensorsOfModel(const ModelConfig& config) {
     tensors.push_back(whole(LayerEmbedding::kProjectionTensor, all));
     tensors.push_back({.name = std::string(LayerEmbedding::kNormTensor), .cols = width});
   }
-  tensors.push_back(whole(config.output_norm, 0));
+  if (!config.output_norm.empty()) tensors.push_back(whole(config.output_norm, 0));
   tensors.push_back(whole(config.head_tensor(), config.vocab_size));
   return tensors;
 }
@@ -146,7 +146,7 @@ Status CheckTensor(const GgufFile& file, const TensorUse& expected) {
     return InvalidArgument("tensor {}: expected shape [{}], found [{}] (at offset {})",
                            Quoted(tensor->name), wanted, ShapeText(*tensor), tensor->entry_offset);
   }
-  if (is_vector && tensor->format != WeightFormat::kF32) {
+  if (is_vector && !expected.is_widened && tensor->format != WeightFormat::kF32) {
     return Unimplemented("tensor {}: expected type F32, found {} (at offset {})",
                          Quoted(tensor->name), TraitsOf(tensor->format).name, tensor->entry_offset);
   }

@@ -67,7 +67,7 @@ struct ModelConfig {
   double logit_cap = 0.0;  // 0: none.
   std::vector<Layer> layers;
   uint32_t draft_layer_count = 0;  // The file has so many more layers, which are skipped.
-  std::string_view output_norm = kOutputNormTensor;  // A constant: the last norm's tensor.
+  std::string_view output_norm = kOutputNormTensor;  // A constant: the last norm's, or empty.
   ImageInput images;
 
   uint32_t layer_count() const { return static_cast<uint32_t>(layers.size()); }

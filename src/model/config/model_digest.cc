@@ -69,10 +69,12 @@ ModelDigester::ModelDigester(const GgufFile& file) : file_(&file) {
   hashed_.assign(leaves_.size(), 0);
 }
 
-void ModelDigester::HashLeaf(uint32_t i) {
+void ModelDigester::HashLeaf(uint32_t i) { HashLeaf(i, leaf(i)); }
+
+void ModelDigester::HashLeaf(uint32_t i, std::span<const std::byte> copy) {
   KV_CHECK_LT(i, leaf_count());
   Sha256 sha;
-  sha.Bytes(leaves_[i].data(), leaves_[i].size());
+  sha.Bytes(copy.data(), copy.size());
   digests_[i] = sha.Finish();
   hashed_[i] = 1;
 }

@@ -32,7 +32,8 @@ class ModelDigester {
   std::span<const std::byte> leaf(uint32_t i) const { return leaves_[i]; }  // File order.
   const GgufTensor& tensor_of(uint32_t i) const { return *tensors_[i]; }
   void HashLeaf(uint32_t i);  // Reads leaf(i). REQUIRES: i < leaf_count().
-  Digest Root() const;        // REQUIRES: every leaf has been hashed.
+  void HashLeaf(uint32_t i, std::span<const std::byte> copy);  // Reads a copy of it instead.
+  Digest Root() const;  // REQUIRES: every leaf has been hashed.
 
  private:
   const GgufFile* file_;

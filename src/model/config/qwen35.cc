@@ -2,6 +2,8 @@
 // attention. The others have Qwen3's attention, with RoPE on a part of each head and a gate after
 // it. Models with experts also have a shared one with a gate. Sections of RoPE concern images only
 // (qwen3vl.cc). The converter reorders the heads of Qwen3.5, but not those of Qwen3-Next.
+#include "model/config/qwen35.h"
+
 #include <vector>
 
 #include "gguf/quoted_text.h"
@@ -38,12 +40,14 @@ Status MarkDeltaLayers(const GgufFile& file, std::string_view name,
   return OkStatus();
 }
 
+}  // namespace
+
 StatusOr<ModelConfig> ReadDeltaQwen(const GgufFile& file, std::string_view name, bool has_experts,
-                                    bool grouped) {
+                                    bool grouped, std::string_view known_key) {
   KV_RETURN_IF_ERROR(RefuseUnsupportedFeatures(
       file, name,
       {"rope.dimension_sections", "n_deepstack_layers", "full_attention_interval",
-       "nextn_predict_layers", has_experts ? "expert_count" : ""}));
+       "nextn_predict_layers", has_experts ? "expert_count" : "", known_key}));
   KV_ASSIGN_OR_RETURN(CommonConfig common, ReadHybridConfig(file, name));
   common.attention.rope.pairing = RopePairing::kHalves;
   common.attention.qk_norm = true;
@@ -62,6 +66,8 @@ StatusOr<ModelConfig> ReadDeltaQwen(const GgufFile& file, std::string_view name,
   KV_RETURN_IF_ERROR(UseExperts(file, experts, config));
   return config;
 }
+
+namespace {
 
 StatusOr<ModelConfig> ReadQwen35(const GgufFile& file, uint32_t) {
   return ReadDeltaQwen(file, "qwen35", /*has_experts=*/false, /*grouped=*/false);

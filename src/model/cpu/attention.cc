@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "kernels/attention/head_spread.h"
+#include "kernels/attention/sparse.h"
 #include "kernels/rows/row_ops.h"
 
 namespace kvasir {
@@ -60,11 +61,12 @@ uint32_t GatesWidth(const Attention& shape) {
 
 }  // namespace
 
-CpuAttention::CpuAttention(const ModelConfig& config, const KvMemory& kv, CpuStep& step,
-                           CpuStream& stream)
+CpuAttention::CpuAttention(const ModelConfig& config, const KvMemory& kv, const CpuKeyIndex& index,
+                           CpuStep& step, CpuStream& stream)
     : config_(config),
       kv_(kv),
       layout_(kv.layout()),
+      index_(index),
       step_(step),
       stream_(stream),
       positions_(config),
@@ -105,7 +107,8 @@ uint32_t CpuAttention::FindOrAddTiling(const Attention& shape, uint32_t kv_group
                       .block_tokens = layout_.block_tokens,
                       .kv_group = kv_group,
                       .sees_whole_images = config_.images.SeesWhole(shape.window),
-                      .max_states = max_states});
+                      .max_states = max_states,
+                      .chosen_groups = shape.chosen_groups});
   std::vector<std::atomic<uint32_t>> chunks_left(plan.max_states());
   tilings_.push_back({kv_group, shape.group(), shape.head_count, band_heads, state_floats,
                       std::move(plan), std::move(chunks_left)});
@@ -142,6 +145,9 @@ void CpuAttention::LayOutWorker(int worker, ScratchLayout& scratch) {
                               config_.Largest<Attention>(&Attention::head_dim));
   own.attend = scratch.Take<float>(config_.Largest<Attention>([](const Attention& shape) {
     return AttendScratchFloats(kMaxAttentionRows, 1, shape.value_dim());
+  }));
+  own.gathered = scratch.Take<std::byte>(config_.Largest<Attention>([](const Attention& shape) {
+    return shape.chosen_groups == 0 ? 0 : GatherScratchBytes(shape.head_dim);
   }));
   latent_.LayOutWorker(worker, scratch);
 }
@@ -522,6 +528,8 @@ void CpuAttention::AttendPiece(const Site& site, const AttentionPiece& piece,
   AttentionTile tile = TileOf(site, piece);
   tile.q = q;
   tile.own_k = own_k;
+  tile.chosen = {index_.GroupsOf(rows[0]), step_.place(rows[0]).position / kUnitTokens,
+                 own.gathered};
   AttentionTile after_tile;
   AttentionNext next;
   if (after != nullptr) {

@@ -20,6 +20,7 @@
 #include "kernels/matmul/matmul.h"
 #include "model/config/model_config.h"
 #include "model/cpu/attention_plan.h"
+#include "model/cpu/key_index.h"
 #include "model/cpu/key_staging.h"
 #include "model/cpu/latent.h"
 #include "model/cpu/step.h"
@@ -36,7 +37,8 @@ class CpuAttention {
   static constexpr StepPhase kNormPhase = StepPhase::kNorm;
 
   // All references must outlive this object.
-  CpuAttention(const ModelConfig& config, const KvMemory& kv, CpuStep& step, CpuStream& stream);
+  CpuAttention(const ModelConfig& config, const KvMemory& kv, const CpuKeyIndex& index,
+               CpuStep& step, CpuStream& stream);
   void LayOut(ScratchLayout& scratch);
   void LayOutWorker(int worker, ScratchLayout& scratch);
 
@@ -101,8 +103,9 @@ class CpuAttention {
     }
   };
   struct WorkerBuffers {
-    float* q = nullptr;       // [kMaxAttentionRows, head_dim] queries after RoPE
-    float* attend = nullptr;  // Attend's scratch.
+    float* q = nullptr;             // [kMaxAttentionRows, head_dim] queries after RoPE
+    float* attend = nullptr;        // Attend's scratch.
+    std::byte* gathered = nullptr;  // ChosenGroups::scratch
   };
 
   uint32_t FindOrAddTiling(const Attention& shape, uint32_t kv_group);
@@ -144,6 +147,7 @@ class CpuAttention {
   const ModelConfig& config_;
   const KvMemory& kv_;
   const KvLayout& layout_;
+  const CpuKeyIndex& index_;
   CpuStep& step_;
   CpuStream& stream_;
   const PositionTable positions_;

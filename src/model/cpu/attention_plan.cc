@@ -33,9 +33,9 @@ AttentionPlan::AttentionPlan(const Options& options) : options_(options) {
   KV_CHECK_GT(options.group, 0u);
   KV_CHECK_LE(options.group, kMaxAttentionRows);
   CutFor(options.worker_count, 1);
-  const uint32_t visible = options.window == 0
-                               ? options.context_length
-                               : std::min(options.context_length, options.window + kChunkTokens);
+  const uint32_t visible =
+      options.window == 0 ? std::min(options.context_length, DenseTokens(options.chosen_groups))
+                          : std::min(options.context_length, options.window + kChunkTokens);
   // Room for the longest single rows, or for tiles of many rows that are not quite as long; a tile
   // that finds no room is not cut.
   max_states_ = options.worker_count == 1
@@ -61,9 +61,15 @@ uint32_t AttentionPlan::FirstSeen(uint32_t position) const {
   return options_.window == 0 || position < options_.window ? 0 : position + 1 - options_.window;
 }
 
+// How many of a sequence's rows see all tokens. They come first.
+uint32_t AttentionPlan::DenseRows(const BatchSequence& sequence) const {
+  const uint32_t end = DenseTokens(options_.chosen_groups);
+  return std::min(RowCount(sequence), end - std::min(end, sequence.start));
+}
+
 // How many rows of a sequence go into one tile.
 uint32_t AttentionPlan::TileRows(const BatchSequence& sequence, uint32_t total_rows) const {
-  const uint32_t count = RowCount(sequence);
+  const uint32_t count = DenseRows(sequence);
   if (count <= std::min(kShortRows, MostRows())) return count;
   const uint32_t chunks = (sequence.start + count - FirstSeen(sequence.start)) / kChunkTokens + 1;
   const uint32_t fair = total_rows * kv_heads_ * chunks / pieces_wanted_;
@@ -93,7 +99,8 @@ AttentionRow AttentionPlan::SharedRow(const Batch& batch, uint32_t index) const 
 void AttentionPlan::AddSequence(const Batch& batch, uint32_t index, uint32_t first_batch_row,
                                 uint32_t total_rows) {
   const BatchSequence& sequence = batch.sequences[index];
-  const uint32_t count = RowCount(sequence);
+  const uint32_t count = DenseRows(sequence);
+  if (count == 0) return;
   const uint32_t tile_rows = TileRows(sequence, total_rows);
   AttentionRow first = SharedRow(batch, index);
   const bool joins = tile_rows >= count && first.shared_end > first.shared_begin &&
@@ -119,6 +126,18 @@ void AttentionPlan::AddSequence(const Batch& batch, uint32_t index, uint32_t fir
     ++tiles_.back().row_count;
   }
   previous_ = tile_rows < count ? nullptr : &sequence;
+}
+
+void AttentionPlan::AddSparseRows(const Batch& batch, uint32_t index) {
+  const BatchSequence& sequence = batch.sequences[index];
+  for (uint32_t i = DenseRows(sequence); i < RowCount(sequence); ++i) {
+    tiles_.push_back({.first_row = static_cast<uint32_t>(rows_.size()), .row_count = 1});
+    const uint32_t unfinished = (sequence.start + i + 1) % kGroupTokens;
+    rows_.push_back({.position = options_.chosen_groups * kGroupTokens + unfinished - 1,
+                     .blocks = addresses_.first + index * addresses_.stride});
+    batch_rows_.push_back(first_rows_[index] + i);
+    one_tile_each_ = false;
+  }
 }
 
 // Fills in the chunks, and what one KV head of the tile costs: a row pays for what it sees, and the
@@ -184,6 +203,7 @@ void AttentionPlan::Build(const Batch& batch, std::span<const uint32_t> order,
     total_rows += RowCount(sequence);
   }
   for (const uint32_t index : order) AddSequence(batch, index, first_rows_[index], total_rows);
+  for (const uint32_t index : order) AddSparseRows(batch, index);
   uint64_t total_cost = 0;
   for (PlannedTile& tile : tiles_) {
     MeasureTile(tile, &costs_.emplace_back());

@@ -69,6 +69,7 @@ class AttentionPlan {
     uint32_t kv_group = 0;
     bool sees_whole_images = false;    // A row of an image sees to the image's end.
     uint32_t max_states = UINT32_MAX;  // A limit for max_states().
+    uint32_t chosen_groups = 0;        // As in Attention. A row that chooses is a tile of its own.
   };
   // Sequences of at most this many rows are never cut into several tiles, if a tile holds as many.
   static constexpr uint32_t kShortRows = 8;
@@ -110,6 +111,8 @@ class AttentionPlan {
   uint32_t TileRows(const BatchSequence& sequence, uint32_t total_rows) const;
   void AddSequence(const Batch& batch, uint32_t index, uint32_t first_batch_row,
                    uint32_t total_rows);
+  uint32_t DenseRows(const BatchSequence& sequence) const;
+  void AddSparseRows(const Batch& batch, uint32_t index);
   AttentionRow SharedRow(const Batch& batch, uint32_t index) const;
   void MeasureTile(PlannedTile& tile, uint64_t* cost) const;
   void AddPieces(uint32_t tile_index, uint64_t cost, uint64_t total_cost, uint32_t* next_state);

@@ -26,10 +26,12 @@ void RecordKeys(const StateShape& shape, std::span<const float> convolved, Slice
 }  // namespace
 
 CpuRecurrent::CpuRecurrent(const ModelConfig& config, std::span<const BoundPart> parts,
-                           const KvMemory& memory, CpuStep& step, CpuStream& stream)
-    : step_(step), stream_(stream), staging_(parts, memory, step), norm_eps_(config.norm_eps) {
-  for (const StateStaging::Place& place : staging_.places()) {
-    const StateShape& shape = place.shape;
+                           StateStaging& staging, CpuStep& step, CpuStream& stream)
+    : step_(step), stream_(stream), staging_(staging), norm_eps_(config.norm_eps) {
+  for (const BoundPart& part : parts) {
+    const auto is_own = []<typename Kind>(const Kind&) { return Recurrent<Kind>; };
+    if (!std::visit(is_own, part.part.operation)) continue;
+    const StateShape& shape = PlaceOf(part).shape;
     const uint32_t width = ResultWidth(shape);
     max_width_ = std::max(max_width_, width);
     row_floats_ = std::max(row_floats_, shape.channels + width + 4 * shape.heads.padded_count());
@@ -39,7 +41,6 @@ CpuRecurrent::CpuRecurrent(const ModelConfig& config, std::span<const BoundPart>
 void CpuRecurrent::LayOut(ScratchLayout& scratch) {
   if (max_width_ == 0) return;
   const uint32_t rows = step_.limits().max_rows;
-  staging_.LayOut(scratch);
   rows_ = scratch.Take<float>(size_t{rows} * row_floats_);
   results_ = scratch.Take<float>(size_t{rows} * max_width_);
   results_q_ = scratch.Take<std::byte>(ActivationBytes(rows, max_width_));
@@ -153,6 +154,8 @@ void CpuRecurrent::Run(int worker, const DeltaRule& rule, const BoundPart& part,
                    const std::span<float> head = own.result.subspan(at, rule.heads.dim);
                    RmsNorm(head, part.vector(DeltaRule::kHeadNorm), norm_eps_, head);
                  }
+                 if (rule.sigmoid_gate)
+                   return SigmoidGate(columns.In(own.result), columns.In(own.gates));
                  GatedActivation(Activation::kSilu, columns.In(own.gates), columns.In(own.result),
                                  columns.In(own.result));
                });

@@ -16,7 +16,6 @@
 #include "model/cpu/state_staging.h"
 #include "model/cpu/step.h"
 #include "model/cpu/stream.h"
-#include "model/kv_memory.h"
 #include "model/scratch_layout.h"
 #include "model/weights.h"
 
@@ -26,14 +25,10 @@ class CpuRecurrent {
  public:
   static constexpr StepPhase kNormPhase = StepPhase::kNorm;
 
-  // `memory`, `step` and `stream` must outlive this object.
-  CpuRecurrent(const ModelConfig& config, std::span<const BoundPart> parts, const KvMemory& memory,
+  // `staging`, `step` and `stream` must outlive this object.
+  CpuRecurrent(const ModelConfig& config, std::span<const BoundPart> parts, StateStaging& staging,
                CpuStep& step, CpuStream& stream);
   void LayOut(ScratchLayout& scratch);
-  void LayOutWorker(int worker, ScratchLayout& scratch) { staging_.LayOutWorker(worker, scratch); }
-
-  // One thread calls this before the workers start.
-  void Plan() { staging_.Plan(); }
 
   // Takes the part's states through the rows of `input`, and adds its result to the stream. The last
   // part that keeps something may drop rows from the step before it adds (CpuStep::drops_rows).
@@ -57,9 +52,7 @@ class CpuRecurrent {
   void PrepareDeltaRow(const DeltaRule& rule, const BoundPart& part, uint32_t row,
                        Slice slice) const;
   void PrepareMambaRow(const Mamba2& mamba, const BoundPart& part, uint32_t row, Slice slice) const;
-  const StateStaging::Place& PlaceOf(const BoundPart& part) const {
-    return staging_.places()[part.layer];
-  }
+  const StateStaging::Place& PlaceOf(const BoundPart& part) const { return staging_.PlaceOf(part); }
 
   // The phases that the kinds have in common. `finish(row, columns)` turns some of a row's result into
   // the input of the matrix `output`. The columns are whole groups of `group_width`.
@@ -70,7 +63,7 @@ class CpuRecurrent {
 
   CpuStep& step_;
   CpuStream& stream_;
-  StateStaging staging_;
+  StateStaging& staging_;
   const float norm_eps_;
   uint32_t row_floats_ = 0;
   uint32_t max_width_ = 0;

@@ -17,8 +17,12 @@ CpuModelRunner::CpuModelRunner(ModelConfig config, const Weights& weights,
       parts_(weights.Bind(config_)),
       step_(limits, team),
       stream_(config_, weights, step_),
-      recurrent_(config_, parts_, kv_, step_, stream_),
-      attention_(config_, kv_, step_, stream_),
+      states_(parts_, kv_, step_),
+      mixer_(config_, step_, stream_),
+      ngram_table_(config_, parts_, weights.table(), step_, states_, mixer_),
+      key_index_(config_, kv_, step_, states_),
+      recurrent_(config_, parts_, states_, step_, stream_),
+      attention_(config_, kv_, key_index_, step_, stream_),
       feed_forward_(config_, weights, step_, stream_),
       experts_(config_, weights, step_, stream_),
       layer_embedding_(config_, weights, step_, stream_),
@@ -60,6 +64,10 @@ StatusOr<size_t> CpuModelRunner::ScratchBytes(const ModelConfig& config, const W
 size_t CpuModelRunner::LayOut(std::byte* base) {
   ScratchLayout scratch(base, /*alignment=*/64);
   stream_.LayOut(scratch);
+  states_.LayOut(scratch);
+  mixer_.LayOut(scratch);
+  ngram_table_.LayOut(scratch);
+  key_index_.LayOut(scratch);
   recurrent_.LayOut(scratch);
   attention_.LayOut(scratch);
   feed_forward_.LayOut(scratch);
@@ -69,7 +77,10 @@ size_t CpuModelRunner::LayOut(std::byte* base) {
   for (int worker = 0; worker < step_.team().worker_count(); ++worker) {
     scratch.NextWorker();
     stream_.LayOutWorker(worker, scratch);
-    recurrent_.LayOutWorker(worker, scratch);
+    states_.LayOutWorker(worker, scratch);
+    mixer_.LayOutWorker(worker, scratch);
+    ngram_table_.LayOutWorker(worker, scratch);
+    key_index_.LayOutWorker(worker, scratch);
     feed_forward_.LayOutWorker(worker, scratch);
     experts_.LayOutWorker(worker, scratch);
     attention_.LayOutWorker(worker, scratch);
@@ -88,7 +99,8 @@ void CpuModelRunner::Run(const Batch& batch) {
   const bool reports_other_rows = head_.ReportsOtherRows(batch);
   step_.Begin(batch, /*keeps_rows=*/reports_other_rows);
   if (step_.rows() == 0) return;
-  recurrent_.Plan();
+  states_.Plan();
+  key_index_.Plan();
   attention_.Plan();
   head_.Plan();
   step_.team().RunElastic([&](int worker) { Program(worker, reports_other_rows); });
@@ -113,11 +125,15 @@ void CpuModelRunner::Program(int worker, bool reports_other_rows) {
   Embed(worker);
   const BoundPart* before = nullptr;
   for (const BoundPart& part : parts_) {
-    const auto run = [&](const auto& operation) {
+    const auto run = [&]<typename Kind>(const Kind& operation) {
       auto& unit = UnitFor(operation);
-      const Activations input =
-          stream_.Normalize(worker, unit.kNormPhase, before, part.vector(kNormRole));
-      unit.Run(worker, operation, part, input);
+      if constexpr (ReadsStreams<Kind>) {
+        unit.Run(worker, operation, part, before);
+      } else {
+        const Activations input =
+            stream_.Normalize(worker, unit.kNormPhase, before, part.vector(kNormRole));
+        unit.Run(worker, operation, part, input);
+      }
     };
     std::visit(run, part.part.operation);
     if (part.keeps_last && step_.drops_rows() && step_.logits_rows() == 0) return;
@@ -136,6 +152,7 @@ void CpuModelRunner::Embed(int worker) {
     for (uint32_t row = begin; row < end; ++row) {
       stream_.EmbedRow(worker, row);
       attention_.PrepareRow(row);
+      ngram_table_.RequestRow(row);
     }
   });
   layer_embedding_.Embed(worker);

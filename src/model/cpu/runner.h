@@ -20,10 +20,14 @@
 #include "model/cpu/experts.h"
 #include "model/cpu/feed_forward.h"
 #include "model/cpu/head.h"
+#include "model/cpu/key_index.h"
 #include "model/cpu/layer_embedding.h"
+#include "model/cpu/ngram_table.h"
 #include "model/cpu/recurrent.h"
+#include "model/cpu/state_staging.h"
 #include "model/cpu/step.h"
 #include "model/cpu/stream.h"
+#include "model/cpu/stream_mixer.h"
 #include "model/kv_memory.h"
 #include "model/runner.h"
 #include "model/step_counters.h"
@@ -91,6 +95,9 @@ class CpuModelRunner : public ModelRunner {
   void Embed(int worker);
 
   CpuRecurrent& UnitFor(const Recurrent auto&) { return recurrent_; }
+  CpuStreamMixer& UnitFor(const StreamMixer&) { return mixer_; }
+  CpuNgramTable& UnitFor(const NgramTable&) { return ngram_table_; }
+  CpuKeyIndex& UnitFor(const KeyIndex&) { return key_index_; }
   CpuAttention& UnitFor(const Attention&) { return attention_; }
   CpuFeedForward& UnitFor(const FeedForward&) { return feed_forward_; }
   CpuExperts& UnitFor(const Experts&) { return experts_; }
@@ -103,6 +110,10 @@ class CpuModelRunner : public ModelRunner {
   HugeBuffer scratch_;
   CpuStep step_;
   CpuStream stream_;
+  StateStaging states_;
+  CpuStreamMixer mixer_;
+  CpuNgramTable ngram_table_;
+  CpuKeyIndex key_index_;
   CpuRecurrent recurrent_;
   CpuAttention attention_;
   CpuFeedForward feed_forward_;

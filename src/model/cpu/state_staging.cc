@@ -45,17 +45,18 @@ uint32_t EndOf(const BatchSequence& sequence) {
 }  // namespace
 
 StateStaging::StateStaging(std::span<const BoundPart> parts, const KvMemory& memory, CpuStep& step)
-    : memory_(memory),
+    : first_part_(parts.data()),
+      memory_(memory),
       step_(step),
-      places_(parts.back().layer + 1),
       first_rows_(step.limits().max_sequences),
       strips_(step.worker_count()) {
   size_t state_floats = 0;
   size_t records_floats = 0;
   for (const BoundPart& part : parts) {
     const std::optional<StateShape> shape = part.part.State();
+    Place& place = places_.emplace_back();
     if (!shape.has_value()) continue;
-    places_[part.layer] = {*shape, state_floats, records_floats, ConvolutionByTap(part, *shape)};
+    place = {*shape, state_floats, records_floats, ConvolutionByTap(part, *shape)};
     state_floats += shape->state_floats();
     records_floats += size_t{kUnitTokens} * shape->record_floats();
   }

@@ -44,7 +44,7 @@ class StateStaging {
     float* out;          // [rows][heads.width()]
   };
 
-  // `memory` and `step` must outlive this object.
+  // `parts`, `memory` and `step` must outlive this object.
   StateStaging(std::span<const BoundPart> parts, const KvMemory& memory, CpuStep& step);
   void LayOut(ScratchLayout& scratch);
   void LayOutWorker(int worker, ScratchLayout& scratch);
@@ -52,11 +52,15 @@ class StateStaging {
   // One thread calls this before the workers start.
   void Plan();
 
-  // [layers] With an empty shape for a layer without a state.
-  std::span<const Place> places() const { return places_; }
+  // A part without a state has an empty shape.
+  const Place& PlaceOf(const BoundPart& part) const {
+    return places_[static_cast<size_t>(&part - first_part_)];
+  }
   float* record(const Place& place, uint32_t row) const {
     return RowOf(records_, row, place.shape.record_floats());
   }
+  // The convolution's input at a position up to taps - 1 before the sequence's state.
+  const float* InputAt(const Place& place, uint32_t sequence, uint32_t position) const;
 
   // The convolution of a slice of a row, from the inputs in its record and in those before it.
   // `bias` and `out` are whole rows. Returns the slice's channels, which divide no head of keys at
@@ -80,9 +84,8 @@ class StateStaging {
   }
   float* StateIn(const Place& place, BlockId slot) const;  // Null for kNoBlock.
   float* NewestRecord(const Place& place, const StateView& view, uint32_t position) const;
-  // The convolution's input at a position up to taps - 1 before the sequence's state.
-  const float* InputAt(const Place& place, uint32_t sequence, uint32_t position) const;
 
+  const BoundPart* first_part_;
   const KvMemory& memory_;
   CpuStep& step_;
   std::vector<Place> places_;

@@ -12,7 +12,8 @@ CpuStream::CpuStream(const ModelConfig& config, const Weights& weights, CpuStep&
       embedding_(weights.token_embedding()),
       step_(step),
       width_(config.d_model),
-      keeps_branches_(!AllPartsAddPlainly(config)),
+      adds_branches_(!AllPartsAddPlainly(config)),
+      keeps_branches_(adds_branches_ || config.Largest<StreamMixer>(&StreamMixer::count) != 0),
       float_inputs_(weights.has_float_matrices()),
       own_(step.worker_count()) {}
 
@@ -74,7 +75,7 @@ std::span<float> CpuStream::NormalizeRow(int worker, uint32_t row, const BoundPa
                                          std::span<const float> norm) {
   const WorkerBuffers& own = OwnOf(worker);
   const std::span<float> x(RowOf(has_own_x() ? own.x : x_, row, width_), width_);
-  if (keeps_branches_ && before != nullptr) {
+  if (adds_branches_ && before != nullptr) {
     // Other workers may read this row of branch_ too, so it stays as it is.
     const std::span<const float> product(RowOf(branch_, row, width_), width_);
     const std::span<const float> post_norm = before->vector(kPostNormRole);

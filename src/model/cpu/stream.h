@@ -50,6 +50,12 @@ class CpuStream {
                  bool with_floats);
   Activations Normed(int worker, uint32_t rows) const;
 
+  // In a model with several streams, CpuStreamMixer sets x and takes up the results of parts.
+  std::span<float> x(uint32_t row) const { return {RowOf(x_, row, width_), width_}; }
+  std::span<const float> result(uint32_t row) const {
+    return {RowOf(branch_, row, width_), width_};
+  }
+
   void MoveLogitsRows() const { step_.MoveLogitsRows(x_, width_); }
 
  private:
@@ -64,7 +70,7 @@ class CpuStream {
     NormedRows normed;        // [kRedundantRows, d_model]
   };
 
-  bool has_own_x() const { return step_.redundant() && keeps_branches_; }
+  bool has_own_x() const { return step_.redundant() && adds_branches_; }
   const WorkerBuffers& OwnOf(int worker) const { return own_[static_cast<size_t>(worker)]; }
   const NormedRows& NormedOf(int worker) const {
     return step_.redundant() ? OwnOf(worker).normed : normed_;
@@ -75,6 +81,7 @@ class CpuStream {
   const PackedMatrix& embedding_;
   CpuStep& step_;
   const uint32_t width_;
+  const bool adds_branches_;
   const bool keeps_branches_;
   const bool float_inputs_;         // Some matrix multiplies floats, not their int8 form.
   float* x_ = nullptr;              // [rows, d_model]

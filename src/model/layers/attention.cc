@@ -52,6 +52,7 @@ void AddRareSettings(const Attention& shape, std::vector<ModelSetting>& settings
   for (const auto& [name, is_set] : flags) {
     if (is_set) settings.push_back({name, true});
   }
+  if (shape.chosen_groups != 0) settings.push_back({"chosen_groups", shape.chosen_groups});
   if (shape.kv_layer.has_value()) settings.push_back({"kv_of_layer", *shape.kv_layer});
   if (shape.is_latent()) {
     settings.push_back({"latent_kv_rank", shape.latent.kv_rank});
@@ -167,7 +168,8 @@ KeptKv Attention::kv_shape() const {
           .k_dim = head_dim,
           .v_dim = value_dim(),
           .window = window,
-          .latent = is_latent()};
+          .latent = is_latent(),
+          .index_dim = index_dim};
 }
 
 std::optional<KeptKv> Attention::Kept() const {
@@ -178,7 +180,7 @@ std::optional<KeptKv> Attention::Kept() const {
 PartCost Attention::Cost(uint32_t d_model) const {
   // A score and a weighted value in each head.
   PartCost cost = {.macs_per_seen = uint64_t{q_width()} + attended_width(),
-                   .max_seen_tokens = window};
+                   .max_seen_tokens = chosen_groups == 0 ? window : DenseTokens(chosen_groups)};
   std::vector<TensorUse> tensors;
   TensorList list(0, kTensorNames, tensors);
   ListTensors(d_model, list);
@@ -214,7 +216,8 @@ std::vector<ModelSetting> Attention::Settings() const {
 }
 
 std::vector<Phrase> Attention::Describe() const {
-  const std::string sees = window == 0 ? "full attention" : fmt::format("window of {}", window);
+  std::string sees = window == 0 ? "full attention" : fmt::format("window of {}", window);
+  if (chosen_groups != 0) sees = fmt::format("sparse, {} tokens", chosen_groups * kGroupTokens);
   std::vector<Phrase> phrases = {
       {"heads", fmt::format("{} of {}, KV heads {}", head_count, head_dim, kv_head_count)},
       {"attention", fmt::format("{}, {}", sees, RopeText(rope, head_dim))}};

@@ -109,8 +109,11 @@ struct Attention {
   uint32_t window = 0;    // Position p sees (p - window, p]; 0 means all before it.
   RopeConfig rope;
   QueryGrowth query_growth;
-  double scale = 0.0;  // Multiplies q . k.
-  double cap = 0.0;    // 0: none.
+  // Sparse attention sees only so many complete groups, which the layer's KeyIndex chooses; 0: all.
+  uint32_t chosen_groups = 0;  // The same in all layers.
+  uint32_t index_dim = 0;      // Channels of the index keys in its blocks.
+  double scale = 0.0;          // Multiplies q . k.
+  double cap = 0.0;            // 0: none.
   bool qk_norm = false;
   bool qkv_bias = false;
   bool fused_qkv = false;             // Wq, Wk and Wv are the rows of one matrix, in this order.

@@ -30,9 +30,12 @@ PartCost DeltaRule::Cost(uint32_t d_model) const {
 }
 
 std::vector<ModelSetting> DeltaRule::Settings() const {
-  return {{"state_head_count", heads.count},    {"state_head_dim", heads.dim},
-          {"state_key_count", heads.key_count}, {"state_key_dim", heads.key_dim},
-          {"convolution_taps", taps},           {"grouped_heads", grouped}};
+  std::vector<ModelSetting> settings = {
+      {"state_head_count", heads.count},    {"state_head_dim", heads.dim},
+      {"state_key_count", heads.key_count}, {"state_key_dim", heads.key_dim},
+      {"convolution_taps", taps},           {"grouped_heads", grouped}};
+  if (sigmoid_gate) settings.push_back({"sigmoid_gate", true});
+  return settings;
 }
 
 std::vector<Phrase> DeltaRule::Describe() const {

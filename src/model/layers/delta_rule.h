@@ -55,6 +55,7 @@ struct DeltaRule {
   // If true, neighbouring heads share their keys, and one matrix has the rows of Wstrength and then
   // of Wstep for each such group. If false, head i has the keys i % key_count.
   bool grouped = false;
+  bool sigmoid_gate = false;  // In place of silu(h Wgate).
 
   Status Check(uint32_t context_length) const;
   void ListTensors(uint32_t d_model, TensorList& list) const;

@@ -51,7 +51,7 @@ std::optional<KeptKv> Part::Kept() const {
 std::optional<StateShape> Part::State() const {
   return std::visit(
       []<typename Kind>(const Kind& kind) -> std::optional<StateShape> {
-        if constexpr (Recurrent<Kind>) return kind.State();
+        if constexpr (requires { kind.State(); }) return kind.State();
         return std::nullopt;
       },
       operation);

@@ -8,7 +8,7 @@
 //   Check                which settings make sense and suit the kernels
 //   ListTensors          the tensors that it reads, with their shapes
 //   Kept                 what it keeps in the cache
-//   State                what it keeps in place of KV; only recurrent kinds have this
+//   State                what it keeps in place of KV; only some kinds have this
 //   Cost                 its arithmetic for one token
 //   Settings             all that changes its results
 //   Describe             its words in `kvasir inspect`
@@ -23,6 +23,7 @@
 #include <cstdint>
 #include <optional>
 #include <string_view>
+#include <type_traits>
 #include <utility>
 #include <variant>
 #include <vector>
@@ -33,21 +34,29 @@
 #include "model/layers/delta_rule.h"
 #include "model/layers/experts.h"
 #include "model/layers/feed_forward.h"
+#include "model/layers/key_index.h"
 #include "model/layers/layer_embedding.h"
 #include "model/layers/mamba2.h"
+#include "model/layers/ngram_table.h"
 #include "model/layers/short_convolution.h"
 #include "model/layers/statements.h"
+#include "model/layers/stream_mixer.h"
 
 namespace kvasir {
 
 using Operation = std::variant<Attention, FeedForward, Experts, LayerEmbedding, DeltaRule, Mamba2,
-                               ShortConvolution>;
+                               ShortConvolution, StreamMixer, KeyIndex, NgramTable>;
 
-// A kind that keeps a state. The weights of its convolution have the role kConvolution.
+// A kind whose state begins with a convolution. Its weights have the role kConvolution.
 template <typename Kind>
 concept Recurrent = requires(const Kind& kind) {
   kind.State();
+  Kind::kConvolution;
 };
+
+// A kind that works on the residual streams of StreamMixer, and not on x.
+template <typename Kind>
+concept ReadsStreams = std::is_same_v<Kind, StreamMixer> || std::is_same_v<Kind, NgramTable>;
 
 struct Part {
   std::string_view norm;  // A constant: the RMS norm's tensor after "blk.<layer>."; empty: none.
@@ -73,7 +82,7 @@ struct Part {
 };
 
 struct Layer {
-  std::vector<Part> parts;  // At most one of them keeps something in the cache.
+  std::vector<Part> parts;  // At most one of them keeps KV.
 
   std::optional<KeptKv> Kept() const;
 

@@ -27,6 +27,7 @@ std::string LayerTensorName(uint32_t layer, std::string_view name) {
 void TensorList::Fused(uint32_t role, std::initializer_list<Rows> pieces, uint32_t cols) {
   KV_CHECK_LT(role, names_.size());
   TensorUse use{.name = LayerTensorName(layer_, names_[role].name), .cols = cols};
+  if (!names_[role].has_layer) use.name = names_[role].name;
   for (const Rows& piece : pieces) use.file_rows += piece.count;
   for (const Rows& piece : pieces) {
     KV_CHECK_LT(piece.role, kNormRole);

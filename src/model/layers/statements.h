@@ -34,6 +34,7 @@ inline constexpr uint32_t kSumScaleRole = kRoleCount - 1;
 struct TensorName {
   std::string_view name;      // After "blk.<layer>.".
   bool is_sensitive = false;  // Mixed quantizations give it more bits.
+  bool has_layer = true;      // If false, `name` is the whole name.
 };
 
 // "blk.<layer>.<name>", the naming of all GGUF files.
@@ -50,6 +51,8 @@ struct TensorUse {
   uint32_t rows = 0;
   uint32_t vector_count = 1;  // A tensor may hold several vectors, which are read as one span.
   double read_share = 1.0;    // The share of the rows that one token reads: those of its experts.
+  bool is_widened = false;    // Vectors of any format, which become float32 at load.
+  bool is_table = false;      // It stays on the disk (model/disk_table.h).
 
   bool is_vector() const { return file_rows == 0; }
 };
@@ -72,6 +75,14 @@ class TensorList {
     out_.back().vector_count = count;
   }
   void Matrix(uint32_t role, uint32_t rows, uint32_t cols) { Fused(role, {{role, rows}}, cols); }
+  void WidenedVectors(uint32_t role, uint32_t count, uint32_t length) {
+    Vectors(role, count, length);
+    out_.back().is_widened = true;
+  }
+  void Table(uint32_t role, uint32_t rows, uint32_t cols) {
+    Matrix(role, rows, cols);
+    out_.back().is_table = true;
+  }
   void PartlyRead(uint32_t role, uint32_t rows, uint32_t cols, double share) {
     Matrix(role, rows, cols);
     out_.back().read_share = share;

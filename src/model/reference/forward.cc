@@ -5,15 +5,18 @@
 #include <cmath>
 #include <limits>
 #include <map>
+#include <optional>
 #include <string_view>
 #include <utility>
 #include <variant>
 
 #include "base/check.h"
 #include "kernels/weights/format.h"
+#include "model/reference/key_index.h"
 #include "model/reference/matmul.h"
 #include "model/reference/recurrent.h"
 #include "model/reference/routing.h"
+#include "model/reference/streams.h"
 
 namespace kvasir {
 namespace {
@@ -101,6 +104,7 @@ class ReferenceModel::Pass {
       : file_(*model.file_),
         config_(model.config_),
         threads_(model.thread_count_),
+        tokens_(tokens),
         images_(images) {
     x_ = LookUp(kEmbeddingTensor, tokens);
     if (config_.embedding_norm) NormalizeRuns(x_, config_.d_model, {}, config_.norm_eps);
@@ -115,6 +119,9 @@ class ReferenceModel::Pass {
     AddImageRows(0);
     PlaceRows();
     EmbedLayers(padded);
+    if (const uint32_t count = config_.Largest<StreamMixer>(&StreamMixer::count); count != 0) {
+      streams_.emplace(x_, count, config_.norm_eps);
+    }
   }
 
   // Adds the vector of this number to every row of an image that has one.
@@ -137,6 +144,8 @@ class ReferenceModel::Pass {
     if (!part.norm.empty()) Normalize(h, Use(kNormRole).name);
     Rows added =
         std::visit([&](const auto& kind) { return Compute(kind, Tiled(h)); }, part.operation);
+    if (added.empty()) return;
+    if (streams_.has_value()) return streams_->Join(added);
     if (!part.post_norm.empty()) {
       NormalizeBy(added, kPostNormRole,
                   part.post_norm_eps == 0.0f ? config_.norm_eps : part.post_norm_eps);
@@ -148,7 +157,7 @@ class ReferenceModel::Pass {
   Rows Logits(std::span<const uint32_t> positions) const {
     Rows rows;
     for (const uint32_t position : positions) rows.push_back(x_[position]);
-    Normalize(rows, config_.output_norm);
+    if (!config_.output_norm.empty()) Normalize(rows, config_.output_norm);
     const GgufTensor& head = Tensor(config_.head_tensor());
     Rows logits;
     ReferenceMatMul(head, Tiled(rows), threads_, logits);
@@ -284,6 +293,45 @@ class ReferenceModel::Pass {
       }
     }
     return Times(Tiled(gate), LayerEmbedding::kOutput);
+  }
+
+  ReferenceStreams::Operands StreamOperands() const {
+    const auto times = [this](const Rows& x, uint32_t role) {
+      Rows out;
+      ReferenceMatMul(Tensor(Use(role).name), Tiled(x), threads_, out);
+      return out;
+    };
+    const auto row = [this](uint32_t role, uint32_t number) {
+      const GgufTensor one = RowsOf(Use(role).name, number, 1);
+      std::vector<float> values(one.cols());
+      DequantizeRow(one.format, one.bytes, values);
+      return values;
+    };
+    return {times, row};
+  }
+
+  // These three kinds have no result.
+  Rows Compute(const StreamMixer& mixer, const TiledRows& /*h*/) {
+    x_ = streams_.value().Mix(mixer, StreamOperands());
+    return {};
+  }
+
+  Rows Compute(const NgramTable& table, const TiledRows& /*h*/) {
+    streams_.value().Add(table, tokens_, StreamOperands());
+    return {};
+  }
+
+  Rows Compute(const KeyIndex& index, const TiledRows& h) {
+    Attention shape = *config_.layers[layer_].Find<Attention>();
+    shape.head_dim = index.dim;
+    Rows q = Times(h, KeyIndex::kQ);
+    Rows k = ReferenceGroupMeans(Times(h, KeyIndex::kK));
+    NormalizeBy(q, KeyIndex::kQNorm, config_.norm_eps);
+    NormalizeBy(k, KeyIndex::kKNorm, config_.norm_eps);
+    Rotate(shape, q);
+    Rotate(shape, k);
+    left_out_ = ReferenceLeftOut(q, k, shape.chosen_groups);
+    return {};
   }
 
   // RoPE on all heads of q or k.
@@ -464,7 +512,8 @@ class ReferenceModel::Pass {
       double& score = scores[i * kReferenceLanes + lane];
       const size_t other = begin + i;
       const bool visible = other <= LastSeen(shape, position) &&
-                           (shape.window == 0 || position < other + shape.window);
+                           (shape.window == 0 || position < other + shape.window) &&
+                           (shape.chosen_groups == 0 || !left_out_[position][other / kGroupTokens]);
       score = visible ? Capped(score * shape.scale, shape.cap)
                       : -std::numeric_limits<double>::infinity();
       max = std::max(max, score);
@@ -512,7 +561,7 @@ class ReferenceModel::Pass {
 
   Rows NormedStream(uint32_t norm_role) const {
     Rows rows = x_;
-    Normalize(rows, Use(norm_role).name);
+    if (!streams_.has_value()) Normalize(rows, Use(norm_role).name);
     return rows;
   }
 
@@ -578,12 +627,15 @@ class ReferenceModel::Pass {
   const GgufFile& file_;
   const ModelConfig& config_;
   const int threads_;
+  const std::span<const TokenId> tokens_;
   const std::span<const BatchImage> images_;
-  std::vector<Place> places_;       // [tokens]
-  Rows x_;                          // [tokens][d_model], the residual stream.
-  std::vector<TensorUse> tensors_;  // Those of the part that is being computed.
-  uint32_t layer_ = 0;              // Its layer.
-  Rows layer_embeddings_;           // [tokens][layers * width]
+  std::optional<ReferenceStreams> streams_;  // With these, x_ is only their latest mixture.
+  std::vector<std::vector<bool>> left_out_;  // By the latest KeyIndex.
+  std::vector<Place> places_;                // [tokens]
+  Rows x_;                                   // [tokens][d_model], the residual stream.
+  std::vector<TensorUse> tensors_;           // Those of the part that is being computed.
+  uint32_t layer_ = 0;                       // Its layer.
+  Rows layer_embeddings_;                    // [tokens][layers * width]
   std::map<uint32_t, std::pair<Rows, Rows>> shared_kv_;  // K and V of layers that others read.
 };
 

@@ -111,7 +111,7 @@ ReferenceRows ReferenceRecurrence(const DeltaRule& rule, const RecurrentOperands
       NormalizeSpan(result, norm, operands.norm_eps);
       for (size_t c = 0; c < heads.dim; ++c) {
         double& gate = out[t][head * heads.dim + c];
-        gate = SiluOf(gate) * result[c];
+        gate = (rule.sigmoid_gate ? SigmoidOf(gate) : SiluOf(gate)) * result[c];
       }
     }
   }

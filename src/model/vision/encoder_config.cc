@@ -377,7 +377,7 @@ struct EncoderFamily {
   std::string_view name;
   // The last list of steps that it begins is the projector.
   void (*read)(EncoderReader& in, const ModelConfig& text, EncoderConfig& config);
-  std::array<std::string_view, 4> architectures;  // The text models that can use its rows.
+  std::array<std::string_view, 6> architectures;  // The text models that can use its rows.
 };
 
 constexpr EncoderFamily kEncoderFamilies[] = {
@@ -386,7 +386,9 @@ constexpr EncoderFamily kEncoderFamilies[] = {
     {"gemma4v", ReadGemma4Encoder, {"gemma4"}},
     {"idefics3", ReadSmolVlm, {"llama"}},
     {"pixtral", ReadPixtral, {"mistral3", "mistral4", "llama", "deepseek2"}},
-    {"qwen3vl_merger", ReadQwenEncoder, {"qwen3vl", "qwen3vlmoe", "qwen35", "qwen35moe"}}};
+    {"qwen3vl_merger",
+     ReadQwenEncoder,
+     {"qwen3vl", "qwen3vlmoe", "qwen35", "qwen35moe", "qwen4", "qwen4exp"}}};
 
 StatusOr<const EncoderFamily*> EncoderFamilyOf(const GgufFile& file, const ModelConfig& text) {
   std::optional<std::string_view> name = file.FindString("clip.vision.projector_type");

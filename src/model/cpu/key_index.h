@@ -1,0 +1,86 @@
+// CpuKeyIndex: computes the KeyIndex parts of a model (model/layers/key_index.h).
+//
+// Three phases make the queries, store the keys of completed groups in their KV blocks, and keep the
+// state. Rows that cannot see all tokens then score and choose in two more. They do so in waves, which
+// bounds the memory for scores. Thread: as CpuStep.
+#ifndef KVASIR_MODEL_CPU_KEY_INDEX_H_
+#define KVASIR_MODEL_CPU_KEY_INDEX_H_
+
+#include <cstddef>
+#include <cstdint>
+#include <span>
+#include <vector>
+
+#include "kernels/attention/attention.h"
+#include "model/config/model_config.h"
+#include "model/cpu/state_staging.h"
+#include "model/cpu/step.h"
+#include "model/kv_memory.h"
+#include "model/position_table.h"
+#include "model/scratch_layout.h"
+#include "model/weights.h"
+
+namespace kvasir {
+
+class CpuKeyIndex {
+ public:
+  static constexpr StepPhase kNormPhase = StepPhase::kNorm;
+
+  // All references must outlive this object.
+  CpuKeyIndex(const ModelConfig& config, const KvMemory& kv, CpuStep& step, StateStaging& states);
+  void LayOut(ScratchLayout& scratch);
+  void LayOutWorker(int worker, ScratchLayout& scratch);
+
+  // One thread calls this before the workers start.
+  void Plan();
+  void Run(int worker, const KeyIndex& index, const BoundPart& part, const Activations& input);
+
+  // The groups that a row sees after the last Run, in order; null if it sees all tokens.
+  const uint32_t* GroupsOf(uint32_t row) const {
+    return Chooses(row) ? ListOf(row).data() : nullptr;
+  }
+
+ private:
+  struct Site {
+    int worker;
+    const KeyIndex& index;
+    const BoundPart& part;
+    const StateStaging::Place& state;
+    uint32_t kv_group;
+    size_t offset;  // Where the layer's keys begin in a block.
+  };
+
+  uint32_t CompleteGroups(uint32_t row) const {
+    return (step_.place(row).position + 1) / kGroupTokens;
+  }
+  bool Chooses(uint32_t row) const {
+    return step_.place(row).position >= DenseTokens(chosen_count_);
+  }
+  std::span<uint32_t> ListOf(uint32_t row) const {
+    return {lists_ + size_t{row} * (chosen_count_ + 1), chosen_count_ + 1};
+  }
+  std::byte* KeyOf(const Site& site, uint32_t row, uint32_t group) const;
+  void PrepareHeads(const Site& site, KeyIndex::Role norm, uint32_t row, uint32_t position,
+                    std::span<float> heads) const;
+  void StoreKey(const Site& site, uint32_t row);
+  void Score(const Site& site, uint32_t row, uint32_t first_group, float* scores);
+  void Choose(const Site& site, std::span<const uint32_t> rows);
+
+  const ModelConfig& config_;
+  const KvMemory& kv_;
+  CpuStep& step_;
+  StateStaging& states_;
+  const PositionTable positions_;
+  const uint32_t chosen_count_;  // 0: the model has no such parts.
+  const uint32_t max_groups_;
+  const uint32_t wave_rows_;
+  std::vector<uint32_t> choosing_;  // The rows that choose.
+  float* queries_ = nullptr;        // [rows, heads * dim]
+  float* scores_ = nullptr;         // [wave_rows_, max_groups_]
+  uint32_t* lists_ = nullptr;       // [rows, chosen_count_ + 1]
+  std::vector<float*> angles_;      // [workers] A record of positions_.
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_MODEL_CPU_KEY_INDEX_H_

@@ -1,0 +1,67 @@
+// CpuNgramTable: computes the NgramTable part of a model (model/layers/ngram_table.h), which has at
+// most one.
+//
+// A step requests its rows of the table at its beginning, so the disk reads them together while the
+// layers before compute. The part has five phases: the rows; their products; the gates; the convolution;
+// keeping the state. Thread: as CpuStep.
+#ifndef KVASIR_MODEL_CPU_NGRAM_TABLE_H_
+#define KVASIR_MODEL_CPU_NGRAM_TABLE_H_
+
+#include <cstddef>
+#include <cstdint>
+#include <span>
+#include <vector>
+
+#include "model/config/model_config.h"
+#include "model/cpu/state_staging.h"
+#include "model/cpu/step.h"
+#include "model/cpu/stream_mixer.h"
+#include "model/scratch_layout.h"
+#include "model/weights.h"
+
+namespace kvasir {
+
+class CpuNgramTable {
+ public:
+  // `parts` and all references must outlive this object.
+  CpuNgramTable(const ModelConfig& config, std::span<const BoundPart> parts, const DiskTable& disk,
+                CpuStep& step, StateStaging& states, CpuStreamMixer& streams);
+  void LayOut(ScratchLayout& scratch);
+  void LayOutWorker(int worker, ScratchLayout& scratch);
+
+  // One worker calls this for each row in the step's first phase.
+  void RequestRow(uint32_t row) const;
+  // Adds to all streams. `before` is the part before, or null.
+  void Run(int worker, const NgramTable& table, const BoundPart& part, const BoundPart* before);
+
+ private:
+  uint64_t TokenBefore(uint32_t row, uint32_t back) const;
+  std::span<uint64_t> EntriesOf(uint32_t row) const {
+    return {entries_ + row * table_->heads.size(), table_->heads.size()};
+  }
+  std::span<float> BufferOf(int worker, uint32_t floats) const {
+    return {buffers_[static_cast<size_t>(worker)], floats};
+  }
+  void LookUp(int worker, uint32_t row, const Activations& embeddings);
+  void AddGated(int worker, const BoundPart& part, uint32_t row, uint32_t stream) const;
+  void AddConvolved(int worker, uint32_t row, uint32_t stream) const;
+
+  const DiskTable& disk_;
+  CpuStep& step_;
+  StateStaging& states_;
+  CpuStreamMixer& streams_;
+  const uint32_t width_;
+  const float norm_eps_;
+  const NgramTable* table_ = nullptr;  // Null if the model has none.
+  const StateStaging::Place* state_ = nullptr;
+  std::vector<float> taps_;            // [streams][taps][d_model]
+  uint64_t* entries_ = nullptr;        // [rows, heads] Rows of the table.
+  float* embeddings_ = nullptr;        // [rows, heads * head_dim]
+  std::byte* embeddings_q_ = nullptr;  // Its int8 form.
+  float* values_ = nullptr;            // [rows, d_model]
+  std::vector<float*> buffers_;        // [workers] A stream, or a row of the table.
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_MODEL_CPU_NGRAM_TABLE_H_
