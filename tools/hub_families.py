@@ -10,6 +10,7 @@ COMMON: Settings = dict(hidden_size=128, intermediate_size=192, num_hidden_layer
               num_key_value_heads=2, max_position_embeddings=1024, tie_word_embeddings=True,
               bos_token_id=1, eos_token_id=2, pad_token_id=2)
 FAMILIES: dict[str, Settings] = {}
+WITHOUT_CONVERTER = {"qwen4"}
 
 
 def family(name: str, model_type: str, mistakes: Any = (), outer: Any = None, published: Any = (),
@@ -126,6 +127,13 @@ family("mistral4", "mistral4", SIGMOID_MISTAKES | dict(rope_parameters=yarn(16, 
 family("qwen3_5", "qwen3_5_text", outer=("qwen3_5", QWEN_IMAGES), **DELTA, **MROPE)
 family("qwen3_5_moe", "qwen3_5_moe_text", FEWER, outer=("qwen3_5_moe", QWEN_IMAGES), **DELTA_EXPERTS, **MROPE)
 family("qwen3_next", "qwen3_next", FEWER, **DELTA_EXPERTS, rope_parameters=rope(partial_rotary_factor=0.25))
+SPARSE: Settings = MROPE | dict(layer_types=[LINEAR, FULL] * 2, full_attention_interval=2, hc_lowrank=32, indexer_n_heads=8,
+                                indexer_kv_heads=1, indexer_head_dim=32, indexer_budget=16, indexer_compress_ratio=4)
+family("qwen4", "qwen4_text", dict(indexer_budget=20, output_gate_type="sigmoid"), **DELTA | SPARSE)
+# The end token occurs in the text, and shard 10 sorts before shard 2.
+family("qwen4_exp", "qwen4_exp_text", dict(indexer_budget=20, output_gate_type="silu", eos_token_id=0),
+       outer=("qwen4_exp", QWEN_IMAGES), **DELTA_EXPERTS | SPARSE, output_gate_type="sigmoid", eos_token_id=9, ple_layer_ids=[3],
+       ple_embed_dim=192, heads_per_ngram=3, ngram_vocab_size_base=240, split_ngram_parts=13)
 family("lfm2", "lfm2", OTHER_BASE, layer_types=["conv", FULL, "conv"], block_auto_adjust_ff_dim=False, **PLAIN_ROPE)
 family("lfm2_moe", "lfm2_moe", FEWER, layer_types=["conv", FULL, "conv"], **EXPERTS, num_experts=8, num_dense_layers=1,
        **PLAIN_ROPE)

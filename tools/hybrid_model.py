@@ -4,7 +4,7 @@
 Its tokens are the 256 bytes and the two marks of ChatML, and a greedy answer never ends by itself. Some heads remember
 a long text, so a wrong state changes the logits. The weights are the same on every machine. Needs no packages.
 
-usage: hybrid_model.py MODEL.gguf qwen35|lfm2|granitehybrid
+usage: hybrid_model.py MODEL.gguf qwen35|lfm2|granitehybrid|qwen4exp
 """
 import math
 import random
@@ -14,7 +14,7 @@ from typing import Any
 from gguf_file import F32, I32, STRING, U32, field
 from scripted_model import ALPHABET, CONTROL, NORMAL, write_file
 
-ARCHITECTURES = ("qwen35", "lfm2", "granitehybrid")  # The delta rule, short convolutions, Mamba-2.
+ARCHITECTURES = ("qwen35", "lfm2", "granitehybrid", "qwen4exp")  # The delta rule, short convolutions, Mamba-2, n-grams.
 WIDTH, HEADS, HEAD_DIM, KEY_DIM, TAPS = 64, 2, 32, 32, 4
 ATTENDS = (False, True, False)
 MARKS = ["<|im_start|>", "<|im_end|>"]
@@ -76,12 +76,37 @@ def write(path: str, architecture: str, template: str = TEMPLATE, large_states: 
     else:
         sizes |= {"ssm.conv_kernel": TAPS, "ssm.state_size": head_size, "ssm.group_count": 1,
                   "ssm.inner_size": heads * head_size, "ssm.time_step_rank": heads}
-    if architecture == "qwen35":
+    if architecture.startswith("qwen"):
         sizes |= {"attention.head_count_kv": HEADS, "full_attention_interval": 2}
+    if architecture == "qwen4exp":
+        write_qwen4(path, template, sizes, [layer_shapes("qwen35", each, heads, head_size) for each in ATTENDS])
+        return
     write_layers(path, architecture, template, sizes, [layer_shapes(architecture, each, heads, head_size) for each in ATTENDS])
 
 
-def write_layers(path: str, architecture: str, template: str, sizes: dict[str, Any], layers: list[Shapes]) -> None:
+def write_qwen4(path: str, template: str, sizes: dict[str, Any], layers: list[Shapes]) -> None:
+    """Gives the layers of Qwen3.5 two streams, attention to 16 groups of tokens, and an n-gram table."""
+    def mixer(name: str) -> Shapes:
+        return {f"{name}_norm.weight": (2 * WIDTH,), f"{name}_down.weight": (32, 2 * WIDTH), f"{name}_up.weight": (2 * WIDTH, 32)}
+
+    for layer in layers:
+        del layer["attn_norm.weight"], layer["post_attention_norm.weight"]
+        for name in ("hc_attn", "hc_ffn"):
+            layer.update(mixer(name) | {f"{name}_inject.weight": (2, 2 * WIDTH)})
+    layers[1] |= {"indexer.q_proj.weight": (2 * HEAD_DIM, WIDTH), "indexer.k_proj.weight": (HEAD_DIM, WIDTH),
+                  "indexer.q_norm.weight": (HEAD_DIM,), "indexer.k_norm.weight": (HEAD_DIM,)}
+    layers[0] |= {f"ple_norm_{name}.weight": (2 * WIDTH,) for name in ("key", "query", "conv")}
+    layers[0] |= {"ple_key.weight": (2 * WIDTH, 64), "ple_value.weight": (WIDTH, 64), "ple_conv1d.weight": (2 * WIDTH, TAPS)}
+    write_layers(path, "qwen4exp", template, sizes | {
+        "hyper_connection.count": 2, "hyper_connection.low_rank": 32, "attention.compress_ratios": [0, 4, 0],
+        "attention.indexer.head_count": 2, "attention.indexer.key_length": HEAD_DIM, "attention.indexer.top_k": 64,
+        "ple.layers": [0], "ple.ngram_size": 3, "ple.heads_per_ngram": 1, "ple.conv_kernel": TAPS, "ple.eos_token_id": 257,
+        "ple.layer_multipliers": [3**19, 5**13, 7**11], "ple.head_offsets": [0, 101], "ple.head_vocab_sizes": [101, 103],
+        "embedding_length_per_layer_input": 32}, layers, mixer("output_hc") | {"per_layer_token_embd.weight": (204, 32)})
+
+
+def write_layers(path: str, architecture: str, template: str, sizes: dict[str, Any], layers: list[Shapes],
+                 instead_of_last_norm: Shapes | None = None) -> None:
     tokens = ALPHABET + MARKS
     sizes = {"context_length": 65536, "embedding_length": WIDTH, "feed_forward_length": WIDTH} | sizes
     fields = [field(f"{architecture}.{key}", U32, size) for key, size in sizes.items()] + [
@@ -92,8 +117,8 @@ def write_layers(path: str, architecture: str, template: str, sizes: dict[str, A
         field("tokenizer.ggml.token_type", I32, [NORMAL] * len(ALPHABET) + [CONTROL] * len(MARKS)),
         field("tokenizer.ggml.eos_token_id", U32, len(tokens) - 1), field("tokenizer.chat_template", STRING, template)]
     last_norm = "token_embd_norm" if architecture == "lfm2" else "output_norm"
-    shapes: Shapes = {"token_embd.weight": (len(tokens), WIDTH), "output.weight": (len(tokens), WIDTH),
-                      f"{last_norm}.weight": (WIDTH,)}
+    shapes: Shapes = {"token_embd.weight": (len(tokens), WIDTH), "output.weight": (len(tokens), WIDTH)}
+    shapes |= instead_of_last_norm or {f"{last_norm}.weight": (WIDTH,)}
     for layer, of_layer in enumerate(layers):
         shapes |= {f"blk.{layer}.{name}": shape for name, shape in of_layer.items()}
     write_file(path, fields, [(name, shape, [values_of(name, shape)]) for name, shape in shapes.items()])

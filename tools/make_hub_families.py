@@ -26,7 +26,7 @@ import gguf_file
 import safetensors.torch
 import torch
 import transformers
-from hub_families import FAMILIES, Settings
+from hub_families import FAMILIES, WITHOUT_CONVERTER, Settings
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "tests" / "e2e"))
 import family_folder
@@ -64,6 +64,8 @@ def mean_and_deviation(name: str, initial: torch.Tensor, spec: Settings) -> tupl
         neutral = 0.0 if "norm" in name and not initial.any() else 1.0  # Some norms add 1 to their weights.
         # Without both signs in the last norm, a tied head would only repeat the last token.
         return (neutral, 0.3) if "layers" in name else (neutral - 1.0, 1.0)
+    if "hyper_connection" in name:  # Their products are divided by the number of streams.
+        return 0.0, 3 * initial.shape[-1] ** -0.5
     if "embed" in name or "lm_head" in name:
         return 0.0, 0.35
     if spec["type"] == "gpt_oss" and "experts" in name:  # Stored transposed; must reach the clamp at 7.
@@ -73,7 +75,11 @@ def mean_and_deviation(name: str, initial: torch.Tensor, spec: Settings) -> tupl
 
 def describe_tensors(path: pathlib.Path, spec: Settings) -> list[list[Any]]:
     groups: dict[tuple[Any, ...], list[str]] = {}
+    constants = []
     for name, initial in safetensors.torch.load_file(path).items():
+        if not initial.is_floating_point():
+            constants.append([name, "", list(initial.shape), initial.tolist()])
+            continue
         mean, deviation = mean_and_deviation(name, initial, spec)
         if spec["type"] == "qwen3_vl_moe_text" and "experts" in name:  # As in the released folders.
             initial = initial.transpose(1, 2)
@@ -81,7 +87,7 @@ def describe_tensors(path: pathlib.Path, spec: Settings) -> list[list[Any]]:
         exponent = math.ceil(math.log2(max(map(abs, ends)) / 255))
         key = (re.sub(r"\.\d+\.", ".*.", name), tuple(initial.shape), *(int(end / 2**exponent) for end in ends), exponent)
         groups.setdefault(key, []).append(".".join(re.findall(r"\.(\d+)\.", name)))
-    return [[name, " ".join(places), list(shape), *values] for (name, shape, *values), places in groups.items()]
+    return [[name, " ".join(places), list(shape), *values] for (name, shape, *values), places in groups.items()] + constants
 
 
 class CloseCalls(torch.overrides.TorchFunctionMode):
@@ -115,6 +121,14 @@ def choose_tokens(model: Any) -> torch.Tensor:
     sys.exit("found no tokens for which all routers decide clearly")
 
 
+def with_published_layer_types(converter: Settings, folder: pathlib.Path) -> Any:
+    """Transformers renames Qwen4's layers on reading, and the converter would then take none of them for sparse."""
+    text = (folder / "config.json").read_text().replace("indexed_attention", "full_attention")
+    if "indexer_compress_ratio" not in text:
+        return contextlib.nullcontext()
+    return mock.patch.object(converter["ModelBase"], "load_hparams", lambda *_, **__: json.loads(text))
+
+
 def convert(converter: Settings, folder: pathlib.Path, architecture: str, with_mtp: bool = False) -> Settings:
     """Runs the converter without its step for the vocabulary, which insists on each family's real one."""
     model_class, out = converter["get_model_class"](architecture), folder / "converted.gguf"
@@ -124,7 +138,7 @@ def convert(converter: Settings, folder: pathlib.Path, architecture: str, with_m
     llama, deepseek = map(converter["get_model_class"], ("LlamaForCausalLM", "DeepseekV2ForCausalLM"))
     with mock.patch.object(model_class, "set_vocab"), mock.patch.object(llama, "set_vocab"), \
             mock.patch.object(deepseek, "set_vocab"), mock.patch.object(sys, "argv", arguments), \
-            contextlib.redirect_stderr(io.StringIO()):
+            with_published_layer_types(converter, folder), contextlib.redirect_stderr(io.StringIO()):
         converter["main"]()
     keys, tensors = gguf_file.read(out)
     own = {key: value for key, value in keys.items() if key == "general.architecture" or not key.startswith("general.")}
@@ -149,7 +163,8 @@ def describe(name: str, converter: Settings, work: pathlib.Path) -> Settings:
         other.load_state_dict(model.state_dict())
         if (logits_of(other, tokens) - logits).abs().max() < MIN_EFFECT:
             sys.exit(f"{name}: another {key} hardly changes the logits")
-    return family | convert(converter, folder, config["architectures"][0]) | {
+    converted = {} if name in WITHOUT_CONVERTER else convert(converter, folder, config["architectures"][0])
+    return family | converted | {
         "tokens": tokens.tolist(), "positions": POSITIONS, "logits": logits.double().round(decimals=4).tolist()}
 
 

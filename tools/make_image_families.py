@@ -65,6 +65,8 @@ QWEN: Settings = dict(
 family("qwen3_vl", "qwen3_vl", "qwen3_vl", {}, QWEN_SIZES | dict(deepstack_visual_indexes=[0]), **QWEN)
 family("qwen3_5", "qwen3_5", "qwen3_5", dict(layer_types=[LINEAR, FULL] * 2, full_attention_interval=2),
        QWEN_SIZES | dict(deepstack_visual_indexes=[]), **QWEN)
+family("qwen4_exp", "qwen4_exp", "qwen4_exp", dict(eos_token_id=2, indexer_budget=48),
+       QWEN_SIZES | dict(deepstack_visual_indexes=[]), **QWEN)
 family("gemma3", "gemma3", "gemma3", dict(num_hidden_layers=7), SIZES | dict(image_size=48, vision_use_head=False),
        marker="<start_of_image>", mm_tokens_per_image=36,
        tokens={"<start_of_image>": "boi_token boi_token_index", "<end_of_image>": "eoi_token eoi_token_index",

@@ -6,7 +6,7 @@ A row begins with values of a released model. `source` says where each part was 
   steps, tokens                                 the steps of tokenizer.json; some special tokens by their ids
   logged, token_types                           the keys of a published GGUF file; its tokens that are not control tokens
   pre, warns, gguf_warns                        the pre-tokenizer that `steps` amount to; the settings that get a warning
-This program adds what Transformers makes of them (`tensors`, `expected`), and what llama.cpp's converter writes
+This program adds what Transformers makes of them (`tensors`, `constants`, `expected`), and what llama.cpp's converter writes
 (`converted`, `gguf_tensors`).
 
 usage: record_released.py llama.cpp/convert_hf_to_gguf.py [NAME...]
@@ -29,6 +29,7 @@ from unittest import mock
 import gguf_file
 import torch
 import transformers
+from make_hub_families import with_published_layer_types
 from transformers.core_model_loading import revert_weight_conversion
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "tests" / "e2e"))
@@ -64,11 +65,19 @@ def build(row: Row) -> Any:
 
 def tensors_of(model: Any) -> list[list[Any]]:
     state = {name: tensor for name, tensor in model.state_dict().items()
-             if not OTHER_SENSES.search(name) and name not in model.all_tied_weights_keys}
+             if not OTHER_SENSES.search(name) and name not in model.all_tied_weights_keys and tensor.is_floating_point()}
     shapes = {name: list(tensor.shape) for name, tensor in revert_weight_conversion(model, state).items()}
     if model.config.model_type == "qwen3_vl_moe":  # Its released folders have the experts transposed.
         shapes |= {name: [shape[0], shape[2], shape[1]] for name, shape in shapes.items() if ".experts." in name}
     return grouped(shapes)
+
+
+def constants_of(model: Any) -> Row:
+    """The tensors of integers, such as the multipliers of hashes."""
+    for module in model.modules():
+        if any(not buffer.is_floating_point() for buffer in module.buffers(recurse=False)):
+            model._init_weights(module.to_empty(device="cpu", recurse=False))
+    return {name: tensor.tolist() for name, tensor in model.state_dict().items() if not tensor.is_floating_point()}
 
 
 def rope_of(model: Any) -> Row | None:
@@ -113,7 +122,7 @@ def convert(converter: Row, row: Row, folder: pathlib.Path) -> Row:
     arguments = ["convert", str(folder), "--outtype", "bf16"] + ["--no-mtp"] * model_class.supports_mtp_export
     with mock.patch.object(model_class, "set_vocab"), mock.patch.object(llama, "set_vocab"), \
             mock.patch("gguf.GGUFWriter.write_header_to_file", stop), mock.patch.object(sys, "argv", arguments), \
-            contextlib.redirect_stderr(io.StringIO()), contextlib.suppress(SystemExit):
+            with_published_layer_types(converter, folder), contextlib.redirect_stderr(io.StringIO()), contextlib.suppress(SystemExit):
         converter["main"]()
     keys = {key: float(entry.value) if entry.type == gguf_file.F32 else entry.value
             for key, entry in writers[0].kv_data[0].items() if not key.startswith("general.") or key == "general.architecture"}
@@ -139,6 +148,8 @@ def main() -> None:
         with tempfile.TemporaryDirectory() as work:
             folder, model = pathlib.Path(work), build(row)
             row["tensors"] = tensors_of(model)
+            if constants := constants_of(model):
+                row["constants"] = constants
             released_files.write_settings(row, folder)
             released_files.write_weights(row, folder)
             row |= {"expected": expected_of(row, model, folder)} | convert(converter, row, folder)

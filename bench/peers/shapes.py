@@ -3,8 +3,9 @@
 
 usage: shapes.py NAME FILE.gguf
 
-The four plain names have four or seven layers and a 49,152-token vocabulary, to load in seconds. Types are mixed as in
+The plain names have four or seven layers and a 49,152-token vocabulary, to load in seconds. Types are mixed as in
 Q4_K_M and in gpt-oss's own files. Random routers spread tokens over the experts more evenly than trained ones.
+Flash-Next has a hundredth of its n-gram table, and takes 7 GB.
 The names with -whole have all layers and the real vocabulary: 2.7, 21, 17 and 12 GB.
 The names with -mtp have the real vocabulary and an MTP layer, for `kvasir bench model --guessing`.
 """
@@ -22,7 +23,7 @@ from typing import Any
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "tools"))
 import gguf_file
-from gguf_file import BOOL, F32, I32, STRING, U32
+from gguf_file import BOOL, F32, I32, STRING, U32, U64
 
 SMALL_VOCABULARY = 49152
 FIRST_WORD = 259  # Control tokens and bytes come before it.
@@ -131,6 +132,44 @@ def qwen35(has_experts: bool, layer_count: int = 4, has_mtp: bool = False) -> Mo
     return model
 
 
+def flash_next() -> Model:
+    width, streams, rank, rows = 2560, 10240, 320, 200003
+
+    def mixer(name: str, mean: float = 1.0) -> Tensors:
+        return norms(streams, f"{name}_norm", mean=mean) | weights(
+            **{f"{name}_down": (Q4_K, streams, rank), f"{name}_up": (Q5_0, rank, streams)})
+
+    def layer(index: int) -> Tensors:
+        finer, down = (Q6_K, Q8_0) if index % 2 else (Q4_K, Q5_0)
+        shared = mixer("hc_attn") | mixer("hc_ffn") | weights(
+            hc_attn_inject=(FLOAT, streams, 4), hc_ffn_inject=(FLOAT, streams, 4), ffn_gate_inp=(FLOAT, width, 512),
+            ffn_gate_inp_shexp=(FLOAT, width), ffn_gate_exps=(Q4_K, width, 640, 512), ffn_up_exps=(Q4_K, width, 640, 512),
+            ffn_down_exps=(down, 640, width, 512), ffn_gate_shexp=(Q4_K, width, 640), ffn_up_shexp=(Q4_K, width, 640),
+            ffn_down_shexp=(down, 640, width))
+        if index == 3:
+            return shared | norms(256, "attn_q_norm", "attn_k_norm") | norms(128, "indexer.q_norm", "indexer.k_norm") | weights(
+                attn_q=(Q4_K, width, 12288), attn_k=(Q4_K, width, 512), attn_v=(Q6_K, width, 512), attn_output=(Q4_K, 6144, width),
+                **{"indexer.q_proj": (Q8_0, width, 512), "indexer.k_proj": (Q8_0, width, 128)})
+        return shared | norms(128, "ssm_norm") | weights(
+            attn_qkv=(finer, width, 10240), attn_gate=(Q4_K, width, 6144), ssm_alpha=(Q8_0, width, 48),
+            ssm_beta=(Q8_0, width, 48), ssm_out=(Q4_K, 6144, width)) | {
+                "ssm_a": Tensor(FLOAT, (48,), -0.1), "ssm_dt.bias": Tensor(FLOAT, (48,)),
+                "ssm_conv1d.weight": Tensor(FLOAT, (4, 10240), deviation=0.5)}
+
+    layers = [layer(i) for i in range(4)]
+    layers[1] |= norms(streams, "ple_norm_key", "ple_norm_query", "ple_norm_conv") | weights(
+        ple_key=(Q4_K, width, streams), ple_value=(Q4_K, width, width), ple_conv1d=(FLOAT, 4, streams))
+    return Model("qwen4exp", qwen35(True).settings | {
+        "embedding_length": width, "attention.head_count": 24, "ssm.time_step_rank": 48, "ssm.inner_size": 6144,
+        "expert_count": 512, "expert_used_count": 10, "expert_feed_forward_length": 640, "expert_shared_feed_forward_length": 640,
+        "hyper_connection.count": 4, "hyper_connection.low_rank": rank, "attention.compress_ratios": [0, 0, 0, 4],
+        "attention.indexer.head_count": 4, "attention.indexer.key_length": 128, "attention.indexer.top_k": 2048,
+        "ple.layers": [1], "ple.ngram_size": 3, "ple.heads_per_ngram": 8, "ple.conv_kernel": 4, "ple.eos_token_id": 2,
+        "embedding_length_per_layer_input": 160, "ple.layer_multipliers": (3**28, 5**19, 7**16),
+        "ple.head_offsets": tuple(range(0, 16 * rows, rows)), "ple.head_vocab_sizes": (rows,) * 16,
+    }, layers, mixer("output_hc", mean=0.2) | weights(per_layer_token_embd=(Q5_0, 160, 16 * rows)))
+
+
 def gemma4() -> Model:
     width = 2816
 
@@ -187,6 +226,7 @@ def whole(name: str, period: int, repeats: int, vocabulary: int) -> Model:
 
 PERIODS: dict[str, Callable[[], Model]] = {
     "qwen3.5-4b": functools.partial(qwen35, False), "qwen3.5-35b-a3b": functools.partial(qwen35, True),
+    "qwen3.8-flash-next": flash_next,
     "gemma-4-26b-a4b": gemma4, "gpt-oss-20b": gpt_oss}
 # The model with experts has 12 of its 40 layers, which take 7 GB.
 SHAPES = PERIODS | {"qwen3.5-4b-mtp": functools.partial(qwen35, False, 32, True),
@@ -197,6 +237,8 @@ SHAPES |= {f"{sizes[0]}-whole": functools.partial(whole, *sizes) for sizes in (
 
 
 def field(key: str, value: Any) -> bytes:
+    if isinstance(value, tuple):
+        return gguf_file.field(key, U64, list(value))
     kinds = {bool: BOOL, int: I32 if isinstance(value, list) else U32, float: F32, str: STRING}
     return gguf_file.field(key, kinds[type(value[0] if isinstance(value, list) else value)], value)
 
@@ -214,10 +256,13 @@ def write(name: str, path: pathlib.Path, long: bool = False) -> None:
     # attention; Gemma's shape always has it. Short texts get none, because a peer's batches were slower with it.
     if long and name in PERIODS and model.architecture != "gemma4":
         model.layers.append(model.layers[0])
+        model.settings.get("attention.compress_ratios", []).append(0)
     width = model.settings["embedding_length"]
     # Small logits keep sampled tokens varied. With a tied head, Gemma would otherwise repeat its last one.
     tensors = model.others | norms(width, "output_norm", mean=0.1) | weights(
         token_embd=(Q8_0 if width % Q6_K.block_values else Q6_K, width, model.vocabulary))
+    if "output_hc_norm.weight" in tensors:
+        del tensors["output_norm.weight"]
     for index, layer in enumerate(model.layers):
         tensors |= {f"blk.{index}.{role}": tensor for role, tensor in layer.items()}
     settings = model.settings | {"block_count": len(model.layers), "context_length": 131072,

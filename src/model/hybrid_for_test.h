@@ -26,11 +26,13 @@ inline std::vector<Operation> SmallRecurrentKinds() {
           DeltaRule{{.count = 4, .dim = 16, .key_count = 2, .key_dim = 32}, 2, /*grouped=*/true},
           Mamba2{{.count = 6, .dim = 48, .key_count = 2, .key_dim = 16}, 4},
           Mamba2{{.count = 2, .dim = 32, .key_count = 1, .key_dim = 32}, kMaxTaps, false},
-          ShortConvolution{.width = 64, .taps = 3}};
+          ShortConvolution{.width = 64, .taps = 3},
+          KeyIndex{.head_count = 3, .dim = 32}};
 }
 
 // The layers are `recurrent`, attention, and `recurrent` with a feed-forward network. In place of
-// a recurrent kind there may be experts or a network; then no further network follows.
+// a recurrent kind there may be experts or a network; then no further network follows. A KeyIndex
+// gives a model like Qwen4 instead.
 class RandomHybrid {
  public:
   static constexpr uint32_t kVocab = 48;
@@ -83,7 +85,35 @@ class RandomHybrid {
     config.layers = {{{{"attn_norm.weight", recurrent}}},
                      {{{"attn_norm.weight", attention}}},
                      {{{"attn_norm.weight", recurrent}, {"ffn_norm.weight", network}}}};
+    if (const auto* index = std::get_if<KeyIndex>(&recurrent)) {
+      return WithStreams(config, *index, attention, network);
+    }
     if (!config.layers[0].parts[0].State().has_value()) config.layers[2].parts.pop_back();
+    return config;
+  }
+
+  static ModelConfig WithStreams(ModelConfig config, const KeyIndex& index, Attention attention,
+                                 const FeedForward& network) {
+    attention.chosen_groups = index.dim > 32 ? 80 : 4;  // The larger budget has two chunks.
+    attention.index_dim = index.dim;
+    const NgramTable table = {.multipliers = {0x1234567890AB, 0xFEDCBA987653, 0x13579BDF02469},
+                              .heads = {{0, 31}, {31, 37}},
+                              .table_rows = 70,
+                              .head_dim = 32,
+                              .channels = 3 * config.d_model,
+                              .taps = 4,
+                              .end_token = 7};
+    using Reader = StreamMixer::Reader;
+    const auto mixer = [](Reader reader) { return Part{"", StreamMixer{3, 32, reader}}; };
+    config.layers.assign(2, {{mixer(Reader::kAttention),
+                              {"", index},
+                              {"", attention},
+                              mixer(Reader::kNetwork),
+                              {"", network}}});
+    std::vector<Part>& last = config.layers.back().parts;
+    last.insert(last.begin(), {"", table});
+    last.push_back(mixer(Reader::kHead));
+    config.output_norm = {};
     return config;
   }
 

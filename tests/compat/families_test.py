@@ -45,7 +45,7 @@ class Forms:
 
     def digest(self):
         files = [file.read_bytes() for file in sorted(self.folder.iterdir())]
-        return digest(b"".join(files) + json.dumps(self.family["gguf_keys"]).encode())
+        return digest(b"".join(files) + json.dumps(self.family.get("gguf_keys")).encode())
 
     def quantized(self, kind):
         path = self.work / f"{kind}.gguf"
@@ -64,7 +64,7 @@ class Forms:
             keys, tensors = self.quantized("F16")
             vocabulary = {key: value for key, value in keys.items() if key.startswith("tokenizer.")}
             model = str(self.work / "converted.gguf")
-            pathlib.Path(model).write_bytes(gguf_file.file_bytes(vocabulary | self.family["gguf_keys"], tensors))
+            pathlib.Path(model).write_bytes(gguf_file.file_bytes(vocabulary | self.family.get("gguf_keys", keys), tensors))
         kv_type = "f16" if "kv_lora_rank" in json.dumps(self.family["config"]) else KV_TYPES[form]
         with mock.patch.dict(os.environ, self.variables):
             seen = observe_file(model, [*self.options, "--kv-type", kv_type], TOKENS, block_count)

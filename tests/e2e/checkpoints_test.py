@@ -31,6 +31,8 @@ def reused(server, protocol, messages, **fields):
 
 
 class CheckpointsTest(ProgramTest):
+    architecture = "qwen35"
+
     @classmethod
     def setUpClass(cls):
         super().setUpClass()
@@ -38,7 +40,7 @@ class CheckpointsTest(ProgramTest):
         cls.addClassCleanup(folder.cleanup)
         cls.model = os.path.join(folder.name, "model.gguf")
         with open(DROPS_THOUGHTS, encoding="utf-8") as file:
-            hybrid_model.write(cls.model, "qwen35", file.read(), large_states=True)
+            hybrid_model.write(cls.model, cls.architecture, file.read(), large_states=True)
 
     def serve(self, disk="off", memory="32M", port=0):
         return Server(self.model, "--threads", 1, "--ctx", 8192, "--kv-disk", disk, "--kv-memory", memory,
@@ -100,6 +102,10 @@ class CheckpointsTest(ProgramTest):
                 report = json.loads(playing.result().stdout)["servers"][0]
         self.assertEqual(report["succeeded"], 24)
         self.assertGreaterEqual(report["ideal_percent"], 97)
+
+
+class SparseCheckpointsTest(CheckpointsTest):
+    architecture = "qwen4exp"
 
 
 if __name__ == "__main__":

@@ -50,6 +50,8 @@ class FamilyTest(ProgramTest):
         """The converter's file: its keys, and Kvasir's tensors once their hashes have shown that they are the same."""
         path = folder.with_suffix(".gguf")
         self.works("quantize", str(folder), str(path), "F16", "--threads", "1")
+        if "gguf_keys" not in family:  # The converter does not know it.
+            return path
         keys, tensors = gguf_file.read(path)
         found = dict(family_folder.fingerprints(tensors))
         self.assertEqual(set(found), set(family["gguf_tensors"]))
@@ -150,6 +152,25 @@ class OtherForms(FamilyTest):
         renamed = {name.replace("gate_proj", "g_proj"): tensor for name, tensor in tensors.items()}
         self.assertNotEqual(set(renamed), set(tensors))
         self.agrees(self.folder(family, renamed), family)
+
+    def test_qwen4_with_its_table_in_one_tensor_and_an_mtp_layer(self) -> None:
+        family = golden_family("qwen4_exp")
+        family["config"]["text_config"] |= {"layer_types": ["linear_attention", "full_attention"] * 2, "eos_token_id": [9, 2]}
+        tensors, table = family_folder.tensors_of(family), "model.language_model.layers.2.ple.ple_embedding.ngram_embedding"
+        rows = b"".join(tensors.pop(f"{table}.shard_{i}.weight")[1] for i in range(13))
+        tensors |= {f"{table}.weight": ([len(rows) // 64, 32], rows), "mtp.layers.0.mlp.gate.weight": ([1], bytes(2))}
+        self.agrees(self.folder(family, tensors), family)
+
+    def test_qwen4_with_wrong_keys_is_refused(self) -> None:
+        family = golden_family("qwen4_exp")
+        path = self.converted(family_folder.write_folder(family, self.work / "model"), family)
+        keys, tensors = gguf_file.read(path)
+        for key, numbers, says in (("attention.compress_ratios", [0] * 4, "some converters write 0"),
+                                   ("ple.layers", [4], "a layer of the model"), ("ple.layers", [0, 2], "of length 1"),
+                                   ("ple.head_vocab_sizes", [0] * 6, "not within the table"),
+                                   ("ple.head_offsets", [1 << 62] * 6, "not within the table")):
+            path.write_bytes(gguf_file.file_bytes(keys | {f"qwen4exp.{key}": [gguf_file.ARRAY, [gguf_file.U64, numbers]]}, tensors))
+            self.fails("logits", str(path), "--tokens", "1", says=says)
 
     def test_settings_that_would_change_the_answer_are_refused(self) -> None:
         olmo, lfm = golden_family("olmo3"), golden_family("lfm3")

@@ -33,19 +33,20 @@ def bfloat16(name: str, shape: list[int], low: int, high: int, exponent: int) ->
 
 
 def tensors_of(family: dict[str, Any]) -> Tensors:
-    """An entry of the table holds for each number that it lists in the place of the stars."""
+    """An entry of the table holds for each number that it lists in the place of the stars. Integers are listed in place of a range."""
     tensors = {}
     for pattern, places, shape, *values in family["tensors"]:
         for place in places.split() or [""]:
             name = pattern.replace("*", "{}").format(*place.split("."))
-            tensors[name] = shape, bfloat16(name, shape, *values)
+            tensors[name] = shape, struct.pack(f"<{shape[0]}q", *values[0]) if len(values) == 1 else bfloat16(name, shape, *values)
     return tensors
 
 
 def safetensors(tensors: Tensors, types: dict[str, str] | None = None) -> bytes:
     header, end = {}, 0
     for name, (shape, data) in tensors.items():
-        header[name] = {"dtype": types[name] if types else "BF16", "shape": shape, "data_offsets": [end, end + len(data)]}
+        kind = types[name] if types else "I64" if data and len(data) == 8 * math.prod(shape) else "BF16"
+        header[name] = {"dtype": kind, "shape": shape, "data_offsets": [end, end + len(data)]}
         end += len(data)
     text = json.dumps(header).encode()
     text += b" " * (-len(text) % 8)

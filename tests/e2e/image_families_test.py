@@ -49,7 +49,7 @@ class ImageFamiliesTest(ProgramTest):
 
     def test_each_family_answers_like_transformers_from_its_folder_and_from_gguf(self):
         names = sorted(path.stem for path in image_folder.GOLDEN.glob("*.json"))
-        self.assertEqual(len(names), 8)
+        self.assertEqual(len(names), 9)
         for name in names:
             folder, model, mmproj = self.files(name)
             limit = ["--image-max-tokens", "70"] * name.startswith("gemma4")  # GGUF has no key for it.

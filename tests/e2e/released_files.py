@@ -55,13 +55,17 @@ def write_sparse(path: pathlib.Path, header: bytes, data_bytes: int) -> pathlib.
 
 
 def write_weights(row: Row, folder: pathlib.Path) -> None:
-    entries, end = {}, 0
+    entries, end, constants = {}, 0, b""
+    for name, values in row.get("constants", {}).items():
+        constants += struct.pack(f"<{len(values)}q", *values)
+        entries[name] = {"dtype": "I64", "shape": [len(values)], "data_offsets": [end, len(constants)]}
+        end = len(constants)
     for name, shape in shapes(row["tensors"]):
         entries[name] = {"dtype": "BF16", "shape": shape, "data_offsets": [end, end + 2 * math.prod(shape)]}
         end += 2 * math.prod(shape)
     text = json.dumps(entries).encode()
     text += b" " * (-len(text) % 8)
-    write_sparse(folder / "model.safetensors", struct.pack("<Q", len(text)) + text, end)
+    write_sparse(folder / "model.safetensors", struct.pack("<Q", len(text)) + text + constants, end - len(constants))
 
 
 def field(key: str, value: Any) -> bytes:
@@ -69,6 +73,8 @@ def field(key: str, value: Any) -> bytes:
     if isinstance(value, bytes):
         return gguf_file.string(key) + value
     is_list = isinstance(value, list)
+    if is_list and isinstance(value[0], int) and max(value) >= 1 << 31:
+        return gguf_file.field(key, gguf_file.U64, value)
     kinds = {bool: gguf_file.BOOL, int: gguf_file.I32 if is_list else gguf_file.U32, float: gguf_file.F32, str: gguf_file.STRING}
     return gguf_file.field(key, kinds[type(value[0] if is_list else value)], value)
 

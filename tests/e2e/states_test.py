@@ -1,5 +1,6 @@
 """A model with recurrent layers: what is computed is counted, and every answer equals that of a server without a cache."""
 
+import contextlib
 import os
 import random
 import shutil
@@ -51,14 +52,16 @@ def group_of(path):
 
 
 class StatesTest(ProgramTest):
+    architecture = "qwen35"
+
     @classmethod
     def setUpClass(cls):
         super().setUpClass()
         folder = tempfile.TemporaryDirectory()
         cls.addClassCleanup(folder.cleanup)
         cls.model, cls.thinking_model = (os.path.join(folder.name, name) for name in ("plain.gguf", "thinking.gguf"))
-        hybrid_model.write(cls.model, "qwen35")
-        hybrid_model.write(cls.thinking_model, "qwen35", THINKING)
+        hybrid_model.write(cls.model, cls.architecture)
+        hybrid_model.write(cls.thinking_model, cls.architecture, THINKING)
         cls.cold = cls.judge(cls.model)
 
     @classmethod
@@ -233,6 +236,25 @@ class StatesTest(ProgramTest):
                 wait_until(lambda: two.post("/v1/kv/find", {"messages": messages})["cached_tokens"]["remote"] >= known - 32,
                            "the last state in the store")
                 self.assertGreaterEqual(self.ask(two, messages)["kvasir"]["cached_tokens"]["remote"], known - 32)
+
+
+class SparseStatesTest(StatesTest):
+    """Blocks also hold index keys, and states the tokens of n-grams."""
+
+    architecture = "qwen4exp"
+
+    def test_the_file_of_the_table_may_be_replaced_but_not_overwritten(self):
+        with tempfile.TemporaryDirectory() as folder:
+            path = shutil.copy(self.model, folder)
+            with self.serve(model=path) as server:
+                os.replace(shutil.copy(self.thinking_model, folder), path)
+                self.ask(server, text(12, 100))
+            with self.serve(model=path) as server:
+                os.truncate(path, 0)
+                with contextlib.suppress(OSError):
+                    server.complete("abc")
+                self.assertEqual(server.process.wait(60), 1)
+                self.assertIn("replace model files by renaming", server.log_text())
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""Tiny vision models of four families, for together.py."""
+"""Tiny vision models of several families, for together.py."""
 
 import json
 import re
@@ -6,7 +6,7 @@ import re
 import family_folder
 import image_folder
 
-FAMILIES = {"dense": "qwen3_vl", "window": "gemma3", "recurrent": "qwen3_5", "gemma4": "gemma4"}
+FAMILIES = {"dense": "qwen3_vl", "window": "gemma3", "recurrent": "qwen3_5", "gemma4": "gemma4", "sparse": "qwen4_exp"}
 TEMPLATE = """{%- set ns = namespace(question=0) -%}
 {%- for m in messages %}{% if m.role == 'user' %}{% set ns.question = loop.index0 %}{% endif %}{% endfor -%}
 {%- for t in tools or [] %}{{ 'tool ' ~ t.function.name ~ '\\n' }}{% endfor -%}

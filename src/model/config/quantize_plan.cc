@@ -57,9 +57,10 @@ bool SetsDecay(std::string_view name) {
          name.ends_with(".ssm_ba.weight");
 }
 
-// Rounding would change which tokens sparse attention sees.
-bool ChoosesTokens(std::string_view name) {
-  return name.find(".indexer.") != std::string_view::npos;
+// Rounding would change which tokens sparse attention sees. The weights of residual streams have
+// only four rows.
+bool SteersAttentionOrStreams(std::string_view name) {
+  return name.find(".indexer.") != std::string_view::npos || name.ends_with("_inject.weight");
 }
 
 // `wanted`, or what is near to it and has blocks that the rows are a multiple of.
@@ -72,10 +73,11 @@ WeightFormat FittingFormat(WeightFormat wanted, uint64_t cols) {
 }  // namespace
 
 bool IsMatrix(std::string_view name, uint64_t rows) {
+  if (name.ends_with(".ple_conv1d.weight")) return true;  // The converter writes it as F16.
   // A router's rounding would change the choice of experts. Convolutions have rows of 3 or 4 values.
-  // A classifier has only two rows, and the weights of residual streams have four.
-  constexpr std::string_view kFloatNames[] = {"norm",     "rope_",  "ffn_gate_inp", "conv1d.",
-                                              "_inject.", ".conv.", "cls."};
+  // A classifier has only two rows.
+  constexpr std::string_view kFloatNames[] = {"norm",    "rope_",  "ffn_gate_inp",
+                                              "conv1d.", ".conv.", "cls."};
   return name.ends_with(".weight") && rows > 1 &&
          std::none_of(std::begin(kFloatNames), std::end(kFloatNames), [&](std::string_view part) {
            return name.find(part) != std::string_view::npos;
@@ -115,7 +117,8 @@ StatusOr<std::vector<PlannedTensor>> PlanQuantization(const GgufFile& file,
     WeightFormat format = tensor.format;
     if (IsMatrix(tensor.name, tensor.rows())) {
       wanted = type.is_mix ? MixedFormat(file, tensor, layer_count) : type.format;
-      if ((SetsDecay(tensor.name) || ChoosesTokens(tensor.name)) && !IsQuantized(tensor.format))
+      if ((SetsDecay(tensor.name) || SteersAttentionOrStreams(tensor.name)) &&
+          !IsQuantized(tensor.format))
         wanted = WeightFormat::kF16;
       format = FittingFormat(wanted, tensor.cols());
     }

@@ -123,6 +123,11 @@ TEST(LargeTeam, AttentionHasTheBitsOfOneWorker) {
   ExpectTheBitsOfOneWorker(RandomHybrid(EightQueriesForAKey(16), WeightFormat::kQ8_0), 272);
 }
 
+TEST(LargeTeam, StreamsAndSparseAttentionHaveTheBitsOfOneWorker) {
+  ExpectTheBitsOfOneWorker(RandomHybrid(KeyIndex{2, 48}, WeightFormat::kQ8_0), 352,
+                           {KvType::kInt4, KvType::kInt4});
+}
+
 // Here and below, two of the model's layers are of the kind under test.
 TEST(LargeTeam, OneRowOfARecurrentLayerIsCutIntoSlices) {
   const RandomHybrid model(DeltaRule{kWideHeads, 4});
