@@ -136,6 +136,7 @@ def convert(converter: Settings, folder: pathlib.Path, architecture: str, with_m
     arguments += ["--no-mtp"] * (model_class.supports_mtp_export and not with_mtp)  # Transformers creates no layers for drafts.
     # Mistral's class hands its work to one of these two.
     llama, deepseek = map(converter["get_model_class"], ("LlamaForCausalLM", "DeepseekV2ForCausalLM"))
+    model_class._SHARED_INPUT_MERGES = ()  # Newer converters fuse matrices that `kvasir quantize` keeps apart.
     with mock.patch.object(model_class, "set_vocab"), mock.patch.object(llama, "set_vocab"), \
             mock.patch.object(deepseek, "set_vocab"), mock.patch.object(sys, "argv", arguments), \
             with_published_layer_types(converter, folder), contextlib.redirect_stderr(io.StringIO()):

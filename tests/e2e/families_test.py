@@ -161,6 +161,20 @@ class OtherForms(FamilyTest):
         tensors |= {f"{table}.weight": ([len(rows) // 64, 32], rows), "mtp.layers.0.mlp.gate.weight": ([1], bytes(2))}
         self.agrees(self.folder(family, tensors), family)
 
+    def test_qwen_with_the_fused_matrices_of_newer_converters(self) -> None:
+        for name in ("qwen3_5", "qwen4_exp"):
+            family = golden_family(name)
+            path = self.converted(family_folder.write_folder(family, self.work / name), family)
+            keys, tensors = gguf_file.read(path)
+            for first, second in (("_qkv", "_gate"), ("_beta", "_alpha"), ("_down", "_inject")):
+                for one in [key for key in tensors if first in key and key.replace(first, second) in tensors]:
+                    ((cols, rows), kind, data), (dims, _, more) = tensors.pop(one), tensors.pop(one.replace(first, second))
+                    tensors[one.replace(first, first + second)] = [cols, rows + dims[1]], kind, data + more
+            self.assertIn("blk.0.attn_qkv_gate.weight", tensors)
+            path.write_bytes(gguf_file.file_bytes(keys, tensors))
+            self.agrees(path, family)
+            self.assertLess(divergence(family["logits"], self.logits(path, family, "--threads", "1")), FAST_KL)
+
     def test_qwen4_with_wrong_keys_is_refused(self) -> None:
         family = golden_family("qwen4_exp")
         path = self.converted(family_folder.write_folder(family, self.work / "model"), family)
@@ -171,6 +185,9 @@ class OtherForms(FamilyTest):
                                    ("ple.head_offsets", [1 << 62] * 6, "not within the table")):
             path.write_bytes(gguf_file.file_bytes(keys | {f"qwen4exp.{key}": [gguf_file.ARRAY, [gguf_file.U64, numbers]]}, tensors))
             self.fails("logits", str(path), "--tokens", "1", says=says)
+        for key in ("qwen4exp.attention.compress_ratios", "qwen4exp.ple.head_offsets", "qwen4exp.ple.eos_token_id"):
+            path.write_bytes(gguf_file.file_bytes({name: value for name, value in keys.items() if name != key}, tensors))
+            self.fails("logits", str(path), "--tokens", "1", says=key)
 
     def test_settings_that_would_change_the_answer_are_refused(self) -> None:
         olmo, lfm = golden_family("olmo3"), golden_family("lfm3")

@@ -218,6 +218,12 @@ StatusOr<CommonConfig> ReadCommonConfig(const GgufFile& file, std::string_view a
   return common;
 }
 
+bool SomeLayerHas(const GgufFile& file, const TensorName& role) {
+  const std::string end = fmt::format(".{}", role.name);
+  return std::any_of(file.tensors().begin(), file.tensors().end(),
+                     [&](const GgufTensor& tensor) { return tensor.name.ends_with(end); });
+}
+
 bool HasQkvBias(const GgufFile& file) {
   const std::string_view name = Attention::kTensorNames[Attention::kQBias].name;
   return file.FindTensor(LayerTensorName(0, name)) != nullptr;

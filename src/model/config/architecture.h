@@ -65,6 +65,7 @@ inline StatusOr<CommonConfig> ReadHybridConfig(const GgufFile& file,
                                                std::string_view architecture) {
   return ReadCommonConfig(file, architecture, /*partial_rope=*/true, /*hybrid=*/true);
 }
+bool SomeLayerHas(const GgufFile& file, const TensorName& role);
 // Whether the file has biases of q, k and v. Its first layer decides.
 bool HasQkvBias(const GgufFile& file);
 

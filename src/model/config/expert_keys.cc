@@ -1,6 +1,5 @@
 #include "model/config/expert_keys.h"
 
-#include <algorithm>
 #include <cstdint>
 #include <string>
 #include <utility>
@@ -63,12 +62,6 @@ Status ReadRouting(const GgufFile& file, const ExpertKeys& keys, Routing& routin
   return OkStatus();
 }
 
-bool SomeLayerHas(const GgufFile& file, Experts::Role role) {
-  const std::string end = fmt::format(".{}", Experts::kTensorNames[role].name);
-  return std::any_of(file.tensors().begin(), file.tensors().end(),
-                     [&](const GgufTensor& tensor) { return tensor.name.ends_with(end); });
-}
-
 }  // namespace
 
 StatusOr<Experts> ReadExperts(const GgufFile& file, std::string_view architecture,
@@ -92,9 +85,9 @@ StatusOr<Experts> ReadExperts(const GgufFile& file, std::string_view architectur
   if (shared_count != 0) experts.shared_width = shared_count * experts.width;
   KV_RETURN_IF_ERROR(
       keys.Read("expert_shared_feed_forward_length", kMaxWidth, experts.shared_width));
-  experts.choice_bias |= SomeLayerHas(file, Experts::kChoiceBias);
-  experts.shared_gate |= SomeLayerHas(file, Experts::kSharedWeight);
-  experts.fused_gate_up |= SomeLayerHas(file, Experts::kGateUp);
+  experts.choice_bias |= SomeLayerHas(file, Experts::kTensorNames[Experts::kChoiceBias]);
+  experts.shared_gate |= SomeLayerHas(file, Experts::kTensorNames[Experts::kSharedWeight]);
+  experts.fused_gate_up |= SomeLayerHas(file, Experts::kTensorNames[Experts::kGateUp]);
   return experts;
 }
 

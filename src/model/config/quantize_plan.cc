@@ -54,13 +54,14 @@ WeightFormat MixedFormat(const GgufFile& file, const GgufTensor& tensor, uint32_
 // These matrices of the delta rule are tiny, and their errors add up over all tokens.
 bool SetsDecay(std::string_view name) {
   return name.ends_with(".ssm_alpha.weight") || name.ends_with(".ssm_beta.weight") ||
-         name.ends_with(".ssm_ba.weight");
+         name.ends_with(".ssm_ba.weight") || name.ends_with(".ssm_beta_alpha.weight");
 }
 
 // Rounding would change which tokens sparse attention sees. The weights of residual streams have
 // only four rows.
 bool SteersAttentionOrStreams(std::string_view name) {
-  return name.find(".indexer.") != std::string_view::npos || name.ends_with("_inject.weight");
+  return name.find(".indexer.") != std::string_view::npos || name.ends_with("attn_inject.weight") ||
+         name.ends_with("ffn_inject.weight");
 }
 
 // `wanted`, or what is near to it and has blocks that the rows are a multiple of.

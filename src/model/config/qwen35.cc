@@ -57,6 +57,7 @@ StatusOr<ModelConfig> ReadDeltaQwen(const GgufFile& file, std::string_view name,
   KV_RETURN_IF_ERROR(MarkDeltaLayers(file, name, common.sizes));
   KV_ASSIGN_OR_RETURN(DeltaRule rule, ReadDeltaRule(file, name));
   rule.grouped = grouped;
+  rule.fused = !grouped && SomeLayerHas(file, DeltaRule::kTensorNames[DeltaRule::kQkvAndGate]);
   common.model.images = ReadRopeSections(file, name, 11, 10);
   ModelConfig config = common.Stacked();
   UseWhereNoKvHeads(rule, config);

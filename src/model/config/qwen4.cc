@@ -44,8 +44,13 @@ class Qwen4Reader {
                          file_.FindEntry(Key(key))->offset);
   }
 
+  StatusOr<GgufNumbers> Numbers(std::string_view key) const {
+    if (!Has(key)) return InvalidArgument("metadata key {} is missing", Quoted(Key(key)));
+    return file_.GetNumbers(Key(key));
+  }
+
   StatusOr<std::vector<uint64_t>> List(std::string_view key, size_t count) const {
-    KV_ASSIGN_OR_RETURN(const GgufNumbers numbers, file_.GetNumbers(Key(key)));
+    KV_ASSIGN_OR_RETURN(const GgufNumbers numbers, Numbers(key));
     if (!numbers.is_integer() || numbers.size() != count) {
       return Expected(key, fmt::format("a list of integers of length {}", count));
     }
@@ -64,8 +69,7 @@ class Qwen4Reader {
     KV_ASSIGN_OR_RETURN(index.dim, Size("attention.indexer.key_length"));
     KV_ASSIGN_OR_RETURN(const uint32_t budget, Size("attention.indexer.top_k"));
     if (budget % kGroupTokens != 0) return Expected("attention.indexer.top_k", "a multiple of 4");
-    KV_ASSIGN_OR_RETURN(const GgufNumbers ratios,
-                        file_.GetNumbers(Key("attention.compress_ratios")));
+    KV_ASSIGN_OR_RETURN(const GgufNumbers ratios, Numbers("attention.compress_ratios"));
     for (uint32_t i = 0; i < config_.layer_count(); ++i) {
       Layer& layer = config_.layers[i];
       Attention* attention = layer.Find<Attention>();
@@ -89,12 +93,13 @@ class Qwen4Reader {
     KV_ASSIGN_OR_RETURN(const uint32_t count,
                         Size("hyper_connection.count", kMaxWidth / config_.d_model));
     KV_ASSIGN_OR_RETURN(const uint32_t rank, Size("hyper_connection.low_rank"));
+    const bool fused = SomeLayerHas(file_, StreamMixer::kTensorNames[StreamMixer::kDownAndJoin]);
     using Reader = StreamMixer::Reader;
     for (Layer& layer : config_.layers) {
       std::vector<Part>& parts = layer.parts;
       for (Part& part : parts) part.norm = {};
-      parts.insert(parts.end() - 1, {"", StreamMixer{count, rank, Reader::kNetwork}});
-      parts.insert(parts.begin(), {"", StreamMixer{count, rank, Reader::kAttention}});
+      parts.insert(parts.end() - 1, {"", StreamMixer{count, rank, Reader::kNetwork, fused}});
+      parts.insert(parts.begin(), {"", StreamMixer{count, rank, Reader::kAttention, fused}});
     }
     config_.layers.back().parts.push_back({"", StreamMixer{count, rank, Reader::kHead}});
     config_.output_norm = {};

@@ -18,7 +18,7 @@ uint64_t KeptBytes(const ModelConfig& config, KvType type, bool windows_only) {
     if (!kept.has_value() || (windows_only && kept->window == 0)) continue;
     const uint64_t unit =
         KUnitBytes(type, kept->k_dim) + (kept->latent ? 0 : VUnitBytes(type, kept->v_dim));
-    bytes += kept->kv_heads * unit / kUnitTokens;
+    bytes += kept->kv_heads * unit / kUnitTokens + IndexKeyBytes(kept->index_dim) / kGroupTokens;
   }
   return bytes;
 }

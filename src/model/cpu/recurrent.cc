@@ -118,8 +118,8 @@ void CpuRecurrent::PrepareDeltaRow(const DeltaRule& rule, const BoundPart& part,
   }
   RecordKeys(place.shape, own.convolved, channels, heads.key_width(), record);
   if (slice.end < slice.total) return;  // The last slice has the numbers of all heads.
-  const uint32_t group = heads.count / heads.key_count;
-  for (uint32_t first = 0; rule.grouped && first < heads.count; first += group) {
+  const uint32_t group = rule.strength_run();
+  for (uint32_t first = 0; group != 0 && first < heads.count; first += group) {
     const float* const both = &own.grouped[size_t{2} * first];
     std::copy_n(both, group, &own.strengths[first]);
     std::copy_n(both + group, group, &own.steps[first]);

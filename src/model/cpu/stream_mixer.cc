@@ -27,7 +27,7 @@ void CpuStreamMixer::LayOut(ScratchLayout& scratch) {
   numbers_ = scratch.Take<StreamNumbers>(slots);
   normed_ = scratch.Take<float>(slots * width_);
   normed_q_ = scratch.Take<std::byte>(ActivationBytes(rows, count_ * width_));
-  low_ = scratch.Take<float>(size_t{rows} * max_rank_);
+  low_ = scratch.Take<float>(size_t{rows} * (max_rank_ + count_));
 }
 
 void CpuStreamMixer::LayOutWorker(int worker, ScratchLayout& scratch) {
@@ -56,7 +56,8 @@ void CpuStreamMixer::Run(int worker, const StreamMixer& mixer, const BoundPart& 
   ShareStreams(worker, StepPhase::kNorm, [&](uint32_t row, uint32_t stream) {
     Normalize(site, row, stream, CatchUp(row, stream, before));
   });
-  const CpuStep::Product down = {&part.matrix(mixer.role(StreamMixer::kDown)), low_, mixer.rank};
+  const CpuStep::Product down = {&part.matrix(mixer.role(StreamMixer::kDown)), low_,
+                                 mixer.down_rows()};
   step_.Multiply(worker, StepPhase::kNorm, Normed(), {&down, 1});
   MixAll(site);
 }
@@ -75,7 +76,8 @@ void CpuStreamMixer::Normalize(const Site& site, uint32_t row, uint32_t stream,
   StreamNumbers& numbers = numbers_[SlotOf(row, stream)];
   numbers.inverse_rms =
       1.0f / std::sqrt(Dot(values, values) / static_cast<float>(width_) + norm_eps_);
-  for (uint32_t to = 0; site.mixer.has_weights() && to < count_; ++to) {
+  if (!site.mixer.has_weights() || site.mixer.fused) return;
+  for (uint32_t to = 0; to < count_; ++to) {
     numbers.joins[to] = Dot(normed, vector(StreamMixer::kJoin, to));
   }
 }
@@ -97,7 +99,7 @@ void CpuStreamMixer::MixAll(const Site& site) {
                            width_};
     if (std::exchange(activated, tile) != tile) low = Activate(site, rows);
     Mix(site, low, rows, columns);
-    if (columns.begin == 0 && site.mixer.has_weights()) SetWeights(rows);
+    if (columns.begin == 0 && site.mixer.has_weights()) SetWeights(site.mixer, rows);
   };
   step_.ShareAmong(
       node, site.worker, StepPhase::kNorm, units, grain,
@@ -108,7 +110,10 @@ Activations CpuStreamMixer::Activate(const Site& site, Slice rows) const {
   const uint32_t rank = site.mixer.rank;
   const Activations low = {rows.size(), rank, site.own.low, site.own.low_q};
   const std::span<float> values(site.own.low, size_t{rows.size()} * rank);
-  std::copy_n(RowOf(low_, rows.begin, rank), values.size(), values.begin());
+  for (uint32_t i = 0; i < rows.size(); ++i) {
+    std::copy_n(RowOf(low_, rows.begin + i, site.mixer.down_rows()), rank,
+                RowOf(site.own.low, i, rank));
+  }
   Scale(values, 1.0f / static_cast<float>(count_));
   SigmoidGate(values, values);
   QuantizeRows(values.data(), rank, rank, 0, rows.size(), 0, low);
@@ -138,12 +143,16 @@ void CpuStreamMixer::Mix(const Site& site, const Activations& low, Slice rows, S
   }
 }
 
-void CpuStreamMixer::SetWeights(Slice rows) const {
+void CpuStreamMixer::SetWeights(const StreamMixer& mixer, Slice rows) const {
   for (uint32_t row = rows.begin; row < rows.end; ++row) {
     const std::span<StreamNumbers> streams(&numbers_[SlotOf(row, 0)], count_);
     for (uint32_t to = 0; to < count_; ++to) {
       float sum = 0.0f;
-      for (const StreamNumbers& from : streams) sum += from.joins[to];
+      if (mixer.fused) {
+        sum = RowOf(low_, row, mixer.down_rows())[mixer.rank + to];
+      } else {
+        for (const StreamNumbers& from : streams) sum += from.joins[to];
+      }
       streams[to].weight = 2.0f * SigmoidScore(sum / static_cast<float>(count_));
     }
   }

@@ -74,7 +74,7 @@ class CpuStreamMixer {
   void MixAll(const Site& site);
   Activations Activate(const Site& site, Slice rows) const;
   void Mix(const Site& site, const Activations& low, Slice rows, Slice columns);
-  void SetWeights(Slice rows) const;
+  void SetWeights(const StreamMixer& mixer, Slice rows) const;
 
   CpuStep& step_;
   CpuStream& stream_;
@@ -86,7 +86,7 @@ class CpuStreamMixer {
   StreamNumbers* numbers_ = nullptr;  // [slots]
   float* normed_ = nullptr;           // [rows, count * d_model], if Wdown multiplies floats.
   std::byte* normed_q_ = nullptr;     // Otherwise its int8 form.
-  float* low_ = nullptr;              // [rows, rank]
+  float* low_ = nullptr;              // [rows, down_rows]
   std::vector<WorkerBuffers> own_;    // [workers]
 };
 

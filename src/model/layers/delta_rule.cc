@@ -8,10 +8,15 @@ Status DeltaRule::Check(uint32_t /*context_length*/) const {
 }
 
 void DeltaRule::ListTensors(uint32_t d_model, TensorList& list) const {
-  list.Matrix(kQkv, heads.channels(), d_model);
-  list.Matrix(kGate, heads.width(), d_model);
-  if (grouped) {
-    list.Matrix(kStrengthAndStep, 2 * heads.count, d_model);
+  if (fused) {
+    list.Fused(kQkvAndGate, {{kQkv, heads.channels()}, {kGate, heads.width()}}, d_model);
+  } else {
+    list.Matrix(kQkv, heads.channels(), d_model);
+    list.Matrix(kGate, heads.width(), d_model);
+  }
+  if (strength_run() != 0) {
+    list.Fused(fused ? kStrengthsThenSteps : kStrengthAndStep,
+               {{kStrengthAndStep, 2 * heads.count}}, d_model);
   } else {
     list.Matrix(kStrength, heads.count, d_model);
     list.Matrix(kStep, heads.count, d_model);

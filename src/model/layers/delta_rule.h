@@ -34,7 +34,9 @@ struct DeltaRule {
     kStepBias,
     kRate,
     kHeadNorm,
-    kOutput
+    kOutput,
+    kQkvAndGate,
+    kStrengthsThenSteps
   };
   static constexpr TensorName kTensorNames[] = {
       {"attn_qkv.weight", /*is_sensitive=*/true},
@@ -47,6 +49,8 @@ struct DeltaRule {
       {"ssm_a"},
       {"ssm_norm.weight"},
       {"ssm_out.weight", /*is_sensitive=*/true},
+      {"attn_qkv_gate.weight", /*is_sensitive=*/true},
+      {"ssm_beta_alpha.weight"},
   };
   static constexpr float kLengthEps = 1e-6f;  // Added to the squared length of q and k.
 
@@ -56,6 +60,12 @@ struct DeltaRule {
   // of Wstep for each such group. If false, head i has the keys i % key_count.
   bool grouped = false;
   bool sigmoid_gate = false;  // In place of silu(h Wgate).
+  bool fused = false;         // Wgate follows Wqkv in one matrix, and Wstep follows Wstrength.
+
+  // So many rows of Wstrength and of Wstep take turns in kStrengthAndStep; 0 without that matrix.
+  uint32_t strength_run() const {
+    return fused ? heads.count : grouped ? heads.count / heads.key_count : 0;
+  }
 
   Status Check(uint32_t context_length) const;
   void ListTensors(uint32_t d_model, TensorList& list) const;

@@ -12,8 +12,8 @@ Status StreamMixer::Check(uint32_t /*context_length*/) const {
 void StreamMixer::ListTensors(uint32_t d_model, TensorList& list) const {
   list.Vector(role(kNorm), count * d_model);
   // As a matrix, these few rows would be padded to a whole panel.
-  if (has_weights()) list.WidenedVectors(role(kJoin), count, count * d_model);
-  list.Matrix(role(kDown), rank, count * d_model);
+  if (has_weights() && !fused) list.WidenedVectors(role(kJoin), count, count * d_model);
+  list.Fused(role(fused ? kDownAndJoin : kDown), {{role(kDown), down_rows()}}, count * d_model);
   list.Matrix(role(kUp), count * d_model, rank);
 }
 

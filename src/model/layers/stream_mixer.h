@@ -27,16 +27,18 @@ struct StreamMixer {
   static constexpr uint32_t kMaxStreams = 8;
   // What reads x. The tensors are named after it.
   enum class Reader : uint32_t { kAttention, kNetwork, kHead };
-  enum Tensor : uint32_t { kNorm, kDown, kUp, kJoin, kTensorCount };
+  enum Tensor : uint32_t { kNorm, kDown, kUp, kJoin, kDownAndJoin, kTensorCount };
   static constexpr TensorName kTensorNames[] = {
       {"hc_attn_norm.weight"},
       {"hc_attn_down.weight"},
       {"hc_attn_up.weight"},
       {"hc_attn_inject.weight"},
+      {"hc_attn_down_inject.weight"},
       {"hc_ffn_norm.weight"},
       {"hc_ffn_down.weight"},
       {"hc_ffn_up.weight"},
       {"hc_ffn_inject.weight"},
+      {"hc_ffn_down_inject.weight"},
       {.name = "output_hc_norm.weight", .has_layer = false},
       {.name = "output_hc_down.weight", .has_layer = false},
       {.name = "output_hc_up.weight", .has_layer = false},
@@ -45,10 +47,12 @@ struct StreamMixer {
   uint32_t count = 0;  // Streams; the same in all mixers.
   uint32_t rank = 0;   // Outputs of Wdown.
   Reader reader = Reader::kAttention;
+  bool fused = false;  // The matrix of kDown ends with the rows of Wjoin.
 
   uint32_t role(Tensor tensor) const {
     return static_cast<uint32_t>(reader) * kTensorCount + tensor;
   }
+  uint32_t down_rows() const { return fused ? rank + count : rank; }
   bool has_weights() const { return reader != Reader::kHead; }
 
   Status Check(uint32_t context_length) const;

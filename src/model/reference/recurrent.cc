@@ -84,9 +84,10 @@ ReferenceRows DeltaInputs(const DeltaRule& rule, const RecurrentOperands& operan
 ReferenceRows ReferenceRecurrence(const DeltaRule& rule, const RecurrentOperands& operands) {
   const StateHeads& heads = rule.heads;
   const ReferenceRows qkv = DeltaInputs(rule, operands);
+  const size_t run = rule.strength_run();
   const ReferenceRows strengths =
-      operands.product(rule.grouped ? DeltaRule::kStrengthAndStep : DeltaRule::kStrength);
-  const ReferenceRows steps = rule.grouped ? strengths : operands.product(DeltaRule::kStep);
+      operands.product(run != 0 ? DeltaRule::kStrengthAndStep : DeltaRule::kStrength);
+  const ReferenceRows steps = run != 0 ? strengths : operands.product(DeltaRule::kStep);
   const std::vector<float> bias = operands.vector(DeltaRule::kStepBias);
   const std::vector<float> rates = operands.vector(DeltaRule::kRate);
   const std::vector<float> norm = operands.vector(DeltaRule::kHeadNorm);
@@ -94,8 +95,8 @@ ReferenceRows ReferenceRecurrence(const DeltaRule& rule, const RecurrentOperands
   const size_t group = heads.count / heads.key_count;
   for (size_t head = 0; head < heads.count; ++head) {
     const size_t key_head = rule.grouped ? head / group : head % heads.key_count;
-    const size_t strength_at = rule.grouped ? 2 * group * key_head + head % group : head;
-    const size_t step_at = rule.grouped ? strength_at + group : head;
+    const size_t strength_at = run != 0 ? head + head / run * run : head;
+    const size_t step_at = strength_at + run;
     HeadMatrix state(heads);
     for (size_t t = 0; t < out.size(); ++t) {
       const std::span<const double> row = qkv[t];

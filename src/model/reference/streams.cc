@@ -55,7 +55,10 @@ ReferenceRows ReferenceStreams::Normed(ReferenceRows rows, std::span<const float
 ReferenceRows ReferenceStreams::Mix(const StreamMixer& mixer, const Operands& operands) {
   const ReferenceRows normed = Normed(streams_, operands.row(mixer.role(StreamMixer::kNorm), 0));
   ReferenceRows low = operands.times(normed, mixer.role(StreamMixer::kDown));
+  weights_.clear();
   for (std::vector<double>& row : low) {
+    weights_.emplace_back(row.begin() + mixer.rank, row.end());
+    row.resize(mixer.rank);
     for (double& value : row) value *= Logistic(value / mixer.count) / mixer.count;
   }
   const ReferenceRows gates = operands.times(low, mixer.role(StreamMixer::kUp));
@@ -66,7 +69,7 @@ ReferenceRows ReferenceStreams::Mix(const StreamMixer& mixer, const Operands& op
     }
   }
   if (!mixer.has_weights()) return x;
-  weights_ = operands.times(normed, mixer.role(StreamMixer::kJoin));
+  if (!mixer.fused) weights_ = operands.times(normed, mixer.role(StreamMixer::kJoin));
   for (std::vector<double>& row : weights_) {
     for (double& value : row) value = 2.0 * Logistic(value / mixer.count);
   }
