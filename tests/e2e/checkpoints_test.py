@@ -31,8 +31,6 @@ def reused(server, protocol, messages, **fields):
 
 
 class CheckpointsTest(ProgramTest):
-    architecture = "qwen35"
-
     @classmethod
     def setUpClass(cls):
         super().setUpClass()
@@ -40,7 +38,7 @@ class CheckpointsTest(ProgramTest):
         cls.addClassCleanup(folder.cleanup)
         cls.model = os.path.join(folder.name, "model.gguf")
         with open(DROPS_THOUGHTS, encoding="utf-8") as file:
-            hybrid_model.write(cls.model, cls.architecture, file.read(), large_states=True)
+            hybrid_model.write(cls.model, "qwen35", file.read(), large_states=True)
 
     def serve(self, disk="off", memory="32M", port=0):
         return Server(self.model, "--threads", 1, "--ctx", 8192, "--kv-disk", disk, "--kv-memory", memory,
@@ -103,9 +101,11 @@ class CheckpointsTest(ProgramTest):
         self.assertEqual(report["succeeded"], 24)
         self.assertGreaterEqual(report["ideal_percent"], 97)
 
-
-class SparseCheckpointsTest(CheckpointsTest):
-    architecture = "qwen4exp"
+    def test_agents_reach_the_ideal_with_sparse_attention_and_ngrams(self):
+        self.model += ".sparse"
+        with open(DROPS_THOUGHTS, encoding="utf-8") as file:
+            hybrid_model.write(self.model, "qwen4exp", file.read(), large_states=True)
+        self.test_agents_reach_the_ideal_although_states_are_evicted_and_the_server_restarts()
 
 
 if __name__ == "__main__":

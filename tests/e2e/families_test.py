@@ -203,6 +203,38 @@ class OtherForms(FamilyTest):
             self.fails("logits", str(family_folder.write_folder(changed, self.work / str(number))), "--tokens", "1", says=says)
 
 
+class NgramTable(FamilyTest):
+    TABLE = "model.language_model.layers.2.ple.ple_embedding.ngram_embedding"
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.family = golden_family("qwen4_exp")
+        self.tensors = family_folder.tensors_of(self.family)
+        self.model = family_folder.write_folder(self.family, self.work / "model")
+
+    def test_it_is_neither_loaded_nor_repacked(self) -> None:
+        expected, size = self.logits(self.model, self.family), 64 << 20
+        self.tensors[f"{self.TABLE}.shard_13.weight"] = [size // 64, 32], bytes(size)
+        (self.model / "model.safetensors").write_bytes(family_folder.safetensors(self.tensors))
+        for _ in range(2):
+            self.assertEqual(self.logits(self.model, self.family, "--cache-weights", str(self.work / "kept")), expected)
+        self.assertLess(max(path.stat().st_size for path in (self.work / "kept").iterdir()), size // 8)
+
+    def test_shards_in_fp8_share_one_scale(self) -> None:
+        """In FP8 the values are 1 and -1, and the scale is a quarter."""
+        small = self.tensors | {f"{self.TABLE}.weight_scale": ([1], b"\x80\x3e")}
+        for name, (shape, data) in small.items():
+            if ".shard_" in name:
+                small[name] = shape, bytes(high & 0x80 | 0x38 for high in data[1::2])
+                self.tensors[name] = shape, b"".join(bytes([0x80, high & 0x80 | 0x3E]) for high in data[1::2])
+        found = []
+        for tensors in (self.tensors, small):
+            types = {name: {1: "F8_E4M3", 2: "BF16", 8: "I64"}[len(data) // math.prod(shape)] for name, (shape, data) in tensors.items()}
+            (self.model / "model.safetensors").write_bytes(family_folder.safetensors(tensors, types))
+            found.append(self.logits(self.model, self.family))
+        self.assertEqual(*found)
+
+
 class WindowsBesideStates(FamilyTest):
     def test_reuse_from_memory_and_from_the_disk_changes_no_answer(self) -> None:
         """Only LFM3 has both. A hit needs a state, and the window's blocks before that state."""
