@@ -83,7 +83,7 @@ struct AttentionTile {
   KvType v_type = KvType::kF16;
   // [row_count] If keys are staged, each row's own K unit in f16.
   const std::byte* const* own_k = nullptr;
-  ChosenGroups chosen;
+  ChosenGroups chosen = {};
   // Not 0: the values are so many of the keys' first channels, a multiple of 16. Both types are f16.
   uint32_t latent_dim = 0;
   // [group] or null. Each head has one more score, which takes part in the softmax but has no value.
