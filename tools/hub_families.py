@@ -10,7 +10,7 @@ COMMON: Settings = dict(hidden_size=128, intermediate_size=192, num_hidden_layer
               num_key_value_heads=2, max_position_embeddings=1024, tie_word_embeddings=True,
               bos_token_id=1, eos_token_id=2, pad_token_id=2)
 FAMILIES: dict[str, Settings] = {}
-WITHOUT_CONVERTER = {"qwen4"}
+WITHOUT_CONVERTER = {"qwen4", "inkling2_loop"}
 
 
 def family(name: str, model_type: str, mistakes: Any = (), outer: Any = None, published: Any = (),
@@ -134,6 +134,17 @@ family("qwen4", "qwen4_text", dict(indexer_budget=20, output_gate_type="sigmoid"
 family("qwen4_exp", "qwen4_exp_text", dict(indexer_budget=20, output_gate_type="silu", eos_token_id=0),
        outer=("qwen4_exp", QWEN_IMAGES), **DELTA_EXPERTS | SPARSE, output_gate_type="sigmoid", eos_token_id=9, ple_layer_ids=[3],
        ple_embed_dim=192, heads_per_ngram=3, ngram_vocab_size_base=240, split_ngram_parts=13)
+family("inkling2_loop", "inkling2_loop_text", FEWER | dict(
+           loop_num_passes=2, log_scaling_alpha=0.0, qk_l2_clip_threshold=1e3, rel_l2_clip_threshold=1e3, mlp_gate_softcap=4.0,
+           mlp_up_softcap=25.0),
+       outer=("inkling2_loop", dict(vision_config=dict(
+           model_type="inkling2_vision", hidden_size=32, num_hidden_layers=1, num_attention_heads=2, posemb_grid_size=4,
+           projection_hidden_dim=32, text_hidden_size=128))),
+       **UNTIED, **EXPERTS, intermediate_size=64, n_routed_experts=4, route_scale=2.0, unpadded_vocab_size=64, num_hidden_layers=7,
+       layer_types=["hybrid_sliding", "hybrid"] * 3 + ["hybrid_sliding"], n_layers_per_attn_res_block=2, loop_layer_index_start=2,
+       loop_layer_index_end=6, loop_gate_rank=32, head_dim=32, swa_head_dim=32, swa_num_attention_heads=2,
+       swa_num_key_value_heads=1, sliding_window_size=24, rel_extent=70, log_scaling_n_floor=20, log_scaling_alpha=0.6,
+       qk_l2_clip_threshold=3.0, rel_l2_clip_threshold=4.0, mlp_gate_softcap=1.5, mlp_up_softcap=2.5)
 family("lfm2", "lfm2", OTHER_BASE, layer_types=["conv", FULL, "conv"], block_auto_adjust_ff_dim=False, **PLAIN_ROPE)
 family("lfm2_moe", "lfm2_moe", FEWER, layer_types=["conv", FULL, "conv"], **EXPERTS, num_experts=8, num_dense_layers=1,
        **PLAIN_ROPE)

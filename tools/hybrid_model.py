@@ -4,7 +4,7 @@
 Its tokens are the 256 bytes and the two marks of ChatML, and a greedy answer never ends by itself. Some heads remember
 a long text, so a wrong state changes the logits. The weights are the same on every machine. Needs no packages.
 
-usage: hybrid_model.py MODEL.gguf qwen35|lfm2|granitehybrid|qwen4exp
+usage: hybrid_model.py MODEL.gguf qwen35|lfm2|granitehybrid|qwen4exp|inkling2_loop
 """
 import math
 import random
@@ -14,7 +14,8 @@ from typing import Any
 from gguf_file import F32, I32, STRING, U32, field
 from scripted_model import ALPHABET, CONTROL, NORMAL, write_file
 
-ARCHITECTURES = ("qwen35", "lfm2", "granitehybrid", "qwen4exp")  # The delta rule, short convolutions, Mamba-2, n-grams.
+# The delta rule, short convolutions, Mamba-2, n-grams, and a loop of layers that keep both KV and states.
+ARCHITECTURES = ("qwen35", "lfm2", "granitehybrid", "qwen4exp", "inkling2_loop")
 WIDTH, HEADS, HEAD_DIM, KEY_DIM, TAPS = 64, 2, 32, 32, 4
 ATTENDS = (False, True, False)
 MARKS = ["<|im_start|>", "<|im_end|>"]
@@ -67,6 +68,9 @@ def values_of(name: str, shape: tuple[int, ...]) -> list[float]:
 
 def write(path: str, architecture: str, template: str = TEMPLATE, large_states: bool = False) -> None:
     """With `large_states`, a state is as large as the KV of about 2,000 tokens, as in released models."""
+    if architecture == "inkling2_loop":
+        write_inkling(path, template, 1024 if large_states else 48)
+        return
     heads, head_size = (4, 128) if large_states else (HEADS, KEY_DIM)
     sizes: dict[str, Any] = {
         "block_count": len(ATTENDS),
@@ -105,11 +109,40 @@ def write_qwen4(path: str, template: str, sizes: dict[str, Any], layers: list[Sh
         "embedding_length_per_layer_input": 32}, layers, mixer("output_hc") | {"per_layer_token_embd.weight": (204, 32)})
 
 
+def write_inkling(path: str, template: str, window: int) -> None:
+    """Two layers with a window, and one without between them. The last two run twice."""
+    def layer(index: int) -> Shapes:
+        shapes: Shapes = {f"attn_{name}": (WIDTH, WIDTH) for name in ("q", "k", "v", "gate", "output")}
+        shapes |= {f"{name}_conv": (WIDTH, TAPS) for name in ("attn_k", "attn_v", "attn_post", "ffn_post")}
+        shapes |= {"attn_rel": (HEADS * 16, WIDTH), "attn_rel_bias": (window, 16), "attn_rel_clip": (HEADS, 16),
+                   "attn_q_clip": (HEADS, HEAD_DIM), "attn_sink_proj": (HEADS, WIDTH), "ffn_res_query": (WIDTH,), "ffn_norm": (WIDTH,),
+                   "ffn_gate_inp": (4, WIDTH), "ffn_gate_up_exps": (4 * 64, WIDTH), "ffn_down_exps": (4 * WIDTH, 32)}
+        if index == 1:
+            shapes |= {f"attn_{name}_inp_norm": (WIDTH,) for name in "qkv"}
+            shapes |= {f"attn_{name}_conv_proj": (HEADS * TAPS, WIDTH) for name in "kv"}
+        else:
+            shapes["attn_norm"] = (WIDTH,)
+        if index > 0:
+            shapes |= {"attn_res_query": (3 if index == 1 else 1, WIDTH), "loop_msg_query": (4, WIDTH)}
+            shapes |= {f"loop_{reader}_ctrl_{name}": (32, 2 * WIDTH) if name == "down" else (WIDTH, 32)
+                       for reader in ("q", "k", "v", "ffn") for name in ("down", "gain", "forget")}
+        return {f"{name}.weight": shape for name, shape in shapes.items()} | {"exp_probs_b.bias": (4,)}
+
+    write_layers(path, "inkling2_loop", template, {
+        "block_count": 3, "attention.head_count": HEADS, "attention.sliding_window": window, "attention.sliding_window_pattern": 2,
+        "attention.relative_length": 16, "attention.relative_extent": window, "attention.qk_clip": 4.0, "attention.relative_clip": 1.0,
+        "attention.log_scale_floor": 100, "attention.log_scale_alpha": 0.5, "shortconv.l_cache": TAPS, "attn_res.block_size": 1,
+        "activation.situ_beta": 4.0, "activation.situ_linear_beta": 25.0, "final_logit_softcapping": 30.0, "expert_count": 4,
+        "expert_used_count": 2, "expert_feed_forward_length": 32, "expert_weights_scale": 2.0, "loop.start": 1, "loop.end": 3,
+        "loop.count": 2, "loop.gate_rank": 32,
+    }, [layer(i) for i in range(3)], {f"{name}.weight": (WIDTH,) for name in ("token_embd_norm", "output_norm", "output_res_query")})
+
+
 def write_layers(path: str, architecture: str, template: str, sizes: dict[str, Any], layers: list[Shapes],
                  instead_of_last_norm: Shapes | None = None) -> None:
     tokens = ALPHABET + MARKS
     sizes = {"context_length": 65536, "embedding_length": WIDTH, "feed_forward_length": WIDTH} | sizes
-    fields = [field(f"{architecture}.{key}", U32, size) for key, size in sizes.items()] + [
+    fields = [field(f"{architecture}.{key}", F32 if isinstance(size, float) else U32, size) for key, size in sizes.items()] + [
         field(f"{architecture}.attention.layer_norm_rms_epsilon", F32, 1e-5),
         field("general.architecture", STRING, architecture), field("general.name", STRING, "hybrid"),
         field("tokenizer.ggml.model", STRING, "gpt2"), field("tokenizer.ggml.pre", STRING, "gpt-2"),

@@ -53,7 +53,9 @@ def build(spec: Settings, changes: Settings) -> Any:
 def mean_and_deviation(name: str, initial: torch.Tensor, spec: Settings) -> tuple[float, float]:
     """Values that keep activations near 1, attention uneven, and recurrent memory long."""
     for endings, values in ((("A_log",), (-1.75, 1.3)), (("dt_bias",), (-1.0, 1.0)), (("sinks",), (3.0, 1.0)),
-                            (("e_score_correction_bias", "expert_bias"), (0.0, 0.15)), (("layer_scalar",), (0.65, 0.1))):
+                            (("e_score_correction_bias", "expert_bias"), (0.0, 0.15)), (("layer_scalar",), (0.65, 0.1)),
+                            (("l2_clip.scale",), (1.0, 0.3)), (("_queries",), (0.0, 1.0)), (("static_w",), (0.0, 0.5)),
+                            (("gain_weight", "forget_weight"), (0.0, 0.06))):
         if name.endswith(endings):
             return values
     if name.endswith("bias"):

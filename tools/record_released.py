@@ -29,6 +29,7 @@ from unittest import mock
 import gguf_file
 import torch
 import transformers
+from hub_families import WITHOUT_CONVERTER
 from make_hub_families import with_published_layer_types
 from transformers.core_model_loading import revert_weight_conversion
 
@@ -152,7 +153,9 @@ def main() -> None:
                 row["constants"] = constants
             released_files.write_settings(row, folder)
             released_files.write_weights(row, folder)
-            row |= {"expected": expected_of(row, model, folder)} | convert(converter, row, folder)
+            row["expected"] = expected_of(row, model, folder)
+            if row["config"]["model_type"] not in WITHOUT_CONVERTER:
+                row |= convert(converter, row, folder)
         rows = [f'"{key}":{json.dumps(value, separators=(",", ":"), ensure_ascii=False)}' for key, value in table.items()]
         released_files.TABLE.write_text("{" + ",\n".join(rows) + "}\n")
 

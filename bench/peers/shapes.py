@@ -6,7 +6,7 @@ usage: shapes.py NAME FILE.gguf
 The plain names have four or seven layers and a 49,152-token vocabulary, to load in seconds. Types are mixed as in
 Q4_K_M and in gpt-oss's own files. Random routers spread tokens over the experts more evenly than trained ones.
 Flash-Next has a hundredth of its n-gram table, and takes 7 GB.
-The names with -whole have all layers and the real vocabulary: 2.7, 21, 17 and 12 GB.
+The names with -whole have all layers and the real vocabulary: 2.7, 21, 17 and 12 GB. Inkling 2 Mini has 15 GB.
 The names with -mtp have the real vocabulary and an MTP layer, for `kvasir bench model --guessing`.
 """
 
@@ -213,6 +213,41 @@ def gpt_oss() -> Model:
     }, [layer | biases | weights(attn_sinks=(FLOAT, 64))] * 4, weights(output=(Q8_0, width, SMALL_VOCABULARY)))
 
 
+def inkling() -> Model:
+    width, vocabulary = 2304, 201024
+
+    def layer(index: int) -> Tensors:
+        tensors = norms(width, "ffn_norm") | {"exp_probs_b.bias": Tensor(FLOAT, (128,))} | weights(
+            attn_q=(Q8_0, width, 3072), attn_k=(Q8_0, width, 1024), attn_v=(Q8_0, width, 1024), attn_gate=(Q8_0, width, 3072),
+            attn_output=(Q8_0, 3072, width), attn_rel=(Q8_0, width, 384), attn_rel_bias=(FLOAT, 16, 1024), attn_rel_clip=(FLOAT, 16, 24),
+            attn_sink_proj=(Q8_0, width, 24), attn_k_conv=(FLOAT, 4, 1024), attn_v_conv=(FLOAT, 4, 1024), attn_post_conv=(FLOAT, 4, width),
+            ffn_post_conv=(FLOAT, 4, width), ffn_res_query=(FLOAT, width), ffn_gate_inp=(FLOAT, width, 128),
+            ffn_gate_up_exps=(Q4_K, width, 2304, 128), ffn_down_exps=(MXFP4, 1152, width, 128))
+        tensors["attn_q_clip.weight"] = Tensor(FLOAT, (128, 24), 1.0)
+        if index % 6 == 5:
+            tensors |= norms(width, "attn_q_inp_norm", "attn_k_inp_norm", "attn_v_inp_norm") | weights(
+                attn_res_query=(FLOAT, width, 3), attn_k_conv_proj=(Q8_0, width, 32), attn_v_conv_proj=(Q8_0, width, 32))
+        else:
+            tensors |= norms(width, "attn_norm") | (weights(attn_res_query=(FLOAT, width)) if index else {})
+        if 6 <= index < 18:
+            tensors |= weights(loop_msg_query=(FLOAT, width, 4), **{
+                f"loop_{reader}_ctrl_{name}": (FLOAT, 2 * width, 64) if name == "down" else (FLOAT, 64, width)
+                for reader in ("q", "k", "v", "ffn") for name in ("down", "gain", "forget")})
+        return tensors
+
+    return Model("inkling2_loop", {
+        "embedding_length": width, "vocab_size_unpadded": 200058, "attention.head_count": 24, "attention.head_count_kv": 8,
+        "attention.key_length": 128, "attention.value_length": 128, "attention.sliding_window": 1024,
+        "attention.sliding_window_pattern": ([True] * 5 + [False]) * 4, "attention.relative_length": 16,
+        "attention.relative_extent": 1024, "attention.qk_clip": 22.627417, "attention.relative_clip": 8.0,
+        "attention.log_scale_floor": 8192, "attention.log_scale_alpha": 0.1, "rope.dimension_count": 0, "shortconv.l_cache": 4,
+        "attn_res.block_size": 6, "activation.situ_beta": 4.0, "activation.situ_linear_beta": 25.0, "final_logit_softcapping": 30.0,
+        "expert_count": 128, "expert_used_count": 8, "expert_feed_forward_length": 1152, "expert_weights_scale": 8.0,
+        "loop.start": 6, "loop.end": 18, "loop.count": 3, "loop.gate_rank": 64,
+    }, [layer(i) for i in range(24)],
+        norms(width, "token_embd_norm") | weights(output=(Q8_0, width, vocabulary), output_res_query=(FLOAT, width)), vocabulary)
+
+
 def whole(name: str, period: int, repeats: int, vocabulary: int) -> Model:
     model = PERIODS[name]()
     model.layers, model.vocabulary = model.layers[:period] * repeats, vocabulary
@@ -230,7 +265,7 @@ PERIODS: dict[str, Callable[[], Model]] = {
     "gemma-4-26b-a4b": gemma4, "gpt-oss-20b": gpt_oss}
 # The model with experts has 12 of its 40 layers, which take 7 GB.
 SHAPES = PERIODS | {"qwen3.5-4b-mtp": functools.partial(qwen35, False, 32, True),
-                    "qwen3.5-35b-a3b-mtp": functools.partial(qwen35, True, 12, True)}
+                    "qwen3.5-35b-a3b-mtp": functools.partial(qwen35, True, 12, True), "inkling-2-mini-whole": inkling}
 SHAPES |= {f"{sizes[0]}-whole": functools.partial(whole, *sizes) for sizes in (
     ("qwen3.5-4b", 4, 8, 248320), ("qwen3.5-35b-a3b", 4, 10, 248320), ("gemma-4-26b-a4b", 6, 5, 262144),
     ("gpt-oss-20b", 4, 6, 201088))}

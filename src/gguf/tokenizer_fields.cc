@@ -86,6 +86,17 @@ Status ReadTokens(const GgufFile& file, TokenizerFields& fields) {
   return OkStatus();
 }
 
+// The model has no logits for the tokens that only pad its vocabulary.
+void DropPadding(const GgufFile& file, TokenizerFields& fields) {
+  const std::string_view architecture = file.FindString("general.architecture").value_or("");
+  const uint64_t count =
+      file.GetUint(fmt::format("{}.vocab_size_unpadded", architecture)).value_or(0);
+  if (count == 0 || count >= fields.tokens.size()) return;
+  fields.tokens.resize(count);
+  if (!fields.scores.empty()) fields.scores.resize(count);
+  if (!fields.kinds.empty()) fields.kinds.resize(count);
+}
+
 StatusOr<std::vector<uint32_t>> ReadIds(const GgufFile& file, std::string_view name,
                                         uint64_t token_count) {
   const std::string key = fmt::format("tokenizer.kvasir.{}_token_ids", name);
@@ -125,6 +136,7 @@ StatusOr<TokenizerFields> ReadTokenizerFields(const GgufFile& file) {
   KV_ASSIGN_OR_RETURN(fields.model, file.GetString(Key("model")));
   KV_ASSIGN_OR_RETURN(fields.pre, file.GetStringOr(Key("pre"), ""));
   KV_RETURN_IF_ERROR(ReadTokens(file, fields));
+  DropPadding(file, fields);
   const uint64_t count = fields.tokens.size();
   KV_ASSIGN_OR_RETURN(fields.bos, ReadId(file, "bos_token_id", count));
   KV_ASSIGN_OR_RETURN(fields.eos, ReadId(file, "eos_token_id", count));

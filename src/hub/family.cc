@@ -28,6 +28,7 @@ namespace kvasir {
   X(Granite) \
   X(GraniteHybrid) \
   X(GraniteMoe) \
+  X(Inkling2) \
   X(Lfm2) \
   X(Lfm3) \
   X(Llama) \

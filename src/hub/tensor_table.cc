@@ -60,7 +60,7 @@ constexpr std::string_view kPrefixesBesideText[] = {
 
 std::string_view WithoutWrappers(std::string_view name) {
   for (const std::string_view wrapper :
-       {"model.", "language_model.", "text_model.", "model.", "backbone."}) {
+       {"model.", "language_model.", "text_model.", "llm.", "model.", "backbone."}) {
     if (name.starts_with(wrapper)) name.remove_prefix(wrapper.size());
   }
   return name;

@@ -56,6 +56,8 @@ class TensorTable {
   void Require(uint32_t layer, std::string_view name);
   // The values of a tensor of 64-bit integers, which does not become one in GGUF. Fails without it.
   std::vector<uint64_t> Longs(const std::string& name);
+  // Marks what `name` stands for as used. nullopt if it is absent.
+  std::optional<TensorView> Take(const std::string& name);
   // Leaves out the tensors whose names begin with `prefix`, unless a rule uses them.
   void Skip(std::string_view prefix);
 
@@ -76,8 +78,6 @@ class TensorTable {
     bool is_skipped = false;
   };
 
-  // Marks what `name` stands for as used. nullopt if it is absent.
-  std::optional<TensorView> Take(const std::string& name);
   TensorView ViewOf(const std::string& name, const Safetensor& tensor);
   void Apply(const std::string& from, const std::string& to, const TensorChange& change);
 

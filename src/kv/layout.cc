@@ -139,7 +139,8 @@ size_t KvLayout::state_slot_bytes() const {
 
 uint32_t KvLayout::checkpoint_distance() const {
   if (!has_states()) return 0;
-  return static_cast<uint32_t>((state.bytes + block_bytes() - 1) / block_bytes()) * block_tokens;
+  const auto blocks = static_cast<uint32_t>((state.bytes + block_bytes() - 1) / block_bytes());
+  return std::max(blocks, state.least_distance / block_tokens) * block_tokens;
 }
 
 size_t KvLayout::block_bytes(uint32_t group) const {

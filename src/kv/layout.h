@@ -78,9 +78,10 @@ struct KvGroup {
 
 // What all recurrent layers of a model keep together. Only the runner knows what lies where.
 struct StateLayout {
-  size_t bytes = 0;         // One state; 0: the model has no recurrent layers.
-  size_t inputs_bytes = 0;  // The inputs of 16 tokens. Both are multiples of 64.
-  uint32_t version = 1;     // Raised when the meaning of a state's bytes changes.
+  size_t bytes = 0;             // One state; 0: the model has no recurrent layers.
+  size_t inputs_bytes = 0;      // The inputs of 16 tokens. Both are multiples of 64.
+  uint32_t version = 1;         // Raised when the meaning of a state's bytes changes.
+  uint32_t least_distance = 0;  // Tokens between spare checkpoints.
 };
 
 struct KvLayout {

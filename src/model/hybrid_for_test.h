@@ -27,12 +27,13 @@ inline std::vector<Operation> SmallRecurrentKinds() {
           Mamba2{{.count = 6, .dim = 48, .key_count = 2, .key_dim = 16}, 4},
           Mamba2{{.count = 2, .dim = 32, .key_count = 1, .key_dim = 32}, kMaxTaps, false},
           ShortConvolution{.width = 64, .taps = 3},
-          KeyIndex{.head_count = 3, .dim = 32}};
+          KeyIndex{.head_count = 3, .dim = 32},
+          DepthMixer()};
 }
 
 // The layers are `recurrent`, attention, and `recurrent` with a feed-forward network. In place of
 // a recurrent kind there may be experts or a network; then no further network follows. A KeyIndex
-// gives a model like Qwen4 instead.
+// gives a model like Qwen4 instead, and a DepthMixer one like Inkling.
 class RandomHybrid {
  public:
   static constexpr uint32_t kVocab = 48;
@@ -88,6 +89,7 @@ class RandomHybrid {
     if (const auto* index = std::get_if<KeyIndex>(&recurrent)) {
       return WithStreams(config, *index, attention, network);
     }
+    if (std::holds_alternative<DepthMixer>(recurrent)) return WithDepth(config, attention);
     if (!config.layers[0].parts[0].State().has_value()) config.layers[2].parts.pop_back();
     return config;
   }
@@ -114,6 +116,35 @@ class RandomHybrid {
     last.insert(last.begin(), {"", table});
     last.push_back(mixer(Reader::kHead));
     config.output_norm = {};
+    return config;
+  }
+
+  static ModelConfig WithDepth(ModelConfig config, Attention attention) {
+    attention.head_count = 8 * attention.kv_head_count;
+    attention.rope = {};
+    attention.query_growth = {0.5, 20, /*smooth=*/true};
+    attention.v_norm = true;
+    attention.gate = AttentionGate::kOwnMatrix;
+    attention.relative = {4, 90, 4, 3.0, 1.0, /*token_taps=*/true, /*own_inputs=*/true};
+    const auto mixer = [&](uint32_t sum) {
+      DepthMixer made;
+      made.intake = fmt::format("intake{}", sum);
+      made.taps = sum == 0 ? 0 : 4;
+      made.sum = sum;
+      made.begins_sum = true;
+      made.sources = {0, sum};
+      if (sum > 0) made.messages = {sum - 1, sum};
+      made.width = config.d_model;
+      made.rank = 32;
+      for (uint32_t i = 0; i < DepthMixer::kMaxInputs; ++i) {
+        const std::string name = fmt::format("input{}.{}.", sum, i);
+        made.inputs.push_back(
+            {{name + "query"}, {name + "message"}, name, i == 0 ? "" : name + "norm"});
+      }
+      return Part{"", made};
+    };
+    config.layers = {{{mixer(0), {"attn_norm.weight", attention}}},
+                     {{mixer(1), {"attn_norm.weight", attention}, mixer(2)}}};
     return config;
   }
 

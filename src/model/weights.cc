@@ -93,9 +93,11 @@ class WeightsLoader {
   const std::byte* Place(const GgufTensor& tensor, size_t bytes, Kind kind) {
     size_t& end = kind == Kind::kExperts ? weights_.packed_bytes_ : resident_end_;
     const std::byte* base = kind == Kind::kExperts ? weights_.bytes_.data() : resident_;
-    const size_t offset = std::exchange(end, end + (bytes + 63) / 64 * 64);
-    targets_[&tensor] = {offset, kind};
-    return base == nullptr ? nullptr : base + offset;
+    const size_t padded = (bytes + 63) / 64 * 64;
+    const auto [target, is_new] = targets_.try_emplace(&tensor, Target{end, kind});
+    if (is_new) end += padded;  // Repeated layers share their tensors.
+    if (is_new || kind != Kind::kVector) visited_bytes_ += padded;
+    return base == nullptr ? nullptr : base + target->second.offset;
   }
 
   std::span<const float> Vector(std::string_view name) {
@@ -145,6 +147,8 @@ class WeightsLoader {
   }
 
   void LayOut() {
+    targets_.clear();
+    visited_bytes_ = 0;
     resident_end_ = 0;
     weights_.packed_bytes_ = experts_begin_;
     weights_.parts_.clear();
@@ -161,7 +165,9 @@ class WeightsLoader {
     }
     if (!config_.output_norm.empty()) weights_.output_norm_ = Vector(config_.output_norm);
     weights_.head_ = Matrix(config_.head_tensor());
-    weights_.step_bytes_ = resident_end_ + weights_.expert_bytes();
+    weights_.head_.rows -= config_.padding_rows;
+    weights_.step_bytes_ = visited_bytes_;
+    weights_.stored_expert_bytes_ = weights_.packed_bytes_ - experts_begin_;
     weights_.token_embedding_ = config_.tied_head ? weights_.head_ : Matrix(kEmbeddingTensor);
     if (embeds_layers) weights_.layer_embedding_.table = Matrix(LayerEmbedding::kTableTensor);
   }
@@ -200,7 +206,7 @@ class WeightsLoader {
     }
     if (options_.prepare) options_.prepare(HeadTensor());
     StatusOr<HeadSketch> sketch =
-        HeadSketch::Create(head.format, HeadTensor().bytes, head.rows, head.cols, channels);
+        HeadSketch::Create(head.format, HeadRows(), head.rows, head.cols, channels);
     if (!sketch.ok()) return;
     if (!team.nodes().empty()) {
       PanelPlacement placement(sketch->memory(), team);
@@ -211,8 +217,9 @@ class WeightsLoader {
   }
 
   void SketchPanels(uint32_t begin, uint32_t end) {
-    if (!weights_.head_sketch_.has_value()) return;
-    if (!weights_.head_sketch_->BuildPanels(HeadTensor().bytes, begin, end)) sketch_failed_ = true;
+    end = std::min(end, weights_.head_.panel_count());
+    if (!weights_.head_sketch_.has_value() || begin >= end) return;
+    if (!weights_.head_sketch_->BuildPanels(HeadRows(), begin, end)) sketch_failed_ = true;
   }
 
   void SketchWholeHead(WorkerTeam& team) {
@@ -225,6 +232,10 @@ class WeightsLoader {
   }
 
   const GgufTensor& HeadTensor() const { return Tensor(config_.head_tensor()); }
+  std::span<const std::byte> HeadRows() const {
+    const PackedMatrix& head = weights_.head_;
+    return HeadTensor().bytes.first(head.rows * FileRowBytes(head.format, head.cols));
+  }
 
   // Workers take the digest's leaves in the order of the file, so that the disk is read from front to back.
   // A leaf is hashed, repacked and released before its worker takes the next one.
@@ -328,6 +339,7 @@ class WeightsLoader {
   const std::byte* resident_ = nullptr;
   const GgufTensor* table_ = nullptr;
   size_t resident_end_ = 0;
+  size_t visited_bytes_ = 0;
   size_t experts_begin_ = 0;  // Known after the first LayOut.
   Weights::Sink sink_;
   std::atomic<bool> sink_failed_{false};
@@ -348,12 +360,6 @@ StatusOr<HugeBuffer> Weights::Allocate(const GgufFile& file, const ModelConfig& 
 StatusOr<Digest> Weights::Repack(const GgufFile& file, const ModelConfig& config, WorkerTeam& team,
                                  const WeightsLoadOptions& options, const Sink& sink) {
   return WeightsLoader(file, config, options).Repack(team, sink);
-}
-
-size_t Weights::expert_bytes() const {
-  size_t sum = 0;
-  for (const auto& [share, bytes] : expert_bytes_) sum += bytes;
-  return sum;
 }
 
 size_t Weights::useful_sketch_bytes() const {

@@ -130,7 +130,7 @@ class Weights {
   // Null when the head does not suit or the sketch would save too little or take too much.
   const HeadSketch* head_sketch() const { return head_sketch_ ? &*head_sketch_ : nullptr; }
   size_t packed_bytes() const { return packed_bytes_; }
-  size_t expert_bytes() const;  // The last part of packed_bytes().
+  size_t expert_bytes() const { return stored_expert_bytes_; }  // The last part of packed_bytes().
   // The size of the head's sketch, built or not; 0 if it would save too little.
   size_t useful_sketch_bytes() const;
   const std::optional<ExpertPaging>& paging() const { return paging_; }
@@ -165,6 +165,8 @@ class Weights {
   PackedMatrix head_;
   std::span<const float> output_norm_;
   std::optional<HeadSketch> head_sketch_;
+  size_t stored_expert_bytes_ = 0;
+  // These two count a repeated layer each time.
   size_t step_bytes_ = 0;                  // With all experts.
   std::map<double, size_t> expert_bytes_;  // By the share of them that one row reads.
   Digest digest_{};

@@ -87,19 +87,25 @@ class CheckpointsTest(ProgramTest):
                 self.assertGreaterEqual(reused(server, "chat", chat), 1200)
 
     # With less memory the result depends on the disk's speed; due_states_test.cc has that case.
-    def test_agents_reach_the_ideal_although_states_are_evicted_and_the_server_restarts(self):
+    def test_agents_reach_the_ideal_although_states_are_evicted_and_the_server_restarts(self, memory="12M"):
         with tempfile.TemporaryDirectory() as disk, ThreadPoolExecutor() as pool:
-            with self.serve(disk, "12M", free_port()) as first:
+            with self.serve(disk, memory, free_port()) as first:
                 playing = pool.submit(kvasir, "bench", "serve", "--url", first.url, "--scenario", "agent", "--json", "-",
                                       "-n", "24", "--prefix-tokens", "400", "--output-tokens", "8", "--warmup", "0")
                 first.wait_for_metric("kvasir_api_request_seconds_count", lambda count: count >= 12)
                 self.assertGreater(first.metrics()["kvasir_kv_state_evictions_total"], 0)
                 first.terminate()
                 first.process.wait()
-            with self.serve(disk, "12M", first.port):
+            with self.serve(disk, memory, first.port):
                 report = json.loads(playing.result().stdout)["servers"][0]
         self.assertEqual(report["succeeded"], 24)
         self.assertGreaterEqual(report["ideal_percent"], 97)
+
+    def test_agents_reach_the_ideal_with_looped_layers_and_no_header(self):
+        self.model += ".looped"
+        with open(os.path.join(os.path.dirname(DROPS_THOUGHTS), "..", "forms", "messages.jinja"), encoding="utf-8") as file:
+            hybrid_model.write(self.model, "inkling2_loop", file.read(), large_states=True)
+        self.test_agents_reach_the_ideal_although_states_are_evicted_and_the_server_restarts("6M")
 
     def test_agents_reach_the_ideal_with_sparse_attention_and_ngrams(self):
         self.model += ".sparse"

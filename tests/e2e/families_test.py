@@ -203,6 +203,67 @@ class OtherForms(FamilyTest):
             self.fails("logits", str(family_folder.write_folder(changed, self.work / str(number))), "--tokens", "1", says=says)
 
 
+class LoopedLayers(FamilyTest):
+    def setUp(self) -> None:
+        super().setUp()
+        self.family = golden_family("inkling2_loop")
+        self.path = self.converted(family_folder.write_folder(self.family, self.work / "model"), self.family)
+        self.keys, self.tensors = gguf_file.read(self.path)
+
+    def change(self, key: str, kind: int, value: Any) -> None:
+        self.path.write_bytes(gguf_file.file_bytes(self.keys | {f"inkling2_loop.{key}": [kind, value]}, self.tensors))
+
+    def test_the_older_spelling_gives_the_same_bits(self) -> None:
+        expected, visits = self.logits(self.path, self.family), [0, 1, *[2, 3, 4, 5] * 3, 6]
+        keys = {key.replace("inkling2_loop", "inkling2"): list(value) for key, value in self.keys.items()}
+        keys["general.architecture"][1], keys["inkling2.block_count"][1] = "inkling2", len(visits)
+        for new, old in (("count", "num_loops"), ("start", "loop.core_start"), ("end", "loop.core_end")):
+            keys[f"inkling2.{old}"] = keys.pop(f"inkling2.loop.{new}")
+        for name in ("head_count", "head_count_kv", "sliding_window_pattern"):
+            kind, values = keys[f"inkling2.attention.{name}"][1]
+            keys[f"inkling2.attention.{name}"][1] = [kind, [values[i] for i in visits]]
+        tensors = {name.replace("q_ctrl", "attn").replace("ffn_ctrl", "mlp").replace("_ctrl", ""): tensor
+                   for name, tensor in self.tensors.items()}
+        queries = [tensors.pop(f"blk.{i}.loop_msg_query.weight")[2] for i in range(2, 6)]
+        tensors["loop_res_query.weight"] = [128, 8], 0, b"".join(rows[:512] + rows[-512:] for rows in queries)
+        tensors["loop_kv_res_query.weight"] = [128, 8], 0, b"".join(rows[512:-512] for rows in queries)
+        self.path.write_bytes(gguf_file.file_bytes(keys, tensors))
+        self.assertEqual(self.logits(self.path, self.family), expected)
+
+    def test_padding_has_no_logits(self) -> None:
+        expected = self.logits(self.path, self.family)
+        for name in ("token_embd.weight", "output.weight"):
+            (cols, rows), kind, data = self.tensors[name]
+            self.tensors[name] = [cols, 2 * rows], kind, data * 2
+        self.keys["tokenizer.ggml.tokens"][1][1].extend(f"[PAD{i}]" for i in range(family_folder.VOCAB))
+        self.keys["tokenizer.ggml.token_type"][1][1].extend([5] * family_folder.VOCAB)
+        self.path.write_bytes(gguf_file.file_bytes(self.keys, self.tensors))
+        self.assertEqual(self.logits(self.path, self.family), expected)
+        self.agrees(self.path, self.family)
+
+    def test_more_passes_take_no_more_weights(self) -> None:
+        sizes = []
+        for passes in (2, 9):
+            self.change("loop.count", gguf_file.U32, passes)
+            kept = self.work / str(passes)
+            self.assertEqual(self.logits(self.path, self.family, "--cache-weights", str(kept)), self.logits(self.path, self.family))
+            sizes.append(max(path.stat().st_size for path in kept.iterdir()))
+        self.assertEqual(*sizes)
+
+    def test_long_texts_agree_with_the_reference_on_any_team(self) -> None:
+        long = {"tokens": self.family["tokens"] * 7, "positions": [255, 256, 300, 520, 559]}
+        self.change("expert_used_count", gguf_file.U32, 4)  # So rounding cannot choose other experts.
+        fast = self.logits(self.path, long, "--threads", "1")
+        self.assertLess(divergence(self.logits(self.path, long, "--reference"), fast), FAST_KL)
+        self.assertEqual(self.logits(self.path, long, "--threads", "5"), fast)
+
+    def test_other_loops_are_refused_by_name(self) -> None:
+        for key, value in (("loop.varying", True), ("is_varloop", True), ("loop.start", 3), ("loop.end", 2), ("loop.end", 8),
+                           ("loop.count", 1000), ("rope.dimension_count", 32), ("vocab_size_unpadded", 1 << 20)):
+            self.change(key, gguf_file.BOOL if value is True else gguf_file.U32, value)
+            self.fails("logits", str(self.path), "--tokens", "1", says=key)
+
+
 class NgramTable(FamilyTest):
     TABLE = "model.language_model.layers.2.ple.ple_embedding.ngram_embedding"
 

@@ -104,7 +104,8 @@ def vocabulary(row: Row) -> Row:
 def write_part(path: pathlib.Path, keys: Row, tensors: list[tuple[str, list[int]]]) -> pathlib.Path:
     listed, ones = [], b""
     for name, shape in sorted(tensors, key=lambda tensor: not tensor[0].startswith("rope_")):
-        is_matrix = len(shape) > 1 and shape[-1] % 32 == 0 and "norm" not in name and not name.endswith("bias")
+        is_matrix = len(shape) > 1 and shape[-1] % 32 == 0 and "norm" not in name and not name.endswith(
+            ("bias", "_clip.weight", "_query.weight"))
         listed.append((name, shape[::-1], BF16 if is_matrix else F32, math.prod(shape) * (2 if is_matrix else 4)))
         if name.startswith("rope_"):  # Divisors must not be 0.
             ones += gguf_file.padded(struct.pack("<f", 1) * shape[0])

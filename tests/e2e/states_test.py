@@ -53,6 +53,7 @@ def group_of(path):
 
 class StatesTest(ProgramTest):
     architecture = "qwen35"
+    tight_context = 1024  # It fits into 1 MiB.
 
     @classmethod
     def setUpClass(cls):
@@ -150,7 +151,7 @@ class StatesTest(ProgramTest):
                              server.metrics()['kvasir_kv_state_slots{state="cached"}'])
 
     def test_preemption_changes_no_answer_and_the_memory_holds_the_states_too(self):
-        with self.serve("--kv-memory", "1M", context=1024) as server:
+        with self.serve("--kv-memory", "1M", context=self.tight_context) as server:
             server.complete([text(i, 200) for i in range(6)], max_tokens=400)
             self.assertGreater(server.metrics()["kvasir_engine_preemptions_total"], 0)
             self.ask_at_once(server, [text(i, 200) for i in range(6)], max_tokens=400)
@@ -236,6 +237,13 @@ class StatesTest(ProgramTest):
                 wait_until(lambda: two.post("/v1/kv/find", {"messages": messages})["cached_tokens"]["remote"] >= known - 32,
                            "the last state in the store")
                 self.assertGreaterEqual(self.ask(two, messages)["kvasir"]["cached_tokens"]["remote"], known - 32)
+
+
+class LoopedStatesTest(StatesTest):
+    """Each visit of a layer has its own KV and states, and some have a window."""
+
+    architecture = "inkling2_loop"
+    tight_context = 768
 
 
 class SparseStatesTest(StatesTest):

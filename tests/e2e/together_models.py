@@ -1,9 +1,10 @@
-"""Tiny vision models of several families, for together.py."""
+"""Tiny vision models of several families, and a looped one for text, for together.py."""
 
 import json
 import re
 
 import family_folder
+import hybrid_model
 import image_folder
 
 FAMILIES = {"dense": "qwen3_vl", "window": "gemma3", "recurrent": "qwen3_5", "gemma4": "gemma4", "sparse": "qwen4_exp"}
@@ -25,6 +26,8 @@ def write_models(folder):
     shown = [*range(33, 127), *range(161, 173), *range(174, 256)]
     hidden = [b for b in range(256) if b not in shown]
     letters = [chr(b) if b in shown else chr(256 + hidden.index(b)) for b in range(256)]
+    folder.mkdir(parents=True, exist_ok=True)
+    hybrid_model.write(str(folder / "looped"), "inkling2_loop", TEMPLATE)
     for name, source in [*FAMILIES.items(), ("assistant", "gemma4")]:
         family = image_folder.load(source)
         if name in ("recurrent", "assistant"):

@@ -12,6 +12,10 @@ class TogetherTest(unittest.TestCase):
                 self.assertFalse(together.main(["--seeds", seed, "--set", f"shape={shape}", f"store={store}", "strategy=paged",
                                                 "conversations=8", "rounds=1"]))
 
+    def test_looped_layers_survive_handovers_and_wrong_drafts(self):
+        self.assertFalse(together.main(["--seeds", "4", "--set", "shape=router", "store=nodes", "strategy=paged", "model=looped",
+                                        "draft=model", "conversations=6", "rounds=1"]))
+
     def test_sparse_attention_and_ngrams_survive_handovers(self):
         self.assertFalse(together.main(["--seeds", "4", "--set", "shape=router", "store=nodes", "strategy=paged", "model=sparse",
                                         "conversations=6", "rounds=1"]))

@@ -252,6 +252,21 @@ uint32_t PlaceSingleRow(const AttentionTile& tile, uint32_t base, AttentionJob& 
   return static_cast<uint32_t>(end - begin) * 2;
 }
 
+void PlaceBias(const AttentionTile& tile, uint32_t base, AttentionJob& job) {
+  const DistanceBias& bias = tile.bias;
+  job.profiles = bias.profiles;
+  if (bias.profiles == nullptr) return;
+  job.profile_count = static_cast<int>(bias.dim);
+  job.profile_stride = static_cast<int>(bias.stride());
+  for (uint32_t i = 0, row = 0; i < tile.row_count; ++i) {
+    for (size_t g = 0; g < tile.group; ++g, ++row) {
+      job.factors[row] = bias.factors[i] + g * bias.dim;
+      job.profile_place[row] =
+          static_cast<int>(bias.PlaceOf(0) + base) - static_cast<int>(tile.rows[i].position);
+    }
+  }
+}
+
 // Hints only: units that the next job's first row does not see, or does not hold, are left out.
 void ResolveAfter(const AttentionNext& next, AttentionJob& job) {
   std::fill_n(job.after, kChunkUnits, nullptr);
@@ -300,6 +315,7 @@ uint32_t AttendChunk(const AttentionTile& tile, uint32_t chunk, const AttentionS
   const uint32_t base = chunk * kChunkTokens;
   const uint32_t units =
       tile.row_count == 1 ? PlaceSingleRow(tile, base, job) : PlaceRows(tile, base, job);
+  PlaceBias(tile, base, job);
   ResolveAfter(next, job);
   ActiveAttention().chunk(job);
   return units;
@@ -320,9 +336,9 @@ void FinishAttention(const AttentionTile& tile, const AttentionState& state, flo
     for (uint32_t g = 0; g < tile.group; ++g) {
       const size_t row = size_t{i} * tile.group + g;
       float* const o = state.o + row * dim;
-      if (tile.sinks != nullptr) {
+      if (const float* sinks = tile.SinksOf(i)) {
         const float one = 1.0f;
-        table.merge(1, dim, kNoValue, tile.sinks + g, &one, o, state.max + row, state.sum + row);
+        table.merge(1, dim, kNoValue, sinks + g, &one, o, state.max + row, state.sum + row);
       }
       table.divide(dim, o, state.sum[row], out[i] + g * dim);
     }

@@ -65,6 +65,19 @@ constexpr uint32_t DenseTokens(uint32_t chosen_groups) {
   return chosen_groups == 0 ? UINT32_MAX : (chosen_groups + 1) * kGroupTokens - 1;
 }
 
+// A term that is added to q . k: for a distance below `extent`, the sum over j < dim of a head's
+// factor j times profile j at that distance. REQUIRES: no row sees ahead or chooses groups.
+struct DistanceBias {
+  const float* profiles = nullptr;        // [dim][stride()], zero except at PlaceOf. Null: no bias.
+  const float* const* factors = nullptr;  // [row_count], each [group][dim]
+  uint32_t dim = 0;
+  uint32_t extent = 0;
+
+  // Profiles run backwards between two units of zeros, so that a unit of tokens reads one vector.
+  uint32_t stride() const { return extent + 2 * kUnitTokens; }
+  uint32_t PlaceOf(uint32_t distance) const { return kUnitTokens + extent - 1 - distance; }
+};
+
 // Query rows of any sequences, `group` heads each, and one KV head. A row at position p sees
 // positions [max(0, p - window + 1), p + ahead]; window 0 means no limit.
 struct AttentionTile {
@@ -88,7 +101,10 @@ struct AttentionTile {
   uint32_t latent_dim = 0;
   // [group] or null. Each head has one more score, which takes part in the softmax but has no value.
   const float* sinks = nullptr;
+  const float* const* row_sinks = nullptr;  // [row_count] In their place, sinks for each row.
+  DistanceBias bias;
 
+  const float* SinksOf(uint32_t row) const { return row_sinks != nullptr ? row_sinks[row] : sinks; }
   uint32_t value_dim() const { return latent_dim == 0 ? head_dim : latent_dim; }
 };
 

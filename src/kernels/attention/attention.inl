@@ -335,6 +335,7 @@ void Scores(Work& work, const AttentionJob::Segment& segment) {
 }
 
 #include "kernels/attention/cap.inl"
+#include "kernels/attention/distance_bias.inl"
 
 // Writes the largest score that each row sees, scaled, to job.max. The scale is positive, so it can
 // be applied after the maximum. Scores that a row may not see are replaced first, and the loops
@@ -541,6 +542,7 @@ void Chunk(const AttentionJob& job) {
   for (int r = 0; r < job.rows; ++r) work.p_row[r] = PRow(work, r);
   if (IsWholeChunk(work)) {
     ScoresOfWholeChunk(work);
+    BiasScores(work);
     CapScores(work);
     FindMaxima(work);
     for (int r = 0; r < job.rows; ++r) Soften(work, r);
@@ -556,6 +558,7 @@ void Chunk(const AttentionJob& job) {
       job.k_type == KvType::kF16 || segment.own ? Scores(work, segment) : ScoresInt4(work, segment);
     }
   }
+  BiasScores(work);
   CapScores(work);
   FetchAhead(job, 1);
   FindMaxima(work);

@@ -46,10 +46,15 @@ void AttendRow(const AttentionTile& tile, uint32_t row_index, uint32_t head, dou
     for (uint32_t d = 0; d < tile.head_dim; ++d) {
       score += q[d] * KeyAt(tile, row_index, t, d);
     }
+    const DistanceBias& bias = tile.bias;
+    for (uint32_t j = 0; position - t < bias.extent && j < bias.dim; ++j) {
+      score += double{bias.factors[row_index][head * bias.dim + j]} *
+               bias.profiles[j * bias.stride() + bias.PlaceOf(position - t)];
+    }
     score *= tile.scale;
     weight.push_back(tile.cap > 0 ? tile.cap * std::tanh(score / tile.cap) : score);
   }
-  if (tile.sinks != nullptr) weight.push_back(tile.sinks[head]);
+  if (const float* sinks = tile.SinksOf(row_index)) weight.push_back(sinks[head]);
   const double max = *std::max_element(weight.begin(), weight.end());
   double sum = 0;
   for (double& w : weight) sum += w = std::exp(w - max);

@@ -42,6 +42,10 @@ struct AttentionJob {
   float* o;                       // [rows][head_dim], or [rows][latent_dim]
   float* max;                     // [rows]
   float* sum;                     // [rows]
+  const float* profiles;          // As in DistanceBias. If null, the next four are not set.
+  int profile_count, profile_stride;
+  const float* factors[kRows];
+  int profile_place[kRows];  // That of token 0; it may lie before the profile.
   Segment segment[kRows * kUnits];
   const uint16_t* k[kRows * kUnits];  // What the segments point into.
   const uint16_t* v[kRows * kUnits];

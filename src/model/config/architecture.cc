@@ -42,16 +42,18 @@ extern const Architecture kQwen3VlMoe;
 extern const Architecture kMistral4;
 extern const Architecture kOlmo2;
 extern const Architecture kLfm3;
+extern const Architecture kInkling2;
+extern const Architecture kInkling2Loop;
 
 namespace {
 
 constexpr std::array kArchitectures = {
-    &kLlama,       &kQwen2,      &kQwen3,         &kGemma2,    &kGemma3,       &kPhi3,
-    &kGranite,     &kSmolLm3,    &kMistral3,      &kQwen3Vl,   &kLfm2,         &kQwen35,
-    &kQwen3Moe,    &kGraniteMoe, &kGptOss,        &kGlm4Moe,   &kMiniMaxM2,    &kQwen35Moe,
-    &kQwen3Next,   &kLfm2Moe,    &kGraniteHybrid, &kNemotronH, &kNemotronHMoe, &kGemma4,
-    &kMuseGlimmer, &kDeepSeek2,  &kQwen3VlMoe,    &kMistral4,  &kOlmo2,        &kLfm3,
-    &kQwen4,       &kQwen4Exp};
+    &kLlama,       &kQwen2,      &kQwen3,         &kGemma2,      &kGemma3,       &kPhi3,
+    &kGranite,     &kSmolLm3,    &kMistral3,      &kQwen3Vl,     &kLfm2,         &kQwen35,
+    &kQwen3Moe,    &kGraniteMoe, &kGptOss,        &kGlm4Moe,     &kMiniMaxM2,    &kQwen35Moe,
+    &kQwen3Next,   &kLfm2Moe,    &kGraniteHybrid, &kNemotronH,   &kNemotronHMoe, &kGemma4,
+    &kMuseGlimmer, &kDeepSeek2,  &kQwen3VlMoe,    &kMistral4,    &kOlmo2,        &kLfm3,
+    &kQwen4,       &kQwen4Exp,   &kInkling2,      &kInkling2Loop};
 
 // [layer_count] The values of a key that is one width for all layers, or a list with one for each.
 // Those in a list are at least `least`.
@@ -206,8 +208,10 @@ StatusOr<CommonConfig> ReadCommonConfig(const GgufFile& file, std::string_view a
         *file.FindEntry(key("attention.value_length")),
         fmt::format("a value length of {} beside a key length of {}", value_dim, head_dim));
   }
-  KV_ASSIGN_OR_RETURN(attention.rope.dim,
-                      ReadSizeOr(file, key("rope.dimension_count"), kMaxWidth, head_dim));
+  if (file.FindEntry(key("attention.relative_length")) == nullptr) {
+    KV_ASSIGN_OR_RETURN(attention.rope.dim,
+                        ReadSizeOr(file, key("rope.dimension_count"), kMaxWidth, head_dim));
+  }
   if (!partial_rope && attention.rope.dim != head_dim) {
     return Unsupported(
         *file.FindEntry(key("rope.dimension_count")),

@@ -95,7 +95,8 @@ std::vector<TensorUse> TensorsOfModel(const ModelConfig& config) {
   const auto whole = [&](std::string_view name, uint32_t rows) {
     return TensorUse{.name = std::string(name), .cols = config.d_model, .file_rows = rows};
   };
-  std::vector<TensorUse> tensors = {whole(kEmbeddingTensor, config.vocab_size)};
+  std::vector<TensorUse> tensors = {
+      whole(kEmbeddingTensor, config.vocab_size + config.padding_rows)};
   for (uint32_t i = 0; i < config.layer_count(); ++i) {
     for (const Part& part : config.layers[i].parts) {
       for (TensorUse& use : part.Tensors(i, config.d_model)) tensors.push_back(std::move(use));
@@ -110,7 +111,7 @@ std::vector<TensorUse> TensorsOfModel(const ModelConfig& config) {
     tensors.push_back({.name = std::string(LayerEmbedding::kNormTensor), .cols = width});
   }
   if (!config.output_norm.empty()) tensors.push_back(whole(config.output_norm, 0));
-  tensors.push_back(whole(config.head_tensor(), config.vocab_size));
+  tensors.push_back(whole(config.head_tensor(), config.vocab_size + config.padding_rows));
   return tensors;
 }
 
@@ -226,6 +227,11 @@ Status ReadVocabulary(const GgufFile& file, ModelConfig& config) {
                            Quoted(kEmbeddingTensor), config.vocab_size, tokens.size(),
                            embedding->entry_offset);
   }
+  KV_ASSIGN_OR_RETURN(const uint32_t used,
+                      ReadSizeOr(file, config.architecture + ".vocab_size_unpadded",
+                                 config.vocab_size, config.vocab_size));
+  config.padding_rows = config.vocab_size - used;
+  config.vocab_size = used;
   return OkStatus();
 }
 
@@ -270,6 +276,9 @@ StateLayout StateLayoutOf(const ModelConfig& config) {
       layout.inputs_bytes += size_t{kUnitTokens} * shape->record_floats() * sizeof(float);
     }
   }
+  // These states are small, but each is useless without the whole window before it.
+  layout.least_distance = config.Largest<Attention>(
+      [](const Attention& shape) { return shape.is_relative() ? shape.window / 4 : 0; });
   return layout;
 }
 

@@ -77,8 +77,9 @@ bool IsMatrix(std::string_view name, uint64_t rows) {
   if (name.ends_with(".ple_conv1d.weight")) return true;  // The converter writes it as F16.
   // A router's rounding would change the choice of experts. Convolutions have rows of 3 or 4 values.
   // A classifier has only two rows.
-  constexpr std::string_view kFloatNames[] = {"norm",    "rope_",  "ffn_gate_inp",
-                                              "conv1d.", ".conv.", "cls."};
+  constexpr std::string_view kFloatNames[] = {
+      "norm",     "rope_",      "ffn_gate_inp", "conv1d.",    ".conv.",    "cls.",  "_k_conv.",
+      "_v_conv.", "post_conv.", "_clip.",       "res_query.", "rel_bias.", ".loop_"};
   return name.ends_with(".weight") && rows > 1 &&
          std::none_of(std::begin(kFloatNames), std::end(kFloatNames), [&](std::string_view part) {
            return name.find(part) != std::string_view::npos;

@@ -62,11 +62,12 @@ uint32_t GatesWidth(const Attention& shape) {
 }  // namespace
 
 CpuAttention::CpuAttention(const ModelConfig& config, const KvMemory& kv, const CpuKeyIndex& index,
-                           CpuStep& step, CpuStream& stream)
+                           CpuRelative& relative, CpuStep& step, CpuStream& stream)
     : config_(config),
       kv_(kv),
       layout_(kv.layout()),
       index_(index),
+      relative_(relative),
       step_(step),
       stream_(stream),
       positions_(config),
@@ -276,6 +277,12 @@ void CpuAttention::Run(int worker, const Attention& shape, const BoundPart& part
 void CpuAttention::Project(const Site& site, const Activations& input, bool only_kv) {
   const Attention& shape = site.shape;
   if (shape.is_latent()) return latent_.Project(site.worker, shape, site.part, input, q_, k_);
+  if (shape.is_relative()) {
+    const float* growth =
+        shape.query_growth.rate == 0.0 ? nullptr : records_ + site.numbers.query_factor;
+    return relative_.Project(site.worker, shape, site.part, input,
+                             {q_, k_, v_, gates_, growth, record_stride_});
+  }
   const PackedMatrix& queries = site.part.matrix(Attention::kQ);
   const CpuStep::Product products[] = {
       {&queries, shape.gate == AttentionGate::kInQueries ? gates_ : q_, queries.rows},
@@ -530,6 +537,10 @@ void CpuAttention::AttendPiece(const Site& site, const AttentionPiece& piece,
   tile.own_k = own_k;
   tile.chosen = {index_.GroupsOf(rows[0]), step_.place(rows[0]).position / kUnitTokens,
                  own.gathered};
+  CpuRelative::TileRows relative_rows;
+  if (site.shape.is_relative()) {
+    relative_.Complete(site.part, rows, band * tile.group, relative_rows, tile);
+  }
   AttentionTile after_tile;
   AttentionNext next;
   if (after != nullptr) {
@@ -638,6 +649,7 @@ void CpuAttention::MergeHeads(const Site& site, AttentionPlan::CutRow cut, uint3
   if (tile.sinks != nullptr) tile.sinks += heads.begin;
   const uint32_t first_head = band * site.tiling.band_heads + heads.begin;
   float* const out = RowOf(attended_, row * site.shape.head_count + first_head, dim);
+  if (site.shape.is_relative()) tile.sinks = relative_.SinksOf(site.shape, row) + first_head;
   FinishAttention(tile, total, &out);
   FinishResults(site, out, row, first_head, heads.size());
 }

@@ -23,6 +23,7 @@
 #include "model/cpu/key_index.h"
 #include "model/cpu/key_staging.h"
 #include "model/cpu/latent.h"
+#include "model/cpu/relative.h"
 #include "model/cpu/step.h"
 #include "model/cpu/stream.h"
 #include "model/kv_memory.h"
@@ -38,7 +39,7 @@ class CpuAttention {
 
   // All references must outlive this object.
   CpuAttention(const ModelConfig& config, const KvMemory& kv, const CpuKeyIndex& index,
-               CpuStep& step, CpuStream& stream);
+               CpuRelative& relative, CpuStep& step, CpuStream& stream);
   void LayOut(ScratchLayout& scratch);
   void LayOutWorker(int worker, ScratchLayout& scratch);
 
@@ -148,6 +149,7 @@ class CpuAttention {
   const KvMemory& kv_;
   const KvLayout& layout_;
   const CpuKeyIndex& index_;
+  CpuRelative& relative_;
   CpuStep& step_;
   CpuStream& stream_;
   const PositionTable positions_;

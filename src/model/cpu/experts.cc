@@ -43,8 +43,11 @@ CpuGateUp::Network NetworkOf(const Experts& experts, const BoundPart& part, uint
   const Experts::Matrices matrices = experts.MatricesOf(expert, d_model);
   return {experts.activation,
           HasGate(experts.activation) ? MatrixOf(part, matrices.gate) : PackedMatrix{},
-          MatrixOf(part, matrices.up), BiasOf(experts, part, Experts::kGateBias, expert),
-          BiasOf(experts, part, Experts::kUpBias, expert)};
+          MatrixOf(part, matrices.up),
+          BiasOf(experts, part, Experts::kGateBias, expert),
+          BiasOf(experts, part, Experts::kUpBias, expert),
+          static_cast<float>(experts.gate_cap),
+          static_cast<float>(experts.up_cap)};
 }
 
 // Routers do not count: they are nearly always floats, and have an input of their own.

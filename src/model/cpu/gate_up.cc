@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <cstring>
 
+#include "kernels/recurrent/recurrent.h"
 #include "model/cpu/step.h"
 
 namespace kvasir {
@@ -13,6 +14,14 @@ constexpr uint32_t kSmallGateRows = 64;
 constexpr uint32_t kSmallGateBlocks = 4;
 
 uint32_t MaxPieceBlocks(uint32_t rows) { return rows <= kSmallGateRows ? kSmallGateBlocks : 1; }
+
+void ActivateInGate(const CpuGateUp::Network& network, std::span<float> gate, std::span<float> up) {
+  if (network.gate_cap == 0.0f) return GatedActivation(network.activation, gate, up, gate);
+  SoftCap(up, network.up_cap);
+  SigmoidGate(up, gate);
+  SoftCap(gate, network.gate_cap);
+  MultiplyBy(gate, up);
+}
 
 }  // namespace
 
@@ -58,7 +67,7 @@ void CpuGateUp::ComputePiece(const Network& network, const Activations& input, C
   for (uint32_t row = first_row; row < end_row; row += kRows) {
     const uint32_t row_end = std::min(row + kRows, end_row);
     const std::span<float> gate(RowOf(gate_, row, width), size_t{row_end - row} * width);
-    GatedActivation(network.activation, gate, {RowOf(up_, row, width), gate.size()}, gate);
+    ActivateInGate(network, gate, {RowOf(up_, row, width), gate.size()});
     QuantizeRows(gate.data(), width, width, row, row_end, piece.begin, output);
   }
   for (uint32_t row = first_row; floats != nullptr && row < end_row; ++row) {

@@ -23,6 +23,8 @@ class CpuGateUp {
     PackedMatrix up;
     std::span<const float> gate_bias = {};  // Empty: none.
     std::span<const float> up_bias = {};
+    float gate_cap = 0.0f;  // As in Experts.
+    float up_cap = 0.0f;
   };
   // Some blocks of 32 columns, in one block of rows.
   struct Claim {

@@ -128,6 +128,12 @@ TEST(LargeTeam, StreamsAndSparseAttentionHaveTheBitsOfOneWorker) {
                            {KvType::kInt4, KvType::kInt4});
 }
 
+TEST(LargeTeam, DepthMixersAndRelativeAttentionHaveTheBitsOfOneWorker) {
+  const RandomHybrid model(DepthMixer(), WeightFormat::kQ8_0);
+  ExpectTheBitsOfOneWorker(model, 272);
+  ExpectTheBitsOfOneWorker(model, 48, {KvType::kInt4, KvType::kInt4});
+}
+
 // Here and below, two of the model's layers are of the kind under test.
 TEST(LargeTeam, OneRowOfARecurrentLayerIsCutIntoSlices) {
   const RandomHybrid model(DeltaRule{kWideHeads, 4});

@@ -22,7 +22,9 @@ CpuModelRunner::CpuModelRunner(ModelConfig config, const Weights& weights,
       ngram_table_(config_, parts_, weights.table(), step_, states_, mixer_),
       key_index_(config_, kv_, step_, states_),
       recurrent_(config_, parts_, states_, step_, stream_),
-      attention_(config_, kv_, key_index_, step_, stream_),
+      depth_mixer_(config_, parts_, states_, step_, stream_),
+      relative_(config_, parts_, states_, depth_mixer_, step_),
+      attention_(config_, kv_, key_index_, relative_, step_, stream_),
       feed_forward_(config_, weights, step_, stream_),
       experts_(config_, weights, step_, stream_),
       layer_embedding_(config_, weights, step_, stream_),
@@ -69,6 +71,8 @@ size_t CpuModelRunner::LayOut(std::byte* base) {
   ngram_table_.LayOut(scratch);
   key_index_.LayOut(scratch);
   recurrent_.LayOut(scratch);
+  depth_mixer_.LayOut(scratch);
+  relative_.LayOut(scratch);
   attention_.LayOut(scratch);
   feed_forward_.LayOut(scratch);
   experts_.LayOut(scratch);

@@ -17,6 +17,7 @@
 #include "base/worker_team.h"
 #include "kernels/rows/logits_row.h"
 #include "model/cpu/attention.h"
+#include "model/cpu/depth_mixer.h"
 #include "model/cpu/experts.h"
 #include "model/cpu/feed_forward.h"
 #include "model/cpu/head.h"
@@ -24,6 +25,7 @@
 #include "model/cpu/layer_embedding.h"
 #include "model/cpu/ngram_table.h"
 #include "model/cpu/recurrent.h"
+#include "model/cpu/relative.h"
 #include "model/cpu/state_staging.h"
 #include "model/cpu/step.h"
 #include "model/cpu/stream.h"
@@ -96,6 +98,7 @@ class CpuModelRunner : public ModelRunner {
 
   CpuRecurrent& UnitFor(const Recurrent auto&) { return recurrent_; }
   CpuStreamMixer& UnitFor(const StreamMixer&) { return mixer_; }
+  CpuDepthMixer& UnitFor(const DepthMixer&) { return depth_mixer_; }
   CpuNgramTable& UnitFor(const NgramTable&) { return ngram_table_; }
   CpuKeyIndex& UnitFor(const KeyIndex&) { return key_index_; }
   CpuAttention& UnitFor(const Attention&) { return attention_; }
@@ -115,6 +118,8 @@ class CpuModelRunner : public ModelRunner {
   CpuNgramTable ngram_table_;
   CpuKeyIndex key_index_;
   CpuRecurrent recurrent_;
+  CpuDepthMixer depth_mixer_;
+  CpuRelative relative_;
   CpuAttention attention_;
   CpuFeedForward feed_forward_;
   CpuExperts experts_;

@@ -56,6 +56,7 @@ class StateStaging {
   const Place& PlaceOf(const BoundPart& part) const {
     return places_[static_cast<size_t>(&part - first_part_)];
   }
+  float* records() const { return records_; }
   float* record(const Place& place, uint32_t row) const {
     return RowOf(records_, row, place.shape.record_floats());
   }

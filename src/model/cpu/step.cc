@@ -121,8 +121,8 @@ size_t CpuStep::MultiplyPanels(Slice node, const Activations& input,
     const uint32_t to = own.begin + std::clamp(end, first, first + own.size()) - first;
     first += own.size();
     if (from == to) continue;
-    MatMulRowBlock(matrix, input, row_block, from, to, product.store, product.out,
-                   product.out_stride);
+    MatMulRowBlock(matrix, product.input != nullptr ? *product.input : input, row_block, from, to,
+                   product.store, product.out, product.out_stride);
     if (!product.bias.empty()) AddBiasToPanels(product, input, row_block, from, to);
     bytes += (to - from) * PackedPanelBytes(matrix.format, matrix.cols);
   }

@@ -41,7 +41,8 @@ class CpuStep {
     float* out;
     uint32_t out_stride;
     Store store = Store::kAssign;
-    std::span<const float> bias = {};  // [matrix->rows] Added to each row of `out`; empty: none.
+    std::span<const float> bias = {};    // [matrix->rows] Added to each row of `out`; empty: none.
+    const Activations* input = nullptr;  // In place of the phase's input, and of the same shape.
   };
 
   // Up to this many rows every worker normalizes and quantizes all of them itself, which costs less

@@ -13,7 +13,8 @@ CpuStream::CpuStream(const ModelConfig& config, const Weights& weights, CpuStep&
       step_(step),
       width_(config.d_model),
       adds_branches_(!AllPartsAddPlainly(config)),
-      keeps_branches_(adds_branches_ || config.Largest<StreamMixer>(&StreamMixer::count) != 0),
+      keeps_branches_(adds_branches_ || config.Largest<StreamMixer>(&StreamMixer::count) != 0 ||
+                      config.Largest<DepthMixer>(&DepthMixer::sum_count) != 0),
       float_inputs_(weights.has_float_matrices()),
       own_(step.worker_count()) {}
 

@@ -50,11 +50,14 @@ class CpuStream {
                  bool with_floats);
   Activations Normed(int worker, uint32_t rows) const;
 
-  // In a model with several streams, CpuStreamMixer sets x and takes up the results of parts.
+  // In a model with several streams, a mixer sets x and takes up the results of parts.
   std::span<float> x(uint32_t row) const { return {RowOf(x_, row, width_), width_}; }
   std::span<const float> result(uint32_t row) const {
     return {RowOf(branch_, row, width_), width_};
   }
+
+  // After LayOut: parts leave their results in `rows` [rows, d_model].
+  void set_results(float* rows) { branch_ = rows; }
 
   void MoveLogitsRows() const { step_.MoveLogitsRows(x_, width_); }
 

@@ -43,6 +43,8 @@ void AddRareSettings(const Attention& shape, std::vector<ModelSetting>& settings
       {"yarn_without_rounding", !shape.rope.yarn.rounds},
       {"qk_norm_across_heads", shape.qk_norm_across_heads},
       {"v_norm", shape.v_norm},
+      {"smooth_query_growth", shape.query_growth.smooth},
+      {"token_taps", shape.relative.token_taps},
       {"v_from_k", shape.v_from_k},
       {"output_bias", shape.output_bias},
       {"sinks", shape.sinks},
@@ -54,6 +56,13 @@ void AddRareSettings(const Attention& shape, std::vector<ModelSetting>& settings
   }
   if (shape.chosen_groups != 0) settings.push_back({"chosen_groups", shape.chosen_groups});
   if (shape.kv_layer.has_value()) settings.push_back({"kv_of_layer", *shape.kv_layer});
+  if (shape.is_relative()) {
+    settings.push_back({"relative_dim", shape.relative.dim});
+    settings.push_back({"relative_extent", shape.relative.extent});
+    settings.push_back({"relative_limit", shape.relative.r_limit});
+    settings.push_back({"qk_limit", shape.relative.qk_limit});
+    settings.push_back({"kv_taps", shape.relative.taps});
+  }
   if (shape.is_latent()) {
     settings.push_back({"latent_kv_rank", shape.latent.kv_rank});
     settings.push_back({"latent_q_rank", shape.latent.q_rank});
@@ -81,6 +90,21 @@ Status CheckLatent(const Attention& shape) {
   return OkStatus();
 }
 
+void ListRelativeTensors(const Attention& shape, uint32_t d_model, TensorList& list) {
+  const RelativeShape& relative = shape.relative;
+  list.Matrix(Attention::kR, shape.head_count * relative.dim, d_model);
+  list.Matrix(Attention::kSinkMatrix, shape.head_count, d_model);
+  if (relative.token_taps) {
+    list.Matrix(Attention::kKTapMatrix, shape.kv_head_count * relative.taps, d_model);
+    list.Matrix(Attention::kVTapMatrix, shape.kv_head_count * relative.taps, d_model);
+  }
+  list.Vectors(Attention::kKTaps, shape.kv_width(), relative.taps);
+  list.Vectors(Attention::kVTaps, shape.kv_width(), relative.taps);
+  list.Vectors(Attention::kQScale, shape.head_count, shape.head_dim);
+  list.Vectors(Attention::kRScale, shape.head_count, relative.dim);
+  list.Vectors(Attention::kProfiles, relative.extent, relative.dim);
+}
+
 void ListLatentTensors(const Attention& shape, uint32_t d_model, TensorList& list) {
   const LatentShape& latent = shape.latent;
   const uint32_t query_rows = shape.head_count * (latent.key_dim + shape.rope.dim);
@@ -101,6 +125,9 @@ void ListLatentTensors(const Attention& shape, uint32_t d_model, TensorList& lis
 }  // namespace
 
 float QueryGrowth::At(uint32_t position) const {
+  if (smooth && position >= period) {
+    return static_cast<float>(1.0L + rate * Extended((1.0 + position) / period).Log());
+  }
   const uint32_t periods = position / period;
   return static_cast<float>(1.0L + rate * Extended(1.0L + periods).Log());
 }
@@ -158,6 +185,7 @@ void Attention::ListTensors(uint32_t d_model, TensorList& list) const {
     list.Vector(kKBias, kv_width());
     list.Vector(kVBias, kv_width());
   }
+  if (is_relative()) ListRelativeTensors(*this, d_model, list);
   if (sinks) list.Vector(kSinks, head_count);
   list.Matrix(kOutput, d_model, q_width());
   if (output_bias) list.Vector(kOutputBias, d_model);
@@ -175,6 +203,11 @@ KeptKv Attention::kv_shape() const {
 std::optional<KeptKv> Attention::Kept() const {
   if (kv_layer.has_value()) return std::nullopt;
   return kv_shape();
+}
+
+std::optional<StateShape> Attention::State() const {
+  if (!is_relative()) return std::nullopt;
+  return StateShape{2 * kv_width(), relative.taps};
 }
 
 PartCost Attention::Cost(uint32_t d_model) const {
@@ -238,7 +271,14 @@ std::vector<Phrase> Attention::Describe() const {
   if (qkv_bias) phrases.push_back({"biases", "of q, k and v"});
   if (output_bias) phrases.push_back({"biases", "of the output of attention"});
   if (fused_qkv) phrases.push_back({"fused matrices", "q, k and v"});
-  if (query_growth.rate != 0.0) {
+  if (is_relative()) {
+    phrases.push_back({"biases", fmt::format("of scores, for {} distances", relative.extent)});
+    phrases.push_back({"sinks", "one for each token and head"});
+    phrases.push_back({"recurrent", fmt::format("convolutions over {} tokens", relative.taps)});
+  }
+  if (query_growth.smooth) {
+    phrases.push_back({"scales", fmt::format("queries grow after {} tokens", query_growth.period)});
+  } else if (query_growth.rate != 0.0) {
     phrases.push_back({"scales", fmt::format("queries 1 + {:g} ln(1 + floor(position / {}))",
                                              query_growth.rate, query_growth.period)});
   }

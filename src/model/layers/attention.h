@@ -19,6 +19,7 @@
 #include "base/status.h"
 #include "kv/layout.h"
 #include "model/layers/rope.h"
+#include "model/layers/state_shape.h"
 #include "model/layers/statements.h"
 
 namespace kvasir {
@@ -28,6 +29,7 @@ namespace kvasir {
 struct QueryGrowth {
   double rate = 0.0;  // 0: the factor is 1.
   uint32_t period = 1;
+  bool smooth = false;  // Instead 1 + rate * ln(max(1, (position + 1) / period)).
 
   float At(uint32_t position) const;  // The same bits on every machine.
 
@@ -50,6 +52,26 @@ struct LatentShape {
   uint32_t q_rank = 0;     // Outputs of Wq_down; 0: Wq reads h.
   uint32_t key_dim = 0;    // The width of a.
   uint32_t value_dim = 0;  // Outputs of Wv_up[head].
+};
+
+// Relative attention has no RoPE. It learns of positions from convolutions and a bias of the scores:
+//
+//   q = clip(h Wq * q_scale);  r = clip(h Wr * r_scale) [* query_growth];  sink = h Wsink
+//   k = clip(blend(h Wk));  v = blend(h Wv);  score += r . profile[distance]
+//   blend(u) = (u + convolution(u)) / sqrt(1 + the number of taps)
+//
+// clip shortens a head that is longer than a limit. With `token_taps`, the convolution of each head
+// has a second set of taps, h Wtaps, which lists the newest token first.
+struct RelativeShape {
+  static constexpr float kClipEps = 1e-6f;  // Added to a length.
+
+  uint32_t dim = 0;     // Channels of r in a head; 0: attention is not relative.
+  uint32_t extent = 0;  // The distances below this have a profile.
+  uint32_t taps = 0;
+  double qk_limit = 0.0;
+  double r_limit = 0.0;
+  bool token_taps = false;
+  bool own_inputs = false;  // For k and v, h comes from the DepthMixer before.
 };
 
 // Where the gate comes from: h Wgate, or Wq, which then has the gate of each head after its query.
@@ -79,6 +101,15 @@ struct Attention {
     kKvDownNorm,
     kKUp,
     kVUp,
+    kR,
+    kProfiles,
+    kQScale,
+    kRScale,
+    kSinkMatrix,
+    kKTaps,
+    kVTaps,
+    kKTapMatrix,
+    kVTapMatrix,
   };
   static constexpr TensorName kTensorNames[] = {
       {"attn_q_norm.weight"},
@@ -101,6 +132,15 @@ struct Attention {
       {"attn_kv_a_norm.weight"},
       {"attn_k_b.weight"},
       {"attn_v_b.weight", /*is_sensitive=*/true},
+      {"attn_rel.weight"},
+      {"attn_rel_bias.weight"},
+      {"attn_q_clip.weight"},
+      {"attn_rel_clip.weight"},
+      {"attn_sink_proj.weight"},
+      {"attn_k_conv.weight"},
+      {"attn_v_conv.weight"},
+      {"attn_k_conv_proj.weight"},
+      {"attn_v_conv_proj.weight"},
   };
 
   uint32_t head_count = 0;  // A multiple of kv_head_count.
@@ -126,8 +166,10 @@ struct Attention {
   // If set, this layer has only queries, and reads the KV of that one. It is the last layer that keeps
   // KV of this shape.
   std::optional<uint32_t> kv_layer;
-  LatentShape latent;  // Excludes the options from qk_norm on.
+  LatentShape latent;      // Excludes the options from qk_norm on.
+  RelativeShape relative;  // Of those, it allows v_norm and a gate with its own matrix.
 
+  bool is_relative() const { return relative.dim != 0; }
   bool is_latent() const { return latent.kv_rank != 0; }
   uint32_t value_dim() const { return is_latent() ? latent.kv_rank : head_dim; }
   uint32_t rope_begin() const { return latent.kv_rank; }  // The first channel that turns.
@@ -140,6 +182,7 @@ struct Attention {
   Status Check(uint32_t context_length) const;
   void ListTensors(uint32_t d_model, TensorList& list) const;
   std::optional<KeptKv> Kept() const;
+  std::optional<StateShape> State() const;
   PartCost Cost(uint32_t d_model) const;
   std::vector<ModelSetting> Settings() const;
   std::vector<Phrase> Describe() const;

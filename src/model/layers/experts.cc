@@ -49,6 +49,7 @@ Experts::Matrices Experts::MatricesOf(uint32_t expert, uint32_t d_model) const {
 
 Status Experts::Check(uint32_t /*context_length*/) const {
   KV_RETURN_IF_ERROR(CheckRouting(routing));
+  for (const double cap : {gate_cap, up_cap}) KV_RETURN_IF_ERROR(CheckSoftCap(cap));
   if (width == 0 || active_width() > kMaxWidth) {
     return InvalidArgument("the experts of a token have a length of {}, not within 1 to {}",
                            width == 0 ? 0 : active_width(), kMaxWidth);
@@ -105,21 +106,24 @@ PartCost Experts::Cost(uint32_t d_model) const {
 }
 
 std::vector<ModelSetting> Experts::Settings() const {
-  return {{"expert_count", routing.count},
-          {"used_experts", routing.used},
-          {"scoring", ChoiceOf(routing.scoring)},
-          {"expert_groups", routing.group_count},
-          {"used_expert_groups", routing.used_groups},
-          {"normalizes_weights", routing.normalizes},
-          {"weights_scale", routing.scale},
-          {"d_expert", width},
-          {"activation", ActivationChoice(activation)},
-          {"fused_gate_up", fused_gate_up},
-          {"choice_bias", choice_bias},
-          {"expert_biases", biases},
-          {"d_shared_expert", shared_width},
-          {"shared_gate", shared_gate},
-          {"beside_dense", beside_dense}};
+  std::vector<ModelSetting> settings = {{"expert_count", routing.count},
+                                        {"used_experts", routing.used},
+                                        {"scoring", ChoiceOf(routing.scoring)},
+                                        {"expert_groups", routing.group_count},
+                                        {"used_expert_groups", routing.used_groups},
+                                        {"normalizes_weights", routing.normalizes},
+                                        {"weights_scale", routing.scale},
+                                        {"d_expert", width},
+                                        {"activation", ActivationChoice(activation)},
+                                        {"fused_gate_up", fused_gate_up},
+                                        {"choice_bias", choice_bias},
+                                        {"expert_biases", biases},
+                                        {"d_shared_expert", shared_width},
+                                        {"shared_gate", shared_gate},
+                                        {"beside_dense", beside_dense}};
+  if (gate_cap != 0.0)
+    settings.insert(settings.end(), {{"gate_cap", gate_cap}, {"up_cap", up_cap}});
+  return settings;
 }
 
 std::vector<Phrase> Experts::Describe() const {

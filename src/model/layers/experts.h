@@ -100,6 +100,9 @@ struct Experts {
   uint32_t shared_width = 0;  // 0: no shared expert.
   bool shared_gate = false;   // The shared expert's weight is sigmoid(h . g) instead of 1.
   bool beside_dense = false;
+  // Both or neither. With soft caps, SiLU becomes cap(gate) * sigmoid(gate) * cap(up).
+  double gate_cap = 0.0;
+  double up_cap = 0.0;
 
   // The shared expert has the number after the routed ones.
   uint32_t shared_expert() const { return routing.count; }

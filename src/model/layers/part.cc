@@ -29,6 +29,7 @@ Status Part::Check(uint32_t context_length) const {
 }
 
 std::vector<TensorUse> Part::Tensors(uint32_t layer, uint32_t d_model) const {
+  layer = tensor_layer.value_or(layer);
   std::vector<TensorUse> tensors;
   if (!norm.empty()) tensors.push_back({LayerTensorName(layer, norm), kNormRole, d_model});
   std::visit(
@@ -69,6 +70,7 @@ std::vector<ModelSetting> Part::Settings() const {
   if (norm.empty()) settings.push_back({"without_norm", true});
   if (!sum_scale.empty()) settings.push_back({"sum_scale", true});
   if (post_norm_eps != 0.0f) settings.push_back({"post_norm_eps", double{post_norm_eps}});
+  if (tensor_layer.has_value()) settings.push_back({"tensors_of_layer", *tensor_layer});
   return settings;
 }
 

@@ -8,7 +8,7 @@
 //   Check                which settings make sense and suit the kernels
 //   ListTensors          the tensors that it reads, with their shapes
 //   Kept                 what it keeps in the cache
-//   State                what it keeps in place of KV; only some kinds have this
+//   State                what it keeps beside or in place of KV; only some kinds have this
 //   Cost                 its arithmetic for one token
 //   Settings             all that changes its results
 //   Describe             its words in `kvasir inspect`
@@ -32,6 +32,7 @@
 #include "kv/layout.h"
 #include "model/layers/attention.h"
 #include "model/layers/delta_rule.h"
+#include "model/layers/depth_mixer.h"
 #include "model/layers/experts.h"
 #include "model/layers/feed_forward.h"
 #include "model/layers/key_index.h"
@@ -45,7 +46,7 @@
 namespace kvasir {
 
 using Operation = std::variant<Attention, FeedForward, Experts, LayerEmbedding, DeltaRule, Mamba2,
-                               ShortConvolution, StreamMixer, KeyIndex, NgramTable>;
+                               ShortConvolution, StreamMixer, KeyIndex, NgramTable, DepthMixer>;
 
 // A kind whose state begins with a convolution. Its weights have the role kConvolution.
 template <typename Kind>
@@ -54,9 +55,10 @@ concept Recurrent = requires(const Kind& kind) {
   Kind::kConvolution;
 };
 
-// A kind that works on the residual streams of StreamMixer, and not on x.
+// A kind that works on the residual streams of a mixer, and not on x.
 template <typename Kind>
-concept ReadsStreams = std::is_same_v<Kind, StreamMixer> || std::is_same_v<Kind, NgramTable>;
+concept ReadsStreams = std::is_same_v<Kind, StreamMixer> || std::is_same_v<Kind, NgramTable> ||
+    std::is_same_v<Kind, DepthMixer>;
 
 struct Part {
   std::string_view norm;  // A constant: the RMS norm's tensor after "blk.<layer>."; empty: none.
@@ -65,6 +67,8 @@ struct Part {
   double scale = 1.0;
   std::string_view sum_scale = {};  // Likewise, a tensor with one number.
   float post_norm_eps = 0.0f;       // 0: that of the model.
+  // The layer in its tensors' names, if the model repeats layers.
+  std::optional<uint32_t> tensor_layer = {};
 
   // Whether the operation's result joins the residual stream unchanged.
   bool adds_plainly() const { return post_norm.empty() && scale == 1.0 && sum_scale.empty(); }

@@ -87,6 +87,13 @@ class TensorList {
     Matrix(role, rows, cols);
     out_.back().read_share = share;
   }
+  // For tensors whose whole names the part knows.
+  void NamedVectors(const std::string& name, uint32_t role, uint32_t count, uint32_t length) {
+    out_.push_back({.name = name, .role = role, .cols = length, .vector_count = count});
+  }
+  void NamedMatrix(const std::string& name, uint32_t role, uint32_t rows, uint32_t cols) {
+    out_.push_back({.name = name, .role = role, .cols = cols, .file_rows = rows, .rows = rows});
+  }
   // One matrix of the file, with the name of `role`, whose rows serve several roles in turn.
   void Fused(uint32_t role, std::initializer_list<Rows> pieces, uint32_t cols);
 

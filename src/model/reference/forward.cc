@@ -12,6 +12,7 @@
 
 #include "base/check.h"
 #include "kernels/weights/format.h"
+#include "model/reference/depth.h"
 #include "model/reference/key_index.h"
 #include "model/reference/matmul.h"
 #include "model/reference/recurrent.h"
@@ -57,6 +58,16 @@ double Capped(double value, double cap) {
   return cap == 0.0 ? value : cap * std::tanh(value / cap);
 }
 
+Rows CappedSilu(const Experts& experts, const Rows& gate, Rows up) {
+  for (size_t r = 0; r < up.size(); ++r) {
+    for (size_t c = 0; c < up[r].size(); ++c) {
+      up[r][c] = Capped(gate[r][c], experts.gate_cap) / (1 + std::exp(-gate[r][c])) *
+                 Capped(up[r][c], experts.up_cap);
+    }
+  }
+  return up;
+}
+
 // Columns [first, first + count) of every `period` columns.
 Rows Columns(const Rows& rows, size_t period, size_t first, size_t count) {
   Rows out(rows.size());
@@ -85,6 +96,16 @@ void NormalizeRuns(Rows& rows, size_t width, std::span<const float> weight, doub
 void ScaleRows(Rows& rows, double factor) {
   for (std::vector<double>& row : rows) {
     for (double& value : row) value *= factor;
+  }
+}
+
+void GrowRows(const QueryGrowth& growth, Rows& rows) {
+  for (size_t position = 0; position < rows.size(); ++position) {
+    const auto at = static_cast<double>(position);
+    const double periods = growth.smooth ? std::max((at + 1) / growth.period - 1, 0.0)
+                                         : std::floor(at / growth.period);
+    const double factor = 1.0 + growth.rate * std::log1p(periods);
+    for (double& value : rows[position]) value *= factor;
   }
 }
 
@@ -145,6 +166,7 @@ class ReferenceModel::Pass {
     Rows added =
         std::visit([&](const auto& kind) { return Compute(kind, Tiled(h)); }, part.operation);
     if (added.empty()) return;
+    if (!depth_.normed.empty()) return depth_.result.swap(added);
     if (streams_.has_value()) return streams_->Join(added);
     if (!part.post_norm.empty()) {
       NormalizeBy(added, kPostNormRole,
@@ -158,7 +180,7 @@ class ReferenceModel::Pass {
     Rows rows;
     for (const uint32_t position : positions) rows.push_back(x_[position]);
     if (!config_.output_norm.empty()) Normalize(rows, config_.output_norm);
-    const GgufTensor& head = Tensor(config_.head_tensor());
+    const GgufTensor head = RowsOf(config_.head_tensor(), 0, config_.vocab_size);
     Rows logits;
     ReferenceMatMul(head, Tiled(rows), threads_, logits);
     for (std::vector<double>& row : logits) {
@@ -310,7 +332,49 @@ class ReferenceModel::Pass {
     return {times, row};
   }
 
-  // These three kinds have no result.
+  Rows MixedInput(const DepthMixer& mixer, uint32_t input) const {
+    const auto role = [&](DepthMixer::Tensor tensor) { return DepthMixer::role(input, tensor); };
+    const auto mix = [&](std::span<const uint32_t> sums, const DepthMixer::Query& query) {
+      const std::vector<float> all = Vector(query.tensor);
+      return ReferenceMixture(depth_.normed, sums,
+                              std::span(all).subspan(query.index * mixer.width, mixer.width));
+    };
+    Rows h = mix(mixer.sources, mixer.inputs[input].query);
+    if (mixer.messages.empty()) return h;
+    const Rows message = mix(mixer.messages, mixer.inputs[input].message_query);
+    Rows pair = h;
+    AppendColumns(pair, message);
+    NormalizeRuns(pair, mixer.width, {}, config_.norm_eps);
+    const TiledRows low = Tiled(Times(Tiled(pair), role(DepthMixer::kDown)));
+    const Rows gain = Times(low, role(DepthMixer::kGain));
+    const Rows forget = Times(low, role(DepthMixer::kForget));
+    for (size_t r = 0; r < h.size(); ++r) {
+      for (size_t c = 0; c < mixer.width; ++c) {
+        h[r][c] = (1 - std::tanh(forget[r][c])) * h[r][c] + std::tanh(gain[r][c]) * message[r][c];
+      }
+    }
+    return h;
+  }
+
+  // These four kinds have no result.
+  Rows Compute(const DepthMixer& mixer, const TiledRows& /*h*/) {
+    Rows sum = mixer.is_first() ? x_ : ReferenceBlend(depth_.result, Vector(mixer.intake));
+    if (mixer.is_first()) {
+      Normalize(sum, mixer.intake);
+    } else if (!mixer.begins_sum) {
+      AddTo(sum, 1.0, depth_.sum);
+    }
+    depth_.normed.resize(mixer.sum_count());
+    depth_.normed.back() = depth_.sum = sum;
+    NormalizeRuns(depth_.normed.back(), mixer.width, {}, DepthMixer::kSumEps);
+    for (uint32_t i = 0; i < mixer.input_count(); ++i) {
+      depth_.inputs[i] = mixer.is_first() ? sum : MixedInput(mixer, i);
+      if (i > 0) Normalize(depth_.inputs[i], mixer.inputs[i].norm);
+    }
+    x_ = depth_.inputs[0];
+    return {};
+  }
+
   Rows Compute(const StreamMixer& mixer, const TiledRows& /*h*/) {
     x_ = streams_.value().Mix(mixer, StreamOperands());
     return {};
@@ -349,11 +413,41 @@ class ReferenceModel::Pass {
     });
   }
 
+  // K or V of relative attention.
+  Rows Blended(const Attention& shape, const TiledRows& h, bool is_k) const {
+    const TiledRows input = shape.relative.own_inputs ? Tiled(depth_.inputs[is_k ? 1 : 2]) : h;
+    const uint32_t tap_matrix = is_k ? Attention::kKTapMatrix : Attention::kVTapMatrix;
+    const Rows rows = ReferenceBlend(Times(input, is_k ? Attention::kK : Attention::kV),
+                                     Vector(Use(is_k ? Attention::kKTaps : Attention::kVTaps).name),
+                                     shape.relative.token_taps ? Times(input, tap_matrix) : Rows());
+    return is_k ? ReferenceClip(rows, {}, shape.head_dim, shape.relative.qk_limit) : rows;
+  }
+
+  void PrepareRelative(const Attention& shape, const TiledRows& h, Rows& q) {
+    q = ReferenceClip(q, Vector(Use(Attention::kQScale).name), shape.head_dim,
+                      shape.relative.qk_limit);
+    relative_ = {ReferenceClip(Times(h, Attention::kR), Vector(Use(Attention::kRScale).name),
+                               shape.relative.dim, shape.relative.r_limit),
+                 Times(h, Attention::kSinkMatrix), Vector(Use(Attention::kProfiles).name)};
+    GrowRows(shape.query_growth, relative_.factors);
+  }
+
+  double BiasAt(const RelativeShape& shape, size_t position, size_t head, size_t distance) const {
+    double bias = 0.0;
+    for (size_t j = 0; distance < shape.extent && j < shape.dim; ++j) {
+      bias += relative_.factors[position][head * shape.dim + j] *
+              relative_.profiles[distance * shape.dim + j];
+    }
+    return bias;
+  }
+
   // K and V of this layer, or those that it shares.
   std::pair<Rows, Rows> KeysAndValues(const Attention& shape, const TiledRows& h) {
     if (shape.kv_layer.has_value()) return shared_kv_.at(*shape.kv_layer);
-    Rows k = Times(h, Attention::kK);
-    Rows v = shape.v_from_k ? k : Times(h, Attention::kV);
+    Rows k = shape.is_relative() ? Blended(shape, h, /*is_k=*/true) : Times(h, Attention::kK);
+    Rows v = shape.is_relative() ? Blended(shape, h, /*is_k=*/false)
+             : shape.v_from_k    ? k
+                                 : Times(h, Attention::kV);
     if (shape.qkv_bias) {
       AddBias(k, Attention::kKBias);
       AddBias(v, Attention::kVBias);
@@ -382,6 +476,7 @@ class ReferenceModel::Pass {
     const size_t gated = shape.gate == AttentionGate::kOneForEachHead ? dim : 1;
     if (shape.qkv_bias) AddBias(q, Attention::kQBias);
     if (shape.qk_norm) NormalizeBy(q, Attention::kQNorm, config_.norm_eps);
+    if (shape.is_relative()) PrepareRelative(shape, h, q);
     const auto [k, v] = KeysAndValues(shape, h);
     Rows mixed = Mix(shape, std::move(q), k, v);
     for (size_t r = 0; r < gate.size(); ++r) {
@@ -438,12 +533,7 @@ class ReferenceModel::Pass {
   // The weighted sums of all heads. `q` is before RoPE, and `k` after it.
   Rows Mix(const Attention& shape, Rows q, const Rows& k, const Rows& v) const {
     Rotate(shape, q);
-    for (size_t position = 0; position < q.size(); ++position) {
-      const size_t periods = position / shape.query_growth.period;
-      const double factor =
-          1.0 + shape.query_growth.rate * std::log1p(static_cast<double>(periods));
-      for (double& value : q[position]) value *= factor;
-    }
+    GrowRows(shape.query_growth, q);
     Rows mixed(x_.size(), std::vector<double>(shape.q_width()));
     for (uint32_t kv_head = 0; kv_head < shape.kv_head_count; ++kv_head) {
       MixKvHead(shape, kv_head, q, k, v, mixed);
@@ -492,7 +582,15 @@ class ReferenceModel::Pass {
     ReferenceTile(keys.data() + begin * dim, dim, seen, queries.tile(0), dim, scores.data());
     const double sink = shape.sinks ? double{Vector(Use(Attention::kSinks).name)[head]}
                                     : -std::numeric_limits<double>::infinity();
-    for (size_t r = 0; r < lanes; ++r) SoftmaxLane(shape, first + r, begin, r, sink, scores);
+    for (size_t r = 0; r < lanes; ++r) {
+      const size_t position = first + r;
+      for (size_t other = begin; shape.is_relative() && other <= position; ++other) {
+        scores[(other - begin) * kReferenceLanes + r] +=
+            BiasAt(shape.relative, position, head, position - other) / shape.scale;
+      }
+      SoftmaxLane(shape, position, begin, r,
+                  shape.is_relative() ? relative_.sinks[position][head] : sink, scores);
+    }
     std::vector<double> sums(dim * kReferenceLanes);
     ReferenceTile(values.data() + begin, count, dim, scores.data(), seen, sums.data());
     for (size_t r = 0; r < lanes; ++r) {
@@ -555,7 +653,9 @@ class ReferenceModel::Pass {
     };
     const Experts::Matrices at = experts.MatricesOf(expert, config_.d_model);
     const Rows gate = HasGate(experts.activation) ? times(h, at.gate, Experts::kGateBias) : Rows();
-    const Rows activated = Activated(experts.activation, gate, times(h, at.up, Experts::kUpBias));
+    const Rows up = times(h, at.up, Experts::kUpBias);
+    const Rows activated = experts.gate_cap == 0.0 ? Activated(experts.activation, gate, up)
+                                                   : CappedSilu(experts, gate, up);
     return times(Tiled(activated), at.down, Experts::kDownBias);
   }
 
@@ -637,6 +737,17 @@ class ReferenceModel::Pass {
   uint32_t layer_ = 0;                       // Its layer.
   Rows layer_embeddings_;                    // [tokens][layers * width]
   std::map<uint32_t, std::pair<Rows, Rows>> shared_kv_;  // K and V of layers that others read.
+  struct {
+    Rows result;               // Of the part before.
+    Rows sum;                  // The newest one.
+    std::vector<Rows> normed;  // All sums; empty without a DepthMixer.
+    std::array<Rows, DepthMixer::kMaxInputs> inputs;
+  } depth_;
+  struct {
+    Rows factors;
+    Rows sinks;
+    std::vector<float> profiles;
+  } relative_;  // Of the latest relative attention.
 };
 
 ReferenceModel::ReferenceModel(const GgufFile& file, ModelConfig config, int thread_count)

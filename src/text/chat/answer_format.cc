@@ -211,9 +211,30 @@ void AddKnownThoughts(std::string_view source, std::string_view shown, AnswerFor
   }
 }
 
+constexpr std::string_view kInklingCall = "<|content_invoke_tool_json|>";
+
+// A probe finds channels by the header of the answer, which Inkling's template does not write.
+AnswerFormat InklingFormat() {
+  const std::string begin = "<|message_model|>";
+  const std::string end = "<|end_message|>";
+  const CallForm call = {
+      .open = begin,
+      .head = MarkerOf("$name" + std::string(kInklingCall) + R"({"name":"$name","args":)"),
+      .between = "}" + end + begin,
+      .close = "}" + end,
+      .turn_end = "<|content_model_end_sampling|>",
+      .at_start = true};
+  return {.calls = {call},
+          .thoughts = {begin + "<|content_thinking|>", end},
+          .text = {begin + "<|content_text|>", end},
+          .channels = true,
+          .writes_header = true};
+}
+
 }  // namespace
 
 AnswerFormat FindAnswerFormat(const ChatTemplate& parsed) {
+  if (HasPart(parsed.source(), kInklingCall)) return InklingFormat();
   const AnswerProbe probe(parsed);
   AnswerFormat format;
   AddKnownThoughts(parsed.source(), probe.with_thoughts(), &format);
@@ -229,6 +250,7 @@ AnswerFormat FindAnswerFormat(const ChatTemplate& parsed) {
 }
 
 AnswerFormat FindAnswerFormat(std::string_view template_source) {
+  if (HasPart(template_source, kInklingCall)) return InklingFormat();
   AnswerFormat format;
   AddKnownThoughts(template_source, "", &format);
   AddKnownCalls(template_source, /*asks_for_hermes=*/false, &format);

@@ -82,6 +82,8 @@ struct AnswerFormat {
   // Thoughts, text and calls are messages of their own, in any order. `thoughts.close` then stands
   // between any two of them.
   bool channels = false;
+  // The model writes the header of its first message too, so a prompt must end without one.
+  bool writes_header = false;
 };
 
 // The format of the model with this chat template.

@@ -156,7 +156,7 @@ size_t CheckFolder(const std::filesystem::path& folder) {
 }
 
 TEST(AnswerForms, WhatJinja2RendersIsReadBackAndAllowed) {
-  EXPECT_EQ(CheckFolder(OwnFolder()), 10U);
+  EXPECT_EQ(CheckFolder(OwnFolder()), 11U);
   // The templates of published models are not ours to keep. docs/dev/TESTING.md says how to try them.
   const char* const folder = std::getenv("KVASIR_TEST_TEMPLATES");  // NOLINT(concurrency-mt-unsafe)
   if (folder == nullptr) return;
@@ -199,6 +199,25 @@ TEST(AnswerForms, WhateverAGrammarAllowsIsAValidCall) {
     }
     EXPECT_GT(complete, 6U) << entry.path();
   }
+}
+
+TEST(AnswerForms, AModelThatBeginsItsOwnMessagesGetsNoHeader) {
+  const std::string source = ReadFile(OwnFolder() / "messages.jinja") +
+                             "{% if add_generation_prompt %}<|message_model|>{% endif %}";
+  const ChatTemplate parsed = ChatTemplate::Parse(source, "", "").value();
+  ChatInput chat;
+  chat.messages = jinja::ParseJson(R"([{"role": "user", "content": "u"}])").value();
+  chat.add_generation_prompt = chat.adapt_tools = true;
+  const std::string prompt = parsed.Render(chat).value().bytes();
+  EXPECT_EQ(prompt, "<|message_user|><|content_text|>u<|end_message|>");
+  CallGrammarOptions rules = RulesFor(parsed.answer_format(), OneTool("{}"), false);
+  rules.prompt_end = prompt;
+  const std::string text =
+      "<|message_model|><|content_text|>a<|end_message|>"
+      "<|message_model|><|content_thinking|>b<|end_message|>"
+      "<|message_model|><|content_text|>c<|end_message|>";
+  EXPECT_EQ(Read(rules, text, 1, false), Json({{"content", "ac"}, {"thoughts", "b"}}));
+  EXPECT_TRUE(Allows(rules, text));
 }
 
 TEST(AnswerForms, TypesComeFromTheSchema) {

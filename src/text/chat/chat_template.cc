@@ -233,7 +233,9 @@ StatusOr<TracedText> ChatTemplate::RenderAsGiven(const ChatInput& input, const V
   add(input.variables);
   variables.emplace_back("messages", WithTrustedRoles(messages));
   variables.emplace_back("tools", tools);
-  variables.emplace_back("add_generation_prompt", Value::Bool(input.add_generation_prompt));
+  const bool omits_header = input.adapt_tools && answer_format_.writes_header;
+  variables.emplace_back("add_generation_prompt",
+                         Value::Bool(input.add_generation_prompt && !omits_header));
   variables.emplace_back("bos_token", Value::String(bos_token_, true));
   variables.emplace_back("eos_token", Value::String(eos_token_, true));
   const bool is_pinned = preserves.value_or(false) && past_reasoning_.pinned != nullptr;

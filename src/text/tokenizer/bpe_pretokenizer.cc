@@ -115,6 +115,7 @@ const std::vector<Family>& Families() {
       {{"bailingmoe", "bailingmoe2", "llada-moe"}, {kBailing}},
       {{"youtu"}, {kYoutuScripts, kYoutu}, false, true},
       {{"gpt-4o", "llama4", "kanana2", "minimax-m2", "talkie"}, {kO200k}},
+      {{"inkling2"}, {kO200k}, false, true},
       {{"qwen35"}, {kQwen35}},
       {{"kimi-k2"}, {kKimiK2}},
       {{"tekken"}, {kTekken}, false, true, true},
@@ -193,6 +194,8 @@ StatusOr<PretokenizerRule> CompilePretokenizerRule(const std::vector<std::string
 std::string_view NameOfPretokenizer(const PretokenizerRule& rule) {
   std::string_view name;
   for (const Family& family : Families()) {
+    // gpt-oss has the same rule, and older programs know it only as "gpt-4o".
+    if (family.names[0] == "inkling2") continue;
     if (FindPretokenizerRule(family.names[0])->passes != rule.passes) continue;
     if (family.whole_words_first == rule.whole_words_first) return family.names[0];
     if (name.empty()) name = family.names[0];
