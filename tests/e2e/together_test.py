@@ -10,7 +10,7 @@ class TogetherTest(unittest.TestCase):
         for seed, shape, store in (("1", "router", "nodes"), ("2", "models", "disk"), ("3", "nested", "redis")):
             with self.subTest(shape):
                 self.assertFalse(together.main(["--seeds", seed, "--set", f"shape={shape}", f"store={store}", "strategy=paged",
-                                                "conversations=8", "rounds=1"]))
+                                                "model=recurrent", "conversations=8", "rounds=1"]))
 
     def test_sparse_attention_and_ngrams_survive_handovers(self):
         self.assertFalse(together.main(["--seeds", "4", "--set", "shape=router", "store=nodes", "strategy=paged", "model=sparse",
