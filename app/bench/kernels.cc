@@ -158,6 +158,9 @@ class Matrices {
     if (is_float || format == WeightFormat::kMXFP4) {
       for (size_t i = exponent; i < file.size(); i += block_bytes) file[i] = std::byte{0x3B};
     }
+    for (size_t i = 3; format == WeightFormat::kNVFP4 && i < file.size(); i += block_bytes) {
+      file[i] = std::byte{0x3B};
+    }
     return file;
   }
 

@@ -144,6 +144,17 @@ void GgufFile::SetWidenedBytes(size_t index, std::span<const std::byte> bytes) {
   tensor.bytes = bytes;
 }
 
+void GgufFile::RemoveTensors(std::span<const std::string_view> names) {
+  std::erase_if(tensors_, [&](const GgufTensor& tensor) {
+    return std::ranges::binary_search(names, tensor.name);
+  });
+  tensor_bytes_ = 0;
+  for (const GgufTensor& tensor : tensors_) tensor_bytes_ += tensor.bytes.size();
+  tensors_by_name_.resize(tensors_.size());
+  std::iota(tensors_by_name_.begin(), tensors_by_name_.end(), 0u);
+  std::ranges::sort(tensors_by_name_, {}, [&](uint32_t i) { return tensors_[i].name; });
+}
+
 // Tensors of all parts: as many as the first one says, each once.
 Status GgufFile::IndexParts() {
   KV_ASSIGN_OR_RETURN(const uint64_t wanted, GetUintOr("split.tensors.count", tensors_.size()));

@@ -31,7 +31,7 @@ inline constexpr uint32_t kMaxTensorDims = 4;
 
 struct NarrowFormat;
 
-// What parsing does with tensors in IQ1 or IQ2 (kernels/weights/narrow_formats.h). If they are
+// What parsing does with tensors in a NarrowFormat (kernels/weights/narrow_formats.h). If they are
 // accepted, their `bytes` are the file's, and the caller must replace them with SetWidenedBytes.
 enum class NarrowTensors : uint8_t { kRefuse, kAccept };
 
@@ -70,6 +70,9 @@ class GgufFile {
 
   // Gives tensors()[index] other bytes. REQUIRES: they have the size of its `format`.
   void SetWidenedBytes(size_t index, std::span<const std::byte> bytes);
+
+  // Invalidates all pointers to tensors. REQUIRES: `names` is sorted.
+  void RemoveTensors(std::span<const std::string_view> names);
 
   // These tensors with the metadata of `other`, whose bytes must outlive the result as well.
   GgufFile WithMetadataOf(const GgufFile& other) const;

@@ -318,6 +318,7 @@ std::vector<BrokenCase> BrokenTensors() {
       {"number without type", [] { return WithTensor({32}, 4, 0); }, "unknown tensor type 4 "},
       {"unknown type", [] { return WithTensor({32}, 4000000000u, 0); },
        "tensor 't': unknown tensor type 4000000000 (at offset 45)"},
+      {"type of no file", [] { return WithTensor({64}, kNoGgufType, 0); }, "unknown tensor type"},
       {"known, not supported", [] { return WithTensor({32}, 16, 0); },
        "tensor 't': tensor type IQ2_XXS (16) is not supported (at offset 45)"},
       {"integers", [] { return WithTensor({32}, 24, 0); }, "I8 (24) is not supported"},
@@ -393,7 +394,7 @@ TEST(GgufFile, NarrowTensorsAreCheckedByTheirOwnBlocks) {
   const std::string bytes = file_with(256, 164);
   GgufFile file = parse(bytes).value();
   EXPECT_EQ(file.tensor_bytes(), 164u);
-  const std::string wide(2 * FileRowBytes(WeightFormat::kQ8_0, 256), 0);
+  const std::string wide(2 * FileRowBytes(WeightFormat::kIQ_WIDE, 256), 0);
   file.SetWidenedBytes(0, BytesOf(wide));
   EXPECT_EQ(file.tensor_bytes(), wide.size());
 }

@@ -31,9 +31,9 @@ struct OtherType {
   std::string_view name;
 };
 constexpr OtherType kOtherTypes[] = {
-    {9, "Q8_1"},   {15, "Q8_K"},  {16, "IQ2_XXS"}, {17, "IQ2_XS"}, {19, "IQ1_S"},
-    {22, "IQ2_S"}, {24, "I8"},    {25, "I16"},     {26, "I32"},    {27, "I64"},
-    {28, "F64"},   {29, "IQ1_M"}, {34, "TQ1_0"},   {35, "TQ2_0"},
+    {9, "Q8_1"},   {15, "Q8_K"},  {16, "IQ2_XXS"}, {17, "IQ2_XS"}, {19, "IQ1_S"}, {22, "IQ2_S"},
+    {24, "I8"},    {25, "I16"},   {26, "I32"},     {27, "I64"},    {28, "F64"},   {29, "IQ1_M"},
+    {34, "TQ1_0"}, {35, "TQ2_0"}, {40, "NVFP4"},   {41, "Q1_0"},
 };
 
 // Sorts indices 0..items.size() by name; returns a pair of neighbours with equal names, or none.
@@ -362,10 +362,12 @@ Status GgufParser::ReadTensorFormat(GgufTensor& tensor) {
   uint32_t type = 0;
   if (!Read(type)) return EndsInside(fmt::format("tensor {}: type", Quoted(tensor.name)));
   if (narrow_ == NarrowTensors::kAccept) tensor.narrow = FindNarrowFormat(type);
-  if (tensor.narrow != nullptr) type = TraitsOf(tensor.narrow->wide).gguf_type;
-  const auto format =
-      std::find_if(std::begin(kWeightFormats), std::end(kWeightFormats),
-                   [&](const WeightFormatTraits& traits) { return traits.gguf_type == type; });
+  const auto format = tensor.narrow != nullptr
+                          ? &TraitsOf(tensor.narrow->wide)
+                          : std::find_if(std::begin(kWeightFormats), std::end(kWeightFormats),
+                                         [&](const WeightFormatTraits& traits) {
+                                           return traits.gguf_type == type && type != kNoGgufType;
+                                         });
   if (format == std::end(kWeightFormats)) {
     const auto other = std::find_if(std::begin(kOtherTypes), std::end(kOtherTypes),
                                     [&](const OtherType& known) { return known.number == type; });
@@ -383,7 +385,7 @@ Status GgufParser::ReadTensorFormat(GgufTensor& tensor) {
   }
   tensor.format = static_cast<WeightFormat>(format - std::begin(kWeightFormats));
   const uint32_t block_values =
-      tensor.narrow != nullptr ? kNarrowBlockValues : format->block_values;
+      tensor.narrow != nullptr ? tensor.narrow->block_values : format->block_values;
   if (tensor.cols() % block_values != 0) {
     return InvalidArgument(
         "tensor {}: rows of {} values are not a whole number of {} blocks of {} (at offset {})",
@@ -418,7 +420,7 @@ Status GgufParser::PlaceTensor(GgufTensor& tensor) {
   // Dimensions are below 2^32: only the products beyond the second can overflow.
   std::optional<uint64_t> size = FileRowBytes(tensor.format, static_cast<uint32_t>(tensor.cols()));
   if (tensor.narrow != nullptr)
-    size = tensor.cols() / kNarrowBlockValues * tensor.narrow->block_bytes;
+    size = tensor.cols() / tensor.narrow->block_values * tensor.narrow->block_bytes;
   for (uint32_t d = 1; d < kMaxTensorDims && size.has_value(); ++d) {
     size = Product(*size, tensor.dims[d]);
   }

@@ -66,6 +66,7 @@ GPU_INLINE U32 Codes(const PanelBlock& block, I32 row, I32 group, I32 line_offse
     codes |= (plane >> AsUnsigned(group) & 0x01010101u) << (layout.line_bits + pairs);
   }
   if constexpr (kTraits<F>.code_values != nullptr) codes = LookUp(kTraits<F>.code_values, codes);
+  if constexpr (F == WeightFormat::kQ2_0) codes = codes + 0x01010101u * matmul::kQ20Offset;
   return codes;
 }
 
@@ -83,6 +84,10 @@ GPU_INLINE Scales ScalesOf(const PanelBlock& block, I32 row, I32 offset) {
     s.scale[0] = AsFloat(
         (GetByte(block.scales, row * 2 + offset) | GetByte(block.scales + 1, row * 2 + offset) << 8)
         << 16);
+  } else if constexpr (F == WeightFormat::kNVFP4) {
+    const F32 d = Get<F32>(block.header, row * 4);
+    s.scale[0] = d * FloatOfHalf(GetByte(block.scales, row + offset) << 7);
+    s.scale[1] = d * FloatOfHalf(GetByte(block.scales + 16, row + offset) << 7);
   } else if constexpr (!traits.has_super_blocks()) {
     s.scale[0] = GetHalf(block.scales, row * 2 + offset);
     if constexpr (traits.minima == 1) s.minimum[0] = GetHalf(block.scales + 32, row * 2 + offset);
@@ -115,13 +120,16 @@ GPU_INLINE Scales ScalesOf(const PanelBlock& block, I32 row, I32 offset) {
 // those of the float kMagic + sum(w * q).
 template <WeightFormat F>
 GPU_INLINE I32 StartOf(const unsigned char* record, I32 offset, int half) {
-  constexpr int zero = kTraits<F>.code_values != nullptr ? 128 : kTraits<F>.zero_code();
+  constexpr int zero = kTraits<F>.code_values != nullptr ? 128
+                       : F == WeightFormat::kQ2_0        ? 8
+                                                         : kTraits<F>.zero_code();
   if constexpr (zero == 0) return SetInt(matmul::kMagicBits);
   if constexpr (kTraits<F>.scales == 2) {
     const I32 start = Get<I32>(record + matmul::kSlotZero32Low + 4 * half, offset);
-    // 32 times the sum of the codes is exact; a smaller zero code takes its share of that.
+    // 32 times the sum of the codes is exact; another zero code takes its share of that.
     if constexpr (zero == 32) return start;
-    return matmul::kMagicBits - (matmul::kMagicBits - start) / (32 / (zero == 0 ? 32 : zero));
+    if constexpr (zero == 128) return matmul::kMagicBits - (matmul::kMagicBits - start) * 4;
+    return matmul::kMagicBits - (matmul::kMagicBits - start) / (32 / (zero % 32 == 0 ? 32 : zero));
   }
   constexpr int slot = zero == 8    ? matmul::kSlotZero8
                        : zero == 16 ? matmul::kSlotZero16

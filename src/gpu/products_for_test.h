@@ -107,13 +107,13 @@ inline void CompareAllProducts(Device& device) {
     const WeightFormat format = static_cast<WeightFormat>(i);
     const bool wide = TraitsOf(format).block_values == 256;
     // An odd number of 32-blocks, and more than two chunks, where the format has such.
-    const uint32_t cols = wide ? 2304 : 2144;
+    const uint32_t cols = WholeBlocks(format, 2144);
     for (const uint32_t rows : {1u, 3u, 8u, 37u})
       CompareProducts(device, format, 40, cols, rows, rng);
-    CompareProducts(device, format, 150, wide ? 256 : 32, 9, rng);
+    CompareProducts(device, format, 150, WholeBlocks(format, 32), 9, rng);
     // Enough blocks for `many_rows`; the smaller products use `some_rows`.
     const uint32_t outputs = device.multiprocessor_count() / 2 * kManyPanels * kPanelRows + 22;
-    CompareProducts(device, format, outputs, wide ? 512 : 96, 37, rng);
+    CompareProducts(device, format, outputs, wide ? 512 : WholeBlocks(format, 96), 37, rng);
   }
 }
 

@@ -104,6 +104,20 @@ Status WithNoteOnOllama(const Status& status, const std::string& path, const Ggu
                   MessageOf(status)));
 }
 
+// The tensor of an NVFP4 matrix whose name has `ending` in place of "weight", or null.
+const GgufTensor* Nvfp4Companion(const GgufFile& file, const GgufTensor& matrix,
+                                 std::string_view ending) {
+  if (matrix.format != WeightFormat::kNVFP4 || !matrix.name.ends_with(".weight")) return nullptr;
+  const std::string name =
+      fmt::format("{}.{}", matrix.name.substr(0, matrix.name.rfind('.')), ending);
+  // A router with a scale of its own, as in Gemma 4, applies this one itself, with any weight type.
+  if (name.ends_with(".ffn_down_exps.scale") &&
+      file.FindTensor(name.substr(0, name.rfind("down_exps")) + "gate_inp.scale") != nullptr) {
+    return nullptr;
+  }
+  return file.FindTensor(name);
+}
+
 }  // namespace
 
 ModelSource::ModelSource() = default;
@@ -136,19 +150,29 @@ Status ModelSource::WidenTensors() {
   widened_ = std::make_unique<ConvertedTensors>();
   const uint64_t stored_bytes = gguf_->tensor_bytes();
   size_t count = 0;
+  std::vector<std::string_view> absorbed;
   for (size_t i = 0; i < gguf_->tensors().size(); ++i) {
     const GgufTensor& tensor = gguf_->tensors()[i];
     if (tensor.narrow == nullptr) continue;
-    KV_ASSIGN_OR_RETURN(
-        const std::span<const std::byte> bytes,
-        widened_->Add(tensor, WidenedView(tensor), [this](auto range) { ReleasePages(range); }));
+    const GgufTensor* scales = Nvfp4Companion(*gguf_, tensor, "scale");
+    const TensorView view = WidenedView(tensor, scales);
+    if (!view.problem().empty())
+      return InvalidArgument("tensor {}: {}", Quoted(tensor.name), view.problem());
+    // The input's scale only serves kernels that round activations to FP4.
+    for (const GgufTensor* used : {scales, Nvfp4Companion(*gguf_, tensor, "input_scale")}) {
+      if (used != nullptr) absorbed.push_back(used->name);
+    }
+    KV_ASSIGN_OR_RETURN(const std::span<const std::byte> bytes,
+                        widened_->Add(tensor, view, [this](auto range) { ReleasePages(range); }));
     gguf_->SetWidenedBytes(i, bytes);
-    ++count;
+    if (tensor.format == WeightFormat::kIQ_WIDE) ++count;
   }
+  std::ranges::sort(absorbed);
+  gguf_->RemoveTensors(absorbed);
   if (count == 0) return OkStatus();
   warnings_.push_back(fmt::format(
-      "IQ1 and IQ2 are widened ({}), so the weights take {} of memory instead of {}; Q2_K, Q3_K "
-      "and IQ3 are not",
+      "IQ1 and IQ2 are widened ({}), so the weights take {} of memory instead of {}; Q2_K and Q3_K "
+      "are not",
       Counted(count, "tensor"), ShownBytes(gguf_->tensor_bytes()), ShownBytes(stored_bytes)));
   return OkStatus();
 }

@@ -130,6 +130,7 @@ StatusOr<std::vector<PlannedTensor>> PlanQuantization(const ModelSource& source,
   if (!plan.ok()) return source.Explain(plan.status());
   for (PlannedTensor& planned : *plan) {
     const WeightFormat format = planned.tensor->format;
+    if (TraitsOf(format).gguf_type == kNoGgufType) continue;
     if (IsQuantized(format) && !allow_requantize) planned = {planned.tensor, format};
   }
   return plan;
@@ -180,7 +181,9 @@ Status QuantizeHead(const ModelSource& head, const ModelSource& model, const Qua
   const std::string first = LayerTensorName(0, "");
   for (PlannedTensor& planned : plan) {
     GgufTensor& tensor = renamed.emplace_back(*planned.tensor);
-    if (IsQuantized(tensor.format)) planned.format = tensor.format;
+    if (IsQuantized(tensor.format) && TraitsOf(tensor.format).gguf_type != kNoGgufType) {
+      planned.format = tensor.format;
+    }
     if (head.is_folder() && tensor.name.starts_with(first)) {
       tensor.name = names.emplace_back(
           LayerTensorName(config.layer_count(), tensor.name.substr(first.size())));

@@ -8,6 +8,7 @@
 #include <cstring>
 #include <memory>
 #include <optional>
+#include <utility>
 #include <vector>
 
 #include "gguf/quoted_text.h"
@@ -169,22 +170,88 @@ class Mxfp4Decoder final : public TensorView::Decoder {
   const ByteSpan exponents_;
 };
 
+// A folder has neighbours in one byte. GGUF has value i with value i + 8.
+class Nvfp4Decoder final : public TensorView::Decoder {
+ public:
+  static constexpr uint64_t kCodeBytes = 32, kScaleBytes = 4;
+
+  Nvfp4Decoder(ByteSpan codes, ByteSpan scales, std::vector<float> expert_scales)
+      : codes_(codes), scales_(scales), expert_scales_(std::move(expert_scales)) {}
+
+  void Decode(uint64_t first, uint64_t step, uint64_t count, std::byte* out) const override {
+    const uint64_t expert_blocks = codes_.size() / kCodeBytes / expert_scales_.size();
+    for (; count > 0; --count, first += step) {
+      std::memcpy(out, &expert_scales_[first / expert_blocks], sizeof(float));
+      out += sizeof(float);
+      const std::byte* scales = &scales_[first * kScaleBytes];
+      const std::byte* pairs = &codes_[first * kCodeBytes];
+      for (uint64_t i = 0; i < kScaleBytes; ++i) *out++ = scales[i] & std::byte{0x7F};
+      for (uint64_t group = 0; group < kScaleBytes; ++group, pairs += 8) {
+        // The sign of a scale moves to its codes.
+        const std::byte signs = scales[group] < std::byte{0x80} ? std::byte{0} : std::byte{0x88};
+        for (uint64_t i = 0; i < 4; ++i) {
+          *out++ = ((pairs[i] & std::byte{0x0F}) | pairs[i + 4] << 4) ^ signs;
+          *out++ = (pairs[i] >> 4 | (pairs[i + 4] & std::byte{0xF0})) ^ signs;
+        }
+      }
+    }
+  }
+
+  void ReleaseSources(uint64_t first, uint64_t end,
+                      const TensorView::Release& release) const override {
+    release(codes_.subspan(first * kCodeBytes, (end - first) * kCodeBytes));
+    release(scales_.subspan(first * kScaleBytes, (end - first) * kScaleBytes));
+  }
+
+ private:
+  const ByteSpan codes_;
+  const ByteSpan scales_;
+  const std::vector<float> expert_scales_;
+};
+
+// One float for each expert. Empty unless the bytes hold as many floats, or a single one.
+std::vector<float> FloatsByExpert(std::optional<WeightFormat> format, ByteSpan bytes,
+                                  uint64_t expert_count) {
+  if (!format.has_value() || IsQuantized(*format)) return {};
+  const size_t count = bytes.size() / TraitsOf(*format).block_bytes;
+  if (count != 1 && count != expert_count) return {};
+  std::vector<float> floats(count);
+  DequantizeRow(*format, bytes, floats);
+  floats.resize(expert_count, floats.front());
+  return floats;
+}
+
+TensorView RefusedScales(std::string_view name) {
+  return TensorView::Refused(
+      fmt::format("{} must have one float, or one for each expert", Quoted(name)));
+}
+
 class NarrowDecoder final : public TensorView::Decoder {
  public:
-  NarrowDecoder(const NarrowFormat& format, ByteSpan blocks)
+  NarrowDecoder(const NarrowFormat& format, ByteSpan blocks, std::vector<float> expert_scales)
       : format_(format),
         blocks_(blocks),
-        parts_(kNarrowBlockValues / TraitsOf(format.wide).block_values) {}
+        expert_scales_(std::move(expert_scales)),
+        parts_(format.block_values / TraitsOf(format.wide).block_values) {}
 
   void Decode(uint64_t first, uint64_t step, uint64_t count, std::byte* out) const override {
     const size_t part_bytes = TraitsOf(format_.wide).block_bytes;
-    std::vector<std::byte> wide(parts_ * part_bytes);
-    for (uint64_t widened = UINT64_MAX; count > 0; --count, first += step, out += part_bytes) {
-      if (first / parts_ != widened) {
-        widened = first / parts_;
-        WidenBlocks(format_, Blocks(widened, widened + 1), wide);
+    const uint64_t expert_blocks = blocks_.size() / format_.block_bytes / expert_scales_.size();
+    while (count > 0) {
+      const uint64_t block = first / parts_;
+      const float scale = expert_scales_[block / expert_blocks];
+      uint64_t done = 1;
+      if (step == 1 && first % parts_ == 0 && count >= parts_) {
+        done = std::min(count / parts_, expert_blocks - block % expert_blocks) * parts_;
+        WidenBlocks(format_, Blocks(block, block + done / parts_), {out, done * part_bytes}, scale);
+      } else {
+        std::vector<std::byte> wide(parts_ * part_bytes);
+        WidenBlocks(format_, Blocks(block, block + 1), wide, scale);
+        std::memcpy(out, &wide[first % parts_ * part_bytes], part_bytes);
       }
-      std::memcpy(out, &wide[first % parts_ * part_bytes], part_bytes);
+      count -= done;
+      first += done * step;
+      out += done * part_bytes;
     }
   }
 
@@ -200,6 +267,7 @@ class NarrowDecoder final : public TensorView::Decoder {
 
   const NarrowFormat& format_;
   const ByteSpan blocks_;
+  const std::vector<float> expert_scales_;
   const uint64_t parts_;  // Wide blocks that one narrow block becomes.
 };
 
@@ -244,9 +312,38 @@ TensorView Mxfp4View(const Safetensor& codes, const Safetensor& exponents) {
                     WeightFormat::kMXFP4, exponents.shape);
 }
 
-TensorView WidenedView(const GgufTensor& tensor) {
-  return TensorView(std::make_shared<NarrowDecoder>(*tensor.narrow, tensor.bytes), tensor.format,
-                    {tensor.rows(), tensor.cols() / TraitsOf(tensor.format).block_values});
+TensorView Nvfp4View(const Safetensor& codes, const Safetensor& scales, const Safetensor& amax,
+                     const Safetensor& denominator) {
+  const std::vector<uint64_t>& shape = codes.shape;
+  if (codes.type != "U8" || scales.type != "F8_E4M3" || codes.bytes.empty() || shape.size() != 3 ||
+      shape[2] % Nvfp4Decoder::kCodeBytes != 0 ||
+      scales.shape != std::vector{shape[0], shape[1], shape[2] / 8}) {
+    return TensorView::Refused(
+        fmt::format("it is {} [{}] with scales in {} [{}], but experts in NVFP4 have 32 bytes of "
+                    "U8 for every 4 scales in F8_E4M3",
+                    Quoted(codes.type), fmt::join(shape, ", "), Quoted(scales.type),
+                    fmt::join(scales.shape, ", ")));
+  }
+  std::vector<float> factors = FloatsByExpert(amax.format, amax.bytes, shape[0]);
+  const std::vector<float> divisors =
+      FloatsByExpert(denominator.format, denominator.bytes, shape[0]);
+  if (factors.empty() || divisors.empty())
+    return RefusedScales(factors.empty() ? amax.name : denominator.name);
+  for (size_t i = 0; i < factors.size(); ++i) factors[i] /= divisors[i];
+  return TensorView(std::make_shared<Nvfp4Decoder>(codes.bytes, scales.bytes, std::move(factors)),
+                    WeightFormat::kNVFP4,
+                    {shape[0], shape[1], shape[2] / Nvfp4Decoder::kCodeBytes});
+}
+
+TensorView WidenedView(const GgufTensor& tensor, const GgufTensor* scales) {
+  std::vector<float> factors = {1};
+  if (scales != nullptr) {
+    factors = FloatsByExpert(scales->format, scales->bytes, tensor.dims[2] * tensor.dims[3]);
+    if (factors.empty()) return RefusedScales(scales->name);
+  }
+  return TensorView(
+      std::make_shared<NarrowDecoder>(*tensor.narrow, tensor.bytes, std::move(factors)),
+      tensor.format, {tensor.rows(), tensor.cols() / TraitsOf(tensor.format).block_values});
 }
 
 }  // namespace kvasir

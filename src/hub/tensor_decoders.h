@@ -1,4 +1,4 @@
-// Views of tensors whose type is no WeightFormat: FP8 and MXFP4 in folders, IQ1 and IQ2 in GGUF files.
+// Views of tensors whose type is no WeightFormat: FP8 and FP4 in folders, narrow formats in GGUF files.
 // They decode only the part that is read. The tensors' bytes must outlive them. Thread: pure functions.
 //
 // Sources: the OCP specifications of FP8 and of Microscaling formats.
@@ -31,8 +31,14 @@ TensorView Fp8View(const Safetensor& values, const Safetensor& scales, const Fp8
 // Blocks of MXFP4 as GGUF has them, from codes [..., 16] and exponents [...]. No value changes.
 TensorView Mxfp4View(const Safetensor& codes, const Safetensor& exponents);
 
-// Blocks of tensor.format. REQUIRES: tensor.narrow is set, and its bytes are still the file's.
-TensorView WidenedView(const GgufTensor& tensor);
+// Blocks of NVFP4 from codes [experts, rows, cols / 2] and E4M3 scales [experts, rows, cols / 16]. Each
+// expert also has the scale amax / denominator; these have one value, or one for each expert.
+TensorView Nvfp4View(const Safetensor& codes, const Safetensor& scales, const Safetensor& amax,
+                     const Safetensor& denominator);
+
+// Blocks of tensor.format. `scales` is null, or NVFP4's tensor of one scale, or of one for each expert.
+// REQUIRES: tensor.narrow is set, and its bytes are still the file's.
+TensorView WidenedView(const GgufTensor& tensor, const GgufTensor* scales = nullptr);
 
 }  // namespace kvasir
 

@@ -96,18 +96,40 @@ TEST(Mxfp4View, NeighboursShareAByteWithTheFirstInItsLowHalf) {
   EXPECT_TRUE(Says(Mxfp4View(blocks, tensors.AddCounting("s", {2, 1})).problem(), "'F32'"));
 }
 
+TEST(Nvfp4View, AValueIsItsCodeTimesTheScalesOfItsGroupAndItsExpert) {
+  constexpr float kFp4[] = {0, 0.5f, 1, 1.5f, 2, 3, 4, 6, 0, -0.5f, -1, -1.5f, -2, -3, -4, -6};
+  constexpr float kScales[] = {1, 2, -1, 448, 0x1p-9f, 0, 1.5f, 0.5f};
+  TestTensors tensors;
+  std::vector<uint8_t> codes;
+  Floats values;
+  for (int i = 0; i < 64; ++i) {
+    codes.push_back(static_cast<uint8_t>(i * 37 + 5));
+    for (const int code : {codes.back() & 15, codes.back() >> 4})
+      values.push_back(kFp4[code] * kScales[i / 8] * (i < 32 ? 0.75f : 1.25f));
+  }
+  const Safetensor& w = tensors.Add("w", "U8", {2, 1, 32}, codes);
+  const Safetensor& scales =
+      tensors.Add("s", "F8_E4M3", {2, 1, 4}, {0x38, 0x40, 0xB8, 0x7E, 1, 0, 0x3C, 0x30});
+  const Safetensor& amax = tensors.AddFloats("a", {2}, {3, 5});
+  const Safetensor& four = tensors.AddFloats("d", {1}, {4});
+  EXPECT_EQ(ValuesOf(Nvfp4View(w, scales, amax, four)), values);
+  EXPECT_TRUE(Says(Nvfp4View(w, w, amax, four).problem(), "every 4 scales"));
+  EXPECT_TRUE(
+      Says(Nvfp4View(w, scales, tensors.AddCounting("a", {3}), four).problem(), "'a' must"));
+}
+
 TEST(WidenedView, AReadMayBeginInsideANarrowBlock) {
   GgufTensor tensor;
-  tensor.narrow = FindNarrowFormat(22);
+  tensor.narrow = FindNarrowFormat(41);
   tensor.format = tensor.narrow->wide;
-  tensor.dims[0] = kNarrowBlockValues;
+  tensor.dims[0] = 256;
   tensor.dims[1] = 2;
   tensor.dims[2] = tensor.dims[3] = 1;
-  std::vector<uint8_t> blocks(size_t{2} * tensor.narrow->block_bytes);
+  std::vector<uint8_t> blocks(size_t{4} * tensor.narrow->block_bytes);
   std::iota(blocks.begin(), blocks.end(), 30);
   tensor.bytes = std::as_bytes(std::span(blocks));
-  Floats values(size_t{2} * kNarrowBlockValues);
-  std::vector<std::byte> wide(FileRowBytes(tensor.format, 2 * kNarrowBlockValues));
+  Floats values(size_t{2} * 256);
+  std::vector<std::byte> wide(FileRowBytes(tensor.format, 2 * 256));
   WidenBlocks(*tensor.narrow, tensor.bytes, wide);
   DequantizeRow(tensor.format, wide, values);
   EXPECT_EQ(ValuesOf(WidenedView(tensor)), values);

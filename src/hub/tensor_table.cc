@@ -186,6 +186,19 @@ std::optional<TensorView> TensorTable::Take(const std::string& name) {
 
 // Marks the tensor's scales as used, if it needs some.
 TensorView TensorTable::ViewOf(const std::string& name, const Safetensor& tensor) {
+  if (sources_.contains(name + "_amax")) {
+    std::vector<const Safetensor*> scales;
+    for (const char* ending : {"_scale", "_amax", "_outer_scale_denominator"}) {
+      const auto found = sources_.find(name + ending);
+      if (found == sources_.end()) {
+        return TensorView::Refused(
+            fmt::format("its scales, {}, are missing", Quoted(name + ending)));
+      }
+      found->second.is_used = true;
+      scales.push_back(found->second.tensor);
+    }
+    return Nvfp4View(tensor, *scales[0], *scales[1], *scales[2]);
+  }
   const bool is_mxfp4 = name.ends_with("_blocks");
   if (!is_mxfp4 && !IsFp8(tensor)) return TensorView(tensor);
   const std::string module = name.substr(0, name.rfind(is_mxfp4 ? '_' : '.'));

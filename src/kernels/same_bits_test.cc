@@ -129,7 +129,7 @@ TEST_P(IsaTest, ProductsOfEveryFormat) {
   for (int i = 0; i < kWeightFormatCount; ++i) {
     const auto format = static_cast<WeightFormat>(i);
     // Two chunks with AVX-512, and an odd last block where the format allows one.
-    const uint32_t cols = TraitsOf(format).has_super_blocks() ? 768 : 672;
+    const uint32_t cols = WholeBlocks(format, 672);
     ExpectComputes(fmt::format("product/{}", TraitsOf(format).name), [&](Rng& rng, Digest& d) {
       MultiplyRandomRows(format, cols, Scales::kOrdinary, {1, 2, 3, 4, 5, 6, 7, 8, 13, 27}, rng, d);
       for (const Scales scales : {Scales::kSubnormal, Scales::kLarge, Scales::kZero}) {
@@ -144,7 +144,7 @@ TEST_P(IsaTest, ProductsOfEveryRowCount) {
   std::iota(row_counts.begin(), row_counts.end(), 1);
   for (int i = 0; i < kWeightFormatCount; ++i) {
     const auto format = static_cast<WeightFormat>(i);
-    const uint32_t cols = TraitsOf(format).has_super_blocks() ? 256 : 96;
+    const uint32_t cols = WholeBlocks(format, 96);
     ExpectComputes(fmt::format("row_counts/{}", TraitsOf(format).name), [&](Rng& rng, Digest& d) {
       // Four panels side by side, and a part of a fifth.
       MultiplyRandomRows(format, cols, Scales::kOrdinary, row_counts, rng, d, 4 * kPanelRows + 3);

@@ -1,4 +1,4 @@
-"""Weights that are converted while they are loaded: folders in FP8 and MXFP4, and GGUF files with IQ1 and IQ2."""
+"""Weights that are converted while they are loaded: folders in FP8 and MXFP4, and GGUF files in narrow formats."""
 import json
 import math
 import pathlib
@@ -28,6 +28,16 @@ def narrow_blocks(name, kind, count):
         else:
             data[at:at + 2] = struct.pack("<e", 2**-6 if kind == "IQ1_S" else 2**-9)
     return bytes(data)
+
+
+def nvfp4_and_floats(name, count, scale):
+    """Random blocks of NVFP4, and their values times `scale` in F32."""
+    floats = [[struct.pack("<f", sign * value * scale * 2**group) for sign in (1, -1) for value in (0, .5, 1, 1.5, 2, 3, 4, 6)]
+              for group in range(4)]
+    codes = quantized_folders.random_bytes(name, [count, 32])
+    return (b"".join(b"\x38\x40\x48\x50" + codes[at:at + 32] for at in range(0, len(codes), 32)),
+            b"".join(floats[at // 8 % 4][byte >> shift & 15]
+                     for at in range(0, len(codes), 8) for shift in (0, 4) for byte in codes[at:at + 8]))
 
 
 class WeightFormats(ProgramTest):
@@ -106,13 +116,13 @@ class WeightFormats(ProgramTest):
             if len(dims) == 2:
                 rows, kind = width if name.startswith("blk.") else family_folder.VOCAB, list(NARROW)[i % len(NARROW)]
                 tensors[name] = [width, rows], NARROW[kind][0], narrow_blocks(name, kind, rows)
-                wide_bytes += rows * (210 if kind.startswith("IQ1") else 272)
+                wide_bytes += rows * 146
             elif "norm" in name:
                 tensors[name] = [width], 0, struct.pack("<f", 0.5) * width
         path.write_bytes(family_folder.gguf(keys, tensors))
         types = self.types(path)
-        self.assertEqual(types["Q6_K"]["bytes"] + types["Q8_0"]["bytes"], wide_bytes)
-        self.assertEqual({*types["Q6_K"]["widened_from"], *types["Q8_0"]["widened_from"]}, set(NARROW))
+        self.assertEqual(types["IQ_WIDE"]["bytes"], wide_bytes)
+        self.assertEqual(set(types["IQ_WIDE"]["widened_from"]), set(NARROW))
         self.assertIn(b"IQ1 and IQ2 are widened", self.works("run", str(path), "a", "-n", "1").stderr)
         logits = self.logits(path)
         self.assertLess(divergence(self.logits(path, "--reference"), logits), 0.01)
@@ -120,6 +130,35 @@ class WeightFormats(ProgramTest):
             self.assertEqual(self.logits(path, "--cache-weights", str(self.work / "cache")), logits)
         self.works("quantize", str(path), str(self.work / "wide.gguf"), "F16", "--allow-requantize")
         self.assertLess(divergence(self.logits(self.work / "wide.gguf"), logits), 0.01)
+
+    def test_the_scales_of_nvfp4_tensors_are_applied_once_or_refused(self):
+        path, twin, out = (self.work / f"{name}.gguf" for name in ("nvfp4", "twin", "out"))
+        for family in ("gemma4_moe", "qwen3_moe"):
+            self.family = json.loads((family_folder.GOLDEN / f"{family}.json").read_text())
+            family_folder.write_folder(self.family, self.work / family)
+            self.works("quantize", str(self.work / family), str(path), "F16", "--force")
+            keys, plain = family_folder.read_gguf(path)
+            tensors = dict(plain)
+            for name, (dims, kind, _) in list(plain.items()):
+                if kind == 0 or dims[0] % 64:
+                    continue
+                stem = name.removesuffix("weight")
+                scales = [1 if stem + "scale" in plain else (5 + i) / 2048 for i in range(math.prod(dims[2:]))]
+                experts = [nvfp4_and_floats(f"{name}{i}", dims[0] * dims[1] // 64, scale) for i, scale in enumerate(scales)]
+                tensors[name] = dims, 40, b"".join(blocks for blocks, _ in experts)
+                plain[name] = dims, 0, b"".join(floats for _, floats in experts)
+                for ending in ("scale", "input_scale"):
+                    tensors.setdefault(stem + ending, ([len(scales)], 0, struct.pack(f"<{len(scales)}f", *scales)))
+            path.write_bytes(family_folder.gguf(keys, tensors))
+            twin.write_bytes(family_folder.gguf(keys, plain))
+            expected = self.logits(twin, "--reference")
+            self.assertEqual(self.logits(path, "--reference"), expected)
+            self.assertLess(divergence(expected, self.logits(path)), 0.02)
+            self.works("quantize", str(path), str(out), "F16", "--allow-requantize", "--force")
+            self.assertEqual(self.logits(out, "--reference"), expected)
+        for others, says in ((tensors, "must have one float"), (plain, "other than NVFP4")):
+            path.write_bytes(family_folder.gguf(keys, others | {"token_embd.scale": ([2], 0, bytes(8))}))
+            self.fails("logits", str(path), "--tokens", "1", says=["'token_embd.scale'", says])
 
     def test_a_config_with_fewer_layers_than_the_weights_gets_a_warning(self):
         folder = self.make("llama")

@@ -5,6 +5,7 @@
 // magnitude (128 * -128 * 2 fits). Codes of up to 6 bits are summed in int16, in two lanes for each output.
 // With 5 or 6 bits a lane may wrap around; taking away the middle code times the lane's activations
 // brings it back, since 16 * 127 * 16 and 32 * 127 * 8 fit. The integers are exact either way.
+// IQ_WIDE's codes have 7 bits. Their lanes fit unless the activations are unusually large (HasLargeSums).
 
 #define KV_INLINE inline __attribute__((always_inline))
 
@@ -51,6 +52,11 @@ KV_INLINE __m256 LoadBf16(const unsigned char* p) {
   return _mm256_castsi256_ps(_mm256_slli_epi32(bits, 16));
 }
 
+KV_INLINE __m256 LoadE4m3(const unsigned char* p) {
+  const __m128i bytes = _mm_cvtepu8_epi16(_mm_loadl_epi64(reinterpret_cast<const __m128i*>(p)));
+  return _mm256_cvtph_ps(_mm_slli_epi16(bytes, 7));
+}
+
 KV_INLINE __m256 LoadI8(const unsigned char* p) {
   return _mm256_cvtepi32_ps(
       _mm256_cvtepi8_epi32(_mm_loadl_epi64(reinterpret_cast<const __m128i*>(p))));
@@ -68,9 +74,10 @@ KV_INLINE __m256i PlaneBits(const unsigned char* planes, int g, int at) {
   return _mm256_and_si256(moved, _mm256_set1_epi8(static_cast<char>(((1 << bits) - 1) << to)));
 }
 
-// The format's codes stand for values from -16 to 15.
+// The format's codes stand for values from -16 to 15, with one scale.
 template <WeightFormat F>
-constexpr bool kHasSmallTable = (kTraits<F>.value_bits() == 5) && (kTraits<F>.code_bits == 4);
+constexpr bool kHasSmallTable = (kTraits<F>.value_bits() == 5) && (kTraits<F>.code_bits == 4) &&
+                                (kTraits<F>.scales == 1);
 
 // Half a line of group g's codes, from byte `at` on, one in each byte. Without VNNI, values of
 // 8 bits are signed; with it they are 128 more. The values of tables that fit in 5 bits are 16 more.
@@ -84,6 +91,7 @@ KV_INLINE __m256i Line(const unsigned char* codes, const unsigned char* planes, 
   } else if constexpr (kLayout<F>.line_bits == 0) {
     constexpr int kTo = F == kQ3_K ? 3 : 0;
     const __m256i line = PlaneBits<2, kTo>(planes, g, at);
+    if constexpr (F == kQ2_0) return _mm256_add_epi8(line, _mm256_set1_epi8(kQ20Offset));
     if constexpr (kPlaneBits == 2) return line;
     return _mm256_or_si256(line, PlaneBits<1, kTo + 2>(planes + 128, g, at));
   } else {
@@ -96,7 +104,9 @@ KV_INLINE __m256i Line(const unsigned char* codes, const unsigned char* planes, 
     if constexpr (kTraits<F>.code_values != nullptr) {
       const __m256i table = _mm256_broadcastsi128_si256(
           _mm_loadu_si128(reinterpret_cast<const __m128i*>(kTraits<F>.code_values)));
-      constexpr char kZero = kHasSmallTable<F> ? 16 : kVnni ? -128 : 0;
+      constexpr char kZero = kHasSmallTable<F>                 ? 16
+                             : kVnni || kTraits<F>.scales == 2 ? kTableZero<F>
+                                                               : 0;
       line = _mm256_shuffle_epi8(_mm256_add_epi8(table, _mm256_set1_epi8(kZero)), line);
     }
     return line;
@@ -113,6 +123,10 @@ KV_INLINE void ExpandScales(const unsigned char* scales, const unsigned char* he
   if constexpr (!kTraits<F>.has_super_blocks()) {
     scale = F == kMXFP4 ? LoadBf16(scales + 2 * row) : LoadHalves(scales + 2 * row);
     if constexpr (kTraits<F>.minima == 1) extra = LoadHalves(scales + 32 + 2 * row);
+  } else if constexpr (F == kNVFP4) {
+    const __m256 d = _mm256_castsi256_ps(LoadInt(header + 4 * row));
+    scale = _mm256_mul_ps(d, LoadE4m3(scales + row));
+    extra = _mm256_mul_ps(d, LoadE4m3(scales + 16 + row));
   } else if constexpr (kTraits<F>.minima == 2) {
     const __m256 d = LoadHalves(header + 2 * row);
     const __m256 m = _mm256_mul_ps(LoadHalves(header + 32 + 2 * row), _mm256_set1_ps(1.0f / 32));
@@ -137,10 +151,14 @@ KV_INLINE void ExpandScales(const unsigned char* scales, const unsigned char* he
 
 // The bits of the codes that are summed in int16; 8: codes are signed. 0: VNNI needs no such sums.
 template <WeightFormat F>
-constexpr int kSummedBits = kVnni        ? 0
-                            : F == kQ3_K ? 6
-                            : F == kQ2_K ? 4
-                                         : kTraits<F>.value_bits();
+constexpr int kSummedBits = kVnni                       ? 0
+                            : F == kIQ_WIDE             ? 7
+                            : F == kQ3_K || F == kNVFP4 ? 6
+                            : F == kQ2_K || F == kQ2_0  ? 4
+                                                        : kTraits<F>.value_bits();
+
+// In place of 7 bits: each product is widened to int32 at once.
+constexpr int kWidened = -7;
 
 // Unpacked signed codes are magnitudes and sign masks. An exclusive or with a mask turns the activation
 // a into -a - 1, and runs on more ports than a negation. The start of the sum adds what is then missing.
@@ -201,10 +219,12 @@ KV_INLINE __m256 BroadcastFloat(const unsigned char* p) {
 }
 
 // Where integer sums of a format with one scale per block begin; signed codes have no zero code.
+constexpr int kDoubledSlots = -2;
 template <WeightFormat F>
-constexpr int kStartSlot = kSummedBits<F> == 8 ? -1
-                           : kHasSmallTable<F> ? kSlotZero16
-                                               : kZeroSlot<F>;
+constexpr int kStartSlot = kDoublesSlots<F>      ? kDoubledSlots
+                           : kSummedBits<F> == 8 ? -1
+                           : kHasSmallTable<F>   ? kSlotZero16
+                                                 : kZeroSlot<F>;
 
 // Makes the compiler compute x here. Otherwise it adds in an order that needs more registers than there are.
 KV_INLINE __m256i InOrder(__m256i x) {
@@ -247,6 +267,9 @@ requires(kBits != 0) KV_INLINE void Dot(const LineAt& line_at, const unsigned ch
         const __m256i flipped = _mm256_xor_si256(code, line_at(kFirstMaskLine + g, half));
         product = _mm256_add_epi32(g > begin ? sum[r][half] : line_at(kStartLine, half),
                                    AddPairs(_mm256_maddubs_epi16(line, flipped)));
+      } else if constexpr (kBits == kWidened) {
+        product = AddPairs(_mm256_maddubs_epi16(line, code));
+        if (g > begin) product = _mm256_add_epi32(sum[r][half], product);
       } else if constexpr (kBits == 8) {
         product =
             AddPairs(_mm256_maddubs_epi16(_mm256_abs_epi8(line), _mm256_sign_epi8(code, line)));
@@ -262,11 +285,22 @@ requires(kBits != 0) KV_INLINE void Dot(const LineAt& line_at, const unsigned ch
 
 // The activations' scale times the integer that Dot has summed, without the weights' zero code.
 // `slot` says what that takes; < 0: there is no zero code.
-template <int kBits>
+template <int kBits, bool kDoubled>
 KV_INLINE __m256 Scaled(__m256i sum, int slot, const unsigned char* record) {
   const auto read = [&](int at) { return _mm256_set1_epi32(ReadInt(record + at)); };
   const __m256 scale = BroadcastFloat(record + kSlotScale);
   const __m256 minus_magic = BroadcastFloat(record + kSlotMinusMagic);
+  if constexpr (kDoubled && kVnni) {
+    const __m256 start =
+        _mm256_fmsub_ps(BroadcastFloat(record + slot), _mm256_set1_ps(2), _mm256_set1_ps(kMagic));
+    sum = _mm256_add_epi32(sum, _mm256_castps_si256(start));
+    return _mm256_fmadd_ps(_mm256_castsi256_ps(sum), scale, minus_magic);
+  } else if constexpr (kDoubled) {
+    const __m256i pairs = read(slot);
+    sum = kBits == kWidened ? _mm256_add_epi32(sum, _mm256_madd_epi16(pairs, _mm256_set1_epi16(2)))
+                            : AddPairs(_mm256_add_epi16(sum, _mm256_add_epi16(pairs, pairs)));
+    return _mm256_mul_ps(_mm256_cvtepi32_ps(sum), scale);
+  }
   if constexpr (kBits == 5 || kBits == 6) {
     sum = AddPairs(_mm256_add_epi16(sum, read(kBits == 5 ? kSlotPairs16 : slot)));
     if (slot >= 0) return _mm256_mul_ps(_mm256_cvtepi32_ps(sum), scale);
@@ -283,7 +317,7 @@ KV_INLINE __m256 Scaled(__m256i sum, int slot, const unsigned char* record) {
 }
 
 // acc += minima [16] * the rows' sums, if there are minima, then scales [16] * Scaled.
-template <int kBits, int N>
+template <int kBits, bool kDoubled = false, int N>
 KV_INLINE void AddScaled(const __m256i (&sum)[N][2], int slot, const float* scales,
                          const float* minima, const unsigned char* records, __m256 (&acc)[N][2]) {
 #pragma GCC unroll 12
@@ -294,9 +328,19 @@ KV_INLINE void AddScaled(const __m256i (&sum)[N][2], int slot, const float* scal
     if (minima != nullptr)
       own = _mm256_fmadd_ps(BroadcastFloat(record + kSlotScaleSum),
                             _mm256_loadu_ps(minima + 8 * half), own);
-    own = _mm256_fmadd_ps(Scaled<kBits>(sum[r][half], slot, record),
+    own = _mm256_fmadd_ps(Scaled<kBits, kDoubled>(sum[r][half], slot, record),
                           _mm256_loadu_ps(scales + 8 * half), own);
   }
+}
+
+// Whether, in one of N records, the eight activations of a lane times 43 may exceed int16. Their mean
+// magnitude must be three quarters of the block's largest for that. Records have no free bit, so WritePairs
+// moves a 1 between the two numbers of kSlotPairs16, which are otherwise even. Only their sum is used.
+template <int N>
+KV_INLINE bool HasLargeSums(const unsigned char* records) {
+  unsigned char marks = 0;
+  for (int r = 0; r < N; ++r) marks |= records[r * kRecordBytes + kSlotPairs16];
+  return (marks & 1) != 0;
 }
 
 // acc += the products of N activation rows with a 32-block of a panel. Its scales and minima lie
@@ -304,6 +348,13 @@ KV_INLINE void AddScaled(const __m256i (&sum)[N][2], int slot, const float* scal
 template <int kScales, int kMinima, int kBits, int kStart, int N, typename LineAt>
 KV_INLINE void AddBlock(const LineAt& line_at, const float* scales, const unsigned char* records,
                         __m256 (&acc)[N][2]) {
+  if constexpr (kBits == 7) {
+    if (HasLargeSums<N>(records)) [[unlikely]] {
+      // Otherwise the compiler loads for both branches in advance, and runs out of registers.
+      __asm__ volatile("" ::: "memory");
+      return AddBlock<kScales, kMinima, kWidened, kStart, N>(line_at, scales, records, acc);
+    }
+  }
   __m256i sum[N][2];
   constexpr int kLow = kVnni ? kSlotZero32Low : kSlotPairs32Low;
   constexpr int kHigh = kVnni ? kSlotZero32High : kSlotPairs32High;
@@ -312,9 +363,11 @@ KV_INLINE void AddBlock(const LineAt& line_at, const float* scales, const unsign
     AddScaled<kBits>(sum, kStart, scales, kMinima == 0 ? nullptr : scales + 16, records, acc);
   } else {
     Dot<kBits, N>(line_at, records, 0, 4, sum);
-    AddScaled<kBits>(sum, kMinima == 0 ? kLow : -1, scales, nullptr, records, acc);
+    AddScaled<kBits, kStart == kDoubledSlots>(sum, kMinima == 0 ? kLow : -1, scales, nullptr,
+                                              records, acc);
     Dot<kBits, N>(line_at, records, 4, 8, sum);
-    AddScaled<kBits>(sum, kMinima == 0 ? kHigh : -1, scales + 16, nullptr, records, acc);
+    AddScaled<kBits, kStart == kDoubledSlots>(sum, kMinima == 0 ? kHigh : -1, scales + 16, nullptr,
+                                              records, acc);
   }
   if constexpr (kMinima == 2) {
     const __m256i zeros[N][2] = {};
@@ -472,13 +525,21 @@ KV_INLINE int32_t SumLanes(__m256i v) {
   return _mm_cvtsi128_si32(s);
 }
 
+// In each half, the sums of the even and of the odd int16.
+KV_INLINE __m256i SumPairs(__m256i pairs) {
+  pairs = _mm256_add_epi16(pairs, _mm256_shuffle_epi32(pairs, 0x4E));
+  return _mm256_add_epi16(pairs, _mm256_shuffle_epi32(pairs, 0xB1));
+}
+
 KV_INLINE void WritePairs(__m256i codes, unsigned char* record) {
-  __m256i sums = _mm256_maddubs_epi16(_mm256_set1_epi8(16), codes);
-  sums = _mm256_add_epi16(sums, _mm256_shuffle_epi32(sums, 0x4E));
-  sums = _mm256_sub_epi16(_mm256_setzero_si256(),
-                          _mm256_add_epi16(sums, _mm256_shuffle_epi32(sums, 0xB1)));
+  const __m256i sums = _mm256_sub_epi16(
+      _mm256_setzero_si256(), SumPairs(_mm256_maddubs_epi16(_mm256_set1_epi8(16), codes)));
+  const __m256i magnitudes =
+      SumPairs(_mm256_maddubs_epi16(_mm256_abs_epi8(codes), _mm256_set1_epi8(1)));
+  const __m256i is_large = _mm256_cmpgt_epi16(magnitudes, _mm256_set1_epi16(INT16_MAX / 43));
+  const __m128i mark = _mm_cvtsi32_si128(_mm256_movemask_epi8(is_large) != 0 ? 0x0001FFFF : 0);
   const __m128i low = _mm256_castsi256_si128(sums), high = _mm256_extracti128_si256(sums, 1);
-  _mm_storeu_si32(record + kSlotPairs16, _mm_add_epi16(low, high));
+  _mm_storeu_si32(record + kSlotPairs16, _mm_add_epi16(_mm_add_epi16(low, high), mark));
   _mm_storeu_si32(record + kSlotPairs32Low, _mm_add_epi16(low, low));
   _mm_storeu_si32(record + kSlotPairs32High, _mm_add_epi16(high, high));
 }

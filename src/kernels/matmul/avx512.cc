@@ -41,7 +41,14 @@ KV_INLINE __m512 LoadHalves(const unsigned char* p) {
   return _mm512_cvtph_ps(_mm256_loadu_si256(reinterpret_cast<const __m256i*>(p)));
 }
 
+KV_INLINE __m512 LoadE4m3(const unsigned char* p) {
+  const __m256i bytes = _mm256_cvtepu8_epi16(_mm_loadu_si128(reinterpret_cast<const __m128i*>(p)));
+  return _mm512_cvtph_ps(_mm256_slli_epi16(bytes, 7));
+}
+
+template <WeightFormat F>
 KV_INLINE SuperScale LoadSuper(const unsigned char* header) {
+  if constexpr (F == kNVFP4) return {_mm512_loadu_ps(header), _mm512_setzero_ps()};
   return {LoadHalves(header), LoadHalves(header + 32)};
 }
 
@@ -76,12 +83,12 @@ KV_INLINE __m512i MoveBits(__m512i v, __m512i rest = _mm512_setzero_si512()) {
   return (v & _mm512_set1_epi8(static_cast<char>(kMask))) | rest;
 }
 
-// Looks up the values of a table format's codes, and adds 128.
+// Looks up the values of a table format's codes, and adds kTableZero.
 template <WeightFormat F>
 KV_INLINE __m512i LookUp(__m512i codes) {
   const __m128i table =
-      _mm_xor_si128(_mm_loadu_si128(reinterpret_cast<const __m128i*>(kTraits<F>.code_values)),
-                    _mm_set1_epi8(static_cast<char>(0x80)));
+      _mm_add_epi8(_mm_loadu_si128(reinterpret_cast<const __m128i*>(kTraits<F>.code_values)),
+                   _mm_set1_epi8(kTableZero<F>));
   return _mm512_shuffle_epi8(_mm512_broadcast_i32x4(table), codes);
 }
 
@@ -99,6 +106,10 @@ KV_INLINE void UnpackLines(const unsigned char* codes, const unsigned char* plan
     const __m512i pairs = _mm512_loadu_si512(planes + 64 * (j / 2));
     *low = MoveBits<4 * j % 8, kTo, 2>(pairs);
     *high = MoveBits<(4 * j + 2) % 8, kTo, 2>(pairs);
+    if constexpr (F == kQ2_0) {
+      *low = _mm512_add_epi32(*low, _mm512_set1_epi8(kQ20Offset));
+      *high = _mm512_add_epi32(*high, _mm512_set1_epi8(kQ20Offset));
+    }
     if constexpr (kPlaneBits == 3) {
       const __m512i plane = _mm512_loadu_si512(planes + 128);
       *low = MoveBits<2 * j, kTo + 2, 1>(plane, *low);
@@ -128,6 +139,9 @@ KV_INLINE void UnpackScales(const unsigned char* scales, const SuperScale& super
   if constexpr (!kIsSuper<F>) {
     *scale = F == kMXFP4 ? LoadBf16(scales) : LoadHalves(scales);
     if constexpr (kTraits<F>.minima == 1) *extra = LoadHalves(scales + 32);
+  } else if constexpr (F == kNVFP4) {
+    *scale = _mm512_mul_ps(super.d, LoadE4m3(scales));
+    *extra = _mm512_mul_ps(super.d, LoadE4m3(scales + 16));
   } else if constexpr (kTraits<F>.minima == 2) {
     *scale = _mm512_mul_ps(super.d, LoadNibbles(scales, 0));
     *extra = _mm512_mul_ps(super.d, LoadNibbles(scales + 16, 0));
@@ -164,6 +178,14 @@ KV_INLINE __m512 BroadcastFloat(const unsigned char* p) {
   return _mm512_set1_ps(value);
 }
 
+// The start of an integer sum; with kDoubled, for twice the slot's zero code. The floats are exact.
+template <bool kDoubled>
+KV_INLINE __m512i StartAt(const unsigned char* slot) {
+  if constexpr (!kDoubled) return BroadcastInt(slot);
+  return _mm512_castps_si512(
+      _mm512_fmadd_ps(BroadcastFloat(slot), _mm512_set1_ps(2), _mm512_set1_ps(-kMagic)));
+}
+
 // acc + the integer sum times the activation's and the weights' scale.
 KV_INLINE __m512 AddScaled(__m512i sum, const unsigned char* record, __m512 scale, __m512 acc) {
   const __m512 product =
@@ -190,7 +212,7 @@ void ExpandBlock(const unsigned char* codes, const unsigned char* planes,
 #pragma GCC unroll 16
   for (int g = 0; g < 8; ++g) _mm512_store_si512(block + 64 * g, lines[g]);
   SuperScale super = {_mm512_setzero_ps(), _mm512_setzero_ps()};
-  if constexpr (kIsSuper<F>) super = LoadSuper(header);
+  if constexpr (kIsSuper<F>) super = LoadSuper<F>(header);
   __m512 scale, extra;
   UnpackScales<F>(scales, super, &scale, &extra);
   _mm512_store_ps(block + 512, scale);
@@ -207,7 +229,7 @@ void ExpandBlock(const unsigned char* codes, const unsigned char* planes,
 // at byte `scale`. Integer sums begin at the records' slot `start`, or without kStarts at zero.
 // kMinimum: at byte 576 there is a minimum; it is added between the dot products, which otherwise come
 // so closely after one another that each waits for the one before it.
-template <int R, uint32_t kStride, bool kStarts, bool kMinimum = false>
+template <int R, uint32_t kStride, bool kStarts, bool kMinimum = false, bool kDoubled = false>
 KV_INLINE void AddGroups(const unsigned char* chunk, const unsigned char* record, int begin,
                          int end, int start, int scale, __m512 acc[][2]) {
   // Keeps the compiler from starting sums before the last ones have been added. There are no
@@ -216,8 +238,8 @@ KV_INLINE void AddGroups(const unsigned char* chunk, const unsigned char* record
   __m512i sum[R][2];
 #pragma GCC unroll 16
   for (int r = 0; r < R; ++r) {
-    sum[r][0] =
-        kStarts ? BroadcastInt(record + r * kRecordBytes + start) : _mm512_set1_epi32(kMagicBits);
+    sum[r][0] = kStarts ? StartAt<kDoubled>(record + r * kRecordBytes + start)
+                        : _mm512_set1_epi32(kMagicBits);
     sum[r][1] = sum[r][0];
   }
 #pragma GCC unroll 16
@@ -248,7 +270,7 @@ KV_INLINE void AddGroups(const unsigned char* chunk, const unsigned char* record
   }
 }
 
-template <int kScales, int kMinima, int R>
+template <int kScales, int kMinima, bool kDoubled, int R>
 KV_INLINE void AddExpanded(const unsigned char* chunk, const unsigned char* record, int zero_slot,
                            __m512 acc[][2]) {
   constexpr uint32_t kStride = kExpandedBytes<kScales, kMinima>;
@@ -256,8 +278,10 @@ KV_INLINE void AddExpanded(const unsigned char* chunk, const unsigned char* reco
     AddGroups<R, kStride, kMinima == 0, kMinima == 1>(chunk, record, 0, 8, zero_slot, 512, acc);
     return;
   }
-  AddGroups<R, kStride, kMinima == 0>(chunk, record, 0, 4, kSlotZero32Low, 512, acc);
-  AddGroups<R, kStride, kMinima == 0>(chunk, record, 4, 8, kSlotZero32High, 576, acc);
+  AddGroups<R, kStride, kMinima == 0, false, kDoubled>(chunk, record, 0, 4, kSlotZero32Low, 512,
+                                                       acc);
+  AddGroups<R, kStride, kMinima == 0, false, kDoubled>(chunk, record, 4, 8, kSlotZero32High, 576,
+                                                       acc);
   if constexpr (kMinima == 2) {
     AddGroups<R, kStride, true>(chunk, record, 0, 0, kSlotZero32Low, 640, acc);
     AddGroups<R, kStride, true>(chunk, record, 0, 0, kSlotZero32High, 704, acc);
@@ -291,7 +315,7 @@ KV_INLINE void EndTile(const TileSums& sums, const __m512 acc[][2]) {
 
 // R rows times two panels: every activation that is loaded serves two lines, and 2 * R chains of
 // sums run side by side.
-template <int kScales, int kMinima, int R>
+template <int kScales, int kMinima, bool kDoubled, int R>
 void TileExpanded(const unsigned char* chunk, const unsigned char* activations,
                   uint32_t block_count, int zero_slot, const Ahead& ahead, const TileSums& sums) {
   __m512 acc[R][2];
@@ -328,14 +352,14 @@ void TileExpanded(const unsigned char* chunk, const unsigned char* activations,
     __builtin_prefetch(out, 1);
     __builtin_prefetch(out + 16, 1);
     out += b + 1 < stored_rows ? sums.out_stride : 0;  // The last row again: no branch.
-    AddExpanded<kScales, kMinima, R>(chunk, activations, zero_slot, acc);
+    AddExpanded<kScales, kMinima, kDoubled, R>(chunk, activations, zero_slot, acc);
     chunk += 2 * kExpandedBytes<kScales, kMinima>;
     activations += R * kRecordBytes;
   }
   EndTile<R>(sums, acc);
 }
 
-template <int kScales, int kMinima>
+template <int kScales, int kMinima, bool kDoubled>
 void TilesExpanded(const unsigned char* chunk, const TileRun& run, Ahead ahead, TileSums sums) {
   const unsigned char* activations = run.activations;
   for (uint32_t tile = 0; tile < run.tile_count; ++tile) {
@@ -344,8 +368,8 @@ void TilesExpanded(const unsigned char* chunk, const TileRun& run, Ahead ahead, 
     if (tile + 1 < run.tile_count) ahead.activations = next;
     // More than kFewRows rows, shared out to tiles of at most 7, make tiles of at least 5.
     WithConstant<7, 5>(static_cast<int>(run.rows), [&](auto rows) {
-      TileExpanded<kScales, kMinima, rows.value>(chunk, activations, run.block_count, run.zero_slot,
-                                                 ahead, sums);
+      TileExpanded<kScales, kMinima, kDoubled, rows.value>(chunk, activations, run.block_count,
+                                                           run.zero_slot, ahead, sums);
     });
     ahead.activations = after;
     ahead.bytes += ahead.bytes_per_tile;
@@ -378,14 +402,14 @@ struct Sums {
   __m512i at[R][B][C];
 };
 
-template <int R, int B, int C>
+template <bool kDoubled = false, int R, int B, int C>
 KV_INLINE void StartSums(const unsigned char* records, int slot, Sums<R, B, C>* sums) {
 #pragma GCC unroll 16
   for (int r = 0; r < R; ++r) {
 #pragma GCC unroll 16
     for (int b = 0; b < B; ++b) {
       sums->at[r][b][0] = slot < 0 ? _mm512_set1_epi32(kMagicBits)
-                                   : BroadcastInt(records + (b * R + r) * kRecordBytes + slot);
+                                   : StartAt<kDoubled>(records + (b * R + r) * kRecordBytes + slot);
       if constexpr (C == 2) sums->at[r][b][1] = _mm512_setzero_si512();
     }
   }
@@ -453,20 +477,21 @@ KV_INLINE void AddBlocks(const unsigned char* pair, uint32_t half, const unsigne
   Sums<R, B, kChains> sums;
   Sums<R, B, kChains> second;  // The upper half of each block, if halves have their own scales.
   Sums<R, B, kChains>* const upper = kHasHalves<F> ? &second : &sums;
-  StartSums(records, kShiftedHalves ? kSlotZero32Low : kZeroSlot<F>, &sums);
+  StartSums<kDoublesSlots<F>>(records, kShiftedHalves ? kSlotZero32Low : kZeroSlot<F>, &sums);
   static_assert(!kInOrder || !kHasHalves<F>);
   constexpr int kSideBySide = kInOrder ? 1 : B;
 #pragma GCC unroll 2
   for (int b = 0; b < B; b += kSideBySide) {
     DotLines<F, kInOrder, 0>(codes, planes, records, b, b + kSideBySide, ahead, &sums);
     DotLines<F, kInOrder, 1>(codes, planes, records, b, b + kSideBySide, ahead, &sums);
-    if constexpr (kHasHalves<F>) StartSums(records, kShiftedHalves ? kSlotZero32High : -1, &second);
+    if constexpr (kHasHalves<F>)
+      StartSums<kDoublesSlots<F>>(records, kShiftedHalves ? kSlotZero32High : -1, &second);
     DotLines<F, kInOrder, 2>(codes, planes, records, b, b + kSideBySide, ahead, upper);
     DotLines<F, kInOrder, 3>(codes, planes, records, b, b + kSideBySide, ahead, upper);
     if constexpr (kInOrder) asm volatile("" ::: "memory");  // Keeps that order.
   }
   SuperScale super = {_mm512_setzero_ps(), _mm512_setzero_ps()};
-  if constexpr (kIsSuper<F>) super = LoadSuper(header);
+  if constexpr (kIsSuper<F>) super = LoadSuper<F>(header);
 #pragma GCC unroll 16
   for (int b = 0; b < B; ++b) {
     __m512 scale, extra;
@@ -534,8 +559,8 @@ void TileDirect(const unsigned char* panel, const unsigned char* records, uint32
 template <WeightFormat F>
 void OneRowDirect(const unsigned char* panel, const unsigned char* records, uint32_t block_count,
                   const unsigned char* prefetch_end, float* acc) {
-  const DirectFn tile =
-      __builtin_cpu_is("amd") ? TileDirect<F, 1, kLayout<F>.plane_bits == 0> : TileDirect<F, 1>;
+  const DirectFn tile = __builtin_cpu_is("amd")                   ? TileDirect < F, 1,
+                 kLayout<F>.plane_bits == 0 && !kHasHalves < F >> : TileDirect<F, 1>;
   tile(panel, records, block_count, prefetch_end, acc);
 }
 
@@ -571,7 +596,7 @@ constexpr QuantizedKernels KernelsOf() {
       kExpandedBytes<kScales, kMinima>,
       kZeroSlot<F>,
       ExpandChunk<F>,
-      TilesExpanded<kScales, kMinima>,
+      TilesExpanded<kScales, kMinima, kDoublesSlots<F>>,
       {OneRowDirect<F>, TileDirect<F, 2>, TileDirect<F, 3>, TileDirect<F, 4>, TileDirect<F, 5>,
        TileDirect<F, 6>, TileDirect<F, 7>, TileDirect<F, 8>, TileDirect<F, 9>, TileDirect<F, 10>,
        TileDirect<F, 11>, TileDirect<F, 12>},

@@ -121,7 +121,7 @@ TEST_F(AvxVnniTest, EveryFormatAndTileGivesTheBitsOfThePortableCode) {
   Rng rng(1);
   for (int i = 0; i < kWeightFormatCount; ++i) {
     const auto format = static_cast<WeightFormat>(i);
-    const uint32_t cols = TraitsOf(format).has_super_blocks() ? 256 : 96;  // An odd last block.
+    const uint32_t cols = WholeBlocks(format, 96);  // An odd last block.
     for (const uint32_t rows : {1U, 2U, 3U, 4U, 5U, 6U, 7U, 13U}) {
       ExpectThePortableBits(format, rows, cols, rng);
     }

@@ -6,8 +6,9 @@
 // and functions with internal linkage, and includes nothing else.
 //
 // Panel of 16 output rows (quantized): 32-blocks of k in pairs; before every fourth pair of a format
-// with super-blocks a header of 64 bytes (f16 d[16], then f16 dmin[16] for Q2_K, Q4_K and Q5_K). In
-// a pair, first the code lines of both blocks, then bit planes of both, then scales of both. An odd
+// with super-blocks a header of 64 bytes (f16 d[16], then f16 dmin[16] for Q2_K, Q4_K and Q5_K;
+// f32 d[16] for NVFP4, whose last header may have fewer pairs).
+// In a pair, first the code lines of both blocks, then bit planes of both, then scales of both. An odd
 // last block has a zero partner whose results are not used.
 //
 // Code lines: a line of 64 bytes is [16 rows][4 consecutive k]: it holds k-group g (k = 4g..4g+3).
@@ -19,10 +20,12 @@
 //   one more bit      1 plane behind those: bit g = group g
 // Scales:
 //   Q4_0, Q5_0, Q8_0, IQ4_NL  f16 d[16]
+//   Q2_0                      the same
+//   NVFP4                     u8 [2 halves][16], bits 7 to 13 of an f16
 //   MXFP4                     bf16 d[16]
 //   Q4_1, Q5_1                f16 d[16], f16 m[16]
 //   Q4_K, Q5_K                u8 scale[16], u8 min[16]
-//   Q3_K, Q6_K                i8 [2 halves of 16 k][16]
+//   Q3_K, Q6_K, IQ_WIDE       i8 [2 halves of 16 k][16]
 //   Q2_K                      u8 [2 halves][16], minima in the high nibbles
 //   IQ4_XS, IQ3_XXS, IQ3_S    i8 scale[16], 16 bytes unused
 // Panel of F32, F16, BF16: [k][16].
@@ -95,11 +98,13 @@ enum Slot : int {
   kSlotZero32Low = 56,   // i32 kMagicBits - 32 * sum(q[0..15])
   kSlotZero32High = 60,  // i32 kMagicBits - 32 * sum(q[16..31])
   // AVX2 without VNNI has two i16 in each of the last three slots instead: -16 or -32 times the sum
-  // of the q[k] with k % 4 < 2, then of the others.
+  // of the q[k] with k % 4 < 2, then of the others. See also HasLargeSums in avx2.inl.
   kSlotPairs16 = kSlotZero128,
   kSlotPairs32Low = kSlotZero32Low,
   kSlotPairs32High = kSlotZero32High,
 };
+// Kernels add this to Q2_0's codes, so that their zero code is 8, which has a slot.
+constexpr int kQ20Offset = 7;
 constexpr uint32_t kRecordBytes = 64;
 
 // Up to kFewRows rows have tiles of up to kFewRowsTile; beyond that tiles have as many rows as the

@@ -14,7 +14,7 @@
 // Numerics: for every output, f32 acc = 0, then for each 32-block in order
 //   acc = fma(m_w, d_a * sum(q_a), acc)            formats with a minimum
 //   acc = fma(d_a * (sum(q_w * q_a) - zero * sum(q_a)), d_w, acc)     the product rounded
-// (Q2_K, Q3_K, Q6_K: each line for both halves of the block, with their scales; Q2_K's minima come
+// (With two scales: each line for both halves of the block, with their scales; Q2_K's minima come
 // last. The minimum needs no dot product, so it is done while those are on their way.) F32, F16,
 // BF16: s = 0, s = fma(w, x, s) over the 32 k in order, acc = acc + s. Where instruction sets
 // differ, their arithmetic is exact.
@@ -29,11 +29,22 @@ constexpr PanelLayout kLayout = kPanelLayouts.of[static_cast<int>(F)];
 // The slot of a record with the start value of integer sums, for formats with one scale per block whose
 // codes are multiplied as unsigned numbers; -1: kMagicBits.
 template <WeightFormat F>
-constexpr int kZeroSlot = kTraits<F>.code_values != nullptr ? kSlotZero128
-                          : kTraits<F>.zero_code() == 8     ? kSlotZero8
-                          : kTraits<F>.zero_code() == 16    ? kSlotZero16
-                          : kTraits<F>.zero_code() == 128   ? kSlotZero128
-                                                            : -1;
+constexpr int kZeroSlot = kTraits<F>.scales == 2              ? -1
+                          : F == WeightFormat::kQ2_0          ? kSlotZero8
+                          : kTraits<F>.code_values != nullptr ? kSlotZero128
+                          : kTraits<F>.zero_code() == 8       ? kSlotZero8
+                          : kTraits<F>.zero_code() == 16      ? kSlotZero16
+                          : kTraits<F>.zero_code() == 128     ? kSlotZero128
+                                                              : -1;
+
+// What is added to the values of a table to make them unsigned. Records have slots for halves with the
+// zero code 32 only. IQ_WIDE's values reach 43, so it counts these slots twice.
+template <WeightFormat F>
+constexpr bool kDoublesSlots = F == WeightFormat::kIQ_WIDE;
+template <WeightFormat F>
+constexpr char kTableZero = static_cast<char>(kTraits<F>.scales == 1 ? 128
+                                              : kDoublesSlots<F>     ? 64
+                                                                     : 32);
 
 // Both stages for the line of weights that is in use. `far` is kFarBytes, or 0 if the weights there are in the cache or will not be needed.
 inline __attribute__((always_inline)) void PrefetchWeights(const unsigned char* line, size_t far) {

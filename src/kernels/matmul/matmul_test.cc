@@ -121,6 +121,7 @@ class MatMulFormatTest : public testing::TestWithParam<WeightFormat> {
   std::vector<uint32_t> Widths() const {
     // Up to several chunks, which end at a header or in the middle between two.
     if (TraitsOf(GetParam()).block_values == 256) return {256, 512, 1280, 1536, 2304, 2560, 4096};
+    if (TraitsOf(GetParam()).block_values == 64) return {64, 256, 576, 704, 1152, 4160};
     return {32, 64, 96, 256, 576, 672, 1344, 1536, 4096};
   }
 
@@ -157,6 +158,8 @@ TEST_P(MatMulFormatTest, PackingHardlyGrows) {
     case WeightFormat::kQ4_K:
     case WeightFormat::kQ5_K:
     case WeightFormat::kQ6_K:
+    case WeightFormat::kNVFP4:
+    case WeightFormat::kIQ_WIDE:
       EXPECT_LE(growth, 1.03);
       break;
     case WeightFormat::kQ3_K:   // Its 6-bit scales take a byte.
@@ -165,6 +168,9 @@ TEST_P(MatMulFormatTest, PackingHardlyGrows) {
       break;
     case WeightFormat::kIQ4_XS:  // Every line of codes is aligned.
       EXPECT_LE(growth, 1.09);
+      break;
+    case WeightFormat::kQ2_0:  // Each 32-block has the scale.
+      EXPECT_LE(growth, 1.12);
       break;
     case WeightFormat::kIQ3_XXS:  // These two have the panels of IQ4_XS.
       EXPECT_LE(growth, 1.52);
@@ -230,7 +236,8 @@ TEST_P(MatMulFormatTest, MatchesReferenceOnEveryIsa) {
 TEST_P(MatMulFormatTest, PanelsSideBySideGiveTheBitsOfThePortableCode) {
   Rng rng(10);
   const uint32_t out_rows = 10 * kPanelRows - 3;
-  const uint32_t cols = TraitsOf(GetParam()).has_super_blocks() ? 512 : 160;
+  const uint32_t cols =
+      TraitsOf(GetParam()).has_super_blocks() ? 512 : WholeBlocks(GetParam(), 160);
   const std::vector<std::byte> file =
       RandomFile(GetParam(), out_rows, cols, Scales::kOrdinary, rng);
   for (const uint32_t some_rows : {out_rows, 4 * kPanelRows - 1}) {
@@ -264,6 +271,7 @@ TEST_P(MatMulFormatTest, TheLargestIntegerSumsAreExact) {
     for (const uint32_t offset : HalfOffsets(GetParam()))
       std::memcpy(&file[block + offset], &one, 2);
     if (GetParam() == WeightFormat::kMXFP4) file[block] = std::byte{128};
+    if (GetParam() == WeightFormat::kNVFP4) file[block + 3] = std::byte{0x3F};
   }
   const Packed packed = Pack(GetParam(), file, out_rows, cols);
   std::vector<float> x;
@@ -276,6 +284,29 @@ TEST_P(MatMulFormatTest, TheLargestIntegerSumsAreExact) {
     for (const Isa isa : SupportedIsas()) {
       SetActiveIsa(isa);
       EXPECT_TRUE(SameBits(Multiply(packed.matrix, x.data(), rows), expected)) << IsaName(isa);
+    }
+  }
+}
+
+// 762 * 43 is the last such product that fits into 16 bits.
+TEST(MatMul, Iq2IsExactOnBothSidesOfTheLimitOfShortSums) {
+  const IsaRestorer restorer;
+  std::vector<std::byte> file(FileRowBytes(WeightFormat::kIQ_WIDE, 256), std::byte{0x22});
+  const Packed packed = Pack(WeightFormat::kIQ_WIDE, file, 1, 256);
+  for (const uint32_t rows : {1u, 4u, 8u}) {
+    for (const size_t lane : {0u, 2u, 16u, 18u}) {
+      for (const float beyond : {0.0f, 1.0f}) {
+        std::vector<float> x(size_t{rows} * 256);
+        float* const own = &x[x.size() - 32 + lane];
+        own[0] = own[1] = own[4] = own[5] = own[8] = own[9] = 127;
+        own[13] = beyond;
+        const double expected = MultiplyReference(packed.matrix, x.data(), rows).back();
+        for (const Isa isa : SupportedIsas()) {
+          SetActiveIsa(isa);
+          EXPECT_NEAR(Multiply(packed.matrix, x.data(), rows).back(), expected, 1e-6 * expected)
+              << IsaName(isa);
+        }
+      }
     }
   }
 }

@@ -38,6 +38,7 @@ KV_INLINE uint8x16_t PlaneBits(const unsigned char* planes, int g) {
 // The code that stands for 0 in what Line returns.
 template <WeightFormat F>
 constexpr int kLineZero = kTraits<F>.code_bits == 8 ? 0
+                          : F == kQ2_0              ? 8
                           : F == kQ3_K              ? 32
                                                     : kTraits<F>.zero_code();
 
@@ -52,6 +53,7 @@ KV_INLINE int8x16_t Line(const unsigned char* codes, const unsigned char* planes
   } else if constexpr (kLayout<F>.line_bits == 0) {
     constexpr int kTo = F == kQ3_K ? 3 : 0;
     line = PlaneBits<2, kTo>(planes, g);
+    if constexpr (F == kQ2_0) line += uint8_t{kQ20Offset};
     if constexpr (kPlaneBits == 3) line |= PlaneBits<1, kTo + 2>(planes + 128, g);
   } else {
     line = vld1q_u8(codes + 64 * (g / 2));  // Two groups.
@@ -86,7 +88,9 @@ template <WeightFormat F>
 KV_INLINE void ReadHeader(const unsigned char* header, SuperScales& out) {
   constexpr float kFactor = F == kQ3_K ? 0.125f : kTraits<F>.scale_factor;
   constexpr float kMinFactor = F == kQ2_K ? 1.0f / 32 : -1.0f;
-  if constexpr (kTraits<F>.has_super_blocks()) {
+  if constexpr (F == kNVFP4) {
+    __builtin_memcpy(out.scale, header, sizeof(out.scale));
+  } else if constexpr (kTraits<F>.has_super_blocks()) {
     for (int q = 0; q < 4; ++q) {
       vst1q_f32(out.scale + 4 * q, LoadHalves(header + 8 * q) * kFactor);
       if (kTraits<F>.minima == 0) continue;
@@ -100,6 +104,11 @@ template <WeightFormat F>
 KV_INLINE float32x4_t Factor(const unsigned char* scales, const SuperScales& header, int i, int q) {
   if constexpr (!kTraits<F>.has_super_blocks()) {
     return F == kMXFP4 ? LoadBf16(scales + 8 * q) : LoadHalves(scales + 32 * i + 8 * q);
+  } else if constexpr (F == kNVFP4) {
+    const float16x8_t eight =
+        vreinterpretq_f16_u16(vshll_n_u8(vld1_u8(scales + 16 * i + q / 2 * 8), 7));
+    return vld1q_f32(header.scale + 4 * q) *
+           (q % 2 == 0 ? vcvt_f32_f16(vget_low_f16(eight)) : vcvt_high_f32_f16(eight));
   } else {
     const bool is_scale = i < kTraits<F>.scales;
     uint8x16_t bytes = vld1q_u8(scales + 16 * (i % 2));

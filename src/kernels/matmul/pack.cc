@@ -75,8 +75,8 @@ void WriteBits(const Quarter (&groups)[8], int from, uint8_t* lines) {
 }
 
 // Writes one 32-block of all rows of a panel.
-void WriteBlocks(const PanelLayout layout, const WeightBlock (&rows)[kPanelRows],
-                 const BlockPlace place, uint8_t* panel) {
+void WriteBlocks(WeightFormat format, const PanelLayout layout,
+                 const WeightBlock (&rows)[kPanelRows], const BlockPlace place, uint8_t* panel) {
   const int pair_bits = layout.plane_bits & 2;
   for (uint32_t row = 0; row < kPanelRows; row += 4) {
     Quarter groups[8];
@@ -95,8 +95,12 @@ void WriteBlocks(const PanelLayout layout, const WeightBlock (&rows)[kPanelRows]
   for (uint32_t row = 0; row < kPanelRows; ++row) {
     const WeightBlock& block = rows[row];
     if (layout.header_bytes != 0) {
-      std::memcpy(panel + place.header + 2 * row, &block.d, 2);
-      std::memcpy(panel + place.header + 32 + 2 * row, &block.m, 2);  // Zero for those without.
+      if (format == WeightFormat::kNVFP4) {
+        std::memcpy(panel + place.header + 4 * row, &block.outer, 4);
+      } else {
+        std::memcpy(panel + place.header + 2 * row, &block.d, 2);
+        std::memcpy(panel + place.header + 32 + 2 * row, &block.m, 2);  // Zero for those without.
+      }
       scales[row] = block.sub[0];
       scales[16 + row] = block.sub[1];
     } else {
@@ -125,7 +129,8 @@ size_t PackedPanelBytes(WeightFormat format, uint32_t cols) {
   if (!IsQuantized(format)) return (cols * kPanelRows * FloatBytes(format) + 63) / 64 * 64;
   const PanelLayout& layout = LayoutOf(format);
   const size_t pairs = (cols / kBlockValues + 1) / 2;
-  return pairs * layout.pair_bytes + pairs / matmul::kPairsPerHeader * layout.header_bytes;
+  const size_t headers = (pairs + matmul::kPairsPerHeader - 1) / matmul::kPairsPerHeader;
+  return pairs * layout.pair_bytes + headers * layout.header_bytes;
 }
 
 void PackPanels(WeightFormat format, std::span<const std::byte> file, uint32_t rows, uint32_t cols,
@@ -158,7 +163,7 @@ void PackPanels(WeightFormat format, std::span<const std::byte> file, uint32_t r
       }
       ReadFileBlocks(format, file.data() + first_row * row_bytes, row_bytes, b,
                      {blocks, row_count});
-      WriteBlocks(layout, blocks, PlaceOf(layout, b), out);
+      WriteBlocks(format, layout, blocks, PlaceOf(layout, b), out);
     }
   }
 }
@@ -191,8 +196,12 @@ WeightBlock ReadPackedBlock(const PackedMatrix& matrix, uint32_t row, uint32_t b
     out.q[k] = static_cast<uint8_t>(q);
   }
   if (layout.header_bytes != 0) {
-    std::memcpy(&out.d, panel + place.header + 2 * lane, 2);
-    std::memcpy(&out.m, panel + place.header + 32 + 2 * lane, 2);
+    if (matrix.format == WeightFormat::kNVFP4) {
+      std::memcpy(&out.outer, panel + place.header + 4 * lane, 4);
+    } else {
+      std::memcpy(&out.d, panel + place.header + 2 * lane, 2);
+      std::memcpy(&out.m, panel + place.header + 32 + 2 * lane, 2);
+    }
     out.sub[0] = scales[lane];
     out.sub[1] = scales[16 + lane];
   } else {

@@ -94,6 +94,10 @@ void ExpandScales(const unsigned char* scales, const unsigned char* header, floa
     if constexpr (!kTraits<F>.has_super_blocks()) {
       out[row] = F == WeightFormat::kMXFP4 ? Bf16(scales + 2 * row) : Half(scales + 2 * row);
       if constexpr (kTraits<F>.minima == 1) out[16 + row] = Half(scales + 32 + 2 * row);
+    } else if constexpr (F == WeightFormat::kNVFP4) {
+      for (int at = row; at < 32; at += 16) {
+        out[at] = LoadFloat(header + 4 * row) * FloatOfHalf(static_cast<uint16_t>(scales[at] << 7));
+      }
     } else if constexpr (kTraits<F>.minima == 2) {
       const float d = Half(header + 2 * row);
       const float m = Half(header + 32 + 2 * row);

@@ -1,6 +1,6 @@
 """Writes dequantize.txt: random blocks of each format and what the gguf Python package makes of them.
 
-Usage: python3 make_dequantize.py > dequantize.txt   (needs numpy and gguf 0.10 or later)
+Usage: python3 make_dequantize.py > dequantize.txt   (needs numpy and a gguf newer than 0.19)
 Each line: format name, the bytes of the blocks in hex, the float32 values (little endian) in hex.
 """
 
@@ -26,6 +26,7 @@ FORMATS = [
     ("MXFP4", 17, [], 6),
     ("IQ3_XXS", 98, [0], 4),
     ("IQ3_S", 110, [0], 8),
+    ("Q2_0", 18, [0], 4),
 ]
 # Among ordinary scales: zero, minus zero, the smallest subnormal, the largest number.
 SPECIAL = [0x0000, 0x8000, 0x0001, 0x7BFF]

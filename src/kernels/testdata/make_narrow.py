@@ -1,6 +1,6 @@
-"""Writes narrow.txt: for IQ1 and IQ2, a hash of what the gguf Python package makes of random blocks.
+"""Writes narrow.txt: for each narrow format, a hash of what the gguf Python package makes of random blocks.
 
-Usage: python3 make_narrow.py > narrow.txt   (needs numpy and gguf 0.10 or later)
+Usage: python3 make_narrow.py > narrow.txt   (needs numpy and a gguf newer than 0.19)
 Each line: format name, GGUF type, hash. narrow_formats_test.cc makes the same blocks.
 """
 
@@ -9,7 +9,7 @@ from gguf import GGML_QUANT_SIZES, GGMLQuantizationType, quants
 
 BLOCKS = 1024  # Enough to use every entry of each code book.
 
-for name in ("IQ1_S", "IQ1_M", "IQ2_XXS", "IQ2_XS", "IQ2_S"):
+for name in ("IQ1_S", "IQ1_M", "IQ2_XXS", "IQ2_XS", "IQ2_S", "NVFP4", "Q1_0"):
     kind = GGMLQuantizationType[name]
     state, data = 1, bytearray()
     for _ in range(BLOCKS * GGML_QUANT_SIZES[kind][1]):

@@ -2,6 +2,7 @@
 
 #include <array>
 #include <bit>
+#include <cstring>
 
 #include "base/check.h"
 #include "kernels/rows/row_ops.h"
@@ -9,8 +10,6 @@
 
 namespace kvasir {
 namespace {
-
-constexpr uint32_t kSuperBlocks = 8;  // 32-blocks in the 256 values of a K-quant.
 
 uint16_t ReadU16(const uint8_t* p) { return static_cast<uint16_t>(p[0] | p[1] << 8); }
 
@@ -151,6 +150,38 @@ void ReadIq3S(const uint8_t* super, uint32_t part, WeightBlock* block) {
   }
 }
 
+// Super-block: d, 16 scales, then 16 bytes of nibbles a 32-block.
+void ReadIqWide(const uint8_t* super, uint32_t part, WeightBlock* block) {
+  block->d = ReadU16(super);
+  std::memcpy(block->sub, super + 2 + 2 * part, 2);
+  ReadNibbles(super + 18 + 16 * part, block->q);
+}
+
+// d, then four consecutive codes in each byte.
+void ReadQ20(const uint8_t* bytes, uint32_t part, WeightBlock* block) {
+  block->d = ReadU16(bytes);
+  for (uint32_t i = 0; i < 8; ++i) {
+    const uint32_t four = bytes[2 + 8 * part + i];
+    const uint32_t codes = (four | four << 6 | four << 12 | four << 18) & 0x03030303;
+    std::memcpy(block->q + 4 * i, &codes, 4);
+  }
+}
+
+// The tensor's f32 scale, four scales in E4M3 without sign, then 8 bytes of nibbles for each of these.
+void ReadNvfp4(const uint8_t* bytes, uint32_t part, WeightBlock* block) {
+  std::memcpy(&block->outer, bytes, 4);
+  block->outer *= 128;  // Read as an f16, E4M3 is 256 times too small. kFp4Values are doubled.
+  for (uint32_t half = 0; half < 2; ++half) {
+    const uint8_t scale = bytes[4 + 2 * part + half];
+    block->sub[half] = scale == 0x7F ? 0 : scale & 0x7F;  // GGUF reads NaN as zero.
+    const uint8_t* nibbles = bytes + 8 + 16 * part + 8 * half;
+    for (uint32_t i = 0; i < 8; ++i) {
+      block->q[16 * half + i] = nibbles[i] & 15;
+      block->q[16 * half + 8 + i] = nibbles[i] >> 4;
+    }
+  }
+}
+
 // 2^(exponent - 128), as MXFP4 stores it, in bf16: exact, also the two subnormal ones.
 uint16_t Bf16FromExponent(uint8_t exponent) {
   return static_cast<uint16_t>(exponent < 2 ? 0x20 << exponent : (exponent - 1) << 7);
@@ -158,7 +189,8 @@ uint16_t Bf16FromExponent(uint8_t exponent) {
 
 // `p` is a block of the file. In a super-block, `part` chooses one of the 32-blocks.
 void ReadBlock(WeightFormat format, const uint8_t* p, uint32_t part, WeightBlock& out) {
-  out.m = out.sub[0] = out.sub[1] = 0;
+  out.outer = 0;
+  out.d = out.m = out.sub[0] = out.sub[1] = 0;
   switch (format) {
     case WeightFormat::kQ4_0:
       out.d = ReadU16(p);
@@ -211,6 +243,12 @@ void ReadBlock(WeightFormat format, const uint8_t* p, uint32_t part, WeightBlock
     case WeightFormat::kIQ3_S:
       ReadIq3S(p, part, &out);
       break;
+    case WeightFormat::kIQ_WIDE:
+      return ReadIqWide(p, part, &out);
+    case WeightFormat::kQ2_0:
+      return ReadQ20(p, part, &out);
+    case WeightFormat::kNVFP4:
+      return ReadNvfp4(p, part, &out);
     case WeightFormat::kMXFP4:
       out.d = Bf16FromExponent(p[0]);
       ReadNibbles(p + 1, out.q);
@@ -227,9 +265,9 @@ template <WeightFormat F>
 [[gnu::flatten]] void ReadBlocks(const uint8_t* __restrict rows, size_t row_bytes, uint32_t block,
                                  WeightBlock* __restrict out, size_t count) {
   constexpr WeightFormatTraits kTraits = kWeightFormats[static_cast<size_t>(F)];
-  rows += size_t{kTraits.has_super_blocks() ? block / kSuperBlocks : block} * kTraits.block_bytes;
-  for (size_t i = 0; i < count; ++i)
-    ReadBlock(F, rows + i * row_bytes, block % kSuperBlocks, out[i]);
+  constexpr uint32_t kParts = (kTraits.block_values + kBlockValues - 1) / kBlockValues;
+  rows += size_t{block / kParts} * kTraits.block_bytes;
+  for (size_t i = 0; i < count; ++i) ReadBlock(F, rows + i * row_bytes, block % kParts, out[i]);
 }
 
 }  // namespace
@@ -262,6 +300,11 @@ BlockScales ScalesOf(WeightFormat format, const WeightBlock& block) {
   const uint8_t first = block.sub[0];
   const uint8_t second = block.sub[1];
   if (!traits.has_super_blocks()) return {{d, d}, {m, m}};
+  if (format == WeightFormat::kNVFP4) {
+    return {{block.outer * FloatFromHalf(static_cast<uint16_t>(first << 7)),
+             block.outer * FloatFromHalf(static_cast<uint16_t>(second << 7))},
+            {0.0f, 0.0f}};
+  }
   // 11 by at most 8 bits of mantissa: all products are exact.
   if (traits.minima == 2) {
     return {{d * static_cast<float>(first & 15), d * static_cast<float>(second & 15)},
@@ -274,7 +317,8 @@ BlockScales ScalesOf(WeightFormat format, const WeightBlock& block) {
   }
   const float scale = d * traits.scale_factor * static_cast<float>(static_cast<int8_t>(first));
   if (traits.scales == 1) return {{scale, scale}, {0.0f, 0.0f}};
-  return {{scale, d * static_cast<float>(static_cast<int8_t>(second))}, {0.0f, 0.0f}};
+  return {{scale, d * traits.scale_factor * static_cast<float>(static_cast<int8_t>(second))},
+          {0.0f, 0.0f}};
 }
 
 void DequantizeBlock(WeightFormat format, const WeightBlock& block, float* out) {

@@ -22,10 +22,12 @@ struct WeightBlock {
   uint16_t m;  // Bits of the f16 minimum (Q4_1, Q5_1), or of its scale (Q2_K, Q4_K, Q5_K).
   // Q4_K, Q5_K: scale and minimum of this block. Q3_K, Q6_K: int8 scales of its halves. Q2_K: the
   // scale (low nibble) and the minimum of each half. IQ4_XS, IQ3: the int8 scale, and zero.
+  // IQ_WIDE: as Q6_K. NVFP4: bits 7 to 13 of an f16 scale for each half.
   uint8_t sub[2];
+  float outer;  // NVFP4 has this in place of d.
 };
 
-// The scales of a block as floats, exact products of the stored ones: values q[16 * i ..] have
+// The scales of a block as floats, products of the stored ones (exact, except in NVFP4): values q[16 * i ..] have
 // scale[i]; min[i] is added to each (0 for formats without).
 struct BlockScales {
   float scale[2];

@@ -26,7 +26,7 @@ bool IsQuantized(WeightFormat format);  // All but F32, F16 and BF16.
 // nullopt when no format has the name.
 std::optional<WeightFormat> FindWeightFormat(std::string_view name);
 
-// All names, for messages: "F32, F16, ... or MXFP4".
+// All names, for messages: "F32, F16, ... or IQ_WIDE".
 std::string WeightFormatNames();
 
 // Bytes of one row in the file. REQUIRES: cols is a multiple of block_values.

@@ -32,7 +32,13 @@ namespace kvasir {
   QUANTIZED(with, IQ4_XS, 23, 256, 136, 4, 1, 0, kIq4Values)          \
   QUANTIZED(with, MXFP4, 39, 32, 17, 4, 1, 0, kFp4Values)             \
   QUANTIZED(with, IQ3_XXS, 18, 256, 98, 4, 1, 0, kIq3XxsValues, 0.5f) \
-  QUANTIZED(with, IQ3_S, 21, 256, 110, 4, 1, 0, kIq3SValues)
+  QUANTIZED(with, IQ3_S, 21, 256, 110, 4, 1, 0, kIq3SValues)          \
+  QUANTIZED(with, Q2_0, 42, 64, 18, 2, 1, 0)                          \
+  QUANTIZED(with, NVFP4, kNoGgufType, 64, 40, 4, 2, 0, kFp4Values)    \
+  QUANTIZED(with, IQ_WIDE, kNoGgufType, 256, 146, 4, 2, 0, kIqWideValues, 0.125f)
+
+// The format exists only in memory: narrow_formats.h makes it from those of files.
+inline constexpr uint32_t kNoGgufType = UINT32_MAX;
 
 // kF32, kQ4_0 and so on.
 #define KVASIR_FORMAT_ID(unused, name, ...) k##name,
@@ -55,10 +61,11 @@ struct WeightFormatTraits {
       1;  // For the scale of a super-block. A power of two, so that it never rounds.
 
   constexpr bool is_quantized() const { return code_bits != 0; }
-  // The scales (and minima) of the 256 values of a block are themselves quantized.
-  constexpr bool has_super_blocks() const { return block_values == 256; }
+  // The scales (and minima) of 32 values are themselves quantized, with one scale for 256 values.
+  constexpr bool has_super_blocks() const { return block_values == 256 || scales == 2; }
   // The code that stands for 0 in formats without minima and code_values.
   constexpr int zero_code() const {
+    if (code_bits == 2 && minima == 0) return 1;  // Q2_0 has the values -1 to 2.
     return minima != 0 || code_values != nullptr ? 0 : (1 << code_bits) / 2;
   }
   // The bits of the integers that are multiplied: those of a code, or 5 or 8 for code_values.
@@ -71,7 +78,7 @@ struct WeightFormatTraits {
   }
 };
 
-// IQ4_NL, IQ4_XS: a cubic. MXFP4: the values of FP4 (E2M1) doubled.
+// IQ4_NL, IQ4_XS: a cubic. MXFP4, NVFP4: the values of FP4 (E2M1) doubled.
 inline constexpr int8_t kIq4Values[16] = {-127, -104, -83, -65, -49, -35, -22, -10,
                                           1,    13,   25,  38,  53,  69,  89,  113};
 inline constexpr int8_t kFp4Values[16] = {0, 1, 2, 3, 4, 6, 8, 12, 0, -1, -2, -3, -4, -6, -8, -12};
@@ -80,6 +87,9 @@ inline constexpr int8_t kIq3XxsValues[16] = {2,  6,  10,  14,  18,  22,  26,  31
                                              -2, -6, -10, -14, -18, -22, -26, -31};
 inline constexpr int8_t kIq3SValues[16] = {1,  3,  5,  7,  9,  11,  13,  15,
                                            -1, -3, -5, -7, -9, -11, -13, -15};
+// The magnitudes of IQ2, then those of IQ1, in eighths.
+inline constexpr int8_t kIqWideValues[16] = {8,  25,  43,  1,  7,  9,  0, 0,
+                                             -8, -25, -43, -1, -7, -9, 0, 0};
 
 // In the order of WeightFormat.
 #define KVASIR_FORMAT_TRAITS(unused, name, ...) {#name, __VA_ARGS__},

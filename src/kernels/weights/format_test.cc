@@ -37,7 +37,7 @@ TEST(WeightFormat, DequantizesAsTheGgufPackageDoes) {
   }
   EXPECT_THAT(seen, testing::ElementsAre("F16", "Q4_0", "Q4_1", "Q5_0", "Q8_0", "Q4_K", "Q6_K",
                                          "BF16", "Q5_1", "Q2_K", "Q3_K", "Q5_K", "IQ4_NL", "IQ4_XS",
-                                         "MXFP4", "IQ3_XXS", "IQ3_S"));
+                                         "MXFP4", "IQ3_XXS", "IQ3_S", "Q2_0"));
 }
 
 TEST(WeightFormat, F32IsCopied) {

@@ -1,17 +1,22 @@
 #include "kernels/weights/narrow_formats.h"
 
-#include <algorithm>
 #include <bit>
 #include <cstring>
 
 #include "base/check.h"
-#include "kernels/rows/row_ops.h"
 #include "kernels/weights/narrow_grids.h"
 
 namespace kvasir {
 namespace {
 
-constexpr uint32_t kGridEntriesInBlock = kNarrowBlockValues / 8;
+constexpr uint32_t kGridEntriesInBlock = 32;
+
+// One block of IQ1 or IQ2, taken apart. Value i is d * scales[i / 16] * kIqWideValues[codes[i]] / 8.
+struct NarrowBlock {
+  uint16_t d;  // Bits of an f16.
+  uint8_t scales[16];
+  uint8_t codes[256];
+};
 
 template <typename T>
 T NumberAt(const uint8_t* bytes) {
@@ -20,25 +25,20 @@ T NumberAt(const uint8_t* bytes) {
   return number;
 }
 
-void PutHalfAt(uint8_t* bytes, float value) {
-  const uint16_t bits = HalfFromFloat(value);
-  std::memcpy(bytes, &bits, sizeof(bits));
-}
-
 // Sets values 8 * place to 8 * place + 7. All eight are shifted up or down by 1/8.
 void SetIq1Entry(NarrowBlock& block, uint32_t place, uint32_t index, bool is_down, uint32_t scale) {
+  static constexpr uint8_t kCodes[2][3] = {{12, 3, 5}, {13, 11, 4}};  // -7, 1, 9 and -9, -1, 7.
   block.scales[place / 2] = static_cast<uint8_t>(2 * (scale & 7) + 1);
   for (int i = 0, digits = kIq1Grid[index]; i < 8; ++i, digits /= 3) {
-    block.codes[8 * place + i] = static_cast<int8_t>(8 * (digits % 3 - 1) + (is_down ? -1 : 1));
+    block.codes[8 * place + i] = kCodes[is_down ? 1 : 0][digits % 3];
   }
 }
 
 void SetIq2Entry(NarrowBlock& block, uint32_t place, uint32_t digits, uint32_t signs,
                  uint32_t scale) {
-  static constexpr int8_t kIq2Values[2][3] = {{8, 25, 43}, {-8, -25, -43}};
   block.scales[place / 2] = static_cast<uint8_t>(2 * (scale & 15) + 1);
   for (uint32_t i = 0; i < 8; ++i, digits /= 3) {
-    block.codes[8 * place + i] = kIq2Values[(signs >> i) & 1][digits % 3];
+    block.codes[8 * place + i] = static_cast<uint8_t>(digits % 3 | ((signs >> i) & 1) << 3);
   }
 }
 
@@ -50,7 +50,7 @@ uint32_t WithEighthSign(uint32_t bits) {
 // d, 32 low bytes of indices, then 16 bits for 32 values: four times 3 top bits, the scale, the shift.
 NarrowBlock ReadIq1S(const uint8_t* bytes) {
   NarrowBlock block;
-  block.d = FloatFromHalf(NumberAt<uint16_t>(bytes));
+  block.d = NumberAt<uint16_t>(bytes);
   for (uint32_t i = 0; i < kGridEntriesInBlock; ++i) {
     const uint32_t word = NumberAt<uint16_t>(bytes + 34 + i / 4 * 2);
     const uint32_t top = (word >> (i % 4 * 3)) & 7;
@@ -65,7 +65,7 @@ NarrowBlock ReadIq1M(const uint8_t* bytes) {
   NarrowBlock block;
   uint32_t d = 0;
   for (uint32_t i = 0; i < 4; ++i) d |= (uint32_t{bytes[49 + 2 * i]} >> 4) << (4 * i);
-  block.d = FloatFromHalf(static_cast<uint16_t>(d));
+  block.d = static_cast<uint16_t>(d);
   for (uint32_t i = 0; i < kGridEntriesInBlock; ++i) {
     const uint32_t nibble = bytes[32 + i / 2] >> (i % 2 * 4);
     const uint32_t word = NumberAt<uint16_t>(bytes + 48 + i / 8 * 2);
@@ -77,7 +77,7 @@ NarrowBlock ReadIq1M(const uint8_t* bytes) {
 // d, then for 32 values four indices and 32 bits: four times 7 signs, and the scale.
 NarrowBlock ReadIq2Xxs(const uint8_t* bytes) {
   NarrowBlock block;
-  block.d = FloatFromHalf(NumberAt<uint16_t>(bytes));
+  block.d = NumberAt<uint16_t>(bytes);
   for (uint32_t i = 0; i < kGridEntriesInBlock; ++i) {
     const uint8_t* part = bytes + 2 + i / 4 * 8;
     const auto word = NumberAt<uint32_t>(part + 4);
@@ -90,7 +90,7 @@ NarrowBlock ReadIq2Xxs(const uint8_t* bytes) {
 // d, 32 times an index of 9 bits and 7 signs, then 16 nibbles of scales.
 NarrowBlock ReadIq2Xs(const uint8_t* bytes) {
   NarrowBlock block;
-  block.d = FloatFromHalf(NumberAt<uint16_t>(bytes));
+  block.d = NumberAt<uint16_t>(bytes);
   for (uint32_t i = 0; i < kGridEntriesInBlock; ++i) {
     const uint32_t word = NumberAt<uint16_t>(bytes + 2 + 2 * i);
     SetIq2Entry(block, i, kIq2XsGrid[word & 511], WithEighthSign(word >> 9),
@@ -102,7 +102,7 @@ NarrowBlock ReadIq2Xs(const uint8_t* bytes) {
 // d, 32 low bytes of indices, 32 bytes of signs, 32 times 2 top bits, then 16 nibbles of scales.
 NarrowBlock ReadIq2S(const uint8_t* bytes) {
   NarrowBlock block;
-  block.d = FloatFromHalf(NumberAt<uint16_t>(bytes));
+  block.d = NumberAt<uint16_t>(bytes);
   for (uint32_t i = 0; i < kGridEntriesInBlock; ++i) {
     const uint32_t top = (bytes[66 + i / 4] >> (i % 4 * 2)) & 3;
     SetIq2Entry(block, i, kIq2SGrid[bytes[2 + i] | top << 8], bytes[34 + i],
@@ -111,43 +111,44 @@ NarrowBlock ReadIq2S(const uint8_t* bytes) {
   return block;
 }
 
-// The opposite of ReadQ6K in block.cc.
-void WidenToQ6K(const NarrowBlock& block, uint8_t* out) {
-  std::memset(out, 0, 192);
-  for (uint32_t i = 0; i < kNarrowBlockValues; ++i) {
-    const uint32_t half = i / 128;
-    const uint32_t quarter = i / 32 % 4;
-    const int code = block.codes[i] + 32;
-    out[half * 64 + i % 64] |= static_cast<uint8_t>((code & 15) << (quarter / 2 * 4));
-    out[128 + half * 32 + i % 32] |= static_cast<uint8_t>((code >> 4) << (quarter * 2));
-  }
-  std::memcpy(out + 192, block.scales, sizeof(block.scales));
-  PutHalfAt(out + 208, block.d / 8);
-}
-
-// A block of Q8_0 has one scale for two of IQ2's. The half with the larger one keeps its codes,
-// doubled, and those of the other half are rounded.
-void WidenToQ8(const NarrowBlock& block, uint8_t* out) {
-  for (uint32_t half = 0; half < kNarrowBlockValues / 16; ++half) {
-    const auto larger = static_cast<float>(std::max(block.scales[half], block.scales[half ^ 1]));
-    if (half % 2 == 0) {
-      PutHalfAt(out, block.d * larger / 16);
-      out += 2;
-    }
-    const float factor = 2 * static_cast<float>(block.scales[half]) / larger;
-    for (uint32_t i = 0; i < 16; ++i) {
-      // The scales are odd, so there are no ties. The offset makes the conversion round down.
-      const float shifted = static_cast<float>(block.codes[16 * half + i]) * factor + 128.5f;
-      *out++ = static_cast<uint8_t>(static_cast<int>(shifted) - 128);
+// The opposite of ReadIqWide in block.cc.
+template <NarrowBlock (*kRead)(const uint8_t*)>
+void WidenIq(const uint8_t* bytes, uint8_t* out) {
+  const NarrowBlock block = kRead(bytes);
+  std::memcpy(out, &block.d, 2);
+  std::memcpy(out + 2, block.scales, sizeof(block.scales));
+  for (size_t part = 0; part < 8; ++part) {
+    const uint8_t* codes = block.codes + 32 * part;
+    for (size_t i = 0; i < 16; ++i) {
+      out[18 + 16 * part + i] = static_cast<uint8_t>(codes[i] | codes[16 + i] << 4);
     }
   }
 }
 
-constexpr NarrowFormat kNarrowFormats[] = {{"IQ2_XXS", 16, 66, WeightFormat::kQ8_0, ReadIq2Xxs},
-                                           {"IQ2_XS", 17, 74, WeightFormat::kQ8_0, ReadIq2Xs},
-                                           {"IQ1_S", 19, 50, WeightFormat::kQ6_K, ReadIq1S},
-                                           {"IQ2_S", 22, 82, WeightFormat::kQ8_0, ReadIq2S},
-                                           {"IQ1_M", 29, 56, WeightFormat::kQ6_K, ReadIq1M}};
+// d, then a bit for each value: 0 is -d and 1 is d. In Q2_0 these are the codes 0 and 2.
+void WidenQ10(const uint8_t* bytes, uint8_t* out) {
+  for (size_t half = 0; half < 2; ++half, out += 18) {
+    std::memcpy(out, bytes, 2);
+    for (size_t i = 0; i < 8; ++i) {
+      uint32_t bits = bytes[2 + 8 * half + i];
+      bits = (bits | bits << 4) & 0x0F0F;
+      bits = (bits | bits << 2) & 0x3333;
+      bits = (bits << 1 | bits << 2) & 0xAAAA;
+      std::memcpy(out + 2 + 2 * i, &bits, 2);
+    }
+  }
+}
+
+void WidenNvfp4(const uint8_t* bytes, uint8_t* out) { std::memcpy(out + sizeof(float), bytes, 36); }
+
+constexpr NarrowFormat kNarrowFormats[] = {
+    {"IQ2_XXS", 16, 256, 66, WeightFormat::kIQ_WIDE, WidenIq<ReadIq2Xxs>},
+    {"IQ2_XS", 17, 256, 74, WeightFormat::kIQ_WIDE, WidenIq<ReadIq2Xs>},
+    {"IQ1_S", 19, 256, 50, WeightFormat::kIQ_WIDE, WidenIq<ReadIq1S>},
+    {"IQ2_S", 22, 256, 82, WeightFormat::kIQ_WIDE, WidenIq<ReadIq2S>},
+    {"IQ1_M", 29, 256, 56, WeightFormat::kIQ_WIDE, WidenIq<ReadIq1M>},
+    {"NVFP4", 40, 64, 36, WeightFormat::kNVFP4, WidenNvfp4},
+    {"Q1_0", 41, 128, 18, WeightFormat::kQ2_0, WidenQ10}};
 
 }  // namespace
 
@@ -159,14 +160,14 @@ const NarrowFormat* FindNarrowFormat(uint32_t gguf_type) {
 }
 
 void WidenBlocks(const NarrowFormat& format, std::span<const std::byte> blocks,
-                 std::span<std::byte> out) {
-  const size_t wide_bytes = FileRowBytes(format.wide, kNarrowBlockValues);
+                 std::span<std::byte> out, float tensor_scale) {
+  const size_t wide_bytes = FileRowBytes(format.wide, format.block_values);
   const size_t count = blocks.size() / format.block_bytes;
   KV_CHECK_EQ(out.size(), count * wide_bytes);
-  const auto widen = format.wide == WeightFormat::kQ6_K ? WidenToQ6K : WidenToQ8;
   for (size_t i = 0; i < count; ++i) {
-    widen(format.read(reinterpret_cast<const uint8_t*>(&blocks[i * format.block_bytes])),
-          reinterpret_cast<uint8_t*>(&out[i * wide_bytes]));
+    auto* const wide = reinterpret_cast<uint8_t*>(&out[i * wide_bytes]);
+    format.widen(reinterpret_cast<const uint8_t*>(&blocks[i * format.block_bytes]), wide);
+    if (format.wide == WeightFormat::kNVFP4) std::memcpy(wide, &tensor_scale, sizeof(float));
   }
 }
 

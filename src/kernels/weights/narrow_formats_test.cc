@@ -2,12 +2,13 @@
 
 #include <gtest/gtest.h>
 
-#include <algorithm>
 #include <bit>
 #include <cmath>
 #include <fstream>
 #include <string>
 #include <vector>
+
+#include "kernels/matmul/matmul.h"
 
 namespace kvasir {
 namespace {
@@ -23,11 +24,6 @@ std::vector<uint8_t> RandomNarrowBlocks(const NarrowFormat& format) {
   return bytes;
 }
 
-float NarrowValue(const NarrowBlock& block, uint32_t i) {
-  const int product = block.scales[i / 16] * block.codes[i];
-  return block.d * static_cast<float>(product) / 8;
-}
-
 TEST(NarrowFormat, BlocksHaveTheValuesThatTheGgufPackageGivesThem) {
   std::ifstream file(std::string(KVASIR_TESTDATA_DIR) + "/narrow.txt");
   std::string name;
@@ -39,40 +35,19 @@ TEST(NarrowFormat, BlocksHaveTheValuesThatTheGgufPackageGivesThem) {
     ASSERT_NE(format, nullptr) << name;
     EXPECT_EQ(format->name, name);
     const std::vector<uint8_t> bytes = RandomNarrowBlocks(*format);
+    const uint32_t cols = 1024 * format->block_values;
+    std::vector<std::byte> wide(FileRowBytes(format->wide, cols));
+    WidenBlocks(*format, std::as_bytes(std::span(bytes)), wide);
+    std::vector<float> values(cols);
+    DequantizeRow(format->wide, wide, values);
     uint64_t digest = 0;
-    for (size_t at = 0; at < bytes.size(); at += format->block_bytes) {
-      const NarrowBlock block = format->read(&bytes[at]);
-      for (uint32_t i = 0; std::isfinite(block.d) && i < kNarrowBlockValues; ++i) {
-        digest = digest * 1000003 + std::bit_cast<uint32_t>(NarrowValue(block, i));
-      }
+    for (const float value : values) {
+      if (std::isfinite(value)) digest = digest * 1000003 + std::bit_cast<uint32_t>(value);
     }
     EXPECT_EQ(digest, expected) << name;
+    EXPECT_LE(8 * PackedPanelBytes(format->wide, cols), 5 * kPanelRows * cols) << name;
   }
-  EXPECT_EQ(count, 5);
-}
-
-TEST(NarrowFormat, WideningKeepsIq1AndHardlyMovesIq2) {
-  // By GGUF type: the error, relative to the largest value that a 32-block can have.
-  const std::pair<uint32_t, float> bounds[] = {
-      {19, 0.0f}, {29, 0.0f}, {16, 0x1p-11f}, {17, 0.007f}, {22, 0.007f}};
-  for (const auto& [type, bound] : bounds) {
-    const NarrowFormat& format = *FindNarrowFormat(type);
-    const std::vector<uint8_t> bytes = RandomNarrowBlocks(format);
-    std::vector<float> values(bytes.size() / format.block_bytes * kNarrowBlockValues);
-    std::vector<std::byte> wide(FileRowBytes(format.wide, static_cast<uint32_t>(values.size())));
-    WidenBlocks(format, std::as_bytes(std::span(bytes)), wide);
-    DequantizeRow(format.wide, wide, values);
-    for (size_t b = 0; b < bytes.size() / format.block_bytes; ++b) {
-      const NarrowBlock block = format.read(&bytes[b * format.block_bytes]);
-      if (!(std::abs(block.d) >= 0x1p-10f && std::abs(block.d) < 0x1p15f)) continue;
-      for (uint32_t i = 0; i < kNarrowBlockValues; ++i) {
-        const float scale = std::max(block.scales[i / 16], block.scales[(i / 16) ^ 1]);
-        ASSERT_NEAR(values[b * kNarrowBlockValues + i], NarrowValue(block, i),
-                    bound * std::abs(block.d) * scale * 43 / 8)
-            << format.name << ", block " << b << ", value " << i;
-      }
-    }
-  }
+  EXPECT_EQ(count, 7);
 }
 
 }  // namespace

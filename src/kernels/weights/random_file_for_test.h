@@ -19,6 +19,7 @@ inline std::vector<uint32_t> HalfOffsets(WeightFormat format) {
     case WeightFormat::kF32:
     case WeightFormat::kBF16:
     case WeightFormat::kMXFP4:
+    case WeightFormat::kNVFP4:
       return {};
     case WeightFormat::kF16:
     case WeightFormat::kQ4_0:
@@ -28,6 +29,8 @@ inline std::vector<uint32_t> HalfOffsets(WeightFormat format) {
     case WeightFormat::kIQ4_XS:
     case WeightFormat::kIQ3_XXS:
     case WeightFormat::kIQ3_S:
+    case WeightFormat::kIQ_WIDE:
+    case WeightFormat::kQ2_0:
       return {0};
     case WeightFormat::kQ4_1:
     case WeightFormat::kQ5_1:
@@ -42,6 +45,12 @@ inline std::vector<uint32_t> HalfOffsets(WeightFormat format) {
       return {208};
   }
   return {};
+}
+
+// `cols`, rounded up to whole blocks.
+inline uint32_t WholeBlocks(WeightFormat format, uint32_t cols) {
+  const uint32_t block = TraitsOf(format).block_values;
+  return (cols + block - 1) / block * block;
 }
 
 enum class Scales { kOrdinary, kSubnormal, kLarge, kZero };
@@ -90,12 +99,18 @@ inline std::vector<std::byte> RandomFile(WeightFormat format, uint32_t rows, uin
   }
   for (std::byte& b : file) b = static_cast<std::byte>(rng.Below(256));
   const uint32_t block_bytes = TraitsOf(format).block_bytes;
+  float row_scale = 0;
   for (size_t block = 0; block < file.size(); block += block_bytes) {
     for (const uint32_t offset : HalfOffsets(format)) {
       const uint16_t half = RandomHalf(scales, rng);
       std::memcpy(&file[block + offset], &half, 2);
     }
     if (format == WeightFormat::kMXFP4) file[block] = RandomExponent(scales, rng);
+    if (format == WeightFormat::kNVFP4) {
+      if (block % (file.size() / rows) == 0)
+        row_scale = FloatFromHalf(RandomHalf(scales, rng)) / 77;
+      std::memcpy(&file[block], &row_scale, 4);
+    }
   }
   return file;
 }

@@ -177,7 +177,7 @@ std::vector<std::string> SpareTensors(const ModelConfig& config) {
 }
 
 // Refuses tensors that would have to be applied but are not expected: any tensor of a layer, and
-// biases or RoPE divisors anywhere.
+// biases, scales or RoPE divisors anywhere.
 Status RefuseOtherTensors(const GgufFile& file, const ModelConfig& config) {
   std::vector<std::string> expected = UsedNames(config);
   for (std::string& name : SpareTensors(config)) expected.push_back(std::move(name));
@@ -187,12 +187,16 @@ Status RefuseOtherTensors(const GgufFile& file, const ModelConfig& config) {
     const bool is_bias = name.ends_with(".bias");
     const bool is_rope = StartsWith(name, "rope_f");
     const bool is_layer = StartsWith(name, "blk.") && !name.ends_with("attn_rot_embd.weight");
-    if (!is_bias && !is_rope && !is_layer) continue;
+    const bool is_scale =
+        name.ends_with(".scale") &&
+        file.FindTensor(fmt::format("{}.weight", name.substr(0, name.rfind('.')))) != nullptr;
+    if (!is_bias && !is_scale && !is_rope && !is_layer) continue;
     if (std::binary_search(expected.begin(), expected.end(), name)) continue;
     if (BelongsToDraftLayer(name, config)) continue;
-    const std::string_view what = is_bias   ? "a bias"
-                                  : is_rope ? "RoPE with a factor per dimension"
-                                            : "this part of a layer";
+    const std::string_view what = is_bias    ? "a bias"
+                                  : is_scale ? "a scale for weights other than NVFP4"
+                                  : is_rope  ? "RoPE with a factor per dimension"
+                                             : "this part of a layer";
     return Unimplemented("tensor {}: {} is not supported in architecture '{}' (at offset {})",
                          Quoted(name), what, config.architecture, tensor.entry_offset);
   }

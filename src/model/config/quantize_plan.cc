@@ -112,6 +112,8 @@ StatusOr<std::vector<PlannedTensor>> PlanQuantization(const GgufFile& file,
       wanted = type.is_mix ? MixedFormat(file, tensor, layer_count) : type.format;
       if (SetsDecay(tensor.name) && !IsQuantized(tensor.format)) wanted = WeightFormat::kF16;
       format = FittingFormat(wanted, tensor.cols());
+    } else if (TraitsOf(format).gguf_type == kNoGgufType) {
+      wanted = format = WeightFormat::kF32;
     }
     if (format != tensor.format && IsQuantized(tensor.format) && !allow_requantize) {
       return InvalidArgument(

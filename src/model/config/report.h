@@ -34,7 +34,7 @@ struct FormatTotal {
   uint64_t tensor_count = 0;
   uint64_t bytes = 0;
   uint64_t values = 0;
-  std::map<std::string_view, uint64_t> widened;  // Its tensors that the file has in IQ1 or IQ2.
+  std::map<std::string_view, uint64_t> widened;  // Its tensors that the file has in a NarrowFormat.
 };
 
 struct TokenizerReport {
