@@ -3,7 +3,6 @@
 #include <algorithm>
 #include <atomic>
 #include <cmath>
-#include <cstring>
 #include <map>
 #include <string_view>
 #include <utility>
@@ -94,9 +93,11 @@ class WeightsLoader {
   const std::byte* Place(const GgufTensor& tensor, size_t bytes, Kind kind) {
     size_t& end = kind == Kind::kExperts ? weights_.packed_bytes_ : resident_end_;
     const std::byte* base = kind == Kind::kExperts ? weights_.bytes_.data() : resident_;
-    const size_t offset = std::exchange(end, end + (bytes + 63) / 64 * 64);
-    targets_[&tensor] = {offset, kind};
-    return base == nullptr ? nullptr : base + offset;
+    const size_t padded = (bytes + 63) / 64 * 64;
+    const auto [target, is_new] = targets_.try_emplace(&tensor, Target{end, kind});
+    if (is_new) end += padded;  // Repeated layers share their tensors.
+    if (is_new || kind != Kind::kVector) visited_bytes_ += padded;
+    return base == nullptr ? nullptr : base + target->second.offset;
   }
 
   std::span<const float> Vector(std::string_view name) {
@@ -122,6 +123,11 @@ class WeightsLoader {
     PartWeights placed;
     PackedMatrix whole;  // The pieces of a fused matrix follow one another.
     for (const TensorUse& use : part.Tensors(layer, config_.d_model)) {
+      if (use.is_table) {
+        table_ = &Tensor(use.name);
+        weights_.table_ = DiskTable(*table_, options_.table);
+        continue;
+      }
       if (use.is_vector()) {
         placed.vectors[use.role] = Vector(use.name);
         continue;
@@ -141,6 +147,8 @@ class WeightsLoader {
   }
 
   void LayOut() {
+    targets_.clear();
+    visited_bytes_ = 0;
     resident_end_ = 0;
     weights_.packed_bytes_ = experts_begin_;
     weights_.parts_.clear();
@@ -155,15 +163,24 @@ class WeightsLoader {
         weights_.parts_.push_back(LayOutPart(i, part));
       }
     }
-    weights_.output_norm_ = Vector(config_.output_norm);
+    if (!config_.output_norm.empty()) weights_.output_norm_ = Vector(config_.output_norm);
     weights_.head_ = Matrix(config_.head_tensor());
-    weights_.step_bytes_ = resident_end_ + weights_.expert_bytes();
+    weights_.head_.rows -= config_.padding_rows;
+    weights_.step_bytes_ = visited_bytes_;
+    weights_.stored_expert_bytes_ = weights_.packed_bytes_ - experts_begin_;
     weights_.token_embedding_ = config_.tied_head ? weights_.head_ : Matrix(kEmbeddingTensor);
     if (embeds_layers) weights_.layer_embedding_.table = Matrix(LayerEmbedding::kTableTensor);
   }
 
   void AddMatrices(const BoundPart& part, PanelPlacement& placement) const {
     for (const PackedMatrix& matrix : part.weights.matrices) placement.Add(matrix);
+    if (const auto* mixer = std::get_if<StreamMixer>(&part.part.operation)) {
+      // A node computes its columns of x from the gates of every stream.
+      const PackedMatrix& up = part.matrix(mixer->role(StreamMixer::kUp));
+      for (uint32_t first = 0; first < up.rows; first += config_.d_model) {
+        placement.Add(MatrixRows(up, first, config_.d_model));
+      }
+    }
     const auto* experts = std::get_if<Experts>(&part.part.operation);
     if (experts == nullptr) return;
     // All nodes share the work of each expert, so these tensors are divided anew.
@@ -183,12 +200,13 @@ class WeightsLoader {
     if (options_.head_sketch == Sketch::kOmitted) return;
     if (options_.head_sketch == Sketch::kIfUseful && weights_.useful_sketch_bytes() == 0) return;
     if (!HeadSketch::Suits(head.format, head.cols)) return;
-    const GgufTensor& norm = Tensor(config_.output_norm);
-    std::vector<float> channels(norm.cols());
-    std::memcpy(channels.data(), norm.bytes.data(), channels.size() * sizeof(float));
+    std::vector<float> channels(head.cols, 1.0f);
+    if (!config_.output_norm.empty()) {
+      DequantizeRow(WeightFormat::kF32, Tensor(config_.output_norm).bytes, channels);
+    }
     if (options_.prepare) options_.prepare(HeadTensor());
     StatusOr<HeadSketch> sketch =
-        HeadSketch::Create(head.format, HeadTensor().bytes, head.rows, head.cols, channels);
+        HeadSketch::Create(head.format, HeadRows(), head.rows, head.cols, channels);
     if (!sketch.ok()) return;
     if (!team.nodes().empty()) {
       PanelPlacement placement(sketch->memory(), team);
@@ -199,8 +217,9 @@ class WeightsLoader {
   }
 
   void SketchPanels(uint32_t begin, uint32_t end) {
-    if (!weights_.head_sketch_.has_value()) return;
-    if (!weights_.head_sketch_->BuildPanels(HeadTensor().bytes, begin, end)) sketch_failed_ = true;
+    end = std::min(end, weights_.head_.panel_count());
+    if (!weights_.head_sketch_.has_value() || begin >= end) return;
+    if (!weights_.head_sketch_->BuildPanels(HeadRows(), begin, end)) sketch_failed_ = true;
   }
 
   void SketchWholeHead(WorkerTeam& team) {
@@ -213,6 +232,10 @@ class WeightsLoader {
   }
 
   const GgufTensor& HeadTensor() const { return Tensor(config_.head_tensor()); }
+  std::span<const std::byte> HeadRows() const {
+    const PackedMatrix& head = weights_.head_;
+    return HeadTensor().bytes.first(head.rows * FileRowBytes(head.format, head.cols));
+  }
 
   // Workers take the digest's leaves in the order of the file, so that the disk is read from front to back.
   // A leaf is hashed, repacked and released before its worker takes the next one.
@@ -226,8 +249,7 @@ class WeightsLoader {
       team.For(count, 1, [&](uint32_t leaf, uint32_t) {
         if (sink_failed_.load()) return;
         const GgufTensor& tensor = digester.tensor_of(leaf);
-        if (options_.prepare) options_.prepare(tensor);
-        digester.HashLeaf(leaf);
+        digester.HashLeaf(leaf, Prepared(tensor, digester.leaf(leaf), staging));
         const std::span<const std::byte> read = Move(tensor, digester.leaf(leaf), staging);
         if (options_.release) options_.release(read);
         const size_t own = moved_by_tensor[&tensor - file_.tensors().data()] +=
@@ -244,12 +266,27 @@ class WeightsLoader {
     return digester.Root();
   }
 
+  static std::span<std::byte> BytesIn(std::vector<CacheLine>& staging, size_t size) {
+    staging.resize(std::max(staging.size(), size / sizeof(CacheLine) + 1));
+    return std::as_writable_bytes(std::span(staging)).first(size);
+  }
+
+  // Makes a leaf readable. The table may be too large to be converted as a whole.
+  std::span<const std::byte> Prepared(const GgufTensor& tensor, std::span<const std::byte> leaf,
+                                      std::vector<CacheLine>& staging) const {
+    if (&tensor == table_) {
+      return weights_.table_.ReadBytes(static_cast<uint64_t>(leaf.data() - tensor.bytes.data()),
+                                       BytesIn(staging, leaf.size()));
+    }
+    if (options_.prepare) options_.prepare(tensor);
+    return leaf;
+  }
+
   // Lets `write` fill a range of the repacked bytes: in the buffer, or in `staging` for the sink.
   template <typename Write>
   void Produce(size_t offset, size_t size, std::vector<CacheLine>& staging, Write write) {
     if (!sink_) return write(weights_.buffer_.bytes().subspan(offset, size));
-    staging.resize(std::max(staging.size(), size / sizeof(CacheLine) + 1));
-    const std::span<std::byte> bytes = std::as_writable_bytes(std::span(staging)).first(size);
+    const std::span<std::byte> bytes = BytesIn(staging, size);
     write(bytes);
     const Status status = sink_(offset, bytes);
     if (!status.ok() && !sink_failed_.exchange(true)) sink_error_ = status;
@@ -259,12 +296,18 @@ class WeightsLoader {
   std::span<const std::byte> Move(const GgufTensor& tensor, std::span<const std::byte> leaf,
                                   std::vector<CacheLine>& staging) {
     const auto found = targets_.find(&tensor);
-    if (found == targets_.end()) return leaf;  // The forward pass does not read this tensor.
+    if (found == targets_.end()) return leaf;  // The tensor is unused, or stays on the disk.
     const size_t target = found->second.offset;
     const auto offset = static_cast<size_t>(leaf.data() - tensor.bytes.data());
     if (found->second.kind == Kind::kVector) {
-      Produce(target + offset, leaf.size(), staging,
-              [&](std::span<std::byte> out) { std::ranges::copy(leaf, out.begin()); });
+      // Quantized vectors are shorter than a leaf, so no block is cut.
+      const auto& traits = TraitsOf(tensor.format);
+      const size_t first = offset / traits.block_bytes * traits.block_values;
+      const size_t count = leaf.size() / traits.block_bytes * traits.block_values;
+      Produce(target + first * sizeof(float), count * sizeof(float), staging,
+              [&](std::span<std::byte> out) {
+                DequantizeRow(tensor.format, leaf, {reinterpret_cast<float*>(out.data()), count});
+              });
       return leaf;
     }
     const uint32_t rows = static_cast<uint32_t>(tensor.rows());
@@ -294,7 +337,9 @@ class WeightsLoader {
   const WeightsLoadOptions& options_;
   std::map<const GgufTensor*, Target> targets_;
   const std::byte* resident_ = nullptr;
+  const GgufTensor* table_ = nullptr;
   size_t resident_end_ = 0;
+  size_t visited_bytes_ = 0;
   size_t experts_begin_ = 0;  // Known after the first LayOut.
   Weights::Sink sink_;
   std::atomic<bool> sink_failed_{false};
@@ -315,12 +360,6 @@ StatusOr<HugeBuffer> Weights::Allocate(const GgufFile& file, const ModelConfig& 
 StatusOr<Digest> Weights::Repack(const GgufFile& file, const ModelConfig& config, WorkerTeam& team,
                                  const WeightsLoadOptions& options, const Sink& sink) {
   return WeightsLoader(file, config, options).Repack(team, sink);
-}
-
-size_t Weights::expert_bytes() const {
-  size_t sum = 0;
-  for (const auto& [share, bytes] : expert_bytes_) sum += bytes;
-  return sum;
 }
 
 size_t Weights::useful_sketch_bytes() const {

@@ -50,6 +50,8 @@ class FamilyTest(ProgramTest):
         """The converter's file: its keys, and Kvasir's tensors once their hashes have shown that they are the same."""
         path = folder.with_suffix(".gguf")
         self.works("quantize", str(folder), str(path), "F16", "--threads", "1")
+        if "gguf_keys" not in family:  # The converter does not know it.
+            return path
         keys, tensors = gguf_file.read(path)
         found = dict(family_folder.fingerprints(tensors))
         self.assertEqual(set(found), set(family["gguf_tensors"]))
@@ -151,6 +153,42 @@ class OtherForms(FamilyTest):
         self.assertNotEqual(set(renamed), set(tensors))
         self.agrees(self.folder(family, renamed), family)
 
+    def test_qwen4_with_its_table_in_one_tensor_and_an_mtp_layer(self) -> None:
+        family = golden_family("qwen4_exp")
+        family["config"]["text_config"] |= {"layer_types": ["linear_attention", "full_attention"] * 2, "eos_token_id": [9, 2]}
+        tensors, table = family_folder.tensors_of(family), "model.language_model.layers.2.ple.ple_embedding.ngram_embedding"
+        rows = b"".join(tensors.pop(f"{table}.shard_{i}.weight")[1] for i in range(13))
+        tensors |= {f"{table}.weight": ([len(rows) // 64, 32], rows), "mtp.layers.0.mlp.gate.weight": ([1], bytes(2))}
+        self.agrees(self.folder(family, tensors), family)
+
+    def test_qwen_with_the_fused_matrices_of_newer_converters(self) -> None:
+        for name in ("qwen3_5", "qwen4_exp"):
+            family = golden_family(name)
+            path = self.converted(family_folder.write_folder(family, self.work / name), family)
+            keys, tensors = gguf_file.read(path)
+            for first, second in (("_qkv", "_gate"), ("_beta", "_alpha"), ("_down", "_inject")):
+                for one in [key for key in tensors if first in key and key.replace(first, second) in tensors]:
+                    ((cols, rows), kind, data), (dims, _, more) = tensors.pop(one), tensors.pop(one.replace(first, second))
+                    tensors[one.replace(first, first + second)] = [cols, rows + dims[1]], kind, data + more
+            self.assertIn("blk.0.attn_qkv_gate.weight", tensors)
+            path.write_bytes(gguf_file.file_bytes(keys, tensors))
+            self.agrees(path, family)
+            self.assertLess(divergence(family["logits"], self.logits(path, family, "--threads", "1")), FAST_KL)
+
+    def test_qwen4_with_wrong_keys_is_refused(self) -> None:
+        family = golden_family("qwen4_exp")
+        path = self.converted(family_folder.write_folder(family, self.work / "model"), family)
+        keys, tensors = gguf_file.read(path)
+        for key, numbers, says in (("attention.compress_ratios", [0] * 4, "some converters write 0"),
+                                   ("ple.layers", [4], "a layer of the model"), ("ple.layers", [0, 2], "of length 1"),
+                                   ("ple.head_vocab_sizes", [0] * 6, "not within the table"),
+                                   ("ple.head_offsets", [1 << 62] * 6, "not within the table")):
+            path.write_bytes(gguf_file.file_bytes(keys | {f"qwen4exp.{key}": [gguf_file.ARRAY, [gguf_file.U64, numbers]]}, tensors))
+            self.fails("logits", str(path), "--tokens", "1", says=says)
+        for key in ("qwen4exp.attention.compress_ratios", "qwen4exp.ple.head_offsets", "qwen4exp.ple.eos_token_id"):
+            path.write_bytes(gguf_file.file_bytes({name: value for name, value in keys.items() if name != key}, tensors))
+            self.fails("logits", str(path), "--tokens", "1", says=key)
+
     def test_settings_that_would_change_the_answer_are_refused(self) -> None:
         olmo, lfm = golden_family("olmo3"), golden_family("lfm3")
         scaled = {"sliding_attention": {"rope_type": "linear", "factor": 2.0, "rope_theta": 1e4}}
@@ -163,6 +201,99 @@ class OtherForms(FamilyTest):
             changed = copy.deepcopy(family)
             changed["config"] |= change
             self.fails("logits", str(family_folder.write_folder(changed, self.work / str(number))), "--tokens", "1", says=says)
+
+
+class LoopedLayers(FamilyTest):
+    def setUp(self) -> None:
+        super().setUp()
+        self.family = golden_family("inkling2_loop")
+        self.path = self.converted(family_folder.write_folder(self.family, self.work / "model"), self.family)
+        self.keys, self.tensors = gguf_file.read(self.path)
+
+    def change(self, key: str, kind: int, value: Any) -> None:
+        self.path.write_bytes(gguf_file.file_bytes(self.keys | {f"inkling2_loop.{key}": [kind, value]}, self.tensors))
+
+    def test_the_older_spelling_gives_the_same_bits(self) -> None:
+        expected, visits = self.logits(self.path, self.family), [0, 1, *[2, 3, 4, 5] * 3, 6]
+        keys = {key.replace("inkling2_loop", "inkling2"): list(value) for key, value in self.keys.items()}
+        keys["general.architecture"][1], keys["inkling2.block_count"][1] = "inkling2", len(visits)
+        for new, old in (("count", "num_loops"), ("start", "loop.core_start"), ("end", "loop.core_end")):
+            keys[f"inkling2.{old}"] = keys.pop(f"inkling2.loop.{new}")
+        for name in ("head_count", "head_count_kv", "sliding_window_pattern"):
+            kind, values = keys[f"inkling2.attention.{name}"][1]
+            keys[f"inkling2.attention.{name}"][1] = [kind, [values[i] for i in visits]]
+        tensors = {name.replace("q_ctrl", "attn").replace("ffn_ctrl", "mlp").replace("_ctrl", ""): tensor
+                   for name, tensor in self.tensors.items()}
+        queries = [tensors.pop(f"blk.{i}.loop_msg_query.weight")[2] for i in range(2, 6)]
+        tensors["loop_res_query.weight"] = [128, 8], 0, b"".join(rows[:512] + rows[-512:] for rows in queries)
+        tensors["loop_kv_res_query.weight"] = [128, 8], 0, b"".join(rows[512:-512] for rows in queries)
+        self.path.write_bytes(gguf_file.file_bytes(keys, tensors))
+        self.assertEqual(self.logits(self.path, self.family), expected)
+
+    def test_padding_has_no_logits(self) -> None:
+        expected = self.logits(self.path, self.family)
+        for name in ("token_embd.weight", "output.weight"):
+            (cols, rows), kind, data = self.tensors[name]
+            self.tensors[name] = [cols, 2 * rows], kind, data * 2
+        self.keys["tokenizer.ggml.tokens"][1][1].extend(f"[PAD{i}]" for i in range(family_folder.VOCAB))
+        self.keys["tokenizer.ggml.token_type"][1][1].extend([5] * family_folder.VOCAB)
+        self.path.write_bytes(gguf_file.file_bytes(self.keys, self.tensors))
+        self.assertEqual(self.logits(self.path, self.family), expected)
+        self.agrees(self.path, self.family)
+
+    def test_more_passes_take_no_more_weights(self) -> None:
+        sizes = []
+        for passes in (2, 9):
+            self.change("loop.count", gguf_file.U32, passes)
+            kept = self.work / str(passes)
+            self.assertEqual(self.logits(self.path, self.family, "--cache-weights", str(kept)), self.logits(self.path, self.family))
+            sizes.append(max(path.stat().st_size for path in kept.iterdir()))
+        self.assertEqual(*sizes)
+
+    def test_long_texts_agree_with_the_reference_on_any_team(self) -> None:
+        long = {"tokens": self.family["tokens"] * 7, "positions": [255, 256, 300, 520, 559]}
+        self.change("expert_used_count", gguf_file.U32, 4)  # So rounding cannot choose other experts.
+        fast = self.logits(self.path, long, "--threads", "1")
+        self.assertLess(divergence(self.logits(self.path, long, "--reference"), fast), FAST_KL)
+        self.assertEqual(self.logits(self.path, long, "--threads", "5"), fast)
+
+    def test_other_loops_are_refused_by_name(self) -> None:
+        for key, value in (("loop.varying", True), ("is_varloop", True), ("loop.start", 3), ("loop.end", 2), ("loop.end", 8),
+                           ("loop.count", 1000), ("rope.dimension_count", 32), ("vocab_size_unpadded", 1 << 20)):
+            self.change(key, gguf_file.BOOL if value is True else gguf_file.U32, value)
+            self.fails("logits", str(self.path), "--tokens", "1", says=key)
+
+
+class NgramTable(FamilyTest):
+    TABLE = "model.language_model.layers.2.ple.ple_embedding.ngram_embedding"
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.family = golden_family("qwen4_exp")
+        self.tensors = family_folder.tensors_of(self.family)
+        self.model = family_folder.write_folder(self.family, self.work / "model")
+
+    def test_it_is_neither_loaded_nor_repacked(self) -> None:
+        expected, size = self.logits(self.model, self.family), 64 << 20
+        self.tensors[f"{self.TABLE}.shard_13.weight"] = [size // 64, 32], bytes(size)
+        (self.model / "model.safetensors").write_bytes(family_folder.safetensors(self.tensors))
+        for _ in range(2):
+            self.assertEqual(self.logits(self.model, self.family, "--cache-weights", str(self.work / "kept")), expected)
+        self.assertLess(max(path.stat().st_size for path in (self.work / "kept").iterdir()), size // 8)
+
+    def test_shards_in_fp8_share_one_scale(self) -> None:
+        """In FP8 the values are 1 and -1, and the scale is a quarter."""
+        small = self.tensors | {f"{self.TABLE}.weight_scale": ([1], b"\x80\x3e")}
+        for name, (shape, data) in small.items():
+            if ".shard_" in name:
+                small[name] = shape, bytes(high & 0x80 | 0x38 for high in data[1::2])
+                self.tensors[name] = shape, b"".join(bytes([0x80, high & 0x80 | 0x3E]) for high in data[1::2])
+        found = []
+        for tensors in (self.tensors, small):
+            types = {name: {1: "F8_E4M3", 2: "BF16", 8: "I64"}[len(data) // math.prod(shape)] for name, (shape, data) in tensors.items()}
+            (self.model / "model.safetensors").write_bytes(family_folder.safetensors(tensors, types))
+            found.append(self.logits(self.model, self.family))
+        self.assertEqual(*found)
 
 
 class WindowsBesideStates(FamilyTest):

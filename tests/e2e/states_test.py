@@ -1,5 +1,6 @@
 """A model with recurrent layers: what is computed is counted, and every answer equals that of a server without a cache."""
 
+import contextlib
 import os
 import random
 import shutil
@@ -51,14 +52,17 @@ def group_of(path):
 
 
 class StatesTest(ProgramTest):
+    architecture = "qwen35"
+    tight_context = 1024  # It fits into 1 MiB.
+
     @classmethod
     def setUpClass(cls):
         super().setUpClass()
         folder = tempfile.TemporaryDirectory()
         cls.addClassCleanup(folder.cleanup)
         cls.model, cls.thinking_model = (os.path.join(folder.name, name) for name in ("plain.gguf", "thinking.gguf"))
-        hybrid_model.write(cls.model, "qwen35")
-        hybrid_model.write(cls.thinking_model, "qwen35", THINKING)
+        hybrid_model.write(cls.model, cls.architecture)
+        hybrid_model.write(cls.thinking_model, cls.architecture, THINKING)
         cls.cold = cls.judge(cls.model)
 
     @classmethod
@@ -147,7 +151,7 @@ class StatesTest(ProgramTest):
                              server.metrics()['kvasir_kv_state_slots{state="cached"}'])
 
     def test_preemption_changes_no_answer_and_the_memory_holds_the_states_too(self):
-        with self.serve("--kv-memory", "1M", context=1024) as server:
+        with self.serve("--kv-memory", "1M", context=self.tight_context) as server:
             server.complete([text(i, 200) for i in range(6)], max_tokens=400)
             self.assertGreater(server.metrics()["kvasir_engine_preemptions_total"], 0)
             self.ask_at_once(server, [text(i, 200) for i in range(6)], max_tokens=400)
@@ -233,6 +237,32 @@ class StatesTest(ProgramTest):
                 wait_until(lambda: two.post("/v1/kv/find", {"messages": messages})["cached_tokens"]["remote"] >= known - 32,
                            "the last state in the store")
                 self.assertGreaterEqual(self.ask(two, messages)["kvasir"]["cached_tokens"]["remote"], known - 32)
+
+
+class LoopedStatesTest(StatesTest):
+    """Each visit of a layer has its own KV and states, and some have a window."""
+
+    architecture = "inkling2_loop"
+    tight_context = 768
+
+
+class SparseStatesTest(StatesTest):
+    """Blocks also hold index keys, and states the tokens of n-grams."""
+
+    architecture = "qwen4exp"
+
+    def test_the_file_of_the_table_may_be_replaced_but_not_overwritten(self):
+        with tempfile.TemporaryDirectory() as folder:
+            path = shutil.copy(self.model, folder)
+            with self.serve(model=path) as server:
+                os.replace(shutil.copy(self.thinking_model, folder), path)
+                self.ask(server, text(12, 100))
+            with self.serve(model=path) as server:
+                os.truncate(path, 0)
+                with contextlib.suppress(OSError):
+                    server.complete("abc")
+                self.assertEqual(server.process.wait(60), 1)
+                self.assertIn("replace model files by renaming", server.log_text())
 
 
 if __name__ == "__main__":

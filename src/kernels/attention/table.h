@@ -42,6 +42,10 @@ struct AttentionJob {
   float* o;                       // [rows][head_dim], or [rows][latent_dim]
   float* max;                     // [rows]
   float* sum;                     // [rows]
+  const float* profiles;          // As in DistanceBias. If null, the next four are not set.
+  int profile_count, profile_stride;
+  const float* factors[kRows];
+  int profile_place[kRows];  // That of token 0; it may lie before the profile.
   Segment segment[kRows * kUnits];
   const uint16_t* k[kRows * kUnits];  // What the segments point into.
   const uint16_t* v[kRows * kUnits];
@@ -53,7 +57,11 @@ struct AttentionTable {
   void (*merge)(size_t rows, size_t head_dim, const float* next_o, const float* next_max,
                 const float* next_sum, float* o, float* max, float* sum);
   void (*divide)(size_t head_dim, const float* o, float sum, float* out);
+  void (*index_scores)(const float* queries, int heads, int dim, const std::byte* const* keys,
+                       int count, float* scores);
 };
+
+const AttentionTable& ActiveAttention();
 
 extern const AttentionTable kAttentionScalar;
 extern const AttentionTable kAttentionAvx2;

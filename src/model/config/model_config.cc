@@ -72,7 +72,7 @@ Status CheckSettings(const ModelConfig& config) {
     uint32_t keeping = 0;
     for (const Part& part : layer.parts) {
       KV_RETURN_IF_ERROR(part.Check(config.context_length));
-      keeping += part.keeps_something() ? 1 : 0;
+      keeping += part.Kept().has_value() ? 1 : 0;
     }
     if (keeping > 1) return Unimplemented("{} parts of one layer keep KV", keeping);
   }
@@ -95,7 +95,8 @@ std::vector<TensorUse> TensorsOfModel(const ModelConfig& config) {
   const auto whole = [&](std::string_view name, uint32_t rows) {
     return TensorUse{.name = std::string(name), .cols = config.d_model, .file_rows = rows};
   };
-  std::vector<TensorUse> tensors = {whole(kEmbeddingTensor, config.vocab_size)};
+  std::vector<TensorUse> tensors = {
+      whole(kEmbeddingTensor, config.vocab_size + config.padding_rows)};
   for (uint32_t i = 0; i < config.layer_count(); ++i) {
     for (const Part& part : config.layers[i].parts) {
       for (TensorUse& use : part.Tensors(i, config.d_model)) tensors.push_back(std::move(use));
@@ -109,8 +110,8 @@ std::vector<TensorUse> TensorsOfModel(const ModelConfig& config) {
     tensors.push_back(whole(LayerEmbedding::kProjectionTensor, all));
     tensors.push_back({.name = std::string(LayerEmbedding::kNormTensor), .cols = width});
   }
-  tensors.push_back(whole(config.output_norm, 0));
-  tensors.push_back(whole(config.head_tensor(), config.vocab_size));
+  if (!config.output_norm.empty()) tensors.push_back(whole(config.output_norm, 0));
+  tensors.push_back(whole(config.head_tensor(), config.vocab_size + config.padding_rows));
   return tensors;
 }
 
@@ -146,7 +147,7 @@ Status CheckTensor(const GgufFile& file, const TensorUse& expected) {
     return InvalidArgument("tensor {}: expected shape [{}], found [{}] (at offset {})",
                            Quoted(tensor->name), wanted, ShapeText(*tensor), tensor->entry_offset);
   }
-  if (is_vector && tensor->format != WeightFormat::kF32) {
+  if (is_vector && !expected.is_widened && tensor->format != WeightFormat::kF32) {
     return Unimplemented("tensor {}: expected type F32, found {} (at offset {})",
                          Quoted(tensor->name), TraitsOf(tensor->format).name, tensor->entry_offset);
   }
@@ -177,7 +178,7 @@ std::vector<std::string> SpareTensors(const ModelConfig& config) {
 }
 
 // Refuses tensors that would have to be applied but are not expected: any tensor of a layer, and
-// biases or RoPE divisors anywhere.
+// biases, scales or RoPE divisors anywhere.
 Status RefuseOtherTensors(const GgufFile& file, const ModelConfig& config) {
   std::vector<std::string> expected = UsedNames(config);
   for (std::string& name : SpareTensors(config)) expected.push_back(std::move(name));
@@ -187,12 +188,16 @@ Status RefuseOtherTensors(const GgufFile& file, const ModelConfig& config) {
     const bool is_bias = name.ends_with(".bias");
     const bool is_rope = StartsWith(name, "rope_f");
     const bool is_layer = StartsWith(name, "blk.") && !name.ends_with("attn_rot_embd.weight");
-    if (!is_bias && !is_rope && !is_layer) continue;
+    const bool is_scale =
+        name.ends_with(".scale") &&
+        file.FindTensor(fmt::format("{}.weight", name.substr(0, name.rfind('.')))) != nullptr;
+    if (!is_bias && !is_scale && !is_rope && !is_layer) continue;
     if (std::binary_search(expected.begin(), expected.end(), name)) continue;
     if (BelongsToDraftLayer(name, config)) continue;
-    const std::string_view what = is_bias   ? "a bias"
-                                  : is_rope ? "RoPE with a factor per dimension"
-                                            : "this part of a layer";
+    const std::string_view what = is_bias    ? "a bias"
+                                  : is_scale ? "a scale for weights other than NVFP4"
+                                  : is_rope  ? "RoPE with a factor per dimension"
+                                             : "this part of a layer";
     return Unimplemented("tensor {}: {} is not supported in architecture '{}' (at offset {})",
                          Quoted(name), what, config.architecture, tensor.entry_offset);
   }
@@ -226,6 +231,11 @@ Status ReadVocabulary(const GgufFile& file, ModelConfig& config) {
                            Quoted(kEmbeddingTensor), config.vocab_size, tokens.size(),
                            embedding->entry_offset);
   }
+  KV_ASSIGN_OR_RETURN(const uint32_t used,
+                      ReadSizeOr(file, config.architecture + ".vocab_size_unpadded",
+                                 config.vocab_size, config.vocab_size));
+  config.padding_rows = config.vocab_size - used;
+  config.vocab_size = used;
   return OkStatus();
 }
 
@@ -270,6 +280,9 @@ StateLayout StateLayoutOf(const ModelConfig& config) {
       layout.inputs_bytes += size_t{kUnitTokens} * shape->record_floats() * sizeof(float);
     }
   }
+  // These states are small, but each is useless without the whole window before it.
+  layout.least_distance = config.Largest<Attention>(
+      [](const Attention& shape) { return shape.is_relative() ? shape.window / 4 : 0; });
   return layout;
 }
 

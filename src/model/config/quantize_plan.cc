@@ -54,7 +54,14 @@ WeightFormat MixedFormat(const GgufFile& file, const GgufTensor& tensor, uint32_
 // These matrices of the delta rule are tiny, and their errors add up over all tokens.
 bool SetsDecay(std::string_view name) {
   return name.ends_with(".ssm_alpha.weight") || name.ends_with(".ssm_beta.weight") ||
-         name.ends_with(".ssm_ba.weight");
+         name.ends_with(".ssm_ba.weight") || name.ends_with(".ssm_beta_alpha.weight");
+}
+
+// Rounding would change which tokens sparse attention sees. The weights of residual streams have
+// only four rows.
+bool SteersAttentionOrStreams(std::string_view name) {
+  return name.find(".indexer.") != std::string_view::npos || name.ends_with("attn_inject.weight") ||
+         name.ends_with("ffn_inject.weight");
 }
 
 // `wanted`, or what is near to it and has blocks that the rows are a multiple of.
@@ -67,10 +74,12 @@ WeightFormat FittingFormat(WeightFormat wanted, uint64_t cols) {
 }  // namespace
 
 bool IsMatrix(std::string_view name, uint64_t rows) {
+  if (name.ends_with(".ple_conv1d.weight")) return true;  // The converter writes it as F16.
   // A router's rounding would change the choice of experts. Convolutions have rows of 3 or 4 values.
   // A classifier has only two rows.
-  constexpr std::string_view kFloatNames[] = {"norm",    "rope_",  "ffn_gate_inp",
-                                              "conv1d.", ".conv.", "cls."};
+  constexpr std::string_view kFloatNames[] = {
+      "norm",     "rope_",      "ffn_gate_inp", "conv1d.",    ".conv.",    "cls.",  "_k_conv.",
+      "_v_conv.", "post_conv.", "_clip.",       "res_query.", "rel_bias.", ".loop_"};
   return name.ends_with(".weight") && rows > 1 &&
          std::none_of(std::begin(kFloatNames), std::end(kFloatNames), [&](std::string_view part) {
            return name.find(part) != std::string_view::npos;
@@ -110,8 +119,12 @@ StatusOr<std::vector<PlannedTensor>> PlanQuantization(const GgufFile& file,
     WeightFormat format = tensor.format;
     if (IsMatrix(tensor.name, tensor.rows())) {
       wanted = type.is_mix ? MixedFormat(file, tensor, layer_count) : type.format;
-      if (SetsDecay(tensor.name) && !IsQuantized(tensor.format)) wanted = WeightFormat::kF16;
+      if ((SetsDecay(tensor.name) || SteersAttentionOrStreams(tensor.name)) &&
+          !IsQuantized(tensor.format))
+        wanted = WeightFormat::kF16;
       format = FittingFormat(wanted, tensor.cols());
+    } else if (TraitsOf(format).gguf_type == kNoGgufType) {
+      wanted = format = WeightFormat::kF32;
     }
     if (format != tensor.format && IsQuantized(tensor.format) && !allow_requantize) {
       return InvalidArgument(

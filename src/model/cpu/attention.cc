@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "kernels/attention/head_spread.h"
+#include "kernels/attention/sparse.h"
 #include "kernels/rows/row_ops.h"
 
 namespace kvasir {
@@ -60,11 +61,13 @@ uint32_t GatesWidth(const Attention& shape) {
 
 }  // namespace
 
-CpuAttention::CpuAttention(const ModelConfig& config, const KvMemory& kv, CpuStep& step,
-                           CpuStream& stream)
+CpuAttention::CpuAttention(const ModelConfig& config, const KvMemory& kv, const CpuKeyIndex& index,
+                           CpuRelative& relative, CpuStep& step, CpuStream& stream)
     : config_(config),
       kv_(kv),
       layout_(kv.layout()),
+      index_(index),
+      relative_(relative),
       step_(step),
       stream_(stream),
       positions_(config),
@@ -105,7 +108,8 @@ uint32_t CpuAttention::FindOrAddTiling(const Attention& shape, uint32_t kv_group
                       .block_tokens = layout_.block_tokens,
                       .kv_group = kv_group,
                       .sees_whole_images = config_.images.SeesWhole(shape.window),
-                      .max_states = max_states});
+                      .max_states = max_states,
+                      .chosen_groups = shape.chosen_groups});
   std::vector<std::atomic<uint32_t>> chunks_left(plan.max_states());
   tilings_.push_back({kv_group, shape.group(), shape.head_count, band_heads, state_floats,
                       std::move(plan), std::move(chunks_left)});
@@ -142,6 +146,9 @@ void CpuAttention::LayOutWorker(int worker, ScratchLayout& scratch) {
                               config_.Largest<Attention>(&Attention::head_dim));
   own.attend = scratch.Take<float>(config_.Largest<Attention>([](const Attention& shape) {
     return AttendScratchFloats(kMaxAttentionRows, 1, shape.value_dim());
+  }));
+  own.gathered = scratch.Take<std::byte>(config_.Largest<Attention>([](const Attention& shape) {
+    return shape.chosen_groups == 0 ? 0 : GatherScratchBytes(shape.head_dim);
   }));
   latent_.LayOutWorker(worker, scratch);
 }
@@ -270,6 +277,12 @@ void CpuAttention::Run(int worker, const Attention& shape, const BoundPart& part
 void CpuAttention::Project(const Site& site, const Activations& input, bool only_kv) {
   const Attention& shape = site.shape;
   if (shape.is_latent()) return latent_.Project(site.worker, shape, site.part, input, q_, k_);
+  if (shape.is_relative()) {
+    const float* growth =
+        shape.query_growth.rate == 0.0 ? nullptr : records_ + site.numbers.query_factor;
+    return relative_.Project(site.worker, shape, site.part, input,
+                             {q_, k_, v_, gates_, growth, record_stride_});
+  }
   const PackedMatrix& queries = site.part.matrix(Attention::kQ);
   const CpuStep::Product products[] = {
       {&queries, shape.gate == AttentionGate::kInQueries ? gates_ : q_, queries.rows},
@@ -522,6 +535,12 @@ void CpuAttention::AttendPiece(const Site& site, const AttentionPiece& piece,
   AttentionTile tile = TileOf(site, piece);
   tile.q = q;
   tile.own_k = own_k;
+  tile.chosen = {index_.GroupsOf(rows[0]), step_.place(rows[0]).position / kUnitTokens,
+                 own.gathered};
+  CpuRelative::TileRows relative_rows;
+  if (site.shape.is_relative()) {
+    relative_.Complete(site.part, rows, band * tile.group, relative_rows, tile);
+  }
   AttentionTile after_tile;
   AttentionNext next;
   if (after != nullptr) {
@@ -630,6 +649,7 @@ void CpuAttention::MergeHeads(const Site& site, AttentionPlan::CutRow cut, uint3
   if (tile.sinks != nullptr) tile.sinks += heads.begin;
   const uint32_t first_head = band * site.tiling.band_heads + heads.begin;
   float* const out = RowOf(attended_, row * site.shape.head_count + first_head, dim);
+  if (site.shape.is_relative()) tile.sinks = relative_.SinksOf(site.shape, row) + first_head;
   FinishAttention(tile, total, &out);
   FinishResults(site, out, row, first_head, heads.size());
 }

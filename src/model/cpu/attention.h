@@ -20,8 +20,10 @@
 #include "kernels/matmul/matmul.h"
 #include "model/config/model_config.h"
 #include "model/cpu/attention_plan.h"
+#include "model/cpu/key_index.h"
 #include "model/cpu/key_staging.h"
 #include "model/cpu/latent.h"
+#include "model/cpu/relative.h"
 #include "model/cpu/step.h"
 #include "model/cpu/stream.h"
 #include "model/kv_memory.h"
@@ -36,7 +38,8 @@ class CpuAttention {
   static constexpr StepPhase kNormPhase = StepPhase::kNorm;
 
   // All references must outlive this object.
-  CpuAttention(const ModelConfig& config, const KvMemory& kv, CpuStep& step, CpuStream& stream);
+  CpuAttention(const ModelConfig& config, const KvMemory& kv, const CpuKeyIndex& index,
+               CpuRelative& relative, CpuStep& step, CpuStream& stream);
   void LayOut(ScratchLayout& scratch);
   void LayOutWorker(int worker, ScratchLayout& scratch);
 
@@ -101,8 +104,9 @@ class CpuAttention {
     }
   };
   struct WorkerBuffers {
-    float* q = nullptr;       // [kMaxAttentionRows, head_dim] queries after RoPE
-    float* attend = nullptr;  // Attend's scratch.
+    float* q = nullptr;             // [kMaxAttentionRows, head_dim] queries after RoPE
+    float* attend = nullptr;        // Attend's scratch.
+    std::byte* gathered = nullptr;  // ChosenGroups::scratch
   };
 
   uint32_t FindOrAddTiling(const Attention& shape, uint32_t kv_group);
@@ -144,6 +148,8 @@ class CpuAttention {
   const ModelConfig& config_;
   const KvMemory& kv_;
   const KvLayout& layout_;
+  const CpuKeyIndex& index_;
+  CpuRelative& relative_;
   CpuStep& step_;
   CpuStream& stream_;
   const PositionTable positions_;

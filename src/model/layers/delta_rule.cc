@@ -8,10 +8,15 @@ Status DeltaRule::Check(uint32_t /*context_length*/) const {
 }
 
 void DeltaRule::ListTensors(uint32_t d_model, TensorList& list) const {
-  list.Matrix(kQkv, heads.channels(), d_model);
-  list.Matrix(kGate, heads.width(), d_model);
-  if (grouped) {
-    list.Matrix(kStrengthAndStep, 2 * heads.count, d_model);
+  if (fused) {
+    list.Fused(kQkvAndGate, {{kQkv, heads.channels()}, {kGate, heads.width()}}, d_model);
+  } else {
+    list.Matrix(kQkv, heads.channels(), d_model);
+    list.Matrix(kGate, heads.width(), d_model);
+  }
+  if (strength_run() != 0) {
+    list.Fused(fused ? kStrengthsThenSteps : kStrengthAndStep,
+               {{kStrengthAndStep, 2 * heads.count}}, d_model);
   } else {
     list.Matrix(kStrength, heads.count, d_model);
     list.Matrix(kStep, heads.count, d_model);
@@ -30,9 +35,12 @@ PartCost DeltaRule::Cost(uint32_t d_model) const {
 }
 
 std::vector<ModelSetting> DeltaRule::Settings() const {
-  return {{"state_head_count", heads.count},    {"state_head_dim", heads.dim},
-          {"state_key_count", heads.key_count}, {"state_key_dim", heads.key_dim},
-          {"convolution_taps", taps},           {"grouped_heads", grouped}};
+  std::vector<ModelSetting> settings = {
+      {"state_head_count", heads.count},    {"state_head_dim", heads.dim},
+      {"state_key_count", heads.key_count}, {"state_key_dim", heads.key_dim},
+      {"convolution_taps", taps},           {"grouped_heads", grouped}};
+  if (sigmoid_gate) settings.push_back({"sigmoid_gate", true});
+  return settings;
 }
 
 std::vector<Phrase> DeltaRule::Describe() const {
