@@ -102,7 +102,7 @@ struct AttentionTile {
   // [group] or null. Each head has one more score, which takes part in the softmax but has no value.
   const float* sinks = nullptr;
   const float* const* row_sinks = nullptr;  // [row_count] In their place, sinks for each row.
-  DistanceBias bias;
+  DistanceBias bias = {};
 
   const float* SinksOf(uint32_t row) const { return row_sinks != nullptr ? row_sinks[row] : sinks; }
   uint32_t value_dim() const { return latent_dim == 0 ? head_dim : latent_dim; }
