@@ -4,9 +4,9 @@
 usage: shapes.py NAME FILE.gguf
 
 The plain names have four or seven layers and a 49,152-token vocabulary, to load in seconds. Types are mixed as in
-Q4_K_M and in gpt-oss's own files. Random routers spread tokens over the experts more evenly than trained ones.
+Q4_K_M, or in the own files of gpt-oss and Inkling. Random routers spread tokens more evenly than trained ones.
 Flash-Next has a hundredth of its n-gram table, and takes 7 GB.
-The names with -whole have all layers and the real vocabulary: 2.7, 21, 17 and 12 GB. Inkling 2 Mini has 15 GB.
+The names with -whole have all layers and the real vocabulary: 2.7, 21, 17 and 12 GB. Inkling 2 Mini has 18 GB.
 The names with -mtp have the real vocabulary and an MTP layer, for `kvasir bench model --guessing`.
 """
 
@@ -45,6 +45,7 @@ Q8_0 = Type(8, 32, 34, ((0, struct.pack("<e", 3e-4)),))
 Q4_K = Type(12, 256, 144, ((0, struct.pack("<ee", 6e-5, 4.5e-4)),))
 Q6_K = Type(14, 256, 210, ((208, struct.pack("<e", 1.5e-5)),))
 MXFP4 = Type(39, 32, 17, ((0, bytes([120])),))
+NVFP4 = Type(40, 64, 36, ((0, bytes([56, 58, 53, 60])),))  # With a `.scale` tensor of 0.007.
 
 
 @dataclasses.dataclass(frozen=True)
@@ -217,12 +218,15 @@ def inkling() -> Model:
     width, vocabulary = 2304, 201024
 
     def layer(index: int) -> Tensors:
+        experts = NVFP4 if index < 20 else Q8_0
         tensors = norms(width, "ffn_norm") | {"exp_probs_b.bias": Tensor(FLOAT, (128,))} | weights(
             attn_q=(Q8_0, width, 3072), attn_k=(Q8_0, width, 1024), attn_v=(Q8_0, width, 1024), attn_gate=(Q8_0, width, 3072),
             attn_output=(Q8_0, 3072, width), attn_rel=(Q8_0, width, 384), attn_rel_bias=(FLOAT, 16, 1024), attn_rel_clip=(FLOAT, 16, 24),
             attn_sink_proj=(Q8_0, width, 24), attn_k_conv=(FLOAT, 4, 1024), attn_v_conv=(FLOAT, 4, 1024), attn_post_conv=(FLOAT, 4, width),
             ffn_post_conv=(FLOAT, 4, width), ffn_res_query=(FLOAT, width), ffn_gate_inp=(FLOAT, width, 128),
-            ffn_gate_up_exps=(Q4_K, width, 2304, 128), ffn_down_exps=(MXFP4, 1152, width, 128))
+            ffn_gate_up_exps=(experts, width, 2304, 128), ffn_down_exps=(experts, 1152, width, 128))
+        if experts == NVFP4:
+            tensors |= {f"ffn_{name}_exps.scale": Tensor(FLOAT, (128,), 0.007, 0.001) for name in ("gate_up", "down")}
         tensors["attn_q_clip.weight"] = Tensor(FLOAT, (128, 24), 1.0)
         if index % 6 == 5:
             tensors |= norms(width, "attn_q_inp_norm", "attn_k_inp_norm", "attn_v_inp_norm") | weights(
