@@ -19,67 +19,98 @@ struct StoredGroup {
   const std::byte* k;  // Its units,
   const std::byte* v;
   size_t quarter;  // and its place in them.
-  KvType k_type;
+  bool staged;     // Its keys are still f16.
 };
 
-// Copies one group's share of `lines` arrays that have a T for each of 16 tokens.
+using UnitGroups = std::array<StoredGroup, kUnitGroups>;
+
+// Fills `lines` arrays that have a T for each of 16 tokens, from `offset` on. Reading the four units
+// side by side keeps more loads under way.
 template <typename T>
-void CopyQuarters(const std::byte* from, size_t from_quarter, size_t lines, std::byte* to,
-                  size_t to_quarter) {
+void JoinQuarters(const UnitGroups& groups, const std::byte* StoredGroup::*unit, size_t offset,
+                  size_t lines, std::byte* to) {
   constexpr size_t kBytes = kGroupTokens * sizeof(T);
-#pragma GCC unroll 8
-  for (size_t line = 0; line < lines; ++line) {
-    std::memcpy(to + (line * kUnitGroups + to_quarter) * kBytes,
-                from + (line * kUnitGroups + from_quarter) * kBytes, kBytes);
+  constexpr size_t kLineBytes = kUnitGroups * kBytes;
+  std::array<const std::byte*, kUnitGroups> from{};
+  for (size_t i = 0; i < kUnitGroups; ++i) from[i] = groups[i].*unit + groups[i].quarter * kBytes;
+#pragma GCC unroll 4
+  for (size_t at = offset; at < offset + lines * kLineBytes; at += kLineBytes) {
+    T line[kUnitTokens];
+    for (size_t i = 0; i < kUnitGroups; ++i)
+      std::memcpy(line + i * kGroupTokens, from[i] + at, kBytes);
+    std::memcpy(to + at, line, kLineBytes);
   }
 }
 
-void WidenKeys(const StoredGroup& from, uint32_t dim, std::byte* unit, size_t quarter) {
+// Writes a group's int4 keys as f16, [dim][4].
+void WidenKeys(const StoredGroup& from, size_t dim, uint16_t* halves) {
+  using Codes = int32_t __attribute__((vector_size(16)));  // Eight channels of each token.
+  using Channel = float __attribute__((vector_size(16)));
   float numbers[2 * kMaxHeadDim];  // Scales, then minimums.
   ActiveRowOps().float_from_half(
-      reinterpret_cast<const uint16_t*>(from.k + ValueBytes(KvType::kInt4, dim)), numbers,
-      size_t{2} * dim);
-  for (size_t token = 0; token < kGroupTokens; ++token) {
-    const std::byte* const codes = from.k + (from.quarter * kGroupTokens + token) * 4;
-    float key[kMaxHeadDim];
-    for (uint32_t c = 0; c < dim; ++c) {
-      const int code = std::to_integer<int>(codes[c / 8 * 64 + c % 4] >> (c & 4)) & 15;
-      key[c] = static_cast<float>(code) * numbers[c] + numbers[dim + c];
+      reinterpret_cast<const uint16_t*>(from.k +
+                                        ValueBytes(KvType::kInt4, static_cast<uint32_t>(dim))),
+      numbers, 2 * dim);
+  Channel keys[kMaxHeadDim];
+  for (size_t c = 0; c < dim; c += 8) {
+    Codes codes;
+    std::memcpy(&codes, from.k + (c / 8 * kUnitGroups + from.quarter) * sizeof(codes),
+                sizeof(codes));
+#pragma GCC unroll 8
+    for (size_t i = 0; i < 8; ++i) {
+      const Channel code = __builtin_convertvector(codes >> (i % 4 * 8 + (i & 4)) & 15, Channel);
+      keys[c + i] = code * numbers[c + i] + numbers[dim + c + i];
     }
-    WriteK(KvType::kF16, {key, dim}, unit, static_cast<uint32_t>(quarter * kGroupTokens + token));
+  }
+  ActiveRowOps().half_from_float(reinterpret_cast<const float*>(keys), halves, dim * kGroupTokens);
+}
+
+void GatherKeys(const UnitGroups& groups, KvType type, uint32_t dim, std::byte* unit) {
+  if (type == KvType::kF16) return JoinQuarters<uint16_t>(groups, &StoredGroup::k, 0, dim, unit);
+  if (type == KvType::kInt8) {
+    JoinQuarters<uint32_t>(groups, &StoredGroup::k, 0, dim / 4, unit);
+    return JoinQuarters<uint16_t>(groups, &StoredGroup::k, ValueBytes(type, dim), ScaleGroups(dim),
+                                  unit);
+  }
+  constexpr size_t kBytes = kGroupTokens * sizeof(uint16_t);
+  for (size_t i = 0; i < kUnitGroups; ++i) {
+    const StoredGroup& group = groups[i];
+    uint16_t widened[kMaxHeadDim * kGroupTokens];
+    if (!group.staged) WidenKeys(group, dim, widened);
+    const std::byte* const from =
+        group.staged ? group.k + group.quarter * kBytes : reinterpret_cast<std::byte*>(widened);
+    const size_t stride = group.staged ? kUnitGroups * kBytes : kBytes;
+#pragma GCC unroll 8
+    for (size_t c = 0; c < dim; ++c)
+      std::memcpy(unit + (c * kUnitGroups + i) * kBytes, from + c * stride, kBytes);
   }
 }
 
-void GatherKeys(const StoredGroup& from, uint32_t dim, std::byte* unit, size_t quarter) {
-  if (from.k_type == KvType::kInt4) return WidenKeys(from, dim, unit, quarter);
-  if (from.k_type == KvType::kF16)
-    return CopyQuarters<uint16_t>(from.k, from.quarter, dim, unit, quarter);
-  const size_t scales = ValueBytes(KvType::kInt8, dim);
-  CopyQuarters<uint32_t>(from.k, from.quarter, dim / 4, unit, quarter);
-  CopyQuarters<uint16_t>(from.k + scales, from.quarter, ScaleGroups(dim), unit + scales, quarter);
+// Two groups of int4 values share their bytes.
+void JoinNibbles(const StoredGroup& low, const StoredGroup& high, size_t bytes,
+                 std::byte* __restrict to) {
+  for (size_t at = 0; at < bytes; at += sizeof(uint64_t)) {
+    const auto nibbles = [&](const StoredGroup& group) {
+      uint64_t codes = 0;
+      std::memcpy(&codes, group.v + group.quarter / 2 * bytes + at, sizeof(codes));
+      return codes >> (group.quarter % 2 * 4) & 0x0F0F0F0F0F0F0F0F;
+    };
+    const uint64_t both = nibbles(low) | nibbles(high) << 4;
+    std::memcpy(to + at, &both, sizeof(both));
+  }
 }
 
-// REQUIRES: the quarters of a unit are filled in order.
-void GatherValues(const StoredGroup& from, KvType type, uint32_t dim, std::byte* unit,
-                  size_t quarter) {
+void GatherValues(const UnitGroups& groups, KvType type, uint32_t dim, std::byte* unit) {
   const size_t values = ValueBytes(type, dim);
   const size_t scale_lines = (VUnitBytes(type, dim) - values) / (kUnitTokens * sizeof(uint16_t));
-  CopyQuarters<uint16_t>(from.v + values, from.quarter, scale_lines, unit + values, quarter);
-  if (type != KvType::kInt4) {
-    const size_t bytes = values / kUnitGroups;
-    std::memcpy(unit + quarter * bytes, from.v + from.quarter * bytes, bytes);
-    return;
+  JoinQuarters<uint16_t>(groups, &StoredGroup::v, values, scale_lines, unit);
+  if (type == KvType::kInt4) {
+    JoinNibbles(groups[0], groups[1], values / 2, unit);
+    return JoinNibbles(groups[2], groups[3], values / 2, unit + values / 2);
   }
-  // Two groups share their bytes.
-  const size_t bytes = values / 2;
-  for (size_t at = 0; at < bytes; at += sizeof(uint64_t)) {
-    std::byte* const to = unit + quarter / 2 * bytes + at;
-    uint64_t codes = 0;
-    uint64_t both = 0;
-    std::memcpy(&codes, from.v + from.quarter / 2 * bytes + at, sizeof(codes));
-    if (quarter % 2 != 0) std::memcpy(&both, to, sizeof(both));
-    both |= (codes >> (from.quarter % 2 * 4) & 0x0F0F0F0F0F0F0F0F) << (quarter % 2 * 4);
-    std::memcpy(to, &both, sizeof(both));
+  const size_t bytes = values / kUnitGroups;
+  for (size_t i = 0; i < kUnitGroups; ++i) {
+    std::memcpy(unit + i * bytes, groups[i].v + groups[i].quarter * bytes, bytes);
   }
 }
 
@@ -91,7 +122,7 @@ StoredGroup FindGroup(const AttentionTile& tile, uint32_t group) {
   return {staged ? tile.own_k[0]
                  : block + tile.k_offset + unit * KUnitBytes(tile.k_type, tile.head_dim),
           block + tile.v_offset + unit * VUnitBytes(tile.v_type, tile.head_dim),
-          group % kUnitGroups, staged ? KvType::kF16 : tile.k_type};
+          group % kUnitGroups, staged};
 }
 
 }  // namespace
@@ -156,11 +187,15 @@ uint32_t AttendChosenChunk(const AttentionTile& tile, uint32_t chunk, const Atte
   if (IsStaged(tile.k_type)) dense.k_type = KvType::kF16;
   const size_t k_bytes = KUnitBytes(dense.k_type, dim);
   const size_t v_bytes = VUnitBytes(dense.v_type, dim);
-  for (uint32_t i = 0; i <= row.position / kGroupTokens; ++i) {
-    const StoredGroup from = FindGroup(tile, tile.chosen.groups[chunk * kChunkGroups + i]);
-    const size_t unit = i / kUnitGroups;
-    GatherKeys(from, dim, block + unit * k_bytes, i % kUnitGroups);
-    GatherValues(from, tile.v_type, dim, block + dense.v_offset + unit * v_bytes, i % kUnitGroups);
+  const uint32_t* const chosen = tile.chosen.groups + size_t{chunk} * kChunkGroups;
+  const size_t last = row.position / kGroupTokens;
+  for (size_t unit = 0; unit <= last / kUnitGroups; ++unit) {
+    UnitGroups groups{};
+    for (size_t i = 0; i < kUnitGroups; ++i) {
+      groups[i] = FindGroup(tile, chosen[std::min(unit * kUnitGroups + i, last)]);
+    }
+    GatherKeys(groups, tile.k_type, dim, block + unit * k_bytes);
+    GatherValues(groups, tile.v_type, dim, block + dense.v_offset + unit * v_bytes);
   }
   return AttendChunk(dense, 0, state);
 }
