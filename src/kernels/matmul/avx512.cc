@@ -559,8 +559,8 @@ void TileDirect(const unsigned char* panel, const unsigned char* records, uint32
 template <WeightFormat F>
 void OneRowDirect(const unsigned char* panel, const unsigned char* records, uint32_t block_count,
                   const unsigned char* prefetch_end, float* acc) {
-  const DirectFn tile = __builtin_cpu_is("amd")                   ? TileDirect < F, 1,
-                 kLayout<F>.plane_bits == 0 && !kHasHalves < F >> : TileDirect<F, 1>;
+  constexpr bool kInOrder = kLayout<F>.plane_bits == 0 && !kHasHalves<F>;
+  const DirectFn tile = __builtin_cpu_is("amd") ? TileDirect<F, 1, kInOrder> : TileDirect<F, 1>;
   tile(panel, records, block_count, prefetch_end, acc);
 }
 

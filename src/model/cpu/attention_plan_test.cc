@@ -215,30 +215,11 @@ TEST(AttentionPlan, IsCutForTheWorkersThatRun) {
   batch.sequences[0].tokens = token;
   batch.sequences[0].start = 8000;
   batch.sequences[0].kv.blocks[0] = blocks;
-  for (const auto& [workers, pieces] : {std::pair(64u, 32u), {2u, 16u}, {1u, 1u}}) {
+  for (const auto& [workers, pieces] : {std::pair(64u, 32u), {1u, 1u}, {2u, 16u}}) {
     plan.CutFor(workers, /*bands=*/1);
     plan.Build(batch, std::vector<uint32_t>{0}, Addresses(batch).all());
     EXPECT_EQ(plan.pieces().size(), pieces) << workers;
   }
-}
-
-TEST(AttentionPlan, ALongSingleRowIsCutIntoRunsOfChunks) {
-  AttentionPlan::Options options;
-  options.group = 4;
-  options.worker_count = 2;
-  options.max_rows = 16;
-  options.context_length = 8192;
-  AttentionPlan plan(options);
-  const std::vector<TokenId> token(1);
-  uint32_t next = 1;
-  const std::vector<BlockId> blocks = Blocks(501, {}, 0, &next);
-  Batch batch;
-  batch.sequences.emplace_back();
-  batch.sequences[0].tokens = token;
-  batch.sequences[0].start = 8000;
-  batch.sequences[0].kv.blocks[0] = blocks;
-  plan.Build(batch, std::vector<uint32_t>{0}, Addresses(batch).all());
-  ASSERT_GE(plan.pieces().size(), 8u);
   uint32_t chunks = 0;
   for (const AttentionPiece& piece : plan.pieces()) {
     EXPECT_LE(plan.pieces().front().chunks - piece.chunks, 1u);

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <array>
 
+#include "base/check.h"
 #include "kernels/attention/sparse.h"
 #include "kernels/rows/row_ops.h"
 
@@ -11,8 +12,7 @@ namespace {
 
 // The keys of so many groups stay in the nearest cache while a wave's rows score them.
 constexpr uint32_t kScoredGroups = 128;
-constexpr uint32_t kBlockGroups =
-    kUnitTokens / kGroupTokens;  // Beside states, a block is one unit.
+constexpr uint32_t kBlockGroups = kUnitTokens / kGroupTokens;
 
 }  // namespace
 
@@ -27,6 +27,7 @@ CpuKeyIndex::CpuKeyIndex(const ModelConfig& config, const KvMemory& kv, CpuStep&
       max_groups_(config.context_length / kGroupTokens),
       wave_rows_(std::max(step.worker_count(), 16u)),
       angles_(step.worker_count()) {
+  KV_CHECK(chosen_count_ == 0 || kv.layout().block_tokens == kUnitTokens);
   choosing_.reserve(step.limits().max_rows);
 }
 

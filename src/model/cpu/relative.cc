@@ -73,26 +73,25 @@ void CpuRelative::Project(int worker, const Attention& shape, const BoundPart& p
 
 void CpuRelative::Multiply(int worker, const Attention& shape, const BoundPart& part,
                            const Activations& input, const Operands& operands) {
-  const Activations of_k = shape.relative.own_inputs ? mixer_.key_input() : input;
-  const Activations of_v = shape.relative.own_inputs ? mixer_.value_input() : input;
+  const Activations inputs[] = {shape.relative.own_inputs ? mixer_.key_input() : input,
+                                shape.relative.own_inputs ? mixer_.value_input() : input};
   const auto whole = [&](Attention::Role role, float* out) {
     return CpuStep::Product{&part.matrix(role), out, part.matrix(role).rows};
   };
   // A row has the half for k, then that for v.
-  const auto half = [&](Attention::Role role, float* out, const Activations& own) {
+  const auto half = [&](Attention::Role role, float* out, size_t index) {
     const PackedMatrix& matrix = part.matrix(role);
     return CpuStep::Product{
-        &matrix, &own == &of_k ? out : out + matrix.rows, 2 * matrix.rows, Store::kAssign, {},
-        &own};
+        &matrix, out + index * matrix.rows, 2 * matrix.rows, Store::kAssign, {}, &inputs[index]};
   };
   const CpuStep::Product products[] = {whole(Attention::kQ, operands.q),
-                                       half(Attention::kK, states_.records(), of_k),
-                                       half(Attention::kV, states_.records(), of_v),
+                                       half(Attention::kK, states_.records(), 0),
+                                       half(Attention::kV, states_.records(), 1),
                                        whole(Attention::kGate, operands.gates),
                                        whole(Attention::kR, factors_),
                                        whole(Attention::kSinkMatrix, sinks_),
-                                       half(Attention::kKTapMatrix, token_taps_, of_k),
-                                       half(Attention::kVTapMatrix, token_taps_, of_v)};
+                                       half(Attention::kKTapMatrix, token_taps_, 0),
+                                       half(Attention::kVTapMatrix, token_taps_, 1)};
   step_.Multiply(worker, StepPhase::kQkv, input, products);
 }
 
