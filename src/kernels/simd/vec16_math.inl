@@ -63,10 +63,12 @@ inline V Tanh(V x) {
   q = Fma(q, z, Set1(0x1.110726p-3f));
   q = Fma(q, z, Set1(-0x1.555532p-2f));
   const V near = Fma(Mul(x, z), q, x);
+  const Mask is_far = Less(NegAbs(x), Set1(-0.625f));
+  if (Bits(is_far) == 0) return near;
   const V e = Exp(Mul(Set1(2.0f), NegAbs(x)));
   const V far = Sub(Set1(1.0f), Div(Add(e, e), Add(Set1(1.0f), e)));
   const V signed_far = Select(Less(x, Zero()), Sub(Zero(), far), far);
-  return Select(Less(NegAbs(x), Set1(-0.625f)), signed_far, near);
+  return Select(is_far, signed_far, near);
 }
 
 // 2^x within a relative error of 2.9e-6, for x <= 0 that is rounded to 16 bits next. Below -125 exactly 0.
