@@ -17,13 +17,15 @@ namespace kvasir {
 namespace {
 
 // The largest type whose weights leave a fifth of `room` for KV and other programs.
-std::string AdviseOnType(const ModelSource& model, uint64_t room) {
+std::string AdviseOnType(const ModelSource& model, std::string_view table, uint64_t room) {
   std::string advice = "use a smaller model";
   for (const QuantizeType& type : QuantizeTypes()) {
     const auto plan = PlanQuantization(model.gguf(), type, /*allow_requantize=*/true);
     if (!plan.ok()) break;
     uint64_t bytes = 0;
-    for (const PlannedTensor& tensor : *plan) bytes += tensor.bytes();
+    for (const PlannedTensor& tensor : *plan) {
+      if (tensor.tensor->name != table) bytes += tensor.bytes();
+    }
     if (bytes <= room / 5 * 4) {
       return fmt::format("in {0} they would take {1}: write :{0} after a repository or a folder",
                          type.name, ShownBytes(bytes));
@@ -70,10 +72,12 @@ Status CheckRoomFor(const ModelSource& model, uint64_t address_bytes, bool may_m
   uint64_t needed = model.gguf().tensor_bytes();
   const char* which = "";
   const StatusOr<ModelConfig> config = ReadModelConfig(model.gguf());
-  if (needed <= address_bytes && config.ok()) {
+  std::string_view table;
+  if (config.ok()) {
     const Weights weights = Weights::Outline(model.gguf(), *config);
-    needed -= weights.table().byte_count();
-    if (may_map_experts && weights.expert_bytes() != 0) {
+    table = weights.table().name();
+    needed -= weights.table().byte_count();  // It has its addresses already.
+    if (may_map_experts && needed <= address_bytes && weights.expert_bytes() != 0) {
       needed = weights.packed_bytes() - weights.expert_bytes();
       which = " even without the experts";
     }
@@ -87,7 +91,7 @@ Status CheckRoomFor(const ModelSource& model, uint64_t address_bytes, bool may_m
                                                  : "this machine has";
   return ResourceExhausted("its weights need {} of memory{}, but {} only {}; {}",
                            ShownBytes(needed), which, limit, ShownBytes(room),
-                           AdviseOnType(model, room));
+                           AdviseOnType(model, table, room));
 }
 
 Status WithAddressLimit(const Status& status) {

@@ -1,6 +1,7 @@
 #include "cli/weight_cache.h"
 
 #include <cstdlib>
+#include <filesystem>
 #include <mutex>
 #include <optional>
 #include <string>
@@ -11,6 +12,7 @@
 #include "cli/model_path.h"
 #include "cli/model_room.h"
 #include "cli/output.h"
+#include "cli/table_files.h"
 #include "hub/kept_models.h"
 #include "hub/weight_file.h"
 
@@ -33,6 +35,12 @@ FoundWeights WriteAndMap(const WeightFile& file, const WeightsLoadOptions& loadi
   return Internal("the repacked file changed right after it was written");
 }
 
+std::string WeightFilePath(const ModelSource& source, const ModelFlags& flags) {
+  const std::string& first = source.files()[0].path();
+  return flags.cache_weights.empty() ? RepackedPath(ModelsFolder(flags.models_dir), first)
+                                     : CachedWeightsPath(flags.cache_weights, first);
+}
+
 struct WeightSupply {
   const ModelSource& source;
   const ModelFlags& flags;
@@ -40,11 +48,7 @@ struct WeightSupply {
   const ModelConfig& config;
   WorkerTeam& team;
 
-  std::string path() const {
-    const std::string& first = source.files()[0].path();
-    return flags.cache_weights.empty() ? RepackedPath(ModelsFolder(flags.models_dir), first)
-                                       : CachedWeightsPath(flags.cache_weights, first);
-  }
+  std::string path() const { return WeightFilePath(source, flags); }
 
   FoundWeights InMemory() const {
     KV_RETURN_IF_ERROR(CheckRoomFor(source, FreeAddressBytes(), /*may_map_experts=*/false));
@@ -95,16 +99,9 @@ struct WeightSupply {
 
 void UseWeightFile(const ModelSource& source, const ModelFlags& flags, bool maps_experts,
                    WeightsLoadOptions& loading) {
-  loading.table.check_unchanged = [&source] {
-    for (const MappedFile& file : source.files()) {
-      const bool has_weights = !source.is_folder() || file.path().ends_with(".safetensors");
-      if (!has_weights || !file.WasOverwritten()) continue;
-      EndForDamage(
-          Internal("{}: was overwritten while the model reads its n-gram table from the disk; "
-                   "start again, and replace model files by renaming",
-                   file.path()));
-    }
-  };
+  UseTableFiles(source,
+                std::filesystem::path(WeightFilePath(source, flags)).replace_extension("digest"),
+                EndForDamage, loading);
   loading.repacked = [&source, &flags, maps_experts, loading](const ModelConfig& config,
                                                               WorkerTeam& team) {
     const WeightSupply supply = {source, flags, loading, config, team};

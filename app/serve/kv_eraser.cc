@@ -22,13 +22,11 @@ Digest HashWeights(const ModelSource& source) {
   WeightsLoadOptions reading;
   source.Connect(reading);
   ModelDigester digester(source.gguf());
+  std::vector<std::byte> converted;
   for (uint32_t leaf = 0; leaf < digester.leaf_count(); ++leaf) {
-    const GgufTensor& tensor = digester.tensor_of(leaf);
-    reading.prepare(tensor);
-    digester.HashLeaf(leaf);
+    const DiskTable tensor(digester.tensor_of(leaf), reading.table);  // It may exceed the memory.
+    digester.HashLeaf(leaf, tensor.ReadPart(digester.leaf(leaf), converted));
     reading.release(digester.leaf(leaf));
-    if (leaf + 1 == digester.leaf_count() || &digester.tensor_of(leaf + 1) != &tensor)
-      reading.finish(tensor);
   }
   return digester.Root();
 }

@@ -9,7 +9,9 @@
 #include <cstdint>
 #include <functional>
 #include <span>
+#include <string_view>
 #include <utility>
+#include <vector>
 
 #include "gguf/file.h"
 #include "kernels/weights/format.h"
@@ -18,7 +20,7 @@ namespace kvasir {
 
 class DiskTable {
  public:
-  // Each function may be empty. Offsets are in the bytes of the tensor.
+  // Each function may be empty. Ranges are whole blocks in the bytes of the tensor.
   struct Access {
     // Starts to read a range from the disk.
     std::function<void(const GgufTensor&, uint64_t offset, size_t size)> request;
@@ -33,6 +35,7 @@ class DiskTable {
   DiskTable(const GgufTensor& tensor, Access access)
       : tensor_(tensor), access_(std::move(access)) {}
 
+  std::string_view name() const { return tensor_.name; }
   size_t byte_count() const { return tensor_.bytes.size(); }  // 0: the model has no table.
   size_t row_bytes() const { return byte_count() / tensor_.rows(); }
 
@@ -46,12 +49,22 @@ class DiskTable {
   void Read(uint64_t row, std::span<std::byte> buffer, std::span<float> out) const {
     DequantizeRow(tensor_.format, ReadBytes(row * row_bytes(), buffer.first(row_bytes())), out);
   }
+  // The content of any part of the tensor's bytes, even one that cuts blocks: itself, or in `scratch`.
+  std::span<const std::byte> ReadPart(std::span<const std::byte> part,
+                                      std::vector<std::byte>& scratch) const {
+    const size_t block = TraitsOf(tensor_.format).block_bytes;
+    const auto offset = static_cast<size_t>(part.data() - tensor_.bytes.data());
+    const size_t before = offset % block;
+    scratch.resize((before + part.size() + block - 1) / block * block);
+    return ReadBytes(offset - before, scratch).subspan(before, part.size());
+  }
+
+ private:
   std::span<const std::byte> ReadBytes(uint64_t offset, std::span<std::byte> buffer) const {
     return access_.read ? access_.read(tensor_, offset, buffer)
                         : tensor_.bytes.subspan(offset, buffer.size());
   }
 
- private:
   GgufTensor tensor_;
   Access access_;
 };

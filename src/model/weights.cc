@@ -246,10 +246,17 @@ class WeightsLoader {
     std::vector<std::atomic<size_t>> moved_by_tensor(file_.tensors().size());
     team.Run([&](int worker) {
       std::vector<CacheLine> staging;
+      std::vector<std::byte> converted;
       team.For(count, 1, [&](uint32_t leaf, uint32_t) {
         if (sink_failed_.load()) return;
         const GgufTensor& tensor = digester.tensor_of(leaf);
-        digester.HashLeaf(leaf, Prepared(tensor, digester.leaf(leaf), staging));
+        // The table may be too large to be converted as a whole.
+        const bool is_table = &tensor == table_;
+        if (options_.prepare && !is_table) options_.prepare(tensor);
+        if (!options_.known_digest.has_value()) {
+          const std::span<const std::byte> bytes = digester.leaf(leaf);
+          digester.HashLeaf(leaf, is_table ? weights_.table_.ReadPart(bytes, converted) : bytes);
+        }
         const std::span<const std::byte> read = Move(tensor, digester.leaf(leaf), staging);
         if (options_.release) options_.release(read);
         const size_t own = moved_by_tensor[&tensor - file_.tensors().data()] +=
@@ -263,30 +270,18 @@ class WeightsLoader {
     });
     KV_RETURN_IF_ERROR(sink_error_);
     if (options_.progress) options_.progress(1.0);
-    return digester.Root();
-  }
-
-  static std::span<std::byte> BytesIn(std::vector<CacheLine>& staging, size_t size) {
-    staging.resize(std::max(staging.size(), size / sizeof(CacheLine) + 1));
-    return std::as_writable_bytes(std::span(staging)).first(size);
-  }
-
-  // Makes a leaf readable. The table may be too large to be converted as a whole.
-  std::span<const std::byte> Prepared(const GgufTensor& tensor, std::span<const std::byte> leaf,
-                                      std::vector<CacheLine>& staging) const {
-    if (&tensor == table_) {
-      return weights_.table_.ReadBytes(static_cast<uint64_t>(leaf.data() - tensor.bytes.data()),
-                                       BytesIn(staging, leaf.size()));
-    }
-    if (options_.prepare) options_.prepare(tensor);
-    return leaf;
+    if (options_.known_digest.has_value()) return *options_.known_digest;
+    const Digest digest = digester.Root();
+    if (options_.keep_digest) options_.keep_digest(digest);
+    return digest;
   }
 
   // Lets `write` fill a range of the repacked bytes: in the buffer, or in `staging` for the sink.
   template <typename Write>
   void Produce(size_t offset, size_t size, std::vector<CacheLine>& staging, Write write) {
     if (!sink_) return write(weights_.buffer_.bytes().subspan(offset, size));
-    const std::span<std::byte> bytes = BytesIn(staging, size);
+    staging.resize(std::max(staging.size(), size / sizeof(CacheLine) + 1));
+    const std::span<std::byte> bytes = std::as_writable_bytes(std::span(staging)).first(size);
     write(bytes);
     const Status status = sink_(offset, bytes);
     if (!status.ok() && !sink_failed_.exchange(true)) sink_error_ = status;

@@ -82,6 +82,10 @@ struct WeightsLoadOptions {
   std::function<void(const GgufTensor&)> prepare;
   std::function<void(const GgufTensor&)> finish;
   DiskTable::Access table;  // Used for as long as the weights are.
+  // The digest() of an earlier load of the same tensors. With it nothing is hashed, and the table
+  // is not read. Otherwise `keep_digest`, which may be empty, gets the result of hashing.
+  std::optional<Digest> known_digest;
+  std::function<void(const Digest&)> keep_digest;
   // Called on the loading thread with the share of bytes done, in [0, 1]. May be empty.
   std::function<void(double)> progress;
   // When to build the head's sketch (docs/dev/HEAD.md): if decoding reads less with it; for
