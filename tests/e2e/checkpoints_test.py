@@ -93,11 +93,13 @@ class CheckpointsTest(ProgramTest):
                 playing = pool.submit(kvasir, "bench", "serve", "--url", first.url, "--scenario", "agent", "--json", "-",
                                       "-n", "24", "--prefix-tokens", "400", "--output-tokens", "8", "--warmup", "0")
                 first.wait_for_metric("kvasir_api_request_seconds_count", lambda count: count >= 12)
-                self.assertGreater(first.metrics()["kvasir_kv_state_evictions_total"], 0)
+                # A failure here would leave the benchmark waiting for the next server.
+                evictions = first.metrics()["kvasir_kv_state_evictions_total"]
                 first.terminate()
                 first.process.wait()
             with self.serve(disk, memory, first.port):
                 report = json.loads(playing.result().stdout)["servers"][0]
+        self.assertGreater(evictions, 0)
         self.assertEqual(report["succeeded"], 24)
         self.assertGreaterEqual(report["ideal_percent"], 97)
 

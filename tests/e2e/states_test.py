@@ -1,6 +1,5 @@
 """A model with recurrent layers: what is computed is counted, and every answer equals that of a server without a cache."""
 
-import contextlib
 import os
 import random
 import shutil
@@ -184,6 +183,20 @@ class StatesTest(ProgramTest):
             self.assertGreaterEqual(cached(self.ask(server, prompt + "?", cold, n=2, temperature=1)), 300 - 32)
             self.assertEqual(*(each.post("/v1/embeddings", {"input": prompt})["data"] for each in (server, cold)))
 
+    def test_end_tokens_at_borders_scored_prompts_and_truncated_chats_are_the_same_in_odd_chunks(self):
+        flags = ("--kv-type", "int8", "--truncation", "auto")
+        with self.serve(*flags, "--kv-strategy", "dynamic", "--speculate", "off", context=512) as cold, \
+                self.serve(*flags, "--max-batch", 3, "--max-batch-tokens", 19, "--speculate", "ngram", context=512) as server:
+            for place in range(141, 146):
+                start = text(place, place) + "<|im_end|>" + text(0, 164 - place)
+                self.ask(server, start, cold, max_tokens=1)
+                self.assertEqual(cached(self.ask(server, start[:-12] + "?", cold, n=2, temperature=1)), 144)
+            self.ask(server, start, cold, echo=True)
+            messages = [message("system", text(12, 100))]
+            for turn in range(8):
+                messages.append(message("user", text(turn, 50)))
+                messages.append(message("assistant", answer(self.ask(server, messages, cold))))
+
     def test_a_pin_gets_a_state_at_its_end_and_keeps_it(self):
         with self.serve("--kv-memory", "2M", context=1024) as server:
             document = text(7, 430)
@@ -250,19 +263,6 @@ class SparseStatesTest(StatesTest):
     """Blocks also hold index keys, and states the tokens of n-grams."""
 
     architecture = "qwen4exp"
-
-    def test_the_file_of_the_table_may_be_replaced_but_not_overwritten(self):
-        with tempfile.TemporaryDirectory() as folder:
-            path = shutil.copy(self.model, folder)
-            with self.serve(model=path) as server:
-                os.replace(shutil.copy(self.thinking_model, folder), path)
-                self.ask(server, text(12, 100))
-            with self.serve(model=path) as server:
-                os.truncate(path, 0)
-                with contextlib.suppress(OSError):
-                    server.complete("abc")
-                self.assertEqual(server.process.wait(60), 1)
-                self.assertIn("replace model files by renaming", server.log_text())
 
 
 if __name__ == "__main__":

@@ -16,9 +16,9 @@ class TogetherTest(unittest.TestCase):
         self.assertFalse(together.main(["--seeds", "4", "--set", "shape=router", "store=nodes", "strategy=paged", "model=looped",
                                         "draft=model", "conversations=6", "rounds=1"]))
 
-    def test_sparse_attention_and_ngrams_survive_handovers(self):
+    def test_sparse_attention_and_ngrams_survive_handovers_and_wrong_drafts(self):
         self.assertFalse(together.main(["--seeds", "4", "--set", "shape=router", "store=nodes", "strategy=paged", "model=sparse",
-                                        "conversations=6", "rounds=1"]))
+                                        "draft=model", "conversations=6", "rounds=1"]))
 
 
 if __name__ == "__main__":
