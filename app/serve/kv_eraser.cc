@@ -25,7 +25,7 @@ Digest HashWeights(const ModelSource& source) {
   std::vector<std::byte> converted;
   for (uint32_t leaf = 0; leaf < digester.leaf_count(); ++leaf) {
     const DiskTable tensor(digester.tensor_of(leaf), reading.table);  // It may exceed the memory.
-    digester.HashLeaf(leaf, tensor.ReadPart(digester.leaf(leaf), converted));
+    digester.HashLeaf(leaf, tensor.ReadPart(digester.blocks(leaf), converted));
     reading.release(digester.leaf(leaf));
   }
   return digester.Root();

@@ -49,14 +49,11 @@ class DiskTable {
   void Read(uint64_t row, std::span<std::byte> buffer, std::span<float> out) const {
     DequantizeRow(tensor_.format, ReadBytes(row * row_bytes(), buffer.first(row_bytes())), out);
   }
-  // The content of any part of the tensor's bytes, even one that cuts blocks: itself, or in `scratch`.
+  // The content of some whole blocks of the tensor's bytes: itself, or in `scratch`.
   std::span<const std::byte> ReadPart(std::span<const std::byte> part,
                                       std::vector<std::byte>& scratch) const {
-    const size_t block = TraitsOf(tensor_.format).block_bytes;
-    const auto offset = static_cast<size_t>(part.data() - tensor_.bytes.data());
-    const size_t before = offset % block;
-    scratch.resize((before + part.size() + block - 1) / block * block);
-    return ReadBytes(offset - before, scratch).subspan(before, part.size());
+    scratch.resize(part.size());
+    return ReadBytes(static_cast<size_t>(part.data() - tensor_.bytes.data()), scratch);
   }
 
  private:

@@ -254,7 +254,7 @@ class WeightsLoader {
         const bool is_table = &tensor == table_;
         if (options_.prepare && !is_table) options_.prepare(tensor);
         if (!options_.known_digest.has_value()) {
-          const std::span<const std::byte> bytes = digester.leaf(leaf);
+          const std::span<const std::byte> bytes = digester.blocks(leaf);
           digester.HashLeaf(leaf, is_table ? weights_.table_.ReadPart(bytes, converted) : bytes);
         }
         const std::span<const std::byte> read = Move(tensor, digester.leaf(leaf), staging);

@@ -4,6 +4,7 @@
 #include <cstring>
 
 #include "base/check.h"
+#include "kernels/rows/row_ops.h"
 #include "kernels/weights/narrow_grids.h"
 
 namespace kvasir {
@@ -147,7 +148,7 @@ constexpr NarrowFormat kNarrowFormats[] = {
     {"IQ1_S", 19, 256, 50, WeightFormat::kIQ_WIDE, WidenIq<ReadIq1S>},
     {"IQ2_S", 22, 256, 82, WeightFormat::kIQ_WIDE, WidenIq<ReadIq2S>},
     {"IQ1_M", 29, 256, 56, WeightFormat::kIQ_WIDE, WidenIq<ReadIq1M>},
-    {"NVFP4", 40, 64, 36, WeightFormat::kNVFP4, WidenNvfp4},
+    {"NVFP4", kNvfp4GgufType, 64, 36, WeightFormat::kNVFP4, WidenNvfp4},
     {"Q1_0", 41, 128, 18, WeightFormat::kQ2_0, WidenQ10}};
 
 }  // namespace
@@ -169,6 +170,37 @@ void WidenBlocks(const NarrowFormat& format, std::span<const std::byte> blocks,
     format.widen(reinterpret_cast<const uint8_t*>(&blocks[i * format.block_bytes]), wide);
     if (format.wide == WeightFormat::kNVFP4) std::memcpy(wide, &tensor_scale, sizeof(float));
   }
+}
+
+size_t StoredRowBytes(WeightFormat format, uint32_t cols) {
+  const size_t copies = format == WeightFormat::kNVFP4 ? cols / TraitsOf(format).block_values : 0;
+  return FileRowBytes(format, cols) - copies * sizeof(float);
+}
+
+// The opposite of ReadQ6K in block.cc.
+Iq1InQ6K ConvertIq1ToQ6K(std::span<const std::byte> wide) {
+  const size_t from_bytes = TraitsOf(WeightFormat::kIQ_WIDE).block_bytes;
+  const size_t to_bytes = TraitsOf(WeightFormat::kQ6_K).block_bytes;
+  Iq1InQ6K result;
+  result.blocks.resize(wide.size() / from_bytes * to_bytes);
+  for (size_t block = 0; block < wide.size() / from_bytes; ++block) {
+    const auto* const in = reinterpret_cast<const uint8_t*>(&wide[block * from_bytes]);
+    uint8_t* const out = &result.blocks[block * to_bytes];
+    for (size_t i = 0; i < 256; ++i) {
+      const size_t half = i / 128;
+      const size_t quarter = i / 32 % 4;
+      const int code = 32 + kIqWideValues[in[18 + i / 32 * 16 + i % 16] >> (i / 16 % 2 * 4) & 15];
+      out[half * 64 + i % 64] |= static_cast<uint8_t>((code & 15) << (quarter / 2 * 4));
+      out[128 + half * 32 + i % 32] |= static_cast<uint8_t>((code >> 4) << (quarter * 2));
+    }
+    const auto d = NumberAt<uint16_t>(in);
+    const uint16_t eighth = HalfFromFloat(FloatFromHalf(d) / 8);
+    std::memcpy(out + 192, in + 2, 16);
+    std::memcpy(out + 208, &eighth, 2);
+    if (FloatFromHalf(eighth) * 8 != FloatFromHalf(d))
+      result.rounded_scales.push_back(block << 16 | d);
+  }
+  return result;
 }
 
 }  // namespace kvasir

@@ -12,6 +12,7 @@
 #include <cstdint>
 #include <span>
 #include <string_view>
+#include <vector>
 
 #include "kernels/weights/format.h"
 
@@ -26,6 +27,8 @@ struct NarrowFormat {
   void (*widen)(const uint8_t* block, uint8_t* out);
 };
 
+inline constexpr uint32_t kNvfp4GgufType = 40;
+
 // nullptr if the type is not one of them.
 const NarrowFormat* FindNarrowFormat(uint32_t gguf_type);
 
@@ -33,6 +36,17 @@ const NarrowFormat* FindNarrowFormat(uint32_t gguf_type);
 // REQUIRES: `blocks` are whole ones, and `out` has the size of as many values in format.wide.
 void WidenBlocks(const NarrowFormat& format, std::span<const std::byte> blocks,
                  std::span<std::byte> out, float tensor_scale = 1);
+
+// As FileRowBytes, but without the copies of the tensor's scale that NVFP4 has only while it is loaded.
+size_t StoredRowBytes(WeightFormat format, uint32_t cols);
+
+struct Iq1InQ6K {
+  std::vector<uint8_t> blocks;
+  std::vector<uint64_t>
+      rounded_scales;  // The number of each inexact block, then its scale's 16 bits.
+};
+// For ModelDigester. REQUIRES: `wide` has whole blocks of IQ_WIDE that were made from IQ1.
+Iq1InQ6K ConvertIq1ToQ6K(std::span<const std::byte> wide);
 
 }  // namespace kvasir
 

@@ -10,6 +10,7 @@
 #include <thread>
 
 #include "base/check.h"
+#include "kernels/weights/narrow_formats.h"
 
 namespace kvasir {
 namespace {
@@ -52,29 +53,49 @@ class Sha256 {
   std::unique_ptr<EVP_MD_CTX, void (*)(EVP_MD_CTX*)> context_;
 };
 
-size_t LeavesOf(const GgufTensor& tensor) {
-  return (tensor.bytes.size() + ModelDigester::kLeafBytes - 1) / ModelDigester::kLeafBytes;
+bool IsPlainOrIq1(const GgufTensor& tensor) {
+  return tensor.narrow == nullptr || tensor.narrow->name.starts_with("IQ1");
 }
 
 }  // namespace
 
-ModelDigester::ModelDigester(const GgufFile& file) : file_(&file) {
+ModelDigester::ModelDigester(const GgufFile& file)
+    : file_(&file), widens_only_iq1_(std::ranges::all_of(file.tensors(), IsPlainOrIq1)) {
   for (const GgufTensor& tensor : file.tensors()) {
-    for (size_t at = 0; at < tensor.bytes.size(); at += kLeafBytes) {
-      tensors_.push_back(&tensor);
-      leaves_.push_back(tensor.bytes.subspan(at, std::min(kLeafBytes, tensor.bytes.size() - at)));
+    const size_t own = TraitsOf(tensor.format).block_bytes;
+    const size_t hashed = TraitsOf(HashedFormat(tensor)).block_bytes;
+    const size_t size = tensor.bytes.size() / own * hashed;
+    for (size_t at = 0; at < size; at += kLeafBytes) {
+      const size_t end = std::min(at + kLeafBytes, size);
+      leaves_.push_back(
+          {&tensor, tensor.bytes.first(end * own / hashed).subspan(at * own / hashed),
+           tensor.bytes.first((end + hashed - 1) / hashed * own).subspan(at / hashed * own),
+           at % hashed, end - at});
     }
   }
   digests_.resize(leaves_.size());
   hashed_.assign(leaves_.size(), 0);
 }
 
-void ModelDigester::HashLeaf(uint32_t i) { HashLeaf(i, leaf(i)); }
+WeightFormat ModelDigester::HashedFormat(const GgufTensor& tensor) const {
+  const bool is_iq1 = widens_only_iq1_ && tensor.format == WeightFormat::kIQ_WIDE && tensor.narrow;
+  return is_iq1 ? WeightFormat::kQ6_K : tensor.format;
+}
+
+void ModelDigester::HashLeaf(uint32_t i) { HashLeaf(i, blocks(i)); }
 
 void ModelDigester::HashLeaf(uint32_t i, std::span<const std::byte> copy) {
   KV_CHECK_LT(i, leaf_count());
+  const Leaf& own = leaves_[i];
+  KV_CHECK_EQ(copy.size(), own.blocks.size());
+  Iq1InQ6K converted;
+  if (HashedFormat(*own.tensor) != own.tensor->format) {
+    converted = ConvertIq1ToQ6K(copy);
+    copy = std::as_bytes(std::span(converted.blocks));
+  }
   Sha256 sha;
-  sha.Bytes(copy.data(), copy.size());
+  sha.Bytes(copy.data() + own.hashed_offset, own.hashed_bytes);
+  for (const uint64_t scale : converted.rounded_scales) sha.Number(scale);
   digests_[i] = sha.Finish();
   hashed_[i] = 1;
 }
@@ -86,10 +107,10 @@ Digest ModelDigester::Root() const {
   size_t leaf = 0;
   for (const GgufTensor& tensor : file_->tensors()) {
     sha.Text(tensor.name);
-    sha.Text(TraitsOf(tensor.format).name);
+    sha.Text(TraitsOf(HashedFormat(tensor)).name);
     sha.Number(tensor.dim_count);
     for (uint32_t d = 0; d < tensor.dim_count; ++d) sha.Number(tensor.dims[d]);
-    for (size_t n = LeavesOf(tensor); n > 0; --n, ++leaf) {
+    for (; leaf < leaves_.size() && leaves_[leaf].tensor == &tensor; ++leaf) {
       KV_CHECK_EQ(hashed_[leaf], 1);
       sha.Bytes(digests_[leaf].data(), digests_[leaf].size());
     }
