@@ -76,7 +76,7 @@ Status CheckRoomFor(const ModelSource& model, uint64_t address_bytes, bool may_m
   if (config.ok()) {
     const Weights weights = Weights::Outline(model.gguf(), *config);
     table = weights.table().name();
-    needed -= weights.table().byte_count();  // It has its addresses already.
+    needed = weights.packed_bytes();  // The table has its addresses already.
     if (may_map_experts && needed <= address_bytes && weights.expert_bytes() != 0) {
       needed = weights.packed_bytes() - weights.expert_bytes();
       which = " even without the experts";

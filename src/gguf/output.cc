@@ -58,7 +58,8 @@ GgufOutput LayOutGguf(const GgufFile& source, std::span<const PlannedTensor> ten
     PutString(index, tensor.name);
     Put(index, tensor.dim_count);
     for (uint32_t d = 0; d < tensor.dim_count; ++d) Put(index, tensor.dims[d]);
-    Put(index, TraitsOf(planned.format).gguf_type);
+    Put(index, planned.format == WeightFormat::kNVFP4 ? kNvfp4GgufType
+                                                      : TraitsOf(planned.format).gguf_type);
     Put(index, at);
     out.offsets.push_back(at);
     at = Aligned(at + planned.bytes());

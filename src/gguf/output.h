@@ -15,7 +15,7 @@
 #include <vector>
 
 #include "gguf/file.h"
-#include "kernels/weights/format.h"
+#include "kernels/weights/narrow_formats.h"
 
 namespace kvasir {
 
@@ -27,7 +27,7 @@ struct PlannedTensor {
   std::optional<WeightFormat> instead_of = std::nullopt;
 
   uint64_t bytes() const {
-    return tensor->rows() * FileRowBytes(format, static_cast<uint32_t>(tensor->cols()));
+    return tensor->rows() * StoredRowBytes(format, static_cast<uint32_t>(tensor->cols()));
   }
 };
 

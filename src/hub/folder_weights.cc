@@ -80,6 +80,11 @@ FolderWeights ReadFolderWeights(const HubConfig& config) {
     if (!object->Has(kQuantizationKey)) continue;
     const std::string other = ReadMethod(object->Child(kQuantizationKey), weights);
     if (other.empty()) continue;
+    // Inkling names Model Optimizer, but has a layout of its own.
+    if (other == Quoted("NVFP4") && config.Text("model_type", "").starts_with("inkling2")) {
+      weights.quantized_type = "NVFP4";
+      continue;
+    }
     weights.quantized_type = {};
     object->Refuse(
         kQuantizationKey,

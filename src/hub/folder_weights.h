@@ -11,7 +11,7 @@
 namespace kvasir {
 
 struct FolderWeights {
-  std::string_view quantized_type;  // "FP8", "MXFP4" or empty.
+  std::string_view quantized_type;  // "FP8", "MXFP4", "NVFP4" or empty.
   Fp8Settings fp8;                  // Its format is the model's dtype; BF16 if there is none.
 };
 

@@ -12,6 +12,7 @@
 #include "gguf/tokenizer_fields.h"
 #include "hub/family_keys.h"
 #include "hub/generation_settings.h"
+#include "model/config/architecture.h"
 #include "model/config/model_config.h"
 
 namespace kvasir {
@@ -50,7 +51,8 @@ constexpr const char* kHarmlessKeys[] = {
     "*.rope.dimension_sections", "*.n_deepstack_layers", "*.nextn_predict_layers",
     "*.pooling_type", "*.classifier.*", "*.vision.*", "*.audio.*", "*.mm.*",
     "nemotron_h*.rope.*", "nemotron_h*.attention.layer_norm_epsilon", "granite*.rope.*",
-    "granite*.ssm.*", "*.ple.image_token_id",
+    "granite*.ssm.*", "*.ple.image_token_id", "*.ple.seed", "*.ple.vocab_base",
+    "*.ple.vocab_divisor", "*.ple.row_count", "*.ple.row_dimension", "qwen4exp.nextn_*",
     "tokenizer.*_token_id", "tokenizer.*_token_ids", "tokenizer.chat_template*",
     "tokenizer.ggml.suppress_tokens", "tokenizer.huggingface.json", "tokenizer.kvasir.*"};
 // clang-format on
@@ -132,10 +134,11 @@ void WarnOfIgnoredSettings(const HubConfig& config, const TextFiles& files, cons
   if (generation.ok()) AddIgnored(file->first, IgnoredGenerationSettings(*generation), warnings);
 }
 
-void WarnOfIgnoredKeys(const GgufFile& file, std::vector<std::string>& warnings) {
+Status WarnOfIgnoredKeys(const GgufFile& file, std::vector<std::string>& warnings) {
   // After an error, many keys are unread.
-  if (!ReadModelConfig(file).ok()) return;
-  const std::string prefix = fmt::format("{}.", *file.FindString("general.architecture"));
+  if (!ReadModelConfig(file).ok()) return OkStatus();
+  const Architecture& architecture = *FindArchitecture(*file.FindString("general.architecture"));
+  const std::string prefix = fmt::format("{}.", architecture.name);
   std::set<std::string> names;
   for (const std::string_view key : file.KeysUnreadBy([](const GgufFile& watched) {
          (void)ReadModelConfig(watched);
@@ -147,6 +150,13 @@ void WarnOfIgnoredKeys(const GgufFile& file, std::vector<std::string>& warnings)
         key == "general.sampling.mirostat" || key == "general.sampling.sequence";
     if (!is_off && (key.starts_with(prefix) || key.starts_with("tokenizer.") || is_sampler) &&
         !MatchesAny(kHarmlessKeys, std::string(key))) {
+      if (architecture.refuses_unknown && key.starts_with(prefix)) {
+        return Unimplemented(
+            "metadata key {} is unknown and may change the answers; use another file or the "
+            "model's "
+            "folder (at offset {})",
+            Quoted(key), entry.offset);
+      }
       names.emplace(key);
     }
   }
@@ -154,6 +164,7 @@ void WarnOfIgnoredKeys(const GgufFile& file, std::vector<std::string>& warnings)
   constexpr std::string_view kMultiplier = "llama.rope.scaling.yarn_log_multiplier";
   if (file.FindFloat(kMultiplier) == 1.0) names.emplace(kMultiplier);
   AddIgnored("the file", names, warnings);
+  return OkStatus();
 }
 
 }  // namespace kvasir

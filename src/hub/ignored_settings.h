@@ -20,8 +20,9 @@ namespace kvasir {
 void WarnOfIgnoredSettings(const HubConfig& config, const TextFiles& files, const GgufFile& view,
                            std::vector<std::string>& warnings);
 
-// For the keys of a GGUF file's architecture, tokenizer and samplers.
-void WarnOfIgnoredKeys(const GgufFile& file, std::vector<std::string>& warnings);
+// For the keys of a GGUF file's architecture, tokenizer and samplers. Fails instead if the architecture
+// refuses unknown keys.
+Status WarnOfIgnoredKeys(const GgufFile& file, std::vector<std::string>& warnings);
 
 }  // namespace kvasir
 

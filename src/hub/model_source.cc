@@ -142,13 +142,14 @@ StatusOr<std::unique_ptr<ModelSource>> ModelSource::Open(const std::string& path
   if (!gguf.ok()) return WithPrefix(WithNoteOnOllama(gguf.status(), path, nullptr), shown);
   source->gguf_ = *std::move(gguf);
   KV_RETURN_IF_ERROR(WithPrefix(source->WidenTensors(), shown));
-  WarnOfIgnoredKeys(*source->gguf_, source->warnings_);
+  KV_RETURN_IF_ERROR(WithPrefix(WarnOfIgnoredKeys(*source->gguf_, source->warnings_), shown));
   return source;
 }
 
 Status ModelSource::WidenTensors() {
   widened_ = std::make_unique<ConvertedTensors>();
-  const uint64_t stored_bytes = gguf_->tensor_bytes();
+  uint64_t stored_bytes = 0;
+  uint64_t wide_bytes = 0;
   size_t count = 0;
   std::vector<std::string_view> absorbed;
   for (size_t i = 0; i < gguf_->tensors().size(); ++i) {
@@ -164,16 +165,20 @@ Status ModelSource::WidenTensors() {
     }
     KV_ASSIGN_OR_RETURN(const std::span<const std::byte> bytes,
                         widened_->Add(tensor, view, [this](auto range) { ReleasePages(range); }));
+    if (tensor.format == WeightFormat::kIQ_WIDE) {
+      ++count;
+      stored_bytes += tensor.bytes.size();
+      wide_bytes += bytes.size();
+    }
     gguf_->SetWidenedBytes(i, bytes);
-    if (tensor.format == WeightFormat::kIQ_WIDE) ++count;
   }
   std::ranges::sort(absorbed);
   gguf_->RemoveTensors(absorbed);
   if (count == 0) return OkStatus();
   warnings_.push_back(fmt::format(
-      "IQ1 and IQ2 are widened ({}), so the weights take {} of memory instead of {}; Q2_K and Q3_K "
-      "are not",
-      Counted(count, "tensor"), ShownBytes(gguf_->tensor_bytes()), ShownBytes(stored_bytes)));
+      "IQ1 and IQ2 are widened ({}), so they take {} of memory instead of {}; Q2_K and Q3_K are "
+      "not",
+      Counted(count, "tensor"), ShownBytes(wide_bytes), ShownBytes(stored_bytes)));
   return OkStatus();
 }
 

@@ -31,7 +31,7 @@ class TensorWriter {
     const GgufTensor& tensor = *planned.tensor;
     const uint32_t cols = static_cast<uint32_t>(tensor.cols());
     const size_t from_bytes = FileRowBytes(tensor.format, cols);
-    const size_t to_bytes = FileRowBytes(planned.format, cols);
+    const size_t to_bytes = StoredRowBytes(planned.format, cols);
     const uint64_t slice_rows = std::max<uint64_t>(1, kSliceBytes / to_bytes);
     ++tally.tensors;
     for (uint64_t row = 0; row < tensor.rows(); row += slice_rows) {
@@ -42,6 +42,8 @@ class TensorWriter {
       if (planned.format != tensor.format) {
         KV_RETURN_IF_ERROR(Encode(planned, from, static_cast<uint32_t>(rows), &tally));
         bytes = encoded_;
+      } else if (planned.format == WeightFormat::kNVFP4) {
+        bytes = WithoutTensorScales(from);
       }
       KV_RETURN_IF_ERROR(target_.WriteAt(offset + row * to_bytes, bytes));
       source_.ReleasePages(from);
@@ -58,6 +60,17 @@ class TensorWriter {
     double errors = 0;
     bool is_finite = true;
   };
+
+  // REQUIRES: they are all 1, as in a folder's blocks.
+  std::span<const std::byte> WithoutTensorScales(std::span<const std::byte> blocks) {
+    const size_t block_bytes = TraitsOf(WeightFormat::kNVFP4).block_bytes;
+    encoded_.clear();
+    for (size_t at = 0; at < blocks.size(); at += block_bytes) {
+      const auto stored = blocks.subspan(at, block_bytes).subspan(sizeof(float));
+      encoded_.insert(encoded_.end(), stored.begin(), stored.end());
+    }
+    return encoded_;
+  }
 
   Status Encode(const PlannedTensor& planned, std::span<const std::byte> from, uint32_t rows,
                 QuantizeTally* tally) {
@@ -130,7 +143,6 @@ StatusOr<std::vector<PlannedTensor>> PlanQuantization(const ModelSource& source,
   if (!plan.ok()) return source.Explain(plan.status());
   for (PlannedTensor& planned : *plan) {
     const WeightFormat format = planned.tensor->format;
-    if (TraitsOf(format).gguf_type == kNoGgufType) continue;
     if (IsQuantized(format) && !allow_requantize) planned = {planned.tensor, format};
   }
   return plan;

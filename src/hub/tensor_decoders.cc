@@ -175,13 +175,12 @@ class Nvfp4Decoder final : public TensorView::Decoder {
  public:
   static constexpr uint64_t kCodeBytes = 32, kScaleBytes = 4;
 
-  Nvfp4Decoder(ByteSpan codes, ByteSpan scales, std::vector<float> expert_scales)
-      : codes_(codes), scales_(scales), expert_scales_(std::move(expert_scales)) {}
+  Nvfp4Decoder(ByteSpan codes, ByteSpan scales) : codes_(codes), scales_(scales) {}
 
   void Decode(uint64_t first, uint64_t step, uint64_t count, std::byte* out) const override {
-    const uint64_t expert_blocks = codes_.size() / kCodeBytes / expert_scales_.size();
+    constexpr float kTensorScale = 1;
     for (; count > 0; --count, first += step) {
-      std::memcpy(out, &expert_scales_[first / expert_blocks], sizeof(float));
+      std::memcpy(out, &kTensorScale, sizeof(float));
       out += sizeof(float);
       const std::byte* scales = &scales_[first * kScaleBytes];
       const std::byte* pairs = &codes_[first * kCodeBytes];
@@ -206,25 +205,7 @@ class Nvfp4Decoder final : public TensorView::Decoder {
  private:
   const ByteSpan codes_;
   const ByteSpan scales_;
-  const std::vector<float> expert_scales_;
 };
-
-// One float for each expert. Empty unless the bytes hold as many floats, or a single one.
-std::vector<float> FloatsByExpert(std::optional<WeightFormat> format, ByteSpan bytes,
-                                  uint64_t expert_count) {
-  if (!format.has_value() || IsQuantized(*format)) return {};
-  const size_t count = bytes.size() / TraitsOf(*format).block_bytes;
-  if (count != 1 && count != expert_count) return {};
-  std::vector<float> floats(count);
-  DequantizeRow(*format, bytes, floats);
-  floats.resize(expert_count, floats.front());
-  return floats;
-}
-
-TensorView RefusedScales(std::string_view name) {
-  return TensorView::Refused(
-      fmt::format("{} must have one float, or one for each expert", Quoted(name)));
-}
 
 class NarrowDecoder final : public TensorView::Decoder {
  public:
@@ -312,8 +293,7 @@ TensorView Mxfp4View(const Safetensor& codes, const Safetensor& exponents) {
                     WeightFormat::kMXFP4, exponents.shape);
 }
 
-TensorView Nvfp4View(const Safetensor& codes, const Safetensor& scales, const Safetensor& amax,
-                     const Safetensor& denominator) {
+TensorView Nvfp4View(const Safetensor& codes, const Safetensor& scales) {
   const std::vector<uint64_t>& shape = codes.shape;
   if (codes.type != "U8" || scales.type != "F8_E4M3" || codes.bytes.empty() || shape.size() != 3 ||
       shape[2] % Nvfp4Decoder::kCodeBytes != 0 ||
@@ -324,22 +304,20 @@ TensorView Nvfp4View(const Safetensor& codes, const Safetensor& scales, const Sa
                     Quoted(codes.type), fmt::join(shape, ", "), Quoted(scales.type),
                     fmt::join(scales.shape, ", ")));
   }
-  std::vector<float> factors = FloatsByExpert(amax.format, amax.bytes, shape[0]);
-  const std::vector<float> divisors =
-      FloatsByExpert(denominator.format, denominator.bytes, shape[0]);
-  if (factors.empty() || divisors.empty())
-    return RefusedScales(factors.empty() ? amax.name : denominator.name);
-  for (size_t i = 0; i < factors.size(); ++i) factors[i] /= divisors[i];
-  return TensorView(std::make_shared<Nvfp4Decoder>(codes.bytes, scales.bytes, std::move(factors)),
-                    WeightFormat::kNVFP4,
+  return TensorView(std::make_shared<Nvfp4Decoder>(codes.bytes, scales.bytes), WeightFormat::kNVFP4,
                     {shape[0], shape[1], shape[2] / Nvfp4Decoder::kCodeBytes});
 }
 
 TensorView WidenedView(const GgufTensor& tensor, const GgufTensor* scales) {
   std::vector<float> factors = {1};
   if (scales != nullptr) {
-    factors = FloatsByExpert(scales->format, scales->bytes, tensor.dims[2] * tensor.dims[3]);
-    if (factors.empty()) return RefusedScales(scales->name);
+    const uint64_t count = scales->rows() * scales->cols();
+    if (IsQuantized(scales->format) || (count != 1 && count != tensor.dims[2] * tensor.dims[3])) {
+      return TensorView::Refused(
+          fmt::format("{} must have one float, or one for each expert", Quoted(scales->name)));
+    }
+    factors.resize(count);
+    DequantizeRow(scales->format, scales->bytes, factors);
   }
   return TensorView(
       std::make_shared<NarrowDecoder>(*tensor.narrow, tensor.bytes, std::move(factors)),

@@ -31,10 +31,9 @@ TensorView Fp8View(const Safetensor& values, const Safetensor& scales, const Fp8
 // Blocks of MXFP4 as GGUF has them, from codes [..., 16] and exponents [...]. No value changes.
 TensorView Mxfp4View(const Safetensor& codes, const Safetensor& exponents);
 
-// Blocks of NVFP4 from codes [experts, rows, cols / 2] and E4M3 scales [experts, rows, cols / 16]. Each
-// expert also has the scale amax / denominator; these have one value, or one for each expert.
-TensorView Nvfp4View(const Safetensor& codes, const Safetensor& scales, const Safetensor& amax,
-                     const Safetensor& denominator);
+// Blocks of NVFP4 from codes [experts, rows, cols / 2] and E4M3 scales [experts, rows, cols / 16].
+// The scale of each expert is not applied.
+TensorView Nvfp4View(const Safetensor& codes, const Safetensor& scales);
 
 // Blocks of tensor.format. `scales` is null, or NVFP4's tensor of one scale, or of one for each expert.
 // REQUIRES: tensor.narrow is set, and its bytes are still the file's.

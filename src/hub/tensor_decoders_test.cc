@@ -96,7 +96,7 @@ TEST(Mxfp4View, NeighboursShareAByteWithTheFirstInItsLowHalf) {
   EXPECT_TRUE(Says(Mxfp4View(blocks, tensors.AddCounting("s", {2, 1})).problem(), "'F32'"));
 }
 
-TEST(Nvfp4View, AValueIsItsCodeTimesTheScalesOfItsGroupAndItsExpert) {
+TEST(Nvfp4View, AValueIsItsCodeTimesTheScaleOfItsGroup) {
   constexpr float kFp4[] = {0, 0.5f, 1, 1.5f, 2, 3, 4, 6, 0, -0.5f, -1, -1.5f, -2, -3, -4, -6};
   constexpr float kScales[] = {1, 2, -1, 448, 0x1p-9f, 0, 1.5f, 0.5f};
   TestTensors tensors;
@@ -105,17 +105,13 @@ TEST(Nvfp4View, AValueIsItsCodeTimesTheScalesOfItsGroupAndItsExpert) {
   for (int i = 0; i < 64; ++i) {
     codes.push_back(static_cast<uint8_t>(i * 37 + 5));
     for (const int code : {codes.back() & 15, codes.back() >> 4})
-      values.push_back(kFp4[code] * kScales[i / 8] * (i < 32 ? 0.75f : 1.25f));
+      values.push_back(kFp4[code] * kScales[i / 8]);
   }
   const Safetensor& w = tensors.Add("w", "U8", {2, 1, 32}, codes);
   const Safetensor& scales =
       tensors.Add("s", "F8_E4M3", {2, 1, 4}, {0x38, 0x40, 0xB8, 0x7E, 1, 0, 0x3C, 0x30});
-  const Safetensor& amax = tensors.AddFloats("a", {2}, {3, 5});
-  const Safetensor& four = tensors.AddFloats("d", {1}, {4});
-  EXPECT_EQ(ValuesOf(Nvfp4View(w, scales, amax, four)), values);
-  EXPECT_TRUE(Says(Nvfp4View(w, w, amax, four).problem(), "every 4 scales"));
-  EXPECT_TRUE(
-      Says(Nvfp4View(w, scales, tensors.AddCounting("a", {3}), four).problem(), "'a' must"));
+  EXPECT_EQ(ValuesOf(Nvfp4View(w, scales)), values);
+  EXPECT_TRUE(Says(Nvfp4View(w, w).problem(), "every 4 scales"));
 }
 
 TEST(WidenedView, AReadMayBeginInsideANarrowBlock) {

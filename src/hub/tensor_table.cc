@@ -203,33 +203,23 @@ std::optional<TensorView> TensorTable::Take(const std::string& name) {
 
 // Marks the tensor's scales as used, if it needs some.
 TensorView TensorTable::ViewOf(const std::string& name, const Safetensor& tensor) {
-  if (sources_.contains(name + "_amax")) {
-    std::vector<const Safetensor*> scales;
-    for (const char* ending : {"_scale", "_amax", "_outer_scale_denominator"}) {
-      const auto found = sources_.find(name + ending);
-      if (found == sources_.end()) {
-        return TensorView::Refused(
-            fmt::format("its scales, {}, are missing", Quoted(name + ending)));
-      }
-      found->second.is_used = true;
-      scales.push_back(found->second.tensor);
-    }
-    return Nvfp4View(tensor, *scales[0], *scales[1], *scales[2]);
-  }
+  const bool is_nvfp4 = sources_.contains(name + "_amax");  // The family must apply that tensor.
   const bool is_mxfp4 = name.ends_with("_blocks");
-  if (!is_mxfp4 && !IsFp8(tensor)) return TensorView(tensor);
+  if (!is_mxfp4 && !is_nvfp4 && !IsFp8(tensor)) return TensorView(tensor);
   const std::string module = name.substr(0, name.rfind(is_mxfp4 ? '_' : '.'));
   std::vector<std::string> spellings = {name + "_scale_inv", name + "_scale", module + ".scale",
                                         module + ".qscale_weight"};
   if (const size_t shard = name.rfind(".shard_"); shard != std::string::npos) {
     spellings.push_back(name.substr(0, shard) + ".weight_scale");  // One for all shards.
   }
+  if (is_nvfp4) spellings = {name + "_scale"};
   if (is_mxfp4) spellings = {module + "_scales"};
   for (const std::string& spelling : spellings) {
     const auto found = sources_.find(spelling);
     if (found == sources_.end()) continue;
     found->second.is_used = true;
     const Safetensor& scales = *found->second.tensor;
+    if (is_nvfp4) return Nvfp4View(tensor, scales);
     return is_mxfp4 ? Mxfp4View(tensor, scales) : Fp8View(tensor, scales, fp8_);
   }
   return TensorView::Refused(fmt::format("its scales, {}, are missing", Quoted(spellings[0])));

@@ -14,6 +14,7 @@ from typing import Any
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent))
 import family_folder
 import gguf_file
+import quantized_folders
 from cli_harness import ProgramTest, wait_until
 from server_harness import Server
 
@@ -175,6 +176,13 @@ class OtherForms(FamilyTest):
             self.agrees(path, family)
             self.assertLess(divergence(family["logits"], self.logits(path, family, "--threads", "1")), FAST_KL)
 
+    def test_a_key_of_inkling_does_not_turn_off_rope_elsewhere(self) -> None:
+        family = golden_family("qwen3_5")
+        path = self.converted(family_folder.write_folder(family, self.work / "model"), family)
+        keys, tensors = gguf_file.read(path)
+        path.write_bytes(gguf_file.file_bytes(keys | {"qwen35.attention.relative_length": [gguf_file.U32, 16]}, tensors))
+        self.agrees(path, family)
+
     def test_qwen4_with_wrong_keys_is_refused(self) -> None:
         family = golden_family("qwen4_exp")
         path = self.converted(family_folder.write_folder(family, self.work / "model"), family)
@@ -213,7 +221,10 @@ class LoopedLayers(FamilyTest):
     def change(self, key: str, kind: int, value: Any) -> None:
         self.path.write_bytes(gguf_file.file_bytes(self.keys | {f"inkling2_loop.{key}": [kind, value]}, self.tensors))
 
-    def test_the_older_spelling_gives_the_same_bits(self) -> None:
+    def test_the_older_spelling_gives_the_same_bits_with_experts_in_nvfp4(self) -> None:
+        quantized_folders.write_folder("inkling2_loop", self.work / "nvfp4")
+        self.path = self.converted(self.work / "nvfp4", self.family)
+        self.keys, self.tensors = gguf_file.read(self.path)
         expected, visits = self.logits(self.path, self.family), [0, 1, *[2, 3, 4, 5] * 3, 6]
         keys = {key.replace("inkling2_loop", "inkling2"): list(value) for key, value in self.keys.items()}
         keys["general.architecture"][1], keys["inkling2.block_count"][1] = "inkling2", len(visits)
@@ -259,9 +270,18 @@ class LoopedLayers(FamilyTest):
 
     def test_other_loops_are_refused_by_name(self) -> None:
         for key, value in (("loop.varying", True), ("is_varloop", True), ("loop.start", 3), ("loop.end", 2), ("loop.end", 8),
-                           ("loop.count", 1000), ("rope.dimension_count", 32), ("vocab_size_unpadded", 1 << 20)):
+                           ("loop.count", 1000), ("rope.dimension_count", 32), ("vocab_size_unpadded", 1 << 20),
+                           ("loop.exit_layer", 3), ("attention.key_length_swa", 64)):
             self.change(key, gguf_file.BOOL if value is True else gguf_file.U32, value)
             self.fails("logits", str(self.path), "--tokens", "1", says=key)
+        self.path.write_bytes(gguf_file.file_bytes(self.keys, self.tensors | {"loop_exit.weight": ([8], 0, bytes(32))}))
+        self.fails("logits", str(self.path), "--tokens", "1", says="loop_exit.weight")
+        self.family["config"]["text_config"]["loop_config"] = {"exit_layer": 3}
+        self.fails("logits", str(family_folder.write_folder(self.family, self.work / "other")), "--tokens", "1", says="exit_layer")
+
+    def test_sizes_that_released_files_repeat_cause_no_warning(self) -> None:
+        self.change("attention.key_length_swa", gguf_file.U32, 32)
+        self.assertEqual(self.works("inspect", str(self.path)).stderr, b"")
 
 
 class NgramTable(FamilyTest):

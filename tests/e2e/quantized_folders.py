@@ -1,4 +1,4 @@
-"""The tiny models of family_folder.py with random matrices in FP8 or MXFP4, stored as released folders store them.
+"""The tiny models of family_folder.py with random matrices in FP8 or FP4, stored as released folders store them.
 
 tools/make_quantized_logits.py has Transformers compute their logits.
 """
@@ -41,6 +41,7 @@ FORMS = {  # By family.
     "llama": Form({"quant_method": "compressed-tensors", "format": "float-quantized", "config_groups": {"group_0": BY_ROW}},
                   (1, 1 << 30), "BF16", "weight_scale", "input_scale"),
     "gpt_oss": Form({"quant_method": "mxfp4", "modules_to_not_convert": ["model.layers.*.self_attn", "lm_head"]}),
+    "inkling2_loop": Form({"quant_method": "modelopt", "quant_algo": "NVFP4"}, dtype="float32"),
 }
 
 
@@ -69,11 +70,29 @@ def in_mxfp4(name: str, shape: list[int]) -> Stored:
             name + "_scales": ("U8", grid, bytes(least + byte % 3 for byte in random_bytes(name + "_scales", grid)))}
 
 
+def in_nvfp4_or_mxfp8(name: str, shape: list[int]) -> Stored:
+    """Inkling's experts. Its last layers are in MXFP8."""
+    experts, rows, cols = shape
+    if re.search(r"layers\.[56]\.", name):
+        grid = [experts, rows, cols // 32]
+        return {name: ("F8_E4M3", shape, random_bytes(name, shape).replace(b"\x7f", b"\x01").replace(b"\xff", b"\x81")),
+                name + "_scale": ("U8", grid, bytes(116 + byte % 3 for byte in random_bytes(name + "_scale", grid)))}
+    pairs, grid = [experts, rows, cols // 2], [experts, rows, cols // 16]
+    top = 1 / 32 if "w2_" in name else 1 / 2  # With larger results, the tiny model amplifies any rounding.
+    largest = [top * (0.5 + byte / 255) for byte in random_bytes(name + "_amax", [experts])]
+    return {name: ("U8", pairs, random_bytes(name, pairs)),
+            name + "_scale": ("F8_E4M3", grid, bytes(126 - byte % 24 for byte in random_bytes(name + "_scale", grid))),
+            name + "_amax": ("F32", [experts], struct.pack(f"<{experts}f", *largest)),
+            name + "_outer_scale_denominator": ("F32", [1], struct.pack("<f", 6 * 448))}
+
+
 def tensors_of(family: dict[str, Any], form: Form) -> Stored:
     stored: Stored = {}
     for name, (shape, data) in family_folder.tensors_of(family).items():
         if form.settings["quant_method"] == "mxfp4":
             own = in_mxfp4(name, shape) if re.search(r"experts\.\w+_proj$", name) else {}
+        elif form.settings["quant_method"] == "modelopt":
+            own = in_nvfp4_or_mxfp8(name, shape) if ".experts." in name else {}
         else:
             is_kept = any(module in name for module in form.settings.get("modules_to_not_convert", []))
             is_linear = len(shape) == 2 and re.search(r"layers\..*(_proj\w*|\.w\d)\.weight$", name)

@@ -1,33 +1,19 @@
-"""Weights that are converted while they are loaded: folders in FP8 and MXFP4, and GGUF files in narrow formats."""
+"""Weights that are converted while they are loaded: folders in FP8 and FP4, and GGUF files in narrow formats."""
 import json
 import math
 import pathlib
 import struct
 import subprocess
 import sys
-import tempfile
 import unittest
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent))
 import family_folder
 import quantized_folders
-from cli_harness import BINARY, ProgramTest, clean_environment
-from families_test import REFERENCE_ERROR, divergence
-
-NARROW = {"IQ2_XXS": (16, 66), "IQ2_XS": (17, 74), "IQ2_S": (22, 82), "IQ1_S": (19, 50), "IQ1_M": (29, 56)}
-
-
-def narrow_blocks(name, kind, count):
-    """Random blocks with the scale 2^-9 or 2^-6."""
-    size = NARROW[kind][1]
-    data = bytearray(quantized_folders.random_bytes(name, [count, size]))
-    for at in range(0, len(data), size):
-        if kind == "IQ1_M":  # The top nibbles of its last four words.
-            for i, nibble in enumerate((0, 0, 4, 2)):
-                data[at + 49 + 2 * i] = data[at + 49 + 2 * i] & 15 | nibble << 4
-        else:
-            data[at:at + 2] = struct.pack("<e", 2**-6 if kind == "IQ1_S" else 2**-9)
-    return bytes(data)
+from cli_harness import BINARY, clean_environment
+from families_test import REFERENCE_ERROR, divergence, golden_family
+from memory_test import MemoryCase
+from narrow_files import NARROW, narrow_llama
 
 
 def nvfp4_and_floats(name, count, scale):
@@ -40,12 +26,7 @@ def nvfp4_and_floats(name, count, scale):
                      for at in range(0, len(codes), 8) for shift in (0, 4) for byte in codes[at:at + 8]))
 
 
-class WeightFormats(ProgramTest):
-    def setUp(self):
-        work = tempfile.TemporaryDirectory()
-        self.addCleanup(work.cleanup)
-        self.work = pathlib.Path(work.name)
-
+class WeightFormats(MemoryCase):
     def make(self, name):
         self.family = quantized_folders.write_folder(name, self.work / name)
         return self.work / name
@@ -81,6 +62,38 @@ class WeightFormats(ProgramTest):
         for original in ("MXFP4", "bf16"):
             self.assertEqual(self.types(f"{folder}:{original}"), self.types(folder))
 
+    def test_experts_stay_in_nvfp4_and_keep_their_scales_in_any_type(self):
+        """Released files of Inkling have these scales beside experts of two bits, too."""
+        folder, out = self.make("inkling2_loop"), self.work / "out.gguf"
+        expected = json.loads(quantized_folders.LOGITS.read_text())["inkling2_loop"]
+        for kind, options in ((40, []), (1, ["--allow-requantize"])):
+            self.works("quantize", str(folder), str(out), "F16", "--force", *options)
+            tensors = family_folder.read_gguf(out)[1]
+            self.assertEqual([tensors[f"blk.2.ffn_gate_up_exps.{end}"][1] for end in ("weight", "scale")], [kind, 0])
+            self.assertLess(divergence(expected, self.logits(out, "--reference")), 1e-6)
+            logits = self.logits(out)
+            self.assertLess(divergence(expected, logits), 1e-3)
+            for _ in ("writes", "reads"):
+                self.assertEqual(self.logits(out, "--cache-weights", str(self.work / "cache")), logits)
+        shown = self.types(f"{folder}:NVFP4")["NVFP4"]
+        self.assertEqual(8 * shown["bytes"] / shown["values"], 4.5)
+
+    def test_mapped_experts_keep_their_scales(self):
+        folder, out = self.make("inkling2_loop"), self.work / "out.gguf"
+        self.works("quantize", str(folder), str(out), "Q8_0")
+        for model in (folder, out):
+            plain, mapped = (self.under(prefix, "logits", model, "--tokens", "1,2,3") for prefix in ([], self.machine(100)))
+            self.assertIn("experts are mapped", mapped.stderr)
+            self.assertEqual(mapped.stdout, plain.stdout)
+
+    def test_nvfp4_in_a_folder_needs_all_its_scales(self):
+        folder = self.make("inkling2_loop")
+        stored = quantized_folders.tensors_of(self.family, quantized_folders.FORMS["inkling2_loop"])
+        for ending in ("_scale", "_amax", "_outer_scale_denominator"):
+            others = {name: tensor for name, tensor in stored.items() if not name.endswith(f"3.mlp.experts.w2_weight{ending}")}
+            (folder / "model.safetensors").write_bytes(quantized_folders.safetensors(others))
+            self.fails("logits", str(folder), "--tokens", "1", says="3.mlp.experts.w2_weight")
+
     def test_quantizing_fp8_does_not_hold_the_model_in_memory(self):
         folder, width = self.make("ministral3"), 2048
         config = self.family["config"]
@@ -105,20 +118,9 @@ class WeightFormats(ProgramTest):
 
     def test_a_file_with_iq1_and_iq2_runs_and_tells_its_memory(self):
         """The unit tests of the kernels hold the values of these types against the gguf package."""
-        folder, path, width = self.make("llama"), self.work / "narrow.gguf", 256
-        self.works("quantize", str(folder), str(path), "F16")
-        keys, tensors = family_folder.read_gguf(path)
-        sizes = {"embedding_length": width, "feed_forward_length": width, "attention.head_count": 8,
-                 "attention.head_count_kv": 8}
-        keys |= {f"llama.{key}": [4, value] for key, value in sizes.items()}
-        wide_bytes = 0
-        for i, (name, (dims, _, _)) in enumerate(sorted(tensors.items())):
-            if len(dims) == 2:
-                rows, kind = width if name.startswith("blk.") else family_folder.VOCAB, list(NARROW)[i % len(NARROW)]
-                tensors[name] = [width, rows], NARROW[kind][0], narrow_blocks(name, kind, rows)
-                wide_bytes += rows * 146
-            elif "norm" in name:
-                tensors[name] = [width], 0, struct.pack("<f", 0.5) * width
+        self.family, path = golden_family("llama"), self.work / "narrow.gguf"
+        keys, tensors = narrow_llama(self.work, list(NARROW))
+        wide_bytes = sum(146 * dims[1] for dims, _, _ in tensors.values() if len(dims) == 2)
         path.write_bytes(family_folder.gguf(keys, tensors))
         types = self.types(path)
         self.assertEqual(types["IQ_WIDE"]["bytes"], wide_bytes)

@@ -1,5 +1,6 @@
 // Inkling 2 Mini. Its folders have names of their own, and the rows of gate and up alternate.
 #include <memory>
+#include <nlohmann/json.hpp>
 #include <string>
 #include <utility>
 
@@ -53,6 +54,9 @@ void WriteLoopKeys(const HubConfig& config, FamilyKeys& keys) {
   keys.Uint("loop.count", loop.Size("num_passes", config.Size("loop_num_passes", 3)));
   keys.Uint("loop.gate_rank", loop.Size("gate_rank", config.Size("loop_gate_rank", 64)));
   keys.Bool("loop.varying", false);
+  for (const auto& item : loop.json().items()) {
+    if (!loop.WasAsked(item.key())) loop.Refuse(item.key());
+  }
   keys.Uint("attn_res.block_size", config.Size("n_layers_per_attn_res_block", 6));
 }
 
@@ -140,6 +144,22 @@ void MapDepthMixers(const HubConfig& config, TensorTable& table) {
   table.Layers("mlp_sconv", "ffn_post_conv", Taps);
 }
 
+// An expert in NVFP4 has the scale amax / denominator.
+void MapExpertScales(std::string_view matrix, std::string_view to, TensorTable& table) {
+  for (uint32_t i = 0; i < table.layer_count(); ++i) {
+    table.Layer(i, fmt::format("{}_amax", matrix), to, [&](const TensorView& amax) {
+      const std::string name = fmt::format("layers.{}.{}_outer_scale_denominator", i, matrix);
+      const std::optional<TensorView> view = table.Take(name);
+      float denominator = 0;
+      if (view.has_value() && view->Float32().problem().empty() && view->value_count() == 1) {
+        view->Float32().Read(0, std::as_writable_bytes(std::span(&denominator, 1)), {});
+      }
+      if (denominator > 0) return amax.Map([=](float largest) { return largest / denominator; });
+      return TensorView::Refused(fmt::format("it needs one positive number in '{}'", name));
+    });
+  }
+}
+
 constexpr std::pair<std::string_view, std::string_view> kInklingLayerNames[] = {
     {"attn_norm", "attn_norm"},
     {"q_input_norm", "attn_q_inp_norm"},
@@ -165,6 +185,8 @@ void InklingTensors(const HubConfig& config, TensorTable& table) {
   table.Model("embed_norm", "token_embd_norm");
   table.Model("unembed", "output");
   MapDepthMixers(config, table);
+  MapExpertScales("mlp.experts.w13_weight", "ffn_gate_up_exps.scale", table);
+  MapExpertScales("mlp.experts.w2_weight", "ffn_down_exps.scale", table);
   for (const auto& [from, to] : kInklingLayerNames) table.Layers(from, to);
   for (const char of : {'k', 'v'}) {
     const std::string name = fmt::format("attn_{}_conv.weight", of);

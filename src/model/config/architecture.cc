@@ -208,7 +208,7 @@ StatusOr<CommonConfig> ReadCommonConfig(const GgufFile& file, std::string_view a
         *file.FindEntry(key("attention.value_length")),
         fmt::format("a value length of {} beside a key length of {}", value_dim, head_dim));
   }
-  if (file.FindEntry(key("attention.relative_length")) == nullptr) {
+  if (!architecture.starts_with("inkling2")) {  // It has no RoPE.
     KV_ASSIGN_OR_RETURN(attention.rope.dim,
                         ReadSizeOr(file, key("rope.dimension_count"), kMaxWidth, head_dim));
   }

@@ -29,6 +29,9 @@ struct Architecture {
 
   // The tensors of RoPE divisors that read_config applies. A file with others is refused.
   std::span<const std::string_view> rope_tensors = {};
+
+  // Refuses unknown keys and unknown tensors outside the layers, which are otherwise only reported.
+  bool refuses_unknown = false;
 };
 
 std::span<const Architecture* const> Architectures();

@@ -69,7 +69,12 @@ class InklingReader {
         return Expected(key, "false or 0, since this variant is not supported");
       }
     }
-    // Some files repeat the sizes of heads for the layers with a window. The tensors' shapes check them.
+    for (const std::string_view key : {"attention.key_length_swa", "attention.value_length_swa"}) {
+      const GgufEntry* entry = file_.FindEntry(Key(key));
+      if (entry != nullptr && entry->AsUint() != file_.FindUint(Key("attention.key_length"))) {
+        return Expected(key, "the same as attention.key_length");
+      }
+    }
     return RefuseUnsupportedFeatures(file_, name_,
                                      {"expert_count", "final_logit_softcapping",
                                       "attention.key_length_swa", "attention.value_length_swa"});
@@ -191,6 +196,11 @@ class InklingReader {
     if (next_.begins_sum) next_.sources.push_back(++next_.sum);
     next_.inputs = {InputOf(visit, kNetwork, {name("ffn_res_query.weight")})};
     layer.parts.push_back({"", next_});
+    const auto has = [&](Experts::Role role) {
+      return file_.FindTensor(name(Experts::kTensorNames[role].name)) != nullptr;
+    };
+    experts_.gate_up_scales = experts_.fused_gate_up && has(Experts::kGateUpScales);
+    experts_.down_scales = has(Experts::kExpertScales);
     layer.parts.push_back({"ffn_norm.weight", experts_});
     next_.intake = name("ffn_post_conv.weight");
     next_.begins_sum = false;
@@ -215,8 +225,9 @@ StatusOr<ModelConfig> ReadInkling(const GgufFile& file, uint32_t /*context_token
 
 }  // namespace
 
-extern const Architecture kInkling2 = {.name = "inkling2", .read_config = ReadInkling<true>};
-extern const Architecture kInkling2Loop = {.name = "inkling2_loop",
-                                           .read_config = ReadInkling<false>};
+extern const Architecture kInkling2 = {
+    .name = "inkling2", .read_config = ReadInkling<true>, .refuses_unknown = true};
+extern const Architecture kInkling2Loop = {
+    .name = "inkling2_loop", .read_config = ReadInkling<false>, .refuses_unknown = true};
 
 }  // namespace kvasir

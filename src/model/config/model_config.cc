@@ -183,6 +183,8 @@ Status RefuseOtherTensors(const GgufFile& file, const ModelConfig& config) {
   std::vector<std::string> expected = UsedNames(config);
   for (std::string& name : SpareTensors(config)) expected.push_back(std::move(name));
   std::sort(expected.begin(), expected.end());
+  const Architecture* architecture = FindArchitecture(config.architecture);
+  const bool refuses_all = architecture != nullptr && architecture->refuses_unknown;
   for (const GgufTensor& tensor : file.tensors()) {
     const std::string_view name = tensor.name;
     const bool is_bias = name.ends_with(".bias");
@@ -191,13 +193,14 @@ Status RefuseOtherTensors(const GgufFile& file, const ModelConfig& config) {
     const bool is_scale =
         name.ends_with(".scale") &&
         file.FindTensor(fmt::format("{}.weight", name.substr(0, name.rfind('.')))) != nullptr;
-    if (!is_bias && !is_scale && !is_rope && !is_layer) continue;
+    if (!is_bias && !is_scale && !is_rope && !is_layer && !refuses_all) continue;
     if (std::binary_search(expected.begin(), expected.end(), name)) continue;
     if (BelongsToDraftLayer(name, config)) continue;
     const std::string_view what = is_bias    ? "a bias"
                                   : is_scale ? "a scale for weights other than NVFP4"
                                   : is_rope  ? "RoPE with a factor per dimension"
-                                             : "this part of a layer";
+                                  : is_layer ? "this part of a layer"
+                                             : "this tensor";
     return Unimplemented("tensor {}: {} is not supported in architecture '{}' (at offset {})",
                          Quoted(name), what, config.architecture, tensor.entry_offset);
   }

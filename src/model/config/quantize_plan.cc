@@ -7,6 +7,7 @@
 #include <string>
 
 #include "gguf/quoted_text.h"
+#include "kernels/weights/narrow_formats.h"
 #include "model/config/model_config.h"
 
 namespace kvasir {
@@ -57,11 +58,12 @@ bool SetsDecay(std::string_view name) {
          name.ends_with(".ssm_ba.weight") || name.ends_with(".ssm_beta_alpha.weight");
 }
 
-// Rounding would change which tokens sparse attention sees. The weights of residual streams have
-// only four rows.
+// These matrices are small, and rounding would change which tokens and streams a layer reads.
 bool SteersAttentionOrStreams(std::string_view name) {
-  return name.find(".indexer.") != std::string_view::npos || name.ends_with("attn_inject.weight") ||
-         name.ends_with("ffn_inject.weight");
+  constexpr std::string_view kNames[] = {".indexer.", "attn_inject.", "ffn_inject.",
+                                         "attn_sink_proj.", "_conv_proj."};
+  return std::ranges::any_of(kNames,
+                             [&](auto part) { return name.find(part) != std::string_view::npos; });
 }
 
 // `wanted`, or what is near to it and has blocks that the rows are a multiple of.
@@ -131,7 +133,7 @@ StatusOr<std::vector<PlannedTensor>> PlanQuantization(const GgufFile& file,
           "tensor {}: it is already quantized to {}, and quantizing it again would add to its "
           "error; "
           "use a file with F32, F16 or BF16, or pass --allow-requantize",
-          Quoted(tensor.name), TraitsOf(tensor.format).name);
+          Quoted(tensor.name), tensor.narrow ? tensor.narrow->name : TraitsOf(tensor.format).name);
     }
     PlannedTensor& plan = planned.emplace_back();
     plan.tensor = &tensor;

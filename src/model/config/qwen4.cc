@@ -153,9 +153,13 @@ StatusOr<ModelConfig> ReadQwen4(const GgufFile& file, uint32_t) {
 
 }  // namespace
 
-extern const Architecture kQwen4 = {
-    .name = "qwen4", .read_config = ReadQwen4, .rope_tensors = kRopeDivisorsTensor};
-extern const Architecture kQwen4Exp = {
-    .name = "qwen4exp", .read_config = ReadQwen4Exp, .rope_tensors = kRopeDivisorsTensor};
+extern const Architecture kQwen4 = {.name = "qwen4",
+                                    .read_config = ReadQwen4,
+                                    .rope_tensors = kRopeDivisorsTensor,
+                                    .refuses_unknown = true};
+extern const Architecture kQwen4Exp = {.name = "qwen4exp",
+                                       .read_config = ReadQwen4Exp,
+                                       .rope_tensors = kRopeDivisorsTensor,
+                                       .refuses_unknown = true};
 
 }  // namespace kvasir

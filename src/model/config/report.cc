@@ -29,9 +29,12 @@ std::vector<FormatTotal> TotalByFormat(const GgufFile& file) {
     FormatTotal& total = totals[static_cast<size_t>(tensor.format)];
     total.format = tensor.format;
     total.tensor_count += 1;
-    total.bytes += tensor.bytes.size();
+    total.bytes +=
+        tensor.rows() * StoredRowBytes(tensor.format, static_cast<uint32_t>(tensor.cols()));
     total.values += tensor.rows() * tensor.cols();
-    if (tensor.narrow != nullptr) ++total.widened[tensor.narrow->name];
+    if (tensor.narrow != nullptr && tensor.format != WeightFormat::kNVFP4) {
+      ++total.widened[tensor.narrow->name];
+    }
   }
   std::vector<FormatTotal> present;
   for (const FormatTotal& total : totals) {
@@ -81,11 +84,13 @@ StatusOr<ModelReport> BuildModelReport(const GgufFile& file) {
   report.name = name;
   report.version = file.version();
   report.file_bytes = file.file_bytes();
-  report.tensor_bytes = file.tensor_bytes();
   report.tensor_count = file.tensors().size();
   report.alignment = file.alignment();
   report.formats = TotalByFormat(file);
-  for (const FormatTotal& total : report.formats) report.parameter_count += total.values;
+  for (const FormatTotal& total : report.formats) {
+    report.tensor_bytes += total.bytes;
+    report.parameter_count += total.values;
+  }
   if (!file.tensors().empty()) {
     StatusOr<ModelConfig> config = ReadModelConfig(file);
     if (config.ok()) {

@@ -122,7 +122,7 @@ void CpuExpertRouter::Choose(int worker, const Experts& experts, const BoundPart
   if (experts.biases) Add(logits, part.vector(Experts::kRouterBias));
   const std::span<ExpertChoice> routed(choices, experts.routing.used);
   ChooseExperts(experts.routing, logits, part.vector(Experts::kChoiceBias), routed);
-  if (experts.beside_dense) {
+  if (experts.scales_results()) {
     const std::span<const float> scales = part.vector(Experts::kExpertScales);
     for (ExpertChoice& choice : routed) choice.weight *= scales[choice.expert];
   }

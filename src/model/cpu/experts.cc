@@ -41,13 +41,15 @@ std::span<const float> BiasOf(const Experts& experts, const BoundPart& part, Exp
 CpuGateUp::Network NetworkOf(const Experts& experts, const BoundPart& part, uint32_t expert,
                              uint32_t d_model) {
   const Experts::Matrices matrices = experts.MatricesOf(expert, d_model);
+  const std::span<const float> scales = part.vector(Experts::kGateUpScales);
   return {experts.activation,
           HasGate(experts.activation) ? MatrixOf(part, matrices.gate) : PackedMatrix{},
           MatrixOf(part, matrices.up),
           BiasOf(experts, part, Experts::kGateBias, expert),
           BiasOf(experts, part, Experts::kUpBias, expert),
           static_cast<float>(experts.gate_cap),
-          static_cast<float>(experts.up_cap)};
+          static_cast<float>(experts.up_cap),
+          expert < scales.size() ? scales[expert] : 1.0f};
 }
 
 // Routers do not count: they are nearly always floats, and have an input of their own.

@@ -56,6 +56,9 @@ void CpuGateUp::ComputePiece(const Network& network, const Activations& input, C
   const auto multiply = [&](const PackedMatrix& matrix, std::span<const float> bias, float* out) {
     MatMulRowBlock(MatrixRows(matrix, first_col, matrix.rows - first_col), input, piece.row_block,
                    0, width / kPanelRows, Store::kAssign, out, width);
+    if (network.scale != 1.0f) {
+      Scale({RowOf(out, first_row, width), size_t{end_row - first_row} * width}, network.scale);
+    }
     for (uint32_t row = first_row; !bias.empty() && row < end_row; ++row) {
       Add({RowOf(out, row, width), width}, bias.subspan(first_col, width));
     }

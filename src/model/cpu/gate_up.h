@@ -25,6 +25,7 @@ class CpuGateUp {
     std::span<const float> up_bias = {};
     float gate_cap = 0.0f;  // As in Experts.
     float up_cap = 0.0f;
+    float scale = 1.0f;  // For both products.
   };
   // Some blocks of 32 columns, in one block of rows.
   struct Claim {

@@ -8,7 +8,7 @@
 namespace kvasir {
 namespace {
 
-static_assert(std::size(Experts::kTensorNames) == Experts::kRoutedPostNorm + 1);
+static_assert(std::size(Experts::kTensorNames) == Experts::kGateUpScales + 1);
 
 ModelSetting::Choice ChoiceOf(ExpertScoring scoring) {
   return {static_cast<int>(scoring), scoring == ExpertScoring::kSoftmax ? "softmax" : "sigmoid"};
@@ -71,8 +71,9 @@ void Experts::ListTensors(uint32_t d_model, TensorList& list) const {
     for (const Role role : {kRouterNorm, kRoutedNorm, kDensePostNorm, kRoutedPostNorm}) {
       list.Vector(role, d_model);
     }
-    list.Vector(kExpertScales, count);
   }
+  if (scales_results()) list.Vector(kExpertScales, count);
+  if (gate_up_scales) list.Vector(kGateUpScales, count);
   list.Matrix(kRouter, count, d_model);
   if (choice_bias) list.Vector(kChoiceBias, count);
   if (shared_gate) list.Matrix(kSharedWeight, 1, d_model);

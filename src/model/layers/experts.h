@@ -53,6 +53,7 @@ struct Experts {
     kExpertScales,
     kDensePostNorm,
     kRoutedPostNorm,
+    kGateUpScales,
   };
   static constexpr TensorName kTensorNames[] = {
       {"ffn_gate_inp.weight"},
@@ -77,6 +78,7 @@ struct Experts {
       {"ffn_down_exps.scale"},
       {"post_ffw_norm_1.weight"},
       {"post_ffw_norm_2.weight"},
+      {"ffn_gate_up_exps.scale"},
   };
 
   // Where one expert's matrix is: rows [first_row, first_row + rows) of the tensor of a role.
@@ -103,7 +105,11 @@ struct Experts {
   // Both or neither. With soft caps, SiLU becomes cap(gate) * sigmoid(gate) * cap(up).
   double gate_cap = 0.0;
   double up_cap = 0.0;
+  // Each routed expert has a factor for these matrices, as weights that were NVFP4 do.
+  bool gate_up_scales = false;
+  bool down_scales = false;
 
+  bool scales_results() const { return down_scales || beside_dense; }
   // The shared expert has the number after the routed ones.
   uint32_t shared_expert() const { return routing.count; }
   uint32_t WidthOf(uint32_t expert) const {

@@ -645,6 +645,9 @@ class ReferenceModel::Pass {
     const auto times = [&](const TiledRows& x, const Experts::Slice& slice, uint32_t bias_role) {
       Rows out;
       ReferenceMatMul(RowsOf(Use(slice.role).name, slice.first_row, slice.rows), x, threads_, out);
+      if (experts.gate_up_scales && slice.role == Experts::kGateUp) {
+        ScaleRows(out, Vector(Use(Experts::kGateUpScales).name)[expert]);
+      }
       if (!experts.biases || expert == experts.shared_expert()) return out;
       std::vector<float> bias(slice.rows);
       DequantizeRow(WeightFormat::kF32, RowsOf(Use(bias_role).name, expert, 1).bytes, bias);
@@ -674,7 +677,7 @@ class ReferenceModel::Pass {
     std::vector<float> bias(experts.routing.count, 0.0f);
     std::vector<float> scales(experts.routing.count, 1.0f);
     if (experts.choice_bias) bias = Vector(Use(Experts::kChoiceBias).name);
-    if (experts.beside_dense) scales = Vector(Use(Experts::kExpertScales).name);
+    if (experts.scales_results()) scales = Vector(Use(Experts::kExpertScales).name);
     for (std::vector<double>& row : weights) {
       row = ReferenceRouting(experts.routing, row, bias);
       for (size_t e = 0; e < row.size(); ++e) row[e] *= scales[e];
