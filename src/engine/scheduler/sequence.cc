@@ -86,8 +86,8 @@ Sequence::Sequence(const Tokenizer& tokenizer, uint32_t vocab_size, uint32_t con
     thoughts_ = options_.thoughts;
   }
   if (options_.grammar != nullptr) matcher_.emplace(options_.grammar, &tokenizer.trie());
-  if (thoughts_.has_value() && !matcher_.has_value()) {  // A grammar may need that token.
-    if (const std::optional<TokenId> opener = thoughts_->opener()) banned_.push_back(*opener);
+  if (thoughts_.has_value()) {
+    if (const auto opener = thoughts_->opener(matcher_.has_value())) banned_.push_back(*opener);
   }
   if (options_.min_new_tokens == 0 && !matcher_.has_value()) return;
   for (const TokenId id : tokenizer.end_of_generation()) {

@@ -223,8 +223,15 @@ AnswerFormat InklingFormat() {
       .between = "}" + end + begin,
       .close = "}" + end,
       .turn_end = "<|content_model_end_sampling|>",
-      .at_start = true};
-  return {.calls = {call},
+      .at_start = true,
+      .sorted_keys = true};
+  // Its makers also read JSON with white space, and a header without the name.
+  CallForm unnamed = call;
+  unnamed.head = MarkerOf(std::string(kInklingCall) + R"({ "name" : "$name" , "args" :)");
+  unnamed.written = false;
+  CallForm spaced = unnamed;
+  spaced.head.insert(spaced.head.begin(), kNameSlot);
+  return {.calls = {call, spaced, unnamed},
           .thoughts = {begin + "<|content_thinking|>", end},
           .text = {begin + "<|content_text|>", end},
           .channels = true,

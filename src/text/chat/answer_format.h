@@ -61,7 +61,8 @@ struct CallForm {
   // A grammar allows this form. Others are what models write by mistake, and are only read.
   bool written = true;
   bool has_whole_json = false;  // The next form reads the same calls as kWholeJson.
-  bool at_start = false;  // `open` is too common to count elsewhere than at the start of a part.
+  bool at_start = false;     // `open` is too common to count elsewhere than at the start of a part.
+  bool sorted_keys = false;  // The model has learned JSON arguments in alphabetical order.
 };
 
 struct Enclosure {

@@ -20,7 +20,7 @@ namespace {
 // The notations of the arguments as a whole, of their values, and of what stands inside those. They
 // allow only texts that MemberReader reads back as the same values.
 std::vector<Notation> NotationsOf(const CallForm& form) {
-  if (form.syntax != CallForm::Syntax::kMembers) return {Notation()};
+  if (form.syntax != CallForm::Syntax::kMembers) return {Notation{.sorted_keys = form.sorted_keys}};
   const MemberSyntax& members = form.members;
   const std::string& quote = members.quote;
   Notation inner = {.quotings = {{"'", "'", {"'", "\\"}, /*escapes=*/true}}, .python_words = true};
@@ -28,7 +28,8 @@ std::vector<Notation> NotationsOf(const CallForm& form) {
     inner = {.json_strings = false,
              .quotings = {{quote, quote, {quote}}},
              .python_words = true,
-             .bare_keys = true};
+             .bare_keys = true,
+             .sorted_keys = true};
   }
   Notation value = inner;
   const std::string close = members.pad + std::string(BeforeFirstSlot(members.close));

@@ -219,6 +219,12 @@ StatusOr<TracedText> ChatTemplate::RenderAsGiven(const ChatInput& input, const V
   Effort effort = input.effort;
   // A model that is told not to think answers better than one whose thoughts are closed at once.
   if (BudgetFor(input) == 0 && !effort.thinks.has_value()) effort.thinks = false;
+  if (answer_format_.writes_header && !effort.thinks.has_value()) {
+    // The switch usually acts on the header. A template without one knows only levels.
+    const Value* on = FindMember(input.variables, "enable_thinking");
+    if (on == nullptr) on = FindMember(defaults_.variables, "enable_thinking");
+    if (on != nullptr && !IsTruthy(*on)) effort.thinks = false;
+  }
   AddEffortVariables(effort, effort_words_, &variables);
   if (input.adapt_tools && shown_by_template_.functions_variable) {
     KV_ASSIGN_OR_RETURN(const std::string functions,

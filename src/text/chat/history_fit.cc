@@ -155,6 +155,7 @@ class HistoryFitter {
     if (!shown_.late_system) PutInstructionsFirst();
     PlaceInstructions();
     JoinAnswers();
+    if (!shown_.named_callers) ClearAssistantNames();
     PairResults();
     KV_RETURN_IF_ERROR(RepairCalls());
     if (!shown_.parallel_calls) SplitCalls();
@@ -229,6 +230,13 @@ class HistoryFitter {
                           (!messages_.back().calls.empty() &&
                            !(shown_.results_without_call && shown_.parallel_calls)));
       joins ? JoinLast(std::move(message)) : messages_.push_back(std::move(message));
+    }
+  }
+
+  // Agent frameworks name their assistants, but Inkling's template takes that for a tool's name.
+  void ClearAssistantNames() {
+    for (Utterance& message : messages_) {
+      if (message.role == "assistant") SetIfObject(&message.given, "name", UntrustedString(""));
     }
   }
 

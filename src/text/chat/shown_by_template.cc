@@ -22,6 +22,7 @@ constexpr std::string_view kPlainParameter = R"({"type": "string", "description"
 // Renders conversations that are spelled with a letter for each message:
 //   s system   d developer   u user   a assistant   r result   U, A without text
 //   c a call   w with words   t with thoughts   x with both   p two calls   b broken arguments
+//   n a call by an assistant with a name
 class ConversationProbe {
  public:
   ConversationProbe(const ChatTemplate& parsed, const ShownByTemplate& shown)
@@ -96,8 +97,8 @@ class ConversationProbe {
     }
     std::string calls = Call(letter == 'b');
     if (letter == 'p') calls += ", " + Call(false);
-    return fmt::format(R"({{"role": "assistant", "content": {}, {}"tool_calls": [{}]}})", words,
-                       thoughts, calls);
+    return fmt::format(R"({{"role": "assistant", "content": {}, {}{}"tool_calls": [{}]}})", words,
+                       thoughts, letter == 'n' ? R"("name": "kvagent", )" : "", calls);
   }
 
   std::string Message(char letter) {
@@ -109,7 +110,7 @@ class ConversationProbe {
       const char* const name = result_count_++ < call_count_ ? R"("name": "kvcall", )" : "";
       return fmt::format(R"({{"role": "tool", {}{}"content": "{}"}})", name, id, Marker());
     }
-    if (std::string_view("cwtxpb").find(letter) != std::string_view::npos && shown_.calls) {
+    if (std::string_view("cwtxpbn").find(letter) != std::string_view::npos && shown_.calls) {
       return Calls(letter);
     }
     const char* role = "assistant";
@@ -219,6 +220,7 @@ void ProbeCalls(ConversationProbe& probe, ShownByTemplate* shown) {
       probe.Shows("uxr") || !shown->words_with_calls || !probe.Shows("utr");
   shown->parallel_calls = !shown->calls || !shown->results || probe.Shows("uprr");
   shown->results_without_call = !shown->results || (probe.Shows("ur") && probe.Shows("uar"));
+  shown->named_callers = probe.Shows("unr");
   shown->broken_arguments = probe.Shows("ubr");
   shown->system_before_result = probe.Shows("sucr");
   shown->user_after_result = probe.Shows("ucru");

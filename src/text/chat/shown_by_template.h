@@ -64,6 +64,7 @@ struct ShownByTemplate {
   bool repeated_ids = true;      // Some servers count from zero in each answer.
   bool foreign_ids = true;       // Others than nine letters and digits.
   bool bare_calls = true;        // Without "id" and "type".
+  bool named_callers = true;     // A message with calls has a "name".
   bool broken_arguments = true;  // Text that is no JSON object.
   ToolArgumentForm arguments = ToolArgumentForm::kAsGiven;
 

@@ -35,6 +35,13 @@ struct ThoughtTracker::Rules {
     later_closing = given.EncodePrompt(TracedText(end + gap + std::string(next), true), false);
     first_closing =
         options.may_call ? given.EncodePrompt(TracedText(end, true), false) : later_closing;
+    if (format.writes_header) {
+      // Thoughts and calls have the same header, so dictating it would not keep thoughts closed.
+      const std::vector<TokenId> header =
+          given.EncodePrompt(TracedText(format.thoughts.open, true), false);
+      if (!header.empty() && given.IsControl(header.back())) opener = header.back();
+      opener_is_optional = true;
+    }
     if (format.channels) return;
     // Behind the bare marker, a model that has opened its thoughts again would do so for ever.
     later_closing = given.EncodePrompt(TracedText(end + format.spacing.after_close, true), false);
@@ -73,6 +80,7 @@ struct ThoughtTracker::Rules {
   std::vector<Edge> edges;
   std::vector<TokenId> first_closing, later_closing;  // Empty without a budget.
   std::optional<TokenId> opener;
+  bool opener_is_optional = false;  // No grammar needs it.
 };
 
 ThoughtTracker::ThoughtTracker(const AnswerFormat& format, const Tokenizer& tokenizer,
@@ -143,7 +151,9 @@ const std::vector<TokenId>& ThoughtTracker::closing() const {
   return was_closed_ ? rules_->later_closing : rules_->first_closing;
 }
 
-std::optional<TokenId> ThoughtTracker::opener() const { return rules_->opener; }
+std::optional<TokenId> ThoughtTracker::opener(bool has_grammar) const {
+  return has_grammar && !rules_->opener_is_optional ? std::nullopt : rules_->opener;
+}
 
 bool ThoughtTracker::has_budget() const { return !closing().empty(); }
 

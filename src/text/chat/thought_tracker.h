@@ -53,7 +53,7 @@ class ThoughtTracker {
   // The next token of the closing marker, once the budget is spent.
   std::optional<TokenId> dictated() const;
   // The token that opens thoughts, if there is a budget and that token has no other use.
-  std::optional<TokenId> opener() const;
+  std::optional<TokenId> opener(bool has_grammar) const;
   bool was_closed() const { return was_closed_; }
 
  private:

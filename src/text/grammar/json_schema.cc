@@ -716,7 +716,7 @@ StatusOr<Piece> SchemaCompiler::CompileObject(const Together& flat) {
     return begun;
   };
   std::vector<Piece> orders = {in_order(first, later)};
-  if (json().notation().bare_keys && !std::is_sorted(members.rbegin(), members.rend())) {
+  if (json().notation().sorted_keys && !std::is_sorted(members.rbegin(), members.rend())) {
     // A member that is used twice becomes a rule, or each level of objects would double the program.
     for (auto& [name, member] : members) {
       const Piece rule = builder_.NewRule("member");

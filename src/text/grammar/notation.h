@@ -29,7 +29,8 @@ struct Notation {
   bool json_strings = true;  // Strings may be written as in JSON, beside `quotings`.
   std::vector<Quoting> quotings = {};
   bool python_words = false;  // True, False and None may stand for true, false and null.
-  bool bare_keys = false;     // Keys have no quotes, and may also come in alphabetical order.
+  bool bare_keys = false;     // Keys have no quotes.
+  bool sorted_keys = false;   // Keys may also come in alphabetical order.
   std::optional<Members> members = {};
 };
 
