@@ -6,6 +6,7 @@ A row begins with values of a released model. `source` says where each part was 
   steps, tokens                                 the steps of tokenizer.json; some special tokens by their ids
   logged, token_types                           the keys of a published GGUF file; its tokens that are not control tokens
   pre, warns, gguf_warns                        the pre-tokenizer that `steps` amount to; the settings that get a warning
+  templates                                     the SHA-256 of each chat template that was tried (docs/dev/TESTING.md), by repository
 This program adds what Transformers makes of them (`tensors`, `constants`, `expected`), and what llama.cpp's converter writes
 (`converted`, `gguf_tensors`).
 

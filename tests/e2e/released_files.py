@@ -40,7 +40,7 @@ def write_settings(row: Row, folder: pathlib.Path) -> None:
     tokenizer = steps | {
         "added_tokens": [{"id": i, "content": text, "special": True} | flags for text, i in special.items()],
         "model": {"type": "BPE", "vocab": pieces(row, by_characters) | special, "merges": ["a b"],
-                  "byte_fallback": by_characters}}
+                  "byte_fallback": by_characters} | steps.get("model", {})}
     (folder / "tokenizer.json").write_text(json.dumps(tokenizer))
     for name in ("config", "generation_config", "tokenizer_config"):
         if name in row:
@@ -85,7 +85,8 @@ def array(kind: int, count: int, elements: bytes) -> bytes:
 
 def vocabulary(row: Row) -> Row:
     """The arrays that a log shows only in part. Most tokens are empty."""
-    keys, count = row["logged"], dict(shapes(row["gguf_tensors"]))["token_embd.weight"][0]
+    keys = row["logged"]
+    count = keys.get("tokenizer.ggml.tokens", dict(shapes(row["gguf_tensors"]))["token_embd.weight"][0])
     special = {int(i): text for i, text in row["tokens"].items()}
     ordinary = {i: text for text, i in pieces(row, keys["tokenizer.ggml.model"] != "gpt2").items()}
     texts, kinds = [bytes(8)] * count, [UNUSED] * count
