@@ -219,7 +219,8 @@ StatusOr<TracedText> ChatTemplate::RenderAsGiven(const ChatInput& input, const V
   Effort effort = input.effort;
   // A model that is told not to think answers better than one whose thoughts are closed at once.
   if (BudgetFor(input) == 0 && !effort.thinks.has_value()) effort.thinks = false;
-  if (answer_format_.writes_header && !effort.thinks.has_value()) {
+  const bool omits_header = input.adapt_tools && answer_format_.writes_header;
+  if (omits_header && !effort.thinks.has_value()) {
     // The switch usually acts on the header. A template without one knows only levels.
     const Value* on = FindMember(input.variables, "enable_thinking");
     if (on == nullptr) on = FindMember(defaults_.variables, "enable_thinking");
@@ -239,7 +240,6 @@ StatusOr<TracedText> ChatTemplate::RenderAsGiven(const ChatInput& input, const V
   add(input.variables);
   variables.emplace_back("messages", WithTrustedRoles(messages));
   variables.emplace_back("tools", tools);
-  const bool omits_header = input.adapt_tools && answer_format_.writes_header;
   variables.emplace_back("add_generation_prompt",
                          Value::Bool(input.add_generation_prompt && !omits_header));
   variables.emplace_back("bos_token", Value::String(bos_token_, true));
