@@ -220,7 +220,7 @@ void ProbeCalls(ConversationProbe& probe, ShownByTemplate* shown) {
       probe.Shows("uxr") || !shown->words_with_calls || !probe.Shows("utr");
   shown->parallel_calls = !shown->calls || !shown->results || probe.Shows("uprr");
   shown->results_without_call = !shown->results || (probe.Shows("ur") && probe.Shows("uar"));
-  shown->named_callers = probe.Shows("unr");
+  shown->named_callers = probe.Shows("unr") || !probe.Shows("ucr");
   shown->broken_arguments = probe.Shows("ubr");
   shown->system_before_result = probe.Shows("sucr");
   shown->user_after_result = probe.Shows("ucru");
