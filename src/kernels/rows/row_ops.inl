@@ -123,7 +123,10 @@ void ScaleRow(float* x, float factor, size_t count) {
 void SoftCapRow(float* x, float cap, size_t count) {
   const V by = Set1(1.0f / cap);
   const V c = Set1(cap);
-  Map2(x, x, x, count, [by, c](V v, V) { return Mul(c, Tanh(Mul(v, by))); });
+  Map2(x, x, x, count, [by, c](V v, V) {
+    v = Mul(v, by);
+    return Mul(c, Bits(IsFarForTanh(v)) == 0 ? NearTanh(v) : Tanh(v));
+  });
 }
 
 void AddRow(float* x, const float* y, size_t count) {

@@ -56,19 +56,21 @@ inline V Logistic(V x) {
 
 // tanh(x) within 3 ulp: x + x^3 q(x^2) up to 0.625, q of degree 4 fitted for least relative error
 // (4.4e-9), and 1 - 2 e / (1 + e) with e = e^-2|x| beyond, where nothing cancels. NaN stays NaN.
-inline V Tanh(V x) {
+inline Mask IsFarForTanh(V x) { return Less(NegAbs(x), Set1(-0.625f)); }
+inline V NearTanh(V x) {
   const V z = Mul(x, x);
   V q = Fma(Set1(-0x1.75e1dcp-8f), z, Set1(0x1.52269ep-6f));
   q = Fma(q, z, Set1(-0x1.b83c5ap-5f));
   q = Fma(q, z, Set1(0x1.110726p-3f));
   q = Fma(q, z, Set1(-0x1.555532p-2f));
-  const V near = Fma(Mul(x, z), q, x);
-  const Mask is_far = Less(NegAbs(x), Set1(-0.625f));
-  if (Bits(is_far) == 0) return near;
+  return Fma(Mul(x, z), q, x);
+}
+inline V Tanh(V x) {
+  const V near = NearTanh(x);
   const V e = Exp(Mul(Set1(2.0f), NegAbs(x)));
   const V far = Sub(Set1(1.0f), Div(Add(e, e), Add(Set1(1.0f), e)));
   const V signed_far = Select(Less(x, Zero()), Sub(Zero(), far), far);
-  return Select(is_far, signed_far, near);
+  return Select(IsFarForTanh(x), signed_far, near);
 }
 
 // 2^x within a relative error of 2.9e-6, for x <= 0 that is rounded to 16 bits next. Below -125 exactly 0.
