@@ -247,7 +247,7 @@ def inkling() -> Model:
         "attention.log_scale_floor": 8192, "attention.log_scale_alpha": 0.1, "rope.dimension_count": 0, "shortconv.l_cache": 4,
         "attn_res.block_size": 6, "activation.situ_beta": 4.0, "activation.situ_linear_beta": 25.0, "final_logit_softcapping": 30.0,
         "expert_count": 128, "expert_used_count": 8, "expert_feed_forward_length": 1152, "expert_weights_scale": 8.0,
-        "loop.start": 6, "loop.end": 18, "loop.count": 3, "loop.gate_rank": 64,
+        "loop.start": 6, "loop.end": 18, "loop.count": 3, "loop.gate_rank": 64, "context_length": 1 << 20,
     }, [layer(i) for i in range(24)],
         norms(width, "token_embd_norm") | weights(output=(Q8_0, width, vocabulary), output_res_query=(FLOAT, width)), vocabulary)
 
@@ -304,8 +304,7 @@ def write(name: str, path: pathlib.Path, long: bool = False) -> None:
         del tensors["output_norm.weight"]
     for index, layer in enumerate(model.layers):
         tensors |= {f"blk.{index}.{role}": tensor for role, tensor in layer.items()}
-    settings = model.settings | {"block_count": len(model.layers), "context_length": 131072,
-                                 "attention.layer_norm_rms_epsilon": 1e-6}
+    settings = {"block_count": len(model.layers), "context_length": 131072, "attention.layer_norm_rms_epsilon": 1e-6} | model.settings
     fields = [field("general.architecture", model.architecture),
               *(field(f"{model.architecture}.{key}", value) for key, value in settings.items()),
               *(field(f"tokenizer.ggml.{key}", value) for key, value in made_up_tokenizer(model.vocabulary).items())]
