@@ -95,10 +95,10 @@ void UseTableFiles(const ModelSource& source, const std::string& digest_path,
                                    on_overwritten] {
     const MappedFile* file = watch->FindOverwritten();
     if (file == nullptr) return;
-    on_overwritten(
-        Internal("{}: was overwritten while the model reads its n-gram table from the disk; "
-                 "start again, and replace model files by renaming",
-                 file->path()));
+    on_overwritten(Internal(
+        "{}: was overwritten or touched while the model reads its n-gram table from the disk; "
+        "start again, and replace model files by renaming",
+        file->path()));
   };
   if (bytes >= kLargeTableBytes) UseDigestNote(source, digest_path, loading);
 }

@@ -153,8 +153,7 @@ Status WarnOfIgnoredKeys(const GgufFile& file, std::vector<std::string>& warning
       if (architecture.refuses_unknown && key.starts_with(prefix)) {
         return Unimplemented(
             "metadata key {} is unknown and may change the answers; use another file or the "
-            "model's "
-            "folder (at offset {})",
+            "model's folder (at offset {})",
             Quoted(key), entry.offset);
       }
       names.emplace(key);

@@ -118,6 +118,26 @@ const GgufTensor* Nvfp4Companion(const GgufFile& file, const GgufTensor& matrix,
   return file.FindTensor(name);
 }
 
+// Converters leave out a scale of 1, so this is no error.
+void WarnOfMissingScale(const GgufFile& file, std::vector<std::string>& warnings) {
+  bool has_scales = false;
+  std::string missing;
+  for (const GgufTensor& tensor : file.tensors()) {
+    if (tensor.format != WeightFormat::kNVFP4) continue;
+    const std::string name = fmt::format("{}.scale", tensor.name.substr(0, tensor.name.rfind('.')));
+    if (file.FindTensor(name) == nullptr) {
+      missing = name;
+    } else {
+      has_scales = true;
+    }
+  }
+  if (!has_scales || missing.empty()) return;
+  warnings.push_back(
+      fmt::format("tensor {} is missing and counts as 1, although other NVFP4 weights have a "
+                  "scale; if answers make no sense, use another file",
+                  Quoted(missing)));
+}
+
 }  // namespace
 
 ModelSource::ModelSource() = default;
@@ -147,6 +167,7 @@ StatusOr<std::unique_ptr<ModelSource>> ModelSource::Open(const std::string& path
 }
 
 Status ModelSource::WidenTensors() {
+  WarnOfMissingScale(*gguf_, warnings_);
   widened_ = std::make_unique<ConvertedTensors>();
   uint64_t stored_bytes = 0;
   uint64_t wide_bytes = 0;
@@ -176,8 +197,8 @@ Status ModelSource::WidenTensors() {
   gguf_->RemoveTensors(absorbed);
   if (count == 0) return OkStatus();
   warnings_.push_back(fmt::format(
-      "IQ1 and IQ2 are widened ({}), so they take {} of memory instead of {}; Q2_K and Q3_K are "
-      "not",
+      "IQ1 and IQ2 are widened ({}), so they take {} of memory instead of {}; Q2_K and Q3_K files "
+      "keep their size",
       Counted(count, "tensor"), ShownBytes(wide_bytes), ShownBytes(stored_bytes)));
   return OkStatus();
 }
@@ -347,13 +368,13 @@ Status ModelSource::OpenEncoderFolder() {
   KV_ASSIGN_OR_RETURN(const HubConfig own, ReadSettings(kImageFileNames[1]));
   const HubConfig images =
       processor.Has("image_processor") ? processor.Child("image_processor") : own;
-  if (images.json().empty()) {
-    return NotFound("has no {}; download it from the model's repository", kImageFileNames[1]);
-  }
   KV_ASSIGN_OR_RETURN(const std::vector<Safetensor> tensors, MapWeights());
   TensorTable table(tensors, 0, ReadFolderWeights(config).fp8);
   GgufMetadata metadata;
   MapEncoder(config, images, metadata, table);
+  if (images.json().empty() && config.status().code() != StatusCode::kUnimplemented) {
+    return NotFound("has no {}; download it from the model's repository", kImageFileNames[1]);
+  }
   KV_RETURN_IF_ERROR(config.status());
   KV_RETURN_IF_ERROR(images.status());
   KV_ASSIGN_OR_RETURN(const auto views, table.Finish());

@@ -318,6 +318,10 @@ TensorView WidenedView(const GgufTensor& tensor, const GgufTensor* scales) {
     }
     factors.resize(count);
     DequantizeRow(scales->format, scales->bytes, factors);
+    if (!std::ranges::all_of(factors, [](float factor) { return std::isfinite(factor); })) {
+      return TensorView::Refused(
+          fmt::format("{} is not finite; the file is damaged", Quoted(scales->name)));
+    }
   }
   return TensorView(
       std::make_shared<NarrowDecoder>(*tensor.narrow, tensor.bytes, std::move(factors)),

@@ -183,6 +183,16 @@ class OtherForms(FamilyTest):
         path.write_bytes(gguf_file.file_bytes(keys | {"qwen35.attention.relative_length": [gguf_file.U32, 16]}, tensors))
         self.agrees(path, family)
 
+    def test_settings_of_inkling_and_qwen4_are_not_guessed(self) -> None:
+        for number, (name, key, value) in enumerate((
+                ("inkling2_loop", "loop_config", {"exit_layer": 3}), ("inkling2_loop", "final_logit_softcapping", None),
+                ("inkling2_loop", "log_scaling_n_floor", None), ("inkling2_loop", "n_shared_experts", 2),
+                ("qwen4_exp", "indexer_budget", None), ("qwen4_exp", "indexer_budget", 18), ("qwen4_exp", "attention_bias", True))):
+            family = golden_family(name)
+            family["config"]["text_config"][key] = value
+            self.fails("logits", str(family_folder.write_folder(family, self.work / str(number))), "--tokens", "1",
+                       says="exit_layer" if key == "loop_config" else key)
+
     def test_qwen4_with_wrong_keys_is_refused(self) -> None:
         family = golden_family("qwen4_exp")
         path = self.converted(family_folder.write_folder(family, self.work / "model"), family)
@@ -276,8 +286,9 @@ class LoopedLayers(FamilyTest):
             self.fails("logits", str(self.path), "--tokens", "1", says=key)
         self.path.write_bytes(gguf_file.file_bytes(self.keys, self.tensors | {"loop_exit.weight": ([8], 0, bytes(32))}))
         self.fails("logits", str(self.path), "--tokens", "1", says="loop_exit.weight")
-        self.family["config"]["text_config"]["loop_config"] = {"exit_layer": 3}
-        self.fails("logits", str(family_folder.write_folder(self.family, self.work / "other")), "--tokens", "1", says="exit_layer")
+        del self.tensors["output.weight"]
+        self.path.write_bytes(gguf_file.file_bytes(self.keys, self.tensors))
+        self.fails("logits", str(self.path), "--tokens", "1", says="'output.weight' is missing")
 
     def test_sizes_that_released_files_repeat_cause_no_warning(self) -> None:
         self.change("attention.key_length_swa", gguf_file.U32, 32)

@@ -158,6 +158,11 @@ class WeightFormats(MemoryCase):
             self.assertLess(divergence(expected, self.logits(path)), 0.02)
             self.works("quantize", str(path), str(out), "F16", "--allow-requantize", "--force")
             self.assertEqual(self.logits(out, "--reference"), expected)
+        path.write_bytes(family_folder.gguf(keys, tensors | {"token_embd.scale": ([1], 0, struct.pack("<f", math.nan))}))
+        self.fails("logits", str(path), "--tokens", "1", says="'token_embd.scale' is not finite")
+        del tensors["token_embd.scale"]
+        path.write_bytes(family_folder.gguf(keys, tensors))
+        self.assertIn(b"'token_embd.scale' is missing", self.works("inspect", str(path)).stderr)
         for others, says in ((tensors, "must have one float"), (plain, "other than NVFP4")):
             path.write_bytes(family_folder.gguf(keys, others | {"token_embd.scale": ([2], 0, bytes(8))}))
             self.fails("logits", str(path), "--tokens", "1", says=["'token_embd.scale'", says])

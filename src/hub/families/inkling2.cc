@@ -83,9 +83,9 @@ void WriteRelativeKeys(const HubConfig& config, FamilyKeys& keys) {
   keys.Uint("attention.sliding_window", config.Size("sliding_window|sliding_window_size", 1024));
   keys.Uint("attention.relative_length", config.Size("d_rel", 16));
   keys.Uint("attention.relative_extent", config.Size("rel_extent", 1024));
-  keys.Float("attention.qk_clip", config.Number("qk_l2_clip_threshold", 22.627417));
-  keys.Float("attention.relative_clip", config.Number("rel_l2_clip_threshold", 8));
-  keys.Uint("attention.log_scale_floor", config.Size("log_scaling_n_floor", 8192));
+  keys.Float("attention.qk_clip", config.Number("qk_l2_clip_threshold"));
+  keys.Float("attention.relative_clip", config.Number("rel_l2_clip_threshold"));
+  keys.Uint("attention.log_scale_floor", config.Size("log_scaling_n_floor"));
   keys.Float("attention.log_scale_alpha", config.Number("log_scaling_alpha", 0.1));
   keys.Uint("rope.dimension_count", 0);
   keys.Uint("shortconv.l_cache", config.Size("sconv_kernel_size|conv_kernel_size", 4));
@@ -97,6 +97,7 @@ void InklingKeys(const HubConfig& config, FamilyKeys& keys) {
   WriteExperts(config, keys);
   WriteLoopKeys(config, keys);
   WriteRelativeKeys(config, keys);
+  if (config.Count("n_shared_experts", 0) != 0) config.Refuse("n_shared_experts");
   if (config.Text("scoring_func", "sigmoid") != "sigmoid") config.Refuse("scoring_func");
   for (const char* key :
        {"use_value_norm_no_gamma", "attn_res_normalize_values", "use_gate_bias"}) {
@@ -108,9 +109,9 @@ void InklingKeys(const HubConfig& config, FamilyKeys& keys) {
   keys.Uint("context_length", config.Size("model_max_length|max_position_embeddings"));
   keys.Uint("vocab_size_unpadded", config.Size("unpadded_vocab_size", 200058));
   keys.Float("expert_weights_scale", config.Number("routed_scaling_factor|route_scale", 8));
-  keys.Float("activation.situ_beta", config.Number("mlp_gate_softcap", 4));
-  keys.Float("activation.situ_linear_beta", config.Number("mlp_up_softcap", 25));
-  keys.Float("final_logit_softcapping", config.Number("final_logit_softcapping", 30));
+  keys.Float("activation.situ_beta", config.Number("mlp_gate_softcap"));
+  keys.Float("activation.situ_linear_beta", config.Number("mlp_up_softcap"));
+  keys.Float("final_logit_softcapping", config.Number("final_logit_softcapping"));
 }
 
 void MapDepthMixers(const HubConfig& config, TensorTable& table) {
@@ -206,7 +207,9 @@ void InklingTensors(const HubConfig& config, TensorTable& table) {
 extern const HubFamily kInkling2Folder = {
     {"inkling2_loop", "inkling2_loop_text"},
     R"({"rms_norm_eps": 1e-6, "head_dim": 128, "num_key_value_heads": 8, "swa_num_attention_heads": 24,
-        "swa_num_key_value_heads": 8, "max_position_embeddings": 1048576, "tie_word_embeddings": false})",
+        "swa_num_key_value_heads": 8, "max_position_embeddings": 1048576, "tie_word_embeddings": false,
+        "qk_l2_clip_threshold": 22.627417, "rel_l2_clip_threshold": 8, "log_scaling_n_floor": 8192,
+        "mlp_gate_softcap": 4, "mlp_up_softcap": 25, "final_logit_softcapping": 30})",
     InklingKeys,
     InklingTensors};
 

@@ -17,7 +17,9 @@ void WriteIndexKeys(const HubConfig& config, const std::vector<bool>& attends, F
     config.Refuse("indexer_compress_ratio", "must be 4");
   keys.Uint("attention.indexer.head_count", config.Size("indexer_n_heads"));
   keys.Uint("attention.indexer.key_length", config.Size("indexer_head_dim"));
-  keys.Uint("attention.indexer.top_k", config.Size("indexer_budget", 2048));
+  const uint32_t budget = config.Size("indexer_budget");
+  if (budget % kGroupTokens != 0) config.Fail("indexer_budget", "must be a multiple of 4");
+  keys.Uint("attention.indexer.top_k", budget);
   const uint32_t period = std::max(config.Size("full_attention_interval", 4), 1u);
   std::vector<int32_t> ratios(LayerCountOf(config));
   for (size_t i = 0; i < ratios.size(); ++i) {
@@ -53,6 +55,7 @@ void WriteNgramKeys(const HubConfig& config, FamilyKeys& keys) {
 void Qwen4Keys(const HubConfig& config, FamilyKeys& keys) {
   const std::string gate = config.Text("output_gate_type", "silu");
   if (gate != "silu" && gate != "sigmoid") config.Refuse("output_gate_type");
+  if (config.Flag("attention_bias", false)) config.Refuse("attention_bias");
   keys.architecture = gate == "sigmoid" && config.Has(kExpertCountKey) ? "qwen4exp" : "qwen4";
   if (keys.architecture == "qwen4") keys.Bool("ssm.sigmoid_gate", gate == "sigmoid");
   const std::vector<std::string_view> sparse_types = {"full_attention", "indexed_attention"};
@@ -112,12 +115,14 @@ void Qwen4Constants(const HubConfig& config, TensorTable& table, FamilyKeys& key
 
 extern const HubFamily kQwen4Folder = {
     {"qwen4", "qwen4_text"},
-    R"({"rms_norm_eps": 1e-6, "head_dim": 256, "indexer_n_heads": 16, "indexer_head_dim": 256})",
+    R"({"rms_norm_eps": 1e-6, "head_dim": 256, "indexer_n_heads": 16, "indexer_head_dim": 256,
+        "indexer_budget": 2048})",
     Qwen4Keys,
     Qwen4Tensors};
 extern const HubFamily kQwen4MoeFolder = {
     {"qwen4_exp", "qwen4_exp_text", "qwen4_moe", "qwen4_moe_text"},
-    R"({"rms_norm_eps": 1e-6, "head_dim": 256, "indexer_n_heads": 4, "indexer_head_dim": 256})",
+    R"({"rms_norm_eps": 1e-6, "head_dim": 256, "indexer_n_heads": 4, "indexer_head_dim": 256,
+        "indexer_budget": 2048})",
     Qwen4Keys,
     Qwen4Tensors,
     Qwen4Constants};

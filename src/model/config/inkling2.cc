@@ -61,6 +61,13 @@ class InklingReader {
   }
 
   Status RefuseVariants() const {
+    if (file_.FindTensor(kEmbeddingTensor) != nullptr &&
+        file_.FindTensor(kOwnHeadTensor) == nullptr) {
+      return InvalidArgument(
+          "tensor {} is missing, and this model's head is not its embedding; convert or download "
+          "it again",
+          Quoted(kOwnHeadTensor));
+    }
     for (const std::string_view key :
          {"loop.varying", "is_varloop", "loop.is_varloop", "rope.dimension_count",
           "leading_dense_block_count", "expert_shared_count"}) {
