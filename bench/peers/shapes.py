@@ -268,8 +268,9 @@ PERIODS: dict[str, Callable[[], Model]] = {
     "qwen3.8-flash-next": flash_next,
     "gemma-4-26b-a4b": gemma4, "gpt-oss-20b": gpt_oss}
 # The model with experts has 12 of its 40 layers, which take 7 GB.
-SHAPES = PERIODS | {"qwen3.5-4b-mtp": functools.partial(qwen35, False, 32, True),
-                    "qwen3.5-35b-a3b-mtp": functools.partial(qwen35, True, 12, True), "inkling-2-mini-whole": inkling}
+SHAPES: dict[str, Callable[[], Model]] = PERIODS | {
+    "qwen3.5-4b-mtp": functools.partial(qwen35, False, 32, True),
+    "qwen3.5-35b-a3b-mtp": functools.partial(qwen35, True, 12, True), "inkling-2-mini-whole": inkling}
 SHAPES |= {f"{sizes[0]}-whole": functools.partial(whole, *sizes) for sizes in (
     ("qwen3.5-4b", 4, 8, 248320), ("qwen3.5-35b-a3b", 4, 10, 248320), ("gemma-4-26b-a4b", 6, 5, 262144),
     ("gpt-oss-20b", 4, 6, 201088))}
