@@ -77,6 +77,8 @@ def count_gtest(output: str) -> Counts:
 def count_unittest(output: str) -> Counts:
     summaries = re.findall(r"^Ran (\d+) tests? in \S+\n\n(?:OK|FAILED)(?:.*skipped=(\d+))?", output, re.M)
     if not summaries:
+        if own := re.search(r"^(\d+) passed, (\d+) failed$", output, re.M):  # A script without unittest.
+            return Counts(*map(int, own.groups()))
         return Counts(passed=len(re.findall(r" \.\.\. ok$", output, re.M)))
     ran, skipped = (int(number or 0) for number in summaries[-1])
     # A method with three failing subtests is one failure.

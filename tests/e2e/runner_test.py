@@ -53,6 +53,7 @@ class CountTest(unittest.TestCase):
             "tsan/report_at_the_end": (TWO_CASES + "exit 66", [1, 1, 1]),
             "asan/crash": (TWO_CASES + "kill -SEGV $$", [1, 1, 1]),
             "release/empty": ("echo '[  PASSED  ] 0 tests.'", [0, 1, 0]),
+            "soak/own_count": ("echo 40 passed, 0 failed", [40, 0, 0]),
             "check/good": ("true", [1, 0, 0]),
             "lint/bad": ("false", [0, 1, 0]),
         }
