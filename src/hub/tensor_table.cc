@@ -185,13 +185,18 @@ void TensorTable::Skip(std::string_view prefix) {
 
 std::optional<TensorView> TensorTable::Take(const std::string& name) {
   if (const size_t mark = name.find_first_of("#*"); mark != std::string::npos) {
-    std::vector<TensorView> experts;
-    while (std::optional<TensorView> expert =
-               Take(std::string(name).replace(mark, 1, std::to_string(experts.size())))) {
-      experts.push_back(*std::move(expert));
+    const auto numbered = [&](size_t i) {
+      return std::string(name).replace(mark, 1, std::to_string(i));
+    };
+    std::vector<TensorView> parts;
+    while (std::optional<TensorView> part = Take(numbered(parts.size()))) {
+      parts.push_back(*std::move(part));
     }
-    if (experts.empty()) return std::nullopt;
-    return name[mark] == '#' ? TensorView::Stack(experts) : TensorView::Concat(experts);
+    if (sources_.contains(numbered(parts.size() + 1))) {
+      status_.Update(InvalidArgument("tensor {} is missing", Quoted(numbered(parts.size()))));
+    }
+    if (parts.empty()) return std::nullopt;
+    return name[mark] == '#' ? TensorView::Stack(parts) : TensorView::Concat(parts);
   }
   const auto found = sources_.find(name);
   if (found == sources_.end()) return std::nullopt;

@@ -69,7 +69,7 @@ TEST(TensorTable, NoTensorIsLostSilently) {
   EXPECT_TRUE(Says(finish({}, {"head.weight", "head.weight_scale"}), "'head.weight_scale' is not"));
   EXPECT_TRUE(Says(finish({}, {"layers.0.mlp.experts.0.up_proj.weight",
                                "layers.0.mlp.experts.2.up_proj.weight"}),
-                   "experts.2.up_proj.weight' is not"));
+                   "experts.1.up_proj.weight' is missing"));
   TestTensors fp8;
   fp8.Add("head.weight", "F8_E4M3", {1, 1}, {0});
   EXPECT_TRUE(Says(finish(std::move(fp8), {}), "its scales, 'head.weight_scale_inv', are missing"));
