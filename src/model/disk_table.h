@@ -24,7 +24,7 @@ class DiskTable {
   struct Access {
     // Starts to read a range from the disk.
     std::function<void(const GgufTensor&, uint64_t offset, size_t size)> request;
-    // Returns as many bytes as `buffer` has: in it, if they must be converted.
+    // Returns buffer.size() bytes. Uses `buffer` only if they need conversion.
     std::function<std::span<const std::byte>(const GgufTensor&, uint64_t offset,
                                              std::span<std::byte> buffer)>
         read;

@@ -59,7 +59,7 @@ struct ChosenGroups {
   std::byte* scratch = nullptr;      // [GatherScratchBytes], 64-byte aligned
 };
 
-// So many tokens at the beginning of a sequence have no more complete groups than they may choose.
+// The longest context in which sparse attention still sees every token.
 // With 0 groups attention is not sparse.
 constexpr uint32_t DenseTokens(uint32_t chosen_groups) {
   return chosen_groups == 0 ? UINT32_MAX : (chosen_groups + 1) * kGroupTokens - 1;

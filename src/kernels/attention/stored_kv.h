@@ -37,7 +37,7 @@ size_t ValueBytes(KvType type, uint32_t head_dim);
 size_t KUnitBytes(KvType type, uint32_t head_dim);
 size_t VUnitBytes(KvType type, uint32_t head_dim);
 
-// Sparse attention (sparse.h) has an index key for each group of so many tokens.
+// Tokens per index key in sparse attention (sparse.h).
 inline constexpr uint32_t kGroupTokens = 4;
 constexpr size_t IndexKeyBytes(uint32_t dim) { return dim * sizeof(uint16_t); }
 

@@ -69,8 +69,7 @@ struct ModelConfig {
   uint32_t draft_layer_count = 0;  // The file has so many more layers, which are skipped.
   std::string_view output_norm = kOutputNormTensor;  // A constant: the last norm's, or empty.
   ImageInput images;
-  uint32_t padding_rows =
-      0;  // In the file, embedding and head have so many rows beyond vocab_size.
+  uint32_t padding_rows = 0;  // Rows of the file's embedding and head beyond vocab_size.
 
   uint32_t layer_count() const { return static_cast<uint32_t>(layers.size()); }
   std::string_view head_tensor() const { return tied_head ? kEmbeddingTensor : kOwnHeadTensor; }

@@ -10,7 +10,7 @@
 namespace kvasir {
 namespace {
 
-// The keys of so many groups stay in the nearest cache while a wave's rows score them.
+// Groups scored at a time, so that their keys stay in the L1 cache for all rows.
 constexpr uint32_t kScoredGroups = 128;
 constexpr uint32_t kBlockGroups = kUnitTokens / kGroupTokens;
 
@@ -85,7 +85,7 @@ std::byte* CpuKeyIndex::KeyOf(const Site& site, uint32_t row, uint32_t group) co
          group % kBlockGroups * IndexKeyBytes(site.index.dim);
 }
 
-// Normalizes heads, and turns them by a position of the row's sequence.
+// Normalizes heads, and applies RoPE for `position` in the row's sequence.
 void CpuKeyIndex::PrepareHeads(const Site& site, KeyIndex::Role norm, uint32_t row,
                                uint32_t position, std::span<float> heads) const {
   const RopeConfig& rope = config_.layers[site.part.layer].Find<Attention>()->rope;

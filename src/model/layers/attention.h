@@ -149,7 +149,7 @@ struct Attention {
   uint32_t window = 0;    // Position p sees (p - window, p]; 0 means all before it.
   RopeConfig rope;
   QueryGrowth query_growth;
-  // Sparse attention sees only so many complete groups, which the layer's KeyIndex chooses; 0: all.
+  // The number of complete groups that the layer's KeyIndex chooses; 0: attention is dense.
   uint32_t chosen_groups = 0;  // The same in all layers.
   uint32_t index_dim = 0;      // Channels of the index keys in its blocks.
   double scale = 0.0;          // Multiplies q . k.
@@ -167,7 +167,7 @@ struct Attention {
   // KV of this shape.
   std::optional<uint32_t> kv_layer;
   LatentShape latent;      // Excludes the options from qk_norm on.
-  RelativeShape relative;  // Of those, it allows v_norm and a gate with its own matrix.
+  RelativeShape relative;  // Also excludes them, except v_norm and a separate gate matrix.
 
   bool is_relative() const { return relative.dim != 0; }
   bool is_latent() const { return latent.kv_rank != 0; }

@@ -741,7 +741,7 @@ class ReferenceModel::Pass {
   Rows layer_embeddings_;                    // [tokens][layers * width]
   std::map<uint32_t, std::pair<Rows, Rows>> shared_kv_;  // K and V of layers that others read.
   struct {
-    Rows result;               // Of the part before.
+    Rows result;               // The previous part's output.
     Rows sum;                  // The newest one.
     std::vector<Rows> normed;  // All sums; empty without a DepthMixer.
     std::array<Rows, DepthMixer::kMaxInputs> inputs;
@@ -750,7 +750,7 @@ class ReferenceModel::Pass {
     Rows factors;
     Rows sinks;
     std::vector<float> profiles;
-  } relative_;  // Of the latest relative attention.
+  } relative_;  // The bias and sinks of the current attention layer.
 };
 
 ReferenceModel::ReferenceModel(const GgufFile& file, ModelConfig config, int thread_count)
