@@ -32,6 +32,8 @@ FAULTS = int(os.environ.get("KVASIR_HANDOVERS", "0"))
 SEED = int(os.environ.get("KVASIR_TEST_SEED", "1"))
 CONTINUED, GENERATED = "kvasir_route_continued_total", "kvasir_engine_generated_tokens_total"
 RECOMPUTED = "kvasir_engine_recomputed_tokens_total"
+# The server that ends an answer reports its own cache hits and its own time.
+OF_THE_LAST_SERVER = re.compile(r'("(\w*(cache\w*|input)_tokens|completed_at)": )\d+')
 
 
 def ask_as_router(server, path, body, bookmarks=b""):
@@ -68,7 +70,7 @@ class BookmarksTest(HandoverCase):
                     with self.subTest(model=model, kind=kind, stream=stream, cut=cut):
                         status, rest = ask_as_router(second, path, body, b"".join(bookmark for bookmark, _ in frames[:cut]))
                         self.assertEqual(status, 200, rest)
-                        got, wanted = (re.sub(r'("\w*(cache\w*|input)_tokens": )\d+', r"\g<1>0", json.dumps(events_in(each)))
+                        got, wanted = (OF_THE_LAST_SERVER.sub(r"\g<1>0", json.dumps(events_in(each)))
                                        for each in (frames[:cut] + rest, frames))
                         self.assertEqual(got, wanted)
                         all_events += got
