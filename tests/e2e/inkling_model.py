@@ -27,10 +27,11 @@ ANSWERS = {
           ["rest", CALL, '{"name":"rest","args":{}}']],
     ":": [[THINK, "In JSON."], [TEXT, '{"city":"Rome"}']],
     ";": [["vis", "it", CALL, '{"name": "visit", "args": {"city": "Rome"} }'], [CALL, '{"name":"rest", "args":{}}']],
+    ",": [["re", "st", CALL, '{"args":{},"name":"rest"}'], ["vi", "sit", CALL, '{"args": {"city": "Rome"}, "name": "visit"}']],
 }
 WORDS = sorted({word for answer in ANSWERS.values() for message in answer for word in message} - set(CONTROLS))
 TOKENS = [*ALPHABET, *CONTROLS, *map(spelled, WORDS)]
-TAPS, PLACES = 4, 32
+TAPS, PLACES = 4, 40
 WIDTH = TAPS * PLACES
 # What the published template does, added to the one of the unit tests.
 HABITS = """{%- for m in messages if m.name and m.tool_calls %}{{ raise_exception('only tools have names') }}{% endfor -%}

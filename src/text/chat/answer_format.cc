@@ -225,13 +225,17 @@ AnswerFormat InklingFormat() {
       .turn_end = "<|content_model_end_sampling|>",
       .at_start = true,
       .sorted_keys = true};
-  // Its makers also read JSON with white space, and a header without the name.
+  // Its makers also read JSON with white space or sorted keys, and a header without the name.
   CallForm unnamed = call;
   unnamed.head = MarkerOf(std::string(kInklingCall) + R"({ "name" : "$name" , "args" :)");
   unnamed.written = false;
   CallForm spaced = unnamed;
   spaced.head.insert(spaced.head.begin(), kNameSlot);
-  return {.calls = {call, spaced, unnamed},
+  CallForm sorted = spaced;
+  sorted.head = MarkerOf("$name" + std::string(kInklingCall) + R"({ "args" :)");
+  sorted.close = MarkerOf(R"(, "name" : "$name" })") + end;
+  sorted.between = sorted.close + begin;
+  return {.calls = {call, spaced, unnamed, sorted},
           .thoughts = {begin + "<|content_thinking|>", end},
           .text = {begin + "<|content_text|>", end},
           .channels = true,
