@@ -134,6 +134,12 @@ void WarnOfIgnoredSettings(const HubConfig& config, const TextFiles& files, cons
   if (generation.ok()) AddIgnored(file->first, IgnoredGenerationSettings(*generation), warnings);
 }
 
+void RefuseIgnoredSettings(const HubConfig& config) {
+  for (const std::string& key : IgnoredInConfig(config)) {
+    config.Refuse(key, "is unknown and may change the answers; remove it to run without it");
+  }
+}
+
 Status WarnOfIgnoredKeys(const GgufFile& file, std::vector<std::string>& warnings) {
   // After an error, many keys are unread.
   if (!ReadModelConfig(file).ok()) return OkStatus();

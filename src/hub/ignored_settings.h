@@ -20,6 +20,9 @@ namespace kvasir {
 void WarnOfIgnoredSettings(const HubConfig& config, const TextFiles& files, const GgufFile& view,
                            std::vector<std::string>& warnings);
 
+// Refuses what the function above would warn of in config.json.
+void RefuseIgnoredSettings(const HubConfig& config);
+
 // For the keys of a GGUF file's architecture, tokenizer and samplers. Fails instead if the architecture
 // refuses unknown keys.
 Status WarnOfIgnoredKeys(const GgufFile& file, std::vector<std::string>& warnings);

@@ -187,6 +187,7 @@ class OtherForms(FamilyTest):
         for number, (name, key, value) in enumerate((
                 ("inkling2_loop", "loop_config", {"exit_layer": 3}), ("inkling2_loop", "final_logit_softcapping", None),
                 ("inkling2_loop", "log_scaling_n_floor", None), ("inkling2_loop", "n_shared_experts", 2),
+                ("inkling2_loop", "exit_threshold", 0.5),
                 ("qwen4_exp", "indexer_budget", None), ("qwen4_exp", "indexer_budget", 18), ("qwen4_exp", "attention_bias", True))):
             family = golden_family(name)
             family["config"]["text_config"][key] = value

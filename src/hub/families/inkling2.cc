@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "hub/families/shared.h"
+#include "hub/ignored_settings.h"
 
 namespace kvasir {
 namespace {
@@ -112,6 +113,7 @@ void InklingKeys(const HubConfig& config, FamilyKeys& keys) {
   keys.Float("activation.situ_beta", config.Number("mlp_gate_softcap"));
   keys.Float("activation.situ_linear_beta", config.Number("mlp_up_softcap"));
   keys.Float("final_logit_softcapping", config.Number("final_logit_softcapping"));
+  RefuseIgnoredSettings(config);
 }
 
 void MapDepthMixers(const HubConfig& config, TensorTable& table) {
