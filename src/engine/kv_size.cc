@@ -153,7 +153,7 @@ Status MakeRoomForHead(const ModelConfig& config, const KvLayout& layout, const 
 
 KvNeeds KvNeedsOf(const LoadedModelOptions& options, const ModelConfig& config,
                   const KvLayout& layout) {
-  constexpr uint32_t kLeastTokens = 256, kUsualTokens = 8192;
+  constexpr uint32_t kLeastTokens = 256, kUsualTokens = 8192, kAgentTokens = 65536;
   const DraftKvShare share = ShareOfDraft(options, config, layout);
   const uint32_t context =
       options.context_tokens == 0 ? config.context_length : options.context_tokens;
@@ -167,6 +167,7 @@ KvNeeds KvNeedsOf(const LoadedModelOptions& options, const ModelConfig& config,
   needs.most_bytes = share.Total(WantedKvBytes(layout, context, options.max_sequences));
   needs.least_bytes = bytes_for(options.context_tokens == 0 ? kLeastTokens : context);
   needs.usual_bytes = bytes_for(kUsualTokens) / 4 * 5;  // A quarter more is for checkpoints.
+  needs.agent_bytes = bytes_for(kAgentTokens) / 4 * 5;
   if (options.head != nullptr && options.head->keeps_kv() && options.kv_bytes == 0) {
     const HeadMemory::Options head =
         DraftHead::MemoryFor(*options.head, config, layout.block_tokens, 1, 1);

@@ -34,6 +34,10 @@ class MemoryPlanner {
     // One long conversation comes before the worst case of requests, which is rare.
     if (is_shared()) {
       GrowKv(needs_.kv.usual_bytes, left());
+      // Another model's share does not fit into the rest, so sparing most of it would waste it.
+      if (!plan_.maps_experts && left() < plan_.room_bytes / (2 * uint64_t{room_.sharers})) {
+        GrowKv(needs_.kv.agent_bytes, left() / 2);
+      }
     } else {
       GrowKv(std::max(needs_.kv.usual_bytes, kSmallCacheBytes), left() / 2);
       margin_bytes_ = std::min(plan_.room_bytes / 32, left() / 4);

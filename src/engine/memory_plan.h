@@ -26,6 +26,7 @@ struct KvNeeds {
   uint64_t usual_bytes = 0;  // For one long conversation.
   uint64_t most_bytes = 0;   // For a batch of full contexts.
   double head_share = 0;     // What a draft head keeps on top of each byte.
+  uint64_t agent_bytes = 0;  // For the context that coding agents need.
 };
 
 struct MemoryNeeds {

@@ -59,6 +59,19 @@ TEST(PlanMemory, DefaultsFitEachKindOfLimit) {
   }
 }
 
+TEST(PlanMemory, AModelThatLeavesNoShareGetsMoreOfTheRest) {
+  MemoryNeeds needs = kLargeServer;
+  needs.kv.agent_bytes = Mib(2200);
+  for (const uint32_t sharers : {1, 2, 3}) {
+    const MemoryPlan plan = PlanMemory(needs, {Mib(21500), Mib(21500), UINT64_MAX, sharers});
+    EXPECT_GE(plan.kv_bytes, needs.kv.agent_bytes) << plan.Text();
+    for (const uint64_t mib : {8500, 64000}) {
+      const MemoryRoom room = {Mib(mib), Mib(mib), UINT64_MAX, sharers};
+      EXPECT_EQ(PlanMemory(needs, room).kv_bytes, PlanMemory(kLargeServer, room).kv_bytes);
+    }
+  }
+}
+
 TEST(PlanMemory, SizesOfTheUserAreKeptAndTheirLackIsKnown) {
   MemoryNeeds needs = kLargeServer;
   needs.kv.least_bytes = Mib(9000);  // As from --ctx.
@@ -87,7 +100,7 @@ TEST(PlanMemory, AnyDefaultsFitIfTheLeastDoes) {
   Rng rng(1);
   const auto any = [&rng] { return Mib(rng.Below(1U << rng.Below(15))); };
   for (int i = 0; i < 5000; ++i) {
-    MemoryNeeds needs = {any(), 0,     0,     any(), any(), {0, any(), any(), any(), 0.2},
+    MemoryNeeds needs = {any(), 0,     0,     any(), any(), {0, any(), any(), any(), 0.2, any()},
                          any(), any(), any(), any(), any(), any(),
                          any()};
     const uint64_t least = needs.weight_bytes + needs.working_bytes + needs.least_buffer_bytes +
