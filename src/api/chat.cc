@@ -86,10 +86,13 @@ ChatComparison CompareWithEarlier(const ApiCall& call, const ChatPromptInput& in
   shown.messages = input.shown_messages;
   if (model.chat_template.has_value() && !model.chat_template->MayPrintToday(shown))
     shown.now.reset();
-  const ChatComparison comparison = call.service.recent_chats().Add(
+  ChatComparison comparison = call.service.recent_chats().Add(
       model.root(call.service.SaltOf(call.tenant, generation.parameters.cache_salt)),
       ChatOutline(shown, prompt));
-  return comparison.similar_tokens > 0 ? comparison : SuspectDate(model, std::move(shown), prompt);
+  if (comparison.similar_tokens > 0) return comparison;
+  ChatComparison suspicion = SuspectDate(model, std::move(shown), prompt);
+  suspicion.is_computed = std::move(comparison.is_computed);
+  return suspicion;
 }
 
 // Replies with an object that has the count after `members`.

@@ -395,6 +395,7 @@ void GenerationExchange::ObserveToken(size_t index, const TokenEvent& event) {
     call_.service.metrics().ObserveFirstToken(SecondsSince(call_.request().received_us));
   }
   choice.last_token_us = SteadyClock().Now();
+  if (const auto is_computed = std::move(generation_.comparison.is_computed)) *is_computed = true;
 }
 
 void GenerationExchange::Write(size_t index, TokenEvent&& event) {

@@ -8,7 +8,7 @@ import unittest
 HERE = os.path.dirname(os.path.abspath(__file__))
 sys.path[:0] = [HERE, os.path.join(HERE, "..", "..", "tools")]
 import scripted_model  # noqa: E402
-from server_harness import Server  # noqa: E402
+from server_harness import Server, Stream  # noqa: E402
 
 
 def rules(topic, count=12):
@@ -125,6 +125,18 @@ class LostReuseTest(unittest.TestCase):
             reply = server.post(path, body, {"X-Kvasir-Explain": "1", "X-Request-Id": path[4:]})
             self.assertEqual(reply["kvasir"]["lost"]["cause"], "not_kept")
             self.assertEqual(server.log_of(path[4:])["lost_cause"], "not_kept")
+
+    def test_a_request_that_overtakes_an_equal_one_has_lost_nothing(self):
+        server = self.start("--max-batch", 1)
+        with Stream(server, "/v1/completions", {"prompt": "a", "ignore_eos": True, "max_tokens": 8000, "priority": -2}) as busy:
+            self.assertEqual(busy.open(), 200)
+            waiting = []
+            for priority in (0, -1):
+                body = {**FIRST, "max_tokens": 1, "kvasir": True, "priority": priority}
+                waiting.append(self.enterContext(Stream(server, "/v1/chat/completions", body)))
+                self.assertEqual(waiting[-1].open(), 200)
+        for stream in waiting:
+            self.assertEqual({str(event["kvasir"].get("lost")) for event in stream.events() if "kvasir" in event}, {"None"})
 
     def test_a_template_that_rewrites_the_past(self):
         path = os.path.join(self.folder.name, "counting.jinja")

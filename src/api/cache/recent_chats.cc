@@ -7,22 +7,26 @@ namespace kvasir {
 
 ChatComparison RecentChats::Add(const BlockHash& root, ChatOutline outline) {
   // The comparison takes time in proportion to the request, so it runs without the lock.
-  std::vector<std::shared_ptr<const ChatOutline>> earlier;
+  std::vector<Chat> earlier;
   {
     const MutexLock lock(mutex_);
     for (const Chat& chat : chats_) {
-      if (chat.root == root) earlier.push_back(chat.outline);
+      if (chat.root == root) earlier.push_back(chat);
     }
   }
   const ChatOutline* nearest = nullptr;
   uint32_t most_tokens = 0;
-  for (const std::shared_ptr<const ChatOutline>& other : earlier) {
-    const uint32_t tokens = outline.SimilarTokens(*other);
+  bool was_computed = false;
+  for (const Chat& other : earlier) {
+    const uint32_t tokens = outline.SimilarTokens(*other.outline);
     if (tokens <= most_tokens) continue;
     most_tokens = tokens;
-    nearest = other.get();
+    nearest = other.outline.get();
+    was_computed = *other.is_computed;
   }
   ChatComparison comparison = nearest != nullptr ? outline.CompareWith(*nearest) : ChatComparison{};
+  comparison.earlier_was_computed = was_computed;
+  comparison.is_computed = std::make_shared<std::atomic<bool>>(false);
   if (outline.bytes() > kMaxBytes) return comparison;
   // A turn takes the place of the one before, so that a busy conversation leaves room for others.
   const ChatOutline* replaced =
@@ -30,7 +34,8 @@ ChatComparison RecentChats::Add(const BlockHash& root, ChatOutline outline) {
 
   const MutexLock lock(mutex_);
   std::erase_if(chats_, [&](const Chat& chat) { return chat.outline.get() == replaced; });
-  chats_.push_front({root, std::make_shared<const ChatOutline>(std::move(outline))});
+  chats_.push_front(
+      {root, std::make_shared<const ChatOutline>(std::move(outline)), comparison.is_computed});
   size_t bytes = 0;
   size_t kept = 0;
   for (const Chat& chat : chats_) {

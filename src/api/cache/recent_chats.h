@@ -6,6 +6,7 @@
 #ifndef KVASIR_API_CACHE_RECENT_CHATS_H_
 #define KVASIR_API_CACHE_RECENT_CHATS_H_
 
+#include <atomic>
 #include <cstddef>
 #include <deque>
 #include <memory>
@@ -29,6 +30,7 @@ class RecentChats {
   struct Chat {
     BlockHash root;
     std::shared_ptr<const ChatOutline> outline;
+    std::shared_ptr<const std::atomic<bool>> is_computed;
   };
 
   Mutex mutex_;

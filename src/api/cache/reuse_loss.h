@@ -3,8 +3,10 @@
 #define KVASIR_API_CACHE_REUSE_LOSS_H_
 
 #include <array>
+#include <atomic>
 #include <cstddef>
 #include <cstdint>
+#include <memory>
 #include <optional>
 #include <string>
 #include <string_view>
@@ -82,6 +84,10 @@ struct ChatComparison {
   std::optional<ChatDifference> difference;
   // Not 0: no earlier chat is known, and `difference` is the cause only if the hit ends exactly here.
   uint32_t suspected_at = 0;
+  // If the earlier request was refused, cancelled or still waiting, it had no KV to keep.
+  bool earlier_was_computed = false;
+  // This request sets it at its first token, for later comparisons. May be null.
+  std::shared_ptr<std::atomic<bool>> is_computed = nullptr;
 
   // The larger loss of a request that found this many tokens in the cache; nullopt if both are small.
   std::optional<ReuseLoss> LossWith(uint64_t found_tokens) const;
