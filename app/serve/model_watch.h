@@ -1,4 +1,4 @@
-// ModelWatch: searches for new models before a parent lists its models, or judges an unknown name.
+// ModelWatch: searches for models before a parent lists them, loads one, or judges an unknown name.
 //
 // A request waits for a search that begins after its arrival, so it finds a model that was pulled just
 // before. Searches run on a thread of their own, and only on demand, so that disks can sleep.

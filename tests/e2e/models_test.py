@@ -219,6 +219,7 @@ class ModelsTest(FleetTest):
         self.assertEqual([ask(server, name) for name in ("owner/repo/late", "late", "late.gguf")], [ANSWERS["blue"]] * 3)
         self.assertEqual(server.request("GET", "/v1/models/owner/repo/late")[2]["max_model_len"], 256)
         os.rename(os.path.join(self.folder, "first.gguf"), os.path.join(self.folder, "late.gguf"))
+        self.assertEqual(ask(server, "first")[0], 404)
         self.assertEqual(states_of(server), {"owner/repo/late": "loaded", "late": "unloaded"})
         self.assertEqual((ask(server, "first")[0], ask(server, "late"), ask(server, "late.gguf")), (404, ANSWERS["red"], ANSWERS["red"]))
         self.assertEqual(server.post("/v1/kv/clear", {})["not_reached"], [])

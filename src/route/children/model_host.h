@@ -77,6 +77,7 @@ class ModelHost {
   std::optional<uint32_t> Find(std::string_view name) const;
   bool Lists(std::string_view name) const;
   const std::string& name(uint32_t engine) const { return models_[engine].offer.names.front(); }
+  bool is_asleep(uint32_t engine) const { return models_[engine].state == State::kAsleep; }
   bool is_ready(uint32_t engine) const { return models_[engine].state == State::kReady; }
   // Returns null if the model's server may have KV. Otherwise it does not load while the result lives.
   std::shared_ptr<void> KeepAsleep(uint32_t engine);
