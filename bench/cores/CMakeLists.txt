@@ -1,6 +1,6 @@
 add_executable(virtual_team main.cc prediction.cc virtual_team.cc)
 target_include_directories(virtual_team PRIVATE ${CMAKE_SOURCE_DIR})
-target_link_libraries(virtual_team PRIVATE kvasir_model kvasir_io)
+target_link_libraries(virtual_team PRIVATE kvasir_model kvasir_hub)
 kvasir_use_headers(virtual_team product)
 kvasir_compile_folders(virtual_team)
 

@@ -15,7 +15,7 @@
 #include "bench/cores/prediction.h"
 #include "bench/cores/virtual_team.h"
 #include "gguf/file.h"
-#include "io/mapped_file.h"
+#include "hub/model_source.h"
 #include "model/cpu/runner.h"
 #include "model/plain_kv_for_test.h"
 
@@ -228,11 +228,12 @@ Status Predict(const ModelConfig& config, const Weights& weights, const StepShap
 Status PredictAll(std::span<char*> words) {
   if (words.size() < 2) return InvalidArgument("{}", kUsage);
   KV_ASSIGN_OR_RETURN(const Arguments arguments, ParseArguments(words.subspan(1)));
-  KV_ASSIGN_OR_RETURN(const MappedFile mapped, MappedFile::Open(words[0]));
-  KV_ASSIGN_OR_RETURN(const GgufFile file, GgufFile::Parse(mapped.bytes()));
+  KV_ASSIGN_OR_RETURN(const std::unique_ptr<ModelSource> source, ModelSource::Open(words[0]));
+  const GgufFile& file = source->gguf();
   KV_ASSIGN_OR_RETURN(const ModelConfig config, ReadModelConfig(file));
   WorkerTeam loader(1);
   WeightsLoadOptions options;
+  source->Connect(options);
   options.head_sketch = WeightsLoadOptions::Sketch::kOmitted;
   KV_ASSIGN_OR_RETURN(const Weights weights, Weights::Load(file, config, loader, options));
   for (const StepShape& step : arguments.steps) {
