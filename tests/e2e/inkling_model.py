@@ -27,7 +27,7 @@ ANSWERS = {
           ["rest", CALL, '{"name":"rest","args":{}}']],
     ":": [[THINK, "In JSON."], [TEXT, '{"city":"Rome"}']],
     ";": [["vis", "it", CALL, '{"name": "visit", "args": {"city": "Rome"} }'], [CALL, '{"name":"rest", "args":{}}']],
-    ",": [["re", "st", CALL, '{"args":{},"name":"rest"}'], ["vi", "sit", CALL, '{"args": {"city": "Rome"}, "name": "visit"}']],
+    ",": [["re", "st", CALL, '{"args": {"city": "Rome"}, "name": "visit"}'], [CALL, '{"args":{},"id":1,"name":"rest"}']],
 }
 WORDS = sorted({word for answer in ANSWERS.values() for message in answer for word in message} - set(CONTROLS))
 TOKENS = [*ALPHABET, *CONTROLS, *map(spelled, WORDS)]

@@ -59,8 +59,8 @@ class InklingTest(unittest.TestCase):
     def test_a_call_may_have_spaces_and_name_its_tool_once(self):
         self.assertEqual(self.ask(user("Go;"), tools=TOOLS), ("", "", [("visit", {"city": "Rome"}), REST]))
 
-    def test_arguments_may_come_before_the_name(self):
-        self.assertEqual(self.ask(user("Go,"), tools=TOOLS), ("", "", [REST, ("visit", {"city": "Rome"})]))
+    def test_arguments_may_come_before_the_name_which_overrides_the_header(self):
+        self.assertEqual(self.ask(user("Go,"), tools=TOOLS), ("", "", [("visit", {"city": "Rome"}), REST]))
 
     def test_an_answer_that_is_cut_off_shows_no_marker(self):
         for count in range(1, 20):

@@ -225,17 +225,23 @@ AnswerFormat InklingFormat() {
       .turn_end = "<|content_model_end_sampling|>",
       .at_start = true,
       .sorted_keys = true};
-  // Its makers also read JSON with white space or sorted keys, and a header without the name.
+  // Its makers also read JSON with white space or in any order, and a header without the name.
   CallForm unnamed = call;
   unnamed.head = MarkerOf(std::string(kInklingCall) + R"({ "name" : "$name" , "args" :)");
   unnamed.written = false;
   CallForm spaced = unnamed;
   spaced.head.insert(spaced.head.begin(), kNameSlot);
-  CallForm sorted = spaced;
-  sorted.head = MarkerOf("$name" + std::string(kInklingCall) + R"({ "args" :)");
-  sorted.close = MarkerOf(R"(, "name" : "$name" })") + end;
-  sorted.between = sorted.close + begin;
-  return {.calls = {call, spaced, unnamed, sorted},
+  const auto in_any_order = [&](const std::string& name) {
+    return CallForm{.syntax = CallSyntax::kWholeJson,
+                    .open = begin,
+                    .head = MarkerOf(name + std::string(kInklingCall)),
+                    .close = end,
+                    .turn_end = call.turn_end,
+                    .written = false,
+                    .at_start = true,
+                    .arguments_key = "args"};
+  };
+  return {.calls = {call, spaced, unnamed, in_any_order("$name"), in_any_order("")},
           .thoughts = {begin + "<|content_thinking|>", end},
           .text = {begin + "<|content_text|>", end},
           .channels = true,

@@ -49,7 +49,7 @@ struct CallForm {
   enum class Syntax : uint8_t {
     kJson,       // The arguments are a JSON object.
     kMembers,    // They are written as `members` says.
-    kWholeJson,  // `head` is empty, and one JSON value describes whole calls (call_json.h).
+    kWholeJson,  // One JSON value describes whole calls (call_json.h). A name in `head` is ignored.
   };
   Syntax syntax = Syntax::kJson;
   std::string open = {};
@@ -63,6 +63,7 @@ struct CallForm {
   bool has_whole_json = false;  // The next form reads the same calls as kWholeJson.
   bool at_start = false;     // `open` is too common to count elsewhere than at the start of a part.
   bool sorted_keys = false;  // The model has learned JSON arguments in alphabetical order.
+  std::string_view arguments_key = "arguments";  // For kWholeJson. A literal.
 };
 
 struct Enclosure {

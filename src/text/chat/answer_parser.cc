@@ -293,6 +293,7 @@ void AnswerParser::BeginArguments(const Found& found) {
   const bool is_whole = form.syntax == CallForm::Syntax::kWholeJson;
   const bool is_offered = !is_whole && found.match.other_name.empty();
   name_ = is_offered ? options_.tools[found.match.name] : found.match.other_name;
+  if (is_whole) name_.clear();
   read_ = found.match.end;
   json_.reset();
   members_.reset();
@@ -303,7 +304,7 @@ void AnswerParser::BeginArguments(const Found& found) {
     members_.emplace(form, is_offered ? options_.parameters[found.match.name] : jinja::Value(),
                      /*holds_untyped=*/options_.legacy);
   } else {
-    json_.emplace(/*has_name=*/is_whole);
+    json_.emplace(/*has_name=*/is_whole && form.head.empty());
   }
   state_ = State::kArguments;
 }
@@ -375,7 +376,8 @@ void AnswerParser::StreamCalls() {
       ReportCall(call.name, arguments);
     }
     if (call.object.end == 0) return;
-    const std::optional<std::vector<ToolCall>> item = ReadToolCalls(call.object.In(json()));
+    const std::optional<std::vector<ToolCall>> item =
+        ReadToolCalls(call.object.In(json()), options_.format.calls[form_].arguments_key);
     list_failed_ = !item.has_value() || !IsCall(item->front());
     if (list_failed_) return;
     EndCall(item->front());
@@ -385,7 +387,7 @@ void AnswerParser::StreamCalls() {
 bool AnswerParser::TakeCalls() {
   std::optional<std::vector<ToolCall>> calls;
   if (options_.format.calls[form_].syntax == CallForm::Syntax::kWholeJson) {
-    calls = ReadToolCalls(json());
+    calls = ReadToolCalls(json(), options_.format.calls[form_].arguments_key);
   } else if (std::optional<std::string> arguments = ReadToolArguments(json())) {
     calls.emplace().push_back({name_, *std::move(arguments)});
   }

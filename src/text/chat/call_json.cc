@@ -68,16 +68,16 @@ bool IsKeyOfCall(std::string_view key) {
 }
 
 // REQUIRES: `json` is a valid object.
-std::optional<ToolCall> ReadToolCall(std::string_view json) {
+std::optional<ToolCall> ReadToolCall(std::string_view json, std::string_view arguments_key) {
   std::string name;
   std::string_view arguments;
   bool has_others = false;
   for (const auto& [key, value] : MembersOf(json)) {
-    if (key == "function" && value[0] == '{') return ReadToolCall(value);
+    if (key == "function" && value[0] == '{') return ReadToolCall(value, arguments_key);
     if (value[0] == '"' && (key == "name" || key == "tool_name" || key == "function")) {
       name = jinja::ParseJson(value)->view();
     }
-    if (key == "arguments" || key == "parameters") arguments = value;
+    if (key == arguments_key || key == "arguments" || key == "parameters") arguments = value;
     has_others = has_others || !IsKeyOfCall(key);
   }
   // A call without arguments would lose those that stand beside the name or under another key.
@@ -152,14 +152,15 @@ std::optional<std::string> ReadToolArguments(std::string_view json) {
   return std::string(parsed->view());
 }
 
-std::optional<std::vector<ToolCall>> ReadToolCalls(std::string_view json) {
+std::optional<std::vector<ToolCall>> ReadToolCalls(std::string_view json,
+                                                   std::string_view arguments_key) {
   const StatusOr<Value> parsed = jinja::ParseJson(json);
   if (!parsed.ok()) return std::nullopt;
   std::vector<ToolCall> calls;
   const std::vector<JsonMember> whole = {{"", json}};
   for (const JsonMember& member : json[0] == '[' ? MembersOf(json) : whole) {
     std::optional<ToolCall> call;
-    if (member.value[0] == '{') call = ReadToolCall(member.value);
+    if (member.value[0] == '{') call = ReadToolCall(member.value, arguments_key);
     if (!call.has_value()) return std::nullopt;
     calls.push_back(*std::move(call));
   }

@@ -50,9 +50,10 @@ struct ToolCall {
 // it is anything else.
 std::optional<std::string> ReadToolArguments(std::string_view json);
 
-// The calls that `json` describes: {"name", "arguments"}, also with "tool_name" or "parameters" or
-// inside of "function", or an array of these. nullopt if it is anything else.
-std::optional<std::vector<ToolCall>> ReadToolCalls(std::string_view json);
+// The calls that `json` describes: {"name", "arguments"}, also with "tool_name", "parameters" or
+// `arguments_key`, or inside of "function", or an array of these. nullopt if it is anything else.
+std::optional<std::vector<ToolCall>> ReadToolCalls(std::string_view json,
+                                                   std::string_view arguments_key);
 
 }  // namespace kvasir
 
