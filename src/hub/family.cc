@@ -10,6 +10,7 @@
 
 #include "gguf/file.h"
 #include "hub/folder_view.h"
+#include "hub/ignored_settings.h"
 #include "model/config/encoders.h"
 #include "model/config/model_config.h"
 
@@ -134,6 +135,10 @@ StatusOr<FolderModel> ReadFolderModel(std::string_view config_json) {
   KV_ASSIGN_OR_RETURN(const HubConfig defaults, HubConfig::Parse("defaults", family->defaults));
   FolderModel model = {family, outer, text.WithDefaults(defaults), {}, weights, classifies};
   family->write_keys(model.config, model.keys);
+  if (family->refuses_unknown) {
+    RefuseIgnoredSettings(model.config);
+    RefuseIgnoredSettings(outer);
+  }
   KV_RETURN_IF_ERROR(outer.status());
   KV_RETURN_IF_ERROR(CheckArchitecture(model));
   return model;

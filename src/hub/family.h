@@ -28,6 +28,8 @@ struct HubFamily {
   void (*map_tensors)(const HubConfig& config, TensorTable& table) = nullptr;
   // Sets the keys whose values a folder has as tensors. May be null.
   void (*read_constants)(const HubConfig& config, TensorTable& table, FamilyKeys& keys) = nullptr;
+  // A setting that write_keys has not read is an error instead of a warning.
+  bool refuses_unknown = false;
 };
 
 // What a config.json says.

@@ -30,6 +30,7 @@ constexpr const char* kHarmlessSettings[] = {
     // Training.
     "*dropout*", "*_pdrop", "*init_*", "*_init", "initializer_*", "*aux*", "output_router_logits",
     "router_jitter_noise", "rescale_prenorm_residual", "time_step_floor", "time_step_m??",
+    "gradient_checkpointing",
     // Images, sound and drafts, whose layers are skipped.
     "*vision*", "*audio*", "perceiver_config", "pixel_shuffle_factor",
     "*image*", "*video*", "mrope_*", "*mtp*", "*nextn*",

@@ -193,6 +193,9 @@ class OtherForms(FamilyTest):
             family["config"]["text_config"][key] = value
             self.fails("logits", str(family_folder.write_folder(family, self.work / str(number))), "--tokens", "1",
                        says="exit_layer" if key == "loop_config" else key)
+        family = golden_family("inkling2_loop")
+        family["config"]["exit_threshold"] = 0.5
+        self.fails("logits", str(family_folder.write_folder(family, self.work / "outer")), "--tokens", "1", says="exit_threshold")
 
     def test_qwen4_with_wrong_keys_is_refused(self) -> None:
         family = golden_family("qwen4_exp")

@@ -5,7 +5,6 @@
 #include <utility>
 
 #include "hub/families/shared.h"
-#include "hub/ignored_settings.h"
 
 namespace kvasir {
 namespace {
@@ -113,7 +112,6 @@ void InklingKeys(const HubConfig& config, FamilyKeys& keys) {
   keys.Float("activation.situ_beta", config.Number("mlp_gate_softcap"));
   keys.Float("activation.situ_linear_beta", config.Number("mlp_up_softcap"));
   keys.Float("final_logit_softcapping", config.Number("final_logit_softcapping"));
-  RefuseIgnoredSettings(config);
 }
 
 void MapDepthMixers(const HubConfig& config, TensorTable& table) {
@@ -213,6 +211,8 @@ extern const HubFamily kInkling2Folder = {
         "qk_l2_clip_threshold": 22.627417, "rel_l2_clip_threshold": 8, "log_scaling_n_floor": 8192,
         "mlp_gate_softcap": 4, "mlp_up_softcap": 25, "final_logit_softcapping": 30})",
     InklingKeys,
-    InklingTensors};
+    InklingTensors,
+    /*read_constants=*/nullptr,
+    /*refuses_unknown=*/true};
 
 }  // namespace kvasir
