@@ -126,8 +126,7 @@ class LostReuseTest(unittest.TestCase):
             self.assertEqual(reply["kvasir"]["lost"]["cause"], "not_kept")
             self.assertEqual(server.log_of(path[4:])["lost_cause"], "not_kept")
 
-    def test_a_request_that_overtakes_an_equal_one_has_lost_nothing(self):
-        server = self.start("--max-batch", 1)
+    def losses_when_a_request_overtakes_an_equal_one(self, server):
         with Stream(server, "/v1/completions", {"prompt": "a", "ignore_eos": True, "max_tokens": 8000, "priority": -2}) as busy:
             self.assertEqual(busy.open(), 200)
             waiting = []
@@ -135,8 +134,14 @@ class LostReuseTest(unittest.TestCase):
                 body = {**FIRST, "max_tokens": 1, "kvasir": True, "priority": priority}
                 waiting.append(self.enterContext(Stream(server, "/v1/chat/completions", body)))
                 self.assertEqual(waiting[-1].open(), 200)
-        for stream in waiting:
-            self.assertEqual({str(event["kvasir"].get("lost")) for event in stream.events() if "kvasir" in event}, {"None"})
+        explanations = [[event["kvasir"] for event in stream.events() if "kvasir" in event][-1] for stream in waiting]
+        return [each["lost"]["cause"] for each in explanations if each.get("lost")]
+
+    def test_kv_is_lost_only_if_it_had_been_computed(self):
+        server = self.start("--max-batch", 1)
+        self.assertEqual(self.losses_when_a_request_overtakes_an_equal_one(server), [])
+        server.post("/v1/kv/clear", {})
+        self.assertEqual(self.losses_when_a_request_overtakes_an_equal_one(server), ["not_kept"])
 
     def test_a_template_that_rewrites_the_past(self):
         path = os.path.join(self.folder.name, "counting.jinja")

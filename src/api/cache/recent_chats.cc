@@ -1,5 +1,6 @@
 #include "api/cache/recent_chats.h"
 
+#include <algorithm>
 #include <utility>
 #include <vector>
 
@@ -16,16 +17,16 @@ ChatComparison RecentChats::Add(const BlockHash& root, ChatOutline outline) {
   }
   const ChatOutline* nearest = nullptr;
   uint32_t most_tokens = 0;
-  bool was_computed = false;
+  uint32_t computed_tokens = 0;
   for (const Chat& other : earlier) {
     const uint32_t tokens = outline.SimilarTokens(*other.outline);
     if (tokens <= most_tokens) continue;
     most_tokens = tokens;
     nearest = other.outline.get();
-    was_computed = *other.is_computed;
+    computed_tokens = *other.is_computed ? UINT32_MAX : other.computed_tokens;
   }
   ChatComparison comparison = nearest != nullptr ? outline.CompareWith(*nearest) : ChatComparison{};
-  comparison.earlier_was_computed = was_computed;
+  comparison.computed_tokens = std::min(comparison.same_tokens, computed_tokens);
   comparison.is_computed = std::make_shared<std::atomic<bool>>(false);
   if (outline.bytes() > kMaxBytes) return comparison;
   // A turn takes the place of the one before, so that a busy conversation leaves room for others.
@@ -34,8 +35,8 @@ ChatComparison RecentChats::Add(const BlockHash& root, ChatOutline outline) {
 
   const MutexLock lock(mutex_);
   std::erase_if(chats_, [&](const Chat& chat) { return chat.outline.get() == replaced; });
-  chats_.push_front(
-      {root, std::make_shared<const ChatOutline>(std::move(outline)), comparison.is_computed});
+  chats_.push_front({root, std::make_shared<const ChatOutline>(std::move(outline)),
+                     comparison.is_computed, comparison.computed_tokens});
   size_t bytes = 0;
   size_t kept = 0;
   for (const Chat& chat : chats_) {

@@ -8,6 +8,7 @@
 
 #include <atomic>
 #include <cstddef>
+#include <cstdint>
 #include <deque>
 #include <memory>
 
@@ -31,6 +32,7 @@ class RecentChats {
     BlockHash root;
     std::shared_ptr<const ChatOutline> outline;
     std::shared_ptr<const std::atomic<bool>> is_computed;
+    uint32_t computed_tokens;  // By earlier requests.
   };
 
   Mutex mutex_;

@@ -17,7 +17,7 @@ std::optional<ReuseLoss> ChatComparison::LossWith(uint64_t found_tokens) const {
   const auto beyond = [](uint32_t more, uint64_t less) {
     return static_cast<uint32_t>(more - std::min<uint64_t>(more, less));
   };
-  const uint32_t not_kept = earlier_was_computed ? beyond(same_tokens, found_tokens) : 0;
+  const uint32_t not_kept = beyond(computed_tokens, found_tokens);
   const uint32_t changed =
       difference.has_value() ? beyond(similar_tokens, std::max<uint64_t>(same_tokens, found_tokens))
                              : 0;

@@ -84,8 +84,8 @@ struct ChatComparison {
   std::optional<ChatDifference> difference;
   // Not 0: no earlier chat is known, and `difference` is the cause only if the hit ends exactly here.
   uint32_t suspected_at = 0;
-  // If the earlier request was refused, cancelled or still waiting, it had no KV to keep.
-  bool earlier_was_computed = false;
+  // The part of same_tokens that had been computed. A waiting or refused request has no KV to keep.
+  uint32_t computed_tokens = 0;
   // This request sets it at its first token, for later comparisons. May be null.
   std::shared_ptr<std::atomic<bool>> is_computed = nullptr;
 
