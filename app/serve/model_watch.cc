@@ -29,11 +29,11 @@ void ModelWatch::BeforeList(const HttpRequest& request, const GoOn& go_on) {
 
 void ModelWatch::BeforeRequest(const HttpRequest& request, const GoOn& go_on) {
   std::string name = ReadBodyFields(request.body).value_or(BodyFields()).model;
-  // A sleeping model's files may be gone. Scrapes name it in the query, and must not wake the disk.
-  const std::optional<uint32_t> engine = host_.Lists(name) ? host_.Find(name) : std::nullopt;
-  if (engine.has_value() && host_.is_asleep(*engine)) return Await(go_on);
   if (name.empty()) name = QueryValue(request.query, "model");
-  name.empty() || host_.Lists(name) ? go_on() : Await(go_on);
+  // A sleeping model's files may be gone. Polling, as for metrics, must not wake the disk.
+  const std::optional<uint32_t> engine = host_.Find(name);
+  const bool may_load = request.method == "POST" && engine.has_value() && host_.is_asleep(*engine);
+  !may_load && (name.empty() || host_.Lists(name)) ? go_on() : Await(go_on);
 }
 
 void ModelWatch::Await(const GoOn& go_on) {

@@ -226,6 +226,14 @@ class ModelsTest(FleetTest):
         server.terminate()
         self.assertEqual(server.process.wait(), 0)
 
+    def test_the_next_model_becomes_the_default_if_the_first_is_deleted(self):
+        first = self.copy("a")
+        shutil.copy(self.models["blue"], self.folder)
+        server = self.enterContext(Server("--all", "--models-dir", self.folder, "--kv-disk", "off", "--ctx", 512, "--threads", 1,
+                                          env=clean_environment(HF_HUB_CACHE=self.folder + "/none")))
+        os.remove(first)
+        self.assertEqual(ask(server, None), ANSWERS["blue"])
+
     def test_the_context_is_known_before_a_model_loads_even_if_memory_limits_it(self):
         server = self.enterContext(Server(*self.models.values(), "--kv-memory", "256K", "--kv-disk", "off", "--threads", 1))
         before = server.request("GET", "/v1/models/red")[2]
