@@ -72,7 +72,8 @@ class Shape:
         self.assertEqual([status_of(door, "cat", prompt=story("c")) for _ in range(5)], [200] * 5)
         self.assertEqual([status_of(door, "cat", prompt=story("d") * 6) for _ in range(2)], [200, 429])
         with self.stream(door, "ben", ENDLESS | {"stream": False}):
-            wait_until(lambda: total(self.behind, "engine_generated_tokens_total", "cat") > 1500, "tokens")
+            seen = "route_answer_tokens_total" if self.routed else "engine_generated_tokens_total"
+            wait_until(lambda: total(door, seen, "cat") > 1500, "tokens")
         counted = "route_key_generated_tokens_total" if self.routed else "api_key_generated_tokens_total"
         wait_until(lambda: total(door, counted, "cat") > 500, "the charge")
         self.assertEqual(status_of(door, "ben"), 429)

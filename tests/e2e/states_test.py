@@ -151,8 +151,9 @@ class StatesTest(ProgramTest):
 
     def test_preemption_changes_no_answer_and_the_memory_holds_the_states_too(self):
         with self.serve("--kv-memory", "1M", context=self.tight_context) as server:
-            server.complete([text(i, 200) for i in range(6)], max_tokens=400)
-            self.assertGreater(server.metrics()["kvasir_engine_preemptions_total"], 0)
+            # On a busy machine, one answer can end before the next prompt reaches the engine.
+            wait_until(lambda: server.complete([text(i, 200) for i in range(6)], max_tokens=400)
+                       and server.metrics()["kvasir_engine_preemptions_total"], "a preemption")
             self.ask_at_once(server, [text(i, 200) for i in range(6)], max_tokens=400)
             metrics = server.metrics()
             slots = sum(value for name, value in metrics.items() if name.startswith("kvasir_kv_state_slots"))

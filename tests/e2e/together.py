@@ -23,8 +23,9 @@ import tempfile
 import threading
 import time
 
-from cli_harness import BINARY
+from cli_harness import BINARY, wait_until
 from ports import free_port
+from route_harness import children_of
 from together_clients import CONTEXT, KEYS, STRANGER, call, converse
 from together_models import FAMILIES, write_models
 
@@ -60,14 +61,6 @@ class Process:
                 self.close()
                 raise RuntimeError("no start: " + self.log.read_text()[-400:])
             time.sleep(0.03)
-
-    def children(self):
-        found = []
-        for stat in pathlib.Path("/proc").glob("[0-9]*/stat"):
-            with contextlib.suppress(OSError, IndexError):
-                if int(stat.read_text().rsplit(")", 1)[1].split()[1]) == self.process.pid:
-                    found.append(int(stat.parent.name))
-        return found
 
     def size(self):
         """Resident MiB and open descriptors."""
@@ -139,6 +132,10 @@ class Fleet(contextlib.ExitStack):
         if len(self.servers) > 1:
             self.door = self.run(BINARY, "route", *(f"http://127.0.0.1:{one.port}" for one in self.servers), "--port", "PORT", "--api-key-file", "keys")
 
+    def all_are_routed(self):
+        metrics = call(self.door.port, "/metrics", key=STRANGER)[1]
+        return metric(metrics, "route_engine_up") == len(self.servers) and metric(metrics, "route_missed_clears") == 0
+
     def upset(self, kind, rng):
         """Returns whether this kind applies to the set-up."""
         server = rng.choice(self.servers)
@@ -146,13 +143,16 @@ class Fleet(contextlib.ExitStack):
             if server.close(signal.SIGKILL if kind == "kill" else signal.SIGTERM) not in (0, -signal.SIGKILL):
                 self.problems.append(f"exit code {server.process.returncode}: {server.log.read_text()[-400:]}")
             server.start()
-            time.sleep(3)  # The router must see it again, and gives an answer up after three deaths.
+            time.sleep(3)  # The router gives an answer up after three deaths.
+            wait_until(self.all_are_routed, "the router to see the server again")
         elif kind == "kill" and self.several:
-            states = [model["status"]["value"] for model in call(server.port, "/v1/models", key=STRANGER)[1]["data"]]
-            if "loaded" not in states:
+            children = children_of(server)  # Before the list, so that a child which is still starting is spared.
+            loaded = [children[model["id"]] for model in call(server.port, "/v1/models", key=STRANGER)[1]["data"]
+                      if model["status"]["value"] == "loaded" and model["id"] in children]
+            if not loaded:
                 return False
-            with contextlib.suppress(OSError, ValueError):
-                os.kill(min(server.children()), signal.SIGKILL)
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(loaded[0], signal.SIGKILL)
             time.sleep(3)
         elif kind == "pause" or (kind == "pause-store" and self.stores):
             victim = server if kind == "pause" else rng.choice(self.stores)
