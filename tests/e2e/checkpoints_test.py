@@ -107,7 +107,7 @@ class CheckpointsTest(ProgramTest):
         self.model += ".looped"
         with open(os.path.join(os.path.dirname(DROPS_THOUGHTS), "..", "forms", "messages.jinja"), encoding="utf-8") as file:
             hybrid_model.write(self.model, "inkling2_loop", file.read(), large_states=True)
-        self.test_agents_reach_the_ideal_although_states_are_evicted_and_the_server_restarts("6M")
+        self.test_agents_reach_the_ideal_although_states_are_evicted_and_the_server_restarts("8M")
 
     def test_agents_reach_the_ideal_with_sparse_attention_and_ngrams(self):
         self.model += ".sparse"
