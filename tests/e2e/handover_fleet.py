@@ -62,13 +62,17 @@ def by_choice(events):
     return sorted(events, key=lambda event: event["choices"][0]["index"] if event.get("choices") else 1 << 30)
 
 
+def without_keep_alives(events):
+    """Also checks and removes the sequence numbers, which keep-alives shift."""
+    numbers = [event.pop("sequence_number") for event in events if "sequence_number" in event]
+    assert numbers == list(range(len(numbers))), numbers
+    return [event for event in by_choice(events) if not is_idle(event)]
+
+
 def comparable(events):
     """The events as text, without what differs between two undisturbed runs: times, reuse, signs of life, and the ids,
     of which only the pattern stays."""
-    numbers = [event.pop("sequence_number") for event in events if "sequence_number" in event]
-    assert numbers == list(range(len(numbers))), numbers
-    kept = [event for event in by_choice(events) if not is_idle(event)]
-    text = "\n".join(json.dumps(event, sort_keys=True) for event in kept)
+    text = "\n".join(json.dumps(event, sort_keys=True) for event in without_keep_alives(events))
     text = re.sub(r'("(created|created_at|completed_at|cached_tokens|cache_\w+_tokens|input_tokens)": )[\d.]+', r"\g<1>0", text)
     ids = {}
     return IDS.sub(lambda found: str(ids.setdefault(found.group(), len(ids))), text)

@@ -23,7 +23,7 @@ import anthropic
 import image_folder
 import openai
 from cli_harness import freeze, wait_until
-from handover_fleet import KINDS, STORY, HandoverCase, by_choice, comparable, request_of
+from handover_fleet import KINDS, STORY, HandoverCase, comparable, request_of, without_keep_alives
 from kv_node_test import Node
 from ports import free_port
 from server_harness import Router, Stream, text_of
@@ -50,7 +50,7 @@ def ask_as_router(server, path, body, bookmarks=b""):
 
 def events_in(frames):
     lines = b"".join(data for _, data in frames).split(b"\n")
-    return by_choice([json.loads(line[line.index(b"{"):]) for line in lines if b"{" in line])
+    return without_keep_alives([json.loads(line[line.index(b"{"):]) for line in lines if b"{" in line])
 
 
 class BookmarksTest(HandoverCase):
