@@ -34,7 +34,7 @@ class MemoryPlanner {
     // One long conversation comes before the worst case of requests, which is rare.
     if (is_shared()) {
       GrowKv(needs_.kv.usual_bytes, left());
-      // Another model's share does not fit into the rest, so sparing most of it would waste it.
+      // No second model with default settings fits, so the spare memory would stay unused.
       if (!plan_.maps_experts && left() < plan_.room_bytes / (2 * uint64_t{room_.sharers})) {
         GrowKv(needs_.kv.agent_bytes, left() / 2);
       }

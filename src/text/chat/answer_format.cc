@@ -225,7 +225,7 @@ AnswerFormat InklingFormat() {
       .turn_end = "<|content_model_end_sampling|>",
       .at_start = true,
       .sorted_keys = true};
-  // Its makers also read JSON with white space or in any order, and a header without the name.
+  // Also accepted: white space in the JSON, members in any order, and a header without the name.
   CallForm unnamed = call;
   unnamed.head = MarkerOf(std::string(kInklingCall) + R"({ "name" : "$name" , "args" :)");
   unnamed.written = false;
