@@ -1,8 +1,5 @@
 #include "store/block_codec.h"
 
-#include <openssl/evp.h>
-#include <openssl/hmac.h>
-#include <openssl/rand.h>
 #include <xxhash.h>
 #if defined(__x86_64__)
 // After xxhash.h: its functions then use the widest instructions that the processor has.
@@ -11,9 +8,9 @@
 
 #include <algorithm>
 #include <cstring>
-#include <memory>
 
 #include "base/check.h"
+#include "store/cipher.h"
 
 namespace kvasir {
 namespace {
@@ -22,7 +19,6 @@ constexpr std::array<char, 8> kMagic = {'K', 'V', 'B', 'L', 'O', 'C', 'K', '\n'}
 constexpr uint32_t kVersion = 1;
 constexpr uint32_t kChecksum = 0, kAes256Gcm = 1;
 constexpr size_t kMethodAt = 64, kNonceAt = 68, kTagAt = 80, kTagEnd = 96;
-constexpr int kNonceBytes = 12, kTagBytes = 16;
 
 template <typename Number>
 void PutNumber(std::span<std::byte> header, size_t at, Number value) {
@@ -31,19 +27,8 @@ void PutNumber(std::span<std::byte> header, size_t at, Number value) {
   }
 }
 
-uint8_t* Raw(std::byte* bytes) { return reinterpret_cast<uint8_t*>(bytes); }
-
-BlockCodec::Key Hmac(const BlockCodec::Key& key, std::span<const uint8_t> text) {
-  BlockCodec::Key out;
-  unsigned int size = 0;
-  KV_CHECK(HMAC(EVP_sha256(), key.data(), static_cast<int>(key.size()), text.data(), text.size(),
-                out.data(), &size) != nullptr);
-  KV_CHECK_EQ(size, out.size());
-  return out;
-}
-
-BlockCodec::Key Derive(const BlockCodec::Key& key, std::string_view purpose) {
-  return Hmac(key, {reinterpret_cast<const uint8_t*>(purpose.data()), purpose.size()});
+BlockHash HiddenName(const CipherKey& key, const BlockHash& name) {
+  return {Hmac(key, {reinterpret_cast<const char*>(name.bytes.data()), name.bytes.size()})};
 }
 
 uint64_t Checksum(std::span<const std::byte> sealed) {
@@ -52,34 +37,9 @@ uint64_t Checksum(std::span<const std::byte> sealed) {
   return XXH3_64bits_withSeed(block.data(), block.size(), header);
 }
 
-// Encrypts or decrypts the block in place; the header before the tag is authenticated with it.
-// False: the tag is wrong.
-bool Crypt(bool encrypt, const BlockCodec::Key& key, std::span<std::byte> sealed) {
-  struct Free {
-    void operator()(EVP_CIPHER_CTX* context) const { EVP_CIPHER_CTX_free(context); }
-  };
-  const std::unique_ptr<EVP_CIPHER_CTX, Free> context(EVP_CIPHER_CTX_new());
-  std::byte* block = sealed.data() + BlockCodec::kHeaderBytes;
-  const int block_bytes = static_cast<int>(sealed.size() - BlockCodec::kHeaderBytes);
-  int written = 0;
-  KV_CHECK(context != nullptr);
-  KV_CHECK_EQ(EVP_CipherInit_ex(context.get(), EVP_aes_256_gcm(), nullptr, key.data(),
-                                Raw(sealed.data() + kNonceAt), encrypt ? 1 : 0),
-              1);
-  if (!encrypt) {
-    KV_CHECK_EQ(
-        EVP_CIPHER_CTX_ctrl(context.get(), EVP_CTRL_GCM_SET_TAG, kTagBytes, sealed.data() + kTagAt),
-        1);
-  }
-  KV_CHECK_EQ(EVP_CipherUpdate(context.get(), nullptr, &written, Raw(sealed.data()), kTagAt), 1);
-  KV_CHECK_EQ(EVP_CipherUpdate(context.get(), Raw(block), &written, Raw(block), block_bytes), 1);
-  if (EVP_CipherFinal_ex(context.get(), Raw(block), &written) != 1) return false;
-  if (encrypt) {
-    KV_CHECK_EQ(
-        EVP_CIPHER_CTX_ctrl(context.get(), EVP_CTRL_GCM_GET_TAG, kTagBytes, sealed.data() + kTagAt),
-        1);
-  }
-  return true;
+GcmMessage BlockMessage(std::span<std::byte> sealed) {
+  return {sealed.first(kTagAt), sealed.subspan<kNonceAt, kTagAt - kNonceAt>(),
+          sealed.subspan<kTagAt, kTagEnd - kTagAt>(), sealed.subspan(BlockCodec::kHeaderBytes)};
 }
 
 }  // namespace
@@ -91,7 +51,7 @@ BlockCodec::BlockCodec(const KvLayout& layout, const std::optional<Key>& key)
   for (uint32_t group = 0; group < group_count_; ++group) {
     block_bytes_[group] = layout.block_bytes(group);
   }
-  if (key.has_value()) keys_ = Keys{Derive(*key, "kvasir names"), Derive(*key, "kvasir blocks")};
+  if (key.has_value()) keys_ = Keys{Hmac(*key, "kvasir names"), Hmac(*key, "kvasir blocks")};
 }
 
 BlockCodec BlockCodec::ForNode() {
@@ -111,11 +71,11 @@ StatusOr<BlockCodec::Key> BlockCodec::ParseKey(std::string_view text) {
 BlockHash BlockCodec::StoredName(const BlockHash& name, uint32_t group) const {
   if (for_node_) return name;
   const BlockHash own = GroupHash(name, group);
-  return keys_.has_value() ? BlockHash{Hmac(keys_->names, own.bytes)} : own;
+  return keys_.has_value() ? HiddenName(keys_->names, own) : own;
 }
 
 BlockHash BlockCodec::StoredRoot(const BlockHash& root) const {
-  return keys_.has_value() ? BlockHash{Hmac(keys_->names, root.bytes)} : root;
+  return keys_.has_value() ? HiddenName(keys_->names, root) : root;
 }
 
 size_t BlockCodec::largest_sealed_bytes() const {
@@ -167,8 +127,7 @@ void BlockCodec::Seal(const BlockHash& stored_name, uint32_t group,
   std::fill(header.begin(), header.end(), std::byte{0});
   WriteHeader(stored_name, group, header);
   if (keys_.has_value()) {
-    KV_CHECK_EQ(RAND_bytes(Raw(header.data() + kNonceAt), kNonceBytes), 1);
-    KV_CHECK(Crypt(/*encrypt=*/true, keys_->blocks, sealed));
+    Encrypt(keys_->blocks, BlockMessage(sealed));
   } else {
     PutNumber(header, kTagAt, Checksum(sealed));
   }
@@ -182,7 +141,7 @@ bool BlockCodec::Open(const BlockHash& stored_name, uint32_t group,
   std::array<std::byte, kTagEnd> wanted{};
   WriteHeader(stored_name, group, wanted);
   if (std::memcmp(wanted.data(), sealed.data(), kNonceAt) != 0) return false;
-  if (keys_.has_value()) return Crypt(/*encrypt=*/false, keys_->blocks, sealed);
+  if (keys_.has_value()) return Decrypt(keys_->blocks, BlockMessage(sealed));
   PutNumber(std::span(wanted), kTagAt, Checksum(sealed));
   return std::memcmp(wanted.data() + kTagAt, sealed.data() + kTagAt, sizeof(uint64_t)) == 0;
 }

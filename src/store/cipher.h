@@ -1,0 +1,32 @@
+// The cryptography that blocks and records share: HMAC-SHA-256 and AES-256-GCM. Thread: any.
+#ifndef KVASIR_STORE_CIPHER_H_
+#define KVASIR_STORE_CIPHER_H_
+
+#include <array>
+#include <cstddef>
+#include <cstdint>
+#include <span>
+#include <string_view>
+
+namespace kvasir {
+
+using CipherKey = std::array<uint8_t, 32>;
+
+CipherKey Hmac(const CipherKey& key, std::string_view text);
+
+// The parts of a message, which is encrypted and decrypted in place.
+struct GcmMessage {
+  std::span<const std::byte> associated;  // Only authenticated. It may include the nonce.
+  std::span<std::byte, 12> nonce;
+  std::span<std::byte, 16> tag;
+  std::span<std::byte> text;
+};
+
+// Also writes a random nonce and the tag.
+void Encrypt(const CipherKey& key, const GcmMessage& message);
+// False if the tag is wrong.
+[[nodiscard]] bool Decrypt(const CipherKey& key, const GcmMessage& message);
+
+}  // namespace kvasir
+
+#endif  // KVASIR_STORE_CIPHER_H_
