@@ -1,7 +1,7 @@
 // ResponseHomes: which engine has written which response of OpenAI's Responses API.
 //
-// Some engines store responses, and a later request continues one by its id. At least the latest
-// 100,000 ids are remembered. Thread: one at a time.
+// Some engines store responses, and a later request continues one by its id. The 100,000 ids that
+// were used last are remembered. Thread: one at a time.
 #ifndef KVASIR_ROUTE_RESPONSE_HOMES_H_
 #define KVASIR_ROUTE_RESPONSE_HOMES_H_
 
@@ -9,19 +9,22 @@
 #include <cstdint>
 #include <optional>
 #include <string_view>
-#include <unordered_map>
+
+#include "base/lru_cache.h"
 
 namespace kvasir {
 
 class ResponseHomes {
  public:
-  void Add(std::string_view id, uint32_t engine);
-  std::optional<uint32_t> Find(std::string_view id) const;
+  void Add(std::string_view id, uint32_t engine) { homes_.Put(Hash()(id), engine); }
+  std::optional<uint32_t> Find(std::string_view id) {
+    const uint32_t* home = id.empty() ? nullptr : homes_.Find(Hash()(id));
+    return home != nullptr ? std::optional(*home) : std::nullopt;
+  }
 
  private:
-  // By the hash of an id. When `newer_` is full, it replaces `older_`.
-  std::unordered_map<size_t, uint32_t> newer_;
-  std::unordered_map<size_t, uint32_t> older_;
+  using Hash = std::hash<std::string_view>;
+  LruCache<size_t, uint32_t> homes_{/*max_count=*/100'000};
 };
 
 }  // namespace kvasir

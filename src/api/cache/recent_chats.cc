@@ -11,8 +11,8 @@ ChatComparison RecentChats::Add(const BlockHash& root, ChatOutline outline) {
   std::vector<Chat> earlier;
   {
     const MutexLock lock(mutex_);
-    for (const Chat& chat : chats_) {
-      if (chat.root == root) earlier.push_back(chat);
+    for (const auto& chat : chats_.entries()) {
+      if (chat.value.root == root) earlier.push_back(chat.value);
     }
   }
   const ChatOutline* nearest = nullptr;
@@ -32,19 +32,12 @@ ChatComparison RecentChats::Add(const BlockHash& root, ChatOutline outline) {
   // A turn takes the place of the one before, so that a busy conversation leaves room for others.
   const ChatOutline* replaced =
       nearest != nullptr && outline.Continues(*nearest) ? nearest : nullptr;
+  const auto kept = std::make_shared<const ChatOutline>(std::move(outline));
 
   const MutexLock lock(mutex_);
-  std::erase_if(chats_, [&](const Chat& chat) { return chat.outline.get() == replaced; });
-  chats_.push_front({root, std::make_shared<const ChatOutline>(std::move(outline)),
-                     comparison.is_computed, comparison.computed_tokens});
-  size_t bytes = 0;
-  size_t kept = 0;
-  for (const Chat& chat : chats_) {
-    bytes += chat.outline->bytes();
-    if (bytes > kMaxBytes || kept == kMaxChats) break;
-    ++kept;
-  }
-  chats_.resize(kept);
+  chats_.Erase(replaced);
+  chats_.Put(kept.get(), {root, kept, comparison.is_computed, comparison.computed_tokens},
+             kept->bytes());
   return comparison;
 }
 

@@ -9,11 +9,11 @@
 #include <atomic>
 #include <cstddef>
 #include <cstdint>
-#include <deque>
 #include <memory>
 
 #include "api/cache/chat_outline.h"
 #include "api/cache/reuse_loss.h"
+#include "base/lru_cache.h"
 #include "base/mutex.h"
 #include "kv/block_hash.h"
 
@@ -36,7 +36,7 @@ class RecentChats {
   };
 
   Mutex mutex_;
-  std::deque<Chat> chats_ KV_GUARDED_BY(mutex_);  // The newest is the first.
+  LruCache<const ChatOutline*, Chat> chats_ KV_GUARDED_BY(mutex_){kMaxChats, kMaxBytes};
 };
 
 }  // namespace kvasir

@@ -153,7 +153,7 @@ TEST_F(ImageReaderTest, TinyFilesCountWithThePixelsThatTheyAreResizedTo) {
 TEST(KnownImages, ForgetsOnlyFilesThatAreNotUsed) {
   KnownImages known;
   known.Add({}, "used", {});
-  for (size_t i = 0; i < 2 * KnownImages::kGenerationFiles; ++i) {
+  for (size_t i = 0; i < KnownImages::kMaxFiles; ++i) {
     known.Add({}, std::to_string(i), {});
     ASSERT_TRUE(known.Find({}, "used").has_value());
   }

@@ -31,7 +31,7 @@ ImageSupply::ImageSupply(ImageEncoder& encoder, const ModelRunner& runner, Store
       kv_(kv),
       options_(options),
       clock_(clock),
-      cache_(RowCacheBytes(kv)),
+      cache_(SIZE_MAX, RowCacheBytes(kv)),
       recent_macs_(StepCost::Options().initial_macs_per_us * kAssumedPieceUs),
       recent_us_(kAssumedPieceUs) {}
 
@@ -135,9 +135,9 @@ std::shared_ptr<UnitRows> ImageSupply::Hold(const GenerateRequest& request,
   auto unit = std::make_shared<UnitRows>(UnitRows{request.root, request.no_store, image});
   held_.push_back(unit);
   const ValueKey key{request.root, image.name};
-  if (const StoredValue rows = cache_.Find(key.root, key.name)) {
-    Keep(*unit, rows);
-    values_.Touch(key, rows->size());
+  if (const StoredValue* rows = cache_.Find({key.root, key.name})) {
+    Keep(*unit, *rows);
+    values_.Touch(key, unit->rows->size());
   } else if (request.no_store || !values_.has_stores()) {
     unit->state = UnitRows::State::kMissing;
   } else {
@@ -165,7 +165,7 @@ void ImageSupply::Keep(UnitRows& unit, const StoredValue& rows) {
   unit.state = UnitRows::State::kReady;
   unit.rows = rows;
   unit.image.pixels = nullptr;
-  if (!unit.no_store) cache_.Add(unit.root, unit.image.name, rows);
+  if (!unit.no_store) cache_.Put({unit.root, unit.image.name}, rows, rows->size());
 }
 
 // Encoding.

@@ -20,8 +20,8 @@
 #include <vector>
 
 #include "base/clock.h"
+#include "base/lru_cache.h"
 #include "engine/images/choice_images.h"
-#include "engine/images/row_cache.h"
 #include "engine/scheduler/scheduler.h"
 #include "engine/stores/stored_values.h"
 #include "model/runner.h"
@@ -53,7 +53,9 @@ class ImageSupply {
   // memory. Returns whether the next plan can do something that the last one could not.
   bool Supply(Scheduler& scheduler);
   // Forgets the rows under a root, because a client clears it.
-  void DropRoot(const BlockHash& root) { cache_.DropRoot(root); }
+  void DropRoot(const BlockHash& root) {
+    cache_.EraseIf([&](const auto& key) { return key.first == root; });
+  }
 
   bool waits_for_pixels() const { return fetched_.valid(); }
   ImageCounters counters() const;
@@ -79,7 +81,7 @@ class ImageSupply {
   const KvCache& kv_;
   const SchedulerOptions options_;
   const Clock& clock_;
-  RowCache cache_;
+  LruCache<std::pair<BlockHash, BlockHash>, StoredValue> cache_;  // Rows by root and name.
   std::vector<std::weak_ptr<UnitRows>> held_;
   ImageCounters counters_;
   bool answered_ = false;  // A store has answered since the last Supply.

@@ -346,21 +346,5 @@ TEST_F(ImageSupplyTest, NoPreemptionOrFaultOfAStoreChangesAnAnswer) {
   EXPECT_GT(preemptions, 0u);
 }
 
-TEST(RowCacheTest, EvictsTheLeastRecentlyUsedRowsAndForgetsOnlyTheClearedRoot) {
-  const BlockHash a{{1}}, b{{2}};
-  const auto rows = std::make_shared<const std::string>(40, 'x');
-  RowCache cache(100);
-  cache.Add(a, a, rows);
-  cache.Add(a, b, rows);
-  EXPECT_EQ(cache.Find(a, a), rows);
-  cache.Add(b, a, rows);
-  cache.Add(b, b, std::make_shared<const std::string>(101, 'x'));
-  EXPECT_EQ(cache.Find(a, b), nullptr);
-  EXPECT_EQ(cache.bytes(), 80u);
-  cache.DropRoot(a);
-  EXPECT_EQ(cache.Find(a, a), nullptr);
-  EXPECT_EQ(cache.Find(b, a), rows);
-}
-
 }  // namespace
 }  // namespace kvasir

@@ -1,20 +1,18 @@
 // KnownImages: the sizes of recent image files and the names of their units, so that a history is not
 // decoded again with every request. Each root has its own entries: the speed of a reply must not tell
 // what others have sent.
-//
-// It keeps at least the last kGenerationFiles files that were added or found, and at most twice as many.
 // Thread: any.
 #ifndef KVASIR_ENGINE_IMAGES_KNOWN_IMAGES_H_
 #define KVASIR_ENGINE_IMAGES_KNOWN_IMAGES_H_
 
 #include <cstddef>
-#include <map>
 #include <optional>
 #include <string>
 #include <string_view>
 #include <utility>
 #include <vector>
 
+#include "base/lru_cache.h"
 #include "base/mutex.h"
 #include "image/image.h"
 #include "kv/block_hash.h"
@@ -23,7 +21,7 @@ namespace kvasir {
 
 class KnownImages {
  public:
-  static constexpr size_t kGenerationFiles = 4096;
+  static constexpr size_t kMaxFiles = 4096;
 
   struct Entry {
     ImageSize size;
@@ -35,13 +33,8 @@ class KnownImages {
   void Add(const BlockHash& root, std::string_view id, Entry entry) KV_EXCLUDES(mutex_);
 
  private:
-  using Key = std::pair<BlockHash, std::string>;
-
-  void Keep(Key key, Entry entry) KV_REQUIRES(mutex_);
-
   Mutex mutex_;
-  std::map<Key, Entry> newer_ KV_GUARDED_BY(mutex_);
-  std::map<Key, Entry> older_ KV_GUARDED_BY(mutex_);
+  LruCache<std::pair<BlockHash, std::string>, Entry> files_ KV_GUARDED_BY(mutex_){kMaxFiles};
 };
 
 }  // namespace kvasir

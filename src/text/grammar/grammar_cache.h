@@ -8,10 +8,9 @@
 
 #include <cstddef>
 #include <functional>
-#include <list>
 #include <string>
-#include <utility>
 
+#include "base/lru_cache.h"
 #include "base/mutex.h"
 #include "text/grammar/grammar.h"
 
@@ -28,11 +27,8 @@ class GrammarCache {
       KV_EXCLUDES(mutex_);
 
  private:
-  Grammar::Shared Find(const std::string& key) KV_EXCLUDES(mutex_);
-
   Mutex mutex_;
-  std::list<std::pair<std::string, Grammar::Shared>> grammars_
-      KV_GUARDED_BY(mutex_);  // Most recently used first.
+  LruCache<std::string, Grammar::Shared> grammars_ KV_GUARDED_BY(mutex_){kMaxGrammars};
 };
 
 }  // namespace kvasir
