@@ -6,6 +6,7 @@ Today's server gets the requests of a recorded router, and today's router gets t
 import functools
 import io
 import json
+import re
 import unittest
 
 import handover_recorder
@@ -14,6 +15,7 @@ from handover_recorder import CASES, routing, serve
 from harness import entries, is_idle, packed, restricted, unpacked
 
 SETUP_HEADER = "x-kvasir-setup"
+REPLY_HEADER = "x-kvasir-reply"  # A random number and the time.
 CHOSEN_AT_THE_START = {"id", "item_id", "created", "created_at", "completed_at", "system_fingerprint"}
 
 
@@ -53,7 +55,8 @@ def meaning_of(request):
     body, headers = request["body"].encode(), request["headers"]
     bookmark_bytes = int(headers.get(wire.ROUTER_HEADER, 0))
     return {"path": request["path"], "bookmarks": body[:bookmark_bytes], "body": json.loads(body[bookmark_bytes:] or "{}"),
-            **{name: value for name, value in headers.items() if name.startswith("x-kvasir-")}}
+            **{name: re.sub(r"\d+", "N", value) if name == REPLY_HEADER else value
+               for name, value in headers.items() if name.startswith("x-kvasir-")}}
 
 
 def replay(exchanges, request):

@@ -18,17 +18,19 @@ import gguf_file  # noqa: E402
 import hybrid_model  # noqa: E402
 import image_folder  # noqa: E402
 import narrow_files  # noqa: E402
+import quantized_folders  # noqa: E402
 import scripted_model as gguf  # noqa: E402
 import vector_folders  # noqa: E402
 from cli_harness import wait_until  # noqa: E402
+from cluster_faults_test import Process  # noqa: E402
 from cluster_test import Etcd  # noqa: E402
 from kv_node_test import Node  # noqa: E402
 from kv_remote_test import Redis  # noqa: E402
 from ports import free_port  # noqa: E402
 from server_harness import Router, Server, is_idle  # noqa: E402
 
-__all__ = ["Etcd", "Node", "Redis", "Router", "Server", "cli", "family_folder", "free_port", "gguf", "gguf_file",
-           "hybrid_model", "image_folder", "is_idle", "narrow_files", "vector_folders", "wait_until"]
+__all__ = ["Etcd", "Node", "Process", "Redis", "Router", "Server", "cli", "family_folder", "free_port", "gguf", "gguf_file",
+           "hybrid_model", "image_folder", "is_idle", "narrow_files", "quantized_folders", "vector_folders", "wait_until"]
 
 
 def records(part):

@@ -63,10 +63,10 @@ class ResponsesTest(unittest.TestCase):
 
     @contextlib.contextmanager
     def restored(self, kind, form, record):
-        """Yields the options of a server, and a function that returns the recorded blocks that the store still has."""
+        """Yields the options of a server, and a function that reads its store."""
         self.responses, contents = record["responses"], unpacked(record["store"])
         with self.subTest(kind=kind, form=form), STORES[kind](contents) as (options, read):
-            yield options, lambda: [data for _, data in blocks_in(contents).items() & read().items()]
+            yield options, read
 
     def cases(self, kinds=STORES):
         return [(kind, form, record) for kind in kinds for form in FORMS for record in entries("responses", f"{kind} {form}")]
@@ -88,24 +88,25 @@ class ResponsesTest(unittest.TestCase):
 
     def test_their_owner_reads_continues_and_clears_them(self):
         for kind, form, record in self.cases():
-            with self.restored(kind, form, record) as (options, remaining), serve(form, *options) as server:
+            with self.restored(kind, form, record) as (options, read), serve(form, *options) as server:
                 self.assertEqual([self.send(server, method, "first", BOB)[0] for method in ("GET", "DELETE")], [404, 404])
                 self.assertEqual(sequels(server, self.responses), record["sequels"])
                 self.check_has_only(server, *RESPONSES)
                 self.clear(server, ALICE)
                 self.check_has_only(server, "bob's")
                 self.clear(server, BOB)
-                wait_until(lambda: not remaining(), "the erasure of the recorded blocks")
+                blocks = blocks_in(unpacked(record["store"]))
+                wait_until(lambda: not blocks.items() & read().items(), "the erasure of the recorded blocks")
 
     def test_erasing_needs_no_earlier_read_and_outlasts_a_restart(self):
         for kind, form, record in self.cases():
-            with self.restored(kind, form, record) as (options, remaining):
+            with self.restored(kind, form, record) as (options, read):
                 with serve(form, *options) as server:
                     self.assertEqual(self.send(server, "DELETE", "second")[0], 200)
                     self.clear(server, BOB)
                     stop(server)
                 with serve(form, *options) as server:
-                    wait_until(lambda: b"A secret." not in b"".join(remaining()), "the erasure of the text")
+                    wait_until(lambda: b"A secret." not in b"".join(read().values()), "the erasure of the text")
                     self.assertEqual([self.send(server, "GET", name)[0] for name in ("first", "second", "bob's")], [200, 404, 404])
                     refusal = create(server, previous_response_id=self.responses["third"]["id"])
                     self.assertEqual(refusal["error"]["code"], "previous_response_not_found")

@@ -19,8 +19,8 @@ from stores import FORMS, STORES, blocks_in, disk_store, form_options, node_stor
 PROMPT = tiny_models.tokens("stored", 49)
 STORED_TOKENS = 48
 # A family for each kind of KV that slow_shape lacks: a state in several pieces, the inputs of a convolution, latent
-# attention, and windows that several layers share.
-KINDS = ("qwen35", "lfm2", "deepseek_v3", "gemma4_e")
+# attention, windows that several layers share, looped layers, and the keys of sparse attention.
+KINDS = ("qwen35", "lfm2", "deepseek_v3", "gemma4_e", "inkling2_loop", "qwen4_exp")
 KIND_TOKENS = 16
 
 

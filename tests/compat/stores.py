@@ -13,7 +13,7 @@ from harness import Node, Redis, Server, cli
 STORE_KEY = "0123456789abcdef" * 4
 FORMS = ("plain", "encrypted")
 
-Contents = dict[str, bytes]  # By path in the store's folder, or by key in Redis.
+Contents = dict[str, bytes]  # By path in the store's folder, or by key in Redis. An empty folder's path ends with a slash.
 Store = tuple[list[str], Callable[[], Contents]]  # The options of a server, and a function that reads the store.
 
 
@@ -34,14 +34,18 @@ def write_files(folder: str, contents: Contents) -> None:
         path = pathlib.Path(folder, name)
         path.parent.parent.mkdir(mode=0o700, exist_ok=True)
         path.parent.mkdir(mode=0o700, exist_ok=True)
-        path.write_bytes(data)
+        if name.endswith("/"):
+            path.mkdir(mode=0o700, exist_ok=True)
+        else:
+            path.write_bytes(data)
 
 
 def read_files(folder: str) -> Contents:
     while True:
         with contextlib.suppress(FileNotFoundError):  # The store may rename or delete a file meanwhile.
-            return {str(path.relative_to(folder)): path.read_bytes()
-                    for path in pathlib.Path(folder).rglob("*") if path.is_file()}
+            paths = {str(path.relative_to(folder)): path for path in pathlib.Path(folder).rglob("*")}
+            return ({name: path.read_bytes() for name, path in paths.items() if path.is_file()}
+                    | {name + "/": b"" for name, path in paths.items() if path.is_dir() and not any(path.iterdir())})
 
 
 def redis_cli(redis: Redis, *words: str, stdin: bytes = b"") -> bytes:

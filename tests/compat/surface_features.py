@@ -24,7 +24,7 @@ FIELDS = {"n_predict": 2, "truncate_prompt_tokens": 4, "typical_p": 0.5, "top_n_
           "presence_penalty": 1, "frequency_penalty": 1, "repetition_penalty": 2, "guided_regex": "a+",
           "guided_choice": ["a"], "cache_salt": "a", "no_store": True, "no_such_field": 1}
 RERANK_FIELDS = ("query", "documents", "top_n", "instruction", "truncate_prompt_tokens", "return_documents",
-                 "use_activation", "raw_scores", "return_text", "truncate")
+                 "use_activation", "raw_scores", "return_text", "truncate", "max_tokens_per_doc")
 
 
 def ask(server: Server, path: str, body: Any = None, headers: dict[str, str] | None = None) -> set[str]:
@@ -51,6 +51,8 @@ def observe_requests() -> Surface:
         for method, outcome in (("GET", ""), ("DELETE", ""), ("GET", " error")):
             reply = server.request(method, f"/v1/responses/{stored}")
             surface[f"{method} /v1/responses/ID{outcome}"] = surface_of_reply(*reply)
+        unseen = ask(server, "/v1/chat/completions", {**TALK, "messages": image_folder.messages(["a", [8, 8]]), "kvasir": True})
+        surface["omitted attachments"] = {name for name in unseen if "omitted" in name}
         surface["anthropic: GET /v1/models"] = ask(server, "/v1/models", None, {"anthropic-version": "2023-06-01"})
     return surface
 
@@ -75,7 +77,7 @@ def observe_images() -> Surface:
 
 def observe_keys() -> Surface:
     file, key = pathlib.Path(cli.HOME.name, "named.keys"), bearer("sk-alice")
-    file.write_text("sk-alice name=alice max-requests=4 tokens-per-minute=20000\n")
+    file.write_text("sk-alice name=alice max-requests=4 tokens-per-minute=20000 computed-tokens-per-minute=20000\n")
     options, surface = ("--api-key-file", file, "--log-json"), {}
     ports = {"server": free_port(), "router": free_port()}
     with (Server(tiny_models.chat_path(), *SMALL, *options, "--metrics-port", ports["server"]) as server,

@@ -53,6 +53,7 @@ VALUES = {
     "bench evict --policies": "lru lfu gdsf belady s3fifo adaptive", "bench strategies --kv-evict": "lru s3fifo adaptive",
     "bench strategies --scenario": "mixed shared chat unique", "bench serve --scenario": "shared chat unique replay agent",
     "bench serve --endpoint": "chat completions messages responses", "serve --read-ahead": "on off",
+    "serve --truncation": "auto disabled", "serve --numa": "auto off distribute isolate numactl",
     "bench kernels --kernels": "products attention rows"}
 LOAD = "-n 2 --prefix-tokens 4 --tail-tokens 4 --output-tokens 3"
 REPORTS = {

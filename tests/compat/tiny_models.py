@@ -15,13 +15,14 @@ import struct
 from harness import HERE, cli, family_folder, gguf, gguf_file, hybrid_model, image_folder
 
 VOCABULARY = 48
-F32, F16, BF16, Q8_0, MXFP4 = 0, 1, 30, 8, 39
+F32, F16, BF16, Q8_0, MXFP4, NVFP4 = 0, 1, 30, 8, 39, 40
 # By GGUF type: name, values and bytes of a block, offsets of its f16 scales, and the typical size of a value in scales.
 BLOCKS = {2: ("q4_0", 32, 18, [0], 5), 3: ("q4_1", 32, 20, [0, 2], 9), 6: ("q5_0", 32, 22, [0], 9),
           7: ("q5_1", 32, 24, [0, 2], 18), Q8_0: ("q8_0", 32, 34, [0], 74), 10: ("q2_k", 256, 84, [80, 82], 14),
           11: ("q3_k", 256, 110, [108], 43), 12: ("q4_k", 256, 144, [0, 2], 300), 13: ("q5_k", 256, 176, [0, 2], 600),
           14: ("q6_k", 256, 210, [208], 1365), 20: ("iq4_nl", 32, 18, [0], 68), 23: ("iq4_xs", 256, 136, [0], 1250),
-          MXFP4: ("mxfp4", 32, 17, [], 6)}
+          MXFP4: ("mxfp4", 32, 17, [], 6), NVFP4: ("nvfp4", 64, 36, [], 3), 41: ("q1_0", 128, 18, [0], 1),
+          42: ("q2_0", 64, 18, [0], 1)}
 FORMATS = {F16: "f16", BF16: "bf16", **{kind: block[0] for kind, block in BLOCKS.items()}}
 
 
@@ -45,7 +46,7 @@ def blocks(seed, count, kind, halves):
     """Random codes. `halves` are the bits of the f16 scales of every block."""
     _, values, size, offsets, _ = BLOCKS[kind]
     data = bytearray(random_bytes(seed, count // values * size))
-    fixed = {0: 122} if kind == MXFP4 else {}  # Its scale is a power of two.
+    fixed = {MXFP4: {0: 122}, NVFP4: {0: 13, 1: 16, 2: 5, 3: 19}}.get(kind, {})  # Their scales have one byte.
     for offset, half in zip(offsets, halves, strict=False):
         fixed.update({offset: half & 255, offset + 1: half >> 8})
     for offset, byte in fixed.items():

@@ -1,0 +1,228 @@
+"""A cluster can be upgraded one process at a time.
+
+A record has what two servers said to a node, that node's folder, and what it said to another node while it drained.
+Today's node gets these commands, and today's servers and nodes work with a model of the recorded node.
+They may send it new commands, if they cope with the refusal.
+"""
+
+import contextlib
+import json
+import re
+import signal
+import tempfile
+import unittest
+
+import resp
+from harness import Etcd, Process, bearer, cli, entries, free_port, packed, postdating_environment, unpacked, wait_until
+from old_node import OldNode
+from responses_test import ALICE, BOB, serve
+from stores import read_files, stop, write_files
+from surface_names import paths_in
+from tombstones_test import RESPONSES, create_all, erase_all_but_one, has_only
+
+FORM = "encrypted"
+PROMPT, STORED_TOKENS = {"prompt": "This prompt fills two blocks of KV.", "cache_salt": "pepper"}, 32
+LABEL = slice(96, 112)  # In a block: its run, and then the time at which it was written.
+FUTURE_COMMANDS = [["KV.LATER", "a"], ["REC.LATER", "a"], ["REC.TEXT", "a", "b"], ["REC.MERGE", "KVREC9\n"], ["REC.HAS", "KVREC9\n"],
+                   ["KV.HELLO", "9"]]
+
+
+class Cluster(contextlib.ExitStack):
+    def __init__(self):
+        super().__init__()
+        self.etcd = self.enter_context(Etcd())
+
+    def add_node(self, files=None, host="127.0.0.1"):
+        folder, port = self.enter_context(tempfile.TemporaryDirectory()), free_port()
+        write_files(f"{folder}/kv", files or {})
+        node = Process(folder, "node", [cli.BINARY, "store", "--listen", f"127.0.0.1:{port}", "--advertise", host, "--memory", "16M",
+                                        "--disk", f"{folder}/kv,1G", "--etcd", self.etcd.url], "keeping KV at ")
+        self.callback(node.kill)
+        node.port, node.url, node.ask = port, f"node://{host}:{port}", self.enter_context(resp.connected(port))
+        node.epoch = self.epoch_with(node.url)
+        return node
+
+    def add_tapped_node(self, exchanges):
+        """Others reach it through a relay on a second loopback address, which notes each command and its reply."""
+        def relay(command):
+            exchanges.append([command, node.ask(command)])
+            return exchanges[-1][1]
+
+        node = self.add_node(host="127.0.0.2")
+        self.enter_context(resp.listening(relay, ("127.0.0.2", node.port)))
+        return self.without_control_port(node)
+
+    def add_old_node(self, exchanges=()):
+        node = OldNode()
+        for command, _ in exchanges:
+            node(command)
+        node.url = f"node://127.0.0.1:{self.enter_context(resp.listening(node))}"
+        return self.without_control_port(node)
+
+    def without_control_port(self, node):
+        """Lists the node in etcd so that `cluster drain` does not ask whether it is alive."""
+        self.etcd.ctl("put", f"kvasir/nodes/{node.url}", json.dumps({"weight": 1, "control": "", "draining": False}))
+        return node
+
+    def epoch_with(self, url):
+        text = wait_until(lambda: url in (text := self.etcd.ctl("get", "kvasir/map", "--print-value-only")) and text, "the map")
+        return json.loads(text)["epoch"]
+
+    def server(self, env=None):
+        return self.enter_context(serve(FORM, "--kv-remote", self.etcd.url, env=env))
+
+    def command(self, *words):
+        done = cli.kvasir("cluster", *words, "--etcd", self.etcd.url)
+        assert done.returncode == 0, done.stderr.decode()
+        return done.stdout
+
+
+def complete(server, key=ALICE):
+    """The answer, and how many tokens came from nodes."""
+    reply = server.post("/v1/completions", {**PROMPT, "max_tokens": 3, "temperature": 0, "logprobs": 0, "kvasir": True}, bearer(key))
+    return [reply["choices"][0]["logprobs"]["token_logprobs"], reply["kvasir"]["cached_tokens"]["remote"]]
+
+
+def stored_tokens(server, key=ALICE):
+    return server.post("/v1/kv/find", PROMPT, bearer(key))["cached_tokens"]["remote"]
+
+
+def fill(server):
+    """Leaves Alice's KV, one response, and tombstones of every kind. Returns the responses."""
+    for key in (ALICE, BOB):
+        wait_until(lambda: complete(server, key) and stored_tokens(server, key) == STORED_TOKENS, "saved KV")
+    responses = create_all(server)
+    assert has_only(server, responses, *RESPONSES)
+    erase_all_but_one(server, responses)
+    stop(server)
+    return responses
+
+
+def read_back(server, responses):
+    wait_until(lambda: stored_tokens(server) == STORED_TOKENS, "the stored KV")
+    assert stored_tokens(server, BOB) == 0
+    assert has_only(server, responses, "kept")
+    return complete(server)
+
+
+def sent(exchanges, verb):
+    return [command for command, _ in exchanges if command[0] == verb]
+
+
+def block_tombstones(ask):
+    return {text[1:] for text in ask(["KV.TOMBSTONES", "0", "0"])[2:]}
+
+
+def observe():
+    record = {"from servers": [], "from a node": []}
+    with Cluster() as cluster:
+        node = cluster.add_tapped_node(record["from servers"])
+        record["responses"] = fill(cluster.server(postdating_environment()))
+        record["answer"] = read_back(reader := cluster.server(postdating_environment()), record["responses"])
+        stop(reader)
+        record["refusals"] = [[command, node.ask(command)] for command in FUTURE_COMMANDS]
+        node.kill(signal.SIGTERM)
+        files = read_files(f"{node.folder}/kv")
+    with Cluster() as cluster:
+        node = cluster.add_node(files)
+        record["status"] = sorted(paths_in(json.loads(cluster.command("status", "--json"))))
+        cluster.add_tapped_node(record["from a node"])
+        cluster.command("drain", node.url, "--wait")
+        # A stale node asks for a text that was erased, and a server reports a clear that another node has missed.
+        rare = [["REC.HAS", raw] for _, raw in sent(record["from servers"], "REC.MERGE")] + [["KV.CLEARED", "1" * 64, "5"]]
+        record["from a node"] += [[command, node.ask(command)] for command in rare]
+    return {"cluster": {"folder": packed(files), **packed({"traffic": json.dumps(record).encode()})}}
+
+
+def meaning_of(command, reply):
+    """The reply without the parts that depend on the time or the free space, of which only the form is kept."""
+    match command[0], reply:
+        case "KV.STOCK", [str(held), int(room), int(), int()]:
+            return held.replace("w", "1"), room > 0
+        case "KV.TOMBSTONES", [str(), str(), *tombstones]:
+            return all(re.fullmatch(r"\$\w{64}:\w{64}@\d+", text) for text in tombstones)
+        case "REC.ROOM", int(room):
+            return room > 0
+        case "KV.GET", str(block):
+            return block[1:][:LABEL.start] + block[1:][LABEL.stop:]
+    return reply
+
+
+def is_busy(reply):
+    return str(reply).startswith("-TRYAGAIN")
+
+
+class NodesTest(unittest.TestCase):
+    def setUp(self):
+        [entry] = entries("nodes", "cluster")
+        self.files = unpacked(entry.pop("folder"))
+        self.record = json.loads(unpacked(entry)["traffic"])
+        self.blocks = {key: block for _, key, _, _, block in sent(self.record["from a node"], "KV.SET")}
+        self.tombstones = set(self.files["tombstones"].decode().split())
+
+    def replay(self, exchanges, ask, epoch=1):
+        for command, recorded in self.record[exchanges]:
+            if not is_busy(recorded):
+                words = [command[0], str(epoch), *command[2:]] if command[0] == "KV.STOCK" else command
+                [reply] = wait_until(lambda: not is_busy(reply := ask(words)) and [reply], "an idle node")
+                self.assertEqual(meaning_of(command, reply), meaning_of(command, recorded), ascii(command)[:400])
+
+    def check_serves(self, cluster, responses=None):
+        self.assertEqual(read_back(cluster.server(), responses or self.record["responses"]), [self.record["answer"][0], STORED_TOKENS])
+
+    def check_has_labels_and_tombstones(self, ask):
+        self.assertEqual({key: ask(["GET", key])[1:] for key in self.blocks}, self.blocks)
+        self.assertLessEqual(self.tombstones, block_tombstones(ask))
+
+    def test_the_model_replies_as_the_recorded_node_did(self):
+        for exchanges in ("from servers", "from a node", "refusals"):
+            self.replay(exchanges, OldNode())
+
+    def test_a_node_opens_the_recorded_folder(self):
+        with Cluster() as cluster:
+            node = cluster.add_node(self.files)
+            self.check_serves(cluster)
+            self.check_has_labels_and_tombstones(node.ask)
+            self.assertLessEqual(set(self.record["status"]), paths_in(json.loads(cluster.command("status", "--json"))))
+
+    def test_a_node_answers_recorded_servers(self):
+        with Cluster() as cluster:
+            node = cluster.add_node()
+            self.replay("from servers", node.ask)
+            self.check_serves(cluster)
+            for key, block in self.blocks.items():
+                self.assertEqual(node.ask(["GET", key])[1:][LABEL][:8], block[LABEL][:8])
+
+    def test_a_node_takes_over_from_a_recorded_node(self):
+        with Cluster() as cluster:
+            node = cluster.add_node()
+            self.replay("from a node", node.ask, node.epoch)
+            self.check_serves(cluster)
+            self.check_has_labels_and_tombstones(node.ask)
+
+    def test_a_node_drains_to_an_old_node_and_learns_its_tombstones(self):
+        with Cluster() as cluster:
+            old, tombstone = cluster.add_old_node(), f"{'2' * 64}:{'0' * 64}@5"
+            old(["KV.BURY", tombstone])
+            node = cluster.add_node(self.files)
+            cluster.epoch_with(old.url)
+            cluster.command("drain", node.url, "--wait")
+            self.assertIn(tombstone, block_tombstones(node.ask))
+            self.check_has_labels_and_tombstones(old)
+            self.assertLessEqual({record for _, record in sent(self.record["from a node"], "REC.MERGE")},
+                                 {record.raw for record in (*old.texts.values(), *old.tombstones.values())})
+
+    def test_servers_read_what_an_old_node_has(self):
+        with Cluster() as cluster:
+            cluster.add_old_node(self.record["from servers"])
+            self.check_serves(cluster)
+
+    def test_servers_store_and_erase_on_an_old_node(self):
+        with Cluster() as cluster:
+            old = cluster.add_old_node()
+            self.check_serves(cluster, fill(cluster.server()))
+            self.assertEqual(old.blocks.keys(), self.blocks.keys())
+
+
+if __name__ == "__main__":
+    unittest.main()
