@@ -3,7 +3,7 @@ list(FILTER app_sources EXCLUDE REGEX "_test\\.cc$")
 if(app_sources)
   add_executable(kvasir ${app_sources})
   set_target_properties(kvasir PROPERTIES RUNTIME_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR})
-  target_link_libraries(kvasir PRIVATE kvasir_sim kvasir_route kvasir_api kvasir_cluster kvasir_engine kvasir_hub kvasir_http kvasir_io PkgConfig::EDIT
+  target_link_libraries(kvasir PRIVATE kvasir_sim kvasir_server kvasir_route kvasir_api kvasir_cluster kvasir_engine kvasir_hub kvasir_http kvasir_io PkgConfig::EDIT
     PkgConfig::XXHASH CURL::libcurl)
   target_include_directories(kvasir PRIVATE ${CMAKE_CURRENT_SOURCE_DIR})
   target_compile_definitions(kvasir PRIVATE KVASIR_VERSION="${PROJECT_VERSION}")

@@ -7,10 +7,11 @@
 #include <utility>
 
 #include "base/counted.h"
-#include "cli/model_room.h"
+#include "cli/model_path.h"
 #include "cli/output.h"
-#include "cli/terminal.h"
 #include "engine/assembly.h"
+#include "io/terminal.h"
+#include "server/model/model_room.h"
 
 namespace kvasir {
 
@@ -54,10 +55,11 @@ void Show(const PromptProgress& progress, ProgressBar& bar) {
 }  // namespace
 
 StatusOr<std::unique_ptr<Answerer>> Answerer::Open(ModelFlags& flags, SpeculationFlag& speculate,
-                                                   StoreFlags& stores) {
+                                                   const StoreFlags& disk) {
+  StoreOpener stores(disk);
   stores.host_memory = "off";
-  KV_RETURN_IF_ERROR(stores.Prepare(flags.device, *KvStrategyFromName(flags.kv_strategy)));
-  KV_RETURN_IF_ERROR(speculate.FetchWith(flags));
+  KV_RETURN_IF_ERROR(stores.Prepare(flags.device, flags.strategy()));
+  KV_RETURN_IF_ERROR(FetchWithDraft(flags, speculate));
   OpenNeeds needs = speculate.Needs();
   needs.thread_count = 1;
   needs.has_stores = stores.has_stores(flags.device);
@@ -71,7 +73,7 @@ StatusOr<std::unique_ptr<Answerer>> Answerer::Open(ModelFlags& flags, Speculatio
   return answerer;
 }
 
-Status Answerer::OpenEngine(const ModelFlags& flags, Speculation speculate, StoreFlags& stores) {
+Status Answerer::OpenEngine(const ModelFlags& flags, Speculation speculate, StoreOpener& stores) {
   if (stores.disk == "auto" && opened_.plan.missing_bytes() > 0 && AreAddressesLimited()) {
     LogLine("KV is not saved on the disk: `ulimit -v` leaves no room for that");
   } else if (stores.disk != "off") {

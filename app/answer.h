@@ -14,12 +14,12 @@
 
 #include "base/ids.h"
 #include "base/status.h"
-#include "cli/open_model.h"
-#include "cli/speculation_flag.h"
-#include "cli/store_flags.h"
 #include "engine/engine.h"
 #include "engine/loaded_model.h"
 #include "engine/scheduler/sequence.h"
+#include "server/model/open_model.h"
+#include "server/model/speculation_flag.h"
+#include "server/store_flags.h"
 
 namespace kvasir {
 
@@ -55,9 +55,9 @@ std::string FullContextNote(const LoadedModel& model, const Answer& answer,
 // Answers one prompt after the other, on the calling thread. It keeps KV on the disk as a server does.
 class Answerer {
  public:
-  // Fetches and loads the model. `stores` has the options of StoreFlags::RegisterDisk.
+  // Fetches and loads the model. `disk` has the options of AddDiskOptions.
   static StatusOr<std::unique_ptr<Answerer>> Open(ModelFlags& flags, SpeculationFlag& speculate,
-                                                  StoreFlags& stores);
+                                                  const StoreFlags& disk);
   // Waits, within the engine's limit, until the disk has the KV.
   ~Answerer();
 
@@ -76,7 +76,7 @@ class Answerer {
 
  private:
   Answerer() = default;
-  Status OpenEngine(const ModelFlags& flags, Speculation speculate, StoreFlags& stores);
+  Status OpenEngine(const ModelFlags& flags, Speculation speculate, StoreOpener& stores);
   // One turn of the engine, or a short sleep. False if it has nothing left to do.
   bool Work();
   void StopWorkingMeanwhile();

@@ -25,14 +25,13 @@
 #include "chat_prompt.h"
 #include "cli/command.h"
 #include "cli/line_reader.h"
-#include "cli/model_flags.h"
+#include "cli/model_options.h"
 #include "cli/model_path.h"
+#include "cli/network_options.h"
 #include "cli/output.h"
-#include "cli/sampling_flags.h"
-#include "cli/speculation_flag.h"
-#include "cli/terminal.h"
 #include "cli/word_wrap.h"
 #include "io/home_path.h"
+#include "io/terminal.h"
 #include "io/text_file.h"
 #include "text/utf8.h"
 
@@ -237,7 +236,7 @@ class ChatCommand : public Command {
   }
 
   void Register(Options& options) override {
-    flags_.Register(options);
+    AddModelOptions(options, flags_);
     options.Add("--system", &system_, "System message").Type("TEXT");
     options.Add("--chat-template", &template_path_, "Use this Jinja template, not the model's")
         .Type("FILE");
@@ -246,11 +245,11 @@ class ChatCommand : public Command {
              "Generate at most N tokens (default: until the context is full)")
         .Type("N")
         .Range(1u, kMaxContext);
-    speculate_.Register(options);
-    read_ahead_.Register(options);
-    stores_.RegisterDisk(options);
-    thinking_.Register(options);
-    sampling_.Register(options);
+    AddSpeculationOptions(options, speculate_);
+    AddReadAhead(options, &read_ahead_);
+    AddDiskOptions(options, stores_);
+    AddThinkingOptions(options, thinking_);
+    AddSamplingOptions(options, sampling_);
   }
 
   StatusOr<int> Run() override {
@@ -268,7 +267,7 @@ class ChatCommand : public Command {
     if (!prompt.ok()) return WithPrefix(prompt.status(), flags_.shown());
     prompt->TruncateTo(model.context_tokens(), max_tokens_);
 
-    Conversation conversation(*answerer, *prompt, std::move(options), read_ahead_.on());
+    Conversation conversation(*answerer, *prompt, std::move(options), read_ahead_ == "on");
     conversation.SetSystem(system_);
     CatchInterrupts(SecondInterrupt::kIsIgnored);
     LineReader reader("> ", HistoryPath());
@@ -335,7 +334,7 @@ class ChatCommand : public Command {
   ModelFlags flags_;
   SpeculationFlag speculate_;
   StoreFlags stores_;
-  ReadAheadFlag read_ahead_;
+  std::string read_ahead_ = "on";
   SamplingFlags sampling_;
   ThinkingFlags thinking_;
   std::string system_;

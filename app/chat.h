@@ -7,12 +7,11 @@
 #include <string>
 
 #include "base/status.h"
-#include "cli/model_flags.h"
-#include "cli/read_ahead_flag.h"
-#include "cli/sampling_flags.h"
-#include "cli/speculation_flag.h"
-#include "cli/store_flags.h"
-#include "cli/thinking_flags.h"
+#include "server/flags/sampling_flags.h"
+#include "server/flags/thinking_flags.h"
+#include "server/model/model_flags.h"
+#include "server/model/speculation_flag.h"
+#include "server/store_flags.h"
 
 namespace kvasir {
 
@@ -20,7 +19,7 @@ struct ChatFlags {
   ModelFlags model;
   SpeculationFlag speculate;
   StoreFlags stores;
-  ReadAheadFlag read_ahead;
+  std::string read_ahead = "on";
   SamplingFlags sampling;
   ThinkingFlags thinking;
   std::string system;

@@ -64,21 +64,14 @@ StatusOr<std::string> ReadChatTemplate(const std::string& template_path) {
 }
 
 StatusOr<ChatTemplate> LoadChatTemplate(const TextModel& text, const std::string& template_path) {
+  std::optional<std::string> source = text.chat_template();
   if (!template_path.empty()) {
-    KV_ASSIGN_OR_RETURN(std::string source, ReadChatTemplate(template_path));
-    return ParseChatTemplate(text, std::move(source), template_path);
+    KV_ASSIGN_OR_RETURN(source, ReadChatTemplate(template_path));
   }
-  if (text.chat_template().has_value()) return ParseChatTemplate(text, *text.chat_template(), "");
-  return InvalidArgument("has no chat template; give one as a Jinja file");
-}
-
-StatusOr<ChatTemplate> ParseChatTemplate(const TextModel& text, std::string source,
-                                         const std::string& template_path) {
-  StatusOr<ChatTemplate> parsed =
-      ChatTemplate::Parse(std::move(source), text.bos_text(), text.eos_text());
+  if (!source) return InvalidArgument("has no chat template; give one as a Jinja file");
+  StatusOr<ChatTemplate> parsed = ChatTemplate::Parse(*source, text.bos_text(), text.eos_text());
   if (parsed.ok()) return parsed;
-  return TemplateProblem(parsed.status(),
-                         template_path.empty() ? "its chat template" : InputName(template_path));
+  return TemplateProblem(parsed.status(), "its chat template");
 }
 
 StatusOr<ChatPrompt> ChatPrompt::Create(const TextModel& text, const std::string& template_path,

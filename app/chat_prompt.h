@@ -47,10 +47,8 @@ Status TemplateProblem(const Status& status, std::string_view prefix);
 // kInvalidArgument when the model has none, or when it does not parse (naming the file, if any).
 StatusOr<ChatTemplate> LoadChatTemplate(const TextModel& text, const std::string& template_path);
 
-// The two halves of LoadChatTemplate, for a caller that wants a file's mistakes before it has a model.
+// The text of a template that parses, for a caller that wants a file's mistakes before it has a model.
 StatusOr<std::string> ReadChatTemplate(const std::string& template_path);
-StatusOr<ChatTemplate> ParseChatTemplate(const TextModel& text, std::string source,
-                                         const std::string& template_path);
 
 class ChatPrompt {
  public:

@@ -12,9 +12,8 @@
 #include "base/counted.h"
 #include "base/json.h"
 #include "cli/command.h"
-#include "cli/etcd_flags.h"
+#include "cli/network_options.h"
 #include "cli/output.h"
-#include "cli/store_login_flags.h"
 #include "cluster/cluster_map.h"
 #include "cluster/control.h"
 #include "cluster/etcd_client.h"
@@ -220,8 +219,8 @@ std::string StatusJson(const ClusterState& state, const std::vector<NodeStatus>&
 class ClusterCommand : public Command {
  public:
   void Register(Options& options) override {
-    etcd_.Register(options, "etcd");
-    login_.RegisterClient(options, "Storage nodes");
+    AddEtcdOptions(options, etcd_, "etcd");
+    AddClientLogin(options, login_, "Storage nodes");
   }
 
  protected:

@@ -4,15 +4,15 @@
 
 #include "base/byte_size.h"
 #include "cli/command.h"
-#include "cli/encoder_flags.h"
+#include "cli/model_options.h"
 #include "cli/model_path.h"
-#include "cli/model_room.h"
 #include "cli/output.h"
 #include "engine/text_model.h"
 #include "gguf/file.h"
 #include "hub/model_source.h"
 #include "model/config/report.h"
-#include "serve/server_needs.h"
+#include "server/model/model_room.h"
+#include "server/server_config.h"
 #include "text/chat/chat_template.h"
 
 namespace kvasir {
@@ -27,7 +27,8 @@ class InspectCommand : public Command {
 
   void Register(Options& options) override {
     AddModelPath(options, &model_.path, &models_dir_);
-    encoder_.Register(options);
+    encoder_.off = false;
+    AddEncoderOptions(options, encoder_);
     options.AddFlag("--json", &json_, "Print one JSON object");
   }
 
@@ -76,7 +77,7 @@ class InspectCommand : public Command {
     static_cast<ModelPath&>(flags) = model_;
     flags.encoder_flags = encoder_;
     const StatusOr<MemoryPlan> plan =
-        PlanModel(flags, ServerNeeds({}, {}, /*has_stores=*/true), source);
+        PlanModel(flags, ServerConfig().Needs(/*has_parent=*/false), source);
     if (!plan.ok()) return;
     report.memory_plan = plan->Text();
     for (const MemoryPlan::Part& part : plan->parts()) report.memory_bytes[part.key] = part.bytes;

@@ -7,15 +7,16 @@
 #include <vector>
 
 #include "cli/command.h"
+#include "cli/model_options.h"
 #include "cli/model_path.h"
-#include "cli/open_model.h"
-#include "cli/option_values.h"
 #include "cli/output.h"
 #include "engine/token_run.h"
 #include "kernels/rows/logits_row.h"
 #include "kernels/rows/row_ops.h"
 #include "model/draft/draft_head.h"
 #include "model/reference/forward.h"
+#include "server/flags/option_values.h"
+#include "server/model/open_model.h"
 
 namespace kvasir {
 namespace {
@@ -34,7 +35,7 @@ class LogitsCommand : public Command {
   }
 
   void Register(Options& options) override {
-    flags_.Register(options);
+    AddModelOptions(options, flags_);
     options.Add("--tokens", &tokens_, "Token ids to compute, such as 1,2,3")
         .Type("IDS")
         .Check(TokenIdsProblem)

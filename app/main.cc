@@ -16,9 +16,9 @@
 
 #include "base/status.h"
 #include "cli/command_line.h"
-#include "cli/model_room.h"
 #include "cli/output.h"
-#include "serve/parent_link.h"
+#include "server/model/model_room.h"
+#include "server/parent_link.h"
 
 namespace kvasir {
 namespace {
@@ -102,9 +102,9 @@ int Main(const std::vector<std::string>& args) {
   ReportRefusalsOfTheSystem();
   FindSystemCertificates();
   if (std::optional<ParentLink> link = ParentLink::OfThisProcess()) {
-    const StatusOr<int> exit_code = ServeForParent(*std::move(link));
-    if (!exit_code.ok()) ParentLink::SayError(exit_code.status());
-    return exit_code.value_or(kExitFailure);
+    const Status status = ServeForParent(*std::move(link));
+    if (!status.ok()) ParentLink::SayError(status);
+    return status.ok() ? kExitOk : kExitFailure;
   }
   StatusOr<ParsedCommandLine> parsed = ParseCommandLine(args);
   if (!parsed.ok()) return Fail(parsed.status());

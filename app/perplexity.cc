@@ -11,12 +11,13 @@
 #include "base/counted.h"
 #include "base/json.h"
 #include "cli/command.h"
+#include "cli/model_options.h"
 #include "cli/model_path.h"
-#include "cli/open_model.h"
-#include "cli/option_values.h"
 #include "cli/output.h"
-#include "cli/terminal.h"
 #include "cli/text_input.h"
+#include "io/terminal.h"
+#include "server/flags/option_values.h"
+#include "server/model/open_model.h"
 
 namespace kvasir {
 namespace {
@@ -49,9 +50,8 @@ class PerplexityCommand : public Command {
 
   void Register(Options& options) override {
     flags_.context_tokens = kDefaultWindow;
-    flags_.least_context = kMinPerplexityWindow;
-    flags_.context_help = "Tokens in a window; each is predicted from at least half a window";
-    flags_.Register(options);
+    AddModelOptions(options, flags_, kMinPerplexityWindow,
+                    "Tokens in a window; each is predicted from at least half a window");
     options.Add("-f,--file", &files_, "Texts in UTF-8; - is standard input")
         .Type("FILE")
         .ManyValues()

@@ -5,7 +5,7 @@
 #include <algorithm>
 
 #include "cli/output.h"
-#include "cli/terminal.h"
+#include "io/terminal.h"
 
 namespace kvasir {
 namespace {

@@ -12,16 +12,16 @@
 #include "base/counted.h"
 #include "base/json.h"
 #include "cli/command.h"
-#include "cli/head_plan.h"
 #include "cli/model_path.h"
-#include "cli/open_model.h"
 #include "cli/output.h"
-#include "cli/terminal.h"
 #include "cli/text_input.h"
 #include "engine/perplexity.h"
 #include "hub/companions.h"
 #include "hub/kept_models.h"
+#include "io/terminal.h"
 #include "io/whole_file.h"
+#include "server/model/head_plan.h"
+#include "server/model/open_model.h"
 
 namespace kvasir {
 namespace {

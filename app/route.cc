@@ -17,21 +17,20 @@
 #include "api/routes.h"
 #include "base/counted.h"
 #include "cli/command.h"
-#include "cli/etcd_flags.h"
-#include "cli/file_limit.h"
-#include "cli/file_watch.h"
-#include "cli/http_flags.h"
 #include "cli/key_flags.h"
 #include "cli/metrics_port.h"
+#include "cli/network_options.h"
 #include "cli/output.h"
-#include "cli/router_drain.h"
-#include "cli/signals.h"
 #include "cli/text_input.h"
 #include "cli/tls_flags.h"
 #include "cluster/engine_list.h"
 #include "http/server.h"
 #include "io/dns_watch.h"
+#include "io/file_limit.h"
+#include "io/file_watch.h"
+#include "io/signals.h"
 #include "route/door.h"
+#include "server/parent/router_drain.h"
 
 namespace kvasir {
 namespace {
@@ -103,13 +102,13 @@ class RouteCommand : public Command {
         .Type("SECONDS")
         .Range(0, 86'400)
         .ShowDefault();
-    http_.Register(options, "");
+    AddHttpOptions(options, http_, "");
     metrics_port_.Register(options);
     options.AddFlag("--log-json", &log_json_, "Write the log as JSON");
     keys_.Register(options, "Keys");
     tls_.Register(options, "HTTPS");
     tls_.RegisterServerCa(options, "HTTPS");
-    etcd_.Register(options, "Servers found through etcd");
+    AddEtcdOptions(options, etcd_, "Servers found through etcd");
   }
 
   StatusOr<int> Run() override {
@@ -201,6 +200,7 @@ class RouteCommand : public Command {
     options.max_body_bytes = kMaxBodyBytes;
     options.keep_alive_comment_interval = {};  // The engines send their own.
     KV_RETURN_IF_ERROR(http_.Apply(keys_.given(), &options));
+    ShareOneHeap();
     return options;
   }
 

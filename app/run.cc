@@ -14,15 +14,13 @@
 #include "chat.h"
 #include "chat_prompt.h"
 #include "cli/command.h"
-#include "cli/model_flags.h"
+#include "cli/model_options.h"
 #include "cli/model_path.h"
-#include "cli/option_values.h"
+#include "cli/network_options.h"
 #include "cli/output.h"
-#include "cli/sampling_flags.h"
-#include "cli/speculation_flag.h"
-#include "cli/terminal.h"
 #include "cli/text_input.h"
-#include "cli/thinking_flags.h"
+#include "io/terminal.h"
+#include "server/flags/option_values.h"
 #include "text/utf8.h"
 
 namespace kvasir {
@@ -40,8 +38,9 @@ class RunCommand : public Command {
   }
 
   void Register(Options& options) override {
-    flags_.Register(options);
-    flags_.encoder_flags.Register(options);
+    AddModelOptions(options, flags_);
+    flags_.encoder_flags.off = false;
+    AddEncoderOptions(options, flags_.encoder_flags);
     const auto prompt_option = [&options](const char* name, std::optional<std::string>* value,
                                           const char* type, const char* description) {
       return options.Add(name, value, description).Type(type).CommandLineOnly().Group("Prompt");
@@ -78,11 +77,11 @@ class RunCommand : public Command {
         .Range(1u, kMaxContext);
     options.AddFlag("--ignore-eos", &ignore_eos_, "Continue after end-of-sequence (EOS) tokens");
     options.AddFlag("--json", &json_, "Print one JSON object at the end instead of streaming");
-    speculate_.Register(options);
-    read_ahead_.Register(options);
-    stores_.RegisterDisk(options);
-    thinking_.Register(options);
-    sampling_.Register(options);
+    AddSpeculationOptions(options, speculate_);
+    AddReadAhead(options, &read_ahead_);
+    AddDiskOptions(options, stores_);
+    AddThinkingOptions(options, thinking_);
+    AddSamplingOptions(options, sampling_);
   }
 
   Status TakeSurplus(const std::vector<std::string>& words) override {
@@ -275,7 +274,7 @@ class RunCommand : public Command {
   ModelFlags flags_;
   SpeculationFlag speculate_;
   StoreFlags stores_;
-  ReadAheadFlag read_ahead_;  // For a chat.
+  std::string read_ahead_ = "on";  // For a chat.
   SamplingFlags sampling_;
   ThinkingFlags thinking_;
   std::optional<std::string> words_;

@@ -16,9 +16,9 @@
 #include "bench/report.h"
 #include "bench/trace_file.h"
 #include "cli/command.h"
-#include "cli/option_values.h"
 #include "cli/output.h"
 #include "io/text_file.h"
+#include "server/flags/option_values.h"
 #include "sim/simulation.h"
 
 namespace kvasir {

@@ -14,15 +14,13 @@
 #include "base/json.h"
 #include "base/prometheus_text.h"
 #include "cli/command.h"
-#include "cli/etcd_flags.h"
-#include "cli/file_watch.h"
 #include "cli/metrics_port.h"
-#include "cli/option_values.h"
+#include "cli/network_options.h"
 #include "cli/output.h"
-#include "cli/signals.h"
-#include "cli/store_flags.h"
-#include "cli/store_login_flags.h"
 #include "http/server.h"
+#include "io/file_watch.h"
+#include "io/signals.h"
+#include "server/flags/option_values.h"
 #include "store/disk/disk_store.h"
 #include "store/node/node_server.h"
 #include "store/repair/mover.h"
@@ -178,10 +176,10 @@ class StoreCommand : public Command {
         .Type("N")
         .Range(1, 100'000)
         .ShowDefault();
-    login_.RegisterNode(options, "Access");
-    login_.RegisterRdma(options, "Access");
+    AddNodeLogin(options, login_, "Access");
+    AddRdma(options, login_, "Access");
     const char* group = "Cluster";
-    etcd_.RegisterNode(options, group);
+    AddNodeEtcdOptions(options, etcd_, group);
     options.Add("--weight", &weight_, "Share of the KV that this node gets, relative to the others")
         .Type("N")
         .Range(1, 10'000)

@@ -9,9 +9,9 @@
 #include "chat_prompt.h"
 #include "cli/command.h"
 #include "cli/model_path.h"
-#include "cli/option_values.h"
 #include "cli/output.h"
 #include "cli/text_input.h"
+#include "server/flags/option_values.h"
 
 namespace kvasir {
 namespace {

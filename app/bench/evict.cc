@@ -15,11 +15,11 @@
 #include "base/json.h"
 #include "bench/trace_file.h"
 #include "cli/command.h"
-#include "cli/option_values.h"
 #include "cli/output.h"
-#include "cli/terminal.h"
+#include "io/terminal.h"
 #include "io/text_file.h"
 #include "kv/cache_replay.h"
+#include "server/flags/option_values.h"
 
 namespace kvasir {
 namespace {

@@ -3,8 +3,8 @@
 #include <algorithm>
 #include <vector>
 
-#include "cli/terminal.h"
 #include "gpu/products.h"
+#include "io/terminal.h"
 #include "kernels/matmul/matmul.h"
 
 namespace kvasir {

@@ -7,8 +7,8 @@
 #include "base/rng.h"
 #include "bench/machine_limits.h"
 #include "bench/timing.h"
-#include "cli/terminal.h"
 #include "engine/token_run.h"
+#include "io/terminal.h"
 #include "kernels/rows/logits_row.h"
 #include "model/draft/draft_head.h"
 

@@ -5,7 +5,7 @@
 #include <utility>
 
 #include "base/rng.h"
-#include "cli/terminal.h"
+#include "io/terminal.h"
 
 namespace kvasir {
 

@@ -20,12 +20,12 @@
 #include "bench/quiet_rounds.h"
 #include "bench/timing.h"
 #include "cli/command.h"
-#include "cli/model_flags.h"
-#include "cli/option_values.h"
+#include "cli/model_options.h"
 #include "cli/output.h"
-#include "cli/terminal.h"
+#include "io/terminal.h"
 #include "kernels/matmul/matmul.h"
 #include "kernels/simd/isa.h"
+#include "server/flags/option_values.h"
 
 namespace kvasir {
 namespace {

@@ -12,7 +12,7 @@
 #include "base/rng.h"
 #include "bench/timing.h"
 #include "cli/output.h"
-#include "cli/terminal.h"
+#include "io/terminal.h"
 #include "kernels/attention/attention.h"
 #include "kernels/matmul/matmul.h"
 #include "kernels/rows/logits_row.h"

@@ -7,9 +7,9 @@
 #include "base/counted.h"
 #include "base/json.h"
 #include "bench/load.h"
-#include "cli/option_values.h"
 #include "cli/output.h"
-#include "cli/terminal.h"
+#include "io/terminal.h"
+#include "server/flags/option_values.h"
 
 namespace kvasir {
 namespace {

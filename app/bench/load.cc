@@ -3,8 +3,8 @@
 #include <utility>
 
 #include "base/counted.h"
-#include "cli/terminal.h"
 #include "engine/assembly.h"
+#include "io/terminal.h"
 
 namespace kvasir {
 namespace {

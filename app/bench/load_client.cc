@@ -9,7 +9,7 @@
 #include <utility>
 
 #include "base/json.h"
-#include "cli/terminal.h"
+#include "io/terminal.h"
 
 namespace kvasir {
 namespace {

@@ -13,7 +13,7 @@
 #include "bench/ideal_reuse.h"
 #include "bench/load_dialogue.h"
 #include "cli/output.h"
-#include "cli/terminal.h"
+#include "io/terminal.h"
 
 namespace kvasir {
 namespace {

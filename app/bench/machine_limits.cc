@@ -7,7 +7,7 @@
 #include <vector>
 
 #include "base/huge_buffer.h"
-#include "cli/terminal.h"
+#include "io/terminal.h"
 #include "kernels/peak/peak.h"
 
 namespace kvasir {

@@ -14,13 +14,14 @@
 #include "bench/machine_limits.h"
 #include "bench/timing.h"
 #include "cli/command.h"
+#include "cli/model_options.h"
 #include "cli/model_path.h"
-#include "cli/open_model.h"
-#include "cli/option_values.h"
 #include "cli/output.h"
-#include "cli/terminal.h"
 #include "gguf/file.h"
+#include "io/terminal.h"
 #include "kernels/simd/isa.h"
+#include "server/flags/option_values.h"
+#include "server/model/open_model.h"
 
 namespace kvasir {
 namespace {
@@ -66,7 +67,7 @@ class BenchModelCommand : public Command {
   }
 
   void Register(Options& options) override {
-    flags_.Register(options);
+    AddModelOptions(options, flags_);
     options.Add("-p,--prefill", &prefill_tokens_, "Prompt tokens of the prefill measurement")
         .Type("N")
         .Range(1u, kMaxContext)

@@ -11,8 +11,8 @@
 #include "base/json.h"
 #include "base/rng.h"
 #include "cli/command.h"
-#include "cli/option_values.h"
 #include "cli/output.h"
+#include "server/flags/option_values.h"
 
 namespace kvasir {
 namespace {

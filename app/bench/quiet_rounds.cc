@@ -4,7 +4,7 @@
 #include <atomic>
 #include <vector>
 
-#include "cli/terminal.h"
+#include "io/terminal.h"
 
 namespace kvasir {
 namespace {

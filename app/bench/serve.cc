@@ -9,7 +9,7 @@
 #include "bench/load_run.h"
 #include "bench/report.h"
 #include "cli/command.h"
-#include "cli/terminal.h"
+#include "io/terminal.h"
 
 namespace kvasir {
 namespace {

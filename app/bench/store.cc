@@ -21,12 +21,11 @@
 #include "base/rng.h"
 #include "bench/timing.h"
 #include "cli/command.h"
-#include "cli/option_values.h"
+#include "cli/network_options.h"
 #include "cli/output.h"
-#include "cli/store_flags.h"
-#include "cli/store_login_flags.h"
-#include "cli/terminal.h"
 #include "io/descriptor.h"
+#include "io/terminal.h"
+#include "server/flags/option_values.h"
 #include "store/disk/disk_store.h"
 #include "store/remote_store.h"
 
@@ -129,8 +128,8 @@ class BenchStoreCommand : public Command {
         .Type("N")
         .Range(1, 1000)
         .ShowDefault();
-    login_.RegisterClient(options, "Stores");
-    login_.RegisterRdma(options, "Stores");
+    AddClientLogin(options, login_, "Stores");
+    AddRdma(options, login_, "Stores");
     options.AddFlag("--json", &json_, "Print one JSON object");
   }
 

@@ -14,12 +14,13 @@
 #include "bench/kv_types.h"
 #include "bench/strategies_report.h"
 #include "cli/command.h"
+#include "cli/model_options.h"
 #include "cli/model_path.h"
-#include "cli/open_model.h"
-#include "cli/option_values.h"
 #include "cli/output.h"
-#include "cli/terminal.h"
+#include "io/terminal.h"
 #include "kernels/simd/isa.h"
+#include "server/flags/option_values.h"
+#include "server/model/open_model.h"
 
 namespace kvasir {
 namespace {

@@ -6,11 +6,11 @@
 #include <utility>
 
 #include "bench/load_client.h"
-#include "cli/model_flags.h"
-#include "cli/terminal.h"
 #include "engine/assembly.h"
 #include "engine/engine.h"
+#include "io/terminal.h"
 #include "model/cpu/runner.h"
+#include "server/model/model_flags.h"
 
 namespace kvasir {
 namespace {

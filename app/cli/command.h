@@ -12,14 +12,11 @@
 
 #include "base/status.h"
 #include "cli/options.h"
+#include "io/log.h"
 
 namespace kvasir {
 
-inline constexpr int kExitOk = 0;
-inline constexpr int kExitFailure = 1;
-inline constexpr int kExitUsage = 2;
-inline constexpr int kExitInterrupted = 130;
-
+struct ModelSections;
 struct ParentLink;
 
 class Command {
@@ -38,7 +35,7 @@ class Command {
   virtual bool passes_arguments_on() const { return false; }
 
   // Gets the whole command line without the program's name, before TakeSurplus.
-  virtual void NoteArguments(const std::vector<std::string>& /*arguments*/) {}
+  virtual void NoteArguments(const std::vector<std::string>& /*arguments*/, const ModelSections&) {}
   // Gets the arguments that are left after its options and positionals, if there are any.
   virtual Status TakeSurplus(const std::vector<std::string>& words) {
     return InvalidArgument("unexpected argument '{}'", words.front());
@@ -54,7 +51,7 @@ std::unique_ptr<Command> MakeRunCommand();
 std::unique_ptr<Command> MakeChatCommand();
 std::unique_ptr<Command> MakeServeCommand();
 // Runs the server of one model for a parent, with the parent's options.
-StatusOr<int> ServeForParent(ParentLink link);
+Status ServeForParent(ParentLink link);
 std::unique_ptr<Command> MakeLaunchCommand();
 std::unique_ptr<Command> MakeRouteCommand();
 std::unique_ptr<Command> MakeSimCommand();

@@ -17,7 +17,6 @@
 #include "cli/output.h"
 #include "cli/settings.h"
 #include "io/home_path.h"
-#include "io/text_file.h"
 
 namespace kvasir {
 namespace {
@@ -50,6 +49,9 @@ class CommandTree {
       apps_.push_back(AddCommand(*command));
     }
   }
+
+  // Only `command`, which stays with the caller.
+  explicit CommandTree(Command& command) { apps_.push_back(AddCommand(command)); }
 
   CLI::App& root() { return root_; }
   size_t size() const { return commands_.size(); }
@@ -328,7 +330,7 @@ Status CheckSettingValue(const std::vector<std::string>& path, const Args& setti
 
 // Long names of the options that the command line itself gives, under whatever spelling or as a
 // positional. Errors are the real parse's business.
-std::vector<std::string> GivenOptions(size_t command, const Args& args) {
+std::vector<std::string> GivenOptions(size_t command, const Args& args, ModelSections* sections) {
   CommandTree tree;
   Args stack(args.rbegin(), args.rend());
   try {
@@ -337,7 +339,10 @@ std::vector<std::string> GivenOptions(size_t command, const Args& args) {
   }
   std::vector<std::string> given;
   for (const CLI::Option* option : tree.app(command).get_options()) {
-    if (option->count() > 0 && Settable(*option)) given.push_back(option->get_lnames().front());
+    if (option->count() == 0 || !Settable(*option)) continue;
+    given.push_back(option->get_lnames().front());
+    if (option->get_multi_option_policy() == CLI::MultiOptionPolicy::TakeAll)
+      sections->lists[given.back()] = option->results();
   }
   return given;
 }
@@ -415,26 +420,9 @@ std::vector<Setting> EnvironmentSettings(CLI::App& app) {
   return settings;
 }
 
-// Adds the settings for one model to a command line, so that they come last.
-Status AddModelSettings(CommandTree& tree, const Located& located, const std::string& typed,
-                        Args* args) {
-  KV_ASSIGN_OR_RETURN(std::vector<Setting> file, FileSettings(*args));
-  std::erase_if(file,
-                [&](const Setting& setting) { return FitOfSection(setting.model, typed) == 0; });
-  std::stable_sort(file.begin(), file.end(), [&](const Setting& a, const Setting& b) {
-    return FitOfSection(a.model, typed) < FitOfSection(b.model, typed);
-  });
-  KV_RETURN_IF_ERROR(CheckSettingNames(tree, file));
-  for (const Setting& setting : file) {
-    const Args added = AsArguments(*FindSettable(tree.app(located.command), setting.name), setting);
-    KV_RETURN_IF_ERROR(CheckSettingValue(tree.path(located.command), added, setting));
-    args->insert(std::find(args->begin(), args->end(), "--"), added.begin(), added.end());
-  }
-  return OkStatus();
-}
-
 // The arguments that stand for file and environment: each option from the strongest source.
-StatusOr<Args> SettingsAsArguments(CommandTree& tree, const Located& located, const Args& args) {
+StatusOr<Args> SettingsAsArguments(CommandTree& tree, const Located& located, const Args& args,
+                                   ModelSections* sections) {
   CLI::App& app = tree.app(located.command);
   const std::vector<std::string> path = tree.path(located.command);
   KV_ASSIGN_OR_RETURN(std::vector<Setting> file, FileSettings(args));
@@ -445,6 +433,7 @@ StatusOr<Args> SettingsAsArguments(CommandTree& tree, const Located& located, co
   });
   std::vector<Setting> settings;
   for (Setting& setting : file) {
+    if (IsForOneModel(setting)) sections->settings.push_back(setting);
     const CLI::Option* option = FindSettable(app, setting.name);
     const bool ours = setting.section.empty() || setting.section == Join(path);
     if (!ours || option == nullptr) continue;  // Another command's.
@@ -457,7 +446,7 @@ StatusOr<Args> SettingsAsArguments(CommandTree& tree, const Located& located, co
     return setting.name == "metrics-port" && setting.section.empty() && path.front() != "store";
   });
 
-  const std::vector<std::string> given = GivenOptions(located.command, args);
+  const std::vector<std::string> given = GivenOptions(located.command, args, sections);
   Args result;
   for (size_t i = 0; i < settings.size(); ++i) {
     Args setting_args = AsArguments(*FindSettable(app, settings[i].name), settings[i]);
@@ -567,8 +556,7 @@ Args TakePassedOn(Args* args) {
 }
 
 // `notes` gets the lines for the log.
-StatusOr<ParsedCommandLine> ParseWithTree(CommandTree& tree, const Args& given,
-                                          const std::string& model, Args* notes) {
+StatusOr<ParsedCommandLine> ParseWithTree(CommandTree& tree, const Args& given, Args* notes) {
   Args args = WithOwnCommand(given);
   KV_ASSIGN_OR_RETURN(const std::optional<Located> located, Locate(tree, args));
   Args passed_on;
@@ -576,15 +564,16 @@ StatusOr<ParsedCommandLine> ParseWithTree(CommandTree& tree, const Args& given,
     if (tree.command(located->command).passes_arguments_on()) passed_on = TakePassedOn(&args);
     KV_ASSIGN_OR_RETURN(*notes, Translate(tree, *located, &args));
     args = SplitEmptyValues(tree, *located, args);
-    if (!model.empty()) KV_RETURN_IF_ERROR(AddModelSettings(tree, *located, model, &args));
   }
   Args all = args;
+  ModelSections sections;
   std::string name = "kvasir";
   if (located.has_value()) {
     name = Join(tree.path(located->command));
     const auto options = args.begin() + static_cast<ptrdiff_t>(located->options_at);
     if (std::none_of(options, args.end(), IsHelpOrVersion)) {
-      KV_ASSIGN_OR_RETURN(const Args settings, SettingsAsArguments(tree, *located, args));
+      KV_ASSIGN_OR_RETURN(const Args settings,
+                          SettingsAsArguments(tree, *located, args, &sections));
       all.insert(all.begin() + static_cast<ptrdiff_t>(located->options_at), settings.begin(),
                  settings.end());
     }
@@ -618,7 +607,7 @@ StatusOr<ParsedCommandLine> ParseWithTree(CommandTree& tree, const Args& given,
   KV_ASSIGN_OR_RETURN(Args surplus, SurplusWords(tree, located->command));
   surplus.insert(surplus.end(), passed_on.begin(), passed_on.end());
   std::unique_ptr<Command> command = tree.Take(located->command);
-  command->NoteArguments(given);
+  command->NoteArguments(given, sections);
   if (!surplus.empty()) KV_RETURN_IF_ERROR(WithPrefix(command->TakeSurplus(surplus), name));
   if (const CLI::Option* json = tree.app(located->command).get_option_no_throw("--log-json")) {
     StartLog(json->count() > 0 && json->as<bool>());
@@ -631,36 +620,46 @@ StatusOr<ParsedCommandLine> ParseWithTree(CommandTree& tree, const Args& given,
 StatusOr<ParsedCommandLine> ParseCommandLine(const Args& args) {
   CommandTree tree;
   Args notes;
-  KV_ASSIGN_OR_RETURN(ParsedCommandLine parsed, ParseWithTree(tree, args, "", &notes));
+  KV_ASSIGN_OR_RETURN(ParsedCommandLine parsed, ParseWithTree(tree, args, &notes));
   if (parsed.command == nullptr) return parsed;
   for (const std::string& note : notes) LogLine(note);
   for (const std::string& warning : tree.warnings()) LogLine(warning);
   return parsed;
 }
 
-StatusOr<ParsedCommandLine> ParseForModel(const Args& args, const std::string& typed) {
-  CommandTree tree;
-  Args notes;
-  return ParseWithTree(tree, args, typed, &notes);
-}
-
-StatusOr<std::string> SettingsText(const Args& args) {
-  KV_ASSIGN_OR_RETURN(const std::string path, ConfigPathGiven(args));
-  KV_ASSIGN_OR_RETURN(const std::vector<Setting> settings, FileSettings(args));
-  if (settings.empty()) return std::string();
-  return ReadText(path.empty() ? DefaultSettingsPath() : path);
-}
-
-std::map<std::string, std::string> ModelSections(const Args& args) {
-  std::map<std::string, std::string> sources;
-  for (const Setting& setting : FileSettings(args).value_or(std::vector<Setting>())) {
-    if (IsForOneModel(setting)) sources.emplace(setting.model, setting.source);
+Status ModelSections::Apply(const std::string& typed, Command& serve) const {
+  std::multimap<size_t, Setting> by_fit;  // The most exact name comes last, and so it counts.
+  for (const Setting& setting : settings) {
+    if (const size_t fit = FitOfSection(setting.model, typed)) by_fit.emplace(fit, setting);
   }
+  CommandTree tree(serve);
+  tree.app(0).get_option("--model")->required(false);
+  Args args = serve.path();
+  auto earlier = lists;
+  for (const auto& [fit, setting] : by_fit) {
+    const CLI::Option& option = *FindSettable(tree.app(0), setting.name);
+    const Args added = AsArguments(option, setting);
+    KV_RETURN_IF_ERROR(CheckSettingValue(serve.path(), added, setting));
+    for (const std::string& value : std::exchange(earlier[option.get_lnames().front()], {}))
+      args.insert(args.end(), {"--" + setting.name, value});
+    args.insert(args.end(), added.begin(), added.end());
+  }
+  try {
+    tree.root().parse(Args(args.rbegin(), args.rend()));
+  } catch (const CLI::ParseError& error) {
+    return InvalidArgument("serve: {}", error.what());
+  }
+  return OkStatus();
+}
+
+std::map<std::string, std::string> ModelSections::Sources() const {
+  std::map<std::string, std::string> sources;
+  for (const Setting& setting : settings) sources.emplace(setting.model, setting.source);
   return sources;
 }
 
-void WarnOfUnusedSections(const Args& args, const std::vector<std::string>& models) {
-  for (const auto& section : ModelSections(args)) {
+void ModelSections::WarnOfUnused(const std::vector<std::string>& models) const {
+  for (const auto& section : Sources()) {
     const auto fits = [&](const std::string& typed) {
       return FitOfSection(section.first, typed) > 0;
     };

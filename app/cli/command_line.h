@@ -13,6 +13,7 @@
 
 #include "base/status.h"
 #include "cli/command.h"
+#include "cli/settings.h"
 
 namespace kvasir {
 
@@ -23,17 +24,20 @@ struct ParsedCommandLine {
 
 // `args` without the program's name. kInvalidArgument or kNotFound: bad usage, one line.
 StatusOr<ParsedCommandLine> ParseCommandLine(const std::vector<std::string>& args);
-// Parses a command line of `serve` again, without a word in the log. The section [model NAME] of the
-// configuration file then comes before all else. FitOfSection (settings.h) says which names count.
-StatusOr<ParsedCommandLine> ParseForModel(const std::vector<std::string>& args,
-                                          const std::string& typed);
-// The text of the configuration file that this command line reads; empty if there is none.
-StatusOr<std::string> SettingsText(const std::vector<std::string>& args);
-// The NAME of each section [model NAME] in that file, with the place of its first setting.
-std::map<std::string, std::string> ModelSections(const std::vector<std::string>& args);
-// Logs the sections that are for none of `models`. REQUIRES: there is a model.
-void WarnOfUnusedSections(const std::vector<std::string>& args,
-                          const std::vector<std::string>& models);
+
+// The sections [model NAME] of the configuration file, which outrank all other settings of `serve`.
+struct ModelSections {
+  std::vector<Setting> settings;
+  // The values of the command line's repeatable options, to which a section adds its own.
+  std::map<std::string, std::vector<std::string>> lists;
+
+  // Sets the options of `serve` that the sections for this model have (see FitOfSection).
+  Status Apply(const std::string& typed, Command& serve) const;
+  // Each NAME, with the place of its first setting.
+  std::map<std::string, std::string> Sources() const;
+  // Logs the sections that are for none of `models`. REQUIRES: there is a model.
+  void WarnOfUnused(const std::vector<std::string>& models) const;
+};
 
 struct OptionHelp {
   std::vector<std::string>

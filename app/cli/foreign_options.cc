@@ -8,7 +8,7 @@
 #include <string_view>
 #include <utility>
 
-#include "cli/option_values.h"
+#include "server/flags/option_values.h"
 #include "text/chat/effort.h"
 
 namespace kvasir {

@@ -8,8 +8,8 @@
 
 #include "api/api_keys.h"
 #include "base/status.h"
-#include "cli/file_watch.h"
 #include "cli/options.h"
+#include "io/file_watch.h"
 
 namespace kvasir {
 

@@ -15,7 +15,7 @@
 #include <string_view>
 #include <utility>
 
-#include "cli/terminal.h"
+#include "io/terminal.h"
 #include "io/text_file.h"
 
 namespace kvasir {

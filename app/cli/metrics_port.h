@@ -10,9 +10,9 @@
 #include <vector>
 
 #include "base/status.h"
-#include "cli/file_watch.h"
 #include "cli/options.h"
 #include "http/server.h"
+#include "io/file_watch.h"
 
 namespace kvasir {
 

@@ -2,28 +2,26 @@
 
 #include <algorithm>
 #include <chrono>
-#include <cstdlib>
 #include <filesystem>
 #include <optional>
 #include <string_view>
 #include <utility>
 
 #include "base/worker_team.h"
-#include "cli/encoder_flags.h"
-#include "cli/model_room.h"
 #include "cli/output.h"
-#include "cli/terminal.h"
 #include "engine/text_model.h"
 #include "hub/kept_models.h"
 #include "hub/local_models.h"
 #include "hub/quantize.h"
 #include "hub/quantized_copy.h"
 #include "hub/repo_model.h"
-#include "io/home_path.h"
 #include "io/mapped_parts.h"
+#include "io/terminal.h"
 #include "model/config/model_config.h"
 #include "model/draft/head_file.h"
 #include "pull_progress.h"
+#include "server/model/encoder_flags.h"
+#include "server/model/model_room.h"
 
 namespace kvasir {
 namespace {
@@ -357,16 +355,6 @@ void AddModelPath(Options& options, std::string* path, std::string* models_dir) 
   AddModelsDir(options, models_dir);
 }
 
-std::string ModelsFolder(const std::string& models_dir) {
-  if (!models_dir.empty()) return models_dir;
-  const char* home = std::getenv("HOME");
-  std::string usual = fmt::format("{}/.cache/kvasir/models", home && *home ? home : ".");
-  // Releases that ignored XDG_CACHE_HOME have left their downloads in the usual folder.
-  const std::string cache = UserFolder("XDG_CACHE_HOME", ".cache");
-  const std::string chosen = cache + "/kvasir/models";
-  return cache.empty() || (IsFolder(usual) && !IsFolder(chosen)) ? usual : chosen;
-}
-
 Status FetchModel(ModelPath* model, const std::string& models_dir, WithoutType without_type,
                   Companions with) {
   std::string* const path = &model->path;
@@ -455,10 +443,6 @@ StatusOr<std::string> FetchHead(const std::string& typed, const std::string& mod
   return found.head;
 }
 
-void PrintWarnings(const ModelSource& source) {
-  for (const std::string& warning : source.warnings()) LogLine("warning: " + warning);
-}
-
 std::string NameOfModel(const std::string& typed, const std::string& path) {
   std::string name = WithoutHubPage(typed);
   if (typed != path && ParseRepoName(name) && !IsFolder(typed.substr(0, typed.rfind(':'))))
@@ -469,6 +453,38 @@ std::string NameOfModel(const std::string& typed, const std::string& path) {
   const std::filesystem::path whole =
       (std::filesystem::absolute(folder, error) / "").lexically_normal();
   return whole.parent_path().filename();
+}
+
+Status FetchWithEncoder(ModelFlags& model, bool with_head) {
+  EncoderFlags& encoder = model.encoder_flags;
+  const bool is_named = !encoder.path.empty();
+  KV_RETURN_IF_ERROR(
+      FetchModelToLoad(&model, model.models_dir, {!encoder.off && !is_named, with_head}));
+  if (encoder.off || !is_named) return OkStatus();
+  ModelPath named = {encoder.path, ""};
+  KV_RETURN_IF_ERROR(
+      WithPrefix(FetchModel(&named, model.models_dir, WithoutType::kOriginal), "--mmproj"));
+  encoder.path = named.quantized_from.empty() ? named.path : named.quantized_from;
+  return OkStatus();
+}
+
+Status FetchWithDraft(ModelFlags& model, SpeculationFlag& speculate) {
+  ModelPath& draft = speculate.draft;
+  if (draft.path.empty())
+    return FetchWithEncoder(model, speculate.value() != Speculation::kOff && model.device == "cpu");
+  if (speculate.value() == Speculation::kOff) {
+    return InvalidArgument("--draft does not go with --speculate off; leave one of them out");
+  }
+  const std::string typed = draft.path;
+  const bool is_own_repo = model.path == typed || model.path.starts_with(typed + ":") ||
+                           model.path.starts_with("hf:" + typed + "/");
+  KV_RETURN_IF_ERROR(FetchWithEncoder(model, is_own_repo));
+  // The model's own repository stands for its head, and so does one that has no whole model.
+  if (is_own_repo && !model.head.empty()) draft.path = model.head;
+  const Status fetched = FetchModelToLoad(&draft, model.models_dir);
+  if (fetched.code() != StatusCode::kUnimplemented) return WithPrefix(fetched, "--draft");
+  KV_ASSIGN_OR_RETURN(draft.path, FetchHead(typed, model.path));
+  return draft.path.empty() ? WithPrefix(fetched, "--draft") : OkStatus();
 }
 
 }  // namespace kvasir

@@ -12,6 +12,7 @@
 #include "hub/model_outline.h"
 #include "hub/model_source.h"
 #include "io/fetch.h"
+#include "server/model/speculation_flag.h"
 
 namespace kvasir {
 
@@ -19,9 +20,6 @@ namespace kvasir {
 // file and the environment can set it.
 void AddModelPath(Options& options, std::string* path, std::string* models_dir);
 void AddModelsDir(Options& options, std::string* models_dir);
-
-// `models_dir`, or the default folder if it is empty.
-std::string ModelsFolder(const std::string& models_dir);
 
 // What a repository of safetensors gives if its name has no type.
 enum class WithoutType : uint8_t { kQuantized, kOriginal };
@@ -59,11 +57,13 @@ StatusOr<ModelPath> PullModel(FetchOptions options, bool quiet, WithoutType with
 // The MTP head in the repository `typed` that fits the file `model` best. Empty if there is none.
 StatusOr<std::string> FetchHead(const std::string& typed, const std::string& model);
 
-// Writes source.warnings() on standard error.
-void PrintWarnings(const ModelSource& source);
-
 // The name that clients know a model by. FetchModel has turned `typed` into `path`.
 std::string NameOfModel(const std::string& typed, const std::string& path);
+
+// FetchModelToLoad, together with the encoder.
+Status FetchWithEncoder(ModelFlags& model, bool with_head = false);
+// The same, with the draft model or the MTP head too.
+Status FetchWithDraft(ModelFlags& model, SpeculationFlag& speculate);
 
 }  // namespace kvasir
 

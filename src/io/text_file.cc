@@ -205,4 +205,19 @@ std::vector<std::string_view> TrimmedLines(std::string_view text) {
 
 std::string InputName(const std::string& path) { return path == "-" ? "standard input" : path; }
 
+std::string_view WithoutComment(std::string_view line) {
+  if (line.starts_with('#')) return {};
+  line = line.substr(0, std::min(line.find(" #"), line.find("\t#")));
+  return line.substr(0, line.find_last_not_of(" \t") + 1);
+}
+
+StatusOr<std::vector<std::string>> ReadLines(const std::string& path) {
+  KV_ASSIGN_OR_RETURN(const std::string text, ReadText(path));
+  std::vector<std::string> items;
+  for (const std::string_view line : TrimmedLines(text)) {
+    if (const std::string_view item = WithoutComment(line); !item.empty()) items.emplace_back(item);
+  }
+  return items;
+}
+
 }  // namespace kvasir

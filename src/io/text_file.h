@@ -50,6 +50,12 @@ std::string_view WithoutBlanks(std::string_view line);
 // The lines of a text with unified line ends, each WithoutBlanks.
 std::vector<std::string_view> TrimmedLines(std::string_view text);
 
+// A trimmed line without its comment. A # begins one at the start of the line or after a blank.
+std::string_view WithoutComment(std::string_view line);
+
+// The lines of a file without blanks and comments. Empty lines are left out.
+StatusOr<std::vector<std::string>> ReadLines(const std::string& path);
+
 // How messages name a path: "standard input" for "-".
 std::string InputName(const std::string& path);
 

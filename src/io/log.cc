@@ -1,0 +1,63 @@
+#include "io/log.h"
+
+#include <atomic>
+#include <cstdint>
+#include <ctime>
+#include <nlohmann/json.hpp>
+
+#include "base/json.h"
+
+namespace kvasir {
+namespace {
+
+enum class LogForm : uint8_t { kNone, kText, kJson };
+std::atomic<LogForm> log_form = LogForm::kNone;
+
+// As in RFC 3339: 2026-03-01T17:05:09.123Z.
+std::string LogTime() {
+  timespec now = {};
+  ::clock_gettime(CLOCK_REALTIME, &now);
+  std::tm utc = {};
+  ::gmtime_r(&now.tv_sec, &utc);
+  return fmt::format("{}-{:02}-{:02}T{:02}:{:02}:{:02}.{:03}Z", utc.tm_year + 1900, utc.tm_mon + 1,
+                     utc.tm_mday, utc.tm_hour, utc.tm_min, utc.tm_sec, now.tv_nsec / 1'000'000);
+}
+
+std::string AsLogLine(std::string_view message) {
+  if (log_form != LogForm::kJson) return fmt::format("{} {}\n", LogTime(), message);
+  return DumpJson({{"event", "message"}, {"message", message}, {"time", LogTime()}}) + "\n";
+}
+
+}  // namespace
+
+void Write(std::FILE* file, std::string_view text) {
+  std::fwrite(text.data(), 1, text.size(), file);
+  if (file == stderr) std::fflush(file);
+}
+
+void WriteError(std::string_view text) {
+  std::fflush(stdout);
+  if (log_form == LogForm::kNone || !text.ends_with('\n')) return Write(stderr, text);
+  Write(stderr, AsLogLine(text.substr(0, text.size() - 1)));
+}
+
+void StartLog(bool json) { log_form = json ? LogForm::kJson : LogForm::kText; }
+
+bool IsLogJson() { return log_form == LogForm::kJson; }
+
+void Announce(std::string_view line) {
+  Write(stdout, AsLogLine(line));
+  std::fflush(stdout);
+}
+
+void LogRecord(const std::string& record) {
+  if (!record.starts_with('{'))
+    return Write(stderr, fmt::format("time={} {}\n", LogTime(), record));
+  // At the end, because `kvasir trace` finds its lines by their beginning.
+  const std::string_view members(record.data(), record.size() - 1);
+  Write(stderr, fmt::format("{},\"time\":\"{}\"}}\n", members, LogTime()));
+}
+
+void LogLine(std::string_view line) { PrintError("kvasir: {}\n", line); }
+
+}  // namespace kvasir

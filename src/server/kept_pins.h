@@ -1,0 +1,20 @@
+// Lets the pins of a model outlast its sleep, in the file that its parent keeps for them.
+// REQUIRES: the engine does not run on another thread.
+#ifndef KVASIR_SERVER_KEPT_PINS_H_
+#define KVASIR_SERVER_KEPT_PINS_H_
+
+#include <cstdint>
+
+#include "base/clock.h"
+#include "engine/engine.h"
+#include "kv/kv_cache.h"
+
+namespace kvasir {
+
+void SavePins(KvCache& cache);
+// Loads or computes the KV of each saved pin, and pins it again. `owner_count` is as in KvPinTerms.
+void RestorePins(Engine& engine, KvCache& cache, const Clock& clock, uint32_t owner_count);
+
+}  // namespace kvasir
+
+#endif  // KVASIR_SERVER_KEPT_PINS_H_

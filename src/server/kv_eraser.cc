@@ -1,0 +1,89 @@
+#include "server/kv_eraser.h"
+
+#include <unistd.h>
+
+#include <chrono>
+#include <nlohmann/json.hpp>
+#include <thread>
+
+#include "base/json.h"
+#include "engine/loaded_model.h"
+#include "hub/model_source.h"
+#include "model/kv_memory.h"
+#include "wire/child_process.h"
+
+namespace kvasir {
+namespace {
+
+constexpr TimeUs kErasePatienceUs = 4'000'000;
+
+Digest HashWeights(const ModelSource& source) {
+  WeightsLoadOptions reading;
+  source.Connect(reading);
+  ModelDigester digester(source.gguf());
+  std::vector<std::byte> converted;
+  for (uint32_t leaf = 0; leaf < digester.leaf_count(); ++leaf) {
+    const DiskTable tensor(digester.tensor_of(leaf), reading.table);  // It may exceed the memory.
+    digester.HashLeaf(leaf, tensor.ReadPart(digester.blocks(leaf), converted));
+    reading.release(digester.leaf(leaf));
+  }
+  return digester.Root();
+}
+
+Digest KeptDigest(const ModelSource& source) {
+  std::string versions;
+  for (const MappedFile& file : source.files()) versions += file.path() + file.version();
+  const BlockHash version = DigestOf(std::as_bytes(std::span(versions)));
+  struct {
+    BlockHash version;
+    Digest digest = {};
+  } kept;
+  if (::pread(kPinsFile, &kept, sizeof(kept), 0) != sizeof(kept) || kept.version != version) {
+    kept = {version, HashWeights(source)};
+    [[maybe_unused]] const ssize_t written = ::pwrite(kPinsFile, &kept, sizeof(kept), 0);
+  }
+  return kept.digest;
+}
+
+void AwaitDrop(BlockStore& store, const BlockHash& root, TimeUs deadline) {
+  while (!store.UnconfirmedDrops(root).empty() && SteadyClock().Now() < deadline) {
+    std::this_thread::sleep_for(std::chrono::milliseconds(5));
+  }
+  for (const UnconfirmedDrop& drop : store.UnconfirmedDrops(root)) {
+    ParentLink::SayMissed(
+        DumpJson({{"store", store.kind() == BlockStore::Kind::kRemote ? "remote" : "disk"},
+                  {"address", drop.address},
+                  {"reason", drop.reason.empty() ? "it is still at work" : drop.reason},
+                  {"will_retry", false}}));
+  }
+}
+
+}  // namespace
+
+Status EraseSavedKv(const ParentLink& link) {
+  const ModelFlags& flags = link.config.model;
+  StoreOpener stores(link.config.stores);
+  KV_RETURN_IF_ERROR(stores.Prepare(flags.device, flags.strategy()));
+  KV_ASSIGN_OR_RETURN(const auto source, ModelSource::Open(flags));
+  KV_ASSIGN_OR_RETURN(const ModelConfig config,
+                      ReadModelConfig(source->gguf(), flags.context_tokens));
+  KV_ASSIGN_OR_RETURN(const KvTypes types, ParseKvTypes(flags.kv_type));
+  const KvLayout layout = KvLayoutFor(config, LoadedModelOptions().block_tokens, types);
+  KV_RETURN_IF_ERROR(layout.Validate());
+  KV_RETURN_IF_ERROR(stores.CheckSizes(layout));
+  const Digest digest = KeptDigest(*source);
+  KV_ASSIGN_OR_RETURN(OpenedStores opened,
+                      stores.Open(layout, nullptr, flags.kv_evict == "lfu", /*buffer_bytes=*/0));
+  for (const std::string& salt : link.erased_salts) {
+    for (const auto& store : opened.stores) store->DropRoot(KvRootOf(digest, config, layout, salt));
+  }
+  const TimeUs deadline = SteadyClock().Now() + kErasePatienceUs;
+  for (const std::string& salt : link.erased_salts) {
+    for (const auto& store : opened.stores)
+      AwaitDrop(*store, KvRootOf(digest, config, layout, salt), deadline);
+  }
+  opened.Close();
+  return OkStatus();
+}
+
+}  // namespace kvasir

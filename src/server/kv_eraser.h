@@ -1,0 +1,15 @@
+// Erases the saved KV of a parent's sleeping model, without loading it. It runs in a child process.
+#ifndef KVASIR_SERVER_KV_ERASER_H_
+#define KVASIR_SERVER_KV_ERASER_H_
+
+#include "server/parent_link.h"
+
+namespace kvasir {
+
+// Tells the parent each store that has not confirmed it. Blocks are named after the weights' digest, so
+// the first call reads the model's files. The parent keeps the result, in the place of kPinsFile.
+Status EraseSavedKv(const ParentLink& link);
+
+}  // namespace kvasir
+
+#endif  // KVASIR_SERVER_KV_ERASER_H_

@@ -1,0 +1,96 @@
+#include "server/model/model_flags.h"
+
+#include <unistd.h>
+
+#include <algorithm>
+#include <cstdlib>
+#include <filesystem>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "base/byte_size.h"
+#include "base/machine_share.h"
+#include "base/numa.h"
+#include "base/worker_team.h"
+#include "io/home_path.h"
+#include "io/log.h"
+#include "kernels/simd/isa.h"
+#include "server/model/model_room.h"
+
+namespace kvasir {
+namespace {
+
+uint64_t MemoryBytes() {
+  return static_cast<uint64_t>(::sysconf(_SC_PHYS_PAGES)) *
+         static_cast<uint64_t>(::sysconf(_SC_PAGE_SIZE));
+}
+
+}  // namespace
+
+Status CheckMachineHolds(const char* flag, const std::string& text, uint64_t bytes) {
+  if (const uint64_t room = FreeAddressBytes(); bytes > room) {
+    return InvalidArgument("{} {} is more than the {} that `ulimit -v` leaves; give less", flag,
+                           text, ShownBytes(room));
+  }
+  if (bytes <= MemoryBytes()) return OkStatus();
+  return InvalidArgument(
+      "{} {} is more than the {} MiB of memory in this machine; try {}M, half of what is free",
+      flag, text, MemoryBytes() >> 20, std::max<uint64_t>(1, AvailableMemoryBytes() / 2 >> 20));
+}
+
+std::optional<gpu::DeviceKind> DeviceFromName(std::string_view name) {
+  if (name == "cpu") return std::nullopt;
+  return name == "gpu" ? gpu::DeviceKind::kGpu : gpu::DeviceKind::kSimulated;
+}
+
+StatusOr<int> ApplyMachineFlags(const ModelFlags& flags) {
+  if (!flags.isa.empty()) {
+    const std::optional<Isa> isa = IsaFromName(flags.isa);
+    if (isa.has_value()) SetActiveIsa(*isa);  // The option's check has seen that it runs here.
+  }
+  return flags.threads > 0 ? flags.threads : std::min(WorkerTeam::UsableCores(), kMaxThreads);
+}
+
+StatusOr<std::unique_ptr<WorkerTeam>> StartTeam(const ModelFlags& flags, int thread_count) {
+  if (flags.numa == "off" || flags.device != "cpu" || thread_count == 1) {
+    return WorkerTeam::Create(thread_count);
+  }
+  StatusOr<std::vector<NumaNode>> nodes =
+      FindNumaNodes(flags.numa == "isolate" ? NumaScope::kCurrentNode : NumaScope::kAllNodes);
+  if (!nodes.ok())
+    LogLine(fmt::format("NUMA: no placement, because {}", MessageOf(nodes.status())));
+  // With fewer workers than nodes, all such processes would crowd on the same nodes.
+  if (!nodes.ok() || nodes->empty() || thread_count < std::ssize(*nodes)) {
+    return WorkerTeam::Create(thread_count);
+  }
+  if (flags.threads == 0) {
+    thread_count = std::min(thread_count, static_cast<int>(nodes->front().cores.total));
+  }
+  std::string shares;
+  for (const NumaNode& node : *nodes) {
+    shares += fmt::format("{}{} on node {}", shares.empty() ? "" : ", ",
+                          node.cores.Of(static_cast<uint32_t>(thread_count)).size(), node.id);
+  }
+  LogLine(fmt::format("NUMA: worker threads: {}{}", shares,
+                      MaySetMemoryPolicy()
+                          ? ""
+                          : "; the KV cache is not interleaved, because the system forbids mbind "
+                            "(a container needs CAP_SYS_NICE)"));
+  return WorkerTeam::Create(thread_count, *std::move(nodes));
+}
+
+std::string ModelsFolder(const std::string& models_dir) {
+  if (!models_dir.empty()) return models_dir;
+  const char* home = std::getenv("HOME");
+  std::string usual = fmt::format("{}/.cache/kvasir/models", home && *home ? home : ".");
+  // Releases that ignored XDG_CACHE_HOME have left their downloads in the usual folder.
+  const std::string cache = UserFolder("XDG_CACHE_HOME", ".cache");
+  const std::string chosen = cache + "/kvasir/models";
+  std::error_code error;
+  const bool is_in_use =
+      std::filesystem::is_directory(usual, error) && !std::filesystem::is_directory(chosen, error);
+  return cache.empty() || is_in_use ? usual : chosen;
+}
+
+}  // namespace kvasir

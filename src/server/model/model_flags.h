@@ -1,0 +1,61 @@
+// ModelFlags: the options of every command that computes with a model.
+#ifndef KVASIR_SERVER_MODEL_MODEL_FLAGS_H_
+#define KVASIR_SERVER_MODEL_MODEL_FLAGS_H_
+
+#include <cstdint>
+#include <memory>
+#include <optional>
+#include <string>
+#include <string_view>
+
+#include "base/status.h"
+#include "engine/loaded_model.h"
+#include "hub/model_source.h"
+#include "server/model/encoder_flags.h"
+
+namespace kvasir {
+
+inline constexpr int kMaxThreads = 1024;
+
+// For the value of --device; nullopt for the CPU.
+std::optional<gpu::DeviceKind> DeviceFromName(std::string_view name);
+
+struct ModelSettings {
+  std::string models_dir;
+  std::string device = "cpu";
+  int threads = 0;  // 0: by the cores and the model.
+  std::string isa;  // Empty: the best this CPU has.
+  std::string numa = "auto";
+  uint32_t context_tokens = 0;
+  std::string cache_weights;  // A folder; empty: repacked weights are not kept.
+  std::string kv_memory;
+  std::string kv_type = "f16";
+  std::string kv_evict = "gdsf";
+  std::string kv_strategy = "paged";
+  EncoderFlags encoder_flags;  // Commands that read images register these too.
+
+  KvStrategy strategy() const {
+    return KvStrategyFromName(kv_strategy).value_or(KvStrategy::kPaged);
+  }
+};
+// `path` is what the user typed, until the model is fetched.
+struct ModelFlags : ModelPath, ModelSettings {};
+
+// Refuses `flag` with the value `text` when that much memory is more than this machine has: the
+// system would grant it now, and kill the program when it is used. Also refuses more than
+// `ulimit -v` allows.
+Status CheckMachineHolds(const char* flag, const std::string& text, uint64_t bytes);
+
+// Applies --isa and --threads without a model. Returns the number of threads.
+StatusOr<int> ApplyMachineFlags(const ModelFlags& flags);
+
+// Starts `thread_count` workers on the nodes that --numa allows. Without --threads, these nodes'
+// cores are a limit too. Logs the outcome if the process spans several nodes.
+StatusOr<std::unique_ptr<WorkerTeam>> StartTeam(const ModelFlags& flags, int thread_count);
+
+// `models_dir`, or the default folder if it is empty.
+std::string ModelsFolder(const std::string& models_dir);
+
+}  // namespace kvasir
+
+#endif  // KVASIR_SERVER_MODEL_MODEL_FLAGS_H_

@@ -1,0 +1,30 @@
+// Whether this machine has the memory for a model.
+#ifndef KVASIR_SERVER_MODEL_MODEL_ROOM_H_
+#define KVASIR_SERVER_MODEL_MODEL_ROOM_H_
+
+#include <cstdint>
+
+#include "base/status.h"
+#include "hub/model_source.h"
+
+namespace kvasir {
+
+// What `ulimit -v` allows beside the present mappings.
+uint64_t FreeAddressBytes();
+// Whether untouched mappings count too: under `ulimit -v` or `-d`, or without overcommit.
+bool AreAddressesLimited();
+// The addresses that a new thread takes.
+uint64_t ThreadStackBytes();
+
+// Fails if the weights alone need more than the machine, its container or `address_bytes` allow. The
+// system would grant that memory, and kill a program when it is used. The error has both sizes and a
+// type that would fit. Mapped experts need only addresses.
+Status CheckRoomFor(const ModelSource& model, uint64_t address_bytes = UINT64_MAX,
+                    bool may_map_experts = true);
+
+// Adds the limit of `ulimit -v`, if there is one, to an error about a lack of memory.
+Status WithAddressLimit(const Status& status);
+
+}  // namespace kvasir
+
+#endif  // KVASIR_SERVER_MODEL_MODEL_ROOM_H_

@@ -1,0 +1,298 @@
+#include "server/model/open_model.h"
+
+#include <malloc.h>
+
+#include <algorithm>
+#include <utility>
+
+#include "base/byte_size.h"
+#include "base/machine_share.h"
+#include "engine/kv_size.h"
+#include "engine/memory_needs.h"
+#include "io/log.h"
+#include "io/terminal.h"
+#include "server/flags/option_values.h"
+#include "server/model/head_plan.h"
+#include "server/model/model_room.h"
+#include "server/model/weight_cache.h"
+
+namespace kvasir {
+namespace {
+
+constexpr uint32_t kStoreThreadCount = 10;
+
+uint64_t WeightCountOf(const GgufFile& file) {
+  uint64_t count = 0;
+  for (const GgufTensor& tensor : file.tensors()) count += tensor.rows() * tensor.cols();
+  return count;
+}
+
+StatusOr<LoadedModelOptions> LoadOptions(const ModelFlags& flags, const OpenNeeds& needs) {
+  LoadedModelOptions options;
+  KV_ASSIGN_OR_RETURN(options.thread_count, ApplyMachineFlags(flags));
+  options.gpu = DeviceFromName(flags.device);
+  options.context_tokens = std::max(flags.context_tokens, needs.context_tokens);
+  if (needs.context_tokens > flags.context_tokens) options.context_advice = needs.context_advice;
+  // The checks of these options have seen that the names are known.
+  options.kv_strategy = flags.strategy();
+  options.kv_evict = KvEvictFromName(flags.kv_evict).value_or(options.kv_evict);
+  options.max_sequences = needs.max_sequences;
+  options.held_prefixes = needs.held_prefixes;
+  options.limits.max_sequences = needs.max_sequences;
+  options.limits.max_rows = needs.max_rows;
+  options.limits.max_logits_rows = std::max(needs.max_logits_rows, needs.max_sequences);
+  KV_ASSIGN_OR_RETURN(options.kv_types, ParseKvTypes(flags.kv_type));
+  if (!flags.kv_memory.empty()) {
+    KV_ASSIGN_OR_RETURN(options.kv_bytes, ParseByteSize(flags.kv_memory));
+    if (flags.device != "gpu") {
+      KV_RETURN_IF_ERROR(CheckMachineHolds("--kv-memory", flags.kv_memory, options.kv_bytes));
+    }
+  }
+  options.limited_addresses = AreAddressesLimited();
+  return options;
+}
+
+// A model that has no valid layout passes here. Loading it says what is wrong.
+Status CheckLayout(const GgufFile& file, const LoadedModelOptions& options,
+                   const OpenNeeds& needs) {
+  if (!needs.check_layout) return OkStatus();
+  const StatusOr<ModelConfig> config = ReadModelConfig(file, options.context_tokens);
+  if (!config.ok()) return OkStatus();
+  const KvLayout layout = KvLayoutFor(*config, options.block_tokens, options.kv_types);
+  return layout.Validate().ok() ? needs.check_layout(layout) : OkStatus();
+}
+
+// Plan, then Load. The model works without its own draft head and its encoder, so their problems are
+// only logged, unless the user has named one that is wrong.
+class ModelOpener {
+ public:
+  ModelOpener(const ModelFlags& flags, const OpenNeeds& needs, const ModelSource& source,
+              LoadedModelOptions options)
+      : flags_(flags), needs_(needs), source_(source), options_(std::move(options)) {}
+
+  StatusOr<MemoryPlan> Plan() {
+    KV_RETURN_IF_ERROR(CheckLayout(source_.gguf(), options_, needs_));
+    KV_RETURN_IF_ERROR(Explain(StartWorkers()));
+    KV_RETURN_IF_ERROR(WithPrefix(FindDraft(), "--draft"));
+    StatusOr<std::optional<EncoderPlan>> encoder =
+        PlanEncoder(flags_.encoder_flags, flags_, source_);
+    KV_RETURN_IF_ERROR(NoteEncoder(encoder.status()));
+    encoder_ = std::move(encoder).value_or(std::nullopt);
+    KV_RETURN_IF_ERROR(Explain(Divide()));
+    if (options_.head != nullptr && opened_.plan.draft_bytes == 0) {
+      no_head_ =
+          ResourceExhausted("the memory has no room for it beside the weights and the KV cache");
+      options_.head = nullptr;
+      head_ = {};  // This frees the addresses of a folder that was mapped a second time.
+      KV_RETURN_IF_ERROR(Explain(Divide()));
+    }
+    if (encoder_.has_value() && opened_.plan.encoder_bytes == 0) {
+      no_images_ = ResourceExhausted(
+          "its encoder needs {} of memory, which the weights and the KV cache do not leave; "
+          "free some memory, or give a smaller --kv-memory",
+          ShownBytes(encoder_->bytes));
+      encoder_.reset();
+    }
+    return opened_.plan;
+  }
+
+  // In place of Plan and Load. If there is no plan, the context is the one that was asked for.
+  StatusOr<ExpectedModel> Expect() {
+    KV_ASSIGN_OR_RETURN(const ModelConfig config,
+                        ReadModelConfig(source_.gguf(), options_.context_tokens));
+    const uint32_t asked =
+        options_.context_tokens > 0 ? options_.context_tokens : config.context_length;
+    if (options_.gpu.has_value() || !Plan().ok()) return ExpectedModel{asked};
+    options_.kv_bytes_cap = opened_.plan.kv_bytes;
+    const StatusOr<KvSize> size =
+        SizeKv(OptionsWithEncoder(), config,
+               KvLayoutFor(config, options_.block_tokens, options_.kv_types));
+    return ExpectedModel{size.ok() ? size->context_tokens : asked,
+                         size.ok() && encoder_.has_value()};
+  }
+
+  // The result lacks its `source`.
+  StatusOr<OpenedModel> Load() {
+    options_.kv_bytes_cap = opened_.plan.kv_bytes;
+    if (opened_.plan.sketch_bytes == 0)
+      options_.loading.head_sketch = WeightsLoadOptions::Sketch::kOmitted;
+    if (encoder_.has_value()) {
+      no_images_ = WithPrefix(LoadModel(OptionsWithEncoder()), "with room for its encoder");
+      if (no_images_.ok()) no_images_ = opened_.model->runner().CheckImages();
+      if (no_images_.ok()) KV_RETURN_IF_ERROR(NoteEncoder(LoadEncoder(*encoder_, *opened_.model)));
+    }
+    if (opened_.model == nullptr) KV_RETURN_IF_ERROR(LoadModel(options_));
+    SayLoading();
+    WarnOfNoImages(no_images_);
+    KV_RETURN_IF_ERROR(WithPrefix(LoadDraft(), "--draft"));
+    if (!no_head_.ok())
+      LogLine(fmt::format("the model's draft head is left out: {}", MessageOf(no_head_)));
+    MemoryPlan& plan = opened_.plan;
+    if (!no_images_.ok()) plan.encoder_bytes = 0;
+    if (!no_head_.ok()) plan.draft_bytes = 0;
+    if (plan.maps_experts && !opened_.model->weights().paging().has_value()) {
+      plan.weight_bytes = opened_.model->weights().packed_bytes();
+      plan.expert_cache_bytes = 0;
+      plan.maps_experts = false;
+    }
+    return std::move(opened_);
+  }
+
+ private:
+  bool names_draft() const { return !needs_.draft.path.empty(); }
+  Status Explain(const Status& status) const { return source_.Explain(WithAddressLimit(status)); }
+
+  Status StartWorkers() {
+    // glibc would reserve 64 MiB of addresses for each thread that allocates.
+    if (options_.limited_addresses) mallopt(M_ARENA_MAX, 1);
+    if (flags_.threads == 0) {
+      options_.thread_count = ThreadCountFor(WeightCountOf(source_.gguf()), options_.thread_count);
+    }
+    KV_ASSIGN_OR_RETURN(options_.team, StartTeam(flags_, options_.thread_count));
+    options_.thread_count = options_.team->worker_count();
+    return OkStatus();
+  }
+
+  Status FindDraft() {
+    std::unique_ptr<ModelSource> draft;
+    if (names_draft()) {
+      KV_ASSIGN_OR_RETURN(draft, ModelSource::Open(needs_.draft));
+      PrintWarnings(*draft);
+    }
+    if (draft != nullptr && !DraftHeadFile::IsAloneIn(draft->gguf())) {
+      StatusOr<DraftOutline> outline = DraftOutline::Read(draft->gguf());
+      if (!outline.ok()) return draft->Explain(outline.status());
+      outline->path = needs_.draft.shown();
+      options_.draft = std::make_shared<const DraftOutline>(*std::move(outline));
+      opened_.draft_source = std::move(draft);
+    } else if (names_draft() || needs_.own_head) {
+      StatusOr<HeadPlan> head =
+          HeadPlan::Find(flags_, source_, std::move(draft), options_.context_tokens);
+      no_head_ = head.status();
+      if (head.ok()) head_ = *std::move(head);
+      options_.head = head_.file;
+    }
+    return names_draft() ? no_head_ : OkStatus();
+  }
+
+  // Fails if the start must end.
+  Status NoteEncoder(const Status& status) {
+    no_images_ = status;
+    const bool goes_on =
+        flags_.encoder_flags.path.empty() || status.code() == StatusCode::kResourceExhausted;
+    return goes_on ? OkStatus() : WithPrefix(status, "--mmproj");
+  }
+
+  LoadedModelOptions OptionsWithEncoder() const {
+    LoadedModelOptions options = options_;
+    if (encoder_.has_value() && encoder_->whole_rows > 0) {
+      options.limits.max_rows =
+          std::max(options.limits.max_rows, encoder_->whole_rows + needs_.max_sequences);
+    }
+    return options;
+  }
+
+  Status Divide() {
+    const GgufFile* draft = opened_.draft_source ? &opened_.draft_source->gguf() : nullptr;
+    KV_ASSIGN_OR_RETURN(MemoryNeeds memory,
+                        MeasureNeeds(source_.gguf(), draft, OptionsWithEncoder()));
+    if (names_draft()) memory.draft_bytes += std::exchange(memory.head_bytes, 0);
+    if (encoder_.has_value()) memory.encoder_bytes = encoder_->bytes;
+    if (needs_.reads_all_logits) memory.sketch_bytes = 0;
+    if (!needs_.has_stores) memory.least_buffer_bytes = memory.buffer_bytes = 0;
+    memory.working_bytes += needs_.working_bytes;
+    memory.request_bytes = needs_.request_bytes;
+    memory.image_request_bytes = needs_.image_request_bytes;
+    memory.stack_bytes =
+        ThreadStackBytes() * (needs_.thread_count + (needs_.has_stores ? kStoreThreadCount : 0));
+    MemoryRoom room =
+        needs_.shared_room.value_or(MemoryRoom{AvailableMemoryBytes(), CapacityBytes()});
+    room.address_bytes = FreeAddressBytes();
+    opened_.plan = PlanMemory(memory, room);
+    return OkStatus();
+  }
+
+  // Waits for the checks of the model, so that no mistake follows these lines.
+  void SayLoading() {
+    if (std::exchange(said_loading_, true)) return;
+    if (needs_.on_loading) needs_.on_loading();
+    if (opened_.plan.missing_bytes() == 0) return;
+    LogLine(
+        fmt::format("warning: the memory may run out, because the plan takes {}; free some memory, "
+                    "or use a smaller "
+                    "--kv-memory, --ctx, --request-memory or model",
+                    opened_.plan.Text()));
+  }
+
+  // Lets `loading` read the weights from `source` or a repacked file, and show the progress.
+  void Connect(const ModelSource& source, ProgressBar& bar, WeightsLoadOptions& loading) {
+    source.Connect(loading);
+    loading.progress = [this, &bar](double share) {
+      SayLoading();
+      bar.Update(share);
+    };
+    UseWeightFile(source, flags_, &source == &source_ && opened_.plan.maps_experts, loading);
+  }
+
+  Status LoadModel(LoadedModelOptions options) {
+    ProgressBar bar("loading");
+    Connect(source_, bar, options.loading);
+    StatusOr<std::unique_ptr<LoadedModel>> model = LoadedModel::Load(source_.gguf(), options);
+    if (!model.ok()) return Explain(model.status());
+    opened_.model = *std::move(model);
+    return OkStatus();
+  }
+
+  Status LoadDraft() {
+    if (head_.file != nullptr) no_head_ = head_.Load(*opened_.model);
+    if (opened_.draft_source == nullptr) return names_draft() ? no_head_ : OkStatus();
+    const ModelSource& draft = *opened_.draft_source;
+    ProgressBar bar("loading");
+    LoadedModelOptions options = options_;
+    Connect(draft, bar, options.loading);
+    return draft.Explain(WithAddressLimit(opened_.model->LoadDraft(draft.gguf(), options)));
+  }
+
+  const ModelFlags& flags_;
+  const OpenNeeds& needs_;
+  const ModelSource& source_;
+  HeadPlan head_;
+  LoadedModelOptions options_;
+  std::optional<EncoderPlan> encoder_;
+  Status no_head_;  // Why these are left out.
+  Status no_images_;
+  bool said_loading_ = false;
+  OpenedModel opened_;
+};
+
+}  // namespace
+
+StatusOr<OpenedModel> OpenModel(const ModelFlags& flags, const OpenNeeds& needs) {
+  KV_ASSIGN_OR_RETURN(LoadedModelOptions options, LoadOptions(flags, needs));
+  KV_ASSIGN_OR_RETURN(std::unique_ptr<ModelSource> source, ModelSource::Open(flags));
+  PrintWarnings(*source);
+  ModelOpener opener(flags, needs, *source, std::move(options));
+  KV_ASSIGN_OR_RETURN(const MemoryPlan plan, opener.Plan());
+  if (needs.reserve) KV_RETURN_IF_ERROR(needs.reserve(plan));
+  KV_ASSIGN_OR_RETURN(OpenedModel opened, opener.Load());
+  opened.source = std::move(source);
+  return opened;
+}
+
+StatusOr<MemoryPlan> PlanModel(const ModelFlags& flags, const OpenNeeds& needs,
+                               const ModelSource& source) {
+  KV_ASSIGN_OR_RETURN(LoadedModelOptions options, LoadOptions(flags, needs));
+  return ModelOpener(flags, needs, source, std::move(options)).Plan();
+}
+
+StatusOr<ExpectedModel> ExpectModel(const ModelFlags& flags, const OpenNeeds& needs) {
+  KV_ASSIGN_OR_RETURN(LoadedModelOptions options, LoadOptions(flags, needs));
+  KV_ASSIGN_OR_RETURN(const std::unique_ptr<ModelSource> source, ModelSource::Open(flags));
+  return ModelOpener(flags, needs, *source, std::move(options)).Expect();
+}
+
+void PrintWarnings(const ModelSource& source) {
+  for (const std::string& warning : source.warnings()) LogLine("warning: " + warning);
+}
+
+}  // namespace kvasir

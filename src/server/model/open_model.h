@@ -1,0 +1,72 @@
+// Opens a model as its flags say: finds its draft and encoder, plans the memory, and loads them.
+#ifndef KVASIR_SERVER_MODEL_OPEN_MODEL_H_
+#define KVASIR_SERVER_MODEL_OPEN_MODEL_H_
+
+#include <cstdint>
+#include <functional>
+#include <memory>
+#include <optional>
+#include <string>
+
+#include "base/status.h"
+#include "engine/loaded_model.h"
+#include "engine/memory_plan.h"
+#include "server/model/model_flags.h"
+
+namespace kvasir {
+
+// A model and the file it was read from.
+struct OpenedModel {
+  std::unique_ptr<ModelSource> source;
+  std::unique_ptr<ModelSource> draft_source;  // Null without a draft model.
+  std::unique_ptr<LoadedModel> model;
+  MemoryPlan plan;
+};
+
+// What a command needs beyond one sequence of the context's length.
+struct OpenNeeds {
+  uint32_t max_sequences = 1;
+  uint32_t held_prefixes = 0;  // As in LoadedModelOptions.
+  uint32_t max_logits_rows = 1;
+  uint32_t max_rows = StepLimits().max_rows;  // The most tokens in one step.
+  uint32_t context_tokens = 0;                // Minimum context; 0: the flags and the model decide.
+  std::string context_advice;                 // Advice for the user if context_tokens do not fit.
+  uint64_t request_bytes = 0;        // What the requests of clients may take beside the model.
+  uint64_t image_request_bytes = 0;  // In addition, if the model gets its encoder.
+  uint64_t working_bytes = 0;        // The command's own.
+  bool has_stores = false;
+  uint32_t thread_count = 0;      // Threads that start after the loading, besides those of stores.
+  ModelPath draft;                // A draft model on this machine; without a path: none.
+  bool own_head = false;          // Without that, the model's draft head is loaded if it has one.
+  bool reads_all_logits = false;  // So a sketch of the output head is of no use.
+  // Judges the layout of the KV before the weights are read. Its error ends the opening.
+  std::function<Status(const KvLayout&)> check_layout;
+  // For a model of a multi-model server: the memory of all models, and a function that waits until
+  // the plan has its room there.
+  std::optional<MemoryRoom> shared_room;
+  std::function<Status(const MemoryPlan&)> reserve;
+  // Called at most once, when the file and the flags have passed their checks and weights are read.
+  std::function<void()> on_loading;
+};
+
+// Maps and loads the model, with a progress bar on a terminal's standard error when that takes over
+// a second. Errors are prefixed with the file's name.
+StatusOr<OpenedModel> OpenModel(const ModelFlags& flags, const OpenNeeds& needs);
+
+// The plan that OpenModel would follow now. `source` is the opened model of `flags`.
+StatusOr<MemoryPlan> PlanModel(const ModelFlags& flags, const OpenNeeds& needs,
+                               const ModelSource& source);
+
+struct ExpectedModel {
+  uint32_t context_tokens = 0;
+  bool has_encoder = false;
+};
+// What OpenModel would give now, without reading weights. A GPU's memory is not considered.
+StatusOr<ExpectedModel> ExpectModel(const ModelFlags& flags, const OpenNeeds& needs);
+
+// Writes source.warnings() on standard error.
+void PrintWarnings(const ModelSource& source);
+
+}  // namespace kvasir
+
+#endif  // KVASIR_SERVER_MODEL_OPEN_MODEL_H_

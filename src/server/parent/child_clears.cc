@@ -1,0 +1,105 @@
+#include "server/parent/child_clears.h"
+
+#include <algorithm>
+#include <chrono>
+#include <csignal>
+#include <nlohmann/json.hpp>
+
+#include "server/packed.h"
+
+namespace kvasir {
+namespace {
+
+constexpr std::chrono::seconds kChildClearTimeout{15};
+constexpr TimeUs kMaxEraseUs = 600'000'000;
+constexpr ptrdiff_t kMaxWaitingOrders = 64;  // For each key and model.
+
+void FailOrder(const ChildClears::Order& order, std::string_view reason) {
+  const Json place = {{"reason", reason}, {"will_retry", false}};
+  order.done({{"blocks", 0}, {"not_reached", Json::array({place})}});
+}
+
+}  // namespace
+
+void ChildClears::Offer(const ParentLink& model) {
+  const auto known =
+      std::ranges::find(models_, model.config.served_names,
+                        [](const ParentLink& one) { return one.config.served_names; });
+  (known != models_.end() ? *known : models_.emplace_back()) = model;
+}
+
+void ChildClears::Add(Order order) {
+  const auto is_alike = [&order](const Order& other) {
+    return other.engine == order.engine && other.tenant == order.tenant;
+  };
+  if (std::ranges::count_if(waiting_, is_alike) >= kMaxWaitingOrders)
+    return FailOrder(order, "too many clears are waiting");
+  waiting_.push_back(std::move(order));
+}
+
+void ChildClears::OnTime(ModelHost& host) {
+  waiting_.remove_if([&](Order& order) {
+    if (host.is_ready(order.engine)) {
+      Send(host, order);
+      return true;
+    }
+    if (models_[order.engine].shelf_port == 0) {
+      if (order.ticket == nullptr) order.ticket = host.Enter(order.engine, /*is_use=*/false);
+      const std::optional<ApiError>& error = order.ticket->error;
+      if (error.has_value()) FailOrder(order, error->message);
+      return error.has_value();
+    }
+    const std::shared_ptr<void> hold =
+        erasing_ == nullptr ? host.KeepAsleep(order.engine) : nullptr;
+    if (hold != nullptr) Erase(order, hold);
+    return hold != nullptr;
+  });
+  // Last, so that the host can load the model between two orders.
+  if (erasing_ != nullptr) HearEraser();
+}
+
+void ChildClears::Send(ModelHost& host, const Order& order) {
+  host.fleet().Ask(
+      order.engine, order.request, "", kChildClearTimeout,
+      [this, order](const StatusOr<HttpResponse>& response) {
+        const Json reply = response.ok() ? ReadJson(response->body) : Json();
+        if (reply.contains("not_reached")) return order.done(reply);
+        if (order.was_sent)
+          return FailOrder(order, response.ok()
+                                      ? ReadError(response->status, response->body).message
+                                      : "it does not answer");
+        waiting_.emplace_back(order).was_sent = true;  // The child may just have been stopped.
+      });
+}
+
+void ChildClears::Erase(const Order& order, std::shared_ptr<void> keeps_asleep) {
+  ParentLink link = models_[order.engine];
+  const StoreFlags& stores = link.config.stores;
+  if (!FindsBlocksOfOthers(link.config.model.strategy()) || !stores.has_stores("cpu"))
+    return order.done({{"blocks", 0}, {"not_reached", Json::array()}});
+  link.erased_salts = order.salts;
+  if (!digest_files_.contains(order.engine)) digest_files_.emplace(order.engine, FileInMemory(""));
+  auto process =
+      ChildProcess::Start("(clearing)", PackMessage(link), digest_files_.at(order.engine).get());
+  if (!process.ok()) return FailOrder(order, MessageOf(process.status()));
+  erasing_ = std::make_unique<Erasing>(Erasing{order, std::move(keeps_asleep), *std::move(process),
+                                               SteadyClock().Now() + kMaxEraseUs});
+}
+
+void ChildClears::HearEraser() {
+  if (SteadyClock().Now() >= erasing_->kill_at) erasing_->process->Signal(SIGKILL);
+  const std::optional<std::string> ending = erasing_->process->Ending();
+  if (!ending.has_value()) return;
+  const std::unique_ptr<Erasing> ended = std::move(erasing_);
+  Json places = Json::array();
+  while (const std::optional<std::string> message = ended->process->NextMessage()) {
+    const std::string text = message->substr(message->find(' ') + 1);
+    places.push_back(ReadJson(text));
+    if (!places.back().is_object()) return FailOrder(ended->order, text);
+  }
+  if (*ending != "with exit code 0")
+    return FailOrder(ended->order, "its process has ended " + *ending);
+  ended->order.done({{"blocks", 0}, {"not_reached", places}});
+}
+
+}  // namespace kvasir

@@ -1,0 +1,227 @@
+#include "server/parent/model_catalog.h"
+
+#include <netinet/in.h>
+#include <sys/mman.h>
+#include <sys/socket.h>
+#include <sys/stat.h>
+
+#include <algorithm>
+#include <cerrno>
+#include <cstring>
+#include <filesystem>
+#include <set>
+#include <span>
+
+#include "hub/quantized_copy.h"
+#include "io/log.h"
+#include "model/config/model_config.h"
+#include "server/packed.h"
+
+namespace kvasir {
+namespace {
+
+constexpr uint32_t kMaxSharers = 3;
+
+// A socket that is bound and does not listen keeps its port for a child, also while that one sleeps.
+StatusOr<uint32_t> HoldPort(const Descriptor& socket) {
+  sockaddr_in address = {
+      .sin_family = AF_INET, .sin_port = 0, .sin_addr = {htonl(INADDR_LOOPBACK)}, .sin_zero = {}};
+  socklen_t bytes = sizeof(address);
+  auto* const any = reinterpret_cast<sockaddr*>(&address);
+  const int on = 1;
+  if (::bind(socket.get(), any, bytes) != 0 || ::getsockname(socket.get(), any, &bytes) != 0 ||
+      ::setsockopt(socket.get(), SOL_SOCKET, SO_REUSEADDR, &on, sizeof(on)) != 0) {
+    return Internal("cannot get a port on 127.0.0.1 for a model's server: {}",
+                    std::strerror(errno));
+  }
+  return ntohs(address.sin_port);
+}
+
+// The folder is in it because of the companions that may appear there.
+std::string StampOfModel(const LocalModel& model) {
+  const ModelPath& files = model.files;
+  std::vector<std::string> paths = {files.path, files.encoder, files.head,
+                                    files.quantized_from + "/config.json",
+                                    std::filesystem::path(files.path).parent_path()};
+  const std::optional<PartName> part = ReadPartName(files.path);
+  for (uint32_t number = 2; part && number <= std::min(part->count, kMaxFileParts); ++number) {
+    paths.push_back(NameOfPart(*part, number));
+  }
+  std::string stamp = model.argument;
+  for (const std::string& path : paths) {
+    struct stat file = {};
+    (void)::stat(path.c_str(), &file);
+    stamp += fmt::format(" {} {} {}.{}", file.st_ino, file.st_size, file.st_ctim.tv_sec,
+                         file.st_ctim.tv_nsec);
+  }
+  return stamp;
+}
+
+// A model that cannot be read says why when a request names it.
+ModelPreview Preview(const ParentLink& link, const ModelPath& files) {
+  ServerConfig config = link.config;
+  ModelFlags& flags = config.model;
+  static_cast<ModelPath&>(flags) = files;
+  flags.threads = 1;
+  // These two may be names, which only the child resolves.
+  std::error_code error;
+  const bool names_encoder = !flags.encoder_flags.off && !flags.encoder_flags.path.empty();
+  for (std::string* path : {&flags.encoder_flags.path, &config.speculate.draft.path}) {
+    if (!std::filesystem::exists(*path, error)) path->clear();
+  }
+  OpenNeeds needs = config.Needs(/*has_parent=*/true);
+  needs.shared_room = link.room();
+  const ExpectedModel model = ExpectModel(flags, needs).value_or(ExpectedModel());
+  return {model.context_tokens, model.has_encoder || names_encoder};
+}
+
+}  // namespace
+
+Status ModelCatalog::Add(const ServerConfig& config, const ModelPath& files) {
+  for (const Entry& other : entries_) {
+    const auto name = std::ranges::find_first_of(config.served_names, other.offer.names);
+    if (name == config.served_names.end()) continue;
+    return InvalidArgument(
+        "two models are called {}; give one of them served-model-name under [model {}] in the "
+        "configuration file",
+        *name, files.shown());
+  }
+  ParentLink link = options_.common;
+  if (!config.stores.SharesRecordsWith(link.config.stores)) link.shelf_port = 0;
+  link.config = config;
+  link.config.host = "127.0.0.1";
+  auto port = std::make_unique<Descriptor>(::socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0));
+  KV_ASSIGN_OR_RETURN(link.config.port, HoldPort(*port));
+  KV_ASSIGN_OR_RETURN(EngineAddress address,
+                      ParseEngineAddress(fmt::format("http://127.0.0.1:{}", link.config.port)));
+  OfferedModel offer = {config.served_names, std::move(address), "",
+                        std::make_shared<Descriptor>(::memfd_create("pins", MFD_CLOEXEC)),
+                        size_t{config.max_batch} + config.max_queue};
+  entries_.push_back({std::move(link), files, std::move(offer), std::move(port)});
+  return OkStatus();
+}
+
+ModelCatalog::Changes ModelCatalog::Update() {
+  if (options_.search) Search();
+  Changes changes = {{}, aliases_};
+  for (Entry& entry : entries_) {
+    if (!std::exchange(entry.has_changed, false)) continue;
+    // Once only: a smaller share could shorten a context that clients have read.
+    if (entry.offer.instructions.empty()) {
+      entry.link.sharers = std::min(
+          {static_cast<uint32_t>(entries_.size()), options_.limits.max_running, kMaxSharers});
+    }
+    entry.offer.instructions = PackMessage(entry.link);
+    if (!entry.offer.preview.is_gone) entry.offer.preview = Preview(entry.link, entry.files);
+    entry.held_copy = QuantizedCopy::Hold(entry.link.config.model.path);
+    changes.models.emplace_back(entry.link, entry.offer);
+  }
+  return changes;
+}
+
+void ModelCatalog::Search() {
+  named_count_ = named_count_.value_or(entries_.size());
+  const std::vector<LocalModel> models = options_.search();
+  for (auto& [name, found] : found_) {
+    if (!found.stamp.empty() && std::ranges::count(models, name, &LocalModel::name) == 0)
+      Withdraw(found);
+  }
+  for (const LocalModel& model : models) {
+    Found& found = found_[model.name];
+    const std::string stamp = StampOfModel(model);
+    if (stamp == found.stamp) continue;
+    Withdraw(found);
+    found.stamp = stamp;
+    const Status status = Examine(model, found);
+    if (!std::exchange(found.was_reported, !status.ok()) && !status.ok()) {
+      LogLine(fmt::format("{} is not offered: {}", model.name, MessageOf(status)));
+    }
+  }
+  UpdateAliases(models);
+}
+
+void ModelCatalog::Withdraw(Found& found) {
+  found.stamp.clear();
+  found.offered_as.clear();
+  if (!found.entry.has_value()) return;
+  entries_[*found.entry].offer.preview.is_gone = true;
+  entries_[*found.entry].has_changed = true;
+}
+
+Status ModelCatalog::Examine(const LocalModel& model, Found& found) {
+  std::error_code error;
+  const bool is_file = model.argument == model.files.path;
+  for (const Entry& named : std::span(entries_).first(named_count_.value_or(0))) {
+    if (std::ranges::count(named.offer.names, model.name) > 0 ||
+        (is_file && std::filesystem::equivalent(named.files.path, model.files.path, error))) {
+      found.offered_as = named.offer.names.front();
+      return OkStatus();
+    }
+  }
+  // The search has checked a folder.
+  if (model.files.quantized_from.empty() &&
+      !std::filesystem::is_directory(model.files.path, error)) {
+    KV_ASSIGN_OR_RETURN(const std::unique_ptr<ModelSource> source, ModelSource::Open(model.files));
+    if (IsAccessory(source->gguf())) return OkStatus();
+    KV_RETURN_IF_ERROR(source->Explain(ReadModelConfig(source->gguf()).status()));
+  }
+  if (!found.entry.has_value()) {
+    KV_ASSIGN_OR_RETURN(ServerConfig config, options_.configure(model));
+    if (config.served_names.empty()) config.served_names = {model.name};
+    KV_RETURN_IF_ERROR(Add(config, model.files));
+    found.entry = entries_.size() - 1;
+  }
+  Entry& entry = entries_[*found.entry];
+  entry.link.config.model.path = model.argument;
+  entry.files = model.files;
+  entry.offer.preview.is_gone = false;
+  found.offered_as = entry.offer.names.front();
+  return OkStatus();
+}
+
+// An alias stays with its model while that is offered. One that stands for itself is refused.
+void ModelCatalog::UpdateAliases(const std::vector<LocalModel>& models) {
+  std::set<std::string> offered;
+  std::map<std::string, std::set<std::string>> claims;
+  for (const LocalModel& model : models) {
+    const std::string& name = found_[model.name].offered_as;
+    aliases_[model.name] = name.empty() ? model.name : name;
+    offered.insert(name);
+    for (const std::string& alias : model.aliases) {
+      std::set<std::string>& names = claims[alias];
+      const bool is_further_type = !names.empty() && model.name.starts_with(alias + ":");
+      if (!name.empty() && !is_further_type) names.insert(name);
+    }
+  }
+  for (const auto& [alias, names] : claims) {
+    std::string& meant = aliases_.try_emplace(alias, alias).first->second;
+    if (found_.contains(alias) && !found_[alias].stamp.empty())
+      continue;  // It is a file's own name.
+    const std::string stem = alias.substr(0, alias.rfind(".gguf"));
+    if (names.contains(stem)) meant = stem;  // It is the whole path of that file.
+    if (!offered.contains(meant)) meant = names.size() == 1 ? *names.begin() : alias;
+  }
+}
+
+std::vector<std::string> OnlyWholeModels(const std::vector<std::string>& arguments) {
+  if (arguments.size() < 2) return arguments;
+  std::vector<std::string> models;
+  std::set<std::string> first_parts;
+  for (const std::string& argument : arguments) {
+    const std::optional<PartName> part = ReadPartName(argument);
+    if (part && !first_parts.insert(NameOfPart(*part, 1)).second) continue;
+    if (std::error_code error; std::filesystem::is_regular_file(argument, error)) {
+      const StatusOr<std::unique_ptr<ModelSource>> source = ModelSource::Open(argument);
+      if (source.ok() && IsAccessory((*source)->gguf())) {
+        LogLine(argument +
+                " is no model of its own; an encoder or an MTP head is used if it lies beside its "
+                "model, or is given as --mmproj or --draft");
+        continue;
+      }
+    }
+    models.push_back(argument);
+  }
+  return models.empty() ? std::vector{arguments.front()} : models;
+}
+
+}  // namespace kvasir

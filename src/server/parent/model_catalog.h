@@ -1,0 +1,77 @@
+// ModelCatalog: the models that a parent offers. They are named on its command line, or found for --all.
+//
+// A model keeps its place, its names and its port, also while its files are gone.
+// Thread: one at a time. Its methods read files, which may take long.
+#ifndef KVASIR_SERVER_PARENT_MODEL_CATALOG_H_
+#define KVASIR_SERVER_PARENT_MODEL_CATALOG_H_
+
+#include <cstddef>
+#include <functional>
+#include <map>
+#include <memory>
+#include <optional>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "base/status.h"
+#include "hub/local_models.h"
+#include "route/children/model_host.h"
+#include "server/parent_link.h"
+
+namespace kvasir {
+
+class ModelCatalog {
+ public:
+  struct Options {
+    ParentLink common;  // What all children get. Its `config` is the parent's own.
+    // Both are for --all: the models on this machine, and the settings of one of them.
+    std::function<std::vector<LocalModel>()> search = {};
+    std::function<StatusOr<ServerConfig>(const LocalModel&)> configure = {};
+    SwapLimits limits = {};
+  };
+  struct Changes {
+    std::vector<std::pair<ParentLink, OfferedModel>> models;  // New and changed ones, in order.
+    ModelHost::Aliases aliases;                               // All.
+  };
+
+  explicit ModelCatalog(Options options) : options_(std::move(options)) {}
+
+  Status Add(const ServerConfig& config, const ModelPath& files);
+  // Searches again, and returns what has changed since the last call. Logs why a file is left out.
+  Changes Update();
+
+ private:
+  struct Entry {
+    ParentLink link;
+    ModelPath files;
+    OfferedModel offer;
+    std::unique_ptr<Descriptor> port;
+    std::unique_ptr<Descriptor> held_copy = nullptr;
+    bool has_changed = true;
+  };
+  struct Found {
+    std::string stamp;            // Changes when its files do. Empty: they are gone.
+    std::optional<size_t> entry;  // nullopt: it was never offered.
+    std::string offered_as;       // Empty: it is not offered now.
+    bool was_reported = false;
+  };
+
+  void Search();
+  Status Examine(const LocalModel& model, Found& found);
+  void Withdraw(Found& found);
+  void UpdateAliases(const std::vector<LocalModel>& models);
+
+  const Options options_;
+  std::vector<Entry> entries_;
+  std::map<std::string, Found> found_;  // By LocalModel::name.
+  ModelHost::Aliases aliases_;
+  std::optional<size_t> named_count_;  // The entries before the first search.
+};
+
+// For `kvasir serve *.gguf`: leaves out encoders, heads and further parts, unless nothing would be left.
+std::vector<std::string> OnlyWholeModels(const std::vector<std::string>& arguments);
+
+}  // namespace kvasir
+
+#endif  // KVASIR_SERVER_PARENT_MODEL_CATALOG_H_

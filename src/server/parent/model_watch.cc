@@ -1,0 +1,65 @@
+#include "server/parent/model_watch.h"
+
+#include <optional>
+#include <string>
+#include <utility>
+
+#include "io/log.h"
+#include "io/url.h"
+#include "wire/client_mark.h"
+#include "wire/frames.h"
+
+namespace kvasir {
+namespace {
+
+constexpr TimeUs kSearchForRoutersUs = 5'000'000;
+constexpr TimeUs kNoUpkeepUs = 3'600'000'000;
+
+}  // namespace
+
+ModelWatch::ModelWatch(ModelCatalog& catalog, ModelHost& host, ParentRequests& requests)
+    : catalog_(catalog), host_(host), requests_(requests), thread_([] { return kNoUpkeepUs; }) {}
+
+void ModelWatch::BeforeList(const HttpRequest& request, const GoOn& go_on) {
+  if (request.headers.Find(kRouterField) == nullptr) return Await(go_on);
+  // A router asks with each health check, and takes a slow reply for a failure.
+  if (served_.empty() && host_.fleet().Now() >= searched_at_ + kSearchForRoutersUs) Await([] {});
+  go_on();
+}
+
+void ModelWatch::BeforeRequest(const HttpRequest& request, const GoOn& go_on) {
+  std::string name = ReadBodyFields(request.body).value_or(BodyFields()).model;
+  if (name.empty()) name = QueryValue(request.query, "model");
+  // A sleeping model's files may be gone. Polling, as for metrics, must not wake the disk.
+  const std::optional<uint32_t> engine = host_.Find(name);
+  const bool may_load = request.method == "POST" && engine.has_value() && host_.is_asleep(*engine);
+  !may_load && (name.empty() || host_.Lists(name)) ? go_on() : Await(go_on);
+}
+
+void ModelWatch::Await(const GoOn& go_on) {
+  waiting_.push_back(go_on);
+  Search();
+}
+
+void ModelWatch::Search() {
+  if (!served_.empty() || waiting_.empty()) return;
+  served_.swap(waiting_);
+  thread_.Post([this, &worker = host_.fleet().upstream()] {
+    worker.Post([this, changes = catalog_.Update()] { Apply(changes); });
+  });
+}
+
+void ModelWatch::Apply(const ModelCatalog::Changes& changes) {
+  for (const auto& [link, offer] : changes.models) {
+    if (!offer.preview.is_gone && !host_.Lists(offer.names.front()))
+      LogLine("now also offering " + offer.names.front());
+    requests_.Offer(link);
+    host_.Offer(offer);
+  }
+  host_.SetAliases(changes.aliases);
+  searched_at_ = host_.fleet().Now();
+  for (const GoOn& go_on : std::exchange(served_, {})) go_on();
+  Search();
+}
+
+}  // namespace kvasir

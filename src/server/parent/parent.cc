@@ -1,0 +1,158 @@
+#include "server/parent/parent.h"
+
+#include <algorithm>
+#include <chrono>
+#include <csignal>
+#include <random>
+#include <utility>
+
+#include "base/byte_size.h"
+#include "base/counted.h"
+#include "base/machine_share.h"
+#include "hub/kept_models.h"
+#include "io/file_limit.h"
+#include "io/hub_access.h"
+#include "io/log.h"
+#include "io/signals.h"
+#include "server/parent/router_drain.h"
+#include "server/shelf_link.h"
+
+namespace kvasir {
+namespace {
+
+constexpr std::chrono::milliseconds kParentTurn{50};
+
+// A tenth stays for the system, the parent and the bodies of requests.
+uint64_t MemoryForChildren() { return CapacityBytes() / 10 * 9; }
+
+void MakeRoomForConnections(size_t count) {
+  const RelayRoom room = RaiseFileLimit();
+  if (count <= room.connection_count) return;
+  LogLine(
+      fmt::format("warning: this process may open {} files, enough for {} at a time, and further "
+                  "ones may get 503; "
+                  "raise `ulimit -n` to {}, or lower --max-connections",
+                  room.file_count, Counted(room.connection_count, "request"), FilesToRelay(count)));
+}
+
+std::string RandomPass() {
+  std::random_device random;
+  return fmt::format("{:08x}{:08x}{:08x}{:08x}", random(), random(), random(), random());
+}
+
+// The models that the user has named or pulled.
+size_t ChosenModelCount(const Parent::Options& models, const std::vector<KeptModel>& pulled) {
+  size_t count = models.named.size();
+  for (const KeptModel& kept : pulled) {
+    const auto is_same = [&kept](const auto& named) {
+      return std::ranges::count(named.first.served_names, kept.name) > 0;
+    };
+    const bool is_accessory = kept.name.ends_with(":MMPROJ") || kept.name.ends_with(":MTP") ||
+                              kept.name.ends_with(kRepackedSuffix);
+    if (kept.finished && !is_accessory && std::ranges::none_of(models.named, is_same)) ++count;
+  }
+  return count;
+}
+
+}  // namespace
+
+RouteDoor::Options Parent::DoorOptions(const ApiService::Options& api) {
+  RouteDoor::Options door;
+  door.api_keys = api.api_keys;
+  if (api.request_timeout_us > 0) door.request_timeout_us = api.request_timeout_us;
+  door.version = api.version;
+  door.log = LogLine;
+  door.log_request = LogRecord;
+  door.log_json = api.log_json;
+  door.hides_other_keys = api.hides_other_keys;
+  door.page = api.page;
+  door.parent_pass = RandomPass();
+  door.host.memory_bytes = MemoryForChildren();
+  if (const uint32_t most = options_.max_running.value_or(config_.model.device == "gpu" ? 1 : 0))
+    door.host.max_running = most;
+  if (options_.sleep_idle_s > 0)
+    door.host.sleep_after_us = static_cast<TimeUs>(options_.sleep_idle_s * 1e6);
+  door.host.on_time = [this] { requests_->OnTime(); };
+  door.before_relay = [this](const auto& exchange, const RoutedRequest& routed, const auto& relay) {
+    // `relay` keeps `routed` alive.
+    const auto handle = [=, this, &routed] { requests_->Handle(exchange, routed, relay); };
+    watch_ ? watch_->BeforeRequest(exchange->request(), handle) : handle();
+  };
+  if (options_.offers_all)
+    door.before_list = [this](const auto&... arguments) { watch_->BeforeList(arguments...); };
+  return door;
+}
+
+Status Parent::OpenCatalog(RouteDoor::Options* door) {
+  ModelCatalog::Options catalog = {.common = {config_, door->parent_pass, door->host.memory_bytes},
+                                   .configure = options_.configure,
+                                   .limits = door->host};
+  catalog.common.shelf_port = shelf_server_->port();
+  catalog.common.has_keys = !door->api_keys.empty();
+  if (options_.offers_all) {
+    KV_ASSIGN_OR_RETURN(const HubAccess hub, HubAccess::FromEnvironment());
+    const std::string folder = ModelsFolder(config_.model.models_dir);
+    // Another program's download must not break the clients of a single model.
+    door->host.first_takes_unknown_names =
+        ChosenModelCount(options_, ListKeptModels(folder, hub.cache)) == 1;
+    catalog.search = std::bind_front(FindLocalModels, folder, hub.cache);
+  }
+  catalog_.emplace(std::move(catalog));
+  for (const auto& [own, files] : options_.named) KV_RETURN_IF_ERROR(catalog_->Add(own, files));
+  return OkStatus();
+}
+
+Status Parent::Listen(const ClientAccess& access) {
+  KV_ASSIGN_OR_RETURN(HttpServer::Options http, config_.HttpOptions(access));
+  if (!config_.http.request_memory.has_value())
+    http.memory_bytes = std::max(http.memory_bytes, kRequestMemoryWithImagesBytes);
+  http.threads = 1;  // HttpUpstream requires it.
+  http.on_rejection = [this](const HttpRejection& rejection) { door_->NoteRejection(rejection); };
+  MakeRoomForConnections(http.max_connections);
+  ShareOneHeap();
+  BlockSignals();
+  ::signal(SIGCHLD, SIG_DFL);  // If it were ignored, how a child has ended would be lost.
+
+  ApiService::Options api = config_.ApiOptions(access);
+  api.models_keep_responses = options_.models_keep_responses;
+  KV_ASSIGN_OR_RETURN(api.responses, opener_.OpenResponses(/*for_parent=*/true));
+  requests_.emplace(api);
+  RouteDoor::Options door = DoorOptions(api);
+  KV_ASSIGN_OR_RETURN(shelf_server_, ShareShelf(api.responses, door.parent_pass));
+  KV_RETURN_IF_ERROR(OpenCatalog(&door));
+  const ModelCatalog::Changes offers = catalog_->Update();
+  if (offers.models.empty())
+    return InvalidArgument(
+        "--all: there are no models yet; `kvasir pull OWNER/REPO` downloads one");
+  for (const auto& [link, offer] : offers.models) {
+    requests_->Offer(link);
+    door.host.models.push_back(offer);
+  }
+  ModelHost& host = door_.emplace(door, clock_).host();
+  host.SetAliases(offers.aliases);
+  requests_->Attach(host, door_->keys());
+  KV_ASSIGN_OR_RETURN(http_, HttpServer::Create(std::move(http), door_->Routes()));
+  door_->Attach(*http_);
+  if (options_.offers_all) watch_.emplace(*catalog_, host, *requests_);
+  return OkStatus();
+}
+
+void Parent::Run(FileWatch& files) {
+  opener_.login.WatchClient(files);
+  opener_.etcd.Watch(files);
+  std::vector<std::string> names;
+  for (const uint32_t engine : door_->host().Engines()) names.push_back(door_->host().name(engine));
+  http_->Start();
+  Announce(fmt::format("kvasir {}: listening on {}, offering {}", KVASIR_VERSION, http_->url(),
+                       fmt::join(names, ", ")));
+  Announce(
+      fmt::format("kvasir: ready on {} ({} in {} of memory; each loads when a request names it)",
+                  http_->url(), Counted(names.size(), "model"), ShownBytes(MemoryForChildren())));
+  for (int64_t turn = 1; !SignalWithin(kParentTurn); ++turn) {
+    door_->OnTime();
+    if (turn % (FileWatch::kTurn / kParentTurn) == 0 && files.Poll()) door_->SignalChildren(SIGHUP);
+  }
+  DrainRouter(*http_, *door_, config_.drain_timeout_s);
+}
+
+}  // namespace kvasir

@@ -1,0 +1,60 @@
+// Parent: `kvasir serve A B C`, a router whose servers are its children (route/children/model_host.h).
+//
+// It owns the catalog of models, the children, and the responses of all models whose settings name no
+// other store. Thread: one, which waits for SIGINT and SIGTERM.
+#ifndef KVASIR_SERVER_PARENT_PARENT_H_
+#define KVASIR_SERVER_PARENT_PARENT_H_
+
+#include <memory>
+#include <optional>
+#include <utility>
+#include <vector>
+
+#include "route/door.h"
+#include "server/parent/model_watch.h"
+
+namespace kvasir {
+
+class Parent {
+ public:
+  struct Options {
+    // The settings of each model that the operator has named, and its files on this machine.
+    std::vector<std::pair<ServerConfig, ModelPath>> named;
+    bool offers_all = false;
+    decltype(ModelCatalog::Options::configure) configure;  // For `offers_all`.
+    bool models_keep_responses = false;  // The settings of some name other stores.
+    std::optional<uint32_t> max_running;
+    float sleep_idle_s = -1;
+  };
+
+  // `config` has the settings that all models share.
+  Parent(const ServerConfig& config, Options options)
+      : config_(config), options_(std::move(options)), opener_(config.stores) {}
+
+  // Finds the models, takes the port, and blocks the signals.
+  Status Listen(const ClientAccess& access);
+  // Serves until a signal. Then drains, and stops the children.
+  void Run(FileWatch& files);
+
+  RouteDoor& door() { return *door_; }
+  const HttpServer& http() const { return *http_; }
+
+ private:
+  RouteDoor::Options DoorOptions(const ApiService::Options& api);
+  Status OpenCatalog(RouteDoor::Options* door);
+
+  const ServerConfig config_;
+  const Options options_;
+  StoreOpener opener_;
+  SteadyClock clock_;
+  std::optional<ModelCatalog> catalog_;
+  std::unique_ptr<HttpServer> shelf_server_;
+  std::optional<ParentRequests> requests_;
+  std::optional<RouteDoor> door_;
+  std::unique_ptr<HttpServer> http_;
+  std::optional<ModelWatch> watch_;  // For `offers_all`. Its thread posts to http_.
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_SERVER_PARENT_PARENT_H_

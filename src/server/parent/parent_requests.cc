@@ -1,0 +1,125 @@
+#include "server/parent/parent_requests.h"
+
+#include <algorithm>
+#include <chrono>
+#include <nlohmann/json.hpp>
+#include <utility>
+
+#include "api/cache/kv_schema.h"
+#include "api/keys/owned_roots.h"
+#include "api/stored/responses.h"
+#include "wire/fields.h"
+
+namespace kvasir {
+
+ParentRequests::ParentRequests(ApiService::Options api) : service_(WithoutModel(std::move(api))) {}
+
+ApiService::Options ParentRequests::WithoutModel(ApiService::Options api) {
+  api.served_names = {"none"};
+  api.log = [](const std::string&) {};  // The door logs each request.
+  api.ask_models = [this](const ApiCall& call, const ModelsQuestion& question,
+                          const OnAnswer& done) {
+    AskModels(call, question, host_->Engines(), done);
+  };
+  return api;
+}
+
+void ParentRequests::Handle(const std::shared_ptr<HttpExchange>& exchange,
+                            const RoutedRequest& routed, const std::function<void()>& relay) {
+  const HttpRequest& request = exchange->request();
+  const bool clears = request.path == "/v1/kv/clear";
+  if (!clears && !request.path.starts_with("/v1/responses")) return relay();
+  const auto handler = clears                       ? HandleKvClear
+                       : request.method == "POST"   ? HandleResponse
+                       : request.method == "DELETE" ? HandleDeleteResponse
+                                                    : HandleGetResponse;
+  if (!keys_->empty()) service_.keys().Adopt({routed.tenant, 1, ""}, ShownKey(request));
+  const ApiCall call = {service_, *std::ranges::find(ApiRoutes(), handler, &ApiRoute::handler),
+                        exchange, nullptr, routed.tenant};
+  if (clears) return Clear(call);
+  if (handler != HandleResponse) return handler(call);
+  if (!request.path_parameter.empty()) return HandleUnservedResponsePath(call);
+  const std::optional<BodyFields> fields = ReadBodyFields(request.body);
+  if (!fields.has_value() || fields->previous_response_id.empty()) return relay();
+  FetchOldResponses(call, fields->previous_response_id, fields->cache_salt.value_or(""), relay);
+}
+
+HttpHeaders ParentRequests::HeadersFor(const ApiCall& call) const {
+  if (keys_->empty()) return keys_->IdentityOf(call.request(), std::nullopt);
+  HttpHeaders headers = keys_->IdentityOf(call.request(), call.tenant);
+  headers.Add("Authorization", fmt::format("Bearer {}", ShownKey(call.request())));
+  return headers;
+}
+
+void ParentRequests::Clear(const ApiCall& call) {
+  KvClearRequest request;
+  if (const auto error = ParseKvClearRequest(call.request().body, &request))
+    return call.Fail(*error);
+  const std::optional<uint32_t> named = request.model.empty() ? 0 : host_->Find(request.model);
+  if (!named.has_value()) return call.Fail(ModelNotFound(Excerpt(request.model)));
+  const std::vector<uint32_t> engines =
+      request.model.empty() ? host_->Engines() : std::vector{*named};
+  if (!request.model.empty()) request.model = host_->name(*named);
+  const auto reply = std::make_shared<Json>(
+      Json{{"object", "kv.clear"}, {"blocks", 0}, {"not_reached", Json::array()}});
+  if (request.all_salts) (*reply)["all_salts"] = true;
+  const auto add = [call, reply, awaited = std::make_shared<size_t>(engines.size() + 1)](
+                       const std::string& model, const Json& part) {
+    (*reply)["blocks"] = reply->value("blocks", uint64_t{0}) + part.value("blocks", uint64_t{0});
+    Json& places = (*reply)["not_reached"];
+    for (Json place : part["not_reached"]) {
+      if (!model.empty()) place["server"] = model;
+      if (std::count(places.begin(), places.end(), place) == 0) places.push_back(place);
+    }
+    if (--*awaited == 0) call.Reply(DumpJson(*reply));
+  };
+  ClearResponses(call, request, [add](const Json& places) { add("", {{"not_reached", places}}); });
+  HttpClientRequest sent = {"POST", "/v1/kv/clear", HeadersFor(call),
+                            DumpJson({{"model", request.model},
+                                      {"cache_salt", request.cache_salt},
+                                      {"all_salts", request.all_salts}})};
+  if (const std::string* time = call.request().headers.Find(kClearTimeField))
+    sent.headers.Add(kClearTimeField, *time);
+  for (const uint32_t engine : engines) {
+    clears_.Add({engine, call.tenant, sent,
+                 SaltsToDrop(call, request.cache_salt, request.all_salts),
+                 std::bind_front(add, host_->name(engine))});
+  }
+}
+
+void ParentRequests::AskModels(const ApiCall& call, const ModelsQuestion& question,
+                               std::vector<uint32_t> engines, const OnAnswer& done) {
+  std::erase_if(engines,
+                [&](uint32_t engine) { return !question.may_wake && !host_->is_ready(engine); });
+  if (engines.empty()) return done(404, "");
+  const uint32_t engine = engines.front();
+  engines.erase(engines.begin());
+  HttpClientRequest request = {
+      question.method, "/v1/responses/" + question.id + "?cache_salt=", HeadersFor(call), ""};
+  for (const unsigned char byte : question.cache_salt)
+    request.target += fmt::format("%{:02x}", byte);
+  // The others are asked after a failure too, but then "not found" is not certain.
+  const auto go_on = [=, this](const std::optional<ApiError>& doubt) {
+    AskModels(call, question, engines, [done, doubt](int status, const std::string& body) {
+      status == 404 && doubt.has_value() ? done(doubt->status, FormatError(*doubt))
+                                         : done(status, body);
+    });
+  };
+  const auto ask = [=, this](const std::shared_ptr<ModelTicket>& ticket) {
+    host_->fleet().Ask(
+        engine, request, "", std::chrono::seconds(30),
+        [ticket, go_on, done](const StatusOr<HttpResponse>& response) {
+          if (!response.ok())
+            return go_on(NotAvailable("A model's server does not answer; try again later"));
+          response->status == 404 ? go_on(std::nullopt) : done(response->status, response->body);
+        });
+  };
+  if (!question.may_wake) return ask(nullptr);
+  RoutedRequest asker;
+  asker.tenant = call.tenant;
+  if (call.request().method != "POST") asker.load_meter = keys_->account(call.tenant).meter;
+  const std::shared_ptr<ModelTicket> ticket = host_->Enter(engine, /*is_use=*/false, &asker);
+  ticket->then = [ticket, ask, go_on] { ticket->ready ? ask(ticket) : go_on(ticket->error); };
+}
+
+}  // namespace kvasir

@@ -1,0 +1,260 @@
+#include "server/server.h"
+
+#include <unistd.h>
+
+#include <chrono>
+#include <future>
+#include <utility>
+
+#include "api/routes.h"
+#include "base/counted.h"
+#include "cluster/announcement.h"
+#include "cluster/engine_list.h"
+#include "engine/assembly.h"
+#include "io/log.h"
+#include "io/signals.h"
+#include "server/kept_pins.h"
+#include "server/shelf_link.h"
+
+namespace kvasir {
+namespace {
+
+constexpr std::chrono::milliseconds kPoll{50};
+// The time for replies that are already written to reach their clients.
+constexpr std::chrono::milliseconds kFlush{2'000};
+// The same after a second signal.
+constexpr std::chrono::milliseconds kFlushAtOnce{500};
+// The time for the stores to save the last KV.
+constexpr std::chrono::seconds kCloseStores{10};
+
+bool HasEnded(const auto& future) {
+  return future.wait_for(std::chrono::seconds(0)) == std::future_status::ready;
+}
+
+}  // namespace
+
+Status Server::Listen(const ClientAccess& access) {
+  ApiService::Options api = config_.ApiOptions(access);
+  KV_ASSIGN_OR_RETURN(HttpServer::Options http, config_.HttpOptions(access));
+  if (const EtcdFlags& etcd = opener_.etcd; etcd.url.has_value()) {
+    KV_ASSIGN_OR_RETURN(etcd_, etcd.Access(*etcd.url, "--etcd"));
+    KV_ASSIGN_OR_RETURN(advertised_host_, etcd.AdvertisedHost(config_.host, "--host"));
+  }
+  ShareOneHeap();
+  BlockSignals();
+  if (parent_ != nullptr) api.parent_pass = parent_->pass;
+  if (parent_ != nullptr && parent_->shelf_port != 0) {
+    api.responses =
+        std::make_shared<ResponseShelf>(LinkToShelf(parent_->shelf_port, parent_->pass));
+  } else {
+    KV_ASSIGN_OR_RETURN(api.responses, opener_.OpenResponses(/*for_parent=*/false));
+  }
+  ApiService& service = service_.emplace(std::move(api));
+  http.on_rejection = std::bind_front(&ApiService::LogRejection, &service);
+  http.common_headers = [&service] { return service.LoadHeaders(); };
+  KV_ASSIGN_OR_RETURN(http_, HttpServer::Create(std::move(http), HttpRoutesOf(service)));
+  service.SetHttpServer(http_.get());
+  http_->Start();
+  return OkStatus();
+}
+
+Status Server::Load() {
+  const auto served = std::make_shared<ServedModel>();
+  // The threads here are noexcept, so that a lack of memory ends the process where it happens.
+  auto loader = std::async(std::launch::async, [&]() noexcept {
+    const Status loaded = LoadEngine();
+    return loaded.ok() ? Describe(served.get()) : loaded;
+  });
+  while (!HasEnded(loader)) {
+    if (!SignalWithin(kPoll)) continue;
+    PrintError("kvasir: stopped while loading\n");
+    ::_exit(kExitOk);  // No request has been accepted yet.
+  }
+  KV_RETURN_IF_ERROR(loader.get());
+  if (served->sees_images() && !config_.http.request_memory.has_value())
+    http_->GrowMemoryTo(kRequestMemoryWithImagesBytes);
+  const auto owner_count = static_cast<uint32_t>(service_->keys().size());
+  if (parent_ != nullptr) RestorePins(*engine_, opened_.model->kv(), clock_, owner_count);
+  service_->SetReady(served);
+  WarnOfShortContext();
+  if (parent_ == nullptr) return OkStatus();
+  LogLine(fmt::format("memory plan of {}: {}", config_.served_names.front(), opened_.plan.Text()));
+  parent_->SayReady(opened_.plan);
+  return OkStatus();
+}
+
+Status Server::LoadEngine() {
+  const ModelFlags& flags = config_.model;
+  KV_RETURN_IF_ERROR(opener_.Prepare(flags.device, flags.strategy()));
+  OpenNeeds needs = config_.Needs(parent_ != nullptr);
+  needs.check_layout = [this](const KvLayout& layout) { return opener_.CheckSizes(layout); };
+  if (parent_ != nullptr) {
+    needs.shared_room = parent_->room();
+    needs.reserve = [this](const MemoryPlan& plan) { return parent_->Reserve(plan); };
+  } else {  // Scripts take the address in this line for the server's, so a child must not print it.
+    needs.on_loading = [&] {
+      Announce(fmt::format("kvasir {}: listening on {}, loading {}", KVASIR_VERSION, http_->url(),
+                           flags.shown()));
+    };
+  }
+  KV_ASSIGN_OR_RETURN(opened_, OpenModel(flags, needs));
+  LoadedModel& model = *opened_.model;
+  KV_ASSIGN_OR_RETURN(stores_, opener_.Open(model.kv(), model.gpu(), flags.kv_evict == "lfu",
+                                            opened_.plan.buffer_bytes));
+  engine_ = AssembleEngine(model, opened_.plan, config_.Scheduling(), stores_.pointers(),
+                           stores_.buffers, clock_);
+  return OkStatus();
+}
+
+Status Server::Describe(ServedModel* served) {
+  LoadedModel& model = *opened_.model;
+  const TextModel& text = model.text();
+  served->text = &text;
+  served->relevance = model.relevance();
+  served->sort_tools = config_.sort_tools;
+  served->truncates = config_.truncation == "auto";
+  const auto hosts =
+      MediaFetcher::ParseHosts(fmt::to_string(fmt::join(config_.media_domains, ",")));
+  if (hosts.ok()) media_ = std::make_unique<MediaFetcher>(*hosts);  // Otherwise the list is empty.
+  served->media = media_.get();
+  if (config_.n_predict > 0) served->max_tokens = static_cast<uint32_t>(config_.n_predict);
+  const std::string& own_source = config_.template_source;
+  if (const auto source = own_source.empty() ? text.chat_template() : own_source) {
+    StatusOr<ChatTemplate> parsed = ChatTemplate::Parse(*source, text.bos_text(), text.eos_text());
+    if (parsed.ok()) {
+      served->chat_template.emplace(*std::move(parsed)).set_defaults(config_.thinking.Defaults());
+    } else {
+      PrintError("kvasir: {}: its chat template: {}; chat requests will be refused\n",
+                 config_.model.shown(), MessageOf(parsed.status()));
+    }
+  }
+  if (text.images() != nullptr && !served->sees_images()) {
+    LogLine("the chat template writes no marker for images, so the model gets a note instead");
+  }
+  served->engine = engine_.get();
+  served->clock = &clock_;
+  served->owners = stores_.owners;
+  served->store_key = stores_.key_digest;
+  served->remote_store = stores_.remote;
+  served->root = [&model](const std::string& salt) { return model.Root(salt); };
+  served->vocab_size = model.config().vocab_size;
+  served->embedding_size = model.config().d_model;
+  served->context_tokens = model.context_tokens();
+  if (model.memory_limits_context()) {
+    served->unlimited_context_tokens = model.config().context_length;
+  }
+  KV_ASSIGN_OR_RETURN(served->sampling, config_.sampling.Defaults(text.sampling()));
+  served->block_tokens = model.kv().layout().block_tokens;
+  served->fingerprint =
+      fmt::format("kvasir-{}-{}", KVASIR_VERSION, ToHex(model.Root("")).substr(0, 8));
+  if (config_.read_ahead == "on") next_turns_ = std::make_unique<NextTurns>(*served);
+  served->next_turns = next_turns_.get();
+  return OkStatus();
+}
+
+// Warns at the start if the server will refuse requests that its model could answer.
+void Server::WarnOfShortContext() const {
+  const LoadedModel& model = *opened_.model;
+  if (!model.memory_limits_context()) return;
+  PrintError(
+      "kvasir: warning: the KV memory ({}) has room for only {}; longer requests are refused. To "
+      "allow the model's whole context, {}. If this is enough, --ctx {} removes this warning\n",
+      !config_.model.kv_memory.empty() ? "--kv-memory " + config_.model.kv_memory
+      : model.gpu() != nullptr         ? "what the GPU has left"
+      : parent_ != nullptr             ? "this model's share"
+                                       : "its part of the memory plan",
+      Counted(model.context_tokens(), "token"), model.AdviceFor(model.config().context_length),
+      model.context_tokens());
+}
+
+void Server::Run(FileWatch& files) {
+  opener_.login.WatchClient(files);
+  opener_.etcd.Watch(files);
+  std::optional<Announcement> announcement;
+  if (!advertised_host_.empty()) {
+    const std::string url =
+        fmt::format("{}://{}:{}", http_->scheme(), advertised_host_, http_->port());
+    announcement.emplace(etcd_, EngineKey(url), "");
+    Announce(fmt::format("routers that use the same etcd find this server as {}", url));
+  }
+  const auto engine = std::async(std::launch::async, [this]() noexcept { engine_->Run(); });
+  while (!SignalWithin(FileWatch::kTurn)) files.Poll();
+  service_->BeginDrain();
+  if (media_ != nullptr) media_->Stop();
+  announcement.reset();
+  if (parent_ == nullptr)
+    PrintError("kvasir: draining for up to {} s; a second signal stops now\n",
+               config_.drain_timeout_s);
+  const TimeUs deadline = clock_.Now() + static_cast<TimeUs>(config_.drain_timeout_s * 1e6);
+  bool cut = false;
+  while (!HasEnded(engine)) {
+    // An answer that no other server takes comes back, and needs the engine.
+    if (service_->handovers().empty() && !service_->responses().awaits_responses()) {
+      engine_->Stop(/*drain=*/true);
+    }
+    if (SignalWithin(kPoll)) {
+      engine_->Stop(/*drain=*/false);
+      EndAtOnce();
+    }
+    if (cut || clock_.Now() < deadline) continue;
+    cut = !HasEnded(engine);
+    engine_->CutDrain();
+  }
+  if (cut) PrintError("kvasir: stopped before all requests were done\n");
+  FlushReplies();
+  http_->Stop();
+}
+
+// Ends the process, whatever still runs: a step of a large model, a long text that is tokenized, a
+// client that does not read. Replies get a moment to reach those who read.
+void Server::EndAtOnce() {
+  http_->BeginDrain();
+  const bool all_ended = http_->WaitDrained(kFlushAtOnce);
+  PrintError("kvasir: stopped {}\n", all_ended ? "at once" : "before all requests were done");
+  ::_exit(kExitOk);
+}
+
+// What has been written reaches its clients, within kFlush.
+void Server::FlushReplies() {
+  http_->BeginDrain();
+  const auto deadline = std::chrono::steady_clock::now() + kFlush;
+  while (!http_->WaitDrained(kPoll)) {
+    if (SignalWithin(std::chrono::milliseconds(0))) EndAtOnce();
+    if (std::chrono::steady_clock::now() < deadline) continue;
+    PrintError("kvasir: closing open connections\n");
+    return;
+  }
+}
+
+void Server::Close() {
+  if (parent_ != nullptr) SavePins(opened_.model->kv());
+  // On another thread, because a disk may hang.
+  const auto closer = std::async(std::launch::async, [this]() noexcept {
+    service_->responses().Close();
+    next_turns_.reset();
+    media_.reset();
+    engine_.reset();
+    stores_.Close();
+  });
+  const auto deadline = std::chrono::steady_clock::now() + kCloseStores;
+  while (!HasEnded(closer)) {
+    if (SignalWithin(std::chrono::milliseconds(2)) || std::chrono::steady_clock::now() > deadline) {
+      PrintError("kvasir: stopped before all KV was saved\n");
+      ::_exit(kExitOk);
+    }
+  }
+}
+
+Status RunChild(const ParentLink& link) {
+  FileWatch files;
+  Server server(link.config, &link);
+  ClientAccess access;
+  if (link.has_keys) access.keys.push_back({link.pass});  // The parent checks the real ones.
+  KV_RETURN_IF_ERROR(server.Listen(access));
+  KV_RETURN_IF_ERROR(server.Load());
+  server.Run(files);
+  server.Close();
+  return OkStatus();
+}
+
+}  // namespace kvasir

@@ -1,0 +1,65 @@
+// Server: loads one model, serves it, and drains. Call Listen, Load, Run and Close, in this order.
+//
+// Thread: one, which waits for SIGINT and SIGTERM. Loading, the engine and HTTP have their own threads.
+// A signal during Load or Close, or a second one during Run, ends the process at once.
+#ifndef KVASIR_SERVER_SERVER_H_
+#define KVASIR_SERVER_SERVER_H_
+
+#include <memory>
+#include <optional>
+#include <string>
+
+#include "api/cache/next_turns.h"
+#include "io/media_fetcher.h"
+#include "server/parent_link.h"
+
+namespace kvasir {
+
+class Server {
+ public:
+  // REQUIRES: `config` has passed its Check, its model is on this machine, and it has a served name.
+  // `parent` is null unless this process is a child; it must outlive the server.
+  explicit Server(const ServerConfig& config, const ParentLink* parent = nullptr)
+      : config_(config), parent_(parent), opener_(config.stores) {}
+
+  // Blocks the signals, and answers 503 until the model is loaded.
+  Status Listen(const ClientAccess& access);
+  Status Load();
+  // Serves until a signal. Then lets running requests end, or move to other servers.
+  void Run(FileWatch& files);
+  // Saves the KV, the pins and the responses that are left.
+  void Close();
+
+  ApiService& service() { return *service_; }
+  const HttpServer& http() const { return *http_; }
+  const OpenedModel& opened() const { return opened_; }
+  const OpenedStores& stores() const { return stores_; }
+
+ private:
+  Status LoadEngine();
+  Status Describe(ServedModel* served);
+  void WarnOfShortContext() const;
+  [[noreturn]] void EndAtOnce();
+  void FlushReplies();
+
+  const ServerConfig config_;
+  const ParentLink* const parent_;
+  StoreOpener opener_;
+  EtcdAccess etcd_;
+  std::string advertised_host_;  // Empty without --etcd.
+  SteadyClock clock_;
+  std::optional<ApiService> service_;
+  OpenedModel opened_;
+  OpenedStores stores_;
+  std::unique_ptr<Engine> engine_;
+  std::unique_ptr<NextTurns> next_turns_;  // Null with --read-ahead off.
+  std::unique_ptr<MediaFetcher> media_;    // Null without --allowed-media-domains.
+  std::unique_ptr<HttpServer> http_;       // Last, because its handlers use the others.
+};
+
+// The whole life of a parent's child.
+Status RunChild(const ParentLink& link);
+
+}  // namespace kvasir
+
+#endif  // KVASIR_SERVER_SERVER_H_

@@ -1,0 +1,96 @@
+#include "server/server_config.h"
+
+#include <algorithm>
+#include <ctime>
+
+#include "api/routes.h"
+#include "engine/stores/store_loader.h"
+#include "io/log.h"
+#include "server/flags/option_values.h"
+
+namespace kvasir {
+
+Status ServerConfig::Check() const {
+  KV_RETURN_IF_ERROR(sampling.Defaults({}).status());
+  if (max_batch_tokens < max_batch) {
+    return InvalidArgument(
+        "--max-batch-tokens {} is less than --max-batch {}; give --max-batch-tokens {} or "
+        "--max-batch {}",
+        max_batch_tokens, max_batch, max_batch, max_batch_tokens);
+  }
+  if (std::ranges::count(served_names, "") > 0)
+    return InvalidArgument("--served-model-name is empty");
+  return OkStatus();
+}
+
+ApiService::Options ServerConfig::ApiOptions(const ClientAccess& access) const {
+  ApiService::Options options;
+  options.served_names = served_names;
+  options.strict_model = strict_model;
+  options.api_keys = access.keys;
+  options.hides_other_keys = !access.keys.empty() && access.has_metrics_port;
+  options.request_timeout_us = static_cast<TimeUs>(request_timeout_s * 1e6);
+  options.max_text_bytes = ParseByteSize(max_body.value_or("")).value_or(options.max_text_bytes);
+  options.version = KVASIR_VERSION;
+  options.page = !no_page;
+  options.log_json = log_json;
+  options.log_prompts = log_prompts;
+  options.log_trace = log_trace;
+  options.kv_show_text = kv_show_text;
+  options.log = LogRecord;
+  options.wall_clock = [] { return std::time(nullptr); };
+  options.warn = LogLine;
+  return options;
+}
+
+StatusOr<HttpServer::Options> ServerConfig::HttpOptions(const ClientAccess& access) const {
+  constexpr size_t kMaxBodyWithImagesBytes = size_t{64} << 20;
+  HttpServer::Options options;
+  options.host = host;
+  options.port = static_cast<uint16_t>(port);
+  options.tls = access.tls;
+  options.max_connections = max_connections;
+  options.max_body_bytes = ApiOptions({}).max_text_bytes;
+  options.error_body = FormatRejection;
+  KV_RETURN_IF_ERROR(http.Apply(!access.keys.empty(), &options));
+  if (!max_body.has_value())
+    options.max_body_bytes = std::min(options.memory_bytes / 4, kMaxBodyWithImagesBytes);
+  return options;
+}
+
+SchedulerOptions ServerConfig::Scheduling() const {
+  SchedulerOptions options;
+  options.max_batch = max_batch;
+  options.max_batch_tokens = max_batch_tokens;
+  options.max_logits_rows = std::max(max_batch, 64U);
+  options.max_queue = max_queue;
+  options.prefill_chunk =
+      prefill_chunk == "auto" ? 0 : static_cast<uint32_t>(std::stoul(prefill_chunk));
+  options.always_keep_pace = step_target_ms != 0;
+  if (options.always_keep_pace) options.step_target_us = TimeUs{step_target_ms} * 1000;
+  options.speculate = speculate.value();
+  options.batch_wait_us = TimeUs{batch_wait_ms} * 1000;
+  options.store_wait_us = stores.wait_us();
+  return options;
+}
+
+OpenNeeds ServerConfig::Needs(bool has_parent) const {
+  // What all handlers together may make of their bodies at one time; bench/limits.py measures it. A
+  // parent limits the bodies of all its models together, and keeps memory back for them.
+  constexpr uint64_t kHandlerBytes = uint64_t{1} << 30;
+  OpenNeeds needs = speculate.Needs();
+  needs.max_sequences = max_batch;
+  needs.held_prefixes = StoreLoader::kMaxLoading;
+  needs.max_logits_rows = Scheduling().max_logits_rows;
+  needs.max_rows = max_batch_tokens;
+  needs.has_stores = stores.has_stores(model.device);
+  needs.working_bytes = uint64_t{24} << 20;  // HTTP threads, and what the heap keeps of requests.
+  needs.thread_count = 3;                    // The engine, its waker, and read-ahead prefill.
+  const size_t bytes = HttpOptions({}).value_or(HttpServer::Options()).memory_bytes;
+  needs.request_bytes = bytes + (has_parent ? 0 : kHandlerBytes);
+  if (!http.request_memory.has_value() && bytes < kRequestMemoryWithImagesBytes)
+    needs.image_request_bytes = kRequestMemoryWithImagesBytes - bytes;
+  return needs;
+}
+
+}  // namespace kvasir

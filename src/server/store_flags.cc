@@ -1,0 +1,428 @@
+#include "server/store_flags.h"
+
+#include <unistd.h>
+
+#include <algorithm>
+#include <cstdlib>
+#include <future>
+#include <map>
+#include <set>
+#include <utility>
+
+#include "base/byte_size.h"
+#include "base/machine_share.h"
+#include "cluster/dns_members.h"
+#include "cluster/membership.h"
+#include "io/home_path.h"
+#include "io/log.h"
+#include "io/text_file.h"
+#include "server/flags/option_values.h"
+#include "server/model/model_flags.h"
+#include "store/memory_store.h"
+#include "store/records/old_blocks.h"
+#include "store/redis/redis_connection.h"
+#include "store/remote_store.h"
+#include "store/spread_store.h"
+
+namespace kvasir {
+namespace {
+
+// More would delay the start, because all of it is locked then; and other programs cannot have it.
+constexpr uint64_t kMaxAutoHostBytes = uint64_t{16} << 30;
+
+// $XDG_CACHE_HOME/kvasir/kv or ~/.cache/kvasir/kv; empty if neither is set.
+std::string DefaultDirectory() {
+  const std::string cache = UserFolder("XDG_CACHE_HOME", ".cache");
+  return cache.empty() ? cache : cache + "/kvasir/kv";
+}
+
+// For memory that KV passes through: with a GPU, page-locked memory.
+AllocateMemory AllocatorFor(gpu::Device* gpu) {
+  if (gpu == nullptr) return BlockBuffer::Allocate;
+  return [gpu](size_t bytes) -> StatusOr<BlockBuffer> {
+    KV_ASSIGN_OR_RETURN(gpu::Device::Memory allocated, gpu->AllocateOnHost(bytes));
+    const auto memory = std::make_shared<const gpu::Device::Memory>(std::move(allocated));
+    return BlockBuffer({memory->data(), memory->size()}, memory);
+  };
+}
+
+}  // namespace
+
+std::vector<std::string> SplitUrls(const std::string& text) {
+  std::vector<std::string> urls;
+  for (const std::string_view part : SplitList(text)) {
+    if (urls.empty() || part.find("://") != std::string_view::npos) {
+      urls.emplace_back(part);
+    } else {
+      urls.back() += "," + std::string(part);
+    }
+  }
+  return urls;
+}
+
+StatusOr<DiskStore::Options> ParseDirectory(std::string_view option, const std::string& text) {
+  DiskStore::Options options;
+  const size_t comma = text.rfind(',');
+  options.directory = text.substr(0, comma);
+  // Anything else may be a misspelt auto or off.
+  if (options.directory.find('/') == std::string::npos) {
+    return InvalidArgument(
+        "{} '{}': use {}DIRECTORY[,SIZE]; a directory needs a slash, such as ./kv", option, text,
+        option == "--kv-disk" ? "auto, off or " : "");
+  }
+  if (comma == std::string::npos) return options;
+  const StatusOr<uint64_t> bytes = ParseByteSize(text.substr(comma + 1));
+  if (!bytes.ok()) {
+    return InvalidArgument("{} '{}': {}; the form is DIRECTORY,SIZE, such as /data/kv,20G", option,
+                           text, MessageOf(bytes.status()));
+  }
+  options.max_bytes = *bytes;
+  return options;
+}
+
+std::vector<BlockStore*> OpenedStores::pointers() const {
+  std::vector<BlockStore*> pointers;
+  for (const std::unique_ptr<BlockStore>& store : stores) pointers.push_back(store.get());
+  return pointers;
+}
+
+void OpenedStores::Close() {
+  cluster.reset();
+  for (const std::unique_ptr<BlockStore>& store : stores) {
+    if (!directory.empty() || store->numbers().pending_drops == 0) continue;
+    LogLine(
+        "a store has not confirmed every /v1/kv/clear, and without --kv-disk these orders are "
+        "lost; "
+        "repeat them after the next start");
+  }
+  stores.clear();
+}
+
+Status StoreFlags::ReadKey() {
+  if (key.has_value()) return OkStatus();
+  if (!key_file.has_value()) {
+    if (std::getenv("KVASIR_STORE_KEY") == nullptr) return OkStatus();
+    return InvalidArgument(
+        "KVASIR_STORE_KEY is empty, so KV would be saved unencrypted; name the file of the key, or "
+        "remove the variable");
+  }
+  const StatusOr<std::vector<std::string>> lines = ReadLines(*key_file);
+  if (!lines.ok()) return WithPrefix(lines.status(), "--store-key");
+  const auto parsed = BlockCodec::ParseKey(lines->size() == 1 ? lines->front() : "");
+  if (parsed.ok()) key = *parsed;
+  return WithPrefix(parsed.status(), "--store-key " + *key_file);
+}
+
+// Only once, because the files may be pipes.
+Status StoreOpener::ReadSecrets() {
+  if (has_secrets_) return OkStatus();
+  KV_RETURN_IF_ERROR(ReadKey());
+  // Without stores on other machines, this still refuses a wrong --rdma.
+  KV_ASSIGN_OR_RETURN(access_, login.Access(remote.value_or("")));
+  has_secrets_ = true;
+  return OkStatus();
+}
+
+Status StoreOpener::Prepare(const std::string& device, KvStrategy strategy) {
+  KV_RETURN_IF_ERROR(CheckHostMemory(device));
+  KV_RETURN_IF_ERROR(ReadSecrets());
+  const auto given = [](const std::string& text) { return text != "auto" && text != "off"; };
+  const char* const wanted = remote.has_value()   ? "--kv-remote"
+                             : given(disk)        ? "--kv-disk"
+                             : given(host_memory) ? "--kv-host-memory"
+                                                  : nullptr;
+  if (!FindsBlocksOfOthers(strategy)) {
+    if (wanted == nullptr) return OkStatus();
+    return InvalidArgument(
+        "{} needs --kv-strategy shared or paged: with {} no request reuses the KV of another",
+        wanted, KvStrategyName(strategy));
+  }
+  if (given(disk)) {
+    KV_ASSIGN_OR_RETURN(const DiskStore::Options options, ParseDirectory("--kv-disk", disk));
+    KV_RETURN_IF_ERROR(WithPrefix(DiskStore::MakeDirectory(options), "--kv-disk"));
+  }
+  if (!remote.has_value()) return OkStatus();
+  if (!discovers_stores()) return CheckUrls();
+  KV_ASSIGN_OR_RETURN(const OpenMap open, MapOpener(LogLine));
+  StatusOr<std::unique_ptr<MapSource>> source = open();
+  if (!source.ok()) return WithPrefix(source.status(), "--kv-remote");
+  map_source_ = *std::move(source);
+  return OkStatus();
+}
+
+bool StoreOpener::discovers_stores() const {
+  return remote->starts_with("etcd") || WithoutDnsPrefix(*remote).has_value();
+}
+
+StoreMap StoreOpener::FixedMap() const {
+  StoreMap map;
+  map.copies = copies.value_or(map.copies);
+  // The check of the option has seen that the name is known.
+  if (placement.has_value()) map.partitioner = *PartitionerFromName(*placement);
+  for (const std::string& url : SplitUrls(*remote)) map.nodes.push_back({WithoutLogin(url)});
+  std::sort(map.nodes.begin(), map.nodes.end());
+  return map;
+}
+
+StatusOr<RecordStore::Options> StoreOpener::RecordOptions() {
+  KV_RETURN_IF_ERROR(ReadSecrets());
+  RecordStore::Options options;
+  options.log = LogLine;
+  options.key = key;
+  if (remote.has_value()) {
+    KV_ASSIGN_OR_RETURN(options.remote, RemoteRecordOptions());
+  }
+  if (disk == "off") return options;
+  DiskStore::Options folder;
+  if (disk == "auto") {
+    folder.directory = DefaultDirectory();
+    if (!DiskStore::MakeDirectory(folder).ok() || ::access(folder.directory.c_str(), W_OK) != 0) {
+      if (!remote.has_value())
+        LogLine(
+            fmt::format("warning: stored responses last only until a restart, because {} cannot be "
+                        "written; give --kv-disk DIR",
+                        folder.directory));
+      return options;
+    }
+  } else {
+    KV_ASSIGN_OR_RETURN(folder, ParseDirectory("--kv-disk", disk));
+    if (!DiskStore::MakeDirectory(folder).ok()) return options;  // Prepare ends the start.
+  }
+  options.local = {folder.directory, RecordQuotaBeside(folder.max_bytes)};
+  return options;
+}
+
+StatusOr<std::shared_ptr<ResponseShelf>> StoreOpener::OpenResponses(bool for_parent) {
+  KV_ASSIGN_OR_RETURN(RecordStore::Options records, RecordOptions());
+  records.reports_old_blocks = for_parent;
+  return std::make_shared<ResponseShelf>(std::make_unique<RecordStore>(std::move(records)));
+}
+
+bool StoreFlags::SharesRecordsWith(const StoreFlags& other) const {
+  return disk.substr(0, disk.rfind(',')) == other.disk.substr(0, other.disk.rfind(',')) &&
+         remote == other.remote && key_file == other.key_file;
+}
+
+StatusOr<RemoteRecords::Options> StoreOpener::RemoteRecordOptions() const {
+  RemoteRecords::Options options;
+  options.access = access_;
+  options.access.rdma = nullptr;
+  std::map<std::string, std::string> urls;
+  for (const std::string& url : SplitUrls(*remote)) urls[WithoutLogin(url)] = url;
+  for (const auto& [address, url] : urls)
+    options.name += (options.name.empty() ? "" : ",") + address;
+  if (!discovers_stores()) {
+    options.map = [map = FixedMap()] { return map; };
+    options.url_of = [urls](const std::string& address) { return urls.at(address); };
+    return options;
+  }
+  // Opened at its first use, and silent, because the stores of KV log the same changes.
+  KV_ASSIGN_OR_RETURN(const OpenMap open, MapOpener([](std::string_view) {}));
+  const auto source = std::make_shared<std::unique_ptr<MapSource>>();
+  options.map = [open, source, map = StoreMap()]() mutable {
+    const TimeUs wait_us = *source == nullptr ? 2'000'000 : 0;
+    if (*source == nullptr) *source = open().value_or(nullptr);
+    if (*source != nullptr)
+      map = (*source)->WaitForMap(map.epoch, SteadyClock().Now() + wait_us).value_or(map);
+    return map;
+  };
+  options.url_of = [source](const std::string& address) {
+    return (*source)->UrlOf(WithoutLogin(address));
+  };
+  return options;
+}
+
+Status StoreOpener::CheckSizes(const KvLayout& layout) const {
+  const auto too_small = [](const char* option, const std::string& text, uint64_t block_bytes) {
+    return InvalidArgument("{} {} is less than one block of KV, which has {}; give more", option,
+                           text, ShownBytes(block_bytes));
+  };
+  // The values auto and off are no sizes.
+  const StatusOr<uint64_t> host_bytes = ParseByteSize(host_memory);
+  const size_t plain_bytes = BlockCodec(layout, std::nullopt).largest_sealed_bytes();
+  if (host_bytes.ok() && *host_bytes < plain_bytes) {
+    return too_small("--kv-host-memory", host_memory, plain_bytes);
+  }
+  const StatusOr<DiskStore::Options> folder = ParseDirectory("--kv-disk", disk);
+  const size_t sealed_bytes = BlockCodec(layout, key).largest_sealed_bytes();
+  if (folder.ok() && folder->max_bytes != 0 && folder->max_bytes < sealed_bytes) {
+    return too_small("--kv-disk", disk, sealed_bytes);
+  }
+  return OkStatus();
+}
+
+Status StoreOpener::CheckUrls() const {
+  std::set<std::string> names;
+  for (const std::string& url : SplitUrls(*remote)) {
+    KV_RETURN_IF_ERROR(WithPrefix(ParseStoreUrl(url).status(), "--kv-remote"));
+    const std::string name = WithoutLogin(url);
+    if (!names.insert(name).second) return InvalidArgument("--kv-remote names {} twice", name);
+  }
+  if (copies.value_or(1) <= names.size()) return OkStatus();
+  return InvalidArgument("--copies {} needs as many servers, and --kv-remote names {}", *copies,
+                         names.size());
+}
+
+Status StoreOpener::CheckHostMemory(const std::string& device) const {
+  if (host_memory == "auto" || host_memory == "off") return OkStatus();
+  if (device == "cpu") {
+    return InvalidArgument(
+        "--kv-host-memory needs --device gpu; with --device cpu, all KV is in this machine's "
+        "memory: give --kv-memory {}",
+        host_memory);
+  }
+  KV_ASSIGN_OR_RETURN(const uint64_t bytes, ParseByteSize(host_memory));
+  return CheckMachineHolds("--kv-host-memory", host_memory, bytes);
+}
+
+// Locks the memory of --kv-host-memory. If `auto` cannot have it, only logs that.
+Status StoreOpener::OpenHostMemory(const KvLayout& layout, const AllocateMemory& allocate,
+                                   bool evict_by_uses, OpenedStores* opened) const {
+  const bool wanted = host_memory != "auto";
+  uint64_t bytes = std::min(AvailableMemoryBytes() / 4, kMaxAutoHostBytes);
+  if (wanted) {
+    KV_ASSIGN_OR_RETURN(bytes, ParseByteSize(host_memory));
+  }
+  StatusOr<BlockMemory> memory = BlockMemory::Create(bytes, allocate);
+  if (memory.ok()) {
+    opened->stores.push_back(
+        std::make_unique<MemoryStore>(layout, *std::move(memory), evict_by_uses, *opened->clock));
+    opened->places = ShownBytes(bytes) + " of this machine's memory";
+    return OkStatus();
+  }
+  if (wanted) return WithPrefix(memory.status(), "--kv-host-memory");
+  LogLine("KV is not kept in this machine's memory: " + std::string(MessageOf(memory.status())));
+  return OkStatus();
+}
+
+// Opens the directory of --kv-disk. If `auto` cannot use its directory, only logs that.
+Status StoreOpener::OpenDisk(const BlockCodec& codec, bool evict_by_uses,
+                             OpenedStores* opened) const {
+  const bool wanted = disk != "auto";
+  DiskStore::Options options;
+  options.directory = DefaultDirectory();
+  if (wanted) {
+    KV_ASSIGN_OR_RETURN(options, ParseDirectory("--kv-disk", disk));
+  }
+  options.evict_by_uses = evict_by_uses;
+  options.log = LogLine;
+  options.owners = opened->owners;
+  if (options.directory.empty()) {
+    LogLine(
+        "KV is not saved on the disk: neither HOME nor XDG_CACHE_HOME is set; give --kv-disk DIR, "
+        "or --kv-disk off");
+    return OkStatus();
+  }
+  const std::string directory = options.directory;
+  StatusOr<std::unique_ptr<DiskStore>> store = DiskStore::Open(std::move(options), codec);
+  if (store.ok()) {
+    opened->stores.push_back(*std::move(store));
+    opened->places += (opened->places.empty() ? "" : ", ") + directory;
+    opened->directory = directory;
+    OldBlocksUntil(directory);  // Before this release adds blocks.
+    return OkStatus();
+  }
+  if (wanted) return WithPrefix(store.status(), "--kv-disk");
+  LogLine("KV is not saved on the disk: " + std::string(MessageOf(store.status())));
+  return OkStatus();
+}
+
+StatusOr<StoreOpener::OpenMap> StoreOpener::MapOpener(
+    const std::function<void(std::string_view)>& log) const {
+  Membership::Options options;
+  if (placement.has_value()) options.wishes.partitioner = PartitionerFromName(*placement);
+  options.wishes.copies = copies;
+  if (WithoutDnsPrefix(*remote).has_value()) {
+    return OpenMap(
+        [url = *remote, options, log] { return DnsMembers::Open(url, options.wishes, log); });
+  }
+  KV_ASSIGN_OR_RETURN(options.etcd, etcd.Access(*remote, "--kv-remote"));
+  options.log = log;
+  options.may_be_down = true;
+  return OpenMap([options] { return Membership::Open(options); });
+}
+
+// Finds the stores through etcd or DNS, and follows them as they come and go.
+void StoreOpener::OpenCluster(const BlockCodec& codec, OpenedStores* opened) {
+  SpreadStore::Options options = {replication == kMultiPrimary};
+  if (remote->starts_with("etcd")) options.cluster_codec = codec;
+  auto spread = std::make_unique<SpreadStore>(options, StoreMap(),
+                                              std::vector<SpreadStore::Member>(), *opened->clock);
+  opened->cluster = std::make_unique<ClusterStores>(std::move(map_source_), *spread, codec,
+                                                    RemoteOptions(*opened));
+  opened->stores.push_back(std::move(spread));
+  opened->places +=
+      (opened->places.empty() ? "" : ", ") + ("the storage nodes of " + WithoutLogin(*remote));
+}
+
+// All but the URL.
+RemoteStoreOptions StoreOpener::RemoteOptions(const OpenedStores& opened) const {
+  RemoteStoreOptions options = {"", LogLine, /*may_be_down=*/true, opened.directory, access_};
+  options.owners = opened.owners;
+  return options;
+}
+
+Status StoreOpener::OpenRemote(const BlockCodec& codec, OpenedStores* opened) const {
+  std::vector<SpreadStore::Member> members;
+  const std::vector<std::string> urls = SplitUrls(*remote);
+  RemoteStoreOptions options = RemoteOptions(*opened);
+  // All at once, because each that is down may take seconds.
+  std::vector<std::future<StatusOr<std::unique_ptr<BlockStore>>>> opening;
+  for (const std::string& url : urls) {
+    options.url = url;
+    opening.push_back(std::async(std::launch::async, OpenRemoteStore, options, codec));
+  }
+  std::vector<StatusOr<std::unique_ptr<BlockStore>>> results;
+  for (auto& each : opening) results.push_back(each.get());
+  // While a password is being changed, some stores may refuse it. They then count as down.
+  options.discovered = std::any_of(results.begin(), results.end(), [](const auto& store) {
+    return store.ok() && (*store)->problem().empty();
+  });
+  for (size_t i = 0; i < urls.size(); ++i) {
+    options.url = urls[i];
+    if (!results[i].ok() && options.discovered) results[i] = OpenRemoteStore(options, codec);
+    KV_ASSIGN_OR_RETURN(std::unique_ptr<BlockStore> store, std::move(results[i]));
+    const std::string name = WithoutLogin(urls[i]);
+    opened->places += (opened->places.empty() ? "" : ", ") + name;
+    members.push_back({name, std::move(store)});
+  }
+  if (members.size() == 1) {
+    opened->stores.push_back(std::move(members[0].store));
+    return OkStatus();
+  }
+  opened->stores.push_back(
+      std::make_unique<SpreadStore>(SpreadStore::Options{replication == kMultiPrimary}, FixedMap(),
+                                    std::move(members), *opened->clock));
+  return OkStatus();
+}
+
+StatusOr<OpenedStores> StoreOpener::Open(const KvCache& kv, gpu::Device* gpu, bool evict_by_uses,
+                                         size_t buffer_bytes) {
+  if (!FindsBlocksOfOthers(kv.strategy())) return OpenedStores();
+  return Open(kv.layout(), gpu, evict_by_uses, buffer_bytes);
+}
+
+StatusOr<OpenedStores> StoreOpener::Open(const KvLayout& layout, gpu::Device* gpu,
+                                         bool evict_by_uses, size_t buffer_bytes) {
+  OpenedStores opened;
+  const BlockCodec codec(layout, key);
+  if (key.has_value()) opened.key_digest = ToHex(codec.StoredRoot({})).substr(0, 16);
+  std::set<std::string> names;
+  for (const std::string& url : SplitUrls(remote.value_or(""))) names.insert(WithoutLogin(url));
+  for (const std::string& name : names) opened.remote += (opened.remote.empty() ? "" : ",") + name;
+  const AllocateMemory allocate = AllocatorFor(gpu);
+  KV_ASSIGN_OR_RETURN(opened.buffers,
+                      BlockBuffers::Create(codec.largest_sealed_bytes(), buffer_bytes, allocate));
+  if (gpu != nullptr && host_memory != "off") {
+    KV_RETURN_IF_ERROR(OpenHostMemory(layout, allocate, evict_by_uses, &opened));
+  }
+  if (disk != "off") KV_RETURN_IF_ERROR(OpenDisk(codec, evict_by_uses, &opened));
+  if (map_source_ != nullptr) {
+    OpenCluster(codec, &opened);
+  } else if (remote.has_value()) {
+    KV_RETURN_IF_ERROR(OpenRemote(codec, &opened));
+  }
+  return opened;
+}
+
+}  // namespace kvasir

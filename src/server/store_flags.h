@@ -1,0 +1,126 @@
+// StoreFlags: the options that say where KV is kept outside the process. StoreOpener opens it.
+#ifndef KVASIR_SERVER_STORE_FLAGS_H_
+#define KVASIR_SERVER_STORE_FLAGS_H_
+
+#include <functional>
+#include <memory>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "api/stored/response_shelf.h"
+#include "base/clock.h"
+#include "base/status.h"
+#include "cluster/cluster_stores.h"
+#include "gpu/device.h"
+#include "io/url.h"
+#include "kv/kv_cache.h"
+#include "server/flags/etcd_flags.h"
+#include "server/flags/store_login_flags.h"
+#include "store/block_codec.h"
+#include "store/block_store.h"
+#include "store/disk/disk_store.h"
+#include "store/records/record_store.h"
+
+namespace kvasir {
+
+inline constexpr const char* kPrimaryReplica = "primary-replica";
+inline constexpr const char* kMultiPrimary = "multi-primary";
+
+// Reads "DIRECTORY" or "DIRECTORY,SIZE", the value of `option`.
+StatusOr<DiskStore::Options> ParseDirectory(std::string_view option, const std::string& text);
+
+// The addresses in "URL,URL". A part without a scheme belongs to the cluster before it.
+std::vector<std::string> SplitUrls(const std::string& text);
+
+struct OpenedStores {
+  std::unique_ptr<SteadyClock> clock = std::make_unique<SteadyClock>();  // Used by the stores.
+  std::vector<std::unique_ptr<BlockStore>> stores;
+  std::unique_ptr<ClusterStores> cluster;  // Updates one of `stores`; nullptr without a cluster.
+  std::shared_ptr<BlockBuffers> buffers;
+  std::shared_ptr<RootOwners> owners = std::make_shared<RootOwners>();  // The stores read it.
+  std::string directory;  // The one of --kv-disk; empty: there is none.
+  std::string places;     // Their directories and addresses, for people; empty: there are none.
+
+  // As ServedModel::store_key and remote_store.
+  std::string key_digest;
+  std::string remote;
+
+  std::vector<BlockStore*> pointers() const;
+  // Saves what was offered, and disconnects.
+  void Close();
+};
+
+struct StoreFlags {
+  std::string host_memory = "auto";
+  std::string disk = "auto";
+  std::optional<std::string> remote;
+  EtcdFlags etcd;
+  StoreLoginFlags login;
+  std::optional<std::string> placement;
+  std::optional<uint32_t> copies;
+  std::string replication = kPrimaryReplica;
+  std::optional<std::string> key_file;
+  std::optional<BlockCodec::Key> key;  // From ReadKey.
+  uint32_t wait_ms = 0;
+
+  bool has_stores(const std::string& device) const {
+    return disk != "off" || remote.has_value() || (device != "cpu" && host_memory != "off");
+  }
+  TimeUs wait_us() const { return TimeUs{wait_ms} * 1000; }
+  // Whether stored responses would be in the same places, under the same key.
+  bool SharesRecordsWith(const StoreFlags& other) const;
+  // Reads key_file, unless that has been done.
+  Status ReadKey();
+};
+
+class StoreOpener : public StoreFlags {
+ public:
+  explicit StoreOpener(StoreFlags flags) : StoreFlags(std::move(flags)) {}
+
+  // Does all that needs no model, so that mistakes show before it loads: reads keys and passwords,
+  // checks directory and addresses, and asks etcd or DNS. `device` is the value of --device.
+  Status Prepare(const std::string& device, KvStrategy strategy);
+  // Refuses a size of memory or disk that holds no block. REQUIRES: Prepare has succeeded.
+  Status CheckSizes(const KvLayout& layout) const;
+  // Opens the stores for the KV of this cache. `gpu` is null if the CPU computes, and otherwise must
+  // outlive them. With `evict_by_uses`, memory and disk evict the least used blocks first. Fails if a
+  // directory is wrong, or if a store on another machine refuses this process and none accepts it.
+  // REQUIRES: Prepare and CheckSizes have succeeded. Called once.
+  StatusOr<OpenedStores> Open(const KvCache& kv, gpu::Device* gpu, bool evict_by_uses,
+                              size_t buffer_bytes);
+  // The same without a cache, for erasing.
+  StatusOr<OpenedStores> Open(const KvLayout& layout, gpu::Device* gpu, bool evict_by_uses,
+                              size_t buffer_bytes);
+  // Needs no Prepare, and does not use the network.
+  // REQUIRES: signals are blocked.
+  StatusOr<std::shared_ptr<ResponseShelf>> OpenResponses(bool for_parent);
+
+ private:
+  using OpenMap = std::function<StatusOr<std::unique_ptr<MapSource>>()>;
+
+  Status ReadSecrets();
+  bool discovers_stores() const;
+  StoreMap FixedMap() const;
+  StatusOr<RecordStore::Options> RecordOptions();
+  StatusOr<RemoteRecords::Options> RemoteRecordOptions() const;
+  Status CheckHostMemory(const std::string& device) const;
+  Status CheckUrls() const;
+  Status OpenHostMemory(const KvLayout& layout, const AllocateMemory& allocate, bool evict_by_uses,
+                        OpenedStores* opened) const;
+  Status OpenDisk(const BlockCodec& codec, bool evict_by_uses, OpenedStores* opened) const;
+  RemoteStoreOptions RemoteOptions(const OpenedStores& opened) const;
+  Status OpenRemote(const BlockCodec& codec, OpenedStores* opened) const;
+  StatusOr<OpenMap> MapOpener(const std::function<void(std::string_view)>& log) const;
+  void OpenCluster(const BlockCodec& codec, OpenedStores* opened);
+
+  bool has_secrets_ = false;
+  StoreAccess access_;
+  std::unique_ptr<MapSource> map_source_;  // From Prepare to Open, if etcd or DNS names the stores.
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_SERVER_STORE_FLAGS_H_
