@@ -1,9 +1,11 @@
 """A model whose state is as large as the KV of 2,000 tokens, as in released models: a missing checkpoint shows."""
 
+import http.server
 import json
 import os
 import sys
 import tempfile
+import threading
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
@@ -11,7 +13,6 @@ sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
 sys.path.insert(0, os.path.join(sys.path[0], "..", "..", "tools"))
 import hybrid_model
 from cli_harness import ProgramTest, kvasir, wait_until
-from ports import free_port
 from server_harness import Server
 from states_test import message, text
 
@@ -30,6 +31,54 @@ def reused(server, protocol, messages, **fields):
     return reply["usage"]["input_tokens_details"]["cached_tokens"]
 
 
+def wait_for_disk(server):
+    """A request without output ends when the stores have all that is under way, or else counts as late."""
+    def is_in_time():
+        late = server.metrics()["kvasir_store_late_saves_total"]
+        server.complete([5], max_tokens=0)
+        return server.metrics()["kvasir_store_late_saves_total"] == late
+    wait_until(is_in_time, "the disk")
+
+
+class Lockstep(http.server.ThreadingHTTPServer):
+    """A proxy for two agents. It sends their turns in a fixed order, each after the disk has caught up, and restarts the server once."""
+
+    class Relay(http.server.BaseHTTPRequestHandler):
+        def do_POST(self):
+            body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+            status, headers, reply = self.server.ask(self.command, self.path, body)
+            self.send_response_only(status)
+            self.send_header("Content-Type", headers["Content-Type"])
+            self.end_headers()
+            self.wfile.write((reply if isinstance(reply, str) else json.dumps(reply)).encode())
+
+        do_GET = do_POST
+
+    def __init__(self, start, restart_after):
+        super().__init__(("127.0.0.1", 0), self.Relay)
+        self.start, self.restart_after, self.engine = start, restart_after, start()
+        self.waiting, self.replies, self.evictions = [], {}, 0
+        self.round = threading.Barrier(2, self.play_round, timeout=120)
+
+    def ask(self, method, path, body):
+        if path != "/v1/chat/completions":
+            return self.engine.request(method, path, body)
+        self.waiting.append(body)
+        self.round.wait()
+        return self.replies[body]
+
+    def play_round(self):
+        for body in sorted(self.waiting):
+            self.replies[body] = self.engine.request("POST", "/v1/chat/completions", body)
+            wait_for_disk(self.engine)
+        self.waiting.clear()
+        if len(self.replies) == self.restart_after:
+            self.evictions = self.engine.metrics()["kvasir_kv_state_evictions_total"]
+            self.engine.terminate()
+            self.engine.process.wait()
+            self.engine = self.start()
+
+
 class CheckpointsTest(ProgramTest):
     @classmethod
     def setUpClass(cls):
@@ -40,9 +89,9 @@ class CheckpointsTest(ProgramTest):
         with open(DROPS_THOUGHTS, encoding="utf-8") as file:
             hybrid_model.write(cls.model, "qwen35", file.read(), large_states=True)
 
-    def serve(self, disk="off", memory="32M", port=0):
+    def serve(self, disk="off", memory="32M", *more):
         return Server(self.model, "--threads", 1, "--ctx", 8192, "--kv-disk", disk, "--kv-memory", memory,
-                      "--store-wait-ms", 20000, port=port)
+                      "--store-wait-ms", 20000, *more)
 
     def test_marks_documents_and_edits_are_reused_in_every_protocol(self):
         def part(words, **more):
@@ -86,20 +135,16 @@ class CheckpointsTest(ProgramTest):
             with self.serve(disk) as server:
                 self.assertGreaterEqual(reused(server, "chat", chat), 1200)
 
-    # With less memory the result depends on the disk's speed; due_states_test.cc has that case.
     def test_agents_reach_the_ideal_although_states_are_evicted_and_the_server_restarts(self, memory="12M"):
-        with tempfile.TemporaryDirectory() as disk, ThreadPoolExecutor() as pool:
-            with self.serve(disk, memory, free_port()) as first:
-                playing = pool.submit(kvasir, "bench", "serve", "--url", first.url, "--scenario", "agent", "--json", "-",
-                                      "-n", "24", "--prefix-tokens", "400", "--output-tokens", "8", "--warmup", "0")
-                first.wait_for_metric("kvasir_api_request_seconds_count", lambda count: count >= 12)
-                # A failure here would leave the benchmark waiting for the next server.
-                evictions = first.metrics()["kvasir_kv_state_evictions_total"]
-                first.terminate()
-                first.process.wait()
-            with self.serve(disk, memory, first.port):
-                report = json.loads(playing.result().stdout)["servers"][0]
-        self.assertGreater(evictions, 0)
+        disk = self.enterContext(tempfile.TemporaryDirectory())
+        # Reading ahead would fill the pauses between turns, whose length varies.
+        with Lockstep(lambda: self.enterContext(self.serve(disk, memory, "--read-ahead", "off")), restart_after=12) as proxy:
+            threading.Thread(target=proxy.serve_forever, daemon=True).start()
+            played = kvasir("bench", "serve", "--url", f"http://127.0.0.1:{proxy.server_port}", "--scenario", "agent", "--json", "-",
+                            "-n", "24", "--prefix-tokens", "400", "--output-tokens", "8", "--warmup", "0")
+            proxy.shutdown()
+        report = json.loads(played.stdout)["servers"][0]
+        self.assertGreater(proxy.evictions, 0)
         self.assertEqual(report["succeeded"], 24)
         self.assertGreaterEqual(report["ideal_percent"], 97)
 
@@ -107,7 +152,7 @@ class CheckpointsTest(ProgramTest):
         self.model += ".looped"
         with open(os.path.join(os.path.dirname(DROPS_THOUGHTS), "..", "forms", "messages.jinja"), encoding="utf-8") as file:
             hybrid_model.write(self.model, "inkling2_loop", file.read(), large_states=True)
-        self.test_agents_reach_the_ideal_although_states_are_evicted_and_the_server_restarts("8M")
+        self.test_agents_reach_the_ideal_although_states_are_evicted_and_the_server_restarts("6M")
 
     def test_agents_reach_the_ideal_with_sparse_attention_and_ngrams(self):
         self.model += ".sparse"

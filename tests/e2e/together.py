@@ -26,7 +26,7 @@ import time
 from cli_harness import BINARY, wait_until
 from ports import free_port
 from route_harness import children_of
-from together_clients import CONTEXT, KEYS, STRANGER, call, converse
+from together_clients import CONTEXT, IN_FLIGHT, KEYS, STRANGER, call, converse
 from together_models import FAMILIES, write_models
 
 # The first value of each is the plainest. Shapes: one server; a router and two servers; `serve A B C --models-max 1`; a router and two of those.
@@ -74,6 +74,12 @@ class Process:
 
 def metric(text, name):
     return sum(float(value) for value in re.findall(rf"^kvasir_{name}(?:{{.*}})? (\S+)$", str(text), re.M))
+
+
+def wait_for_survivors():
+    """Lets the present requests end before the next kill, because a router gives an answer up after three deaths."""
+    survivors = IN_FLIGHT.copy()
+    wait_until(lambda: survivors.isdisjoint(IN_FLIGHT), "the requests that have seen a death")
 
 
 class Fleet(contextlib.ExitStack):
@@ -143,7 +149,7 @@ class Fleet(contextlib.ExitStack):
             if server.close(signal.SIGKILL if kind == "kill" else signal.SIGTERM) not in (0, -signal.SIGKILL):
                 self.problems.append(f"exit code {server.process.returncode}: {server.log.read_text()[-400:]}")
             server.start()
-            time.sleep(3)  # The router gives an answer up after three deaths.
+            wait_for_survivors()
             wait_until(self.all_are_routed, "the router to see the server again")
         elif kind == "kill" and self.several:
             children = children_of(server)  # Before the list, so that a child which is still starting is spared.
@@ -153,7 +159,8 @@ class Fleet(contextlib.ExitStack):
                 return False
             with contextlib.suppress(ProcessLookupError):
                 os.kill(loaded[0], signal.SIGKILL)
-            time.sleep(3)
+            wait_until(lambda: not os.path.exists(f"/proc/{loaded[0]}"), "the parent to notice the death")
+            wait_for_survivors()
         elif kind == "pause" or (kind == "pause-store" and self.stores):
             victim = server if kind == "pause" else rng.choice(self.stores)
             victim.process.send_signal(signal.SIGSTOP)

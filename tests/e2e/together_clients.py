@@ -17,12 +17,14 @@ CONTEXT = 1536
 SCHEMA = {"type": "object", "required": ["n", "s"], "additionalProperties": False,
           "properties": {"n": {"enum": [1, 22, 333]}, "s": {"type": "string", "pattern": "^[a-z]{4,9}$"}}}
 WORDS = "time year people way day man thing life child world school state group hand part place case week".split()
+IN_FLIGHT = set()  # The connections of all calls that have not returned.
 
 
 def call(port, path, body=None, key=None, method=None, leave_after=None, timeout=90):
     """Returns the status and the JSON, text or list of events. Status 0 is a broken connection or a hang."""
     link = http.client.HTTPConnection("127.0.0.1", port, timeout=timeout)
     deadline = time.time() + timeout
+    IN_FLIGHT.add(link)
     try:
         link.request(method or ("GET" if body is None else "POST"), path, None if body is None else json.dumps(body),
                      {"Content-Type": "application/json", **({"Authorization": f"Bearer {key}"} if key else {})})
@@ -43,6 +45,7 @@ def call(port, path, body=None, key=None, method=None, leave_after=None, timeout
         return 0, repr(error)
     finally:
         link.close()
+        IN_FLIGHT.remove(link)
 
 
 # Conversations. A history is a list of ("user", parts), ("assistant", answer) and ("tool", parts); a part is a text or a picture's size.
