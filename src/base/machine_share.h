@@ -24,12 +24,15 @@ int CoreCount(std::span<const int> cpus, const std::string& root = "/");
 // The container's memory limit, or the lower one at which it is throttled; UINT64_MAX if it has none.
 uint64_t ContainerBytes(const std::string& root = "/");
 
-// The machine's memory, or the container's limit if that is less.
+// The memory of the NUMA nodes that a cpuset or `numactl --membind` allows; UINT64_MAX if that is all.
+uint64_t BoundNodeBytes(const std::string& root = "/");
+
+// The least of these two and the machine's memory.
 uint64_t CapacityBytes(const std::string& root = "/");
 uint64_t SwapBytes(const std::string& root = "/");
 
 // The memory that the process could get now, without swapping or reaching its container's limit. The
-// page cache counts as available. Reads a few small files.
+// page cache and ZFS's ARC count as available. Reads a few small files.
 uint64_t AvailableMemoryBytes(const std::string& root = "/");
 
 // The threads that compute a model of `weight_count` weights on `core_count` cores, in [1, core_count].

@@ -26,6 +26,12 @@ class MachineShare : public testing::Test {
     std::filesystem::create_directories(path.parent_path());
     std::ofstream(path) << text << "\n";
   }
+  void WriteArc(int kib) const {
+    Write("/proc/spl/kstat/zfs/arcstats",
+          fmt::format(
+              "9 1 0x01 147 39984 51 73\nname type data\nc_min 4 4096\nsize 4 {}\nl2_size 4 9",
+              kib << 10));
+  }
   void WriteSiblings(int cpu, const std::string& list) const {
     Write(fmt::format("/sys/devices/system/cpu/cpu{}/topology/thread_siblings_list", cpu), list);
   }
@@ -108,6 +114,59 @@ TEST_F(MachineShare, AvailableMemoryIsTheLeastThatAnyGroupLeavesAndIncludesCache
   Write("/sys/fs/cgroup/memory/m/memory.stat",
         "rss 1\ntotal_cache 4000\ntotal_rss 2000\ntotal_shmem 500");
   EXPECT_EQ(AvailableMemoryBytes(root_), 4500u);
+}
+
+TEST_F(MachineShare, AHiddenParentLimitsAContainerWithCgroupV1) {
+  Write("/proc/self/cgroup", "4:memory:/ecs/task/container");
+  Write("/sys/fs/cgroup/memory/memory.stat", "hierarchical_memory_limit 9223372036854771712");
+  EXPECT_EQ(ContainerBytes(root_), UINT64_MAX);
+  Write("/sys/fs/cgroup/memory/memory.stat",
+        "hierarchical_memory_limit 9000\nhierarchical_memsw_limit 20000\ntotal_rss 1000");
+  EXPECT_EQ(CapacityBytes(root_), 9000u);
+  EXPECT_EQ(AvailableMemoryBytes(root_), 8000u);
+}
+
+TEST_F(MachineShare, TheArcAboveItsMinimumIsAvailableWithinAllOtherLimits) {
+  Write("/proc/meminfo", "MemTotal: 100 kB\nMemAvailable: 10 kB\nAnonPages: 25 kB\nShmem: 5 kB");
+  for (const auto& [arc_kib, available_kib] : {std::pair(2, 10u), {50, 56}, {5000, 70}}) {
+    WriteArc(arc_kib);
+    EXPECT_EQ(AvailableMemoryBytes(root_), available_kib << 10);
+  }
+  Write("/sys/fs/cgroup/memory.max", "3000");
+  EXPECT_EQ(AvailableMemoryBytes(root_), 3000u);
+}
+
+TEST_F(MachineShare, OnlyTheNodesOfBothTheCpusetAndABindingCount) {
+  Write("/proc/meminfo", "MemTotal: 400 kB\nMemAvailable: 58 kB");
+  Write("/sys/devices/system/node/online", "0-2,10");
+  for (const int node : {0, 1, 2, 10}) {
+    Write(fmt::format("/sys/devices/system/node/node{}/meminfo", node),
+          fmt::format("Node {0} MemTotal: 100 kB\nNode {0} MemFree: 8 kB\nNode {0} Active: 70 kB\n"
+                      "Node {0} Active(file): 4 kB\nNode {0} Inactive(file): 2 kB\n"
+                      "Node {0} SReclaimable: 1 kB",
+                      node));
+  }
+  const struct {
+    std::string cpuset, policy;
+    uint64_t nodes;
+  } cases[] = {{"0-2,10", "default", 4},
+               {"0-2,10", "prefer:1", 4},
+               {"0-2,10", "interleave:0-1", 4},
+               {"0-2,10", "prefer (many):0-1", 4},
+               {"0-2,10", "bind:1", 1},
+               {"0-1,10", "default", 3},
+               {"1-2,10", "bind=static|balancing:0,2,10", 2},
+               {"10", "", 1}};
+  for (const auto& [cpuset, policy, nodes] : cases) {
+    Write("/proc/self/status", "Mems_allowed:\t407\nMems_allowed_list:\t" + cpuset);
+    Write("/proc/self/numa_maps", fmt::format("556d2919d000 {} file=/a N0=2\n7f00 bind:0", policy));
+    EXPECT_EQ(CapacityBytes(root_) >> 10, 100 * nodes) << policy;
+    EXPECT_EQ(AvailableMemoryBytes(root_) >> 10, nodes == 4 ? 58 : 15 * nodes) << policy;
+  }
+  WriteArc(104);  // It may all lie on the other three nodes.
+  EXPECT_EQ(AvailableMemoryBytes(root_) >> 10, 15u);
+  WriteArc(304);
+  EXPECT_EQ(AvailableMemoryBytes(root_) >> 10, 58u);
 }
 
 TEST_F(MachineShare, NonsenseSetsNoLimit) {

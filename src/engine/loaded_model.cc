@@ -228,7 +228,8 @@ StatusOr<std::unique_ptr<ModelRunner>> LoadedModel::MakeRunner(
 
 StatusOr<uint64_t> LoadedModel::GpuMemoryForKv(const LoadedModelOptions& options,
                                                const KvLayout& layout) {
-  const uint64_t free = gpu_->free_bytes();
+  const bool shares_memory = gpu_->is_integrated() && options.host_bytes.has_value();
+  const uint64_t free = shares_memory ? *options.host_bytes : gpu_->free_bytes();
   const uint64_t weights = Weights::Outline(file_, config_).packed_bytes();
   const uint64_t scratch = GpuModelRunner::ScratchBytes(
       config_, layout, options.max_sequences + options.held_prefixes, options.limits);
@@ -246,7 +247,8 @@ StatusOr<uint64_t> LoadedModel::GpuMemoryForKv(const LoadedModelOptions& options
                                  : "a smaller quantization of it");
   }
   // Some memory is left to the driver and to other programs.
-  return (free - weights - scratch) / 10 * 9;
+  const uint64_t spare = (free - weights - scratch) / 10 * 9;
+  return shares_memory ? std::min(spare, std::max(free / 2, least_kv)) : spare;
 }
 
 StepCost::Options LoadedModel::cost() const { return CostOfLayers(config_); }

@@ -52,6 +52,7 @@ struct LoadedModelOptions {
   // kv_bytes_cap.
   uint64_t kv_bytes = 0;
   uint64_t kv_bytes_cap = UINT64_MAX;
+  std::optional<uint64_t> host_bytes;  // What an integrated GPU may take of the machine's memory.
   // Sharing the KV memory among groups takes its size in addresses for each of them.
   bool limited_addresses = false;
   KvTypes kv_types;

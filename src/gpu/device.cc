@@ -56,6 +56,7 @@ Status Device::Start() {
   };
   const int major = attribute(kMajorCapability);
   multiprocessor_count_ = static_cast<uint32_t>(attribute(kMultiprocessorCount));
+  is_integrated_ = attribute(kIntegrated) != 0;
   name_ = name;
   if (major < 8) {
     return Unavailable(

@@ -40,6 +40,8 @@ class Device {
 
   const std::string& name() const { return name_; }
   size_t free_bytes() const;
+  // Whether its memory is the machine's. free_bytes() then counts the page cache as used.
+  bool is_integrated() const { return is_integrated_; }
   uint32_t multiprocessor_count() const { return multiprocessor_count_; }
 
   // A piece of memory, freed with this object. Must not outlive the Device.
@@ -128,6 +130,7 @@ class Device {
 
   const Driver* driver_ = nullptr;
   std::string name_;
+  bool is_integrated_ = false;
   uint32_t multiprocessor_count_ = 0;
   void* context_ = nullptr;
   void* stream_ = nullptr;

@@ -18,6 +18,7 @@ namespace kvasir::gpu {
 
 // Attributes for cuDeviceGetAttribute.
 inline constexpr int kMultiprocessorCount = 16;
+inline constexpr int kIntegrated = 18;
 inline constexpr int kMajorCapability = 75;
 inline constexpr int kMinorCapability = 76;
 

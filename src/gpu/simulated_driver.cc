@@ -110,6 +110,7 @@ constexpr Driver kDriver = {
         },
     .cuDeviceGetAttribute =
         [](int* value, int attribute, int) {
+          if (attribute == kIntegrated) return *value = 1, 0;
           return *value = attribute == kMultiprocessorCount ? 4 : 9, 0;
         },
     .cuDevicePrimaryCtxRetain = [](void** context, int) { return *context = &the_context, 0; },

@@ -94,6 +94,32 @@ class PlanTest(MemoryCase):
         self.assertGreater(sizes.pop(), 256)
 
 
+class ReadingsTest(MemoryCase):
+    def available(self, files):
+        """The plan's MiB on a machine of 8 GiB, where /proc and /sys have only these further files."""
+        root = pathlib.Path(tempfile.mkdtemp(dir=self.work))
+        for name, text in {"proc/meminfo": "MemTotal: 8388608 kB\nMemAvailable: 4194304 kB\n", "sys/empty": "", **files}.items():
+            (root / name).parent.mkdir(parents=True, exist_ok=True)
+            (root / name).write_text(text)
+        prefix = self.machine(0) + after(f"mount --bind {root}/sys /sys && mount --bind {root}/proc /proc")
+        return int(re.search(r"of (\d+) MiB available", self.under(prefix, "inspect", self.tiny("llama")).stdout)[1])
+
+    def test_the_arc_of_zfs_is_available(self):
+        self.assertEqual(self.available({"proc/spl/kstat/zfs/arcstats": f"name type data\nc_min 4 {1 << 30}\nsize 4 {3 << 30}\n"}), 6144)
+
+    def test_a_hidden_parent_group_limits_the_plan(self):
+        self.assertEqual(self.available({"sys/fs/cgroup/memory/memory.stat": f"hierarchical_memory_limit {1 << 30}\n"}), 1024)
+
+    def test_only_the_bound_node_counts(self):
+        nodes = {f"sys/devices/system/node/node{i}/meminfo": f"Node {i} MemTotal: 4194304 kB\nNode {i} MemFree: {gib << 20} kB\n"
+                 for i, gib in enumerate((3, 1))}
+        self.assertEqual(self.available(nodes | {"proc/self/numa_maps": "400000 bind:1 anon=1\n"}), 1024)
+
+    def test_an_integrated_gpu_takes_at_most_half_of_the_available_memory_for_kv(self):
+        with LimitedServer(self.machine(300 << 10), self.tiny("llama"), "--device", "simulated", "--max-batch", 256) as server:
+            self.assertIn(server.metrics()["kvasir_kv_limit_bytes"] // (1 << 20), range(100, 150))
+
+
 class MappedExpertsTest(MemoryCase):
     def logits(self, model, prefix, code=0):
         return self.under(prefix, "logits", model, "--tokens", ",".join(map(str, range(64))), "--top", "8", code=code)

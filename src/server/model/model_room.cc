@@ -88,6 +88,7 @@ Status CheckRoomFor(const ModelSource& model, uint64_t address_bytes, bool may_m
   const uint64_t room = std::min(memory, address_bytes);
   const char* limit = room == address_bytes      ? "`ulimit -v` leaves"
                       : room == ContainerBytes() ? "this container has"
+                      : room == BoundNodeBytes() ? "the allowed NUMA nodes have"
                                                  : "this machine has";
   return ResourceExhausted("its weights need {} of memory{}, but {} only {}; {}",
                            ShownBytes(needed), which, limit, ShownBytes(room),

@@ -114,6 +114,9 @@ class ModelOpener {
   // The result lacks its `source`.
   StatusOr<OpenedModel> Load() {
     options_.kv_bytes_cap = opened_.plan.kv_bytes;
+    MemoryPlan& plan = opened_.plan;
+    const uint64_t fixed_bytes = plan.working_bytes + plan.buffer_bytes + plan.draft_bytes;
+    options_.host_bytes = plan.room_bytes - std::min(plan.room_bytes, fixed_bytes);
     if (opened_.plan.sketch_bytes == 0)
       options_.loading.head_sketch = WeightsLoadOptions::Sketch::kOmitted;
     if (encoder_.has_value()) {
@@ -127,7 +130,6 @@ class ModelOpener {
     KV_RETURN_IF_ERROR(WithPrefix(LoadDraft(), "--draft"));
     if (!no_head_.ok())
       LogLine(fmt::format("the model's draft head is left out: {}", MessageOf(no_head_)));
-    MemoryPlan& plan = opened_.plan;
     if (!no_images_.ok()) plan.encoder_bytes = 0;
     if (!no_head_.ok()) plan.draft_bytes = 0;
     if (plan.maps_experts && !opened_.model->weights().paging().has_value()) {
