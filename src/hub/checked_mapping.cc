@@ -5,6 +5,7 @@
 #include <xxhash.h>
 
 #include <algorithm>
+#include <cerrno>
 #include <utility>
 
 namespace kvasir {
@@ -32,13 +33,17 @@ CheckedMapping::CheckedMapping(MappedFile file)
 StatusOr<std::unique_ptr<CheckedMapping>> CheckedMapping::Open(const std::string& path) {
   KV_ASSIGN_OR_RETURN(MappedFile file, MappedFile::Open(path));
   std::unique_ptr<CheckedMapping> mapping(new CheckedMapping(std::move(file)));
-  if (mapping->descriptor_.get() < 0) return NotFound("{}: cannot open the file", path);
+  struct stat opened = {};
+  if (::fstat(mapping->descriptor_.get(), &opened) != 0 ||
+      opened.st_ino != mapping->file_.inode()) {
+    return NotFound("{}: was removed while it was opened", path);
+  }
   return mapping;
 }
 
 void CheckedMapping::SetPieces(std::vector<Piece> pieces) {
   pieces_ = std::move(pieces);
-  verified_ = std::vector<std::atomic<uint64_t>>(pieces_.size());
+  states_ = std::vector<PieceState>(pieces_.size());
 }
 
 std::span<const CheckedMapping::Piece> CheckedMapping::PiecesIn(
@@ -60,19 +65,42 @@ void CheckedMapping::Request(std::span<const std::byte> range) const {
   }
 }
 
-bool CheckedMapping::Verify(std::span<const std::byte> range) {
+uint64_t CheckedMapping::CurrentVersion() const {
   struct stat now = {};
-  // Reading beyond the end of a truncated file would raise SIGBUS.
   if (::fstat(descriptor_.get(), &now) != 0 || std::cmp_less(now.st_size, file_.bytes().size())) {
-    return false;
+    return 0;
   }
-  const uint64_t version = XXH3_64bits(&now.st_mtim, sizeof(now.st_mtim)) | 1;
-  for (const Piece& piece : PiecesIn(range)) {
-    std::atomic<uint64_t>& verified = verified_[static_cast<size_t>(&piece - pieces_.data())];
-    if (verified.load(std::memory_order_relaxed) == version) continue;
-    if (XXH3_64bits(&file_.bytes()[piece.offset], piece.size) != piece.checksum) return false;
-    verified.store(version, std::memory_order_relaxed);
+  // A writer can restore mtime, and some file systems keep no ctime.
+  const timespec dates[] = {now.st_mtim, now.st_ctim};
+  return XXH3_64bits(dates, sizeof(dates)) | 1;
+}
+
+bool CheckedMapping::VerifyPiece(size_t index, uint64_t version) {
+  PieceState& state = states_[index];
+  state.use.store(use_, std::memory_order_relaxed);
+  if (state.version.load(std::memory_order_relaxed) == version) return true;
+  const auto bytes = file_.bytes().subspan(pieces_[index].offset, pieces_[index].size);
+  if (PopulatePages(bytes) == EFAULT) return false;
+  if (XXH3_64bits(bytes.data(), bytes.size()) != pieces_[index].checksum) return false;
+  state.version.store(version, std::memory_order_relaxed);
+  return true;
+}
+
+bool CheckedMapping::Verify(std::span<const std::byte> range) {
+  const uint64_t version = CurrentVersion();
+  return version != 0 && std::ranges::all_of(PiecesIn(range), [&](const Piece& piece) {
+           return VerifyPiece(static_cast<size_t>(&piece - pieces_.data()), version);
+         });
+}
+
+bool CheckedMapping::Reverify() {
+  const uint64_t version = CurrentVersion();
+  if (version == 0) return false;
+  if (version == reverified_version_) return true;
+  for (size_t i = 0; i < states_.size(); ++i) {
+    if (states_[i].use == use_ && !VerifyPiece(i, version)) return false;
   }
+  reverified_version_ = version;
   return true;
 }
 

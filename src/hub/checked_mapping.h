@@ -1,6 +1,6 @@
 // CheckedMapping: a mapped file whose pieces are verified against checksums when they are first needed.
 //
-// If the file is written to meanwhile, all pieces are verified anew. Thread: any.
+// If the file's ctime changes meanwhile, all pieces are verified anew. Thread: any.
 #ifndef KVASIR_HUB_CHECKED_MAPPING_H_
 #define KVASIR_HUB_CHECKED_MAPPING_H_
 
@@ -37,17 +37,30 @@ class CheckedMapping {
 
   // Starts to read the pieces that `range` touches, and does not wait for the disk.
   void Request(std::span<const std::byte> range) const;
-  // Whether these pieces are intact. A range outside the mapping has none.
+  // Whether these pieces are readable and intact. A range outside the mapping has none.
   bool Verify(std::span<const std::byte> range);
+  // Whether the pieces that Verify has seen since EndUse are still intact, so that results computed
+  // from them are right. Costs one system call unless the file has changed.
+  bool Reverify();
+  void EndUse() { ++use_; }
 
  private:
+  struct PieceState {
+    std::atomic<uint64_t> version;  // The file's version when the piece was verified; 0: never.
+    std::atomic<uint64_t> use;
+  };
+
   explicit CheckedMapping(MappedFile file);
   std::span<const Piece> PiecesIn(std::span<const std::byte> range) const;
+  uint64_t CurrentVersion() const;  // 0 if the file was truncated or is unreachable.
+  bool VerifyPiece(size_t index, uint64_t version);
 
   const MappedFile file_;
   const Descriptor descriptor_;
   std::vector<Piece> pieces_;
-  std::vector<std::atomic<uint64_t>> verified_;  // By piece: the file's version then; 0: never.
+  std::vector<PieceState> states_;
+  std::atomic<uint64_t> use_{1};
+  std::atomic<uint64_t> reverified_version_{0};
 };
 
 }  // namespace kvasir

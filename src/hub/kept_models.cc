@@ -78,7 +78,7 @@ void AddRepacked(const std::string& models_folder, ModelsByNameAndPlace& found) 
     KeptModel& model = found[{names[file] + kRepackedSuffix, file}];
     model.bytes = bytes;
     model.finished = file.extension() == ".weights";
-    model.files = {file};
+    model.files = {file, DigestNotePath(file)};
   }
 }
 
@@ -167,6 +167,10 @@ std::string RepackedPath(const std::string& models_folder, const std::string& so
   const FilePath file = std::filesystem::canonical(source, error);
   const FilePath model = file.extension() == ".safetensors" ? file.parent_path() : file;
   return models_folder + "/repacked/" + WeightFileName(model.filename(), file);
+}
+
+std::string DigestNotePath(const std::string& repacked) {
+  return FilePath(repacked).replace_extension("digest");
 }
 
 std::string StoredType(const std::string& folder) {

@@ -38,6 +38,8 @@ std::vector<std::filesystem::path> EntriesOf(const std::filesystem::path& folder
 // --cache-weights, or among the models. The list shows the latter as the model's name and kRepackedSuffix.
 std::string CachedWeightsPath(const std::string& folder, const std::string& source);
 std::string RepackedPath(const std::string& models_folder, const std::string& source);
+// The model's DigestNote, beside a repacked file that need not exist.
+std::string DigestNotePath(const std::string& repacked);
 inline constexpr const char* kRepackedSuffix = ":REPACKED";
 
 // BF16, F16, F32, FP8 or MXFP4, as the folder's config.json says. BF16 if it does not say.

@@ -419,6 +419,7 @@ void ModelSource::Connect(WeightsLoadOptions& options) const {
   options.release = [this](std::span<const std::byte> range) { ReleasePages(range); };
   options.prepare = [this](const GgufTensor& tensor) { converted().Prepare(tensor.name); };
   options.finish = [this](const GgufTensor& tensor) { converted().Drop(tensor.name); };
+  options.check_source = [this] { return CheckUnchanged(); };
   options.table.request = [this](const GgufTensor& tensor, uint64_t offset, size_t size) {
     const TensorView* view = converted().FindUnprepared(tensor.name);
     if (view == nullptr) return RequestPages(tensor.bytes.subspan(offset, size));
@@ -440,6 +441,16 @@ std::span<const std::byte> ModelSource::Read(const GgufTensor& tensor, uint64_t 
   scratch.resize(size);
   view->Read(offset, scratch, [this](auto range) { ReleasePages(range); });
   return scratch;
+}
+
+Status ModelSource::CheckUnchanged() const {
+  for (const MappedFile& file : files()) {
+    if ((is_folder() && !file.path().ends_with(".safetensors")) || !file.WasOverwritten()) continue;
+    return Internal(
+        "{} changed while it was read; start again, and replace model files by renaming",
+        std::filesystem::path(file.path()).filename().string());
+  }
+  return OkStatus();
 }
 
 void ModelSource::PrepareAll() const {

@@ -73,6 +73,8 @@ class ModelSource {
   // Bytes of a tensor, in whole values: a view into the file or into `scratch`.
   std::span<const std::byte> Read(const GgufTensor& tensor, uint64_t offset, uint64_t size,
                                   std::vector<std::byte>& scratch) const;
+  // Fails if a file with weights was overwritten since Open, so that they may be of two models.
+  Status CheckUnchanged() const;
   // Converts all tensors and keeps them in memory.
   void PrepareAll() const;
   // As MappedFile::ReleasePages. Does nothing if `range` is in no file.

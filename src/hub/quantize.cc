@@ -165,6 +165,7 @@ StatusOr<QuantizeTallies> WriteQuantized(const ModelSource& source,
     QuantizeTally& tally = tallies[static_cast<size_t>(plan[i].format)];
     KV_RETURN_IF_ERROR(writer.Write(plan[i], layout.offsets[i], tally, report));
   }
+  KV_RETURN_IF_ERROR(source.CheckUnchanged());
   KV_RETURN_IF_ERROR(target.Commit());
   return tallies;
 }

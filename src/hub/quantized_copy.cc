@@ -17,6 +17,7 @@
 #include "hub/kept_models.h"
 #include "hub/model_source.h"
 #include "hub/repo_files.h"
+#include "io/read_faults.h"
 #include "io/text_file.h"
 
 namespace kvasir {
@@ -31,7 +32,7 @@ constexpr std::string_view kFingerprintedFiles[] = {
     "model.safetensors.index.json"};
 // clang-format on
 
-std::string Fingerprint(const std::string& facts) {
+std::string Fingerprint(std::string_view facts) {
   return fmt::format("{:016x}", XXH3_64bits(facts.data(), facts.size()));
 }
 
@@ -51,6 +52,7 @@ std::string FactsOfFile(const std::filesystem::path& path, bool is_in_repo) {
 }
 
 bool IsWholeCopy(const std::string& path) {
+  MarkRebuildable(path);
   const Status status = ModelSource::Open(path).status();
   return status.ok() || status.code() == StatusCode::kResourceExhausted;
 }
@@ -135,6 +137,37 @@ std::string QuantizedCopy::Path() const {
   return new_path_;
 }
 
+// A fingerprint of the bytes that `version_` stands for. Empty if they are unreadable or have changed
+// since, and in a repository, where the names of files are their checksums.
+std::string QuantizedCopy::HashContent() const {
+  if (is_repo_) return "";
+  std::string sums;
+  std::vector<char> buffer(size_t{1} << 20);
+  for (const std::filesystem::path& path : EntriesOf(folder_)) {
+    const std::string name = path.filename();
+    if (path.extension() != ".safetensors" && name != "config.json" &&
+        !name.ends_with(".index.json"))
+      continue;
+    sums += name;
+    for (std::ifstream file(path); !file.eof();) {
+      if (!file.read(buffer.data(), std::ssize(buffer)) && !file.eof()) return "";
+      sums += Fingerprint({buffer.data(), static_cast<size_t>(file.gcount())});
+    }
+  }
+  return QuantizedCopy("", folder_, "", type_).version_ == version_ ? Fingerprint(sums) : "";
+}
+
+// As Path, but also finds a copy after chmod or chown. Sets `content` only if a copy exists.
+std::string QuantizedCopy::FindByContent(std::string* content) const {
+  for (const std::filesystem::path& copy : EntriesOf(home_)) {
+    if (!IsOfType(copy)) continue;
+    if (content->empty()) *content = HashContent();
+    if (content->empty()) break;
+    if (ReadText(NotePath(copy)).value_or("").find(*content) != std::string::npos) return copy;
+  }
+  return Path();
+}
+
 std::string QuantizedCopy::Deduplicate(const std::string& written) const {
   std::error_code error;
   for (const std::filesystem::path& copy : EntriesOf(home_)) {
@@ -165,13 +198,17 @@ StatusOr<std::string> QuantizedCopy::Get(
     return MakeStatus(StatusCode::kCancelled, "stopped");
   }
   path = Path();
+  std::string content;
+  if (!std::filesystem::exists(path, error)) path = FindByContent(&content);
   if (!IsWholeCopy(path)) {
     KV_RETURN_IF_ERROR(write(path));
     path = Deduplicate(path);
+    content = HashContent();  // Only now, in case the folder has changed meanwhile.
   }
   // In a read-only folder the copy is still found by its name.
   if (!IsNoted(path))
-    std::ofstream(NotePath(path), std::ios::app) << version_ << ' ' << folder_ << '\n';
+    std::ofstream(NotePath(path), std::ios::app)
+        << version_ << ' ' << content << ' ' << folder_ << '\n';
   return path;
 }
 

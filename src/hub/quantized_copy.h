@@ -1,8 +1,8 @@
 // QuantizedCopy: the file in which Kvasir keeps a hub folder in one type.
 //
 // Only its tensors are used, and they depend only on the folder's weights and config.json. A note beside
-// the file lists the versions of these that are known to give its tensors. An unknown version is
-// quantized, and the result is dropped if an earlier copy has the same tensors.
+// the file lists the versions of these that are known to give its tensors. An unknown version with unknown
+// content is quantized, and the result is dropped if an earlier copy has the same tensors.
 // Several processes may ask for a copy at once. Thread: any.
 #ifndef KVASIR_HUB_QUANTIZED_COPY_H_
 #define KVASIR_HUB_QUANTIZED_COPY_H_
@@ -36,6 +36,8 @@ class QuantizedCopy {
  private:
   bool IsOfType(const std::string& path) const;
   bool IsNoted(const std::string& copy) const;
+  std::string HashContent() const;
+  std::string FindByContent(std::string* content) const;
   bool IsReplaced(const std::string& copy) const;
   std::string Deduplicate(const std::string& written) const;
 
@@ -44,7 +46,7 @@ class QuantizedCopy {
   std::string folder_;
   std::string home_;      // The folder of the copies.
   std::string new_path_;  // For a copy that is written now.
-  std::string weights_;   // A fingerprint. A note's lines are "WEIGHTS CONFIG FOLDER".
+  std::string weights_;   // A fingerprint. A note's lines are "WEIGHTS CONFIG [CONTENT] FOLDER".
   std::string version_;   // The first two words of such a line.
 };
 

@@ -5,6 +5,7 @@
 
 #include <algorithm>
 #include <atomic>
+#include <cerrno>
 #include <chrono>
 #include <cstring>
 #include <filesystem>
@@ -15,17 +16,22 @@
 #include "base/byte_size.h"
 #include "base/mutex.h"
 #include "hub/checked_mapping.h"
+#include "hub/kept_models.h"
 #include "io/page_reader.h"
+#include "io/read_faults.h"
 #include "io/whole_file.h"
 
 namespace kvasir {
 namespace {
 
+// Raise this for a change of the bytes that Weights::DescribeLayout does not show.
+constexpr uint64_t kWeightFileVersion = 1;
+
 using WeightPieces = std::vector<CheckedMapping::Piece>;
 
 // The trailer comes last, so that the weights start at offset 0, aligned for huge pages.
 struct WeightTrailer {
-  Digest digest;
+  DigestNote origin;
   uint64_t checksum;
 };
 
@@ -41,20 +47,21 @@ uint64_t QuickHash(const Range& range, uint64_t seed = 0) {
 }
 
 // Gives `mapping` its pieces, and returns the model's digest.
-std::optional<Digest> ReadWeightTable(CheckedMapping& mapping, uint64_t weight_bytes,
-                                      uint64_t origin_hash) {
+std::optional<DigestNote> ReadWeightTable(CheckedMapping& mapping, uint64_t weight_bytes,
+                                          uint64_t layout_hash) {
   const std::span<const std::byte> all = mapping.file().bytes();
   WeightTrailer trailer = {};
   if (all.size() <= weight_bytes + sizeof(trailer)) return std::nullopt;
+  if (PopulatePages(all.subspan(weight_bytes)) == EFAULT) return std::nullopt;
   std::memcpy(&trailer, all.last(sizeof(trailer)).data(), sizeof(trailer));
   const auto table = all.first(all.size() - sizeof(trailer)).subspan(weight_bytes);
-  if (QuickHash(table, QuickHash(trailer.digest, origin_hash)) != trailer.checksum) {
+  if (QuickHash(table, QuickHash(trailer.origin.digest, layout_hash)) != trailer.checksum) {
     return std::nullopt;
   }
   WeightPieces pieces(table.size() / sizeof(CheckedMapping::Piece));
   std::memcpy(pieces.data(), table.data(), std::span(pieces).size_bytes());
   mapping.SetPieces(std::move(pieces));
-  return trailer.digest;
+  return trailer.origin;
 }
 
 // Verifies `bytes`. If `copy` is not null, they move there.
@@ -75,7 +82,7 @@ bool VerifyWeights(CheckedMapping& mapping, std::span<const std::byte> bytes, st
       }
     });
   });
-  return intact;
+  return intact && mapping.Reverify();
 }
 
 // A file that is known to be whole gets an earlier date, on a full minute. Any write changes that. So a
@@ -92,15 +99,16 @@ void SealDate(const std::string& path) {
       path, std::chrono::floor<std::chrono::minutes>(std::chrono::file_clock::now()), error);
 }
 
+void ReportDamage(const CheckedMapping& mapping, const WeightFile::Options& options) {
+  const bool is_gone = RemoveDamagedFile(options.path, mapping.file().inode());
+  options.on_damage(Internal("{}: the repacked weights are damaged; {}start again to rebuild them",
+                             options.path, is_gone ? "" : "remove the file, and "));
+}
+
 ExpertPaging PagingOf(CheckedMapping& mapping, PageReader& reader,
                       const WeightFile::Options& options) {
   const auto verify = [&mapping, options](std::span<const std::byte> range) {
-    if (mapping.Verify(range)) return;
-    std::error_code error;
-    std::filesystem::remove(options.path, error);
-    options.on_damaged_expert(
-        Internal("{}: the repacked weights are damaged; {}start again to rebuild them",
-                 options.path, error ? "remove the file, and " : ""));
+    if (!mapping.Verify(range)) ReportDamage(mapping, options);
   };
   // For single experts, huge pages would read several times the bytes that are needed.
   const auto request = [&mapping, &reader](std::span<const std::byte> range, bool in_bulk) {
@@ -117,6 +125,7 @@ WeightFile::WeightFile(const ModelSource& source, const ModelConfig& config, Wor
   const Weights outline = Weights::Outline(source.gguf(), config);
   weight_bytes_ = outline.packed_bytes();
   expert_bytes_ = outline.expert_bytes();
+  layout_hash_ = QuickHash(Weights::DescribeLayout(source.gguf(), config), kWeightFileVersion);
 }
 
 StatusOr<WeightFile> WeightFile::For(const ModelSource& source, const ModelConfig& config,
@@ -125,50 +134,70 @@ StatusOr<WeightFile> WeightFile::For(const ModelSource& source, const ModelConfi
   std::error_code error;
   std::filesystem::create_directories(folder, error);
   if (error) return InvalidArgument("cannot create the folder {}: {}", folder, error.message());
-  WeightFile file(source, config, team, std::move(options));
-  // Any other build may lay the weights out differently.
-  KV_ASSIGN_OR_RETURN(const MappedFile program, MappedFile::Open("/proc/self/exe"));
-  file.origin_hash_ = QuickHash(program.bytes());
-  for (const MappedFile& part : source.files()) {
-    file.origin_hash_ = QuickHash(part.version(), file.origin_hash_);
-  }
-  return file;
+  return WeightFile(source, config, team, std::move(options));
 }
 
-StatusOr<std::optional<RepackedWeights>> WeightFile::Map() const {
+bool WeightFile::IsOfSource(const DigestNote& origin) const {
+  const std::string note = DigestNotePath(options_.path);
+  if (origin.HoldsFor(source_) || DigestNote::Read(note, source_) == origin.digest) return true;
+  if (lock_ == nullptr) return false;  // One process reads the model for all.
+  options_.log("the model's files were touched; comparing their content with " + options_.path);
+  if (HashSource(source_, team_) != origin.digest) return false;
+  // A new trailer would make running servers verify the whole file again.
+  if (!DigestNote::For(source_, origin.digest).Write(note)) {
+    options_.log(fmt::format("warning: cannot write {}, so each start compares them", note));
+  }
+  return true;
+}
+
+StatusOr<std::optional<RepackedWeights>> WeightFile::Map() {
+  KV_ASSIGN_OR_RETURN(std::optional<RepackedWeights> weights, TryMap());
+  if (weights.has_value() || lock_ != nullptr) return weights;
+  lock_ = std::make_unique<WriterLock>(options_.path, options_.log);
+  return TryMap();
+}
+
+StatusOr<std::optional<RepackedWeights>> WeightFile::TryMap() const {
+  MarkRebuildable(options_.path);
   StatusOr<std::unique_ptr<CheckedMapping>> opened = CheckedMapping::Open(options_.path);
   if (opened.status().code() == StatusCode::kResourceExhausted) return opened.status();
   if (!opened.ok()) return std::nullopt;
   const auto owner = std::make_shared<MappedWeights>();
   owner->mapping = *std::move(opened);
   CheckedMapping& mapping = *owner->mapping;
-  const std::optional<Digest> digest = ReadWeightTable(mapping, weight_bytes_, origin_hash_);
-  if (!digest.has_value()) return std::nullopt;
+  const std::optional<DigestNote> origin = ReadWeightTable(mapping, weight_bytes_, layout_hash_);
+  if (!origin.has_value() || !IsOfSource(*origin)) return std::nullopt;
   const std::span<const std::byte> bytes = mapping.file().bytes().first(weight_bytes_);
   const std::span<const std::byte> resident = bytes.first(weight_bytes_ - expert_bytes_);
   mapping.file().ExpectWholeRead();
-  if (!options_.on_damaged_expert && !team_.nodes().empty()) {
+  if (!options_.pages_experts && !team_.nodes().empty()) {
     // The page cache lies on whichever NUMA node has read the file.
     const auto copy = std::make_shared<HugeBuffer>();
     KV_ASSIGN_OR_RETURN(*copy, Weights::Allocate(source_.gguf(), config_, team_, bytes.size()));
     if (!VerifyWeights(mapping, bytes, copy->data(), team_)) return std::nullopt;
-    return RepackedWeights{copy->bytes(), copy->bytes().first(resident.size()), *digest,
+    return RepackedWeights{copy->bytes(), copy->bytes().first(resident.size()), origin->digest,
                            std::nullopt, copy};
   }
-  if (!options_.on_damaged_expert) {
+  const auto check = [&mapping, options = options_] {
+    if (!mapping.Reverify()) ReportDamage(mapping, options);
+    if (options.pages_experts) mapping.EndUse();  // Otherwise, every step uses all pieces.
+  };
+  if (!options_.pages_experts) {
     if (!VerifyWeights(mapping, bytes, nullptr, team_)) return std::nullopt;
-    return RepackedWeights{bytes, resident, *digest, std::nullopt, owner};
+    return RepackedWeights{bytes, resident, origin->digest, std::nullopt, owner, check};
   }
   if (!HasSealedDate(options_.path)) {
     if (!VerifyWeights(mapping, bytes.last(expert_bytes_), nullptr, team_)) return std::nullopt;
+    mapping.EndUse();
     SealDate(options_.path);
   }
   // In the page cache, a long prefill would evict these weights together with the experts.
   KV_ASSIGN_OR_RETURN(owner->resident,
                       Weights::Allocate(source_.gguf(), config_, team_, resident.size()));
   if (!VerifyWeights(mapping, resident, owner->resident.data(), team_)) return std::nullopt;
-  return RepackedWeights{bytes, owner->resident.bytes(), *digest,
-                         PagingOf(mapping, owner->reader.emplace(), options_), owner};
+  return RepackedWeights{bytes,          owner->resident.bytes(),
+                         origin->digest, PagingOf(mapping, owner->reader.emplace(), options_),
+                         owner,          check};
 }
 
 Status WeightFile::Write(const WeightsLoadOptions& loading) const {
@@ -194,14 +223,16 @@ Status WeightFile::Write(const WeightsLoadOptions& loading) const {
   };
   KV_ASSIGN_OR_RETURN(const Digest digest,
                       Weights::Repack(source_.gguf(), config_, team_, loading, write));
+  KV_RETURN_IF_ERROR(source_.CheckUnchanged());
   std::ranges::sort(pieces, {}, &CheckedMapping::Piece::offset);
   const std::span<const std::byte> table = std::as_bytes(std::span(pieces));
-  const WeightTrailer trailer = {digest, QuickHash(table, QuickHash(digest, origin_hash_))};
+  const WeightTrailer trailer = {DigestNote::For(source_, digest),
+                                 QuickHash(table, QuickHash(digest, layout_hash_))};
   KV_RETURN_IF_ERROR(file.WriteAt(weight_bytes_, table));
   KV_RETURN_IF_ERROR(
       file.WriteAt(weight_bytes_ + table.size(), std::as_bytes(std::span(&trailer, 1))));
   KV_RETURN_IF_ERROR(file.Commit());
-  if (options_.on_damaged_expert) SealDate(path);
+  if (options_.pages_experts) SealDate(path);
   // Unaligned writes leave small pages in the page cache. Map reads the file into huge ones.
   const Descriptor written(::open(path.c_str(), O_RDONLY | O_CLOEXEC));
   (void)::posix_fadvise(written.get(), 0, 0, POSIX_FADV_DONTNEED);

@@ -2,20 +2,24 @@
 // into memory.
 //
 // The file has Weights::bytes(), a table with a checksum for each piece of them, and a trailer. The
-// trailer's checksum covers the table, the version of the model's files and this program. No byte is
-// computed with before it was verified. The file appears only when it is complete.
+// trailer has the model's digest, and a checksum of the table and the layout. No byte is computed
+// with before it was verified. The file appears only when it is complete.
 // Thread: one; any for the result of Map. Several processes may share the file.
 #ifndef KVASIR_HUB_WEIGHT_FILE_H_
 #define KVASIR_HUB_WEIGHT_FILE_H_
 
 #include <cstdint>
 #include <functional>
+#include <memory>
 #include <optional>
 #include <string>
+#include <string_view>
 
 #include "base/status.h"
 #include "base/worker_team.h"
 #include "hub/model_source.h"
+#include "hub/source_digest.h"
+#include "io/writer_lock.h"
 #include "model/weights.h"
 
 namespace kvasir {
@@ -24,9 +28,11 @@ class WeightFile {
  public:
   struct Options {
     std::string path;
-    // If set, experts are paged in and verified at first use, and the other weights are copied into
-    // memory. A worker that finds damage removes the file and calls this, which must not return.
-    std::function<void(const Status&)> on_damaged_expert = {};
+    // Experts are paged in and verified at first use, and the other weights are copied into memory.
+    bool pages_experts = false;
+    // A step that finds damage removes the file and calls this, which must not return.
+    std::function<void(const Status&)> on_damage;
+    std::function<void(std::string_view)> log;
   };
 
   // Creates the file's folder if it is missing. The references must outlive this object.
@@ -35,8 +41,9 @@ class WeightFile {
 
   uint64_t weight_bytes() const { return weight_bytes_; }
 
-  // nullopt if the file is missing, damaged, or made for another model or program.
-  StatusOr<std::optional<RepackedWeights>> Map() const;
+  // nullopt if the file is missing, damaged, or made for other tensors or another layout. Other
+  // processes then wait in Map until this object is destroyed, so that only one of them writes.
+  StatusOr<std::optional<RepackedWeights>> Map();
 
   // Replaces the file, with little memory. kResourceExhausted if the disk lacks the room.
   // REQUIRES: ModelSource::Connect has set up `loading`.
@@ -45,6 +52,8 @@ class WeightFile {
  private:
   WeightFile(const ModelSource& source, const ModelConfig& config, WorkerTeam& team,
              Options options);
+  StatusOr<std::optional<RepackedWeights>> TryMap() const;
+  bool IsOfSource(const DigestNote& origin) const;
 
   const ModelSource& source_;
   const ModelConfig& config_;
@@ -52,7 +61,8 @@ class WeightFile {
   Options options_;
   uint64_t weight_bytes_ = 0;
   uint64_t expert_bytes_ = 0;
-  uint64_t origin_hash_ = 0;  // Identifies this program and the version of the model's files.
+  uint64_t layout_hash_ = 0;
+  std::unique_ptr<WriterLock> lock_;
 };
 
 }  // namespace kvasir

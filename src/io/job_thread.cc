@@ -11,6 +11,7 @@ namespace kvasir {
 JobThread::JobThread(std::function<TimeUs()> upkeep) : upkeep_(std::move(upkeep)) {
   sigset_t all, before;
   ::sigfillset(&all);
+  ::sigdelset(&all, SIGBUS);  // A job may read a mapped file (read_faults.h).
   ::pthread_sigmask(SIG_BLOCK, &all, &before);
   thread_ = std::thread([this] { Run(); });
   ::pthread_sigmask(SIG_SETMASK, &before, nullptr);

@@ -12,6 +12,7 @@
 
 #include "base/check.h"
 #include "io/descriptor.h"
+#include "io/read_faults.h"
 
 namespace kvasir {
 namespace {
@@ -23,6 +24,12 @@ Status FromErrno(const std::string& path, int error) {
   if (error == EMFILE || error == ENFILE || error == ENOMEM) code = StatusCode::kResourceExhausted;
   if (error == ELOOP || error == ENAMETOOLONG) code = StatusCode::kInvalidArgument;
   return MakeStatus(code, fmt::format("{}: cannot open the file: {}", path, std::strerror(error)));
+}
+
+int AdvisePages(std::span<const std::byte> range, int advice) {
+  const size_t before =
+      reinterpret_cast<uintptr_t>(range.data()) % static_cast<size_t>(sysconf(_SC_PAGESIZE));
+  return madvise(const_cast<std::byte*>(range.data()) - before, before + range.size(), advice);
 }
 
 }  // namespace
@@ -49,24 +56,30 @@ StatusOr<MappedFile> MappedFile::Open(const std::string& path) {
                   status.st_mtim.tv_nsec, status.st_ctim.tv_sec, status.st_ctim.tv_nsec);
   file.data_ = static_cast<const std::byte*>(data);
   file.size_ = size;
+  file.inode_ = status.st_ino;
+  WatchMapping(file.bytes(), path, file.inode_);
   return file;
 }
 
 MappedFile::~MappedFile() {
-  if (data_ != nullptr) munmap(const_cast<std::byte*>(data_), size_);
+  if (data_ == nullptr) return;
+  ForgetMapping(data_);
+  munmap(const_cast<std::byte*>(data_), size_);
 }
 
 MappedFile::MappedFile(MappedFile&& other) noexcept
     : path_(std::exchange(other.path_, std::string())),
       version_(std::move(other.version_)),
       data_(std::exchange(other.data_, nullptr)),
-      size_(std::exchange(other.size_, 0)) {}
+      size_(std::exchange(other.size_, 0)),
+      inode_(other.inode_) {}
 
 MappedFile& MappedFile::operator=(MappedFile&& other) noexcept {
   std::swap(path_, other.path_);
   std::swap(version_, other.version_);
   std::swap(data_, other.data_);
   std::swap(size_, other.size_);
+  std::swap(inode_, other.inode_);
   return *this;
 }
 
@@ -77,25 +90,20 @@ void MappedFile::ExpectWholeRead() const {
 
 bool MappedFile::WasOverwritten() const {
   struct stat now = {};
-  if (stat(path_.c_str(), &now) != 0) return false;
+  if (stat(path_.c_str(), &now) != 0 || now.st_ino != inode_) return false;
   // The version begins with these numbers. Its last date also changes with the file's links and mode.
   fmt::memory_buffer text;
-  const auto matches = [&] {
-    return version_.starts_with(std::string_view(text.data(), text.size()));
-  };
-  fmt::format_to(fmt::appender(text), "{} ", now.st_ino);
-  if (!matches()) return false;
-  fmt::format_to(fmt::appender(text), "{} {}.{} ", now.st_size, now.st_mtim.tv_sec,
+  fmt::format_to(fmt::appender(text), "{} {} {}.{} ", inode_, now.st_size, now.st_mtim.tv_sec,
                  now.st_mtim.tv_nsec);
-  return !matches();
+  return !version_.starts_with(std::string_view(text.data(), text.size()));
 }
 
 void RequestPages(std::span<const std::byte> range) {
-  const size_t before =
-      reinterpret_cast<uintptr_t>(range.data()) % static_cast<size_t>(sysconf(_SC_PAGESIZE));
-  // If the kernel refuses, only time is lost.
-  (void)madvise(const_cast<std::byte*>(range.data()) - before, before + range.size(),
-                MADV_WILLNEED);
+  AdvisePages(range, MADV_WILLNEED);  // If the kernel refuses, only time is lost.
+}
+
+int PopulatePages(std::span<const std::byte> range) {
+  return AdvisePages(range, MADV_POPULATE_READ) == 0 ? 0 : errno;
 }
 
 void MappedFile::ReleasePages(std::span<const std::byte> range) const {

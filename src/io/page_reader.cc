@@ -1,30 +1,19 @@
 #include "io/page_reader.h"
 
-#include <sys/mman.h>
-#include <unistd.h>
-
-#include <cstdint>
+#include "io/mapped_file.h"
 
 namespace kvasir {
 namespace {
 
 constexpr int kPageReaderThreads = 4;
 
-// Unlike a read of the bytes, this raises no signal if the file was truncated.
-bool Populate(std::span<const std::byte> range) {
-  const size_t before =
-      reinterpret_cast<uintptr_t>(range.data()) % static_cast<size_t>(::sysconf(_SC_PAGESIZE));
-  return ::madvise(const_cast<std::byte*>(range.data()) - before, before + range.size(),
-                   MADV_POPULATE_READ) == 0;
-}
-
 }  // namespace
 
 PageReader::PageReader() {
-  if (!Populate({})) return;
+  if (PopulatePages({}) != 0) return;
   for (int i = 0; i < kPageReaderThreads; ++i) {
     threads_.emplace_back([this] {
-      for (auto range = Next(); !range.empty(); range = Next()) Populate(range);
+      for (auto range = Next(); !range.empty(); range = Next()) PopulatePages(range);
     });
   }
 }

@@ -4,6 +4,8 @@
 #include <atomic>
 #include <cmath>
 #include <map>
+#include <random>
+#include <set>
 #include <string_view>
 #include <utility>
 #include <variant>
@@ -24,6 +26,29 @@ class WeightsLoader {
   }
 
   Weights Outline() { return std::move(weights_); }
+
+  // The place of each tensor, and a packed panel of fixed noise for each format. So a change of the
+  // kernels' layout shows without a version number.
+  std::string DescribeLayout() const {
+    std::string text;
+    std::set<WeightFormat> probed;
+    std::minstd_rand noise;
+    for (const auto& [tensor, target] : targets_) {
+      const WeightFormat format = tensor->format;
+      const auto cols = static_cast<uint32_t>(tensor->cols());
+      text += fmt::format("{} {} {} {} {}\n", tensor->name, TraitsOf(format).name, cols,
+                          static_cast<int>(target.kind), target.offset);
+      if (target.kind == Kind::kVector || !probed.insert(format).second) continue;
+      std::vector<std::byte> rows(kPanelRows * FileRowBytes(format, cols));
+      for (std::byte& byte : rows) byte = static_cast<std::byte>(noise());
+      std::vector<CacheLine> lines(PackedPanelBytes(format, cols) / sizeof(CacheLine) + 1);
+      const auto panel =
+          std::as_writable_bytes(std::span(lines)).first(PackedPanelBytes(format, cols));
+      PackPanels(format, rows, kPanelRows, cols, 0, 1, panel);
+      text.append(reinterpret_cast<const char*>(panel.data()), panel.size());
+    }
+    return text;
+  }
 
   StatusOr<Digest> Repack(WorkerTeam& team, const Weights::Sink& sink) {
     sink_ = sink;
@@ -56,6 +81,7 @@ class WeightsLoader {
       KV_CHECK_EQ(repacked->bytes.size(), weights_.packed_bytes_);
       weights_.owner_ = repacked->owner;
       weights_.paging_ = repacked->paging;
+      weights_.check_intact_ = repacked->check_intact;
       weights_.digest_ = repacked->digest;
     } else {
       KV_ASSIGN_OR_RETURN(weights_.buffer_, Allocate(weights_.packed_bytes_, team));
@@ -69,6 +95,7 @@ class WeightsLoader {
     } else {
       KV_ASSIGN_OR_RETURN(weights_.digest_, MoveLeaves(team));
     }
+    if (options_.check_source) KV_RETURN_IF_ERROR(options_.check_source());
     if (sketch_failed_.load()) weights_.head_sketch_.reset();
     return std::move(weights_);
   }
@@ -345,6 +372,10 @@ class WeightsLoader {
 
 Weights Weights::Outline(const GgufFile& file, const ModelConfig& config) {
   return WeightsLoader(file, config, {}).Outline();
+}
+
+std::string Weights::DescribeLayout(const GgufFile& file, const ModelConfig& config) {
+  return WeightsLoader(file, config, {}).DescribeLayout();
 }
 
 StatusOr<HugeBuffer> Weights::Allocate(const GgufFile& file, const ModelConfig& config,

@@ -16,6 +16,7 @@
 #include <memory>
 #include <optional>
 #include <span>
+#include <string>
 #include <vector>
 
 #include "base/huge_buffer.h"
@@ -62,13 +63,14 @@ struct ExpertPaging {
   std::function<void(std::span<const std::byte>)> verify;  // Returns only if they are intact.
 };
 
-// The result of Weights::Repack for the same file, by the same program.
+// The result of Weights::Repack for the same tensors and layout.
 struct RepackedWeights {
   std::span<const std::byte> bytes;     // 64-byte aligned, as is `resident`.
   std::span<const std::byte> resident;  // The bytes before the experts, or a copy of them.
   Digest digest = {};
   std::optional<ExpertPaging> paging;
-  std::shared_ptr<const void> owner;  // Keeps the other fields valid.
+  std::shared_ptr<const void> owner;        // Keeps the other fields valid.
+  std::function<void()> check_intact = {};  // As Weights::CheckIntact. May be empty.
 };
 
 struct WeightsLoadOptions {
@@ -81,7 +83,8 @@ struct WeightsLoadOptions {
   // The matrix may be converted in between. May be empty.
   std::function<void(const GgufTensor&)> prepare;
   std::function<void(const GgufTensor&)> finish;
-  DiskTable::Access table;  // Used for as long as the weights are.
+  std::function<Status()> check_source;  // Called last; its error fails the load. May be empty.
+  DiskTable::Access table;               // Used for as long as the weights are.
   // The digest() of an earlier load of the same tensors. With it nothing is hashed, and the table
   // is not read. Otherwise `keep_digest`, which may be empty, gets the result of hashing.
   std::optional<Digest> known_digest;
@@ -103,6 +106,9 @@ class Weights {
 
   // Weights with all sizes, but empty vectors and matrices without bytes. Reads no tensor. REQUIRES: as Load.
   static Weights Outline(const GgufFile& file, const ModelConfig& config);
+
+  // Bytes that differ if two programs would repack these tensors differently. REQUIRES: as Load.
+  static std::string DescribeLayout(const GgufFile& file, const ModelConfig& config);
 
   // Memory for a copy of bytes(), in which each panel will lie on the NUMA node of its readers.
   // REQUIRES: as Load; `bytes` is packed_bytes(), with or without expert_bytes().
@@ -141,6 +147,11 @@ class Weights {
   // Without paging(), all matrices and vectors lie in this one buffer.
   std::span<const std::byte> bytes() const { return bytes_; }
 
+  // Returns only if no mapped weight in use has changed. Runners call it around each step.
+  void CheckIntact() const {
+    if (check_intact_) check_intact_();
+  }
+
   // Some matrix multiplies floats, not their int8 form.
   bool has_float_matrices() const;
 
@@ -160,6 +171,7 @@ class Weights {
   std::span<const std::byte> bytes_;  // They belong to buffer_ or to owner_.
   size_t packed_bytes_ = 0;
   std::optional<ExpertPaging> paging_;
+  std::function<void()> check_intact_;
   HugeBuffer buffer_;
   std::shared_ptr<const void> owner_;
   std::vector<PartWeights> parts_;

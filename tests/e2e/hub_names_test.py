@@ -331,7 +331,7 @@ class NamesTest(ProgramTest):
                 "original_max_position_embeddings": 64}  # It becomes a tensor.
         for files, quantizes in ((tiny_folder(), True), ({"generation_config.json": b'{"temperature": 0.3}'}, False),
                                  ({"config.json": tiny_folder(rope_theta=50.0)["config.json"]}, True), ({}, False),
-                                 (tiny_folder(), True), ({"config.json": tiny_folder(rope_scaling=rope)["config.json"]}, True)):
+                                 (tiny_folder(), False), ({"config.json": tiny_folder(rope_scaling=rope)["config.json"]}, True)):
             for name, data in files.items():
                 (folder / name).write_bytes(data)
             result = self.logits(f"{folder}:Q8_0")

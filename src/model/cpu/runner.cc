@@ -14,6 +14,7 @@ CpuModelRunner::CpuModelRunner(ModelConfig config, const Weights& weights,
     : config_(std::move(config)),
       shared_kv_(std::move(kv)),
       kv_(*shared_kv_),
+      weights_(weights),
       parts_(weights.Bind(config_)),
       step_(limits, team),
       stream_(config_, weights, step_),
@@ -107,7 +108,9 @@ void CpuModelRunner::Run(const Batch& batch) {
   key_index_.Plan();
   attention_.Plan();
   head_.Plan();
+  weights_.CheckIntact();
   step_.team().RunElastic([&](int worker) { Program(worker, reports_other_rows); });
+  weights_.CheckIntact();
   last_step_ = step_.End();
   totals_ += last_step_;
 }

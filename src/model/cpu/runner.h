@@ -109,6 +109,7 @@ class CpuModelRunner : public ModelRunner {
   const ModelConfig config_;
   const std::shared_ptr<KvMemory> shared_kv_;
   const KvMemory& kv_;
+  const Weights& weights_;
   const std::vector<BoundPart> parts_;
   HugeBuffer scratch_;
   CpuStep step_;

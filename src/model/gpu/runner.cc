@@ -142,6 +142,7 @@ void GpuModelRunner::Run(const Batch& batch) {
   const uint32_t logits_rows = head_.projected_rows();
   if (rows == 0) return;
   SendStep(batch);
+  weights_.CheckIntact();  // SendStep has read the embeddings.
   attention_.Send(batch);
   if (needs_copies_) device_.WaitForCopiesAside();
   if (rows > layer_graphs_.size()) {

@@ -148,6 +148,7 @@ StatusOr<EncoderWeights> EncoderWeights::Load(const GgufFile& file, const Encode
                                    DigestOf(std::as_bytes(weights.weight)),
                                    DigestOf(std::as_bytes(weights.bias))});
   }
+  if (options.loading.check_source) KV_RETURN_IF_ERROR(options.loading.check_source());
   all.digest_ = std::bit_cast<Digest>(DigestOf(std::as_bytes(std::span(digests))).bytes);
   return all;
 }

@@ -3,14 +3,14 @@
 #include <sys/inotify.h>
 
 #include <filesystem>
-#include <fstream>
 #include <memory>
 #include <utility>
 #include <vector>
 
+#include "hub/source_digest.h"
 #include "io/descriptor.h"
 #include "io/log.h"
-#include "kv/block_hash.h"
+#include "io/writer_lock.h"
 
 namespace kvasir {
 namespace {
@@ -44,36 +44,18 @@ class OverwriteWatch {
   std::vector<std::pair<const MappedFile*, int>> files_;
 };
 
-// The checksum also covers the versions of the model's files, and this program, since another
-// build may convert tensors differently. So a stale, torn or damaged note is ignored.
-struct DigestNote {
-  Digest digest = {};
-  BlockHash checksum;
-
-  static DigestNote For(const Digest& digest, const std::string& origin) {
-    const std::string text = origin + HexText(digest);
-    return {digest, DigestOf(std::as_bytes(std::span(text)))};
-  }
-};
-
 void UseDigestNote(const ModelSource& source, const std::string& path,
                    WeightsLoadOptions& loading) {
-  const StatusOr<MappedFile> program = MappedFile::Open("/proc/self/exe");
-  if (!program.ok()) return;
-  std::string origin = ToHex(DigestOf(program->bytes()));
-  for (const MappedFile& file : source.files()) origin += file.version() + "\n";
-  DigestNote found;
-  std::ifstream(path).read(reinterpret_cast<char*>(&found), sizeof(found));
-  if (found.checksum == DigestNote::For(found.digest, origin).checksum) {
-    loading.known_digest = found.digest;
-    return;
-  }
-  loading.keep_digest = [path, origin](const Digest& digest) {
-    const DigestNote note = DigestNote::For(digest, origin);
-    std::error_code error;
-    std::filesystem::create_directories(std::filesystem::path(path).parent_path(), error);
-    if (std::ofstream(path).write(reinterpret_cast<const char*>(&note), sizeof(note)).flush())
-      return;
+  loading.known_digest = DigestNote::Read(path, source);
+  if (loading.known_digest.has_value()) return;
+  std::error_code error;
+  std::filesystem::create_directories(std::filesystem::path(path).parent_path(), error);
+  // The lock lasts as long as `loading`, so only one of several starting servers reads the table.
+  const auto lock = std::make_shared<WriterLock>(path, LogLine);
+  loading.known_digest = DigestNote::Read(path, source);
+  if (loading.known_digest.has_value()) return;
+  loading.keep_digest = [&source, path, lock](const Digest& digest) {
+    if (DigestNote::For(source, digest).Write(path)) return;
     LogLine(
         fmt::format("warning: cannot write {}, so each start reads the whole n-gram table; make "
                     "its folder writable",

@@ -1,7 +1,6 @@
 #include "server/model/weight_cache.h"
 
 #include <cstdlib>
-#include <filesystem>
 #include <mutex>
 #include <optional>
 #include <string>
@@ -26,7 +25,7 @@ void EndForDamage(const Status& damage) {
   std::_Exit(kExitFailure);
 }
 
-FoundWeights WriteAndMap(const WeightFile& file, const WeightsLoadOptions& loading) {
+FoundWeights WriteAndMap(WeightFile& file, const WeightsLoadOptions& loading) {
   KV_RETURN_IF_ERROR(file.Write(loading));
   FoundWeights weights = file.Map();
   if (!weights.ok() || weights->has_value()) return weights;
@@ -48,13 +47,17 @@ struct WeightSupply {
 
   std::string path() const { return WeightFilePath(source, flags); }
 
+  StatusOr<WeightFile> File(bool pages_experts) const {
+    return WeightFile::For(source, config, team, {path(), pages_experts, EndForDamage, LogLine});
+  }
+
   FoundWeights InMemory() const {
     KV_RETURN_IF_ERROR(CheckRoomFor(source, FreeAddressBytes(), /*may_map_experts=*/false));
     return std::nullopt;
   }
 
   FoundWeights Cached() const {
-    const StatusOr<WeightFile> file = WeightFile::For(source, config, team, {path()});
+    StatusOr<WeightFile> file = File(/*pages_experts=*/false);
     if (!file.ok()) return WithPrefix(file.status(), "--cache-weights");
     FoundWeights weights = file->Map();
     if (!weights.ok() || weights->has_value()) return weights;
@@ -66,8 +69,7 @@ struct WeightSupply {
   }
 
   FoundWeights MapExperts() const {
-    KV_ASSIGN_OR_RETURN(const WeightFile file,
-                        WeightFile::For(source, config, team, {path(), EndForDamage}));
+    KV_ASSIGN_OR_RETURN(WeightFile file, File(/*pages_experts=*/true));
     KV_ASSIGN_OR_RETURN(std::optional<RepackedWeights> weights, file.Map());
     LogLine(fmt::format(
         "the model does not fit into the available memory, so its experts are mapped from {}, "
@@ -97,9 +99,7 @@ struct WeightSupply {
 
 void UseWeightFile(const ModelSource& source, const ModelFlags& flags, bool maps_experts,
                    WeightsLoadOptions& loading) {
-  UseTableFiles(source,
-                std::filesystem::path(WeightFilePath(source, flags)).replace_extension("digest"),
-                EndForDamage, loading);
+  UseTableFiles(source, DigestNotePath(WeightFilePath(source, flags)), EndForDamage, loading);
   loading.repacked = [&source, &flags, maps_experts, loading](const ModelConfig& config,
                                                               WorkerTeam& team) {
     const WeightSupply supply = {source, flags, loading, config, team};

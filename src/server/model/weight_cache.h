@@ -9,7 +9,7 @@
 namespace kvasir {
 
 // Sets loading.repacked. With `maps_experts` or --cache-weights it uses a file, and writes it if needed.
-// It refuses weights that cannot fit. A damaged expert that is found later ends the process.
+// It refuses weights that cannot fit. Damage that is found later ends the process.
 // REQUIRES: the rest of `loading` is set up; `source` and `flags` outlive it.
 void UseWeightFile(const ModelSource& source, const ModelFlags& flags, bool maps_experts,
                    WeightsLoadOptions& loading);
