@@ -184,5 +184,32 @@ TEST(KvBudget, AKeyAmongThousandsCanPinAPromptAndTheOthersKeepTheirSmallShares) 
   EXPECT_TRUE(pins(0, 1024)) << "a pin can always be renewed";
 }
 
+TEST(SharedBudget, DocumentsEvictOnlyEachOther) {
+  for (const KvEvict evict : kAllKvEvicts) {
+    for (const int kind : {0, 1, 2, 3}) {
+      KvCache::Options options = SharedOptions(BudgetLayout(kind & 1, kind & 2), 2 << 20);
+      options.evict = evict;
+      if (kind == 0) options.shared_bytes = 0;
+      CheckedCache cache(options);
+      const auto embed = [&](int name) {
+        KvPrompt prompt = cache.Named(Prompt(name, 500));
+        prompt.places = {.continued = false, .transient = true};
+        const SequenceId id = cache->Open(prompt).value_or(SequenceId{});
+        ASSERT_TRUE(cache.Compute(id, Prompt(name, 500), 256));
+        cache->Close(id);
+      };
+      // A text is a chat's whether it was embedded before or after.
+      embed(1);
+      for (const int chat : {1, 2, 3}) cache.Serve(Prompt(chat, 500));
+      embed(2);
+      for (int document = 10; document < 90; ++document) embed(document);
+      EXPECT_EQ(cache.Match(Prompt(10, 600)), 0u) << "the cache was never full";
+      for (const int chat : {1, 2, 3}) {
+        EXPECT_GE(cache.Match(Prompt(chat, 600)), 496u) << KvEvictName(evict) << kind;
+      }
+    }
+  }
+}
+
 }  // namespace
 }  // namespace kvasir

@@ -18,6 +18,7 @@ CachedBlocks::CachedBlocks(const PrefixTree::Options& options, KvBudget budget)
     : tree_(options),
       budget_(std::move(budget)),
       pace_(block_count(0), budget_.total_bytes()),
+      transient_(block_count(0)),
       ranks_chats_(budget_.shared() && options.evict == KvEvict::kGdsf) {
   for (const uint32_t count : options.block_counts) {
     groups_.push_back({std::vector<Value>(groups_.empty() ? 0 : count)});
@@ -47,6 +48,9 @@ void CachedBlocks::RemoveReference(uint32_t group, BlockId id) {
 }
 
 void CachedBlocks::MarkEvictable(NodeId node, uint32_t group) {
+  if (group == 0 && transient_[Index(tree_.block(node, 0))]) {
+    return tree_.MarkUnreferenced(node, 0, ++transient_clock_, /*rank=*/0);
+  }
   if (group == 0 && ranks_chats_) {
     // Evicting a leaf may cost its whole branch, which lacks other windows or states. So all blocks of a
     // chat get one rank, except where the hits of several requests have ended.
@@ -175,6 +179,7 @@ std::optional<CachedBlocks::Victim> CachedBlocks::NextVictim(uint32_t group, uin
   if (budget_.used_bytes() + needed <= budget_.limit_bytes()) return std::nullopt;
   const std::optional<NodeId> leaf = tree_.Victim(0);
   if (!leaf.has_value()) return VictimAfterGroupZero();
+  if (transient_[Index(tree_.block(*leaf, 0))]) return Victim{*leaf, 0, /*instead_of_spare=*/true};
   if (!budget_.shared()) return Victim{*leaf};
   const std::optional<Victim> spare = spare_bytes() > 0 ? VictimAfterGroupZero() : std::nullopt;
   // A prefill chunk's blocks soon leave the window, so they displace only ordinary spare blocks.

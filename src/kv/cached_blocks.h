@@ -13,6 +13,8 @@
 // states, so these are evicted together. All other windows and states are *spare*. They go first,
 // except for a small share, so that a cache full of old chats still serves edits of new ones.
 //
+// A *transient* node, which only documents to embed or rank have used, goes before all of these.
+//
 // Invariant: the tree knows of each of its blocks whether it is evictable.
 // Thread:    engine thread. Nothing allocates after construction.
 #ifndef KVASIR_KV_CACHED_BLOCKS_H_
@@ -71,13 +73,16 @@ class CachedBlocks {
   // The same, but it may also lower the worth. REQUIRES: the node has a block in the group.
   void SetWorth(NodeId node, uint32_t group, uint32_t worth);
 
+  // Marks the node that has this block of group 0. REQUIRES: the block is referenced.
+  void set_transient(BlockId id, bool transient) { transient_[Index(id)] = transient; }
+
   // Takes kProtectedWorth from the node's block, if it has one.
   void EndProtection(NodeId node, uint32_t group);
 
   struct Victim {
     NodeId node = kNoNode;
     uint32_t group = 0;
-    bool instead_of_spare = false;  // It goes because spare blocks have no more than their share.
+    bool instead_of_spare = false;  // It is transient, or spare blocks have only their share.
   };
   // The block that EvictUntilFree would evict first; nullopt if it would evict none.
   std::optional<Victim> NextVictim(uint32_t group, uint32_t count) const;
@@ -139,10 +144,14 @@ class CachedBlocks {
   KvBudget budget_;
   ChatPace pace_;
   std::vector<Group> groups_;
+  std::vector<bool> transient_;  // [block of group 0]
   const bool ranks_chats_;
   Taker taker_;
   NodeId divisible_end_ = kNoNode;
-  uint64_t clock_ = 0;  // Grows with every block that becomes evictable.
+  // These grow with every block that becomes evictable. Transient nodes get the lower stamps, because
+  // other nodes can have the rank 0 too.
+  uint64_t transient_clock_ = 0;
+  uint64_t clock_ = uint64_t{1} << 63;
 };
 
 }  // namespace kvasir

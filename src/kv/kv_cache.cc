@@ -217,6 +217,7 @@ void KvCache::Start(Sequence& sequence, const KvPrompt& prompt, uint32_t token_c
   sequence.min_tokens = sequence.max_tokens = 0;
   sequence.computes = true;
   sequence.expected = prompt.counted && prompt.places.continued;
+  sequence.transient = prompt.places.transient;
   sequence.began = false;
   sequence.hit = tree_.block(sequence.tail, 0);
   const std::span<const TokenId> tail =
@@ -312,6 +313,7 @@ std::optional<SequenceId> KvCache::Fork(SequenceId id, std::vector<KvCopy>* copi
   sequence.images = source.images;
   sequence.ends = source.ends;
   sequence.expected = source.expected;
+  sequence.transient = source.transient;
   sequence.began = true;
   sequence.hit = source.hit;
   sequence.turn = source.turn;
@@ -344,7 +346,10 @@ void KvCache::Close(SequenceId id) {
   const NodeId last = partial ? NamePartialBlock(sequence) : sequence.tail;
   KeepLastWindows(sequence, last);
   if (checkpoints_) checkpoints_->Close(id, sequence.tail);
-  if (sequence.began) EndTurn(sequence, last);
+  if (!sequence.transient) {
+    if (sequence.began) EndTurn(sequence, last);
+    for (const BlockId block : sequence.tables[0].ids()) blocks_.set_transient(block, false);
+  }
   // Release window groups first: a node that is unreferenced in group 0 must be unreferenced
   // everywhere. Release the last block first: of equal ranks it is then evicted first, and is the
   // smallest loss.
@@ -608,6 +613,7 @@ void KvCache::Commit(SequenceId id, std::span<const TokenId> tokens) {
 // Admission may open a sequence many times, so its hit counts only once it computes.
 void KvCache::BeginTurn(Sequence& sequence) {
   sequence.began = true;
+  if (sequence.transient) return;  // Documents must not make the chats look old.
   if (sequence.hit != kNoBlock) tree_.NoteHitEnd(sequence.tail);
   // Where several hits end, the time between them is not that of one chat.
   sequence.turn =
@@ -693,6 +699,7 @@ NodeId KvCache::InsertNode(const Sequence& sequence, const BlockHash& name,
   std::fill(blocks.begin() + group_count(), blocks.end(), kNoBlock);
   const NodeId node =
       blocks_.Insert(sequence.tail, name, tokens, std::span(blocks).first(blocks_.group_count()));
+  blocks_.set_transient(blocks[0], sequence.transient);
   const size_t text = TokensBeforeImage(sequence.images, tree_.depth(node), tokens.size());
   tree_.SetComparableTokens(node, static_cast<uint32_t>(text));
   return node;

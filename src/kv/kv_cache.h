@@ -268,6 +268,7 @@ class KvCache {
     bool open = false;
     bool computes = true;    // False: made by Hold; may lack blocks that the next token would need.
     bool expected = true;    // A chat waits for it: it is neither read ahead nor a text to embed.
+    bool transient = false;  // As in PromptPlaces.
     bool began = false;      // It has computed a token.
     BlockId hit = kNoBlock;  // The last full block of group 0 that it reused.
     ChatPace::Turn turn;     // Once it began.

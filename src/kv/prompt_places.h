@@ -26,6 +26,8 @@ struct PromptPlaces {
   std::array<uint32_t, kMaxMarks> marks{};
   // False if no prompt will continue this one, as with a text to embed.
   bool continued = true;
+  // True for a document to embed or rank. Its own blocks are evicted first, and never stored.
+  bool transient = false;
 
   // Whether a fork after `tokens` lies in the user's last message. Elsewhere, it is mostly the chat's
   // own last answer that differs.

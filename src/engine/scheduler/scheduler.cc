@@ -52,6 +52,7 @@ Status Scheduler::Submit(GenerateRequest request, TimeUs now) {
 Status Scheduler::Accept(GenerateRequest request, TimeUs now) {
   if (request.scores() || request.output == Output::kVector)
     request.prompt.places.continued = false;
+  request.prompt.places.transient = request.output == Output::kVector;
   if (!request.generates()) {
     request.options.max_new_tokens = 0;
   } else if (request.options.max_new_tokens == 0) {
@@ -101,7 +102,21 @@ Status Scheduler::Accept(GenerateRequest request, TimeUs now) {
   return OkStatus();
 }
 
+// Documents have as many places again, so indexing never fills the queue for chats. Each batch gets at
+// least one place, so it always advances; its other documents wait with the caller.
+Status Scheduler::CheckDocumentPlaces(const GenerateRequest& request) const {
+  size_t taken = 0;
+  bool has_place = false;
+  for (const auto& [id, other] : requests_) {
+    taken += other->want.output == Output::kVector;
+    has_place |= other->want.group.value_or(id) == request.group;
+  }
+  if (!has_place || taken < size_t{options_.max_queue} + options_.max_batch) return OkStatus();
+  return ResourceExhausted("the queue is full of documents; try again when one has ended");
+}
+
 Status Scheduler::CheckPlaces(const GenerateRequest& request) {
+  if (request.output == Output::kVector) return CheckDocumentPlaces(request);
   const uint32_t own = std::max(request.group_sequences, request.choice_count);
   const size_t all_places = size_t{options_.max_queue} + options_.max_batch;
   if (own > all_places) {
@@ -112,9 +127,12 @@ Status Scheduler::CheckPlaces(const GenerateRequest& request) {
         options_.max_batch, options_.max_queue);
   }
   const RequestId group = request.group.value_or(request.id);
-  size_t waiting = 0, running = 0;  // Requests of other groups.
+  const auto competes = [group](const GenerateRequest& other) {
+    return other.group.value_or(other.id) != group && other.output != Output::kVector;
+  };
+  size_t waiting = 0, running = 0;
   for (const auto& [id, other] : requests_) {
-    if (other->want.group.value_or(id) == group) continue;
+    if (!competes(other->want)) continue;
     for (const std::unique_ptr<Choice>& choice : other->choices) {
       running += choice->state == Choice::State::kRunning;
       // Choices that wait for their prompt to be read will wait in the queue, too; those of a
@@ -127,7 +145,7 @@ Status Scheduler::CheckPlaces(const GenerateRequest& request) {
   if (running + waiting + own <= all_places) return OkStatus();
   FairShare share(request.tenant, request.client);
   for (const auto& [id, other] : requests_) {
-    if (other->want.group.value_or(id) == group || other->ending.has_value()) continue;
+    if (!competes(other->want) || other->ending.has_value()) continue;
     share.Add(other->want.tenant, other->want.client, other->choices.size() - other->done);
   }
   if (share.IsBelowShareOf(all_places)) return OkStatus();

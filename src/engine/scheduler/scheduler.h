@@ -68,7 +68,9 @@ class Scheduler {
 
   // Takes a request into the queue. kInvalidArgument as Sequence::Create, or if the KV memory or
   // the queue could never hold it; kResourceExhausted if the queue is too full with other requests,
-  // and the client has its share of it (fair_share.h). Then nothing has changed. REQUIRES: a new id; request.names are those of its prompt.
+  // and the client has its share of it (fair_share.h). Then nothing has changed. A request for a
+  // vector finds the queue full only while another of its group is there.
+  // REQUIRES: a new id; request.names are those of its prompt.
   Status Submit(GenerateRequest request, TimeUs now);
 
   // REQUIRES: its request is a background request, with a new id and its names.
@@ -115,6 +117,7 @@ class Scheduler {
 
  private:
   Status CheckPlaces(const GenerateRequest& request);
+  Status CheckDocumentPlaces(const GenerateRequest& request) const;
   Status Accept(GenerateRequest request, TimeUs now);
   void PlanAhead(TimeUs now);
   void StopReadingAhead(bool interrupted, TimeUs now);

@@ -110,7 +110,8 @@ void StoreSaver::List(Choice& choice, bool computed) {
   const GenerateRequest& want = choice.request->want;
   const KvLayout& layout = kv_.layout();
   const uint32_t first = choice.listed_blocks;
-  if (want.no_store || kv_.computed(choice.kv) / layout.block_tokens <= first) {
+  if (want.no_store || want.prompt.places.transient ||
+      kv_.computed(choice.kv) / layout.block_tokens <= first) {
     return;
   }
   kv_.BlockNames(choice.kv, &names_);
