@@ -51,7 +51,7 @@ spec:
             matchLabels: {app: kvasir-valkey}
       containers:
         - name: valkey
-          image: valkey/valkey:9
+          image: docker.io/valkey/valkey:9
           command: [valkey-server]
           args: [--port, "6379", --requirepass, $(PASSWORD), --maxmemory, 4gb, --maxmemory-policy, allkeys-lru, --save, ""]
           env:

@@ -63,7 +63,7 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "Data on the node {{ $labels.instance }} lacks a copy. See kvasir cluster status."}
       - alert: KvasirCertificateExpires
-        expr: kvasir_node_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        expr: (kvasir_http_certificate_expiry_timestamp_seconds or kvasir_node_certificate_expiry_timestamp_seconds) - time() < 14 * 86400
         labels: {severity: warning}
         annotations: {summary: "The certificate of {{ $labels.instance }} expires within 14 days."}
       - alert: KvasirSecretFileWrong

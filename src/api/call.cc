@@ -56,7 +56,12 @@ std::optional<ApiError> ApiCall::Hold(size_t bytes) const {
   return ErrorOfHold(*refusal);
 }
 
+void ApiCall::EndFetchUse() const {
+  if (fetch_use != nullptr) fetch_use->End({});
+}
+
 void ApiCall::Reply(std::string body, std::string_view content_type) const {
+  EndFetchUse();
   exchange->Reply(200, content_type, std::move(body));
   Record(RecordOf(exchange->status()));
 }
@@ -71,6 +76,7 @@ void ApiCall::Fail(const ApiError& error) const {
 }
 
 void ApiCall::SendError(const ApiError& error) const {
+  EndFetchUse();
   HttpHeaders headers;
   if (error.status == 429 || error.status == 503) headers.Add("Retry-After", "1");
   if (error.status == 401) headers.Add("WWW-Authenticate", "Bearer");

@@ -42,6 +42,8 @@ struct ApiCall {
   // Set if the request continues the answer of another server (handover/bookmarks.h).
   std::shared_ptr<const BegunAnswer> begun = nullptr;
   std::shared_ptr<const FetchedImages> fetched = nullptr;  // Hold adds their bytes.
+  // The key's place while images are fetched. The reply or the start of generation ends it.
+  std::shared_ptr<KeyUse> fetch_use = nullptr;
 
   const HttpRequest& request() const { return exchange->request(); }
   // The request's body without the bookmarks of `begun`. TakeBody leaves it empty.
@@ -61,6 +63,8 @@ struct ApiCall {
 
   // HttpExchange::Hold, with the refusal as an error of the API.
   std::optional<ApiError> Hold(size_t bytes) const;
+
+  void EndFetchUse() const;
 
   // Replies with 200.
   void Reply(std::string body, std::string_view content_type = "application/json") const;

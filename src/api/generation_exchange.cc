@@ -146,6 +146,7 @@ void GenerationExchange::Start(const ApiCall& call, Generation generation,
   for (const Prompt& prompt : self->generation_.prompts)
     self->usage_.prompt += prompt.tokens.size();
   const TokenCounts expected = {self->usage_.prompt, 0, ExpectedOutputTokens(self->generation_)};
+  call.EndFetchUse();
   std::optional<ApiError> refusal = self->key_use_.Begin(
       draining ? nullptr : call.service.keys().account(call.tenant).meter, expected, &headers);
   if (!refusal.has_value()) refusal = self->BeginBookmarks();

@@ -480,6 +480,7 @@ HttpServerCounters HttpServer::Core::counters() const {
   counters.too_slow = service_->too_slow;
   counters.memory_bytes = service_->memory.used_bytes();
   counters.memory_refusals = service_->memory_refusals;
+  if (const auto tls = options().tls.get()) counters.certificate_expires_at = tls->expires_at();
   MutexLock lock(mutex_);
   counters.connections_accepted = accepted_;
   counters.connections_refused = refused_;

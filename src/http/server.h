@@ -185,6 +185,7 @@ struct HttpServerCounters {
   uint64_t too_slow = 0;             // Dropped for not reading.
   uint64_t memory_bytes = 0;         // The part of Options::memory_bytes that is in use now.
   uint64_t memory_refusals = 0;      // Requests that were ended for lack of that memory.
+  std::optional<int64_t> certificate_expires_at;  // In Unix time; only with HTTPS.
 };
 
 class HttpServer {

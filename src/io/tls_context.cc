@@ -45,6 +45,8 @@ StatusOr<TlsContext> TlsContext::ForClient(const std::string& ca_file,
     if (SSL_CTX_set_default_verify_paths(tls.context_.get()) == 1) return tls;
     return Internal("OpenSSL cannot read the system's certificates");
   }
+  // As in curl, each certificate of the file is a trust anchor, also that of an intermediate CA.
+  X509_VERIFY_PARAM_set_flags(SSL_CTX_get0_param(tls.context_.get()), X509_V_FLAG_PARTIAL_CHAIN);
   if (SSL_CTX_load_verify_file(tls.context_.get(), ca_file.c_str()) == 1) return tls;
   return TlsFileError(ca_file, "a certificate");
 }

@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "api/page.h"
+#include "api/status/metrics.h"
 #include "api/status/model_list.h"
 #include "base/json.h"
 #include "base/prometheus_text.h"
@@ -142,17 +143,20 @@ void RouteDoor::Dispatch(const Route& route, const Exchange& exchange) {
   const ApiKeys::Account account = key.has_value() ? keys_.account(*key) : ApiKeys::Account();
   const bool has_key = keys_.empty() || key.has_value();
   const bool serves_router = host_ != nullptr && has_key && account.may_route;
+  const bool is_metered =
+      route.computes() ||
+      (account.meter != nullptr && route.handler == nullptr && MayLinkImage(request.body));
   // A draining parent only takes back answers that their keys were allowed to begin.
   const std::shared_ptr<RoutedRequest> routed = book_.Open(
       *exchange, route.path, serves_router ? NameWithClient(account.name, request) : account.name,
-      route.computes() && !draining_ ? account.meter : nullptr);
+      is_metered && !draining_ ? account.meter : nullptr);
   if (host_ != nullptr) {
     exchange->reply_headers().Add(kSetupField, setup_tag_);
     routed->is_from_router = serves_router && request.headers.Find(kRouterField) != nullptr;
     routed->identity = keys_.IdentityOf(request, key);
     routed->tenant = key.value_or(0);
     routed->client = std::hash<std::string>()(RouterClientOf(request).id);
-    if (!route.computes()) routed->load_meter = account.meter;
+    if (!is_metered) routed->load_meter = account.meter;
   }
   if (!routed->error.has_value())
     routed->error = RefusalOf(route, request, has_key, account.may_route);
@@ -320,6 +324,7 @@ std::string RouteDoor::MetricsText(const std::optional<std::string>& only_key) {
   const auto numbers = [&](uint32_t i) { return fleet_.chooser().numbers(i, now); };
   const auto counts = [&](uint32_t i) { return fleet_.engine(i).counts; };
   PrometheusText text;
+  AppendCertificateExpiry(server_->counters(), &text);
   const auto for_engines = [&](const char* name, MetricType type, const char* help, auto value) {
     text.Begin(name, type, help);
     for (uint32_t i = 0; i < fleet_.size(); ++i) {

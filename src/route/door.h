@@ -52,7 +52,10 @@ class RouteDoor {
   std::vector<HttpRoute> Routes();
 
   // Must be called between HttpServer::Create and HttpServer::Start.
-  void Attach(HttpServer& server) { fleet_.Attach(server); }
+  void Attach(HttpServer& server) {
+    server_ = &server;
+    fleet_.Attach(server);
+  }
   // For HttpServer::Options::on_rejection.
   void NoteRejection(const HttpRejection& rejection) { book_.AddRejection(rejection); }
   const ApiKeys& keys() const { return keys_; }
@@ -105,6 +108,7 @@ class RouteDoor {
   const bool hides_other_keys_;
   RequestBook book_;
   const std::string version_;
+  const HttpServer* server_ = nullptr;
   Fleet fleet_;
   ModelLists lists_;
   const bool page_;

@@ -1,5 +1,7 @@
 #include "route/prompt.h"
 
+#include <absl/strings/ascii.h>
+#include <absl/strings/match.h>
 #include <fmt/core.h>
 #include <xxhash.h>
 
@@ -106,7 +108,27 @@ size_t AppendPrompt(const SortedJson& prompt, std::string* text) {
   return recognised != 0 ? recognised : std::min(text->size(), begin + kRecognisedBytes);
 }
 
+// Clients have many spellings for an image's address, so only members that are text are ruled out.
+bool HasLink(const SortedJson& json) {
+  if (json.is_string()) {
+    const auto text = absl::StripLeadingAsciiWhitespace(json.get_ref<const std::string&>());
+    return absl::StartsWithIgnoreCase(text, "http://") ||
+           absl::StartsWithIgnoreCase(text, "https://");
+  }
+  if (!json.is_structured()) return false;
+  for (const auto& [key, member] : json.items()) {
+    const bool is_text =
+        member.is_string() && (key == "text" || key == "content" || key == "prompt");
+    if (!is_text && key != "tools" && HasLink(member)) return true;
+  }
+  return false;
+}
+
 }  // namespace
+
+bool MayLinkImage(std::string_view body) {
+  return !HasSaneShape(body) || HasLink(ReadSortedJson(body));
+}
 
 RoutePrompt NameChunks(std::string_view text, uint64_t root) {
   RoutePrompt prompt;

@@ -45,6 +45,9 @@ struct RouteRequest {
 // Requests with different `client`s, such as API keys, share no cached KV.
 RouteRequest ReadRouteRequest(std::string_view body, std::string_view client);
 
+// Whether a server may have to fetch an image for this body.
+bool MayLinkImage(std::string_view body);
+
 }  // namespace kvasir
 
 #endif  // KVASIR_ROUTE_PROMPT_H_

@@ -20,7 +20,7 @@ sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
 import image_folder
 from cli_harness import ProgramTest, clean_environment, wait_until
 from image_requests_test import CHAT, OPTIONS, QUESTION, noise, png, saved, url, user
-from server_harness import Server
+from server_harness import Router, Server
 
 FILE = saved(noise())
 BASE64 = base64.b64encode(FILE).decode()
@@ -171,6 +171,28 @@ class AttachmentsTest(ProgramTest):
             self.sees(asking(image(self.web.url + "/a.png")))
             self.web.release.set()
             self.assertEqual([reply.result()["usage"]["completion_tokens"] for reply in held], [1] * 4)
+
+    def test_a_key_beyond_its_limits_fetches_nothing(self):
+        keys = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()), "keys")
+        keys.write_text("one max-requests=1\nspent tokens-per-minute=1\n")
+        for is_routed in (False, True):
+            web, limits = self.enterContext(Web()), ("--api-key-file", keys)
+            door = self.enterContext(Server(self.model, *OPTIONS, "--allowed-media-domains", web.host, *(() if is_routed else limits),
+                                            env=clean_environment(no_proxy="*")))
+            door = self.enterContext(Router(door.url, *limits)) if is_routed else door
+            body, plain = {"messages": asking(image(web.url + "/held")), "max_tokens": 1}, {"messages": [user("a" * 99)], "max_tokens": 1}
+            door.post(CHAT, plain, {"X-Api-Key": "spent"})
+            with concurrent.futures.ThreadPoolExecutor() as pool:
+                held = pool.submit(door.post, CHAT, body, {"X-Api-Key": "one"})
+                wait_until(lambda web=web: web.requests, "the fetch")
+                for who in ("one", "spent"):
+                    for path in (CHAT, "/tokenize", "/v1/kv/find", "/v1/messages/count_tokens"):
+                        self.assertEqual(door.request("POST", path, body, {"X-Api-Key": who})[0], 429, path)
+                    door.post("/tokenize", plain, {"X-Api-Key": who})
+                web.release.set()
+                self.assertEqual((held.result()["usage"]["completion_tokens"], len(web.requests)), (1, 1))
+            for path in ("/tokenize", CHAT):  # Each gives its place back.
+                door.post(path, body, {"X-Api-Key": "one"})
 
     def test_a_stopping_server_answers_a_request_that_still_fetches(self):
         web = self.enterContext(Web())

@@ -38,6 +38,9 @@ class HttpsTest(FleetTest):
                 reply = api.responses.create(model="red", input="Hi", metadata=metadata, stream=stream)
                 reply = list(reply)[-1].response if stream else reply
                 self.assertEqual((reply.output_text, reply.metadata), (ANSWERS["red"], metadata))
+            end = subprocess.check_output(["openssl", "x509", "-enddate", "-noout", "-in", self.certificate], text=True)
+            self.assertIn(f"\nkvasir_http_certificate_expiry_timestamp_seconds {ssl.cert_time_to_seconds(end.strip().split('=')[1])}\n",
+                          self.curl(door, "/metrics").stdout)
             # Only the end of the connection ends this reply.
             old = self.curl(door, "/v1/completions", "--http1.0", "--tls-max", "1.2", "--json", '{"prompt": "a", "stream": true}')
             self.assertEqual((old.returncode, old.stdout[-14:]), (0, "data: [DONE]\n\n"))
@@ -59,6 +62,21 @@ class HttpsTest(FleetTest):
             self.assertEqual(router.request("GET", "/ready")[0], 503)
         shutil.copy(self.certificate, authority)
         wait_until(lambda: routers[0].request("GET", "/ready")[0] == 200, "the new authority")
+
+    def test_an_intermediate_authority_is_trusted_without_its_root(self):
+        def issue(name, issuer):
+            files = f"{self.folder}/{name}.crt", f"{self.folder}/{name}.key"
+            subprocess.run(["openssl", "req", "-x509", "-newkey", "ed25519", "-nodes", "-subj", f"/O={name}", "-addext",
+                            f"subjectAltName=DNS:{name}", "-CA", issuer[0], "-CAkey", issuer[1], "-out", files[0], "-keyout", files[1]],
+                           check=True, capture_output=True)
+            return files
+
+        middle, sibling = (issue(name, (self.certificate, self.key)) for name in ("middle", "sibling"))
+        certificate, key = issue("localhost", middle)
+        server = self.server("--tls-cert", certificate, "--tls-key", key)
+        self.router(url_of(server), "--server-ca", middle[0]).complete("a", max_tokens=1)
+        other = self.router(url_of(server), "--server-ca", sibling[0])
+        wait_until(lambda: "certificate verify failed" in other.log_text(), "the refusal")
 
     def test_a_broken_or_unfinished_handshake_harms_no_other_client_and_no_drain(self):
         server = self.server(*self.tls)

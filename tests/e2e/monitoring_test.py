@@ -54,15 +54,16 @@ class MonitoringTest(FleetTest):
     def test_each_alert_fires_in_trouble_and_only_then(self):
         self.assertEqual(re.findall(r"alert: (\w+)", packaged("monitoring", "alerts.yaml")), list(SERIES))
         alone = [(series.replace("_route_", "_api_"), *values) for series, *values in SERIES["KvasirRequestsFail"]]
+        https = [(series.replace("_node_", "_http_"), *values) for series, *values in SERIES["KvasirCertificateExpires"]]
         tests = [{"interval": "1m", "input_series": [{"series": row[0], "values": row[case]} for row in rows],
                   "promql_expr_test": [{"expr": 'count by (alertname) (ALERTS{alertstate="firing"})', "eval_time": "1h",
                                         "exp_samples": [{"labels": f'{{alertname="{alert}"}}', "value": 1}] * (case == 1)}]}
-                 for alert, rows in [*SERIES.items(), ("KvasirRequestsFail", alone)] for case in (1, 2)]
+                 for alert, rows in [*SERIES.items(), ("KvasirRequestsFail", alone), ("KvasirCertificateExpires", https)] for case in (1, 2)]
         code, output = self.promtool("test", "rules", self.write("tests.yaml", {"rule_files": [ALERTS], "tests": tests}))
         self.assertEqual(code, 0, output)
 
     def test_every_query_has_data_from_a_fleet(self):
-        ports = [free_port() for _ in range(5)]
+        ports = [free_port() for _ in range(6)]
         certificate, private_key = make_certificate(self.folder, "localhost")
         node = self.enterContext(Store("--metrics-port", str(ports[0]), "--disk", f"{self.folder}/node", "--tls-cert", certificate,
                                        "--tls-key", private_key))
@@ -71,6 +72,7 @@ class MonitoringTest(FleetTest):
                    for port in ports[1:3]]
         router = self.router(*(server.url for server in servers), "--api-key", "alice", "--metrics-port", ports[3])
         parent = self.server(self.models["blue"], "--api-key", "alice", "--metrics-port", ports[4])
+        self.server("--tls-cert", certificate, "--tls-key", private_key, "--metrics-port", ports[5])
         address = f"127.0.0.1:{free_port()}"
         config = self.write("prometheus.yaml", {
             "global": {"scrape_interval": "250ms"}, "rule_files": [ALERTS],
@@ -92,7 +94,7 @@ class MonitoringTest(FleetTest):
             door.post("/v1/chat/completions", {"messages": [{"role": "user", "content": story("m")}]}, key("alice"))
             return has_data(query)
 
-        wait_until(lambda: has_data("sum(up) == 5"), "all five targets")
+        wait_until(lambda: has_data("sum(up) == 6"), "all six targets")
         queries = [target["expr"] for panel in json.loads(packaged("monitoring", "dashboard.json"))["panels"]
                    for target in panel["targets"]]
         others = re.findall(r"kvasir_\w+", packaged("monitoring", "alerts.yaml") + packaged("kubernetes", "autoscaler.yaml"))

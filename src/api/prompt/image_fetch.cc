@@ -32,6 +32,17 @@ class ImageFetch : public std::enable_shared_from_this<ImageFetch> {
     if (call_.history != nullptr) call_.history = &history_.emplace(*call_.history);
   }
 
+  // The key's limits apply before the first fetch, also on routes that compute nothing.
+  void Start() {
+    call_.fetch_use = std::make_shared<KeyUse>();
+    HttpHeaders headers;  // An admitted request gets them later, with its tokens counted.
+    const std::optional<ApiError> refusal =
+        call_.fetch_use->Begin(call_.service.keys().account(call_.tenant).meter, {}, &headers);
+    if (!refusal.has_value()) return Advance();
+    for (const auto& [name, value] : headers) call_.exchange->reply_headers().Add(name, value);
+    call_.Fail(*refusal);
+  }
+
   void Advance() {
     if (!call_.exchange->connected()) return call_.Fail(TimedOut());
     for (; !urls_.empty() && fetched_->by_url.size() < kMaxUrls; urls_.pop_back()) {
@@ -95,7 +106,7 @@ bool FetchImagesFirst(const ApiCall& call, void (*handler)(const ApiCall&)) {
     return false;
   std::make_shared<ImageFetch>(call, handler, std::move(request.prompt.unfetched_urls),
                                request.generation.timeout_s)
-      ->Advance();
+      ->Start();
   return true;
 }
 

@@ -326,6 +326,7 @@ void AppendStores(const EngineSnapshot& engine, const std::vector<StoreState>& s
 }
 
 void AppendHttp(const HttpServerCounters& http, PrometheusText* out) {
+  AppendCertificateExpiry(http, out);
   out->Counter("kvasir_http_connections_accepted_total", "Accepted connections",
                http.connections_accepted);
   out->Counter("kvasir_http_connections_refused_total",
@@ -541,6 +542,12 @@ std::string ApiMetrics::Render(std::string_view model_name,
     out.Sample(count, {labels[0], {"finished_reason", std::string(NameOf(reason))}});
   }
   return out.Take();
+}
+
+void AppendCertificateExpiry(const HttpServerCounters& http, PrometheusText* out) {
+  if (!http.certificate_expires_at.has_value()) return;
+  out->Gauge("kvasir_http_certificate_expiry_timestamp_seconds",
+             "When the HTTPS certificate expires, in Unix time", *http.certificate_expires_at);
 }
 
 }  // namespace kvasir

@@ -105,6 +105,9 @@ class ApiMetrics {
   LossTotals losses_ KV_GUARDED_BY(mutex_){};
 };
 
+// Appends nothing without HTTPS.
+void AppendCertificateExpiry(const HttpServerCounters& http, PrometheusText* out);
+
 }  // namespace kvasir
 
 #endif  // KVASIR_API_STATUS_METRICS_H_

@@ -2,6 +2,7 @@
 
 #include <fmt/format.h>
 
+#include <algorithm>
 #include <cmath>
 #include <nlohmann/json.hpp>
 
@@ -38,6 +39,7 @@ Json ToJson(const RequestRecord& record) {
   Json json;
   json["event"] = "request";
   json["id"] = record.request_id;
+  if (!record.traceparent.empty()) json["traceparent"] = record.traceparent;
   json["peer"] = record.peer;
   json["method"] = record.method;
   json["path"] = record.path.substr(0, kMaxPathBytes);
@@ -98,11 +100,34 @@ bool NeedsQuotes(const std::string& value) {
   return false;
 }
 
+// The header's version, trace id, parent id and flags; empty if it is missing, repeated or invalid.
+// Source: W3C Trace Context, section 3.2.
+std::string_view TraceParentOf(const HttpHeaders& headers) {
+  constexpr std::string_view kZeros = "00-00000000000000000000000000000000-0000000000000000-00";
+  std::string_view text;
+  for (const auto& [name, value] : headers) {
+    if (!EqualsIgnoreCase(name, "traceparent")) continue;
+    if (!text.empty()) return {};
+    text = value;
+  }
+  // Later versions may append fields.
+  if (text.size() > kZeros.size() && text[kZeros.size()] == '-' && !text.starts_with("00"))
+    text = text.substr(0, kZeros.size());
+  const bool has_form = std::ranges::equal(text, kZeros, [](char c, char form) {
+    return form == '-' ? c == '-' : (c >= '0' && c <= '9') || (c >= 'a' && c <= 'f');
+  });
+  if (!has_form || text.starts_with("ff")) return {};
+  const bool has_ids =
+      text.substr(3, 32) != kZeros.substr(3, 32) && text.substr(36, 16) != kZeros.substr(36, 16);
+  return has_ids ? text : std::string_view();
+}
+
 }  // namespace
 
 RequestRecord BeginRecord(const HttpRequest& request, int status) {
   RequestRecord record = RecordOfRejection(
       {request.peer, request.request_id, request.method, request.path, status, ""});
+  record.traceparent = TraceParentOf(request.headers);
   record.total_ms = static_cast<double>(SteadyClock().Now() - request.received_us) / 1000.0;
   return record;
 }

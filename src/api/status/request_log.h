@@ -46,6 +46,7 @@ struct RelayRecord {
 
 struct RequestRecord {
   std::string request_id;
+  std::string traceparent;  // Empty unless the request has a valid one.
   std::string peer;
   std::string method;
   std::string path;
