@@ -356,12 +356,14 @@ class OptionTranslator {
     return Apply(*option, name, value);
   }
 
-  // Three of Kvasir's own options have further meanings in the other programs. `attached` is empty
+  // Some of Kvasir's own options have further meanings in the other programs. `attached` is empty
   // or "=VALUE".
   void TranslateOwn(const std::string& name, const std::string& attached) {
     const bool takes_next = own_.at(name) && attached.empty() && !rest_.empty();
     const std::string value = takes_next ? Take() : attached.substr(attached.empty() ? 0 : 1);
-    if (name == "-n" && (value == "-1" || value == "-2")) return;  // No limit, the default.
+    if (IsAmong(name, "-n --max-tokens") && IsAmong(value, "-1 -2"))
+      return;  // No limit, the default.
+    if (name == "--seed" && value == "-1" && own_.contains("--temp")) return;  // A random one.
     if (name == "--draft" && !value.empty() &&
         value.find_first_not_of("0123456789") == value.npos) {
       result_.notes.push_back(

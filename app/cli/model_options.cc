@@ -77,6 +77,10 @@ void AddDevice(Options& options, std::string* name) {
 void AddModelOptions(Options& options, ModelFlags& flags, uint32_t least_context,
                      const char* context_help) {
   AddModelPath(options, &flags.path, &flags.models_dir);
+  options
+      .Add("--pooling", &flags.pooling,
+           "Refuse a model whose embeddings are pooled otherwise: last, mean or cls")
+      .Type("NAME");
   AddDevice(options, &flags.device);
   options
       .Add("--threads", &flags.threads,

@@ -19,6 +19,7 @@ constexpr size_t kQuickTextBytes = 64 << 10;
 // How texts become prompts.
 struct PromptForm {
   EncodeOptions options = {};
+  bool add_bos = true;  // If the model has one. With a suffix, it precedes the marks.
   std::optional<std::vector<TokenId>> suffix;  // Set: each prompt asks for what comes before it.
 };
 
@@ -29,20 +30,20 @@ Status EncodeInput(const Tokenizer& tokenizer, const PromptForm& form, bool echo
     return OkStatus();
   }
   KV_ASSIGN_OR_RETURN(out->tokens, tokenizer.Encode(input.text, form.options, stop));
-  shown->bos_added =
-      tokenizer.adds_bos() && !out->tokens.empty() && tokenizer.bos() == out->tokens.front();
+  shown->bos_added = form.add_bos && tokenizer.adds_bos() && !out->tokens.empty() &&
+                     tokenizer.bos() == out->tokens.front();
   if (echo) shown->text = std::move(input.text);
   return OkStatus();
 }
 
 std::optional<ApiError> ReadSuffix(const ApiCall& call, std::string_view text,
-                                   GenerationParameters* parameters, PromptForm* form) {
-  if (auto error = PrepareInfill(*call.model, "suffix", parameters)) return error;
-  if (auto error = CheckTextLength(*call.model, text, parameters->max_tokens, "prompt"))
+                                   const GenerationParameters& parameters, PromptForm* form) {
+  if (auto error = CheckInfill(*call.model, "suffix")) return error;
+  if (auto error = CheckTextLength(*call.model, text, parameters.max_tokens, "prompt"))
     return error;
   form->options.add_bos = false;
   StatusOr<std::vector<TokenId>> tokens = call.model->text->tokenizer().Encode(
-      text, form->options, call.stop_check(parameters->timeout_s));
+      text, form->options, call.stop_check(parameters.timeout_s));
   if (!tokens.ok()) return ErrorFromStatus(tokens.status());
   form->suffix = *std::move(tokens);
   return std::nullopt;
@@ -73,10 +74,15 @@ std::optional<ApiError> ReadPrompts(const ApiCall& call, const PromptForm& form,
     const Status status = EncodeInput(*out->tokenizer, form, parameters.echo, stop,
                                       std::move(inputs[i]), &prompt, &echo);
     if (!status.ok()) return ErrorFromStatus(status);
+    const std::optional<InfillMarks>& marks = model.text->infill();
+    out->infills.push_back(
+        form.suffix.has_value() ||
+        (marks.has_value() && marks->AsksForMiddle(prompt.tokens, *out->tokenizer)));
     if (form.suffix.has_value()) {
       const std::vector<TokenId> prefix = std::exchange(prompt.tokens, {});
-      if (out->tokenizer->adds_bos()) prompt.tokens.push_back(*out->tokenizer->bos());
-      model.text->infill()->Append(prefix, *form.suffix, &prompt.tokens);
+      if (form.add_bos && out->tokenizer->adds_bos())
+        prompt.tokens.push_back(*out->tokenizer->bos());
+      marks->Append(prefix, *form.suffix, &prompt.tokens);
     }
     if (TruncatePrompt(model, parameters, &prompt)) {
       decodes = parameters.echo;
@@ -100,8 +106,9 @@ void HandleCompletion(const ApiCall& call) {
       BeginGeneration(call, std::move(request.generation), request.prompts.size());
   PromptForm form;
   form.options.parse_special = request.parse_special;
+  form.options.add_bos = form.add_bos = request.add_special;
   if (!request.suffix.empty())
-    error = ReadSuffix(call, request.suffix, &generation.parameters, &form);
+    error = ReadSuffix(call, request.suffix, generation.parameters, &form);
   if (!error.has_value()) error = ReadPrompts(call, form, std::move(request.prompts), &generation);
   if (error.has_value()) return call.Fail(*error);
   auto writer = std::make_unique<ChoicesWriter>(generation, /*chat=*/false);

@@ -29,6 +29,7 @@ struct Generation {
   std::vector<Prompt> prompts;
   size_t pixel_bytes = 0;        // As in RenderedChat.
   std::vector<Echo> echoes;      // By prompt; may be empty.
+  std::vector<bool> infills;     // Likewise: whether the answer fills in a middle.
   AnswerParser::Options answer;  // How to find thoughts and calls in the answer to a chat.
   ToolAliases aliases;
   bool fills_context = false;      // The context ends a long answer, and not "max_tokens".

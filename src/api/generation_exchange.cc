@@ -20,7 +20,7 @@ namespace {
 
 // How much of the prompt an explanation shows on either side of where it left the cache.
 constexpr size_t kDivergenceTokens = 12;
-// How long a later prompt waits when it has found the engine's queue full.
+// How long a document waits when it has found the engine's queue full.
 constexpr std::chrono::milliseconds kFullQueuePause{50};
 // How often a stream is checked for silence. Agents give up on one without events, comments or not.
 constexpr std::chrono::seconds kKeepAlivePause{5};
@@ -158,7 +158,7 @@ void GenerationExchange::Start(const ApiCall& call, Generation generation,
   call.exchange->OnDisconnect([weak = std::weak_ptr<GenerationExchange>(self)] {
     if (const auto alive = weak.lock()) alive->OnDisconnect();
   });
-  self->unaccepted_count_ = std::min(self->unsent_.size(), kMaxEnginePrompts);
+  self->unaccepted_count_ = self->has_documents_ ? 1 : self->unsent_.size();
   if (self->unsent_.empty()) {
     self->OpenReply();
   } else if (self->parameters_.stream && !MayGoElsewhere(call, self->bookmarks_.has_value())) {
@@ -174,7 +174,7 @@ void GenerationExchange::Start(const ApiCall& call, Generation generation,
 }
 
 std::optional<ApiError> GenerationExchange::BeginBookmarks() {
-  if (call_.request().headers.Find(kRouterField) == nullptr || parameters_.pooling.has_value() ||
+  if (call_.request().headers.Find(kRouterField) == nullptr || has_documents_ ||
       !call_.service.keys().account(call_.tenant).may_route) {
     return std::nullopt;
   }
@@ -245,8 +245,8 @@ GenerateRequest GenerationExchange::RequestFor(size_t index) {
   Prompt& prompt = generation_.prompts[index];
   GenerateRequest request;
   const uint32_t room = call_.model->context_tokens - static_cast<uint32_t>(prompt.tokens.size());
-  const bool later = index >= kMaxEnginePrompts;  // It may have to be submitted again.
-  request.prompt = explain_ || later ? prompt : std::move(prompt);
+  // A document may have to be submitted again.
+  request.prompt = explain_ || has_documents_ ? prompt : std::move(prompt);
   request.output = OutputOf(parameters_);
   if (bookmarks_.has_value()) bookmarks_->AddBegun(index, &request);
   request.pooling = parameters_.pooling.value_or(Pooling::kLast);
@@ -256,6 +256,8 @@ GenerateRequest GenerationExchange::RequestFor(size_t index) {
   request.client = std::hash<std::string>()(RouterClientOf(call_.request()).id);
   request.priority = parameters_.priority;
   request.options = parameters_.sequence;
+  if (!generation_.infills.empty() && generation_.infills[index])
+    AddInfillEnds(*call_.model, &request.options);
   // Built here if this is its first use, and not by the engine thread.
   if (request.options.grammar != nullptr) generation_.tokenizer->trie();
   request.options.sampling.seed = seed_;
@@ -263,8 +265,7 @@ GenerateRequest GenerationExchange::RequestFor(size_t index) {
   request.length_given = parameters_.max_tokens.has_value();
   request.choice_count = parameters_.choice_count;
   request.group = group_;
-  const size_t together = later ? running_count_ + 1 : std::min(parts_.size(), kMaxEnginePrompts);
-  request.group_sequences = parameters_.choice_count * static_cast<uint32_t>(together);
+  request.group_sequences = parameters_.choice_count * static_cast<uint32_t>(parts_.size());
   request.deadline = deadline_;
   request.ends_when_saved = request.output == Output::kCache;
   request.want_progress = parameters_.stream && parameters_.return_progress;
@@ -276,7 +277,7 @@ GenerateRequest GenerationExchange::RequestFor(size_t index) {
 
 void GenerationExchange::Advance() {
   if (over_) return;
-  while (!leaving_ && !unsent_.empty() && running_count_ < kMaxEnginePrompts) {
+  while (!leaving_ && !unsent_.empty() && running_count_ < max_running_) {
     if (open_ && call_.model->clock->Now() >= deadline_) return Fail(TimedOut());
     const size_t index = unsent_.front();
     unsent_.pop_front();
@@ -308,6 +309,7 @@ void GenerationExchange::OnEvents(size_t index) {
     --running_count_;
   }
   if (batch.rejected.has_value()) return OnRefused(index, *batch.rejected);
+  if (batch.end.has_value()) max_running_ = std::min(max_running_ + 1, kMaxEnginePrompts);
   if (batch.progress.has_value()) part.progress = batch.progress;
   for (TokenEvent& event : batch.events) part.held.push_back(std::move(event));
   if (open_) {
@@ -321,14 +323,14 @@ void GenerationExchange::OnEvents(size_t index) {
   if (HoldMemory()) Advance();
 }
 
-// A request that the engine has accepted does not fail because others have filled the queue since.
 void GenerationExchange::OnRefused(size_t index, const Status& status) {
-  const bool was_accepted = open_ && index >= kMaxEnginePrompts;
-  if (!was_accepted) key_use_.End(TokenCounts());
-  if (!was_accepted || status.code() != StatusCode::kResourceExhausted)
+  if (!has_documents_) key_use_.End(TokenCounts());
+  if (!has_documents_ || status.code() != StatusCode::kResourceExhausted)
     return Fail(ErrorFromStatus(status));
   if (!call_.exchange->connected()) return OnDisconnect();
   unsent_.push_front(index);
+  max_running_ = std::max<size_t>(running_count_, 1);
+  if (running_count_ > 0) return;  // The end of another document brings the next try.
   call_.exchange->OnDeadline(kFullQueuePause, [self = shared_from_this()] { self->Advance(); });
 }
 
@@ -379,7 +381,7 @@ void GenerationExchange::TakeEvents(size_t index) {
     writer_->ShowProgress(index, *progress);
   }
   for (TokenEvent& event : std::exchange(parts_[index].held, {})) {
-    if (!event.of_prompt && !parameters_.pooling.has_value()) ObserveToken(index, event);
+    if (!event.of_prompt && !has_documents_) ObserveToken(index, event);
     if (bookmarks_.has_value()) {
       bookmarks_->Add(index, std::move(event));
     } else {
@@ -401,7 +403,7 @@ void GenerationExchange::ObserveToken(size_t index, const TokenEvent& event) {
 
 void GenerationExchange::Write(size_t index, TokenEvent&& event) {
   if (event.of_prompt) return writer_->AddPosition(index, std::move(event));
-  if (parameters_.pooling.has_value()) return writer_->AddVector(index, std::move(event.vector));
+  if (has_documents_) return writer_->AddVector(index, std::move(event.vector));
   Part& part = parts_[index];
   if (event.start.has_value() && explain_ && parameters_.stream && parts_.size() == 1) {
     // The reader of a stream need not wait for its end to see what was reused.

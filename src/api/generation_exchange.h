@@ -2,9 +2,10 @@
 // through the engine to a ReplyWriter, whose reply it sends whole or streamed.
 //
 // One HTTP request may hold several prompts; each is one GenerateRequest, and they are answered
-// together or not at all: nothing of the reply is sent before the engine has taken all of them, or the
-// first kMaxEnginePrompts. Further prompts follow as those end. The engine's events come as posts on
-// the exchange's strand. When the client goes away its requests are cancelled at once.
+// together or not at all: nothing of the reply is sent before the engine has taken all of them.
+// Only documents to embed or rank wait here for places in the engine, and follow as others end.
+// The engine's events come as posts on the exchange's strand.
+// When the client goes away its requests are cancelled at once.
 // Only a stream that waits for a long step opens before the engine has taken it.
 // For a router, the reply goes in frames with bookmarks (wire/frames.h).
 // Owned by the wakers of its token streams until the last one ends. Thread: the exchange's strand.
@@ -42,7 +43,7 @@ std::optional<ApiError> CheckPrompt(const ServedModel& model, const Generation& 
 class GenerationExchange : public std::enable_shared_from_this<GenerationExchange> {
  public:
   // Replies now if the request cannot be served, later otherwise. REQUIRES: all prompts have passed
-  // CheckPrompt; a reply with more than kMaxEnginePrompts is not streamed.
+  // CheckPrompt; only documents number more than kMaxEnginePrompts.
   static void Start(const ApiCall& call, Generation generation,
                     std::unique_ptr<ReplyWriter> writer);
 
@@ -104,6 +105,7 @@ class GenerationExchange : public std::enable_shared_from_this<GenerationExchang
   const ApiCall call_;
   Generation generation_;
   const GenerationParameters& parameters_ = generation_.parameters;
+  const bool has_documents_ = parameters_.pooling.has_value();
   EventStream events_;
   std::unique_ptr<ReplyWriter> writer_;
   const BlockHash root_;  // The name of the empty prefix, from which those of the blocks follow.
@@ -115,8 +117,10 @@ class GenerationExchange : public std::enable_shared_from_this<GenerationExchang
   TimeUs deadline_ = kNever;        // On the engine's clock.
   size_t request_bytes_ = 0;        // The memory of prompts and sequences.
   std::vector<Part> parts_;
-  std::deque<size_t> unsent_;    // Parts that the engine does not have yet.
-  size_t running_count_ = 0;     // Parts that it has.
+  std::deque<size_t> unsent_;  // Parts that the engine does not have yet.
+  size_t running_count_ = 0;   // Parts that it has.
+  // For documents, it grows with each that ends, and shrinks when the engine's queue is full.
+  size_t max_running_ = has_documents_ ? kMaxEnginePrompts / 4 : kMaxEnginePrompts;
   size_t unaccepted_count_ = 0;  // The reply opens when the engine has accepted so many more.
   std::optional<RequestId> group_;
   std::optional<Bookmarks> bookmarks_;  // Only for a router, like the next three.

@@ -38,7 +38,7 @@ IdleStream::IdleStream(std::string_view path, std::string_view model, const Repl
   generation.created = origin.created;
   if (&ProtocolOf(path) == &kInfillProtocol) {
     writer_ = MakeInfillWriter(generation, /*truncated=*/false);
-  } else if (path == "/v1/completions") {
+  } else if (path == "/v1/completions" || path == "/completions") {
     writer_ = std::make_unique<ChoicesWriter>(generation, /*chat=*/false);
   } else {
     writer_ = ProtocolOf(path).make_writer(generation);

@@ -98,7 +98,7 @@ void HandleInfill(const ApiCall& call) {
   std::optional<ApiError> error =
       ParseInfillRequest(call.TakeBody(), call.schema_context(), &request);
   if (!error.has_value()) error = call.service.CheckModelName(request.generation.model);
-  if (!error.has_value()) error = PrepareInfill(model, "input_suffix", &request.generation);
+  if (!error.has_value()) error = CheckInfill(model, "input_suffix");
   if (error.has_value()) return call.Fail(*error);
   InfillPrompt infill(model, call.stop_check(request.generation.timeout_s));
   Prompt prompt;
@@ -111,6 +111,7 @@ void HandleInfill(const ApiCall& call) {
     generation.log_text = generation.tokenizer->Decode(prompt.tokens, {.special = true});
   }
   generation.prompts.front() = std::move(prompt);
+  generation.infills = {true};
   error = CheckPrompt(model, generation, 0, "input_prefix", "prompt");
   if (error.has_value()) return call.Fail(*error);
   auto writer = MakeInfillWriter(generation, truncated || infill.dropped_files());

@@ -41,6 +41,8 @@ constexpr ApiRoute kRoutes[] = {
     {"GET", "/v1/models/{id}", HandleModel, &kOpenAiProtocol, kWhileLoading},
     // For clients whose base URL lacks "/v1".
     {"POST", "/chat/completions", HandleChat, &kOpenAiProtocol, kImages},
+    {"POST", "/completions", HandleCompletion, &kOpenAiProtocol},
+    {"POST", "/embeddings", HandleEmbeddings, &kOpenAiProtocol},
     {"GET", "/models", HandleModels, &kOpenAiProtocol, kWhileLoading | kNotLogged},
     {"POST", "/tokenize", HandleTokenize, &kOpenAiProtocol},
     {"GET", "/tokenizer_info", HandleTokenizerInfo, &kOpenAiProtocol},

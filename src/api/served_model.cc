@@ -37,22 +37,20 @@ ApiError ServedModel::TooLong(uint64_t prompt_tokens, uint64_t completion_tokens
   return error;
 }
 
-std::optional<ApiError> PrepareInfill(const ServedModel& model, std::string_view field,
-                                      GenerationParameters* parameters) {
-  const std::optional<InfillMarks>& marks = model.text->infill();
-  if (!marks.has_value()) {
-    ApiError error = BadField(field,
-                              "This model has no fill-in-the-middle (FIM) tokens: use a model for "
-                              "code, or POST /v1/completions without a suffix");
-    error.code = "unsupported_parameter";
-    return error;
-  }
-  SequenceOptions& sequence = parameters->sequence;
-  for (const TokenId end : marks->ends) {
+std::optional<ApiError> CheckInfill(const ServedModel& model, std::string_view field) {
+  if (model.text->infill().has_value()) return std::nullopt;
+  ApiError error = BadField(field,
+                            "This model has no fill-in-the-middle (FIM) tokens: use a model for "
+                            "code, or POST /v1/completions without a suffix");
+  error.code = "unsupported_parameter";
+  return error;
+}
+
+void AddInfillEnds(const ServedModel& model, SequenceOptions* sequence) {
+  for (const TokenId end : model.text->infill()->ends) {
     const bool has_logit = static_cast<uint32_t>(Index(end)) < model.vocab_size;
-    if (has_logit && !sequence.ignore_eos) sequence.stop_tokens.push_back(end);
+    if (has_logit && !sequence->ignore_eos) sequence->stop_tokens.push_back(end);
   }
-  return std::nullopt;
 }
 
 bool TruncatePrompt(const ServedModel& model, const GenerationParameters& parameters,

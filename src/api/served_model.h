@@ -82,10 +82,10 @@ std::optional<ApiError> PrepareAnswer(const ServedModel& model, const ChatPrompt
                                       AnswerParser::Options* out, Adjustments* adjustments,
                                       size_t* unenforced_count);
 
-// Lets the answer end where the middle of a text does. 400 about `field` if the model cannot fill in
-// the middle.
-std::optional<ApiError> PrepareInfill(const ServedModel& model, std::string_view field,
-                                      GenerationParameters* parameters);
+// 400, about `field`, if the model cannot fill in the middle.
+std::optional<ApiError> CheckInfill(const ServedModel& model, std::string_view field);
+// Makes the answer stop where the middle ends. REQUIRES: the model passes CheckInfill.
+void AddInfillEnds(const ServedModel& model, SequenceOptions* sequence);
 
 // Applies "truncate_prompt_tokens", and returns whether that drops tokens. The first token stays if the
 // model needs it before every text. An image that would be cut goes as a whole.

@@ -64,6 +64,15 @@ bool HasBody(int status) { return status != 204 && status != 304; }
 // Empties `text` and frees its memory, which clear() and assigning an empty string do not.
 void Release(std::string* text) { std::string().swap(*text); }
 
+bool IsAscii(std::string_view text) {
+  return std::ranges::all_of(text, [](unsigned char byte) { return byte < 0x80; });
+}
+
+// JSON is always UTF-8, but some clients assume Latin-1 unless the header says otherwise.
+std::string_view WithCharset(std::string_view content_type) {
+  return content_type == "application/json" ? "application/json; charset=utf-8" : content_type;
+}
+
 }  // namespace
 
 bool IsDecidedByServer(std::string_view name) {
@@ -473,7 +482,7 @@ int HttpConnection::Reply(int status, std::string_view content_type, std::string
     status = error->status;
     ReplyError(*error, {}, /*close=*/false);
   } else {
-    Head(status, content_type, length, headers);
+    Head(status, IsAscii(body) ? content_type : WithCharset(content_type), length, headers);
     large ? large_body_.swap(body) : Output(body);
     Complete();
   }
@@ -487,7 +496,7 @@ void HttpConnection::StartStream(int status, std::string_view content_type,
   streaming_ = true;
   chunked_ = version_ >= 11;
   if (!chunked_) keep_alive_ = false;  // The end of the connection ends the body.
-  Head(status, content_type, std::nullopt, headers);
+  Head(status, WithCharset(content_type), std::nullopt, headers);
   const TimeUs interval = Us(service_->options.keep_alive_comment_interval);
   if (content_type.substr(0, 17) == "text/event-stream" && interval > 0 && !head_only_) {
     comment_at_ = Now() + interval;

@@ -75,6 +75,14 @@ void InfillMarks::Append(std::span<const TokenId> before, std::span<const TokenI
   if (middle.has_value()) prompt->push_back(*middle);
 }
 
+bool InfillMarks::AsksForMiddle(std::span<const TokenId> prompt, const Tokenizer& tokenizer) const {
+  for (size_t i = prompt.size(); i-- > 0;) {
+    if (prompt[i] == middle.value_or(prefix)) return true;
+    if (tokenizer.IsEndOfGeneration(prompt[i])) break;
+  }
+  return false;
+}
+
 std::optional<InfillMarks> FindInfillMarks(const GgufFile& file, const Tokenizer& tokenizer) {
   std::optional<InfillMarks> marks = FindThreeMarks(file, tokenizer);
   if (!marks.has_value()) return marks;

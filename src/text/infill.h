@@ -29,6 +29,9 @@ struct InfillMarks {
   // Appends the marks and both texts. The middle follows them.
   void Append(std::span<const TokenId> before, std::span<const TokenId> after,
               std::vector<TokenId>* prompt) const;
+  // Whether a prompt that a client has written asks for a middle. Marks before the end of an earlier
+  // text or message do not count.
+  bool AsksForMiddle(std::span<const TokenId> prompt, const Tokenizer& tokenizer) const;
 };
 
 // By the known spellings, or by the file's keys. nullopt: the model has no such marks.

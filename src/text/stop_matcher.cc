@@ -1,5 +1,7 @@
 #include "text/stop_matcher.h"
 
+#include <algorithm>
+
 namespace kvasir {
 
 StatusOr<StopMatcher> StopMatcher::Create(std::span<const std::string> stops) {
@@ -73,35 +75,55 @@ uint32_t StopMatcher::Step(uint32_t node, uint8_t byte) const {
   }
 }
 
-StopMatcher::Result StopMatcher::Feed(std::string_view text) {
+bool StopMatcher::Mentions(std::string_view text) const {
+  return std::ranges::any_of(
+      stops_, [text](const std::string& stop) { return stop.find(text) != std::string::npos; });
+}
+
+std::string_view StopMatcher::Release(size_t count) {
+  released_ = count;
+  const size_t marked = std::min(count, hidden_.size());
+  for (size_t i = marked; i-- > 0;) {
+    if (!hidden_[i]) continue;
+    buffer_.erase(i, 1);
+    --released_;
+  }
+  hidden_.erase(hidden_.begin(), hidden_.begin() + static_cast<ptrdiff_t>(marked));
+  return std::string_view(buffer_).substr(0, released_);
+}
+
+StopMatcher::Result StopMatcher::Feed(std::string_view text, bool hidden) {
   buffer_.erase(0, released_);
   released_ = 0;
   if (matched_) return {std::string_view(), matched_};
   const size_t before = buffer_.size();
   buffer_.append(text);
+  if (hidden) {
+    hidden_.resize(before, false);
+    hidden_.resize(buffer_.size(), true);
+  }
   for (size_t i = before; i < buffer_.size(); ++i) {
     state_ = Step(state_, static_cast<uint8_t>(buffer_[i]));
     const int32_t match = nodes_[state_].match;
     if (match < 0) continue;
+    if (hidden && !stops_[static_cast<size_t>(match)].ends_with(text)) continue;
     matched_ = static_cast<size_t>(match);
     // The stop string begins inside what was held back, so nothing of it has been shown.
     buffer_.resize(i + 1 - stops_[*matched_].size());
-    released_ = buffer_.size();
-    return {buffer_, matched_};
+    return {Release(buffer_.size()), matched_};
   }
-  released_ = buffer_.size() - nodes_[state_].depth;
-  return {std::string_view(buffer_).substr(0, released_), std::nullopt};
+  return {Release(buffer_.size() - nodes_[state_].depth), std::nullopt};
 }
 
 std::string_view StopMatcher::Flush() {
   buffer_.erase(0, released_);
-  released_ = buffer_.size();
   state_ = 0;
-  return buffer_;
+  return Release(buffer_.size());
 }
 
 void StopMatcher::Reset() {
   buffer_.clear();
+  hidden_.clear();
   released_ = 0;
   state_ = 0;
   matched_.reset();

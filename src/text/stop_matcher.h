@@ -38,8 +38,11 @@ class StopMatcher {
   static constexpr size_t kMaxTotalBytes = size_t{1} << 20;
 
   // The next piece of text. After a match everything further is dropped: emit is empty, `matched`
-  // stays.
-  Result Feed(std::string_view text);
+  // stays. A `hidden` piece, such as the spelling of a control token, is never released, and completes
+  // only stop strings that contain all of it.
+  Result Feed(std::string_view text, bool hidden = false);
+  // Whether a stop string contains `text`. O(bytes of all stop strings).
+  bool Mentions(std::string_view text) const;
 
   // The end of the text: what was held back, now that no stop string can come of it. Empty after a
   // match.
@@ -67,6 +70,7 @@ class StopMatcher {
   void LinkFailures();
   uint32_t Child(uint32_t node, uint8_t byte) const;  // 0: none.
   uint32_t Step(uint32_t node, uint8_t byte) const;
+  std::string_view Release(size_t count);  // The first bytes of buffer_, without the hidden ones.
 
   std::vector<std::string> stops_;
   std::vector<Node> nodes_;
@@ -75,6 +79,7 @@ class StopMatcher {
   uint32_t state_ = 0;
   std::string buffer_;  // [released_, end) is held back; what lies before was returned last time.
   size_t released_ = 0;
+  std::vector<bool> hidden_;  // For each byte that is held back, up to the last hidden one.
   std::optional<size_t> matched_;
 };
 

@@ -258,13 +258,13 @@ class InfillTest(unittest.TestCase):
 
     def test_infill_answers_as_the_marked_prompt_also_streamed_and_through_a_router(self):
         body = {"input_prefix": "area = ", "input_suffix": "\nprint(area)", "prompt": "pi", "n_predict": 60, "seed": 3,
-                "input_extra": [{"filename": "a.py", "text": "pi = 3\n"}], "n_indent": 4}
+                "input_extra": [{"filename": "a.py", "text": "pi = 3\n"}], "t_max_prompt_ms": 4}
         marked = ("<|repo_name|>myproject\n<|file_sep|>a.py\npi = 3\n<|file_sep|>filename\n"
                   "<|fim_prefix|>area = <|fim_suffix|>\nprint(area)<|fim_middle|>pi")
         reply = self.server.post("/infill", body)
         self.assertEqual(reply["content"], answer(self.server, asked=marked))
         self.assertEqual((reply["stop_type"], reply["tokens_predicted"], reply["truncated"], ignored_in(reply)),
-                         ("limit", 60, False, ["n_indent"]))
+                         ("limit", 60, False, ["t_max_prompt_ms"]))
         with Router(self.server.url) as router:
             wait_until(lambda: router.request("GET", "/ready")[0] == 200, "the router")
             with Stream(router, "/infill", body) as stream:

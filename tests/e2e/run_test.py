@@ -188,7 +188,7 @@ class RunTest(ProgramTest):
                               (["--top-p", "0"], "--top-p is"), (["--top-p", "1.5"], "--top-p is"), (["--min-p", "2"], "--min-p is"),
                               (["--repeat-penalty", "0"], "--repeat-penalty is"), (["--top-k", "-1"], "top-k"),
                               (["--logit-bias", "5"], "logit-bias"), (["--logit-bias", "99999:1"], "99999"),
-                              (["--stop", ""], "stop"), (["--threads", "0"], "threads"), (["--seed", "-1"], "seed"),
+                              (["--stop", ""], "stop"), (["--threads", "0"], "threads"), (["--seed", "-2"], "seed"),
                               (["--seed", "99999999999999999999"], "seed"), (["--seed", "x"], "seed"),
                               (["--top-k", "4294967296"], "top-k"),
                               (["--ctx", "999999"], "more than the model's 8192; give --ctx 8192"),

@@ -184,11 +184,11 @@ class FieldsTest(ServerTest):
         for fields, param in [
                 ({"temperature": -0.1}, "temperature"), ({"temperature": "hot"}, "temperature"),
                 ({"top_p": 1.5}, "top_p"), ({"top_k": -2}, "top_k"), ({"min_p": 2}, "min_p"), ({"n": 0}, "n"),
-                ({"n": 1000}, "n"), ({"max_tokens": 0}, "max_tokens"), ({"max_tokens": -1}, "max_tokens"),
+                ({"n": 1000}, "n"), ({"max_tokens": 0}, "max_tokens"), ({"max_tokens": -3}, "max_tokens"),
                 ({"max_tokens": 1.5}, "max_tokens"), ({"max_completion_tokens": 0}, "max_completion_tokens"),
                 ({"presence_penalty": 3}, "presence_penalty"), ({"frequency_penalty": -3}, "frequency_penalty"),
                 ({"repetition_penalty": 0}, "repetition_penalty"), ({"stop": 5}, "stop"), ({"stop": [""]}, "stop"),
-                ({"stop": ["x"] * 17}, "stop"), ({"seed": "x"}, "seed"), ({"logit_bias": {"a": 1}}, "logit_bias"),
+                ({"stop": ["x"] * 257}, "stop"), ({"seed": "x"}, "seed"), ({"logit_bias": {"a": 1}}, "logit_bias"),
                 ({"logit_bias": {"1": 101}}, "logit_bias"), ({"logit_bias": {"99999999": 1}}, "logit_bias"),
                 ({"logprobs": 3}, "logprobs"), ({"top_logprobs": 3}, "top_logprobs"),
                 ({"logprobs": True, "top_logprobs": 21}, "top_logprobs"), ({"stream": "yes"}, "stream"),

@@ -108,6 +108,7 @@ std::optional<ApiError> NamedPrompt(const Pending& pending, KvPrefixRequest& req
     if (error.has_value()) return error;
     EncodeOptions options;
     options.parse_special = request.parse_special;
+    options.add_bos = request.add_special;
     tokens = model.text->tokenizer().Encode(request.prompt->text, options, stop);
   } else if (request.prompt.has_value()) {
     tokens = std::move(request.prompt->tokens);

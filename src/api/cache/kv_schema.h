@@ -31,7 +31,8 @@ struct KvPrefixRequest {
   std::string cache_salt;
   std::optional<BlockHash> hash;
   std::optional<PromptInput> prompt;
-  bool parse_special = true;  // As for completions.
+  bool parse_special = true;  // As for completions, like the next.
+  bool add_special = true;
   std::optional<ChatPromptInput> chat;
   TimeUs ttl_us = 3'600'000'000;
 };

@@ -103,6 +103,11 @@ std::vector<Constraint> ConstraintsOf(RequestFields& fields, FormatField place) 
       constraints.push_back({std::string(field.name), field.notation, *source});
     }
     AddStructuredOutputs(fields, &constraints);
+    // A schema narrows the format json_object.
+    if (std::ranges::count(constraints, Notation::kSchema, &Constraint::notation) > 0) {
+      std::erase_if(constraints,
+                    [](const Constraint& each) { return each.notation == Notation::kAnyObject; });
+    }
   } else if (place == FormatField::kText) {
     const Value* const text = FindMember(fields.body(), "text");
     if (text != nullptr && !text->is(Kind::kDict)) {
@@ -185,13 +190,17 @@ void Constrain(RequestFields& fields, const std::vector<Constraint>& constraints
 void ReadAnswerGrammar(RequestFields& fields, FormatField own, const SchemaContext& context,
                        GenerationParameters* out) {
   using enum FormatField;
-  Constrain(fields, ConstraintsOf(fields, own), context, out);
+  const std::vector<Constraint> given = ConstraintsOf(fields, own);
+  Constrain(fields, given, context, out);
+  const bool is_any_object = !given.empty() && given.front().notation == Notation::kAnyObject;
   for (const FormatField other : {kResponseFormat, kText, kOutputConfig, kOutputFormat}) {
     if (other == own) continue;
     fields.Try([&] {
       const std::vector<Constraint> constraints = ConstraintsOf(fields, other);
       if (constraints.empty()) return;
-      if (out->sequence.grammar != nullptr) {
+      const bool narrows = is_any_object && out->foreign_format.empty() &&
+                           constraints.front().notation == Notation::kSchema;
+      if (out->sequence.grammar != nullptr && !narrows) {
         return fields.Fail(BadField("", "another field gives the answer its format"));
       }
       Constrain(fields, constraints, context, out);

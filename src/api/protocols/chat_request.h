@@ -54,8 +54,8 @@ struct SchemaContext {
 };
 
 inline constexpr size_t kMaxNameBytes = 1024;
-inline constexpr size_t kMaxStops = 16;
-inline constexpr size_t kMaxStopBytes = 4096;  // The limit for all stop strings together.
+inline constexpr size_t kMaxStops = 256;
+inline constexpr size_t kMaxStopBytes = 16384;  // The limit for all stop strings together.
 inline constexpr double kMaxTimeoutSeconds = 86'400.0;
 
 // How to generate and deliver answers. A protocol sets the members that it has fields for.

@@ -24,7 +24,7 @@ class GenerationReader {
   void ReadLength() {
     int64_t count = 0;
     for (const char* name : {names_.max_tokens, names_.newer_max_tokens}) {
-      if (name != nullptr &&
+      if (name != nullptr && !SaysNoLimit(name) &&
           fields_.ReadInteger(name, names_.least_max_tokens, INT32_MAX, &count)) {
         out_.max_tokens = static_cast<uint32_t>(count);
       }
@@ -71,7 +71,8 @@ class GenerationReader {
     ExtensionNumber("xtc_probability", 0.0, 1.0, &sampling_.xtc_probability);
     fields_.Try([this] { Number("xtc_threshold", 0.0, 1.0, &sampling_.xtc_threshold); });
     fields_.Try([this] { Number("top_n_sigma", -1.0, 100.0, &sampling_.top_n_sigma); });
-    if (fields_.ReadInteger("seed", INT64_MIN, INT64_MAX, &integer)) {
+    // To llama-server, vLLM and Ollama, -1 asks for a random seed.
+    if (fields_.ReadInteger("seed", INT64_MIN, INT64_MAX, &integer) && integer != -1) {
       sampling_.seed = static_cast<uint64_t>(integer);
       out_.seed_given = true;
     }
@@ -132,7 +133,14 @@ class GenerationReader {
                           out_.sequence.min_new_tokens, limit, limit_name));
   }
 
-  // The lowest limit counts. llama-server's -1 and -2 are none.
+  // llama-server and Ollama write -1 for no limit, and -2 for that of the context.
+  bool SaysNoLimit(const char* name) const {
+    const jinja::Value* const limit = fields_.ReadValue(name);
+    return limit != nullptr && limit->is_number() &&
+           (limit->as_double() == -1 || limit->as_double() == -2);
+  }
+
+  // The lowest limit counts.
   void ReadOtherLimit(const char* name) {
     int64_t count = 0;
     if (!fields_.ReadInteger(name, -2, INT32_MAX, &count) || count < 0) return;

@@ -1,4 +1,7 @@
 // Server-sent events with one "data:" line of JSON each, as framings of streams.
+//
+// Events are pure ASCII, because Python's requests decodes a stream as Latin-1, and httpx ends a line
+// at U+0085, U+2028 and U+2029.
 // Source: the WHATWG HTML standard, 9.2.
 #ifndef KVASIR_API_PROTOCOLS_SSE_H_
 #define KVASIR_API_PROTOCOLS_SSE_H_

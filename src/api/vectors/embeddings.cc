@@ -18,13 +18,16 @@ constexpr const char* kCannotEmbed = "This model's embeddings cannot be computed
 
 // Token ids are taken as they are. A text gets what the model was trained with: its prompt in front,
 // and the appended tokens, which stay even if the text is cut.
-StatusOr<Prompt> PromptToEmbed(const TextModel& model, PromptInput input, size_t max_tokens,
-                               const StopCheck& stop) {
+StatusOr<Prompt> PromptToEmbed(const TextModel& model, PromptInput input, bool add_special,
+                               size_t max_tokens, const StopCheck& stop) {
   const VectorSettings& settings = model.vectors();
   std::vector<TokenId> tokens = std::move(input.tokens);
   if (!input.is_tokens) {
     input.text.insert(0, settings.prompt);
-    KV_ASSIGN_OR_RETURN(tokens, model.tokenizer().Encode(input.text, {}, stop));
+    KV_ASSIGN_OR_RETURN(tokens,
+                        model.tokenizer().Encode(input.text, {.add_bos = add_special}, stop));
+  }
+  if (!input.is_tokens && add_special) {
     const size_t room = max_tokens - std::min(max_tokens, settings.appended.size());
     tokens.resize(std::min(tokens.size(), room));
     tokens.insert(tokens.end(), settings.appended.begin(), settings.appended.end());
@@ -36,7 +39,7 @@ StatusOr<Prompt> PromptToEmbed(const TextModel& model, PromptInput input, size_t
 
 // Stops at the first text that does not fit, so that a refusal is quick.
 std::optional<ApiError> FillEmbeddingPrompts(const ApiCall& call, std::vector<PromptInput> inputs,
-                                             Generation* out) {
+                                             bool add_special, Generation* out) {
   const ServedModel& model = *call.model;
   const StopCheck stop = call.stop_check(out->parameters.timeout_s);
   const std::optional<uint32_t> cut = model.TruncatedLength(out->parameters);
@@ -56,7 +59,7 @@ std::optional<ApiError> FillEmbeddingPrompts(const ApiCall& call, std::vector<Pr
     StatusOr<Prompt> prompt =
         frame.has_value() && !inputs[i].is_tokens
             ? frame->For(inputs[i].text, max_tokens)
-            : PromptToEmbed(*model.text, std::move(inputs[i]), max_tokens, stop);
+            : PromptToEmbed(*model.text, std::move(inputs[i]), add_special, max_tokens, stop);
     if (!prompt.ok()) return RefusedField("input", "'input'", prompt.status());
     out->prompts[i] = *std::move(prompt);
     if (auto error = CheckPrompt(model, *out, i, "input", "input")) return error;
@@ -80,7 +83,7 @@ void HandleEmbeddings(const ApiCall& call) {
   request.generation.pooling = settings.pooling.value_or(Pooling::kLast);
   Generation generation =
       BeginGeneration(call, std::move(request.generation), request.inputs.size());
-  error = FillEmbeddingPrompts(call, std::move(request.inputs), &generation);
+  error = FillEmbeddingPrompts(call, std::move(request.inputs), request.add_special, &generation);
   if (error.has_value()) return call.Fail(*error);
   auto writer = std::make_unique<EmbeddingsWriter>(
       generation.model_name, request.form, generation.prompts.size(), call.model->embedding_size);

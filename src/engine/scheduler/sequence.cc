@@ -223,19 +223,24 @@ uint32_t Sequence::CountAllowed(std::span<const TokenId> guesses) const {
 
 std::string_view Sequence::Append(TokenId token) {
   KV_CHECK(!finished());
+  Advance(token);
+  if (indent_limit_.Cut(&text_, /*is_last=*/finished())) {
+    finish_ = FinishReason::kLength;
+    matched_stop_.reset();
+  }
+  return text_;
+}
+
+void Sequence::Advance(TokenId token) {
   known_.push_back(token);
   sampler_.NoteGenerated(token);
   text_.clear();
   if (matcher_.has_value() && !Follow(token, *matcher_)) {
     // No token continues the text, so Choose had nothing to choose from.
     Finish(FinishReason::kLength);
-    return text_;
-  }
-  if (EndsAnswer(token)) {
+  } else if (EndsAnswer(token)) {
     Finish(FinishReason::kStop);
-    return text_;
-  }
-  if (const std::optional<size_t> stop = AddText(token)) {
+  } else if (const std::optional<size_t> stop = AddText(token)) {
     finish_ = FinishReason::kStop;  // Nothing is held back that would still be shown.
     matched_stop_ = static_cast<uint32_t>(*stop);
   } else if (matcher_.has_value() && !matcher_->can_continue()) {
@@ -243,16 +248,20 @@ std::string_view Sequence::Append(TokenId token) {
   } else if (known_.size() - prompt_tokens_ >= options_.max_new_tokens) {
     Finish(FinishReason::kLength);
   }
-  return text_;
 }
 
 std::optional<size_t> Sequence::AddText(TokenId token) {
   std::string_view text = detokenizer_.Append(token);
+  // The text lacks most control tokens, but a stop string may spell one.
+  const std::string_view spelling = tokenizer_->TokenBytes(token);
+  const bool is_spelled = text.empty() && tokenizer_->IsControl(token) &&
+                          !(thoughts_.has_value() && thoughts_->in_thoughts()) &&
+                          stop_matcher_.Mentions(spelling);
   if (thoughts_.has_value()) {
     const bool was_thinking = thoughts_->in_thoughts();
     if (const size_t passed = thoughts_->Add(token); passed > 0) {
       // Counted from the end, because the text may begin with a character of an earlier token.
-      const size_t rest = std::min(text.size(), tokenizer_->TokenBytes(token).size() - passed);
+      const size_t rest = std::min(text.size(), spelling.size() - passed);
       text_.append(stop_matcher_.Flush()).append(undecided_).append(text, 0, text.size() - rest);
       undecided_.clear();
       text.remove_prefix(text.size() - rest);
@@ -262,11 +271,15 @@ std::optional<size_t> Sequence::AddText(TokenId token) {
       if (thoughts_->IsClosingMarker(options_.stops[i])) return i;
     }
     text = undecided_.append(text);
-    if (thoughts_->undecided()) return std::nullopt;
+    if (thoughts_->undecided() && !is_spelled) return std::nullopt;
   }
-  const StopMatcher::Result result = stop_matcher_.Feed(text);
+  StopMatcher::Result result = stop_matcher_.Feed(text);
   text_.append(result.emit);
   undecided_.clear();
+  if (is_spelled) {
+    result = stop_matcher_.Feed(spelling, /*hidden=*/true);
+    text_.append(result.emit);
+  }
   return result.matched;
 }
 

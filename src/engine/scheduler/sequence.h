@@ -27,6 +27,7 @@
 #include "engine/sampling/sampler.h"
 #include "text/chat/thought_tracker.h"
 #include "text/grammar/grammar.h"
+#include "text/indent_limit.h"
 #include "text/stop_matcher.h"
 #include "text/tokenizer/detokenizer.h"
 #include "text/tokenizer/tokenizer.h"
@@ -36,7 +37,7 @@ namespace kvasir {
 enum class FinishReason : uint8_t {
   kNone,       // Still running.
   kStop,       // A token that ends generation, or a stop string.
-  kLength,     // max_new_tokens, or the context is full.
+  kLength,     // max_new_tokens or min_indent, or the context is full.
   kCancelled,  // Before it was complete.
 };
 std::string_view NameOf(FinishReason reason);  // "stop", "length", "cancelled"; "" while running.
@@ -51,6 +52,7 @@ struct SequenceOptions {
   // Before so many are generated, end tokens and stop tokens are never chosen. Stop strings still end
   // the sequence.
   uint32_t min_new_tokens = 0;
+  uint32_t min_indent = 0;  // The answer ends before a line that is indented less.
   // Constrains the answer; nullptr allows any text. The answer ends when it is complete; if it is
   // cut before that, its finish reason is kLength.
   Grammar::Shared grammar;
@@ -152,6 +154,7 @@ class Sequence {
  private:
   Sequence(const Tokenizer& tokenizer, uint32_t vocab_size, uint32_t context_tokens,
            std::vector<TokenId> prompt, SequenceOptions options, StopMatcher stop_matcher);
+  void Advance(TokenId token);  // Append, without the limit on indentation.
   void Finish(FinishReason reason);
   bool MayEndAfter(std::span<const TokenId> ahead) const {
     return known_.size() + ahead.size() - prompt_tokens_ >= options_.min_new_tokens;
@@ -178,6 +181,7 @@ class Sequence {
   Sampler sampler_;
   Detokenizer detokenizer_;
   StopMatcher stop_matcher_;
+  IndentLimit indent_limit_{options_.min_indent};
   std::optional<GrammarMatcher> matcher_;  // Behind the last generated token.
   FinishReason finish_ = FinishReason::kNone;
   std::optional<uint32_t> matched_stop_;

@@ -44,6 +44,17 @@ std::optional<gpu::DeviceKind> DeviceFromName(std::string_view name) {
   return name == "gpu" ? gpu::DeviceKind::kGpu : gpu::DeviceKind::kSimulated;
 }
 
+Status CheckPooling(const ModelFlags& flags, const VectorSettings& vectors) {
+  constexpr const char* kNames[] = {"last", "cls", "mean", "weightedmean", "max"};  // By Pooling.
+  const char* const own = kNames[Index(vectors.pooling.value_or(Pooling::kLast))];
+  // llama-server needs "rank" for /v1/rerank, which is always on here.
+  if (flags.pooling.empty() || flags.pooling == own || flags.pooling == "rank") return OkStatus();
+  return InvalidArgument(
+      "--pooling {} is not supported: embeddings are pooled as the model's file or folder says, "
+      "here by '{}'; leave the option out",
+      flags.pooling, own);
+}
+
 StatusOr<int> ApplyMachineFlags(const ModelFlags& flags) {
   if (!flags.isa.empty()) {
     const std::optional<Isa> isa = IsaFromName(flags.isa);

@@ -32,6 +32,7 @@ struct ModelSettings {
   std::string kv_type = "f16";
   std::string kv_evict = "gdsf";
   std::string kv_strategy = "paged";
+  std::string pooling;
   EncoderFlags encoder_flags;  // Commands that read images register these too.
 
   KvStrategy strategy() const {
@@ -45,6 +46,9 @@ struct ModelFlags : ModelPath, ModelSettings {};
 // system would grant it now, and kill the program when it is used. Also refuses more than
 // `ulimit -v` allows.
 Status CheckMachineHolds(const char* flag, const std::string& text, uint64_t bytes);
+
+// Refuses a --pooling that the model does not have.
+Status CheckPooling(const ModelFlags& flags, const VectorSettings& vectors);
 
 // Applies --isa and --threads without a model. Returns the number of threads.
 StatusOr<int> ApplyMachineFlags(const ModelFlags& flags);

@@ -242,7 +242,7 @@ class ModelOpener {
     StatusOr<std::unique_ptr<LoadedModel>> model = LoadedModel::Load(source_.gguf(), options);
     if (!model.ok()) return Explain(model.status());
     opened_.model = *std::move(model);
-    return OkStatus();
+    return CheckPooling(flags_, opened_.model->text().vectors());
   }
 
   Status LoadDraft() {

@@ -80,7 +80,7 @@ TEST(MessagesSchema, AnEmptyMessageOfTheAssistantAtTheEndIsLeftOut) {
 
 TEST(MessagesSchema, SharedChecksUseTheNamesOfThisProtocol) {
   constexpr ErrorCase kCases[] = {
-      {R"("max_tokens": -1)", "max_tokens", "'max_tokens' is -1"},
+      {R"("max_tokens": -3)", "max_tokens", "'max_tokens' is -3"},
       {R"("stop_sequences": [5])", "stop_sequences", "'stop_sequences'[0] must be a string"},
       {R"("metadata": {"user_id": 5})", "metadata.user_id", "'metadata.user_id' must be a string"},
       {R"("tools": [{"name": "f", "input_schema": 5}])", "tools[0].input_schema",

@@ -24,6 +24,18 @@ std::string TokenName(const ReplyStyle& style, TokenId id) {
   return RepairUtf8(style.tokenizer->TokenBytes(id));
 }
 
+// Completions have no "bytes" beside a name, so a part of a character is spelled as OpenAI spells it.
+std::string CompletionTokenName(const ReplyStyle& style, TokenId id) {
+  const std::string_view bytes = style.tokenizer->TokenBytes(id);
+  if (style.tokens_as_ids || !FindInvalidUtf8(bytes).has_value()) return TokenName(style, id);
+  std::string name = "bytes:";
+  for (const char c : bytes) {
+    const bool is_plain = c >= ' ' && c <= '~' && c != '\\';
+    name += is_plain ? std::string(1, c) : fmt::format("\\x{:02x}", static_cast<uint8_t>(c));
+  }
+  return name;
+}
+
 size_t Characters(std::string_view bytes) {
   // Every byte but those that continue a character.
   return static_cast<size_t>(std::count_if(bytes.begin(), bytes.end(), [](char c) {
@@ -78,13 +90,13 @@ void AppendChatLogProbs(const ReplyStyle& style, const ChoicePiece& piece, std::
 Json TopOf(const ReplyStyle& style, const ScoredToken& scored) {
   if (!scored.report.has_value()) return nullptr;
   Json top = Json::object();
-  // Different tokens may have the same name; the better one counts.
-  const auto add = [&](TokenId id, float log_prob) {
-    const std::string name = TokenName(style, id);
-    if (!top.contains(name)) top[name] = LogProbNumber(log_prob);
-  };
-  for (const TokenLogProb& other : scored.report->top) add(other.token, other.log_prob);
-  add(scored.token, scored.report->log_prob);
+  for (const TokenLogProb& other : scored.report->top) {
+    // A byte token can have the same text as an ordinary one. The likelier keeps the name.
+    std::string name = CompletionTokenName(style, other.token);
+    if (top.contains(name)) name = fmt::format("token_id:{}", Index(other.token));
+    top[name] = LogProbNumber(other.log_prob);
+  }
+  top.emplace(CompletionTokenName(style, scored.token), LogProbNumber(scored.report->log_prob));
   return top;
 }
 
@@ -97,7 +109,9 @@ void AppendCompletionLogProbs(const ReplyStyle& style, const ChoicePiece& piece,
   const auto log_prob = [](const ScoredToken& scored) {
     return scored.report.has_value() ? Json(LogProbNumber(scored.report->log_prob)) : Json();
   };
-  const auto name = [&](const ScoredToken& scored) { return Json(TokenName(style, scored.token)); };
+  const auto name = [&](const ScoredToken& scored) {
+    return Json(CompletionTokenName(style, scored.token));
+  };
   const auto top = [&](const ScoredToken& scored) { return TopOf(style, scored); };
   *out += R"({"text_offset":)";
   AppendArray(piece.tokens, offset, out);

@@ -180,6 +180,7 @@ std::optional<ApiError> ParseCompletionRequest(std::string_view body, const Sche
       fields.Fail(BadField("echo", "'echo' and 'suffix' exclude each other"));
   }
   fields.ReadBool("parse_special", &out->parse_special);
+  fields.Try([&] { fields.ReadBool("add_special_tokens", &out->add_special); });
   out->generation.ignored = fields.Ignored();
   return fields.error();
 }
@@ -248,6 +249,7 @@ std::optional<ApiError> ParseEmbeddingRequest(std::string_view body, const Schem
   if (fields.ReadInteger("dimensions", 1, context.embedding_size, &dimensions)) {
     out->form.dimensions = static_cast<uint32_t>(dimensions);
   }
+  fields.Try([&] { fields.ReadBool("add_special_tokens", &out->add_special); });
   fields.Try([&] { ReadPromptLimit(fields, &out->generation); });
   out->generation.ignored = fields.Ignored();
   return fields.error();

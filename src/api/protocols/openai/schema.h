@@ -30,12 +30,14 @@ struct CompletionRequest {
   GenerationParameters generation;
   std::vector<PromptInput> prompts;  // At least one.
   bool parse_special = true;         // Control tokens written in string prompts are control tokens.
+  bool add_special = true;           // String prompts get BOS, if the model has it.
   std::string suffix;  // Not empty: each answer is the text between its prompt and this.
 };
 
 struct EmbeddingRequest {
   GenerationParameters generation;
   std::vector<PromptInput> inputs;  // At least one.
+  bool add_special = true;          // Texts get BOS and the appended tokens of the model.
   EmbeddingForm form;
 };
 
