@@ -334,5 +334,25 @@ TEST(ConsistentHash, IfAnEngineLeavesOnlyItsOwnPrefixesMove) {
   EXPECT_THAT(requests, ::testing::Each(::testing::Gt(60)));
 }
 
+TEST(EngineEstimate, ARefusedRequestLeavesTheEstimateOfAnEngineThatNeverGotIt) {
+  for (int variant = 0; variant < 8; ++variant) {
+    const bool stream = (variant & 1) != 0, reports = (variant & 2) != 0;
+    const TimeUs now = (variant & 4) != 0 ? kSecond : 1000;
+    const auto pending = [&](TimeUs refused_us) {
+      EngineEstimate estimate;
+      estimate.OnSent(1, 0, 5 * kSecond, /*stream=*/true, 0);
+      estimate.OnSent(2, 0, refused_us, stream, 0);
+      estimate.OnSent(3, 0, 7 * kSecond, /*stream=*/true, 0);
+      if (reports) estimate.OnReport(2, 4 * kSecond, now);
+      estimate.OnEnd(2, now);
+      const TimeUs at_once = estimate.PendingUs(now);
+      estimate.OnReport(1, 0, now);
+      return std::pair(at_once, estimate.PendingUs(now));
+    };
+    EXPECT_EQ(pending(37 * kSecond), pending(0)) << variant;
+    EXPECT_EQ(pending(0).second, 12 * kSecond);
+  }
+}
+
 }  // namespace
 }  // namespace kvasir

@@ -41,7 +41,8 @@ void EngineEstimate::OnSent(uint64_t number, uint64_t uncached, TimeUs work_us, 
   const TimeUs work_before = std::exchange(work_sent_, work_sent_ + work_us);
   age_ += uncached;
   while (!recent_.empty() && recent_.front().at + kReportDelayUs < now) recent_.pop_front();
-  recent_.push_back({now, work_us});
+  recent_.push_back({now, work_us, number});
+  queued_[number] = {work_us, free_at_};
   if (stream) unanswered_[number] = {free_at_, work_before, work_sent_};
 }
 
@@ -51,6 +52,7 @@ TimeUs EngineEstimate::OnAnswer(uint64_t number, TimeUs sent_at, TimeUs now) {
     const TimeUs sent_later = work_sent_ - found->second.work_until;
     if (!reports_) free_at_ = std::min(free_at_, now + sent_later);
     unanswered_.erase(found);
+    queued_.erase(number);
   }
   const TimeUs begun = std::max(sent_at, last_answer_at_);
   last_answer_at_ = now;
@@ -61,20 +63,49 @@ void EngineEstimate::OnEnd(uint64_t number, TimeUs now) {
   AdvanceSharedClock(now);
   --in_flight_;
   unanswered_.erase(number);
+  if (const auto ended = queued_.extract(number)) Withdraw(number, ended.mapped(), now);
+}
+
+void EngineEstimate::Withdraw(uint64_t number, const Queued& ended, TimeUs now) {
+  const TimeUs left_us = std::clamp<TimeUs>(std::min(ended.due, free_at_) - now, 0, ended.work_us);
+  free_at_ -= left_us;
+  free_of_all_at_ -= std::min(free_of_all_at_, left_us);
+  for (auto later = queued_.upper_bound(number); later != queued_.end(); ++later) {
+    later->second.due -= std::min(later->second.due, left_us);
+  }
+  // The next report or first token must not bring the work back.
+  std::erase_if(recent_, [number](const Sent& sent) { return sent.number == number; });
+  for (auto& [other, stream] : unanswered_) {
+    if (other > number) {
+      stream.due -= left_us;
+    } else {
+      stream.work_before += ended.work_us;
+      stream.work_until += ended.work_us;
+    }
+  }
 }
 
 void EngineEstimate::OnReport(uint64_t number, TimeUs pending_us, TimeUs now) {
   reports_ = true;
   TimeUs uncounted = 0;
+  uint64_t first_uncounted = UINT64_MAX;
   for (const Sent& sent : recent_) {
-    if (sent.at + kReportDelayUs >= now) uncounted += sent.work_us;
+    if (sent.at + kReportDelayUs < now) continue;
+    uncounted += sent.work_us;
+    first_uncounted = std::min(first_uncounted, sent.number);
   }
   const auto accepted = unanswered_.find(number);
   if (accepted != unanswered_.end()) {
     uncounted = std::max(uncounted, work_sent_ - accepted->second.work_before);
+    first_uncounted = std::min(first_uncounted, number);
   }
   free_at_ = now + pending_us + uncounted;
   free_of_all_at_ = 0;
+  TimeUs due = now + pending_us;
+  for (auto& [other, prompt] : queued_) {
+    if (other >= first_uncounted) due += prompt.work_us;
+    prompt.due = other >= first_uncounted ? due : 0;
+  }
 }
 
 // The metrics never lower the estimate, because an engine counts new requests only after its step.

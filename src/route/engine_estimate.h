@@ -2,12 +2,13 @@
 // fast it reads, and how much it keeps cached.
 //
 // The prompts that an engine has to read form a queue, and the estimate is the time at which that
-// queue is empty. A request adds the time that its prompt needs. Four observations correct it:
+// queue is empty. A request adds the time that its prompt needs. Five observations correct it:
 // - The engine reports its pending time (Kvasir does so with each reply). Requests that the engine had
 //   not counted are added: those of the last kReportDelayUs. Kvasir sends the head of a stream when it
 //   accepts the request. Such a report counts neither this request nor later ones, so these are added.
 // - A streamed answer begins. Then the engine has read all prompts that were sent before this one.
 //   If the engine reports, this is not assumed, because it may have prompts from other routers.
+// - A request ends, perhaps with a refusal. Whatever was left of its time is taken out again.
 // - An answer is late. The engine is expected to need as much more time as the answer is already
 //   late, so that an engine that hangs gets no more requests.
 // - The engine's metrics show prompts that other clients have sent. They count until the next metrics.
@@ -82,6 +83,11 @@ class EngineEstimate {
   struct Sent {
     TimeUs at = 0;
     TimeUs work_us = 0;
+    uint64_t number = 0;
+  };
+  struct Queued {
+    TimeUs work_us = 0;
+    TimeUs due = 0;  // When the prompt should have been read; 0 once a report includes it.
   };
   struct Unanswered {
     TimeUs due = 0;
@@ -90,6 +96,7 @@ class EngineEstimate {
   };
 
   void AdvanceSharedClock(TimeUs now);
+  void Withdraw(uint64_t number, const Queued& ended, TimeUs now);
 
   uint32_t in_flight_ = 0;
   uint32_t foreign_ = 0;
@@ -101,6 +108,7 @@ class EngineEstimate {
   TimeUs work_sent_ = 0;                       // Sum of all work_us.
   std::deque<Sent> recent_;                    // At most kReportDelayUs old when it was last used.
   std::map<uint64_t, Unanswered> unanswered_;  // Streams, by number.
+  std::map<uint64_t, Queued> queued_;          // These, and the requests for whole replies.
   TimeUs last_answer_at_ = 0;
   double read_ = 0, busy_us_ = 0;  // Sums of measurements, older ones fading.
   uint64_t age_ = 0;
