@@ -2,11 +2,13 @@
 #ifndef KVASIR_CLUSTER_ETCD_ACCESS_H_
 #define KVASIR_CLUSTER_ETCD_ACCESS_H_
 
+#include <memory>
 #include <string>
 #include <string_view>
 
 #include "base/replaceable.h"
 #include "base/status.h"
+#include "cluster/etcd_login.h"
 #include "io/url.h"
 
 namespace kvasir {
@@ -21,6 +23,7 @@ struct EtcdPem {
 struct EtcdAccess {
   Url url;                   // Its servers are members of one etcd cluster.
   Replaceable<EtcdPem> pem;  // New contents apply to new connections.
+  std::shared_ptr<EtcdLogin> login = std::make_shared<EtcdLogin>();  // Copies share it.
 };
 
 // Reads etcd://[USER:PASSWORD@]HOST[:PORT][,HOST[:PORT]...], or the same with etcds:// for TLS.

@@ -6,6 +6,7 @@
 
 #include <algorithm>
 #include <chrono>
+#include <thread>
 #include <utility>
 
 namespace kvasir {
@@ -14,6 +15,9 @@ namespace {
 namespace pb = etcdserverpb;
 
 constexpr TimeUs kLongestWait = 3'600'000'000;  // kNever would overflow in nanoseconds.
+// After a restart of etcd, a login waits behind those of the whole fleet.
+constexpr TimeUs kLoginLimit = 30'000'000;
+constexpr std::chrono::milliseconds kLoginPoll{10};  // While another client logs in.
 
 // gRPC wants deadlines on the system's clock.
 std::chrono::system_clock::time_point EtcdDeadline(TimeUs from_now) {
@@ -38,6 +42,12 @@ bool NeedsNewLogin(const grpc::Status& status) {
   return status.error_code() == grpc::StatusCode::UNAUTHENTICATED ||
          message.find("user name is empty") != std::string::npos ||
          message.find("revision of auth store is old") != std::string::npos;
+}
+
+bool IsRefusal(const grpc::Status& status) {
+  const grpc::StatusCode code = status.error_code();
+  return code == grpc::StatusCode::INVALID_ARGUMENT ||
+         code == grpc::StatusCode::PERMISSION_DENIED || code == grpc::StatusCode::UNAUTHENTICATED;
 }
 
 // The end of a message that gRPC nests: "failed to connect ...: UNKNOWN: ...: Connection refused".
@@ -78,23 +88,53 @@ Status EtcdClient::Connect() {
   }
   connection_ = std::make_unique<Connection>(grpc::CreateCustomChannel(
       "dns:///" + access_.url.servers[server_].Text(), credentials, arguments));
-  return access_.url.user.empty() ? OkStatus() : LogIn();
+  if (access_.url.user.empty()) return OkStatus();
+  // A cheap call finds a dead server much sooner than a login would. A refusal is an answer too.
+  token_.clear();
+  const grpc::Status status = CallOnce([this](grpc::ClientContext* context) {
+    pb::RangeRequest request;
+    pb::RangeResponse response;
+    request.set_key("/");
+    return connection_->kv.Range(context, request, &response);
+  });
+  return status.ok() || IsRefusal(status) ? OkStatus() : Failure(status);
 }
 
-Status EtcdClient::LogIn() {
+Status EtcdClient::TakeToken() {
+  if (access_.url.user.empty()) return OkStatus();
+  while (true) {
+    KV_ASSIGN_OR_RETURN(const EtcdLogin::Turn turn, access_.login->Ask(SteadyClock().Now()));
+    if (turn.token.has_value()) {
+      token_ = *turn.token;
+      return OkStatus();
+    }
+    if (turn.is_own) {
+      const StatusOr<std::string> token = LogIn();
+      access_.login->End(token, SteadyClock().Now());
+      token_ = token.value_or("");
+      return token.status();
+    }
+    std::this_thread::sleep_for(kLoginPoll);
+    MutexLock lock(mutex_);
+    if (interrupted_) return Failure(grpc::Status::CANCELLED);
+  }
+}
+
+StatusOr<std::string> EtcdClient::LogIn() {
   token_.clear();
   pb::AuthenticateRequest request;
   pb::AuthenticateResponse response;
   request.set_name(access_.url.user);
   request.set_password(access_.url.password);
-  const grpc::Status status = CallOnce([&](grpc::ClientContext* context) {
-    return connection_->auth.Authenticate(context, request, &response);
-  });
+  const grpc::Status status = CallOnce(
+      [&](grpc::ClientContext* context) {
+        return connection_->auth.Authenticate(context, request, &response);
+      },
+      kLoginLimit);
   // An etcd that wants no login accepts everything.
-  if (status.error_code() == grpc::StatusCode::FAILED_PRECONDITION) return OkStatus();
+  if (status.error_code() == grpc::StatusCode::FAILED_PRECONDITION) return std::string();
   if (!status.ok()) return Failure(status);
-  token_ = response.token();
-  return OkStatus();
+  return response.token();
 }
 
 Status EtcdClient::Call(const Work& work) {
@@ -108,18 +148,25 @@ Status EtcdClient::Call(const Work& work) {
 }
 
 Status EtcdClient::CallServer(const Work& work) {
+  const bool is_new_connection = connection_ == nullptr;
   KV_RETURN_IF_ERROR(Connect());
+  KV_RETURN_IF_ERROR(TakeToken());
   grpc::Status status = CallOnce(work);
-  if (!access_.url.user.empty() && NeedsNewLogin(status)) {
-    KV_RETURN_IF_ERROR(LogIn());
+  // A token names an index of etcd's log. If etcd has lost its data, it waits for that index instead
+  // of refusing the token, although it has just answered Connect.
+  const bool token_hangs =
+      is_new_connection && status.error_code() == grpc::StatusCode::DEADLINE_EXCEEDED;
+  if (!access_.url.user.empty() && (NeedsNewLogin(status) || token_hangs)) {
+    access_.login->Forget(token_);
+    KV_RETURN_IF_ERROR(TakeToken());
     status = CallOnce(work);
   }
   return status.ok() ? OkStatus() : Failure(status);
 }
 
-grpc::Status EtcdClient::CallOnce(const Work& work) {
+grpc::Status EtcdClient::CallOnce(const Work& work, TimeUs limit) {
   grpc::ClientContext context;
-  context.set_deadline(EtcdDeadline(kEtcdCallLimit));
+  context.set_deadline(EtcdDeadline(limit));
   if (!token_.empty()) context.AddMetadata("token", token_);
   if (!Begin(&context)) return grpc::Status::CANCELLED;
   grpc::Status status = work(&context);
@@ -130,14 +177,7 @@ grpc::Status EtcdClient::CallOnce(const Work& work) {
 Status EtcdClient::Failure(const grpc::Status& status) {
   const std::string server = access_.url.servers[server_].Text();
   const std::string reason = InnermostReason(status.error_message());
-  switch (status.error_code()) {
-    case grpc::StatusCode::INVALID_ARGUMENT:
-    case grpc::StatusCode::PERMISSION_DENIED:
-    case grpc::StatusCode::UNAUTHENTICATED:
-      return InvalidArgument("etcd at {} refuses: {}", server, reason);
-    default:
-      break;
-  }
+  if (IsRefusal(status)) return InvalidArgument("etcd at {} refuses: {}", server, reason);
   connection_ = nullptr;
   server_ = (server_ + 1) % access_.url.servers.size();
   if (status.error_code() == grpc::StatusCode::DEADLINE_EXCEEDED) {
@@ -266,6 +306,7 @@ struct EtcdWatch::Stream {
 StatusOr<std::unique_ptr<EtcdWatch>> EtcdClient::Watch(const std::string& prefix,
                                                        int64_t first_revision) {
   KV_RETURN_IF_ERROR(Connect());
+  KV_RETURN_IF_ERROR(TakeToken());
   std::unique_ptr<EtcdWatch> watch(new EtcdWatch(this, std::make_unique<EtcdWatch::Stream>()));
   EtcdWatch::Stream& stream = *watch->stream_;
   if (!token_.empty()) stream.context.AddMetadata("token", token_);

@@ -1,8 +1,8 @@
 // EtcdClient: the calls of etcd that Kvasir needs, over gRPC.
 //
 // It talks to one server of the etcd cluster, and goes to the next one if that does not answer. A call
-// fails when every server was tried, each for kEtcdCallLimit at most. Callers may try again at any
-// time: nothing is left over from a failed call.
+// fails when every server was tried, each for kEtcdCallLimit at most. A login may take longer.
+// Callers may try again at any time: nothing is left over from a failed call.
 // Thread: one; Interrupt may be called by any.
 // Source: etcd repository, api/etcdserverpb/rpc.proto.
 #ifndef KVASIR_CLUSTER_ETCD_CLIENT_H_
@@ -82,11 +82,13 @@ class EtcdClient {
   using Work = std::function<grpc::Status(grpc::ClientContext*)>;
 
   Status Connect();
-  Status LogIn();
+  // Sets token_ to the shared one, after a login if there is none.
+  Status TakeToken();
+  StatusOr<std::string> LogIn();
   Status Call(const Work& work);
   // Tries one server, with a new login if etcd has forgotten the last one.
   Status CallServer(const Work& work);
-  grpc::Status CallOnce(const Work& work);
+  grpc::Status CallOnce(const Work& work, TimeUs limit = kEtcdCallLimit);
   // Describes a failed call. Unless etcd has refused it, also goes to the next server.
   Status Failure(const grpc::Status& status);
 

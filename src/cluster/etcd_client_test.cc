@@ -3,11 +3,13 @@
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
+#include <algorithm>
 #include <fstream>
 #include <iterator>
 #include <optional>
 #include <string>
 #include <thread>
+#include <utility>
 #include <vector>
 
 #include "cluster/etcd_for_test.h"
@@ -128,6 +130,48 @@ TEST_F(EtcdClientTest, AForgottenLoginIsRenewed) {
   etcd.Ctl("--user root:secret user add other:x");  // This makes all logins invalid, too.
   EXPECT_EQ(client.Read("a")->entries.size(), 1u);
   EXPECT_TRUE(client.Watch("a", 1).ok());
+}
+
+TEST_F(EtcdClientTest, ClientsShareOneLoginAndReplaceItWhenEtcdHasLostItsData) {
+  EtcdForTest etcd;
+  const auto protect = [&] {
+    etcd.Ctl("user add root:secret");
+    etcd.Ctl("auth enable");
+  };
+  EtcdClient writer = ClientOf(etcd.url());
+  for (int i = 0; i < 100; ++i) ASSERT_TRUE(writer.Write("a", "1", 0).ok());  // A long log.
+  protect();
+  const EtcdAccess access = *ParseEtcdUrl("etcd://root:secret@" + etcd.server());
+  const auto reads = [&] { return EtcdClient(access).Read("a").ok(); };
+  std::vector<std::thread> threads(4);
+  for (std::thread& thread : threads)
+    thread = std::thread([&] { EXPECT_TRUE(AwaitCluster(reads)); });
+  for (std::thread& thread : threads) thread.join();
+  EXPECT_TRUE(AwaitCluster(reads));
+  EXPECT_THAT(ClusterShell("curl -s --noproxy '*' " + etcd.server() +
+                           "/metrics | grep 'started_total.*\"Authenticate'"),
+              ::testing::EndsWith("} 1\n"));
+  etcd.Kill();
+  etcd.Clear();
+  etcd.Start();
+  protect();
+  EXPECT_TRUE(AwaitCluster(reads));
+}
+
+TEST(EtcdLoginTest, PausesAfterFailuresGrowAndDiffer) {
+  EtcdLogin login;
+  std::vector<TimeUs> pauses;
+  for (TimeUs now = 0, failed_at = 0; pauses.size() < 16; now += 100'000) {
+    if (!login.Ask(now).ok()) continue;
+    EXPECT_FALSE(login.Ask(now)->is_own) << "one login is in flight";
+    login.End(Internal("no answer"), now);
+    pauses.push_back(now - std::exchange(failed_at, now));
+  }
+  for (size_t i = 1; i < pauses.size(); ++i) {
+    const TimeUs most = std::min<TimeUs>(TimeUs{500'000} << i, 30'000'000);
+    EXPECT_TRUE(pauses[i] >= most / 2 && pauses[i] <= most) << pauses[i];
+  }
+  EXPECT_LT(std::ranges::count(pauses, pauses.back()), 10);
 }
 
 TEST_F(EtcdClientTest, TlsNeedsTheRightCertificatesOnBothSides) {
