@@ -123,10 +123,6 @@ class AttentionCase {
   std::vector<float> q_, out_;
 };
 
-std::string_view NameOf(KvType type) {
-  return type == KvType::kF16 ? "f16" : type == KvType::kInt8 ? "int8" : "int4";
-}
-
 // Rows of floats of one worker, and what is made of them.
 struct RowBuffers {
   std::vector<float> x, y, out;
@@ -198,7 +194,7 @@ StatusOr<std::vector<KernelFigure>> MeasureAttention(WorkerTeam& team, QuietRoun
                                         {256, 4, 1, 512}, {256, 4, 1, 8000}, {256, 4, 16, 2000}};
   const size_t workers = static_cast<size_t>(team.worker_count());
   std::vector<KernelFigure> figures;
-  for (const KvType type : {KvType::kF16, KvType::kInt8, KvType::kInt4}) {
+  for (const KvType type : kAllKvTypes) {
     for (const AttentionShape& shape : kShapes) {
       std::vector<AttentionCase> cases;
       for (size_t i = 0; i < workers; ++i) {
@@ -215,7 +211,7 @@ StatusOr<std::vector<KernelFigure>> MeasureAttention(WorkerTeam& team, QuietRoun
           static_cast<double>(KUnitBytes(type, shape.head_dim) + VUnitBytes(type, shape.head_dim)) /
           2.0;
       figures.push_back(
-          {fmt::format("attention {}", NameOf(type)),
+          {fmt::format("attention {}", KvTypeName(type)),
            fmt::format("head {} x {}, {} row{}, {} tokens", shape.head_dim, shape.group, shape.rows,
                        shape.rows == 1 ? "" : "s", shape.context),
            timing.median_s * 1e6, macs * rate, units * unit_bytes * rate, timing.spread});

@@ -21,7 +21,7 @@ struct KernelFigure {
   double spread = 0.0;  // (slowest - fastest) / median.
 };
 
-// Heads of 64 (groups of 3) and of 256 (groups of 4), one row and a full tile, f16, int8 and int4.
+// Heads of 64 (groups of 3) and of 256 (groups of 4), one row and a full tile, in every KV type.
 StatusOr<std::vector<KernelFigure>> MeasureAttention(WorkerTeam& team, QuietRounds& rounds);
 
 // Norm, quantization, RoPE, gate, residual and the scans of a row of logits, at the sizes of

@@ -24,7 +24,7 @@ std::string NumaProblem(const std::string& text) {
 
 std::string KvTypeProblem(const std::string& text) {
   if (ParseKvTypes(text).ok()) return {};
-  return "must be f16, int8 or int4, or both like k=int8,v=int4, is " + text;
+  return "must be r8, f16, int8 or int4, or two of the last three like k=int8,v=int4, is " + text;
 }
 
 std::string StrategyProblem(const std::string& text) {
@@ -118,7 +118,7 @@ void AddModelOptions(Options& options, ModelFlags& flags, uint32_t least_context
       .Group("KV cache");
   options
       .Add("--kv-type", &flags.kv_type,
-           "KV cache quantization: f16, int8, int4, or a mix such as k=int8,v=int4")
+           "KV cache quantization: f16, r8 (fastest), int8, int4, or a mix such as k=int8,v=int4")
       .Type("TYPE")
       .Check(KvTypeProblem)
       .ShowDefault()

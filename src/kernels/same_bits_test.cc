@@ -17,6 +17,7 @@
 #include "base/rng.h"
 #include "base/status.h"
 #include "kernels/attention/attention.h"
+#include "kernels/attention/head_spread.h"
 #include "kernels/matmul/matmul.h"
 #include "kernels/recurrent/recurrent.h"
 #include "kernels/rows/encoder_ops.h"
@@ -219,6 +220,28 @@ TEST_P(IsaTest, AttentionOfEveryRowCount) {
         tile.k_type = tile.v_type = type;
         AttendToRandomKv(tile, rng, digest);
       }
+    }
+  });
+}
+
+TEST_P(IsaTest, AttentionInIntegers) {
+  ExpectComputes("attention/r8", [](Rng& rng, Digest& digest) {
+    const float sinks[] = {-1, 5};
+    std::vector<AttentionTile> tiles = {
+        {.row_count = 1, .group = 2, .head_dim = 64, .sinks = sinks},
+        {.row_count = 9, .group = 2, .head_dim = 128, .window = 100},
+        {.row_count = 5, .group = 3, .head_dim = 80, .cap = 3},
+        {.row_count = 1, .group = 1, .head_dim = 384},
+        {.row_count = 1, .group = 4, .head_dim = 512}};
+    for (uint32_t rows = 1; rows <= kMaxRowCount; ++rows) {
+      tiles.push_back({.row_count = rows, .group = 1, .head_dim = 16});
+    }
+    for (AttentionTile& tile : tiles) {
+      tile.k_type = tile.v_type = KvType::kR8;
+      AttendToRandomKv(tile, rng, digest);
+      std::vector<float> head = Numbers(tile.head_dim, rng);
+      SpreadHead(KvType::kR8, head);
+      digest.Add(head);
     }
   });
 }

@@ -75,11 +75,13 @@ StatusOr<KvTypes> ParseKvTypes(std::string_view text) {
     for (const KvType v : kAllKvTypes) {
       const std::string k_part = "k=" + std::string(KvTypeName(k));
       const std::string v_part = "v=" + std::string(KvTypeName(v));
-      if (text == k_part + "," + v_part || text == v_part + "," + k_part) return KvTypes{k, v};
+      if (text != k_part + "," + v_part && text != v_part + "," + k_part) continue;
+      if ((k == KvType::kR8) == (v == KvType::kR8)) return KvTypes{k, v};
+      return InvalidArgument("KV type \"{}\" mixes r8 with another type; use r8 alone", text);
     }
   }
   return InvalidArgument(
-      "KV type \"{}\" is unknown; use f16, int8 or int4, or both like k=int8,v=int4", text);
+      "KV type \"{}\" is unknown; use f16, r8, int8 or int4, or both like k=int8,v=int4", text);
 }
 
 Status KvLayout::Validate() const {

@@ -5,6 +5,8 @@
 #include <numeric>
 #include <utility>
 
+#include "model/config/kv_support.h"
+
 namespace kvasir {
 namespace {
 
@@ -42,6 +44,7 @@ void CopyForStore(WorkerTeam* team, std::byte* to, const std::byte* from, size_t
 }  // namespace
 
 KvLayout KvLayoutFor(const ModelConfig& config, uint32_t block_tokens, KvTypes types) {
+  if (types.k == KvType::kR8 && !UncoveredAttention(config, types.k).empty()) types = {};
   KvLayout layout = GroupKvLayers(KeptKvOf(config), block_tokens, types);
   layout.state = StateLayoutOf(config);
   return layout;

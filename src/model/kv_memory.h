@@ -24,7 +24,8 @@
 
 namespace kvasir {
 
-// The KV groups that a model needs (GroupKvLayers), and the sizes of its states.
+// The KV groups that a model needs (GroupKvLayers), and the sizes of its states. A model that r8 does
+// not cover (UncoveredAttention) gets f16 in its place.
 KvLayout KvLayoutFor(const ModelConfig& config, uint32_t block_tokens, KvTypes types = {});
 
 class KvMemory {

@@ -64,7 +64,7 @@ class LogitsTest(unittest.TestCase):
                 self.check(tiny_models.write(tiny_models.shapes()[f"weights_{name}"]), count=13)
 
     def test_quantized_kv(self):
-        for kv_type in ("int8", "int4"):
+        for kv_type in ("int8", "int4", "r8"):
             with self.subTest(kv_type):
                 self.check(family("gpt_oss"), "--kv-type", kv_type)
 

@@ -36,7 +36,7 @@ class DraftTest(ProgramTest):
 
     def test_a_model_guesses_its_own_sampled_answer(self):
         # Windows, recurrent layers and staged keys each limit what a guess may write.
-        for name, kv_type in ("llama", "f16"), ("llama", "int4"), ("gemma3", "int8"), ("qwen3_5", "f16"):
+        for name, kv_type in ("llama", "f16"), ("llama", "int4"), ("gemma3", "int8"), ("gemma3", "r8"), ("qwen3_5", "f16"):
             with self.subTest(name=name, kv_type=kv_type):
                 model = self.folder(name)
                 plain = self.answer(model, "--kv-type", kv_type, "--speculate", "off")

@@ -55,7 +55,7 @@ class KvDiskTest(unittest.TestCase):
         self.assertGreaterEqual(server.wait_for_metric(name, lambda value: value >= blocks), blocks)
 
     def test_a_restarted_server_reads_no_prompt_again(self):
-        for args in ([], ["--kv-type", "int8"], ["--kv-type", "int4"], ["--kv-strategy", "shared"]):
+        for args in ([], ["--kv-type", "int8"], ["--kv-type", "int4"], ["--kv-type", "r8"], ["--kv-strategy", "shared"]):
             with self.subTest(args=args):
                 shutil.rmtree(self.folder, ignore_errors=True)
                 with self.serve(*args) as server:

@@ -30,7 +30,7 @@ from together_clients import CONTEXT, IN_FLIGHT, KEYS, STRANGER, call, converse
 from together_models import FAMILIES, write_models
 
 # The first value of each is the plainest. Shapes: one server; a router and two servers; `serve A B C --models-max 1`; a router and two of those.
-CHOICES = {"shape": ["single", "router", "router", "models", "nested"], "model": [*FAMILIES, "recurrent", "looped"], "kv": ["f16", "int8", "int4"],
+CHOICES = {"shape": ["single", "router", "router", "models", "nested"], "model": [*FAMILIES, "recurrent", "looped"], "kv": ["f16", "int8", "int4", "r8"],
            "strategy": ["paged"] * 5 + ["shared", "dynamic", "static"], "memory": ["ample", "tight", "tight"],
            "store": ["disk", "redis", "nodes", "disk+redis"], "draft": ["off", "head", "head", "model"], "sealed": ["no", "yes"],
            "step": ["512", "48", "100"], "wait": ["2000", "2000", "0"], "ahead": ["off", "on", "on", "on"]}

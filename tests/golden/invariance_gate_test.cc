@@ -307,6 +307,7 @@ void RunGateOnVariants(KvTypes types, const std::function<bool(const TinyVariant
 
 constexpr KvTypes kInt8{KvType::kInt8, KvType::kInt8};
 constexpr KvTypes kInt4{KvType::kInt4, KvType::kInt4};
+constexpr KvTypes kR8{KvType::kR8, KvType::kR8};
 constexpr KvTypes kMixed{KvType::kInt8, KvType::kInt4};
 
 bool IsDeep(const TinyVariant& variant) { return variant.name.find("27b") != std::string::npos; }
@@ -323,8 +324,9 @@ bool IsPlain(const TinyVariant& variant) {
 TEST(InvarianceGate, EveryArchitecture) { RunGateOnVariants({}, IsDeep); }
 TEST(InvarianceGate, EveryArchitectureInt8) { RunGateOnVariants(kInt8, IsPlain); }
 TEST(InvarianceGate, EveryArchitectureInt4) { RunGateOnVariants(kInt4, IsPlain); }
+TEST(InvarianceGate, EveryArchitectureR8Kv) { RunGateOnVariants(kR8, IsPlain); }
 TEST(InvarianceGate, Gemma4WithRealHeads) {
-  for (const KvTypes types : {KvTypes{}, kInt8, kInt4}) {
+  for (const KvTypes types : {KvTypes{}, kInt8, kInt4, kR8}) {
     SCOPED_TRACE(KvTypesName(types));
     ExpectSameInEveryWay(LoadRealHeads("gemma4", Gemma4Keys()), RealHeadsTokens(280), types);
   }
@@ -354,6 +356,10 @@ TEST(InvarianceGate, SmolLm2Int4) {
   RunGate(kSmolLm2, kInt4);
 }
 TEST(InvarianceGate, Gemma3Int4) { RunGate(kGemma3, kInt4); }
+TEST(InvarianceGate, SmolLm2R8Kv) {
+  if (SkipsRepeat()) return;
+  RunGate(kSmolLm2, kR8);
+}
 TEST(InvarianceGate, SmolLm2KeysInt8ValuesInt4) {
   if (SkipsRepeat()) return;
   RunGate(kSmolLm2, kMixed);
@@ -368,7 +374,7 @@ TEST(InvarianceGate, EveryRecurrentKind) {
     WorkerTeam team(1);
     const GoldenModel model = {MappedFile(), *GgufFile::Parse(BytesOf(hybrid.bytes())), config,
                                *Weights::Load(hybrid.file(), config, team, {})};
-    for (const KvTypes types : {KvTypes{}, kInt4}) {
+    for (const KvTypes types : {KvTypes{}, kInt4, kR8}) {
       ExpectSameInEveryWay(model, RandomHybrid::Text(4, 150), types);
     }
   }

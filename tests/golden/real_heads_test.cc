@@ -52,6 +52,7 @@ TEST(RealHeads, Gemma4AgreesWithTheReference) {
   const GoldenModel& exact = LoadRealHeads("gemma4", Gemma4Keys(), WeightFormat::kF16);
   EXPECT_LT(DistanceFromReference(exact, 270), 2e-3);
   EXPECT_LT(DistanceFromReference(exact, 60, {KvType::kInt8, KvType::kInt8}), 0.03);
+  EXPECT_LT(DistanceFromReference(exact, 60, {KvType::kR8, KvType::kR8}), 0.06);
   EXPECT_LT(DistanceFromReference(LoadRealHeads("gemma4", Gemma4Keys(), WeightFormat::kQ4_0), 60),
             0.06);
 }

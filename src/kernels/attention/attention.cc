@@ -5,6 +5,8 @@
 #include <cstring>
 
 #include "base/check.h"
+#include "kernels/attention/r8_job.h"
+#include "kernels/attention/r8_rounding.h"
 #include "kernels/attention/sparse.h"
 #include "kernels/attention/table.h"
 #include "kernels/simd/isa.h"
@@ -30,6 +32,25 @@ const AttentionTable& ActiveAttention() {
 }
 
 namespace {
+
+R8Kernel ActiveR8Kernel() {
+  switch (ActiveIsa()) {
+#if defined(__x86_64__)
+    case Isa::kAvx512:
+      return kR8AttentionAvx512;
+    case Isa::kAvxVnni:
+      return kR8AttentionAvxVnni;
+    case Isa::kAvx2:
+      return kR8AttentionAvx2;
+#elif defined(__aarch64__)
+    case Isa::kI8mm:
+    case Isa::kNeon:
+      return kR8AttentionNeon;
+#endif
+    default:
+      return kR8AttentionScalar;
+  }
+}
 
 uint32_t RowsOf(const AttentionTile& tile) { return tile.row_count * tile.group; }
 
@@ -268,8 +289,9 @@ void PlaceBias(const AttentionTile& tile, uint32_t base, AttentionJob& job) {
 }
 
 // Hints only: units that the next job's first row does not see, or does not hold, are left out.
-void ResolveAfter(const AttentionNext& next, AttentionJob& job) {
-  std::fill_n(job.after, kChunkUnits, nullptr);
+template <typename Element>
+void ResolveAfter(const AttentionNext& next, const Element** after) {
+  std::fill_n(after, kChunkUnits, nullptr);
   if (next.tile == nullptr) return;
   const UnitFinder finder(*next.tile);
   const AttentionRow& row = next.tile->rows[0];
@@ -279,8 +301,51 @@ void ResolveAfter(const AttentionNext& next, AttentionJob& job) {
     if (position > row.position) return;
     if (position + kUnitTokens <= first_seen) continue;
     if (row.blocks[position >> finder.block_shift] == nullptr) continue;
-    job.after[unit] = finder.At(row, position).k;
+    after[unit] = reinterpret_cast<const Element*>(finder.At(row, position).k);
   }
+}
+
+// Adds a row's heads to the job, with the units that it sees. Returns how many units are new.
+uint32_t AddR8Row(const AttentionTile& tile, const AttentionRow& row, uint32_t base, R8Job& job) {
+  const Visible visible = VisibleIn(tile, row, base);
+  for (uint32_t g = 0; g < tile.group; ++g) {
+    job.seen[job.rows++] = {static_cast<int>(visible.first), static_cast<int>(visible.last)};
+  }
+  const UnitFinder finder(tile);
+  uint32_t units = 0;
+  for (uint32_t unit = visible.first / kUnitTokens; unit * kUnitTokens < visible.last; ++unit) {
+    if (job.k[unit] != nullptr) continue;
+    const UnitFinder::Unit found = finder.At(row, base + unit * kUnitTokens);
+    job.k[unit] = reinterpret_cast<const uint8_t*>(found.k);
+    job.v[unit] = reinterpret_cast<const uint8_t*>(found.v);
+    units += 2;
+  }
+  return units;
+}
+
+// Rows that share the whole chunk form one job. In the chunk where sequences part, each has its own.
+uint32_t AttendR8Chunk(const AttentionTile& tile, uint32_t base, const AttentionState& state,
+                       const AttentionNext& next) {
+  KV_CHECK(tile.rounded != nullptr && tile.v_type == KvType::kR8);
+  KV_CHECK(tile.chosen.groups == nullptr && tile.bias.profiles == nullptr);
+  uint32_t units = 0;
+  for (uint32_t i = 0; i < tile.row_count;) {
+    const size_t first = size_t{i} * tile.group;
+    R8Job job = {.head_dim = static_cast<int>(tile.head_dim),
+                 .scale = tile.scale,
+                 .cap = tile.cap,
+                 .queries = tile.rounded + first,
+                 .o = state.o + first * tile.head_dim,
+                 .max = state.max + first,
+                 .sum = state.sum + first};
+    do {
+      units += AddR8Row(tile, tile.rows[i++], base, job);
+    } while (i < tile.row_count && tile.rows[i].shared_begin <= base &&
+             tile.rows[i].shared_end >= base + kChunkTokens);
+    if (i == tile.row_count) ResolveAfter(next, job.after);
+    ActiveR8Kernel()(job);
+  }
+  return units;
 }
 
 }  // namespace
@@ -295,9 +360,22 @@ ChunkRange ChunksOf(const AttentionTile& tile) {
   return range;
 }
 
+AttentionTile WithRoundedQueries(AttentionTile tile, R8Query* room) {
+  if (tile.k_type != KvType::kR8) return tile;
+  CheckTile(tile);
+  tile.rounded = room;
+  for (uint32_t i = 0; i < tile.row_count; ++i) {
+    for (size_t g = 0; g < tile.group; ++g) {
+      RoundR8Query({tile.q[i] + g * tile.head_dim, tile.head_dim}, *room++);
+    }
+  }
+  return tile;
+}
+
 uint32_t AttendChunk(const AttentionTile& tile, uint32_t chunk, const AttentionState& state,
                      const AttentionNext& next) {
   CheckTile(tile);
+  if (tile.k_type == KvType::kR8) return AttendR8Chunk(tile, chunk * kChunkTokens, state, next);
   if (tile.chosen.groups != nullptr) return AttendChosenChunk(tile, chunk, state);
   static_assert(AttentionJob::kRows == kMaxAttentionRows && AttentionJob::kTokens == kChunkTokens &&
                 AttentionJob::kUnits == kChunkUnits);
@@ -316,7 +394,7 @@ uint32_t AttendChunk(const AttentionTile& tile, uint32_t chunk, const AttentionS
   const uint32_t units =
       tile.row_count == 1 ? PlaceSingleRow(tile, base, job) : PlaceRows(tile, base, job);
   PlaceBias(tile, base, job);
-  ResolveAfter(next, job);
+  ResolveAfter(next, job.after);
   ActiveAttention().chunk(job);
   return units;
 }
@@ -362,11 +440,13 @@ uint32_t Attend(const AttentionTile& tile, float* scratch, float* const* out,
   const AttentionState state = carve(scratch);
   const AttentionState right =
       carve(scratch + AttendScratchFloats(tile.row_count, tile.group, tile.value_dim()) / 2);
+  R8Query room[kMaxAttentionRows];
+  const AttentionTile rounded = WithRoundedQueries(tile, room);
   const ChunkRange chunks = ChunksOf(tile);
   uint32_t units = 0;
   for (uint32_t chunk = chunks.begin; chunk < chunks.end; ++chunk) {
     const bool last = chunk + 1 == chunks.end;
-    units += AttendChunk(tile, chunk, chunk == chunks.begin ? state : right,
+    units += AttendChunk(rounded, chunk, chunk == chunks.begin ? state : right,
                          last ? next : AttentionNext{&tile, chunk + 1});
     if (chunk == chunks.begin) continue;
     MergeAttention(static_cast<uint32_t>(rows), tile.value_dim(), right, state);

@@ -1,6 +1,6 @@
 // Attention over paged KV, fused over the query heads that share one KV head.
 //
-// KV of one (layer, KV head) lies in units of 16 tokens at absolute positions, as f16, int8 or int4
+// KV of one (layer, KV head) lies in units of 16 tokens at absolute positions, in one of the KV types
 // (kernels/attention/stored_kv.h). A KV block of `block_tokens` (a multiple of 16 that divides 256) tokens
 // holds block_tokens / 16 consecutive K units from k_offset and V units from v_offset. If K has a
 // staged type, a row reads f16 keys in its own unit (the one that holds its position) and stored
@@ -8,6 +8,9 @@
 //
 // Latent attention stores no V units: a token's value is the first channels of its f16 key. The results
 // have the bits that a copy of these channels in V units would give.
+//
+// With r8, a chunk is computed in 8-bit integers (kernels/r8_attention/chunk.inl). Its results are as
+// independent as the others, but less accurate. It has no latent, sparse or biased form.
 //
 // Numerics (the contract that makes reuse exact): positions are cut into fixed chunks of 256 at
 // absolute positions. Within a chunk: all scores, their maximum, the exponentials and their sum in
@@ -35,6 +38,8 @@ namespace kvasir {
 inline constexpr uint32_t kMaxAttentionRows = 64;  // row_count * group of one tile.
 inline constexpr double kAttentionMaxRelError = 2e-6;
 inline constexpr double kQuantizedAttentionMaxRelError = 5e-4;
+
+struct R8Query;
 
 // One query token of a tile.
 struct AttentionRow {
@@ -103,6 +108,7 @@ struct AttentionTile {
   const float* sinks = nullptr;
   const float* const* row_sinks = nullptr;  // [row_count] In their place, sinks for each row.
   DistanceBias bias = {};
+  const R8Query* rounded = nullptr;  // [row_count * group] Set by WithRoundedQueries.
 
   const float* SinksOf(uint32_t row) const { return row_sinks != nullptr ? row_sinks[row] : sinks; }
   uint32_t value_dim() const { return latent_dim == 0 ? head_dim : latent_dim; }
@@ -129,6 +135,10 @@ struct AttentionNext {
   const AttentionTile* tile = nullptr;  // May lack q; null: unknown.
   uint32_t chunk = 0;
 };
+
+// The tile as AttendChunk needs it. With r8, the queries are rounded into `room` [row_count * group],
+// once for all chunks. Other tiles are returned unchanged.
+AttentionTile WithRoundedQueries(AttentionTile tile, R8Query* room);
 
 // One chunk of the tile into `state` (overwritten). Returns how many K and V units it went through.
 // REQUIRES: row_count * group <= kMaxAttentionRows.

@@ -37,6 +37,16 @@ void Spread(float* x, float factor) {
   Butterflies<kCount>(other, x, factor);
 }
 
+void MixGroups(float* __restrict first, float* __restrict second) {
+  constexpr float kRootOfHalf = 0x1.6a09e6p-1f;
+  for (size_t i = 0; i < kScaleGroup; ++i) {
+    const float a = first[i];
+    const float b = second[i];
+    first[i] = (a + b) * kRootOfHalf;
+    second[i] = (a - b) * kRootOfHalf;
+  }
+}
+
 }  // namespace
 
 void SpreadHead(std::span<float> head) {
@@ -51,6 +61,17 @@ void SpreadHead(std::span<float> head) {
     x += 32;
   }
   if (left == 16) Spread<16>(x, 0.25f);
+}
+
+void SpreadHead(KvType type, std::span<float> head) {
+  SpreadHead(head);
+  if (type != KvType::kR8) return;
+  for (size_t step = kScaleGroup; step < head.size() && (head.size() & (2 * step - 1)) == 0;
+       step *= 2) {
+    for (size_t at = 0; at < head.size(); at += kScaleGroup) {
+      if ((at & step) == 0) MixGroups(&head[at], &head[at + step]);
+    }
+  }
 }
 
 }  // namespace kvasir

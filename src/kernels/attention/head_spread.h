@@ -16,10 +16,16 @@
 
 #include <span>
 
+#include "kernels/attention/kv_type.h"
+
 namespace kvasir {
 
 // In place. REQUIRES: a multiple of 16 channels.
 void SpreadHead(std::span<float> head);
+
+// The rotation for KV of `type`. With r8 a whole head shares a scale, so the matrix is as large as
+// the largest power of two that divides the head, if that exceeds 64.
+void SpreadHead(KvType type, std::span<float> head);
 
 }  // namespace kvasir
 

@@ -8,8 +8,10 @@
 
 namespace kvasir {
 
-enum class KvType : uint8_t { kF16, kInt8, kInt4 };
-inline constexpr KvType kAllKvTypes[] = {KvType::kF16, KvType::kInt8, KvType::kInt4};
+enum class KvType : uint8_t { kF16, kInt8, kInt4, kR8 };
+inline constexpr KvType kAllKvTypes[] = {KvType::kF16, KvType::kInt8, KvType::kInt4, KvType::kR8};
+// K and V may have any two of these. r8 has its own arithmetic for both, and only on the CPU.
+inline constexpr KvType kMixableKvTypes[] = {KvType::kF16, KvType::kInt8, KvType::kInt4};
 
 inline constexpr uint32_t kUnitTokens = 16;
 inline constexpr uint32_t kChunkTokens = 256;  // Attention works on chunks at absolute positions.
@@ -26,7 +28,9 @@ inline constexpr bool IsStaged(KvType k_type) { return k_type == KvType::kInt4; 
 // Whether callers must spread K of this type and its queries, or V of this type (head_spread.h).
 // The writers in stored_kv.h do not spread. Large channels of int4 K have scales of their own, and
 // spreading would only take that away.
-inline constexpr bool SpreadsK(KvType k_type) { return k_type == KvType::kInt8; }
+inline constexpr bool SpreadsK(KvType k_type) {
+  return k_type == KvType::kInt8 || k_type == KvType::kR8;
+}
 inline constexpr bool SpreadsV(KvType v_type) { return v_type != KvType::kF16; }
 
 }  // namespace kvasir

@@ -197,8 +197,8 @@ TEST_F(QuantizedAttentionTest, RandomShapes) {
   for (const uint64_t seed : TestSeeds(72)) {
     Rng rng(seed);
     QuantizedShape shape;
-    shape.k_type = kAllKvTypes[seed % 3];
-    shape.v_type = kAllKvTypes[seed / 3 % 3];
+    shape.k_type = kMixableKvTypes[seed % 3];
+    shape.v_type = kMixableKvTypes[seed / 3 % 3];
     shape.head_dim = kHeadDims[rng.Below(std::size(kHeadDims))];
     shape.block_tokens = uint32_t{16} << rng.Below(5);
     shape.group = kGroups[rng.Below(std::size(kGroups))];

@@ -150,8 +150,8 @@ TEST(SparseAttention, ARowSeesExactlyItsGroupsWithEveryTypeOfKv) {
     if (group > 152 || rng.Below(3) != 0) groups.push_back(group);
   }
   const std::vector<float> q = NormalFloats(SparseSequence::kDim, rng);
-  for (const KvType k : kAllKvTypes) {
-    for (const KvType v : kAllKvTypes) {
+  for (const KvType k : kMixableKvTypes) {
+    for (const KvType v : kMixableKvTypes) {
       const SparseSequence sequence(k, v, rng);
       const std::vector<double> expected = sequence.Expected(q.data(), groups);
       const std::vector<float> found = sequence.Found(q.data(), groups);

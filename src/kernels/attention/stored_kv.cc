@@ -7,6 +7,7 @@
 #include <limits>
 
 #include "base/check.h"
+#include "kernels/attention/r8_rounding.h"
 #include "kernels/rows/row_ops.h"
 #include "kernels/rows/table.h"
 
@@ -118,7 +119,7 @@ void WriteTokenScales(KvType type, std::span<const float> x, std::byte* unit, ui
 }  // namespace
 
 std::string_view KvTypeName(KvType type) {
-  constexpr std::string_view kNames[] = {"f16", "int8", "int4"};
+  constexpr std::string_view kNames[] = {"f16", "int8", "int4", "r8"};
   return kNames[static_cast<size_t>(type)];
 }
 
@@ -128,6 +129,7 @@ size_t ValueBytes(KvType type, uint32_t head_dim) {
     case KvType::kF16:
       return values * kHalfBytes;
     case KvType::kInt8:
+    case KvType::kR8:
       return values;
     case KvType::kInt4:
       return values / 2;
@@ -139,6 +141,7 @@ size_t ValueBytes(KvType type, uint32_t head_dim) {
 size_t KUnitBytes(KvType type, uint32_t head_dim) {
   const size_t values = ValueBytes(type, head_dim);
   if (type == KvType::kF16) return values;
+  if (type == KvType::kR8) return values + kUnitTokens * sizeof(float);
   if (type == KvType::kInt4) return values + 2 * head_dim * kHalfBytes;
   return values + size_t{ScaleGroups(head_dim)} * kUnitTokens * kHalfBytes;
 }
@@ -146,6 +149,7 @@ size_t KUnitBytes(KvType type, uint32_t head_dim) {
 size_t VUnitBytes(KvType type, uint32_t head_dim) {
   const size_t values = ValueBytes(type, head_dim);
   if (type == KvType::kF16) return values;
+  if (type == KvType::kR8) return KUnitBytes(type, head_dim);
   const size_t numbers = type == KvType::kInt4 ? 2 : 1;
   return values + numbers * ScaleGroups(head_dim) * kUnitTokens * kHalfBytes;
 }
@@ -153,6 +157,7 @@ size_t VUnitBytes(KvType type, uint32_t head_dim) {
 void WriteK(KvType type, std::span<const float> k, std::byte* unit, uint32_t place) {
   CheckPlace(k.size(), place);
   KV_CHECK(!IsStaged(type));
+  if (type == KvType::kR8) return WriteR8Key(k, unit, place);
   if (type == KvType::kF16) {
     uint16_t half[kMaxHeadDim];
     ActiveRowOps().half_from_float(k.data(), half, k.size());
@@ -169,6 +174,7 @@ void WriteK(KvType type, std::span<const float> k, std::byte* unit, uint32_t pla
 
 void WriteV(KvType type, std::span<const float> v, std::byte* unit, uint32_t place) {
   CheckPlace(v.size(), place);
+  if (type == KvType::kR8) return WriteR8Value(v, unit, place);
   const size_t head_dim = v.size();
   if (type == KvType::kF16) {
     uint16_t* const to = reinterpret_cast<uint16_t*>(unit) + place * head_dim;
@@ -239,6 +245,8 @@ float StoredK(KvType type, uint32_t head_dim, const std::byte* unit, uint32_t pl
   switch (type) {
     case KvType::kF16:
       return LoadHalf(unit + (size_t{channel} * kUnitTokens + place) * kHalfBytes);
+    case KvType::kR8:
+      return StoredR8Key(head_dim, unit, place, channel);
     case KvType::kInt8: {
       const std::byte code = unit[channel / 4 * 64 + place * 4 + channel % 4];
       return TokenValue(type, head_dim, unit, place, channel, static_cast<uint32_t>(code));
@@ -258,6 +266,8 @@ float StoredV(KvType type, uint32_t head_dim, const std::byte* unit, uint32_t pl
   switch (type) {
     case KvType::kF16:
       return LoadHalf(unit + (size_t{place} * head_dim + channel) * kHalfBytes);
+    case KvType::kR8:
+      return StoredR8Value(head_dim, unit, place, channel);
     case KvType::kInt8: {
       const std::byte code = unit[size_t{place / 4} * head_dim * 4 + channel * 4 + place % 4];
       return TokenValue(type, head_dim, unit, place, channel, static_cast<uint32_t>(code));

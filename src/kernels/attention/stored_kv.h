@@ -10,6 +10,9 @@
 //         unit; bytes [head_dim/8][16][4], channels 8j..8j+3 in the low nibbles, 8j+4..8j+7 in the
 //         high ones; f16 scales [head_dim], minimums [head_dim]. V: per token and group of 64;
 //         bytes [2][head_dim][4], tokens likewise; f16 scales [groups][16], minimums [groups][16].
+//   r8    One scale per token (kernels/attention/r8_rounding.h). K bytes as for int8. V bytes are
+//         signed, [head_dim/16][4][16][4]: four tokens of a channel, in strips of 16 channels.
+//         Then, both, f32 scales [16].
 //
 // A K unit of int4 is made from 16 tokens at once, so it is staged: its tokens are kept as an f16
 // unit until all are there (docs/KV.md). Everything else is written token by token.
@@ -29,7 +32,7 @@
 
 namespace kvasir {
 
-std::string_view KvTypeName(KvType type);  // "f16", "int8", "int4".
+std::string_view KvTypeName(KvType type);  // "f16", "int8", "int4", "r8".
 
 // ValueBytes is the size of a unit without scales and minimums; the others measure whole units.
 // REQUIRES: head_dim a multiple of 16.

@@ -69,7 +69,7 @@ TEST(StoredKv, SizesOfUnits) {
 TEST(StoredKv, ValuesAreWithinHalfAStep) {
   Rng rng(1);
   for (const uint32_t head_dim : kHeadDims) {
-    for (const KvType type : kAllKvTypes) {
+    for (const KvType type : kMixableKvTypes) {
       const std::vector<float> x = RandomUnit(rng, head_dim);
       const std::vector<std::byte> k = KUnit(type, head_dim, x);
       const std::vector<std::byte> v = VUnit(type, head_dim, x);

@@ -14,6 +14,8 @@
 
 #include "base/huge_buffer.h"
 #include "base/rng.h"
+#include "kernels/attention/r8_rounding.h"
+#include "kernels/attention/stored_kv.h"
 #include "kernels/matmul/layout.h"
 #include "kernels/matmul/matmul.h"
 #include "kernels/peak/table.h"
@@ -139,6 +141,39 @@ TEST_F(AvxVnniTest, EveryRowCountGivesTheBitsOfThePortableCode) {
 }
 
 // Each product is 3 * 5, and the result is one of 8 lanes.
+TEST_F(AvxVnniTest, R8AttentionGivesTheBitsOfThePortableCode) {
+  constexpr size_t kDim = 48, kRows = 19;
+  Rng rng(3);
+  const auto head = [&] {
+    std::vector<float> x(kDim);
+    for (float& value : x) value = rng.Normal();
+    return x;
+  };
+  std::vector<R8Query> queries(kRows);
+  R8Job job = {.head_dim = kDim, .scale = 0.3f, .queries = queries.data()};
+  std::vector units(10, std::vector<std::byte>(KUnitBytes(KvType::kR8, kDim)));
+  for (uint32_t t = 0; t < 80; ++t) {
+    WriteR8Key(head(), units[t / 16].data(), t % 16);
+    WriteR8Value(head(), units[5 + t / 16].data(), t % 16);
+    job.k[t / 16] = reinterpret_cast<const uint8_t*>(units[t / 16].data());
+    job.v[t / 16] = reinterpret_cast<const uint8_t*>(units[5 + t / 16].data());
+  }
+  const auto results = [&](R8Kernel kernel) {
+    std::vector<float> state(kRows * (kDim + 2));
+    job.o = state.data();
+    job.max = job.o + kRows * kDim;
+    job.sum = job.max + kRows;
+    kernel(job);
+    return state;
+  };
+  for (R8Query& query : queries) {
+    RoundR8Query(head(), query);
+    job.seen[job.rows] = {2 * job.rows, 60 + job.rows};
+    ++job.rows;
+    EXPECT_EQ(results(kR8AttentionAvxVnni), results(kR8AttentionScalar)) << job.rows << " rows";
+  }
+}
+
 TEST_F(AvxVnniTest, ThePeakLoopMultipliesAsOftenAsItSays) {
   const PeakLoop& loop = kPeakAvxVnni.int8[0];
   EXPECT_EQ(loop.run(7), static_cast<uint64_t>(7 * loop.macs / 8 * 15));

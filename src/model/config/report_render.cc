@@ -7,6 +7,7 @@
 #include "base/counted.h"
 #include "base/grouped.h"
 #include "base/json.h"
+#include "model/config/kv_support.h"
 #include "model/config/model_settings.h"
 #include "model/config/report.h"
 
@@ -104,10 +105,6 @@ class Phrases {
   std::map<std::string_view, std::vector<Text>> texts_;
 };
 
-bool SupportsKvType(const ModelConfig& config, KvType type) {
-  return type == KvType::kF16 || !config.Largest<Attention>(&Attention::is_latent);
-}
-
 void AddConfig(const ModelConfig& config, Lines& lines) {
   Phrases phrases(config);
   if (config.logit_scale != 1.0)
@@ -152,8 +149,8 @@ void AddConfig(const ModelConfig& config, Lines& lines) {
     lines.Add("full layers", full_layers);
   }
   for (const KvType type : kAllKvTypes) {
-    if (!SupportsKvType(config, type)) {
-      lines.Add(fmt::format("KV {}", KvTypeName(type)), "not with latent attention");
+    if (const std::string_view kind = UncoveredAttention(config, type); !kind.empty()) {
+      lines.Add(fmt::format("KV {}", KvTypeName(type)), fmt::format("not with {} attention", kind));
       continue;
     }
     const uint64_t window_bytes = WindowKvBytesPerToken(config, type);
@@ -311,7 +308,7 @@ Json KvJson(const ModelConfig& config, uint64_t (*bytes)(const ModelConfig&, KvT
   Json json = Json::object();
   for (const KvType type : kAllKvTypes) {
     json[std::string(KvTypeName(type))] =
-        SupportsKvType(config, type) ? Json(bytes(config, type)) : Json(nullptr);
+        UncoveredAttention(config, type).empty() ? Json(bytes(config, type)) : Json(nullptr);
   }
   return json;
 }

@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "kernels/attention/head_spread.h"
+#include "kernels/attention/r8_job.h"
 #include "kernels/attention/sparse.h"
 #include "kernels/rows/row_ops.h"
 
@@ -353,7 +354,7 @@ void CpuAttention::PrepareQueries(const Site& site, float* queries, uint32_t row
     if (shape.query_growth.rate != 0.0) {
       Scale(head, RowOf(records_, row, record_stride_)[site.numbers.query_factor]);
     }
-    if (SpreadsK(layout_.types.k)) SpreadHead(head);
+    if (SpreadsK(layout_.types.k)) SpreadHead(layout_.types.k, head);
   }
 }
 
@@ -367,7 +368,7 @@ void CpuAttention::StoreKv(const Site& site, uint32_t row, uint32_t kv_head) {
   if (site.shape.v_from_k) std::copy(k.begin(), k.end(), v.begin());
   PrepareHead(site, k, HeadBias(site.part.vector(Attention::kKBias), kv_head, dim),
               HeadNorm(site.shape, site.part, Attention::kKNorm), row);
-  if (SpreadsK(layout_.types.k)) SpreadHead(k);
+  if (SpreadsK(layout_.types.k)) SpreadHead(layout_.types.k, k);
   const CpuStep::RowPlace& at = step_.place(row);
   const KvView& view = step_.batch().sequences[at.sequence].kv;
   std::byte* const block = kv_.block(group, view.blocks[group][at.position / layout_.block_tokens]);
@@ -395,7 +396,7 @@ void CpuAttention::StoreValue(const Site& site, std::span<float> v, uint32_t kv_
   if (shape.qkv_bias)
     Add(v, HeadBias(site.part.vector(Attention::kVBias), kv_head, shape.head_dim));
   if (shape.v_norm) RmsNormUnweighted(v, config_.norm_eps);
-  if (SpreadsV(layout_.types.v)) SpreadHead(v);
+  if (SpreadsV(layout_.types.v)) SpreadHead(layout_.types.v, v);
   WriteV(layout_.types.v, v, unit, token);
 }
 
@@ -563,7 +564,7 @@ void CpuAttention::FinishResults(const Site& site, float* results, uint32_t row,
   for (uint32_t g = 0; g < heads; ++g) {
     const std::span<float> head(RowOf(results, g, dim), dim);
     // Sums of spread values become sums of the values.
-    if (SpreadsV(layout_.types.v)) SpreadHead(head);
+    if (SpreadsV(layout_.types.v)) SpreadHead(layout_.types.v, head);
     if (shape.gate == AttentionGate::kNone) continue;
     const uint32_t in_row = first_head + g;
     if (shape.gate == AttentionGate::kOneForEachHead) {
@@ -589,10 +590,13 @@ void CpuAttention::AttendChunks(const Site& site, const AttentionPiece& piece,
   const auto state = [&](uint32_t chunk) {
     return StateAt(site, planned.state(piece.kv_head, chunk), planned.row_count);
   };
+  R8Query room[kMaxAttentionRows];
+  const AttentionTile rounded = WithRoundedQueries(tile, room);
   uint32_t units = 0;
   for (uint32_t chunk = piece.chunk; chunk < piece.chunk + piece.chunks; ++chunk) {
     const bool last = chunk + 1 == piece.chunk + piece.chunks;
-    units += AttendChunk(tile, chunk, state(chunk), last ? next : AttentionNext{&tile, chunk + 1});
+    units +=
+        AttendChunk(rounded, chunk, state(chunk), last ? next : AttentionNext{&tile, chunk + 1});
   }
   CountRead(site, units);
   if (site.team_merges) return;

@@ -47,6 +47,9 @@ Status CheckGpuSupport(const ModelConfig& config, const KvLayout& layout) {
       if (!status.ok()) return WithPrefix(status, fmt::format("layer {}", i));
     }
   }
+  if (layout.types.k == KvType::kR8) {
+    return Unimplemented("a GPU cannot compute KV of type r8; use --kv-type int8, or --device cpu");
+  }
   if (config.embedding_norm) {
     return Unimplemented("a GPU cannot normalize embeddings; use --device cpu");
   }

@@ -11,6 +11,7 @@
 #include "engine/memory_needs.h"
 #include "io/log.h"
 #include "io/terminal.h"
+#include "model/config/kv_support.h"
 #include "server/flags/option_values.h"
 #include "server/model/head_plan.h"
 #include "server/model/model_room.h"
@@ -60,6 +61,13 @@ Status CheckLayout(const GgufFile& file, const LoadedModelOptions& options,
   if (!config.ok()) return OkStatus();
   const KvLayout layout = KvLayoutFor(*config, options.block_tokens, options.kv_types);
   return layout.Validate().ok() ? needs.check_layout(layout) : OkStatus();
+}
+
+void WarnOfUncoveredAttention(const ModelConfig& config, KvType type) {
+  const std::string_view kind = UncoveredAttention(config, type);
+  if (kind.empty()) return;
+  LogLine(fmt::format("KV type {} does not cover {} attention, so this model keeps f16",
+                      KvTypeName(type), kind));
 }
 
 // Plan, then Load. The model works without its own draft head and its encoder, so their problems are
@@ -126,6 +134,7 @@ class ModelOpener {
     }
     if (opened_.model == nullptr) KV_RETURN_IF_ERROR(LoadModel(options_));
     SayLoading();
+    WarnOfUncoveredAttention(opened_.model->config(), options_.kv_types.k);
     WarnOfNoImages(no_images_);
     KV_RETURN_IF_ERROR(WithPrefix(LoadDraft(), "--draft"));
     if (!no_head_.ok())

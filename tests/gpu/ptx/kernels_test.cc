@@ -40,8 +40,8 @@ TEST(PtxKernels, EveryKernelGivesTheCpusBitsWithoutAFault) {
                                                       .kv_heads = 1,
                                                       .head_dim = 80,
                                                       .context = 512});
-  for (const KvType k : kAllKvTypes) {
-    for (const KvType v : kAllKvTypes) {
+  for (const KvType k : kMixableKvTypes) {
+    for (const KvType v : kMixableKvTypes) {
       SCOPED_TRACE(testing::Message() << "KV types " << int(k) << " and " << int(v));
       ExpectSameBits(model, 280, {k, v}, gpu.Open().value());
     }
@@ -72,7 +72,8 @@ TEST(PtxKernels, TheLargestShapesGiveTheCpusBitsWithoutAFault) {
   const GoldenModel& wide = LoadShape(
       "wide_heads",
       {.layers = 1, .d_model = 32, .d_ffn = 32, .heads = 19, .kv_heads = 1, .head_dim = 256});
-  for (const KvType type : kAllKvTypes) ExpectSameBits(wide, 18, {type, type}, gpu.Open().value());
+  for (const KvType type : kMixableKvTypes)
+    ExpectSameBits(wide, 18, {type, type}, gpu.Open().value());
   ExpectSameBits(LoadShape("many_logits", {.layers = 1, .vocab = kLogitsBlock + 1}), 128, {},
                  gpu.Open().value());
   EXPECT_THAT(gpu.faults(), testing::IsEmpty());

@@ -1,0 +1,15 @@
+#include <immintrin.h>
+
+#include "kernels/attention/r8_job.h"
+
+namespace kvasir {
+namespace {
+
+constexpr bool kVnni = false;
+#include "kernels/r8_attention/avx2.inl"
+
+}  // namespace
+
+const R8Kernel kR8AttentionAvx2 = Chunk;
+
+}  // namespace kvasir
