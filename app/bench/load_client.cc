@@ -207,7 +207,8 @@ HttpClientRequest Request(const LoadTarget& target, const char* method, const st
   return request;
 }
 
-std::string_view KindOf(const Status& transport_error) {
+std::string_view KindOf(const Status& transport_error, bool has_connected) {
+  if (!has_connected && transport_error.code() != StatusCode::kCancelled) return "connect";
   switch (transport_error.code()) {
     case StatusCode::kCancelled:
       return LoadClient::kCancelledError;
@@ -256,27 +257,22 @@ LoadRecord LoadClient::Ask(const LoadRequest& load, double epoch_s, double inten
   if (target_.ignore_eos) body["ignore_eos"] = true;
   request.body = DumpJson(body);
   const double sent_s = NowSeconds() - epoch_s;
-  const Status connected = http_.Connect();
-  if (!connected.ok()) {
-    const bool cancelled = connected.code() == StatusCode::kCancelled;
-    SetError(cancelled ? kCancelledError : "connect", MessageOf(connected), &record);
+  AnswerReader reader(&record, answer);
+  bool late = false;
+  const StatusOr<HttpResponse> response = http_.Stream(request, [&](std::string_view bytes) {
+    const double now_s = NowSeconds() - epoch_s;
+    late = now_s - sent_s > target_.timeout_s;
+    return reader.Feed(bytes, now_s) && !late;
+  });
+  if (!response.ok()) {
+    SetError(KindOf(response.status(), http_.has_connected()), MessageOf(response.status()),
+             &record);
+  } else if (response->status / 100 != 2) {
+    SetError(fmt::format("HTTP {}", response->status), ErrorText(response->body), &record);
+  } else if (late) {
+    SetError("timeout", fmt::format("not done after {} s", target_.timeout_s), &record);
   } else {
-    AnswerReader reader(&record, answer);
-    bool late = false;
-    const StatusOr<HttpResponse> response = http_.Stream(request, [&](std::string_view bytes) {
-      const double now_s = NowSeconds() - epoch_s;
-      late = now_s - sent_s > target_.timeout_s;
-      return reader.Feed(bytes, now_s) && !late;
-    });
-    if (!response.ok()) {
-      SetError(KindOf(response.status()), MessageOf(response.status()), &record);
-    } else if (response->status / 100 != 2) {
-      SetError(fmt::format("HTTP {}", response->status), ErrorText(response->body), &record);
-    } else if (late) {
-      SetError("timeout", fmt::format("not done after {} s", target_.timeout_s), &record);
-    } else {
-      reader.Finish();
-    }
+    reader.Finish();
   }
   record.end_s = NowSeconds() - epoch_s;
   if (!record.has_usage) record.output_tokens = record.piece_s.size();

@@ -9,6 +9,7 @@
 #include "bench/load_run.h"
 #include "bench/report.h"
 #include "cli/command.h"
+#include "io/file_limit.h"
 #include "io/terminal.h"
 
 namespace kvasir {
@@ -187,6 +188,7 @@ class BenchServeCommand : public Command {
   }
 
   StatusOr<int> Run() override {
+    RaiseFileLimit();  // Each client has three descriptors.
     KV_RETURN_IF_ERROR(Prepare());
     std::vector<Side> sides;
     KV_ASSIGN_OR_RETURN(sides.emplace_back(), MakeSide("A", url_, model_, target_.api_key));

@@ -1,12 +1,8 @@
 #include "launch/endpoint.h"
 
-#include <curl/curl.h>
-
 #include <algorithm>
 #include <cctype>
 #include <chrono>
-#include <cstdlib>
-#include <memory>
 #include <nlohmann/json.hpp>
 #include <string_view>
 #include <thread>
@@ -15,80 +11,56 @@
 #include "base/json.h"
 #include "base/json_shape.h"
 #include "cli/output.h"
+#include "http/client.h"
 #include "io/url.h"
 #include "wire/profile.h"
 
 namespace kvasir {
 namespace {
 
-constexpr size_t kMaxReplyBytes = size_t{16} << 20;
-constexpr long kListTimeoutSeconds = 60;
-
 // Null if `json` is not an object with this member.
 Json MemberOrNull(const Json& json, const char* name) {
   return json.contains(name) ? json[name] : Json();
 }
 
-StatusOr<Json> JsonOfReply(const Endpoint& endpoint, const std::string& url, long status,
-                           const std::string& body) {
-  if (status == 401) {
-    return InvalidArgument("{} {}; give one of its keys with KVASIR_API_KEY or --api-key",
-                           endpoint.url, endpoint.key.empty() ? "needs a key" : "refuses this key");
-  }
-  Json json = HasSaneShape(body) ? ReadJson(body) : Json();
-  if (status == 200 && json.is_object()) return json;
-  const Json message = MemberOrNull(MemberOrNull(json, "error"), "message");
-  if (status == 404 || !message.is_string()) {
-    return InvalidArgument("{} does not answer as Kvasir does (status {}); check --url", url,
-                           status);
-  }
-  return MakeStatus(StatusCode::kUnavailable,
-                    fmt::format("{} answers with status {}: {}", url, status, DumpJson(message)));
-}
-
 // Sends a GET, or with a body a POST, which may wait for any time. Redirects are not followed.
+// kUnavailable: the server has answered with that error code.
 StatusOr<Json> AskEndpoint(const Endpoint& endpoint, const char* path, const std::string& body) {
-  const std::unique_ptr<CURL, void (*)(CURL*)> curl(curl_easy_init(), &curl_easy_cleanup);
-  const std::unique_ptr<curl_slist, void (*)(curl_slist*)> headers(
-      curl_slist_append(nullptr, "Content-Type: application/json"), &curl_slist_free_all);
-  const auto set = [&](CURLoption option, auto value) {
-    curl_easy_setopt(curl.get(), option, value);
-  };
-  constexpr auto kAppend = [](const char* bytes, size_t, size_t count, void* reply) -> size_t {
-    std::string& text = *static_cast<std::string*>(reply);
-    return text.append(bytes, count).size() > kMaxReplyBytes ? 0 : count;
-  };
-  const std::string url = endpoint.url + path;
-  std::string reply;
-  set(CURLOPT_URL, url.c_str());
-  set(CURLOPT_HTTPHEADER, headers.get());
-  set(CURLOPT_WRITEFUNCTION, +kAppend);
-  set(CURLOPT_WRITEDATA, static_cast<void*>(&reply));
-  set(CURLOPT_TIMEOUT, body.empty() ? kListTimeoutSeconds : 0L);
-  if (!body.empty()) set(CURLOPT_POSTFIELDS, body.c_str());
-  if (!endpoint.loopback_host.empty()) set(CURLOPT_NOPROXY, "*");
-  if (!endpoint.key.empty()) {
-    set(CURLOPT_HTTPAUTH, CURLAUTH_BEARER);
-    set(CURLOPT_XOAUTH2_BEARER, endpoint.key.c_str());
-  }
-  if (const char* file = std::getenv("SSL_CERT_FILE")) set(CURLOPT_CAINFO, file);
-  if (const char* folder = std::getenv("SSL_CERT_DIR")) set(CURLOPT_CAPATH, folder);
-  const CURLcode code = curl_easy_perform(curl.get());
-  if (code == CURLE_PEER_FAILED_VERIFICATION) {
+  using std::chrono::milliseconds;
+  constexpr milliseconds kPatience{60'000};
+  HttpClient client(endpoint.url, {.connect_timeout = kPatience,
+                                   .idle_timeout = body.empty() ? kPatience : milliseconds::max(),
+                                   .uses_proxy = endpoint.loopback_host.empty()});
+  HttpHeaders headers = {{"Content-Type", "application/json"}};
+  if (!endpoint.key.empty()) headers.Add("Authorization", "Bearer " + endpoint.key);
+  const auto reply = client.Send({body.empty() ? "GET" : "POST", path, headers, body});
+  if (reply.status().code() == StatusCode::kPermissionDenied) {
     return InvalidArgument(
         "the certificate of {} is not trusted, or is for another host; name its CA in "
         "SSL_CERT_FILE",
         endpoint.url);
   }
-  if (code != CURLE_OK) {
-    return MakeStatus(StatusCode::kUnavailable,
-                      fmt::format("no server answers at {} ({}); start one with `kvasir serve "
-                                  "MODEL`, or give its address with --url",
-                                  endpoint.url, curl_easy_strerror(code)));
+  if (!reply.ok()) {
+    return Internal(
+        "no server answers at {}; start one with `kvasir serve MODEL`, or give its address with "
+        "--url",
+        MessageOf(reply.status()));
   }
-  long status = 0;
-  curl_easy_getinfo(curl.get(), CURLINFO_RESPONSE_CODE, &status);
-  return JsonOfReply(endpoint, url, status, reply);
+  const int status = reply->status;
+  if (status == 401) {
+    return InvalidArgument("{} {}; give one of its keys with KVASIR_API_KEY or --api-key",
+                           endpoint.url, endpoint.key.empty() ? "needs a key" : "refuses this key");
+  }
+  Json json = HasSaneShape(reply->body) ? ReadJson(reply->body) : Json();
+  if (status == 200 && json.is_object()) return json;
+  const std::string url = endpoint.url + path;
+  const Json error = MemberOrNull(json, "error"), message = MemberOrNull(error, "message");
+  if (status == 404 || !message.is_string())
+    return InvalidArgument("{} does not answer as Kvasir does (status {}); check --url", url,
+                           status);
+  const bool may_pass = MemberOrNull(error, "code") == "unavailable";
+  return MakeStatus(may_pass ? StatusCode::kUnavailable : StatusCode::kInternal,
+                    fmt::format("{} answers with status {}: {}", url, status, DumpJson(message)));
 }
 
 // Returns the model's entry in a list of GET /v1/models.
@@ -116,8 +88,12 @@ StatusOr<uint64_t> AwaitContextTokens(const Endpoint& endpoint, const std::strin
   const std::string request = DumpJson({{"model", name}, {"prompt", "a"}});
   StatusOr<Json> reply = AskEndpoint(endpoint, "/tokenize", request);
   // A server with several models holds the request meanwhile; one with a single model refuses it.
-  while (MessageOf(reply.status()).find("is being loaded") != std::string::npos) {
+  for (bool is_loading = true; is_loading && reply.status().code() == StatusCode::kUnavailable;) {
     std::this_thread::sleep_for(std::chrono::seconds(1));
+    // A router whose servers are down has the same code, so the list decides.
+    KV_ASSIGN_OR_RETURN(const Json list, AskEndpoint(endpoint, "/v1/models", ""));
+    KV_ASSIGN_OR_RETURN(const Json entry, ChooseEntry(endpoint.url, list, name));
+    is_loading = ReadModelState(list, entry).context_tokens == 0;
     reply = AskEndpoint(endpoint, "/tokenize", request);
   }
   KV_RETURN_IF_ERROR(reply.status());

@@ -187,7 +187,6 @@ TEST_F(GenerationExchangeTest, ARequestIsCancelledWhenItsClientLeaves) {
     WaitUntil([&] { return counters().submitted == streams + 1; });
     client.Cancel();
     asking.join();
-    client.Close();
     WaitUntil([&] { return counters().cancelled == streams + 1; });
   }
   EXPECT_EQ(counters().steps, 0u);

@@ -93,7 +93,6 @@ TEST_F(HttpClientTest, StreamsABody) {
   ASSERT_TRUE(response.ok()) << MessageOf(response.status());
   EXPECT_EQ(response->status, 200);
   EXPECT_EQ(body, "data: 0\n\ndata: 1\n\ndata: 2\n\ndata: [DONE]\n\n");
-  EXPECT_TRUE(client.connected());
   // An error's body is in the response, not in the stream.
   const auto error = client.Stream({"GET", "/nope", {}, ""}, [](std::string_view) {
     ADD_FAILURE();
@@ -105,7 +104,9 @@ TEST_F(HttpClientTest, StreamsABody) {
   const auto stopped =
       client.Stream({"GET", "/events", {}, ""}, [](std::string_view) { return false; });
   EXPECT_TRUE(stopped.ok());
-  EXPECT_FALSE(client.connected());
+  EXPECT_EQ(server->counters().connections_accepted, 1u);
+  EXPECT_EQ(client.Send({"GET", "/hello", {}, ""})->body, "hello");
+  EXPECT_EQ(server->counters().connections_accepted, 2u);
 }
 
 TEST_F(HttpClientTest, TroubleIsNamed) {
@@ -121,8 +122,9 @@ TEST_F(HttpClientTest, TroubleIsNamed) {
   const uint16_t port = server->port();
   server->Stop();
   HttpClient refused("127.0.0.1", port, {});
-  EXPECT_EQ(std::string(MessageOf(refused.Connect())),
+  EXPECT_EQ(std::string(MessageOf(refused.Send({}).status())),
             fmt::format("127.0.0.1 port {}: cannot connect: Connection refused", port));
+  EXPECT_FALSE(refused.has_connected());
 }
 
 TEST_F(HttpClientTest, KeptConnectionThatWasClosedIsReplaced) {

@@ -28,6 +28,19 @@ constexpr TimeUs kKeepUs = 4'000'000;
 // When thousands of requests are refused at once, their connections would use up the open files.
 constexpr size_t kMostKept = 100;
 
+std::string RequestBytes(const HttpClientRequest& request, std::string_view host, uint16_t port) {
+  std::string out =
+      fmt::format("{} {} HTTP/1.1\r\nHost: {}{}\r\n", request.method, request.target,
+                  Bracketed(host), port == 80 ? std::string() : fmt::format(":{}", port));
+  for (const auto& [name, value] : request.headers) {
+    KV_CHECK(IsHttpToken(name));
+    KV_CHECK(value.find_first_of(std::string_view("\r\n\0", 3)) == std::string::npos);
+    out += fmt::format("{}: {}\r\n", name, value);
+  }
+  if (request.has_body()) out += fmt::format("Content-Length: {}\r\n", request.body.size());
+  return out + "\r\n" + request.body;
+}
+
 }  // namespace
 
 // One connection and the call on it.

@@ -24,6 +24,7 @@
 #include "base/check.h"
 #include "base/counted.h"
 #include "base/growing_pause.h"
+#include "io/curl_handle.h"
 #include "io/mapped_file.h"
 #include "io/whole_file.h"
 
@@ -269,7 +270,7 @@ class Fetcher {
     uint64_t file_bytes = 0;
     uint64_t skipped = 0;  // Bytes of the answer before the piece.
   } piece_;
-  const std::unique_ptr<CURL, void (*)(CURL*)> curl_{curl_easy_init(), &curl_easy_cleanup};
+  const CurlHandle curl_ = NewCurl();
   char curl_error_[CURL_ERROR_SIZE] = "";
 
   std::unique_ptr<PartFile> part_;
@@ -488,13 +489,11 @@ StatusOr<std::string> Fetcher::SumOf(const std::string& path) const {
 
 void Fetcher::SetUpCurl() {
   CURL* const curl = curl_.get();
-  KV_CHECK(curl != nullptr);
   const auto set = [curl](CURLoption option, auto value) {
     KV_CHECK_EQ(curl_easy_setopt(curl, option, value), CURLE_OK);
   };
   set(CURLOPT_URL, url_.text.c_str());
   set(CURLOPT_ERRORBUFFER, curl_error_);
-  set(CURLOPT_USERAGENT, "kvasir");
   set(CURLOPT_HTTP_VERSION, long{CURL_HTTP_VERSION_1_1});
   set(CURLOPT_FORBID_REUSE, 1L);
   set(CURLOPT_FOLLOWLOCATION, 1L);
@@ -503,9 +502,6 @@ void Fetcher::SetUpCurl() {
   set(CURLOPT_REDIR_PROTOCOLS_STR, url_.tls ? "https" : "http,https");
   set(CURLOPT_CONNECTTIMEOUT_MS,
       static_cast<long>(std::min(milliseconds(15'000), options_.idle_timeout).count()));
-  // libcurl sets its own trusted certificates, so that OpenSSL ignores these variables.
-  if (const char* file = std::getenv("SSL_CERT_FILE")) set(CURLOPT_CAINFO, file);
-  if (const char* folder = std::getenv("SSL_CERT_DIR")) set(CURLOPT_CAPATH, folder);
   to_hub_ = to_hub_ || (url_.tls && ("." + url_.server().host).ends_with(".huggingface.co"));
   if (to_hub_ && !options_.hub.token.empty()) {
     // libcurl does not send it on to other hosts.

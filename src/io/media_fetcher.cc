@@ -4,12 +4,9 @@
 #include <strings.h>
 
 #include <algorithm>
-#include <cstdlib>
 #include <map>
 #include <optional>
 #include <utility>
-
-#include "base/check.h"
 
 namespace kvasir {
 namespace {
@@ -29,11 +26,12 @@ struct MediaFetcher::Transfer {
   std::chrono::steady_clock::time_point deadline;
   Done done;
   size_t* buffered_bytes = nullptr;
-  std::unique_ptr<CURL, void (*)(CURL*)> curl{curl_easy_init(), &curl_easy_cleanup};
+  CurlHandle curl = NewCurl();
   std::string file;
   Status refusal;  // Why OnBytes has ended it.
   int redirect_count = 0;
   bool tls = false;
+  bool decodes = true;
 
   static size_t OnBytes(char* bytes, size_t /*one*/, size_t count, void* transfer) {
     Transfer& self = *static_cast<Transfer*>(transfer);
@@ -68,22 +66,16 @@ StatusOr<std::vector<ServerAddress>> MediaFetcher::ParseHosts(std::string_view l
 }
 
 MediaFetcher::MediaFetcher(std::vector<ServerAddress> hosts)
-    : hosts_(std::move(hosts)),
-      multi_(curl_global_init(CURL_GLOBAL_DEFAULT) == CURLE_OK ? curl_multi_init() : nullptr),
-      new_transfers_(kMaxNewTransfers),
-      thread_([this] { Run(); }) {
-  KV_CHECK(multi_ != nullptr);
-}
+    : hosts_(std::move(hosts)), new_transfers_(kMaxNewTransfers), thread_([this] { Run(); }) {}
 
 void MediaFetcher::Stop() {
   new_transfers_.Close();
-  curl_multi_wakeup(multi_);
+  curl_multi_wakeup(multi_.get());
 }
 
 MediaFetcher::~MediaFetcher() {
   Stop();
   thread_.join();
-  curl_multi_cleanup(multi_);
 }
 
 StatusOr<Url> MediaFetcher::Check(std::string_view url) const {
@@ -111,7 +103,7 @@ void MediaFetcher::Fetch(std::string url, std::chrono::milliseconds timeout, Don
   transfer->buffered_bytes = &buffered_bytes_;
   const Done& refused = transfer->done;  // A failed Push leaves the transfer here.
   if (!new_transfers_.Push(std::move(transfer))) return refused(TooManyFetches());
-  curl_multi_wakeup(multi_);
+  curl_multi_wakeup(multi_.get());
 }
 
 Status MediaFetcher::Begin(Transfer* transfer) {
@@ -119,30 +111,35 @@ Status MediaFetcher::Begin(Transfer* transfer) {
   if (std::exchange(transfer->tls, url.tls) && !url.tls) return InvalidArgument("it leaves HTTPS");
   const auto left = std::chrono::ceil<std::chrono::milliseconds>(transfer->deadline -
                                                                  std::chrono::steady_clock::now());
+  std::string().swap(transfer->file);
   CURL* const curl = transfer->curl.get();
   bool ok = true;
   const auto set = [&](CURLoption option, auto value) {
     ok = ok && curl_easy_setopt(curl, option, value) == CURLE_OK;
   };
   set(CURLOPT_URL, url.text.c_str());
-  set(CURLOPT_USERAGENT, "kvasir");
   set(CURLOPT_NOSIGNAL, 1L);
   set(CURLOPT_TIMEOUT_MS, std::max<long>(left.count(), 1));
   set(CURLOPT_MAXFILESIZE, static_cast<long>(kMaxFileBytes));
+  // OnBytes gets the decoded bytes, so the limits hold for them too.
+  set(CURLOPT_ACCEPT_ENCODING, transfer->decodes ? "gzip" : nullptr);
   set(CURLOPT_WRITEFUNCTION, &Transfer::OnBytes);
   set(CURLOPT_WRITEDATA, transfer);
-  if (const char* file = std::getenv("SSL_CERT_FILE")) set(CURLOPT_CAINFO, file);
-  if (const char* folder = std::getenv("SSL_CERT_DIR")) set(CURLOPT_CAPATH, folder);
-  return ok && curl_multi_add_handle(multi_, curl) == CURLM_OK
+  return ok && curl_multi_add_handle(multi_.get(), curl) == CURLM_OK
              ? OkStatus()
              : InvalidArgument("libcurl refuses its address");
 }
 
 StatusOr<bool> MediaFetcher::Conclude(Transfer* transfer, int result) {
   CURL* const curl = transfer->curl.get();
-  curl_multi_remove_handle(multi_, curl);
+  curl_multi_remove_handle(multi_.get(), curl);
   buffered_bytes_ -= transfer->file.size();
   KV_RETURN_IF_ERROR(transfer->refusal);
+  // Object stores repeat whatever the uploader called the encoding, such as "utf-8" for a plain file.
+  if (result == CURLE_BAD_CONTENT_ENCODING && std::exchange(transfer->decodes, false)) {
+    KV_RETURN_IF_ERROR(Begin(transfer));
+    return false;
+  }
   if (result != CURLE_OK)
     return InvalidArgument("{}", curl_easy_strerror(static_cast<CURLcode>(result)));
   long status = 0;
@@ -154,7 +151,6 @@ StatusOr<bool> MediaFetcher::Conclude(Transfer* transfer, int result) {
   if (++transfer->redirect_count > kMaxMediaRedirects)
     return InvalidArgument("it has more than {} redirects", kMaxMediaRedirects);
   transfer->url = next;
-  std::string().swap(transfer->file);
   KV_RETURN_IF_ERROR(WithPrefix(Begin(transfer), "after a redirect"));
   return false;
 }
@@ -174,8 +170,8 @@ void MediaFetcher::Run() {
       }
     }
     int count = 0;
-    curl_multi_perform(multi_, &count);
-    while (const CURLMsg* const message = curl_multi_info_read(multi_, &count)) {
+    curl_multi_perform(multi_.get(), &count);
+    while (const CURLMsg* const message = curl_multi_info_read(multi_.get(), &count)) {
       const auto found = running.find(message->easy_handle);
       Transfer& transfer = *found->second;
       const StatusOr<bool> ended = Conclude(&transfer, message->data.result);
@@ -183,12 +179,12 @@ void MediaFetcher::Run() {
       ended.ok() ? transfer.done(std::move(transfer.file)) : transfer.done(ended.status());
       running.erase(found);
     }
-    curl_multi_poll(multi_, nullptr, 0, kIdleMs, nullptr);
+    curl_multi_poll(multi_.get(), nullptr, 0, kIdleMs, nullptr);
   }
   std::vector<std::unique_ptr<Transfer>> unfinished;
   new_transfers_.Drain(&unfinished);
   for (auto& [curl, transfer] : running) {
-    curl_multi_remove_handle(multi_, curl);
+    curl_multi_remove_handle(multi_.get(), curl);
     unfinished.push_back(std::move(transfer));
   }
   for (const auto& transfer : unfinished)

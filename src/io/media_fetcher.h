@@ -17,6 +17,7 @@
 
 #include "base/mailbox.h"
 #include "base/status.h"
+#include "io/curl_handle.h"
 #include "io/url.h"
 
 namespace kvasir {
@@ -45,11 +46,11 @@ class MediaFetcher {
 
   void Run();
   Status Begin(Transfer* transfer);
-  // Takes libcurl's result. False: the transfer goes on at another address.
+  // Takes libcurl's result. False: the transfer goes on with another request.
   StatusOr<bool> Conclude(Transfer* transfer, int result);
 
   const std::vector<ServerAddress> hosts_;
-  void* const multi_;  // libcurl's CURLM.
+  const CurlHandle multi_ = NewCurlMulti();
   Mailbox<std::unique_ptr<Transfer>> new_transfers_;
   size_t buffered_bytes_ = 0;  // In all transfers. Only for thread_.
   std::thread thread_;

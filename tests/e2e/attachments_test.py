@@ -48,8 +48,10 @@ class Web(http.server.ThreadingHTTPServer):
                 self.send_response({"/to": 302, "/loop": 307, "/gone": 404}.get(path, 200))
                 self.send_header("Location", target or path)
                 self.send_header("Set-Cookie", "a=b")
+                if path in ("/gzip", "/mislabelled"):
+                    self.send_header("Content-Encoding", "gzip" if path == "/gzip" else target)
                 self.end_headers()
-                self.wfile.write(b"<html>" if path == "/page" else FILE)
+                self.wfile.write(b"<html>" if path == "/page" else gzip.compress(FILE + bytes(int(target)), 1) if path == "/gzip" else FILE)
                 while path == "/endless":
                     self.wfile.write(bytes(1 << 20))
 
@@ -144,13 +146,18 @@ class AttachmentsTest(ProgramTest):
     def test_an_allowed_image_is_fetched_in_each_protocol_without_credentials(self):
         link = self.web.url + "/to?/a.png"
         self.sees(asking(image(link)))
-        self.assertEqual(self.web.requests[-1], ("/a.png", {"Host", "User-Agent", "Accept"}))
+        self.assertEqual(self.web.requests[-1], ("/a.png", {"Host", "User-Agent", "Accept", "Accept-Encoding"}))
         block = {"type": "image", "source": {"type": "url", "url": link}}
         self.assertGreater(self.server.post("/v1/messages/count_tokens", {"messages": asking(block)})["input_tokens"], 72)
         self.assertGreater(self.server.post("/v1/kv/find", {"messages": asking(block)})["cached_tokens"]["memory"], 72)
         first = self.server.post("/v1/responses", {"input": asking({"type": "input_image", "image_url": link}), "max_output_tokens": 1})
         second = self.server.post("/v1/responses", {"input": "a", "previous_response_id": first["id"], "max_output_tokens": 1, "kvasir": True})
         self.assertEqual(second["kvasir"]["image_tokens"]["total"], 72)
+
+    def test_a_compressed_image_is_decoded_within_the_limit(self):
+        for path in ("/gzip?0", "/mislabelled?utf-8", "/mislabelled?gzip"):
+            self.sees(asking(image(self.web.url + path)))
+        self.omits(asking(image(f"{self.web.url}/gzip?{32 << 20}")), "32 MiB")
 
     def test_no_other_host_is_asked_and_each_failure_is_named(self):
         for link, says in ((self.other.url, "--allowed-media-domains"), (f"{self.web.url}/to?{self.other.url}", "after a redirect"),
