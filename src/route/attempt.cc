@@ -11,6 +11,7 @@ namespace {
 constexpr uint64_t kMaxWholeBytes = 64 << 20;
 // Reading from an engine pauses while the client has more than this to read.
 constexpr size_t kMaxQueuedBytes = 256 << 10;
+constexpr std::string_view kNoPrevious = "previous_response_not_found";
 
 // 501 is how some engines say that they lack a feature.
 bool BlamesEngine(const HttpResponse& response) {
@@ -21,6 +22,17 @@ bool BlamesEngine(const HttpResponse& response) {
 
 bool Mentions(const HttpResponse& response, std::string_view word) {
   return response.body.find(word) != std::string::npos;
+}
+
+// Whether a server with a larger context may accept a request that has got this 400.
+bool LacksContext(const HttpResponse& response, bool is_kvasir) {
+  // Other engines share no code for it.
+  if (!is_kvasir) return Mentions(response, "context") || Mentions(response, "length");
+  const ApiError error = ReadError(response.status, response.body);
+  // The context also bounds two fields. The Messages API has no codes, but fixes these first words.
+  return error.code == "context_length_exceeded" || error.param == "min_tokens" ||
+         error.param.value_or("").starts_with("documents[") ||
+         error.message.starts_with("prompt is too long:");
 }
 
 }  // namespace
@@ -183,14 +195,16 @@ Ending Attempt::EndingOf(const HttpResponse& response) const {
   if (continues_ && !answer_.frames.framed()) return kBusy;
   if (continues_ || reply_.has_begun()) return kAnswered;
   if (!request_.response_id.empty() &&
-      (status == 404 || (status == 400 && Mentions(response, "previous_response_not_found"))))
+      (status == 404 ||
+       (status == 400 && (target_.is_kvasir ? ReadError(status, response.body).code == kNoPrevious
+                                            : Mentions(response, kNoPrevious)))))
     return kNoResponse;
   if (status == 404 && request_.Has(kOnOneEngine)) return kNoPrefix;
   // In the middle of an update, another engine may know the client's key or have a larger context.
   if (status == 401 && engine().address.key.empty() && !request_.client_key.empty())
     return kWrongKey;
   if (status == 400 && engine().traits.Of(request_.model).context_tokens > 0 &&
-      (Mentions(response, "context") || Mentions(response, "length")))
+      LacksContext(response, target_.is_kvasir))
     return kTooLong;
   // An engine says 408 if it was stopped while the request arrived.
   if (status == 408 || status == 429 || status == 502 || status == 503 || status == kLoopDetected)

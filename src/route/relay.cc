@@ -11,7 +11,7 @@
 namespace kvasir {
 namespace {
 
-// While an answer waits for an engine, so often are those asked again that have declined it.
+// Retry interval for engines that declined to continue a stream.
 constexpr TimeUs kAskAgainUs = 1'000'000;
 // A stream that waits for a model starts after this time. Until then, a refusal keeps its status.
 constexpr TimeUs kOpenAfterUs = 5'000'000;

@@ -6,7 +6,7 @@
 //   decide    send, continue, wait or give up (decision.h)
 //   attempt   one call (attempt.h). Unless its reply is final, the request is resolved again.
 // An error counts against its engine only if another engine then answers the same request, so that a
-// request that fails everywhere puts no engine to rest.
+// request that fails everywhere ejects no engine.
 // Thread: the HTTP server's only worker.
 #ifndef KVASIR_ROUTE_RELAY_H_
 #define KVASIR_ROUTE_RELAY_H_

@@ -5,6 +5,7 @@ import pathlib
 import re
 import signal
 import unittest
+import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 
 import image_folder
@@ -176,6 +177,17 @@ class Routed(Shape):
         max(servers, key=router.requests_of).kill()
         self.assertEqual([router.request(method, f"{RESPONSES}/{made}")[0] for method in ("GET", "DELETE")], [503, 503])
         self.assertEqual(router.request("POST", RESPONSES, {"input": "Hi", "previous_response_id": made})[0], 503)
+
+    def test_only_an_overflow_is_retried_whatever_the_words_of_an_error(self):
+        router = self.router(self.serve("--ctx", 256).url, self.serve("--ctx", 2048).url, "--policy", "round-robin")
+        for _ in range(4):
+            self.assertEqual(router.request("POST", "/v1/chat/completions", {"messages": [{"role": "length", "content": "a"}]})[0], 400)
+        lines = urllib.request.urlopen(router.url + "/metrics").read().decode().splitlines()
+        self.assertEqual(sum(int(line.split()[-1]) for line in lines if line.startswith("kvasir_route_requests_total")), 4)
+        for _ in range(2):
+            router.post("/v1/messages", {"messages": [{"role": "user", "content": "a" * 400}], "max_tokens": 1})
+        for _ in range(2):
+            router.post("/v1/completions", {"prompt": "a" * 250, "min_tokens": 20, "max_tokens": 20})
 
     def test_a_long_prompt_finds_the_larger_context(self):
         router = self.router(self.serve("--ctx", 256).url, self.serve("--ctx", 2048, "--kv-type", "int8").url, "--policy", "round-robin")
