@@ -21,6 +21,7 @@
 #include "server/kv_eraser.h"
 #include "server/parent/parent.h"
 #include "server/server.h"
+#include "text/utf8.h"
 
 namespace kvasir {
 namespace {
@@ -47,6 +48,8 @@ Status PrepareToServe(ServerConfig& config) {
   const std::string typed = config.model.path;
   KV_RETURN_IF_ERROR(FetchWithDraft(config.model, config.speculate));
   if (config.served_names.empty()) config.served_names = {NameOfModel(typed, config.model.path)};
+  for (std::string& name : config.served_names)
+    name = RepairUtf8(name);  // As JSON and metrics need.
   return OkStatus();
 }
 

@@ -23,7 +23,7 @@ void ReplyJson(HttpExchange& exchange, int status, const Json& json) {
 
 std::string TagOfParent(const RouteDoor::Options& options) {
   std::vector<std::string> names;
-  for (const OfferedModel& model : options.host.models)
+  for (const HostedModel& model : options.host.models)
     names.insert(names.end(), model.names.begin(), model.names.end());
   return SetupTag(names, !options.api_keys.empty());
 }

@@ -61,6 +61,9 @@ class EngineRoster {
   // Returns those that are new.
   std::vector<uint32_t> SetUrls(std::span<const std::string> urls);
 
+  // REQUIRES: no other engine has this URL, unless it is empty.
+  void SetUrl(uint32_t engine, const std::string& url) { engines_[engine].url = url; }
+
   // The engines that may get a request for this model, without those in `tried`. May be empty.
   // They are all of one kind: working with known models, else working, else a single failed one.
   std::vector<uint32_t> Candidates(std::string_view model, std::span<const uint32_t> tried) const;

@@ -6,12 +6,14 @@ import pathlib
 import re
 import shutil
 import signal
+import subprocess
 import unittest
 import urllib.error
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 
 from cli_harness import clean_environment, gguf_file, kvasir, wait_until
+from kv_remote_test import Redis
 from route_harness import ANSWERS, FleetTest, children_of, key, story
 from server_harness import Server, Stream
 
@@ -249,6 +251,30 @@ class ModelsTest(FleetTest):
         server = self.parent(more=paths, config="".join(f"[{heading}]\nctx = 512\n" for heading in headings))
         self.assertEqual([model["max_model_len"] for model in server.request("GET", "/v1/models")[2]["data"]], [8192] * 2 + [512] * 4)
         self.assertEqual(re.findall(r"(config.ini:\d+): (.*) fits no model", server.log_text()), [("config.ini:10", "[model ed]")])
+
+    def test_a_section_adds_to_the_lists_of_the_command_line_and_leaves_other_settings_alone(self):
+        template = pathlib.Path(self.folder, "template.jinja")
+        template.write_text("{{ a }}{{ b }}{{ c }}{{ messages[0].content }}")
+        config = """[model blue]\nchat-template-kwargs = '{"b": 2, "c": 2}'\n[model blue.gguf]\nchat-template-kwargs = '{"c": 3}'\n"""
+        server = self.parent("--chat-template", template, "--chat-template-kwargs", '{"a": 1, "b": 1, "c": 1}', config=config)
+        for model, start in (("red", "111"), ("blue", "123")):
+            reply = server.post("/apply-template", {"model": model, "messages": [{"role": "user", "content": "Hi"}]})
+            self.assertEqual(reply["prompt"], start + "Hi")
+
+    def test_a_previous_response_is_read_from_the_store_once(self):
+        redis = self.enterContext(Redis("--slowlog-log-slower-than", "0", "--slowlog-max-len", "100000"))
+        server = self.server(self.models["blue"], "--kv-remote", f"redis://127.0.0.1:{redis.port}")
+        first = server.post("/v1/responses", {"input": "Hi"})["id"]
+
+        def reads_of(*request):
+            slowlog = ["redis-cli", "-p", str(redis.port), "slowlog"]
+            subprocess.check_output([*slowlog, "reset"])
+            self.assertEqual(server.request(*request)[0], 200)
+            return len(re.findall(rb"\nM?GET\n.*:text\n", subprocess.check_output([*slowlog, "get", "-1"])))
+
+        self.assertEqual(reads_of("GET", f"/v1/responses/{first}"), 1)
+        for model in ("red", "blue"):  # One is loaded, and one sleeps.
+            self.assertEqual(reads_of("POST", "/v1/responses", {"model": model, "input": "Hi", "previous_response_id": first, "store": False}), 1)
 
     def test_the_service_links_of_kubernetes_are_no_settings(self):
         links = clean_environment(KVASIR_PORT="tcp://127.0.0.1:1", KVASIR_SERVICE_PORT="1")

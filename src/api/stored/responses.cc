@@ -338,7 +338,7 @@ void ClearResponses(const ApiCall& call, const KvClearRequest& request,
 }
 
 void FetchOldResponses(const ApiCall& call, const std::string& id, const std::string& cache_salt,
-                       std::function<void()> then) {
+                       std::function<void(const RecordResult& found)> then) {
   const auto fail_as_missing = [call, id] {
     jinja::ValueList items, ids;
     call.Fail(ResponseHistory().Continue(id, &items, &ids).value_or(ApiError()));
@@ -348,12 +348,12 @@ void FetchOldResponses(const ApiCall& call, const std::string& id, const std::st
       call.exchange, ShelfRequest(call, cache_salt, RecordRequest::Kind::kGet, {id}),
       [call, id, cache_salt, fail_as_missing, then = std::move(then)](const RecordResult& result) {
         if (const auto found = result.texts.find(id); found != result.texts.end()) {
-          return found->second.empty() ? fail_as_missing() : then();
+          return found->second.empty() ? fail_as_missing() : then(result);
         }
         call.service.options().ask_models(
             call, {"GET", id, cache_salt, MayWakeModels(call, result)},
             [=](int status, const std::string& /*body*/) {
-              if (status != 404) return then();
+              if (status != 404) return then({});
               if (result.failures.empty()) return fail_as_missing();
               call.Fail(StoreUnavailable(result.failures.front().reason));
             });

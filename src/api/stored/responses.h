@@ -17,7 +17,7 @@ void StoreResponse(const ApiCall& call, const std::string& cache_salt, const std
 // For a parent, before any of its models continues `id`: has a chain of release 0.3.0 copied to the shelf.
 // If there is no such response, it fails the call instead, so that no model is loaded in vain.
 void FetchOldResponses(const ApiCall& call, const std::string& id, const std::string& cache_salt,
-                       std::function<void()> then);
+                       std::function<void(const RecordResult& found)> then);
 
 }  // namespace kvasir
 

@@ -1,8 +1,10 @@
 #include "route/children/model_host.h"
 
 #include <sys/stat.h>
+#include <unistd.h>
 
 #include <algorithm>
+#include <cerrno>
 #include <csignal>
 #include <cstdlib>
 #include <nlohmann/json.hpp>
@@ -26,13 +28,14 @@ ModelHost::ModelHost(Options options, Fleet& fleet, ModelLists& lists)
       on_time_(options.on_time),
       fleet_(fleet),
       lists_(lists) {
-  for (OfferedModel& offer : options.models) Offer(std::move(offer));
+  for (HostedModel& offer : options.models) Offer(std::move(offer));
 }
 
-void ModelHost::Offer(OfferedModel offer) {
+void ModelHost::Offer(HostedModel offer) {
   auto model =
       std::ranges::find(models_, offer.names, [](const Model& one) { return one.offer.names; });
   if (model == models_.end()) {
+    if (offer.preview.is_gone) return;
     std::vector<EngineAddress> addresses = ListedAddresses();
     addresses.push_back(offer.address);
     fleet_.SetEngines(addresses);  // Gives it its number.
@@ -45,6 +48,17 @@ void ModelHost::Offer(OfferedModel offer) {
   model->shown.sees_images = model->offer.preview.sees_images;
   model->problem.clear();
   model->pause.Reset();
+  const auto engine = static_cast<uint32_t>(model - models_.begin());
+  fleet_.roster().SetUrl(engine,
+                         model->offer.address.url.text);  // One that is back has a new port.
+  ReleaseIfGone(engine);
+}
+
+// The fleet finds an engine by its URL, and the next model may get this one's port.
+void ModelHost::ReleaseIfGone(uint32_t engine) {
+  if (models_[engine].is_offered()) return;
+  models_[engine].offer.descriptors.reset();
+  fleet_.roster().SetUrl(engine, "");
 }
 
 bool ModelHost::Lists(std::string_view name) const {
@@ -82,7 +96,7 @@ std::vector<uint32_t> ModelHost::EnginesWithKv() const {
   std::vector<uint32_t> engines = Engines();
   std::erase_if(engines, [this](uint32_t engine) {
     struct stat pins = {};
-    ::fstat(models_[engine].offer.pins_file->get(), &pins);
+    if (models_[engine].is_offered()) ::fstat(offer(engine).descriptors->pins.get(), &pins);
     return models_[engine].state == State::kAsleep && pins.st_size == 0;
   });
   return engines;
@@ -161,6 +175,7 @@ void ModelHost::Plan() {
   std::vector<SwapTicket> wishes;
   for (const auto& ticket : tickets) {
     Model& model = models_[ticket->engine];
+    if (!model.is_offered()) ticket->error = ModelNotFound(name(ticket->engine));
     if (model.pause.Lasts(now) && !ticket->error.has_value()) {
       ticket->error = ErrorFromStatus(
           Internal("The model '{}' does not start: {}", name(ticket->engine), model.problem));
@@ -227,6 +242,11 @@ void ModelHost::Hear(uint32_t engine) {
   model.process.reset();
   model.shown.profile.stores.clear();
   SetState(engine, State::kAsleep);
+  // The file may have been deleted since the last search.
+  const std::string& path = model.offer.found_at;
+  if (!path.empty() && ::access(path.c_str(), F_OK) != 0 && errno == ENOENT)
+    model.offer.preview.is_gone = true;
+  ReleaseIfGone(engine);
 }
 
 // The router must know the server's setup before it sends a request, or continues an answer there.
@@ -252,8 +272,8 @@ void ModelHost::Start(uint32_t engine) {
   Model& model = models_[engine];
   ++model.starts;
   model.problem.clear();
-  auto process =
-      ChildProcess::Start(name(engine), model.offer.instructions, model.offer.pins_file->get());
+  auto process = ChildProcess::Start(name(engine), model.offer.instructions,
+                                     model.offer.descriptors->pins.get());
   if (!process.ok()) return NoteFailedStart(engine, std::string(MessageOf(process.status())));
   model.process = *std::move(process);
   SetState(engine, State::kMeasuring);
@@ -340,7 +360,9 @@ void ModelHost::AppendMetrics(PrometheusText* out) const {
   const auto for_models = [&](const char* metric, MetricType type, const char* help,
                               const std::function<uint64_t(uint32_t)>& value) {
     out->Begin(fmt::format("kvasir_model_{}", metric), type, help);
-    for (uint32_t i = 0; i < models_.size(); ++i) out->Sample(value(i), {{"model", name(i)}});
+    for (uint32_t i = 0; i < models_.size(); ++i) {
+      if (models_[i].is_offered()) out->Sample(value(i), {{"model", name(i)}});
+    }
   };
   using enum MetricType;
   for_models("loaded", kGauge, "1 if the model's server is ready",

@@ -36,13 +36,21 @@ struct ModelPreview {
   bool is_gone = false;  // Its files are. It is offered only as long as it stays loaded.
 };
 
-struct OfferedModel {
+// The descriptors that outlast a model's sleep. The host closes them once the model is deleted.
+struct ChildDescriptors {
+  Descriptor port;  // A socket that is bound and does not listen.
+  Descriptor pins;
+  std::optional<Descriptor> digest = {};  // For server/kv_eraser.h, from the first clear on.
+};
+
+struct HostedModel {
   std::vector<std::string> names;  // At least one.
-  EngineAddress address;           // Where its server will listen.
-  std::string instructions;        // As for ChildProcess::Start, like the next.
-  std::shared_ptr<Descriptor> pins_file;
+  EngineAddress address = {};      // Where its server will listen.
+  std::string instructions = {};   // As for ChildProcess::Start.
+  std::shared_ptr<ChildDescriptors> descriptors = nullptr;
   size_t places = SIZE_MAX;  // The requests that its server runs and queues.
   ModelPreview preview = {};
+  std::string found_at = {};  // Its file or folder, unless the operator has named the model.
 };
 
 struct ModelTicket : SwapTicket {
@@ -59,14 +67,14 @@ class ModelHost {
  public:
   struct Options : SwapLimits {
     bool first_takes_unknown_names = false;  // Even if it is not the only one.
-    std::vector<OfferedModel> models;
+    std::vector<HostedModel> models;
     std::function<void()> on_time;  // Called by OnTime, after the host has acted.
   };
 
   ModelHost(Options options, Fleet& fleet, ModelLists& lists);
 
   // Offers a further model, which gets the next number, or the one of this name in a new version.
-  void Offer(OfferedModel offer);
+  void Offer(HostedModel offer);
   // Names that are not listed, each with the name that it stands for. If no model has that one, it is
   // refused even by a single model.
   using Aliases = std::map<std::string, std::string, std::less<>>;
@@ -77,9 +85,10 @@ class ModelHost {
   std::optional<uint32_t> Find(std::string_view name) const;
   bool Lists(std::string_view name) const;
   const std::string& name(uint32_t engine) const { return models_[engine].offer.names.front(); }
+  const HostedModel& offer(uint32_t engine) const { return models_[engine].offer; }
   bool is_asleep(uint32_t engine) const { return models_[engine].state == State::kAsleep; }
   bool is_ready(uint32_t engine) const { return models_[engine].state == State::kReady; }
-  // Returns null if the model's server may have KV. Otherwise it does not load while the result lives.
+  // Returns null if the model's server may have KV. Holding the result prevents the model from loading.
   std::shared_ptr<void> KeepAsleep(uint32_t engine);
   Fleet& fleet() { return fleet_; }
   // All engines; those that are ready come first.
@@ -104,7 +113,7 @@ class ModelHost {
  private:
   using State = SwapModel::State;
   struct Model : SwapModel {
-    OfferedModel offer;
+    HostedModel offer;
     std::unique_ptr<ChildProcess> process = {};
     ModelState shown = {};  // As its server has last described itself.
     std::weak_ptr<void> kept_asleep;
@@ -120,6 +129,7 @@ class ModelHost {
   Tickets LiveTickets();
   void Plan();
   std::optional<ApiError> RefusalOf(const ModelTicket& ticket, const RoutedRequest* request);
+  void ReleaseIfGone(uint32_t engine);
   void Hear(uint32_t engine);
   void Join(uint32_t engine);
   void Start(uint32_t engine);

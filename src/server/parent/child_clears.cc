@@ -21,13 +21,6 @@ void FailOrder(const ChildClears::Order& order, std::string_view reason) {
 
 }  // namespace
 
-void ChildClears::Offer(const ParentLink& model) {
-  const auto known =
-      std::ranges::find(models_, model.config.served_names,
-                        [](const ParentLink& one) { return one.config.served_names; });
-  (known != models_.end() ? *known : models_.emplace_back()) = model;
-}
-
 void ChildClears::Add(Order order) {
   const auto is_alike = [&order](const Order& other) {
     return other.engine == order.engine && other.tenant == order.tenant;
@@ -43,7 +36,9 @@ void ChildClears::OnTime(ModelHost& host) {
       Send(host, order);
       return true;
     }
-    if (models_[order.engine].shelf_port == 0) {
+    const HostedModel& model = host.offer(order.engine);
+    const ParentLink link = UnpackMessage<ParentLink>(model.instructions).value();
+    if (link.shelf_port == 0) {
       if (order.ticket == nullptr) order.ticket = host.Enter(order.engine, /*is_use=*/false);
       const std::optional<ApiError>& error = order.ticket->error;
       if (error.has_value()) FailOrder(order, error->message);
@@ -51,7 +46,7 @@ void ChildClears::OnTime(ModelHost& host) {
     }
     const std::shared_ptr<void> hold =
         erasing_ == nullptr ? host.KeepAsleep(order.engine) : nullptr;
-    if (hold != nullptr) Erase(order, hold);
+    if (hold != nullptr) Erase(order, link, model.descriptors.get(), hold);
     return hold != nullptr;
   });
   // Last, so that the host can load the model between two orders.
@@ -72,15 +67,16 @@ void ChildClears::Send(ModelHost& host, const Order& order) {
       });
 }
 
-void ChildClears::Erase(const Order& order, std::shared_ptr<void> keeps_asleep) {
-  ParentLink link = models_[order.engine];
+void ChildClears::Erase(const Order& order, ParentLink link, ChildDescriptors* descriptors,
+                        std::shared_ptr<void> keeps_asleep) {
   const StoreFlags& stores = link.config.stores;
   if (!FindsBlocksOfOthers(link.config.model.strategy()) || !stores.has_stores("cpu"))
     return order.done({{"blocks", 0}, {"not_reached", Json::array()}});
   link.erased_salts = order.salts;
-  if (!digest_files_.contains(order.engine)) digest_files_.emplace(order.engine, FileInMemory(""));
-  auto process =
-      ChildProcess::Start("(clearing)", PackMessage(link), digest_files_.at(order.engine).get());
+  if (descriptors == nullptr)
+    return FailOrder(order, "its files are deleted, and they name its saved KV");
+  if (!descriptors->digest.has_value()) descriptors->digest.emplace(FileInMemory(""));
+  auto process = ChildProcess::Start("(clearing)", PackMessage(link), descriptors->digest->get());
   if (!process.ok()) return FailOrder(order, MessageOf(process.status()));
   erasing_ = std::make_unique<Erasing>(Erasing{order, std::move(keeps_asleep), *std::move(process),
                                                SteadyClock().Now() + kMaxEraseUs});

@@ -9,7 +9,6 @@
 
 #include <functional>
 #include <list>
-#include <map>
 #include <memory>
 #include <string>
 #include <utility>
@@ -32,8 +31,6 @@ class ChildClears {
     std::shared_ptr<ModelTicket> ticket = nullptr;
   };
 
-  // To be called with each ModelHost::Offer, so that both number the models alike.
-  void Offer(const ParentLink& model);
   void Add(Order order);
   void OnTime(ModelHost& host);
 
@@ -46,11 +43,10 @@ class ChildClears {
   };
 
   void Send(ModelHost& host, const Order& order);
-  void Erase(const Order& order, std::shared_ptr<void> keeps_asleep);
+  void Erase(const Order& order, ParentLink link, ChildDescriptors* descriptors,
+             std::shared_ptr<void> keeps_asleep);
   void HearEraser();
 
-  std::vector<ParentLink> models_;
-  std::map<uint32_t, Descriptor> digest_files_;  // By engine.
   std::list<Order> waiting_;
   std::unique_ptr<Erasing> erasing_;
 };

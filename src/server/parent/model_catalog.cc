@@ -16,6 +16,7 @@
 #include "io/log.h"
 #include "model/config/model_config.h"
 #include "server/packed.h"
+#include "text/utf8.h"
 
 namespace kvasir {
 namespace {
@@ -90,31 +91,54 @@ Status ModelCatalog::Add(const ServerConfig& config, const ModelPath& files) {
   if (!config.stores.SharesRecordsWith(link.config.stores)) link.shelf_port = 0;
   link.config = config;
   link.config.host = "127.0.0.1";
-  auto port = std::make_unique<Descriptor>(::socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0));
-  KV_ASSIGN_OR_RETURN(link.config.port, HoldPort(*port));
-  KV_ASSIGN_OR_RETURN(EngineAddress address,
-                      ParseEngineAddress(fmt::format("http://127.0.0.1:{}", link.config.port)));
-  OfferedModel offer = {config.served_names, std::move(address), "",
-                        std::make_shared<Descriptor>(::memfd_create("pins", MFD_CLOEXEC)),
-                        size_t{config.max_batch} + config.max_queue};
-  entries_.push_back({std::move(link), files, std::move(offer), std::move(port)});
+  entries_.push_back(
+      {std::move(link),
+       files,
+       {.names = config.served_names, .places = size_t{config.max_batch} + config.max_queue}});
   return OkStatus();
+}
+
+StatusOr<HostedModel> ModelCatalog::OfferOf(Entry& entry) {
+  ParentLink& link = entry.link;
+  const bool is_gone = entry.offer.preview.is_gone;
+  std::shared_ptr<ChildDescriptors> descriptors = entry.descriptors.lock();
+  if (descriptors == nullptr && !is_gone) {
+    descriptors.reset(
+        new ChildDescriptors{Descriptor(::socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0)),
+                             Descriptor(::memfd_create("pins", MFD_CLOEXEC))});
+    KV_ASSIGN_OR_RETURN(link.config.port, HoldPort(descriptors->port));
+    KV_ASSIGN_OR_RETURN(entry.offer.address,
+                        ParseEngineAddress(fmt::format("http://127.0.0.1:{}", link.config.port)));
+    entry.descriptors = descriptors;
+  }
+  // Once only: a smaller share could shorten a context that clients have read.
+  if (entry.offer.instructions.empty()) {
+    const auto count = std::ranges::count_if(
+        entries_, [](const Entry& one) { return !one.offer.preview.is_gone; });
+    link.sharers = std::clamp(static_cast<uint32_t>(count), 1U,
+                              std::min(options_.limits.max_running, kMaxSharers));
+  }
+  entry.offer.instructions = PackMessage(link);
+  if (!is_gone) entry.offer.preview = Preview(link, entry.files);
+  entry.held_copy = is_gone ? nullptr : QuantizedCopy::Hold(link.config.model.path);
+  HostedModel offer = entry.offer;
+  offer.descriptors = descriptors;
+  return offer;
 }
 
 ModelCatalog::Changes ModelCatalog::Update() {
   if (options_.search) Search();
   Changes changes = {{}, aliases_};
   for (Entry& entry : entries_) {
-    if (!std::exchange(entry.has_changed, false)) continue;
-    // Once only: a smaller share could shorten a context that clients have read.
-    if (entry.offer.instructions.empty()) {
-      entry.link.sharers = std::min(
-          {static_cast<uint32_t>(entries_.size()), options_.limits.max_running, kMaxSharers});
+    // Without descriptors, the host has missed a file that is back now, or the last attempt has failed.
+    const bool is_lost = entry.descriptors.expired() && !entry.offer.preview.is_gone;
+    if (!std::exchange(entry.has_changed, false) && !is_lost) continue;
+    if (StatusOr<HostedModel> offer = OfferOf(entry); offer.ok()) {
+      changes.models.push_back(*std::move(offer));
+    } else {
+      LogLine(fmt::format("{} is not offered: {}", entry.offer.names.front(),
+                          MessageOf(offer.status())));
     }
-    entry.offer.instructions = PackMessage(entry.link);
-    if (!entry.offer.preview.is_gone) entry.offer.preview = Preview(entry.link, entry.files);
-    entry.held_copy = QuantizedCopy::Hold(entry.link.config.model.path);
-    changes.models.emplace_back(entry.link, entry.offer);
   }
   return changes;
 }
@@ -168,12 +192,15 @@ Status ModelCatalog::Examine(const LocalModel& model, Found& found) {
   if (!found.entry.has_value()) {
     KV_ASSIGN_OR_RETURN(ServerConfig config, options_.configure(model));
     if (config.served_names.empty()) config.served_names = {model.name};
+    for (std::string& name : config.served_names) name = RepairUtf8(name);
     KV_RETURN_IF_ERROR(Add(config, model.files));
     found.entry = entries_.size() - 1;
   }
   Entry& entry = entries_[*found.entry];
   entry.link.config.model.path = model.argument;
   entry.files = model.files;
+  entry.offer.found_at =
+      model.files.quantized_from.empty() ? model.files.path : model.files.quantized_from;
   entry.offer.preview.is_gone = false;
   found.offered_as = entry.offer.names.front();
   return OkStatus();
@@ -185,7 +212,7 @@ void ModelCatalog::UpdateAliases(const std::vector<LocalModel>& models) {
   std::map<std::string, std::set<std::string>> claims;
   for (const LocalModel& model : models) {
     const std::string& name = found_[model.name].offered_as;
-    aliases_[model.name] = name.empty() ? model.name : name;
+    aliases_[RepairUtf8(model.name)] = name.empty() ? model.name : name;
     offered.insert(name);
     for (const std::string& alias : model.aliases) {
       std::set<std::string>& names = claims[alias];

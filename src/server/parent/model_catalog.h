@@ -1,6 +1,6 @@
 // ModelCatalog: the models that a parent offers. They are named on its command line, or found for --all.
 //
-// A model keeps its place, its names and its port, also while its files are gone.
+// A model keeps its place and its names, also while its files are gone.
 // Thread: one at a time. Its methods read files, which may take long.
 #ifndef KVASIR_SERVER_PARENT_MODEL_CATALOG_H_
 #define KVASIR_SERVER_PARENT_MODEL_CATALOG_H_
@@ -31,8 +31,8 @@ class ModelCatalog {
     SwapLimits limits = {};
   };
   struct Changes {
-    std::vector<std::pair<ParentLink, OfferedModel>> models;  // New and changed ones, in order.
-    ModelHost::Aliases aliases;                               // All.
+    std::vector<HostedModel> models;  // New and changed ones, in order.
+    ModelHost::Aliases aliases;       // All.
   };
 
   explicit ModelCatalog(Options options) : options_(std::move(options)) {}
@@ -45,8 +45,8 @@ class ModelCatalog {
   struct Entry {
     ParentLink link;
     ModelPath files;
-    OfferedModel offer;
-    std::unique_ptr<Descriptor> port;
+    HostedModel offer;
+    std::weak_ptr<ChildDescriptors> descriptors = {};  // The host owns them.
     std::unique_ptr<Descriptor> held_copy = nullptr;
     bool has_changed = true;
   };
@@ -57,6 +57,7 @@ class ModelCatalog {
     bool was_reported = false;
   };
 
+  StatusOr<HostedModel> OfferOf(Entry& entry);
   void Search();
   Status Examine(const LocalModel& model, Found& found);
   void Withdraw(Found& found);

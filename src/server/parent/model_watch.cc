@@ -17,8 +17,8 @@ constexpr TimeUs kNoUpkeepUs = 3'600'000'000;
 
 }  // namespace
 
-ModelWatch::ModelWatch(ModelCatalog& catalog, ModelHost& host, ParentRequests& requests)
-    : catalog_(catalog), host_(host), requests_(requests), thread_([] { return kNoUpkeepUs; }) {}
+ModelWatch::ModelWatch(ModelCatalog& catalog, ModelHost& host)
+    : catalog_(catalog), host_(host), thread_([] { return kNoUpkeepUs; }) {}
 
 void ModelWatch::BeforeList(const HttpRequest& request, const GoOn& go_on) {
   if (request.headers.Find(kRouterField) == nullptr) return Await(go_on);
@@ -50,10 +50,9 @@ void ModelWatch::Search() {
 }
 
 void ModelWatch::Apply(const ModelCatalog::Changes& changes) {
-  for (const auto& [link, offer] : changes.models) {
+  for (const HostedModel& offer : changes.models) {
     if (!offer.preview.is_gone && !host_.Lists(offer.names.front()))
       LogLine("now also offering " + offer.names.front());
-    requests_.Offer(link);
     host_.Offer(offer);
   }
   host_.SetAliases(changes.aliases);

@@ -11,7 +11,6 @@
 
 #include "io/job_thread.h"
 #include "server/parent/model_catalog.h"
-#include "server/parent/parent_requests.h"
 
 namespace kvasir {
 
@@ -19,7 +18,7 @@ class ModelWatch {
  public:
   using GoOn = std::function<void()>;
 
-  ModelWatch(ModelCatalog& catalog, ModelHost& host, ParentRequests& requests);
+  ModelWatch(ModelCatalog& catalog, ModelHost& host);
 
   void BeforeList(const HttpRequest& request, const GoOn& go_on);
   void BeforeRequest(const HttpRequest& request, const GoOn& go_on);
@@ -31,7 +30,6 @@ class ModelWatch {
 
   ModelCatalog& catalog_;
   ModelHost& host_;
-  ParentRequests& requests_;
   std::vector<GoOn> served_;   // By the search that runs. Empty if none does.
   std::vector<GoOn> waiting_;  // For the next one.
   TimeUs searched_at_ = 0;

@@ -118,22 +118,21 @@ Status Parent::Listen(const ClientAccess& access) {
   KV_ASSIGN_OR_RETURN(api.responses, opener_.OpenResponses(/*for_parent=*/true));
   requests_.emplace(api);
   RouteDoor::Options door = DoorOptions(api);
-  KV_ASSIGN_OR_RETURN(shelf_server_, ShareShelf(api.responses, door.parent_pass));
+  KV_ASSIGN_OR_RETURN(shelf_server_,
+                      ShareShelf(api.responses, requests_->read_responses(), door.parent_pass));
   KV_RETURN_IF_ERROR(OpenCatalog(&door));
   const ModelCatalog::Changes offers = catalog_->Update();
   if (offers.models.empty())
     return InvalidArgument(
         "--all: there are no models yet; `kvasir pull OWNER/REPO` downloads one");
-  for (const auto& [link, offer] : offers.models) {
-    requests_->Offer(link);
-    door.host.models.push_back(offer);
-  }
+  if (offers.models.size() < options_.named.size()) return Internal("a model has no port");
+  door.host.models = offers.models;
   ModelHost& host = door_.emplace(door, clock_).host();
   host.SetAliases(offers.aliases);
   requests_->Attach(host, door_->keys());
   KV_ASSIGN_OR_RETURN(http_, HttpServer::Create(std::move(http), door_->Routes()));
   door_->Attach(*http_);
-  if (options_.offers_all) watch_.emplace(*catalog_, host, *requests_);
+  if (options_.offers_all) watch_.emplace(*catalog_, host);
   return OkStatus();
 }
 

@@ -12,6 +12,7 @@
 
 #include "route/door.h"
 #include "server/parent/model_watch.h"
+#include "server/parent/parent_requests.h"
 
 namespace kvasir {
 
@@ -48,8 +49,8 @@ class Parent {
   StoreOpener opener_;
   SteadyClock clock_;
   std::optional<ModelCatalog> catalog_;
-  std::unique_ptr<HttpServer> shelf_server_;
   std::optional<ParentRequests> requests_;
+  std::unique_ptr<HttpServer> shelf_server_;
   std::optional<RouteDoor> door_;
   std::unique_ptr<HttpServer> http_;
   std::optional<ModelWatch> watch_;  // For `offers_all`. Its thread posts to http_.

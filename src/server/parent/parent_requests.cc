@@ -36,12 +36,18 @@ void ParentRequests::Handle(const std::shared_ptr<HttpExchange>& exchange,
   if (!keys_->empty()) service_.keys().Adopt({routed.tenant, 1, ""}, ShownKey(request));
   const ApiCall call = {service_, *std::ranges::find(ApiRoutes(), handler, &ApiRoute::handler),
                         exchange, nullptr, routed.tenant};
+  const std::string account = service_.SaltOf(call.tenant, "");
+  if (clears || request.method == "DELETE") read_.BeginErasure(exchange, account);
   if (clears) return Clear(call);
   if (handler != HandleResponse) return handler(call);
   if (!request.path_parameter.empty()) return HandleUnservedResponsePath(call);
   const std::optional<BodyFields> fields = ReadBodyFields(request.body);
   if (!fields.has_value() || fields->previous_response_id.empty()) return relay();
-  FetchOldResponses(call, fields->previous_response_id, fields->cache_salt.value_or(""), relay);
+  const std::string salt = fields->cache_salt.value_or("");
+  FetchOldResponses(call, fields->previous_response_id, salt, [=, this](const RecordResult& found) {
+    read_.Keep(exchange, account, service_.SaltOf(call.tenant, salt), found);
+    relay();
+  });
 }
 
 HttpHeaders ParentRequests::HeadersFor(const ApiCall& call) const {

@@ -11,6 +11,7 @@
 
 #include "api/call.h"
 #include "server/parent/child_clears.h"
+#include "server/shelf_link.h"
 
 namespace kvasir {
 
@@ -22,8 +23,11 @@ class ParentRequests {
     host_ = &host;
     keys_ = &keys;
   }
-  void Offer(const ParentLink& model) { clears_.Offer(model); }
-  void OnTime() { clears_.OnTime(*host_); }
+  void OnTime() {
+    clears_.OnTime(*host_);
+    read_.DropEnded();
+  }
+  ReadResponses& read_responses() { return read_; }
   // For RouteDoor::Options::before_relay.
   void Handle(const std::shared_ptr<HttpExchange>& exchange, const RoutedRequest& routed,
               const std::function<void()>& relay);
@@ -40,6 +44,7 @@ class ParentRequests {
 
   ApiService service_;
   ChildClears clears_;
+  ReadResponses read_;
   ModelHost* host_ = nullptr;
   const ApiKeys* keys_ = nullptr;  // The door's, which has checked the request.
 };
