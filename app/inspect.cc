@@ -29,6 +29,7 @@ class InspectCommand : public Command {
     AddModelPath(options, &model_.path, &models_dir_);
     encoder_.off = false;
     AddEncoderOptions(options, encoder_);
+    AddAvailableMemory(options, &available_memory_);
     options.AddFlag("--json", &json_, "Print one JSON object");
   }
 
@@ -75,6 +76,7 @@ class InspectCommand : public Command {
   void AddMemoryPlan(const ModelSource& source, ModelReport& report) const {
     ModelFlags flags;
     static_cast<ModelPath&>(flags) = model_;
+    flags.available_memory = available_memory_;
     flags.encoder_flags = encoder_;
     const StatusOr<MemoryPlan> plan =
         PlanModel(flags, ServerConfig().Needs(/*has_parent=*/false), source);
@@ -123,6 +125,7 @@ class InspectCommand : public Command {
   ModelPath model_;
   EncoderFlags encoder_;
   std::string models_dir_;
+  std::string available_memory_;
   bool json_ = false;
 };
 

@@ -74,6 +74,15 @@ void AddDevice(Options& options, std::string* name) {
       .Group("Machine");
 }
 
+void AddAvailableMemory(Options& options, std::string* size) {
+  options
+      .Add("--available-memory", size,
+           "Memory to plan with, such as 24G (default: what the machine and its limits leave)")
+      .Type("SIZE")
+      .Check(ByteSizeProblem)
+      .Group("Machine");
+}
+
 void AddModelOptions(Options& options, ModelFlags& flags, uint32_t least_context,
                      const char* context_help) {
   AddModelPath(options, &flags.path, &flags.models_dir);
@@ -105,6 +114,7 @@ void AddModelOptions(Options& options, ModelFlags& flags, uint32_t least_context
            "Keep the repacked weights in this folder, so that the next start is faster")
       .Type("DIR")
       .Group("Machine");
+  AddAvailableMemory(options, &flags.available_memory);
   options.Add("--ctx", &flags.context_tokens, context_help)
       .Type("N")
       .Range(least_context, kMaxContext)

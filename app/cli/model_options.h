@@ -16,6 +16,7 @@ namespace kvasir {
 std::string KvEvictProblem(const std::string& text);
 
 void AddDevice(Options& options, std::string* name);
+void AddAvailableMemory(Options& options, std::string* size);
 void AddReadAhead(Options& options, std::string* name);
 void AddModelOptions(Options& options, ModelFlags& flags, uint32_t least_context = 1,
                      const char* context_help = "Context length in tokens (default: the model's)");

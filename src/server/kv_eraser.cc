@@ -8,7 +8,7 @@
 
 #include "base/json.h"
 #include "engine/loaded_model.h"
-#include "hub/model_source.h"
+#include "hub/source_digest.h"
 #include "model/kv_memory.h"
 #include "wire/child_process.h"
 
@@ -17,29 +17,11 @@ namespace {
 
 constexpr TimeUs kErasePatienceUs = 4'000'000;
 
-Digest HashWeights(const ModelSource& source) {
-  WeightsLoadOptions reading;
-  source.Connect(reading);
-  ModelDigester digester(source.gguf());
-  std::vector<std::byte> converted;
-  for (uint32_t leaf = 0; leaf < digester.leaf_count(); ++leaf) {
-    const DiskTable tensor(digester.tensor_of(leaf), reading.table);  // It may exceed the memory.
-    digester.HashLeaf(leaf, tensor.ReadPart(digester.blocks(leaf), converted));
-    reading.release(digester.leaf(leaf));
-  }
-  return digester.Root();
-}
-
 Digest KeptDigest(const ModelSource& source) {
-  std::string versions;
-  for (const MappedFile& file : source.files()) versions += file.path() + file.version();
-  const BlockHash version = DigestOf(std::as_bytes(std::span(versions)));
-  struct {
-    BlockHash version;
-    Digest digest = {};
-  } kept;
-  if (::pread(kPinsFile, &kept, sizeof(kept), 0) != sizeof(kept) || kept.version != version) {
-    kept = {version, HashWeights(source)};
+  DigestNote kept;
+  if (::pread(kPinsFile, &kept, sizeof(kept), 0) != sizeof(kept) || !kept.HoldsFor(source)) {
+    WorkerTeam team(1);
+    kept = DigestNote::For(source, HashSource(source, team));
     [[maybe_unused]] const ssize_t written = ::pwrite(kPinsFile, &kept, sizeof(kept), 0);
   }
   return kept.digest;

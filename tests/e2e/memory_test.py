@@ -11,7 +11,7 @@ import unittest
 
 import family_folder
 from cache_weights_test import flip_a_bit
-from cli_harness import BINARY, SMOLLM2, ProgramTest, clean_environment, need, process_file
+from cli_harness import BINARY, SMOLLM2, ProgramTest, clean_environment, need, process_file, wait_until
 from server_harness import Server
 
 PRIVATE_MOUNTS = ["unshare", "--map-root-user", "--mount"]
@@ -114,6 +114,24 @@ class ReadingsTest(MemoryCase):
         nodes = {f"sys/devices/system/node/node{i}/meminfo": f"Node {i} MemTotal: 4194304 kB\nNode {i} MemFree: {gib << 20} kB\n"
                  for i, gib in enumerate((3, 1))}
         self.assertEqual(self.available(nodes | {"proc/self/numa_maps": "400000 bind:1 anon=1\n"}), 1024)
+
+    def test_a_stated_size_replaces_the_readings_also_for_children(self):
+        model, full, stated = self.tiny("qwen3_moe"), self.machine(100), ("--available-memory", "500M")
+        self.assertIn("of 500 MiB available", self.under([], "inspect", model, *stated).stdout)
+        for models, mib in (([model], 500), ([model, self.tiny("llama")], 450)):
+            with LimitedServer(full, *models, *stated, "--models-dir", self.work) as server:
+                server.complete([5, 9], model="qwen3_moe", max_tokens=1)
+                plan = wait_until(lambda: re.search(r"of (\d+) MiB available: weights [^,]*, KV cache ([\d.]+) MiB",
+                                                    server.output() + server.log_text()), "the plan")
+                self.assertEqual(int(plan[1]), mib)
+                (limit,) = (value for name, value in server.metrics().items() if name.startswith("kvasir_kv_limit_bytes"))
+                self.assertAlmostEqual(limit / (1 << 20), float(plan[2]), delta=1)
+
+    def test_a_wrong_stated_size_is_reported(self):
+        command = ("logits", self.tiny("llama"), "--tokens", "5", "--available-memory")
+        self.assertIn("2G is more than the 1024 MiB", self.under(self.machine(100), *command, "2G").stderr)
+        for size in ("0", "much"):
+            self.assertIn("--available-memory", self.under([], *command, size, code=2).stderr)
 
     def test_an_integrated_gpu_takes_at_most_half_of_the_available_memory_for_kv(self):
         with LimitedServer(self.machine(300 << 10), self.tiny("llama"), "--device", "simulated", "--max-batch", 256) as server:

@@ -11,6 +11,7 @@
 #include "base/status.h"
 #include "engine/loaded_model.h"
 #include "hub/model_source.h"
+#include "server/flags/option_values.h"
 #include "server/model/encoder_flags.h"
 
 namespace kvasir {
@@ -27,7 +28,8 @@ struct ModelSettings {
   std::string isa;  // Empty: the best this CPU has.
   std::string numa = "auto";
   uint32_t context_tokens = 0;
-  std::string cache_weights;  // A folder; empty: repacked weights are not kept.
+  std::string cache_weights;     // A folder; empty: repacked weights are not kept.
+  std::string available_memory;  // Empty: it is measured.
   std::string kv_memory;
   std::string kv_type = "f16";
   std::string kv_evict = "gdsf";
@@ -35,6 +37,10 @@ struct ModelSettings {
   std::string pooling;
   EncoderFlags encoder_flags;  // Commands that read images register these too.
 
+  // The size of --available-memory, or else `measured`.
+  uint64_t StatedBytesOr(uint64_t measured) const {
+    return ParseByteSize(available_memory).value_or(measured);
+  }
   KvStrategy strategy() const {
     return KvStrategyFromName(kv_strategy).value_or(KvStrategy::kPaged);
   }

@@ -216,10 +216,12 @@ class ModelOpener {
     memory.image_request_bytes = needs_.image_request_bytes;
     memory.stack_bytes =
         ThreadStackBytes() * (needs_.thread_count + (needs_.has_stores ? kStoreThreadCount : 0));
-    MemoryRoom room =
-        needs_.shared_room.value_or(MemoryRoom{AvailableMemoryBytes(), CapacityBytes()});
+    MemoryRoom room = needs_.shared_room.value_or(MemoryRoom{
+        flags_.StatedBytesOr(AvailableMemoryBytes()), flags_.StatedBytesOr(CapacityBytes())});
     room.address_bytes = FreeAddressBytes();
     opened_.plan = PlanMemory(memory, room);
+    // The cache must not shrink by the readings that the user has overruled.
+    opened_.plan.kv_is_default &= flags_.available_memory.empty();
     return OkStatus();
   }
 
@@ -227,6 +229,12 @@ class ModelOpener {
   void SayLoading() {
     if (std::exchange(said_loading_, true)) return;
     if (needs_.on_loading) needs_.on_loading();
+    if (const uint64_t capacity = CapacityBytes(); flags_.StatedBytesOr(0) > capacity) {
+      LogLine(
+          fmt::format("warning: --available-memory {} is more than the {} that this process may "
+                      "use, so the memory may run out",
+                      flags_.available_memory, ShownBytes(capacity)));
+    }
     if (opened_.plan.missing_bytes() == 0) return;
     LogLine(
         fmt::format("warning: the memory may run out, because the plan takes {}; free some memory, "

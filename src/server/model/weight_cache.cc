@@ -87,7 +87,7 @@ struct WeightSupply {
         "its experts cannot be mapped: {}; make room, or name another folder with --cache-weights",
         MessageOf(weights.status()));
     if (Weights::Outline(source.gguf(), config).packed_bytes() >
-        AvailableMemoryBytes() + SwapBytes()) {
+        flags.StatedBytesOr(AvailableMemoryBytes()) + SwapBytes()) {
       return ResourceExhausted("it does not fit into the available memory, and {}", problem);
     }
     LogLine("warning: the model barely fits into memory, and " + problem);

@@ -23,7 +23,9 @@ namespace {
 constexpr std::chrono::milliseconds kParentTurn{50};
 
 // A tenth stays for the system, the parent and the bodies of requests.
-uint64_t MemoryForChildren() { return CapacityBytes() / 10 * 9; }
+uint64_t MemoryForChildren(const ModelSettings& model) {
+  return model.StatedBytesOr(CapacityBytes()) / 10 * 9;
+}
 
 void MakeRoomForConnections(size_t count) {
   const RelayRoom room = RaiseFileLimit();
@@ -67,7 +69,7 @@ RouteDoor::Options Parent::DoorOptions(const ApiService::Options& api) {
   door.hides_other_keys = api.hides_other_keys;
   door.page = api.page;
   door.parent_pass = RandomPass();
-  door.host.memory_bytes = MemoryForChildren();
+  door.host.memory_bytes = MemoryForChildren(config_.model);
   if (const uint32_t most = options_.max_running.value_or(config_.model.device == "gpu" ? 1 : 0))
     door.host.max_running = most;
   if (options_.sleep_idle_s > 0)
@@ -144,9 +146,9 @@ void Parent::Run(FileWatch& files) {
   http_->Start();
   Announce(fmt::format("kvasir {}: listening on {}, offering {}", KVASIR_VERSION, http_->url(),
                        fmt::join(names, ", ")));
-  Announce(
-      fmt::format("kvasir: ready on {} ({} in {} of memory; each loads when a request names it)",
-                  http_->url(), Counted(names.size(), "model"), ShownBytes(MemoryForChildren())));
+  Announce(fmt::format(
+      "kvasir: ready on {} ({} in {} of memory; each loads when a request names it)", http_->url(),
+      Counted(names.size(), "model"), ShownBytes(MemoryForChildren(config_.model))));
   for (int64_t turn = 1; !SignalWithin(kParentTurn); ++turn) {
     door_->OnTime();
     if (turn % (FileWatch::kTurn / kParentTurn) == 0 && files.Poll()) door_->SignalChildren(SIGHUP);
