@@ -100,12 +100,6 @@ class CallGrammar {
  private:
   bool has_free_text() const { return !options_.must_call && !content_.has_value(); }
 
-  Piece Rule(Piece body) {
-    const Piece rule = builder_.NewRule("call");
-    builder_.Define(rule, body);
-    return rule;
-  }
-
   Piece Then(std::string_view marker, Piece rest) {
     return builder_.Sequence({AddMarker(marker, builder_), rest});
   }
@@ -129,7 +123,7 @@ class CallGrammar {
     }
     KV_ASSIGN_OR_RETURN(pieces, AddJsonSchemas(schemas, builder_, NotationsOf(form)));
     if (arguments_.size() == 1 && unenforced_count_ != nullptr) *unenforced_count_ += count;
-    for (Piece& piece : pieces) piece = Rule(piece);
+    for (Piece& piece : pieces) piece = builder_.AsRule(piece);
     return &pieces;
   }
 
@@ -150,7 +144,8 @@ class CallGrammar {
     }
     const bool several = options_.parallel && form.between.has_value();
     const Piece between = AddMarker(joined(form.between.value_or("")), builder_);
-    const Piece call = builder_.Sequence({Rule(builder_.Choice(std::move(choices))), gap});
+    const Piece call =
+        builder_.Sequence({builder_.AsRule(builder_.Choice(std::move(choices))), gap});
     const Piece calls = builder_.Repeat(call, 1, several ? GrammarBuilder::kUnlimited : 1, between);
     // The end of the turn is not required: a token that ends the answer is never followed as text.
     Piece end = builder_.Empty();
@@ -165,7 +160,8 @@ class CallGrammar {
                             (ThroughFirstTag(close) != close || (units.empty() && !has_gaps));
     const std::string_view last = may_be_end ? closing.back() : "";
     end = may_be_end ? builder_.Optional(Then(last, end)) : end;
-    return Rule(builder_.Sequence({calls, Then(close.substr(0, close.size() - last.size()), end)}));
+    return builder_.AsRule(
+        builder_.Sequence({calls, Then(close.substr(0, close.size() - last.size()), end)}));
   }
 
   // The calls of form i, where the first `size` bytes of its marker have been written.

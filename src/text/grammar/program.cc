@@ -109,6 +109,36 @@ GrammarBuilder::Piece GrammarBuilder::Repeat(Piece piece, uint32_t min, uint32_t
   return Add({.kind = Kind::kRepeat, .min = min, .max = max, .parts = std::move(parts)});
 }
 
+GrammarBuilder::Piece GrammarBuilder::AnyOrder(const std::vector<Member>& members, uint32_t min,
+                                               uint32_t max, Piece separator) {
+  if (min > max) return Never();
+  // The parts are the separator, all required members as one, and each of the others.
+  std::vector<Piece> required, parts = {separator, Empty()};
+  for (const Member& member : members) {
+    (IsRequired(member.occurrence) ? required : parts).push_back(member.piece);
+  }
+  parts[1] = Sequence(std::move(required));
+  const auto index = static_cast<uint32_t>(lists_.size());
+  lists_.push_back(members);
+  return Add(
+      {.kind = Kind::kList, .min = min, .max = max, .index = index, .parts = std::move(parts)});
+}
+
+GrammarBuilder::Piece GrammarBuilder::Counted(Piece body, uint32_t max, uint32_t max_needed) {
+  return Add({.kind = Kind::kCount, .min = max_needed, .max = max, .parts = {body}});
+}
+
+GrammarBuilder::Piece GrammarBuilder::Tick(uint32_t needed) {
+  return Add({.kind = Kind::kTick, .min = needed});
+}
+
+GrammarBuilder::Piece GrammarBuilder::AsRule(Piece body) {
+  if (body == Never() || at(body).kind == Kind::kRule) return body;
+  const Piece rule = NewRule("part");
+  Define(rule, body);
+  return rule;
+}
+
 GrammarBuilder::Piece GrammarBuilder::NewRule(std::string name) {
   if (status().ok() && rules_.size() >= kMaxRules) {
     too_large_ =
@@ -150,8 +180,7 @@ GrammarBuilder::Lengths GrammarBuilder::LengthsOf(Piece piece) const {
       const uint64_t max = node.max == kUnlimited ? kEndless : node.max;
       return {BoundedProduct(once.min, node.min), BoundedProduct(once.max, max)};
     }
-    case Kind::kText:
-    case Kind::kRule:
+    default:
       break;
   }
   KV_CHECK(!"a piece whose characters cannot be counted");
@@ -226,6 +255,14 @@ std::vector<bool> GrammarBuilder::Spread(bool empty) const {
       case Kind::kCharacter:
         missing[i] = empty || node.set.ranges().empty() ? 1 : 0;
         break;
+      case Kind::kList:
+        // The required members weigh more than all others together, which cannot replace them.
+        missing[i] = node.parts.size() + node.min;
+        for (size_t k = 0; k < node.parts.size(); ++k) uses(node.parts[1]);
+        for (size_t k = 2; k < node.parts.size(); ++k) uses(node.parts[k]);
+        break;
+      case Kind::kCount:
+      case Kind::kTick:
       case Kind::kSequence:
       case Kind::kChoice:
         missing[i] = node.kind == Kind::kChoice ? 1 : node.parts.size();
@@ -263,7 +300,8 @@ void GrammarBuilder::AddStarts(Piece piece, uint32_t rule, std::vector<uint32_t>
   if (node.kind == Kind::kRule) rules->push_back(node.index);
   for (const Piece part : node.parts) {
     AddStarts(part, rule, seen_by, rules);
-    if (node.kind != Kind::kChoice && !empty_[static_cast<uint32_t>(part)]) break;
+    const bool in_order = node.kind != Kind::kChoice && node.kind != Kind::kList;
+    if (in_order && !empty_[static_cast<uint32_t>(part)]) break;
   }
 }
 
@@ -343,7 +381,9 @@ void GrammarBuilder::FindSizes() {
   sizes_.assign(nodes_.size(), kEndless);
   for (size_t i = 0; i < nodes_.size(); ++i) {
     const Node& node = nodes_[i];
-    if (node.kind == Kind::kRule || (node.kind == Kind::kRepeat && node.max > 1)) continue;
+    if (node.kind == Kind::kRule || node.kind == Kind::kList ||
+        (node.kind == Kind::kRepeat && node.max > 1))
+      continue;
     uint64_t size = node.kind == Kind::kCharacter ? node.set.ranges().size() : node.text.size();
     for (const Piece part : node.parts) size += sizes_[static_cast<uint32_t>(part)] + 1;
     sizes_[i] = Bounded(size);
@@ -393,6 +433,14 @@ uint32_t GrammarBuilder::EmitNew(const Node& node, uint32_t next) {
       return merger_->Merge(std::move(starts));
     case Kind::kRepeat:
       return EmitRepeat(node, next);
+    case Kind::kList:
+      return EmitList(node, next);
+    case Kind::kCount: {
+      const uint32_t body = Emit(node.parts.front(), kReturnAt);
+      return New({.op = Op::kCount, .next = next, .other = body, .min = node.min, .max = node.max});
+    }
+    case Kind::kTick:
+      return New({.op = Op::kTick, .next = next, .min = node.min});
     case Kind::kRule:
       break;
   }
@@ -456,6 +504,26 @@ uint32_t GrammarBuilder::EmitRepeat(const Node& node, uint32_t next) {
               .other = start,
               .again = again,
               .min = min,
+              .max = node.max});
+}
+
+uint32_t GrammarBuilder::EmitList(const Node& node, uint32_t next) {
+  std::vector<GrammarProgram::Member> members;
+  for (const auto& [piece, occurrence] : lists_[node.index]) {
+    // A member ends at the same mark in every list, so that it is written only once.
+    if (!marks_.contains(piece)) marks_[piece] = New({.op = Op::kMark});
+    const uint32_t mark = marks_[piece];
+    const uint32_t start = Emit(piece, mark);
+    if (start != kFailAt) members.push_back({start, mark, occurrence});
+  }
+  const uint32_t again = Emit(node.parts.front(), New({.op = Op::kPick}));
+  const auto list = static_cast<uint32_t>(program_.lists.size());
+  program_.lists.push_back(std::move(members));
+  return New({.op = Op::kList,
+              .next = next,
+              .other = list,
+              .again = again,
+              .min = node.min,
               .max = node.max});
 }
 
@@ -555,6 +623,15 @@ uint32_t GrammarBuilder::EmitClasses(const CharacterSet& set, uint32_t next) {
 uint32_t GrammarBuilder::EmitCharacter(const Node& node, uint32_t next) {
   if (borders_ != nullptr) return EmitClasses(node.set, next);
   if (node.spelling == Spelling::kPlain) return EmitRanges(node.set, next);
+  if (node.spelling == Spelling::kPython) {
+    std::vector<uint32_t> starts = {
+        EmitRanges(node.set.Without({{'\'', '\''}, {'\\', '\\'}}), next)};
+    for (const uint32_t c : {U'\'', U'"', U'\\', U'\n', U'\r', U'\t'}) {
+      if (!CharacterSet{{c, c}}.Without(node.set).ranges().empty()) continue;
+      starts.push_back(EmitText(c == '\'' ? "\\'" : JsonEscape(c), next));
+    }
+    return EmitAny(starts);
+  }
   // JSON has these only as escapes.
   const CharacterSet special = {{0, 0x1F}, {'"', '"'}, {'\\', '\\'}};
   const CharacterSet plain = node.set.Without(special);

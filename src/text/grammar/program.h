@@ -3,7 +3,8 @@
 //
 // A grammar is put together from pieces. A piece stands for a set of texts: characters, sequences,
 // choices, repetitions, and calls of rules, which may be recursive. Counted repetitions cost
-// nothing, however high the count: the automaton counts while it runs.
+// nothing, however high the count: the automaton counts while it runs. Likewise, it remembers which
+// members of an unordered list it has seen, so the program does not grow with their permutations.
 // Thread: one per builder; a program is immutable.
 #ifndef KVASIR_TEXT_GRAMMAR_PROGRAM_H_
 #define KVASIR_TEXT_GRAMMAR_PROGRAM_H_
@@ -53,6 +54,11 @@ struct GrammarInstruction {
     kRepeat,  // The body at `other`, `min` to `max` times, then `next`; `again` before a repetition.
     kReturn,  // The end of a rule or a body.
     kFail,    // No text.
+    kList,    // The members in lists[other], then `next`; `again` between two. See AnyOrder.
+    kPick,    // Any member that the innermost list still allows.
+    kMark,    // The end of a member of the innermost list.
+    kCount,   // The body at `other` with `max` ticks, then `next`. No tick needs more than `min`.
+    kTick,    // If at least `min` ticks are left, takes one and goes on at `next`.
   };
   Op op = Op::kFail;
   uint8_t low = 0, high = 0;
@@ -66,10 +72,25 @@ struct GrammarInstruction {
 inline constexpr uint32_t kGrammarFailAt = 0;
 inline constexpr uint32_t kGrammarReturnAt = 1;
 
+// How often a member occurs in an unordered list.
+enum class Occurrence : uint8_t {
+  kInOrder,  // Once, and behind the earlier members of this kind.
+  kOnce,
+  kOptional,
+  kRepeated,  // Any number of times.
+};
+inline bool IsRequired(Occurrence occurrence) { return occurrence <= Occurrence::kOnce; }
+
 struct GrammarProgram {
   static constexpr uint32_t kUnlimited = UINT32_MAX;  // As `max`.
 
+  struct Member {
+    uint32_t start, mark;  // Its first and its last instruction.
+    Occurrence occurrence;
+  };
+
   std::vector<GrammarInstruction> code;
+  std::vector<std::vector<Member>> lists;
   uint32_t start = 0;
   // Bytes of one class are never told apart.
   std::array<uint8_t, 256> class_of{};
@@ -81,8 +102,13 @@ class StartMerger;
 class GrammarBuilder {
  public:
   enum class Piece : uint32_t {};
-  // How a character is written: as itself in UTF-8, or inside a JSON string.
-  enum class Spelling : uint8_t { kPlain, kJson };
+  // How a character is written: as itself in UTF-8, inside a JSON string, or between Python's
+  // single quotes.
+  enum class Spelling : uint8_t { kPlain, kJson, kPython };
+  struct Member {
+    Piece piece;
+    Occurrence occurrence;
+  };
   static constexpr uint32_t kUnlimited = GrammarProgram::kUnlimited;
   static constexpr size_t kMaxPieces = 200'000;
   static constexpr size_t kMaxInstructions = 400'000;
@@ -105,10 +131,20 @@ class GrammarBuilder {
   // `separator` stands between two repetitions.
   Piece Repeat(Piece piece, uint32_t min, uint32_t max, std::optional<Piece> separator = {});
   Piece Optional(Piece piece) { return Repeat(piece, 0, 1); }
+  // An unordered list with `min` to `max` members beside the required ones. A repeated member counts
+  // only once towards `min`. REQUIRES: the pieces differ, and none allows the empty text.
+  Piece AnyOrder(const std::vector<Member>& members, uint32_t min, uint32_t max, Piece separator);
+  // The texts of `body` that pass at most `max` ticks. A tick reads nothing, and can be passed only
+  // while `needed` ticks are left, itself included. REQUIRES: some text fits; `body` has no counted
+  // repetitions, and its rules call others only at their ends.
+  Piece Counted(Piece body, uint32_t max, uint32_t max_needed);
+  Piece Tick(uint32_t needed);
 
   // A rule is a piece that can be used before Define says what it is. `name` is for messages.
   Piece NewRule(std::string name);
   void Define(Piece rule, Piece body);
+  // All places that use a rule share its instructions and its token masks.
+  Piece AsRule(Piece body);
 
   // The texts of `piece` with `min` to `max` characters, or nullopt if that is too hard to say.
   // REQUIRES: it is made of characters, not of Text and rules.
@@ -129,12 +165,22 @@ class GrammarBuilder {
   StatusOr<GrammarProgram> BuildForClasses(Piece root, const std::vector<uint32_t>& borders);
 
  private:
-  enum class Kind : uint8_t { kText, kCharacter, kSequence, kChoice, kRepeat, kRule };
+  enum class Kind : uint8_t {
+    kText,
+    kCharacter,
+    kSequence,
+    kChoice,
+    kRepeat,
+    kRule,
+    kList,
+    kCount,
+    kTick
+  };
   struct Node {
     Kind kind;
     Spelling spelling = Spelling::kPlain;
     uint32_t min = 0, max = 0;
-    uint32_t index = 0;  // A rule's number.
+    uint32_t index = 0;  // The number of a rule or a list.
     std::string text = {};
     CharacterSet set = {};
     std::vector<Piece> parts = {};
@@ -168,6 +214,7 @@ class GrammarBuilder {
   uint32_t EmitUtf8(const std::string& low, const std::string& high, size_t i, uint32_t next);
   uint32_t EmitText(std::string_view text, uint32_t next);
   uint32_t EmitRepeat(const Node& node, uint32_t next);
+  uint32_t EmitList(const Node& node, uint32_t next);
   uint32_t EmitAny(const std::vector<uint32_t>& starts);
   uint32_t New(GrammarInstruction instruction);
   void FindClasses();
@@ -175,6 +222,7 @@ class GrammarBuilder {
   WorkBudget* budget_;
   std::vector<Node> nodes_;
   std::vector<Rule> rules_;
+  std::vector<std::vector<Member>> lists_;
   Status too_large_;
   // While Build runs:
   StartMerger* merger_ = nullptr;
@@ -184,6 +232,7 @@ class GrammarBuilder {
   std::vector<uint64_t> sizes_;                     // By piece, see FindSizes.
   std::unordered_map<uint64_t, uint32_t> emitted_;  // Piece and next -> where it begins.
   std::vector<uint32_t> called_;                    // Rules, in the order of their first calls.
+  std::unordered_map<Piece, uint32_t> marks_;       // The kMark instruction of each member.
   bool endless_copies_ = false;
   GrammarProgram program_;
 };

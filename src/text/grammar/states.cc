@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <array>
 #include <atomic>
+#include <map>
 #include <utility>
 
 #include "base/check.h"
@@ -31,7 +32,7 @@ uint64_t Join(uint32_t a, uint32_t b) { return (uint64_t{a} << 32) | b; }
 }  // namespace
 
 size_t GrammarStates::HashOfFrame::operator()(const Frame& frame) const {
-  return Mix64(Mix64(Join(frame.at, frame.below)) ^ Join(frame.min, frame.max));
+  return Mix64(Mix64(Mix64(Join(frame.at, frame.below)) ^ frame.seen) ^ Join(frame.min, frame.max));
 }
 
 GrammarStates::GrammarStates(const GrammarProgram& program, const TokenTrie* trie)
@@ -88,14 +89,26 @@ void GrammarStates::FollowOne(uint32_t at, uint32_t frame) {
     case Op::kCall: {
       // A call at a rule's end needs no frame, so recursion there is not limited.
       const bool last = program_.code[instruction.next].op == Op::kReturn;
-      if (last && frames_[frame].caller == frame) {
-        to_follow_.push_back({instruction.other, frame});
-      } else if (frames_[frame].depth < kMaxDepth) {
-        to_follow_.push_back({instruction.other, Push({at, 0, 0, frame})});
-      } else {
-        limited_ = true;
+      const bool counts = program_.code[frames_[frame].frame.at].op == Op::kCount;
+      if (last && (frames_[frame].caller == frame || counts)) {
+        return to_follow_.push_back({instruction.other, frame});
       }
-      return;
+      return Enter(instruction.other, {at, 0, 0, frame});
+    }
+    case Op::kList: {
+      const uint32_t none = IdOfSeen(std::vector<bool>(program_.lists[instruction.other].size()));
+      return Pick(Push({at, instruction.min, instruction.max, frame, none}), /*may_end=*/true);
+    }
+    case Op::kPick:
+      return Pick(frame, /*may_end=*/false);
+    case Op::kMark:
+      return Mark(at, frame);
+    case Op::kCount:
+      return Enter(instruction.other, {at, 0, instruction.max, frame});
+    case Op::kTick: {
+      const Frame count = frames_[frame].frame;
+      if (count.max < instruction.min) return;
+      return Enter(instruction.next, {count.at, 0, OneLess(count.max), count.below});
     }
     case Op::kRepeat:
       return Repeat(at, instruction.min, instruction.max, frame, /*first=*/true);
@@ -114,7 +127,7 @@ void GrammarStates::Return(uint32_t frame) {
   } else {
     const Frame done = frames_[frame].frame;
     const GrammarInstruction& instruction = program_.code[done.at];
-    if (instruction.op == Op::kCall) {
+    if (instruction.op != Op::kRepeat) {
       to_follow_.push_back({instruction.next, done.below});
     } else {
       Repeat(done.at, OneLess(done.min), OneLess(done.max), done.below, /*first=*/false);
@@ -126,11 +139,66 @@ void GrammarStates::Return(uint32_t frame) {
 void GrammarStates::Repeat(uint32_t at, uint32_t min, uint32_t max, uint32_t below, bool first) {
   const GrammarInstruction& instruction = program_.code[at];
   if (min == 0) to_follow_.push_back({instruction.next, below});
-  if (max == 0) return;
-  limited_ = limited_ || frames_[below].depth >= kMaxDepth;
-  if (frames_[below].depth >= kMaxDepth) return;
-  to_follow_.push_back(
-      {first ? instruction.other : instruction.again, Push({at, min, max, below})});
+  if (max > 0) Enter(first ? instruction.other : instruction.again, {at, min, max, below});
+}
+
+void GrammarStates::Enter(uint32_t at, const Frame& frame) {
+  if (frames_[frame.below].depth < kMaxDepth) return to_follow_.push_back({at, Push(frame)});
+  limited_ = true;
+}
+
+// Calls `visit` with the start of each member that may come next. Returns whether the list may end.
+template <typename Visit>
+bool GrammarStates::VisitNextMembers(const Frame& list, const Visit& visit) const {
+  const std::vector<GrammarProgram::Member>& members = program_.lists[program_.code[list.at].other];
+  bool complete = list.min == 0, in_turn = true;
+  for (size_t i = 0; i < members.size(); ++i) {
+    const Occurrence occurrence = members[i].occurrence;
+    bool allowed = list.max > 0;
+    if (seen_[list.seen][i]) {
+      // A repetition must leave room for the members that `min` still asks for.
+      allowed = occurrence == Occurrence::kRepeated && list.max > list.min;
+    } else if (IsRequired(occurrence)) {
+      complete = false;
+      allowed = occurrence == Occurrence::kOnce || std::exchange(in_turn, false);
+    }
+    if (allowed) visit(members[i].start);
+  }
+  return complete;
+}
+
+// All members are read above the same frame. It changes only when one of them ends.
+void GrammarStates::Pick(uint32_t frame, bool may_end) {
+  const auto follow = [&](uint32_t start) { to_follow_.push_back({start, frame}); };
+  if (VisitNextMembers(frames_[frame].frame, follow) && may_end) Return(frame);
+}
+
+void GrammarStates::Mark(uint32_t at, uint32_t frame) {
+  Frame list = frames_[frame].frame;
+  const GrammarInstruction& instruction = program_.code[list.at];
+  const std::vector<GrammarProgram::Member>& members = program_.lists[instruction.other];
+  size_t i = 0;
+  while (members[i].mark != at) ++i;
+  std::vector<bool> seen = seen_[list.seen];
+  if (!IsRequired(members[i].occurrence)) {
+    list.max = OneLess(list.max);
+    if (!seen[i]) list.min = OneLess(list.min);
+  }
+  seen[i] = true;
+  list.seen = IdOfSeen(seen);
+  // A separator may come only if a member can follow it.
+  bool has_more = false;
+  if (VisitNextMembers(list, [&](uint32_t) { has_more = true; })) Return(frame);
+  if (has_more) to_follow_.push_back({instruction.again, Push(list)});
+}
+
+uint32_t GrammarStates::IdOfSeen(const std::vector<bool>& seen) {
+  const auto [found, is_new] = seen_ids_.try_emplace(seen, static_cast<uint32_t>(seen_.size()));
+  if (is_new) {
+    seen_.push_back(seen);
+    AddBytes(150 + seen.size() / 4);
+  }
+  return found->second;
 }
 
 // The number of the state with readings_ and new_flags_, which are empty afterwards.
@@ -179,25 +247,25 @@ uint32_t GrammarStates::LocalFrame(uint32_t frame) {
   if (facts.caller == frame) return kAnyCallerFrame;
   if (facts.local != kUnknown) return facts.local;
   Frame local = facts.frame;
-  local.min = std::min(local.min, kFar);
-  local.max = std::min(local.max, kFar);
+  const GrammarInstruction& instruction = program_.code[local.at];
+  if (instruction.op != Op::kList) {
+    const uint32_t reserved = instruction.op == Op::kCount ? instruction.min : 0;
+    local.min = std::min(local.min, kFar);
+    if (local.max >= kFar + reserved) local.max = GrammarProgram::kUnlimited;
+  }
   local.below = LocalFrame(facts.frame.below);
   const uint32_t id = Push(local);
   frames_[frame].local = id;
   return id;
 }
 
-// The state after the rule that was called there has ended.
-uint32_t GrammarStates::After(uint32_t caller) {
-  if (frames_[caller].after != kUnknown) return frames_[caller].after;
-  Return(caller);
-  while (!to_follow_.empty()) {
-    const Reading next = to_follow_.back();
-    to_follow_.pop_back();
-    Follow(next.at, next.frame);
-  }
+// The state after the rule that was called at these places has ended.
+uint32_t GrammarStates::After(std::span<const uint32_t> callers) {
+  const bool single = callers.size() == 1;
+  if (single && frames_[callers[0]].after != kUnknown) return frames_[callers[0]].after;
+  for (const uint32_t caller : callers) Follow(kGrammarReturnAt, caller);
   const uint32_t state = Finish();
-  frames_[caller].after = state;
+  if (single) frames_[callers[0]].after = state;
   return state;
 }
 
@@ -211,13 +279,18 @@ const std::vector<GrammarStates::Part>& GrammarStates::PartsOf(uint32_t state) {
   }
   std::sort(by_caller.begin(), by_caller.end());
   by_caller.erase(std::unique(by_caller.begin(), by_caller.end()), by_caller.end());
-  std::vector<Part> parts;
+  // The branches of a union often call the same rule at once, such as that for strings.
+  std::map<uint32_t, std::vector<uint32_t>> callers_by_local;
   for (size_t i = 0; i < by_caller.size(); ++i) {
     readings_.push_back(by_caller[i].second);
     const uint32_t caller = by_caller[i].first;
     if (i + 1 == by_caller.size() || by_caller[i + 1].first != caller) {
-      parts.push_back({Finish(), caller});
+      callers_by_local[Finish()].push_back(caller);
     }
+  }
+  std::vector<Part> parts;
+  for (const auto& [local, callers] : callers_by_local) {
+    parts.push_back({local, callers_by_local.size() > kMaxParts ? kDead : After(callers)});
   }
   return states_[state].parts = std::move(parts);
 }
@@ -285,11 +358,9 @@ bool GrammarStates::TakesTooLong(const std::vector<Part>& parts) {
   // In a small vocabulary, a few walks cost less than the states that they compute.
   const size_t limit = std::max(kMaxWalks * trie_->nodes().size(), kMaxWork);
   size_t walked = 0;
-  for (size_t i = 0; i < parts.size(); ++i) {
-    const LocalMask& mask = LocalMaskOf(parts[i].local);
-    const bool is_new = std::none_of(parts.begin(), parts.begin() + static_cast<ptrdiff_t>(i),
-                                     [&](Part other) { return other.local == parts[i].local; });
-    walked += mask.behind + (is_new ? mask.walked : 0);
+  for (const Part part : parts) {
+    const LocalMask& mask = LocalMaskOf(part.local);
+    walked += mask.behind + mask.walked;
     if (walked > limit) return true;
   }
   return false;
@@ -326,9 +397,8 @@ void GrammarStates::Allow(uint32_t state, std::span<uint64_t> mask) {
   for (const Part part : parts) {
     const LocalMask& local = LocalMaskOf(part.local);
     add(local.tokens);
-    if (local.exits.empty()) continue;
-    const uint32_t after = After(part.caller);
-    if (after == kDead) continue;
+    const uint32_t after = part.after;
+    if (local.exits.empty() || after == kDead) continue;
     if (local.exits.size() <= kManyExits) {
       AddExits(local, after, mask);
       continue;
@@ -362,6 +432,7 @@ uint32_t GrammarStates::ImportFrame(const GrammarStates& other, uint32_t frame) 
   if (frame <= kAnyCallerFrame) return frame;
   Frame copy = other.frames_[frame].frame;
   copy.below = ImportFrame(other, copy.below);
+  if (copy.seen != 0) copy.seen = IdOfSeen(other.seen_[copy.seen]);
   return Push(copy);
 }
 

@@ -1,8 +1,8 @@
 // GrammarStates: the states that matchers of one grammar have come to, and what follows each.
 //
 // A text may be read in several ways at once. Each reading is a place in the program and a stack of
-// frames: what the called rules and counted repetitions around that place return to. A state is the
-// set of all readings that are still possible. States, frames and steps are computed when they are
+// frames: what the called rules, counted repetitions and lists around that place return to. A state
+// is the set of all readings that are still possible. States, frames and steps are computed when they are
 // first needed, and are then found by number, so that following a byte costs one look-up.
 //
 // Masks are remembered by rule and not by state. The walk over the tokens' tree begins with the
@@ -46,7 +46,7 @@ class GrammarStates {
   static constexpr size_t kFewBytes = size_t{2} << 20;
   // The most places that the walk for one mask may follow. Each step counts once.
   static constexpr size_t kMaxWork = 100'000;
-  static constexpr size_t kMaxParts = 32;  // Rules and callers that a text may be in at once.
+  static constexpr size_t kMaxParts = 32;  // Rules that a text may be in at once.
   static constexpr size_t kMaxWalks = 4;   // Over the whole tree, for all parts of a mask together.
 
   // Both must outlive it. `trie` may be nullptr; then there are no masks.
@@ -81,11 +81,12 @@ class GrammarStates {
   static constexpr uint32_t kRootFrame = 0;       // Below the whole text.
   static constexpr uint32_t kAnyCallerFrame = 1;  // Below the readings of a single rule.
 
-  // What a rule returns to, or a repetition that is under way.
+  // What a rule returns to, or a repetition, a list or a count that is under way.
   struct Frame {
-    uint32_t at;        // The kCall or kRepeat instruction.
+    uint32_t at;        // The kCall, kRepeat, kList or kCount instruction.
     uint32_t min, max;  // How often a repetition may still occur, this time included.
     uint32_t below;
+    uint32_t seen = 0;  // For a list: the members that it has had, as an index in seen_.
     friend bool operator==(const Frame&, const Frame&) = default;
   };
   struct FrameFacts {
@@ -100,9 +101,9 @@ class GrammarStates {
     uint32_t frame;
     friend auto operator<=>(const Reading&, const Reading&) = default;
   };
-  struct Part {      // The readings of one rule with one caller.
+  struct Part {      // Readings of one rule, which one or more callers have alike.
     uint32_t local;  // The state of the same readings above kAnyCallerFrame.
-    uint32_t caller;
+    uint32_t after;  // The state after the return to any of these callers.
   };
   enum Flags : uint8_t {
     kReads = 1,   // There are readings.
@@ -138,10 +139,16 @@ class GrammarStates {
   void FollowOne(uint32_t at, uint32_t frame);
   void Return(uint32_t frame);
   void Repeat(uint32_t at, uint32_t min, uint32_t max, uint32_t below, bool first);
+  template <typename Visit>
+  bool VisitNextMembers(const Frame& list, const Visit& visit) const;
+  void Pick(uint32_t frame, bool may_end);
+  void Mark(uint32_t at, uint32_t frame);
+  uint32_t IdOfSeen(const std::vector<bool>& seen);
+  void Enter(uint32_t at, const Frame& frame);
   uint32_t Finish();
   uint32_t Push(const Frame& frame);
   uint32_t LocalFrame(uint32_t frame);
-  uint32_t After(uint32_t caller);
+  uint32_t After(std::span<const uint32_t> callers);
   const std::vector<Part>& PartsOf(uint32_t state);
   const LocalMask& LocalMaskOf(uint32_t local);
   bool TakesTooLong(const std::vector<Part>& parts);
@@ -166,6 +173,8 @@ class GrammarStates {
   std::unordered_multimap<uint64_t, uint32_t> state_ids_;  // By hash.
   std::vector<FrameFacts> frames_;
   std::unordered_map<Frame, uint32_t, HashOfFrame> frame_ids_;
+  std::vector<std::vector<bool>> seen_ = {{}};  // Each has a flag for each member of a list.
+  std::unordered_map<std::vector<bool>, uint32_t> seen_ids_;
   std::unordered_map<uint32_t, LocalMask> masks_;  // By local state.
   // Tokens that leave a rule with many exits, by local state and the state behind the rule.
   std::unordered_map<uint64_t, std::vector<uint64_t>> exit_masks_;
