@@ -11,6 +11,7 @@
 #include "cli/model_path.h"
 #include "cli/output.h"
 #include "io/text_file.h"
+#include "text/grammar/schema_keywords.h"
 #include "text/jinja/json.h"
 
 namespace kvasir {
@@ -22,6 +23,9 @@ StatusOr<Grammar::Shared> ReadGrammarFile(const std::string& path, bool is_schem
   if (is_schema) {
     const StatusOr<jinja::Value> schema = jinja::ParseJson(source);
     if (!schema.ok()) return InvalidArgument("{} {}", path, MessageOf(schema.status()));
+    for (const auto& misspelling : json_schema::FindMisspellings(*schema)) {
+      PrintError("warning: {}: {}\n", path, misspelling.message);
+    }
     grammar = Grammar::FromSchema(*schema);
   } else {
     grammar = Grammar::FromGbnf(source);

@@ -8,9 +8,6 @@
 
 namespace kvasir {
 
-// Insertions, deletions, substitutions and swaps of neighbours that turn `a` into `b`.
-int EditDistance(std::string_view a, std::string_view b);
-
 // The nearest of `known` (the first of equals), or empty when none is near enough to be meant:
 // more than half of the typed characters would have to change.
 std::string NearestName(std::string_view typed, const std::vector<std::string>& known);

@@ -141,6 +141,8 @@ void GenerationExchange::Start(const ApiCall& call, Generation generation,
   if (!self->parameters_.stored_json.empty())
     self->announced_ = call.service.responses().Announce();
   HttpHeaders& headers = call.exchange->reply_headers();
+  if (!self->parameters_.misspelled.empty())
+    headers.Add("X-Kvasir-Ignored-Keywords", JoinedNames(self->parameters_.misspelled));
   // A draining server only takes back its own answers, which their keys were allowed to begin.
   const bool draining = call.service.draining();
   for (const Prompt& prompt : self->generation_.prompts)
@@ -579,6 +581,7 @@ Explanation GenerationExchange::Explain(const RequestSummary& total) const {
   explanation.lost = LossOf(total);
   if (last_block_.has_value()) explanation.last_block = ToHex(*last_block_);
   explanation.ignored = parameters_.ignored;
+  for (const IgnoredField& keyword : parameters_.misspelled) explanation.ignored.push_back(keyword);
   explanation.omitted = parameters_.omitted;
   explanation.draft_tokens = total.draft_tokens;
   explanation.accepted_draft_tokens = total.accepted_draft_tokens;

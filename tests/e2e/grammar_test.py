@@ -101,6 +101,15 @@ class ConstrainedAnswersTest(unittest.TestCase):
                 with self.subTest(text=text):
                     jsonschema.Draft202012Validator(schema).validate(json.loads(text))
 
+    def test_the_reply_names_a_misspelled_keyword(self):
+        schema = {"type": "object", "properties": {"a": {"type": "string", "maxLenght": 3, "widget": "line"}}}
+        tool = {"type": "function", "function": {"name": "f", "parameters": schema}}
+        for fields in ({"json_schema": schema}, {"tools": [tool], "tool_choice": "required"}):
+            body = {"messages": MESSAGES, "max_tokens": 1, "kvasir": True, **fields}
+            _, headers, reply = self.server.request("POST", "/v1/chat/completions", body)
+            self.assertEqual(headers["X-Kvasir-Ignored-Keywords"], "maxLenght")
+            self.assertRegex(reply["kvasir"]["ignored_fields"][0]["reason"], "#/properties/a/maxLenght .* maxLength")
+
     def test_an_answer_that_is_cut_says_so(self):
         reply = self.server.chat(MESSAGES, response_format=FORMAT, max_tokens=5)
         self.assertEqual(reply["choices"][0]["finish_reason"], "length")
@@ -164,9 +173,15 @@ class GrammarCommandTest(ProgramTest):
                     self.assertEqual(result.stdout.decode(), want + "\n", result.stderr)
                     self.assertEqual(result.returncode, 0 if want == "accepted" else 1)
 
+    def test_a_text_without_quotes_may_have_whole_words_as_tokens(self):
+        need(SMOLLM2)
+        gbnf = self.write("tag.gbnf", 'root ::= text "</p>"\ntext ::= [^<]*')
+        result = kvasir("grammar", "--gbnf", gbnf, "--tokens", SMOLLM2, stdin="hello wonderful world</p>")
+        self.assertEqual(result.stdout, b"accepted\n", result.stderr)
+
     def test_refused_schemas_are_bad_input(self):
-        schema = self.write("schema.json", '{"properties": {"a": {"not": {}}}}')
-        self.fails("grammar", "--schema", schema, says="#/properties/a/not is not supported")
+        schema = self.write("schema.json", '{"properties": {"a": {"uniqueItems": true}}}')
+        self.fails("grammar", "--schema", schema, says="#/properties/a/uniqueItems is not supported")
         self.fails("grammar", "--schema", self.write("bad.json", "{"), says="not valid JSON")
         self.fails("grammar", "--gbnf", self.write("bad.gbnf", "root ::= x"), says="'x'")
         self.fails("grammar", says="--schema")

@@ -220,7 +220,7 @@ class PythonCallsTest(ScriptedTest):
 
     def test_keywords_that_stay_unenforced_are_counted(self):
         lax = tool("get_weather", "city", "days")
-        lax["function"]["parameters"]["properties"]["city"]["not"] = {"const": "Rome"}
+        lax["function"]["parameters"]["properties"]["city"]["not"] = {"format": "date"}
         self.assertEqual(self.both_ways("Rain?", tools=[lax], tool_choice="required")[1].called(), self.CALLED)
         with urllib.request.urlopen(self.server.url + "/metrics") as reply:
             self.assertIn("\nkvasir_api_unenforced_keywords_total 1\n", reply.read().decode())
@@ -285,7 +285,7 @@ class GuaranteedCallsTest(ScriptedTest):
 
     def test_refusals_name_what_is_wrong(self):
         for fields, message in (({"tool_choice": "required", "tools": openai.omit}, "no 'tools'"),
-                                ({"tools": [strict_tool("f", a={"not": {}})]}, "'f': #/properties/a/not")):
+                                ({"tools": [strict_tool("f", a={"uniqueItems": True})]}, "'f': #/properties/a/uniqueItems")):
             with self.assertRaisesRegex(openai.BadRequestError, message):
                 self.ask("Hello!", **fields)
 

@@ -7,6 +7,7 @@
 #include <utility>
 #include <vector>
 
+#include "text/grammar/schema_keywords.h"
 #include "text/jinja/json.h"
 
 namespace kvasir {
@@ -182,10 +183,19 @@ void Constrain(RequestFields& fields, const std::vector<Constraint>& constraints
     return fields.Fail(RefusedField(only.path, fmt::format("'{}'", only.path), grammar.status()));
   }
   out->answer_schema = SchemaOf(only);
+  if (out->answer_schema.has_value()) NoteMisspellings(*out->answer_schema, out);
   out->sequence.grammar = *std::move(grammar);
 }
 
 }  // namespace
+
+void NoteMisspellings(const Value& schema, GenerationParameters* out) {
+  for (const auto& [keyword, message] : json_schema::FindMisspellings(schema)) {
+    if (out->misspelled.size() == json_schema::kMaxMisspellings) return;
+    if (std::ranges::count(out->misspelled, keyword, &IgnoredField::name) > 0) continue;
+    out->misspelled.push_back({keyword, message});
+  }
+}
 
 void ReadAnswerGrammar(RequestFields& fields, FormatField own, const SchemaContext& context,
                        GenerationParameters* out) {

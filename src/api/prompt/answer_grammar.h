@@ -23,6 +23,9 @@ enum class FormatField : uint8_t {
 void ReadAnswerGrammar(RequestFields& fields, FormatField own, const SchemaContext& context,
                        GenerationParameters* out);
 
+// Adds the keywords of `schema` that look misspelled to `out->misspelled`, up to a few.
+void NoteMisspellings(const jinja::Value& schema, GenerationParameters* out);
+
 }  // namespace kvasir
 
 #endif  // KVASIR_API_PROMPT_ANSWER_GRAMMAR_H_

@@ -4,6 +4,7 @@
 #include <string_view>
 #include <utility>
 
+#include "api/prompt/answer_grammar.h"
 #include "api/protocols/request_fields.h"
 #include "api/served_model.h"
 #include "text/chat/begun_answer.h"
@@ -141,6 +142,7 @@ std::optional<ApiError> PrepareAnswer(const ServedModel& model, const ChatPrompt
     ConstrainText(std::move(rules), cache, &sequence.grammar, out, adjustments);
   } else {
     if (!input.chat.tools.is(jinja::Kind::kNone)) AddTools(input, &rules, out);
+    for (const auto& tool : rules.tools) NoteMisspellings(tool.parameters, parameters);
     const Status status = ConstrainCallsAndJson(std::move(rules), cache, &sequence.grammar, out,
                                                 adjustments, unenforced_count);
     if (!status.ok()) return RefusedField("tools", "'tools'", status);

@@ -94,7 +94,8 @@ struct GenerationParameters {
   std::string repeated_json;  // An object with the fields of the request that the reply repeats.
   std::string stored_json;    // What is stored with the reply. Empty: the reply is not stored.
   std::vector<IgnoredField> ignored;
-  std::vector<IgnoredField> omitted;  // As in Adjustments.
+  std::vector<IgnoredField> omitted;     // As in Adjustments.
+  std::vector<IgnoredField> misspelled;  // Keywords of schemas. The reply always names them.
 };
 
 // Which of the tools an answer may call, and whether it must. The prompt shows all tools regardless.

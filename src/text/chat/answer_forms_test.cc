@@ -283,6 +283,8 @@ TEST(AnswerForms, ValuesWithoutQuotesAreValidForAStrictTool) {
       {of_x(R"({"type": ["string", "array"], "minItems": 2})"), {"[a]", "12", "{}"}},
       {of_x(R"({"type": ["string", "object"], "required": ["a"]})"), {"a", "[1]"}},
       {of_x(R"({"allOf": [{"type": ["string", "null"]}, {"type": "string"}]})"), {"a", "12"}},
+      {of_x(R"({"type": ["string", "integer"], "not": {"const": 12}})"), {"1", "a"}},
+      {of_x(R"({"oneOf": [{"type": ["string", "integer"]}, {"const": 12}]})"), {"1", "a"}},
       {of_x(R"({"$ref": "#/$defs/small"})"), {"1", "a"}},
       {of_x(fmt::format(R"({{"anyOf": [{}]}})", many)), {}},
       {R"("anyOf": [{"properties": {"x": {"type": "integer"}, "y": {"const": "n"}}},
@@ -335,6 +337,50 @@ TEST(AnswerForms, AStrictToolIsRefusedIfItsArgumentsCannotBeReadBack) {
     EXPECT_NE(MessageOf(refusal).find(wanted), std::string::npos) << MessageOf(refusal);
     rules.tools.front().strict = false;
     EXPECT_TRUE(MakeCallGrammar(rules, nullptr).ok()) << properties;
+  }
+}
+
+TEST(AnswerForms, EverySyntaxKeepsValidValues) {
+  const Tools tools = OneTool(R"({"type": "object", "required": ["id"], "properties": {
+      "text": {"type": "string", "pattern": "\\S", "maxLength": 2000}, "size": {"minimum": 0},
+      "link": {"format": "uri"}, "id": {"type": "integer"}}, "patternProperties": {"^x_": {"const": 1}}})");
+  const Json wanted =
+      Json::parse(R"({"id": 1290384756102938475, "link": "http://localhost:11434/v1",
+      "size": 2.5e-9, "text": "a < b", "x_a": 1})");
+  for (const char* const name :
+       {"tag_lines", "tag_pairs", "tag_types", "tag_tree", "own_quotes", "python_bare"}) {
+    const CallGrammarOptions rules = RulesFor(FormatIn(OwnFolder(), name), tools, true);
+    const CallForm& form = rules.format.calls.front();
+    const auto call = [&](const Json& arguments) {
+      std::map<std::string, std::string> values;
+      for (const auto& [key, value] : arguments.items()) {
+        values[key] = ReplaceAll(value.dump(), "\"", form.members.quote);
+        if (form.members.cdata && key == "text") values[key] = "<![CDATA[" + values[key] + "]]>";
+      }
+      return CallWith(form, values);
+    };
+    EXPECT_TRUE(Allows(rules, call(wanted))) << call(wanted);
+    EXPECT_EQ(Read(rules, call(wanted), 1, true).at("calls")[0][1], wanted) << name;
+    for (const char* const key : {"link", "size", "x_a", "y"}) {
+      EXPECT_FALSE(Allows(rules, call({{"id", 1}, {key, -1}}))) << name << " " << key;
+    }
+  }
+}
+
+TEST(AnswerForms, AConstrainedStringInSingleQuotesMayHaveEscapes) {
+  const Tools tools = OneTool(R"({"properties": {"x": {"items": {"maxLength": 3}}}})");
+  const CallGrammarOptions rules = RulesFor(FormatIn(OwnFolder(), "python_bare"), tools, true);
+  const std::string text = CallWith(rules.format.calls.front(), {{"x", R"(['\'\n\\'])"}});
+  EXPECT_TRUE(Allows(rules, text));
+  EXPECT_EQ(Read(rules, text, 1, true).at("calls")[0][1]["x"][0], "'\n\\");
+}
+
+TEST(AnswerForms, OnlyAStrictToolLosesABranchOfOneOfThatAnotherCovers) {
+  for (const bool strict : {false, true}) {
+    const Tools tools = OneTool(
+        R"({"properties": {"x": {"oneOf": [{"const": "a"}, {"type": "string"}]}}})", strict);
+    const CallGrammarOptions rules = RulesFor(FormatIn(OwnFolder(), "tag_pairs"), tools, true);
+    EXPECT_EQ(Allows(rules, CallWith(rules.format.calls.front(), {{"x", "a"}})), !strict);
   }
 }
 
@@ -472,13 +518,14 @@ TEST(AnswerForms, OnlyStrictToolsAreRefusedForTheirKeywords) {
        "[true]"},
       {R"({"type": "string", "pattern": "(a)\\1", "maxLength": 2})", R"("xy")", R"("xyz")"},
       {R"({"type": "string", "pattern": "\\p{L}", "format": "date"})", R"("2026-01-02")", R"("x")"},
-      {R"({"type": "number", "multipleOf": 0.01, "minimum": 0})", "0.125", "-1"},
-      {R"({"type": "integer", "not": {"const": 1}, "maximum": 5})", "1", "6"},
-      {R"({"oneOf": [{"type": "integer"}, {"type": "number"}]})", "1", "true"},
+      {R"({"type": "number", "multipleOf": 1.2345, "minimum": 0})", "0.125", "-1"},
+      {R"({"type": "array", "not": {"const": [1]}, "maxItems": 1})", "[1]", "[1, 2]"},
+      {R"({"type": "string", "oneOf": [{"format": "date"}, {"minLength": 3, "pattern": "^2"}]})",
+       R"("2026-01-02")", "true"},
       {R"({"type": "object", "minProperties": 2, "additionalProperties": {"type": "null"}})", "{}",
        R"({"a": 1})"},
-      {R"({"type": "object", "patternProperties": {"a": {}, "b": {}}})", R"({"c": 1})", "[]"},
-      {R"({"enum": ["a", "b"], "pattern": "a"})", R"("b")", R"("c")"},
+      {R"({"type": "object", "patternProperties": {"\\b": {}}})", R"({"c": 1})", "[]"},
+      {R"({"enum": ["a", "b"], "pattern": "\\ba"})", R"("b")", R"("c")"},
       {R"({"type": "string", "$ref": "other.json"})", R"("b")", "1"},
   };
   for (const auto& [schema, allowed, forbidden] : cases) {

@@ -203,7 +203,8 @@ TEST(CallGrammar, WorkGrowsLinearlyWithTheTools) {
 
 TEST(CallGrammar, ErrorsNameTheTool) {
   CallGrammarOptions options = OptionsOf("tagged_calls");
-  options.tools[0].parameters = jinja::ParseJson(R"({"type": "object", "if": {}})").value();
+  options.tools[0].parameters =
+      jinja::ParseJson(R"({"type": "object", "minProperties": 2})").value();
   const Status status = MakeCallGrammar(options, nullptr).status();
   EXPECT_NE(MessageOf(status).find("'weather': #"), std::string_view::npos) << status;
 }

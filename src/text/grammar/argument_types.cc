@@ -13,20 +13,8 @@ namespace {
 
 constexpr size_t kMaxSchemasOfValue = 512;
 
-// The members of the object that `keyword` has in `schema`. Empty if it has no object.
-std::span<const std::pair<jinja::Value, jinja::Value>> EntriesOf(const jinja::Value& schema,
-                                                                 std::string_view keyword) {
-  const jinja::Value* const object = json_schema::Find(schema, keyword);
-  if (object == nullptr || !object->is(jinja::Kind::kDict)) return {};
-  return object->dict().entries;
-}
-
-// The same for a list.
-std::span<const jinja::Value> ListOf(const jinja::Value& schema, std::string_view keyword) {
-  const jinja::Value* const list = json_schema::Find(schema, keyword);
-  if (list == nullptr || !json_schema::IsList(*list)) return {};
-  return list->items();
-}
+using json_schema::EntriesOf;
+using json_schema::ListOf;
 
 }  // namespace
 
@@ -106,6 +94,10 @@ void ArgumentTypes::Add(const jinja::Value* schema) {
     if (reference == nullptr || !reference->is(jinja::Kind::kString)) continue;
     step_count_ += reference->view().size();
     Add(document_->references.Resolve(reference->view()).value_or(nullptr));
+  }
+  for (const std::string_view keyword : {"then", "else"}) Add(json_schema::Find(*schema, keyword));
+  for (const std::string_view keyword : json_schema::kDependencies) {
+    for (const auto& entry : EntriesOf(*schema, keyword)) Add(&entry.second);
   }
   for (const std::string_view keyword : {"anyOf", "oneOf", "allOf"}) {
     const std::span<const jinja::Value> parts = ListOf(*schema, keyword);

@@ -6,6 +6,8 @@
 #include <string_view>
 #include <utility>
 
+#include "text/grammar/schema_validator.h"
+
 namespace kvasir::json_schema {
 namespace {
 
@@ -15,20 +17,26 @@ StatusOr<uint8_t> FindUnlimitedTypes(SchemaReader& reader, const Together& other
   uint8_t limited = kNoType;
   for (Located& located : flat) {
     if (IsFalse(*located.schema)) return kNoType;
+    if (Find(*located.schema, "not") || Find(*located.schema, "if")) return kNoType;
     for (const auto& entry : located.schema->dict().entries) {
       limited |= TypesOfKeyword(entry.first.view());
     }
-    for (const auto& [keyword, done] :
-         {std::pair("anyOf", &located.any_of_done), std::pair("oneOf", &located.one_of_done)}) {
+    for (const auto& [keyword, done] : {std::pair("anyOf", &located.decided.any_of),
+                                        std::pair("oneOf", &located.decided.one_of)}) {
       const jinja::Value* const branches = Find(*located.schema, keyword);
       if (branches == nullptr || !IsList(*branches) || std::exchange(*done, true)) continue;
-      uint8_t types = kNoType;
+      uint8_t types = kNoType, possible = kNoType, contested = kNoType;
       for (const jinja::Value& branch : branches->items()) {
         KV_ASSIGN_OR_RETURN(const uint8_t of_branch,
                             FindUnlimitedTypes(reader, {{&branch, located.path}}, flat));
         types |= of_branch;
+        if (done != &located.decided.one_of) continue;
+        KV_ASSIGN_OR_RETURN(const uint8_t own,
+                            SchemaValidator(&reader).PossibleTypes({{&branch, located.path}}));
+        contested |= possible & own;
+        possible |= own;
       }
-      return types;
+      return static_cast<uint8_t>(types & ~contested);
     }
   }
   KV_ASSIGN_OR_RETURN(const uint8_t types, reader.TypesOf(flat, /*implied=*/false));

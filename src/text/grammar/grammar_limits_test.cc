@@ -81,10 +81,12 @@ TEST(GrammarLimits, OneOfFindsTheOneOverlapAmongManyBranches) {
        R"(, {"type": "object", "properties": {"k": {"enum": [7, -1]}}, "required": ["k"]}]})"},
       {R"({"oneOf": [)", own,
        R"(, {"type": "object", "properties": {"p7": {}, "q": {}}, "required": ["q"]}]})"}};
-  for (const Growing& schema : schemas) {
-    EXPECT_EQ(RefusalIn(schema.Compile(300)),
-              "#/oneOf is not supported: a value may match both 7 and 300; use anyOf")
-        << schema.after;
+  const std::string_view in_one[] = {"8", R"({"k":-1})", R"({"q":1})"};
+  const std::string_view in_two[] = {"7", R"({"k":7})", R"({"p7":1,"q":1})"};
+  for (size_t i = 0; i < std::size(schemas); ++i) {
+    const Grammar::Shared grammar = schemas[i].Compile(300).value();
+    EXPECT_TRUE(IsAllowed(grammar, in_one[i])) << in_one[i];
+    EXPECT_FALSE(IsAllowed(grammar, in_two[i])) << in_two[i];
   }
 }
 
@@ -160,14 +162,18 @@ TEST(GrammarLimits, RefusalsNameTheirLimit) {
             "line 1: more than 16 signs of repetition in a row");
 }
 
-// Each level of these branches has two more to compare, without end.
-constexpr std::string_view kEndlessComparison = R"({
-  "oneOf": [{"$ref": "#/$defs/t"}, {"$ref": "#/$defs/t"}],
-  "$defs": {"t": {"type": "object", "required": ["a", "b"], "properties": {"a": {"$ref": "#/$defs/t"}, "b": {"$ref": "#/$defs/t"}}}}})";
+// Each level of references has two more to validate, so the work doubles forty times.
+jinja::Value DoublingSchema() {
+  std::string levels;
+  for (int i = 1; i <= 40; ++i) {
+    levels += fmt::format(R"({{"oneOf": [{{"$ref": "#/x/{0}"}}, {{"$ref": "#/x/{0}"}}]}}, )", i);
+  }
+  return jinja::ParseJson(R"({"const": 1, "$ref": "#/x/0", "x": [)" + levels + "{}]}").value();
+}
 
 TEST(GrammarLimits, WorkThatMultipliesEndsAtTheLimit) {
   constexpr std::string_view kRefusal = "compiling the grammar needs more than 20000000 steps";
-  EXPECT_EQ(RefusalIn(Grammar::FromSchema(jinja::ParseJson(kEndlessComparison).value())), kRefusal);
+  EXPECT_EQ(RefusalIn(Grammar::FromSchema(DoublingSchema())), kRefusal);
   EXPECT_EQ(RefusalIn(Growing{R"({"allOf": [)", R"({"anyOf": [{}]})", "]}"}.Compile(5000)),
             kRefusal);
 }
@@ -179,7 +185,7 @@ TEST(GrammarLimits, WorkEndsWhenItsResultIsNotWanted) {
     EXPECT_EQ(grammar.status().code(), StatusCode::kCancelled) << grammar.status();
     EXPECT_EQ(std::exchange(checks, 0), 3);
   };
-  expect_stopped(Grammar::FromSchema(jinja::ParseJson(kEndlessComparison).value(), stop));
+  expect_stopped(Grammar::FromSchema(DoublingSchema(), stop));
   expect_stopped(
       Grammar::FromSchema(jinja::ParseJson(R"({"format": "uri", "maxLength": 99})").value(), stop));
   expect_stopped(Grammar::FromRegex(Numbered("w@", 5000, "|"), stop));

@@ -1,5 +1,6 @@
 #include "text/grammar/intersection.h"
 
+#include <algorithm>
 #include <cstdint>
 #include <map>
 #include <memory>
@@ -16,6 +17,7 @@ using Combination = std::vector<uint32_t>;  // A state of each grammar.
 
 constexpr size_t kMaxEffort = 5'000'000;  // Some 100 ms.
 constexpr size_t kMaxClasses = 256;       // They stand in the place of bytes.
+constexpr uint32_t kNoEnd = UINT32_MAX;
 
 class Intersection {
  public:
@@ -32,29 +34,62 @@ class Intersection {
     return grammar.builder.budget().Pay(automaton.states->effort());
   }
 
-  StatusOr<Piece> AddTo(GrammarBuilder& builder, GrammarBuilder::Spelling spelling) {
+  Status Explore(WorkBudget& budget) {
     Combination start;
     for (const Automaton& automaton : automata_) start.push_back(automaton.states->start());
-    std::vector<Piece> rules = {builder.NewRule("pattern")};
     IdOf(start);
+    const auto limited = [](const Automaton& automaton) { return automaton.states->limited(); };
     for (size_t i = 0; i < found_.size(); ++i) {
-      if (found_.size() > kMaxIntersectionStates || Effort() > kMaxEffort) {
+      steps_.push_back(StepsOf(found_[i], budget));
+      // Each automaton may get a new state, with a step for every class of characters.
+      KV_RETURN_IF_ERROR(budget.Pay(2 * borders_.size() * automata_.size()));
+      if (found_.size() > kMaxIntersectionStates || Effort() > kMaxEffort ||
+          std::ranges::any_of(automata_, limited)) {
         return ResourceExhausted("too complex together with the other keywords");
       }
+    }
+    return OkStatus();
+  }
+
+  Piece AddTo(GrammarBuilder& builder, uint32_t max_length,
+              GrammarBuilder::Spelling spelling) const {
+    const std::vector<uint32_t> distances = DistancesToEnd();
+    if (distances[0] == kNoEnd || distances[0] > max_length) return builder.Never();
+    const bool counts = max_length != GrammarBuilder::kUnlimited;
+    std::vector<Piece> rules(found_.size()), ticks(found_.size(), builder.Empty());
+    uint32_t max_needed = 0;
+    for (size_t i = 0; i < found_.size(); ++i) {
+      if (distances[i] == kNoEnd) continue;
+      rules[i] = builder.NewRule("pattern");
+      // A character may come only if the text can still end within its length.
+      if (counts) ticks[i] = builder.Tick(1 + distances[i]);
+      max_needed = std::max(max_needed, 1 + distances[i]);
+    }
+    // Most steps to a combination have the same characters, at least beyond ASCII.
+    std::map<std::vector<uint32_t>, Piece> shared;
+    for (size_t i = 0; i < found_.size(); ++i) {
+      if (distances[i] == kNoEnd) continue;
       std::vector<Piece> choices;
-      if (Ends(found_[i])) choices.push_back(builder.Empty());
-      // Each automaton may get a new state, with a step for every class of characters.
-      builder.budget().Spend(2 * borders_.size() * automata_.size());
-      KV_RETURN_IF_ERROR(builder.status());
-      const std::map<size_t, CharacterSet> steps = StepsOf(found_[i], builder.budget());
-      while (rules.size() < found_.size()) rules.push_back(builder.NewRule("pattern"));
-      for (const auto& [to, characters] : steps) {
-        const Piece character = builder.Character(characters, spelling);
-        choices.push_back(builder.Sequence({character, rules[to]}));
+      if (distances[i] == 0) choices.push_back(builder.Empty());
+      for (const auto& [to, characters] : steps_[i]) {
+        if (distances[to] == kNoEnd) continue;
+        const bool is_all = CharacterSet::All().Without(characters).ranges().empty();
+        const CharacterSet rare =
+            is_all ? characters : characters.Without({{' ', '!'}, {'#', '['}, {']', '~'}});
+        for (const CharacterSet& set : {characters.Without(rare), rare}) {
+          if (set.ranges().empty()) continue;
+          std::vector<uint32_t> key = {static_cast<uint32_t>(to)};
+          for (const auto& [low, high] : set.ranges()) key.insert(key.end(), {low, high});
+          const auto [step, is_new] = shared.try_emplace(std::move(key));
+          if (is_new)
+            step->second =
+                builder.Sequence({ticks[to], builder.Character(set, spelling), rules[to]});
+          choices.push_back(step->second);
+        }
       }
       builder.Define(rules[i], builder.Choice(std::move(choices)));
     }
-    return rules.front();
+    return counts ? builder.Counted(rules[0], max_length, max_needed) : rules[0];
   }
 
  private:
@@ -83,6 +118,27 @@ class Intersection {
     return true;
   }
 
+  // By combination: the fewest characters after which the text may end, or kNoEnd.
+  std::vector<uint32_t> DistancesToEnd() const {
+    std::vector<uint32_t> distances(found_.size(), kNoEnd);
+    std::vector<std::vector<size_t>> sources(found_.size());
+    std::vector<size_t> queue;
+    for (size_t i = 0; i < found_.size(); ++i) {
+      for (const auto& step : steps_[i]) sources[step.first].push_back(i);
+      if (!Ends(found_[i])) continue;
+      distances[i] = 0;
+      queue.push_back(i);
+    }
+    for (size_t next = 0; next < queue.size(); ++next) {
+      for (const size_t source : sources[queue[next]]) {
+        if (distances[source] != kNoEnd) continue;
+        distances[source] = distances[queue[next]] + 1;
+        queue.push_back(source);
+      }
+    }
+    return distances;
+  }
+
   // Which characters lead to which combination.
   std::map<size_t, CharacterSet> StepsOf(Combination from,
                                          WorkBudget& budget) {  // A copy: found_ grows.
@@ -105,19 +161,28 @@ class Intersection {
   const std::vector<uint32_t> borders_;
   std::vector<Automaton> automata_;
   std::map<Combination, size_t> ids_;
-  std::vector<Combination> found_;  // By id.
+  std::vector<Combination> found_;                     // By id.
+  std::vector<std::map<size_t, CharacterSet>> steps_;  // By id.
 };
 
 }  // namespace
 
-StatusOr<Piece> AddIntersection(std::vector<CharacterGrammar>& grammars,
+StatusOr<Piece> AddIntersection(std::vector<CharacterGrammar>& grammars, uint32_t max_length,
                                 GrammarBuilder::Spelling spelling, GrammarBuilder& builder) {
   std::set<uint32_t> borders;
   for (const CharacterGrammar& grammar : grammars) grammar.builder.AddBorders(&borders);
   if (borders.size() > kMaxClasses) return ResourceExhausted("has too many kinds of characters");
   Intersection intersection({borders.begin(), borders.end()});
-  for (CharacterGrammar& grammar : grammars) KV_RETURN_IF_ERROR(intersection.Add(grammar));
-  return intersection.AddTo(builder, spelling);
+  for (CharacterGrammar& grammar : grammars) {
+    KV_RETURN_IF_ERROR(grammar.builder.status());
+    if (grammar.builder.FindFinite()[static_cast<uint32_t>(grammar.root)]) {
+      KV_RETURN_IF_ERROR(intersection.Add(grammar));
+    } else if (!grammar.forbidden) {
+      return builder.Never();
+    }
+  }
+  KV_RETURN_IF_ERROR(intersection.Explore(builder.budget()));
+  return intersection.AddTo(builder, max_length, spelling);
 }
 
 }  // namespace kvasir

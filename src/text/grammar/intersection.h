@@ -24,10 +24,12 @@ struct CharacterGrammar {
   bool forbidden = false;  // The texts that it allows are left out.
 };
 
-// The texts that every one of `grammars` allows, and none that is forbidden.
+// The texts that every one of `grammars` allows, and none that is forbidden, with at most
+// `max_length` characters. Never if there are none. The length is counted, so it adds no states.
 // InvalidArgument as GrammarBuilder::Build; ResourceExhausted: too many states.
 // REQUIRES: one is not forbidden.
 StatusOr<GrammarBuilder::Piece> AddIntersection(std::vector<CharacterGrammar>& grammars,
+                                                uint32_t max_length,
                                                 GrammarBuilder::Spelling spelling,
                                                 GrammarBuilder& builder);
 

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <cmath>
+#include <map>
 #include <regex>
 #include <string>
 #include <string_view>
@@ -52,6 +53,10 @@ class Validator {
     return object.dict().Find(name);
   }
 
+  static bool Equal(const Value& a, const Value& b) {
+    return a.is(Kind::kBool) == b.is(Kind::kBool) && jinja::Equals(a, b);
+  }
+
   static bool HasType(const Value& value, std::string_view type) {
     if (type == "null") return value.is(Kind::kNone);
     if (type == "boolean") return value.is(Kind::kBool);
@@ -77,10 +82,15 @@ class Validator {
     }
     if (key == "$ref")
       return Valid(*Member(*Member(root_, "$defs"), given.view().substr(8)), value);
-    if (key == "const") return jinja::Equals(given, value);
+    if (key == "const") return Equal(given, value);
     if (key == "enum") {
       return std::any_of(given.items().begin(), given.items().end(),
-                         [&](const Value& each) { return jinja::Equals(each, value); });
+                         [&](const Value& each) { return Equal(each, value); });
+    }
+    if (key == "not") return !Valid(given, value);
+    if (key == "if") {
+      const Value* const result = Member(schema, Valid(given, value) ? "then" : "else");
+      return result == nullptr || Valid(*result, value);
     }
     if (key == "anyOf") return CountValid(given, value) > 0;
     if (key == "oneOf") return CountValid(given, value) == 1;
@@ -97,7 +107,10 @@ class Validator {
     if (key == "minLength") return length >= static_cast<size_t>(given.as_int());
     if (key == "maxLength") return length <= static_cast<size_t>(given.as_int());
     if (key == "pattern") {
-      return std::regex_search(std::string(text), std::regex(std::string(given.view())));
+      static std::map<std::string, std::regex> compiled;
+      const std::string pattern(given.view());
+      return std::regex_search(std::string(text),
+                               compiled.try_emplace(pattern, pattern).first->second);
     }
     return true;
   }
@@ -118,12 +131,16 @@ class Validator {
     if (key == "minItems") return items.size() >= static_cast<size_t>(given.as_int());
     if (key == "maxItems") return items.size() <= static_cast<size_t>(given.as_int());
     for (size_t i = 0; i < items.size(); ++i) {
+      if (key == "contains" && Valid(given, items[i])) return true;
+      for (size_t k = 0; k < i && key == "uniqueItems"; ++k) {
+        if (Equal(items[k], items[i])) return false;
+      }
       if (key == "prefixItems" && i < first_count && !Valid(first->items()[i], items[i])) {
         return false;
       }
       if (key == "items" && i >= first_count && !Valid(given, items[i])) return false;
     }
-    return true;
+    return key != "contains";
   }
 
   bool ObjectHolds(const Value& schema, std::string_view key, const Value& given,
@@ -140,10 +157,19 @@ class Validator {
       const Value* const own =
           properties == nullptr ? nullptr : Member(*properties, entry.first.view());
       if (key == "propertyNames") return Valid(given, entry.first);
-      if (key == "patternProperties") {
-        const auto& [pattern, schema_of_values] = given.dict().entries.front();
-        return !StringHolds("pattern", pattern, entry.first.view()) ||
-               Valid(schema_of_values, entry.second);
+      if (key == "dependencies") {
+        const Value* const then = Member(given, entry.first.view());
+        if (then == nullptr) return true;
+        return then->is(Kind::kSequence) ? Holds(schema, "required", *then, object)
+                                         : Valid(*then, object);
+      }
+      const Value* const patterns = Member(schema, "patternProperties");
+      if (patterns != nullptr && (key == "patternProperties" || key == "additionalProperties")) {
+        for (const auto& [pattern, of_values] : patterns->dict().entries) {
+          if (!StringHolds("pattern", pattern, entry.first.view())) continue;
+          if (key == "additionalProperties") return true;
+          if (!Valid(of_values, entry.second)) return false;
+        }
       }
       if (key == "properties") return own == nullptr || Valid(*own, entry.second);
       return key != "additionalProperties" || own != nullptr || Valid(given, entry.second);
@@ -165,12 +191,13 @@ constexpr std::string_view kPerson = R"({
   "$defs": {"Person": {"type": "object", "properties": {"name": {"type": "string"}},
                        "required": ["name"], "additionalProperties": false}}})";
 
-TEST(JsonSchema, ObjectsHaveTheirPropertiesInOrder) {
+TEST(JsonSchema, OnlyRequiredPropertiesKeepTheirOrder) {
   const Grammar::Shared grammar = *Grammar::FromSchema(Json(kPerson));
   for (const char* text :
        {R"({"name":"Ann","friend":null})", R"({"name": "Ann", "age": 130, "friend": {"name": ""}})",
         "{\n  \"name\": \"\\u00fc\\n\",\n  \"tags\": [\n    \"\\u00fc\",\n    3\n  ],\n"
         "  \"friend\": null\n}",
+        R"({"tags":[],"name":"Ann","friend":null,"age":1})",
         R"({"name":"Ann","tags":["a\"b","ü",null],"friend":null})"}) {
     EXPECT_TRUE(Accepts(grammar, text)) << text;
   }
@@ -178,7 +205,7 @@ TEST(JsonSchema, ObjectsHaveTheirPropertiesInOrder) {
        {R"({"friend":null,"name":"Ann"})", R"({"name":"Ann"})", R"({"name":"","friend":null})",
         R"({"name":"Ann","age":131,"friend":null})", R"({"name":"Ann","age":-1,"friend":null})",
         R"({"name":"Ann","x":1,"friend":null})", R"({"name":"Ann",  "friend":null})",
-        R"({"name":"Ann","friend":null,})",
+        R"({"age":1,"name":"Ann","age":1,"friend":null})", R"({"name":"Ann","friend":null,})",
         R"({"name":"A)"
         "\n"
         R"(","friend":null})",
@@ -222,21 +249,32 @@ TEST(JsonSchema, FormatsAreThoseOfTheirStandards) {
   const std::vector<std::pair<std::string, std::vector<std::string>>> good = {
       {"date", {"2024-02-29", "2000-02-29", "1999-12-31"}},
       {"date-time", {"2024-06-30T23:59:59Z", "2024-06-30T00:00:00.123+02:00"}},
-      {"time", {"12:00:00Z"}},
-      {"email", {"ann.lee+x@mail.example.org"}},
+      {"time", {"12:00:00Z", "12:00:00.123456789Z"}},
+      {"email", {"ann.lee+x@mail.example.org", "ann.o'hara@firm.example", "root@localhost"}},
       {"uuid", {"123e4567-e89b-12d3-a456-426614174000"}},
       {"ipv4", {"0.0.0.0", "255.249.10.1"}},
-      {"ipv6", {"::", "::1", "2001:db8::ff00:42:8329", "1:2:3:4:5:6:7:8"}},
-      {"uri", {"https://example.org/a/b?x=1#y"}},
+      {"ipv6",
+       {"::", "::1", "2001:db8::ff00:42:8329", "1:2:3:4:5:6:7:8", "1:2:3:4:5:6::8",
+        "::ffff:1.2.3.4"}},
+      {"uri",
+       {"https://example.org/a/b?x=1#y", "http://localhost:11434/v1", "http://a/b/c/d/e/f/g/h/i.py",
+        "postgres://ann:x@[::1]:5432/db", "mailto:ann@firm.example", "urn:isbn:1",
+        "file:///tmp/a%2fb", "http://a/" + std::string(3000, 'b')}},
+      {"uri-reference", {"../a?b", "#c", ""}},
+      {"iri", {"https://bücher.example/東京"}},
+      {"uri-template", {"/a/{b}{?c,d*}"}},
+      {"regex", {"^([a-z0-9_-]+|x{2,10})?$"}},
       {"duration", {"P3DT4H", "PT5M", "P2W", "P1Y2M"}},
-      {"hostname", {"a-b.example.org"}}};
+      {"hostname", {"a-b.example.org", "db.shop.svc.cluster.local"}}};
   const std::vector<std::pair<std::string, std::vector<std::string>>> bad = {
       {"date", {"2023-02-29", "1900-02-29", "2024-04-31", "2024-13-01", "24-01-01"}},
       {"date-time", {"2024-06-30 23:59:59Z", "2024-06-30T24:00:00Z", "2024-06-30T23:59:59"}},
       {"email", {"ann", "a..b@c.org", "@c.org"}},
       {"uuid", {"123e4567e89b12d3a456426614174000"}},
       {"ipv4", {"1.2.3", "256.1.1.1", "01.2.3.4"}},
-      {"ipv6", {"1:2:3", ":::"}},
+      {"ipv6", {"1:2:3", ":::", "1:2:3:4::5:6:7:8", "1::2::3", ":1"}},
+      {"uri", {"no link", "/a", "http://a:65536", "http://a/%zz", "http://a/ü"}},
+      {"regex", {"(a", "*a", "[z-a]"}},
       {"duration", {"P", "PT", "3D"}},
       {"hostname", {"-a.org", "a..b"}}};
   for (const auto& [cases, expected] : {std::pair(good, true), std::pair(bad, false)}) {
@@ -263,11 +301,15 @@ TEST(JsonSchema, FormatsMayComeWithPatterns) {
 
 TEST(JsonSchema, RefusesWhatItCannotGuarantee) {
   const std::vector<std::pair<std::string_view, std::string_view>> cases = {
-      {R"({"not": {}})", "#/not is not supported"},
-      {R"({"properties": {"a": {"items": {"multipleOf": 0.5}}}})",
-       "#/properties/a/items/multipleOf is not supported: it must be a whole number from 1 to 200"},
-      {R"({"type": "array", "uniqueItems": true})", "#/uniqueItems is not supported"},
-      {R"({"type": "string", "format": "color"})", "#/format is not supported: 'color'"},
+      {R"({"not": {}})", "# allows no value: its keywords exclude each other"},
+      {R"({"properties": {"a": {"items": {"multipleOf": 1.2345}}}})",
+       "#/properties/a/items/multipleOf is not supported: it must be a whole number up to 1024, "
+       "times a power of ten from 1e-12 to 1e12"},
+      {R"({"type": "array", "uniqueItems": true})",
+       "#/uniqueItems is not supported: the items must have at most 1000 possible values"},
+      {R"({"unevaluatedProperties": false})", "#/unevaluatedProperties is not supported"},
+      {R"({"minProperties": 2})",
+       "#/minProperties is not supported: it needs several properties with free names"},
       {R"({"pattern": "(?=a)b"})",
        "#/pattern: the expression has a group of this kind at byte 2, which is not supported"},
       {R"({"$ref": "#/$defs/a"})", "#/$ref names '#/$defs/a', which is missing"},
@@ -275,18 +317,17 @@ TEST(JsonSchema, RefusesWhatItCannotGuarantee) {
       {R"({"$ref": "#"})", "# refers to itself"},
       {R"({"anyOf": [{"$ref": "#"}, {"type": "null"}]})", "# refers to itself"},
       {R"({"type": "text"})", "#/type is not a type"},
-      {R"({"oneOf": [{"type": "integer"}, {"type": "number"}]})",
-       "#/oneOf is not supported: a value may match both 0 and 1; use anyOf"},
-      {R"({"oneOf": [{"properties": {"a": {"const": 1}}, "required": ["a"]}, {"type": "string"}]})",
-       "#/oneOf is not supported: a value may match both 0 and 1; use anyOf"},
+      {R"({"type": "string", "oneOf": [{"format": "ipv4"}, {"format": "hostname"}]})",
+       "#/oneOf is not supported: it needs values that violate 'format' in another branch; use "
+       "anyOf"},
       {R"({"type": "object", "properties": {"a": {"$ref": "#"}}, "required": ["a"]})",
        "#/properties/a allows no value: its keywords exclude each other"},
       {R"({"properties": {"a": {"minLength": 3, "maxLength": 2}}, "required": ["a"]})",
        "#/properties/a allows no value: its keywords exclude each other"},
-      {R"({"patternProperties": {"^a": {}}, "properties": {"b": {}}})",
-       "#/patternProperties is not supported: together with named properties"},
-      {R"({"format": "uri", "maxLength": 99})",
-       "#/format is not supported: too complex together with the other keywords"},
+      {R"({"not": {"additionalProperties": {"type": "null"}}})",
+       "#/not is not supported: it needs values that violate 'additionalProperties'"},
+      {R"({"pattern": "a.{14}b", "maxLength": 99})",
+       "#/pattern is not supported: too complex together with the other keywords"},
       {R"({"type": "string", "enum": [1]})", "# allows no value: its keywords exclude each other"}};
   for (const auto& [schema, expected] : cases) EXPECT_EQ(RefusalOf(schema), expected) << schema;
 }
@@ -320,6 +361,12 @@ TEST(JsonSchema, EveryCompleteTextValidates) {
       R"({"type": "object", "properties": {"a": {"type": "null"}, "b": {"type": "null"}},
           "oneOf": [{"required": ["a"], "additionalProperties": false, "properties": {"a": {}}},
                     {"required": ["b"], "additionalProperties": false, "properties": {"b": {}}}]})",
+      R"({"items": {"enum": [1, 12, "a", null]}, "uniqueItems": true, "minItems": 2, "maxItems": 3})",
+      R"({"properties": {"a": {"const": 1}, "b": {"const": 2}, "c": false}, "minProperties": 2,
+          "maxProperties": 3, "patternProperties": {"^[a-d]$": {"type": "integer"}}})",
+      R"({"pattern": "^(ab)+c*d{50}$", "maxLength": 57})",
+      R"({"type": "number", "exclusiveMinimum": 2.5e-9, "exclusiveMaximum": 6.02e23})",
+      R"({"multipleOf": 0.25, "not": {"multipleOf": 1.5}, "minimum": -40, "maximum": 90})",
       R"({"$ref": "#/$defs/tree", "$defs": {"tree": {"type": "object",
           "properties": {"v": {"type": "number"}, "kids": {"type": "array",
           "items": {"$ref": "#/$defs/tree"}, "maxItems": 2}}, "required": ["v"]}}})"};
@@ -330,7 +377,7 @@ TEST(JsonSchema, EveryCompleteTextValidates) {
     ASSERT_TRUE(grammar.ok()) << schema << grammar.status();
     int complete = 0;
     for (uint64_t seed = 0; seed < 60; ++seed) {
-      const std::string text = RandomText(*grammar, *tokenizer, seed, 150);
+      const std::string text = RandomText(*grammar, *tokenizer, seed, 150, /*check=*/seed < 3);
       if (!Accepts(*grammar, text)) continue;
       ++complete;
       const StatusOr<Value> value = jinja::ParseJson(text);
@@ -338,6 +385,123 @@ TEST(JsonSchema, EveryCompleteTextValidates) {
       EXPECT_TRUE(Validator(parsed).Valid(parsed, *value)) << schema << "\n" << text;
     }
     EXPECT_GT(complete, 10) << schema;
+  }
+}
+
+// One to three keywords about a few values. In a keyword, @ stands for another schema.
+std::string RandomSchema(Rng& rng, int depth) {
+  constexpr std::string_view kSimple[] = {R"("type": "object")",
+                                          R"("type": ["integer", "string"])",
+                                          R"("type": ["number", "array", "null"])",
+                                          R"("enum": [1, 1.5, "a", null])",
+                                          R"("enum": [2, "ab", true])",
+                                          R"("const": 1)",
+                                          R"("required": ["a"])",
+                                          R"("required": ["b"])",
+                                          R"("dependencies": {"a": ["b"]})",
+                                          R"("pattern": "^a")",
+                                          R"("pattern": "b$")",
+                                          R"("minLength": 2)",
+                                          R"("maxLength": 1)",
+                                          R"("multipleOf": 2)",
+                                          R"("multipleOf": 1.5)",
+                                          R"("minimum": 1.5)",
+                                          R"("exclusiveMaximum": 2)",
+                                          R"("minItems": 2)",
+                                          R"("maxItems": 1)",
+                                          R"("minProperties": 1)",
+                                          R"("maxProperties": 1)"};
+  constexpr std::string_view kNested[] = {R"("not": @)",
+                                          R"("oneOf": [@, @])",
+                                          R"("oneOf": [@, @, @])",
+                                          R"("anyOf": [@, @])",
+                                          R"("allOf": [@, @])",
+                                          R"("if": @, "then": @)",
+                                          R"("if": @, "else": @)",
+                                          R"("dependencies": {"b": @})",
+                                          R"("properties": {"a": @})",
+                                          R"("properties": {"b": @, "a": @})",
+                                          R"("additionalProperties": @)",
+                                          R"("patternProperties": {"a": @, "b": @})",
+                                          R"("propertyNames": @)",
+                                          R"("items": @)",
+                                          R"("contains": @)",
+                                          R"("prefixItems": [@], "items": true)",
+                                          R"("items": {"enum": [1, 2, "a"]}, "uniqueItems": true)"};
+  if (rng.Below(16) == 0) return rng.Below(2) == 0 ? "true" : "false";
+  std::string text;
+  for (uint64_t count = 1 + rng.Below(5) / 2; count > 0; --count) {
+    text += text.empty() ? "{" : ", ";
+    const bool nests = depth > 0 && rng.Below(4) > 0;
+    for (const char c :
+         nests ? kNested[rng.Below(std::size(kNested))] : kSimple[rng.Below(std::size(kSimple))]) {
+      text += c == '@' ? RandomSchema(rng, depth - 1) : std::string(1, c);
+    }
+  }
+  return text + "}";
+}
+
+TEST(JsonSchema, RandomSchemasAllowExactlyTheirValidValues) {
+  std::vector<std::pair<std::string, std::string>> values;  // Each in both orders of its members.
+  for (const char* x : {"null", "true", "1", "2", "3", "1.5", R"("a")", R"("ab")", R"("c")", "[]",
+                        "{}", R"({"a":1})"}) {
+    for (const char* form :
+         {"{}", "[{}]", "[1,{}]", R"({{"a":{}}})", R"({{"b":{}}})", R"({{"ab":{}}})"}) {
+      const std::string text = fmt::format(fmt::runtime(form), x);
+      values.emplace_back(text, text);
+    }
+    values.emplace_back(fmt::format(R"({{"a":{},"b":2}})", x),
+                        fmt::format(R"({{"b":2,"a":{}}})", x));
+  }
+  // Beside this schema, which allows everything, the grammar's stricter rules leave out nothing.
+  constexpr std::string_view kOpen = R"("$ref": "#/$defs/any", "$defs": {"any": {"minItems": 0,
+      "type": ["null", "boolean", "number", "string", "array", "object"],
+      "items": {"$ref": "#/$defs/any"}, "additionalProperties": {"$ref": "#/$defs/any"}}})";
+  constexpr int kSchemaCount = 500;
+  int compiled = 0;
+  Rng rng(1);
+  for (int i = 0; i < kSchemaCount; ++i) {
+    const std::string text = RandomSchema(rng, 1 + i % 3);
+    const Value schema = Json(text);
+    const auto plain = Grammar::FromSchema(schema);
+    const auto open =
+        Grammar::FromSchema(Json(fmt::format(R"({{"allOf": [{}], {}}})", text, kOpen)));
+    if (MessageOf(open.status()).find("not supported") != std::string::npos) continue;
+    compiled += open.ok() ? 1 : 0;
+    for (const auto& value : values) {
+      const auto allows = [&](const StatusOr<Grammar::Shared>& grammar) {
+        return grammar.ok() && (Accepts(*grammar, value.first) || Accepts(*grammar, value.second));
+      };
+      const bool valid = Validator(schema).Valid(schema, Json(value.first));
+      ASSERT_EQ(allows(open), valid) << text << "\n" << value.first << "\n" << open.status();
+      ASSERT_TRUE(valid || !allows(plain)) << text << "\n" << value.first;
+    }
+  }
+  EXPECT_GT(compiled, kSchemaCount * 2 / 3);
+}
+
+TEST(JsonSchema, ABegunObjectRemembersItsProperties) {
+  const Grammar::Shared rest =
+      (*Grammar::FromSchema(Json(kPerson)))->After(R"({"age":1,"name":"A)");
+  EXPECT_TRUE(Accepts(rest, R"(","friend":null,"tags":[]})"));
+  EXPECT_FALSE(Accepts(rest, R"(","friend":null,"age":1})"));
+}
+
+TEST(JsonSchema, WideUnionsWithOptionalPropertiesHaveWholeMasks) {
+  std::string branches = "false";
+  for (int i = 0; i < 2500; ++i) {
+    branches += fmt::format(
+        R"(, {{"properties": {{"why": {{"type": "string"}}, "k": {{"const": {}}}, "x": {{}}}}, "required": ["why", "k"]}})",
+        i);
+  }
+  const auto tokenizer = SmallBpeVocabulary().Create();
+  GrammarMatcher matcher(Grammar::FromSchema(Json("{\"anyOf\": [" + branches + "]}")).value(),
+                         &tokenizer->trie());
+  std::vector<uint64_t> mask(tokenizer->trie().mask_words());
+  for (const char byte : std::string_view(R"({ "why": "so", "k": 2499, "x": 1})")) {
+    matcher.Allow(mask);
+    ASSERT_EQ(matcher.Accept({&byte, 1}), 1u) << byte;
+    ASSERT_FALSE(matcher.limited()) << byte;
   }
 }
 

@@ -38,17 +38,20 @@ JsonText::JsonText(GrammarBuilder& builder, Notation notation, JsonText* inner)
   }
   colon_ = builder_.Sequence({builder_.Text(":"), builder_.Optional(blank)});
   character_ = builder_.Character(CharacterSet::All(), Spelling::kJson);
-  string_ = builder_.NewRule("string");
-  builder_.Define(string_, AnyString());
+  string_ = builder_.AsRule(AnyString());
+  const uint32_t max_key_length = has_bare_keys() ? kMaxGapBytes : GrammarBuilder::kUnlimited;
+  const Piece key_character =
+      has_bare_keys() ? builder_.Character(KeyCharacters(false)) : character_;
+  key_rest_ = builder_.Repeat(key_character, 0, max_key_length);
+  beyond_ascii_ =
+      builder_.Sequence({builder_.Character(CharacterSet::All().Without({{0, 0x7F}})), key_rest_});
   value_ = builder_.NewRule("value");
   const Piece inside = this->inner().value_;
   const Piece members =
       builder_.Repeat(Member(OtherKey({}), inside), 0, GrammarBuilder::kUnlimited, comma_);
   const Piece items = builder_.Repeat(Item(inside), 0, GrammarBuilder::kUnlimited, item_comma_);
-  number_ = builder_.NewRule("number");
-  builder_.Define(number_, AddNumber({}, builder_));
-  integer_ = builder_.NewRule("integer");
-  builder_.Define(integer_, AddInteger({}, builder_));
+  number_ = builder_.AsRule(AddNumber({}, {}, builder_));
+  integer_ = builder_.AsRule(AddNumber({}, {.integer = true}, builder_));
   builder_.Define(
       value_, builder_.Choice({Object(members), Array(items), string_, number_,
                                Literal(jinja::Value::Bool(true)),
@@ -163,7 +166,11 @@ Piece JsonText::Literal(const jinja::Value& value) {
     if (!notation_.python_words) return word;
     return builder_.Choice({word, builder_.Text(jinja::ToText(value).view())});
   }
-  if (value.is_number()) return builder_.Text(jinja::ToText(value).view());
+  if (value.is_number()) {
+    const std::string text(jinja::ToText(value).view());
+    if (!text.ends_with(".0")) return builder_.Text(text);
+    return builder_.Choice({builder_.Text(text), builder_.Text(text.substr(0, text.size() - 2))});
+  }
   std::vector<Piece> parts;
   const auto add = [&](Piece comma, Piece part) {
     if (!parts.empty()) parts.push_back(comma);
@@ -210,11 +217,11 @@ Piece JsonText::OtherKey(std::vector<std::string_view> names) {
   if (names.empty() && !has_bare_keys()) return inner().string_;
   if (has_bare_keys()) names.emplace_back();  // A key without quotes cannot be empty.
   std::sort(names.begin(), names.end());
-  return has_bare_keys() ? OtherThan(names, 0) : Quoted(OtherThan(names, 0));
+  return builder_.AsRule(has_bare_keys() ? OtherThan(names, 0) : Quoted(OtherThan(names, 0)));
 }
 
 // The texts that are not the rest of any of `names` from `offset` on. `names` are sorted and equal up
-// to there. Characters are written as themselves: an escape could spell one of the names.
+// to there. Until a text differs from them it has no escapes, which could spell one of the names.
 Piece JsonText::OtherThan(const std::vector<std::string_view>& names, size_t offset) {
   if (offset > kMaxSharedName || !builder_.budget().Spend(names.size())) return builder_.Never();
   const CharacterSet plain = KeyCharacters(/*first=*/offset == 0);
@@ -238,9 +245,12 @@ Piece JsonText::OtherThan(const std::vector<std::string_view>& names, size_t off
     choices.push_back(
         builder_.Sequence({builder_.Character(one), OtherThan(same, offset + character.length)}));
   }
-  const uint32_t max = has_bare_keys() ? kMaxGapBytes : GrammarBuilder::kUnlimited;
-  const Piece any = builder_.Repeat(builder_.Character(KeyCharacters(false)), 0, max);
-  choices.push_back(builder_.Sequence({builder_.Character(others), any}));
+  // The characters beyond ASCII take many instructions, so all places share them if they can.
+  if (plain.Without(others).Without({{0, 0x7F}}).ranges().empty()) {
+    others = others.Without({{0x80, 0x10FFFF}});
+    choices.push_back(beyond_ascii_);
+  }
+  choices.push_back(builder_.Sequence({builder_.Character(others), key_rest_}));
   return builder_.Choice(std::move(choices));
 }
 

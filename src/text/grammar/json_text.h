@@ -31,6 +31,8 @@ class JsonText {
   bool has_type_words() const {
     return notation_.members && !notation_.members->string_type.empty();
   }
+  // The characters that may stand in a key as themselves.
+  CharacterSet KeyCharacters(bool first) const;
   // Whether a reader finds the end of this key without knowing it.
   bool IsPlainKey(std::string_view name) const;
 
@@ -59,8 +61,6 @@ class JsonText {
   Piece Array(Piece items);
 
  private:
-  // The characters that may stand in a key as themselves.
-  CharacterSet KeyCharacters(bool first) const;
   Piece AnyString();
   Piece JsonLiteral(std::string_view text);
   Piece OtherThan(const std::vector<std::string_view>& names, size_t offset);
@@ -69,7 +69,8 @@ class JsonText {
   const Notation notation_;
   JsonText* const inner_;
   Piece quote_, space_, comma_, item_comma_, colon_, character_, string_, number_, integer_, value_;
-  Piece gap_{};  // Set if the notation has members.
+  Piece key_rest_, beyond_ascii_;  // Any rest of a key, and one that begins beyond ASCII.
+  Piece gap_{};                    // Set if the notation has members.
 };
 
 }  // namespace kvasir

@@ -1,7 +1,11 @@
 #include "text/grammar/number_range.h"
 
 #include <algorithm>
+#include <cmath>
 #include <cstdlib>
+#include <map>
+#include <tuple>
+#include <utility>
 #include <vector>
 
 namespace kvasir {
@@ -9,269 +13,276 @@ namespace {
 
 using Piece = GrammarBuilder::Piece;
 
-constexpr uint64_t kLargestInteger = 999'999'999'999'999'999;
-constexpr uint64_t kLargestWhole = 999'999'999'999'999;
-constexpr uint32_t kFractionDigits = 17;
-// The smallest distance of numbers from an excluded bound, in digits after the point, and the size
-// of numbers up to which a double can represent that distance.
-constexpr size_t kStepDigits = 6;
-constexpr uint64_t kLargestWithSteps = 1'000'000;
-constexpr size_t kMostStepDigits = 9;
+constexpr std::string_view kSmallestDouble = "5e-324", kLargestDouble = "1.7976931348623157e308";
+constexpr uint32_t kMaxRemainders = 1024;
 
-bool IsZero(std::string_view digits) {
-  return digits.find_first_not_of('0') == std::string_view::npos;
+// The digit of `number` that stands for this power of ten.
+uint32_t DigitAt(const Decimal& number, int power) {
+  if (power >= number.point || power < number.scale()) return '0';
+  return static_cast<uint32_t>(number.digits[static_cast<size_t>(number.point - 1 - power)]);
 }
 
-std::string_view Rest(std::string_view digits) {
-  return digits.empty() ? digits : digits.substr(1);
+// The next double beyond an excluded bound. Every text from there on is read as another number.
+Decimal NextDouble(const Decimal& bound, double direction) {
+  const double next = std::nextafter(bound.ToDouble(), direction);
+  return Decimal::Parse(std::isinf(next) ? "1e309" : fmt::format("{}", next));
 }
 
-// Positive numbers from `low` to `high`, both included.
-class PositiveRange {
+// Writes numbers without a sign.
+class Magnitudes {
  public:
-  explicit PositiveRange(GrammarBuilder& builder) : builder_(builder) {}
+  Magnitudes(NumberSpelling spelling, GrammarBuilder& builder)
+      : spelling_(spelling),
+        builder_(builder),
+        digit_(builder.Character({{'0', '9'}})),
+        point_(builder.Text(".")) {}
 
-  Piece Whole(uint64_t low, uint64_t high) {
-    std::vector<Piece> choices;
-    while (low <= high) {
-      const std::string digits = std::to_string(low);
-      const std::string nines(digits.size(), '9');
-      const uint64_t last =
-          digits.size() > 19 ? high : std::min<uint64_t>(high, std::stoull(nines));
-      choices.push_back(Same(digits, std::to_string(last)));
-      if (last == UINT64_MAX) break;
-      low = last + 1;
+  // The numbers of `range` that are not negative.
+  Piece Within(const NumberRange& range) {
+    if (range.empty() || (range.high && range.high->negative)) return builder_.Never();
+    Decimal low = range.low && !range.low->negative ? *range.low : Decimal();
+    Decimal high = range.high.value_or(Decimal::Parse(kLargestDouble));
+    if (!range.Contains(low)) {
+      if (high.digits.empty()) return builder_.Never();
+      low = spelling_.integer ? Nudged(low, /*up=*/true) : NextDouble(low, INFINITY);
     }
-    return builder_.Choice(std::move(choices));
-  }
-
-  Piece Number(const Decimal& low, const Decimal& high) {
-    if (low.whole > high.whole) return builder_.Never();
-    if (low.whole == high.whole) return WithFraction(low.whole, low.fraction, high.fraction);
-    std::vector<Piece> choices = {WithFraction(low.whole, low.fraction, std::nullopt),
-                                  WithFraction(high.whole, "", high.fraction)};
-    if (low.whole + 1 < high.whole) {
-      choices.push_back(
-          builder_.Sequence({Whole(low.whole + 1, high.whole - 1), Fraction("", std::nullopt)}));
+    if (range.below_high)
+      high = spelling_.integer ? Nudged(high, /*up=*/false) : NextDouble(high, 0);
+    if (high < low) return builder_.Never();
+    const Piece plain = Plain(low, high);
+    if (spelling_.integer || spelling_.uncounted) return plain;
+    // Towards an open end of the range, any of its numbers may get a short exponent.
+    constexpr int kOpen = 100 + kMaxNumberDigits;
+    const bool open_below = low.digits.empty() || low.point<-kOpen, open_above = high.point> kOpen;
+    const Piece exponent = Exponent(open_below ? -99 : 0, open_above ? 99 : 0);
+    std::vector<Piece> choices = {builder_.Sequence({plain, builder_.Optional(exponent)})};
+    if (low.digits.empty()) low = Decimal::Parse(kSmallestDouble);
+    for (int width = 1; width <= 3 && !high.digits.empty(); ++width) {
+      if (width == 1 || !open_above || !open_below) AddScientific(low, high, width, &choices);
     }
     return builder_.Choice(std::move(choices));
   }
 
  private:
-  Piece Digit(char low, char high) {
-    return builder_.Character({{static_cast<uint8_t>(low), static_cast<uint8_t>(high)}});
+  // Moves a whole bound by a tenth, so that integers exclude it.
+  static Decimal Nudged(Decimal bound, bool up) {
+    if (!bound.is_whole()) return bound;
+    if (!up) --bound.digits.back();
+    bound.digits.resize(static_cast<size_t>(bound.point), up ? '0' : '9');
+    bound.digits += up ? '1' : '9';
+    return Decimal::Parse(bound.ToText());
   }
-  Piece Digits(uint32_t min, uint32_t max) { return builder_.Repeat(Digit('0', '9'), min, max); }
 
-  // Between two numbers with the same count of digits.
-  Piece Same(std::string_view low, std::string_view high) {
-    if (low.empty()) return builder_.Empty();
-    const uint32_t rest = static_cast<uint32_t>(low.size() - 1);
-    const std::string zeros(rest, '0'), nines(rest, '9');
-    if (low[0] == high[0]) {
-      return builder_.Sequence({Digit(low[0], low[0]), Same(low.substr(1), high.substr(1))});
-    }
-    std::vector<Piece> choices;
-    char first = low[0], last = high[0];
-    if (low.substr(1) != zeros) {
-      choices.push_back(builder_.Sequence({Digit(first, first), Same(low.substr(1), nines)}));
-      ++first;
-    }
-    if (high.substr(1) != nines) {
-      choices.push_back(builder_.Sequence({Digit(last, last), Same(zeros, high.substr(1))}));
-      --last;
-    }
-    if (first <= last)
-      choices.push_back(builder_.Sequence({Digit(first, last), Digits(rest, rest)}));
+  Piece Plain(const Decimal& low, const Decimal& high) {
+    const int first = std::max(low.point, 1), last = std::max(high.point, 1);  // Widths.
+    if (first > kMaxNumberDigits) return builder_.Never();
+    if (first == last) return Digits(first - 1, &low, &high);
+    std::vector<Piece> choices = {Digits(first - 1, &low, nullptr)};
+    const Decimal round{false, "1", last};
+    if (last <= kMaxNumberDigits) choices.push_back(Digits(last - 1, &round, &high));
+    const uint32_t more =
+        last <= kMaxNumberDigits ? static_cast<uint32_t>(last - 2) : AtMost(kMaxNumberDigits - 1);
+    choices.push_back(builder_.Sequence(
+        {builder_.Character({{'1', '9'}}),
+         builder_.Repeat(digit_, static_cast<uint32_t>(first), more), AnyDigits(-1)}));
     return builder_.Choice(std::move(choices));
   }
 
-  Piece WithFraction(uint64_t whole, std::string_view low, std::optional<std::string_view> high) {
-    return builder_.Sequence({builder_.Text(std::to_string(whole)), Fraction(low, high)});
+  // Numbers with `width` digits before the point, and an exponent. With several digits it is not
+  // negative: a model that wants 150 under a maximum of 100 should not be led to 150e-1.
+  void AddScientific(const Decimal& low, const Decimal& high, int width,
+                     std::vector<Piece>* choices) {
+    const Decimal round{false, "1", width}, from{false, low.digits, width},
+        to{false, high.digits, width};
+    const auto add = [&](const Decimal* min, const Decimal* max, int first, int last) {
+      if (width > 1) first = std::max(first, 1);
+      if (first > last) return;
+      choices->push_back(builder_.Sequence({Digits(width - 1, min, max), Exponent(first, last)}));
+    };
+    const int first = low.point - width, last = high.point - width;
+    if (first == last) return add(&from, &to, first, last);
+    add(&from, nullptr, first, first);
+    add(&round, nullptr, first + 1, last - 1);
+    add(&round, &to, last, last);
   }
 
-  // Nothing or a point with digits; the digits are those of `low` to `high`.
-  Piece Fraction(std::string_view low, std::optional<std::string_view> high) {
-    const Piece digits = builder_.Sequence({builder_.Text("."), AfterPoint(low, high, true)});
-    return IsZero(low) ? builder_.Optional(digits) : digits;
+  Piece Exponent(int first, int last) {
+    Magnitudes integers({.integer = true}, builder_);
+    const auto with_sign = [&](Piece sign, int min, int max) {
+      if (max < 0) return builder_.Never();
+      const Decimal low = Decimal::Parse(std::to_string(std::max(min, 0)));
+      return builder_.Sequence({sign, builder_.Repeat(builder_.Text("0"), 0, 2),
+                                integers.Plain(low, Decimal::Parse(std::to_string(max)))});
+    };
+    return builder_.Sequence(
+        {builder_.Character({{'E', 'E'}, {'e', 'e'}}),
+         builder_.Choice({with_sign(builder_.Optional(builder_.Text("+")), first, last),
+                          with_sign(builder_.Text("-"), -last, -first)})});
   }
 
-  Piece AfterPoint(std::string_view low, std::optional<std::string_view> high, bool first) {
-    const uint32_t least = first ? 1 : 0;
-    if (IsZero(low) && !high.has_value()) return Digits(least, kFractionDigits);
-    if (high.has_value() && IsZero(*high)) {
-      return IsZero(low) ? builder_.Repeat(Digit('0', '0'), least, 2) : builder_.Never();
-    }
+  // The rest of a number, from the digit for this power of ten on. A bound is nullptr once the
+  // digits so far differ from its own, since it then holds whatever follows.
+  Piece Digits(int power, const Decimal* low, const Decimal* high) {
+    if (low != nullptr && (low->digits.empty() || power < low->scale())) low = nullptr;
+    if (low == nullptr && high == nullptr) return AnyDigits(power);
+    const Piece end = low == nullptr && power < 0 ? builder_.Empty() : builder_.Never();
+    if (power < (spelling_.integer ? 0 : -kMaxNumberDigits)) return end;
+    if (low == nullptr && power < std::min(high->scale(), 0))
+      return Fraction(power, builder_.Text("0"));
+    uint32_t from = low == nullptr ? '0' : DigitAt(*low, power);
+    uint32_t to = high == nullptr ? '9' : DigitAt(*high, power);
     std::vector<Piece> choices;
-    if (!first && IsZero(low)) choices.push_back(builder_.Empty());
-    char from = low.empty() ? '0' : low[0], to = high.has_value() ? (*high)[0] : '9';
-    if (from > to) return builder_.Never();
+    const auto add = [&](uint32_t first, uint32_t last, const Decimal* min, const Decimal* max) {
+      const Piece before = power == -1 ? point_ : builder_.Empty();
+      choices.push_back(builder_.Sequence(
+          {before, builder_.Character({{first, last}}), Digits(power - 1, min, max)}));
+    };
     if (from == to) {
-      const auto rest = high.has_value() ? std::optional(Rest(*high)) : std::nullopt;
-      choices.push_back(builder_.Sequence({Digit(from, from), AfterPoint(Rest(low), rest, false)}));
-      return builder_.Choice(std::move(choices));
+      add(from, to, low, high);
+    } else {
+      const bool low_goes_on = low != nullptr && power > low->scale();
+      if (low_goes_on) add(from, from, low, nullptr);
+      if (high != nullptr) add(to, to, nullptr, high);
+      from += low_goes_on ? 1 : 0;
+      to -= high != nullptr ? 1 : 0;
+      if (from <= to) add(from, to, nullptr, nullptr);
     }
-    if (!IsZero(Rest(low))) {
-      choices.push_back(
-          builder_.Sequence({Digit(from, from), AfterPoint(Rest(low), std::nullopt, false)}));
-      ++from;
-    }
-    if (high.has_value()) {
-      choices.push_back(builder_.Sequence({Digit(to, to), AfterPoint("", Rest(*high), false)}));
-      --to;
-    }
-    if (from <= to) {
-      choices.push_back(builder_.Sequence({Digit(from, to), Digits(0, kFractionDigits)}));
-    }
+    if (end != builder_.Never()) choices.push_back(end);
     return builder_.Choice(std::move(choices));
   }
 
+  // Shared pieces end in shared instructions, which keeps the automaton's states few.
+  Piece AnyDigits(int power) {
+    if (power < 0 && spelling_.integer) return builder_.Empty();
+    if (!any_digits_.contains(power)) {
+      any_digits_[power] =
+          power < 0 ? Fraction(power, digit_) : builder_.Sequence({digit_, AnyDigits(power - 1)});
+    }
+    return any_digits_[power];
+  }
+
+  Piece Fraction(int power, Piece digit) {
+    const uint32_t max = AtMost(kMaxNumberDigits + power + 1);
+    if (power < -1) return builder_.Repeat(digit, 0, max);
+    return builder_.Optional(builder_.Sequence({point_, builder_.Repeat(digit, 1, max)}));
+  }
+
+  uint32_t AtMost(int count) const {
+    return spelling_.uncounted ? GrammarBuilder::kUnlimited : static_cast<uint32_t>(count);
+  }
+
+  const NumberSpelling spelling_;
   GrammarBuilder& builder_;
+  const Piece digit_, point_;
+  std::map<int, Piece> any_digits_;
 };
-
-bool HasSteps(const Decimal& bound) {
-  return bound.whole < kLargestWithSteps && bound.fraction.size() < kMostStepDigits;
-}
-
-// The next larger or smaller absolute value that numbers may have.
-Decimal Above(Decimal bound) {
-  if (!HasSteps(bound)) return {false, bound.whole + 1, ""};
-  bound.fraction.resize(std::max(bound.fraction.size(), kStepDigits - 1), '0');
-  bound.fraction += '1';
-  return bound;
-}
-
-std::optional<Decimal> Below(Decimal bound) {
-  if (IsZero(bound.fraction)) {
-    if (bound.whole == 0) return std::nullopt;
-    return Decimal{false, bound.whole - 1, HasSteps(bound) ? std::string(kStepDigits, '9') : ""};
-  }
-  if (!HasSteps(bound)) return Decimal{false, bound.whole, ""};
-  bound.fraction.resize(std::max(bound.fraction.size() + 1, kStepDigits), '0');
-  size_t i = bound.fraction.size() - 1;
-  for (; bound.fraction[i] == '0'; --i) bound.fraction[i] = '9';
-  --bound.fraction[i];
-  return bound;
-}
-
-// The absolute values of one sign within a range.
-struct Side {
-  Decimal low, high;
-  bool above_low = false, below_high = false;
-  bool empty = false;
-};
-
-Side PositiveSide(const NumberRange& range, uint64_t largest) {
-  Side side{{}, {false, largest, ""}};
-  if (range.low.has_value() && !range.low->negative) {
-    side.low = *range.low;
-    side.above_low = range.above_low;
-  }
-  if (!range.high.has_value()) {
-    side.high.whole = std::max(side.high.whole, side.low.whole);
-  } else {
-    side.empty = range.high->negative;
-    side.high = *range.high;
-    side.below_high = range.below_high;
-  }
-  return side;
-}
-
-Side NegativeSide(const NumberRange& range, uint64_t largest) {
-  NumberRange mirrored{range.high, range.low, range.below_high, range.above_low};
-  for (std::optional<Decimal>* bound : {&mirrored.low, &mirrored.high}) {
-    if (!bound->has_value()) continue;
-    const bool zero = (*bound)->whole == 0 && IsZero((*bound)->fraction);
-    (*bound)->negative = !(*bound)->negative && !zero;
-  }
-  Side side = PositiveSide(mirrored, largest);
-  // There is no minus zero.
-  if (side.low.whole == 0 && IsZero(side.low.fraction)) side.above_low = true;
-  return side;
-}
-
-Piece AddSide(const Side& side, bool integer, GrammarBuilder& builder) {
-  if (side.empty) return builder.Never();
-  PositiveRange positive(builder);
-  if (integer) {
-    const bool low_fits = IsZero(side.low.fraction) && !side.above_low;
-    const bool high_fits = !IsZero(side.high.fraction) || !side.below_high;
-    const uint64_t low = side.low.whole + (low_fits ? 0 : 1);
-    if (!high_fits && side.high.whole == 0) return builder.Never();
-    return positive.Whole(low, side.high.whole - (high_fits ? 0 : 1));
-  }
-  const Decimal low = side.above_low ? Above(side.low) : side.low;
-  const std::optional<Decimal> high = side.below_high ? Below(side.high) : side.high;
-  return high.has_value() ? positive.Number(low, *high) : builder.Never();
-}
-
-Piece AddBothSides(const NumberRange& range, bool integer, GrammarBuilder& builder) {
-  const uint64_t largest = integer ? kLargestInteger : kLargestWhole;
-  const Piece negative = AddSide(NegativeSide(range, largest), integer, builder);
-  return builder.Choice({AddSide(PositiveSide(range, largest), integer, builder),
-                         builder.Sequence({builder.Text("-"), negative})});
-}
 
 }  // namespace
 
 Decimal Decimal::Parse(std::string_view text) {
-  Decimal decimal;
-  decimal.negative = text.substr(0, 1) == "-";
-  if (decimal.negative) text.remove_prefix(1);
+  const bool minus = text.starts_with('-');
+  if (minus) text.remove_prefix(1);
   const size_t e = std::min(text.find_first_of("eE"), text.size());
   const int exponent = e < text.size() ? std::atoi(std::string(text.substr(e + 1)).c_str()) : 0;
-  const size_t point = std::min(text.substr(0, e).find('.'), e);
-  std::string digits(text.substr(0, point));
-  if (point < e) digits += text.substr(point + 1, e - point - 1);
-  // Where the point is among the digits, brought within them.
-  int whole_digits = static_cast<int>(point) + exponent;
-  if (whole_digits < 0) {
-    digits.insert(0, static_cast<size_t>(-whole_digits), '0');
-    whole_digits = 0;
-  }
-  const size_t split = static_cast<size_t>(whole_digits);
-  if (digits.size() < split) digits.resize(split, '0');
-  const std::string whole = digits.substr(0, split);
-  const size_t begin = std::min(whole.find_first_not_of('0'), whole.size());
-  if (whole.size() - begin > 19) {
-    decimal.whole = kTooLarge;
-  } else if (begin < whole.size()) {
-    decimal.whole = std::stoull(whole.substr(begin));
-  }
-  decimal.fraction = digits.substr(split);
-  decimal.fraction.resize(decimal.fraction.find_last_not_of('0') + 1);
-  if (decimal.whole == 0 && decimal.fraction.empty()) decimal.negative = false;
-  return decimal;
+  std::string all(text.substr(0, e));
+  const size_t whole_count = std::min(all.find('.'), all.size());
+  all.erase(whole_count, 1);
+  const size_t first = all.find_first_not_of('0');
+  if (first == std::string::npos) return {};
+  return {minus, all.substr(first, all.find_last_not_of('0') + 1 - first),
+          static_cast<int>(whole_count) - static_cast<int>(first) + exponent};
 }
 
-Piece AddInteger(const NumberRange& range, GrammarBuilder& builder) {
-  return AddBothSides(range, /*integer=*/true, builder);
+std::string Decimal::ToText() const {
+  return fmt::format("{}0.{}0e{}", negative ? "-" : "", digits, point);
 }
 
-Piece AddMultiples(uint32_t step, GrammarBuilder& builder) {
-  std::vector<Piece> rest;  // What may follow digits that leave this remainder.
-  for (uint32_t i = 0; i < step; ++i) rest.push_back(builder.NewRule("remainder"));
-  for (uint32_t i = 0; i < step; ++i) {
-    std::vector<Piece> choices;
-    if (i == 0) choices.push_back(builder.Empty());
-    for (uint32_t digit = 0; digit < 10; ++digit) {
-      const Piece character = builder.Character({{'0' + digit, '0' + digit}});
-      choices.push_back(builder.Sequence({character, rest[(i * 10 + digit) % step]}));
+double Decimal::ToDouble() const { return std::strtod(ToText().c_str(), nullptr); }
+
+bool Decimal::IsMultipleOf(const Decimal& step) const {
+  const uint64_t divisor = std::stoull(step.digits);
+  uint64_t remainder = 0;
+  for (int power = point - 1; power >= step.scale(); --power) {
+    remainder = (remainder * 10 + (DigitAt(*this, power) - '0')) % divisor;
+  }
+  return digits.empty() || (remainder == 0 && scale() >= step.scale());
+}
+
+bool operator<(const Decimal& a, const Decimal& b) {
+  if (a.negative != b.negative) return a.negative;
+  const auto size = [](const Decimal& x) {
+    return std::tuple(!x.digits.empty(), x.point, std::string_view(x.digits));
+  };
+  return a.negative ? size(b) < size(a) : size(a) < size(b);
+}
+
+void NumberRange::Narrow(const Decimal& bound, bool is_low, bool excluded) {
+  std::optional<Decimal>& limit = is_low ? low : high;
+  bool& limit_excluded = is_low ? above_low : below_high;
+  if (!limit.has_value() || (is_low ? *limit < bound : bound < *limit)) {
+    limit = bound;
+    limit_excluded = excluded;
+  } else if (!(*limit < bound) && !(bound < *limit)) {
+    limit_excluded = limit_excluded || excluded;
+  }
+}
+
+Piece AddNumber(const NumberRange& range, NumberSpelling spelling, GrammarBuilder& builder) {
+  Magnitudes magnitudes(spelling, builder);
+  const Piece positive = magnitudes.Within(range);
+  if (range.low && !range.low->negative) return positive;
+  NumberRange mirrored{range.high, range.low, range.below_high, range.above_low};
+  for (std::optional<Decimal>* bound : {&mirrored.low, &mirrored.high}) {
+    if (bound->has_value()) (*bound)->negative = !(*bound)->negative && !(*bound)->digits.empty();
+  }
+  const Piece negative = range.low || range.high ? magnitudes.Within(mirrored) : positive;
+  return builder.Choice({positive, builder.Sequence({builder.Text("-"), negative})});
+}
+
+StatusOr<Piece> AddMultiples(const Decimal& step, GrammarBuilder& builder) {
+  if (step.digits.size() > 4 || std::stoul(step.digits) > kMaxRemainders ||
+      std::abs(step.scale()) > kMaxNumberDigits / 2) {
+    return InvalidArgument(
+        "it must be a whole number up to {}, times a power of ten from 1e-{} to 1e{}",
+        kMaxRemainders, kMaxNumberDigits / 2, kMaxNumberDigits / 2);
+  }
+  const size_t divisor = std::stoul(step.digits);
+  std::vector<Piece> digits;
+  for (uint32_t c = '0'; c <= '9'; ++c) digits.push_back(builder.Character({{c, c}}));
+  const Piece point = builder.Text(".");
+  const Piece zeros = builder.Repeat(digits[0], 0, GrammarBuilder::kUnlimited);
+  const Piece no_fraction = builder.Optional(builder.Sequence({point, zeros}));
+  const auto digit_or = [&](std::vector<Piece> choices, size_t remainder,
+                            const std::vector<Piece>& next) {
+    for (size_t digit = 0; digit < 10; ++digit) {
+      const Piece then = next[(remainder * 10 + digit) % divisor];
+      if (then != builder.Never()) choices.push_back(builder.Sequence({digits[digit], then}));
     }
-    builder.Define(rest[i], builder.Choice(std::move(choices)));
+    return builder.Choice(std::move(choices));
+  };
+  // What may follow, by the remainder of the digits so far. It is built from the step's last place
+  // behind the point towards the point. Where the text ends early, the missing digits are zeros.
+  std::vector<Piece> rest(divisor, builder.Never());
+  rest[0] = zeros;
+  size_t missing = 1;
+  const auto may_end = [&](size_t remainder) {
+    return remainder * missing % divisor == 0 ? builder.Empty() : builder.Never();
+  };
+  for (int place = step.scale(); place < 0; ++place) {
+    missing *= 10;
+    const std::vector<Piece> next = rest;
+    for (size_t i = 0; i < divisor; ++i) rest[i] = digit_or({may_end(i)}, i, next);
   }
-  return builder.Sequence({builder.Optional(builder.Text("-")), rest[0]});
-}
-
-Piece AddNumber(const NumberRange& range, GrammarBuilder& builder) {
-  const Piece plain = AddBothSides(range, /*integer=*/false, builder);
-  if (range.low.has_value() || range.high.has_value()) return plain;
-  const Piece digit = builder.Character({{'0', '9'}});
-  const Piece sign = builder.Character({{'+', '+'}, {'-', '-'}});
-  // Two digits, so that no number becomes infinite.
-  const Piece exponent = builder.Sequence({builder.Character({{'E', 'E'}, {'e', 'e'}}),
-                                           builder.Optional(sign), builder.Repeat(digit, 1, 2)});
-  return builder.Sequence({plain, builder.Optional(exponent)});
+  const auto zero_count = static_cast<uint32_t>(std::max(step.scale(), 0));
+  const Piece last_zeros = builder.Repeat(digits[0], zero_count, zero_count);
+  std::vector<Piece> whole(divisor);
+  for (Piece& rule : whole) rule = builder.NewRule("remainder");
+  for (size_t i = 0; i < divisor; ++i) {
+    const Piece end = builder.Choice({may_end(i), builder.Sequence({point, rest[i]})});
+    builder.Define(whole[i], digit_or({builder.Sequence({last_zeros, end})}, i, whole));
+  }
+  return builder.Sequence({builder.Optional(builder.Text("-")),
+                           builder.Choice({whole[0], builder.Sequence({digits[0], no_fraction})})});
 }
 
 }  // namespace kvasir

@@ -7,27 +7,30 @@
 #include <optional>
 #include <string>
 #include <string_view>
-#include <tuple>
 
 #include "text/grammar/program.h"
 
 namespace kvasir {
 
-// A bound: the absolute value is `whole` and the digits of `fraction` after the point.
+// An exact number: 0.DIGITS times 10 to the power of `point`.
 struct Decimal {
-  static constexpr uint64_t kTooLarge = 10'000'000'000'000'000'000u;
   bool negative = false;
-  uint64_t whole = 0;    // At most kTooLarge, which also stands for all above.
-  std::string fraction;  // Without zeros at the end.
+  std::string digits;  // Without zeros at either end, so empty for 0.
+  int point = 0;
 
   // `text` is a number in JSON's notation.
   static Decimal Parse(std::string_view text);
+  std::string ToText() const;
+  double ToDouble() const;
 
-  friend bool operator<(const Decimal& a, const Decimal& b) {
-    if (a.negative != b.negative) return a.negative;
-    const auto size_a = std::tie(a.whole, a.fraction), size_b = std::tie(b.whole, b.fraction);
-    return a.negative ? size_b < size_a : size_a < size_b;
-  }
+  // The power of ten of the last digit.
+  int scale() const { return point - static_cast<int>(digits.size()); }
+  bool is_whole() const { return scale() >= 0; }
+  // REQUIRES: `step` is positive and has at most kMaxStepDigits digits.
+  bool IsMultipleOf(const Decimal& step) const;
+  static constexpr size_t kMaxStepDigits = 18;
+
+  friend bool operator<(const Decimal& a, const Decimal& b);
 };
 
 struct NumberRange {
@@ -39,14 +42,26 @@ struct NumberRange {
     return (!low.has_value() || (above_low ? *low < number : !(number < *low))) &&
            (!high.has_value() || (below_high ? number < *high : !(*high < number)));
   }
+  bool empty() const { return low && high && !(*low < *high) && !Contains(*low); }
+  // Makes one end stricter, if `bound` is.
+  void Narrow(const Decimal& bound, bool is_low, bool excluded);
 };
 
-// REQUIRES: no bound is kTooLarge. Integers have at most 18 digits where there is no bound; other
-// numbers at most 15 before the point and 17 behind it, so that no answer ends in endless digits.
-GrammarBuilder::Piece AddInteger(const NumberRange& range, GrammarBuilder& builder);
-// Integers of any size that `step` divides.
-GrammarBuilder::Piece AddMultiples(uint32_t step, GrammarBuilder& builder);
-GrammarBuilder::Piece AddNumber(const NumberRange& range, GrammarBuilder& builder);
+// Numbers have at most so many digits on each side of the point, so that no answer is endless.
+inline constexpr int kMaxNumberDigits = 24;
+
+struct NumberSpelling {
+  bool integer = false;  // No point and no exponent.
+  // No exponent and no limit on digits, which keeps an intersection small (intersection.h).
+  bool uncounted = false;
+};
+// A number stays finite and within the range when it is read as a double.
+GrammarBuilder::Piece AddNumber(const NumberRange& range, NumberSpelling spelling,
+                                GrammarBuilder& builder);
+
+// Among the numbers without an exponent, those that `step` divides. It allows other texts too.
+// InvalidArgument: the step has too many digits. REQUIRES: it is positive.
+StatusOr<GrammarBuilder::Piece> AddMultiples(const Decimal& step, GrammarBuilder& builder);
 
 }  // namespace kvasir
 

@@ -11,6 +11,8 @@
 #include <utility>
 #include <vector>
 
+#include "text/grammar/schema_cases.h"
+
 namespace kvasir::json_schema {
 namespace {
 
@@ -19,6 +21,7 @@ using Keys = std::set<std::string>;  // See KeyOf.
 // What the schemas of one value allow.
 struct Shape {
   Together flat;
+  bool settled = false;
   uint8_t written_types = kNoType;  // The grammar writes values of these types,
   uint8_t allowed_types = kNoType;  // and values of these types may be valid.
   std::optional<Keys> literals;
@@ -28,9 +31,9 @@ StatusOr<Shape> ShapeOf(SchemaReader& reader, const Together& schemas, const Tog
   Shape shape;
   shape.flat = common;
   KV_RETURN_IF_ERROR(reader.Flatten(schemas, &shape.flat).status());
-  const auto never = [](const Located& located) { return IsFalse(*located.schema); };
-  if (std::any_of(shape.flat.begin(), shape.flat.end(), never)) return shape;
-  KV_ASSIGN_OR_RETURN(shape.written_types, reader.TypesOf(shape.flat, /*implied=*/true));
+  // A case that is still to be taken may add types and properties to those that are written.
+  shape.settled = IsSettled(shape.flat);
+  KV_ASSIGN_OR_RETURN(shape.written_types, reader.TypesOf(shape.flat, /*implied=*/shape.settled));
   KV_ASSIGN_OR_RETURN(shape.allowed_types, reader.TypesOf(shape.flat, /*implied=*/false));
   KV_ASSIGN_OR_RETURN(const Literals literals, reader.LiteralsOf(shape.flat));
   if (!literals.has_value()) return shape;
@@ -45,42 +48,13 @@ StatusOr<Shape> ShapeOf(SchemaReader& reader, const Together& schemas, const Tog
   return shape;
 }
 
-// True if no text that is written for `made` satisfies `other`; false if one may.
-StatusOr<bool> NeverSatisfies(SchemaReader& reader, const Shape& made, const Shape& other,
-                              int depth) {
-  const uint8_t shared = made.written_types & other.allowed_types;
-  if (shared == kNoType) return true;
-  if (made.literals.has_value() && other.literals.has_value()) {
-    return std::none_of(made.literals->begin(), made.literals->end(),
-                        [&](const std::string& key) { return other.literals->contains(key); });
-  }
-  if (shared != kObject || made.literals.has_value() || depth == kMaxReferences) return false;
-  KV_ASSIGN_OR_RETURN(const Properties own, reader.PropertiesOf(made.flat));
-  KV_ASSIGN_OR_RETURN(const Properties needed, reader.PropertiesOf(other.flat));
-  // The other schema needs a property that these texts do not have.
-  const auto lacks = [&](std::string_view name) { return !own.listed_by.contains(name); };
-  if (!own.others && std::any_of(needed.required.begin(), needed.required.end(), lacks))
-    return true;
-  for (const std::string_view name : own.names) {
-    if (!own.required.contains(name)) continue;
-    KV_ASSIGN_OR_RETURN(const Shape value,
-                        ShapeOf(reader, SchemaReader::SchemasOfProperty(made.flat, own, name), {}));
-    KV_ASSIGN_OR_RETURN(
-        const Shape wanted,
-        ShapeOf(reader, SchemaReader::SchemasOfProperty(other.flat, needed, name), {}));
-    KV_ASSIGN_OR_RETURN(const bool never, NeverSatisfies(reader, value, wanted, depth + 1));
-    if (never) return true;
-  }
-  return false;
-}
-
 class BranchComparison {
  public:
-  BranchComparison(SchemaReader& reader, const Together& branches, const Together& common,
-                   std::string_view path)
-      : reader_(reader), schemas_(branches), common_(common), path_(path) {}
+  BranchComparison(SchemaReader& reader, SchemaValidator& validator, const Together& branches,
+                   const Together& common)
+      : reader_(reader), validator_(validator), schemas_(branches), common_(common) {}
 
-  Status Run() {
+  StatusOr<Overlaps> Run() {
     for (const Located& schema : schemas_) KV_RETURN_IF_ERROR(Read(schema));
     std::map<GroupKey, Group> groups;
     for (size_t i = 0; i < branches_.size(); ++i) {
@@ -101,7 +75,7 @@ class BranchComparison {
       own.members.push_back(i);
       for (const std::string& key : tag.keys) own.by_key[key].push_back(i);
     }
-    return OkStatus();
+    return std::move(overlaps_);
   }
 
  private:
@@ -112,6 +86,8 @@ class BranchComparison {
     // also all required names.
     std::vector<std::pair<std::string_view, Keys>> constant_properties = {};
     std::vector<std::string_view> required = {};
+    Properties properties = {};
+    bool closed = false;  // Only its named properties are written.
   };
   // Two branches with the same kind and property are apart if they share no key.
   struct Tag {
@@ -139,14 +115,16 @@ class BranchComparison {
     Branch& branch = branches_.emplace_back(
         Branch{shape.written_types, shape.allowed_types, std::move(shape.literals)});
     if (!(branch.written_types & kObject) || branch.literals.has_value()) return OkStatus();
-    KV_ASSIGN_OR_RETURN(const Properties properties, reader_.PropertiesOf(shape.flat));
+    KV_ASSIGN_OR_RETURN(branch.properties, reader_.PropertiesOf(shape.flat));
+    const Properties& properties = branch.properties;
+    branch.closed = shape.settled && !properties.others;
     for (const std::string_view name : properties.names) {
       ++branch_counts_[name];
       if (branch.written_types != kObject || !properties.required.contains(name)) continue;
-      if (!properties.others) branch.required.push_back(name);
-      KV_ASSIGN_OR_RETURN(
-          Shape value,
-          ShapeOf(reader_, SchemaReader::SchemasOfProperty(shape.flat, properties, name), {}));
+      if (branch.closed) branch.required.push_back(name);
+      KV_ASSIGN_OR_RETURN(const Together schemas,
+                          reader_.SchemasOfProperty(shape.flat, properties, name));
+      KV_ASSIGN_OR_RETURN(Shape value, ShapeOf(reader_, schemas, {}));
       if (!value.literals.has_value()) continue;
       constants_[name].insert(value.literals->begin(), value.literals->end());
       branch.constant_properties.emplace_back(name, *std::move(value.literals));
@@ -169,19 +147,25 @@ class BranchComparison {
     return has_own && 2 * most <= branches_.size() ? Tag{Tag::kOwnProperty} : tag;
   }
 
-  Status Compare(size_t j, size_t i) const {
-    KV_ASSIGN_OR_RETURN(const Shape a, ShapeOf(reader_, {schemas_[j]}, common_));
-    KV_ASSIGN_OR_RETURN(const Shape b, ShapeOf(reader_, {schemas_[i]}, common_));
-    KV_ASSIGN_OR_RETURN(const bool first, NeverSatisfies(reader_, a, b, 0));
-    KV_ASSIGN_OR_RETURN(const bool second, NeverSatisfies(reader_, b, a, 0));
-    if (first && second) return OkStatus();
-    return Unsupported(path_, fmt::format("a value may match both {} and {}; use anyOf", j, i));
+  Status Compare(size_t j, size_t i) {
+    KV_ASSIGN_OR_RETURN(const uint8_t possible,
+                        validator_.PossibleTypes({schemas_[j], schemas_[i]}, common_));
+    for (const auto& [written, other] : {std::pair(j, i), std::pair(i, j)}) {
+      const Branch& own = branches_[written];
+      uint8_t shared = possible & own.written_types;
+      for (const auto& needed : branches_[other].properties.required) {
+        if (own.closed && !own.properties.CanHave(needed.first)) shared &= ~kObject;
+      }
+      if (shared != kNoType) overlaps_.emplace_back(written, other);
+    }
+    return OkStatus();
   }
 
   SchemaReader& reader_;
+  SchemaValidator& validator_;
   const Together& schemas_;
   const Together& common_;
-  const std::string_view path_;
+  Overlaps overlaps_;
   std::vector<Branch> branches_;
   // By the name of a property: how many branches have it, and its constants in all of them.
   std::unordered_map<std::string_view, size_t> branch_counts_;
@@ -190,9 +174,9 @@ class BranchComparison {
 
 }  // namespace
 
-Status CheckBranchesApart(SchemaReader& reader, const Together& branches, const Together& common,
-                          std::string_view path) {
-  return BranchComparison(reader, branches, common, path).Run();
+StatusOr<Overlaps> FindOverlaps(SchemaReader& reader, SchemaValidator& validator,
+                                const Together& branches, const Together& common) {
+  return BranchComparison(reader, validator, branches, common).Run();
 }
 
 }  // namespace kvasir::json_schema

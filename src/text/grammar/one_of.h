@@ -1,5 +1,4 @@
-// The proof that no value matches two branches of a oneOf. Only then is oneOf the same as anyOf,
-// which a grammar can express.
+// Finds the branches of a oneOf that may overlap. For all others, oneOf is the same as anyOf.
 //
 // Most branches have a tag: constants, a required property with constants, or a required property
 // of their own. Branches with different tags of one kind, or with different types, need no
@@ -8,17 +7,20 @@
 #ifndef KVASIR_TEXT_GRAMMAR_ONE_OF_H_
 #define KVASIR_TEXT_GRAMMAR_ONE_OF_H_
 
-#include <string_view>
+#include <utility>
+#include <vector>
 
 #include "base/status.h"
-#include "text/grammar/schema_reader.h"
+#include "text/grammar/schema_validator.h"
 
 namespace kvasir::json_schema {
 
-// InvalidArgument if a text that the grammar writes for one of `branches` may satisfy another. The
-// flat list `common` applies to all branches. `path` is that of the oneOf.
-Status CheckBranchesApart(SchemaReader& reader, const Together& branches, const Together& common,
-                          std::string_view path);
+// A text that the grammar writes for the first branch of a pair may satisfy the second.
+using Overlaps = std::vector<std::pair<size_t, size_t>>;
+
+// The flat list `common` applies to all branches. Errors as SchemaReader.
+StatusOr<Overlaps> FindOverlaps(SchemaReader& reader, SchemaValidator& validator,
+                                const Together& branches, const Together& common);
 
 }  // namespace kvasir::json_schema
 

@@ -14,13 +14,8 @@ using Piece = GrammarBuilder::Piece;
 
 constexpr uint32_t kMaxRepeats = 1'000'000'000;
 
-const CharacterSet& AsciiSet() {
-  static const CharacterSet set = {{0, 0x7F}};
-  return set;
-}
-
-// \d, \w and \s. The complements of the first two have ASCII alone, because Python counts letters
-// and digits of all scripts.
+// \d, \w and \s. Python counts letters and digits of all scripts, so \W has only ASCII, and \D
+// lacks the blocks of Unicode that have digits.
 std::optional<CharacterSet> ClassOfLetter(char letter) {
   const CharacterSet digits = {{'0', '9'}};
   const CharacterSet word = {{'0', '9'}, {'A', 'Z'}, {'_', '_'}, {'a', 'z'}};
@@ -28,11 +23,16 @@ std::optional<CharacterSet> ClassOfLetter(char letter) {
     case 'd':
       return digits;
     case 'D':
-      return AsciiSet().Without(digits);
+      return CharacterSet::All().Without({{'0', '9'},
+                                          {0x660, 0x1C59},
+                                          {0xA620, 0xABF9},
+                                          {0xFF10, 0xFF19},
+                                          {0x10000, 0x1EFFF},
+                                          {0x1FBF0, 0x1FBF9}});
     case 'w':
       return word;
     case 'W':
-      return AsciiSet().Without(word);
+      return CharacterSet{{0, 0x7F}}.Without(word);
     case 's':
       return CharacterSet{{'\t', '\r'}, {' ', ' '}};
     case 'S':
@@ -51,168 +51,6 @@ std::optional<CharacterSet> ClassOfLetter(char letter) {
       return std::nullopt;
   }
 }
-
-class RegexParser {
- public:
-  RegexParser(std::string_view text, RegexUse use, GrammarBuilder& builder)
-      : text_(text),
-        use_(use),
-        spelling_(use == RegexUse::kJsonString ? GrammarBuilder::Spelling::kJson
-                                               : GrammarBuilder::Spelling::kPlain),
-        builder_(builder) {}
-
-  StatusOr<Piece> Parse() {
-    KV_ASSIGN_OR_RETURN(const Piece all, ParseChoice(0));
-    if (at_ < text_.size()) return Wrong("')' without '('");
-    return all;
-  }
-
- private:
-  bool Next(std::string_view expected) {
-    if (text_.substr(at_, expected.size()) != expected) return false;
-    at_ += expected.size();
-    return true;
-  }
-  Status Wrong(std::string_view what) const {
-    return InvalidArgument("the expression has {} at byte {}", what, at_);
-  }
-  Status Unsupported(std::string_view what) const {
-    return InvalidArgument("the expression has {} at byte {}, which is not supported", what, at_);
-  }
-
-  StatusOr<Piece> ParseChoice(int depth) {
-    if (depth > kMaxGroupDepth) return Unsupported("too many groups within groups");
-    std::vector<Piece> choices;
-    do {
-      KV_RETURN_IF_ERROR(builder_.status());
-      KV_ASSIGN_OR_RETURN(const Piece sequence, ParseSequence(depth));
-      choices.push_back(sequence);
-    } while (Next("|"));
-    return builder_.Choice(std::move(choices));
-  }
-
-  StatusOr<Piece> ParseSequence(int depth) {
-    const bool outside = depth == 0;
-    const bool begins = outside && Next("^");
-    bool ends = false;
-    std::vector<Piece> parts;
-    while (at_ < text_.size() && text_[at_] != '|' && text_[at_] != ')') {
-      if (outside && text_[at_] == '$') {
-        ++at_;
-        if (at_ < text_.size() && text_[at_] != '|') return Wrong("'$' before its end");
-        ends = true;
-        break;
-      }
-      KV_RETURN_IF_ERROR(builder_.status());
-      KV_ASSIGN_OR_RETURN(const Piece atom, ParseAtom(depth));
-      KV_ASSIGN_OR_RETURN(const std::optional<RepeatCount> count, ReadRepeatCount(text_, &at_));
-      if (count.has_value()) {
-        if (!Next("?") && Next("+")) return Unsupported("a possessive repetition");
-        parts.push_back(builder_.Repeat(atom, count->min, count->max));
-      } else {
-        parts.push_back(atom);
-      }
-    }
-    if (outside && use_ == RegexUse::kJsonString) {
-      const Piece any = builder_.Repeat(builder_.Character(CharacterSet::All(), spelling_), 0,
-                                        GrammarBuilder::kUnlimited);
-      if (!begins) parts.insert(parts.begin(), any);
-      if (!ends) parts.push_back(any);
-    }
-    return builder_.Sequence(std::move(parts));
-  }
-
-  StatusOr<Piece> ParseAtom(int depth) {
-    if (Next("(")) return ParseGroup(depth);
-    if (text_[at_] == '^' || text_[at_] == '$') return Unsupported("an anchor inside");
-    if (text_[at_] == '*' || text_[at_] == '+' || text_[at_] == '?') {
-      return Wrong("a repetition of nothing");
-    }
-    CharacterSet set;
-    if (Next(".")) {
-      set = CharacterSet::All().Without({{'\n', '\n'}, {'\r', '\r'}, {0x2028, 0x2029}});
-    } else if (Next("[")) {
-      KV_ASSIGN_OR_RETURN(set, ParseClass());
-    } else {
-      KV_ASSIGN_OR_RETURN(set, ParseCharacter(/*in_class=*/false));
-    }
-    return builder_.Character(std::move(set), spelling_);
-  }
-
-  StatusOr<Piece> ParseGroup(int depth) {
-    if (Next("?")) {
-      const bool named = !Next(":") && (Next("P<") || Next("<"));
-      if (text_[at_ - 1] != ':' && !named) return Unsupported("a group of this kind");
-      if (named && (Next("=") || Next("!"))) return Unsupported("look-behind");
-      if (named) at_ = std::min(text_.find('>', at_), text_.size() - 1) + 1;
-    }
-    KV_ASSIGN_OR_RETURN(const Piece group, ParseChoice(depth + 1));
-    if (!Next(")")) return Wrong("'(' without ')'");
-    return group;
-  }
-
-  StatusOr<CharacterSet> ParseClass() {
-    const bool negated = Next("^");
-    negated_ = negated;
-    std::vector<CharacterSet::Range> ranges;
-    while (!Next("]")) {
-      if (at_ >= text_.size()) return Wrong("'[' without ']'");
-      KV_ASSIGN_OR_RETURN(const CharacterSet first, ParseCharacter(/*in_class=*/true));
-      KV_RETURN_IF_ERROR(builder_.budget().Pay(2 + 2 * first.ranges().size()));
-      const bool is_range = at_ + 1 < text_.size() && text_[at_] == '-' && text_[at_ + 1] != ']';
-      if (!is_range) {
-        ranges.insert(ranges.end(), first.ranges().begin(), first.ranges().end());
-        continue;
-      }
-      ++at_;
-      KV_ASSIGN_OR_RETURN(const CharacterSet last, ParseCharacter(/*in_class=*/true));
-      const uint32_t low = first.ranges().front().low, high = last.ranges().back().high;
-      const bool single = first.ranges().front().high == low && last.ranges().front().low == high;
-      if (!single || low > high) return Wrong("a range that is none");
-      ranges.push_back({low, high});
-    }
-    negated_ = false;
-    // A range may go across the surrogates, which are no characters.
-    const CharacterSet others = CharacterSet::All().Without(CharacterSet::Of(std::move(ranges)));
-    return negated ? others : CharacterSet::All().Without(others);
-  }
-
-  // One character, or a class such as \d.
-  StatusOr<CharacterSet> ParseCharacter(bool in_class) {
-    if (!Next("\\")) {
-      const Utf8Char character = DecodeUtf8(text_, at_);
-      at_ += character.length;
-      return CharacterSet{{character.code_point, character.code_point}};
-    }
-    if (at_ >= text_.size()) return Wrong("'\\' at the end");
-    const char letter = text_[at_++];
-    if (const std::optional<CharacterSet> set = ClassOfLetter(letter)) {
-      // In a negated class, \d must also cover characters that are digits in only one language.
-      return negated_ ? CharacterSet::All().Without(*ClassOfLetter(letter ^ ('a' ^ 'A'))) : *set;
-    }
-    const auto one = [](uint32_t character) { return CharacterSet{{character, character}}; };
-    constexpr std::string_view kLetters = "tnrfv0", kMeanings = {"\t\n\r\f\v\0", 6};
-    const size_t known = kLetters.find(letter);
-    if (known != std::string_view::npos) return one(static_cast<uint8_t>(kMeanings[known]));
-    if (letter == 'b' && in_class) return one('\b');
-    if (letter == 'x' || letter == 'u') {
-      const std::optional<uint32_t> character =
-          ReadHexCharacter(text_, letter == 'x' ? 2 : 4, &at_);
-      if (!character.has_value()) return Wrong("a number that is no character");
-      return one(*character);
-    }
-    const bool special = static_cast<uint8_t>(letter) < 0x80 && !std::isalnum(letter);
-    if (!special) return Unsupported(fmt::format("'\\{}'", letter));
-    return one(static_cast<uint8_t>(letter));
-  }
-
-  std::string_view text_;
-  RegexUse use_;
-  GrammarBuilder::Spelling spelling_;
-  GrammarBuilder& builder_;
-  size_t at_ = 0;
-  bool negated_ = false;  // Reading a negated class.
-};
 
 // Where the group that begins at `begin` ends, behind its parenthesis; or where the pattern has a
 // choice outside of groups, if `begin` is no group. npos: nowhere.
@@ -238,6 +76,198 @@ size_t FindEndOrChoice(std::string_view pattern, size_t begin) {
   return std::string_view::npos;
 }
 
+class RegexParser {
+ public:
+  RegexParser(std::string_view text, RegexUse use, GrammarBuilder& builder)
+      : text_(text),
+        use_(use),
+        spelling_(use == RegexUse::kJsonString ? GrammarBuilder::Spelling::kJson
+                                               : GrammarBuilder::Spelling::kPlain),
+        builder_(builder) {}
+
+  StatusOr<Piece> Parse() {
+    const Edge edge = use_ == RegexUse::kWholeText ? Edge::kEnd : Edge::kAnyText;
+    KV_ASSIGN_OR_RETURN(const Piece all, ParseChoice({0, edge, edge}));
+    if (at_ < text_.size()) return Wrong("')' without '('");
+    return all;
+  }
+
+ private:
+  // What lies beside a group: more of the expression, the end of the text, or any text.
+  enum class Edge : uint8_t { kMore, kEnd, kAnyText };
+  struct Context {
+    int depth;
+    Edge left = Edge::kMore, right = Edge::kMore;
+  };
+
+  bool is_wide() const { return use_ == RegexUse::kPerhapsFound; }
+  bool EndsSequence(size_t at) const {
+    return at >= text_.size() || text_[at] == '|' || text_[at] == ')';
+  }
+  bool Next(std::string_view expected) {
+    if (text_.substr(at_, expected.size()) != expected) return false;
+    at_ += expected.size();
+    return true;
+  }
+  Status Wrong(std::string_view what) const {
+    return InvalidArgument("the expression has {} at byte {}", what, at_);
+  }
+  Status Unsupported(std::string_view what) const {
+    return InvalidArgument("the expression has {} at byte {}, which is not supported", what, at_);
+  }
+
+  StatusOr<Piece> ParseChoice(Context context) {
+    if (context.depth > kMaxGroupDepth) return Unsupported("too many groups within groups");
+    std::vector<Piece> choices;
+    do {
+      KV_RETURN_IF_ERROR(builder_.status());
+      KV_ASSIGN_OR_RETURN(const Piece sequence, ParseSequence(context));
+      choices.push_back(sequence);
+    } while (Next("|"));
+    return builder_.Choice(std::move(choices));
+  }
+
+  // The context of the atom at `at_`. A group that may have an anchor, as in "(^a|b)c", takes over
+  // the edges of `outer` that it touches, unless it is repeated.
+  Context TakeEdges(Context* outer, bool is_first) {
+    Context inner{outer->depth + 1};
+    if (text_[at_] != '(') return inner;
+    size_t end = std::min(FindEndOrChoice(text_, at_), text_.size());
+    const std::string_view group = text_.substr(at_, end - at_);
+    builder_.budget().Spend(group.size() / 8);
+    if (group.find_first_of("^$") == std::string_view::npos) return inner;
+    if (ReadRepeatCount(text_, &end).value_or(RepeatCount()).has_value()) return inner;
+    if (is_first) std::swap(inner.left, outer->left);
+    if (EndsSequence(end)) std::swap(inner.right, outer->right);
+    if (text_.substr(end, 1) == "$") inner.right = Edge::kEnd;
+    return inner;
+  }
+
+  StatusOr<Piece> ParseSequence(Context context) {
+    while (context.left != Edge::kMore && Next("^")) context.left = Edge::kEnd;
+    std::vector<Piece> parts;
+    while (!EndsSequence(at_)) {
+      if (context.right != Edge::kMore && Next("$")) {
+        if (!EndsSequence(at_)) return Wrong("'$' before its end");
+        context.right = Edge::kEnd;
+        // Python's '$' also matches before a last line break.
+        if (is_wide()) parts.push_back(builder_.Optional(builder_.Character({{'\n', '\n'}})));
+        break;
+      }
+      KV_RETURN_IF_ERROR(builder_.status());
+      KV_ASSIGN_OR_RETURN(const Piece atom, ParseAtom(TakeEdges(&context, parts.empty())));
+      KV_ASSIGN_OR_RETURN(const std::optional<RepeatCount> count, ReadRepeatCount(text_, &at_));
+      if (count.has_value()) {
+        if (!Next("?") && Next("+")) return Unsupported("a possessive repetition");
+        parts.push_back(builder_.Repeat(atom, count->min, count->max));
+      } else {
+        parts.push_back(atom);
+      }
+    }
+    if (context.left == Edge::kAnyText || context.right == Edge::kAnyText) {
+      const Piece any = builder_.Repeat(builder_.Character(CharacterSet::All(), spelling_), 0,
+                                        GrammarBuilder::kUnlimited);
+      if (context.left == Edge::kAnyText) parts.insert(parts.begin(), any);
+      if (context.right == Edge::kAnyText) parts.push_back(any);
+    }
+    return builder_.Sequence(std::move(parts));
+  }
+
+  StatusOr<Piece> ParseAtom(Context context) {
+    if (Next("(")) return ParseGroup(context);
+    if (text_[at_] == '^' || text_[at_] == '$') return Unsupported("an anchor inside");
+    if (text_[at_] == '*' || text_[at_] == '+' || text_[at_] == '?') {
+      return Wrong("a repetition of nothing");
+    }
+    CharacterSet set;
+    if (Next(".")) {
+      set = CharacterSet::All().Without({{'\n', '\n'}});
+      if (!is_wide()) set = set.Without({{'\r', '\r'}, {0x2028, 0x2029}});
+    } else if (Next("[")) {
+      KV_ASSIGN_OR_RETURN(set, ParseClass());
+    } else {
+      KV_ASSIGN_OR_RETURN(set, ParseCharacter(/*in_class=*/false));
+    }
+    return builder_.Character(std::move(set), spelling_);
+  }
+
+  StatusOr<Piece> ParseGroup(Context context) {
+    if (Next("?")) {
+      const bool named = !Next(":") && (Next("P<") || Next("<"));
+      if (text_[at_ - 1] != ':' && !named) return Unsupported("a group of this kind");
+      if (named && (Next("=") || Next("!"))) return Unsupported("look-behind");
+      if (named) at_ = std::min(text_.find('>', at_), text_.size() - 1) + 1;
+    }
+    KV_ASSIGN_OR_RETURN(const Piece group, ParseChoice(context));
+    if (!Next(")")) return Wrong("'(' without ')'");
+    return group;
+  }
+
+  StatusOr<CharacterSet> ParseClass() {
+    const bool negated = Next("^");
+    negated_ = negated;
+    std::vector<CharacterSet::Range> ranges;
+    while (!Next("]")) {
+      if (at_ >= text_.size()) return Wrong("'[' without ']'");
+      KV_ASSIGN_OR_RETURN(const CharacterSet first, ParseCharacter(/*in_class=*/true));
+      KV_RETURN_IF_ERROR(builder_.budget().Pay(2 + 2 * first.ranges().size()));
+      const bool is_range = at_ + 1 < text_.size() && text_[at_] == '-' && text_[at_ + 1] != ']';
+      ranges.insert(ranges.end(), first.ranges().begin(), first.ranges().end());
+      if (!is_range) continue;
+      ++at_;
+      KV_ASSIGN_OR_RETURN(const CharacterSet last, ParseCharacter(/*in_class=*/true));
+      const uint32_t low = first.ranges().front().low, high = last.ranges().back().high;
+      const bool single = first.ranges().front().high == low && last.ranges().front().low == high;
+      if (single && low > high) return Wrong("a range that is none");
+      ranges.push_back(single ? CharacterSet::Range{low, high} : CharacterSet::Range{'-', '-'});
+      // Beside a class, as in [\w-.], JavaScript takes the hyphen for a character.
+      ranges.insert(ranges.end(), last.ranges().begin(), last.ranges().end());
+    }
+    negated_ = false;
+    // A range may go across the surrogates, which are no characters.
+    const CharacterSet others = CharacterSet::All().Without(CharacterSet::Of(std::move(ranges)));
+    return negated ? others : CharacterSet::All().Without(others);
+  }
+
+  // One character, or a class such as \d.
+  StatusOr<CharacterSet> ParseCharacter(bool in_class) {
+    if (!Next("\\")) {
+      const Utf8Char character = DecodeUtf8(text_, at_);
+      at_ += character.length;
+      return CharacterSet{{character.code_point, character.code_point}};
+    }
+    if (at_ >= text_.size()) return Wrong("'\\' at the end");
+    const char letter = text_[at_++];
+    if (const std::optional<CharacterSet> set = ClassOfLetter(letter)) {
+      // In a negated class, \d must also cover characters that are digits in only one language.
+      return negated_ != is_wide()
+                 ? CharacterSet::All().Without(*ClassOfLetter(letter ^ ('a' ^ 'A')))
+                 : *set;
+    }
+    const auto one = [](uint32_t character) { return CharacterSet{{character, character}}; };
+    constexpr std::string_view kLetters = "tnrfv0", kMeanings = {"\t\n\r\f\v\0", 6};
+    const size_t known = kLetters.find(letter);
+    if (known != std::string_view::npos) return one(static_cast<uint8_t>(kMeanings[known]));
+    if (letter == 'b' && in_class) return one('\b');
+    if (letter == 'x' || letter == 'u') {
+      const std::optional<uint32_t> character =
+          ReadHexCharacter(text_, letter == 'x' ? 2 : 4, &at_);
+      if (!character.has_value()) return Wrong("a number that is no character");
+      return one(*character);
+    }
+    const bool special = static_cast<uint8_t>(letter) < 0x80 && !std::isalnum(letter);
+    if (!special) return Unsupported(fmt::format("'\\{}'", letter));
+    return one(static_cast<uint8_t>(letter));
+  }
+
+  std::string_view text_;
+  RegexUse use_;
+  GrammarBuilder::Spelling spelling_;
+  GrammarBuilder& builder_;
+  size_t at_ = 0;
+  bool negated_ = false;  // Reading a negated class.
+};
+
 }  // namespace
 
 StatusOr<Piece> AddRegex(std::string_view pattern, RegexUse use, GrammarBuilder& builder) {
@@ -246,27 +276,21 @@ StatusOr<Piece> AddRegex(std::string_view pattern, RegexUse use, GrammarBuilder&
   return RegexParser(pattern, use, builder).Parse();
 }
 
-SplitPattern SplitLookAhead(std::string_view pattern) {
-  SplitPattern split{std::string(pattern), {}, {}};
-  if (pattern.substr(0, 1) != "^") return split;
+std::vector<PatternPart> SplitLookAhead(std::string_view pattern) {
+  std::vector<PatternPart> parts = {{std::string(pattern)}};
+  // In a choice, the look-ahead belongs to the first branch only.
+  if (!pattern.starts_with('^') || FindEndOrChoice(pattern, 0) != std::string_view::npos)
+    return parts;
   size_t at = 1;
-  SplitPattern parts;
   while (pattern.substr(at, 3) == "(?!" || pattern.substr(at, 3) == "(?=") {
     const size_t end = FindEndOrChoice(pattern, at);
-    if (end == std::string_view::npos) return split;
-    std::vector<std::string>& list = pattern[at + 2] == '!' ? parts.forbidden : parts.required;
-    std::string_view inside = pattern.substr(at + 3, end - at - 4);
-    if (FindEndOrChoice("." + std::string(inside), 0) != std::string_view::npos) {
-      list.push_back(fmt::format("^(?:{})", inside));
-    } else {
-      if (inside.starts_with('^')) inside.remove_prefix(1);
-      list.push_back(fmt::format("^{}", inside));
-    }
+    if (end == std::string_view::npos) break;
+    parts.push_back(
+        {fmt::format("^(?:{})", pattern.substr(at + 3, end - at - 4)), pattern[at + 2] == '!'});
     at = end;
   }
-  parts.rest = "^" + std::string(pattern.substr(at));
-  // If the rest is a choice, the look-ahead belongs to its first branch only.
-  return FindEndOrChoice("." + parts.rest, 0) == std::string_view::npos ? parts : split;
+  parts.front().text = "^" + std::string(pattern.substr(at));
+  return parts;
 }
 
 StatusOr<std::optional<RepeatCount>> ReadRepeatCount(std::string_view text, size_t* at) {

@@ -1,7 +1,7 @@
 // Regular expressions as pieces of a grammar.
 //
 // The syntax is what JavaScript and Python share: characters, escapes, classes, groups, choices and
-// repetitions. Look-around, back references, \b, \p and anchors inside groups are refused. Where the
+// repetitions. Look-around, back references, \b, \p and anchors in the middle are refused. Where the
 // two languages differ (\w, \d, \s, the dot), only characters on which both agree are generated.
 // Thread: pure functions.
 #ifndef KVASIR_TEXT_GRAMMAR_REGEX_H_
@@ -20,18 +20,18 @@
 namespace kvasir {
 
 enum class RegexUse : uint8_t {
-  kWholeText,   // The expression matches the whole text.
-  kJsonString,  // The text is the inside of a JSON string, whose value contains a match.
+  kWholeText,     // The expression matches the whole text.
+  kJsonString,    // The text is the inside of a JSON string, whose value contains a match.
+  kFound,         // The text contains a match.
+  kPerhapsFound,  // It does in at least one of the two languages. For patterns that are forbidden.
 };
 
-// A pattern that begins with "^(?!...)" or "^(?=...)", taken apart: `rest` must be found in the
-// string, and so must all of `required`, but none of `forbidden`. Other patterns are `rest` alone.
-struct SplitPattern {
-  std::string rest;
-  std::vector<std::string> required;
-  std::vector<std::string> forbidden;
+struct PatternPart {
+  std::string text;
+  bool forbidden = false;  // It must not be found in the string. Otherwise it must.
 };
-SplitPattern SplitLookAhead(std::string_view pattern);
+// Takes a pattern apart that begins with "^(?!...)" or "^(?=...)". Other patterns are one part.
+std::vector<PatternPart> SplitLookAhead(std::string_view pattern);
 
 // Made of characters alone, so that GrammarBuilder::WithLength can be used. InvalidArgument names
 // what is not supported and where.

@@ -6,6 +6,7 @@
 #include <vector>
 
 #include "text/grammar/grammar.h"
+#include "text/grammar/schema_keywords.h"
 #include "text/jinja/json.h"
 
 namespace kvasir {
@@ -50,8 +51,8 @@ TEST(SchemaDialects, NullableAddsNullToTheTypeBesideIt) {
               {});
   ExpectTexts(R"({"type": "string", "enum": ["a"], "nullable": true})", {R"("a")"}, {"null"});
   ExpectTexts(R"({"allOf": [{"type": "integer"}], "nullable": true})", {"1"}, {"null"});
-  EXPECT_EQ(SchemaError(R"({"oneOf": [{"type": "string", "nullable": true}, {"type": "null"}]})"),
-            "#/oneOf is not supported: a value may match both 0 and 1; use anyOf");
+  ExpectTexts(R"({"oneOf": [{"type": "string", "nullable": true}, {"type": "null"}]})", {R"("a")"},
+              {"null"});
   EXPECT_EQ(SchemaError(R"({"nullable": 1})"), "#/nullable must be true or false");
 }
 
@@ -74,11 +75,11 @@ TEST(SchemaDialects, ExclusiveBoundsMayBeFlags) {
 }
 
 TEST(SchemaDialects, TheEndsOfMachineTypesAreNoObstacle) {
-  ExpectTexts(R"({"type": "integer", "minimum": 0, "maximum": 18446744073709551615})", {"12"},
-              {"-1", "18446744073709551616"});
+  ExpectTexts(R"({"type": "integer", "minimum": 0, "maximum": 18446744073709551615})",
+              {"12", "18446744073709551615"}, {"-1", "18446744073709551616"});
   ExpectTexts(R"({"minimum": -1.7976931348623157e308, "maximum": 1.7976931348623157e308})",
               {"-0.5"}, {"1e999"});
-  EXPECT_EQ(SchemaError(R"({"minimum": 1e30})"), "#/minimum is not supported: too large");
+  ExpectTexts(R"({"minimum": 1e30})", {"1e30", "2.5E+300"}, {"9.9e29", "1.8e308"});
 }
 
 TEST(SchemaDialects, AnEnumMayHaveOtherKeywordsBesideIt) {
@@ -88,8 +89,7 @@ TEST(SchemaDialects, AnEnumMayHaveOtherKeywordsBesideIt) {
   ExpectTexts(
       R"({"enum": [1, true, [1], {"a": 1, "b": 2}], "allOf": [{"enum": [1.0, [true], {"b": 2, "a": 1}]}]})",
       {"1", R"({"a":1,"b":2})"}, {"true", "[1]"});
-  EXPECT_EQ(SchemaError(R"({"enum": ["a"], "pattern": "b"})"),
-            "#/pattern is not supported: enum or const says which values are allowed");
+  ExpectTexts(R"({"enum": ["a", "b"], "pattern": "b"})", {R"("b")"}, {R"("a")"});
 }
 
 TEST(SchemaDialects, ReferencesMayNameIdsAndAnchors) {
@@ -115,6 +115,51 @@ TEST(SchemaDialects, NotesAndFormatsOfAllDraftsAreKnown) {
       {R"("YQ==")", R"("YWI=")", R"("YWJj")"}, {R"("YQ")", R"("a b=")"});
   ExpectTexts(R"({"format": "json-pointer"})", {R"("/a~1b/0")"}, {R"("a")", R"("/~2")"});
   ExpectTexts(R"({"format": "uri-reference"})", {R"("https://example.org/a")"}, {R"("a b")"});
+}
+
+TEST(SchemaDialects, NumbersKeepTheirExponentsAndDigits) {
+  ExpectTexts(R"({"type": "integer"})", {"1290384756102938475", "-9223372036854775808"},
+              {"1.5", "01"});
+  ExpectTexts(R"({"type": "number"})", {"-0.0", "-0.0000001", "1e-300", "0.25e3"}, {"1e309", "1e"});
+  ExpectTexts(R"({"minimum": 0})", {"2.5e-9", "6.02e23", "25E-010", "0"}, {"-2.5e-9"});
+  ExpectTexts(R"({"exclusiveMinimum": 0, "maximum": 1})", {"1e-12", "0.00000001", "1.0000"},
+              {"0e1", "1e-400", "1.1e0", "0.2e1"});
+  ExpectTexts(R"({"minimum": 150, "exclusiveMaximum": 1e6})", {"1.5e2", "250e3"},
+              {"1.4e2", "10e5", "999999.99999999999999"});
+  ExpectTexts(R"({"multipleOf": 0.01})", {"19.99", "-0.070", "3"}, {"0.125"});
+  ExpectTexts(R"({"multipleOf": 3600})", {"0", "86400", "7200.0"}, {"360", "3600.5"});
+  ExpectTexts(R"({"type": "number", "not": {"const": 0}})", {"2.5e-9", "-1"}, {"0", "-0.0", "0e3"});
+}
+
+TEST(SchemaDialects, FormsThatLibrariesWriteAreEnforced) {
+  ExpectTexts(R"({"$ref": "#/b", "not": {"allOf": [{"$ref": "#/b"}, {"$ref": "#/c"}]},
+      "b": {"properties": {"a": {}}}, "c": {"required": ["a"]}})",
+              {"{}"}, {R"({"a":1})"});
+  ExpectTexts(R"({"anyOf": [{"not": {}}, {"type": "number"}]})", {"4.5"}, {"null"});
+  ExpectTexts(R"({"format": "starts_with", "pattern": "^SKU-", "ui": 1})", {R"("SKU-1")"},
+              {R"("1")"});
+  const std::string blanks = '"' + std::string(1999, ' ');
+  ExpectTexts(R"({"pattern": "\\S", "maxLength": 2000})", {blanks + "é\""},
+              {blanks + '"', blanks + "ab\""});
+  ExpectTexts(R"({"format": "uri", "minLength": 1, "maxLength": 2083})", {R"("http://a:11434")"},
+              {R"("a")"});
+  ExpectTexts(R"~({"pattern": "(^a|b)[\\w-.](c|$)"})~", {R"("a-")", R"("xb.cx")"},
+              {R"("xa-")", R"("a-x")"});
+  ExpectTexts(R"({"items": {"type": "integer", "minimum": 1, "maximum": 7}, "uniqueItems": true})",
+              {"[7,1,3]"}, {"[1,3,1]", "[8]"});
+  ExpectTexts(R"({"properties": {"a": {}, "b": {}}, "anyOf": [{"required": ["a", "b"]}]})",
+              {R"({"b":1,"a":1})"}, {R"({"b":1})"});
+}
+
+TEST(SchemaDialects, KeywordsThatLookMisspelledAreNamed) {
+  const auto found = json_schema::FindMisspellings(*jinja::ParseJson(R"({
+      "requried": [], "x-type": 1, "title": "", "note": "", "id": "", "default": {"tpye": 1},
+      "properties": {"typo": {"anyOf": [{"max_length": 3, "requried": []}]}}})"));
+  ASSERT_EQ(found.size(), 2u);
+  EXPECT_EQ(found[0].keyword, "requried");
+  EXPECT_EQ(
+      found[1].message,
+      "#/properties/typo/anyOf/0/max_length is unknown and has no effect; did you mean maxLength?");
 }
 
 }  // namespace

@@ -23,63 +23,6 @@ constexpr TypeName kTypeNames[] = {
     {"null", kNull},     {"boolean", kBoolean}, {"integer", kInteger}, {"number", kNumber},
     {"string", kString}, {"array", kArray},     {"object", kObject}};
 
-// The keywords that restrict values, with the types that they say something about.
-struct Keyword {
-  std::string_view name;
-  uint8_t types;
-};
-constexpr Keyword kKeywords[] = {
-    {"minLength", kString},
-    {"maxLength", kString},
-    {"pattern", kString},
-    {"format", kString},
-    {"minimum", kNumber},
-    {"maximum", kNumber},
-    {"exclusiveMinimum", kNumber},
-    {"exclusiveMaximum", kNumber},
-    {"multipleOf", kNumber},
-    {"properties", kObject},
-    {"required", kObject},
-    {"additionalProperties", kObject},
-    {"patternProperties", kObject},
-    {"propertyNames", kObject},
-    {"minProperties", kObject},
-    {"maxProperties", kObject},
-    {"items", kArray},
-    {"prefixItems", kArray},
-    {"additionalItems", kArray},
-    {"minItems", kArray},
-    {"maxItems", kArray},
-    {"uniqueItems", kArray},
-    {"type", kNoType},
-    {"nullable", kNoType},
-    {"enum", kNoType},
-    {"const", kNoType},
-    {"anyOf", kNoType},
-    {"oneOf", kNoType},
-};
-
-// These say nothing about which values are valid. Names that begin with "x-" are notes too.
-constexpr std::string_view kNotes[] = {
-    // JSON Schema.
-    "title", "description", "default", "examples", "deprecated", "readOnly", "writeOnly",
-    "contentEncoding", "contentMediaType", "contentSchema", "$comment", "$schema", "$vocabulary",
-    "$id", "id", "$anchor", "$recursiveAnchor", "$dynamicAnchor", "$defs", "definitions",
-    // OpenAPI.
-    "example", "discriminator", "externalDocs", "xml", "components"};
-
-const Keyword* FindKeyword(std::string_view name) {
-  const auto* const found = std::find_if(std::begin(kKeywords), std::end(kKeywords),
-                                         [&](const Keyword& each) { return each.name == name; });
-  return found == std::end(kKeywords) ? nullptr : found;
-}
-
-bool IsNoteOrReference(std::string_view name) {
-  return name.starts_with("x-") || name == "allOf" ||
-         std::count(std::begin(kReferences), std::end(kReferences), name) > 0 ||
-         std::count(std::begin(kNotes), std::end(kNotes), name) > 0;
-}
-
 StatusOr<uint8_t> NamedTypes(const Located& located, const Value& type) {
   uint8_t types = kNoType;
   for (const Value& name : IsList(type) ? type.items() : jinja::ValueList{type}) {
@@ -93,18 +36,6 @@ StatusOr<uint8_t> NamedTypes(const Located& located, const Value& type) {
   return types;
 }
 
-// Makes one end of `range` stricter, if `bound` is.
-void Narrow(const Decimal& bound, bool is_low, bool excluded, NumberRange* range) {
-  std::optional<Decimal>& limit = is_low ? range->low : range->high;
-  bool& limit_excluded = is_low ? range->above_low : range->below_high;
-  if (!limit.has_value() || (is_low ? *limit < bound : bound < *limit)) {
-    limit = bound;
-    limit_excluded = excluded;
-  } else if (!(*limit < bound) && !(bound < *limit)) {
-    limit_excluded = limit_excluded || excluded;
-  }
-}
-
 Status NarrowByKeywords(const Located& located, bool is_low, NumberRange* range) {
   const std::string_view inclusive = is_low ? "minimum" : "maximum";
   const std::string_view exclusive = is_low ? "exclusiveMinimum" : "exclusiveMaximum";
@@ -115,13 +46,7 @@ Status NarrowByKeywords(const Located& located, bool is_low, NumberRange* range)
     const Value* const given = Find(*located.schema, keyword);
     if (given == nullptr || (keyword == exclusive && is_flag)) continue;
     if (!(TypeOf(*given) & kNumber)) return Wrong(located.At(keyword), "must be a number");
-    const Decimal bound = Decimal::Parse(jinja::ToText(*given).view());
-    if (bound.whole >= Decimal::kTooLarge) {
-      // The end of a type, such as the largest double. The grammar writes no number beyond it.
-      if (bound.negative == is_low) continue;
-      return Unsupported(located.At(keyword), "too large");
-    }
-    Narrow(bound, is_low, keyword == exclusive || (is_flag && flag->as_bool()), range);
+    range->Narrow(DecimalOf(*given), is_low, keyword == exclusive || (is_flag && flag->as_bool()));
   }
   return OkStatus();
 }
@@ -143,14 +68,28 @@ const Value* Find(const Value& object, std::string_view name) {
 bool IsList(const Value& value) { return value.is_sequence(jinja::SequenceType::kList); }
 bool IsFalse(const Value& value) { return value.is(Kind::kBool) && !value.as_bool(); }
 
+bool AllowsAll(const Value& schema) {
+  return schema.is(Kind::kDict) ? schema.dict().entries.empty() : !IsFalse(schema);
+}
+Decimal DecimalOf(const Value& number) { return Decimal::Parse(jinja::ToText(number).view()); }
+
+std::span<const std::pair<Value, Value>> EntriesOf(const Value& schema, std::string_view keyword) {
+  const Value* const object = Find(schema, keyword);
+  if (object == nullptr || !object->is(Kind::kDict)) return {};
+  return object->dict().entries;
+}
+
+std::span<const Value> ListOf(const Value& schema, std::string_view keyword) {
+  const Value* const list = Find(schema, keyword);
+  if (list == nullptr || !IsList(*list)) return {};
+  return list->items();
+}
+
 uint8_t TypeOf(const Value& value) {
   if (value.is(Kind::kNone)) return kNull;
   if (value.is(Kind::kBool)) return kBoolean;
   if (value.is(Kind::kInt)) return kInteger;
-  if (value.is(Kind::kFloat)) {
-    const bool whole = Decimal::Parse(jinja::ToText(value).view()).fraction.empty();
-    return whole ? kInteger : kFraction;
-  }
+  if (value.is(Kind::kFloat)) return DecimalOf(value).is_whole() ? kInteger : kFraction;
   if (value.is(Kind::kString)) return kString;
   return value.is(Kind::kDict) ? kObject : kArray;
 }
@@ -186,15 +125,57 @@ ItemKeywords ItemKeywordsOf(const Value& schema) {
                    : ItemKeywords{"prefixItems", "items"};
 }
 
-uint8_t TypesOfKeyword(std::string_view keyword) {
-  const Keyword* const found = FindKeyword(keyword);
-  return found == nullptr ? uint8_t{kNoType} : found->types;
+bool OnlyRefers(const Value& schema) {
+  const auto restricts = [](const auto& entry) { return Restricts(entry.first.view()); };
+  return schema.is(Kind::kDict) && std::ranges::none_of(schema.dict().entries, restricts);
 }
 
-bool OnlyRefers(const Value& schema) {
-  return schema.is(Kind::kDict) &&
-         std::all_of(schema.dict().entries.begin(), schema.dict().entries.end(),
-                     [](const auto& entry) { return IsNoteOrReference(entry.first.view()); });
+const Value* FindNegated(const Located& located, std::string_view keyword) {
+  const Value* const negated = Find(*located.schema, "not");
+  const Value* const given = negated == nullptr ? nullptr : Find(*negated, keyword);
+  return given != nullptr && negated->dict().entries.size() == 1 ? given : nullptr;
+}
+
+std::string Located::At(std::string_view keyword) const {
+  return origin == Origin::kNegation ? path : fmt::format("{}/{}", path, keyword);
+}
+
+Located Located::Inner(const Value* inner, std::string_view place) const {
+  return {inner, At(place), origin == Origin::kNegation ? origin : Origin::kSchema};
+}
+
+const Value& SchemaReader::Keep(Value value) {
+  std::string key = IsList(value) ? "[" : "{";
+  const auto add = [&](const Value& part) {
+    const bool has_parts = (TypeOf(part) & (kArray | kObject)) != 0;
+    const std::string id =
+        has_parts ? fmt::format("{}", static_cast<const void*>(part.object())) : KeyOf(part);
+    key += fmt::format("{}:{}", id.size(), id);
+  };
+  if (IsList(value)) {
+    for (const Value& item : value.items()) add(item);
+  } else {
+    for (const auto& [name, member] : value.dict().entries) {
+      add(name);
+      add(member);
+    }
+  }
+  budget_.Spend(kStepsPerSchema + key.size());
+  return derived_.try_emplace(std::move(key), std::move(value)).first->second;
+}
+
+const Value& SchemaReader::DeriveTypes(uint8_t types) {
+  jinja::ValueList names;
+  for (const TypeName& each : kTypeNames) {
+    const uint8_t own = each.types == kNumber ? uint8_t{kFraction} : each.types;
+    if (types & own) names.push_back(Value::String(each.name, /*trusted=*/false));
+  }
+  return Derive("type", DeriveList(std::move(names)));
+}
+
+StatusOr<Together> SchemaReader::Flattened(const Together& schemas, Together flat) {
+  KV_RETURN_IF_ERROR(Flatten(schemas, &flat).status());
+  return flat;
 }
 
 StatusOr<bool> SchemaReader::Flatten(const Together& schemas, Together* flat) {
@@ -242,23 +223,38 @@ Status SchemaReader::Add(const Located& located, int depth, Flattening* state) {
     const StatusOr<const Value*> target = references_.Resolve(reference->view());
     if (!target.ok()) return Wrong(located.At(keyword), MessageOf(target.status()));
     state->refers = true;
-    KV_RETURN_IF_ERROR(Add({*target, std::string(reference->view()), index}, depth + 1, state));
+    const std::string_view path =
+        located.origin == Origin::kNegation ? located.path : reference->view();
+    KV_RETURN_IF_ERROR(Add({*target, std::string(path), located.origin, index}, depth + 1, state));
   }
   if (const Value* const all = Find(schema, "allOf")) {
     if (!IsList(*all)) return Wrong(located.At("allOf"), "must be an array");
     for (size_t i = 0; i < all->items().size(); ++i) {
-      const Located part{&all->items()[i], fmt::format("{}/allOf/{}", located.path, i), index};
+      const Located part{&all->items()[i], located.At(fmt::format("allOf/{}", i)), located.origin,
+                         index};
       KV_RETURN_IF_ERROR(Add(part, depth + 1, state));
     }
   }
   return OkStatus();
 }
 
-Status SchemaReader::CheckKeywords(const Located& located) {
+Status SchemaReader::CheckKeywords(const Located& located, uint8_t types) {
   if (!located.schema->is(Kind::kDict)) return OkStatus();
-  for (const auto& entry : located.schema->dict().entries) {
-    const std::string_view name = entry.first.view();
-    if (!FindKeyword(name) && !IsNoteOrReference(name)) return Unsupported(located.At(name));
+  for (const auto& [key, given] : located.schema->dict().entries) {
+    const std::string_view name = key.view();
+    const uint8_t about = TypesOfKeyword(name);
+    if (about != kNoType && !(about & types)) continue;
+    const auto is_in = [&](std::initializer_list<std::string_view> names) {
+      return std::ranges::count(names, name) > 0;
+    };
+    if (is_in({"unevaluatedProperties", "unevaluatedItems"}) && !AllowsAll(given)) {
+      return Unsupported(located.At(name));
+    }
+    if (is_in({"anyOf", "oneOf", "enum", "required", "prefixItems"}) && !IsList(given)) {
+      return Wrong(located.At(name), "must be an array");
+    }
+    const bool is_map = is_in({"properties", "patternProperties"}) || IsDependency(name);
+    if (is_map && !given.is(Kind::kDict)) return Wrong(located.At(name), "must be an object");
   }
   return OkStatus();
 }
@@ -269,10 +265,13 @@ StatusOr<uint8_t> SchemaReader::TypesOf(const Together& flat, bool implied) cons
   uint8_t any_null = kNoType;
   bool given = false;
   for (const Located& located : flat) {
-    if (!located.schema->is(Kind::kDict)) continue;
+    if (!located.schema->is(Kind::kDict)) return kNoType;
     for (const auto& entry : located.schema->dict().entries) {
-      described |= TypesOfKeyword(entry.first.view());
+      if (located.origin == Origin::kSchema) described |= TypesOfKeyword(entry.first.view());
     }
+    // Values of other types satisfy these keywords, and so violate their negation.
+    if (FindNegated(located, "pattern")) types &= kString;
+    if (FindNegated(located, "multipleOf")) types &= kNumber;
     // As OpenAPI 3.0.3 says, `nullable` widens only the `type` beside it. Other keywords still hold.
     const Value* const nullable = Find(*located.schema, "nullable");
     if (nullable != nullptr && !nullable->is(Kind::kBool)) {
@@ -282,13 +281,13 @@ StatusOr<uint8_t> SchemaReader::TypesOf(const Together& flat, bool implied) cons
     any_null |= null;
     const Value* const type = Find(*located.schema, "type");
     if (type == nullptr) continue;
-    given = true;
+    given = given || located.origin == Origin::kSchema;
     KV_RETURN_IF_ERROR(budget_.Pay(static_cast<uint64_t>(type->weight())));
     KV_ASSIGN_OR_RETURN(const uint8_t named, NamedTypes(located, *type));
     types &= named | null;
   }
   if (given || !implied || described == kNoType) return types;
-  return static_cast<uint8_t>(described | any_null);
+  return static_cast<uint8_t>(types & (described | any_null));
 }
 
 StatusOr<Literals> SchemaReader::LiteralsOf(const Together& flat) const {
@@ -356,71 +355,102 @@ StatusOr<NumberRange> SchemaReader::RangeOf(const Together& flat) {
 
 StatusOr<Properties> SchemaReader::PropertiesOf(const Together& flat) const {
   Properties properties;
-  const auto add = [&](std::string_view name) -> std::vector<size_t>& {
-    budget_.Spend(8 + name.size() / 16);
-    const auto [found, is_new] = properties.listed_by.try_emplace(name);
-    if (is_new) properties.names.push_back(name);
-    return found->second;
-  };
-  bool closed = false, open = false, listed = false;
-  std::string pattern_path;
+  bool closed = false, open = false, listed = false, patterned = false;
   for (size_t i = 0; i < flat.size(); ++i) {
-    const Located& located = flat[i];
-    if (const Value* const given = Find(*located.schema, "properties")) {
-      if (!given->is(Kind::kDict)) return Wrong(located.At("properties"), "must be an object");
-      listed = true;
-      for (const auto& entry : given->dict().entries) {
-        add(entry.first.view()).push_back(i);
-        KV_RETURN_IF_ERROR(budget_.status());
-      }
-    }
-    const Value* const others = Find(*located.schema, "additionalProperties");
-    if (others != nullptr) properties.with_additional.push_back(i);
-    if (Find(*located.schema, "patternProperties")) {
-      pattern_path = located.At("patternProperties");
-      open = true;
-    } else if (others != nullptr) {
-      (IsFalse(*others) ? closed : open) = true;
+    const Value& schema = *flat[i].schema;
+    const Value* const others = Find(schema, "additionalProperties");
+    const bool has_patterns = !EntriesOf(schema, "patternProperties").empty();
+    if (others != nullptr || has_patterns) properties.with_unnamed.push_back(i);
+    if (flat[i].origin == Origin::kNegation) continue;
+    closed = closed || (others != nullptr && IsFalse(*others) && !has_patterns);
+    if (flat[i].origin == Origin::kCondition) continue;
+    open = open || (others != nullptr && !IsFalse(*others));
+    listed = listed || has_patterns || Find(schema, "properties");
+    patterned = patterned || has_patterns;
+  }
+  properties.any_name = !closed && (open || !listed);
+  properties.others = properties.any_name || (!closed && patterned);
+  const auto add = [&](const Located& located, std::string_view name) {
+    const bool may_add = located.origin != Origin::kNegation || properties.others;
+    if (may_add && properties.named.insert(name).second) properties.names.push_back(name);
+    return budget_.Pay(8 + name.size() / 16);
+  };
+  for (size_t i = 0; i < flat.size(); ++i) {
+    for (const auto& entry : EntriesOf(*flat[i].schema, "properties")) {
+      KV_RETURN_IF_ERROR(add(flat[i], entry.first.view()));
+      properties.listed_by[entry.first.view()].push_back(i);
     }
   }
   for (const Located& located : flat) {
-    const Value* const required = Find(*located.schema, "required");
-    if (required == nullptr) continue;
-    if (!IsList(*required)) return Wrong(located.At("required"), "must be an array");
-    for (const Value& name : required->items()) {
+    // A branch such as {"required": ["a"]} selects among properties that the schema calls optional.
+    const bool selects = located.is_branch && !Find(*located.schema, "properties");
+    for (const Value& name : ListOf(*located.schema, "required")) {
       if (!name.is(Kind::kString)) return Wrong(located.At("required"), "must have strings only");
-      add(name.view());
-      properties.required.insert(name.view());
-      KV_RETURN_IF_ERROR(budget_.status());
+      KV_RETURN_IF_ERROR(add(located, name.view()));
+      Occurrence& occurrence =
+          properties.required.try_emplace(name.view(), Occurrence::kOnce).first->second;
+      if (located.origin == Origin::kSchema && !selects) occurrence = Occurrence::kInOrder;
     }
   }
-  if (!pattern_path.empty() && !properties.names.empty()) {
-    return Unsupported(pattern_path, "together with named properties");
-  }
-  properties.others = !closed && (open || !listed);
   return properties;
 }
 
-Together SchemaReader::SchemasOfProperty(const Together& flat, const Properties& properties,
-                                         std::string_view name) {
-  std::vector<size_t> indexes = properties.with_additional;
+StatusOr<Together> SchemaReader::SchemasOfProperty(const Together& flat,
+                                                   const Properties& properties,
+                                                   std::string_view name) {
+  std::vector<size_t> indexes = properties.with_unnamed;
   if (const auto found = properties.listed_by.find(name); found != properties.listed_by.end()) {
     indexes.clear();
-    std::set_union(found->second.begin(), found->second.end(), properties.with_additional.begin(),
-                   properties.with_additional.end(), std::back_inserter(indexes));
+    std::ranges::set_union(found->second, properties.with_unnamed, std::back_inserter(indexes));
   }
   Together schemas;
   for (const size_t i : indexes) {
     const Located& located = flat[i];
+    const size_t before = schemas.size();
     const Value* const given = Find(*located.schema, "properties");
     if (const Value* const own = given == nullptr ? nullptr : Find(*given, name)) {
-      schemas.push_back({own, fmt::format("{}/properties/{}", located.path, name)});
-    } else {
-      const std::string_view others = "additionalProperties";
-      schemas.push_back({Find(*located.schema, others), located.At(others)});
+      schemas.push_back(located.Inner(own, fmt::format("properties/{}", name)));
+    }
+    for (const auto& [pattern, schema] : EntriesOf(*located.schema, "patternProperties")) {
+      Located inner = located.Inner(&schema, fmt::format("patternProperties/{}", pattern.view()));
+      KV_ASSIGN_OR_RETURN(const bool matches, patterns_.Matches(pattern.view(), name, inner.path));
+      if (matches) schemas.push_back(std::move(inner));
+    }
+    const Value* const others = Find(*located.schema, "additionalProperties");
+    if (others != nullptr && schemas.size() == before) {
+      schemas.push_back(located.Inner(others, "additionalProperties"));
     }
   }
   return schemas;
+}
+
+Together SchemaReader::SchemasOfItem(const Together& flat, size_t index) const {
+  budget_.Spend(2 * flat.size());
+  Together schemas;
+  for (const Located& located : flat) {
+    const ItemKeywords keywords = ItemKeywordsOf(*located.schema);
+    const std::span<const Value> first = ListOf(*located.schema, keywords.first);
+    if (index < first.size()) {
+      schemas.push_back(located.Inner(&first[index], fmt::format("{}/{}", keywords.first, index)));
+    } else if (const Value* const later = Find(*located.schema, keywords.later)) {
+      schemas.push_back(located.Inner(later, keywords.later));
+    }
+  }
+  return schemas;
+}
+
+Together SchemaReader::SchemasOf(const Together& flat, std::string_view keyword) {
+  Together schemas;
+  for (const Located& located : flat) {
+    const Value* const inner = Find(*located.schema, keyword);
+    if (inner != nullptr) schemas.push_back(located.Inner(inner, keyword));
+  }
+  return schemas;
+}
+
+StatusOr<Decimal> SchemaReader::StepOf(const Value& given, std::string_view path) {
+  if ((TypeOf(given) & kNumber) && given.as_double() > 0) return DecimalOf(given);
+  return Wrong(path, "must be a number above 0");
 }
 
 }  // namespace kvasir::json_schema

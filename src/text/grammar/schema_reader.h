@@ -7,17 +7,23 @@
 #ifndef KVASIR_TEXT_GRAMMAR_SCHEMA_READER_H_
 #define KVASIR_TEXT_GRAMMAR_SCHEMA_READER_H_
 
+#include <algorithm>
 #include <cstddef>
 #include <cstdint>
+#include <map>
 #include <optional>
+#include <span>
 #include <string>
 #include <string_view>
 #include <unordered_map>
 #include <unordered_set>
+#include <utility>
 #include <vector>
 
 #include "base/status.h"
 #include "text/grammar/number_range.h"
+#include "text/grammar/pattern_search.h"
+#include "text/grammar/schema_keywords.h"
 #include "text/grammar/schema_references.h"
 #include "text/jinja/value.h"
 #include "text/work_budget.h"
@@ -28,28 +34,37 @@ inline constexpr int kMaxReferences = 64;  // That lead to one another without a
 // Within one document the dynamic references of drafts 2019 and 2020 are plain ones.
 inline constexpr std::string_view kReferences[] = {"$ref", "$recursiveRef", "$dynamicRef"};
 
-enum Type : uint8_t {
-  kNull = 1,
-  kBoolean = 2,
-  kInteger = 4,
-  kFraction = 8,  // Numbers that are no integers.
-  kNumber = kInteger | kFraction,
-  kString = 16,
-  kArray = 32,
-  kObject = 64,
-  kAnyType = 127,
-  kNoType = 0,
+inline constexpr std::string_view kDependencies[] = {"dependencies", "dependentRequired",
+                                                     "dependentSchemas"};
+inline bool IsDependency(std::string_view name) { return std::ranges::count(kDependencies, name); }
+
+// Why a schema applies. The grammar writes fewer values than are valid: only the types that the
+// keywords speak of, and only listed properties. The origin says what a schema adds to these.
+enum class Origin : uint8_t {
+  kSchema,     // It describes the value.
+  kCondition,  // From `if` or a dependency. It may list more properties, but closes no object.
+  kNegation,   // It only takes values away. Its path is that of the keyword that negates.
 };
 
 // A schema where it is used.
 struct Located {
-  const jinja::Value* schema;
-  std::string path;          // "#/properties/name"
-  int named_by = -1;         // Index, in its Together, of the schema whose keyword refers to it.
-  bool any_of_done = false;  // A branch of it was taken.
-  bool one_of_done = false;
+  // The keywords for which a case was taken (schema_cases.h).
+  struct Decided {
+    bool any_of = false, one_of = false, condition = false, negation = false;
+    uint32_t dependency_count = 0;
+    friend auto operator<=>(const Decided&, const Decided&) = default;
+  };
 
-  std::string At(std::string_view keyword) const { return fmt::format("{}/{}", path, keyword); }
+  const jinja::Value* schema;
+  std::string path;  // "#/properties/name"
+  Origin origin = Origin::kSchema;
+  int named_by = -1;  // Index, in its Together, of the schema whose keyword refers to it.
+  Decided decided = {};
+  bool is_branch = false;  // It stands in an anyOf or a oneOf.
+
+  std::string At(std::string_view keyword) const;
+  // A schema of a member or an item, which stands at `place` in this one.
+  Located Inner(const jinja::Value* inner, std::string_view place) const;
 };
 // Schemas that one value must satisfy together. All but `true` are objects or `false`. The list is
 // called flat when it has everything that their $ref and allOf name.
@@ -63,12 +78,16 @@ struct Limits {
 
 // What an object has, as far as it is written here.
 struct Properties {
-  std::vector<std::string_view> names;            // In the order of the schemas.
-  std::unordered_set<std::string_view> required;  // Part of `names`.
-  bool others = false;                            // It may have properties with other names.
+  std::vector<std::string_view> names;              // In the order of the schemas.
+  std::unordered_set<std::string_view> named;       // The same names.
+  std::map<std::string_view, Occurrence> required;  // Only a negation requires unnamed ones.
+  bool others = false;                              // It may have properties with other names,
+  bool any_name = false;  // and these need not match one of patternProperties.
   // Indexes in the flat list: the schemas that describe a name, and those that describe the others.
   std::unordered_map<std::string_view, std::vector<size_t>> listed_by;
-  std::vector<size_t> with_additional;
+  std::vector<size_t> with_unnamed;
+
+  bool CanHave(std::string_view name) const { return others || named.contains(name); }
 };
 
 // The keywords of one schema for the first items of an array, and for the later ones.
@@ -84,31 +103,50 @@ Status Unsupported(std::string_view path, std::string_view why = "");
 
 // nullptr if `object` is no object or lacks the member.
 const jinja::Value* Find(const jinja::Value& object, std::string_view name);
+// The members or the items of a keyword's value. Empty if it is missing or has another type.
+std::span<const std::pair<jinja::Value, jinja::Value>> EntriesOf(const jinja::Value& schema,
+                                                                 std::string_view keyword);
+std::span<const jinja::Value> ListOf(const jinja::Value& schema, std::string_view keyword);
+// The value of `keyword`, if the schema has a `not` with only this keyword. Otherwise nullptr.
+const jinja::Value* FindNegated(const Located& located, std::string_view keyword);
 bool IsList(const jinja::Value& value);
 bool IsFalse(const jinja::Value& value);
+bool AllowsAll(const jinja::Value& schema);  // It is `true` or {}.
+Decimal DecimalOf(const jinja::Value& number);
 uint8_t TypeOf(const jinja::Value& value);
 // A text that two values share exactly if JSON Schema holds them for equal.
 std::string KeyOf(const jinja::Value& value);
 // Also for 20.0; nullopt for other values and negative numbers. Large numbers become kUnlimited - 1.
 std::optional<uint32_t> CountOf(const jinja::Value& value);
 ItemKeywords ItemKeywordsOf(const jinja::Value& schema);
-// The types that `keyword` says something about. `type`, `enum` and notes have none.
-uint8_t TypesOfKeyword(std::string_view keyword);
-// Whether a schema has only notes, $ref and allOf, so that it adds nothing to a flat list.
+// Whether a schema has only annotations, $ref and allOf, so that it adds nothing to a flat list.
 bool OnlyRefers(const jinja::Value& schema);
 
 class SchemaReader {
  public:
   // Both must outlive it.
   SchemaReader(const jinja::Value* root, WorkBudget* budget)
-      : references_(root), budget_(*budget) {}
+      : references_(root), patterns_(budget), budget_(*budget) {}
 
   WorkBudget& budget() const { return budget_; }
+  PatternSearch& patterns() { return patterns_; }
+
+  // These make {name: value}, a list, and a schema for `types`, with integers if it has fractions.
+  // Equal arguments give the same address, so that recursion through derived schemas is recognized.
+  const jinja::Value& Derive(std::string_view name, const jinja::Value& value) {
+    return Keep(jinja::Value::Dict({{name, value}}));
+  }
+  const jinja::Value& DeriveList(jinja::ValueList items) {
+    return Keep(jinja::Value::Sequence(std::move(items)));
+  }
+  const jinja::Value& DeriveTypes(uint8_t types);
 
   // Adds `schemas`, and all that their $ref and allOf name, to `flat`. Returns whether a $ref was
   // followed. It pays for a copy of `flat`, and for looking up each keyword in it a few times.
   StatusOr<bool> Flatten(const Together& schemas, Together* flat);
-  static Status CheckKeywords(const Located& located);
+  StatusOr<Together> Flattened(const Together& schemas, Together flat = {});
+  // Refuses malformed and unsupported keywords that apply to values of `types`.
+  static Status CheckKeywords(const Located& located, uint8_t types);
 
   // The types that the schemas allow. If none gives a type: with `implied`, the types that their
   // keywords apply to, otherwise all.
@@ -118,8 +156,12 @@ class SchemaReader {
                                    std::string_view max);
   static StatusOr<NumberRange> RangeOf(const Together& flat);
   StatusOr<Properties> PropertiesOf(const Together& flat) const;
-  static Together SchemasOfProperty(const Together& flat, const Properties& properties,
-                                    std::string_view name);
+  static StatusOr<Decimal> StepOf(const jinja::Value& given, std::string_view path);  // multipleOf
+  StatusOr<Together> SchemasOfProperty(const Together& flat, const Properties& properties,
+                                       std::string_view name);
+  Together SchemasOfItem(const Together& flat, size_t index) const;
+  // The values of a keyword that has one schema, such as propertyNames.
+  static Together SchemasOf(const Together& flat, std::string_view keyword);
 
  private:
   // What one call of Flatten has found.
@@ -130,8 +172,11 @@ class SchemaReader {
   };
   Status Add(const Located& located, int depth, Flattening* state);
   Status PayFor(const Located& located);
+  const jinja::Value& Keep(jinja::Value value);
 
   SchemaReferences references_;
+  PatternSearch patterns_;
+  std::unordered_map<std::string, jinja::Value> derived_;
   WorkBudget& budget_;
 };
 

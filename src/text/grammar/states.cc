@@ -17,6 +17,9 @@ using Op = GrammarInstruction::Op;
 // If more repetitions than this are left, their exact number makes no difference to any token.
 constexpr uint32_t kFar = TokenTrie::kMaxTokenBytes + 1;
 
+// Comparing a byte with so many readings counts as following one place, which needs a hash table.
+constexpr size_t kComparisonsPerPlace = 16;
+
 // With more exits than this, what lies behind them is remembered.
 constexpr size_t kManyExits = 50;
 
@@ -28,6 +31,12 @@ uint32_t OneLess(uint32_t count) {
 }
 
 uint64_t Join(uint32_t a, uint32_t b) { return (uint64_t{a} << 32) | b; }
+
+// This is most of the time of a remembered mask, so it has no bounds checks.
+void UniteMasks(const uint64_t* from, uint64_t* into, size_t word_count) {
+#pragma GCC unroll 8
+  for (size_t i = 0; i < word_count; ++i) into[i] |= from[i];
+}
 
 }  // namespace
 
@@ -237,7 +246,7 @@ uint32_t GrammarStates::Compute(uint32_t state, uint8_t byte) {
     }
   }
   const uint32_t next = Finish();
-  const size_t work = effort_ - effort + states_[state].readings.size();
+  const size_t work = effort_ - effort + 1 + states_[state].readings.size() / kComparisonsPerPlace;
   StepOf(state, byte) = {next, static_cast<uint32_t>(work)};
   return next;
 }
@@ -352,6 +361,17 @@ const GrammarStates::LocalMask& GrammarStates::LocalMaskOf(uint32_t local) {
   return mask;
 }
 
+const GrammarStates::LocalMask& GrammarStates::ExitMaskOf(Part part) {
+  const auto [found, is_new] = exit_masks_.try_emplace(Join(part.local, part.after));
+  LocalMask& mask = found->second;
+  if (!is_new) return mask;
+  mask.tokens.resize(trie_->mask_words());
+  AddExits(LocalMaskOf(part.local), part.after, mask.tokens);
+  mask.walked = visited_ + work_;
+  AddBytes(mask.tokens.size() * sizeof(uint64_t));
+  return mask;
+}
+
 // Whether the parts of a mask need more than kMaxWalks, which does not depend on their order. Looks
 // at no more of them than needed to know.
 bool GrammarStates::TakesTooLong(const std::vector<Part>& parts) {
@@ -360,7 +380,9 @@ bool GrammarStates::TakesTooLong(const std::vector<Part>& parts) {
   size_t walked = 0;
   for (const Part part : parts) {
     const LocalMask& mask = LocalMaskOf(part.local);
-    walked += mask.behind + mask.walked;
+    // A string without quotes may end anywhere in a token, but few tokens go on behind its end.
+    walked +=
+        mask.walked + (mask.exits.size() > kManyExits ? ExitMaskOf(part).walked : mask.behind);
     if (walked > limit) return true;
   }
   return false;
@@ -381,9 +403,6 @@ void GrammarStates::AddExits(const LocalMask& local, uint32_t after, std::span<u
 
 void GrammarStates::Allow(uint32_t state, std::span<uint64_t> mask) {
   KV_CHECK_EQ(mask.size(), trie_->mask_words());
-  const auto add = [&](const std::vector<uint64_t>& tokens) {
-    for (size_t i = 0; i < mask.size(); ++i) mask[i] |= tokens[i];
-  };
   const std::vector<Part> parts = PartsOf(state);  // A copy: states_ grows below.
   if (parts.size() > kMaxParts || (parts.size() > 1 && TakesTooLong(parts))) {
     BeginWork();
@@ -396,20 +415,13 @@ void GrammarStates::Allow(uint32_t state, std::span<uint64_t> mask) {
   }
   for (const Part part : parts) {
     const LocalMask& local = LocalMaskOf(part.local);
-    add(local.tokens);
-    const uint32_t after = part.after;
-    if (local.exits.empty() || after == kDead) continue;
+    UniteMasks(local.tokens.data(), mask.data(), mask.size());
+    if (part.after == kDead) continue;
     if (local.exits.size() <= kManyExits) {
-      AddExits(local, after, mask);
-      continue;
+      AddExits(local, part.after, mask);
+    } else {
+      UniteMasks(ExitMaskOf(part).tokens.data(), mask.data(), mask.size());
     }
-    const auto [found, is_new] = exit_masks_.try_emplace(Join(part.local, after));
-    if (is_new) {
-      found->second.resize(mask.size());
-      AddExits(local, after, found->second);
-      AddBytes(mask.size() * sizeof(uint64_t));
-    }
-    add(found->second);
   }
 }
 

@@ -70,6 +70,7 @@ class GrammarStates {
   // Converts a state of `other` to a state of this object. REQUIRES: both have the same program.
   uint32_t Import(const GrammarStates& other, uint32_t state);
   bool full() const;
+  size_t bytes() const { return bytes_; }
   // Whether a limit has ever left out a reading or a token.
   bool limited() const { return limited_; }
   // Places that were followed since construction: a measure of time that repeats exactly.
@@ -151,6 +152,7 @@ class GrammarStates {
   uint32_t After(std::span<const uint32_t> callers);
   const std::vector<Part>& PartsOf(uint32_t state);
   const LocalMask& LocalMaskOf(uint32_t local);
+  const LocalMask& ExitMaskOf(Part part);
   bool TakesTooLong(const std::vector<Part>& parts);
   // Walks the subtree of `node`, starting in `state`, as long as `visit` returns true.
   template <typename Visit>
@@ -177,7 +179,7 @@ class GrammarStates {
   std::unordered_map<std::vector<bool>, uint32_t> seen_ids_;
   std::unordered_map<uint32_t, LocalMask> masks_;  // By local state.
   // Tokens that leave a rule with many exits, by local state and the state behind the rule.
-  std::unordered_map<uint64_t, std::vector<uint64_t>> exit_masks_;
+  std::unordered_map<uint64_t, LocalMask> exit_masks_;
   size_t bytes_ = 0;
   size_t effort_ = 0;
   bool limited_ = false;

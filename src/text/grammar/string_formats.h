@@ -3,14 +3,19 @@
 #ifndef KVASIR_TEXT_GRAMMAR_STRING_FORMATS_H_
 #define KVASIR_TEXT_GRAMMAR_STRING_FORMATS_H_
 
-#include <optional>
+#include <cstdint>
+#include <string>
 #include <string_view>
 
 namespace kvasir {
 
-// Everything that the expression matches has the format. Empty: the format says nothing about the
-// text. nullopt: it is not known.
-std::optional<std::string_view> PatternOfFormat(std::string_view format);
+struct StringFormat {
+  std::string pattern;  // Everything that it matches has the format.
+  uint32_t max_length = UINT32_MAX;
+};
+
+// nullptr: the format is unknown, and so says nothing about the text.
+const StringFormat* FindStringFormat(std::string_view name);
 
 }  // namespace kvasir
 

@@ -301,7 +301,7 @@ TEST(OpenAiSchema, AnswersCanBeConstrainedInEachServersOwnWay) {
 
 TEST(OpenAiSchema, ConstraintsThatCannotBeGuaranteedAreRefused) {
   const std::tuple<const char*, const char*, const char*> cases[] = {
-      {R"("guided_json": {"not": {}})", "guided_json", "#/not is not supported"},
+      {R"("guided_json": {"uniqueItems": true})", "guided_json", "#/uniqueItems is not supported"},
       {R"("response_format": {"type": "json_schema", "json_schema": {}})",
        "response_format.json_schema.schema", "missing"},
       {R"("response_format": {"type": "json_schema", "json_schema": {"schema": {"type": 5}}})",
