@@ -14,6 +14,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/control_characters.h"
 #include "base/status.h"
 #include "cli/command_line.h"
 #include "cli/output.h"
@@ -47,7 +48,7 @@ int Fail(const Status& status) {
   }
   // Scripts look for this line, so it has the same form in a service, whose log has times.
   std::fflush(stdout);
-  Write(stderr, fmt::format("kvasir: {}\n", message));
+  Write(stderr, fmt::format("kvasir: {}\n", WithEscapedControls(message)));
   return ExitCodeOf(status);
 }
 

@@ -5,6 +5,7 @@
 #include <ctime>
 #include <nlohmann/json.hpp>
 
+#include "base/control_characters.h"
 #include "base/json.h"
 
 namespace kvasir {
@@ -23,9 +24,12 @@ std::string LogTime() {
                      utc.tm_mday, utc.tm_hour, utc.tm_min, utc.tm_sec, now.tv_nsec / 1'000'000);
 }
 
+// Names of files and texts of clients must neither steer a terminal nor forge a line.
+std::string AsOneLine(std::string_view text) { return WithEscapedControls(text) + '\n'; }
+
 std::string AsLogLine(std::string_view message) {
-  if (log_form != LogForm::kJson) return fmt::format("{} {}\n", LogTime(), message);
-  return DumpJson({{"event", "message"}, {"message", message}, {"time", LogTime()}}) + "\n";
+  if (log_form != LogForm::kJson) return AsOneLine(fmt::format("{} {}", LogTime(), message));
+  return AsOneLine(DumpJson({{"event", "message"}, {"message", message}, {"time", LogTime()}}));
 }
 
 }  // namespace
@@ -52,12 +56,14 @@ void Announce(std::string_view line) {
 
 void LogRecord(const std::string& record) {
   if (!record.starts_with('{'))
-    return Write(stderr, fmt::format("time={} {}\n", LogTime(), record));
+    return Write(stderr, AsOneLine(fmt::format("time={} {}", LogTime(), record)));
   // At the end, because `kvasir trace` finds its lines by their beginning.
   const std::string_view members(record.data(), record.size() - 1);
-  Write(stderr, fmt::format("{},\"time\":\"{}\"}}\n", members, LogTime()));
+  Write(stderr, AsOneLine(fmt::format("{},\"time\":\"{}\"}}", members, LogTime())));
 }
 
-void LogLine(std::string_view line) { PrintError("kvasir: {}\n", line); }
+void LogLine(std::string_view line) {
+  PrintError("kvasir: {}\n", IsLogJson() ? std::string(line) : WithEscapedControls(line));
+}
 
 }  // namespace kvasir
