@@ -1,8 +1,13 @@
 #include "launch/agents.h"
 
+#include <unistd.h>
+
 #include <algorithm>
+#include <cctype>
+#include <cstdlib>
 #include <map>
 #include <nlohmann/json.hpp>
+#include <set>
 #include <string_view>
 
 #include "base/check.h"
@@ -10,6 +15,43 @@
 
 namespace kvasir {
 namespace {
+
+// The value of the first of these variables that has one.
+std::string FirstValueOf(const std::vector<const char*>& variables) {
+  for (const char* variable : variables) {
+    const char* value = std::getenv(variable);
+    if (value != nullptr && *value != '\0') return value;
+  }
+  return "";
+}
+
+// Agents would send even their requests for this machine to the user's proxy.
+void ExemptFromProxy(const std::string& host, AgentSettings* settings) {
+  const std::string proxy = FirstValueOf(
+      {"http_proxy", "HTTP_PROXY", "https_proxy", "HTTPS_PROXY", "all_proxy", "ALL_PROXY"});
+  std::string hosts = FirstValueOf({"no_proxy", "NO_PROXY"});
+  if (proxy.empty() || hosts == "*") return;
+  hosts += (hosts.empty() ? "" : ",") + host;
+  for (const char* name : {"no_proxy", "NO_PROXY"}) settings->variables.emplace_back(name, hosts);
+}
+
+// Claude Code has a variable for each other provider, and its releases add more. So an inherited one
+// of that form counts as a provider unless it is known to be something else.
+Agent WithoutOtherProviders(Agent claude) {
+  const std::string prefix = "CLAUDE_CODE_USE_";
+  std::set<std::string> names = {
+      "ANTHROPIC_AWS", "ANTHROPIC_GOOGLE_CLOUD", "BEDROCK", "FOUNDRY", "GATEWAY", "MANTLE",
+      "VERTEX"};
+  for (char** entry = environ; *entry != nullptr; ++entry) {
+    std::string_view name = *entry;
+    name = name.substr(0, name.find_first_not_of("ABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_"));
+    if (name.starts_with(prefix)) names.emplace(name.substr(prefix.size()));
+  }
+  for (const char* name : {"COWORK_PLUGINS", "NATIVE_FILE_SEARCH", "POWERSHELL_TOOL"})
+    names.erase(name);
+  for (const std::string& name : names) claude.pattern.variables.emplace_back(prefix + name, "");
+  return claude;
+}
 
 // The "env" of Claude Code's settings files outranks the environment, so the file repeats it. Auto
 // mode needs a check on Anthropic's servers; --permission-mode would also replace a stricter mode.
@@ -27,12 +69,8 @@ Agent ClaudeCode() {
                          {"ANTHROPIC_DEFAULT_HAIKU_MODEL", "<model>"},
                          {"ANTHROPIC_SMALL_FAST_MODEL", "<model>"},
                          {"CLAUDE_CODE_SUBAGENT_MODEL", "<model>"},
-                         {"CLAUDE_CODE_USE_ANTHROPIC_AWS", ""},
-                         {"CLAUDE_CODE_USE_BEDROCK", ""},
-                         {"CLAUDE_CODE_USE_FOUNDRY", ""},
-                         {"CLAUDE_CODE_USE_GATEWAY", ""},
-                         {"CLAUDE_CODE_USE_MANTLE", ""},
-                         {"CLAUDE_CODE_USE_VERTEX", ""},
+                         {"ANTHROPIC_UNIX_SOCKET", ""},
+                         {"ENABLE_CLAUDEAI_MCP_SERVERS", "false"},
                          // Otherwise it rewrites "opus" to "opus[1m]" in the user's settings.
                          {"CLAUDE_CODE_DISABLE_1M_CONTEXT", "1"},
                          {"CLAUDE_CODE_MAX_CONTEXT_TOKENS", "<context>"},
@@ -54,6 +92,7 @@ Agent Codex() {
           {.variables = {{"KVASIR_AGENT_KEY", "<key>"}},
            .arguments = {"-c", "model=<model:json>",
                          "-c", "review_model=<model:json>",
+                         "-c", "features.apps=false",
                          "-c", "model_context_window=<context>",
                          "-c", "model_auto_compact_token_limit=<compact_at>",
                          "-c", "model_provider=\"kvasir\"",
@@ -67,7 +106,9 @@ Agent Codex() {
            .file_text = ""}};
 }
 
-// Vibe adds this provider and model to those of the user.
+// Vibe adds this provider and model to those of the user. With a login, it would take Mistral's models
+// for small jobs, narration and web searches. The login itself stays, because it also fetches the
+// restrictions of the user's organization.
 Agent MistralVibe() {
   return {"vibe",
           "uv tool install mistral-vibe",
@@ -81,18 +122,45 @@ Agent MistralVibe() {
                           R"("max_context_length":<context>,)"
                           R"("auto_compact_threshold":<compact_at>}})"},
                          {"VIBE_ACTIVE_MODEL", "kvasir"},
+                         {"VIBE_ALLOWED_MODELS", "[<model_pattern:json>]"},
                          {"VIBE_UTILITY_MODELS__TITLE", "active"},
+                         {"VIBE_UTILITY_MODELS__SMART_APPROVE", "active"},
+                         {"VIBE_VISION_MODEL", R"({"alias":"kvasir","provider":"kvasir",)"
+                                               R"("name":<model:json>,"supports_images":true})"},
+                         {"VIBE_DISABLED_TOOLS", "<disabled_tools>"},
+                         {"VIBE_ENABLE_CONNECTORS", "false"},
+                         {"VIBE_NARRATOR_ENABLED", "false"},
+                         {"VIBE_OTEL_REDACTION", "strict"},
                          {"VIBE_API_TIMEOUT", "<timeout>"},
                          {"VIBE_API_STREAM_IDLE_TIMEOUT", "<timeout>"}},
            .arguments = {},
            .file_option = "",
-           .file_text = ""}};
+           .file_text = ""},
+          {"mistral-small-latest", "mistral-vibe-cli-fast", "mistral-vibe-cli-latest"}};
 }
 
-// A project's .env file outranks the OPENAI_ variables, but not these settings.
+// Vibe's regular expression for exactly this name. The group keeps white space at its end.
+std::string VibePatternFor(std::string_view name) {
+  std::string pattern = "re:(?-i:";
+  for (const char c : name) {
+    if (std::ispunct(static_cast<unsigned char>(c)) != 0) pattern += '\\';
+    pattern += c;
+  }
+  return pattern + ")";
+}
+
+std::string DisabledVibeTools() {
+  Json tools = ReadJson(FirstValueOf({"VIBE_DISABLED_TOOLS"}));
+  if (!tools.is_array()) tools = Json::array();
+  tools.push_back("web_search");
+  return DumpJson(tools);
+}
+
+// A project's .env file outranks the OPENAI_ variables, but not these settings. Under Python 3.13,
+// installers pick a release that is years old.
 Agent Aider() {
   return {"aider",
-          "pipx install aider-chat",
+          "uv tool install --python 3.12 aider-chat",
           8192,
           {.variables = {{"AIDER_OPENAI_API_KEY", "<key>"}},
            .arguments = {"--openai-api-base", "<v1_url>", "--set-env", "OPENAI_BASE_URL=<v1_url>",
@@ -120,7 +188,9 @@ std::string Filled(std::string_view pattern, const std::map<std::string, std::st
 
 }  // namespace
 
-std::vector<Agent> KnownAgents() { return {ClaudeCode(), Codex(), MistralVibe(), Aider()}; }
+std::vector<Agent> KnownAgents() {
+  return {WithoutOtherProviders(ClaudeCode()), Codex(), MistralVibe(), Aider()};
+}
 
 AgentSettings SettingsFor(const Agent& agent, const Endpoint& endpoint, const OfferedModel& model) {
   const uint64_t context = model.context_tokens;
@@ -129,6 +199,8 @@ AgentSettings SettingsFor(const Agent& agent, const Endpoint& endpoint, const Of
       {"v1_url", endpoint.url + "/v1"},
       {"key", endpoint.key.empty() ? "none" : endpoint.key},
       {"model", model.name},
+      {"model_pattern", VibePatternFor(model.name)},
+      {"disabled_tools", DisabledVibeTools()},
       {"openai_model", "openai/" + model.name},
       {"vision", model.has_vision ? "true" : "false"},
       {"context", std::to_string(context)},
@@ -139,11 +211,10 @@ AgentSettings SettingsFor(const Agent& agent, const Endpoint& endpoint, const Of
       // Seconds to prefill the whole context at 10 tokens/s, between an hour and a day.
       {"timeout", std::to_string(std::clamp<uint64_t>(context / 10, 3600, 86400))}};
   AgentSettings settings = agent.pattern;
+  for (auto& [name, value] : settings.variables) value = Filled(value, values);
+  if (!endpoint.loopback_host.empty()) ExemptFromProxy(endpoint.loopback_host, &settings);
   Json variables;
-  for (auto& [name, value] : settings.variables) {
-    value = Filled(value, values);
-    variables[name] = value;
-  }
+  for (const auto& [name, value] : settings.variables) variables[name] = value;
   for (std::string& argument : settings.arguments) argument = Filled(argument, values);
   values["variables"] = DumpJson(variables);
   settings.file_text = Filled(settings.file_text, values);

@@ -1,7 +1,8 @@
 // The coding agents that `kvasir launch` knows, and the settings that connect each to a server.
 //
 // An agent is a row of data. Its settings outrank the user's own for the provider, the model and
-// their limits, and leave all others in force. They never grant a permission. Thread: any.
+// their limits, and switch off the features that would send text to the agent's maker. They leave all
+// others in force, and never grant a permission. Thread: any.
 #ifndef KVASIR_APP_LAUNCH_AGENTS_H_
 #define KVASIR_APP_LAUNCH_AGENTS_H_
 
@@ -27,6 +28,7 @@ struct Agent {
   uint64_t min_context_tokens = 0;  // With fewer, little room is left beside its own prompt.
   // <NAME> stands for a value of SettingsFor, and <NAME:json> for that value as a JSON string.
   AgentSettings pattern;
+  std::vector<std::string> hosted_models = {};  // It tells these from ours only by their names.
 };
 
 std::vector<Agent> KnownAgents();

@@ -1,11 +1,12 @@
 // kvasir launch: starts an installed coding agent against a running server.
-#include <cstdlib>
+#include <algorithm>
 #include <memory>
 #include <nlohmann/json.hpp>
 #include <string>
 #include <utility>
 #include <vector>
 
+#include "base/control_characters.h"
 #include "base/json.h"
 #include "cli/command.h"
 #include "cli/output.h"
@@ -29,23 +30,22 @@ StatusOr<Agent> AgentCalled(const std::string& name) {
   return InvalidArgument("launch: unknown agent '{}'; choose one of {}", name, AgentNames());
 }
 
-// The value of the first of these variables that has one.
-std::string FirstValueOf(const std::vector<const char*>& variables) {
-  for (const char* variable : variables) {
-    const char* value = std::getenv(variable);
-    if (value != nullptr && *value != '\0') return value;
+// Names the two cases in which the settings cannot keep the agent from its provider.
+void WarnOfOtherProviders(const Agent& agent, const OfferedModel& model,
+                          const std::vector<std::string>& arguments) {
+  if (std::ranges::count(agent.hosted_models, model.name) > 0) {
+    PrintError(
+        "warning: {} may send text to its provider's model of the same name; restart the server "
+        "with another --served-model-name\n",
+        agent.program);
   }
-  return "";
-}
-
-// Agents would send even their requests for this machine to the user's proxy.
-void ExemptFromProxy(const std::string& host, AgentSettings* settings) {
-  const std::string proxy = FirstValueOf(
-      {"http_proxy", "HTTP_PROXY", "https_proxy", "HTTPS_PROXY", "all_proxy", "ALL_PROXY"});
-  std::string hosts = FirstValueOf({"no_proxy", "NO_PROXY"});
-  if (proxy.empty() || hosts == "*") return;
-  hosts += (hosts.empty() ? "" : ",") + host;
-  for (const char* name : {"no_proxy", "NO_PROXY"}) settings->variables.emplace_back(name, hosts);
+  for (const std::string& argument : arguments) {
+    if (argument.substr(0, argument.find('=')) != "--settings") continue;
+    PrintError(
+        "warning: your --settings replace Kvasir's, so a provider in your configuration would get "
+        "the text; add what `kvasir launch {} --print` shows to them\n",
+        agent.program);
+  }
 }
 
 class LaunchCommand : public Command {
@@ -82,15 +82,15 @@ class LaunchCommand : public Command {
     KV_ASSIGN_OR_RETURN(const std::string program, prints_ ? agent.program : FindProgram(agent));
     KV_ASSIGN_OR_RETURN(const OfferedModel model, AwaitModel(endpoint, model_));
     PrintError("{} uses {} at {}, with a context of {} tokens\n", agent.program,
-               DumpJson(model.name), endpoint.url, model.context_tokens);
+               WithEscapedControls(DumpJson(model.name)), endpoint.url, model.context_tokens);
     if (model.context_tokens < agent.min_context_tokens) {
       PrintError("warning: {} needs about {} tokens; restart the server with a longer context\n",
                  agent.program, agent.min_context_tokens);
     }
+    WarnOfOtherProviders(agent, model, arguments_);
     if (prints_ && !key_.empty()) endpoint.key = "YOUR_API_KEY";
     AgentSettings settings = SettingsFor(agent, endpoint, model);
     settings.arguments.insert(settings.arguments.end(), arguments_.begin(), arguments_.end());
-    if (!endpoint.loopback_host.empty()) ExemptFromProxy(endpoint.loopback_host, &settings);
     if (!prints_) return BecomeProgram(program, settings);
     Write(stdout, AsShellScript(program, settings));
     return kExitOk;

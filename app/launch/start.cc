@@ -1,54 +1,59 @@
 #include "launch/start.h"
 
-#include <sys/prctl.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include <algorithm>
 #include <cctype>
 #include <cerrno>
-#include <csignal>
 #include <cstdlib>
 #include <cstring>
 #include <filesystem>
+#include <optional>
 #include <sstream>
 #include <string_view>
 #include <utility>
 #include <vector>
 
+#include "base/control_characters.h"
 #include "io/descriptor.h"
+#include "io/text_file.h"
 
 namespace kvasir {
 namespace {
 
-// Leaves a child that waits for the end of this process, and then removes the file.
-bool RemoveAtEnd(const std::string& path) {
-  const pid_t parent = ::getpid();
-  sigset_t all;
-  sigset_t before;
-  ::sigfillset(&all);
-  ::sigprocmask(SIG_SETMASK, &all, &before);
-  const pid_t child = ::fork();
-  if (child == 0) {
-    ::setsid();
-    ::closefrom(0);
-    ::prctl(PR_SET_PDEATHSIG, SIGTERM);
-    while (::getppid() == parent) ::sigwaitinfo(&all, nullptr);
-    ::unlink(path.c_str());
-    std::_Exit(0);
+// Returns a private file in `folder` that has this text, or nothing and sets errno. Its name is random,
+// because all users can read arguments, and could guess the key from a digest.
+std::optional<std::string> FindOrWriteFile(const std::string& folder, const std::string& text) {
+  const std::string start = std::filesystem::path(folder) / "kvasir-launch-";
+  std::error_code error;
+  for (std::filesystem::directory_iterator at(folder, error), end; !error && at != end;
+       at.increment(error)) {
+    struct stat file = {};
+    if (at->path().native().starts_with(start) && ::lstat(at->path().c_str(), &file) == 0 &&
+        file.st_uid == ::geteuid() && file.st_mode == (S_IFREG | 0600) &&
+        ReadText(at->path()).value_or("") == text) {
+      return at->path();
+    }
   }
-  ::sigprocmask(SIG_SETMASK, &before, nullptr);
-  return child > 0;
+  std::string path = start + "XXXXXX";
+  const Descriptor file(::mkstemp(path.data()));
+  if (file.get() < 0) return std::nullopt;
+  if (std::cmp_equal(::write(file.get(), text.data(), text.size()), text.size())) return path;
+  ::unlink(path.c_str());
+  return std::nullopt;
 }
 
-// A file without a name would not do: aider resolves the links in /proc/self/fd.
-StatusOr<std::string> WriteTemporaryFile(const std::string& text) {
-  const char* variable = std::getenv("TMPDIR");
-  const std::string folder = variable != nullptr && *variable == '/' ? variable : "/tmp";
-  std::string path = folder + "/kvasir-launch-XXXXXX";
-  const Descriptor file(::mkstemp(path.data()));
-  if (file.get() >= 0 && RemoveAtEnd(path) &&
-      std::cmp_equal(::write(file.get(), text.data(), text.size()), text.size())) {
-    return path;
+std::string FolderIn(const char* variable, const std::string& otherwise) {
+  const char* value = std::getenv(variable);
+  return value != nullptr && *value == '/' ? value : otherwise;
+}
+
+// The runtime folder is in memory, which keeps the key off the disk.
+StatusOr<std::string> KeepSettings(const std::string& text) {
+  const std::string folder = FolderIn("TMPDIR", "/tmp");
+  for (const std::string& each : {FolderIn("XDG_RUNTIME_DIR", folder), folder}) {
+    if (std::optional<std::string> path = FindOrWriteFile(each, text)) return *std::move(path);
   }
   return Internal("cannot write the agent's settings into {}: {}; name another folder in TMPDIR",
                   folder, std::strerror(errno));
@@ -62,15 +67,15 @@ std::string ShellWord(const std::string& text) {
     return text;
   }
   std::string word = "'";
-  for (const char c : text) {
-    if (c == '\'') {
-      word += R"('\'')";
-    } else if (c != '\n' && std::iscntrl(static_cast<unsigned char>(c)) != 0) {
-      // The terminal that shows the script would obey this character.
-      word += fmt::format(R"sh('"$(printf '\{:03o}')"')sh", static_cast<unsigned char>(c));
-    } else {
-      word += c;
+  for (std::string_view rest = text; !rest.empty();) {
+    const TakenCharacter c = TakeCharacter(&rest);
+    if (c.bytes == "\n" || !c.is_control()) {
+      word += c.bytes == "'" ? R"('\'')" : c.bytes;
+      continue;
     }
+    // The terminal that shows the script would obey this character.
+    for (const unsigned char byte : c.bytes)
+      word += fmt::format(R"sh('"$(printf '\{:03o}')"')sh", byte);
   }
   return word + "'";
 }
@@ -94,7 +99,7 @@ StatusOr<std::string> FindProgram(const Agent& agent) {
 Status BecomeProgram(const std::string& path, const AgentSettings& settings) {
   std::vector<std::string> words = {path};
   if (!settings.file_option.empty()) {
-    KV_ASSIGN_OR_RETURN(const std::string file, WriteTemporaryFile(settings.file_text));
+    KV_ASSIGN_OR_RETURN(const std::string file, KeepSettings(settings.file_text));
     words.insert(words.end(), {settings.file_option, file});
   }
   words.insert(words.end(), settings.arguments.begin(), settings.arguments.end());

@@ -13,7 +13,7 @@ namespace kvasir {
 StatusOr<std::string> FindProgram(const Agent& agent);
 
 // Replaces this process by the program, which so gets the terminal and all signals. Returns only on
-// failure. The file of settings is private, and is removed when the program ends, even by SIGKILL.
+// failure. The file of settings is private. It stays, because background jobs read it later.
 // REQUIRES: no other thread runs.
 Status BecomeProgram(const std::string& path, const AgentSettings& settings);
 

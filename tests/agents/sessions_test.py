@@ -1,9 +1,11 @@
 """Claude Code, Codex and Mistral Vibe, started by `kvasir launch`, get through a long session.
 
 Each reads files until it compacts its history, sits out a restart of the server on the way, and then fixes a bug.
+A user's login to the agent's maker gets no text there.
 The agents get an empty environment and home folder, and no network but loopback.
 """
 
+import base64
 import json
 import os
 import pathlib
@@ -17,11 +19,12 @@ import time
 import unittest
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[1] / "e2e"))
-from cli_harness import BINARY  # noqa: E402
+from cli_harness import BINARY, wait_until  # noqa: E402
 from server_harness import Server  # noqa: E402
 
 # isort: split
 import agent_model  # noqa: E402
+from provider import Provider  # noqa: E402
 from relay import Relay  # noqa: E402
 
 PACKAGES = sysconfig.get_path("purelib")
@@ -31,6 +34,7 @@ PARTS, RESTART_AT = 60, 6
 BROKEN, FIXED = "def add(a, b):\n    return a - b\n", "def add(a, b):\n    return a + b\n"
 SUMMARY = "All parts were read, and the sign in calc.py is still wrong."
 DONE = "The sign was wrong, and the function adds now."
+SECRET = "marmalade"
 # Agents put the date into their prompts. In this time zone it is about noon, so the date stays the same.
 ZONE = f"Etc/GMT{time.gmtime().tm_hour - 12:+}"
 
@@ -60,6 +64,7 @@ class Session:
         commands = {f"read {part}": f"cat part{part}.txt" for part in range(PARTS)} | {"fix": "cp fixed.py calc.py"}
         answers = {name: f"<tool_call>\n{json.dumps(self.call(command))}\n</tool_call>" for name, command in commands.items()}
         biases = agent_model.write(self.top / "model.gguf", answers | {"summary": f"<summary>{SUMMARY}</summary>", "done": DONE})
+        self.env = {"HOME": self.home, "PATH": PATH, "TZ": ZONE, "TMPDIR": self.top}
         self.servers = []
         self.plan = []  # The answers to come; "done" follows.
         self.relay = self.enterContext(Relay(self.start_server().port, biases, self.choose))
@@ -82,12 +87,23 @@ class Session:
         self.start_server(self.servers[0].port)
         return None
 
+    def run_command(self, *command):
+        return subprocess.run(command, cwd=self.work, env=self.env, stdin=subprocess.DEVNULL, capture_output=True, text=True,
+                              timeout=800, check=False)
+
+    def start(self, *arguments):
+        return self.run_command(BINARY, "launch", self.AGENT, "--url", self.relay.url, "--api-key", KEY, "--", *arguments)
+
+    def configure(self, text):
+        path = self.home / self.CONFIGURATION_FILE
+        path.parent.mkdir(exist_ok=True)
+        path.write_text(text)
+        return path
+
     def launch(self, *arguments):
         """Runs the agent to its end, and returns its requests."""
         self.relay.exchanges = []
-        result = subprocess.run([BINARY, "launch", self.AGENT, "--url", self.relay.url, "--api-key", KEY, "--", *arguments],
-                                cwd=self.work, env={"HOME": self.home, "PATH": PATH, "TZ": ZONE}, stdin=subprocess.DEVNULL,
-                                capture_output=True, text=True, timeout=800, check=False)
+        result = self.start(*arguments)
         report = f"{[(each.answer, each.status) for each in self.relay.exchanges]}\n{result.stdout[-2000:]}\n{result.stderr[-2000:]}"
         self.assertEqual(result.returncode, 0, report)
         self.assertIn(DONE, result.stdout, report)
@@ -124,13 +140,22 @@ class Session:
                 self.assertGreaterEqual(cached / prompt, self.MIN_REUSE.get(name, 0))
 
     def test_the_users_configuration_keeps_its_permissions_but_not_its_provider(self):
-        path = self.home / self.CONFIGURATION_FILE
-        path.parent.mkdir()
-        path.write_text(self.CONFIGURATION)
+        path = self.configure(self.CONFIGURATION)
         self.plan = ["fix"]
         self.assertEqual([each.answer for each in self.launch(*self.task("Fix calc.py."))], ["fix", "done"])
         self.assertEqual((self.work / "calc.py").read_text(), BROKEN)
         self.assertEqual(path.read_text(), self.CONFIGURATION)
+
+    def test_the_provider_of_a_user_who_is_logged_in_gets_no_text(self):
+        provider = self.enterContext(Provider())
+        arguments = self.log_in(provider.url, f"Fix calc.py for the {SECRET}.")
+        self.plan = ["fix", "fix"]
+        result = self.start(*arguments)
+        self.assertEqual(provider.paths_with(SECRET), [])
+        self.assertIn(SECRET, json.dumps([each.request for each in self.relay.exchanges]), result)
+        self.assertIn(DONE, result.stdout, result)
+        result = self.run_command(self.AGENT, *arguments)
+        self.assertNotEqual(provider.paths_with(SECRET), [], f"the login has no effect even without Kvasir: {result}")
 
 
 class ClaudeCodeTest(Session, unittest.TestCase):
@@ -148,6 +173,22 @@ class ClaudeCodeTest(Session, unittest.TestCase):
 
     def task(self, text, *more):
         return ["-p", text, *more, "--allowedTools", "Bash"]
+
+    def log_in(self, url, text):
+        variables = {"CLAUDE_CODE_USE_ANTHROPIC_GOOGLE_CLOUD": "1", "CLAUDE_CODE_SKIP_ANTHROPIC_GOOGLE_CLOUD_AUTH": "1",
+                     "ANTHROPIC_GOOGLE_CLOUD_BASE_URL": url, "ANTHROPIC_BASE_URL": url, "CLAUDE_CODE_OAUTH_TOKEN": "other"}
+        self.configure(json.dumps({"env": variables}))
+        self.env |= variables
+        return self.task(text)
+
+    def test_a_background_job_runs_after_the_command_has_ended(self):
+        (self.home / ".claude.json").write_text(json.dumps({"hasCompletedOnboarding": True,
+                                                            "projects": {str(self.work): {"hasTrustDialogAccepted": True}}}))
+        self.addCleanup(self.run_command, "claude", "daemon", "stop", "--any")
+        self.relay.choose = lambda request: "fix" if request.get("tools") and (self.work / "calc.py").read_text() == BROKEN else "done"
+        result = self.start("--bg", "Fix calc.py.", "--allowedTools", "Bash")
+        self.assertEqual(result.returncode, 0, result)
+        wait_until(lambda: (self.work / "calc.py").read_text() == FIXED, "the job's fix")
 
 
 class CodexTest(Session, unittest.TestCase):
@@ -169,6 +210,14 @@ model_providers.kvasir = {name = "Other", base_url = "http://127.0.0.1:1/v1"}
     def task(self, text, *more):
         return ["exec", "--skip-git-repo-check", *more, text]
 
+    def log_in(self, url, text):
+        path = self.configure(f'chatgpt_base_url = "{url}"\nopenai_base_url = "{url}"\nfeatures.enable_request_compression = false\n')
+        claims = {"exp": 2**32, "https://api.openai.com/auth": {"chatgpt_plan_type": "plus", "chatgpt_account_id": "a"}}
+        token = f"e30.{base64.urlsafe_b64encode(json.dumps(claims).encode()).decode().rstrip('=')}.e30"
+        path.with_name("auth.json").write_text(json.dumps({"auth_mode": "chatgpt", "last_refresh": "2099-01-01T00:00:00Z", "tokens": {
+            "id_token": token, "access_token": token, "refresh_token": "a", "account_id": "a"}}))
+        return self.task(text)
+
 
 class VibeTest(Session, unittest.TestCase):
     AGENT, RESUME = "vibe", ["--continue"]
@@ -188,6 +237,17 @@ models = [{name = "other", provider = "other"}]
 
     def task(self, text, *more):
         return ["-p", text, *more, "--auto-approve"]
+
+    def log_in(self, url, text):
+        self.configure(f"""enable_otel = true
+vibe_base_url = "{url}"
+console_base_url = "{url}"
+providers = [{{name = "mistral", backend = "mistral", api_base = "{url}/v1", api_key_env_var = "MISTRAL_API_KEY"}}]
+""")
+        self.env["MISTRAL_API_KEY"] = "other"
+        for words in ("init", "add .", "-c user.name=a -c user.email=a@a.example commit -m first"):
+            self.run_command("git", *words.split()).check_returncode()
+        return ["-p", text, "--smart-approve", "--worktree"]
 
 
 if __name__ == "__main__":

@@ -3,6 +3,7 @@
 import json
 import os
 import pathlib
+import re
 import signal
 import socket
 import subprocess
@@ -16,14 +17,14 @@ from cli_harness import BINARY, ProgramTest, kvasir, make_certificate, wait_unti
 from server_harness import Router, Server
 
 AGENTS = ("claude", "codex", "vibe", "aider")
-NAME = "a \"b\" 'c' \\n $(touch x) `touch x`; <key> {0} %s\nsandbox_mode=1 \x1b[2J é"
+NAME = "a \"b\" 'c' \\n $(touch x) `touch x`; <key> {0} %s\nsandbox_mode=1 \x1b[2J \x9b2J \u202e é "
 KEY = "s3cret\"'$x"
 REPORTER = f"""#!{sys.executable} -IS
 import json, os, sys
 report = dict(arguments=sys.argv[1:], variables=dict(os.environ))
 if sys.argv[1:2] in (["--settings"], ["--model-metadata-file"]):
     path = report["arguments"].pop(1)
-    report.update(file=json.load(open(path)), mode=os.stat(path).st_mode & 0o777)
+    report.update(path=path, file=json.load(open(path)), mode=os.stat(path).st_mode & 0o777)
 print(json.dumps(report), flush=True)
 sys.exit(int(sys.stdin.read() or 0))
 """
@@ -68,7 +69,7 @@ class LaunchTest(ProgramTest):
                     "KVASIR_URL": self.server.url, "KVASIR_API_KEY": KEY}
 
     def tearDown(self):
-        wait_until(lambda: not os.listdir(self.home), "the removal of all files")
+        self.assertEqual([name for name in os.listdir(self.home) if not name.startswith("kvasir-launch-")], [])
 
     def launch(self, *args, **variables):
         return json.loads(self.works("launch", *args, env=self.env | variables).stdout)
@@ -86,10 +87,35 @@ class LaunchTest(ProgramTest):
         for agent in AGENTS:
             with self.subTest(agent), tempfile.TemporaryDirectory() as folder:
                 printed = self.works("launch", agent, "--print", env=self.env | {"PATH": self.home})
-                self.assertNotRegex(printed.stdout + printed.stderr, b"s3cret|\x1b")
+                self.assertNotRegex((printed.stdout + printed.stderr).decode(), "s3cret|[\x1b\x9b\u202e]")
                 self.assertIn(b"longer context", printed.stderr)
                 output = subprocess.check_output(["sh", "-c", printed.stdout], cwd=self.home, env=self.env | {"TMPDIR": folder}, input=b"")
                 self.assertEqual(understood(agent, json.loads(output)), (self.server.url + "/v1", "YOUR_API_KEY", NAME, 768))
+
+    def test_the_settings_outlast_the_agent_in_one_private_file(self):
+        runtime = self.enterContext(tempfile.TemporaryDirectory())
+        first, second = (self.launch("claude", XDG_RUNTIME_DIR=runtime) for _ in range(2))
+        [path] = pathlib.Path(runtime).iterdir()
+        self.assertEqual([first["path"], second["path"]], [str(path)] * 2)
+        self.assertNotEqual(self.launch("aider", XDG_RUNTIME_DIR=runtime)["path"], str(path))
+        self.assertEqual(json.loads(path.read_text()), first["file"])
+        path.chmod(0o666)
+        self.assertEqual(self.launch("claude", XDG_RUNTIME_DIR=runtime)["mode"], 0o600)
+        self.assertEqual(os.path.dirname(self.launch("claude", XDG_RUNTIME_DIR=runtime + "/gone")["path"]), self.home)
+
+    def test_other_providers_are_switched_off_and_other_settings_stay(self):
+        report = self.launch("claude", CLAUDE_CODE_USE_NEXT_CLOUD="1", CLAUDE_CODE_USE_POWERSHELL_TOOL="1")
+        self.assertEqual([report["file"]["env"].get(f"CLAUDE_CODE_USE_{name}")
+                          for name in ("NEXT_CLOUD", "ANTHROPIC_GOOGLE_CLOUD", "POWERSHELL_TOOL")], ["", "", None])
+        variables = self.launch("vibe", VIBE_DISABLED_TOOLS='["bash"]')["variables"]
+        self.assertEqual(json.loads(variables["VIBE_DISABLED_TOOLS"]), ["bash", "web_search"])
+        [pattern] = json.loads(variables["VIBE_ALLOWED_MODELS"])
+        self.assertEqual([bool(re.fullmatch(pattern.strip().removeprefix("re:"), name, re.I)) for name in (NAME, NAME.upper())], [True, False])
+
+    def test_a_warning_says_when_a_provider_may_still_get_text(self):
+        self.assertIn(b"would get the text", kvasir("launch", "claude", "--", "--settings={}", env=self.env).stderr)
+        with Server(self.models[0], "--served-model-name", "mistral-small-latest") as server:
+            self.assertIn(b"may send text", kvasir("launch", "vibe", "--url", server.url, env=self.env).stderr)
 
     def test_arguments_after_the_mark_are_the_agents(self):
         words = ["--help", "--print", "--config", "none", "-c", "--url=", "", "--", "serve", "++", "[a,b]", "--version"]
