@@ -5,6 +5,7 @@
 #include <cstring>
 #include <limits>
 #include <numeric>
+#include <set>
 
 #include "base/check.h"
 #include "gguf/foreign_file.h"
@@ -35,6 +36,16 @@ constexpr OtherType kOtherTypes[] = {
     {24, "I8"},    {25, "I16"},   {26, "I32"},     {27, "I64"},    {28, "F64"},   {29, "IQ1_M"},
     {34, "TQ1_0"}, {35, "TQ2_0"}, {40, "NVFP4"},   {41, "Q1_0"},
 };
+
+// Prism ML's own layout of Q2_0 has 128 values in 34 bytes. Its files first had Q2_0's number.
+constexpr uint32_t kPrismQ2Type = 142;
+
+Status GroupsOf128(const GgufTensor& tensor) {
+  return Unimplemented(
+      "tensor {}: Q2_0 in groups of 128 (PQ2_0) is not supported; use the model's file with groups "
+      "of 64, whose name ends in Q2_g64.gguf or Q2_0_g64.gguf (at offset {})",
+      Quoted(tensor.name), tensor.entry_offset);
+}
 
 // Sorts indices 0..items.size() by name; returns a pair of neighbours with equal names, or none.
 template <typename Item>
@@ -69,6 +80,7 @@ StatusOr<GgufFile> GgufParser::Run() {
   KV_RETURN_IF_ERROR(ReadCounts());
   KV_RETURN_IF_ERROR(ReadEntries());
   KV_RETURN_IF_ERROR(IndexKeys());
+  KV_RETURN_IF_ERROR(RefuseRotatedWeights());
   KV_RETURN_IF_ERROR(ReadAlignment());
   KV_RETURN_IF_ERROR(ReadTensors());
   KV_RETURN_IF_ERROR(IndexTensors());
@@ -361,6 +373,7 @@ Status GgufParser::ReadTensorFormat(GgufTensor& tensor) {
   const uint64_t type_at = at_;
   uint32_t type = 0;
   if (!Read(type)) return EndsInside(fmt::format("tensor {}: type", Quoted(tensor.name)));
+  if (type == kPrismQ2Type) return GroupsOf128(tensor);
   if (narrow_ == NarrowTensors::kAccept) tensor.narrow = FindNarrowFormat(type);
   const auto format = tensor.narrow != nullptr
                           ? &TraitsOf(tensor.narrow->wide)
@@ -403,8 +416,36 @@ Status GgufParser::IndexTensors() {
                          Quoted(first->name), first->entry_offset, second->entry_offset);
 }
 
+// Such tensors have ordinary names and types, so they would load and give nonsense.
+Status GgufParser::RefuseRotatedWeights() const {
+  for (const GgufEntry& entry : out_.entries_) {
+    if (!entry.key.starts_with("prism.hadamard")) continue;
+    return Unimplemented(
+        "metadata key {}: weights with a Hadamard rotation, as in Ternary Bonsai 2, are not "
+        "supported; use another model, such as the first Ternary Bonsai (at offset {})",
+        Quoted(entry.key), entry.offset);
+  }
+  return OkStatus();
+}
+
+// Only the distance to the next tensor, or to the file's end, tells the two layouts apart.
+Status GgufParser::RefuseGroupsOf128() const {
+  std::set<uint64_t> ends = {file_.size() - out_.data_begin_};
+  for (const GgufTensor& tensor : out_.tensors_) ends.insert(tensor.data_offset);
+  for (const GgufTensor& tensor : out_.tensors_) {
+    const auto end = ends.upper_bound(tensor.data_offset);
+    if (tensor.format != WeightFormat::kQ2_0 || tensor.narrow != nullptr || end == ends.end())
+      continue;
+    const uint64_t groups = tensor.cols() / 128 * tensor.dims[1] * tensor.dims[2] * tensor.dims[3];
+    const uint64_t room = *end - tensor.data_offset;
+    if (room < groups * 36 && room - groups * 34 < out_.alignment_) return GroupsOf128(tensor);
+  }
+  return OkStatus();
+}
+
 Status GgufParser::PlaceTensors() {
   out_.data_begin_ = (at_ + out_.alignment_ - 1) / out_.alignment_ * out_.alignment_;
+  KV_RETURN_IF_ERROR(RefuseGroupsOf128());
   for (GgufTensor& tensor : out_.tensors_) KV_RETURN_IF_ERROR(PlaceTensor(tensor));
   // The sum cannot overflow, even if tensors overlap: they are few, and each fits into the file.
   for (const GgufTensor& tensor : out_.tensors_) out_.tensor_bytes_ += tensor.bytes.size();

@@ -49,6 +49,8 @@ class GgufParser {
   Status ReadTensorDims(GgufTensor& tensor);
   Status ReadTensorFormat(GgufTensor& tensor);
   Status RefuseUnsupportedTypes() const;
+  Status RefuseRotatedWeights() const;
+  Status RefuseGroupsOf128() const;
   Status PlaceTensors();
   Status PlaceTensor(GgufTensor& tensor);
   Status IndexKeys();

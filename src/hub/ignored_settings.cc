@@ -46,6 +46,10 @@ constexpr const char* kHarmlessSettings[] = {
     "mamba_d_*", "mamba_n_*", "mamba_expand", "block_ffn_dim_multiplier", "block_multiple_of"};
 
 constexpr const char* kHarmlessKeys[] = {
+    // Notes on the file and on how it was made, and Kvasir's own keys.
+    "general.*", "split.*", "quantize.*", "*.quantize_version", "*.quantized_??", "*.convert_type",
+    "kvasir.*",
+    // The tensors or other keys say the same, or they describe parts that are read elsewhere or skipped.
     "*.vocab_size", "*feed_forward_length", "*.expert_shared_count", "*.leading_dense_block_count",
     "*.attention.key_length", "*.attention.value_length", "*.full_attention_interval",
     "*.rope.scaling.finetuned", "*.rope.scaling.original_context_length",
@@ -155,8 +159,7 @@ Status WarnOfIgnoredKeys(const GgufFile& file, std::vector<std::string>& warning
     const bool is_off = entry.AsBool() == false || entry.AsUint() == 0u || entry.AsFloat() == 0.0;
     const bool is_sampler =
         key == "general.sampling.mirostat" || key == "general.sampling.sequence";
-    if (!is_off && (key.starts_with(prefix) || key.starts_with("tokenizer.") || is_sampler) &&
-        !MatchesAny(kHarmlessKeys, std::string(key))) {
+    if (!is_off && (is_sampler || !MatchesAny(kHarmlessKeys, std::string(key)))) {
       if (architecture.refuses_unknown && key.starts_with(prefix)) {
         return Unimplemented(
             "metadata key {} is unknown and may change the answers; use another file or the "

@@ -23,8 +23,8 @@ void WarnOfIgnoredSettings(const HubConfig& config, const TextFiles& files, cons
 // Refuses what the function above would warn of in config.json.
 void RefuseIgnoredSettings(const HubConfig& config);
 
-// For the keys of a GGUF file's architecture, tokenizer and samplers. Fails instead if the architecture
-// refuses unknown keys.
+// For the keys of a GGUF file, whatever their prefix. Fails instead for a key of an architecture that
+// refuses unknown ones.
 Status WarnOfIgnoredKeys(const GgufFile& file, std::vector<std::string>& warnings);
 
 }  // namespace kvasir

@@ -16,6 +16,7 @@
 #include "hub/converted_tensors.h"
 #include "hub/encoder_folder.h"
 #include "hub/family.h"
+#include "hub/file_pieces.h"
 #include "hub/folder_view.h"
 #include "hub/ignored_settings.h"
 #include "hub/safetensors.h"
@@ -154,12 +155,16 @@ StatusOr<std::unique_ptr<ModelSource>> ModelSource::Open(const std::string& path
   source->shown_ = shown;
   std::error_code error;
   if (path.find('\0') == std::string::npos && std::filesystem::is_directory(path, error)) {
-    KV_RETURN_IF_ERROR(WithPrefix(source->OpenFolder(), shown));
+    KV_RETURN_IF_ERROR(WithAdviceOnPieces(WithPrefix(source->OpenFolder(), shown), path));
     return source;
   }
-  KV_ASSIGN_OR_RETURN(source->parts_, MappedParts::Open(path));
+  StatusOr<MappedParts> parts = MappedParts::Open(path);
+  if (!parts.ok()) return WithAdviceOnPieces(parts.status(), path);
+  source->parts_ = *std::move(parts);
   StatusOr<GgufFile> gguf = GgufFile::ParseParts(source->parts_.parts(), NarrowTensors::kAccept);
-  if (!gguf.ok()) return WithPrefix(WithNoteOnOllama(gguf.status(), path, nullptr), shown);
+  if (!gguf.ok())
+    return WithAdviceOnPieces(WithPrefix(WithNoteOnOllama(gguf.status(), path, nullptr), shown),
+                              path);
   source->gguf_ = *std::move(gguf);
   KV_RETURN_IF_ERROR(WithPrefix(source->WidenTensors(), shown));
   KV_RETURN_IF_ERROR(WithPrefix(WarnOfIgnoredKeys(*source->gguf_, source->warnings_), shown));

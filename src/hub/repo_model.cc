@@ -1,5 +1,7 @@
 #include "hub/repo_model.h"
 
+#include <fnmatch.h>
+
 #include <algorithm>
 #include <filesystem>
 #include <set>
@@ -9,6 +11,7 @@
 #include "base/byte_size.h"
 #include "hub/encoder_folder.h"
 #include "hub/family.h"
+#include "hub/file_pieces.h"
 #include "hub/kept_models.h"
 #include "hub/safetensors.h"
 #include "hub/text_files.h"
@@ -61,23 +64,56 @@ std::vector<GgufChoice> GgufChoices(const RepoFiles& repo) {
   return choices;
 }
 
+// A draft in BF16 can be as large as its ternary model, so only names count here. A word that all
+// files have is a part of the model's name. A cache may hold only a draft, but then the repository's
+// name lacks the method.
+std::vector<GgufChoice> WithoutDrafts(std::vector<GgufChoice> choices, const RepoFiles& repo) {
+  for (const std::string_view word :
+       {"DFLASH", "DSPARK", "EAGLE3", "EAGLE", "DRAFT", "SPECULATOR"}) {
+    const auto has_word = [pattern = fmt::format("*[!A-Z]{}*", word)](const GgufChoice& choice) {
+      return fnmatch(pattern.c_str(), InCapitals("/" + choice.path).c_str(), 0) == 0;
+    };
+    const bool is_method = word == "DFLASH" || word == "DSPARK" || word == "EAGLE3";
+    if (!std::ranges::all_of(choices, has_word) || (is_method && !has_word({repo.folder(), ""})))
+      std::erase_if(choices, has_word);
+  }
+  return choices;
+}
+
+// 2 for Q2_K and UD-IQ2_M. Other quantized types count as 4, and floats as 16.
+int BitsOf(const GgufChoice& choice) {
+  const size_t at = choice.type.find('Q') + 1;
+  if (at > 0 && choice.type[at] >= '1' && choice.type[at] <= '3') return choice.type[at] - '0';
+  return choice.type.ends_with("16") || choice.type.ends_with("32") ? 16 : 4;
+}
+
 // For a repository without Q4_K_M. REQUIRES: there is a choice.
 std::string NextBestType(const std::vector<GgufChoice>& choices) {
-  const auto rank = [](const GgufChoice& choice) {
-    const size_t bits = choice.type.find('Q') + 1;
-    const bool is_coarse = bits > 0 && choice.type[bits] >= '1' && choice.type[bits] <= '3';
-    return std::tuple(choice.type != "Q8_0", is_coarse, is_coarse ? ~choice.bytes : choice.bytes);
+  // A model that is published only in one or two bits and in floats was trained for those bits.
+  const bool is_ternary = std::ranges::all_of(choices, [](const GgufChoice& choice) {
+    return BitsOf(choice) <= 2 || BitsOf(choice) == 16;
+  });
+  const auto rank = [is_ternary](const GgufChoice& choice) {
+    const bool is_unreadable =
+        fnmatch("@(TQ*|*PQ2_0*|Q2*_G128)", choice.type.c_str(), FNM_EXTMATCH) == 0;
+    const bool is_coarse = BitsOf(choice) < 4;
+    return std::tuple(is_unreadable, choice.type != "Q8_0", is_coarse != is_ternary,
+                      is_coarse ? ~choice.bytes : choice.bytes);
   };
   return std::ranges::min(choices, {}, rank).type;
 }
 
-std::vector<GgufChoice> ChoicesOfType(std::vector<GgufChoice> choices, const std::string& type) {
-  const bool is_exact = std::any_of(choices.begin(), choices.end(),
-                                    [&](const GgufChoice& choice) { return choice.type == type; });
-  std::erase_if(choices, [&](const GgufChoice& choice) {
-    return choice.type != (is_exact ? type : "UD-" + type);
-  });
-  return choices;
+std::vector<GgufChoice> ChoicesOfType(const std::vector<GgufChoice>& choices,
+                                      const std::string& type) {
+  std::vector<std::string> spellings = {type, "UD-" + type};
+  // Beside these, the file called Q2_0 has groups of 128, which cannot be read.
+  if (type == "Q2_0") spellings.insert(spellings.begin(), {"Q2_0_G64", "Q2_G64"});
+  for (const std::string& spelling : spellings) {
+    std::vector<GgufChoice> found = choices;
+    std::erase_if(found, [&](const GgufChoice& choice) { return choice.type != spelling; });
+    if (!found.empty()) return found;
+  }
+  return {};
 }
 
 std::string ShowChoices(const std::vector<GgufChoice>& choices, std::string GgufChoice::*what) {
@@ -136,7 +172,7 @@ StatusOr<RepoModel> ChooseSafetensors(const RepoFiles& repo, const std::string& 
 
 StatusOr<RepoModel> ChooseRepoModel(const RepoFiles& repo, const std::string& type) {
   const std::string gguf_type = type.empty() ? std::string(kDefaultGgufType) : type;
-  const std::vector<GgufChoice> choices = GgufChoices(repo);
+  const std::vector<GgufChoice> choices = WithoutDrafts(GgufChoices(repo), repo);
   const std::vector<GgufChoice> found = ChoicesOfType(choices, gguf_type);
   if (found.size() == 1) return GgufParts(found[0].path);
   if (found.size() > 1) {
@@ -153,6 +189,11 @@ StatusOr<RepoModel> ChooseRepoModel(const RepoFiles& repo, const std::string& ty
   if (!choices.empty() && type.empty()) {
     const std::string next_best = NextBestType(choices);
     if (!next_best.empty()) return ChooseRepoModel(repo, next_best);
+  }
+  for (const auto& [path, file] : repo.files()) {
+    const std::string whole = WholeOfPiece(path);
+    if (whole.empty() || (!type.empty() && TypeInFileName(whole) != type)) continue;
+    return Unimplemented("{} was cut into pieces; download them, and join them with `cat`", whole);
   }
   if (!choices.empty()) {
     return NotFound("no file has the type {}; write one of these after a colon: {}", gguf_type,

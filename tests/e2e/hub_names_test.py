@@ -182,11 +182,25 @@ class NamesTest(ProgramTest):
                 ("", {"m-MTP-Q4_K_M": 5, "m-Q8_0": 8}),
                 ("", {"m-DRAFT-0.5B-Q4_K_M": 1}),
                 ("", {"model": 1}),
+                *((kind, {f"m-{small}": 8, "m-dspark-bf16": 7, "m-dspark-Q4_1": 5, "m-F16": 54, "m-Q2_0": 7, "m-PQ2_0": 7})
+                  for kind in ("", ":Q2_0") for small in ("Q2_g64", "Q2_0_g64")),
+                ("", {"m-Q1_0": 1, "m-F16": 16, "draft/m-Q8_0": 20}),
+                ("", {"m-F16": 16, "m-TQ2_0": 2, "m-PQ2_0": 2}),
+                ("", {"Beagle-Q8_0": 8, "m-F16": 16}),
                 (":Q8_0", {"m-Q8_0": 8, "dflash-m-Q8_0": 8, "mtp-m-Q8_0": 8, "m-draft-Q8_0": 8})]):
             self.hub.repos[f"o/r{at}", "main"] = {f"{name}.gguf": gguf(name) * size for name, size in files.items()}
             self.assertEqual(os.path.basename(self.pull(f"o/r{at}{kind}")), f"{next(iter(files))}.gguf")
         self.hub.repos["o/r", "main"] = {"m-Q4_K_M.gguf": gguf(1), "dflash-m-Q8_0.gguf": gguf(2)}
         self.refused("o/r:Q8_0", "no file has the type Q8_0")
+        self.hub.repos["o/r", "main"] |= {"m-Q8_0.gguf.part1of2": gguf(1), "m-Q8_0.gguf.part2of2": b"rest"}
+        self.refused("o/r:Q8_0", ["m-Q8_0.gguf", "join"])
+
+    def test_a_draft_that_was_downloaded_as_the_default_does_not_stay_it(self):
+        files = self.hub.repos["o/m-DSpark", "main"] = {"m-dspark-bf16.gguf": gguf(1)}
+        self.assertEqual(self.content("o/m-DSpark"), gguf(1))
+        os.rename(f"{self.cache}/models--o--m-DSpark", f"{self.cache}/models--o--m")
+        self.hub.repos["o/m", "main"] = files | {"m-Q2_g64.gguf": gguf(2)}
+        self.assertEqual(self.content("o/m"), gguf(2))
 
     def test_inspect_needs_no_weights_and_shows_what_a_download_gives(self):
         def report(name, **more):  # The rest of the plan follows the memory that is free at that moment.
