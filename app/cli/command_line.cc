@@ -12,6 +12,7 @@
 
 #include "api/retired.h"
 #include "cli/foreign_options.h"
+#include "cli/foreign_variables.h"
 #include "cli/help.h"
 #include "cli/nearest_name.h"
 #include "cli/output.h"
@@ -59,8 +60,8 @@ class CommandTree {
   std::vector<std::string> path(size_t i) const { return commands_[i]->path(); }
   const Command& command(size_t i) const { return *commands_[i]; }
   std::unique_ptr<Command> Take(size_t i) { return std::move(commands_[i]); }
-  // One for each retired setting that the parse has met.
-  const std::set<std::string>& warnings() const { return warnings_; }
+  // One for each retired setting that the parse has met, and for each list that it has cut.
+  std::set<std::string>& warnings() { return warnings_; }
 
  private:
   void AddCommonFlags(CLI::App& app, const Command* command = nullptr) {
@@ -420,6 +421,27 @@ std::vector<Setting> EnvironmentSettings(CLI::App& app) {
   return settings;
 }
 
+void WarnIfCut(CommandTree& tree, CLI::App& app, const Setting& setting) {
+  const CLI::Option* option = FindSettable(app, setting.name);
+  if (option == nullptr || setting.values.size() < 2 || NamesModels(app, setting.name) ||
+      option->get_multi_option_policy() == CLI::MultiOptionPolicy::TakeAll) {
+    return;
+  }
+  tree.warnings().insert(
+      fmt::format("warning: {}: {} takes one value, so only the last of its {} counts",
+                  setting.source, setting.name, setting.values.size()));
+}
+
+// A later option usually overrides an earlier one on purpose, but these look as if they added up.
+void WarnOfRepeats(CommandTree& tree, CLI::App& app, const Args& args) {
+  for (const std::string name : {"--api-key-file", "--cors-origin", "--kv-remote"}) {
+    Setting given = {"", name.substr(2), args, "the command line"};
+    std::erase_if(given.values,
+                  [&](const std::string& arg) { return arg.substr(0, arg.find('=')) != name; });
+    WarnIfCut(tree, app, given);
+  }
+}
+
 // The arguments that stand for file and environment: each option from the strongest source.
 StatusOr<Args> SettingsAsArguments(CommandTree& tree, const Located& located, const Args& args,
                                    ModelSections* sections) {
@@ -434,6 +456,7 @@ StatusOr<Args> SettingsAsArguments(CommandTree& tree, const Located& located, co
   std::vector<Setting> settings;
   for (Setting& setting : file) {
     if (IsForOneModel(setting)) sections->settings.push_back(setting);
+    if (IsForOneModel(setting) && path.front() == "serve") WarnIfCut(tree, app, setting);
     const CLI::Option* option = FindSettable(app, setting.name);
     const bool ours = setting.section.empty() || setting.section == Join(path);
     if (!ours || option == nullptr) continue;  // Another command's.
@@ -455,6 +478,7 @@ StatusOr<Args> SettingsAsArguments(CommandTree& tree, const Located& located, co
         std::any_of(settings.begin() + static_cast<ptrdiff_t>(i) + 1, settings.end(),
                     [&](const Setting& later) { return later.name == settings[i].name; });
     if (overridden || Contains(given, settings[i].name)) continue;
+    WarnIfCut(tree, app, settings[i]);
     if (NamesModels(app, settings[i].name) && !setting_args.empty()) {
       setting_args = settings[i].values;
       setting_args.insert(setting_args.begin(), "--model");
@@ -577,6 +601,7 @@ StatusOr<ParsedCommandLine> ParseWithTree(CommandTree& tree, const Args& given, 
       all.insert(all.begin() + static_cast<ptrdiff_t>(located->options_at), settings.begin(),
                  settings.end());
     }
+    WarnOfRepeats(tree, tree.app(located->command), args);
     WaiveModel(tree.app(located->command), all);
   }
   std::reverse(all.begin(), all.end());  // CLI11 takes a stack.
@@ -611,6 +636,10 @@ StatusOr<ParsedCommandLine> ParseWithTree(CommandTree& tree, const Args& given, 
   if (!surplus.empty()) KV_RETURN_IF_ERROR(WithPrefix(command->TakeSurplus(surplus), name));
   if (const CLI::Option* json = tree.app(located->command).get_option_no_throw("--log-json")) {
     StartLog(json->count() > 0 && json->as<bool>());
+  }
+  if (name == "serve" || name == "route") {
+    const CLI::App& app = tree.app(located->command);
+    WarnOfForeignVariables(app.count("--api-key") + app.count("--api-key-file") > 0);
   }
   return ParsedCommandLine{std::move(command), ""};
 }

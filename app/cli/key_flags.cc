@@ -210,6 +210,11 @@ StatusOr<std::vector<KeyEntry>> KeyFlags::Read() const {
   std::vector<KeyEntry> all;
   for (const std::string& key : keys) {
     if (const char* problem = KeyProblem(key)) return InvalidArgument("--api-key {}", problem);
+    if (key.find_first_of(",;") != key.npos) {
+      LogLine(
+          "warning: the value of --api-key is one key, with its comma or semicolon; for several "
+          "keys, repeat the option or give --api-key-file");
+    }
     all.push_back({key});
   }
   if (!file.empty()) KV_RETURN_IF_ERROR(ReadKeyFile(file, &all));

@@ -45,6 +45,24 @@ bool IsLocalhostOrigin(std::string_view origin) {
   return page && (page->name == "localhost" || page->name == "127.0.0.1" || page->name == "[::1]");
 }
 
+// A listed origin may have * as its host, as the first labels of its host, and as its port.
+bool FitsPattern(std::string_view listed, std::string_view origin) {
+  const size_t host_at = listed.find("://") + 3;
+  const std::optional<Authority> page = AuthorityOf(origin, listed.substr(0, host_at));
+  if (listed.find("://") == listed.npos || !page.has_value()) return false;
+  listed.remove_prefix(host_at);
+  if (listed == "*") return true;
+  auto [name, port] = listed.ends_with(":*")
+                          ? Authority{listed.substr(0, listed.size() - 2), page->port}
+                          : SplitAuthority(listed);
+  std::string_view host = page->name;
+  if ((name == "*" || name.starts_with("*.")) && host.size() >= name.size()) {
+    name.remove_prefix(1);
+    host.remove_prefix(host.size() - name.size());
+  }
+  return EqualsIgnoreCase(name, host) && port == page->port;
+}
+
 // Whether a browser that shows `origin` sends this Host to the page's own server.
 bool IsHostOf(std::string_view origin, std::string_view host_field) {
   const Authority host = SplitAuthority(host_field);
@@ -77,6 +95,14 @@ StatusOr<OriginPolicy> OriginPolicy::Create(std::string_view origins) {
     if (!IsSaneRequestId(origin)) {
       return InvalidArgument("CORS origin \"{}\": want \"*\" or scheme://host[:port]", origin);
     }
+    // A * in any other place is no wildcard, so the pattern would not fit this example of itself.
+    std::string example(origin);
+    std::ranges::replace(example, '*', '1');
+    if (origin != "*" && example != origin && !FitsPattern(origin, example)) {
+      return InvalidArgument(
+          "--cors-origin {}: write * as in SCHEME://*, SCHEME://*.DOMAIN or SCHEME://HOST:*",
+          origin);
+    }
     policy.origins_.emplace_back(origin);
   }
   return policy;
@@ -85,7 +111,7 @@ StatusOr<OriginPolicy> OriginPolicy::Create(std::string_view origins) {
 bool OriginPolicy::IsListed(std::string_view origin) const {
   return std::any_of(origins_.begin(), origins_.end(), [origin](const std::string& listed) {
     if (listed == kLocalhostOrigins) return IsLocalhostOrigin(origin);
-    return listed == "*" || EqualsIgnoreCase(listed, origin);
+    return listed == "*" || EqualsIgnoreCase(listed, origin) || FitsPattern(listed, origin);
   });
 }
 
@@ -131,7 +157,7 @@ HttpHeaders OriginPolicy::ReplyFields(const HttpHeaders& request) const {
   HttpHeaders fields;
   if (origins_.empty()) return fields;
   std::string_view allowed = FieldOf(request, "Origin");
-  if (origins_.size() == 1 && origins_.front() != kLocalhostOrigins) {
+  if (origins_.size() == 1 && origins_.front().find('*', 1) == std::string::npos) {
     allowed = origins_.front();
   } else if (!IsListed(allowed)) {
     allowed = {};

@@ -1,0 +1,12 @@
+// The environment variables of llama-server and vLLM, which a container may still set for Kvasir.
+#ifndef KVASIR_APP_CLI_FOREIGN_VARIABLES_H_
+#define KVASIR_APP_CLI_FOREIGN_VARIABLES_H_
+
+namespace kvasir {
+
+// Logs the name of each one that is set, and never its value. `has_key`: clients need an API key.
+void WarnOfForeignVariables(bool has_key);
+
+}  // namespace kvasir
+
+#endif  // KVASIR_APP_CLI_FOREIGN_VARIABLES_H_
