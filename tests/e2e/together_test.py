@@ -7,10 +7,10 @@ import together
 
 class TogetherTest(unittest.TestCase):
     def test_answers_under_faults_are_those_of_a_plain_server(self):
-        for seed, shape, store in (("1", "router", "nodes"), ("2", "models", "disk"), ("3", "nested", "redis")):
+        for seed, shape, store, kv in (("1", "router", "nodes", "f16"), ("2", "models", "disk", "f16"), ("3", "nested", "redis", "int4")):
             with self.subTest(shape):
                 self.assertFalse(together.main(["--seeds", seed, "--set", f"shape={shape}", f"store={store}", "strategy=paged",
-                                                "model=recurrent", "conversations=8", "rounds=1"]))
+                                                "model=recurrent", f"kv={kv}", "conversations=8", "rounds=1"]))
 
     def test_looped_layers_survive_handovers_and_wrong_drafts(self):
         self.assertFalse(together.main(["--seeds", "4", "--set", "shape=router", "store=nodes", "strategy=paged", "model=looped",
