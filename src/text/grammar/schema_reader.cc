@@ -144,7 +144,7 @@ Located Located::Inner(const Value* inner, std::string_view place) const {
   return {inner, At(place), origin == Origin::kNegation ? origin : Origin::kSchema};
 }
 
-const Value& SchemaReader::Keep(Value value) {
+const Value& SchemaReader::Keep(const Value& value) {
   std::string key = IsList(value) ? "[" : "{";
   const auto add = [&](const Value& part) {
     const bool has_parts = (TypeOf(part) & (kArray | kObject)) != 0;
@@ -161,7 +161,7 @@ const Value& SchemaReader::Keep(Value value) {
     }
   }
   budget_.Spend(kStepsPerSchema + key.size());
-  return derived_.try_emplace(std::move(key), std::move(value)).first->second;
+  return derived_.try_emplace(std::move(key), value).first->second;
 }
 
 const Value& SchemaReader::DeriveTypes(uint8_t types) {

@@ -172,7 +172,7 @@ class SchemaReader {
   };
   Status Add(const Located& located, int depth, Flattening* state);
   Status PayFor(const Located& located);
-  const jinja::Value& Keep(jinja::Value value);
+  const jinja::Value& Keep(const jinja::Value& value);
 
   SchemaReferences references_;
   PatternSearch patterns_;
