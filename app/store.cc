@@ -23,7 +23,7 @@
 #include "server/flags/option_values.h"
 #include "store/disk/disk_store.h"
 #include "store/node/node_server.h"
-#include "store/repair/mover.h"
+#include "store/repair/mover_thread.h"
 
 namespace kvasir {
 namespace {
@@ -217,7 +217,7 @@ class StoreCommand : public Command {
                         etcd_.TakeSeat(node.listen.host, server->port(), weight_, login));
     login_.WatchNode(files, &login, seat.get());
     etcd_.Watch(files);
-    std::optional<Mover> mover;
+    std::optional<MoverThread> mover;
     if (seat != nullptr) mover.emplace(Mover::Options{seat->address(), peers, LogLine}, *server);
     do {
       if (mover.has_value()) {

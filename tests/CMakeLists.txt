@@ -30,6 +30,14 @@ kvasir_compile_folders(gate_test)
 kvasir_test(allocation_test SOURCES golden/allocation_test.cc LIBS kvasir_golden_model
   MODELS WITHOUT asan tsan)
 
+# Storage nodes and servers under random faults. A program of its own, since it replaces the clocks.
+file(GLOB simulation_sources CONFIGURE_DEPENDS simulation/*.cc)
+kvasir_test(simulation_test SOURCES ${simulation_sources} LIBS kvasir_cluster kvasir_route PkgConfig::SQLITE
+  WITHOUT asan tsan)
+target_link_options(simulation_test PRIVATE
+  LINKER:--wrap=_ZNSt6chrono3_V212steady_clock3nowEv,--wrap=_ZNSt6chrono3_V212system_clock3nowEv)
+kvasir_compile_folders(simulation_test)
+
 # The GPU's kernels in an interpreter of PTX. Builds with sanitizers have no PTX.
 file(GLOB ptx_sources CONFIGURE_DEPENDS gpu/ptx/*.cc)
 set(ptx_tests ${ptx_sources})

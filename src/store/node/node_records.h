@@ -7,10 +7,9 @@
 #include <functional>
 #include <memory>
 #include <string>
-#include <string_view>
 
 #include "io/job_thread.h"
-#include "store/records/record_table.h"
+#include "store/node/record_service.h"
 
 namespace kvasir {
 
@@ -24,21 +23,15 @@ class NodeRecords {
   // Each answer signals the eventfd `wake`, which must outlive this object.
   NodeRecords(RecordTable::Options options, int wake);
 
-  static bool Knows(std::string_view command) {
-    return command == "REC.TEXT" || command == "REC.TOMBSTONE" || command == "REC.MERGE" ||
-           command == "REC.HAS" || command == "REC.ROOM";
-  }
-  // REQUIRES: Knows(command).
+  // REQUIRES: RecordService::Knows(command).
   std::shared_ptr<const Answer> Begin(std::string command, std::string argument);
   // Runs `job` on the table's thread, and waits for it.
-  void With(const std::function<void(RecordTable&)>& job);
+  void With(const std::function<void(RecordService&)>& job);
 
  private:
-  StatusOr<std::string> Has(const Record& record);
-  StatusOr<std::string> Run(const std::string& command, const std::string& argument);
-
   const int wake_;
   RecordTable table_;
+  RecordService service_{table_};
   JobThread thread_;
 };
 

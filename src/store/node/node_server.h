@@ -25,10 +25,11 @@
 #include "store/disk/disk_store.h"
 #include "store/node/node_blocks.h"
 #include "store/node/node_session.h"
+#include "store/node/node_storage.h"
 
 namespace kvasir {
 
-class NodeServer {
+class NodeServer final : public NodeStorage {
  public:
   struct Options {
     ServerAddress listen;  // Port 0: any free one.
@@ -44,7 +45,7 @@ class NodeServer {
   static StatusOr<std::unique_ptr<NodeServer>> Open(const Options& options,
                                                     std::unique_ptr<DiskStore> disk);
   // Closes all connections, and writes what the disk has not written yet.
-  ~NodeServer();
+  ~NodeServer() override;
 
   uint16_t port() const { return port_; }
   // Whether only this machine can connect.
@@ -53,10 +54,9 @@ class NodeServer {
   // What keeps blocks from being saved on the disk; empty: nothing.
   std::string problem() const;
 
-  // Runs `job` on the node's thread, and waits for it. So do all clients: keep it short.
-  void WithBlocks(const std::function<void(NodeBlocks&)>& job);
-  NodeRecords& records() { return records_; }
-  const DiskStore* disk() const { return blocks_.disk(); }
+  void WithBlocks(const std::function<void(NodeBlocks&)>& job) override;
+  void WithRecords(const std::function<void(RecordService&)>& job) override { records_.With(job); }
+  const DiskStore* disk() const override { return blocks_.disk(); }
 
  private:
   struct Client {

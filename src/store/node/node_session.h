@@ -22,8 +22,7 @@
 #include "base/replaceable.h"
 #include "base/status.h"
 #include "io/tls_context.h"
-#include "store/node/node_blocks.h"
-#include "store/node/node_records.h"
+#include "store/node/node_commands.h"
 #include "store/redis/rdma.h"
 #include "store/redis/resp_link.h"
 
@@ -58,42 +57,23 @@ class NodeSession {
 
  private:
   using Words = std::vector<std::string>;
-  // A text, or an answer for which the disk may still be working.
-  struct Reply {
-    std::string text = {};
-    std::shared_ptr<const NodeBlocks::Finding> finding = nullptr;
-    std::shared_ptr<const NodeBlocks::Transfer> block = nullptr;
-    std::shared_ptr<const NodeRecords::Answer> record = nullptr;
-    TimeUs send_by = kNever;  // A later block is of no use.
-    size_t bytes = 0;         // The memory that it holds.
-
-    TimeUs wait_to() const;
-  };
 
   Status Serve();
   StatusOr<bool> TakeCommands();
   Status TakeCommand(const RespCommand& command);
   Status LogIn(std::string_view name, const Words& words);
-  std::optional<Reply> AnswerServer(std::string_view name, const Words& words);
-  std::optional<Reply> AnswerNode(std::string_view name, const Words& words);
-  std::optional<Reply> AnswerPerson(std::string_view name, const Words& words);
-  void BeginValue(std::string_view name, const RespCommand& command);
-  Reply Find(const Words& words);
-  Reply AnswerForKeys(std::string_view name, const Words& words);
   void StartRdma(const std::string& address);
-  void Queue(Reply reply);
+  void Queue(NodeReply reply);
   void StopCounting();
   Status Send();
   bool is_backed_up() const;
 
   const NodeDoor& door_;
   NodeBlocks& blocks_;
-  NodeRecords& records_;
-  std::deque<Reply> replies_;
+  NodeCommands commands_;
+  std::deque<NodeReply> replies_;
   size_t reply_bytes_ = 0;
-  // Set while a value arrives. It makes the reply, and holds the memory of `value_place_`.
-  std::function<Reply()> after_value_;
-  std::span<std::byte> value_place_;
+  NodeCommands::Value value_;
   RespLink link_;
 
   TimeUs now_;

@@ -4,17 +4,19 @@
 #define KVASIR_STORE_RECORDS_RECORD_KEEPER_H_
 
 #include <cstdint>
+#include <functional>
 #include <map>
 #include <string>
 #include <vector>
 
 #include "base/clock.h"
 #include "store/block_store.h"
+#include "store/records/record_numbers.h"
 
 namespace kvasir {
 
 struct RecordRequest {
-  enum class Kind : uint8_t { kGet, kPut, kDelete, kClearScope, kClearOwner };
+  enum class Kind : uint8_t { kGet, kPut, kDelete, kClearScope, kClearOwner, kRenew };
 
   Kind kind = Kind::kGet;
   // As in Record, but of any form. kClearOwner clears the scope too.
@@ -25,6 +27,10 @@ struct RecordRequest {
   std::string text = {};              // For kPut; not empty. An id keeps its first text.
   std::string model = {};      // The served model. If set, a clear erases only that model's texts.
   TimeUs ordered_at = kNever;  // A clear that is repeated leaves what was stored since then.
+  // A turn first renews its whole history, and later puts its text, both with the same `used_at`.
+  // Texts expire 30 days after that time, and those with the same time are displaced together.
+  TimeUs used_at = 0;            // 0: now.
+  std::string previous_id = {};  // For kPut: the text that this one continues.
 };
 
 struct RecordResult {
@@ -34,6 +40,9 @@ struct RecordResult {
   // For kGet, the places that may have the other ids. Other requests have succeeded if there is none.
   std::vector<UnconfirmedDrop> failures = {};
   bool may_have_old_blocks = false;  // See store/records/old_blocks.h.
+  // If set, the request is not finished, and the other fields mean nothing. Call it for the next
+  // step; other requests may run in between.
+  std::function<RecordResult(TimeUs now)> resume = nullptr;
 };
 
 class RecordKeeper {
@@ -46,6 +55,9 @@ class RecordKeeper {
   virtual bool Tend(TimeUs now) { return false; }
   // Saves what it can before the process ends.
   virtual void Flush(TimeUs now) {}
+  virtual RecordNumbers numbers() const { return {}; }  // Never waits.
+  // Whether servers on other machines find the same texts.
+  virtual bool is_shared() const { return false; }
 };
 
 }  // namespace kvasir

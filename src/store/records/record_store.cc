@@ -56,11 +56,17 @@ struct RecordStore::View {
   }
 };
 
-RecordStore::RecordStore(Options options)
+RecordStore::RecordStore(const Options& options)
+    : RecordStore(options, std::make_shared<RecordTable>(options.local),
+                  std::make_shared<RecordTable>(RecordTable::Options())) {}
+
+RecordStore::RecordStore(Options options, std::shared_ptr<RecordTable> local,
+                         std::shared_ptr<RecordTable> cache)
     : options_(std::move(options)),
       codec_(options_.key),
       outbox_(options_.remote.name.empty() ? "" : codec_.Name("outbox", options_.remote.name)),
-      local_(options_.local),
+      local_(std::move(local)),
+      cache_(std::move(cache)),
       remote_(options_.remote) {}
 
 RecordResult RecordStore::Run(const RecordRequest& request, TimeUs now) {
@@ -93,6 +99,8 @@ RecordResult RecordStore::Run(const RecordRequest& request, TimeUs now) {
       }
       result.failures = std::move(view.failures);
       break;
+    case kRenew:
+      break;
     case kPut:
       result.failures = Put(std::move(record), request.text, view);
       break;
@@ -119,7 +127,7 @@ RecordResult RecordStore::Run(const RecordRequest& request, TimeUs now) {
 
 void RecordStore::Look(const RecordQuery& query, View* view) {
   view->asked.insert(query.tombstones.begin(), query.tombstones.end());
-  for (RecordTable* table : {&local_, &cache_}) {
+  for (RecordTable* table : {local_.get(), cache_.get()}) {
     StatusOr<std::vector<Record>> found = table->Find(query);
     if (found.ok()) {
       view->Add(*std::move(found), now_);
@@ -142,8 +150,8 @@ std::optional<std::string> RecordStore::Read(const std::string& name, View* view
     const std::vector<std::string> clears = copy.ClearNames();
     if (!view->asked.contains(clears.back())) Look({{}, clears}, view);
     if (const Record* const tombstone = view->TombstoneOf(copy)) {
-      local_.Merge(*tombstone).IgnoreError();
-      cache_.Merge(*tombstone).IgnoreError();
+      local_->Merge(*tombstone).IgnoreError();
+      cache_->Merge(*tombstone).IgnoreError();
       if (view->remote_copies[name] > 0) remote_.Merge(*tombstone, now_);
       return "";
     }
@@ -171,7 +179,7 @@ RecordStore::Failures RecordStore::Put(Record record, const std::string& text, c
   if (!outbox_.empty()) merged = remote_.Merge(record, now_);
   if (merged.complete) {
     told_of_outbox_ = false;
-    cache_.Merge(record).IgnoreError();
+    cache_->Merge(record).IgnoreError();
     return {};
   }
   if (!merged.failures.empty() && !std::exchange(told_of_outbox_, true)) {
@@ -179,7 +187,7 @@ RecordStore::Failures RecordStore::Put(Record record, const std::string& text, c
                              options_.local.directory.empty() ? "memory" : options_.local.directory,
                              merged.failures.front().address, merged.failures.front().reason));
   }
-  const Status status = local_.Merge(record, outbox_).status();
+  const Status status = local_->Merge(record, outbox_).status();
   if (status.ok() || merged.copies > 0) return {};
   return {LocalFailure(status)};
 }
@@ -188,13 +196,13 @@ RecordStore::Failures RecordStore::Put(Record record, const std::string& text, c
 RecordStore::Failures RecordStore::Erase(Record tombstone) {
   for (bool is_first = true;; is_first = false) {
     tombstone.expires_at = std::max(now_, tombstone.stamp) + kRecordLifeUs;
-    const StatusOr<TimeUs> local = local_.Merge(tombstone, outbox_);
+    const StatusOr<TimeUs> local = local_->Merge(tombstone, outbox_);
     TimeUs survivor = local.value_or(0);
     Failures failures;
     if (!outbox_.empty()) {
       RemoteRecords::Merged merged = remote_.Merge(tombstone, now_);
-      survivor = std::max({survivor, merged.survivor, cache_.Merge(tombstone).value_or(0)});
-      if (merged.complete) local_.MarkSent({tombstone}).IgnoreError();
+      survivor = std::max({survivor, merged.survivor, cache_->Merge(tombstone).value_or(0)});
+      if (merged.complete) local_->MarkSent({tombstone}).IgnoreError();
       failures = std::move(merged.failures);
     }
     if (!local.ok()) failures.push_back(LocalFailure(local.status()));
@@ -214,10 +222,10 @@ bool RecordStore::Tend(TimeUs now) {
   }
   if (std::abs(now - expired_at_) >= kExpiryTurnUs) {
     expired_at_ = now;
-    if (const Status status = local_.Expire(now); !status.ok() && options_.log) {
+    if (const Status status = local_->Expire(now); !status.ok() && options_.log) {
       options_.log(fmt::format("warning: responses cannot be stored in {}", MessageOf(status)));
     }
-    cache_.Expire(now).IgnoreError();
+    cache_->Expire(now).IgnoreError();
   }
   if (outbox_.empty()) return false;
   if (SendOutbox()) return true;
@@ -233,7 +241,7 @@ void RecordStore::Flush(TimeUs now) {
   for (bool more = true; more;) more = SendOutbox();
   int64_t cursor = 0;
   if (options_.local.directory.empty() &&
-      !local_.List(outbox_, 1, &cursor).value_or(std::vector<Record>()).empty()) {
+      !local_->List(outbox_, 1, &cursor).value_or(std::vector<Record>()).empty()) {
     options_.log(fmt::format(
         "some stored responses or deletions have not reached {}, and are lost without --kv-disk",
         options_.remote.name));
@@ -243,7 +251,7 @@ void RecordStore::Flush(TimeUs now) {
 // Sends one batch. True if the next one should follow at once.
 bool RecordStore::SendOutbox() {
   const std::vector<Record> batch =
-      local_.List(outbox_, kOutboxBatch, &outbox_cursor_).value_or(std::vector<Record>());
+      local_->List(outbox_, kOutboxBatch, &outbox_cursor_).value_or(std::vector<Record>());
   if (batch.empty()) {
     outbox_pause_.Reset();
     return false;
@@ -260,14 +268,14 @@ bool RecordStore::SendOutbox() {
     } else if (view.TombstoneOf(record) != nullptr) {
       sent.push_back(record);
     } else if (!pauses && view.possible_copies > 0) {
-      for (const Record& text : local_.Find({{record.name}, {}}).value_or(std::vector<Record>())) {
+      for (const Record& text : local_->Find({{record.name}, {}}).value_or(std::vector<Record>())) {
         if (!remote_.Merge(text, now_).complete) continue;
-        cache_.Merge(text).IgnoreError();
+        cache_->Merge(text).IgnoreError();
         sent.push_back(record);
       }
     }
   }
-  const bool progress = local_.MarkSent(sent).ok() && !sent.empty();
+  const bool progress = local_->MarkSent(sent).ok() && !sent.empty();
   if (!progress && !pauses && outbox_cursor_ == 0) outbox_pause_.Begin(now_);
   return progress;
 }
@@ -275,14 +283,14 @@ bool RecordStore::SendOutbox() {
 // Drops the cached texts that other servers have erased, so that an outage does not bring them back.
 void RecordStore::AuditCache() {
   std::vector<Record> batch =
-      cache_.List("", kAuditBatch, &cache_cursor_).value_or(std::vector<Record>());
+      cache_->List("", kAuditBatch, &cache_cursor_).value_or(std::vector<Record>());
   std::erase_if(batch, [](const Record& record) { return record.is_tombstone(); });
   if (batch.empty()) return;
   View view;
   view.Add(remote_.Find(TombstonesFor(batch), now_).records, now_);
   for (const Record& text : batch) {
     if (const Record* const tombstone = view.TombstoneOf(text))
-      cache_.Merge(*tombstone).IgnoreError();
+      cache_->Merge(*tombstone).IgnoreError();
   }
 }
 

@@ -9,6 +9,7 @@
 
 #include <functional>
 #include <map>
+#include <memory>
 #include <optional>
 #include <set>
 #include <string>
@@ -32,7 +33,9 @@ class RecordStore final : public RecordKeeper {
     std::function<void(const std::string& line)> log;  // Needed with a remote store.
   };
 
-  explicit RecordStore(Options options);
+  explicit RecordStore(const Options& options);
+  RecordStore(Options options, std::shared_ptr<RecordTable> local,
+              std::shared_ptr<RecordTable> cache);
 
   RecordResult Run(const RecordRequest& request, TimeUs now) override;
   bool Tend(TimeUs now) override;
@@ -53,8 +56,8 @@ class RecordStore final : public RecordKeeper {
   const Options options_;
   const RecordCodec codec_;
   const std::string outbox_;  // Empty without a remote store.
-  RecordTable local_;
-  RecordTable cache_{RecordTable::Options()};
+  const std::shared_ptr<RecordTable> local_;
+  const std::shared_ptr<RecordTable> cache_;
   RemoteRecords remote_;
 
   TimeUs now_ = 0;

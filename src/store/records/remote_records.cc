@@ -15,8 +15,7 @@ std::vector<UnconfirmedDrop> RemoteRecords::FollowMap(TimeUs now) {
   const auto cannot_be_used = [this](const StoreMap::Node& node) {
     if (members_.contains(node.address)) return false;
     const StatusOr<Url> url = ParseStoreUrl(options_.url_of(node.address));
-    if (url.ok())
-      members_[node.address] = {std::make_unique<RespPeer>(*url, options_.access), kNever};
+    if (url.ok()) members_[node.address] = {options_.open_peer(*url, options_.access), kNever};
     return !url.ok();
   };
   for (auto* nodes : {&map_.nodes, &map_.previous, &map_.leaving})

@@ -28,6 +28,7 @@ class RemoteRecords {
     std::function<StoreMap()> map;  // The current one.
     std::function<std::string(const std::string& address)> url_of;
     StoreAccess access;
+    RespPeer::Open open_peer = RespPeer::OverTcp;
   };
   struct Found {
     std::vector<Record> records;  // One for each copy.

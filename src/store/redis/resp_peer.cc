@@ -74,6 +74,10 @@ RespPeer::RespPeer(Url url, StoreAccess access)
     : url_(std::move(url)), access_(std::move(access)), is_cluster_(IsRedisCluster(url_)) {}
 
 void RespPeer::Run(std::span<Call> calls) {
+  if (!calls.empty()) calls.front().peer->Exchange(calls);
+}
+
+void RespPeer::Exchange(std::span<Call> calls) {
   std::vector<std::pair<Call*, RedisConnection*>> open;
   for (Call& call : calls) open.emplace_back(&call, nullptr);
   for (int round = 0; round < kPeerRounds && !open.empty(); ++round) {

@@ -6,6 +6,7 @@
 #ifndef KVASIR_STORE_REDIS_RESP_PEER_H_
 #define KVASIR_STORE_REDIS_RESP_PEER_H_
 
+#include <functional>
 #include <map>
 #include <memory>
 #include <span>
@@ -30,7 +31,13 @@ class RespPeer {
     bool failed() const { return reply.type == RespReply::Type::kError; }
   };
 
+  using Open = std::function<std::unique_ptr<RespPeer>(const Url&, const StoreAccess&)>;
+
   RespPeer(Url url, StoreAccess access);
+  virtual ~RespPeer() = default;
+  static std::unique_ptr<RespPeer> OverTcp(const Url& url, const StoreAccess& access) {
+    return std::make_unique<RespPeer>(url, access);
+  }
 
   // Sends all calls at once, and waits for their replies.
   static void Run(std::span<Call> calls);
@@ -41,6 +48,8 @@ class RespPeer {
   bool is_node() const { return IsStorageNode(url_); }
 
  private:
+  // Carries the calls of all peers on this one's network. The simulation has another network.
+  virtual void Exchange(std::span<Call> calls);
   RedisConnection& ConnectionFor(Call& call);
   bool Redirect(Call& call);
 

@@ -1,18 +1,12 @@
 #include "store/repair/mover.h"
 
-#include <pthread.h>
-#include <sys/resource.h>
-
 #include <algorithm>
-#include <chrono>
-#include <csignal>
 #include <utility>
 
 namespace kvasir {
 namespace {
 
-constexpr TimeUs kFetchTombstonesUs = 2'000'000, kLeastMoverPauseUs = 100'000;
-constexpr int kMoverNice = 10;
+constexpr TimeUs kFetchTombstonesUs = 2'000'000;
 
 std::vector<std::string> AddressesIn(const StoreMap& map) {
   std::vector<std::string> addresses;
@@ -24,60 +18,14 @@ std::vector<std::string> AddressesIn(const StoreMap& map) {
 
 }  // namespace
 
-Mover::Mover(Options options, NodeServer& server)
-    : options_(std::move(options)), server_(server), thread_([this] { Run(); }) {}
-
-Mover::~Mover() {
-  {
-    MutexLock lock(mutex_);
-    stopping_ = true;
-  }
-  changed_.NotifyAll();
-  thread_.join();
-}
-
-void Mover::Follow(const StoreMap& map) {
-  MutexLock lock(mutex_);
-  if (map.epoch == next_map_.epoch) return;
-  next_map_ = map;
-  changed_.NotifyAll();
-}
-
 MoverNumbers Mover::numbers() const {
   MutexLock lock(mutex_);
   return numbers_;
 }
 
-void Mover::Run() {
-  setpriority(PRIO_PROCESS, 0, kMoverNice);  // On Linux, 0 is this thread.
-  sigset_t all;
-  sigfillset(&all);
-  pthread_sigmask(SIG_BLOCK, &all, nullptr);
-  while (true) {
-    const TimeUs pause = std::min(fetch_at_, schedule_.due_at()) - SteadyClock().Now();
-    if (Wait(std::max(pause, kLeastMoverPauseUs))) {
-      if (SteadyClock().Now() >= fetch_at_) FetchTombstones();
-      PassIfDue();
-      continue;
-    }
-    StoreMap map;
-    {
-      MutexLock lock(mutex_);
-      if (stopping_) return;
-      map = next_map_;
-    }
-    Adopt(std::move(map));
-  }
-}
-
-// False as soon as there is a new map, or the mover stops.
-bool Mover::Wait(TimeUs pause) {
-  const auto end = std::chrono::steady_clock::now() + std::chrono::microseconds(pause);
-  MutexLock lock(mutex_);
-  while (!stopping_ && next_map_.epoch == map_.epoch) {
-    if (pause == 0 || !changed_.WaitUntil(mutex_, end)) return true;
-  }
-  return false;
+void Mover::Turn() {
+  if (SteadyClock().Now() >= fetch_at_) FetchTombstones();
+  PassIfDue();
 }
 
 void Mover::Adopt(StoreMap map) {
@@ -95,7 +43,7 @@ void Mover::Adopt(StoreMap map) {
   for (const std::string& address : addresses) {
     if (address == options_.address || peers_.contains(address)) continue;
     peers_[address].link =
-        std::make_unique<RespPeer>(*ParseStoreUrl(WithoutLogin(address)), options_.access);
+        options_.open_peer(*ParseStoreUrl(WithoutLogin(address)), options_.access);
   }
   FetchTombstones();
   schedule_.NoteMap(map_, SteadyClock().Now());
@@ -108,7 +56,7 @@ void Mover::Adopt(StoreMap map) {
 bool Mover::FetchTombstones() {
   bool same = true;
   for (auto& [address, peer] : peers_) {
-    if (!Wait(0)) break;
+    if (!wait_(0)) break;
     const std::string start = peer.start;
     const bool had_failed = !peer.problem.empty();
     FetchTombstonesOf(peer);
@@ -123,7 +71,7 @@ bool Mover::FetchTombstones() {
 }
 
 void Mover::FetchTombstonesOf(Peer& peer) {
-  for (bool more = true; more && Wait(0);) {
+  for (bool more = true; more && wait_(0);) {
     const StatusOr<RespReply> reply = peer.link->Ask({"KV.TOMBSTONES", peer.start, peer.cursor});
     peer.is_old = MessageOf(reply.status()).starts_with("ERR unknown command");
     peer.problem = peer.is_old ? "" : MessageOf(reply.status());
@@ -175,7 +123,7 @@ void Mover::PassIfDue() {
   }
   bool goes_on = true;
   pass.proceed = [&, sent_before = numbers().sent_bytes](TimeUs pause) {
-    goes_on = goes_on && Wait(pause) && (SteadyClock().Now() < fetch_at_ || FetchTombstones());
+    goes_on = goes_on && wait_(pause) && (SteadyClock().Now() < fetch_at_ || FetchTombstones());
     MutexLock lock(mutex_);
     numbers_.sent_bytes = sent_before + pass.sent_bytes;
     numbers_.unvisited_blocks = pass.unvisited_blocks;

@@ -1,16 +1,17 @@
 // Mover: drains, repairs and rebalances one storage node of a cluster (docs/dev/REPAIR.md).
 //
 // It fetches the tombstones of the other nodes, and makes the passes that PassSchedule asks for.
-// Thread: any; it has one of its own, of low priority.
+// Thread: one; any may call numbers().
 #ifndef KVASIR_STORE_REPAIR_MOVER_H_
 #define KVASIR_STORE_REPAIR_MOVER_H_
 
+#include <algorithm>
 #include <cstdint>
 #include <functional>
 #include <map>
 #include <memory>
 #include <string>
-#include <thread>
+#include <utility>
 
 #include "base/mutex.h"
 #include "store/repair/pass.h"
@@ -33,13 +34,18 @@ class Mover {
     std::string address;  // This node's, as in the map.
     StoreAccess access;
     std::function<void(const std::string& line)> log;
+    RespPeer::Open open_peer = RespPeer::OverTcp;
   };
 
-  // `server` must outlive it.
-  Mover(Options options, NodeServer& server);
-  ~Mover();
+  // `server` must outlive it. `wait` pauses, and returns false if the current work is to end.
+  Mover(Options options, NodeStorage& server, std::function<bool(TimeUs pause)> wait)
+      : options_(std::move(options)), server_(server), wait_(std::move(wait)) {}
 
-  void Follow(const StoreMap& map);  // Never waits.
+  void Adopt(StoreMap map);
+  void Turn();  // Does the work that is due.
+
+  TimeUs due_at() const { return std::min(fetch_at_, schedule_.due_at()); }
+  uint64_t epoch() const { return map_.epoch; }
   MoverNumbers numbers() const;
 
  private:
@@ -51,9 +57,6 @@ class Mover {
     std::string problem = {};
   };
 
-  void Run();
-  bool Wait(TimeUs pause);
-  void Adopt(StoreMap map);
   bool FetchTombstones();
   void FetchTombstonesOf(Peer& peer);
   void HandOverTombstones(Pass& pass);
@@ -61,21 +64,16 @@ class Mover {
   void Publish(const Pass& pass);
 
   const Options options_;
-  NodeServer& server_;
+  NodeStorage& server_;
+  const std::function<bool(TimeUs pause)> wait_;
 
-  // Only the thread uses these.
   StoreMap map_;
   std::map<std::string, Peer> peers_;  // By address.
   PassSchedule schedule_;
   TimeUs fetch_at_ = 0;
 
   mutable Mutex mutex_;
-  CondVar changed_;
-  StoreMap next_map_ KV_GUARDED_BY(mutex_);
-  bool stopping_ KV_GUARDED_BY(mutex_) = false;
   MoverNumbers numbers_ KV_GUARDED_BY(mutex_);
-
-  std::thread thread_;
 };
 
 }  // namespace kvasir

@@ -9,7 +9,7 @@
 #include <string>
 #include <vector>
 
-#include "store/node/node_server.h"
+#include "store/node/node_storage.h"
 #include "store/placement.h"
 #include "store/redis/resp_peer.h"
 #include "store/repair/copy_plan.h"
@@ -44,7 +44,7 @@ struct Pass {
     bool is_old = false;       // It runs release 0.3.0.
   };
 
-  NodeServer& server;
+  NodeStorage& server;
   const StoreMap& map;
   // Waits so long, and returns false if the pass is to end.
   std::function<bool(TimeUs pause)> proceed = {};

@@ -34,8 +34,8 @@ std::vector<CopyFacts> AskForRecords(Pass& pass, const std::vector<Record>& reco
     if (calls[i].failed()) {
       pass.Fail(node, calls[i].reply.text);
     } else if (const std::optional<Record> tombstone = Record::Decode(calls[i].reply.text)) {
-      pass.server.records().With(
-          [&](RecordTable& table) { table.Merge(*tombstone).IgnoreError(); });
+      pass.server.WithRecords(
+          [&](RecordService& own) { own.table().Merge(*tombstone).IgnoreError(); });
       states.clear();
     } else if (!states.empty()) {
       states[node] = calls[i].reply.number == 1 ? CopyState::kHeld : CopyState::kRoom;
@@ -68,8 +68,8 @@ void SendText(Pass& pass, const std::string& name, CopyFacts facts) {
   CopyPlan plan = PlanCopies(facts);
   if (pass.Sends(plan) && !plan.targets.empty()) {
     std::vector<Record> texts;
-    pass.server.records().With([&](RecordTable& table) {
-      texts = table.Find({{name}, {}}).value_or(texts);
+    pass.server.WithRecords([&](RecordService& own) {
+      texts = own.table().Find({{name}, {}}).value_or(texts);
     });
     for (; !texts.empty() && !plan.targets.empty(); plan = PlanCopies(facts)) {
       facts.states[plan.targets[0]] = SendRecord(pass, plan.targets[0], texts[0]);
@@ -91,8 +91,8 @@ void PassOverRecords(Pass& pass) {
   int64_t cursor = 0;
   do {
     StatusOr<std::vector<Record>> records;
-    pass.server.records().With(
-        [&](RecordTable& table) { records = table.List("", kRecordsAtOnce, &cursor); });
+    pass.server.WithRecords(
+        [&](RecordService& own) { records = own.table().List("", kRecordsAtOnce, &cursor); });
     if (!records.ok()) return pass.Fail(pass.self, std::string(MessageOf(records.status())));
     std::erase_if(*records,
                   [now = UnixTimeUs()](const Record& each) { return each.expires_at <= now; });

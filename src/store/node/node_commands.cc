@@ -1,0 +1,216 @@
+#include "store/node/node_commands.h"
+
+#include <algorithm>
+#include <cctype>
+#include <charconv>
+#include <cstring>
+
+#include "store/node/node_listing.h"
+
+namespace kvasir {
+namespace {
+
+constexpr size_t kRecordReplyBytes = size_t{256} << 10;  // Assumed before the size is known.
+constexpr const char* kWrongKey =
+    "-WRONGKEY this is a storage node of Kvasir, and its keys are ROOT:NAME\r\n";
+
+template <typename Number = uint32_t>
+std::optional<Number> WordAsNumber(std::string_view word) {
+  Number number = 0;
+  const auto [stop, error] = std::from_chars(word.data(), word.data() + word.size(), number);
+  if (error != std::errc() || stop != word.data() + word.size()) return std::nullopt;
+  return number;
+}
+
+// The names in a command's words from the third on.
+std::optional<std::vector<BlockHash>> NamesIn(const std::vector<std::string>& words) {
+  std::string joined;
+  for (size_t i = 2; i < words.size(); ++i) joined += words[i];
+  const size_t count = joined.size() / sizeof(BlockHash);
+  if (joined.size() % sizeof(BlockHash) != 0 || count > kMaxNodeFindNames) return std::nullopt;
+  std::vector<BlockHash> names(count);
+  for (size_t i = 0; i < count; ++i) {
+    std::memcpy(names[i].bytes.data(), &joined[i * sizeof(BlockHash)], sizeof(BlockHash));
+  }
+  return names;
+}
+
+NodeBlocks::Origin OriginOf(std::string_view kind) {
+  return {kind.starts_with("REPAIR"), kind == "MOVE",
+          WordAsNumber<uint64_t>(kind.substr(kind.find(':') + 1)).value_or(0)};
+}
+
+// The name comes from the client, and a line end in it would begin another reply.
+std::string UnknownCommand(std::string_view name) {
+  std::string shown(name.substr(0, 32));
+  std::replace_if(
+      shown.begin(), shown.end(), [](unsigned char c) { return std::isgraph(c) == 0; }, '?');
+  return fmt::format("-ERR unknown command '{}', or wrong arguments for it\r\n", shown);
+}
+
+}  // namespace
+
+TimeUs NodeReply::wait_to() const {
+  if (record != nullptr) return record->ready.load() ? 0 : kNever;
+  if (finding != nullptr) return finding->wait_to;
+  return block == nullptr ? 0 : std::min(block->wait_to, send_by);
+}
+
+NodeReply NodeCommands::Answer(std::string_view name, const Words& words, TimeUs now) {
+  now_ = now;
+  std::optional<NodeReply> reply = AnswerServer(name, words);
+  if (!reply.has_value()) reply = AnswerNode(name, words);
+  if (!reply.has_value()) reply = AnswerPerson(name, words);
+  return reply.has_value() ? *std::move(reply) : NodeReply{UnknownCommand(name)};
+}
+
+// nullopt: it is none of these commands, or its arguments are wrong.
+std::optional<NodeReply> NodeCommands::AnswerServer(std::string_view name, const Words& words) {
+  if (words.size() < 2) return std::nullopt;
+  if (name == "KV.HELLO") {
+    return NodeReply{words[1] == kNodeProtocolVersion
+                         ? kRespOk
+                         : "-VERSION the node is of another release of Kvasir\r\n"};
+  }
+  if (RecordService::Knows(name) && words.size() == 2) {
+    return NodeReply{.record = begin_record_(std::string(name), words[1]),
+                     .bytes = kRecordReplyBytes};
+  }
+  if (name == "KV.FIND") return Find(words);
+  if (name == "KV.GET" && words.size() == 4) {
+    const std::optional<NodeKey> key = NodeKey::Parse(words[1]);
+    const size_t bytes = WordAsNumber(words[2]).value_or(0);
+    const std::optional<uint32_t> ms = WordAsNumber(words[3]);
+    if (!key.has_value() || bytes == 0 || bytes > kMaxNodeBlockBytes || !ms.has_value()) {
+      return std::nullopt;
+    }
+    return NodeReply{.block = blocks_.Get(*key, bytes, now_), .send_by = now_ + TimeUs{*ms} * 1000};
+  }
+  if (name == "KV.DROP") {
+    const std::optional<BlockHash> root = BlockHashFromHex(words[1]);
+    if (!root.has_value()) return std::nullopt;
+    const auto age_us = words.size() > 2 ? ParseRecordTime(words[2]) : std::nullopt;
+    return NodeReply{blocks_.Clear(*root, age_us) ? kRespOk
+                                                  : "-ERR its disk fails; see its log\r\n"};
+  }
+  if (name == "KV.OWN" && words.size() == 3) {
+    const auto owner = BlockHashFromHex(words[1]), root = BlockHashFromHex(words[2]);
+    if (!owner.has_value() || !root.has_value()) return std::nullopt;
+    blocks_.Own(*owner, *root);
+    return NodeReply{kRespOk};
+  }
+  if (name != "KV.MISSED" || !WordAsNumber(words[1]).has_value()) return std::nullopt;
+  blocks_.totals().missed_copies += WordAsNumber(words[1]).value_or(0);
+  return NodeReply{kRespOk};
+}
+
+NodeReply NodeCommands::Find(const Words& words) {
+  const std::optional<BlockHash> root = BlockHashFromHex(words[1]);
+  std::optional<std::vector<BlockHash>> names = NamesIn(words);
+  if (!root.has_value() || !names.has_value()) return {UnknownCommand("KV.FIND")};
+  const size_t bytes = names->size() * sizeof(BlockHash);
+  return {.finding = blocks_.Find(*root, *std::move(names), now_), .bytes = bytes};
+}
+
+std::optional<NodeReply> NodeCommands::AnswerNode(std::string_view name, const Words& words) {
+  if (name == "KV.BURY" && words.size() == 2) {
+    const std::optional<Tombstone> tombstone = Tombstone::Parse(words[1]);
+    if (!tombstone.has_value()) return std::nullopt;
+    blocks_.Bury(*tombstone);
+    return NodeReply{kRespOk};
+  }
+  if (name == "KV.CLEARED" && words.size() == 3) {
+    const std::optional<BlockHash> root = BlockHashFromHex(words[1]);
+    const std::optional<TimeUs> age_us = ParseRecordTime(words[2]);
+    if (!root.has_value() || !age_us.has_value()) return std::nullopt;
+    blocks_.RepeatClear(*root, *age_us);
+    return NodeReply{kRespOk};
+  }
+  if (name == "KV.TOMBSTONES" && words.size() == 3) {
+    const std::string start = std::to_string(blocks_.started_at());
+    uint64_t cursor = words[1] == start ? WordAsNumber<uint64_t>(words[2]).value_or(0) : 0;
+    Words texts = blocks_.tombstones().After(&cursor);
+    texts.insert(texts.begin(), {start, std::to_string(cursor)});
+    return NodeReply{EncodeRespCommand(texts)};
+  }
+  if (name != "KV.STOCK" || words.size() < 2) return std::nullopt;
+  const std::optional<uint64_t> epoch = WordAsNumber<uint64_t>(words[1]);
+  const std::optional<std::vector<BlockHash>> names = NamesIn(words);
+  if (!epoch.has_value() || !names.has_value()) return std::nullopt;
+  const std::optional<NodeBlocks::Stock> stock = blocks_.StockOf(*epoch, *names, now_);
+  if (!stock.has_value())
+    return NodeReply{"-TRYAGAIN it follows another map, or its disk is busy\r\n"};
+  return NodeReply{fmt::format("*4\r\n+{}\r\n:{}\r\n:{}\r\n:{:d}\r\n", stock->held,
+                               stock->free_bytes, stock->victim_age_us, stock->serves)};
+}
+
+std::optional<NodeReply> NodeCommands::AnswerPerson(std::string_view name, const Words& words) {
+  const size_t count = words.size();
+  if (name == "PING" && count == 1) return NodeReply{"+PONG\r\n"};
+  if ((name == "PING" || name == "ECHO") && count == 2)
+    return NodeReply{EncodeRespString(words[1])};
+  if (name == "QUIT" || name == "CLIENT" || (name == "SELECT" && words.back() == "0")) {
+    return NodeReply{kRespOk};
+  }
+  if (name == "INFO") return NodeReply{EncodeRespString(NodeSummary(blocks_))};
+  if (name == "DBSIZE") return NodeReply{fmt::format(":{}\r\n", NodeBlockCount(blocks_))};
+  if (name == "SET") return NodeReply{"-ERR a node keeps only sealed blocks of KV\r\n"};
+  if (count < 2) return std::nullopt;
+  if (name == "SCAN") return NodeReply{ScanNode(blocks_.table(), words)};
+  const bool takes_many = name == "EXISTS" || name == "TOUCH" || name == "UNLINK" || name == "DEL";
+  const bool takes_one = name == "GET" || name == "STRLEN" || name == "TYPE";
+  if (takes_many || (takes_one && count == 2)) return AnswerForKeys(name, words);
+  return std::nullopt;
+}
+
+NodeReply NodeCommands::AnswerForKeys(std::string_view name, const Words& words) {
+  size_t held = 0;
+  for (size_t i = 1; i < words.size(); ++i) {
+    const std::optional<NodeKey> key = NodeKey::Parse(words[i]);
+    if (!key.has_value()) return {kWrongKey};
+    const size_t bytes = blocks_.SizeOf(*key).value_or(0);
+    if (name == "GET") return {.block = blocks_.Get(*key, bytes, now_)};
+    if (name == "STRLEN") return {fmt::format(":{}\r\n", bytes)};
+    if (name == "TYPE") return {bytes > 0 ? "+string\r\n" : "+none\r\n"};
+    if (name == "TOUCH") blocks_.Find(key->root, {key->name}, now_);
+    if (name == "UNLINK" || name == "DEL") blocks_.Delete(*key);
+    held += bytes > 0 ? 1 : 0;
+  }
+  return {fmt::format(":{}\r\n", held)};
+}
+
+// A block is received straight into the node's memory. Unknown values are thrown away.
+NodeCommands::Value NodeCommands::BeginValue(std::string_view name, const RespCommand& command) {
+  const Words& words = command.words;
+  const bool is_own = name == "KV.SET" && words.size() == 4;
+  const bool is_set = is_own || (name == "SET" && words.size() == 2);
+  const std::optional<NodeKey> key = is_set ? NodeKey::Parse(words[1]) : std::nullopt;
+  Value arriving;
+  if (key.has_value()) {
+    const auto transfer = blocks_.BeginSet(*key, command.value_bytes);
+    if (transfer->buffer.has_value()) {
+      arriving.place = transfer->buffer->bytes().first(command.value_bytes);
+    }
+    const TimeUs age = is_own ? TimeUs{WordAsNumber(words[2]).value_or(0)} * 1000 : 0;
+    arriving.finish = [this, transfer, age, origin = OriginOf(is_own ? words[3] : "")](TimeUs now) {
+      const NodeBlocks::Stored stored = blocks_.EndSet(*transfer, now - age, origin);
+      if (stored == NodeBlocks::Stored::kDamaged) {
+        return NodeReply{"-ERR the value is not the sealed block of that name\r\n"};
+      }
+      return NodeReply{stored == NodeBlocks::Stored::kYes ? kRespOk : kRespNil};
+    };
+  } else if (name == "REC.MERGE" && words.size() == 1) {
+    const auto value = std::make_shared<std::string>(command.value_bytes, '\0');
+    arriving.place = std::as_writable_bytes(std::span(*value));
+    arriving.finish = [this, value, bytes = value->size()](TimeUs) {
+      return NodeReply{.record = begin_record_("REC.MERGE", std::move(*value)), .bytes = bytes};
+    };
+  } else {
+    // With PING and a value, a client tries the path of its blocks.
+    const std::string other = name == "PING" ? "+PONG\r\n" : UnknownCommand(name);
+    arriving.finish = [text = is_set ? kWrongKey : other](TimeUs) { return NodeReply{text}; };
+  }
+  return arriving;
+}
+
+}  // namespace kvasir

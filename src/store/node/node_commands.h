@@ -1,0 +1,69 @@
+// NodeCommands: carries out the commands of store/node/node_protocol.h for a client that has logged in.
+// It knows no connection. Thread: the node's.
+#ifndef KVASIR_STORE_NODE_NODE_COMMANDS_H_
+#define KVASIR_STORE_NODE_NODE_COMMANDS_H_
+
+#include <functional>
+#include <memory>
+#include <optional>
+#include <span>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "store/node/node_blocks.h"
+#include "store/node/node_records.h"
+#include "store/redis/resp.h"
+
+namespace kvasir {
+
+inline constexpr const char* kRespOk = "+OK\r\n";
+inline constexpr const char* kRespNil = "$-1\r\n";
+
+// A text, or an answer for which the disk may still be working.
+struct NodeReply {
+  std::string text = {};
+  std::shared_ptr<const NodeBlocks::Finding> finding = nullptr;
+  std::shared_ptr<const NodeBlocks::Transfer> block = nullptr;
+  std::shared_ptr<const NodeRecords::Answer> record = nullptr;
+  TimeUs send_by = kNever;  // A later block is of no use.
+  size_t bytes = 0;         // The memory that it holds.
+
+  TimeUs wait_to() const;
+};
+
+class NodeCommands {
+ public:
+  using Words = std::vector<std::string>;
+  // As NodeRecords::Begin.
+  using BeginRecord =
+      std::function<std::shared_ptr<const NodeRecords::Answer>(std::string, std::string)>;
+  // A large last argument that is still arriving.
+  struct Value {
+    std::span<std::byte> place;                   // Empty: it is thrown away.
+    std::function<NodeReply(TimeUs now)> finish;  // It also owns the memory of `place`.
+  };
+
+  NodeCommands(NodeBlocks& blocks, BeginRecord begin_record)
+      : blocks_(blocks), begin_record_(std::move(begin_record)) {}
+
+  // `name` is the first word in upper case.
+  NodeReply Answer(std::string_view name, const Words& words, TimeUs now);
+  Value BeginValue(std::string_view name, const RespCommand& command);
+
+ private:
+  std::optional<NodeReply> AnswerServer(std::string_view name, const Words& words);
+  std::optional<NodeReply> AnswerNode(std::string_view name, const Words& words);
+  std::optional<NodeReply> AnswerPerson(std::string_view name, const Words& words);
+  NodeReply Find(const Words& words);
+  NodeReply AnswerForKeys(std::string_view name, const Words& words);
+
+  NodeBlocks& blocks_;
+  const BeginRecord begin_record_;
+  TimeUs now_ = 0;
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_STORE_NODE_NODE_COMMANDS_H_

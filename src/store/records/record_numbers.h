@@ -1,0 +1,23 @@
+// The state of a store of responses, for /health and the metrics. Thread: a value.
+#ifndef KVASIR_STORE_RECORDS_RECORD_NUMBERS_H_
+#define KVASIR_STORE_RECORDS_RECORD_NUMBERS_H_
+
+#include <cstdint>
+#include <string>
+
+namespace kvasir {
+
+struct RecordNumbers {
+  std::string problem = {};  // Why responses cannot be stored, read or erased; empty if they can.
+  uint64_t bytes = 0;
+  uint64_t limit_bytes = 0;
+  // The rest are totals since this process started.
+  uint64_t displaced_count = 0;
+  uint64_t expired_count = 0;
+  uint64_t corrupt_count = 0;  // Times that a corrupt copy was read.
+  uint64_t dropped_tombstone_count = 0;
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_STORE_RECORDS_RECORD_NUMBERS_H_

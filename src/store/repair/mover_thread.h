@@ -1,0 +1,35 @@
+// MoverThread: runs a Mover on a thread of low priority. Thread: any.
+#ifndef KVASIR_STORE_REPAIR_MOVER_THREAD_H_
+#define KVASIR_STORE_REPAIR_MOVER_THREAD_H_
+
+#include <thread>
+
+#include "base/mutex.h"
+#include "store/repair/mover.h"
+
+namespace kvasir {
+
+class MoverThread {
+ public:
+  // `server` must outlive it.
+  MoverThread(Mover::Options options, NodeStorage& server);
+  ~MoverThread();
+
+  void Follow(const StoreMap& map);  // Never waits.
+  MoverNumbers numbers() const { return mover_.numbers(); }
+
+ private:
+  void Run();
+  bool Wait(TimeUs pause);
+
+  Mover mover_;
+  Mutex mutex_;
+  CondVar changed_;
+  StoreMap next_map_ KV_GUARDED_BY(mutex_);
+  bool stopping_ KV_GUARDED_BY(mutex_) = false;
+  std::thread thread_;
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_STORE_REPAIR_MOVER_THREAD_H_

@@ -1,0 +1,275 @@
+#include "world.h"
+
+#include <algorithm>
+#include <cstring>
+
+#include "base/check.h"
+#include "store/node/node_commands.h"
+
+namespace kvasir {
+namespace {
+
+constexpr TimeUs kFirstTime = 20'000 * kDay;
+
+RespReply ErrorReply(std::string text) { return {RespReply::Type::kError, std::move(text), 0, {}}; }
+
+// Stands for the disk from which a restarted node reads its blocks and tombstones.
+void Restore(const NodeBlocks& from, NodeBlocks& to) {
+  for (const DiskIndex::Entry& entry : from.table().List({}, 1000)) {
+    const auto transfer = to.BeginSet({entry.root, entry.name}, entry.bytes);
+    std::ranges::copy(from.table().Get(entry.name, entry.bytes)->bytes(),
+                      transfer->buffer->bytes().begin());
+    to.EndSet(*transfer, entry.stamp, {.moved = true});
+  }
+  uint64_t cursor = 0;
+  for (const std::string& text : from.tombstones().After(&cursor)) to.Bury(*Tombstone::Parse(text));
+}
+
+// What a node of 0.4.0 says to a command that came later; empty if it knows the command.
+std::string RefusalOfOldNode(const RespPeer::Call& call) {
+  static const std::set<std::string> known = {"REC.TEXT", "REC.TOMBSTONE", "REC.MERGE", "REC.HAS",
+                                              "REC.ROOM"};
+  const std::string& name = call.words[0];
+  if (name.starts_with("REC.") && !known.contains(name))
+    return "ERR unknown command '" + name + "', or wrong arguments for it";
+  const std::string& last = call.value != nullptr ? *call.value : call.words.back();
+  return last.starts_with("KVREC2") ? "ERR the value is not a record of version 1" : "";
+}
+
+}  // namespace
+
+class World::Peer final : public RespPeer {
+ public:
+  Peer(World& world, Process& from, const Url& url, const StoreAccess& access)
+      : RespPeer(url, access), world_(world), from_(from), to_("node://" + url.server().Text()) {}
+
+ private:
+  void Exchange(std::span<Call> calls) override {
+    world_.between_messages();
+    // A connection that breaks loses one request or reply, and all later ones.
+    const size_t breaks_at =
+        world_.loses_messages && world_.OneIn(8) ? world_.Below(calls.size()) : calls.size();
+    for (size_t i = 0; i < calls.size(); ++i) {
+      Call& call = calls[i];
+      const bool is_lost = i >= breaks_at && call.peer == calls[breaks_at].peer;
+      if (!is_lost || (i == breaks_at && world_.OneIn(2)))
+        call.reply = world_.Send(from_, static_cast<Peer*>(call.peer)->to_, call);
+      if (is_lost) call.reply = ErrorReply("it closed the connection");
+    }
+  }
+
+  World& world_;
+  Process& from_;
+  const std::string to_;
+};
+
+World::World(uint64_t seed, bool prints) : random_(seed), prints_(prints) {
+  MachineClock::true_time = kFirstTime;
+  reader_.KeepLargeValues(kMaxRecordBytes);
+  Log(fmt::format("copies {}, small quotas {}, skew {}, store key {}", copies, has_small_quotas,
+                  has_skew, key.has_value()));
+  for (size_t count = has_nodes ? 1 + Below(3) : 0; count > 0; --count) AddNode();
+  for (const char* name : {"server0", "server1"}) {
+    ServerProcess& server = servers.emplace_back();
+    server.address = name;
+    server.drive = RecordDisk::Take(kMemoryRecordsBytes);
+    Start(server);
+  }
+}
+
+void World::Log(const std::string& line) {
+  digest = 31 * digest + std::hash<std::string>()(line) + static_cast<uint64_t>(now());
+  if (prints_) fmt::print("{:12.3f} {}\n", static_cast<double>(now() - kFirstTime) / kSecond, line);
+}
+
+RespPeer::Open World::NetworkOf(Process& from) {
+  return [this, &from](const Url& url, const StoreAccess& access) {
+    return std::make_unique<Peer>(*this, from, url, access);
+  };
+}
+
+NodeProcess& World::AddNode() {
+  NodeProcess& node = nodes.emplace_back();
+  node.address = fmt::format("node://n{}:1", nodes.size() - 1);
+  node.is_old = has_old_nodes && OneIn(2);
+  node.drive = RecordDisk::Take(has_small_quotas && !OneIn(4) ? 2500 : kMemoryRecordsBytes);
+  Start(node);
+  return node;
+}
+
+void World::Start(NodeProcess& node) {
+  Log("start " + node.address + (node.is_old ? " of 0.4.0" : ""));
+  ++MachineClock::true_time;
+  node.clock.skew = has_skew ? static_cast<TimeUs>(Below(kMaxSkew)) : 0;
+  const MachineClock::Use use(node.clock);
+  const auto allocate = [](size_t bytes) {
+    const std::shared_ptr<std::byte[]> memory(new std::byte[bytes]);
+    return BlockBuffer({memory.get(), bytes}, memory);
+  };
+  const auto before = std::exchange(
+      node.blocks,
+      std::make_unique<NodeBlocks>(NodeTable(*BlockMemory::Create(120 << 10, allocate), false),
+                                   nullptr, /*in_cluster=*/true));
+  if (before != nullptr) Restore(*before, *node.blocks);
+  node.records = std::make_unique<RecordService>(*node.drive->table);
+  const auto wait = [this, &node](TimeUs pause) {
+    if (pause > 0) node.clock.waited += std::max(pause, kSecond);
+    return node.runs && !(node.has_etcd && node.mover->epoch() < map().epoch && OneIn(2));
+  };
+  node.mover = std::make_unique<Mover>(
+      Mover::Options{node.address, {}, [](const std::string&) {}, NetworkOf(node)}, node, wait);
+  node.runs = true;
+  node.drains = node.is_unaware = false;
+  node.map = {};
+}
+
+void World::Start(ServerProcess& server) {
+  Log("start " + server.address);
+  server.clock.skew = has_skew ? static_cast<TimeUs>(Below(kMaxSkew)) : 0;
+  RecordStore::Options options;
+  options.key = key;
+  options.log = [](const std::string&) {};
+  options.remote.name = has_nodes ? "etcd://etcd" : "";
+  options.remote.map = [&server] { return server.map; };
+  options.remote.url_of = [](const std::string& address) { return address; };
+  options.remote.open_peer = NetworkOf(server);
+  server.cache = RecordDisk::Take(kMemoryRecordsBytes);
+  server.store = std::make_unique<RecordStore>(options, server.drive->table, server.cache->table);
+  server.runs = true;
+  server.map = {};
+  FollowEtcd(server);
+}
+
+bool World::IsIn(const StoreMap& map, const NodeProcess& node) {
+  return std::ranges::count(map.nodes, node.address, &StoreMap::Node::address) > 0;
+}
+
+// One MapAgreement stands for those of all processes; cluster_map_test.cc lets several compete.
+void World::TurnEtcd() {
+  bool has_changed = false;
+  for (NodeProcess& node : nodes) {
+    const auto key_of_node = [&] { return std::string(kClusterNodePrefix) + node.address; };
+    if (node.runs && node.has_etcd) {
+      node.lease_ends_at = now() + kNodeLeaseSeconds * kSecond;
+      if (announced_.contains(node.address) && announced_[node.address] == node.drains) continue;
+      announced_[node.address] = node.drains;
+      etcd_[key_of_node()].value = NodeToJson({node.address, 1, "", node.drains});
+      has_changed = true;
+    } else if (now() >= node.lease_ends_at && announced_.erase(node.address) > 0) {
+      etcd_.erase(key_of_node());
+      has_changed = true;
+    }
+  }
+  if (!has_changed && now() < agreement_.wake_at()) return;
+  while (const auto swap = agreement_.Plan(etcd_, now())) {
+    const std::string json = MapToJson(swap->map);
+    etcd_[std::string(kClusterMapKey)] = {"", json, swap->revision + 1, 1};
+    agreement_.Commit();
+    Log(json);
+  }
+}
+
+bool World::FollowEtcd(Process& process) {
+  if (!process.has_etcd || process.map.epoch == map().epoch) return false;
+  process.map = map();
+  return true;
+}
+
+void World::Turn(NodeProcess& node) {
+  if (!node.runs || node.clock.use_count > 0) return;
+  const MachineClock::Use use(node.clock);
+  if (FollowEtcd(node)) {
+    if (IsIn(node.map, node)) node.is_unaware = false;
+    node.mover->Adopt(node.map);
+  }
+  if (now() >= node.tend_at) node.tend_at = now() + node.records->Tend();
+  if (SteadyClock().Now() < node.mover->due_at()) return;
+  node.mover->Turn();
+}
+
+void World::Pass(TimeUs duration) {
+  for (const TimeUs end = now() + duration; now() < end;) {
+    MachineClock::true_time += kSecond;
+    TurnEtcd();
+    for (size_t i = 0, count = nodes.size(), first = Below(count + 1); i < count; ++i) {
+      NodeProcess& node = nodes[(first + i) % count];
+      if (node.crashes && node.runs) {
+        node.runs = OneIn(3);
+      } else if (node.crashes && now() / kSecond % 10 == 0) {
+        Start(node);
+      }
+      if (!OneIn(5)) Turn(node);
+    }
+    for (ServerProcess& server : servers) {
+      if (!server.runs || OneIn(5)) continue;
+      if (server.has_etcd) server.lease_ends_at = now() + kNodeLeaseSeconds * kSecond;
+      FollowEtcd(server);
+      if (now() < server.tend_at) continue;
+      // Less often than a real server, which widens every race and saves time.
+      server.tend_at = now() + static_cast<TimeUs>(Below(30 * kSecond));
+      const MachineClock::Use use(server.clock);
+      for (bool more = true; more;) more = server.store->Tend(UnixTimeUs());
+    }
+  }
+}
+
+RecordResult World::Run(ServerProcess& server, const RecordRequest& request) {
+  MachineClock::true_time += 1000;
+  const MachineClock::Use use(server.clock);
+  RecordResult result = server.store->Run(request, UnixTimeUs());
+  while (result.resume != nullptr) result = result.resume(UnixTimeUs());
+  for (const UnconfirmedDrop& failure : result.failures)
+    Log("  " + failure.address + ": " + failure.reason);
+  return result;
+}
+
+RespReply World::Send(Process& from, const std::string& to, const RespPeer::Call& call) {
+  ++MachineClock::true_time;
+  NodeProcess& node = *std::ranges::find(nodes, to, &NodeProcess::address);
+  if (!from.runs || !Reaches(from, node)) return ErrorReply("it does not answer");
+  // Refusing its new commands makes an old node's repair fall back to the old ones.
+  if (from.is_old || node.is_old) {
+    if (std::string refusal = RefusalOfOldNode(call); !refusal.empty()) return ErrorReply(refusal);
+  }
+  const std::string bytes = Answer(node, call);
+  digest = 31 * digest + std::hash<std::string>()(to) + call.words[0].size() +
+           static_cast<uint8_t>(bytes[0]);
+  if (prints_ && call.value != nullptr && call.words[0] == "REC.MERGE")
+    fmt::print("{:15}{} to {}: {:.60} {}", "", from.address, to, *call.value, bytes);
+  for (std::string_view rest = bytes;;) {
+    const std::array<iovec, 2> spaces = reader_.Space();
+    const iovec& space = spaces[spaces[0].iov_len > 0 ? 0 : 1];
+    const size_t count = rest.copy(static_cast<char*>(space.iov_base), space.iov_len);
+    KV_CHECK(count > 0);
+    reader_.Received(count);
+    rest.remove_prefix(count);
+    if (std::optional<RespReply> reply = reader_.Next({}).value()) return *std::move(reply);
+  }
+}
+
+std::string World::Answer(NodeProcess& node, const RespPeer::Call& call) {
+  const MachineClock::Use use(node.clock);
+  NodeCommands commands(*node.blocks,
+                        [&node](const std::string& command, const std::string& argument) {
+                          auto answer = std::make_shared<NodeRecords::Answer>();
+                          answer->resp = node.records->Answer(command, argument);
+                          return answer;
+                        });
+  std::span<const std::byte> value;
+  if (call.value != nullptr) value = std::as_bytes(std::span(*call.value));
+  if (call.block != nullptr) value = call.block->bytes();
+  NodeReply reply;
+  if (value.empty()) {
+    reply = commands.Answer(call.words[0], call.words, SteadyClock().Now());
+  } else {
+    const NodeCommands::Value arriving =
+        commands.BeginValue(call.words[0], {call.words, value.size()});
+    std::copy_n(value.begin(), arriving.place.size(), arriving.place.begin());
+    reply = arriving.finish(SteadyClock().Now());
+  }
+  if (reply.finding != nullptr) return "+" + reply.finding->held + "\r\n";
+  if (reply.block != nullptr) return reply.block->buffer.has_value() ? kRespOk : kRespNil;
+  return reply.record != nullptr ? reply.record->resp : reply.text;
+}
+
+}  // namespace kvasir

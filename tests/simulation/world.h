@@ -1,0 +1,121 @@
+// World: storage nodes, servers and etcd on a simulated network (docs/dev/SIMULATION.md).
+//
+// Calls block, as in the product. Processes interleave because `between_messages` may run others.
+// Thread: one.
+#ifndef KVASIR_TESTS_SIMULATION_WORLD_H_
+#define KVASIR_TESTS_SIMULATION_WORLD_H_
+
+#include <deque>
+#include <functional>
+#include <memory>
+#include <optional>
+#include <random>
+#include <set>
+#include <string>
+#include <vector>
+
+#include "cluster/map_agreement.h"
+#include "machine.h"
+#include "store/records/record_store.h"
+#include "store/repair/mover.h"
+
+namespace kvasir {
+
+struct Process {
+  std::string address;
+  MachineClock clock;
+  std::shared_ptr<RecordDisk> drive;
+  StoreMap map;  // As it has last heard from etcd.
+  bool runs = false;
+  bool has_etcd = true;
+  std::set<std::string> cut_from;  // It cannot call these addresses.
+  bool is_old = false;             // It speaks the protocol of 0.4.0.
+  TimeUs lease_ends_at = 0;
+  TimeUs tend_at = 0;
+};
+
+struct NodeProcess final : Process, NodeStorage {
+  void WithBlocks(const std::function<void(NodeBlocks&)>& job) override { job(*blocks); }
+  void WithRecords(const std::function<void(RecordService&)>& job) override { job(*records); }
+  const DiskStore* disk() const override { return nullptr; }
+
+  std::unique_ptr<NodeBlocks> blocks;
+  std::unique_ptr<RecordService> records;
+  std::unique_ptr<Mover> mover;
+  StoreMap saved_map;
+  bool drains = false;
+  bool is_gone = false;  // For good.
+  bool crashes = false;  // In a loop.
+  // It was running outside the map when an erasure succeeded, and has not rejoined since.
+  bool is_unaware = false;
+};
+
+struct ServerProcess : Process {
+  std::shared_ptr<RecordDisk> cache;
+  std::unique_ptr<RecordStore> store;
+};
+
+class World {
+ public:
+  static constexpr TimeUs kMaxSkew = 2 * kSecond;
+
+  World(uint64_t seed, bool prints);
+  ~World() { MachineClock::true_time = 0; }  // GoogleTest reads this clock too.
+
+  size_t Below(size_t count) { return random_() % count; }
+  bool OneIn(size_t count) { return Below(count) == 0; }
+  static TimeUs now() { return MachineClock::true_time; }
+  void Log(const std::string& line);
+
+  NodeProcess& AddNode();
+  void Start(NodeProcess& node);
+  void Start(ServerProcess& server);
+  void Pass(TimeUs duration);
+  // Lets one process do its background work, unless it is in the middle of a call.
+  void Turn(NodeProcess& node);
+  RecordResult Run(ServerProcess& server, const RecordRequest& request);
+  RespReply Send(Process& from, const std::string& to, const RespPeer::Call& call);
+
+  const StoreMap& map() const { return agreement_.map(); }
+  static bool IsIn(const StoreMap& map, const NodeProcess& node);
+  static bool Reaches(const Process& from, const Process& to) {
+    return to.runs && !from.cut_from.contains(to.address);
+  }
+
+ private:
+  std::mt19937_64 random_;
+
+ public:
+  // The seed's set-up.
+  const bool has_nodes = !OneIn(12);  // Otherwise each server keeps its own responses.
+  const uint32_t copies = OneIn(4) ? 1 : OneIn(6) ? 3 : 2;
+  const bool has_small_quotas = OneIn(5);
+  const bool has_old_nodes = OneIn(8);
+  const bool has_skew = OneIn(3);
+  const std::optional<BlockCodec::Key> key =
+      OneIn(2) ? std::optional(BlockCodec::Key{1}) : std::nullopt;
+
+  std::deque<NodeProcess> nodes;
+  std::deque<ServerProcess> servers;
+  bool loses_messages = false;
+  std::function<void()> between_messages = [] {};
+  uint64_t digest = 0;  // Covers every logged line and the order of all messages.
+
+ private:
+  class Peer;
+
+  void TurnEtcd();
+  bool FollowEtcd(Process& process);
+  RespPeer::Open NetworkOf(Process& from);
+  std::string Answer(NodeProcess& node, const RespPeer::Call& call);
+
+  const bool prints_;
+  EtcdEntries etcd_;
+  std::map<std::string, bool> announced_;  // Whether each node with a lease drains.
+  MapAgreement agreement_{{.partitioner = {}, .copies = copies}};
+  RespReader reader_;
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_TESTS_SIMULATION_WORLD_H_
