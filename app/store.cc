@@ -17,6 +17,7 @@
 #include "cli/metrics_port.h"
 #include "cli/network_options.h"
 #include "cli/output.h"
+#include "cluster/saved_map.h"
 #include "http/server.h"
 #include "io/file_watch.h"
 #include "io/signals.h"
@@ -89,6 +90,7 @@ std::string NodeMetrics(const NodeServer& server, const MoverNumbers& moves, con
              "Stored responses that lack a copy; one of their holders counts them",
              moves.responses.lacking);
   text.Counter("kvasir_node_moved_bytes_total", "Bytes copied to other nodes", moves.sent_bytes);
+  server.record_numbers().AppendTo(&text);
   if (!has_disk) return text.Take();
   text.Gauge("kvasir_node_disk_blocks", "Blocks on the disk", now.disk.blocks);
   text.Gauge("kvasir_node_disk_bytes", "Bytes of blocks on the disk", now.disk.bytes);
@@ -213,16 +215,21 @@ class StoreCommand : public Command {
                          KVASIR_VERSION, node.listen.Text(), ShownBytes(node.memory_bytes),
                          eviction_, disk_.has_value() ? ", disk " + *disk_ : "",
                          TransportsOf(node.door)));
-    KV_ASSIGN_OR_RETURN(const std::unique_ptr<ClusterSeat> seat,
-                        etcd_.TakeSeat(node.listen.host, server->port(), weight_, login));
+    SavedMap saved(node.records.directory);
+    KV_ASSIGN_OR_RETURN(
+        const std::unique_ptr<ClusterSeat> seat,
+        etcd_.TakeSeat(node.listen.host, server->port(), weight_, login, saved.map()));
     login_.WatchNode(files, &login, seat.get());
     etcd_.Watch(files);
     std::optional<MoverThread> mover;
-    if (seat != nullptr) mover.emplace(Mover::Options{seat->address(), peers, LogLine}, *server);
+    if (seat != nullptr)
+      mover.emplace(Mover::Options{seat->address(), peers, LogLine, saved.map().epoch}, *server);
     do {
       if (mover.has_value()) {
-        mover->Follow(seat->map());
+        const StoreMap map = seat->map();
+        mover->Follow(map.epoch != 0 ? map : saved.map());
         moves_.Set(mover->numbers());
+        if (moves_.get().current_epoch == map.epoch) saved.Save(map);
         seat->Update(ReportOf(server->numbers(), moves_.get()));
       }
       files.Poll();
@@ -240,6 +247,7 @@ class StoreCommand : public Command {
                              kNodePort);
     }
     options.listen = *address;
+    options.log = LogLine;
     options.in_cluster = etcd_.url.has_value();
     KV_ASSIGN_OR_RETURN(options.memory_bytes, ParseByteSize(memory_));
     const uint64_t all = static_cast<uint64_t>(::sysconf(_SC_PHYS_PAGES)) *
@@ -274,13 +282,15 @@ class StoreCommand : public Command {
                                                      const FileWatch& files,
                                                      const NodeServer& node) const {
     std::vector<HttpRoute> routes;
-    routes.push_back(
-        {"GET", "/health", [&node](std::shared_ptr<HttpExchange> exchange) {
-           // With a disk that fails, the node still keeps KV in memory.
-           const std::string problem = node.problem();
-           const Json json = {{"status", "ok"}, {"disk", problem.empty() ? "ok" : problem}};
-           exchange->Reply(200, "application/json", DumpJson(json));
-         }});
+    routes.push_back({"GET", "/health", [&node](std::shared_ptr<HttpExchange> exchange) {
+                        // With a disk that fails, the node still keeps KV in memory.
+                        const std::string problem = node.problem();
+                        Json json = {{"status", "ok"}, {"disk", problem.empty() ? "ok" : problem}};
+                        if (const RecordNumbers records = node.record_numbers();
+                            !records.problem.empty())
+                          json["responses"] = records.problem;
+                        exchange->Reply(200, "application/json", DumpJson(json));
+                      }});
     const auto source = [&node, &options, this](const auto& done) {
       done(NodeMetrics(node, moves_.get(), options.door, disk_.has_value()));
     };

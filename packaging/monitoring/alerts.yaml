@@ -62,6 +62,15 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations: {summary: "Data on the node {{ $labels.instance }} lacks a copy. See kvasir cluster status."}
+      - alert: KvasirResponsesFail
+        expr: kvasir_responses_up == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} cannot store, read or erase some responses. Its GET /health says why."}
+      - alert: KvasirResponsesDisplaced
+        expr: increase(kvasir_responses_displaced_total[1h]) > 0 or increase(kvasir_responses_dropped_tombstones_total[1h]) > 0
+        labels: {severity: warning}
+        annotations: {summary: "The quota for stored responses on {{ $labels.instance }} is full, so conversations end early."}
       - alert: KvasirCertificateExpires
         expr: (kvasir_http_certificate_expiry_timestamp_seconds or kvasir_node_certificate_expiry_timestamp_seconds) - time() < 14 * 86400
         labels: {severity: warning}

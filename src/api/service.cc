@@ -98,10 +98,11 @@ std::string ApiService::MetricsText(const std::optional<std::string>& only_key) 
     engine->unsaved_values += responses_->unsaved_count();
     stores = StatesOf(*served->engine);
   }
-  PrometheusText by_key;
-  metrics_.keys().AppendTo("kvasir_api_key", only_key, &by_key);
+  PrometheusText more;
+  metrics_.keys().AppendTo("kvasir_api_key", only_key, &more);
+  if (options_.parent_pass.empty()) responses_->numbers().AppendTo(&more);
   return metrics_.Render(options_.served_names.front(), engine, http_counters(), stores) +
-         by_key.Take();
+         more.Take();
 }
 
 uint64_t ApiService::NextRandom() {

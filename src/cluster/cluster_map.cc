@@ -61,13 +61,18 @@ bool ReadNodes(const Json& object, const char* name, std::vector<StoreMap::Node>
 }  // namespace
 
 std::string MapToJson(const StoreMap& map) {
-  return DumpJson(Json({{"epoch", map.epoch},
-                        {"partitioner", PartitionerName(map.partitioner)},
-                        {"copies", map.copies},
-                        {"nodes", NodesToJson(map.nodes)},
-                        {"previous", NodesToJson(map.previous)},
-                        {"previous_partitioner", PartitionerName(map.previous_partitioner)},
-                        {"leaving", NodesToJson(map.leaving)}}));
+  Json json({{"epoch", map.epoch},
+             {"partitioner", PartitionerName(map.partitioner)},
+             {"copies", map.copies},
+             {"nodes", NodesToJson(map.nodes)},
+             {"previous", NodesToJson(map.previous)},
+             {"previous_partitioner", PartitionerName(map.previous_partitioner)},
+             {"leaving", NodesToJson(map.leaving)}});
+  for (const auto& [address, term] : map.terms) {
+    json["terms"][address] = {
+        {"first", term.first_epoch}, {"last", term.last_epoch}, {"gone_at", term.gone_at}};
+  }
+  return DumpJson(json);
 }
 
 std::optional<StoreMap> MapFromJson(std::string_view text) {
@@ -84,10 +89,17 @@ std::optional<StoreMap> MapFromJson(std::string_view text) {
       map.nodes.empty()) {
     return std::nullopt;
   }
-  // These two fields are optional.
+  // The other fields are optional.
   map.previous_partitioner =
       PartitionerFromName(TextField(json, "previous_partitioner")).value_or(map.partitioner);
   if (!ReadNodes(json, "leaving", &map.leaving)) map.leaving.clear();
+  const Json terms = json.value("terms", Json());
+  for (const auto& [address, term] : terms.items()) {
+    if (!IsStoreAddress(address) || map.terms.size() == 2 * kMaxNodes) continue;
+    map.terms[address] = {NumberField(term, "first", *epoch).value_or(0),
+                          NumberField(term, "last", *epoch - 1).value_or(0),
+                          static_cast<TimeUs>(NumberField(term, "gone_at", kMaxEpoch).value_or(0))};
+  }
   return map;
 }
 
@@ -146,6 +158,25 @@ StoreMap NextMap(const StoreMap& current, const std::vector<ClusterNode>& live,
   }
   ++next.epoch;
   return next;
+}
+
+void NoteTerms(const StoreMap& current, TimeUs now, StoreMap* next) {
+  const auto is_in = [](const std::vector<StoreMap::Node>& nodes, const std::string& address) {
+    return std::ranges::count(nodes, address, &StoreMap::Node::address) > 0;
+  };
+  for (const StoreMap::Node& node : current.nodes)
+    next->terms[node.address].last_epoch = current.epoch;
+  for (const StoreMap::Node& node : next->nodes) {
+    StoreMap::Term& term = next->terms[node.address];
+    term = {is_in(current.nodes, node.address) ? term.first_epoch : next->epoch};
+  }
+  for (auto& [address, term] : next->terms) {
+    const bool is_there = is_in(next->nodes, address) || is_in(next->leaving, address);
+    if (is_there || term.gone_at == 0) term.gone_at = is_there ? 0 : now;
+  }
+  std::erase_if(next->terms, [now](const auto& each) {
+    return each.second.gone_at != 0 && !each.second.IsAwaited(now);
+  });
 }
 
 }  // namespace kvasir

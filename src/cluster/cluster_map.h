@@ -58,6 +58,9 @@ ClusterState ReadClusterState(const EtcdEntries& entries);
 StoreMap NextMap(const StoreMap& current, const std::vector<ClusterNode>& live,
                  const MapWishes& wishes);
 
+// Updates the terms of `next`, which replaces `current` at the Unix time `now`.
+void NoteTerms(const StoreMap& current, TimeUs now, StoreMap* next);
+
 }  // namespace kvasir
 
 #endif  // KVASIR_CLUSTER_CLUSTER_MAP_H_

@@ -19,6 +19,7 @@ StatusOr<std::unique_ptr<ClusterSeat>> ClusterSeat::Take(Options options) {
                   fmt::format("{}:{}", options.host, seat->control_->port()), false};
   seat->address_ = membership.node->address;
   membership.log = std::move(options.log);
+  membership.saved_map = std::move(options.saved_map);
   membership.may_be_down = true;
   KV_ASSIGN_OR_RETURN(seat->membership_, Membership::Open(std::move(membership)));
   return seat;

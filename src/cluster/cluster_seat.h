@@ -37,6 +37,7 @@ class ClusterSeat {
     ControlLogin login;
     EtcdAccess etcd;
     std::function<void(const std::string& line)> log;  // As in Membership::Options.
+    StoreMap saved_map;                                // Likewise.
   };
 
   // Enters the node into the map. If etcd does not answer, that happens later. Fails if etcd

@@ -16,7 +16,8 @@ constexpr TimeUs kAnnounceAgain = (kNodeLeaseSeconds + 1) * 1'000'000;
 
 }  // namespace
 
-std::optional<MapAgreement::Swap> MapAgreement::Plan(const EtcdEntries& entries, TimeUs now) {
+std::optional<MapAgreement::Swap> MapAgreement::Plan(const EtcdEntries& entries, TimeUs now,
+                                                     TimeUs unix_now) {
   ClusterState state = ReadClusterState(entries);
   const auto entry = entries.find(std::string(kClusterMapKey));
   const int64_t revision = entry == entries.end() ? 0 : entry->second.revision;
@@ -29,6 +30,13 @@ std::optional<MapAgreement::Swap> MapAgreement::Plan(const EtcdEntries& entries,
 
   const std::optional<StoreMap>& found = state.map;
   if (found.has_value() && found->epoch > map_.epoch) map_ = *found;
+  // etcd has lost its data while this node was stopped. With the default of one copy, the nodes would
+  // delete the others.
+  if (const StoreMap saved = std::exchange(saved_, {}); saved.epoch > map_.epoch) {
+    if (!found.has_value()) map_ = saved;
+    map_.epoch = saved.epoch;
+    map_.copies = std::max(map_.copies, saved.copies);
+  }
   const bool is_newest = found.has_value() && found->epoch == map_.epoch;
   const StoreMap& current = is_newest ? *found : map_;
 
@@ -57,6 +65,7 @@ std::optional<MapAgreement::Swap> MapAgreement::Plan(const EtcdEntries& entries,
   // If the swap fails, tries again after the same time.
   wrong_since_ = now;
   wake_at_ = now + kCollectChanges;
+  if (next.epoch != current.epoch) NoteTerms(current, unix_now, &next);
   return Swap{revision, std::move(next)};
 }
 

@@ -15,6 +15,7 @@
 #include <optional>
 #include <set>
 #include <string>
+#include <utility>
 
 #include "base/clock.h"
 #include "cluster/cluster_map.h"
@@ -34,11 +35,12 @@ class MapAgreement {
     StoreMap map;
   };
 
-  // The wishes are put into the map once.
-  explicit MapAgreement(const MapWishes& wishes) : wishes_(wishes) {}
+  // The wishes are put into the map once. `saved` is the map that a node has on its disk.
+  explicit MapAgreement(const MapWishes& wishes, StoreMap saved = {})
+      : wishes_(wishes), saved_(std::move(saved)) {}
 
   // Adopts the map in `entries` if it is newer. Returns the map that should replace it, if any.
-  std::optional<Swap> Plan(const EtcdEntries& entries, TimeUs now);
+  std::optional<Swap> Plan(const EtcdEntries& entries, TimeUs now, TimeUs unix_now = 1);
   // The last Swap has succeeded.
   void Commit() { wishes_ = {}; }
 
@@ -51,6 +53,7 @@ class MapAgreement {
 
  private:
   MapWishes wishes_;
+  StoreMap saved_;  // Until the first Plan.
   StoreMap map_;
   int64_t created_revision_ = 0;  // etcd created the map at this revision.
   TimeUs created_at_ = 0;         // When this process first saw it.

@@ -22,6 +22,8 @@ class MapSource {
   virtual std::optional<StoreMap> WaitForMap(uint64_t known_epoch, TimeUs deadline) = 0;
   // Ends WaitForMap, also when it is called later.
   virtual void StopWaiting() = 0;
+  // Why the map may be out of date; empty if it is not.
+  virtual std::string problem() const { return ""; }
 
   // The URL by which the store of an address in the map is opened. Unlike that, it may have a login.
   virtual std::string UrlOf(const std::string& address) const { return address; }

@@ -6,6 +6,7 @@
 #include <utility>
 
 #include "base/check.h"
+#include "base/unix_time.h"
 
 namespace kvasir {
 namespace {
@@ -44,7 +45,7 @@ Membership::Membership(Options options)
     : options_(std::move(options)),
       client_(options_.etcd),
       mirror_(&client_, std::string(kClusterPrefix)),
-      agreement_(options_.wishes) {}
+      agreement_(options_.wishes, options_.saved_map) {}
 
 Membership::~Membership() {
   {
@@ -106,7 +107,7 @@ void Membership::Run() {
 // Waits for changes of the entries, and acts on them.
 Status Membership::Turn() {
   KV_RETURN_IF_ERROR(mirror_.Update(agreement_.wake_at()));
-  const auto swap = agreement_.Plan(mirror_.entries(), clock_.Now());
+  const auto swap = agreement_.Plan(mirror_.entries(), clock_.Now(), UnixTimeUs());
   {
     MutexLock lock(mutex_);
     if (map_.epoch != agreement_.map().epoch) {

@@ -50,6 +50,7 @@ class Membership final : public MapSource {
     // empty.
     std::function<void(const std::string& line)> log;
     bool may_be_down = false;  // Open then succeeds without etcd, and the map comes later.
+    StoreMap saved_map = {};   // As in MapAgreement.
   };
 
   // Reads the map, which takes a few seconds if etcd does not answer. kInvalidArgument: etcd has
@@ -64,7 +65,7 @@ class Membership final : public MapSource {
   // The node leaves the map, but keeps running. REQUIRES: Options::node.
   void SetDraining();
 
-  std::string problem() const;  // The current problem with etcd; empty if there is none.
+  std::string problem() const override;
 
  private:
   explicit Membership(Options options);

@@ -17,12 +17,15 @@ class DiskReserve {
  public:
   // Takes up to 8 MiB, and at most a sixteenth of the free space.
   void Fill(const std::string& directory);
-  // Frees a part. False if nothing was left.
-  bool Spend();
+  // Frees a part. False if nothing was left, or with `keeps_half` only that half.
+  bool Spend(bool keeps_half);
+  // Takes back as much of the spent space as is free.
+  void Restore();
 
  private:
   std::unique_ptr<Descriptor> file_;
   int64_t bytes_ = 0;
+  int64_t full_bytes_ = 0;
 };
 
 }  // namespace kvasir

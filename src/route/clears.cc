@@ -8,6 +8,7 @@
 
 #include "api/api_keys.h"
 #include "api/cache/kv_schema.h"
+#include "api/protocols/responses/history.h"
 #include "base/counted.h"
 #include "base/json.h"
 #include "base/json_shape.h"
@@ -80,6 +81,18 @@ void Clears::Handle(const std::shared_ptr<HttpExchange>& exchange) {
   });
 }
 
+void Clears::KeepDeletion(const std::string& client_key, const std::string& id,
+                          const std::string& query) {
+  KvListRequest salted;
+  if (!IsResponseId(id) || ParseKvListRequest(query, &salted).has_value()) return;
+  Order order;
+  order.client_key = client_key;
+  order.cache_salt = salted.cache_salt;
+  order.response_id = id;
+  order.query = query;
+  for (uint32_t engine = 0; engine < fleet_.size(); ++engine) Keep(engine, order);
+}
+
 void Clears::SendToAll(const Order& order, const std::shared_ptr<HttpExchange>& exchange) {
   std::vector<uint32_t> engines;
   for (uint32_t engine = 0; engine < fleet_.size(); ++engine) {
@@ -149,7 +162,16 @@ void Clears::Post(uint32_t engine, const Order& order, const OnResult& done) {
   if (order.all_salts && !(marked && tag.empty())) body["all_salts"] = true;
   if (!order.model.empty()) body["model"] = order.model;
   request.body = DumpJson(body);
-  const auto on_end = [done, all_salts = order.all_salts](const StatusOr<HttpResponse>& response) {
+  const bool deletes = !order.response_id.empty();
+  if (deletes) {
+    request = {"DELETE",
+               fmt::format("/v1/responses/{}?{}", order.response_id,
+                           marked ? "cache_salt=" + ClientMark(order.client_key, order.cache_salt)
+                                  : order.query),
+               request.headers, ""};
+  }
+  const auto on_end = [done, deletes,
+                       all_salts = order.all_salts](const StatusOr<HttpResponse>& response) {
     if (!response.ok()) {
       return done({Result::Kind::kFailed, std::string(MessageOf(response.status()))});
     }
@@ -157,7 +179,8 @@ void Clears::Post(uint32_t engine, const Order& order, const OnResult& done) {
     if (status == 200 && all_salts && response->body.find("\"all_salts\"") == std::string::npos) {
       return done({Result::Kind::kUnsupported, "it is too old to clear all salts"});
     }
-    if (status == 200) return done({Result::Kind::kCleared, response->body});
+    if (status == 200 || (deletes && status == 404))
+      return done({Result::Kind::kCleared, response->body});
     if (status == 429 || status == kMisdirectedRequest || (status >= 500 && status != 501)) {
       return done({Result::Kind::kFailed, fmt::format("it answers with status {}", status)});
     }
@@ -174,11 +197,17 @@ bool Clears::Keep(uint32_t engine, const Order& order) {
     kept->given_at = std::max(kept->given_at, order.given_at);
     return true;
   }
-  if (orders.size() >= kMaxMissedOrders) return false;
+  // Each kind has its own bound, so that deletions leave room for clears.
+  const bool deletes = !order.response_id.empty();
+  size_t& deletion_count = missed_[engine].deletion_count;
+  const size_t count = deletes ? deletion_count : orders.size() - deletion_count;
+  if (count >= kMaxMissedOrders) return false;
   orders.insert(order);
-  if (orders.size() == kMaxMissedOrders) {
-    fleet_.options().log(fmt::format("{} has missed {} clears; further ones are not kept for it",
-                                     fleet_.url(engine), kMaxMissedOrders));
+  deletion_count += deletes ? 1 : 0;
+  if (count + 1 == kMaxMissedOrders) {
+    fleet_.options().log(fmt::format("{} has missed {} {}; further ones are not kept for it",
+                                     fleet_.url(engine), kMaxMissedOrders,
+                                     deletes ? "deletions" : "clears"));
   }
   return true;
 }
@@ -192,6 +221,7 @@ void Clears::SendMissed(uint32_t engine) {
     missed.sending = false;
     if (result.kind == Result::Kind::kFailed) return;
     if (missed.orders.find(order)->given_at == order.given_at) missed.orders.erase(order);
+    missed.deletion_count -= order.response_id.empty() ? 0U : 1U;
     if (result.kind == Result::Kind::kWrongKey || result.kind == Result::Kind::kUnsupported) {
       fleet_.options().log(fmt::format("a clear that {} has missed is given up: {}",
                                        fleet_.url(engine), result.text));
@@ -210,11 +240,12 @@ void Clears::LogMissed() const {
 }
 
 bool Clears::HasMissed(uint32_t engine, const std::string& client_key) const {
-  if (missed_count(engine) == 0) return false;
+  if (missed_count(engine) == 0 || !missed_.at(engine).orders.begin()->response_id.empty())
+    return false;
   if (!fleet_.KeysOf(engine).TellsClientsApart()) return true;
   const std::set<Order>& orders = missed_.at(engine).orders;
   const auto first = orders.lower_bound({{}, client_key});
-  return first != orders.end() && first->client_key == client_key;
+  return first != orders.end() && first->response_id.empty() && first->client_key == client_key;
 }
 
 size_t Clears::missed_count(uint32_t engine) const {

@@ -1,4 +1,4 @@
-// Clears: brings POST /v1/kv/clear to every engine.
+// Clears: brings POST /v1/kv/clear to every engine, and also the deletions of responses that have failed.
 //
 // An engine that cannot be reached may come back with the KV on its disk. So the order is kept, in
 // memory, until the engine confirms it, and the client's requests avoid that engine meanwhile. Engines
@@ -29,6 +29,8 @@ class Clears {
 
   // Replies when each engine has answered or failed. The reply names those that have failed.
   void Handle(const std::shared_ptr<HttpExchange>& exchange);
+  // Any engine may have the response, so each gets the deletion after its next health check.
+  void KeepDeletion(const std::string& client_key, const std::string& id, const std::string& query);
   // For a router that stops.
   void LogMissed() const;
 
@@ -45,14 +47,17 @@ class Clears {
     std::string client_key;
     mutable TimeUs given_at = 0;  // The Unix time at which the client last asked.
     bool is_repeated = false;
+    std::string response_id = {};  // If set, it deletes only this response, and
+    std::string query = {};        // this is from the request for that.
 
     friend bool operator<(const Order& a, const Order& b) {
-      return std::tie(a.client_key, a.cache_salt, a.model, a.all_salts) <
-             std::tie(b.client_key, b.cache_salt, b.model, b.all_salts);
+      return std::tie(a.response_id, a.client_key, a.cache_salt, a.model, a.all_salts) <
+             std::tie(b.response_id, b.client_key, b.cache_salt, b.model, b.all_salts);
     }
   };
   struct Missed {
-    std::set<Order> orders;
+    std::set<Order> orders;  // Clears come first.
+    size_t deletion_count = 0;
     bool sending = false;
   };
   struct Result;

@@ -3,12 +3,16 @@
 #include <algorithm>
 #include <utility>
 
+#include "wire/fields.h"
+
 namespace kvasir {
 namespace {
 
 constexpr uint32_t kMaxAttempts = 3;  // So that a request that kills engines does not kill all.
 // With so many requests at each engine that has the model, an idle engine's swap pays.
 constexpr uint32_t kRequestsWorthASwap = 16;
+// An engine that has left the list is expected back with its responses for this long.
+constexpr TimeUs kAwaitEngineUs = 600'000'000;
 
 template <typename Predicate>
 std::vector<uint32_t> EnginesThat(const Situation& situation, std::vector<uint32_t> avoided,
@@ -73,6 +77,21 @@ std::vector<uint32_t> Successors(const AttemptHistory::Search& search, const Sit
   return WithoutNeedlessLoads(situation, engines);
 }
 
+// Whether an engine that could not be asked may have the response.
+bool MissesHolder(const AttemptHistory& history, const Situation& situation) {
+  if (history.engines_restart || history.is_erased) return false;
+  for (uint32_t engine = 0; engine < situation.engines.size(); ++engine) {
+    const EngineRoster::Engine& state = situation.roster.engines()[engine];
+    const bool is_missed = state.listed ? situation.engines[engine].is_barred
+                                        : situation.now < state.left_at + kAwaitEngineUs;
+    // Even with a shared store, a response may still wait on the disk of its writer.
+    if (is_missed &&
+        (situation.home.has_value() ? situation.home == engine : !history.has_shared_store))
+      return true;
+  }
+  return false;
+}
+
 }  // namespace
 
 void AttemptHistory::Add(AttemptResult result) {
@@ -91,6 +110,8 @@ void AttemptHistory::Add(AttemptResult result) {
   stale_count += ending == kStaleSetup ? 1 : 0;
   if (ending == kStaleSetup || (is_lost && engines_restart)) return;
   tried.push_back(result.engine);
+  if (const std::string* absence = result.reply.headers.Find(kAbsenceField))
+    (*absence == "erased" ? is_erased : has_shared_store) = true;
   failure_count += is_lost || ending == kBusy || ending == kError ? 1 : 0;
   if (ending == kTooLong) min_context_tokens = result.context_tokens + 1;
   // If a fitting engine was only busy, the client should hear that and try again.
@@ -118,8 +139,8 @@ Decision Decide(const AttemptHistory& history, const Situation& situation) {
   }
   if (!history.retry_is_safe || !history.refusal.has_value()) return {kGiveUp};
   // An engine that has failed may have the response, and clients do not retry "not found".
-  const bool is_in_doubt =
-      history.refusal->ending == Ending::kNoResponse && history.failure_count > 0;
+  const bool is_in_doubt = history.refusal->ending == Ending::kNoResponse &&
+                           (history.failure_count > 0 || MissesHolder(history, situation));
   return {is_in_doubt ? kGiveUp : kPassRefusal};
 }
 

@@ -49,6 +49,8 @@ struct AttemptHistory {
   uint64_t min_context_tokens = 0;
   bool retry_is_safe = true;
   std::optional<AttemptResult> refusal = {};  // The one that tells the client most.
+  bool is_erased = false;                     // These two are from kAbsenceField.
+  bool has_shared_store = false;
 
   // The search for an engine that continues the answer.
   struct Search {

@@ -7,6 +7,7 @@
 #include "api/page.h"
 #include "api/status/metrics.h"
 #include "api/status/model_list.h"
+#include "api/stored/response_shelf.h"
 #include "base/json.h"
 #include "base/prometheus_text.h"
 #include "route/children/child_metrics.h"
@@ -47,6 +48,7 @@ struct RouteDoor::Route {
 RouteDoor::RouteDoor(const Options& options, const Clock& clock)
     : keys_(options.api_keys),
       hides_other_keys_(options.hides_other_keys),
+      responses_(options.responses),
       book_(options),
       version_(options.version),
       fleet_(options, clock),
@@ -273,8 +275,10 @@ void RouteDoor::HandleHealth(const Exchange& exchange) {
   const uint32_t working = WorkingEngineCount();
   const bool works = working > 0 || host_ != nullptr;
   Json health = {{"status", works ? "ok" : "no server answers"}, {"engines", working}};
-  if (host_ != nullptr)
-    health["stores"] = host_->Stores(keys_.empty() || keys_.Find(exchange->request()).has_value());
+  const bool has_key = keys_.empty() || keys_.Find(exchange->request()).has_value();
+  if (host_ != nullptr) health["stores"] = host_->Stores(has_key);
+  if (const std::string problem = responses_ ? responses_->numbers().problem : ""; !problem.empty())
+    health["stores"]["responses"] = HealthOfStore(problem, has_key);
   ReplyJson(*exchange, works ? 200 : 503, health);
 }
 
@@ -363,6 +367,7 @@ std::string RouteDoor::MetricsText(const std::optional<std::string>& only_key) {
               [&](uint32_t i) { return clears_.missed_count(i); });
   relays_.AppendMetrics(&text);
   if (host_ != nullptr) host_->AppendMetrics(&text);
+  if (responses_ != nullptr) responses_->numbers().AppendTo(&text);
   text.Gauge("kvasir_route_known_chunks", "Chunks of text in the prefix tree",
              fleet_.chooser().chunk_count());
   book_.AppendMetrics(only_key, host_ != nullptr, &text);

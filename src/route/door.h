@@ -29,6 +29,8 @@
 
 namespace kvasir {
 
+class ResponseShelf;
+
 class RouteDoor {
  public:
   struct Options : Fleet::Options, RequestBook::Options {
@@ -42,6 +44,7 @@ class RouteDoor {
         before_relay;
     // A parent may look for new models first. Then it calls `go_on`.
     std::function<void(const HttpRequest&, const std::function<void()>& go_on)> before_list;
+    std::shared_ptr<const ResponseShelf> responses;  // A parent's, for /health and the metrics.
     bool page = true;
     bool hides_other_keys = false;  // GET /metrics has only the counts of the request's key.
   };
@@ -106,6 +109,7 @@ class RouteDoor {
 
   ApiKeys keys_;
   const bool hides_other_keys_;
+  const std::shared_ptr<const ResponseShelf> responses_;
   RequestBook book_;
   const std::string version_;
   const HttpServer* server_ = nullptr;

@@ -51,7 +51,7 @@ void Fleet::SetEngines(const std::vector<EngineAddress>& addresses) {
     urls.push_back(address.url.text);
     by_url[address.url.text] = &address;
   }
-  for (const uint32_t number : roster_.SetUrls(urls)) {
+  for (const uint32_t number : roster_.SetUrls(urls, Now())) {
     KV_CHECK_EQ(chooser_.AddEngine(url(number)), number);
   }
   engines_.resize(roster_.engines().size());

@@ -37,6 +37,7 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
       return Fail(ErrorOfHold(*refusal));
     }
     request_.Read();
+    if (all_->host_ == nullptr && fleet_.size() > 1) request_.SeekItem();
     exchange_->OnDisconnect([weak = weak_from_this()] {
       if (const auto self = weak.lock()) self->OnClientGone();
     });
@@ -202,6 +203,18 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
       if (request_.routed->attempts > 0) ++all_->retries_;
     }
     if (!decision.engines.empty()) return Start(decision.engines);
+    const bool is_not_found =
+        decision.step == kPassRefusal && history_.refusal->ending == Ending::kNoResponse;
+    if (is_not_found && std::exchange(request_.needs_item, false)) {  // The item becomes a note.
+      request_.response_id.clear();
+      history_ = {};
+      return Act();
+    }
+    if (all_->host_ == nullptr && http().method == "DELETE" &&
+        (decision.step == kGiveUp ||
+         (history_.refusal.has_value() && history_.refusal->ending == Ending::kBusy))) {
+      all_->clears_.KeepDeletion(request_.client_key, request_.response_id, http().query);
+    }
     if (decision.step == kPassRefusal && history_.refusal.has_value()) {
       if (history_.refusal->ending == Ending::kNoPrefix && !models_left_.empty())
         return EnterNextModel();

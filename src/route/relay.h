@@ -32,7 +32,7 @@ class Relays {
  public:
   // Requests get 429 if every engine would need longer than `first_token_limit_us`; 0: no limit.
   // With a `host`, a request waits until that has started the server of its model.
-  Relays(Fleet& fleet, ModelLists& lists, const Clears& clears, TimeUs first_token_limit_us,
+  Relays(Fleet& fleet, ModelLists& lists, Clears& clears, TimeUs first_token_limit_us,
          ModelHost* host = nullptr)
       : fleet_(fleet),
         lists_(lists),
@@ -66,7 +66,7 @@ class Relays {
 
   Fleet& fleet_;
   ModelLists& lists_;
-  const Clears& clears_;
+  Clears& clears_;
   const TimeUs first_token_limit_us_;
   ModelHost* const host_;
   ResponseHomes homes_;

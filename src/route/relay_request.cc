@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "api/cache/kv_schema.h"
+#include "api/protocols/responses/history.h"
 #include "io/url.h"
 #include "wire/frames.h"
 
@@ -62,6 +63,13 @@ void RelayRequest::Read() {
         generates ? route.answer_count * std::min(route.max_tokens, kExpectedAnswerTokens) : 0);
 }
 
+void RelayRequest::SeekItem() {
+  if (!response_id.empty() || http.path.find("/responses") == std::string::npos) return;
+  const std::string id = ResponseOfItem(LastItemReference(body));
+  needs_item = IsResponseId(id);
+  if (needs_item) response_id = id;
+}
+
 std::optional<ApiError> RelayRequest::Aim(Fleet& fleet, uint32_t engine,
                                           RelayTarget* target) const {
   const Fleet::Traits& traits = fleet.engine(engine).traits;
@@ -112,6 +120,7 @@ HttpClientRequest RelayRequest::For(Fleet& fleet, const RelayTarget& target,
   if (target.is_kvasir) {
     if (is_marked) headers.Add(kClientField, FormatRouterClient(client_key, routed->key_name));
     if (http.method == "POST") headers.Add(kRouterField, std::to_string(bookmarks.size()));
+    if (needs_item) headers.Add(kNeedsItemField, "1");
     if (origin.has_value()) headers.Add(kReplyField, FormatReplyOrigin(*origin));
   }
   if (http.foreign_host) headers.Add(kForeignHostField, "1");

@@ -41,6 +41,8 @@ struct RelayTarget {
 struct RelayRequest {
   // Reads `body` into the other members.
   void Read();
+  // Makes it look for the engine that has its last referenced item, if it has one.
+  void SeekItem();
   // A request that needs a mark and cannot carry it is refused.
   std::optional<ApiError> Aim(Fleet& fleet, uint32_t engine, RelayTarget* target) const;
   HttpClientRequest For(Fleet& fleet, const RelayTarget& target, std::string_view bookmarks) const;
@@ -59,6 +61,7 @@ struct RelayRequest {
   RouteRequest route = {};
   std::string model = {};
   std::string response_id = {};  // A stored response that it refers to.
+  bool needs_item = false;       // It refers only to an item of that response, and can do without.
   bool generates = false;
   std::optional<ReplyOrigin> origin = {};  // For a stream that generates.
 };

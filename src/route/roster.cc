@@ -24,8 +24,9 @@ bool HaveOneModel(const std::vector<const EngineRoster::Engine*>& engines) {
 
 }  // namespace
 
-std::vector<uint32_t> EngineRoster::SetUrls(std::span<const std::string> urls) {
+std::vector<uint32_t> EngineRoster::SetUrls(std::span<const std::string> urls, TimeUs now) {
   for (Engine& engine : engines_) {
+    if (engine.listed) engine.left_at = now;
     engine.listed = std::find(urls.begin(), urls.end(), engine.url) != urls.end();
   }
   std::vector<uint32_t> added;

@@ -32,6 +32,7 @@ class EngineRoster {
   struct Engine {
     std::string url;
     bool listed = true;
+    TimeUs left_at = 0;  // When it was taken off the list.
     bool working = true;
     TimeUs check_at = 0;  // Time of the next health check.
     GrowingPause pause{500'000, 30'000'000};
@@ -59,7 +60,7 @@ class EngineRoster {
 
   // Replaces the list. Engines keep their numbers, which begin at 0 and are never given again.
   // Returns those that are new.
-  std::vector<uint32_t> SetUrls(std::span<const std::string> urls);
+  std::vector<uint32_t> SetUrls(std::span<const std::string> urls, TimeUs now = 0);
 
   // REQUIRES: no other engine has this URL, unless it is empty.
   void SetUrl(uint32_t engine, const std::string& url) { engines_[engine].url = url; }

@@ -226,6 +226,7 @@ StatusOr<RemoteRecords::Options> StoreOpener::RemoteRecordOptions() const {
       map = (*source)->WaitForMap(map.epoch, SteadyClock().Now() + wait_us).value_or(map);
     return map;
   };
+  options.map_problem = [source] { return *source == nullptr ? "" : (*source)->problem(); };
   options.url_of = [source](const std::string& address) {
     return (*source)->UrlOf(WithoutLogin(address));
   };

@@ -1,4 +1,4 @@
-# The case that is left out runs the same code as others, on a large input.
+# The cases that are left out run the same code as others, on a large input.
 # The simulation tries fewer seeds if it is compiled with a sanitizer.
 kvasir_module(store ONE_UNIT SANITIZE_TESTS DEPS base io kv LIBS OpenSSL::SSL OpenSSL::Crypto PkgConfig::XXHASH PkgConfig::SQLITE
-  RELEASE_ONLY Placement.GivesEachNodeItsShareWhateverTheirOrder)
+  RELEASE_ONLY Placement.GivesEachNodeItsShareWhateverTheirOrder Records.OnlyTheKeyWithTheMostTombstonesLosesAny)

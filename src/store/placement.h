@@ -17,11 +17,13 @@
 
 #include <compare>
 #include <cstdint>
+#include <map>
 #include <optional>
 #include <string>
 #include <string_view>
 #include <vector>
 
+#include "base/clock.h"
 #include "kv/block_hash.h"
 
 namespace kvasir {
@@ -32,12 +34,23 @@ inline constexpr Partitioner kAllPartitioners[] = {Partitioner::kConsistent, Par
 std::string_view PartitionerName(Partitioner partitioner);
 std::optional<Partitioner> PartitionerFromName(std::string_view name);
 
+// A node that has vanished is expected back for this long. Then its responses count as lost.
+inline constexpr TimeUs kAwaitNodeUs = 600'000'000;
+
 // Which stores form the distributed cache, and how runs of blocks are spread over them.
 struct StoreMap {
   struct Node {
     std::string address;  // node://HOST:PORT or redis://HOST:PORT: the same text in every process.
     uint32_t weight = 1;  // Its share of the runs is its weight / sum of the weights.
     friend auto operator<=>(const Node&, const Node&) = default;
+  };
+  // The latest run of maps in which a node was in force.
+  struct Term {
+    uint64_t first_epoch = 0;  // 0: unknown.
+    uint64_t last_epoch = 0;   // 0: it still is in force.
+    TimeUs gone_at = 0;        // Unix time; 0 while it is in force or draining.
+    bool IsAwaited(TimeUs now) const { return gone_at != 0 && now < gone_at + kAwaitNodeUs; }
+    friend bool operator==(const Term&, const Term&) = default;
   };
   uint64_t epoch = 0;  // Grows with each change. 0: a fixed list without a coordinator.
   Partitioner partitioner = Partitioner::kConsistent;
@@ -48,6 +61,8 @@ struct StoreMap {
   Partitioner previous_partitioner = Partitioner::kConsistent;
   // Nodes that have left and still answer (`kvasir cluster drain`), sorted by address.
   std::vector<Node> leaving = {};
+  // By address, also for the awaited nodes. Empty in a map that 0.4.0 has written.
+  std::map<std::string, Term> terms = {};
   friend bool operator==(const StoreMap&, const StoreMap&) = default;
 };
 

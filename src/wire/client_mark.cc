@@ -120,6 +120,18 @@ std::string_view MemberText(std::string_view object, std::string_view name) {
   return {};
 }
 
+std::string LastItemReference(std::string_view body) {
+  std::string id;
+  MemberCutter cutter(MemberText(body, "input"));
+  for (bool more = cutter.Take('['); more; more = cutter.Take(',')) {
+    const std::string_view item = cutter.TakeValue();
+    const std::string type = Unquoted(MemberText(item, "type")).value_or("");
+    if (type == "item_reference" || (type.empty() && MemberText(item, "role").empty()))
+      id = Unquoted(MemberText(item, "id")).value_or(id);
+  }
+  return id;
+}
+
 std::string WithMark(std::string_view body, const BodyFields& fields, std::string_view mark) {
   const bool is_new = fields.salt_bytes == 0;
   const std::string inserted = fmt::format("{}\"{}\"{}", is_new ? "\"cache_salt\":" : "", mark,

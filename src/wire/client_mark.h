@@ -48,6 +48,9 @@ std::optional<BodyFields> ReadBodyFields(std::string_view body);
 // The text of the first member `name` of a JSON object, which may be cut short; empty if it has none.
 std::string_view MemberText(std::string_view object, std::string_view name);
 
+// The id of the last item reference in the "input" of a Responses request; empty if it has none.
+std::string LastItemReference(std::string_view body);
+
 // `body` with `mark` as its "cache_salt"; all other bytes stay. REQUIRES: `fields` are the body's,
 // and `mark` needs no escapes.
 std::string WithMark(std::string_view body, const BodyFields& fields, std::string_view mark);

@@ -11,6 +11,8 @@ inline constexpr const char* kClearTimeField = "X-Kvasir-Clear-Time";  // Unix m
 inline constexpr const char* kClientField = "X-Kvasir-Client";         // A RouterClient.
 inline constexpr const char* kParentField = "X-Kvasir-Parent";  // The secret of a child's parent.
 inline constexpr const char* kKeyField = "X-Kvasir-Key";        // A CheckedKey.
+// The server is to refuse the request if it lacks the last referenced item, which another may have.
+inline constexpr const char* kNeedsItemField = "X-Kvasir-Needs-Item";
 
 // In both directions.
 inline constexpr const char* kSetupField = "X-Kvasir-Setup";  // See setup_tag.h.
@@ -20,6 +22,8 @@ inline constexpr const char* kAnswersField = "X-Kvasir-Answers";  // ServerProfi
 inline constexpr const char* kContextField = "X-Kvasir-Context";  // ModelState::context_tokens
 inline constexpr const char* kPendingField = "X-Kvasir-Pending-Ms";
 inline constexpr const char* kPromptTokensField = "X-Kvasir-Prompt-Tokens";
+// Why no other server has a response either: it is "erased", or the store is "shared".
+inline constexpr const char* kAbsenceField = "X-Kvasir-Absence";
 
 inline constexpr int kMisdirectedRequest = 421;  // The request's setup tag is stale.
 inline constexpr int kLoopDetected = 508;  // A request has come back to the router that sent it.

@@ -51,10 +51,10 @@ class Nodes(contextlib.ExitStack):
         self.etcd = self.enter_context(Etcd())
         self.node_options, self.login, self.live = [*node_options, *login], login, []
 
-    def add(self, memory="16M", disk=True, joins=True):
+    def add(self, memory="16M", disk=True, joins=True, size="2G"):
         port = free_port()
         command = [BINARY, "store", "--listen", f"localhost:{port}", "--memory", memory, *self.node_options,
-                   *["--disk", f"./{port},2G"] * disk, *["--etcd", self.etcd.url] * joins]
+                   *["--disk", f"./{port},{size}"] * disk, *["--etcd", self.etcd.url] * joins]
         node = Process(self.folder, str(port), command, "keeping KV at ")
         node.port, node.url = port, f"node://localhost:{port}"
         self.callback(node.kill)

@@ -196,8 +196,9 @@ class StoredResponsesTest(FleetTest):
         freeze(redis.process)
         [second] = self.talk(one, QUESTIONS[1:2], first.id)
         stop(redis)
-        for call in (other.retrieve, other.delete, lambda previous: self.talk(other, ["On."], previous)):
+        for call in (other.retrieve, lambda previous: self.talk(other, ["On."], previous)):
             self.check_unavailable(call, first.id)
+        self.check_unavailable(other.delete, "resp_" + "0" * 16)
         redis.start()  # It is empty.
         self.check_whole(one, second.id, QUESTIONS[:2])
         self.assertEqual([other.retrieve(each.id) for each in (first, second)], [first, second])

@@ -5,6 +5,7 @@
 
 #include "api/stored/presence.h"
 #include "route/decision.h"
+#include "wire/fields.h"
 
 namespace kvasir {
 
@@ -45,11 +46,12 @@ bool Clients::CanServe(const ServerProcess& server) const {
 }
 
 // The assumption about partitions: the server reaches no tombstone, and a copy's holder cannot know that
-// there may be one. That holder is the server itself, or a node that has not noticed its absence.
+// there may be one. That holder is the writer, or a node that has not noticed its absence.
 bool Clients::MayMissErasures(const ServerProcess& server, const Response& response) const {
   const RecordQuery query = {
       {}, {response.name, codec_.Name("scope", std::to_string(response.client))}};
-  bool has_source = world_.has_nodes && &server == &world_.servers[response.writer];
+  bool has_source =
+      world_.has_nodes && (&server == &world_.servers[response.writer] || response.has_waited);
   for (const NodeProcess& node : world_.nodes) {
     if (!World::Reaches(server, node)) continue;
     has_source |= node.is_unaware || world_.has_old_nodes;
@@ -76,7 +78,7 @@ void Clients::ListServers() {
     if (roster_.engines().empty() || server.lease_ends_at > World::now())
       urls.push_back(server.address);
   }
-  roster_.SetUrls(urls);
+  roster_.SetUrls(urls, World::now());
 }
 
 int Clients::Route(const Response& response, const std::function<int(ServerProcess&)>& send) {
@@ -97,6 +99,7 @@ int Clients::Route(const Response& response, const std::function<int(ServerProce
       const int status = result.reply.status = send(server);
       world_.Log(fmt::format("  {} from {} with map {}", status, server.address, server.map.epoch));
       if (status == 200) return status;
+      if (server.store->is_shared()) result.reply.headers.Add(kAbsenceField, "shared");
       result.ending = status == 404 ? Ending::kNoResponse : Ending::kBusy;
     }
     history.Add(result);
@@ -154,6 +157,7 @@ void Clients::Create(bool continues) {
   const size_t clears_before = clear_count_;
   if (!world_.Run(server, request).failures.empty()) return;
   response.stored_at = response.last_used_at = response.renewed_at = World::now();
+  response.has_waited = server.drive->SoundUntil(response.name) > 0;
   response.may_be_lost = world_.has_small_quotas;
   if (clear_count_ != clears_before || World::now() < clear_reaches_until_[response.client])
     response.state = kUncertain;
@@ -175,6 +179,8 @@ void Clients::Read(Response& response, bool is_calm) {
     return HttpStatusOf(presence);
   });
   if (promise.state == kStored && response.state != kStored) return;  // An erasure overlapped it.
+  // A map of 0.4.0 does not name the absent nodes.
+  if (status == 404 && !is_calm && world_.has_old_nodes && !IsHeldInMap(response)) return;
   const bool has_copy = CopiesOf(response) > 0 || world_.servers[response.writer].drive->SoundUntil(
                                                       response.name) > World::now();
   Report(promise.BrokenBy(status, {World::now(), has_copy, is_calm}));
@@ -312,11 +318,14 @@ void Clients::Wipe(NodeProcess& node) {
 
 // The assumption that a destroyed copy is not the last one on a node that stays in the map.
 void Clients::NoteDestroyedCopy(Response& response) {
-  const bool has_another = std::ranges::any_of(world_.nodes, [&](const NodeProcess& node) {
+  if (!IsHeldInMap(response)) response.state = std::max(response.state, kUncertain);
+}
+
+bool Clients::IsHeldInMap(const Response& response) const {
+  return std::ranges::any_of(world_.nodes, [&](const NodeProcess& node) {
     return World::IsIn(world_.map(), node) && !node.is_gone &&
            node.drive->SoundUntil(response.name) > World::now();
   });
-  if (!has_another) response.state = std::max(response.state, kUncertain);
 }
 
 bool Clients::LacksCopies() const {

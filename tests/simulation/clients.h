@@ -41,6 +41,7 @@ class Clients {
     std::string name = {};  // Its record's.
     size_t client = 0;
     uint32_t writer = 0;
+    bool has_waited = false;  // In its writer's outbox.
     Response* previous = nullptr;
   };
   struct Block : Promise {
@@ -53,6 +54,7 @@ class Clients {
   bool CanServe(const ServerProcess& server) const;
   bool MayMissErasures(const ServerProcess& server, const Response& response) const;
   size_t CopiesOf(const Response& response, bool only_steady = false) const;
+  bool IsHeldInMap(const Response& response) const;
   int Route(const Response& response, const std::function<int(ServerProcess&)>& send);
   void Read(Response& response, bool is_calm);
   void Delete(Response& response);

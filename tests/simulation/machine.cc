@@ -40,7 +40,11 @@ RecordDisk::RecordDisk(uint64_t quota_bytes)
     opened = database;
     return SQLITE_OK;
   };
-  if (opened == nullptr) sqlite3_config(SQLITE_CONFIG_SINGLETHREAD);  // Locks cost time.
+  if (opened == nullptr) {  // These only save time.
+    sqlite3_config(SQLITE_CONFIG_SINGLETHREAD);
+    sqlite3_config(SQLITE_CONFIG_MEMSTATUS, 0);
+    sqlite3_config(SQLITE_CONFIG_PAGECACHE, nullptr, 0, 0);
+  }
   sqlite3_auto_extension(reinterpret_cast<void (*)()>(note));
   KV_CHECK(table->Merge({"opens", "the", "table", "now"}).ok());
   database_ = opened;

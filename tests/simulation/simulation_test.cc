@@ -191,13 +191,26 @@ class Scenario {
   }
 
   bool Await(const std::function<bool()>& condition) {
-    for (const TimeUs end = World::now() + kRepairLimit; !condition(); world_.Pass(3 * kSecond)) {
-      if (World::now() > end) return false;
+    bool may_extend = true;
+    for (TimeUs end = World::now() + kRepairLimit; !condition(); world_.Pass(3 * kSecond)) {
+      if (World::now() <= end) continue;
+      if (!std::exchange(may_extend, false) || !AwaitsWitness()) return false;
+      Skip(kAwaitNodeUs);
+      end = World::now() + kRepairLimit;
     }
     return true;
   }
 
+  // All steady nodes were away, and one that may know of erasures does not come back.
+  bool AwaitsWitness() const {
+    return (has_lost_a_node_ || std::ranges::any_of(world_.nodes, &NodeProcess::crashes)) &&
+           std::ranges::all_of(world_.nodes, [](const NodeProcess& node) {
+             return node.is_gone || node.crashes || node.records->Withholds("");
+           });
+  }
+
   void Skip(TimeUs duration) {
+    for (ServerProcess& server : world_.servers) world_.Run(server, {});  // It follows the map.
     MachineClock::true_time += duration;
     for (NodeProcess& node : world_.nodes) world_.Turn(node);
     world_.Pass(3 * kSecond);
@@ -238,10 +251,15 @@ class Scenario {
   bool has_lost_a_node_ = false;
 };
 
-// The product does not keep these promises yet.
-TEST(Simulation, DISABLED_ThePromisesHoldWhateverFails) {
-  const std::vector<uint64_t> seeds = TestSeeds(5000);
+// The seeds are divided, so that GoogleTest's sharding can spread a long run over several cores.
+constexpr uint64_t kPartCount = 10;
+using SimulationPart = testing::TestWithParam<uint64_t>;
+INSTANTIATE_TEST_SUITE_P(, SimulationPart, testing::Range(uint64_t{0}, kPartCount));
+
+TEST_P(SimulationPart, ThePromisesHoldWhateverFails) {
+  const std::vector<uint64_t> seeds = TestSeeds(4000);
   for (const uint64_t seed : seeds) {
+    if (seed % kPartCount != GetParam()) continue;
     const Scenario scenario(seed, /*prints=*/seeds.size() == 1);
     if (!scenario.broken().empty())
       ADD_FAILURE() << fmt::format("KVASIR_TEST_SEED={}: {}", seed,

@@ -111,15 +111,19 @@ void World::Start(NodeProcess& node) {
       std::make_unique<NodeBlocks>(NodeTable(*BlockMemory::Create(120 << 10, allocate), false),
                                    nullptr, /*in_cluster=*/true));
   if (before != nullptr) Restore(*before, *node.blocks);
-  node.records = std::make_unique<RecordService>(*node.drive->table);
+  node.records = std::make_unique<RecordService>(*node.drive->table,
+                                                 RecordService::Options{.in_cluster = true});
   const auto wait = [this, &node](TimeUs pause) {
     if (pause > 0) node.clock.waited += std::max(pause, kSecond);
     return node.runs && !(node.has_etcd && node.mover->epoch() < map().epoch && OneIn(2));
   };
   node.mover = std::make_unique<Mover>(
-      Mover::Options{node.address, {}, [](const std::string&) {}, NetworkOf(node)}, node, wait);
+      Mover::Options{
+          node.address, {}, [](const std::string&) {}, node.saved_map.epoch, NetworkOf(node)},
+      node, wait);
   node.runs = true;
-  node.drains = node.is_unaware = false;
+  node.drains = false;
+  node.is_unaware &= !node.has_etcd;
   node.map = {};
 }
 
@@ -161,7 +165,8 @@ void World::TurnEtcd() {
     }
   }
   if (!has_changed && now() < agreement_.wake_at()) return;
-  while (const auto swap = agreement_.Plan(etcd_, now())) {
+  while (auto swap = agreement_.Plan(etcd_, now(), now())) {
+    if (has_old_nodes && OneIn(2)) swap->map.terms.clear();  // A process of 0.4.0 has won.
     const std::string json = MapToJson(swap->map);
     etcd_[std::string(kClusterMapKey)] = {"", json, swap->revision + 1, 1};
     agreement_.Commit();
@@ -181,8 +186,14 @@ void World::Turn(NodeProcess& node) {
   if (FollowEtcd(node)) {
     if (IsIn(node.map, node)) node.is_unaware = false;
     node.mover->Adopt(node.map);
+  } else if (node.map.epoch < node.saved_map.epoch) {
+    node.is_unaware = true;
+    node.mover->Adopt(node.map = node.saved_map);
   }
-  if (now() >= node.tend_at) node.tend_at = now() + node.records->Tend();
+  if (node.saved_map.epoch != node.map.epoch &&
+      node.mover->numbers().current_epoch == node.map.epoch)
+    node.saved_map = node.map;
+  if (now() >= node.tend_at) node.tend_at = now() + 10 * node.records->Tend();
   if (SteadyClock().Now() < node.mover->due_at()) return;
   node.mover->Turn();
 }
@@ -201,8 +212,9 @@ void World::Pass(TimeUs duration) {
       if (!OneIn(5)) Turn(node);
     }
     for (ServerProcess& server : servers) {
+      if (server.runs && server.has_etcd)
+        server.lease_ends_at = now() + kNodeLeaseSeconds * kSecond;
       if (!server.runs || OneIn(5)) continue;
-      if (server.has_etcd) server.lease_ends_at = now() + kNodeLeaseSeconds * kSecond;
       FollowEtcd(server);
       if (now() < server.tend_at) continue;
       // Less often than a real server, which widens every race and saves time.
@@ -249,6 +261,10 @@ RespReply World::Send(Process& from, const std::string& to, const RespPeer::Call
 
 std::string World::Answer(NodeProcess& node, const RespPeer::Call& call) {
   const MachineClock::Use use(node.clock);
+  if (node.is_old) {  // It neither withholds nor refuses anything.
+    node.records->set_standing({});
+    node.blocks->WithholdBefore(0);
+  }
   NodeCommands commands(*node.blocks,
                         [&node](const std::string& command, const std::string& argument) {
                           auto answer = std::make_shared<NodeRecords::Answer>();

@@ -14,6 +14,8 @@ void HandleHealth(const ApiCall& call) {
   for (const StoreState& store : StatesOf(*call.model->engine)) {
     json["stores"][std::string(store.kind)] = HealthOfStore(store.problem, has_key);
   }
+  if (const std::string problem = call.service.responses().numbers().problem; !problem.empty())
+    json["stores"]["responses"] = HealthOfStore(problem, has_key);
   call.Reply(DumpJson(json));
 }
 

@@ -24,7 +24,7 @@ inline Presence PresenceOf(const RecordResult& lookup, const std::string& id) {
 }
 
 // Whether DELETE writes a tombstone. An erased response gets one again, because this may be a retry.
-inline bool NeedsTombstone(Presence presence) { return presence <= Presence::kErased; }
+inline bool NeedsTombstone(Presence presence) { return presence != Presence::kMissing; }
 
 // The status of GET, or of DELETE after its `erasure`.
 inline int HttpStatusOf(Presence presence, const RecordResult& erasure = {}) {

@@ -1,13 +1,18 @@
 // ResponseShelf: gives the HTTP workers, which must not wait, access to the keeper of stored responses.
+// Clients are served in turns, a step at a time, so one clear delays no other client.
 // Thread: any. The keeper runs on a thread of its own.
 #ifndef KVASIR_API_STORED_RESPONSE_SHELF_H_
 #define KVASIR_API_STORED_RESPONSE_SHELF_H_
 
 #include <atomic>
 #include <cstdint>
+#include <deque>
 #include <functional>
+#include <map>
 #include <memory>
+#include <string>
 
+#include "base/replaceable.h"
 #include "http/server.h"
 #include "io/job_thread.h"
 #include "store/records/record_keeper.h"
@@ -24,6 +29,8 @@ class ResponseShelf {
   // the exchange's OnDeadline. REQUIRES: called on that strand.
   void Run(const std::shared_ptr<HttpExchange>& exchange, RecordRequest request,
            std::function<void(RecordResult)> then);
+  // Runs a request whose result is not needed, before the later ones of the same client.
+  void Post(RecordRequest request);
   // Completes all requests and saves what is left. Later requests time out.
   void Close();
 
@@ -35,10 +42,23 @@ class ResponseShelf {
   void CountUnsaved() { ++unsaved_count_; }
   uint64_t unsaved_count() const { return unsaved_count_.load(); }
 
+  RecordNumbers numbers() const { return numbers_.get(); }
+
  private:
+  struct Job {
+    std::function<RecordResult(TimeUs now)> step;
+    std::function<void(RecordResult)> end;
+  };
+
+  void Queue(const std::string& owner, Job job);
+  void TakeTurn(const std::string& owner);
+
   std::atomic<uint64_t> unsaved_count_{0};
   const std::shared_ptr<const void> announced_ = std::make_shared<char>();
   const std::unique_ptr<RecordKeeper> keeper_;
+  Replaceable<RecordNumbers> numbers_;
+  // By owner; only the thread uses them. One call of TakeTurn is posted for each queue.
+  std::map<std::string, std::deque<Job>> queues_;
   JobThread thread_;
 };
 

@@ -11,6 +11,7 @@
 #include "api/handlers.h"
 #include "api/protocols/responses/history.h"
 #include "api/stored/old_responses.h"
+#include "api/stored/presence.h"
 #include "api/stored/response_shelf.h"
 #include "base/json_shape.h"
 #include "io/url.h"
@@ -44,6 +45,21 @@ ApiError StoreUnavailable(std::string_view reason) {
   return error;
 }
 
+// Tells a router if no other server can have a response that this one lacks.
+void TellAbsence(const ApiCall& call, const RecordResult& lookup, const std::string& id) {
+  const Presence presence = PresenceOf(lookup, id);
+  if (presence != Presence::kErased && (presence != Presence::kMissing || !lookup.is_shared))
+    return;
+  HttpHeaders& headers = call.exchange->reply_headers();
+  if (headers.Find(kAbsenceField) == nullptr)
+    headers.Add(kAbsenceField, presence == Presence::kErased ? "erased" : "shared");
+}
+
+void FailAsUnknown(const ApiCall& call, const std::string& id) {
+  jinja::ValueList items, ids;
+  call.Fail(ResponseHistory().Continue(id, &items, &ids).value_or(ApiError()));
+}
+
 // Fetches some responses of one client, from the shelf or else in the format of release 0.3.0.
 // Owned by its open questions. Thread: the exchange's strand.
 class ResponseLoad : public std::enable_shared_from_this<ResponseLoad> {
@@ -70,6 +86,8 @@ class ResponseLoad : public std::enable_shared_from_this<ResponseLoad> {
   void Advance() {
     if (awaited_ > 0) return;
     if (!call_.exchange->connected()) error_ = TimedOut();
+    if (doubt_.has_value() && call_.request().method != "DELETE")
+      error_ = StoreUnavailable(*doubt_);
     if (error_.has_value()) return call_.Fail(*error_);
     if (unasked_.empty()) return on_end_(*this);
     std::vector<std::string> ids;
@@ -85,9 +103,12 @@ class ResponseLoad : public std::enable_shared_from_this<ResponseLoad> {
   }
 
   const RecordResult& last() const { return last_; }  // The shelf's answer, without its texts.
+  // Why a response may exist that was not found. Only a deletion goes on then.
+  const std::optional<std::string>& doubt() const { return doubt_; }
 
  private:
   void Take(const std::string& id) {
+    TellAbsence(call_, last_, id);
     if (const auto found = last_.texts.find(id); found != last_.texts.end()) {
       if (!found->second.empty()) Add(id, std::exchange(found->second, {}));
     } else if (call_.model == nullptr) {
@@ -109,7 +130,7 @@ class ResponseLoad : public std::enable_shared_from_this<ResponseLoad> {
       self->Advance();
     };
     if (!record.ok()) {
-      error_ = StoreUnavailable(MessageOf(record.status()));
+      doubt_ = MessageOf(record.status());
     } else if (record->empty()) {
       Miss();
     } else {
@@ -121,7 +142,7 @@ class ResponseLoad : public std::enable_shared_from_this<ResponseLoad> {
   }
 
   void Miss() {
-    if (!last_.failures.empty()) error_ = StoreUnavailable(last_.failures.front().reason);
+    if (!last_.failures.empty()) doubt_ = last_.failures.front().reason;
   }
 
   void Add(const std::string& id, std::string record) {
@@ -140,8 +161,22 @@ class ResponseLoad : public std::enable_shared_from_this<ResponseLoad> {
   RecordResult last_;
   size_t awaited_ = 0;
   size_t bytes_ = 0;
+  std::optional<std::string> doubt_;
   std::optional<ApiError> error_;
 };
+
+// Counts a use of the responses that a turn has loaded. That comes first, so that the quota does not
+// displace them while the answer is generated.
+void RenewHistory(const std::string& cache_salt, const std::string& previous, ApiCall* call) {
+  jinja::ValueList items, ids;
+  if (call->history->size() == 0 || call->history->Continue(previous, &items, &ids).has_value())
+    return;
+  RecordRequest request =
+      ShelfRequest(*call, cache_salt, RecordRequest::Kind::kRenew, call->history->ids());
+  request.used_at = call->renewed_at = UnixTimeUs();
+  call->previous_id = previous;
+  call->service.responses().Post(std::move(request));
+}
 
 // Calls `handler` with the responses that the body names. It reports what is wrong with the body.
 void WithHistory(const ApiCall& call, void (*handler)(const ApiCall&)) {
@@ -160,13 +195,20 @@ void WithHistory(const ApiCall& call, void (*handler)(const ApiCall&)) {
         oldest = link->previous();
       }
     };
-    load = std::make_shared<ResponseLoad>(
-        call, std::string(StringMember(*body, "cache_salt")), std::move(add),
-        [next = call, history, handler](const ResponseLoad&) mutable {
-          next.history = history.get();
-          handler(next);
-        });
-    for (const std::string& id : ReferredResponses(*body)) load->Want(id);
+    const std::string salt(StringMember(*body, "cache_salt"));
+    const std::vector<std::string> referred = ReferredResponses(*body);
+    auto end = [=, next = call](const ResponseLoad&) mutable {
+      if (!referred.empty() && history->Find(referred.back()) == nullptr &&
+          next.request().headers.Find(kNeedsItemField) != nullptr &&
+          next.exchange->reply_headers().Find(kAbsenceField) == nullptr) {
+        return FailAsUnknown(next, referred.back());
+      }
+      next.history = history.get();
+      if (handler == HandleChat) RenewHistory(salt, previous, &next);
+      handler(next);
+    };
+    load = std::make_shared<ResponseLoad>(call, salt, std::move(add), std::move(end));
+    for (const std::string& id : referred) load->Want(id);
     load->Want(previous);
   }
   load == nullptr ? handler(call) : load->Advance();
@@ -183,7 +225,9 @@ struct NamedResponse {
   ApiCall call;
   std::string id;
   std::string cache_salt;
-  std::string record = {};  // Empty if it was erased.
+  Presence presence = Presence::kMissing;
+  std::string record = {};  // If it was found.
+  std::string doubt = {};
 
   void FailAsMissing() const {
     ApiError error = BadField(
@@ -203,7 +247,7 @@ struct NamedResponse {
   }
 };
 
-// Calls `then` if the response exists or was erased, and otherwise replies.
+// Calls `then` if the response exists, may exist or was erased, and otherwise replies.
 void WithNamedResponse(const ApiCall& call, void (*then)(const NamedResponse&)) {
   KvListRequest query;
   if (call.model == nullptr && !call.service.options().ask_models) {
@@ -222,23 +266,28 @@ void WithNamedResponse(const ApiCall& call, void (*then)(const NamedResponse&)) 
   };
   const auto load = std::make_shared<ResponseLoad>(
       call, query.cache_salt, add, [named, then](const ResponseLoad& own) {
-        if (!named->record.empty() || own.last().texts.contains(named->id)) return then(*named);
+        named->doubt = own.doubt().value_or("");
+        named->presence = !named->record.empty()    ? Presence::kFound
+                          : own.doubt().has_value() ? Presence::kInDoubt
+                                                    : PresenceOf(own.last(), named->id);
+        if (NeedsTombstone(named->presence)) return then(*named);
         named->PassToModels(MayWakeModels(named->call, own.last()));
       });
   load->Want(named->id);
   load->Advance();
 }
 
-// A response that was erased is erased again, because this may be the retry after a 503.
 void DeleteResponse(const NamedResponse& named) {
   const ApiCall& call = named.call;
   call.service.responses().Run(
       call.exchange, ShelfRequest(call, named.cache_salt, RecordRequest::Kind::kDelete, {named.id}),
       [named](const RecordResult& result) {
         const auto reply = [named, result](const auto&...) {
-          if (!result.failures.empty())
-            return named.call.Fail(StoreUnavailable(result.failures.front().reason));
-          if (named.record.empty()) return named.FailAsMissing();
+          const int status = HttpStatusOf(named.presence, result);
+          if (status == 404) return named.FailAsMissing();
+          if (status != 200)
+            return named.call.Fail(StoreUnavailable(
+                result.failures.empty() ? named.doubt : result.failures.front().reason));
           named.call.Reply(
               fmt::format(R"({{"id":"{}","object":"response","deleted":true}})", named.id));
         };
@@ -300,6 +349,8 @@ void StoreResponse(const ApiCall& call, const std::string& cache_salt, const std
                    std::string record, std::function<void(bool stored)> then) {
   RecordRequest request = ShelfRequest(call, cache_salt, RecordRequest::Kind::kPut, {id});
   request.text = std::move(record);
+  request.used_at = call.renewed_at;
+  request.previous_id = call.previous_id;
   call.service.responses().Run(
       call.exchange, std::move(request),
       [call, then = std::move(then)](const RecordResult& result) {
@@ -339,22 +390,19 @@ void ClearResponses(const ApiCall& call, const KvClearRequest& request,
 
 void FetchOldResponses(const ApiCall& call, const std::string& id, const std::string& cache_salt,
                        std::function<void(const RecordResult& found)> then) {
-  const auto fail_as_missing = [call, id] {
-    jinja::ValueList items, ids;
-    call.Fail(ResponseHistory().Continue(id, &items, &ids).value_or(ApiError()));
-  };
-  if (!IsResponseId(id)) return fail_as_missing();
+  if (!IsResponseId(id)) return FailAsUnknown(call, id);
   call.service.responses().Run(
       call.exchange, ShelfRequest(call, cache_salt, RecordRequest::Kind::kGet, {id}),
-      [call, id, cache_salt, fail_as_missing, then = std::move(then)](const RecordResult& result) {
+      [call, id, cache_salt, then = std::move(then)](const RecordResult& result) {
+        TellAbsence(call, result, id);
         if (const auto found = result.texts.find(id); found != result.texts.end()) {
-          return found->second.empty() ? fail_as_missing() : then(result);
+          return found->second.empty() ? FailAsUnknown(call, id) : then(result);
         }
         call.service.options().ask_models(
             call, {"GET", id, cache_salt, MayWakeModels(call, result)},
             [=](int status, const std::string& /*body*/) {
               if (status != 404) return then({});
-              if (result.failures.empty()) return fail_as_missing();
+              if (result.failures.empty()) return FailAsUnknown(call, id);
               call.Fail(StoreUnavailable(result.failures.front().reason));
             });
       });

@@ -70,7 +70,8 @@ StatusOr<std::string> EtcdFlags::AdvertisedHost(const std::string& listen_host,
 
 StatusOr<std::unique_ptr<ClusterSeat>> EtcdFlags::TakeSeat(const std::string& listen_host,
                                                            uint16_t port, uint32_t weight,
-                                                           const ControlLogin& login) const {
+                                                           const ControlLogin& login,
+                                                           const StoreMap& saved_map) const {
   if (!url.has_value()) return nullptr;
   ClusterSeat::Options options;
   KV_ASSIGN_OR_RETURN(options.host, AdvertisedHost(listen_host, "--listen"));
@@ -79,6 +80,7 @@ StatusOr<std::unique_ptr<ClusterSeat>> EtcdFlags::TakeSeat(const std::string& li
   options.kv_port = port;
   options.weight = weight;
   options.login = login;
+  options.saved_map = saved_map;
   KV_ASSIGN_OR_RETURN(options.etcd, Access(*url, "--etcd"));
   options.log = LogLine;
   return ClusterSeat::Take(std::move(options));

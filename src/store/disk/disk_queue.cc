@@ -61,4 +61,10 @@ void DiskQueue::DropRoot(const BlockHash& root) {
   for (const auto& writing : writings_) writing->dropped |= writing->offer.root == root;
 }
 
+bool DiskQueue::Cancel(const BlockHash& name) {
+  std::erase_if(offers_, [&](const StoreOffer& offer) { return offer.name == name; });
+  return std::ranges::any_of(writings_,
+                             [&](const auto& writing) { return writing->offer.name == name; });
+}
+
 }  // namespace kvasir

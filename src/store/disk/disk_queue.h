@@ -52,6 +52,8 @@ class DiskQueue {
   bool EndWrite(const std::shared_ptr<Writing>& writing);
   // Removes the root's offers, and marks those that are being written.
   void DropRoot(const BlockHash& root);
+  // Removes the block's offers. True if it is being written.
+  bool Cancel(const BlockHash& name);
 
  private:
   bool writes_allowed_ = false;

@@ -104,6 +104,12 @@ int DiskStore::NoteOwner(const BlockHash& root) const {
   return files_.NoteOwner(codec_.StoredRoot(root), codec_.StoredRoot(*owner));
 }
 
+void DiskStore::CancelWrites(const BlockHash& name) {
+  MutexLock lock(write_end_mutex_);
+  while (mailbox_.With([&](DiskQueue& queue) { return queue.Cancel(name); }))
+    write_ended_.Wait(write_end_mutex_);
+}
+
 void DiskStore::Erase(const BlockHash& stored_root, const BlockHash& stored_name) {
   const DiskChange change = {DiskChange::Kind::kErased, {stored_name, stored_root}};
   index_.Apply(change);
@@ -289,6 +295,8 @@ void DiskStore::Do(const std::shared_ptr<DiskQueue::Writing>& writing) {
     // A block without its note would escape a clear.
     if (error == 0 && (error = NoteOwner(offer.root)) != 0) files_.Remove(entry);
   }
+  MutexLock ending(write_end_mutex_);
+  write_ended_.NotifyAll();
   const bool dropped = mailbox_.With([&](DiskQueue& queue) { return queue.EndWrite(writing); });
   mailbox_.WakeOne();
   if (!writes) return;

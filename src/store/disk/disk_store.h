@@ -71,6 +71,8 @@ class DiskStore final : public BlockStore {
   StoreNumbers numbers() const override;
   std::string problem() const override;
 
+  // Drops the offers of a block, and waits for a write that has begun.
+  void CancelWrites(const BlockHash& name);
   // These three take names as the codec gives them, and wait for the file system.
   void Erase(const BlockHash& stored_root, const BlockHash& stored_name);
   // The length that the block's header states; nullopt if there is no such block.
@@ -125,6 +127,10 @@ class DiskStore final : public BlockStore {
   SharedIndex index_;
   DiskSpace space_;
   DiskDrops drops_;
+
+  // Held from the end of a write until the index shows it, and taken before all other locks.
+  Mutex write_end_mutex_;
+  CondVar write_ended_;
 
   // Only the keeper uses these two.
   DiskJournal::Day remembered_;  // What the lock file says.

@@ -48,6 +48,7 @@ std::shared_ptr<const NodeBlocks::Finding> NodeBlocks::Find(const BlockHash& roo
                                                             TimeUs now) {
   const auto finding = std::make_shared<Finding>();
   for (size_t i = 0; i < names.size(); ++i) {
+    if (IsWithheld({root, names[i]})) names[i] = {};
     finding->held.push_back(table_.Use(names[i], now - static_cast<TimeUs>(i)) ? '1' : '0');
   }
   if (disk_ == nullptr) return finding;
@@ -64,6 +65,7 @@ std::shared_ptr<const NodeBlocks::Finding> NodeBlocks::Find(const BlockHash& roo
 }
 
 std::optional<size_t> NodeBlocks::SizeOf(const NodeKey& key) const {
+  if (IsWithheld(key)) return std::nullopt;
   const std::optional<size_t> bytes = table_.SizeOf(key.name);
   return bytes.has_value() || disk_ == nullptr ? bytes : disk_->SealedBytes(key.root, key.name);
 }
@@ -72,6 +74,7 @@ std::shared_ptr<const NodeBlocks::Transfer> NodeBlocks::Get(const NodeKey& key, 
                                                             TimeUs now) {
   const auto transfer = std::make_shared<Transfer>(Transfer{key, bytes});
   serves_until_ = now + kServesUs;
+  if (IsWithheld(key)) return transfer;
   transfer->buffer = table_.Get(key.name, bytes);
   if (transfer->buffer.has_value() || disk_ == nullptr || bytes <= BlockCodec::kHeaderBytes) {
     return transfer;
@@ -134,7 +137,11 @@ NodeBlocks::Stored NodeBlocks::EndSet(const Transfer& transfer, TimeUs used_at,
 
 void NodeBlocks::Erase(const NodeKey& key) {
   table_.Erase(key.name);
-  if (disk_ != nullptr) disk_->Erase(key.root, key.name);
+  if (disk_ == nullptr) return;
+  // A load or a write that is under way would bring the block back.
+  for (const auto& [ticket, transfer] : readings_) transfer->dropped |= transfer->key == key;
+  disk_->CancelWrites(key.name);
+  disk_->Erase(key.root, key.name);
 }
 
 void NodeBlocks::Own(const BlockHash& owner, const BlockHash& root) {

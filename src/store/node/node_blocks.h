@@ -116,6 +116,8 @@ class NodeBlocks {
   std::optional<Stock> StockOf(uint64_t epoch, const std::vector<BlockHash>& names,
                                TimeUs now) const;
   void set_epoch(uint64_t epoch) { epoch_ = epoch; }
+  // Blocks that were written earlier count as missing, since the node may have missed their erasure.
+  void WithholdBefore(TimeUs unix_time) { withholds_before_ = unix_time; }
   bool serves(TimeUs now) const { return now < serves_until_; }
   TimeUs started_at() const { return started_at_; }  // Unix time.
 
@@ -141,6 +143,9 @@ class NodeBlocks {
   void OfferToDisk(const DiskIndex::Entry& entry);
   bool EraseCleared(const Tombstone& clear);
   TimeUs WrittenAt(const NodeKey& key) const;
+  bool IsWithheld(const NodeKey& key) const {
+    return withholds_before_ != 0 && WrittenAt(key) < withholds_before_;
+  }
 
   const BlockCodec codec_ = BlockCodec::ForNode();
   NodeTable table_;
@@ -159,6 +164,7 @@ class NodeBlocks {
   const bool in_cluster_;
   const TimeUs started_at_;
   Tombstones tombstones_;
+  TimeUs withholds_before_ = in_cluster_ ? started_at_ : 0;
   uint64_t epoch_ = 0;
   TimeUs serves_until_ = 0;
 };

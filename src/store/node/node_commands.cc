@@ -199,11 +199,11 @@ NodeCommands::Value NodeCommands::BeginValue(std::string_view name, const RespCo
       }
       return NodeReply{stored == NodeBlocks::Stored::kYes ? kRespOk : kRespNil};
     };
-  } else if (name == "REC.MERGE" && words.size() == 1) {
+  } else if (RecordService::Knows(name) && words.size() == 1) {
     const auto value = std::make_shared<std::string>(command.value_bytes, '\0');
     arriving.place = std::as_writable_bytes(std::span(*value));
-    arriving.finish = [this, value, bytes = value->size()](TimeUs) {
-      return NodeReply{.record = begin_record_("REC.MERGE", std::move(*value)), .bytes = bytes};
+    arriving.finish = [this, value, verb = std::string(name), bytes = value->size()](TimeUs) {
+      return NodeReply{.record = begin_record_(verb, std::move(*value)), .bytes = bytes};
     };
   } else {
     // With PING and a value, a client tries the path of its blocks.

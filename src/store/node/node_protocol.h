@@ -16,7 +16,11 @@
 //   KV.MISSED count               So many blocks were meant for this node and were not stored.
 //   KV.RDMA address               The node's own address. Blocks then travel over RDMA (store/redis/rdma.h).
 //   REC.MERGE record              RecordTable::Merge; the reply is its number (docs/dev/RECORDS.md).
-//   REC.TEXT name                 The record with that text, or nil.
+//                                 LEAVING: the node is draining.
+//   REC.RENEW "expiry names"      RecordTable::Renew. Nothing separates the names.
+//   REC.SWEEP name                RecordTable::Sweep; 1 or 0.
+//   REC.EPOCH 0                   The epoch of the latest map with which a node has come or gone.
+//   REC.TEXT name                 The record with that text, or nil. TRYAGAIN: it is withheld.
 //   REC.TOMBSTONE name            The tombstone of that name, or nil.
 //
 // The nodes of a cluster also know these (docs/dev/REPAIR.md):
@@ -28,6 +32,9 @@
 //   KV.STOCK epoch names...       NodeBlocks::Stock as an array. Counts no use. TRYAGAIN: the node
 //                                 follows another map, or its disk must catch up.
 //   REC.HAS record                1 or 0, or a tombstone that covers it. Its text may be a placeholder.
+//                                 A corrupt copy gives 0, and a sound one takes a later expiry.
+//   REC.ROOM name                 RecordTable::RoomFor.
+//   REC.TOMBSTONES cursor         [cursor, epoch, current_epoch, tombstones...]; see RecordService::Standing.
 //
 // For people and their tools, a node also knows Redis's AUTH, PING, ECHO, QUIT, INFO, DBSIZE, SCAN,
 // EXISTS, TOUCH, TYPE, STRLEN, GET, SET, UNLINK and DEL. Replies come in the order of the commands.

@@ -7,14 +7,20 @@
 
 namespace kvasir {
 
-NodeRecords::NodeRecords(RecordTable::Options options, int wake)
-    : wake_(wake), table_(std::move(options)), thread_([this] { return service_.Tend(); }) {}
+NodeRecords::NodeRecords(RecordTable::Options table, const RecordService::Options& service,
+                         int wake)
+    : wake_(wake), table_(std::move(table)), service_(table_, service), thread_([this] {
+        const TimeUs pause = service_.Tend();
+        numbers_.Set(service_.numbers());
+        return pause;
+      }) {}
 
 std::shared_ptr<const NodeRecords::Answer> NodeRecords::Begin(std::string command,
                                                               std::string argument) {
   auto answer = std::make_shared<Answer>();
   thread_.Post([this, answer, command = std::move(command), argument = std::move(argument)] {
     answer->resp = service_.Answer(command, argument);
+    numbers_.Set(service_.numbers());
     answer->ready.store(true);
     ::eventfd_write(wake_, 1);
   });

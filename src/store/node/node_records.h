@@ -8,6 +8,7 @@
 #include <memory>
 #include <string>
 
+#include "base/replaceable.h"
 #include "io/job_thread.h"
 #include "store/node/record_service.h"
 
@@ -21,17 +22,19 @@ class NodeRecords {
   };
 
   // Each answer signals the eventfd `wake`, which must outlive this object.
-  NodeRecords(RecordTable::Options options, int wake);
+  NodeRecords(RecordTable::Options table, const RecordService::Options& service, int wake);
 
   // REQUIRES: RecordService::Knows(command).
   std::shared_ptr<const Answer> Begin(std::string command, std::string argument);
   // Runs `job` on the table's thread, and waits for it.
   void With(const std::function<void(RecordService&)>& job);
+  RecordNumbers numbers() const { return numbers_.get(); }
 
  private:
   const int wake_;
   RecordTable table_;
-  RecordService service_{table_};
+  RecordService service_;
+  Replaceable<RecordNumbers> numbers_;
   JobThread thread_;
 };
 

@@ -93,7 +93,7 @@ NodeServer::NodeServer(const Options& options, std::unique_ptr<Descriptor> liste
       listener_(std::move(listener)),
       blocks_(NodeTable(std::move(memory), options.evict_by_uses), std::move(disk),
               options.in_cluster),
-      records_(options.records, wake_.get()) {
+      records_(options.records, {options.in_cluster, options.log}, wake_.get()) {
   KV_CHECK(wake_.get() >= 0);
   SocketAddress own;
   own.bytes = sizeof(own.storage);

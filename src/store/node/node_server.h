@@ -38,6 +38,7 @@ class NodeServer final : public NodeStorage {
     NodeDoor door;
     RecordTable::Options records = {};
     bool in_cluster = false;  // As in NodeBlocks.
+    std::function<void(const std::string& line)> log = nullptr;
   };
 
   // `disk` has the codec BlockCodec::ForNode(); nullptr: blocks are only in memory. An error names
@@ -51,6 +52,7 @@ class NodeServer final : public NodeStorage {
   // Whether only this machine can connect.
   bool is_loopback() const { return is_loopback_; }
   NodeNumbers numbers() const;
+  RecordNumbers record_numbers() const { return records_.numbers(); }
   // What keeps blocks from being saved on the disk; empty: nothing.
   std::string problem() const;
 

@@ -131,7 +131,7 @@ Status NodeSession::TakeCommand(const RespCommand& command) {
   } else if (name == "KV.RDMA" && words.size() == 2 && counted_) {
     StartRdma(words[1]);
   } else {
-    if (name == "KV.TOMBSTONES") StopCounting();
+    if (name.ends_with(".TOMBSTONES")) StopCounting();
     quitting_ = name == "QUIT";
     Queue(commands_.Answer(name, words, now_));
   }

@@ -3,6 +3,8 @@
 #ifndef KVASIR_STORE_NODE_RECORD_SERVICE_H_
 #define KVASIR_STORE_NODE_RECORD_SERVICE_H_
 
+#include <functional>
+#include <set>
 #include <string>
 #include <string_view>
 
@@ -12,24 +14,54 @@ namespace kvasir {
 
 class RecordService {
  public:
-  explicit RecordService(RecordTable& table) : table_(table) {}
+  // The node's place in its cluster, as its Mover knows it.
+  struct Standing {
+    uint64_t epoch = 0;
+    uint64_t changed_epoch = 0;  // The latest map with which a node has come or gone.
+    bool is_leaving = false;
+    uint64_t current_epoch = 0;  // It has every tombstone that was confirmed up to this map.
+    TimeUs withholds_before =
+        0;  // What it had at this time may have been erased while it was away.
+  };
+  struct Options {
+    bool in_cluster = false;
+    std::function<void(const std::string& line)> log = nullptr;
+  };
 
-  static bool Knows(std::string_view command) {
-    return command == "REC.TEXT" || command == "REC.TOMBSTONE" || command == "REC.MERGE" ||
-           command == "REC.HAS" || command == "REC.ROOM";
-  }
+  RecordService(RecordTable& table, const Options& options)
+      : table_(table),
+        log_(options.log),
+        standing_{.withholds_before = options.in_cluster ? started_at_ : 0} {}
+
+  static bool Knows(std::string_view command);
   // Returns the encoded reply. REQUIRES: Knows(command).
   std::string Answer(const std::string& command, const std::string& argument);
   // Does a bounded amount of background work, and returns the pause until its next call.
   TimeUs Tend();
 
+  // False if the text is corrupt, which is counted.
+  bool Verify(const Record& text);
+
   RecordTable& table() { return table_; }
+  void set_standing(const Standing& standing);
+  bool Withholds(const std::string& name) const {
+    return standing_.withholds_before != 0 && !later_texts_.contains(name);
+  }
+  RecordNumbers numbers() const;
 
  private:
   StatusOr<std::string> Has(const Record& record);
+  StatusOr<std::string> Merge(const Record& record);
+  StatusOr<std::string> Renew(std::string_view argument);
+  StatusOr<std::string> ListTombstones(std::string_view cursor);
   StatusOr<std::string> Run(const std::string& command, const std::string& argument);
 
   RecordTable& table_;
+  RecordLog log_;
+  const TimeUs started_at_ = UnixTimeUs();
+  Standing standing_;
+  std::set<std::string> later_texts_;  // The names of those merged since `withholds_before`.
+  uint64_t corrupt_count_ = 0;
 };
 
 }  // namespace kvasir

@@ -30,8 +30,9 @@ TimeUs OldBlocksUntil(RemoteRecords& remote, const RecordCodec& codec, TimeUs no
   const RemoteRecords::Found found = remote.Find({{}, {name}}, now);
   if (!found.records.empty()) return found.records.front().stamp;
   const TimeUs until = remote.IsEmpty(now) ? 0 : now + kRecordLifeUs;
+  RemoteRecords::Delivery delivery;
   if (found.failures.empty())
-    remote.Merge({name, owner, owner, owner, until, now + 100 * kRecordLifeUs}, now);
+    remote.Deliver({name, owner, owner, owner, until, now + 100 * kRecordLifeUs}, now, &delivery);
   return until;
 }
 

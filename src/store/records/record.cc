@@ -12,7 +12,9 @@ namespace {
 constexpr std::string_view kNameDigits = "0123456789abcdef";
 
 bool IsRecordName(std::string_view name) {
-  return name.size() == kRecordNameDigits && name.find_first_not_of(kNameDigits) == name.npos;
+  return name.size() == kRecordNameDigits && std::ranges::all_of(name, [](char c) {
+           return (c >= '0' && c <= '9') || (c >= 'a' && c <= 'f');
+         });
 }
 
 // The exclusive or, which a node can compute without the key.
@@ -53,6 +55,12 @@ std::string Record::Encode() const {
          sealed;
 }
 
+std::string Record::EncodeWithChecksum() const {
+  std::string bytes = Encode();
+  if (checksum != 0) bytes.replace(0, bytes.find(' '), fmt::format("KVREC2 {}", checksum));
+  return bytes;
+}
+
 std::optional<Record> Record::Decode(std::string_view bytes) {
   const size_t end = bytes.find('\n');
   if (end == std::string_view::npos) return std::nullopt;
@@ -62,8 +70,10 @@ std::optional<Record> Record::Decode(std::string_view bytes) {
     line.remove_prefix(std::min(word.size() + 1, line.size()));
     return word;
   };
-  if (next() != "KVREC1") return std::nullopt;
   Record record;
+  const std::string_view version = next();
+  if (version == "KVREC2") record.checksum = ParseRecordTime(next()).value_or(0);
+  if (version != "KVREC1" && record.checksum == 0) return std::nullopt;
   for (std::string* field : {&record.name, &record.scope, &record.owner, &record.account}) {
     *field = next();
     if (!IsRecordName(*field)) return std::nullopt;

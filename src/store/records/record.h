@@ -1,7 +1,7 @@
 // Record: a text that cannot be recomputed, such as a stored response, or a tombstone for such texts.
 //
-// Records never change, and a tombstone wins over the texts that it covers. So any two stores can be
-// merged by copying records in any order, without the store key. docs/dev/RECORDS.md has the format.
+// Only its expiry changes, and only to a later one. A tombstone wins over the texts that it covers. So
+// stores can be merged by copying records in any order, without the store key (docs/dev/RECORDS.md).
 // Thread: values and pure functions.
 #ifndef KVASIR_STORE_RECORDS_RECORD_H_
 #define KVASIR_STORE_RECORDS_RECORD_H_
@@ -20,6 +20,8 @@ namespace kvasir {
 inline constexpr size_t kRecordNameDigits = 32;
 inline constexpr size_t kMaxRecordBytes = size_t{64} << 20;  // Encoded.
 inline constexpr TimeUs kRecordLifeUs = TimeUs{30} * 86'400 * 1'000'000;
+// The extra day covers clock skew, and a renewal that overlaps the erasure.
+inline constexpr TimeUs kTombstoneLifeUs = kRecordLifeUs + TimeUs{86'400} * 1'000'000;
 
 struct Record {
   // Four names from RecordCodec::Name. A tombstone has one of the TombstoneNames of its texts.
@@ -32,6 +34,7 @@ struct Record {
   std::string sealed = {};  // Empty in a tombstone.
   std::string model =
       {};  // A fifth name: the model that wrote the text. Empty in a clear of all models.
+  int64_t checksum = 0;  // From ChecksumOf. 0 in tombstones and in texts of version 1.
 
   bool is_tombstone() const { return sealed.empty(); }
   // The names of the clears that cover it: scope, owner, and then both limited to its model.
@@ -42,8 +45,9 @@ struct Record {
   std::string cleared() const;
   bool Covers(const Record& text) const;  // REQUIRES: is_tombstone().
 
-  std::string Encode() const;
-  static std::optional<Record> Decode(std::string_view bytes);  // nullopt: not of version 1.
+  std::string Encode() const;              // As version 1, which every release reads.
+  std::string EncodeWithChecksum() const;  // As version 2, if it has one.
+  static std::optional<Record> Decode(std::string_view bytes);  // nullopt: malformed.
 };
 
 // The names of the records to look for.

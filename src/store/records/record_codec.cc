@@ -57,4 +57,18 @@ std::optional<std::string> RecordCodec::Open(const Record& record) const {
   return text;
 }
 
+int64_t ChecksumOf(const Record& text) {
+  const std::string fields = BoundFields(text) + text.model;
+  const uint64_t hash = XXH3_64bits_withSeed(text.sealed.data(), text.sealed.size(),
+                                             XXH3_64bits(fields.data(), fields.size()));
+  return static_cast<int64_t>(hash / 8 + 1);
+}
+
+Soundness SoundnessOf(const Record& text) {
+  if (text.checksum == 0 && !text.sealed.starts_with('P')) return Soundness::kUnknown;
+  const bool is_sound = text.checksum != 0 ? text.checksum == ChecksumOf(text)
+                                           : RecordCodec(std::nullopt).Open(text).has_value();
+  return is_sound ? Soundness::kSound : Soundness::kCorrupt;
+}
+
 }  // namespace kvasir

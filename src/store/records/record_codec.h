@@ -29,6 +29,13 @@ class RecordCodec {
   BlockCodec::Key text_key_;
 };
 
+// Covers all fields but the expiry. A server sets it, so that nodes can verify encrypted texts.
+int64_t ChecksumOf(const Record& text);
+
+// What can be told without the store key. A copy replaces one that is less sound.
+enum class Soundness : uint8_t { kCorrupt, kUnknown, kSound };
+Soundness SoundnessOf(const Record& text);
+
 }  // namespace kvasir
 
 #endif  // KVASIR_STORE_RECORDS_RECORD_CODEC_H_

@@ -26,61 +26,45 @@ Status RunRecordCalls(std::vector<RespPeer::Call> calls) {
   return failed == calls.end() ? OkStatus() : Internal("{}", failed->reply.text);
 }
 
-StatusOr<TimeUs> SweepRedisRecords(RespPeer& peer, const Record& clear) {
-  const std::string pattern = RedisRecordKey("*", "of*:" + clear.name + ":*");
-  TimeUs survivor = 0;
-  KV_ASSIGN_OR_RETURN(const std::vector<ServerAddress> masters, peer.Masters());
-  for (const ServerAddress& master : masters) {
-    std::string cursor = "0";
-    do {
-      KV_ASSIGN_OR_RETURN(const RespReply page,
-                          peer.Ask({"SCAN", cursor, "MATCH", pattern, "COUNT", "1000"}, master));
-      if (page.elements.size() != 2) return Internal("its reply to SCAN is malformed");
-      cursor = page.elements[0].text;
-      std::vector<RespPeer::Call> unlinks;
-      for (const RespReply& element : page.elements[1].elements) {
-        const std::string& key = element.text;
-        const TimeUs stamp = ParseRecordTime(key.substr(key.rfind(':') + 1)).value_or(0);
-        if (stamp > clear.stamp) {
-          survivor = std::max(survivor, stamp);
-          continue;
-        }
-        unlinks.push_back({&peer, {"UNLINK", key.substr(0, key.find('}')) + "}:text"}});
-        unlinks.push_back({&peer, {"UNLINK", key}});
-      }
-      KV_RETURN_IF_ERROR(RunRecordCalls(std::move(unlinks)));
-    } while (cursor != "0");
-  }
-  return survivor;
+std::string SecondsLeft(const Record& record, TimeUs now) {
+  return std::to_string(std::max<TimeUs>(0, record.expires_at - now) / 1'000'000 + 1);
 }
 
-StatusOr<TimeUs> MergeInRedis(RespPeer& peer, const Record& record, TimeUs now) {
-  const std::string seconds =
-      std::to_string(std::max<TimeUs>(0, record.expires_at - now) / 1'000'000 + 1);
-  const std::string text_key = RedisRecordKey(record.name, "text");
-  if (!record.is_tombstone()) {
-    KV_RETURN_IF_ERROR(RunRecordCalls({{&peer, {"SET", RedisIndexKey(record), "", "EX", seconds}},
-                                       {&peer,
-                                        {"SET", text_key},
-                                        std::make_shared<std::string>(record.Encode()),
-                                        {"NX", "EX", seconds}}}));
-    return 0;
-  }
-  // The texts go first, because a full Redis has no room for the tombstone before.
-  TimeUs survivor = 0;
-  if (!record.cleared().empty()) {
-    KV_ASSIGN_OR_RETURN(survivor, SweepRedisRecords(peer, record));
-  } else {
-    KV_RETURN_IF_ERROR(RunRecordCalls(
-        {{&peer, {"UNLINK", text_key}}, {&peer, {"UNLINK", RedisIndexKey(record)}}}));
-  }
-  const std::string key = RedisRecordKey(record.name, "tombstone");
+// Redis gets version 1, because servers of 0.4.0 read it directly. `condition` is NX or XX.
+void AddRedisText(RespPeer& peer, const Record& text, const char* condition, TimeUs now,
+                  std::vector<RespPeer::Call>* calls) {
+  const std::string seconds = SecondsLeft(text, now);
+  calls->push_back({&peer, {"SET", RedisIndexKey(text), "", condition, "EX", seconds}});
+  calls->push_back({&peer,
+                    {"SET", RedisRecordKey(text.name, "text")},
+                    std::make_shared<std::string>(text.Encode()),
+                    {condition, "EX", seconds}});
+}
+
+Status SetRedisTombstone(RespPeer& peer, const Record& tombstone, TimeUs now) {
+  const std::string key = RedisRecordKey(tombstone.name, "tombstone");
   KV_ASSIGN_OR_RETURN(const RespReply held, peer.Ask({"GET", key}));
   const std::optional<Record> earlier = Record::Decode(held.text);
-  if (!earlier.has_value() || earlier->stamp < record.stamp) {
-    KV_RETURN_IF_ERROR(peer.Ask({"SET", key, record.Encode(), "EX", seconds}).status());
+  if (earlier.has_value() && earlier->stamp >= tombstone.stamp) return OkStatus();
+  return peer.Ask({"SET", key, tombstone.Encode(), "EX", SecondsLeft(tombstone, now)}).status();
+}
+
+// The expiry is part of the value. An extra hour saves rewriting the whole history in every turn.
+Status RenewInRedis(RespPeer& peer, std::span<const std::string> names, TimeUs expires_at,
+                    TimeUs now) {
+  constexpr TimeUs kExtraUs = 3'600'000'000;
+  std::vector<RespPeer::Call> reads, writes;
+  for (const std::string& name : names)
+    reads.push_back(FindRecordCall(peer, name, /*is_tombstone=*/false));
+  RespPeer::Run(reads);
+  for (const RespPeer::Call& read : reads) {
+    if (read.failed()) return Internal("{}", read.reply.text);
+    std::optional<Record> text = Record::Decode(read.reply.text);
+    if (!text.has_value() || text->expires_at <= now || text->expires_at >= expires_at) continue;
+    text->expires_at = expires_at + kExtraUs;
+    AddRedisText(peer, *text, "XX", now, &writes);
   }
-  return survivor;
+  return RunRecordCalls(std::move(writes));
 }
 
 }  // namespace
@@ -94,13 +78,96 @@ bool IsFromOldNode(const RespPeer::Call& call) {
   return call.failed() && call.reply.text.starts_with("ERR unknown command 'REC.");
 }
 
-StatusOr<TimeUs> MergeRecordAt(RespPeer& peer, const Record& record, TimeUs now) {
-  if (!peer.is_node()) return MergeInRedis(peer, record, now);
-  RespPeer::Call call = {&peer, {"REC.MERGE"}, std::make_shared<std::string>(record.Encode())};
+StatusOr<TimeUs> MergeRecordAt(RespPeer& peer, const Record& record, TimeUs now, bool replaces) {
+  if (!peer.is_node()) {
+    std::vector<RespPeer::Call> calls;
+    AddRedisText(peer, record, replaces ? "XX" : "NX", now, &calls);
+    KV_RETURN_IF_ERROR(RunRecordCalls(std::move(calls)));
+    return 0;
+  }
+  RespPeer::Call call = {
+      &peer, {"REC.MERGE"}, std::make_shared<std::string>(record.EncodeWithChecksum())};
   RespPeer::Run({&call, 1});
+  if (call.reply.text == "ERR the value is not a record of version 1") {  // From 0.4.0.
+    call.value = std::make_shared<std::string>(record.Encode());
+    RespPeer::Run({&call, 1});
+  }
   if (IsFromOldNode(call)) return Unimplemented("the storage node is too old for them; upgrade it");
+  if (call.reply.text.starts_with("LEAVING"))
+    return MakeStatus(StatusCode::kAborted, call.reply.text);
   if (call.failed()) return Internal("{}", call.reply.text);
   return std::clamp<TimeUs>(call.reply.number, 0, kNever / 2);
+}
+
+Status RenewRecordsAt(RespPeer& peer, const std::vector<std::string>& names, TimeUs expires_at,
+                      TimeUs now) {
+  if (!peer.is_node()) return RenewInRedis(peer, names, expires_at, now);
+  RespPeer::Call call = {
+      &peer,
+      {"REC.RENEW"},
+      std::make_shared<std::string>(fmt::format("{} {}", expires_at, fmt::join(names, "")))};
+  RespPeer::Run({&call, 1});
+  return call.failed() && !IsFromOldNode(call) ? Internal("{}", call.reply.text) : OkStatus();
+}
+
+bool RemoteSweep::Step(RespPeer& peer, const Record& tombstone, TimeUs now) {
+  if (has_ended_) return false;
+  const StatusOr<bool> has_more =
+      peer.is_node() ? StepAtNode(peer, tombstone, now) : StepInRedis(peer, tombstone, now);
+  status_ = has_more.status();
+  has_begun_ = true;
+  has_ended_ = !has_more.value_or(false);
+  return !has_ended_;
+}
+
+StatusOr<bool> RemoteSweep::StepAtNode(RespPeer& peer, const Record& tombstone, TimeUs now) {
+  if (!has_begun_) {
+    KV_ASSIGN_OR_RETURN(survivor_, MergeRecordAt(peer, tombstone, now));
+    if (tombstone.cleared().empty()) return false;
+  }
+  RespPeer::Call call = {&peer, {"REC.SWEEP", tombstone.name}};
+  RespPeer::Run({&call, 1});
+  if (call.failed() && !IsFromOldNode(call)) return Internal("{}", call.reply.text);
+  return call.reply.number == 1;
+}
+
+StatusOr<bool> RemoteSweep::StepInRedis(RespPeer& peer, const Record& tombstone, TimeUs now) {
+  if (tombstone.cleared().empty()) {
+    KV_RETURN_IF_ERROR(RunRecordCalls({{&peer, {"UNLINK", RedisRecordKey(tombstone.name, "text")}},
+                                       {&peer, {"UNLINK", RedisIndexKey(tombstone)}}}));
+  } else {
+    if (!has_begun_) {
+      // A full Redis has room for it only afterwards.
+      SetRedisTombstone(peer, tombstone, now).IgnoreError();
+      KV_ASSIGN_OR_RETURN(masters_, peer.Masters());
+    }
+    if (!masters_.empty()) KV_RETURN_IF_ERROR(ScanPage(peer, tombstone, now));
+    if (!masters_.empty()) return true;
+  }
+  KV_RETURN_IF_ERROR(SetRedisTombstone(peer, tombstone, now));
+  return false;
+}
+
+Status RemoteSweep::ScanPage(RespPeer& peer, const Record& clear, TimeUs now) {
+  const std::string pattern = RedisRecordKey("*", "of*:" + clear.name + ":*");
+  KV_ASSIGN_OR_RETURN(
+      const RespReply page,
+      peer.Ask({"SCAN", cursor_, "MATCH", pattern, "COUNT", "1000"}, masters_.back()));
+  if (page.elements.size() != 2) return Internal("its reply to SCAN is malformed");
+  cursor_ = page.elements[0].text;
+  if (cursor_ == "0") masters_.pop_back();
+  std::vector<RespPeer::Call> unlinks;
+  for (const RespReply& element : page.elements[1].elements) {
+    const std::string& key = element.text;
+    const TimeUs stamp = ParseRecordTime(key.substr(key.rfind(':') + 1)).value_or(0);
+    if (stamp <= clear.stamp) {
+      unlinks.push_back({&peer, {"UNLINK", key.substr(0, key.find('}')) + "}:text"}});
+      unlinks.push_back({&peer, {"UNLINK", key}});
+    } else if (stamp > now) {  // Earlier ones were stored during the scan.
+      survivor_ = std::max(survivor_, stamp);
+    }
+  }
+  return RunRecordCalls(std::move(unlinks));
 }
 
 }  // namespace kvasir

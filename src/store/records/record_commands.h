@@ -4,6 +4,7 @@
 #define KVASIR_STORE_RECORDS_RECORD_COMMANDS_H_
 
 #include <string>
+#include <vector>
 
 #include "store/records/record.h"
 #include "store/redis/resp_peer.h"
@@ -12,11 +13,38 @@ namespace kvasir {
 
 // The reply is the encoded record, or nothing.
 RespPeer::Call FindRecordCall(RespPeer& peer, const std::string& name, bool is_tombstone);
-// Whether a storage node of release 0.3.0 or earlier has replied, which has no records.
+// Whether a storage node has replied that is too old for the command. Before 0.4.0, it has no records.
 bool IsFromOldNode(const RespPeer::Call& call);
 
-// As RecordTable::Merge, but Redis also takes a text that is covered. kUnimplemented: an old node.
-StatusOr<TimeUs> MergeRecordAt(RespPeer& peer, const Record& record, TimeUs now);
+// As RecordTable::Merge, but Redis also takes a text that is covered, and overwrites one only with
+// `replaces`. kUnimplemented: an old node. kAborted: a draining one. REQUIRES: Redis gets a text.
+StatusOr<TimeUs> MergeRecordAt(RespPeer& peer, const Record& record, TimeUs now,
+                               bool replaces = false);
+// As RecordTable::Renew. A node of 0.4.0 does nothing.
+Status RenewRecordsAt(RespPeer& peer, const std::vector<std::string>& names, TimeUs expires_at,
+                      TimeUs now);
+
+// Writes a tombstone to one member, and deletes its texts there, in steps that are each short.
+class RemoteSweep {
+ public:
+  // Returns true while more steps are needed.
+  bool Step(RespPeer& peer, const Record& tombstone, TimeUs now);
+
+  const Status& status() const { return status_; }  // These two as from MergeRecordAt.
+  TimeUs survivor() const { return survivor_; }
+
+ private:
+  StatusOr<bool> StepAtNode(RespPeer& peer, const Record& tombstone, TimeUs now);
+  StatusOr<bool> StepInRedis(RespPeer& peer, const Record& tombstone, TimeUs now);
+  Status ScanPage(RespPeer& peer, const Record& clear, TimeUs now);
+
+  bool has_begun_ = false;
+  bool has_ended_ = false;
+  Status status_;
+  TimeUs survivor_ = 0;
+  std::vector<ServerAddress> masters_;  // Those that are left; `cursor_` is that of the last.
+  std::string cursor_ = "0";
+};
 
 }  // namespace kvasir
 

@@ -40,6 +40,7 @@ struct RecordResult {
   // For kGet, the places that may have the other ids. Other requests have succeeded if there is none.
   std::vector<UnconfirmedDrop> failures = {};
   bool may_have_old_blocks = false;  // See store/records/old_blocks.h.
+  bool is_shared = false;            // ResponseShelf sets it from RecordKeeper::is_shared.
   // If set, the request is not finished, and the other fields mean nothing. Call it for the next
   // step; other requests may run in between.
   std::function<RecordResult(TimeUs now)> resume = nullptr;

@@ -3,7 +3,12 @@
 #define KVASIR_STORE_RECORDS_RECORD_NUMBERS_H_
 
 #include <cstdint>
+#include <functional>
 #include <string>
+#include <utility>
+
+#include "base/clock.h"
+#include "base/prometheus_text.h"
 
 namespace kvasir {
 
@@ -16,6 +21,20 @@ struct RecordNumbers {
   uint64_t expired_count = 0;
   uint64_t corrupt_count = 0;  // Times that a corrupt copy was read.
   uint64_t dropped_tombstone_count = 0;
+
+  void AppendTo(PrometheusText* out) const;
+};
+
+// Logs the problems and losses that a series of RecordNumbers shows. Thread: one.
+class RecordLog {
+ public:
+  explicit RecordLog(std::function<void(const std::string& line)> log) : log_(std::move(log)) {}
+  void Note(const RecordNumbers& numbers, TimeUs now);
+
+ private:
+  const std::function<void(const std::string& line)> log_;  // May be empty.
+  RecordNumbers told_;
+  TimeUs quiet_until_ = 0;
 };
 
 }  // namespace kvasir

@@ -1,5 +1,7 @@
 #include "store/records/record_store.h"
 
+#include <fcntl.h>
+
 #include <algorithm>
 #include <utility>
 
@@ -9,7 +11,6 @@
 namespace kvasir {
 namespace {
 
-constexpr TimeUs kExpiryTurnUs = 60'000'000;
 constexpr int64_t kOutboxBatch = 16;
 constexpr int64_t kAuditBatch = 256;
 
@@ -21,22 +22,40 @@ RecordQuery TombstonesFor(const std::vector<Record>& records) {
   return {{}, {names.begin(), names.end()}};
 }
 
+// Takes a step of each erasure. They all go to the same places, so one list of failures is enough.
+RecordResult ContinueErasures(std::vector<std::shared_ptr<RecordErasure>> erasures,
+                              RecordResult result, TimeUs now) {
+  std::erase_if(erasures, [&](const auto& erasure) {
+    if (erasure->Step(now)) return false;
+    if (!erasure->failures().empty()) result.failures = erasure->failures();
+    return true;
+  });
+  if (erasures.empty()) return result;
+  return {.resume = std::bind_front(ContinueErasures, std::move(erasures), std::move(result))};
+}
+
 }  // namespace
 
 // What all places together know about some names.
 struct RecordStore::View {
-  std::map<std::string, std::vector<Record>> texts;
-  std::map<std::string, size_t> remote_copies;
+  struct Copy : Record {
+    std::string holder;  // Empty if it is this server.
+  };
+
+  std::map<std::string, std::vector<Copy>> texts;
   std::map<std::string, Record> tombstones;  // The latest of each name.
   std::set<std::string> asked;               // For these tombstones.
   Failures failures;
   size_t possible_copies = 0;
 
-  void Add(std::vector<Record> records, TimeUs now) {
-    for (Record& record : records) {
+  void Add(std::vector<Record> records, TimeUs now, std::vector<std::string> holders = {}) {
+    holders.resize(records.size());
+    for (size_t i = 0; i < records.size(); ++i) {
+      Record& record = records[i];
       if (record.expires_at <= now) continue;
       if (!record.is_tombstone()) {
-        texts[record.name].push_back(std::move(record));
+        std::vector<Copy>& copies = texts[record.name];
+        copies.push_back({std::move(record), std::move(holders[i])});
       } else if (Record& latest = tombstones[record.name]; latest.stamp <= record.stamp) {
         latest = std::move(record);
       }
@@ -79,7 +98,11 @@ RecordResult RecordStore::Run(const RecordRequest& request, TimeUs now) {
   RecordQuery query;
   for (const std::string& id : request.ids)
     query.texts.push_back(codec_.Name("text", record.scope + id));
+  const TimeUs expires_at = (request.used_at != 0 ? request.used_at : now) + kRecordLifeUs;
+  if (request.kind == kRenew) return {.failures = Renew(query.texts, expires_at)};
   query.tombstones = query.texts;
+  if (!request.previous_id.empty() && !outbox_.empty())
+    query.texts.push_back(codec_.Name("text", record.scope + request.previous_id));
   query.tombstones.insert(query.tombstones.end(), clears.begin(), clears.end());
   View view;
   Look(query, &view);
@@ -90,39 +113,35 @@ RecordResult RecordStore::Run(const RecordRequest& request, TimeUs now) {
   result.may_have_old_blocks = now < old_blocks_until_.value_or(0);
   record.name = query.tombstones.front();
   record.stamp = std::max(now, result.cleared_at + 1);  // The clearing server's clock may be ahead.
-  record.expires_at = record.stamp + kRecordLifeUs;
-  switch (request.kind) {
-    case kGet:
-      for (size_t i = 0; i < request.ids.size(); ++i) {
-        if (auto text = Read(query.texts[i], &view))
-          result.texts[request.ids[i]] = *std::move(text);
-      }
-      result.failures = std::move(view.failures);
-      break;
-    case kRenew:
-      break;
-    case kPut:
-      result.failures = Put(std::move(record), request.text, view);
-      break;
-    case kDelete:
-      // With these fields, the tombstone leads to the text's index key in Redis.
-      for (const Record& text : view.texts[record.name]) {
-        record.owner = text.owner;
-        record.model = text.model;
-        record.stamp = text.stamp;
-      }
-      result.failures = Erase(view.tombstones.emplace(record.name, record).first->second);
-      break;
-    case kClearScope:
-    case kClearOwner:
-      record.stamp = std::min(record.stamp, request.ordered_at);
-      record.name = clears[clears.size() - 2];
-      result.failures = Erase(record);
-      if (request.kind == kClearScope) break;
-      record.name = clears.back();
-      if (Failures more = Erase(record); !more.empty()) result.failures = std::move(more);
+  record.expires_at = record.stamp + kTombstoneLifeUs;
+  std::vector<std::shared_ptr<RecordErasure>> erasures;
+  if (request.kind == kGet) {
+    for (size_t i = 0; i < request.ids.size(); ++i) {
+      if (auto text = Read(query.texts[i], &view)) result.texts[request.ids[i]] = *std::move(text);
+    }
+    result.failures = std::move(view.failures);
+  } else if (request.kind == kPut) {
+    record.expires_at = expires_at;
+    result.failures = Put(std::move(record), request.text, query.texts.back(), view);
+  } else if (request.kind == kDelete) {
+    // With these fields, the tombstone leads to the text's index key in Redis.
+    for (const Record& text : view.texts[record.name]) {
+      if (text.scope != record.scope) continue;  // It is corrupt.
+      record.owner = text.owner;
+      record.model = text.model;
+      record.stamp = text.stamp;
+      record.expires_at = std::max(record.expires_at, text.expires_at);
+    }
+    erasures.push_back(
+        BeginErasure(view.tombstones.emplace(record.name, record).first->second, /*is_new=*/false));
+  } else {
+    record.stamp = std::min(record.stamp, request.ordered_at);
+    for (size_t i = 0; i < (request.kind == kClearOwner ? 2 : 1); ++i) {
+      record.name = clears[clears.size() - 2 + i];  // The scope, and then the owner.
+      erasures.push_back(BeginErasure(record, /*is_new=*/record.stamp >= now));
+    }
   }
-  return result;
+  return ContinueErasures(std::move(erasures), std::move(result), now);
 }
 
 void RecordStore::Look(const RecordQuery& query, View* view) {
@@ -137,79 +156,130 @@ void RecordStore::Look(const RecordQuery& query, View* view) {
   }
   if (outbox_.empty()) return;
   RemoteRecords::Found found = remote_.Find(query, now_);
-  for (const Record& record : found.records)
-    view->remote_copies[record.name] += record.is_tombstone() ? 0U : 1U;
-  view->Add(std::move(found.records), now_);
+  view->Add(std::move(found.records), now_, std::move(found.holders));
   view->failures.insert(view->failures.end(), found.failures.begin(), found.failures.end());
   view->possible_copies = found.possible_copies;
 }
 
 // Returns an empty text if it was erased.
 std::optional<std::string> RecordStore::Read(const std::string& name, View* view) {
-  for (const Record& copy : std::exchange(view->texts[name], {})) {
-    const std::vector<std::string> clears = copy.ClearNames();
-    if (!view->asked.contains(clears.back())) Look({{}, clears}, view);
-    if (const Record* const tombstone = view->TombstoneOf(copy)) {
-      local_->Merge(*tombstone).IgnoreError();
-      cache_->Merge(*tombstone).IgnoreError();
-      if (view->remote_copies[name] > 0) remote_.Merge(*tombstone, now_);
-      return "";
-    }
-    std::optional<std::string> text = codec_.Open(copy);
-    if (!text.has_value()) {
+  std::vector<View::Copy> copies = std::exchange(view->texts[name], {});
+  std::optional<std::string> text;
+  Record* best = nullptr;
+  std::vector<std::string> holders, corrupt_holders;
+  for (View::Copy& copy : copies) {
+    std::optional<std::string> opened = codec_.Open(copy);
+    if (!copy.holder.empty())
+      (opened.has_value() ? holders : corrupt_holders).push_back(copy.holder);
+    if (!opened.has_value()) {
+      ++corrupt_count_;
       if (options_.log) options_.log("warning: a copy of a stored response is corrupt");
-      continue;
+    } else if (best == nullptr || copy.expires_at > best->expires_at) {
+      best = &copy;
+      text = std::move(opened);
     }
-    if (view->failures.empty() && view->remote_copies[name] < view->possible_copies)
-      remote_.Merge(copy, now_);
-    return text;
   }
-  if (view->tombstones.contains(name)) return "";
-  return std::nullopt;
+  if (best == nullptr) {
+    if (view->tombstones.contains(name)) return "";
+    if (!copies.empty())
+      view->failures.push_back({copies[0].holder, "its copy of the response is corrupt", false});
+    return std::nullopt;
+  }
+  const std::vector<std::string> clears = best->ClearNames();
+  if (!view->asked.contains(clears.back())) Look({{}, clears}, view);
+  if (const Record* const tombstone = view->TombstoneOf(*best)) {
+    RepeatErasure(*tombstone);
+    return "";
+  }
+  best->checksum = ChecksumOf(*best);
+  for (const std::string& holder : corrupt_holders) remote_.Replace(*best, holder, now_);
+  if (view->failures.empty() && holders.size() + corrupt_holders.size() < view->possible_copies)
+    remote_.Store(*best, holders, now_);
+  return text;
 }
 
-RecordStore::Failures RecordStore::Put(Record record, const std::string& text, const View& view) {
+RecordStore::Failures RecordStore::Put(Record record, const std::string& text,
+                                       const std::string& previous, const View& view) {
   if (view.tombstones.contains(record.name)) return {{"", "its id was deleted", false}};
   if (view.texts.contains(record.name)) return {};  // An answer that was handed over may end twice.
   if (text.size() + RecordTable::kRowBytes > kMaxRecordBytes) {
     return {{"", "it is larger than " + ShownBytes(kMaxRecordBytes), false}};
   }
   codec_.Seal(text, &record);
+  record.checksum = ChecksumOf(record);
+  // A conversation stays on the same members, so that their quotas displace it as a whole.
+  std::vector<std::string> preferred;
+  if (view.texts.contains(previous)) {
+    for (const View::Copy& copy : view.texts.at(previous)) preferred.push_back(copy.holder);
+  }
   RemoteRecords::Merged merged;
-  if (!outbox_.empty()) merged = remote_.Merge(record, now_);
+  if (!outbox_.empty()) merged = remote_.Store(record, preferred, now_);
   if (merged.complete) {
-    told_of_outbox_ = false;
+    outbox_problem_.clear();
     cache_->Merge(record).IgnoreError();
     return {};
   }
-  if (!merged.failures.empty() && !std::exchange(told_of_outbox_, true)) {
-    options_.log(fmt::format("stored responses wait in {} for {}: {}",
-                             options_.local.directory.empty() ? "memory" : options_.local.directory,
-                             merged.failures.front().address, merged.failures.front().reason));
+  if (!merged.failures.empty() && outbox_problem_.empty()) {
+    outbox_problem_ =
+        fmt::format("stored responses wait in {} for {}: {}",
+                    options_.local.directory.empty() ? "memory" : options_.local.directory,
+                    merged.failures.front().address, merged.failures.front().reason);
+    options_.log(outbox_problem_);
   }
   const Status status = local_->Merge(record, outbox_).status();
   if (status.ok() || merged.copies > 0) return {};
   return {LocalFailure(status)};
 }
 
-// A clear takes a second round if it meets texts of a server whose clock is ahead.
-RecordStore::Failures RecordStore::Erase(Record tombstone) {
-  for (bool is_first = true;; is_first = false) {
-    tombstone.expires_at = std::max(now_, tombstone.stamp) + kRecordLifeUs;
-    const StatusOr<TimeUs> local = local_->Merge(tombstone, outbox_);
-    TimeUs survivor = local.value_or(0);
-    Failures failures;
-    if (!outbox_.empty()) {
-      RemoteRecords::Merged merged = remote_.Merge(tombstone, now_);
-      survivor = std::max({survivor, merged.survivor, cache_->Merge(tombstone).value_or(0)});
-      if (merged.complete) local_->MarkSent({tombstone}).IgnoreError();
-      failures = std::move(merged.failures);
-    }
-    if (!local.ok()) failures.push_back(LocalFailure(local.status()));
-    for (UnconfirmedDrop& failure : failures) failure.will_retry = local.ok();
-    if (survivor <= tombstone.stamp || !is_first || tombstone.stamp < now_) return failures;
-    tombstone.stamp = survivor;
+RecordStore::Failures RecordStore::Renew(const std::vector<std::string>& names, TimeUs expires_at) {
+  Failures failures = outbox_.empty() ? Failures() : remote_.Renew(names, expires_at, now_);
+  cache_->Renew(names, expires_at, now_).IgnoreError();
+  if (const Status status = local_->Renew(names, expires_at, now_); !status.ok())
+    failures.push_back(LocalFailure(status));
+  return failures;
+}
+
+std::shared_ptr<RecordErasure> RecordStore::BeginErasure(const Record& tombstone, bool is_new) {
+  std::erase_if(erasures_, [](const auto& each) { return each.second.expired(); });
+  auto erasure = std::make_shared<RecordErasure>(places_, tombstone, is_new);
+  erasures_[tombstone.name] = erasure;
+  return erasure;
+}
+
+// For a tombstone that some place has missed. True if its first step has completed it.
+bool RecordStore::RepeatErasure(const Record& tombstone) {
+  if (!erasures_[tombstone.name].expired()) return false;
+  const std::shared_ptr<RecordErasure> erasure = BeginErasure(tombstone, /*is_new=*/false);
+  if (!erasure->Step(now_)) return erasure->is_complete();
+  repeated_.push_back(erasure);
+  return false;
+}
+
+// Takes over what waits for an earlier value of --kv-remote. Servers with different stores may share
+// the directory, so each locks one byte of it, at an offset that stands for its outbox.
+void RecordStore::AdoptOutboxes() {
+  const int folder =
+      outbox_lock_.emplace(::open(options_.local.directory.c_str(), O_RDONLY | O_CLOEXEC)).get();
+  const auto lock = [folder](int command, int16_t type, const std::string& outbox) {
+    struct flock range = {type, SEEK_SET, std::strtoll(outbox.substr(0, 15).c_str(), nullptr, 16),
+                          1, 0};
+    return ::fcntl(folder, command, &range) == 0 ? range.l_type : F_UNLCK;
+  };
+  lock(F_OFD_SETLK, F_RDLCK, outbox_);
+  for (const std::string& other : local_->Outboxes()) {
+    if (other != outbox_ && lock(F_OFD_GETLK, F_WRLCK, other) == F_UNLCK &&
+        local_->RenameOutbox(other, outbox_).ok())
+      options_.log("stored responses and deletions that waited for another --kv-remote now go to " +
+                   options_.remote.name);
   }
+}
+
+RecordNumbers RecordStore::numbers() const {
+  RecordNumbers numbers = local_->numbers();
+  if (numbers.problem.empty())
+    numbers.problem = remote_problem_.empty() ? outbox_problem_ : remote_problem_;
+  numbers.corrupt_count = corrupt_count_;
+  return numbers;
 }
 
 bool RecordStore::Tend(TimeUs now) {
@@ -220,16 +290,13 @@ bool RecordStore::Tend(TimeUs now) {
                         : directory.empty() ? 0
                                             : OldBlocksUntil(directory);
   }
-  if (std::abs(now - expired_at_) >= kExpiryTurnUs) {
-    expired_at_ = now;
-    if (const Status status = local_->Expire(now); !status.ok() && options_.log) {
-      options_.log(fmt::format("warning: responses cannot be stored in {}", MessageOf(status)));
-    }
-    cache_->Expire(now).IgnoreError();
-  }
-  if (outbox_.empty()) return false;
+  const bool has_more = local_->Tend(now) || cache_->Tend(now);
+  log_.Note(local_->numbers(), now);
+  if (has_more || outbox_.empty()) return has_more;
+  if (!outbox_lock_.has_value()) AdoptOutboxes();
   if (SendOutbox()) return true;
   AuditCache();
+  remote_problem_ = remote_.FindProblem(now);
   return false;
 }
 
@@ -250,9 +317,14 @@ void RecordStore::Flush(TimeUs now) {
 
 // Sends one batch. True if the next one should follow at once.
 bool RecordStore::SendOutbox() {
+  if (!repeated_.empty()) {
+    if (!repeated_.back()->Step(now_)) repeated_.pop_back();
+    return true;
+  }
   const std::vector<Record> batch =
       local_->List(outbox_, kOutboxBatch, &outbox_cursor_).value_or(std::vector<Record>());
   if (batch.empty()) {
+    outbox_problem_.clear();
     outbox_pause_.Reset();
     return false;
   }
@@ -262,22 +334,23 @@ bool RecordStore::SendOutbox() {
     outbox_pause_.Reset();
   const bool pauses = outbox_pause_.Lasts(now_);
   std::vector<Record> sent;
+  bool progress = false;
   for (const Record& record : batch) {
     if (record.is_tombstone()) {
-      if (!pauses && remote_.Merge(record, now_).complete) sent.push_back(record);
+      progress |= !pauses && RepeatErasure(record);
     } else if (view.TombstoneOf(record) != nullptr) {
       sent.push_back(record);
     } else if (!pauses && view.possible_copies > 0) {
       for (const Record& text : local_->Find({{record.name}, {}}).value_or(std::vector<Record>())) {
-        if (!remote_.Merge(text, now_).complete) continue;
+        if (!remote_.Store(text, {}, now_).complete) continue;
         cache_->Merge(text).IgnoreError();
         sent.push_back(record);
       }
     }
   }
-  const bool progress = local_->MarkSent(sent).ok() && !sent.empty();
+  progress |= local_->MarkSent(sent).ok() && !sent.empty();
   if (!progress && !pauses && outbox_cursor_ == 0) outbox_pause_.Begin(now_);
-  return progress;
+  return progress || !repeated_.empty();
 }
 
 // Drops the cached texts that other servers have erased, so that an outage does not bring them back.

@@ -16,7 +16,9 @@
 #include <vector>
 
 #include "base/growing_pause.h"
+#include "io/descriptor.h"
 #include "store/records/record_codec.h"
+#include "store/records/record_erasure.h"
 #include "store/records/record_keeper.h"
 #include "store/records/record_table.h"
 #include "store/records/remote_records.h"
@@ -40,6 +42,8 @@ class RecordStore final : public RecordKeeper {
   RecordResult Run(const RecordRequest& request, TimeUs now) override;
   bool Tend(TimeUs now) override;
   void Flush(TimeUs now) override;
+  RecordNumbers numbers() const override;
+  bool is_shared() const override { return !outbox_.empty(); }
 
  private:
   struct View;
@@ -47,8 +51,12 @@ class RecordStore final : public RecordKeeper {
 
   void Look(const RecordQuery& query, View* view);
   std::optional<std::string> Read(const std::string& name, View* view);
-  Failures Put(Record record, const std::string& text, const View& view);
-  Failures Erase(Record tombstone);
+  Failures Put(Record record, const std::string& text, const std::string& previous,
+               const View& view);
+  Failures Renew(const std::vector<std::string>& names, TimeUs expires_at);
+  std::shared_ptr<RecordErasure> BeginErasure(const Record& tombstone, bool is_new);
+  bool RepeatErasure(const Record& tombstone);
+  void AdoptOutboxes();
   bool SendOutbox();
   void AuditCache();
   UnconfirmedDrop LocalFailure(const Status& status) const;
@@ -59,15 +67,21 @@ class RecordStore final : public RecordKeeper {
   const std::shared_ptr<RecordTable> local_;
   const std::shared_ptr<RecordTable> cache_;
   RemoteRecords remote_;
+  const RecordErasure::Places places_{*local_, *cache_, remote_, options_.local.directory, outbox_};
+  std::optional<Descriptor> outbox_lock_;
+  std::map<std::string, std::weak_ptr<RecordErasure>> erasures_;  // Those under way, by name.
+  std::vector<std::shared_ptr<RecordErasure>> repeated_;  // Those of them that Tend continues.
 
   TimeUs now_ = 0;
-  TimeUs expired_at_ = 0;
   std::optional<TimeUs> old_blocks_until_;
   int64_t cache_cursor_ = 0;
   int64_t outbox_cursor_ = 0;
   GrowingPause outbox_pause_{1'000'000, 60'000'000};
-  size_t down_count_ = 0;  // Members that failed when the outbox was last tried.
-  bool told_of_outbox_ = false;
+  size_t down_count_ = 0;       // Members that failed when the outbox was last tried.
+  std::string outbox_problem_;  // Why texts wait.
+  std::string remote_problem_;
+  uint64_t corrupt_count_ = 0;
+  RecordLog log_{options_.log};
 };
 
 }  // namespace kvasir

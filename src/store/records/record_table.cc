@@ -1,71 +1,55 @@
 #include "store/records/record_table.h"
 
-#include <fcntl.h>
-#include <sqlite3.h>
-#include <sys/stat.h>
-
 #include <algorithm>
-#include <cerrno>
 
 #include "base/byte_size.h"
-#include "io/descriptor.h"
+#include "store/records/record_codec.h"
 
 namespace kvasir {
 namespace {
 
-constexpr const char* kRecordsFile = "/responses.db";
-constexpr StatusCode kDiskIsFull = StatusCode::kUnavailable;
-constexpr int kTableBusyMs = 5'000;
+using RecordRow = RecordDatabase::Row;
 
-// A write-ahead log would keep deleted text, and cannot be opened on a full disk.
-constexpr const char* kTableSettings =
-    "PRAGMA secure_delete = ON; PRAGMA temp_store = MEMORY; PRAGMA journal_mode = TRUNCATE;"
-    "PRAGMA synchronous = FULL";
+constexpr TimeUs kTidyUs = 60'000'000;
+// A record that should have gone a week ago suggests a wrong clock, so it stays for another hour.
+constexpr TimeUs kOverdueUs = TimeUs{7} * 86'400'000'000, kDistrustClockUs = 3'600'000'000;
+constexpr int64_t kDeletedBytesAtOnce = 512 << 10;
 
-// `shares` is a tree of sums: the root 'all', its accounts, and their owners.
-constexpr const char* kTableSchema = R"(
-PRAGMA auto_vacuum = FULL;
-BEGIN IMMEDIATE;
-CREATE TABLE IF NOT EXISTS records(id INTEGER PRIMARY KEY, name, scope, owner, account, stamp,
-  expires_at, is_tombstone, bytes, outbox, model, sealed, UNIQUE(name, is_tombstone));
-CREATE INDEX IF NOT EXISTS by_scope ON records(scope);
-CREATE INDEX IF NOT EXISTS by_owner ON records(owner, expires_at);
-CREATE INDEX IF NOT EXISTS by_expiry ON records(expires_at);
-CREATE INDEX IF NOT EXISTS by_outbox ON records(outbox);
-CREATE TABLE IF NOT EXISTS shares(parent, name, bytes, PRIMARY KEY(parent, name)) WITHOUT ROWID;
-CREATE INDEX IF NOT EXISTS by_bytes ON shares(parent, bytes);
-CREATE TRIGGER IF NOT EXISTS charge AFTER INSERT ON records BEGIN
-  INSERT INTO shares VALUES ('', 'all', new.bytes), ('all', new.account, new.bytes),
-    (new.account, new.owner, new.bytes) ON CONFLICT DO UPDATE SET bytes = bytes + excluded.bytes;
-END;
-CREATE TRIGGER IF NOT EXISTS refund AFTER DELETE ON records BEGIN
-  INSERT INTO shares VALUES ('', 'all', old.bytes), ('all', old.account, old.bytes),
-    (old.account, old.owner, old.bytes) ON CONFLICT DO UPDATE SET bytes = bytes - excluded.bytes;
-  DELETE FROM shares WHERE parent IN ('all', old.account) AND bytes = 0;
-END;
-PRAGMA user_version = 1;
-COMMIT)";
+// The texts under a tombstone with this name, cleared name, model and stamp.
+constexpr std::string_view kCoveredTexts = R"(
+SELECT id, bytes, name, 0 FROM records WHERE name = ?1 AND is_tombstone = 0 AND id NOT IN unfinished
+UNION ALL SELECT id, bytes, name, 0 FROM records WHERE (scope = ?2 OR owner = ?2) AND is_tombstone = 0
+  AND ?3 IN (x'', model) AND stamp <= ?4 AND id NOT IN unfinished LIMIT 128)";
 
-constexpr std::string_view kEvictRecord = R"(
-DELETE FROM records WHERE id = (SELECT id FROM records WHERE owner =
-  (SELECT name FROM shares WHERE parent =
-    (SELECT name FROM shares WHERE parent = 'all' ORDER BY bytes DESC LIMIT 1)
-  ORDER BY bytes DESC LIMIT 1)
-ORDER BY expires_at LIMIT 1) RETURNING id)";
+// Only the latest texts are looked at, so that a large clear begins at once.
+constexpr std::string_view kLatestSurvivor = R"(
+SELECT max(stamp) FROM records WHERE ?2 IN (x'', model) AND stamp > ?3 AND id IN (
+  SELECT * FROM (SELECT id FROM records WHERE scope = ?1 AND is_tombstone = 0 ORDER BY id DESC LIMIT 1024) UNION ALL
+  SELECT * FROM (SELECT id FROM records WHERE owner = ?1 AND is_tombstone = 0 ORDER BY expires_at DESC LIMIT 1024)))";
 
-Record RecordOfRow(sqlite3_stmt* row) {
-  const auto bytes = [row](int column) {
-    const auto* const data = static_cast<const char*>(sqlite3_column_blob(row, column));
-    return std::string(data, data + sqlite3_column_bytes(row, column));
-  };
-  return {bytes(1),
-          bytes(2),
-          bytes(3),
-          bytes(4),
-          sqlite3_column_int64(row, 5),
-          sqlite3_column_int64(row, 6),
-          bytes(8),
-          bytes(7)};
+constexpr std::string_view kLargestOwner = R"(
+SELECT name FROM shares WHERE parent =
+  (SELECT name FROM shares WHERE parent = 'all' ORDER BY bytes DESC LIMIT 1)
+ORDER BY bytes DESC LIMIT 1)";
+
+// The oldest tombstones of the largest owner within the largest account.
+constexpr std::string_view kDropTombstones = R"(
+DELETE FROM records WHERE id IN (SELECT id FROM records WHERE is_tombstone = 1 AND id NOT IN unfinished AND owner =
+  (SELECT owner FROM records WHERE is_tombstone = 1 AND account =
+    (SELECT account FROM records WHERE is_tombstone = 1 GROUP BY account ORDER BY count(*) DESC LIMIT 1)
+  GROUP BY owner ORDER BY count(*) DESC LIMIT 1)
+ORDER BY expires_at LIMIT min(?, 4096)) RETURNING id)";
+
+constexpr std::string_view kUsedBytes = "SELECT bytes FROM shares WHERE parent = ''";
+constexpr std::string_view kDeleteRecord =
+    "DELETE FROM records WHERE name = ? AND is_tombstone = ?";
+constexpr std::string_view kRenewText =
+    "UPDATE records SET expires_at = ?2 WHERE name = ?1 AND is_tombstone = 0 AND expires_at < ?2 "
+    "AND expires_at > ?3";
+
+Record RecordOfRow(const RecordRow& row) {
+  return {row.Bytes(1),  row.Bytes(2), row.Bytes(3), row.Bytes(4), row.Number(5),
+          row.Number(6), row.Bytes(8), row.Bytes(7), row.Number(9)};
 }
 
 }  // namespace
@@ -76,66 +60,203 @@ uint64_t RecordQuotaBeside(uint64_t kv_bytes) {
 }
 
 StatusOr<TimeUs> RecordTable::Merge(const Record& record, std::string_view outbox) {
-  TimeUs survivor = 0;
-  const Status status = Transact("BEGIN IMMEDIATE", [&]() -> Status {
-    if (!record.is_tombstone()) {
-      for (const std::string& name : record.TombstoneNames()) {
-        KV_ASSIGN_OR_RETURN(const int64_t known,
-                            Run("SELECT 1 FROM records WHERE name = ? AND stamp >= ?",
-                                {name, name == record.name ? 0 : record.stamp}));
-        if (known != 0) return OkStatus();
-      }
-      return Insert(record, outbox);
-    }
-    const std::string cleared = record.cleared();
+  if (!record.is_tombstone()) {
+    if (SoundnessOf(record) == Soundness::kCorrupt) return InvalidArgument("the record is corrupt");
+    uint64_t displaced_count = 0;
     KV_RETURN_IF_ERROR(
-        Run("DELETE FROM records WHERE NOT is_tombstone AND (scope = ?1 OR owner = ?1) "
-            "AND ?2 IN (x'', model) AND stamp <= ?3",
-            {cleared, record.model, record.stamp})
-            .status());
-    KV_RETURN_IF_ERROR(Run("DELETE FROM records WHERE name = ? AND (stamp < ? OR NOT is_tombstone)",
-                           {record.name, record.stamp})
-                           .status());
-    KV_ASSIGN_OR_RETURN(survivor, Run("SELECT max(stamp) FROM records WHERE NOT is_tombstone AND "
-                                      "(scope = ?1 OR owner = ?1) AND ?2 IN (x'', model)",
-                                      {cleared, record.model}));
-    return Insert(record, outbox);
-  });
-  KV_RETURN_IF_ERROR(status);
-  return survivor;
+        database_.Transact(kStore, [&] { return MergeText(record, outbox, &displaced_count); }));
+    numbers_.displaced_count += displaced_count;
+    return 0;
+  }
+  // The tombstone has a small transaction of its own, so that the erasure holds even on a full disk.
+  KV_RETURN_IF_ERROR(database_.Transact(kErase, [&] { return MergeTombstone(record, outbox); }));
+  KV_RETURN_IF_ERROR(Sweep(record.name).status());
+  if (record.cleared().empty()) return 0;
+  return database_.Read(kLatestSurvivor, {record.cleared(), record.model, record.stamp});
 }
 
-// If the new record is itself evicted, the transaction fails, which brings the others back.
-Status RecordTable::Insert(const Record& record, std::string_view outbox) {
-  KV_ASSIGN_OR_RETURN(
-      const int64_t id,
-      Run("INSERT INTO records VALUES (NULL, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?) "
-          "ON CONFLICT DO NOTHING RETURNING id",
-          {record.name, record.scope, record.owner, record.account, record.stamp, record.expires_at,
-           record.is_tombstone() ? 1 : 0, kRowBytes + std::ssize(record.sealed), outbox,
-           record.model, record.sealed}));
-  while (true) {
-    KV_ASSIGN_OR_RETURN(const int64_t bytes, Run("SELECT bytes FROM shares WHERE parent = ''"));
-    if (std::cmp_less_equal(bytes, options_.max_bytes)) return OkStatus();
-    KV_ASSIGN_OR_RETURN(const int64_t evicted, Run(kEvictRecord));
-    if (evicted == 0 || (evicted == id && !record.is_tombstone())) {
-      return ResourceExhausted("it does not fit its key's share of the {} for stored responses",
-                               ShownBytes(options_.max_bytes));
+Status RecordTable::MergeTombstones(std::span<const Record> tombstones) {
+  return database_.Transact(kErase, [&] {
+    for (const Record& tombstone : tombstones) KV_RETURN_IF_ERROR(MergeTombstone(tombstone, ""));
+    return OkStatus();
+  });
+}
+
+Status RecordTable::MergeText(const Record& text, std::string_view outbox,
+                              uint64_t* displaced_count) {
+  KV_ASSIGN_OR_RETURN(const bool is_covered, IsCovered(text));
+  if (is_covered) return OkStatus();
+  KV_ASSIGN_OR_RETURN(const std::optional<Record> held, Held(text.name, /*is_tombstone=*/false));
+  if (held.has_value()) {
+    if (SoundnessOf(*held) >= SoundnessOf(text))
+      return database_.Do(kRenewText, {text.name, text.expires_at, 0});
+    KV_RETURN_IF_ERROR(database_.Do(kDeleteRecord, {text.name, 0}));
+  }
+  KV_RETURN_IF_ERROR(
+      Insert(text, std::max(text.expires_at, held.has_value() ? held->expires_at : 0), outbox));
+  KV_RETURN_IF_ERROR(
+      database_.Do("REPLACE INTO checksums VALUES (?, ?)", {last_id_, text.checksum}));
+  return Displace(text, displaced_count);
+}
+
+Status RecordTable::MergeTombstone(const Record& tombstone, std::string_view outbox) {
+  KV_ASSIGN_OR_RETURN(const std::optional<Record> held,
+                      Held(tombstone.name, /*is_tombstone=*/true));
+  if (held.has_value()) {
+    if (std::tie(held->stamp, held->expires_at) >=
+        std::tie(tombstone.stamp, tombstone.expires_at)) {
+      if (outbox.empty()) return OkStatus();
+      return database_.Do(
+          "UPDATE records SET outbox = ?2 WHERE name = ?1 AND is_tombstone = 1 AND outbox != ?2",
+          {tombstone.name, outbox});
+    }
+    KV_RETURN_IF_ERROR(database_.Do(kDeleteRecord, {tombstone.name, 1}));
+  }
+  KV_RETURN_IF_ERROR(Insert(
+      tombstone, std::max(tombstone.expires_at, held.has_value() ? held->expires_at : 0), outbox));
+  KV_ASSIGN_OR_RETURN(const int64_t covered,
+                      database_.Run(kCoveredTexts, {tombstone.name, tombstone.cleared(),
+                                                    tombstone.model, tombstone.stamp}));
+  return covered == 0 ? OkStatus() : database_.Do("REPLACE INTO unfinished VALUES (?)", {last_id_});
+}
+
+// SQLite would reuse the id of a deleted row, and a cursor of TombstonesAfter would miss the new one.
+Status RecordTable::Insert(const Record& record, TimeUs expires_at, std::string_view outbox) {
+  KV_ASSIGN_OR_RETURN(const int64_t largest_id, database_.Run("SELECT max(id) FROM records"));
+  last_id_ = std::max(last_id_, largest_id) + 1;
+  return database_.Do("INSERT INTO records VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
+                      {last_id_, record.name, record.scope, record.owner, record.account,
+                       record.stamp, expires_at, record.is_tombstone() ? 1 : 0,
+                       record.is_tombstone() ? 0 : kRowBytes + std::ssize(record.sealed), outbox,
+                       record.model, record.sealed});
+}
+
+// If the new text's own conversation is next, the transaction fails, which brings the others back.
+Status RecordTable::Displace(const Record& added, uint64_t* count) {
+  for (*count = 0;;) {
+    KV_ASSIGN_OR_RETURN(const int64_t bytes, database_.Run(kUsedBytes));
+    if (std::cmp_less_equal(bytes, options_.max_bytes)) {
+      numbers_.bytes = static_cast<uint64_t>(bytes);
+      return OkStatus();
+    }
+    std::string owner;
+    KV_RETURN_IF_ERROR(
+        database_.Do(kLargestOwner, {}, [&](const RecordRow& row) { owner = row.Bytes(0); }));
+    KV_ASSIGN_OR_RETURN(
+        const TimeUs earliest,
+        database_.Run("SELECT min(expires_at) FROM records WHERE owner = ? AND is_tombstone = 0",
+                      {owner}));
+    int64_t changed = 0;
+    if (earliest != 0 && (owner != added.owner || earliest < added.expires_at)) {
+      KV_ASSIGN_OR_RETURN(
+          changed, database_.Run("DELETE FROM records WHERE owner = ? AND is_tombstone = 0 AND "
+                                 "expires_at = ? RETURNING 1",
+                                 {owner, earliest}, [count](const RecordRow&) { ++*count; }));
+    } else {  // Release 0.4.0 has charged its tombstones to the quota.
+      KV_ASSIGN_OR_RETURN(changed, database_.Run("UPDATE records SET bytes = 0 WHERE owner = ? AND "
+                                                 "is_tombstone = 1 AND bytes > 0 RETURNING 1",
+                                                 {owner}));
+    }
+    if (changed == 0) {
+      return ResourceExhausted(
+          "its conversation does not fit its key's share of the {} for stored responses",
+          ShownBytes(options_.max_bytes));
     }
   }
 }
 
+StatusOr<bool> RecordTable::Sweep(const std::string& name) {
+  Record tombstone;
+  KV_ASSIGN_OR_RETURN(
+      const int64_t id,
+      database_.Read(
+          "SELECT id, name, scope, owner, account, stamp, expires_at, model, '', 0 FROM records "
+          "WHERE name = ? AND is_tombstone = 1 AND id IN unfinished",
+          {name}, [&](const RecordRow& row) { tombstone = RecordOfRow(row); }));
+  if (id == 0) return false;
+  uint64_t count = 0;
+  KV_ASSIGN_OR_RETURN(
+      const bool has_deleted,
+      DeleteBatch(kCoveredTexts, {name, tombstone.cleared(), tombstone.model, tombstone.stamp},
+                  &count));
+  if (has_deleted) return true;
+  KV_RETURN_IF_ERROR(database_.Transact(kErase, [&] {
+    // Another process may have put a later clear in its place.
+    return database_.Do(
+        "DELETE FROM unfinished WHERE id = (SELECT id FROM records WHERE id = ? AND stamp = ?)",
+        {id, tombstone.stamp});
+  }));
+  return false;
+}
+
+// `select` gives id, bytes, name and is_tombstone. The journal needs as much space as the deleted rows,
+// so a full disk gets one row at a time, and a text that is larger than the reserve is only shredded.
+StatusOr<bool> RecordTable::DeleteBatch(std::string_view select, RecordDatabase::Values values,
+                                        uint64_t* text_count) {
+  std::vector<std::pair<std::string, int64_t>> batch;
+  for (const int64_t max_bytes : {kDeletedBytesAtOnce, int64_t{0}}) {
+    const Status status = database_.Transact(kErase, [&] {
+      batch.clear();
+      int64_t bytes = 0;
+      KV_RETURN_IF_ERROR(database_.Do(select, values, [&](const RecordRow& row) {
+        bytes += row.Number(1);
+        if (batch.empty() || bytes < max_bytes) batch.emplace_back(row.Bytes(2), row.Number(3));
+      }));
+      for (const auto& [name, is_tombstone] : batch)
+        KV_RETURN_IF_ERROR(database_.Do(kDeleteRecord, {name, is_tombstone}));
+      return OkStatus();
+    });
+    if (status.ok()) break;
+    if (status.code() != RecordDatabase::kDiskIsFull || batch.empty()) return status;
+    if (max_bytes == 0)
+      KV_RETURN_IF_ERROR(batch[0].second == 0 ? database_.Shred(batch[0].first) : status);
+  }
+  for (const auto& [name, is_tombstone] : batch) *text_count += is_tombstone == 0 ? 1 : 0;
+  return !batch.empty();
+}
+
+Status RecordTable::Renew(const std::vector<std::string>& names, TimeUs expires_at, TimeUs now) {
+  KV_ASSIGN_OR_RETURN(const int64_t bytes, database_.Read(kUsedBytes));
+  if (bytes == 0) return OkStatus();
+  return database_.Transact(kStore, [&] {
+    for (const std::string& name : names)
+      KV_RETURN_IF_ERROR(database_.Do(kRenewText, {name, expires_at, now}));
+    return OkStatus();
+  });
+}
+
+StatusOr<std::optional<Record>> RecordTable::Held(const std::string& name, bool is_tombstone) {
+  std::optional<Record> held;
+  KV_RETURN_IF_ERROR(database_.Do(
+      "SELECT id, name, scope, owner, account, stamp, expires_at, model, sealed, "
+      "(SELECT checksum FROM checksums WHERE id = records.id) FROM records WHERE name = ? AND "
+      "is_tombstone = ?",
+      {name, is_tombstone ? 1 : 0}, [&](const RecordRow& row) { held = RecordOfRow(row); }));
+  // A text that has lost its bytes is corrupt, and must not pass for a tombstone.
+  if (held.has_value() && !is_tombstone && held->sealed.empty()) held->sealed = "P";
+  return held;
+}
+
+StatusOr<bool> RecordTable::IsCovered(const Record& text) {
+  for (const std::string& name : text.TombstoneNames()) {
+    KV_ASSIGN_OR_RETURN(
+        const int64_t known,
+        database_.Run("SELECT 1 FROM records WHERE name = ? AND is_tombstone = 1 AND stamp >= ?",
+                      {name, name == text.name ? 0 : text.stamp}));
+    if (known != 0) return true;
+  }
+  return false;
+}
+
 StatusOr<std::vector<Record>> RecordTable::Find(const RecordQuery& query) {
   std::vector<Record> found;
-  if (IsUnused()) return found;
-  const Status status = Transact("BEGIN", [&] {
-    for (const int is_tombstone : {0, 1}) {
-      for (const std::string& name : is_tombstone == 1 ? query.tombstones : query.texts) {
-        KV_RETURN_IF_ERROR(
-            Run("SELECT id, name, scope, owner, account, stamp, expires_at, model, sealed "
-                "FROM records WHERE name = ? AND is_tombstone = ?",
-                {name, is_tombstone}, &found)
-                .status());
+  const Status status = database_.Transact(kRead, [&]() -> Status {
+    for (const bool is_tombstone : {false, true}) {
+      for (const std::string& name : is_tombstone ? query.tombstones : query.texts) {
+        KV_ASSIGN_OR_RETURN(std::optional<Record> held, Held(name, is_tombstone));
+        if (!held.has_value()) continue;
+        KV_ASSIGN_OR_RETURN(const bool is_covered, is_tombstone ? false : IsCovered(*held));
+        if (!is_covered) found.push_back(*std::move(held));
       }
     }
     return OkStatus();
@@ -147,137 +268,122 @@ StatusOr<std::vector<Record>> RecordTable::Find(const RecordQuery& query) {
 StatusOr<std::vector<Record>> RecordTable::List(std::string_view outbox, int64_t count,
                                                 int64_t* cursor) {
   std::vector<Record> found;
-  const int64_t after = std::exchange(*cursor, 0);
-  if (IsUnused()) return found;
-  KV_RETURN_IF_ERROR(Open());
-  KV_ASSIGN_OR_RETURN(const int64_t last,
-                      Run("SELECT id, name, scope, owner, account, stamp, expires_at, model, "
-                          "iif(is_tombstone, '', '?') "
-                          "FROM records WHERE outbox = ? AND id > ? ORDER BY id LIMIT ?",
-                          {outbox, after, count}, &found));
+  KV_ASSIGN_OR_RETURN(
+      const int64_t last,
+      database_.Read("SELECT id, name, scope, owner, account, stamp, expires_at, model, "
+                     "iif(is_tombstone, '', '?'), 0 "
+                     "FROM records WHERE outbox = ? AND id > ? ORDER BY id LIMIT ?",
+                     {outbox, std::exchange(*cursor, 0), count},
+                     [&](const RecordRow& row) { found.push_back(RecordOfRow(row)); }));
   if (std::ssize(found) == count) *cursor = last;
   return found;
 }
 
-StatusOr<int64_t> RecordTable::FreeBytes() {
-  const auto quota = static_cast<int64_t>(options_.max_bytes);
-  if (IsUnused()) return quota;
-  KV_RETURN_IF_ERROR(Open());
-  KV_ASSIGN_OR_RETURN(const int64_t used, Run("SELECT bytes FROM shares WHERE parent = ''"));
-  return quota - used;
+StatusOr<std::vector<Record>> RecordTable::TombstonesAfter(int64_t* cursor) {
+  std::vector<Record> found;
+  KV_ASSIGN_OR_RETURN(
+      const int64_t last,
+      database_.Read("SELECT id, name, scope, owner, account, stamp, expires_at, model, '', 0 "
+                     "FROM records WHERE is_tombstone = 1 AND id > ? ORDER BY id LIMIT 256",
+                     {*cursor}, [&](const RecordRow& row) { found.push_back(RecordOfRow(row)); }));
+  *cursor = std::max(*cursor, last);
+  last_id_ = std::max(last_id_, last);
+  return found;
+}
+
+StatusOr<int64_t> RecordTable::RoomFor(const std::string& name) {
+  KV_ASSIGN_OR_RETURN(const int64_t used,
+                      database_.Read("SELECT bytes - (SELECT total(bytes) FROM records WHERE name "
+                                     "= ?) FROM shares WHERE parent = ''",
+                                     {name}));
+  return static_cast<int64_t>(options_.max_bytes) - used;
 }
 
 Status RecordTable::MarkSent(const std::vector<Record>& records) {
   if (records.empty()) return OkStatus();
-  return Transact("BEGIN IMMEDIATE", [&] {
+  return database_.Transact(kErase, [&] {
     for (const Record& record : records) {
       const char* const sql =
           record.is_tombstone()
               ? "UPDATE records SET outbox = x'' WHERE name = ? AND stamp = ?"
               : "DELETE FROM records WHERE name = ? AND stamp = ? AND NOT is_tombstone";
-      KV_RETURN_IF_ERROR(Run(sql, {record.name, record.stamp}).status());
+      KV_RETURN_IF_ERROR(database_.Do(sql, {record.name, record.stamp}));
     }
     return OkStatus();
   });
 }
 
-Status RecordTable::Expire(TimeUs now) {
-  if (!options_.directory.empty()) reserve_.Fill(options_.directory);
-  if (IsUnused()) return OkStatus();
-  KV_RETURN_IF_ERROR(Open());
-  return Run("DELETE FROM records WHERE expires_at <= ?", {now}).status();
+std::vector<std::string> RecordTable::Outboxes() {
+  std::vector<std::string> names;
+  const auto add = [&](const RecordRow& row) { names.push_back(row.Bytes(0)); };
+  database_.Read("SELECT DISTINCT outbox FROM records WHERE outbox > x''", {}, add).IgnoreError();
+  return names;
 }
 
-// Reading must not create the database, so that it also works on a full disk.
-bool RecordTable::IsUnused() const {
-  if (options_.directory.empty()) return database_ == nullptr;
-  struct stat file = {};
-  if (::stat((options_.directory + kRecordsFile).c_str(), &file) != 0)
-    return errno == ENOENT || errno == ENOTDIR;
-  return file.st_size == 0;
+Status RecordTable::RenameOutbox(std::string_view from, std::string_view to) {
+  return database_.Transact(kStore, [&] {
+    return database_.Do("UPDATE records SET outbox = ? WHERE outbox = ?", {to, from});
+  });
 }
 
-Status RecordTable::Open() {
-  if (database_ != nullptr) {
-    int moved = 0;  // Operators may delete the directory at any time.
-    sqlite3_file_control(database_, "main", SQLITE_FCNTL_HAS_MOVED, &moved);
-    if (moved == 0) return OkStatus();
-    Close();
-  }
-  const bool on_disk = !options_.directory.empty();
-  const std::string path = on_disk ? options_.directory + kRecordsFile : ":memory:";
-  if (on_disk) {  // SQLite would create a file that all users can read.
-    ::mkdir(options_.directory.c_str(), 0700);
-    const Descriptor created(::open(path.c_str(), O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600));
-  }
-  const auto execute = [this](const char* sql) {
-    return sqlite3_exec(database_, sql, nullptr, nullptr, nullptr) == SQLITE_OK ? OkStatus()
-                                                                                : LastError();
+StatusOr<bool> RecordTable::Expire(TimeUs now) {
+  constexpr std::string_view kExpired =
+      "SELECT id, bytes, name, is_tombstone FROM records WHERE expires_at BETWEEN ? AND ? AND id "
+      "NOT IN unfinished LIMIT 128";
+  KV_ASSIGN_OR_RETURN(const int64_t overdue, database_.Read(kExpired, {0, now - kOverdueUs}));
+  overdue_since_ =
+      overdue == 0 ? std::nullopt : std::optional(std::min(now, overdue_since_.value_or(now)));
+  const TimeUs from = now - overdue_since_.value_or(now) < kDistrustClockUs ? now - kOverdueUs : 0;
+  KV_ASSIGN_OR_RETURN(const int64_t due, database_.Read(kExpired, {from, now}));
+  return due == 0 ? false : DeleteBatch(kExpired, {from, now}, &numbers_.expired_count);
+}
+
+// True if it has dropped some.
+bool RecordTable::BoundTombstones() {
+  const auto max_count =
+      static_cast<int64_t>(std::max(options_.max_bytes / 4, kMemoryRecordsBytes) / kRowBytes);
+  const int64_t excess =
+      database_.Read("SELECT count(*) FROM records WHERE is_tombstone = 1").value_or(0) - max_count;
+  uint64_t count = 0;
+  const auto drop = [&] {
+    count = 0;
+    return database_.Do(kDropTombstones, {excess}, [&](const RecordRow&) { ++count; });
   };
-  Status status = [&]() -> Status {
-    if (sqlite3_open_v2(path.c_str(), &database_, SQLITE_OPEN_READWRITE, nullptr) != SQLITE_OK)
-      return LastError();
-    sqlite3_busy_timeout(database_, kTableBusyMs);
-    KV_RETURN_IF_ERROR(execute(kTableSettings));
-    KV_ASSIGN_OR_RETURN(const int64_t version, Run("PRAGMA user_version"));
-    if (version > 1) return Unimplemented("{} is of a later release of Kvasir", path);
-    return version == 1 ? OkStatus() : execute(kTableSchema);
-  }();
-  if (!status.ok()) Close();
-  return status;
+  if (excess <= 0 || !database_.Transact(kErase, drop).ok()) return false;
+  numbers_.dropped_tombstone_count += count;
+  return count > 0;
 }
 
-void RecordTable::Close() {
-  for (const auto& [sql, statement] : std::exchange(statements_, {})) sqlite3_finalize(statement);
-  sqlite3_close(std::exchange(database_, nullptr));
+// Failures show in numbers().
+bool RecordTable::Tend(TimeUs now) {
+  const auto unfinished = [this](bool is_tombstone) {
+    std::string name;
+    database_
+        .Read(
+            "SELECT name FROM unfinished CROSS JOIN records USING (id) WHERE is_tombstone = ? "
+            "LIMIT 1",
+            {is_tombstone ? 1 : 0}, [&](const RecordRow& row) { name = row.Bytes(0); })
+        .IgnoreError();
+    return name;
+  };
+  if (std::abs(now - tidied_at_) >= kTidyUs) {
+    database_.FillReserve();
+    const std::string shredded = unfinished(/*is_tombstone=*/false);
+    const auto remove = [&] { return database_.Do(kDeleteRecord, {shredded, 0}); };
+    if ((!shredded.empty() && database_.Transact(kStore, remove).ok()) || BoundTombstones())
+      return true;
+    tidied_at_ = now;
+  }
+  numbers_.bytes = static_cast<uint64_t>(database_.Read(kUsedBytes).value_or(0));
+  const std::string tombstone = unfinished(/*is_tombstone=*/true);
+  return (!tombstone.empty() && Sweep(tombstone).ok()) || Expire(now).value_or(false);
 }
 
-Status RecordTable::Transact(const char* begin, const std::function<Status()>& work) {
-  while (true) {
-    Status status = Open();
-    if (status.ok()) status = Run(begin).status();
-    if (status.ok()) status = work();
-    if (status.ok()) status = Run("COMMIT").status();
-    // Some errors have rolled back already.
-    if (!status.ok() && database_ != nullptr) Run("ROLLBACK").IgnoreError();
-    if (status.code() != kDiskIsFull || !reserve_.Spend()) return status;
-  }
-}
-
-// Returns the first column of the last row, or 0. REQUIRES: `sql` is a constant.
-StatusOr<int64_t> RecordTable::Run(std::string_view sql, Values values, std::vector<Record>* rows) {
-  sqlite3_stmt*& statement = statements_[sql];
-  if (statement == nullptr &&
-      sqlite3_prepare_v2(database_, sql.data(), static_cast<int>(sql.size()), &statement,
-                         nullptr) != SQLITE_OK) {
-    return LastError();
-  }
-  int index = 0;
-  for (const auto& value : values) {
-    if (const auto* const bytes = std::get_if<std::string_view>(&value)) {
-      sqlite3_bind_blob64(statement, ++index, bytes->data(), bytes->size(), SQLITE_STATIC);
-    } else {
-      sqlite3_bind_int64(statement, ++index, std::get<int64_t>(value));
-    }
-  }
-  StatusOr<int64_t> result = 0;
-  int step = sqlite3_step(statement);
-  for (; step == SQLITE_ROW; step = sqlite3_step(statement)) {
-    result = sqlite3_column_int64(statement, 0);
-    if (rows != nullptr) rows->push_back(RecordOfRow(statement));
-  }
-  if (step != SQLITE_DONE) result = LastError();
-  sqlite3_reset(statement);
-  return result;
-}
-
-Status RecordTable::LastError() const {
-  const int code = sqlite3_errcode(database_);
-  const bool damaged = code == SQLITE_CORRUPT || code == SQLITE_NOTADB;
-  return MakeStatus(
-      code == SQLITE_FULL ? kDiskIsFull : StatusCode::kInternal,
-      fmt::format("{}{}: {}{}", options_.directory, kRecordsFile, sqlite3_errmsg(database_),
-                  damaged ? "; restore the file, or move it away to start an empty one" : ""));
+RecordNumbers RecordTable::numbers() const {
+  RecordNumbers numbers = numbers_;
+  numbers.problem = database_.problem();
+  numbers.limit_bytes = options_.max_bytes;
+  return numbers;
 }
 
 }  // namespace kvasir

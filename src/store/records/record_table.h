@@ -1,28 +1,25 @@
 // RecordTable: the records of one disk directory or of one process's memory, in SQLite.
 //
-// Above its quota it evicts from the largest account, there from the largest owner, the oldest first.
-// So an account that is below an equal share never loses a record to another.
-// Invariant: it holds no text that one of its tombstones covers, not even in free pages.
+// Above its quota it displaces texts of the largest account, there of the largest owner. So an account
+// below an equal share never loses a text to another. All texts with the earliest expiry go together:
+// they are the least recently used conversation. Tombstones have a bound of their own.
+// Invariant: it returns no text that one of its tombstones covers. Once Sweep is done, it holds none,
+//            not even in free pages.
 // Thread:    one at a time; calls wait for the disk. Processes may share a directory.
 #ifndef KVASIR_STORE_RECORDS_RECORD_TABLE_H_
 #define KVASIR_STORE_RECORDS_RECORD_TABLE_H_
 
 #include <cstdint>
-#include <functional>
-#include <initializer_list>
-#include <map>
+#include <optional>
+#include <span>
 #include <string>
 #include <string_view>
 #include <utility>
-#include <variant>
 #include <vector>
 
-#include "base/status.h"
-#include "io/disk_reserve.h"
 #include "store/records/record.h"
-
-struct sqlite3;
-struct sqlite3_stmt;
+#include "store/records/record_database.h"
+#include "store/records/record_numbers.h"
 
 namespace kvasir {
 
@@ -37,44 +34,62 @@ class RecordTable {
     std::string directory = {};  // Empty: in memory.
     uint64_t max_bytes = kMemoryRecordsBytes;
   };
-  static constexpr int64_t kRowBytes = 512;  // Charged for each record, besides its text.
+  static constexpr int64_t kRowBytes = 512;  // Charged for each text, besides its bytes.
 
   explicit RecordTable(Options options) : options_(std::move(options)) {}
-  ~RecordTable() { Close(); }
-  RecordTable(const RecordTable&) = delete;
-  RecordTable& operator=(const RecordTable&) = delete;
 
-  // Durably adds a record, unless the table has it or a tombstone for it. `outbox` names the remote
-  // store that still needs it. For a clear, returns the latest stamp of the texts that outlived it;
-  // otherwise 0. kResourceExhausted: the text is larger than its owner's share.
+  // Durably merges a record, and begins the Sweep of a tombstone. `outbox` names the remote store that
+  // still needs it. For a clear, returns the latest stamp of the texts that outlive it; otherwise 0.
+  // kResourceExhausted: the text's conversation is larger than its owner's share.
   StatusOr<TimeUs> Merge(const Record& record, std::string_view outbox = "");
+  // The same in one transaction. It leaves the sweeps to Tend.
+  Status MergeTombstones(std::span<const Record> tombstones);
+  // Deletes a batch of the texts under the tombstone of this name. True if more may be left.
+  StatusOr<bool> Sweep(const std::string& name);
+  // Postpones the expiry of those texts that are there and have not expired.
+  Status Renew(const std::vector<std::string>& names, TimeUs expires_at, TimeUs now);
+
   // Also returns expired records that Expire has not removed yet.
   StatusOr<std::vector<Record>> Find(const RecordQuery& query);
   // The next records of an outbox ("": of none), with a placeholder for each text. `cursor`
   // starts at 0, and is 0 again after the last one.
   StatusOr<std::vector<Record>> List(std::string_view outbox, int64_t count, int64_t* cursor);
-  StatusOr<int64_t> FreeBytes();  // Within the quota.
+  // Some tombstones that this object got after `cursor`, which starts at 0 and is advanced.
+  StatusOr<std::vector<Record>> TombstonesAfter(int64_t* cursor);
+  // The room within the quota for a text, which would replace one of the same name.
+  StatusOr<int64_t> RoomFor(const std::string& name);
+
   // Takes records out of their outbox. Texts are removed, and tombstones stay.
   Status MarkSent(const std::vector<Record>& records);
-  // Call it at the start and then regularly: it also sets space aside for a full disk.
-  Status Expire(TimeUs now);
+  std::vector<std::string> Outboxes();
+  Status RenameOutbox(std::string_view from, std::string_view to);
+
+  // Deletes a batch of expired records. True if more may be left.
+  StatusOr<bool> Expire(TimeUs now);
+  // Sweeps, expires, and sets space aside for a full disk. Call it at the start, every second, and
+  // at once if it returns true.
+  bool Tend(TimeUs now);
+  RecordNumbers numbers() const;  // Never waits.
 
  private:
-  using Values = std::initializer_list<std::variant<int64_t, std::string_view>>;
+  using enum RecordDatabase::Purpose;
 
-  bool IsUnused() const;
-  Status Open();
-  void Close();
-  Status Transact(const char* begin, const std::function<Status()>& work);
-  StatusOr<int64_t> Run(std::string_view sql, Values values = {},
-                        std::vector<Record>* rows = nullptr);
-  Status Insert(const Record& record, std::string_view outbox);
-  Status LastError() const;
+  StatusOr<std::optional<Record>> Held(const std::string& name, bool is_tombstone);
+  StatusOr<bool> IsCovered(const Record& text);
+  Status Insert(const Record& record, TimeUs expires_at, std::string_view outbox);
+  Status MergeText(const Record& text, std::string_view outbox, uint64_t* displaced_count);
+  Status MergeTombstone(const Record& tombstone, std::string_view outbox);
+  Status Displace(const Record& added, uint64_t* count);
+  StatusOr<bool> DeleteBatch(std::string_view select, RecordDatabase::Values values,
+                             uint64_t* text_count);
+  bool BoundTombstones();
 
   const Options options_;
-  DiskReserve reserve_;
-  sqlite3* database_ = nullptr;
-  std::map<std::string_view, sqlite3_stmt*> statements_;
+  RecordDatabase database_{options_.directory};
+  RecordNumbers numbers_;
+  int64_t last_id_ = 0;
+  TimeUs tidied_at_ = 0;
+  std::optional<TimeUs> overdue_since_;
 };
 
 }  // namespace kvasir

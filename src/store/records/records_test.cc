@@ -1,6 +1,9 @@
 #include <gtest/gtest.h>
+#include <sqlite3.h>
+#include <unistd.h>
 
 #include <algorithm>
+#include <filesystem>
 #include <random>
 #include <set>
 
@@ -87,6 +90,70 @@ TEST(Records, DamageIsNoticedEverywhereButInTheExpiry) {
   }
 }
 
+TEST(Records, TheQuotaDisplacesTheLeastRecentlyUsedConversationAsAWhole) {
+  RecordTable table({"", 6000});
+  for (int name = 0; name < 6; ++name) ASSERT_TRUE(table.Merge(TextRecord(name, 0, 0, name)).ok());
+  ASSERT_TRUE(table.Renew({Digits(3), Digits(4), Digits(5)}, 1006, 6).ok());
+  ASSERT_TRUE(table.Renew({Digits(0), Digits(1), Digits(2)}, 1007, 7).ok());
+  ASSERT_TRUE(table.Merge(TextRecord(6, 0, 0, 7)).ok());
+  EXPECT_EQ(HeldTexts(table), (std::set{0, 1, 2, 6}));
+  EXPECT_EQ(table.numbers().displaced_count, 3);
+  // A conversation never displaces itself.
+  for (const int name : {7, 8, 9}) EXPECT_EQ(table.Merge(TextRecord(name, 0, 0, 7)).ok(), name < 9);
+  EXPECT_EQ(HeldTexts(table), (std::set{0, 1, 2, 6, 7, 8}));
+}
+
+TEST(Records, OnlyTheKeyWithTheMostTombstonesLosesAny) {
+  RecordTable table({"", 2000});
+  std::vector<Record> tombstones;
+  for (int i = 0; i < (1 << 17) + 3; ++i) {
+    const int key = std::min(i, 1);
+    tombstones.emplace_back(TextRecord(i < 10 ? i : 10'000 + i, key, key, i)).sealed.clear();
+  }
+  ASSERT_TRUE(table.MergeTombstones(tombstones).ok());
+  EXPECT_TRUE(table.Tend(60'000'000));
+  EXPECT_EQ(table.numbers().dropped_tombstone_count, 3);
+  for (int name = 0; name < 10; ++name)
+    EXPECT_EQ(table.Find({{}, {Digits(name)}})->empty(), name >= 1 && name <= 3) << name;
+}
+
+TEST(Records, AClockThatIsFarAheadDeletesNothingForAnHour) {
+  constexpr TimeUs kYear = 12 * kRecordLifeUs, kHour = 3'600'000'000;
+  RecordTable table({"", 6000});
+  ASSERT_TRUE(table.Merge(TextRecord(0, 0, 0, 0)).ok());
+  for (const TimeUs now : {kYear, kYear + kHour - 1, TimeUs{5}, kYear + kHour}) table.Tend(now);
+  EXPECT_EQ(HeldTexts(table), std::set{0});
+  table.Tend(kYear + 2 * kHour);
+  EXPECT_TRUE(HeldTexts(table).empty());
+  EXPECT_EQ(table.numbers().expired_count, 1);
+}
+
+TEST(Records, AFullDiskQuotaSpendsTheReserve) {
+  std::string folder = testing::TempDir() + "records-XXXXXX";
+  ASSERT_NE(::mkdtemp(folder.data()), nullptr);
+  RecordTable table({folder});
+  table.Tend(60'000'000);
+  static int writes_until_failure = 0;
+  const auto write = +[](int file, const void* bytes, size_t count, off_t at) -> ssize_t {
+    if (writes_until_failure-- != 0) return ::pwrite(file, bytes, count, at);
+    errno = EDQUOT;
+    return -1;
+  };
+  sqlite3_vfs* const system = sqlite3_vfs_find(nullptr);
+  system->xSetSystemCall(system, "pwrite64", reinterpret_cast<sqlite3_syscall_ptr>(write));
+  for (int name = 0; name < 60; name += 3) {  // It fails in a statement, or in the commit.
+    Record record = TextRecord(name, 0, 0, name);
+    EXPECT_TRUE(table.Merge(record).ok());
+    record.sealed.clear();
+    writes_until_failure = name;
+    EXPECT_EQ(table.Merge(record).status(), OkStatus()) << name;
+    EXPECT_LT(writes_until_failure, 0);
+  }
+  system->xSetSystemCall(system, "pwrite64", nullptr);
+  EXPECT_TRUE(HeldTexts(table).empty());
+  std::filesystem::remove_all(folder);
+}
+
 class RecordStoreTest : public testing::Test {
  protected:
   using enum RecordRequest::Kind;
@@ -115,6 +182,25 @@ TEST_F(RecordStoreTest, AClearErasesExactlyTheEarlierTextsEvenIfClocksDisagree) 
   ASSERT_TRUE(Do(kPut, {"before"}, 900) && Do(kClearOwner, {}, 500) && Do(kPut, {"after"}, 100));
   EXPECT_EQ(Get("before", 1000), "");
   EXPECT_EQ(Get("after", 1000), "first");
+}
+
+TEST_F(RecordStoreTest, ARenewalRevivesNothing) {
+  ASSERT_TRUE(Do(kPut, {"expired"}, 1) && Do(kPut, {"kept"}, 5) && Do(kPut, {"deleted"}, 5) &&
+              Do(kDelete, {"deleted"}, 6));
+  ASSERT_TRUE(Do(kRenew, {"expired", "kept", "deleted"}, kRecordLifeUs + 2));
+  EXPECT_EQ(Get("kept", 2 * kRecordLifeUs + 1), "first");
+  EXPECT_EQ(Get("kept", 2 * kRecordLifeUs + 2), "");
+  EXPECT_EQ(Get("expired", 2 * kRecordLifeUs) + Get("deleted", 2 * kRecordLifeUs), "");
+}
+
+TEST_F(RecordStoreTest, ALargeClearHoldsAtOnceAndIsFinishedEvenWithoutItsCaller) {
+  for (int id = 0; id < 600; ++id) ASSERT_TRUE(Do(kPut, {std::to_string(id)}, 1));
+  EXPECT_NE(store_.Run({kClearScope, "key", "client", "salt"}, 2).resume, nullptr);
+  EXPECT_EQ(Get("599", 3), "");
+  ASSERT_TRUE(Do(kPut, {"later"}, 4));
+  for (bool more = true; more;) more = store_.Tend(5);
+  EXPECT_EQ(Get("later", 6), "first");
+  EXPECT_LT(store_.numbers().bytes, 2 * RecordTable::kRowBytes);
 }
 
 TEST(RootOwners, TheKeyWithTheMostSaltsLosesItsOldest) {

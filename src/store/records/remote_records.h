@@ -2,7 +2,7 @@
 //
 // A text goes to its first owners that take it (store/placement.h), and a tombstone to every member.
 // Every member is asked, so a record is found however the map has changed. A member that leaves the
-// map may only be restarting, and is missed for ten minutes.
+// map may only be restarting, and is missed for ten minutes, unless it has left a note (node_notes.h).
 // Thread: one, which must have SIGPIPE blocked. Calls wait for the network.
 #ifndef KVASIR_STORE_RECORDS_REMOTE_RECORDS_H_
 #define KVASIR_STORE_RECORDS_REMOTE_RECORDS_H_
@@ -16,8 +16,7 @@
 
 #include "store/block_store.h"
 #include "store/placement.h"
-#include "store/records/record.h"
-#include "store/redis/resp_peer.h"
+#include "store/records/record_commands.h"
 
 namespace kvasir {
 
@@ -28,10 +27,12 @@ class RemoteRecords {
     std::function<StoreMap()> map;  // The current one.
     std::function<std::string(const std::string& address)> url_of;
     StoreAccess access;
+    std::function<std::string()> map_problem = [] { return ""; };
     RespPeer::Open open_peer = RespPeer::OverTcp;
   };
   struct Found {
-    std::vector<Record> records;  // One for each copy.
+    std::vector<Record> records;       // One for each copy.
+    std::vector<std::string> holders;  // Their addresses.
     std::vector<UnconfirmedDrop> failures;
     size_t possible_copies = 0;  // How many a text can have now.
   };
@@ -41,24 +42,48 @@ class RemoteRecords {
     TimeUs survivor = 0;                    // As from RecordTable::Merge.
     std::vector<UnconfirmedDrop> failures;  // Only members of the current map.
   };
+  // A tombstone on its way to all members.
+  struct Delivery {
+    std::map<std::string, RemoteSweep> sweeps;  // By address.
+    Merged result;
+  };
 
   explicit RemoteRecords(Options options) : options_(std::move(options)) {}
 
   Found Find(const RecordQuery& query, TimeUs now);
-  Merged Merge(const Record& record, TimeUs now);
+  // Sends a text to the `preferred` members, and then to its owners, until it has all copies.
+  Merged Store(const Record& text, const std::vector<std::string>& preferred, TimeUs now);
+  void Replace(const Record& text, const std::string& address, TimeUs now);
+  std::vector<UnconfirmedDrop> Renew(const std::vector<std::string>& names, TimeUs expires_at,
+                                     TimeUs now);
+  // Takes one short step. Once it returns false, the delivery has its result.
+  bool Deliver(const Record& tombstone, TimeUs now, Delivery* delivery);
   // True only if every member says that it holds no key, not even of KV.
   bool IsEmpty(TimeUs now);
+  // What is wrong with the map, or with a member in force; empty if nothing is. It asks the members
+  // only if one has failed.
+  std::string FindProblem(TimeUs now);
 
  private:
   struct Member {
     std::unique_ptr<RespPeer> peer;
     TimeUs missed_until = 0;  // kNever while it is in force.
+    uint64_t last_epoch = 0;  // The latest known map in which it was in force.
+    bool has_note = false;    // As of the last Find.
+
+    bool is_in_force() const { return missed_until == kNever; }
+    bool IsMissed(TimeUs now) const { return is_in_force() || (now < missed_until && !has_note); }
   };
 
   std::vector<UnconfirmedDrop> FollowMap(TimeUs now);
+  void ReadNotes(const std::vector<Record>& records);
+  bool has_old_map() const { return map_.epoch < changed_epoch_; }
 
   const Options options_;
+  const bool has_etcd_ = options_.name.starts_with("etcd");
   StoreMap map_;
+  uint64_t changed_epoch_ = 0;  // The latest reply to REC.EPOCH.
+  std::string problem_;
   std::map<std::string, Member> members_;  // By address.
 };
 

@@ -3,6 +3,9 @@
 #include <algorithm>
 #include <utility>
 
+#include "store/records/node_notes.h"
+#include "store/records/record_commands.h"
+
 namespace kvasir {
 namespace {
 
@@ -30,6 +33,9 @@ void Mover::Turn() {
 
 void Mover::Adopt(StoreMap map) {
   map_ = std::move(map);
+  catch_up_.NoteMap(map_, UnixTimeUs());
+  PublishStanding();
+  fetch_pause_.Reset();
   // Entries that were written by hand may name other stores.
   for (auto* nodes : {&map_.nodes, &map_.leaving}) {
     std::erase_if(*nodes, [](const StoreMap::Node& node) {
@@ -55,14 +61,26 @@ void Mover::Adopt(StoreMap map) {
 // False if a node has restarted or answers again.
 bool Mover::FetchTombstones() {
   bool same = true;
+  CatchUp::Round round;
   for (auto& [address, peer] : peers_) {
-    if (!wait_(0)) break;
+    if (!wait_(0)) return false;
     const std::string start = peer.start;
     const bool had_failed = !peer.problem.empty();
-    FetchTombstonesOf(peer);
+    // This order matters: a peer that says it is current has the tombstones of blocks by then.
+    uint64_t current_epoch = 0;
+    bool has_all = FetchRecordTombstonesOf(peer, &current_epoch);
+    has_all &= FetchTombstonesOf(peer);
+    round.has_all_peers &= has_all;
+    if (has_all) round.current_epoch = std::max(round.current_epoch, current_epoch);
     same &= peer.start == start && !(had_failed && peer.problem.empty());
   }
-  fetch_at_ = SteadyClock().Now() + kFetchTombstonesUs;
+  if (catch_up_.is_behind()) {
+    round.drained = DrainedNodes();
+    catch_up_.NoteRound(map_, round, UnixTimeUs());
+    PublishStanding();
+  }
+  fetch_at_ =
+      SteadyClock().Now() + (catch_up_.is_behind() ? fetch_pause_.Next() : kFetchTombstonesUs);
   if (same) return true;
   schedule_.NoteChange(SteadyClock().Now());
   MutexLock lock(mutex_);
@@ -70,12 +88,62 @@ bool Mover::FetchTombstones() {
   return false;
 }
 
-void Mover::FetchTombstonesOf(Peer& peer) {
-  for (bool more = true; more && wait_(0);) {
+std::set<std::string> Mover::DrainedNodes() {
+  std::set<std::string> drained;
+  server_.WithRecords([&](RecordService& own) {
+    for (const auto& [address, term] : map_.terms) {
+      const auto notes = own.table().Find({{}, {NameOfNote(NodeNote::kDrained, address)}});
+      if (notes.ok() && !notes->empty() && std::cmp_greater(notes->front().stamp, term.last_epoch))
+        drained.insert(address);
+    }
+  });
+  return drained;
+}
+
+void Mover::PublishStanding() {
+  const RecordService::Standing& standing = catch_up_.standing();
+  server_.WithBlocks([&](NodeBlocks& blocks) { blocks.WithholdBefore(standing.withholds_before); });
+  server_.WithRecords([&](RecordService& own) { own.set_standing(standing); });
+  MutexLock lock(mutex_);
+  numbers_.current_epoch = standing.current_epoch;
+}
+
+// True if this node now has all of them, and the peer knows this map.
+bool Mover::FetchRecordTombstonesOf(Peer& peer, uint64_t* current_epoch) {
+  constexpr size_t kHeadWords = 3;
+  for (Status status; status.ok() && wait_(0);) {
+    RespPeer::Call call = {peer.link.get(), {"REC.TOMBSTONES", peer.record_cursor}};
+    RespPeer::Run({&call, 1});
+    // A node of 0.4.0 sends its tombstones in its passes instead.
+    if (IsFromOldNode(call)) {
+      *current_epoch = map_.epoch;
+      return true;
+    }
+    const std::vector<RespReply>& words = call.reply.elements;
+    if (words.size() < kHeadWords) return false;
+    *current_epoch = static_cast<uint64_t>(ParseRecordTime(words[2].text).value_or(0));
+    if (words.size() == kHeadWords)
+      return std::cmp_greater_equal(ParseRecordTime(words[1].text).value_or(0), map_.epoch);
+    std::vector<Record> tombstones;
+    for (const RespReply& word : std::span(words).subspan(kHeadWords)) {
+      const std::optional<Record> record = Record::Decode(word.text);
+      if (record.has_value() && record->is_tombstone() && record->expires_at > UnixTimeUs())
+        tombstones.push_back(*record);
+    }
+    server_.WithRecords(
+        [&](RecordService& own) { status = own.table().MergeTombstones(tombstones); });
+    if (status.ok()) peer.record_cursor = words[0].text;
+  }
+  return false;
+}
+
+// True if this node now has all of them.
+bool Mover::FetchTombstonesOf(Peer& peer) {
+  while (wait_(0)) {
     const StatusOr<RespReply> reply = peer.link->Ask({"KV.TOMBSTONES", peer.start, peer.cursor});
     peer.is_old = MessageOf(reply.status()).starts_with("ERR unknown command");
     peer.problem = peer.is_old ? "" : MessageOf(reply.status());
-    if (!reply.ok() || reply->elements.size() < 2) return;
+    if (!reply.ok() || reply->elements.size() < 2) return peer.is_old;
     peer.start = reply->elements[0].text;
     peer.cursor = reply->elements[1].text;
     for (const RespReply& element : std::span(reply->elements).subspan(2)) {
@@ -83,8 +151,9 @@ void Mover::FetchTombstonesOf(Peer& peer) {
         server_.WithBlocks([&](NodeBlocks& blocks) { blocks.Bury(*tombstone); });
       }
     }
-    more = reply->elements.size() > 2;
+    if (reply->elements.size() == 2) return true;
   }
+  return false;
 }
 
 // A drained node may be stopped before the others have fetched them.
@@ -114,6 +183,7 @@ void Mover::PassIfDue() {
       self < addresses.size() && (server_.disk() == nullptr || server_.disk()->was_read());
   if (!mode.has_value() || !is_ready || !FetchTombstones()) return;
   Pass pass = {.server = server_, .map = map_, .mode = *mode, .self = self};
+  pass.is_overdue = schedule_.IsOverdue(SteadyClock().Now());
   for (const std::string& address : addresses) {
     pass.nodes.push_back({address});
     if (address == options_.address) continue;
@@ -130,12 +200,16 @@ void Mover::PassIfDue() {
     return goes_on;
   };
   if (pass.drains()) HandOverTombstones(pass);
-  PassOverRecords(pass);
+  // Beside a node in a crash loop, long passes never end. Then each continues the one before it.
+  if (!pass.is_overdue) record_cursor_ = 0;
+  const bool is_whole = record_cursor_ == 0;
+  PassOverRecords(pass, &record_cursor_);
   PassOverBlocks(pass);
-  if (!pass.proceed(0)) return;
+  if (!pass.proceed(0) || !is_whole) return;
+  LeaveNote(pass);
   schedule_.NotePass(*mode,
                      {pass.blocks.unsettled + pass.responses.unsettled, pass.sent_bytes > 0,
-                      pass.blocks.surplus > 0, !pass.problem.empty()},
+                      pass.blocks.surplus > 0, !pass.problem.empty(), pass.was_refused},
                      SteadyClock().Now());
   Publish(pass);
 }

@@ -13,7 +13,9 @@
 #include <string>
 #include <utility>
 
+#include "base/growing_pause.h"
 #include "base/mutex.h"
+#include "store/repair/catch_up.h"
 #include "store/repair/pass.h"
 #include "store/repair/pass_schedule.h"
 
@@ -21,6 +23,7 @@ namespace kvasir {
 
 struct MoverNumbers {
   uint64_t settled_epoch = 0;  // The map for which nothing more can be done; 0: none.
+  uint64_t current_epoch = 0;  // As in RecordService::Standing.
   PassCounts blocks;           // These two are from the last whole pass.
   PassCounts responses;
   uint64_t unvisited_blocks = 0;  // By the pass that is under way.
@@ -34,6 +37,7 @@ class Mover {
     std::string address;  // This node's, as in the map.
     StoreAccess access;
     std::function<void(const std::string& line)> log;
+    uint64_t current_epoch = 0;  // From the MoverNumbers of the previous process.
     RespPeer::Open open_peer = RespPeer::OverTcp;
   };
 
@@ -53,12 +57,16 @@ class Mover {
     std::unique_ptr<RespPeer> link;
     std::string start = "0";  // These two as in KV.TOMBSTONES.
     std::string cursor = "0";
+    std::string record_cursor = "0";  // As in REC.TOMBSTONES.
     bool is_old = false;
     std::string problem = {};
   };
 
   bool FetchTombstones();
-  void FetchTombstonesOf(Peer& peer);
+  bool FetchTombstonesOf(Peer& peer);
+  bool FetchRecordTombstonesOf(Peer& peer, uint64_t* current_epoch);
+  std::set<std::string> DrainedNodes();
+  void PublishStanding();
   void HandOverTombstones(Pass& pass);
   void PassIfDue();
   void Publish(const Pass& pass);
@@ -70,7 +78,10 @@ class Mover {
   StoreMap map_;
   std::map<std::string, Peer> peers_;  // By address.
   PassSchedule schedule_;
+  CatchUp catch_up_{options_.address, options_.current_epoch, UnixTimeUs()};
   TimeUs fetch_at_ = 0;
+  GrowingPause fetch_pause_{100'000, 2'000'000};  // While the node is behind.
+  int64_t record_cursor_ = 0;                     // Where the last pass was interrupted.
 
   mutable Mutex mutex_;
   MoverNumbers numbers_ KV_GUARDED_BY(mutex_);

@@ -5,7 +5,7 @@
 namespace kvasir {
 namespace {
 
-constexpr TimeUs kVerifyUs = 200'000, kPassAgainUs = 1'000'000;
+constexpr TimeUs kVerifyUs = 200'000, kPassAgainUs = 1'000'000, kAfterRefusalUs = 60'000'000;
 constexpr int kStallsToInsist = 2, kStallsToGiveUp = 5;
 
 }  // namespace
@@ -26,7 +26,9 @@ void PassSchedule::NoteMap(const StoreMap& map, TimeUs now) {
 }
 
 void PassSchedule::NoteChange(TimeUs now) {
-  due_at_ = now + kSettleUs;
+  overdue_at_ = std::min(overdue_at_, now + kMaxDelayUs);
+  grace_until_ = std::min(grace_until_, overdue_at_);
+  due_at_ = IsOverdue(now) ? std::min(due_at_, now + kSettleUs) : now + kSettleUs;
   mode_ = Pass::Mode::kSend;
   least_unsettled_ = UINT64_MAX;
   settled_ = false;
@@ -55,7 +57,8 @@ void PassSchedule::NotePass(Pass::Mode mode, const Outcome& outcome, TimeUs now)
     due_at_ = now;
   } else {
     NoteChange(now);
-    due_at_ = now + kAuditUs;
+    due_at_ = now + (outcome.was_refused ? kAfterRefusalUs : kAuditUs);
+    overdue_at_ = kNever;
     settled_ = true;
   }
 }

@@ -19,6 +19,8 @@ class PassSchedule {
   static constexpr TimeUs kSettleUs = 2'000'000;
   // A node that has left the map without a drain may only be restarting.
   static constexpr TimeUs kGraceUs = 15'000'000;
+  // Further changes, as from a node in a crash loop, postpone repair by no more than this.
+  static constexpr TimeUs kMaxDelayUs = 30'000'000;
   // Finds the copies that servers have failed to write.
   static constexpr TimeUs kAuditUs = 3'600'000'000;
 
@@ -27,6 +29,7 @@ class PassSchedule {
     bool has_sent = false;
     bool has_surplus = false;
     bool has_failed = false;
+    bool was_refused = false;  // As in Pass.
   };
 
   void NoteMap(const StoreMap& map, TimeUs now);
@@ -38,11 +41,13 @@ class PassSchedule {
 
   // Whether more passes would change nothing.
   bool settled() const { return settled_; }
+  bool IsOverdue(TimeUs now) const { return now >= overdue_at_; }
   TimeUs due_at() const { return due_at_; }
 
  private:
   std::map<std::string, TimeUs> awaited_until_;  // By address; kNever while it is in the map.
   TimeUs grace_until_ = 0;
+  TimeUs overdue_at_ = kNever;
   TimeUs due_at_ = kNever;
   Pass::Mode mode_ = Pass::Mode::kSend;
   uint64_t least_unsettled_ = UINT64_MAX;

@@ -1,6 +1,8 @@
+#include <algorithm>
 #include <span>
 #include <utility>
 
+#include "store/records/node_notes.h"
 #include "store/records/record_commands.h"
 #include "store/repair/pass.h"
 
@@ -15,9 +17,10 @@ std::vector<CopyFacts> AskForRecords(Pass& pass, const std::vector<Record>& reco
   std::vector<RespPeer::Call> calls;
   std::vector<std::pair<size_t, size_t>> asked;
   for (size_t i = 0; i < records.size(); ++i) {
-    // Servers ask every node for a response, so it need not move to a node that joins.
-    facts.push_back(
-        pass.FactsOf(DigestOf(std::as_bytes(std::span(records[i].name))), /*stays=*/true));
+    // Servers ask every node for a response, so it need not move to a node that joins. The texts
+    // of a conversation share their expiry, and so get the same order of nodes.
+    facts.push_back(pass.FactsOf(DigestOf(std::as_bytes(std::span(&records[i].expires_at, 1))),
+                                 /*stays=*/true));
     for (size_t node = 0; node < pass.nodes.size(); ++node) {
       if (pass.nodes[node].is_old) {
         facts[i].states[node] = CopyState::kFull;
@@ -59,23 +62,37 @@ CopyState SendRecord(Pass& pass, uint32_t node, const Record& record) {
     pass.sent_bytes += record.sealed.size();
     return CopyState::kWriting;  // The next pass sees whether later ones have displaced it.
   }
-  if (MessageOf(status).starts_with("ERR")) return CopyState::kFull;
+  pass.was_refused |= !record.is_tombstone();
+  // A drain must not end before every node has the tombstones.
+  if (!(record.is_tombstone() && pass.drains()) && MessageOf(status).starts_with("ERR"))
+    return CopyState::kFull;
   pass.Fail(node, std::string(MessageOf(status)));
   return CopyState::kUnknown;
 }
 
 void SendText(Pass& pass, const std::string& name, CopyFacts facts) {
+  StatusOr<std::vector<Record>> texts;
+  bool is_corrupt = false;
+  pass.server.WithRecords([&](RecordService& own) {
+    texts = own.table().Find({{name}, {}});
+    if (own.Withholds(name))
+      texts = Internal("it has yet to learn what was erased while it was away");
+    is_corrupt = texts.ok() && !texts->empty() && !own.Verify(texts->front());
+  });
+  if (!texts.ok()) return pass.Fail(pass.self, std::string(MessageOf(texts.status())));
+  if (texts->empty()) return;
+  if (is_corrupt) {  // The holder of a sound copy replaces it. Without one, it shows as lacking.
+    pass.responses.lacking += std::ranges::count(facts.states, CopyState::kHeld) == 1 ? 1U : 0U;
+    return;
+  }
+  if (pass.is_overdue) std::ranges::replace(facts.states, CopyState::kUnknown, CopyState::kFull);
   CopyPlan plan = PlanCopies(facts);
-  if (pass.Sends(plan) && !plan.targets.empty()) {
-    std::vector<Record> texts;
-    pass.server.WithRecords([&](RecordService& own) {
-      texts = own.table().Find({{name}, {}}).value_or(texts);
-    });
-    for (; !texts.empty() && !plan.targets.empty(); plan = PlanCopies(facts)) {
-      facts.states[plan.targets[0]] = SendRecord(pass, plan.targets[0], texts[0]);
-    }
+  for (const bool sends = pass.Sends(plan); sends && !plan.targets.empty();
+       plan = PlanCopies(facts)) {
+    facts.states[plan.targets[0]] = SendRecord(pass, plan.targets[0], texts->front());
   }
   plan.lacks_copy = plan.holder_count < facts.copies;
+  pass.has_all_copies &= !plan.lacks_copy;
   pass.responses.Add(plan);
 }
 
@@ -87,15 +104,16 @@ void SendTombstone(Pass& pass, const Record& tombstone, const CopyFacts& facts) 
 
 }  // namespace
 
-void PassOverRecords(Pass& pass) {
-  int64_t cursor = 0;
+void PassOverRecords(Pass& pass, int64_t* cursor) {
   do {
     StatusOr<std::vector<Record>> records;
     pass.server.WithRecords(
-        [&](RecordService& own) { records = own.table().List("", kRecordsAtOnce, &cursor); });
+        [&](RecordService& own) { records = own.table().List("", kRecordsAtOnce, cursor); });
     if (!records.ok()) return pass.Fail(pass.self, std::string(MessageOf(records.status())));
-    std::erase_if(*records,
-                  [now = UnixTimeUs()](const Record& each) { return each.expires_at <= now; });
+    // The other nodes would refuse a malformed header, and the pass would never end.
+    std::erase_if(*records, [now = UnixTimeUs()](const Record& each) {
+      return each.expires_at <= now || !Record::Decode(each.Encode()).has_value();
+    });
     const std::vector<CopyFacts> facts = AskForRecords(pass, *records);
     for (size_t i = 0; i < facts.size(); ++i) {
       const Record& record = (*records)[i];
@@ -106,7 +124,19 @@ void PassOverRecords(Pass& pass) {
         SendText(pass, record.name, facts[i]);
       }
     }
-  } while (cursor != 0 && pass.proceed(0));
+  } while (*cursor != 0 && pass.proceed(0));
+}
+
+void LeaveNote(Pass& pass) {
+  const bool is_replicated =
+      pass.has_all_copies && pass.map.copies > 1 && pass.map.nodes.size() >= pass.map.copies;
+  if (!pass.problem.empty() || !(pass.drains() ? pass.responses.stranded == 0 : is_replicated))
+    return;
+  const Record note = RecordOfNote(pass.drains() ? NodeNote::kDrained : NodeNote::kReplicated,
+                                   pass.nodes[pass.self].address, pass.map.epoch, UnixTimeUs());
+  for (uint32_t node = 0; node < pass.map.nodes.size(); ++node) {
+    if (!pass.nodes[node].is_old) SendRecord(pass, node, note);
+  }
 }
 
 }  // namespace kvasir

@@ -15,12 +15,6 @@ constexpr std::string_view kResponseIdPrefix = "resp_";
 constexpr size_t kResponseIdDigits = 16;
 constexpr size_t kShownResponseIdBytes = 200;
 
-// The id of an item is KIND_DIGITS_INDEX, with the digits of its response.
-std::string ResponseOfItem(std::string_view item_id) {
-  return std::string(kResponseIdPrefix)
-      .append(item_id.substr(item_id.find('_') + 1, kResponseIdDigits));
-}
-
 }  // namespace
 
 std::string_view StoredResponse::previous() const {
@@ -73,6 +67,12 @@ std::optional<std::string_view> ReferenceOf(const jinja::Value& item) {
   return StringMember(item, "id");
 }
 
+// The id of an item is KIND_DIGITS_INDEX, with the digits of its response.
+std::string ResponseOfItem(std::string_view item_id) {
+  return std::string(kResponseIdPrefix)
+      .append(item_id.substr(item_id.find('_') + 1, kResponseIdDigits));
+}
+
 std::vector<std::string> ReferredResponses(const jinja::Value& body) {
   std::vector<std::string> ids;
   for (const jinja::Value& item : ArrayMember(body, "input")) {
@@ -84,6 +84,12 @@ std::vector<std::string> ReferredResponses(const jinja::Value& body) {
 
 void ResponseHistory::Add(std::string id, StoredResponse found) {
   responses_.emplace(std::move(id), std::move(found));
+}
+
+std::vector<std::string> ResponseHistory::ids() const {
+  std::vector<std::string> all;
+  for (const auto& [id, response] : responses_) all.push_back(id);
+  return all;
 }
 
 const StoredResponse* ResponseHistory::Find(std::string_view id) const {

@@ -46,6 +46,7 @@ inline std::string RecordOfResponse(std::string_view request, std::string_view r
 bool IsResponseId(std::string_view id);
 // The id of the item that an item of a request refers to; nullopt if it is no reference.
 std::optional<std::string_view> ReferenceOf(const jinja::Value& item);
+std::string ResponseOfItem(std::string_view item_id);
 // The ids of the responses whose items the input of a request refers to.
 std::vector<std::string> ReferredResponses(const jinja::Value& body);
 
@@ -54,6 +55,7 @@ class ResponseHistory {
  public:
   void Add(std::string id, StoredResponse found);
   const StoredResponse* Find(std::string_view id) const;  // nullptr if it is unknown.
+  std::vector<std::string> ids() const;
   size_t size() const { return responses_.size(); }
 
   // The input and output of `previous` and of all responses before it, and their ids. If one of them

@@ -1,0 +1,227 @@
+#include "store/records/record_database.h"
+
+#include <fcntl.h>
+#include <sqlite3.h>
+#include <sys/stat.h>
+
+#include <algorithm>
+#include <cerrno>
+
+#include "io/descriptor.h"
+
+namespace kvasir {
+namespace {
+
+constexpr const char* kRecordsFile = "/responses.db";
+constexpr int kTableBusyMs = 5'000;
+
+// A write-ahead log would keep deleted text, and cannot be opened on a full disk.
+constexpr const char* kTableSettings =
+    "PRAGMA secure_delete = ON; PRAGMA temp_store = MEMORY; PRAGMA journal_mode = TRUNCATE;"
+    "PRAGMA synchronous = FULL";
+
+// `shares` is a tree of sums: the root 'all', its accounts, and their owners.
+constexpr const char* kTableSchema = R"(
+PRAGMA auto_vacuum = FULL;
+BEGIN IMMEDIATE;
+CREATE TABLE IF NOT EXISTS records(id INTEGER PRIMARY KEY, name, scope, owner, account, stamp,
+  expires_at, is_tombstone, bytes, outbox, model, sealed, UNIQUE(name, is_tombstone));
+CREATE INDEX IF NOT EXISTS by_scope ON records(scope);
+CREATE INDEX IF NOT EXISTS by_owner ON records(owner, expires_at);
+CREATE INDEX IF NOT EXISTS by_expiry ON records(expires_at);
+CREATE INDEX IF NOT EXISTS by_outbox ON records(outbox);
+CREATE TABLE IF NOT EXISTS shares(parent, name, bytes, PRIMARY KEY(parent, name)) WITHOUT ROWID;
+CREATE INDEX IF NOT EXISTS by_bytes ON shares(parent, bytes);
+CREATE TRIGGER IF NOT EXISTS charge AFTER INSERT ON records BEGIN
+  INSERT INTO shares VALUES ('', 'all', new.bytes), ('all', new.account, new.bytes),
+    (new.account, new.owner, new.bytes) ON CONFLICT DO UPDATE SET bytes = bytes + excluded.bytes;
+END;
+CREATE TRIGGER IF NOT EXISTS refund AFTER DELETE ON records BEGIN
+  INSERT INTO shares VALUES ('', 'all', old.bytes), ('all', old.account, old.bytes),
+    (old.account, old.owner, old.bytes) ON CONFLICT DO UPDATE SET bytes = bytes - excluded.bytes;
+  DELETE FROM shares WHERE parent IN ('all', old.account) AND bytes = 0;
+END;
+PRAGMA user_version = 1;
+COMMIT)";
+
+// These leave the version and the columns as they are, so that 0.4.0 can still share the file.
+// `unfinished` has the tombstones whose texts are not all deleted, and the texts that are only shredded.
+constexpr std::string_view kAddedTables = R"(
+CREATE {0} TABLE IF NOT EXISTS checksums(id INTEGER PRIMARY KEY, checksum);
+CREATE {0} TABLE IF NOT EXISTS unfinished(id INTEGER PRIMARY KEY);
+CREATE {0} TRIGGER IF NOT EXISTS forget AFTER DELETE ON records BEGIN
+  DELETE FROM checksums WHERE id = old.id;
+  DELETE FROM unfinished WHERE id = old.id;
+END;
+CREATE {0} TRIGGER IF NOT EXISTS recharge AFTER UPDATE OF bytes ON records BEGIN
+  UPDATE shares SET bytes = bytes + new.bytes - old.bytes WHERE parent = ''
+    OR (parent = 'all' AND name = old.account) OR (parent = old.account AND name = old.owner);
+END)";
+constexpr const char* kAddedIndexes = R"(
+CREATE INDEX IF NOT EXISTS tombstones ON records(is_tombstone) WHERE is_tombstone = 1;
+CREATE INDEX IF NOT EXISTS by_use ON records(owner, is_tombstone, expires_at);
+DROP INDEX IF EXISTS by_owner)";
+
+}  // namespace
+
+int64_t RecordDatabase::Row::Number(int column) const {
+  return sqlite3_column_int64(statement, column);
+}
+
+std::string RecordDatabase::Row::Bytes(int column) const {
+  const auto* const data = static_cast<const char*>(sqlite3_column_blob(statement, column));
+  return {data, data + sqlite3_column_bytes(statement, column)};
+}
+
+void RecordDatabase::FillReserve() {
+  if (!directory_.empty()) reserve_.Fill(directory_);
+}
+
+// Reading must not create the database, so that it also works on a full disk.
+bool RecordDatabase::IsUnused() const {
+  if (directory_.empty()) return database_ == nullptr;
+  struct stat file = {};
+  if (::stat((directory_ + kRecordsFile).c_str(), &file) != 0)
+    return errno == ENOENT || errno == ENOTDIR;
+  return file.st_size == 0;
+}
+
+Status RecordDatabase::Open() {
+  if (database_ != nullptr) {
+    int moved = 0;  // Operators may delete the directory at any time.
+    sqlite3_file_control(database_, "main", SQLITE_FCNTL_HAS_MOVED, &moved);
+    if (moved == 0) return OkStatus();
+    write_problem_.clear();
+    Close();
+  }
+  const bool on_disk = !directory_.empty();
+  const std::string path = on_disk ? directory_ + kRecordsFile : ":memory:";
+  if (on_disk) {  // SQLite would create a file that all users can read.
+    ::mkdir(directory_.c_str(), 0700);
+    const Descriptor created(::open(path.c_str(), O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600));
+  }
+  const auto execute = [this](const char* sql) {
+    return sqlite3_exec(database_, sql, nullptr, nullptr, nullptr) == SQLITE_OK ? OkStatus()
+                                                                                : LastError();
+  };
+  Status status = [&]() -> Status {
+    if (sqlite3_open_v2(path.c_str(), &database_, SQLITE_OPEN_READWRITE, nullptr) != SQLITE_OK)
+      return LastError();
+    sqlite3_busy_timeout(database_, kTableBusyMs);
+    // Otherwise the partial index makes SQLite plan a query again for each value of a parameter.
+    sqlite3_db_config(database_, SQLITE_DBCONFIG_ENABLE_QPSG, 1, nullptr);
+    KV_RETURN_IF_ERROR(execute(kTableSettings));
+    KV_ASSIGN_OR_RETURN(const int64_t version, Run("PRAGMA user_version"));
+    if (version > 1) return Unimplemented("{} is of a later release of Kvasir", path);
+    if (version == 0) KV_RETURN_IF_ERROR(execute(kTableSchema));
+    // A file of 0.4.0 must also open on a full or read-only disk. The next start tries again.
+    if (!execute(fmt::format(kAddedTables, "").c_str()).ok())
+      return execute(fmt::format(kAddedTables, "TEMP").c_str());
+    execute(kAddedIndexes).IgnoreError();
+    return OkStatus();
+  }();
+  if (!status.ok()) Close();
+  return status;
+}
+
+void RecordDatabase::Close() {
+  for (const auto& [sql, statement] : std::exchange(statements_, {})) sqlite3_finalize(statement);
+  sqlite3_close(std::exchange(database_, nullptr));
+}
+
+Status RecordDatabase::Transact(Purpose purpose, const std::function<Status()>& work) {
+  const bool reads = purpose == Purpose::kRead;
+  std::string& problem = reads ? read_problem_ : write_problem_;
+  problem.clear();
+  if (reads && IsUnused()) return OkStatus();
+  Status status;
+  do {
+    status = Open();
+    if (status.ok()) status = Do(reads ? "BEGIN" : "BEGIN IMMEDIATE");
+    if (status.ok()) status = work();
+    if (status.ok()) status = Do("COMMIT");
+    // Some errors have rolled back already.
+    if (!status.ok() && database_ != nullptr) Do("ROLLBACK").IgnoreError();
+  } while (status.code() == kDiskIsFull &&
+           reserve_.Spend(/*keeps_half=*/purpose != Purpose::kErase));
+  if (!reads) reserve_.Restore();  // The journal's space is free again.
+  if (!absl::IsResourceExhausted(status)) problem = MessageOf(status);
+  return status;
+}
+
+StatusOr<int64_t> RecordDatabase::Read(std::string_view sql, Values values, const OnRow& on_row) {
+  StatusOr<int64_t> result = 0;
+  if (!IsUnused()) {
+    const Status status = Open();
+    result = status.ok() ? Run(sql, values, on_row) : status;
+  }
+  read_problem_ = MessageOf(result.status());
+  return result;
+}
+
+Status RecordDatabase::Shred(std::string_view name) {
+  constexpr int kPartBytes = 128 << 10;
+  const std::string zeros(kPartBytes, '\0');
+  for (int at = 0, bytes = 1; at < bytes; at += kPartBytes) {
+    const auto overwrite = [&]() -> Status {
+      KV_ASSIGN_OR_RETURN(
+          const int64_t id,
+          Run("SELECT id FROM records WHERE name = ? AND is_tombstone = 0", {name}));
+      sqlite3_blob* blob = nullptr;
+      if (sqlite3_blob_open(database_, "main", "records", "sealed", id, 1, &blob) != SQLITE_OK)
+        return LastError();
+      bytes = sqlite3_blob_bytes(blob);
+      const int code = sqlite3_blob_write(blob, zeros.data(), std::min(kPartBytes, bytes - at), at);
+      const Status status = code == SQLITE_OK ? OkStatus() : LastError();
+      sqlite3_blob_close(blob);
+      return status.ok() && at + kPartBytes >= bytes
+                 ? Do("REPLACE INTO unfinished VALUES (?)", {id})
+                 : status;
+    };
+    KV_RETURN_IF_ERROR(Transact(Purpose::kErase, overwrite));
+  }
+  return OkStatus();
+}
+
+StatusOr<int64_t> RecordDatabase::Run(std::string_view sql, Values values, const OnRow& on_row) {
+  sqlite3_stmt*& statement = statements_[sql.data()];
+  if (statement == nullptr &&
+      sqlite3_prepare_v2(database_, sql.data(), static_cast<int>(sql.size()), &statement,
+                         nullptr) != SQLITE_OK) {
+    return LastError();
+  }
+  int index = 0;
+  for (const auto& value : values) {
+    if (const auto* const bytes = std::get_if<std::string_view>(&value)) {
+      sqlite3_bind_blob64(statement, ++index, bytes->data(), bytes->size(), SQLITE_STATIC);
+    } else {
+      sqlite3_bind_int64(statement, ++index, std::get<int64_t>(value));
+    }
+  }
+  StatusOr<int64_t> result = 0;
+  errno = 0;
+  int step = sqlite3_step(statement);
+  for (; step == SQLITE_ROW; step = sqlite3_step(statement)) {
+    result = sqlite3_column_int64(statement, 0);
+    if (on_row != nullptr) on_row({statement});
+  }
+  if (step != SQLITE_DONE) result = LastError();
+  sqlite3_reset(statement);
+  return result;
+}
+
+Status RecordDatabase::LastError() const {
+  const int code = sqlite3_errcode(database_);
+  // SQLite reports a full disk quota as an I/O error, and does not note the errno of a failed commit.
+  const auto is_for_space = [](int error) { return error == EDQUOT || error == ENOSPC; };
+  const bool is_full = code == SQLITE_FULL ||
+                       ((code == SQLITE_IOERR || code == SQLITE_CANTOPEN) &&
+                        (is_for_space(errno) || is_for_space(sqlite3_system_errno(database_))));
+  const bool damaged = code == SQLITE_CORRUPT || code == SQLITE_NOTADB;
+  return MakeStatus(
+      is_full ? kDiskIsFull : StatusCode::kInternal,
+      fmt::format("{}{}: {}{}", directory_, kRecordsFile, sqlite3_errmsg(database_),
+                  damaged ? "; restore the file, or move it away to start an empty one" : ""));
+}
+
+}  // namespace kvasir

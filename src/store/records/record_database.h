@@ -1,0 +1,75 @@
+// RecordDatabase: the SQLite file of a RecordTable: its schema, transactions, and reserve of disk space.
+// Thread: one at a time; calls wait for the disk.
+#ifndef KVASIR_STORE_RECORDS_RECORD_DATABASE_H_
+#define KVASIR_STORE_RECORDS_RECORD_DATABASE_H_
+
+#include <cstdint>
+#include <functional>
+#include <initializer_list>
+#include <map>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <variant>
+
+#include "base/status.h"
+#include "io/disk_reserve.h"
+
+struct sqlite3;
+struct sqlite3_stmt;
+
+namespace kvasir {
+
+class RecordDatabase {
+ public:
+  // On a full disk, storing may use half of the reserve, and erasing all of it.
+  enum class Purpose : uint8_t { kRead, kStore, kErase };
+  using Values = std::initializer_list<std::variant<int64_t, std::string_view>>;
+  struct Row {
+    int64_t Number(int column) const;
+    std::string Bytes(int column) const;
+
+    sqlite3_stmt* statement;
+  };
+  using OnRow = std::function<void(const Row&)>;
+  static constexpr StatusCode kDiskIsFull = StatusCode::kUnavailable;
+
+  // With an empty `directory`, it is in memory.
+  explicit RecordDatabase(std::string directory) : directory_(std::move(directory)) {}
+  ~RecordDatabase() { Close(); }
+
+  // `work` is repeated if the disk is full. A read skips it while nothing was ever written.
+  Status Transact(Purpose purpose, const std::function<Status()>& work);
+  // Returns the first column of the last row, or 0. REQUIRES: within Transact; `sql` is a constant.
+  StatusOr<int64_t> Run(std::string_view sql, Values values = {}, const OnRow& on_row = nullptr);
+  Status Do(std::string_view sql, Values values = {}, const OnRow& on_row = nullptr) {
+    return Run(sql, values, on_row).status();
+  }
+  // As Run, but as a transaction of its own.
+  StatusOr<int64_t> Read(std::string_view sql, Values values = {}, const OnRow& on_row = nullptr);
+  // Overwrites the text of a record with zeros, in transactions that need little space.
+  Status Shred(std::string_view name);
+  void FillReserve();
+
+  // Why the last read or the last write has failed; empty if neither has.
+  const std::string& problem() const {
+    return read_problem_.empty() ? write_problem_ : read_problem_;
+  }
+
+ private:
+  bool IsUnused() const;
+  Status Open();
+  void Close();
+  Status LastError() const;
+
+  const std::string directory_;
+  DiskReserve reserve_;
+  sqlite3* database_ = nullptr;
+  std::map<const char*, sqlite3_stmt*> statements_;
+  std::string read_problem_;
+  std::string write_problem_;
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_STORE_RECORDS_RECORD_DATABASE_H_
