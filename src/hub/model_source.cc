@@ -1,6 +1,9 @@
 #include "hub/model_source.h"
 
+#include <sys/inotify.h>
+
 #include <algorithm>
+#include <atomic>
 #include <deque>
 #include <filesystem>
 #include <functional>
@@ -23,6 +26,7 @@
 #include "hub/tensor_decoders.h"
 #include "hub/text_files.h"
 #include "hub/vector_files.h"
+#include "io/descriptor.h"
 #include "io/text_file.h"
 #include "model/weights.h"
 
@@ -138,6 +142,37 @@ void WarnOfMissingScale(const GgufFile& file, std::vector<std::string>& warnings
                   "scale; if answers make no sense, use another file",
                   Quoted(missing)));
 }
+
+// A file's date misses a write after a rename, and a copy that restores the date. The kernel's
+// events miss writes by other machines, and may be unavailable. So this class uses both.
+class OverwriteWatch {
+ public:
+  explicit OverwriteWatch(const ModelSource& source) {
+    for (const MappedFile& file : source.files()) {
+      if (source.is_folder() && !file.path().ends_with(".safetensors")) continue;
+      const int watch = ::inotify_add_watch(events_.get(), file.path().c_str(), IN_MODIFY);
+      files_.emplace_back(&file, watch);
+    }
+  }
+
+  Status Check() {
+    for (inotify_event event = {}; ::read(events_.get(), &event, sizeof(event)) > 0;) {
+      if ((event.mask & IN_MODIFY) != 0) written_watch_ = event.wd;
+    }
+    for (const auto& [file, watch] : files_) {
+      if (watch != written_watch_ && !file->WasOverwritten()) continue;
+      return Internal(
+          "{} changed while it was read; start again, and replace model files by renaming",
+          file->path());
+    }
+    return OkStatus();
+  }
+
+ private:
+  const Descriptor events_{::inotify_init1(IN_NONBLOCK | IN_CLOEXEC)};
+  std::vector<std::pair<const MappedFile*, int>> files_;
+  std::atomic<int> written_watch_{0};  // Watches count from 1, and a failed one is -1.
+};
 
 }  // namespace
 
@@ -424,7 +459,7 @@ void ModelSource::Connect(WeightsLoadOptions& options) const {
   options.release = [this](std::span<const std::byte> range) { ReleasePages(range); };
   options.prepare = [this](const GgufTensor& tensor) { converted().Prepare(tensor.name); };
   options.finish = [this](const GgufTensor& tensor) { converted().Drop(tensor.name); };
-  options.check_source = [this] { return CheckUnchanged(); };
+  options.check_source = WatchForWrites();
   options.table.request = [this](const GgufTensor& tensor, uint64_t offset, size_t size) {
     const TensorView* view = converted().FindUnprepared(tensor.name);
     if (view == nullptr) return RequestPages(tensor.bytes.subspan(offset, size));
@@ -448,14 +483,8 @@ std::span<const std::byte> ModelSource::Read(const GgufTensor& tensor, uint64_t 
   return scratch;
 }
 
-Status ModelSource::CheckUnchanged() const {
-  for (const MappedFile& file : files()) {
-    if ((is_folder() && !file.path().ends_with(".safetensors")) || !file.WasOverwritten()) continue;
-    return Internal(
-        "{} changed while it was read; start again, and replace model files by renaming",
-        std::filesystem::path(file.path()).filename().string());
-  }
-  return OkStatus();
+std::function<Status()> ModelSource::WatchForWrites() const {
+  return [watch = std::make_shared<OverwriteWatch>(*this)] { return watch->Check(); };
 }
 
 void ModelSource::PrepareAll() const {

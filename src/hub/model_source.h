@@ -8,6 +8,7 @@
 
 #include <cstddef>
 #include <cstdint>
+#include <functional>
 #include <memory>
 #include <optional>
 #include <span>
@@ -73,8 +74,8 @@ class ModelSource {
   // Bytes of a tensor, in whole values: a view into the file or into `scratch`.
   std::span<const std::byte> Read(const GgufTensor& tensor, uint64_t offset, uint64_t size,
                                   std::vector<std::byte>& scratch) const;
-  // Fails if a file with weights was overwritten since Open, so that they may be of two models.
-  Status CheckUnchanged() const;
+  // The result fails once a file with weights was overwritten, since they may then be of two models.
+  std::function<Status()> WatchForWrites() const;
   // Converts all tensors and keeps them in memory.
   void PrepareAll() const;
   // As MappedFile::ReleasePages. Does nothing if `range` is in no file.

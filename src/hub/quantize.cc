@@ -154,6 +154,7 @@ StatusOr<QuantizeTallies> WriteQuantized(const ModelSource& source,
                                          int thread_count, const QuantizeProgress& go_on) {
   KV_ASSIGN_OR_RETURN(const std::unique_ptr<WorkerTeam> team, WorkerTeam::Create(thread_count));
   KV_RETURN_IF_ERROR(target.WriteAt(0, std::as_bytes(std::span(layout.header))));
+  const auto check_source = source.WatchForWrites();
   TensorWriter writer(source, target, *team);
   QuantizeTallies tallies;
   uint64_t done = layout.header.size();
@@ -165,7 +166,7 @@ StatusOr<QuantizeTallies> WriteQuantized(const ModelSource& source,
     QuantizeTally& tally = tallies[static_cast<size_t>(plan[i].format)];
     KV_RETURN_IF_ERROR(writer.Write(plan[i], layout.offsets[i], tally, report));
   }
-  KV_RETURN_IF_ERROR(source.CheckUnchanged());
+  KV_RETURN_IF_ERROR(check_source());
   KV_RETURN_IF_ERROR(target.Commit());
   return tallies;
 }

@@ -121,6 +121,13 @@ bool QuantizedCopy::IsNoted(const std::string& copy) const {
       NotedSources(copy), [this](const std::string& line) { return line.starts_with(version_); });
 }
 
+// Lines of release 0.4.0 lack the content, without which a chmod would cause a new copy.
+bool QuantizedCopy::NeedsNote(const std::string& copy) const {
+  return std::ranges::none_of(NotedSources(copy), [this](const std::string& line) {
+    return line.starts_with(version_) && (is_repo_ || !line.starts_with(version_ + " /"));
+  });
+}
+
 // Some settings, such as RoPE's factors, become tensors. After such a change no name leads to the old
 // copy, unless it is that of a repository's commit or of another folder.
 bool QuantizedCopy::IsReplaced(const std::string& copy) const {
@@ -185,7 +192,7 @@ std::string QuantizedCopy::Deduplicate(const std::string& written) const {
 StatusOr<std::string> QuantizedCopy::Get(
     const std::function<Status(const std::string& path)>& write) const {
   std::string path = Path();
-  if (IsNoted(path) && IsWholeCopy(path)) return path;
+  if (!NeedsNote(path) && IsWholeCopy(path)) return path;
   std::error_code error;
   std::filesystem::create_directories(home_, error);
   if (error) {
@@ -203,12 +210,13 @@ StatusOr<std::string> QuantizedCopy::Get(
   if (!IsWholeCopy(path)) {
     KV_RETURN_IF_ERROR(write(path));
     path = Deduplicate(path);
-    content = HashContent();  // Only now, in case the folder has changed meanwhile.
+    content.clear();  // The folder may have changed meanwhile.
   }
+  if (!NeedsNote(path)) return path;
   // In a read-only folder the copy is still found by its name.
-  if (!IsNoted(path))
-    std::ofstream(NotePath(path), std::ios::app)
-        << version_ << ' ' << content << ' ' << folder_ << '\n';
+  if (std::ofstream note(NotePath(path), std::ios::app); note.is_open())
+    note << version_ << ' ' << (content.empty() ? HashContent() : content) << ' ' << folder_
+         << '\n';
   return path;
 }
 

@@ -36,6 +36,7 @@ class QuantizedCopy {
  private:
   bool IsOfType(const std::string& path) const;
   bool IsNoted(const std::string& copy) const;
+  bool NeedsNote(const std::string& copy) const;
   std::string HashContent() const;
   std::string FindByContent(std::string* content) const;
   bool IsReplaced(const std::string& copy) const;

@@ -223,7 +223,7 @@ Status WeightFile::Write(const WeightsLoadOptions& loading) const {
   };
   KV_ASSIGN_OR_RETURN(const Digest digest,
                       Weights::Repack(source_.gguf(), config_, team_, loading, write));
-  KV_RETURN_IF_ERROR(source_.CheckUnchanged());
+  KV_RETURN_IF_ERROR(loading.check_source());
   std::ranges::sort(pieces, {}, &CheckedMapping::Piece::offset);
   const std::span<const std::byte> table = std::as_bytes(std::span(pieces));
   const WeightTrailer trailer = {DigestNote::For(source_, digest),

@@ -114,6 +114,18 @@ class SharedFilesTest(MemoryCase):
         flip_under_the_old_date(weights, weights.stat().st_size - 1)
         self.assertIn("quantizing", self.logits().stderr)
 
+    def test_a_copy_whose_note_lacks_the_content_outlasts_a_new_mode_after_one_start(self):
+        folder, self.model = self.model, f"{self.model}:Q8_0"
+        self.logits()
+        (note,) = self.work.glob("quantized/*/*.sources")
+        weights, config, _, place = note.read_text().split(" ", 3)
+        note.write_text(f"{weights} {config} {place}")  # As release 0.4.0 wrote it.
+        for _ in range(2):
+            self.assertNotIn("quantizing", self.logits().stderr)
+            self.assertEqual(len(note.read_text().splitlines()), 2)
+        change_owner_and_mode(folder)
+        self.assertNotIn("quantizing", self.logits().stderr)
+
     def test_the_digest_of_a_table_is_shared_and_outlasts_a_new_program(self):
         self.model = ngram_table_test.NgramTableTest.large(self).parent
         self.logits()
@@ -128,8 +140,10 @@ class SharedFilesTest(MemoryCase):
         server.wait_for_output("ready on")
         self.assertEqual(version(note), written)
         change_owner_and_mode(self.model)
-        self.logits()
-        self.assertEqual(version(self.kept()), repacked)
+        self.assertEqual(self.logits().stderr.count("comparing"), 1)
+        written = version(note)
+        self.assertNotIn("comparing", self.logits().stderr)
+        self.assertEqual((version(self.kept()), version(note)), (repacked, written))
 
     def test_only_a_change_of_content_ends_a_running_server(self):
         for machine in self.machines():
@@ -146,7 +160,8 @@ class SharedFilesTest(MemoryCase):
 
     def test_a_model_that_changes_while_it_loads_gives_an_error_and_no_file(self):
         weights = self.model / "model.safetensors"
-        for damage, says in ((flip_a_bit, "model.safetensors changed while"), (os.truncate, f"{weights}: cannot be read")):
+        changed = "model.safetensors changed while"
+        for damage, says in ((flip_a_bit, changed), (flip_under_the_old_date, changed), (os.truncate, f"{weights}: cannot be read")):
             self.logits()
             with self.writer_that_dies(self.kept()):
                 server = self.waiting_server()

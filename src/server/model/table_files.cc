@@ -1,48 +1,14 @@
 #include "server/model/table_files.h"
 
-#include <sys/inotify.h>
-
 #include <filesystem>
 #include <memory>
-#include <utility>
-#include <vector>
 
 #include "hub/source_digest.h"
-#include "io/descriptor.h"
 #include "io/log.h"
 #include "io/writer_lock.h"
 
 namespace kvasir {
 namespace {
-
-// A file's date misses a write after a rename, and a copy that restores the date. The kernel's
-// events miss writes by other machines, and may be unavailable. So this class uses both.
-class OverwriteWatch {
- public:
-  explicit OverwriteWatch(const ModelSource& source) {
-    for (const MappedFile& file : source.files()) {
-      if (source.is_folder() && !file.path().ends_with(".safetensors")) continue;
-      files_.emplace_back(&file,
-                          ::inotify_add_watch(events_.get(), file.path().c_str(), IN_MODIFY));
-    }
-  }
-
-  const MappedFile* FindOverwritten() const {
-    inotify_event event = {};
-    bool written = false;
-    while (!written && ::read(events_.get(), &event, sizeof(event)) > 0) {
-      written = (event.mask & IN_MODIFY) != 0;
-    }
-    for (const auto& [file, watch] : files_) {
-      if ((written && watch == event.wd) || file->WasOverwritten()) return file;
-    }
-    return nullptr;
-  }
-
- private:
-  const Descriptor events_{::inotify_init1(IN_NONBLOCK | IN_CLOEXEC)};
-  std::vector<std::pair<const MappedFile*, int>> files_;
-};
 
 void UseDigestNote(const ModelSource& source, const std::string& path,
                    WeightsLoadOptions& loading) {
@@ -73,14 +39,8 @@ void UseTableFiles(const ModelSource& source, const std::string& digest_path,
   const size_t bytes =
       config.ok() ? Weights::Outline(source.gguf(), *config).table().byte_count() : 0;
   if (bytes == 0) return;
-  loading.table.check_unchanged = [watch = std::make_shared<OverwriteWatch>(source),
-                                   on_overwritten] {
-    const MappedFile* file = watch->FindOverwritten();
-    if (file == nullptr) return;
-    on_overwritten(Internal(
-        "{}: was overwritten or touched while the model reads its n-gram table from the disk; "
-        "start again, and replace model files by renaming",
-        file->path()));
+  loading.table.check_unchanged = [check = loading.check_source, on_overwritten] {
+    if (const Status status = check(); !status.ok()) on_overwritten(status);
   };
   if (bytes >= kLargeTableBytes) UseDigestNote(source, digest_path, loading);
 }

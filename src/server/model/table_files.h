@@ -13,7 +13,8 @@ namespace kvasir {
 
 // Lets each step call `on_overwritten`, which must not return, once a file has been written to. If
 // the table is large, keeps the model's digest at `digest_path`, so that only the first start reads
-// the whole table. Does nothing for other models. REQUIRES: `source` outlives the weights.
+// the whole table. Does nothing for other models.
+// REQUIRES: `source` has set up `loading`, and outlives the weights.
 void UseTableFiles(const ModelSource& source, const std::string& digest_path,
                    const std::function<void(const Status&)>& on_overwritten,
                    WeightsLoadOptions& loading);
