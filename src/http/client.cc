@@ -55,8 +55,8 @@ StatusOr<HttpResponse> HttpClient::Stream(const HttpClientRequest& request,
 
   curl_multi_add_handle(multi_.get(), curl);
   const Status ending = Perform();
-  curl_multi_remove_handle(multi_.get(),
-                           curl);  // This closes the connection of an unfinished call.
+  // This closes the connection of an unfinished call.
+  curl_multi_remove_handle(multi_.get(), curl);
   curl_slist_free_all(headers);
   if (!ending.ok() && !has_enough) return WithPrefix(ending, name_);
   curl_easy_getinfo(curl, CURLINFO_RESPONSE_CODE, &status);

@@ -48,7 +48,7 @@ void ReadResponses::Keep(const std::shared_ptr<void>& request, const std::string
     if (entry.found.texts.empty() && entry.account == account) return;
     for (const auto& [id, text] : entry.found.texts) bytes += text.size();
   }
-  // Many requests may wait for a model. The children of the further ones read for themselves.
+  // Many requests may wait for a model. Beyond this limit, the child asks the store again.
   if (bytes <= kMaxRecordBytes) entries_.push_back({request, account, scope, found});
 }
 

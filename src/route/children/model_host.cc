@@ -49,8 +49,8 @@ void ModelHost::Offer(HostedModel offer) {
   model->problem.clear();
   model->pause.Reset();
   const auto engine = static_cast<uint32_t>(model - models_.begin());
-  fleet_.roster().SetUrl(engine,
-                         model->offer.address.url.text);  // One that is back has a new port.
+  // A model that was deleted and has come back has a new port.
+  fleet_.roster().SetUrl(engine, model->offer.address.url.text);
   ReleaseIfGone(engine);
 }
 

@@ -74,7 +74,8 @@ void ChildClears::Erase(const Order& order, ParentLink link, ChildDescriptors* d
     return order.done({{"blocks", 0}, {"not_reached", Json::array()}});
   link.erased_salts = order.salts;
   if (descriptors == nullptr)
-    return FailOrder(order, "its files are deleted, and they name its saved KV");
+    return FailOrder(order,
+                     "its files are deleted; restore them, so that its saved KV can be found");
   if (!descriptors->digest.has_value()) descriptors->digest.emplace(FileInMemory(""));
   auto process = ChildProcess::Start("(clearing)", PackMessage(link), descriptors->digest->get());
   if (!process.ok()) return FailOrder(order, MessageOf(process.status()));

@@ -130,7 +130,7 @@ ModelCatalog::Changes ModelCatalog::Update() {
   if (options_.search) Search();
   Changes changes = {{}, aliases_};
   for (Entry& entry : entries_) {
-    // Without descriptors, the host has missed a file that is back now, or the last attempt has failed.
+    // Offer it again if the last offer failed, or if the host released it while its file was absent.
     const bool is_lost = entry.descriptors.expired() && !entry.offer.preview.is_gone;
     if (!std::exchange(entry.has_changed, false) && !is_lost) continue;
     if (StatusOr<HostedModel> offer = OfferOf(entry); offer.ok()) {

@@ -128,7 +128,8 @@ Status Parent::Listen(const ClientAccess& access) {
   if (offers.models.empty())
     return InvalidArgument(
         "--all: there are no models yet; `kvasir pull OWNER/REPO` downloads one");
-  if (offers.models.size() < options_.named.size()) return Internal("a model has no port");
+  if (offers.models.size() < options_.named.size())
+    return Internal("a model got no port on 127.0.0.1; raise `ulimit -n`, or name fewer models");
   door.host.models = offers.models;
   ModelHost& host = door_.emplace(door, clock_).host();
   host.SetAliases(offers.aliases);
