@@ -265,13 +265,13 @@ Args AsArguments(const CLI::Option& option, const Setting& setting) {
 
 bool IsForOneModel(const Setting& setting) { return setting.section.starts_with("model "); }
 
-// The parent has the address and the keys, and chooses the models.
+// The parent has the address, the keys and the memory, and chooses the models.
 Status CheckForOneModel(CLI::App& serve, const Setting& setting) {
   const CLI::Option* option = FindSettable(serve, setting.name);
   const bool is_shared =
       option != nullptr &&
       (option->get_group() == "Network" || option->get_group() == "Several models" ||
-       setting.name == "model" || setting.name == "log-json");
+       setting.name == "model" || setting.name == "log-json" || setting.name == "available-memory");
   if (!is_shared) return OkStatus();
   return InvalidArgument("{}: {} is the same for all models; move it under [serve]", setting.source,
                          setting.name);

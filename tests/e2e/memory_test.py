@@ -127,6 +127,11 @@ class ReadingsTest(MemoryCase):
                 (limit,) = (value for name, value in server.metrics().items() if name.startswith("kvasir_kv_limit_bytes"))
                 self.assertAlmostEqual(limit / (1 << 20), float(plan[2]), delta=1)
 
+    def test_a_stated_size_is_refused_for_one_model(self):
+        settings = self.work / "config.ini"
+        settings.write_text("[model a]\navailable-memory = 1G\n")
+        self.assertIn("same for all models", self.under([], "serve", "a", "b", "--config", settings, code=2).stderr)
+
     def test_a_wrong_stated_size_is_reported(self):
         command = ("logits", self.tiny("llama"), "--tokens", "5", "--available-memory")
         self.assertIn("2G is more than the 1024 MiB", self.under(self.machine(100), *command, "2G").stderr)
