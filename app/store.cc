@@ -30,6 +30,7 @@ namespace kvasir {
 namespace {
 
 constexpr uint64_t kLeastMemory = uint64_t{16} << 20;
+constexpr TimeUs kCatchUpPatienceUs = 5'000'000;
 
 std::string EvictionProblem(const std::string& text) {
   return text == "lru" || text == "lfu" ? std::string() : "must be lru or lfu, is " + text;
@@ -211,11 +212,17 @@ class StoreCommand : public Command {
           "this node and its servers --store-password-file\n",
           listen_);
     }
-    Announce(fmt::format("kvasir {}: keeping KV at node://{} ({} of memory, {}{}), over {}",
-                         KVASIR_VERSION, node.listen.Text(), ShownBytes(node.memory_bytes),
-                         eviction_, disk_.has_value() ? ", disk " + *disk_ : "",
-                         TransportsOf(node.door)));
     SavedMap saved(node.records.directory);
+    const auto announce = [&] {
+      Announce(fmt::format("kvasir {}: keeping KV at node://{} ({} of memory, {}{}), over {}",
+                           KVASIR_VERSION, node.listen.Text(), ShownBytes(node.memory_bytes),
+                           eviction_, disk_.has_value() ? ", disk " + *disk_ : "",
+                           TransportsOf(node.door)));
+    };
+    // A node that returns to its cluster is ready once it has caught up, which is usually at once.
+    bool is_announced = !node.in_cluster || saved.map().epoch == 0;
+    if (is_announced) announce();
+    const TimeUs announce_by = SteadyClock().Now() + kCatchUpPatienceUs;
     KV_ASSIGN_OR_RETURN(
         const std::unique_ptr<ClusterSeat> seat,
         etcd_.TakeSeat(node.listen.host, server->port(), weight_, login, saved.map()));
@@ -231,6 +238,12 @@ class StoreCommand : public Command {
         moves_.Set(mover->numbers());
         if (moves_.get().current_epoch == map.epoch) saved.Save(map);
         seat->Update(ReportOf(server->numbers(), moves_.get()));
+      }
+      if (!is_announced) {
+        server->WithRecords(
+            [&](RecordService& own) { is_announced = own.standing().withholds_before == 0; });
+        is_announced |= SteadyClock().Now() >= announce_by;
+        if (is_announced) announce();
       }
       files.Poll();
     } while (!SignalWithin(FileWatch::kTurn));

@@ -128,7 +128,14 @@ class DurabilityTest(FleetTest):
         away.kill(signal.SIGTERM)
         self.assertEqual(sum(path.is_file() for path in (away.disk / digest("root")).rglob("*")), 1)
         call(other, ("DEL", first))
+        away.ready = ""  # It is asked as soon as it listens.
         away.start()
+
+        def listens():
+            with socket.socket() as probe:
+                return probe.connect_ex(("127.0.0.1", away.port)) == 0
+
+        wait_until(listens, "the node")
         self.assertEqual(held(away, [first, *keys]), set())
 
     def test_a_corrupt_copy_is_replaced_and_never_spread(self):

@@ -179,8 +179,12 @@ void Clients::Read(Response& response, bool is_calm) {
     return HttpStatusOf(presence);
   });
   if (promise.state == kStored && response.state != kStored) return;  // An erasure overlapped it.
-  // A map of 0.4.0 does not name the absent nodes.
-  if (status == 404 && !is_calm && world_.has_old_nodes && !IsHeldInMap(response)) return;
+  // An absent holder is not awaited if a map of 0.4.0 does not name it, or if its note relies on a copy
+  // that was destroyed or displaced.
+  const bool is_unawaited =
+      world_.has_old_nodes ||
+      (world_.has_nodes && world_.copies > 1 && (response.has_lost_copy || response.may_be_lost));
+  if (status == 404 && !is_calm && is_unawaited && !IsHeldInMap(response)) return;
   const bool has_copy = CopiesOf(response) > 0 || world_.servers[response.writer].drive->SoundUntil(
                                                       response.name) > World::now();
   Report(promise.BrokenBy(status, {World::now(), has_copy, is_calm}));
@@ -318,6 +322,7 @@ void Clients::Wipe(NodeProcess& node) {
 
 // The assumption that a destroyed copy is not the last one on a node that stays in the map.
 void Clients::NoteDestroyedCopy(Response& response) {
+  response.has_lost_copy = true;
   if (!IsHeldInMap(response)) response.state = std::max(response.state, kUncertain);
 }
 

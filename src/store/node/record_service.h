@@ -43,6 +43,7 @@ class RecordService {
   bool Verify(const Record& text);
 
   RecordTable& table() { return table_; }
+  const Standing& standing() const { return standing_; }
   void set_standing(const Standing& standing);
   bool Withholds(const std::string& name) const {
     return standing_.withholds_before != 0 && !later_texts_.contains(name);

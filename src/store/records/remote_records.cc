@@ -97,7 +97,9 @@ RemoteRecords::Found RemoteRecords::Find(const RecordQuery& query, TimeUs now) {
     found.failures.push_back({options_.name, "this server's cluster map is out of date"});
   problem_ = found.failures.empty() ? "" : found.failures.front().reason;
   for (const auto& [address, error] : errors) {
-    if (members_[address].IsMissed(now)) found.failures.push_back({address, error});
+    // A node that withholds a text has it, whatever its note says.
+    if (members_[address].IsMissed(now) || error.starts_with("TRYAGAIN"))
+      found.failures.push_back({address, error});
     if (members_[address].is_in_force()) problem_ = fmt::format("{}: {}", address, error);
   }
   return found;
