@@ -43,6 +43,10 @@ StatusOr<EtcdAccess> EtcdFlags::Access(const std::string& etcd_url, const char* 
   }
   KV_RETURN_IF_ERROR(ReadAllPem(*this));
   access->pem = pem;
+  if (etcd_url == url) {
+    if (url_login.get() == nullptr) url_login.Set(access->login);
+    access->login = url_login.get();
+  }
   return access;
 }
 

@@ -21,7 +21,8 @@ struct EtcdFlags {
   std::optional<std::string> key_file;
   uint32_t control_port = 0;
   std::optional<std::string> advertise;
-  Replaceable<EtcdPem> pem;  // Shared by all results of Access.
+  Replaceable<EtcdPem> pem;                           // Shared by all results of Access.
+  Replaceable<std::shared_ptr<EtcdLogin>> url_login;  // Shared by those for `url`.
 
   // Reads the URL and the files. An error names the option, `url_option` for the URL.
   StatusOr<EtcdAccess> Access(const std::string& etcd_url, const char* url_option) const;
