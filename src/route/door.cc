@@ -69,6 +69,7 @@ std::vector<HttpRoute> RouteDoor::Routes() {
   constexpr bool kOpen = false;
   std::vector<Route> table = {
       {"POST", "/v1/responses", nullptr, kStoresResponse},
+      {"POST", "/responses", nullptr, kStoresResponse},
       {"GET", "/v1/responses"},
       {"POST", "/tokenize", nullptr, kNoPrompt},
       {"POST", "/detokenize", nullptr, kNoPrompt},
@@ -99,6 +100,7 @@ std::vector<HttpRoute> RouteDoor::Routes() {
     const bool has_body = method[0] == 'P';
     const RelayRule rule = has_body ? kResponseInPath : kResponseInPath | kSaltInQuery;
     table.push_back({method, "/v1/responses/{id}", nullptr, rule});
+    table.push_back({method, "/responses/{id}", nullptr, rule});
     table.push_back({method, "/{id}"});
   }
   for (const ApiRoute& own :

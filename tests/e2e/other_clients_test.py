@@ -104,6 +104,13 @@ class OtherClientsTest(ProgramTest):
             body = {"prompt": "Hi", "input": "Hi", "max_tokens": 1}
             self.assertEqual([door.post(path, body | {"add_special_tokens": adds})["usage"]["prompt_tokens"] for adds in (None, False)], [3, 2])
 
+    def test_responses_are_continued_read_and_deleted_without_v1(self):
+        for door in self.doors:
+            body = {"input": "Hi", "max_output_tokens": 3}
+            first = door.post("/responses", body)["id"]
+            self.assertEqual(door.post("/responses", body | {"previous_response_id": first})["usage"]["input_tokens"], 1 + 2 + 3 + 2)
+            self.assertEqual([door.request(method, f"/responses/{first}")[0] for method in ("GET", "DELETE", "GET")], [200, 200, 404])
+
     def test_parts_of_characters_have_distinct_names(self):
         scores = self.server.complete([*range(128, 256)], echo=True, logprobs=20, max_tokens=0)["choices"][0]["logprobs"]
         self.assertEqual(scores["tokens"], [f"bytes:\\x{byte:x}" for byte in range(128, 256)])

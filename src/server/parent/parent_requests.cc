@@ -7,6 +7,7 @@
 
 #include "api/cache/kv_schema.h"
 #include "api/keys/owned_roots.h"
+#include "api/protocols/responses/responses.h"
 #include "api/stored/responses.h"
 #include "wire/fields.h"
 
@@ -28,7 +29,7 @@ void ParentRequests::Handle(const std::shared_ptr<HttpExchange>& exchange,
                             const RoutedRequest& routed, const std::function<void()>& relay) {
   const HttpRequest& request = exchange->request();
   const bool clears = request.path == "/v1/kv/clear";
-  if (!clears && !request.path.starts_with("/v1/responses")) return relay();
+  if (!clears && &ProtocolOf(request.path) != &kResponsesProtocol) return relay();
   const auto handler = clears                       ? HandleKvClear
                        : request.method == "POST"   ? HandleResponse
                        : request.method == "DELETE" ? HandleDeleteResponse
