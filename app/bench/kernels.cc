@@ -158,7 +158,8 @@ class Matrices {
     if (is_float || format == WeightFormat::kMXFP4) {
       for (size_t i = exponent; i < file.size(); i += block_bytes) file[i] = std::byte{0x3B};
     }
-    for (size_t i = 3; format == WeightFormat::kNVFP4 && i < file.size(); i += block_bytes) {
+    const bool has_float_scale = format == WeightFormat::kNVFP4 || format == WeightFormat::kR8;
+    for (size_t i = 3; has_float_scale && i < file.size(); i += block_bytes) {
       file[i] = std::byte{0x3B};
     }
     return file;
@@ -178,11 +179,12 @@ class Product {
     Rng rng(2);
     product.x_.resize(size_t{rows} * shape.cols);
     for (float& v : product.x_) v = rng.Normal();
-    KV_ASSIGN_OR_RETURN(product.quantized_,
-                        HugeBuffer::Allocate(ActivationBytes(rows, shape.cols)));
+    const size_t bytes = ActivationBytes(rows, shape.cols);
+    KV_ASSIGN_OR_RETURN(product.quantized_, HugeBuffer::Allocate(2 * bytes));
     KV_ASSIGN_OR_RETURN(product.out_,
                         HugeBuffer::Allocate(size_t{rows} * shape.out_rows * sizeof(float)));
-    product.activations_ = {rows, shape.cols, product.x_.data(), product.quantized_.data()};
+    product.activations_ = {rows, shape.cols, product.x_.data(), product.quantized_.data(),
+                            product.quantized_.data() + bytes};
     for (uint32_t r = 0; r < rows; ++r) {
       QuantizeRow({&product.x_[size_t{r} * shape.cols], shape.cols}, r, product.activations_);
     }

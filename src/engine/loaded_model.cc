@@ -80,6 +80,7 @@ StatusOr<std::unique_ptr<LoadedModel>> LoadedModel::Load(GgufFile gguf,
   }
   if (options.gpu.has_value()) {
     KV_RETURN_IF_ERROR(CheckGpuSupport(model->config_, layout));
+    KV_RETURN_IF_ERROR(CheckGpuSupport(model->file_));
     KV_ASSIGN_OR_RETURN(model->gpu_, gpu::Device::Open(*options.gpu));
     options.loading.head_sketch = WeightsLoadOptions::Sketch::kOmitted;
     KV_ASSIGN_OR_RETURN(options.kv_bytes_cap, model->GpuMemoryForKv(options, layout));

@@ -1,5 +1,7 @@
 #include "gpu/products.h"
 
+#include "base/check.h"
+
 namespace kvasir::gpu {
 namespace {
 
@@ -43,6 +45,8 @@ void LaunchProducts(Device& device, WeightFormat format, const ProductParams& pa
     KVASIR_WEIGHT_FORMATS(KVASIR_FLOAT_CASE, KVASIR_QUANTIZED_CASE, )
 #undef KVASIR_FLOAT_CASE
 #undef KVASIR_QUANTIZED_CASE
+    case WeightFormat::kR8:
+      KV_CHECK(format != WeightFormat::kR8);  // CheckGpuSupport refuses it.
   }
 }
 

@@ -105,6 +105,7 @@ inline void CompareAllProducts(Device& device) {
   Rng rng(3);
   for (int i = 0; i < kWeightFormatCount; ++i) {
     const WeightFormat format = static_cast<WeightFormat>(i);
+    if (format == WeightFormat::kR8) continue;  // CPUs only.
     const bool wide = TraitsOf(format).block_values == 256;
     // An odd number of 32-blocks, and more than two chunks, where the format has such.
     const uint32_t cols = WholeBlocks(format, 2144);

@@ -31,6 +31,20 @@ inline std::vector<Operation> SmallRecurrentKinds() {
           DepthMixer()};
 }
 
+// Every kind, with spans of all lengths. A width of 96 mixes Q8_0 into a part.
+inline std::vector<Operation> KindsForR8() {
+  std::vector<Operation> kinds = SmallRecurrentKinds();
+  kinds.insert(kinds.end(),
+               {FeedForward{704},
+                Experts{.routing = {5, 2}, .width = 384, .shared_width = 96, .shared_gate = true},
+                Experts{.routing = {6, 2},
+                        .width = 64,
+                        .fused_gate_up = true,
+                        .shared_width = 576,
+                        .beside_dense = true}});
+  return kinds;
+}
+
 // The layers are `recurrent`, attention, and `recurrent` with a feed-forward network. In place of
 // a recurrent kind there may be experts or a network; then no further network follows. A KeyIndex
 // gives a model like Qwen4 instead, and a DepthMixer one like Inkling.
@@ -151,6 +165,7 @@ class RandomHybrid {
   static void WriteTensor(const TensorUse& use, WeightFormat format, Rng& rng, GgufWriter& writer) {
     const uint32_t rows = use.is_vector() ? use.vector_count : use.file_rows;
     if (use.is_vector() || use.name.ends_with("gate_inp.weight")) format = WeightFormat::kF32;
+    if (format == WeightFormat::kR8 && use.cols % 64 != 0) format = WeightFormat::kQ8_0;
     const float scale = use.is_vector() ? 0.7f : 1.0f / std::sqrt(static_cast<float>(use.cols));
     const size_t row_bytes = FileRowBytes(format, use.cols);
     std::string data(rows * row_bytes, '\0');

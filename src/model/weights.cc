@@ -434,15 +434,18 @@ size_t Weights::step_bytes(uint32_t rows) const {
 }
 
 bool Weights::has_float_matrices() const {
-  const PackedMatrix& projection = layer_embedding_.projection;
-  bool floats =
-      !IsQuantized(head_.format) || (projection.rows != 0 && !IsQuantized(projection.format));
-  for (const PartWeights& part : parts_) {
-    for (const PackedMatrix& matrix : part.matrices) {
-      floats = floats || (matrix.rows != 0 && !IsQuantized(matrix.format));
-    }
-  }
-  return floats;
+  return InputFormOf(head_.format) != InputForm::kBlocks || LayersMultiply(InputForm::kFloats) ||
+         LayersMultiply(InputForm::kRotated);
+}
+
+bool Weights::LayersMultiply(InputForm form) const {
+  const auto multiplies = [&](const PackedMatrix& matrix) {
+    return matrix.rows != 0 && InputFormOf(matrix.format) == form;
+  };
+  return multiplies(layer_embedding_.projection) ||
+         std::ranges::any_of(parts_, [&](const PartWeights& part) {
+           return std::ranges::any_of(part.matrices, multiplies);
+         });
 }
 
 StatusOr<Weights> Weights::Load(const GgufFile& file, const ModelConfig& config, WorkerTeam& team,

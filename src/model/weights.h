@@ -152,8 +152,10 @@ class Weights {
     if (check_intact_) check_intact_();
   }
 
-  // Some matrix multiplies floats, not their int8 form.
+  // Some matrix multiplies floats, or a rotation of them.
   bool has_float_matrices() const;
+  // Some matrix other than the head multiplies this form.
+  bool LayersMultiply(InputForm form) const;
 
   // Bytes that a decode step of `rows` rows reads: the matrices of the layers and the head. Experts
   // count as if each row chose them evenly at random.

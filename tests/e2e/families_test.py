@@ -7,6 +7,7 @@ import json
 import math
 import pathlib
 import sys
+import statistics
 import tempfile
 import unittest
 from typing import Any
@@ -88,6 +89,11 @@ class Families(FamilyTest):
         self.works("quantize", str(folder), str(small[1]), "Q8_0", "--threads", "3")
         self.assertEqual(small[0].read_bytes(), small[1].read_bytes())
         self.assertLess(divergence(family["logits"], self.logits(small[0], family, "--threads", "1")), 0.5)
+        rotated = self.work / "rotated.gguf"
+        self.works("quantize", str(folder), str(rotated), "R8", "--threads", "1")
+        # In these random models, rounding can flip a sign or an expert at one position. So the median judges.
+        rows = zip(family["logits"], self.logits(rotated, family, "--threads", "1"), strict=True)
+        self.assertLess(statistics.median(divergence([p], [q]) for p, q in rows), 0.5)
 
 
 def add_test(name: str) -> None:

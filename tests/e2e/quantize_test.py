@@ -117,7 +117,7 @@ class QuantizeTest(TinyModelTest):
         # Largest change of the perplexity of a model of noise, which is near that of guessing.
         before = self.perplexity("in.gguf")["perplexity"]
         sizes = {}
-        for kind, bound in [("F16", 0.002), ("Q8_0", 0.03), ("Q6_K", 0.04), ("Q5_0", 0.1), ("Q4_K_M", 0.2),
+        for kind, bound in [("F16", 0.002), ("Q8_0", 0.03), ("R8", 0.03), ("Q6_K", 0.04), ("Q5_0", 0.1), ("Q4_K_M", 0.2),
                             ("Q4_K", 0.3), ("q4_1", 0.3), ("Q4_0", 0.4)]:
             out = f"{kind}.gguf"
             report = json.loads(self.works("quantize", self.model, self.at(out), kind, "--json").stdout)
@@ -127,6 +127,12 @@ class QuantizeTest(TinyModelTest):
             self.assertLess(abs(self.perplexity(out)["perplexity"] / before - 1), bound, kind)
         ordered = [sizes[kind] for kind in ("F16", "Q8_0", "Q6_K", "Q4_K_M", "Q4_K", "Q4_0")]
         self.assertEqual(ordered, sorted(ordered, reverse=True))
+
+    def test_r8_is_for_the_layers_and_for_cpus(self):
+        report = json.loads(self.works("quantize", self.model, self.at("out.gguf"), "R8", "--json").stdout)
+        self.assertEqual({name: each["tensors"] for name, each in report["formats"].items()}, {"F32": 17, "Q8_0": 9, "R8": 48})
+        self.assertEqual(report["fallbacks"], [{"wanted": "R8", "format": "Q8_0", "row_values": 288, "tensors": 8}])
+        self.fails("logits", self.at("out.gguf"), "--tokens", "1,2", "--device", "simulated", says=("R8", "use Q8_0, or --device cpu"))
 
     def test_which_tensor_gets_what(self):
         report = json.loads(self.works("quantize", self.model, self.at("out.gguf"), "Q4_K_M", "--json").stdout)

@@ -380,5 +380,25 @@ TEST(InvarianceGate, EveryRecurrentKind) {
   }
 }
 
+TEST(InvarianceGate, R8WeightsWithRealHeads) {
+  ExpectSameInEveryWay(LoadRealHeads("gemma4", Gemma4Keys(), WeightFormat::kR8),
+                       RealHeadsTokens(80), {});
+  ExpectSameInEveryWay(LoadRealHeads("latent_5", LatentKeys(5), WeightFormat::kR8),
+                       RealHeadsTokens(80), {});
+}
+
+TEST(InvarianceGate, R8WeightsInEveryKind) {
+  for (const Operation& kind : KindsForR8()) {
+    const RandomHybrid hybrid(kind, WeightFormat::kR8);
+    SCOPED_TRACE(kind.index());
+    ModelConfig config = hybrid.config();
+    config.context_length = 2048;
+    WorkerTeam team(1);
+    const GoldenModel model = {MappedFile(), *GgufFile::Parse(BytesOf(hybrid.bytes())), config,
+                               *Weights::Load(hybrid.file(), config, team, {})};
+    ExpectSameInEveryWay(model, RandomHybrid::Text(4, 150), {});
+  }
+}
+
 }  // namespace
 }  // namespace kvasir

@@ -83,9 +83,14 @@ inline std::string WithRandomTensors(GgufWriter writer, WeightFormat format) {
       value = rows == 0 ? 1.0f + 0.2f * rng.Normal() : rng.Normal();
       if (is_small) value /= std::sqrt(static_cast<float>(cols));
     }
-    const WeightFormat own = rows == 0 ? WeightFormat::kF32 : format;
+    WeightFormat own = rows == 0 ? WeightFormat::kF32 : format;
+    if (own == WeightFormat::kR8 && cols % 64 != 0) own = WeightFormat::kQ8_0;
     std::string bytes(FileRowBytes(own, values.size()), '\0');
-    EncodeRow(own, values, std::as_writable_bytes(std::span(bytes)));
+    const size_t row_bytes = FileRowBytes(own, cols);
+    for (size_t r = 0; r * cols < values.size(); ++r) {
+      EncodeRow(own, {&values[r * cols], cols},
+                std::as_writable_bytes(std::span(&bytes[r * row_bytes], row_bytes)));
+    }
     writer.Tensor(name, {cols, std::max(rows, 1u)}, TraitsOf(own).gguf_type, bytes);
   };
   write(kEmbeddingTensor, kRealHeadsWidth, kRealHeadsVocab);

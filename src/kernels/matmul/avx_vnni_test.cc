@@ -19,6 +19,7 @@
 #include "kernels/matmul/layout.h"
 #include "kernels/matmul/matmul.h"
 #include "kernels/peak/table.h"
+#include "kernels/rotated/layout.h"
 #include "kernels/simd/isa.h"
 #include "kernels/weights/random_file_for_test.h"
 
@@ -83,8 +84,7 @@ class AvxVnniTest : public testing::Test {
 std::vector<float> ProductWithVnni(const PackedMatrix& w, const Activations& x) {
   std::vector<float> out(size_t{x.rows} * w.rows);
   const matmul::TileSplit split = matmul::SplitRows(x.rows, matmul::kFewRowsTile);
-  matmul::kAvxVnniKernels.mat_mul(w.format,
-                                  {.weights = reinterpret_cast<const unsigned char*>(w.bytes),
+  const matmul::MatMulArgs args = {.weights = reinterpret_cast<const unsigned char*>(w.bytes),
                                    .panel_bytes = PackedPanelBytes(w.format, w.cols),
                                    .out_rows = w.rows,
                                    .panel_begin = 0,
@@ -98,7 +98,14 @@ std::vector<float> ProductWithVnni(const PackedMatrix& w, const Activations& x) 
                                    .values = x.values,
                                    .add = false,
                                    .out = out.data(),
-                                   .out_stride = w.rows});
+                                   .out_stride = w.rows};
+  if (w.format == WeightFormat::kR8) {
+    const rotated::Input input = {x.rows, x.cols, reinterpret_cast<rotated::Record*>(x.rotated)};
+    rotated::kAvxVnniKernels.mat_mul({args.weights, args.panel_bytes, w.rows, 0, args.panel_end,
+                                      input, 0, x.rows, false, args.out, w.rows});
+  } else {
+    matmul::kAvxVnniKernels.mat_mul(w.format, args);
+  }
   return out;
 }
 
@@ -111,8 +118,9 @@ void ExpectThePortableBits(WeightFormat format, uint32_t rows, uint32_t cols, Rn
   w.bytes = packed.data();
   std::vector<float> values(size_t{rows} * cols);
   for (float& value : values) value = rng.Normal();
-  const Activations x = {rows, cols, values.data(), packed.data() + PackedBytes(w)};
-  QuantizeRows(values.data(), cols, cols, 0, rows, 0, x);
+  const Activations x =
+      Activations{rows, cols, values.data(), packed.data() + PackedBytes(w)}.OnlyFor(w);
+  for (uint32_t r = 0; r < rows; ++r) QuantizeRow({&values[size_t{r} * cols], cols}, r, x);
   std::vector<float> expected(size_t{rows} * w.rows);
   MatMulPanels(w, x, 0, w.panel_count(), Store::kAssign, expected.data(), w.rows);
   EXPECT_EQ(ProductWithVnni(w, x), expected)
@@ -132,6 +140,9 @@ TEST_F(AvxVnniTest, EveryFormatAndTileGivesTheBitsOfThePortableCode) {
   ExpectThePortableBits(WeightFormat::kQ4_K, 9, 1280, rng);  // Two chunks.
   ExpectThePortableBits(WeightFormat::kQ6_K, 2, 256, rng,
                         102);  // Four streams, then two, then one.
+  for (const uint32_t rows : {1U, 2U, 3U})
+    ExpectThePortableBits(WeightFormat::kR8, rows, 448, rng, 102);
+  ExpectThePortableBits(WeightFormat::kR8, 59, 192, rng);  // Many tiles.
 }
 
 TEST_F(AvxVnniTest, EveryRowCountGivesTheBitsOfThePortableCode) {

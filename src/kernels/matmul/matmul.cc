@@ -9,6 +9,7 @@
 #include "base/check.h"
 #include "kernels/matmul/layout.h"
 #include "kernels/matmul/pack.h"
+#include "kernels/rotated/rotated.h"
 #include "kernels/simd/isa.h"
 #include "kernels/weights/block.h"
 
@@ -16,6 +17,12 @@ namespace kvasir {
 namespace {
 
 static_assert(kActivationBlock == kBlockValues);
+static_assert(kRotationCols == rotated::kMaxSpanCols && matmul::kMaxRowBlock <= rotated::kMaxRows);
+static_assert(sizeof(rotated::Record) <= rotated::kBlockCols / kBlockValues * matmul::kRecordBytes);
+
+rotated::Input RotatedOf(const Activations& x) {
+  return {x.rows, x.cols, reinterpret_cast<rotated::Record*>(x.rotated)};
+}
 
 const matmul::Kernels& ActiveKernels() {
   switch (ActiveIsa()) {
@@ -63,9 +70,14 @@ RecordPlace RecordsOf(const matmul::TileSplit& split, uint32_t row, uint32_t col
 }
 
 // Activation row `row` as the products see it: exact values of codes times scales, or the floats.
-std::vector<double> ActivationRow(const Activations& x, uint32_t row, bool is_quantized) {
+std::vector<double> ActivationRow(const Activations& x, uint32_t row, InputForm form) {
+  if (form == InputForm::kRotated) {
+    std::vector<float> floats(x.cols);
+    rotated::ActivationRow(RotatedOf(x), row, floats);
+    return {floats.begin(), floats.end()};
+  }
   std::vector<double> values(x.cols);
-  if (!is_quantized) {
+  if (form == InputForm::kFloats) {
     for (uint32_t c = 0; c < x.cols; ++c) values[c] = x.values[size_t{row} * x.cols + c];
     return values;
   }
@@ -81,10 +93,10 @@ std::vector<double> ActivationRow(const Activations& x, uint32_t row, bool is_qu
   return values;
 }
 
-// Weight row `row` as the products see it: not rounded to float as UnpackRow's are.
+// Weight row `row` as the products see it. Blocks are not rounded to float as UnpackRow's are.
 std::vector<double> WeightRow(const PackedMatrix& w, uint32_t row) {
   std::vector<double> values(w.cols);
-  if (!IsQuantized(w.format)) {
+  if (InputFormOf(w.format) != InputForm::kBlocks) {
     std::vector<float> floats(w.cols);
     UnpackRow(w, row, floats);
     values.assign(floats.begin(), floats.end());
@@ -143,7 +155,8 @@ size_t ActivationBytes(uint32_t rows, uint32_t cols) {
 
 void QuantizeRow(std::span<const float> x, uint32_t row, const Activations& activations) {
   KV_CHECK_EQ(x.size(), size_t{activations.cols});
-  QuantizeBlocks(x, row, 0, activations);
+  if (activations.quantized != nullptr) QuantizeBlocks(x, row, 0, activations);
+  if (activations.rotated != nullptr) RotateColumns(x, row, 0, activations);
 }
 
 void QuantizeBlocks(std::span<const float> x, uint32_t row, uint32_t first_block,
@@ -174,13 +187,20 @@ void QuantizeRows(const float* x, size_t x_stride, uint32_t cols, uint32_t row_b
   }
 }
 
-void GatherRows(const Activations& from, std::span<const uint32_t> rows, std::byte* quantized,
-                float* values) {
+void RotateColumns(std::span<const float> x, uint32_t row, uint32_t first_col,
+                   const Activations& activations) {
+  rotated::RotateColumns(x, row, first_col, RotatedOf(activations));
+}
+
+void GatherRows(const Activations& from, std::span<const uint32_t> rows, float* values,
+                std::byte* quantized, std::byte* rotated) {
   const matmul::TileSplit from_split = SplitOf(from.rows);
   const matmul::TileSplit to_split = SplitOf(static_cast<uint32_t>(rows.size()));
   const size_t cols = from.cols;
   for (uint32_t i = 0; i < rows.size(); ++i) {
     KV_CHECK_LT(rows[i], from.rows);
+    if (values != nullptr) std::copy_n(from.values + rows[i] * cols, cols, values + i * cols);
+    if (quantized == nullptr) continue;
     const RecordPlace source = RecordsOf(from_split, rows[i], from.cols);
     const RecordPlace target = RecordsOf(to_split, i, from.cols);
     const std::byte* const records = from.quantized + source.offset;
@@ -188,8 +208,9 @@ void GatherRows(const Activations& from, std::span<const uint32_t> rows, std::by
       std::memcpy(quantized + target.offset + block * target.step, records + block * source.step,
                   matmul::kRecordBytes);
     }
-    if (values != nullptr) std::copy_n(from.values + rows[i] * cols, cols, values + i * cols);
   }
+  if (rotated == nullptr) return;
+  rotated::GatherRows(RotatedOf(from), rows, reinterpret_cast<rotated::Record*>(rotated));
 }
 
 void MatMulPanels(const PackedMatrix& w, const Activations& x, uint32_t panel_begin,
@@ -237,7 +258,11 @@ void MatMulRowBlock(const PackedMatrix& w, const Activations& x, uint32_t row_bl
   args.add = store == Store::kAdd;
   args.out = out;
   args.out_stride = out_stride;
-  ActiveKernels().mat_mul(w.format, args);
+  if (w.format != WeightFormat::kR8) return ActiveKernels().mat_mul(w.format, args);
+  rotated::MatMul({args.weights, args.panel_bytes, w.rows, panel_begin, panel_end, RotatedOf(x),
+                   TileStart(args.split, args.tile_begin), TileStart(args.split, args.tile_end),
+                   args.add, out, out_stride},
+                  x.values);
 }
 
 uint32_t MinPanelGrain(uint32_t rows) {
@@ -258,7 +283,7 @@ void MatMulReference(const PackedMatrix& w, const Activations& x, double* out, s
   KV_CHECK_EQ(x.cols, w.cols);
   std::vector<std::vector<double>> rows;
   for (uint32_t r = 0; r < x.rows; ++r) {
-    rows.push_back(ActivationRow(x, r, IsQuantized(w.format)));
+    rows.push_back(ActivationRow(x, r, InputFormOf(w.format)));
   }
   for (uint32_t o = 0; o < w.rows; ++o) {
     const std::vector<double> weights = WeightRow(w, o);

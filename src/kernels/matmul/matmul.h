@@ -4,6 +4,7 @@
 // Weights are repacked once at load into panels of 16 output rows, k in groups of 4, each panel one
 // linear stream (matmul/layout.h). Quantized formats multiply int8
 // activations with one f32 scale per 32 values; unquantized weights multiply the float activations.
+// R8 multiplies rotated activations, and has its own layout and order of sums (rotated/rotated.h).
 //
 // Numerics: one accumulation order per output, 32-blocks of k in order, in one lane, with the
 // integer part exact. A result depends on the weights' row and the activation row only: not on the
@@ -55,24 +56,32 @@ void PackPanels(WeightFormat format, std::span<const std::byte> file, uint32_t r
 // REQUIRES: row < matrix.rows, out.size() == matrix.cols.
 void UnpackRow(const PackedMatrix& matrix, uint32_t row, std::span<float> out);
 
-// The activations of one matrix product: the float rows, and the same rows quantized to int8 in the
-// order in which kernels read them. The caller owns the memory; ActivationBytes(rows, cols) bytes are
-// enough for any smaller shape too.
+// The activations of matrix products, in each InputForm that their weights need; the others may be null.
+// The caller owns the memory. ActivationBytes(rows, cols) bytes are enough for either int8 form, and
+// for any smaller shape too.
 struct Activations {
   uint32_t rows = 0;
   uint32_t cols = 0;               // REQUIRES: a multiple of 32.
-  const float* values = nullptr;   // [rows][cols], read by unquantized weights only.
-  std::byte* quantized = nullptr;  // 64-byte aligned.
+  const float* values = nullptr;   // [rows][cols]
+  std::byte* quantized = nullptr;  // int8 in blocks of 32; 64-byte aligned.
+  std::byte* rotated =
+      nullptr;  // Likewise, for R8. If null, each of its products rotates `values`.
+
+  // For rows that only one matrix reads: `quantized` holds the int8 form that the matrix needs.
+  Activations OnlyFor(const PackedMatrix& matrix) const {
+    if (matrix.format != WeightFormat::kR8) return *this;
+    return {rows, cols, values, nullptr, quantized};
+  }
 };
 size_t ActivationBytes(uint32_t rows, uint32_t cols);
 
 // Quantizes activation row `row` from x [cols] into its place in `activations`. 32 values share the
 // scale max|x| / 127; halves are rounded to even. Rows can be quantized by any threads in any order. A block below 2^-100 counts as zero. A NaN, an infinity or a magnitude of 2^111 and more
 // makes every output of its row NaN (quantized formats), never a fault. The product must be given
-// the same rows and cols.
+// the same rows and cols. Fills both `quantized` and `rotated`, unless they are null.
 void QuantizeRow(std::span<const float> x, uint32_t row, const Activations& activations);
 
-// The same for the 32-blocks from `first_block` on of that row only: x [a multiple of 32]. Disjoint
+// The same for `quantized` only, and the 32-blocks from `first_block` on: x [a multiple of 32]. Disjoint
 // ranges of a row may be filled by different threads; the bits are those of QuantizeRow.
 inline constexpr uint32_t kActivationBlock = 32;  // Values that share a scale.
 void QuantizeBlocks(std::span<const float> x, uint32_t row, uint32_t first_block,
@@ -83,10 +92,16 @@ void QuantizeBlocks(std::span<const float> x, uint32_t row, uint32_t first_block
 void QuantizeRows(const float* x, size_t x_stride, uint32_t cols, uint32_t row_begin,
                   uint32_t row_end, uint32_t first_block, const Activations& activations);
 
-// Copies some rows of `from`, so that `quantized` and `values` are Activations of rows.size() rows.
-// `values` may be null; then the floats are not read.
-void GatherRows(const Activations& from, std::span<const uint32_t> rows, std::byte* quantized,
-                float* values);
+// QuantizeRow for `rotated` only, and the columns from `first_col` on.
+// REQUIRES: they begin at a multiple of kRotationCols, and end at one or with the row.
+inline constexpr uint32_t kRotationCols = 256;
+void RotateColumns(std::span<const float> x, uint32_t row, uint32_t first_col,
+                   const Activations& activations);
+
+// Copies some rows of `from`, so that the three buffers are Activations of rows.size() rows.
+// A form whose buffer is null is not read.
+void GatherRows(const Activations& from, std::span<const uint32_t> rows, float* values,
+                std::byte* quantized, std::byte* rotated);
 
 enum class Store : uint8_t {
   kAssign,  // out = result

@@ -320,7 +320,7 @@ constexpr QuantizedKernels KernelsOf();
 template <int F = 0>
 void MatMul(WeightFormat format, const MatMulArgs& args) {
   if (static_cast<int>(format) != F) {
-    if constexpr (F + 1 < kWeightFormatCount) MatMul<F + 1>(format, args);
+    if constexpr (F + 1 < static_cast<int>(WeightFormat::kR8)) MatMul<F + 1>(format, args);
   } else if constexpr (kWeightFormats[F].is_quantized()) {
     static constexpr QuantizedKernels kKernels = KernelsOf<static_cast<WeightFormat>(F)>();
     MatMulQuantized(kKernels, args);

@@ -71,7 +71,7 @@ Packed Pack(WeightFormat format, const std::vector<std::byte>& file, uint32_t ro
 // Product of `rows` float rows with all panels on the active instruction set.
 std::vector<float> Multiply(const PackedMatrix& w, const float* x, uint32_t rows) {
   AlignedBytes quantized(ActivationBytes(rows, w.cols));
-  const Activations activations{rows, w.cols, x, quantized.data()};
+  const Activations activations = Activations{rows, w.cols, x, quantized.data()}.OnlyFor(w);
   for (uint32_t r = 0; r < rows; ++r) QuantizeRow({x + size_t{r} * w.cols, w.cols}, r, activations);
   std::vector<float> out(size_t{rows} * w.rows, -77.0f);
   MatMulPanels(w, activations, 0, w.panel_count(), Store::kAssign, out.data(), w.rows);
@@ -94,7 +94,7 @@ std::vector<float> MultiplyByRowBlocks(const PackedMatrix& w, const float* x, ui
 
 std::vector<double> MultiplyReference(const PackedMatrix& w, const float* x, uint32_t rows) {
   AlignedBytes quantized(ActivationBytes(rows, w.cols));
-  const Activations activations{rows, w.cols, x, quantized.data()};
+  const Activations activations = Activations{rows, w.cols, x, quantized.data()}.OnlyFor(w);
   for (uint32_t r = 0; r < rows; ++r) QuantizeRow({x + size_t{r} * w.cols, w.cols}, r, activations);
   std::vector<double> out(size_t{rows} * w.rows);
   MatMulReference(w, activations, out.data(), w.rows);
@@ -178,6 +178,9 @@ TEST_P(MatMulFormatTest, PackingHardlyGrows) {
     case WeightFormat::kIQ3_S:
       EXPECT_LE(growth, 1.35);
       break;
+    case WeightFormat::kR8:  // Panels do not repeat the scale of a span.
+      EXPECT_LE(growth, 0.96);
+      break;
     default:
       EXPECT_EQ(packed_bytes, file_bytes);
   }
@@ -259,7 +262,8 @@ TEST_P(MatMulFormatTest, PanelsSideBySideGiveTheBitsOfThePortableCode) {
 
 // Equal codes times activations of the largest magnitude fill a sum of 16 bits to its end.
 TEST_P(MatMulFormatTest, TheLargestIntegerSumsAreExact) {
-  if (!IsQuantized(GetParam())) return;
+  // These bytes exceed the limits of R8, which has a test of its own.
+  if (InputFormOf(GetParam()) != InputForm::kBlocks) return;
   const uint32_t out_rows = 16, cols = 256;
   const size_t block_bytes = TraitsOf(GetParam()).block_bytes;
   std::vector<std::byte> file(out_rows * FileRowBytes(GetParam(), cols));
@@ -401,8 +405,8 @@ TEST_P(MatMulFormatTest, ExtremeValues) {
     for (uint32_t c = 0; c < cols; ++c) {
       x[0 * cols + c] = 0.0f;
       x[1 * cols + c] *= 1e-30f;
-      x[2 * cols + c] *= 1e20f;
-      x[3 * cols + c] *= 1e-42f;  // Subnormal.
+      x[2 * cols + c] *= GetParam() == WeightFormat::kR8 ? 1e15f : 1e20f;  // R8 squares them.
+      x[3 * cols + c] *= 1e-42f;                                           // Subnormal.
       x[4 * cols + c] = c % 2 == 0 ? 1.0f : -1.0f;
     }
     const std::vector<double> expected = MultiplyReference(packed.matrix, x.data(), rows);

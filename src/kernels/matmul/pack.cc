@@ -7,6 +7,7 @@
 #include "base/check.h"
 #include "kernels/matmul/layout.h"
 #include "kernels/matmul/matmul.h"
+#include "kernels/rotated/rotated.h"
 #include "kernels/rows/row_ops.h"
 #include "kernels/weights/block.h"
 
@@ -126,6 +127,7 @@ void PackFloats(size_t value_bytes, const std::byte* row_bytes, uint32_t cols, u
 
 size_t PackedPanelBytes(WeightFormat format, uint32_t cols) {
   KV_CHECK_EQ(cols % TraitsOf(format).block_values, 0u);
+  if (format == WeightFormat::kR8) return rotated::PanelBytes(cols);
   if (!IsQuantized(format)) return (cols * kPanelRows * FloatBytes(format) + 63) / 64 * 64;
   const PanelLayout& layout = LayoutOf(format);
   const size_t pairs = (cols / kBlockValues + 1) / 2;
@@ -147,9 +149,14 @@ void PackPanels(WeightFormat format, std::span<const std::byte> file, uint32_t r
     std::memset(out, 0, panel_bytes);
     const uint32_t first_row = panel * kPanelRows;
     const uint32_t row_count = std::min(kPanelRows, rows - first_row);
-    if (!IsQuantized(format)) {
+    if (InputFormOf(format) != InputForm::kBlocks) {
       for (uint32_t r = 0; r < row_count; ++r) {
-        PackFloats(FloatBytes(format), file.data() + (first_row + r) * row_bytes, cols, r, out);
+        const std::byte* const row = file.data() + (first_row + r) * row_bytes;
+        if (format == WeightFormat::kR8) {
+          rotated::PackRow(row, cols, r, &packed[panel * panel_bytes]);
+        } else {
+          PackFloats(FloatBytes(format), row, cols, r, out);
+        }
       }
       continue;
     }
@@ -214,7 +221,7 @@ WeightBlock ReadPackedBlock(const PackedMatrix& matrix, uint32_t row, uint32_t b
 void UnpackRow(const PackedMatrix& matrix, uint32_t row, std::span<float> out) {
   KV_CHECK_LT(row, matrix.rows);
   KV_CHECK_EQ(out.size(), size_t{matrix.cols});
-  if (IsQuantized(matrix.format)) {
+  if (InputFormOf(matrix.format) == InputForm::kBlocks) {
     for (uint32_t b = 0; b < matrix.cols / kBlockValues; ++b) {
       DequantizeBlock(matrix.format, ReadPackedBlock(matrix, row, b),
                       &out[size_t{b} * kBlockValues]);
@@ -224,6 +231,7 @@ void UnpackRow(const PackedMatrix& matrix, uint32_t row, std::span<float> out) {
   const size_t value_bytes = FloatBytes(matrix.format);
   const std::byte* panel =
       matrix.bytes + row / kPanelRows * PackedPanelBytes(matrix.format, matrix.cols);
+  if (matrix.format == WeightFormat::kR8) return rotated::UnpackRow(panel, row % kPanelRows, out);
   for (uint32_t k = 0; k < matrix.cols; ++k) {
     const std::byte* p = panel + (size_t{k} * kPanelRows + row % kPanelRows) * value_bytes;
     if (matrix.format == WeightFormat::kF32) {

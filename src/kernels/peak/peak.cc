@@ -33,6 +33,7 @@ PeakTable ActivePeaks() {
 PeakLoop PeakLoopFor(WeightFormat format) {
   const WeightFormatTraits& traits = TraitsOf(format);
   if (!traits.is_quantized()) return ActivePeaks().fp32;
+  if (format == WeightFormat::kR8) return ActivePeaks().int8[0];  // It widens its sums as rarely.
   return ActivePeaks().int8[std::clamp(traits.value_bits() - 4, 0, 3)];
 }
 

@@ -256,7 +256,8 @@ void ReadBlock(WeightFormat format, const uint8_t* p, uint32_t part, WeightBlock
     case WeightFormat::kF32:
     case WeightFormat::kF16:
     case WeightFormat::kBF16:
-      KV_CHECK(IsQuantized(format));
+    case WeightFormat::kR8:
+      KV_CHECK(InputFormOf(format) == InputForm::kBlocks);
   }
 }
 

@@ -6,6 +6,7 @@
 #include <cstring>
 
 #include "base/check.h"
+#include "kernels/rotated/rotated.h"
 #include "kernels/rows/row_ops.h"
 #include "kernels/simd/isa.h"
 #include "kernels/weights/block.h"
@@ -178,11 +179,14 @@ BlockEncoder EncoderOf(WeightFormat format) {
 
 }  // namespace
 
-bool CanEncode(WeightFormat format) { return !IsQuantized(format) || EncoderOf(format) != nullptr; }
+bool CanEncode(WeightFormat format) {
+  return InputFormOf(format) != InputForm::kBlocks || EncoderOf(format) != nullptr;
+}
 
 void EncodeRow(WeightFormat format, std::span<const float> values, std::span<std::byte> out) {
   KV_CHECK(CanEncode(format));
   KV_CHECK_EQ(out.size(), FileRowBytes(format, static_cast<uint32_t>(values.size())));
+  if (format == WeightFormat::kR8) return rotated::EncodeRow(values, out.data());
   if (format == WeightFormat::kF32) {
     std::memcpy(out.data(), values.data(), out.size());
     return;

@@ -15,7 +15,7 @@
 
 namespace kvasir {
 
-// F32, F16, BF16, Q4_0, Q4_1, Q5_0, Q8_0, Q4_K and Q6_K.
+// F32, F16, BF16, Q4_0, Q4_1, Q5_0, Q8_0, Q4_K, Q6_K and R8.
 bool CanEncode(WeightFormat format);
 
 // Fills `out` from finite values. F16 and scales beyond 65,504 become infinity. A caller that

@@ -3,12 +3,18 @@
 #include <cstring>
 
 #include "base/check.h"
+#include "kernels/rotated/rotated.h"
 #include "kernels/rows/row_ops.h"
 #include "kernels/weights/block.h"
 
 namespace kvasir {
 
 bool IsQuantized(WeightFormat format) { return TraitsOf(format).is_quantized(); }
+
+InputForm InputFormOf(WeightFormat format) {
+  if (format == WeightFormat::kR8) return InputForm::kRotated;
+  return IsQuantized(format) ? InputForm::kBlocks : InputForm::kFloats;
+}
 
 std::optional<WeightFormat> FindWeightFormat(std::string_view name) {
   for (int i = 0; i < kWeightFormatCount; ++i) {
@@ -35,6 +41,7 @@ size_t FileRowBytes(WeightFormat format, uint32_t cols) {
 void DequantizeRow(WeightFormat format, std::span<const std::byte> file_row, std::span<float> out) {
   const uint32_t cols = static_cast<uint32_t>(out.size());
   KV_CHECK_EQ(file_row.size(), FileRowBytes(format, cols));
+  if (format == WeightFormat::kR8) return rotated::DequantizeRow(file_row.data(), out);
   if (format == WeightFormat::kF32) {
     std::memcpy(out.data(), file_row.data(), file_row.size());
     return;

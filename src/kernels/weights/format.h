@@ -23,10 +23,14 @@ inline const WeightFormatTraits& TraitsOf(WeightFormat format) {
 }
 bool IsQuantized(WeightFormat format);  // All but F32, F16 and BF16.
 
+// The form of activations that a format multiplies (kernels/matmul/matmul.h).
+enum class InputForm : uint8_t { kFloats, kBlocks, kRotated };
+InputForm InputFormOf(WeightFormat format);
+
 // nullopt when no format has the name.
 std::optional<WeightFormat> FindWeightFormat(std::string_view name);
 
-// All names, for messages: "F32, F16, ... or IQ_WIDE".
+// All names, for messages: "F32, F16, ... or R8".
 std::string WeightFormatNames();
 
 // Bytes of one row in the file. REQUIRES: cols is a multiple of block_values.

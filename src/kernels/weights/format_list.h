@@ -1,6 +1,7 @@
 // The list of weight formats, as plain data.
 //
-// KVASIR_WEIGHT_FORMATS is the only list. The layouts of repacked weights, the GPU's kernels, the names
+// KVASIR_WEIGHT_FORMATS lists all formats but R8, which has kernels of its own (kernels/rotated).
+// The layouts of repacked weights, the GPU's kernels, the names
 // that tools accept and the tensor types of GGUF files are derived from it. The kernels of every
 // instruction set include this file, so it must not define functions that they could compile
 // (kernels/matmul/layout.h says why).
@@ -42,7 +43,9 @@ inline constexpr uint32_t kNoGgufType = UINT32_MAX;
 
 // kF32, kQ4_0 and so on.
 #define KVASIR_FORMAT_ID(unused, name, ...) k##name,
-enum class WeightFormat : uint8_t { KVASIR_WEIGHT_FORMATS(KVASIR_FORMAT_ID, KVASIR_FORMAT_ID, ) };
+enum class WeightFormat : uint8_t {
+  KVASIR_WEIGHT_FORMATS(KVASIR_FORMAT_ID, KVASIR_FORMAT_ID, ) kR8
+};
 #undef KVASIR_FORMAT_ID
 
 struct WeightFormatTraits {
@@ -91,10 +94,13 @@ inline constexpr int8_t kIq3SValues[16] = {1,  3,  5,  7,  9,  11,  13,  15,
 inline constexpr int8_t kIqWideValues[16] = {8,  25,  43,  1,  7,  9,  0, 0,
                                              -8, -25, -43, -1, -7, -9, 0, 0};
 
+// Only Kvasir knows this number. It lies far from those of ggml.
+inline constexpr WeightFormatTraits kR8Traits = {"R8", 808, 64, 68, 8, 1, 0};
+
 // In the order of WeightFormat.
 #define KVASIR_FORMAT_TRAITS(unused, name, ...) {#name, __VA_ARGS__},
 inline constexpr WeightFormatTraits kWeightFormats[] = {
-    KVASIR_WEIGHT_FORMATS(KVASIR_FORMAT_TRAITS, KVASIR_FORMAT_TRAITS, )};
+    KVASIR_WEIGHT_FORMATS(KVASIR_FORMAT_TRAITS, KVASIR_FORMAT_TRAITS, ) kR8Traits};
 #undef KVASIR_FORMAT_TRAITS
 inline constexpr int kWeightFormatCount = sizeof(kWeightFormats) / sizeof(kWeightFormats[0]);
 

@@ -9,6 +9,7 @@
 
 #include "base/rng.h"
 #include "kernels/rows/row_ops.h"
+#include "kernels/weights/encoder.h"
 #include "kernels/weights/format.h"
 
 namespace kvasir {
@@ -20,6 +21,7 @@ inline std::vector<uint32_t> HalfOffsets(WeightFormat format) {
     case WeightFormat::kBF16:
     case WeightFormat::kMXFP4:
     case WeightFormat::kNVFP4:
+    case WeightFormat::kR8:
       return {};
     case WeightFormat::kF16:
     case WeightFormat::kQ4_0:
@@ -94,6 +96,14 @@ inline std::vector<std::byte> RandomFile(WeightFormat format, uint32_t rows, uin
     for (size_t i = 0; i < file.size(); i += bytes) {
       const float value = FloatFromHalf(RandomHalf(scales, rng)) * rng.Normal();
       std::memcpy(&file[i], reinterpret_cast<const char*>(&value) + 4 - bytes, bytes);
+    }
+    return file;
+  }
+  if (format == WeightFormat::kR8) {  // Its codes have limits, which the encoder keeps.
+    std::vector<float> row(cols);
+    for (size_t at = 0; at < file.size(); at += file.size() / rows) {
+      for (float& value : row) value = FloatFromHalf(RandomHalf(scales, rng));
+      EncodeRow(format, row, {&file[at], file.size() / rows});
     }
     return file;
   }

@@ -147,7 +147,9 @@ Status CheckTensor(const GgufFile& file, const TensorUse& expected) {
     return InvalidArgument("tensor {}: expected shape [{}], found [{}] (at offset {})",
                            Quoted(tensor->name), wanted, ShapeText(*tensor), tensor->entry_offset);
   }
-  if (is_vector && !expected.is_widened && tensor->format != WeightFormat::kF32) {
+  // Vectors are widened block by block, but R8 can only be read in whole rows.
+  const bool is_widened = expected.is_widened && tensor->format != WeightFormat::kR8;
+  if (is_vector && !is_widened && tensor->format != WeightFormat::kF32) {
     return Unimplemented("tensor {}: expected type F32, found {} (at offset {})",
                          Quoted(tensor->name), TraitsOf(tensor->format).name, tensor->entry_offset);
   }

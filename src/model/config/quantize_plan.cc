@@ -19,9 +19,10 @@ constexpr std::string_view kLayerPrefix = "blk.";
 constexpr QuantizeType Plain(WeightFormat format, uint32_t file_type) {
   return {kWeightFormats[static_cast<size_t>(format)].name, format, false, file_type};
 }
-constexpr std::array<QuantizeType, 8> kTypes = {{
+constexpr std::array<QuantizeType, 9> kTypes = {{
     Plain(WeightFormat::kF16, 1),
     Plain(WeightFormat::kQ8_0, 7),
+    Plain(WeightFormat::kR8, kR8Traits.gguf_type),
     Plain(WeightFormat::kQ6_K, 18),
     Plain(WeightFormat::kQ5_0, 8),
     {"Q4_K_M", WeightFormat::kQ4_K, true, 15},
@@ -64,6 +65,18 @@ bool SteersAttentionOrStreams(std::string_view name) {
                                          "attn_sink_proj.", "_conv_proj."};
   return std::ranges::any_of(kNames,
                              [&](auto part) { return name.find(part) != std::string_view::npos; });
+}
+
+// The large matrices of layers. The head gains nothing in prefill, and keeps its sketch in Q8_0.
+bool GainsFromRotation(std::string_view name) {
+  constexpr std::string_view kNames[] = {
+      "attn_q",   "attn_k",        "attn_v",   "attn_qkv", "attn_gate", "attn_output", "attn_q_a",
+      "attn_q_b", "attn_kv_a_mqa", "attn_k_b", "attn_v_b", "ssm_in",    "ssm_out",     "shortconv"};
+  if (!LayerOfTensor(name).has_value()) return false;
+  name.remove_prefix(name.find('.', kLayerPrefix.size()) + 1);
+  return name.starts_with("ffn_gate") || name.starts_with("ffn_up") ||
+         name.starts_with("ffn_down") ||
+         std::ranges::count(kNames, name.substr(0, name.find('.'))) != 0;
 }
 
 // `wanted`, or what is near to it and has blocks that the rows are a multiple of.
@@ -121,6 +134,9 @@ StatusOr<std::vector<PlannedTensor>> PlanQuantization(const GgufFile& file,
     WeightFormat format = tensor.format;
     if (IsMatrix(tensor.name, tensor.rows())) {
       wanted = type.is_mix ? MixedFormat(file, tensor, layer_count) : type.format;
+      if (wanted == WeightFormat::kR8 && !GainsFromRotation(tensor.name)) {
+        wanted = WeightFormat::kQ8_0;
+      }
       if ((SetsDecay(tensor.name) || SteersAttentionOrStreams(tensor.name)) &&
           !IsQuantized(tensor.format))
         wanted = WeightFormat::kF16;

@@ -2,8 +2,9 @@
 //
 // A type is one format for all matrices, or a mix. The mix Q4_K_M stores the most sensitive matrices
 // in Q6_K: the head and, in half of the layers, those that their kind of part calls sensitive.
+// R8 is for the large matrices of layers; embeddings, the head and the others get Q8_0.
 // Norms, biases, RoPE factors, routers and convolutions are copied. If the rows of a matrix are not a whole number of
-// blocks, it gets a similar format: Q5_0 for Q4_K, Q8_0 for Q6_K, and F16 if the rows are not a
+// blocks, it gets a similar format: Q5_0 for Q4_K, Q8_0 for Q6_K and R8, and F16 if the rows are not a
 // multiple of 32. Thread: pure functions.
 #ifndef KVASIR_MODEL_CONFIG_QUANTIZE_PLAN_H_
 #define KVASIR_MODEL_CONFIG_QUANTIZE_PLAN_H_

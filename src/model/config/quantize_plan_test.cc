@@ -62,6 +62,10 @@ TEST(PlanQuantization, MatricesOnlyAndWholeBlocks) {
     EXPECT_EQ(planned.instead_of, fits ? std::nullopt : std::optional(WeightFormat::kQ4_K))
         << planned.tensor->name;
   }
+  formats = Formats(file, "r8");
+  EXPECT_EQ(formats["blk.0.attn_q.weight"], "R8");
+  EXPECT_EQ(formats["blk.0.ffn_down.weight"], "Q8_0");
+  EXPECT_EQ(formats["token_embd.weight"], "Q8_0");
   EXPECT_EQ(Formats(file, "q6_k")["blk.0.ffn_down.weight"], "Q8_0");
   EXPECT_EQ(Formats(file, "F16")["blk.0.ffn_down.weight"], "F16");
   EXPECT_EQ(Formats(file, "Q4_1")["blk.0.ffn_down.weight"], "Q4_1");

@@ -100,7 +100,7 @@ class CpuAttention {
     // A later phase reads the results as floats.
     bool keeps_floats() const {
       return drops_rows || !pieces_quantize() ||
-             !IsQuantized(part.matrix(Attention::kOutput).format);
+             InputFormOf(part.matrix(Attention::kOutput).format) != InputForm::kBlocks;
     }
   };
   struct WorkerBuffers {

@@ -40,6 +40,8 @@ void CpuDepthMixer::LayOut(ScratchLayout& scratch) {
   for (size_t i = 0; i < inputs_.size(); ++i) {
     inputs_[i] = {i == 0 ? Buffer{width_, stream_.x(0).data()} : both(width_), floats(width_),
                   both(2 * width_), both(rank_)};
+    if (i == 0 || !stream_.rotates()) continue;
+    inputs_[i].mixture.rotated = scratch.Take<std::byte>(ActivationBytes(rows, width_));
   }
   stream_.set_results(states_.records());
 }

@@ -39,6 +39,7 @@ class CpuDepthMixer {
     uint32_t cols = 0;
     float* values = nullptr;
     std::byte* quantized = nullptr;
+    std::byte* rotated = nullptr;
 
     std::span<float> operator[](uint32_t row) const { return {RowOf(values, row, cols), cols}; }
   };
@@ -59,7 +60,7 @@ class CpuDepthMixer {
   };
 
   Activations Shaped(const Buffer& buffer) const {
-    return {step_.rows(), buffer.cols, buffer.values, buffer.quantized};
+    return {step_.rows(), buffer.cols, buffer.values, buffer.quantized, buffer.rotated};
   }
   std::span<float> Normed(uint32_t row, uint32_t sum) const {
     return normed_[row].subspan(size_t{sum} * width_, width_);

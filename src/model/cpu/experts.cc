@@ -53,11 +53,11 @@ CpuGateUp::Network NetworkOf(const Experts& experts, const BoundPart& part, uint
 }
 
 // Routers do not count: they are nearly always floats, and have an input of their own.
-bool SomeExpertMultipliesFloats(const ModelConfig& config, const Weights& weights) {
+bool SomeExpertMultiplies(InputForm form, const ModelConfig& config, const Weights& weights) {
   for (const BoundPart& part : weights.Bind(config)) {
     if (!std::holds_alternative<Experts>(part.part.operation)) continue;
     for (uint32_t role = Experts::kGate; role <= Experts::kDenseDown; ++role) {
-      if (part.matrix(role).rows != 0 && !IsQuantized(part.matrix(role).format)) return true;
+      if (part.matrix(role).rows != 0 && InputFormOf(part.matrix(role).format) == form) return true;
     }
   }
   return false;
@@ -74,24 +74,29 @@ CpuExperts::CpuExperts(const ModelConfig& config, const Weights& weights, CpuSte
       norm_eps_(config.norm_eps),
       max_active_width_(static_cast<uint32_t>(config.Largest<Experts>(&Experts::active_width))),
       has_branches_(config.Largest<Experts>(&Experts::beside_dense)),
-      float_inputs_(SomeExpertMultipliesFloats(config, weights)),
+      float_inputs_(SomeExpertMultiplies(InputForm::kFloats, config, weights)),
+      block_inputs_(SomeExpertMultiplies(InputForm::kBlocks, config, weights)),
+      rotated_inputs_(SomeExpertMultiplies(InputForm::kRotated, config, weights)),
       own_(step.worker_count()),
       paging_(weights.paging()),
       requested_(paging_ ? kMaxExperts : 0) {}
 
-CpuExperts::Buffer CpuExperts::TakeBuffer(size_t rows, uint32_t cols,
-                                          ScratchLayout& scratch) const {
-  return {scratch.Take<float>(float_inputs_ ? rows * cols : 0),
-          scratch.Take<std::byte>(rows * ActivationBytes(1, cols))};
+CpuExperts::Buffer CpuExperts::TakeInput(size_t rows, ScratchLayout& scratch) const {
+  const size_t bytes = rows * ActivationBytes(1, d_model_);
+  return {scratch.Take<float>(float_inputs_ ? rows * d_model_ : 0),
+          scratch.Take<std::byte>(block_inputs_ ? bytes : 0),
+          scratch.Take<std::byte>(rotated_inputs_ && stream_.rotates() ? bytes : 0)};
 }
 
 void CpuExperts::LayOut(ScratchLayout& scratch) {
   if (max_active_width_ == 0) return;
   const size_t rows = step_.limits().max_rows;
   router_.LayOut(scratch);
-  activated_ = TakeBuffer(rows, max_active_width_, scratch);
+  activated_ = {
+      scratch.Take<float>(float_inputs_ || rotated_inputs_ ? rows * max_active_width_ : 0),
+      scratch.Take<std::byte>(rows * ActivationBytes(1, max_active_width_))};
   if (!has_branches_) return;
-  routed_input_ = TakeBuffer(rows, d_model_, scratch);
+  routed_input_ = TakeInput(rows, scratch);
   routed_result_ = scratch.Take<float>(rows * d_model_);
   dense_result_ = scratch.Take<float>(rows * d_model_);
 }
@@ -102,7 +107,7 @@ void CpuExperts::LayOutWorker(int worker, ScratchLayout& scratch) {
   const uint32_t group_rows = std::min(rows, ExpertGroups::kMaxRows);
   router_.LayOutWorker(worker, scratch);
   WorkerBuffers& own = own_[static_cast<size_t>(worker)];
-  own.gathered = TakeBuffer(group_rows, d_model_, scratch);
+  own.gathered = TakeInput(group_rows, scratch);
   own.gate_up.LayOut(group_rows, scratch);
   own.product = scratch.Take<float>(MaxDownFloats(group_rows));
   own.sums = scratch.Take<float>(MaxDownFloats(rows));
@@ -117,6 +122,7 @@ void CpuExperts::Run(int worker, const Experts& experts, const BoundPart& part,
   if (worker == 0) {
     for (std::atomic<bool>& flag : requested_) flag.store(false, std::memory_order_relaxed);
   }
+  if (rotated_inputs_) RotateActivated(job);
   Down(job);
   if (experts.beside_dense) JoinBranches(job);
 }
@@ -149,7 +155,14 @@ CpuExperts::Buffer CpuExperts::ActivatedOf(const Experts& experts, const Group& 
   const size_t values = size_t{routed} * experts.width + size_t{shared} * experts.shared_width;
   const size_t bytes =
       ActivationBytes(routed, experts.width) + ActivationBytes(shared, experts.shared_width);
-  return {float_inputs_ ? activated_.values + values : nullptr, activated_.quantized + bytes};
+  return {activated_.values != nullptr ? activated_.values + values : nullptr,
+          activated_.quantized + bytes};
+}
+
+Activations CpuExperts::DownInput(const Job& job, const Group& group) const {
+  const PackedMatrix& down =
+      job.part.matrix(job.experts.MatricesOf(group.expert, d_model_).down.role);
+  return ActivatedOf(job.experts, group).Shaped(group.row_count, down.cols).OnlyFor(down);
 }
 
 // The disk reads the next experts while the worker computes this one.
@@ -232,15 +245,26 @@ void CpuExperts::GateUp(const Job& job, const Activations& routed_input,
       Verify(network.gate);
       Verify(network.up);
       const bool is_shared = group.expert == experts.shared_expert();
-      GatherRows(is_shared ? shared_input : routed_input, job.groups.rows(group), own.quantized,
-                 own.values);
+      GatherRows(is_shared ? shared_input : routed_input, job.groups.rows(group), own.values,
+                 own.quantized, own.rotated);
       gathered = &group;
     }
-    const Buffer out = ActivatedOf(experts, group);
+    const Activations out = DownInput(job, group);
     for (uint32_t block = 0; block < RowBlocks(input.rows, input.cols); ++block) {
       step_.moved(job.worker).weights += job.own.gate_up.Compute(
-          network, input, {block, begin, end}, out.Shaped(input.rows, network.up.rows), out.values);
+          network, input, {block, begin, end}, out, ActivatedOf(experts, group).values);
     }
+  });
+}
+
+// The units are the rows of all groups in order, cut into slices if workers outnumber them.
+void CpuExperts::RotateActivated(const Job& job) {
+  const std::span<const Group> groups = job.groups.groups();
+  const uint32_t rows = groups.back().first + groups.back().row_count;
+  step_.ShareRowSlices(job.worker, StepPhase::kDown, rows, [&](uint32_t row, Slice slice) {
+    const Group& group = *(std::ranges::upper_bound(groups, row, {}, &Group::first) - 1);
+    const Activations input = DownInput(job, group);
+    if (input.rotated != nullptr) RotateSlice(input, row - group.first, slice);
   });
 }
 
@@ -277,8 +301,8 @@ void CpuExperts::DownColumns(const Job& job, uint32_t first_col, uint32_t cols) 
     const PackedMatrix down = down_of(group);
     Verify(down);
     if (&group != &groups.back()) PrefetchMatrix(down_of(*(&group + 1)));
-    MatMulPanels(down, ActivatedOf(experts, group).Shaped(group.row_count, down.cols), 0,
-                 down.panel_count(), Store::kAssign, job.own.product, cols);
+    MatMulPanels(down, DownInput(job, group), 0, down.panel_count(), Store::kAssign,
+                 job.own.product, cols);
     step_.moved(job.worker).weights += PackedBytes(down) * RowBlocks(group.row_count, down.cols);
     const std::span<const float> bias = BiasOf(experts, job.part, Experts::kDownBias, group.expert);
     const bool is_dense = experts.beside_dense && group.expert == experts.shared_expert();

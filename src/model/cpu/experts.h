@@ -1,6 +1,7 @@
 // CpuExperts: computes the Experts parts of a model (model/layers/experts.h).
 //
-// Three phases, which all experts share: the router, gate and up, then down. For gate and up a
+// Three phases, which all experts share: the router, gate and up, then down. R8 adds one before down,
+// which rotates its input. For gate and up a
 // worker copies the rows of a group (cpu/expert_groups.h) into its own cache. For down it takes
 // some columns of all experts, and adds their results in the order of the experts. So no sum
 // crosses workers, and a row's bits do not depend on the other rows. Thread: as CpuStep.
@@ -40,13 +41,14 @@ class CpuExperts {
  private:
   using Group = ExpertGroups::Group;
 
-  // Rows as floats, if some expert multiplies floats, and in their int8 form.
+  // Rows in the forms that the experts need; the others are null.
   struct Buffer {
     float* values = nullptr;
     std::byte* quantized = nullptr;
+    std::byte* rotated = nullptr;
 
     Activations Shaped(uint32_t rows, uint32_t cols) const {
-      return {rows, cols, values, quantized};
+      return {rows, cols, values, quantized, rotated};
     }
   };
   struct WorkerBuffers {
@@ -64,7 +66,7 @@ class CpuExperts {
     const ExpertGroups& groups;
   };
 
-  Buffer TakeBuffer(size_t rows, uint32_t cols, ScratchLayout& scratch) const;
+  Buffer TakeInput(size_t rows, ScratchLayout& scratch) const;
   Activations NormalizeForRouted(int worker, const BoundPart& part);
   template <typename Body>
   void ShareBlocks(const Job& job, Body body);
@@ -72,6 +74,8 @@ class CpuExperts {
   void RequestFrom(const Job& job, const Group& first);
   void Verify(const PackedMatrix& matrix) const;
   Buffer ActivatedOf(const Experts& experts, const Group& group) const;
+  Activations DownInput(const Job& job, const Group& group) const;
+  void RotateActivated(const Job& job);
   void Down(const Job& job);
   void DownColumns(const Job& job, uint32_t first_col, uint32_t cols);
   void JoinBranches(const Job& job);
@@ -83,7 +87,9 @@ class CpuExperts {
   const float norm_eps_;
   const uint32_t max_active_width_;  // 0: the model has no experts.
   const bool has_branches_;          // Some experts are beside a dense network.
-  const bool float_inputs_;
+  const bool float_inputs_;          // Which forms some expert multiplies.
+  const bool block_inputs_;
+  const bool rotated_inputs_;
   Buffer activated_;                // The groups in order, each [rows, its expert's width].
   Buffer routed_input_;             // [rows, d_model], if has_branches_
   float* routed_result_ = nullptr;  // likewise

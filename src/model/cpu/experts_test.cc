@@ -49,7 +49,7 @@ std::vector<float> RoutedLogits(const RandomHybrid& model, int threads, uint32_t
     Batch batch;
     for (uint32_t s = 0; s <= others; ++s) {
       batch.sequences.push_back(
-          {std::span(texts[s]).subspan(start, count), start, 0, kv[s].view(start)});
+          {std::span(texts[s]).subspan(start, count), start, 0, kv[s].view(start, start + count)});
     }
     runner->Run(batch);
     for (uint32_t row = others * count; row < (others + 1) * count; ++row) {
@@ -129,6 +129,24 @@ TEST(CpuExperts, NoBitDependsOnOtherRowsThreadsOrTheInstructionSet) {
     }
   }
   SetActiveIsa(active);
+}
+
+// The reference rotates the weights back, and never rotates an activation. The median judges, as below.
+TEST(CpuExperts, R8StaysNearTheReferenceInEveryKind) {
+  std::vector<uint32_t> positions(16);
+  std::iota(positions.begin(), positions.end(), 0u);
+  for (const Operation& kind : KindsForR8()) {
+    const RandomHybrid model(kind, WeightFormat::kR8);
+    const auto expected = *ReferenceModel(model.file(), model.config(), 1)
+                               .Logits(RandomHybrid::Text(1, 16), positions);
+    const std::vector<float> logits = RoutedLogits(model, 2, 16);
+    std::vector<double> errors;
+    for (const auto& row : expected) {
+      for (const double logit : row) errors.push_back(std::abs(logits[errors.size()] - logit));
+    }
+    std::ranges::sort(errors);
+    EXPECT_LT(errors[errors.size() / 2], 0.03) << kind.index();
+  }
 }
 
 // A wide model has several claims of down for each worker. A row that rounding sends to another

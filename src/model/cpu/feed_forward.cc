@@ -28,15 +28,16 @@ void CpuFeedForward::Run(int worker, const FeedForward& network, const BoundPart
   const CpuGateUp::Network matrices = {network.activation, part.matrix(FeedForward::kGate),
                                        part.matrix(FeedForward::kUp)};
   const uint32_t units = blocks.size() * RowBlocks(input.rows, input.cols);
+  const PackedMatrix& down = part.matrix(FeedForward::kDown);
+  const Activations output = Activated(network).OnlyFor(down);
   const auto compute = [&](uint32_t begin, uint32_t end) {
     ForRowBlocks(blocks.size(), begin, end, [&](uint32_t row_block, uint32_t from, uint32_t to) {
       step_.moved(worker).weights += own_[static_cast<size_t>(worker)].Compute(
-          matrices, input, {row_block, blocks.begin + from, blocks.begin + to}, Activated(network),
-          activated_);
+          matrices, input, {row_block, blocks.begin + from, blocks.begin + to}, output, activated_);
     });
   };
   step_.ShareAmong(node, worker, StepPhase::kGateUp, units, grain, compute);
-  stream_.AddProduct(worker, StepPhase::kDown, part.matrix(FeedForward::kDown), Activated(network));
+  stream_.AddProduct(worker, StepPhase::kDown, down, Activated(network));
 }
 
 }  // namespace kvasir

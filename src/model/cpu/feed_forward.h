@@ -39,7 +39,7 @@ class CpuFeedForward {
   CpuStep& step_;
   CpuStream& stream_;
   const uint32_t max_width_;
-  const bool float_inputs_;           // Some matrix multiplies floats, not their int8 form.
+  const bool float_inputs_;           // Some matrix multiplies floats, or rotates them.
   float* activated_ = nullptr;        // [rows, width], if float_inputs_
   std::byte* activated_q_ = nullptr;  // Its int8 form.
   std::vector<CpuGateUp> own_;        // [workers]

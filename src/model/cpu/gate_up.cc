@@ -71,6 +71,7 @@ void CpuGateUp::ComputePiece(const Network& network, const Activations& input, C
     const uint32_t row_end = std::min(row + kRows, end_row);
     const std::span<float> gate(RowOf(gate_, row, width), size_t{row_end - row} * width);
     ActivateInGate(network, gate, {RowOf(up_, row, width), gate.size()});
+    if (output.quantized == nullptr) continue;
     QuantizeRows(gate.data(), width, width, row, row_end, piece.begin, output);
   }
   for (uint32_t row = first_row; floats != nullptr && row < end_row; ++row) {

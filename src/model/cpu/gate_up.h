@@ -39,7 +39,7 @@ class CpuGateUp {
 
   void LayOut(uint32_t max_rows, ScratchLayout& scratch);
 
-  // Fills the claim's part of `output`, and of `floats` [rows, output.cols] unless that is null.
+  // Fills the claim's part of output.quantized and of `floats` [rows, output.cols], unless they are null.
   // Returns the bytes of the weights that it read.
   size_t Compute(const Network& network, const Activations& input, Claim claim,
                  const Activations& output, float* floats) const;

@@ -115,6 +115,12 @@ TEST(LargeTeam, ExpertsHaveTheBitsOfOneWorker) {
   }
 }
 
+TEST(LargeTeam, RotationsHaveTheBitsOfOneWorker) {
+  ExpectTheBitsOfOneWorker(RandomHybrid(FeedForward{704}, WeightFormat::kR8), 32);
+  const Experts experts = {.routing = {6, 2}, .width = 384, .shared_width = 576};
+  ExpectTheBitsOfOneWorker(RandomHybrid(experts, WeightFormat::kR8), 32);
+}
+
 TEST(LargeTeam, AttentionHasTheBitsOfOneWorker) {
   const RandomHybrid model(EightQueriesForAKey(32), WeightFormat::kQ8_0);
   ExpectTheBitsOfOneWorker(model, 528);

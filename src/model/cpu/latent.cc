@@ -48,27 +48,28 @@ void CpuLatent::MultiplyHeads(int worker, StepPhase phase, const HeadProducts& p
   const size_t head_bytes = matrix.panel_count() * PackedPanelBytes(matrix.format, matrix.cols);
   const Slice node = step_.team().NodeOf(worker);
   const Slice own_heads = node.Of(heads);
-  step_.ShareAmong(node, worker, phase, own_heads.size() * runs, 1,
-                   [&](uint32_t begin, uint32_t end) {
-                     for (uint32_t unit = begin; unit < end; ++unit) {
-                       const uint32_t head = own_heads.begin + unit / runs;
-                       const uint32_t first = unit % runs * kRowsAtOnce;
-                       const Activations input = {std::min(kRowsAtOnce, step_.rows() - first),
-                                                  matrix.cols, own.head, own.head_q};
-                       for (uint32_t i = 0; i < input.rows; ++i) {
-                         const float* const from =
-                             RowOf(products.in, (first + i) * heads + head, products.in_head);
-                         std::copy_n(from, input.cols, RowOf(own.head, i, input.cols));
-                         QuantizeRow({from, input.cols}, i, input);
-                       }
-                       matrix.bytes = products.matrix.bytes + head * head_bytes;
-                       MatMulPanels(matrix, input, 0, matrix.panel_count(), Store::kAssign,
-                                    RowOf(products.out, first * heads + head, products.out_head),
-                                    size_t{heads} * products.out_head);
-                       if (first == 0) step_.moved(worker).weights += head_bytes;
-                       for (uint32_t i = 0; i < input.rows; ++i) finish(first + i, head);
-                     }
-                   });
+  step_.ShareAmong(
+      node, worker, phase, own_heads.size() * runs, 1, [&](uint32_t begin, uint32_t end) {
+        for (uint32_t unit = begin; unit < end; ++unit) {
+          const uint32_t head = own_heads.begin + unit / runs;
+          const uint32_t first = unit % runs * kRowsAtOnce;
+          const Activations input = Activations{std::min(kRowsAtOnce, step_.rows() - first),
+                                                matrix.cols, own.head, own.head_q}
+                                        .OnlyFor(matrix);
+          for (uint32_t i = 0; i < input.rows; ++i) {
+            const float* const from =
+                RowOf(products.in, (first + i) * heads + head, products.in_head);
+            std::copy_n(from, input.cols, RowOf(own.head, i, input.cols));
+            QuantizeRow({from, input.cols}, i, input);
+          }
+          matrix.bytes = products.matrix.bytes + head * head_bytes;
+          MatMulPanels(matrix, input, 0, matrix.panel_count(), Store::kAssign,
+                       RowOf(products.out, first * heads + head, products.out_head),
+                       size_t{heads} * products.out_head);
+          if (first == 0) step_.moved(worker).weights += head_bytes;
+          for (uint32_t i = 0; i < input.rows; ++i) finish(first + i, head);
+        }
+      });
 }
 
 void CpuLatent::Project(int worker, const Attention& shape, const BoundPart& part,
@@ -82,7 +83,8 @@ void CpuLatent::Project(int worker, const Attention& shape, const BoundPart& par
   const CpuStep::Product first[] = {{&part.matrix(Attention::kKvDown), keys, shape.head_dim},
                                     compresses ? to_rank : to_heads};
   step_.Multiply(worker, StepPhase::kQkv, input, first);
-  const Activations compressed = {input.rows, latent.q_rank, compressed_, quantized_};
+  const Activations compressed =
+      Activations{input.rows, latent.q_rank, compressed_, quantized_}.OnlyFor(*to_heads.matrix);
   step_.ShareRows(worker, StepPhase::kQkv, input.rows, [&](uint32_t begin, uint32_t end) {
     for (uint32_t row = begin; row < end; ++row) {
       const std::span<float> kv(RowOf(keys, row, shape.head_dim), latent.kv_rank);

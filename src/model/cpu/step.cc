@@ -26,6 +26,11 @@ void AddBiasToPanels(const CpuStep::Product& product, const Activations& input, 
 
 }  // namespace
 
+void RotateSlice(const Activations& x, uint32_t row, Slice share) {
+  const Slice cols = share.Of(x.cols, kRotationCols);
+  RotateColumns({x.values + size_t{row} * x.cols + cols.begin, cols.size()}, row, cols.begin, x);
+}
+
 CpuStep::CpuStep(const StepLimits& limits, WorkerTeam& team)
     : limits_(limits),
       team_(team),

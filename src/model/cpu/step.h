@@ -28,6 +28,9 @@ inline float* RowOf(float* base, uint32_t row, uint32_t width) {
   return base + static_cast<size_t>(row) * width;
 }
 
+// Fills a share of one row of x.rotated from x.values.
+void RotateSlice(const Activations& x, uint32_t row, Slice share);
+
 class CpuStep {
  public:
   struct RowPlace {
@@ -121,9 +124,13 @@ class CpuStep {
   // Calls body(row, slice) for all rows. If workers outnumber them, rows are cut into equal slices.
   template <typename Body>
   void ShareRowSlices(int worker, StepPhase phase, Body&& body) {
+    ShareRowSlices(worker, phase, rows_, body);
+  }
+  template <typename Body>
+  void ShareRowSlices(int worker, StepPhase phase, uint32_t rows, Body&& body) {
     constexpr uint32_t kMaxSlices = 16;
-    const uint32_t slices = std::clamp(running_count_ / rows_, 1u, kMaxSlices);
-    ShareRows(worker, phase, rows_ * slices, [&](uint32_t begin, uint32_t end) {
+    const uint32_t slices = std::clamp(running_count_ / rows, 1u, kMaxSlices);
+    ShareRows(worker, phase, rows * slices, [&](uint32_t begin, uint32_t end) {
       for (uint32_t i = begin; i < end; ++i) {
         body(i / slices, Slice{i % slices, i % slices + 1, slices});
       }

@@ -15,16 +15,24 @@ CpuStream::CpuStream(const ModelConfig& config, const Weights& weights, CpuStep&
       adds_branches_(!AllPartsAddPlainly(config)),
       keeps_branches_(adds_branches_ || config.Largest<StreamMixer>(&StreamMixer::count) != 0 ||
                       config.Largest<DepthMixer>(&DepthMixer::sum_count) != 0),
-      float_inputs_(weights.has_float_matrices()),
+      float_inputs_(weights.LayersMultiply(InputForm::kFloats) ||
+                    InputFormOf(weights.head().format) != InputForm::kBlocks),
+      quantizes_(weights.LayersMultiply(InputForm::kBlocks)),
+      rotates_(weights.LayersMultiply(InputForm::kRotated) && width_ % kR8Traits.block_values == 0),
       own_(step.worker_count()) {}
+
+CpuStream::NormedRows CpuStream::TakeNormed(uint32_t rows, ScratchLayout& scratch) const {
+  const size_t bytes = ActivationBytes(rows, width_);
+  return {scratch.Take<float>(size_t{rows} * width_), scratch.Take<std::byte>(bytes),
+          scratch.Take<std::byte>(rotates_ ? bytes : 0)};
+}
 
 void CpuStream::LayOut(ScratchLayout& scratch) {
   const StepLimits& limits = step_.limits();
   const uint32_t normed_rows = std::max(limits.max_rows, limits.max_logits_rows);
   x_ = scratch.Take<float>(size_t{limits.max_rows} * width_);
   branch_ = scratch.Take<float>(size_t{limits.max_rows} * width_);
-  normed_.values = scratch.Take<float>(size_t{normed_rows} * width_);
-  normed_.quantized = scratch.Take<std::byte>(ActivationBytes(normed_rows, width_));
+  normed_ = TakeNormed(normed_rows, scratch);
 }
 
 void CpuStream::LayOutWorker(int worker, ScratchLayout& scratch) {
@@ -33,8 +41,7 @@ void CpuStream::LayOutWorker(int worker, ScratchLayout& scratch) {
   own.x = scratch.Take<float>(size_t{kRows} * width_);
   own.row = scratch.Take<float>(width_);
   own.branch = scratch.Take<float>(width_);
-  own.normed.values = scratch.Take<float>(size_t{kRows} * width_);
-  own.normed.quantized = scratch.Take<std::byte>(ActivationBytes(kRows, width_));
+  own.normed = TakeNormed(kRows, scratch);
 }
 
 void CpuStream::LookUp(uint32_t row, float* x) const {
@@ -116,9 +123,14 @@ Activations CpuStream::Normed(int worker, uint32_t rows) const {
 Activations CpuStream::Normalize(int worker, StepPhase phase, const BoundPart* before,
                                  std::span<const float> norm) {
   const uint32_t rows = step_.rows();
+  const NormedRows& normed = NormedOf(worker);
+  const Activations input = {rows, width_, normed.values, quantizes_ ? normed.quantized : nullptr,
+                             normed.rotated};
   const auto body = [&](uint32_t begin, uint32_t end) {
     for (uint32_t row = begin; row < end; ++row) {
-      SetNormed(worker, row, rows, NormalizeRow(worker, row, before, norm), /*with_floats=*/false);
+      const std::span<const float> values = NormalizeRow(worker, row, before, norm);
+      if (float_inputs_) std::ranges::copy(values, RowOf(normed.values, row, width_));
+      QuantizeRow(values, row, input);
     }
   };
   if (step_.redundant()) {
@@ -127,7 +139,7 @@ Activations CpuStream::Normalize(int worker, StepPhase phase, const BoundPart* b
   } else {
     step_.ShareRows(worker, phase, rows, body);
   }
-  return Normed(worker, rows);
+  return input;
 }
 
 void CpuStream::Join(uint32_t row, uint32_t first_col, std::span<const float> values) {
@@ -142,7 +154,13 @@ void CpuStream::AddProduct(int worker, StepPhase phase, const PackedMatrix& matr
                            const Activations& input, std::span<const float> bias) {
   const CpuStep::Product product = {&matrix, keeps_branches_ ? branch_ : x_, width_,
                                     keeps_branches_ ? Store::kAssign : Store::kAdd, bias};
-  step_.Multiply(worker, phase, input, {&product, 1});
+  const Activations own = input.OnlyFor(matrix);
+  if (own.rotated != nullptr) {
+    // A rotation spans the columns of several tasks of the phase before, so it cannot be fused with them.
+    step_.ShareRowSlices(worker, phase,
+                         [&](uint32_t row, Slice slice) { RotateSlice(own, row, slice); });
+  }
+  step_.Multiply(worker, phase, own, {&product, 1});
 }
 
 }  // namespace kvasir

@@ -36,19 +36,23 @@ class CpuStream {
   // empty `norm` leaves x as it is.
   Activations Normalize(int worker, StepPhase phase, const BoundPart* before,
                         std::span<const float> norm);
-  // The last phase of a part: the product that joins x.
+  // The last phase of a part: the product that joins x. For R8, a phase before it rotates
+  // input.values into the memory of input.quantized.
   void AddProduct(int worker, StepPhase phase, const PackedMatrix& matrix, const Activations& input,
                   std::span<const float> bias = {});
   // In place of AddProduct: some columns of the part's result for one row.
   void Join(uint32_t row, uint32_t first_col, std::span<const float> values);
 
-  // The pieces of Normalize. NormalizeRow returns the worker's own buffer, which its next call
+  // The pieces of Normalize, for the head. NormalizeRow returns the worker's own buffer, which its next call
   // overwrites. SetNormed makes `values` a row of Normed; as floats too if `with_floats`.
   std::span<float> NormalizeRow(int worker, uint32_t row, const BoundPart* before,
                                 std::span<const float> norm);
   void SetNormed(int worker, uint32_t row, uint32_t rows, std::span<const float> values,
                  bool with_floats);
   Activations Normed(int worker, uint32_t rows) const;
+
+  // Some part multiplies the rotated form of its input.
+  bool rotates() const { return rotates_; }
 
   // In a model with several streams, a mixer sets x and takes up the results of parts.
   std::span<float> x(uint32_t row) const { return {RowOf(x_, row, width_), width_}; }
@@ -65,6 +69,7 @@ class CpuStream {
   struct NormedRows {
     float* values = nullptr;
     std::byte* quantized = nullptr;
+    std::byte* rotated = nullptr;
   };
   struct WorkerBuffers {
     float* x = nullptr;       // [kRedundantRows, d_model]
@@ -78,6 +83,7 @@ class CpuStream {
   const NormedRows& NormedOf(int worker) const {
     return step_.redundant() ? OwnOf(worker).normed : normed_;
   }
+  NormedRows TakeNormed(uint32_t rows, ScratchLayout& scratch) const;
   void LookUp(uint32_t row, float* x) const;
 
   const ModelConfig& config_;
@@ -86,7 +92,9 @@ class CpuStream {
   const uint32_t width_;
   const bool adds_branches_;
   const bool keeps_branches_;
-  const bool float_inputs_;         // Some matrix multiplies floats, not their int8 form.
+  const bool float_inputs_;  // Some matrix multiplies floats, not their int8 form.
+  const bool quantizes_;     // Some part multiplies int8 blocks.
+  const bool rotates_;
   float* x_ = nullptr;              // [rows, d_model]
   float* branch_ = nullptr;         // likewise
   NormedRows normed_;               // likewise

@@ -68,7 +68,9 @@ void CpuStreamMixer::Normalize(const Site& site, uint32_t row, uint32_t stream,
     return site.part.vector(site.mixer.role(tensor))
         .subspan((number * count_ + stream) * width_, width_);
   };
-  const bool quantizes = IsQuantized(site.part.matrix(site.mixer.role(StreamMixer::kDown)).format);
+  const bool quantizes =
+      InputFormOf(site.part.matrix(site.mixer.role(StreamMixer::kDown)).format) ==
+      InputForm::kBlocks;
   const std::span<float> normed(
       quantizes ? site.own.row : RowOf(normed_, row * count_ + stream, width_), width_);
   RmsNorm(values, vector(StreamMixer::kNorm, 0), norm_eps_, normed);

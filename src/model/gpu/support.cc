@@ -40,6 +40,14 @@ Status CheckGpuSupport(std::string_view kind, std::span<const ModelSetting> sett
   return Unimplemented("a GPU cannot compute parts of the kind '{}'; use --device cpu", kind);
 }
 
+Status CheckGpuSupport(const GgufFile& file) {
+  for (const GgufTensor& tensor : file.tensors()) {
+    if (tensor.format != WeightFormat::kR8) continue;
+    return Unimplemented("a GPU cannot compute with R8 weights; use Q8_0, or --device cpu");
+  }
+  return OkStatus();
+}
+
 Status CheckGpuSupport(const ModelConfig& config, const KvLayout& layout) {
   for (uint32_t i = 0; i < config.layer_count(); ++i) {
     for (const Part& part : config.layers[i].parts) {

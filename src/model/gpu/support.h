@@ -9,6 +9,7 @@
 #include <string_view>
 
 #include "base/status.h"
+#include "gguf/file.h"
 #include "kv/layout.h"
 #include "model/config/model_config.h"
 
@@ -16,6 +17,9 @@ namespace kvasir {
 
 // kUnimplemented, with the first thing that the GPU lacks and its layer.
 Status CheckGpuSupport(const ModelConfig& config, const KvLayout& layout);
+
+// The same for the formats of the weights.
+Status CheckGpuSupport(const GgufFile& file);
 
 // The same for one part.
 Status CheckGpuSupport(std::string_view kind, std::span<const ModelSetting> settings);

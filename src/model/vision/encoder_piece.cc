@@ -262,7 +262,8 @@ class PieceWorker {
     const bool is_quantized = IsQuantized(matrix.format);
     const bool clamps = step.input != EncoderStep::Bounds();
     const PieceRows input = {clamps ? buffers_.back() : in.values, in.count, in.width};
-    const Activations all = {in.count, matrix.cols, input.values, work_.quantized};
+    const Activations all =
+        Activations{in.count, matrix.cols, input.values, work_.quantized}.OnlyFor(matrix);
     if (clamps || is_quantized || matrix.cols != in.width) {
       ForRows(in.count, [&](uint32_t r) {
         if (clamps) Clamp(in[r], step.input.low, step.input.high, input[r]);
@@ -279,7 +280,7 @@ class PieceWorker {
           matrix.panel_count(), begin, end, [&](uint32_t block, uint32_t from, uint32_t to) {
             const uint32_t row = block * block_rows;
             const Activations some = {std::min(block_rows, in.count - row), matrix.cols,
-                                      input[row].data(), work_.quantized};
+                                      input[row].data(), all.quantized, all.rotated};
             MatMulPanels(matrix, some, from, to, Store::kAssign, out[row].data(), out.stride());
           });
     });
